@@ -1,4 +1,4 @@
-//! The actors of a metadata node. They never touch the bytes of files.
+//! The actors of a metadata node. They never handle file data.
 
 pub mod event_log;
 pub mod key_gate;

@@ -1,4 +1,4 @@
-//! What every node runs: the listener, the metrics, and the renewal of its certificate.
+//! The actors that every node runs: the listener, metrics and certificate renewal.
 
 pub mod listener;
 pub mod meter;

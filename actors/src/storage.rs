@@ -1,4 +1,4 @@
-//! The actors of a storage node, and the transfers that carry chunks past their mailboxes.
+//! The actors of a storage node, and the chunk transfers, which bypass the actors' mailboxes.
 
 pub mod backup_actor;
 pub mod chunk_store_actor;

@@ -1,4 +1,4 @@
-//! What every command needs: its arguments, a runtime, a client, and a way to fail.
+//! Code that the commands share: common arguments, the runtime, the client and exit codes.
 
 pub mod bandwidth;
 pub mod build;

@@ -26,11 +26,14 @@ use view::output;
 #[must_use]
 pub fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
-        let place = panic.location().map(ToString::to_string).unwrap_or_default();
+        let location = panic.location().map(ToString::to_string).unwrap_or_default();
         let cause = panic.payload_as_str().unwrap_or("unknown cause").replace('\n', " ");
-        output::note(format_args!("error: this is a bug at {place}: {cause}"));
+        output::note(format_args!("error: this is a bug at {location}: {cause}"));
     }));
+
+    // Cache the umask before any thread starts, because reading it changes it for a moment.
     local_file::umask();
+
     std::panic::catch_unwind(run).unwrap_or(exit::code(FailureKind::Other)).into()
 }
 
@@ -41,15 +44,19 @@ pub fn main_with_version(version: &'static str) -> ExitCode {
     main()
 }
 
-/// Like [`main`], as the imagined next release that tests upgrade to. See [`FormatLevel::TRIAL`](dfs_core::format::FormatLevel::TRIAL).
+/// Like [`main`], but poses as the next release, for the upgrade tests.
+///
+/// See [`FormatLevel::TRIAL`](dfs_core::format::FormatLevel::TRIAL).
 #[must_use]
 pub fn main_of_next_release() -> ExitCode {
     command::build::LEVELS.get_or_init(|| dfs_core::format::LevelRange::WITH_TRIAL);
     main()
 }
 
+/// Runs the command, prints its error if it fails, and returns the exit code.
 fn run() -> u8 {
     view::terminal::adapt_output();
+
     match run_command() {
         Ok(()) => 0,
         Err(failure) => {
@@ -61,18 +68,20 @@ fn run() -> u8 {
     }
 }
 
+/// Parses the command line and runs the command, or answers a shell's completion request.
 fn run_command() -> Result<(), Failure> {
     if verb::completions::answer_shell()? {
         return Ok(());
     }
-    match verb::file::mount::fstab::arguments()
-        .map(pasted_invitation::join_pieces)
-        .and_then(CommandLine::from_arguments)
-    {
+
+    let arguments = verb::file::mount::fstab::arguments().map(pasted_invitation::join_pieces);
+    match arguments.and_then(CommandLine::from_arguments) {
         Ok(command_line) => command_line.verb.run(),
         Err(error) if error.use_stderr() => {
-            let (text, hidden) = (error.to_string(), pasted_invitation::hide(&error.to_string()));
-            let _ = if hidden == text { error.print() } else { write!(std::io::stderr(), "{hidden}") };
+            // Let clap print its message, in colour, unless the message quotes an invitation.
+            let text = error.to_string();
+            let redacted_text = pasted_invitation::hide(&error.to_string());
+            let _ = if redacted_text == text { error.print() } else { write!(std::io::stderr(), "{redacted_text}") };
             Err(Failure::new(FailureKind::Usage, ""))
         }
         // Clap also returns the output of --help and --version as an error.

@@ -1,3 +1,3 @@
-//! Files on this machine: the sources of uploads, the targets of downloads, and certificates.
+//! Local input and output: the standard streams of this process.
 
 pub mod standard_stream;

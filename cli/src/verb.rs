@@ -71,7 +71,7 @@ pub enum Verb {
     Du(du::DuArgs),
     /// Show or change the limits of a directory
     Quota(quota::QuotaArgs),
-    /// Give up unfinished uploads
+    /// Abandon unfinished uploads
     Abort(abort::AbortArgs),
     /// Check every copy of files, and replace those that are damaged
     Verify(verify::VerifyArgs),
@@ -122,7 +122,7 @@ pub enum Verb {
     Drain(nodes::mode::DrainArgs),
     /// Wait until data is spread evenly over nodes and zones
     Rebalance(rebalance::RebalanceArgs),
-    /// Let a node, host or zone be away without repair
+    /// Let a node, host or zone be offline without repair
     Maintenance(nodes::mode::MaintenanceArgs),
     /// Store large files in half the space, with erasure coding
     Erasure(erasure::ErasureArgs),
@@ -173,6 +173,7 @@ pub enum Verb {
 }
 
 impl Verb {
+    /// Runs the command.
     pub fn run(self) -> Result<(), Failure> {
         match self {
             Verb::Upload(arguments) => arguments.run(),

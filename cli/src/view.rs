@@ -1,4 +1,4 @@
-//! What users see: text for people, JSON for programs, progress and logs.
+//! The program's output: text for people, JSON for programs, progress displays and logs.
 
 pub mod json;
 pub mod keyboard;

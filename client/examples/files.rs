@@ -12,6 +12,7 @@ use std::error::Error;
 async fn main() -> Result<(), Box<dyn Error>> {
     let cluster = std::env::args_os().nth(1).ok_or("usage: files CLUSTER")?;
     let client = Client::connect(cluster).await?;
+
     let outcome = use_files(&client).await;
     client.close().await;
     outcome
@@ -26,17 +27,19 @@ pub async fn use_files(client: &Client) -> Result<(), Box<dyn Error>> {
 
     // A reader streams a range of any size, and checks each byte before it delivers it.
     let mut reader = client.read("example/draft", 7..).await?;
-    let mut end = Vec::new();
-    tokio::io::copy(&mut reader, &mut end).await?;
-    assert_eq!(end, b"world");
+    let mut tail = Vec::new();
+    tokio::io::copy(&mut reader, &mut tail).await?;
+    assert_eq!(tail, b"world");
 
-    // Operations on names are in the tree.
+    // `Tree` has the operations on names.
     let greeting = FileName::new("example/greeting")?;
     client.tree().move_name(FileName::new("example/draft")?, greeting.clone()).await?;
+
     let mut listing = client.tree().list("example/");
     while let Some(file) = listing.next().await? {
         println!("{}: {} bytes", file.name, file.size);
     }
+
     client.tree().delete(greeting, None).await?;
     Ok(())
 }

@@ -31,7 +31,7 @@
 //!
 //! 1. `files` is the library for files: [`Client`], [`Tree`], sessions, snapshots and objects.
 //! 2. `admin` has administration and long jobs: [`Admin`], [`Users`], [`Mirrors`], restores and verification.
-//! 3. `operator` has the sentences and the JSON for operators. A [`report`] describes files or the cluster, and a
+//! 3. `operator` produces text and JSON for operators. A [`report`] describes files or the cluster, and a
 //!    [`diagnosis`] says whether the cluster is healthy.
 //!
 //! The first two layers return typed errors, such as [`ClientError`]. The module [`failure`] adds advice to them.

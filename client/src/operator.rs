@@ -1,4 +1,4 @@
-//! What the tools for operators share: reports, diagnoses, advice, and the names and local files that users give them.
+//! Shared code of the operator tools: reports, diagnoses, advice, names and local files.
 //!
 //! This is the top layer of the crate. It turns the values and errors of `files` and `admin` into sentences and JSON,
 //! and is the only layer that names the commands of `dfs-cli`.

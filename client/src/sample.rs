@@ -1,4 +1,4 @@
-//! Replies of a cluster and other helpers, for the tests of the crates that use this one.
+//! Sample cluster replies and other test helpers, for this crate and its dependents.
 
 #![allow(missing_docs)]
 
@@ -15,7 +15,7 @@ use dfs_core::time::{ClusterTime, FileTime, WallTime};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::*;
 
-/// Returns a file with the revision `7@230`, whose bytes are the blob 12.
+/// Returns a file with the revision `7@230`, stored in blob 12.
 pub fn file_info(name: &str, size: u64) -> FileInfo {
     FileInfo {
         inode: InodeId(7),
@@ -39,7 +39,6 @@ pub fn file_info(name: &str, size: u64) -> FileInfo {
 pub fn directory_info(name: &str, entries: u64) -> DirectoryInfo {
     DirectoryInfo {
         snapshot: Default::default(),
-
         inode: InodeId(5),
         parent: InodeId::ROOT,
         name: FileName::new(name).unwrap(),
@@ -70,14 +69,15 @@ pub fn report(name: &str) -> NodeReport {
     let name: NodeName = name.parse().unwrap();
     let failure = ActorFailure { ago_ms: 61_000, reason: "disk full".to_owned() };
     let actor = ActorInfo { name: "RaftActor".to_owned(), running: true, restarts: 2, last_failure: Some(failure) };
+
     let description = NodeDescription {
         issuer: None,
         cluster: None,
         requests: Vec::new(),
-        certificate_expires: dfs_core::time::WallTime(0),
+        certificate_expires: WallTime(0),
         role: name.role,
         node: name.id,
-        build: dfs_core::build::Build::default(),
+        build: Build::default(),
         ready: true,
         votes: (name.role == Role::Metadata).then_some(true),
         fault: None,
@@ -93,6 +93,7 @@ pub fn report(name: &str) -> NodeReport {
         },
         metrics: Some("127.0.0.1:7001".parse().unwrap()),
     };
+
     NodeReport { name, address: "127.0.0.1:7001".parse().unwrap(), description: Ok(description) }
 }
 
@@ -101,6 +102,7 @@ pub fn no_report(name: &str) -> NodeReport {
     NodeReport { description: Err("no response".to_owned()), ..report(name) }
 }
 
+/// Returns a metadata node that has a vote and no fault.
 pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> MetadataNodeInfo {
     MetadataNodeInfo {
         host: Default::default(),
@@ -134,11 +136,14 @@ pub fn storage_node(node: u64) -> StorageNodeInfo {
     }
 }
 
+/// Returns the summary of a cluster with two unhealthy nodes of each role.
 pub fn summary() -> ClusterSummary {
-    let at = |node: u64, port: u16| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], port).into() };
-    let silent = MetadataNodeInfo {
+    let node_address =
+        |node: u64, port: u16| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], port).into() };
+
+    let silent_node = MetadataNodeInfo {
         host: Default::default(),
-        address: at(3, 7003),
+        address: node_address(3, 7003),
         leads: false,
         term: 3,
         matched: None,
@@ -147,35 +152,38 @@ pub fn summary() -> ClusterSummary {
         differs: false,
         fault: None,
     };
-    let differing = MetadataNodeInfo { address: at(1, 7001), silent_ms: Some(10), differs: true, ..silent.clone() };
-    let died = HealthChange {
+    let diverged_node =
+        MetadataNodeInfo { address: node_address(1, 7001), silent_ms: Some(10), differs: true, ..silent_node.clone() };
+
+    let death = HealthChange {
         at: ClusterTime(51_000),
         from: Health::Suspect,
         to: Health::Dead,
         cause: HealthCause::Silence { silent_ms: 30_100 },
     };
-    let dead = UnhealthyNode {
+    let dead_node = UnhealthyNode {
         is_explained: Default::default(),
         unreachable: None,
         mode: NodeMode::Active,
-        address: at(2, 7102),
+        address: node_address(2, 7102),
         health: Health::Dead,
-        changed: Some(died),
+        changed: Some(death),
         silent_ms: Some(40_100),
         refuses_chunks: false,
         slow: false,
     };
-    let full = UnhealthyNode {
+    let full_node = UnhealthyNode {
         is_explained: Default::default(),
         unreachable: None,
         mode: NodeMode::Active,
-        address: at(4, 7104),
+        address: node_address(4, 7104),
         health: Health::Alive,
         changed: None,
         silent_ms: Some(300),
         refuses_chunks: true,
         slow: true,
     };
+
     ClusterSummary {
         disks: Default::default(),
         excused_members: Default::default(),
@@ -187,7 +195,7 @@ pub fn summary() -> ClusterSummary {
         history: Default::default(),
         unknown_chunks: 0,
         unknown_bytes: 0,
-        leader: at(2, 7002),
+        leader: node_address(2, 7002),
         term: 3,
         applied: 4,
         cluster_time: ClusterTime(61_000),
@@ -195,7 +203,7 @@ pub fn summary() -> ClusterSummary {
         backup_age_ms: Some(720_000),
         metadata_nodes: 3,
         metadata_responding: 2,
-        metadata_troubled: vec![silent, differing],
+        metadata_troubled: vec![silent_node, diverged_node],
         restorable_bytes: 3 << 20,
         snapshot_bytes: 0.into(),
         mirrors: Default::default(),
@@ -207,7 +215,7 @@ pub fn summary() -> ClusterSummary {
         storage_alive: 1,
         storage_suspect: 1,
         storage_dead: 1,
-        storage_troubled: vec![dead, full],
+        storage_troubled: vec![dead_node, full_node],
         storage_troubled_more: 7,
         files: 5,
         chunks: 20,
@@ -228,6 +236,7 @@ pub fn summary() -> ClusterSummary {
     }
 }
 
+/// Returns a loopback address for a node. All nodes get the same port.
 pub fn address(node: u64) -> NodeAddress {
     NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 7102).into() }
 }

@@ -1,5 +1,6 @@
-//! Measures how long repair planning can pause the metadata leader: each step with the largest input that it can get, in
-//! a cluster of 1,000 storage nodes of which one has died.
+//! Measures how long repair planning can pause the metadata leader.
+//!
+//! Each step runs with its largest possible input, in a cluster of 1,000 storage nodes of which one is dead.
 //!
 //! The number of stored chunks does not matter, because the leader never plans more than two pages of groups at once.
 //!
@@ -41,20 +42,22 @@ fn nodes() -> KnownNodes {
         writes: 0,
         takes_chunks: true,
     };
+
     (1..=NODES).map(|node| (NodeId(node), facts(node))).collect()
 }
 
-/// Returns a full group with a copy of each chunk on the dead node, and two on others.
+/// Returns a full group. Each chunk has one replica on the dead node and two on live nodes.
 fn group(blob: u64) -> GroupFacts {
-    let on = |node| CopyFacts { node: NodeId(node), counts: true, verified: false, bad: None };
-    let other = 2 + blob % (NODES - 2);
+    let replica_on = |node| CopyFacts { node: NodeId(node), counts: true, verified: false, bad: None };
+    let live_node = 2 + blob % (NODES - 2);
     let chunk = |index| ChunkFacts {
         chunk: ChunkId { blob: BlobId { number: BlobNumber(blob), random: 1 }, index: ChunkIndex(index) },
         epoch: Epoch(1),
         checksum: Digest::of(&[]),
         length: 4 << 20,
-        copies: vec![on(DEAD), on(other), on(other + 1)],
+        copies: vec![replica_on(DEAD), replica_on(live_node), replica_on(live_node + 1)],
     };
+
     let chunks = (0..CHUNKS_PER_GROUP).map(chunk).collect();
     GroupFacts {
         blob: BlobNumber(blob),
@@ -76,8 +79,10 @@ fn measure<T>(step: &str, mut input: impl FnMut() -> T, mut run: impl FnMut(&mut
             began.elapsed()
         })
         .collect();
+
     times.sort_unstable();
-    let [median, longest] = [times.len() / 2, times.len() - 1].map(|at| times[at].as_secs_f64() * 1000.0);
+    let median = times[times.len() / 2].as_secs_f64() * 1000.0;
+    let longest = times[times.len() - 1].as_secs_f64() * 1000.0;
     println!("{step:<58} {median:>8.2} ms {longest:>8.2} ms");
 }
 
@@ -86,12 +91,14 @@ fn main() {
     let page = u64::try_from(2 * REPAIR_PAGE_MAX).unwrap_or(u64::MAX);
     let groups: Vec<(GroupFacts, Duration)> = (1..=page).map(|blob| (group(blob), Duration::ZERO)).collect();
     let view = ClusterView { nodes: &nodes, listened: true, now: NOW, time: ClusterTime(3_600_000) };
-    let mut busy = OrderLeases::default();
-    let orders = plan(&groups, &view, &mut busy).orders.len();
-    let mut full = RepairBacklog::default();
+
+    let mut busy_leases = OrderLeases::default();
+    let orders = plan(&groups, &view, &mut busy_leases).orders.len();
+
+    let mut full_backlog = RepairBacklog::default();
     for blob in 1..=u64::try_from(REPAIR_BACKLOG_MAX).unwrap_or(u64::MAX) {
         let group = group(blob);
-        full.note(&group, assess(&group, &nodes), NOW);
+        full_backlog.note(&group, assess(&group, &nodes), NOW);
     }
 
     println!("{:<58} {:>11} {:>11}", "step", "median", "longest");
@@ -99,27 +106,38 @@ fn main() {
     measure(&step, OrderLeases::default, |leases| drop(plan(&groups, &view, leases)));
     measure(
         "plan the same groups while no more copies are allowed",
-        || busy.clone(),
+        || busy_leases.clone(),
         |leases| {
             drop(plan(&groups, &view, leases));
         },
     );
+
     measure(
         "end the orders of a node that has died",
-        || busy.clone(),
+        || busy_leases.clone(),
         |leases| {
             leases.expire(&nodes, NOW + Duration::from_secs(1));
         },
     );
+
     measure(
         "add a page to the backlog",
-        || full.clone(),
+        || full_backlog.clone(),
         |backlog| {
             for (group, _) in &groups {
                 backlog.note(group, assess(group, &nodes), NOW);
             }
         },
     );
-    measure("make the whole backlog due after a node has changed", || full.clone(), |backlog| backlog.hurry_all(NOW));
-    measure("select the groups to plan next", || full.clone(), |backlog| drop(backlog.due(NOW, REPAIR_PAGE_MAX)));
+
+    measure(
+        "make the whole backlog due after a node has changed",
+        || full_backlog.clone(),
+        |backlog| backlog.hurry_all(NOW),
+    );
+    measure(
+        "select the groups to plan next",
+        || full_backlog.clone(),
+        |backlog| drop(backlog.due(NOW, REPAIR_PAGE_MAX)),
+    );
 }

@@ -16,15 +16,18 @@ impl Backoff {
         Backoff { first: Duration::from_millis(first_ms), max: Duration::from_millis(max_ms) }
     }
 
-    /// Returns the wait after `failures` failures in a row. `random` is a random number that varies the wait by up to
-    /// half, so that callers that failed together do not retry together.
+    /// Returns the wait after `failures` failures in a row.
+    ///
+    /// The random number varies the wait by up to half, so that callers that failed together do not retry together.
     #[must_use]
     pub fn after(&self, failures: u32, random: u64) -> Duration {
-        jitter(self.first.saturating_mul(1 << failures.saturating_sub(1).min(31)).min(self.max), random)
+        let doublings = failures.saturating_sub(1).min(31);
+        let wait = self.first.saturating_mul(1 << doublings).min(self.max);
+        jitter(wait, random)
     }
 }
 
-/// Returns `duration`, shortened or lengthened by up to half. The random number `random` determines by how much.
+/// Shortens or lengthens `duration` by up to half, depending on the number `random`.
 #[must_use]
 pub fn jitter(duration: Duration, random: u64) -> Duration {
     let permille = u32::try_from(random % 1001).unwrap_or_default();

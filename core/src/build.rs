@@ -7,8 +7,9 @@ use crate::format::LevelRange;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Identifies the build of a program. Its `Display` form is like `0.1.0+8d6aba2c31`. The default is the version of this
-/// library without a commit.
+/// Identifies the build of a program. Displayed like `0.1.0+8d6aba2c31`.
+///
+/// The default is this library's version, without a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Build {
     /// The version of the program.
@@ -48,7 +49,10 @@ impl Default for Build {
 impl fmt::Display for Build {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.version)?;
-        self.commit.map_or(Ok(()), |commit| write!(f, "+{commit}"))
+        if let Some(commit) = self.commit {
+            write!(f, "+{commit}")?;
+        }
+        Ok(())
     }
 }
 

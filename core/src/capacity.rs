@@ -1,10 +1,8 @@
-//! Usable space: how many bytes of files still fit, with all their copies spread over the failure domains.
+//! Usable space: how many more bytes of files fit, with replicas spread over failure domains.
 //!
-//! The sum of the free space says little. A node stores one copy of a chunk at most, and a host, rack or zone only as many
-//! as leave one for each of the others. So small disks limit the use of large ones.
+//! The total free space overstates this. A node stores at most one replica of a chunk, and each host, rack or zone must leave at least one replica for each of the others. So small disks limit the use of large ones.
 //!
-//! Only nodes that are alive and stay in the cluster count. While there are fewer of them than copies, the result is for
-//! one copy on each.
+//! Only live nodes that stay in the cluster count. If there are fewer nodes than replicas, the result assumes one replica per node.
 
 use crate::erasure::CodingTotals;
 use crate::id::NodeId;
@@ -15,7 +13,7 @@ use crate::wire::metadata::StorageLoad;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The limiting nodes are named if more than one of this many parts of the free space cannot be used.
+/// The limiting nodes are reported if more than 1/N of the free space is unusable.
 const STRANDED_PART: u64 = 10;
 
 /// The space for files with the cluster's default number of copies. Sizes are in bytes.
@@ -23,24 +21,35 @@ const STRANDED_PART: u64 = 10;
 pub struct UsableSpace {
     /// The size of the files that still fit.
     pub free_bytes: u64,
-    /// The same, plus the space of the stored chunks divided by the number of copies.
+    /// `free_bytes`, plus the size of the stored chunks divided by the number of replicas.
     pub total_bytes: u64,
-    /// Free disk space that is left over when these files are stored.
+    /// Disk space that would still be free, but unusable, after storing `free_bytes` of files.
     pub stranded_bytes: u64,
-    /// The nodes that are full then, if much space is left over elsewhere. At most [`LIMITING_NODES_MAX`], the fullest first.
+    /// The nodes that would fill up, fullest first. At most [`LIMITING_NODES_MAX`].
+    ///
+    /// Empty unless much space is stranded.
     pub limited_by: Vec<NodeId>,
 }
 
 impl UsableSpace {
-    /// Accounts for the coded data, which takes less space than `replication` copies. If coding `is_on`, further files are expected to save
-    /// as much as the stored ones have so far.
+    /// Adjusts the sizes for erasure-coded data, which takes less space than replicas.
+    ///
+    /// If coding `is_on`, assumes that future files will save the same fraction as the stored ones.
     #[must_use]
     pub fn with_coding(self, totals: CodingTotals, replication: u8, is_on: bool) -> UsableSpace {
-        let on_disks = (totals.coded_bytes + totals.parity_bytes) / u64::from(replication.max(1));
-        let as_copies = self.total_bytes - self.free_bytes;
-        let used = as_copies + totals.coded_bytes - on_disks.min(totals.coded_bytes);
-        let expected = (u128::from(self.free_bytes) * u128::from(used)).checked_div(as_copies.max(on_disks).into());
-        let free_bytes = expected.and_then(|it| it.try_into().ok()).filter(|_| is_on).unwrap_or(self.free_bytes);
+        // So far, the sizes treat every byte on disk as part of a replica. Replace the coded data's share with its real size.
+        let coded_as_replicas = (totals.coded_bytes + totals.parity_bytes) / u64::from(replication.max(1));
+        let used_as_replicas = self.total_bytes - self.free_bytes;
+        let used = used_as_replicas + totals.coded_bytes - coded_as_replicas.min(totals.coded_bytes);
+
+        let free_bytes = if is_on {
+            let divisor = u128::from(used_as_replicas.max(coded_as_replicas));
+            let estimate = (u128::from(self.free_bytes) * u128::from(used)).checked_div(divisor);
+            estimate.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(self.free_bytes)
+        } else {
+            self.free_bytes
+        };
+
         UsableSpace { free_bytes, total_bytes: free_bytes.saturating_add(used), ..self }
     }
 }
@@ -52,94 +61,129 @@ pub struct NodeSpace {
     pub node: NodeId,
     /// The failure domains of the node.
     pub domains: Domains,
-    /// What the node has last reported.
+    /// The load that the node last reported.
     pub load: StorageLoad,
 }
 
-/// Divides the size and the free space of each file system among the nodes that share it, so that sums count it once.
+/// Divides each file system's size and free space among the nodes that share it.
+///
+/// Sums over the nodes then count each file system once.
 pub fn divide_shared(nodes: &mut [NodeSpace]) {
-    let mut users: BTreeMap<u64, u64> = BTreeMap::new();
-    nodes.iter().filter_map(|node| node.load.file_system).for_each(|id| *users.entry(id).or_default() += 1);
+    let mut node_counts: BTreeMap<u64, u64> = BTreeMap::new();
+    for file_system in nodes.iter().filter_map(|node| node.load.file_system) {
+        *node_counts.entry(file_system).or_default() += 1;
+    }
+
     for NodeSpace { load, .. } in nodes {
-        let users = load.file_system.map_or(1, |id| users[&id]);
-        load.capacity_bytes /= users;
-        load.available_bytes /= users;
+        let node_count = load.file_system.map_or(1, |id| node_counts[&id]);
+        load.capacity_bytes /= node_count;
+        load.available_bytes /= node_count;
     }
 }
 
-/// Returns the space for files with `replication` copies on these nodes. Call [`divide_shared`] first.
+/// Returns the space for files with `replication` replicas on these nodes.
+///
+/// Call [`divide_shared`] first.
 #[must_use]
 pub fn usable(nodes: &[NodeSpace], replication: u8) -> UsableSpace {
-    let copies = usize::from(replication).min(nodes.len()).max(1);
-    let domains = Domains::count(&nodes.iter().map(|node| node.domains).collect::<Vec<_>>());
+    let replicas = usize::from(replication).min(nodes.len()).max(1);
+    let domain_counts = Domains::count(&nodes.iter().map(|node| node.domains).collect::<Vec<_>>());
+    // A failure domain must leave one replica for each other domain of its kind.
+    let layout = Layout { replicas_max: domain_counts.map(|count| (replicas + 1 - count.clamp(1, replicas)) as u64) };
+    let replicas = replicas as u64;
+
     let mut nodes: Vec<&NodeSpace> = nodes.iter().collect();
     nodes.sort_by_key(|node| node.domains.0);
-    let layout = Layout { copies_max: domains.map(|domains| (copies + 1 - domains.clamp(1, copies)) as u64) };
     let sum = |bytes: fn(&NodeSpace) -> u64| nodes.iter().map(|node| bytes(node)).fold(0, u64::saturating_add);
-    let (available, copies) = (sum(room), copies as u64);
-    let (mut fits, mut at_most) = (0, available / copies);
-    while fits < at_most {
-        let size = at_most - (at_most - fits) / 2;
-        if layout.stored(&nodes, &DomainKind::ALL, size, &mut BTreeSet::new()) >= size * copies {
-            fits = size;
+    let available_bytes = sum(free_space);
+
+    // Binary search for the largest size of which all replicas fit.
+    let mut free_bytes = 0;
+    let mut upper_bound = available_bytes / replicas;
+    while free_bytes < upper_bound {
+        let size = upper_bound - (upper_bound - free_bytes) / 2;
+        if layout.storable_bytes(&nodes, &DomainKind::ALL, size, &mut BTreeSet::new()) >= size * replicas {
+            free_bytes = size;
         } else {
-            at_most = size - 1;
+            upper_bound = size - 1;
         }
     }
-    let stranded_bytes = available - fits * copies;
-    let mut full = BTreeSet::new();
-    if stranded_bytes > available / STRANDED_PART {
-        layout.stored(&nodes, &DomainKind::ALL, fits.saturating_add(1), &mut full);
+
+    // If much space is stranded, try one byte more to see which nodes are the limit.
+    let stranded_bytes = available_bytes - free_bytes * replicas;
+    let mut full_nodes = BTreeSet::new();
+    if stranded_bytes > available_bytes / STRANDED_PART {
+        layout.storable_bytes(&nodes, &DomainKind::ALL, free_bytes.saturating_add(1), &mut full_nodes);
     }
+
     UsableSpace {
-        free_bytes: fits,
-        total_bytes: fits.saturating_add(sum(|node| node.load.chunk_bytes) / copies),
+        free_bytes,
+        total_bytes: free_bytes.saturating_add(sum(|node| node.load.chunk_bytes) / replicas),
         stranded_bytes,
-        limited_by: full.into_iter().take(LIMITING_NODES_MAX).map(|(_, node)| node).collect(),
+        limited_by: full_nodes.into_iter().take(LIMITING_NODES_MAX).map(|(_, node)| node).collect(),
     }
 }
 
-fn room(node: &NodeSpace) -> u64 {
+fn free_space(node: &NodeSpace) -> u64 {
     if node.load.refuses_chunks { 0 } else { node.load.available_bytes }
 }
 
-/// How the copies of a chunk are spread.
+/// How the replicas of a chunk are spread.
 struct Layout {
-    /// The most copies in one zone, in one rack and on one host.
-    copies_max: [u64; 3],
+    /// The maximum number of replicas in one failure domain, indexed by [`DomainKind`].
+    replicas_max: [u64; 3],
 }
 
 impl Layout {
-    /// Returns how many bytes of copies the sorted `nodes` can store for files of `size` bytes. `kinds` are the failure
-    /// domains into which they are divided. Adds to `full` the nodes on which more room would raise the result.
-    fn stored(&self, nodes: &[&NodeSpace], kinds: &[DomainKind], size: u64, full: &mut BTreeSet<(u64, NodeId)>) -> u64 {
-        let Some((kind, smaller)) = kinds.split_first() else {
-            full.extend(nodes.iter().map(|node| (room(node), node.node)).filter(|(room, _)| *room < size));
-            return nodes.iter().map(|node| room(node).min(size)).fold(0, u64::saturating_add);
+    /// Returns how many bytes of replicas `nodes` can store for `size` bytes of files.
+    ///
+    /// `nodes` must be sorted by failure domain. The function recurses through `kinds`, largest first. Each node whose free space limits the result is added to `full_nodes`, with that free space.
+    fn storable_bytes(
+        &self,
+        nodes: &[&NodeSpace],
+        kinds: &[DomainKind],
+        size: u64,
+        full_nodes: &mut BTreeSet<(u64, NodeId)>,
+    ) -> u64 {
+        let Some((kind, smaller_kinds)) = kinds.split_first() else {
+            // Within a host, each node stores at most one replica of the files.
+            full_nodes
+                .extend(nodes.iter().map(|node| (free_space(node), node.node)).filter(|(bytes, _)| *bytes < size));
+            return nodes.iter().map(|node| free_space(node).min(size)).fold(0, u64::saturating_add);
         };
-        let allowed = size.saturating_mul(self.copies_max[*kind as usize]);
-        let in_domain = |domain: &[&NodeSpace]| {
-            let mut full_here = BTreeSet::new();
-            let stored = self.stored(domain, smaller, size, &mut full_here);
-            full.extend(full_here.into_iter().filter(|_| stored < allowed));
-            stored.min(allowed)
-        };
-        nodes.chunk_by(|a, b| kind.of(a.domains) == kind.of(b.domains)).map(in_domain).fold(0, u64::saturating_add)
+
+        let domain_bytes_max = size.saturating_mul(self.replicas_max[*kind as usize]);
+        let mut total_bytes = 0_u64;
+        for domain in nodes.chunk_by(|a, b| kind.of(a.domains) == kind.of(b.domains)) {
+            let mut full_in_domain = BTreeSet::new();
+            let domain_bytes = self.storable_bytes(domain, smaller_kinds, size, &mut full_in_domain);
+            if domain_bytes < domain_bytes_max {
+                full_nodes.extend(full_in_domain);
+            }
+            total_bytes = total_bytes.saturating_add(domain_bytes.min(domain_bytes_max));
+        }
+        total_bytes
     }
 }
 
-/// Returns how much space the other `nodes` lack for the chunks of the `leaving` ones, or `None` if the chunks fit.
-/// Space that would need several copies of a chunk in one failure domain does not count.
+/// Returns how much more space the other nodes need for the `leaving` nodes' chunks.
+///
+/// Returns `None` if the chunks fit. Space does not count if using it would put several replicas of a chunk in one failure domain.
 #[must_use]
 pub fn lacking_space(mut nodes: Vec<NodeSpace>, leaving: &[NodeId], replication: u8) -> Option<ByteCount> {
-    let moving: u64 = nodes.iter().filter(|it| leaving.contains(&it.node)).map(|it| it.load.chunk_bytes).sum();
-    let stored: u64 = nodes.iter().map(|it| it.load.chunk_bytes).sum();
-    nodes.retain(|it| !leaving.contains(&it.node));
+    let is_leaving = |space: &NodeSpace| leaving.contains(&space.node);
+    let moving_bytes: u64 = nodes.iter().filter(|node| is_leaving(node)).map(|node| node.load.chunk_bytes).sum();
+    let stored_bytes: u64 = nodes.iter().map(|node| node.load.chunk_bytes).sum();
+
+    nodes.retain(|node| !is_leaving(node));
     divide_shared(&mut nodes);
-    let free: u64 = nodes.iter().map(|it| it.load.available_bytes).sum();
-    let spread = usable(&nodes, replication).total_bytes.saturating_mul(replication.into());
-    let lacking = moving.saturating_sub(free).max(stored.saturating_sub(spread)).min(moving);
-    (lacking > 0).then_some(ByteCount(lacking))
+    let free_bytes: u64 = nodes.iter().map(|node| node.load.available_bytes).sum();
+    let usable_bytes = usable(&nodes, replication).total_bytes.saturating_mul(replication.into());
+
+    let free_shortfall = moving_bytes.saturating_sub(free_bytes);
+    let usable_shortfall = stored_bytes.saturating_sub(usable_bytes);
+    let shortfall = free_shortfall.max(usable_shortfall).min(moving_bytes);
+    (shortfall > 0).then_some(ByteCount(shortfall))
 }
 
 #[cfg(test)]
@@ -164,6 +208,7 @@ mod tests {
         assert!(lacking(&[(0, 1, 0), (0, 2, 999), (0, 3, 0), (0, 4, 0)]).is_some(), "one host has all the room");
     }
 
+    /// Returns the usable free bytes and the ids of the limiting nodes.
     fn free(disks: &[(u64, u64, u64)], replication: u8) -> (u64, Vec<u64>) {
         let space = usable(&nodes(disks), replication);
         (space.free_bytes, space.limited_by.iter().map(|node| node.0).collect())
@@ -175,6 +220,7 @@ mod tests {
         assert_eq!(free(&unequal, 3), (700, vec![1, 2]));
         assert_eq!(free(&unequal, 2), (1400, vec![1, 2]));
         assert_eq!(free(&unequal, 1), (5496, vec![]));
+
         let full = usable(&nodes(&[(0, 1, 0), (0, 2, 0), (0, 3, 3396)]), 3);
         assert_eq!((full.free_bytes, full.total_bytes, full.stranded_bytes), (0, 100, 3396));
     }
@@ -191,7 +237,10 @@ mod tests {
     #[test]
     fn a_shared_file_system_counts_once() {
         let mut nodes = nodes(&[(0, 1, 900); 3]);
-        nodes.iter_mut().for_each(|node| node.load.file_system = Some(7));
+        for node in &mut nodes {
+            node.load.file_system = Some(7);
+        }
+
         divide_shared(&mut nodes);
         assert_eq!(usable(&nodes, 3).free_bytes, 300);
     }

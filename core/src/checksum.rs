@@ -34,7 +34,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
-/// Returns the CRC32C of the data whose CRC32C is `crc`, followed by `bytes`.
+/// Extends `crc`, the CRC32C of the preceding data, with `bytes`.
 #[must_use]
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     let mut digest = crc_fast::Digest::new_with_init_state(crc_fast::CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
@@ -54,8 +54,9 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// The checksums of one chunk: a CRC32C and a SHA-256 for each 64 KiB block. They are sent and stored together with the
-/// data.
+/// The checksums of one chunk: a CRC32C and a SHA-256 for each 64 KiB block.
+///
+/// They are sent and stored together with the data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkSums {
     /// Length of the chunk in bytes.
@@ -90,14 +91,17 @@ impl ChunkSums {
         hasher.finish()
     }
 
-    /// Returns an error if the length is not valid for a chunk, or does not match the number of checksums. Call this
-    /// for checksums from other nodes before using them.
+    /// Checks that the length is valid for a chunk and matches the number of checksums.
+    ///
+    /// Call this before using checksums from another node.
     pub fn check_shape(&self) -> Result<(), MalformedSums> {
         let blocks = block_count(self.length);
-        let fits =
-            (1..=CHUNK_BYTES_MAX).contains(&self.length) && self.crcs.len() == blocks && self.digests.len() == blocks;
-        let malformed = MalformedSums { length: self.length, crcs: self.crcs.len(), digests: self.digests.len() };
-        fits.then_some(()).ok_or(malformed)
+        let is_length_valid = (1..=CHUNK_BYTES_MAX).contains(&self.length);
+        if is_length_valid && self.crcs.len() == blocks && self.digests.len() == blocks {
+            Ok(())
+        } else {
+            Err(MalformedSums { length: self.length, crcs: self.crcs.len(), digests: self.digests.len() })
+        }
     }
 
     /// Returns the checksum of the chunk: the SHA-256 over the SHA-256s of its blocks.
@@ -110,18 +114,22 @@ impl ChunkSums {
         Digest(hasher.finalize().into())
     }
 
-    /// Returns true if `bytes` are whole blocks that start at `offset` in the chunk and match their SHA-256s in `self`.
+    /// Returns true if `bytes` are whole blocks that match the chunk's SHA-256s at `offset`.
+    ///
     /// To check these SHA-256s themselves, compare [`ChunkSums::checksum`] with the checksum in the metadata.
     #[must_use]
     pub fn are_blocks_at(&self, offset: u32, bytes: &[u8]) -> bool {
         let Some(end) = u32::try_from(bytes.len()).ok().and_then(|length| offset.checked_add(length)) else {
             return false;
         };
-        let whole = offset.is_multiple_of(BLOCK_BYTES) && (end.is_multiple_of(BLOCK_BYTES) || end == self.length);
-        let listed = self.digests.get((offset / BLOCK_BYTES) as usize..block_count(end)).unwrap_or(&[]);
+
+        let are_whole_blocks =
+            offset.is_multiple_of(BLOCK_BYTES) && (end.is_multiple_of(BLOCK_BYTES) || end == self.length);
+        let expected_digests = self.digests.get((offset / BLOCK_BYTES) as usize..block_count(end)).unwrap_or(&[]);
+
         let (pairs, rest) = bytes.as_chunks();
         let digests = pairs.iter().flat_map(pair::digests).chain(rest.chunks(BLOCK_BYTES as usize).map(Digest::of));
-        whole && digests.eq(listed.iter().copied())
+        are_whole_blocks && digests.eq(expected_digests.iter().copied())
     }
 }
 
@@ -129,7 +137,9 @@ impl ChunkSums {
 #[derive(Clone, Debug, Default)]
 pub struct ChunkHasher {
     crcs: BlockCrcs,
+    /// The hash state of the incomplete block.
     block: Sha256,
+    /// The digests of the complete blocks.
     digests: Vec<Digest>,
 }
 
@@ -140,9 +150,12 @@ impl ChunkHasher {
         ChunkHasher::default()
     }
 
-    /// Adds the next bytes of the chunk. The total must not exceed [`CHUNK_BYTES_MAX`]. Multiples of [`PAIR_BYTES`] are fastest.
+    /// Adds the next bytes of the chunk.
+    ///
+    /// The total must not exceed [`CHUNK_BYTES_MAX`]. Multiples of [`PAIR_BYTES`] are fastest.
     pub fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
+            // Fast path: hash two whole blocks at once.
             if self.length().is_multiple_of(BLOCK_BYTES)
                 && let Some((pair, rest)) = bytes.split_first_chunk()
             {
@@ -151,6 +164,7 @@ impl ChunkHasher {
                 bytes = rest;
                 continue;
             }
+
             let (head, rest) = bytes.split_at(bytes.len().min(self.crcs.space_in_block()));
             self.block.update(head);
             if self.crcs.update_block(head) {
@@ -172,6 +186,7 @@ impl ChunkHasher {
         if self.crcs.space_in_block() < BLOCK_BYTES as usize {
             self.digests.push(Digest(std::mem::take(&mut self.block).finalize().into()));
         }
+
         let (length, crcs) = self.crcs.finish();
         ChunkSums { length, crcs, digests: self.digests }
     }
@@ -181,7 +196,9 @@ impl ChunkHasher {
 #[derive(Clone, Debug, Default)]
 pub struct BlockCrcs {
     length: u32,
+    /// The CRC of the incomplete block.
     current: u32,
+    /// The CRCs of the complete blocks.
     done: Vec<u32>,
 }
 
@@ -224,11 +241,12 @@ impl BlockCrcs {
     fn update_block(&mut self, bytes: &[u8]) -> bool {
         self.current = crc32c_append(self.current, bytes);
         self.length += u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let complete = self.length.is_multiple_of(BLOCK_BYTES);
-        if complete {
+
+        let is_complete = self.length.is_multiple_of(BLOCK_BYTES);
+        if is_complete {
             self.done.push(std::mem::take(&mut self.current));
         }
-        complete
+        is_complete
     }
 }
 
@@ -271,11 +289,13 @@ mod tests {
             piece in 1_usize..100_000,
         ) {
             let chunk: Vec<u8> = (0..length).map(|i| (i * 31 % 251) as u8).collect();
-            let (mut hasher, mut crcs) = (ChunkHasher::new(), BlockCrcs::new());
+            let mut hasher = ChunkHasher::new();
+            let mut crcs = BlockCrcs::new();
             for bytes in chunk.chunks(piece) {
                 hasher.update(bytes);
                 crcs.update(bytes);
             }
+
             let sums = hasher.finish();
             prop_assert_eq!(&sums, &naive(&chunk));
             prop_assert_eq!(crcs.finish(), (sums.length, sums.crcs.clone()));
@@ -288,6 +308,7 @@ mod tests {
         let chunk: Vec<u8> = (0..200_000_u32).map(|i| (i * 31 % 251) as u8).collect();
         let sums = ChunkSums::of(&chunk);
         let block = BLOCK_BYTES as usize;
+
         for (from, to) in [(0, 200_000), (0, block), (block, 3 * block), (3 * block, 200_000), (block, block)] {
             let offset = u32::try_from(from).unwrap();
             assert!(sums.are_blocks_at(offset, &chunk[from..to]), "{from}..{to}");
@@ -297,6 +318,7 @@ mod tests {
                 assert!(!sums.are_blocks_at(offset, &flipped), "{from}..{to}, byte {place}");
             }
         }
+
         // Blocks at the wrong offset, incomplete blocks, and bytes beyond the end.
         assert!(!sums.are_blocks_at(0, &chunk[block..2 * block]));
         assert!(!sums.are_blocks_at(0, &chunk[..block - 1]));

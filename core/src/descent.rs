@@ -1,10 +1,8 @@
-//! Decides which credentials end when a key is revoked, or a user or host is removed. See ADR 0054.
+//! Decides which credentials are revoked along with a key, user or host. See ADR 0054.
 //!
-//! A credential *descends* from the key that has made it, and from all that this key descends from. Everything descends from
-//! the first administrator, so most descendants are only listed.
+//! A credential *descends* from the key that created it, and from that key's ancestors. Everything descends from the first administrator, so most descendants are only listed for the operator, not revoked.
 //!
-//! The state machine itself ends what must not depend on a client: the invitations and access keys of a revoked key or removed
-//! user, and the keys of a removed host. This module predicts these, and decides which further credentials to revoke.
+//! Some revocations must not depend on a client, so the state machine performs them itself: the invitations and access keys of a revoked key or removed user, and the keys of a removed host. This module predicts those, and decides which other credentials to revoke.
 
 use crate::id::{KeyId, NodeName, Role};
 use crate::time::WallTime;
@@ -25,9 +23,9 @@ pub enum Ancestor {
 /// What happens to a descendant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// The cluster ends it with its ancestor.
+    /// The cluster revokes it together with its ancestor.
     EndsWithAncestor,
-    /// It ends because of [`Descent::made_since`], and needs a request of its own.
+    /// It falls under [`Descent::made_since`], and a separate request must revoke it.
     EndsByTime,
     /// It stays, unless the operator revokes it.
     Stays,
@@ -40,7 +38,7 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// Returns true if the credential ends.
+    /// Returns true if the credential will be revoked.
     #[must_use]
     pub fn ends(self) -> bool {
         match self {
@@ -64,17 +62,20 @@ pub struct Descendant {
 pub struct Descent {
     /// What is revoked or removed.
     pub ancestor: Ancestor,
-    /// Descendants that were made at this time or later end too.
+    /// Descendants that were created at or after this time are revoked too.
     pub made_since: Option<WallTime>,
     /// The key of the operator.
     pub caller: KeyId,
-    /// The metadata and storage nodes that run. Gateways always count as running, because the cluster cannot tell.
+    /// The running metadata and storage nodes.
+    ///
+    /// Gateways always count as running, because the cluster does not know their state.
     pub running: BTreeSet<NodeName>,
 }
 
 impl Descent {
-    /// Returns the descendants among `all` credentials that have not ended before, in their order. The keys of a user or host are
-    /// among them.
+    /// Returns the ancestor's descendants that are still valid, in the order of `all`.
+    ///
+    /// If the ancestor is a user or host, the result includes its own keys.
     #[must_use]
     pub fn plan(&self, all: &[CredentialInfo]) -> Vec<Descendant> {
         let own_keys = all.iter().filter(|info| self.belongs_to_ancestor(info));
@@ -82,6 +83,7 @@ impl Descent {
         if let Ancestor::Key(key) = self.ancestor {
             roots.insert(key);
         }
+
         let lineage = lineage(all, &roots);
         let descends = |info: &&CredentialInfo| {
             self.belongs_to_ancestor(info) || info.maker.key().is_some_and(|maker| lineage.contains(&maker))
@@ -89,18 +91,24 @@ impl Descent {
         let mut descendants: Vec<Descendant> = (all.iter().filter(descends))
             .map(|info| Descendant { fate: self.fate(info, &roots), info: info.clone() })
             .collect();
-        // An invitation or access key also ends if its maker ends because of `made_since`.
-        let ended = descendants.iter().filter(|descendant| descendant.fate == Fate::EndsByTime);
-        let ended: BTreeSet<KeyId> = ended.filter_map(|ended| Some(ended.info.credential.held_key()?.0)).collect();
+
+        // Revoking a key because of `made_since` also revokes the invitations and access keys that it created.
+        let revoked_keys: BTreeSet<KeyId> = descendants
+            .iter()
+            .filter(|descendant| descendant.fate == Fate::EndsByTime)
+            .filter_map(|descendant| Some(descendant.info.credential.held_key()?.0))
+            .collect();
         for Descendant { info, fate } in &mut descendants {
-            if *fate == Fate::Stays && ends_with_maker(info, &ended) {
+            if *fate == Fate::Stays && ends_with_maker(info, &revoked_keys) {
                 *fate = Fate::EndsByTime;
             }
         }
+
         descendants.retain(|descendant| !descendant.info.state.has_ended());
         descendants
     }
 
+    /// Returns true if the credential is one of the removed user's or host's own.
     fn belongs_to_ancestor(&self, info: &CredentialInfo) -> bool {
         match (&self.ancestor, &info.credential) {
             (Ancestor::Key(_), _) => false,
@@ -118,16 +126,18 @@ impl Descent {
         }
     }
 
+    /// Decides what happens to a descendant. `roots` are the ancestor's own keys.
     fn fate(&self, info: &CredentialInfo, roots: &BTreeSet<KeyId>) -> Fate {
         let may_run = |node: NodeName| node.role == Role::Gateway || self.running.contains(&node);
         let protection = match &info.credential {
             Credential::UserKey(key, _) | Credential::HostKey(key, _) => (*key == self.caller).then_some(Fate::OwnKey),
-            // The node keys of a removed host end even if their nodes run: the operator has asked for that.
+            // Removing a host revokes its node keys even if the nodes are running.
             Credential::NodeKey(..) if self.belongs_to_ancestor(info) => None,
             Credential::NodeKey(_, holder) => holder.node().is_none_or(may_run).then_some(Fate::RunningNode),
             Credential::Issuer { is_present, .. } => is_present.then_some(Fate::PresentIssuer),
             Credential::Invitation(_) | Credential::AccessKey(_) | Credential::Grant(_) => None,
         };
+
         if let Some(protection) = protection {
             protection
         } else if self.belongs_to_ancestor(info) || ends_with_maker(info, roots) {
@@ -140,11 +150,11 @@ impl Descent {
     }
 }
 
-/// Returns true for an invitation or access key whose maker is among the `ended` keys.
-fn ends_with_maker(info: &CredentialInfo, ended: &BTreeSet<KeyId>) -> bool {
+/// Returns true for an invitation or access key that one of `revoked_keys` created.
+fn ends_with_maker(info: &CredentialInfo, revoked_keys: &BTreeSet<KeyId>) -> bool {
     match info.credential {
         Credential::Invitation(_) | Credential::AccessKey(_) => {
-            info.maker.key().is_some_and(|maker| ended.contains(&maker))
+            info.maker.key().is_some_and(|maker| revoked_keys.contains(&maker))
         }
         Credential::UserKey(..)
         | Credential::NodeKey(..)
@@ -156,15 +166,21 @@ fn ends_with_maker(info: &CredentialInfo, ended: &BTreeSet<KeyId>) -> bool {
 
 /// Returns `roots` and all keys that descend from them, also through revoked ones.
 fn lineage(all: &[CredentialInfo], roots: &BTreeSet<KeyId>) -> BTreeSet<KeyId> {
-    let mut made = BTreeMap::<KeyId, Vec<KeyId>>::new();
+    let mut keys_by_maker = BTreeMap::<KeyId, Vec<KeyId>>::new();
     for info in all {
         if let (Some(maker), Some((key, _))) = (info.maker.key(), info.credential.held_key()) {
-            made.entry(maker).or_default().push(key);
+            keys_by_maker.entry(maker).or_default().push(key);
         }
     }
-    let (mut found, mut pending) = (roots.clone(), Vec::from_iter(roots.iter().copied()));
+
+    let mut keys = roots.clone();
+    let mut pending: Vec<KeyId> = roots.iter().copied().collect();
     while let Some(maker) = pending.pop() {
-        pending.extend(made.remove(&maker).into_iter().flatten().filter(|key| found.insert(*key)));
+        for key in keys_by_maker.remove(&maker).unwrap_or_default() {
+            if keys.insert(key) {
+                pending.push(key);
+            }
+        }
     }
-    found
+    keys
 }

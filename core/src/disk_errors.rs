@@ -1,4 +1,4 @@
-//! Decides when a storage node is drained because its disk has more and more errors.
+//! Decides when to drain a storage node because its disk keeps reporting errors.
 
 use crate::id::NodeId;
 use crate::location::Domains;
@@ -9,45 +9,55 @@ use crate::wire::metadata::NodeMode;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The errors of a node are forgotten this long after the first of them.
+/// A node's count of recent errors resets this long after the first error.
 const WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The disk errors of storage nodes that a leader has seen happen.
+/// The storage nodes' recent disk errors, as observed by the current leader.
 #[derive(Clone, Debug, Default)]
 pub struct DiskErrors(BTreeMap<NodeId, NodeErrors>);
 
 #[derive(Clone, Debug)]
 struct NodeErrors {
+    /// The total that the node last reported.
     reported: u64,
+    /// The number of errors in the current window.
     recent: u64,
+    /// When the current window began.
     since: Duration,
 }
 
 impl DiskErrors {
-    /// Takes in the number of errors that a node has had since its start.
+    /// Records the total number of errors that a node has had since it started.
     pub fn record(&mut self, node: NodeId, reported: u64, now: Duration) {
         let errors = self.0.entry(node).or_insert(NodeErrors { reported, recent: 0, since: now });
         if errors.recent == 0 || now.saturating_sub(errors.since) > WINDOW {
-            (errors.recent, errors.since) = (0, now);
+            errors.recent = 0;
+            errors.since = now;
         }
+
         errors.recent = errors.recent.saturating_add(reported.saturating_sub(errors.reported));
         errors.reported = reported;
     }
 
-    /// Returns a node that should be drained now, and its recent errors. No other node may be draining, and the others must
-    /// have room for twice its chunks.
+    /// Returns a node to drain now, and its number of recent errors.
+    ///
+    /// Returns `None` while another node is draining, or if the other nodes lack free space for twice the node's chunks.
     pub fn node_to_drain(&mut self, nodes: &KnownNodes, settings: &ClusterSettings) -> Option<(NodeId, u64)> {
-        // If an operator cancels a drain, only new errors begin another one.
+        // Forget nodes that are not active, so that old errors do not restart a drain that an operator cancelled.
         self.0.retain(|node, _| nodes.get(node).is_some_and(|node| node.mode == NodeMode::Active));
         let (errors, node) = self.0.iter().map(|(node, errors)| (errors.recent, *node)).max()?;
+
         let others = nodes.iter().filter(|(other, facts)| **other != node && facts.takes_moves());
-        let room: u128 = others.clone().map(|(_, facts)| u128::from(facts.available_bytes)).sum();
-        let all: Vec<Domains> = nodes.values().map(|facts| facts.domains).collect();
-        let left: Vec<Domains> = others.map(|(_, facts)| facts.domains).collect();
-        let can_go = nodes.values().all(|facts| facts.mode.stays())
-            && WriteQuorum::new(settings.replication, Topology::of(&all), settings).is_met(&left)
-            && left.len() >= usize::from(settings.replication)
-            && room >= 2 * u128::from(nodes.get(&node)?.chunk_bytes);
-        (can_go && (1..=errors).contains(&settings.drain_after_errors)).then_some((node, errors))
+        let free_bytes: u128 = others.clone().map(|(_, facts)| u128::from(facts.available_bytes)).sum();
+        let all_domains: Vec<Domains> = nodes.values().map(|facts| facts.domains).collect();
+        let other_domains: Vec<Domains> = others.map(|(_, facts)| facts.domains).collect();
+        let can_drain = nodes.values().all(|facts| facts.mode.stays())
+            && WriteQuorum::new(settings.replication, Topology::of(&all_domains), settings).is_met(&other_domains)
+            && other_domains.len() >= usize::from(settings.replication)
+            && free_bytes >= 2 * u128::from(nodes.get(&node)?.chunk_bytes);
+
+        // A threshold of 0 disables automatic draining.
+        let has_too_many_errors = (1..=errors).contains(&settings.drain_after_errors);
+        (can_drain && has_too_many_errors).then_some((node, errors))
     }
 }

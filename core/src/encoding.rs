@@ -25,7 +25,9 @@ pub fn decode_at<T: DeserializeOwned>(level: FormatLevel, bytes: &[u8]) -> Resul
     at_level(level, || decode(bytes)).0
 }
 
-/// Encodes a value with its fields up to `level`. Returns the bytes, and the lowest level at which they can be decoded.
+/// Encodes a value, including the fields that were added up to `level`.
+///
+/// Returns the bytes, and the lowest level at which they can be decoded.
 ///
 /// # Panics
 /// Like [`encode`].
@@ -49,7 +51,7 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// Like [`encode`].
 #[must_use]
 pub fn encode_after<T: Serialize>(prefix: &[u8], value: &T) -> Vec<u8> {
-    // Most values fit, and growing a vector costs more than encoding them.
+    // Reserve enough for most values: growing the vector costs more than the encoding.
     let mut bytes = Vec::with_capacity(256);
     bytes.extend_from_slice(prefix);
     postcard::to_extend(value, bytes).expect(HAS_FORM)
@@ -64,7 +66,9 @@ pub fn size<T: Serialize>(value: &T) -> usize {
     postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).expect(HAS_FORM)
 }
 
-/// For `#[serde(with)]`: copies a `Vec<u8>` at once. Serde handles it byte by byte, which has the same postcard form.
+/// For `#[serde(with)]`: encodes a `Vec<u8>` with a single copy.
+///
+/// Serde's default goes byte by byte. Both give the same postcard encoding.
 pub(crate) mod bytes {
     use serde::de::{Error, Visitor};
     use serde::{Deserializer, Serializer};

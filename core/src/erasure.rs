@@ -3,7 +3,7 @@
 //! Four consecutive chunks and their two parity chunks are the *shards* of a *stripe*. Any four shards can rebuild the others.
 //! Shards past the end of the blob are zeros, and need no disk. The parity of a group of chunks is another group of the same blob.
 //!
-//! This file has the layout. [`rebuild`] and [`decode`] compute shards, and [`margin`] and [`SpreadLimit`] judge where they are.
+//! This file defines the layout. [`rebuild`] and [`decode`] compute shards. [`margin`] and [`SpreadLimit`] check their placement.
 
 mod code;
 mod spread;
@@ -28,35 +28,37 @@ use std::ops::Range;
 pub const DATA_SHARDS: usize = 4;
 /// The number of parity chunks in a stripe.
 pub const PARITY_SHARDS: usize = 2;
-/// The number of both. The data chunks come first.
+/// The number of shards in a stripe. The data shards come first.
 pub const SHARDS: usize = DATA_SHARDS + PARITY_SHARDS;
-/// The number of copies that survives as many lost disks as a complete stripe does.
+/// The replication factor that tolerates as many lost disks as a complete stripe.
 pub const LIKE_COPIES: u8 = PARITY_SHARDS as u8 + 1;
 
-/// Blobs up to this size keep their copies, in bytes.
+/// Blobs of up to this many bytes are never erasure coded.
 pub const UNCODED_BYTES_MAX: u64 = 1 << 20;
-/// Blobs with larger chunks keep their copies, because a storage node has a stripe in memory. In bytes.
+/// Maximum chunk size of an erasure-coded blob, in bytes.
+///
+/// A storage node must hold a whole stripe in memory.
 const CODED_CHUNK_BYTES_MAX: u32 = 16 << 20;
-/// A stream of up to so many bytes needs smaller chunks than the default to fill its stripes.
+/// A stream of up to this many bytes needs smaller chunks to fill its stripes.
 pub const SHORT_STREAM_BYTES: u64 = 32 << 20;
-/// The chunk size of a stream whose length is not known, while it is short. In bytes.
+/// The initial chunk size for a stream of unknown length, in bytes.
 const STREAM_CHUNK_BYTES: u64 = 1 << 20;
-/// The index of the group with the parity of group 0. No upload can have this index, or a higher one.
+/// The index of group 0's parity group. All data groups have lower indexes.
 const FIRST_PARITY_GROUP: u32 = 1 << 27;
 const DIGEST_BYTES: u32 = size_of::<Digest>() as u32;
 
-/// The stage of erasure coding of a group with parity. A group without parity only has copies.
+/// The erasure coding stage of a group. A group without parity has no stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CodingStage {
-    /// The parity is being made. The data chunks still have all their copies.
+    /// The parity is being computed. The data chunks still have all their replicas.
     Building,
-    /// Each shard needs one copy, on a disk of its own.
+    /// Each shard needs one replica, on its own disk.
     Coded,
-    /// The data chunks get their copies back. Then the parity is deleted.
+    /// The data chunks are being replicated again, after which the parity is deleted.
     Leaving,
 }
 
-/// The coding state of a group. The records of the data group and of its parity group both have it.
+/// A group's coding state, stored with both the data group and its parity group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coding {
     /// The stage.
@@ -65,16 +67,16 @@ pub struct Coding {
     pub shape: GroupShape,
     /// The epoch of the parity chunks; see [`parity_epoch`].
     pub epoch: Epoch,
-    /// The storage node that has computed their checksums.
+    /// The storage node that computed the parity chunks' checksums.
     pub encoder: NodeId,
-    /// The parity chunks for which a node on another host has computed the same checksum as the encoder.
+    /// The parity chunks whose checksums a node on another host has confirmed.
     pub agreed: ChunkMask,
 }
 
 /// The sizes from which the layout of a group's stripes is computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupShape {
-    /// The numbers of data and of parity chunks in a stripe. Only 4 and 2 exist.
+    /// The numbers of data and parity shards in a stripe. Only (4, 2) is supported.
     code: (u8, u8),
     chunk_size: ChunkSize,
     /// The length of all data chunks, in bytes.
@@ -84,19 +86,20 @@ pub struct GroupShape {
 /// The positions and lengths of the shards of one stripe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stripe {
+    /// The index of the first data chunk.
     first: ChunkIndex,
     /// The lengths of the data chunks in bytes. The first is the longest.
     lengths: [u32; DATA_SHARDS],
 }
 
-/// Why a blob is not erasure coded, and keeps its copies.
+/// Why a blob stays replicated instead of being erasure coded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Unsuitable {
-    /// It has at most [`UNCODED_BYTES_MAX`].
+    /// It is no larger than [`UNCODED_BYTES_MAX`].
     Small,
-    /// It asks for one copy, or for more than three.
+    /// Its replication factor is 1, or more than 3.
     Copies,
-    /// Its chunks have more than 16 MiB.
+    /// Its chunks are larger than 16 MiB.
     LargeChunks,
     /// Coding would save less than a fifth.
     LittleSaving,
@@ -107,22 +110,22 @@ pub enum Unsuitable {
 pub enum CodingObstacle {
     /// The cluster has too few disks or failure domains for a stripe; see [`SpreadShortage`].
     Disks,
-    /// Too few storage nodes are alive and have room for a stripe.
+    /// Too few live storage nodes have free space for a stripe.
     Space,
     /// Clients that cannot read coded data were seen in the last week.
     OldClients,
-    /// The budget of rebalancing is zero.
+    /// The bandwidth budget for rebalancing is zero.
     NoBudget,
 }
 
-/// The bytes of the groups with parity.
+/// Byte totals of all groups that have parity, by coding stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CodingTotals {
     /// The data in [`CodingStage::Building`].
     pub building_bytes: u64,
     /// The data in [`CodingStage::Coded`].
     pub coded_bytes: u64,
-    /// The parity of that data.
+    /// The size of the parity for `coded_bytes`.
     pub parity_bytes: u64,
     /// The data in [`CodingStage::Leaving`].
     pub leaving_bytes: u64,
@@ -151,16 +154,17 @@ impl GroupIndex {
 }
 
 /// Returns the epoch for parity that is recorded at `time`: the cluster time in seconds.
-/// So an epoch is not reused after its parity is deleted, and it shows whether a parity chunk is older than a recovery or a backup.
+///
+/// Using the time ensures that an epoch is not reused after its parity is deleted. It also shows whether a parity chunk predates a recovery or a backup.
 #[must_use]
 pub fn parity_epoch(time: ClusterTime) -> Epoch {
     Epoch(u32::try_from(time.0 / 1000).unwrap_or(u32::MAX))
 }
 
-/// Returns the bytes that a blob takes on disks when it is coded.
+/// Returns the disk space that a blob would take if it were erasure coded, in bytes.
 ///
 /// # Errors
-/// Says why it keeps its `copies` instead.
+/// The blob is unsuitable for coding, and should keep its `copies` replicas.
 pub fn coded_bytes(bytes: u64, chunk_size: ChunkSize, copies: u8) -> Result<u64, Unsuitable> {
     if bytes <= UNCODED_BYTES_MAX {
         return Err(Unsuitable::Small);
@@ -169,16 +173,20 @@ pub fn coded_bytes(bytes: u64, chunk_size: ChunkSize, copies: u8) -> Result<u64,
     } else if chunk_size.bytes() > CODED_CHUNK_BYTES_MAX {
         return Err(Unsuitable::LargeChunks);
     }
-    let chunk = u64::from(chunk_size.bytes());
-    let stripe = DATA_SHARDS as u64 * chunk;
-    let widths = bytes / stripe * chunk + (bytes % stripe).min(chunk);
-    let coded = bytes.saturating_add(PARITY_SHARDS as u64 * widths);
-    let saves_a_fifth = u128::from(coded) * 5 <= u128::from(bytes) * u128::from(copies) * 4;
-    if saves_a_fifth { Ok(coded) } else { Err(Unsuitable::LittleSaving) }
+
+    // A parity shard is as long as the first data chunk of its stripe.
+    let chunk_bytes = u64::from(chunk_size.bytes());
+    let stripe_bytes = DATA_SHARDS as u64 * chunk_bytes;
+    let bytes_per_parity = bytes / stripe_bytes * chunk_bytes + (bytes % stripe_bytes).min(chunk_bytes);
+    let total_bytes = bytes.saturating_add(PARITY_SHARDS as u64 * bytes_per_parity);
+
+    let saves_a_fifth = u128::from(total_bytes) * 5 <= u128::from(bytes) * u128::from(copies) * 4;
+    if saves_a_fifth { Ok(total_bytes) } else { Err(Unsuitable::LittleSaving) }
 }
 
-/// Returns the chunk size that divides a blob of this size into full stripes, as nearly as whole blocks allow.
-/// The result is at most the default chunk size. If the size is unknown, it is the chunk size for a short stream.
+/// Returns the chunk size that best divides a blob of this size into full stripes.
+///
+/// The result is a whole number of blocks, and at most the default chunk size. A blob of unknown size is treated as a short stream.
 #[must_use]
 pub fn fitting_chunk_size(bytes: Option<u64>) -> ChunkSize {
     let chunk = match bytes {
@@ -193,7 +201,9 @@ pub fn fitting_chunk_size(bytes: Option<u64>) -> ChunkSize {
 }
 
 impl Coding {
-    /// Returns the number of copies that each chunk of the group `index` should have, if its blob asks for `copies`.
+    /// Returns how many replicas each chunk of the group `index` should have.
+    ///
+    /// `copies` is the blob's replication factor.
     #[must_use]
     pub fn copies(&self, index: GroupIndex, copies: u8) -> u8 {
         match (self.stage, index.is_parity()) {
@@ -213,15 +223,15 @@ impl Coding {
 impl GroupShape {
     const CODE: (u8, u8) = (DATA_SHARDS as u8, PARITY_SHARDS as u8);
 
-    /// Returns the shape of a group of a blob with `bytes`.
+    /// Returns the shape of `group` in a blob that is `bytes` long.
     #[must_use]
     pub fn of(bytes: u64, chunk_size: ChunkSize, group: GroupIndex) -> GroupShape {
-        let whole = chunk_size.bytes() * CHUNKS_PER_GROUP;
-        let rest = bytes.saturating_sub(u64::from(group.data().0) * u64::from(whole));
-        GroupShape { code: GroupShape::CODE, chunk_size, bytes: rest.min(whole.into()) as u32 }
+        let full_group_bytes = chunk_size.bytes() * CHUNKS_PER_GROUP;
+        let remaining_bytes = bytes.saturating_sub(u64::from(group.data().0) * u64::from(full_group_bytes));
+        GroupShape { code: GroupShape::CODE, chunk_size, bytes: remaining_bytes.min(full_group_bytes.into()) as u32 }
     }
 
-    /// Returns true if this build knows the code, and a group can have this shape.
+    /// Returns true if this build supports the code and the length is valid for a group.
     #[must_use]
     pub fn is_sound(self) -> bool {
         self.code == GroupShape::CODE && (1..=self.chunk_size.bytes() * CHUNKS_PER_GROUP).contains(&self.bytes)
@@ -256,17 +266,20 @@ impl GroupShape {
         (0..self.data_chunks()).step_by(DATA_SHARDS).map(move |slot| self.stripe_of(group.data().chunk(slot)).0)
     }
 
-    /// Returns the stripe of a data or parity chunk of the group, and its number as a shard.
+    /// Returns the stripe that contains `chunk`, and the chunk's shard number in it.
     #[must_use]
     pub fn stripe_of(self, chunk: ChunkIndex) -> (Stripe, usize) {
         let slot = chunk.slot() as usize;
-        let (number, shard) = match chunk.group().is_parity() {
-            true => (slot / PARITY_SHARDS, DATA_SHARDS + slot % PARITY_SHARDS),
-            false => (slot / DATA_SHARDS, slot % DATA_SHARDS),
+        let (stripe_index, shard) = if chunk.group().is_parity() {
+            (slot / PARITY_SHARDS, DATA_SHARDS + slot % PARITY_SHARDS)
+        } else {
+            (slot / DATA_SHARDS, slot % DATA_SHARDS)
         };
-        let first = number * DATA_SHARDS;
-        let lengths = std::array::from_fn(|at| self.chunk_size.chunk_length(self.bytes(), (first + at) as u64));
-        (Stripe { first: chunk.group().data().chunk(first as u32), lengths }, shard)
+
+        let first_slot = stripe_index * DATA_SHARDS;
+        let lengths =
+            std::array::from_fn(|index| self.chunk_size.chunk_length(self.bytes(), (first_slot + index) as u64));
+        (Stripe { first: chunk.group().data().chunk(first_slot as u32), lengths }, shard)
     }
 
     /// Returns the length of a data or parity chunk of the group in bytes.
@@ -292,31 +305,34 @@ impl Stripe {
     /// Returns the position of a shard in its blob.
     #[must_use]
     pub fn chunk(self, shard: usize) -> ChunkIndex {
-        let (group, slot) = (self.first.group(), self.first.slot() as usize);
+        let group = self.first.group();
+        let slot = self.first.slot() as usize;
         match shard.checked_sub(DATA_SHARDS) {
             None => group.chunk((slot + shard) as u32),
             Some(parity) => group.parity().chunk((slot / DATA_SHARDS * PARITY_SHARDS + parity) as u32),
         }
     }
 
-    /// Returns the length of a shard in bytes. A parity chunk ends with the block digests of the data chunks.
+    /// Returns the length of a shard in bytes.
+    ///
+    /// For a parity shard, this includes the data chunks' block digests at its end.
     #[must_use]
     pub fn length(self, shard: usize) -> u32 {
         self.lengths.get(shard).copied().unwrap_or_else(|| self.digests_of(DATA_SHARDS).start)
     }
 
-    /// Returns the length of a shard in bytes, without the block digests at the end of a parity chunk.
+    /// Returns a shard's length in bytes, without a parity shard's trailing digests.
     #[must_use]
     pub fn coded_length(self, shard: usize) -> u32 {
         self.lengths.get(shard).copied().unwrap_or(self.lengths[0])
     }
 
-    /// Returns the byte range in each parity chunk that has the block digests of the data chunk `shard`.
+    /// Returns where each parity chunk stores the block digests of the data chunk `shard`.
     #[must_use]
     pub fn digests_of(self, shard: usize) -> Range<u32> {
-        let bytes = |length: &u32| block_count(*length) as u32 * DIGEST_BYTES;
-        let offset = self.lengths[0] + self.lengths.iter().take(shard).map(bytes).sum::<u32>();
-        offset..offset + self.lengths.get(shard).map_or(0, bytes)
+        let digest_bytes = |length: &u32| block_count(*length) as u32 * DIGEST_BYTES;
+        let offset = self.lengths[0] + self.lengths.iter().take(shard).map(digest_bytes).sum::<u32>();
+        offset..offset + self.lengths.get(shard).map_or(0, digest_bytes)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Format levels, which let two releases run in one cluster. See ADR 0047.
 //!
-//! A cluster has one level, and writes and sends only what that level has. A build supports a range of levels. An operator
-//! raises the level when all nodes support it, and it never falls. HDFS finalizes its upgrades in the same way.
+//! A cluster runs at one level, and writes and sends only that level's formats. A build supports a range of levels. An operator raises the level once all nodes support it, and it never decreases. HDFS finalizes its upgrades in the same way.
 
 mod added;
 mod behaviour;
@@ -12,7 +11,9 @@ pub use behaviour::Behaviour;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The number of a set of commands, records and settings. Each level has everything of the lower ones.
+/// The version of a cluster's commands, records and settings.
+///
+/// Each level includes everything from the lower levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FormatLevel(pub u16);
 
@@ -23,8 +24,9 @@ impl FormatLevel {
     pub const SECOND: FormatLevel = FormatLevel(2);
     /// The highest level that programs of this source tree support.
     pub const NEWEST: FormatLevel = FormatLevel::SECOND;
-    /// The level of an imagined next release, with which tests prove that formats can grow. No released program supports it.
-    /// It has a command, a field and a setting: see [`SetNote`](crate::model::SetNote).
+    /// The level of a fictional next release, used to test that formats can be extended.
+    ///
+    /// No released program supports it. It adds a command, a field and a setting: see [`SetNote`](crate::model::SetNote).
     pub const TRIAL: FormatLevel = FormatLevel(FormatLevel::NEWEST.0 + 1);
 }
 
@@ -40,7 +42,9 @@ impl fmt::Display for FormatLevel {
     }
 }
 
-/// The levels that a build supports. The default is those of this source tree. It is shown as `level 1` or `levels 1 to 2`.
+/// The levels that a build supports. Displayed as `level 1` or `levels 1 to 2`.
+///
+/// The default is the range of this source tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LevelRange {
     /// The lowest level.
@@ -50,7 +54,7 @@ pub struct LevelRange {
 }
 
 impl LevelRange {
-    /// The levels of the imagined next release. See [`FormatLevel::TRIAL`].
+    /// The levels of the fictional next release. See [`FormatLevel::TRIAL`].
     pub const WITH_TRIAL: LevelRange = LevelRange { oldest: FormatLevel::NEWEST, newest: FormatLevel::TRIAL };
 
     /// Checks that a node of this build can run at `level`.
@@ -104,12 +108,13 @@ pub struct UnsupportedLevel {
 }
 
 impl UnsupportedLevel {
-    /// Returns what an operator has to do.
+    /// Returns advice for the operator.
     #[must_use]
     pub fn fix(&self) -> &'static str {
-        match self.level > self.supported.newest {
-            true => "install a newer release",
-            false => "install an earlier release, and run `dfs-cli upgrade finalize` with it first",
+        if self.level > self.supported.newest {
+            "install a newer release"
+        } else {
+            "install an earlier release, and run `dfs-cli upgrade finalize` with it first"
         }
     }
 }
@@ -124,8 +129,10 @@ mod tests {
         let levels = [1, 2, 3, 4].map(FormatLevel);
         assert_eq!(levels.map(|level| range.check(level).is_ok()), [false, true, true, false]);
         assert_eq!(levels.map(|level| range.check_readable(level).is_ok()), [true, true, true, false]);
+
         let only = |level| LevelRange { oldest: level, newest: level };
         assert_eq!(levels.map(|level| range.overlaps(only(level))), [false, true, true, false]);
+
         let text = range.check(FormatLevel(4)).unwrap_err().to_string();
         assert_eq!(text, "it has format level 4, and this build supports levels 2 to 3; install a newer release");
     }

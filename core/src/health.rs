@@ -4,9 +4,7 @@
 //! metrics and the alarms all show this list, so they cannot disagree. Every lasting refusal and wait belongs to an entry
 //! ([`RefusalCause`]).
 //!
-//! A cluster is *healthy* if it has no problem but notices. Then it accepts writes, a recent backup exists, and every chunk has
-//! its copies. After the loss of one disk, or of one host if there are enough, each chunk that asks for several copies is still
-//! readable, and three or more metadata nodes still have a majority. What the leader has not checked yet is a problem too.
+//! A cluster is *healthy* if its only problems are notices. It then accepts writes, has a recent backup, and every chunk is fully replicated. It survives the loss of one disk, or of one host if it has enough hosts: each replicated chunk stays readable, and three or more metadata nodes keep a majority. A check that the leader has not finished also counts as a problem.
 
 mod cause;
 mod finding;
@@ -20,7 +18,7 @@ mod tests;
 
 pub use cause::RefusalCause;
 pub use finding::{
-    EXPIRY_WARNING, MACHINES_MIN, SPACE_LOW_PERCENT, admission_problems, certificate_problems, disk_problems,
+    EXPIRY_WARNING, LiveDisk, MACHINES_MIN, SPACE_LOW_PERCENT, admission_problems, certificate_problems, disk_problems,
     is_backup_recent, joining_problems, limit_problems, member_problems, write_problems,
 };
 pub use host::{HostOutage, HostProblems, ObservedHosts};
@@ -35,41 +33,41 @@ use crate::refusal::Refusal;
 use crate::repair::WaitReason;
 use crate::time::WallTime;
 use crate::unit::ByteCount;
-use crate::wire::metadata::{ClusterSummary, EventPlace, MemberFault, MirrorStatus};
+use crate::wire::metadata::{ClusterSummary, EventPlace, MemberFault};
 use serde::{Deserialize, Serialize};
 
-/// One thing that is wrong with the cluster. The client library has the message and the advice for each.
+/// One thing that is wrong with the cluster.
 ///
-/// Variants can only be added at the end. A list of nodes has at most [`TROUBLED_NODES_MAX`](crate::limit::TROUBLED_NODES_MAX).
+/// The client library has the message and the advice for each problem. Variants can only be added at the end. Lists of nodes are cut off at [`TROUBLED_NODES_MAX`](crate::limit::TROUBLED_NODES_MAX).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Problem {
-    /// This node has seen committed changes that the metadata lacks. The metadata is stopped.
+    /// The metadata nodes stopped serving, because they lack commits that this node has seen.
     MetadataOutdated(NodeName),
-    /// This many storage nodes refuse the metadata, because they know a recovery with a higher number.
+    /// This many storage nodes reject the metadata, because they know of a later recovery.
     HistoryRefused(u64),
-    /// Storage nodes keep this many bytes of files that a recovery has lost.
+    /// Storage nodes still hold this many bytes of files that were lost in a recovery.
     UnknownChunks(ByteCount),
-    /// The leader has not finished its search for missing copies.
+    /// The leader has not finished its search for missing replicas.
     CopiesUnchecked,
-    /// This many chunks have no usable copy.
+    /// This many chunks have no usable replica.
     ChunksUnavailable(u64),
     /// The disks of these storage nodes do not respond.
     StorageDisksHang(Vec<NodeId>),
-    /// These storage nodes should keep backups of the metadata, but have no room for the next one.
+    /// These storage nodes lack free space for the next metadata backup.
     NoSpaceForBackup(Vec<NodeId>),
-    /// This many chunks have one live copy, and should have more.
+    /// This many chunks have one live replica, and should have more.
     ChunksWithLastCopy(u64),
-    /// This many chunks have too few copies, but at least two.
+    /// This many chunks have too few replicas, but at least two.
     ChunksUnderReplicated(u64),
     /// This many metadata nodes do not respond or have no vote.
     MetadataNodesDegraded(u64),
-    /// This many metadata nodes have other metadata than the rest.
+    /// The state of this many metadata nodes differs from that of the others.
     MetadataNodesDiverged(u64),
     /// This metadata node runs, but has a fault.
     MetadataNodeFaulty(NodeId, MemberFault),
-    /// This many active storage nodes are silent, unreachable, or read-only although they have room.
+    /// This many active storage nodes are silent, unreachable, or read-only but not full.
     StorageNodesDegraded(u64),
-    /// Uploads with the default number of copies cannot be acknowledged now, for this reason.
+    /// Uploads with the default replication are currently refused, for this reason.
     UploadsRefused(Refusal),
     /// The storage nodes are on this many hosts, which is less than the write quorum.
     FewHosts(u64),
@@ -82,45 +80,47 @@ pub enum Problem {
         /// Number of hosts with storage nodes.
         storage_hosts: u64,
     },
-    /// This metadata node was removed, and knows a key with which certificates of the cluster can be signed.
+    /// This metadata node was removed, but still knows a key that can sign certificates.
     IssuerExposed(NodeId),
-    /// A recovery has lost the key with which the cluster signs certificates.
+    /// The cluster's key for signing certificates was lost in a recovery.
     IssuerLost,
-    /// These storage nodes have joined after the restored backup, so their certificates cannot be renewed.
+    /// These storage nodes cannot renew certificates: they joined after the restored backup.
     KeysUnknown(Vec<NodeId>),
     /// Metadata nodes respond, but have no leader.
     NoLeader,
     /// No metadata node responds.
     Unreachable,
-    /// The certificate of this node expires first, and within [`EXPIRY_WARNING`].
+    /// This node's certificate is the next to expire, within [`EXPIRY_WARNING`].
     CertificateExpires(NodeName, WallTime),
     /// The certificate of the authority expires within [`EXPIRY_WARNING`].
     AuthorityExpires(WallTime),
-    /// This many chunks should have several copies, and have all of them on one host although there are others.
+    /// This many replicated chunks have all replicas on one host, although other hosts exist.
     ChunksOnOneHost(u64),
-    /// The metadata nodes lose their majority if this host fails, although there are enough hosts to avoid that.
+    /// The metadata nodes would lose their majority if this host failed.
+    ///
+    /// Reported only if there are enough hosts to avoid that.
     MajorityOnOneHost(String),
     /// No live storage node has a recent backup of the metadata.
     NoRecentBackup,
     /// The disks of these metadata nodes are nearly full.
     MetadataDisksFull(Vec<NodeId>),
-    /// The disks of these storage nodes have no room for chunks.
+    /// The disks of these storage nodes have no free space for chunks.
     StorageDisksFull(Vec<NodeId>),
     /// These metadata nodes respond, but lack many log entries.
     MetadataNodesBehind(Vec<NodeId>),
-    /// The copies of a draining node cannot move, for this reason.
+    /// The replicas of a draining node cannot move, for this reason.
     DrainStuck(WaitReason),
     /// This many groups of chunks were missing in an index of the metadata, which is a bug.
     RepairIndexIncomplete(u64),
-    /// The revocation list has no room for another entry.
+    /// The revocation list is full.
     RevocationsFull,
     /// The cluster has this many sessions, which is close to the limit.
     SessionsNearlyFull(u64),
-    /// A recovery has lost the secret behind access keys.
+    /// The secret from which access keys are derived was lost in a recovery.
     AccessSecretLost,
-    /// The cluster has only this many metadata nodes, so it stops without any of them.
+    /// The cluster has only this many metadata nodes, so it stops if one of them fails.
     FewMetadataNodes(u64),
-    /// New or existing files ask for only one copy.
+    /// New or existing files have a replication factor of 1.
     SingleCopies,
     /// Less than [`SPACE_LOW_PERCENT`] of the usable space is free.
     SpaceLow,
@@ -130,9 +130,9 @@ pub enum Problem {
     StorageNodesDraining(Vec<NodeId>),
     /// Other nodes report these storage nodes as slow.
     StorageNodesSlow(Vec<NodeId>),
-    /// The disks of these storage nodes have returned errors or wrong bytes since the nodes started.
+    /// These storage nodes have had disk errors or corrupt reads since they started.
     StorageDiskErrors(Vec<NodeId>),
-    /// The build of the leader supports this format level, and the cluster has a lower one.
+    /// The leader supports this format level, but the cluster still runs at a lower one.
     UpgradeNotFinalized(FormatLevel),
     /// After a recovery, clients wait until these storage nodes have returned their revocation lists.
     RevocationsAwaited(Vec<NodeId>),
@@ -140,11 +140,13 @@ pub enum Problem {
     KeysWaiting(u64),
     /// Nothing on a host responds. Its nodes are not reported separately.
     HostDown(HostOutage),
-    /// The service of a machine has found that the disk of this storage node has failed.
+    /// The machine's service reported that this storage node's disk failed.
     DiskFailed(NodeId),
-    /// These gateways do not run.
+    /// These gateways are not running.
     GatewaysDown(Vec<NodeId>),
-    /// In this many quotas, the unused bytes in the blobs of edited files are near their limit. Lists the worst files of the worst quota.
+    /// This many quotas are near their limit for unused bytes in the blobs of edited files.
+    ///
+    /// Also lists the most wasteful files under the worst quota.
     WastefulFiles(u64, Vec<EventPlace>),
     /// The schedules of this many directories have missed a snapshot.
     SnapshotsLate(u64),
@@ -152,7 +154,7 @@ pub enum Problem {
     MirrorFaulty(InodeId, MirrorFault),
     /// No data is converted to or from stripes, for this reason.
     CodingHeldBack(CodingObstacle),
-    /// In the last day, these storage nodes have computed different bytes for the same member of a stripe.
+    /// These storage nodes computed different bytes for the same shard in the last day.
     ParityDisputed(Vec<NodeId>),
 }
 
@@ -251,8 +253,9 @@ impl Problem {
         self.kind().severity()
     }
 
-    /// Returns the problem that a client of 0.1.0 gets instead of this one. The verdict stays the same, except for problems that such
-    /// a client finds itself. A problem without a similar one becomes `CopiesUnchecked`.
+    /// Translates the problem into one that a 0.1.0 client can decode.
+    ///
+    /// The health verdict stays the same, except for problems that such a client detects itself. A problem with no close equivalent becomes `CopiesUnchecked`.
     fn for_first_level(self) -> Option<Problem> {
         match self {
             Problem::UploadsRefused(Refusal::DisksFullWithSnapshots { full, nodes, .. }) => {
@@ -319,10 +322,18 @@ impl ClusterSummary {
     /// Removes the names of files, unless the summary is for an administrator.
     #[must_use]
     pub fn shown_to(mut self, is_privileged: bool) -> ClusterSummary {
-        self.mirrors.0.iter_mut().filter(|_| !is_privileged).for_each(MirrorStatus::hide_names);
-        for problem in self.problems.iter_mut().filter(|_| !is_privileged) {
+        if is_privileged {
+            return self;
+        }
+
+        for mirror in &mut self.mirrors.0 {
+            mirror.hide_names();
+        }
+        for problem in &mut self.problems {
             if let Problem::WastefulFiles(_, files) = problem {
-                files.iter_mut().for_each(|file| file.name = None);
+                for file in files {
+                    file.name = None;
+                }
             }
         }
         self
@@ -334,7 +345,7 @@ impl ClusterSummary {
         self.problems.iter().map(Problem::severity).max().filter(|worst| *worst > Severity::Notice)
     }
 
-    /// Returns true if the leader has looked at everything, and nothing needs an operator.
+    /// Returns true if the leader has finished its checks, and nothing needs an operator.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.severity().is_none()
@@ -346,23 +357,24 @@ impl ClusterSummary {
         self.problems.iter().any(|problem| problem.kind() == kind)
     }
 
-    /// Replaces the problems that a client whose newest format level is `level` cannot decode.
+    /// Translates the summary for a client that supports formats only up to `level`.
     #[must_use]
     pub fn limited_to(mut self, level: FormatLevel) -> ClusterSummary {
-        if level == FormatLevel::FIRST {
-            let (known, newer): (Vec<_>, Vec<_>) = self
-                .problems
-                .into_iter()
-                .partition(|problem| problem.clone().for_first_level().as_ref() == Some(problem));
-            self.problems = known;
-            for (reason, chunks) in std::mem::take(&mut self.repair.held_back) {
-                *self.repair.held_back.entry(reason.limited_to(level)).or_default() += chunks;
+        if level != FormatLevel::FIRST {
+            return self;
+        }
+
+        let is_decodable = |problem: &Problem| problem.clone().for_first_level().as_ref() == Some(problem);
+        let (old_problems, new_problems): (Vec<_>, Vec<_>) = self.problems.into_iter().partition(is_decodable);
+        self.problems = old_problems;
+        for substitute in new_problems.into_iter().filter_map(Problem::for_first_level) {
+            if !self.has(substitute.kind()) {
+                self.problems.push(substitute);
             }
-            for similar in newer.into_iter().filter_map(Problem::for_first_level) {
-                if !self.has(similar.kind()) {
-                    self.problems.push(similar);
-                }
-            }
+        }
+
+        for (reason, chunks) in std::mem::take(&mut self.repair.held_back) {
+            *self.repair.held_back.entry(reason.limited_to(level)).or_default() += chunks;
         }
         self
     }

@@ -1,4 +1,6 @@
-//! Hosts and disks as operators see them: what the services of machines have described, and which hosts are expected back.
+//! Hosts and disks as operators see them.
+//!
+//! Each machine's service describes its nodes and disks. [`HostAbsences`] tracks which offline hosts are expected back.
 
 mod absence;
 
@@ -10,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A node that the service of its machine has described.
+/// A node, as described by the service on its machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedNode {
     /// The name of the machine.
@@ -21,17 +23,22 @@ pub struct DescribedNode {
     pub node: HostedNode,
 }
 
-/// The described nodes of all machines. Nodes that no service runs are missing. Empty before format level 2.
+/// The nodes that the machines' services have described.
+///
+/// Excludes nodes that run without a service. Empty before format level 2.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DescribedNodes(pub BTreeMap<NodeName, DescribedNode>);
 
 impl DescribedNodes {
-    /// Collects the nodes of these hosts, each with its name.
+    /// Indexes the nodes of `hosts`, which are pairs of a host name and its description.
     pub fn new(hosts: impl IntoIterator<Item = (String, HostDescription)>) -> DescribedNodes {
-        let nodes = hosts.into_iter().flat_map(|(host, HostDescription { nodes, is_stopping })| {
-            nodes.into_iter().map(move |node| (node.name, DescribedNode { host: host.clone(), is_stopping, node }))
-        });
-        DescribedNodes(nodes.collect())
+        let mut nodes_by_name = BTreeMap::new();
+        for (host, HostDescription { nodes, is_stopping }) in hosts {
+            for node in nodes {
+                nodes_by_name.insert(node.name, DescribedNode { host: host.clone(), is_stopping, node });
+            }
+        }
+        DescribedNodes(nodes_by_name)
     }
 
     /// Returns the disk of a storage node.
@@ -52,7 +59,7 @@ pub struct HostDisk {
 }
 
 impl HostDisk {
-    /// Returns the name of a storage node for operators: its disk if that is known, and otherwise its node name.
+    /// Names a storage node for operators: by its disk if known, otherwise by node name.
     #[must_use]
     pub fn label(disk: Option<&HostDisk>, node: NodeId) -> String {
         disk.map_or_else(|| NodeName::storage(node).to_string(), HostDisk::to_string)

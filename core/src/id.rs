@@ -18,9 +18,11 @@ pub struct InvalidId {
 }
 
 fn parse_hexadecimal(text: &str, kind: &'static str) -> Result<u128, InvalidId> {
-    let well_formed = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let number = u128::from_str_radix(text, 16).ok().filter(|_| well_formed);
-    number.ok_or_else(|| InvalidId { kind, text: text.to_owned(), expected: "32 hexadecimal digits" })
+    let invalid = || InvalidId { kind, text: text.to_owned(), expected: "32 hexadecimal digits" };
+    if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(invalid());
+    }
+    u128::from_str_radix(text, 16).map_err(|_| invalid())
 }
 
 macro_rules! hexadecimal_id {
@@ -78,7 +80,9 @@ macro_rules! decimal_id {
 }
 
 hexadecimal_id!(
-    /// Identifies a cluster. A random number that is stored in the Raft state and in the data directory of every node.
+    /// Identifies a cluster.
+    ///
+    /// A random number that is stored in the Raft state and in every node's data directory.
     ClusterId, "cluster id"
 );
 hexadecimal_id!(
@@ -86,22 +90,27 @@ hexadecimal_id!(
     StoreId, "store id"
 );
 hexadecimal_id!(
-    /// Identifies one upload. A random number that the client chooses, so that it can repeat the requests of the upload
-    /// without further effect.
+    /// Identifies one upload.
+    ///
+    /// The client chooses it at random. It makes the upload's requests idempotent.
     UploadNonce, "upload nonce"
 );
 hexadecimal_id!(
-    /// Identifies an administrative request: a delete, a move or a change of settings. A random number that the client
-    /// chooses. A retry has the same id and gets the same result.
+    /// Identifies an administrative request: a delete, a move or a change of settings.
+    ///
+    /// The client chooses it at random. A retry has the same id and gets the same result.
     RequestId, "request id"
 );
 hexadecimal_id!(
-    /// Identifies one start of a storage node's process. A random number that the node chooses, so that it can repeat
-    /// its registration without further effect.
+    /// Identifies one start of a storage node's process.
+    ///
+    /// The node chooses it at random. It makes the node's registration idempotent.
     BootId, "boot id"
 );
 
-/// Identifies the key of a certificate: the first half of the SHA-256 of its `SubjectPublicKeyInfo` (RFC 5280, section 4.1).
+/// Identifies the key of a certificate.
+///
+/// It is the first half of the SHA-256 of the `SubjectPublicKeyInfo` (RFC 5280, section 4.1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyId(pub [u8; 16]);
 
@@ -125,36 +134,43 @@ impl FromStr for KeyId {
     }
 }
 
-/// Identifies a history of a cluster's metadata. `dfs-cli meta recover` begins a new one, because it may lose changes.
+/// Identifies a history of a cluster's metadata.
 ///
-/// The 40 highest bits are its number. That is higher than those of all histories that the recovery can find, and at least
-/// the time of the recovery in seconds since 1970. The others are random, so that two recoveries at the same time differ.
+/// `dfs-cli meta recover` starts a new history, because a recovery may lose changes.
+///
+/// The high 40 bits are the history's number. It exceeds every number that the recovery can find, and is at least the recovery's Unix time in seconds. The low bits are random, so that simultaneous recoveries differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct History(pub u64);
 
 impl History {
-    /// Returns the number of the history, which is higher than those of all earlier ones. It is zero if the metadata was
-    /// never recovered.
+    /// Returns the history's number, which starts at zero and grows with each recovery.
     #[must_use]
     pub fn number(self) -> u64 {
-        self.0 >> 24
+        self.0 >> History::RANDOM_BITS
     }
 
-    /// Returns the history that a recovery of this one begins at the time `now`. `seen` has the histories that other nodes
-    /// report, and `random` is a random number.
+    /// Returns the history that follows this one after a recovery at `now`.
+    ///
+    /// `others` are the histories that other nodes report, and `random` is a random number.
     #[must_use]
-    pub fn next(self, seen: impl IntoIterator<Item = History>, now: WallTime, random: u64) -> History {
-        let now = now.0 / 1000;
-        let plausible = seen.into_iter().filter(|seen| seen.number() < now + History::AHEAD_MAX);
-        let number = now.max(plausible.fold(self, History::max).number() + History::STEP);
-        History(number << 24 | random >> 40)
+    pub fn next(self, others: impl IntoIterator<Item = History>, now: WallTime, random: u64) -> History {
+        let now_s = now.0 / 1000;
+        let is_plausible = |other: &History| other.number() < now_s + History::AHEAD_MAX;
+        let newest = others.into_iter().filter(is_plausible).fold(self, History::max);
+
+        let number = now_s.max(newest.number() + History::STEP);
+        History((number << History::RANDOM_BITS) | (random >> (u64::BITS - History::RANDOM_BITS)))
     }
 
-    /// Minimum distance to the number of an earlier history. Ids begin in proportion to the number, so this leaves that
-    /// history room for its ids.
+    /// The number of random low bits.
+    const RANDOM_BITS: u32 = 24;
+    /// Minimum gap between the numbers of two histories.
+    ///
+    /// A history's first ids are proportional to its number, so the gap reserves a range of ids for the earlier history.
     const STEP: u64 = 1 << 10;
-    /// A history whose number is this many seconds ahead of the clock is ignored: a century. A stolen storage node must
-    /// not use up all numbers.
+    /// How far a reported history's number may be ahead of the clock: a century, in seconds.
+    ///
+    /// Higher numbers are ignored, so that a stolen storage node cannot use up all numbers.
     const AHEAD_MAX: u64 = 100 * 366 * 24 * 60 * 60;
 }
 
@@ -175,7 +191,7 @@ impl From<ClusterId> for ClusterIdentity {
 }
 
 impl ClusterIdentity {
-    /// Returns true if the metadata of `older` was replaced by a recovery, which began this history.
+    /// Returns true if this is the same cluster as `older`, but after a later recovery.
     #[must_use]
     pub fn replaces(&self, older: &ClusterIdentity) -> bool {
         self.id == older.id && self.history > older.history
@@ -187,19 +203,25 @@ decimal_id!(
     NodeId(u64), "node id"
 );
 decimal_id!(
-    /// Identifies a blob: the bytes of one upload. The number comes from a replicated counter and is never reused.
+    /// Identifies a blob: the bytes of one upload.
+    ///
+    /// The number comes from a replicated counter and is never reused.
     BlobNumber(u64), "blob number"
 );
 decimal_id!(
-    /// Identifies a file or directory for its whole life, whatever its names. An id is never reused, also not after a recovery.
+    /// Identifies a file or directory, independently of its names.
+    ///
+    /// An id is never reused, even after a recovery.
     InodeId(u64), "inode number"
 );
 decimal_id!(
-    /// Identifies a change of the bytes of a file. The number comes from one counter for all files, which a recovery raises.
+    /// Identifies a change to a file's contents.
+    ///
+    /// All files share one counter, which a recovery advances.
     CommitNumber(u64), "commit number"
 );
 decimal_id!(
-    /// Identifies what a user did with several requests, such as the removal of a tree. A random number.
+    /// A random id that groups the requests of one user action, such as removing a tree.
     OperationId(u64), "operation id"
 );
 decimal_id!(
@@ -211,16 +233,19 @@ decimal_id!(
     GroupIndex(u32), "group index"
 );
 decimal_id!(
-    /// The number of an assignment of storage nodes to a group of chunks: 1 for the first assignment, and one more each
-    /// time that other nodes are assigned.
+    /// The version of a group's placement.
+    ///
+    /// It starts at 1, and increases each time the group is assigned to other storage nodes.
     Epoch(u32), "epoch"
 );
 decimal_id!(
-    /// Identifies a session, in which a client has locks and holds files. It is never reused, also not after a recovery.
+    /// Identifies a session, in which a client holds locks and files.
+    ///
+    /// An id is never reused, even after a recovery.
     SessionId(u64), "session id"
 );
 decimal_id!(
-    /// Identifies a snapshot among those of all clusters. It looks random.
+    /// Identifies a snapshot. The id is pseudorandom, and unique across clusters.
     SnapshotId(u64), "snapshot id"
 );
 decimal_id!(
@@ -229,17 +254,19 @@ decimal_id!(
 );
 
 impl CommitNumber {
-    /// A number after that of every commit and every snapshot.
+    /// Stands for the present: it is higher than the number of any commit or snapshot.
     pub const NOW: CommitNumber = CommitNumber(u64::MAX);
 }
 
 impl InodeId {
     /// The id of the root directory.
     pub const ROOT: InodeId = InodeId(1);
-    /// No file or directory of the tree has an id with this bit.
+    /// Marks the id of an inode in a snapshot. No live inode has this bit set.
     const SNAPSHOT_BIT: u64 = 1 << 60;
 
-    /// Returns the id under which clients see this inode in snapshots. No request with that id can reach the inode itself.
+    /// Returns the id under which clients see this inode in snapshots.
+    ///
+    /// Requests with that id cannot reach the live inode.
     #[must_use]
     pub fn in_snapshots(self) -> InodeId {
         InodeId(self.0 | InodeId::SNAPSHOT_BIT)
@@ -291,7 +318,9 @@ impl GroupIndex {
     }
 }
 
-/// The bytes of a file at one moment. Equal revisions have equal bytes in every history. Displayed as `inode@commit`.
+/// Identifies a file's contents at one moment. Displayed as `inode@commit`.
+///
+/// Equal revisions have equal contents, even across recoveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Revision {
     /// The file.
@@ -310,22 +339,20 @@ impl FromStr for Revision {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let read =
-            |(inode, commit): (&str, &str)| Some(Revision { inode: inode.parse().ok()?, commit: commit.parse().ok()? });
         let invalid = || InvalidId { kind: "revision", text: text.to_owned(), expected: "two numbers, such as 17@230" };
-        text.split_once('@').and_then(read).ok_or_else(invalid)
+        let (inode, commit) = text.split_once('@').ok_or_else(invalid)?;
+        Ok(Revision { inode: inode.parse().map_err(|_| invalid())?, commit: commit.parse().map_err(|_| invalid())? })
     }
 }
 
 /// Identifies a blob on storage nodes.
 ///
-/// Nobody can guess the random part, so nobody can store chunks for a blob that does not exist yet. If an old copy of the
-/// metadata uses a number again, the random parts differ, and chunks of the two blobs are never mixed.
+/// The random part is unguessable, so an attacker cannot store chunks for a future blob. It also keeps two blobs apart if an old copy of the metadata reuses a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlobId {
     /// The number of the blob in the metadata.
     pub number: BlobNumber,
-    /// A random number that the metadata leader has chosen.
+    /// A random number chosen by the metadata leader.
     pub random: u64,
 }
 
@@ -368,7 +395,7 @@ impl Role {
     pub const ALL: [Role; 7] =
         [Role::Metadata, Role::Storage, Role::Client, Role::Admin, Role::Gateway, Role::Host, Role::Joiner];
 
-    /// Returns true for the roles that use the cluster, and false for those of its nodes.
+    /// Returns true for every role except metadata and storage nodes.
     #[must_use]
     pub fn is_client(self) -> bool {
         !matches!(self, Role::Metadata | Role::Storage)
@@ -440,15 +467,18 @@ impl FromStr for NodeName {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let read = || {
+        let parse = || {
             let (role, id) = text.split_once('-')?;
             let name = NodeName { role: role.parse().ok()?, id: id.parse().ok()? };
-            // Refuses `metadata-01` and `metadata-+1`, so that each node has only one name.
+
             let is_node = matches!(name.role, Role::Metadata | Role::Storage | Role::Gateway);
-            (is_node && name.id.0 > 0 && name.to_string() == text).then_some(name)
+            // Refuse `metadata-01` and `metadata-+1`, so that each node has only one name.
+            let is_canonical = name.to_string() == text;
+            (is_node && name.id.0 > 0 && is_canonical).then_some(name)
         };
+
         let expected = "a name such as metadata-1 or storage-2";
-        read().ok_or_else(|| InvalidId { kind: "node name", text: text.to_owned(), expected })
+        parse().ok_or_else(|| InvalidId { kind: "node name", text: text.to_owned(), expected })
     }
 }
 
@@ -480,6 +510,7 @@ mod tests {
         let index = ChunkIndex(35);
         assert_eq!((index.group(), index.slot()), (GroupIndex(2), 3));
         assert_eq!(GroupIndex(2).chunk(3), index);
+
         let blob = BlobId { number: BlobNumber(7), random: 1 };
         assert_eq!(ChunkId { blob, index }.to_string(), "7:35");
     }

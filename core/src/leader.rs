@@ -2,8 +2,7 @@
 //!
 //! Every metadata node can name the leader, so one reachable address is enough. While no leader is known, the nodes are
 //! asked in turn. A leader that refuses a request because it is busy stays the leader. A leader that fails is avoided
-//! for a while, because the other nodes still name it until they elect another one. If they name it even after that,
-//! they can reach it, and forward requests to it.
+//! for a while, because the other nodes keep naming it until they elect a new one. If they still name it after that, they can evidently reach it, so requests are forwarded through them.
 //!
 //! Excluded: network calls, waits and clocks. Times are durations since any fixed moment.
 
@@ -14,29 +13,36 @@ use crate::wire::NodeAddress;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Time for which a failed leader is not accepted as leader again, even if other nodes name it. It is a little longer
-/// than an election takes.
-const AVOIDED: Duration = Duration::from_millis(1500);
+/// How long to ignore redirects to a failed leader: slightly longer than an election.
+const AVOIDANCE_PERIOD: Duration = Duration::from_millis(1500);
 /// Maximum number of redirects that are followed in a row. Two nodes may name each other as leader.
 const REDIRECTS_MAX: u32 = 3;
 
 /// The address of a metadata node, and its id if known.
 pub type MetadataNode = (SocketAddr, Option<NodeId>);
 
-/// Finds the leader of the metadata cluster for a client or storage node. Decides which metadata node to ask next.
+/// A leader whose requests have failed.
+#[derive(Clone, Copy, Debug)]
+struct FailedLeader {
+    address: SocketAddr,
+    /// The time of its first failure since it last replied.
+    since: Duration,
+}
+
+/// Tracks the metadata leader, and decides which node to ask while it is unknown.
 #[derive(Clone, Debug, Default)]
 pub struct LeaderSearch {
     /// The addresses of metadata nodes from the configuration.
     seeds: Vec<SocketAddr>,
     members: Vec<NodeAddress>,
     leader: Option<NodeAddress>,
-    /// The address of a metadata node that forwards requests to the leader, if direct requests to the leader fail.
+    /// A metadata node that forwards requests while the leader is not directly reachable.
     proxy: Option<SocketAddr>,
-    /// The address of the last leader that failed, and the time of its first failure since it last replied.
-    failed: Option<(SocketAddr, Duration)>,
+    /// The last leader that failed.
+    failed_leader: Option<FailedLeader>,
     /// The last node that failed or could not name the leader. The search continues with the node after it.
-    asked: Option<SocketAddr>,
-    /// Number of times in a row that a node named another one as leader, without a reply from the leader.
+    last_asked: Option<SocketAddr>,
+    /// Number of consecutive redirects without a reply from the leader.
     redirects: u32,
 }
 
@@ -54,16 +60,16 @@ impl LeaderSearch {
         self.leader
     }
 
-    /// Returns a metadata node that forwards requests to the leader. Returns `None` unless direct requests to the
-    /// leader have failed and another node still names it as leader.
+    /// Returns a metadata node that forwards requests to the leader.
+    ///
+    /// There is one only if direct requests have failed and another node still names the same leader.
     #[must_use]
     pub fn proxy(&self) -> Option<MetadataNode> {
         let proxy = self.proxy?;
         self.nodes().into_iter().find(|(address, _)| *address == proxy)
     }
 
-    /// Returns all known metadata nodes: first the members of the cluster, then the configured addresses that are not
-    /// members.
+    /// Returns all known metadata nodes: the Raft members first, then the other seeds.
     #[must_use]
     pub fn nodes(&self) -> Vec<MetadataNode> {
         let is_member = |seed: &&SocketAddr| self.members.iter().any(|member| member.address == **seed);
@@ -75,8 +81,9 @@ impl LeaderSearch {
     #[must_use]
     pub fn next_node(&self) -> Option<MetadataNode> {
         let nodes = self.nodes();
-        let asked = nodes.iter().position(|(address, _)| Some(*address) == self.asked);
-        nodes.get(asked.map_or(0, |asked| asked + 1)).or(nodes.first()).copied()
+        let last_index = nodes.iter().position(|(address, _)| Some(*address) == self.last_asked);
+        let next_index = last_index.map_or(0, |index| index + 1);
+        nodes.get(next_index).or(nodes.first()).copied()
     }
 
     /// Replaces the known members of the metadata cluster. An empty list is ignored.
@@ -87,36 +94,46 @@ impl LeaderSearch {
         }
     }
 
-    /// Handles the answer of the node at `from`, which named the leader or knows none. Returns true if there is a
-    /// leader to ask at once.
+    /// Handles a reply in which the node at `from` names the leader, if it knows one.
+    ///
+    /// Returns true if the caller can try a leader immediately.
     pub fn handle_named(&mut self, from: SocketAddr, leader: Option<NodeAddress>, now: Duration) -> bool {
         if self.leader.is_some_and(|leader| leader.address != from) {
             // Another request has found a leader in the meantime.
             return true;
         }
-        let failed = self.failed.filter(|(address, _)| leader.is_some_and(|leader| leader.address == *address));
-        let is_avoided = failed.is_some_and(|(_, at)| now < at + AVOIDED);
-        self.leader = leader.filter(|_| !is_avoided && self.redirects < REDIRECTS_MAX);
-        let can_forward = failed.is_some_and(|(address, _)| address != from) && self.leader.is_some();
-        self.proxy = can_forward.then_some(from);
-        if self.leader.is_some() {
-            self.redirects += 1;
-        } else {
-            (self.asked, self.redirects) = (Some(from), 0);
+
+        let failure = self.failed_leader.filter(|failed| leader.is_some_and(|leader| leader.address == failed.address));
+        let is_avoided = failure.is_some_and(|failed| now < failed.since + AVOIDANCE_PERIOD);
+        if leader.is_none() || is_avoided || self.redirects >= REDIRECTS_MAX {
+            // Continue the search with the next node.
+            self.leader = None;
+            self.proxy = None;
+            self.last_asked = Some(from);
+            self.redirects = 0;
+            return false;
         }
-        self.leader.is_some()
+
+        // A node that still names our failed leader can reach it, so use that node as a proxy.
+        let can_forward = failure.is_some_and(|failed| failed.address != from);
+        self.leader = leader;
+        self.proxy = can_forward.then_some(from);
+        self.redirects += 1;
+        true
     }
 
-    /// Handles a successful reply of the node at `from`: the leader, or a node that has forwarded the request to it.
+    /// Handles a successful reply from the leader or the proxy at `from`.
     pub fn handle_reply(&mut self, from: SocketAddr) {
         self.redirects = 0;
         if self.leader.is_some_and(|leader| leader.address == from) {
             self.proxy = None;
-            self.failed.take_if(|(failed, _)| *failed == from);
+            self.failed_leader.take_if(|failed| failed.address == from);
         }
     }
 
-    /// Handles the refusal of a request by the node at `from`. Returns true if there is another leader to ask at once.
+    /// Handles a refusal from the node at `from`.
+    ///
+    /// Returns true if the caller can try another leader immediately.
     pub fn handle_refusal(&mut self, from: SocketAddr, refusal: &Refusal, now: Duration) -> bool {
         match refusal {
             Refusal::NotLeader { leader } => return self.handle_named(from, *leader, now),
@@ -127,18 +144,23 @@ impl LeaderSearch {
         false
     }
 
-    /// Handles the failure of the node at `from`: it did not reply, or its refusal shows that it cannot work as leader.
-    /// If it was the known leader, it is not accepted as leader again for a while.
+    /// Handles a node that did not reply, or whose refusal shows that it cannot lead.
+    ///
+    /// If it was the known leader, the search avoids it for a while.
     pub fn handle_failure(&mut self, from: SocketAddr, now: Duration) {
-        self.asked = Some(from);
+        self.last_asked = Some(from);
         if self.proxy.take_if(|proxy| *proxy == from).is_some() {
             self.leader = None;
         }
+
         if self.leader.take_if(|leader| leader.address == from).is_some() {
             self.proxy = None;
-            let first = self.failed.filter(|(failed, _)| *failed == from).map_or(now, |(_, at)| at);
-            // If there is only one node, it is not avoided, because there is no other node to ask.
-            self.failed = (self.nodes().len() > 1).then_some((from, first));
+            let since = match self.failed_leader {
+                Some(failed) if failed.address == from => failed.since,
+                _ => now,
+            };
+            // Avoid the leader only if there is another node to ask.
+            self.failed_leader = (self.nodes().len() > 1).then_some(FailedLeader { address: from, since });
         }
     }
 }
@@ -157,7 +179,8 @@ mod tests {
         NodeAddress { node: NodeId(node.into()), address: address(node) }
     }
 
-    fn knowing(seeds: impl IntoIterator<Item = u16>) -> LeaderSearch {
+    /// A search that knows only the seeds with these ports.
+    fn with_seeds(seeds: impl IntoIterator<Item = u16>) -> LeaderSearch {
         let mut search = LeaderSearch::default();
         search.set_seeds(seeds.into_iter().map(address).collect());
         search
@@ -165,14 +188,14 @@ mod tests {
 
     /// A search that knows the metadata nodes 1 to 3.
     fn search() -> LeaderSearch {
-        let mut search = knowing([1]);
+        let mut search = with_seeds([1]);
         search.set_members((1..=3).map(member).collect());
         search
     }
 
     #[test]
     fn a_follower_as_only_seed_leads_to_the_leader() {
-        let mut search = knowing([1]);
+        let mut search = with_seeds([1]);
         assert_eq!((search.leader(), search.next_node()), (None, Some((address(1), None))));
         assert!(search.handle_named(address(1), Some(member(3)), NOW));
         assert_eq!(search.leader(), Some(member(3)));
@@ -180,7 +203,7 @@ mod tests {
 
     #[test]
     fn a_dead_seed_is_passed_over_and_tried_again_later() {
-        let mut search = knowing([9, 2]);
+        let mut search = with_seeds([9, 2]);
         let asked = [(); 3].map(|()| {
             let (next, _) = search.next_node().unwrap();
             search.handle_failure(next, NOW);
@@ -188,6 +211,7 @@ mod tests {
             search.handle_failure(next, NOW);
             next
         });
+
         assert_eq!(asked, [address(9), address(2), address(9)]);
     }
 
@@ -199,9 +223,10 @@ mod tests {
         assert_eq!(search.next_node(), Some((address(2), Some(NodeId(2)))));
         assert!(!search.handle_named(address(2), Some(member(1)), NOW));
         assert_eq!(search.next_node(), Some((address(3), Some(NodeId(3)))));
+
         let mut later = search.clone();
         assert!(search.handle_named(address(3), Some(member(3)), NOW));
-        assert!(later.handle_named(address(3), Some(member(1)), NOW + AVOIDED), "it may have recovered");
+        assert!(later.handle_named(address(3), Some(member(1)), NOW + AVOIDANCE_PERIOD), "it may have recovered");
     }
 
     #[test]
@@ -210,9 +235,11 @@ mod tests {
         search.handle_named(address(2), Some(member(1)), NOW);
         search.handle_failure(address(1), NOW);
         assert!(!search.handle_named(address(2), Some(member(1)), NOW), "the others may not have noticed its failure");
-        let later = NOW + AVOIDED;
+
+        let later = NOW + AVOIDANCE_PERIOD;
         assert!(search.handle_named(address(2), Some(member(1)), later));
         assert_eq!((search.leader(), search.proxy()), (Some(member(1)), Some((address(2), Some(NodeId(2))))));
+
         // Another attempt to reach the leader fails, and then the proxy.
         search.handle_failure(address(1), later);
         assert_eq!((search.leader(), search.proxy()), (None, None));
@@ -222,6 +249,7 @@ mod tests {
         search.handle_failure(address(2), later);
         assert_eq!((search.leader(), search.next_node()), (None, Some((address(3), Some(NodeId(3))))));
         assert!(search.handle_named(address(3), Some(member(1)), later));
+
         // The leader can be reached again.
         search.handle_reply(address(1));
         assert_eq!((search.leader(), search.proxy()), (Some(member(1)), None));
@@ -234,13 +262,13 @@ mod tests {
         let mut search = search();
         search.handle_named(address(2), Some(member(1)), NOW);
         search.handle_failure(address(1), NOW);
-        assert!(search.handle_named(address(1), Some(member(1)), NOW + AVOIDED));
+        assert!(search.handle_named(address(1), Some(member(1)), NOW + AVOIDANCE_PERIOD));
         assert_eq!(search.proxy(), None);
     }
 
     #[test]
     fn a_single_node_is_never_avoided() {
-        let mut search = knowing([1]);
+        let mut search = with_seeds([1]);
         search.handle_named(address(1), Some(member(1)), NOW);
         search.handle_failure(address(1), NOW);
         assert!(search.handle_named(address(1), Some(member(1)), NOW));
@@ -252,6 +280,7 @@ mod tests {
         assert!(search.handle_named(address(3), Some(member(1)), NOW));
         assert!(search.handle_refusal(address(1), &Refusal::NotLeader { leader: Some(member(2)) }, NOW));
         assert_eq!(search.leader(), Some(member(2)));
+
         assert!(search.handle_refusal(address(1), &Refusal::NotLeader { leader: None }, NOW), "that is older");
         assert!(!search.handle_refusal(address(2), &Refusal::NotLeader { leader: None }, NOW));
         assert_eq!((search.leader(), search.next_node()), (None, Some((address(3), Some(NodeId(3))))));
@@ -259,14 +288,17 @@ mod tests {
 
     #[test]
     fn nodes_that_name_each_other_do_not_keep_a_caller() {
-        let mut search = knowing([1, 2, 3]);
-        let (mut asked, mut waits) = (Vec::new(), 0);
+        let mut search = with_seeds([1, 2, 3]);
+        let mut asked = Vec::new();
+        let mut waits = 0;
+
         for _ in 0..8 {
             let (next, _) = search.leader().map_or(search.next_node().unwrap(), |leader| (leader.address, None));
             asked.push(next);
             let other = if next == address(1) { 2 } else { 1 };
             waits += usize::from(!search.handle_named(next, Some(member(other)), NOW));
         }
+
         assert!(asked.contains(&address(3)) && waits == 2, "{waits} waits: {asked:?}");
     }
 
@@ -278,6 +310,7 @@ mod tests {
             assert!(!search.handle_refusal(address(2), &refusal, NOW));
             assert_eq!(search.leader(), Some(member(2)), "{refusal}");
         }
+
         assert!(!search.handle_refusal(address(2), &Refusal::Unavailable, NOW));
         assert_eq!(search.leader(), None);
     }
@@ -288,9 +321,11 @@ mod tests {
         search.handle_named(address(1), Some(member(2)), NOW);
         search.set_members(vec![member(3), member(4)]);
         assert_eq!(search.leader(), Some(member(2)), "it is asked until it fails");
+
         search.set_members(Vec::new());
         let ports = |search: &LeaderSearch| search.nodes().iter().map(|(at, _)| at.port()).collect::<Vec<_>>();
         assert_eq!(ports(&search), [3, 4, 1]);
+
         search.set_seeds(vec![address(5)]);
         search.set_seeds(Vec::new());
         assert_eq!(ports(&search), [3, 4, 5]);

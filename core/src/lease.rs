@@ -1,7 +1,6 @@
 //! Decides when sessions expire (Gray and Cheriton, "Leases", SOSP 1989).
 //!
-//! Renewals are only in the memory of the leader. So a new leader grants every session a full lease, and time in which the
-//! leader could not have received a renewal is not counted.
+//! The leader keeps renewals only in memory, so a new leader grants every session a full lease. Time during which the leader could not receive renewals does not count.
 
 use crate::id::SessionId;
 use std::collections::BTreeMap;
@@ -12,7 +11,7 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A client renews its session this many times during one lease.
 pub const RENEWALS_PER_LEASE: u32 = 5;
 
-/// For how long each session has been silent.
+/// Tracks how long each session has gone without a renewal.
 #[derive(Debug, Default)]
 pub struct LeaseTable {
     silences: BTreeMap<SessionId, Duration>,
@@ -24,12 +23,15 @@ impl LeaseTable {
         self.silences.remove(&session);
     }
 
-    /// Handles a check, `elapsed` after the one before, at which the leader had a quorum. Returns those of `sessions` that have
-    /// been silent for the time `lease`.
+    /// Adds `elapsed` to each session's silence, and returns the sessions that expired.
+    ///
+    /// `elapsed` is the time since the previous check. Call this only while the leader has a quorum.
     pub fn handle_check(&mut self, sessions: &[SessionId], elapsed: Duration, lease: Duration) -> Vec<SessionId> {
-        let counted = elapsed.min(2 * CHECK_INTERVAL);
-        let silence = |session| self.silences.get(session).map_or(Duration::ZERO, |silence| *silence + counted);
+        // Cap the step: after a long gap, the leader itself may have been paused.
+        let step = elapsed.min(2 * CHECK_INTERVAL);
+        let silence = |session| self.silences.get(session).map_or(Duration::ZERO, |silence| *silence + step);
         self.silences = sessions.iter().map(|session| (*session, silence(session))).collect();
+
         self.silences.iter().filter(|(_, silence)| **silence >= lease).map(|(session, _)| *session).collect()
     }
 }

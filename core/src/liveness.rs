@@ -4,15 +4,12 @@
 //! that this leader received, or from the election. No node is considered dead until the leader has listened for
 //! `dead_after_ms`. Time in which the leader's own process was paused does not count as silence.
 //!
-//! Excluded: clocks, and decisions about copies. The copies of a dead node stay recorded, and readers skip them. Times
-//! are durations since any fixed moment.
+//! Excluded: clocks, and decisions about replicas. A dead node's replicas stay recorded, and readers skip them. Times are durations since any fixed moment.
 
 use crate::host::{DescribedNodes, DiskPresence, HostAbsences};
-use crate::id::NodeName;
-use crate::id::{Incarnation, NodeId};
+use crate::id::{Incarnation, NodeId, NodeName};
 use crate::limit::{HEALTH_HISTORY_MAX, LEADER_HELD_UP_MIN_MS, LEADER_HELD_UP_MS, PROBED_NODES};
-use crate::location::DomainKind;
-use crate::location::Domains;
+use crate::location::{DomainKind, Domains};
 use crate::model::Health;
 use crate::placement::PlacementCandidate;
 use crate::settings::ClusterSettings;
@@ -24,17 +21,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
-/// What one leader knows about the health of all storage nodes.
+/// Tracks the health of all storage nodes for one leader.
 #[derive(Clone, Debug)]
 pub struct HealthTracker {
     settings: ClusterSettings,
     /// Changed settings, and the time when they take effect.
     next_settings: Option<(Duration, ClusterSettings)>,
     became_leader_at: Duration,
+    /// The time of the last call to [`HealthTracker::advance`].
     last_active_at: Duration,
     heartbeats: BTreeMap<NodeId, LastHeartbeat>,
     slow_peers: PeerReports,
-    /// Since when the first node cannot be reached by the second one.
+    /// When each failing probe was first reported, keyed by (probed node, reporter).
     unreached: BTreeMap<(NodeId, NodeId), Duration>,
     history: BTreeMap<NodeId, VecDeque<HealthChange>>,
     absences: HostAbsences,
@@ -49,7 +47,7 @@ struct LastHeartbeat {
     leaving: bool,
 }
 
-/// What the leader knows about the health of one storage node.
+/// The leader's view of one storage node's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeStatus {
     /// The health of the node, such as alive or dead.
@@ -66,14 +64,14 @@ pub struct NodeStatus {
     pub slow: bool,
     /// Present if the node is alive, but other storage nodes cannot reach it.
     pub unreachable: Option<Unreachable>,
-    /// For how much longer repair waits for the node, because its host seems to reboot.
+    /// How much longer repair waits for the node, because its host seems to be rebooting.
     pub awaited_for: Option<Duration>,
 }
 
 /// The reports about a storage node that others cannot reach. It is chosen last for new chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unreachable {
-    /// The storage nodes that have tried.
+    /// The storage nodes whose probes failed.
     pub by: Vec<NodeId>,
     /// Time since this leader received the first of their reports.
     pub time: Duration,
@@ -97,7 +95,7 @@ pub struct HealthChange {
 pub enum HealthCause {
     /// The node registered or sent a heartbeat.
     Heartbeat {
-        /// The incarnation of the node (number of its process start) that sent the message.
+        /// The incarnation of the node that sent the message.
         incarnation: Incarnation,
     },
     /// The node stopped sending heartbeats.
@@ -128,7 +126,7 @@ impl fmt::Display for HealthCause {
 }
 
 impl HealthTracker {
-    /// Starts to track the health of storage nodes for a leader that was elected at `became_leader_at`.
+    /// Creates the tracker for a leader that was elected at `became_leader_at`.
     #[must_use]
     pub fn new(settings: ClusterSettings, became_leader_at: Duration) -> HealthTracker {
         HealthTracker {
@@ -144,37 +142,44 @@ impl HealthTracker {
         }
     }
 
-    /// Changes the settings. The longer of the old and the new time-outs apply until the old `suspect_after_ms` has
-    /// passed, because nodes may still use the old heartbeat interval.
+    /// Changes the settings.
+    ///
+    /// Nodes may still use the old heartbeat interval, so the longer of the old and new time-outs apply until the old `suspect_after_ms` has passed.
     pub fn change_settings(&mut self, settings: ClusterSettings, now: Duration) {
         let lenient = settings.lenient(&self.settings);
         self.next_settings = Some((now.saturating_add(self.settings.suspect_after()), settings));
         self.settings = lenient;
     }
 
-    /// Detects whether this process was paused, and applies changed settings when they are due. Call this before all
-    /// other functions, and at least every second.
+    /// Applies pending settings, and returns the length of any pause of this process.
     ///
-    /// A long gap since the last call means that this process was paused and may have missed heartbeats. The gap then
-    /// does not count as silence of the nodes. Nor does it count as a part of the time for which a new leader must
-    /// listen before it declares nodes dead. Returns the length of such a gap.
+    /// Call this before the other methods, and at least once per second.
+    ///
+    /// A long gap since the last call means that this process was paused and may have missed heartbeats. The gap counts neither as the nodes' silence, nor towards the time that a new leader must wait before declaring nodes dead.
     pub fn advance(&mut self, now: Duration) -> Option<Duration> {
         if let Some((_, settings)) = self.next_settings.take_if(|(at, _)| *at <= now) {
             self.settings = settings;
         }
+
         let gap = now.saturating_sub(self.last_active_at);
         self.last_active_at = self.last_active_at.max(now);
-        let window = self.settings.suspect_after().max(Duration::from_millis(LEADER_HELD_UP_MIN_MS));
-        if gap <= window.min(Duration::from_millis(LEADER_HELD_UP_MS)) {
+        let suspect_after = self.settings.suspect_after().max(Duration::from_millis(LEADER_HELD_UP_MIN_MS));
+        let gap_max = suspect_after.min(Duration::from_millis(LEADER_HELD_UP_MS));
+        if gap <= gap_max {
             return None;
         }
+
+        // Shift the timestamps forward, as if the pause had not happened.
         self.became_leader_at += gap;
-        self.heartbeats.values_mut().for_each(|last| last.at += gap);
+        for heartbeat in self.heartbeats.values_mut() {
+            heartbeat.at += gap;
+        }
         Some(gap)
     }
 
-    /// Records a heartbeat or a registration of a node. `leaving` means that the node is shutting down, so it gets no
-    /// new work. Messages from earlier process starts of the node are ignored.
+    /// Records a node's heartbeat or registration, unless it is from an older incarnation.
+    ///
+    /// `leaving` means that the node is shutting down, so it gets no new work.
     pub fn record_heartbeat(
         &mut self,
         node: NodeId,
@@ -195,33 +200,41 @@ impl HealthTracker {
         self.slow_peers.record(reporter, slow, now);
     }
 
-    /// Returns the nodes that a storage node should try to reach: the next live ones in a ring, ordered by id.
+    /// Returns the nodes that `node` should probe: the next live ones in a ring ordered by id.
     #[must_use]
     pub fn probed_by(&self, node: NodeId, now: Duration) -> Vec<NodeId> {
         let ring = self.heartbeats.range(node..).chain(self.heartbeats.range(..node)).map(|(other, _)| *other);
         ring.filter(|other| *other != node && self.health(*other, now) == Health::Alive).take(PROBED_NODES).collect()
     }
 
-    /// Records which of its [`HealthTracker::probed_by`] the node `reporter` cannot reach.
+    /// Records which nodes `reporter` failed to reach, replacing its previous report.
+    ///
+    /// Only the nodes from [`HealthTracker::probed_by`] count.
     pub fn record_unreached(&mut self, reporter: NodeId, unreached: &[NodeId], now: Duration) {
-        let mut failed = self.probed_by(reporter, now);
-        failed.retain(|node| unreached.contains(node));
-        self.unreached.retain(|(node, by), _| *by != reporter || failed.contains(node));
-        for node in failed {
+        let mut failed_nodes = self.probed_by(reporter, now);
+        failed_nodes.retain(|node| unreached.contains(node));
+
+        self.unreached.retain(|(node, prober), _| *prober != reporter || failed_nodes.contains(node));
+        for node in failed_nodes {
             self.unreached.entry((node, reporter)).or_insert(now);
         }
     }
 
-    /// Returns the reports about a live node if none of the nodes that try can reach it. One report alone may be caused by the
-    /// network of its sender.
+    /// Returns the reports about a live node that none of its probers can reach.
+    ///
+    /// One report is not enough, because the reporter's own network may be at fault.
     #[must_use]
     pub fn unreachable(&self, node: NodeId, now: Duration) -> Option<Unreachable> {
         let is_alive = |node| self.health(node, now) == Health::Alive;
-        let reports =
-            self.unreached.range((node, NodeId(0))..=(node, NodeId(u64::MAX))).filter(|((_, by), _)| is_alive(*by));
+        let reports = self
+            .unreached
+            .range((node, NodeId(0))..=(node, NodeId(u64::MAX)))
+            .filter(|((_, reporter), _)| is_alive(*reporter));
         let time = now.saturating_sub(reports.clone().map(|(_, since)| *since).min()?);
-        let by: Vec<NodeId> = reports.map(|((_, by), _)| *by).collect();
-        (by.len() >= PROBED_NODES && is_alive(node)).then_some(Unreachable { by, time })
+        let reporters: Vec<NodeId> = reports.map(|((_, reporter), _)| *reporter).collect();
+
+        let is_unreachable = reporters.len() >= PROBED_NODES && is_alive(node);
+        is_unreachable.then_some(Unreachable { by: reporters, time })
     }
 
     /// Returns the health of a registered storage node.
@@ -230,20 +243,22 @@ impl HealthTracker {
         self.judge(node, now).0
     }
 
+    /// Returns a node's health and the reason for it.
     fn judge(&self, node: NodeId, now: Duration) -> (Health, HealthCause) {
-        let last = self.heartbeats.get(&node);
-        let silence = now.saturating_sub(last.map_or(self.became_leader_at, |last| last.at));
+        let heartbeat = self.heartbeats.get(&node);
+        let silence = now.saturating_sub(heartbeat.map_or(self.became_leader_at, |heartbeat| heartbeat.at));
         let silent_ms = whole_milliseconds(silence);
-        let silent = match last {
+        let silence_cause = match heartbeat {
             Some(_) => HealthCause::Silence { silent_ms },
             None => HealthCause::NeverHeard { listened_ms: silent_ms },
         };
-        match last {
-            _ if silence >= self.settings.dead_after() => (Health::Dead, silent),
-            _ if silence >= self.settings.suspect_after() => (Health::Suspect, silent),
-            Some(last) if last.leaving => (Health::Suspect, HealthCause::Leaving),
-            Some(last) => (Health::Alive, HealthCause::Heartbeat { incarnation: last.incarnation }),
-            None => (Health::Unknown, silent),
+
+        match heartbeat {
+            _ if silence >= self.settings.dead_after() => (Health::Dead, silence_cause),
+            _ if silence >= self.settings.suspect_after() => (Health::Suspect, silence_cause),
+            Some(heartbeat) if heartbeat.leaving => (Health::Suspect, HealthCause::Leaving),
+            Some(heartbeat) => (Health::Alive, HealthCause::Heartbeat { incarnation: heartbeat.incarnation }),
+            None => (Health::Unknown, silence_cause),
         }
     }
 
@@ -253,8 +268,7 @@ impl HealthTracker {
         now.saturating_sub(self.became_leader_at) >= self.settings.dead_after()
     }
 
-    /// Updates the health of the registered `nodes` and returns the changes since the last call. `time` is cluster
-    /// time.
+    /// Updates the health of the registered `nodes`. Returns the changes since the last call.
     pub fn update(
         &mut self,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -266,14 +280,16 @@ impl HealthTracker {
             let (to, cause) = self.judge(node, now);
             let history = self.history.entry(node).or_default();
             let from = history.back().map_or(Health::Unknown, |last| last.to);
-            if from != to {
-                if history.len() >= HEALTH_HISTORY_MAX {
-                    history.pop_front();
-                }
-                let change = HealthChange { at: time, from, to, cause };
-                history.push_back(change);
-                changes.push((node, change));
+            if from == to {
+                continue;
             }
+
+            if history.len() >= HEALTH_HISTORY_MAX {
+                history.pop_front();
+            }
+            let change = HealthChange { at: time, from, to, cause };
+            history.push_back(change);
+            changes.push((node, change));
         }
         changes
     }
@@ -286,28 +302,29 @@ impl HealthTracker {
         now: Duration,
     ) {
         let presence = |(node, domains)| {
-            let described = described.0.get(&NodeName::storage(node));
+            let description = described.0.get(&NodeName::storage(node));
+            let disk = description.and_then(|description| description.node.disk.as_ref());
             DiskPresence {
                 node,
                 host: DomainKind::Host.of(domains),
                 health: self.health(node, now),
-                has_failed: described.and_then(|it| it.node.disk.as_ref()).is_some_and(|disk| disk.fault.is_some()),
-                is_stopping: described.is_some_and(|it| it.is_stopping),
+                has_failed: disk.is_some_and(|disk| disk.fault.is_some()),
+                is_stopping: description.is_some_and(|description| description.is_stopping),
             }
         };
-        let (disks, delay) =
-            (registered.map(presence).collect(), Duration::from_millis(self.settings.host_repair_delay_ms));
+
+        let disks = registered.map(presence).collect();
+        let delay = Duration::from_millis(self.settings.host_repair_delay_ms);
         self.absences.update(disks, delay, now);
     }
 
-    /// Returns for how much longer repair waits for a silent node, because its host seems to reboot.
+    /// Returns how much longer repair waits for a node whose host seems to be rebooting.
     #[must_use]
     pub fn awaited_for(&self, node: NodeId) -> Option<Duration> {
         self.absences.awaited_for(node)
     }
 
-    /// Returns the load that a node reported in its last heartbeat, or `None` if this leader has received no heartbeat
-    /// from it.
+    /// Returns the load from the node's last heartbeat to this leader, if there was one.
     #[must_use]
     pub fn load(&self, node: NodeId) -> Option<StorageLoad> {
         self.heartbeats.get(&node).map(|last| last.load)
@@ -328,15 +345,16 @@ impl HealthTracker {
         }
     }
 
-    /// Returns true if enough nodes report this node as slow. Nodes that are silent or shutting down never count as
-    /// slow.
+    /// Returns true if enough nodes report this node as slow.
+    ///
+    /// Nodes that are silent or shutting down never count as slow.
     fn is_slow(&self, node: NodeId, now: Duration) -> bool {
         matches!(self.health(node, now), Health::Alive | Health::Unknown) && self.slow_peers.is_slow(node, now)
     }
 
-    /// Returns the registered nodes that can get new chunks: nodes that are alive and, with lower preference, nodes
-    /// that have not sent a heartbeat to a new leader yet. So writes continue after an election. Nodes that reported a
-    /// full or failed disk are left out.
+    /// Returns the registered nodes that can receive new chunks.
+    ///
+    /// Live nodes are preferred. Nodes that have not yet sent a heartbeat to this leader also qualify, so that writes continue after an election. Nodes with a full or failed disk are excluded.
     #[must_use]
     pub fn candidates(
         &self,
@@ -349,10 +367,12 @@ impl HealthTracker {
                 Health::Unknown => false,
                 Health::Suspect | Health::Dead => return None,
             };
+
             let StorageLoad { available_bytes, writes, refuses_chunks, .. } = self.load(node).unwrap_or_default();
             let slow = self.is_slow(node, now);
             (!refuses_chunks).then_some(PlacementCandidate { node, available_bytes, writes, fresh, slow, domains })
         };
+
         registered.into_iter().filter_map(candidate).collect()
     }
 }

@@ -1,7 +1,6 @@
 //! Failure domains: groups of storage nodes that can fail together.
 //!
-//! A zone contains racks, and a rack contains hosts. The copies of a chunk are spread over zones first, then over racks,
-//! then over hosts.
+//! A zone contains racks, and a rack contains hosts. A chunk's replicas are spread over zones first, then over racks, then over hosts.
 
 use crate::checksum::Digest;
 use crate::id::NodeId;
@@ -52,7 +51,9 @@ impl DomainKind {
     }
 }
 
-/// Where a storage node is. All nodes without a zone are in the same one; likewise for the racks of a zone.
+/// The zone, rack and host of a storage node.
+///
+/// Nodes without a zone name share one unnamed zone. The same goes for the racks in a zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
     /// The name of the zone, or empty.
@@ -64,7 +65,7 @@ pub struct Location {
 }
 
 impl Location {
-    /// Returns true if `name` has at most 63 characters, all of them ASCII letters, digits or one of `-_.:`.
+    /// Returns true if `name` consists of at most 63 ASCII letters, digits and `-_.:`.
     #[must_use]
     pub fn is_name(name: &str) -> bool {
         name.len() <= 63 && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:".contains(letter))
@@ -80,6 +81,7 @@ impl Location {
     #[must_use]
     pub fn domains(&self) -> Domains {
         Domains(std::array::from_fn(|level| {
+            // Hash the whole path, so that equal names in different zones or racks get different ids.
             let digest = Digest::of(self.names()[..=level].join("/").as_bytes());
             u64::from_le_bytes(std::array::from_fn(|byte| digest.0[byte]))
         }))
@@ -96,12 +98,12 @@ impl fmt::Display for Location {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Domains(pub [u64; 3]);
 
-/// How many other copies of a chunk are in the same zone, rack and host as a node. Less is better.
+/// How many of a chunk's other replicas share a node's zone, rack and host. Less is better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Overlap(pub [u32; 3]);
 
 impl Domains {
-    /// Compares these domains with those of the `others`.
+    /// Counts how many of the `others` share this zone, this rack and this host.
     #[must_use]
     pub fn overlap(self, others: &[Domains]) -> Overlap {
         Overlap(std::array::from_fn(|level| {
@@ -115,47 +117,60 @@ impl Domains {
         DomainKind::ALL.map(|kind| kind.count(nodes))
     }
 
-    /// Returns the same domains with small ids, which are short in messages. They can only be compared with each other.
+    /// Replaces the domain ids with small numbers, which take less space in messages.
+    ///
+    /// The results can only be compared with each other.
     #[must_use]
     pub fn renumbered(nodes: &[Domains]) -> Vec<Domains> {
-        let first = |node, kind: DomainKind| nodes.iter().take_while(|other| kind.of(**other) != kind.of(node)).count();
-        nodes.iter().map(|node| Domains(DomainKind::ALL.map(|kind| first(*node, kind) as u64))).collect()
+        // A domain's new id is the index of its first node.
+        let first_index =
+            |node, kind: DomainKind| nodes.iter().take_while(|other| kind.of(**other) != kind.of(node)).count();
+        nodes.iter().map(|node| Domains(DomainKind::ALL.map(|kind| first_index(*node, kind) as u64))).collect()
     }
 }
 
-/// Returns the domains of all copies but the one at `place`.
+/// Returns the domains of all replicas except the one at `index`.
 #[must_use]
-pub fn others(copies: &[Domains], place: usize) -> Vec<Domains> {
-    [&copies[..place], &copies[place + 1..]].concat()
+pub fn others(replicas: &[Domains], index: usize) -> Vec<Domains> {
+    [&replicas[..index], &replicas[index + 1..]].concat()
 }
 
-/// Returns true if a further copy on `node` would share a host only because another host cannot take it now. The chunk has
-/// `copies` and should have `replication`. `hosts` is the number of hosts that stay in the cluster, dead ones included.
+/// Returns true if a replica on `node` would share a host only for lack of a usable one.
+///
+/// The chunk has `replicas` and should have `replication`. `hosts` is the number of hosts that stay in the cluster, including dead ones.
 #[must_use]
-pub fn is_temporary_replica(node: Domains, copies: &[Domains], replication: usize, hosts: usize) -> bool {
-    !DomainKind::Host.is_new(node, copies)
-        && copies.len() - DomainKind::Host.count(copies) >= replication.saturating_sub(hosts)
+pub fn is_temporary_replica(node: Domains, replicas: &[Domains], replication: usize, hosts: usize) -> bool {
+    if DomainKind::Host.is_new(node, replicas) {
+        return false;
+    }
+
+    // With fewer hosts than replicas, some replicas must share a host permanently.
+    let duplicates = replicas.len() - DomainKind::Host.count(replicas);
+    let unavoidable_duplicates = replication.saturating_sub(hosts);
+    duplicates >= unavoidable_duplicates
 }
 
-/// Chooses up to `count` of the `nodes` in different failure domains. Among equally good nodes, the one with the
-/// lowest id is chosen. `taken` has the domains of nodes that are already chosen, and gets the new ones.
-pub fn spread(mut nodes: Vec<(NodeId, Domains)>, count: usize, taken: &mut Vec<Domains>) -> Vec<NodeId> {
-    let mut chosen = Vec::new();
-    while chosen.len() < count
-        && let Some(best) = (0..nodes.len()).min_by_key(|place| (nodes[*place].1.overlap(taken), nodes[*place].0))
+/// Chooses up to `count` of the `nodes`, spread over as many failure domains as possible.
+///
+/// Ties go to the lowest id. `used_domains` holds the domains of earlier choices, and the new ones are appended to it.
+pub fn spread(mut nodes: Vec<(NodeId, Domains)>, count: usize, used_domains: &mut Vec<Domains>) -> Vec<NodeId> {
+    let mut chosen_nodes = Vec::new();
+    while chosen_nodes.len() < count
+        && let Some(best) =
+            (0..nodes.len()).min_by_key(|index| (nodes[*index].1.overlap(used_domains), nodes[*index].0))
     {
         let (node, domains) = nodes.swap_remove(best);
-        chosen.push(node);
-        taken.push(domains);
+        chosen_nodes.push(node);
+        used_domains.push(domains);
     }
-    chosen
+    chosen_nodes
 }
 
-/// Returns true if the copies of a chunk would be spread better with one of them on one of the `free` nodes.
-pub fn can_improve(copies: &[Domains], free: impl Iterator<Item = Domains> + Clone) -> bool {
-    (0..copies.len()).any(|place| {
-        let others = others(copies, place);
-        let now = copies[place].overlap(&others);
-        now > Overlap::default() && free.clone().any(|node| node.overlap(&others) < now)
+/// Returns true if moving one replica to one of the `candidates` would improve the spread.
+pub fn can_improve(replicas: &[Domains], candidates: impl Iterator<Item = Domains> + Clone) -> bool {
+    (0..replicas.len()).any(|index| {
+        let others = others(replicas, index);
+        let current_overlap = replicas[index].overlap(&others);
+        current_overlap > Overlap::default() && candidates.clone().any(|node| node.overlap(&others) < current_overlap)
     })
 }

@@ -1,7 +1,8 @@
-//! Decides whether nodes can go into maintenance without making chunks, writes or the majority of the metadata nodes unavailable.
+//! Decides whether nodes can safely go into maintenance.
 //!
-//! Only nodes that are alive and active count as present. A node in maintenance may be switched off at any moment, and so may
-//! a draining node when its drain ends. So may a metadata node, if all storage nodes of its host are in maintenance.
+//! Chunks must stay readable, writes must stay possible, and the metadata nodes must keep a majority.
+//!
+//! Only nodes that are alive and active count as available. An operator may switch off a node in maintenance at any moment, and a draining node when its drain ends. The same goes for a metadata node whose host has all its storage nodes in maintenance.
 
 use crate::health::{Majority, member_host};
 use crate::id::NodeId;
@@ -14,44 +15,47 @@ use crate::wire::metadata::{ChunkTotals, Health, MetadataNodeInfo, NodeMode, Sto
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// What would be unavailable while a node is away.
+/// What would be unavailable while a node is offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MaintenanceRisk {
-    /// This many chunks have no copy on another present node.
+    /// This many chunks have no replica on another available node.
     Chunks(u64),
-    /// The other nodes cannot acknowledge a write with the default number of copies.
+    /// The other nodes cannot acknowledge a write with the default replication.
     Writes {
-        /// Number of durable copies that a write needs.
+        /// Number of durable replicas that a write needs.
         needed: u8,
-        /// Number of other present nodes that accept chunks.
+        /// Number of other available nodes that accept chunks.
         left: usize,
     },
-    /// The other present nodes that accept chunks are in too few failure domains for such a write.
+    /// The remaining writable nodes are in too few failure domains for a write.
     Domains(DomainShortage),
-    /// The other present metadata nodes are no majority.
+    /// The remaining metadata nodes do not form a majority.
     Majority(Majority),
-    /// The other present metadata nodes that have room on their disks are no majority, so uploads would be refused.
+    /// Too few remaining metadata nodes have free disk space, so uploads would be refused.
     MetadataSpace(Majority),
 }
 
-/// Returns the metadata nodes that are on the host with the name `host`, or on a host whose storage nodes are all `chosen`.
+/// Returns the metadata nodes on `host`, and on hosts whose storage nodes are all chosen.
 pub fn members_on_hosts(
     members: &[MetadataNodeInfo],
     storage: &[StorageNodeInfo],
     host: Option<&str>,
-    chosen: impl Fn(&StorageNodeInfo) -> bool,
+    is_chosen: impl Fn(&StorageNodeInfo) -> bool,
 ) -> BTreeSet<NodeId> {
     let hosts: Vec<_> = storage.iter().map(|node| (node.address.address.ip(), node.location.host.as_str())).collect();
-    let is_there = |member: &&MetadataNodeInfo| {
-        let mut beside =
+    let is_affected = |member: &&MetadataNodeInfo| {
+        let mut neighbours =
             storage.iter().filter(|node| node.address.address.ip() == member.address.address.ip()).peekable();
-        host == Some(&member_host(member.address, &hosts)) || beside.peek().is_some() && beside.all(&chosen)
+        let is_on_named_host = host == Some(&member_host(member.address, &hosts));
+        is_on_named_host || (neighbours.peek().is_some() && neighbours.all(&is_chosen))
     };
-    members.iter().filter(is_there).map(|member| member.address.node).collect()
+
+    members.iter().filter(is_affected).map(|member| member.address.node).collect()
 }
 
-/// Returns one of the metadata nodes in `leaving` and what would be unavailable without them, or `None` if they may be away. The disks
-/// of the metadata nodes in `full` are nearly full. Those in `excused` are in maintenance.
+/// Checks whether the metadata nodes in `leaving` can go offline.
+///
+/// If not, returns one of them and the risk. The nodes in `excused` are already in maintenance, and those in `full` have nearly full disks.
 #[must_use]
 pub fn find_member_risk(
     leaving: &BTreeSet<NodeId>,
@@ -60,25 +64,31 @@ pub fn find_member_risk(
     storage: &[StorageNodeInfo],
     full: &[NodeId],
 ) -> Option<(NodeId, MaintenanceRisk)> {
-    // There is no risk if none of the leaving nodes works now.
-    let needed = members.iter().find(|member| leaving.contains(&member.address.node) && !member.is_degraded())?;
-    let away = members_on_hosts(members, storage, None, |node| matches!(node.mode, NodeMode::Maintenance { .. }));
-    let is_offline = |node| leaving.contains(&node) || away.contains(&node) || excused.contains(&node);
-    let (votes, room) = (
-        Majority::without(members, is_offline),
-        Majority::without(members, |node| is_offline(node) || full.contains(&node)),
-    );
+    // There is no new risk if all the leaving nodes are already degraded.
+    let working_member =
+        members.iter().find(|member| leaving.contains(&member.address.node) && !member.is_degraded())?;
+
+    let in_maintenance =
+        members_on_hosts(members, storage, None, |node| matches!(node.mode, NodeMode::Maintenance { .. }));
+    let is_offline = |node| leaving.contains(&node) || in_maintenance.contains(&node) || excused.contains(&node);
+    let votes = Majority::without(members, is_offline);
+    if !votes.holds() {
+        return Some((working_member.address.node, MaintenanceRisk::Majority(votes)));
+    }
+
     // Ignore full disks if uploads are refused already. The maintenance may be meant to fix such a disk.
     let has_space_now = Majority::without(members, |node| full.contains(&node)).holds();
-    let risk = match votes.holds() {
-        false => Some(MaintenanceRisk::Majority(votes)),
-        true => (has_space_now && !room.holds()).then_some(MaintenanceRisk::MetadataSpace(room)),
-    };
-    risk.map(|risk| (needed.address.node, risk))
+    let votes_with_space = Majority::without(members, |node| is_offline(node) || full.contains(&node));
+    if has_space_now && !votes_with_space.holds() {
+        return Some((working_member.address.node, MaintenanceRisk::MetadataSpace(votes_with_space)));
+    }
+
+    None
 }
 
-/// Returns what would be unavailable without `node`, or `None` if it may be away. `nodes` are all storage nodes, and
-/// `on_node` counts the chunks of `node` without its own copies.
+/// Returns the risk of taking the storage node `node` offline, or `None` if it is safe.
+///
+/// `nodes` are all storage nodes. `on_node` has the totals for the node's chunks, not counting its own replicas.
 #[must_use]
 pub fn find_risk(
     node: NodeId,
@@ -86,26 +96,28 @@ pub fn find_risk(
     on_node: ChunkTotals,
     settings: &ClusterSettings,
 ) -> Option<MaintenanceRisk> {
-    // The maintenance of a dead node only postpones repair that is not urgent.
+    // A dead node is offline already. Maintenance only postpones its non-urgent repair.
     if nodes.iter().any(|info| info.address.node == node && info.health == Health::Dead) {
         return None;
     }
     if on_node.without_active_copy > 0 {
         return Some(MaintenanceRisk::Chunks(on_node.without_active_copy));
     }
+
     let takes_writes = |info: &&StorageNodeInfo| {
         let has_space = info.load.is_some_and(|load| !load.refuses_chunks);
-        (info.health, info.mode) == (Health::Alive, NodeMode::Active) && has_space && info.unreachable.is_none()
+        info.health == Health::Alive && info.mode == NodeMode::Active && has_space && info.unreachable.is_none()
     };
     let domains = |info: &StorageNodeInfo| info.location.domains();
-    let left: Vec<Domains> =
+    let writable_nodes: Vec<Domains> =
         nodes.iter().filter(|info| info.address.node != node).filter(takes_writes).map(domains).collect();
-    let registered = Topology::of(&nodes.iter().map(domains).collect::<Vec<_>>());
-    let quorum = WriteQuorum::new(settings.replication, registered, settings);
-    if left.len() < usize::from(quorum.copies) {
-        return Some(MaintenanceRisk::Writes { needed: quorum.copies, left: left.len() });
+
+    let topology = Topology::of(&nodes.iter().map(domains).collect::<Vec<_>>());
+    let quorum = WriteQuorum::new(settings.replication, topology, settings);
+    if writable_nodes.len() < usize::from(quorum.copies) {
+        return Some(MaintenanceRisk::Writes { needed: quorum.copies, left: writable_nodes.len() });
     }
-    quorum.shortage(&left).map(MaintenanceRisk::Domains)
+    quorum.shortage(&writable_nodes).map(MaintenanceRisk::Domains)
 }
 
 impl fmt::Display for MaintenanceRisk {
@@ -136,7 +148,9 @@ impl fmt::Display for MaintenanceRisk {
     }
 }
 
-/// Checks that the storage nodes in `others` are enough when the rest gets the `mode` draining or removed.
+/// Checks that the storage nodes in `others` suffice if the rest are drained or removed.
+///
+/// `mode` is the new mode of the rest.
 ///
 /// # Errors
 /// [`Refusal::NodeNeeded`], [`Refusal::DomainNeeded`].
@@ -144,9 +158,10 @@ pub fn check_left(replication: u8, quorum: WriteQuorum, others: &[Domains], mode
     if others.len() < usize::from(replication) {
         return Err(Refusal::NodeNeeded { replication, left: u32::try_from(others.len()).unwrap_or(u32::MAX) });
     }
-    // A drain would stop uploads, and bring the copies closer together than an acknowledgement allows.
-    quorum
-        .shortage(others)
-        .filter(|_| mode == NodeMode::Draining)
-        .map_or(Ok(()), |shortage| Err(Refusal::DomainNeeded(shortage)))
+
+    // Refuse a drain that leaves too few failure domains: uploads would stop, and the moved replicas would be less spread than the write quorum requires.
+    match quorum.shortage(others) {
+        Some(shortage) if mode == NodeMode::Draining => Err(Refusal::DomainNeeded(shortage)),
+        _ => Ok(()),
+    }
 }

@@ -13,7 +13,7 @@ impl ChunkMask {
     /// The set without any chunk.
     pub const EMPTY: ChunkMask = ChunkMask(0);
 
-    /// Returns the set that contains only the chunk at position `slot`, which must be below [`CHUNKS_PER_GROUP`].
+    /// Returns the set with only the chunk at `slot`, which must be below [`CHUNKS_PER_GROUP`].
     #[must_use]
     pub fn of(slot: u32) -> ChunkMask {
         assert!(slot < CHUNKS_PER_GROUP, "a slot lies within its group");

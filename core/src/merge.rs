@@ -1,7 +1,6 @@
 //! Decides which bytes of a file a merge uploads again.
 //!
-//! Edits leave two kinds of waste. A *crowded* range has so many extents that it is slow to read. A *sparse* blob stays stored
-//! although the file has little of it left. Both are merged page by page, so each commit is small and the work can stop anywhere.
+//! Edits leave two kinds of waste. A *crowded* range has so many extents that it is slow to read. A *sparse* blob takes its full space although the file uses little of it. Both are merged page by page, so each commit is small and the work can stop at any point.
 
 use crate::id::BlobNumber;
 use crate::limit::{JOINED_EXTENT_BYTES_MAX, KEPT_HOLE_BYTES_MIN, RANGE_BYTES, SWEPT_BLOBS_MAX, WASTED_BYTES_MAX};
@@ -15,7 +14,7 @@ pub fn uploaded_bytes(ranges: &[EditedRange]) -> u64 {
     ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span.length).sum()
 }
 
-/// Returns true if a file keeps more than about twice its data stored.
+/// Returns true if a file's blobs take more than about twice the size of its data.
 #[must_use]
 pub fn is_wasteful(file: &FileInfo) -> bool {
     file.stored_bytes > file.data_bytes.saturating_mul(2).saturating_add(WASTED_BYTES_MAX)
@@ -24,38 +23,47 @@ pub fn is_wasteful(file: &FileInfo) -> bool {
 /// One commit of a merge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MergeStep {
-    /// What to upload again, in file order. At most [`RANGE_BYTES`] in all.
+    /// The spans to upload again, in file order. At most [`RANGE_BYTES`] in total.
     pub spans: Vec<FileSpan>,
     /// The offset at which the next step begins.
     pub end: u64,
 }
 
 impl MergeStep {
-    /// Takes as many of the spans as fit. `end` is the end of their page.
-    fn new(chosen: impl IntoIterator<Item = FileSpan>, end: u64) -> MergeStep {
-        let (mut spans, mut room) = (Vec::<FileSpan>::new(), RANGE_BYTES);
-        for span in chosen {
-            let part = FileSpan { length: span.length.min(room), ..span };
-            match spans.last_mut().filter(|last| last.end() == part.offset) {
-                Some(last) => last.length += part.length,
-                None => spans.push(part),
+    /// Takes up to [`RANGE_BYTES`] from `candidates`, and joins adjacent spans.
+    ///
+    /// `end` is the offset at which their page of extents ends.
+    fn new(candidates: impl IntoIterator<Item = FileSpan>, end: u64) -> MergeStep {
+        let mut spans = Vec::<FileSpan>::new();
+        let mut remaining_bytes = RANGE_BYTES;
+
+        for span in candidates {
+            let part = FileSpan { length: span.length.min(remaining_bytes), ..span };
+            match spans.last_mut() {
+                Some(last) if last.end() == part.offset => last.length += part.length,
+                _ => spans.push(part),
             }
-            room -= part.length;
-            if room == 0 {
+
+            remaining_bytes -= part.length;
+            if remaining_bytes == 0 {
                 return MergeStep { spans, end: part.end() };
             }
         }
+
         MergeStep { spans, end }
     }
 }
 
-/// Joins each run of small extents of a page. Large extents stay, so a log is not rewritten again and again. Holes stay unless
-/// they are smaller than the block of a local disk.
+/// Plans a step that joins each run of small extents in a page.
+///
+/// Large extents stay, so that an append-only file is not rewritten repeatedly. Holes stay unless they are smaller than a local disk block.
 #[must_use]
 pub fn plan_join(page: &ExtentList) -> MergeStep {
     let is_small = |extent: &Extent| extent.length < JOINED_EXTENT_BYTES_MAX;
-    let joins = |a: &Extent, b: &Extent| is_small(a) && is_small(b) && b.offset - a.span().end() < KEPT_HOLE_BYTES_MIN;
-    let runs = page.extents.chunk_by(joins).filter_map(|run| match run {
+    let can_join =
+        |a: &Extent, b: &Extent| is_small(a) && is_small(b) && b.offset - a.span().end() < KEPT_HOLE_BYTES_MIN;
+
+    let runs = page.extents.chunk_by(can_join).filter_map(|run| match run {
         [first, .., last] => Some((first.offset..last.span().end()).into()),
         _ => None,
     });
@@ -65,7 +73,9 @@ pub fn plan_join(page: &ExtentList) -> MergeStep {
 /// How much of each of its blobs a file uses.
 #[derive(Debug, Default)]
 pub struct BlobUsage {
-    /// The used bytes of the oldest blobs, which have been overwritten most.
+    /// The used bytes per blob.
+    ///
+    /// If there are too many blobs, only the oldest are counted, as they are overwritten most.
     used: BTreeMap<BlobNumber, u64>,
 }
 
@@ -80,12 +90,14 @@ impl BlobUsage {
         }
     }
 
-    /// Chooses the extents of a page whose blobs are used by less than two thirds. All pages must have been counted. Afterwards the
-    /// file keeps at most 1.5 times its data stored, so it takes writes of half its size until it is wasteful again.
+    /// Plans a step that rewrites the page's extents whose blobs are under two thirds used.
+    ///
+    /// Call [`BlobUsage::add`] for all pages first. After the rewrite, the blobs take at most 1.5 times the file's data. So half of the file must be overwritten before it is wasteful again.
     #[must_use]
     pub fn plan_rewrite(&self, page: &ExtentList) -> MergeStep {
-        let is_sparse =
-            |it: &&Extent| self.used.get(&it.blob).is_some_and(|used| *used < it.blob_size - it.blob_size / 3);
+        let is_sparse = |extent: &&Extent| {
+            self.used.get(&extent.blob).is_some_and(|used_bytes| *used_bytes < extent.blob_size - extent.blob_size / 3)
+        };
         MergeStep::new(page.extents.iter().filter(is_sparse).map(Extent::span), page.end)
     }
 }
@@ -116,6 +128,7 @@ mod tests {
         MergeStep { spans: spans.iter().map(|(start, end)| (*start..*end).into()).collect(), end }
     }
 
+    /// Plans the rewrite of a file that consists of these extents.
     fn rewritten(extents: &[(Range<u64>, u64)]) -> MergeStep {
         let mut usage = BlobUsage::default();
         usage.add(&page(extents));

@@ -1,4 +1,4 @@
-//! The metadata state machine: all files, their chunks, and the storage nodes that have copies of the chunks.
+//! The metadata state machine: all files, their chunks, and the locations of the replicas.
 //!
 //! The Raft log has an [`Entry`] for each change. [`apply`] computes how an entry changes the state, which is an
 //! ordered map of byte strings. `apply` is a pure function: the same log gives the same state on every node, however
@@ -10,18 +10,15 @@
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They contain no message of the protocol.
 //!
-//! **Rights.** `apply` checks the caller of each entry. The queries of clients are the methods of [`Access`], which check theirs.
+//! **Rights.** `apply` checks the caller of each entry. Client queries are methods of [`Access`], which check the caller too.
 //!
-//! **Copies and stores.** A *store* is the data directory of a storage node. The record of a node has a *generation*,
-//! which increases when the node registers with another store. Each recorded copy has the generation of its store, and
-//! counts only while the node still has this generation. So when a node registers with an empty store, all its copies
-//! stop counting at once, and a late report cannot restore them.
+//! **Replicas and stores.** A *store* is a storage node's data directory. A node's record has a *generation*, which increases when the node registers with another store. Each recorded replica carries its store's generation, and counts only while the node still has that generation. So when a node registers with an empty store, all its replicas stop counting at once, and a late report cannot restore them.
 //!
 //! **No scans.** An entry looks up single keys. Until the key-value store has compacted them, a scan passes over all keys
 //! that were deleted in its range, so the cost of an entry would depend on earlier ones. Therefore directories count
 //! their entries, and the first key of each queue is remembered. Exceptions are short ranges: the extents that a commit
 //! changes, the links of one file, the users of one blob, the files of one session, the removals of one name, the versions
-//! of one object, the parts of one multipart upload, the invitations, the keys of one host, and those that wait for admission.
+//! of one object, the parts of one multipart upload, the invitations, the keys of one host, and the keys awaiting admission.
 //!
 //! Other modules judge the health of nodes ([`crate::liveness`]) and choose nodes for new chunks
 //! ([`crate::placement`]).
@@ -97,5 +94,7 @@ pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
 pub use upkeep::recovery::{self, DiscardChunks};
 
-/// The key of the secrets from which the keys of storage nodes and of users are derived. Backups do not contain this record.
+/// The state key of the record that holds the cluster's secrets.
+///
+/// The keys of storage nodes and users are derived from these secrets. Backups omit this record.
 pub const SECRET_KEY: [u8; 1] = [state::SECRETS.number()];

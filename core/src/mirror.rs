@@ -1,11 +1,13 @@
-//! Decides what a round of a mirror compares, and which bytes it sends.
+//! Decides which names a mirror round compares, and which bytes it sends.
 
 use crate::name::NameBytes;
 use crate::range::FileSpan;
 use crate::wire::metadata::{Difference, DifferenceKind, EditedRange, Extent};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The names that can differ between two snapshots, and the directories above them, by their paths in the later one.
+/// The names that may differ between two snapshots, including their ancestors.
+///
+/// Maps each directory's path in the later snapshot to the affected names in it.
 #[derive(Debug, Default)]
 pub struct ChangedNames(BTreeMap<NameBytes, BTreeSet<NameBytes>>);
 
@@ -13,31 +15,32 @@ impl ChangedNames {
     /// Collects the names of all differences.
     #[must_use]
     pub fn new(differences: &[Difference]) -> ChangedNames {
-        let moved = BTreeMap::from_iter(differences.iter().filter_map(|difference| match &difference.kind {
-            DifferenceKind::Renamed(from) if from.ends_with(b"/") => Some((&from[..], &difference.name[..])),
-            _ => None,
-        }));
-        // Translate a path of the earlier snapshot to the later one. A removed name has the earlier path, and its directory may have moved.
-        let later = |earlier: &[u8]| {
-            let name = earlier.strip_suffix(b"/").unwrap_or(earlier);
-            let ends = (0..name.len()).rev().filter(|at| name[*at] == b'/');
-            let mut above = ends.filter_map(|at| Some(NameBytes::concat(&[moved.get(&name[..=at])?, &name[at + 1..]])));
-            above.next().unwrap_or_else(|| name.into())
-        };
+        let mut moved_directories = BTreeMap::new();
+        for Difference { name, kind, .. } in differences {
+            if let DifferenceKind::Renamed(from) = kind
+                && from.ends_with(b"/")
+            {
+                moved_directories.insert(&from[..], &name[..]);
+            }
+        }
+
+        // A removed name has its path from the earlier snapshot, and its directory may have moved since.
         let mut names = ChangedNames::default();
         for Difference { name, kind, .. } in differences {
             match kind {
                 DifferenceKind::Added | DifferenceKind::Modified => names.insert(name),
-                DifferenceKind::Removed => names.insert(&later(name)),
+                DifferenceKind::Removed => names.insert(&path_after_moves(name, &moved_directories)),
                 DifferenceKind::Renamed(from) => {
                     names.insert(name);
-                    names.insert(&later(from));
+                    names.insert(&path_after_moves(from, &moved_directories));
                 }
             }
         }
+
         names
     }
 
+    /// Records each component of `path` under its parent directory.
     fn insert(&mut self, path: &[u8]) {
         let mut end = 0;
         for component in path.split(|byte| *byte == b'/').filter(|component| !component.is_empty()) {
@@ -46,49 +49,85 @@ impl ChangedNames {
         }
     }
 
-    /// Returns the names in one directory. Its path is empty, or ends with a slash.
+    /// Returns the changed names in a directory, whose path is empty or ends with a slash.
     pub fn within(&self, directory: &NameBytes) -> impl Iterator<Item = &NameBytes> {
         self.0.get(directory).into_iter().flatten()
     }
 }
 
-/// Returns the ranges of `span` in which two revisions of a file have different blobs, or different parts of them. Both lists are
-/// in file order, and have all extents in the span.
+/// Translates a path in the earlier snapshot to the later snapshot.
+///
+/// `moved_directories` maps old directory paths to new ones. The deepest moved ancestor decides.
+fn path_after_moves(path: &[u8], moved_directories: &BTreeMap<&[u8], &[u8]>) -> NameBytes {
+    let name = path.strip_suffix(b"/").unwrap_or(path);
+
+    for slash in (0..name.len()).rev().filter(|index| name[*index] == b'/') {
+        let (directory, rest) = name.split_at(slash + 1);
+        if let Some(&new_directory) = moved_directories.get(directory) {
+            return NameBytes::concat(&[new_directory, rest]);
+        }
+    }
+
+    name.into()
+}
+
+/// Returns the ranges of `span` in which two revisions of a file differ.
+///
+/// A range differs if it maps to a different blob, or to a different part of the same blob. Both lists must be in file order and contain all extents in the span.
 #[must_use]
 pub fn changed_ranges(earlier: &[Extent], later: &[Extent], span: FileSpan) -> Vec<EditedRange> {
-    let origin = |extents: &[Extent], at: u64| {
-        let extent =
-            extents.get(extents.partition_point(|it| it.offset + it.length <= at)).filter(|it| it.offset <= at)?;
-        Some((extent.blob, extent.from + (at - extent.offset)))
+    // Maps a file offset to a blob and an offset in that blob, or to `None` in a hole.
+    let origin = |extents: &[Extent], offset: u64| {
+        let index = extents.partition_point(|extent| extent.offset + extent.length <= offset);
+        let extent = extents.get(index).filter(|extent| extent.offset <= offset)?;
+        Some((extent.blob, extent.from + (offset - extent.offset)))
     };
+
+    // Cut the span at every extent boundary. It is then enough to compare the first byte of each part.
     let ends = earlier.iter().chain(later).flat_map(|extent| [extent.offset, extent.offset + extent.length]);
-    let ends = BTreeSet::from_iter(ends.chain([span.end()]).filter(|end| span.offset < *end && *end <= span.end()));
-    let (mut ranges, mut start) = (Vec::<EditedRange>::new(), span.offset);
+    let ends: BTreeSet<_> = ends.chain([span.end()]).filter(|end| span.offset < *end && *end <= span.end()).collect();
+
+    let mut ranges = Vec::<EditedRange>::new();
+    let mut start = span.offset;
     for end in ends {
-        let (before, after, part) = (origin(earlier, start), origin(later, start), FileSpan::from(start..end));
-        let range = if after.is_some() { EditedRange::uploaded(part) } else { EditedRange::hole(part) };
-        match ranges.last_mut() {
-            _ if before == after => {}
-            Some(last) if last.span.end() == start && last.source == range.source => last.span.length += part.length,
-            _ => ranges.push(range),
+        let before = origin(earlier, start);
+        let after = origin(later, start);
+        if before != after {
+            let part = FileSpan::from(start..end);
+            let range = if after.is_some() { EditedRange::uploaded(part) } else { EditedRange::hole(part) };
+            match ranges.last_mut() {
+                Some(last) if last.span.end() == start && last.source == range.source => {
+                    last.span.length += part.length
+                }
+                _ => ranges.push(range),
+            }
         }
         start = end;
     }
+
     ranges
 }
 
-/// Truncates the ranges after `bytes_max` uploaded bytes. Returns the file offset of the cut, if there was one.
+/// Truncates `ranges` so that they upload at most `bytes_max` bytes.
+///
+/// Returns the file offset of the cut, or `None` if all ranges fit.
 pub fn cut_ranges(ranges: &mut Vec<EditedRange>, bytes_max: u64) -> Option<u64> {
-    let mut room = bytes_max;
-    for at in 0..ranges.len() {
-        let FileSpan { offset, length } = ranges[at].span;
-        if ranges[at].is_uploaded() && length > room {
-            ranges[at].span.length = room;
-            ranges.truncate(at + usize::from(room > 0));
-            return Some(offset + room);
+    let mut budget = bytes_max;
+
+    for index in 0..ranges.len() {
+        if !ranges[index].is_uploaded() {
+            continue;
         }
-        room -= if ranges[at].is_uploaded() { length } else { 0 };
+
+        let FileSpan { offset, length } = ranges[index].span;
+        if length > budget {
+            ranges[index].span.length = budget;
+            ranges.truncate(index + usize::from(budget > 0));
+            return Some(offset + budget);
+        }
+        budget -= length;
     }
+
     None
 }
 
@@ -111,17 +150,22 @@ mod tests {
             difference("b/gone/", DifferenceKind::Removed),
             difference("", DifferenceKind::Modified),
         ]);
+
         let within = |path: &str| Vec::from_iter(names.within(&path.into()).map(ToString::to_string)).join(" ");
         assert_eq!(["", "a/", "b/", "c/", "c/out/deep/"].map(within), ["a b c", "gone", "in", "out", "gone"]);
     }
 
-    /// For each byte, its blob and how far it is shifted there.
+    /// A model of a file: each byte's blob and the shift of its offset, or `None` in a hole.
     type Bytes = Vec<Option<(u64, u64)>>;
 
+    /// Converts each run of equal model bytes to an extent.
     fn extents(bytes: &Bytes) -> Vec<Extent> {
-        let (mut extents, mut offset) = (Vec::new(), 0);
+        let mut extents = Vec::new();
+        let mut offset = 0;
+
         for run in bytes.chunk_by(|one, next| one == next) {
-            let (length, chunk_size) = (run.len() as u64, ChunkSize::default());
+            let length = run.len() as u64;
+            let chunk_size = ChunkSize::default();
             extents.extend(run[0].map(|(blob, shift)| Extent {
                 offset,
                 blob: BlobNumber(blob),
@@ -132,6 +176,7 @@ mod tests {
             }));
             offset += length;
         }
+
         extents
     }
 
@@ -143,7 +188,10 @@ mod tests {
     proptest! {
         #[test]
         fn the_pieces_have_exactly_the_changed_bytes(earlier in bytes(), later in bytes(), bytes_max in 1..9_u64) {
-            let (size, mut next, mut sent) = (later.len() as u64, Some(0), Vec::new());
+            let size = later.len() as u64;
+            let mut next = Some(0);
+            let mut sent = Vec::new();
+
             while let Some(offset) = next {
                 let mut ranges = changed_ranges(&extents(&earlier), &extents(&later), (offset..size).into());
                 next = cut_ranges(&mut ranges, bytes_max);
@@ -152,6 +200,7 @@ mod tests {
                     sent.extend((range.span.offset..range.span.end()).map(|at| (at as usize, range.is_uploaded())));
                 }
             }
+
             let changed = (0..later.len()).filter(|at| later[*at] != earlier.get(*at).copied().flatten());
             prop_assert_eq!(sent, Vec::from_iter(changed.map(|at| (at, later[at].is_some()))));
         }

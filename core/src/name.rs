@@ -1,6 +1,6 @@
 //! File names: slash-separated paths without a leading slash, such as `photos/2026/cat.jpg`.
 //!
-//! A component has any bytes but `/` and NUL, as on a local disk. Names are checked when they are created or decoded, so a [`FileName`] is always valid.
+//! As on a local disk, a component can contain any byte except `/` and NUL. Names are checked when they are created or decoded, so a [`FileName`] is always valid.
 
 mod bytes;
 
@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A valid file name with its directories: one or more non-empty components, separated by `/`.
+/// A valid file path: one or more non-empty components, separated by `/`.
 ///
-/// Its text is escaped like that of [`NameBytes`]. So build other names from its bytes, never from its text.
+/// Like [`NameBytes`], it is displayed with escapes. So build other names from its bytes, never from the displayed text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "NameBytes")]
 pub struct FileName(NameBytes);
 
-/// The reason why a text is not a valid file name.
+/// Why a string is not a valid file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidName {
     /// The text is empty.
@@ -49,7 +49,7 @@ pub enum InvalidName {
 }
 
 impl FileName {
-    /// Checks bytes and returns them as a file name, or the reason why they are not valid.
+    /// Validates `text` as a file name.
     pub fn new(text: impl Into<NameBytes>) -> Result<FileName, InvalidName> {
         let text = text.into();
         if text.is_empty() {
@@ -64,25 +64,29 @@ impl FileName {
         if text.contains(&0) {
             return Err(InvalidName::Nul);
         }
-        for (above, component) in text.split(|byte| *byte == b'/').enumerate() {
+
+        for (index, component) in text.split(|byte| *byte == b'/').enumerate() {
+            if index == DEPTH_MAX {
+                return Err(InvalidName::TooDeep);
+            }
             match component {
-                _ if above == DEPTH_MAX => return Err(InvalidName::TooDeep),
                 b"" => return Err(InvalidName::EmptyComponent),
                 b"." | b".." => return Err(InvalidName::DotComponent),
                 long if long.len() > COMPONENT_BYTES_MAX => return Err(InvalidName::ComponentTooLong),
                 _ => {}
             }
         }
+
         Ok(FileName(text))
     }
 
-    /// Returns what is shown for an inode that has never had a name, such as `#17`.
+    /// Returns the placeholder for an inode that has never had a name, such as `#17`.
     #[must_use]
     pub fn of_nameless(inode: InodeId) -> FileName {
         FileName(format!("#{inode}").into())
     }
 
-    /// Returns what is shown for an upload whose name is hidden, such as `#upload-17`.
+    /// Returns the placeholder for an upload whose name is hidden, such as `#upload-17`.
     #[must_use]
     pub fn of_upload(blob: BlobNumber) -> FileName {
         FileName(format!("#upload-{blob}").into())
@@ -94,18 +98,18 @@ impl FileName {
         &self.0
     }
 
-    /// Returns the name with a slash at its end, with which all names below it begin.
+    /// Returns the name with a trailing slash, which is the prefix of all names below it.
     #[must_use]
     pub fn prefix(&self) -> NameBytes {
         NameBytes::concat(&[&self.0, b"/"])
     }
 
-    /// Returns the name of something below this directory, or the reason why it is not valid.
-    pub fn join(&self, below: &[u8]) -> Result<FileName, InvalidName> {
-        FileName::new(NameBytes::concat(&[&self.0, b"/", below]))
+    /// Appends a relative path. Fails if the result is not a valid name.
+    pub fn join(&self, relative_path: &[u8]) -> Result<FileName, InvalidName> {
+        FileName::new(NameBytes::concat(&[&self.0, b"/", relative_path]))
     }
 
-    /// Returns the components of the name (the parts between slashes), starting with the outermost directory.
+    /// Returns the parts between the slashes, starting with the outermost directory.
     pub fn components(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
         self.0.split(|byte| *byte == b'/')
     }
@@ -154,8 +158,10 @@ mod tests {
         let long_component = "x".repeat(256);
         let long_name = format!("{}/", "x".repeat(127)).repeat(256) + "c";
         let deep_name = "a/".repeat(DEPTH_MAX) + "c";
+
         assert!(FileName::new(&long_name[1..]).is_ok() && FileName::new(&deep_name[2..]).is_ok());
         assert!(FileName::new(&b"caf\xe9/a\nb"[..]).is_ok());
+
         for (text, why) in [
             ("", InvalidName::Empty),
             ("/etc/passwd", InvalidName::Absolute),
@@ -176,6 +182,7 @@ mod tests {
     fn decoded_names_are_checked_too() {
         let bytes = postcard::to_stdvec("a/../b").unwrap();
         assert!(postcard::from_bytes::<FileName>(&bytes).is_err());
+
         let bytes = postcard::to_stdvec("a/b…/c").unwrap();
         let name: FileName = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(name.components().collect::<Vec<_>>(), ["a", "b…", "c"].map(str::as_bytes));

@@ -1,6 +1,6 @@
 //! Chooses the storage nodes for a group of chunks.
 //!
-//! Copies go to different failure domains ([`crate::location`]). Among nodes that are equally good for that,
+//! Replicas go to different failure domains ([`crate::location`]). Among nodes that are equally good for that,
 //! the choice is random, weighted by free space and by writes in progress, so that disks fill evenly and no node is
 //! overloaded. The metadata leader chooses the nodes. The state machine only checks that the choice is valid.
 
@@ -24,7 +24,9 @@ pub struct PlacementCandidate {
     pub available_bytes: u64,
     /// Number of chunk writes in progress on the node.
     pub writes: u32,
-    /// True if the node has recently sent a heartbeat and can be reached. Other nodes are chosen only if there are too few.
+    /// True if the node sent a heartbeat recently and is reachable.
+    ///
+    /// Other nodes are chosen only if too few are fresh.
     pub fresh: bool,
     /// True if other nodes report this node as slow. It is then chosen less often.
     pub slow: bool,
@@ -33,10 +35,12 @@ pub struct PlacementCandidate {
 }
 
 impl PlacementCandidate {
-    /// Returns the weight of the node in the random choice: free MiB per write in progress. It is never zero, so that a
-    /// slow node still gets some work and its recovery can be noticed.
+    /// Returns the node's weight in the random choice: free MiB per write in progress.
+    ///
+    /// The weight is never zero, so that a slow node still gets some work and its recovery can be noticed.
     fn weight(&self) -> u64 {
-        let odds = (self.available_bytes >> 20) / (u64::from(self.writes) + 1);
+        let available_mib = self.available_bytes >> 20;
+        let odds = available_mib / (u64::from(self.writes) + 1);
         let odds = if self.slow { odds / SLOW_ODDS } else { odds };
         odds.max(1)
     }
@@ -45,9 +49,9 @@ impl PlacementCandidate {
 /// How many storage nodes a group of chunks needs, and where.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlacementGoal {
-    /// The number of copies that each chunk should have.
+    /// The number of replicas that each chunk should have.
     pub replication: u8,
-    /// The copies without which no write can be acknowledged.
+    /// The replicas that a write needs before it is acknowledged.
     pub quorum: WriteQuorum,
     /// The number of hosts that stay in the cluster, dead ones included.
     pub hosts: usize,
@@ -62,18 +66,18 @@ pub fn check(candidates: &[PlacementCandidate], quorum: WriteQuorum) -> Result<(
         let available = u32::try_from(candidates.len()).unwrap_or(u32::MAX);
         return Err(Refusal::TooFewNodes { needed: quorum.copies, available });
     }
-    quorum.shortage(&domains(candidates)).map_or(Ok(()), |shortage| Err(Refusal::TooFewDomains(shortage)))
+
+    match quorum.shortage(&domains(candidates)) {
+        Some(shortage) => Err(Refusal::TooFewDomains(shortage)),
+        None => Ok(()),
+    }
 }
 
-/// Chooses a write quorum of the `candidates` at random, and more up to the number of copies. Nodes with recent heartbeats
-/// come first, then those in other failure domains. Nodes with much free space and few writes are more likely. The same
-/// arguments, including `seed`, always give the same result.
+/// Chooses storage nodes at random: at least a write quorum, up to the replication factor.
 ///
-/// Each node may be a candidate only once.
+/// Prefers nodes with recent heartbeats, and then nodes in unused failure domains. Nodes with more free space and fewer writes are more likely to be drawn. The same arguments, including `seed`, always give the same result. Each node may be a candidate only once.
 ///
-/// `excluded` are nodes that failed for the requesting client. They are chosen only if the write quorum needs them, because
-/// fewer copies are better than another failed write. The same holds for a second node of a host while another host is away:
-/// repair decides about such copies.
+/// `excluded` lists the nodes that failed for the requesting client. They are chosen only if the write quorum needs them, because fewer replicas are better than another failed write. The same holds for a second node on one host while another host is offline: repair decides about such temporary replicas.
 ///
 /// # Errors
 /// Fails as [`check`] does.
@@ -84,51 +88,66 @@ pub fn choose(
     seed: u64,
 ) -> Result<Vec<NodeId>, Refusal> {
     let PlacementGoal { replication, quorum, hosts } = goal;
-    let (mut random, mut chosen) = (SplitMix64(seed), Vec::new());
-    while chosen.len() < usize::from(replication.max(quorum.copies)) {
-        let taken = domains(&chosen);
-        // A node in a new zone is also in a new rack and on a new host. So W nodes are enough for the quorum.
-        let (shortage, has_quorum) = (quorum.shortage(&taken), quorum.is_met(&taken));
-        let helps = |candidate: &&PlacementCandidate| match shortage {
-            Some(shortage) => shortage.kind.is_new(candidate.domains, &taken),
+    let mut random = SplitMix64(seed);
+    let mut placement = Vec::new();
+
+    while placement.len() < usize::from(replication.max(quorum.copies)) {
+        let used_domains = domains(&placement);
+        let shortage = quorum.shortage(&used_domains);
+        let has_quorum = quorum.is_met(&used_domains);
+
+        // Until the quorum is met, accept only nodes that add a missing failure domain, if any is missing. A node in a new zone is also in a new rack and on a new host, so this needs no extra nodes.
+        let is_eligible = |candidate: &&PlacementCandidate| match shortage {
+            Some(shortage) => shortage.kind.is_new(candidate.domains, &used_domains),
             None if has_quorum => {
                 !excluded.contains(&candidate.node)
-                    && !is_temporary_replica(candidate.domains, &taken, replication.into(), hosts)
+                    && !is_temporary_replica(candidate.domains, &used_domains, replication.into(), hosts)
             }
             None => true,
         };
+
+        // Draw among the eligible nodes with the best (lowest) rank.
         let rank = |candidate: &PlacementCandidate| {
-            (excluded.contains(&candidate.node), !candidate.fresh, candidate.domains.overlap(&taken))
+            (excluded.contains(&candidate.node), !candidate.fresh, candidate.domains.overlap(&used_domains))
         };
         let mut pool: Vec<_> =
-            candidates.iter().filter(|candidate| !chosen.contains(*candidate)).filter(helps).collect();
-        let best = pool.iter().map(|candidate| rank(candidate)).min();
-        pool.retain(|candidate| Some(rank(candidate)) == best);
+            candidates.iter().filter(|candidate| !placement.contains(*candidate)).filter(is_eligible).collect();
+        let best_rank = pool.iter().map(|candidate| rank(candidate)).min();
+        pool.retain(|candidate| Some(rank(candidate)) == best_rank);
+
         let Some(next) = draw(&pool, &mut random) else { break };
-        chosen.push(*next);
+        placement.push(*next);
     }
-    if !quorum.is_met(&domains(&chosen)) {
+
+    // If the nodes fall short of the quorum, let `check` report the reason.
+    if !quorum.is_met(&domains(&placement)) {
         check(candidates, quorum)?;
     }
-    Ok(chosen.iter().map(|candidate| candidate.node).collect())
+    Ok(placement.iter().map(|candidate| candidate.node).collect())
 }
 
-/// Chooses one of the `candidates` at random, by free space and writes only. The same arguments give the same result.
+/// Chooses one candidate at random, weighted by free space and writes in progress.
+///
+/// Ignores failure domains. The same arguments give the same result.
 #[must_use]
 pub fn choose_one(candidates: &[PlacementCandidate], seed: u64) -> Option<NodeId> {
-    draw(&candidates.iter().collect::<Vec<_>>(), &mut SplitMix64(seed)).map(|candidate| candidate.node)
+    let pool: Vec<_> = candidates.iter().collect();
+    draw(&pool, &mut SplitMix64(seed)).map(|candidate| candidate.node)
 }
 
-/// Sorts `chosen` so that its first node is the primary for a small chunk at the time `now`.
+/// Sorts `placement` so that its first node is the primary for a small chunk at `now`.
 ///
 /// Small chunks that are written at about the same time thus have the same primary wherever they can, and share packets and
 /// fsyncs. The primary changes every [`PRIMARY_TURN_MS`] (rendezvous hashing; Thaler and Ravishankar 1998). Nodes that are slow
 /// or have no recent heartbeat come last.
-pub fn share_primary(chosen: &mut [NodeId], candidates: &[PlacementCandidate], now: ClusterTime) {
+pub fn share_primary(placement: &mut [NodeId], candidates: &[PlacementCandidate], now: ClusterTime) {
     let turn = SplitMix64(now.0 / PRIMARY_TURN_MS).next();
-    chosen.sort_by_cached_key(|node| {
+
+    placement.sort_by_cached_key(|node| {
         let candidate = candidates.iter().find(|candidate| candidate.node == *node);
-        (candidate.map(|candidate| (!candidate.fresh, candidate.slow)), SplitMix64(turn ^ node.0).next())
+        let penalty = candidate.map(|candidate| (!candidate.fresh, candidate.slow));
+        let hash = SplitMix64(turn ^ node.0).next();
+        (penalty, hash)
     });
 }
 
@@ -136,32 +155,41 @@ fn domains(nodes: &[PlacementCandidate]) -> Vec<Domains> {
     nodes.iter().map(|node| node.domains).collect()
 }
 
-/// Returns a node of `pool`, at random by their weights.
+/// Draws a node from `pool`, with a probability proportional to its weight.
 fn draw<'c>(pool: &[&'c PlacementCandidate], random: &mut SplitMix64) -> Option<&'c PlacementCandidate> {
     let total: u128 = pool.iter().map(|candidate| u128::from(candidate.weight())).sum();
-    let mut left = random.below(total.max(1));
-    pool.iter().copied().find(|candidate| {
-        let is_hit = left < u128::from(candidate.weight());
-        left = left.saturating_sub(candidate.weight().into());
-        is_hit
-    })
+    let mut ticket = random.below(total.max(1));
+
+    for &candidate in pool {
+        let weight = u128::from(candidate.weight());
+        if ticket < weight {
+            return Some(candidate);
+        }
+        ticket -= weight;
+    }
+
+    None
 }
 
-/// The pseudorandom number generator SplitMix64 (Steele, Lea, Flood: *Fast splittable pseudorandom number generators*,
-/// OOPSLA 2014).
+/// The SplitMix64 pseudorandom number generator.
+///
+/// See Steele, Lea, Flood: *Fast splittable pseudorandom number generators*, OOPSLA 2014.
 #[derive(Clone, Debug)]
 struct SplitMix64(u64);
 
 impl SplitMix64 {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
 
-    /// Returns a random number below `bound`, which must not be zero. The bias is below bound / 2^128.
+    /// Returns a random number below `bound`, which must not be zero.
+    ///
+    /// The bias is below bound / 2^128.
     fn below(&mut self, bound: u128) -> u128 {
         ((u128::from(self.next()) << 64) | u128::from(self.next())) % bound
     }

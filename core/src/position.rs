@@ -1,12 +1,12 @@
-//! Positions in the history of the metadata, by which a leader finds out that its metadata is an old copy.
+//! Log positions, which let a leader detect that its metadata was rolled back.
 //!
-//! A data directory that is put back from a snapshot of its machine looks like any other. Only others know that the
-//! metadata had gone further. So the leader gives each storage node its committed position, and the node shows it with
-//! every heartbeat. Terms and log indexes would not do: an old copy reaches the same numbers again, with other entries.
+//! A data directory that was restored from a machine snapshot looks like any other. Only other nodes know that the metadata had advanced further. So the leader sends its committed position to each storage node, which returns it with every heartbeat. Raft terms and log indexes are not enough: an old copy reaches the same numbers again, with different entries.
 
 use serde::{Deserialize, Serialize};
 
-/// Identifies one term of one metadata leader. It is random, so an old copy does not use it again.
+/// Identifies one term of one metadata leader.
+///
+/// The id is random, so a restored old copy of the metadata does not reuse it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeadershipId(pub u64);
 
@@ -15,12 +15,16 @@ pub struct LeadershipId(pub u64);
 pub struct LogPosition {
     /// The leadership that wrote the last log entry.
     pub leadership: LeadershipId,
-    /// Number of log entries that have changed the metadata. Entries that only advance cluster time do not count.
+    /// Number of log entries that have changed the metadata.
+    ///
+    /// Entries that only advance cluster time do not count.
     pub changes: u64,
 }
 
 impl LogPosition {
-    /// Returns true if the same leadership has reached `other`. False leaves open whether an earlier one has.
+    /// Returns true if this position is at or after `other` within the same leadership.
+    ///
+    /// Returns false for different leaderships, even if `other` is earlier in the same history.
     #[must_use]
     pub fn covers(self, other: LogPosition) -> bool {
         self.leadership == other.leadership && self.changes >= other.changes

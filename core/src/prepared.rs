@@ -1,6 +1,6 @@
-//! Limits the small files that each user has prepared and not stored. The metadata does not know their chunks, so no quota does.
+//! Limits how many small files each user has prepared but not yet committed.
 //!
-//! Only the memory of the leader has them. A new leader starts without any.
+//! The metadata does not record their chunks, so quotas cannot limit them. Only the leader tracks them, in memory. A new leader starts with an empty list.
 
 use crate::id::BlobNumber;
 use crate::limit::{PREPARED_AHEAD_MAX, PREPARED_BLOBS_MAX, SMALL_FILE_MS};
@@ -9,42 +9,46 @@ use crate::time::ClusterTime;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The prepared blobs of each user, and until when each can be stored.
+/// Each user's prepared blobs, with the deadline for committing each blob.
 #[derive(Debug, Default)]
 pub struct PreparedBlobs {
     users: BTreeMap<String, BTreeMap<BlobNumber, ClusterTime>>,
-    /// When the users without any are removed next.
+    /// When to next drop the users whose blobs have all expired or been stored.
     next_sweep: ClusterTime,
 }
 
 impl PreparedBlobs {
-    /// Records that a user gets a blob now.
+    /// Records that the leader prepared a blob for a user.
     ///
     /// # Errors
     /// [`Refusal::TooManyUploads`] if the user has [`PREPARED_BLOBS_MAX`] already.
     pub fn handle_prepared(&mut self, now: ClusterTime, user: &str, blob: BlobNumber) -> Result<(), Refusal> {
-        let until = now.plus(Duration::from_millis(SMALL_FILE_MS));
+        let deadline = now.plus(Duration::from_millis(SMALL_FILE_MS));
         if now >= self.next_sweep {
-            self.users.retain(|_, blobs| blobs.values().any(|until| *until >= now));
-            self.next_sweep = until;
+            self.users.retain(|_, blobs| blobs.values().any(|deadline| *deadline >= now));
+            self.next_sweep = deadline;
         }
+
         let blobs = self.users.entry(user.to_owned()).or_default();
-        // The numbers rise with the time.
-        while blobs.first_key_value().is_some_and(|(_, until)| *until < now) {
+        // Drop the user's expired blobs. They come first, because blob numbers increase over time.
+        while blobs.first_key_value().is_some_and(|(_, deadline)| *deadline < now) {
             blobs.pop_first();
         }
+
         if blobs.len() >= PREPARED_BLOBS_MAX {
             return Err(Refusal::TooManyUploads);
         }
-        blobs.insert(blob, until);
+        blobs.insert(blob, deadline);
         Ok(())
     }
 
-    /// Returns how many blobs a user can prepare ahead. The limit is low, so that unused ones cannot block the user's small files.
+    /// Returns how many more blobs a user may prepare in advance.
+    ///
+    /// The limit is low, so that unused blobs cannot block the user's small files.
     #[must_use]
     pub fn space_ahead(&self, user: &str) -> usize {
-        let prepared = self.users.get(user).map_or(0, BTreeMap::len);
-        (PREPARED_BLOBS_MAX / 4).saturating_sub(prepared).min(PREPARED_AHEAD_MAX.into())
+        let blob_count = self.users.get(user).map_or(0, BTreeMap::len);
+        (PREPARED_BLOBS_MAX / 4).saturating_sub(blob_count).min(PREPARED_AHEAD_MAX.into())
     }
 
     /// Records that a commit has stored a blob.
@@ -61,14 +65,19 @@ mod tests {
 
     #[test]
     fn a_user_gets_more_blobs_when_others_are_stored_or_have_expired() {
-        let (mut prepared, mut numbers) = (PreparedBlobs::default(), 0..);
+        let mut prepared = PreparedBlobs::default();
+        let mut numbers = 0..;
+        // Prepares blobs until one is refused, and returns how many were accepted.
         let mut fitting = |prepared: &mut PreparedBlobs, now, user| {
             let fits = |number: &u64| prepared.handle_prepared(ClusterTime(now), user, BlobNumber(*number)).is_ok();
             numbers.by_ref().take_while(fits).count()
         };
+
         assert_eq!([fitting(&mut prepared, 0, "eve"), fitting(&mut prepared, 0, "bob")], [PREPARED_BLOBS_MAX; 2]);
+
         prepared.handle_stored("eve", BlobNumber(7));
         assert_eq!(fitting(&mut prepared, SMALL_FILE_MS, "eve"), 1);
+
         assert_eq!(fitting(&mut prepared, 2 * SMALL_FILE_MS, "eve"), PREPARED_BLOBS_MAX - 1);
         assert_eq!(prepared.users.len(), 1);
         assert_eq!([prepared.space_ahead("eve"), prepared.space_ahead("bob")], [0, PREPARED_AHEAD_MAX.into()]);

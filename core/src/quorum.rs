@@ -1,11 +1,11 @@
-//! The rule for acknowledgements: how many copies of a chunk must be durable, and in how many failure domains.
+//! The write quorum: how many replicas must be durable, and in how many failure domains.
 //!
-//! A write needs W copies, a majority. They must be on W hosts, or on all hosts if fewer are registered. If W is at least
+//! A write needs W replicas, a majority. They must be on W hosts, or on all hosts if fewer are registered. If W is at least
 //! two, they must also be in two zones if three or more are registered, and likewise in two racks. With only two zones,
 //! writes continue while one is down. Dead nodes count as registered, so an outage never weakens the rule.
 //! W is one only while a cluster that was founded with one disk has never had a second one ([`Topology::OneDisk`]).
 //!
-//! Placement, the primary, the client and the commit all use [`WriteQuorum`]. Whatever removes a copy uses
+//! Placement, the primary, the client and the commit all use [`WriteQuorum`]. Code that removes a replica uses
 //! [`keeps_spread`].
 
 use crate::location::{DomainKind, Domains};
@@ -14,7 +14,9 @@ use crate::unit::count;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// How the chunks of a blob are protected against the loss of storage nodes. Once released, variants can only be added at the end.
+/// How the chunks of a blob are protected against the loss of storage nodes.
+///
+/// Once released, variants can only be added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Redundancy {
     /// Each chunk is stored on this many nodes.
@@ -22,7 +24,7 @@ pub enum Redundancy {
 }
 
 impl Redundancy {
-    /// Returns the number of whole copies of each chunk.
+    /// Returns the number of full replicas of each chunk.
     #[must_use]
     pub fn copies(self) -> u8 {
         let Redundancy::Copies(copies) = self;
@@ -30,7 +32,7 @@ impl Redundancy {
     }
 }
 
-/// The storage nodes of a cluster, as far as the write quorum depends on them.
+/// The layout of a cluster's storage nodes, from which the write quorum is computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Topology {
     /// The cluster was founded with one disk, and has never had a second one.
@@ -46,7 +48,9 @@ impl Topology {
         Topology::Domains(Domains::count(nodes))
     }
 
-    /// Returns the topology after the storage nodes have changed to `nodes`. No cluster returns to [`Topology::OneDisk`].
+    /// Returns the topology after the storage nodes have changed to `nodes`.
+    ///
+    /// No cluster returns to [`Topology::OneDisk`].
     #[must_use]
     pub fn with_nodes(self, nodes: &[Domains]) -> Topology {
         if self == Topology::OneDisk && nodes.len() <= 1 { self } else { Topology::of(nodes) }
@@ -61,90 +65,108 @@ impl Topology {
         }
     }
 
-    /// Returns W for chunks with `replication` copies. It does not depend on the settings.
+    /// Returns the write quorum's size for a replication factor. Settings do not affect it.
     #[must_use]
     pub fn write_copies(self, replication: u8) -> u8 {
         WriteQuorum::new(replication, self, &ClusterSettings::default()).copies
     }
 }
 
-/// With fewer registered zones or racks than this, an acknowledgement may stay within one.
+/// The number of zones (or racks) from which a write must span more than one of them.
 const SPANNED_FROM: usize = 3;
 
-/// The durable copies that a chunk needs before its write is acknowledged.
+/// The durable replicas that a chunk needs before its write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteQuorum {
-    /// The number of copies, W.
+    /// The number of replicas, W.
     pub copies: u8,
-    /// The numbers of zones, racks and hosts that the copies must be in. None is higher than `copies`.
+    /// How many zones, racks and hosts the replicas must span. Each is at most `copies`.
     pub domains: [u8; 3],
 }
 
-/// Some storage nodes are in fewer failure domains than a write needs.
+/// Reports that a set of storage nodes spans fewer failure domains than a write needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DomainShortage {
     /// The kind of failure domain of which there are too few.
     pub kind: DomainKind,
-    /// How many of them a write needs.
+    /// The number of such domains that a write needs.
     pub needed: u8,
-    /// How many of them the nodes are in.
+    /// The number of such domains that the nodes span.
     pub found: u8,
 }
 
 impl WriteQuorum {
-    /// Returns the rule for chunks with `replication` copies.
+    /// Returns the quorum for a replication factor in this topology.
     #[must_use]
     pub fn new(replication: u8, topology: Topology, settings: &ClusterSettings) -> WriteQuorum {
         let Topology::Domains([zones, racks, hosts]) = topology else { return WriteQuorum::anywhere(1) };
-        let spanned = |domains: usize| if domains >= SPANNED_FROM { domains } else { 1 };
-        let allowed = usize::try_from(settings.write_domains_max).unwrap_or(usize::MAX);
-        WriteQuorum::within(replication, [spanned(zones), spanned(racks), hosts].map(|domains| domains.min(allowed)))
+
+        // Two zones or racks count as one, so that writes continue while one of them is down.
+        let usable = |domains: usize| if domains >= SPANNED_FROM { domains } else { 1 };
+        let domains_max = usize::try_from(settings.write_domains_max).unwrap_or(usize::MAX);
+        let domains = [usable(zones), usable(racks), hosts].map(|domains| domains.min(domains_max));
+
+        WriteQuorum::within(replication, domains)
     }
 
-    /// Returns the rule that any `copies` storage nodes satisfy.
+    /// Returns a quorum of any `copies` storage nodes, regardless of failure domains.
     #[must_use]
     pub const fn anywhere(copies: u8) -> WriteQuorum {
         WriteQuorum { copies, domains: [1; 3] }
     }
 
-    /// Returns the strictest rule that nodes in these numbers of zones, racks and hosts can satisfy.
+    /// Returns the strictest quorum that is possible with this many zones, racks and hosts.
     #[must_use]
     pub fn within(replication: u8, domains: [usize; 3]) -> WriteQuorum {
         let copies = write_quorum(replication);
-        let widest = [copies.min(2), copies.min(2), copies];
-        WriteQuorum { copies, domains: std::array::from_fn(|level| widest[level].min(small(domains[level]).max(1))) }
+
+        // Require at most two zones, two racks, and one host per replica.
+        let domains_max = [copies.min(2), copies.min(2), copies];
+        let domains = std::array::from_fn(|level| domains_max[level].min(saturating_u8(domains[level]).max(1)));
+        WriteQuorum { copies, domains }
     }
 
-    /// Returns the rule for writes to a placement with this many nodes. Only a placement from the time of [`Topology::OneDisk`]
-    /// has fewer than W. Its chunks are written to that disk, and their commit waits until repair has made W copies.
+    /// Returns the quorum for writes to a placement with this many nodes.
+    ///
+    /// Only a placement made under [`Topology::OneDisk`] has fewer than W nodes. Its chunks are written to that disk, and their commit waits until repair has made W replicas.
     #[must_use]
     pub fn for_placement(self, nodes: usize) -> WriteQuorum {
         if nodes < usize::from(self.copies) { WriteQuorum::anywhere(1) } else { self }
     }
 
-    /// Returns true if copies on these nodes are enough for an acknowledgement. Each node may appear only once.
+    /// Returns true if replicas on these nodes meet the quorum. The nodes must be distinct.
     #[must_use]
     pub fn is_met(self, nodes: &[Domains]) -> bool {
         nodes.len() >= usize::from(self.copies) && self.shortage(nodes).is_none()
     }
 
-    /// Returns the largest kind of failure domain of which these nodes span too few, if there is one.
+    /// Checks zones, racks and hosts in that order, and returns the first shortage, if any.
     #[must_use]
     pub fn shortage(self, nodes: &[Domains]) -> Option<DomainShortage> {
-        let kinds = DomainKind::ALL.into_iter().zip(self.domains).filter(|(_, needed)| *needed > 1);
-        let mut spans = kinds.map(|(kind, needed)| DomainShortage { kind, needed, found: small(kind.count(nodes)) });
-        spans.find(|span| span.found < span.needed)
+        for (kind, needed) in DomainKind::ALL.into_iter().zip(self.domains) {
+            if needed <= 1 {
+                continue;
+            }
+
+            let domain_count = saturating_u8(kind.count(nodes));
+            if domain_count < needed {
+                return Some(DomainShortage { kind, needed, found: domain_count });
+            }
+        }
+
+        None
     }
 }
 
-/// Returns true if the copies `after` span as many failure domains as the copies `before`, or as many as any
-/// acknowledgement needs. The result depends neither on the settings nor on the other nodes.
+/// Returns true if a change of a chunk's replicas keeps them spread widely enough.
+///
+/// The replicas `after` must span as many failure domains as the replicas `before`, or as many as the strictest write quorum needs. The result depends neither on the settings nor on the other nodes.
 #[must_use]
 pub fn keeps_spread(replication: u8, before: &[Domains], after: &[Domains]) -> bool {
     WriteQuorum::within(replication, Domains::count(before)).shortage(after).is_none()
 }
 
-fn small(number: usize) -> u8 {
+fn saturating_u8(number: usize) -> u8 {
     u8::try_from(number).unwrap_or(u8::MAX)
 }
 
@@ -166,7 +188,7 @@ mod tests {
 
     #[test]
     fn an_acknowledgement_spans_w_hosts_and_two_of_three_zones() {
-        let usual = ClusterSettings::default();
+        let defaults = ClusterSettings::default();
         for (replication, registered, domains) in [
             (3, [0, 0, 0], [1, 1, 1]),
             (3, [1, 1, 1], [1, 1, 1]),
@@ -179,12 +201,13 @@ mod tests {
             (5, [4, 4, 900], [2, 2, 3]),
         ] {
             assert_eq!(
-                WriteQuorum::new(replication, Topology::Domains(registered), &usual).domains,
+                WriteQuorum::new(replication, Topology::Domains(registered), &defaults).domains,
                 domains,
                 "{registered:?}"
             );
         }
-        let lowered = |write_domains_max| ClusterSettings { write_domains_max, ..usual.clone() };
+
+        let lowered = |write_domains_max| ClusterSettings { write_domains_max, ..defaults.clone() };
         assert_eq!(WriteQuorum::new(5, Topology::Domains([3, 3, 6]), &lowered(2)).domains, [2, 2, 2]);
         assert_eq!(WriteQuorum::new(5, Topology::Domains([3, 3, 6]), &lowered(1)), WriteQuorum::anywhere(3));
     }
@@ -193,6 +216,7 @@ mod tests {
     fn copies_on_one_host_are_not_enough() {
         let quorum = WriteQuorum::new(3, Topology::Domains([1, 1, 3]), &ClusterSettings::default());
         assert!(quorum.is_met(&on_hosts(&[1, 2])) && !quorum.is_met(&on_hosts(&[1, 1, 1])));
+
         let text = quorum.shortage(&on_hosts(&[1, 1])).unwrap().to_string();
         assert_eq!(text, "a durable write needs 2 hosts, and only 1 can take a copy");
         assert!(!WriteQuorum::anywhere(2).is_met(&on_hosts(&[1])));
@@ -202,6 +226,7 @@ mod tests {
     fn the_last_copy_on_a_second_host_keeps_the_spread() {
         let keeps =
             |replication, before: &[u64], after: &[u64]| keeps_spread(replication, &on_hosts(before), &on_hosts(after));
+
         assert!(!keeps(3, &[1, 1, 1, 2], &[1, 1, 1]) && !keeps(2, &[1, 1, 2], &[1, 1]));
         assert!(keeps(3, &[1, 1, 2, 3], &[1, 1, 2]) && keeps(3, &[1, 1, 1, 1], &[1, 1, 1]) && keeps(1, &[1, 2], &[1]));
     }

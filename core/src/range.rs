@@ -20,19 +20,21 @@ pub enum ByteRange {
     From {
         /// Offset of the first byte, counted from zero.
         first: u64,
-        /// Offset of the last byte, which is included. If absent, the range extends to the end of the file.
+        /// Offset of the last byte, which is included.
+        ///
+        /// If absent, the range extends to the end of the file.
         last: Option<u64>,
     },
-    /// The last bytes of the file. Contains their number.
+    /// This many bytes at the end of the file.
     Suffix(u64),
 }
 
-/// Error: the text is not a byte range such as `0-1023`, `512-` or `-100`. Contains the text.
+/// The error for a string that is not a byte range such as `0-1023`, `512-` or `-100`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a range of bytes; write FIRST-LAST (both inclusive, from 0), FIRST- or -COUNT, such as 0-1023")]
 pub struct InvalidByteRange(String);
 
-/// Error: the range selects no byte of the file.
+/// The error for a range that selects no byte of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the range {range} is beyond the end: the file has {size} bytes")]
 pub struct BeyondEnd {
@@ -63,8 +65,9 @@ pub struct ChunkSpan {
 }
 
 impl ByteRange {
-    /// Returns the bytes that the range selects in a file of `size` bytes. A range that extends beyond the end of the
-    /// file is shortened.
+    /// Returns the bytes that the range selects in a file of `size` bytes.
+    ///
+    /// A range that extends beyond the end of the file is shortened.
     ///
     /// # Errors
     /// The range selects no byte.
@@ -88,22 +91,25 @@ impl FromStr for ByteRange {
 
     fn from_str(text: &str) -> Result<ByteRange, InvalidByteRange> {
         let invalid = || InvalidByteRange(text.to_owned());
-        let number = |digits: &str| -> Result<u64, InvalidByteRange> {
+        let parse_number = |digits: &str| -> Result<u64, InvalidByteRange> {
             // `u64::from_str` accepts a leading `+`, which a range must not have.
             if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
                 return Err(invalid());
             }
             digits.parse().map_err(|_| invalid())
         };
+
         let (first, last) = text.split_once('-').ok_or_else(invalid)?;
         if first.is_empty() {
-            return Ok(ByteRange::Suffix(number(last)?));
+            return Ok(ByteRange::Suffix(parse_number(last)?));
         }
-        let first = number(first)?;
-        let last = if last.is_empty() { None } else { Some(number(last)?) };
+
+        let first = parse_number(first)?;
+        let last = if last.is_empty() { None } else { Some(parse_number(last)?) };
         if last.is_some_and(|last| last < first) {
             return Err(invalid());
         }
+
         Ok(ByteRange::From { first, last })
     }
 }
@@ -140,28 +146,32 @@ impl FileSpan {
     /// Returns the bytes that are in both spans, or `None` if there are none.
     #[must_use]
     pub fn overlap(self, other: FileSpan) -> Option<FileSpan> {
-        let (offset, end) = (self.offset.max(other.offset), self.end().min(other.end()));
+        let offset = self.offset.max(other.offset);
+        let end = self.end().min(other.end());
         (offset < end).then(|| FileSpan { offset, length: end - offset })
     }
 
     /// Splits the span at the chunk boundaries. Returns the part in each chunk, in order.
     pub fn parts(self, chunk_size: ChunkSize) -> impl Iterator<Item = ChunkSpan> {
-        let bytes = u64::from(chunk_size.bytes());
-        let first = self.offset / bytes;
-        let end = if self.length == 0 { first } else { self.end().div_ceil(bytes) };
-        (first..end).map(move |index| {
-            let chunk = index * bytes;
-            let offset = self.offset.saturating_sub(chunk);
-            let length = (self.end() - chunk).min(bytes) - offset;
-            // Both numbers are at most the size of a chunk, far below 4 GiB.
+        let chunk_bytes = u64::from(chunk_size.bytes());
+        let first_index = self.offset / chunk_bytes;
+        let end_index = if self.length == 0 { first_index } else { self.end().div_ceil(chunk_bytes) };
+
+        (first_index..end_index).map(move |index| {
+            let chunk_start = index * chunk_bytes;
+            let offset = self.offset.saturating_sub(chunk_start);
+            let length = (self.end() - chunk_start).min(chunk_bytes) - offset;
+
+            // The conversions cannot fail: both numbers are at most the chunk size, far below 4 GiB.
             ChunkSpan { index, offset: u32::try_from(offset).unwrap_or(0), length: u32::try_from(length).unwrap_or(0) }
         })
     }
 }
 
 impl ChunkSpan {
-    /// Extends the span to whole blocks of 64 KiB. Bytes can only be verified as whole blocks, because each block has
-    /// its own checksum. `chunk_length` is the length of the chunk in bytes; the last block of a chunk may be short.
+    /// Extends the span to whole blocks of 64 KiB.
+    ///
+    /// Bytes can only be verified as whole blocks, because each block has its own checksum. `chunk_length` is the length of the chunk in bytes; the last block of a chunk may be short.
     #[must_use]
     pub fn blocks(self, chunk_length: u32) -> ChunkSpan {
         let offset = self.offset / BLOCK_BYTES * BLOCK_BYTES;
@@ -175,6 +185,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    /// Returns the offset and length that the range `text` selects in a file of `size` bytes.
     fn resolve(text: &str, size: u64) -> Option<(u64, u64)> {
         text.parse::<ByteRange>().unwrap().resolve(size).ok().map(|span| (span.offset, span.length))
     }
@@ -199,6 +210,7 @@ mod tests {
             let error = text.parse::<ByteRange>().unwrap().resolve(10).unwrap_err().to_string();
             assert!(error.contains(text) && error.contains("10 bytes"), "{error}");
         }
+
         assert_eq!(resolve("0-", 0), None);
         assert_eq!(resolve("-5", 0), Some((0, 0)));
     }
@@ -209,6 +221,7 @@ mod tests {
             assert!(text.parse::<ByteRange>().is_err(), "{text}");
         }
         assert!("0-18446744073709551616".parse::<ByteRange>().is_err());
+
         for text in ["1-2", "1-", "-2"] {
             assert_eq!(text.parse::<ByteRange>().unwrap().to_string(), text);
         }
@@ -221,19 +234,23 @@ mod tests {
         ) {
             let chunk_size = ChunkSize::try_from(blocks * BLOCK_BYTES).unwrap();
             let size = offset + length + behind;
+
             let mut next = offset;
             for part in (FileSpan { offset, length }).parts(chunk_size) {
                 prop_assert_eq!(part.index * u64::from(chunk_size.bytes()) + u64::from(part.offset), next);
                 prop_assert!(part.length > 0);
                 next += u64::from(part.length);
+
                 let chunk_length = chunk_size.chunk_length(size, part.index);
                 prop_assert!(part.offset + part.length <= chunk_length);
+
                 let whole = part.blocks(chunk_length);
                 prop_assert_eq!(whole.offset, part.offset - part.offset % BLOCK_BYTES);
                 let end = whole.offset + whole.length;
                 prop_assert!(end >= part.offset + part.length && end - (part.offset + part.length) < BLOCK_BYTES);
                 prop_assert!(end.is_multiple_of(BLOCK_BYTES) || end == chunk_length);
             }
+
             prop_assert_eq!(next, offset + length);
         }
     }

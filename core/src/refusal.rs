@@ -3,8 +3,7 @@
 //! A refusal shows the caller what to do: ask the leader that it names, retry later, request other storage nodes, or
 //! report the error to the user. The texts of internal errors are never sent to other nodes.
 //!
-//! Once released, variants can only be added at the end, because their order is the wire format. A refusal travels with
-//! its class and its text, so that an older build can use one that it does not know.
+//! Once released, variants can only be added at the end, because their order is the wire format. Each refusal is sent with its message and a retryable flag, so that an older build can handle a variant that it does not know.
 
 use crate::encoding;
 use crate::format::{FormatLevel, UnsupportedLevel};
@@ -66,10 +65,10 @@ pub enum Refusal {
     /// A directory in the path is in fact a file, or the name belongs to a directory.
     #[error("the name conflicts with a file or directory on its path")]
     NameConflict,
-    /// The requested number of copies exceeds the number of storage nodes, or the maximum.
+    /// The requested replication factor exceeds the number of storage nodes, or the maximum.
     #[error("{asked} copies need {asked} storage nodes; the cluster has {nodes}")]
     TooManyCopies {
-        /// The requested number of copies of each chunk.
+        /// The requested replication factor.
         asked: u8,
         /// Number of registered storage nodes.
         nodes: u32,
@@ -77,7 +76,7 @@ pub enum Refusal {
     /// Too few storage nodes are available for a durable write.
     #[error("a durable write needs {needed} storage nodes; {available} are available")]
     TooFewNodes {
-        /// Number of durable copies that a write needs.
+        /// Number of durable replicas that a write needs.
         needed: u8,
         /// Number of available storage nodes.
         available: u32,
@@ -85,7 +84,7 @@ pub enum Refusal {
     /// The available storage nodes are in too few failure domains for a durable write.
     #[error("{0}")]
     TooFewDomains(DomainShortage),
-    /// Too few storage nodes can take a durable write, and some refuse chunks because their disks are full.
+    /// Too few storage nodes can take a durable write, and some of the others are full.
     #[error(
         "the disks are full: {full} of {nodes} storage nodes have no room, and the others are too few for a durable write"
     )]
@@ -98,17 +97,18 @@ pub enum Refusal {
     /// The upload does not exist, was deleted, has expired, or was taken over by another client.
     #[error("the upload no longer exists")]
     UploadGone,
-    /// The request has an old epoch: other storage nodes were assigned to the group of chunks in the meantime.
+    /// The request's epoch is outdated: the group was placed on other storage nodes since.
     #[error("the group has a newer placement, with epoch {current}")]
     StaleEpoch {
         /// The current epoch of the group.
         current: Epoch,
     },
-    /// A report of a durable chunk is wrong: it names a node that was not chosen for the chunk, has too few copies, or
-    /// has another checksum than an earlier report.
+    /// A report of a durable chunk is invalid.
+    ///
+    /// It names a node outside the chunk's placement, has too few replicas, or contradicts the checksum in an earlier report.
     #[error("a chunk report does not match the placement of its group")]
     BadReport,
-    /// The upload cannot be committed, because its durable chunks do not add up to a file of the given size.
+    /// The upload's durable chunks do not add up to the size given in the commit.
     #[error("the upload is incomplete: {reported} of {expected} chunks are durable")]
     Incomplete {
         /// Number of chunks that were reported as durable.
@@ -116,38 +116,42 @@ pub enum Refusal {
         /// Number of chunks in a file of the given size.
         expected: u64,
     },
-    /// The request comes from an old process of a storage node. A newer process of the same node has registered since.
+    /// The request comes from an old process of a storage node.
+    ///
+    /// A newer process of the same node has registered since.
     #[error("a newer incarnation of this node has registered")]
     StaleIncarnation,
-    /// An earlier try of the request may have been executed, and its result is no longer kept. This try was not executed.
+    /// An earlier attempt may have been executed, but its result is no longer kept.
+    ///
+    /// This attempt was not executed.
     #[error("outcome unknown: an earlier try may have taken effect, so the request was not executed")]
     OutcomeUnknown,
     /// The storage node does not have this chunk.
     #[error("the node does not have this chunk")]
     ChunkMissing,
-    /// The storage node's copy of the chunk does not match its checksums.
+    /// The storage node's replica does not match its checksums.
     #[error("the node's copy of this chunk is damaged")]
     ChunkDamaged,
     /// The received data does not match its checksums.
     #[error("the bytes do not match their checksums")]
     ChecksumMismatch,
-    /// The storage node already has different data for this chunk in the same epoch (assignment of storage nodes).
+    /// The storage node already has different data for this chunk and placement epoch.
     #[error("the node has other bytes for this chunk and epoch")]
     ConflictingContent,
     /// Another client is writing this chunk in the same epoch (assignment of storage nodes).
     #[error("another client is writing this chunk")]
     WriteInProgress,
-    /// Too few copies became durable, so the write is not acknowledged.
+    /// Too few replicas became durable, so the write is not acknowledged.
     #[error("{durable} of {needed} required copies are durable")]
     TooFewCopies {
-        /// Number of durable copies that a write needs.
+        /// Number of durable replicas that a write needs.
         needed: u8,
-        /// Number of copies that became durable.
+        /// Number of replicas that became durable.
         durable: u8,
         /// The storage nodes that should have stored the chunk but did not.
         failed: Vec<NodeId>,
     },
-    /// The nodes that stored the chunk are in too few failure domains, so the write is not acknowledged.
+    /// The durable replicas span too few failure domains, so the write is not acknowledged.
     #[error("{shortage}")]
     CopiesNotSpread {
         /// The failure domains that are missing.
@@ -155,7 +159,9 @@ pub enum Refusal {
         /// The storage nodes that should have stored the chunk but did not.
         failed: Vec<NodeId>,
     },
-    /// The upload cannot be committed, because a write needs more failure domains now than when its chunks were written.
+    /// The upload cannot be committed, because its replicas span too few failure domains.
+    ///
+    /// The write quorum has become stricter since the chunks were written.
     #[error("uploaded chunks are on too few hosts, racks or zones, because the cluster has changed; upload again")]
     CopiesConfined,
     /// The storage node's disk has no space for more chunks.
@@ -173,34 +179,36 @@ pub enum Refusal {
     /// The new settings of the cluster contradict each other, or one is out of bounds.
     #[error(transparent)]
     Settings(#[from] InvalidSettings),
-    /// The upload cannot be committed, because another version of the file was committed after the upload was opened.
+    /// Another version of the file was committed after the upload was opened.
     #[error("another client has changed or replaced this file")]
     Replaced,
     /// The move would make the name of a file in the moved directory too long.
     #[error("a name below the directory would exceed {NAME_BYTES_MAX} bytes")]
     NameTooLong,
-    /// The request would put a file or directory below too many others.
+    /// The request would nest a file or directory too deeply.
     #[error("a name below the directory would have more than {DEPTH_MAX} components")]
     TooDeep,
-    /// The storage node cannot read its copy of the chunk now. The copy itself may be intact.
+    /// The storage node cannot read its replica now. The replica itself may be intact.
     #[error("the node's disk cannot read its copy of this chunk")]
     ChunkUnreadable,
-    /// The upload cannot be committed, because copies were lost that repair cannot replace. The bytes must be sent again.
+    /// The upload lost replicas that repair cannot replace, so its bytes must be sent again.
     #[error("uploaded chunks have lost copies")]
     CopiesLost,
-    /// The upload cannot be committed until repair has replaced lost copies. The reports of the request are recorded.
+    /// The upload cannot be committed until repair has replaced lost replicas.
+    ///
+    /// The request's chunk reports are still recorded.
     #[error("{chunks} of the uploaded chunks have lost copies that repair has not replaced yet")]
     CopiesPending {
-        /// Number of chunks that have a copy, but fewer than a write needs.
+        /// Number of chunks that have a replica, but fewer than the write quorum.
         chunks: u64,
     },
-    /// The disks of the metadata nodes have no room for new files.
+    /// The metadata disks have no free space for new files.
     #[error("the disks of the metadata nodes are nearly full")]
     MetadataFull,
-    /// The metadata node that was to be added to the cluster does not respond at the given address.
+    /// The metadata node to be added does not respond at the given address.
     #[error("the metadata node does not respond at this address")]
     NodeSilent,
-    /// Without the metadata node that was to be removed, the others would have no majority.
+    /// Removing this metadata node would leave the others without a majority.
     #[error("only {responding} of the other metadata nodes respond, and {needed} are needed")]
     MajorityNeeded {
         /// Number of other metadata nodes that have a vote and respond.
@@ -208,10 +216,10 @@ pub enum Refusal {
         /// Number of these nodes that are needed for a majority.
         needed: u32,
     },
-    /// The metadata of the sender was replaced by a recovery of the cluster. The sender must not be used any more.
+    /// The sender's metadata predates a recovery, so the sender must no longer be used.
     #[error("the cluster's metadata was recovered, and the metadata from before is no longer valid")]
     OldHistory,
-    /// The metadata of the node that refuses the request was replaced by a recovery of the cluster. Ask other nodes.
+    /// The receiver's metadata predates a recovery. Ask other nodes.
     #[error("this metadata node has metadata from before a recovery of the cluster")]
     Outdated,
     /// The metadata is an old copy: a storage node has seen committed changes that it lacks.
@@ -223,24 +231,26 @@ pub enum Refusal {
     /// The directory cannot be removed, because there are files or directories in it.
     #[error("the directory is not empty")]
     DirectoryNotEmpty,
-    /// The commit adds extents to a range that is full, or overwrites more than
-    /// [`COMMIT_EXTENTS_MAX`](crate::limit::COMMIT_EXTENTS_MAX). Merge or remove the extents in this span first.
+    /// The commit involves too many extents. Merge or remove the extents in `span` first.
+    ///
+    /// Either it adds extents to a range that is full, or it overwrites more than [`COMMIT_EXTENTS_MAX`](crate::limit::COMMIT_EXTENTS_MAX).
     #[error("the file consists of too many parts")]
     TooManyExtents {
         /// Where the extents are.
         span: FileSpan,
     },
-    /// The token of the request has expired. Ask the metadata leader for a new one.
+    /// The request's token has expired. Ask the metadata leader for a new one.
     #[error("the token has expired")]
     TokenExpired,
-    /// The token of the request does not permit it, or the storage node has another key now. Ask the metadata leader for
-    /// a new token.
+    /// The token does not permit the request, or the storage node's key has changed.
+    ///
+    /// Ask the metadata leader for a new token.
     #[error("the token does not permit this request")]
     TokenInvalid,
-    /// The key of the sender was revoked, or its user was removed.
+    /// The sender's key was revoked, or its user was removed.
     #[error("this certificate was revoked, or its user was removed")]
     Revoked,
-    /// An admin cannot revoke the own name or key. So the last admin cannot be revoked.
+    /// Administrators cannot revoke their own name or key, so at least one always remains.
     #[error("you cannot lock yourself out; use the certificate of another admin")]
     OwnAccess,
     /// The revocation list has [`REVOCATIONS_MAX`](crate::limit::REVOCATIONS_MAX) entries.
@@ -249,21 +259,21 @@ pub enum Refusal {
     /// The cluster has no storage node with this id.
     #[error("there is no such storage node")]
     UnknownNode,
-    /// An operator has removed this node from the cluster. Its number is barred, whatever its disk has.
+    /// An operator removed this node. Its id is refused, whatever data its disk holds.
     #[error("this node was removed from the cluster; `dfs-cli nodes activate` takes a storage node back")]
     NodeRemoved,
-    /// Without this storage node, too few would be left for the default number of copies.
+    /// Without this storage node, too few would remain for the default replication factor.
     #[error("{replication} copies need {replication} storage nodes, and only {left} would be left")]
     NodeNeeded {
-        /// The default number of copies of each chunk.
+        /// The default replication factor.
         replication: u8,
         /// Number of other storage nodes that stay in the cluster.
         left: u32,
     },
-    /// Without this storage node, the others would be in too few failure domains for a durable write.
+    /// Without this storage node, too few failure domains would remain for a durable write.
     #[error("without this node, {0}")]
     DomainNeeded(DomainShortage),
-    /// Another process with the number of this storage node is alive.
+    /// Another live process has this storage node's id.
     #[error("the process at {address} has the same node number, and sends heartbeats")]
     NodeInUse {
         /// The address of that process.
@@ -271,7 +281,7 @@ pub enum Refusal {
         /// Time since its last heartbeat.
         silent: Duration,
     },
-    /// The storage node has registered with another data directory before.
+    /// The storage node previously registered with a different data directory.
     #[error(
         "the node had another disk before; mount that one, or if it is lost, run \
          `dfs-cli disks replace NODE --keep-data` (without the service: --join)"
@@ -289,7 +299,7 @@ pub enum Refusal {
     /// Only the bytes of a regular file can be changed.
     #[error("this is not a regular file")]
     NotRegularFile,
-    /// A directory has only one name.
+    /// A directory cannot have hard links.
     #[error("a directory cannot have a second name")]
     LinkToDirectory,
     /// The new name of a directory is below that directory.
@@ -301,20 +311,23 @@ pub enum Refusal {
     /// The session has expired, or an administrator or a recovery has ended it. Its locks are lost.
     #[error("the session has ended")]
     SessionEnded,
-    /// The cluster has too many sessions, the session too many files, or the file or the user too many locks.
+    /// A limit was reached: on sessions, on a session's files, or on a file's or user's locks.
     #[error("there are too many locks")]
     TooManyLocks,
     /// The request would raise the usage of a directory above its quota.
     #[error("{0}")]
     QuotaExceeded(Box<QuotaExcess>),
-    /// Files were deleted or overwritten below a quota faster than their space is freed. Uploads can continue after
-    /// [`PURGE_DELAY_MS`](crate::limit::PURGE_DELAY_MS).
+    /// Files were deleted or overwritten below a quota faster than their space is freed.
+    ///
+    /// Uploads can continue after [`PURGE_DELAY_MS`](crate::limit::PURGE_DELAY_MS).
     #[error("deleted and overwritten files take too much space for the quota, and it is not freed yet")]
     TrashFull,
-    /// The user has storage nodes for too many bytes that are not reported or committed yet.
+    /// The user has placements for too many bytes that are not yet reported or committed.
     #[error("this user has too many unfinished uploads")]
     TooManyUploads,
-    /// The names or the blobs of a file would be below different marked directories. Copy the bytes instead.
+    /// The request would share a file or its blobs between different marked directories.
+    ///
+    /// Copy the bytes instead.
     #[error("source and target have different grants or quotas, so they cannot share a file")]
     CrossesMark,
     /// Only a directory can have a quota or grants.
@@ -325,12 +338,12 @@ pub enum Refusal {
     AccessDenied {
         /// The name of the caller.
         user: Box<str>,
-        /// One of the rights that it lacks.
+        /// One of the rights that the caller lacks.
         right: Right,
         /// The name in the request, or its directory; empty for the root.
         name: NameBytes,
     },
-    /// The request shows the state of the cluster.
+    /// The request would show the cluster's state, and the caller is not an observer.
     #[error("access denied: {user} is not in the group `observers`, which may see the state of the cluster")]
     NotObserver {
         /// The name of the caller.
@@ -366,24 +379,26 @@ pub enum Refusal {
     /// A directory would have more than [`DIRECTORY_GRANTS_MAX`] grants.
     #[error("a directory cannot have more than {DIRECTORY_GRANTS_MAX} grants")]
     TooManyGrants,
-    /// The user of a session has lost the rights for its locks on a file, and the session has not released the file since.
+    /// The session's locks on a file ended because its user lost the necessary rights.
+    ///
+    /// This is returned until the session releases the file.
     #[error("the lock on this file has ended with the right that it needed")]
     LockLost,
     /// A rule of buckets, objects or access keys forbids the request.
     #[error(transparent)]
     Bucket(#[from] BucketRefusal),
-    /// The build of a node cannot run at the format level that the cluster has, or should get.
+    /// A node's build does not support the cluster's current or requested format level.
     #[error("the build of {node} supports format {}, but not {}; {}", unsupported.supported, unsupported.level, unsupported.fix())]
     LevelUnsupported {
         /// The node.
         node: NodeName,
-        /// The level, and those of the build.
+        /// The required level, and the levels that the build supports.
         unsupported: UnsupportedLevel,
     },
     /// The request belongs to a release whose upgrade is not finalized.
     #[error("this needs format level {needed}, and the cluster has level {level}; see `dfs-cli upgrade status`")]
     LevelTooLow {
-        /// The level of the request.
+        /// The format level that the request needs.
         needed: FormatLevel,
         /// The level of the cluster.
         level: FormatLevel,
@@ -391,25 +406,26 @@ pub enum Refusal {
     /// A rule of invitations, hosts or certificates forbids the request.
     #[error(transparent)]
     Join(#[from] JoinRefusal),
-    /// A newer build has sent a refusal that this one does not know.
+    /// A newer build sent a refusal that this build does not know.
     #[error("{text}")]
     Unknown {
         /// See [`Refusal::is_retryable`].
         is_retryable: bool,
-        /// The text of the sender.
+        /// The sender's error message.
         text: Box<str>,
     },
-    /// A gateway has not seen its client recently, so this try of its change was not executed. If the client still waits, the
-    /// gateway sends the change again.
+    /// The change was not executed, because the gateway has not seen its client recently.
+    ///
+    /// If the client is still waiting, the gateway sends the change again.
     #[error("the client of the gateway may have given up")]
     Late {
-        /// The present time of the leader, which the next try must carry.
+        /// The leader's current time, which the next attempt must carry.
         now: LeaderTime,
     },
     /// Somebody else would have rights on the home directory of a new user.
     #[error("{0}")]
     HomeShared(Box<SharedHome>),
-    /// The metadata was recovered, and does not know the key of the sender.
+    /// The recovered metadata does not know the sender's key.
     #[error(
         "the cluster has not known this key since its recovery; an administrator can run `dfs-cli certs admit {key}`"
     )]
@@ -424,9 +440,9 @@ pub enum Refusal {
         if *nodes > 1 { format!(" and {} more", nodes - 1) } else { String::new() }
     )]
     RevocationsAwaited {
-        /// One of the nodes.
+        /// One of the nodes that have not returned their revocation list.
         first: NodeId,
-        /// Their number.
+        /// The number of such nodes.
         nodes: u32,
     },
     /// The removal of a host would revoke the key of the administrator who asks for it.
@@ -434,19 +450,19 @@ pub enum Refusal {
         "your own key was made on this host, and would end with it; use another administrator, which `dfs-cli certs admin` makes"
     )]
     OwnKeyOnHost,
-    /// The key that was to be admitted is revoked, or its user is removed.
+    /// The key to be admitted was revoked, or its user was removed.
     #[error("the key {key} was revoked, or its user was removed")]
     KeyRevoked {
         /// The key.
         key: KeyId,
     },
-    /// An administrator has disabled the user of the sender.
+    /// An administrator disabled the sender's user.
     #[error("access denied: the user {user} is disabled")]
     UserDisabled {
         /// The name.
         user: String,
     },
-    /// The items of the trash are younger than `purge_after_ms`.
+    /// The trash items were removed less than `purge_after_ms` ago.
     #[error(
         "only an administrator can purge what was deleted within the last {}; see the setting purge_after_ms",
         crate::unit::Milliseconds(*after_ms)
@@ -455,23 +471,23 @@ pub enum Refusal {
         /// The value of that setting.
         after_ms: u64,
     },
-    /// The request concerns snapshots.
+    /// A rule of snapshots forbids the request.
     #[error(transparent)]
     Snapshot(#[from] crate::model::SnapshotRefusal),
-    /// Like [`Refusal::DisksFull`], while snapshots keep bytes that no file has any more.
+    /// Like [`Refusal::DisksFull`], but deleting snapshots would free some space.
     #[error("the disks are full: {full} of {nodes} storage nodes have no room, and snapshots keep {}", crate::unit::ByteCount(*bytes))]
     DisksFullWithSnapshots {
         /// Number of storage nodes whose disks are full.
         full: u32,
         /// Number of storage nodes that stay in the cluster.
         nodes: u32,
-        /// Total size of what nothing but snapshots keeps, without replication.
+        /// Total size of the data that only snapshots reference, before replication.
         bytes: u64,
     },
-    /// A small blob was prepared for another number of copies than the target of its commit needs.
+    /// A small blob was prepared with a different replication factor than its target needs.
     #[error("the bytes were uploaded with another number of copies than their target needs")]
     PreparedForOtherTarget,
-    /// The request concerns a mirror.
+    /// A rule of mirrors forbids the request.
     #[error(transparent)]
     Mirror(#[from] crate::model::MirrorRefusal),
 }
@@ -480,18 +496,23 @@ pub enum Refusal {
 const TEXT_CHARS_MAX: usize = 300;
 
 impl Refusal {
-    /// Returns what is sent to a peer: the class, the text, and then the refusal itself.
+    /// Returns the wire form: the retryable flag, the message, and then the refusal itself.
     #[must_use]
     pub fn for_peer(&self) -> impl Serialize {
-        (self.is_retryable(), self.to_string().chars().take(TEXT_CHARS_MAX).collect::<String>(), self)
+        let text: String = self.to_string().chars().take(TEXT_CHARS_MAX).collect();
+        (self.is_retryable(), text, self)
     }
 
-    /// Decodes what [`Refusal::for_peer`] returns. Returns `None` if it lacks the class or the text.
+    /// Decodes the wire form of [`Refusal::for_peer`].
+    ///
+    /// Returns `None` if the flag or the message is missing.
     #[must_use]
     pub fn from_peer(bytes: &[u8]) -> Option<Refusal> {
         let ((is_retryable, text), refusal) = postcard::take_from_bytes::<(bool, &str)>(bytes).ok()?;
+
         Some(match encoding::decode(refusal) {
             Ok(Refusal::Unknown { .. }) | Err(_) => {
+                // Fall back to the peer's message, and make it safe to print.
                 let text = text.chars().filter(|character| !character.is_control()).take(TEXT_CHARS_MAX).collect();
                 Refusal::Unknown { is_retryable, text }
             }
@@ -499,7 +520,7 @@ impl Refusal {
         })
     }
 
-    /// Returns true if the same request may succeed later, at this node or at another node of the same role.
+    /// Returns true if a retry may succeed, at this node or at another with the same role.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         matches!(

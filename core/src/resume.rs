@@ -25,54 +25,61 @@ pub struct GroupProgress {
 /// Returns the chunks that this group has in a file of `size` bytes.
 #[must_use]
 pub fn chunks_of(group: &UploadGroup, chunk_size: ChunkSize, size: u64) -> ChunkMask {
-    let first = u64::from(group.placement.group.0) * u64::from(CHUNKS_PER_GROUP);
-    let total = chunk_size.chunk_count(size);
+    let first_chunk = u64::from(group.placement.group.0) * u64::from(CHUNKS_PER_GROUP);
+    let chunk_count = chunk_size.chunk_count(size);
     (0..CHUNKS_PER_GROUP)
-        .filter(|slot| first + u64::from(*slot) < total)
+        .filter(|slot| first_chunk + u64::from(*slot) < chunk_count)
         .fold(ChunkMask::EMPTY, |chunks, slot| chunks.union(ChunkMask::of(slot)))
 }
 
-/// Returns the chunks of a group that are recorded in the metadata with the right length for a file of `size` bytes.
+/// Returns the recorded chunks of a group that have the right length for a file of `size` bytes.
 #[must_use]
 pub fn recorded(group: &UploadGroup, chunk_size: ChunkSize, size: u64) -> ChunkMask {
     let fits = |index: ChunkIndex, length| chunk_size.chunk_length(size, u64::from(index.0)) == length;
-    let recorded = group.chunks.iter().filter(|chunk| fits(chunk.index, chunk.length));
-    recorded.fold(ChunkMask::EMPTY, |there, chunk| there.union(ChunkMask::of(chunk.index.slot())))
+    let chunks = group.chunks.iter().filter(|chunk| fits(chunk.index, chunk.length));
+    chunks.fold(ChunkMask::EMPTY, |mask, chunk| mask.union(ChunkMask::of(chunk.index.slot())))
 }
 
-/// Finds the durable chunks of a group: those recorded in the metadata, and those that enough storage nodes have with
-/// the same checksum. `held` has the chunks that each storage node has stored in the group's current epoch.
+/// Finds the durable chunks of a group.
+///
+/// A chunk is durable if the metadata records it, or if a write quorum has it with the same checksum. `node_chunks` lists the chunks
+/// that each storage node stored in the group's current epoch.
 #[must_use]
 pub fn group_progress(
     group: &UploadGroup,
-    held: &[(NodeId, HeldChunkList)],
+    node_chunks: &[(NodeId, HeldChunkList)],
     chunk_size: ChunkSize,
     size: u64,
 ) -> GroupProgress {
-    let mut stock = GroupProgress { there: recorded(group, chunk_size, size), reports: Vec::new() };
-    let placed = |node: NodeId| group.placement.nodes.iter().any(|address| address.node == node);
-    for slot in chunks_of(group, chunk_size, size).without(stock.there).slots() {
+    let mut progress = GroupProgress { there: recorded(group, chunk_size, size), reports: Vec::new() };
+    let is_in_placement = |node: NodeId| group.placement.nodes.iter().any(|address| address.node == node);
+
+    for slot in chunks_of(group, chunk_size, size).without(progress.there).slots() {
         let index = group.placement.group.chunk(slot);
         let find = |list: &HeldChunkList| {
             let (chunk, proof) = list.chunks.iter().zip(&list.proofs).find(|(chunk, _)| chunk.index == index)?;
             Some((*chunk, *proof))
         };
-        let copies: Vec<(NodeId, HeldChunk, CopyProof)> = held
+        let replicas: Vec<(NodeId, HeldChunk, CopyProof)> = node_chunks
             .iter()
-            .filter(|(node, _)| placed(*node))
+            .filter(|(node, _)| is_in_placement(*node))
             .filter_map(|(node, list)| find(list).map(|(chunk, proof)| (*node, chunk, proof)))
             .collect();
-        let Some((_, first, _)) = copies.first() else { continue };
-        let agree = copies.iter().all(|(_, chunk, _)| chunk == first);
-        let fits = first.length == chunk_size.chunk_length(size, u64::from(index.0));
-        if agree && fits && group.placement.has_quorum(|node| copies.iter().any(|(holder, ..)| *holder == node)) {
-            stock.there = stock.there.union(ChunkMask::of(slot));
-            let (holders, proofs) = copies.iter().map(|(node, _, proof)| (*node, *proof)).unzip();
+
+        let Some((_, first, _)) = replicas.first() else { continue };
+        let all_agree = replicas.iter().all(|(_, chunk, _)| chunk == first);
+        let has_right_length = first.length == chunk_size.chunk_length(size, u64::from(index.0));
+        if all_agree
+            && has_right_length
+            && group.placement.has_quorum(|node| replicas.iter().any(|(holder, ..)| *holder == node))
+        {
+            progress.there = progress.there.union(ChunkMask::of(slot));
+            let (holders, proofs) = replicas.iter().map(|(node, _, proof)| (*node, *proof)).unzip();
             let HeldChunk { length, checksum, .. } = *first;
-            stock.reports.push(ChunkReport { index, length, checksum, holders, proofs });
+            progress.reports.push(ChunkReport { index, length, checksum, holders, proofs });
         }
     }
-    stock
+    progress
 }
 
 #[cfg(test)]
@@ -91,6 +98,7 @@ mod tests {
         ChunkSize::try_from(CHUNK).unwrap()
     }
 
+    /// Returns a group on three nodes and two hosts. `recorded` has the index and length of each reported chunk.
     fn group(group: u32, recorded: &[(u32, u32)]) -> UploadGroup {
         let address = |node| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 7000).into() };
         let nodes = (1..=3).map(address).collect();
@@ -104,6 +112,7 @@ mod tests {
             nodes,
             tokens: Vec::new(),
         };
+
         let chunk = |(index, length): &(u32, u32)| RecordedChunk {
             index: ChunkIndex(*index),
             epoch: Epoch(3),
@@ -128,27 +137,29 @@ mod tests {
     fn reported_chunks_count_if_their_length_matches_the_source() {
         let size = 2 * u64::from(CHUNK) + 7;
         let group = group(0, &[(0, CHUNK), (1, 7), (2, 7), (3, CHUNK)]);
-        let stock = group_progress(&group, &[], chunk_size(), size);
-        assert_eq!(stock.there.slots().collect::<Vec<_>>(), [0, 2]);
-        assert_eq!(stock.reports, []);
+
+        let progress = group_progress(&group, &[], chunk_size(), size);
+        assert_eq!(progress.there.slots().collect::<Vec<_>>(), [0, 2]);
+        assert_eq!(progress.reports, []);
     }
 
     #[test]
     fn chunks_that_only_one_host_holds_are_sent_again() {
         let mut group = group(0, &[]);
         group.placement.write_quorum.domains = [1, 1, 2];
-        let told = [(1, vec![0, 1]), (2, vec![0]), (3, vec![1])].map(|(node, chunks)| {
+        let node_chunks = [(1, vec![0, 1]), (2, vec![0]), (3, vec![1])].map(|(node, chunks)| {
             let chunks: Vec<_> = chunks.into_iter().map(|index| held(index, CHUNK, 1)).collect();
             (NodeId(node), HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks })
         });
-        assert_eq!(group_progress(&group, &told, chunk_size(), 2 * u64::from(CHUNK)).there, ChunkMask::of(1));
+
+        assert_eq!(group_progress(&group, &node_chunks, chunk_size(), 2 * u64::from(CHUNK)).there, ChunkMask::of(1));
     }
 
     #[test]
     fn chunks_that_a_quorum_holds_with_one_checksum_count_and_are_reported() {
         let size = 40 * u64::from(CHUNK);
         let group = group(1, &[(16, CHUNK)]);
-        let told = [
+        let node_chunks = [
             (NodeId(1), vec![held(16, CHUNK, 9), held(17, CHUNK, 1), held(18, CHUNK, 1), held(19, CHUNK, 1)]),
             (NodeId(2), vec![held(17, CHUNK, 1), held(19, CHUNK, 2), held(20, CHUNK, 1), held(21, 5, 1)]),
             (NodeId(3), vec![held(17, CHUNK, 1), held(19, CHUNK, 1), held(21, 5, 1)]),
@@ -156,11 +167,13 @@ mod tests {
             (NodeId(4), vec![held(18, CHUNK, 1), held(20, CHUNK, 1)]),
         ]
         .map(|(node, chunks)| (node, HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks }));
-        let stock = group_progress(&group, &told, chunk_size(), size);
-        // Chunks 18 and 20 have one copy, chunk 19 has copies with different data, chunk 21 is too short.
-        assert_eq!(stock.there.slots().collect::<Vec<_>>(), [0, 1]);
-        assert_eq!(stock.reports.len(), 1);
-        assert_eq!((stock.reports[0].index, stock.reports[0].length), (ChunkIndex(17), CHUNK));
-        assert_eq!(stock.reports[0].holders, [NodeId(1), NodeId(2), NodeId(3)]);
+
+        let progress = group_progress(&group, &node_chunks, chunk_size(), size);
+
+        // Chunks 18 and 20 have one replica, chunk 19 has replicas with different data, chunk 21 is too short.
+        assert_eq!(progress.there.slots().collect::<Vec<_>>(), [0, 1]);
+        assert_eq!(progress.reports.len(), 1);
+        assert_eq!((progress.reports[0].index, progress.reports[0].length), (ChunkIndex(17), CHUNK));
+        assert_eq!(progress.reports[0].holders, [NodeId(1), NodeId(2), NodeId(3)]);
     }
 }

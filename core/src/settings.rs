@@ -15,55 +15,60 @@ use std::time::Duration;
 
 /// The settings of the whole cluster.
 ///
-/// They are stored and sent as a list of numbers and values. A setting that is absent has its default, and one that this build
-/// does not know is ignored. So a new setting changes no format.
+/// They are stored and sent as a list of key numbers and values. An absent setting has its default, and an unknown one is ignored.
+/// So adding a setting does not change the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "Vec<(u16, u64)>", try_from = "Vec<(u16, u64)>")]
 pub struct ClusterSettings {
-    /// The number of copies of each chunk, unless a file or its directory has another number.
+    /// The number of replicas of each chunk, unless a file or its directory overrides it.
     pub replication: u8,
     /// Interval between the heartbeats of a storage node, in milliseconds.
     pub heartbeat_interval_ms: u64,
     /// Time without a heartbeat after which a storage node is suspect and gets no new work, in milliseconds.
     pub suspect_after_ms: u64,
-    /// Time without a heartbeat after which a storage node is dead and repair replaces its copies, in milliseconds.
+    /// Time without a heartbeat after which a storage node is dead and repair replaces its replicas, in milliseconds.
     pub dead_after_ms: u64,
     /// Time without progress after which an upload expires, in milliseconds of cluster time.
     pub upload_expiry_ms: u64,
     /// Interval between backups of the metadata on storage nodes, in milliseconds.
     pub backup_interval_ms: u64,
-    /// Time after which a token to write expires, in milliseconds of cluster time. Clients then ask the metadata leader for
-    /// a new one. Tokens to read last [`READ_TOKEN_MS`](crate::limit::READ_TOKEN_MS).
+    /// The lifetime of a write token, in milliseconds of cluster time.
+    ///
+    /// Clients then ask the metadata leader for a new one. Read tokens last [`READ_TOKEN_MS`](crate::limit::READ_TOKEN_MS).
     pub token_lifetime_ms: u64,
     /// Time for which deleted and replaced files can be restored, in milliseconds of cluster time.
     pub delete_grace_ms: u64,
     /// Time in which each storage node reads all its chunks once to find damage, in milliseconds.
     pub scrub_period_ms: u64,
-    /// How much repair a storage node does while clients use it: the time of its copies, in percent of their time and the pauses
-    /// after them. Chunks with a single copy are copied without pauses.
+    /// The percentage of time that a storage node spends on repair while clients use it.
+    ///
+    /// The node pauses after each copy to stay within this share. Chunks with a single replica are copied without pauses.
     pub repair_share: u64,
     /// MiB per second that each disk sends or receives to balance nodes and failure domains; 0 moves nothing.
     pub rebalance_mib_per_s: u64,
     /// Two storage nodes count as balanced if fewer MiB than this would have to move.
     pub rebalance_min_mib: u64,
-    /// Damaged chunks and read errors within a day after which a storage node is drained; 0 for never.
+    /// A storage node is drained after this many damaged chunks and read errors in a day; 0 disables this.
     pub drain_after_errors: u64,
-    /// An acknowledgement needs at most this many hosts, racks or zones. The default does not limit
-    /// [`WriteQuorum`](crate::quorum::WriteQuorum).
+    /// Caps the number of hosts, racks or zones that a write must reach before it is acknowledged.
+    ///
+    /// The default does not limit [`WriteQuorum`](crate::quorum::WriteQuorum).
     pub write_domains_max: u64,
-    /// Silence after which the session of a mount ends with its locks, in milliseconds.
+    /// Time without a renewal after which a mount loses its session and its locks, in milliseconds.
     pub session_lease_ms: u64,
-    /// How long repair waits for a host that seems to reboot, in milliseconds. See [`HostAbsences`](crate::host::HostAbsences).
+    /// How long repair waits for a host that seems to be rebooting, in milliseconds.
+    ///
+    /// See [`HostAbsences`](crate::host::HostAbsences).
     pub host_repair_delay_ms: u64,
-    /// Only administrators can purge what was deleted less than this time ago, in milliseconds of cluster time.
+    /// For this long after a deletion, only administrators can purge the file. In milliseconds of cluster time.
     pub purge_after_ms: u64,
-    /// 1 if blobs get parity in place of their further copies, and otherwise 0. See [`erasure`](crate::erasure).
+    /// 1 if [erasure coding](crate::erasure) is on, and 0 if it is off.
     pub erasure: u64,
-    /// The age from which a blob is coded, in milliseconds of cluster time.
+    /// The age at which a blob is erasure-coded, in milliseconds of cluster time.
     pub erasure_after_ms: u64,
-    /// 1 if blobs are coded although clients that cannot read coded data were seen in the last week, and otherwise 0.
+    /// 1 to erasure-code blobs even if clients that cannot read them were seen in the last week, otherwise 0.
     pub erasure_despite_old_clients: u64,
-    /// The setting of [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL), which only tests have.
+    /// A setting for tests only. It belongs to [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL).
     pub trial_note_max: u64,
 }
 
@@ -148,17 +153,20 @@ impl ClusterSettings {
                 return Err(InvalidSettings::OutOfBounds { key: setting.key, value });
             }
         }
-        let (heartbeat, suspect) = (self.heartbeat_interval_ms, self.suspect_after_ms);
+
         // One lost heartbeat must not make a node suspect, and a node must be suspect before it is dead.
-        for (key, least, other) in [
-            (SettingKey::SuspectAfterMs, heartbeat.saturating_mul(2), SettingKey::HeartbeatIntervalMs),
-            (SettingKey::DeadAfterMs, suspect.saturating_add(heartbeat), SettingKey::SuspectAfterMs),
-        ] {
-            let value = self.get(key);
-            if value < least {
-                let other_value = self.get(other);
-                return Err(InvalidSettings::TooShort { key, value, least, other, other_value });
-            }
+        let suspect_after_ms_min = self.heartbeat_interval_ms.saturating_mul(2);
+        let dead_after_ms_min = self.suspect_after_ms.saturating_add(self.heartbeat_interval_ms);
+        self.check_minimum(SettingKey::SuspectAfterMs, suspect_after_ms_min, SettingKey::HeartbeatIntervalMs)?;
+        self.check_minimum(SettingKey::DeadAfterMs, dead_after_ms_min, SettingKey::SuspectAfterMs)
+    }
+
+    /// Checks that the setting `key` has at least the value that the setting `other` requires.
+    fn check_minimum(&self, key: SettingKey, least: u64, other: SettingKey) -> Result<(), InvalidSettings> {
+        let value = self.get(key);
+        if value < least {
+            let other_value = self.get(other);
+            return Err(InvalidSettings::TooShort { key, value, least, other, other_value });
         }
         Ok(())
     }
@@ -172,6 +180,7 @@ impl ClusterSettings {
         for change in changes {
             settings.set(change.key, change.value)?;
         }
+
         settings.check()?;
         Ok(settings)
     }
@@ -213,15 +222,16 @@ impl ClusterSettings {
         Duration::from_millis(self.token_lifetime_ms)
     }
 
-    /// Returns the time without a heartbeat after which a storage node is dead and repair replaces its copies.
+    /// Returns the time without a heartbeat after which a storage node is dead and repair replaces its replicas.
     #[must_use]
     pub fn dead_after(&self) -> Duration {
         Duration::from_millis(self.dead_after_ms)
     }
 }
 
-/// Returns the number of durable copies that a write needs before it is acknowledged: a majority of all copies. With
-/// three copies, a write succeeds while one node is down, and survives the loss of one disk.
+/// Returns how many durable replicas a write needs before it is acknowledged: a majority.
+///
+/// With three replicas, a write succeeds while one node is down, and survives the loss of one disk.
 #[must_use]
 pub fn write_quorum(replication: u8) -> u8 {
     replication / 2 + 1

@@ -1,7 +1,7 @@
-//! Detects slow storage nodes: those that take far longer than others for the same work.
+//! Detects storage nodes that take far longer than their peers for the same work.
 //!
 //! Clients compare the read times of storage nodes. Storage nodes compare the nodes to which they forward chunks, by
-//! the time for a copy and by the network round trip. Nodes are only compared with each other, so a cluster that is
+//! the time to store a replica and by the network round trip. Nodes are only compared with each other, so a cluster that is
 //! slow as a whole has no slow nodes. A node may blame others for its own fault, so the leader believes a report only
 //! if several nodes agree. The leader then gives the slow node less work, but never treats it as dead.
 //!
@@ -14,47 +14,49 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Time for which a measured latency or a report of a slow node is used.
+/// How long a measured latency or a report of a slow node stays valid.
 pub const REMEMBERED: Duration = Duration::from_secs(30);
 /// Minimum number of measured latencies before a node is compared with others.
 pub const SAMPLES_MIN: u32 = 4;
-/// A node is slow if its latency is more than this many times the usual one (the median or the minimum of all nodes),
-/// and also exceeds the usual one by [`SLOW_DIFFERENCE`].
+/// A slow node's latency is more than this many times the usual one (the median or minimum of all nodes).
 const SLOW_FACTOR: u32 = 3;
+/// A slow node's latency also exceeds the usual one by more than this.
 const SLOW_DIFFERENCE: Duration = Duration::from_millis(50);
 /// Weight of a new latency in the moving average, as 1/n: 4 means a quarter.
 const SMOOTHING: u32 = 4;
 /// Minimum number of nodes that must report a node as slow before the leader believes them.
 const REPORTERS_MIN: usize = 2;
-/// Minimum share of the other nodes that must report a node as slow before the leader believes them, as 1/n: 3 means a
-/// third.
+/// The leader believes that a node is slow only if at least 1/n of the other nodes report it.
 const REPORTERS_SHARE: usize = 3;
 
 /// Recent latencies of each node for one kind of work, such as reads.
 #[derive(Clone, Debug, Default)]
 pub struct PeerLatencies(BTreeMap<NodeId, Latency>);
 
+/// The moving average of one node's latency.
 #[derive(Clone, Copy, Debug)]
 struct Latency {
     average: Duration,
     samples: u32,
+    /// When the latest sample was taken.
     last: Duration,
 }
 
 impl PeerLatencies {
     /// Adds a latency to the moving average of a node.
     pub fn record(&mut self, peer: NodeId, latency: Duration, now: Duration) {
-        self.0.retain(|_, known| now < known.last + REMEMBERED);
-        let known = self.0.entry(peer).or_insert(Latency { average: latency, samples: 0, last: now });
-        let average = (known.average * (SMOOTHING - 1) + latency) / SMOOTHING;
-        *known = Latency { average, samples: known.samples.saturating_add(1), last: now };
+        self.0.retain(|_, entry| now < entry.last + REMEMBERED);
+
+        let entry = self.0.entry(peer).or_insert(Latency { average: latency, samples: 0, last: now });
+        let average = (entry.average * (SMOOTHING - 1) + latency) / SMOOTHING;
+        *entry = Latency { average, samples: entry.samples.saturating_add(1), last: now };
     }
 
     /// Returns the average latency of each node that has at least [`SAMPLES_MIN`] recent measurements.
     #[must_use]
     pub fn recent(&self, now: Duration) -> BTreeMap<NodeId, Duration> {
-        let recent = self.0.iter().filter(|(_, known)| known.samples >= SAMPLES_MIN && now < known.last + REMEMBERED);
-        recent.map(|(peer, known)| (*peer, known.average)).collect()
+        let entries = self.0.iter().filter(|(_, entry)| entry.samples >= SAMPLES_MIN && now < entry.last + REMEMBERED);
+        entries.map(|(peer, entry)| (*peer, entry.average)).collect()
     }
 }
 
@@ -67,7 +69,7 @@ pub fn is_slow(latency: Duration, usual: Duration) -> bool {
 /// Average latencies of one storage node, as measured by another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerTimes {
-    /// Time from sending the last byte of a chunk to the confirmation of its durable copy, in milliseconds.
+    /// Time from sending a chunk's last byte until the peer confirms that it is durable, in milliseconds.
     pub copy_ms: u32,
     /// Network round-trip time in milliseconds.
     pub round_trip_ms: u32,
@@ -99,8 +101,9 @@ pub struct ReplicaLatencies {
 }
 
 impl ReplicaLatencies {
-    /// Records how long the node `replica` took to store a copy, and the network round trip to it. If the copy failed,
-    /// `copy` is the time until the sender gave up.
+    /// Records how long the node `replica` took to store a chunk, and the round-trip time to it.
+    ///
+    /// If the copy failed, `copy` is the time until the sender abandoned it.
     pub fn record(&mut self, replica: NodeId, copy: Duration, round_trip: Duration, now: Duration) {
         self.copies.record(replica, copy, now);
         self.round_trips.record(replica, round_trip, now);
@@ -109,11 +112,16 @@ impl ReplicaLatencies {
     /// Returns the storage nodes that are much slower than the others, at most [`SLOW_PEERS_REPORTED_MAX`].
     #[must_use]
     pub fn slow(&self, now: Duration) -> Vec<SlowPeer> {
-        let (copies, round_trips) = (self.copies.recent(now), self.round_trips.recent(now));
-        let (usual_copy, usual_round_trip) = (lower_median(&copies), lower_median(&round_trips));
+        let copies = self.copies.recent(now);
+        let round_trips = self.round_trips.recent(now);
+        let usual_copy = lower_median(&copies);
+        let usual_round_trip = lower_median(&round_trips);
         let usual = PeerTimes::new(usual_copy, usual_round_trip);
-        let replicas = copies.iter().zip(round_trips.values());
-        replicas
+
+        // Both maps have the same keys, because `record` always updates both.
+        copies
+            .iter()
+            .zip(round_trips.values())
             .filter(|((_, copy), trip)| is_slow(**copy, usual_copy) || is_slow(**trip, usual_round_trip))
             .map(|((node, copy), trip)| SlowPeer { node: *node, times: PeerTimes::new(*copy, *trip), usual })
             .take(SLOW_PEERS_REPORTED_MAX)
@@ -121,19 +129,19 @@ impl ReplicaLatencies {
     }
 }
 
-/// Returns the median latency. Of two latencies in the middle, this is the shorter one. Returns zero if there are none.
+/// Returns the median latency (the lower one for an even count), or zero if there are none.
 fn lower_median(latencies: &BTreeMap<NodeId, Duration>) -> Duration {
-    let mut sorted: Vec<Duration> = latencies.values().copied().collect();
-    sorted.sort_unstable();
-    sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+    let mut values: Vec<Duration> = latencies.values().copied().collect();
+    values.sort_unstable();
+    values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or_default()
 }
 
 /// The leader's record of which storage nodes report which others as slow.
 #[derive(Clone, Debug, Default)]
 pub struct PeerReports {
-    /// When each node has reported last.
+    /// The time of each node's latest report.
     reported: BTreeMap<NodeId, Duration>,
-    /// Only the reports that name a slow node, because each placement reads them for every node.
+    /// The reports that name a slow node. Empty reports are left out, because each placement scans this map for every node.
     reports: BTreeMap<NodeId, PeerReport>,
 }
 
@@ -145,11 +153,13 @@ struct PeerReport {
 }
 
 impl PeerReports {
-    /// Replaces the last report of `reporter` about slow nodes. Only the first [`SLOW_PEERS_REPORTED_MAX`] nodes are
-    /// kept.
+    /// Replaces the previous report of `reporter` about slow nodes.
+    ///
+    /// Only the first [`SLOW_PEERS_REPORTED_MAX`] nodes are kept.
     pub fn record(&mut self, reporter: NodeId, mut slow: Vec<SlowPeer>, now: Duration) {
         slow.truncate(SLOW_PEERS_REPORTED_MAX);
         slow.retain(|peer| peer.node != reporter);
+
         self.reported.insert(reporter, now);
         self.reports.insert(reporter, PeerReport { at: now, slow });
         self.reports.retain(|_, report| !report.slow.is_empty() && now < report.at + REMEMBERED);
@@ -158,17 +168,29 @@ impl PeerReports {
     /// Returns the recent reports that `node` is slow, each with the id of the node that sent it.
     #[must_use]
     pub fn about(&self, node: NodeId, now: Duration) -> Vec<(NodeId, SlowPeer)> {
-        let recent = self.reports.iter().filter(|(_, report)| now < report.at + REMEMBERED);
-        recent.filter_map(|(by, report)| Some((*by, *report.slow.iter().find(|peer| peer.node == node)?))).collect()
+        let mut reports = Vec::new();
+        for (reporter, report) in &self.reports {
+            if now < report.at + REMEMBERED
+                && let Some(peer) = report.slow.iter().find(|peer| peer.node == node)
+            {
+                reports.push((*reporter, *peer));
+            }
+        }
+        reports
     }
 
-    /// Returns true if at least two other nodes report `node` as slow, and at least a third of those that sent a report
-    /// recently.
+    /// Returns true if enough other nodes report `node` as slow.
+    ///
+    /// That takes at least two nodes, and at least a third of all nodes that reported recently.
     #[must_use]
     pub fn is_slow(&self, node: NodeId, now: Duration) -> bool {
-        let others = || self.reported.iter().filter(|(by, at)| **by != node && now < **at + REMEMBERED).count();
         let reporters = self.about(node, now).len();
-        reporters >= REPORTERS_MIN && reporters >= others().div_ceil(REPORTERS_SHARE)
+        if reporters < REPORTERS_MIN {
+            return false;
+        }
+
+        let active_peers = self.reported.iter().filter(|(peer, time)| **peer != node && now < **time + REMEMBERED);
+        reporters >= active_peers.count().div_ceil(REPORTERS_SHARE)
     }
 }
 
@@ -182,6 +204,7 @@ mod tests {
         Duration::from_millis(milliseconds)
     }
 
+    /// Records several samples of each `(node, copy_ms, round_trip_ms)`.
     fn latencies(times: &[(u64, u64, u64)]) -> ReplicaLatencies {
         let mut latencies = ReplicaLatencies::default();
         for _ in 0..8 {
@@ -192,6 +215,7 @@ mod tests {
         latencies
     }
 
+    /// Returns the nodes that count as slow with these [`latencies`].
     fn slow(times: &[(u64, u64, u64)]) -> Vec<u64> {
         latencies(times).slow(START).iter().map(|peer| peer.node.0).collect()
     }
@@ -203,9 +227,10 @@ mod tests {
         assert!(slow(&[(1, 10, 1), (2, 55, 1)]).is_empty(), "a small difference does not count");
         assert!(slow(&[(1, 900, 1), (2, 1500, 1), (3, 1200, 1)]).is_empty(), "nor does what all peers share");
         assert!(slow(&[(1, 900, 1)]).is_empty(), "there is nothing to compare one peer with");
-        let reported = latencies(&[(1, 10, 1), (2, 300, 4)]).slow(START);
-        assert_eq!(reported[0].times, PeerTimes { copy_ms: 300, round_trip_ms: 4 });
-        assert_eq!(reported[0].usual, PeerTimes { copy_ms: 10, round_trip_ms: 1 });
+
+        let reports = latencies(&[(1, 10, 1), (2, 300, 4)]).slow(START);
+        assert_eq!(reports[0].times, PeerTimes { copy_ms: 300, round_trip_ms: 4 });
+        assert_eq!(reports[0].usual, PeerTimes { copy_ms: 10, round_trip_ms: 1 });
     }
 
     #[test]
@@ -217,9 +242,13 @@ mod tests {
         }
         assert_eq!(latencies.slow(START).len(), 1);
         assert!(latencies.slow(START + REMEMBERED).is_empty());
+
         // A peer that is quick again soon stops being slow.
-        (0..12).for_each(|_| latencies.record(NodeId(2), at(10), at(1), START));
+        for _ in 0..12 {
+            latencies.record(NodeId(2), at(10), at(1), START);
+        }
         assert!(latencies.slow(START).is_empty());
+
         latencies.record(NodeId(3), at(1), at(1), START + REMEMBERED);
         assert_eq!(latencies.copies.0.len(), 1, "old latencies are dropped");
     }
@@ -229,21 +258,28 @@ mod tests {
         let times = PeerTimes { copy_ms: 300, round_trip_ms: 1 };
         let peer = |node| SlowPeer { node: NodeId(node), times, usual: times };
         let mut reports = PeerReports::default();
+
         reports.record(NodeId(1), vec![peer(9)], START);
         assert!(!reports.is_slow(NodeId(9), START), "it may be the reporter's own fault");
+
         reports.record(NodeId(2), vec![peer(9), peer(2)], START);
         assert!(reports.is_slow(NodeId(9), START));
         assert!(reports.about(NodeId(2), START).is_empty(), "nobody reports itself");
         assert_eq!(reports.about(NodeId(9), START), [(NodeId(1), peer(9)), (NodeId(2), peer(9))]);
+
         // Two reporters of seven are not enough, three are.
-        (3..=7).for_each(|node| reports.record(NodeId(node), Vec::new(), START));
+        for node in 3..=7 {
+            reports.record(NodeId(node), Vec::new(), START);
+        }
         assert!(!reports.is_slow(NodeId(9), START));
         reports.record(NodeId(3), vec![peer(9)], START);
         assert!(reports.is_slow(NodeId(9), START));
-        // An empty report takes the earlier one back, and reports expire.
+
+        // An empty report withdraws the earlier one, and reports expire.
         reports.record(NodeId(3), Vec::new(), START);
         assert!(!reports.is_slow(NodeId(9), START));
         assert!(reports.about(NodeId(9), START + REMEMBERED).is_empty());
+
         reports.record(NodeId(1), vec![peer(3); 1000], START);
         assert_eq!(reports.reports[&NodeId(1)].slow.len(), SLOW_PEERS_REPORTED_MAX);
     }

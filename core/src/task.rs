@@ -42,7 +42,7 @@ task_names! {
     IdleConnection = "idle-connection",
     /// Looks up the host names of the metadata nodes.
     NameLookup = "name-lookup",
-    /// Measures the time in which the process could not run.
+    /// Measures how long the process was stalled.
     StallDetector = "stall-detector",
     /// Closes the connections whose certificates expire.
     CertificateExpiry = "certificate-expiry",
@@ -50,7 +50,7 @@ task_names! {
     CertificateReload = "certificate-reload",
     /// Renews a client's certificate, and saves the addresses of the metadata nodes.
     ClientUpkeep = "client-upkeep",
-    /// The thread of a further async runtime.
+    /// The thread of an additional async runtime.
     RuntimeThread = "runtime-thread",
 
     // In servers.
@@ -67,7 +67,7 @@ task_names! {
     LogRepeats = "log-repeats",
     /// Receives the faults that `dfs-cli chaos` injects.
     ChaosFaults = "chaos-faults",
-    /// The thread that ends a node whose runtime hangs.
+    /// The thread that terminates a node whose runtime hangs.
     Watchdog = "watchdog",
 
     // In metadata nodes.
@@ -167,9 +167,9 @@ task_names! {
     Spill = "spill",
     /// Renews the mount's session.
     SessionRenewal = "session-renewal",
-    /// Sends the changes of locks that the cluster has not confirmed.
+    /// Resends lock changes that the cluster has not confirmed.
     ClaimRetry = "claim-retry",
-    /// Holds the open files that have lost their last name.
+    /// Keeps files alive that were unlinked while they are open.
     OpenFileCheck = "open-file-check",
     /// Asks whether other machines have changed the files that the kernel has cached.
     CachedFileCheck = "cached-file-check",
@@ -177,7 +177,7 @@ task_names! {
     PageInvalidation = "page-invalidation",
     /// Frees the memory of the mount's caches.
     CacheTrim = "cache-trim",
-    /// Starts the stores that are due.
+    /// Starts to write back the modified files that are due.
     WriteBack = "write-back",
     /// Merges the extents of files.
     FileMerges = "file-merges",

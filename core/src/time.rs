@@ -3,22 +3,23 @@
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 
-/// Returns a duration in whole milliseconds, or the highest number if there are more.
+/// Returns a duration in whole milliseconds, saturating at `u64::MAX`.
 #[must_use]
 pub fn whole_milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Cluster time: the time of a replicated clock, in milliseconds. The leader advances the clock; without a leader, it
-/// stops. Cluster time is used for all expiry times that must survive a change of leader.
+/// The time of the cluster's replicated clock, in milliseconds.
+///
+/// The leader advances the clock; without a leader, it stops. Cluster time is used for all expiry times that must survive a change of leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct ClusterTime(pub u64);
 
 impl ClusterTime {
-    /// Returns the time that is `later` after this one.
+    /// Returns this time plus `duration`, saturating on overflow.
     #[must_use]
-    pub fn plus(self, later: Duration) -> ClusterTime {
-        ClusterTime(self.0.saturating_add(whole_milliseconds(later)))
+    pub fn plus(self, duration: Duration) -> ClusterTime {
+        ClusterTime(self.0.saturating_add(whole_milliseconds(duration)))
     }
 
     /// Returns the time that has passed since `earlier`, or zero if `earlier` is in the future.
@@ -28,8 +29,9 @@ impl ClusterTime {
     }
 }
 
-/// Milliseconds since 1970-01-01T00:00:00Z by the clock of one machine. Used for certificates, for example, but never
-/// to order events.
+/// Milliseconds since 1970-01-01T00:00:00Z by the clock of one machine.
+///
+/// Used for certificates, for example, but never to order events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct WallTime(pub u64);
 
@@ -64,7 +66,7 @@ impl From<FileTime> for SystemTime {
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl From<FileTime> for WallTime {
-    /// Rounds down. A time before 1970 becomes the start of that year.
+    /// Rounds down to milliseconds. Times before 1970 become zero.
     fn from(time: FileTime) -> WallTime {
         WallTime(u64::try_from(time.0 / 1_000_000).unwrap_or(0))
     }

@@ -4,7 +4,7 @@
 //! access tokens of HDFS. Storage nodes also connect to an address only if a token covers it.
 //!
 //! All metadata nodes have the same [`TokenSecret`]. The key of each storage node is derived from it, and a storage node
-//! gets only its own key. So somebody who steals a storage node can issue tokens for this node alone.
+//! gets only its own key. So an attacker who steals a storage node can issue tokens for that node only.
 //!
 //! A token is valid at one storage node, and expires by cluster time.
 
@@ -25,16 +25,19 @@ use std::fmt;
 /// Length of the MAC in a token, in bytes.
 const MAC_BYTES: usize = 16;
 
-/// The secret from which the keys of all storage nodes are derived. Only metadata nodes have it, and backups do not
-/// contain it.
+/// The secret from which the keys of all storage nodes are derived.
+///
+/// Only metadata nodes have it, and backups do not contain it.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSecret(pub [u8; 32]);
 
-/// The key that signs and checks the tokens for one storage node with one data directory, or for metadata leaders.
+/// A key that signs and checks tokens.
+///
+/// Each pair of storage node and data directory has its own key. The metadata leaders share another one.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreKey(pub [u8; 32]);
 
-/// Permits an access to one storage node.
+/// Grants a [`Permission`] at one storage node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     /// When the token expires, in cluster time.
@@ -43,19 +46,21 @@ pub struct Token {
     pub mac: [u8; MAC_BYTES],
 }
 
-/// Proves that a storage node has a durable copy of a chunk.
+/// Proves that a storage node has a durable replica of a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyProof {
-    /// The length of the copy in bytes. Quotas depend on it, so the word of a client is not enough.
+    /// The length of the replica in bytes. The node signs it, because quotas must not rely on a client's claim.
     length: u32,
     /// The first half of an HMAC-SHA-256 with the key of the node.
     mac: [u8; MAC_BYTES],
 }
 
-/// Begins the message of each [`CopyProof`], and of no token.
+/// The first signed byte of a [`CopyProof`]. No token starts with it, so neither can pass for the other.
 const COPY_PROOF: u8 = u8::MAX;
 
-/// A committed position of the metadata, signed by a leader. So a stolen storage node cannot invent one to stop the cluster.
+/// A committed log position, signed by a leader.
+///
+/// The signature prevents a stolen storage node from stopping the cluster with a forged position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedPosition {
     /// The position.
@@ -63,24 +68,24 @@ pub struct SignedPosition {
     mac: [u8; MAC_BYTES],
 }
 
-/// Begins the message of each [`SignedPosition`], and of no token.
+/// The first signed byte of a [`SignedPosition`]. It differs from that of any token or proof.
 const POSITION: u8 = COPY_PROOF - 1;
 
 /// What a token permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Permission<'a> {
-    /// A client can read all chunks of this content.
+    /// A client can read all chunks of a blob.
     Read {
         /// The name in the client's certificate.
         client: &'a str,
-        /// The content that the client can read.
+        /// The blob that the client can read.
         blob: BlobId,
     },
     /// A client can write the chunks of a group, and the assigned storage nodes can forward them to each other.
     Write {
         /// The name in the client's certificate.
         client: &'a str,
-        /// The content that the group is a part of.
+        /// The blob that contains the group.
         blob: BlobId,
         /// The position of the group in its file, from zero.
         group: GroupIndex,
@@ -88,7 +93,7 @@ pub enum Permission<'a> {
         epoch: Epoch,
         /// The maximum size of a chunk.
         chunk_size: ChunkSize,
-        /// The durable copies that a write needs.
+        /// The durable replicas that a write needs.
         write_quorum: WriteQuorum,
         /// The assigned storage nodes.
         nodes: &'a [NodeAddress],
@@ -97,7 +102,7 @@ pub enum Permission<'a> {
     },
     /// A storage node can copy this chunk to another one, for repair.
     Copy {
-        /// The node that sends the copy.
+        /// The node that sends the replica.
         source: NodeId,
         /// The id of the chunk.
         chunk: ChunkId,
@@ -109,7 +114,7 @@ pub enum Permission<'a> {
 }
 
 impl TokenSecret {
-    /// Stands for the secret where it must not appear.
+    /// A placeholder for places where the real secret must not appear.
     pub const HIDDEN: TokenSecret = TokenSecret([0; 32]);
 
     /// Returns the key of a storage node. The node gets another key when it starts with another data directory.
@@ -118,10 +123,12 @@ impl TokenSecret {
         StoreKey(hmac(&self.0, &(node, store)).finalize().into_bytes().into())
     }
 
-    /// Returns the key with which metadata leaders sign what clients bring back to them. Storage nodes do not have it.
+    /// Returns the key with which leaders sign values that they hand out and later get back.
+    ///
+    /// Storage nodes do not have this key.
     #[must_use]
     pub fn leader_key(&self) -> StoreKey {
-        // The message of a storage node's key is never empty.
+        // Derive the key from an empty message. No storage node's key uses that, so the keys cannot collide.
         StoreKey(hmac(&self.0, &()).finalize().into_bytes().into())
     }
 }
@@ -133,17 +140,18 @@ impl StoreKey {
         Token { expires, mac: first_half(hmac(&self.0, &(permission, expires))) }
     }
 
-    /// Proves that the storage node with this key has a durable copy of a chunk, of `length` bytes.
+    /// Signs a proof that this key's node has a durable replica of `length` bytes.
     #[must_use]
     pub fn prove(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, length: u32) -> CopyProof {
         CopyProof { length, mac: first_half(hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum, length))) }
     }
 
-    /// Returns the length in bytes of a chunk, if the storage node with this key has proved that it has a durable copy.
+    /// Verifies a proof from this key's node. Returns the replica's length in bytes if it is valid.
     #[must_use]
     pub fn proved_length(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, proof: &CopyProof) -> Option<u32> {
         let mac = hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum, proof.length));
-        mac.verify_truncated_left(&proof.mac).ok().map(|()| proof.length)
+        mac.verify_truncated_left(&proof.mac).ok()?;
+        Some(proof.length)
     }
 
     /// Signs a committed position with the key of the metadata leaders.
@@ -155,13 +163,15 @@ impl StoreKey {
     /// Returns the position if it was signed with this key.
     #[must_use]
     pub fn verify_position(&self, signed: &SignedPosition) -> Option<LogPosition> {
-        hmac(&self.0, &(POSITION, signed.position)).verify_truncated_left(&signed.mac).ok().map(|()| signed.position)
+        let mac = hmac(&self.0, &(POSITION, signed.position));
+        mac.verify_truncated_left(&signed.mac).ok()?;
+        Some(signed.position)
     }
 
     /// Checks a token that the storage node with this key has received.
     ///
     /// # Errors
-    /// [`Refusal::TokenInvalid`] if the token does not permit this, [`Refusal::TokenExpired`].
+    /// [`Refusal::TokenInvalid`] if the token does not grant `permission`, and [`Refusal::TokenExpired`] if it is too old.
     pub fn check(&self, permission: &Permission<'_>, token: &Token, now: ClusterTime) -> Result<(), Refusal> {
         let mac = hmac(&self.0, &(permission, token.expires));
         mac.verify_truncated_left(&token.mac).map_err(|_| Refusal::TokenInvalid)?;
@@ -169,13 +179,15 @@ impl StoreKey {
     }
 }
 
+/// Finishes a MAC and truncates it to [`MAC_BYTES`].
 fn first_half(mac: Hmac<Sha256>) -> [u8; MAC_BYTES] {
-    let whole: [u8; 32] = mac.finalize().into_bytes().into();
+    let digest: [u8; 32] = mac.finalize().into_bytes().into();
     let mut half = [0; MAC_BYTES];
-    half.copy_from_slice(&whole[..MAC_BYTES]);
+    half.copy_from_slice(&digest[..MAC_BYTES]);
     half
 }
 
+/// Returns the HMAC state after the wire encoding of `message`, ready to finish or verify.
 pub(crate) fn hmac(key: &[u8; 32], message: &impl Serialize) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key can have any length");
     mac.update(&wire::encode(message));
@@ -213,8 +225,10 @@ mod tests {
         let token = key.issue(&READ, NOW);
         assert_eq!(key.check(&READ, &token, NOW), Ok(()));
         assert_eq!(key.check(&READ, &token, ClusterTime(1001)), Err(Refusal::TokenExpired));
-        let longer = Token { expires: ClusterTime(9999), ..token };
-        assert_eq!(key.check(&READ, &longer, NOW), Err(Refusal::TokenInvalid));
+
+        let extended_token = Token { expires: ClusterTime(9999), ..token };
+        assert_eq!(key.check(&READ, &extended_token, NOW), Err(Refusal::TokenInvalid));
+
         for other in [
             Permission::Read { client: "b", blob: BLOB },
             Permission::Read { client: "a", blob: BlobId { random: 3, ..BLOB } },
@@ -226,17 +240,19 @@ mod tests {
     #[test]
     fn each_node_and_each_data_directory_has_its_own_key() {
         let keys = [key(1, 1), key(2, 1), key(1, 2), TokenSecret([8; 32]).key(NodeId(1), StoreId(1))];
-        for (place, key) in keys.iter().enumerate() {
-            assert!(keys[..place].iter().all(|other| other != key));
+        for (index, key) in keys.iter().enumerate() {
+            assert!(keys[..index].iter().all(|other| other != key));
         }
         assert_eq!(format!("{:?}", keys[0]), "StoreKey(hidden)");
     }
 
     #[test]
     fn a_proof_is_valid_for_one_copy() {
-        let (chunk, checksum) = (ChunkId { blob: BLOB, index: ChunkIndex(3) }, Digest::of(b"a"));
+        let chunk = ChunkId { blob: BLOB, index: ChunkIndex(3) };
+        let checksum = Digest::of(b"a");
         let proof = key(1, 1).prove(chunk, Epoch(1), checksum, 9);
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), checksum, &proof), Some(9));
+
         assert_eq!(key(2, 1).proved_length(chunk, Epoch(1), checksum, &proof), None);
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(2), checksum, &proof), None);
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), Digest::of(b"b"), &proof), None);
@@ -246,12 +262,14 @@ mod tests {
 
     #[test]
     fn only_a_leader_of_the_same_history_can_sign_a_position() {
-        let (leader, position) = (TokenSecret([7; 32]).leader_key(), LogPosition::default());
+        let leader = TokenSecret([7; 32]).leader_key();
+        let position = LogPosition::default();
         let signed = leader.sign_position(position);
         assert_eq!(leader.verify_position(&signed), Some(position));
-        let later = SignedPosition { position: LogPosition { changes: 1, ..position }, ..signed };
+
+        let forgery = SignedPosition { position: LogPosition { changes: 1, ..position }, ..signed };
         for other in
-            [later, key(1, 1).sign_position(position), TokenSecret([8; 32]).leader_key().sign_position(position)]
+            [forgery, key(1, 1).sign_position(position), TokenSecret([8; 32]).leader_key().sign_position(position)]
         {
             assert_eq!(leader.verify_position(&other), None);
         }

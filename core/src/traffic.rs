@@ -1,10 +1,10 @@
-//! Counters of the chunks that clients read and write, and that repair copies.
+//! Counters of client reads, client writes and repair traffic.
 //!
 //! Each storage node counts its own [`Traffic`] since its process started, and sends it with every heartbeat. The leader
 //! adds up the growth of these counters in a [`TrafficTracker`], so its sum never falls when a node restarts or dies. A
 //! poller gets rates from two of its [`TrafficSample`]s.
 //!
-//! Excluded: clocks, and a history. Times are durations since any fixed moment.
+//! This module reads no clock and keeps no history. Times are durations since any fixed moment.
 
 use crate::id::{Incarnation, NodeId};
 use crate::time::ClusterTime;
@@ -17,24 +17,25 @@ use std::time::Duration;
 pub struct TransferTotals {
     /// Number of transfers. Each is one chunk, or a part of one.
     pub count: u64,
-    /// Their total size, without replication.
+    /// The total size of the transfers, before replication.
     pub bytes: u64,
-    /// The sum of their durations on the storage nodes, in microseconds.
+    /// The total duration of the transfers on the storage nodes, in microseconds.
     pub time_us: u64,
 }
 
 impl TransferTotals {
     /// Counts one transfer.
-    pub fn record(&mut self, bytes: u32, took: Duration) {
-        let time_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    pub fn record(&mut self, bytes: u32, duration: Duration) {
+        let time_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         *self = self.combine(TransferTotals { count: 1, bytes: bytes.into(), time_us }, u64::saturating_add);
     }
 
-    fn combine(self, other: TransferTotals, by: fn(u64, u64) -> u64) -> TransferTotals {
+    /// Applies `operation` to each pair of counters.
+    fn combine(self, other: TransferTotals, operation: fn(u64, u64) -> u64) -> TransferTotals {
         TransferTotals {
-            count: by(self.count, other.count),
-            bytes: by(self.bytes, other.bytes),
-            time_us: by(self.time_us, other.time_us),
+            count: operation(self.count, other.count),
+            bytes: operation(self.bytes, other.bytes),
+            time_us: operation(self.time_us, other.time_us),
         }
     }
 
@@ -50,25 +51,25 @@ impl TransferTotals {
 /// The totals of all kinds of transfers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
-    /// Reads of clients.
+    /// Client reads.
     pub reads: TransferTotals,
-    /// Writes of clients, counted by their primary.
+    /// Client writes, counted by their primary.
     pub writes: TransferTotals,
-    /// Copies that the leader has ordered for repair, drains and rebalancing, counted by their sender.
+    /// Transfers for repair, drains and rebalancing, counted by their sender.
     pub repairs: TransferTotals,
 }
 
 impl Traffic {
-    fn combine(self, other: Traffic, by: fn(u64, u64) -> u64) -> Traffic {
+    fn combine(self, other: Traffic, operation: fn(u64, u64) -> u64) -> Traffic {
         Traffic {
-            reads: self.reads.combine(other.reads, by),
-            writes: self.writes.combine(other.writes, by),
-            repairs: self.repairs.combine(other.repairs, by),
+            reads: self.reads.combine(other.reads, operation),
+            writes: self.writes.combine(other.writes, operation),
+            repairs: self.repairs.combine(other.repairs, operation),
         }
     }
 }
 
-/// The speed of one kind of transfers during an interval.
+/// The rate of one kind of transfer during an interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TransferRate {
     /// The throughput.
@@ -82,35 +83,39 @@ pub struct TransferRate {
 /// The speed of all kinds of transfers during an interval. See [`Traffic`] for the kinds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TrafficRates {
-    /// Reads of clients.
+    /// Client reads.
     pub reads: TransferRate,
-    /// Writes of clients.
+    /// Client writes.
     pub writes: TransferRate,
-    /// Copies that the leader has ordered.
+    /// Transfers for repair, drains and rebalancing.
     pub repairs: TransferRate,
 }
 
-/// The traffic of the whole cluster, as one leader has counted it until one moment.
+/// A reading of the leader's traffic counters for the whole cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficSample {
     /// The Raft term of the leader.
     pub term: u64,
     /// When the leader began to count. It begins again if its `NodeWatcher` restarts.
     pub began: ClusterTime,
-    /// For how long it has counted, by its own clock.
+    /// How long the leader has been counting, by its own clock.
     pub elapsed: Duration,
-    /// The traffic in that time.
+    /// The traffic since the leader began to count.
     pub totals: Traffic,
 }
 
 impl TrafficSample {
-    /// Returns the rates between an earlier sample and this one. Returns `None` if the leader has changed in between.
+    /// Returns the rates since an earlier sample, or `None` if the leader changed in between.
     ///
     /// The totals grow in steps, one for each heartbeat. Rates are smooth if the samples are several heartbeats apart.
     #[must_use]
     pub fn rates_since(&self, earlier: &TrafficSample) -> Option<TrafficRates> {
-        let is_same_count = (self.term, self.began) == (earlier.term, earlier.began);
-        let interval = self.elapsed.checked_sub(earlier.elapsed).filter(|time| is_same_count && !time.is_zero())?;
+        let counters_were_reset = self.term != earlier.term || self.began != earlier.began;
+        if counters_were_reset || self.elapsed <= earlier.elapsed {
+            return None;
+        }
+
+        let interval = self.elapsed - earlier.elapsed;
         let Traffic { reads, writes, repairs } = self.totals.combine(earlier.totals, u64::saturating_sub);
         Some(TrafficRates {
             reads: reads.rate(interval),
@@ -125,11 +130,14 @@ impl TrafficSample {
 pub struct TrafficTracker {
     started_at: Duration,
     sum: TrafficSample,
+    /// Each node's latest incarnation, and the highest counters that it has reported.
     reported: BTreeMap<NodeId, (Incarnation, Traffic)>,
 }
 
 impl TrafficTracker {
-    /// Starts to count for the leader of `term`, at the cluster time `began` and the time `now` of its own clock.
+    /// Starts counting for the leader of `term`.
+    ///
+    /// `began` is the cluster time, and `now` is the time on the leader's own clock.
     #[must_use]
     pub fn new(term: u64, began: ClusterTime, now: Duration) -> TrafficTracker {
         let sum = TrafficSample { term, began, ..TrafficSample::default() };
@@ -138,14 +146,17 @@ impl TrafficTracker {
 
     /// Records the counters in a heartbeat or a registration. Messages can be repeated, and arrive out of order.
     pub fn record(&mut self, node: NodeId, incarnation: Incarnation, traffic: Traffic) {
-        // The first counters of a node can be from long before this leader, so they add nothing.
-        let (known, counted) = self.reported.entry(node).or_insert((incarnation, traffic));
-        if incarnation > *known {
-            (*known, *counted) = (incarnation, Traffic::default());
+        // Use a node's first report only as a baseline, because it includes traffic from before this leader.
+        let (latest_incarnation, baseline) = self.reported.entry(node).or_insert((incarnation, traffic));
+        if incarnation > *latest_incarnation {
+            // The node restarted, so its counters began at zero again.
+            *latest_incarnation = incarnation;
+            *baseline = Traffic::default();
         }
-        if incarnation == *known {
-            let growth = traffic.combine(*counted, u64::saturating_sub);
-            *counted = counted.combine(traffic, u64::max);
+
+        if incarnation == *latest_incarnation {
+            let growth = traffic.combine(*baseline, u64::saturating_sub);
+            *baseline = baseline.combine(traffic, u64::max);
             self.sum.totals = self.sum.totals.combine(growth, u64::saturating_add);
         }
     }
@@ -168,7 +179,7 @@ mod tests {
         Traffic { reads: TransferTotals { count, bytes: count * 1000, time_us: count * 2000 }, ..Traffic::default() }
     }
 
-    /// Returns the number of reads that a leader counts for these reports: node, incarnation and number of reads.
+    /// Returns how many reads a leader counts from these `(node, incarnation, reads)` reports.
     fn counted(reports: &[(u64, u64, u64)]) -> u64 {
         let mut tracker = TrafficTracker::new(1, ClusterTime(0), SECOND);
         for (node, incarnation, count) in reports {
@@ -191,9 +202,11 @@ mod tests {
         let earlier = tracker.sample(2 * SECOND);
         tracker.record(NodeId(1), Incarnation(1), reads(15));
         let later = tracker.sample(6 * SECOND);
+
         let latency = Some(Duration::from_millis(2));
         let reads = TransferRate { bytes_per_second: 2000.0, transfers_per_second: 2.0, latency };
         assert_eq!(later.rates_since(&earlier), Some(TrafficRates { reads, ..TrafficRates::default() }));
+
         for other in [TrafficSample { term: 2, ..later }, TrafficSample { began: ClusterTime(6), ..later }, earlier] {
             assert_eq!(other.rates_since(&earlier), None);
         }

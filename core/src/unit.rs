@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A number of bytes. Parsed from text such as `4096`, `64KiB` or `4 MiB`, and displayed with at most one decimal.
+/// A number of bytes.
+///
+/// Parsed from text such as `4096`, `64KiB` or `4 MiB`, and displayed with at most one decimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ByteCount(pub u64);
@@ -15,18 +17,20 @@ pub struct ByteCount(pub u64);
 #[error("{0:?} is not a size; write a whole number with B, KiB, MiB, GiB or TiB, such as 4MiB")]
 pub struct InvalidByteCount(String);
 
+/// The name and size in bytes of each unit, largest first.
 const UNITS: [(&str, u64); 6] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1), ("", 1)];
 
 impl fmt::Display for ByteCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (word, size) = UNITS.into_iter().find(|(_, size)| self.0 >= *size).unwrap_or(("B", 1));
+        let (unit, size) = UNITS.into_iter().find(|(_, size)| self.0 >= *size).unwrap_or(("B", 1));
         if self.0.is_multiple_of(size) {
-            return write!(f, "{} {word}", self.0 / size);
+            return write!(f, "{} {unit}", self.0 / size);
         }
+
         // Tenths are rounded down, so that a size is never shown as larger than it is.
         let tenths = u128::from(self.0) * 10 / u128::from(size);
-        write!(f, "{}.{} {word}", tenths / 10, tenths % 10)
+        write!(f, "{}.{} {unit}", tenths / 10, tenths % 10)
     }
 }
 
@@ -38,7 +42,7 @@ impl FromStr for ByteCount {
     }
 }
 
-/// Parses a whole number followed by one of `units`, which have a name and a size each.
+/// Parses a whole number followed by a unit's name, and multiplies it by the unit's size.
 fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
@@ -46,8 +50,9 @@ fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(*size)
 }
 
-/// A time span in milliseconds. Parsed from a whole number with `ms`, `s`, `min`, `h` or `d`, and displayed without
-/// rounding.
+/// A time span in milliseconds.
+///
+/// Parsed from a whole number with `ms`, `s`, `min`, `h` or `d`, and displayed without rounding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Milliseconds(pub u64);
 
@@ -56,15 +61,16 @@ pub struct Milliseconds(pub u64);
 #[error("{0:?} is not a time; write a whole number with ms, s, min, h or d, such as 500ms, 30s or 2min")]
 pub struct InvalidTime(String);
 
+/// The name and length in milliseconds of each time unit, longest first.
 const TIMES: [(&str, u64); 6] =
     [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
 impl fmt::Display for Milliseconds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let fits = |(_, size): &(&str, u64)| self.0 >= *size && self.0.is_multiple_of(*size);
+        let divides_evenly = |(_, size): &(&str, u64)| self.0 >= *size && self.0.is_multiple_of(*size);
         // Days are not used, because users expect `24 h`.
-        let (word, size) = TIMES.into_iter().skip(1).find(fits).unwrap_or(("ms", 1));
-        write!(f, "{} {word}", self.0 / size)
+        let (unit, size) = TIMES.into_iter().skip(1).find(divides_evenly).unwrap_or(("ms", 1));
+        write!(f, "{} {unit}", self.0 / size)
     }
 }
 
@@ -81,7 +87,7 @@ impl FromStr for Milliseconds {
 #[serde(try_from = "BlockCount", into = "BlockCount")]
 pub struct ChunkSize(u32);
 
-/// A chunk size as it is sent and stored. The usual one takes a single byte.
+/// The serialised form of a chunk size: its number of blocks. The default size fits into one byte.
 #[derive(Serialize, Deserialize)]
 struct BlockCount(u32);
 
@@ -117,8 +123,7 @@ impl ChunkSize {
         size.div_ceil(u64::from(self.0))
     }
 
-    /// Returns the length in bytes of the chunk at `index` in a file of `size` bytes, or zero if the file has no such
-    /// chunk.
+    /// Returns the length of chunk `index` in a file of `size` bytes, or zero past the file's end.
     #[must_use]
     pub fn chunk_length(self, size: u64, index: u64) -> u32 {
         let start = index.saturating_mul(u64::from(self.0));
@@ -136,9 +141,9 @@ impl TryFrom<u64> for ChunkSize {
     type Error = InvalidChunkSize;
 
     fn try_from(bytes: u64) -> Result<Self, InvalidChunkSize> {
-        let allowed = u64::from(CHUNK_BYTES_MIN)..=u64::from(CHUNK_BYTES_MAX);
+        let valid_sizes = u64::from(CHUNK_BYTES_MIN)..=u64::from(CHUNK_BYTES_MAX);
         match u32::try_from(bytes) {
-            Ok(size) if allowed.contains(&bytes) && size % BLOCK_BYTES == 0 => Ok(ChunkSize(size)),
+            Ok(size) if valid_sizes.contains(&bytes) && size % BLOCK_BYTES == 0 => Ok(ChunkSize(size)),
             _ => Err(InvalidChunkSize(bytes)),
         }
     }
@@ -173,9 +178,11 @@ mod tests {
         for (text, bytes) in [("0", 0), ("4096", 4096), ("64KiB", 65536), ("4 MiB", 4 << 20), ("1TiB", 1 << 40)] {
             assert_eq!(text.parse(), Ok(ByteCount(bytes)), "{text}");
         }
+
         for text in ["", "-1", "4 mib", "1.5GiB", "99999999999999999999", "16777216TiB", "MiB"] {
             assert!(text.parse::<ByteCount>().is_err(), "{text}");
         }
+
         assert_eq!(ByteCount(1536).to_string(), "1.5 KiB");
         assert_eq!(ByteCount(4 << 20).to_string(), "4 MiB");
         assert_eq!(ByteCount(0).to_string(), "0 B");

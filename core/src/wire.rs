@@ -4,7 +4,7 @@
 //! Messages are encoded with postcard. The order of fields and variants is the wire format, so variants can only be
 //! added at the end of released enums. A message that cannot be decoded completely is refused.
 //!
-//! No type of this module is logged or stored, so the protocol can change alone. See [`model`](crate::model).
+//! No type of this module is logged or stored, so the protocol can change independently of the storage format. See [`model`](crate::model).
 //!
 //! Chunk data is not part of a message. It follows the message as raw bytes (see `dfs-transport`).
 
@@ -32,7 +32,7 @@ pub enum Service {
     Raft = 3,
     /// Requests to read and write chunks, from clients to storage nodes.
     Chunks = 4,
-    /// Requests to store copies of chunks, from one storage node to another.
+    /// Requests to store replicas of chunks, from one storage node to another.
     Replicas = 5,
     /// Requests for information about a node. Every node serves them, to clients and to other nodes.
     Node = 6,

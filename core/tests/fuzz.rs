@@ -13,8 +13,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 
-/// The targets for one request and its reply.
+/// The fuzz targets for one request and its reply.
 struct Call {
+    /// The service and method number that identify the request on the wire.
     number: (Service, u8),
     name: &'static str,
     targets: [Target; 2],
@@ -32,10 +33,11 @@ macro_rules! calls {
 
 const CALLS: &[Call] = include!("fuzz/calls.rs");
 
-/// The messages that are on a stream between a request and its reply, or in place of the reply.
+/// The fuzz targets for messages that are sent between a request and its reply, or instead of the reply.
 const OTHERS: [Target; 5] =
     [message::<Refusal>, message::<WriteAnswer>, message::<WriteTrailer>, message::<ReadTrailer>, message::<Digest>];
 
+/// Fuzzes the decoder of `T`, and returns true if the input was a valid message.
 fn message<T: Serialize + DeserializeOwned>(input: &mut Input<'_>) -> bool {
     dfs_fuzz::message(input, wire::decode::<T>).is_some()
 }
@@ -43,14 +45,19 @@ fn message<T: Serialize + DeserializeOwned>(input: &mut Input<'_>) -> bool {
 #[test]
 fn every_request_and_every_reply_is_fuzzed() {
     let tables = [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE];
-    let fuzzed: BTreeSet<_> = CALLS.iter().map(|call| call.number).collect();
+    let fuzzed_methods: BTreeSet<_> = CALLS.iter().map(|call| call.number).collect();
     for table in tables {
         for row in table.rows {
-            assert!(fuzzed.contains(&(table.service, row.method)), "add {} to core/tests/fuzz/calls.rs", row.name);
+            assert!(
+                fuzzed_methods.contains(&(table.service, row.method)),
+                "add {} to core/tests/fuzz/calls.rs",
+                row.name
+            );
         }
     }
-    let unreached = CALLS.iter().filter(|call| !call.targets.into_iter().all(dfs_fuzz::accepts_any));
-    assert_eq!(unreached.map(|call| call.name).collect::<Vec<_>>(), [""; 0], "no input is a valid message");
+
+    let unreached_calls = CALLS.iter().filter(|call| !call.targets.into_iter().all(dfs_fuzz::accepts_any));
+    assert_eq!(unreached_calls.map(|call| call.name).collect::<Vec<_>>(), [""; 0], "no input is a valid message");
     assert!(OTHERS.into_iter().all(dfs_fuzz::accepts_any));
 }
 
@@ -68,7 +75,9 @@ fn commands_survive_fuzzing() {
         if input.one_in(4) {
             return message::<Outcome>(input);
         }
+
         let Some(entry) = dfs_fuzz::message(input, wire::decode::<Entry>) else { return false };
+        // These methods must not panic on any entry that can be decoded.
         let _ = (entry.to_string(), entry.check_size(), entry.request_digest());
         true
     });

@@ -1,8 +1,8 @@
-//! The mounts of a volume on a node: one on its *staging* directory, and a bind mount of that on the *target* directory of each pod.
+//! The mounts of a volume on a node.
 //!
-//! All have the same source in the kernel's table of mounts. So that table is the only record of the targets.
+//! A volume is mounted once on its *staging* directory, and bind-mounted from there onto each pod's *target* directory. All these mounts have the same source name in the kernel's mount table, so the driver needs no other record of the targets. A mount is *dead* if its FUSE process has exited.
 //!
-//! These functions block while a mount process is stopped or starts.
+//! These functions block while a mount process is suspended or still starting.
 
 use crate::grpc::{Code, Status, required};
 use crate::message::VolumeCapability;
@@ -16,18 +16,18 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-/// The names of the directories on which bind mounts are prepared begin with this.
+/// The name prefix of the scratch directories on which bind mounts are prepared.
 const SCRATCH_PREFIX: &str = "dfs-csi-bind-";
 /// The access modes of CSI that allow no writer.
 const READER_ONLY: [i32; 2] = [2, 3];
 /// The access mode that Kubernetes calls `ReadWriteOncePod`.
 const SINGLE_NODE_SINGLE_WRITER: i32 = 6;
-/// The mount options that `dfs-cli mount` has too.
-const PASSED: [&str; 5] = ["noexec", "local_excl", "inode_cache", "timeout", "bwlimit"];
+/// The mount options that are passed on to `dfs-cli mount`.
+const FORWARDED_OPTIONS: [&str; 5] = ["noexec", "local_excl", "inode_cache", "timeout", "bwlimit"];
 /// The errors of a bind mount whose `subPath` was removed or replaced.
-const GONE: [io::ErrorKind; 2] = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory];
+const SUB_PATH_GONE: [io::ErrorKind; 2] = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory];
 /// The mount options that make no difference.
-const IGNORED: [&str; 7] = ["defaults", "rw", "noatime", "nodiratime", "relatime", "nodev", "nosuid"];
+const IGNORED_OPTIONS: [&str; 7] = ["defaults", "rw", "noatime", "nodiratime", "relatime", "nodev", "nosuid"];
 
 /// How a volume is to be mounted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(crate) struct MountOptions {
 }
 
 impl MountOptions {
-    /// Fails unless the driver can provide a volume in this way.
+    /// Parses a volume capability. Fails if the driver does not support it.
     pub(crate) fn of(capability: Option<&VolumeCapability>) -> Result<MountOptions, Status> {
         let invalid = |message: &str| Code::INVALID_ARGUMENT.because(message);
         let (mount, mode) = match capability {
@@ -52,56 +52,68 @@ impl MountOptions {
             Some(VolumeCapability { mount: Some(mount), access_mode: Some(mode), .. }) => (mount, mode.value),
             _ => return Err(invalid("the capability of the volume is missing")),
         };
-        let group = Some(&mount.volume_mount_group).filter(|group| !group.is_empty());
-        let group = group
-            .map(|group| group.parse().map_err(|_| invalid("the group of the volume is no number")))
-            .transpose()?;
-        let (is_read_only, is_exclusive) = (READER_ONLY.contains(&mode), mode == SINGLE_NODE_SINGLE_WRITER);
+
+        let group = match mount.volume_mount_group.as_str() {
+            "" => None,
+            text => Some(text.parse().map_err(|_| invalid("the group of the volume is no number"))?),
+        };
+        let is_read_only = READER_ONLY.contains(&mode);
+        let is_exclusive = mode == SINGLE_NODE_SINGLE_WRITER;
         let mut options = MountOptions { is_read_only, is_exclusive, group, arguments: Vec::new() };
+
         for option in mount.mount_flags.iter().flat_map(|flags| flags.split(',')) {
             let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
             if name == "ro" {
                 options.is_read_only = true;
-            } else if PASSED.contains(&name) {
+            } else if FORWARDED_OPTIONS.contains(&name) {
                 options.arguments.push(format!("--{}{value}", name.replace('_', "-")));
-            } else if !IGNORED.contains(&name) {
+            } else if !IGNORED_OPTIONS.contains(&name) {
                 return Err(invalid(&format!(
                     "unknown mount option {name}; the options are ro, {}",
-                    PASSED.join(", ")
+                    FORWARDED_OPTIONS.join(", ")
                 )));
             }
         }
+
         Ok(options)
     }
 }
 
-/// The dead mounts of a volume that are below another mount, by their paths and devices.
-pub(crate) type CoveredMounts = BTreeSet<(PathBuf, String)>;
+/// A dead mount on top of which a live one was bound.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CoveredMount {
+    path: PathBuf,
+    device: String,
+}
+
+/// The dead mounts of a volume that have already been covered.
+pub(crate) type CoveredMounts = BTreeSet<CoveredMount>;
 
 /// A volume with its staging directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Staging {
     pub(crate) path: PathBuf,
-    /// The source of all its mounts. It differs for each volume and staging directory.
+    /// The source name of all the volume's mounts. It is unique per volume and staging directory.
     pub(crate) source: String,
 }
 
 impl Staging {
     pub(crate) fn new(volume_id: &str, path: &str) -> Result<Staging, Status> {
         let source = format!("{}{}", source_prefix(required("id of the volume", volume_id)?), digest(path));
-        // Resolve links, as the table of mounts does, but only in the parent: a mount on the directory itself may hang.
+
+        // Resolve links, so that the path matches the mount table. Resolve only the parent, because a mount on the directory itself may hang.
         let path = absolute("staging path", path)?;
-        let real = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
-        Ok(Staging { path: real().unwrap_or(path), source })
+        let resolve_parent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+        Ok(Staging { path: resolve_parent().unwrap_or(path), source })
     }
 
-    /// Returns the mount on `path`, if any. Fails if it is that of another volume.
+    /// Returns the mount on `path`, if any. Fails if it belongs to another volume.
     pub(crate) fn mount_on(&self, path: &Path) -> Result<Option<MountPoint>, Status> {
         match MountPoint::find(path) {
             Some(other) if other.source() != self.source => {
                 Err(Code::ALREADY_EXISTS.because(format_args!("another volume is mounted on {}", path.display())))
             }
-            found => Ok(found),
+            mount => Ok(mount),
         }
     }
 
@@ -110,46 +122,59 @@ impl Staging {
         Ok(self.mount_on(&self.path)?.is_some_and(|mount| !is_dead(&mount)))
     }
 
-    /// Returns the mounts of the volume in a table of mounts. Those of a `subPath` show only a part of it.
+    /// Returns the volume's entries in the mount table, including its `subPath` mounts.
     pub(crate) fn mounts(&self, table: &[MountPoint]) -> Vec<MountPoint> {
         let is_scratch =
             |path: &Path| path.file_name().is_some_and(|name| name.as_bytes().starts_with(SCRATCH_PREFIX.as_bytes()));
-        let own = || table.iter().filter(|mount| mount.source() == self.source && !is_scratch(mount.path()));
-        // Leave out mounts inside another one, which covering a `subPath` creates. Pods control such a path, so it must never be used.
-        let is_inside = |path: &Path| own().any(|outer| path != outer.path() && path.starts_with(outer.path()));
-        own().filter(|mount| !is_inside(mount.path())).cloned().collect()
+        let volume_mounts = || table.iter().filter(|mount| mount.source() == self.source && !is_scratch(mount.path()));
+
+        // Skip mounts that are nested in another one; they appear when a `subPath` is covered. Pods control those paths, so the driver must never use them.
+        let is_nested =
+            |path: &Path| volume_mounts().any(|outer| path != outer.path() && path.starts_with(outer.path()));
+        volume_mounts().filter(|mount| !is_nested(mount.path())).cloned().collect()
     }
 
-    /// Binds the live mount on top of each dead one. Containers with the propagation `HostToContainer` then use it. They would keep the dead
-    /// mount if that were removed first.
+    /// Binds the live mount on top of each of the volume's dead mounts.
     ///
-    /// A dead mount is covered only once. If it shows again, the kubelet is unmounting its path. For a `subPath`, the kubelet removes only one
-    /// mount with each try and backs off, so the other dead ones are detached here.
-    pub(crate) fn cover_dead_mounts(&self, covered: &mut CoveredMounts) -> Result<(), Status> {
+    /// Containers with `HostToContainer` propagation then see the live mount. If the dead mount were removed first, they would keep using it.
+    pub(crate) fn cover_dead_mounts(&self, covered_mounts: &mut CoveredMounts) -> Result<(), Status> {
         let mounts = self.mounts(&MountPoint::all());
-        covered.retain(|(path, _)| mounts.iter().any(|mount| mount.path() == path));
-        let cover = |mount: MountPoint| {
-            let key = (mount.path().to_owned(), mount.device().to_owned());
-            let is_sub_path = mount.root().parent().is_some();
-            if !covered.contains(&key) {
-                match self.try_bind(mount.root(), mount.path(), mount.is_read_only()) {
-                    Ok(()) => {
-                        covered.insert(key);
-                        return Ok(());
-                    }
-                    // The kubelet makes a `subPath` again when it restarts the container, but not over a dead mount.
-                    Err(cause) if is_sub_path && GONE.contains(&cause.kind()) => {}
-                    Err(cause) => return Err(cannot_bind(mount.path(), &cause)),
+        covered_mounts.retain(|entry| mounts.iter().any(|mount| mount.path() == entry.path));
+
+        // Try every mount even if one fails, and return the first error.
+        let mut outcome = Ok(());
+        for mount in mounts.into_iter().filter(is_dead) {
+            let cover_result = self.cover(&mount, covered_mounts);
+            outcome = outcome.and(cover_result);
+        }
+        outcome
+    }
+
+    /// Covers one dead mount, unless it was covered before.
+    ///
+    /// If a covered mount is visible again, the kubelet is unmounting its path.
+    fn cover(&self, mount: &MountPoint, covered_mounts: &mut CoveredMounts) -> Result<(), Status> {
+        let key = CoveredMount { path: mount.path().to_owned(), device: mount.device().to_owned() };
+        let is_sub_path = mount.root().parent().is_some();
+
+        if !covered_mounts.contains(&key) {
+            match self.try_bind(mount.root(), mount.path(), mount.is_read_only()) {
+                Ok(()) => {
+                    covered_mounts.insert(key);
+                    return Ok(());
                 }
+                // The `subPath` is gone. The kubelet recreates it when it restarts the container, but only if the dead mount is detached.
+                Err(cause) if is_sub_path && SUB_PATH_GONE.contains(&cause.kind()) => {}
+                Err(cause) => return Err(cannot_bind(mount.path(), &cause)),
             }
-            if is_sub_path {
-                detach_while(mount.path(), is_dead)?;
-                covered.retain(|(path, _)| path != mount.path());
-            }
-            Ok(())
-        };
-        // One target that fails does not stop the others.
-        Vec::from_iter(mounts.into_iter().filter(is_dead).map(cover)).into_iter().collect()
+        }
+
+        // Detach all dead mounts of a `subPath` here. The kubelet removes only one per attempt, and backs off in between.
+        if is_sub_path {
+            detach_while(mount.path(), is_dead)?;
+            covered_mounts.retain(|entry| entry.path != mount.path());
+        }
+        Ok(())
     }
 
     /// Binds the whole volume on `target`.
@@ -159,34 +184,42 @@ impl Staging {
 
     /// Binds the directory `root` of the volume on `target`.
     ///
-    /// The mount is prepared on a scratch directory. So it is read-only in all mount namespaces from the start. And it is no peer of the other
-    /// targets, which would each get whatever is later bound on top of it (mount_namespaces(7), "Shared subtrees").
+    /// The mount is first prepared on a scratch directory, for two reasons. A read-only mount is then read-only in all mount namespaces from the start. And the mount is not a peer of the other targets, so later mounts on top of it do not propagate to them (mount_namespaces(7), "Shared subtrees").
     fn try_bind(&self, root: &Path, target: &Path, is_read_only: bool) -> io::Result<()> {
         let scratch = scratch_of(target);
-        let bind = || -> io::Result<()> {
-            clear(&scratch)?;
-            let from = self.path.join(root.strip_prefix("/").unwrap_or(root));
-            // A file needs a file as its mount point. Check the type only for a `subPath`: reading the root's attributes needs the cluster.
-            match root.parent().map(|_| from.symlink_metadata()).transpose()? {
-                Some(part) if part.is_symlink() => return Err(io::ErrorKind::NotFound.into()),
-                Some(part) if !part.is_dir() => std::fs::File::create_new(&scratch).map(drop)?,
-                _ => std::fs::DirBuilder::new().mode(0o700).create(&scratch)?,
-            }
-            rustix::mount::mount_bind(from, &scratch)?;
-            rustix::mount::mount_change(&scratch, MountPropagationFlags::PRIVATE)?;
-            // Check that the bind mount shows `root` of the live volume. Otherwise a pod could get the empty staging directory on the
-            // node's disk, or whatever a symbolic link leads to.
-            let is_right =
-                |mount: &MountPoint| mount.source() == self.source && mount.root() == root && !is_dead(mount);
-            let mount = MountPoint::find(&scratch)
-                .filter(is_right)
-                .ok_or_else(|| io::Error::other("the volume is not mounted"))?;
-            if is_read_only {
-                mount.make_bind_read_only()?;
-            }
-            Ok(rustix::mount::mount_bind(&scratch, target)?)
+        let bind_result = self.bind_through(&scratch, root, target, is_read_only);
+        let clear_result = clear(&scratch);
+
+        bind_result.and(clear_result)
+    }
+
+    /// Prepares a private bind mount on `scratch`, and binds that on `target`.
+    fn bind_through(&self, scratch: &Path, root: &Path, target: &Path, is_read_only: bool) -> io::Result<()> {
+        clear(scratch)?;
+        let source_path = self.path.join(root.strip_prefix("/").unwrap_or(root));
+
+        // A file needs a file as its mount point. Check the type only for a `subPath`: reading the root's attributes needs the cluster.
+        let is_sub_path = root.parent().is_some();
+        let metadata = if is_sub_path { Some(source_path.symlink_metadata()?) } else { None };
+        match metadata {
+            Some(metadata) if metadata.is_symlink() => return Err(io::ErrorKind::NotFound.into()),
+            Some(metadata) if !metadata.is_dir() => std::fs::File::create_new(scratch).map(drop)?,
+            _ => std::fs::DirBuilder::new().mode(0o700).create(scratch)?,
+        }
+
+        rustix::mount::mount_bind(source_path, scratch)?;
+        rustix::mount::mount_change(scratch, MountPropagationFlags::PRIVATE)?;
+
+        // Check that the bind mount shows `root` of the live volume. Otherwise a pod could get the empty staging directory on the node's disk, or whatever a symbolic link leads to.
+        let shows_root = |mount: &MountPoint| mount.source() == self.source && mount.root() == root && !is_dead(mount);
+        let Some(mount) = MountPoint::find(scratch).filter(shows_root) else {
+            return Err(io::Error::other("the volume is not mounted"));
         };
-        bind().and(clear(&scratch))
+
+        if is_read_only {
+            mount.make_bind_read_only()?;
+        }
+        Ok(rustix::mount::mount_bind(scratch, target)?)
     }
 }
 
@@ -194,7 +227,7 @@ fn cannot_bind(target: &Path, cause: &io::Error) -> Status {
     Failure::local_file("mount the volume on", target, cause).into()
 }
 
-/// Returns true if a mount is one of this volume.
+/// Returns true if `mount` belongs to this volume.
 pub(crate) fn shows_volume(mount: &MountPoint, volume_id: &str) -> bool {
     mount.source().starts_with(&source_prefix(volume_id))
 }
@@ -203,10 +236,12 @@ fn source_prefix(volume_id: &str) -> String {
     format!("csi-{}-", digest(volume_id))
 }
 
+/// Returns true if the mount's FUSE process has exited.
 pub(crate) fn is_dead(mount: &MountPoint) -> bool {
     matches!(mount.status(), Ok(None))
 }
 
+/// Parses a required `field` of a request as an absolute path.
 pub(crate) fn absolute(field: &str, path: &str) -> Result<PathBuf, Status> {
     let path = PathBuf::from(required(field, path)?);
     if path.is_absolute() {
@@ -216,11 +251,12 @@ pub(crate) fn absolute(field: &str, path: &str) -> Result<PathBuf, Status> {
     }
 }
 
-/// Detaches all mounts of volumes from a directory, also dead ones and those in use.
+/// Detaches all volume mounts from a directory, even dead or busy ones.
 pub(crate) fn detach(path: &Path) -> Result<(), Status> {
     detach_while(path, |_| true)
 }
 
+/// Detaches the topmost mount on `path` for as long as it meets `condition`.
 fn detach_while(path: &Path, condition: impl Fn(&MountPoint) -> bool) -> Result<(), Status> {
     while let Some(mount) = MountPoint::find(path).filter(&condition) {
         mount.unmount(true).map_err(|cause| Failure::local_file("unmount", path, &cause))?;
@@ -231,10 +267,12 @@ fn detach_while(path: &Path, condition: impl Fn(&MountPoint) -> bool) -> Result<
 /// Detaches all mounts from a target, and removes it. Files in it are never deleted.
 pub(crate) fn remove_target(target: &Path) -> Result<(), Status> {
     detach(target)?;
-    let removed = clear(&scratch_of(target)).and_then(|()| ignore_absence(std::fs::remove_dir(target)));
-    Ok(removed.map_err(|cause| Failure::local_file("remove", target, &cause))?)
+
+    let outcome = clear(&scratch_of(target)).and_then(|()| ignore_absence(std::fs::remove_dir(target)));
+    Ok(outcome.map_err(|cause| Failure::local_file("remove", target, &cause))?)
 }
 
+/// Returns the scratch path on which the bind mount for `target` is prepared.
 fn scratch_of(target: &Path) -> PathBuf {
     std::env::temp_dir().join(format!("{SCRATCH_PREFIX}{}", digest(target.as_os_str().as_bytes())))
 }
@@ -243,10 +281,15 @@ fn scratch_of(target: &Path) -> PathBuf {
 fn clear(scratch: &Path) -> io::Result<()> {
     use rustix::mount::UnmountFlags;
     while rustix::mount::unmount(scratch, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).is_ok() {}
-    // The scratch of a `subPath` that names a file is a file.
+
+    // If a `subPath` names a file, the scratch path is a file too.
     ignore_absence(std::fs::remove_dir(scratch).or_else(|_| std::fs::remove_file(scratch)))
 }
 
-pub(crate) fn ignore_absence(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+/// Treats the removal of a missing file as a success.
+pub(crate) fn ignore_absence(removal: io::Result<()>) -> io::Result<()> {
+    match removal {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        outcome => outcome,
+    }
 }

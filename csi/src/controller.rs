@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+// Values of `ControllerServiceCapability.RPC.Type` in the CSI specification.
 const CREATE_DELETE_VOLUME: i32 = 1;
 const CREATE_DELETE_SNAPSHOT: i32 = 5;
 const CLONE_VOLUME: i32 = 7;
@@ -57,14 +58,14 @@ impl Controller {
     async fn handle(self: Arc<Self>, call: Call) -> Result<Bytes, Status> {
         match call.path.as_str() {
             ControllerGetCapabilities::PATH => {
-                let all = [
+                let capabilities = [
                     CREATE_DELETE_VOLUME,
                     CREATE_DELETE_SNAPSHOT,
                     CLONE_VOLUME,
                     EXPAND_VOLUME,
                     SINGLE_NODE_MULTI_WRITER,
                 ];
-                call.run::<ControllerGetCapabilities>(async |_| Ok(Capabilities::of(&all))).await
+                call.run::<ControllerGetCapabilities>(async |_| Ok(Capabilities::of(&capabilities))).await
             }
             CreateVolume::PATH => call.run(async |request: CreateVolume| self.create_volume(request).await).await,
             DeleteVolume::PATH => call.run(async |request: DeleteVolume| self.delete_volume(request).await).await,
@@ -80,41 +81,50 @@ impl Controller {
         }
     }
 
-    /// Moves a volume to the trash. A static one stays.
+    /// Moves a volume to the trash. Does nothing for a static volume.
     async fn delete_volume(&self, request: DeleteVolume) -> Result<(), Status> {
-        let Some(volume) = unless_unknown(VolumeId::parse(&request.volume_id))?.filter(|id| id.origin.is_some()) else {
+        let Some(volume) = unless_unknown(VolumeId::parse(&request.volume_id))? else { return Ok(()) };
+        if volume.is_static() {
             return Ok(());
-        };
-        let (_turn, client) = (self.running.begin(&volume.directory)?, self.secret.client()?);
+        }
+
+        let _turn = self.running.begin(&volume.directory)?;
+        let client = self.secret.client()?;
         if volume.find(&client).await?.is_none() {
             return Ok(());
         }
-        let (temporary, kept): (Vec<_>, Vec<_>) =
+
+        // A user's snapshot blocks the deletion. Temporary snapshots, which cloning takes, are deleted with the volume.
+        let (temporary_snapshots, user_snapshots): (Vec<_>, Vec<_>) =
             volume.snapshots(&client).list().await?.into_iter().partition(|info| creation::is_temporary(&info.name));
-        if let Some(SnapshotInfo { name, .. }) = kept.first() {
+        if let Some(SnapshotInfo { name, .. }) = user_snapshots.first() {
             let message =
                 format_args!("{} still has the snapshot {name}; delete its snapshots first", volume.directory);
             return Err(Code::FAILED_PRECONDITION.because(message));
         }
-        for SnapshotInfo { name, .. } in temporary {
+        for SnapshotInfo { name, .. } in temporary_snapshots {
             delete_snapshot(&client, &SnapshotId { volume: volume.clone(), name }).await?;
         }
         wait_until_freed(&client, &volume.directory).await?;
+
         delete_tree(&client, &volume.directory).await?;
         if volume.find(&client).await?.is_some() {
             return Err(Code::ABORTED.because(format_args!("somebody still writes to {}", volume.directory)));
         }
+
         tracing::info!(%volume, "moved a volume to the trash");
         Ok(())
     }
 
+    /// Confirms the requested capabilities, or explains the first unsupported one.
     async fn validate(&self, request: ValidateVolumeCapabilities) -> Result<Validation, Status> {
         let ValidateVolumeCapabilities { volume_id, volume_capabilities } = request;
         if volume_capabilities.is_empty() {
             return Err(Code::INVALID_ARGUMENT.because("the capabilities are missing"));
         }
         VolumeId::parse(&volume_id)?.open(&self.secret.client()?).await?;
-        Ok(match volume_capabilities.iter().find_map(|it| MountOptions::of(Some(it)).err()) {
+
+        Ok(match volume_capabilities.iter().find_map(|capability| MountOptions::of(Some(capability)).err()) {
             Some(Status { message, .. }) => Validation { confirmed: None, message },
             None => Validation { confirmed: Some(Confirmed { volume_capabilities }), message: String::new() },
         })
@@ -122,19 +132,22 @@ impl Controller {
 
     /// Raises the quota of a volume. It is never lowered.
     async fn expand(&self, request: ControllerExpandVolume) -> Result<ExpandedVolume, Status> {
-        let missing = || Code::INVALID_ARGUMENT.because("the new size is missing");
-        let (wanted, volume) =
-            (size_in(request.capacity_range)?.ok_or_else(missing)?, VolumeId::parse(&request.volume_id)?);
-        if volume.origin.is_none() {
+        let missing_size = || Code::INVALID_ARGUMENT.because("the new size is missing");
+        let requested_bytes = size_in(request.capacity_range)?.ok_or_else(missing_size)?;
+        let volume = VolumeId::parse(&request.volume_id)?;
+        if volume.is_static() {
             return Err(Code::INVALID_ARGUMENT.because("the size of a static volume is set with `dfs-cli quota`"));
         }
-        let (_turn, client) = (self.running.begin(&volume.directory)?, self.secret.client()?);
+
+        let _turn = self.running.begin(&volume.directory)?;
+        let client = self.secret.client()?;
         let target = FileTarget::Inode(volume.open(&client).await?.inode);
-        let bytes = wanted.max(client.tree().usage(target.clone()).await?.usage.quota.bytes.unwrap_or(0));
-        client
-            .tree()
-            .set_quota(target, QuotaChange { bytes: LimitChange::Set(Some(bytes)), files: LimitChange::Keep })
-            .await?;
+
+        let current_bytes = client.tree().usage(target.clone()).await?.usage.quota.bytes.unwrap_or(0);
+        let bytes = requested_bytes.max(current_bytes);
+        let change = QuotaChange { bytes: LimitChange::Set(Some(bytes)), files: LimitChange::Keep };
+        client.tree().set_quota(target, change).await?;
+
         tracing::info!(%volume, bytes, "expanded a volume");
         Ok(ExpandedVolume { capacity_bytes: signed(bytes) })
     }
@@ -143,20 +156,24 @@ impl Controller {
         let id = SnapshotId { name: plain_name(&request.name)?, volume: VolumeId::parse(&request.source_volume_id)? };
         let _turns = (self.running.begin(&id.name)?, self.running.begin(&id.volume.directory)?);
         let client = self.secret.client()?;
-        let own = id.volume.open(&client).await?.inode;
+        let volume_inode = id.volume.open(&client).await?.inode;
+
         // Refuse a name that a snapshot of another volume has: in CSI, the names of snapshots are unique across volumes.
-        for root in client.tree().snapshot_roots().await?.into_iter().filter(|root| root.inode != own) {
-            let others = client.snapshots(FileName::new(root.directory.without_slash()).ok()).list().await;
-            if others.is_ok_and(|others| others.iter().any(|other| other.name == id.name)) {
+        for root in client.tree().snapshot_roots().await?.into_iter().filter(|root| root.inode != volume_inode) {
+            let snapshots = client.snapshots(FileName::new(root.directory.without_slash()).ok()).list().await;
+            if snapshots.is_ok_and(|snapshots| snapshots.iter().any(|snapshot| snapshot.name == id.name)) {
                 return Err(Code::ALREADY_EXISTS
                     .because(format_args!("{} has a snapshot with the name {}", root.directory, id.name)));
             }
         }
+
         let info = take_snapshot(&client, &id).await?;
         tracing::info!(snapshot = %id, "took a snapshot");
+
         let creation_time =
             Timestamp { seconds: signed(info.time.0 / 1000), nanos: (info.time.0 % 1000 * 1_000_000) as i32 };
-        let (snapshot_id, source_volume_id) = (id.to_string(), request.source_volume_id);
+        let snapshot_id = id.to_string();
+        let source_volume_id = request.source_volume_id;
         Ok(CreatedSnapshot {
             snapshot: Snapshot {
                 size_bytes: signed(info.bytes),
@@ -177,13 +194,14 @@ impl Controller {
 
 /// Takes a snapshot, unless it exists.
 async fn take_snapshot(client: &Client, id: &SnapshotId) -> Result<SnapshotInfo, Status> {
-    match id.find(client).await? {
-        Some(info) => Ok(info),
-        None => match id.volume.snapshots(client).create(&id.name).await.map_err(Failure::from) {
-            // A late request of a killed controller may have taken it meanwhile.
-            Err(error) if error.kind != FailureKind::Unavailable => id.find(client).await?.ok_or_else(|| error.into()),
-            created => Ok(created?),
-        },
+    if let Some(info) = id.find(client).await? {
+        return Ok(info);
+    }
+
+    match id.volume.snapshots(client).create(&id.name).await.map_err(Failure::from) {
+        // Look again: a delayed request from a killed controller may have taken the snapshot meanwhile.
+        Err(error) if error.kind != FailureKind::Unavailable => id.find(client).await?.ok_or_else(|| error.into()),
+        outcome => Ok(outcome?),
     }
 }
 
@@ -192,9 +210,10 @@ async fn delete_snapshot(client: &Client, id: &SnapshotId) -> Result<(), Status>
     if id.volume.find(client).await?.is_none() {
         return Ok(());
     }
+
     match id.volume.snapshots(client).change(&id.name, SnapshotAction::Delete).await {
         Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot))) => Ok(()),
-        deleted => Ok(deleted?),
+        outcome => Ok(outcome?),
     }
 }
 
@@ -202,9 +221,11 @@ async fn delete_snapshot(client: &Client, id: &SnapshotId) -> Result<(), Status>
 ///
 /// The directory and its files can then be deleted in one operation, which `undelete` undoes.
 async fn wait_until_freed(client: &Client, directory: &FileName) -> Result<(), Status> {
-    let (began, name) = (Instant::now(), directory.as_bytes());
+    let start = Instant::now();
+    let name = directory.as_bytes();
+
     while client.tree().snapshot_roots().await?.iter().any(|root| root.directory.without_slash() == name) {
-        if began.elapsed() > FREEING_TIMEOUT {
+        if start.elapsed() > FREEING_TIMEOUT {
             return Err(Code::FAILED_PRECONDITION
                 .because(format_args!("{directory} cannot be deleted yet: {}", SnapshotRefusal::IsRoot)));
         }
@@ -213,41 +234,52 @@ async fn wait_until_freed(client: &Client, directory: &FileName) -> Result<(), S
     Ok(())
 }
 
+/// Deletes a directory with everything in it.
 async fn delete_tree(client: &Client, directory: &FileName) -> Result<(), Status> {
-    // A late request of a killed controller may delete names meanwhile.
-    let (mut first, is_failure) = (None, |error: &ClientError| error.kind() != ErrorKind::NotFound);
+    // Ignore missing names: a delayed request from a killed controller may delete them meanwhile.
+    let is_failure = |error: &ClientError| error.kind() != ErrorKind::NotFound;
+
+    let mut first_error = None;
     let removal = client
         .tree()
         .delete_all(directory.prefix(), |_, error| {
-            first = first.take().or_else(|| is_failure(error).then(|| error.to_string()))
+            if first_error.is_none() && is_failure(error) {
+                first_error = Some(error.to_string());
+            }
         })
         .await;
-    match (removal.stopped.filter(is_failure), first) {
-        (Some(error), _) => Err(error.into()),
-        (None, Some(cause)) => {
-            Err(Code::FAILED_PRECONDITION.because(format_args!("cannot delete all of {directory}: {cause}")))
-        }
-        (None, None) => Ok(()),
+
+    if let Some(error) = removal.stopped.filter(is_failure) {
+        return Err(error.into());
     }
+    if let Some(cause) = first_error {
+        return Err(Code::FAILED_PRECONDITION.because(format_args!("cannot delete all of {directory}: {cause}")));
+    }
+    Ok(())
 }
 
 /// Turns the error for a malformed id into `None`. In CSI, deleting something that does not exist succeeds.
-fn unless_unknown<T>(parsed: Result<T, Status>) -> Result<Option<T>, Status> {
-    match parsed {
+fn unless_unknown<T>(outcome: Result<T, Status>) -> Result<Option<T>, Status> {
+    match outcome {
         Err(status) if status.code == Code::NOT_FOUND => Ok(None),
-        parsed => parsed.map(Some),
+        outcome => outcome.map(Some),
     }
 }
 
-/// Returns the smallest size in a range, in bytes, or `None` if it has no bounds.
+/// Chooses a size in bytes from a range: its lower bound, or else its upper bound.
+///
+/// A bound of 0 is unset. Returns `None` if both are unset.
 fn size_in(range: Option<CapacityRange>) -> Result<Option<u64>, Status> {
     let CapacityRange { required_bytes, limit_bytes } = range.unwrap_or_default();
-    if required_bytes < 0 || limit_bytes < 0 || (1..required_bytes).contains(&limit_bytes) {
+    let is_inverted = limit_bytes > 0 && limit_bytes < required_bytes;
+    if required_bytes < 0 || limit_bytes < 0 || is_inverted {
         return Err(Code::INVALID_ARGUMENT.because("the range of sizes is empty"));
     }
+
     Ok([required_bytes, limit_bytes].into_iter().find(|bytes| *bytes > 0).map(i64::cast_unsigned))
 }
 
+/// Converts to CSI's `int64`, saturating at its maximum.
 fn signed(number: u64) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }

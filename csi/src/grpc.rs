@@ -1,6 +1,8 @@
-//! Unary calls of gRPC over Unix sockets, which is all that CSI needs. See "gRPC over HTTP2" in the documents of gRPC.
+//! Unary gRPC calls over Unix sockets, which is all that CSI needs.
 //!
-//! A call continues if its caller gives up. So a clone that takes longer than the caller's timeout still completes.
+//! The wire format is "gRPC over HTTP2" in the gRPC documentation.
+//!
+//! A call keeps running after its caller times out, so a slow clone still completes.
 //! Each call is a task, so a panic fails only that call.
 
 use crate::message::Method;
@@ -26,7 +28,7 @@ use tokio::net::{UnixListener, UnixStream};
 const CONTENT_TYPE: &str = "application/grpc";
 /// The size in bytes of the prefix of each message: a compression flag and a length.
 const PREFIX_BYTES: usize = 5;
-/// Maximum length of a message in bytes. Those of CSI have a few hundred.
+/// Maximum length of a message in bytes. CSI messages are a few hundred bytes long.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of calls that run for one connection.
 const CALLS_MAX: u32 = 256;
@@ -53,6 +55,7 @@ impl Code {
     pub const INTERNAL: Code = Code(13);
     pub const UNAVAILABLE: Code = Code(14);
 
+    /// Returns a status with this code and `message`.
     pub(crate) fn because(self, message: impl Display) -> Status {
         Status { code: self, message: message.to_string() }
     }
@@ -113,7 +116,7 @@ pub(crate) fn required<'t>(field: &str, value: &'t str) -> Result<&'t str, Statu
     }
 }
 
-/// A call that has arrived.
+/// An incoming call, whose request is not decoded yet.
 #[derive(Debug)]
 pub struct Call {
     pub(crate) path: String,
@@ -169,22 +172,27 @@ impl Server {
     }
 }
 
-/// Replaces the socket of an earlier process.
+/// Binds a socket with mode 0600, replacing one that an earlier process left behind.
 fn listen(socket: &Path) -> std::io::Result<UnixListener> {
-    socket.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-    if socket.symlink_metadata().is_ok_and(|found| found.file_type().is_socket()) {
+    if let Some(directory) = socket.parent() {
+        std::fs::create_dir_all(directory)?;
+    }
+    if socket.symlink_metadata().is_ok_and(|metadata| metadata.file_type().is_socket()) {
         std::fs::remove_file(socket)?;
     }
+
     let listener = UnixListener::bind(socket)?;
     std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
     Ok(listener)
 }
 
+/// Serves the calls of one HTTP/2 connection concurrently.
 async fn serve_connection(stream: UnixStream, scope: Scope, handler: Handler) {
     let Ok(mut connection) = h2::server::Builder::new().max_concurrent_streams(CALLS_MAX).handshake(stream).await
     else {
         return;
     };
+
     let mut calls = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -196,10 +204,13 @@ async fn serve_connection(stream: UnixStream, scope: Scope, handler: Handler) {
             },
         }
     }
+
+    // The caller has disconnected. Let its running calls finish anyway.
     drop(connection);
     while calls.next().await.is_some() {}
 }
 
+/// Receives one request, runs `handler` in its own task, and sends the response.
 async fn serve_call(request: Request<RecvStream>, mut sender: SendResponse<Bytes>, scope: &Scope, handler: &Handler) {
     let path = request.uri().path().to_owned();
     let outcome = match receive(&mut request.into_body()).await {
@@ -209,42 +220,60 @@ async fn serve_call(request: Request<RecvStream>, mut sender: SendResponse<Bytes
         }
         Err(status) => Err(status),
     };
-    let (mut head, mut trailers) = (Response::new(()), HeaderMap::new());
+
+    let mut head = Response::new(());
     head.headers_mut().insert("content-type", HeaderValue::from_static(CONTENT_TYPE));
-    trailers.insert("grpc-status", outcome.as_ref().map_or_else(|status| status.code.0.into(), |_| 0_u16).into());
+
+    // gRPC reports the outcome in the trailers, where the code 0 means success.
+    let mut trailers = HeaderMap::new();
+    let code = match &outcome {
+        Ok(_) => 0,
+        Err(status) => u16::from(status.code.0),
+    };
+    trailers.insert("grpc-status", HeaderValue::from(code));
     if let Err(status) = &outcome {
         tracing::warn!(method = path, "{status}");
-        let message = HeaderValue::try_from(utf8_percent_encode(&status.message, ESCAPED).to_string());
-        message.map(|message| trailers.insert("grpc-message", message)).ok();
+        if let Ok(message) = HeaderValue::try_from(utf8_percent_encode(&status.message, ESCAPED).to_string()) {
+            trailers.insert("grpc-message", message);
+        }
     }
+
     // Ignore errors: sending fails only if the caller has gone.
     let _ = sender.send_response(head, false).and_then(|mut stream| {
-        outcome.map_or(Ok(()), |message| stream.send_data(message, false))?;
+        if let Ok(message) = outcome {
+            stream.send_data(message, false)?;
+        }
         stream.send_trailers(trailers)
     });
 }
 
+/// Encodes a message after its gRPC prefix: 0 for "not compressed", and the length.
 fn frame(message: &impl Message) -> Bytes {
-    let (encoded, mut framed) = (message.encode_to_vec(), BytesMut::new());
-    framed.put_u8(0);
-    framed.put_u32(encoded.len() as u32);
-    framed.put_slice(&encoded);
-    framed.freeze()
+    let payload = message.encode_to_vec();
+
+    let mut buffer = BytesMut::new();
+    buffer.put_u8(0);
+    buffer.put_u32(payload.len() as u32);
+    buffer.put_slice(&payload);
+    buffer.freeze()
 }
 
 /// Receives the only message of a stream.
 async fn receive(stream: &mut RecvStream) -> Result<Bytes, Status> {
-    let mut framed = BytesMut::new();
+    let mut buffer = BytesMut::new();
     while let Some(piece) = stream.data().await {
         let piece = piece.map_err(|error| Code::UNAVAILABLE.because(error))?;
-        if framed.len() + piece.len() > PREFIX_BYTES + MESSAGE_BYTES_MAX {
+        if buffer.len() + piece.len() > PREFIX_BYTES + MESSAGE_BYTES_MAX {
             return Err(Code::RESOURCE_EXHAUSTED.because("the message is too large"));
         }
-        framed.extend_from_slice(&piece);
+
+        buffer.extend_from_slice(&piece);
         let _ = stream.flow_control().release_capacity(piece.len());
     }
-    match (framed.try_get_u8(), framed.try_get_u32()) {
-        (Ok(0), Ok(length)) if length as usize == framed.len() => Ok(framed.freeze()),
+
+    // Strip the prefix: the compression flag and the length.
+    match (buffer.try_get_u8(), buffer.try_get_u32()) {
+        (Ok(0), Ok(length)) if length as usize == buffer.len() => Ok(buffer.freeze()),
         _ => Err(Code::INTERNAL.because("the stream does not have exactly one message without compression")),
     }
 }
@@ -252,21 +281,28 @@ async fn receive(stream: &mut RecvStream) -> Result<Bytes, Status> {
 /// Calls a method of the process that listens on a Unix socket.
 ///
 /// # Errors
-/// The status of the call, or [`Code::UNAVAILABLE`] if that process does not run or ends meanwhile.
+/// The call's status, or [`Code::UNAVAILABLE`] if the server is not running or exits meanwhile.
 pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, Status> {
-    let lost =
+    let unavailable =
         |cause: &dyn Display| Code::UNAVAILABLE.because(format_args!("{} does not respond: {cause}", socket.display()));
-    let stream = UnixStream::connect(socket).await.map_err(|cause| lost(&plain(&cause)))?;
+    let stream = UnixStream::connect(socket).await.map_err(|cause| unavailable(&plain(&cause)))?;
+
     let exchange = async {
         let (mut sender, connection) = h2::client::handshake(stream).await?;
         let head = Request::post(format!("http://localhost{}", M::PATH)).header("content-type", CONTENT_TYPE);
         let (response, mut stream) =
             sender.send_request(head.header("te", "trailers").body(()).expect("the head is valid"), false)?;
         stream.send_data(frame(request), true)?;
+
         let read = async {
             let (head, mut body) = response.await?.into_parts();
-            Ok::<_, h2::Error>((receive(&mut body).await, body.trailers().await?.unwrap_or(head.headers)))
+            let message = receive(&mut body).await;
+            // A response without a body may carry its status in the headers.
+            let trailers = body.trailers().await?.unwrap_or(head.headers);
+            Ok::<_, h2::Error>((message, trailers))
         };
+
+        // Drive the connection while reading. If it closes first, the response may already be buffered.
         let mut read = std::pin::pin!(read);
         tokio::select! {
             biased;
@@ -275,12 +311,13 @@ pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, 
         }
         read.await
     };
-    let (message, trailers) = exchange.await.map_err(|error| lost(&error))?;
-    let text = |name| percent_decode(trailers.get(name).map_or(&[], HeaderValue::as_bytes)).decode_utf8_lossy();
-    match text("grpc-status").parse() {
+    let (message, trailers) = exchange.await.map_err(|error| unavailable(&error))?;
+
+    let trailer = |name| percent_decode(trailers.get(name).map_or(&[], HeaderValue::as_bytes)).decode_utf8_lossy();
+    match trailer("grpc-status").parse() {
         Ok(0) => M::Response::decode(message?).map_err(|error| Code::INTERNAL.because(error)),
-        Ok(code) => Err(Code(code).because(text("grpc-message"))),
-        Err(_) => Err(lost(&"the response has no status")),
+        Ok(code) => Err(Code(code).because(trailer("grpc-message"))),
+        Err(_) => Err(unavailable(&"the response has no status")),
     }
 }
 

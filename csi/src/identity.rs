@@ -27,7 +27,7 @@ pub(crate) async fn handle(call: Call) -> Result<Bytes, Status> {
             ];
             call.run::<GetPluginCapabilities>(async |_| Ok(PluginCapabilities { capabilities })).await
         }
-        // This succeeds without the cluster too. A failed probe would keep the sidecars from reporting what is wrong.
+        // Succeed even if the cluster is unreachable. A failed probe would keep the sidecars from reporting the real error.
         Probe::PATH => call.run::<Probe>(async |_| Ok(())).await,
         other => Err(Code::UNIMPLEMENTED.because(format_args!("{other} is not served here"))),
     }

@@ -1,4 +1,4 @@
-//! Gives the pods of Kubernetes volumes that many nodes can write at once. See ADR 0066.
+//! Provides Kubernetes volumes that pods on many nodes can write at once. See ADR 0066.
 //!
 //! A driver of the Container Storage Interface (CSI, version 1.12) has three parts, each a process of its own:
 //!
@@ -6,7 +6,7 @@
 //! - The [`Mounter`] starts one mount process for each volume that its node uses, and starts it again if it dies.
 //! - The [`NodePlugin`] serves the kubelet. It calls the mounter, and binds mounts into pods. It has no key.
 //!
-//! The controller and the node plugin keep no state, so they can be killed at any time. Each call completes what an earlier one has begun.
+//! The controller and the node plugin keep no state, so they can be killed at any time. A retried call completes the work of an interrupted one.
 //!
 //! Deliberately absent: a client of Kubernetes, and the rights of an administrator.
 

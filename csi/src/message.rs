@@ -7,7 +7,7 @@
 use prost::Message;
 use std::collections::BTreeMap;
 
-/// A request of one method.
+/// The request message of a gRPC method, which determines its path and response type.
 pub trait Method: Message + Default {
     /// The path of the method in HTTP/2.
     const PATH: &'static str;

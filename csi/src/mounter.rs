@@ -1,7 +1,8 @@
-//! Runs one mount process for each staged volume of a node. Its actor fails if the process dies, and is restarted.
+//! Runs one mount process for each staged volume of a node.
 //!
-//! The node plugin calls it with the two staging methods of CSI, so both can have different releases. It keeps each request in a file.
-//! After a restart it continues with those volumes that still have a mount, dead or alive.
+//! Each volume has an actor, which fails when the mount process dies and is then restarted.
+//!
+//! The node plugin calls the mounter through CSI's two staging methods, so the two can run different releases. The mounter saves each staging request in a *record* file. After a restart, it resumes every volume that still has a mount, dead or alive.
 
 use crate::binding::{self, CoveredMounts, MountOptions, Staging, ignore_absence, is_dead};
 use crate::grpc::{self, Call, Code, Status};
@@ -33,7 +34,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one call to unstage waits for files that are not stored yet.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 const STORE_PAUSE: Duration = Duration::from_millis(100);
-/// The extension of the files with requests.
+/// The extension of the record files, each of which holds one staging request.
 const RECORD_EXTENSION: &str = "volume";
 
 /// Owns the mount processes of one node.
@@ -41,15 +42,16 @@ pub struct Mounter {
     pub(crate) secret: Arc<Secret>,
     /// The path of `dfs-cli`.
     program: PathBuf,
-    /// The directory with the requests of the staged volumes.
+    /// The directory with the staged volumes' records.
     records: PathBuf,
     /// The staged volumes, by the source of their mounts.
     volumes: Mutex<BTreeMap<String, Arc<StagedVolume>>>,
     volume_actors: DynamicChildren,
     actors: Arc<TreeStatus>,
+    /// The latest copy of the kernel's mount table, which all volume actors share.
     mount_table: watch::Sender<Vec<MountPoint>>,
     running: RunningCalls,
-    /// True once the process only waits for its mounts to store their files.
+    /// True during shutdown, while the process waits for its mounts to store their files.
     is_stopping: AtomicBool,
     probes: MountProbes,
 }
@@ -62,7 +64,7 @@ pub(crate) struct StagedVolume {
     covered: Mutex<CoveredMounts>,
 }
 
-/// What a check of a volume found.
+/// A problem that the check of a volume found.
 enum VolumeFault {
     /// The mount process exited.
     Exited,
@@ -84,33 +86,41 @@ impl StagedVolume {
     }
 }
 
+/// Reads the staged volumes from the directory `records`, which is created if needed.
+fn load_volumes(records: &Path, mount_table: &[MountPoint]) -> std::io::Result<BTreeMap<String, Arc<StagedVolume>>> {
+    std::fs::create_dir_all(records)?;
+
+    let mut volumes = BTreeMap::new();
+    for entry in records.read_dir()? {
+        let path = entry?.path();
+        if path.extension().is_none_or(|extension| extension != RECORD_EXTENSION) {
+            continue;
+        }
+
+        let record = std::fs::read(&path)?;
+        if let Ok(request) = NodeStageVolume::decode(&record[..])
+            && let Ok(volume) = StagedVolume::new(request)
+            && !volume.staging.mounts(mount_table).is_empty()
+        {
+            volumes.insert(volume.staging.source.clone(), volume);
+        } else {
+            // Delete a record that is invalid or has no mount: the volume was unstaged meanwhile, or the node rebooted.
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(volumes)
+}
+
 impl Mounter {
-    /// Creates a mounter that runs `program` as the user of `secret`. It continues with the volumes that an earlier one has left in the
-    /// directory `records`.
+    /// Creates a mounter that runs `program` as the user of `secret`.
+    ///
+    /// It resumes the volumes that an earlier mounter recorded in the directory `records`.
     ///
     /// # Errors
     /// That directory cannot be created or read.
     pub fn new(secret: Secret, program: PathBuf, records: PathBuf) -> Result<Arc<Mounter>, Failure> {
-        let (mut volumes, table) = (BTreeMap::new(), MountPoint::all());
-        let mut read = || -> std::io::Result<()> {
-            std::fs::create_dir_all(&records)?;
-            for entry in records.read_dir()? {
-                let path = entry?.path();
-                if path.extension().is_some_and(|extension| extension == RECORD_EXTENSION) {
-                    let request = NodeStageVolume::decode(&std::fs::read(&path)?[..]).ok();
-                    // Drop the record of a volume without any mount: it was unstaged meanwhile, or the node has rebooted.
-                    match request
-                        .and_then(|it| StagedVolume::new(it).ok())
-                        .filter(|it| !it.staging.mounts(&table).is_empty())
-                    {
-                        Some(volume) => drop(volumes.insert(volume.staging.source.clone(), volume)),
-                        None => std::fs::remove_file(path)?,
-                    }
-                }
-            }
-            Ok(())
-        };
-        read().map_err(|cause| Failure::local_file("read", &records, &cause))?;
+        let table = MountPoint::all();
+        let volumes = load_volumes(&records, &table).map_err(|cause| Failure::local_file("read", &records, &cause))?;
 
         Ok(Arc::new(Mounter {
             secret: Arc::new(secret),
@@ -141,12 +151,14 @@ impl Mounter {
         self.volumes.lock().values().cloned().collect()
     }
 
-    /// Waits until all mounts have stored their files. The mounts end with the container of this process.
+    /// Waits until all mounts have stored their files.
+    ///
+    /// Call this before exiting, because the mounts die with this process's container.
     pub async fn wait_until_stored(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
 
-        let all = Vec::from_iter(self.volumes.lock().values().map(|volume| volume.staging.clone()));
-        for staging in all {
+        let stagings: Vec<_> = self.volumes.lock().values().map(|volume| volume.staging.clone()).collect();
+        for staging in stagings {
             while let Err(status) = self.check_stored(&staging).await {
                 tracing::warn!(path = %staging.path.display(), "{status}");
             }
@@ -160,7 +172,7 @@ impl Mounter {
             _ => crate::identity::handle(call).await,
         };
 
-        // Calls outlive the listener. Do not confirm a new mount that nobody waits for before the exit.
+        // A call can finish after the shutdown began. Fail it, because the shutdown would not wait for a new mount to store its files.
         if self.is_stopping.load(Ordering::Relaxed) {
             return Err(Code::UNAVAILABLE.because("the mounter is shutting down"));
         }
@@ -171,27 +183,33 @@ impl Mounter {
         self.records.join(&staging.source).with_extension(RECORD_EXTENSION)
     }
 
+    /// Mounts a volume on its staging directory, and starts an actor to supervise the mount.
     async fn stage(self: &Arc<Self>, request: NodeStageVolume) -> Result<(), Status> {
         let volume = StagedVolume::new(request)?;
-        let (options, record) = (volume.options()?, self.record_of(&volume.staging));
+        let options = volume.options()?;
+        let record = self.record_of(&volume.staging);
         let _turn = self.running.begin(&volume.request.staging_target_path)?;
-        let earlier = self.volumes.lock().get(&volume.staging.source).map(|earlier| earlier.options()).transpose()?;
-        if earlier.as_ref().is_some_and(|earlier| *earlier != options) {
+
+        let existing_options =
+            self.volumes.lock().get(&volume.staging.source).map(|volume| volume.options()).transpose()?;
+        if existing_options.as_ref().is_some_and(|old_options| *old_options != options) {
             return Err(Code::ALREADY_EXISTS.because("the volume is mounted on this node with other options"));
         }
+
         // Write the record before mounting, so that no mount is without a record.
         local_file::replace(&record, &volume.request.encode_to_vec(), 0o600)?;
-        let started = self.start_unless_live(&volume).await;
-        if earlier.is_some() {
-            return started;
+        let outcome = self.start_unless_live(&volume).await;
+        if existing_options.is_some() {
+            return outcome;
         }
 
-        if started.is_ok() || !volume.staging.mounts(&MountPoint::all()).is_empty() {
+        // Supervise the volume even after a failed start, if it has mounts that need repair.
+        if outcome.is_ok() || !volume.staging.mounts(&MountPoint::all()).is_empty() {
             self.add_volume(volume);
         } else {
             let _ = std::fs::remove_file(record);
         }
-        started
+        outcome
     }
 
     fn add_volume(self: &Arc<Self>, volume: Arc<StagedVolume>) {
@@ -199,26 +217,32 @@ impl Mounter {
         self.volume_actors.add(tree::volume_actor(self.clone(), volume));
     }
 
+    /// Waits until a volume's files are stored, and then unmounts it.
     async fn unstage(&self, request: NodeUnstageVolume) -> Result<(), Status> {
         let staging = Staging::new(&request.volume_id, &request.staging_target_path)?;
-        let (_turn, record) = (self.running.begin(&request.staging_target_path)?, self.record_of(&staging));
+        let _turn = self.running.begin(&request.staging_target_path)?;
+        let record = self.record_of(&staging);
         self.check_stored(&staging).await?;
+
         ignore_absence(std::fs::remove_file(&record))
             .map_err(|cause| Failure::local_file("delete", &record, &cause))?;
         self.volumes.lock().remove(&staging.source);
         self.volume_actors.remove(&staging.source);
-        // The process ends when the kernel has closed its last mount.
+
+        // The mount process exits by itself once the kernel has closed its last mount.
         blocking(&self.secret.world, move || binding::detach(&staging.path)).await??;
         tracing::info!(volume = request.volume_id, "unmounted a volume");
         Ok(())
     }
 
-    /// Fails if the mount of a volume still has changes after a while.
+    /// Waits until a mount has stored all its changes. Fails after [`STORE_TIMEOUT`].
     async fn check_stored(&self, staging: &Staging) -> Result<(), Status> {
-        let began = Instant::now();
+        let start = Instant::now();
         let status = |staging: &Staging| Ok(staging.mount_on(&staging.path)?.as_ref().map(MountPoint::status));
+
         loop {
             let files = match self.probes.run(&self.secret.world, staging, status).await? {
+                // Nothing is left to store if there is no mount, its process is dead, or it has no changes.
                 None | Some(Ok(None | Some(MountStatus { unstored_files: 0, .. }))) => return Ok(()),
                 Some(Ok(Some(MountStatus { unstored_files: 1, first_unstored, .. }))) => format!("{first_unstored} is"),
                 Some(Ok(Some(status))) => {
@@ -226,14 +250,15 @@ impl Mounter {
                 }
                 Some(Err(error)) => format!("the mount has no status ({}), so its files may be", plain(&error)),
             };
-            if began.elapsed() > STORE_TIMEOUT {
+
+            if start.elapsed() > STORE_TIMEOUT {
                 return Err(Code::UNAVAILABLE.because(format_args!("{files} not stored in the cluster yet")));
             }
             sleep(STORE_PAUSE).await;
         }
     }
 
-    /// Reads the table of mounts regularly, once for all volumes.
+    /// Reads the mount table regularly, and shares it with all volume actors.
     pub(crate) async fn publish_mount_tables(self: Arc<Self>) -> Infallible {
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -243,7 +268,7 @@ impl Mounter {
 
     /// Mounts a volume unless its mount is alive, and then checks it regularly.
     ///
-    /// Returns the reason when the mount process has exited or cannot start. The process does not depend on this task.
+    /// Returns the reason when the mount process exits or cannot start. The process keeps running if this task fails.
     pub(crate) async fn run_volume(self: Arc<Self>, volume: Arc<StagedVolume>) -> String {
         let volume_id = &volume.request.volume_id;
         let mut tables = self.mount_table.subscribe();
@@ -266,14 +291,16 @@ impl Mounter {
                 }
             }
 
-            // Wait for a table that is newer than the changes of this check.
+            // Wait for a fresh mount table, which reflects any mounts that this check changed.
             tables.mark_unchanged();
             tables.changed().await.expect("the mounter keeps the channel open");
             mounts = volume.staging.mounts(&tables.borrow());
         }
     }
 
-    /// Repairs a volume unless all its `mounts` are alive. Once the volume `was_live`, a restart is left to the supervisor.
+    /// Checks a volume's `mounts`, and repairs them if any is dead or missing.
+    ///
+    /// Starts the mount process only while `was_live` is false. A later exit is returned as a fault, so that the supervisor restarts the actor with a back-off.
     async fn check(
         &self,
         volume: &Arc<StagedVolume>,
@@ -283,17 +310,17 @@ impl Mounter {
         let world = &self.secret.world;
         let staging = &volume.staging;
 
-        let is_sound = move |staging: &Staging| {
+        let is_healthy = move |staging: &Staging| {
             Ok(mounts.iter().any(|mount| mount.path() == staging.path) && !mounts.iter().any(is_dead))
         };
-        if self.probes.run(world, staging, is_sound).await.map_err(VolumeFault::Degraded)? {
+        if self.probes.run(world, staging, is_healthy).await.map_err(VolumeFault::Degraded)? {
             *was_live = true;
             return Ok(());
         }
 
         // Do nothing if a call is working on the volume, or has unstaged it meanwhile.
         let Ok(_turn) = self.running.begin(&volume.request.staging_target_path) else { return Ok(()) };
-        if !self.volumes.lock().get(&staging.source).is_some_and(|present| Arc::ptr_eq(present, volume)) {
+        if !self.volumes.lock().get(&staging.source).is_some_and(|entry| Arc::ptr_eq(entry, volume)) {
             return Ok(());
         }
 
@@ -309,46 +336,63 @@ impl Mounter {
         self.probes.run(world, staging, cover).await.map_err(VolumeFault::Degraded)
     }
 
+    /// Starts the mount process, unless the staging directory already has a live mount.
     async fn start_unless_live(&self, volume: &StagedVolume) -> Result<(), Status> {
-        if !self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await? {
-            if let Err(status) = self.start(volume).await {
-                // Succeed if the volume is live anyway: a mount process that an earlier mounter started may have won the race.
-                let is_live = self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await?;
-                return if is_live { Ok(()) } else { Err(status) };
-            }
-            tracing::info!(volume = volume.request.volume_id, "mounted a volume");
+        if self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await? {
+            return Ok(());
         }
+
+        if let Err(status) = self.start(volume).await {
+            // Succeed if the volume is live anyway: a mount process that an earlier mounter started may have won the race.
+            let is_live = self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await?;
+            return if is_live { Ok(()) } else { Err(status) };
+        }
+
+        tracing::info!(volume = volume.request.volume_id, "mounted a volume");
         Ok(())
     }
 
-    /// Runs `dfs-cli mount`, which replaces a dead mount on the staging directory, and stays in the background.
+    /// Runs `dfs-cli mount --detach`, which replaces any dead mount on the staging directory.
     async fn start(&self, volume: &StagedVolume) -> Result<(), Status> {
-        let (id, options, staging) = (VolumeId::parse(&volume.request.volume_id)?, volume.options()?, &volume.staging);
+        let id = VolumeId::parse(&volume.request.volume_id)?;
+        let options = volume.options()?;
+        let staging = &volume.staging;
+
         let (client_file, client) = self.secret.open()?;
         id.open(&client).await?;
+
         if MountPoint::find(&staging.path).is_none() {
             std::fs::create_dir_all(&staging.path)
                 .map_err(|cause| Failure::local_file("create", &staging.path, &cause))?;
         }
+
         let mut command = tokio::process::Command::new(&self.program);
         command.args(["mount", "--detach", "--allow-other", "--source-name", &staging.source]).arg(&staging.path);
         command.arg(format!("--prefix={}", String::from_utf8_lossy(id.directory.as_bytes())));
         command.arg("--cluster").arg(client_file).arg("--log").arg(self.mount_log());
-        command.args(options.is_read_only.then_some("--read-only")).args(options.arguments).stdin(Stdio::null());
-        let output = command.output().await.map_err(|cause| Failure::local_file("run", &self.program, &cause))?;
-        let printed = String::from_utf8_lossy(&output.stderr);
-        let cause = printed.lines().find_map(|line| line.strip_prefix("error: ")).unwrap_or("its process has ended");
-        if output.status.success() {
-            Ok(())
-        } else {
-            Err(Code::INTERNAL.because(format_args!("cannot mount {}: {cause}", id.directory)))
+        if options.is_read_only {
+            command.arg("--read-only");
         }
+        command.args(options.arguments).stdin(Stdio::null());
+
+        let output = command.output().await.map_err(|cause| Failure::local_file("run", &self.program, &cause))?;
+        if output.status.success() {
+            return Ok(());
+        }
+
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let cause = stderr.lines().find_map(|line| line.strip_prefix("error: ")).unwrap_or("its process has ended");
+        Err(Code::INTERNAL.because(format_args!("cannot mount {}: {cause}", id.directory)))
     }
 
-    /// Returns the file to which mounts log: the standard error of this process, if others can open that.
+    /// Returns the mounts' log: this process's standard error if it can be reopened, or else a file.
     fn mount_log(&self) -> PathBuf {
-        let own = PathBuf::from(format!("/proc/{}/fd/2", std::process::id()));
-        if std::fs::File::options().append(true).open(&own).is_ok() { own } else { self.secret.state.join("mount.log") }
+        let stderr = PathBuf::from(format!("/proc/{}/fd/2", std::process::id()));
+        if std::fs::File::options().append(true).open(&stderr).is_ok() {
+            stderr
+        } else {
+            self.secret.state.join("mount.log")
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The Node service of CSI: has the [mounter](crate::Mounter) stage volumes, and binds them into pods.
+//! The CSI Node service: stages volumes through the [mounter](crate::Mounter), and binds them into pods.
 
 use crate::binding::{self, MountOptions, Staging, absolute, is_dead, shows_volume};
 use crate::grpc::{self, Call, Code, Status, required};
@@ -21,12 +21,14 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+// Values of `NodeServiceCapability.RPC.Type` in the CSI specification.
 const STAGE_UNSTAGE_VOLUME: i32 = 1;
 const GET_VOLUME_STATS: i32 = 2;
 const VOLUME_CONDITION: i32 = 4;
 const SINGLE_NODE_MULTI_WRITER: i32 = 5;
 const VOLUME_MOUNT_GROUP: i32 = 6;
 
+// Values of `VolumeUsage.Unit`.
 const UNIT_BYTES: i32 = 1;
 const UNIT_INODES: i32 = 2;
 
@@ -38,12 +40,14 @@ pub struct NodePlugin {
     mounter: PathBuf,
     running: RunningCalls,
     probes: MountProbes,
-    /// The probes that need the cluster. They must not delay the others.
+    /// A separate queue for probes that need the cluster, so that they cannot delay local ones.
     cluster_probes: MountProbes,
 }
 
 impl NodePlugin {
-    /// Serves calls on a Unix socket for ever. `name` is that of the node, and `mounter` the socket of its mounter.
+    /// Serves calls on a Unix socket forever.
+    ///
+    /// `name` is the Kubernetes node's name, and `mounter` is the path of the mounter's socket.
     ///
     /// # Errors
     /// The socket cannot be created, or the supervisor fails.
@@ -64,14 +68,14 @@ impl NodePlugin {
     async fn handle(self: Arc<Self>, call: Call) -> Result<Bytes, Status> {
         match call.path.as_str() {
             NodeGetCapabilities::PATH => {
-                let all = [
+                let capabilities = [
                     STAGE_UNSTAGE_VOLUME,
                     GET_VOLUME_STATS,
                     VOLUME_CONDITION,
                     SINGLE_NODE_MULTI_WRITER,
                     VOLUME_MOUNT_GROUP,
                 ];
-                call.run::<NodeGetCapabilities>(async |_| Ok(Capabilities::of(&all))).await
+                call.run::<NodeGetCapabilities>(async |_| Ok(Capabilities::of(&capabilities))).await
             }
             NodeGetInfo::PATH => call.run::<NodeGetInfo>(async |_| Ok(NodeInfo { node_id: self.name.clone() })).await,
             NodeStageVolume::PATH => call.run(async |request: NodeStageVolume| self.stage(request).await).await,
@@ -85,11 +89,12 @@ impl NodePlugin {
         }
     }
 
+    /// Fails if the mounter does not respond.
     async fn check_mounter(&self) -> Result<(), Status> {
-        let absent = |status| {
+        let not_running = |status| {
             Code::UNAVAILABLE.because(format_args!("the mounter of the node {} is not running: {status}", self.name))
         };
-        grpc::call(&self.mounter, &Probe {}).await.map_err(absent)
+        grpc::call(&self.mounter, &Probe {}).await.map_err(not_running)
     }
 
     async fn stage(&self, request: NodeStageVolume) -> Result<(), Status> {
@@ -99,44 +104,50 @@ impl NodePlugin {
 
     async fn unstage(&self, request: NodeUnstageVolume) -> Result<(), Status> {
         let staging = Staging::new(&request.volume_id, &request.staging_target_path)?;
-        let Err(absent) = self.check_mounter().await else { return grpc::call(&self.mounter, &request).await };
+        let Err(mounter_error) = self.check_mounter().await else { return grpc::call(&self.mounter, &request).await };
+
         // The mounter is down. Detach a dead mount here: it has nothing to store, so no pod has to wait for the mounter.
         let _turn = self.running.begin(&request.staging_target_path)?;
-        self.probes
-            .run(
-                &self.world,
-                &staging,
-                |staging| if staging.is_live()? { Err(absent) } else { binding::detach(&staging.path) },
-            )
-            .await
+        let detach_if_dead =
+            |staging: &Staging| if staging.is_live()? { Err(mounter_error) } else { binding::detach(&staging.path) };
+        self.probes.run(&self.world, &staging, detach_if_dead).await
     }
 
+    /// Makes a volume available at a pod's target path. Stages it again if it has no live mount.
     async fn publish(&self, request: NodePublishVolume) -> Result<(), Status> {
         let NodePublishVolume { volume_id, staging_target_path, target_path, volume_capability, readonly } = request;
-        let (target, options) = (absolute("target path", &target_path)?, MountOptions::of(volume_capability.as_ref())?);
-        let (staging, volume) = (Staging::new(&volume_id, &staging_target_path)?, VolumeId::parse(&volume_id)?);
+        let target = absolute("target path", &target_path)?;
+        let options = MountOptions::of(volume_capability.as_ref())?;
+        let staging = Staging::new(&volume_id, &staging_target_path)?;
+        let volume = VolumeId::parse(&volume_id)?;
         let _turn = self.running.begin(&target_path)?;
+
         if !self.probes.run(&self.world, &staging, Staging::is_live).await? {
             self.stage(NodeStageVolume { volume_id, staging_target_path, volume_capability }).await?;
         }
         self.check_cluster(&staging).await?;
+
         let is_read_only = readonly || options.is_read_only;
-        let group = options.group.filter(|_| volume.origin.is_some() && !is_read_only);
-        let _only = options.is_exclusive.then(|| self.running.begin(&staging.source)).transpose()?;
-        blocking(&self.world, move || publish(&staging, &target, &MountOptions { is_read_only, group, ..options }))
-            .await?
+        let group = if volume.is_static() || is_read_only { None } else { options.group };
+        let options = MountOptions { is_read_only, group, ..options };
+
+        // Lock an exclusive volume as a whole, so that two pods cannot both find it unused.
+        let _volume_turn = if options.is_exclusive { Some(self.running.begin(&staging.source)?) } else { None };
+        blocking(&self.world, move || publish(&staging, &target, &options)).await?
     }
 
-    /// Fails unless a live mount reaches its cluster. Otherwise the container would hang at its start, and nothing would say why.
+    /// Fails unless the volume's mount can reach the cluster.
+    ///
+    /// Without this check, the container would hang at its start with no explanation.
     async fn check_cluster(&self, staging: &Staging) -> Result<(), Status> {
-        let ask =
+        let stat_root =
             |staging: &Staging| Ok(rustix::fs::statx(CWD, &staging.path, AtFlags::STATX_FORCE_SYNC, StatxFlags::GID));
-        match self.cluster_probes.run(&self.world, staging, ask).await {
-            Ok(found) => {
-                Ok(found.map(drop).map_err(|errno| Failure::local_file("read", &staging.path, &errno.into()))?)
-            }
+
+        match self.cluster_probes.run(&self.world, staging, stat_root).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(errno)) => Err(Failure::local_file("read", &staging.path, &errno.into()).into()),
             Err(_) => {
-                // Do not blame the cluster if the mount process has got stuck since the last probe.
+                // Before blaming the cluster, check that the mount process itself does not hang.
                 self.probes.run(&self.world, staging, Staging::is_live).await?;
                 Err(Code::UNAVAILABLE
                     .because("the storage cluster is unavailable: the mount of the volume gets no reply"))
@@ -146,8 +157,8 @@ impl NodePlugin {
 
     async fn unpublish(&self, request: NodeUnpublishVolume) -> Result<(), Status> {
         required("id of the volume", &request.volume_id)?;
-        let (target, _turn) =
-            (absolute("target path", &request.target_path)?, self.running.begin(&request.target_path)?);
+        let target = absolute("target path", &request.target_path)?;
+        let _turn = self.running.begin(&request.target_path)?;
         blocking(&self.world, move || binding::remove_target(&target)).await?
     }
 
@@ -156,49 +167,58 @@ impl NodePlugin {
         NodeGetVolumeStats { volume_id, volume_path }: NodeGetVolumeStats,
     ) -> Result<VolumeStats, Status> {
         required("id of the volume", &volume_id)?;
-        // Lock a subject other than the path itself: `statvfs` can wait for the cluster, and must not delay unpublishing.
+
+        // Do not lock the path itself: `statvfs` can wait for the cluster, and must not delay unpublishing.
         let _turn = self.running.begin(format_args!("the usage of {}", required("path", &volume_path)?))?;
-        blocking(&self.world, move || {
-            let mount = MountPoint::find(Path::new(&volume_path)).filter(|mount| shows_volume(mount, &volume_id));
-            mount
-                .map(|mount| stats(&mount))
-                .ok_or_else(|| Code::NOT_FOUND.because(format_args!("the volume is not mounted on {volume_path}")))
+
+        blocking(&self.world, move || match MountPoint::find(Path::new(&volume_path)) {
+            Some(mount) if shows_volume(&mount, &volume_id) => Ok(stats(&mount)),
+            _ => Err(Code::NOT_FOUND.because(format_args!("the volume is not mounted on {volume_path}"))),
         })
         .await?
     }
 }
 
+/// Binds a staged volume on `target`, unless a live mount is already there. May block.
 fn publish(staging: &Staging, target: &Path, options: &MountOptions) -> Result<(), Status> {
     let &MountOptions { is_read_only, is_exclusive, group, .. } = options;
+    let has_other_target = || staging.mounts(&MountPoint::all()).iter().any(|mount| mount.path() != staging.path);
+
     match staging.mount_on(target)? {
         Some(mount) if mount.is_read_only() != is_read_only => {
             return Err(Code::ALREADY_EXISTS
                 .because(format_args!("the volume is mounted on {} with other options", target.display())));
         }
         Some(mount) if !is_dead(&mount) => return Ok(()),
+        // The new mount will cover the dead one.
         Some(_) => {}
-        None if is_exclusive && staging.mounts(&MountPoint::all()).iter().any(|other| other.path() != staging.path) => {
+        None if is_exclusive && has_other_target() => {
             return Err(
                 Code::FAILED_PRECONDITION.because("another pod uses the volume, whose access mode is ReadWriteOncePod")
             );
         }
         None => {
-            let created = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(target);
-            created.map_err(|cause| Failure::local_file("create", target, &cause))?;
+            let outcome = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(target);
+            outcome.map_err(|cause| Failure::local_file("create", target, &cause))?;
         }
     }
+
     if let Some(group) = group {
         set_first_group(&staging.path, group)
             .map_err(|cause| Failure::local_file("set the group of", &staging.path, &cause))?;
     }
+
     staging.bind(target, is_read_only)
 }
 
-/// Gives the root of a volume a group, unless it has one. New files inherit it, and no existing file is changed.
+/// Sets the group of a volume's root directory, if it is still 0.
+///
+/// New files inherit the group. Existing files do not change.
 fn set_first_group(root: &Path, group: u32) -> std::io::Result<()> {
     if root.metadata()?.gid() == 0 { std::os::unix::fs::chown(root, None, Some(group)) } else { Ok(()) }
 }
 
+/// Returns a volume's usage and condition for the kubelet. May block.
 fn stats(mount: &MountPoint) -> VolumeStats {
     let abnormal = |message: String| VolumeCondition { abnormal: true, message };
     let space = match rustix::fs::statvfs(mount.path()) {
@@ -211,16 +231,20 @@ fn stats(mount: &MountPoint) -> VolumeStats {
             };
         }
     };
+
     let usage = |unit, total: u64, available: u64| {
-        let [total, available] = [total, available].map(|number| number.try_into().unwrap_or(i64::MAX));
+        let total = i64::try_from(total).unwrap_or(i64::MAX);
+        let available = i64::try_from(available).unwrap_or(i64::MAX);
         VolumeUsage { available, total, used: (total - available).max(0), unit }
     };
     let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
+
     let volume_condition = match (space.f_bavail, space.f_ffree) {
         (0, _) => abnormal("the volume is full; delete files, or expand its claim".to_owned()),
         (_, 0) => abnormal("the volume has as many files as its StorageClass allows".to_owned()),
         _ => VolumeCondition { abnormal: false, message: "the volume works".to_owned() },
     };
+
     let usage = vec![
         usage(UNIT_BYTES, bytes(space.f_blocks), bytes(space.f_bavail)),
         usage(UNIT_INODES, space.f_files, space.f_ffree),

@@ -1,4 +1,4 @@
-//! Asks mounts for their state without hanging with them.
+//! Queries mounts with a timeout, so that a hung mount does not block the driver.
 
 use crate::binding::Staging;
 use crate::grpc::{Code, Status};
@@ -9,10 +9,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A mount process that does not respond for this long is stopped or stuck. It does not need the cluster to respond.
+/// A mount process that does not respond within this time is suspended or hangs.
+///
+/// A healthy one reports its status even when the cluster is unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs one probe at a time for each staged volume. So a stuck mount blocks one thread, however often it is asked.
+/// Runs one probe at a time for each staged volume.
+///
+/// A hung mount therefore blocks only one thread, however often it is probed.
 #[derive(Debug, Default)]
 pub(crate) struct MountProbes(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
@@ -24,18 +28,29 @@ impl MountProbes {
         staging: &Staging,
         probe: impl FnOnce(&Staging) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
+        // Drop the locks that no probe holds or waits for.
         self.0.lock().retain(|_, lock| Arc::strong_count(lock) > 1);
-        let (lock, owned) = (Arc::clone(self.0.lock().entry(staging.source.clone()).or_default()), staging.clone());
+        let lock = Arc::clone(self.0.lock().entry(staging.source.clone()).or_default());
+
+        let staging_copy = staging.clone();
         let run = async {
             let turn = lock.lock_owned().await;
-            blocking(world, move || (probe(&owned), turn).0).await?
+
+            // Move the guard to the thread, so that a hung probe keeps the lock after the timeout.
+            blocking(world, move || {
+                let outcome = probe(&staging_copy);
+                drop(turn);
+                outcome
+            })
+            .await?
         };
-        let stuck = |_| {
+
+        let timeout_error = |_| {
             let path = staging.path.display();
             Code::UNAVAILABLE.because(format_args!(
                 "the mount process of {path} does not respond; if you kill it, it is started again"
             ))
         };
-        tokio::time::timeout(RESPONSE_TIMEOUT, run).await.map_err(stuck)?
+        tokio::time::timeout(RESPONSE_TIMEOUT, run).await.map_err(timeout_error)?
     }
 }

@@ -4,20 +4,25 @@ use crate::grpc::{Code, Status};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeSet;
 
-/// The subjects of the calls that run now.
+/// The *subjects* that running calls have locked: volumes, snapshots and paths.
 #[derive(Debug, Default)]
 pub(crate) struct RunningCalls(Mutex<BTreeSet<String>>);
 
-/// The right to work on one subject, until it is dropped.
+/// A guard that keeps one subject locked until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Turn<'r>(&'r RunningCalls, String);
+pub(crate) struct Turn<'r> {
+    calls: &'r RunningCalls,
+    subject: String,
+}
 
 impl RunningCalls {
-    /// Fails if another call has this subject. Kubernetes then tries again later, so no calls pile up here.
+    /// Locks `subject`, or fails at once if another call has locked it.
+    ///
+    /// Kubernetes retries later, so no calls pile up here.
     pub(crate) fn begin(&self, subject: impl ToString) -> Result<Turn<'_>, Status> {
         let subject = subject.to_string();
         if self.0.lock().insert(subject.clone()) {
-            Ok(Turn(self, subject))
+            Ok(Turn { calls: self, subject })
         } else {
             Err(Code::ABORTED.because(format_args!("an earlier call for {subject} is still running")))
         }
@@ -26,6 +31,6 @@ impl RunningCalls {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.0.0.lock().remove(&self.1);
+        self.calls.0.lock().remove(&self.subject);
     }
 }

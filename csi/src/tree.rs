@@ -8,8 +8,7 @@
 //!                                          └── one for each staged volume
 //! ```
 //!
-//! All are one for one. The mounts end with the mounter's container. So every child has a back-off, and none can make
-//! its supervisor give up.
+//! All three restart their children one for one. If the mounter exits, its container takes all mounts with it. So every child restarts with a back-off, which never exhausts the supervisor's restart limit.
 
 use crate::grpc::Server;
 use crate::mounter::{Mounter, StagedVolume};
@@ -21,7 +20,7 @@ use dfs_supervision::supervisor::{Child, DynamicChildren, Intensity, Strategy, S
 use dfs_transport::world::World;
 use std::sync::Arc;
 
-/// The pause before an actor starts again, and with it a mount.
+/// The pause before an actor restarts. It also delays the restart of a volume's mount process.
 const RESTART_BACKOFF: Backoff = Backoff::new(250, 30_000);
 
 pub(crate) fn node_plugin(world: &World, server: Server) -> Tree {
@@ -59,6 +58,7 @@ pub(crate) async fn run(world: &World, tree: Tree, status: Arc<TreeStatus>, dyna
     Failure::new(FailureKind::Other, reason)
 }
 
+/// Builds a one-for-one tree whose children restart after [`RESTART_BACKOFF`].
 fn tree(name: &'static str, world: &World, children: impl IntoIterator<Item = Child>) -> Tree {
     let children = children.into_iter().map(|child| child.with_backoff(RESTART_BACKOFF, &world.entropy)).collect();
     Tree { name, strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children }

@@ -17,7 +17,9 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VolumeId {
     pub(crate) directory: FileName,
-    /// The identity of that directory, so that the id never names a later one. A static volume has none.
+    /// The directory's cluster and inode, or `None` for a static volume.
+    ///
+    /// They keep the id from matching a later directory with the same name.
     pub(crate) origin: Option<(ClusterId, InodeId)>,
 }
 
@@ -29,7 +31,7 @@ pub(crate) struct SnapshotId {
 }
 
 impl VolumeId {
-    /// Parses an id. A text with another form names no volume, so the error is [`Code::NOT_FOUND`].
+    /// Parses an id. A malformed id names no volume, so the error is [`Code::NOT_FOUND`].
     pub(crate) fn parse(text: &str) -> Result<VolumeId, Status> {
         let parse = |text: &str| match text.split_once(':')? {
             ("dfs", directory) => Some(VolumeId { directory: directory.trim_matches('/').parse().ok()?, origin: None }),
@@ -39,20 +41,28 @@ impl VolumeId {
                 Some(VolumeId { directory: directory.parse().ok()?, origin })
             }
         };
+
         parse(required("id of the volume", text)?).ok_or_else(|| {
             Code::NOT_FOUND.because(format_args!("{text} names no volume; the handle of a static one is dfs:DIRECTORY"))
         })
     }
 
+    /// Returns true if the id names an existing directory that the controller did not create.
+    pub(crate) fn is_static(&self) -> bool {
+        self.origin.is_none()
+    }
+
     /// Returns the directory of the volume, or `None` if it is gone.
     pub(crate) async fn find(&self, client: &Client) -> Result<Option<DirectoryInfo>, Status> {
-        if let Some((wanted, _)) = self.origin
-            && let found = client.admin().cluster_id().await?
-            && found != wanted
+        if let Some((volume_cluster, _)) = self.origin
+            && let client_cluster = client.admin().cluster_id().await?
+            && client_cluster != volume_cluster
         {
-            let message = format_args!("the volume is in the cluster {wanted}, but the Secret is for {found}");
+            let message =
+                format_args!("the volume is in the cluster {volume_cluster}, but the Secret is for {client_cluster}");
             return Err(Code::FAILED_PRECONDITION.because(message));
         }
+
         Ok(match client.tree().find(self.directory.clone()).await? {
             Some(ListEntry::Directory(info)) if self.origin.is_none_or(|(_, inode)| inode == info.inode) => Some(info),
             _ => None,
@@ -61,13 +71,17 @@ impl VolumeId {
 
     /// Like [`VolumeId::find`], and fails if the volume is gone.
     pub(crate) async fn open(&self, client: &Client) -> Result<DirectoryInfo, Status> {
-        let gone = || {
+        let volume_missing = || {
             Code::NOT_FOUND.because(format_args!(
                 "the directory {} of the volume was deleted or moved, or never existed",
                 self.directory
             ))
         };
-        self.find(client).await?.ok_or_else(gone)
+        self.find(client).await?.ok_or_else(volume_missing)
+    }
+
+    pub(crate) fn snapshots(&self, client: &Client) -> dfs_client::Snapshots {
+        client.snapshots(Some(self.directory.clone()))
     }
 }
 
@@ -86,13 +100,8 @@ impl SnapshotId {
         if self.volume.find(client).await?.is_none() {
             return Ok(None);
         }
-        Ok(self.volume.snapshots(client).list().await?.into_iter().find(|info| info.name == self.name))
-    }
-}
 
-impl VolumeId {
-    pub(crate) fn snapshots(&self, client: &Client) -> dfs_client::Snapshots {
-        client.snapshots(Some(self.directory.clone()))
+        Ok(self.volume.snapshots(client).list().await?.into_iter().find(|info| info.name == self.name))
     }
 }
 
@@ -117,7 +126,9 @@ pub(crate) fn digest(text: impl AsRef<[u8]>) -> String {
     Digest::of(text.as_ref()).to_string()[..32].to_owned()
 }
 
-/// Returns the name in the cluster for a volume or snapshot. CSI allows any text, so a name that is not valid here is hashed.
+/// Returns the name that a volume or snapshot gets in the cluster.
+///
+/// CSI allows any text, so a name that the cluster would reject is replaced by its hash.
 pub(crate) fn plain_name(name: &str) -> Result<String, Status> {
     let is_plain = SnapshotInfo::check_name(required("name", name)?).is_ok();
     Ok(if is_plain { name.to_owned() } else { format!("csi-{}", digest(name)) })
@@ -135,6 +146,7 @@ mod tests {
             assert_eq!(VolumeId::parse(&volume.to_string()), Ok(volume));
             assert_eq!(SnapshotId::parse(&snapshot.to_string()), Ok(snapshot));
         }
+
         for wrong in ["projects", "dfs:", "dfs:/", "dfs:a/../b", "x:1:a", "0000000000000007:x:a"] {
             assert_eq!(VolumeId::parse(wrong).unwrap_err().code, Code::NOT_FOUND, "{wrong}");
         }

@@ -16,20 +16,23 @@ use tokio::sync::watch;
 
 const COOKIE_NAME: &str = "dfs_dashboard";
 
-/// The secrets of one run of the dashboard.
+/// Checks requests against secrets that are generated for each run of the dashboard.
 pub struct Gate {
     entropy: Entropy,
+    /// The one-time token that admits the next browser.
     token: watch::Sender<String>,
+    /// The random first component of every page's path.
     path: String,
+    /// The value of the session cookie.
     session: String,
 }
 
-/// What an admitted request gets.
+/// The response to which an admitted request is entitled.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Admission<'a> {
-    /// The asset with this name. Assets are the same for everybody, and the pages that refuse a request need them.
+    /// The asset with this name. Assets are public, because the error pages need them too.
     Asset(&'a str),
-    /// A `Set-Cookie` header, and the path of the first page.
+    /// The token was valid. The browser gets this `Set-Cookie` value, and is sent to `home`.
     Entry { cookie: String, home: String },
     /// The page with this name.
     Page(&'a str),
@@ -58,39 +61,48 @@ impl Gate {
 
     /// Checks a request. Replaces the token if the request uses it.
     pub fn admit<'a>(&self, method: &Method, uri: &'a Uri, headers: &HeaderMap) -> Result<Admission<'a>, Denial> {
-        let values = |name| headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or_default());
-        if values(HOST).count() != 1 || !values(HOST).all(is_loopback) {
+        let header_values = |name| headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or_default());
+        if header_values(HOST).count() != 1 || !header_values(HOST).all(is_loopback) {
             return Err(Denial::ForeignHost);
         }
         if method != Method::GET {
             return Err(Denial::Method);
         }
+
         let has_cookie = || {
-            let cookies = values(COOKIE).flat_map(|line| line.split(';'));
+            let cookies = header_values(COOKIE).flat_map(|line| line.split(';'));
             let mut pairs = cookies.filter_map(|cookie| cookie.trim().split_once('='));
             pairs.any(|(name, value)| name == COOKIE_NAME && is_same(value, &self.session))
         };
+
         match uri.path().trim_start_matches('/').split_once('/') {
             Some(("assets", name)) => Ok(Admission::Asset(name)),
             Some((path, page)) if is_same(path, &self.path) && has_cookie() => Ok(Admission::Page(page)),
-            // A browser may fetch a link while the user is still typing it. That must not use up the token.
+            // Refuse prefetches, which carry `Sec-Purpose`. A browser may fetch a link while the user is still typing it, which would use up the token.
             None if uri.path() == "/" && !headers.contains_key("sec-purpose") => self.enter(uri.query()),
             _ => Err(Denial::Stranger),
         }
     }
 
+    /// Exchanges the one-time token in `query` for the session cookie.
     fn enter(&self, query: Option<&str>) -> Result<Admission<'static>, Denial> {
-        let offered = query.and_then(|query| query.strip_prefix("token=")).ok_or(Denial::Stranger)?;
+        let candidate = query.and_then(|query| query.strip_prefix("token=")).ok_or(Denial::Stranger)?;
+
+        // Check and replace the token in one step, so that only one request can use it.
         let is_valid = self.token.send_if_modified(|token| {
-            let is_valid = is_same(offered, token);
+            let is_valid = is_same(candidate, token);
             if is_valid {
                 *token = secret(&self.entropy);
             }
             is_valid
         });
+        if !is_valid {
+            return Err(Denial::Stranger);
+        }
+
         let home = format!("/{}/", self.path);
         let cookie = format!("{COOKIE_NAME}={}; Path={home}; HttpOnly; SameSite=Strict", self.session);
-        is_valid.then_some(Admission::Entry { cookie, home }).ok_or(Denial::Stranger)
+        Ok(Admission::Entry { cookie, home })
     }
 }
 
@@ -99,14 +111,21 @@ fn secret(entropy: &Entropy) -> String {
     format!("{:032x}", entropy.wide_number())
 }
 
-/// Compares digests, so that the time of the comparison reveals nothing about the secret.
-fn is_same(offered: &str, secret: &str) -> bool {
-    Digest::of(offered.as_bytes()) == Digest::of(secret.as_bytes())
+/// Returns true if `candidate` equals `secret`.
+///
+/// Compares their digests, so that the timing reveals nothing about the secret.
+fn is_same(candidate: &str, secret: &str) -> bool {
+    Digest::of(candidate.as_bytes()) == Digest::of(secret.as_bytes())
 }
 
-/// Any port is accepted, because `ssh -L` can forward another one.
+/// Returns true if a `Host` header names the loopback interface.
+///
+/// Accepts any port, because `ssh -L` can forward a different one.
 fn is_loopback(host: &str) -> bool {
-    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+        _ => host,
+    };
     ["127.0.0.1", "localhost", "[::1]"].iter().any(|loopback| name.eq_ignore_ascii_case(loopback))
 }
 

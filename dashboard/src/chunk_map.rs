@@ -20,7 +20,7 @@ pub struct ChunkMap {
     pub file: FileInfo,
     /// The bytes of the file that the map covers.
     pub bytes: Range<u64>,
-    /// In file order.
+    /// The chunks of those bytes, in file order.
     pub chunks: Vec<MappedChunk>,
     /// The chunk of the map that is in the worst state.
     pub worst: Option<ChunkExplanation>,
@@ -30,68 +30,88 @@ pub struct ChunkMap {
 pub struct MappedChunk {
     pub blob: BlobNumber,
     pub index: ChunkIndex,
-    /// The offset in the file from which the file uses the chunk.
+    /// The file offset of the first byte that comes from this chunk.
     pub offset: u64,
     pub holders: Vec<NodeId>,
     /// The nodes whose replica is damaged or missing.
     pub damaged: Vec<NodeId>,
-    /// Its group, if that has parity.
+    /// The chunk's group, if that group is erasure coded.
     pub coded: Option<GroupLocations>,
 }
 
 impl ChunkMap {
-    /// Maps the chunks of a file from the byte `from` on.
+    /// Maps a file's chunks, starting at the byte offset `from`.
     pub async fn fetch(client: &Client, file: FileInfo, from: u64) -> Result<ChunkMap, ClientError> {
         let from = from.min(file.size);
         let page = client.tree().extents_page(file.revision(), (from..u64::MAX).into()).await?;
-        let (extents, cut) = first_extents(page.extents);
-        let (mut chunks, mut ranges) = (Vec::new(), Vec::new());
+        let (extents, cutoff) = first_extents(page.extents);
+
+        let mut chunks = Vec::new();
+        let mut ranges = Vec::new();
         for extent in &extents {
             let range = chunk_range(extent);
-            let located = client.tree().locate_page(file.inode, extent.blob, range.first.group()).await?;
-            chunks.extend(chunks_of(extent, &located.groups));
+            let locations = client.tree().locate_page(file.inode, extent.blob, range.first.group()).await?;
+            chunks.extend(chunks_of(extent, &locations.groups));
             ranges.push(range);
         }
+
         let worst = client.admin().explain(ranges).await?;
-        Ok(ChunkMap { bytes: from..cut.unwrap_or(page.end).min(file.size), file, chunks, worst })
+        let end = cutoff.unwrap_or(page.end).min(file.size);
+        Ok(ChunkMap { bytes: from..end, file, chunks, worst })
     }
 }
 
-/// Returns as much of these extents as fits in a map, and the offset of the first byte that does not fit.
-fn first_extents(all: Vec<Extent>) -> (Vec<Extent>, Option<u64>) {
-    let (mut taken, mut room) = (Vec::new(), CHUNKS_MAX);
-    for extent in all {
-        if room == 0 || taken.len() == EXTENTS_MAX {
-            return (taken, Some(extent.offset));
+/// Returns the leading extents that fit in a map, and shortens the last one if necessary.
+///
+/// Also returns the file offset of the first byte that does not fit, if there is one.
+fn first_extents(extents: Vec<Extent>) -> (Vec<Extent>, Option<u64>) {
+    let mut selection = Vec::new();
+    let mut chunks_left = CHUNKS_MAX;
+
+    for extent in extents {
+        if chunks_left == 0 || selection.len() == EXTENTS_MAX {
+            return (selection, Some(extent.offset));
         }
-        let size = u64::from(extent.chunk_size.bytes());
-        let length = extent.length.min(room * size - extent.from % size);
-        room -= (extent.from % size + length).div_ceil(size);
-        taken.push(Extent { length, ..extent });
+
+        let chunk_size = u64::from(extent.chunk_size.bytes());
+        let offset_in_chunk = extent.from % chunk_size;
+        let length = extent.length.min(chunks_left * chunk_size - offset_in_chunk);
+        chunks_left -= (offset_in_chunk + length).div_ceil(chunk_size);
+
+        selection.push(Extent { length, ..extent });
         if length < extent.length {
-            return (taken, Some(extent.offset + length));
+            return (selection, Some(extent.offset + length));
         }
     }
-    (taken, None)
+
+    (selection, None)
 }
 
 /// Returns the chunks of these groups that the extent uses.
 fn chunks_of(extent: &Extent, groups: &[GroupLocations]) -> Vec<MappedChunk> {
-    let (range, size) = (chunk_range(extent), u64::from(extent.chunk_size.bytes()));
-    let slots = groups.iter().flat_map(|group| (0..CHUNKS_PER_GROUP).map(move |slot| (group, slot)));
-    let used = slots.filter(|(group, slot)| (range.first..=range.last).contains(&group.group.chunk(*slot)));
-    let mapped = used.map(|(group, slot)| {
-        let (index, holders) = (group.group.chunk(slot), group.holders.iter());
-        MappedChunk {
-            blob: extent.blob,
-            index,
-            offset: extent.offset + (u64::from(index.0) * size).saturating_sub(extent.from),
-            holders: holders.clone().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect(),
-            damaged: holders.filter(|holder| holder.bad.has(slot)).map(|holder| holder.node).collect(),
-            coded: group.parity.is_some().then(|| group.clone()),
+    let range = chunk_range(extent);
+    let chunk_size = u64::from(extent.chunk_size.bytes());
+
+    let mut chunks = Vec::new();
+    for group in groups {
+        for slot in 0..CHUNKS_PER_GROUP {
+            let index = group.group.chunk(slot);
+            if !(range.first..=range.last).contains(&index) {
+                continue;
+            }
+
+            let holders = &group.holders;
+            chunks.push(MappedChunk {
+                blob: extent.blob,
+                index,
+                offset: extent.offset + (u64::from(index.0) * chunk_size).saturating_sub(extent.from),
+                holders: holders.iter().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect(),
+                damaged: holders.iter().filter(|holder| holder.bad.has(slot)).map(|holder| holder.node).collect(),
+                coded: if group.parity.is_some() { Some(group.clone()) } else { None },
+            });
         }
-    });
-    mapped.collect()
+    }
+    chunks
 }
 
 #[cfg(test)]
@@ -111,6 +131,7 @@ mod tests {
         assert_eq!(first_extents(vec![extent(0, 0, end)]), (vec![extent(0, 0, end)], None));
         assert_eq!(first_extents(vec![extent(0, 5, 1 << 39)]), (vec![extent(0, 5, end - 5)], Some(end - 5)));
         assert_eq!(first_extents(vec![extent(0, 0, end - 1), extent(end, 0, 1)]).1, Some(end));
+
         let (taken, cut) = first_extents((0..100).map(|offset| extent(offset, 0, 1)).collect());
         assert_eq!((taken.len(), cut), (EXTENTS_MAX, Some(EXTENTS_MAX as u64)));
     }

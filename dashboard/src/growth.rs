@@ -1,22 +1,33 @@
-//! How fast the cluster fills, since the dashboard has started and for up to a week.
+//! Estimates when the cluster will be full, from its growth while the dashboard runs.
 
 use crate::history::age;
 use dfs_core::time::WallTime;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The time between two samples that are kept.
-const STEP: Duration = Duration::from_secs(600);
+/// Minimum time between two stored samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(600);
 /// The number of samples in a week.
 const SAMPLES_MAX: usize = 7 * 24 * 6;
-/// Minimum time of observation for a forecast.
+/// A forecast needs samples that span at least this time.
 const SPAN_MIN: Duration = Duration::from_secs(60);
 
-/// The size of all files and of the trash at some moments, oldest first. Unlike the free space, it does not change when a disk fails.
+/// The history of the cluster's data size (files, trash and snapshots), for up to a week.
+///
+/// It tracks the data size rather than the free space, which also changes when a disk fails.
 #[derive(Clone, Default)]
 pub struct Growth {
-    kept: VecDeque<(WallTime, u64)>,
-    last: (WallTime, u64),
+    /// One sample per [`SAMPLE_INTERVAL`], oldest first.
+    samples: VecDeque<SizeSample>,
+    /// The sample from the most recent poll.
+    latest: SizeSample,
+}
+
+/// The cluster's data size at one moment.
+#[derive(Clone, Copy, Default)]
+struct SizeSample {
+    at: WallTime,
+    bytes: u64,
 }
 
 /// When a cluster will be full.
@@ -29,21 +40,31 @@ pub struct Forecast {
 }
 
 impl Growth {
+    /// Records the current data size.
     pub fn record(&mut self, now: WallTime, bytes: u64) {
-        self.kept.retain(|(at, _)| *at <= now);
-        if self.kept.back().is_none_or(|(at, _)| age(*at, now) >= STEP) {
-            self.kept.push_back((now, bytes));
+        self.latest = SizeSample { at: now, bytes };
+
+        // Drop samples from the future, which exist after the clock is set back.
+        self.samples.retain(|sample| sample.at <= now);
+
+        if self.samples.back().is_none_or(|sample| age(sample.at, now) >= SAMPLE_INTERVAL) {
+            self.samples.push_back(self.latest);
         }
-        self.kept.drain(..self.kept.len().saturating_sub(SAMPLES_MAX));
-        self.last = (now, bytes);
+        self.samples.drain(..self.samples.len().saturating_sub(SAMPLES_MAX));
     }
 
-    /// Returns when `free_bytes` more will be stored, unless it is too early to say.
+    /// Estimates when `free_bytes` will be used up. Returns `None` if the history is too short.
     pub fn forecast(&self, free_bytes: u64) -> Option<Forecast> {
-        let (began, before) = *self.kept.front()?;
-        let (observed, grown) = (age(began, self.last.0), self.last.1.saturating_sub(before));
-        let full_in = Duration::try_from_secs_f64(observed.as_secs_f64() * free_bytes as f64 / grown as f64).ok();
-        (observed >= SPAN_MIN).then_some(Forecast { full_in, observed })
+        let oldest = self.samples.front()?;
+        let period = age(oldest.at, self.latest.at);
+        if period < SPAN_MIN {
+            return None;
+        }
+
+        // Without growth the quotient is not finite, so `full_in` becomes `None`.
+        let growth_bytes = self.latest.bytes.saturating_sub(oldest.bytes);
+        let full_in = Duration::try_from_secs_f64(period.as_secs_f64() * free_bytes as f64 / growth_bytes as f64).ok();
+        Some(Forecast { full_in, observed: period })
     }
 }
 
@@ -53,12 +74,18 @@ mod tests {
 
     #[test]
     fn the_rate_of_the_last_week_says_when_the_cluster_is_full() {
-        let (mut growth, hour) = (Growth::default(), Duration::from_secs(3600));
+        let mut growth = Growth::default();
+        let hour = Duration::from_secs(3600);
+
         growth.record(WallTime(0), 0);
         assert_eq!(growth.forecast(100), None);
+
         growth.record(WallTime(3_600_000), 10);
         assert_eq!(growth.forecast(100), Some(Forecast { full_in: Some(10 * hour), observed: hour }));
-        (7..2000).for_each(|step| growth.record(WallTime(step * 600_000), 10));
+
+        for step in 7..2000 {
+            growth.record(WallTime(step * 600_000), 10);
+        }
         assert_eq!(growth.forecast(100).unwrap().full_in, None);
     }
 }

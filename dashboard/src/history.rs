@@ -9,12 +9,15 @@ use std::time::Duration;
 pub const HISTORY_SPAN: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of points. It matters only if the clock is set back.
 const POINTS_MAX: usize = 1000;
-/// A rate is the mean of this many polls. Counters grow only with heartbeats, so that of a single poll would jump.
+/// Number of polls over which a rate is averaged.
+///
+/// The counters advance only with heartbeats, so the rate over a single poll would fluctuate.
 const SMOOTHED_POLLS: usize = 3;
 
-/// The rates at each poll, oldest first.
+/// The recent traffic rates, for the charts.
 #[derive(Clone, Default)]
 pub struct TrafficHistory {
+    /// The time and the rates of each poll, oldest first. The rates are `None` if unknown.
     points: VecDeque<(WallTime, Option<TrafficRates>)>,
     /// The samples of the last polls, oldest first.
     recent: VecDeque<TrafficSample>,
@@ -23,15 +26,18 @@ pub struct TrafficHistory {
 impl TrafficHistory {
     /// Records a poll. `sample` is absent if no leader responded.
     pub fn record(&mut self, now: WallTime, sample: Option<TrafficSample>) {
+        // Compare with the oldest recent sample that comes from the same leader.
         let rates = sample.and_then(|sample| self.recent.iter().find_map(|earlier| sample.rates_since(earlier)));
+
         self.points.retain(|(at, _)| age(*at, now) <= HISTORY_SPAN);
         self.points.push_back((now, rates));
         self.points.drain(..self.points.len().saturating_sub(POINTS_MAX));
+
         self.recent.extend(sample);
         self.recent.drain(..self.recent.len().saturating_sub(SMOOTHED_POLLS));
     }
 
-    /// Returns the age of each point with one of its values.
+    /// Returns each point's age, and the figure that `value` selects from its rates.
     pub fn series(&self, now: WallTime, value: impl Fn(&TrafficRates) -> Option<u64>) -> Vec<(Duration, Option<u64>)> {
         self.points.iter().map(|(at, rates)| (age(*at, now), rates.as_ref().and_then(&value))).collect()
     }
@@ -55,6 +61,7 @@ mod tests {
             sample.totals.reads.bytes = second * 50;
             history.record(WallTime(second * 1000), (second != 1997).then_some(sample));
         }
+
         let series = history.series(WallTime(2_000_000), |rates| Some(rates.reads.bytes_per_second as u64));
         assert_eq!(series[0], (HISTORY_SPAN, Some(50)));
         let last: Vec<_> = series[series.len() - 5..].iter().map(|(_, value)| *value).collect();

@@ -1,11 +1,8 @@
 //! The dashboard: web pages that show a cluster to the person who runs it. See docs/DASHBOARD.md.
 //!
-//! The `poller` keeps one `observation` of the cluster for all browsers. What only one page needs, such as a directory,
-//! is a `lookup`, which browsers share too. A `page` is a pure function of these two. The `server` responds to the
-//! requests that `access` admits.
+//! The `poller` keeps one `observation` of the cluster for all browsers. Data that only one page needs, such as a directory listing, comes from a `lookup`, which browsers also share. A `page` is a pure function of these two. The `server` responds to the requests that `access` admits.
 //!
-//! Deliberately absent: requests that change the cluster, the contents of files, scans of the metadata, anything from
-//! another host, and storage. The charts begin when the dashboard starts.
+//! The dashboard never changes the cluster, reads file contents, scans the metadata, or loads assets from another host. It stores nothing, so the charts begin when it starts.
 
 mod access;
 mod chunk_map;
@@ -30,7 +27,7 @@ use std::convert::Infallible;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// A dashboard that has its first observation of the cluster.
+/// A dashboard that has polled the cluster once, and is ready to serve pages.
 pub struct Dashboard {
     poller: Poller,
     site: Site,

@@ -1,4 +1,6 @@
-//! Accepts the connections of browsers. `axum::serve` would spawn its tasks outside of any scope.
+//! Accepts connections from browsers.
+//!
+//! This replaces `axum::serve`, which would spawn its tasks outside of any supervised scope.
 
 use axum::Router;
 use axum::serve::Listener;

@@ -1,4 +1,4 @@
-//! What single pages need in addition to the observation, such as the entries of a directory.
+//! Fetches and caches the data that only one page needs, such as a directory's entries.
 //!
 //! Browsers that show the same page share one lookup, so the load on the cluster does not grow with their number. A lookup
 //! sends a bounded number of requests. Without a leader, a page keeps its last lookup.
@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// For how long a lookup is used again.
-const FRESH: Duration = Duration::from_secs(3);
-/// Maximum number of pages whose last lookup is kept.
-const KEPT_MAX: usize = 64;
+/// How long a cached lookup is served before it is fetched again.
+const CACHE_TTL: Duration = Duration::from_secs(3);
+/// Maximum number of pages whose last lookup is cached.
+const CACHED_PAGES_MAX: usize = 64;
 /// Maximum number of rows in a page of a directory or of the trash.
 const ROWS_MAX: u32 = 200;
 
@@ -31,26 +31,34 @@ pub enum Subject {
     /// A file whose chunks the user may not see.
     FileDetails(Box<FileInfo>),
     Trash(DeletedPage),
+    /// The directories that have snapshots.
     Roots(Vec<RootInfo>),
-    /// The oldest is first.
+    /// A directory's snapshots, oldest first.
     Snapshots(Vec<SnapshotInfo>),
     Usage(UsageMap),
 }
 
-/// The result of a lookup, and when it ended.
+/// The result of a lookup, and the time at which it arrived.
 pub struct Lookup {
     pub at: WallTime,
     pub subject: Result<Subject, ClientError>,
 }
 
-/// The last lookup of a page. It is locked during the next one, for which other browsers wait.
-type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Lookup>)>>>;
+/// A page's last lookup.
+struct CachedLookup {
+    /// When the last attempt to fetch it finished, even if that attempt failed.
+    checked_at: Instant,
+    lookup: Arc<Lookup>,
+}
 
-/// The last lookups of the pages that were requested last.
+/// A page's cache entry. It stays locked during a fetch, so other browsers wait for that result.
+type Slot = Arc<tokio::sync::Mutex<Option<CachedLookup>>>;
+
+/// An LRU cache of the pages' lookups.
 pub struct Lookups {
     world: World,
     client: Client,
-    /// The page that was requested last is at the back.
+    /// The cache entries, with the most recently requested page at the back.
     slots: Mutex<VecDeque<(Route, Slot)>>,
 }
 
@@ -59,49 +67,61 @@ impl Lookups {
         Lookups { world, client, slots: Mutex::default() }
     }
 
-    /// Returns the lookup for a page. Returns `None` if the page needs none, or if there is no leader and no earlier lookup.
+    /// Returns a page's lookup, and fetches it if the cached one is stale.
+    ///
+    /// Returns `None` if the page needs no lookup, or if there is neither a leader nor a cached lookup.
     pub async fn get(&self, route: &Route, observation: &Observation) -> Option<Arc<Lookup>> {
         let slot = self.slot(route);
-        let mut last = slot.lock().await;
-        let is_fresh = last.as_ref().is_some_and(|(ended, _)| ended.elapsed() < FRESH);
+        let mut entry = slot.lock().await;
+
+        let is_fresh = entry.as_ref().is_some_and(|entry| entry.checked_at.elapsed() < CACHE_TTL);
         if !is_fresh && let Some(subject) = self.fetch(route, observation).await {
+            // During an outage, keep the previous result instead of showing the error.
             let is_outage = matches!(subject, Err(ClientError::Unavailable { .. }));
-            let lookup = match last.take() {
-                Some((_, earlier)) if is_outage => earlier,
+            let lookup = match entry.take() {
+                Some(previous) if is_outage => previous.lookup,
                 _ => Arc::new(Lookup { at: self.world.wall_clock.now(), subject }),
             };
-            *last = Some((Instant::now(), lookup));
+            *entry = Some(CachedLookup { checked_at: Instant::now(), lookup });
         }
-        last.as_ref().map(|(_, lookup)| lookup.clone())
+
+        entry.as_ref().map(|entry| entry.lookup.clone())
     }
 
+    /// Returns a page's cache entry, creating it if necessary, and marks it as the most recent.
     fn slot(&self, route: &Route) -> Slot {
         let mut slots = self.slots.lock();
-        let known = slots.iter().position(|(other, _)| other == route).and_then(|place| slots.remove(place));
-        let slot = known.map(|(_, slot)| slot).unwrap_or_default();
-        if slots.len() == KEPT_MAX {
+        let entry = slots.iter().position(|(other, _)| other == route).and_then(|index| slots.remove(index));
+        let slot = entry.map(|(_, slot)| slot).unwrap_or_default();
+
+        if slots.len() == CACHED_PAGES_MAX {
             slots.pop_front();
         }
         slots.push_back((route.clone(), slot.clone()));
         slot
     }
 
-    /// Returns what a node says about itself, or `None` if the node is not known. A page does not wait for a dead node.
+    /// Returns a node's report about itself, or `None` if the node is unknown.
     async fn describe(&self, name: NodeName, observation: &Observation) -> Option<NodeReport> {
         if name.role == Role::Metadata {
             return observation.members.iter().find(|member| member.name == name).cloned();
         }
+
         let node = observation.storage_node(name.id)?;
         let address = node.address.address;
+
+        // Do not ask a dead node, because the page would have to wait for the timeout.
         if observation.has_leader && node.health == Health::Dead {
             return Some(NodeReport { name, address, description: Err("it sends no heartbeats".to_owned()) });
         }
         Some(self.client.admin().node_report(name, address).await)
     }
 
-    /// Returns `None` if there is nothing to request, or no leader to ask.
+    /// Fetches a page's data. Returns `None` if it needs none, or if there is no leader to ask.
     async fn fetch(&self, route: &Route, observation: &Observation) -> Option<Result<Subject, ClientError>> {
-        let (client, tree) = (&self.client, self.client.tree());
+        let client = &self.client;
+        let tree = self.client.tree();
+
         Some(match route.clone() {
             Route::Overview | Route::Nodes | Route::AtRisk | Route::Events { .. } => return None,
             Route::Node(name) => Ok(Subject::Node(Box::new(self.describe(name, observation).await?))),
@@ -111,7 +131,7 @@ impl Lookups {
                 let request = ListLevel { start: InodeId::ROOT, prefix, after, limit: ROWS_MAX };
                 tree.list_level_page(&request).await.map(Subject::Directory)
             }
-            Route::File { name, from } => file(client, name, from).await,
+            Route::File { name, from } => fetch_file(client, name, from).await,
             Route::Usage { name } => UsageMap::fetch(tree, name).await.map(Subject::Usage),
             Route::Roots => tree.snapshot_roots().await.map(Subject::Roots),
             Route::Snapshots { name } => client.snapshots(name).list().await.map(Subject::Snapshots),
@@ -124,8 +144,8 @@ impl Lookups {
     }
 }
 
-/// The chunks of a file are shown to observers who may read it.
-async fn file(client: &Client, name: FileName, from: u64) -> Result<Subject, ClientError> {
+/// Fetches a file's details, and its chunk map if the user is an observer who may read it.
+async fn fetch_file(client: &Client, name: FileName, from: u64) -> Result<Subject, ClientError> {
     let file = client.tree().stat(name).await?;
     match ChunkMap::fetch(client, file.clone(), from).await {
         Err(error) if error.kind() == ErrorKind::Denied => Ok(Subject::FileDetails(Box::new(file))),

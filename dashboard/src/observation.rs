@@ -1,4 +1,4 @@
-//! What the dashboard knows about the cluster after one poll.
+//! The state of the cluster, as one poll found it.
 
 use super::history::TrafficHistory;
 use dfs_client::diagnosis::Diagnosis;
@@ -15,13 +15,13 @@ pub struct Observation {
     /// When the poll ended.
     pub at: WallTime,
     pub diagnosis: Diagnosis,
-    /// True if a leader responded to this poll. Otherwise `report` is that of an earlier one.
+    /// True if a leader responded to this poll. Otherwise `report` comes from an earlier poll.
     pub has_leader: bool,
     /// False if the user may not see the state of the cluster. The observation then omits that state.
     pub is_observer: bool,
-    /// Absent if no leader has responded since the dashboard started.
+    /// The leader's latest report. `None` if no leader has responded since the dashboard started.
     pub report: Option<Arc<LeaderReport>>,
-    /// What the metadata nodes say about themselves.
+    /// Each metadata node's report about itself.
     pub members: Vec<NodeReport>,
     /// The events with their numbers, oldest first.
     pub events: Arc<VecDeque<(u64, Event)>>,
@@ -29,19 +29,20 @@ pub struct Observation {
     pub growth: crate::growth::Growth,
 }
 
-/// What a leader has reported.
+/// The leader's responses to one poll.
 pub struct LeaderReport {
     pub at: WallTime,
     pub summary: ClusterSummary,
     pub nodes: ClusterNodes,
-    /// Absent if the leader did not list them.
+    /// The files that lack replicas. `None` if the leader did not list them.
     pub degraded: Option<DegradedFiles>,
 }
 
 impl Observation {
     pub fn storage_node(&self, id: NodeId) -> Option<&StorageNodeInfo> {
         let nodes = &self.report.as_ref()?.nodes.storage;
-        nodes.get(nodes.binary_search_by_key(&id, |node| node.address.node).ok()?)
+        let index = nodes.binary_search_by_key(&id, |node| node.address.node).ok()?;
+        nodes.get(index)
     }
 
     pub fn metadata_node(&self, id: NodeId) -> Option<&MetadataNodeInfo> {

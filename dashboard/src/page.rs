@@ -33,10 +33,10 @@ use maud::{DOCTYPE, Markup, html};
 use std::time::Duration;
 use tone::Tone;
 
-/// A lookup of this age is shown with its age.
+/// A lookup older than this is greyed out, and shown with its age.
 const LOOKUP_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// What every page can show.
+/// The data that is available to every page.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     pub observation: &'a Observation,
@@ -44,16 +44,16 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Greys out what the leader has reported, if there is no leader any more.
+    /// Greys out `content` if there is no leader, because its data is then stale.
     fn aged(self, content: Markup) -> Markup {
         html! { div.stack.old[!self.observation.has_leader] { (content) } }
     }
 
-    /// Says that there is no leader, and when the data below was received.
-    fn age_notice(self, received: Option<WallTime>) -> Markup {
+    /// Renders a banner that reports the missing leader and the age of the page's data.
+    fn age_notice(self, received_at: Option<WallTime>) -> Markup {
         let text = html! {
             b { "No metadata leader responds. " }
-            @if let Some(at) = received {
+            @if let Some(at) = received_at {
                 "Grey figures are " (rounded(age(at, self.now))) " old, from " (time_of_day(at)) " UTC."
             } @else {
                 "Only a leader knows the files and the storage nodes."
@@ -62,10 +62,10 @@ impl Context<'_> {
         banner(Tone::Warning, text)
     }
 
-    /// Like [`Context::age_notice`], for the report of the leader. It is empty while there is a leader.
+    /// Renders the [`Context::age_notice`] for the last report, or nothing if there is a leader.
     fn outage_notice(self) -> Markup {
-        let received = self.observation.report.as_ref().map(|report| report.at);
-        html! { @if !self.observation.has_leader { (self.age_notice(received)) } }
+        let received_at = self.observation.report.as_ref().map(|report| report.at);
+        html! { @if !self.observation.has_leader { (self.age_notice(received_at)) } }
     }
 }
 
@@ -97,17 +97,15 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
             (usage::title(name.as_ref()), Route::USAGE, content)
         }
         Route::Directory { .. } | Route::File { .. } | Route::Trash { .. } | Route::Roots | Route::Snapshots { .. } => {
-            (
-                files::title(route),
-                Route::ROOT,
-                html! { (files::heading(context, route)) (looked_up(context, route, lookup)) },
-            )
+            let content = html! { (files::heading(context, route)) (looked_up(context, route, lookup)) };
+            (files::title(route), Route::ROOT, content)
         }
     };
+
     frame(context, &title, &tab, content)
 }
 
-/// Takes the place of the pages about the cluster.
+/// Renders the notice that users who are not observers get instead of the cluster's state.
 fn not_observer() -> Markup {
     let text = html! {
         "Only members of the group " code { "observers" } " see nodes and events. "
@@ -116,27 +114,31 @@ fn not_observer() -> Markup {
     html! { div.card { (empty("You can see your files here", text)) } }
 }
 
-/// Shows a directory, a file, the trash, snapshots or usage.
+/// Renders a lookup's result: a directory, a file, the trash, snapshots or usage.
 fn looked_up(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
     let Some(Lookup { at, subject }) = lookup else { return context.age_notice(None) };
+
     let content = match subject {
         Ok(Subject::Directory(page)) => files::directory(route, page),
         Ok(Subject::Trash(page)) => files::trash(context, route, page),
         Ok(Subject::Roots(roots)) => snapshots::roots(context, roots),
-        Ok(Subject::Snapshots(all)) => snapshots::list(files::subject(route), all),
+        Ok(Subject::Snapshots(list)) => snapshots::list(files::subject(route), list),
         Ok(Subject::File(map)) => file::page(context, map),
         Ok(Subject::FileDetails(info)) => file::details_only(info),
         Ok(Subject::Usage(map)) => usage::page(map),
         Ok(Subject::Node(_)) => html! {},
         Err(error) => html! { div.card { (empty("Nothing to show", capitalised(&error.to_string()))) } },
     };
+
     let is_old = !context.observation.has_leader || age(*at, context.now) > LOOKUP_AGE_MAX;
     html! { @if is_old { (context.age_notice(Some(*at))) } div.stack.old[is_old] { (content) } }
 }
 
+/// Wraps `content` in a document with a header and a footer, and highlights `tab`.
 fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Markup {
     let observation = context.observation;
     let verdict = capitalised(&observation.diagnosis.verdict.to_string());
+
     let tabs = [
         ("Overview", Route::Overview),
         ("Nodes", Route::Nodes),
@@ -145,11 +147,13 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
         ("Events", Route::EVENTS),
     ];
     let is_shown = |route: &Route| observation.is_observer || ![Route::Nodes, Route::EVENTS].contains(route);
+
     let full_title = if observation.is_observer { format!("{title} · {verdict}") } else { title.to_owned() };
     let disconnected = html! {
         b { "The dashboard does not respond." }
         " This page is not updated any more. Is " code { "dfs-cli dashboard" } " still running?"
     };
+
     html! {
         (DOCTYPE)
         html lang="en" {

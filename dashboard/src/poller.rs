@@ -1,7 +1,6 @@
 //! The one task that polls the cluster for all browsers.
 //!
-//! A poll asks the leader for its summary, the nodes, the new events and the files that repair knows to lack copies. It asks
-//! each metadata node to describe itself. It sends nothing to storage nodes: their figures travel with their heartbeats.
+//! A poll asks the leader for its summary, the nodes, the new events and the files that are known to lack replicas. It also asks each metadata node to describe itself. It sends nothing to storage nodes, because their heartbeats already carry their figures to the leader.
 
 use super::history::TrafficHistory;
 use super::observation::{LeaderReport, Observation};
@@ -21,11 +20,12 @@ use tokio::time::sleep;
 
 /// The shortest pause between two polls.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-/// The pause for each storage node, if their sum is longer. The leader's work for a poll grows with the number of nodes, so
-/// its work per second does not.
+/// The pause per storage node, which applies once the total exceeds [`PAUSE_MIN`].
+///
+/// A poll costs the leader more in a larger cluster. Polling less often keeps that load constant.
 const PAUSE_PER_NODE: Duration = Duration::from_millis(5);
 
-/// Owns the latest observation.
+/// Polls the cluster, and publishes the latest observation.
 pub struct Poller {
     world: World,
     client: Client,
@@ -36,32 +36,38 @@ impl Poller {
     /// Polls once. Fails if no metadata node responds.
     pub async fn start(world: World, client: Client) -> Result<Poller, ClientError> {
         client.admin().who_leads().await?;
-        let first = poll(&world, &client, None).await;
-        Ok(Poller { world, client, latest: watch::Sender::new(Arc::new(first)) })
+        let observation = poll(&world, &client, None).await;
+        Ok(Poller { world, client, latest: watch::Sender::new(Arc::new(observation)) })
     }
 
     pub fn observations(&self) -> watch::Receiver<Arc<Observation>> {
         self.latest.subscribe()
     }
 
+    /// Polls the cluster at intervals until the future is dropped.
     pub async fn run(self) -> Infallible {
         loop {
             let last = self.latest.borrow().clone();
             let nodes = last.report.as_ref().map_or(0, |report| report.summary.storage_nodes);
             sleep(PAUSE_MIN.max(PAUSE_PER_NODE * nodes)).await;
-            self.latest.send_replace(Arc::new(poll(&self.world, &self.client, Some(&last)).await));
+
+            let observation = poll(&self.world, &self.client, Some(&last)).await;
+            self.latest.send_replace(Arc::new(observation));
         }
     }
 }
 
+/// Polls the cluster once. The events and the histories continue from the `last` observation.
 async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Observation {
     let admin = client.admin();
     let mut events = last.map(|last| last.events.clone()).unwrap_or_default();
     let mut growth = last.map(|last| last.growth.clone()).unwrap_or_default();
     let mut traffic = last.map_or_else(TrafficHistory::default, |last| last.traffic.clone());
     let last_report = last.and_then(|last| last.report.clone());
+
     let (summary, nodes) = match tokio::try_join!(admin.status(), admin.nodes()) {
         Ok(replies) => replies,
+        // The user may not see the cluster's state, so drop the earlier report and events too.
         Err(error @ ClientError::Refused(Refusal::NotObserver { .. })) => {
             return Observation {
                 at: world.wall_clock.now(),
@@ -75,6 +81,7 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
                 growth,
             };
         }
+        // No leader responded. Keep the last report, which the pages show as stale.
         Err(error) => {
             let (diagnosis, members) = without_leader(client, &error, last).await;
             let at = world.wall_clock.now();
@@ -93,22 +100,25 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
             };
         }
     };
+
     let at = world.wall_clock.now();
     traffic.record(at, Some(summary.traffic));
-    growth.record(
-        at,
-        summary.file_bytes.saturating_add(summary.restorable_bytes).saturating_add(*summary.snapshot_bytes),
-    );
-    // After a recovery, events can have the numbers of others that it has lost.
+    let data_bytes =
+        summary.file_bytes.saturating_add(summary.restorable_bytes).saturating_add(*summary.snapshot_bytes);
+    growth.record(at, data_bytes);
+
+    // Clear the cached events after a recovery, which reuses their numbers.
     if last_report.is_some_and(|last| last.summary.history != summary.history) {
         events = Arc::default();
     }
+
     let (members, new_events, degraded) = tokio::join!(
         describe(client, nodes.metadata.iter().map(|node| node.address)),
         admin.events(events.back().map_or(0, |(number, _)| number + 1)),
         degraded_files(client, &summary),
     );
-    // After an error, the next poll asks for the same events.
+
+    // Append the new events. If the request failed, the next poll asks for them again.
     for event in new_events.unwrap_or_default() {
         let events = Arc::make_mut(&mut events);
         if events.len() as u64 == EVENTS_KEPT_MAX {
@@ -116,36 +126,46 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
         }
         events.push_back(event);
     }
-    let described: MemberDescriptions =
+
+    let descriptions: MemberDescriptions =
         members.iter().filter_map(|member| Some((member.name.id, member.description.clone().ok()?))).collect();
-    let certificates = nodes.certificates(&described);
+    let certificates = nodes.certificates(&descriptions);
     let diagnosis = Diagnosis::with_certificates(&summary, admin.authority_expires(), certificates, at);
+
     let report = Some(Arc::new(LeaderReport { at, summary, nodes, degraded }));
     Observation { at, diagnosis, has_leader: true, is_observer: true, report, members, events, traffic, growth }
 }
 
+/// Returns the files that lack replicas, or `None` if they are not known.
 async fn degraded_files(client: &Client, summary: &ClusterSummary) -> Option<DegradedFiles> {
     if summary.repair.chunks_below == 0 {
+        // Skip the request. The list is known to be empty only if the leader has finished a search.
         return summary.repair.swept.map(|_| DegradedFiles::default());
     }
+
     client.admin().degraded_files().await.ok()
 }
 
-/// Asks the metadata nodes what they know. `error` is that of the request to the leader.
+/// Diagnoses the cluster from the metadata nodes' own reports, and returns those too.
+///
+/// `error` is the reason why the request to the leader failed.
 async fn without_leader(
     client: &Client,
     error: &ClientError,
     last: Option<&Observation>,
 ) -> (Diagnosis, Vec<NodeReport>) {
     let is_outage = matches!(error, ClientError::Unavailable { .. });
-    let Some(leaderless) = (if is_outage { client.admin().leaderless().await } else { None }) else {
-        let known = last.iter().flat_map(|last| &last.members);
-        let addresses = known.map(|member| NodeAddress { node: member.name.id, address: member.address });
-        return (Diagnosis::unreachable(error), describe(client, addresses).await);
-    };
-    (leaderless.diagnosis(), leaderless.members)
+    if is_outage && let Some(leaderless) = client.admin().leaderless().await {
+        return (leaderless.diagnosis(), leaderless.members);
+    }
+
+    // Fall back to asking the members from the last poll.
+    let members = last.iter().flat_map(|last| &last.members);
+    let addresses = members.map(|member| NodeAddress { node: member.name.id, address: member.address });
+    (Diagnosis::unreachable(error), describe(client, addresses).await)
 }
 
+/// Asks each of these metadata nodes for its report, concurrently.
 async fn describe(client: &Client, members: impl Iterator<Item = NodeAddress>) -> Vec<NodeReport> {
     join_all(members.map(|member| client.admin().node_report(NodeName::metadata(member.node), member.address))).await
 }

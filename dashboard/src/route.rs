@@ -1,7 +1,6 @@
 //! The addresses of all pages.
 //!
-//! All pages are in one directory, and their subject is in the query. So links are relative, and no page knows the secret
-//! path.
+//! All pages share one URL directory, and take their arguments from the query string. Links can therefore be relative, and no page needs the secret path.
 
 use axum::extract::Query;
 use axum::http::Uri;
@@ -21,11 +20,12 @@ pub enum Route {
         name: Option<FileName>,
         after: Option<NameBytes>,
     },
-    /// A file, with its chunks from the byte `from` on.
+    /// A file, with its chunks starting at the byte offset `from`.
     File {
         name: FileName,
         from: u64,
     },
+    /// The files that lack replicas.
     AtRisk,
     /// The usage of a directory, or of the root.
     Usage {
@@ -47,7 +47,7 @@ pub enum Route {
     },
 }
 
-/// All parameters of queries. Names are in the escaped form of [`NameBytes`].
+/// The query parameters of all pages. Names are in the escaped form of [`NameBytes`].
 #[derive(Deserialize)]
 struct Parameters {
     name: Option<NameBytes>,
@@ -70,10 +70,11 @@ impl Route {
         Route::File { name, from: 0 }
     }
 
-    /// Returns the page with the name `page` and the query of `uri`, if there is one.
+    /// Parses a page's name and the query of `uri`. Returns `None` if either is invalid.
     pub fn parse(page: &str, uri: &Uri) -> Option<Route> {
         let Query(Parameters { name, after, from, before }) = Query::try_from_uri(uri).ok()?;
         let is_node = |node: &NodeName| matches!(node.role, Role::Metadata | Role::Storage);
+
         Some(match page {
             "" => Route::Overview,
             "nodes" => Route::Nodes,
@@ -96,6 +97,7 @@ impl fmt::Display for Route {
         fn text(value: Option<impl ToString>) -> Option<String> {
             value.as_ref().map(ToString::to_string)
         }
+
         let (page, parameters) = match self {
             Route::Overview => ("./", vec![]),
             Route::Nodes => ("nodes", vec![]),
@@ -113,21 +115,27 @@ impl fmt::Display for Route {
             Route::Trash { after } => ("trash", vec![("after", text(after.as_ref()))]),
             Route::Events { before } => ("events", vec![("before", text(*before))]),
         };
+
         f.write_str(page)?;
-        let present = parameters.into_iter().filter_map(|(key, value)| Some((key, value?)));
-        for (place, (key, value)) in present.enumerate() {
-            write!(f, "{}{key}=", if place == 0 { '?' } else { '&' })?;
-            // RFC 3986, section 2.1
-            for byte in value.bytes() {
-                if byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte) {
-                    f.write_char(byte.into())?;
-                } else {
-                    write!(f, "%{byte:02X}")?;
-                }
-            }
+        let parameters = parameters.into_iter().filter_map(|(key, value)| Some((key, value?)));
+        for (index, (key, value)) in parameters.enumerate() {
+            write!(f, "{}{key}=", if index == 0 { '?' } else { '&' })?;
+            write_percent_encoded(f, &value)?;
         }
         Ok(())
     }
+}
+
+/// Writes a query value with percent-encoding (RFC 3986, section 2.1).
+fn write_percent_encoded(f: &mut fmt::Formatter<'_>, value: &str) -> fmt::Result {
+    for byte in value.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte) {
+            f.write_char(byte.into())?;
+        } else {
+            write!(f, "%{byte:02X}")?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -143,6 +151,7 @@ mod tests {
     fn every_link_leads_to_its_page() {
         let odd = NameBytes::from(&b"a b+c/&after=%41#?\"<\\x41\xff\n\xc3\xa9"[..]);
         let name = FileName::new(&odd).unwrap();
+
         for route in [
             Route::Overview,
             Route::Nodes,

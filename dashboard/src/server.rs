@@ -15,7 +15,9 @@ use maud::Markup;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The headers of every response. Pages can load only the assets, and have no inline scripts or styles.
+/// The security and cache headers of every response.
+///
+/// They let pages load only the dashboard's own assets, and forbid inline scripts and styles.
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
@@ -29,14 +31,20 @@ const HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
 ];
 
-/// The name, the media type and the content of each asset.
-const ASSETS: [(&str, &str, &str); 3] = [
-    ("style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
-    ("live.js", "text/javascript; charset=utf-8", include_str!("assets/live.js")),
-    ("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
+/// A static file that is compiled into the program.
+struct Asset {
+    name: &'static str,
+    media_type: &'static str,
+    content: &'static str,
+}
+
+const ASSETS: [Asset; 3] = [
+    Asset { name: "style.css", media_type: "text/css; charset=utf-8", content: include_str!("assets/style.css") },
+    Asset { name: "live.js", media_type: "text/javascript; charset=utf-8", content: include_str!("assets/live.js") },
+    Asset { name: "icon.svg", media_type: "image/svg+xml", content: include_str!("assets/icon.svg") },
 ];
 
-/// Everything that a response needs.
+/// The state that all requests share.
 pub struct Site {
     pub gate: Gate,
     pub observations: watch::Receiver<Arc<Observation>>,
@@ -45,7 +53,7 @@ pub struct Site {
 }
 
 impl Site {
-    /// Returns a router with one handler, so that no request can pass by the gate.
+    /// Returns a router with a single handler, so that no request can bypass the gate.
     pub fn router(self) -> Router {
         Router::new().fallback(respond).with_state(Arc::new(self))
     }
@@ -58,14 +66,16 @@ impl Site {
     }
 }
 
+/// Checks a request at the gate, and serves or refuses it.
 async fn respond(State(site): State<Arc<Site>>, method: Method, uri: Uri, headers: HeaderMap) -> Response {
     let not_found = || html(StatusCode::NOT_FOUND, notice::not_found());
+
     let response = match site.gate.admit(&method, &uri, &headers) {
-        Ok(Admission::Asset(wanted)) => match ASSETS.into_iter().find(|(name, ..)| *name == wanted) {
-            Some((_, media_type, content)) => ([(CONTENT_TYPE, media_type)], content).into_response(),
+        Ok(Admission::Asset(name)) => match ASSETS.into_iter().find(|asset| asset.name == name) {
+            Some(asset) => ([(CONTENT_TYPE, asset.media_type)], asset.content).into_response(),
             None => not_found(),
         },
-        // After a redirect, a browser would not send the strict cookie if the link was on another site.
+        // Forward with a page instead of an HTTP redirect. After a redirect, the browser would withhold the `SameSite=Strict` cookie if the link came from another site.
         Ok(Admission::Entry { cookie, home }) => {
             ([(SET_COOKIE, cookie)], html(StatusCode::OK, notice::entry(&home))).into_response()
         }
@@ -79,6 +89,7 @@ async fn respond(State(site): State<Arc<Site>>, method: Method, uri: Uri, header
         }
         Err(Denial::Stranger) => html(StatusCode::FORBIDDEN, notice::stranger()),
     };
+
     (HEADERS, response).into_response()
 }
 

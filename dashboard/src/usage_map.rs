@@ -1,4 +1,4 @@
-//! What the page of usage shows: the largest directories in one directory, and the fullest quotas.
+//! Fetches the data for the usage page: a directory's largest subdirectories and fullest quotas.
 
 use dfs_client::{ClientError, ErrorKind, FileName, FileTarget, InodeId, NameBytes, Tree};
 use dfs_core::wire::metadata::{QuotaInfo, Usage};
@@ -13,64 +13,75 @@ const QUOTAS_MAX: usize = 20;
 
 /// The usage of one directory.
 pub struct UsageMap {
-    /// Absent if the user may not list the directory.
+    /// The directory's total usage. `None` if the user may not list the directory.
     pub total: Option<Usage>,
-    /// Its largest directories by their whole names, largest first.
+    /// The largest subdirectories with their full paths, largest first.
     pub largest: Vec<(FileName, Usage)>,
-    /// The fullest of the quotas at or below it, fullest first.
+    /// The fullest quotas on or below the directory, fullest first.
     pub quotas: Vec<QuotaInfo>,
     /// True if there were too many directories or quotas to compare all.
     pub is_partial: bool,
 }
 
 impl UsageMap {
-    /// Looks up a directory, or the root.
+    /// Fetches the usage of a directory, or of the root if `name` is `None`.
     pub async fn fetch(tree: &Tree, name: Option<FileName>) -> Result<UsageMap, ClientError> {
         let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();
         let total = match tree.usage(name.map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from)).await {
             Err(error) if error.kind() == ErrorKind::Denied => None,
-            shown => Some(shown?.usage),
+            result => Some(result?.usage),
         };
+
         let mut map = UsageMap { total, largest: Vec::new(), quotas: Vec::new(), is_partial: false };
-        if let Some(total) = total.filter(|total| total.directories > 0) {
+        if let Some(total) = total
+            && total.directories > 0
+        {
             map.add_directories(tree, total.inode, &prefix).await?;
         }
         map.add_quotas(tree, &prefix).await?;
         Ok(map)
     }
 
+    /// Reads up to [`PAGES_MAX`] pages of subdirectories, and keeps the largest ones.
     async fn add_directories(&mut self, tree: &Tree, directory: InodeId, prefix: &[u8]) -> Result<(), ClientError> {
         let mut after = None;
         for _ in 0..PAGES_MAX {
             let page = tree.usage_page(directory, after).await?;
             after = page.directories.last().map(|(_, usage)| usage.inode);
-            let named = |(base, usage): (NameBytes, Usage)| {
+
+            let with_full_path = |(base, usage): (NameBytes, Usage)| {
                 Some((FileName::new(NameBytes::concat(&[prefix, &base])).ok()?, usage))
             };
-            self.largest.extend(page.directories.into_iter().filter_map(named));
+            self.largest.extend(page.directories.into_iter().filter_map(with_full_path));
             self.largest.sort_by_key(|(_, usage)| Reverse((usage.stored_bytes, usage.files)));
             self.largest.truncate(DIRECTORIES_MAX);
+
             if !page.more {
                 return Ok(());
             }
         }
+
         self.is_partial = true;
         Ok(())
     }
 
+    /// Reads up to [`PAGES_MAX`] pages of quotas, and keeps the fullest ones under `prefix`.
     async fn add_quotas(&mut self, tree: &Tree, prefix: &[u8]) -> Result<(), ClientError> {
         let mut after = None;
         for _ in 0..PAGES_MAX {
             let page = tree.quota_page(after).await?;
+
             let is_below = |info: &QuotaInfo| NameBytes::concat(&[&info.directory, b"/"]).starts_with(prefix);
             self.quotas.extend(page.quotas.into_iter().filter(is_below));
             self.quotas.sort_by_key(|info| Reverse(info.percent()));
             self.quotas.truncate(QUOTAS_MAX);
+
             after = page.next;
             if after.is_none() {
                 return Ok(());
             }
         }
+
         self.is_partial = true;
         Ok(())
     }

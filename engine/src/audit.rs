@@ -1,43 +1,48 @@
-//! The lines of the audit log: one for each change that a client has made, and one for each request that was refused.
+//! The audit log, which has one line for each change by a client and for each refused request.
 //!
 //! A line is a `tracing` event with the target [`AUDIT_TARGET`]. It costs nothing unless the process subscribes to that target.
-//! The line of a request through a gateway also names the gateway and the access key. No line has a secret.
+//! If a request came through a gateway, its line also names the gateway and the access key. Secrets are never logged.
 
 use dfs_core::meta::{Caller, Command, Entry};
 use dfs_core::model::{ANONYMOUS, Signer};
 use dfs_core::refusal::Refusal;
 use tracing::Level;
 
-/// The target of the events.
+/// The `tracing` target of audit events.
 pub const AUDIT_TARGET: &str = "audit";
 
-/// A change that is recorded if it takes effect.
+/// A proposed change. It is written to the audit log once it has taken effect.
 pub(crate) struct AuditedChange {
     caller: Caller,
+    /// The owner of the access key that signed the request.
     key_user: Option<String>,
     request: String,
 }
 
 impl AuditedChange {
-    /// Describes an entry, if there is an audit log and a client has asked for the entry. `key_user` is the user of the access
-    /// key that has signed the request.
+    /// Describes a log entry for the audit log.
+    ///
+    /// Returns `None` if auditing is off, or if the cluster itself proposed the entry. `key_user` owns the access key that signed the request.
     pub(crate) fn of(entry: &Entry, key_user: Option<String>) -> Option<AuditedChange> {
         if entry.caller == Caller::Cluster || !is_enabled() {
             return None;
         }
+
         let request = match &entry.command {
             Command::DeleteFiles(delete) => {
-                format!("delete {:?}", Vec::from_iter(delete.files.iter().map(|file| file.path.to_string())))
+                let paths: Vec<_> = delete.files.iter().map(|file| file.path.to_string()).collect();
+                format!("delete {paths:?}")
             }
             Command::DeleteObjects(delete) => {
-                let named = delete.objects.iter().map(|object| match object.version {
+                let names = delete.objects.iter().map(|object| match object.version {
                     Some(version) => format!("{} version {version}", object.key.path()),
                     None => object.key.path().to_string(),
                 });
-                format!("delete objects {:?}", Vec::from_iter(named))
+                format!("delete objects {:?}", names.collect::<Vec<_>>())
             }
             command => command.to_string(),
         };
+
         Some(AuditedChange { caller: entry.caller.clone(), key_user, request })
     }
 
@@ -46,9 +51,9 @@ impl AuditedChange {
     }
 }
 
-/// The fields of a line that say who has sent a request.
+/// The fields of an audit line that identify the sender of a request.
 struct AuditedSender<'a> {
-    /// Empty if an access key has no user, because it does not exist.
+    /// The user's name. Empty if the request was signed with an unknown access key.
     user: &'a str,
     access_key: Option<&'a str>,
     gateway: Option<&'a str>,
@@ -61,6 +66,7 @@ impl<'a> AuditedSender<'a> {
             Caller::Signed { signer: Signer::Anonymous, .. } => (ANONYMOUS, None),
             _ => return AuditedSender { user: caller.name(), access_key: None, gateway: None },
         };
+
         AuditedSender { user, access_key, gateway: Some(caller.name()) }
     }
 }
@@ -71,13 +77,17 @@ pub fn is_enabled() -> bool {
     tracing::enabled!(target: AUDIT_TARGET, Level::INFO)
 }
 
-/// Records that a request has changed something, or has received a secret. `key_user` is the user of the caller's access key.
+/// Logs a request that changed something or read a secret.
+///
+/// `key_user` owns the caller's access key.
 pub fn record_done(caller: &Caller, key_user: Option<&str>, request: &str) {
     let AuditedSender { user, access_key, gateway } = AuditedSender::of(caller, key_user);
     tracing::info!(name: "change", target: AUDIT_TARGET, user, access_key, gateway, outcome = "done", request);
 }
 
-/// Records that a request was refused, unless the sender only has to retry. `request` is its name in the table of requests.
+/// Logs a refused request, unless the refusal is retryable.
+///
+/// `request` is the name from the table of requests.
 pub fn record_refusal(caller: &Caller, key_user: Option<&str>, request: &str, refusal: &Refusal) {
     if !refusal.is_retryable() {
         let AuditedSender { user, access_key, gateway } = AuditedSender::of(caller, key_user);

@@ -1,7 +1,6 @@
-//! Group commit for any kind of work: what arrives while a batch runs becomes the next batch.
+//! Group commit for any kind of work: items that arrive while a batch runs form the next batch.
 //!
-//! Waking a thread or sending a packet costs more than a small request does. A batch pays for it once, and its results arrive
-//! together, so the next step is a batch too.
+//! Waking a thread or sending a packet costs more than a small request does. A batch pays that cost only once. Its results also arrive together, so the callers' next steps tend to form a batch again.
 
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
@@ -16,14 +15,16 @@ const FULL_ITEMS: usize = 16;
 /// How long a batch waits before it begins.
 #[derive(Clone, Copy)]
 pub struct BatchWaits {
-    /// Maximum time to wait for the end of the batch before.
+    /// Maximum time to wait for the previous batch to finish.
     pub turn: Duration,
-    /// Maximum further time to wait for as many items as that batch had. So a caller who stays alone does not wait.
+    /// Maximum additional time to wait for the batch to grow to the size of the previous one.
+    ///
+    /// A lone caller does not wait, because the previous batch had only one item too.
     pub items: Duration,
 }
 
 impl BatchWaits {
-    /// Each batch begins as soon as the one before has ended.
+    /// Each batch starts as soon as the previous one has finished.
     pub const BACK_TO_BACK: BatchWaits = BatchWaits { turn: Duration::MAX, items: Duration::ZERO };
 }
 
@@ -31,9 +32,9 @@ impl BatchWaits {
 pub struct Batcher<T> {
     scope: Scope,
     waits: BatchWaits,
-    /// The items of the next batch. They belong to its task, so that they are dropped if the scope is killed.
+    /// The items of the next batch. The batch's task owns them, so killing the scope drops them.
     next: Arc<Mutex<Weak<watch::Sender<Vec<T>>>>>,
-    /// The number of items of the last batch. Locked while a batch runs.
+    /// Locked while a batch runs. The value is the size of the previous batch.
     turn: Arc<tokio::sync::Mutex<usize>>,
 }
 
@@ -42,38 +43,51 @@ impl<T: Send + Sync + 'static> Batcher<T> {
         Batcher { scope: scope.clone(), waits, next: Arc::default(), turn: Arc::default() }
     }
 
-    /// Adds `item` to a batch that begins after this call. The batch runs in a task of its own, with the `run` of its first item.
+    /// Adds `item` to the next batch, which starts after this call.
+    ///
+    /// Each batch runs in its own task, and uses the `run` that was passed with its first item.
     pub fn add<F: Future<Output = ()> + Send>(&self, item: T, run: impl FnOnce(Vec<T>) -> F + Send + 'static) {
+        // Join the waiting batch if there is one. Otherwise this item opens a new batch.
         let items = {
             let mut next = self.next.lock();
             if let Some(items) = next.upgrade() {
                 return items.send_modify(|items| items.push(item));
             }
+
             let items = Arc::new(watch::Sender::new(vec![item]));
             *next = Arc::downgrade(&items);
             items
         };
-        let (next, turn, waits) = (self.next.clone(), self.turn.clone(), self.waits);
+
+        let next = self.next.clone();
+        let turn = self.turn.clone();
+        let waits = self.waits;
         self.scope.spawn_request(async move {
+            // After a timeout, this batch runs without the lock and overlaps the previous one.
             let mut turn = timeout(waits.turn, turn.lock()).await;
-            if let Ok(last) = &mut turn
+            if let Ok(previous_size) = &mut turn
                 && !waits.items.is_zero()
             {
-                let wanted = FULL_ITEMS.min(**last);
-                let _ = timeout(waits.items, items.subscribe().wait_for(|items| items.len() >= wanted)).await;
-                **last = items.borrow().len();
+                let target_size = FULL_ITEMS.min(**previous_size);
+                let _ = timeout(waits.items, items.subscribe().wait_for(|items| items.len() >= target_size)).await;
+                **previous_size = items.borrow().len();
             }
+
+            // Close the batch. Later items open the next one.
             *next.lock() = Weak::new();
             run(items.send_replace(Vec::new())).await;
         });
     }
 
-    /// Waits until no batch runs or waits, apart from those that began without their turn.
+    /// Waits until no batch is running or waiting.
+    ///
+    /// Ignores batches that started without the lock because [`BatchWaits::turn`] expired.
     pub async fn idle(&self) {
         while self.next.lock().strong_count() > 0 {
             drop(self.turn.lock().await);
             tokio::task::yield_now().await;
         }
+
         drop(self.turn.lock().await);
     }
 }
@@ -87,18 +101,23 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Adds items at these times. Returns each batch, which takes 100 ms, with the time of its start.
+    /// Adds an item at each of `times_ms`, and returns the start time and items of each batch.
+    ///
+    /// A batch takes 100 ms.
     async fn batches(waits: BatchWaits, times_ms: &[u32]) -> Vec<(u128, Vec<u32>)> {
         let batcher = Batcher::new(&World::production("test").scope, waits);
-        let (begun, batches) = (Instant::now(), Arc::new(Mutex::new(Vec::new())));
+        let start = Instant::now();
+        let batches = Arc::new(Mutex::new(Vec::new()));
+
         for &time in times_ms {
-            sleep_until(begun + time * MS).await;
+            sleep_until(start + time * MS).await;
             let batches = batches.clone();
             batcher.add(time, async move |items| {
-                batches.lock().push((begun.elapsed().as_millis(), items));
+                batches.lock().push((start.elapsed().as_millis(), items));
                 sleep(100 * MS).await;
             });
         }
+
         batcher.idle().await;
         batches.lock().clone()
     }
@@ -120,8 +139,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_killed_scope_drops_the_items() {
         let scope = World::production("test").scope;
-        let (batcher, (item, dropped)) = (Batcher::new(&scope, BatchWaits::BACK_TO_BACK), oneshot::channel::<()>());
+        let batcher = Batcher::new(&scope, BatchWaits::BACK_TO_BACK);
+        let (item, dropped) = oneshot::channel::<()>();
         batcher.add(item, |_| std::future::pending());
+
         scope.kill();
         assert!(timeout(MS, dropped).await.is_ok());
     }

@@ -11,17 +11,14 @@
 //! unsealed record is absent or complete.
 //!
 //! **Writes.** [`ChunkStore::begin_write`] claims the chunk for one writer and reserves a region at the end of the last
-//! segment. Two *workers*, threads that run jobs one after the other, do the disk work. The *writes* worker writes the
-//! payload of each writer into its region. Sealing passes the last piece of the record to the *flushes* worker, which writes
-//! those of all waiting records, makes them durable with one fdatasync per segment, adds them to the index, and then reports
-//! success to the writers.
+//! segment. Two *workers*, threads that run jobs one after the other, do the disk work. The *write worker* writes each writer's payload into its region. Sealing passes the record's last piece to the *flush worker*. That worker writes the last pieces of all waiting records, makes them durable with one fdatasync per segment, adds the records to the index, and then reports success to the writers.
 //!
 //! **Failures.** A write that fails for lack of space affects only the records in it. After an IO error of a write, or a
-//! failed fdatasync or index write, the store accepts no more work ([`ChunkStore::failed`]), and the node must end. When
+//! failed fdatasync or index write, the store accepts no more work ([`ChunkStore::failed`]), and the node must exit. When
 //! the disk is full, the store refuses new chunks and loses nothing. It also refuses them while the disk does not respond.
 //!
 //! **Bounds.** A writer has up to two pieces of [`DISK_PIECE_BYTES`](dfs_core::limit::DISK_PIECE_BYTES), and at most 64 jobs
-//! wait for the writes worker. Callers limit the number of writers and readers.
+//! wait for the write worker. Callers limit the number of writers and readers.
 //!
 //! **Space.** The region of a deleted record is freed at once, and a segment without records is removed. File systems that
 //! cannot free parts of a file keep the space until the other records of the segment have moved.
@@ -58,7 +55,7 @@ mod write_claims;
 mod writer;
 
 pub use allocator::release_for_index;
-pub use deletion::DeletedRecords;
+pub use deletion::{ClaimedRecords, DeletionCounts};
 pub use identity::StoreMembership;
 pub use index::{forget_index_damage, is_index_damaged};
 pub use maintenance::{CheckCounts, StoredChunk};
@@ -93,12 +90,13 @@ use tokio::time::Instant;
 
 /// Default maximum size of a segment file, in bytes.
 const SEGMENT_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
-/// Interval at which the store updates its free disk space and, if one is due, saves a checkpoint of its index.
+/// How often the store refreshes its free space and checks whether an index checkpoint is due.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
-/// Bytes of new records after which a checkpoint of the index is saved. A restart scans only the records that were
-/// written after the last checkpoint, so a lower number makes restarts faster.
+/// The store saves an index checkpoint after this many bytes of new records.
+///
+/// A restart scans only the records after the last checkpoint, so a lower value makes restarts faster.
 const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
-/// Time since the last checkpoint of the index after which another one is saved, if there are new records.
+/// The store also saves a checkpoint this long after the last one, if anything has changed.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a request to the chunk store failed.
@@ -116,7 +114,7 @@ pub enum StoreError {
     /// Another writer is writing the same chunk and epoch.
     #[error("another writer is writing this chunk")]
     WriteInProgress,
-    /// A writer announced a length that no chunk can have, or its payload is longer or shorter than announced.
+    /// The announced chunk length is invalid, or the payload does not have that length.
     #[error("the chunk has another length than announced")]
     WrongLength,
     /// The number of checksums does not match the length of the chunk.
@@ -146,31 +144,31 @@ pub enum StoreError {
     /// Another process has locked the data directory.
     #[error("another process uses this data directory")]
     Locked,
-    /// The data directory has segment files (with chunks), but the file `STORE`, which identifies the chunk store, is
-    /// missing or damaged.
+    /// The data directory has segments, but its identity file `STORE` is missing or damaged.
     #[error("the data directory has segments, but its STORE file is missing or damaged; restore it from a backup")]
     IdentityLost,
     /// The disk cannot read the file `STORE`, and its copy cannot be used either.
     #[error("the disk cannot read the file STORE at byte 0, and its copy STORE.copy cannot be used; check the disk")]
     IdentityUnreadable,
-    /// The disk returns errors for a segment file, and not only because of a few defective sectors.
+    /// The disk cannot read a segment file, and the damage goes beyond a few bad sectors.
     #[error("the disk returns errors for the file {} at byte {}; check the disk", segment::path(.0.segment), .0.offset)]
     SegmentUnreadable(Position),
-    /// Another version of this program has written the data directory, in a format that this version cannot read.
+    /// The data directory has a format that this version cannot read.
     #[error("another version of this program has written the data directory, and this version cannot read it")]
     OtherFormat,
     /// The data directory cannot be read or written.
     #[error("the data directory cannot be opened ({0})")]
     OpenFailed(io::ErrorKind),
-    /// A part of the index of chunks is damaged. The next start builds the index again.
+    /// The chunk index is damaged. The next start rebuilds it.
     #[error("the chunk index is damaged; the next start builds it again")]
     IndexDamaged,
-    /// The index of chunks cannot be read or written.
+    /// The chunk index cannot be read or written.
     #[error("the chunk index cannot be opened; if it is damaged, remove it; the store rebuilds it")]
     IndexFailed,
 }
 
 impl StoreError {
+    /// Converts the IO error of a failed write.
     fn of_write(error: &io::Error) -> StoreError {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::WriteZero => StoreError::Full,
@@ -209,11 +207,11 @@ impl From<StoreError> for Refusal {
 /// Settings of a chunk store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreSettings {
-    /// Bytes that chunks leave free on the file system. `None` means 1 GiB or 5 % of the file system, whichever is
-    /// larger.
+    /// Bytes of the file system that the store keeps free.
+    ///
+    /// `None` means 1 GiB or 5 % of the file system, whichever is larger.
     pub reserve_bytes: Option<u64>,
-    /// Maximum size of a segment file, which contains many chunks, in bytes. A larger chunk gets a larger file of its
-    /// own.
+    /// Maximum size of a segment file in bytes. A chunk that exceeds it gets its own file.
     pub segment_bytes: u64,
 }
 
@@ -259,14 +257,16 @@ pub struct ChunkStore {
     stored: Arc<StoredRecords>,
     workers: Arc<WriteWorkers>,
     membership: Arc<Mutex<Option<StoreMembership>>>,
-    /// True if the start has found that the store may lack chunks that it had before.
+    /// True if recovery found that chunks may have been lost since the store last ran.
     may_have_lost: bool,
+    /// The background tasks, which stop when the last handle is dropped.
     _tasks: Arc<[OwnedTask<()>; 3]>,
 }
 
 impl ChunkStore {
-    /// Opens a chunk store, or creates one in an empty data directory. Scans the records that were written after the
-    /// last checkpoint of the index. If the index is lost, scans all records.
+    /// Opens a chunk store, or creates one in an empty data directory.
+    ///
+    /// Scans the records after the last index checkpoint, or all records if the index is lost.
     ///
     /// # Errors
     /// [`StoreError::Locked`], [`StoreError::IdentityLost`], [`StoreError::IdentityUnreadable`],
@@ -274,33 +274,42 @@ impl ChunkStore {
     /// [`StoreError::IndexDamaged`], [`StoreError::IndexFailed`].
     pub async fn open(open: OpenStore<'_>) -> Result<ChunkStore, StoreError> {
         let OpenStore { scope, disk, index, entropy, reports, settings } = open;
-        let (fresh, sequence) = (recovery::draw_owner(&entropy), entropy.number());
-        let (owned, now) = (scope.clone(), Instant::now());
-        let work = move || {
-            let recovered = recovery::recover(&owned, &disk, index, fresh, reports);
+        let new_owner = recovery::draw_owner(&entropy);
+        let first_sequence = entropy.number();
+        let store_scope = scope.clone();
+        let now = Instant::now();
+
+        let recover = move || {
+            let recovered = recovery::recover(&store_scope, &disk, index, new_owner, reports);
             if recovered.as_ref().is_err_and(|error| *error == StoreError::IndexDamaged) {
+                // Leave a marker, so that the next start rebuilds the index.
                 index::note_index_damage(&*disk)?;
             }
             let recovered = recovered?;
-            let (membership, may_have_lost) = (recovered.identity.membership, recovered.may_have_lost);
-            let stored = Arc::new(StoredRecords::new(owned, disk, recovered, &settings, now));
-            Ok((Arc::new(WriteWorkers::new(stored, sequence)), Arc::new(Mutex::new(membership)), may_have_lost))
+
+            let membership = recovered.identity.membership;
+            let may_have_lost = recovered.may_have_lost;
+            let stored = Arc::new(StoredRecords::new(store_scope, disk, recovered, &settings, now));
+            Ok((Arc::new(WriteWorkers::new(stored, first_sequence)), Arc::new(Mutex::new(membership)), may_have_lost))
         };
-        let (workers, membership, may_have_lost) = scope_blocking(scope, work).await?;
-        let housekeeping = scope.spawn_permanent(TaskName::Housekeeping, keep_house(Arc::downgrade(&workers)));
-        let compacting = scope.spawn_permanent(TaskName::Compaction, compaction::compact(Arc::downgrade(&workers)));
-        let watching = scope.spawn_permanent(TaskName::HangDetector, hang::watch(Arc::downgrade(&workers)));
+        let (workers, membership, may_have_lost) = scope_blocking(scope, recover).await?;
+
+        let housekeeping = scope.spawn_permanent(TaskName::Housekeeping, run_housekeeping(Arc::downgrade(&workers)));
+        let compaction = scope.spawn_permanent(TaskName::Compaction, compaction::compact(Arc::downgrade(&workers)));
+        let hang_detector = scope.spawn_permanent(TaskName::HangDetector, hang::watch(Arc::downgrade(&workers)));
+
         Ok(ChunkStore {
             stored: workers.stored.clone(),
             workers,
             membership,
             may_have_lost,
-            _tasks: Arc::new([housekeeping, compacting, watching]),
+            _tasks: Arc::new([housekeeping, compaction, hang_detector]),
         })
     }
 
-    /// Starts to write a chunk of `length` bytes, unless the chunk is already stored. `epoch` is the current epoch of
-    /// the chunk's group; each new assignment of storage nodes starts an epoch.
+    /// Starts to write a chunk of `length` bytes, unless the chunk is already stored.
+    ///
+    /// `epoch` is the current epoch of the chunk's group. Each new placement starts an epoch.
     ///
     /// # Errors
     /// [`StoreError::WriteInProgress`], [`StoreError::Full`], [`StoreError::Hangs`], [`StoreError::WrongLength`] if a chunk
@@ -313,21 +322,24 @@ impl ChunkStore {
         if !(1..=CHUNK_BYTES_MAX).contains(&length) {
             return Err(StoreError::WrongLength);
         }
+
         let key = RecordKey { chunk, epoch };
         let claim = self.stored.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
-        let (workers, now) = (self.workers.clone(), Instant::now());
+        let workers = self.workers.clone();
+        let now = Instant::now();
+
+        // Most writes can begin without disk access. The others need a blocking thread.
         match ChunkWriter::try_begin(&workers, claim, length, now) {
             Ok(writer) => writer.map(BeginWrite::Write),
             Err(claim) => {
-                let begun =
+                let begin =
                     scope_blocking(&self.stored.scope, move || ChunkWriter::begin(&workers, claim, length, now));
-                self.stored.health.unless_hanging(begun).await?
+                self.stored.health.unless_hanging(begin).await?
             }
         }
     }
 
-    /// Opens a chunk for reading. `epoch` must be the one in which the chunk was written; each new assignment of
-    /// storage nodes starts an epoch.
+    /// Opens a chunk for reading. `epoch` must be the epoch in which the chunk was written.
     ///
     /// # Errors
     /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
@@ -338,20 +350,24 @@ impl ChunkStore {
         }
     }
 
-    /// Like [`ChunkStore::read`], for a chunk that is probably not in memory. Always uses a worker thread.
+    /// Like [`ChunkStore::read`], for a chunk that is probably not in memory.
+    ///
+    /// Always uses a worker thread.
     ///
     /// # Errors
-    /// Those of [`ChunkStore::read`].
+    /// The same as for [`ChunkStore::read`].
     pub async fn read_cold(&self, chunk: ChunkId, epoch: Epoch) -> Result<ChunkReader, StoreError> {
         if self.stored.health.closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
+
         let stored = self.stored.clone();
         scope_blocking(&self.stored.scope, move || ChunkReader::open(stored, RecordKey { chunk, epoch })).await
     }
 
-    /// Returns the durable chunks of a group (up to 16 consecutive chunks of a file) in ascending order, without those
-    /// that are known to be damaged. Reads only the index.
+    /// Returns the durable chunks of a group, in ascending order.
+    ///
+    /// A group is up to 16 consecutive chunks of a blob. Chunks that are known to be damaged are omitted. Reads only the index.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
@@ -385,42 +401,50 @@ impl ChunkStore {
         self.membership.lock().map(|membership| membership.key)
     }
 
-    /// Records on disk to which cluster this chunk store belongs. Later, only the history of the cluster's metadata and
-    /// the key can change, after a recovery. They are in effect even if the disk is full.
+    /// Records on disk which cluster this chunk store belongs to.
+    ///
+    /// Later calls can change only the metadata history and the key, as a metadata recovery does. Such a change takes effect in memory even if the disk is full.
     ///
     /// # Errors
     /// [`StoreError::WrongCluster`] if the store already belongs to another cluster. Other errors if the store is
     /// stopping or cannot write to its disk.
-    pub async fn join(&self, joined: StoreMembership) -> Result<(), StoreError> {
+    pub async fn join(&self, new_membership: StoreMembership) -> Result<(), StoreError> {
         self.stored.health.check()?;
-        let (stored, membership) = (self.stored.clone(), self.membership.clone());
+
+        let stored = self.stored.clone();
+        let membership = self.membership.clone();
         let save = move || {
-            let present = *membership.lock();
-            match present {
-                Some(present) if present == joined => return Ok(()),
+            let current = *membership.lock();
+            match current {
+                Some(current) if current == new_membership => return Ok(()),
                 Some(StoreMembership { cluster, .. })
-                    if cluster != joined.cluster && !joined.cluster.replaces(&cluster) =>
+                    if cluster != new_membership.cluster && !new_membership.cluster.replaces(&cluster) =>
                 {
                     return Err(StoreError::WrongCluster);
                 }
                 _ => {}
             }
-            let identity = Identity { owner: stored.owner, membership: Some(joined) };
-            let saved = identity.save(&*stored.disk).map_err(|error| StoreError::of_write(&error));
-            if saved.is_ok() || present.is_some() {
-                *membership.lock() = Some(joined);
+
+            let identity = Identity { owner: stored.owner, membership: Some(new_membership) };
+            let result = identity.save(&*stored.disk).map_err(|error| StoreError::of_write(&error));
+            // A first join counts only once it is on disk. An update applies even if saving failed.
+            if result.is_ok() || current.is_some() {
+                *membership.lock() = Some(new_membership);
             }
-            saved
+            result
         };
+
         self.workers.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
     }
 
-    /// From now on, holds space for a backup of the metadata that is somewhat larger than `backup_bytes`.
+    /// Sets how much disk space is held for a metadata backup: `backup_bytes` plus a margin.
     pub fn hold_space_for_backup(&self, backup_bytes: u64) {
         self.stored.allocator.hold_space_for_backup(backup_bytes);
     }
 
-    /// Makes room for the next `bytes` of a backup of the metadata. Leaves enough for a deletion. Blocks the thread.
+    /// Frees disk space for the next `bytes` of a metadata backup.
+    ///
+    /// Leaves enough space for a deletion. Blocks the thread.
     ///
     /// # Errors
     /// [`io::ErrorKind::StorageFull`], or another error of the disk.
@@ -428,7 +452,7 @@ impl ChunkStore {
         self.stored.allocator.make_space_for_backup(bytes)
     }
 
-    /// Returns the name of each worker thread of the chunk store, and the number of jobs that wait for that thread.
+    /// Returns the name and the queue length of each worker thread.
     #[must_use]
     pub fn queues(&self) -> [(&'static str, usize); 2] {
         [("chunk-writes", self.workers.writes.waiting()), ("chunk-flushes", self.workers.flushes.waiting())]
@@ -453,43 +477,51 @@ impl ChunkStore {
         let _ = failed.wait_for(|failed| *failed).await;
     }
 
-    /// Closes the chunk store: completes writes for which [`ChunkWriter::seal`] was already called, saves the index and
-    /// unlocks the data directory. Other writes are abandoned. Does nothing if the store is already closed.
+    /// Finishes the sealed writes, saves the index and unlocks the data directory.
+    ///
+    /// Writes that have not called [`ChunkWriter::seal`] are abandoned. Does nothing if the store is already closed.
     pub async fn close(&self) {
         if self.stored.health.closed.swap(true, Ordering::AcqRel) {
             return;
         }
+
+        // Let the sealed records reach the disk, and then refuse all further writes.
         self.workers.sealed.idle().await;
         let stored = self.stored.clone();
         let _ = self.workers.writes.run(move || stored.health.writes_closed.store(true, Ordering::Release)).await;
+
         let stored = self.stored.clone();
         let _ = self.workers.flushes.run(move || stored.finish()).await;
     }
 }
 
-/// Background task of a chunk store: regularly updates the known free disk space, and saves a checkpoint of the index
-/// when one is due.
-async fn keep_house(workers: Weak<WriteWorkers>) -> Infallible {
-    let mut saved = Instant::now();
+/// Background task that refreshes the free space and saves index checkpoints when they are due.
+async fn run_housekeeping(workers: Weak<WriteWorkers>) -> Infallible {
+    let mut last_checkpoint = Instant::now();
+
     loop {
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
         let Some(workers) = workers.upgrade() else { return pending().await };
         let stored = &workers.stored;
         let now = Instant::now();
-        let looking = stored.clone();
-        let _ =
-            stored.scope.blocking(move || looking.allocator.look_at_space(now, looking.health.check().is_ok())).await;
-        let unsaved = stored.unsaved_bytes.load(Ordering::Acquire);
-        let has_changed = unsaved > 0 || stored.may_have_empty_segments.load(Ordering::Acquire);
-        if unsaved >= CHECKPOINT_BYTES || has_changed && now.saturating_duration_since(saved) >= CHECKPOINT_INTERVAL {
-            let saving = stored.clone();
-            // An error marks the whole store as failed, which ends the node.
-            let _ = workers.flushes.run(move || saving.save_checkpoint()).await;
-            saved = now;
+
+        let job_records = stored.clone();
+        let refresh = move || job_records.allocator.refresh_space(now, job_records.health.check().is_ok());
+        let _ = stored.scope.blocking(refresh).await;
+
+        let unsaved_bytes = stored.unsaved_bytes.load(Ordering::Acquire);
+        let has_changed = unsaved_bytes > 0 || stored.may_have_empty_segments.load(Ordering::Acquire);
+        let is_checkpoint_old = now.saturating_duration_since(last_checkpoint) >= CHECKPOINT_INTERVAL;
+        if unsaved_bytes >= CHECKPOINT_BYTES || (has_changed && is_checkpoint_old) {
+            let stored = stored.clone();
+            // The result can be ignored: an error marks the store as failed, and the node exits.
+            let _ = workers.flushes.run(move || stored.save_checkpoint()).await;
+            last_checkpoint = now;
         }
     }
 }
 
+/// Runs `work` on a blocking thread. Fails with [`StoreError::Stopping`] if the scope is killed.
 async fn scope_blocking<T: Send + 'static>(
     scope: &Scope,
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,

@@ -1,7 +1,6 @@
 //! The file `FORMAT`, which has the format level of a data directory.
 //!
-//! A node stores a level here before it writes anything of that level. A build that is too old therefore ends before it changes
-//! the directory. A directory without the file has the first level. The file is one line of text, which ends with a CRC32C.
+//! A node stores a level here before it writes any data of that level. A build that is too old therefore exits before it changes the directory. A directory without the file has the first level. The file is one line of text, which ends with a CRC32C.
 
 use crate::disk::{Disk, try_read};
 use dfs_core::checksum::crc32c;
@@ -19,12 +18,14 @@ pub struct DirectoryLevel {
     disk: Arc<dyn Disk>,
     supported: LevelRange,
     stored: AtomicU16,
-    /// Held while the file is replaced. This waits for the disk, so only worker threads take it.
+    /// Held while the file is replaced. Only worker threads lock it, because that involves disk IO.
     replacing: Mutex<()>,
 }
 
 impl DirectoryLevel {
-    /// Reads the level for a build that supports these levels. Changes nothing. Blocks the thread.
+    /// Reads the directory's level, and checks that it is `supported`.
+    ///
+    /// Changes nothing. Blocks the thread.
     ///
     /// # Errors
     /// The errors of the disk, and an [`UnsupportedLevel`] as [`io::ErrorKind::Unsupported`].
@@ -39,28 +40,34 @@ impl DirectoryLevel {
         FormatLevel(self.stored.load(Ordering::Acquire))
     }
 
-    /// Returns the levels of this build.
+    /// Returns the levels that this build supports.
     pub fn supported(&self) -> LevelRange {
         self.supported
     }
 
-    /// Stores `level` atomically and durably, if it is higher than the stored one. Only then it blocks the thread.
+    /// Stores `level` atomically and durably, if it is higher than the stored level.
+    ///
+    /// Blocks the thread only if it has to write.
     ///
     /// # Errors
-    /// Those of [`DirectoryLevel::open`].
+    /// The same as for [`DirectoryLevel::open`].
     pub fn raise(&self, level: FormatLevel) -> io::Result<()> {
         if level <= self.get() {
             return Ok(());
         }
         self.supported.check_readable(level).map_err(into_io)?;
+
+        // Read the level again under the lock, because another thread may have raised it further.
         let _replacing = self.replacing.lock();
         let level = level.max(self.get());
+
         let file = self.disk.open(UNFINISHED, true)?;
         file.set_length(0)?;
         file.write_at(0, &[IoSlice::new(encode(level).as_bytes())])?;
         file.sync_data()?;
         self.disk.rename(UNFINISHED, PATH)?;
         self.disk.sync_directory("")?;
+
         self.stored.store(level.0, Ordering::Release);
         tracing::info!(%level, "the data directory has a new format level");
         Ok(())
@@ -71,7 +78,7 @@ pub(crate) fn into_io(unsupported: UnsupportedLevel) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, unsupported)
 }
 
-/// Returns the cause of an error, if it is a level that this build does not support.
+/// Returns the [`UnsupportedLevel`] that caused `error`, if any.
 #[must_use]
 pub fn unsupported_level(error: &io::Error) -> Option<UnsupportedLevel> {
     error.get_ref()?.downcast_ref().copied()
@@ -83,15 +90,21 @@ fn encode(level: FormatLevel) -> String {
 
 fn decode(bytes: &[u8]) -> Option<FormatLevel> {
     let text = str::from_utf8(bytes).ok()?;
-    Some(FormatLevel(text.split(' ').nth(1)?.parse().ok()?)).filter(|level| encode(*level) == text)
+    let level = FormatLevel(text.split(' ').nth(1)?.parse().ok()?);
+
+    // Encoding the level again verifies both the CRC and the rest of the line.
+    if encode(level) == text { Some(level) } else { None }
 }
 
-/// A damaged file does not stop a node: the cluster tells it the level again, and refuses it if its build is too old.
+/// Reads the stored level. A missing or damaged file counts as the first level.
+///
+/// Damage does not stop the node: the cluster sends the level again, and refuses the node if its build is too old.
 fn read(disk: &dyn Disk) -> io::Result<FormatLevel> {
     let file = match disk.open(PATH, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FormatLevel::FIRST),
         file => file?,
     };
+
     let mut bytes = [0; 64];
     let level = try_read(&*file, 0, &mut bytes)?.and_then(|length| decode(&bytes[..length]));
     if level.is_none() {
@@ -111,9 +124,11 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
         let open = |levels| DirectoryLevel::open(disk.clone(), levels);
         let too_old = LevelRange::default().check(FormatLevel::TRIAL).err();
-        let refused = open(LevelRange::default()).unwrap().raise(FormatLevel::TRIAL).unwrap_err();
-        assert_eq!(unsupported_level(&refused), too_old);
+
+        let error = open(LevelRange::default()).unwrap().raise(FormatLevel::TRIAL).unwrap_err();
+        assert_eq!(unsupported_level(&error), too_old);
         assert_eq!(open(LevelRange::default()).unwrap().get(), FormatLevel::FIRST);
+
         let level = open(LevelRange::WITH_TRIAL).unwrap();
         level.raise(FormatLevel::TRIAL).unwrap();
         level.raise(FormatLevel::FIRST).unwrap();

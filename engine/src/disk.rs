@@ -12,10 +12,10 @@ use rustix::io::Errno;
 use std::io;
 use std::sync::Arc;
 
-/// Number of times that [`try_read`] reads a part of a file before it counts as unreadable.
+/// Number of attempts that [`try_read`] makes before it reports a range as unreadable.
 const READS_MAX: usize = 3;
 
-/// Access to a node's data directory, which is on a real disk in production and on a simulated one in simulation.
+/// Access to a node's data directory, on a real or a simulated disk.
 pub trait Disk: Send + Sync + 'static {
     /// Opens a file for reading and writing. If `create` is true, creates the file if it does not exist.
     ///
@@ -23,24 +23,34 @@ pub trait Disk: Send + Sync + 'static {
     /// [`io::ErrorKind::NotFound`] if the file does not exist and `create` is false, and other errors of the file
     /// system.
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>>;
+
     /// Renames a file. An existing file with the new name is replaced.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+
     /// Removes a file.
     fn remove(&self, path: &str) -> io::Result<()>;
+
     /// Creates a directory and its parents, unless they exist.
     fn create_directory(&self, path: &str) -> io::Result<()>;
+
     /// Returns the names of all files and directories in a directory, sorted.
     fn list(&self, path: &str) -> io::Result<Vec<String>>;
-    /// Makes created, renamed and removed names in a directory durable (fsync). The path `""` is the data directory
-    /// itself.
+
+    /// Makes created, renamed and removed names in a directory durable (fsync).
+    ///
+    /// The path `""` is the data directory itself.
     fn sync_directory(&self, path: &str) -> io::Result<()>;
+
     /// Returns the size and the free space of the file system.
     fn space(&self) -> io::Result<DiskSpace>;
-    /// Returns an id that only directories on the same file system of the same machine have, or `None` if it is unknown.
-    /// Does not block.
+
+    /// Returns an id of the file system, or `None` if it is unknown.
+    ///
+    /// Two directories have the same id only if they share a file system on the same machine. Does not block.
     fn file_system(&self) -> Option<u64> {
         None
     }
+
     /// Locks the data directory for this process until the returned value is dropped.
     ///
     /// # Errors
@@ -50,39 +60,54 @@ pub trait Disk: Send + Sync + 'static {
 
 /// An open file in a node's data directory.
 pub trait DiskFile: Send + Sync + 'static {
-    /// Fills `buffer` with the bytes at `offset`, and returns how many were read. There are fewer than `buffer.len()`
-    /// only at the end of the file. Implementations retry short reads with [`read_full`].
+    /// Fills `buffer` with the bytes at `offset`, and returns how many were read.
+    ///
+    /// The count is below `buffer.len()` only at the end of the file. Implementations retry short reads with [`read_full`].
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
-    /// Like [`DiskFile::read_at`], for bytes that are not needed again soon. They need not enter the cache of the operating system.
+
+    /// Like [`DiskFile::read_at`], but may bypass the page cache.
+    ///
+    /// Use it for bytes that are not needed again soon.
     fn read_once(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.read_at(offset, buffer)
     }
-    /// Fills `buffer` with the bytes at `offset` if the operating system has them in memory. Otherwise returns false, without
-    /// waiting for the bytes. Linux then begins to read them, which can wait for a busy disk, so use this only for recent data.
+
+    /// Fills `buffer` from the page cache. Returns false if the bytes at `offset` are not cached.
+    ///
+    /// This call does not wait for missing bytes. But Linux starts to read them, which can block on a busy disk, so use it only for recent data.
     fn read_cached(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
         false
     }
+
     /// Writes all pieces one after the other, starting at `offset`.
     fn write_at(&self, offset: u64, pieces: &[io::IoSlice<'_>]) -> io::Result<()>;
+
     /// Makes all earlier writes durable (fdatasync). After a failure, the caller must never rely on this file again.
     fn sync_data(&self) -> io::Result<()>;
-    /// Reserves disk space for a range of the file. If the file system supports this, later writes to the range cannot
-    /// fail for lack of space. Extends the file if the range ends after it.
+
+    /// Reserves disk space for a range, and extends the file if necessary.
+    ///
+    /// If the file system supports reservations, later writes to the range cannot fail for lack of space.
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()>;
-    /// Frees the disk space of a range of the file, which then contains zeros. The length of the file stays the same.
-    /// Returns false and does nothing if the file system cannot free parts of a file.
+
+    /// Frees the disk space of a range, which then reads as zeros.
+    ///
+    /// The file's length stays the same. Returns false and does nothing if the file system cannot free parts of a file.
     fn deallocate(&self, offset: u64, length: u64) -> io::Result<bool>;
-    /// Removes a range of the file from the cache of the operating system if possible. Then the next read comes from the
-    /// disk.
+
+    /// Tries to evict a range from the page cache, so that the next read comes from the disk.
     fn drop_cached(&self, _offset: u64, _length: u64) {}
+
     /// Returns the length of the file in bytes.
     fn length(&self) -> io::Result<u64>;
+
     /// Truncates or extends the file to `length` bytes.
     fn set_length(&self, length: u64) -> io::Result<()>;
 }
 
-/// Calls `read` until `buffer` is full or the file ends, and returns the number of bytes read. `read` may return fewer
-/// bytes than requested, or be interrupted.
+/// Calls `read` until `buffer` is full or the file ends, and returns the number of bytes read.
+///
+/// `read` may return fewer bytes than requested, or be interrupted.
 ///
 /// # Errors
 /// The errors of `read`, except for interruptions.
@@ -91,40 +116,41 @@ pub fn read_full(
     buffer: &mut [u8],
     mut read: impl FnMut(u64, &mut [u8]) -> io::Result<usize>,
 ) -> io::Result<usize> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match read(offset + filled as u64, &mut buffer[filled..]) {
+    let mut bytes_read = 0;
+    while bytes_read < buffer.len() {
+        match read(offset + bytes_read as u64, &mut buffer[bytes_read..]) {
             Ok(0) => break,
-            Ok(count) => filled += count,
+            Ok(count) => bytes_read += count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(filled)
+    Ok(bytes_read)
 }
 
-/// Reads from a file like [`DiskFile::read_at`], with a few attempts. Returns `None` if the disk cannot read this part of
-/// the file.
+/// Like [`DiskFile::read_at`], but retries a few times after a disk error (`EIO`).
+///
+/// Returns `None` if the range stays unreadable.
 ///
 /// # Errors
-/// Errors that say nothing about the disk.
+/// Any error other than `EIO`.
 pub fn try_read(file: &dyn DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<Option<usize>> {
     for _ in 0..READS_MAX {
         match file.read_at(offset, buffer) {
             Err(error) if is_unreadable(&error) => {}
-            read => return read.map(Some),
+            result => return result.map(Some),
         }
     }
     Ok(None)
 }
 
-/// Returns true if the error means that the disk cannot read or write a part of a file.
+/// Returns true if `error` is `EIO`: the disk cannot read or write a part of a file.
 #[must_use]
 pub fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::IO.raw_os_error())
 }
 
-/// Returns the error of a disk that cannot read a part of a file.
+/// Returns `EIO`, the error that a disk reports for an unreadable range.
 #[must_use]
 pub fn unreadable() -> io::Error {
     Errno::IO.into()
@@ -167,13 +193,15 @@ mod tests {
             buffer[..count].copy_from_slice(&rest[..count]);
             Ok(count)
         };
+
         let mut buffer = [0; 50];
         assert_eq!(read_full(10, &mut buffer, &mut read).unwrap(), 50);
         assert_eq!(buffer, content[10..60]);
         assert_eq!(read_full(70, &mut buffer, &mut read).unwrap(), 30);
         assert_eq!(buffer[..30], content[70..]);
         assert_eq!(read_full(100, &mut buffer, &mut read).unwrap(), 0);
-        let failed = read_full(0, &mut buffer, |_, _| Err(io::ErrorKind::PermissionDenied.into()));
-        assert_eq!(failed.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+
+        let result = read_full(0, &mut buffer, |_, _| Err(io::ErrorKind::PermissionDenied.into()));
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
     }
 }

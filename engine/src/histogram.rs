@@ -28,18 +28,18 @@ pub struct Distribution {
 
 impl Histogram {
     /// Adds a duration to the histogram.
-    pub fn record(&self, took: Duration) {
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = BUCKETS_US.partition_point(|bound| *bound < took_us);
+    pub fn record(&self, duration: Duration) {
+        let duration_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        let bucket = BUCKETS_US.partition_point(|bound| *bound < duration_us);
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
-        self.sum_us.fetch_add(took_us, Ordering::Relaxed);
+        self.sum_us.fetch_add(duration_us, Ordering::Relaxed);
     }
 
     /// Runs `work`, adds its duration to the histogram, and returns its result.
     pub fn time<T>(&self, work: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
+        let start = Instant::now();
         let outcome = work();
-        self.record(began.elapsed());
+        self.record(start.elapsed());
         outcome
     }
 
@@ -54,10 +54,11 @@ impl Histogram {
 }
 
 impl Distribution {
-    /// Returns how many operations took longer than `limit`, which is one of the bounds of the buckets.
+    /// Returns how many durations exceeded `limit`, which must be one of the bucket bounds.
     #[must_use]
     pub fn count_above(&self, limit: Duration) -> u64 {
-        self.counts[BUCKETS_US.partition_point(|bound| u128::from(*bound) <= limit.as_micros())..].iter().sum()
+        let first_bucket = BUCKETS_US.partition_point(|bound| u128::from(*bound) <= limit.as_micros());
+        self.counts[first_bucket..].iter().sum()
     }
 
     /// Returns the total number of recorded durations.
@@ -74,9 +75,10 @@ mod tests {
     #[test]
     fn a_duration_is_counted_in_the_bucket_that_bounds_it() {
         let histogram = Histogram::default();
-        for took_us in [0, 100, 101, 10_000_000, 10_000_001] {
-            histogram.record(Duration::from_micros(took_us));
+        for duration_us in [0, 100, 101, 10_000_000, 10_000_001] {
+            histogram.record(Duration::from_micros(duration_us));
         }
+
         let distribution = histogram.distribution();
         assert_eq!((distribution.counts[0], distribution.counts[1]), (2, 1));
         assert_eq!(distribution.counts[BUCKETS_US.len() - 1..], [1, 1]);

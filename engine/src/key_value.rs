@@ -17,23 +17,28 @@ use std::sync::Arc;
 pub type Pair = (Vec<u8>, Vec<u8>);
 /// Pairs of key and value, in ascending order of the keys.
 pub type Pairs = Vec<Pair>;
-/// Consecutive pages of pairs. Nothing must be read after an error.
+/// An iterator over pages of key-value pairs. The caller must stop at the first error.
 pub type Pages = Box<dyn Iterator<Item = Result<Pairs, KeyValueError>>>;
 
 /// Read access to a key-value store or to a snapshot of one.
 pub trait KeyValueView: Send + Sync + 'static {
     /// Returns the value of a key, or `None` if the key does not exist.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError>;
-    /// Returns what [`get`](Self::get) would, or `None` if that may need the disk. Does not block.
+
+    /// Like [`get`](Self::get), but never blocks. Returns `None` if the answer is not cached.
     fn get_cached(&self, _key: &[u8]) -> Option<Option<Vec<u8>>> {
         None
     }
+
     /// Returns the first `limit` pairs with keys between `start` and `end`, in ascending order.
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError>;
+
     /// Returns the pair with the highest key between `start` and `end`, or `None` if there is no key between them.
     fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError>;
-    /// Returns all pairs. Use this instead of [`pages`] to read a whole snapshot: as long as a snapshot exists, its store may keep
-    /// all later commits in memory.
+
+    /// Returns all pairs, in pages.
+    ///
+    /// Prefer this to [`pages`] for reading a whole snapshot. It can release the snapshot early, whereas a live snapshot may make its store keep all later commits in memory.
     fn into_pages(self: Arc<Self>) -> Pages {
         Box::new(pages(self, Bound::Unbounded, Bound::Unbounded))
     }
@@ -42,19 +47,25 @@ pub trait KeyValueView: Send + Sync + 'static {
 /// Maximum number of pairs in a page that [`pages`] returns.
 const PAGE_PAIRS: usize = 1024;
 
-/// Iterates over all pairs with keys between `start` and `end`, in pages of many pairs. No page is empty. The iteration
-/// ends after the first error.
+/// Iterates over all pairs with keys between `start` and `end`, in pages.
+///
+/// No page is empty. The iteration ends after the first error.
 pub fn pages<'v>(
     view: impl Deref<Target: KeyValueView> + 'v,
     start: Bound<&[u8]>,
     end: Bound<&'v [u8]>,
 ) -> impl Iterator<Item = Result<Pairs, KeyValueError>> + 'v {
-    let mut next = Some(start.map(<[u8]>::to_vec));
+    // `None` once the iteration is over.
+    let mut next_start = Some(start.map(<[u8]>::to_vec));
+
     std::iter::from_fn(move || {
-        let page = view.scan(next.take()?.as_ref().map(Vec::as_slice), end, PAGE_PAIRS);
+        let page_start = next_start.take()?;
+        let page = view.scan(page_start.as_ref().map(Vec::as_slice), end, PAGE_PAIRS);
         if let Ok(pairs) = &page {
-            let (last, _) = pairs.last()?;
-            next = (pairs.len() == PAGE_PAIRS).then(|| Bound::Excluded(last.clone()));
+            let (last_key, _) = pairs.last()?;
+            if pairs.len() == PAGE_PAIRS {
+                next_start = Some(Bound::Excluded(last_key.clone()));
+            }
         }
         Some(page)
     })
@@ -72,11 +83,14 @@ pub fn is_empty_range(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
 
 /// An ordered key-value store that can be written.
 pub trait KeyValue: KeyValueView {
-    /// Applies all changes of a batch atomically. With [`Durability::Synced`], waits until this batch and all earlier
-    /// ones are durable.
+    /// Applies all changes of a batch atomically.
+    ///
+    /// With [`Durability::Synced`], waits until this batch and all earlier ones are durable.
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError>;
+
     /// Waits until all earlier batches are durable.
     fn persist(&self) -> Result<(), KeyValueError>;
+
     /// Returns a snapshot of the store's current content in constant time. Later commits do not change the snapshot.
     fn snapshot(&self) -> Arc<dyn KeyValueView>;
 }
@@ -85,11 +99,15 @@ pub trait KeyValue: KeyValueView {
 pub trait KeyValueStores: Send + Sync + 'static {
     /// Opens the key-value store `name`, and creates the store if it does not exist. A store must not be open twice.
     fn open(&self, name: &str) -> Result<Arc<dyn KeyValue>, KeyValueError>;
+
     /// Removes the key-value store `name` if it exists. The store must not be open.
     fn remove(&self, name: &str) -> Result<(), KeyValueError>;
-    /// Takes away the name of the key-value store `name` if it exists, but keeps its files for an investigation. Only the
-    /// files of the last such store are kept. The store must not be open.
+
+    /// Moves the store `name` aside if it exists, and keeps its files for an investigation.
+    ///
+    /// The name becomes free for a new store. Only the store that was set aside last is kept. The store must not be open.
     fn set_aside(&self, name: &str) -> Result<(), KeyValueError>;
+
     /// Returns the names of all key-value stores, sorted.
     fn names(&self) -> Result<Vec<String>, KeyValueError>;
 }
@@ -97,7 +115,7 @@ pub trait KeyValueStores: Send + Sync + 'static {
 /// Whether a commit survives a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// The commit survives the end of the process, but not a power failure.
+    /// The commit survives a process crash, but not a power failure.
     Buffered,
     /// The commit survives a power failure.
     Synced,
@@ -106,7 +124,7 @@ pub enum Durability {
 /// Changes of a key-value store that are applied together or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// The changes in the order in which they were added. If a key occurs several times, its last change is effective.
+    /// The changes, in order. If a key occurs several times, its last change wins.
     pub changes: Vec<Change>,
 }
 
@@ -143,8 +161,9 @@ impl Batch {
     }
 }
 
-/// Why an operation on a key-value store failed. The process must then end, because the store cannot be used again
-/// until it is reopened.
+/// Why an operation on a key-value store failed.
+///
+/// The process must then exit, because the store is unusable until it is reopened.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyValueError {
     /// The disk returned an error, the store is in use, or it has failed before. The store's files may be undamaged.

@@ -1,7 +1,8 @@
-//! What a node stores: the chunk store, the Raft engine, and the interfaces to disk and key-value store with their
-//! production implementations.
+//! A node's storage engines: the chunk store and the Raft engine.
 //!
-//! Only this crate uses openraft and fjall. It knows no actors, so it can be tested and simulated without them.
+//! The crate also defines the interfaces to the disk and to key-value stores, with their production implementations.
+//!
+//! Only this crate uses openraft and fjall. It does not depend on actors, so it can be tested and simulated without them.
 
 pub mod audit;
 mod batcher;

@@ -1,7 +1,7 @@
 //! The Raft engine: the replicated log and state of the metadata cluster, based on the library openraft.
 //!
 //! The engine owns the log, the metadata state, its snapshots, and the protocol between the members of the cluster. A
-//! [`RaftHandle`] writes commands, reads the state linearizably, and watches the leader. Whoever opens the engine must
+//! [`RaftHandle`] writes commands, reads the state linearizably, and watches the leader. The engine's owner must
 //! also watch [`RaftHandle::failed`], because a failed engine does not recover.
 //!
 //! openraft's types are not used outside this module, on disk or between members, because they change with its
@@ -75,10 +75,11 @@ use wire::Introduction;
 pub const DIRECTORY: &str = "raft";
 /// Interval of the leader's heartbeats to the other members, in milliseconds.
 const HEARTBEAT_MS: u64 = 100;
-/// How long a member refuses other candidates after it has heard the leader, in milliseconds.
+/// How long a member refuses to vote after a message from the leader, in milliseconds.
 const LEASE_MS: u64 = 450;
-/// Maximum time to send a snapshot to a member, in milliseconds. The member writes the whole state to its disk in this
-/// time.
+/// Timeout for sending a snapshot to a member, in milliseconds.
+///
+/// It includes the time that the member needs to write the whole state to its disk.
 const SNAPSHOT_MS: u64 = 30 * 60 * 1000;
 /// After a snapshot, the last `snapshot_entries / KEPT_PART` entries stay in the log, for members that are slightly
 /// behind.
@@ -87,9 +88,9 @@ const KEPT_PART: u64 = 5;
 const LAG_PART: u64 = 2;
 /// Minimum number of entries that are purged from the log at a time, unless the log keeps fewer entries.
 const PURGED_ENTRIES: u64 = 256;
-/// Maximum number of entries in one request to append. The log also limits their size in bytes.
+/// Maximum number of entries in one append request. The log also limits their size in bytes.
 const APPEND_ENTRIES: u64 = 1_024;
-/// Waiting times between retries to reach an unreachable member.
+/// The delays between attempts to contact an unreachable member.
 const BACKOFF: &str = "100ms 200ms 400ms ...500ms";
 
 /// Arguments of [`RaftEngine::open`].
@@ -108,7 +109,9 @@ pub struct OpenRaft<'w> {
     pub disk: Arc<dyn Disk>,
     /// The key-value stores of the node. Raft uses those whose names start with `raft-`.
     pub stores: Arc<dyn KeyValueStores>,
-    /// Minimum number of log entries between two snapshots. A large state waits for a log of the same size in bytes.
+    /// Minimum number of log entries between two snapshots.
+    ///
+    /// With a large state, the next snapshot also waits until the log has as many bytes as the state.
     pub snapshot_entries: u64,
     /// The format levels of this build.
     pub levels: LevelRange,
@@ -133,7 +136,7 @@ pub enum RaftOpenError {
         /// The id of the node that the data directory belongs to.
         found: NodeId,
     },
-    /// The Raft log is damaged, or lacks entries that the state needs. No other metadata node leads.
+    /// The Raft log is damaged or incomplete, and there is no leader to restore it from.
     #[error(
         "the Raft log is damaged, or a part of it is missing, and the other metadata nodes have no leader; start them \
          first, then this node again"
@@ -147,7 +150,7 @@ pub enum RaftOpenError {
     Start(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Why Raft stopped. The process must end.
+/// Why Raft stopped. The process must exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RaftFailure {
     /// Applying a log entry panicked because of a bug. Every restart with the same build fails in the same way.
@@ -171,84 +174,94 @@ pub enum RaftFailure {
 }
 
 impl RaftEngine {
-    /// Opens the log and the state of this metadata node, and starts Raft. A new node then waits until an existing
-    /// cluster contacts it, or until [`RaftHandle::initialise`] creates a cluster.
+    /// Opens this metadata node's log and state, and starts Raft.
+    ///
+    /// A new node then waits until an existing cluster contacts it, or until [`RaftHandle::initialise`] creates a cluster.
     ///
     /// # Errors
     /// [`RaftOpenError`] says what the operator has to do.
     pub async fn open(open: OpenRaft<'_>) -> Result<RaftHandle, RaftOpenError> {
         let OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels } = open;
         let scope = world.scope.clone();
-        let marked = disk.clone();
-        let is_interrupted = scope.blocking(move || recovery::is_interrupted(&*marked)).await;
+
+        let job_disk = disk.clone();
+        let is_interrupted = scope.blocking(move || recovery::is_interrupted(&*job_disk)).await;
         if is_interrupted.map_err(io::Error::from).flatten().map_err(RaftOpenError::Storage)? {
             return Err(RaftOpenError::RecoveryInterrupted);
         }
+
         let machine = StateMachine::open(&scope, disk.clone(), stores, levels).await.map_err(RaftOpenError::Storage)?;
-        let (applied, membership) = machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
-        let number = world.entropy.number();
-        let usable = match LogStore::open(&scope, node, disk.clone(), number, applied).await {
+        let (last_applied, membership) = machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
+
+        let log_number = world.entropy.number();
+        let usable_log = match LogStore::open(&scope, node, disk.clone(), log_number, last_applied).await {
             Ok(mut log) => {
-                let purged = log.get_log_state().await.map_err(RaftOpenError::Storage)?.last_purged_log_id;
-                // If the state was lost, it can only be restored from a log without a gap.
-                Some(log).filter(|_| purged <= applied)
+                let last_purged = log.get_log_state().await.map_err(RaftOpenError::Storage)?.last_purged_log_id;
+                // The log is unusable if it has purged entries that the state has not applied.
+                if last_purged <= last_applied { Some(log) } else { None }
             }
             Err(LogOpenError::Damaged) => None,
             Err(error) => return Err(error.into()),
         };
-        let log = match usable {
+
+        let log = match usable_log {
             Some(log) => log,
             None => {
-                let own = Introduction::without_log(node, address);
+                let introduction = Introduction::without_log(node, address);
                 let others = membership.nodes().filter(|(id, _)| id.node != node).map(|(_, member)| member.address);
-                let configured = peers.resolve(&seeds).await;
+                let seed_addresses = peers.resolve(&seeds).await;
                 let others: Vec<SocketAddr> =
-                    others.chain(configured.into_iter().filter(|other| *other != address)).collect();
-                // Only if the others work without this log, nothing depends on it.
-                if !introductions::wait_for_leader(&peers, &own, &others).await {
+                    others.chain(seed_addresses.into_iter().filter(|other| *other != address)).collect();
+
+                // Replace the log only if the other members have a leader, which shows that the cluster does not depend on it.
+                if !introductions::wait_for_leader(&peers, &introduction, &others).await {
                     return Err(RaftOpenError::LogDamaged);
                 }
-                LogStore::replace(&scope, node, disk.clone(), number, applied).await?
+                LogStore::replace(&scope, node, disk.clone(), log_number, last_applied).await?
             }
         };
+
         let network = RaftNetwork { scope, peers, machine, addresses: Arc::default(), metrics: Arc::default() };
         let config = Arc::new(config(snapshot_entries).map_err(|error| RaftOpenError::Start(Box::new(error)))?);
-        let local = LocalMember::start(config, network, log, disk, world.entropy.clone(), address).await?;
-        Ok(RaftHandle::new(local, seeds, world.wall_clock.clone()))
+        let local_member = LocalMember::start(config, network, log, disk, world.entropy.clone(), address).await?;
+        Ok(RaftHandle::new(local_member, seeds, world.wall_clock.clone()))
     }
 }
 
-/// Creates the directory of the Raft files if it does not exist, and makes its name durable. Otherwise a power failure
-/// could remove the directory, and the node would start with an empty state although its log was purged.
+/// Creates the Raft directory if it does not exist, and makes its name durable.
+///
+/// Otherwise a power failure could remove the directory, and the node would start with an empty state although its log was purged.
 fn open_directory(disk: &dyn Disk) -> io::Result<()> {
     disk.create_directory(DIRECTORY)?;
     disk.sync_directory("")
 }
 
+/// Builds and validates the configuration for openraft.
 fn config(snapshot_entries: u64) -> Result<Config, openraft::ConfigError> {
-    let kept = snapshot_entries / KEPT_PART;
+    let kept_entries = snapshot_entries / KEPT_PART;
     let config = Config {
         cluster_name: "dfs-metadata".to_owned(),
         heartbeat_interval: HEARTBEAT_MS,
-        // openraft derives the leader's lease from the maximum. It starts no elections itself.
+        // These timeouts only set the leader's lease, which openraft derives from the maximum.
         election_timeout_min: LEASE_MS * 2 / 3,
         election_timeout_max: LEASE_MS,
         enable_pre_vote: Some(true),
-        // `elections` decides when to stand for election.
+        // Our module `elections` starts elections, instead of openraft.
         enable_elect: false,
         // If this were enabled, a leader that lost the end of its log would continue to lead after a restart, without
         // an election.
         enable_leader_restore: Some(false),
         install_snapshot_timeout: SNAPSHOT_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
-        max_in_snapshot_log_to_keep: kept,
+        max_in_snapshot_log_to_keep: kept_entries,
         replication_lag_threshold: snapshot_entries / LAG_PART,
-        purge_batch_size: PURGED_ENTRIES.min(kept),
+        purge_batch_size: PURGED_ENTRIES.min(kept_entries),
         max_payload_entries: APPEND_ENTRIES,
         max_append_entries: Some(APPEND_ENTRIES),
         backoff: BACKOFF.to_owned(),
         ..Config::default()
     };
+
     config.validate()
 }
 

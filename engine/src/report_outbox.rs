@@ -12,15 +12,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// A storage node's queue of reports about chunks, such as new or damaged copies. Heartbeats send them to the metadata
-/// leader, the oldest first. Clones share the queue.
+/// A storage node's queue of reports about chunks, such as new or damaged replicas.
+///
+/// Heartbeats send the reports to the metadata leader, oldest first. Clones share the queue.
 #[derive(Clone, Debug, Default)]
 pub struct ReportOutbox(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// A withdrawn report leaves `None`, because a heartbeat that is under way acknowledges reports by their number.
+    /// The reports, oldest first.
+    ///
+    /// A withdrawn report leaves `None` in its place, because a heartbeat in flight acknowledges reports by count.
     reports: Mutex<VecDeque<Option<Report>>>,
+    /// Signals that a report should be sent before the next regular heartbeat.
     urgent: Notify,
 }
 
@@ -33,26 +37,32 @@ impl ReportOutbox {
             tracing::warn!(?report, "too many reports wait for a heartbeat; this one is dropped");
             return false;
         }
-        // The leader may wait for a receipt before it orders more copies. Damage is forgotten if this node crashes.
+
+        // Send two kinds of reports at once. The leader may wait for a receipt before it orders more replicas, and a
+        // report of damage would be lost if this node crashed.
         let is_urgent = matches!(report, Report::Receipt { .. } | Report::Damaged { .. });
         reports.push_back(Some(report));
         drop(reports);
+
         if is_urgent {
             self.0.urgent.notify_one();
         }
         true
     }
 
-    /// Withdraws the reports that a chunk is missing, because it has been stored since. The leader would stop counting the new copy.
+    /// Withdraws the queued reports that a chunk is missing, because it is now stored.
+    ///
+    /// Such a report would make the leader stop counting the new replica.
     pub fn withdraw_missing(&self, chunk: ChunkId, epoch: Epoch) {
-        let missing = Report::from(Receipt::of_missing(chunk, epoch));
+        let missing_report = Report::from(Receipt::of_missing(chunk, epoch));
         for report in self.0.reports.lock().iter_mut() {
-            report.take_if(|report| *report == missing);
+            report.take_if(|report| *report == missing_report);
         }
     }
 
-    /// Waits until the queue contains the result of a repair order or a damaged chunk. These should be sent before the next
-    /// regular heartbeat.
+    /// Waits for an urgent report: the receipt for a repair order, or a damaged chunk.
+    ///
+    /// These reports should be sent before the next regular heartbeat.
     pub async fn urgent(&self) {
         loop {
             self.0.urgent.notified().await;
@@ -63,27 +73,32 @@ impl ReportOutbox {
         }
     }
 
-    /// Drops obsolete reports, and returns the oldest of the others for the next heartbeat. They stay in the queue
-    /// until [`acknowledge`](Self::acknowledge). Only one task may call these two functions.
+    /// Returns the oldest reports for the next heartbeat, and drops obsolete ones.
+    ///
+    /// The returned reports stay queued until [`acknowledge`](Self::acknowledge). Only one task may call these two functions.
     #[must_use]
     pub fn batch(&self, is_obsolete: impl Fn(&Report) -> bool) -> Vec<Report> {
         let mut batch = Vec::new();
         while batch.len() < REPORTS_PER_HEARTBEAT_MAX {
-            // `is_obsolete` takes other locks, so it must not run under this one.
+            // Release the lock before calling `is_obsolete`, which takes other locks.
             let Some(report) = self.0.reports.lock().get(batch.len()).cloned() else { break };
-            match report.filter(|report| !is_obsolete(report)) {
-                Some(report) => batch.push(report),
-                None => drop(self.0.reports.lock().remove(batch.len())),
+            if let Some(report) = report
+                && !is_obsolete(&report)
+            {
+                batch.push(report);
+            } else {
+                self.0.reports.lock().remove(batch.len());
             }
         }
+
         batch
     }
 
-    /// Removes the oldest `taken` reports, because the metadata leader has received them.
-    pub fn acknowledge(&self, taken: u32) {
+    /// Removes the oldest `count` reports, because the metadata leader has received them.
+    pub fn acknowledge(&self, count: u32) {
         let mut reports = self.0.reports.lock();
-        let taken = reports.len().min(taken as usize);
-        reports.drain(..taken);
+        let count = reports.len().min(count as usize);
+        reports.drain(..count);
     }
 
     /// Returns the number of reports in the queue.
@@ -118,8 +133,10 @@ mod tests {
         assert!((0..REPORTS_PER_HEARTBEAT_MAX + 2).all(|index| outbox.add(report(index))));
         let batch = outbox.batch(|_| false);
         assert_eq!((batch.len(), &batch[0]), (REPORTS_PER_HEARTBEAT_MAX, &report(0)));
+
         outbox.add(report(9999));
         assert_eq!(outbox.batch(|_| false), batch, "nothing was acknowledged");
+
         outbox.acknowledge(u32::try_from(batch.len()).unwrap());
         let rest = [REPORTS_PER_HEARTBEAT_MAX, REPORTS_PER_HEARTBEAT_MAX + 1, 9999].map(report);
         assert_eq!(outbox.batch(|_| false), rest);
@@ -129,14 +146,15 @@ mod tests {
     #[test]
     fn a_withdrawn_report_is_not_sent_and_shifts_no_acknowledgement() {
         let Report::Damaged { chunk, epoch } = report(1) else { unreachable!() };
-        for (taken, left) in [(0, vec![report(2), report(3)]), (2, vec![report(3)])] {
+        for (acknowledged_count, remaining_reports) in [(0, vec![report(2), report(3)]), (2, vec![report(3)])] {
             let outbox = ReportOutbox::default();
             assert!(outbox.add(Receipt::of_missing(chunk, epoch).into()) && outbox.add(report(2)));
             assert_eq!(outbox.batch(|_| false).len(), 2);
+
             outbox.add(report(3));
             outbox.withdraw_missing(chunk, epoch);
-            outbox.acknowledge(taken);
-            assert_eq!(outbox.batch(|_| false), left);
+            outbox.acknowledge(acknowledged_count);
+            assert_eq!(outbox.batch(|_| false), remaining_reports);
         }
     }
 
@@ -144,6 +162,7 @@ mod tests {
     fn a_full_outbox_keeps_the_oldest_reports() {
         let outbox = ReportOutbox::default();
         assert!((0..REPORTS_WAITING_MAX).all(|index| outbox.add(report(index))));
+
         assert!(!outbox.add(report(REPORTS_WAITING_MAX)));
         assert_eq!((outbox.len(), &outbox.batch(|_| false)[0]), (REPORTS_WAITING_MAX, &report(0)));
     }

@@ -1,6 +1,6 @@
 //! The file in which a storage node keeps the revocation list.
 //!
-//! It has a CRC32C (little-endian) of the rest, a version byte, and the signed pages in postcard. It is replaced as a whole.
+//! The file contains a CRC32C (little-endian) of the rest, a version byte, and the signed pages encoded with postcard. It is always replaced as a whole.
 //! All functions block the thread.
 
 use crate::disk::Disk;
@@ -12,10 +12,10 @@ use std::io::{self, IoSlice};
 const PATH: &str = "revocations";
 const UNFINISHED: &str = "revocations.tmp";
 const VERSION: u8 = 1;
-/// A longer file is damaged. A full list of the longest names has a tenth of this.
+/// Maximum size of an intact file. A full list of the longest names needs a tenth of this.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// Reads the pages. There are none if the file does not exist.
+/// Reads the pages of the revocation list. Returns no pages if the file does not exist.
 ///
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if the file is damaged, and the errors of the disk.
@@ -24,26 +24,34 @@ pub fn load(disk: &dyn Disk) -> io::Result<Vec<SignedRevocations>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         file => file?,
     };
+
     let mut bytes = vec![0; file.length()?.min(BYTES_MAX) as usize];
     file.read_at(0, &mut bytes)?;
     decode(&bytes).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is damaged"))
 }
 
+/// Decodes the file's content. Returns `None` if it is damaged or has an unknown version.
 fn decode(bytes: &[u8]) -> Option<Vec<SignedRevocations>> {
-    let (_, content) = bytes.split_first_chunk().filter(|(crc, content)| **crc == crc32c(content).to_le_bytes())?;
+    let (checksum, content) = bytes.split_first_chunk()?;
+    if u32::from_le_bytes(*checksum) != crc32c(content) {
+        return None;
+    }
+
     encoding::decode(content.strip_prefix(&[VERSION])?).ok()
 }
 
-/// Replaces the pages atomically and durably.
+/// Replaces the stored revocation list atomically and durably.
 ///
 /// # Errors
 /// The errors of the disk.
 pub fn save(disk: &dyn Disk, pages: &[SignedRevocations]) -> io::Result<()> {
     let content = encoding::encode_after(&[VERSION], &pages);
+
     let file = disk.open(UNFINISHED, true)?;
     file.set_length(0)?;
     file.write_at(0, &[IoSlice::new(&crc32c(&content).to_le_bytes()), IoSlice::new(&content)])?;
     file.sync_data()?;
+
     disk.rename(UNFINISHED, PATH)?;
     disk.sync_directory("")
 }
@@ -60,15 +68,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let disk = DirectoryDisk::open(directory.path()).unwrap();
         assert_eq!(load(&disk).unwrap(), []);
+
         let signature = CertifiedSignature { chain: vec![vec![1]], bytes: vec![2] };
         let pages = [SignedRevocations { entries: vec![Revoked::User("bob".to_owned())], signature }];
         save(&disk, &pages).unwrap();
         assert_eq!(load(&disk).unwrap(), pages);
+
         let bytes = std::fs::read(directory.path().join(PATH)).unwrap();
-        for place in 0..bytes.len() {
+        for offset in 0..bytes.len() {
             let mut damaged = bytes.clone();
-            damaged[place] ^= 1;
-            assert_eq!((decode(&damaged), decode(&bytes[..place])), (None, None));
+            damaged[offset] ^= 1;
+            assert_eq!((decode(&damaged), decode(&bytes[..offset])), (None, None));
         }
     }
 }

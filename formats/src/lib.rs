@@ -1,4 +1,6 @@
-//! Compares encodings with those of each release. Only tests depend on this crate. `formats/README.md` explains the files.
+//! Checks that this build encodes messages and records exactly as every release did.
+//!
+//! Only tests depend on this crate. `formats/README.md` explains the stored files.
 //!
 //! A test adds its messages and records to a [`Catalog`], and calls [`Catalog::check`]. The catalog makes a sample of each type,
 //! and lists the fields and variants of all types in it. The tests are next to their encoders, most of which are private.
@@ -10,7 +12,7 @@ mod tests;
 
 pub use release::{directory_to_write, read_compressed, releases, write_compressed};
 
-use sampler::{Rules, Sampler, Trace};
+use sampler::{ListSample, Rules, Sampler, Trace};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::any::type_name;
@@ -19,49 +21,61 @@ use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
-/// The lines `NAME = TEXT` of a file, by name.
+/// The `NAME = TEXT` lines of a catalog file, as a map from name to text.
 type Lines = BTreeMap<String, String>;
 
-/// The encodings of one part of this build. All methods panic if they find a fault.
+/// Describes one group of this build's formats, as `NAME = TEXT` lines.
+///
+/// Its methods panic on any mismatch or error, which fails the calling test.
 #[derive(Default)]
 pub struct Catalog {
-    /// The format level whose encodings are added, for a test that makes one catalog for each level.
+    /// The format level that the catalog describes, for tests that build one catalog per level.
     pub level: u16,
     rules: Rules,
     lines: Lines,
-    /// The enums whose variants are listed.
+    /// The enums whose variants have already been explored.
     enums: BTreeSet<String>,
 }
 
-/// A value that depends only on the fields of its type. Options are present, lists have one item, and enums have their first variant.
+/// A generated value that depends only on the structure of its type.
+///
+/// Options are `Some`, lists have one item, and enums use their first variant.
 pub struct Sample<T> {
-    /// The value.
+    /// The generated value.
     pub value: T,
-    /// Its type as serde sees it, such as `(InodeId, [bytes])`.
+    /// The value's type as serde sees it, such as `(InodeId, [bytes])`.
     pub shape: String,
-    /// From [`Catalog::variants`], the name of the variant. Otherwise empty.
+    /// The variant's name if the sample comes from [`Catalog::variants`], and empty otherwise.
     pub variant: &'static str,
 }
 
 impl Catalog {
-    /// Leaves out a variant, given as `Enum::Variant`, that is no part of a released format.
+    /// Excludes a variant, given as `Enum::Variant`, that is not part of any released format.
     pub fn leave_out(&mut self, variant: impl Display) {
         self.rules.left_out.insert(variant.to_string());
     }
 
-    /// Sets the sample of all lists of `T`, if the usual one is not valid. `shape` describes an item.
+    /// Uses `items` as the sample for every `Vec<T>`. `shape` describes one item.
+    ///
+    /// Call this if a type rejects the generated list as invalid.
     pub fn set_list<T: Serialize>(&mut self, shape: &str, items: &[T]) {
-        self.rules.lists.insert(type_name::<Vec<T>>(), (format!("[{shape}]"), encode(&items)));
+        let sample = ListSample { shape: format!("[{shape}]"), bytes: encode(&items) };
+        self.rules.lists.insert(type_name::<Vec<T>>(), sample);
     }
 
-    /// Adds a line.
+    /// Adds the line `name = text`. Panics if `name` already has a different text.
     pub fn text(&mut self, name: impl Display, text: impl Display) {
-        let (name, text) = (name.to_string().trim_end().to_owned(), text.to_string());
-        let known = self.lines.entry(name.clone()).or_insert_with(|| text.clone());
-        assert_eq!(*known, text, "two formats have the name `{name}`; give the new one another with #[serde(rename)]");
+        let name = name.to_string().trim_end().to_owned();
+        let text = text.to_string();
+
+        let stored_text = self.lines.entry(name.clone()).or_insert_with(|| text.clone());
+        assert_eq!(
+            *stored_text, text,
+            "two formats have the name `{name}`; give the new one another with #[serde(rename)]"
+        );
     }
 
-    /// Adds a line with bytes.
+    /// Adds a line whose text is `bytes` in hexadecimal.
     pub fn bytes(&mut self, name: impl Display, bytes: impl AsRef<[u8]>) {
         self.text(name, hexadecimal(bytes.as_ref()));
     }
@@ -71,26 +85,30 @@ impl Catalog {
         self.text(format!("{name} {}", sample.variant), format!("{} {}", sample.shape, hexadecimal(bytes)));
     }
 
-    /// Adds a sample of `T` in postcard.
+    /// Adds the postcard encoding of a sample of `T`.
     pub fn message<T: Serialize + DeserializeOwned>(&mut self, name: impl Display) {
         let sample = self.sample::<T>();
         self.encoded(name, &sample, &encode(&sample.value));
     }
 
-    /// Adds all [variants](Catalog::variants) of `T` in postcard.
+    /// Adds the postcard encoding of each [variant](Catalog::variants) of `T`.
     pub fn messages<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
         for sample in self.variants::<T>() {
             self.encoded(name, &sample, &encode(&sample.value));
         }
     }
 
-    /// Adds the private constants of a source file whose lines contain `filter`.
+    /// Adds the constants that the Rust code in `source` declares on lines that contain `filter`.
+    ///
+    /// Reading the source text gives a test access to private constants.
     pub fn constants(&mut self, name: &str, source: &str, filter: &str) {
         for line in source.lines().filter(|line| line.contains(filter)) {
-            let constant = line.split_once("const ").and_then(|(_, rest)| rest.split_once(':'));
-            if let Some(((constant, _), (_, value))) = constant.zip(line.split_once(" = ")) {
-                self.text(format!("{name} {constant}"), value.trim_end_matches(';'));
-            }
+            // Parse `const NAME: TYPE = VALUE;`.
+            let Some((_, declaration)) = line.split_once("const ") else { continue };
+            let Some((constant, _)) = declaration.split_once(':') else { continue };
+            let Some((_, value)) = line.split_once(" = ") else { continue };
+
+            self.text(format!("{name} {constant}"), value.trim_end_matches(';'));
         }
     }
 
@@ -100,65 +118,89 @@ impl Catalog {
         Sampler::run(&self.rules, &[]).0
     }
 
-    /// Adds the types in the traces of all choices of variants. It is not generic, because hundreds of types need it.
+    /// Adds all types that a sample can contain, by trying every variant of every enum in it.
+    ///
+    /// `trace_of` generates a sample with the given choice of variants. It is a function pointer, so that this method is not compiled again for each of hundreds of types.
     fn add_types(&mut self, trace_of: fn(&Rules, &[u32]) -> Trace) {
         let mut pending = vec![Vec::new()];
+
         while let Some(choices) = pending.pop() {
             let trace = trace_of(&self.rules, &choices);
-            for (place, found) in trace.enums.iter().enumerate() {
-                if self.enums.insert(found.name.clone()) {
-                    let before = || trace.enums[..place].iter().map(|earlier| earlier.chosen);
-                    pending.extend(found.variants.iter().map(|(number, _)| before().chain([*number]).collect()));
+
+            for (index, sampled_enum) in trace.enums.iter().enumerate() {
+                let is_new = self.enums.insert(sampled_enum.name.clone());
+                if !is_new {
+                    continue;
+                }
+
+                // Queue one sample per variant. Each repeats the choices that led to this enum.
+                for (number, _) in &sampled_enum.variants {
+                    let earlier_choices = trace.enums[..index].iter().map(|earlier_enum| earlier_enum.chosen);
+                    pending.push(earlier_choices.chain([*number]).collect());
                 }
             }
-            trace.types.into_iter().for_each(|(name, text)| self.text(format!("type {name}"), text));
+
+            for (name, text) in trace.types {
+                self.text(format!("type {name}"), text);
+            }
         }
     }
 
-    /// Returns a sample for each variant of the first enum in `T`, or a single one if there is no enum.
+    /// Returns one sample per variant of the first enum in `T`, or a single sample if it has none.
     pub fn variants<T: Serialize + DeserializeOwned>(&mut self) -> Vec<Sample<T>> {
         let sample = self.sample();
         let (_, trace) = Sampler::run::<T>(&self.rules, &[]);
-        let Some(first) = trace.enums.first() else { return vec![sample] };
-        let variants = first.variants.iter();
+        let Some(first_enum) = trace.enums.first() else { return vec![sample] };
+
+        let variants = first_enum.variants.iter();
         variants.map(|&(number, variant)| Sample { variant, ..Sampler::run(&self.rules, &[number]).0 }).collect()
     }
 
-    /// Returns the names of the lines that `other` lacks, or has with another text.
+    /// Returns the names of the lines that are missing or different in `other`.
     #[must_use]
     pub fn changed_from(&self, other: &Catalog) -> Vec<String> {
-        let changed = self.lines.iter().filter(|(name, text)| other.lines.get(*name) != Some(text));
-        changed.map(|(name, _)| name.clone()).collect()
+        let changed_lines = self.lines.iter().filter(|(name, text)| other.lines.get(*name) != Some(text));
+        changed_lines.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Adds the lines that differ in `later`, the same catalog at a later format level. Their names end with `suffix`.
+    /// Adds the lines that differ in `later`, with `suffix` appended to their names.
+    ///
+    /// `later` is the same catalog at a later format level.
     pub fn add_changes(&mut self, later: &Catalog, suffix: &str) {
         for name in later.changed_from(self) {
             self.text(format!("{name} {suffix}"), &later.lines[&name]);
         }
     }
 
-    /// Checks that the catalog has each type that derives `Deserialize` in a source file or directory.
+    /// Asserts that the catalog covers every `Deserialize` type under `path`, apart from `except`.
     pub fn require_types(&self, path: &Path, except: &[&str]) {
         let names = self.lines.keys().filter_map(|name| name.strip_prefix("type ")?.split(['<', ':', ' ']).next());
-        let known: BTreeSet<&str> = names.chain(except.iter().copied()).collect();
-        let mut missing = declared_types(path);
-        missing.retain(|name| !known.contains(name.as_str()));
-        assert!(missing.is_empty(), "these types have no stored encoding; add them to this test: {missing:?}");
+        let known_types: BTreeSet<&str> = names.chain(except.iter().copied()).collect();
+
+        let mut missing_types = declared_types(path);
+        missing_types.retain(|name| !known_types.contains(name.as_str()));
+        assert!(
+            missing_types.is_empty(),
+            "these types have no stored encoding; add them to this test: {missing_types:?}"
+        );
     }
 
-    /// Compares the catalog with the files `PART.txt` of all releases. First writes the new lines, if there is a
-    /// [`directory_to_write`].
+    /// Asserts that the catalog matches the files `{part}.txt` of all releases.
+    ///
+    /// If there is a [`directory_to_write`], the new lines are recorded there first.
     pub fn check(&self, part: &str) {
         release::check(&format!("{part}.txt"), &self.lines, release::NewLines::Stored);
     }
 
-    /// Like [`Catalog::check`], but new lines need not be stored before a release.
+    /// Like [`Catalog::check`], but accepts new lines that are not recorded yet.
     pub fn check_released(&self, part: &str) {
         release::check(&format!("{part}.txt"), &self.lines, release::NewLines::Ignored);
     }
 }
 
+/// Returns the names of the types that derive `Deserialize` in a source file or directory.
+///
+/// Skips files and directories named `tests`.
 fn declared_types(path: &Path) -> Vec<String> {
     if path.file_stem().is_some_and(|name| name == "tests") {
         return Vec::new();
@@ -166,13 +208,23 @@ fn declared_types(path: &Path) -> Vec<String> {
     if let Ok(entries) = fs::read_dir(path) {
         return entries.flat_map(|entry| declared_types(&entry.expect("an entry").path())).collect();
     }
+
     let source = fs::read_to_string(path).expect("a source file");
-    let items = source.split("\n#[derive(").skip(1).filter_map(|item| item.split_once(")]"));
-    let name = |item: &str| {
+    let mut names = Vec::new();
+    for declaration in source.split("\n#[derive(").skip(1) {
+        let Some((traits, item)) = declaration.split_once(")]") else { continue };
+        if !traits.contains("Deserialize") {
+            continue;
+        }
+
+        // The name is the word after `struct` or `enum`.
         let words = item.split(|letter: char| !letter.is_alphanumeric());
-        words.skip_while(|word| !["struct", "enum"].contains(word)).nth(1).map(str::to_owned)
-    };
-    items.filter(|(traits, _)| traits.contains("Deserialize")).filter_map(|(_, item)| name(item)).collect()
+        if let Some(name) = words.skip_while(|word| !["struct", "enum"].contains(word)).nth(1) {
+            names.push(name.to_owned());
+        }
+    }
+
+    names
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! A deserializer that makes up a value, and notes the fields and variants that the type asks for.
+//! A deserializer that generates a value, and records the fields and variants of its type.
 //!
 //! Numbers and texts come from a counter, so neighbouring fields differ. The stored samples depend on these values: do not change them.
 
@@ -10,21 +10,30 @@ use serde::{Deserializer, Serialize};
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The names of a struct's fields or of an enum's variants, as serde passes them.
 type Names = &'static [&'static str];
 
-/// The type that stands for a field below the format level that has added it.
+/// The placeholder type of a field that does not exist yet at the sampled format level.
 const ABSENT_FIELD: &str = "AbsentField";
 
-/// Exceptions from the usual samples.
+/// Overrides for the generated samples.
 #[derive(Default)]
 pub struct Rules {
     /// Variants that are never chosen, as `Enum::Variant`.
     pub left_out: BTreeSet<String>,
-    /// The shape and the encoding of lists, by the name of their Rust type.
-    pub lists: BTreeMap<&'static str, (String, Vec<u8>)>,
+    /// Fixed samples of lists, by the name of their Rust type.
+    pub lists: BTreeMap<&'static str, ListSample>,
 }
 
-/// What one sample contains.
+/// A list that replaces the generated one.
+pub struct ListSample {
+    /// The list's type, as the catalog shows it.
+    pub shape: String,
+    /// The list's postcard encoding.
+    pub bytes: Vec<u8>,
+}
+
+/// The types that the sampler visited while it generated one sample.
 #[derive(Default)]
 pub struct Trace {
     /// The name and the description of each struct and variant.
@@ -33,37 +42,44 @@ pub struct Trace {
     pub enums: Vec<FoundEnum>,
 }
 
+/// An enum in a sample.
 pub struct FoundEnum {
     pub name: String,
     /// The numbers and names of the variants that are not left out.
     pub variants: Vec<(u32, &'static str)>,
+    /// The number of the variant that the sample uses.
     pub chosen: u32,
 }
 
+/// Generates one sample, and builds its *shape*: a text that describes its type.
 pub struct Sampler<'r> {
     rules: &'r Rules,
-    /// The variants of the first enums in the sample.
+    /// The variant to use for each enum, in encoding order. Further enums use their first variant.
     choices: &'r [u32],
+    /// The source of the generated numbers and texts.
     counter: u8,
-    /// A stack. Each value replaces the shapes of its parts with its own.
+    /// A stack of shapes. A compound value pops the shapes of its parts, and pushes its own.
     shapes: Vec<String>,
     trace: Trace,
 }
 
 impl<'r> Sampler<'r> {
-    /// Makes a sample, and checks that the type reads what it writes.
+    /// Generates a sample, and asserts that it survives a round trip through postcard.
     pub fn run<T: Serialize + DeserializeOwned>(rules: &'r Rules, choices: &'r [u32]) -> (Sample<T>, Trace) {
         let mut sampler = Sampler { rules, choices, counter: 0, shapes: Vec::new(), trace: Trace::default() };
         let name = type_name::<T>();
         let Ok(value) = T::deserialize(&mut sampler) else {
             panic!("{name} refuses its sample after {:?}", sampler.shapes)
         };
+
         let bytes = encode(&value);
-        let again = postcard::from_bytes::<T>(&bytes).map(|read| encode(&read));
-        assert_eq!(again, Ok(bytes), "{name} does not read what it writes");
+        let round_trip = postcard::from_bytes::<T>(&bytes).map(|copy| encode(&copy));
+        assert_eq!(round_trip, Ok(bytes), "{name} does not read what it writes");
+
         (Sample { value, shape: sampler.pop(), variant: "" }, sampler.trace)
     }
 
+    /// Pushes the shape of a primitive value, and returns the next counter value for it.
     fn next(&mut self, shape: &str) -> u8 {
         self.shapes.push(shape.to_owned());
         self.counter = self.counter.wrapping_add(1);
@@ -74,14 +90,18 @@ impl<'r> Sampler<'r> {
         self.shapes.pop().expect("each value has a shape")
     }
 
-    fn wrap(&mut self, before: &str, parts: usize, after: &str) {
-        let parts = self.shapes.split_off(self.shapes.len() - parts);
-        self.shapes.push(format!("{before}{}{after}", parts.join(", ")));
+    /// Replaces the top `count` shapes with one: a comma-separated list between `prefix` and `suffix`.
+    fn wrap(&mut self, prefix: &str, count: usize, suffix: &str) {
+        let parts = self.shapes.split_off(self.shapes.len() - count);
+        self.shapes.push(format!("{prefix}{}{suffix}", parts.join(", ")));
     }
 
+    /// Replaces the top `length` shapes with `(A, B)`, or with `[A; length]` if all are equal.
     fn join_tuple(&mut self, length: usize) {
         let start = self.shapes.len() - length;
-        if length > 1 && self.shapes[start..].windows(2).all(|pair| pair[0] == pair[1]) {
+        let is_array = length > 1 && self.shapes[start..].windows(2).all(|pair| pair[0] == pair[1]);
+
+        if is_array {
             self.shapes.truncate(start + 1);
             self.wrap("[", 1, &format!("; {length}]"));
         } else {
@@ -89,31 +109,38 @@ impl<'r> Sampler<'r> {
         }
     }
 
+    /// Replaces the shapes of a struct's fields with `{field: shape, …}`, omitting absent fields.
     fn join_fields(&mut self, fields: Names) {
         let shapes = self.shapes.split_off(self.shapes.len() - fields.len());
-        let present = fields.iter().zip(shapes).filter(|(_, shape)| shape != ABSENT_FIELD);
-        let parts: Vec<String> = present.map(|(field, shape)| format!("{field}: {shape}")).collect();
+        let present_fields = fields.iter().zip(shapes).filter(|(_, shape)| shape != ABSENT_FIELD);
+        let parts: Vec<String> = present_fields.map(|(field, shape)| format!("{field}: {shape}")).collect();
         self.shapes.push(format!("{{{}}}", parts.join(", ")));
     }
 
-    /// Gives the last shape a name.
+    /// Records the top shape as the definition of the type `name`, and replaces it with that name.
     fn define(&mut self, name: &str, rust_name: &str) {
-        // Serde does not reveal the parameter of a range, so all ranges would have one name.
-        if !["Range", "RangeInclusive"].contains(&name) {
-            let (name, shape) = (with_parameters(name, rust_name), self.pop());
-            self.trace.types.push((name.clone(), shape));
-            self.shapes.push(name);
+        // Leave ranges inline. Serde does not reveal their type parameter, so different ranges would get the same name.
+        if ["Range", "RangeInclusive"].contains(&name) {
+            return;
         }
+
+        let name = with_parameters(name, rust_name);
+        let shape = self.pop();
+        self.trace.types.push((name.clone(), shape));
+        self.shapes.push(name);
     }
 
+    /// Chooses a variant of the enum `name`, records the choice, and returns the variant's number.
     fn choose(&mut self, name: &str, variants: Names) -> u32 {
         let mut variants: Vec<_> = (0_u32..).zip(variants.iter().copied()).collect();
         variants.retain(|(_, variant)| !self.rules.left_out.contains(&format!("{name}::{variant}")));
+
         let chosen = self.choices.get(self.trace.enums.len()).copied().unwrap_or(variants[0].0);
         self.trace.enums.push(FoundEnum { name: name.to_owned(), variants, chosen });
         chosen
     }
 
+    /// Records the top shape as a variant's definition, and replaces it with the enum's name.
     fn define_variant(&mut self, name: String, variants: Names, chosen: u32) {
         let shape = self.pop();
         self.trace.types.push((format!("{name}::{}", variants[chosen as usize]), format!("#{chosen} {shape}")));
@@ -121,13 +148,20 @@ impl<'r> Sampler<'r> {
     }
 }
 
-/// Appends the parameters of a generic type to its name, without their modules.
+/// Appends a generic type's parameters to `name`, without module paths: `Page<InodeId>`.
 fn with_parameters(name: &str, rust_name: &str) -> String {
     let parameters = rust_name.find('<').map_or("", |start| &rust_name[start..]);
     let is_in_word = |letter: char| letter.is_alphanumeric() || letter == '_';
-    parameters.split("::").fold(name.to_owned(), |name, part| name + part.trim_end_matches(is_in_word))
+
+    // The word before each `::` is a module name, so drop it.
+    let mut full_name = name.to_owned();
+    for part in parameters.split("::") {
+        full_name.push_str(part.trim_end_matches(is_in_word));
+    }
+    full_name
 }
 
+/// Implements the `deserialize_*` methods of primitive types, each from a counter value.
 macro_rules! values {
     ($($method:ident $visit:ident $shape:literal $value:expr;)+) => {$(
         fn $method<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -140,7 +174,7 @@ macro_rules! values {
 impl<'r> Deserializer<'r> for &mut Sampler<'r> {
     type Error = Error;
 
-    // The wider numbers take several bytes. They and the texts are valid as chunk sizes, modes, names and secrets.
+    // The offsets make wide integers encode as several bytes. The numbers and texts are chosen to be valid as chunk sizes, modes, names and secrets.
     values! {
         deserialize_bool visit_bool "bool" |count| count % 2 == 1;
         deserialize_u8 visit_u8 "u8" |count| count;
@@ -184,23 +218,24 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
     }
 
     fn deserialize_seq<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
-        if let Some((shape, bytes)) = self.rules.lists.get(type_name::<V::Value>()) {
+        if let Some(ListSample { shape, bytes }) = self.rules.lists.get(type_name::<V::Value>()) {
             self.shapes.push(shape.clone());
             return postcard::Deserializer::from_bytes(bytes).deserialize_seq(visitor);
         }
-        let value = visitor.visit_seq(Items { sampler: self, left: 1 })?;
+
+        let value = visitor.visit_seq(Items { sampler: self, remaining_count: 1 })?;
         self.wrap("[", 1, "]");
         Ok(value)
     }
 
     fn deserialize_map<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
-        let value = visitor.visit_map(Items { sampler: self, left: 1 })?;
+        let value = visitor.visit_map(Items { sampler: self, remaining_count: 1 })?;
         self.wrap("Map<", 2, ">");
         Ok(value)
     }
 
     fn deserialize_tuple<V: Visitor<'r>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
-        let value = visitor.visit_seq(Items { sampler: self, left: length })?;
+        let value = visitor.visit_seq(Items { sampler: self, remaining_count: length })?;
         self.join_tuple(length);
         Ok(value)
     }
@@ -210,6 +245,7 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
             self.shapes.push(name.to_owned());
             return visitor.visit_unit();
         }
+
         let value = self.deserialize_unit(visitor)?;
         self.define(name, type_name::<V::Value>());
         Ok(value)
@@ -274,7 +310,7 @@ impl<'r> VariantAccess<'r> for &mut Sampler<'r> {
     }
 
     fn struct_variant<V: Visitor<'r>>(self, fields: Names, visitor: V) -> Result<V::Value, Error> {
-        let value = visitor.visit_seq(Items { sampler: self, left: fields.len() })?;
+        let value = visitor.visit_seq(Items { sampler: self, remaining_count: fields.len() })?;
         self.join_fields(fields);
         Ok(value)
     }
@@ -283,15 +319,18 @@ impl<'r> VariantAccess<'r> for &mut Sampler<'r> {
 /// The items of a list or map, or the fields of a struct.
 struct Items<'s, 'r> {
     sampler: &'s mut Sampler<'r>,
-    left: usize,
+    remaining_count: usize,
 }
 
 impl<'r> SeqAccess<'r> for Items<'_, 'r> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'r>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
-        self.left = left;
+        if self.remaining_count == 0 {
+            return Ok(None);
+        }
+
+        self.remaining_count -= 1;
         Ok(Some(seed.deserialize(&mut *self.sampler)?))
     }
 }

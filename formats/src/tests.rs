@@ -1,7 +1,7 @@
 use super::*;
 use serde::Deserialize;
 
-/// Returns the lines of a message that has these variants inside a later variant of another enum.
+/// Returns the catalog lines of a message that nests an enum with these variants.
 macro_rules! lines {
     ($($variants:tt)+) => {{
         #[derive(Serialize, Deserialize)]
@@ -13,22 +13,23 @@ macro_rules! lines {
 }
 
 /// Returns the first line of each difference from the released type, without the advice.
-fn differences(present: &Lines) -> Vec<String> {
-    let mut found = release::differences(&lines!(A, B { x: u32, y: u32 }), present);
-    found.pop();
-    found.iter().map(|difference| difference.lines().next().unwrap().to_owned()).collect()
+fn differences(current_lines: &Lines) -> Vec<String> {
+    let mut messages = release::differences(&lines!(A, B { x: u32, y: u32 }), current_lines);
+    // The last message is the advice.
+    messages.pop();
+    messages.iter().map(|difference| difference.lines().next().unwrap().to_owned()).collect()
 }
 
 #[test]
 fn a_field_that_is_swapped_widened_added_or_removed_is_a_change() {
     assert!(differences(&lines!(A, B { x: u32, y: u32 })).is_empty());
-    for present in [
+    for current_lines in [
         lines!(A, B { y: u32, x: u32 }),
         lines!(A, B { x: u32, y: u64 }),
         lines!(A, B { x: u32, y: u32, z: bool }),
         lines!(A, B { x: u32 }),
     ] {
-        assert_eq!(differences(&present), ["changed: type Inner::B"]);
+        assert_eq!(differences(&current_lines), ["changed: type Inner::B"]);
     }
 }
 

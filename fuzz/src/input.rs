@@ -1,18 +1,24 @@
 //! The input of a fuzz target: bytes that are read as a series of choices.
 
-/// Maximum number of changes in one mutation. After many changes, a decoder refuses the bytes early.
+/// The most changes in one mutation. With more, decoders would reject the bytes too early.
 const CHANGES_MAX: usize = 3;
 /// Number of bytes from which a message is generated.
 const MESSAGE_BYTES: usize = 4096;
-/// A text with its length, which is valid as any name or secret.
+/// A length-prefixed string that is valid as any name or secret.
 const WORD: &[u8] = b"\x08anything";
-/// A word is at one of the first places of a message. Most messages end before the last of them.
-const WORD_PLACES: usize = 32;
+/// [`WORD`] is placed within this many leading positions, because most messages are shorter.
+const WORD_POSITIONS: usize = 32;
+/// The largest bound that [`Input::below`] supports.
+const BOUND_MAX: usize = 1 << 16;
+/// The most bytes that one change deletes or duplicates.
+const RANGE_BYTES_MAX: usize = 16;
 
-/// The choices of one run of a target. After the last byte, every choice is zero.
+/// Turns a fuzzer's bytes into choices. Once the bytes run out, every choice is zero.
 #[derive(Debug)]
 pub struct Input<'b> {
+    /// The bytes that are not consumed yet.
     rest: &'b [u8],
+    /// True once a mutation has actually changed an encoding.
     has_changed_bytes: bool,
 }
 
@@ -34,7 +40,7 @@ impl<'b> Input<'b> {
         self.below(count) == count - 1
     }
 
-    /// Chooses a number that is small, or next to a power of two. Limits and overflows are there.
+    /// Chooses a number that is small or next to a power of two, to hit limits and overflows.
     pub fn number(&mut self) -> u64 {
         match self.below(4) {
             0 | 1 => self.below(8) as u64,
@@ -45,43 +51,51 @@ impl<'b> Input<'b> {
 
     /// Makes a few changes to an encoding. Its length can change.
     pub fn mutate(&mut self, bytes: &mut Vec<u8>) {
-        let before = bytes.clone();
+        let original = bytes.clone();
         for _ in 0..=self.below(CHANGES_MAX) {
             self.change(bytes);
         }
-        self.has_changed_bytes |= *bytes != before;
+        self.has_changed_bytes |= *bytes != original;
     }
 
     /// Like [`Input::mutate`], for bytes of a fixed length.
     pub fn mutate_in_place(&mut self, bytes: &mut [u8]) {
-        let mut changed = bytes.to_vec();
-        let had_changed = self.has_changed_bytes;
-        self.mutate(&mut changed);
-        changed.resize(bytes.len(), 0);
-        self.has_changed_bytes = had_changed || changed != bytes;
-        bytes.copy_from_slice(&changed);
+        let mut copy = bytes.to_vec();
+        let had_changed_bytes = self.has_changed_bytes;
+        self.mutate(&mut copy);
+        copy.resize(bytes.len(), 0);
+
+        // Compare again, because restoring the length may have undone the mutation.
+        self.has_changed_bytes = had_changed_bytes || copy != bytes;
+        bytes.copy_from_slice(&copy);
     }
 
     pub(crate) fn has_changed_bytes(&self) -> bool {
         self.has_changed_bytes
     }
 
-    /// Turns all but the next `kept` bytes of the input into mostly zeros and ones. In postcard, these are valid as tags, flags
-    /// and lengths. Two places get a word, because names and secrets must be text.
-    pub(crate) fn take_small_bytes_after(&mut self, kept: usize) -> Vec<u8> {
-        let unchanged_below = self.byte() / 2;
-        let word_places = [(); 2].map(|()| self.below(WORD_PLACES));
-        let (kept, taken) = self.rest.split_at(kept.min(self.rest.len()));
-        self.rest = kept;
+    /// Consumes the input, except for the next `kept_bytes`, to generate a plausible message.
+    ///
+    /// The result is mostly zeros and ones, which postcard accepts as tags, flags and lengths. Two positions get [`WORD`], because names and secrets must be text.
+    pub(crate) fn take_small_bytes_after(&mut self, kept_bytes: usize) -> Vec<u8> {
+        // The higher this threshold, the more bytes can be larger than 1.
+        let threshold = self.byte() / 2;
+        let word_positions = [self.below(WORD_POSITIONS), self.below(WORD_POSITIONS)];
+
+        let (remainder, source) = self.rest.split_at(kept_bytes.min(self.rest.len()));
+        self.rest = remainder;
+
+        // Read the source in pairs: the first byte chooses how far the second one is reduced.
         let mut bytes = Vec::new();
-        for (place, pair) in taken.as_chunks().0.iter().enumerate() {
+        for (position, pair) in source.as_chunks().0.iter().enumerate() {
             match *pair {
-                _ if word_places.contains(&place) => bytes.extend(WORD),
-                [choice, byte] if choice < unchanged_below / 4 => bytes.push(byte),
-                [choice, byte] if choice < unchanged_below => bytes.push(byte % 32),
+                _ if word_positions.contains(&position) => bytes.extend(WORD),
+                [choice, byte] if choice < threshold / 4 => bytes.push(byte),
+                [choice, byte] if choice < threshold => bytes.push(byte % 32),
                 [_, byte] => bytes.push(byte % 2),
             }
         }
+
         bytes.resize(MESSAGE_BYTES, 0);
         bytes
     }
@@ -90,28 +104,40 @@ impl<'b> Input<'b> {
         self.rest.split_off_first().copied().unwrap_or(0)
     }
 
+    /// Applies one change, which the input chooses, to `bytes`.
     fn change(&mut self, bytes: &mut Vec<u8>) {
         if bytes.is_empty() {
-            return bytes.push(self.byte());
+            bytes.push(self.byte());
+            return;
         }
-        let at = self.below(bytes.len().min(1 << 16));
-        let end = bytes.len().min(at + 1 + self.below(16));
-        let overwrite = |bytes: &mut [u8], new: &[u8]| bytes.iter_mut().zip(new).for_each(|(old, new)| *old = *new);
+
+        let offset = self.below(bytes.len().min(BOUND_MAX));
+        let end = bytes.len().min(offset + 1 + self.below(RANGE_BYTES_MAX));
+
         match self.below(10) {
-            0 | 1 => bytes[at] ^= 1 << self.below(8),
-            2 => bytes[at] = self.byte(),
-            3 => overwrite(&mut bytes[at - at % 4..], &self.number().to_le_bytes()[..4]),
-            4 => overwrite(&mut bytes[at..], &self.number().to_le_bytes()),
+            // Flip a bit, or replace a byte.
+            0 | 1 => bytes[offset] ^= 1 << self.below(8),
+            2 => bytes[offset] = self.byte(),
+            // Write a boundary value: as an aligned `u32`, as a `u64`, or as a varint.
+            3 => overwrite(&mut bytes[offset - offset % 4..], &self.number().to_le_bytes()[..4]),
+            4 => overwrite(&mut bytes[offset..], &self.number().to_le_bytes()),
             5 | 6 => {
                 let varint = postcard::to_stdvec(&self.number()).expect("a number can be encoded");
-                bytes.splice(at..=at, varint);
+                bytes.splice(offset..=offset, varint);
             }
-            7 => drop(bytes.drain(at..end)),
+            // Delete a range, duplicate it, or cut off the tail.
+            7 => drop(bytes.drain(offset..end)),
             8 => {
-                let repeated = bytes[at..end].to_vec();
-                bytes.splice(at..at, repeated);
+                let duplicate = bytes[offset..end].to_vec();
+                bytes.splice(offset..offset, duplicate);
             }
-            _ => bytes.truncate(at),
+            _ => bytes.truncate(offset),
         }
     }
+}
+
+/// Overwrites the start of `target` with as much of `source` as fits.
+fn overwrite(target: &mut [u8], source: &[u8]) {
+    let length = target.len().min(source.len());
+    target[..length].copy_from_slice(&source[..length]);
 }

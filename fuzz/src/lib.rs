@@ -20,20 +20,24 @@ use serde::de::DeserializeOwned;
 pub const INPUT_BYTES_MAX: usize = 1024;
 /// Number of inputs in an ordinary test run.
 const FIXED_INPUTS: usize = 1000;
-/// Number of inputs among which one must be valid. A message with several names is rare.
+/// Number of inputs that [`accepts_any`] tries.
+///
+/// It is large, because few inputs generate a valid message that contains several names.
 const SEARCHED_INPUTS: usize = 50_000;
-/// Number of bytes of an input that choose the changes of a message. The others are the message.
+/// Number of input bytes that are reserved for mutating a message. The rest generate it.
 const CHANGE_BYTES: usize = 48;
 
-/// Gives a decoder the bytes that an input describes. Returns true if the decoder has accepted them.
+/// A fuzz target: builds bytes from an input, and returns true if its decoder accepts them.
 pub type Target = fn(&mut Input<'_>) -> bool;
 
-/// Runs a [`Target`] as the body of a test. This is a macro because bolero names a target after the calling function.
+/// Runs a [`Target`] as the body of a test.
+///
+/// This is a macro because bolero names a target after the calling function.
 #[macro_export]
 macro_rules! run {
     ($target:expr) => {{
         let target: $crate::Target = $target;
-        // bolero's own inputs have no fixed seed, so it gets none. In the build of `scripts/fuzz`, libFuzzer takes over here.
+        // Run zero iterations, because bolero's own inputs have no fixed seed. Under `scripts/fuzz`, libFuzzer takes over here.
         $crate::bolero::check!().with_iterations(0).with_max_len($crate::INPUT_BYTES_MAX).for_each(|bytes: &[u8]| {
             target(&mut $crate::Input::new(bytes));
         });
@@ -41,6 +45,7 @@ macro_rules! run {
     }};
 }
 
+/// Returns `count` pseudo-random inputs, which are the same in every run.
 fn fixed_inputs(count: usize) -> impl Iterator<Item = [u8; INPUT_BYTES_MAX]> {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     (0..count).map(move |_| {
@@ -53,19 +58,27 @@ fn fixed_inputs(count: usize) -> impl Iterator<Item = [u8; INPUT_BYTES_MAX]> {
 /// Runs a target with the inputs of an ordinary test run.
 ///
 /// # Panics
-/// If the decoder accepts or refuses almost all changed encodings. A target that no longer gets past a checksum tests nothing.
+/// Panics if the decoder accepts or refuses almost all mutated encodings. This catches a target that tests nothing, for example because it no longer gets past a checksum.
 pub fn run_fixed_inputs(target: Target) {
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted_count = 0;
+    let mut refused_count = 0;
+
     for bytes in fixed_inputs(FIXED_INPUTS) {
         let mut input = Input::new(&bytes);
-        match (target(&mut input), input.has_changed_bytes()) {
-            (true, true) => accepted += 1,
-            (false, true) => refused += 1,
-            (_, false) => {}
+        let is_accepted = target(&mut input);
+        if !input.has_changed_bytes() {
+            continue;
+        }
+
+        if is_accepted {
+            accepted_count += 1;
+        } else {
+            refused_count += 1;
         }
     }
-    let counts = format!("of the changed encodings, {accepted} were accepted and {refused} refused");
-    assert!(accepted.min(refused) >= FIXED_INPUTS / 100, "{counts}");
+
+    let counts = format!("of the changed encodings, {accepted_count} were accepted and {refused_count} refused");
+    assert!(accepted_count.min(refused_count) >= FIXED_INPUTS / 100, "{counts}");
     println!("{counts}");
 }
 
@@ -75,7 +88,7 @@ pub fn accepts_any(target: Target) -> bool {
     fixed_inputs(SEARCHED_INPUTS).any(|bytes| target(&mut Input::new(&bytes)))
 }
 
-/// Generates a `T` in postcard, changes it in half of the cases, and decodes it.
+/// Generates a postcard encoding of a `T`, mutates it half of the time, and decodes it.
 ///
 /// # Panics
 /// If `decode` returns a value that does not survive being encoded and decoded again.
@@ -84,15 +97,19 @@ pub fn message<T: Serialize + DeserializeOwned, E>(
     decode: impl Fn(&[u8]) -> Result<T, E>,
 ) -> Option<T> {
     let mut bytes = input.take_small_bytes_after(CHANGE_BYTES);
-    if let Ok(unused) = postcard::take_from_bytes::<T>(&bytes).map(|(_, rest)| rest.len()) {
-        bytes.truncate(bytes.len() - unused);
+    // If the bytes start with a valid `T`, cut off the rest.
+    if let Ok(trailing_bytes) = postcard::take_from_bytes::<T>(&bytes).map(|(_, rest)| rest.len()) {
+        bytes.truncate(bytes.len() - trailing_bytes);
     }
+
     if input.one_in(2) {
         input.mutate(&mut bytes);
     }
     let value = decode(&bytes).ok()?;
+
     let encode = |value: &T| postcard::to_stdvec(value).expect("a decoded value can be encoded");
     let encoded = encode(&value);
     assert_eq!(decode(&encoded).ok().as_ref().map(encode), Some(encoded), "{}", std::any::type_name::<T>());
+
     Some(value)
 }

@@ -1,6 +1,6 @@
-//! Writes one log line for each request, when its response has ended.
+//! Writes one log line for each request, after its response is sent.
 //!
-//! A line has neither the query nor any header, because they can contain signatures.
+//! The log omits queries and headers, because they can contain signatures.
 
 use crate::admission::AdmissionRecord;
 use crate::gateway::Gateway;
@@ -20,77 +20,87 @@ pub const ACCESS_TARGET: &str = "dfs_gateway::access";
 /// The path is cut off after this many characters.
 const PATH_CHARS_MAX: usize = 2048;
 
-/// The facts about one request. Dropping the record logs it, and frees the permits of the request.
+/// The access log entry of one request.
+///
+/// Dropping the record writes the log line and releases the request's permits.
 pub(crate) struct AccessRecord {
     /// The value of `x-amz-request-id`.
     pub(crate) id: String,
     pub(crate) admission: AdmissionRecord,
     gateway: Arc<Gateway>,
     pub(crate) running: RunningRequest,
-    began: Instant,
+    started_at: Instant,
     method: Method,
     bucket: String,
     path: String,
-    /// Zero if the connection has ended before the response.
+    /// The HTTP status, or zero if the connection closed before the response.
     status: u16,
-    code: Option<String>,
-    received: u64,
-    sent: u64,
+    /// The S3 error code, if the request failed.
+    error_code: Option<String>,
+    received_bytes: u64,
+    sent_bytes: u64,
 }
 
 impl AccessRecord {
-    /// Begins the record of a request, and draws its id.
+    /// Starts the record of a request, and gives the request a random id.
     pub(crate) fn begin(server: &Server, head: &Parts, running: RunningRequest) -> AccessRecord {
-        let shortened = |text: &str| text.chars().take(PATH_CHARS_MAX).collect();
+        let truncate = |text: &str| text.chars().take(PATH_CHARS_MAX).collect();
+
         AccessRecord {
             id: format!("{:016X}", server.world.entropy.number()),
             admission: AdmissionRecord::default(),
             gateway: Arc::clone(&server.gateway),
             running,
-            began: Instant::now(),
+            started_at: Instant::now(),
             method: head.method.clone(),
-            bucket: shortened(&server.gateway.domains.bucket_of(head).unwrap_or_default()),
-            path: shortened(head.uri.path()),
+            bucket: truncate(&server.gateway.domains.bucket_of(head).unwrap_or_default()),
+            path: truncate(head.uri.path()),
             status: 0,
-            code: None,
-            received: 0,
-            sent: 0,
+            error_code: None,
+            received_bytes: 0,
+            sent_bytes: 0,
         }
     }
 
-    /// Records the head of the response, and how many bytes of the request's body were read.
-    pub(crate) fn respond(&mut self, status: StatusCode, code: Option<String>, received: u64) {
-        (self.status, self.code, self.received) = (status.as_u16(), code, received);
+    /// Records the response's status and error code, and the number of body bytes received.
+    pub(crate) fn respond(&mut self, status: StatusCode, error_code: Option<String>, received_bytes: u64) {
+        self.status = status.as_u16();
+        self.error_code = error_code;
+        self.received_bytes = received_bytes;
     }
 }
 
 impl Drop for AccessRecord {
     fn drop(&mut self) {
-        let (operation, key) = (self.admission.operation.as_deref(), self.admission.key.as_ref().map(|key| &key.info));
-        let duration = self.began.elapsed();
-        self.gateway.metrics.count(operation.unwrap_or("None"), self.status, duration, (self.received, self.sent));
+        let operation = self.admission.operation.as_deref();
+        let key = self.admission.key.as_ref().map(|key| &key.info);
+        let duration = self.started_at.elapsed();
+
+        let operation_label = operation.unwrap_or("None");
+        self.gateway.metrics.count(operation_label, self.status, duration, self.received_bytes, self.sent_bytes);
+
         tracing::info!(
             target: ACCESS_TARGET,
             request_id = %self.id,
             peer = %self.running.peer(),
             access_key = key.map(|key| key.id.as_str()),
-            // Without an operation, the signature was not found right.
+            // Log the user only if the signature was verified, which is when the operation is set.
             user = operation.and(key).map(|key| key.user.as_str()),
             method = %self.method,
             bucket = self.bucket.as_str(),
             path = self.path.as_str(),
             operation,
             status = self.status,
-            error = self.code.as_deref(),
-            received_bytes = self.received,
-            sent_bytes = self.sent,
+            error = self.error_code.as_deref(),
+            received_bytes = self.received_bytes,
+            sent_bytes = self.sent_bytes,
             duration_ms = duration.as_millis() as u64,
             "request"
         );
     }
 }
 
-/// The body of a response, which keeps the record of its request until it ends.
+/// A response body that owns the access record, so the request is logged when it ends.
 pub(crate) struct LoggedBody {
     body: s3s::Body,
     record: Option<AccessRecord>,
@@ -102,7 +112,7 @@ impl LoggedBody {
         LoggedBody { body, record: Some(record) }
     }
 
-    /// Returns a body that leaves no trace in the log.
+    /// Returns a body whose request is not logged.
     pub(crate) fn unlogged(body: s3s::Body) -> LoggedBody {
         LoggedBody { body, record: None }
     }
@@ -115,10 +125,11 @@ impl Body for LoggedBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
         let next = ready!(Pin::new(&mut self.body).poll_frame(cx));
         match (&mut self.record, &next) {
-            (Some(record), Some(Ok(frame))) => record.sent += frame.data_ref().map_or(0, Bytes::len) as u64,
-            (Some(record), Some(Err(_))) => record.code = Some("ReadFailed".to_owned()),
+            (Some(record), Some(Ok(frame))) => record.sent_bytes += frame.data_ref().map_or(0, Bytes::len) as u64,
+            (Some(record), Some(Err(_))) => record.error_code = Some("ReadFailed".to_owned()),
             _ => {}
         }
+
         Poll::Ready(next)
     }
 

@@ -1,4 +1,6 @@
-//! Decides whether a request runs, and in whose name. s3s calls it for the secret of a key, and again once the signature is checked.
+//! Decides whether a request may run, and as which user.
+//!
+//! s3s calls this module twice: to get the secret of the access key, and again after it has verified the signature.
 
 use crate::api::{Operation, Payload};
 use crate::body::ExpectedDigests;
@@ -16,7 +18,7 @@ use s3s::dto::{CopySource, PostObjectInput};
 use s3s::{S3Request, S3Result, s3_error};
 use std::sync::Arc;
 
-/// The hooks of s3s for one attempt at one request.
+/// The authentication and access hooks that s3s calls during one attempt at a request.
 #[derive(Clone)]
 pub(crate) struct Admission {
     server: Arc<Server>,
@@ -27,16 +29,16 @@ pub(crate) struct Admission {
     record: Arc<Mutex<AdmissionRecord>>,
 }
 
-/// How far a request has come.
+/// The results of the admission steps that a request has passed so far.
 #[derive(Default)]
 pub(crate) struct AdmissionRecord {
-    /// The key that the request names.
+    /// The access key named in the request.
     pub(crate) key: Option<Arc<AccessKey>>,
-    /// True if that key was in memory, so it may be outdated.
+    /// True if the key came from the cache, so it may be stale.
     pub(crate) is_cached: bool,
-    /// The name of the operation. It is present if the signature is right, or if there is none.
+    /// The operation's name. Set once the signature is verified, or if the request is unsigned.
     pub(crate) operation: Option<String>,
-    /// True if an earlier pass has checked the signature.
+    /// True if the first pass through s3s verified the signature. See [`Admission::trust_key`].
     is_trusted: bool,
     /// Counts the request against its user's share.
     pub(crate) permit: Option<PoolPermit>,
@@ -51,16 +53,17 @@ impl Admission {
         form: Option<Form>,
         addressing: Addressing,
     ) -> Admission {
-        let (server, input) = (Arc::clone(server), Arc::clone(input));
+        let server = Arc::clone(server);
+        let input = Arc::clone(input);
         Admission { server, connection, input, form, addressing, record: Arc::default() }
     }
 
-    /// Notes that s3s has found the signature right, and will get the request again without it.
+    /// Marks the signature as verified, before s3s gets the request again without it.
     pub(crate) fn trust_key(&self) {
         self.record.lock().is_trusted = true;
     }
 
-    /// Returns how far the request has come.
+    /// Ends the attempt, and returns its admission record.
     pub(crate) fn finish(self) -> AdmissionRecord {
         std::mem::take(&mut *self.record.lock())
     }
@@ -70,11 +73,13 @@ impl Admission {
 impl S3Auth for Admission {
     async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
         let id: AccessKeyId = id.parse().map_err(|cause| s3_error!(InvalidAccessKeyId, "{cause}"))?;
+
         let keys = &self.server.gateway.keys;
         let (key, is_cached) = match keys.get(&self.server.client, &id).await {
             Some(key) => (key, true),
             None => (keys.fetch(&self.server.client, &id, None).await?, false),
         };
+
         let secret = key.secret.reveal().into();
         *self.record.lock() = AdmissionRecord { key: Some(key), is_cached, ..AdmissionRecord::default() };
         Ok(secret)
@@ -85,16 +90,23 @@ impl S3Auth for Admission {
 impl S3Access for Admission {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let is_signed = request.credentials().is_some() || self.record.lock().is_trusted;
-        let key = self.record.lock().key.clone().filter(|_| is_signed);
+        let key = if is_signed { self.record.lock().key.clone() } else { None };
         let context = self.server.context(key.as_ref().map(|key| &key.info), &self.connection);
-        let (operation, headers) = (request.s3_op().name(), request.headers());
+
+        let operation = request.s3_op().name();
+        let headers = request.headers();
         self.record.lock().operation = Some(operation.to_owned());
+
+        // Count the request against its user's share of running requests.
         let permit = self.server.gateway.requests.take_one(context.user())?;
         self.record.lock().permit = Some(permit);
         self.connection.admit(key.is_some());
+
         self.addressing.check(&context).await?;
+
+        // Refuse unsupported parameters and headers, then allow the body to be read.
         let digests = || match operation {
-            // Its checksum is that of the object.
+            // Its checksum headers describe the whole object, not the XML body.
             "CompleteMultipartUpload" => ExpectedDigests::without_checksum(headers),
             _ => ExpectedDigests::of(headers),
         };
@@ -105,20 +117,27 @@ impl S3Access for Admission {
             Payload::Xml(root) => BodyUse::Document(digests(), Some(root)),
         };
         self.input.admit(context.clone(), usage);
+
         if let Some(bucket) = request.s3_path().get_bucket_name() {
             check_owners(&context, bucket, headers).await?;
         }
+
+        // The operation finds its context and its body in the request's extensions.
         request.extensions_mut().insert(context);
         request.extensions_mut().insert(Arc::clone(&self.input));
         Ok(())
     }
 
     async fn post_object(&self, request: &mut S3Request<PostObjectInput>) -> S3Result<()> {
-        let (context, input) = (Context::of(request)?, &mut request.input);
-        self.form.iter().try_for_each(|form| form.apply(&self.input, input))?;
-        // The operation looks for digests in the headers. Those of the HTTP request describe the whole form.
+        let context = Context::of(request)?;
+        let input = &mut request.input;
+        if let Some(form) = &self.form {
+            form.apply(&self.input, input)?;
+        }
+
+        // Replace the headers with the matching form fields. PutObject looks for the file's digests in the headers, but the HTTP headers describe the whole form.
         request.headers.clear();
-        for (name, field) in [
+        let header_fields = [
             ("content-md5", &input.content_md5),
             ("x-amz-checksum-crc32", &input.checksum_crc32),
             ("x-amz-checksum-crc32c", &input.checksum_crc32c),
@@ -126,21 +145,24 @@ impl S3Access for Admission {
             ("x-amz-checksum-sha1", &input.checksum_sha1),
             ("x-amz-checksum-sha256", &input.checksum_sha256),
             ("x-amz-expected-bucket-owner", &input.expected_bucket_owner),
-        ] {
+        ];
+        for (name, field) in header_fields {
             if let Some(field) = field {
                 let value = HeaderValue::try_from(field).map_err(|_| s3_error!(InvalidArgument, "{name} is malformed"));
                 request.headers.insert(name, value?);
             }
         }
+
         check_owners(&context, &input.bucket, &request.headers).await
     }
 }
 
-/// Refuses a request whose bucket, or the source of whose copy, has another owner than it expects.
+/// Checks the `expected-bucket-owner` headers for the bucket and for the source of a copy.
 async fn check_owners(context: &Context, bucket: &str, headers: &HeaderMap) -> S3Result<()> {
     if let Some(expected) = headers.get("x-amz-expected-bucket-owner") {
         check_owner(context, bucket, expected).await?;
     }
+
     if let Some(expected) = headers.get("x-amz-source-expected-bucket-owner") {
         let source = headers.get("x-amz-copy-source").and_then(|source| CopySource::parse(source.to_str().ok()?).ok());
         let Some(CopySource::Bucket { bucket, .. }) = source else {
@@ -148,6 +170,7 @@ async fn check_owners(context: &Context, bucket: &str, headers: &HeaderMap) -> S
         };
         check_owner(context, &bucket, expected).await?;
     }
+
     Ok(())
 }
 

@@ -1,10 +1,8 @@
-//! What the gateway understands: its operations, each with its query parameters, headers and XML.
+//! The supported S3 operations, each with its query parameters, headers and XML elements.
 //!
-//! s3s takes a request with an unknown query for a plain PUT or DELETE, and skips what it does not know. So a request that
-//! changes something runs only if [`list`] has all of its parameters, headers and XML elements.
-//! A request that reads is refused for an unknown subresource.
+//! s3s treats a request with an unknown query as a plain PUT or DELETE, and ignores unknown headers and elements. So a modifying request runs only if [`list`] contains all of its parameters, headers and XML elements. A read request is refused if it asks for an unknown subresource.
 //!
-//! Deliberately absent: the check of values, which is the work of each operation.
+//! Deliberately absent: validation of values, which each operation does itself.
 
 mod list;
 mod xml;
@@ -18,48 +16,52 @@ use list::{GUARDED_HEADERS, HARMLESS_HEADERS, HARMLESS_PARAMETERS, OPERATIONS, P
 use s3s::dto::StorageClass;
 use s3s::{S3Error, S3Result, s3_error};
 
-/// The headers that the JavaScript SDK moves into the query of a presigned PUT, besides the `x-amz-*` ones.
+/// Standard headers that the JavaScript SDK moves into the query of a presigned PUT.
+///
+/// It also moves all `x-amz-*` headers there.
 pub(crate) const PRESIGNED_HEADERS: [&str; 3] = ["cache-control", "content-md5", "content-type"];
 
 /// An operation of the S3 API that the gateway serves.
 #[derive(Debug)]
 pub(crate) struct Operation {
-    /// Its name in the API.
+    /// The operation's name in the S3 API, such as `PutObject`.
     name: &'static str,
-    /// Its subresource and its other query parameters.
+    /// The supported query parameters, including the subresource.
     parameters: &'static [&'static str],
     effect: Effect,
 }
 
+/// Whether an operation modifies anything. Modifying requests are checked more strictly.
 #[derive(Debug)]
 enum Effect {
     Reads,
     Changes {
-        /// Groups of the headers that it understands. A name that ends with a hyphen stands for all that begin with it.
+        /// The supported headers, in groups. A name that ends with a hyphen matches as a prefix.
         headers: &'static [&'static [&'static str]],
         body: Payload,
     },
 }
 
-/// What the body of a request is.
+/// The kind of request body that an operation expects.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Payload {
     /// The operation reads no body.
     Nothing,
     /// The bytes of an object or a part.
     Object,
-    /// A form with an object.
+    /// A POST form that uploads an object.
     Form,
-    /// A policy. Its parser refuses what it does not know.
+    /// A bucket policy. The policy parser refuses unknown elements itself.
     Json,
-    /// A document with this root.
+    /// An XML document with this root element.
     Xml(&'static Element),
 }
 
 impl Operation {
-    /// Returns the operation that s3s has chosen for a request, if it understands the request.
+    /// Looks up an operation, and checks that it supports the request's query and headers.
     pub(crate) fn of(name: &str, query: &Query, headers: &HeaderMap) -> S3Result<&'static Operation> {
         let operation = Operation::named(name)?;
+
         if let Some((name, _)) = query.pairs().find(|(name, value)| !operation.allows_parameter(name, value, query)) {
             let name = name.escape_default();
             return Err(s3_error!(NotImplemented, "the query parameter {name} is not supported in this request"));
@@ -67,16 +69,17 @@ impl Operation {
         for (name, value) in headers {
             operation.check_header(name.as_str(), value.as_bytes())?;
         }
+
         Ok(operation)
     }
 
     /// Returns the operation with this name.
     pub(crate) fn named(name: &str) -> S3Result<&'static Operation> {
-        let listed = OPERATIONS.iter().find(|operation| operation.name == name);
-        listed.ok_or_else(|| s3_error!(NotImplemented, "{name} is not supported"))
+        let entry = OPERATIONS.iter().find(|operation| operation.name == name);
+        entry.ok_or_else(|| s3_error!(NotImplemented, "{name} is not supported"))
     }
 
-    /// Returns what the body of a request is.
+    /// Returns the kind of request body that the operation expects.
     pub(crate) fn payload(&self) -> Payload {
         match self.effect {
             Effect::Reads => Payload::Nothing,
@@ -84,7 +87,9 @@ impl Operation {
         }
     }
 
-    /// Checks a field of a form, whose name is in lower case. A form has in its fields what a PUT has in its headers.
+    /// Checks a POST form field like the PutObject header of the same name.
+    ///
+    /// `name` must be in lower case.
     pub(crate) fn check_field(name: &str, value: &str) -> S3Result<()> {
         if SIGNED_FORM_FIELDS.contains(&name) {
             return Ok(());
@@ -94,32 +99,39 @@ impl Operation {
 
     fn allows_parameter(&self, name: &str, value: &str, query: &Query) -> bool {
         let is_listed = self.parameters.contains(&name) || HARMLESS_PARAMETERS.contains(&name);
+
+        // Allow signature parameters, and the parameters of a presigned URL that stand for headers. The guard has copied the latter into the headers, where they are checked.
         let header = name.to_ascii_lowercase();
-        // Allow the parameters of a presigned URL that stand for headers. The guard has turned them into headers, which are checked too.
-        let is_header = query.is_presigned()
-            && (header.starts_with("x-amz-")
-                || PRESIGNED_HEADERS.contains(&header.as_str())
-                || VERSION_2_PARAMETERS.contains(&name))
-            || SIGNATURE_PARAMETERS.contains(&header.as_str());
+        let is_presigned_parameter = header.starts_with("x-amz-")
+            || PRESIGNED_HEADERS.contains(&header.as_str())
+            || VERSION_2_PARAMETERS.contains(&name);
+        let is_header =
+            SIGNATURE_PARAMETERS.contains(&header.as_str()) || (query.is_presigned() && is_presigned_parameter);
+
         match self.effect {
             Effect::Reads => is_listed || is_header || !is_subresource(name, value),
             Effect::Changes { .. } => is_listed || is_header,
         }
     }
 
-    fn check_header(&self, name: &str, value: &[u8]) -> S3Result<()> {
-        let is_allowed = match self.effect {
+    fn allows_header(&self, name: &str) -> bool {
+        match self.effect {
             // Refuse encryption headers: a client that sends a key believes that the object is encrypted.
             Effect::Reads => !name.starts_with("x-amz-server-side-encryption"),
             Effect::Changes { .. } if !name.starts_with("x-amz-") && !GUARDED_HEADERS.contains(&name) => true,
             Effect::Changes { headers, .. } => {
-                let mut listed = headers.iter().chain([&PROTOCOL_HEADERS, &HARMLESS_HEADERS]).copied().flatten();
-                listed.any(|listed| *listed == name || listed.ends_with('-') && name.starts_with(listed))
+                let mut patterns = headers.iter().chain([&PROTOCOL_HEADERS, &HARMLESS_HEADERS]).copied().flatten();
+                patterns.any(|pattern| *pattern == name || (pattern.ends_with('-') && name.starts_with(pattern)))
             }
-        };
-        if !is_allowed {
+        }
+    }
+
+    /// Refuses a header if the operation does not support its name or its value.
+    fn check_header(&self, name: &str, value: &[u8]) -> S3Result<()> {
+        if !self.allows_header(name) {
             return Err(self.unsupported(name));
         }
+
         // Refuse values that s3s would misread: it ignores an empty condition, and ends a number at the first non-digit.
         let is_unreadable = match name {
             "if-match" | "if-none-match" => value.trim_ascii().is_empty(),
@@ -129,11 +141,13 @@ impl Operation {
         if is_unreadable && matches!(self.effect, Effect::Changes { .. }) {
             return Err(s3_error!(InvalidArgument, "the value of {name} is not valid"));
         }
+
         // Accept `REDUCED_REDUNDANCY` too. Such an object gets more redundancy than it asks for.
         let classes = ["", StorageClass::STANDARD, StorageClass::REDUCED_REDUNDANCY].map(str::as_bytes);
         if name == "x-amz-storage-class" && !classes.contains(&value) {
             return Err(s3_error!(InvalidStorageClass, "the only storage class is STANDARD"));
         }
+
         Ok(())
     }
 
@@ -142,9 +156,9 @@ impl Operation {
     }
 }
 
-/// Returns true for a parameter that asks for something else than the object or the listing, such as `?annotation`.
+/// Returns true if a query parameter looks like a subresource, such as `?annotation`.
 ///
-/// It is a word without a value. Links have other parameters to get past caches, such as `?v=3` or `?1700000000`.
+/// A subresource is a word without a value. Cache-busting parameters such as `?v=3` or `?1700000000` do not match.
 fn is_subresource(name: &str, value: &str) -> bool {
     let is_word = name.len() > 1 && name.chars().all(|character| character.is_ascii_alphabetic() || character == '-');
     value.is_empty() && is_word && !list::LISTING_PARAMETERS.contains(&name)

@@ -1,7 +1,6 @@
-//! The bytes of objects on their way in and out.
+//! Streams the bytes of objects in requests and responses.
 //!
-//! A [`RequestBody`] becomes the source of an upload. The source delivers its last bytes only after the length and every
-//! digest in the request were found right. So a body that is cut off or damaged is never committed.
+//! A [`RequestBody`] becomes the source of an upload. The source holds back its last bytes until it has verified the length and every digest in the request. So a truncated or damaged body is never committed.
 
 mod digest;
 mod response;
@@ -27,40 +26,47 @@ use s3s::{S3Error, S3Request, S3Result, StdError, TrailingHeaders, s3_error};
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-/// Maximum number of bytes that are hashed on the current thread, because a thread switch would take longer.
+/// Pieces up to this size are hashed inline, because a thread switch would take longer.
 const HASH_INLINE_BYTES: usize = 32 * 1024;
-/// Maximum size of the pieces of a source, in bytes. One is hashed while the next one arrives.
+/// Maximum size of one piece of a body, in bytes. A piece is hashed while the next arrives.
 const READ_BYTES: usize = SMALL_FILE_BYTES_MAX as usize;
 
-/// The body of a request that stores an object or a part. Nothing of it has been read yet.
+/// The still unread body of a request that stores an object or a part.
 pub(crate) struct RequestBody {
     context: Context,
     receiver: BodyReceiver,
 }
 
 impl RequestBody {
-    /// Checks the headers that describe a body. If the multipart upload has an `algorithm`, the body gets that checksum.
+    /// Checks the body's length and digest headers, without reading the body.
+    ///
+    /// `algorithm` is the checksum that a multipart upload requires for its parts, if any.
     pub(crate) fn new<T>(
         request: &S3Request<T>,
         body: Option<StreamingBlob>,
         algorithm: Option<ChecksumAlgorithm>,
     ) -> S3Result<RequestBody> {
-        let (context, stream) = (Context::of(request)?, body.unwrap_or_else(|| s3s::Body::empty().into()));
+        let context = Context::of(request)?;
+        let stream = body.unwrap_or_else(|| s3s::Body::empty().into());
         let length = SizeHint::from(stream.remaining_length());
         let size = length.upper().ok_or_else(|| s3_error!(MissingContentLength))?;
+
         let mut expected = ExpectedDigests::of(&request.headers)?.with_algorithm(algorithm)?;
         if request.region.is_some() {
             // With Signature Version 4, s3s checks the SHA-256 of the body itself.
             expected.sha256 = None;
         }
+
+        // If s3s got the request twice, the trailers belong to the first pass.
         let trailers =
             request.trailing_headers.clone().or_else(|| request.extensions.get::<CheckedTrailers>()?.0.clone());
+
         let receiver = BodyReceiver {
             scope: context.world().scope.clone(),
             stream,
             rest: Bytes::new(),
             size: length.exact(),
-            missing: size,
+            remaining: size,
             hashing: Some(Hashing::Idle(Box::new(expected.hasher()))),
             expected,
             trailers,
@@ -69,27 +75,30 @@ impl RequestBody {
         Ok(RequestBody { context, receiver })
     }
 
-    /// Reserves memory, and calls `upload` with the directory of the bucket and the bytes.
+    /// Reserves memory, and calls `upload` with the bucket's directory and the body.
     ///
-    /// A small body is read first, so it can be uploaded again if the remembered directory is outdated. A large one can be read
-    /// only once, so the bucket is looked up first.
+    /// A small body is buffered, so the upload can be retried if the cached directory is stale. A large body can be read only once, so the bucket is looked up on the leader first.
     pub(crate) async fn store<T, F>(self, bucket: &str, upload: impl Fn(InodeId, BodySource) -> F) -> S3Result<T>
     where
         F: Future<Output = S3Result<T>>,
     {
         let RequestBody { context, mut receiver } = self;
-        let (stated, size, digests) = (receiver.size, receiver.missing, receiver.digests.clone());
-        let permit = context.reserve(size, ChunkSize::default()).await?;
+        let exact_size = receiver.size;
+        let size_max = receiver.remaining;
+        let digests = receiver.digests.clone();
+
+        let permit = context.reserve(size_max, ChunkSize::default()).await?;
         let source = |content, size| BodySource { content, size, digests: digests.clone(), permit: permit.clone() };
-        if size > READ_BYTES as u64 {
+
+        if size_max > READ_BYTES as u64 {
             let directory = context.find_bucket(bucket).await?.info.directory;
-            return upload(directory, source(BodyContent::Arriving(Box::new(receiver)), stated)).await;
+            return upload(directory, source(BodyContent::Streaming(Box::new(receiver)), exact_size)).await;
         }
+
         let bytes = receiver.read(READ_BYTES).await?;
+        let size = Some(bytes.len() as u64);
         context
-            .in_bucket(bucket, |directory| {
-                upload(directory, source(BodyContent::Checked(bytes.clone()), Some(bytes.len() as u64)))
-            })
+            .in_bucket(bucket, |directory| upload(directory, source(BodyContent::Buffered(bytes.clone()), size)))
             .await
     }
 }
@@ -103,12 +112,14 @@ pub(crate) struct BodySource {
 }
 
 enum BodyContent {
-    Checked(Bytes),
-    Arriving(Box<BodyReceiver>),
+    /// A small body that was already read and verified.
+    Buffered(Bytes),
+    /// A large body that is read and verified during the upload.
+    Streaming(Box<BodyReceiver>),
 }
 
 impl BodySource {
-    /// Returns the place where the digests appear.
+    /// Returns a handle that holds the digests once the body is verified.
     pub(crate) fn digests(&self) -> PendingDigests {
         self.digests.clone()
     }
@@ -126,8 +137,8 @@ impl Source for BodySource {
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
         match &mut self.content {
-            BodyContent::Checked(bytes) => bytes.read(max).await,
-            BodyContent::Arriving(receiver) => receiver.read(max).await.map_err(io::Error::other),
+            BodyContent::Buffered(bytes) => bytes.read(max).await,
+            BodyContent::Streaming(receiver) => receiver.read(max).await.map_err(io::Error::other),
         }
     }
 }
@@ -137,7 +148,7 @@ impl Source for BodySource {
 pub(crate) struct PendingDigests(Arc<OnceLock<Digests>>);
 
 impl PendingDigests {
-    /// Returns the digests. They are present once the source has delivered its last bytes.
+    /// Returns the digests, or `None` until the source has delivered its last bytes.
     pub(crate) fn get(&self) -> Option<Digests> {
         self.0.get().cloned()
     }
@@ -149,23 +160,25 @@ struct BodyReceiver {
     stream: StreamingBlob,
     /// Received bytes that did not fit into the last piece.
     rest: Bytes,
-    /// Absent for the file of a form, which ends at a delimiter.
+    /// The exact size in bytes. Unknown for the file of a form, which ends at a delimiter.
     size: Option<u64>,
-    /// The number of bytes that follow; without a size, their limit.
-    missing: u64,
-    /// Absent after the end, and after an error.
+    /// The number of bytes still to read, or an upper bound if `size` is unknown.
+    remaining: u64,
+    /// The hasher, or `None` once the body has ended or failed.
     hashing: Option<Hashing>,
     expected: ExpectedDigests,
     trailers: Option<TrailingHeaders>,
     digests: PendingDigests,
 }
 
+/// A hasher, which may still be working on the previous piece on another thread.
 enum Hashing {
     Idle(Box<BodyHasher>),
     Running(OwnedTask<Option<Box<BodyHasher>>>),
 }
 
 impl Hashing {
+    /// Waits until the previous piece is hashed, and returns the hasher.
     async fn hasher(self) -> S3Result<Box<BodyHasher>> {
         match self {
             Hashing::Idle(hasher) => Ok(hasher),
@@ -178,46 +191,72 @@ impl BodyReceiver {
     /// Returns the next piece, with at most `max` bytes.
     async fn read(&mut self, max: usize) -> S3Result<Bytes> {
         let Some(hashing) = self.hashing.take() else {
-            return self.digests.0.get().map(|_| Bytes::new()).ok_or_else(incomplete);
+            // The body has either ended, which set its digests, or failed.
+            return if self.digests.0.get().is_some() { Ok(Bytes::new()) } else { Err(incomplete()) };
         };
-        let piece = self.collect(self.missing.min(max.min(READ_BYTES) as u64) as usize).await?;
-        self.missing -= piece.len() as u64;
-        let (mut hasher, hashed, scope) = (hashing.hasher().await?, piece.clone(), self.scope.clone());
-        let hash = move || {
-            hasher.update(&hashed);
-            hasher
-        };
-        let hashing = match piece.len() {
-            ..=HASH_INLINE_BYTES => Hashing::Idle(hash()),
-            _ => Hashing::Running(self.scope.spawn_request(async move { scope.blocking(hash).await.ok() }).owned()),
-        };
-        if self.missing > 0 {
+
+        let length = self.remaining.min(max.min(READ_BYTES) as u64) as usize;
+        let piece = self.collect(length).await?;
+        self.remaining -= piece.len() as u64;
+
+        let hasher = hashing.hasher().await?;
+        let hashing = self.start_hashing(hasher, piece.clone());
+
+        if self.remaining > 0 {
             self.hashing = Some(hashing);
-            return Ok(piece);
+        } else {
+            // Verify before returning the last piece, so that a bad body is never committed.
+            self.verify(hashing).await?;
         }
-        if self.has_more().await? {
-            return Err(s3_error!(IncompleteBody, "the body is longer than the request states"));
-        }
-        let trailers = self.trailers.as_ref().and_then(TrailingHeaders::take);
-        let digests = self.expected.check(*hashing.hasher().await?, trailers.as_ref())?;
-        self.digests.0.get_or_init(|| digests);
         Ok(piece)
     }
 
-    /// Copies the next bytes into one piece. Kept as they arrive, a few bytes could each pin a large buffer.
+    /// Hashes a small piece inline, or starts hashing a large one on another thread.
+    fn start_hashing(&self, mut hasher: Box<BodyHasher>, piece: Bytes) -> Hashing {
+        let is_small = piece.len() <= HASH_INLINE_BYTES;
+        let hash = move || {
+            hasher.update(&piece);
+            hasher
+        };
+        if is_small {
+            return Hashing::Idle(hash());
+        }
+
+        let scope = self.scope.clone();
+        Hashing::Running(self.scope.spawn_request(async move { scope.blocking(hash).await.ok() }).owned())
+    }
+
+    /// Checks that the body has ended and matches the expected digests, then publishes them.
+    async fn verify(&mut self, hashing: Hashing) -> S3Result<()> {
+        if self.has_more().await? {
+            return Err(s3_error!(IncompleteBody, "the body is longer than the request states"));
+        }
+
+        let trailers = self.trailers.as_ref().and_then(TrailingHeaders::take);
+        let digests = self.expected.check(*hashing.hasher().await?, trailers.as_ref())?;
+        self.digests.0.get_or_init(|| digests);
+        Ok(())
+    }
+
+    /// Copies the next `length` bytes into one piece.
+    ///
+    /// Without the copy, each small fragment could keep a large receive buffer alive.
     async fn collect(&mut self, length: usize) -> S3Result<Bytes> {
         let mut piece = Vec::with_capacity(length);
         while piece.len() < length {
-            match (self.has_more().await?, self.size) {
-                (true, _) => {}
-                (false, Some(_)) => return Err(incomplete()),
-                (false, None) => {
-                    self.missing = piece.len() as u64;
-                    break;
+            if !self.has_more().await? {
+                if self.size.is_some() {
+                    return Err(incomplete());
                 }
+                // The size was unknown, so this short piece is simply the last one.
+                self.remaining = piece.len() as u64;
+                break;
             }
-            piece.extend_from_slice(&self.rest.split_to(self.rest.len().min(length - piece.len())));
+
+            let count = self.rest.len().min(length - piece.len());
+            piece.extend_from_slice(&self.rest.split_to(count));
         }
+
         Ok(piece.into())
     }
 
@@ -225,7 +264,7 @@ impl BodyReceiver {
     async fn has_more(&mut self) -> S3Result<bool> {
         while self.rest.is_empty() {
             let Some(next) = self.stream.next().await else { return Ok(false) };
-            self.rest = next.map_err(|cause| of_stream(&cause))?;
+            self.rest = next.map_err(|cause| convert_stream_error(&cause))?;
         }
         Ok(true)
     }
@@ -236,18 +275,20 @@ pub(crate) fn incomplete() -> S3Error {
     s3_error!(IncompleteBody, "the body is cut off or malformed")
 }
 
-/// Returns the error for a body that is not the signed one.
+/// Returns the error for a body that does not match its signed SHA-256.
 pub(crate) fn sha256_mismatch() -> S3Error {
     error::custom("XAmzContentSHA256Mismatch", StatusCode::BAD_REQUEST, "the body does not match x-amz-content-sha256")
 }
 
-/// s3s does not export the types of these errors, so only their texts tell them apart.
-fn of_stream(cause: &StdError) -> S3Error {
-    match cause.to_string() {
-        text if text.ends_with("Sha256Mismatch") => sha256_mismatch(),
-        text if text.ends_with("SignatureMismatch") => {
-            s3_error!(SignatureDoesNotMatch, "a chunk has a wrong signature")
-        }
-        _ => incomplete(),
+/// Converts an error of the s3s body stream into an S3 error.
+fn convert_stream_error(cause: &StdError) -> S3Error {
+    // Match on the message, because s3s does not export the error types.
+    let message = cause.to_string();
+    if message.ends_with("Sha256Mismatch") {
+        sha256_mismatch()
+    } else if message.ends_with("SignatureMismatch") {
+        s3_error!(SignatureDoesNotMatch, "a chunk has a wrong signature")
+    } else {
+        incomplete()
     }
 }

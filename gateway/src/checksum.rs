@@ -1,4 +1,4 @@
-//! The checksums of the S3 API: computing them, joining those of parts, and their text in headers.
+//! Computes, combines and encodes the checksums of the S3 API.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -32,7 +32,7 @@ pub(crate) fn parse(text: &str) -> Option<ChecksumAlgorithm> {
     ALGORITHMS.into_iter().find(|algorithm| name(*algorithm).eq_ignore_ascii_case(text))
 }
 
-/// Returns the name of the header or trailer that has a checksum.
+/// Returns the name of the header or trailer that carries this algorithm's checksum.
 pub(crate) fn header(algorithm: ChecksumAlgorithm) -> &'static str {
     match algorithm {
         ChecksumAlgorithm::Crc32 => "x-amz-checksum-crc32",
@@ -58,7 +58,7 @@ pub(crate) fn encode(value: &[u8]) -> String {
     STANDARD.encode(value)
 }
 
-/// Returns the checksum in a Base64 text, if it has the length that the algorithm gives.
+/// Decodes a Base64 checksum. Returns `None` if it is malformed or has the wrong length.
 pub(crate) fn decode(algorithm: ChecksumAlgorithm, text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok().filter(|value| value.len() == length(algorithm))
 }
@@ -110,6 +110,7 @@ impl Hasher {
     }
 }
 
+/// Returns a CRC as big-endian bytes, in the algorithm's length.
 fn crc_bytes(algorithm: ChecksumAlgorithm, crc: u64) -> Vec<u8> {
     crc.to_be_bytes()[8 - length(algorithm)..].to_vec()
 }
@@ -123,42 +124,53 @@ pub(crate) fn of(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Vec<u8> {
 
 /// Returns the checksum of an object from the checksum and the size of each part.
 ///
-/// Returns `None` for a SHA of all bytes, which the checksums of the parts do not determine.
+/// Returns `None` for a full-object SHA, which cannot be derived from the parts' checksums.
 pub(crate) fn of_parts<'a>(
     kind: ChecksumKind,
     parts: impl IntoIterator<Item = (&'a [u8], u64)>,
 ) -> Option<ObjectChecksum> {
     if kind.is_composite {
-        let joined: Vec<u8> = parts.into_iter().flat_map(|(value, _)| value).copied().collect();
-        return Some(ObjectChecksum { kind, value: of(kind.algorithm, &joined) });
+        let concatenation: Vec<u8> = parts.into_iter().flat_map(|(value, _)| value).copied().collect();
+        return Some(ObjectChecksum { kind, value: of(kind.algorithm, &concatenation) });
     }
+
     let field = CrcField::of(kind.algorithm)?;
-    // Most parts have the same size, so the factor is rarely computed again.
-    let (mut crc, mut shift) = (0, (0, field.one));
+    let mut crc = 0;
+
+    // Cache the shift factor, because most parts have the same size.
+    let mut factor_size = 0;
+    let mut factor = field.one;
     for (value, size) in parts {
-        if shift.0 != size {
-            shift = (size, field.shift(size));
+        if factor_size != size {
+            factor_size = size;
+            factor = field.shift(size);
         }
-        crc = field.multiply(crc, shift.1) ^ value.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+
+        let part_crc = value.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+        crc = field.multiply(crc, factor) ^ part_crc;
     }
+
     Some(ObjectChecksum { kind, value: crc_bytes(kind.algorithm, crc) })
 }
 
 /// Returns the ETag of an object from the MD5 of each part.
 pub(crate) fn etag_of_parts(parts: impl IntoIterator<Item = [u8; 16]>) -> Etag {
-    let (mut md5, mut count) = (Md5::new(), 0_u16);
+    let mut md5 = Md5::new();
+    let mut count = 0_u16;
     for digest in parts {
         md5.update(digest);
         count = count.saturating_add(1);
     }
+
     Etag { digest: md5.finalize().into(), parts: Some(count) }
 }
 
-/// Polynomials modulo that of a CRC. The highest bit is the coefficient of x⁰.
+/// Arithmetic modulo a CRC's generator polynomial, used to combine the CRCs of parts.
 ///
-/// The CRC of `a` followed by `b` is `crc(a) · x^(bits of b) + crc(b)`, because these CRCs start and end with the same mask.
+/// Values are bit-reflected: the highest bit is the coefficient of x⁰. The CRC of `a` followed by `b` is `crc(a) · x^(bits of b) + crc(b)`, because the initial value of these CRCs equals their final XOR mask.
 struct CrcField {
     polynomial: u64,
+    /// The polynomial 1, which is the highest bit of the CRC.
     one: u64,
 }
 
@@ -173,25 +185,40 @@ impl CrcField {
         Some(CrcField { polynomial, one: 1 << (8 * length(algorithm) - 1) })
     }
 
+    /// Multiplies two polynomials modulo the generator, one term of `left` at a time.
     fn multiply(&self, left: u64, mut right: u64) -> u64 {
-        let (mut product, mut term) = (0, self.one);
+        let mut product = 0;
+        let mut term = self.one;
         while term != 0 {
-            product ^= if left & term == 0 { 0 } else { right };
-            right = (right >> 1) ^ if right & 1 == 0 { 0 } else { self.polynomial };
+            if left & term != 0 {
+                product ^= right;
+            }
+
+            // Multiply `right` by x, and reduce it if it overflows.
+            let overflows = right & 1 != 0;
+            right >>= 1;
+            if overflows {
+                right ^= self.polynomial;
+            }
             term >>= 1;
         }
+
         product
     }
 
-    /// Returns x to the power of the number of bits in `bytes` bytes.
+    /// Returns x^(8 · `bytes`), the factor that shifts a CRC past that many bytes.
     fn shift(&self, mut bytes: u64) -> u64 {
-        let (mut power, mut square) = (self.one, self.one >> 8);
+        // Exponentiation by squaring, with the base x⁸.
+        let mut power = self.one;
+        let mut square = self.one >> 8;
         while bytes != 0 {
             if bytes & 1 == 1 {
                 power = self.multiply(power, square);
             }
-            (square, bytes) = (self.multiply(square, square), bytes >> 1);
+            square = self.multiply(square, square);
+            bytes >>= 1;
         }
+
         power
     }
 }
@@ -202,11 +229,12 @@ mod tests {
 
     #[test]
     fn each_algorithm_gives_its_published_check_value() {
-        let known = ["cbf43926", "e3069283", "ae8b14860a799888", "f7c3bc1d808e0473", "15e2b0d3c33891eb"];
-        for (algorithm, start) in ALGORITHMS.into_iter().zip(known) {
+        let check_values = ["cbf43926", "e3069283", "ae8b14860a799888", "f7c3bc1d808e0473", "15e2b0d3c33891eb"];
+        for (algorithm, start) in ALGORITHMS.into_iter().zip(check_values) {
             let value = of(algorithm, b"123456789");
             let text: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
             assert!(text.starts_with(start), "{algorithm:?}: {text}");
+
             assert_eq!(decode(algorithm, &encode(&value[1..])), None);
             assert_eq!(decode(algorithm, &encode(&value)), Some(value));
         }
@@ -216,10 +244,12 @@ mod tests {
     fn the_crcs_of_parts_give_the_crc_of_all_bytes() {
         let bytes: Vec<u8> = (0..5000_u32).map(|number| (number % 251) as u8).collect();
         let parts = [&bytes[..2000], &bytes[2000..4000], &bytes[4000..4001], &[], &bytes[4001..]];
+
         for algorithm in ALGORITHMS {
             let values = parts.map(|part| (of(algorithm, part), part.len() as u64));
             let kind = ChecksumKind { algorithm, is_composite: false };
             let joined = of_parts(kind, values.iter().map(|(value, size)| (value.as_slice(), *size)));
+
             let expected = name(algorithm).starts_with("CRC").then(|| of(algorithm, &bytes));
             assert_eq!(joined.map(|checksum| checksum.value), expected, "{algorithm:?}");
         }

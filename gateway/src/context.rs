@@ -1,4 +1,4 @@
-//! What an operation knows about its request: who has signed it, and how it reaches the cluster.
+//! The context of a request: its signer, and a cluster client that acts for the signer.
 
 use crate::error;
 use crate::gateway::Gateway;
@@ -7,13 +7,14 @@ use crate::memory::TransferPermit;
 use dfs_client::ClientError;
 use dfs_client::{ChunkSize, Client, InodeId, Waiter, World};
 use dfs_core::wire::metadata::{AccessKeyInfo, BucketName, FoundBucket, Signer};
-use futures_util::FutureExt;
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Result, s3_error};
 use std::sync::Arc;
 use tokio::time::Instant;
 use tokio::time::sleep;
 
-/// The signer of a request, with a client that acts in its name. Each request has one in its extensions.
+/// The signer of a request, with a client that acts on the signer's behalf.
+///
+/// Admission stores the context in the request's extensions.
 #[derive(Clone)]
 pub(crate) struct Context(Arc<SignedClient>);
 
@@ -22,26 +23,28 @@ struct SignedClient {
     world: World,
     client: Client,
     user: Option<String>,
+    /// Reports whether the S3 client is still connected.
     waiter: Arc<dyn Waiter>,
 }
 
-/// The directory that a bucket name had a short time ago.
+/// The cached directory of a bucket.
 #[derive(Clone, Copy)]
 pub(crate) struct CachedBucket {
     directory: InodeId,
-    found: Instant,
+    cached_at: Instant,
 }
 
 /// The cached owner of a bucket, or the fact that there was no such bucket.
 #[derive(Clone)]
 pub(crate) struct CachedOwner {
     owner: Option<String>,
-    found: Instant,
+    cached_at: Instant,
 }
 
 impl Context {
-    /// Creates the context of a request that `key` has signed, or of an anonymous one. `client` has the role of a gateway.
-    /// The request changes nothing once `waiter` has gone.
+    /// Creates the context of a request signed with `key`, or of an anonymous request.
+    ///
+    /// `client` must have the gateway role. The request makes no more changes once `waiter` reports that the S3 client has disconnected.
     pub(crate) fn new(
         gateway: &Arc<Gateway>,
         world: &World,
@@ -89,23 +92,35 @@ impl Context {
         self.0.gateway.memory.reserve(self.user(), size, chunk_size.bytes().into()).await
     }
 
-    /// Reserves memory for `size` bytes that are held at once.
+    /// Reserves memory for a buffer that holds all `size` bytes at once.
     pub(crate) async fn reserve_whole(&self, size: u64) -> S3Result<TransferPermit> {
         self.0.gateway.memory.reserve(self.user(), size, size).await
     }
 
-    /// Runs long work in a bucket until it ends, its client has gone, or its key is revoked.
-    pub(crate) async fn while_wanted<T>(&self, bucket: &str, work: impl Future<Output = S3Result<T>>) -> S3Result<T> {
-        let abandoned = async { while sleep(CLIENT_CHECK_PERIOD).map(|()| self.0.waiter.is_waiting()).await {} };
+    /// Runs long `work`, but cancels it if the client disconnects or its key is revoked.
+    pub(crate) async fn run_cancellable<T>(
+        &self,
+        bucket: &str,
+        work: impl Future<Output = S3Result<T>>,
+    ) -> S3Result<T> {
+        let disconnection = async {
+            loop {
+                sleep(CLIENT_CHECK_PERIOD).await;
+                if !self.0.waiter.is_waiting() {
+                    break;
+                }
+            }
+        };
+
         tokio::select! {
             biased;
             result = work => result,
-            () = abandoned => Err(error::of_client(ClientError::Abandoned)),
+            () = disconnection => Err(error::of_client(ClientError::Abandoned)),
             refusal = self.clone().until_revoked(bucket.to_owned()) => Err(refusal),
         }
     }
 
-    /// Waits until the leader no longer accepts the key of the request, and returns its error.
+    /// Polls the leader until it rejects the request's access key, and returns that error.
     pub(crate) async fn until_revoked(self, bucket: String) -> S3Error {
         loop {
             sleep(KEY_CHECK_PERIOD / 2).await;
@@ -117,62 +132,71 @@ impl Context {
         }
     }
 
-    /// Asks the leader for a bucket, and remembers its directory.
+    /// Looks up a bucket on the leader, and caches its directory.
     pub(crate) async fn find_bucket(&self, name: &str) -> S3Result<FoundBucket> {
         let bucket: BucketName = name.parse().map_err(|cause| s3_error!(InvalidBucketName, "{cause}"))?;
-        let found = self.client().buckets().find(&bucket).await.map_err(error::of_client);
-        match &found {
-            Ok(found) => {
-                let cached = CachedBucket { directory: found.info.directory, found: Instant::now() };
-                self.0.gateway.buckets.insert(name.to_owned(), cached);
-            }
-            Err(_) => drop(self.0.gateway.buckets.remove(name)),
+        let result = self.client().buckets().find(&bucket).await.map_err(error::of_client);
+
+        if let Ok(bucket) = &result {
+            let entry = CachedBucket { directory: bucket.info.directory, cached_at: Instant::now() };
+            self.0.gateway.buckets.insert(name.to_owned(), entry);
+        } else {
+            self.0.gateway.buckets.remove(name);
         }
-        found
+        result
     }
 
-    /// Returns the owner of a bucket, or `None` if there is no such bucket. The result may be a moment old.
+    /// Returns the owner of a bucket, or `None` if there is no such bucket.
+    ///
+    /// The result is cached for [`BUCKET_CACHE_TIME`].
     pub(crate) async fn owner_of(&self, name: &str) -> S3Result<Option<String>> {
         let owners = &self.0.gateway.owners;
-        if let Some(cached) = owners.get(name).filter(|cached| cached.found.elapsed() < BUCKET_CACHE_TIME) {
-            return Ok(cached.owner);
+        if let Some(entry) = owners.get(name)
+            && entry.cached_at.elapsed() < BUCKET_CACHE_TIME
+        {
+            return Ok(entry.owner);
         }
+
         let owner = match self.find_bucket(name).await {
-            Ok(found) => Some(found.info.owner),
+            Ok(bucket) => Some(bucket.info.owner),
             Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => None,
             Err(error) => return Err(error),
         };
-        owners.insert(name.to_owned(), CachedOwner { owner: owner.clone(), found: Instant::now() });
+        owners.insert(name.to_owned(), CachedOwner { owner: owner.clone(), cached_at: Instant::now() });
         Ok(owner)
     }
 
-    /// Forgets the directory and the owner of a bucket.
+    /// Removes a bucket's directory and owner from the caches.
     pub(crate) fn forget_bucket(&self, name: &str) {
         self.0.gateway.owners.remove(name);
         self.0.gateway.buckets.remove(name);
     }
 
-    /// Runs `work` with the directory of a bucket. If the remembered directory turns out to be that of an earlier bucket with
-    /// this name, `work` runs a second time. The leader has refused the first run, so that had no effect.
+    /// Runs `work` with the directory of a bucket, from the cache if possible.
+    ///
+    /// If the cached directory belonged to an earlier bucket with the same name, `work` runs again with the current one. That is safe because the leader refused the first run.
     pub(crate) async fn in_bucket<T, F>(&self, name: &str, work: impl Fn(InodeId) -> F) -> S3Result<T>
     where
         F: Future<Output = S3Result<T>>,
     {
-        let cached = self.0.gateway.buckets.get(name).filter(|cached| cached.found.elapsed() < BUCKET_CACHE_TIME);
-        let Some(CachedBucket { directory: remembered, .. }) = cached else {
+        let entry = self.0.gateway.buckets.get(name).filter(|entry| entry.cached_at.elapsed() < BUCKET_CACHE_TIME);
+        let Some(CachedBucket { directory: cached_directory, .. }) = entry else {
             let directory = self.find_bucket(name).await?.info.directory;
             return work(directory).await;
         };
-        let refusal = match work(remembered).await {
+
+        let refusal = match work(cached_directory).await {
             Err(refusal) if may_be_stale(&refusal) => refusal,
             result => return result,
         };
+
+        // Retry only if the bucket now has a different directory.
         let directory = self.find_bucket(name).await?.info.directory;
-        if directory == remembered { Err(refusal) } else { work(directory).await }
+        if directory == cached_directory { Err(refusal) } else { work(directory).await }
     }
 }
 
-/// Returns true if the leader gives this error for a directory that is gone.
+/// Returns true if this error could mean that a cached directory no longer exists.
 fn may_be_stale(error: &S3Error) -> bool {
     matches!(error.code(), S3ErrorCode::NoSuchBucket | S3ErrorCode::AccessDenied)
 }

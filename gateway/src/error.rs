@@ -1,9 +1,9 @@
-//! Converts the errors of the cluster into the error codes of S3.
+//! Converts cluster errors into S3 error codes.
 //!
 //! The code decides what an SDK does. It retries `InternalError` (500), `SlowDown` and `ServiceUnavailable` (503), and
-//! `RequestTimeout` (400). It reports all others at once. So a failure that can pass by itself gets one of these, and no other does.
+//! `RequestTimeout` (400). It reports all others at once. So transient failures get one of these codes, and permanent failures do not.
 //!
-//! Messages name no node and no address, because callers without a key read them too. The log has the cause.
+//! Messages never name a node or an address, because anonymous callers read them too. The cause goes to the log.
 
 use dfs_client::ClientError;
 use dfs_core::name::InvalidName;
@@ -14,7 +14,7 @@ use http::StatusCode;
 use s3s::{S3Error, S3ErrorCode, s3_error};
 use std::fmt::Display;
 
-/// Returns an error with a code that the library does not have, or with another status than its usual one.
+/// Returns an error with a code that s3s lacks, or with a non-default HTTP status.
 pub(crate) fn custom(code: &'static str, status: StatusCode, message: impl Display) -> S3Error {
     let code = S3ErrorCode::from_bytes(code.as_bytes()).unwrap_or(S3ErrorCode::InternalError);
     let mut error = S3Error::with_message(code, message.to_string());
@@ -22,7 +22,9 @@ pub(crate) fn custom(code: &'static str, status: StatusCode, message: impl Displ
     error
 }
 
-/// Converts an error of the client library. If the source of an upload has failed with an [`S3Error`], returns that one.
+/// Converts an error of the client library.
+///
+/// If an upload's source failed with an [`S3Error`], that error is returned unchanged.
 pub(crate) fn of_client(error: ClientError) -> S3Error {
     match error {
         ClientError::Refused(refusal) => of_refusal(refusal),
@@ -74,7 +76,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         Refusal::QuotaExceeded(excess) if excess.used.saturating_add(excess.needed) <= excess.limit => {
             s3_error!(SlowDown, "unfinished uploads have reserved the rest of a quota; try again later")
         }
-        // The excess names a directory, which can be above the bucket.
+        // Omit the details: they name the quota's directory, which can be outside the bucket.
         Refusal::QuotaExceeded(_) => quota_exceeded("the request would exceed a quota"),
         Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. } | Refusal::MetadataFull => {
             custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, "the disks of the cluster are full")
@@ -86,7 +88,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
             s3_error!(InvalidRequest, "{refusal}")
         }
         Refusal::Overloaded | Refusal::TooManyUploads | Refusal::TrashFull => s3_error!(SlowDown, "{refusal}"),
-        // A new request starts a new upload, with new tokens. `Revoked` is about the certificate of this gateway.
+        // A retry can succeed, because it starts a new upload with new tokens. `Revoked` refers to this gateway's certificate, not to the caller's key.
         Refusal::UploadGone
         | Refusal::TokenExpired
         | Refusal::TokenInvalid
@@ -103,7 +105,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
     }
 }
 
-/// Converts a refusal by a rule of buckets, objects or access keys.
+/// Converts a refusal that concerns buckets, objects or access keys.
 pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
     let code = match refusal {
         BucketRefusal::NoSuchBucket => S3ErrorCode::NoSuchBucket,
@@ -132,6 +134,7 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         BucketRefusal::Conflict(_) => return key_conflict(refusal),
         BucketRefusal::NoSpace | BucketRefusal::RemovedBucketsFull => return quota_exceeded(refusal),
     };
+
     let advice = match refusal {
         BucketRefusal::NoSuchBucket | BucketRefusal::NameTaken => {
             "; if a directory has this name, an admin can make it a bucket with `dfs-cli s3 bucket adopt`"
@@ -141,7 +144,7 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
     S3Error::with_message(code, format!("{refusal}{advice}"))
 }
 
-/// Converts the reason why no file can have a key as its name.
+/// Converts the error for an object key that is not a valid file name.
 pub(crate) fn of_name(cause: InvalidName) -> S3Error {
     match cause {
         InvalidName::TooLong | InvalidName::ComponentTooLong | InvalidName::TooDeep => {
@@ -181,9 +184,10 @@ mod tests {
 
     #[test]
     fn only_failures_that_can_pass_are_retried() {
-        let passing = [Refusal::Unavailable, Refusal::Overloaded, Refusal::TrashFull, Refusal::CopiesLost];
-        assert_eq!(passing.map(status), [Some(503); 4]);
+        let transient_refusals = [Refusal::Unavailable, Refusal::Overloaded, Refusal::TrashFull, Refusal::CopiesLost];
+        assert_eq!(transient_refusals.map(status), [Some(503); 4]);
         assert_eq!(status(Refusal::OutcomeUnknown), Some(500));
+
         assert_eq!(status(Refusal::DisksFull { full: 2, nodes: 3 }), Some(507));
         assert_eq!(
             status(Refusal::AccessDenied { user: "a".into(), right: Right::Read, name: b"b"[..].into() }),
@@ -196,10 +200,13 @@ mod tests {
     #[test]
     fn a_quota_that_only_other_uploads_fill_is_worth_a_retry() {
         let excess = |used| {
-            let (inode, directory, kind) = (InodeId::ROOT, b"b"[..].into(), QuotaKind::Bytes);
+            let inode = InodeId::ROOT;
+            let directory = b"b"[..].into();
+            let kind = QuotaKind::Bytes;
             let excess = QuotaExcess { inode, directory, kind, limit: 100, used, reserved: 50, needed: 60 };
             status(Refusal::QuotaExceeded(excess.into()))
         };
+
         assert_eq!([40, 41].map(excess), [Some(503), Some(403)]);
     }
 

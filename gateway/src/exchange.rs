@@ -1,4 +1,4 @@
-//! One request from its head to its response.
+//! Handles one HTTP request: passes it through the guard and s3s, and completes the response.
 
 use crate::access_log::{AccessRecord, LoggedBody};
 use crate::admission::{Admission, AdmissionRecord};
@@ -42,8 +42,11 @@ const WRONG_SIGNATURE: &str =
 
 /// The settings of s3s.
 pub(crate) struct LibrarySettings {
+    /// The settings for all requests except POST forms.
     usual: Arc<dyn S3ConfigProvider>,
-    /// s3s applies the limit on clock skew to forms too, although their policy says when they expire.
+    /// The settings for POST forms, with a relaxed limit on clock skew.
+    ///
+    /// s3s applies that limit to forms too, although their policy says when they expire.
     for_forms: Arc<dyn S3ConfigProvider>,
 }
 
@@ -54,10 +57,12 @@ impl LibrarySettings {
             let mut config = S3Config::default();
             config.xml_max_body_size = DOCUMENT_BYTES_MAX;
             config.post_object_max_file_size = FORM_FILE_BYTES_MAX;
-            (config.form_max_field_size, config.form_max_fields_size) = (FORM_FIELDS_BYTES_MAX, FORM_FIELDS_BYTES_MAX);
+            config.form_max_field_size = FORM_FIELDS_BYTES_MAX;
+            config.form_max_fields_size = FORM_FIELDS_BYTES_MAX;
             config.presigned_url_max_skew_time_secs = seconds;
             Arc::new(StaticConfigProvider::new(Arc::new(config)))
         };
+
         LibrarySettings { usual: with_skew(CLOCK_SKEW_SECONDS_MAX), for_forms: with_skew(PRESIGNED_SECONDS_MAX) }
     }
 }
@@ -70,41 +75,50 @@ pub(crate) async fn serve(
 ) -> Response<LoggedBody> {
     let gateway = Arc::clone(&server.gateway);
     let mut response = respond(server, request, running).await;
-    // Otherwise clients that send a request now and then could keep all places.
+
+    // At the connection limit, disable keep-alive. Otherwise clients that send an occasional request could hold all connection slots.
     if gateway.connections.available_permits() == 0 {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
 }
 
+/// Returns the response to a request, and throttles requests without a valid signature.
+///
+/// Such a request needs a turn: one of a few permits, which it holds for at most [`TURN_TIME`].
 async fn respond(server: Arc<Server>, request: Request<Incoming>, running: RunningRequest) -> Response<LoggedBody> {
     let (mut head, body) = request.into_parts();
     if let Some(response) = server.gateway.health.respond(&server, &head).await {
         return response.map(LoggedBody::unlogged);
     }
+
     let record = AccessRecord::begin(&server, &head, running);
-    let (gateway, began) = (Arc::clone(&server.gateway), Instant::now());
+    let gateway = Arc::clone(&server.gateway);
+    let started_at = Instant::now();
     let take_turn = || timeout(PERMIT_WAIT, gateway.turns.acquire());
-    let may_be_signed = head.method == Method::POST
-        || head.method != Method::OPTIONS
-            && (head.headers.contains_key(header::AUTHORIZATION) || Query::of(&head.uri).is_presigned());
-    let sent = lenient::transcode(&mut head.headers);
-    let mut exchange = Exchange { server, head, sent, input: RequestInput::new(body), record };
+
+    let may_be_signed = may_be_signed(&head);
+    let original_headers = lenient::transcode(&mut head.headers);
+    let mut exchange = Exchange { server, head, original_headers, input: RequestInput::new(body), record };
+
     if may_be_signed {
         let response = exchange.execute().await;
         let AdmissionRecord { key, operation, .. } = &exchange.record.admission;
         if key.is_none() || operation.is_none() {
-            // The request was not admitted, but has run without a turn. Take the turn now, which delays the next request on this connection.
-            let (spent, _turn) = (began.elapsed(), take_turn().await);
-            sleep(spent.min(TURN_TIME)).await;
+            // The request had no valid signature after all, so it should have taken a turn. Take it now, which delays the next request on this connection.
+            let elapsed = started_at.elapsed();
+            let _turn = take_turn().await;
+            sleep(elapsed.min(TURN_TIME)).await;
         }
         return exchange.complete(response).await;
     }
+
     let Ok(turn) = take_turn().await else {
         // Remove `Origin`, so that the response needs no CORS rules from the leader.
         exchange.head.headers.remove(header::ORIGIN);
         return exchange.complete(Err(slow_down())).await;
     };
+
     let mut serving = pin!(async {
         let response = match exchange.head.method {
             Method::OPTIONS => exchange.preflight().await,
@@ -115,38 +129,54 @@ async fn respond(server: Arc<Server>, request: Request<Incoming>, running: Runni
     if let Ok(response) = timeout(TURN_TIME, &mut serving).await {
         return response;
     }
+
+    // The request is slow. Release its turn, so that it does not hold up others.
     drop(turn);
     serving.await
 }
 
+/// Returns true if a request has a signature, or could have one in a POST form.
+fn may_be_signed(head: &Parts) -> bool {
+    match head.method {
+        Method::POST => true,
+        Method::OPTIONS => false,
+        _ => head.headers.contains_key(header::AUTHORIZATION) || Query::of(&head.uri).is_presigned(),
+    }
+}
+
+/// The state of one request while it is served.
 struct Exchange {
     server: Arc<Server>,
     head: Parts,
-    /// The original values of the stored headers that were not sent in UTF-8.
-    sent: VerbatimHeaders,
+    /// The original values of the headers that [`lenient::transcode`] converted to UTF-8.
+    original_headers: VerbatimHeaders,
     input: Arc<RequestInput>,
     record: AccessRecord,
 }
 
 impl Exchange {
+    /// Checks the `Host` header, and returns how the request names its bucket.
     fn addressing(&self) -> S3Result<Addressing> {
         self.server.gateway.domains.admit(&self.head.headers, self.server.tls.as_deref())
     }
 
-    /// Browsers send no key with a preflight request.
+    /// Fetches the bucket's CORS rules anonymously, because preflight requests are unsigned.
     async fn cors_rules(&self) -> S3Result<Vec<CorsRule>> {
         let Some(bucket) = self.server.gateway.domains.bucket_of(&self.head) else { return Ok(Vec::new()) };
-        Ok(self.server.context(None, &self.record.running.activity()).find_bucket(&bucket).await?.cors)
+        let context = self.server.context(None, &self.record.running.activity());
+        Ok(context.find_bucket(&bucket).await?.cors)
     }
 
     async fn preflight(&mut self) -> S3Result<HttpResponse> {
         self.record.admission.operation = Some("Preflight".to_owned());
         self.addressing()?;
+
         let mut response = HttpResponse::default();
         *response.headers_mut() = cors::preflight(&self.cors_rules().await?, &self.head.headers)?;
         Ok(response)
     }
 
+    /// Checks and executes the request. Retries once if the cached access key was stale.
     async fn execute(&mut self) -> S3Result<HttpResponse> {
         let now = self.server.world.wall_clock.now();
         let framing = guard::check(&mut self.head, now)?;
@@ -155,107 +185,155 @@ impl Exchange {
             _ => None,
         };
         let response = self.attempt(framing, form.as_ref()).await?;
+
+        // The response is final, unless authentication failed with a cached key.
         let AdmissionRecord { key: Some(key), is_cached: true, .. } = &self.record.admission else {
             return Ok(response);
         };
         if !matches!(error_field(&response, "Code").as_deref(), Some("SignatureDoesNotMatch" | "InvalidAccessKeyId")) {
             return Ok(response);
         }
-        // The key may have been revoked, and its id imported again.
+
+        // Fetch the key again: it may have been revoked and imported again under the same id, which changes its salt.
         let salt = key.info.salt;
-        match self.server.gateway.keys.fetch(&self.server.client, &key.info.id, Some(salt)).await? {
-            fresh if fresh.info.salt == salt => Ok(response),
-            _ if self.input.is_untouched() => self.attempt(framing, form.as_ref()).await,
-            _ => Err(s3_error!(ServiceUnavailable, "the access key was replaced; retry the request")),
+        let current_key = self.server.gateway.keys.fetch(&self.server.client, &key.info.id, Some(salt)).await?;
+        if current_key.info.salt == salt {
+            Ok(response)
+        } else if self.input.is_untouched() {
+            self.attempt(framing, form.as_ref()).await
+        } else {
+            Err(s3_error!(ServiceUnavailable, "the access key was replaced; retry the request"))
         }
     }
 
-    /// Hands the request to s3s. Its hooks get no request of their own, so each attempt builds a service.
+    /// Passes the request to s3s, which verifies the signature and calls the operation.
+    ///
+    /// A request that s3s cannot parse as it is takes two passes. See [`lenient`].
     async fn attempt(&mut self, framing: Framing, form: Option<&Form>) -> S3Result<HttpResponse> {
-        let (connection, addressing) = (self.record.running.activity(), self.addressing()?);
+        let connection = self.record.running.activity();
+        let addressing = self.addressing()?;
         let admission = Admission::new(&self.server, connection, &self.input, form.cloned(), addressing);
         let settings = if form.is_some() { &self.server.library.for_forms } else { &self.server.library.usual };
+
+        // Build a service for each call, because the hooks hold the state of this request.
         let call = async |head: Parts, body: Body, check: Option<SignatureCheck>| {
             let mut service = S3ServiceBuilder::new(Operations);
             service.set_config(Arc::clone(settings));
             service.set_host(self.server.gateway.domains.clone());
             service.set_auth(admission.clone());
             service.set_access(admission.clone());
-            check.into_iter().for_each(|check| service.set_route(check));
+            if let Some(check) = check {
+                service.set_route(check);
+            }
+
             let response = service.build().call(Request::from_parts(head, body)).await;
             response.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))
         };
-        let check = (form.is_none() && lenient::is_needed(&self.head)).then(SignatureCheck::default);
-        let body = form.map_or_else(|| self.input.body(framing), Form::stand_in);
+
+        // First pass. With a `SignatureCheck`, s3s stops after it has verified the signature.
+        let needs_two_passes = form.is_none() && lenient::is_needed(&self.head);
+        let check = needs_two_passes.then(SignatureCheck::default);
+        let body = match form {
+            Some(form) => form.placeholder_body(),
+            None => self.input.body(framing),
+        };
         let mut response = call(self.head.clone(), body, check.clone()).await;
-        // s3s looks at the region only once the signature is right. It refuses regions with capitals, such as the `US` of s3cmd.
-        let message = response.as_ref().ok().and_then(|response| error_field(response, "Message"));
-        let has_odd_region =
-            framing == Framing::Plain && message.is_some_and(|text| text.starts_with("invalid credential region"));
-        let passed = check.and_then(|check| check.passed()).map(|request| (request.input, request.trailing_headers));
-        if let Some((body, trailers)) = passed.or_else(|| has_odd_region.then(|| (self.input.body(framing), None))) {
-            let mut head = lenient::without_signature(&self.head, &self.sent);
+
+        // s3s refuses regions with capitals, such as s3cmd's `US`. It checks the region after the signature, so this error also proves that the signature is valid.
+        let has_odd_region = framing == Framing::Plain
+            && response.as_ref().is_ok_and(|response| has_error_message(response, "invalid credential region"));
+        let second_pass_input = match check.and_then(|check| check.take_verified_request()) {
+            Some(request) => Some((request.input, request.trailing_headers)),
+            None if has_odd_region => Some((self.input.body(framing), None)),
+            None => None,
+        };
+
+        // Second pass, without the signature and with headers that s3s can parse.
+        if let Some((body, trailers)) = second_pass_input {
+            let mut head = lenient::without_signature(&self.head, &self.original_headers);
             head.extensions.insert(CheckedTrailers(trailers));
             admission.trust_key();
             response = call(head, body, None).await;
         }
+
         self.record.admission = admission.finish();
         let response = response?;
         if let Some(fault) = self.input.take_fault() {
             return Err(fault);
         }
-        // For s3s, a form that violates its policy has an invalid policy.
-        if form.is_some() && error_field(&response, "Message").is_some_and(|text| text.starts_with("Policy condition"))
-        {
+
+        // Correct the error code: s3s reports a violated policy as an invalid policy.
+        if form.is_some() && has_error_message(&response, "Policy condition") {
             return Err(s3_error!(AccessDenied, "the form does not meet a condition of its policy"));
         }
         Ok(response)
     }
 
-    /// Adds what all responses have.
+    /// Corrects the output of s3s, adds the common headers, and attaches the access record.
     async fn complete(mut self, response: S3Result<HttpResponse>) -> Response<LoggedBody> {
         let mut response = response.unwrap_or_else(error_response);
         crate::operation::unquote_etag(&mut response);
         crate::operation::order_versions(&mut response);
-        escape_returns(&mut response);
-        // s3s gives this status only to a GET.
+        escape_carriage_returns(&mut response);
+
+        // Set 206 for a HEAD with a range too. s3s sets it only for a GET.
         if response.status() == StatusCode::OK && response.headers().contains_key(header::CONTENT_RANGE) {
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
         }
-        let (id, code) = (self.record.id.clone(), error_field(&response, "Code"));
-        if let Some(text) = error_text(&response) {
-            let condition = CONDITIONS.into_iter().find(|name| self.head.headers.contains_key(*name));
-            let details = match (code.as_deref(), condition) {
-                (Some("PreconditionFailed"), Some(condition)) => format!("<Condition>{condition}</Condition>"),
-                (Some("SignatureDoesNotMatch"), _) if !text.contains("<Message>") => {
-                    format!("<Message>{WRONG_SIGNATURE}</Message>")
-                }
-                _ => String::new(),
-            };
-            *response.body_mut() =
-                text.replace("</Error>", &format!("{details}<RequestId>{id}</RequestId></Error>")).into();
-        }
+
+        let code = error_field(&response, "Code");
+        self.add_error_details(&mut response, code.as_deref());
+
+        // Add the CORS headers, unless the cluster that stores the rules is unavailable.
         let is_unavailable = code.as_deref() == Some(S3ErrorCode::ServiceUnavailable.as_str());
-        if self.head.method != Method::OPTIONS && self.head.headers.contains_key(header::ORIGIN) && !is_unavailable {
+        let is_cross_origin = self.head.method != Method::OPTIONS && self.head.headers.contains_key(header::ORIGIN);
+        if is_cross_origin && !is_unavailable {
             let rules = self.cors_rules().await.unwrap_or_default();
             response.headers_mut().extend(cors::response_headers(&rules, &self.head.method, &self.head.headers));
         }
+
+        let id = self.record.id.clone();
         let headers = response.headers_mut();
         headers.insert("x-amz-request-id", HeaderValue::try_from(id).expect("an id has only digits"));
-        // hyper sends no `100 Continue` for an empty body. botocore then misreads the next response on the connection, and hangs.
+
+        // Close the connection if part of the body is unread, or if the client got no `100 Continue`. hyper sends none for an empty body, and botocore would then misread the next response and hang.
         let lacks_continue = self.head.headers.contains_key(header::EXPECT) && self.input.received() == 0;
         if lacks_continue || !self.input.has_ended() {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
+
         self.record.respond(response.status(), code, self.input.received());
         response.map(|body| LoggedBody::new(body, self.record))
     }
+
+    /// Adds the request id to an error's XML, and details for two codes that lack them.
+    fn add_error_details(&self, response: &mut HttpResponse, code: Option<&str>) {
+        let Some(text) = error_text(response) else { return };
+
+        let condition = CONDITIONS.into_iter().find(|name| self.head.headers.contains_key(*name));
+        let details = match (code, condition) {
+            (Some("PreconditionFailed"), Some(condition)) => format!("<Condition>{condition}</Condition>"),
+            (Some("SignatureDoesNotMatch"), _) if !text.contains("<Message>") => {
+                format!("<Message>{WRONG_SIGNATURE}</Message>")
+            }
+            _ => String::new(),
+        };
+
+        let id = &self.record.id;
+        *response.body_mut() =
+            text.replace("</Error>", &format!("{details}<RequestId>{id}</RequestId></Error>")).into();
+    }
 }
 
-/// s3s writes a carriage return as it is, and a parser would read a line feed (XML 1.0, section 2.11). A key can have one.
-fn escape_returns(response: &mut HttpResponse) {
-    // The bytes of an object are a stream, so they never appear here.
-    if let Some(document) = response.body().bytes().filter(|it| it.starts_with(b"<?xml") && it.contains(&b'\r')) {
+/// Escapes the carriage returns in an XML response, which object keys can contain.
+///
+/// s3s writes them unescaped, and a parser would read them as line feeds (XML 1.0, section 2.11).
+fn escape_carriage_returns(response: &mut HttpResponse) {
+    // Objects are never altered: they are streamed, so `bytes` returns `None` for them.
+    if let Some(document) = response.body().bytes()
+        && document.starts_with(b"<?xml")
+        && document.contains(&b'\r')
+    {
         *response.body_mut() = String::from_utf8_lossy(&document).replace('\r', "&#13;").into();
     }
 }
@@ -264,20 +342,32 @@ fn error_response(error: S3Error) -> HttpResponse {
     error.to_http_response().unwrap_or_else(|_| plain(StatusCode::INTERNAL_SERVER_ERROR, String::new()))
 }
 
-/// Returns a response with a text.
+/// Returns a response with a plain text body.
 pub(crate) fn plain(status: StatusCode, text: String) -> HttpResponse {
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = status;
     response
 }
 
-/// Returns the XML of an error. s3s has already turned the error into a response.
+/// Returns the XML body of an error response, or `None` for any other response.
 fn error_text(response: &HttpResponse) -> Option<String> {
-    let bytes = (response.status().as_u16() >= 400).then(|| response.body().bytes()).flatten()?;
+    if response.status() < StatusCode::BAD_REQUEST {
+        return None;
+    }
+
+    let bytes = response.body().bytes()?;
     String::from_utf8(bytes.into()).ok()
 }
 
+/// Returns the text of the element `name` in an error response.
 fn error_field(response: &HttpResponse, name: &str) -> Option<String> {
     let text = error_text(response)?;
-    Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.to_owned())
+    let (_, after_tag) = text.split_once(&format!("<{name}>"))?;
+    let (value, _) = after_tag.split_once('<')?;
+    Some(value.to_owned())
+}
+
+/// Returns true if the response is an error whose message starts with `prefix`.
+fn has_error_message(response: &HttpResponse, prefix: &str) -> bool {
+    error_field(response, "Message").is_some_and(|message| message.starts_with(prefix))
 }

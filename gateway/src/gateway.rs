@@ -1,4 +1,4 @@
-//! What all threads of a gateway share: its options, limits, caches and metrics.
+//! The state that all threads of a gateway share: options, limits, caches and metrics.
 
 use crate::context::{CachedBucket, CachedOwner};
 use crate::health::HealthCheck;
@@ -13,13 +13,14 @@ use quick_cache::sync::Cache;
 use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore};
 
-/// What an operator can choose about a gateway, apart from its addresses and certificates.
+/// The operator's settings for a gateway, except its addresses and certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayOptions {
     /// The region that the gateway reports. Signatures may name any region.
     pub region: String,
-    /// Host names in lower case. A request to `BUCKET.DOMAIN` names its bucket by the host, and all others by the path.
-    /// If there are any, other host names are refused. Otherwise the domain is `localhost`.
+    /// The gateway's host names, in lower case.
+    ///
+    /// A request to `BUCKET.DOMAIN` names its bucket in the host, and any other request in the path. If the list is empty, the domain is `localhost`. Otherwise unlisted host names are refused.
     pub domains: Vec<String>,
     /// The memory of all transfers together, in bytes.
     pub memory_bytes: u64,
@@ -29,35 +30,41 @@ pub struct GatewayOptions {
 
 impl Default for GatewayOptions {
     fn default() -> GatewayOptions {
-        let (region, domains) = ("us-east-1".to_owned(), Vec::new());
+        let region = "us-east-1".to_owned();
+        let domains = Vec::new();
         GatewayOptions { region, domains, memory_bytes: 256 << 20, connections_max: 2048 }
     }
 }
 
-/// Returns the settings for the clients of a gateway. S3 clients give up after a minute without a response, so it waits less.
+/// Returns the settings for a gateway's cluster clients.
+///
+/// Their waits are shorter than a minute, after which S3 clients time out.
 #[must_use]
 pub fn client_settings() -> ClientSettings {
     // Each thread of a gateway has its own client.
     ClientSettings { trash_timeout: PERMIT_WAIT, threads: Some(1), ..ClientSettings::default() }
 }
 
-/// The state of one gateway. Nothing in it has to survive the process.
+/// The shared state of one gateway. None of it is persistent.
 pub struct Gateway {
     pub(crate) region: String,
     pub(crate) domains: Domains,
     pub(crate) keys: KeyCache,
     pub(crate) buckets: Cache<String, CachedBucket>,
-    /// The owners of the buckets with which host names begin.
+    /// Cached bucket owners, used to detect a bucket name at the start of an unknown host name.
     pub(crate) owners: Cache<String, CachedOwner>,
     pub(crate) memory: GatewayMemory,
-    /// Running requests. Each occupies a connection, so this limits the connections that one user can keep busy.
+    /// One unit per running request. This limits the connections that one user can keep busy.
     pub(crate) requests: Pool,
-    /// The bytes of large signed chunks. With one pool for both, all transfers could wait for each other.
+    /// Memory for large signed chunks, in bytes.
+    ///
+    /// It is separate from `memory` because an upload needs both, so a shared pool could deadlock.
     pub(crate) signed_chunks: Pool,
-    /// Requests without a valid key take turns, so that signed ones find the CPU and the leader free.
+    /// Throttles requests without a valid key, to keep the CPU and the leader free for others.
     pub(crate) turns: Semaphore,
+    /// The connection slots: each open connection holds one permit.
     pub(crate) connections: Arc<Semaphore>,
-    /// Tells idle connections that a new one waits for a place.
+    /// Notifies idle connections that a new connection is waiting for a slot.
     pub(crate) crowded: Notify,
     pub(crate) health: HealthCheck,
     pub(crate) metrics: Metrics,

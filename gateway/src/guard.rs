@@ -1,4 +1,4 @@
-//! Sees each request before s3s does, and closes the holes of its version 0.14.1.
+//! Checks each request before s3s does, and closes the gaps in s3s 0.14.1.
 //!
 //! | s3s 0.14.1 | the guard |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | refuses regions, dates, ranges and characters that other servers accept | see [`lenient`] |
 //! | ignores the `x-amz-*` parameters of a presigned URL | turns them into headers |
 //! | stores the framing of `aws-chunked` unless a header signs the request | refuses that |
-//! | reads the file of a form into memory | gives it a stand-in, and streams the file: [`form`] |
+//! | reads the file of a form into memory | gives it a placeholder, and streams the file: [`form`] |
 //! | compares only the first of a list of content types with the policy of a form | compares each |
 //! | holds each chunk whole, and accepts a body that ends between two | cuts or bounds chunks, and requires the last: [`chunk`] |
 //! | fails with 500 if an empty body has another SHA-256 | responds with 400 |
@@ -52,7 +52,7 @@ const SINGLE_HEADERS: [&str; 8] = [
     DECODED_LENGTH,
     "x-amz-trailer",
 ];
-/// The parameters of a presigned URL that stand for no header.
+/// The `x-amz-*` parameters of a presigned URL that are not converted into headers.
 pub(crate) const SIGNATURE_PARAMETERS: [&str; 8] = [
     "x-amz-algorithm",
     CONTENT_SHA256,
@@ -64,22 +64,24 @@ pub(crate) const SIGNATURE_PARAMETERS: [&str; 8] = [
     "x-amz-signedheaders",
 ];
 
-/// The parameters that make a link with Signature Version 2.
+/// The parameters that sign a presigned URL with Signature Version 2.
 pub(crate) const VERSION_2_PARAMETERS: [&str; 3] = ["AWSAccessKeyId", "Expires", "Signature"];
-/// The supported parameters that version 2 signs. It also signs those that begin with `response-`.
+/// The supported parameters that Signature Version 2 signs, in addition to `response-*`.
 const SIGNED_BY_VERSION_2: &str = "acl cors delete lifecycle location object-lock partNumber policy tagging uploadId uploads versionId versioning versions";
-/// The parameters that version 2 may leave unsigned, as in Amazon S3. They only choose a part of a listing.
+/// The parameters that Signature Version 2 may leave unsigned, as in Amazon S3.
+///
+/// They only select a part of a listing.
 const LISTING_IN_VERSION_2: &str = "continuation-token delimiter encoding-type key-marker list-type marker max-keys max-parts \
     max-uploads part-number-marker prefix start-after upload-id-marker version-id-marker";
 
 /// How the body of a request is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Framing {
-    /// As it is.
+    /// Not encoded.
     Plain,
-    /// As `multipart/form-data`.
+    /// Encoded as `multipart/form-data`.
     Form,
-    /// As `aws-chunked`.
+    /// Encoded as `aws-chunked`.
     Chunked {
         /// True if each chunk has a signature.
         is_signed: bool,
@@ -91,55 +93,79 @@ pub(crate) enum Framing {
 /// Checks the head of a request, and returns the framing of its body.
 pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
     let headers = &request.headers;
-    for name in SINGLE_HEADERS {
-        let mut values = headers.get_all(name).iter();
-        if values.next().is_some_and(|first| !is_utf8(first) || values.next().is_some()) {
-            return Err(s3_error!(InvalidArgument, "the header {name} must appear once, and in UTF-8"));
-        }
-    }
+    check_single_headers(headers)?;
+
     let query = Query::of(&request.uri);
-    let (has_header, has_query) = (headers.contains_key(header::AUTHORIZATION), query.is_presigned());
+    let is_signed_in_header = headers.contains_key(header::AUTHORIZATION);
+    let is_presigned = query.is_presigned();
     let content_type = text(headers, "content-type").unwrap_or_default().to_ascii_lowercase();
     let is_form = request.method == Method::POST && content_type.starts_with("multipart/form-data");
-    if u8::from(has_header) + u8::from(has_query) + u8::from(is_form) > 1 {
+    if u8::from(is_signed_in_header) + u8::from(is_presigned) + u8::from(is_form) > 1 {
         return Err(s3_error!(InvalidArgument, "a request is signed in its header, its query or its form, not in two"));
     }
+
+    // Check that the signature covers all headers and parameters that affect the request.
     if let Some(authorization) = text(headers, "authorization") {
         check_signed_headers(headers, signed_headers_of(authorization)?)?;
     } else if query.has("Signature") {
         query.check_version_2(now)?;
-        // Version 2 signs all `x-amz-*` headers, but s3s would skip those that are not UTF-8.
-        if let Some((name, _)) =
-            headers.iter().find(|(name, value)| name.as_str().starts_with("x-amz-") && !is_utf8(value))
-        {
-            return Err(s3_error!(InvalidArgument, "the signed header {name} is not UTF-8"));
-        }
+        check_version_2_headers(headers)?;
         query.add_headers(&request.method, &mut request.headers)?;
-    } else if has_query {
+    } else if is_presigned {
         check_signed_headers(headers, query.signed_headers()?)?;
         query.add_headers(&request.method, &mut request.headers)?;
     }
-    let is_other_digest = |digest: &str| digest.len() == EMPTY_SHA256.len() && digest != EMPTY_SHA256;
-    let headers = &request.headers;
+
+    check_empty_body_digest(&request.headers)?;
+    if is_form { Ok(Framing::Form) } else { framing(&request.headers, is_signed_in_header) }
+}
+
+/// Refuses any of the [`SINGLE_HEADERS`] that is repeated or not UTF-8.
+fn check_single_headers(headers: &HeaderMap) -> S3Result<()> {
+    for name in SINGLE_HEADERS {
+        let mut values = headers.get_all(name).iter();
+        let Some(first) = values.next() else { continue };
+        if !is_utf8(first) || values.next().is_some() {
+            return Err(s3_error!(InvalidArgument, "the header {name} must appear once, and in UTF-8"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses `x-amz-*` headers that are not UTF-8.
+///
+/// Signature Version 2 signs all `x-amz-*` headers, but s3s would leave these out of its check.
+fn check_version_2_headers(headers: &HeaderMap) -> S3Result<()> {
+    for (name, value) in headers {
+        if name.as_str().starts_with("x-amz-") && !is_utf8(value) {
+            return Err(s3_error!(InvalidArgument, "the signed header {name} is not UTF-8"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses an empty body with a wrong SHA-256, for which s3s would return status 500.
+fn check_empty_body_digest(headers: &HeaderMap) -> S3Result<()> {
     let is_empty = text(headers, "content-length").is_some_and(|length| length.parse() == Ok(0));
+    let is_other_digest = |digest: &str| digest.len() == EMPTY_SHA256.len() && digest != EMPTY_SHA256;
     if is_empty && text(headers, CONTENT_SHA256).is_some_and(is_other_digest) {
         return Err(sha256_mismatch());
     }
-    if is_form { Ok(Framing::Form) } else { framing(headers, has_header) }
+    Ok(())
 }
 
-/// Refuses a link or a form that is valid for too long.
-fn check_expiry(seconds: i64, now: WallTime) -> S3Result<()> {
-    let latest = (now.0 / 1000).cast_signed() + i64::from(PRESIGNED_SECONDS_MAX + CLOCK_SKEW_SECONDS_MAX);
-    if seconds <= latest {
+/// Refuses a presigned URL or a form whose expiry, in Unix time, is too far in the future.
+fn check_expiry(expiry_seconds: i64, now: WallTime) -> S3Result<()> {
+    let expiry_max = (now.0 / 1000).cast_signed() + i64::from(PRESIGNED_SECONDS_MAX + CLOCK_SKEW_SECONDS_MAX);
+    if expiry_seconds <= expiry_max {
         Ok(())
     } else {
         Err(s3_error!(AccessDenied, "a link or a form must expire within seven days"))
     }
 }
 
-/// Returns the error for a header with Signature Version 2.
-fn version_2() -> S3Error {
+/// Returns the error for an `Authorization` header that is not Signature Version 4.
+fn unsupported_signature() -> S3Error {
     s3_error!(InvalidRequest, "this kind of signature is not supported; use AWS4-HMAC-SHA256 (Signature Version 4)")
 }
 
@@ -151,29 +177,40 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     str::from_utf8(headers.get(name)?.as_bytes()).ok()
 }
 
-/// Returns the list of signed headers. The grammar is stricter than that of s3s, so both find the same list.
+/// Returns the `SignedHeaders` list of an `Authorization` header.
+///
+/// This parser is stricter than the one in s3s, so both always find the same list.
 fn signed_headers_of(authorization: &str) -> S3Result<&str> {
     let malformed = || s3_error!(AuthorizationHeaderMalformed, "the header Authorization is malformed");
-    let fields = authorization.strip_prefix("AWS4-HMAC-SHA256 ").ok_or_else(version_2)?;
+    let fields = authorization.strip_prefix("AWS4-HMAC-SHA256 ").ok_or_else(unsupported_signature)?;
     let fields: Vec<&str> = fields.splitn(4, ',').map(str::trim_ascii_start).collect();
-    let [credential, signed, _] = fields[..] else { return Err(malformed()) };
-    let credential = credential.strip_prefix("Credential=").filter(|credential| is_for_s3(credential));
-    credential.and(signed.strip_prefix("SignedHeaders=")).ok_or_else(malformed)
+    let [credential, signed_headers, _signature] = fields[..] else { return Err(malformed()) };
+
+    if !credential.strip_prefix("Credential=").is_some_and(is_for_s3) {
+        return Err(malformed());
+    }
+    signed_headers.strip_prefix("SignedHeaders=").ok_or_else(malformed)
 }
 
-/// s3s also accepts signatures for the service STS, whose bodies it treats differently.
+/// Returns true if a credential (`KEY/DATE/REGION/SERVICE/aws4_request`) is for S3.
+///
+/// s3s also accepts signatures for the STS service, whose bodies it treats differently.
 fn is_for_s3(credential: &str) -> bool {
     credential.split('/').skip(3).eq(["s3", "aws4_request"])
 }
 
+/// Checks that the `SignedHeaders` list covers `host` and the request's `x-amz-*` headers.
 fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
-    let mut signed = BTreeSet::new();
-    // s3s copies the value for each time that its name is listed.
-    if !list.split(';').all(|name| signed.insert(name)) || !signed.contains("host") {
+    // Refuse repeated names, because s3s copies a header's value each time it is listed.
+    let mut signed_names = BTreeSet::new();
+    let are_unique = list.split(';').all(|name| signed_names.insert(name));
+    if !are_unique || !signed_names.contains("host") {
         return Err(s3_error!(AccessDenied, "the signed headers must include host, and no header twice"));
     }
+
     for (name, value) in headers {
-        let (name, is_signed) = (name.as_str(), signed.contains(name.as_str()));
+        let name = name.as_str();
+        let is_signed = signed_names.contains(name);
         if is_signed && !is_utf8(value) {
             return Err(s3_error!(InvalidArgument, "the signed header {name} is not UTF-8"));
         }
@@ -181,20 +218,24 @@ fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
             return Err(s3_error!(AccessDenied, "the header {name} is not signed"));
         }
     }
+
     Ok(())
 }
 
+/// Returns whether a body that is not a form is plain or `aws-chunked`.
 fn framing(headers: &HeaderMap, is_signed_in_header: bool) -> S3Result<Framing> {
     let payload = text(headers, CONTENT_SHA256).and_then(|payload| payload.strip_prefix("STREAMING-"));
     if payload.is_none() && !headers.contains_key(DECODED_LENGTH) && !headers.contains_key("x-amz-trailer") {
         return Ok(Framing::Plain);
     }
-    let Some(payload) = payload.filter(|_| is_signed_in_header) else {
+
+    if payload.is_none() || !is_signed_in_header {
         return Err(s3_error!(NotImplemented, "aws-chunked needs a STREAMING payload and the header Authorization"));
-    };
+    }
+
     let length = text(headers, DECODED_LENGTH).and_then(|length| length.parse().ok());
     let length = length.ok_or_else(|| s3_error!(MissingContentLength, "the header {DECODED_LENGTH} is missing"))?;
-    Ok(Framing::Chunked { is_signed: payload != "UNSIGNED-PAYLOAD-TRAILER", length })
+    Ok(Framing::Chunked { is_signed: payload != Some("UNSIGNED-PAYLOAD-TRAILER"), length })
 }
 
 /// The parameters of a URL, decoded as s3s decodes them.
@@ -214,75 +255,100 @@ impl Query {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Returns true if the query has the signature of the request.
+    /// Returns true if the query contains a signature of version 4 or 2.
     pub(crate) fn is_presigned(&self) -> bool {
         self.has("X-Amz-Signature") || self.has("Signature")
     }
 
-    /// Checks the lifetime of a link with Signature Version 2, and that its holder cannot turn it into another request.
+    /// Checks the parameters and the lifetime of a presigned URL with Signature Version 2.
+    ///
+    /// Version 2 signs only some parameters. The URL's holder must not be able to turn it into a different request with the others.
     fn check_version_2(&self, now: WallTime) -> S3Result<()> {
         for (name, value) in &self.0 {
-            // The signed text has decoded values, so a parameter could be hidden in the one before it.
-            let is_signed = |text: &str| {
-                text.starts_with("response-")
-                    || SIGNED_BY_VERSION_2.split(' ').any(|it| text.split('=').next() == Some(it))
-            };
-            if value.split('&').skip(1).any(is_signed) {
+            // Version 2 signs decoded values. So the signature would stay valid if a signed parameter were hidden in the previous value, behind an encoded `&`.
+            if value.split('&').skip(1).any(is_signed_by_version_2) {
                 return Err(malformed_query("a value has another parameter in it"));
             }
-            let mut listed =
-                SIGNED_BY_VERSION_2.split(' ').chain(LISTING_IN_VERSION_2.split(' ')).chain(VERSION_2_PARAMETERS);
-            let is_header = name.starts_with("x-amz-") || PRESIGNED_HEADERS.contains(&name.as_str());
-            if !(is_header || name.starts_with("response-") || listed.any(|listed| listed == name)) {
+
+            if !is_allowed_in_version_2(name) {
                 let name = name.escape_default();
                 return Err(s3_error!(
                     AccessDenied,
                     "Signature Version 2 does not sign the parameter {name}; use version 4"
                 ));
             }
+
             // Refuse a repeated parameter, because s3s leaves it out of the signature.
-            self.only(name)?;
+            self.single_value(name)?;
         }
-        check_expiry(self.only("Expires")?.parse().map_err(|_| malformed_query("Expires is no number"))?, now)
+
+        let expiry_seconds =
+            self.single_value("Expires")?.parse().map_err(|_| malformed_query("Expires is no number"))?;
+        check_expiry(expiry_seconds, now)
     }
 
-    fn has(&self, wanted: &str) -> bool {
-        self.0.iter().any(|(name, _)| name == wanted)
+    fn has(&self, parameter: &str) -> bool {
+        self.0.iter().any(|(name, _)| name == parameter)
     }
 
-    fn only(&self, wanted: &str) -> S3Result<&str> {
-        let mut values = self.0.iter().filter(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
-        let value = values.next().filter(|_| values.next().is_none());
-        value.ok_or_else(|| malformed_query(&format!("a presigned URL has {wanted} once")))
+    /// Returns the value of a parameter that must appear exactly once.
+    fn single_value(&self, parameter: &str) -> S3Result<&str> {
+        let mut values = self.0.iter().filter(|(name, _)| name == parameter).map(|(_, value)| value.as_str());
+        match (values.next(), values.next()) {
+            (Some(value), None) => Ok(value),
+            _ => Err(malformed_query(&format!("a presigned URL has {parameter} once"))),
+        }
     }
 
-    /// Checks the scope and the lifetime of a presigned URL, and returns its list of signed headers.
+    /// Checks a presigned URL's scope and lifetime, and returns its list of signed headers.
     fn signed_headers(&self) -> S3Result<&str> {
-        if !is_for_s3(self.only("X-Amz-Credential")?) {
+        if !is_for_s3(self.single_value("X-Amz-Credential")?) {
             return Err(malformed_query("X-Amz-Credential is not for the service s3"));
         }
-        if !self.only("X-Amz-Expires")?.parse().is_ok_and(|seconds| (1..=PRESIGNED_SECONDS_MAX).contains(&seconds)) {
+
+        let lifetime = self.single_value("X-Amz-Expires")?.parse::<u32>();
+        if !lifetime.is_ok_and(|seconds| (1..=PRESIGNED_SECONDS_MAX).contains(&seconds)) {
             return Err(s3_error!(AccessDenied, "X-Amz-Expires must be from 1 to {PRESIGNED_SECONDS_MAX} seconds"));
         }
-        self.only("X-Amz-SignedHeaders")
+
+        self.single_value("X-Amz-SignedHeaders")
     }
 
-    /// Some SDKs move headers into the query when they presign. The signature covers them there.
+    /// Copies the parameters that stand for headers into `headers`, unless already present.
+    ///
+    /// Some SDKs move headers into the query when they presign a URL. The signature covers them there.
     fn add_headers(&self, method: &Method, headers: &mut HeaderMap) -> S3Result<()> {
         for (name, value) in &self.0 {
             let name = name.to_ascii_lowercase();
+            let is_amz_header = name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str());
+            let is_put_header = method == Method::PUT && PRESIGNED_HEADERS.contains(&name.as_str());
             // The JavaScript SDK adds the CRC of an empty body, because it does not know the real one.
-            let is_placeholder = (name.as_str(), value.as_str()) == ("x-amz-checksum-crc32", "AAAAAA==");
-            let is_header = name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str())
-                || method == Method::PUT && PRESIGNED_HEADERS.contains(&name.as_str());
-            if is_header && !is_placeholder {
-                let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
-                let added = header.and_then(|(name, value)| Some(headers.try_entry(name).ok()?.or_insert(value)));
-                added.ok_or_else(|| malformed_query("a parameter is no valid header"))?;
+            let is_placeholder = name == "x-amz-checksum-crc32" && value == "AAAAAA==";
+
+            if (is_amz_header || is_put_header) && !is_placeholder {
+                let invalid = || malformed_query("a parameter is no valid header");
+                let name = HeaderName::try_from(&name).map_err(|_| invalid())?;
+                let value = HeaderValue::try_from(value).map_err(|_| invalid())?;
+                headers.try_entry(name).map_err(|_| invalid())?.or_insert(value);
             }
         }
+
         Ok(())
     }
+}
+
+/// Returns true if Signature Version 2 signs a parameter, given as `name` or `name=value`.
+fn is_signed_by_version_2(parameter: &str) -> bool {
+    let name = parameter.split_once('=').map_or(parameter, |(name, _)| name);
+    name.starts_with("response-") || SIGNED_BY_VERSION_2.split(' ').any(|signed_name| signed_name == name)
+}
+
+/// Returns true if a presigned URL with Signature Version 2 may have this parameter.
+fn is_allowed_in_version_2(name: &str) -> bool {
+    let is_header = name.starts_with("x-amz-") || PRESIGNED_HEADERS.contains(&name);
+    let mut known_names =
+        SIGNED_BY_VERSION_2.split(' ').chain(LISTING_IN_VERSION_2.split(' ')).chain(VERSION_2_PARAMETERS);
+    is_header || name.starts_with("response-") || known_names.any(|known_name| known_name == name)
 }
 
 fn malformed_query(message: &str) -> S3Error {

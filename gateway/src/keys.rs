@@ -1,7 +1,6 @@
-//! The secrets of the access keys that were used recently.
+//! Caches the secrets of recently used access keys.
 //!
-//! The leader looks the key up for each request, and refuses one that was revoked or replaced. But a request takes memory of its
-//! user before it gets there. So an entry is also checked from time to time.
+//! The leader looks up the key of each request, and refuses one that was revoked or replaced. But a request uses its user's share of memory before it reaches the leader. So the cache also refreshes its entries periodically.
 
 use crate::error;
 use crate::limit::{CACHED_KEYS_MAX, KEY_CHECK_PERIOD, KEY_FETCH_PAUSE, KEY_FETCHES_MAX, PERMIT_WAIT};
@@ -15,65 +14,89 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Remembers keys, and limits how often unknown keys and wrong signatures reach the leader.
+/// Caches keys, and limits how often unknown keys and wrong signatures reach the leader.
 pub(crate) struct KeyCache {
-    /// Each key, and when it was last requested from the leader.
-    keys: Cache<AccessKeyId, (Arc<AccessKey>, Instant)>,
+    keys: Cache<AccessKeyId, CachedKey>,
+    /// Limits the number of concurrent calls of [`KeyCache::fetch`].
     fetching: Semaphore,
     /// The number of requests to the leader.
     pub(crate) fetches: Counter,
 }
 
+#[derive(Clone)]
+struct CachedKey {
+    key: Arc<AccessKey>,
+    /// When the key was last requested from the leader.
+    requested_at: Instant,
+}
+
 impl KeyCache {
     /// Creates an empty cache.
     pub(crate) fn new() -> KeyCache {
-        let (keys, fetching) = (Cache::new(CACHED_KEYS_MAX), Semaphore::new(KEY_FETCHES_MAX));
+        let keys = Cache::new(CACHED_KEYS_MAX);
+        let fetching = Semaphore::new(KEY_FETCHES_MAX);
         KeyCache { keys, fetching, fetches: Counter::default() }
     }
 
-    /// Returns a key if it is in memory. One caller per period checks it, and does not wait behind unknown keys for that.
+    /// Returns a key if it is cached, and refreshes it once per [`KEY_CHECK_PERIOD`].
+    ///
+    /// The refresh does not queue behind fetches of unknown keys.
     pub(crate) async fn get(&self, client: &Client, id: &AccessKeyId) -> Option<Arc<AccessKey>> {
-        let (key, requested) = self.keys.get(id)?;
-        if requested.elapsed() < KEY_CHECK_PERIOD {
+        let CachedKey { key, requested_at } = self.keys.get(id)?;
+        if requested_at.elapsed() < KEY_CHECK_PERIOD {
             return Some(key);
         }
-        self.keys.insert(id.clone(), (key, Instant::now()));
-        self.request(client, id).await.ok().or_else(|| self.remembered(id))
+
+        // Update the time first, so that other callers keep using the entry during the refresh.
+        self.insert(id, key);
+        self.request(client, id).await.ok().or_else(|| self.cached_key(id))
     }
 
-    fn remembered(&self, id: &AccessKeyId) -> Option<Arc<AccessKey>> {
-        self.keys.get(id).map(|(key, _)| key)
+    fn cached_key(&self, id: &AccessKeyId) -> Option<Arc<AccessKey>> {
+        self.keys.get(id).map(|entry| entry.key)
     }
 
-    /// Asks the leader for a key. `doubted` is the salt of a remembered key that has failed.
+    fn insert(&self, id: &AccessKeyId, key: Arc<AccessKey>) {
+        self.keys.insert(id.clone(), CachedKey { key, requested_at: Instant::now() });
+    }
+
+    /// Fetches a key from the leader, at a limited rate.
+    ///
+    /// If a cached key failed to authenticate the request, `failed_salt` is that key's salt.
     pub(crate) async fn fetch(
         &self,
         client: &Client,
         id: &AccessKeyId,
-        doubted: Option<u64>,
+        failed_salt: Option<u64>,
     ) -> S3Result<Arc<AccessKey>> {
-        let _turn = timeout(PERMIT_WAIT, self.fetching.acquire()).await.map_err(|_| slow_down())?;
-        let is_new = |key: &AccessKey| Some(key.info.salt) != doubted;
-        // Another request may have fetched it meanwhile.
-        if let Some(key) = self.remembered(id).filter(|key| is_new(key)) {
+        let _permit = timeout(PERMIT_WAIT, self.fetching.acquire()).await.map_err(|_| slow_down())?;
+        let is_new = |key: &AccessKey| Some(key.info.salt) != failed_salt;
+
+        // Another request may have fetched the key while this one waited.
+        if let Some(key) = self.cached_key(id)
+            && is_new(&key)
+        {
             return Ok(key);
         }
-        let fetched = self.request(client, id).await;
-        if !fetched.as_ref().is_ok_and(|key| is_new(key)) {
+
+        let result = self.request(client, id).await;
+        if !result.as_ref().is_ok_and(|key| is_new(key)) {
+            // Keep the permit for a moment, to limit the rate of useless fetches.
             sleep(KEY_FETCH_PAUSE).await;
         }
-        fetched
+        result
     }
 
-    /// Asks the leader for a key, and remembers or forgets it.
+    /// Asks the leader for a key. Caches it, or evicts it if it no longer exists.
     async fn request(&self, client: &Client, id: &AccessKeyId) -> S3Result<Arc<AccessKey>> {
         self.fetches.inc();
-        let fetched = client.access_keys().fetch(id).await.map(Arc::new).map_err(error::of_client);
-        match &fetched {
-            Ok(key) => self.keys.insert(id.clone(), (Arc::clone(key), Instant::now())),
+        let result = client.access_keys().fetch(id).await.map(Arc::new).map_err(error::of_client);
+
+        match &result {
+            Ok(key) => self.insert(id, Arc::clone(key)),
             Err(error) if *error.code() == S3ErrorCode::InvalidAccessKeyId => drop(self.keys.remove(id)),
             Err(_) => {}
         }
-        fetched
+        result
     }
 }

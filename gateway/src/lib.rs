@@ -2,11 +2,11 @@
 //!
 //! A request passes these modules in order:
 //!
-//! 1. `server` accepts the connection, and ends it if it stalls.
+//! 1. `server` accepts the connection, and closes it if it stalls.
 //! 2. `guard` refuses what the library s3s would wrongly accept, and bounds the body.
 //! 3. s3s parses the request and checks its signature, with a secret from `keys`.
 //! 4. `admission` refuses what `api` does not list, and gives the request its context.
-//! 5. `operation` executes it in the name of the signer, unless the client has gone.
+//! 5. `operation` executes it on behalf of the signer, unless the client has disconnected.
 //! 6. `exchange` completes the response, and `access_log` records it.
 //!
 //! `limit` lists all bounds. Deliberately absent: state that outlives the process, and checks of rights, which the metadata

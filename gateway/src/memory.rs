@@ -35,15 +35,20 @@ impl GatewayMemory {
         self.0.used() * PAGE_BYTES
     }
 
-    /// Reserves memory for a transfer of `size` bytes: one chunk, and more while plenty is free.
+    /// Reserves memory for a transfer of `size` bytes.
+    ///
+    /// Waits for one chunk's worth of memory, and adds more chunks only if plenty is free.
     pub(crate) async fn reserve(&self, user: Option<&str>, size: u64, chunk_bytes: u64) -> S3Result<TransferPermit> {
         if size <= FREE_BYTES {
             return Ok(TransferPermit { bytes: size, _reserved: None });
         }
-        let chunk = size.min(chunk_bytes);
-        let mut reserved = self.0.take(user, pages(chunk)).await?;
-        let further = reserved.grow(pages(chunk), size.div_ceil(chunk).min(TRANSFER_CHUNKS_MAX) as u32 - 1);
-        Ok(TransferPermit { bytes: chunk * u64::from(1 + further), _reserved: Some(Arc::new(reserved)) })
+
+        let chunk_bytes = size.min(chunk_bytes);
+        let mut permit = self.0.take(user, pages(chunk_bytes)).await?;
+
+        let chunks_max = size.div_ceil(chunk_bytes).min(TRANSFER_CHUNKS_MAX) as u32;
+        let extra_chunks = permit.grow(pages(chunk_bytes), chunks_max - 1);
+        Ok(TransferPermit { bytes: chunk_bytes * u64::from(1 + extra_chunks), _reserved: Some(Arc::new(permit)) })
     }
 }
 
@@ -57,7 +62,9 @@ impl TransferPermit {
         DownloadRequest { memory: self.memory(), ..DownloadRequest::default() }
     }
 
-    /// Returns the options of an upload that stays within this memory. Its chunks have at most the default [`ChunkSize`](dfs_core::unit::ChunkSize).
+    /// Returns the options of an upload that stays within this memory.
+    ///
+    /// Its chunks have at most the default [`ChunkSize`](dfs_core::unit::ChunkSize).
     pub(crate) fn stage_request(&self, target: UploadTarget) -> StageRequest<'static> {
         StageRequest { memory: self.memory(), ..StageRequest::new(target) }
     }

@@ -1,4 +1,4 @@
-//! The metrics of a gateway, for Prometheus. No label has a value that a client chooses.
+//! The gateway's Prometheus metrics. Clients cannot choose the value of any label.
 
 use crate::gateway::Gateway;
 use dfs_core::wire::metadata::ActorInfo;
@@ -34,12 +34,12 @@ impl Metrics {
         }
     }
 
-    /// Counts a finished request, with the bytes of its body and of its response.
-    pub(crate) fn count(&self, operation: &str, status: u16, duration: Duration, (received, sent): (u64, u64)) {
+    /// Counts a finished request, and the bytes of its request and response bodies.
+    pub(crate) fn count(&self, operation: &str, status: u16, duration: Duration, received_bytes: u64, sent_bytes: u64) {
         self.requests.get_or_create(&[("operation", operation.to_owned()), ("status", status.to_string())]).inc();
         self.durations.get_or_create(&[("operation", operation.to_owned())]).observe(duration.as_secs_f64());
-        self.received.inc_by(received);
-        self.sent.inc_by(sent);
+        self.received.inc_by(received_bytes);
+        self.sent.inc_by(sent_bytes);
     }
 }
 
@@ -49,9 +49,9 @@ pub(crate) fn encode(gateway: &Gateway, actors: &[ActorInfo], request_panics: u6
     register_supervision(&mut registry, actors, request_panics);
     register_s3(registry.sub_registry_with_prefix("s3"), gateway);
 
-    let mut encoded = String::new();
-    text::encode(&mut encoded, &registry).expect("a string takes any text");
-    encoded
+    let mut output = String::new();
+    text::encode(&mut output, &registry).expect("a string takes any text");
+    output
 }
 
 /// Adds the metrics that nodes have too, so that the same alarms cover gateways.
@@ -72,10 +72,12 @@ fn register_supervision(registry: &mut Registry, actors: &[ActorInfo], request_p
 fn register_s3(registry: &mut Registry, gateway: &Gateway) {
     let metrics = &gateway.metrics;
     let gauge = |value: u64| ConstGauge::new(value as i64);
+
     registry.register("requests", "Finished requests by operation and HTTP status", metrics.requests.clone());
     registry.register("request_duration_seconds", "Time until the end of the response", metrics.durations.clone());
     registry.register("received_bytes", "Bytes in the bodies of finished requests", metrics.received.clone());
     registry.register("sent_bytes", "Bytes in the bodies of finished responses", metrics.sent.clone());
+
     registry.register("connections", "Open connections", gauge(metrics.connections.value() as u64));
     registry.register("running_requests", "Requests that are being served", gauge(gateway.requests.used()));
     registry.register("reserved_memory_bytes", "Memory that transfers have reserved", gauge(gateway.memory.used()));

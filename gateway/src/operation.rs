@@ -1,7 +1,7 @@
-//! The operations of the S3 API that the gateway serves. [`crate::api`] lists what each of them understands.
+//! Implements the S3 operations. [`crate::api`] lists the inputs that each one supports.
 //!
 //! Each operation is an inherent method of [`Operations`], in a file below `operation/`. It gets a request whose signature is
-//! checked, and sends requests to the cluster in the name of the signer. The leader decides which rights it has.
+//! verified, and sends requests to the cluster on behalf of the signer. The leader checks the signer's rights.
 
 mod absent;
 mod acl;
@@ -55,7 +55,7 @@ macro_rules! serve {
             })*
         }
 
-        /// The input of each operation, and the field for its XML body.
+        /// The input type of each operation, and the name of the field for its XML body.
         #[cfg(test)]
         pub(crate) const IMPLEMENTED: &[(&str, &str)] = &[$((stringify!($input), stringify!($($field)?))),*];
     };

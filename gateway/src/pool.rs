@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A number of units, which are granted in the order of the requests.
+/// A fair semaphore that also limits each user to a share of its units.
 pub(crate) struct Pool {
     units: u32,
     free: Arc<Semaphore>,
-    /// One record for each user that holds or awaits units.
+    /// The share of each user that holds or awaits units. The key `None` is anonymous.
     shares: Mutex<BTreeMap<Option<String>, Weak<Semaphore>>>,
 }
 
@@ -39,28 +39,39 @@ impl Pool {
         u64::from(self.units) - self.free.available_permits() as u64
     }
 
+    /// Returns the size of a share: half of the pool for a user, a quarter for anonymous.
     fn share_units(&self, user: Option<&str>) -> u32 {
-        (self.units / if user.is_some() { 2 } else { 4 }).max(1)
+        let units = if user.is_some() { self.units / 2 } else { self.units / 4 };
+        units.max(1)
     }
 
+    /// Returns the semaphore for a user's share, and creates it if necessary.
     fn share(&self, user: Option<&str>) -> Arc<Semaphore> {
-        let (name, mut shares) = (user.map(str::to_owned), self.shares.lock());
-        shares.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
-            shares.retain(|_, share| share.strong_count() > 0);
-            let share = Arc::new(Semaphore::new(self.share_units(user) as usize));
-            shares.insert(name, Arc::downgrade(&share));
-            share
-        })
+        let name = user.map(str::to_owned);
+        let mut shares = self.shares.lock();
+        if let Some(share) = shares.get(&name).and_then(Weak::upgrade) {
+            return share;
+        }
+
+        // Remove unused shares, so that the map does not grow without bound.
+        shares.retain(|_, share| share.strong_count() > 0);
+
+        let share = Arc::new(Semaphore::new(self.share_units(user) as usize));
+        shares.insert(name, Arc::downgrade(&share));
+        share
     }
 
-    /// Takes units, but no more than the user's share. Fails with `SlowDown` if they are not free soon.
+    /// Takes units, capped at the user's share. Fails with `SlowDown` after [`PERMIT_WAIT`].
     pub(crate) async fn take(&self, user: Option<&str>, units: u32) -> S3Result<PoolPermit> {
-        let (share, units) = (self.share(user), units.min(self.share_units(user)));
-        let taking = async {
+        let share = self.share(user);
+        let units = units.min(self.share_units(user));
+
+        let acquisition = async {
             let of_share = share.acquire_many_owned(units).await.ok()?;
-            Some(PoolPermit { of_share, of_pool: Arc::clone(&self.free).acquire_many_owned(units).await.ok()? })
+            let of_pool = Arc::clone(&self.free).acquire_many_owned(units).await.ok()?;
+            Some(PoolPermit { of_share, of_pool })
         };
-        tokio::time::timeout(PERMIT_WAIT, taking).await.ok().flatten().ok_or_else(slow_down)
+        tokio::time::timeout(PERMIT_WAIT, acquisition).await.ok().flatten().ok_or_else(slow_down)
     }
 
     /// Takes one unit. Fails with `SlowDown` if none is free now.
@@ -70,22 +81,26 @@ impl Pool {
 
     fn try_take(share: Arc<Semaphore>, pool: Arc<Semaphore>, units: u32) -> Option<PoolPermit> {
         let of_share = share.try_acquire_many_owned(units).ok()?;
-        Some(PoolPermit { of_share, of_pool: pool.try_acquire_many_owned(units).ok()? })
+        let of_pool = pool.try_acquire_many_owned(units).ok()?;
+        Some(PoolPermit { of_share, of_pool })
     }
 }
 
 impl PoolPermit {
-    /// Adds up to `steps` times `step` units without waiting, and returns the number of steps. It takes at most a quarter of
-    /// what is free, so that later requests still get their minimum.
-    pub(crate) fn grow(&mut self, step: u32, steps: u32) -> u32 {
-        let (share, pool) = (Arc::clone(self.of_share.semaphore()), Arc::clone(self.of_pool.semaphore()));
-        let spare = u32::try_from(share.available_permits().min(pool.available_permits()) / 4).unwrap_or(u32::MAX);
-        let steps = steps.min(spare / step.max(1));
-        Pool::try_take(share, pool, step * steps).map_or(0, |more| {
-            self.of_share.merge(more.of_share);
-            self.of_pool.merge(more.of_pool);
-            steps
-        })
+    /// Grows the permit in steps of `step_units` without waiting. Returns the steps added.
+    pub(crate) fn grow(&mut self, step_units: u32, steps_max: u32) -> u32 {
+        let share = Arc::clone(self.of_share.semaphore());
+        let pool = Arc::clone(self.of_pool.semaphore());
+
+        // Take at most a quarter of the free units, so that later requests still get their minimum.
+        let free_units = share.available_permits().min(pool.available_permits());
+        let spare_units = u32::try_from(free_units / 4).unwrap_or(u32::MAX);
+        let steps = steps_max.min(spare_units / step_units.max(1));
+
+        let Some(extra_permit) = Pool::try_take(share, pool, step_units * steps) else { return 0 };
+        self.of_share.merge(extra_permit.of_share);
+        self.of_pool.merge(extra_permit.of_pool);
+        steps
     }
 }
 
@@ -99,10 +114,13 @@ mod tests {
         let greedy = pool.take(Some("greedy"), 1000).await.unwrap();
         assert_eq!(pool.used(), 50);
         assert_eq!(pool.take(Some("greedy"), 1).await.err().unwrap().code().as_str(), "SlowDown");
-        let (_anonymous, _other) = (pool.take(None, 1000).await.unwrap(), pool.take(Some("other"), 25).await.unwrap());
+
+        let _anonymous = pool.take(None, 1000).await.unwrap();
+        let _other = pool.take(Some("other"), 25).await.unwrap();
         assert!(pool.take_one(Some("late")).is_err());
-        let (waited, ()) = tokio::join!(pool.take(Some("late"), 10), async { drop(greedy) });
-        let mut late = waited.unwrap();
+
+        let (result, ()) = tokio::join!(pool.take(Some("late"), 10), async { drop(greedy) });
+        let mut late = result.unwrap();
         assert_eq!((late.grow(4, 8), pool.used()), (2, 68));
     }
 }

@@ -1,4 +1,4 @@
-//! Accepts the connections of one thread. Each thread has its own listener and its own client of the cluster.
+//! Accepts connections. Each thread has its own listener and its own cluster client.
 
 mod connection;
 mod socket;
@@ -28,7 +28,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-/// The pause after a failure to accept, which usually means that the process has no file descriptor left.
+/// The pause after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of requests for metrics at once.
 const SCRAPES_MAX: usize = 8;
@@ -45,7 +45,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a server. `client` has the role of a gateway.
+    /// Creates a server. `client` must have the gateway role.
     #[must_use]
     pub fn new(gateway: Arc<Gateway>, world: World, client: Client, tls: Option<Arc<TlsCertificate>>) -> Arc<Server> {
         Arc::new(Server { gateway, world, client, library: LibrarySettings::new(), tls })
@@ -56,14 +56,17 @@ impl Server {
         Context::new(&self.gateway, &self.world, &self.client, key, connection.clone())
     }
 
-    /// Serves S3 until `stop` completes. Then it closes the listener, and waits up to a minute for running requests.
+    /// Serves S3 until `stop` completes.
+    ///
+    /// It then closes the listener, and waits up to a minute for running requests.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: impl Future) {
-        // Each connection has a receiver, so the sender also knows when all have ended.
+        // Each connection holds a receiver, so `closed` completes when all connections have closed.
         let stopping = watch::Sender::new(false);
         tokio::select! {
             _ = stop => {}
             never = self.accept_all(listener, self.tls.clone().map(TlsCertificate::acceptor), &stopping) => match never {},
         }
+
         stopping.send_replace(true);
         if timeout(STOP_TIME, stopping.closed()).await.is_err() {
             tracing::warn!(connections = stopping.receiver_count(), "ending requests that have not finished");
@@ -78,30 +81,32 @@ impl Server {
     ) -> Infallible {
         loop {
             let (stream, peer) = accept(&listener).await;
-            let place = self.place().await;
+            let slot = self.acquire_slot().await;
             let open_connection = self.gateway.metrics.connections.enter();
 
             let serving = connection::serve(Arc::clone(self), stream, peer, tls.clone(), stopping.subscribe());
             self.world.scope.spawn_request(async move {
-                let _held = (open_connection, place);
+                let _guards = (open_connection, slot);
                 serving.await;
             });
         }
     }
 
-    /// Waits until the gateway may have another connection. Meanwhile, those without an admitted request are asked to close.
-    async fn place(&self) -> Option<OwnedSemaphorePermit> {
-        let mut place = pin!(Arc::clone(&self.gateway.connections).acquire_owned());
+    /// Waits for a free connection slot.
+    ///
+    /// While it waits, it asks connections without an admitted request to close.
+    async fn acquire_slot(&self) -> Option<OwnedSemaphorePermit> {
+        let mut acquisition = pin!(Arc::clone(&self.gateway.connections).acquire_owned());
         loop {
-            match timeout(IDLE_WHEN_CROWDED / 4, &mut place).await {
-                Ok(place) => return place.ok(),
+            match timeout(IDLE_WHEN_CROWDED / 4, &mut acquisition).await {
+                Ok(slot) => return slot.ok(),
                 Err(_) => self.gateway.crowded.notify_waiters(),
             }
         }
     }
 }
 
-/// Returns the current state of the actors of the gateway's process.
+/// A callback that returns the current state of the gateway's actors.
 pub type DescribeActors = Arc<dyn Fn() -> Vec<ActorInfo> + Send + Sync>;
 
 /// Serves the metrics of a gateway.
@@ -148,18 +153,20 @@ impl MetricsServer {
     }
 }
 
+/// Returns an HTTP/1 connection builder with the gateway's limits.
 fn http() -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(STALL).max_buf_size(HEAD_BYTES_MAX);
-    // A request whose client has hung up is not dropped. So it can abort its upload, and gets its line in the log.
+    // Keep a request running after its client hangs up, so that it can abort its upload and be logged.
     builder.half_close(true);
     builder
 }
 
+/// Accepts the next connection, and retries after errors.
 async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
-            Ok(accepted) => return accepted,
+            Ok(connection) => return connection,
             Err(error) => tracing::warn!(%error, "cannot accept a connection"),
         }
         sleep(ACCEPT_PAUSE).await;

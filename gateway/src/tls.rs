@@ -1,4 +1,6 @@
-//! The certificate that the gateway shows to S3 clients. It is not the one with which the gateway joins the cluster.
+//! The certificate that the gateway presents to S3 clients.
+//!
+//! It is separate from the certificate with which the gateway joins the cluster.
 
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
@@ -14,13 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_rustls::TlsAcceptor;
 
-/// The pause between two reads of the files.
+/// How often the certificate and key files are reloaded.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Where a certificate is.
+/// The paths of a certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The PEM file with the certificate, followed by those of intermediate authorities.
+    /// The PEM file with the certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
     /// The PEM file with the private key.
     pub key: PathBuf,
@@ -37,12 +39,12 @@ pub enum TlsError {
         /// The error from the operating system.
         cause: std::io::Error,
     },
-    /// A file does not contain what it should. The message quotes nothing, because it may be a key.
+    /// A file has the wrong content. The message does not quote it, because it may be a key.
     #[error("{} has no {expected} in PEM format", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What it should contain.
+        /// The content that the file should have.
         expected: &'static str,
     },
     /// The key is of an unsupported kind, or belongs to another certificate.
@@ -57,22 +59,24 @@ fn provider() -> Arc<CryptoProvider> {
 
 impl TlsFiles {
     fn read(&self) -> Result<CertifiedKey, TlsError> {
-        let malformed = |path: &Path, expected, cause| match cause {
+        let file_error = |path: &Path, expected, cause| match cause {
             Some(pem::Error::Io(cause)) => TlsError::Unreadable { path: path.to_owned(), cause },
             _ => TlsError::Malformed { path: path.to_owned(), expected },
         };
-        let chain =
-            match CertificateDer::pem_file_iter(&self.certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
-                Ok(chain) if !chain.is_empty() => chain,
-                failed => return Err(malformed(&self.certificate, "certificate", failed.err())),
-            };
+
+        let chain = CertificateDer::pem_file_iter(&self.certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let chain = match chain {
+            Ok(chain) if !chain.is_empty() => chain,
+            failure => return Err(file_error(&self.certificate, "certificate", failure.err())),
+        };
+
         let key = PrivateKeyDer::from_pem_file(&self.key);
-        let key = key.map_err(|cause| malformed(&self.key, "private key", Some(cause)))?;
+        let key = key.map_err(|cause| file_error(&self.key, "private key", Some(cause)))?;
         Ok(CertifiedKey::from_der(chain, key, &provider())?)
     }
 }
 
-/// A certificate that follows its files.
+/// A certificate that is reloaded when its files change.
 #[derive(Debug)]
 pub struct TlsCertificate {
     files: TlsFiles,
@@ -83,41 +87,49 @@ impl TlsCertificate {
     /// Reads a certificate and its key.
     ///
     /// # Errors
-    /// A file cannot be read, or the two do not belong together.
+    /// A file cannot be read, or the key does not match the certificate.
     pub fn load(files: TlsFiles) -> Result<Arc<TlsCertificate>, TlsError> {
         Ok(Arc::new(TlsCertificate { current: Mutex::new(Arc::new(files.read()?)), files }))
     }
 
-    /// Reads the files regularly, until the future is dropped. While they are unusable, the last certificate stays.
+    /// Reloads the files periodically, until the future is dropped.
+    ///
+    /// While the files are unusable, the last good certificate stays in use.
     pub async fn reload(self: Arc<Self>, scope: Scope) -> Infallible {
         let mut was_usable = true;
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let files = self.files.clone();
-            let Ok(read) = scope.blocking(move || files.read()).await else { continue };
-            if let (Err(error), true) = (&read, std::mem::replace(&mut was_usable, read.is_ok())) {
-                tracing::warn!(%error, "keeping the old TLS certificate");
-            }
-            if let Ok(read) = read.map(Arc::new) {
-                let old = std::mem::replace(&mut *self.current.lock(), Arc::clone(&read));
-                if old.cert != read.cert {
-                    tracing::info!("using a new TLS certificate");
+            let Ok(result) = scope.blocking(move || files.read()).await else { continue };
+
+            let is_usable = result.is_ok();
+            match result.map(Arc::new) {
+                Ok(new_key) => {
+                    let old_key = std::mem::replace(&mut *self.current.lock(), Arc::clone(&new_key));
+                    if old_key.cert != new_key.cert {
+                        tracing::info!("using a new TLS certificate");
+                    }
                 }
+                // Warn only about the first of several consecutive failures.
+                Err(error) if was_usable => tracing::warn!(%error, "keeping the old TLS certificate"),
+                Err(_) => {}
             }
+            was_usable = is_usable;
         }
     }
 
-    /// Returns the host names in the current certificate, in lower case. Some may begin with `*.`.
+    /// Returns the certificate's host names in lower case, including wildcards (`*.…`).
     pub(crate) fn names(&self) -> Vec<String> {
         let current = Arc::clone(&self.current.lock());
-        let parsed = current.cert.first().and_then(|certificate| webpki::EndEntityCert::try_from(certificate).ok());
-        parsed.iter().flat_map(|certificate| certificate.valid_dns_names()).map(str::to_ascii_lowercase).collect()
+        let leaf = current.cert.first().and_then(|certificate| webpki::EndEntityCert::try_from(certificate).ok());
+        leaf.iter().flat_map(|certificate| certificate.valid_dns_names()).map(str::to_ascii_lowercase).collect()
     }
 
     /// Returns an acceptor for TLS 1.2 and 1.3 that always shows the current certificate.
     pub(crate) fn acceptor(self: Arc<Self>) -> TlsAcceptor {
         let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder.expect("ring supports the default versions");
+
         let mut config = builder.with_no_client_auth().with_cert_resolver(self);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         TlsAcceptor::from(Arc::new(config))

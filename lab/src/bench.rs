@@ -1,24 +1,21 @@
 //! Measures the speed and the resource usage of a running cluster.
 //!
-//! Each kind of operation is repeated for some seconds, with several operations at once. This is done in several rounds,
-//! after a first one that does not count. All test files are in a new directory of the cluster. They are deleted at the
-//! end, also after an interruption.
+//! The benchmark repeats each kind of operation for some seconds, with several operations in parallel. It runs one warm-up round and then several measured rounds. All test files go into a new directory of the cluster, and are deleted at the end, even after an interruption.
 
 pub mod compare;
 mod floor;
 pub mod json;
 mod report;
-
-use dfs_client::{Client, World};
-use dfs_machine::Notes;
-pub use report::Report;
-
 pub mod s3;
 mod usage;
 mod work;
 
+pub use report::Report;
+
 use dfs_client::failure::Failure;
+use dfs_client::{Client, World};
 use dfs_core::unit::ByteCount;
+use dfs_machine::Notes;
 use dfs_machine::interrupt::Interrupt;
 use floor::{Parts, PartsBench};
 use report::TaskResult;
@@ -28,7 +25,7 @@ use std::time::Duration;
 use usage::Usage;
 use work::{Bench, Plan};
 
-/// A kind of work.
+/// A group of related operations that the user can choose to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Uploads of large files.
@@ -37,9 +34,9 @@ pub enum Kind {
     Download,
     /// Writes and reads of 4 KiB.
     Small,
-    /// Operations on names.
+    /// Creating, looking up, listing and deleting empty files.
     Metadata,
-    /// Small files beside, below and in snapshots, and the operations on snapshots. Only an administrator can measure these.
+    /// Snapshot operations, and their effect on small files. Needs an administrator.
     Snapshots,
 }
 
@@ -53,9 +50,9 @@ impl Kind {
 /// What to measure.
 #[derive(Clone, Debug)]
 pub struct Benchmark {
-    /// The kinds of work; all but snapshots if it is empty.
+    /// The kinds of work to measure. An empty list means all kinds except snapshots.
     pub kinds: Vec<Kind>,
-    /// Number of rounds, after one that does not count.
+    /// Number of measured rounds, not counting the warm-up round.
     pub rounds: u16,
     /// Duration of each measurement in a round.
     pub duration: Duration,
@@ -65,14 +62,16 @@ pub struct Benchmark {
     pub total: ByteCount,
     /// Number of empty files that are created first.
     pub files: u64,
-    /// Number of operations in parallel, if not the default of each kind.
+    /// Number of operations in parallel. If absent, each kind of work uses its default.
     pub parallel: Option<u16>,
-    /// If present, the parts of an operation are also measured alone, with the disk of this directory.
+    /// A directory on the disk that `--floor` measures.
+    ///
+    /// If present, the benchmark also measures each part of an operation in isolation, such as hashing or an fsync.
     pub floor: Option<PathBuf>,
 }
 
 impl Benchmark {
-    /// Measures the cluster of the client that `connect` returns, and deletes the files.
+    /// Connects with `connect`, measures that cluster, and deletes the test files.
     pub async fn run(
         &self,
         world: &World,
@@ -82,10 +81,12 @@ impl Benchmark {
         let plan = Plan::new(self.size, self.total, self.rounds + 1, self.duration, self.parallel)?;
         let kinds = unique(&self.kinds);
         let mut interrupt = Interrupt::listen()?;
+
         let client = connect()?;
         let bench = Bench::new(world, client.clone(), plan);
         let floor = self.floor.as_deref();
         let parts = floor.map(|directory| PartsBench::new(world, directory, self.duration)).transpose()?;
+
         let measure = async {
             if self.files > 0 {
                 notes.tell(format_args!("creating {} files", self.files));
@@ -93,20 +94,23 @@ impl Benchmark {
             }
             measure(&bench, &kinds, self.rounds, parts, notes).await
         };
-        let measured = tokio::select! {
-            measured = measure => measured,
+        let outcome = tokio::select! {
+            outcome = measure => outcome,
             () = interrupt.received() => Err(Failure::interrupted()),
         };
-        let cleaned = tokio::select! {
-            cleaned = bench.clean_up() => cleaned,
+
+        // Clean up even after an interruption. A second interruption abandons the cleanup.
+        let cleanup_outcome = tokio::select! {
+            cleanup_outcome = bench.clean_up() => cleanup_outcome,
             () = interrupt.received() => Err(Failure::interrupted()),
         };
-        if cleaned.is_err() {
+        if cleanup_outcome.is_err() {
             notes.tell(format_args!("files below {} are left: delete them with `dfs-cli delete -r`", bench.prefix()));
         }
         client.close().await;
-        let report = measured?;
-        cleaned?;
+
+        let report = outcome?;
+        cleanup_outcome?;
         Ok(report)
     }
 }
@@ -118,6 +122,7 @@ fn unique(requested: &[Kind]) -> Vec<Kind> {
     requested.iter().copied().filter(|kind| seen.insert(*kind)).collect()
 }
 
+/// Runs the warm-up round and `rounds` measured rounds, and collects their results.
 async fn measure(
     bench: &Bench,
     kinds: &[Kind],
@@ -129,27 +134,32 @@ async fn measure(
     let mut report = Report::default();
     let replication = bench.client().admin().settings().await?.replication;
     let mut parts = Parts::new(replication.into());
+
     for round in 0..=rounds {
         match round {
             0 => notes.tell("warming up"),
             _ => notes.tell(format_args!("round {round} of {rounds}")),
         }
         bench.begin_round(round);
+
         if let Some(parts_bench) = &parts_bench {
             parts_bench.measure(&mut parts).await?;
             if round == 0 {
                 parts.clear();
             }
         }
-        let mut seen = BTreeSet::new();
-        let tasks = kinds.iter().flat_map(|kind| work::tasks(*kind)).filter(|task| seen.insert(task.name()));
+
+        // Some kinds of work share tasks. Run each task only once per round.
+        let mut task_names = BTreeSet::new();
+        let tasks = kinds.iter().flat_map(|kind| work::tasks(*kind)).filter(|task| task_names.insert(task.name()));
         for (index, task) in tasks.enumerate() {
             bench.prepare(*task).await?;
             let before = Usage::now(bench.client(), &nodes).await;
-            let took = bench.measure(*task).await?;
+            let measurement = bench.measure(*task).await?;
             let after = Usage::now(bench.client(), &nodes).await;
+
             report.memory_peaks = after.memory_peaks();
-            let result = TaskResult::new(*task, took, after.since(&before));
+            let result = TaskResult::new(*task, measurement, after.since(&before));
             match round {
                 0 => {}
                 1 => report.results.push(result),
@@ -157,11 +167,13 @@ async fn measure(
             }
         }
     }
+
     if let Some(bytes) = bench.client().largest_datagram() {
-        let is_large = bench.client().traffic().iter().any(|thread| thread.large_packet_bytes > 0);
-        let packets = if is_large { ", as pieces of large packets" } else { "" };
+        let uses_large_packets = bench.client().traffic().iter().any(|thread| thread.large_packet_bytes > 0);
+        let packets = if uses_large_packets { ", as pieces of large packets" } else { "" };
         notes.tell(format_args!("chunks travelled in datagrams of up to {bytes} bytes{packets}"));
     }
+
     if let Some(parts_bench) = parts_bench {
         parts_bench.close().await;
         report.parts = Some(parts);

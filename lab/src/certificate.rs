@@ -2,8 +2,8 @@
 //!
 //! The certificate authority has `ca.pem` and `ca.key`. Each node or client has `ROLE-NAME.pem` and `ROLE-NAME.key`.
 //! The client of a local cluster has `client.pem` and `client.key`. Key files have mode 0600 from their creation.
-//! The files of its nodes are links to those of their machines.
-//! `issued/` has the certificates of client files and those that were replaced, so that their keys can be revoked.
+//! In a local cluster, each node's files are symbolic links into the directory of its machine.
+//! `issued/` archives replaced certificates and the certificates of client files, so that their keys can be revoked.
 //!
 //! Deliberately absent: how certificates are made (`dfs_transport::authority`).
 
@@ -24,21 +24,25 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The unit of the validity of certificates.
+/// One day. The validity of certificates is given in days.
 pub const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates that expire within this time are renewed by [`CertificateDirectory::complete`].
 const RENEW_BEFORE: Duration = DAY;
-/// What to do about the end of an authority.
+/// The advice for an authority that has expired or expires soon.
 const NEW_AUTHORITY: &str =
     "create a new authority with `dfs-cli certs ca`, issue all certificates again and restart all nodes";
-/// The directory for the copies of certificates.
+/// The subdirectory that archives issued certificates.
 const ISSUED: &str = "issued";
 /// Client name in the client certificate of a local cluster.
 const CLIENT: &str = "local";
 
 /// A directory with an authority, and the certificates and keys that it has issued.
 #[derive(Clone, Debug)]
-pub struct CertificateDirectory(PathBuf, Notes);
+pub struct CertificateDirectory {
+    path: PathBuf,
+    /// Receives warnings.
+    notes: Notes,
+}
 
 /// The paths of a certificate and its private key, both PEM files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,11 +56,12 @@ pub struct IdentityFiles {
 impl CertificateDirectory {
     /// Refers to the certificate directory at `path`, which need not exist yet.
     pub fn new(path: &Path, notes: Notes) -> CertificateDirectory {
-        CertificateDirectory(path.to_owned(), notes)
+        CertificateDirectory { path: path.to_owned(), notes }
     }
 
+    /// Returns the paths `STEM.pem` and `STEM.key`.
     fn files(&self, stem: &str) -> IdentityFiles {
-        let path = |kind| self.0.join(format!("{stem}.{kind}"));
+        let path = |extension| self.path.join(format!("{stem}.{extension}"));
         IdentityFiles { certificate: path("pem"), key: path("key") }
     }
 
@@ -65,7 +70,9 @@ impl CertificateDirectory {
         self.write_authority(Authority::create(world))
     }
 
-    /// Like [`CertificateDirectory::create_authority`], for the root of a cluster that signs its own certificates.
+    /// Creates the root authority of a cluster that signs its own certificates.
+    ///
+    /// Fails if the directory already has an authority.
     pub(crate) fn create_root(&self, world: &World) -> Result<IdentityFiles, Failure> {
         self.write_authority(Authority::create_root(world))
     }
@@ -73,21 +80,24 @@ impl CertificateDirectory {
     fn write_authority(&self, authority: Result<Authority, AuthorityError>) -> Result<IdentityFiles, Failure> {
         let files = self.files("ca");
         refuse_existing(&files)?;
+
         let authority = authority.map_err(|error| Failure::new(FailureKind::Other, error))?;
         self.write(&files, authority.certificate_pem(), &authority.key_pem())?;
         Ok(files)
     }
 
+    /// Reads the authority's certificate and key.
     fn authority(&self) -> Result<Authority, Failure> {
         let files = self.files("ca");
         if !files.certificate.exists() && !files.key.exists() {
-            let directory = self.0.display();
+            let directory = self.path.display();
             return Err(Failure::new(
                 FailureKind::NotFound,
                 format_args!("there is no certificate authority in {directory}"),
             )
             .hint(format_args!("create one with `dfs-cli certs ca --dir {directory}`")));
         }
+
         Authority::from_pem(&read(&files.certificate)?, &read(&files.key)?).map_err(|cause| {
             let path = if matches!(cause, AuthorityError::NotItsKey) { files.key } else { files.certificate };
             unusable(&path, &cause)
@@ -96,129 +106,156 @@ impl CertificateDirectory {
 
     /// Returns the authority if it can still issue certificates. Warns if it expires soon.
     pub fn valid_authority(&self, world: &World) -> Result<Authority, Failure> {
-        let (authority, now) = (self.authority()?, world.wall_clock.now());
+        let authority = self.authority()?;
+        let now = world.wall_clock.now();
         let expires = inspect(&self.files("ca").certificate)?.not_after;
+
         match authority_warning(expires, now) {
             Some(warning) if expires <= now => return Err(Failure::new(FailureKind::LocalFile, warning)),
-            Some(warning) => self.1.tell(format_args!("warning: {warning}")),
+            Some(warning) => self.notes.tell(format_args!("warning: {warning}")),
             None => {}
         }
         Ok(authority)
     }
 
-    /// Issues a certificate for a node or client, with a new private key. Fails if this role and name already have one.
+    /// Issues a certificate for a node or client, with a new private key.
+    ///
+    /// Fails if this role and name already have a certificate.
     pub fn issue(&self, world: &World, role: Role, name: &str, days: u32) -> Result<IdentityFiles, Failure> {
         let authority = self.valid_authority(world)?;
-        // The authority checks the name before it becomes part of a path.
-        let issued = authority.issue(role, name, DAY * days, world.wall_clock.now());
-        let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+
+        // Issue first: this validates the name before it becomes part of a path.
+        let identity = authority.issue(role, name, DAY * days, world.wall_clock.now());
+        let identity = identity.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+
         let files = self.files(&format!("{role}-{name}"));
         refuse_existing(&files)?;
-        self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
+        self.write(&files, &identity.certificate_pem, &identity.key_pem)?;
         Ok(files)
     }
 
-    /// Replaces each certificate and key of this authority in the directory by new ones. Returns the paths of the certificates.
+    /// Renews each certificate in the directory that this authority signed, with a new key.
+    ///
+    /// Returns the paths of the renewed certificates.
     pub fn renew(&self, world: &World, days: u32) -> Result<Vec<PathBuf>, Failure> {
         let authority = self.valid_authority(world)?;
-        let mut renewed = Vec::new();
-        for certificate in pem_files(&self.0)? {
-            let old =
-                read(&certificate).ok().filter(|pem| is_root_of(&authority, pem)).and_then(|pem| describe(&pem).ok());
-            let Some(CertificateSummary { role: Some(role), name, .. }) = old else { continue };
-            let issued = authority.issue(role, &name, DAY * days, world.wall_clock.now());
-            let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+
+        let mut renewed_paths = Vec::new();
+        for certificate in pem_files(&self.path)? {
+            let Ok(pem) = read(&certificate) else { continue };
+            if !is_root_of(&authority, &pem) {
+                continue;
+            }
+            let Ok(CertificateSummary { role: Some(role), name, .. }) = describe(&pem) else { continue };
+
+            let identity = authority.issue(role, &name, DAY * days, world.wall_clock.now());
+            let identity = identity.map_err(|error| Failure::new(FailureKind::Usage, error))?;
             let files = IdentityFiles { key: certificate.with_extension("key"), certificate };
+
+            // Archive the old certificate, so that its key can still be revoked.
             self.keep(&read(&files.certificate)?)?;
-            self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
-            renewed.push(files.certificate);
+            self.write(&files, &identity.certificate_pem, &identity.key_pem)?;
+            renewed_paths.push(files.certificate);
         }
-        Ok(renewed)
+        Ok(renewed_paths)
     }
 
-    /// Creates the certificate authority and the certificates of a client and of `nodes`, unless they exist. Renews
-    /// certificates that expire soon. Returns the paths of all new certificates.
+    /// Creates the authority and the certificates of a client and of `nodes`, if missing.
+    ///
+    /// Also renews certificates that expire soon. Returns the paths of all new certificates.
     pub fn complete(
         &self,
         world: &World,
         nodes: impl IntoIterator<Item = (Role, String)>,
     ) -> Result<Vec<PathBuf>, Failure> {
-        let mut created = Vec::new();
+        let mut new_paths = Vec::new();
         let authority = self.files("ca");
         if !authority.certificate.exists() && !authority.key.exists() {
-            created.push(self.create_authority(world)?.certificate);
+            new_paths.push(self.create_authority(world)?.certificate);
         }
         let authority = self.valid_authority(world)?;
+
         let now = world.wall_clock.now();
         let client = (Role::Admin, CLIENT.to_owned(), self.files("client"));
         let nodes = nodes.into_iter().map(|(role, name)| {
             let files = self.files(&format!("{role}-{name}"));
             (role, name, files)
         });
+
         for (role, name, files) in std::iter::once(client).chain(nodes) {
             let is_valid = files.key.exists()
                 && files.certificate.exists()
                 && remaining(inspect(&files.certificate)?.not_after, now) > RENEW_BEFORE;
             if !is_valid {
-                let issued = authority.issue(role, &name, DAY * 365, now);
-                let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
-                self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
-                created.push(files.certificate);
+                let identity = authority.issue(role, &name, DAY * 365, now);
+                let identity = identity.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+                self.write(&files, &identity.certificate_pem, &identity.key_pem)?;
+                new_paths.push(files.certificate);
             }
         }
-        Ok(created)
+        Ok(new_paths)
     }
 
-    /// Keeps a copy of a certificate in `issued/`, and returns its contents.
+    /// Archives a certificate in `issued/`, and returns its summary.
     pub fn keep(&self, certificate: &str) -> Result<CertificateSummary, Failure> {
         let summary = describe(certificate).map_err(|error| Failure::new(FailureKind::Other, error))?;
-        let directory = self.0.join(ISSUED);
+        let directory = self.path.join(ISSUED);
         create_private(&directory)?;
         local_file::replace(&directory.join(format!("{}.pem", summary.key)), certificate.as_bytes(), 0o644)?;
         Ok(summary)
     }
 
-    /// Returns the certificates of nodes and clients in the directory and in `issued/`, by role, name and age.
+    /// Lists the current and archived certificates of nodes and clients.
+    ///
+    /// They are sorted by role, name and age.
     pub fn list(&self) -> Result<Vec<CertificateSummary>, Failure> {
-        let (mut paths, issued) = (pem_files(&self.0)?, self.0.join(ISSUED));
-        if issued.exists() {
-            paths.extend(pem_files(&issued)?);
+        let mut paths = pem_files(&self.path)?;
+        let archive = self.path.join(ISSUED);
+        if archive.exists() {
+            paths.extend(pem_files(&archive)?);
         }
-        let mut all: Vec<_> =
-            paths.iter().filter_map(|path| inspect(path).ok()).filter(|it| !it.is_authority).collect();
-        all.sort_by_cached_key(|it| (it.role, it.name.clone(), it.not_before, it.key));
-        all.dedup();
-        Ok(all)
+
+        let mut summaries: Vec<_> = paths.iter().filter_map(|path| inspect(path).ok()).collect();
+        summaries.retain(|summary| !summary.is_authority);
+        summaries.sort_by_cached_key(|summary| (summary.role, summary.name.clone(), summary.not_before, summary.key));
+        summaries.dedup();
+        Ok(summaries)
     }
 
+    /// Writes a certificate and its key. If they are symbolic links, writes their targets.
     fn write(&self, files: &IdentityFiles, certificate: &str, key: &str) -> Result<(), Failure> {
-        create_private(&self.0)?;
-        // The key comes first: a certificate without its key would look complete.
+        create_private(&self.path)?;
+
+        // Write the key first: a certificate without its key would look complete.
         let target = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
         local_file::replace(&target(&files.key), key.as_bytes(), 0o600)?;
         local_file::replace(&target(&files.certificate), certificate.as_bytes(), 0o644)
     }
 
-    /// Links the certificate and the key of a node to those in `machine`, a path relative to this directory. Files that exist stay.
+    /// Creates symbolic links to a node's certificate and key in the directory `machine`.
+    ///
+    /// `machine` is relative to this directory. Existing files are not replaced.
     pub(crate) fn link(&self, name: NodeName, machine: &Path) -> Result<(), Failure> {
         let IdentityFiles { certificate, key } = self.files(&name.to_string());
         for link in [certificate, key].iter().filter(|link| link.symlink_metadata().is_err()) {
-            let linked = std::os::unix::fs::symlink(machine.join(link.file_name().unwrap_or_default()), link);
-            linked.map_err(|cause| Failure::local_file("create", link, &cause))?;
+            let target = machine.join(link.file_name().unwrap_or_default());
+            std::os::unix::fs::symlink(target, link).map_err(|cause| Failure::local_file("create", link, &cause))?;
         }
         Ok(())
     }
 }
 
-/// Returns true if `authority` has signed the last certificate in `chain`. A chain that the cluster has signed ends with its issuer.
+/// Returns true if `authority` signed the last certificate in `chain`.
+///
+/// If the cluster issued a certificate itself, the chain ends with the cluster's intermediate certificate.
 pub(crate) fn is_root_of(authority: &Authority, chain: &str) -> bool {
     chain.rfind("-----BEGIN").is_some_and(|last| authority.has_issued(&chain[last..]))
 }
 
-/// Creates a directory and its parents, unless they exist. New directories are accessible only to their owner.
+/// Creates a directory and its missing parents, accessible only to their owner.
 pub(crate) fn create_private(directory: &Path) -> Result<(), Failure> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    created.map_err(|cause| Failure::local_file("create directory", directory, &cause))
+    let result = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    result.map_err(|cause| Failure::local_file("create directory", directory, &cause))
 }
 
 /// Returns the paths of the PEM files in a directory, sorted.
@@ -230,14 +267,17 @@ fn pem_files(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(paths)
 }
 
-/// Returns a warning if the certificate of the authority has less than 30 days left. Renewing other certificates does not help.
+/// Returns a warning if the authority's certificate has less than 30 days left.
 fn authority_warning(expires: WallTime, now: WallTime) -> Option<String> {
+    if remaining(expires, now) >= EXPIRY_WARNING {
+        return None;
+    }
+
     let state = if expires <= now { "expired at" } else { "is valid only until" };
-    let warning = || format!("the certificate of the authority {state} {} UTC; {NEW_AUTHORITY}", utc(expires));
-    (remaining(expires, now) < EXPIRY_WARNING).then(warning)
+    Some(format!("the certificate of the authority {state} {} UTC; {NEW_AUTHORITY}", utc(expires)))
 }
 
-/// Reads the certificate in a PEM file or a cluster file, and returns its contents, such as the owner and the validity.
+/// Returns a summary of the certificate in a PEM file or a cluster file.
 pub fn inspect(path: &Path) -> Result<CertificateSummary, Failure> {
     let pem = match ClusterFile::find(path) {
         Ok(file) => file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?,
@@ -261,6 +301,7 @@ fn unusable(path: &Path, cause: &AuthorityError) -> Failure {
     Failure::new(FailureKind::LocalFile, format_args!("{}: {cause}", path.display()))
 }
 
+/// Fails if the certificate or the key already exists.
 fn refuse_existing(files: &IdentityFiles) -> Result<(), Failure> {
     match [&files.certificate, &files.key].into_iter().find(|path| path.symlink_metadata().is_ok()) {
         Some(path) => Err(Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
@@ -278,12 +319,14 @@ mod tests {
 
     #[tokio::test]
     async fn only_certificates_of_the_own_authority_are_renewed() {
-        let (world, own, other) =
-            (World::production("test"), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let world = World::production("test");
+        let own = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         for directory in [&own, &other] {
             CertificateDirectory::new(directory.path(), Notes(|_| ())).complete(&world, []).unwrap();
         }
         std::fs::copy(other.path().join("client.pem"), own.path().join("stranger.pem")).unwrap();
+
         assert_eq!(
             CertificateDirectory::new(own.path(), Notes(|_| ())).renew(&world, 30).unwrap(),
             [own.path().join("client.pem")]
@@ -300,17 +343,21 @@ mod tests {
 
     #[tokio::test]
     async fn the_end_of_the_authority_is_not_taken_for_the_end_of_a_certificate() {
-        let (world, parent) = (World::production("test"), tempfile::tempdir().unwrap());
+        let world = World::production("test");
+        let parent = tempfile::tempdir().unwrap();
         let directory = CertificateDirectory::new(parent.path(), Notes(|_| ()));
         directory.complete(&world, []).unwrap();
+
         let ca = directory.files("ca").certificate;
         let end = inspect(&ca).unwrap().not_after;
         let at = |now| World { wall_clock: std::sync::Arc::new(StoppedClock(now)), ..world.clone() };
+
         let soon = WallTime(end.0 - 1000);
         directory.renew(&at(soon), 365).unwrap();
         let warning = authority_warning(end, soon).unwrap();
         assert!(warning.contains("of the authority is valid only until"), "{warning}");
         assert_eq!(authority_warning(end, world.wall_clock.now()), None);
+
         assert!(directory.renew(&at(end), 365).unwrap_err().message.contains("of the authority expired"));
         assert!(directory.issue(&at(end), Role::Client, "me", 365).unwrap_err().message.contains("authority expired"));
     }
@@ -321,13 +368,15 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let directory = CertificateDirectory::new(&parent.path().join("certs"), Notes(|_| ()));
         directory.complete(&world, [(Role::Metadata, "1".to_owned())]).unwrap();
-        for entry in std::fs::read_dir(&directory.0).unwrap() {
+
+        for entry in std::fs::read_dir(&directory.path).unwrap() {
             let entry = entry.unwrap();
             let mode = entry.metadata().unwrap().permissions().mode() & 0o777;
             let is_key = entry.path().extension().is_some_and(|kind| kind == "key");
             assert_eq!(mode, if is_key { 0o600 } else { 0o644 }, "{:?}", entry.path());
         }
-        assert_eq!(directory.0.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        assert_eq!(directory.path.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+
         let files = directory.files("metadata-1");
         let load = || Identity::load(&directory.files("ca").certificate, &files.certificate, &files.key);
         load().unwrap();
@@ -340,13 +389,16 @@ mod tests {
         let world = World::production("test");
         let parent = tempfile::tempdir().unwrap();
         let directory = CertificateDirectory::new(parent.path(), Notes(|_| ()));
-        let nobody = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
-        assert_eq!(nobody.kind, FailureKind::NotFound);
+        let no_authority = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
+        assert_eq!(no_authority.kind, FailureKind::NotFound);
+
         directory.create_authority(&world).unwrap();
         assert_eq!(directory.create_authority(&world).unwrap_err().kind, FailureKind::AlreadyExists);
+
         directory.issue(&world, Role::Client, "me", 365).unwrap();
-        let again = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
-        assert_eq!(again.kind, FailureKind::AlreadyExists);
+        let duplicate = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
+        assert_eq!(duplicate.kind, FailureKind::AlreadyExists);
+
         assert!(directory.issue(&world, Role::Client, "../me", 365).is_err());
         assert!(directory.issue(&world, Role::Storage, "one", 365).is_err());
     }
@@ -359,6 +411,7 @@ mod tests {
         let nodes = || [(Role::Storage, "1".to_owned()), (Role::Storage, "2".to_owned())];
         assert_eq!(directory.complete(&world, nodes()).unwrap().len(), 4);
         assert_eq!(directory.complete(&world, nodes()).unwrap(), Vec::<PathBuf>::new());
+
         let soon = directory.files("storage-1");
         std::fs::remove_file(&soon.certificate).unwrap();
         std::fs::remove_file(&soon.key).unwrap();

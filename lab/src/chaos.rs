@@ -1,4 +1,4 @@
-//! Injects faults into a local cluster beside a workload, and measures how the cluster recovers.
+//! Injects faults into a local cluster while a workload runs, and measures the recovery.
 
 mod experiment;
 pub mod verdict;
@@ -18,7 +18,10 @@ use tokio::time::Instant;
 use verdict::Verdict;
 use workload::Workload;
 
-/// What can happen to a node.
+/// The duration of a tour if the user gives none.
+const TOUR_DURATION: Duration = Duration::from_secs(600);
+
+/// A fault that can be injected into a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Kill the process.
@@ -29,7 +32,7 @@ pub enum Fault {
     Restart,
     /// Flip a bit in a new chunk on the disk of a storage node.
     Corrupt,
-    /// Let the disk of a storage node be full.
+    /// Make the disk of a storage node appear full.
     Fill,
     /// Start the node again with an empty disk.
     Wipe,
@@ -37,7 +40,7 @@ pub enum Fault {
     SlowDisk,
     /// Drop all packets from and to the node.
     Partition,
-    /// All of these, one after the other, sometimes two at once; each step also kills a gateway.
+    /// Inject all other faults in turn, sometimes two at once. Each step also kills a gateway.
     Tour,
 }
 
@@ -55,7 +58,8 @@ impl Fault {
         (Fault::Tour, "tour"),
     ];
 
-    fn fits(self, role: Role) -> bool {
+    /// Returns true if this fault can be injected into a node with this role.
+    fn applies_to(self, role: Role) -> bool {
         match self {
             Fault::Kill | Fault::Pause | Fault::Restart => true,
             Fault::Wipe | Fault::SlowDisk | Fault::Partition => role != Role::Gateway,
@@ -74,58 +78,66 @@ impl fmt::Display for Fault {
 /// A request to inject faults.
 #[derive(Clone, Copy, Debug)]
 pub struct Chaos {
-    /// What to do.
+    /// The fault to inject.
     pub fault: Fault,
-    /// The node; none for a tour.
+    /// The node that gets the fault. Absent for a tour.
     pub node: Option<NodeName>,
-    /// How long the fault or the tour lasts. If absent, until the cluster has reacted, and ten minutes for a tour.
+    /// How long the fault or the tour lasts.
+    ///
+    /// By default, a fault lasts until the cluster has reacted, and a tour lasts ten minutes.
     pub time: Option<Duration>,
-    /// Determines the faults and the operations, but not their timing. If absent, it is random.
+    /// Seeds the choice of faults and operations, but not their timing. Random if absent.
     pub seed: Option<u64>,
 }
 
 impl Chaos {
-    /// Fails if the fault does not fit the node.
+    /// Fails if the fault cannot be injected into the requested node.
     pub fn check(&self) -> Result<(), Failure> {
-        let wrong = match (self.fault, self.node) {
-            (Fault::Tour, None) => None,
-            (Fault::Tour, Some(_)) => Some("a tour chooses its nodes itself".to_owned()),
-            (fault, Some(node)) if fault.fits(node.role) => None,
+        let message = match (self.fault, self.node) {
+            (Fault::Tour, None) => return Ok(()),
+            (Fault::Tour, Some(_)) => "a tour chooses its nodes itself".to_owned(),
+            (fault, Some(node)) if fault.applies_to(node.role) => return Ok(()),
             (_, Some(node)) if node.role == Role::Gateway => {
-                Some("a gateway can only be killed, paused or restarted".to_owned())
+                "a gateway can only be killed, paused or restarted".to_owned()
             }
-            (fault, Some(_)) => Some(format!("{fault} needs a storage node")),
-            (fault, None) => Some(format!("name a node, as in `dfs-cli chaos {fault} storage-2`")),
+            (fault, Some(_)) => format!("{fault} needs a storage node"),
+            (fault, None) => format!("name a node, as in `dfs-cli chaos {fault} storage-2`"),
         };
-        wrong.map_or(Ok(()), |wrong| Err(Failure::new(FailureKind::Usage, wrong)))
+        Err(Failure::new(FailureKind::Usage, message))
     }
 
-    /// Injects the faults, undoes them, and checks the files. Also returns the failure if the faults have ended early.
+    /// Injects the faults, undoes them, and checks the workload's files.
+    ///
+    /// Returns the verdict, and the error that cut the experiment short, if there was one.
     pub async fn inject(&self, world: &World, launcher: &Launcher) -> Result<(Verdict, Result<(), Failure>), Failure> {
         let _lock = launcher.lock_faults()?;
         let mut interrupt = Interrupt::listen()?;
         let seed = self.seed.unwrap_or_else(|| world.entropy.number() % 1_000_000);
         let workload = Workload::new(world, launcher.client(ClientSettings::default())?, launcher.program.notes);
         let experiments = Experiments::new(launcher, &workload)?;
+
         tokio::select! {
-            checked = experiments.check_budget(self.node) => checked?,
+            result = experiments.check_fault_tolerance(self.node) => result?,
             () = interrupt.received() => return Err(Failure::interrupted()),
         }
+
         let faults = async {
             let series = async {
                 match self.node {
                     Some(node) => experiments.run(&[(self.fault, node)], self.time).await,
-                    None => tour(&experiments, seed, self.time.unwrap_or(Duration::from_secs(600))).await,
+                    None => tour(&experiments, seed, self.time.unwrap_or(TOUR_DURATION)).await,
                 }
             };
             let outcome = tokio::select! {
                 outcome = series => outcome,
                 () = interrupt.received() => Err(Failure::interrupted()),
             };
+
             workload.stop();
             experiments.undo_all().await.and(outcome)
         };
         let (outcome, ()) = tokio::join!(faults, workload.run(seed));
+
         launcher.program.notes.tell("checking all files of the workload");
         let totals = tokio::select! {
             totals = workload.conclude() => totals,
@@ -136,37 +148,51 @@ impl Chaos {
 }
 
 /// Returns a random number below `bound`, which must not be zero.
-fn below(random: &mut ChaCha8Rng, bound: usize) -> usize {
+fn random_below(random: &mut ChaCha8Rng, bound: usize) -> usize {
     random.next_u32() as usize % bound
 }
 
-/// Injects each kind of fault once in a random order, and again, until the time is over.
+/// Injects all kinds of faults in random order, repeatedly, until `time` has passed.
 async fn tour(experiments: &Experiments<'_>, seed: u64, time: Duration) -> Result<(), Failure> {
-    let (began, mut random) = (Instant::now(), ChaCha8Rng::seed_from_u64(seed));
-    let [metadata, storage, gateways] = [Role::Metadata, Role::Storage, Role::Gateway]
-        .map(|role| Vec::from_iter(experiments.nodes().iter().copied().filter(|node| node.role == role)));
-    let (mut for_metadata, mut for_storage) = (Vec::new(), Vec::new());
-    let draw = |left: &mut Vec<Fault>, role, random: &mut ChaCha8Rng| {
-        if left.is_empty() {
-            left.extend(Fault::ALL.map(|(fault, _)| fault).into_iter().filter(|fault| fault.fits(role)));
-        }
-        left.swap_remove(below(random, left.len()))
+    let start = Instant::now();
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let nodes_with_role = |role: Role| -> Vec<NodeName> {
+        experiments.nodes().iter().copied().filter(|node| node.role == role).collect()
     };
-    while began.elapsed() < time {
-        let mut faults: Vec<(Fault, NodeName)> =
-            vec![(draw(&mut for_storage, Role::Storage, &mut random), storage[below(&mut random, storage.len())])];
-        if metadata.len() >= 3 && below(&mut random, 2) == 0 {
-            let node = match below(&mut random, 2) {
+    let metadata = nodes_with_role(Role::Metadata);
+    let storage = nodes_with_role(Role::Storage);
+    let gateways = nodes_with_role(Role::Gateway);
+
+    // Draw faults as from a deck of cards, so that each kind occurs once before any repeats.
+    let mut metadata_deck = Vec::new();
+    let mut storage_deck = Vec::new();
+    let draw = |deck: &mut Vec<Fault>, role, random: &mut ChaCha8Rng| {
+        if deck.is_empty() {
+            deck.extend(Fault::ALL.map(|(fault, _)| fault).into_iter().filter(|fault| fault.applies_to(role)));
+        }
+        deck.swap_remove(random_below(random, deck.len()))
+    };
+
+    while start.elapsed() < time {
+        let storage_fault = draw(&mut storage_deck, Role::Storage, &mut random);
+        let storage_node = storage[random_below(&mut random, storage.len())];
+        let mut faults = vec![(storage_fault, storage_node)];
+
+        // Half of the steps also hit a metadata node, if the others still form a majority.
+        if metadata.len() >= 3 && random_below(&mut random, 2) == 0 {
+            let node = match random_below(&mut random, 2) {
                 0 => experiments.leader().await?,
-                _ => metadata[below(&mut random, metadata.len())],
+                _ => metadata[random_below(&mut random, metadata.len())],
             };
-            faults.push((draw(&mut for_metadata, Role::Metadata, &mut random), node));
+            faults.push((draw(&mut metadata_deck, Role::Metadata, &mut random), node));
         }
+
         if !gateways.is_empty() {
-            faults.push((Fault::Kill, gateways[below(&mut random, gateways.len())]));
+            faults.push((Fault::Kill, gateways[random_below(&mut random, gateways.len())]));
         }
+
         for (_, node) in &faults {
-            experiments.wait_for_budget(*node).await?;
+            experiments.wait_for_fault_tolerance(*node).await?;
         }
         experiments.run(&faults, None).await?;
     }

@@ -1,5 +1,6 @@
-//! Issues client files with an authority of one's own. A file is prepared first, so that a command can check everything before it
-//! changes the cluster.
+//! Issues client files with a certificate authority that the operator manages.
+//!
+//! A file is prepared first and written later, so that a command can check everything before it changes the cluster.
 
 use crate::certificate::{CertificateDirectory, DAY, is_root_of};
 use dfs_client::cluster::{ClusterFile, Pem};
@@ -24,44 +25,53 @@ pub struct ClientFileRequest {
     pub output: Option<PathBuf>,
     /// The number of days for which its certificate is valid.
     pub days: u32,
-    /// The directory of the authority; by default that of the cluster file.
+    /// The authority's directory. By default, the cluster file says where it is.
     pub ca_dir: Option<PathBuf>,
     /// Receives warnings.
     pub notes: Notes,
 }
 
 impl ClientFileRequest {
-    /// Takes the addresses and the authority from `own`, the cluster file of the admin.
+    /// Issues a certificate, and checks that the client file can be written.
+    ///
+    /// Takes the cluster's addresses and its authority from `admin_file`.
     pub fn prepare(
         &self,
         world: &World,
-        own: ClusterFile,
+        admin_file: ClusterFile,
         cluster: ClusterId,
         role: Role,
         name: &str,
     ) -> Result<PreparedClientFile, Failure> {
-        let Some(ca_dir) = self.ca_dir.clone().or_else(|| authority_directory(&own)) else {
+        let Some(ca_dir) = self.ca_dir.clone().or_else(|| authority_directory(&admin_file)) else {
             return Err(Failure::new(
                 FailureKind::NotFound,
                 "a client file needs the key of the authority, which was not found",
             )
             .hint("name the directory with ca.pem and ca.key with --ca-dir"));
         };
+
         let directory = CertificateDirectory::new(&ca_dir, self.notes);
         let authority = directory.valid_authority(world)?;
-        let ca = own.ca.read(IdentityPart::Authority).map_err(ClientError::from)?;
-        if !is_root_of(&authority, &own.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?) {
+
+        let ca = admin_file.ca.read(IdentityPart::Authority).map_err(ClientError::from)?;
+        let admin_chain = admin_file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?;
+        if !is_root_of(&authority, &admin_chain) {
             let message = format!("the authority in {} is not that of this cluster", ca_dir.display());
             return Err(Failure::new(FailureKind::Usage, message).hint("choose another directory with --ca-dir"));
         }
-        // The authority checks the name before it becomes part of a path.
-        let issued = authority.issue(role, name, DAY * self.days, world.wall_clock.now());
-        let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+
+        // Issue first: this validates the name before it becomes part of a path.
+        let identity = authority.issue(role, name, DAY * self.days, world.wall_clock.now());
+        let identity = identity.map_err(|error| Failure::new(FailureKind::Usage, error))?;
         let path = self.output.clone().unwrap_or_else(|| format!("{name}.toml").into());
         check_free(&path)?;
         check_writable(&ca_dir)?;
-        let (ca, certificate, key) = (Pem::Text(ca), Pem::Text(issued.certificate_pem), Pem::Text(issued.key_pem));
-        let file = ClusterFile { path, cluster: Some(cluster), addresses: own.addresses, ca, certificate, key };
+
+        let ca = Pem::Text(ca);
+        let certificate = Pem::Text(identity.certificate_pem);
+        let key = Pem::Text(identity.key_pem);
+        let file = ClusterFile { path, cluster: Some(cluster), addresses: admin_file.addresses, ca, certificate, key };
         Ok(PreparedClientFile { file, directory })
     }
 }
@@ -93,10 +103,13 @@ impl PreparedClientFile {
         self.write()
     }
 
-    /// Writes the client file with mode 0600. The directory of the authority keeps its certificate, but not its key.
+    /// Writes the client file with mode 0600.
+    ///
+    /// Archives the certificate, but not the key, in the authority's directory.
     pub fn write(self) -> Result<IssuedClientFile, Failure> {
         let PreparedClientFile { file, directory } = self;
         let summary = directory.keep(&file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?)?;
+
         let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
         let text = format!(
             "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n\
@@ -104,7 +117,9 @@ impl PreparedClientFile {
             summary.name, summary.key
         );
         local_file::replace(&file.path, text.as_bytes(), 0o600)?;
-        let (path, key) = (file.path.display().to_string(), summary.key.to_string());
+
+        let path = file.path.display().to_string();
+        let key = summary.key.to_string();
         Ok(IssuedClientFile { path, key, expires: rfc3339(summary.not_after) })
     }
 }
@@ -118,12 +133,14 @@ impl fmt::Display for IssuedClientFile {
     }
 }
 
-/// Returns the directory of the authority's certificate, if the key of the authority is there too.
+/// Returns the authority's directory, if it also contains the authority's private key.
 pub fn authority_directory(file: &ClusterFile) -> Option<PathBuf> {
     let Pem::File(ca) = &file.ca else { return None };
-    ca.with_file_name("ca.key").exists().then(|| local_file::directory_of(ca).to_owned())
+    let has_key = ca.with_file_name("ca.key").exists();
+    if has_key { Some(local_file::directory_of(ca).to_owned()) } else { None }
 }
 
+/// Fails unless a new file can be created at `path`.
 fn check_free(path: &Path) -> Result<(), Failure> {
     if path.symlink_metadata().is_ok() {
         return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))

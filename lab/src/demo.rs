@@ -1,10 +1,9 @@
-//! A local cluster stores a file, loses its metadata leader and a storage node, and returns the file intact,
-//! also through its S3 gateway, and after it was overwritten in place.
+//! The demo: a local cluster stores a file, loses two nodes, and returns the file intact.
 //!
-//! The demo uses only the launcher, the client library and S3. The cluster's processes end with the demo, even if the demo
-//! is killed. Their files are deleted too, unless the demo was killed.
+//! The demo kills the metadata leader and a storage node. It also restores an overwritten file from a snapshot, and reads it through the S3 gateway.
+//!
+//! It uses only the launcher, the client library and S3. The cluster's processes exit with the demo, even if the demo is killed. Their files are deleted too, unless the demo was killed.
 
-use dfs_core::unit::count;
 mod journal;
 
 use crate::launcher::{DEV_USER, Launcher, ReadyCluster, RequestedShape};
@@ -16,7 +15,7 @@ use dfs_client::{Client, ClientSettings, DownloadRequest, FileSource, Progress, 
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
-use dfs_core::unit::ByteCount;
+use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{BucketAcl, CreateBucket, SNAPSHOTS_DIRECTORY};
 use dfs_machine::Program;
 use dfs_transfer::{PartFile, download_file};
@@ -32,17 +31,20 @@ use tokio::time::Instant;
 /// The directory for the upload that follows the failures. It then becomes a bucket.
 const DEGRADED: &str = "degraded";
 
+/// Number of bytes that the demo overwrites before it restores the snapshot.
 const OVERWRITTEN_BYTES: usize = 16 * 1024;
 
-/// Creates the progress display of a transfer, from a word such as `uploading` and the name of the file.
+/// Creates a progress display from a verb, such as `uploading`, and a file name.
 pub type NewProgress = fn(&'static str, &str) -> Box<dyn Progress>;
 
-/// Runs the demo with a local `file`, which gets `name`, and adds its steps to `journal`. With `keep`, the cluster goes on running;
-/// its directory is returned.
+/// Runs the demo, which uploads the local `file` as `name`. Adds each step to `journal`.
+///
+/// With `keep`, leaves the cluster running and returns its directory.
 pub async fn run(
     world: &World,
     build: dfs_core::build::Build,
-    (file, name): (&Path, &FileName),
+    file: &Path,
+    name: &FileName,
     keep: bool,
     journal: &mut Journal,
 ) -> Result<Option<PathBuf>, Failure> {
@@ -51,14 +53,16 @@ pub async fn run(
     if keep {
         return Ok(Some(directory.launcher.layout().root().to_owned()));
     }
-    let started = Instant::now();
+
+    let start = Instant::now();
     directory.launcher.purge().await?;
-    journal.add("stop", "stopped all nodes and deleted their data", started);
+    journal.add("stop", "stopped all nodes and deleted their data", start);
     Ok(None)
 }
 
-/// The temporary directory of the demo, with its cluster. When dropped, kills the nodes and deletes the directory,
-/// unless `keep` is true.
+/// The demo's temporary directory, with its cluster.
+///
+/// Dropping it kills the nodes and deletes the directory, unless `keep` is true.
 struct DemoDirectory {
     path: PathBuf,
     launcher: Launcher,
@@ -68,8 +72,8 @@ struct DemoDirectory {
 impl DemoDirectory {
     fn create(world: &World, keep: bool, program: Program) -> Result<DemoDirectory, Failure> {
         let path = std::env::temp_dir().join(format!("dfs-demo-{:016x}", world.entropy.number()));
-        let created = DirBuilder::new().mode(0o700).create(&path);
-        created.map_err(|cause| Failure::local_file("create directory", &path, &cause))?;
+        let result = DirBuilder::new().mode(0o700).create(&path);
+        result.map_err(|cause| Failure::local_file("create directory", &path, &cause))?;
         let launcher = Launcher::new(world, &path.join("cluster"), !keep, program)?;
         Ok(DemoDirectory { path, launcher, keep })
     }
@@ -84,6 +88,7 @@ impl Drop for DemoDirectory {
     }
 }
 
+/// Starts the cluster, and runs all steps of the demo on it.
 async fn play(
     world: &World,
     directory: &DemoDirectory,
@@ -92,60 +97,72 @@ async fn play(
     journal: &mut Journal,
 ) -> Result<(), Failure> {
     let launcher = &directory.launcher;
-    let started = Instant::now();
+    let start = Instant::now();
     let ReadyCluster { shape, missing, .. } = launcher.up(RequestedShape::default()).await?;
-    // The demo kills nodes, so it needs all of them.
-    missing.into_values().next().map_or(Ok(()), Err)?;
-    journal.add("start", shape.to_string(), started);
+    // Fail if a node did not start: the cluster could not survive the kills below.
+    if let Some(failure) = missing.into_values().next() {
+        return Err(failure);
+    }
+    journal.add("start", shape.to_string(), start);
 
     let client = launcher.client(ClientSettings::default())?;
     let expected = sha256(world, file).await?;
     upload(world, &client, file, name, journal).await?;
 
+    // Kill the leader, and the storage node with the most chunks.
     let leader = NodeName::metadata(client.admin().status().await?.leader.node);
     let nodes = client.admin().nodes().await?.storage;
     let fullest = nodes.iter().max_by_key(|node| node.load.map_or(0, |load| load.chunk_count));
     let fullest = fullest.ok_or_else(|| Failure::new(FailureKind::Other, "the cluster has no storage node"))?;
     for (name, role) in [(leader, "the metadata leader"), (NodeName::storage(fullest.address.node), "a storage node")] {
-        let started = Instant::now();
+        let start = Instant::now();
         launcher.kill(name).await?;
-        journal.add("kill", format!("{name}, {role}"), started);
+        journal.add("kill", format!("{name}, {role}"), start);
     }
-    let started = Instant::now();
+
+    let start = Instant::now();
     let leader = NodeName::metadata(client.admin().status().await?.leader.node);
-    journal.add("elect", format!("{leader} is the new leader"), started);
+    journal.add("elect", format!("{leader} is the new leader"), start);
 
     let copy = directory.path.join("copy");
     download(world, &client, name, &copy, expected, journal).await?;
-    let second =
+
+    // Show that writes, snapshots and S3 also work without the killed nodes.
+    let second_name =
         FileName::new(format!("{DEGRADED}/{name}")).map_err(|error| Failure::new(FailureKind::Other, error))?;
-    upload(world, &client, file, &second, journal).await?;
-    overwrite_and_restore(&client, &second, journal).await?;
-    download(world, &client, &second, &copy, expected, journal).await?;
-    get_object(world, launcher, &client, &second, expected, journal).await?;
+    upload(world, &client, file, &second_name, journal).await?;
+    overwrite_and_restore(&client, &second_name, journal).await?;
+    download(world, &client, &second_name, &copy, expected, journal).await?;
+    get_object(world, launcher, &client, &second_name, expected, journal).await?;
+
     client.close().await;
     Ok(())
 }
 
 /// Takes a snapshot, overwrites the beginning of a file in place, and restores the snapshot.
 async fn overwrite_and_restore(client: &Client, name: &FileName, journal: &mut Journal) -> Result<(), Failure> {
-    let (started, snapshots) = (Instant::now(), client.snapshots(FileName::new(DEGRADED).ok()));
-    let taken = snapshots.create("intact").await?;
-    journal.add("snapshot", format!("{DEGRADED}/{SNAPSHOTS_DIRECTORY}/{}", taken.name), started);
+    let start = Instant::now();
+    let snapshots = client.snapshots(FileName::new(DEGRADED).ok());
+    let snapshot = snapshots.create("intact").await?;
+    journal.add("snapshot", format!("{DEGRADED}/{SNAPSHOTS_DIRECTORY}/{}", snapshot.name), start);
 
-    let (started, file) = (Instant::now(), client.tree().stat(name.clone()).await?);
+    let start = Instant::now();
+    let file = client.tree().stat(name.clone()).await?;
     client.overwrite(&file, 0, &[b'X'; OVERWRITTEN_BYTES][..]).await?;
-    journal.add("damage", format!("{name}: {} are overwritten in place", ByteCount(OVERWRITTEN_BYTES as u64)), started);
+    journal.add("damage", format!("{name}: {} are overwritten in place", ByteCount(OVERWRITTEN_BYTES as u64)), start);
 
-    let (started, request) = (Instant::now(), RollbackRequest { snapshot: taken.name, part: None, to: None });
-    let restored = snapshots.roll_back(&request, &|| ()).await?;
-    let files = restored.files;
-    restored.check()?;
-    journal.add("restore", format!("{} from the snapshot", count(files, "file", "files")), started);
+    let start = Instant::now();
+    let request = RollbackRequest { snapshot: snapshot.name, part: None, to: None };
+    let rollback = snapshots.roll_back(&request, &|| ()).await?;
+    let files = rollback.files;
+    rollback.check()?;
+    journal.add("restore", format!("{} from the snapshot", count(files, "file", "files")), start);
     Ok(())
 }
 
-/// Makes the directory of a file a bucket, reads the file through the gateway, and compares its SHA-256 with `expected`.
+/// Reads a file through the gateway, and compares its SHA-256 with `expected`.
+///
+/// First turns the file's directory into a bucket.
 async fn get_object(
     world: &World,
     launcher: &Launcher,
@@ -154,14 +171,17 @@ async fn get_object(
     expected: Digest,
     journal: &mut Journal,
 ) -> Result<(), Failure> {
-    let (started, s3) = (Instant::now(), launcher.s3()?);
+    let start = Instant::now();
+    let s3 = launcher.s3()?;
     let bucket = DEGRADED.parse().expect("a valid name");
     let owner = Some(DEV_USER.to_owned());
     client
         .buckets()
         .create(&CreateBucket { name: bucket, owner, adopts: true, has_locking: false, acl: BucketAcl::new() })
         .await?;
-    let (mut hasher, mut size) = (Sha256::new(), 0);
+
+    let mut hasher = Sha256::new();
+    let mut size = 0;
     let receive = |piece: &[u8]| {
         hasher.update(piece);
         size += piece.len() as u64;
@@ -169,16 +189,18 @@ async fn get_object(
     Connection::new(world, s3.endpoint(), s3.credentials)
         .fetch(Request::new("GET", &name.to_string()), receive)
         .await?;
+
     if Digest(hasher.finalize().into()) != expected {
         return Err(Failure::new(
             FailureKind::Integrity,
             format_args!("the gateway has returned other bytes for {name}"),
         ));
     }
+
     journal.add(
         "S3 GET",
-        format!("s3://{name}: {}; SHA-256 is identical", speed_summary(size, started.elapsed())),
-        started,
+        format!("s3://{name}: {}; SHA-256 is identical", speed_summary(size, start.elapsed())),
+        start,
     );
     Ok(())
 }
@@ -190,17 +212,18 @@ async fn upload(
     name: &FileName,
     journal: &mut Journal,
 ) -> Result<(), Failure> {
-    let started = Instant::now();
+    let start = Instant::now();
     let source = FileSource::open_with(&world.scope, file, to_read(Links::Followed)).await;
     let source = source.map_err(|cause| Failure::local_file("read", file, &cause))?;
+
     let progress = (journal.new_progress)("uploading", &name.to_string());
     let request = UploadRequest::new(name.clone(), world.wall_clock.now());
-    let uploaded = client.upload(source, UploadRequest { progress: &*progress, ..request }).await?;
-    journal.add("upload", format!("{name}: {}", speed_summary(uploaded.size, started.elapsed())), started);
+    let stored_file = client.upload(source, UploadRequest { progress: &*progress, ..request }).await?;
+    journal.add("upload", format!("{name}: {}", speed_summary(stored_file.size, start.elapsed())), start);
     Ok(())
 }
 
-/// Downloads a file to the local path `copy`, compares its SHA-256 with `expected`, and deletes the local copy.
+/// Downloads a file to `copy`, compares its SHA-256 with `expected`, and deletes the copy.
 async fn download(
     world: &World,
     client: &Client,
@@ -209,25 +232,30 @@ async fn download(
     expected: Digest,
     journal: &mut Journal,
 ) -> Result<(), Failure> {
-    let started = Instant::now();
+    let start = Instant::now();
     let progress = (journal.new_progress)("downloading", &name.to_string());
     let file = client.tree().stat(name.clone()).await?;
     let part = PartFile::create(copy, &world.entropy)?;
-    download_file(world, client, &file, (part, 0), DownloadRequest::default(), &*progress).await?;
-    let took = started.elapsed();
-    let found = sha256(world, copy).await?;
+    download_file(world, client, &file, part, 0, DownloadRequest::default(), &*progress).await?;
+    let duration = start.elapsed();
+
+    let digest = sha256(world, copy).await?;
     std::fs::remove_file(copy).map_err(|cause| Failure::local_file("remove", copy, &cause))?;
-    if found != expected {
+    if digest != expected {
         return Err(Failure::new(FailureKind::Integrity, format_args!("the bytes of {name} have changed")));
     }
-    journal.add("download", format!("{name}: {}; SHA-256 is identical", speed_summary(file.size, took)), started);
+
+    journal.add("download", format!("{name}: {}; SHA-256 is identical", speed_summary(file.size, duration)), start);
     Ok(())
 }
 
+/// Computes the SHA-256 of a local file on a blocking thread.
 async fn sha256(world: &World, path: &Path) -> Result<Digest, Failure> {
-    let owned = path.to_owned();
+    let owned_path = path.to_owned();
     let hash = move || {
-        let (mut file, mut hasher, mut buffer) = (std::fs::File::open(owned)?, Sha256::new(), vec![0; 1 << 20]);
+        let mut file = std::fs::File::open(owned_path)?;
+        let mut hasher = Sha256::new();
+        let mut buffer = vec![0; 1 << 20];
         loop {
             match file.read(&mut buffer)? {
                 0 => return Ok(Digest(hasher.finalize().into())),
@@ -235,9 +263,10 @@ async fn sha256(world: &World, path: &Path) -> Result<Digest, Failure> {
             }
         }
     };
-    let hashed =
+
+    let result =
         world.scope.blocking(hash).await.map_err(|_| Failure::new(FailureKind::Other, "the demo was stopped"))?;
-    hashed.map_err(|cause: std::io::Error| Failure::local_file("read", path, &cause))
+    result.map_err(|cause: std::io::Error| Failure::local_file("read", path, &cause))
 }
 
 #[cfg(test)]
@@ -255,6 +284,7 @@ mod tests {
         .unwrap();
         let path = directory.path.clone();
         std::fs::write(path.join("copy"), "half").unwrap();
+
         drop(directory);
         assert!(!path.exists());
     }
@@ -266,6 +296,7 @@ mod tests {
         let path = directory.path().join("file");
         let content = vec![7; 3_000_000];
         std::fs::write(&path, &content).unwrap();
+
         assert_eq!(sha256(&world, &path).await.unwrap(), Digest::of(&content));
     }
 }

@@ -64,7 +64,7 @@ pub struct LocalNode {
 /// A local cluster that works, possibly without some of its nodes.
 #[derive(Debug)]
 pub struct ReadyCluster {
-    /// Its numbers of nodes.
+    /// The number of nodes of each role.
     pub shape: Shape,
     /// The nodes that were not running before.
     pub started: Vec<NodeName>,
@@ -79,23 +79,25 @@ pub struct Launcher {
     layout: Layout,
     /// Path of the `dfs-cli` program that runs the nodes.
     executable: PathBuf,
-    /// If true, the operating system kills the nodes when the thread that started them ends.
+    /// If true, the operating system kills the nodes when the thread that started them exits.
     end_with_parent: bool,
-    /// The services that this launcher has started. It must reap them when they end.
+    /// The services that this launcher started. It must reap them when they exit.
     services: Mutex<Vec<Child>>,
-    /// The nodes that it has asked them to start.
+    /// The nodes that this launcher asked the services to start.
     started: Mutex<BTreeSet<NodeName>>,
     reservations: PortReservations,
     pub(crate) program: Program,
 }
 
 impl Launcher {
-    /// Creates a launcher for a cluster directory, which need not exist yet. If `end_with_parent` is false, the nodes
-    /// keep running after this process ends.
+    /// Creates a launcher for a cluster directory, which need not exist yet.
+    ///
+    /// If `end_with_parent` is false, the nodes keep running after this process exits.
     pub fn new(world: &World, directory: &Path, end_with_parent: bool, program: Program) -> Result<Launcher, Failure> {
-        let own = Path::new("/proc/self/exe");
-        let executable = std::env::current_exe().map_err(|cause| Failure::local_file("find", own, &cause))?;
+        let own_path = Path::new("/proc/self/exe");
+        let executable = std::env::current_exe().map_err(|cause| Failure::local_file("find", own_path, &cause))?;
         let layout = Layout::of(directory)?;
+
         Ok(Launcher {
             world: world.clone(),
             layout,
@@ -113,45 +115,45 @@ impl Launcher {
         &self.layout
     }
 
-    /// Starts all nodes that are not running, and waits until they are ready. Nodes that do not start are skipped if
-    /// the cluster works without them: with a majority of its metadata nodes (when it starts for the first time, with
-    /// all of them) and a write quorum of storage nodes.
+    /// Starts all nodes that are not running, and waits until they are ready.
     ///
-    /// An existing cluster can get more gateways, and keeps its other numbers of nodes. A cluster with a gateway gets the
-    /// user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see [`Launcher::stop_started`].
+    /// A node may fail to start as long as the cluster works without it. The cluster needs a write quorum of storage nodes and a majority of the metadata nodes. Its first start needs all metadata nodes.
+    ///
+    /// An existing cluster can gain gateways, but no other nodes. A cluster with a gateway gets the user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see [`Launcher::stop_started`].
     pub async fn up(&self, requested: RequestedShape) -> Result<ReadyCluster, Failure> {
-        // Invalid numbers are refused before the directory is created.
-        let new = requested.or(Shape::default());
+        // Refuse an invalid shape before creating the directory.
+        let new_shape = requested.or(Shape::default());
         if !self.layout.record().exists() {
-            new.clone()?;
+            new_shape.clone()?;
         }
+
         self.layout.create()?;
         let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
         let mut record = match ClusterRecord::read(&self.layout.record())? {
             Some(record) => record,
-            None => self.create_record(new?)?,
+            None => self.create_record(new_shape?)?,
         };
-        let (old, shape) = (record.shape, requested.or(record.shape)?);
-        if shape != old.with_gateways(old.gateways().max(shape.gateways()))? {
-            let (metadata, storage, gateways) = (old.metadata(), old.storage(), old.gateways());
-            let hosts = if shape.hosts() == old.hosts() { String::new() } else { format!(" --hosts {}", old.hosts()) };
-            let message = format!("the cluster in {} has {old}", self.layout.root().display());
-            return Err(Failure::new(FailureKind::Usage, message).hint(format_args!(
-                "use -m {metadata} -s {storage} -g {gateways}{hosts}, or another name or directory with --cluster"
-            )));
-        }
+
+        let old_shape = record.shape;
+        let shape = requested.or(record.shape)?;
+        self.check_shape_change(old_shape, shape)?;
         record = ClusterRecord { shape, ports: self.choose_ports(shape, record.ports)?, ..record };
-        if shape != old {
+        if shape != old_shape {
             record.write(&self.layout.record())?;
         }
-        let (hosts, client) = (self.prepare(&record).await?, self.client(ready::client_settings())?);
+
+        let hosts = self.prepare(&record).await?;
+        let client = self.client(ready::client_settings())?;
         let is_new = record.cluster.is_none();
-        let (mut starts, mut missing) = (Starts::new(), MissingNodes::new(shape, is_new));
+        let mut starts = Starts::new();
+        let mut missing = MissingNodes::new(shape, is_new);
+
         hosts.enrol(&client, &mut starts).await?;
         let names: Vec<_> = shape.names().collect();
         hosts.start(&names, &mut starts).await?;
         self.wait_until_ready(&client, names, &starts, |name, failure| missing.add(name, failure)).await?;
         hosts.restore_issuer().await;
+
         if is_new {
             record.cluster = Some(client.admin().status().await?.cluster);
             record.write(&self.layout.record())?;
@@ -159,13 +161,31 @@ impl Launcher {
         if shape.gateways() > 0 {
             self.create_dev_key().await?;
         }
+
         let missing = missing.into_reasons();
         let started = starts.into_keys().filter(|name| !missing.contains_key(name)).collect();
         Ok(ReadyCluster { shape, started, missing })
     }
 
-    /// Chooses the ports of a new cluster and writes them to `cluster.toml`. Fails if the cluster directory contains
-    /// files other than the lock.
+    /// Fails unless `new` equals `old` or only adds gateways to it.
+    fn check_shape_change(&self, old: Shape, new: Shape) -> Result<(), Failure> {
+        if new == old.with_gateways(old.gateways().max(new.gateways()))? {
+            return Ok(());
+        }
+
+        let metadata = old.metadata();
+        let storage = old.storage();
+        let gateways = old.gateways();
+        let hosts = if new.hosts() == old.hosts() { String::new() } else { format!(" --hosts {}", old.hosts()) };
+        let message = format!("the cluster in {} has {old}", self.layout.root().display());
+        Err(Failure::new(FailureKind::Usage, message).hint(format_args!(
+            "use -m {metadata} -s {storage} -g {gateways}{hosts}, or another name or directory with --cluster"
+        )))
+    }
+
+    /// Chooses the ports of a new cluster and writes them to `cluster.toml`.
+    ///
+    /// Fails if the cluster directory contains files other than the lock.
     fn create_record(&self, shape: Shape) -> Result<ClusterRecord, Failure> {
         if !self.layout.is_empty()? {
             let message = format!("{} contains other files and no cluster", self.layout.root().display());
@@ -173,6 +193,7 @@ impl Launcher {
                 Failure::new(FailureKind::AlreadyExists, message).hint("use another name or directory with --cluster")
             );
         }
+
         let record = ClusterRecord { shape, ports: self.choose_ports(shape, BTreeMap::new())?, cluster: None };
         record.write(&self.layout.record())?;
         Ok(record)
@@ -195,6 +216,7 @@ impl Launcher {
         Ok(record.shape.names().map(node).collect())
     }
 
+    /// Reads `cluster.toml`. Fails if the directory has no cluster.
     fn record(&self) -> Result<ClusterRecord, Failure> {
         ClusterRecord::read(&self.layout.record())?.ok_or_else(|| {
             Failure::new(FailureKind::NotFound, format_args!("there is no cluster in {}", self.layout.root().display()))
@@ -208,6 +230,7 @@ impl Launcher {
         if record.ports.contains_key(&name) {
             return Ok(record);
         }
+
         let message = format!("there is no node {name}: the cluster has {}", record.shape);
         Err(Failure::new(FailureKind::NotFound, message).hint("`dfs-cli cluster status` lists all nodes"))
     }
@@ -219,23 +242,29 @@ impl Launcher {
         log_file::tail(&path, count).map_err(|error| Failure::local_file("read", &path, &error))
     }
 
-    /// Returns the last log message of a crashed node. Returns `None` if the node is running or was stopped by a
-    /// launcher.
+    /// Returns the last log message of a crashed node.
+    ///
+    /// Returns `None` if the node is running or was stopped by a launcher.
     pub fn failure_of(&self, name: NodeName) -> Option<String> {
         let has_failed = self.layout.pid(name).exists() && self.running(name).is_none();
-        has_failed.then(|| log_file::last_message(&self.layout.log(name)))
+        if has_failed { Some(log_file::last_message(&self.layout.log(name))) } else { None }
     }
 
     /// Restarts a node, or starts it if it is not running. Waits until the node is ready.
     pub async fn restart(&self, name: NodeName) -> Result<(), Failure> {
         let record = self.record_with(name)?;
         let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
+
+        // Reserve the port, so that no other launcher takes it while the node is down.
         self.reservations.reserve(record.ports.get(&name).copied());
         if let Some(process) = self.running(name) {
             self.terminate(name, process).await?;
         }
-        let (hosts, mut starts) = (self.prepare(&record).await?, Starts::new());
+
+        let hosts = self.prepare(&record).await?;
+        let mut starts = Starts::new();
         hosts.start(&[name], &mut starts).await?;
+
         let client = self.client(ready::client_settings())?;
         self.wait_until_ready(&client, vec![name], &starts, |_, failure| Err(failure)).await?;
         hosts.restore_issuer().await;
@@ -249,7 +278,7 @@ impl Launcher {
 
     /// Returns the process in a pid file, if it is running.
     fn process(&self, file: &Path) -> Option<Process> {
-        // Reaps child processes that have ended.
+        // Reap the services that have exited.
         self.services.lock().retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         Process::read(file).filter(Process::is_running)
     }
@@ -261,17 +290,19 @@ impl Launcher {
 }
 
 impl Launcher {
-    /// Returns the launcher of the local cluster that has this directory or this client file.
+    /// Returns a launcher for `path`: a local cluster's directory or its client file.
     pub fn find(world: &World, path: &Path, program: Program) -> Result<Launcher, Failure> {
         if !path.is_file() {
             return Launcher::new(world, path, false, program);
         }
+
         let path = std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
         let layout = Layout::of(path.parent().unwrap_or(&path))?;
-        // Another cluster file may be in the same directory as a local cluster, and describe another cluster.
+        // Accept only the cluster's own client file. Another file in its directory may describe a different cluster.
         if layout.client() == path && layout.record().exists() {
             return Launcher::new(world, layout.root(), false, program);
         }
+
         Err(Failure::new(FailureKind::Usage, format_args!("{} does not belong to a local cluster", path.display()))
             .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
     }

@@ -16,16 +16,16 @@ pub use signature::{Request, presign};
 use dfs_core::wire::metadata::{AccessKey, AccessKeyId, AccessSecret};
 use serde::{Deserialize, Serialize};
 
-/// The region of a gateway whose settings name no other.
+/// The default region of a gateway.
 pub const REGION: &str = "us-east-1";
 
 /// The id and the secret of an access key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Credentials {
-    /// The public part.
+    /// The key's public id.
     #[serde(rename = "access_key_id")]
     pub id: AccessKeyId,
-    /// The secret part.
+    /// The secret that signs requests.
     #[serde(rename = "secret_access_key")]
     pub secret: AccessSecret,
 }
@@ -37,13 +37,13 @@ impl From<AccessKey> for Credentials {
 }
 
 impl Credentials {
-    /// Returns lines for a shell that set the variables of the AWS command line and SDKs.
+    /// Returns shell commands that export the variables for the AWS command line and SDKs.
     pub fn exports(&self, endpoint: &str) -> String {
         let variables = [
             ("AWS_ENDPOINT_URL", endpoint),
             ("AWS_ACCESS_KEY_ID", self.id.as_str()),
             ("AWS_SECRET_ACCESS_KEY", self.secret.reveal()),
-            // Some clients read only one of these two.
+            // Set both region variables, because some clients read only one of them.
             ("AWS_REGION", REGION),
             ("AWS_DEFAULT_REGION", REGION),
         ];
@@ -53,10 +53,8 @@ impl Credentials {
 
 /// Quotes a word for a POSIX shell, if that is necessary.
 fn quoted(word: &str) -> String {
-    match word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-./:=_".contains(&byte)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
+    let is_safe = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-./:=_".contains(&byte));
+    if is_safe { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

@@ -1,10 +1,13 @@
-//! Tables of results. The caller lays them out, because only it knows its terminal.
+//! Tables of results. The caller supplies the layout, which depends on its terminal.
 
 use std::fmt::{self, Display};
 
-/// Formats a heading and rows of the same length. Columns whose heading begins with `>` have numbers.
+/// A function that formats a table's heading and rows as text.
+///
+/// A heading that begins with `>` marks a numeric column.
 pub type LayOut = fn(&[&'static str], &[Vec<String>]) -> String;
 
+/// A table with `N` columns.
 pub struct Table<const N: usize> {
     lay_out: LayOut,
     heading: [&'static str; N],
@@ -27,7 +30,7 @@ impl<const N: usize> Display for Table<N> {
     }
 }
 
-/// Separates the cells with two spaces.
+/// A [`LayOut`] for tests, which separates the cells with two spaces.
 #[cfg(test)]
 pub fn plain(heading: &[&'static str], rows: &[Vec<String>]) -> String {
     let heading = heading.iter().map(|name| name.trim_start_matches('>').to_owned()).collect();

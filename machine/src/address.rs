@@ -1,6 +1,6 @@
-//! Changes the address of a machine, or where it looks for the metadata nodes.
+//! Changes a machine's own address, or its list of metadata node addresses.
 //!
-//! The nodes restart, and tell the cluster their new addresses themselves. So this needs no contact with the cluster.
+//! This needs no contact with the cluster: the nodes restart and report their new addresses themselves.
 
 use crate::directory::MachineDirectory;
 use crate::file::MachineFile;
@@ -19,13 +19,14 @@ pub struct AddressChange {
     pub own: Option<IpAddr>,
     /// True if the new address need not be on a local interface, as behind NAT.
     pub is_translated: bool,
-    /// Further addresses of metadata nodes.
+    /// Metadata node addresses to put at the front of the machine's list.
     pub metadata: Vec<HostAddress>,
 }
 
 impl AddressChange {
-    /// Changes `machine.toml`, and the client file at `client` if that is of the same cluster. Returns the new `machine.toml`,
-    /// and true if the client file was changed.
+    /// Updates `machine.toml`, and the client file at `client` if it is for the same cluster.
+    ///
+    /// Returns the new `machine.toml`, and whether the client file was updated.
     pub async fn run(
         &self,
         world: &World,
@@ -33,49 +34,76 @@ impl AddressChange {
         client: Option<&Path>,
     ) -> Result<(MachineFile, bool), Failure> {
         let (_lock, mut file) = directory.lock_and_read(&directory.read()?).await?;
-        let (old, new) = (file.address, self.own.unwrap_or(file.address));
+        let old_address = file.address;
+        let new_address = self.own.unwrap_or(file.address);
+
         if self.own.is_some() {
-            network::check_address(new)?;
-            file.listen = network::listen_address(world, new);
-            if file.listen != new && !self.is_translated {
+            network::check_address(new_address)?;
+            file.listen = network::listen_address(world, new_address);
+            if file.listen != new_address && !self.is_translated {
                 return Err(Failure::new(
                     FailureKind::Usage,
-                    format_args!("this machine has {}, and not {new}", network::own_addresses()),
+                    format_args!("this machine has {}, and not {new_address}", network::own_addresses()),
                 )
                 .hint("give one of these; behind NAT, add --nat"));
             }
         }
+
         let ports: Vec<u16> = file.nodes.iter().map(|node| node.port).collect();
-        let follow = |addresses: &mut Vec<HostAddress>| {
+        let update_metadata_addresses = |addresses: &mut Vec<HostAddress>| {
+            // Move the entries for this machine's own nodes to the new address.
             for address in addresses.iter_mut() {
-                match address {
-                    HostAddress::Ip(own) if own.ip() == old && ports.contains(&own.port()) => own.set_ip(new),
-                    _ => {}
+                if let HostAddress::Ip(socket) = address
+                    && socket.ip() == old_address
+                    && ports.contains(&socket.port())
+                {
+                    socket.set_ip(new_address);
                 }
             }
-            addresses.retain(|known| !self.metadata.contains(known));
+
+            // Put the requested addresses first, without duplicates.
+            addresses.retain(|address| !self.metadata.contains(address));
             addresses.splice(..0, self.metadata.iter().cloned());
         };
-        follow(&mut file.metadata);
-        let tables = [&mut file.settings.metadata, &mut file.settings.storage, &mut file.settings.gateway];
-        for (_, value) in tables.into_iter().flatten().filter(|(key, _)| key.ends_with("listen")) {
-            match value.as_str().map(|text| (text.parse::<SocketAddr>(), text.parse::<IpAddr>())) {
-                Some((Ok(bound), _)) if bound.ip() == old => {
-                    *value = SocketAddr::new(file.listen, bound.port()).to_string().into()
-                }
-                Some((_, Ok(bound))) if bound == old => *value = file.listen.to_string().into(),
-                _ => {}
-            }
+        update_metadata_addresses(&mut file.metadata);
+        update_listen_settings(&mut file, old_address);
+        file.address = new_address;
+
+        // A changed counter makes the service restart the node.
+        for node in &mut file.nodes {
+            node.replacements += 1;
         }
-        file.address = new;
-        file.nodes.iter_mut().for_each(|node| node.replacements += 1);
         directory.write(&file)?;
-        let has_client = directory.privileges.as_caller(|| {
-            let is_own = |path: &&Path| ClusterFile::find(path).is_ok_and(|found| found.cluster == Some(file.cluster));
-            let changed =
-                client.filter(is_own).map(|path| ClusterFile::update(path, |found| follow(&mut found.addresses)));
-            changed.transpose().map_err(|error| Failure::new(FailureKind::LocalFile, error))
-        });
-        Ok((file, has_client?.is_some()))
+
+        let has_updated_client = directory.privileges.as_caller(|| {
+            let Some(path) = client else { return Ok(false) };
+            let is_same_cluster =
+                ClusterFile::find(path).is_ok_and(|client_file| client_file.cluster == Some(file.cluster));
+            if !is_same_cluster {
+                return Ok(false);
+            }
+
+            ClusterFile::update(path, |client_file| update_metadata_addresses(&mut client_file.addresses))
+                .map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
+            Ok(true)
+        })?;
+        Ok((file, has_updated_client))
+    }
+}
+
+/// Replaces `old_address` with `file.listen` in all settings whose names end in `listen`.
+fn update_listen_settings(file: &mut MachineFile, old_address: IpAddr) {
+    let tables = [&mut file.settings.metadata, &mut file.settings.storage, &mut file.settings.gateway];
+
+    for (_, value) in tables.into_iter().flatten().filter(|(key, _)| key.ends_with("listen")) {
+        let Some(text) = value.as_str() else { continue };
+
+        if let Ok(socket) = text.parse::<SocketAddr>()
+            && socket.ip() == old_address
+        {
+            *value = SocketAddr::new(file.listen, socket.port()).to_string().into();
+        } else if text.parse::<IpAddr>() == Ok(old_address) {
+            *value = file.listen.to_string().into();
+        }
     }
 }

@@ -14,15 +14,16 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-/// Checks that the file can be written. Creates its directory.
+/// Creates the client file's directory, and checks that it is writable.
 pub fn prepare(path: &Path) -> Result<(), Failure> {
     let directory = local_file::directory_of(path);
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    let checked = created.and_then(|()| Ok(accessat(CWD, directory, Access::WRITE_OK, AtFlags::EACCESS)?));
-    checked.map_err(|cause| Failure::local_file("write to", directory, &cause))
+    let cannot_write = |cause: std::io::Error| Failure::local_file("write to", directory, &cause);
+
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(cannot_write)?;
+    accessat(CWD, directory, Access::WRITE_OK, AtFlags::EACCESS).map_err(|errno| cannot_write(errno.into()))
 }
 
-/// Returns the failure for a file that is in the way.
+/// Returns the error for a client file that already exists.
 pub fn exists(path: &Path) -> Failure {
     Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
         .hint("choose another file with --client-file")
@@ -36,9 +37,15 @@ pub fn write(
     identity: &Identity,
     key: OwnKey,
 ) -> Result<(), Failure> {
-    let [ca, certificate, key] =
-        [certificates_pem([identity.root()]), identity.certificate_pem(), key.to_pem()].map(Pem::Text);
-    let file = ClusterFile { path: path.to_owned(), cluster: Some(cluster), addresses, ca, certificate, key };
+    let file = ClusterFile {
+        path: path.to_owned(),
+        cluster: Some(cluster),
+        addresses,
+        ca: Pem::Text(certificates_pem([identity.root()])),
+        certificate: Pem::Text(identity.certificate_pem()),
+        key: Pem::Text(key.to_pem()),
+    };
+
     let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
     let text = format!(
         "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n\
@@ -49,7 +56,7 @@ pub fn write(
     local_file::replace(path, text.as_bytes(), 0o600)
 }
 
-/// Records in the cluster that the key of `client` was made on this machine, so that the key ends when the host is removed.
+/// Ties the client's key to this host, so that removing the host revokes the key.
 ///
 /// Does nothing unless this user can read the directory `machine`, and the machine is a host of `cluster`.
 pub async fn record_host(client: &Client, machine: &Path, cluster: ClusterId, notes: Notes) {

@@ -8,38 +8,48 @@ use dfs_client::failure::Failure;
 use dfs_core::id::NodeName;
 use std::path::Path;
 
-/// The extension of the file in the machine's directory that has the devices of a node.
+/// The extension of the file that lists a node's devices, in the machine's directory.
 pub const EXTENSION: &str = "device";
-/// The attributes in sysfs that can have the serial number of a disk, each with the length of its header. The third is the page "Unit
-/// Serial Number" of SCSI (SPC-4, section 7.8.18).
+/// The sysfs attributes that may hold a disk's serial number, each with its header length.
+///
+/// `vpd_pg80` is the SCSI page "Unit Serial Number" (SPC-4, section 7.8.18).
 const SERIALS: [(&str, usize); 4] = [("serial", 0), ("device/serial", 0), ("device/vpd_pg80", 4), ("device/wwid", 0)];
 
-/// Remembers the devices below the directory `data` of a node.
+/// Records which devices hold the node's `data` directory.
 pub fn record(machine: &MachineDirectory, node: NodeName, data: &Path) -> Result<(), Failure> {
     let system = &*machine.system;
-    let disks = system.file_system(data).map(|found| found.disks).unwrap_or_default();
+    let disks = system.file_system(data).map(|file_system| file_system.disks).unwrap_or_default();
     let text = disks.iter().filter_map(|disk| describe(system, disk)).collect::<Vec<_>>().join("; ");
+
     if text == recorded(machine, node) {
         return Ok(());
     }
     system.replace(&machine.path(format!("{node}.{EXTENSION}")), text.as_bytes(), 0o644)
 }
 
-/// Returns what [`record`] has found, or an empty text.
+/// Returns the description that [`record`] stored, or an empty string.
 pub fn recorded(machine: &MachineDirectory, node: NodeName) -> String {
-    String::from_utf8_lossy(&machine.system.read(&machine.path(format!("{node}.{EXTENSION}"))).unwrap_or_default())
-        .into_owned()
+    let path = machine.path(format!("{node}.{EXTENSION}"));
+    let bytes = machine.system.read(&path).unwrap_or_default();
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Describes the disk with this directory in sysfs, such as `/dev/sdb, serial number Z4D0`.
+/// Describes a disk from its sysfs directory, such as `/dev/sdb, serial number Z4D0`.
 fn describe(system: &dyn System, disk: &Path) -> Option<String> {
-    let name = disk.file_name().filter(|_| system.has(disk))?.display();
-    let read = |(attribute, header): (&str, usize)| {
-        let bytes = system.read(&disk.join(attribute)).ok()?;
-        let serial: String = bytes.into_iter().skip(header).filter(u8::is_ascii_graphic).map(char::from).collect();
-        (!serial.is_empty()).then(|| format!(", serial number {serial}"))
-    };
-    Some(format!("/dev/{name}{}", SERIALS.into_iter().find_map(read).unwrap_or_default()))
+    let name = disk.file_name()?.display();
+    if !system.has(disk) {
+        return None;
+    }
+
+    for (attribute, header_bytes) in SERIALS {
+        let Ok(bytes) = system.read(&disk.join(attribute)) else { continue };
+        let serial: String =
+            bytes.into_iter().skip(header_bytes).filter(u8::is_ascii_graphic).map(char::from).collect();
+        if !serial.is_empty() {
+            return Some(format!("/dev/{name}, serial number {serial}"));
+        }
+    }
+    Some(format!("/dev/{name}"))
 }
 
 #[cfg(test)]
@@ -52,8 +62,10 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let disk = root.path().join("sdb");
         assert_eq!(describe(&Linux, &disk), None);
+
         std::fs::create_dir_all(disk.join("device")).unwrap();
         assert_eq!(describe(&Linux, &disk).unwrap(), "/dev/sdb");
+
         std::fs::write(disk.join("device/vpd_pg80"), b"\0\x80\0\x30    Z4D0\0").unwrap();
         assert_eq!(describe(&Linux, &disk).unwrap(), "/dev/sdb, serial number Z4D0");
     }

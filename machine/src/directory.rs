@@ -1,8 +1,13 @@
 //! The directory of a machine, usually `/var/lib/dfs`.
 //!
-//! It has `machine.toml`, `ca.pem`, a `.key` and a `.pem` for the host and for each node, a `.mount` and a `.device`
-//! with the mount point and the devices of each disk, and the data of a metadata node. A command writes
-//! `machine.toml` last, so the files that an interrupted command leaves have no effect.
+//! It contains:
+//!
+//! - `machine.toml` and `ca.pem`;
+//! - a `.key` and a `.pem` file for the host and for each node;
+//! - a `.mount` and a `.device` file for each disk, which record its mount point and its devices;
+//! - the metadata node's data.
+//!
+//! Commands write `machine.toml` last, so files left by an interrupted command have no effect.
 
 use super::file::{HEADING, MachineFile, MachineNode};
 use super::lock::LockFile;
@@ -32,13 +37,13 @@ pub const DEFAULT: &str = "/var/lib/dfs";
 const SERVICE_USER: &str = "dfs";
 /// The name of the file that describes the machine.
 pub const FILE: &str = "machine.toml";
-/// The name of the key and the certificate of the host.
+/// The file stem of the host's key and certificate.
 pub const HOST: &str = "host";
-/// The prefix of the names of keys whose nodes have no number yet.
+/// The file name prefix for the keys of nodes that have no id yet.
 pub(crate) const PENDING: &str = "joining-";
-/// Exists while `init` has not finished.
+/// The marker file that exists until `init` finishes.
 pub const INITIALISING: &str = "initialising";
-/// How long a command waits for the lock of the directory before it says so.
+/// How long a command waits for the directory's lock before it prints a note.
 const SILENT_WAIT: Duration = Duration::from_secs(2);
 
 /// The directory of a machine, and the program that has opened it.
@@ -52,12 +57,16 @@ pub struct MachineDirectory {
 }
 
 impl MachineDirectory {
-    /// Opens the directory of a machine that has joined, and continues as its owner. Call this before any thread starts.
+    /// Opens an existing machine directory, and switches to the user who owns it.
+    ///
+    /// Call this before any thread starts.
     pub fn open(path: PathBuf, program: Program) -> Result<MachineDirectory, Failure> {
         match path.metadata() {
             Err(cause) if cause.kind() == ErrorKind::NotFound => Err(not_joined(&path)),
             Err(cause) => Err(Failure::local_file("read", &path, &cause)),
-            Ok(found) => MachineDirectory::enter(path, Owner { user: found.uid(), group: found.gid() }, program),
+            Ok(metadata) => {
+                MachineDirectory::enter(path, Owner { user: metadata.uid(), group: metadata.gid() }, program)
+            }
         }
     }
 
@@ -65,31 +74,34 @@ impl MachineDirectory {
     pub fn create(path: PathBuf, program: Program) -> Result<MachineDirectory, Failure> {
         let caller = Owner::of_process();
         if !path.exists() {
-            let owner =
-                Owner::named(SERVICE_USER).filter(|_| caller.user == 0 && path == Path::new(DEFAULT)).unwrap_or(caller);
-            let create = |()| match DirBuilder::new().mode(0o700).create(&path) {
-                // Another command was faster.
-                Err(cause) if cause.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
-                created => created.and_then(|()| chown(&path, Some(owner.user), Some(owner.group))),
+            let is_system_install = caller.user == 0 && path == Path::new(DEFAULT);
+            let owner = match Owner::named(SERVICE_USER) {
+                Some(service_user) if is_system_install => service_user,
+                _ => caller,
             };
-            fs::create_dir_all(local_file::directory_of(&path)).and_then(create).map_err(|cause| {
+
+            create_private_directory(&path, owner).map_err(|cause| {
                 Failure::local_file("create directory", &path, &cause)
                     .hint("run this as root, or choose another one with --dir")
             })?;
         }
+
         MachineDirectory::open(path, program)
     }
 
+    /// Switches to the directory's `owner`. Fails unless the caller is root or that owner.
     fn enter(path: PathBuf, owner: Owner, program: Program) -> Result<MachineDirectory, Failure> {
-        if ![0, owner.user].contains(&Owner::of_process().user) {
+        let caller = Owner::of_process();
+        if caller.user != 0 && caller.user != owner.user {
             let message = format!("{} belongs to the user {}", path.display(), user_name(owner.user));
             return Err(Failure::new(FailureKind::Denied, message)
                 .hint("run this as root, or choose another directory with --dir"));
         }
+
         Ok(MachineDirectory { path, privileges: Privileges::lower(owner)?, program, system: Arc::new(Linux) })
     }
 
-    /// Returns the directory at `path` on any `system`. The process keeps its user.
+    /// Returns the directory at `path` on the given `system`, without switching users.
     pub fn on(system: Arc<dyn System>, path: PathBuf, program: Program) -> MachineDirectory {
         MachineDirectory { path, privileges: Privileges::unchanged(), program, system }
     }
@@ -98,6 +110,7 @@ impl MachineDirectory {
         LockFile { path: self.path(name), system: self.system.clone() }
     }
 
+    /// Shows a line of progress or a warning to the user.
     pub(crate) fn note(&self, text: impl Display) {
         self.program.notes.tell(text);
     }
@@ -117,33 +130,38 @@ impl MachineDirectory {
         node.data.as_ref().map(|data| self.path(data))
     }
 
-    /// Returns the directory of a node of a local cluster.
+    /// Returns a node's home directory. Only the nodes of a local cluster have one.
     pub fn home_of(&self, node: &MachineNode) -> Option<PathBuf> {
         node.home.as_ref().map(|home| self.path(home))
     }
 
-    /// Waits until no other command and no service changes the directory, and keeps them from it until the file is closed.
+    /// Locks the directory against changes by other commands and by the service.
     ///
     /// The wait has no limit, because the caller may have changed the cluster already.
     pub async fn lock(&self) -> Result<Lock, Failure> {
         let lock = self.lock_file("lock");
-        if let Ok(acquired) = timeout(SILENT_WAIT, lock.acquire()).await {
-            return acquired;
+        if let Ok(outcome) = timeout(SILENT_WAIT, lock.acquire()).await {
+            return outcome;
         }
+
         self.note(format_args!("waiting for another command that has locked {}", lock.path.display()));
         lock.acquire().await
     }
 
-    /// Takes the [lock](MachineDirectory::lock), and reads `machine.toml` again. Fails if the machine has left its cluster since `known` was read.
-    pub async fn lock_and_read(&self, known: &MachineFile) -> Result<(Lock, MachineFile), Failure> {
-        let (lock, file) = (self.lock().await?, self.read()?);
-        if !file.is_same_host(known) {
+    /// Takes the [lock](MachineDirectory::lock), and reads `machine.toml` again.
+    ///
+    /// Fails if the machine has left its cluster since `earlier_file` was read.
+    pub async fn lock_and_read(&self, earlier_file: &MachineFile) -> Result<(Lock, MachineFile), Failure> {
+        let lock = self.lock().await?;
+        let file = self.read()?;
+        if !file.is_same_host(earlier_file) {
             return Err(Failure::new(
                 FailureKind::Refused,
                 "this machine has left its cluster and joined again meanwhile",
             )
             .hint("see `dfs-cli disks list` before you repeat this command"));
         }
+
         Ok((lock, file))
     }
 
@@ -152,7 +170,9 @@ impl MachineDirectory {
         self.lock_file("service.lock")
     }
 
-    /// Returns the lock that a node holds while it runs. A gateway takes it when it has its port; any other node cannot start without it.
+    /// Returns the lock that a node holds while it runs.
+    ///
+    /// A gateway takes it after binding its port. Other nodes cannot start without it.
     pub fn node_lock(&self, name: impl Display) -> LockFile {
         self.lock_file(&format!("{name}.lock"))
     }
@@ -161,9 +181,10 @@ impl MachineDirectory {
     pub fn find(&self) -> Result<Option<MachineFile>, Failure> {
         let path = self.path(FILE);
         let Some(text) = read_text(&*self.system, &path)? else { return Ok(None) };
+
         toml::from_str(&text).map(Some).map_err(|error| {
-            let line =
-                error.span().and_then(|span| text.get(..span.start)).unwrap_or_default().matches('\n').count() + 1;
+            let text_before_error = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            let line = text_before_error.matches('\n').count() + 1;
             Failure::new(FailureKind::Usage, format_args!("{}, line {line}: {}", path.display(), error.message()))
         })
     }
@@ -189,27 +210,41 @@ impl MachineDirectory {
         self.system.replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
     }
 
-    /// Changes `machine.toml` under the lock. A change without effect needs no lock.
-    pub async fn update(&self, known: &MachineFile, change: impl Fn(&mut MachineFile)) -> Result<(), Failure> {
-        let changed = |old: MachineFile| {
+    /// Changes `machine.toml` under the lock. Skips the lock if `change` has no effect.
+    pub async fn update(&self, earlier_file: &MachineFile, change: impl Fn(&mut MachineFile)) -> Result<(), Failure> {
+        let apply_change = |old: MachineFile| {
             let mut new = old.clone();
             change(&mut new);
             (new != old).then_some(new)
         };
-        if changed(self.read()?).is_none() {
+
+        if apply_change(self.read()?).is_none() {
             return Ok(());
         }
-        let (_lock, file) = self.lock_and_read(known).await?;
-        changed(file).map_or(Ok(()), |new| self.write(&new))
+
+        let (_lock, file) = self.lock_and_read(earlier_file).await?;
+        match apply_change(file) {
+            Some(new_file) => self.write(&new_file),
+            None => Ok(()),
+        }
     }
 
-    /// Removes the files of a machine that has left its cluster. Data stays.
+    /// Deletes the settings and keys of a machine that left its cluster. Keeps the nodes' data.
     pub fn forget(&self, file: &MachineFile) -> Result<(), Failure> {
         self.remove(FILE)?;
-        self.mirror_files()?.iter().try_for_each(|name| self.remove(name))?;
-        self.file_names(PENDING, ".key")?.iter().try_for_each(|name| self.remove(name))?;
-        file.nodes.iter().try_for_each(|node| self.remove_identity(node.name))?;
-        self.remove_identity(HOST).and_then(|()| self.remove("ca.pem"))
+
+        for name in self.mirror_files()? {
+            self.remove(&name)?;
+        }
+        for name in self.file_names(PENDING, ".key")? {
+            self.remove(&name)?;
+        }
+        for node in &file.nodes {
+            self.remove_identity(node.name)?;
+        }
+
+        self.remove_identity(HOST)?;
+        self.remove("ca.pem")
     }
 
     /// Returns the names of the files that have this prefix and this suffix.
@@ -231,10 +266,11 @@ impl MachineDirectory {
 
     /// Removes the key, the certificate and all other files with this name.
     pub fn remove_identity(&self, name: impl Display) -> Result<(), Failure> {
-        // The lock is last: it keeps a node from starting while it has a key.
-        ["key", "pem", crate::mount_point::EXTENSION, crate::device::EXTENSION, "lock"]
-            .iter()
-            .try_for_each(|kind| self.remove(&format!("{name}.{kind}")))
+        // Remove the lock file last: until the key is gone, only the lock keeps the node from starting.
+        for extension in ["key", "pem", crate::mount_point::EXTENSION, crate::device::EXTENSION, "lock"] {
+            self.remove(&format!("{name}.{extension}"))?;
+        }
+        Ok(())
     }
 
     /// Reads the private key with this name. Returns `None` if there is none.
@@ -254,7 +290,9 @@ impl MachineDirectory {
 
     /// Reads the key and the certificate with this name.
     pub fn identity(&self, name: impl Display) -> Result<Identity, Failure> {
-        let [certificate, key] = ["pem", "key"].map(|kind| self.path(format!("{name}.{kind}")));
+        let certificate = self.path(format!("{name}.pem"));
+        let key = self.path(format!("{name}.key"));
+
         self.system.identity(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
             Failure::new(FailureKind::LocalFile, error)
                 .hint("`dfs-cli certs renew --recovery-key FILE` writes the keys and certificates again")
@@ -282,28 +320,47 @@ impl MachineDirectory {
     /// Reads the settings of a node with `load`.
     pub fn settings<T>(
         &self,
-        (file, node): (&MachineFile, &MachineNode),
+        file: &MachineFile,
+        node: &MachineNode,
         load: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
     ) -> Result<T, Failure> {
-        let (mut path, mut text, mut sources) =
-            (self.path(FILE), file.settings_of(node).to_string(), Sources::default());
+        let mut path = self.path(FILE);
+        let mut text = file.settings_of(node).to_string();
+        let mut sources = Sources::default();
+
+        // A node of a local cluster has its own settings file, which replaces the settings in `machine.toml`.
         if let Some(home) = self.home_of(node) {
             path = self.system.resolve(&home).unwrap_or(home).join(local::SETTINGS);
             text = read_text(&*self.system, &path)?.unwrap_or_default();
             sources.environment.extend(std::env::var(local::VARIABLE).map(|value| (local::VARIABLE.to_owned(), value)));
         }
+
         sources.file = Some(SettingsFile { path: &path, text: &text });
         load(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
     }
 }
 
+/// Creates a directory that only `owner` can enter, and any missing parents.
+fn create_private_directory(path: &Path, owner: Owner) -> std::io::Result<()> {
+    fs::create_dir_all(local_file::directory_of(path))?;
+
+    match DirBuilder::new().mode(0o700).create(path) {
+        Ok(()) => chown(path, Some(owner.user), Some(owner.group)),
+        // A concurrent command created the directory first.
+        Err(cause) if cause.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+        Err(cause) => Err(cause),
+    }
+}
+
 /// Reads a file with a private key. Returns `None` if it does not exist.
 pub fn read_key(system: &dyn System, path: &Path) -> Result<Option<OwnKey>, Failure> {
-    let damaged = || {
+    let Some(text) = read_text(system, path)? else { return Ok(None) };
+
+    let key = OwnKey::from_pem(&text).ok_or_else(|| {
         Failure::new(FailureKind::LocalFile, format!("{} is damaged", path.display()))
             .hint("move it away, and try again")
-    };
-    read_text(system, path)?.map(|text| OwnKey::from_pem(&text).ok_or_else(damaged)).transpose()
+    })?;
+    Ok(Some(key))
 }
 
 fn read_text(system: &dyn System, path: &Path) -> Result<Option<String>, Failure> {
@@ -311,7 +368,9 @@ fn read_text(system: &dyn System, path: &Path) -> Result<Option<String>, Failure
     Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Returns the name of the machine with this directory in `cluster`, if it has joined that one, as far as this user can see.
+/// Returns the host name in a machine's `directory`, if the machine belongs to `cluster`.
+///
+/// Also returns `None` if this user cannot read the directory.
 pub fn host_in(directory: &Path, cluster: ClusterId) -> Option<String> {
     let file: MachineFile = toml::from_str(&fs::read_to_string(directory.join(FILE)).ok()?).ok()?;
     (file.cluster == cluster).then_some(file.name)

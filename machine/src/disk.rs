@@ -1,7 +1,6 @@
 //! Checks and prepares the directories for new nodes.
 //!
-//! The user of the service can change `machine.toml`. So root gives that user ownership of a directory only if root has
-//! named it on the command line: a [`NamedPath`].
+//! The service user can edit `machine.toml`, so root must not trust the paths in it. Root makes that user the owner of a directory only if root named it on the command line, as a [`NamedPath`].
 
 use super::directory::FILE;
 use super::label::{self, DiskLabel};
@@ -15,7 +14,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The names that a directory without data may contain. An interrupted write of the label leaves `NEW.new`.
+/// The entries that a directory may contain and still count as empty.
+///
+/// An interrupted write of the label leaves `NEW.new`.
 const IGNORED: [&str; 3] = ["lost+found", label::NEW, "NEW.new"];
 
 /// A path from the command line.
@@ -29,14 +30,15 @@ impl From<OsString> for NamedPath {
 }
 
 impl NamedPath {
-    /// Returns the directory of `HOST:/DIRECTORY`, as the cluster shows a disk. Any other path stays as it is.
+    /// Strips the host from `HOST:/DIRECTORY`, the form in which the cluster lists disks.
+    ///
+    /// Returns any other path unchanged.
     pub(crate) fn without_host(&self, host: &str) -> NamedPath {
-        let own = self
-            .0
-            .to_str()
-            .and_then(|text| text.strip_prefix(host)?.strip_prefix(':'))
-            .filter(|rest| rest.starts_with('/'));
-        own.map_or_else(|| self.clone(), |directory| NamedPath(directory.into()))
+        let directory = self.0.to_str().and_then(|text| text.strip_prefix(host)?.strip_prefix(':'));
+        match directory {
+            Some(directory) if directory.starts_with('/') => NamedPath(directory.into()),
+            _ => self.clone(),
+        }
     }
 
     /// Returns the path as it was given.
@@ -45,22 +47,24 @@ impl NamedPath {
     }
 }
 
-/// A directory for a node, with the privileges that may be used on it. It need not exist, but its parent does.
+/// A node's future data directory, and the privileges that may be used to prepare it.
+///
+/// The directory need not exist yet, but its parent does.
 #[derive(Clone, Debug)]
 pub struct NewDirectory {
-    /// Absolute, and without links.
+    /// An absolute path without symbolic links.
     path: PathBuf,
     privileges: Privileges,
     system: Arc<dyn System>,
 }
 
 impl NewDirectory {
-    /// Finds a directory that the caller has named, with the privileges of the caller.
+    /// Resolves a path from the command line, with the caller's privileges.
     pub fn named(path: &NamedPath, machine: &MachineDirectory) -> Result<NewDirectory, Failure> {
         NewDirectory::resolve(path.path(), machine.privileges, machine.system.clone())
     }
 
-    /// Finds any other directory, with the privileges of the service.
+    /// Resolves a path that the service user could have chosen, with only that user's privileges.
     pub fn of_service(path: &Path, machine: &MachineDirectory) -> Result<NewDirectory, Failure> {
         NewDirectory::resolve(path, machine.privileges.of_owner(), machine.system.clone())
     }
@@ -68,12 +72,14 @@ impl NewDirectory {
     fn resolve(path: &Path, privileges: Privileges, system: Arc<dyn System>) -> Result<NewDirectory, Failure> {
         let path =
             privileges.as_caller(|| system.resolve(path).map_err(|cause| Failure::local_file("find", path, &cause)))?;
-        match path.to_str() {
-            Some(_) => Ok(NewDirectory { path, privileges, system }),
-            None => {
-                Err(Failure::new(FailureKind::Usage, format_args!("the path {} is not valid UTF-8", path.display())))
-            }
+        if path.to_str().is_none() {
+            return Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("the path {} is not valid UTF-8", path.display()),
+            ));
         }
+
+        Ok(NewDirectory { path, privileges, system })
     }
 
     /// Returns the absolute path, which has no links.
@@ -83,59 +89,76 @@ impl NewDirectory {
 
     /// Checks that the service could use the directory, and that it has no data. Changes nothing.
     pub fn check_empty(&self) -> Result<(), Failure> {
-        let (path, shown, system) = (self.path(), self.path.display(), &*self.system);
+        let path = self.path();
+        let path_text = self.path.display();
+        let system = &*self.system;
         system.check_rights(path, self.privileges)?;
+
         self.privileges.as_caller(|| {
             let names = match system.list(path) {
                 Err(cause) if cause.kind() == ErrorKind::NotFound => Vec::new(),
                 names => names.map_err(|cause| Failure::local_file("read", path, &cause))?,
             };
-            let Some(other) = names.iter().find(|name| IGNORED.iter().all(|known| name != known)) else { return Ok(()) };
+            let Some(entry) = names.iter().find(|name| IGNORED.iter().all(|ignored_name| name != ignored_name)) else { return Ok(()) };
+
             let label = DiskLabel::read(system, path).ok().flatten();
-            let content = label.map_or_else(|| other.display().to_string(), |label| format!("the data of {label}"));
-            let restore = if system.has(&path.join(FILE)) {
+            let content = label.map_or_else(|| entry.display().to_string(), |label| format!("the data of {label}"));
+            let restore_advice = if system.has(&path.join(FILE)) {
                 ". If this machine has forgotten that node, restore machine.toml from there, and run `dfs-cli certs renew --recovery-key FILE`"
             } else { "" };
-            Err(Failure::new(FailureKind::AlreadyExists, format_args!("{shown} is not empty: it has {content}"))
-                .hint(format_args!("choose an empty directory; nothing was deleted{restore}")))
+            Err(Failure::new(FailureKind::AlreadyExists, format_args!("{path_text} is not empty: it has {content}"))
+                .hint(format_args!("choose an empty directory; nothing was deleted{restore_advice}")))
         })
     }
 
-    /// Fails if a node with this `reserve` could never store a chunk in the file system. Returns a warning if it only lacks space now.
+    /// Checks that the file system has space for chunks beyond the node's `reserve`.
+    ///
+    /// Fails if it is too small. Returns a warning if it is only full at the moment.
     pub fn check_space(&self, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
-        let found = self.system.file_system_for(&self.path);
-        found.map_err(|cause| Failure::local_file("read", &self.path, &cause))?.space.check(&self.path, reserve)
+        let file_system =
+            self.system.file_system_for(&self.path).map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
+        file_system.space.check(&self.path, reserve)
     }
 
-    /// Fails if the directory overlaps another one, or shares its disk without `same_disk`. Replicas on one disk are lost together.
-    pub fn check_apart(&self, new: &[NewDirectory], present: &[PathBuf], same_disk: bool) -> Result<(), Failure> {
-        let disks_of = |path: &Path| self.system.file_system_for(path).map(|found| found.disks).unwrap_or_default();
-        let new = new.iter().map(|other| (&other.path, true));
-        for (other, is_new) in new.chain(present.iter().map(|other| (other, false))) {
-            let both = format!("{} and {}", other.display(), self.path.display());
+    /// Checks that the directory is separate from the other new and existing data directories.
+    ///
+    /// They must not overlap. Unless `same_disk` is set, they must also be on different disks, because replicas on one disk are lost together.
+    pub fn check_apart(
+        &self,
+        new_directories: &[NewDirectory],
+        existing_paths: &[PathBuf],
+        same_disk: bool,
+    ) -> Result<(), Failure> {
+        let disks_of =
+            |path: &Path| self.system.file_system_for(path).map(|file_system| file_system.disks).unwrap_or_default();
+        let new_directories = new_directories.iter().map(|other| (&other.path, true));
+
+        for (other, is_new) in new_directories.chain(existing_paths.iter().map(|other| (other, false))) {
+            let both_paths = format!("{} and {}", other.display(), self.path.display());
             if self.path.starts_with(other) || other.starts_with(&self.path) {
                 return Err(
-                    Failure::new(FailureKind::Usage, format_args!("{both} overlap")).hint("give each disk once")
+                    Failure::new(FailureKind::Usage, format_args!("{both_paths} overlap")).hint("give each disk once")
                 );
             }
-            // Skip an existing node's directory if it has no label: it is only the mount point of a missing disk.
-            if !same_disk
-                && !disks_of(&self.path).is_disjoint(&disks_of(other))
-                && (is_new || label::exists(&*self.system, other))
-            {
-                return Err(Failure::new(FailureKind::Usage, format_args!("{both} are on the same disk"))
+
+            // Ignore an existing node's directory if it has no label: it is only the mount point of a missing disk.
+            let is_in_use = || is_new || label::exists(&*self.system, other);
+            let shares_disk = || !disks_of(&self.path).is_disjoint(&disks_of(other));
+            if !same_disk && shares_disk() && is_in_use() {
+                return Err(Failure::new(FailureKind::Usage, format_args!("{both_paths} are on the same disk"))
                     .hint("check that the disks are mounted; for a trial, add --same-disk"));
             }
         }
         Ok(())
     }
 
-    /// Makes the service the owner of a checked directory, and writes the `label` that lets its node start there without data.
+    /// Creates the checked directory, and writes the `label` that lets its node start empty.
     pub fn prepare(&self, label: DiskLabel) -> Result<(), Failure> {
-        self.create().and_then(|()| label.write_new(&*self.system, &self.path))
+        self.create()?;
+        label.write_new(&*self.system, &self.path)
     }
 
-    /// Creates the directory if needed, and gives it to the service.
+    /// Creates the directory if needed, and makes the service user its owner.
     pub(crate) fn create(&self) -> Result<(), Failure> {
         let give = || self.system.give(&self.path, self.privileges.owner);
         self.privileges.as_caller(|| give().map_err(|cause| Failure::local_file("prepare", &self.path, &cause)))

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// How long `list` waits for a disk.
-const DISK_WITHIN: Duration = Duration::from_secs(3);
+const DISK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A node of this machine.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -54,8 +54,10 @@ pub enum DiskChoice {
 
 impl From<OsString> for DiskChoice {
     fn from(argument: OsString) -> DiskChoice {
-        let name = argument.to_str().and_then(|text| text.parse().ok());
-        name.map_or_else(|| DiskChoice::Directory(argument.into()), DiskChoice::Node)
+        match argument.to_str().and_then(|text| text.parse().ok()) {
+            Some(name) => DiskChoice::Node(name),
+            None => DiskChoice::Directory(argument.into()),
+        }
     }
 }
 
@@ -63,56 +65,73 @@ impl DiskChoice {
     /// Finds the node, if possible without touching a disk that may hang.
     pub fn find<'f>(&self, directory: &MachineDirectory, file: &'f MachineFile) -> Result<&'f MachineNode, Failure> {
         let nodes = || file.nodes.iter().filter(|node| node.data.is_some());
-        let with = |path: Option<PathBuf>| nodes().find(|node| directory.data_of(node) == path);
-        let (found, given) = match self {
+        let node_at = |path: Option<PathBuf>| nodes().find(|node| directory.data_of(node) == path);
+
+        let (chosen_node, argument) = match self {
             DiskChoice::Node(name) => (nodes().find(|node| node.name == *name), name.to_string()),
-            DiskChoice::Directory(named) => {
-                let own = named.without_host(&file.name);
-                let path = own.path();
-                let found = with(std::path::absolute(path).ok()).or_else(|| with(directory.system.resolve(path).ok()));
-                (found, named.path().display().to_string())
+            DiskChoice::Directory(named_path) => {
+                let local_path = named_path.without_host(&file.name);
+                let path = local_path.path();
+                // Resolve links only if the plain path matches no node, because resolving touches the disk.
+                let chosen_node =
+                    node_at(std::path::absolute(path).ok()).or_else(|| node_at(directory.system.resolve(path).ok()));
+                (chosen_node, named_path.path().display().to_string())
             }
         };
-        found.ok_or_else(|| {
-            Failure::new(FailureKind::NotFound, format_args!("{given} is no disk of this machine"))
+
+        chosen_node.ok_or_else(|| {
+            Failure::new(FailureKind::NotFound, format_args!("{argument} is no disk of this machine"))
                 .hint("see `dfs-cli disks list`")
         })
     }
 }
 
-/// Describes the nodes of a machine. Also returns the error if the cluster cannot be asked about them.
+/// Describes the machine's nodes.
+///
+/// If the request to the cluster fails, returns the locally known facts together with the error.
 pub async fn list(
     directory: &MachineDirectory,
     file: &MachineFile,
     client: &Client,
 ) -> (Vec<DiskReport>, Option<Failure>) {
     // Probe the disks here too: the cluster learns only after many seconds that a disk hangs, and only if its node uses it.
-    let test = async |node| Some(probe::test(&directory.data_of(node)?, Some(file.label_of(node)), DISK_WITHIN).await);
+    let probe_disk =
+        async |node| Some(probe::test(&directory.data_of(node)?, Some(file.label_of(node)), DISK_TIMEOUT).await);
     let admin = client.admin();
-    let (known, disks) = tokio::join!(admin.nodes(), join_all(file.nodes.iter().map(test)));
-    let reports = file.nodes.iter().zip(disks).map(|(node, disk)| describe(directory, node, disk, known.as_ref().ok()));
-    (reports.collect(), known.err().map(Failure::from))
+    let (cluster_nodes, disks) = tokio::join!(admin.nodes(), join_all(file.nodes.iter().map(probe_disk)));
+
+    let reports =
+        file.nodes.iter().zip(disks).map(|(node, disk)| describe(directory, node, disk, cluster_nodes.as_ref().ok()));
+    (reports.collect(), cluster_nodes.err().map(Failure::from))
 }
 
 fn describe(
     directory: &MachineDirectory,
     node: &MachineNode,
     disk: Option<DiskCondition>,
-    known: Option<&ClusterNodes>,
+    cluster_nodes: Option<&ClusterNodes>,
 ) -> DiskReport {
     let NodeName { role, id } = node.name;
-    let storage =
-        known.and_then(|known| known.storage.iter().find(|info| role == Role::Storage && info.address.node == id));
-    let member =
-        known.and_then(|known| known.metadata.iter().find(|info| role == Role::Metadata && info.address.node == id));
-    let member = member.map(|info| if info.responds() { words::member_role(info) } else { "silent" }.to_owned());
-    let state = storage.map(words::storage_state).or(member).unwrap_or_else(|| "not in the cluster".to_owned());
+
+    let storage = cluster_nodes.and_then(|cluster_nodes| {
+        cluster_nodes.storage.iter().find(|info| role == Role::Storage && info.address.node == id)
+    });
+    let member = cluster_nodes.and_then(|cluster_nodes| {
+        cluster_nodes.metadata.iter().find(|info| role == Role::Metadata && info.address.node == id)
+    });
+    let state = match (storage, member) {
+        (Some(info), _) => words::storage_state(info),
+        (None, Some(info)) if info.responds() => words::member_role(info).to_owned(),
+        (None, Some(_)) => "silent".to_owned(),
+        (None, None) => "not in the cluster".to_owned(),
+    };
     let load = storage.and_then(|info| info.load);
+
     DiskReport {
         node: node.name.to_string(),
         directory: directory.data_of(node),
         port: node.port,
-        state: (known.is_some() && role != Role::Gateway).then_some(state),
+        state: (cluster_nodes.is_some() && role != Role::Gateway).then_some(state),
         disk: disk.map(|disk| match disk {
             DiskCondition::Works { .. } => "ok".to_owned(),
             DiskCondition::Unlabelled => "no data".to_owned(),
@@ -126,21 +145,25 @@ fn describe(
     }
 }
 
-/// Adds a storage node for each of these directories that has none. Returns the machine, and false if all had one.
+/// Adds a storage node for each directory in `data` that has none yet.
+///
+/// Returns the current `machine.toml`, and whether any node was added.
 pub async fn add(
     world: &World,
     directory: &MachineDirectory,
-    known: &MachineFile,
+    earlier_file: &MachineFile,
     client: &Client,
     data: &[NamedPath],
     waivers: Waivers,
 ) -> Result<(MachineFile, bool), Failure> {
-    let (_lock, file) = directory.lock_and_read(known).await?;
+    let (_lock, file) = directory.lock_and_read(earlier_file).await?;
     let mut enrolment = Enrolment::new(directory, file);
     enrolment.add_disks(data, waivers.same_disk)?;
+
     if enrolment.is_empty() {
         return Ok((enrolment.file, false));
     }
+
     enrolment.check_nodes(world, client, waivers).await?;
     Ok((enrolment.complete(world, client).await?, true))
 }
@@ -159,13 +182,16 @@ pub async fn remove(
             .hint("`dfs-cli leave` removes it with its machine"));
     }
     original::check(file, node, &client.admin().nodes().await?)?;
+
     let retirement = retire(world, directory, client, &[node]).await?;
+
     let (_lock, mut file) = directory.lock_and_read(file).await?;
-    let removed: Vec<_> = file.nodes.extract_if(.., |known| known.name == node.name).collect();
+    let removed_nodes: Vec<_> = file.nodes.extract_if(.., |entry| entry.name == node.name).collect();
     directory.write(&file)?;
     directory.remove_identity(node.name)?;
+
     // Wait for the port only if this command has removed the node. Otherwise a new node may already have that port.
-    let is_stopped = || removed.is_empty() || network::bind(world, &file, node.port).is_ok();
-    serve::wait_for_stop(directory, &removed, is_stopped).await?;
+    let is_stopped = || removed_nodes.is_empty() || network::bind(world, &file, node.port).is_ok();
+    serve::wait_for_stop(directory, &removed_nodes, is_stopped).await?;
     Ok((node.name, retirement.removals[&node.name]))
 }

@@ -1,9 +1,9 @@
-//! Begins the drain of storage nodes, and follows it to its end.
+//! Starts draining storage nodes, and reports the progress until they are empty.
 
 use crate::Notes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::span;
-use dfs_client::report::words::way_out;
+use dfs_client::report::words::repair_advice;
 use dfs_client::{Client, DrainProgress};
 use dfs_core::id::NodeName;
 use dfs_core::repair::WaitReason;
@@ -12,29 +12,36 @@ use dfs_core::wire::metadata::{FileKind, Health, NodeMode};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Minimum time between two counts of what is left on a draining node.
+/// The minimum pause between two counts of a draining node's remaining chunks.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The pause after a count is this many times as long as the count, so that it costs the leader little.
-const PAUSE_SHARE: u32 = 9;
+/// The pause after a count, as a multiple of the count's duration. It limits the leader's load.
+const PAUSE_FACTOR: u32 = 9;
 
-/// Begins to drain all these nodes, or none.
+/// Starts draining either all of these nodes or none of them.
 pub async fn begin_drains(client: &Client, nodes: &[NodeName], notes: Notes) -> Result<(), Failure> {
-    let ids = Vec::from_iter(nodes.iter().map(|node| node.id));
+    let ids: Vec<_> = nodes.iter().map(|node| node.id).collect();
     client.admin().check_stripes_fit(&ids).await?;
     client.admin().begin_drains(&ids).await?;
-    nodes.iter().for_each(|node| notes.tell(format_args!("{node} is draining, and is not chosen for new chunks")));
+
+    for node in nodes {
+        notes.tell(format_args!("{node} is draining, and is not chosen for new chunks"));
+    }
     Ok(())
 }
 
-/// Reports the progress of a drain until all chunks of the node have all their copies elsewhere.
+/// Reports a drain's progress until all the node's chunks are fully replicated elsewhere.
 pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Result<(), Failure> {
-    let began = Instant::now();
-    let (mut most_bytes, mut printed) = (0, String::new());
+    let start = Instant::now();
+    let mut peak_bytes = 0;
+    let mut last_line = String::new();
+
     loop {
-        let counting = Instant::now();
-        let progress = client.admin().drain_progress(node.id, began).await?;
-        let (left, info) = (progress.left, &progress.node);
+        let count_start = Instant::now();
+        let progress = client.admin().drain_progress(node.id, start).await?;
+        let backlog = progress.left;
+        let info = &progress.node;
+
         if info.mode != NodeMode::Draining {
             return Err(Failure::new(FailureKind::Refused, format_args!("the drain of {node} was cancelled")));
         }
@@ -44,55 +51,83 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
         if !progress.oversized.is_empty() {
             return Err(too_many_copies(notes, node, &progress));
         }
-        let (chunks, bytes) = (count(left.under_replicated, "chunk", "chunks"), left.under_replicated_bytes);
-        most_bytes = bytes.max(most_bytes);
-        let repair = client.admin().status().await?.repair;
-        let stuck = repair.held_back.into_keys().find(|_| repair.copies_under_way == 0);
-        let is_lost = info.health == Health::Dead && left.unavailable > 0;
-        let waits =
-            stuck.or(is_lost.then_some(WaitReason::NoCopyLeft)).or((!repair.listened).then_some(WaitReason::Listening));
-        let waits = waits.map(|why| format!("; {why}{}", stuck_files(why, &progress))).unwrap_or_default();
-        let line = match left.under_replicated {
-            0 => format!("waiting until {node} has reported its chunks of open uploads"),
-            _ => format!("{chunks} ({}) to move{waits}", ByteCount(bytes)),
+
+        let chunks = count(backlog.under_replicated, "chunk", "chunks");
+        let bytes = backlog.under_replicated_bytes;
+        peak_bytes = bytes.max(peak_bytes);
+        let wait_text = match wait_reason(client, &progress).await? {
+            Some(reason) => format!("; {reason}{}", stuck_files(reason, &progress)),
+            None => String::new(),
         };
-        if line != printed {
-            let seconds = began.elapsed().as_secs_f64() * bytes as f64 / (most_bytes - bytes) as f64;
+        let line = match backlog.under_replicated {
+            0 => format!("waiting until {node} has reported its chunks of open uploads"),
+            _ => format!("{chunks} ({}) to move{wait_text}", ByteCount(bytes)),
+        };
+
+        if line != last_line {
+            // Estimate the remaining time from the average rate. It is not finite until some bytes have moved.
+            let seconds = start.elapsed().as_secs_f64() * bytes as f64 / (peak_bytes - bytes) as f64;
             match Duration::try_from_secs_f64(seconds) {
-                Ok(time) if waits.is_empty() && bytes > 0 => {
+                Ok(time) if wait_text.is_empty() && bytes > 0 => {
                     notes.tell(format_args!("{line}, about {} left", span(time)))
                 }
                 _ => notes.tell(&line),
             }
-            printed = line;
+            last_line = line;
         }
-        sleep(COUNT_INTERVAL.max(counting.elapsed() * PAUSE_SHARE)).await;
+
+        sleep(COUNT_INTERVAL.max(count_start.elapsed() * PAUSE_FACTOR)).await;
     }
 }
 
-/// Lists the files that block a drain, with the remedy. Returns an empty text unless an operator has to act.
-fn stuck_files(why: WaitReason, progress: &DrainProgress) -> String {
-    if !why.is_stuck() {
+/// Returns why the drain currently makes no progress, if a reason is known.
+async fn wait_reason(client: &Client, progress: &DrainProgress) -> Result<Option<WaitReason>, Failure> {
+    let repair = client.admin().status().await?.repair;
+
+    if repair.copies_under_way == 0
+        && let Some(reason) = repair.held_back.into_keys().next()
+    {
+        Ok(Some(reason))
+    } else if progress.node.health == Health::Dead && progress.left.unavailable > 0 {
+        Ok(Some(WaitReason::NoCopyLeft))
+    } else if !repair.listened {
+        Ok(Some(WaitReason::Listening))
+    } else {
+        Ok(None)
+    }
+}
+
+/// Lists the files that block a drain, with the remedy.
+///
+/// Returns an empty string unless an operator has to act.
+fn stuck_files(reason: WaitReason, progress: &DrainProgress) -> String {
+    if !reason.is_stuck() {
         return String::new();
     }
+
     let files: String = progress.files.iter().map(|file| format!("\n  {file}")).collect();
-    let lost =
+    let loss_advice =
         if progress.left.unavailable > 0 { "\nif they are lost for good, see `dfs-cli give-up --help`" } else { "" };
-    format!(": {}. Among the files:{files}{lost}", way_out(why))
+    format!(": {}. Among the files:{files}{loss_advice}", repair_advice(reason))
 }
 
-/// Lists the files that need more copies than the other nodes can have.
+/// Prints the files that need more replicas than nodes would remain, and returns the error.
 fn too_many_copies(notes: Notes, node: NodeName, progress: &DrainProgress) -> Failure {
     for file in &progress.oversized {
         notes.tell(format_args!("{file} needs {} copies", file.copies));
     }
-    let staying = progress.staying;
-    let lower = match progress.oversized.iter().any(|file| file.kind == FileKind::Named) {
-        true => format!("run `dfs-cli replication --name NAME --copies {staying}` for each file that is not locked"),
-        false => "let the uploads finish".to_owned(),
+
+    let remaining_nodes = progress.staying;
+    let alternative = if progress.oversized.iter().any(|file| file.kind == FileKind::Named) {
+        format!("run `dfs-cli replication --name NAME --copies {remaining_nodes}` for each file that is not locked")
+    } else {
+        "let the uploads finish".to_owned()
     };
-    let cause =
-        format!("the drain of {node} cannot end: files need more copies than the {staying} other nodes can have");
-    Failure::new(FailureKind::Refused, cause)
-        .hint(format_args!("add a storage node, or {lower}; then run this command again. {node} is still draining"))
+
+    let cause = format!(
+        "the drain of {node} cannot end: files need more copies than the {remaining_nodes} other nodes can have"
+    );
+    Failure::new(FailureKind::Refused, cause).hint(format_args!(
+        "add a storage node, or {alternative}; then run this command again. {node} is still draining"
+    ))
 }

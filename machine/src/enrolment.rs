@@ -1,7 +1,8 @@
-//! Adds nodes to a machine, for `init`, `join` and `disks add`: checks, draws keys, gets their certificates, and writes the files.
+//! Adds nodes to a machine, for `init`, `join` and `disks add`.
 //!
-//! The keys are stored before they are sent, as `joining-ROLE-N.key`. So a command that is interrupted and repeated sends the same ones, and gets
-//! the same numbers without using up its invitation.
+//! An enrolment checks the disks and ports, generates keys, gets certificates for them, and writes the machine's files.
+//!
+//! Each key is stored as `joining-ROLE-N.key` before it is sent. An interrupted command therefore sends the same keys when it runs again, and gets the same node ids without using up its invitation.
 
 use super::directory::{HOST, MachineDirectory, PENDING};
 use super::disk::{NamedPath, NewDirectory};
@@ -29,11 +30,11 @@ use std::path::PathBuf;
 pub struct HostOptions {
     /// Address at which others reach this machine.
     pub address: Option<IpAddr>,
-    /// UDP port for a metadata node; each disk gets one of the next.
+    /// UDP port for a metadata node. The storage nodes get the following ports.
     pub port: Option<u16>,
     /// Name of this machine in the cluster.
     pub name: Option<String>,
-    /// Zone of this machine, such as a room or a site; copies are spread over zones first.
+    /// Zone of this machine, such as a room or a site. Replicas are spread over zones first.
     pub zone: Option<String>,
     /// Rack of this machine in its zone.
     pub rack: Option<String>,
@@ -44,7 +45,7 @@ pub struct HostOptions {
 /// Which checks of new nodes are skipped.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Waivers {
-    /// Several directories may be on one disk, which may be that of the system.
+    /// Allows several data directories on one disk, and on the system disk.
     pub same_disk: bool,
     /// The metadata leader need not reach the new ports.
     pub closed_ports: bool,
@@ -53,11 +54,13 @@ pub struct Waivers {
 /// Checks the name of a host, a rack or a zone.
 pub fn domain_name(text: &str) -> Result<String, &'static str> {
     let is_valid = !text.is_empty() && Location::is_name(text);
-    is_valid.then(|| text.to_owned()).ok_or("a name has up to 63 letters, digits and -_.:")
+    if is_valid { Ok(text.to_owned()) } else { Err("a name has up to 63 letters, digits and -_.:") }
 }
 
 impl HostOptions {
-    /// Describes a new machine without nodes. `peer` is a metadata node of the cluster.
+    /// Builds the `machine.toml` of a new machine, without any nodes.
+    ///
+    /// The machine's address defaults to the one from which it reaches the metadata node `peer`.
     pub async fn describe(
         &self,
         world: &World,
@@ -71,6 +74,7 @@ impl HostOptions {
         };
         let host_name = || domain_name(nix::unistd::gethostname().ok()?.to_str()?.split('.').next()?).ok();
         let reserve = self.reserve_bytes.map(|bytes| (RESERVE.to_owned(), bytes.0.to_string().into()));
+
         Ok(MachineFile {
             cluster,
             id: 0,
@@ -86,7 +90,7 @@ impl HostOptions {
         })
     }
 
-    /// Fails if an option contradicts how the machine has joined.
+    /// Fails if an option differs from the value with which the machine joined.
     pub fn check_same(&self, file: &MachineFile) -> Result<(), Failure> {
         let options = [
             ("--address", self.address.is_some_and(|address| address != file.address)),
@@ -96,26 +100,28 @@ impl HostOptions {
             ("--rack", self.rack.as_ref().is_some_and(|rack| *rack != file.rack)),
             ("--reserve-bytes", self.reserve_bytes.is_some_and(|bytes| Some(bytes) != file.reserve())),
         ];
+
         let Some((option, _)) = options.into_iter().find(|(_, differs)| *differs) else { return Ok(()) };
         Err(Failure::new(FailureKind::Usage, format_args!("this machine has joined with another {option}"))
             .hint("leave the option out; machine.toml has the present value"))
     }
 }
 
-/// Returns true if the cluster refuses a key that an interrupted command has left: its host or node was removed or revoked since, or the
-/// machine has left and now joins as another host.
+/// Returns true if `refusal` means that a key left by an interrupted command is unusable.
+///
+/// Either the key's host or node was removed or revoked since, or the machine left and now joins as another host.
 fn is_obsolete_key(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::Revoked | Refusal::NodeRemoved | Refusal::Join(JoinRefusal::KeyInUse))
 }
 
-/// A node that has no number yet.
+/// A node to which the cluster has not assigned an id yet.
 #[derive(Clone, Debug)]
 struct NewNode {
     role: Role,
     port: u16,
     /// The directory of a storage node.
     disk: Option<NewDirectory>,
-    /// The directory of a node of a local cluster.
+    /// The node's home directory, if it belongs to a local cluster.
     home: Option<PathBuf>,
 }
 
@@ -142,56 +148,60 @@ impl<'d> Enrolment<'d> {
         self.nodes.push(NewNode { role, port, disk: None, home: None });
     }
 
-    /// Adds those nodes of a local cluster that the machine lacks.
+    /// Adds a local cluster's nodes, skipping any that the machine already has.
     pub fn add_local(&mut self, places: &[LocalPlace]) {
-        let new =
-            places.iter().filter(|place| self.file.nodes.iter().all(|node| node.home.as_ref() != Some(&place.home)));
-        self.nodes.extend(new.cloned().map(|LocalPlace { role, port, home }| NewNode {
-            role,
-            port,
-            disk: None,
-            home: Some(home),
-        }));
+        for place in places {
+            let exists = self.file.nodes.iter().any(|node| node.home.as_ref() == Some(&place.home));
+            if !exists {
+                self.nodes.push(NewNode {
+                    role: place.role,
+                    port: place.port,
+                    disk: None,
+                    home: Some(place.home.clone()),
+                });
+            }
+        }
     }
 
-    /// Describes the first new node, if it gets this name.
+    /// Returns the `machine.toml` entry that the first new node would have under `name`.
     pub fn first(&self, name: NodeName) -> MachineNode {
         MachineNode::new(name, self.nodes[0].port, None, self.nodes[0].home.clone())
     }
 
     /// Adds a storage node for each of these directories that has none yet.
     pub fn add_disks(&mut self, paths: &[NamedPath], same_disk: bool) -> Result<(), Failure> {
-        let present: Vec<PathBuf> =
+        let existing_paths: Vec<PathBuf> =
             self.file.nodes_of(Role::Storage).filter_map(|node| self.directory.data_of(node)).collect();
-        let mut new =
+        let mut new_disks =
             paths.iter().map(|path| NewDirectory::named(path, self.directory)).collect::<Result<Vec<_>, _>>()?;
-        new.retain(|disk| present.iter().all(|path| path != disk.path()));
-        if new.len() >= JOINED_NODES_MAX {
+        new_disks.retain(|disk| existing_paths.iter().all(|path| path != disk.path()));
+        if new_disks.len() >= JOINED_NODES_MAX {
             return Err(Failure::new(
                 FailureKind::Usage,
                 format_args!("one command adds fewer than {JOINED_NODES_MAX} disks"),
             ));
         }
-        for (place, disk) in new.iter().enumerate() {
+
+        for (index, disk) in new_disks.iter().enumerate() {
             disk.check_empty()?;
-            disk.check_apart(&new[..place], &present, same_disk)?;
+            disk.check_apart(&new_disks[..index], &existing_paths, same_disk)?;
             if !same_disk {
                 self.warnings.extend(mount_point::check(self.directory, disk.path())?);
             }
             self.warnings.extend(disk.check_space(self.file.reserve())?);
         }
-        let taken: Vec<u16> = self.file.nodes.iter().map(|node| node.port).collect();
-        let free = (self.file.port + 1..=u16::MAX).filter(|port| !taken.contains(port));
-        self.nodes.extend(new.into_iter().zip(free).map(|(disk, port)| NewNode {
-            role: Role::Storage,
-            port,
-            disk: Some(disk),
-            home: None,
-        }));
+
+        let used_ports: Vec<u16> = self.file.nodes.iter().map(|node| node.port).collect();
+        let free_ports = (self.file.port + 1..=u16::MAX).filter(|port| !used_ports.contains(port));
+        for (disk, port) in new_disks.into_iter().zip(free_ports) {
+            self.nodes.push(NewNode { role: Role::Storage, port, disk: Some(disk), home: None });
+        }
         Ok(())
     }
 
-    /// Returns the ports to check. A local cluster has chosen its own, and works without a node whose port is taken.
+    /// Returns the new nodes' UDP ports that need checking.
+    ///
+    /// Omits the nodes of a local cluster, which chooses its own ports and tolerates a node whose port is in use.
     fn udp_ports(&self) -> Vec<(Role, u16)> {
         self.nodes
             .iter()
@@ -200,31 +210,40 @@ impl<'d> Enrolment<'d> {
             .collect()
     }
 
-    /// Checks that no other program has the ports.
+    /// Checks that no other program uses the new nodes' ports.
     pub fn check_free(&self, world: &World) -> Result<(), Failure> {
-        self.udp_ports().into_iter().try_for_each(|(_, port)| network::bind(world, &self.file, port).map(drop))
+        for (_, port) in self.udp_ports() {
+            network::bind(world, &self.file, port)?;
+        }
+        Ok(())
     }
 
-    /// Checks that the new nodes can run: their ports are free, this build has the format level of the cluster, and the metadata leader
-    /// can reach them.
+    /// Checks that the new nodes can run.
+    ///
+    /// Their ports must be free and reachable from the metadata leader, and this build must support the cluster's format level.
     pub async fn check_nodes(&self, world: &World, client: &Client, waivers: Waivers) -> Result<(), Failure> {
         self.check_free(world)?;
-        // A gateway is a client, and those of the release before keep working.
+
+        // Skip the format check for a gateway: it is only a client, and clients of the previous release keep working.
         if !self.udp_ports().is_empty() {
             let level = client.joining().probe(Vec::new()).await?.level;
-            let unfit =
+            let unsupported_level =
                 |error| Failure::new(FailureKind::Refused, format_args!("cannot add nodes to the cluster: {error}"));
-            self.directory.program.build.levels.check(level).map_err(unfit)?;
+            self.directory.program.build.levels.check(level).map_err(unsupported_level)?;
         }
+
         if waivers.closed_ports || self.udp_ports().is_empty() {
             return Ok(());
         }
-        let closed = network::closed_ports(world, client, &self.file, &self.udp_ports()).await?;
-        if closed.is_empty() {
+        let closed_ports = network::closed_ports(world, client, &self.file, &self.udp_ports()).await?;
+        if closed_ports.is_empty() {
             return Ok(());
         }
-        let (ports, address) = (network::port_list(closed), self.file.address);
+
+        let ports = network::port_list(closed_ports);
+        let address = self.file.address;
         if let Some(source) = network::other_source(&self.file).await {
+            // A machine that has not joined yet has the id 0.
             let fix = if self.file.id == 0 {
                 format!("give --address {source}")
             } else {
@@ -233,92 +252,121 @@ impl<'d> Enrolment<'d> {
             let message = format!("the cluster cannot reach {address}; this machine reaches it from {source}");
             return Err(Failure::new(FailureKind::Unavailable, message).hint(fix));
         }
+
         Err(Failure::new(FailureKind::Unavailable, format_args!("the cluster cannot reach UDP {ports} at {address}"))
             .hint("open the ports in the firewall, or give the right --address; --no-port-check goes on anyway"))
     }
 
-    /// Returns the name under which the key of a new node is stored until it has a number.
-    pub fn pending_name(role: Role, place: usize) -> String {
-        format!("{PENDING}{role}-{}", place + 1)
+    /// Returns the file stem under which a new node's key is stored until the node has an id.
+    pub fn pending_name(role: Role, index: usize) -> String {
+        format!("{PENDING}{role}-{}", index + 1)
     }
 
-    /// Returns the stored key with this name, or stores a new one and adds its name to `drawn`.
-    fn key(&self, world: &World, name: String, drawn: &mut Vec<String>) -> Result<OwnKey, Failure> {
-        // An earlier command may have ended just before it removed the copy of a node's key.
-        let is_used =
-            |key| self.file.nodes.iter().any(|node| self.directory.key(node.name).is_ok_and(|own| own == Some(key)));
+    /// Loads the key `name`, or generates and stores one and adds `name` to `generated_names`.
+    fn key(&self, world: &World, name: String, generated_names: &mut Vec<String>) -> Result<OwnKey, Failure> {
+        // Do not reuse a key that already belongs to a node. An earlier command may have exited just before it deleted the pending copy.
+        let is_used = |key| {
+            self.file.nodes.iter().any(|node| self.directory.key(node.name).is_ok_and(|node_key| node_key == Some(key)))
+        };
         if let Some(key) = self.directory.key(&name)?.filter(|key| !is_used(*key)) {
             return Ok(key);
         }
+
         let key = OwnKey::generate(world);
         self.directory.write_key(&name, key)?;
-        drawn.push(name);
+        generated_names.push(name);
         Ok(key)
     }
 
     /// Returns the names under which the keys of the new nodes are stored.
     fn pending_names(&self) -> Vec<String> {
-        let name = |(place, node): (usize, &NewNode)| {
-            Enrolment::pending_name(
-                node.role,
-                self.nodes[..place].iter().filter(|other| other.role == node.role).count(),
-            )
-        };
-        self.nodes.iter().enumerate().map(name).collect()
+        let mut names = Vec::new();
+        for (index, node) in self.nodes.iter().enumerate() {
+            let index_in_role = self.nodes[..index].iter().filter(|other| other.role == node.role).count();
+            names.push(Enrolment::pending_name(node.role, index_in_role));
+        }
+        names
     }
 
     /// Sends the keys to the cluster. Returns its reply, and the keys of the new nodes.
     async fn send_keys(&self, world: &World, client: &Client) -> Result<(Joined, Vec<(Role, OwnKey)>), Failure> {
-        let (is_new_machine, mut may_start_again) = (self.directory.find()?.is_none(), true);
+        let is_new_machine = self.directory.find()?.is_none();
+        let mut may_retry = true;
+
         loop {
-            let (mut drawn, mut keys) = (Vec::new(), Vec::new());
-            let host_key = self.key(world, HOST.to_owned(), &mut drawn)?;
+            let mut generated_names = Vec::new();
+            let mut keys = Vec::new();
+            let host_key = self.key(world, HOST.to_owned(), &mut generated_names)?;
             for (node, name) in self.nodes.iter().zip(self.pending_names()) {
-                keys.push((node.role, self.key(world, name, &mut drawn)?));
+                keys.push((node.role, self.key(world, name, &mut generated_names)?));
             }
+
             match client.joining().join(host_key, &self.file.name, &keys).await {
-                Err(ClientError::Refused(refusal)) if may_start_again && is_obsolete_key(&refusal) => {
-                    may_start_again = false;
+                // Discard the obsolete keys of an interrupted command, and retry once with new ones.
+                Err(ClientError::Refused(refusal)) if may_retry && is_obsolete_key(&refusal) => {
+                    may_retry = false;
                     if is_new_machine {
                         self.directory.remove_identity(HOST)?;
                     }
-                    self.pending_names().iter().try_for_each(|name| self.directory.remove_identity(name))?;
+                    for name in self.pending_names() {
+                        self.directory.remove_identity(name)?;
+                    }
                 }
-                // After any other error, the cluster may have the keys.
+                // Delete the new keys only after a definite refusal. After any other error, the cluster may have accepted them.
                 Err(error @ ClientError::Refused(Refusal::Join(_))) => {
-                    drawn.iter().for_each(|name| drop(self.directory.remove_identity(name)));
+                    for name in &generated_names {
+                        let _ = self.directory.remove_identity(name);
+                    }
                     return Err(error.into());
                 }
-                joined => return Ok((joined?, keys)),
+                reply => return Ok((reply?, keys)),
             }
         }
     }
 
-    /// Gets the certificates through `client`, and writes all files. Returns the machine with its new nodes.
+    /// Gets the certificates through `client`, and writes all files. Returns the new `machine.toml`.
     pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
-        let ((joined, keys), pending) = (self.send_keys(world, client).await?, self.pending_names());
+        let (reply, keys) = self.send_keys(world, client).await?;
+        let pending_names = self.pending_names();
         let Enrolment { directory, mut file, nodes, warnings } = self;
-        let invalid = || Failure::from(ClientError::InvalidReply("a certificate has the wrong name"));
-        let (host, chain) = &joined.certificates[0];
-        (file.id, file.name) = (host.name.parse().map_err(|_| invalid())?, host.host.clone().ok_or_else(invalid)?);
-        file.cluster = joined.cluster;
-        file.set_members(&joined.members);
+
+        // The first certificate is the host's. The nodes' certificates follow in the order of their keys.
+        let wrong_name = || Failure::from(ClientError::InvalidReply("a certificate has the wrong name"));
+        let (host, chain) = &reply.certificates[0];
+        file.id = host.name.parse().map_err(|_| wrong_name())?;
+        file.name = host.host.clone().ok_or_else(wrong_name)?;
+        file.cluster = reply.cluster;
+        file.set_members(&reply.members);
+
         directory.write_certificate("ca", &[client.joining().credentials().root().to_vec()])?;
         directory.write_certificate(HOST, chain)?;
-        for ((node, (_, key)), (holder, chain)) in nodes.into_iter().zip(keys).zip(&joined.certificates[1..]) {
-            let name = holder.node().filter(|name| name.role == node.role).ok_or_else(invalid)?;
+
+        for ((node, (_, key)), (holder, chain)) in nodes.into_iter().zip(keys).zip(&reply.certificates[1..]) {
+            let name = holder.node().filter(|name| name.role == node.role).ok_or_else(wrong_name)?;
             directory.write_key(name, key)?;
             directory.write_certificate(name, chain)?;
+
             let NewNode { port, disk, home, .. } = node;
             let node = MachineNode::new(name, port, disk.as_ref().map(|disk| disk.path().to_owned()), home);
             if let Some(data) = directory.data_of(&node) {
-                disk.map_or_else(|| NewDirectory::of_service(&data, directory), Ok)?.prepare(file.label_of(&node))?;
+                let disk = match disk {
+                    Some(disk) => disk,
+                    None => NewDirectory::of_service(&data, directory)?,
+                };
+                disk.prepare(file.label_of(&node))?;
             }
             file.nodes.push(node);
         }
+
+        // Writing `machine.toml` commits the enrolment. Until then, a repeated command needs the pending keys.
         directory.write(&file)?;
-        pending.iter().try_for_each(|name| directory.remove_identity(name))?;
-        warnings.iter().for_each(|warning| directory.note(format_args!("warning: {warning}")));
+        for name in &pending_names {
+            directory.remove_identity(name)?;
+        }
+
+        for warning in &warnings {
+            directory.note(format_args!("warning: {warning}"));
+        }
         Ok(file)
     }
 }

@@ -1,4 +1,6 @@
-//! `machine.toml`: which nodes a machine runs. It has no secret, and with the recovery key it is enough to restore the machine's directory.
+//! `machine.toml`, which lists the nodes that a machine runs.
+//!
+//! It contains no secrets. Together with the recovery key, it is enough to restore the machine's directory.
 
 use super::label::DiskLabel;
 use dfs_core::id::{ClusterId, NodeName, Role};
@@ -26,9 +28,9 @@ pub struct MachineFile {
     /// The cluster that the machine has joined.
     #[serde(with = "text")]
     pub cluster: ClusterId,
-    /// The number of the host, which its certificate has.
+    /// The host's id, as in its certificate. It is 0 until the cluster assigns one.
     pub id: u64,
-    /// The name of the host. No other one in the cluster has it.
+    /// The host's name, which is unique in the cluster.
     pub name: String,
     /// Its zone; may be empty.
     #[serde(default)]
@@ -38,13 +40,13 @@ pub struct MachineFile {
     pub rack: String,
     /// The address at which others reach the nodes.
     pub address: IpAddr,
-    /// The address to which they bind. It differs behind NAT.
+    /// The address to which the nodes bind. Behind NAT, it differs from `address`.
     pub listen: IpAddr,
-    /// The port for a metadata node. Storage nodes have those after it.
+    /// The port for a metadata node. Storage nodes use the following ports.
     pub port: u16,
     /// The addresses of the metadata nodes. `serve` keeps them up to date.
     pub metadata: Vec<HostAddress>,
-    /// What the service runs.
+    /// The nodes that the service runs.
     #[serde(default)]
     pub nodes: Vec<MachineNode>,
     /// The settings of these nodes.
@@ -56,24 +58,24 @@ pub struct MachineFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MachineNode {
-    /// The role and the number.
+    /// The node's role and id.
     #[serde(with = "text")]
     pub name: NodeName,
-    /// UDP for a node, TCP for a gateway.
+    /// The node's port: TCP for a gateway, UDP otherwise.
     pub port: u16,
     /// The data directory; absent for a gateway. A relative path starts at the machine's directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<PathBuf>,
-    /// How often its disk was replaced, or an address has changed. A change makes the service restart the node at once.
+    /// Counts disk replacements and address changes. The service restarts the node when it changes.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub replacements: u32,
-    /// The directory of a node of a local cluster, relative to the machine's directory. See [`crate::local`].
+    /// A [local](crate::local) node's home directory, relative to the machine's directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<PathBuf>,
 }
 
 impl MachineNode {
-    /// Describes a new node with a directory on a disk, with a `home`, or with neither.
+    /// Describes a new node. Its data goes into `home`, `disk` or else the machine's directory.
     pub fn new(name: NodeName, port: u16, disk: Option<PathBuf>, home: Option<PathBuf>) -> MachineNode {
         let data = match (name.role, &home) {
             (Role::Gateway, _) => None,
@@ -84,7 +86,7 @@ impl MachineNode {
     }
 }
 
-/// Settings for all nodes of a role. They override those that follow from the other fields.
+/// Settings for all nodes of a role. They override the values derived from [`MachineFile`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RoleTables {
@@ -97,7 +99,7 @@ pub struct RoleTables {
 }
 
 impl MachineFile {
-    /// Returns false if the machine has left its cluster and joined again between the two versions of the file.
+    /// Returns true if both files describe the same host. A machine that rejoins is a new host.
     pub fn is_same_host(&self, other: &MachineFile) -> bool {
         (self.cluster, self.id) == (other.cluster, other.id)
     }
@@ -123,16 +125,17 @@ impl MachineFile {
         value.as_str().map_or_else(|| value.to_string(), str::to_owned).trim().parse().ok()
     }
 
-    /// Replaces the IP addresses of metadata nodes by these. Host names stay.
+    /// Replaces the metadata nodes' IP addresses with those of `members`. Keeps host names.
     pub fn set_members(&mut self, members: &[NodeAddress]) {
         self.metadata.retain(|address| matches!(address, HostAddress::Name { .. }));
         self.metadata.extend(members.iter().map(|member| HostAddress::Ip(member.address)));
     }
 
-    /// Returns the settings of a node as a settings file in the machine's directory would have them.
+    /// Returns a node's complete settings. Relative paths start at the machine's directory.
     pub fn settings_of(&self, node: &MachineNode) -> toml::Table {
         let mut table = toml::Table::new();
         let mut set = |key: &str, value: String| table.insert(key.to_owned(), value.into());
+
         set("node", node.name.id.to_string());
         set("listen", SocketAddr::new(self.listen, node.port).to_string());
         set("ca", "ca.pem".to_owned());
@@ -143,21 +146,24 @@ impl MachineFile {
             set("data", data.display().to_string());
             set("advertise", self.address_of(node).to_string());
         }
-        let own = match node.name.role {
+
+        let role_settings = match node.name.role {
             Role::Metadata => &self.settings.metadata,
             Role::Storage => {
-                let location = [("zone", &self.zone), ("rack", &self.rack), ("host", &self.name)];
-                location
-                    .into_iter()
-                    .filter(|(_, name)| !name.is_empty())
-                    .for_each(|(key, name)| drop(set(key, name.clone())));
+                for (key, name) in [("zone", &self.zone), ("rack", &self.rack), ("host", &self.name)] {
+                    if !name.is_empty() {
+                        set(key, name.clone());
+                    }
+                }
                 &self.settings.storage
             }
             _ => &self.settings.gateway,
         };
-        table.extend(own.clone());
-        // The nodes of a role cannot share a port. A gateway needs its own TCP port for S3.
-        if let Some(metrics) = table.get_mut("metrics_listen").filter(|_| node.name.role != Role::Gateway)
+        table.extend(role_settings.clone());
+
+        // If `metrics_listen` is a bare IP address, add the node's own port number, because the nodes of a role cannot share a port. Skip gateways, which use that TCP port for S3.
+        if node.name.role != Role::Gateway
+            && let Some(metrics) = table.get_mut("metrics_listen")
             && let Some(address) = metrics.as_str().and_then(|text| text.parse().ok())
         {
             *metrics = SocketAddr::new(address, node.port).to_string().into();
@@ -170,7 +176,7 @@ fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-/// For `#[serde(with)]`: a value in its text form.
+/// Serialises a value through `Display` and `FromStr`, for `#[serde(with)]`.
 pub(super) mod text {
     use serde::{Deserialize, Deserializer, Serializer, de};
     use std::fmt::Display;
@@ -195,6 +201,7 @@ mod tests {
     fn the_example_gives_each_node_valid_settings() {
         let file: MachineFile = toml::from_str(include_str!("../../docs/examples/machine.toml")).unwrap();
         assert_eq!(toml::from_str(&toml::to_string(&file).unwrap()).ok().as_ref(), Some(&file));
+
         for node in &file.nodes {
             let text = file.settings_of(node).to_string();
             let sources = Sources {
@@ -205,6 +212,7 @@ mod tests {
                 assert_eq!(GatewaySettings::load(&sources).unwrap().listen, "0.0.0.0:9000".parse().unwrap());
                 continue;
             }
+
             let settings = NodeSettings::load(node.name.role, &sources).unwrap();
             assert_eq!((settings.name(), settings.advertise), (node.name, Some(file.address_of(node))));
             assert_eq!(settings.metrics_listen, MetricsListen::At(file.address_of(node)));

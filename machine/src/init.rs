@@ -1,7 +1,6 @@
 //! Creates a cluster of one machine.
 //!
-//! It runs the first metadata node for a moment, gives it an issuer, and joins this machine like any other. The file `initialising` exists
-//! meanwhile. It keeps the service from starting, so a repeated `init` can discard what an interrupted one has left.
+//! `init` briefly runs the first metadata node, gives it a certificate issuer, and then joins this machine like any other. Meanwhile the marker file `initialising` keeps the service from starting, so a repeated `init` can discard the files of an interrupted one.
 
 use crate::directory::{HOST, INITIALISING, MachineDirectory};
 use crate::disk::NamedPath;
@@ -24,6 +23,7 @@ use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The first metadata node of a new cluster.
 const FIRST: NodeName = NodeName { role: Role::Metadata, id: NodeId(1) };
 /// The validity of the invitation with which this machine joins.
 const INVITATION_TIME: Duration = Duration::from_secs(60);
@@ -33,9 +33,9 @@ const INVITATION_TIME: Duration = Duration::from_secs(60);
 pub struct Founding {
     /// One empty directory on each disk.
     pub data: Vec<NamedPath>,
-    /// True if several of them may be on one disk.
+    /// True if several data directories may share a disk.
     pub same_disk: bool,
-    /// The machine.
+    /// The machine's address, name and location.
     pub host: HostOptions,
     /// Where the root key is written.
     pub recovery_key: PathBuf,
@@ -49,29 +49,37 @@ impl Founding {
     /// Creates the cluster. Returns the machine, and the identity of the administrator.
     pub async fn run(&self, world: &World, directory: &MachineDirectory) -> Result<(MachineFile, Identity), Failure> {
         let _lock = directory.lock().await?;
-        let interrupted = check_unfounded(directory)?;
-        let root = directory.privileges.as_caller(|| self.check_files(world, interrupted.as_deref()))?;
+        let interrupted_root = check_no_cluster(directory)?;
+        let root = directory.privileges.as_caller(|| self.check_files(world, interrupted_root.as_deref()))?;
+
         let mut enrolment = Enrolment::new(directory, self.host.describe(world, ClusterId(0), Vec::new(), None).await?);
         enrolment.add(Role::Metadata, enrolment.file.port);
         enrolment.add_disks(&self.data, self.same_disk)?;
         enrolment.check_free(world)?;
 
         local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;
-        directory.privileges.as_caller(|| root.write(&self.recovery_key)).inspect_err(|_| {
-            interrupted.is_none().then(|| directory.remove(INITIALISING));
-        })?;
+        if let Err(failure) = directory.privileges.as_caller(|| root.write(&self.recovery_key)) {
+            // Remove the marker again, unless it identifies the files of an earlier attempt.
+            if interrupted_root.is_none() {
+                let _ = directory.remove(INITIALISING);
+            }
+            return Err(failure);
+        }
+
         let key = OwnKey::generate(world);
         let admin = root.admin_identity(world, &self.admin, key)?;
         let finish = async |admin: &Client, file: &MachineFile| {
             admin.joining().renew().await.map_err(|error| Failure::new(FailureKind::Other, error))?;
             Ok(admin.admin().set_key_host(&file.name).await?)
         };
+
         // Let only administrators purge during the grace period, so that a user's stolen key cannot delete files for good.
         let settings = ClusterSettings {
             purge_after_ms: ClusterSettings::default().delete_grace_ms,
             ..ClusterSettings::default()
         };
-        let file = found(world, &root, admin.clone(), enrolment, settings, finish).await?;
+        let file = create_cluster(world, &root, admin.clone(), enrolment, settings, finish).await?;
+
         directory.privileges.as_caller(|| {
             crate::client_file::write(&self.client_file, file.cluster, file.metadata.clone(), &admin, key)
         })?;
@@ -80,9 +88,12 @@ impl Founding {
         Ok((file, admin))
     }
 
-    /// Checks that no file of another cluster would be replaced. Returns the root key.
-    fn check_files(&self, world: &World, interrupted: Option<&[u8]>) -> Result<RecoveryKey, Failure> {
-        let is_own_key = |path: &Path| RecoveryKey::read(path).is_ok_and(|key| Some(&key.root()[..]) == interrupted);
+    /// Checks that `init` would not overwrite another cluster's recovery key or client file.
+    ///
+    /// Returns a new root key, or the key of the interrupted `init` whose certificate is `interrupted_root`.
+    fn check_files(&self, world: &World, interrupted_root: Option<&[u8]>) -> Result<RecoveryKey, Failure> {
+        let is_own_key =
+            |path: &Path| RecoveryKey::read(path).is_ok_and(|key| Some(&key.root()[..]) == interrupted_root);
         let root = match self.recovery_key.symlink_metadata() {
             Err(_) => RecoveryKey::generate(world)?,
             Ok(_) if is_own_key(&self.recovery_key) => RecoveryKey::read(&self.recovery_key)?,
@@ -94,46 +105,60 @@ impl Founding {
                 .hint("it may be the key of another cluster; choose another file with --recovery-key"));
             }
         };
+
         let path = &self.client_file;
         crate::client_file::prepare(path)?;
-        let known = ClusterFile::find(path).ok().and_then(|file| file.identity().ok());
-        if path.symlink_metadata().is_ok() && known.is_none_or(|known| Some(known.root()) != interrupted) {
+        let existing_identity = ClusterFile::find(path).ok().and_then(|file| file.identity().ok());
+        let is_from_interrupted_init =
+            existing_identity.is_some_and(|identity| Some(identity.root()) == interrupted_root);
+        if path.symlink_metadata().is_ok() && !is_from_interrupted_init {
             return Err(crate::client_file::exists(path));
         }
         Ok(root)
     }
 }
 
-/// Creates a local cluster with these nodes, of which the first is a metadata node. `admin` has a certificate of `root`.
+/// Creates a local cluster.
+///
+/// The first of `nodes` must be a metadata node, and `root` must have signed `admin`'s certificate.
 pub async fn found_local(
     world: &World,
     directory: &MachineDirectory,
-    (root, admin): (&RecoveryKey, Identity),
-    (host, nodes): (&HostOptions, &[LocalPlace]),
+    root: &RecoveryKey,
+    admin: Identity,
+    host: &HostOptions,
+    nodes: &[LocalPlace],
     settings: ClusterSettings,
 ) -> Result<(), Failure> {
     let _lock = directory.lock().await?;
-    check_unfounded(directory)?;
+    check_no_cluster(directory)?;
+
     let mut enrolment = Enrolment::new(directory, host.describe(world, ClusterId(0), Vec::new(), None).await?);
     enrolment.add_local(nodes);
+
     local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;
-    found(world, root, admin, enrolment, settings, async |_, _| Ok(())).await?;
+    create_cluster(world, root, admin, enrolment, settings, async |_, _| Ok(())).await?;
     directory.remove(INITIALISING)
 }
 
-/// Fails if the directory belongs to a cluster. After an interrupted `init`, returns the root certificate that identifies its files.
-fn check_unfounded(directory: &MachineDirectory) -> Result<Option<Vec<u8>>, Failure> {
-    let interrupted = std::fs::read(directory.path(INITIALISING)).ok();
-    if interrupted.is_none() && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists()) {
+/// Fails if the directory already belongs to a cluster.
+///
+/// After an interrupted `init`, returns the root certificate that identifies its files.
+fn check_no_cluster(directory: &MachineDirectory) -> Result<Option<Vec<u8>>, Failure> {
+    let interrupted_root = std::fs::read(directory.path(INITIALISING)).ok();
+    if interrupted_root.is_none() && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists()) {
         let message = format!("{} belongs to a cluster already", directory.root().display());
         return Err(Failure::new(FailureKind::AlreadyExists, message)
             .hint("see `dfs-cli disks list`; `dfs-cli leave` ends that"));
     }
-    Ok(interrupted)
+
+    Ok(interrupted_root)
 }
 
-/// Creates the metadata, and joins this machine. `finish` can use the cluster as `admin` before its node stops.
-async fn found(
+/// Initialises the first metadata node, and joins this machine to the new cluster.
+///
+/// `finish` runs with a client for `admin` before the node stops.
+async fn create_cluster(
     world: &World,
     root: &RecoveryKey,
     admin: Identity,
@@ -141,31 +166,41 @@ async fn found(
     cluster_settings: ClusterSettings,
     finish: impl AsyncFnOnce(&Client, &MachineFile) -> Result<(), Failure>,
 ) -> Result<MachineFile, Failure> {
-    let (directory, node) = (enrolment.directory, enrolment.first(FIRST));
-    let (address, data) = (enrolment.file.address_of(&node), directory.data_of(&node).unwrap_or_default());
+    let directory = enrolment.directory;
+    let node = enrolment.first(FIRST);
+    let address = enrolment.file.address_of(&node);
+
+    // Discard the data of an interrupted `init`.
+    let data = directory.data_of(&node).unwrap_or_default();
     if data.exists() {
         std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))?;
     }
+
+    // The cluster has no issuer yet, so sign the node's first certificate with the root key. Also store the node's key as pending, so that the enrolment registers the same key.
     let node_key = OwnKey::generate(world);
     directory.remove_identity(HOST)?;
     directory.write_key(Enrolment::pending_name(Role::Metadata, 0), node_key)?;
     directory.write_key(FIRST, node_key)?;
     directory.write_certificate(FIRST, &root.certify(world, &FIRST.into(), node_key)?)?;
     directory.write_certificate("ca", &[root.root()])?;
+
     enrolment.file.metadata = vec![address.into()];
-    let settings = directory.settings((&enrolment.file, &node), |sources| NodeSettings::load(FIRST.role, sources))?;
+    let settings = directory.settings(&enrolment.file, &node, |sources| NodeSettings::load(FIRST.role, sources))?;
 
     with_node(NodeSettings { may_be_empty: true, ..settings }, directory.program.build, async |node| {
         let cluster = InitialiseCluster { members: [(FIRST.id, address)].into(), settings: cluster_settings };
         node.initialise(cluster).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
+
         let admin = Client::new(world, admin, vec![address], ClientSettings::default())?;
         admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(|error| {
             Failure::from(error)
                 .hint(format_args!("check that this machine can reach itself at {address}, or give another --address"))
         })?;
+
         let invitation = admin.joining().invite(InvitedRole::Metadata, 1, INVITATION_TIME).await?;
         let joiner = invitation.client(world, ClientSettings::default())?;
         let file = enrolment.complete(world, &joiner).await?;
+
         finish(&admin, &file).await?;
         tokio::join!(joiner.close(), admin.close());
         Ok(file)

@@ -4,10 +4,12 @@ use dfs_client::failure::{Failure, FailureKind};
 use std::sync::LazyLock;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Receives SIGINT, SIGTERM and SIGHUP. From its creation on, these signals no longer end the process by themselves. SIGHUP
-/// stays ignored in a process that was started with `nohup`.
+/// Receives SIGINT, SIGTERM and SIGHUP.
+///
+/// Once it is created, these signals no longer terminate the process. SIGHUP stays ignored in a process that was started with `nohup`.
 pub struct Interrupt {
-    signals: [Signal; 2],
+    interrupt: Signal,
+    terminate: Signal,
     hangup: Option<Signal>,
 }
 
@@ -15,26 +17,27 @@ impl Interrupt {
     /// Installs the signal handlers. Must be called inside a Tokio runtime.
     pub fn listen() -> Result<Interrupt, Failure> {
         let install = || -> std::io::Result<_> {
-            let signals = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+            let interrupt = signal(SignalKind::interrupt())?;
+            let terminate = signal(SignalKind::terminate())?;
             let hangup = if *IGNORES_HANGUP { None } else { Some(signal(SignalKind::hangup())?) };
-            Ok(Interrupt { signals, hangup })
+            Ok(Interrupt { interrupt, terminate, hangup })
         };
-        let failed = |cause| Failure::new(FailureKind::Other, format_args!("cannot handle signals: {cause}"));
-        install().map_err(failed)
+
+        install().map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot handle signals: {cause}")))
     }
 
     /// Waits for the next SIGINT, SIGTERM or SIGHUP.
     pub async fn received(&mut self) {
-        let [interrupt, terminate] = &mut self.signals;
         let hangup = async {
             match &mut self.hangup {
                 Some(hangup) => hangup.recv().await,
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
             _ = hangup => {}
         }
     }
@@ -44,7 +47,9 @@ impl Interrupt {
 static IGNORES_HANGUP: LazyLock<bool> =
     LazyLock::new(|| std::fs::read_to_string("/proc/self/status").is_ok_and(|status| ignores_hangup(&status)));
 
-/// Reads the mask of ignored signals in `/proc/PID/status`: proc_pid_status(5), `SigIgn`. Its lowest bit is SIGHUP.
+/// Returns true if the text of `/proc/PID/status` shows SIGHUP as ignored.
+///
+/// SIGHUP is the lowest bit of the `SigIgn` mask; see proc_pid_status(5).
 fn ignores_hangup(status: &str) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)

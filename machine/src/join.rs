@@ -13,7 +13,7 @@ use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, loca
 use dfs_core::id::Role;
 use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{InvitedRole, Leadership};
+use dfs_core::wire::metadata::{InvitedRole, Joined, Leadership};
 use dfs_transport::address::HostAddress;
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::IdentityPart;
@@ -34,7 +34,7 @@ pub struct Joining {
     pub local: Vec<LocalPlace>,
     /// The checks that are skipped.
     pub waivers: Waivers,
-    /// The machine.
+    /// The machine's address, name and location.
     pub host: HostOptions,
     /// The gateway, if the invitation is for one.
     pub gateway: GatewayOptions,
@@ -54,7 +54,9 @@ pub struct GatewayOptions {
 }
 
 impl Joining {
-    /// Adds the nodes for which the invitation is meant. Returns the machine, and false if it had them already.
+    /// Adds the nodes that the invitation allows.
+    ///
+    /// Returns the current `machine.toml`, and false if the machine already had these nodes.
     pub async fn run(
         &self,
         world: &World,
@@ -63,30 +65,35 @@ impl Joining {
     ) -> Result<(MachineFile, bool), Failure> {
         let _lock = directory.lock().await?;
         directory.check_initialised()?;
-        let known = directory.find()?;
-        if let Some(file) = &known {
+
+        let existing_file = directory.find()?;
+        if let Some(file) = &existing_file {
             if file.cluster != invitation.cluster {
                 let message =
                     format!("this invitation is for another cluster than {}, which this machine is in", file.cluster);
                 return Err(Failure::new(FailureKind::AlreadyExists, message)
                     .hint("run `dfs-cli leave` first, or use another --dir"));
             }
+
             self.host.check_same(file)?;
             if self.plan(Enrolment::new(directory, file.clone()), &invitation.role, directory)?.is_empty() {
                 return Ok((file.clone(), false));
             }
         }
+
         let (client, leadership) = connect(world, invitation).await?;
         let peer = leadership.leader.or(leadership.members.first().copied()).map(|member| member.address);
-        let (file, is_new) = match known {
+        let (file, is_new) = match existing_file {
             Some(file) => (file, false),
             None => (self.host.describe(world, invitation.cluster, invitation.addresses.clone(), peer).await?, true),
         };
+
         let has_metadata = file.nodes_of(Role::Metadata).next().is_some();
         if !is_new && has_metadata && self.local.is_empty() && invitation.role == InvitedRole::Metadata {
             return Err(Failure::new(FailureKind::AlreadyExists, "this machine has a metadata node already")
                 .hint("add disks with `dfs-cli disks add`"));
         }
+
         let enrolment = self.plan(Enrolment::new(directory, file), &invitation.role, directory)?;
         enrolment.check_nodes(world, &client, self.waivers).await?;
         let file = enrolment.complete(world, &client).await?;
@@ -94,7 +101,7 @@ impl Joining {
         Ok((file, true))
     }
 
-    /// Adds the nodes that the machine lacks.
+    /// Adds the requested nodes to `enrolment`, skipping any that the machine already has.
     fn plan<'d>(
         &self,
         mut enrolment: Enrolment<'d>,
@@ -112,11 +119,15 @@ impl Joining {
             }
             _ => {}
         }
-        enrolment.add_disks(&self.data, self.waivers.same_disk).map(|()| enrolment)
+
+        enrolment.add_disks(&self.data, self.waivers.same_disk)?;
+        Ok(enrolment)
     }
 }
 
-/// Joins as a user, and writes the client file `path`. `machine` is where the directory of this machine would be. Returns the identity.
+/// Joins as a user, writes the client file `path`, and returns the user's identity.
+///
+/// `machine` is this machine's directory, which need not exist.
 pub async fn join_user(
     world: &World,
     invitation: &Invitation,
@@ -125,47 +136,59 @@ pub async fn join_user(
     notes: Notes,
 ) -> Result<Identity, Failure> {
     crate::client_file::prepare(path)?;
-    let (pending, earlier) = (path.with_added_extension("joining"), earlier_key(path, invitation)?);
+    let pending_key_path = path.with_added_extension("joining");
+    let existing_key = earlier_key(path, invitation)?;
     let (client, _) = connect(world, invitation).await?;
+
     // Try the user's existing key first, which does not use up the invitation. If it was revoked, join with a new key.
-    let mut joined = None;
-    if let Some(key) = earlier {
+    let mut accepted_join = None;
+    if let Some(key) = existing_key {
         match client.joining().join(key, "", &[]).await {
             Err(ClientError::Refused(Refusal::Revoked)) => {}
-            outcome => joined = Some((key, outcome?)),
+            outcome => accepted_join = Some((key, outcome?)),
         }
     }
-    let (key, mut joined) = match joined {
-        Some(joined) => joined,
-        None => {
-            let stored = read_key(&crate::system::Linux, &pending)?;
-            let key = stored.unwrap_or_else(|| OwnKey::generate(world));
-            local_file::replace(&pending, key.to_pem().as_bytes(), 0o600)?;
-            let joined = client.joining().join(key, "", &[]).await.inspect_err(|error| {
-                if stored.is_none() && matches!(error, ClientError::Refused(Refusal::Join(_))) {
-                    drop(std::fs::remove_file(&pending));
-                }
-            });
-            (key, joined?)
-        }
+    let (key, mut reply) = match accepted_join {
+        Some(accepted_join) => accepted_join,
+        None => join_with_new_key(world, &client, &pending_key_path).await?,
     };
     client.close().await;
-    let identity =
-        Identity::from_parts(&invitation.root, joined.certificates.swap_remove(0).1, key).map_err(ClientError::from)?;
-    let names = invitation.addresses.iter().filter(|address| matches!(address, HostAddress::Name { .. })).cloned();
-    let addresses = names.chain(joined.members.iter().map(|member| member.address.into())).collect();
-    crate::client_file::write(path, joined.cluster, addresses, &identity, key)?;
-    if host_in(machine, joined.cluster).is_some() {
-        let own = Client::from_file(world, path, ClientSettings::default())?;
-        crate::client_file::record_host(&own, machine, joined.cluster, notes).await;
-        own.close().await;
+
+    let (_, chain) = reply.certificates.swap_remove(0);
+    let identity = Identity::from_parts(&invitation.root, chain, key).map_err(ClientError::from)?;
+    let host_names = invitation.addresses.iter().filter(|address| matches!(address, HostAddress::Name { .. })).cloned();
+    let addresses = host_names.chain(reply.members.iter().map(|member| member.address.into())).collect();
+    crate::client_file::write(path, reply.cluster, addresses, &identity, key)?;
+
+    if host_in(machine, reply.cluster).is_some() {
+        let user_client = Client::from_file(world, path, ClientSettings::default())?;
+        crate::client_file::record_host(&user_client, machine, reply.cluster, notes).await;
+        user_client.close().await;
     }
-    drop(std::fs::remove_file(&pending));
+
+    drop(std::fs::remove_file(&pending_key_path));
     Ok(identity)
 }
 
+/// Joins as a user with a new key. Returns the key and the cluster's reply.
+///
+/// The key is first stored at `key_path`, so that an interrupted command sends the same key when it runs again.
+async fn join_with_new_key(world: &World, client: &Client, key_path: &Path) -> Result<(OwnKey, Joined), Failure> {
+    let stored_key = read_key(&crate::system::Linux, key_path)?;
+    let key = stored_key.unwrap_or_else(|| OwnKey::generate(world));
+    local_file::replace(key_path, key.to_pem().as_bytes(), 0o600)?;
+
+    let reply = client.joining().join(key, "", &[]).await;
+
+    // Delete the key only if the cluster definitely never accepted it.
+    if stored_key.is_none() && matches!(reply, Err(ClientError::Refused(Refusal::Join(_)))) {
+        drop(std::fs::remove_file(key_path));
+    }
+    Ok((key, reply?))
+}
+
 impl GatewayOptions {
-    /// Returns the port and the settings of the gateway.
+    /// Checks that a gateway could start with these options, and returns its port and settings.
     fn settings(&self, directory: &MachineDirectory) -> Result<(u16, toml::Table), Failure> {
         let listen = self.s3_listen.unwrap_or_else(|| S3_LISTEN_DEFAULT.parse().expect("it is an address"));
         if !listen.ip().is_loopback() && self.tls_certificate.is_none() && !self.allow_http {
@@ -175,17 +198,21 @@ impl GatewayOptions {
             )
             .hint("give it --tls-certificate and --tls-key, or accept that with --allow-http"));
         }
+
         std::net::TcpListener::bind(listen).map_err(|cause| {
             Failure::new(FailureKind::Other, format_args!("cannot listen on {listen}: {cause}"))
                 .hint("choose another --s3-listen")
         })?;
+
         let mut table = toml::Table::from_iter([("listen".to_owned(), listen.to_string().into())]);
-        table.extend(self.allow_http.then(|| ("allow_http".to_owned(), true.into())));
+        if self.allow_http {
+            table.insert("allow_http".to_owned(), true.into());
+        }
+
         for (key, path) in [("tls_certificate", &self.tls_certificate), ("tls_key", &self.tls_key)] {
-            let Some(path) = path.as_deref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()))
-            else {
-                continue;
-            };
+            let Some(path) = path else { continue };
+            let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+
             let user = crate::privileges::user_name(directory.privileges.owner.user);
             let advice = format!("the user {user} must be able to read it");
             std::fs::File::open(&path).map_err(|cause| Failure::local_file("read", &path, &cause).hint(advice))?;
@@ -195,29 +222,40 @@ impl GatewayOptions {
     }
 }
 
-/// Returns the key in the client file at `path`, if there is one. Fails if the file is for another cluster or user.
+/// Returns the key in the client file at `path`, if that file exists.
+///
+/// Fails if the file belongs to a different cluster or user than the invitation.
 pub(crate) fn earlier_key(path: &Path, invitation: &Invitation) -> Result<Option<OwnKey>, Failure> {
     if path.symlink_metadata().is_err() {
         return Ok(None);
     }
+
     let file = ClusterFile::find(path).map_err(|_| crate::client_file::exists(path))?;
     let peer = file.identity().map_err(ClientError::from)?.peer().clone();
     let role = if peer.role == Role::Admin { InvitedRole::Admin(peer.name) } else { InvitedRole::User(peer.name) };
-    let other = match file.cluster == Some(invitation.cluster) {
-        true if role == invitation.role => {
-            return Ok(file.key.read(IdentityPart::Key).ok().and_then(|pem| OwnKey::from_pem(&pem)));
-        }
-        true => role.to_string(),
-        false => "another cluster".to_owned(),
-    };
+    let is_same_cluster = file.cluster == Some(invitation.cluster);
+    if is_same_cluster && role == invitation.role {
+        return Ok(file.key.read(IdentityPart::Key).ok().and_then(|pem| OwnKey::from_pem(&pem)));
+    }
+
+    let owner = if is_same_cluster { role.to_string() } else { "another cluster".to_owned() };
     Err(Failure {
-        message: format!("{} is the client file of {other}", path.display()),
+        message: format!("{} is the client file of {owner}", path.display()),
         ..crate::client_file::exists(path)
     })
 }
 
-/// Connects to the cluster with an invitation, and explains why that fails.
+/// Connects to the cluster with an invitation, and asks for its leader.
 async fn connect(world: &World, invitation: &Invitation) -> Result<(Client, Leadership), Failure> {
+    check_validity_period(world, invitation)?;
+
+    let client = invitation.client(world, ClientSettings::default())?;
+    let leadership = client.admin().who_leads().await.map_err(|error| explain_connect_error(error, invitation))?;
+    Ok((client, leadership))
+}
+
+/// Fails if the invitation has expired or is not valid yet, by this machine's clock.
+fn check_validity_period(world: &World, invitation: &Invitation) -> Result<(), Failure> {
     let now = world.wall_clock.now();
     if now.0 + JOIN_CLOCK_DIFFERENCE_MAX_MS < invitation.created.0 {
         let message = format!(
@@ -226,7 +264,9 @@ async fn connect(world: &World, invitation: &Invitation) -> Result<(Client, Lead
             utc(invitation.created)
         );
         return Err(Failure::new(FailureKind::Refused, message).hint(SET_CLOCK));
-    } else if invitation.expires <= now {
+    }
+
+    if invitation.expires <= now {
         let message = format!(
             "the invitation expired at {} UTC, and the clock of this machine shows {}",
             utc(invitation.expires),
@@ -235,20 +275,24 @@ async fn connect(world: &World, invitation: &Invitation) -> Result<(Client, Lead
         return Err(Failure::new(FailureKind::Denied, message)
             .hint(format_args!("set the clock if it is wrong; otherwise {NEW_INVITATION}")));
     }
-    let client = invitation.client(world, ClientSettings::default())?;
-    let error = match client.admin().who_leads().await {
-        Ok(leadership) => return Ok((client, leadership)),
-        Err(error) => error,
-    };
+
+    Ok(())
+}
+
+/// Converts a connection error into a message that names the likely cause and its fix.
+fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure {
     let ClientError::Unreachable { cause: CallError::Unreachable(reason), .. } = &error else {
-        return Err(error.into());
+        return error.into();
     };
     let addresses = invitation.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+
+    // Suspect a wrong address only if all of the invitation's addresses look wrong from here.
     let doubts = invitation.addresses.iter().map(|address| match address {
         HostAddress::Ip(peer) => crate::network::doubt_about(peer.ip()),
         HostAddress::Name { .. } => None,
     });
-    let doubt = doubts.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
+    let doubt = doubts.collect::<Option<Vec<_>>>().and_then(|mut doubts| doubts.pop());
+
     let (kind, message, hint) = match reason {
         UnreachableReason::OwnCertificate(CertificateFault::Expired) => {
             (FailureKind::Denied, "the invitation has expired".to_owned(), NEW_INVITATION)
@@ -280,7 +324,7 @@ async fn connect(world: &World, invitation: &Invitation) -> Result<(Client, Lead
             format!("no response from {addresses}"),
             "check that the service runs there, and that its firewall lets UDP in",
         ),
-        _ => return Err(error.into()),
+        _ => return error.into(),
     };
-    Err(Failure::new(kind, message).hint(hint))
+    Failure::new(kind, message).hint(hint)
 }

@@ -1,7 +1,6 @@
 //! The label of a data directory: a file that names its node and its cluster.
 //!
-//! In a prepared directory, the file is called `NEW`. It permits that node to start without data, so an empty mount point is never taken for a
-//! new disk. The node renames it to `NODE` when the cluster has accepted it.
+//! In a freshly prepared directory, the file is called `NEW`. A node needs it to start without data, so an empty mount point is never mistaken for a new disk. The node renames the file to `NODE` once the cluster has accepted the disk.
 
 use super::file::text;
 use crate::system::System;
@@ -14,6 +13,7 @@ use std::path::Path;
 
 /// The name of the label in a directory that the cluster has not accepted yet.
 pub const NEW: &str = "NEW";
+/// The name of the label after the cluster has accepted the directory.
 const SETTLED: &str = "NODE";
 const SEPARATOR: &str = " of the cluster ";
 
@@ -21,7 +21,7 @@ const SEPARATOR: &str = " of the cluster ";
 pub const MOUNT_ADVICE: &str =
     "mount each disk at the directory that `dfs-cli disks list` shows for its node; wipe and replace none";
 
-/// Says whose data a directory has.
+/// Identifies the node that owns a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskLabel {
     /// The node.
@@ -35,22 +35,22 @@ pub struct DiskLabel {
 impl DiskLabel {
     /// Reads the label of a directory. A damaged one counts as absent.
     pub fn read(system: &dyn System, directory: &Path) -> io::Result<Option<DiskLabel>> {
-        // A rename between the two reads does not hide the label in this order.
+        // Read `NEW` first, so that a concurrent rename to `NODE` cannot make both reads miss the label.
         let new = read_file(system, &directory.join(NEW))?;
         Ok(read_file(system, &directory.join(SETTLED))?.or(new))
     }
 
-    /// Returns true if this node may start in the directory, although the cluster does not know that disk.
+    /// Returns true if the directory has this label as `NEW`, so the node may start without data.
     pub fn is_new_in(self, system: &dyn System, directory: &Path) -> bool {
-        read_file(system, &directory.join(NEW)).is_ok_and(|found| found == Some(self))
+        read_file(system, &directory.join(NEW)).is_ok_and(|label| label == Some(self))
     }
 
-    /// Gives the node that permission.
+    /// Writes the label as `NEW`, which allows the node to start without data.
     pub fn write_new(self, system: &dyn System, directory: &Path) -> Result<(), Failure> {
         self.write(system, &directory.join(NEW))
     }
 
-    /// Labels a directory that has got the data of the node in another way.
+    /// Writes the label as `NODE`, for a directory that a recovery has filled with data.
     pub fn write_settled(self, system: &dyn System, directory: &Path) -> Result<(), Failure> {
         self.write(system, &directory.join(SETTLED))
     }
@@ -59,7 +59,7 @@ impl DiskLabel {
         system.replace(file, format!("{self}\n").as_bytes(), 0o644)
     }
 
-    /// Names the node, and its cluster if that is not the one of `expected`.
+    /// Names the node for a message. Includes its cluster only if `expected` has a different one.
     pub fn name_beside(self, expected: DiskLabel) -> String {
         if self.cluster == expected.cluster { self.node.to_string() } else { self.to_string() }
     }
@@ -71,6 +71,7 @@ impl fmt::Display for DiskLabel {
     }
 }
 
+/// Reads a label file. Returns `None` if it is missing or damaged.
 fn read_file(system: &dyn System, path: &Path) -> io::Result<Option<DiskLabel>> {
     let parse = |bytes: Vec<u8>| {
         let (node, cluster) = str::from_utf8(&bytes).ok()?.trim().split_once(SEPARATOR)?;
@@ -79,7 +80,7 @@ fn read_file(system: &dyn System, path: &Path) -> io::Result<Option<DiskLabel>> 
     Ok(system.find(path)?.and_then(parse))
 }
 
-/// Returns true if a node has used this directory, or may begin to.
+/// Returns true if the directory has a label file, either `NEW` or `NODE`.
 pub fn exists(system: &dyn System, directory: &Path) -> bool {
     [NEW, SETTLED].iter().any(|name| system.has(&directory.join(name)))
 }
@@ -89,7 +90,7 @@ pub fn is_settled(system: &dyn System, directory: &Path) -> io::Result<bool> {
     system.exists(&directory.join(SETTLED))
 }
 
-/// Ends the permission to start without data.
+/// Renames the label from `NEW` to `NODE`, so that the node can no longer start without data.
 pub fn settle(system: &dyn System, directory: &Path) -> io::Result<()> {
     system.rename(&directory.join(NEW), &directory.join(SETTLED))
 }

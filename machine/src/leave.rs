@@ -24,16 +24,25 @@ pub struct LeftData {
     pub removal: Option<Removal>,
 }
 
-/// Returns the gateways of this machine, unless the cluster is known to have a running one elsewhere.
+/// Returns this machine's gateways, or none if another host is known to run a gateway.
 pub async fn last_gateways(world: &World, directory: &MachineDirectory, file: &MachineFile) -> Vec<NodeName> {
-    let own: Vec<_> = file.nodes_of(Role::Gateway).map(|node| node.name).collect();
-    let Some(client) = directory.client(world, file).ok().filter(|_| !own.is_empty()) else { return own };
-    let known = client.admin().nodes().await.map(|nodes| nodes.gateways).unwrap_or_default();
+    let own_gateways: Vec<_> = file.nodes_of(Role::Gateway).map(|node| node.name).collect();
+    let Ok(client) = directory.client(world, file) else { return own_gateways };
+    if own_gateways.is_empty() {
+        return own_gateways;
+    }
+
+    let all_gateways = client.admin().nodes().await.map(|nodes| nodes.gateways).unwrap_or_default();
     client.close().await;
-    if known.iter().any(|other| other.host != file.name && other.is_running == Some(true)) { Vec::new() } else { own }
+
+    let runs_elsewhere =
+        all_gateways.iter().any(|gateway| gateway.host != file.name && gateway.is_running == Some(true));
+    if runs_elsewhere { Vec::new() } else { own_gateways }
 }
 
-/// Moves all data off the machine, removes it from the cluster, and deletes its settings and keys. With `force`, does only the last.
+/// Drains the machine, removes it from the cluster, and deletes its settings and keys.
+///
+/// With `force`, only deletes the settings and keys.
 pub async fn leave(
     world: &World,
     directory: &MachineDirectory,
@@ -50,76 +59,92 @@ pub async fn leave(
         outcome?
     };
     directory.forget(&file)?;
+
     let put_aside = |node: &MachineNode| {
         let data = directory.data_of(node)?;
+
         // Rename the data directory of a metadata node: the next cluster may give a node of this machine the same name.
-        let aside = data.with_added_extension(format!("of-{}", file.cluster));
-        let has_moved = node.name.role == Role::Metadata && directory.system.rename(&data, &aside).is_ok();
+        let new_path = data.with_added_extension(format!("of-{}", file.cluster));
+        let has_moved = node.name.role == Role::Metadata && directory.system.rename(&data, &new_path).is_ok();
+
         let removal = retirement.removals.get(&node.name).copied();
-        Some(LeftData { node: node.name, directory: if has_moved { aside } else { data }, removal })
+        Some(LeftData { node: node.name, directory: if has_moved { new_path } else { data }, removal })
     };
-    let left = file.nodes.iter().filter_map(put_aside).collect();
-    // Wait until the service itself has ended, not only its nodes: it cannot serve the next cluster.
-    serve::wait_for_stop(directory, &file.nodes, || false).await.map(|()| left)
+    let left_data = file.nodes.iter().filter_map(put_aside).collect();
+
+    // Wait until the service itself has exited, not only its nodes: it cannot serve the next cluster.
+    serve::wait_for_stop(directory, &file.nodes, || false).await?;
+    Ok(left_data)
 }
 
-/// Removes all nodes and the host from the cluster. Also returns the current `machine.toml`; the `Retirement` holds its lock.
+/// Removes all nodes and then the host from the cluster.
+///
+/// Also returns the current `machine.toml`. The returned `Retirement` holds the directory's lock.
 async fn remove_nodes(
     world: &World,
     directory: &MachineDirectory,
     client: &Client,
     mut file: MachineFile,
 ) -> Result<(Retirement, MachineFile), Failure> {
-    let mut drained = BTreeMap::new();
+    let mut drained_nodes = BTreeMap::new();
     loop {
-        let member = check(client, &file).await?;
+        let member = check_can_leave(client, &file).await?;
         let storage: Vec<_> = file.nodes_of(Role::Storage).collect();
         let mut retirement = retire(world, directory, client, &storage).await?;
-        retirement.removals.extend(drained);
-        let (lock, present) = directory.lock_and_read(&file).await?;
-        if present.nodes == file.nodes {
+        retirement.removals.extend(drained_nodes);
+
+        let (lock, current_file) = directory.lock_and_read(&file).await?;
+        if current_file.nodes == file.nodes {
             retirement.locks.push(lock);
-            return remove_host(directory, client, &present, member).await.map(|()| (retirement, present));
+            remove_host(directory, client, &current_file, member).await?;
+            return Ok((retirement, current_file));
         }
+
         // Another command has changed the nodes during the drain. Start again, and remember which nodes are drained.
-        drained = retirement.removals.into_iter().filter(|(_, removal)| *removal == Removal::Drained).collect();
-        file = present;
+        drained_nodes = retirement.removals.into_iter().filter(|(_, removal)| *removal == Removal::Drained).collect();
+        file = current_file;
     }
 }
 
-/// Fails if the machine cannot leave. Returns its metadata node, if that is a member.
-async fn check(client: &Client, file: &MachineFile) -> Result<Option<NodeName>, Failure> {
-    let known = client.admin().nodes().await.map_err(|error| match error {
-        // The host may be removed, or only its key may be revoked while its nodes still have data.
+/// Fails if the machine cannot leave. Returns its metadata node if that node is a Raft member.
+async fn check_can_leave(client: &Client, file: &MachineFile) -> Result<Option<NodeName>, Failure> {
+    let cluster_nodes = client.admin().nodes().await.map_err(|error| match error {
+        // A revoked key does not prove that the host was removed: its nodes may still hold data.
         ClientError::Refused(Refusal::Revoked) => {
             Failure::new(FailureKind::Denied, "the key of this machine was revoked, so it cannot check that its data has moved").hint(
                 format_args!("add --force when `dfs-cli nodes` no longer lists it; an administrator can use `drain` and `nodes remove` with --host {}", file.name))
         }
         error => error.into(),
     })?;
-    file.nodes.iter().try_for_each(|node| original::check(file, node, &known))?;
-    let is_member = |own: &NodeName| known.metadata.iter().any(|member| member.address.node == own.id);
-    let own = file.nodes_of(Role::Metadata).map(|node| node.name).find(is_member);
-    if let Some(own) = own {
-        check_majority(own, &known.metadata)?;
+
+    for node in &file.nodes {
+        original::check(file, node, &cluster_nodes)?;
     }
-    Ok(own)
+
+    let is_member = |name: &NodeName| cluster_nodes.metadata.iter().any(|member| member.address.node == name.id);
+    let own_member = file.nodes_of(Role::Metadata).map(|node| node.name).find(is_member);
+    if let Some(member) = own_member {
+        check_majority(member, &cluster_nodes.metadata)?;
+    }
+    Ok(own_member)
 }
 
+/// Removes the machine's Raft `member`, if it has one, and then the host itself.
 async fn remove_host(
     directory: &MachineDirectory,
     client: &Client,
     file: &MachineFile,
     member: Option<NodeName>,
 ) -> Result<(), Failure> {
-    if let Some(own) = member {
-        client.admin().remove_metadata_node(own.id).await.map_err(|error| {
+    if let Some(node) = member {
+        client.admin().remove_metadata_node(node.id).await.map_err(|error| {
             Failure::from(error).hint("the storage nodes are removed already; see `dfs-cli status`, and run this again")
         })?;
         directory.note(format_args!(
-            "removed {own}; it knew the signing key, so an administrator should run `dfs-cli certs rotate`"
+            "removed {node}; it knew the signing key, so an administrator should run `dfs-cli certs rotate`"
         ));
     }
+
     match client.joining().remove_host(&file.name).await {
         // `Revoked` counts as success: the removal revokes this key, which can close the connection before the reply.
         Ok(()) | Err(ClientError::Refused(Refusal::Revoked | Refusal::Join(JoinRefusal::UnknownHost))) => Ok(()),
@@ -127,15 +152,21 @@ async fn remove_host(
     }
 }
 
-/// Fails if the other members cannot do without `own`. The leader checks that too, but only after the disks are drained.
-fn check_majority(own: NodeName, members: &[MetadataNodeInfo]) -> Result<(), Failure> {
-    let voters = || members.iter().filter(|member| member.address.node != own.id && member.votes);
+/// Fails if the other Raft members would have no majority without `node`.
+///
+/// The leader checks this too, but only after the disks have been drained.
+fn check_majority(node: NodeName, members: &[MetadataNodeInfo]) -> Result<(), Failure> {
+    let other_voters = || members.iter().filter(|member| member.address.node != node.id && member.votes);
+
     if members.len() == 1 {
-        Err(Failure::new(FailureKind::Refused, format_args!("{own} is the only metadata node"))
+        Err(Failure::new(FailureKind::Refused, format_args!("{node} is the only metadata node"))
             .hint("add another with `dfs-cli invite metadata` first; --force gives up the whole cluster"))
-    } else if voters().filter(|member| member.responds()).count() <= voters().count() / 2 {
-        Err(Failure::new(FailureKind::Refused, format_args!("the metadata nodes would have no majority without {own}"))
-            .hint("start the others first; nothing was changed"))
+    } else if other_voters().filter(|member| member.responds()).count() <= other_voters().count() / 2 {
+        Err(Failure::new(
+            FailureKind::Refused,
+            format_args!("the metadata nodes would have no majority without {node}"),
+        )
+        .hint("start the others first; nothing was changed"))
     } else {
         Ok(())
     }

@@ -45,7 +45,7 @@ use std::fmt::Display;
 pub struct Notes(pub fn(&dyn Display));
 
 impl Notes {
-    /// Passes on one line.
+    /// Shows one line to the user.
     pub fn tell(self, text: impl Display) {
         self.0(&text);
     }
@@ -56,6 +56,6 @@ impl Notes {
 pub struct Program {
     /// Its release, and the format levels that it supports.
     pub build: Build,
-    /// Where its remarks go.
+    /// Receives its progress messages and warnings.
     pub notes: Notes,
 }

@@ -23,7 +23,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// The name of the settings in a home.
+/// The name of the settings file in a node's home.
 pub const SETTINGS: &str = "node.toml";
 /// The name of the data directory.
 pub const DATA: &str = "data";
@@ -31,14 +31,16 @@ pub const DATA: &str = "data";
 pub const LOG: &str = "log";
 /// The name of the file that identifies the process.
 pub const PID: &str = "pid";
-/// The name of the request to start. The service removes it when the process has started, or cannot.
+/// The file that asks the service to start the node. The service removes it after the attempt.
 pub const START: &str = "start";
-/// The name of the file with the fault.
+/// The file that names the fault to inject.
 pub const FAULT: &str = "fault";
-/// The only setting that a local node takes from its environment, so that it can behave as on an ordinary network.
+/// The only environment variable that changes a local node's settings.
+///
+/// It limits the packet size, so that loopback behaves like an ordinary network.
 pub(crate) const VARIABLE: &str = "DFS_MAX_UDP_PAYLOAD_BYTES";
 
-/// Where a new node of a local cluster is.
+/// The role, port and home directory of a new node in a local cluster.
 #[derive(Clone, Debug)]
 pub struct LocalPlace {
     /// Its role.
@@ -56,33 +58,40 @@ struct StartRequest {
     environment: Vec<(OsString, OsString)>,
 }
 
-/// Asks the service to start the node in `home` with this program, and with the environment of this process.
+/// Asks the service to start the node in `home`, with `program` and this process's environment.
 pub fn request_start(home: &Path, program: &Path) -> Result<(), Failure> {
     let request = StartRequest { program: program.into(), environment: std::env::vars_os().collect() };
     let text = serde_json::to_vec(&request).map_err(|error| Failure::new(FailureKind::Other, error))?;
     local_file::replace(&home.join(START), &text, 0o600)
 }
 
-/// Starts a node as its [`START`] says. The reason for a failure also goes to its log.
+/// Starts a node as its [`START`] file requests. Also writes any error to the node's log.
 pub(crate) fn start(home: &Path, arguments: &[OsString]) -> io::Result<Child> {
     let start = || {
         let StartRequest { program, environment } = serde_json::from_slice(&std::fs::read(home.join(START))?)?;
         spawn(Command::new(program).args(arguments).env_clear().envs(environment), home)
     };
-    let started = start().inspect_err(|cause| {
+
+    let outcome = start().inspect_err(|cause| {
         let _ = log_file::open(&home.join(LOG)).and_then(|mut log| writeln!(log, "error: cannot start it: {cause}"));
     });
+
     let _ = std::fs::remove_file(home.join(START));
-    started
+    outcome
 }
 
-/// Runs `command` in the directory `home`, with the files [`LOG`] and [`PID`] there. Ctrl-C on the terminal does not reach it.
+/// Runs `command` in the directory `home`, and creates the files [`LOG`] and [`PID`] there.
+///
+/// The child gets its own process group, so Ctrl-C on the terminal does not reach it.
 pub fn spawn(command: &mut Command, home: &Path) -> io::Result<Child> {
     let log = log_file::open(&home.join(LOG))?;
     command.arg0("dfs-cli").process_group(0).current_dir(home).stdin(Stdio::null());
     let mut child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-    // A process that has already ended gets no pid file. Its log has the reason.
-    if let Some(Err(failure)) = Process::with_pid(child.id()).map(|process| process.write(&home.join(PID))) {
+
+    // A process that has already exited gets no pid file. Its log has the reason.
+    if let Some(process) = Process::with_pid(child.id())
+        && let Err(failure) = process.write(&home.join(PID))
+    {
         // Kill the child: without a pid file, no command could stop it.
         child.kill().and_then(|()| child.wait())?;
         return Err(io::Error::other(failure));

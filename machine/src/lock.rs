@@ -1,4 +1,6 @@
-//! The lock files in the directory of a machine (flock(2)). A lock ends when its file is closed, also by a crash.
+//! The lock files in a machine's directory; see flock(2).
+//!
+//! A lock is released when its file is closed, even by a crash.
 
 use crate::system::{Lock, LockKind, System};
 use dfs_client::failure::Failure;
@@ -28,7 +30,9 @@ impl LockFile {
         }
     }
 
-    /// Takes the lock, or returns `None` if another process holds it. Waits only for those that are in [`LockFile::is_held`].
+    /// Takes the lock, or returns `None` if another process holds it.
+    ///
+    /// Retries if the only conflict is the brief shared lock that [`LockFile::is_held`] takes.
     pub async fn try_acquire(&self) -> Result<Option<Lock>, Failure> {
         loop {
             let file = self.attempt(LockKind::Exclusive)?;
@@ -39,7 +43,9 @@ impl LockFile {
         }
     }
 
-    /// Returns true if a process holds the lock. The test uses a shared lock, so that others do not take it for a holder.
+    /// Returns true if a process holds the lock.
+    ///
+    /// The check takes a shared lock, so that other processes do not mistake it for a holder.
     pub fn is_held(&self) -> Result<bool, Failure> {
         Ok(self.attempt(LockKind::Shared)?.is_none())
     }
@@ -61,6 +67,7 @@ mod tests {
         let test = lock.attempt(LockKind::Shared).unwrap();
         assert!(!lock.is_held().unwrap());
         assert!(lock.try_acquire().now_or_never().is_none(), "it waits for the test");
+
         drop(test);
         let _held = lock.try_acquire().await.unwrap().unwrap();
         assert!(lock.is_held().unwrap() && lock.try_acquire().await.unwrap().is_none());

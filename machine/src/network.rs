@@ -13,44 +13,72 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep};
 
-/// The port of a metadata node, unless another is chosen. Storage nodes have those after it.
+/// The default port of a metadata node. Storage nodes use the following ports.
 pub const PORT_DEFAULT: u16 = 7001;
-/// How long the leader is asked again to send to a port. It pauses after an earlier try has failed.
+/// How long to retry probes of a port. The leader backs off after a failed connection attempt.
 const PROBE_TIME: Duration = Duration::from_secs(6);
+/// The pause between two rounds of probes.
+const PROBE_PAUSE: Duration = Duration::from_millis(200);
 /// An address that only the default route leads to (RFC 5737). Nothing is sent to it.
 const ELSEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
 
-fn wildcard(like: IpAddr) -> IpAddr {
-    if like.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+/// An IPv4 network interface of this machine.
+struct Interface {
+    address: Ipv4Addr,
+    mask: Ipv4Addr,
 }
 
-/// Returns the address from which this machine sends to `peer`, or else to the rest of the world, or else its only one.
+/// A port that the leader has not reached yet.
+struct UnconfirmedPort {
+    role: Role,
+    port: u16,
+    /// Receives the leader's packets. `None` if the port could not be bound, usually because its node runs.
+    socket: Option<TestSocket>,
+}
+
+/// Returns the wildcard address of the same IP version as `address`.
+fn wildcard(address: IpAddr) -> IpAddr {
+    if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+}
+
+/// Returns this machine's source address for packets to `peer`, or for the default route.
+///
+/// Without a route, falls back to the machine's address if it has exactly one.
 pub async fn own_address(peer: Option<SocketAddr>) -> Result<IpAddr, Failure> {
+    // Connecting a UDP socket sends nothing, but makes the kernel choose a source address.
     let peer = peer.unwrap_or(ELSEWHERE);
     if let Ok(socket) = UdpSocket::bind((wildcard(peer.ip()), 0)).await
         && let Ok(local) = socket.connect(peer).await.and_then(|()| socket.local_addr())
     {
         return Ok(local.ip());
     }
-    match interfaces().iter().map(|(address, _)| *address).collect::<Vec<_>>()[..] {
-        [only] => Ok(only.into()),
+
+    match interfaces().as_slice() {
+        [interface] => Ok(interface.address.into()),
         _ => Err(Failure::new(FailureKind::Usage, "cannot tell at which address others reach this machine")
             .hint("name it with --address")),
     }
 }
 
-/// Returns the IPv4 addresses of this machine apart from loopback, each with its mask.
-fn interfaces() -> Vec<(Ipv4Addr, Ipv4Addr)> {
-    let all = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let found = all.filter_map(|it| Some((it.address?.as_sockaddr_in()?.ip(), it.netmask?.as_sockaddr_in()?.ip())));
-    found.filter(|(address, _)| !address.is_loopback()).collect()
+/// Returns this machine's IPv4 interfaces, except loopback.
+fn interfaces() -> Vec<Interface> {
+    let entries = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    let interfaces = entries.filter_map(|entry| {
+        let address = entry.address?.as_sockaddr_in()?.ip();
+        let mask = entry.netmask?.as_sockaddr_in()?.ip();
+        Some(Interface { address, mask })
+    });
+
+    interfaces.filter(|interface| !interface.address.is_loopback()).collect()
 }
 
 /// Lists the addresses of this machine for a message, such as `10.0.0.4/24 and 172.17.0.1/16`.
 pub fn own_addresses() -> String {
-    let all: Vec<_> =
-        interfaces().iter().map(|(address, mask)| format!("{address}/{}", mask.to_bits().count_ones())).collect();
-    if all.is_empty() { "only loopback".to_owned() } else { all.join(" and ") }
+    let addresses: Vec<_> = interfaces()
+        .iter()
+        .map(|Interface { address, mask }| format!("{address}/{}", mask.to_bits().count_ones()))
+        .collect();
+    if addresses.is_empty() { "only loopback".to_owned() } else { addresses.join(" and ") }
 }
 
 /// Returns true if this machine has several addresses, so that it may have chosen the wrong one.
@@ -58,14 +86,20 @@ pub fn has_choice() -> bool {
     interfaces().len() > 1
 }
 
-/// Says why this machine may never reach another one at `peer`, if that address looks wrong from here.
+/// Explains why `peer` looks like a wrong address for another machine, if it does.
 pub fn doubt_about(peer: IpAddr) -> Option<String> {
-    let (IpAddr::V4(peer), own) = (peer, interfaces()) else { return None };
-    if peer.is_loopback() || own.iter().any(|(address, _)| *address == peer) {
+    let interfaces = interfaces();
+    let IpAddr::V4(peer) = peer else { return None };
+
+    if peer.is_loopback() || interfaces.iter().any(|interface| interface.address == peer) {
         return Some(format!("{peer} is an address of this machine itself"));
     }
-    let is_near = own.iter().any(|(address, mask)| *address & *mask == peer & *mask);
-    (!is_near).then(|| format!("{peer} is in no network of this machine, which has {}", own_addresses()))
+
+    let shares_subnet = interfaces.iter().any(|&Interface { address, mask }| address & mask == peer & mask);
+    if shares_subnet {
+        return None;
+    }
+    Some(format!("{peer} is in no network of this machine, which has {}", own_addresses()))
 }
 
 /// Fails if other machines could not use an address.
@@ -77,19 +111,22 @@ pub fn check_address(address: IpAddr) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the source address from which this machine reaches the metadata nodes, if it differs from the announced address.
+/// Returns the source address towards the metadata nodes, if it is not the announced address.
 ///
 /// Returns `None` behind NAT, where the two always differ.
 pub async fn other_source(file: &MachineFile) -> Option<IpAddr> {
-    let elsewhere = |address: &HostAddress| match address {
+    if file.listen != file.address {
+        return None;
+    }
+
+    let peer = file.metadata.iter().find_map(|address| match address {
         HostAddress::Ip(peer) if peer.ip() != file.address => Some(*peer),
         _ => None,
-    };
-    let peer = file.metadata.iter().find_map(elsewhere).filter(|_| file.listen == file.address)?;
+    })?;
     own_address(Some(peer)).await.ok().filter(|source| *source != file.address)
 }
 
-/// Returns the address to bind to. Behind NAT, no interface has the one that others use.
+/// Returns the address to bind to: `address`, or the wildcard if it is not local, as behind NAT.
 pub fn listen_address(world: &World, address: IpAddr) -> IpAddr {
     match world.network.bind((address, 0).into()) {
         Err(cause) if cause.kind() == ErrorKind::AddrNotAvailable => wildcard(address),
@@ -97,7 +134,7 @@ pub fn listen_address(world: &World, address: IpAddr) -> IpAddr {
     }
 }
 
-/// Takes a UDP port for a check.
+/// Binds a UDP port, to check that it is free or that packets reach it.
 pub fn bind(world: &World, file: &MachineFile, port: u16) -> Result<TestSocket, Failure> {
     TestSocket::bind(world, (file.listen, port).into()).map_err(|cause| {
         let choice = if file.id == 0 { "--port" } else { "the first `port` in machine.toml" };
@@ -109,34 +146,39 @@ pub fn bind(world: &World, file: &MachineFile, port: u16) -> Result<TestSocket, 
     })
 }
 
-/// Returns those of the ports of this machine that the metadata leader cannot reach. A port is open if its node responds, or if a packet
-/// arrives while no node has it.
+/// Returns the `ports` of this machine that the metadata leader cannot reach.
+///
+/// A port is open if its node responds to the leader. If the node is not running, a test socket must receive a packet instead.
 pub async fn closed_ports(
     world: &World,
     client: &Client,
     file: &MachineFile,
     ports: &[(Role, u16)],
 ) -> Result<Vec<u16>, Failure> {
-    let mut closed = Vec::new();
+    let mut candidates = Vec::new();
     for &(role, port) in ports {
-        closed.push((role, port, bind(world, file, port).ok()));
+        candidates.push(UnconfirmedPort { role, port, socket: bind(world, file, port).ok() });
     }
-    let end = Instant::now() + PROBE_TIME;
+
+    let deadline = Instant::now() + PROBE_TIME;
     loop {
-        let mut responded = Vec::new();
-        for batch in closed.chunks(JOINED_NODES_MAX) {
-            let targets = batch.iter().map(|(role, port, _)| (*role, SocketAddr::new(file.address, *port))).collect();
-            responded.extend(client.joining().probe(targets).await?.responded);
+        let mut responses = Vec::new();
+        for batch in candidates.chunks(JOINED_NODES_MAX) {
+            let targets =
+                batch.iter().map(|target| (target.role, SocketAddr::new(file.address, target.port))).collect();
+            responses.extend(client.joining().probe(targets).await?.responded);
         }
-        let mut responded = responded.into_iter();
-        closed.retain(|(.., socket)| {
-            let has_responded = responded.next() == Some(true);
-            !has_responded && socket.as_ref().is_none_or(|socket| !socket.has_received())
+
+        let mut responses = responses.into_iter();
+        candidates.retain(|candidate| {
+            let has_responded = responses.next() == Some(true);
+            !has_responded && candidate.socket.as_ref().is_none_or(|socket| !socket.has_received())
         });
-        if closed.is_empty() || Instant::now() >= end {
-            return Ok(closed.into_iter().map(|(_, port, _)| port).collect());
+
+        if candidates.is_empty() || Instant::now() >= deadline {
+            return Ok(candidates.into_iter().map(|candidate| candidate.port).collect());
         }
-        sleep(Duration::from_millis(200)).await;
+        sleep(PROBE_PAUSE).await;
     }
 }
 
@@ -145,16 +187,18 @@ pub fn ports_to_open(file: &MachineFile) -> String {
     let ports = |is_tcp| {
         file.nodes.iter().filter(move |node| (node.name.role == Role::Gateway) == is_tcp).map(|node| node.port)
     };
+
     let lists = [("UDP", port_list(ports(false))), ("TCP", port_list(ports(true)))];
     let lists = lists.iter().filter(|(_, list)| !list.is_empty()).map(|(protocol, list)| format!("{protocol} {list}"));
     lists.collect::<Vec<_>>().join(", ")
 }
 
-/// Lists ports, and consecutive ones as a range.
+/// Formats ports as a list in which consecutive ports form a range, such as `7001-7003,7005`.
 pub fn port_list(ports: impl IntoIterator<Item = u16>) -> String {
     let mut ports = Vec::from_iter(ports);
     ports.sort_unstable();
-    let ranges = ports.chunk_by(|one, next| next - one == 1).map(|run| match run {
+
+    let ranges = ports.chunk_by(|previous, next| next - previous == 1).map(|run| match run {
         [first, .., last] => format!("{first}-{last}"),
         _ => run[0].to_string(),
     });

@@ -20,18 +20,22 @@ use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Maximum time for a node to shut down. After that, the process ends anyway. The next start recovers unfinished work.
+/// How long a node may take to shut down.
+///
+/// After that, the process exits anyway, and the next start recovers unfinished work.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause between two attempts to reach the members of the new cluster.
 const INITIALISE_RETRY: Duration = Duration::from_secs(1);
 
-/// Makes the operating system kill this process when the thread that started it ends. `parent` is the process id of the
-/// parent.
+/// Makes the kernel kill this process when the thread that started it exits.
+///
+/// `parent` is the parent's process id.
 pub fn end_with(parent: i32) -> Result<(), Failure> {
-    let requested = set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from);
-    requested
+    let outcome = set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from);
+    outcome
         .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot watch the parent process: {cause}")))?;
-    // Check that the parent still runs: if it ended before the call above, no signal comes.
+
+    // Check that the parent still runs: if it exited before the call above, no signal comes.
     if getppid() == Pid::from_raw(parent) { Ok(()) } else { Err(Failure::interrupted()) }
 }
 
@@ -70,7 +74,9 @@ struct RunningNode(Option<Node>);
 
 impl Drop for RunningNode {
     fn drop(&mut self) {
-        self.0.take().into_iter().for_each(Node::kill);
+        if let Some(node) = self.0.take() {
+            node.kill();
+        }
     }
 }
 
@@ -88,33 +94,28 @@ pub async fn operate(
         disk.check_label()?;
         settings.may_be_empty = disk.is_new() || disk.home.is_some();
     }
+
     let environment = open(&settings)?;
     let scope = environment.world.scope.clone();
     let node = scope.enter(dfs_nodes::start(settings, environment)).await;
-    let node = node.map_err(|error| match error {
-        StartError::Empty => {
-            let advice = match disk {
-                Some(disk) => format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display()),
-                None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
-            };
-            Failure::new(FailureKind::LocalFile, error).hint(format_args!("check that its disk is mounted; {advice}"))
-        }
-        error => Failure::new(FailureKind::Other, error),
-    })?;
-    let mut running = RunningNode(None);
-    let node = &*running.0.insert(node);
+    let node = node.map_err(|error| explain_start_error(error, disk))?;
+
+    let mut guard = RunningNode(None);
+    let node = &*guard.0.insert(node);
     let outcome = tokio::select! {
-    biased;
-           () = signal() => Ok(()),
-           reason = node.ended() => Err(Failure::new(FailureKind::Other, reason)),
-           failure = scope.enter(initialise(node, initialisation)) => Err(failure),
-           never = maintain(node, &scope, disk) => never,
-       };
+        biased;
+        () = signal() => Ok(()),
+        reason = node.ended() => Err(Failure::new(FailureKind::Other, reason)),
+        failure = scope.enter(initialise(node, initialisation)) => Err(failure),
+        never = maintain(node, &scope, disk) => never,
+    };
+
     match &outcome {
         Ok(()) => tracing::info!("shutting down"),
         Err(failure) => tracing::error!("shutting down after a failure: {}", failure.message),
     }
-    let Some(node) = running.0.take() else { return outcome };
+
+    let Some(node) = guard.0.take() else { return outcome };
     // A second signal ends the process at once. This is safe: all acknowledged data is on stable storage.
     tokio::select! {
         biased;
@@ -128,6 +129,19 @@ pub async fn operate(
     outcome
 }
 
+/// Converts a start error, and adds advice if the data directory is unexpectedly empty.
+fn explain_start_error(error: StartError, disk: Option<&ServiceDisk>) -> Failure {
+    if !matches!(error, StartError::Empty) {
+        return Failure::new(FailureKind::Other, error);
+    }
+
+    let advice = match disk {
+        Some(disk) => format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display()),
+        None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
+    };
+    Failure::new(FailureKind::LocalFile, error).hint(format_args!("check that its disk is mounted; {advice}"))
+}
+
 /// Maintains the disk of a node that the service runs. Never returns.
 async fn maintain<T>(node: &Node, scope: &Scope, disk: Option<&ServiceDisk>) -> T {
     if let Some(disk) = disk {
@@ -136,9 +150,10 @@ async fn maintain<T>(node: &Node, scope: &Scope, disk: Option<&ServiceDisk>) -> 
     std::future::pending().await
 }
 
-/// Initialises the cluster if requested. Returns only if the initialisation fails, and otherwise waits forever.
+/// Initialises the cluster if requested. Returns only if that fails.
 async fn initialise(node: &Node, initialisation: Option<InitialiseCluster>) -> Failure {
     let Some(cluster) = initialisation else { return std::future::pending().await };
+
     loop {
         match node.initialise(cluster.clone()).await {
             Ok(id) => tracing::info!(cluster = %id, "initialised the cluster"),

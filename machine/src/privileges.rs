@@ -1,7 +1,6 @@
-//! Lets a command that root has started work as the user of the service.
+//! Switches a command that runs as root to the service user.
 //!
-//! Its files then belong to that user, and no link that this user has made can lead it to a file of root. The ids are those of the calling
-//! thread, and threads inherit them, so they are lowered before any other thread starts.
+//! New files then belong to that user, and that user's symbolic links cannot redirect the command to root's files. The switch affects only the calling thread and threads started later, so it must happen before any other thread starts.
 
 use dfs_client::failure::{Failure, FailureKind};
 use rustix::fs::{Gid, Uid};
@@ -25,26 +24,27 @@ impl Owner {
 
     /// Returns the user with this name, if there is one.
     pub fn named(name: &str) -> Option<Owner> {
-        let found = nix::unistd::User::from_name(name).ok()??;
-        Some(Owner { user: found.uid.as_raw(), group: found.gid.as_raw() })
+        let account = nix::unistd::User::from_name(name).ok()??;
+        Some(Owner { user: account.uid.as_raw(), group: account.gid.as_raw() })
     }
 }
 
 /// Returns the name of a user, or else its number.
 pub fn user_name(user: u32) -> String {
-    nix::unistd::User::from_uid(user.into()).ok().flatten().map_or_else(|| user.to_string(), |found| found.name)
+    nix::unistd::User::from_uid(user.into()).ok().flatten().map_or_else(|| user.to_string(), |account| account.name)
 }
 
-/// The ids of a thread that works as the owner of a machine's directory.
+/// The two users that a command switches between: the service user and its caller.
 #[derive(Clone, Copy, Debug)]
 pub struct Privileges {
     /// The user of the service.
     pub owner: Owner,
+    /// The user who started the command.
     caller: Owner,
 }
 
 impl Privileges {
-    /// Continues as `owner` if the caller is root.
+    /// Switches this thread to `owner` if the caller is root.
     pub fn lower(owner: Owner) -> Result<Privileges, Failure> {
         let privileges = Privileges { owner, caller: Owner::of_process() };
         if privileges.is_lowered() {
@@ -59,12 +59,12 @@ impl Privileges {
         Privileges { owner: Owner::of_process(), caller: Owner::of_process() }
     }
 
-    /// Returns privileges without those of the caller, for a path that the owner could have chosen.
+    /// Returns privileges that never switch to the caller, for a path that the owner controls.
     pub(super) fn of_owner(self) -> Privileges {
         Privileges { caller: self.owner, ..self }
     }
 
-    /// Returns true if root has started the command.
+    /// Returns true if root started the command.
     pub fn is_root(self) -> bool {
         self.caller.user == 0
     }
@@ -73,30 +73,33 @@ impl Privileges {
         self.is_root() && self.owner.user != 0
     }
 
-    /// Runs `work` as the user who has started the command.
+    /// Runs `work` as the user who started the command.
     pub fn as_caller<T>(self, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
         if !self.is_lowered() {
             return work();
         }
+
         act_as(self.caller)?;
         let outcome = work();
         act_as(self.owner).and(outcome)
     }
 
-    /// Gives up the way back to root, also for child processes.
+    /// Drops root privileges permanently, for child processes too.
     pub fn renounce(self) -> Result<(), Failure> {
-        let (user, group) = (Uid::from_raw(self.owner.user), Gid::from_raw(self.owner.group));
+        let user = Uid::from_raw(self.owner.user);
+        let group = Gid::from_raw(self.owner.group);
+
         if self.is_lowered() {
-            set_thread_res_gid(group, group, group)
-                .and_then(|()| set_thread_res_uid(user, user, user))
-                .map_err(failed)?;
+            set_thread_res_gid(group, group, group).map_err(failed)?;
+            set_thread_res_uid(user, user, user).map_err(failed)?;
         }
         Ok(())
     }
 }
 
+/// Sets this thread's effective ids. The real and saved user stay root, to allow switching back.
 fn act_as(Owner { user, group }: Owner) -> Result<(), Failure> {
-    // Only root can choose any group.
+    // Become root first, because only root can switch to an arbitrary group.
     set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT).map_err(failed)?;
     set_thread_res_gid(None, Gid::from_raw(group), None).map_err(failed)?;
     set_thread_res_uid(Uid::ROOT, Uid::from_raw(user), Uid::ROOT).map_err(failed)

@@ -1,5 +1,6 @@
-//! Recovers the metadata on this machine, for `meta recover`. With a backup and the recovery key, any machine can do that: it gets a
-//! metadata node if it has none.
+//! Recovers the metadata on this machine, for `meta recover`.
+//!
+//! With a backup and the recovery key, this works on any machine. A machine without a metadata node gets a new one.
 
 mod administrator;
 
@@ -12,6 +13,7 @@ use crate::file::{MachineFile, MachineNode};
 use crate::node::environment::{self, with_node};
 use crate::recovery_key::RecoveryKey;
 use crate::{Program, network};
+use administrator::AdministratorSigner;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::{ClusterId, NodeId, NodeName, Role};
 use dfs_nodes::settings::NodeSettings;
@@ -19,9 +21,10 @@ use dfs_nodes::{RecoveredState, RecoveryError, RecoverySource, StartError};
 use dfs_transport::world::World;
 use std::collections::BTreeSet;
 
-/// The id of a new metadata node is this much above the highest one in the backup. Nodes that joined after the backup have lower ids,
-/// and the recovered cluster assigns higher ones.
-const NUMBER_GAP: u64 = 500;
+/// The gap between the highest metadata node id in the backup and the id of a new node.
+///
+/// It avoids the ids of nodes that joined after the backup. The recovered cluster assigns higher ids.
+const NODE_ID_GAP: u64 = 500;
 
 /// A request to recover the metadata.
 pub struct Recovery {
@@ -31,23 +34,25 @@ pub struct Recovery {
     pub lost: BTreeSet<NodeId>,
     /// The recovery key.
     pub root: Option<RecoveryKey>,
-    /// The administrator that the cluster serves at once.
+    /// Selects the administrator who gets immediate access to the recovered cluster.
     pub admin: AdministratorChoice,
     /// Describes this machine if it is in no cluster.
     pub host: HostOptions,
 }
 
-/// What a recovery has done.
+/// The result of a recovery.
 pub struct Recovered {
-    /// The metadata.
+    /// A summary of the recovered metadata.
     pub state: RecoveredState,
-    /// The settings of the node that has it.
+    /// The settings of the recovered node.
     pub settings: NodeSettings,
     /// True if that node is new, so that other machines do not know its address.
     pub is_new: bool,
-    /// The administrator that is served at once. A new one has got its client file, unless `unfinished` says otherwise.
+    /// The administrator who has immediate access.
+    ///
+    /// A new administrator's client file has been written, unless `unfinished` reports otherwise.
     pub admin: Option<Administrator>,
-    /// What has failed after the metadata was recovered.
+    /// The error of a later step, if one failed after the metadata itself was recovered.
     pub unfinished: Option<Failure>,
 }
 
@@ -56,7 +61,7 @@ impl Recovery {
         matches!(self.source, RecoverySource::DryRun)
     }
 
-    /// Recovers the node with these `settings`, which does not run in the service.
+    /// Recovers a standalone node, which the service does not run.
     pub async fn run_alone(
         &self,
         world: &World,
@@ -68,77 +73,98 @@ impl Recovery {
         Ok(Recovered { state, settings, is_new: false, admin, unfinished: None })
     }
 
-    /// Recovers the metadata node of a machine. With the recovery key, the machine first gets valid certificates.
+    /// Recovers a machine's metadata node. With the recovery key, first renews its certificates.
     pub async fn run(&self, world: &World, directory: &MachineDirectory) -> Result<Recovered, Failure> {
-        // Without `--lost`, require `machine.toml`. A new machine has to name all metadata nodes as lost, so this is probably an old one.
+        // A recovery on a new machine must name all metadata nodes with `--lost`. Without that option, expect an existing machine, and fail if it has no `machine.toml`.
         if self.lost.is_empty() {
             directory.read()?;
         }
+
         let _lock = directory.lock().await?;
-        let known = directory.check_initialised().and_then(|()| directory.find())?;
-        if !self.is_dry() && directory.service_lock().is_held()? {
-            return Err(
-                Failure::new(FailureKind::Refused, "the service is running").hint("stop it first: systemctl stop dfs")
-            );
-        } else if self.root.is_none() && matches!(self.source, RecoverySource::Backup(_)) {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                "a backup lacks the key with which the cluster signs certificates",
-            )
-            .hint("add --recovery-key FILE"));
-        }
-        let (cluster, own) = (
-            known.as_ref().map(|file| file.cluster),
-            known.as_ref().and_then(|file| file.nodes_of(Role::Metadata).next().cloned()),
-        );
-        let is_new = own.is_none();
-        let (mut file, node) = match (known, own) {
+        directory.check_initialised()?;
+        let existing_file = directory.find()?;
+        self.check_preconditions(directory)?;
+
+        let cluster = existing_file.as_ref().map(|file| file.cluster);
+        let existing_node = existing_file.as_ref().and_then(|file| file.nodes_of(Role::Metadata).next().cloned());
+        let is_new = existing_node.is_none();
+        let (mut file, node) = match (existing_file, existing_node) {
             (Some(file), Some(node)) => (file, node),
-            (known, _) => self.add_node(world, directory, known).await?,
+            (existing_file, _) => self.add_node(world, directory, existing_file).await?,
         };
+
         let recover = async {
             if let Some(root) = &self.root {
                 root.renew_machine(world, directory, &file)?;
             }
-            let settings = directory.settings((&file, &node), |sources| NodeSettings::load(Role::Metadata, sources))?;
-            let choose = || self.admin.choose(world, &settings, self.root.as_ref().map(|root| (root, &*file.name)));
+
+            let settings = directory.settings(&file, &node, |sources| NodeSettings::load(Role::Metadata, sources))?;
+            let signer = self.root.as_ref().map(|root| AdministratorSigner { root, host: &file.name });
+            let choose = || self.admin.choose(world, &settings, signer);
             let admin = if self.is_dry() { None } else { directory.privileges.as_caller(choose)? };
+
             let state = self.recover(&settings, directory.program, cluster, admin.as_ref()).await?;
             if cluster.is_none() {
                 self.check_new_machine(&state, &file)?;
             }
             Ok(Recovered { state, settings, is_new, admin, unfinished: None })
         };
-        let mut recovered = recover.await.inspect_err(|_: &Failure| {
-            // Remove the new node, and ignore errors: the first failure is the one to report, and a repeated command removes what is left.
+
+        let mut report = recover.await.inspect_err(|_: &Failure| {
+            // Undo the creation of a new node. Ignore errors: the original failure matters more, and a repeated command removes any leftovers.
             if is_new {
                 let _ = std::fs::remove_dir_all(directory.data_of(&node).unwrap_or_default());
                 let _ = if cluster.is_none() { directory.forget(&file) } else { directory.remove_identity(node.name) };
             }
         })?;
         if self.is_dry() {
-            return Ok(recovered);
+            return Ok(report);
         }
-        file.cluster = recovered.state.cluster;
-        file.label_of(&node).write_settled(&*directory.system, &recovered.settings.data)?;
+
+        file.cluster = report.state.cluster;
+        file.label_of(&node).write_settled(&*directory.system, &report.settings.data)?;
         if is_new {
             directory.write(&file)?;
         }
-        let admin = recovered.admin.as_ref().filter(|_| recovered.state.guards_keys);
-        let saved = admin.map_or(Ok(()), |admin| directory.privileges.as_caller(|| admin.save(&file)));
-        let issued = self.set_issuer(world, &recovered, directory.program).await;
-        recovered.unfinished = issued
-            .map_err(|failure| failure.hint("start the service, and run `dfs-cli certs rotate`"))
-            .and(saved)
-            .err();
-        Ok(recovered)
+
+        // The metadata is recovered now, so the remaining steps report their errors without failing the recovery.
+        let save_result = match &report.admin {
+            Some(admin) if report.state.guards_keys => directory.privileges.as_caller(|| admin.save(&file)),
+            _ => Ok(()),
+        };
+        let issuer_result = self.set_issuer(world, &report, directory.program).await;
+
+        report.unfinished = match issuer_result {
+            Ok(()) => save_result.err(),
+            Err(failure) => Some(failure.hint("start the service, and run `dfs-cli certs rotate`")),
+        };
+        Ok(report)
     }
 
-    /// Compares the recovery key and the name of a machine that was in no cluster with the metadata.
+    /// Fails if the service is running, or if a backup is given without the recovery key.
+    fn check_preconditions(&self, directory: &MachineDirectory) -> Result<(), Failure> {
+        if !self.is_dry() && directory.service_lock().is_held()? {
+            return Err(
+                Failure::new(FailureKind::Refused, "the service is running").hint("stop it first: systemctl stop dfs")
+            );
+        }
+
+        if self.root.is_none() && matches!(self.source, RecoverySource::Backup(_)) {
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "a backup lacks the key with which the cluster signs certificates",
+            )
+            .hint("add --recovery-key FILE"));
+        }
+        Ok(())
+    }
+
+    /// Checks that the recovery key matches the metadata, and that a new machine's name is unused.
     fn check_new_machine(&self, state: &RecoveredState, file: &MachineFile) -> Result<(), Failure> {
         if let Some(root) = &self.root {
             root.check_issuer(state.issuer.as_deref())?;
         }
+
         if state.hosts.contains(&file.name) {
             return Err(Failure::new(FailureKind::AlreadyExists, format_args!("the cluster has a host {}", file.name))
                 .hint("choose another name; to be that host again, copy its machine.toml from one of its data disks"));
@@ -146,23 +172,27 @@ impl Recovery {
         Ok(())
     }
 
-    /// Describes the machine with a new metadata node. Nothing is written to `machine.toml` yet.
+    /// Adds a metadata node to the machine's description, and creates its data directory.
+    ///
+    /// Does not write `machine.toml` yet.
     async fn add_node(
         &self,
         world: &World,
         directory: &MachineDirectory,
-        known: Option<MachineFile>,
+        existing_file: Option<MachineFile>,
     ) -> Result<(MachineFile, MachineNode), Failure> {
         let RecoverySource::Backup(backup) = &self.source else {
             return Err(Failure::new(FailureKind::Usage, "this machine has no metadata node")
                 .hint("run this on one that has, or restore a backup here with --from and --recovery-key"));
         };
-        let last = dfs_nodes::last_member(backup.clone(), directory.program.build.levels);
-        let id = last.map_err(|cause| {
+
+        let last_member = dfs_nodes::last_member(backup.clone(), directory.program.build.levels);
+        let highest_id = last_member.map_err(|cause| {
             Failure::new(FailureKind::Other, format!("cannot use the backup: {cause}")).hint("use another backup")
         })?;
-        let name = NodeName::metadata(NodeId(id + NUMBER_GAP));
-        let mut file = match known {
+        let name = NodeName::metadata(NodeId(highest_id + NODE_ID_GAP));
+
+        let mut file = match existing_file {
             Some(file) => self.host.check_same(&file).map(|()| file)?,
             None => {
                 let file = self.host.describe(world, ClusterId(0), Vec::new(), None).await?;
@@ -174,19 +204,23 @@ impl Recovery {
                 }
             }
         };
+
         let node = MachineNode::new(name, file.port, None, None);
         network::bind(world, &file, node.port)?;
+
         // Delete the data that an interrupted recovery has left. That is safe: the cluster has never seen it.
         let data = directory.data_of(&node).unwrap_or_default();
         if data.exists() {
             std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))?;
         }
         NewDirectory::of_service(&data, directory)?.create()?;
+
         file.metadata.insert(0, file.address_of(&node).into());
         file.nodes.push(node.clone());
         Ok((file, node))
     }
 
+    /// Opens the node's data directory, and recovers the metadata into it.
     async fn recover(
         &self,
         settings: &NodeSettings,
@@ -195,24 +229,31 @@ impl Recovery {
         admin: Option<&Administrator>,
     ) -> Result<RecoveredState, Failure> {
         let environment = environment::open_without_metrics(settings, program.build)?;
-        let (scope, admin) = (environment.world.scope.clone(), admin.map(|admin| admin.record.clone()));
-        let recovered =
+        let scope = environment.world.scope.clone();
+        let admin = admin.map(|admin| admin.record.clone());
+
+        let outcome =
             dfs_nodes::recover(settings, environment, self.source.clone(), self.lost.clone(), cluster, admin).await;
         scope.kill();
-        let recovered = recovered.map_err(|error| match error {
-            StartError::InUse => Failure::new(FailureKind::Other, error),
-            error => Failure::new(FailureKind::LocalFile, error),
-        });
-        recovered?.map_err(explain)
+
+        match outcome {
+            Ok(recovery) => recovery.map_err(explain),
+            Err(error @ StartError::InUse) => Err(Failure::new(FailureKind::Other, error)),
+            Err(error) => Err(Failure::new(FailureKind::LocalFile, error)),
+        }
     }
 
-    /// With the recovery key, runs the recovered node for a moment, and gives it a new issuer.
-    async fn set_issuer(&self, world: &World, recovered: &Recovered, program: Program) -> Result<(), Failure> {
-        let Some((root, admin)) = self.root.as_ref().zip(recovered.admin.as_ref()) else { return Ok(()) };
+    /// Briefly runs the recovered node to give it a new certificate issuer.
+    ///
+    /// Does nothing without the recovery key and an administrator.
+    async fn set_issuer(&self, world: &World, report: &Recovered, program: Program) -> Result<(), Failure> {
+        let Some(root) = &self.root else { return Ok(()) };
+        let Some(admin) = &report.admin else { return Ok(()) };
         let key = admin
             .key
             .ok_or_else(|| Failure::new(FailureKind::Usage, "the key of the administrator is of another kind"))?;
-        with_node(recovered.settings.clone(), program.build, async |node| {
+
+        with_node(report.settings.clone(), program.build, async |node| {
             let admin = root.admin(world, &admin.record.name, key, vec![node.address().into()])?;
             Ok(admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await?)
         })
@@ -220,6 +261,7 @@ impl Recovery {
     }
 }
 
+/// Converts a recovery error, and adds advice for the operator.
 fn explain(error: RecoveryError) -> Failure {
     let failure = Failure::new(FailureKind::Other, &error);
     let hint = match error {

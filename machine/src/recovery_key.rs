@@ -1,4 +1,6 @@
-//! `recovery.key`: the root key of a cluster. It is needed only to replace the issuer, and where no valid certificate is left.
+//! `recovery.key`, the root key of a cluster.
+//!
+//! It is needed only to replace the certificate issuer, or when no valid certificate is left.
 
 use super::directory::{HOST, MachineDirectory};
 use super::file::MachineFile;
@@ -27,12 +29,12 @@ const HEADING: &str = "\
 pub struct RecoveryKey(Authority);
 
 impl RecoveryKey {
-    /// Draws the root key of a new cluster.
+    /// Generates the root key of a new cluster.
     pub fn generate(world: &World) -> Result<RecoveryKey, Failure> {
         Authority::create_root(world).map(RecoveryKey).map_err(failed)
     }
 
-    /// Returns the key of an authority, if that is the root of a cluster which signs its own certificates.
+    /// Returns `authority`'s key, if it is the root of a cluster that issues its own certificates.
     pub fn of(authority: &Authority) -> Option<RecoveryKey> {
         Authority::from_recovery_pem(&authority.recovery_pem()).ok().map(RecoveryKey)
     }
@@ -40,6 +42,8 @@ impl RecoveryKey {
     /// Reads the file that [`RecoveryKey::write`] has written.
     pub fn read(path: &Path) -> Result<RecoveryKey, Failure> {
         let text = IdentityPart::Key.read(path).map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
+
+        // Skip the heading before the first PEM block.
         let root = Authority::from_recovery_pem(text.find("-----").map_or("", |start| &text[start..]));
         root.map(RecoveryKey)
             .map_err(|error| Failure::new(FailureKind::Usage, format_args!("{}: {error}", path.display())))
@@ -57,7 +61,7 @@ impl RecoveryKey {
 
     /// Fails unless this is the key of the authority with the certificate `root`.
     pub fn check_root(&self, root: &[u8]) -> Result<(), Failure> {
-        if root == self.root() { Ok(()) } else { Err(foreign()) }
+        if root == self.root() { Ok(()) } else { Err(wrong_cluster()) }
     }
 
     /// Creates an issuer for the cluster of `admin`.
@@ -79,36 +83,42 @@ impl RecoveryKey {
 
     /// Creates an administrator of the running cluster at `seeds`, and writes its client file `path`.
     ///
-    /// `machine` is the directory of this machine, which need not exist. Only an expired file of the same administrator is replaced.
+    /// `machine` is this machine's directory, which need not exist. An existing client file is replaced only if it belongs to the same administrator and has expired.
     pub async fn create_admin(
         &self,
         world: &World,
         name: &str,
         seeds: Vec<HostAddress>,
-        (path, machine): (&Path, &Path),
+        path: &Path,
+        machine: &Path,
         notes: Notes,
     ) -> Result<Identity, Failure> {
-        let earlier = ClusterFile::find(path).ok().and_then(|file| file.identity().ok());
-        let is_obsolete = earlier.is_some_and(|earlier| {
-            earlier.root() == self.root() && earlier.peer().name == name && earlier.expires() <= world.wall_clock.now()
+        let old_identity = ClusterFile::find(path).ok().and_then(|file| file.identity().ok());
+        let is_obsolete = old_identity.is_some_and(|identity| {
+            let is_same_admin = identity.root() == self.root() && identity.peer().name == name;
+            is_same_admin && identity.expires() <= world.wall_clock.now()
         });
         if path.symlink_metadata().is_ok() && !is_obsolete {
             return Err(crate::client_file::exists(path));
         }
+
         let key = OwnKey::generate(world);
         let client = self.admin(world, name, key, seeds.clone())?;
         let leadership = client.admin().who_leads().await.map_err(|error| match error {
+            // The key is new, so `Revoked` means that the user was removed.
             ClientError::Refused(Refusal::Revoked) => {
                 ClientError::Refused(Refusal::UserRemoved { user: name.to_owned() })
             }
             error => error,
         });
+
         if let Some(cluster) = leadership.as_ref().ok().and_then(|leadership| leadership.cluster) {
-            // Renew the certificate, so that the cluster lists the key. This works while other requests wait after a recovery; `close` retries it.
+            // Renew the certificate, so that the cluster records the new key. A renewal works even while a recovered cluster holds back other requests. If it fails, `close` retries it.
             drop(client.joining().renew().await);
             crate::client_file::record_host(&client, machine, cluster.id, notes).await;
         }
         client.close().await;
+
         let cluster = leadership?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id;
         crate::client_file::write(path, cluster, seeds, client.joining().credentials(), key)?;
         Ok(client.joining().credentials().clone())
@@ -123,30 +133,36 @@ impl RecoveryKey {
     /// Fails unless this key has signed the certificate of a cluster's issuer, given in DER.
     pub(crate) fn check_issuer(&self, certificate: Option<&[u8]>) -> Result<(), Failure> {
         let is_own = certificate.is_some_and(|der| self.0.has_issued(&certificates_pem(&[der.to_vec()])));
-        if is_own { Ok(()) } else { Err(foreign().hint("use the one that `dfs-cli init` wrote")) }
+        if is_own { Ok(()) } else { Err(wrong_cluster().hint("use the one that `dfs-cli init` wrote")) }
     }
 
-    /// Writes new certificates for a host and all its nodes. They keep their keys, and get new ones for those that are lost.
+    /// Writes new certificates for a host and all its nodes.
+    ///
+    /// Keeps their existing keys, and generates any that are missing.
     pub fn renew_machine(
         &self,
         world: &World,
         directory: &MachineDirectory,
         file: &MachineFile,
     ) -> Result<(), Failure> {
+        // Refuse to overwrite the certificates of another cluster.
         let stems =
             ["ca", HOST].map(str::to_owned).into_iter().chain(file.nodes.iter().map(|node| node.name.to_string()));
-        let read = |stem| describe(&std::fs::read_to_string(directory.path(format!("{stem}.pem"))).ok()?).ok();
-        if stems.filter_map(read).any(|known| known.domain != self.0.domain()) {
-            return Err(foreign().hint(format_args!(
+        let read_certificate =
+            |stem| describe(&std::fs::read_to_string(directory.path(format!("{stem}.pem"))).ok()?).ok();
+        if stems.filter_map(read_certificate).any(|certificate| certificate.domain != self.0.domain()) {
+            return Err(wrong_cluster().hint(format_args!(
                 "use the one that `dfs-cli init` wrote; if an earlier run had a wrong key, move the .pem files out of {}",
                 directory.root().display()
             )));
         }
+
         directory.write_certificate("ca", &[self.root()])?;
         let nodes = file.nodes.iter().map(|node| (node.name.to_string(), node.name.role, node.name.id.0));
         for (stem, role, number) in nodes.chain([(HOST.to_owned(), Role::Host, file.id)]) {
             let key = directory.key(&stem)?.unwrap_or_else(|| OwnKey::generate(world));
             directory.write_key(&stem, key)?;
+
             let holder = KeyHolder { role, name: number.to_string(), host: Some(file.name.clone()) };
             directory.write_certificate(&stem, &self.certify(world, &holder, key)?)?;
         }
@@ -154,7 +170,8 @@ impl RecoveryKey {
     }
 }
 
-fn foreign() -> Failure {
+/// Returns the error for a recovery key that belongs to another cluster.
+fn wrong_cluster() -> Failure {
     Failure::new(FailureKind::Usage, "this is the recovery key of another cluster")
         .hint("use the one that `dfs-cli init` wrote for this one")
 }

@@ -1,4 +1,4 @@
-//! Lets a node start on a disk that the cluster does not know.
+//! Replaces a node's failed disk, by allowing the node to start on a new one.
 
 use crate::directory::MachineDirectory;
 use crate::disk::{NamedPath, NewDirectory};
@@ -6,7 +6,7 @@ use crate::disks::DiskChoice;
 use crate::file::{MachineFile, MachineNode};
 use crate::label::{DiskLabel, MOUNT_ADVICE};
 use crate::mount_point;
-use crate::retirement::{REGISTER_WITHIN, RETRY, check_unused, registration_timeout};
+use crate::retirement::{REGISTER_TIMEOUT, RETRY, check_unused, registration_timeout};
 use crate::system::Lock;
 use crate::system::System;
 use dfs_client::failure::{Failure, FailureKind};
@@ -17,7 +17,7 @@ use dfs_transport::world::World;
 use std::path::PathBuf;
 use tokio::time::{Instant, sleep};
 
-/// A storage node that was silent for this long may have ended, although it still counts as alive.
+/// A storage node that has been silent this long may have exited, even if it counts as alive.
 const WORKING_SILENCE_MS: u64 = 5000;
 
 /// A request to give a node another disk.
@@ -25,13 +25,13 @@ const WORKING_SILENCE_MS: u64 = 5000;
 pub struct Replacement {
     /// The disk that has failed.
     pub old: DiskChoice,
-    /// The directory on the new disk, if it is another one.
+    /// The directory on the new disk, if its path differs from the old one.
     pub new: Option<NamedPath>,
-    /// True if the disk has data of this node, which is kept.
+    /// True if the disk already holds this node's data, which should be kept.
     pub keep_data: bool,
-    /// True if the directory may be on the disk of another node, or on that of the system.
+    /// True if the directory may be on another node's disk or on the system disk.
     pub same_disk: bool,
-    /// True if the cluster is not asked whether it still needs the old disk.
+    /// True to skip asking the cluster whether it still needs the old disk.
     pub force: bool,
 }
 
@@ -41,60 +41,68 @@ impl Replacement {
         &self,
         world: &World,
         directory: &MachineDirectory,
-        known: &MachineFile,
+        earlier_file: &MachineFile,
         client: &Client,
     ) -> Result<(NodeName, PathBuf), Failure> {
         // The first check runs without the lock, so that a hanging disk does not block other commands.
-        let chosen = self.old.find(directory, known)?;
-        self.check_disk(directory, known, chosen)?;
-        let (_lock, mut file) = directory.lock_and_read(known).await?;
-        let (name, present) = (chosen.name, directory.data_of(chosen).unwrap_or_default());
-        let Some(place) = file.nodes.iter().position(|node| node == chosen) else {
+        let old_node = self.old.find(directory, earlier_file)?;
+        self.check_disk(directory, earlier_file, old_node)?;
+
+        let (_lock, mut file) = directory.lock_and_read(earlier_file).await?;
+        let name = old_node.name;
+        let old_path = directory.data_of(old_node).unwrap_or_default();
+        let Some(index) = file.nodes.iter().position(|node| node == old_node) else {
             return Err(Failure::new(
                 FailureKind::Refused,
                 format_args!("another command has replaced or removed {name}"),
             )
             .hint("see `dfs-cli disks list`"));
         };
-        let (disk, warnings) = self.check_disk(directory, &file, chosen)?;
+        let (disk, warnings) = self.check_disk(directory, &file, old_node)?;
+
         let mut _node_lock = None;
         if !self.force {
-            let nodes;
-            (_node_lock, nodes) = wait_for_state(directory, client, name).await?;
-            if name.role == Role::Storage && storage_info(&nodes, name).is_none() && !self.keep_data {
-                check_unused(world, directory, chosen).await?;
+            let (lock, nodes) = wait_for_state(directory, client, name).await?;
+            _node_lock = lock;
+
+            let is_unregistered = name.role == Role::Storage && storage_info(&nodes, name).is_none();
+            if is_unregistered && !self.keep_data {
+                check_unused(world, directory, old_node).await?;
             }
             check_lost(client, &nodes, name).await?;
         }
 
-        disk.prepare(file.label_of(chosen))?;
-        let data = if present == disk.path() { chosen.data.clone() } else { Some(disk.path().to_owned()) };
-        file.nodes[place] = MachineNode { data, replacements: chosen.replacements + 1, ..chosen.clone() };
+        disk.prepare(file.label_of(old_node))?;
+        let data = if old_path == disk.path() { old_node.data.clone() } else { Some(disk.path().to_owned()) };
+        file.nodes[index] = MachineNode { data, replacements: old_node.replacements + 1, ..old_node.clone() };
         directory.write(&file)?;
+
         for warning in warnings {
             directory.note(format_args!("warning: {warning}"));
         }
         Ok((name, disk.path().to_owned()))
     }
 
-    /// Finds and checks the new directory of a node. Returns it, and warnings about its disk. Changes nothing.
+    /// Resolves and checks a node's new directory. Returns it with any warnings about its disk.
     fn check_disk(
         &self,
         directory: &MachineDirectory,
         file: &MachineFile,
         node: &MachineNode,
     ) -> Result<(NewDirectory, Vec<String>), Failure> {
-        let present = directory.data_of(node).unwrap_or_default();
+        let old_path = directory.data_of(node).unwrap_or_default();
         let disk = match (&self.new, &self.old) {
-            (Some(named), _) => NewDirectory::named(named, directory),
-            (None, DiskChoice::Directory(named)) => NewDirectory::named(&named.without_host(&file.name), directory),
-            (None, DiskChoice::Node(_)) => NewDirectory::of_service(&present, directory),
+            (Some(path), _) => NewDirectory::named(path, directory),
+            (None, DiskChoice::Directory(path)) => NewDirectory::named(&path.without_host(&file.name), directory),
+            (None, DiskChoice::Node(_)) => NewDirectory::of_service(&old_path, directory),
         }?;
         self.check_content(&*directory.system, &disk, file, file.label_of(node))?;
+
         let is_storage = node.name.role == Role::Storage;
-        let others = file.nodes_of(Role::Storage).filter(|other| other.name != node.name);
-        let others: Vec<_> = others.filter_map(|other| directory.data_of(other)).collect();
-        disk.check_apart(&[], &others, self.same_disk || !is_storage)?;
+        let other_nodes = file.nodes_of(Role::Storage).filter(|other| other.name != node.name);
+        let other_paths: Vec<_> = other_nodes.filter_map(|other| directory.data_of(other)).collect();
+        disk.check_apart(&[], &other_paths, self.same_disk || !is_storage)?;
+
         let mut warnings = Vec::new();
         if is_storage && !self.same_disk && !self.keep_data {
             warnings.extend(mount_point::check(directory, disk.path())?);
@@ -105,23 +113,25 @@ impl Replacement {
         Ok((disk, warnings))
     }
 
-    /// Checks that the directory is empty, or with `--keep-data` that it has the label `own`.
+    /// Checks that the directory is empty, or with `--keep-data` that it has the label `own_label`.
     fn check_content(
         &self,
         system: &dyn System,
         disk: &NewDirectory,
         file: &MachineFile,
-        own: DiskLabel,
+        own_label: DiskLabel,
     ) -> Result<(), Failure> {
-        let shown = disk.path().display();
+        let path_text = disk.path().display();
+
         match DiskLabel::read(system, disk.path()).ok().flatten() {
-            Some(found) if found != own && file.nodes.iter().any(|node| file.label_of(node) == found) => {
-                Err(Failure::new(FailureKind::AlreadyExists, format_args!("{shown} has the disk of {}", found.node))
-                    .hint(MOUNT_ADVICE))
-            }
-            Some(found) if self.keep_data && found == own && own.node.role == Role::Storage => Ok(()),
+            // The disks of two of this machine's nodes were mixed up.
+            Some(label) if label != own_label && file.nodes.iter().any(|node| file.label_of(node) == label) => Err(
+                Failure::new(FailureKind::AlreadyExists, format_args!("{path_text} has the disk of {}", label.node))
+                    .hint(MOUNT_ADVICE),
+            ),
+            Some(label) if self.keep_data && label == own_label && own_label.node.role == Role::Storage => Ok(()),
             _ if self.keep_data => {
-                Err(Failure::new(FailureKind::Usage, format_args!("{shown} has no chunks of {}", own.node))
+                Err(Failure::new(FailureKind::Usage, format_args!("{path_text} has no chunks of {}", own_label.node))
                     .hint("mount its disk, or leave out --keep-data"))
             }
             _ => disk.check_empty().map_err(|failure| match (failure.kind, &self.new) {
@@ -138,43 +148,52 @@ fn storage_info(nodes: &ClusterNodes, node: NodeName) -> Option<&StorageNodeInfo
     nodes.storage.iter().find(|info| info.address.node == node.id)
 }
 
-/// Waits while a storage node is starting, because it is about to get data. Returns the lock of a node that does not run, and all nodes.
+/// Waits until a starting storage node has reported to the cluster, or has exited.
+///
+/// Such a node looks unused, but is about to receive data. Returns the node's lock if it is not running, and the cluster's nodes.
 async fn wait_for_state(
     directory: &MachineDirectory,
     client: &Client,
     node: NodeName,
 ) -> Result<(Option<Lock>, ClusterNodes), Failure> {
-    let end = Instant::now() + REGISTER_WITHIN;
-    while Instant::now() < end {
-        let (lock, nodes) = (directory.node_lock(node).try_acquire().await?, client.admin().nodes().await?);
-        let is_known =
+    let deadline = Instant::now() + REGISTER_TIMEOUT;
+    while Instant::now() < deadline {
+        let lock = directory.node_lock(node).try_acquire().await?;
+        let nodes = client.admin().nodes().await?;
+
+        let has_known_state =
             |info: &StorageNodeInfo| info.load.is_some() || matches!(info.health, Health::Suspect | Health::Dead);
-        if lock.is_some() || node.role != Role::Storage || storage_info(&nodes, node).is_some_and(is_known) {
+        if lock.is_some() || node.role != Role::Storage || storage_info(&nodes, node).is_some_and(has_known_state) {
             return Ok((lock, nodes));
         }
         sleep(RETRY).await;
     }
+
     Err(registration_timeout(node))
 }
 
-/// Fails if the cluster still needs the old disk of a node. Its copies stop counting when the node starts with the new one.
+/// Fails if the cluster still needs the node's old disk.
+///
+/// The replicas on that disk no longer count once the node starts with the new one.
 async fn check_lost(client: &Client, nodes: &ClusterNodes, node: NodeName) -> Result<(), Failure> {
     if node.role == Role::Metadata {
-        let is_well = nodes.metadata.iter().any(|member| member.address.node == node.id && member.replicates());
+        let is_working = nodes.metadata.iter().any(|member| member.address.node == node.id && member.replicates());
         let failure = Failure::new(FailureKind::Refused, format_args!("{node} still works"))
             .hint("stop the service, and run this again ten seconds later");
-        return if is_well { Err(failure) } else { Ok(()) };
+        return if is_working { Err(failure) } else { Ok(()) };
     }
+
     let Some(info) = storage_info(nodes, node) else {
         return Ok(());
     };
-    if info.health == Health::Alive
+    let is_working = info.health == Health::Alive
         && info.silent_ms < Some(WORKING_SILENCE_MS)
-        && info.load.is_some_and(|load| !load.refuses_chunks)
-    {
+        && info.load.is_some_and(|load| !load.refuses_chunks);
+    if is_working {
         return Err(Failure::new(FailureKind::Refused, format_args!("the disk of {node} still works"))
             .hint("use `dfs-cli disks add` and `dfs-cli disks remove`, which keep all copies; or --force"));
     }
+
     match client.admin().count_copies(Some(node.id), drop).await?.unavailable {
         0 => Ok(()),
         chunks => Err(Failure::new(

@@ -1,6 +1,6 @@
 //! Takes storage nodes of this machine out of the cluster, for `disks remove` and `leave`.
 //!
-//! The cluster can bar only a node that has registered. Any other one could still register and get data, so its lock keeps it from starting.
+//! The cluster can remove only a node that has registered. An unregistered node could still register later and receive data, so the command holds that node's lock to keep it from starting.
 
 use crate::directory::MachineDirectory;
 use crate::file::MachineNode;
@@ -18,11 +18,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a node that has just started may need to register.
-pub const REGISTER_WITHIN: Duration = Duration::from_secs(15);
-/// The pause between two checks of its registration.
+pub const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
+/// The pause between two checks of a node's registration.
 pub const RETRY: Duration = Duration::from_millis(500);
 /// The timeout for reading the label of a disk.
-const DISK_WITHIN: Duration = Duration::from_secs(10);
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the cluster knows about a node.
 enum Registration {
@@ -35,15 +35,15 @@ enum Registration {
 /// How a node has left the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// All its chunks have their copies elsewhere, so its disk can be wiped.
+    /// All its chunks are fully replicated elsewhere, so its disk can be wiped.
     Drained,
-    /// Another command had removed it. Its disk may have the only copies of chunks.
+    /// Another command removed it. Its disk may hold the only replicas of some chunks.
     Earlier,
-    /// It has never registered, and cannot any more.
+    /// It never registered, and no longer can.
     Unregistered,
 }
 
-/// What [`retire`] has done.
+/// The result of [`retire`].
 pub struct Retirement {
     /// How each node has left.
     pub removals: BTreeMap<NodeName, Removal>,
@@ -64,15 +64,18 @@ pub async fn retire(
     // `begin_drains` checks this too, but `drain_or_lock` may begin a drain earlier.
     client.admin().check_retirement(&ids, NodeMode::Draining).await?;
     client.admin().check_space(&ids).await?;
-    let listed = client.admin().nodes().await?.storage;
-    let (mut registered, mut locks) = (Vec::new(), Vec::new());
+
+    let storage_nodes = client.admin().nodes().await?.storage;
+    let mut registered_nodes = Vec::new();
+    let mut locks = Vec::new();
     let mut removals: BTreeMap<_, _> = nodes.iter().map(|node| (node.name, Removal::Earlier)).collect();
+
     for node in nodes {
-        let is_listed = listed.iter().any(|info| info.address.node == node.name.id);
+        let is_listed = storage_nodes.iter().any(|info| info.address.node == node.name.id);
         let registration =
             if is_listed { Registration::Registered } else { drain_or_lock(directory, client, node.name).await? };
         match registration {
-            Registration::Registered => registered.push(node.name),
+            Registration::Registered => registered_nodes.push(node.name),
             Registration::Removed => {}
             Registration::Prevented(lock) => {
                 check_unused(world, directory, node).await?;
@@ -81,31 +84,37 @@ pub async fn retire(
             }
         }
     }
-    drain::begin_drains(client, &registered, directory.program.notes).await?;
-    for node in &registered {
+
+    drain::begin_drains(client, &registered_nodes, directory.program.notes).await?;
+    for node in &registered_nodes {
         match drain::follow_drain(client, *node, directory.program.notes).await {
-            Ok(()) => drop(removals.insert(*node, Removal::Drained)),
-            // Another command has removed it.
+            Ok(()) => {
+                removals.insert(*node, Removal::Drained);
+            }
+            // Another command removed the node meanwhile.
             Err(failure) if failure.kind == FailureKind::NotFound => {}
             Err(failure) => return Err(failure),
         }
     }
-    for node in registered {
+
+    for node in registered_nodes {
         client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
     }
     Ok(Retirement { removals, locks })
 }
 
-/// Waits until a node has registered or does not run. One that has registered begins to drain.
+/// Starts draining a node if it has registered, or locks it if it is not running.
+///
+/// Waits while the node runs without having registered.
 async fn drain_or_lock(directory: &MachineDirectory, client: &Client, node: NodeName) -> Result<Registration, Failure> {
-    let end = Instant::now() + REGISTER_WITHIN;
-    while Instant::now() < end {
-        // The lock comes first, so that the node cannot register after the reply.
+    let deadline = Instant::now() + REGISTER_TIMEOUT;
+    while Instant::now() < deadline {
+        // Take the lock before asking, so that the node cannot register right after the cluster reports it as unknown.
         let lock = directory.node_lock(node).try_acquire().await?;
         match client.admin().set_node_mode(node.id, NodeMode::Draining).await {
             Ok(()) => return Ok(Registration::Registered),
             Err(ClientError::Refused(Refusal::NodeRemoved)) => return Ok(Registration::Removed),
-            // After a recovery from an older backup, the cluster may not even know that the node is of this host.
+            // `NotPermitted` follows a recovery from an older backup: the cluster does not know that the node belongs to this host.
             Err(ClientError::Refused(Refusal::UnknownNode | Refusal::NotPermitted)) => match lock {
                 Some(lock) => return Ok(Registration::Prevented(lock)),
                 None => sleep(RETRY).await,
@@ -113,6 +122,7 @@ async fn drain_or_lock(directory: &MachineDirectory, client: &Client, node: Node
             Err(error) => return Err(error.into()),
         }
     }
+
     Err(registration_timeout(node))
 }
 
@@ -125,13 +135,17 @@ pub fn registration_timeout(node: NodeName) -> Failure {
     .hint("see `dfs-cli doctor`; if the node hangs, restart the service without its disk, and run this again")
 }
 
-/// Fails if a node that the cluster does not know has used its disk. That happens after a recovery from an older backup.
-/// A disk that cannot be read counts as used.
+/// Fails if a node that the cluster does not know has already used its disk.
+///
+/// That happens after a recovery from an older backup. An unreadable disk counts as used.
 pub async fn check_unused(world: &World, directory: &MachineDirectory, node: &MachineNode) -> Result<(), Failure> {
-    let (data, system) = (directory.data_of(node).unwrap_or_default(), directory.system.clone());
-    if let Ok(Ok(Ok(false))) = timeout(DISK_WITHIN, blocking(world, move || label::is_settled(&*system, &data))).await {
+    let data = directory.data_of(node).unwrap_or_default();
+    let system = directory.system.clone();
+    let is_settled = timeout(DISK_TIMEOUT, blocking(world, move || label::is_settled(&*system, &data))).await;
+    if matches!(is_settled, Ok(Ok(Ok(false)))) {
         return Ok(());
     }
+
     Err(Failure::new(
         FailureKind::Refused,
         format_args!("the cluster does not know {}, but its disk may have chunks", node.name),

@@ -1,4 +1,4 @@
-//! The service of a machine. It runs each node and each mirror as a child process, and restarts those that end.
+//! A machine's service, which runs each node and mirror as a child process and restarts it.
 //!
 //! A thread that hangs on a disk cannot be killed, so the service never touches a data directory. It reads `machine.toml` regularly,
 //! and follows the changes of `disks`, `join` and `leave`. `serve/tree.rs` lists its actors.
@@ -27,10 +27,10 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-/// How often the service looks at its children and at `machine.toml`.
+/// How often the service checks its children and `machine.toml`.
 const TICK: Duration = Duration::from_millis(250);
 
-/// What the actors of the service share. It outlives their restarts.
+/// The state that the service's actors share. It survives their restarts.
 struct ServiceState {
     world: World,
     directory: MachineDirectory,
@@ -39,28 +39,35 @@ struct ServiceState {
     /// The nodes that do not run, or that keep exiting.
     down_nodes: watch::Sender<BTreeSet<NodeName>>,
     children: Children,
-    /// Locked by its actor while the tree runs. Afterwards it announces the shutdown.
+    /// The connection to the cluster.
+    ///
+    /// Its actor holds the lock while the tree runs. Afterwards, `serve` uses the link to announce the shutdown.
     link: Mutex<Option<ClusterLink>>,
     actors: Arc<TreeStatus>,
     /// Ends the service with this outcome.
     exit: mpsc::Sender<Result<(), Failure>>,
 }
 
-/// Reads `machine.toml`, and checks the settings of all nodes. Drops root privileges for good; call this before any thread starts.
+/// Reads `machine.toml`, and checks the settings of all nodes.
+///
+/// Drops root privileges permanently, so call this before any thread starts.
 pub fn prepare(directory: &MachineDirectory) -> Result<MachineFile, Failure> {
     directory.privileges.renounce()?;
     let file = directory.read()?;
+
     // Skip the nodes of a local cluster: each has its own settings file, and an error in it stops only that node.
     for node in file.nodes.iter().filter(|node| node.home.is_none()) {
         match node.name.role {
-            Role::Gateway => directory.settings((&file, node), GatewaySettings::load).map(drop)?,
-            role => directory.settings((&file, node), |sources| NodeSettings::load(role, sources)).map(drop)?,
+            Role::Gateway => directory.settings(&file, node, GatewaySettings::load).map(drop)?,
+            role => directory.settings(&file, node, |sources| NodeSettings::load(role, sources)).map(drop)?,
         }
     }
     Ok(file)
 }
 
-/// Runs the nodes of a machine until the machine leaves its cluster, a request to stop arrives, or no node of a local cluster runs.
+/// Runs the machine's nodes and mirrors.
+///
+/// Returns when the machine leaves its cluster, a stop is requested, or all nodes of a local cluster have stopped.
 /// `signal` waits for the next request to stop. `actors` shows the state of the supervision tree.
 pub async fn serve(
     world: &World,
@@ -79,21 +86,21 @@ pub async fn serve(
     }
     tracing::info!(host = file.name, version = directory.program.build.to_string(), "starting");
 
-    let dynamic = DynamicChildren::default();
+    let process_actors = DynamicChildren::default();
     let (exit, mut exits) = mpsc::channel(1);
     let service = Arc::new(ServiceState {
         world: world.clone(),
         directory: directory.clone(),
         file: watch::Sender::new(file.clone()),
         down_nodes: watch::Sender::default(),
-        children: Children::new(world, directory, dynamic.clone()),
+        children: Children::new(world, directory, process_actors.clone()),
         link: Mutex::default(),
         actors: actors.clone(),
         exit,
     });
 
     let mut notifier = Notifier::from_environment();
-    let supervisor = Supervisor::start_dynamic(&world.scope, tree::of(&service), actors, &dynamic).await;
+    let supervisor = Supervisor::start_dynamic(&world.scope, tree::of(&service), actors, &process_actors).await;
     let supervisor = supervisor.map_err(|reason| Failure::new(FailureKind::Other, reason))?;
     // If the mirrors cannot be listed, the nodes still start, and `follow_file` reports it.
     service.children.follow(&file.nodes, &directory.mirrors().unwrap_or_default());
@@ -107,6 +114,7 @@ pub async fn serve(
     };
     supervisor.stop().await;
 
+    // There is no outcome if a signal stopped the service. Announce that shutdown, so that repair waits for the machine.
     if outcome.is_none() {
         tracing::info!("shutting down");
         if let Some(link) = &*service.link.lock().await {
@@ -118,15 +126,14 @@ pub async fn serve(
     tokio::select! {
         biased;
         () = service.stop_children(&mut notifier) => {}
-        // Stop waiting at a further signal. The children end with this process. That is safe: all acknowledged data is
-        // on stable storage.
+        // Stop waiting at a second signal. The children die with this process, which is safe: all acknowledged data is on stable storage.
         () = signal() => {}
     }
     outcome.unwrap_or(Ok(()))
 }
 
 impl ServiceState {
-    /// Makes the child processes match `machine.toml`, and ends the service when it has nothing left to run.
+    /// Keeps the child processes in line with `machine.toml`, until nothing is left to run.
     async fn follow_file(self: Arc<Self>) -> Infallible {
         let outcome = loop {
             sleep(TICK).await;
@@ -134,7 +141,11 @@ impl ServiceState {
             match self.read_directory() {
                 Ok(Some((file, mirrors))) if file.is_same_host(&self.file.borrow()) => {
                     self.children.follow(&file.nodes, &mirrors);
-                    self.file.send_if_modified(|old| std::mem::replace(old, file).nodes != old.nodes);
+                    self.file.send_if_modified(|shared_file| {
+                        let have_nodes_changed = shared_file.nodes != file.nodes;
+                        *shared_file = file;
+                        have_nodes_changed
+                    });
                 }
                 // The machine has joined again as another host. Fail, so that systemd restarts the service.
                 Ok(Some(_)) => {
@@ -148,13 +159,16 @@ impl ServiceState {
                 Err(failure) => tracing::warn!("the nodes stay as they are: {}", failure.message),
             }
 
-            self.down_nodes.send_if_modified(|old| std::mem::replace(old, self.children.down()) != *old);
+            self.down_nodes.send_if_modified(|down_nodes| {
+                let old_nodes = std::mem::replace(down_nodes, self.children.down());
+                old_nodes != *down_nodes
+            });
             if self.children.are_idle() {
                 break Ok(());
             }
         };
 
-        // Retire the children in the same step, so that none accepts a request to start that the next service can serve.
+        // Retire the children before the next await. Otherwise one could consume a local node's start request, which the next service should handle.
         self.children.follow(&[], &[]);
         let _ = self.exit.try_send(outcome);
         std::future::pending().await
@@ -179,7 +193,7 @@ impl ServiceState {
     fn status(&self) -> String {
         let processes = self.children.status();
         let restarted_actors = self.actors.actors().into_iter().filter(|actor| actor.restarts > 0);
-        let restarts = Vec::from_iter(restarted_actors.map(|actor| format!("{} ({})", actor.name, actor.restarts)));
+        let restarts: Vec<_> = restarted_actors.map(|actor| format!("{} ({})", actor.name, actor.restarts)).collect();
 
         if restarts.is_empty() { processes } else { format!("{processes}; restarts: {}", restarts.join(", ")) }
     }
@@ -194,17 +208,19 @@ impl ServiceState {
     }
 }
 
-/// Waits for the service to stop `nodes`, which `machine.toml` no longer has, so that their ports and disks are free. Returns when
-/// `are_stopped` says so or the service does not run, or with a warning when the service should have given up.
+/// Waits for the service to stop `nodes`, which were removed from `machine.toml`.
+///
+/// Their ports and disks are free afterwards. Returns as soon as `are_stopped` is true or the service is not running. A timeout only prints a warning.
 pub(crate) async fn wait_for_stop(
     directory: &MachineDirectory,
     nodes: &[MachineNode],
     are_stopped: impl Fn() -> bool,
 ) -> Result<(), Failure> {
-    let longest = nodes.iter().map(|node| child::stop_time(node.name.role)).max().unwrap_or_default();
-    let end = Instant::now() + longest + child::KILL_WITHIN + 4 * TICK;
+    let stop_time = nodes.iter().map(|node| child::stop_time(node.name.role)).max().unwrap_or_default();
+    let deadline = Instant::now() + stop_time + child::KILL_TIMEOUT + 4 * TICK;
+
     while directory.service_lock().is_held()? && !are_stopped() {
-        if Instant::now() >= end {
+        if Instant::now() >= deadline {
             let nodes = names(&nodes.iter().map(|node| node.name).collect::<Vec<_>>());
             directory.note(format_args!("warning: the service has not stopped {nodes} yet; see its log"));
             break;

@@ -1,4 +1,4 @@
-//! Whether a file system has room for chunks beside the reserve of a storage node.
+//! Checks that a file system has free space for chunks beyond a storage node's reserve.
 
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::unit::ByteCount;
@@ -14,23 +14,31 @@ const RESERVE_PERCENT: u64 = 5;
 pub struct DiskSpace {
     /// Its size.
     pub size: ByteCount,
-    /// What an unprivileged process can still use.
+    /// The space that an unprivileged process can still use.
     pub free: ByteCount,
 }
 
 impl DiskSpace {
-    /// Fails if a storage node with this `reserve` could never store a chunk in `path`. Returns a warning if it cannot now.
+    /// Checks that a storage node with this `reserve` can store chunks in `path`.
+    ///
+    /// Fails if the file system is too small. Returns a warning if it is only full at the moment.
     pub fn check(self, path: &Path, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
-        let (DiskSpace { size, free }, shown) = (self, path.display());
+        let DiskSpace { size, free } = self;
+        let path_text = path.display();
         let reserve = reserve.unwrap_or(ByteCount((RESERVE_GIB_MIN << 30).max(size.0 / 100 * RESERVE_PERCENT)));
+
         if size <= reserve {
-            let message = format!("the disk of {shown} is too small: it has {size}, and a node keeps {reserve} free");
+            let message =
+                format!("the disk of {path_text} is too small: it has {size}, and a node keeps {reserve} free");
             return Err(Failure::new(FailureKind::Refused, message).hint(
                 "check that the disk is mounted; or lower reserve_bytes in machine.toml, on a new machine with --reserve-bytes",
             ));
         }
-        Ok((free <= reserve)
-            .then(|| format!("{shown} takes no chunks: {free} are free, and a node keeps {reserve} free")))
+
+        if free <= reserve {
+            return Ok(Some(format!("{path_text} takes no chunks: {free} are free, and a node keeps {reserve} free")));
+        }
+        Ok(None)
     }
 }
 
@@ -50,6 +58,7 @@ mod tests {
             let space = DiskSpace { size: ByteCount(size_mib << 20), free: ByteCount(free_mib << 20) };
             space.check(Path::new("a"), reserve).ok().map(|warning| warning.is_some())
         };
+
         assert_eq!(warns(1024, 1024, None), None);
         assert_eq!(warns(1024, 1024, Some(ByteCount(0))), Some(false));
         assert_eq!(warns(100_000, 4000, None), Some(true));

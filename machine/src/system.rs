@@ -1,48 +1,49 @@
-//! What the commands and the service use from the operating system, apart from the [`World`](dfs_transport::world::World): small
-//! files, locks, directories for nodes, and child processes. [`Linux`] is the real one, and the simulator has another.
+//! The interface to the operating system: small files, locks, directories and child processes.
+//!
+//! It covers what the commands and the service need beyond the [`World`](dfs_transport::world::World). [`Linux`] is the real implementation, and the simulator has its own.
 //!
 //! Deliberately absent: decisions, and the data of nodes, which they reach through their own `Disk`.
 
 mod linux;
 
-use crate::label::DiskLabel;
-use crate::probe::DiskCondition;
-use futures_util::future::BoxFuture;
 pub use linux::Linux;
-use std::time::Duration;
 
 use crate::file::MachineNode;
+use crate::label::DiskLabel;
 use crate::privileges::{Owner, Privileges};
+use crate::probe::DiskCondition;
 use crate::space::DiskSpace;
 use dfs_client::InodeId;
 use dfs_client::failure::Failure;
 use dfs_transport::identity::{Identity, IdentityError};
+use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-/// A lock that ends when it is dropped, or with its process.
+/// A guard for a file lock, which is released when it is dropped or its process exits.
 pub type Lock = Box<dyn Debug + Send + Sync>;
 
-/// Who else may hold a lock at the same time.
+/// Whether several processes may hold a lock at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockKind {
-    /// Nobody.
+    /// Conflicts with every other lock.
     Exclusive,
-    /// Others with a shared lock.
+    /// Conflicts only with an exclusive lock.
     Shared,
 }
 
-/// The file system that has a directory.
+/// The file system that contains a directory.
 #[derive(Clone, Debug)]
 pub struct FileSystem {
     /// Its device number.
     pub device: u64,
-    /// Its size, and what is free.
+    /// Its size and free space.
     pub space: DiskSpace,
-    /// The whole disks below it. A file system without a block device counts as a disk.
+    /// The physical disks that back it. A file system without a block device counts as one disk.
     pub disks: BTreeSet<PathBuf>,
 }
 
@@ -72,22 +73,26 @@ pub trait System: Debug + Send + Sync + 'static {
     /// Locks a file, and creates it if needed. Returns `None` if another process holds a conflicting lock.
     fn try_lock(&self, path: &Path, kind: LockKind) -> io::Result<Option<Lock>>;
 
-    /// Reads the certificate of the authority, an own certificate and its key.
+    /// Loads an identity from the CA certificate, its own certificate and its private key.
     fn identity(&self, authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError>;
 
     /// Describes the file system of a directory that exists.
     fn file_system(&self, directory: &Path) -> io::Result<FileSystem>;
 
-    /// Fails unless [`System::give`] could give a directory to the service, and the service could reach it.
+    /// Checks that [`System::give`] would succeed, and that the service user can reach the directory.
     fn check_rights(&self, directory: &Path, privileges: Privileges) -> Result<(), Failure>;
 
     /// Creates a directory if needed, and lets only `owner` enter it.
     fn give(&self, directory: &Path, owner: Owner) -> io::Result<()>;
 
-    /// Tests the disk with this directory, which should have the `label`, for at most `time`. Does not block, even if the disk hangs.
+    /// Tests the disk that holds `directory`, which should have `label`, for at most `time`.
+    ///
+    /// Never blocks the thread, even if the disk hangs.
     fn probe(&self, directory: PathBuf, label: DiskLabel, time: Duration) -> BoxFuture<'static, DiskCondition>;
 
-    /// Starts the process of a node of the machine with this directory. It ends with the calling process.
+    /// Starts a node's process, which dies when the calling process exits.
+    ///
+    /// `machine` is the machine's directory.
     fn start(&self, machine: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>>;
 
     /// Like [`System::start`], for the mirror of the directory `root`.
@@ -96,13 +101,13 @@ pub trait System: Debug + Send + Sync + 'static {
 
 /// The process of a node.
 pub trait NodeProcess: Send {
-    /// Returns how the process has ended, or `None` while it runs.
+    /// Returns the exit status as text, or `None` while the process runs.
     fn exit(&mut self) -> Option<String>;
 
     /// Asks the process to stop.
     fn terminate(&mut self);
 
-    /// Ends the process at once, unless it hangs on a disk.
+    /// Kills the process. A process that hangs on a disk does not exit until the disk responds.
     fn kill(&mut self);
 }
 
@@ -111,7 +116,7 @@ impl dyn System {
     pub(crate) fn find(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         match self.read(path) {
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some),
+            outcome => outcome.map(Some),
         }
     }
 

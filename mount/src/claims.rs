@@ -20,23 +20,31 @@ use tokio::sync::{MutexGuard, Notify, Semaphore, SemaphorePermit, watch};
 /// The locks and holds of all files.
 pub struct Claims {
     table: Mutex<LockTable>,
-    /// Limits the requests that the leader holds for this mount.
+    /// Limits how many of this mount's lock requests wait at the leader.
     waiting: Semaphore,
-    /// By their ids in the cluster.
+    /// The claimed files, by their ids in the cluster.
     files: Mutex<BTreeMap<InodeId, Arc<ClaimedFile>>>,
-    /// Changes of names that go on although their program, which had a lock, was interrupted. Each is closed when it
-    /// ends.
+    /// Name changes that are still running after their program, a lock holder, was interrupted.
+    ///
+    /// Each channel closes when its change ends.
     abandoned: Mutex<Vec<watch::Receiver<()>>>,
 }
 
-/// A program with a lock waits for a change. If this is dropped before the change has ended, no lock is released until
-/// then.
-pub struct AwaitedChange<'c>(&'c Claims, watch::Receiver<()>);
+/// A guard that exists while a lock holder waits for a name change.
+///
+/// If the guard is dropped early, the mount releases no lock until the change has ended.
+pub struct AwaitedChange<'c> {
+    claims: &'c Claims,
+    /// Closes when the change ends.
+    ended: watch::Receiver<()>,
+}
 
 impl Drop for AwaitedChange<'_> {
     fn drop(&mut self) {
-        let mut abandoned = self.0.abandoned.lock();
-        abandoned.push(self.1.clone());
+        let mut abandoned = self.claims.abandoned.lock();
+        abandoned.push(self.ended.clone());
+
+        // Keep only the running changes: `has_changed` fails once a channel is closed.
         abandoned.retain(|change| change.has_changed().is_ok());
     }
 }
@@ -45,24 +53,27 @@ impl Drop for AwaitedChange<'_> {
 pub struct ClaimedFile {
     id: InodeId,
     inode: Arc<Inode>,
-    /// Held during each change of its claim.
+    /// Serialises the changes to the file's claim.
     order: tokio::sync::Mutex<()>,
     /// Notified when a lock in this mount ends.
     released: Notify,
-    /// Held by the job that settles it.
+    /// Held by the job that resends the claim to the cluster.
     settling: tokio::sync::Mutex<()>,
 }
 
-/// An owner that waits for a lock in this mount.
-pub struct LocalWait<'t>(&'t Mutex<LockTable>, LockOwner);
+/// A guard that marks an owner as waiting for a lock that is held in this mount.
+pub struct LocalWait<'t> {
+    table: &'t Mutex<LockTable>,
+    owner: LockOwner,
+}
 
 impl Drop for LocalWait<'_> {
     fn drop(&mut self) {
-        self.0.lock().end_wait(self.1);
+        self.table.lock().end_wait(self.owner);
     }
 }
 
-/// A request for one more lock, while the cluster decides it.
+/// A request for an additional lock, to which the cluster has not replied yet.
 pub struct ClaimAttempt {
     file: InodeId,
     claim: Option<Vec<Lock>>,
@@ -88,7 +99,7 @@ impl ClaimedFile {
         &self.inode
     }
 
-    /// Waits until earlier changes of the claim have ended. Later ones wait until the result is dropped.
+    /// Waits for the exclusive right to change the claim.
     pub async fn take_turn(&self) -> MutexGuard<'_, ()> {
         self.order.lock().await
     }
@@ -123,8 +134,9 @@ impl Claims {
     pub fn file(&self, inode: &Arc<Inode>) -> Arc<ClaimedFile> {
         let id = inode.cluster_id();
         let inode = Arc::clone(inode);
-        let new = || ClaimedFile { id, inode, order: ().into(), released: Notify::new(), settling: ().into() };
-        Arc::clone(self.files.lock().entry(id).or_insert_with(|| Arc::new(new())))
+        let new_file = || ClaimedFile { id, inode, order: ().into(), released: Notify::new(), settling: ().into() };
+
+        Arc::clone(self.files.lock().entry(id).or_insert_with(|| Arc::new(new_file())))
     }
 
     pub fn find(&self, id: InodeId) -> Option<Arc<ClaimedFile>> {
@@ -141,7 +153,7 @@ impl Claims {
         self.table.lock().of_file(id).next().is_some()
     }
 
-    /// Returns another owner in this mount whose lock prevents `lock`, and that lock.
+    /// Returns a lock in this mount that conflicts with `lock`, and its owner.
     pub fn local_conflict(&self, id: InodeId, owner: LockOwner, lock: &Lock) -> Option<(LockOwner, Lock)> {
         self.table.lock().conflict(id, owner, lock)
     }
@@ -156,23 +168,25 @@ impl Claims {
         self.table.lock().holding(id, owner).is_some_and(Holding::is_lost)
     }
 
-    /// Returns an owner's strongest lock in a range, and who took its locks.
+    /// Returns the strongest mode of an owner's locks in a range, and their locker.
     pub fn strongest(&self, id: InodeId, owner: LockOwner, range: &Range<u64>) -> Option<(LockMode, Locker)> {
         let table = self.table.lock();
         let holding = table.holding(id, owner)?;
         Some((holding.strongest(range)?, holding.locker))
     }
 
-    /// Records that `owner` waits for `holder`, until the result is dropped. Fails with `EDEADLK` for a cycle.
+    /// Records that `owner` waits for `holder`, until the guard is dropped.
+    ///
+    /// Fails with `EDEADLK` if the wait would cause a deadlock.
     pub fn begin_local_wait(&self, id: InodeId, owner: LockOwner, holder: LockOwner) -> Result<LocalWait<'_>, Errno> {
         if self.table.lock().begin_wait(owner, id, holder) {
-            Ok(LocalWait(&self.table, owner))
+            Ok(LocalWait { table: &self.table, owner })
         } else {
             Err(Errno::DEADLK)
         }
     }
 
-    /// Waits until the leader may hold one more request of this mount.
+    /// Waits for a permit to send a lock request that blocks at the leader.
     pub async fn begin_remote_wait(&self) -> SemaphorePermit<'_> {
         self.waiting.acquire().await.expect("the semaphore is never closed")
     }
@@ -205,18 +219,22 @@ impl Claims {
         table.handle_claimed(attempt.file, attempt.claim.as_deref());
     }
 
-    /// Weakens an owner's locks in a range to `mode`, or releases them. The caller must then settle the file.
+    /// Weakens an owner's locks in a range to `mode`, or releases them.
+    ///
+    /// The caller must then send the new claim to the cluster.
     pub fn release(&self, file: &ClaimedFile, owner: LockOwner, range: Range<u64>, mode: Option<LockMode>) {
         self.table.lock().lower(file.id, owner, range, mode);
         file.wake_waiters();
     }
 
-    /// Records that the locks that an owner has just released had been lost before.
+    /// Marks an owner's locks as lost, because the session ended before their release.
     pub fn record_loss(&self, id: InodeId, locker: Locker) {
         self.table.lock().record_loss(id, locker);
     }
 
-    /// Forgets the lost locks of the lockers that `closes` selects. Returns the selected owners that still have locks.
+    /// Handles a `close` by the lockers that match `closes`.
+    ///
+    /// Forgets their lost locks, and returns the matching owners that still hold locks.
     pub fn close_lockers(&self, id: InodeId, closes: impl Fn(&Locker) -> bool) -> Vec<LockOwner> {
         let mut table = self.table.lock();
         let lockers = table.of_file(id).map(|holding| holding.locker);
@@ -225,6 +243,7 @@ impl Claims {
         for owner in &owners {
             table.forget_lost(id, *owner);
         }
+
         owners.retain(|owner| table.holding(id, *owner).is_some());
         owners
     }
@@ -261,12 +280,12 @@ impl Claims {
         ids.into_iter().filter_map(|id| self.find(id)).collect()
     }
 
-    /// Watches a change of names that runs until the sender of `ended` is dropped.
+    /// Tracks a name change, which runs until the sender of `ended` is dropped.
     pub fn await_change(&self, ended: watch::Receiver<()>) -> AwaitedChange<'_> {
-        AwaitedChange(self, ended)
+        AwaitedChange { claims: self, ended }
     }
 
-    /// Waits for the changes of names whose programs were interrupted.
+    /// Waits for the name changes whose programs were interrupted.
     pub async fn finish_abandoned_changes(&self) {
         let changes = self.abandoned.lock().clone();
         for mut change in changes {
@@ -284,31 +303,34 @@ impl Claims {
             return Ok(false);
         }
 
-        let mut losses: BTreeMap<InodeNumber, bool> = BTreeMap::new();
+        let mut is_lost_by_file: BTreeMap<InodeNumber, bool> = BTreeMap::new();
         for holding in self.table.lock().of_process(process).filter(|holding| holding.locker.process == process) {
-            *losses.entry(holding.locker.number).or_default() |= holding.is_lost();
+            *is_lost_by_file.entry(holding.locker.number).or_default() |= holding.is_lost();
         }
 
         if let Some(processes) = processes {
-            // For each file, the nearest ancestor counts.
+            // Add the inherited `flock`s. For each file, only the nearest ancestor's lock counts.
             for ancestor in std::iter::once(process).chain(processes.ancestors(process)) {
-                let flocks = |holding: &Holding| {
-                    (holding.locker.owner.kind == LockKind::Flock).then(|| (holding.locker.number, holding.is_lost()))
-                };
-                let flocks: Vec<_> = self.table.lock().of_process(ancestor).filter_map(flocks).collect();
+                let flocks: Vec<_> = self
+                    .table
+                    .lock()
+                    .of_process(ancestor)
+                    .filter(|holding| holding.locker.owner.kind == LockKind::Flock)
+                    .map(|holding| (holding.locker.number, holding.is_lost()))
+                    .collect();
+
                 for (number, is_lost) in flocks {
-                    if !losses.contains_key(&number) && processes.has_open(process, number) {
-                        losses.insert(number, is_lost);
+                    if !is_lost_by_file.contains_key(&number) && processes.has_open(process, number) {
+                        is_lost_by_file.insert(number, is_lost);
                     }
                 }
             }
         }
 
-        match losses.into_values().max() {
-            Some(true) => Err(Errno::IO),
-            Some(false) => Ok(true),
-            None => Ok(false),
+        if is_lost_by_file.values().any(|is_lost| *is_lost) {
+            return Err(Errno::IO);
         }
+        Ok(!is_lost_by_file.is_empty())
     }
 
     /// Returns true if a file has locks. Fails with `EIO` if `handle` has lost one.
@@ -317,6 +339,7 @@ impl Claims {
         if table.of_file(id).any(|holding| holding.locker.handle == handle && holding.is_lost()) {
             return Err(Errno::IO);
         }
+
         Ok(table.of_file(id).any(|holding| !holding.is_lost()))
     }
 
@@ -328,6 +351,8 @@ impl Claims {
             if is_closed {
                 table.set_held(*id, false);
             }
+
+            // Also keep an entry that a running call still uses.
             table.knows(*id) || Arc::strong_count(file) > 1
         });
     }

@@ -10,21 +10,22 @@ use std::ops::Range;
 /// Where the new bytes of a range are.
 #[derive(Clone, Debug)]
 pub enum DirtyBytes {
-    /// In memory. The first one has this offset in the file.
+    /// In memory. The number is the file offset of the buffer's first byte.
     Memory(u64, Bytes),
     /// In the temporary file, at the same offset.
     Spilled,
     /// In the running upload, where they cannot be read.
     Streamed,
+    /// Nowhere: the range is a hole, or was truncated.
     Zero,
 }
 
-/// Equal neighbours become one range.
+/// Compares buffers by address. `RangeMap` uses this to merge adjacent ranges.
 impl PartialEq for DirtyBytes {
     fn eq(&self, other: &DirtyBytes) -> bool {
         match (self, other) {
-            (DirtyBytes::Memory(a, first), DirtyBytes::Memory(b, second)) => {
-                a == b && std::ptr::eq(&first[..], &second[..])
+            (DirtyBytes::Memory(offset, bytes), DirtyBytes::Memory(other_offset, other_bytes)) => {
+                offset == other_offset && std::ptr::eq(&bytes[..], &other_bytes[..])
             }
             _ => std::mem::discriminant(self) == std::mem::discriminant(other),
         }
@@ -33,26 +34,36 @@ impl PartialEq for DirtyBytes {
 
 impl Eq for DirtyBytes {}
 
-/// Consecutive bytes of a file, and where they are if they have changed.
+/// A range of a file and the location of its new bytes, or `None` if it is unchanged.
 pub type FilePart = (FileSpan, Option<DirtyBytes>);
 
-/// Writes and truncations. They can be applied to any content, which is called the base.
+/// The end of the latest change, which the next change may continue.
+#[derive(Debug, PartialEq, Eq)]
+struct ChangeEnd {
+    offset: u64,
+    is_hole: bool,
+}
+
+/// A file's pending writes, holes and truncations.
+///
+/// They can be applied on top of any stored content, which is called the *base*.
 #[derive(Debug, Default)]
 pub struct DirtyRanges {
     ranges: RangeMap<u64, DirtyBytes>,
-    /// The size that the last truncation has set.
+    /// The size that the last truncation set.
     truncated: Option<u64>,
-    /// The size that `fallocate` has asked for since. Unlike a truncation, it never shortens the base.
+    /// The largest size that `fallocate` has requested since the last truncation.
+    ///
+    /// Unlike a truncation, it never shortens the base.
     size_min: u64,
     /// The offset of the first write.
     start: u64,
     /// The offset after the last written byte.
     end: u64,
-    /// False as long as each write has continued the one before.
+    /// False as long as all writes are sequential.
     is_scattered: bool,
     data_bytes: u64,
-    /// Where the last change has ended, and whether it was a hole.
-    last: Option<(u64, bool)>,
+    last_change: Option<ChangeEnd>,
     /// The number of changes that did not continue the one before.
     breaks: usize,
 }
@@ -63,15 +74,15 @@ impl DirtyRanges {
         self.ranges.len() + usize::from(self.size_min > 0)
     }
 
-    /// Returns true if another change could make more [edited](DirtyRanges::edited) ranges than one commit can have.
+    /// Returns true if one more change could exceed the limit on ranges in a commit.
     pub fn fills_commit(&self) -> bool {
-        // Each break begins a range, and can split another one.
+        // Each non-sequential change adds up to two ranges: its own, and one by splitting an older range.
         2 * (self.breaks + 1) > COMMIT_RANGES_MAX
     }
 
-    /// Returns the size of the file if its base has `base` bytes.
-    pub fn size(&self, base: u64) -> u64 {
-        self.truncated.unwrap_or(base).max(self.end).max(self.size_min)
+    /// Returns the size of the file if its base has `base_size` bytes.
+    pub fn size(&self, base_size: u64) -> u64 {
+        self.truncated.unwrap_or(base_size).max(self.end).max(self.size_min)
     }
 
     /// Returns the range of all written bytes if they were written in order.
@@ -92,8 +103,10 @@ impl DirtyRanges {
     /// Records a write. The range must not be empty.
     pub fn write(&mut self, range: Range<u64>, bytes: DirtyBytes) {
         if self.end == 0 {
-            (self.start, self.end) = (range.start, range.start);
+            self.start = range.start;
+            self.end = range.start;
         }
+
         self.is_scattered |= self.end != range.start;
         self.end = self.end.max(range.end);
         self.data_bytes += range.end - range.start;
@@ -111,31 +124,44 @@ impl DirtyRanges {
         self.ranges.insert(self.start..self.end, DirtyBytes::Streamed);
     }
 
+    /// Makes the file at least `size` bytes long.
     pub fn extend(&mut self, size: u64) {
         self.size_min = self.size_min.max(size);
     }
 
     pub fn truncate(&mut self, size: u64) {
         self.insert(size..u64::MAX, DirtyBytes::Zero);
-        (self.truncated, self.size_min) = (Some(size), 0);
+
+        self.truncated = Some(size);
+        self.size_min = 0;
+
         self.is_scattered |= size < self.start;
         self.end = self.end.min(size);
     }
 
     fn insert(&mut self, range: Range<u64>, bytes: DirtyBytes) {
         let is_hole = bytes == DirtyBytes::Zero;
-        self.breaks += usize::from(self.last != Some((range.start, is_hole)));
-        self.last = Some((range.end, is_hole));
+        let continues_last_change = self.last_change == Some(ChangeEnd { offset: range.start, is_hole });
+        if !continues_last_change {
+            self.breaks += 1;
+        }
+        self.last_change = Some(ChangeEnd { offset: range.end, is_hole });
+
         self.ranges.insert(range, bytes);
     }
 
     /// Splits a range of the file into changed and unchanged parts, in file order.
     pub fn parts(&self, span: FileSpan) -> Vec<FilePart> {
-        let changed = self.ranges.overlapping(span.range());
-        let changed =
-            changed.filter_map(|(range, bytes)| Some((span.overlap(range.clone().into())?, Some(bytes.clone()))));
-        let mut parts: Vec<FilePart> =
-            changed.chain(self.ranges.gaps(&span.range()).map(|gap| (gap.into(), None))).collect();
+        let mut parts: Vec<FilePart> = Vec::new();
+        for (range, bytes) in self.ranges.overlapping(span.range()) {
+            if let Some(overlap) = span.overlap(range.clone().into()) {
+                parts.push((overlap, Some(bytes.clone())));
+            }
+        }
+        for gap in self.ranges.gaps(&span.range()) {
+            parts.push((gap.into(), None));
+        }
+
         parts.sort_by_key(|(span, _)| span.offset);
         parts
     }
@@ -151,28 +177,32 @@ impl DirtyRanges {
         }
     }
 
-    /// Returns the number of written bytes, without holes. Those that were overwritten count too.
+    /// Returns the total size of all writes, including bytes that were overwritten later.
     pub fn data_bytes(&self) -> u64 {
         self.data_bytes
     }
 
-    /// Returns the ranges that an edit of a base with `base` bytes has to change.
-    pub fn edited(&self, base: u64) -> Vec<EditedRange> {
-        let mut edited: Vec<EditedRange> = Vec::new();
+    /// Returns the ranges that a commit must change in a base of `base_size` bytes.
+    pub fn edited(&self, base_size: u64) -> Vec<EditedRange> {
+        let mut edits: Vec<EditedRange> = Vec::new();
         for (range, bytes) in self.ranges.iter() {
             let is_hole = *bytes == DirtyBytes::Zero;
-            // Bytes beyond the base are zero anyway.
-            let end = if is_hole { range.end.min(base).min(self.size(base)) } else { range.end };
+            // Clip a hole to the base, because the bytes beyond it are zero anyway.
+            let end = if is_hole { range.end.min(base_size).min(self.size(base_size)) } else { range.end };
             let span = FileSpan::from(range.start..end);
             let source = if is_hole { RangeSource::Hole } else { RangeSource::Upload };
-            match edited.last_mut() {
+
+            // Merge adjacent ranges that have the same source.
+            match edits.last_mut() {
                 Some(last) if last.source == source && last.span.end() == span.offset => {
                     last.span.length += span.length
                 }
-                _ => edited.extend((span.length > 0).then_some(EditedRange { span, source })),
+                _ if span.length > 0 => edits.push(EditedRange { span, source }),
+                _ => {}
             }
         }
-        edited
+
+        edits
     }
 }
 
@@ -187,27 +217,35 @@ mod tests {
             base in 0_usize..100,
             steps in proptest::collection::vec((0..4, 0_usize..120, 1_usize..40), 0..12),
         ) {
-            let (mut dirty, mut model) = (DirtyRanges::default(), vec![255_u8; base]);
+            let mut dirty = DirtyRanges::default();
+            let mut model = vec![255_u8; base];
+
             for (step, (kind, offset, length)) in steps.into_iter().enumerate() {
                 if kind == 0 {
                     dirty.truncate(offset as u64);
                     model.resize(offset, 0);
                     continue;
                 }
+
                 if kind == 1 {
                     dirty.punch(offset as u64..(offset + length) as u64);
-                    model.iter_mut().skip(offset).take(length).for_each(|byte| *byte = 0);
+                    for byte in model.iter_mut().skip(offset).take(length) {
+                        *byte = 0;
+                    }
                     continue;
                 }
+
                 let bytes: Vec<u8> = (1..=length).map(|at| (step * 17 + at) as u8).collect();
                 model.resize(model.len().max(offset + length), 0);
                 model[offset..][..length].copy_from_slice(&bytes);
                 let bytes = DirtyBytes::Memory(offset as u64, bytes.into());
                 dirty.write(offset as u64..(offset + length) as u64, bytes);
             }
+
             let size = dirty.size(base as u64);
             let mut stored = vec![255; base];
             stored.resize(size as usize, 0);
+
             let mut read = Vec::new();
             for (span, bytes) in dirty.parts((0..size).into()) {
                 prop_assert_eq!(dirty.first_part((span.offset..size).into()), (span, bytes.clone()));
@@ -218,8 +256,11 @@ mod tests {
                 }));
             }
             prop_assert_eq!(&read, &model);
+
             for range in dirty.edited(base as u64) {
-                range.span.range().for_each(|at| stored[at as usize] = if range.is_hole() { 0 } else { read[at as usize] });
+                for at in range.span.range() {
+                    stored[at as usize] = if range.is_hole() { 0 } else { read[at as usize] };
+                }
             }
             prop_assert_eq!(stored, model);
         }

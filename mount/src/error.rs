@@ -20,22 +20,24 @@ pub enum MountError {
     /// The mount point is not a directory that can be used.
     #[error("cannot use the mount point: {0}")]
     MountPoint(io::Error),
-    /// A running mount has the mount point.
+    /// A running mount already uses the mount point.
     #[error("a cluster is already mounted there")]
     AlreadyMounted,
     /// No file can be created in the temporary directory.
     #[error("cannot use the temporary directory: {0}")]
     TemporaryDirectory(io::Error),
-    /// The mount would have to write to itself.
+    /// The temporary directory is inside the mount point, so the mount would write to itself.
     #[error("the temporary directory is inside the mount point")]
     HidesTemporaryDirectory,
-    /// The kernel or `fusermount3` has refused.
+    /// The kernel or `fusermount3` refused to mount.
     #[error("cannot mount: {0}")]
     Kernel(io::Error),
-    /// A background task failed, and could not be restarted. The log names the files whose changes are lost.
+    /// A background task failed, and could not be restarted.
+    ///
+    /// The log names the files whose changes are lost.
     #[error("the mount failed: {0}")]
     Failed(TaskFailure),
-    /// Changes were lost at the end.
+    /// Some pending changes could not be stored when the mount stopped.
     #[error("the changes of {files} files could not be stored")]
     NotStored {
         /// The number of files.
@@ -53,14 +55,15 @@ pub(crate) enum StoreError {
 }
 
 impl From<ClientError> for StoreError {
-    /// Decides whether a store is retried. It is not after a refusal, unless that is known to pass.
+    /// Classifies an error. A refusal is final unless its cause is known to be transient.
     fn from(error: ClientError) -> StoreError {
         let is_temporary = match error {
-            // The source has read from the cluster.
+            // The upload's source may itself have failed to read from the cluster. Classify that inner error.
             ClientError::Source(error) => {
-                return error
-                    .downcast::<ClientError>()
-                    .map_or_else(|error| StoreError::Final(errno(ClientError::Source(error))), StoreError::from);
+                return match error.downcast::<ClientError>() {
+                    Ok(inner) => StoreError::from(inner),
+                    Err(error) => StoreError::Final(errno(ClientError::Source(error))),
+                };
             }
             ClientError::Refused(
                 Refusal::MetadataFull | Refusal::CopiesPending { .. } | Refusal::TooManyExtents { .. },
@@ -68,17 +71,20 @@ impl From<ClientError> for StoreError {
             | ClientError::Replaced { .. } => true,
             _ => error.needs_new_upload() || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage),
         };
+
         if is_temporary { StoreError::Temporary(stale_errno(error)) } else { StoreError::Final(stale_errno(error)) }
     }
 }
 
 impl From<StoreError> for Errno {
-    fn from((StoreError::Temporary(error) | StoreError::Final(error)): StoreError) -> Errno {
-        error
+    fn from(error: StoreError) -> Errno {
+        match error {
+            StoreError::Temporary(number) | StoreError::Final(number) => number,
+        }
     }
 }
 
-/// Returns the error number for a program. Logs the error if the number does not explain it.
+/// Converts a client error to an error number. Logs the errors that become `EIO`.
 pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
     match error.into() {
         ClientError::NotFound { .. } => Errno::NOENT,
@@ -110,14 +116,17 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
     }
 }
 
-/// Like [`errno`], for a file that was found before. If it is gone, the kernel looks up its name again.
+/// Like [`errno`], for a file that the kernel has already looked up.
+///
+/// A missing file yields `ESTALE`, which makes the kernel repeat the lookup.
 pub(crate) fn stale_errno(error: ClientError) -> Errno {
     match error {
         ClientError::NotFound { .. } => Errno::STALE,
-        // The source has read from the cluster.
-        ClientError::Source(error) => {
-            error.downcast().map_or_else(|error| errno(ClientError::Source(error)), stale_errno)
-        }
+        // The source may itself have failed to read from the cluster. Convert that inner error.
+        ClientError::Source(error) => match error.downcast::<ClientError>() {
+            Ok(inner) => stale_errno(inner),
+            Err(error) => errno(ClientError::Source(error)),
+        },
         error => errno(error),
     }
 }

@@ -7,10 +7,12 @@ use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What failed stores have left. It outlasts the handles of a file, and the kernel's knowledge of it.
+/// The files whose stores have failed.
+///
+/// A file's entries remain after it is closed, and after the kernel forgets it.
 #[derive(Default)]
 pub struct FailedStores {
-    /// Files whose changes have outlasted a handle.
+    /// Files that still had pending changes when a handle was closed.
     kept: BTreeMap<InodeId, Arc<Inode>>,
     /// The errors for the next `fsync` of the files that have lost changes.
     unreported: BTreeMap<InodeId, Errno>,
@@ -19,7 +21,7 @@ pub struct FailedStores {
 }
 
 impl FailedStores {
-    /// Keeps a file if changes remain after a `close`, so that they are stored although it may have no handle.
+    /// Keeps a file that still has changes after a `close`, so that they are stored later.
     pub fn keep_if_changed(&mut self, inode: &Arc<Inode>) {
         if inode.has_changes() {
             self.kept.insert(inode.id, Arc::clone(inode));
@@ -30,7 +32,7 @@ impl FailedStores {
         self.kept.values().cloned().collect()
     }
 
-    /// Returns true if a file is kept, and there are few enough of them to retry it.
+    /// Returns true if a file is kept, and the number of kept files is within its limit.
     pub fn can_retry(&self, inode: &Inode) -> bool {
         self.kept.contains_key(&inode.id) && self.kept.len() <= KEPT_FILES_MAX
     }
@@ -45,13 +47,17 @@ impl FailedStores {
         if self.unreported.len() >= UNREPORTED_LOSSES_MAX {
             self.unreported.pop_first();
         }
+
         self.unreported.insert(id, error);
         self.losses += 1;
     }
 
     /// Fails if changes of a file were lost since the last call.
     pub fn report_loss(&mut self, id: InodeId) -> Result<(), Errno> {
-        self.unreported.remove(&id).map_or(Ok(()), Err)
+        match self.unreported.remove(&id) {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// Returns how often any file has lost changes.

@@ -1,4 +1,4 @@
-//! The requests of a kernel, in terms of inode numbers and handles.
+//! The file system's API: one method for each kernel request, in terms of inode numbers and handles.
 
 mod content;
 mod lock;
@@ -30,10 +30,9 @@ use std::time::Duration;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::Instant;
 
-/// A cluster as a file system. Clones refer to the same one.
+/// A file system that is backed by a cluster. Clones share their state.
 ///
-/// The caller does what Linux does before it asks a file system: it resolves paths, looks up a name before it creates, removes
-/// or renames it, and checks permissions and types. After `ESTALE`, it looks up the path again.
+/// The caller must act like Linux's VFS. It resolves paths, checks permissions and file types, and looks up a name before it creates, removes or renames it. After `ESTALE`, it resolves the path again.
 ///
 /// Calls may interleave at their await points, but must not run in parallel.
 /// They fail with the error numbers of their system calls, and with `EIO` if the cluster
@@ -53,8 +52,9 @@ pub struct DirectoryPage {
 }
 
 impl DirectoryPage {
-    /// Calls `add` with the offset of the next entry, a name and its entry, until it returns true because it had no room. Does
-    /// not call it at the end of the directory. The entries `.` and `..` need not be forgotten.
+    /// Passes each entry to `add`, until `add` returns true because its buffer is full.
+    ///
+    /// `add` receives the offset of the next entry, the name and the entry. At the end of the directory it is not called. The entries `.` and `..` need no [`FileSystem::forget`].
     pub fn fill(self, add: impl FnMut(u64, &OsStr, &Entry) -> bool) {
         self.volume.list(&self.directory, add);
     }
@@ -63,8 +63,7 @@ impl DirectoryPage {
 impl FileSystem {
     /// Starts a file system on the cluster of `client`.
     ///
-    /// The file system acts as the owner of `world`'s scope. So it fails with any task that was spawned through that
-    /// scope, which should include the client's tasks.
+    /// The file system owns `world`'s scope, so it fails if any task in that scope fails. The client's tasks should run in the same scope.
     ///
     /// # Errors
     /// The cluster does not respond, or lacks the directory to mount.
@@ -74,7 +73,7 @@ impl FileSystem {
         Ok(FileSystem { volume, operations: Arc::default(), caller: Caller::default(), _loops: loops.into() })
     }
 
-    /// Returns the same file system, for the requests of this program.
+    /// Returns a clone that makes its requests on behalf of `caller`.
     #[must_use]
     pub fn called_by(&self, caller: Caller) -> FileSystem {
         FileSystem { caller, ..self.clone() }
@@ -85,30 +84,30 @@ impl FileSystem {
         self.caller
     }
 
-    /// Sets the caches that must be told about changes. Later calls do nothing.
+    /// Sets the kernel cache to invalidate when files change. Later calls do nothing.
     pub fn connect(&self, cache: Arc<dyn KernelCache>) {
         self.volume.connect_kernel(cache);
     }
 
-    /// Returns the user of this process, who owns what has no owner.
+    /// Returns the user who runs the mount. Files without an owner appear as this user's.
     #[must_use]
     pub fn owner(&self) -> FileOwner {
         self.volume.owner()
     }
 
-    /// Returns what is not stored yet.
+    /// Returns the mount's status, including the number of files with unstored changes.
     #[must_use]
     pub fn status(&self) -> MountStatus {
         self.volume.status()
     }
 
-    /// Returns what is mounted, once the cluster has responded.
+    /// Returns the mounted cluster and directory, or `None` until the cluster has responded.
     #[must_use]
     pub fn source(&self) -> Option<MountSource> {
         self.volume.mount_source()
     }
 
-    /// Returns true if a commit that no program waits for may still take effect.
+    /// Returns true if a background commit may still take effect.
     #[must_use]
     pub fn is_storing(&self) -> bool {
         self.volume.is_storing()
@@ -120,7 +119,9 @@ impl FileSystem {
         self.volume.losses()
     }
 
-    /// Waits until a background task fails and cannot be restarted. The caller must then call [`FileSystem::stop`].
+    /// Waits until a background task fails and cannot be restarted.
+    ///
+    /// The caller must then call [`FileSystem::stop`].
     pub async fn failed(&self) -> TaskFailure {
         self.volume.world().scope.failed().await
     }
@@ -144,18 +145,21 @@ impl FileSystem {
         self.volume.space(&*self.inode(inode).await?).await
     }
 
-    /// Finds a name in a directory. For a file handle, `.` finds any inode by its number, and `..` the parent of a directory.
+    /// Looks up a name in a directory.
+    ///
+    /// To support NFS file handles, `.` finds any inode by its number, and `..` finds a directory's parent.
     pub async fn look_up(&self, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
         let inode = match name.as_encoded_bytes() {
             b"." => self.volume.find_by_handle(directory).await?,
             b".." => self.volume.find_parent(&self.inode(directory).await?).await?,
             _ => self.volume.look_up(&*self.inode(directory).await?, name, self.caller.thread).await?,
         };
+
         self.volume.update_found(&inode).await?;
         Ok(self.entry(&inode))
     }
 
-    /// Gives back this many entries of an inode.
+    /// Drops `entries` of the kernel's references to an inode. See [`Entry`].
     pub fn forget(&self, inode: InodeNumber, entries: u64) {
         self.volume.forget(inode, entries);
     }
@@ -164,6 +168,7 @@ impl FileSystem {
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
         let inode = self.inode(inode).await?;
         let _request = inode.state.lock().kernel().begin_request();
+
         self.volume.update_attributes(&inode).await?;
         self.volume.drop_hidden_pages(&inode).await;
         Ok(self.volume.attributes(&inode))
@@ -172,8 +177,13 @@ impl FileSystem {
     /// Like [`FileSystem::attributes`], before a read through a handle.
     pub async fn attributes_of_open(&self, inode: InodeNumber, handle: HandleNumber) -> Result<Attributes, Errno> {
         let attributes = self.attributes(inode).await?;
-        let file = self.volume.file(handle).ok().filter(|file| file.inode.number() == inode);
-        file.map_or(Ok(()), |file| self.volume.check_revision(&file)).map(|()| attributes)
+
+        if let Ok(file) = self.volume.file(handle)
+            && file.inode.number() == inode
+        {
+            self.volume.check_revision(&file)?;
+        }
+        Ok(attributes)
     }
 
     /// Returns true if the caller need not check permissions. See [`MountSettings::is_personal`].
@@ -182,73 +192,102 @@ impl FileSystem {
         self.volume.settings().is_personal
     }
 
-    /// Fails with `EACCES` unless the grants allow what a mode of access(2) asks for.
-    pub async fn check_access(&self, inode: InodeNumber, wanted: i32) -> Result<(), Errno> {
+    /// Fails with `EACCES` unless the user has the permissions in `mask`: access(2).
+    pub async fn check_access(&self, inode: InodeNumber, mask: i32) -> Result<(), Errno> {
         let inode = self.inode(inode).await?;
         let Attributes { kind, mode, .. } = self.volume.attributes(&inode);
-        if wanted & libc::W_OK != 0 {
+
+        if mask & libc::W_OK != 0 {
             self.volume.require(&inode, Right::Write.into()).await?;
         }
-        // A directory without rights may still lead to one with a grant.
-        if wanted & libc::R_OK != 0 && kind != FileKind::Directory {
+
+        // Skip the read check for a directory, because the user may have a grant further down.
+        if mask & libc::R_OK != 0 && kind != FileKind::Directory {
             self.volume.require(&inode, Right::Read.into()).await?;
         }
-        if wanted & libc::X_OK != 0 && kind != FileKind::Directory && mode & 0o111 == 0 {
-            Err(Errno::ACCESS)
-        } else {
-            Ok(())
+
+        let is_executable = kind == FileKind::Directory || mode & 0o111 != 0;
+        if mask & libc::X_OK != 0 && !is_executable {
+            return Err(Errno::ACCESS);
         }
+        Ok(())
     }
 
     /// Changes attributes or the size, and returns the new attributes.
-    pub async fn set_attributes(&self, inode: InodeNumber, request: AttributeRequest) -> Result<Attributes, Errno> {
-        let AttributeRequest { mode, user, group, size, modified, accessed, handle } = request;
+    pub async fn set_attributes(&self, inode: InodeNumber, mut request: AttributeRequest) -> Result<Attributes, Errno> {
         let volume = &self.volume;
         let inode = self.mutable(inode).await?;
-        let is_other =
-            user.is_some_and(|id| id != volume.owner().user) || group.is_some_and(|id| id != volume.owner().group);
-        if self.is_personal() && is_other {
-            return Err(Errno::PERM);
+
+        // A personal mount shows all files as its user's. Ignore a `chown` to that user, and refuse any other.
+        if self.is_personal() {
+            let is_other_user = request.user.is_some_and(|id| id != volume.owner().user);
+            let is_other_group = request.group.is_some_and(|id| id != volume.owner().group);
+            if is_other_user || is_other_group {
+                return Err(Errno::PERM);
+            }
+            request.user = None;
+            request.group = None;
         }
-        let [user, group] = [user, group].map(|id| id.filter(|_| !self.is_personal()));
-        let file = handle.filter(|_| size.is_some()).map(|handle| volume.file(handle)).transpose()?;
-        let now = volume.now();
-        let [modified, accessed] = [modified, accessed].map(|time| match time? {
-            NewTime::At(time) => Some(time),
-            NewTime::Now => Some(now),
-        });
-        let (has_set_id, is_file) = {
-            let state = inode.state.lock();
-            (state.has_set_id(), !state.is_directory())
+
+        // Only `ftruncate` needs its handle.
+        let file = match request.handle {
+            Some(handle) if request.size.is_some() => Some(volume.file(handle)?),
+            _ => None,
         };
-        let is_unprivileged_change = self.caller.clears_set_id && (has_set_id || size.is_some());
-        let clears_set_id = is_file && mode.is_none() && (is_unprivileged_change || user.or(group).is_some());
-        let mode = mode.map(FileMode::from);
-        // Set-ID bits count only with a stored owner.
-        let needs_owner = is_file && mode.is_some_and(|mode| mode != mode.without_set_id());
-        let change = AttributeChange { modified, accessed, mode, owner: None, clears_set_id };
-        let update = AttributeUpdate { change, user, group, needs_owner };
-        if size.is_some() {
+        let update = self.plan_attribute_update(&inode, request);
+
+        if request.size.is_some() {
             self.end_operation();
         }
-        volume.set_attributes(&inode, update, size, file.as_deref(), self.session()?).await?;
+        volume.set_attributes(&inode, update, request.size, file.as_deref(), self.session()?).await?;
         Ok(volume.attributes(&inode))
+    }
+
+    /// Converts a request to an update, and decides whether it clears the set-ID bits.
+    fn plan_attribute_update(&self, inode: &Inode, request: AttributeRequest) -> AttributeUpdate {
+        let AttributeRequest { mode, user, group, size, modified, accessed, .. } = request;
+
+        let now = self.volume.now();
+        let resolve = |time: NewTime| match time {
+            NewTime::At(time) => time,
+            NewTime::Now => now,
+        };
+        let modified = modified.map(resolve);
+        let accessed = accessed.map(resolve);
+
+        let state = inode.state.lock();
+        let has_set_id = state.has_set_id();
+        let is_file = !state.is_directory();
+        drop(state);
+
+        let is_unprivileged_change = self.caller.clears_set_id && (has_set_id || size.is_some());
+        let changes_owner = user.is_some() || group.is_some();
+        let clears_set_id = is_file && mode.is_none() && (is_unprivileged_change || changes_owner);
+
+        // Store an owner together with set-ID bits, because mounts ignore them on a file without an owner.
+        let mode = mode.map(FileMode::from);
+        let needs_owner = is_file && mode.is_some_and(|mode| mode != mode.without_set_id());
+
+        let change = AttributeChange { modified, accessed, mode, owner: None, clears_set_id };
+        AttributeUpdate { change, user, group, needs_owner }
     }
 
     /// Returns the value of an extended attribute.
     pub async fn extended(&self, inode: InodeNumber, name: &str) -> Result<Vec<u8>, Errno> {
         check_namespace(name)?;
-        self.updated(inode).await?.state.lock().attributes().extended_value(name).ok_or(Errno::NODATA)
+        self.fresh_inode(inode).await?.state.lock().attributes().extended_value(name).ok_or(Errno::NODATA)
     }
 
     /// Returns the names of the extended attributes.
     pub async fn extended_names(&self, inode: InodeNumber) -> Result<Vec<String>, Errno> {
-        let inode = self.updated(inode).await?;
+        let inode = self.fresh_inode(inode).await?;
         let state = inode.state.lock();
         Ok(state.attributes().extended_names().filter(|name| check_namespace(name).is_ok()).cloned().collect())
     }
 
-    /// Sets or removes an extended attribute. `must_exist` says whether it must exist before, or must not.
+    /// Sets or removes an extended attribute.
+    ///
+    /// `must_exist` is `Some(true)` if the attribute must already exist, and `Some(false)` if it must not.
     pub async fn set_extended(
         &self,
         inode: InodeNumber,
@@ -256,7 +295,8 @@ impl FileSystem {
         must_exist: Option<bool>,
     ) -> Result<(), Errno> {
         check_namespace(&change.name)?;
-        let must_exist = must_exist.filter(|_| !is_acl(&change.name));
+
+        let must_exist = if is_acl(&change.name) { None } else { must_exist };
         self.volume.set_extended(&self.mutable(inode).await?, change, must_exist, self.session()?).await
     }
 
@@ -269,12 +309,15 @@ impl FileSystem {
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
         let directory = self.mutable(directory).await?;
-        let inherited = u32::from(self.volume.attributes(&directory).mode) & libc::S_ISGID;
-        let attributes = self.begin_creation(&directory, FileType::Regular, mode | inherited, owner);
+        let inherited_bits = u32::from(self.volume.attributes(&directory).mode) & libc::S_ISGID;
+        let attributes = self.begin_creation(&directory, FileType::Regular, mode | inherited_bits, owner);
+
         Ok(self.entry(&self.volume.make_directory(&directory, name, attributes, &self.tree()?).await?))
     }
 
-    /// Creates and stores an empty file, a named pipe, a socket or a device: mknod(2). `mode` includes the type.
+    /// Creates and stores an empty file, a named pipe, a socket or a device: mknod(2).
+    ///
+    /// `mode` includes the file type.
     pub async fn make_node(
         &self,
         directory: InodeNumber,
@@ -291,10 +334,13 @@ impl FileSystem {
             libc::S_IFBLK => FileType::BlockDevice(device),
             _ => return Err(Errno::INVAL),
         };
+
         let directory = self.mutable(directory).await?;
         let attributes = self.begin_creation(&directory, file_type, mode, owner);
         let file = self.create_file(&directory, name, attributes, libc::O_EXCL).await?;
-        self.volume.synchronise(&file).await.map(|()| self.entry(&file.inode))
+
+        self.volume.synchronise(&file).await?;
+        Ok(self.entry(&file.inode))
     }
 
     /// Creates and stores a symbolic link.
@@ -307,21 +353,30 @@ impl FileSystem {
     ) -> Result<Entry, Errno> {
         let directory = self.mutable(directory).await?;
         let attributes = self.begin_creation(&directory, FileType::Symlink, 0o777, owner);
+
+        // A symbolic link is a file whose content is the target.
         let link = self.create_file(&directory, name, attributes, libc::O_EXCL).await?;
         self.volume.write(&link, 0, target.into(), WriteOrigin::Call(0), Author::default()).await?;
-        self.volume.synchronise(&link).await.map(|()| self.entry(&link.inode))
+
+        self.volume.synchronise(&link).await?;
+        Ok(self.entry(&link.inode))
     }
 
     /// Gives a file another name: link(2). The file is stored first.
     pub async fn link(&self, inode: InodeNumber, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
         let inode = self.inode(inode).await?;
         let directory = self.mutable(directory).await?;
+        // Treat a snapshot as another file system, which hard links cannot reach.
         inode.check_mutable().or(Err(Errno::XDEV))?;
+
         let volume = Arc::clone(&self.volume);
         let name = name.to_owned();
         let tree = self.tree()?;
         self.end_operation();
-        Ok(self.entry(&self.change_names(async move { volume.link(&inode, &directory, &name, &tree).await }).await?))
+
+        let linked_inode =
+            self.change_names(async move { volume.link(&inode, &directory, &name, &tree).await }).await?;
+        Ok(self.entry(&linked_inode))
     }
 
     /// Returns the target of a symbolic link.
@@ -329,42 +384,60 @@ impl FileSystem {
         self.volume.read_link(&*self.inode(inode).await?).await
     }
 
-    /// Removes a name: that of an empty directory if `is_directory`, and otherwise that of a file or link. Fails with `ESTALE` if
-    /// the name has another inode than at its lookup.
+    /// Removes a name: rmdir(2) if `is_directory`, and otherwise unlink(2).
+    ///
+    /// Fails with `ESTALE` if the name no longer refers to the inode that its lookup returned.
     pub async fn remove(&self, directory: InodeNumber, name: OsString, is_directory: bool) -> Result<(), Errno> {
         let volume = Arc::clone(&self.volume);
         let directory = self.mutable(directory).await?;
         let tree = self.tree()?.in_operation(self.operation());
-        let id = directory.id;
+        let directory_id = directory.id;
+
         self.change_names(async move { volume.remove(&directory, &name, is_directory, &tree).await }).await?;
         if !is_directory {
-            self.volume.handle_removal(self.caller.thread, id);
+            self.volume.handle_removal(self.caller.thread, directory_id);
         }
         Ok(())
     }
 
-    /// Moves a name. Unless `replaces`, fails if the new one exists. Fails with `ESTALE` if the old name has another inode than
-    /// at its lookup.
+    /// Moves a name: rename(2).
+    ///
+    /// Fails if the new name exists and `replaces` is false. Fails with `ESTALE` if the old name no longer refers to the inode that its lookup returned.
     pub async fn rename(
         &self,
-        from: (InodeNumber, OsString),
-        to: (InodeNumber, OsString),
+        old_directory: InodeNumber,
+        old_name: OsString,
+        new_directory: InodeNumber,
+        new_name: OsString,
         replaces: bool,
     ) -> Result<(), Errno> {
         let volume = Arc::clone(&self.volume);
-        let old = self.mutable(from.0).await?;
-        let new = self.mutable(to.0).await?;
+        let old_parent = self.mutable(old_directory).await?;
+        let new_parent = self.mutable(new_directory).await?;
         let tree = self.tree()?.in_operation(self.operation());
-        self.change_names(async move { volume.rename(&old, &from.1, &new, &to.1, replaces, &tree).await }).await
+
+        self.change_names(async move {
+            volume.rename(&old_parent, &old_name, &new_parent, &new_name, replaces, &tree).await
+        })
+        .await
     }
 
-    /// Swaps two names: `RENAME_EXCHANGE`. Fails with `ESTALE` if one has another inode than at its lookup.
-    pub async fn exchange(&self, first: (InodeNumber, OsString), second: (InodeNumber, OsString)) -> Result<(), Errno> {
-        let first = EntryName::new(self.mutable(first.0).await?.id, first.1);
-        let second = EntryName::new(self.mutable(second.0).await?.id, second.1);
+    /// Swaps two names: `RENAME_EXCHANGE`.
+    ///
+    /// Fails with `ESTALE` if either name no longer refers to the inode that its lookup returned.
+    pub async fn exchange(
+        &self,
+        first_directory: InodeNumber,
+        first_name: OsString,
+        second_directory: InodeNumber,
+        second_name: OsString,
+    ) -> Result<(), Errno> {
+        let first = EntryName::new(self.mutable(first_directory).await?.id, first_name);
+        let second = EntryName::new(self.mutable(second_directory).await?.id, second_name);
+
         let volume = Arc::clone(&self.volume);
         let tree = self.tree()?;
-        self.change_names(async move { volume.exchange([first, second], &tree).await }).await
+        self.change_names(async move { volume.exchange(first, second, &tree).await }).await
     }
 
     /// Creates a file, and opens it with these flags of open(2).
@@ -379,14 +452,17 @@ impl FileSystem {
         let directory = self.mutable(directory).await?;
         let attributes = self.begin_creation(&directory, FileType::Regular, mode, owner);
         let file = self.create_file(&directory, name, attributes, flags).await?;
-        // In a bucket with versioning, the empty file would be a version.
+
+        // Store an `O_EXCL` file at once, so that the cluster decides who created it first. In a versioned bucket, defer that: the empty file would become a version.
         let is_deferred = self.volume.settings().defers_exclusive_creates || file.inode.is_sealed();
         if flags & libc::O_EXCL != 0 && !is_deferred {
             self.volume.synchronise(&file).await?;
         } else {
             self.volume.check_creation(&directory, &file.inode).await?;
         }
-        Ok((Entry { attributes_valid: Duration::ZERO, ..self.entry(&file.inode) }, self.opened(file)))
+
+        let entry = Entry { attributes_valid: Duration::ZERO, ..self.entry(&file.inode) };
+        Ok((entry, self.register_handle(file)))
     }
 
     /// Creates a file without a name, and opens it with these flags of open(2): `O_TMPFILE`.
@@ -399,16 +475,20 @@ impl FileSystem {
     ) -> Result<(Entry, Opened), Errno> {
         let parent = self.mutable(directory).await?;
         let attributes = self.begin_creation(&parent, FileType::Regular, mode, owner);
+
         let file = self.volume.create_nameless(&parent, attributes, flags).await?;
-        Ok((self.entry(&file.inode), self.opened(file)))
+        Ok((self.entry(&file.inode), self.register_handle(file)))
     }
 
-    /// Opens a file with these flags of open(2). It has everything that any client has stored in it until now.
+    /// Opens a file with these flags of open(2).
+    ///
+    /// The handle sees every change that any client stored before this call.
     pub async fn open(&self, inode: InodeNumber, flags: i32) -> Result<Opened, Errno> {
         let truncates = flags & libc::O_TRUNC != 0;
         let author = if truncates { self.begin_change(self.session()?) } else { Author::default() };
+
         let file = self.volume.open(&self.inode(inode).await?, flags, author).await?;
-        Ok(self.opened(file))
+        Ok(self.register_handle(file))
     }
 
     /// Opens a directory.
@@ -422,7 +502,9 @@ impl FileSystem {
         self.volume.synchronise_directory(&*self.inode(inode).await?).await
     }
 
-    /// Returns the entries of a directory after `offset`: zero, or a position from any listing of this directory.
+    /// Returns a directory's entries after `offset`.
+    ///
+    /// `offset` is zero, or a position from any listing of this directory.
     pub async fn read_directory(&self, handle: HandleNumber, offset: u64) -> Result<DirectoryPage, Errno> {
         let mut directory = self.volume.directory(handle)?.lock_owned().await;
         self.volume.seek(&mut directory, offset).await?;
@@ -434,7 +516,9 @@ impl FileSystem {
         self.volume.release_directory(handle);
     }
 
-    /// Runs a change in a task that goes on after an interruption, so that the mount learns its result.
+    /// Runs a change in its own task, which continues if the caller is interrupted.
+    ///
+    /// The mount therefore always learns the result.
     async fn run_to_end<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, Errno>> + Send + 'static,
@@ -442,18 +526,23 @@ impl FileSystem {
         self.volume.world().scope.spawn_request(change).await.map_err(errno)?
     }
 
-    /// Like [`FileSystem::run_to_end`], for a change that names the inodes that it expects.
+    /// Like [`FileSystem::run_to_end`], for a link, a removal or a rename.
+    ///
+    /// The cluster checks that such a request affects the expected inodes, so a guessed lookup needs no check here.
     async fn change_names<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, Errno>> + Send + 'static,
     ) -> Result<T, Errno> {
         self.volume.drop_guess(self.caller.thread);
-        let (running, ended) = watch::channel(());
-        let _awaited = self.session()?.map(|_| self.volume.await_change(ended));
+
+        // If the caller holds locks and is interrupted, the guard delays their release until the change has ended.
+        let (sender, receiver) = watch::channel(());
+        let _guard = self.session()?.map(|_| self.volume.await_change(receiver));
         let change = async move {
-            let _running = running;
+            let _sender = sender;
             change.await
         };
+
         self.run_to_end(change).await
     }
 
@@ -464,12 +553,13 @@ impl FileSystem {
     /// Like [`FileSystem::inode`], for a request that changes the inode or its entries.
     async fn mutable(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
         let inode = self.inode(number).await?;
-        inode.check_mutable().map(|()| inode)
+        inode.check_mutable()?;
+        Ok(inode)
     }
 
-    async fn updated(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
-        // The kernel asks for access control lists while it resolves a path. Thread 0 has no guesses, so a guessed name
-        // stays unchecked until the next request.
+    /// Returns an inode with fresh attributes, for reading its extended attributes.
+    async fn fresh_inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
+        // Pass thread 0, so that the check of a guessed name is left to the caller's next request. The kernel reads access control lists while it is still resolving the path.
         let inode = self.volume.inode(number, 0).await?;
         self.volume.update_attributes(&inode).await?;
         Ok(inode)
@@ -477,20 +567,22 @@ impl FileSystem {
 
     /// Returns the operation that the caller's next removal belongs to.
     fn operation(&self) -> OperationId {
-        let new = || OperationId(self.volume.world().entropy.number());
-        self.operations.lock().join(self.caller.process, Instant::now(), new)
+        let new_id = || OperationId(self.volume.world().entropy.number());
+        self.operations.lock().join(self.caller.process, Instant::now(), new_id)
     }
 
+    /// Ends the caller's operation, so that `undelete` treats its later removals separately.
     fn end_operation(&self) {
         self.operations.lock().end(self.caller.process);
     }
 
-    /// Returns the author of a change of bytes by the caller.
+    /// Ends the caller's operation before it changes a file's bytes, and returns the author.
     fn begin_change(&self, session: Option<SessionId>) -> Author {
         self.end_operation();
         Author { session, clears_set_id: self.caller.clears_set_id }
     }
 
+    /// Creates a file whose first commit depends on the caller's locks.
     async fn create_file(
         &self,
         directory: &Inode,
@@ -504,35 +596,46 @@ impl FileSystem {
         Ok(file)
     }
 
-    /// Returns the attributes of a new inode. A set-group-ID directory passes on its group: inode(7).
+    /// Ends the caller's operation before it creates an inode, and returns the new attributes.
     fn begin_creation(&self, directory: &Inode, file_type: FileType, mode: u32, owner: FileOwner) -> FileAttributes {
         self.end_operation();
+
+        // A set-group-ID directory passes on its group: inode(7).
         let parent = self.volume.attributes(directory);
         let group = if u32::from(parent.mode) & libc::S_ISGID == 0 { owner.group } else { parent.owner.group };
+
+        // A default access control list overrides the umask: acl(5).
         let umask = if directory.state.lock().attributes().has_extended(DEFAULT_ACL) { 0 } else { self.caller.umask };
-        // For a personal mount the cluster chooses the owner, as it does for the command line.
         let mode = Some((mode & !umask).into());
-        let owner = (!self.is_personal()).then_some(FileOwner { group, ..owner });
+
+        // For a personal mount the cluster chooses the owner, as it does for the command line.
+        let owner = if self.is_personal() { None } else { Some(FileOwner { group, ..owner }) };
         FileAttributes { file_type, modified: self.volume.now(), accessed: None, mode, owner }
     }
 
-    /// The kernel must not cache the name of a file. So each `open` has a lookup, which is its only request to the cluster.
+    /// Returns an inode's entry for a reply, and counts the kernel's new reference to it.
     fn entry(&self, inode: &Arc<Inode>) -> Entry {
         self.volume.remember(inode);
         let attributes = self.volume.attributes(inode);
+
+        // Let the kernel cache only the names of directories. Each `open` of a file then starts with a lookup, and needs no other request to the cluster.
         let name_valid = if attributes.kind == FileKind::Directory { CACHE_TIME } else { Duration::ZERO };
         Entry { attributes, attributes_valid: attributes.valid, name_valid }
     }
 
-    fn opened(&self, mut file: OpenFile) -> Opened {
-        // Finding the process of each `open` would cost too much. Those that pass on locks, such as shells, have one thread.
+    /// Assigns a handle to an open file, and returns the reply for the kernel.
+    fn register_handle(&self, mut file: OpenFile) -> Opened {
+        // Fall back to the thread id, because finding the process for each `open` is too slow. Programs that pass on locks, such as shells, have one thread, so both ids are equal.
         file.opener = if self.caller.process == 0 { self.caller.thread } else { self.caller.process };
+
         let keeps_cache = file.inode.state.lock().kernel().can_keep_pages();
         Opened { keeps_cache, is_direct: file.is_direct, handle: self.volume.add_handle(file) }
     }
 }
 
-/// Other namespaces of extended attributes would let one client give privileges on the machines of others.
+/// Allows only `user.*` attributes and access control lists.
+///
+/// Other namespaces would let one client grant privileges on other clients' machines.
 fn check_namespace(name: &str) -> Result<(), Errno> {
     if name.starts_with("user.") || is_acl(name) { Ok(()) } else { Err(Errno::NOTSUP) }
 }

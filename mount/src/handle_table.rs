@@ -14,10 +14,11 @@ impl<T> HandleTable<T> {
         HandleTable(Mutex::default())
     }
 
-    pub fn insert(&self, open: T) -> HandleNumber {
+    pub fn insert(&self, value: T) -> HandleNumber {
         let mut handles = self.0.lock();
         let number = handles.last_key_value().map_or(1, |(last, _)| last + 1);
-        handles.insert(number, Arc::new(open));
+
+        handles.insert(number, Arc::new(value));
         HandleNumber(number)
     }
 

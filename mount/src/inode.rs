@@ -1,4 +1,4 @@
-//! The files and directories that the mount knows. One inode of the cluster is one inode here, whatever its names.
+//! The mount's files and directories. All hard links to a file share one inode.
 //!
 //! An inode exists while the cache, a handle or a running request refers to it.
 
@@ -17,7 +17,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 
-/// The right to change an inode, and its running upload.
+/// An inode's exclusive lock for changes. It also guards the streaming upload, if any.
 pub struct WriteLock(OwnedMutexGuard<WriteState>);
 
 #[derive(Default)]
@@ -54,19 +54,21 @@ impl Drop for WriteLock {
     }
 }
 
+/// A file or directory that the mount has in memory.
 pub struct Inode {
-    /// The id under which the kernel knows the inode. Requests use [`InodeState::id`], which differs after a redirection, and
-    /// in a snapshot.
+    /// The id under which the kernel knows the inode.
+    ///
+    /// Requests to the cluster use [`InodeState::id`]. The two differ in a snapshot, and if a new file or a draft was stored under another id.
     pub id: InodeId,
     pub state: Mutex<InodeState>,
-    /// What is left of [`FILE_READS_BYTES_MAX`].
+    /// The unused part of [`FILE_READS_BYTES_MAX`], one permit per byte.
     pub reading: Semaphore,
     writing: Arc<tokio::sync::Mutex<WriteState>>,
     live: Arc<LiveInodes>,
 }
 
 impl Inode {
-    /// Waits until earlier changes have ended. Only for `Volume::lock_inode`, which handles a poisoned lock.
+    /// Takes the write lock without checking for poison. Use `Volume::lock_inode` instead.
     pub async fn lock_unchecked(&self) -> WriteLock {
         WriteLock(Arc::clone(&self.writing).lock_owned().await)
     }
@@ -80,12 +82,15 @@ impl Inode {
         self.live.number(self.id)
     }
 
-    /// Returns its estimated memory.
+    /// Returns the inode's estimated memory use, in bytes.
     pub fn bytes(&self) -> usize {
-        let names = self.live.name_count(self.id);
+        let name_count = self.live.name_count(self.id);
         let state = self.state.lock();
-        let name = state.file().map_or(0, |file| file.info.name.as_bytes().len());
-        INODE_OVERHEAD_BYTES + names * (NAME_OVERHEAD_BYTES + 4 * name) + state.attributes().extended_memory_bytes()
+        let name_bytes = state.file().map_or(0, |file| file.info.name.as_bytes().len());
+
+        INODE_OVERHEAD_BYTES
+            + name_count * (NAME_OVERHEAD_BYTES + 4 * name_bytes)
+            + state.attributes().extended_memory_bytes()
     }
 
     /// Returns a path below the mount point, for messages.
@@ -94,7 +99,7 @@ impl Inode {
     }
 }
 
-/// Frequent questions. Each locks the state for a moment, so the caller must not have locked it.
+/// Shortcuts for common queries. Each locks the state, so the caller must not hold it.
 impl Inode {
     /// Returns the id for requests. See [`InodeState::id`].
     pub fn cluster_id(&self) -> InodeId {
@@ -121,7 +126,7 @@ impl Inode {
         self.state.lock().handles().is_open()
     }
 
-    /// Returns true if the cluster cannot describe the file yet.
+    /// Returns true if the file exists only in this mount so far.
     pub fn is_local(&self) -> bool {
         self.state.lock().lifecycle().is_local()
     }
@@ -141,7 +146,7 @@ impl Inode {
         self.state.lock().lifecycle().is_draft()
     }
 
-    /// Returns true if the file has no name, and no commit gives it one.
+    /// Returns true if the file has no name, and will not get one from a commit.
     pub fn is_unreachable(&self) -> bool {
         self.state.lock().lifecycle().is_unreachable()
     }
@@ -156,7 +161,7 @@ impl Inode {
         self.state.lock().has_changes()
     }
 
-    /// Returns true if the pending changes must be stored as they are.
+    /// Returns true if a failed store must be repeated unchanged before any new change.
     pub fn is_frozen(&self) -> bool {
         self.state.lock().is_frozen()
     }

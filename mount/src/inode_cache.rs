@@ -1,7 +1,6 @@
 //! Keeps the inodes that the kernel is likely to use again, in bounded memory.
 //!
-//! The kernel is never asked to forget a name: it would also cut off the working directories and mount points below it. So it may
-//! know more inodes than the mount. Its numbers are the ids of the cluster, which has everything that is dropped here.
+//! The mount never asks the kernel to forget a name, because that would detach the working directories and mount points below it. So the kernel may know inodes that this cache has evicted. Inode numbers are the cluster's ids, so the mount can fetch such an inode again.
 
 use crate::inode::Inode;
 use crate::interface::InodeNumber;
@@ -9,15 +8,18 @@ use dfs_client::InodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// A cache of inodes that evicts the least recently used ones.
 pub struct InodeCache {
     cached: BTreeMap<InodeId, CachedInode>,
     /// The sum of [`CachedInode::bytes`].
     bytes: usize,
-    /// The limit for the inodes that are not in use.
+    /// The memory limit for idle inodes.
     bytes_max: usize,
-    /// Inodes are dropped when `bytes` exceeds this. It leaves room besides those in use, so that they are rarely searched.
+    /// Eviction starts when `bytes` exceeds this threshold.
+    ///
+    /// It stays above the size of the inodes in use, so that they do not cause a scan on every insertion.
     bytes_trimmed_at: usize,
-    /// The number of uses of all inodes.
+    /// A logical clock that advances with each use of an inode.
     uses: u64,
 }
 
@@ -27,12 +29,14 @@ struct CachedInode {
     lookups: u64,
     /// The estimated memory of the inode.
     bytes: usize,
-    /// [`InodeCache::uses`] at its last use.
+    /// The value of [`InodeCache::uses`] when the inode was last used.
     last_use: u64,
 }
 
 impl CachedInode {
-    /// Returns false if the inode is in use, or the cluster could not restore its generation.
+    /// Returns true if the inode may be evicted.
+    ///
+    /// A directory that was removed must stay, because only the mount knows its generation.
     fn can_drop(&self) -> bool {
         let is_used = Arc::strong_count(&self.inode) > 1 || self.inode.number() == InodeNumber::ROOT;
         !is_used && self.inode.state.lock().links().removals() == 0
@@ -51,23 +55,27 @@ impl InodeCache {
         Some(Arc::clone(&cached.inode))
     }
 
-    /// Keeps an inode, and counts this many replies that give it to the kernel.
+    /// Caches an inode, and adds `lookups` to the kernel's reference count for it.
     pub fn remember(&mut self, inode: &Arc<Inode>, lookups: u64) {
-        let known = self.cached.get(&inode.id).map_or(0, |known| known.lookups);
+        let earlier_lookups = self.cached.get(&inode.id).map_or(0, |cached| cached.lookups);
         self.uses += 1;
-        let lookups = known + lookups;
+        let lookups = earlier_lookups + lookups;
         let bytes = inode.bytes();
-        let old =
-            self.cached.insert(inode.id, CachedInode { inode: Arc::clone(inode), lookups, bytes, last_use: self.uses });
-        self.bytes = self.bytes + bytes - old.map_or(0, |old| old.bytes);
+
+        let entry = CachedInode { inode: Arc::clone(inode), lookups, bytes, last_use: self.uses };
+        let old_entry = self.cached.insert(inode.id, entry);
+        self.bytes = self.bytes + bytes - old_entry.map_or(0, |cached| cached.bytes);
+
         if self.bytes > self.bytes_trimmed_at {
             self.trim();
         }
     }
 
+    /// Subtracts `lookups` from the kernel's reference count, and evicts the inode at zero.
     pub fn forget(&mut self, id: InodeId, lookups: u64) {
         let Some(cached) = self.cached.get_mut(&id) else { return };
         cached.lookups = cached.lookups.saturating_sub(lookups);
+
         if cached.lookups == 0 && cached.inode.number() != InodeNumber::ROOT {
             self.remove(id);
         }
@@ -78,17 +86,24 @@ impl InodeCache {
         self.bytes_trimmed_at = self.bytes_trimmed_at.min(self.bytes + self.bytes_max);
     }
 
-    /// Drops the inodes that were not used for the longest time, until a quarter of the limit is free.
+    /// Evicts the least recently used inodes, until a quarter of the limit is free.
     fn trim(&mut self) {
-        let mut idle: Vec<&CachedInode> = self.cached.values().filter(|cached| cached.can_drop()).collect();
-        idle.sort_unstable_by_key(|cached| std::cmp::Reverse(cached.last_use));
-        let mut bytes = 0;
-        let surplus = idle.into_iter().skip_while(|cached| {
-            bytes += cached.bytes;
-            bytes <= self.bytes_max / 4 * 3
-        });
-        let surplus: Vec<InodeId> = surplus.map(|cached| cached.inode.id).collect();
-        surplus.into_iter().for_each(|id| self.remove(id));
+        let mut idle_inodes: Vec<&CachedInode> = self.cached.values().filter(|cached| cached.can_drop()).collect();
+        idle_inodes.sort_unstable_by_key(|cached| std::cmp::Reverse(cached.last_use));
+
+        let target_bytes = self.bytes_max / 4 * 3;
+        let mut idle_bytes = 0;
+        let mut victims = Vec::new();
+        for cached in idle_inodes {
+            idle_bytes += cached.bytes;
+            if idle_bytes > target_bytes {
+                victims.push(cached.inode.id);
+            }
+        }
+
+        for id in victims {
+            self.remove(id);
+        }
         self.bytes_trimmed_at = self.bytes + self.bytes_max / 4;
     }
 }
@@ -108,16 +123,20 @@ mod tests {
         let mut cache = InodeCache::new(8 * INODE_OVERHEAD_BYTES);
         let directory =
             |id| live.create(InodeState::new(InodeId(id), Lifecycle::Directory, FileTime(1).into(), Instant::now()));
+
         let open = directory(2);
         let removed = directory(3);
         removed.state.lock().handle_unlinked(Instant::now());
+
         for inode in [directory(1), Arc::clone(&open), removed, directory(4)] {
             cache.remember(&inode, 1);
         }
+
         for id in 5..1000 {
             cache.remember(&directory(id), 1);
             assert!(cache.get(InodeId(4)).is_some() && cache.cached.len() <= 12);
         }
+
         let stays = [1, 2, 3, 5, 980, 998].map(|id| cache.get(InodeId(id)).and(live.get(InodeId(id))).is_some());
         assert_eq!(stays, [true, true, true, false, false, true]);
     }

@@ -1,4 +1,4 @@
-//! What a kernel and the [`FileSystem`](crate::FileSystem) pass to each other.
+//! The types that a kernel and the [`FileSystem`](crate::FileSystem) exchange.
 
 use dfs_core::range::FileSpan;
 use dfs_core::time::FileTime;
@@ -6,8 +6,9 @@ use dfs_core::wire::metadata::{FileOwner, LockKind, LockMode};
 use std::ops::Range;
 use std::time::Duration;
 
-/// The id of a file or directory in the cluster, or 1 for the mounted directory. It is valid from the reply that names it until
-/// the kernel forgets it.
+/// The id of a file or directory in the cluster, or 1 for the mounted directory.
+///
+/// It is valid from the reply that returns it until the kernel forgets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InodeNumber(pub u64);
 
@@ -42,56 +43,61 @@ pub enum FileKind {
 /// The program that makes a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Caller {
-    /// The id of its process. Its removals are one operation in the trash, until it creates or writes something. Its changes
-    /// depend on its locks.
+    /// The process id.
+    ///
+    /// The mount uses it to group removals into one operation in the trash, and to fence a process that has lost a lock.
     pub process: u32,
-    /// The id of its thread, or zero if that is not known.
+    /// The thread id, or zero if it is unknown.
     pub thread: u32,
-    /// True if a write, a truncation or a change of attributes must clear the set-user-ID and set-group-ID bits.
+    /// True if the caller's changes to a file must clear its set-ID bits.
     pub clears_set_id: bool,
-    /// The permissions that new files and directories do not get, unless their directory has a default access control list.
+    /// The umask. It is ignored in a directory with a default access control list.
     pub umask: u32,
 }
 
-/// What stat(2) shows of an inode, including the changes that are not stored yet.
+/// An inode's attributes for stat(2), including the changes that are not stored yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attributes {
-    /// The inode.
+    /// The inode number.
     pub number: InodeNumber,
-    /// Rises when a directory is removed. The kernel never uses that inode again, so one that is restored must look like another.
+    /// A counter that increases when a directory is removed.
+    ///
+    /// The kernel never reuses a removed directory's inode, so a restored directory must look like a new one.
     pub generation: u64,
-    /// Its type.
+    /// The file type.
     pub kind: FileKind,
-    /// Its length in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// The bytes that are not in holes.
+    /// The number of bytes outside holes.
     pub stored_bytes: u64,
-    /// The time of its last modification.
+    /// The modification time (mtime).
     pub modified: FileTime,
     /// The access time that a program has set, or else the time of the last modification.
     pub accessed: FileTime,
-    /// The time of its last change of any kind (ctime).
+    /// The time of the last change of any kind (ctime).
     pub changed: FileTime,
-    /// The lowest twelve bits of its mode.
+    /// The permission, set-ID and sticky bits.
     pub mode: u16,
-    /// The number of its names. For a directory, two more than the number of its subdirectories.
+    /// The number of hard links. For a directory, the number of subdirectories plus two.
     pub links: u32,
     /// The number of a device (`st_rdev`); zero for other types.
     pub device: u64,
-    /// For how long the kernel may use these attributes without asking again.
+    /// How long the kernel may cache these attributes.
     pub valid: Duration,
-    /// Its user and group.
+    /// The owning user and group.
     pub owner: FileOwner,
 }
 
-/// The inode that has a name. The kernel must [forget](crate::FileSystem::forget) it once for each entry that it has received.
+/// A directory entry, as returned by a lookup, a listing or a creation.
+///
+/// Each entry gives the kernel one reference to the inode, which it must later [forget](crate::FileSystem::forget).
 #[derive(Clone, Copy, Debug)]
 pub struct Entry {
     /// The attributes of the inode.
     pub attributes: Attributes,
-    /// For how long the kernel may use the attributes without asking again.
+    /// How long the kernel may cache the attributes.
     pub attributes_valid: Duration,
-    /// For how long the kernel may use the name without asking again.
+    /// How long the kernel may cache the name.
     pub name_valid: Duration,
 }
 
@@ -109,7 +115,7 @@ pub struct Opened {
 /// A request of flock(2) or fcntl_locking(2).
 #[derive(Clone, Debug)]
 pub struct LockRequest {
-    /// The family of the lock.
+    /// Whether this is an `flock` or a record lock.
     pub kind: LockKind,
     /// Identifies the process, or the open file description, that owns the lock.
     pub owner: u64,
@@ -121,19 +127,23 @@ pub struct LockRequest {
     pub waits: bool,
 }
 
-/// The processes of a machine. They inherit locks with descriptors.
+/// Inspects the local processes, which can inherit locks through file descriptors.
 pub trait ProcessTree: Send + Sync {
     /// Returns the parent of a process, its parent, and so on.
     fn ancestors(&self, process: u32) -> Vec<u32>;
 
-    /// Returns false if a process certainly has no descriptor of a file.
+    /// Returns true if a process has a file open, or if that cannot be determined.
     fn has_open(&self, process: u32, inode: InodeNumber) -> bool;
 
-    /// Returns true if a process certainly has a descriptor now that can write to the file with this number and name. May block.
+    /// Returns true if a process has the file with this number and name open for writing.
+    ///
+    /// Returns false if that cannot be determined. The result is never cached, and the call may block.
     fn can_write(&self, process: u32, inode: InodeNumber, name: &[u8]) -> bool;
 }
 
-/// The changes of chmod(2), chown(2), truncate(2) or utimensat(2). Absent fields stay as they are.
+/// The changes that chmod(2), chown(2), truncate(2) or utimensat(2) requests.
+///
+/// An attribute whose field is `None` stays unchanged.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AttributeRequest {
     /// The mode.
@@ -155,9 +165,9 @@ pub struct AttributeRequest {
 /// A time that a program sets.
 #[derive(Clone, Copy, Debug)]
 pub enum NewTime {
-    /// The present time.
+    /// The current time.
     Now,
-    /// This time.
+    /// An explicit time.
     At(FileTime),
 }
 
@@ -170,10 +180,10 @@ pub enum WriteOrigin {
     Mapping,
 }
 
-/// What statfs(2) shows. The bytes are those that fit into files with the cluster's number of copies.
+/// The result of statfs(2). Byte counts refer to file content, before replication.
 #[derive(Clone, Copy, Debug)]
 pub struct SpaceUse {
-    /// The used and the free bytes.
+    /// The sum of the used and the free bytes.
     pub total_bytes: u64,
     /// The free bytes.
     pub free_bytes: u64,
@@ -183,10 +193,11 @@ pub struct SpaceUse {
     pub free_files: Option<u64>,
 }
 
-/// The caches of a kernel. The calls may block until other requests have ended, so they run on a worker thread.
+/// Invalidates the kernel's caches.
 ///
-/// The kernel must ask for expired attributes before it reads from its cache, and drop its pages if the size or the time of the
-/// last modification has changed.
+/// The calls may block until other requests have ended, so they run on a worker thread.
+///
+/// The mount expects the kernel to refresh expired attributes before a cached read, and to drop a file's pages if its size or mtime has changed.
 pub trait KernelCache: Send + Sync {
     /// Drops the cached attributes of an inode.
     fn drop_attributes(&self, inode: InodeNumber);
@@ -194,6 +205,6 @@ pub trait KernelCache: Send + Sync {
     /// Drops the cached bytes and attributes of an inode.
     fn drop_content(&self, inode: InodeNumber);
 
-    /// Drops the cached pages that have these bytes. Pages that a mapping has changed are written first.
+    /// Drops the cached pages in a range. The kernel writes dirty pages back first.
     fn drop_pages(&self, inode: InodeNumber, span: FileSpan);
 }

@@ -6,11 +6,11 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::Space;
 use tokio::time::Instant;
 
-/// What the mount has last seen of the space in the cluster.
+/// Whether the storage nodes or the metadata store were full at the last check.
 #[derive(Default)]
 pub struct KnownSpace {
     are_nodes_full: bool,
-    /// Until when the metadata counts as full. Only an upload can find out whether it still is.
+    /// The metadata counts as full until this time. Only an upload can test it again.
     metadata_full_until: Option<Instant>,
 }
 

@@ -1,15 +1,13 @@
 //! Mounts a cluster as a directory, with FUSE. `docs/MOUNT.md` says what programs can rely on.
 //!
-//! The [`FileSystem`] has one function for each request of a kernel, and knows nothing of FUSE. So the simulator can
-//! call it too. It works on the `volume`, which holds the client. `dirty`, `state`, `claims` and `lock_table` decide,
-//! and do not use the network.
+//! The [`FileSystem`] has one method for each kernel request. It does not depend on FUSE, so the simulator can call it too. It delegates to `volume`, which talks to the cluster. The modules `dirty`, `state`, `claims` and `lock_table` contain the rules, and do not use the network.
 //!
 //! A [`Mount`] connects it to Linux: one thread reads the requests of the kernel, and starts a task for each.
 //! `volume/supervision.rs` says what happens when a task panics.
 //!
 //! Every request to the cluster names an inode, or one name in a directory, by id.
 //!
-//! Deliberately absent: whole paths and callbacks. The cluster knows only those open files that are locked or have no name.
+//! Deliberately absent: full paths, and callbacks from the cluster. The cluster learns that a file is open only if it is locked or has no name.
 
 mod claims;
 mod dirty;

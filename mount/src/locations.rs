@@ -7,16 +7,16 @@ use dfs_core::wire::metadata::GroupPage;
 use std::collections::VecDeque;
 use tokio::time::Instant;
 
-/// The files that were looked up last, the oldest first.
+/// The chunk locations from recent lookups, oldest first.
 #[derive(Default)]
 pub struct RecentLocations(VecDeque<LocatedFile>);
 
 struct LocatedFile {
     revision: Revision,
-    /// A merge changes this, and not the revision.
+    /// Part of the cache key, because a merge changes the blob but not the revision.
     blob: Option<BlobNumber>,
     locations: GroupPage,
-    found: Instant,
+    found_at: Instant,
 }
 
 impl RecentLocations {
@@ -24,16 +24,17 @@ impl RecentLocations {
         if locations.groups.is_empty() {
             return;
         }
+
         if self.0.len() >= LOCATED_FILES_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(LocatedFile { revision: file.revision(), blob: file.blob, locations, found: now });
+        self.0.push_back(LocatedFile { revision: file.revision(), blob: file.blob, locations, found_at: now });
     }
 
     /// Returns the locations of a file, or an empty page if no recent ones are known.
     pub fn get(&self, file: &FileInfo, now: Instant) -> GroupPage {
-        let mut recent = self.0.iter().rev().take_while(|known| now < known.found + CACHE_TIME);
-        let known = recent.find(|known| (known.revision, known.blob) == (file.revision(), file.blob));
-        known.map(|known| known.locations.clone()).unwrap_or_default()
+        let mut fresh_entries = self.0.iter().rev().take_while(|entry| now < entry.found_at + CACHE_TIME);
+        let entry = fresh_entries.find(|entry| entry.revision == file.revision() && entry.blob == file.blob);
+        entry.map(|entry| entry.locations.clone()).unwrap_or_default()
     }
 }

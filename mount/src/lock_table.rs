@@ -1,7 +1,7 @@
-//! The locks of the programs that use this mount. Decides conflicts among them, and what the session claims in the cluster.
+//! Tracks the locks of local programs, detects conflicts among them, and computes the session's claims.
 //!
 //! The cluster decides conflicts with other machines. So a lock enters the table after the cluster has granted it, and leaves the
-//! table before the cluster releases it. The table never has more than the cluster.
+//! table before the cluster releases it. The table's locks are always a subset of the cluster's.
 
 use crate::interface::{HandleNumber, InodeNumber};
 use dfs_client::InodeId;
@@ -10,14 +10,14 @@ use rangemap::RangeMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// A process or an open file description, as the kernel names it. Its locks never conflict with each other.
+/// A process or open file description that owns locks. Its own locks never conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LockOwner {
     pub kind: LockKind,
     pub id: u64,
 }
 
-/// Who takes a lock, and through which open file.
+/// The program that takes a lock, and the open file that it uses.
 #[derive(Clone, Copy, Debug)]
 pub struct Locker {
     pub owner: LockOwner,
@@ -25,7 +25,7 @@ pub struct Locker {
     /// The number under which the kernel knows the file.
     pub number: InodeNumber,
     pub process: u32,
-    /// The process that has opened the file.
+    /// The process that opened the file.
     pub opener: u32,
 }
 
@@ -37,32 +37,43 @@ pub struct Holding {
     ranges: RangeMap<u64, LockMode>,
 }
 
-/// What the cluster knows of a file, compared with the table.
+/// Whether the cluster's claim for a file matches the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClaimState {
+    /// The cluster has the table's claim.
     #[default]
     Settled,
-    /// The cluster may have another claim.
+    /// The cluster may have a different claim.
     Unsettled,
-    /// The cluster has locks that programs have released. The file must be stored before it releases them too.
+    /// The cluster still has locks that programs have released.
+    ///
+    /// The file must be stored before the new claim is sent.
     Released,
 }
 
 #[derive(Clone, Debug, Default)]
 struct FileLocks {
     holdings: BTreeMap<LockOwner, Holding>,
-    /// True if the file is open, and has no name.
+    /// True if the cluster must keep the file, because it is open but has no name.
     is_held: bool,
 }
 
+/// Identifies a [`Holding`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct HoldingKey {
+    file: InodeId,
+    owner: LockOwner,
+}
+
+/// All locks and holds in this mount.
 #[derive(Debug, Default)]
 pub struct LockTable {
     files: BTreeMap<InodeId, FileLocks>,
-    /// The holdings by their lockers and openers.
-    processes: BTreeMap<u32, BTreeSet<(InodeId, LockOwner)>>,
+    /// Indexes each holding by the process that took the lock, and the one that opened the file.
+    processes: BTreeMap<u32, BTreeSet<HoldingKey>>,
     unsettled: BTreeMap<InodeId, ClaimState>,
-    /// For whose lock on which file each owner waits.
-    waits: BTreeMap<LockOwner, (InodeId, LockOwner)>,
+    /// The holding that each blocked owner waits for. Used to detect deadlocks.
+    waits: BTreeMap<LockOwner, HoldingKey>,
 }
 
 impl Locker {
@@ -81,7 +92,7 @@ impl Holding {
         self.ranges.overlapping(range).map(|(_, mode)| *mode).max()
     }
 
-    /// Returns true if all of the range of `lock` has at least its mode.
+    /// Returns true if the owner has locked the whole range of `lock` at least as strongly.
     pub fn covers(&self, lock: &Lock) -> bool {
         self.ranges.gaps(&lock.range).next().is_none()
             && self.ranges.overlapping(&lock.range).all(|(_, mode)| *mode >= lock.mode)
@@ -93,19 +104,23 @@ impl Holding {
 }
 
 impl FileLocks {
+    /// Returns a locker's holding, and adds an empty one if there is none.
     fn holding(&mut self, locker: Locker) -> &mut Holding {
         self.holdings.entry(locker.owner).or_insert(Holding { locker, ranges: RangeMap::new() })
     }
 
+    /// Adds a lock without weakening any of its owner's locks.
     fn raise(&mut self, locker: Locker, lock: &Lock) {
         let holding = self.holding(locker);
-        let raised = match lock.mode {
+
+        let new_ranges = match lock.mode {
             LockMode::Shared => holding.ranges.gaps(&lock.range).collect(),
             LockMode::Exclusive => vec![lock.range.clone()],
         };
-        holding.ranges.extend(raised.into_iter().map(|range| (range, lock.mode)));
+        holding.ranges.extend(new_ranges.into_iter().map(|range| (range, lock.mode)));
     }
 
+    /// Returns the locks to claim, or `None` if the file is neither locked nor held.
     fn claim(&self) -> Option<Vec<Lock>> {
         let locks: Vec<Lock> = self.holdings.values().flat_map(Holding::locks).collect();
         (self.is_held || !locks.is_empty()).then_some(locks)
@@ -113,11 +128,12 @@ impl FileLocks {
 }
 
 impl LockTable {
+    /// Returns true if no process has a lock, or has lost one.
     pub fn is_empty(&self) -> bool {
         self.processes.is_empty()
     }
 
-    /// Returns true if the table has anything about a file.
+    /// Returns true if a file has locks, a hold or an unsettled claim.
     pub fn knows(&self, file: InodeId) -> bool {
         self.files.contains_key(&file) || self.unsettled.contains_key(&file)
     }
@@ -132,63 +148,79 @@ impl LockTable {
 
     /// Returns the holdings whose locker or opener is this process.
     pub fn of_process(&self, process: u32) -> impl Iterator<Item = &Holding> {
-        self.processes.get(&process).into_iter().flatten().filter_map(|(file, owner)| self.holding(*file, *owner))
+        self.processes.get(&process).into_iter().flatten().filter_map(|key| self.holding(key.file, key.owner))
     }
 
-    /// Returns a lock of another owner that prevents `lock`.
+    /// Returns another owner's lock that conflicts with `lock`, and that owner.
     pub fn conflict(&self, file: InodeId, owner: LockOwner, lock: &Lock) -> Option<(LockOwner, Lock)> {
-        self.of_file(file).filter(|other| other.locker.owner != owner).find_map(|other| {
-            other.locks().find(|held| held.conflicts_with(lock)).map(|held| (other.locker.owner, held))
-        })
+        for holding in self.of_file(file) {
+            if holding.locker.owner != owner
+                && let Some(conflict) = holding.locks().find(|other| other.conflicts_with(lock))
+            {
+                return Some((holding.locker.owner, conflict));
+            }
+        }
+        None
     }
 
-    /// Returns what the session must claim of a file.
+    /// Returns the locks that the session must claim on a file.
     pub fn claim(&self, file: InodeId) -> Option<Vec<Lock>> {
         self.files.get(&file)?.claim()
     }
 
-    /// Returns what the session must claim before [`LockTable::raise`].
+    /// Returns the claim that a file would have after [`LockTable::raise`].
     pub fn claim_with(&self, file: InodeId, locker: Locker, lock: &Lock) -> Option<Vec<Lock>> {
         let mut locks = self.files.get(&file).cloned().unwrap_or_default();
         locks.raise(locker, lock);
         locks.claim()
     }
 
-    /// Adds a lock. Stronger locks of its owner stay.
+    /// Adds a lock without weakening any of its owner's locks.
     pub fn raise(&mut self, file: InodeId, locker: Locker, lock: &Lock) {
         self.enter(file, locker).raise(locker, lock);
     }
 
-    /// Records that the locks that an owner has just released had been lost before.
+    /// Marks an owner's locks as lost, because the session ended before their release.
     pub fn record_loss(&mut self, file: InodeId, locker: Locker) {
         self.enter(file, locker).holding(locker).ranges.clear();
     }
 
-    /// Returns the locks of a file, to which the caller adds a holding of `locker`.
+    /// Indexes a locker by process, and returns the file's locks. The caller adds the holding.
     fn enter(&mut self, file: InodeId, locker: Locker) -> &mut FileLocks {
         let locks = self.files.entry(file).or_default();
         if !locks.holdings.contains_key(&locker.owner) {
             for process in [locker.process, locker.opener] {
-                self.processes.entry(process).or_default().insert((file, locker.owner));
+                self.processes.entry(process).or_default().insert(HoldingKey { file, owner: locker.owner });
             }
         }
+
         locks
     }
 
-    /// Weakens the locks of an owner in a range to `mode`, or releases them. Lost locks stay until their file is closed.
+    /// Weakens an owner's locks in a range to `mode`, or releases them.
+    ///
+    /// Lost locks stay in the table until their file is closed.
     pub fn lower(&mut self, file: InodeId, owner: LockOwner, range: Range<u64>, mode: Option<LockMode>) {
         let holding = self.files.get_mut(&file).and_then(|locks| locks.holdings.get_mut(&owner));
-        let Some(holding) = holding.filter(|holding| holding.strongest(&range) > mode) else { return };
+        let Some(holding) = holding else { return };
+        if holding.strongest(&range) <= mode {
+            return;
+        }
+
+        // Overwrite the whole range, and then restore the gaps that were not locked.
         let gaps: Vec<Range<u64>> = holding.ranges.gaps(&range).collect();
         match mode {
             Some(mode) => holding.ranges.insert(range, mode),
             None => holding.ranges.remove(range),
         }
-        gaps.into_iter().for_each(|gap| holding.ranges.remove(gap));
+        for gap in gaps {
+            holding.ranges.remove(gap);
+        }
+
         if holding.ranges.is_empty() {
             self.remove(file, owner);
         }
-        self.waits.retain(|_, awaited| *awaited != (file, owner));
+        self.waits.retain(|_, blocker| *blocker != HoldingKey { file, owner });
         self.unsettle(file, ClaimState::Released);
     }
 
@@ -199,32 +231,36 @@ impl LockTable {
         }
     }
 
+    /// Removes a holding and its index entries.
     fn remove(&mut self, file: InodeId, owner: LockOwner) {
-        let Some(Holding { locker, .. }) = self.files.get_mut(&file).and_then(|locks| locks.holdings.remove(&owner))
-        else {
-            return;
-        };
+        let Some(locks) = self.files.get_mut(&file) else { return };
+        let Some(Holding { locker, .. }) = locks.holdings.remove(&owner) else { return };
+
         for process in [locker.process, locker.opener] {
             let holdings = self.processes.entry(process).or_default();
-            holdings.remove(&(file, owner));
+            holdings.remove(&HoldingKey { file, owner });
             if holdings.is_empty() {
                 self.processes.remove(&process);
             }
         }
+
         self.prune(file);
     }
 
+    /// Removes a file's entry if it is neither locked nor held.
     fn prune(&mut self, file: InodeId) {
         if self.files.get(&file).is_some_and(|locks| locks.holdings.is_empty() && !locks.is_held) {
             self.files.remove(&file);
         }
     }
 
-    /// Begins or ends the hold of a file.
+    /// Sets whether the cluster must keep a file although it has no name.
     pub fn set_held(&mut self, file: InodeId, is_held: bool) {
-        if std::mem::replace(&mut self.files.entry(file).or_default().is_held, is_held) != is_held {
+        let was_held = std::mem::replace(&mut self.files.entry(file).or_default().is_held, is_held);
+        if was_held != is_held {
             self.unsettle(file, ClaimState::Unsettled);
         }
+
         self.prune(file);
     }
 
@@ -236,7 +272,7 @@ impl LockTable {
         self.unsettled.keys().copied().collect()
     }
 
-    /// Records that the cluster may have another claim than the table.
+    /// Records that the cluster's claim may differ from the table's.
     pub fn unsettle(&mut self, file: InodeId, state: ClaimState) {
         self.unsettled.insert(file, state.max(self.state(file)));
     }
@@ -248,23 +284,34 @@ impl LockTable {
         }
     }
 
-    /// Handles the end of the session. All locks are lost, and held files must be claimed again. Returns the files that had locks.
+    /// Marks all locks as lost, because the session ended. Returns the files that had locks.
     pub fn handle_session_end(&mut self) -> Vec<InodeId> {
         let is_locked = |locks: &FileLocks| locks.holdings.values().any(|holding| !holding.is_lost());
-        let locked = self.files.iter().filter(|(_, locks)| is_locked(locks)).map(|(file, _)| *file).collect();
-        self.files.values_mut().flat_map(|locks| locks.holdings.values_mut()).for_each(|it| it.ranges.clear());
-        let held = self.files.iter().filter(|(_, locks)| locks.is_held);
-        self.unsettled = held.map(|(file, _)| (*file, ClaimState::Unsettled)).collect();
+        let locked_files = self.files.iter().filter(|(_, locks)| is_locked(locks)).map(|(file, _)| *file).collect();
+
+        for locks in self.files.values_mut() {
+            for holding in locks.holdings.values_mut() {
+                holding.ranges.clear();
+            }
+        }
+
+        // The next session must claim the held files again.
+        let held_files = self.files.iter().filter(|(_, locks)| locks.is_held);
+        self.unsettled = held_files.map(|(file, _)| (*file, ClaimState::Unsettled)).collect();
         self.waits.clear();
-        locked
+
+        locked_files
     }
 
-    /// Records that `owner` waits for a lock of `holder`. Returns false instead if `holder` waits for `owner`, also through others.
+    /// Records that `owner` waits for `holder`. Returns false if that would deadlock.
     pub fn begin_wait(&mut self, owner: LockOwner, file: InodeId, holder: LockOwner) -> bool {
-        let chain = std::iter::successors(Some(holder), |waiter| self.waits.get(waiter).map(|(_, holder)| *holder));
+        // Follow the chain of waiting owners from `holder`, and check whether it leads back to `owner`.
+        let chain = std::iter::successors(Some(holder), |waiter| self.waits.get(waiter).map(|blocker| blocker.owner));
         let is_deadlock = chain.take(self.waits.len() + 1).any(|waiter| waiter == owner);
+
+        // Like Linux, detect deadlocks only among record locks.
         if !is_deadlock && owner.kind == LockKind::Record {
-            self.waits.insert(owner, (file, holder));
+            self.waits.insert(owner, HoldingKey { file, owner: holder });
         }
         !is_deadlock
     }

@@ -4,12 +4,12 @@ use crate::limit::{MERGES_MAX, MERGES_WAITING_MAX};
 use dfs_client::{FileMerge, InodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The merges of a mount. A file has at most one that runs, and one that waits.
+/// The mount's merges. Each file has at most one running and one waiting merge.
 #[derive(Default)]
 pub struct MergeQueue {
     waiting: BTreeMap<InodeId, FileMerge>,
     running: BTreeSet<InodeId>,
-    /// The file whose merge has started last. Files take turns in the order of their ids.
+    /// The file whose merge started last. Files take turns in the order of their ids.
     last: Option<InodeId>,
 }
 
@@ -18,9 +18,10 @@ impl MergeQueue {
         self.waiting.is_empty() && self.running.is_empty()
     }
 
+    /// Queues a merge, or combines it with the file's waiting one. A full queue drops it.
     pub fn add(&mut self, id: InodeId, merge: FileMerge) {
-        if let Some(waiting) = self.waiting.get_mut(&id) {
-            waiting.add(merge);
+        if let Some(queued_merge) = self.waiting.get_mut(&id) {
+            queued_merge.add(merge);
         } else if self.waiting.len() < MERGES_WAITING_MAX {
             self.waiting.insert(id, merge);
         }
@@ -31,8 +32,11 @@ impl MergeQueue {
         if self.running.len() >= MERGES_MAX {
             return None;
         }
-        let ready = self.waiting.keys().copied().filter(|id| !self.running.contains(id));
-        let id = ready.min_by_key(|id| (Some(*id) <= self.last, *id))?;
+
+        // Round robin: take the first id after `last`, or wrap around.
+        let candidates = self.waiting.keys().copied().filter(|id| !self.running.contains(id));
+        let id = candidates.min_by_key(|id| (Some(*id) <= self.last, *id))?;
+
         self.running.insert(id);
         self.last = Some(id);
         self.waiting.remove_entry(&id)

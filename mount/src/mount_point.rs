@@ -14,16 +14,18 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-/// The extended attribute of the root that has the [`MountStatus`].
+/// The root's extended attribute that contains the [`MountStatus`].
 pub(crate) const STATUS_ATTRIBUTE: &str = "system.dfs.status";
 
-/// The error that a failed mount returns instead of its status. Its count of unstored files would omit the lost ones.
+/// The error that a failed mount returns instead of its status.
+///
+/// A status would mislead, because its count of unstored files omits the lost ones.
 pub(crate) const FAILED_STATUS: Errno = Errno::NOTRECOVERABLE;
 
 /// The extended attribute that counts the panics that the mount has survived.
 pub(crate) const TASKS_ATTRIBUTE: &str = "system.dfs.tasks";
 
-/// The extended attribute that has the [`MountSource`]. Every user of the mount can read it.
+/// The extended attribute that contains the [`MountSource`]. Every user can read it.
 pub(crate) const SOURCE_ATTRIBUTE: &str = "system.dfs.source";
 
 /// The directory of a cluster that a mount shows.
@@ -31,7 +33,7 @@ pub(crate) const SOURCE_ATTRIBUTE: &str = "system.dfs.source";
 pub struct MountSource {
     /// The cluster.
     pub cluster: ClusterId,
-    /// The name of the directory with a slash; empty for the root.
+    /// The directory's path with a trailing slash; empty for the root.
     pub prefix: NameBytes,
 }
 
@@ -41,19 +43,20 @@ impl MountSource {
     }
 
     fn decode(bytes: &[u8]) -> Option<MountSource> {
-        let (cluster, prefix) = bytes.split_at(bytes.iter().position(|byte| *byte == b' ')?);
-        Some(MountSource { cluster: str::from_utf8(cluster).ok()?.parse().ok()?, prefix: prefix[1..].into() })
+        let separator = bytes.iter().position(|byte| *byte == b' ')?;
+        let cluster = str::from_utf8(&bytes[..separator]).ok()?.parse().ok()?;
+        Some(MountSource { cluster, prefix: bytes[separator + 1..].into() })
     }
 }
 
 /// What a running mount reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountStatus {
-    /// The id of its process.
+    /// The mount's process id.
     pub process: u32,
     /// The number of files with changes that are not stored yet.
     pub unstored_files: usize,
-    /// The path of one of them below the mount point; empty if there is none.
+    /// The path of one unstored file, relative to the mount point; empty if there is none.
     pub first_unstored: String,
 }
 
@@ -64,7 +67,8 @@ impl MountStatus {
 
     fn decode(bytes: &[u8]) -> Option<MountStatus> {
         let mut words = std::str::from_utf8(bytes).ok()?.splitn(3, ' ');
-        let (process, unstored_files) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let process = words.next()?.parse().ok()?;
+        let unstored_files = words.next()?.parse().ok()?;
         Some(MountStatus { process, unstored_files, first_unstored: words.next()?.to_owned() })
     }
 }
@@ -91,34 +95,44 @@ pub struct MountPoint {
 }
 
 impl MountPoint {
-    /// Returns the mount on this directory, if it is one of a cluster.
+    /// Returns the mount on this directory, if a cluster is mounted there.
     #[must_use]
     pub fn find(path: &Path) -> Option<MountPoint> {
         let path = std::path::absolute(path).ok()?;
-        // The directory itself may not respond.
+
+        // First resolve only the parent, because a dead or hung mount does not respond.
         let within_parent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
         within_parent().and_then(MountPoint::at).or_else(|| MountPoint::at(path.canonicalize().ok()?))
     }
 
+    /// Returns the mount with exactly this canonical path.
     fn at(path: PathBuf) -> Option<MountPoint> {
         MountPoint::all().into_iter().rfind(|mount| mount.path == path)
     }
 
-    /// Returns the mounts of clusters that no other mount on the same directory hides. See proc_pid_mountinfo(5).
+    /// Returns all mounted clusters, except those hidden by a later mount on the same path.
+    ///
+    /// Source: proc_pid_mountinfo(5).
     #[must_use]
     pub fn all() -> Vec<MountPoint> {
         let mut mounts: Vec<MountPoint> = Vec::new();
         for line in fs::read("/proc/self/mountinfo").unwrap_or_default().split(|byte| *byte == b'\n') {
-            let fields = Vec::from_iter(line.split(|byte| *byte == b' '));
+            let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
             let [_, _, device, root, path, options, ref rest @ ..] = fields[..] else { continue };
-            let (path, device) = (unescape_mount_path(path), String::from_utf8_lossy(device).into_owned());
+            let path = unescape_mount_path(path);
+            let device = String::from_utf8_lossy(device).into_owned();
+
+            // A mount of any type hides the earlier ones on its path.
             mounts.retain(|earlier| earlier.path != path);
+
+            // The optional fields end with `-`. The file system type and the source follow.
             if let Some([_, _, source]) = rest.windows(3).find(|fields| fields[..2] == [&b"-"[..], b"fuse.dfs"]) {
-                let (options, source) =
-                    (String::from_utf8_lossy(options).into(), unescape_mount_path(source).to_string_lossy().into());
+                let options = String::from_utf8_lossy(options).into();
+                let source = unescape_mount_path(source).to_string_lossy().into();
                 mounts.push(MountPoint { path, device, root: unescape_mount_path(root), options, source });
             }
         }
+
         mounts
     }
 
@@ -134,38 +148,44 @@ impl MountPoint {
         &self.root
     }
 
-    /// Returns the major and minor number of the file system, such as `0:52`. A bind mount has those of the original mount.
+    /// Returns the file system's major and minor number, such as `0:52`.
+    ///
+    /// A bind mount has the numbers of the original mount.
     #[must_use]
     pub fn device(&self) -> &str {
         &self.device
     }
 
-    /// Returns [`MountSettings::source`](crate::MountSettings::source). A bind mount has the source of the original mount.
+    /// Returns [`MountSettings::source`](crate::MountSettings::source).
+    ///
+    /// A bind mount has the source of the original mount.
     #[must_use]
     pub fn source(&self) -> &str {
         &self.source
     }
 
-    /// Returns true if the kernel refuses changes here.
+    /// Returns true if the mount has the option `ro`.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.options.split(',').any(|option| option == "ro")
     }
 
-    /// Returns true if the kernel refuses to start programs here.
+    /// Returns true if the mount has the option `noexec`.
     #[must_use]
     pub fn refuses_programs(&self) -> bool {
         self.options.split(',').any(|option| option == "noexec")
     }
 
-    /// Asks the mount what it shows at `below`, a relative path that need not exist. Returns `None` if its process has died, or if
-    /// this user cannot use it.
+    /// Returns the cluster and the directory that a path in the mount corresponds to.
+    ///
+    /// `relative_path` need not exist. Returns `None` if the mount's process has died, or if this user cannot access the mount.
     #[must_use]
-    pub fn source_at(&self, below: &Path) -> Option<MountSource> {
+    pub fn source_at(&self, relative_path: &Path) -> Option<MountSource> {
         let mut value = vec![0; 2 * NAME_BYTES_MAX];
         let length = rustix::fs::getxattr(&self.path, SOURCE_ATTRIBUTE, &mut value[..]).ok()?;
         let mut source = MountSource::decode(&value[..length])?;
-        for component in self.root.iter().skip(1).chain(below) {
+
+        for component in self.root.iter().skip(1).chain(relative_path) {
             source.prefix = NameBytes::concat(&[&source.prefix, component.as_bytes(), b"/"]);
         }
         Some(source)
@@ -179,27 +199,31 @@ impl MountPoint {
         let mut value = [0; 4096];
         match rustix::fs::getxattr(&self.path, STATUS_ATTRIBUTE, &mut value) {
             Err(Errno::NOTCONN | Errno::CONNABORTED) => Ok(None),
-            length => MountStatus::decode(&value[..length?]).map(Some).ok_or(io::ErrorKind::InvalidData.into()),
+            Err(error) => Err(error.into()),
+            Ok(length) => MountStatus::decode(&value[..length]).map(Some).ok_or(io::ErrorKind::InvalidData.into()),
         }
     }
 
-    /// Returns true if an error of [`MountPoint::status`] means that the mount has failed, and is about to exit.
+    /// Returns true if a [`MountPoint::status`] error means that the mount failed and will exit.
     #[must_use]
     pub fn is_failing(error: &io::Error) -> bool {
         Errno::from_io_error(error) == Some(FAILED_STATUS)
     }
 
-    /// Unmounts the directory. With `is_lazy`, also if programs still use it.
+    /// Unmounts the directory. If `is_lazy`, detaches it even while programs use it.
     ///
     /// # Errors
     /// Programs use the mount, or it belongs to another user.
     pub fn unmount(&self, is_lazy: bool) -> io::Result<()> {
         match rustix::mount::unmount(&self.path, if is_lazy { UnmountFlags::DETACH } else { UnmountFlags::empty() }) {
             Err(Errno::PERM) => {}
-            unmounted => return Ok(unmounted?),
+            outcome => return Ok(outcome?),
         }
+
+        // An unprivileged user must unmount through the set-user-ID helper.
         let output = Command::new("fusermount3").arg(if is_lazy { "-uz" } else { "-u" }).arg(&self.path).output();
         let output = output.map_err(|_| Errno::PERM)?;
+
         if output.status.success() {
             Ok(())
         } else {
@@ -207,7 +231,7 @@ impl MountPoint {
         }
     }
 
-    /// Changes whether the kernel refuses changes, and whether it refuses to start programs. Only root may do that.
+    /// Changes the options `ro` and `noexec`. Only root may do that.
     ///
     /// # Errors
     /// Programs have files open for writing.
@@ -225,8 +249,8 @@ impl MountPoint {
 
     /// Lets the kernel send larger reads than 128 KiB. Only root may do that.
     pub(crate) fn raise_read_ahead(&self) {
-        let _ =
-            fs::write(format!("/sys/class/bdi/{}/read_ahead_kb", self.device), (REQUEST_BYTES_MAX / 1024).to_string());
+        let setting = format!("/sys/class/bdi/{}/read_ahead_kb", self.device);
+        let _ = fs::write(setting, (REQUEST_BYTES_MAX / 1024).to_string());
     }
 }
 
@@ -237,13 +261,17 @@ fn flags(is_read_only: bool, refuses_programs: bool) -> MountFlags {
     flags
 }
 
-/// Checks that a cluster can be mounted on a directory, and returns its real path. Removes a mount whose process has died.
+/// Checks that a cluster can be mounted on a directory, and returns its real path.
+///
+/// Removes any mount there whose process has died.
 pub(crate) fn prepare(path: &Path) -> Result<PathBuf, MountError> {
-    while let Some(mounted) = MountPoint::find(path) {
-        if !matches!(mounted.status(), Ok(None)) {
+    while let Some(mount) = MountPoint::find(path) {
+        let is_dead = matches!(mount.status(), Ok(None));
+        if !is_dead {
             return Err(MountError::AlreadyMounted);
         }
-        mounted.unmount(true).map_err(MountError::MountPoint)?;
+        mount.unmount(true).map_err(MountError::MountPoint)?;
     }
+
     fs::read_dir(path).and_then(|_| path.canonicalize()).map_err(MountError::MountPoint)
 }

@@ -1,6 +1,6 @@
 //! The names under which the mount has found or created inodes.
 //!
-//! Other clients change names at any time. So a name here only says which inode the kernel means when it removes or renames it.
+//! Other clients can change names at any time, so these may be stale. They tell the mount which inode the kernel expects when it removes or renames a name.
 
 use crate::limit::CACHE_TIME;
 use crate::walk::Walk;
@@ -11,6 +11,9 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::{Arc, Weak};
 use tokio::time::Instant;
+
+/// How many lookups of a name one listing may answer. See [`NameTable::take_listed`].
+const GUESSES_PER_NAME: u8 = 2;
 
 /// One name in a directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +38,7 @@ impl EntryName {
     }
 }
 
+/// Maps names to inodes, and inodes to their names.
 #[derive(Default)]
 pub struct NameTable {
     inodes: BTreeMap<EntryName, NamedInode>,
@@ -43,8 +47,8 @@ pub struct NameTable {
 
 struct NamedInode {
     id: InodeId,
-    /// A time at which it had the name.
-    seen: Instant,
+    /// When the inode was last known to have the name.
+    seen_at: Instant,
     /// The walk for which the name was listed.
     walk: Weak<Walk>,
     /// The number of lookups that the listing may still answer.
@@ -57,33 +61,41 @@ impl NameTable {
     }
 
     /// Returns when the name was last found or created.
-    pub fn seen(&self, name: &EntryName) -> Option<Instant> {
-        self.inodes.get(name).map(|inode| inode.seen)
+    pub fn seen_at(&self, name: &EntryName) -> Option<Instant> {
+        self.inodes.get(name).map(|inode| inode.seen_at)
     }
 
     /// Records that a name was listed for a walk.
     pub fn handle_listed(&mut self, name: &EntryName, walk: &Arc<Walk>) {
         if let Some(inode) = self.inodes.get_mut(name) {
-            (inode.walk, inode.guesses) = (Arc::downgrade(walk), 2);
+            inode.walk = Arc::downgrade(walk);
+            inode.guesses = GUESSES_PER_NAME;
         }
     }
 
     /// Returns the inode of a name that was just listed for a running walk of this thread.
     ///
-    /// Each name is guessed once. If that guess `is_unchecked`, it is returned
-    /// once more: `ls -l` looks up each name for its attributes, and again for its access control list.
+    /// A listing normally answers one lookup per name. It answers a second one if the first guess `is_unchecked`, because `ls -l` looks up each name for its attributes, and again for its access control list.
     pub fn take_listed(&mut self, name: &EntryName, thread: u32, is_unchecked: bool, now: Instant) -> Option<InodeId> {
         let inode = self.inodes.get_mut(name)?;
-        inode.guesses = inode.guesses.checked_sub(1).filter(|left| *left > 0 || is_unchecked)?;
-        let is_own = inode.walk.upgrade()?.thread == thread;
-        (is_own && now < inode.seen + CACHE_TIME).then_some(inode.id)
+
+        let remaining_guesses = inode.guesses.checked_sub(1)?;
+        if remaining_guesses == 0 && !is_unchecked {
+            return None;
+        }
+        inode.guesses = remaining_guesses;
+
+        let is_own_walk = inode.walk.upgrade()?.thread == thread;
+        let is_fresh = now < inode.seen_at + CACHE_TIME;
+        (is_own_walk && is_fresh).then_some(inode.id)
     }
 
     /// Returns true if the name was found or created after this time.
     pub fn is_newer(&self, name: &EntryName, time: Instant) -> bool {
-        self.seen(name) > Some(time)
+        self.seen_at(name) > Some(time)
     }
 
+    /// Returns an inode's known names.
     pub fn of(&self, inode: InodeId) -> impl ExactSizeIterator<Item = &EntryName> {
         self.names.get(&inode).map(BTreeSet::iter).unwrap_or_default()
     }
@@ -94,27 +106,28 @@ impl NameTable {
         entries.take_while(move |(name, _)| name.directory == directory).map(|(name, inode)| (&*name.name, inode.id))
     }
 
-    /// Records that an inode had a name at the time `seen`. Another inode with this name loses it.
-    pub fn insert(&mut self, name: EntryName, inode: InodeId, seen: Instant) {
+    /// Records that `name` referred to `inode` at the time `seen_at`, replacing any other inode.
+    pub fn insert(&mut self, name: EntryName, inode: InodeId, seen_at: Instant) {
         self.remove(&name);
         self.names.entry(inode).or_default().insert(name.clone());
-        self.inodes.insert(name, NamedInode { id: inode, seen, walk: Weak::new(), guesses: 0 });
+        self.inodes.insert(name, NamedInode { id: inode, seen_at, walk: Weak::new(), guesses: 0 });
     }
 
     pub fn remove(&mut self, name: &EntryName) {
-        if let Some(NamedInode { id: inode, .. }) = self.inodes.remove(name)
-            && let Some(names) = self.names.get_mut(&inode)
-            && names.remove(name)
-            && names.is_empty()
-        {
+        let Some(NamedInode { id: inode, .. }) = self.inodes.remove(name) else { return };
+        let Some(names) = self.names.get_mut(&inode) else { return };
+
+        if names.remove(name) && names.is_empty() {
             self.names.remove(&inode);
         }
     }
 
     /// Removes the names of an inode, except those that were found after the time `until`.
     pub fn remove_old(&mut self, inode: InodeId, until: Instant) {
-        let old: Vec<EntryName> = self.of(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
-        old.iter().for_each(|name| self.remove(name));
+        let old_names: Vec<EntryName> = self.of(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
+        for name in &old_names {
+            self.remove(name);
+        }
     }
 
     pub fn remove_all(&mut self, inode: InodeId) {
@@ -123,18 +136,24 @@ impl NameTable {
         }
     }
 
-    /// Returns a path of an inode below `root`, for messages. It begins with an id where no name is known.
+    /// Returns an inode's path below `root`, for messages.
+    ///
+    /// If an ancestor's name is unknown, the path starts with that ancestor's id.
     pub fn describe(&self, mut inode: InodeId, root: InodeId) -> String {
-        // Outdated names can form a circle.
-        let (mut components, mut visited) = (Vec::new(), BTreeSet::new());
+        let mut components = Vec::new();
+        let mut visited = BTreeSet::new();
+
         while inode != root {
-            let Some(name) = self.of(inode).next().filter(|_| visited.insert(inode)) else {
+            // Stop at an inode that was already visited, because stale names can form a cycle.
+            let name = if visited.insert(inode) { self.of(inode).next() } else { None };
+            let Some(name) = name else {
                 components.push(FileName::of_nameless(inode).to_string());
                 break;
             };
             components.push(NameBytes::from(name.name.as_os_str()).to_string());
             inode = name.directory;
         }
+
         components.reverse();
         components.join("/")
     }
@@ -144,6 +163,7 @@ impl NameTable {
 mod tests {
     use super::*;
 
+    /// Builds a table from rows of directory id, name and inode id.
     fn table(names: &[(u64, &str, u64)]) -> NameTable {
         let mut table = NameTable::default();
         for (directory, name, inode) in names {
@@ -157,6 +177,7 @@ mod tests {
         let mut table = table(&[(1, "a", 5), (2, "b", 5), (1, "a", 6)]);
         assert_eq!(table.of(InodeId(5)).collect::<Vec<_>>(), [&EntryName::new(InodeId(2), "b")]);
         assert_eq!(table.entries(InodeId(1)).collect::<Vec<_>>(), [(OsStr::new("a"), InodeId(6))]);
+
         table.remove_all(InodeId(5));
         table.remove_old(InodeId(6), Instant::now());
         assert!(table.inodes.is_empty() && table.names.is_empty());

@@ -1,23 +1,25 @@
 //! Groups the removals of each process into operations, which `undelete` undoes as a whole.
 //!
-//! An operation ends when its process creates or writes something. Otherwise, a journal that a database has deleted would come
-//! back with the database, and roll back a transaction. Deleting the journal is the last step of a transaction, so the removal of a
-//! tree, which begins with a listing, never continues an operation that began without one.
+//! A database deletes its journal to finish a transaction. If `undelete` later restored that journal together with the database, the transaction would be rolled back. Two rules prevent this:
+//!
+//! - An operation ends when its process creates or writes something.
+//! - A process's first listing after that starts a new operation. Removing a tree always begins with a listing.
 
 use crate::limit::{OPERATION_IDLE_MAX, OPERATIONS_MAX};
 use dfs_client::OperationId;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// What each process has done since it last wrote.
+/// Each process's activity since its last write, by process id.
 #[derive(Default)]
 pub struct OperationTable(BTreeMap<u32, Activity>);
 
 #[derive(Clone, Copy)]
 struct Activity {
     operation: Option<OperationId>,
+    /// True if the process has opened a directory.
     has_listed: bool,
-    used: Instant,
+    used_at: Instant,
 }
 
 impl OperationTable {
@@ -29,21 +31,28 @@ impl OperationTable {
     /// Records that a process has opened a directory.
     pub fn handle_listing(&mut self, process: u32, now: Instant) {
         let activity = self.activity(process, now);
-        activity.operation.take_if(|_| !activity.has_listed);
+        if !activity.has_listed {
+            activity.operation = None;
+        }
         activity.has_listed = true;
     }
 
+    /// Returns a process's entry and marks it as used. An expired entry is reset.
     fn activity(&mut self, process: u32, now: Instant) -> &mut Activity {
-        let running = self.0.remove(&process).filter(|activity| now < activity.used + OPERATION_IDLE_MAX);
+        let current_activity = self.0.remove(&process).filter(|activity| now < activity.used_at + OPERATION_IDLE_MAX);
+
+        // Evict the least recently used entry if the table is full.
         if self.0.len() >= OPERATIONS_MAX
-            && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, activity)| activity.used)
+            && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, activity)| activity.used_at)
         {
             self.end(oldest);
         }
-        let new = Activity { operation: None, has_listed: false, used: now };
-        self.0.entry(process).or_insert(Activity { used: now, ..running.unwrap_or(new) })
+
+        let new_activity = Activity { operation: None, has_listed: false, used_at: now };
+        self.0.entry(process).or_insert(Activity { used_at: now, ..current_activity.unwrap_or(new_activity) })
     }
 
+    /// Ends a process's operation.
     pub fn end(&mut self, process: u32) {
         self.0.remove(&process);
     }
@@ -56,9 +65,12 @@ mod tests {
 
     #[test]
     fn a_process_stays_in_its_operation_until_it_writes_or_pauses() {
-        let (mut table, now) = (OperationTable::default(), Instant::now());
+        let mut table = OperationTable::default();
+        let now = Instant::now();
         let join = |table: &mut OperationTable, process, now, new| table.join(process, now, || OperationId(new)).0;
+
         assert_eq!([(7, 1), (8, 2), (7, 3)].map(|(process, new)| join(&mut table, process, now, new)), [1, 2, 1]);
+
         table.end(7);
         assert_eq!([(7, 4), (8, 5)].map(|(process, new)| join(&mut table, process, now, new)), [4, 2]);
         assert_eq!(join(&mut table, 8, now + OPERATION_IDLE_MAX, 6), 6);
@@ -66,9 +78,11 @@ mod tests {
 
     #[test]
     fn the_removal_of_a_tree_does_not_continue_the_removal_of_a_journal() {
-        let (mut table, now) = (OperationTable::default(), Instant::now());
+        let mut table = OperationTable::default();
+        let now = Instant::now();
         table.handle_listing(7, now);
         table.end(7);
+
         assert_eq!(table.join(7, now, || OperationId(1)), OperationId(1));
         for new in [2, 3] {
             table.handle_listing(7, now);
@@ -78,12 +92,15 @@ mod tests {
 
     #[test]
     fn short_processes_do_not_push_out_a_busy_one() {
-        let (mut table, start) = (OperationTable::default(), Instant::now());
+        let mut table = OperationTable::default();
+        let start = Instant::now();
+
         for process in 1..2 * OPERATIONS_MAX as u32 {
             let now = start + Duration::from_micros(process.into());
             assert_eq!(table.join(0, now, || OperationId(process.into())), OperationId(1));
             table.join(process, now, || OperationId(0));
         }
+
         assert_eq!(table.0.len(), OPERATIONS_MAX);
     }
 }

@@ -12,8 +12,9 @@ pub struct Ownership {
 }
 
 impl Ownership {
-    /// Returns the ownership for this process. `stored` is the owner that the cluster gives to a personal mount's
-    /// files.
+    /// Returns the ownership for this process.
+    ///
+    /// `stored` is the owner that the cluster gives to a personal mount's files.
     pub fn of_process(is_personal: bool, stored: Option<FileOwner>) -> Ownership {
         let local = FileOwner { user: rustix::process::geteuid().as_raw(), group: rustix::process::getegid().as_raw() };
         Ownership { local, stored: stored.unwrap_or(local), is_personal }
@@ -24,7 +25,9 @@ impl Ownership {
         self.local
     }
 
-    /// Returns the owner of this user's files in the cluster. It differs from the local one only in a personal mount.
+    /// Returns the owner of this user's files in the cluster.
+    ///
+    /// It differs from the local user only in a personal mount.
     pub fn stored(&self) -> FileOwner {
         self.stored
     }
@@ -36,8 +39,7 @@ impl Ownership {
 
     /// Returns true if a file with this stored owner may show its set-ID bits.
     ///
-    /// A file without an owner seems to belong to the mount's user, who has not agreed to lend any rights to it. In a
-    /// personal mount, the same applies to the files of other users.
+    /// A file without an owner appears to belong to the mount's user, so it would run with that user's privileges. In a personal mount, the same applies to other users' files.
     pub fn allows_set_id(&self, owner: Option<FileOwner>) -> bool {
         owner.is_some_and(|owner| !self.is_personal || owner.user == self.stored.user)
     }

@@ -1,4 +1,4 @@
-//! Delivers parts of a file in order, from wherever their bytes are.
+//! Reads parts of a file in order: from memory, from a temporary file or from the cluster.
 
 use crate::dirty::{DirtyBytes, FilePart};
 use crate::limit::{PARALLEL, REQUEST_BYTES_MAX};
@@ -14,34 +14,48 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
+/// A byte stream over parts of a file, including its pending changes.
 pub struct PartSource {
+    /// The parts that remain to be read.
     pub parts: VecDeque<FilePart>,
-    /// Delivers the unchanged parts. Without it, they are zero.
+    /// Reads the unchanged parts. If it is `None`, they read as zeros.
     pub base: Option<BaseReader>,
-    /// The temporary file, and where it is read.
-    pub spill: Option<(Arc<File>, Worker)>,
-    /// Delivers what programs write after the parts.
+    pub spill: Option<SpillReader>,
+    /// For a streaming upload, receives the writes that follow the parts.
     pub writes: Option<mpsc::Receiver<Bytes>>,
 }
 
-/// Reads the unchanged parts of a file. Storage nodes send whole blocks, so parts that are close together are read as one.
+/// A temporary file, and the worker that performs its blocking reads.
+#[derive(Clone)]
+pub struct SpillReader {
+    pub file: Arc<File>,
+    pub worker: Worker,
+}
+
+/// Reads the unchanged parts of a file from the cluster.
 pub struct BaseReader {
     reader: FileReader,
-    /// What the reader has not delivered yet.
+    /// The ranges that the reader has not returned yet.
     spans: VecDeque<FileSpan>,
 }
 
 impl BaseReader {
     /// Starts to read, unless all parts have changed.
     pub fn start(client: &Client, base: &Arc<FileRevision>, parts: &[FilePart]) -> Option<BaseReader> {
+        // Join parts that are less than a block apart, because storage nodes send whole blocks anyway.
         let mut spans: Vec<FileSpan> = Vec::new();
         for (span, _) in parts.iter().filter(|(_, bytes)| bytes.is_none()) {
-            match spans.last_mut().filter(|last| span.offset - last.end() < BLOCK_BYTES.into()) {
-                Some(last) => last.length = span.end() - last.offset,
-                None => spans.push(*span),
+            match spans.last_mut() {
+                Some(last) if span.offset - last.end() < u64::from(BLOCK_BYTES) => {
+                    last.length = span.end() - last.offset
+                }
+                _ => spans.push(*span),
             }
         }
-        spans.first()?;
+        if spans.is_empty() {
+            return None;
+        }
+
         let request = DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() };
         Some(BaseReader {
             reader: client.read_revision(Arc::clone(base), spans.clone(), &request),
@@ -49,47 +63,52 @@ impl BaseReader {
         })
     }
 
-    /// Returns at most `length` bytes from `offset`, and drops those before it.
+    /// Skips ahead to `offset`, and returns at most `length` bytes from there.
     async fn read(&mut self, offset: u64, length: usize) -> io::Result<Bytes> {
         while let Some(span) = self.spans.pop_front() {
-            let max = if span.offset < offset { (offset - span.offset) as usize } else { length };
-            let Some(bytes) = self.reader.next_up_to(max).await.map_err(io::Error::other)? else { break };
+            let bytes_max = if span.offset < offset { (offset - span.offset) as usize } else { length };
+            let Some(bytes) = self.reader.next_up_to(bytes_max).await.map_err(io::Error::other)? else { break };
             if span.length > bytes.len() as u64 {
                 self.spans.push_front((span.offset + bytes.len() as u64..span.end()).into());
             }
+
             if span.offset == offset {
-                // A few bytes would keep a whole chunk in memory.
+                // Copy the bytes, because a small slice would keep its whole chunk in memory.
                 return Ok(Bytes::copy_from_slice(&bytes));
             }
         }
+
         Err(io::ErrorKind::UnexpectedEof.into())
     }
 }
 
 impl PartSource {
-    /// Waits for further writes. Joins small ones, because each piece of a chunk costs memory.
+    /// Waits for the next write of a streaming upload.
     async fn receive(&mut self) -> Option<FilePart> {
         let writes = self.writes.as_mut()?;
         let mut bytes = writes.recv().await?;
+
+        // Join small writes into a block, because each piece of a chunk has a memory overhead.
         if bytes.len() < BLOCK_BYTES as usize {
-            let mut joined = BytesMut::from(bytes);
-            while joined.len() < BLOCK_BYTES as usize
-                && let Some(more) = writes.recv().await
+            let mut buffer = BytesMut::from(bytes);
+            while buffer.len() < BLOCK_BYTES as usize
+                && let Some(next_write) = writes.recv().await
             {
-                joined.extend_from_slice(&more);
+                buffer.extend_from_slice(&next_write);
             }
-            bytes = joined.freeze();
+            bytes = buffer.freeze();
         }
+
         Some(((0..bytes.len() as u64).into(), Some(DirtyBytes::Memory(0, bytes))))
     }
 
-    /// Returns the first bytes of a part, at most `length`.
+    /// Reads at most `length` bytes from the start of a part.
     async fn read_part(&mut self, offset: u64, length: usize, bytes: Option<&DirtyBytes>) -> io::Result<Bytes> {
         match (bytes, &mut self.base, self.spill.clone()) {
-            (Some(DirtyBytes::Memory(first, bytes)), ..) => {
-                Ok(bytes.slice((offset - first) as usize..).split_to(length))
+            (Some(DirtyBytes::Memory(buffer_offset, bytes)), ..) => {
+                Ok(bytes.slice((offset - buffer_offset) as usize..).split_to(length))
             }
-            (Some(DirtyBytes::Spilled), _, Some((file, worker))) => {
+            (Some(DirtyBytes::Spilled), _, Some(SpillReader { file, worker })) => {
                 let mut bytes = vec![0; length];
                 worker.run(move || file.read_exact_at(&mut bytes, offset).map(|()| bytes.into())).await?
             }
@@ -104,17 +123,22 @@ impl PartSource {
 
 impl Source for PartSource {
     fn size(&self) -> Option<u64> {
-        self.writes.is_none().then(|| self.parts.iter().map(|(span, _)| span.length).sum())
+        if self.writes.is_some() {
+            return None;
+        }
+        Some(self.parts.iter().map(|(span, _)| span.length).sum())
     }
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
-        let next = if self.parts.is_empty() { self.receive().await } else { self.parts.pop_front() };
-        let Some((span, place)) = next else { return Ok(Bytes::new()) };
+        let next_part = if self.parts.is_empty() { self.receive().await } else { self.parts.pop_front() };
+        let Some((span, location)) = next_part else { return Ok(Bytes::new()) };
+
         let length = span.length.min(max.min(REQUEST_BYTES_MAX) as u64) as usize;
-        let bytes = self.read_part(span.offset, length, place.as_ref()).await?;
+        let bytes = self.read_part(span.offset, length, location.as_ref()).await?;
+
         let rest = FileSpan::from(span.offset + bytes.len() as u64..span.end());
         if rest.length > 0 {
-            self.parts.push_front((rest, place));
+            self.parts.push_front((rest, location));
         }
         Ok(bytes)
     }

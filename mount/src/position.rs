@@ -1,53 +1,81 @@
-//! Positions in a directory: telldir(3), and the cookies of NFS. They stay valid while names come and go, and across mounts.
+//! Positions in a directory, for telldir(3) and NFS cookies.
 //!
-//! Entries are listed in the order of their texts. The position after an entry is the first three bytes of its text,
-//! followed by a hash of the whole text.
+//! They stay valid when names are added or removed, and across mounts.
+//!
+//! An entry's *text* is its name, with a trailing slash for a directory. Listings are sorted by text. The position after an entry consists of the first three bytes of its text, followed by a hash of the whole text.
 
 use crate::limit::RECENT_POSITIONS_BYTES_MAX;
 use dfs_client::{InodeId, NameBytes};
 use dfs_core::checksum::Digest;
 use std::collections::VecDeque;
 
-/// With three bytes of the text, this leaves the sign of an `off_t` clear.
+/// The position after the entry `.`.
+pub const AFTER_DOT: u64 = 1;
+/// The position after the entry `..`. All other entries have higher positions.
+pub const AFTER_DOT_DOT: u64 = 2;
+
+/// The estimated memory overhead of a cached page or entry.
+const OVERHEAD_BYTES: usize = 64;
+/// The number of leading bytes of a text that a position contains.
+const PREFIX_BYTES: usize = 3;
+/// The size of a position's hash. With the prefix it fills 63 bits: a positive `off_t`.
 const HASH_BITS: u32 = 39;
 
-/// Returns the position after the entry with this text. It is above 2, because a text does not begin with a zero.
+/// Returns the position after the entry with this text.
+///
+/// It is above [`AFTER_DOT_DOT`], because no text starts with a zero byte.
 pub fn after(text: &[u8]) -> u64 {
-    let beginning = (0..3).fold(0, |bytes, index| bytes << 8 | u64::from(text.get(index).copied().unwrap_or(0)));
+    let prefix =
+        (0..PREFIX_BYTES).fold(0, |bytes, index| bytes << 8 | u64::from(text.get(index).copied().unwrap_or(0)));
     let hash = Digest::of(text).0[..8].iter().fold(0, |bytes, byte| bytes << 8 | u64::from(*byte));
-    beginning << HASH_BITS | hash >> (64 - HASH_BITS)
+    (prefix << HASH_BITS) | (hash >> (64 - HASH_BITS))
 }
 
-/// Returns the beginning of the text of a position. No entry after the position comes before that.
-pub fn beginning(position: u64) -> NameBytes {
+/// Returns the text prefix in a position. All later entries sort after this prefix.
+pub fn prefix(position: u64) -> NameBytes {
     let bytes = (position >> HASH_BITS).to_be_bytes();
-    bytes[5..].split(|byte| *byte == 0).next().unwrap_or_default().into()
+    let padded_prefix = &bytes[bytes.len() - PREFIX_BYTES..];
+    padded_prefix.split(|byte| *byte == 0).next().unwrap_or_default().into()
 }
 
-/// The texts of the pages that were listed last, with their positions. An NFS server opens a directory again for each request, and
-/// its client may have removed the last entry by then.
+/// Maps the positions in recently listed pages back to their texts.
+///
+/// An NFS server reopens a directory for each request, and resumes at a position whose entry may have been removed by then.
 #[derive(Default)]
 pub struct RecentPositions {
-    pages: VecDeque<(InodeId, Vec<(u64, NameBytes)>)>,
+    /// The newest page comes first.
+    pages: VecDeque<ListedPage>,
     bytes: usize,
 }
 
-fn bytes_of(page: &[(u64, NameBytes)]) -> usize {
-    page.iter().map(|(_, text)| text.len() + 64).sum::<usize>() + 64
+struct ListedPage {
+    directory: InodeId,
+    /// The position and the text of each entry.
+    entries: Vec<(u64, NameBytes)>,
+}
+
+impl ListedPage {
+    fn memory_bytes(&self) -> usize {
+        self.entries.iter().map(|(_, text)| text.len() + OVERHEAD_BYTES).sum::<usize>() + OVERHEAD_BYTES
+    }
 }
 
 impl RecentPositions {
-    pub fn insert(&mut self, directory: InodeId, page: Vec<(u64, NameBytes)>) {
-        self.bytes += bytes_of(&page);
-        self.pages.push_front((directory, page));
+    /// Remembers a page's positions and texts, and evicts the oldest pages if necessary.
+    pub fn insert(&mut self, directory: InodeId, entries: Vec<(u64, NameBytes)>) {
+        let page = ListedPage { directory, entries };
+        self.bytes += page.memory_bytes();
+        self.pages.push_front(page);
+
         while self.bytes > RECENT_POSITIONS_BYTES_MAX {
-            self.bytes -= self.pages.pop_back().map_or(self.bytes, |(_, oldest)| bytes_of(&oldest));
+            self.bytes -= self.pages.pop_back().map_or(self.bytes, |oldest| oldest.memory_bytes());
         }
     }
 
+    /// Returns the text of the entry before a position, if it was listed recently.
     pub fn text(&self, directory: InodeId, position: u64) -> Option<NameBytes> {
-        let mut entries = self.pages.iter().filter(|(id, _)| *id == directory).flat_map(|(_, page)| page);
-        entries.find(|(after, _)| *after == position).map(|(_, text)| text.clone())
+        let mut entries = self.pages.iter().filter(|page| page.directory == directory).flat_map(|page| &page.entries);
+        entries.find(|(entry_position, _)| *entry_position == position).map(|(_, text)| text.clone())
     }
 }
 
@@ -61,8 +89,9 @@ mod tests {
             [(&b"\x01"[..], &b"\x01"[..]), (b"a/", b"a/"), (b"photos/", b"pho"), (b"\xff\xff\xff\xff", b"\xff\xff\xff")]
         {
             assert!((3..=i64::MAX.cast_unsigned()).contains(&after(text)));
-            assert_eq!(beginning(after(text)), NameBytes::from(start));
+            assert_eq!(prefix(after(text)), NameBytes::from(start));
         }
+
         // NFS clients keep positions across an upgrade of the server. The SHA-256 of `abc` begins with ba7816bf8f.
         assert_eq!(after(b"abc"), 0x61_6263 << 39 | 0xba_7816_bf8f >> 1);
     }
@@ -73,6 +102,7 @@ mod tests {
         for position in 0..20_000 {
             recent.insert(InodeId(7), vec![(position, NameBytes::from(&[b'n'; 200][..]))]);
         }
+
         assert!(recent.text(InodeId(7), 19_999).is_some());
         assert!(recent.text(InodeId(7), 0).is_none() && recent.text(InodeId(8), 19_999).is_none());
     }

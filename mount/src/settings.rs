@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The options of a mount.
 #[derive(Clone, Debug)]
 pub struct MountSettings {
-    /// What `mount` and `df` show as the device.
+    /// The device name that `mount` and `df` show.
     pub source: String,
     /// The directory of the cluster to mount; absent for its root.
     pub prefix: Option<FileName>,
@@ -15,13 +15,15 @@ pub struct MountSettings {
     pub is_read_only: bool,
     /// If true, other users can use the mount, as far as permissions allow.
     pub allows_others: bool,
-    /// If true, all files seem to belong to the user of this process, and only grants decide what is allowed. Otherwise the kernel
-    /// also enforces owners, modes and access control lists.
+    /// If true, all files appear to belong to the mount's user, and only grants control access.
+    ///
+    /// Otherwise the kernel also enforces owners, modes and access control lists.
     pub is_personal: bool,
-    /// Tells operators whose locks those of this mount are, such as its host and its mount point.
+    /// Identifies the mount in lists of locks, for example by its host and mount point.
     pub label: String,
-    /// If true, a file that is created with `O_EXCL` is stored with its first content, like any other. If another client has
-    /// created it too, only its `close` fails.
+    /// If true, a file created with `O_EXCL` is not stored until it has content or is closed.
+    ///
+    /// If another client has created the same name, `close` then fails instead of `open`.
     pub defers_exclusive_creates: bool,
     /// If true, programs cannot be started from the mount.
     pub refuses_programs: bool,
@@ -29,6 +31,6 @@ pub struct MountSettings {
     pub temporary_directory: PathBuf,
     /// The memory for files and directories that are not in use, in bytes.
     pub inode_cache_bytes: usize,
-    /// For how long a change is retried while other clients change the same file first.
+    /// How long a commit is retried when it conflicts with other clients' changes.
     pub timeout: Duration,
 }

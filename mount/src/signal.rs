@@ -1,8 +1,8 @@
-//! Notices that a program which waits for the mount is to end.
+//! Detects fatal signals for programs that are blocked in a request to the mount.
 //!
-//! Without a reply, even SIGKILL would wait for the timeout. As in NFS, signals with a handler interrupt only waits for locks:
-//! programs would repeat appends, or get SIGBUS in a mapping. The kernel's interrupt requests are of no use here, because they do
-//! not name the signal, and are sent only for the first one.
+//! A blocked program cannot exit until it gets a reply, so even SIGKILL would have to wait for the request's timeout.
+//!
+//! As in NFS, a signal that has a handler interrupts only waits for locks. Otherwise programs would repeat appends, or get SIGBUS in a mapping. The mount polls `/proc`, because FUSE's interrupt requests do not name the signal, and are sent only for the first one.
 
 use libc::{SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH};
 use std::time::Duration;
@@ -16,19 +16,23 @@ const HARMLESS: [i32; 8] = [SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU
 pub async fn pending(thread: u32) {
     loop {
         sleep(INTERVAL).await;
-        if std::fs::read(format!("/proc/{thread}/status"))
-            .is_ok_and(|status| is_pending(&String::from_utf8_lossy(&status)))
-        {
+
+        let Ok(status) = std::fs::read(format!("/proc/{thread}/status")) else { continue };
+        if is_pending(&String::from_utf8_lossy(&status)) {
             return;
         }
     }
 }
 
-/// Reads the masks of signals: proc_pid_status(5).
+/// Returns true if a thread's status shows a pending fatal signal: proc_pid_status(5).
 fn is_pending(status: &str) -> bool {
     let mask = |name| {
         status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix(name)?.trim(), 16).ok()).unwrap_or(0)
     };
-    let harmless: u64 = HARMLESS.iter().map(|signal| 1 << (signal - 1)).sum();
-    (mask("SigPnd:") | mask("ShdPnd:")) & !(mask("SigBlk:") | mask("SigCgt:") | mask("SigIgn:") | harmless) != 0
+
+    let pending_signals = mask("SigPnd:") | mask("ShdPnd:");
+    let harmless_signals: u64 = HARMLESS.iter().map(|signal| 1 << (signal - 1)).sum();
+    let non_fatal_signals = mask("SigBlk:") | mask("SigCgt:") | mask("SigIgn:") | harmless_signals;
+
+    pending_signals & !non_fatal_signals != 0
 }

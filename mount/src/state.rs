@@ -1,4 +1,4 @@
-//! What the mount knows about one file or directory. Decides what a reply of the cluster means for it.
+//! The cached state of one file or directory, and the rules for applying the cluster's replies to it.
 //!
 //! [`InodeState`] consists of parts with one job each. A part's fields are private to its file, which also has the
 //! events and decisions that mainly concern that part. Other modules can read some parts, but change them only through
@@ -44,17 +44,18 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use write_back::WriteBack;
 
-/// What a reply of the cluster means for an inode.
+/// The state of a cached inode after a reply from the cluster was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Validity {
     /// The inode is up to date now.
     Current,
-    /// The inode has not taken over the content of the reply. The next `open` asks again.
+    /// The reply's content was not adopted, so the next `open` must ask again.
     Undecided,
     /// The cluster no longer has the inode.
     Gone,
 }
 
+/// An inode's cached state and its pending changes.
 #[derive(Debug)]
 pub struct InodeState {
     id: InodeId,
@@ -92,21 +93,21 @@ impl InodeState {
         }
     }
 
-    /// Returns the state of what a request from the time `asked` has found.
-    pub fn found(entry: &ListEntry, asked: Instant) -> InodeState {
+    /// Builds the state for an entry that was requested from the cluster at `asked_at`.
+    pub fn found(entry: &ListEntry, asked_at: Instant) -> InodeState {
         let (lifecycle, attributes) = match entry {
             ListEntry::File(info) => (Lifecycle::Stored(FileRevision::new(info.clone())), info.attributes),
             ListEntry::Directory(info) => (Lifecycle::Directory, info.attributes),
         };
 
-        let mut state = InodeState::new(entry.inode(), lifecycle, attributes, asked);
+        let mut state = InodeState::new(entry.inode(), lifecycle, attributes, asked_at);
         state.attributes.clear_touch();
         state.kernel.assume_older_pages();
-        state.handle_found(Some(entry), asked);
+        state.handle_found(Some(entry), asked_at);
         state
     }
 
-    /// Places a new file in the directory `parent`, from which it inherits its rights and its access control list.
+    /// Places a new file in `parent`, whose rights and access control list it inherits.
     pub fn handle_created_in(&mut self, parent: InodeId, directory: &InodeState) {
         self.inherit_acl(directory);
         self.inherit_access(directory.access, self.lifecycle.is_versioned());
@@ -152,10 +153,12 @@ impl InodeState {
         matches!(self.lifecycle, Lifecycle::Directory)
     }
 
+    /// Returns the file's stored content, without the pending changes.
     pub fn file(&self) -> Option<&Arc<FileRevision>> {
         self.lifecycle.content()
     }
 
+    /// Returns true if the file itself, or a change to its bytes, is not stored yet.
     pub fn has_changes(&self) -> bool {
         self.lifecycle.is_local() || self.has_new_bytes()
     }
@@ -174,7 +177,7 @@ impl InodeState {
         self.pending.dirty().count() > 0
     }
 
-    /// Returns the content that has the bytes outside of the dirty ranges, unless it is empty.
+    /// Returns the stored content beneath the dirty ranges, unless it is empty or replaced.
     pub fn base(&self) -> Option<&Arc<FileRevision>> {
         self.file().filter(|base| !self.pending.replaces() && base.info.size > 0)
     }
@@ -187,72 +190,78 @@ impl InodeState {
         self.pending.dirty().size(self.base_size())
     }
 
-    /// Returns true if a lookup may return this inode from a listing. The kernel opens special files and follows symbolic links
-    /// without a request that could check the name, and a request about an open file may not mean any name.
+    /// Returns true if a recent listing may answer a lookup of this inode.
+    ///
+    /// Only closed regular files with one name qualify. The kernel opens special files and follows symbolic links without another request, so the mount could not verify the guess. A request for an open file may come through a descriptor, and not through the name.
     pub fn can_be_guessed(&self, now: Instant) -> bool {
         let is_plain = self.file().is_some() && self.attributes.is_regular() && self.links.count() == 1;
         is_plain && !self.handles.is_open() && !self.needs_refresh(now)
     }
 
-    /// Handles what a request from the time `asked` has found of this inode. Any other revision replaces the known one, also
-    /// an older one after a recovery of the cluster.
-    pub fn handle_found(&mut self, entry: Option<&ListEntry>, asked: Instant) -> Validity {
+    /// Applies the reply to a request for this inode that was sent at `asked_at`.
+    ///
+    /// The reply's revision replaces the cached one even if it is older, which happens after a cluster recovery.
+    pub fn handle_found(&mut self, entry: Option<&ListEntry>, asked_at: Instant) -> Validity {
         let is_about_this_file = match self.lifecycle.naming() {
             Naming::Cluster => true,
             Naming::Pending(_) => false,
-            // A commit that was reported as failed may have stored it.
+            // The cluster may have the file after all: a commit that reported failure may have succeeded.
             Naming::Absent => entry.is_some(),
         };
-        if self.freshness.is_newer_than(asked) || !is_about_this_file {
-            self.freshness.doubt_until(asked);
+        if self.freshness.is_newer_than(asked_at) || !is_about_this_file {
+            self.freshness.doubt_until(asked_at);
             return Validity::Undecided;
         }
+
         let Some(entry) = entry else {
-            self.handle_gone(asked);
+            self.handle_gone(asked_at);
             return Validity::Gone;
         };
 
-        self.freshness.handle_reply(asked);
+        self.freshness.handle_reply(asked_at);
         let cached_times = self.attributes.times();
-        if !self.take_over(entry) {
-            self.freshness.doubt_until(asked);
+        if !self.adopt_entry(entry) {
+            self.freshness.doubt_until(asked_at);
             return Validity::Undecided;
         }
 
         // Keep the later times: the reply may be older than this mount's change of an entry.
-        if self.freshness.has_entry_change_after(asked) {
+        if self.freshness.has_entry_change_after(asked_at) {
             self.attributes.advance_times(cached_times);
         }
-        self.freshness.confirm(asked);
+        self.freshness.confirm(asked_at);
         Validity::Current
     }
 
-    /// Handles the reply to a change of the attributes or names by this mount. Returns the time of the change.
+    /// Applies the reply to this mount's change of attributes or names. Returns the new ctime.
     pub fn handle_changed(&mut self, entry: &ListEntry, now: Instant) -> FileTime {
-        let changed = match entry {
+        let change_time = match entry {
             ListEntry::File(info) => info.changed,
             ListEntry::Directory(info) => info.changed,
         };
-        // A lookup may have found a later state during the wait.
-        if self.attributes.has_changed_after(changed) {
+
+        // Do not apply the reply if a concurrent lookup has already cached a later state.
+        if self.attributes.has_changed_after(change_time) {
             self.expire(now);
         } else {
-            self.take_over(entry);
+            self.adopt_entry(entry);
             self.freshness.handle_own_change(now);
         }
-        changed
+        change_time
     }
 
-    /// Takes over the attributes, and the content unless pending changes depend on another one. Returns false in that case.
-    fn take_over(&mut self, entry: &ListEntry) -> bool {
+    /// Adopts an entry's attributes and content.
+    ///
+    /// If the pending changes are based on a different revision, keeps the cached content and returns false.
+    fn adopt_entry(&mut self, entry: &ListEntry) -> bool {
         match entry {
             ListEntry::Directory(info) => {
                 self.attributes.adopt(info.attributes, &info.extended, info.changed);
                 self.links.adopt_directory(info);
             }
             ListEntry::File(info) if self.has_new_bytes() => {
-                self.take_attributes(info);
-                if self.file().is_none_or(|known| known.info.revision() != info.revision()) {
+                self.adopt_attributes(info);
+                if self.file().is_none_or(|file| file.info.revision() != info.revision()) {
                     self.pending.fall_behind();
                     return false;
                 }
@@ -263,38 +272,39 @@ impl InodeState {
         true
     }
 
-    fn take_attributes(&mut self, info: &FileInfo) {
+    fn adopt_attributes(&mut self, info: &FileInfo) {
         self.attributes.adopt(info.attributes, &info.extended, info.changed);
         self.links.adopt_file(info);
     }
 
-    /// Takes over the committed state. Pending changes then apply to it.
+    /// Adopts the file's committed state as the new base for the pending changes.
     fn rebase(&mut self, info: FileInfo) {
         self.id = info.inode;
-        self.take_attributes(&info);
-        if self.file().is_some_and(|known| known.info.revision() == info.revision()) {
+        self.adopt_attributes(&info);
+
+        if self.file().is_some_and(|file| file.info.revision() == info.revision()) {
             self.handle_merged(info);
         } else {
             self.set_content(FileRevision::new(info));
         }
     }
 
-    /// Sets the stored content, which the kernel has not cached.
+    /// Replaces the stored content, and marks the kernel's pages as outdated.
     fn set_content(&mut self, content: Arc<FileRevision>) {
         if let Some(file) = self.lifecycle.content() {
             self.freshness.remember_commit(file.info.commit);
         }
+
         self.lifecycle.handle_content(content);
         self.outdate_pages();
     }
 
-    /// Takes over other extents of the known revision.
+    /// Adopts the new extents that a merge has given to the cached revision.
     pub fn handle_merged(&mut self, info: FileInfo) {
+        let Some(file) = self.file() else { return };
+
         let layout = |info: &FileInfo| (info.blob, info.extents, info.stored_bytes);
-        if self
-            .file()
-            .is_some_and(|known| known.info.revision() == info.revision() && layout(&known.info) != layout(&info))
-        {
+        if file.info.revision() == info.revision() && layout(&file.info) != layout(&info) {
             self.lifecycle.handle_content(FileRevision::new(info));
         }
     }

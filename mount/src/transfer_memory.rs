@@ -8,7 +8,7 @@ use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-/// The free part of each limit for transfers in [`crate::limit`].
+/// The memory budgets for transfers. [`crate::limit`] has their sizes.
 pub struct TransferMemory {
     stream_chunks: Arc<Semaphore>,
     upload_bytes: Semaphore,
@@ -33,7 +33,9 @@ impl TransferMemory {
         }
     }
 
-    /// Waits for the memory to upload `bytes` bytes. If memory is short, the upload sends one chunk at a time.
+    /// Waits for the memory to upload `bytes` bytes.
+    ///
+    /// If memory is short, the upload sends one chunk at a time.
     pub async fn reserve_upload(&self, bytes: u64) -> UploadMemory<SemaphorePermit<'_>> {
         let cost = |parallel: usize| {
             let bytes_max = chunks_in_memory(parallel) as u64 * u64::from(CHUNK_BYTES_DEFAULT);

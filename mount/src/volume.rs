@@ -1,4 +1,4 @@
-//! The mounted directory tree: what all operations share.
+//! The mounted directory tree, and the state that all operations share.
 //!
 //! [`Volume`] puts the steps of each operation in order: requests, waits and events. The state and its rules belong to
 //! the types of its fields, and to each inode's [`InodeState`](crate::state::InodeState).
@@ -65,11 +65,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use tokio::time::{Instant, sleep};
 
+/// The shared state of a mount.
 pub struct Volume {
     world: World,
     settings: MountSettings,
     client: Client,
-    /// Its calls wait for other requests of the kernel, so they never run on the thread of the tasks.
+    /// The kernel's cache. Its calls can block on other requests, so run them on a worker.
     kernel: OnceLock<Arc<dyn KernelCache>>,
     processes: OnceLock<Arc<dyn ProcessTree>>,
     inodes: Mutex<InodeCache>,
@@ -94,31 +95,34 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// Looks up the directory to mount, and creates the mount's state.
     pub async fn new(world: &World, client: Client, settings: MountSettings) -> Result<Arc<Volume>, MountError> {
         client.admin().who_leads().await?;
+
         let target = settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into);
-        let asked = Instant::now();
+        let asked_at = Instant::now();
         let FoundEntry { entry, rights, is_sealed, is_read_only } =
             client.tree().find_with_rights(target.clone()).await?;
+
         let can_change = rights.has(Right::Write) && !settings.is_read_only;
         let entry = match (entry, &settings.prefix) {
-            // Otherwise the mounted directory would disappear with its last file.
-            (Some(ListEntry::Directory(found)), _) if !found.is_kept && can_change => {
-                client.tree().set_attributes(FileTarget::Inode(found.inode), Default::default(), None).await?
+            // Make an implied directory explicit. Otherwise it would disappear with its last file.
+            (Some(ListEntry::Directory(directory)), _) if !directory.is_kept && can_change => {
+                client.tree().set_attributes(FileTarget::Inode(directory.inode), Default::default(), None).await?
             }
             (Some(entry @ ListEntry::Directory(_)), _) => entry,
             (_, Some(prefix)) => return Err(MountError::NoPrefix(prefix.clone())),
             (_, None) => return Err(ClientError::NotFound { target }.into()),
         };
 
-        let stored_owner = match settings.is_personal {
-            true => client.users().who_am_i().await?.user.settings.owner,
-            false => None,
-        };
-        let mut past = PastIds::default();
+        let stored_owner =
+            if settings.is_personal { client.users().who_am_i().await?.user.settings.owner } else { None };
+
+        let mut past_ids = PastIds::default();
         let mut inodes = InodeCache::new(settings.inode_cache_bytes);
-        let live = LiveInodes::new(entry.in_snapshot().map_or(entry.inode(), |revision| past.id(revision)), past);
-        let root = live.get_or_create(&entry, asked);
+        let root_id = entry.in_snapshot().map_or(entry.inode(), |revision| past_ids.id(revision));
+        let live = LiveInodes::new(root_id, past_ids);
+        let root = live.get_or_create(&entry, asked_at);
         root.state.lock().handle_rules(&FoundEntry { entry: None, rights, is_sealed, is_read_only });
         inodes.remember(&root, 1);
 
@@ -156,7 +160,7 @@ impl Volume {
         self.kernel.get_or_init(|| cache);
     }
 
-    /// Sets the source of facts about processes. Later calls do nothing.
+    /// Sets the process tree that is used to find inherited locks. Later calls do nothing.
     pub fn connect_processes(&self, processes: Arc<dyn ProcessTree>) {
         self.processes.get_or_init(|| processes);
     }
@@ -193,16 +197,17 @@ impl Volume {
     }
 
     pub fn status(&self) -> MountStatus {
-        let changed = self.unstored_files();
-        let first = changed.first().map(|inode| inode.describe());
+        let files = self.unstored_files();
+        let first_path = files.first().map(|inode| inode.describe());
+
         MountStatus {
             process: std::process::id(),
-            unstored_files: changed.len(),
-            first_unstored: first.unwrap_or_default(),
+            unstored_files: files.len(),
+            first_unstored: first_path.unwrap_or_default(),
         }
     }
 
-    /// Returns the changed files, except those that nobody can open again.
+    /// Returns the files with pending changes, except unreachable ones.
     fn unstored_files(&self) -> Vec<Arc<Inode>> {
         let mut files = self.changed_files();
         files.retain(|inode| !inode.is_unreachable());
@@ -218,15 +223,19 @@ impl Volume {
         }
     }
 
-    /// Waits between two rounds over all open files. With many files it waits longer, so that an idle mount stays idle.
+    /// Sleeps between two rounds of a background loop.
+    ///
+    /// The pause grows with the number of open files, so that an idle mount uses little CPU.
     async fn next_round(&self) {
         let files = u32::try_from(self.files.count()).unwrap_or(u32::MAX);
         sleep((ROUND_PAUSE_PER_FILE * files).clamp(CACHE_TIME / 5, CACHE_TIME)).await;
     }
 
-    /// Drops the outdated pages of open files regularly, because mappings use their pages without any request.
+    /// Periodically drops the outdated pages of open files.
+    ///
+    /// A mapping reads cached pages without any request, so nothing else would refresh it.
     async fn invalidate_pages(self: Arc<Self>) -> Infallible {
-        // Each file has its own job, because the kernel waits for the file's stalled reads and writes.
+        // Use one job per file, because an invalidation blocks while that file has stalled reads or writes.
         let mut jobs = FuturesUnordered::new();
         let volume = &*self;
 
@@ -243,16 +252,19 @@ impl Volume {
         }
     }
 
+    /// Stops idle read-ahead, limits the cached extents, and recounts the dirty ranges.
     fn trim_files(&self) {
         let mut extents = 0;
         for file in self.files.all() {
             file.stop_idle_reader();
+
             let mut state = file.inode.state.lock();
             extents += state.file().map_or(0, |file| file.listed_extents());
             if extents > CACHED_EXTENTS_MAX {
                 state.forget_extents();
             }
         }
+
         self.count_dirty_ranges();
     }
 

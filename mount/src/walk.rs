@@ -1,10 +1,8 @@
 //! Decides which lookups a listing may answer, and which lookups the kernel must repeat.
 //!
-//! The kernel caches no names of files, so each use of one costs a request. That is too slow for a thread that *walks* through a
-//! directory: it has the directory open, like `ls -l` and `du`, or it removes one file after the other. Its first two lookups of each
-//! listed name get a *guess*: the inode from the listing. Only stat(2) and reads of extended attributes rely on a guess.
-//! Removals and renames name the inode that
-//! they expect, and all other requests check the name first.
+//! The kernel does not cache file names, so each use of a name costs a request to the cluster. That is too slow for a thread that *walks* a directory: it has the directory open, like `ls -l` and `du`, or it removes one file after another.
+//!
+//! So the thread's first two lookups of each listed name get a *guess*: the inode from the listing. Only stat(2) and reads of extended attributes trust a guess. Removals and renames make the cluster verify the inode, and all other requests verify the name first.
 
 use crate::limit::{CACHE_TIME, REMOVALS_PER_LISTING, THREADS_MAX};
 use crate::names::EntryName;
@@ -19,41 +17,50 @@ pub struct Walk {
 }
 
 impl Walk {
-    /// Returns `None` for thread zero, which stands for all threads that the kernel cannot name.
+    /// Starts a walk. Returns `None` for thread 0, which stands for any unidentified thread.
     pub fn begin(thread: u32) -> Option<Arc<Walk>> {
         (thread != 0).then(|| Arc::new(Walk { thread }))
     }
 }
 
-/// What the last requests of each thread mean for its next lookup.
+/// The recent lookups and removals of each thread, by thread id.
 #[derive(Default)]
 pub struct WalkTable(BTreeMap<u32, Walker>);
 
+/// A lookup that was answered from a listing.
+struct Guess {
+    name: EntryName,
+    inode: InodeId,
+}
+
+/// The state of one thread.
 struct Walker {
     /// The last guess, until a request has checked it.
-    guess: Option<(EntryName, InodeId)>,
+    guess: Option<Guess>,
     run: Option<RemovalRun>,
-    /// When the kernel was asked to repeat a system call that may still be running. It does so only once.
-    repeated: Option<Instant>,
-    used: Instant,
+    /// When the kernel was asked to retry the current system call. It retries only once.
+    retried_at: Option<Instant>,
+    used_at: Instant,
 }
 
 /// Consecutive removals of files in one directory.
 struct RemovalRun {
     directory: InodeId,
     walk: Option<Arc<Walk>>,
-    /// The number of removals since the run began or last listed names.
-    unlisted: usize,
-    /// When it last listed names.
-    listed: Option<Instant>,
+    /// The number of removals since the run's start or its last prefetch.
+    removals: usize,
+    /// When the run last prefetched names.
+    listed_at: Option<Instant>,
     /// True between a lookup and the removal of its name.
     expects_removal: bool,
 }
 
-/// What a lookup has found under a name, with what the mount knew before.
+/// The result of a lookup, compared with the cached names.
 pub struct FoundName {
     pub inode: InodeId,
-    /// True if another inode had the name. The kernel then ignores errors, and looks up the name again.
+    /// True if the name used to refer to another inode.
+    ///
+    /// The kernel then ignores errors, and looks up the name again.
     pub is_replaced: bool,
     /// True for a directory that the kernel may have cached under another name in the same parent.
     pub has_cached_name: bool,
@@ -62,78 +69,112 @@ pub struct FoundName {
 impl WalkTable {
     /// Handles the start of a lookup in a directory.
     pub fn handle_lookup(&mut self, thread: u32, directory: InodeId) {
-        if let Some(walker) = self.0.get_mut(&thread) {
-            walker.run.take_if(|run| run.directory == directory && std::mem::replace(&mut run.expects_removal, true));
+        let Some(walker) = self.0.get_mut(&thread) else { return };
+        let Some(run) = &mut walker.run else { return };
+        if run.directory != directory {
+            return;
+        }
+
+        // Two lookups without a removal between them end the run.
+        if run.expects_removal {
+            walker.run = None;
+        } else {
+            run.expects_removal = true;
         }
     }
 
-    /// Returns the walk for which the names after that of the current lookup should be listed.
+    /// Returns the thread's walk if the current lookup should prefetch the following names.
     pub fn poll_listing(&mut self, thread: u32, directory: InodeId, now: Instant) -> Option<Arc<Walk>> {
-        let run = self.0.get_mut(&thread)?.run.as_mut();
-        let is_expired = |run: &RemovalRun| run.listed.is_some_and(|time| now >= time + CACHE_TIME);
-        let run =
-            run.filter(|run| run.directory == directory && (run.unlisted >= REMOVALS_PER_LISTING || is_expired(run)))?;
-        (run.unlisted, run.listed) = (0, Some(now));
+        let run = self.0.get_mut(&thread)?.run.as_mut()?;
+
+        let is_expired = run.listed_at.is_some_and(|time| now >= time + CACHE_TIME);
+        let is_due = run.removals >= REMOVALS_PER_LISTING || is_expired;
+        if run.directory != directory || !is_due {
+            return None;
+        }
+
+        run.removals = 0;
+        run.listed_at = Some(now);
         run.walk.clone()
     }
 
+    /// Records that a listing answered a thread's lookup.
     pub fn handle_guess(&mut self, thread: u32, name: EntryName, inode: InodeId, now: Instant) {
-        self.walker(thread, now).guess = Some((name, inode));
+        self.walker(thread, now).guess = Some(Guess { name, inode });
     }
 
     /// Returns true if the last guess of a thread was for this name, and no request has checked it.
     pub fn has_guess(&self, thread: u32, name: &EntryName) -> bool {
-        self.0.get(&thread).and_then(|walker| walker.guess.as_ref()).is_some_and(|(guessed, _)| guessed == name)
+        self.0.get(&thread).and_then(|walker| walker.guess.as_ref()).is_some_and(|guess| guess.name == *name)
     }
 
-    /// Returns the name to check before a request uses this inode.
+    /// Takes a thread's guess if it is for this inode, and returns the name to verify.
     pub fn take_guess(&mut self, thread: u32, inode: InodeId) -> Option<EntryName> {
-        self.0.get_mut(&thread)?.guess.take_if(|(_, guessed)| *guessed == inode).map(|(name, _)| name)
+        self.0.get_mut(&thread)?.guess.take_if(|guess| guess.inode == inode).map(|guess| guess.name)
     }
 
     /// Drops the guess before a request that checks it in the cluster.
     pub fn drop_guess(&mut self, thread: u32) {
-        self.0.entry(thread).and_modify(|walker| walker.guess = None);
+        if let Some(walker) = self.0.get_mut(&thread) {
+            walker.guess = None;
+        }
     }
 
-    /// Handles the result of a lookup in the cluster. Returns true if the kernel must repeat the system call with fresh names.
+    /// Handles a lookup's result. Returns true if the kernel must retry the system call.
     ///
-    /// The call may be a rename whose old name was guessed or cached, and that another machine has just made too. The kernel would
-    /// find one inode under both names, and report success without asking.
-    pub fn handle_found(&mut self, thread: u32, name: &EntryName, found: Option<FoundName>, now: Instant) -> bool {
+    /// The call may be a rename that another machine has just made too. If the old name was guessed or cached, the kernel would see one inode under both names, and report success without sending the rename. The retry looks up both names again.
+    pub fn handle_found(&mut self, thread: u32, name: &EntryName, result: Option<FoundName>, now: Instant) -> bool {
         if let Some(walker) = self.0.get_mut(&thread) {
-            walker.guess.take_if(|(guessed, _)| guessed == name);
-            // A missing name ends the system call.
-            walker.repeated.take_if(|time| found.is_none() || now >= *time + CACHE_TIME);
+            walker.guess.take_if(|guess| guess.name == *name);
+
+            // Assume that the retried system call is over once a name is missing, or after the cache time.
+            walker.retried_at.take_if(|time| result.is_none() || now >= *time + CACHE_TIME);
         }
-        let Some(found) = found.filter(|found| !found.is_replaced) else { return false };
-        let is_repeated = self.0.get(&thread).is_some_and(|walker| walker.repeated.is_some());
-        let must_repeat = self.take_guess(thread, found.inode).is_some() || found.has_cached_name && !is_repeated;
+
+        let Some(result) = result else { return false };
+        if result.is_replaced {
+            return false;
+        }
+
+        let is_repeated = self.0.get(&thread).is_some_and(|walker| walker.retried_at.is_some());
+        let was_guessed = self.take_guess(thread, result.inode).is_some();
+        let must_repeat = was_guessed || (result.has_cached_name && !is_repeated);
         if must_repeat {
-            self.walker(thread, now).repeated = Some(now);
+            self.walker(thread, now).retried_at = Some(now);
         }
         must_repeat
     }
 
-    /// Handles the removal of a file.
+    /// Counts a file's removal. A removal in another directory starts a new run.
     pub fn handle_removal(&mut self, thread: u32, directory: InodeId, now: Instant) {
         let run = &mut self.walker(thread, now).run;
         run.take_if(|run| run.directory != directory);
-        let begin =
-            || RemovalRun { directory, walk: Walk::begin(thread), unlisted: 0, listed: None, expects_removal: false };
-        let run = run.get_or_insert_with(begin);
-        (run.unlisted, run.expects_removal) = (run.unlisted + 1, false);
+        let new_run = || RemovalRun {
+            directory,
+            walk: Walk::begin(thread),
+            removals: 0,
+            listed_at: None,
+            expects_removal: false,
+        };
+        let run = run.get_or_insert_with(new_run);
+
+        run.removals += 1;
+        run.expects_removal = false;
     }
 
+    /// Returns a thread's entry, creating it if needed, and marks it as used.
     fn walker(&mut self, thread: u32, now: Instant) -> &mut Walker {
-        let known = self.0.remove(&thread);
+        let existing_walker = self.0.remove(&thread);
+
+        // Evict the least recently used entry if the table is full.
         if self.0.len() >= THREADS_MAX
-            && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, walker)| walker.used)
+            && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, walker)| walker.used_at)
         {
             self.0.remove(&oldest);
         }
-        let new = Walker { guess: None, run: None, repeated: None, used: now };
-        self.0.entry(thread).or_insert(Walker { used: now, ..known.unwrap_or(new) })
+
+        let new_walker = Walker { guess: None, run: None, retried_at: None, used_at: now };
+        self.0.entry(thread).or_insert(Walker { used_at: now, ..existing_walker.unwrap_or(new_walker) })
     }
 }
 
@@ -150,7 +191,9 @@ mod tests {
 
     #[test]
     fn a_run_of_removals_lists_ahead_until_a_lookup_leads_to_no_removal() {
-        let (mut table, now) = (WalkTable::default(), Instant::now());
+        let mut table = WalkTable::default();
+        let now = Instant::now();
+
         let mut walks = Vec::new();
         for _ in 0..=2 * REMOVALS_PER_LISTING {
             table.handle_lookup(7, InodeId::ROOT);
@@ -158,6 +201,7 @@ mod tests {
             walks.extend(table.poll_listing(7, DIRECTORY, now).as_ref().map(Arc::downgrade));
             table.handle_removal(7, DIRECTORY, now);
         }
+
         assert!(table.poll_listing(7, DIRECTORY, now + CACHE_TIME).is_some());
         let lasts = [7, 8, 7].map(|thread| {
             table.handle_lookup(thread, DIRECTORY);
@@ -168,12 +212,15 @@ mod tests {
 
     #[test]
     fn a_call_is_repeated_once_if_a_guessed_file_has_another_name() {
-        let (mut table, now) = (WalkTable::default(), Instant::now());
+        let mut table = WalkTable::default();
+        let now = Instant::now();
         let found = |is_replaced| Some(FoundName { inode: MOVED, is_replaced, has_cached_name: false });
+
         table.handle_guess(7, name("old"), MOVED, now);
         let repeats = [(8, false), (7, true), (7, false), (7, false)]
             .map(|(thread, is_replaced)| table.handle_found(thread, &name("new"), found(is_replaced), now));
         assert_eq!(repeats, [false, false, true, false]);
+
         table.handle_guess(7, name("old"), MOVED, now);
         assert!(!table.handle_found(7, &name("old"), found(false), now));
         assert_eq!(table.take_guess(7, MOVED), None);
@@ -181,7 +228,9 @@ mod tests {
 
     #[test]
     fn each_call_is_repeated_once_if_cached_directories_have_other_names() {
-        let (mut table, now) = (WalkTable::default(), Instant::now());
+        let mut table = WalkTable::default();
+        let now = Instant::now();
+
         let repeats = [true, true, false, true].map(|exists| {
             let found = exists.then_some(FoundName { inode: MOVED, is_replaced: false, has_cached_name: true });
             table.handle_found(7, &name("new"), found, now)

@@ -4,7 +4,7 @@ use crate::dirty::DirtyBytes;
 use crate::error::errno;
 use crate::inode::Inode;
 use crate::limit::{DIRTY_BYTES_MAX, DIRTY_RANGES_MAX, REQUESTS_BYTES_MAX, WRITE_OVERHEAD_BYTES};
-use crate::part_source::{BaseReader, PartSource};
+use crate::part_source::{BaseReader, PartSource, SpillReader};
 use crate::state::InodeState;
 use crate::written_bytes::{WrittenBytes, temporary_file_errno};
 use bytes::Bytes;
@@ -27,11 +27,11 @@ pub struct WriteBuffer {
     dirty_memory: Arc<Semaphore>,
     /// The free part of [`REQUESTS_BYTES_MAX`], for writes that wait for their file.
     request_memory: Arc<Semaphore>,
-    /// The number of dirty ranges of all files, a moment ago.
+    /// The number of dirty ranges in all files at the last count.
     dirty_ranges: AtomicUsize,
 }
 
-/// Written bytes that count against the limit of memory until they are dropped.
+/// Written bytes that count against the memory limit until they are dropped.
 struct CountedBytes {
     bytes: Vec<u8>,
     _memory: OwnedSemaphorePermit,
@@ -61,12 +61,12 @@ impl WriteBuffer {
 
     /// Returns the bytes of a write request, from memory or from their temporary file.
     pub async fn load(&self, bytes: WrittenBytes) -> Result<Vec<u8>, Errno> {
-        let loaded =
+        let outcome =
             if bytes.is_parked() { self.spill_worker.run(|| bytes.load()).await.map_err(errno)? } else { bytes.load() };
-        loaded.map_err(temporary_file_errno)
+        outcome.map_err(temporary_file_errno)
     }
 
-    /// Keeps bytes that were written at `offset`, and returns where they are.
+    /// Buffers a write at `offset` in memory or in a temporary file, and returns its location.
     pub async fn keep(&self, inode: &Inode, offset: u64, bytes: WrittenBytes) -> Result<DirtyBytes, Errno> {
         let cost = (bytes.len() + WRITE_OVERHEAD_BYTES) as u32;
         if let Ok(memory) = Arc::clone(&self.dirty_memory).try_acquire_many_owned(cost) {
@@ -77,7 +77,10 @@ impl WriteBuffer {
         let spill = inode.state.lock().begin_spill(bytes.len() as u64);
         let directory = self.directory.clone();
         let write = move || {
-            let file = spill.map_or_else(|| tempfile::tempfile_in(directory).map(Arc::new), Ok)?;
+            let file = match spill {
+                Some(file) => file,
+                None => Arc::new(tempfile::tempfile_in(directory)?),
+            };
             file.write_all_at(&bytes.load()?, offset).map(|()| file)
         };
 
@@ -92,7 +95,7 @@ impl WriteBuffer {
         PartSource {
             base: state.base().and_then(|base| BaseReader::start(client, base, &parts)),
             parts: parts.into(),
-            spill: state.pending().spill().map(|file| (file, self.spill_worker.clone())),
+            spill: state.pending().spill().map(|file| SpillReader { file, worker: self.spill_worker.clone() }),
             writes: None,
         }
     }

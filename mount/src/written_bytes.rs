@@ -1,4 +1,4 @@
-//! The bytes of a write request while it waits for its file.
+//! Holds the bytes of a write request while it waits for its file's lock.
 
 use rustix::io::Errno;
 use std::fs::File;
@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The bytes of one write. See [`FileSystem::receive`](crate::FileSystem::receive).
 pub struct WrittenBytes(Place);
 
+/// Where the bytes wait: in memory, or *parked* in a temporary file.
 enum Place {
     Memory { bytes: Vec<u8>, _permit: Option<OwnedSemaphorePermit> },
     Parked { file: io::Result<File>, length: usize },
@@ -23,12 +24,14 @@ impl From<Vec<u8>> for WrittenBytes {
 }
 
 impl WrittenBytes {
-    /// Copies bytes into `memory`. If waiting writes have used that up, copies them to a temporary file in `directory`.
-    /// [`WrittenBytes::load`] reports if that has failed.
+    /// Copies bytes to memory, or to a temporary file if the budget `memory` is used up.
+    ///
+    /// If writing that file fails, [`WrittenBytes::load`] reports the error.
     pub(crate) fn receive(bytes: &[u8], memory: &Arc<Semaphore>, directory: &Path) -> WrittenBytes {
         if let Ok(permit) = Arc::clone(memory).try_acquire_many_owned(bytes.len() as u32) {
             return WrittenBytes(Place::Memory { bytes: bytes.to_vec(), _permit: Some(permit) });
         }
+
         let file = tempfile::tempfile_in(directory).and_then(|mut file| file.write_all(bytes).map(|()| file));
         WrittenBytes(Place::Parked { file, length: bytes.len() })
     }
@@ -40,11 +43,12 @@ impl WrittenBytes {
         }
     }
 
+    /// Returns true if the bytes are in a temporary file.
     pub(crate) fn is_parked(&self) -> bool {
         matches!(self.0, Place::Parked { .. })
     }
 
-    /// Returns the bytes, which then no longer count against the limit for requests. Blocks if they are parked.
+    /// Returns the bytes and releases their memory permit. Blocks if they are parked.
     pub(crate) fn load(self) -> io::Result<Vec<u8>> {
         match self.0 {
             Place::Memory { bytes, .. } => Ok(bytes),

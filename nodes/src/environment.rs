@@ -1,5 +1,6 @@
-//! What a node uses from its machine: certificates, disk, network and clock. Only this differs between production and
-//! simulation.
+//! The resources that a node gets from its machine: certificates, disk, network and clock.
+//!
+//! They are the only difference between production and simulation.
 
 use crate::settings::{MetricsListen, NodeSettings, SettingsError};
 use dfs_core::build::Build;
@@ -26,13 +27,13 @@ pub struct Environment {
     pub disk: Arc<dyn Disk>,
     /// Opens the node's key-value stores.
     pub stores: Arc<dyn KeyValueStores>,
-    /// The program. A simulated node reports no commit.
+    /// The version of the running program. A simulated node reports no git commit.
     pub build: Build,
-    /// What only a node on a real machine has, such as the TCP socket for Prometheus. `None` for a simulated node.
+    /// The resources of a real machine. `None` for a simulated node.
     pub machine: Option<Machine>,
 }
 
-/// What a node on a real machine has, but not a simulated node.
+/// The resources that exist only on a real machine, not in a simulation.
 #[derive(Clone)]
 pub struct Machine {
     /// The TCP socket on which Prometheus reads the node's metrics. Absent if metrics are turned off.
@@ -68,13 +69,14 @@ pub enum EnvironmentError {
     },
 }
 
-/// Opens the TCP socket on which Prometheus reads the metrics. Returns `None` if metrics are turned off.
+/// Opens the TCP socket for Prometheus. Returns `None` if the node serves no metrics.
 fn listen_for_metrics(settings: &NodeSettings) -> Result<Option<Arc<TcpListener>>, EnvironmentError> {
     let bind = |address: SocketAddr| -> io::Result<Arc<TcpListener>> {
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         Ok(Arc::new(TcpListener::from_std(listener)?))
     };
+
     match settings.metrics_listen {
         MetricsListen::Off => Ok(None),
         MetricsListen::At(address) => {
@@ -86,6 +88,8 @@ fn listen_for_metrics(settings: &NodeSettings) -> Result<Option<Arc<TcpListener>
                 SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::LOCALHOST),
             };
             let address = SocketAddr::new(loopback, settings.listen.port());
+
+            // The operator did not choose this address, so the node starts even if it is in use.
             let listener = bind(address).inspect_err(|error| {
                 tracing::warn!(%address, %error, "no Prometheus endpoint: the default address is in use; set metrics_listen");
             });
@@ -95,8 +99,9 @@ fn listen_for_metrics(settings: &NodeSettings) -> Result<Option<Arc<TcpListener>
 }
 
 impl Environment {
-    /// Creates the environment of a real node, which uses this machine's files, sockets and threads. Must be called
-    /// inside a tokio runtime.
+    /// Creates a real node's environment from this machine's files, sockets and threads.
+    ///
+    /// Must be called inside a tokio runtime.
     ///
     /// # Errors
     /// Fails if the certificates cannot be read or belong to another node, if the data directory cannot be created, or
@@ -104,8 +109,10 @@ impl Environment {
     pub fn production(settings: &NodeSettings, build: Build) -> Result<Environment, EnvironmentError> {
         let identity = Identity::load(&settings.ca, &settings.certificate, &settings.key)?;
         settings.check_identity(identity.peer().role, &identity.peer().name)?;
-        let data = |source| EnvironmentError::Data { path: settings.data.clone(), source };
-        let disk = DirectoryDisk::open(&settings.data).map_err(data)?;
+
+        let data_error = |source| EnvironmentError::Data { path: settings.data.clone(), source };
+        let disk = DirectoryDisk::open(&settings.data).map_err(data_error)?;
+
         Ok(Environment {
             world: World::production(&settings.name().to_string()),
             identity,

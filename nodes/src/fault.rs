@@ -1,4 +1,4 @@
-//! Faults of the disk and the network that a node of a development cluster can be told to have.
+//! Injects disk and network faults into a node of a development cluster.
 //!
 //! They do not affect the node's key-value stores or its Prometheus endpoint.
 
@@ -22,7 +22,7 @@ const DELAY: Duration = Duration::from_millis(400);
 /// A fault inside a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeFault {
-    /// The disk has no free space, and allocates none.
+    /// The disk reports no free space, and every allocation fails.
     FullDisk = 1,
     /// Each read and fsync takes 400 ms longer.
     SlowDisk,
@@ -35,12 +35,14 @@ impl NodeFault {
     pub const ALL: [NodeFault; 3] = [NodeFault::FullDisk, NodeFault::SlowDisk, NodeFault::Partition];
 }
 
-/// Switches the fault of a node.
+/// Turns a node's faults on and off. At most one fault is active at a time.
+///
+/// It stores the discriminant of the active [`NodeFault`], or 0 for none.
 #[derive(Clone, Debug)]
 pub struct FaultSwitch(Arc<AtomicU8>);
 
 impl FaultSwitch {
-    /// Makes the disk and the network of an environment obey a new switch.
+    /// Wraps the environment's disk and network, and returns the switch that controls them.
     pub fn install(environment: &mut Environment) -> FaultSwitch {
         let switch = FaultSwitch(Arc::default());
         environment.disk = switch.wrap(environment.disk.clone());
@@ -48,7 +50,7 @@ impl FaultSwitch {
         switch
     }
 
-    /// Ends the present fault, and begins another one.
+    /// Replaces the active fault. `None` restores normal operation.
     pub fn set(&self, fault: Option<NodeFault>) {
         self.0.store(fault.map_or(0, |fault| fault as u8), Ordering::Relaxed);
     }
@@ -61,6 +63,7 @@ impl FaultSwitch {
         Arc::new(Faulty { real, switch: self.clone() })
     }
 
+    /// Blocks the thread for [`DELAY`] if the slow-disk fault is active.
     #[allow(clippy::disallowed_methods, reason = "a slow disk blocks its thread; the simulator has its own")]
     fn delay(&self) {
         if self.is(NodeFault::SlowDisk) {
@@ -69,6 +72,7 @@ impl FaultSwitch {
     }
 }
 
+/// Wraps a real disk, file, network or socket, and injects the fault that `switch` selects.
 #[derive(Debug)]
 struct Faulty<T: ?Sized> {
     real: Arc<T>,
@@ -187,6 +191,7 @@ impl AsyncUdpSocket for Faulty<dyn AsyncUdpSocket> {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
+        // During a partition, still drain the socket, but report that nothing arrived.
         self.real
             .poll_recv(cx, buffers, meta)
             .map_ok(|count| if self.switch.is(NodeFault::Partition) { 0 } else { count })

@@ -1,4 +1,4 @@
-//! Puts an S3 gateway together, and defines its supervision tree.
+//! Assembles an S3 gateway, and defines its supervision tree.
 
 mod server_actor;
 
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// The most threads that a gateway has by default. Each has its own connections to all nodes.
+/// The cap on the default number of threads. Each thread has its own connections to all nodes.
 const THREADS_DEFAULT_MAX: usize = 4;
 
 /// Why a gateway cannot start.
@@ -55,7 +55,7 @@ pub struct GatewayNode {
 }
 
 impl GatewayNode {
-    /// Starts a gateway. It accepts connections at once, also while the cluster does not respond.
+    /// Starts a gateway. It accepts connections at once, even if the cluster is unreachable.
     ///
     /// # Errors
     /// A certificate or an address cannot be used.
@@ -63,8 +63,9 @@ impl GatewayNode {
         let identity = load_identity(settings)?;
         settings.check_identity(identity.peer().role, &identity.peer().name)?;
         let tls = settings.tls.clone().map(TlsCertificate::load).transpose()?;
-        allow_connections(settings.options.connections_max);
-        // With `SO_REUSEPORT`, a second gateway on the same address would silently get half of the connections.
+        raise_open_file_limit(settings.options.connections_max);
+
+        // Check that the address is free. The servers bind it with `SO_REUSEPORT`, so a second gateway would silently get half of the connections.
         let probe = TcpListener::bind(settings.listen).await.and_then(|listener| listener.local_addr());
         let address = probe.map_err(|cause| GatewayError::Listen { address: settings.listen, cause })?;
 
@@ -88,7 +89,7 @@ impl GatewayNode {
         let status = Arc::new(TreeStatus::default());
 
         // No actor needs another one, so each restarts alone.
-        let mut children = Vec::from_iter((1..=threads).map(|number| s3_server(world, number, server.clone())));
+        let mut children: Vec<_> = (1..=threads).map(|number| s3_server(world, number, server.clone())).collect();
         children.extend(server.tls.clone().map(certificate_reloader));
         children.extend(metrics_listener.map(|listener| metrics(listener, server.gateway, status.clone())));
         let tree = Tree { name: "gateway", strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children };
@@ -104,13 +105,13 @@ impl GatewayNode {
         self.address
     }
 
-    /// Returns the TCP address on which the gateway serves its metrics, if it does.
+    /// Returns the TCP address of the metrics endpoint, or `None` if it is turned off.
     #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.metrics_address
     }
 
-    /// Waits until restarts no longer help, and returns the reason.
+    /// Waits until the supervisor stops restarting failed actors, and returns the reason.
     pub async fn failed(&self) -> GaveUp {
         self.supervisor.gave_up().await
     }
@@ -123,6 +124,7 @@ impl GatewayNode {
     }
 }
 
+/// Defines the actor that serves S3 on the thread with this `number`.
 fn s3_server(world: &World, number: usize, arguments: ServerArguments) -> Child {
     let world = world.clone();
     Child::new(&format!("S3Server-{number}"), &ActorSlot::new(), move |scope| {
@@ -130,10 +132,12 @@ fn s3_server(world: &World, number: usize, arguments: ServerArguments) -> Child 
     })
 }
 
+/// Defines the task that reloads the HTTPS certificate from its files.
 fn certificate_reloader(tls: Arc<TlsCertificate>) -> Child {
     Child::task("CertificateReloader", TaskName::HttpsReload, move |scope| tls.clone().reload(scope))
 }
 
+/// Defines the task that serves the gateway's metrics on `listener`.
 fn metrics(listener: TcpListener, gateway: Arc<Gateway>, status: Arc<TreeStatus>) -> Child {
     let listener = Arc::new(listener);
 
@@ -151,11 +155,14 @@ fn load_identity(settings: &GatewaySettings) -> Result<Identity, IdentityError> 
     Identity::load(&settings.ca, &settings.certificate, &settings.key)
 }
 
-/// Raises the limit on open files as far as the process may, and warns if that is too low.
-fn allow_connections(connections: u32) {
+/// Raises the open-file limit to the hard limit, and warns if `connections` need more.
+fn raise_open_file_limit(connections: u32) {
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    if let Some(files) = getrlimit(Resource::Nofile).current.filter(|files| *files <= connections.into()) {
+
+    if let Some(files) = getrlimit(Resource::Nofile).current
+        && files <= u64::from(connections)
+    {
         tracing::warn!(files, connections, "the process may open fewer files than max_connections; raise LimitNOFILE");
     }
 }

@@ -1,5 +1,4 @@
-//! Builds and runs complete nodes: their settings, their actors (independent components), and the restart of failed
-//! actors.
+//! Builds and runs complete nodes: their settings, their actors and their supervision trees.
 //!
 //! [`start`] is the only way to create a metadata or storage node. Production, tests and simulation call it with different
 //! [`Environment`]s. An S3 gateway has no disk; [`GatewayNode`] runs one.

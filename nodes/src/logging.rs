@@ -21,10 +21,12 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Starts logging with the log level and format of the node's settings. Fails if this process has already started
-/// logging.
+/// Starts logging with the given level and format, and with an audit log if there is a path.
 ///
-/// Lines that are repeated are dropped. The caller must run [`Repeats::report`], which logs their number.
+/// Repeated lines are suppressed. The caller must run [`Repeats::report`], which logs how many there were.
+///
+/// # Errors
+/// The audit log cannot be written, or this process has already started logging.
 pub fn start(
     node: impl fmt::Display,
     level: &LogFilter,
@@ -33,15 +35,19 @@ pub fn start(
 ) -> Result<Repeats, Failure> {
     let audit = audit.map(AuditLog::open).transpose()?;
     let audit_level = if audit.is_some() { "info" } else { "off" };
-    // The library `s3s` logs signatures, and each refused request as an error.
+
+    // Silence the `s3s` library: it logs signatures, and logs each refused request as an error.
     let filter = EnvFilter::new(format!("{},{AUDIT_TARGET}={audit_level},s3s=off", directives(level)));
+    // Audit events go only to their file, not to standard error.
     let writer = std::io::stderr.with_filter(|event| event.target() != AUDIT_TARGET);
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
-    let (repeats, has_priority) = (Repeats::default(), is_journal());
-    let started = match format {
+
+    let repeats = Repeats::default();
+    let has_priority = is_journal();
+    let outcome = match format {
         LogFormat::Text => subscriber
             .with_ansi(false)
-            .map_event_format(|inner| Named { opening: format!("{node} "), replaces: "", has_priority, inner })
+            .map_event_format(|inner| WithNodeName { opening: format!("{node} "), replaces: "", has_priority, inner })
             .finish()
             .with(repeats.clone())
             .with(audit)
@@ -49,7 +55,7 @@ pub fn start(
         LogFormat::Json => subscriber
             .json()
             .flatten_event(true)
-            .map_event_format(|inner| Named {
+            .map_event_format(|inner| WithNodeName {
                 opening: format!("{{\"node\":\"{node}\","),
                 replaces: "{",
                 has_priority,
@@ -60,48 +66,54 @@ pub fn start(
             .with(audit)
             .try_init(),
     };
-    started.map_err(|error| Failure::new(FailureKind::Other, format_args!("cannot log: {error}")))?;
-    // Panics become events, so that programs that parse the log see them.
+    outcome.map_err(|error| Failure::new(FailureKind::Other, format_args!("cannot log: {error}")))?;
+
+    // Log panics as events, so that programs that parse the log see them.
     std::panic::set_hook(Box::new(|panic| {
-        let place = panic.location().map(ToString::to_string).unwrap_or_default();
+        let location = panic.location().map(ToString::to_string).unwrap_or_default();
         let cause = panic.payload_as_str().unwrap_or("unknown cause");
-        tracing::error!(place, cause, "this is a bug: a task panicked");
+        tracing::error!(place = location, cause, "this is a bug: a task panicked");
     }));
+
     Ok(repeats)
 }
 
-/// Returns the log filter from the settings. Unless the filter names `openraft`, only warnings of that library are
-/// logged: its many `info` events do not help operators.
+/// Converts the `log_level` setting to directives for an [`EnvFilter`].
+///
+/// Unless the setting names `openraft`, that library is limited to warnings, because its many `info` events do not help operators.
 fn directives(filter: &LogFilter) -> String {
     let text = filter.as_str();
-    let mut levels = text.split(',').filter(|directive| !directive.contains('='));
-    let is_wide = levels.any(|level| matches!(level, "info" | "debug" | "trace"));
-    if is_wide && !text.contains("openraft") { format!("{text},openraft=warn") } else { text.to_owned() }
+    let mut global_levels = text.split(',').filter(|directive| !directive.contains('='));
+    let is_verbose = global_levels.any(|level| matches!(level, "info" | "debug" | "trace"));
+
+    if is_verbose && !text.contains("openraft") { format!("{text},openraft=warn") } else { text.to_owned() }
 }
 
-/// Returns the prefix for each line of a fatal error: its priority in the journal of systemd, or else nothing.
+/// Returns the prefix for each line of a fatal error message.
+///
+/// This is the priority "error" if the output goes to the systemd journal, and empty otherwise.
 pub fn error_prefix() -> &'static str {
     if is_journal() { "<3>" } else { "" }
 }
 
-/// Returns true if standard error is the journal of systemd: `$JOURNAL_STREAM` in systemd.exec(5).
+/// Returns true if standard error goes to the journal; see `$JOURNAL_STREAM` in systemd.exec(5).
 fn is_journal() -> bool {
-    let stream = rustix::fs::fstat(std::io::stderr()).map(|found| format!("{}:{}", found.st_dev, found.st_ino));
+    let stream = rustix::fs::fstat(std::io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
     stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
 }
 
 /// Formats log events as `inner` does, and adds the node's name at the beginning of each line.
-struct Named<F> {
+struct WithNodeName<F> {
     /// Text at the beginning of each log line. It contains the node's name.
     opening: String,
-    /// Text at the beginning of each line from `inner` that `opening` replaces: `{` for JSON, otherwise empty.
+    /// The prefix of `inner`'s output that `opening` replaces: `{` for JSON, otherwise empty.
     replaces: &'static str,
-    /// True if each line begins with a priority prefix, which the journal of systemd reads and removes: sd-daemon(3).
+    /// Start each line with a priority prefix for the systemd journal; see sd-daemon(3).
     has_priority: bool,
     inner: F,
 }
 
-impl<S, N, F> FormatEvent<S, N> for Named<F>
+impl<S, N, F> FormatEvent<S, N> for WithNodeName<F>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -110,6 +122,7 @@ where
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let mut line = String::new();
         self.inner.format_event(context, Writer::new(&mut line), event)?;
+
         if self.has_priority {
             writer.write_str(match *event.metadata().level() {
                 Level::ERROR => "<3>",
@@ -118,6 +131,7 @@ where
                 _ => "<7>",
             })?;
         }
+
         writer.write_str(&self.opening)?;
         writer.write_str(line.strip_prefix(self.replaces).unwrap_or(&line))
     }
@@ -129,11 +143,12 @@ mod tests {
 
     #[test]
     fn the_raft_engine_is_quiet_unless_named() {
-        let of = |text: &str| directives(&LogFilter::parse(text).unwrap());
-        assert_eq!(of("info"), "info,openraft=warn");
-        assert_eq!(of("debug,dfs_actors=trace"), "debug,dfs_actors=trace,openraft=warn");
-        assert_eq!(of("error"), "error");
-        assert_eq!(of("info,openraft=debug"), "info,openraft=debug");
-        assert_eq!(of("dfs_actors=debug"), "dfs_actors=debug");
+        let directives_for = |text: &str| directives(&LogFilter::parse(text).unwrap());
+
+        assert_eq!(directives_for("info"), "info,openraft=warn");
+        assert_eq!(directives_for("debug,dfs_actors=trace"), "debug,dfs_actors=trace,openraft=warn");
+        assert_eq!(directives_for("error"), "error");
+        assert_eq!(directives_for("info,openraft=debug"), "info,openraft=debug");
+        assert_eq!(directives_for("dfs_actors=debug"), "dfs_actors=debug");
     }
 }

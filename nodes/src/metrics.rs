@@ -28,54 +28,63 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long a request for metrics waits for the values about the whole cluster. After that, they are left out.
+/// How long a scrape waits for the cluster-wide metrics before it omits them.
 const OVERVIEW_WITHIN: Duration = Duration::from_secs(1);
 
-/// How long a request for metrics waits until the disk reports its free space. After that, this value is left out.
+/// How long a scrape waits for the disk's size and free space before it omits them.
 const SPACE_WITHIN: Duration = Duration::from_secs(1);
 
 impl NodeParts {
     /// Returns all current metrics of the node in Prometheus' text format.
     pub async fn metrics(&self) -> String {
         let mut metrics = MetricSet::default();
-        self.process(&mut metrics);
-        self.requests(&mut metrics);
-        self.network(&mut metrics);
-        self.disk(&mut metrics).await;
+        self.add_process_metrics(&mut metrics);
+        self.add_request_metrics(&mut metrics);
+        self.add_queue_metrics(&mut metrics);
+        self.add_network_metrics(&mut metrics);
+        self.add_disk_metrics(&mut metrics).await;
+
         match &self.role {
             RoleParts::Metadata(namespace) => {
-                raft(&mut metrics, &namespace.raft);
+                add_raft_metrics(&mut metrics, &namespace.raft);
                 if namespace.raft.is_leader() {
-                    cluster(&mut metrics, namespace).await;
+                    add_cluster_metrics(&mut metrics, namespace).await;
                     quota::add(&mut metrics, namespace).await;
                 }
             }
             RoleParts::Storage(heartbeat, _) => {
-                chunks(&mut metrics, &heartbeat.node);
+                add_store_metrics(&mut metrics, &heartbeat.node);
                 let help = "Chunks from before a recovery of the metadata, which does not know them.";
                 metrics.gauge("dfs_unknown_chunks", help, heartbeat.scrub.unknown_chunks().chunks);
-                transfers(&mut metrics, *heartbeat.node.traffic.lock());
-                heartbeats(&mut metrics, &heartbeat.meter);
+                add_transfer_metrics(&mut metrics, *heartbeat.node.traffic.lock());
+                add_heartbeat_metrics(&mut metrics, &heartbeat.meter);
             }
         }
+
         metrics.into_text()
     }
 
-    fn process(&self, metrics: &mut MetricSet) {
+    /// Adds the node's identity, the state of its actors, and its CPU and memory usage.
+    fn add_process_metrics(&self, metrics: &mut MetricSet) {
         let node = self.describe();
-        let (role, id) = (node.role.word(), node.node.to_string());
+        let role = node.role.word();
+        let id = node.node.to_string();
         let version = node.build.version.to_string();
         let commit = node.build.commit.map(|commit| commit.to_string()).unwrap_or_default();
         let labels = [("role", role), ("node", &id), ("version", &version), ("commit", &commit)];
         metrics.family(Gauge, "dfs_node_info", "The identity of the node.").add(&labels, true);
+
         metrics.gauge("dfs_ready", "1 if the node serves requests.", node.ready);
         metrics.gauge("dfs_uptime_seconds", "Time since the start of the node.", Duration::from_millis(node.uptime_ms));
+
         let restarts = node.actors.iter().map(|actor| (&actor.name, actor.restarts));
         metrics.labelled(Counter, "dfs_actor_restarts_total", "Restarts of failed actors.", "actor", restarts);
-        let running = node.actors.iter().map(|actor| (&actor.name, actor.running));
-        metrics.labelled(Gauge, "dfs_actor_running", "1 if the actor runs.", "actor", running);
+        let actor_states = node.actors.iter().map(|actor| (&actor.name, actor.running));
+        metrics.labelled(Gauge, "dfs_actor_running", "1 if the actor runs.", "actor", actor_states);
+
         let request_panics = self.world.scope.task_statistics().request_panics;
         metrics.counter("dfs_request_panics_total", "Requests that failed because of a bug.", request_panics);
+
         if let Some(process) = node.process {
             metrics.counter(
                 "process_cpu_seconds_total",
@@ -87,16 +96,18 @@ impl NodeParts {
         }
     }
 
-    fn requests(&self, metrics: &mut MetricSet) {
+    /// Adds the number, duration and size of the requests that this node received.
+    fn add_request_metrics(&self, metrics: &mut MetricSet) {
         let methods = self.meter.methods();
         let family = metrics.family(Counter, "dfs_requests_total", "Finished requests by outcome.");
         for method in &methods {
-            let (service, method, outcomes) = (method.service.name(), method.method, method.outcomes);
-            for (outcome, count) in outcomes {
-                let labels = [("service", service), ("method", method), ("outcome", outcome.name())];
+            for (outcome, count) in method.outcomes {
+                let labels =
+                    [("service", method.service.name()), ("method", method.method), ("outcome", outcome.name())];
                 family.add(&labels, count);
             }
         }
+
         let family = metrics.family(
             Histogram,
             "dfs_request_duration_seconds",
@@ -106,10 +117,12 @@ impl NodeParts {
             let labels = [("service", method.service.name()), ("method", method.method)];
             family.add(&labels, method.durations.clone());
         }
+
         let family = metrics.family(Counter, "dfs_requests_rejected_total", "Requests that were not admitted.");
         for ((service, reason), count) in self.meter.rejected() {
             family.add(&[("service", service.name()), ("reason", reason)], count);
         }
+
         let family = metrics.family(Counter, "dfs_service_bytes_total", "Bytes on the streams of admitted requests.");
         for (service, (sent, received)) in self.meter.bytes() {
             for (direction, bytes) in [("received", received), ("sent", sent)] {
@@ -117,11 +130,15 @@ impl NodeParts {
                 family.add(&labels, bytes);
             }
         }
-        let workers = match &self.role {
+    }
+
+    /// Adds the lengths of the node's queues, and the usage of its permit pools.
+    fn add_queue_metrics(&self, metrics: &mut MetricSet) {
+        let worker_queues = match &self.role {
             RoleParts::Metadata(namespace) => namespace.raft.queues(),
             RoleParts::Storage(heartbeat, _) => heartbeat.node.store.queues(),
         };
-        let queues = self.meter.queues().into_iter().chain(workers);
+        let queues = self.meter.queues().into_iter().chain(worker_queues);
         metrics.labelled(
             Gauge,
             "dfs_queue_length",
@@ -129,25 +146,36 @@ impl NodeParts {
             "queue",
             queues,
         );
+
         let pools = self.meter.pools();
-        let held = pools.iter().map(|pool| (pool.pool, pool.held));
-        metrics.labelled(Gauge, "dfs_permits_held", "Permits in use: requests in progress or waiting.", "pool", held);
+        let permits_in_use = pools.iter().map(|pool| (pool.pool, pool.held));
+        metrics.labelled(
+            Gauge,
+            "dfs_permits_held",
+            "Permits in use: requests in progress or waiting.",
+            "pool",
+            permits_in_use,
+        );
         let limits = pools.iter().map(|pool| (pool.pool, pool.limit));
         metrics.labelled(Gauge, "dfs_permits_limit", "Permits of the pool.", "pool", limits);
     }
 
-    fn network(&self, metrics: &mut MetricSet) {
+    /// Adds the endpoint's traffic, connections and certificate expiry times.
+    fn add_network_metrics(&self, metrics: &mut MetricSet) {
         let (sent, received) = self.endpoint.traffic().bytes();
         let bytes = [("sent", sent), ("received", received)];
         metrics.labelled(Counter, "dfs_network_bytes_total", "Bytes of UDP payload.", "direction", bytes);
+
         let (sent, received) = self.endpoint.large_packet_traffic().bytes();
-        let (bytes, help) =
-            ([("sent", sent), ("received", received)], "Bytes of UDP payload that large packets have carried.");
+        let bytes = [("sent", sent), ("received", received)];
+        let help = "Bytes of UDP payload that large packets have carried.";
         metrics.labelled(Counter, "dfs_network_large_packet_bytes_total", help, "direction", bytes);
+
         let help = "When the certificate of this node expires, in seconds since 1970.";
         metrics.gauge("dfs_certificate_expiry_timestamp_seconds", help, self.endpoint.certificate_expires().0 / 1000);
         let help = "When the certificate of this node's authority expires, in seconds since 1970.";
         metrics.gauge("dfs_authority_expiry_timestamp_seconds", help, self.endpoint.authority_expires().0 / 1000);
+
         let connections = Role::ALL.map(|role| (role.word(), self.endpoint.connections(role)));
         metrics.labelled(Gauge, "dfs_connections", "Incoming connections by role.", "role", connections);
         let rejections = Rejection::ALL.map(|(rejection, reason)| (reason, self.endpoint.rejected(rejection)));
@@ -155,20 +183,24 @@ impl NodeParts {
         metrics.labelled(Counter, "dfs_endpoint_rejections_total", help, "reason", rejections);
     }
 
-    async fn disk(&self, metrics: &mut MetricSet) {
+    /// Adds the data disk's throughput, latencies and free space.
+    async fn add_disk_metrics(&self, metrics: &mut MetricSet) {
         let meter = &self.disk.meter;
         let bytes = [("read", &meter.read_bytes), ("write", &meter.written_bytes)];
         let bytes = bytes.map(|(operation, bytes)| (operation, bytes.load(Ordering::Relaxed)));
         metrics.labelled(Counter, "dfs_disk_bytes_total", "Bytes of files in the data directory.", "operation", bytes);
+
         let times =
             [("read", &meter.reads), ("write", &meter.writes), ("fsync", &meter.syncs), ("commit", &self.stores.syncs)];
         let times = times.map(|(operation, histogram)| (operation, histogram.distribution()));
         let help = "Time of reads, writes, fsyncs and commits.";
         metrics.labelled(Histogram, "dfs_disk_operation_duration_seconds", help, "operation", times);
-        // If the disk does not respond in time, its values are left out.
+
+        // Omit the size and free space if the disk fails or hangs.
         let disk = self.disk.clone();
         let space = timeout(SPACE_WITHIN, self.world.scope.blocking(move || disk.space())).await;
         let space = space.ok().and_then(Result::ok).and_then(Result::ok);
+
         let size = space.map(|space| space.capacity_bytes);
         metrics.optional(Gauge, "dfs_disk_size_bytes", "Size of the data directory's file system.", size);
         let free = space.map(|space| space.available_bytes);
@@ -176,13 +208,18 @@ impl NodeParts {
     }
 }
 
-fn raft(metrics: &mut MetricSet, raft: &RaftHandle) {
-    let (state, progress) = (raft.state(), raft.log_progress());
-    let leads = raft.check_leadership().is_ok();
-    let known = state.leader.is_some() && (leads || !state.leads());
+/// Adds a metadata node's Raft state and, on the leader, the progress of each member.
+fn add_raft_metrics(metrics: &mut MetricSet, raft: &RaftHandle) {
+    let state = raft.state();
+    let progress = raft.log_progress();
+    let leads_with_quorum = raft.check_leadership().is_ok();
+    // A leader that has lost its quorum does not count as a known leader.
+    let is_leader_known = state.leader.is_some() && (leads_with_quorum || !state.leads());
+
     metrics.gauge("dfs_raft_term", "The Raft term.", state.term);
-    metrics.gauge("dfs_raft_is_leader", "1 if this node leads with a quorum.", leads);
-    metrics.gauge("dfs_raft_leader_known", "1 if this node knows a leader.", known);
+    metrics.gauge("dfs_raft_is_leader", "1 if this node leads with a quorum.", leads_with_quorum);
+    metrics.gauge("dfs_raft_leader_known", "1 if this node knows a leader.", is_leader_known);
+
     metrics.gauge("dfs_raft_last_index", "The last log entry.", progress.last.unwrap_or(0));
     metrics.gauge("dfs_raft_commit_index", "The last committed log entry.", progress.committed.unwrap_or(0));
     metrics.gauge("dfs_raft_applied_index", "The last applied log entry.", state.applied);
@@ -192,62 +229,92 @@ fn raft(metrics: &mut MetricSet, raft: &RaftHandle) {
         progress.snapshot.unwrap_or(0),
     );
     metrics.gauge("dfs_raft_purged_index", "The last log entry that was purged.", progress.purged.unwrap_or(0));
-    let differing = raft.differing_members().len();
-    metrics.gauge("dfs_raft_members_differing", "Members with other metadata than the others.", differing);
+
+    let differing_count = raft.differing_members().len();
+    metrics.gauge("dfs_raft_members_differing", "Members with other metadata than the others.", differing_count);
+
     let members = raft.member_progress();
     if !members.is_empty() {
-        let last = progress.last.unwrap_or(0);
-        let lag =
-            members.iter().map(|(node, member)| (node.to_string(), last.saturating_sub(member.matched.unwrap_or(0))));
+        let last_index = progress.last.unwrap_or(0);
+        let lag = members
+            .iter()
+            .map(|(node, member)| (node.to_string(), last_index.saturating_sub(member.matched.unwrap_or(0))));
         metrics.labelled(Gauge, "dfs_raft_member_lag_entries", "Log entries that a member lacks.", "member", lag);
-        let contact = members
+
+        let silence_times = members
             .iter()
             .filter_map(|(node, member)| Some((node.to_string(), Duration::from_millis(member.silent_ms?))));
         let help = "Time since the last response of a member to the leader.";
-        metrics.labelled(Gauge, "dfs_raft_member_last_contact_seconds", help, "member", contact);
+        metrics.labelled(Gauge, "dfs_raft_member_last_contact_seconds", help, "member", silence_times);
     }
 }
 
-/// Adds the metrics about the whole cluster. Called only on the leader. Adds nothing if the leader cannot provide
-/// them within [`OVERVIEW_WITHIN`].
-async fn cluster(metrics: &mut MetricSet, namespace: &NamespaceServer) {
+/// Adds the cluster-wide metrics. Only the leader calls this.
+///
+/// Adds nothing if the cluster's summary is not available within [`OVERVIEW_WITHIN`].
+async fn add_cluster_metrics(metrics: &mut MetricSet, namespace: &NamespaceServer) {
     let Ok(cluster) = namespace.overview(Instant::now() + OVERVIEW_WITHIN).await else { return };
-    let (alive, suspect, dead) = (cluster.storage_alive, cluster.storage_suspect, cluster.storage_dead);
-    let unknown = cluster.storage_nodes.saturating_sub(alive + suspect + dead);
+
     let age = cluster.backup_age_ms.map(Duration::from_millis);
     let help = "Time since the latest backup of the metadata.";
     metrics.optional(Gauge, "dfs_metadata_backup_age_seconds", help, age);
+
+    add_node_metrics(metrics, &cluster);
+    add_data_metrics(metrics, &cluster);
+    add_health_metrics(metrics, &cluster);
+    add_repair_metrics(metrics, &cluster.repair);
+}
+
+/// Adds the number of storage and metadata nodes in each state.
+fn add_node_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
+    let alive = cluster.storage_alive;
+    let suspect = cluster.storage_suspect;
+    let dead = cluster.storage_dead;
+    let unknown = cluster.storage_nodes.saturating_sub(alive + suspect + dead);
     let states = [("alive", alive), ("suspect", suspect), ("dead", dead), ("unknown", unknown)];
     metrics.labelled(Gauge, "dfs_storage_nodes", "Registered storage nodes.", "state", states);
-    hosts(metrics, &cluster);
-    let unreachable = cluster.storage_troubled.iter().filter(|node| node.unreachable.is_some()).count();
+
+    add_outage_metrics(metrics, cluster);
+
+    let unreachable_count = cluster.storage_troubled.iter().filter(|node| node.unreachable.is_some()).count();
     metrics.gauge(
         "dfs_storage_nodes_unreachable",
         "Storage nodes that are alive, but that others cannot reach.",
-        unreachable,
+        unreachable_count,
     );
-    let draining = cluster.storage_troubled.iter().filter(|node| node.mode == NodeMode::Draining).count();
-    metrics.gauge("dfs_storage_nodes_draining", "Storage nodes that are draining or drained.", draining);
+    let draining_count = cluster.storage_troubled.iter().filter(|node| node.mode == NodeMode::Draining).count();
+    metrics.gauge("dfs_storage_nodes_draining", "Storage nodes that are draining or drained.", draining_count);
+
     metrics.gauge("dfs_metadata_nodes", "Metadata nodes.", cluster.metadata_nodes);
     metrics.gauge("dfs_metadata_nodes_responding", "Metadata nodes that respond.", cluster.metadata_responding);
+}
+
+/// Adds how much data the cluster stores, the lag of its mirrors, and its free space.
+fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.gauge("dfs_files", "Committed files.", cluster.files);
     metrics.gauge("dfs_chunks", "Chunks, including those of open uploads and of the trash.", cluster.chunks);
     metrics.gauge("dfs_file_bytes", "Bytes of committed files, without replication.", cluster.file_bytes);
+
     let help = "Bytes of deleted and replaced files that can be restored, without replication.";
     metrics.gauge("dfs_restorable_bytes", help, cluster.restorable_bytes);
     let help = "Bytes that nothing but snapshots keeps, without replication.";
     metrics.gauge("dfs_snapshot_bytes", help, *cluster.snapshot_bytes);
+
     let coding = cluster.coding.unwrap_or_default();
     let stages =
         [("building", coding.building_bytes), ("coded", coding.coded_bytes), ("leaving", coding.leaving_bytes)];
     metrics.labelled(Gauge, "dfs_erasure_bytes", "Bytes of data with parity, by its stage.", "stage", stages);
     metrics.gauge("dfs_erasure_parity_bytes", "Bytes of the parity of coded data.", coding.parity_bytes);
-    // Label by inode id: reading metrics needs no certificate, so they must not show names. `dfs-cli mirror status --json` has the ids.
-    let lags = cluster.mirrors.iter().filter_map(|it| Some((it.place.root.to_string(), it.lag()?.as_secs())));
+
+    // Label mirrors by inode id. Anyone can read metrics without a certificate, so they must not reveal names. `dfs-cli mirror status --json` shows the ids.
+    let lags =
+        cluster.mirrors.iter().filter_map(|mirror| Some((mirror.place.root.to_string(), mirror.lag()?.as_secs())));
     metrics.labelled(Gauge, "dfs_mirror_lag_seconds", "Age of the last complete snapshot of a target.", "inode", lags);
+
     let help = "Bytes that no file uses and that storage nodes have not deleted yet, without replication.";
     metrics.gauge("dfs_pending_deletion_bytes", help, cluster.pending_deletion_bytes);
     metrics.gauge("dfs_open_uploads", "Uploads in progress.", cluster.open_uploads);
+
     metrics.gauge("dfs_cluster_available_bytes", "Free bytes of all alive storage nodes.", cluster.available_bytes);
     metrics.gauge(
         "dfs_cluster_usable_bytes",
@@ -256,37 +323,47 @@ async fn cluster(metrics: &mut MetricSet, namespace: &NamespaceServer) {
     );
     metrics.gauge("dfs_cluster_usable_free_bytes", "Size of the files that still fit.", cluster.usable.free_bytes);
     metrics.gauge("dfs_cluster_capacity_bytes", "Size of all alive storage nodes.", cluster.capacity_bytes);
+}
+
+/// Adds the cluster's overall health, and the kinds of problems that it has.
+fn add_health_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.gauge("dfs_healthy", "1 if the leader reports no problem that needs an operator.", cluster.is_healthy());
+
     let family = metrics.family(Gauge, "dfs_problems", "1 for each kind of problem that the leader reports.");
     let kinds = cluster.problems.iter().map(|problem| (problem.kind().name(), problem.severity().word()));
     for (kind, level) in kinds.collect::<BTreeSet<_>>() {
         family.add(&[("kind", kind), ("level", level)], true);
     }
-    repair(metrics, &cluster.repair);
 }
 
-/// Adds the hosts, disks and nodes that are down. Each cause is in only one metric. Those in maintenance are left out.
-fn hosts(metrics: &mut MetricSet, cluster: &ClusterSummary) {
-    let (mut down, mut failed) = (Vec::new(), Vec::new());
+/// Adds the hosts, disks, nodes and gateways that are down, unless they are in maintenance.
+///
+/// Each outage appears in only one metric. For example, the nodes of a host that is down are not also listed as dead.
+fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
+    let mut down_hosts = Vec::new();
+    let mut failed_disks = Vec::new();
     for problem in &cluster.problems {
         match problem {
-            Problem::HostDown(outage) => down.push((outage.host.clone(), true)),
-            Problem::DiskFailed(node) => failed.push((cluster.label(*node), true)),
+            Problem::HostDown(outage) => down_hosts.push((outage.host.clone(), true)),
+            Problem::DiskFailed(node) => failed_disks.push((cluster.label(*node), true)),
             _ => {}
         }
     }
-    metrics.labelled(Gauge, "dfs_host_down", "1 for each host of which nothing responds.", "host", down);
+
+    metrics.labelled(Gauge, "dfs_host_down", "1 for each host of which nothing responds.", "host", down_hosts);
     metrics.labelled(
         Gauge,
         "dfs_disk_failed",
         "1 for each disk that the service of its host has found failed.",
         "disk",
-        failed,
+        failed_disks,
     );
-    let dead = cluster.degraded_storage().filter(|node| node.health == Health::Dead);
-    let dead = dead.map(|node| (cluster.label(node.address.node), true));
+
+    let dead_nodes = cluster.degraded_storage().filter(|node| node.health == Health::Dead);
+    let dead_nodes = dead_nodes.map(|node| (cluster.label(node.address.node), true));
     let help = "1 for each other storage node that is dead, unless it is draining or in maintenance.";
-    metrics.labelled(Gauge, "dfs_storage_node_dead", help, "node", dead);
+    metrics.labelled(Gauge, "dfs_storage_node_dead", help, "node", dead_nodes);
+
     let members = cluster.degraded_members().map(|member| member.address.node);
     let members = members.filter(|node| !cluster.excused_members.contains(node));
     let help = "1 for each metadata node that does not count, unless its host is down or in maintenance.";
@@ -297,9 +374,10 @@ fn hosts(metrics: &mut MetricSet, cluster: &ClusterSummary) {
         "node",
         members.map(|node| (NodeName::metadata(node).to_string(), true)),
     );
-    let running = cluster.gateways.iter().filter(|gateway| gateway.is_running == Some(true)).count();
-    let gateways =
-        [("running", running), ("down", cluster.gateways.iter().filter(|gateway| gateway.is_missing()).count())];
+
+    let running_count = cluster.gateways.iter().filter(|gateway| gateway.is_running == Some(true)).count();
+    let down_count = cluster.gateways.iter().filter(|gateway| gateway.is_missing()).count();
+    let gateways = [("running", running_count), ("down", down_count)];
     metrics.labelled(
         Gauge,
         "dfs_gateways",
@@ -307,79 +385,91 @@ fn hosts(metrics: &mut MetricSet, cluster: &ClusterSummary) {
         "state",
         gateways,
     );
-    let has_maintenance = cluster.storage_troubled.iter().any(|node| matches!(node.mode, NodeMode::Maintenance { .. }));
-    metrics.gauge(
-        "dfs_maintenance",
-        "1 while a node is in maintenance.",
-        has_maintenance
-            || !cluster.excused_members.is_empty()
-            || cluster.gateways.iter().any(|gateway| gateway.is_excused),
-    );
+
+    let has_maintenance = cluster.storage_troubled.iter().any(|node| matches!(node.mode, NodeMode::Maintenance { .. }))
+        || !cluster.excused_members.is_empty()
+        || cluster.gateways.iter().any(|gateway| gateway.is_excused);
+    metrics.gauge("dfs_maintenance", "1 while a node is in maintenance.", has_maintenance);
 }
 
-/// Adds how many chunk copies are missing and how many are being made. A new leader leaves these values out until the
-/// storage nodes had enough time to report.
-fn repair(metrics: &mut MetricSet, repair: &RepairSummary) {
-    let mut write = |kind, name, help, value: u64| {
+/// Adds the repair backlog and the progress of repair.
+///
+/// A new leader omits the values until the storage nodes have had enough time to send heartbeats.
+fn add_repair_metrics(metrics: &mut MetricSet, repair: &RepairSummary) {
+    let mut add = |kind, name, help, value: u64| {
         metrics.optional(kind, name, help, repair.listened.then_some(value));
     };
+
     let help = "1 if more groups wait than the backlog holds; the other numbers are then too low.";
-    write(Gauge, "dfs_repair_backlog_full", help, u64::from(repair.more));
-    write(Gauge, "dfs_repair_chunks_underreplicated", "Chunks with too few live copies.", repair.chunks_below);
-    write(Gauge, "dfs_repair_chunks_unavailable", "Chunks without a live copy.", repair.chunks_unavailable);
-    write(
+    add(Gauge, "dfs_repair_backlog_full", help, u64::from(repair.more));
+
+    add(Gauge, "dfs_repair_chunks_underreplicated", "Chunks with too few live copies.", repair.chunks_below);
+    add(Gauge, "dfs_repair_chunks_unavailable", "Chunks without a live copy.", repair.chunks_unavailable);
+    add(
         Gauge,
         "dfs_repair_chunks_with_last_copy",
         "Chunks with one live copy that should have more.",
         repair.lacking.0[1],
     );
-    write(Gauge, "dfs_repair_files_underreplicated", "Files with under-replicated chunks.", repair.files_below);
-    write(Gauge, "dfs_repair_files_unavailable", "Files with unavailable chunks.", repair.files_unavailable);
-    write(Gauge, "dfs_repair_copies_missing", "Missing copies.", repair.copies_missing);
-    write(Gauge, "dfs_repair_missing_bytes", "Bytes of the missing copies.", repair.bytes_missing);
-    write(Gauge, "dfs_repair_copies_running", "Copies in progress.", repair.copies_under_way);
-    write(Counter, "dfs_repair_copies_total", "Copies made under this leader.", repair.copies_made);
-    write(Counter, "dfs_rebalance_bytes_total", "Bytes that this leader has ordered to move.", repair.balance.bytes);
+    add(Gauge, "dfs_repair_files_underreplicated", "Files with under-replicated chunks.", repair.files_below);
+    add(Gauge, "dfs_repair_files_unavailable", "Files with unavailable chunks.", repair.files_unavailable);
+
+    add(Gauge, "dfs_repair_copies_missing", "Missing copies.", repair.copies_missing);
+    add(Gauge, "dfs_repair_missing_bytes", "Bytes of the missing copies.", repair.bytes_missing);
+    add(Gauge, "dfs_repair_copies_running", "Copies in progress.", repair.copies_under_way);
+    add(Counter, "dfs_repair_copies_total", "Copies made under this leader.", repair.copies_made);
+    add(Counter, "dfs_rebalance_bytes_total", "Bytes that this leader has ordered to move.", repair.balance.bytes);
+
     let help = "Orders that failed or timed out under this leader.";
-    write(Counter, "dfs_repair_orders_failed_total", help, repair.orders_failed);
+    add(Counter, "dfs_repair_orders_failed_total", help, repair.orders_failed);
     let help = "Groups that were missing in an index under this leader; more than 0 is a bug.";
-    write(Counter, "dfs_repair_unindexed_groups_total", help, repair.unindexed_groups);
+    add(Counter, "dfs_repair_unindexed_groups_total", help, repair.unindexed_groups);
 }
 
-fn chunks(metrics: &mut MetricSet, node: &StorageNode) {
+/// Adds the space, health and load of a storage node's chunk store.
+fn add_store_metrics(metrics: &mut MetricSet, node: &StorageNode) {
     let load = node.store.load();
     metrics.gauge("dfs_store_capacity_bytes", "Size of the chunk store's file system.", load.capacity_bytes);
     metrics.gauge("dfs_store_available_bytes", "Free bytes for chunks.", load.available_bytes);
     metrics.gauge("dfs_store_chunk_bytes", "Bytes of stored chunks.", load.chunk_bytes);
     metrics.gauge("dfs_store_chunks", "Stored chunks.", load.chunk_count);
+
     let help = "1 if the store accepts no chunks because its disk is full, has failed or hangs.";
     metrics.gauge("dfs_store_refuses_chunks", help, load.refuses_chunks);
     metrics.gauge("dfs_store_disk_hangs", "1 while the disk does not respond.", load.disk_hangs);
+
     let checks = node.store.checks();
     let help = "Chunks that were read completely and were intact: by scrubbing, repair and `verify`.";
     metrics.counter("dfs_chunks_checked_total", help, checks.intact);
     metrics.counter("dfs_chunks_damaged_total", "Chunks that were found damaged.", checks.damaged);
     let help = "Reads of chunks for which the disk returned an error.";
     metrics.counter("dfs_chunk_read_errors_total", help, checks.read_errors);
+
     metrics.gauge("dfs_chunk_writes", "Chunk writes in progress.", load.writes);
     metrics.gauge("dfs_chunk_reads", "Chunk reads in progress.", load.reads);
     metrics.gauge("dfs_pending_copies", "Copies that this node has yet to make on others.", node.replicator.pending());
 }
 
-fn heartbeats(metrics: &mut MetricSet, meter: &HeartbeatMeter) {
-    let answered = meter.answered.distribution();
-    let outcomes = [("done", answered.count()), ("failed", meter.failed.load(Ordering::Relaxed))];
+/// Adds the number and duration of a storage node's heartbeats.
+fn add_heartbeat_metrics(metrics: &mut MetricSet, meter: &HeartbeatMeter) {
+    let latencies = meter.answered.distribution();
+    let outcomes = [("done", latencies.count()), ("failed", meter.failed.load(Ordering::Relaxed))];
     metrics.labelled(Counter, "dfs_heartbeats_total", "Heartbeats to the metadata leader.", "outcome", outcomes);
+
     let help = "Time of successful heartbeats, including the search for the leader.";
-    metrics.optional(Histogram, "dfs_heartbeat_duration_seconds", help, Some(answered));
+    metrics.optional(Histogram, "dfs_heartbeat_duration_seconds", help, Some(latencies));
 }
 
-fn transfers(metrics: &mut MetricSet, traffic: Traffic) {
+/// Adds the number, size and duration of a storage node's completed transfers.
+fn add_transfer_metrics(metrics: &mut MetricSet, traffic: Traffic) {
     let kinds = [("read", traffic.reads), ("write", traffic.writes), ("repair", traffic.repairs)];
+
     let help = "Completed transfers of chunks: reads and writes of clients, and copies that the leader has ordered.";
     metrics.labelled(Counter, "dfs_transfers_total", help, "kind", kinds.map(|(kind, totals)| (kind, totals.count)));
+
     let bytes = kinds.map(|(kind, totals)| (kind, totals.bytes));
     metrics.labelled(Counter, "dfs_transfer_bytes_total", "Bytes of these transfers.", "kind", bytes);
+
     let times = kinds.map(|(kind, totals)| (kind, Duration::from_micros(totals.time_us)));
     metrics.labelled(Counter, "dfs_transfer_seconds_total", "Time of these transfers.", "kind", times);
 }

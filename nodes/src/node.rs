@@ -51,8 +51,9 @@ use tokio::time::Instant;
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 /// How long transfers may continue on a stopping storage node before they are cancelled.
 const DRAIN_TRANSFERS_WITHIN: Duration = Duration::from_secs(5);
-/// How long requests may continue on a stopping metadata node before they are cancelled. The time is short because
-/// another node can become leader only afterwards.
+/// How long requests may continue on a stopping metadata node before they are cancelled.
+///
+/// This is short, because no other node can become leader until then.
 const DRAIN_REQUESTS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Why a node cannot start.
@@ -85,7 +86,7 @@ pub enum StartError {
     /// An actor, which is a component of the node, cannot start.
     #[error(transparent)]
     Tree(#[from] GaveUp),
-    /// A simulated crash ended the node while it started.
+    /// A simulated crash killed the node during its start.
     #[error("the node was killed while it started")]
     Killed(#[from] Killed),
 }
@@ -103,6 +104,7 @@ pub struct InitialiseCluster {
 pub struct Node {
     parts: Arc<NodeParts>,
     supervisor: Supervisor,
+    /// The task that watches the Raft members. `None` on a storage node.
     raft_members: Option<OwnedTask<()>>,
     #[allow(dead_code, reason = "held: it locks the data directory")]
     lock: Option<DiskLock>,
@@ -113,48 +115,59 @@ pub struct Node {
 /// # Errors
 /// [`StartError`] says what failed. Everything that was already started is stopped again.
 pub fn start(settings: NodeSettings, environment: Environment) -> BoxFuture<'static, Result<Node, StartError>> {
-    // The future is boxed here, so that the compiler generates the code of a node in this crate only.
+    // Box the future, so that the node's code is compiled once in this crate and not again in each caller.
     Box::pin(async move {
         let world = environment.world.clone();
-        // All tasks that the node starts belong to its scope, so that a failed start can end them.
-        let started = world.scope.enter(assemble(settings, environment)).await;
-        if started.is_err() {
+
+        // Run inside the node's scope, so that a failed start can kill all tasks that it spawned.
+        let outcome = world.scope.enter(assemble(settings, environment)).await;
+        if outcome.is_err() {
             world.scope.kill();
         }
-        started
+
+        outcome
     })
 }
 
+/// Locks the data directory, binds the endpoint, opens the stored data, and starts the actors.
 async fn assemble(settings: NodeSettings, environment: Environment) -> Result<Node, StartError> {
     let Environment { world, identity, disk, stores, build, machine } = environment;
-    let (disk, stores) = (Arc::new(MeteredDisk::new(disk)), Arc::new(MeteredStores::new(stores)));
+    let disk = Arc::new(MeteredDisk::new(disk));
+    let stores = Arc::new(MeteredStores::new(stores));
+
     if !settings.may_be_empty && is_empty(&world, settings.role.role(), disk.clone()).await? {
         return Err(StartError::Empty);
     }
     let mut lock = Some(lock(&world, disk.clone()).await?);
     let level = Arc::new(open_level(&world, disk.clone(), build).await?);
+
     let NodeSettings { listen, max_udp_payload, large_packets, .. } = settings;
     let endpoint_settings =
         EndpointSettings { listen, max_udp_payload, large_packets, build, ..EndpointSettings::default() };
     let endpoint = Endpoint::bind(&world, identity, endpoint_settings)?;
-    let listening = endpoint.local_address().map_err(StartError::Socket)?;
-    // Port zero was replaced by the port that the operating system chose.
-    let address = settings.advertise.unwrap_or_else(|| SocketAddr::new(listen.ip(), listening.port()));
-    let opening =
-        Opening { world: &world, endpoint: &endpoint, address, level, node: settings.node, disk: disk.clone() };
+
+    let bound_address = endpoint.local_address().map_err(StartError::Socket)?;
+    // Use the bound port: if the configured port is 0, the operating system chose one.
+    let address = settings.advertise.unwrap_or_else(|| SocketAddr::new(listen.ip(), bound_address.port()));
+
+    let opener =
+        RoleOpener { world: &world, endpoint: &endpoint, address, level, node: settings.node, disk: disk.clone() };
+
     let (RoleSettings::Metadata { metadata: seeds, .. } | RoleSettings::Storage { metadata: seeds, .. }) =
         &settings.role;
     let renewer = Renewer::new(&endpoint, seeds.clone()).map(Arc::new);
+
     let role = match settings.role {
         RoleSettings::Metadata { metadata, snapshot_entries } => {
-            opening.metadata(stores.clone(), metadata, snapshot_entries).await?
+            opener.open_metadata(stores.clone(), metadata, snapshot_entries).await?
         }
         RoleSettings::Storage { metadata, reserve } => {
-            // The chunk store locks the directory itself.
+            // Release the lock, because the chunk store locks the directory itself.
             lock = None;
-            opening.storage(stores.clone(), metadata, reserve, settings.may_be_empty, settings.location).await?
+            opener.open_storage(stores.clone(), metadata, reserve, settings.may_be_empty, settings.location).await?
         }
     };
+
     let parts = Arc::new(NodeParts {
         world,
         endpoint,
@@ -173,7 +186,7 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
     let scope = &parts.world.scope;
     let supervisor = Supervisor::start(scope, tree::of(&parts), parts.actors.clone()).await?;
 
-    // This task is a part of the Raft engine, and must not be interrupted by the restart of an actor.
+    // Spawn this task outside the supervision tree. It belongs to the Raft engine, so an actor's restart must not interrupt it.
     let raft_members = match &parts.role {
         RoleParts::Metadata(namespace) => {
             Some(scope.spawn_permanent(TaskName::RaftMembers, namespace.raft.clone().watch_members()))
@@ -181,7 +194,7 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         RoleParts::Storage(..) => None,
     };
 
-    tracing::info!(listen = %listening, advertise = %address, "ready");
+    tracing::info!(listen = %bound_address, advertise = %address, "ready");
     Ok(Node { parts, supervisor, raft_members, lock })
 }
 
@@ -190,7 +203,8 @@ async fn is_empty(world: &World, role: Role, disk: Arc<dyn Disk>) -> Result<bool
     let directory = if role == Role::Metadata { raft::DIRECTORY } else { chunk_store::DIRECTORY };
     match world.scope.blocking(move || disk.list(directory)).await? {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
-        listed => Ok(listed.map(|_| false)?),
+        Err(error) => Err(error.into()),
+        Ok(_) => Ok(false),
     }
 }
 
@@ -207,8 +221,8 @@ pub(crate) async fn open_level(world: &World, disk: Arc<dyn Disk>, build: Build)
     Ok(world.scope.blocking(move || DirectoryLevel::open(disk, build.levels)).await??)
 }
 
-/// The arguments for opening the stored data of a metadata or storage node.
-struct Opening<'a> {
+/// Opens a node's stored data, and creates the components of its role.
+struct RoleOpener<'a> {
     world: &'a World,
     endpoint: &'a Endpoint,
     address: SocketAddr,
@@ -217,17 +231,21 @@ struct Opening<'a> {
     disk: Arc<dyn Disk>,
 }
 
-impl Opening<'_> {
-    async fn metadata(
+impl RoleOpener<'_> {
+    /// Opens the Raft engine, and creates the state that a metadata node's actors share.
+    async fn open_metadata(
         self,
         stores: Arc<dyn KeyValueStores>,
         seeds: Vec<HostAddress>,
         snapshot_entries: u64,
     ) -> Result<RoleParts, StartError> {
-        let Opening { world, endpoint, address, level, node, disk } = self;
-        let (peers, levels) = (endpoint.peers(), level.supported());
-        let open = OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels };
-        let raft = RaftEngine::open(open).await?;
+        let RoleOpener { world, endpoint, address, level, node, disk } = self;
+
+        let peers = endpoint.peers();
+        let levels = level.supported();
+        let arguments = OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels };
+        let raft = RaftEngine::open(arguments).await?;
+
         Ok(RoleParts::Metadata(NamespaceServer {
             scope: world.scope.clone(),
             revocations: RevocationFollower::new(raft.clone(), endpoint.clone()),
@@ -249,7 +267,8 @@ impl Opening<'_> {
         }))
     }
 
-    async fn storage(
+    /// Opens the chunk store, and creates the state that a storage node's actors share.
+    async fn open_storage(
         self,
         stores: Arc<dyn KeyValueStores>,
         seeds: Vec<HostAddress>,
@@ -257,18 +276,22 @@ impl Opening<'_> {
         may_replace: bool,
         mut location: Location,
     ) -> Result<RoleParts, StartError> {
-        let Opening { world, endpoint, address, level, node, disk } = self;
-        let (scope, entropy) = (&world.scope, world.entropy.clone());
+        let RoleOpener { world, endpoint, address, level, node, disk } = self;
+        let scope = &world.scope;
+        let entropy = world.entropy.clone();
+
         let index_disk = disk.clone();
         let index = scope.blocking(move || open_chunk_index(&*stores, &*index_disk)).await??;
+
         let settings = StoreSettings { reserve_bytes: reserve.map(|reserve| reserve.0), ..StoreSettings::default() };
         let reports = ReportOutbox::default();
         let backup_disk = disk.clone();
-        let open = OpenStore { scope, disk, index, entropy, reports: reports.clone(), settings };
-        let store = ChunkStore::open(open).await?;
+        let arguments = OpenStore { scope, disk, index, entropy, reports: reports.clone(), settings };
+        let store = ChunkStore::open(arguments).await?;
         if let Some(cluster) = store.cluster() {
             endpoint.set_cluster(cluster);
         }
+
         let node = StorageNode {
             scope: scope.clone(),
             entropy: world.entropy.clone(),
@@ -283,6 +306,7 @@ impl Opening<'_> {
             writes: Arc::default(),
             time: LastClusterTime::default(),
         };
+
         let revocations = RevocationKeeper::open(scope.clone(), endpoint.clone(), backup_disk.clone()).await?;
         let backups = BackupArguments {
             handle: BackupHandle::default(),
@@ -292,6 +316,7 @@ impl Opening<'_> {
             disk: backup_disk,
             store: node.store.clone(),
         };
+
         if location.host.is_empty() {
             location.host = address.ip().to_string();
         }
@@ -316,24 +341,27 @@ impl Opening<'_> {
     }
 }
 
-/// Opens the index of the chunk store. If the index is damaged, keeps its files for an investigation and opens an empty
-/// index, which the chunk store then rebuilds from the stored chunks.
+/// Opens the chunk store's index.
+///
+/// A damaged index is set aside for investigation, and replaced with an empty one. The chunk store then rebuilds it from the stored chunks.
 fn open_chunk_index(stores: &dyn KeyValueStores, disk: &dyn Disk) -> Result<Arc<dyn KeyValue>, KeyValueError> {
     const NAME: &str = "chunks";
     chunk_store::release_for_index(disk)?;
-    // A damaged part may have shown only when it was read.
+
+    // Check whether an earlier run recorded damage. Some damage shows only on a read, not when the index is opened.
     if chunk_store::is_index_damaged(disk)? {
         tracing::error!("the index of the chunk store was damaged; it is set aside and built again");
         stores.set_aside(NAME)?;
         chunk_store::forget_index_damage(disk)?;
     }
+
     match stores.open(NAME) {
         Err(KeyValueError::Damaged(error)) => {
             tracing::error!(%error, "the index of the chunk store is damaged; it is set aside and built again");
             stores.set_aside(NAME)?;
             stores.open(NAME)
         }
-        opened => opened,
+        outcome => outcome,
     }
 }
 
@@ -355,7 +383,7 @@ impl Node {
         self.parts.metrics().await
     }
 
-    /// Initialises a new cluster with this metadata node as a member, and returns the cluster's id.
+    /// Initialises a new cluster that includes this metadata node, and returns the cluster's id.
     ///
     /// # Errors
     /// [`InitialiseError`] says why the cluster cannot be initialised. On a storage node the error is
@@ -364,18 +392,22 @@ impl Node {
         let RoleParts::Metadata(namespace) = &self.parts.role else {
             return Err(InitialiseError::NotAMember);
         };
+
         let entropy = &self.parts.world.entropy;
-        let (id, secret) = (ClusterId(entropy.wide_number()), TokenSecret(entropy.bytes()));
+        let id = ClusterId(entropy.wide_number());
+        let secret = TokenSecret(entropy.bytes());
         namespace.raft.initialise(cluster.members, id, cluster.settings, secret).await?;
         Ok(id)
     }
 
-    /// Waits until the node fails, and returns the reason. Never returns if the node is stopped normally.
+    /// Waits until the node fails, and returns the reason. Never returns after a normal stop.
     pub async fn ended(&self) -> GaveUp {
         self.supervisor.gave_up().await
     }
 
-    /// Stops the node cleanly. A storage node first reports its shutdown to the metadata leader. New requests are
+    /// Stops the node cleanly.
+    ///
+    /// A storage node first reports its shutdown to the metadata leader. New requests are
     /// refused. Requests in progress get up to 5 seconds to finish on a storage node, and 1 second on a metadata node.
     ///
     /// If a task of the Raft engine or the chunk store has failed, the node is killed instead. Its memory may be
@@ -391,6 +423,7 @@ impl Node {
         self.kill();
     }
 
+    /// Drains the running requests, stops the actors, and closes the endpoint and the stored data.
     async fn stop_in_order(&mut self) {
         let NodeParts { endpoint, gate, role, .. } = &*self.parts;
         let drain_within = match role {
@@ -402,19 +435,22 @@ impl Node {
                 DRAIN_TRANSFERS_WITHIN
             }
         };
+
         if !gate.close(Instant::now() + drain_within).await {
             tracing::warn!("requests that took longer than {} s were cancelled", drain_within.as_secs());
         }
+
         self.supervisor.stop().await;
         self.raft_members = None;
         endpoint.close().await;
+
         match role {
             RoleParts::Metadata(namespace) => namespace.raft.shutdown().await,
             RoleParts::Storage(heartbeat, _) => heartbeat.node.store.close().await,
         }
     }
 
-    /// Ends the node at once, as a crash would.
+    /// Kills the node at once, as a crash would.
     pub fn kill(self) {
         self.parts.world.scope.kill();
         self.supervisor.kill();

@@ -22,6 +22,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// A node's description counts a request as slow if it took longer than this.
+const SLOW_REQUEST: Duration = Duration::from_secs(1);
+
 /// The components that all actors of a node share.
 pub struct NodeParts {
     pub world: World,
@@ -30,7 +33,7 @@ pub struct NodeParts {
     pub address: SocketAddr,
     /// Absent if the node's certificates come from an authority outside the cluster.
     pub renewer: Option<Arc<Renewer>>,
-    /// What only a node on a real machine has, such as the TCP socket for Prometheus. `None` for a simulated node.
+    /// The resources of a real machine. `None` for a simulated node.
     pub machine: Option<Machine>,
     pub started: Instant,
     pub disk: Arc<MeteredDisk>,
@@ -51,6 +54,7 @@ pub enum RoleParts {
 }
 
 impl NodeParts {
+    /// Returns true if a storage node has registered, or a metadata node knows the leader.
     pub fn is_ready(&self) -> bool {
         match &self.role {
             RoleParts::Metadata(namespace) => namespace.raft.leadership().leader.is_some(),
@@ -61,18 +65,15 @@ impl NodeParts {
     /// Returns the node's role, number, software version and current state.
     pub fn describe(&self) -> NodeDescription {
         let identity = self.endpoint.identity();
-        let count = |report: MethodReport| RequestCount {
-            method: report.method.to_owned(),
-            finished: report.durations.count(),
-            slow: report.durations.count_above(Duration::from_secs(1)),
-        };
-        // The requests of Raft are streams that stay open.
-        let methods =
-            self.meter.methods().into_iter().filter(|report| !matches!(report.service, Service::Raft | Service::Node));
+        let requests = self.request_counts();
         let actors = self.actors.actors_and_tasks(&self.world.scope);
+        let raft = match &self.role {
+            RoleParts::Metadata(namespace) => Some(&namespace.raft),
+            RoleParts::Storage(..) => None,
+        };
 
         NodeDescription {
-            requests: methods.map(count).collect(),
+            requests,
             role: identity.role,
             cluster: self.endpoint.cluster(),
             certificate_expires: self.endpoint.certificate_expires(),
@@ -80,31 +81,32 @@ impl NodeParts {
             node: identity.node().unwrap_or_default(),
             build: self.endpoint.build(),
             ready: self.is_ready(),
-            votes: match &self.role {
-                RoleParts::Metadata(namespace) => Some(namespace.raft.has_vote()),
-                RoleParts::Storage(..) => None,
-            },
-            fault: match &self.role {
-                RoleParts::Metadata(namespace) => namespace.raft.own_fault(),
-                RoleParts::Storage(..) => None,
-            },
+            votes: raft.map(|raft| raft.has_vote()),
+            fault: raft.and_then(|raft| raft.own_fault()),
             actor_restarts: actors.iter().map(|actor| actor.restarts).sum(),
             uptime_ms: whole_milliseconds(self.started.elapsed()),
             actors,
-            process: self.machine.as_ref().and_then(|_| process::usage()),
+            process: if self.machine.is_some() { process::usage() } else { None },
             work: NodeWork {
                 sent_bytes: self.endpoint.traffic().bytes().0,
                 received_bytes: self.endpoint.traffic().bytes().1,
-                syncs: [&self.disk.meter.syncs, &self.stores.syncs]
-                    .map(|histogram| histogram.distribution().count())
-                    .iter()
-                    .sum(),
-                log_index: match &self.role {
-                    RoleParts::Metadata(namespace) => Some(namespace.raft.log_progress().last.unwrap_or(0)),
-                    RoleParts::Storage(..) => None,
-                },
+                syncs: self.disk.meter.syncs.distribution().count() + self.stores.syncs.distribution().count(),
+                log_index: raft.map(|raft| raft.log_progress().last.unwrap_or(0)),
             },
             metrics: self.machine.as_ref().and_then(|machine| machine.metrics.as_ref()?.local_addr().ok()),
         }
+    }
+
+    /// Returns how many requests of each method have finished, and how many of them were slow.
+    fn request_counts(&self) -> Vec<RequestCount> {
+        let count = |report: MethodReport| RequestCount {
+            method: report.method.to_owned(),
+            finished: report.durations.count(),
+            slow: report.durations.count_above(SLOW_REQUEST),
+        };
+
+        // Skip the Raft and node services. Raft's requests are long-lived streams, so they would all count as slow.
+        let reports = self.meter.methods().into_iter();
+        reports.filter(|report| !matches!(report.service, Service::Raft | Service::Node)).map(count).collect()
     }
 }

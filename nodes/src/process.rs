@@ -2,10 +2,11 @@
 
 use dfs_core::wire::metadata::ProcessUsage;
 
-/// Returns the CPU time and memory that this process uses, or `None` if the operating system does not report them.
+/// Returns this process's CPU time and memory usage, or `None` if they are unavailable.
 pub fn usage() -> Option<ProcessUsage> {
     let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     let cpu_ms = u64::try_from(cpu.tv_sec).ok()? * 1000 + u64::try_from(cpu.tv_nsec).ok()? / 1_000_000;
+
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     Some(ProcessUsage {
         cpu_ms,
@@ -14,7 +15,7 @@ pub fn usage() -> Option<ProcessUsage> {
     })
 }
 
-/// Finds the value of `key` in the text of `/proc/self/status`, which has lines such as `VmRSS:     1234 kB`.
+/// Parses the value of `key` from `/proc/self/status`, whose lines look like `VmRSS: 1234 kB`.
 fn kibibytes(status: &str, key: &str) -> Option<u64> {
     let rest = status.lines().find_map(|line| line.strip_prefix(key))?;
     rest.trim().strip_suffix(" kB")?.trim().parse().ok()
@@ -28,9 +29,10 @@ mod tests {
     fn the_usage_of_this_process_grows() {
         let usage = usage().unwrap();
         assert!(usage.resident_bytes > 0 && usage.resident_peak_bytes >= usage.resident_bytes, "{usage:?}");
-        let before = usage.cpu_ms;
+
+        let initial_cpu_ms = usage.cpu_ms;
         let mut sum = 0_u64;
-        while super::usage().unwrap().cpu_ms < before + 20 {
+        while super::usage().unwrap().cpu_ms < initial_cpu_ms + 20 {
             sum = std::hint::black_box(sum.wrapping_add(1));
         }
     }

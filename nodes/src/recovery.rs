@@ -15,10 +15,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Makes this metadata node the only member of the metadata cluster, and begins a new history with the metadata of
-/// `source`. `lost` are the other metadata nodes that are known to have lost their disks for good. A backup must be of
-/// `cluster`, if that is given. The cluster serves `admin` at once, and other clients when the storage nodes have returned their
-/// revocation lists.
+/// Makes this node the only member of the metadata cluster, and starts a new history.
+///
+/// - `source` provides the metadata to start from.
+/// - `lost` lists the other metadata nodes that are known to have lost their disks for good.
+/// - `cluster`, if given, is the cluster that a backup must belong to.
+/// - `admin` is served at once. Other clients wait until the storage nodes have returned their revocation lists.
 ///
 /// Call this only if a majority of the metadata nodes has lost its data for good. Then start this node as usual, and the
 /// others with empty data directories.
@@ -38,13 +40,16 @@ pub fn recover(
     let seeds = match &settings.role {
         RoleSettings::Metadata { metadata, .. } | RoleSettings::Storage { metadata, .. } => metadata.clone(),
     };
+
     Box::pin(async move {
         let _lock = lock(&world, disk.clone()).await?;
         let levels = open_level(&world, disk.clone(), build).await?.supported();
-        let recovering = async {
+
+        let work = async {
             let listen = SocketAddr::new(settings.listen.ip(), 0);
             let endpoint =
                 Endpoint::bind(&world, identity, EndpointSettings { listen, build, ..EndpointSettings::default() })?;
+
             let peers = endpoint.peers();
             let recovery = RecoverRaft {
                 world: &world,
@@ -62,11 +67,12 @@ pub fn recover(
             };
             Ok(recovery.run().await)
         };
-        world.scope.enter(recovering).await
+
+        world.scope.enter(work).await
     })
 }
 
-/// Opens a backup of the metadata. `path` is a file, or a directory from which the newest backup is taken.
+/// Opens the metadata backup at `path`. If `path` is a directory, opens its newest backup.
 ///
 /// # Errors
 /// [`io::ErrorKind::NotFound`] if there is no backup. Other errors if it cannot be read.
@@ -74,9 +80,13 @@ pub fn find_backup(path: &Path) -> io::Result<RecoverySource> {
     if !std::fs::metadata(path)?.is_dir() {
         return Ok(RecoverySource::Backup(open_to_read(path)?));
     }
-    let names = std::fs::read_dir(path)?.flatten().map(|entry| entry.path());
-    let newest = names.filter(|name| name.extension().is_some_and(|extension| extension == "backup")).max();
-    Ok(RecoverySource::Backup(open_to_read(&newest.ok_or(io::ErrorKind::NotFound)?)?))
+
+    let files = std::fs::read_dir(path)?.flatten().map(|entry| entry.path());
+    let backups = files.filter(|file| file.extension().is_some_and(|extension| extension == "backup"));
+
+    // The newest backup has the name that sorts last.
+    let newest_backup = backups.max().ok_or(io::ErrorKind::NotFound)?;
+    Ok(RecoverySource::Backup(open_to_read(&newest_backup)?))
 }
 
 /// Reads and checks a whole backup file.
@@ -88,7 +98,7 @@ pub fn check_backup(path: &Path, levels: LevelRange) -> io::Result<()> {
     backup::verify(open_to_read(path)?, levels).map(drop)
 }
 
-/// Returns the highest number of a metadata node in a backup.
+/// Returns the highest metadata node id in a backup.
 ///
 /// # Errors
 /// The same as for [`check_backup`].

@@ -1,6 +1,6 @@
 //! The settings of one node process.
 //!
-//! [`SETTINGS`] lists all settings, also for the help text and the operator's manual. Flags override `DFS_…`
+//! [`SETTINGS`] lists all settings; the help text and the operator's manual use the same list. Flags override `DFS_…`
 //! environment variables, which override a TOML file, which overrides the defaults. Every error names the setting, the
 //! source of its value, and the fix.
 //!
@@ -34,7 +34,9 @@ use value::Value;
 /// The description of one setting of a node, for help texts and error messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// The name of the setting in the settings file, such as `log_level`. The flag is then `--log-level`, and the
+    /// The setting's name in the settings file, such as `log_level`.
+    ///
+    /// The flag is then `--log-level`, and the
     /// environment variable `DFS_LOG_LEVEL`.
     pub key: &'static str,
     /// The node roles (metadata, storage, gateway) that have this setting.
@@ -47,14 +49,14 @@ pub struct Setting {
     pub about: &'static str,
 }
 
+// Shorthands for the entries of `SETTINGS`.
 const NODES: &[Role] = &[Role::Metadata, Role::Storage];
 const ALL: &[Role] = &[Role::Metadata, Role::Storage, Role::Gateway];
 const GATEWAYS: &[Role] = &[Role::Gateway];
 const DOMAIN: &str = "up to 63 letters, digits and -_.:";
 const REQUIRED: &str = "none; must be set";
 
-/// The valid UDP payload sizes, in bytes. QUIC needs at least 1200. Ten packets of the maximum size fit into one send
-/// call of the kernel.
+/// The valid UDP payload sizes, in bytes. QUIC needs at least 1200.
 const UDP_PAYLOAD_BYTES: RangeInclusive<u16> = 1200..=65_000;
 /// The default for the maximum UDP payload size, in bytes.
 pub const UDP_PAYLOAD_BYTES_DEFAULT: u16 = 16_000;
@@ -62,7 +64,7 @@ pub const UDP_PAYLOAD_BYTES_DEFAULT: u16 = 16_000;
 /// The minimum size of the cache of a key-value store.
 const CACHE_MIN: ByteCount = ByteCount(1024 * 1024);
 
-/// The valid values of the setting `snapshot_entries`: the minimum number of Raft log entries between two snapshots.
+/// The valid values of the setting `snapshot_entries`.
 const SNAPSHOT_ENTRIES: RangeInclusive<u64> = 100..=1_000_000;
 /// The default minimum number of Raft log entries between two snapshots.
 pub const SNAPSHOT_ENTRIES_DEFAULT: u64 = 20_000;
@@ -152,6 +154,7 @@ impl Setting {
         SETTINGS.iter().find(|setting| setting.key == key)
     }
 
+    /// Like [`Setting::find`], but panics if the key is unknown.
     fn get(key: &'static str) -> &'static Setting {
         Setting::find(key).expect("a key of the list")
     }
@@ -170,8 +173,9 @@ pub enum LogFormat {
 /// Where Prometheus can read the node's metrics over HTTP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum MetricsListen {
-    /// The loopback address, with the same port number as the node's UDP address. Turned off if that TCP port is in
-    /// use.
+    /// The loopback address, with the same port number as the node's UDP address.
+    ///
+    /// If that TCP port is in use, the node serves no metrics.
     #[default]
     Loopback,
     /// The given TCP address. The node does not start if the address is in use.
@@ -185,8 +189,9 @@ pub enum MetricsListen {
 pub enum RoleSettings {
     /// The settings of a metadata node.
     Metadata {
-        /// The addresses of metadata nodes. The node also stores such a list itself. If it has lost that list and its
-        /// own address has changed, it can find the others only through this setting.
+        /// The addresses of metadata nodes.
+        ///
+        /// The node also keeps its own list on disk. It needs this setting to find the others if it has lost that list and its own address has changed.
         metadata: Vec<HostAddress>,
         /// The minimum number of Raft log entries between two snapshots.
         snapshot_entries: u64,
@@ -195,13 +200,13 @@ pub enum RoleSettings {
     Storage {
         /// The addresses of metadata nodes, at least one.
         metadata: Vec<HostAddress>,
-        /// The disk space that chunks must leave free. If absent, 1 GiB or 5 % of the file system, whichever is more.
+        /// The disk space to keep free. Defaults to the larger of 1 GiB and 5 % of the file system.
         reserve: Option<ByteCount>,
     },
 }
 
 impl RoleSettings {
-    /// Returns whether these are the settings of a metadata or a storage node.
+    /// Returns the role that these settings are for.
     #[must_use]
     pub fn role(&self) -> Role {
         match self {
@@ -224,8 +229,9 @@ pub struct NodeSettings {
     pub advertise: Option<SocketAddr>,
     /// The path of the data directory.
     pub data: PathBuf,
-    /// True if the node may start with an empty data directory. Otherwise that is an error, because a disk is probably not
-    /// mounted.
+    /// True if the node may start with an empty data directory.
+    ///
+    /// Otherwise an empty directory is an error, because it probably means that a disk is not mounted.
     pub may_be_empty: bool,
     /// The path of the certificate authority's certificate (PEM).
     pub ca: PathBuf,
@@ -247,7 +253,7 @@ pub struct NodeSettings {
     pub log_format: LogFormat,
     /// The path of the audit log of a metadata node, if it has one.
     pub audit_log: Option<PathBuf>,
-    /// Where a storage node is.
+    /// A storage node's failure domains: its zone, rack and host.
     pub location: Location,
 }
 
@@ -258,33 +264,21 @@ impl NodeSettings {
         NodeName { role: self.role.role(), id: self.node }
     }
 
-    /// Reads the settings of a node from a file, environment variables and flags, and validates them.
+    /// Reads and validates a node's settings from a file, environment variables and flags.
     ///
     /// # Errors
     /// [`SettingsError`] for the first problem that is found.
     pub fn load(role: Role, sources: &Sources<'_>) -> Result<NodeSettings, SettingsError> {
         let layers = Layers::read(role, sources)?;
-        // `node` is the first setting of the list. It is read first, so that the error for an empty file names it.
+        // Read `node` first, so that the error for an empty file names the first setting in the list.
         let node = layers.node()?;
-        let snapshot_entries = |value: &Value| value.parse().filter(|entries| SNAPSHOT_ENTRIES.contains(entries));
-        let cache = |value: &Value| value.parse().filter(|bytes| *bytes >= CACHE_MIN);
-        let name = |value: &Value| value.parse().filter(|name: &String| Location::is_name(name));
-        let domain = |key| layers.optional(key, name).map(Option::unwrap_or_default);
+
+        let parse_cache_size = |value: &Value| value.parse().filter(|bytes| *bytes >= CACHE_MIN);
+        let parse_domain_name = |value: &Value| value.parse().filter(|name: &String| Location::is_name(name));
+        let domain = |key| layers.optional(key, parse_domain_name).map(Option::unwrap_or_default);
+
         let settings = NodeSettings {
-            role: match role {
-                Role::Storage => RoleSettings::Storage {
-                    metadata: layers.required("metadata", Value::addresses)?,
-                    reserve: layers.optional("reserve_bytes", Value::parse)?,
-                },
-                Role::Metadata => {
-                    let entries = layers.optional("snapshot_entries", snapshot_entries)?;
-                    RoleSettings::Metadata {
-                        metadata: layers.optional("metadata", Value::addresses)?.unwrap_or_default(),
-                        snapshot_entries: entries.unwrap_or(SNAPSHOT_ENTRIES_DEFAULT),
-                    }
-                }
-                _ => return Err(SettingsError::NotANode),
-            },
+            role: layers.role_settings(role)?,
             node,
             listen: layers.required("listen", Value::parse)?,
             advertise: layers.optional("advertise", Value::parse)?,
@@ -294,7 +288,7 @@ impl NodeSettings {
             ca: layers.required_path("ca")?,
             certificate: layers.required_path("certificate")?,
             key: layers.required_path("key")?,
-            cache: layers.optional("cache_bytes", cache)?.unwrap_or(CACHE_DEFAULT),
+            cache: layers.optional("cache_bytes", parse_cache_size)?.unwrap_or(CACHE_DEFAULT),
             max_udp_payload: layers.max_udp_payload()?,
             large_packets: role == Role::Storage && layers.large_packets()?,
             metrics_listen: layers.metrics_listen()?,
@@ -302,6 +296,7 @@ impl NodeSettings {
             log_format: layers.log_format()?,
             audit_log: layers.optional_path("audit_log")?,
         };
+
         settings.check()?;
         Ok(settings)
     }
@@ -317,6 +312,7 @@ impl NodeSettings {
             }
             _ => {}
         }
+
         if let RoleSettings::Storage { metadata, .. } = &self.role {
             if metadata.is_empty() {
                 return Err(SettingsError::Missing { key: "metadata" });
@@ -325,6 +321,7 @@ impl NodeSettings {
                 return Err(SettingsError::SeedIsSelf { seed: self.listen });
             }
         }
+
         Ok(())
     }
 
@@ -337,8 +334,28 @@ impl NodeSettings {
     }
 }
 
-/// The settings that all roles have.
+/// Readers for individual settings. Each validates the value, and applies the default.
 impl Layers {
+    /// Reads the settings that only metadata nodes or only storage nodes have.
+    fn role_settings(&self, role: Role) -> Result<RoleSettings, SettingsError> {
+        match role {
+            Role::Storage => Ok(RoleSettings::Storage {
+                metadata: self.required("metadata", Value::addresses)?,
+                reserve: self.optional("reserve_bytes", Value::parse)?,
+            }),
+            Role::Metadata => {
+                let parse_entries = |value: &Value| value.parse().filter(|entries| SNAPSHOT_ENTRIES.contains(entries));
+                let entries = self.optional("snapshot_entries", parse_entries)?;
+
+                Ok(RoleSettings::Metadata {
+                    metadata: self.optional("metadata", Value::addresses)?.unwrap_or_default(),
+                    snapshot_entries: entries.unwrap_or(SNAPSHOT_ENTRIES_DEFAULT),
+                })
+            }
+            _ => Err(SettingsError::NotANode),
+        }
+    }
+
     fn node(&self) -> Result<NodeId, SettingsError> {
         self.required("node", |value| value.parse().filter(|node: &NodeId| node.0 > 0))
     }
@@ -374,11 +391,12 @@ impl Layers {
     }
 }
 
-/// Checks that the certificate at this path, which has `role` and `name`, belongs to `node`.
+/// Checks that a certificate's `role` and `name` identify `node`. The path is for the error.
 fn check_identity(node: NodeName, certificate: &Path, role: Role, name: &str) -> Result<(), SettingsError> {
-    if (role, name.parse()) == (node.role, Ok(node.id)) {
+    if role == node.role && name.parse::<NodeId>() == Ok(node.id) {
         return Ok(());
     }
+
     Err(SettingsError::OtherIdentity {
         certificate: certificate.to_owned(),
         found_role: role,
@@ -388,7 +406,7 @@ fn check_identity(node: NodeName, certificate: &Path, role: Role, name: &str) ->
     })
 }
 
-/// True if other machines can connect to the address: it is not a wildcard address, and its port is not 0.
+/// Returns true if peers can connect to the address: it is not a wildcard, and its port is not 0.
 fn is_reachable(address: &SocketAddr) -> bool {
     !address.ip().is_unspecified() && address.port() != 0
 }

@@ -1,5 +1,6 @@
-//! Defines which actors (independent components) a node runs, in which order they start, and which restart together
-//! after a failure.
+//! The supervision trees of metadata and storage nodes.
+//!
+//! A tree defines which actors a node runs, in which order they start, and which restart together after a failure.
 
 use crate::parts::{NodeParts, RoleParts};
 use dfs_actors::metadata::lifecycle_actor::{LifecycleActor, LifecycleArguments};
@@ -23,31 +24,40 @@ use dfs_transport::world::Scope;
 use ractor::Actor;
 use std::sync::Arc;
 
-/// Returns all actors of a node, with the rules for restarting them.
+/// Returns a node's supervision tree: its actors, and the rules for restarting them.
 pub fn of(parts: &Arc<NodeParts>) -> Tree {
-    let (name, strategy, mut children) = match &parts.role {
-        RoleParts::Metadata(namespace) => ("metadata", Strategy::RestForOne, metadata(parts, namespace)),
-        RoleParts::Storage(heartbeat, backups) => ("storage", Strategy::OneForOne, storage(parts, heartbeat, backups)),
+    let intensity = Intensity::DEFAULT;
+    let mut tree = match &parts.role {
+        RoleParts::Metadata(namespace) => {
+            let children = metadata_actors(parts, namespace);
+            Tree { name: "metadata", strategy: Strategy::RestForOne, intensity, children }
+        }
+        RoleParts::Storage(heartbeat, backups) => {
+            let children = storage_actors(parts, heartbeat, backups);
+            Tree { name: "storage", strategy: Strategy::OneForOne, intensity, children }
+        }
     };
-    children.extend(renewal(parts));
-    children.extend(metrics(parts));
-    Tree { name, strategy, intensity: Intensity::DEFAULT, children }
+
+    tree.children.extend(renewal(parts));
+    tree.children.extend(metrics(parts));
+    tree
 }
 
-/// Returns the actors of a metadata node, in the order in which they start. Each actor needs the ones before it, so all
-/// actors after a failed one restart too:
+/// Returns a metadata node's actors in start order.
+///
+/// Each actor depends on the ones before it, so all actors after a failed one restart too:
 ///
 /// 1. `RaftActor`: replicates the log, which all other actors need;
-/// 2. `RepairScheduler`: replaces lost copies; the `NodeWatcher` reports failed nodes to it;
+/// 2. `RepairScheduler`: replaces lost replicas; the `NodeWatcher` reports failed nodes to it;
 /// 3. `NodeWatcher`: tracks which storage nodes are alive;
 /// 4. `SessionWatcher`: ends the sessions that clients no longer renew;
 /// 5. `NamespaceActor`: manages files, and asks the `NodeWatcher` which storage nodes to use;
 /// 6. `ListenerActor`: accepts requests once the actors that serve them run;
-/// 7. `LifecycleActor`: lets objects in buckets expire; no other actor needs it;
+/// 7. `LifecycleActor`: expires objects in buckets; no other actor needs it;
 /// 8. `SnapshotScheduler`: takes and deletes scheduled snapshots; no other actor needs it;
 /// 9. `RenewalActor`, if the cluster signs certificates;
 /// 10. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
-fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
+fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
     let raft_slot = ActorSlot::<RaftMessage>::new();
     let namespace_slot = ActorSlot::<NamespaceMessage>::new();
     let routes = {
@@ -93,9 +103,9 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
     ]
 }
 
-/// Returns the actors of a storage node, in the order in which they start. Each can restart without the others:
+/// Returns a storage node's actors in start order. Each can restart without the others.
 ///
-/// 1. `ReplicatorActor`: makes the copies that are still missing after a transfer;
+/// 1. `ReplicatorActor`: creates the replicas that are still missing after a transfer;
 /// 2. `ChunkStoreActor`: admits or refuses transfers;
 /// 3. `BackupActor`: keeps backups of the metadata, if the leader has chosen this node for it;
 /// 4. `ScrubActor`: checks the stored chunks;
@@ -103,7 +113,7 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
 /// 6. `ListenerActor`: accepts requests once the actors that serve them run;
 /// 7. `RenewalActor`, if the cluster signs certificates;
 /// 8. `MetricsActor`, if the Prometheus endpoint is on.
-fn storage(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backups: &BackupArguments) -> Vec<Child> {
+fn storage_actors(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backups: &BackupArguments) -> Vec<Child> {
     let store_slot = ActorSlot::<ChunkStoreMessage>::new();
     let node = &heartbeat.node;
     let meter = parts.meter.clone();
@@ -131,7 +141,9 @@ fn storage(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backups: &Bac
     ]
 }
 
-/// Describes an actor. At each start, `make` creates it from a clone of `shared` and from its new scope.
+/// Defines a supervised actor.
+///
+/// At each start, `make` builds the actor and its arguments from a clone of `shared` and a new scope.
 fn child<A: Actor, S: Clone + Send + Sync + 'static>(
     name: &'static str,
     slot: &ActorSlot<A::Msg>,
@@ -142,17 +154,20 @@ fn child<A: Actor, S: Clone + Send + Sync + 'static>(
     Child::new(name, slot, move |scope| make(shared.clone(), scope))
 }
 
+/// Defines the actor that accepts requests, and passes them to other actors along `routes`.
 fn listener(parts: &Arc<NodeParts>, routes: impl Fn() -> Vec<Route> + Send + Sync + 'static) -> Child {
-    let (parts, slot) = (parts.clone(), ActorSlot::<ListenerMessage>::new());
+    let parts = parts.clone();
+    let slot = ActorSlot::<ListenerMessage>::new();
     let own_slot = slot.clone();
+
     Child::new("ListenerActor", &slot, move |scope| {
-        let described = parts.clone();
+        let node = parts.clone();
         let arguments = ListenerArguments {
             scope,
             endpoint: parts.endpoint.clone(),
             slot: own_slot.clone(),
             routes: routes(),
-            describe: Arc::new(move || described.describe()),
+            describe: Arc::new(move || node.describe()),
             gate: parts.gate.clone(),
             meter: parts.meter.clone(),
         };
@@ -160,6 +175,7 @@ fn listener(parts: &Arc<NodeParts>, routes: impl Fn() -> Vec<Route> + Send + Syn
     })
 }
 
+/// Defines the actor that renews the node's certificate, if the cluster signs certificates.
 fn renewal(parts: &NodeParts) -> Option<Child> {
     let raft = if let RoleParts::Metadata(namespace) = &parts.role { Some(namespace.raft.clone()) } else { None };
     let renewer = parts.renewer.clone()?;
@@ -169,9 +185,11 @@ fn renewal(parts: &NodeParts) -> Option<Child> {
     }))
 }
 
+/// Defines the actor that serves metrics, if the Prometheus endpoint is on.
 fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {
     let parts = parts.clone();
     let listener = parts.machine.as_ref()?.metrics.clone()?;
+
     let targets = match &parts.role {
         RoleParts::Metadata(namespace) => Some(crate::metrics::targets::of(namespace.clone())),
         RoleParts::Storage(..) => None,

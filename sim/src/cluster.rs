@@ -52,13 +52,12 @@ const PORT: u16 = 7001;
 /// Validity of all certificates. It is longer than any run.
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// How long the simulator waits for the cluster to reach an expected state, such as having a leader, before the run
-/// fails.
+/// Maximum time for the cluster to reach an expected state, such as having a leader.
 pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time after which all killed tasks have ended.
+/// How long to wait for killed tasks to end.
 const ABORT_WAIT: Duration = Duration::from_secs(1);
 
 /// How the nodes of a cluster are stopped at the end of a run.
@@ -77,10 +76,11 @@ pub enum ClusterError {
     EndedByItself { name: NodeName, reason: GaveUp },
     #[error("{name} has restarted {restarts} of its actors")]
     Restarted { name: NodeName, restarts: u64 },
-    #[error("{what} did not come to pass within {SETTLE_TIMEOUT:?}")]
+    #[error("timed out after {SETTLE_TIMEOUT:?} while waiting for {what}")]
     NotInTime { what: &'static str },
 }
 
+/// The nodes and gateways of one simulated cluster.
 pub struct Cluster {
     /// The metadata nodes, sorted by node id.
     pub metadata: Vec<Member>,
@@ -89,7 +89,7 @@ pub struct Cluster {
     pub gateways: Vec<Rc<Gateway>>,
     /// The keys of the users and gateways.
     pub client_keys: Vec<(KeyId, KeyHolder)>,
-    /// The key that has signed the first certificates.
+    /// The certificate authority that signed the first certificates.
     pub authority: Rc<Authority>,
 }
 
@@ -99,70 +99,85 @@ impl Cluster {
         Cluster::prepare_knowing(world, shape, &[])
     }
 
-    /// Like [`Cluster::prepare`], with additional users. Each entry of `knowing` lists metadata nodes and adds a user
-    /// who knows only these nodes.
+    /// Like [`Cluster::prepare`], but adds users who know only some of the metadata nodes.
+    ///
+    /// Each entry of `seed_lists` adds one user, and lists the ids of the nodes that this user knows.
     pub fn prepare_knowing(
         world: &mut SimWorld,
         shape: ClusterShape,
-        knowing: &[&[u64]],
+        seed_lists: &[&[u64]],
     ) -> Result<(Cluster, Vec<User>), AnyError> {
-        let mut office = world.add_machine(&format!("{}authority", shape.site));
-        let random_run = office.boot();
+        let mut authority_machine = world.add_machine(&format!("{}authority", shape.site));
+        let incarnation = authority_machine.boot();
         let authority = if shape.has_root {
-            Authority::create_root(&random_run.world)?
+            Authority::create_root(&incarnation.world)?
         } else {
-            Authority::create(&random_run.world)?
+            Authority::create(&incarnation.world)?
         };
-        let now = random_run.world.wall_clock.now();
+
+        let now = incarnation.world.wall_clock.now();
         let client_keys = RefCell::new(Vec::new());
         let issue = |role: Role, name: &str| -> Result<Identity, AnyError> {
             let issued = authority.issue(role, name, CERTIFICATE_VALIDITY, now)?;
             let identity = Identity::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)?;
             let holder = KeyHolder { role, name: name.to_owned(), host: None };
-            client_keys.borrow_mut().extend(role.is_client().then(|| (identity.key_id(), holder)));
+            if role.is_client() {
+                client_keys.borrow_mut().push((identity.key_id(), holder));
+            }
             Ok(identity)
         };
-        let mut member = |role: RoleSettings, id: u64| -> Result<Member, AnyError> {
+
+        let mut new_member = |role: RoleSettings, id: u64| -> Result<Member, AnyError> {
             let identity = issue(role.role(), &id.to_string())?;
             let name = NodeName { role: role.role(), id: NodeId(id) };
             let machine = world.add_machine(&format!("{}{name}", shape.site));
             let settings = settings(role, name.id, machine.socket_address(PORT));
             Ok(Member::new(machine, identity, settings))
         };
-        let ClusterShape { metadata, storage, users, tenants, gateways, snapshot_entries, .. } = shape;
+
+        // Create the metadata nodes, and then give each the addresses of all.
+        let snapshot_entries = shape.snapshot_entries;
         let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries };
-        let mut metadata = (1..=metadata).map(|id| member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
+        let mut metadata =
+            (1..=shape.metadata).map(|id| new_member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
         let seeds: Vec<HostAddress> = metadata.iter().map(|member| member.settings.listen.into()).collect();
         for member in &mut metadata {
-            let metadata = seeds.clone();
-            member.settings.role = RoleSettings::Metadata { metadata, snapshot_entries };
+            member.settings.role = RoleSettings::Metadata { metadata: seeds.clone(), snapshot_entries };
         }
+
         let role = RoleSettings::Storage { metadata: seeds, reserve: None };
-        let storage = (1..=storage).map(|id| member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
-        let mut user = |(role, name, known): (Role, String, Option<&[u64]>)| -> Result<User, AnyError> {
-            let knows = |member: &&Member| known.is_none_or(|known| known.contains(&member.id().0));
-            let seeds = metadata.iter().filter(knows).map(|member| member.settings.listen).collect();
-            User::start(world.add_machine(&format!("{}{name}", shape.site)), issue(role, &name)?, seeds)
+        let storage = (1..=shape.storage).map(|id| new_member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
+
+        // Start the administrators, and then the tenants. A user without a seed list knows all metadata nodes.
+        let mut start_user = |role: Role, name: &str, seed_list: Option<&[u64]>| -> Result<User, AnyError> {
+            let is_seed = |member: &&Member| seed_list.is_none_or(|ids| ids.contains(&member.id().0));
+            let seeds = metadata.iter().filter(is_seed).map(|member| member.settings.listen).collect();
+            User::start(world.add_machine(&format!("{}{name}", shape.site)), issue(role, name)?, seeds)
         };
-        let known = (0..users).map(|_| None).chain(knowing.iter().copied().map(Some));
-        let admins = known.zip(1..).map(|(known, id)| (Role::Admin, format!("user-{id}"), known));
-        let tenants = tenants.iter().map(|name| (Role::Client, (*name).to_owned(), None));
-        let users = admins.chain(tenants).map(&mut user).collect::<Result<Vec<_>, _>>()?;
-        let gateway = |id: u64| -> Result<Rc<Gateway>, AnyError> {
-            let (machine, identity) =
-                (world.add_machine(&format!("gateway-{id}")), issue(Role::Gateway, &id.to_string())?);
-            Gateway::start(machine, identity, metadata.iter().map(|member| member.settings.listen).collect())
-                .map(Rc::new)
-        };
-        let gateways = (1..=gateways).map(gateway).collect::<Result<_, _>>()?;
-        office.crash(Crash::Process, || {});
-        Ok((
-            Cluster { metadata, storage, gateways, client_keys: client_keys.take(), authority: Rc::new(authority) },
-            users,
-        ))
+        let mut users = Vec::new();
+        let admin_seed_lists = (0..shape.users).map(|_| None).chain(seed_lists.iter().copied().map(Some));
+        for (seed_list, id) in admin_seed_lists.zip(1..) {
+            users.push(start_user(Role::Admin, &format!("user-{id}"), seed_list)?);
+        }
+        for name in shape.tenants {
+            users.push(start_user(Role::Client, name, None)?);
+        }
+
+        let mut gateways = Vec::new();
+        for id in 1..=shape.gateways {
+            let machine = world.add_machine(&format!("gateway-{id}"));
+            let identity = issue(Role::Gateway, &id.to_string())?;
+            let seeds = metadata.iter().map(|member| member.settings.listen).collect();
+            gateways.push(Rc::new(Gateway::start(machine, identity, seeds)?));
+        }
+
+        authority_machine.crash(Crash::Process, || {});
+        let cluster =
+            Cluster { metadata, storage, gateways, client_keys: client_keys.take(), authority: Rc::new(authority) };
+        Ok((cluster, users))
     }
 
-    /// Issues a key for a further user.
+    /// Issues a key and a certificate for an additional user.
     pub fn issue_client(&mut self, name: &str, now: WallTime) -> Result<Identity, AnyError> {
         let issued = self.authority.issue(Role::Client, name, CERTIFICATE_VALIDITY, now)?;
         let identity = Identity::from_pem(self.authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)?;
@@ -170,24 +185,31 @@ impl Cluster {
         Ok(identity)
     }
 
-    /// Puts each `nodes_per_host` consecutive storage nodes on one host, from their next start on. Each keeps its own address
-    /// and disk; faults of a host are injected into all its nodes.
+    /// Groups consecutive storage nodes into hosts. Takes effect at their next start.
+    ///
+    /// Each node keeps its own address and disk. A host fault is injected into all of the host's nodes.
     pub fn share_hosts(&mut self, nodes_per_host: u64) {
-        for member in self.storage.iter_mut().filter(|_| nodes_per_host > 1) {
+        if nodes_per_host <= 1 {
+            return;
+        }
+
+        for member in &mut self.storage {
             member.settings.location.host = member.id().0.div_ceil(nodes_per_host).to_string();
         }
     }
 
-    /// Calls `uses` for each storage node to decide whether it uses large packets from its next start on.
-    pub fn choose_large_packets(&mut self, mut uses: impl FnMut() -> bool) {
-        self.storage.iter_mut().for_each(|member| member.settings.large_packets = uses());
+    /// Lets `choose` decide for each storage node whether its next start uses large packets.
+    pub fn choose_large_packets(&mut self, mut choose: impl FnMut() -> bool) {
+        for member in &mut self.storage {
+            member.settings.large_packets = choose();
+        }
     }
 
-    /// Returns a node and all others on its host.
+    /// Returns all nodes on a node's host, including the node itself.
     pub fn neighbours(&self, node: NodeName) -> Result<Vec<NodeName>, AnyError> {
         let host = self.member(node)?.host();
-        let shares = |member: &&Member| member.name() == node || !host.is_empty() && member.host() == host;
-        Ok(self.members().filter(shares).map(Member::name).collect())
+        let is_on_host = |member: &&Member| member.name() == node || (!host.is_empty() && member.host() == host);
+        Ok(self.members().filter(is_on_host).map(Member::name).collect())
     }
 
     /// Starts all nodes that are not running.
@@ -198,14 +220,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Initialises the cluster through the node `metadata[place]`, which must be running.
+    /// Initialises the cluster through the node `metadata[index]`, which must be running.
     pub async fn initialise(
         &self,
-        place: usize,
+        index: usize,
         settings: ClusterSettings,
     ) -> Result<ClusterId, dfs_nodes::InitialiseError> {
         let members = self.metadata.iter().map(|member| (member.settings.node, member.settings.listen)).collect();
-        let node = self.metadata[place].node.as_ref().expect("a cluster is initialised through a node that runs");
+        let node = self.metadata[index].node.as_ref().expect("a cluster is initialised through a node that runs");
         node.initialise(InitialiseCluster { members, settings }).await
     }
 
@@ -229,19 +251,22 @@ impl Cluster {
         self.members_mut().find(|member| member.name() == name).ok_or_else(|| format!("there is no {name}").into())
     }
 
-    /// Checks that the cluster is healthy. Returns a description of the first problem, or `None`.
+    /// Describes the cluster's first problem, or returns `None` if it is healthy.
     ///
     /// In a healthy cluster all nodes are alive, all metadata nodes have applied the same log entries, and no chunk
-    /// lacks copies.
+    /// lacks replicas.
     pub async fn find_problem(&self, user: &User) -> Option<String> {
         let status = match user.client().admin().status().await {
             Ok(status) => status,
             Err(error) => return Some(format!("no leader answers: {error}")),
         };
-        let (alive, storage) = (status.storage_alive as usize, self.storage.len());
-        if alive != storage {
-            return Some(format!("{alive} of {storage} storage nodes are alive"));
+
+        let alive_count = status.storage_alive as usize;
+        let storage_count = self.storage.len();
+        if alive_count != storage_count {
+            return Some(format!("{alive_count} of {storage_count} storage nodes are alive"));
         }
+
         if let Some(node) = status.metadata_troubled.first() {
             let problem = match node.fault {
                 _ if node.differs => "has diverged from the other metadata nodes",
@@ -254,19 +279,23 @@ impl Cluster {
         if status.metadata_nodes as usize != self.metadata.len() {
             return Some(format!("the cluster has {} metadata nodes", status.metadata_nodes));
         }
+
+        // Each metadata node must be registered at its current address, and have caught up with the leader.
         for member in &self.metadata {
             match user.call(member, &WhoLeads {}).await {
-                Ok(leadership) if !leadership.members.iter().any(|listed| listed.address == member.settings.listen) => {
+                Ok(leadership) if !leadership.members.iter().any(|peer| peer.address == member.settings.listen) => {
                     return Some(format!("{} is listed at another address", member.name()));
                 }
                 Ok(leadership) if leadership.applied >= status.applied => {}
                 Ok(leadership) => {
-                    let (applied, newest) = (leadership.applied, status.applied);
-                    return Some(format!("{} has applied {applied} of {newest} entries", member.name()));
+                    let node_index = leadership.applied;
+                    let leader_index = status.applied;
+                    return Some(format!("{} has applied {node_index} of {leader_index} entries", member.name()));
                 }
                 Err(error) => return Some(format!("{} does not answer: {error}", member.name())),
             }
         }
+
         let nodes = match user.client().admin().nodes().await {
             Ok(nodes) => nodes,
             Err(error) => return Some(format!("no leader answers: {error}")),
@@ -275,35 +304,37 @@ impl Cluster {
             let name = NodeName::storage(node.address.node);
             match node.load {
                 _ if node.health != Health::Alive => Some(format!("{name} is {:?}", node.health)),
-                None => Some(format!("nothing is known of {name}")),
+                None => Some(format!("{name} has not reported its load")),
                 Some(load) if load.pending_copies > 0 => {
-                    Some(format!("{name} has {} pending copies", load.pending_copies))
+                    Some(format!("{name} has {} pending replicas", load.pending_copies))
                 }
                 Some(_) => None,
             }
         })
     }
 
-    /// Fails if a node has stopped unexpectedly.
+    /// Fails if a node has exited unexpectedly.
     pub fn check(&self) -> Result<(), ClusterError> {
         self.members().try_for_each(Member::check)
     }
 
-    /// Calls `ask` repeatedly until it returns a value. Fails after [`SETTLE_TIMEOUT`], or if a node stops
-    /// unexpectedly.
+    /// Calls `poll` repeatedly until it returns a value.
+    ///
+    /// Fails after [`SETTLE_TIMEOUT`], or if a node exits unexpectedly.
     pub async fn wait_for<T>(
         &self,
         what: &'static str,
-        mut ask: impl AsyncFnMut() -> Option<T>,
+        mut poll: impl AsyncFnMut() -> Option<T>,
     ) -> Result<T, ClusterError> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         while Instant::now() < deadline {
             self.check()?;
-            if let Some(answer) = ask().await {
-                return Ok(answer);
+            if let Some(value) = poll().await {
+                return Ok(value);
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
+
         Err(ClusterError::NotInTime { what })
     }
 
@@ -316,31 +347,40 @@ impl Cluster {
                 return Err(ClusterError::Restarted { name: member.name(), restarts });
             }
         }
+
         Ok(())
     }
 
-    /// Stops all nodes and users. Fails if an actor has failed, or if more Tokio tasks are left than `tasks_before`,
-    /// their number before the nodes were started.
-    pub async fn shut_down(mut self, mut users: Vec<User>, tasks_before: usize, ending: Shutdown) -> Verdict {
+    /// Stops all nodes and users, and checks that no actor failed and no task leaked.
+    ///
+    /// `tasks_before` is the number of Tokio tasks before the nodes were started.
+    pub async fn shut_down(mut self, mut users: Vec<User>, tasks_before: usize, shutdown: Shutdown) -> Verdict {
         if let Some(user) = users.first() {
             self.check_actors(user).await.map_err(|error| Failure::crash(ACTORS_STAY, error))?;
         }
+
         for member in self.members_mut() {
-            match ending {
+            match shutdown {
                 Shutdown::PowerCut => member.crash(Crash::Power),
                 Shutdown::Graceful => member.stop().await,
             }
         }
-        self.gateways.iter().for_each(|gateway| gateway.kill());
+        for gateway in &self.gateways {
+            gateway.kill();
+        }
         drop(self);
-        users.iter_mut().for_each(User::crash);
+
+        for user in &mut users {
+            user.crash();
+        }
         drop(users);
+
         sleep(ABORT_WAIT).await;
         check_tasks(tasks_before)
     }
 }
 
-/// Returns the settings of a node. Paths are empty, because the simulation provides data and certificates.
+/// Returns a node's settings. Paths are empty: the simulator supplies disks and certificates.
 fn settings(role: RoleSettings, node: NodeId, listen: SocketAddr) -> NodeSettings {
     NodeSettings {
         location: Default::default(),

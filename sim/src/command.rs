@@ -26,7 +26,7 @@ Examples:
   dfs-sim list                              list scenarios, faults and invariants
 
 Exit codes:
-    0  no promise was broken
+    0  no guarantee was violated
     1  correctness: data was lost or wrong
     2  the command line is invalid, and nothing was run
     3  liveness: something did not happen in time
@@ -61,6 +61,7 @@ enum Command {
 }
 
 impl CommandLine {
+    /// Parses the arguments, and rejects `--hours` for a scenario of fixed length.
     fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap::Error> {
         let line = CommandLine::try_parse_from(arguments)?;
         let (scenario, hours) = match &line.command {
@@ -69,16 +70,18 @@ impl CommandLine {
             Command::Sweep(sweep) => (sweep.scenario(), sweep.hours()),
             Command::Scenarios(_) | Command::List(_) => return Ok(line),
         };
+
         if hours.is_some() && !scenario.accepts_hours() {
-            let why = format!("--hours cannot be used with {}, whose length is fixed", scenario.name());
-            return Err(CommandLine::command().error(clap::error::ErrorKind::ArgumentConflict, why));
+            let message = format!("--hours cannot be used with {}, whose length is fixed", scenario.name());
+            return Err(CommandLine::command().error(clap::error::ErrorKind::ArgumentConflict, message));
         }
         Ok(line)
     }
 }
 
-/// Runs a command line. The first argument is the program's name. `seed_thread` makes the calling thread get its random
-/// bytes from a seed instead of the operating system. `version` identifies the build in reports.
+/// Runs a command line, whose first argument is the program's name.
+///
+/// `seed_thread` makes the calling thread draw its random bytes from a seed instead of the operating system. `version` identifies the build in reports.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, seed_thread: fn(u64), version: &'static str) -> ExitCode {
     build::STAMP.get_or_init(|| version);
 
@@ -96,7 +99,9 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, seed_thread: fn(u64), 
     }
 }
 
-/// Prints to standard output. Ignores errors, because the reading program may have exited, as in `… | head`.
+/// Prints to standard output.
+///
+/// Ignores errors, because the reader of a pipe may have exited, as in `… | head`.
 fn print(text: std::fmt::Arguments<'_>) {
     use std::io::Write;
     let mut output = std::io::stdout().lock();
@@ -151,7 +156,7 @@ mod tests {
             ("dfs-sim walk", "unrecognized subcommand"),
             ("dfs-sim run --seed=-1", "invalid digit"),
             ("dfs-sim run --seed", "a value is required"),
-            ("dfs-sim run nonsense", "there are: life, machines, idle, "),
+            ("dfs-sim run nonsense", "there are: random, machines, idle, "),
             ("dfs-sim run random --scenario random", "cannot be used with"),
             ("dfs-sim run --hours 0", "is not a number of hours"),
             ("dfs-sim run --hours many", "is not a number of hours"),

@@ -1,5 +1,6 @@
-//! The simulator runs a whole cluster in one thread, driven by a seed. Time is virtual: it jumps ahead whenever all
-//! tasks wait.
+//! The simulator runs a whole cluster in one thread, driven by a seed.
+//!
+//! Time is virtual: it jumps ahead whenever all tasks wait.
 //!
 //! The simulator implements the interfaces that production nodes run on (`World`, `Disk`, `KeyValueStores`) and injects
 //! faults into them. The same seed gives the same trace, down to the bytes of every packet.

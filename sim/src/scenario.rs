@@ -31,33 +31,33 @@ pub enum Scenario {
     Machines,
     /// A cluster without user operations.
     Idle,
-    /// One cluster mirrors another, with faults at both sites and between them, and the sites switch.
+    /// One cluster mirrors another, through faults and role switches.
     Mirrors,
     /// A mirror over a long distance.
     MirrorSpeed,
-    /// Two runs compete for the rounds of a mirror.
+    /// Two processes compete to run the rounds of one mirror.
     MirrorLateRun,
     /// A mirror is resynced while its source has too many snapshots.
     MirrorHeldSnapshots,
-    /// The source of a mirror loses the snapshot of the checkpoint.
+    /// A mirror's source loses the last snapshot that both sites had in common.
     MirrorLostBase,
     /// Erasure coding is turned on and off, with faults.
     Erasure,
-    /// The scenario (scripted test) with this name.
+    /// The scripted scenario with this name.
     Scripted(&'static str),
-    /// A client reports copies of chunks that cannot exist. The metadata nodes must refuse these reports.
+    /// A client reports replicas that cannot exist, and the metadata nodes must refuse them.
     Reports,
     /// Nodes that call each other over a bad network: tests the transport alone.
     Calls,
-    /// Machines use every simulated part and every source of randomness. This tests the simulator itself.
+    /// Tests the simulator itself, using every simulated part and source of randomness.
     Seams,
-    /// Fails in the given way, to test how failures are reported. `dfs-sim list` does not show this scenario.
+    /// Fails on purpose, to test how failures are reported. Hidden from `dfs-sim list`.
     Failing(Failing),
-    /// Breaks determinism in the given way, to test that this is detected. `dfs-sim list` does not show this scenario.
+    /// Breaks determinism on purpose, to test its detection. Hidden from `dfs-sim list`.
     Leak(Leak),
 }
 
-/// The error for a name that no scenario has.
+/// The error for an unknown scenario name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("there is no scenario {0:?}; there are: {known}", known = Scenario::all().iter().map(|scenario| scenario.name()).collect::<Vec<_>>().join(", "))]
 pub struct UnknownScenario(String);
@@ -69,9 +69,9 @@ impl Scenario {
     /// Returns all scenarios that `dfs-sim list` shows.
     #[must_use]
     pub fn all() -> Vec<Scenario> {
-        let scenarios = ScriptedScenario::all().into_iter().map(|scripted| Scenario::Scripted(scripted.name()));
-        let last = [Scenario::Reports, Scenario::Calls, Scenario::Seams];
-        let first = [
+        let scripted_tests = ScriptedScenario::all().into_iter().map(|scripted| Scenario::Scripted(scripted.name()));
+        let component_tests = [Scenario::Reports, Scenario::Calls, Scenario::Seams];
+        let cluster_tests = [
             Scenario::RandomRun,
             Scenario::Machines,
             Scenario::Idle,
@@ -82,7 +82,8 @@ impl Scenario {
             Scenario::MirrorLostBase,
             Scenario::Erasure,
         ];
-        first.into_iter().chain(scenarios).chain(last).collect()
+
+        cluster_tests.into_iter().chain(scripted_tests).chain(component_tests).collect()
     }
 
     /// Returns the name that selects this scenario on the command line.
@@ -111,9 +112,9 @@ impl Scenario {
     #[must_use]
     pub fn description(self) -> &'static str {
         match self {
-            Scenario::RandomRun => "A random cluster with random users and faults keeps every promise.",
+            Scenario::RandomRun => "A random cluster with random users and faults keeps every guarantee.",
             Scenario::Machines => {
-                "Machines join, change disks and leave through power cuts, and give up no needed disk."
+                "Machines join, change disks and leave through power cuts, and release no needed disk."
             }
             Scenario::Idle => "A cluster without work keeps its leader and its nodes, for an hour or for --hours.",
             Scenario::Mirrors => "A mirror equals its source through faults, switches, failbacks and recoveries.",
@@ -127,7 +128,7 @@ impl Scenario {
                 "Erasure coding goes on and off through faults, drains and recoveries, and loses nothing."
             }
             Scenario::Scripted(name) => ScriptedScenario::named(name).map_or("", |scripted| scripted.sentence()),
-            Scenario::Reports => "Metadata refuses reports of copies that cannot exist.",
+            Scenario::Reports => "Metadata refuses reports of replicas that cannot exist.",
             Scenario::Calls => "Nodes call each other over a bad network while some of them crash.",
             Scenario::Seams => "Machines use every simulated part and every source of randomness, and lose power.",
             Scenario::Failing(_) => "Fails, to test how failures are reported.",
@@ -205,20 +206,20 @@ impl Scenario {
     }
 }
 
-/// Name of the guarantee that no task is left once every node and user has ended.
+/// Name of the guarantee that no task is left once every node and user has exited.
 pub const NO_TASK_IS_LEFT: &str = "no-task-is-left";
 
 pub(crate) fn alive_tasks() -> usize {
     tokio::runtime::Handle::current().metrics().num_alive_tasks()
 }
 
-/// Fails if more tasks are alive than `before`, the number of tasks before the nodes were started.
-pub(crate) fn check_tasks(before: usize) -> Verdict {
-    match alive_tasks().saturating_sub(before) {
-        0 => Ok(()),
-        left => {
-            let detail = format!("{left} tasks are left after every node has ended");
-            Err(Failure::crash(NO_TASK_IS_LEFT, detail).into())
-        }
+/// Fails if more tasks are alive now than before the nodes started.
+pub(crate) fn check_tasks(tasks_before: usize) -> Verdict {
+    let leaked_tasks = alive_tasks().saturating_sub(tasks_before);
+    if leaked_tasks == 0 {
+        return Ok(());
     }
+
+    let detail = format!("{leaked_tasks} tasks are left after every node has exited");
+    Err(Failure::crash(NO_TASK_IS_LEFT, detail).into())
 }

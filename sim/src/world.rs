@@ -29,7 +29,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Settings that the links and machines of a simulated world have at first. Faults can change them during a run.
+/// The initial settings of a world's links and machines. Faults can change them during a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WorldSettings {
     /// Settings of all network links that have no setting of their own.
@@ -49,6 +49,7 @@ pub struct SimWorld {
     scope: Scope,
     network: SimNetwork,
     tally: Tally,
+    /// Number of machines so far. A machine's address is derived from its number.
     machines: u32,
 }
 
@@ -61,7 +62,7 @@ impl SimWorld {
         SimWorld { seed, settings, trace, scope, network, tally: Tally::default(), machines: 0 }
     }
 
-    /// Adds a machine. The machine is switched off.
+    /// Adds a machine that is switched off.
     ///
     /// # Panics
     /// If the network has no free address.
@@ -69,6 +70,7 @@ impl SimWorld {
         self.machines += 1;
         let [_, second, third, fourth] = self.machines.to_be_bytes();
         assert!(self.machines < 1 << 24, "the network has an address for each machine");
+
         let seed = self.seed.fork(name);
         let disk = SimDisk::new(seed.fork("disk"));
         Machine {
@@ -87,7 +89,7 @@ impl SimWorld {
         }
     }
 
-    /// Returns the random number stream of a scenario for `label`. Streams with different labels are independent.
+    /// Returns a scenario's random stream for `label`. Different labels give independent streams.
     pub fn random(&self, label: &str) -> Random {
         self.seed.fork("scenario").fork(label).random()
     }
@@ -97,20 +99,22 @@ impl SimWorld {
         self.settings.length
     }
 
+    /// Returns the network that connects all machines.
     pub fn network(&self) -> &SimNetwork {
         &self.network
     }
 
+    /// Returns the trace of this run.
     pub fn trace(&self) -> &Trace {
         &self.trace
     }
 
-    /// Returns the counts of what was done and checked during the run.
+    /// Returns the run's counters of operations, faults and checks.
     pub fn tally(&self) -> &Tally {
         &self.tally
     }
 
-    /// Returns the owner of all tasks that belong to no machine.
+    /// Returns the scope that owns all tasks outside of machines.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
@@ -123,6 +127,7 @@ pub struct Machine {
     address: IpAddr,
     seed: Seed,
     boots: u64,
+    /// Decides which unsynced data a power cut loses.
     random: Random,
     wall_clock: SimWallClock,
     disk: SimDisk,
@@ -130,16 +135,18 @@ pub struct Machine {
     offload: SimOffload,
     network: SimNetwork,
     trace: Trace,
+    /// The current boot's network access and process. `None` while the machine is off.
     running: Option<(Host, Process)>,
 }
 
-/// What software can use on a machine, from boot until the machine stops.
+/// The resources that a machine's software can use, from boot until the machine stops.
 #[derive(Clone)]
 pub struct MachineResources {
     /// Provides tasks, clocks, randomness and sockets.
     pub world: World,
     /// The data directory on the machine's disk.
     pub disk: Arc<dyn Disk>,
+    /// The machine's key-value stores.
     pub stores: Arc<dyn KeyValueStores>,
 }
 
@@ -151,22 +158,27 @@ pub struct MachineSnapshot {
 }
 
 impl MachineSnapshot {
+    /// Returns the disk as it was when the snapshot was taken.
     pub fn disk(&self) -> &SimDisk {
         &self.disk
     }
 }
 
 impl Machine {
-    /// Returns an empty machine that is switched off, for a copy of this one. All copies of a machine have the same
-    /// address, which no other machine has. Their random numbers depend on `number`.
+    /// Returns an empty, switched-off machine on which a copy of this one can run.
+    ///
+    /// All copies of a machine share one address, which no other machine has. `number` determines the copy's random numbers.
     pub fn duplicate(&self, number: u64) -> Machine {
         let IpAddr::V4(address) = self.address else { unreachable!("machines have IPv4 addresses") };
         let [_, second, third, fourth] = address.octets();
         let address = IpAddr::V4(Ipv4Addr::new(11, second, third, fourth));
+
         Machine { name: format!("{}-copy", self.name), address, ..self.beside(&format!("copy {number}")) }
     }
 
-    /// Returns another process with a disk of its own at the address of this machine. It is switched off.
+    /// Returns a switched-off machine with the same address as this one, but its own disk.
+    ///
+    /// It models a second process on the same host.
     pub fn beside(&self, label: &str) -> Machine {
         let seed = self.seed.fork(label);
         let disk = SimDisk::new(seed.fork("disk"));
@@ -186,7 +198,7 @@ impl Machine {
         }
     }
 
-    /// Switches the machine on. Returns what its software can use.
+    /// Switches the machine on, and returns the resources for this boot.
     ///
     /// # Panics
     /// If the machine is already running.
@@ -194,9 +206,11 @@ impl Machine {
         assert!(self.running.is_none(), "{} is running", self.name);
         self.boots += 1;
         self.trace.record("boot", format_args!("{} boot {}", self.name, self.boots));
+
         let host = self.network.host(self.address);
         let scope = Scope::new(self.name.as_str(), Arc::new(self.offload.clone()));
         self.running = Some((host.clone(), Process::new(scope.clone())));
+
         let entropy = SeededEntropy::new(self.seed.fork("entropy").fork(&self.boots.to_string()));
         MachineResources {
             world: World {
@@ -210,18 +224,23 @@ impl Machine {
         }
     }
 
-    /// Stops the machine at once. If the machine is already off, a power cut still loses unsynced data.
+    /// Stops the machine at once.
     ///
-    /// `kill_root` stops what does not end with the machine's tasks, such as a root actor. It runs when the machine can
-    /// no longer send or write. The tasks end when the runtime polls them next.
+    /// If the machine is already off, a power cut still loses unsynced data.
+    ///
+    /// `kill_root` must stop anything that would outlive the machine's tasks, such as a root actor. It runs once the machine can
+    /// no longer send or write. The tasks exit when the runtime next polls them.
     pub fn crash(&mut self, crash: Crash, kill_root: impl FnOnce()) {
         self.trace.record("crash", format_args!("{} {crash:?}", self.name));
+
+        // Cut off the network and the storage first, so that destructors can neither send nor write.
         let running = self.running.take();
         if let Some((host, _)) = &running {
             host.fence();
         }
         self.disk.crash(crash, &mut self.random);
         self.stores.crash(crash, &mut self.random);
+
         kill_root();
         if let Some((_, process)) = running {
             process.end_starvation();
@@ -229,9 +248,9 @@ impl Machine {
         }
     }
 
-    /// Suspends the machine as SIGSTOP does: tasks and blocking jobs stop, and sockets only buffer incoming packets.
+    /// Suspends the machine, as SIGSTOP does.
     ///
-    /// The message loops of actors belong to the library ractor and keep running. That has little effect, because only
+    /// Tasks and blocking jobs stop, and sockets only buffer incoming packets. Actors' message loops keep running, because the ractor library owns them. That has little effect, because only
     /// tasks use the network and the disk.
     pub fn pause(&self) {
         if let Some(process) = self.process() {
@@ -248,6 +267,7 @@ impl Machine {
         }
     }
 
+    /// Returns true if the machine has a process, and that process is suspended.
     pub fn is_paused(&self) -> bool {
         self.process().is_some_and(Process::is_suspended)
     }
@@ -257,7 +277,7 @@ impl Machine {
         self.running.as_ref().map(|(_, process)| process)
     }
 
-    /// Copies the machine's durable data: the data that no power cut can remove.
+    /// Copies the machine's durable data, which would survive any power cut.
     pub fn snapshot(&self) -> MachineSnapshot {
         self.trace.record("snapshot", format_args!("{}", self.name));
         MachineSnapshot { disk: self.disk.durable_copy(), stores: self.stores.durable_copy() }
@@ -288,37 +308,43 @@ impl Machine {
         self.offload.set_delays(delays);
     }
 
-    /// Moves the machine's wall clock forward (positive) or back (negative) by this many milliseconds.
+    /// Moves the machine's wall clock forward by `ms` milliseconds, or back if `ms` is negative.
     pub fn jump_clock(&self, ms: i64) {
         self.wall_clock.jump_ms(ms);
         self.trace.record("clock", format_args!("{} {ms:+} ms, {:+} ms in all", self.name, self.wall_clock.skew_ms()));
     }
 
-    /// Returns the number of the machine's tasks that have not ended.
+    /// Returns the number of the machine's live tasks.
     pub fn task_count(&self) -> usize {
         self.process().map_or(0, |process| process.scope().task_count())
     }
 
+    /// Returns the name under which the machine appears in the trace.
     pub fn name(&self) -> &str {
         &self.name
     }
 
+    /// Returns the machine's address in the simulated network.
     pub fn address(&self) -> IpAddr {
         self.address
     }
 
+    /// Returns the address of `port` on this machine.
     pub fn socket_address(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.address, port)
     }
 
+    /// Returns the machine's wall clock, which faults can skew.
     pub fn wall_clock(&self) -> &SimWallClock {
         &self.wall_clock
     }
 
+    /// Returns the machine's disk, for inspection and fault injection.
     pub fn disk(&self) -> &SimDisk {
         &self.disk
     }
 
+    /// Returns the machine's key-value stores, for inspection and fault injection.
     pub fn stores(&self) -> &ModelStores {
         &self.stores
     }
@@ -349,51 +375,61 @@ mod tests {
     async fn a_crash_keeps_durable_data_and_ends_tasks() {
         let mut world = SimWorld::new(1, WorldSettings::default(), Trace::new(None));
         let mut machine = world.add_machine("m");
-        let booted = machine.boot();
-        booted.disk.open("file", true).unwrap();
-        booted.disk.sync_directory("").unwrap();
-        let store = booted.stores.open("s").unwrap();
+        let first_boot = machine.boot();
+        first_boot.disk.open("file", true).unwrap();
+        first_boot.disk.sync_directory("").unwrap();
+        let store = first_boot.stores.open("s").unwrap();
         let mut batch = Batch::new();
         batch.put("key", "value");
         store.commit(batch, Durability::Synced).unwrap();
-        let task = booted.world.scope.spawn_request(std::future::pending::<()>());
-        booted.world.network.bind(machine.socket_address(9)).unwrap();
+
+        let task = first_boot.world.scope.spawn_request(std::future::pending::<()>());
+        first_boot.world.network.bind(machine.socket_address(9)).unwrap();
 
         let mut order = Vec::new();
         machine.crash(Crash::Power, || {
             order.push(
-                booted.disk.open("late", true).is_err() && booted.world.network.bind(([0, 0, 0, 0], 0).into()).is_err(),
+                first_boot.disk.open("late", true).is_err()
+                    && first_boot.world.network.bind(([0, 0, 0, 0], 0).into()).is_err(),
             );
         });
         assert_eq!(order, [true], "the machine is fenced before its tasks are killed");
         assert!(task.await.is_err());
-        assert_eq!(booted.world.scope.task_count(), 0);
+        assert_eq!(first_boot.world.scope.task_count(), 0);
 
-        let again = machine.boot();
-        assert_eq!(again.disk.list("").unwrap(), ["file"]);
-        assert_eq!(again.stores.open("s").unwrap().get(b"key").unwrap().unwrap(), b"value");
-        assert_ne!(again.world.entropy.number(), booted.world.entropy.number());
-        again.world.network.bind(machine.socket_address(9)).unwrap();
+        let second_boot = machine.boot();
+        assert_eq!(second_boot.disk.list("").unwrap(), ["file"]);
+        assert_eq!(second_boot.stores.open("s").unwrap().get(b"key").unwrap().unwrap(), b"value");
+        assert_ne!(second_boot.world.entropy.number(), first_boot.world.entropy.number());
+        second_boot.world.network.bind(machine.socket_address(9)).unwrap();
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_paused_machine_does_nothing_but_buffer_packets() {
         let mut world = SimWorld::new(1, WorldSettings::default(), Trace::new(None));
-        let (mut one, mut other) = (world.add_machine("one"), world.add_machine("other"));
-        let (booted, peer) = (one.boot(), other.boot());
-        let socket = booted.world.network.bind(one.socket_address(9)).unwrap();
+        let mut one = world.add_machine("one");
+        let mut other = world.add_machine("other");
+        let resources = one.boot();
+        let peer = other.boot();
+        let socket = resources.world.network.bind(one.socket_address(9)).unwrap();
         let sender = peer.world.network.bind(other.socket_address(9)).unwrap();
-        let (received, worked) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
-        let count = received.clone();
-        booted.world.scope.spawn_request(async move {
-            let (mut buffer, mut metas) = ([0; 2048], [RecvMeta::default()]);
+
+        let packet_count = Arc::new(AtomicU32::new(0));
+        let job_count = Arc::new(AtomicU32::new(0));
+        let count = packet_count.clone();
+        resources.world.scope.spawn_request(async move {
+            let mut buffer = [0; 2048];
+            let mut metas = [RecvMeta::default()];
             loop {
                 let mut next = [IoSliceMut::new(&mut buffer)];
                 std::future::poll_fn(|cx| socket.poll_recv(cx, &mut next, &mut metas)).await.unwrap();
                 count.fetch_add(1, Ordering::Relaxed);
             }
         });
-        let (worker, count) = (booted.world.scope.worker(dfs_core::task::TaskName::ChunkWrites), worked.clone());
+
+        let worker = resources.world.scope.worker(dfs_core::task::TaskName::ChunkWrites);
+        let count = job_count.clone();
+
         one.pause();
         assert!(one.is_paused() && !other.is_paused());
         worker.post(move || count.fetch_add(1, Ordering::Relaxed), |_| {});
@@ -402,30 +438,36 @@ mod tests {
             let packet = Transmit { destination, ecn: None, contents: b"packet", segment_size: None, src_ip: None };
             sender.try_send(&packet).unwrap();
         }
+
         sleep(Duration::from_secs(60)).await;
-        let counts = || (received.load(Ordering::Relaxed), worked.load(Ordering::Relaxed));
-        let delivered = world.network().delivered_bytes(other.address(), one.address());
-        assert_eq!((counts(), delivered), ((0, 0), 3 * 6));
+        let counts = || (packet_count.load(Ordering::Relaxed), job_count.load(Ordering::Relaxed));
+        let delivered_bytes = world.network().delivered_bytes(other.address(), one.address());
+        assert_eq!((counts(), delivered_bytes), ((0, 0), 3 * 6));
+
         one.resume();
         sleep(Duration::from_secs(1)).await;
         assert_eq!(counts(), (3, 1));
+
         one.pause();
         one.crash(Crash::Process, || {});
         assert!(!one.is_paused());
         one.boot().world.scope.spawn_request(async {}).await.expect("a pause ends with a crash");
     }
 
-    fn put(booted: &MachineResources, key: &str) {
-        booted.disk.open(key, true).unwrap().sync_data().unwrap();
-        booted.disk.sync_directory("").unwrap();
+    /// Durably creates a file and a store row, both named `key`.
+    fn put(resources: &MachineResources, key: &str) {
+        resources.disk.open(key, true).unwrap().sync_data().unwrap();
+        resources.disk.sync_directory("").unwrap();
+
         let mut batch = Batch::new();
         batch.put(key, "");
-        booted.stores.open("s").unwrap().commit(batch, Durability::Synced).unwrap();
+        resources.stores.open("s").unwrap().commit(batch, Durability::Synced).unwrap();
     }
 
-    fn has(booted: &MachineResources, key: &str) -> [bool; 2] {
-        let store = booted.stores.open("s").unwrap();
-        [booted.disk.open(key, false).is_ok(), store.get(key.as_bytes()).unwrap().is_some()]
+    /// Returns whether the file and the store row named `key` exist, in that order.
+    fn has(resources: &MachineResources, key: &str) -> [bool; 2] {
+        let store = resources.stores.open("s").unwrap();
+        [resources.disk.open(key, false).is_ok(), store.get(key.as_bytes()).unwrap().is_some()]
     }
 
     #[tokio::test(start_paused = true)]
@@ -434,14 +476,17 @@ mod tests {
         let mut machine = world.add_machine("m");
         put(&machine.boot(), "old");
         let snapshot = machine.snapshot();
+
         machine.crash(Crash::Process, || {});
-        let booted = machine.boot();
-        put(&booted, "new");
-        assert_eq!([has(&booted, "old"), has(&booted, "new")], [[true; 2]; 2]);
+        let resources = machine.boot();
+        put(&resources, "new");
+        assert_eq!([has(&resources, "old"), has(&resources, "new")], [[true; 2]; 2]);
+
         machine.crash(Crash::Process, || {});
         machine.restore(&snapshot);
-        let booted = machine.boot();
-        assert_eq!([has(&booted, "old"), has(&booted, "new")], [[true; 2], [false; 2]]);
+        let resources = machine.boot();
+        assert_eq!([has(&resources, "old"), has(&resources, "new")], [[true; 2], [false; 2]]);
+
         machine.crash(Crash::Process, || {});
         machine.wipe();
         assert_eq!(has(&machine.boot(), "old"), [false; 2]);

@@ -1,9 +1,9 @@
-//! The chunk store works on simulated disks, where its durable chunks survive power cuts.
+//! Tests the chunk store on simulated disks, including that sealed chunks survive power cuts.
 
 #![cfg(simulator)]
 
 use dfs_core::id::Epoch;
-use dfs_engine::chunk_store::conformance::{self, Place, Wanted};
+use dfs_engine::chunk_store::conformance::{self, InitialData, Place};
 use dfs_sim::world::disk::{Crash, SimDisk};
 use dfs_sim::world::key_value::ModelStores;
 use dfs_sim::world::offload::{SimOffload, WorkDelays};
@@ -12,6 +12,9 @@ use dfs_transport::world::{Entropy, Scope};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// How many chunks the writers try to store before each power cut.
+const CHUNKS: u64 = 24;
 
 /// A store's disk and index, and the seed of their faults.
 struct Site {
@@ -25,7 +28,7 @@ impl Site {
         Site { seed, disk: SimDisk::new(Seed::new(0)), stores: ModelStores::default() }
     }
 
-    /// The arguments to open a store. Each call starts a new process.
+    /// Returns the resources for opening the store, as a newly started process would get them.
     fn place(&self) -> Place {
         let offload = SimOffload::new(self.seed.fork("work"), WorkDelays::default());
         Place {
@@ -42,43 +45,48 @@ async fn the_chunk_store_conforms_on_simulated_disks() {
     let mut site = Site::new(Seed::new(1));
     conformance::run(move |wanted| {
         match wanted {
-            Wanted::Fresh => site = Site::new(Seed::new(1)),
-            Wanted::Same => {}
-            Wanted::WithoutIndex => site.stores = ModelStores::default(),
+            InitialData::Fresh => site = Site::new(Seed::new(1)),
+            InitialData::Same => {}
+            InitialData::WithoutIndex => site.stores = ModelStores::default(),
         }
         site.place()
     })
     .await;
 }
 
-/// Writes several chunks at once until a power cut. Returns the numbers of the sealed chunks.
-async fn write_until_the_power_is_cut(seed: Seed, site: &Site, first: u64) -> Vec<u64> {
+/// Writes chunks concurrently until a power cut. Returns the numbers of the sealed chunks.
+async fn write_until_the_power_is_cut(seed: Seed, site: &Site, first_chunk: u64) -> Vec<u64> {
     const WRITERS: u64 = 6;
-    const CHUNKS: u64 = 24;
+
     let mut random = seed.random();
     let place = site.place();
     let scope = place.scope.clone();
     let store = conformance::open(place).await;
-    let sealed: Arc<Mutex<Vec<u64>>> = Arc::default();
+
+    let sealed_chunks: Arc<Mutex<Vec<u64>>> = Arc::default();
     for writer in 0..WRITERS {
-        let (store, sealed) = (store.clone(), sealed.clone());
+        let store = store.clone();
+        let sealed_chunks = sealed_chunks.clone();
         scope.spawn_request(async move {
-            for number in (first + writer..first + CHUNKS).step_by(WRITERS as usize) {
+            for number in (first_chunk + writer..first_chunk + CHUNKS).step_by(WRITERS as usize) {
                 let bytes = conformance::content(number, length(number));
                 conformance::put(&store, conformance::chunk(number), Epoch(1), &bytes).await.unwrap();
-                sealed.lock().push(number);
+                sealed_chunks.lock().push(number);
             }
         });
     }
+
     tokio::time::sleep(Duration::from_millis(random.within(1..=60))).await;
     site.disk.crash(Crash::Power, &mut random);
     site.stores.crash(Crash::Power, &mut random);
     scope.kill();
     drop(store);
+
     tokio::time::sleep(Duration::from_millis(100)).await;
-    std::mem::take(&mut *sealed.lock())
+    std::mem::take(&mut *sealed_chunks.lock())
 }
 
+/// Returns a chunk's length, which varies with its number from 1 to 400,000 bytes.
 fn length(number: u64) -> u32 {
     (number as u32 * 37_813) % 400_000 + 1
 }
@@ -86,26 +94,35 @@ fn length(number: u64) -> u32 {
 #[tokio::test(start_paused = true)]
 async fn sealed_chunks_survive_power_cuts() {
     const CUTS: u64 = 3;
-    let (mut survived, mut lost) = (0, 0);
+    let mut survivor_count = 0;
+    let mut loss_count = 0;
+
     for number in 0..20 {
         let seed = Seed::new(number);
         let site = Site::new(seed);
-        let mut sealed = Vec::new();
+        let mut sealed_chunks = Vec::new();
         for cut in 0..CUTS {
-            sealed.extend(write_until_the_power_is_cut(seed.fork(&format!("cut {cut}")), &site, cut * 100).await);
+            sealed_chunks
+                .extend(write_until_the_power_is_cut(seed.fork(&format!("cut {cut}")), &site, cut * 100).await);
+
+            // Check the chunks of all rounds so far. Only unsealed chunks may be missing.
             let store = conformance::open(site.place()).await;
-            for chunk in (0..=cut).flat_map(|cut| cut * 100..cut * 100 + 24) {
+            for chunk in (0..=cut).flat_map(|cut| cut * 100..cut * 100 + CHUNKS) {
                 match conformance::get(&store, conformance::chunk(chunk), Epoch(1)).await {
                     Ok(bytes) => assert!(bytes == conformance::content(chunk, length(chunk)), "seed {number}: {chunk}"),
                     Err(error) => {
-                        assert!(!sealed.contains(&chunk), "seed {number}: sealed chunk {chunk} is lost: {error}");
-                        lost += 1;
+                        assert!(
+                            !sealed_chunks.contains(&chunk),
+                            "seed {number}: sealed chunk {chunk} is lost: {error}"
+                        );
+                        loss_count += 1;
                     }
                 }
             }
             store.close().await;
         }
-        survived += sealed.len();
+        survivor_count += sealed_chunks.len();
     }
-    assert!(survived > 0 && lost > 0, "{survived} survived, {lost} were lost");
+
+    assert!(survivor_count > 0 && loss_count > 0, "{survivor_count} survived, {loss_count} were lost");
 }

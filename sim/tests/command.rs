@@ -1,4 +1,4 @@
-//! The commands of `dfs-sim`.
+//! Tests the commands of `dfs-sim`.
 
 #![cfg(simulator)]
 
@@ -9,15 +9,16 @@ use std::time::{Duration, Instant};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_dfs-sim");
 
-struct Ran {
+/// The exit code and output of a finished `dfs-sim` process.
+struct RunOutput {
     code: Option<i32>,
     stdout: String,
     stderr: String,
 }
 
-impl From<Output> for Ran {
-    fn from(output: Output) -> Ran {
-        Ran {
+impl From<Output> for RunOutput {
+    fn from(output: Output) -> RunOutput {
+        RunOutput {
             code: output.status.code(),
             stdout: String::from_utf8(output.stdout).expect("text"),
             stderr: String::from_utf8(output.stderr).expect("text"),
@@ -25,7 +26,8 @@ impl From<Output> for Ran {
     }
 }
 
-impl Ran {
+impl RunOutput {
+    /// Parses stdout, which must be a single line of JSON.
     fn json(&self) -> Value {
         assert_eq!(self.stdout.lines().count(), 1, "one line: {}\n{}", self.stdout, self.stderr);
         serde_json::from_str(&self.stdout).expect("JSON")
@@ -33,21 +35,22 @@ impl Ran {
 }
 
 /// Runs a command line in `directory`.
-fn run_in(directory: &Path, line: &str) -> Ran {
+fn run_in(directory: &Path, line: &str) -> RunOutput {
     let output = Command::new(PROGRAM).args(line.split_whitespace()).current_dir(directory).output();
     output.expect("the simulator starts").into()
 }
 
-fn run(line: &str) -> Ran {
+/// Runs a command line in a new temporary directory.
+fn run(line: &str) -> RunOutput {
     run_in(tempfile::tempdir().expect("a directory").path(), line)
 }
 
 #[test]
 fn a_successful_run_prints_one_page() {
-    let ran = run("run seams --seed 3");
-    assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), ""));
+    let output = run("run seams --seed 3");
+    assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""));
     for line in ["scenario      seams", "seed          3", "trace         ", "\npassed\n"] {
-        assert!(ran.stdout.contains(line), "{line} is not in\n{}", ran.stdout);
+        assert!(output.stdout.contains(line), "{line} is not in\n{}", output.stdout);
     }
 }
 
@@ -58,8 +61,8 @@ fn scenarios_can_be_skipped() {
         .map(dfs_sim::scenario::scripted::ScriptedScenario::name)
         .collect::<Vec<_>>();
     let others: Vec<&str> = names.into_iter().filter(|name| *name != "listing").collect();
-    assert_eq!(run(&format!("stories --skip {}", others.join(" "))).stdout, "1 of 1 stories succeeded\n");
-    assert_eq!(run("stories --skip no-such-story").code, Some(2));
+    assert_eq!(run(&format!("scenarios --skip {}", others.join(" "))).stdout, "1 of 1 scenarios succeeded\n");
+    assert_eq!(run("stories --skip no-such-scenario").code, Some(2));
 }
 
 #[test]
@@ -67,9 +70,10 @@ fn the_commands_of_the_readme_succeed() {
     let lines = include_str!("../../README.md").lines();
     let commands: Vec<&str> = lines.filter_map(|line| Some(line.split_once("-p dfs-sim -- ")?.1)).collect();
     assert!(!commands.is_empty());
+
     for command in commands {
-        let ran = run(command);
-        assert_eq!(ran.code, Some(0), "{command}\n{}\n{}", ran.stdout, ran.stderr);
+        let output = run(command);
+        assert_eq!(output.code, Some(0), "{command}\n{}\n{}", output.stdout, output.stderr);
     }
 }
 
@@ -110,9 +114,9 @@ fn every_kind_of_failure_has_its_exit_code() {
         ("fail-stuck --wall-limit 2", "crash", 4),
         ("leak-task", "crash", 4),
     ] {
-        let ran = run(&format!("run --json --seed 5 --scenario {scenario}"));
-        let json = ran.json();
-        assert_eq!(ran.code, Some(code), "{scenario}: {}", ran.stderr);
+        let output = run(&format!("run --json --seed 5 --scenario {scenario}"));
+        let json = output.json();
+        assert_eq!(output.code, Some(code), "{scenario}: {}", output.stderr);
         assert_eq!((&json["held"], &json["failure"]["kind"]), (&false.into(), &kind.into()), "{scenario}");
         if scenario.starts_with("fail-") {
             assert_eq!(json["operations"]["count"]["done"], 30, "{scenario}: a failed run has counts");
@@ -124,23 +128,24 @@ fn every_kind_of_failure_has_its_exit_code() {
 #[test]
 fn a_failure_is_explained_and_its_trace_is_saved() {
     let directory = tempfile::tempdir().expect("a directory");
-    let ran = run_in(directory.path(), "run --scenario fail-correctness --seed 7");
-    assert!(ran.stdout.ends_with("FAILED: correctness: the proof is right: it says \"no\"\n"), "{}", ran.stdout);
+    let output = run_in(directory.path(), "run --scenario fail-correctness --seed 7");
+    assert!(output.stdout.ends_with("FAILED: correctness: the proof is right: it says \"no\"\n"), "{}", output.stdout);
     for text in [
         "correctness failure of seed 7 of fail-correctness, build ",
-        "promise  the proof is right",
+        "broken   the proof is right",
         "detail   it says \"no\"",
         "replay   dfs-sim replay --scenario fail-correctness --seed 7 --build ",
         "dfs-sim-fail-correctness-7.trace",
     ] {
-        assert!(ran.stderr.contains(text), "{text} is not in\n{}", ran.stderr);
+        assert!(output.stderr.contains(text), "{text} is not in\n{}", output.stderr);
     }
-    assert_eq!(ran.stderr.matches("\"quoted\"").count(), 20, "the last lines are shown");
+    assert_eq!(output.stderr.matches("\"quoted\"").count(), 20, "the last lines are shown");
+
     let trace = std::fs::read_to_string(directory.path().join("dfs-sim-fail-correctness-7.trace")).expect("a trace");
     assert_eq!(trace.lines().count(), 30, "the whole trace is saved");
 
-    let ran = run_in(directory.path(), "run --scenario fail-liveness --seed 7 --trace here");
-    assert!(ran.stderr.contains("  trace    here\n"), "{}", ran.stderr);
+    let output = run_in(directory.path(), "run --scenario fail-liveness --seed 7 --trace here");
+    assert!(output.stderr.contains("  trace    here\n"), "{}", output.stderr);
     let trace = std::fs::read_to_string(directory.path().join("here")).expect("a trace");
     assert_eq!(trace.lines().count(), 30);
     assert!(!directory.path().join("dfs-sim-fail-liveness-7.trace").exists());
@@ -154,19 +159,20 @@ fn an_unknown_scenario_lists_the_known_ones_and_runs_nothing() {
         "replay --seed 1 --scenario nonsense",
         "sweep --seeds 0..9 --scenario nonsense",
     ] {
-        let ran = run(command);
-        assert_eq!(ran.code, Some(2));
+        let output = run(command);
+        assert_eq!(output.code, Some(2));
         assert!(
-            ran.stderr.contains("there is no scenario \"nonsense\"; there are: life, machines, idle, "),
+            output.stderr.contains("there is no scenario \"nonsense\"; there are: random, machines, idle, "),
             "{}",
-            ran.stderr
+            output.stderr
         );
     }
+
     assert_eq!(run("walk").code, Some(2));
     assert_eq!(run("sweep --seeds 5..").code, Some(2));
 }
 
-/// The hash of the trace in the output of a run.
+/// Extracts the trace hash from a run's output.
 fn hash(page: &str) -> &str {
     let line = page.lines().find(|line| line.starts_with("trace  ")).unwrap_or_else(|| panic!("no hash in\n{page}"));
     line.trim_start_matches("trace").trim()
@@ -174,38 +180,44 @@ fn hash(page: &str) -> &str {
 
 #[test]
 fn the_replay_line_of_a_failure_replays_it_to_the_same_trace() {
-    let failed = run("run --json --scenario fail-liveness --seed 11").json();
-    let line = failed["failure"]["replay"].as_str().expect("a command");
-    let replayed = run(line.strip_prefix("dfs-sim ").expect("a command of this program"));
-    assert_eq!(replayed.code, Some(3));
-    assert_eq!(hash(&replayed.stderr), failed["trace"]);
-    assert!(!replayed.stderr.contains("warning"), "{}", replayed.stderr);
-    assert_eq!(replayed.stdout.matches(" count ").count(), 30);
+    let failed_run = run("run --json --scenario fail-liveness --seed 11").json();
+    let line = failed_run["failure"]["replay"].as_str().expect("a command");
+    let replay = run(line.strip_prefix("dfs-sim ").expect("a command of this program"));
 
-    let other = run("replay --scenario fail-liveness --seed 11 --build another");
-    assert!(other.stderr.starts_with("warning: the seed failed on build another, and this is"));
-    assert_eq!(hash(&other.stderr), failed["trace"]);
+    assert_eq!(replay.code, Some(3));
+    assert_eq!(hash(&replay.stderr), failed_run["trace"]);
+    assert!(!replay.stderr.contains("warning"), "{}", replay.stderr);
+    assert_eq!(replay.stdout.matches(" count ").count(), 30);
+
+    let other_build = run("replay --scenario fail-liveness --seed 11 --build another");
+    assert!(other_build.stderr.starts_with("warning: the seed failed on build another, and this is"));
+    assert_eq!(hash(&other_build.stderr), failed_run["trace"]);
 }
 
 #[test]
 fn a_replay_shows_the_logs_of_nodes_without_changing_the_run() {
-    let ran = run("run --json --scenario files --seed 2");
-    let whole = run("replay --scenario files --seed 2 --packets");
-    assert_eq!(hash(&whole.stderr), ran.json()["trace"], "packets and debug lines are shown without changing the run");
-    let lines: Vec<Vec<&str>> = whole.stdout.lines().map(|line| line.split_whitespace().collect()).collect();
+    let output = run("run --json --scenario files --seed 2");
+    let full_replay = run("replay --scenario files --seed 2 --packets");
+    assert_eq!(
+        hash(&full_replay.stderr),
+        output.json()["trace"],
+        "packets and debug lines are shown without changing the run"
+    );
+
+    let lines: Vec<Vec<&str>> = full_replay.stdout.lines().map(|line| line.split_whitespace().collect()).collect();
     assert!(lines.iter().any(|line| line[2] == "send"));
-    let says = |node: &str, actor: &str, text: &str| {
+    let has_log_line = |node: &str, actor: &str, text: &str| {
         lines.iter().any(|line| line[1] == node && line[2] == actor && line[3..].join(" ").starts_with(text))
     };
-    assert!(says("storage-1", "HeartbeatActor", "info: registered with the cluster"), "{}", whole.stdout);
-    let registered = "info: storage node 1 changed from unknown to alive";
-    assert!(["metadata-1", "metadata-2", "metadata-3"].iter().any(|node| says(node, "NodeWatcher", registered)));
+    assert!(has_log_line("storage-1", "HeartbeatActor", "info: registered with the cluster"), "{}", full_replay.stdout);
+    let message = "info: storage node 1 changed from unknown to alive";
+    assert!(["metadata-1", "metadata-2", "metadata-3"].iter().any(|node| has_log_line(node, "NodeWatcher", message)));
 
-    let part = run("replay --scenario files --seed 2 --only storage-1,NodeWatcher --until 8s");
-    assert!(part.stderr.contains("passed until it was ended at 8.0 s"), "{}", part.stderr);
-    assert_eq!(part.code, Some(0));
-    assert!(part.stdout.lines().count() > 1);
-    for line in part.stdout.lines() {
+    let partial_replay = run("replay --scenario files --seed 2 --only storage-1,NodeWatcher --until 8s");
+    assert!(partial_replay.stderr.contains("passed until it was ended at 8.0 s"), "{}", partial_replay.stderr);
+    assert_eq!(partial_replay.code, Some(0));
+    assert!(partial_replay.stdout.lines().count() > 1);
+    for line in partial_replay.stdout.lines() {
         assert!(line.contains("storage-1") || line.contains("NodeWatcher"), "{line}");
         assert!(line.split_whitespace().next().expect("a time").parse::<f64>().expect("a time") <= 8.0);
     }
@@ -215,13 +227,16 @@ fn a_replay_shows_the_logs_of_nodes_without_changing_the_run() {
 fn a_sweep_resumes_from_its_log_and_lists_failures() {
     let directory = tempfile::tempdir().expect("a directory");
     let sweep = |line: &str| run_in(directory.path(), &format!("sweep --log log --json {line}")).json();
+
     let first = sweep("--seeds 0..3 --scenario seams --twice 50");
     assert_eq!(
         (&first["seeds"], &first["held"], &first["resumed"], &first["repeated"]),
         (&3.into(), &3.into(), &0.into(), &1.into())
     );
+
     let second = sweep("--seeds 0..5 --scenario seams");
     assert_eq!((&second["seeds"], &second["held"], &second["resumed"]), (&5.into(), &5.into(), &3.into()));
+
     let log = std::fs::read_to_string(directory.path().join("log")).expect("a log");
     let mut seeds: Vec<u64> = log
         .lines()
@@ -230,14 +245,14 @@ fn a_sweep_resumes_from_its_log_and_lists_failures() {
     seeds.sort_unstable();
     assert_eq!(seeds, [0, 1, 2, 3, 4], "no seed runs twice");
 
-    let failed = run_in(directory.path(), "sweep --log log --seeds 0..2 --scenario fail-correctness");
-    assert_eq!(failed.code, Some(1));
+    let failed_sweep = run_in(directory.path(), "sweep --log log --seeds 0..2 --scenario fail-correctness");
+    assert_eq!(failed_sweep.code, Some(1));
     for text in [
         "\nfailed        2\n  correctness 2\n",
         "\nseed 1: correctness: the proof is right",
         "  replay   dfs-sim replay --scenario fail-correctness --seed 1 --build ",
     ] {
-        assert!(failed.stdout.contains(text), "{text} is not in\n{}", failed.stdout);
+        assert!(failed_sweep.stdout.contains(text), "{text} is not in\n{}", failed_sweep.stdout);
     }
 }
 
@@ -250,6 +265,8 @@ fn an_interrupted_sweep_keeps_its_log_and_ends_its_processes() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("the simulator starts");
+
+    // Wait until the sweep has logged two runs.
     #[allow(clippy::disallowed_methods, reason = "processes run in real time")]
     let deadline = Instant::now() + Duration::from_secs(60);
     let log = directory.path().join("log");
@@ -260,18 +277,21 @@ fn an_interrupted_sweep_keeps_its_log_and_ends_its_processes() {
         let now = Instant::now();
         assert!(now < deadline, "the sweep makes progress");
     }
-    let killed = Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("kill runs");
-    assert!(killed.success());
-    let ran = Ran::from(child.wait_with_output().expect("it ends"));
-    assert_eq!(ran.code, Some(130));
-    assert!(ran.stdout.ends_with("\ninterrupted\n"), "{}", ran.stdout);
+
+    let kill_status = Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("kill runs");
+    assert!(kill_status.success());
+
+    let output = RunOutput::from(child.wait_with_output().expect("it ends"));
+    assert_eq!(output.code, Some(130));
+    assert!(output.stdout.ends_with("\ninterrupted\n"), "{}", output.stdout);
 }
 
 #[test]
 fn the_list_has_no_scenarios_that_test_the_simulator() {
-    let listed = run("list");
-    assert!(listed.stdout.contains("  A random cluster with random users"), "{}", listed.stdout);
-    assert!(!listed.stdout.contains("fail-") && !listed.stdout.contains("leak-"));
+    let listing = run("list");
+    assert!(listing.stdout.contains("  A random cluster with random users"), "{}", listing.stdout);
+    assert!(!listing.stdout.contains("fail-") && !listing.stdout.contains("leak-"));
+
     let json = run("list --json").json();
     assert!(json["scenarios"]["random"].is_string() && json["faults"].is_object() && json["invariants"].is_object());
 }

@@ -1,6 +1,6 @@
-//! The same seed gives the same trace, and the simulator detects each kind of call that breaks this.
+//! Tests that a seed determines the trace, and that the simulator detects nondeterminism.
 //!
-//! Each run has its own process: within one process a run does not repeat.
+//! Each run gets its own process, because runs are not reproducible within one process.
 
 #![cfg(simulator)]
 
@@ -21,6 +21,7 @@ fn run(scenario: &str, seed: u64) -> Value {
         .expect("the simulator starts");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{scenario} with seed {seed} fails: {errors}");
+
     let mut summary: Value = serde_json::from_slice(&output.stdout).expect("a summary is JSON");
     summary.as_object_mut().expect("a summary is an object").remove("wall_ms");
     summary
@@ -48,7 +49,7 @@ fn the_whole_system_is_deterministic_while_its_leader_fails() {
     the_trace_is_a_function_of_the_seed("files");
 }
 
-/// Ignores progress.
+/// A sweep observer that ignores all progress.
 struct Unwatched;
 
 impl SweepObserver for Unwatched {
@@ -66,65 +67,68 @@ async fn sweep_twice(scenario: &str) -> SweepTotal {
         hours: None,
         wall_limit: Duration::from_secs(60),
     };
+
     let seeds = "9..10".parse().expect("a range of seeds");
     let settings = SweepSettings { launch, seeds, duration: None, jobs: 1, twice_percent: 10 };
-    let swept = sweep::run(&settings, &mut SweepLog::default(), &mut Unwatched, std::future::pending()).await;
-    swept.expect("processes start")
+    let outcome = sweeper::run(&settings, &mut SweepLog::default(), &mut Unwatched, std::future::pending()).await;
+    outcome.expect("processes start")
 }
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime starts")
 }
 
-/// Requires that the sweep detects the difference, and reports the line of the forbidden call as the first that differs.
-fn is_detected(scenario: &str) {
+/// Asserts that a sweep finds the scenario nondeterministic.
+///
+/// The report must show the forbidden call as the first line in which the two traces differ.
+fn assert_detected(scenario: &str) {
     let total = runtime().block_on(sweep_twice(scenario));
     let failure = &total.failures[&9];
-    assert_eq!((failure.kind.as_str(), total.exit_code()), (sweep::DETERMINISM, 4), "{scenario}: {failure}");
-    let differing: Vec<&str> = failure.detail.lines().filter(|line| line.contains(scenario)).collect();
-    let [one, another] = differing[..] else { panic!("{scenario}: {failure}") };
+    assert_eq!((failure.kind.as_str(), total.exit_code()), (sweeper::DETERMINISM, 4), "{scenario}: {failure}");
+    let differing_lines: Vec<&str> = failure.detail.lines().filter(|line| line.contains(scenario)).collect();
+    let [one, another] = differing_lines[..] else { panic!("{scenario}: {failure}") };
     assert!(one.trim_start().starts_with("one ") && another.trim_start().starts_with("another "), "{failure}");
     assert_ne!(one.split_once(scenario), another.split_once(scenario));
 }
 
 #[test]
 fn the_wall_clock_is_detected() {
-    is_detected("leak-wall-clock");
+    assert_detected("leak-wall-clock");
 }
 
 #[test]
 fn the_monotonic_clock_is_detected() {
-    is_detected("leak-monotonic-clock");
+    assert_detected("leak-monotonic-clock");
 }
 
 #[test]
 fn a_thread_is_detected() {
-    is_detected("leak-thread");
+    assert_detected("leak-thread");
 }
 
 #[test]
 fn a_blocking_sleep_is_detected() {
-    is_detected("leak-sleep");
+    assert_detected("leak-sleep");
 }
 
 #[test]
 fn the_blocking_pool_is_detected() {
-    is_detected("leak-blocking");
+    assert_detected("leak-blocking");
 }
 
 #[test]
 fn randomness_of_the_operating_system_is_detected() {
-    is_detected("leak-entropy");
+    assert_detected("leak-entropy");
 }
 
 #[test]
 fn the_order_of_a_hash_map_is_detected() {
-    is_detected("leak-hash-order");
+    assert_detected("leak-hash-order");
 }
 
 #[test]
 fn a_socket_of_the_operating_system_is_detected() {
-    is_detected("leak-socket");
+    assert_detected("leak-socket");
 }
 
 #[test]
@@ -144,7 +148,8 @@ fn a_deterministic_scenario_is_not_reported() {
         hours: None,
         wall_limit: Duration::from_secs(60),
     };
+
     let total = runtime().block_on(sweep_twice("seams"));
     assert_eq!((total.held, total.repeated, total.exit_code()), (1, 1, 0));
-    assert_eq!(runtime().block_on(sweep::divergence::find(&launch, 9)).expect("traces are read"), None);
+    assert_eq!(runtime().block_on(sweeper::divergence::find(&launch, 9)).expect("traces are read"), None);
 }

@@ -1,4 +1,4 @@
-//! The mutants fit the code that they change. `scripts/mutants` runs them.
+//! Tests that every mutant still applies to the code. `scripts/mutants` runs them.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -18,9 +18,10 @@ fn every_mutant_fits_the_code() {
 fn every_mutant_has_a_sentence() {
     let output = mutants(&["--list"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let listed = String::from_utf8(output.stdout).expect("the list is text");
-    assert!(listed.lines().count() >= 8, "{listed}");
-    for line in listed.lines() {
+
+    let listing = String::from_utf8(output.stdout).expect("the list is text");
+    assert!(listing.lines().count() >= 8, "{listing}");
+    for line in listing.lines() {
         assert!(line.ends_with('.') && line.split_whitespace().count() > 3, "{line}");
     }
 }

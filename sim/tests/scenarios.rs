@@ -10,7 +10,8 @@ fn every_scenario_has_its_own_name_and_a_sentence() {
     let scenarios = ScriptedScenario::all();
     let names: BTreeSet<&str> = scenarios.iter().map(ScriptedScenario::name).collect();
     assert_eq!(names.len(), scenarios.len());
-    for scripted in scenarios {
-        assert!(scripted.sentence().ends_with('.') && scripted.sentence().contains(' '), "{}", scripted.name());
+
+    for scenario in scenarios {
+        assert!(scenario.sentence().ends_with('.') && scenario.sentence().contains(' '), "{}", scenario.name());
     }
 }

@@ -10,48 +10,59 @@ const COMMIT_DIGITS: usize = 10;
 
 /// The git commit that is checked out, and the files from which it was read.
 #[derive(Default)]
-pub struct Found {
-    /// The first [`COMMIT_DIGITS`] digits of the commit id. `None` if the sources are not in a git work tree.
+pub struct Head {
+    /// The first [`COMMIT_DIGITS`] digits of the commit id. `None` outside a git work tree.
     pub commit: Option<String>,
-    /// Files of git that were read. A new commit changes at least one of them.
+    /// The git files that were read. A new commit changes at least one of them.
     pub read: Vec<PathBuf>,
 }
 
 /// Finds the commit that is checked out in the git work tree at `root`.
-pub fn commit(root: &Path) -> Found {
-    let mut found = Found::default();
-    found.commit = find(root, &mut found.read).map(|id| id[..COMMIT_DIGITS.min(id.len())].to_owned());
-    found
+pub fn commit(root: &Path) -> Head {
+    let mut files_read = Vec::new();
+    let commit = resolve_head(root, &mut files_read).map(|id| id[..COMMIT_DIGITS.min(id.len())].to_owned());
+    Head { commit, read: files_read }
 }
 
-fn find(root: &Path, read: &mut Vec<PathBuf>) -> Option<String> {
-    let mut text = |path: PathBuf| {
-        let text = fs::read_to_string(&path).ok().map(|text| text.trim().to_owned());
-        if text.is_some() {
-            read.push(path);
-        }
-        text
+/// Resolves `HEAD` to a full commit id, and adds each file that it reads to `files_read`.
+fn resolve_head(root: &Path, files_read: &mut Vec<PathBuf>) -> Option<String> {
+    let mut read_file = |path: PathBuf| -> Option<String> {
+        let text = fs::read_to_string(&path).ok()?;
+        files_read.push(path);
+        Some(text.trim().to_owned())
     };
-    // In a linked work tree `.git` is a file that names the directory.
-    let directory = match text(root.join(".git")) {
+
+    // In a linked work tree, `.git` is a file that points to the git directory.
+    let git_directory = match read_file(root.join(".git")) {
         Some(link) => root.join(link.strip_prefix("gitdir:")?.trim()),
         None => root.join(".git"),
     };
-    let shared = text(directory.join("commondir")).map_or_else(|| directory.clone(), |path| directory.join(path));
-    // A commit on a packed reference changes none of the other files, but adds a line to this one.
-    text(directory.join("logs/HEAD"));
-    let head = text(directory.join("HEAD"))?;
+    let common_directory = match read_file(git_directory.join("commondir")) {
+        Some(path) => git_directory.join(path),
+        None => git_directory.clone(),
+    };
+
+    // Read the reflog only to track it. A commit on a packed reference changes none of the other tracked files.
+    read_file(git_directory.join("logs/HEAD"));
+
+    let head = read_file(git_directory.join("HEAD"))?;
     let Some(reference) = head.strip_prefix("ref:").map(str::trim) else {
+        // A detached `HEAD` contains the commit id itself.
         return is_commit(&head).then_some(head);
     };
-    for place in [&directory, &shared] {
-        if let Some(id) = text(place.join(reference)).filter(|id| is_commit(id)) {
+
+    // A reference is either a file of its own, or a line in `packed-refs`.
+    for directory in [&git_directory, &common_directory] {
+        if let Some(id) = read_file(directory.join(reference))
+            && is_commit(&id)
+        {
             return Some(id);
         }
     }
-    let packed = text(shared.join("packed-refs"))?;
-    let named = packed.lines().filter_map(|line| line.split_once(' ')).find(|(_, name)| *name == reference);
-    named.map(|(id, _)| id.to_owned()).filter(|id| is_commit(id))
+
+    let packed_refs = read_file(common_directory.join("packed-refs"))?;
+    let (id, _) = packed_refs.lines().filter_map(|line| line.split_once(' ')).find(|(_, name)| *name == reference)?;
+    if is_commit(id) { Some(id.to_owned()) } else { None }
 }
 
 fn is_commit(text: &str) -> bool {

@@ -7,7 +7,9 @@ mod commit;
 use proc_macro::TokenStream;
 use std::path::Path;
 
-/// Expands to the version and the git commit, such as `"0.1.0+8d6aba2c31"`. Without a git work tree, expands to the version.
+/// Expands to the version and the git commit, such as `"0.1.0+8d6aba2c31"`.
+///
+/// Outside a git work tree, it expands to the version alone.
 #[proc_macro]
 pub fn version(_input: TokenStream) -> TokenStream {
     let package = std::env::var("CARGO_MANIFEST_DIR").expect("Cargo sets the directory");
@@ -18,7 +20,7 @@ pub fn version(_input: TokenStream) -> TokenStream {
         version = format!("{version}+{commit}");
     }
 
-    // Cargo recompiles the caller when an included file changes. Unused constants do not reach the program.
+    // Include the git files as unused constants, so that Cargo recompiles the caller after a commit. They do not end up in the binary.
     let includes: String = head.read.iter().map(|file| format!("const _: &[u8] = include_bytes!({file:?});")).collect();
 
     format!("{{ {includes} {version:?} }}").parse().expect("the expansion is valid Rust")

@@ -1,4 +1,4 @@
-//! Slots: references to actors that stay valid when the actors restart.
+//! Actor slots: references to actors that stay valid when the actors restart.
 //!
 //! A ractor reference becomes invalid when its actor ends. Other code therefore refers to a slot. After each restart,
 //! the supervisor puts the new actor into the slot. Messages to a vacant slot fail at once. There is no global
@@ -35,19 +35,19 @@ impl From<AskError> for Refusal {
 pub struct ActorSlot<M>(Arc<watch::Sender<Option<ActorRef<M>>>>);
 
 impl<M: Message> ActorSlot<M> {
-    /// Creates a reference to an actor that is not running yet. The supervisor sets the actor whenever it starts.
+    /// Creates a vacant slot. The supervisor fills it each time that it starts the actor.
     #[must_use]
     pub fn new() -> ActorSlot<M> {
         ActorSlot(Arc::new(watch::Sender::new(None)))
     }
 
     /// Puts a newly started actor into the slot.
-    pub(crate) fn take(&self, actor: ActorRef<M>) {
+    pub(crate) fn fill(&self, actor: ActorRef<M>) {
         self.0.send_replace(Some(actor));
     }
 
-    /// Makes the slot vacant, because its actor has ended.
-    pub(crate) fn leave(&self) {
+    /// Empties the slot after its actor has exited.
+    pub(crate) fn vacate(&self) {
         self.0.send_replace(None);
     }
 
@@ -67,6 +67,7 @@ impl<M: Message> ActorSlot<M> {
         let Some(actor) = self.0.borrow().clone() else {
             return Err(message);
         };
+
         match actor.send_message(message) {
             Ok(()) => Ok(()),
             Err(ractor::MessagingErr::SendErr(message)) => Err(message),
@@ -84,9 +85,10 @@ impl<M: Message> ActorSlot<M> {
         request: impl FnOnce(RpcReplyPort<T>) -> M,
         deadline: Instant,
     ) -> Result<T, AskError> {
-        let (reply, replied) = tokio::sync::oneshot::channel();
-        self.cast(request(reply.into())).map_err(|_| AskError::Vacant)?;
-        match timeout_at(deadline, replied).await {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        self.cast(request(sender.into())).map_err(|_| AskError::Vacant)?;
+
+        match timeout_at(deadline, receiver).await {
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(_)) => Err(AskError::Vacant),
             Err(_) => Err(AskError::TimedOut),

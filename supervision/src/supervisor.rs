@@ -80,7 +80,9 @@ pub enum GaveUp {
         /// The error of that child.
         reason: String,
     },
-    /// A task that the children share has failed, such as one of a storage engine. No restart of a child replaces it.
+    /// A task that all children share failed, such as a storage engine's.
+    ///
+    /// Restarting a child would not bring it back.
     #[error(transparent)]
     SharedTaskFailed(TaskFailure),
     /// The supervisor itself panicked.
@@ -90,7 +92,7 @@ pub enum GaveUp {
 
 /// Adds and removes children while a tree runs. See [`Supervisor::start_dynamic`].
 ///
-/// The supervisor applies the changes in order, soon after the calls return. They have no effect while it does not run.
+/// The supervisor applies the changes in order, soon after the calls return. Calls have no effect unless the supervisor is running.
 #[derive(Clone, Debug, Default)]
 pub struct DynamicChildren(ActorSlot<SupervisorMessage>);
 
@@ -110,6 +112,7 @@ impl DynamicChildren {
 pub struct Supervisor {
     actor: ActorRef<SupervisorMessage>,
     scope: Scope,
+    /// Receives the reason if the supervisor gives up.
     ended: watch::Receiver<Option<GaveUp>>,
     /// True once the tree was stopped or killed on purpose.
     is_dismissed: AtomicBool,
@@ -149,16 +152,18 @@ impl Supervisor {
         Ok(Supervisor { actor, scope: scope.clone(), ended, is_dismissed: AtomicBool::new(false) })
     }
 
-    /// Waits until the supervisor gives up, and returns the reason. The caller must then end the tree and everything
-    /// that it shares. Never returns if the tree is stopped with [`Supervisor::stop`].
+    /// Waits until the supervisor gives up, and returns the reason.
+    ///
+    /// The caller must then shut down the tree and the resources that its actors share. Never returns if the tree is stopped with [`Supervisor::stop`].
     pub async fn gave_up(&self) -> GaveUp {
-        let mut ended = self.ended.clone();
+        let mut reports = self.ended.clone();
         let reason = tokio::select! {
             biased;
             failure = self.scope.failed() => Some(GaveUp::SharedTaskFailed(failure)),
-            reason = ended.wait_for(Option::is_some) => reason.ok().and_then(|reason| reason.clone()),
+            reason = reports.wait_for(Option::is_some) => reason.ok().and_then(|reason| reason.clone()),
         };
 
+        // If the supervisor exited without a reason, it was either stopped on purpose or it panicked.
         match reason {
             Some(reason) => reason,
             None if self.is_dismissed.load(Ordering::Relaxed) => std::future::pending().await,
@@ -186,7 +191,7 @@ impl Drop for Supervisor {
     }
 }
 
-/// Returns the message of an actor's own error. If an actor fails to start, ractor wraps its error in another one.
+/// Returns an actor's error message, without the wrapper that ractor adds to startup errors.
 fn reason(error: &(dyn std::error::Error + 'static)) -> String {
     match error.downcast_ref::<SpawnErr>() {
         Some(SpawnErr::StartupFailed(reason)) => reason.to_string(),

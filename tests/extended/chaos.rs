@@ -5,18 +5,21 @@ use dfs_tests::health::{copies, health};
 use rustix::process::Signal;
 use std::process::Child;
 
+/// Starts `dfs-cli chaos` on the cluster.
 fn chaos(cluster: &Cluster, arguments: &[&str]) -> Child {
     executable().arg("chaos").args(arguments).arg("--dir").arg(cluster.path()).spawn().unwrap()
 }
 
+/// Waits for a `chaos` command, which takes longer than other commands.
 fn result(child: Child) -> CommandResult {
     finish(child, 6 * TIMEOUT).into()
 }
 
-/// Tests promise A100 (`docs/GUARANTEES.md`).
+/// Tests guarantee A100 (`docs/GUARANTEES.md`).
 #[test]
 fn a_fault_is_measured_but_never_takes_a_last_copy() {
     let cluster = Cluster::start(1, 4);
+
     let verdict = result(chaos(&cluster, &["corrupt", "storage-2", "--json"])).succeeds().stdout;
     let fault = &serde_json::from_str::<serde_json::Value>(&verdict).unwrap()["faults"][0];
     assert!(
@@ -25,24 +28,29 @@ fn a_fault_is_measured_but_never_takes_a_last_copy() {
     );
     assert_eq!(cluster.names(""), [""; 0]);
 
+    // Refuse to wipe a chunk's only replica, or the only metadata node.
     cluster.run(&["mkdir", "-n", "single"]).succeeds();
     cluster.run(&["replication", "-n", "single", "--copies", "1"]).succeeds();
     cluster.put("single/a", b"content");
-    let holder = format!("storage-{}", copies(&cluster, "single/a")[0].0.first().unwrap());
+    let holder = format!("storage-{}", copies(&cluster, "single/a")[0].holders.first().unwrap());
+
     result(chaos(&cluster, &["wipe", &holder])).fails(6, "the only copy of 1 chunk");
     result(chaos(&cluster, &["wipe", "metadata-1"])).fails(6, "cannot do without");
     assert_eq!(cluster.get("single/a"), b"content");
 }
 
-/// Tests promise A100 (`docs/GUARANTEES.md`).
+/// Tests guarantee A100 (`docs/GUARANTEES.md`).
 #[test]
 fn a_loss_is_reported_and_an_interruption_undoes_the_fault() {
     let cluster = Cluster::start(1, 3);
-    let running = chaos(&cluster, &["partition", "storage-1", "--for", "2m"]);
+    let partition = chaos(&cluster, &["partition", "storage-1", "--for", "2m"]);
     wait_until("the node is cut off", || health(&cluster, 1) != "alive");
+
+    // Delete the files that `chaos` wrote, so that it finds them lost.
     cluster.run(&["delete", "--prefix", "chaos-", "--yes"]);
-    signal(&running, Signal::INT);
-    let ended = result(running);
-    assert_eq!(ended.code, 7, "{ended:?}");
+    signal(&partition, Signal::INT);
+
+    let outcome = result(partition);
+    assert_eq!(outcome.code, 7, "{outcome:?}");
     wait_until("the node is back", || health(&cluster, 1) == "alive");
 }

@@ -7,7 +7,9 @@ use std::process::Stdio;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// Tests promise A6 (`docs/GUARANTEES.md`). A download that began before the overwrite returns the old content. A later
+/// Tests guarantee A6 (`docs/GUARANTEES.md`).
+///
+/// A download that began before the overwrite returns the old content. A later
 /// one returns the new content.
 #[test]
 fn readers_of_an_overwritten_file_get_the_old_or_the_new_content() {
@@ -15,28 +17,34 @@ fn readers_of_an_overwritten_file_get_the_old_or_the_new_content() {
     let scratch = cluster.scratch();
     let file = scratch.path().join("source");
     // The file has so many chunks that the client requests their locations twice, the second time after the overwrite.
-    let (old, new) = (bytes(65 * MIB + 5, 61), bytes(9 * MIB + 3, 62));
+    let old = bytes(65 * MIB + 5, 61);
+    let new = bytes(9 * MIB + 3, 62);
     let overwrite = |content: &[u8]| {
         std::fs::write(&file, content).unwrap();
         let file = file.to_str().unwrap();
         cluster.run(&["upload", "-f", file, "-n", "a06/over", "--chunk-size", "64KiB", "--overwrite"])
     };
     overwrite(&old).succeeds();
+
     let mut reader = cluster.command(&["download", "-n", "a06/over", "-o", "-", "--parallel", "1"]);
     let mut reader = reader.spawn().unwrap();
     let mut pipe = reader.stdout.take().unwrap();
     // The download has started and waits, because the test does not read the pipe.
-    let mut begun = vec![0; 1000];
-    pipe.read_exact(&mut begun).unwrap();
+    let mut received_bytes = vec![0; 1000];
+    pipe.read_exact(&mut received_bytes).unwrap();
+
     overwrite(&new).succeeds();
     assert!(cluster.get("a06/over") == new, "a later reader gets the new content");
     assert_eq!(cluster.names("a06/over"), ["a06/over"]);
-    pipe.read_to_end(&mut begun).unwrap();
-    let ended = CommandResult::wait(reader).succeeds();
-    assert!(begun == old, "{} bytes were read of {}: {}", begun.len(), old.len(), ended.stderr);
+
+    pipe.read_to_end(&mut received_bytes).unwrap();
+    let result = CommandResult::wait(reader).succeeds();
+    assert!(received_bytes == old, "{} bytes were read of {}: {}", received_bytes.len(), old.len(), result.stderr);
 }
 
-/// Tests promise A6 (`docs/GUARANTEES.md`). Two uploads overwrite the same version of a file at the same time.
+/// Tests guarantee A6 (`docs/GUARANTEES.md`).
+///
+/// Two uploads overwrite the same version of a file at the same time.
 #[test]
 fn of_two_simultaneous_overwrites_the_last_one_wins() {
     let cluster = Cluster::start(1, 1);
@@ -53,11 +61,17 @@ fn of_two_simultaneous_overwrites_the_last_one_wins() {
         })
         .collect();
     wait_until("both uploads are open", || cluster.json(&["status"])["open_uploads"] == 2);
+
     assert_eq!(cluster.get("over"), b"old");
+
+    // Finish the uploads in reverse order, so that the first one commits last.
     for (writer, content) in writers.iter_mut().zip(&contents).rev() {
         writer.stdin.take().unwrap().write_all(&content[200 * KIB..]).unwrap();
         wait_until("the file is replaced", || cluster.get("over") == *content);
     }
-    writers.into_iter().for_each(|writer| drop(CommandResult::wait(writer).succeeds()));
+
+    for writer in writers {
+        CommandResult::wait(writer).succeeds();
+    }
     assert!(cluster.get("over") == contents[0]);
 }

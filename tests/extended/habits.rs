@@ -6,7 +6,9 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use tempfile::TempDir;
 
-/// `is TEXT COMMAND…` checks the output of a command, and `fails CODE TEXT COMMAND…` its error.
+/// Shell functions that every script can use.
+///
+/// `is TEXT COMMAND…` checks a command's output, and `fails CODE TEXT COMMAND…` checks its exit code and error.
 const PRELUDE: &str = r#"
     set -eEuo pipefail; trap 'echo "failed in line $LINENO: $BASH_COMMAND" >&2' ERR
     is() { local out; out=$("${@:2}"); [[ ${out//$'\n'/ } == "$1" ]] || { echo "${*:2}: $out" >&2; false; }; }
@@ -31,9 +33,12 @@ impl User {
         User { home, cluster }
     }
 
+    /// Returns a command that runs `program` in the user's home directory and environment.
     fn command(&self, program: &str) -> Command {
-        let (mut command, home) = (build(program), self.home.path());
+        let mut command = build(program);
+        let home = self.home.path();
         let path = format!("{}/bin:{}", home.display(), std::env::var("PATH").unwrap());
+
         command.current_dir(home).env("HOME", home).env("PATH", path).env("DFS_CLUSTER", self.cluster.path());
         for name in ["XDG_CONFIG_HOME", "XDG_STATE_HOME", "NO_COLOR", "CLICOLOR", "CLICOLOR_FORCE"] {
             command.env_remove(name);
@@ -41,6 +46,7 @@ impl User {
         command
     }
 
+    /// Runs a Bash script after [`PRELUDE`], and asserts that it succeeds.
     #[track_caller]
     fn run(&self, script: &str) {
         let mut bash = self.command("bash");
@@ -48,7 +54,7 @@ impl User {
         CommandResult::from(finish(bash.spawn().unwrap(), 6 * TIMEOUT)).succeeds();
     }
 
-    /// Returns a command that runs a line on a terminal with this many columns: script(1).
+    /// Returns a command that runs `line` on a terminal with this many columns, using script(1).
     fn terminal(&self, columns: usize, line: &str) -> Command {
         let mut script = self.command("script");
         script.args(["-qec", &format!("stty cols {columns} rows 24; {line}"), "/dev/null"]);
@@ -56,7 +62,7 @@ impl User {
         script
     }
 
-    /// Returns what a line writes to the terminal.
+    /// Runs `line` on a terminal, and returns its output.
     fn sees(&self, columns: usize, line: &str) -> String {
         let mut script = self.terminal(columns, line).spawn().unwrap();
         let _keyboard = script.stdin.take();
@@ -64,14 +70,18 @@ impl User {
     }
 }
 
-/// Returns the columns of the longest line. The only wide character in these tests is `写`.
+/// Returns the width of the longest line, in columns.
+///
+/// The only double-width character in these tests is `写`.
 fn widest(screen: &str) -> usize {
     let width = |line: &str| {
+        // Skip the escape sequences. Each of them ends with a letter.
         let mut pieces = line.split('\x1b');
         let first = pieces.next().unwrap_or_default();
         let rest = pieces.map(|piece| piece.split_once(char::is_alphabetic).map_or("", |(_, text)| text));
         rest.chain([first]).map(|text| text.chars().count() + text.matches('写').count()).sum()
     };
+
     screen.split(['\r', '\n']).map(width).max().unwrap_or(0)
 }
 
@@ -108,7 +118,7 @@ fn the_last_argument_is_the_target_and_a_slash_makes_it_a_directory() {
     );
 }
 
-/// Tests promises A4 and A10 (`docs/GUARANTEES.md`).
+/// Tests guarantees A4 and A10 (`docs/GUARANTEES.md`).
 #[test]
 fn a_name_means_that_file_or_directory_and_only_a_prefix_matches_text() {
     User::new().run(
@@ -175,13 +185,19 @@ fn a_closed_or_full_stream_is_an_error() {
 #[test]
 fn output_fits_the_terminal_and_has_colours_unless_they_are_unwanted() {
     let user = User::new();
-    let long = "写".repeat(40);
-    user.run(&format!("mkdir -p tree/sub; echo x >tree/{long}; echo y >tree/sub/y; dfs-cli put -r tree fits/tree"));
-    let screen = user.sees(60, &format!("dfs-cli ls -l fits/tree; dfs-cli nodes; dfs-cli stat fits/tree/{long}"));
+    let long_name = "写".repeat(40);
+    user.run(&format!(
+        "mkdir -p tree/sub; echo x >tree/{long_name}; echo y >tree/sub/y; dfs-cli put -r tree fits/tree"
+    ));
+
+    let screen = user.sees(60, &format!("dfs-cli ls -l fits/tree; dfs-cli nodes; dfs-cli stat fits/tree/{long_name}"));
     assert!(widest(&screen) <= 60 && screen.matches('写').count() == 80 && screen.contains("\x1b["), "{screen}");
-    let plain = user.sees(60, "export NO_COLOR=1; dfs-cli ls -l fits/tree; dfs-cli cat fits/none; dfs-cli --help");
-    assert!(!plain.contains('\x1b'), "{plain}");
-    for line in [format!("dfs-cli put -r tree fits/{long}"), "dfs-cli get -r fits/tree".to_owned()] {
+
+    let plain_screen =
+        user.sees(60, "export NO_COLOR=1; dfs-cli ls -l fits/tree; dfs-cli cat fits/none; dfs-cli --help");
+    assert!(!plain_screen.contains('\x1b'), "{plain_screen}");
+
+    for line in [format!("dfs-cli put -r tree fits/{long_name}"), "dfs-cli get -r fits/tree".to_owned()] {
         // A transfer may end before its files are counted.
         wait_until("the bar has the total", || {
             let screen = user.sees(60, &line);
@@ -197,10 +213,13 @@ fn q_ends_top_and_the_terminal_is_as_before() {
     let user = User::new();
     let line = "before=$(stty -g); timeout --foreground 60 dfs-cli top && test $before = $(stty -g)";
     let mut top = user.terminal(80, line).spawn().unwrap();
-    let (mut keyboard, mut screen) = (top.stdin.take().unwrap(), BufReader::new(top.stdout.take().unwrap()).lines());
-    for (shown, key) in [("q quit", b"p"), ("paused", b"q")] {
-        assert!(screen.any(|line| line.unwrap().contains(shown)), "{shown}");
+    let mut keyboard = top.stdin.take().unwrap();
+    let mut screen = BufReader::new(top.stdout.take().unwrap()).lines();
+
+    for (expected_text, key) in [("q quit", b"p"), ("paused", b"q")] {
+        assert!(screen.any(|line| line.unwrap().contains(expected_text)), "{expected_text}");
         keyboard.write_all(key).unwrap();
     }
+
     CommandResult::wait(top).succeeds();
 }

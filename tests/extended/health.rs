@@ -6,38 +6,52 @@ use dfs_tests::health::{DEAD_AFTER, copies, fast_cluster, health, shorten_window
 use dfs_tests::metrics::{metrics, value};
 use std::time::{Duration, Instant};
 
-/// Returns the health changes of a storage node, oldest first, with their times in milliseconds.
-fn changes(cluster: &Cluster, node: u64) -> Vec<(u64, String)> {
-    let node = cluster.json(&["nodes", &format!("storage-{node}")]);
-    let history = node["history"].as_array().expect("its history").iter();
-    let change = |change: &serde_json::Value| {
-        (change["cluster_time_ms"].as_u64().expect("a time"), change["to"].as_str().expect("a state").to_owned())
-    };
-    history.map(change).collect()
+/// An entry of a storage node's health history.
+#[derive(Debug)]
+struct HealthChange {
+    cluster_time_ms: u64,
+    state: String,
 }
 
-/// Returns the number of chunks on each storage node. `None` if the leader does not know the number.
+/// Returns a storage node's health changes, oldest first.
+fn changes(cluster: &Cluster, node: u64) -> Vec<HealthChange> {
+    let node = cluster.json(&["nodes", &format!("storage-{node}")]);
+    let history = node["history"].as_array().expect("its history");
+
+    history
+        .iter()
+        .map(|change| HealthChange {
+            cluster_time_ms: change["cluster_time_ms"].as_u64().expect("a time"),
+            state: change["to"].as_str().expect("a state").to_owned(),
+        })
+        .collect()
+}
+
+/// Returns each storage node's number of chunks, or `None` if the leader lacks it.
 fn chunk_counts(cluster: &Cluster) -> Vec<Option<u64>> {
     let nodes = cluster.json(&["nodes"]);
     nodes["storage"].as_array().expect("storage nodes").iter().map(|node| node["chunks"].as_u64()).collect()
 }
 
-/// Returns what `status` reports about repair. Null until the leader has received heartbeats for long enough to know
-/// which nodes are dead.
+/// Returns the `repair` section of `status`.
+///
+/// It is null until the leader has received heartbeats for long enough to know which nodes are dead.
 fn repair(cluster: &Cluster) -> serde_json::Value {
     let status = cluster.run(&["status", "--json"]);
     let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap_or_default();
     status["repair"].clone()
 }
 
-/// Returns true if the leader has checked all chunks for missing copies.
+/// Returns true if the leader has checked all chunks for missing replicas.
 fn has_scanned(cluster: &Cluster) -> bool {
     repair(cluster)["last_scan_ms"].is_u64()
 }
 
-/// Waits until the leader has checked all chunks for missing copies and the storage nodes had time to make new ones.
+/// Waits until the leader has scanned all chunks, and any repairs had time to run.
 fn wait_for_repair(cluster: &Cluster) {
     wait_until("the leader has scanned all chunks", || has_scanned(cluster));
+
+    // Repair orders travel in the responses to heartbeats, so wait for several of them.
     let nodes = cluster.json(&["nodes"]);
     let nodes = nodes["storage"].as_array().expect("storage nodes").iter();
     let addresses: Vec<&str> = nodes.map(|node| node["address"].as_str().expect("an address")).collect();
@@ -49,53 +63,60 @@ fn wait_for_repair(cluster: &Cluster) {
 }
 
 fn all_have_three_copies(cluster: &Cluster, name: &str) -> bool {
-    copies(cluster, name).iter().all(|(holders, _)| holders.len() == 3)
+    copies(cluster, name).iter().all(|chunk| chunk.holders.len() == 3)
 }
 
-/// Tests promise A36 (`docs/GUARANTEES.md`).
+/// Tests guarantee A36 (`docs/GUARANTEES.md`).
 #[test]
 fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     let cluster = Cluster::start(1, 2);
-    let agreed = cluster.json(&["settings", "show"]);
+    let report = cluster.json(&["settings", "show"]);
     let setting = |key: &str| {
-        let settings = agreed["settings"].as_array().expect("settings").iter();
+        let settings = report["settings"].as_array().expect("settings").iter();
         settings.clone().find(|setting| setting["key"] == key).expect("the setting")["value"].clone()
     };
     assert_eq!(["heartbeat_interval_ms", "suspect_after_ms", "dead_after_ms"].map(setting), [3_000, 10_000, 30_000]);
+
     shorten_windows(&cluster);
     wait_until("the leader has listened, and both beat", || {
         repair(&cluster).is_object() && [1, 2].iter().all(|node| health(&cluster, *node) == "alive")
     });
-    let before = changes(&cluster, 2).len();
+
+    let earlier_changes = changes(&cluster, 2).len();
     let paused = PausedNode::new(&cluster, "storage-2");
-    let mut seen = Vec::new();
+    let mut observed_states = Vec::new();
     wait_until("node 2 is dead", || {
         let state = health(&cluster, 2);
-        if seen.last() != Some(&state) {
-            seen.push(state);
+        if observed_states.last() != Some(&state) {
+            observed_states.push(state);
         }
-        seen.last().is_some_and(|state| state == "dead")
+        observed_states.last().is_some_and(|state| state == "dead")
     });
-    assert_eq!(seen, ["alive", "suspect", "dead"]);
+    assert_eq!(observed_states, ["alive", "suspect", "dead"]);
     assert_eq!(health(&cluster, 1), "alive");
-    wait_until("the change is recorded", || changes(&cluster, 2).last().is_some_and(|(_, to)| to == "dead"));
+
+    wait_until("the change is recorded", || changes(&cluster, 2).last().is_some_and(|change| change.state == "dead"));
     let status = cluster.json(&["status"])["storage"].clone();
     let unhealthy = status["unhealthy"].as_array().expect("unhealthy nodes");
-    let named: Vec<_> = unhealthy.iter().map(|node| (&node["name"], &node["state"])).collect();
-    assert_eq!(named, [(&"storage-2".into(), &"dead".into())], "{status}");
+    let names_and_states: Vec<_> = unhealthy.iter().map(|node| (&node["name"], &node["state"])).collect();
+    assert_eq!(names_and_states, [(&"storage-2".into(), &"dead".into())], "{status}");
     assert!(unhealthy[0]["cause"].as_str().is_some_and(|cause| cause.starts_with("no heartbeat for ")), "{status}");
+
     drop(paused);
     wait_until("node 2 is alive again", || health(&cluster, 2) == "alive");
     let node = cluster.json(&["nodes", "storage-2"]);
     assert_eq!(node["incarnation"], 1, "the process is the same");
+
     let changes = changes(&cluster, 2);
-    let states: Vec<&str> = changes[before..].iter().map(|(_, to)| to.as_str()).collect();
+    let states: Vec<&str> = changes[earlier_changes..].iter().map(|change| change.state.as_str()).collect();
     assert_eq!(states, ["suspect", "dead", "alive"]);
-    let took_ms = changes[before + 1].0 - changes[before].0;
+    let took_ms = changes[earlier_changes + 1].cluster_time_ms - changes[earlier_changes].cluster_time_ms;
     assert!(took_ms >= 900, "suspect for only {took_ms} ms instead of two seconds, with checks once a second");
 }
 
-/// Tests promise A37 (`docs/GUARANTEES.md`). If a storage node keeps sending heartbeats, a new leader never considers it
+/// Tests guarantee A37 (`docs/GUARANTEES.md`).
+///
+/// If a storage node keeps sending heartbeats, a new leader never considers it
 /// dead, and files stay readable.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
@@ -103,26 +124,30 @@ fn storage_nodes_stay_alive_when_the_metadata_leader_is_killed() {
     let cluster = fast_cluster(3, 3);
     let content = bytes(3_000_000, 37);
     cluster.put_replicated("file", &content);
+
     let leader = cluster.leader();
     cluster.launcher(&["kill", &leader]).succeeds();
-    let killed = Instant::now();
+    let kill_time = Instant::now();
     wait_until("the next leader knows the nodes", || {
         let nodes = cluster.json(&["nodes"]);
         let storage = nodes["storage"].as_array().expect("storage nodes").iter();
         let states: Vec<&str> = storage.map(|node| node["state"].as_str().expect("a state")).collect();
         assert!(!states.contains(&"dead"), "{states:?}");
         assert!(cluster.get("file") == content);
-        killed.elapsed() > DEAD_AFTER && repair(&cluster).is_object()
+        kill_time.elapsed() > DEAD_AFTER && repair(&cluster).is_object()
     });
+
     assert_ne!(cluster.leader(), leader);
     for node in 1..=3 {
         let changes = changes(&cluster, node);
-        assert!(changes.iter().all(|(_, to)| to != "dead"), "{node}: {changes:?}");
+        assert!(changes.iter().all(|change| change.state != "dead"), "{node}: {changes:?}");
     }
     assert!(all_have_three_copies(&cluster, "file"));
 }
 
-/// Tests promise A38 (`docs/GUARANTEES.md`). All metadata nodes are down for longer than it takes to declare a storage
+/// Tests guarantee A38 (`docs/GUARANTEES.md`).
+///
+/// All metadata nodes are down for longer than it takes to declare a storage
 /// node dead.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
@@ -132,66 +157,79 @@ fn a_long_outage_of_metadata_costs_no_replica() {
     for (number, content) in contents.iter().enumerate() {
         cluster.put_replicated(&format!("file-{number}"), content);
     }
+    // Each of the three files has two chunks.
     wait_until("every copy is made and reported", || {
         chunk_counts(&cluster) == [Some(6); 3]
             && (0..3).all(|number| all_have_three_copies(&cluster, &format!("file-{number}")))
     });
+
     for node in ["metadata-1", "metadata-2", "metadata-3"] {
         cluster.launcher(&["kill", node]).succeeds();
     }
-    let killed = Instant::now();
+    let kill_time = Instant::now();
     let storage = ["storage-1", "storage-2", "storage-3"].map(|node| cluster.address(node));
-    let failed = "dfs_heartbeats_total{outcome=\"failed\"}";
+    let failures_metric = "dfs_heartbeats_total{outcome=\"failed\"}";
     wait_until("heartbeats have failed for a whole window", || {
-        let all = storage.iter().all(|node| value(&metrics(node), failed) >= 2.0);
-        all && killed.elapsed() > DEAD_AFTER + Duration::from_secs(1)
+        let all_have_failed = storage.iter().all(|node| value(&metrics(node), failures_metric) >= 2.0);
+        all_have_failed && kill_time.elapsed() > DEAD_AFTER + Duration::from_secs(1)
     });
+
     cluster.launcher(&["up", "-d"]).succeeds();
     for (number, content) in contents.iter().enumerate() {
         assert!(cluster.get(&format!("file-{number}")) == *content, "file {number} is readable at once");
     }
+
     wait_for_repair(&cluster);
     wait_until("all nodes report every replica", || chunk_counts(&cluster) == [Some(6); 3]);
     assert!((0..3).all(|number| all_have_three_copies(&cluster, &format!("file-{number}"))));
     for node in 1..=3 {
         let changes = changes(&cluster, node);
-        assert!(changes.iter().all(|(_, to)| to != "dead"), "{node}: {changes:?}");
+        assert!(changes.iter().all(|change| change.state != "dead"), "{node}: {changes:?}");
     }
     assert_eq!(repair(&cluster)["copies_made"], 0, "nothing was missing");
 }
 
-/// Tests promise A43 (`docs/GUARANTEES.md`). Files are written before the leader knows the health of any storage node.
+/// Tests guarantee A43 (`docs/GUARANTEES.md`).
+///
+/// Files are written before the leader knows the health of any storage node.
 #[test]
 fn files_written_right_after_the_start_keep_their_replicas() {
     let cluster = Cluster::start(1, 4);
     let content = bytes(9_000_000, 43);
     cluster.put_replicated("first", &content);
     shorten_windows(&cluster);
-    let settled = |cluster: &Cluster| chunk_counts(cluster).into_iter().flatten().sum::<u64>() >= 9;
-    wait_until("every copy is made", || all_have_three_copies(&cluster, "first") && settled(&cluster));
-    let first: Vec<_> = copies(&cluster, "first").into_iter().map(|(holders, _)| holders).collect();
-    let replicas = chunk_counts(&cluster);
-    let made = repair(&cluster)["copies_made"].as_u64().unwrap_or(0);
+    // The file has three chunks, with three replicas each.
+    let all_are_reported = |cluster: &Cluster| chunk_counts(cluster).into_iter().flatten().sum::<u64>() >= 9;
+    wait_until("every copy is made", || all_have_three_copies(&cluster, "first") && all_are_reported(&cluster));
+
+    let holders_before: Vec<_> = copies(&cluster, "first").into_iter().map(|chunk| chunk.holders).collect();
+    let counts_before = chunk_counts(&cluster);
+    let copies_made = repair(&cluster)["copies_made"].as_u64().unwrap_or(0);
     wait_for_repair(&cluster);
-    let now: Vec<_> = copies(&cluster, "first").into_iter().map(|(holders, _)| holders).collect();
-    assert_eq!(now, first);
-    assert!(chunk_counts(&cluster).iter().zip(&replicas).all(|(now, before)| now >= before));
-    assert_eq!(repair(&cluster)["copies_made"], made);
+
+    let holders_after: Vec<_> = copies(&cluster, "first").into_iter().map(|chunk| chunk.holders).collect();
+    assert_eq!(holders_after, holders_before);
+    assert!(chunk_counts(&cluster).iter().zip(&counts_before).all(|(now, before)| now >= before));
+    assert_eq!(repair(&cluster)["copies_made"], copies_made);
     assert!(cluster.get("first") == content);
 }
 
-/// Tests promise A52 (`docs/GUARANTEES.md`). `status` works while nodes are down, and does not report anything as healthy
+/// Tests guarantee A52 (`docs/GUARANTEES.md`).
+///
+/// `status` works while nodes are down, and does not report anything as healthy
 /// that was not checked.
 #[test]
 fn status_works_while_nodes_are_down() {
     let cluster = fast_cluster(3, 3);
     cluster.put_replicated("file", &bytes(9_000_000, 52));
-    // A new leader listens for this long before it judges the nodes.
+
+    // Keep the next leader undecided: it waits for `dead_after_ms` before it declares any node dead.
     cluster.run(&["settings", "set", "dead_after_ms=1h"]).succeeds();
     let leader = cluster.leader();
     for node in ["storage-3", &leader] {
         cluster.launcher(&["kill", node]).succeeds();
     }
+
     let checked_status = || {
         let screen = cluster.run(&["status"]);
         assert!(!screen.stdout.contains("nothing to do"), "{}", screen.stdout);
@@ -201,11 +239,13 @@ fn status_works_while_nodes_are_down() {
         let screen = checked_status();
         screen.code == 0 && repair(&cluster).is_null() && screen.stdout.contains("repair     unknown")
     });
+
     shorten_windows(&cluster);
     wait_until("the missing copies are reported", || {
         checked_status();
         repair(&cluster)["under_replicated_chunks"] == 3
     });
+
     let status = cluster.json(&["status"]);
     assert_eq!((&status["metadata"]["nodes"], &status["metadata"]["responding"]), (&3.into(), &2.into()));
     assert_eq!((&status["storage"]["alive"], &status["storage"]["dead"]), (&2.into(), &1.into()));
@@ -214,11 +254,13 @@ fn status_works_while_nodes_are_down() {
         (&status["repair"]["under_replicated_files"], &status["repair"]["unavailable_files"]),
         (&1.into(), &0.into())
     );
+
     let actors = cluster.json(&["status", "--actors"]);
     for node in actors["nodes"].as_array().expect("nodes") {
         let is_down = node["name"] == "storage-3" || node["name"] == leader.as_str();
         assert_eq!((node["responding"] == false, node["actors"].is_null()), (is_down, is_down), "{node}");
     }
+
     for node in ["storage-1", "storage-2"] {
         cluster.launcher(&["kill", node]).succeeds();
     }
@@ -232,8 +274,10 @@ fn status_works_while_nodes_are_down() {
 fn a_storage_node_logs_that_it_has_lost_and_found_the_metadata() {
     let cluster = Cluster::start(1, 1);
     let has_logged = |text| cluster.launcher(&["logs", "storage-1"]).stdout.contains(text);
+
     cluster.launcher(&["kill", "metadata-1"]).succeeds();
     wait_until("the node warns", || has_logged("cannot reach the metadata leader"));
+
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
     wait_until("the node reports the end", || has_logged("answers heartbeats again"));
 }

@@ -17,12 +17,21 @@ use tokio::time::{Instant, sleep};
 
 const NODES: u16 = 5000;
 const NODES_PER_HOST: u16 = 12;
+/// The duration of each measurement.
 const SECONDS: u32 = 40;
 
-/// Registers like an idle storage node. Returns its heartbeat and the interval of heartbeats.
-async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> (Heartbeat, Duration) {
+/// The heartbeat that a registered node repeats, and how often.
+struct Registration {
+    heartbeat: Heartbeat,
+    interval: Duration,
+}
+
+/// Registers `peer` as an idle storage node.
+async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> Registration {
     let load = StorageLoad { capacity_bytes: 1 << 40, available_bytes: 1 << 40, ..StorageLoad::default() };
-    let (boot, store, address) = (BootId(number.into()), StoreId(number.into()), ([127, 0, 0, 2], number).into());
+    let boot = BootId(number.into());
+    let store = StoreId(number.into());
+    let address = ([127, 0, 0, 2], number).into();
     let request = Register {
         boot,
         store,
@@ -33,28 +42,28 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> (Heartb
         load,
         location: Location { host: format!("host-{}", number / NODES_PER_HOST), ..Location::default() },
     };
-    let registered = peer.call(leader, &request).await.unwrap();
-    let (incarnation, (reports, slow, unreached)) = (registered.incarnation, Default::default());
+    let response = peer.call(leader, &request).await.unwrap();
+
     let heartbeat = Heartbeat {
         position: None,
-        incarnation,
+        incarnation: response.incarnation,
         load,
-        reports,
+        reports: Default::default(),
         leaving: false,
-        slow,
-        unreached,
+        slow: Default::default(),
+        unreached: Default::default(),
         deleted_before: 0,
         is_deleting: false,
         copying: Vec::new(),
         backup: None,
     };
-    (heartbeat, Duration::from_millis(registered.settings.heartbeat_interval_ms))
+    Registration { heartbeat, interval: Duration::from_millis(response.settings.heartbeat_interval_ms) }
 }
 
-async fn send_heartbeats(peer: TestPeer, leader: Destination, (heartbeat, interval): (Heartbeat, Duration)) {
+async fn send_heartbeats(peer: TestPeer, leader: Destination, registration: Registration) {
     loop {
-        sleep(interval).await;
-        peer.call(&leader, &heartbeat).await.unwrap();
+        sleep(registration.interval).await;
+        peer.call(&leader, &registration.heartbeat).await.unwrap();
     }
 }
 
@@ -66,32 +75,40 @@ async fn in_a_large_cluster_each_heartbeat_waits_for_the_next_slot() {
     for number in 2..160 {
         register(&peer(number), &leader, number).await;
     }
-    let last = peer(160);
-    let (heartbeat, interval) = register(&last, &leader, 160).await;
-    let begun = Instant::now();
+    let last_peer = peer(160);
+    let Registration { heartbeat, interval } = register(&last_peer, &leader, 160).await;
+
+    let start = Instant::now();
     for _ in 0..31 {
-        last.call(&leader, &heartbeat).await.unwrap();
+        last_peer.call(&leader, &heartbeat).await.unwrap();
     }
-    // An interval has 30 slots. A slow machine can only take longer.
-    assert!(begun.elapsed() > interval / 2, "{:?}", begun.elapsed());
+
+    // An interval has 30 slots, so these heartbeats take about one interval. A slow machine only takes longer.
+    assert!(start.elapsed() > interval / 2, "{:?}", start.elapsed());
 }
 
 #[tokio::test]
 #[ignore = "a measurement; DFS_CLI names a release build for the nodes"]
 async fn five_thousand_nodes_stay_alive() {
+    // Raise the limit on open files, because each simulated node has its own socket.
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
-    let (cluster, world) = (Cluster::start(3, 1), World::production("nodes"));
+
+    let cluster = Cluster::start(3, 1);
+    let world = World::production("nodes");
     let leader = destination(&cluster, &cluster.leader());
+
+    // Register the nodes, one host at a time.
     let mut peers: Vec<_> =
         (2..=NODES).map(|number| (TestPeer::new(&cluster, Role::Storage, &number.to_string()), number)).collect();
     while !peers.is_empty() {
-        let host = peers.split_off(peers.len().saturating_sub(NODES_PER_HOST.into()));
-        let registered = join_all(host.iter().map(|(peer, number)| register(peer, &leader, *number))).await;
-        for ((peer, _), registration) in host.into_iter().zip(registered) {
+        let host_peers = peers.split_off(peers.len().saturating_sub(NODES_PER_HOST.into()));
+        let registrations = join_all(host_peers.iter().map(|(peer, number)| register(peer, &leader, *number))).await;
+        for ((peer, _), registration) in host_peers.into_iter().zip(registrations) {
             world.scope.spawn_request(send_heartbeats(peer, leader, registration));
         }
     }
+
     let sample = |name| value(&metrics(&leader.address.to_string()), name);
     let load = async || {
         let before = sample("process_cpu_seconds_total");
@@ -104,21 +121,23 @@ async fn five_thousand_nodes_stay_alive() {
     cluster.put("file", b"");
     let mut dashboard = Dashboard::start(&cluster);
     let session = dashboard.enter();
-    // Browsers have every page open, and ask as often as the script does.
+
+    // Simulate browsers that have every page open, and poll as often as the page's script does.
     let browsers = async {
         let pages = ["", "nodes", "node?name=storage-1", "files", "file?name=file", "at-risk", "trash", "events"];
-        let mut longest = pages.map(|page| (page, Duration::ZERO));
+        let mut longest_times = pages.map(|page| (page, Duration::ZERO));
         for _ in 0..SECONDS / 2 {
-            for (page, time) in &mut longest {
-                let begun = Instant::now();
+            for (page, time) in &mut longest_times {
+                let start = Instant::now();
                 assert!(dashboard.get(&session, page).starts_with("HTTP/1.1 200"), "{page}");
-                *time = begun.elapsed().max(*time);
+                *time = start.elapsed().max(*time);
             }
             sleep(Duration::from_secs(2)).await;
         }
-        longest
+        longest_times
     };
-    let (load, longest) = tokio::join!(load(), browsers);
-    println!("with a dashboard it used {load:.1} %\nthe longest times of the pages: {longest:.0?}");
+
+    let (load, longest_times) = tokio::join!(load(), browsers);
+    println!("with a dashboard it used {load:.1} %\nthe longest times of the pages: {longest_times:.0?}");
     assert_eq!(sample("dfs_storage_nodes{state=\"alive\"}"), f64::from(NODES));
 }

@@ -37,80 +37,90 @@ fn peak_memory(cluster: &Cluster, node: &str) -> u64 {
 async fn create_files(cluster: &Cluster) {
     let creator = Arc::new(TestPeer::new(cluster, Role::Admin, "creator"));
     let metadata = destination(cluster, "metadata-1");
-    let mut creating = JoinSet::new();
+
+    let mut tasks = JoinSet::new();
     for number in 0..FILES {
-        if creating.len() >= 200 {
-            creating.join_next().await.expect("one").expect("a file");
+        if tasks.len() >= 200 {
+            tasks.join_next().await.expect("one").expect("a file");
         }
         let creator = creator.clone();
-        creating.spawn(async move {
+        tasks.spawn(async move {
             let name = format!("names/{number:06}-{}", "x".repeat(200));
             creator.create(&metadata, FileName::new(&name).unwrap(), 0, None).await;
         });
     }
-    while let Some(made) = creating.join_next().await {
-        made.expect("a file");
+
+    while let Some(outcome) = tasks.join_next().await {
+        outcome.expect("a file");
     }
 }
 
-/// Opens a stream, sends a request, and reads no response. Retries until a busy node accepts the connection.
-async fn open<R: Request>(caller: &TestPeer, to: &Destination, request: &R) -> Exchange {
+/// Opens a stream and sends a request, without reading the response.
+///
+/// Retries until a busy node accepts the connection.
+async fn open<R: Request>(caller: &TestPeer, node: &Destination, request: &R) -> Exchange {
     // The deadline is late, so that the node keeps the stream open until the end of the test.
     let deadline = Instant::now() + Duration::from_secs(600);
     loop {
-        match caller.peers.open(to, ConnectionClass::Control, request, deadline).await {
+        match caller.peers.open(node, ConnectionClass::Control, request, deadline).await {
             Err(CallError::Unreachable(_)) if Instant::now() < deadline => tokio::task::yield_now().await,
-            opened => return opened.expect("a stream"),
+            outcome => return outcome.expect("a stream"),
         }
     }
 }
 
-/// One client opens ten thousand streams to a metadata node and ten thousand to a storage node. Most of them request
-/// large data, and the client reads none of it.
+/// One client opens ten thousand streams each to a metadata node and a storage node.
+///
+/// Most of the streams request a lot of data, and the client reads none of it.
 ///
 /// The nodes stay within their memory limit, refuse requests above the client's limit, and serve other clients.
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 async fn a_greedy_client_does_not_affect_others() {
     let cluster = Arc::new(Cluster::start(1, 3));
-    let (metadata, storage) = (destination(&cluster, "metadata-1"), destination(&cluster, "storage-1"));
+    let metadata = destination(&cluster, "metadata-1");
+    let storage = destination(&cluster, "storage-1");
     create_files(&cluster).await;
     let content = bytes(9_000_000, 60);
     cluster.put("before", &content);
-    let large = bytes(8_000_000, 61);
+    let large_chunk = bytes(8_000_000, 61);
     let upload = ChunkWriter::named(&cluster, "greedy").await;
-    let read = upload.store(&large).await;
+    let read_request = upload.store(&large_chunk).await;
 
     cluster.run(&["grant", "/", "--user", "greedy", "--allow", "list"]).succeeds();
-    let greedy: Vec<TestPeer> = (0..CONNECTIONS).map(|_| TestPeer::new(&cluster, Role::Client, "greedy")).collect();
-    let mut held: Vec<Exchange> = Vec::new();
-    for caller in &greedy {
+    let greedy_peers: Vec<TestPeer> =
+        (0..CONNECTIONS).map(|_| TestPeer::new(&cluster, Role::Client, "greedy")).collect();
+    let mut open_streams: Vec<Exchange> = Vec::new();
+    for caller in &greedy_peers {
         for stream in 0..STREAMS {
-            held.push(if stream % 4 == 0 {
+            open_streams.push(if stream % 4 == 0 {
                 let list = ListFiles { prefix: "".into(), after: None, limit: 1_000 };
                 open(caller, &metadata, &list).await
             } else {
                 open(caller, &metadata, &WhoLeads {}).await
             });
-            held.push(if stream % 2 == 0 {
-                open(caller, &storage, &read).await
+            open_streams.push(if stream % 2 == 0 {
+                open(caller, &storage, &read_request).await
             } else {
+                // Cycle through the group's chunks 1 to 15. Chunk 0 is already stored.
                 let index = u32::try_from(1 + stream / 2 % 15).unwrap();
                 open(caller, &storage, &upload.write_request(index, 4 << 20)).await
             });
         }
     }
-    assert_eq!(held.len(), 2 * CONNECTIONS * STREAMS);
 
-    let others = cluster.clone();
+    assert_eq!(open_streams.len(), 2 * CONNECTIONS * STREAMS);
+
+    // Other clients are still served.
+    let shared_cluster = cluster.clone();
     let expected = content.clone();
     spawn_blocking(move || {
         for round in 0..2 {
             let name = format!("after-{round}");
-            others.put(&name, &expected);
-            assert!(others.get(&name) == expected);
-            assert!(others.get("before") == expected);
-            assert_eq!(others.names("names/").len() as u64, FILES);
+            shared_cluster.put(&name, &expected);
+            assert!(shared_cluster.get(&name) == expected);
+            assert!(shared_cluster.get("before") == expected);
+            assert_eq!(shared_cluster.names("names/").len() as u64, FILES);
         }
     })
     .await
@@ -122,16 +132,20 @@ async fn a_greedy_client_does_not_affect_others() {
         let page = metrics(&cluster.address(node));
         for pool in pools {
             let permits = ["held", "limit"].map(|what| value(&page, &format!("dfs_permits_{what}{{pool=\"{pool}\"}}")));
-            // A node ends writes that stay silent, so they may be gone by now.
-            let is_used = 0.0 < permits[0] || *pool == "primary_writes";
-            assert!(is_used && permits[0] < permits[1] * 0.8, "{permits:?} permits of {pool} are in use");
+            let [permits_held, limit] = permits;
+            // A node aborts writes that send no data, so these may have released their permits by now.
+            let is_used = 0.0 < permits_held || *pool == "primary_writes";
+            assert!(is_used && permits_held < limit * 0.8, "{permits:?} permits of {pool} are in use");
         }
-        let rejected = format!("dfs_requests_rejected_total{{service=\"{}\",reason=\"client_share\"}}", pools[0]);
-        assert!(value(&page, &rejected) >= 1_000.0);
+
+        let rejections_metric =
+            format!("dfs_requests_rejected_total{{service=\"{}\",reason=\"client_share\"}}", pools[0]);
+        assert!(value(&page, &rejections_metric) >= 1_000.0);
         let memory = peak_memory(&cluster, node);
         assert!(memory <= MEMORY_BYTES_MAX, "{node} used {} MiB", memory >> 20);
     }
-    drop(held);
+
+    drop(open_streams);
     for (node, pool) in [("metadata-1", "namespace"), ("storage-1", "chunks"), ("storage-1", "chunk_reads")] {
         let permits = format!("dfs_permits_held{{pool=\"{pool}\"}}");
         wait_until("the permits are returned", || value(&metrics(&cluster.address(node)), &permits) == 0.0);

@@ -2,7 +2,7 @@
 //!
 //! Run these tests with `cargo test --workspace --test extended`. The target `integration` has the main job of every feature.
 //!
-//! `docs/GUARANTEES.md` lists the promises to users. Doc comments name them by number, such as A15.
+//! `docs/GUARANTEES.md` lists the guarantees. Doc comments cite them by number, such as A15.
 
 mod chaos;
 mod dashboard;

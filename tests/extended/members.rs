@@ -2,29 +2,32 @@
 
 use dfs_tests::cluster::{Cluster, bytes};
 
-/// Tests promise A67 (`docs/GUARANTEES.md`).
+/// Tests guarantee A67 (`docs/GUARANTEES.md`).
 #[test]
 fn the_disks_of_all_metadata_nodes_can_be_replaced_one_after_the_other() {
     let cluster = Cluster::start(3, 1);
     let content = bytes(300_000, 67);
     cluster.put("before", &content);
+
     for node in ["metadata-2", "metadata-3", "metadata-1"] {
         cluster.launcher(&["stop", node]).succeeds();
         cluster.put(&format!("without-{node}"), node.as_bytes());
         std::fs::remove_dir_all(cluster.data(node)).expect("its data directory");
-        // The launcher waits until the node has its vote back.
+
+        // `restart` returns only when the node can vote again.
         cluster.launcher(&["restart", node]).succeeds();
         let status = cluster.json(&["status"]);
         let metadata =
             serde_json::json!({"nodes": 3, "responding": 3, "not_responding": [], "catching_up": [], "differing": []});
         assert_eq!(status["metadata"], metadata);
     }
+
     assert_eq!(cluster.names("").len(), 4);
     assert!(cluster.get("before") == content);
     assert_eq!(cluster.get("without-metadata-3"), b"metadata-3");
 }
 
-/// Tests promise A68 (`docs/GUARANTEES.md`).
+/// Tests guarantee A68 (`docs/GUARANTEES.md`).
 #[test]
 fn a_metadata_node_with_an_empty_disk_does_not_help_to_elect_one_that_was_behind() {
     let cluster = Cluster::start(3, 1);
@@ -32,10 +35,12 @@ fn a_metadata_node_with_an_empty_disk_does_not_help_to_elect_one_that_was_behind
     for number in 0..5 {
         cluster.put(&format!("file-{number}"), b"content");
     }
+
     cluster.launcher(&["stop", "metadata-2"]).succeeds();
     std::fs::remove_dir_all(cluster.data("metadata-2")).expect("its data directory");
     cluster.launcher(&["kill", "metadata-1"]).succeeds();
-    // Only metadata-1 has everything.
+
+    // Only metadata-1 has all files, so the other two must not elect a leader without it.
     cluster.launcher(&["up", "-d"]).succeeds();
     assert_eq!(cluster.names("").len(), 5);
     assert_eq!(cluster.get("file-4"), b"content");

@@ -1,4 +1,6 @@
-//! Promises 102 to 106 and 111: the cluster as a directory, with the real kernel. `docs/MOUNT.md` names the test of each line.
+//! Guarantees 102 to 106 and 111: the cluster mounted through the real kernel.
+//!
+//! `docs/MOUNT.md` names the test for each behaviour that it documents.
 
 mod buckets;
 mod certificates;

@@ -7,23 +7,25 @@ use std::path::Path;
 use std::process::Child;
 use tempfile::TempDir;
 
-/// Tests promise A63 (`docs/GUARANTEES.md`).
+/// Tests guarantee A63 (`docs/GUARANTEES.md`).
 #[test]
 fn a_taken_port_stops_one_node_and_not_the_cluster() {
     let cluster = Cluster::start(3, 3);
-    let addresses = ["metadata-2", "metadata-3", "storage-1"].map(|node| cluster.address(node));
+    let metadata_2 = cluster.address("metadata-2");
+    let metadata_3 = cluster.address("metadata-3");
+    let storage_1 = cluster.address("storage-1");
     cluster.launcher(&["down"]).succeeds();
-    let [metadata_2, metadata_3, storage_1] = addresses.map(|address| move || take_port(&address));
 
-    // Without a majority of the metadata nodes, nothing keeps running.
-    let taken = [metadata_2(), metadata_3()];
+    // If a majority of the metadata nodes cannot start, the launcher stops all nodes.
+    let sockets = [take_port(&metadata_2), take_port(&metadata_3)];
     let result = cluster.launcher(&["up", "-d"]).fails(1, "metadata-2 ended while it was starting");
     assert!(result.stderr.contains("the cluster needs 2 of 3 metadata nodes"), "{}", result.stderr);
-    let running = cluster.launcher(&["status"]).succeeds().stdout;
-    assert!(!running.contains("running"), "{running}");
-    drop(taken);
+    let status = cluster.launcher(&["status"]).succeeds().stdout;
+    assert!(!status.contains("running"), "{status}");
+    drop(sockets);
 
-    let taken = [metadata_3(), storage_1()];
+    // With a majority, the cluster runs without the nodes that failed.
+    let sockets = [take_port(&metadata_3), take_port(&storage_1)];
     let result = cluster.launcher(&["up", "-d"]);
     assert_eq!(result.code, 10, "{}", result.stderr);
     for text in [
@@ -35,16 +37,18 @@ fn a_taken_port_stops_one_node_and_not_the_cluster() {
         assert!(result.stderr.contains(text), "{text:?} is not in:\n{}", result.stderr);
     }
     cluster.put("file", b"content");
-    drop(taken);
+
+    drop(sockets);
     cluster.launcher(&["restart", "storage-1"]).succeeds();
     cluster.launcher(&["up", "-d"]).succeeds();
     assert_eq!(cluster.get("file"), b"content");
 }
 
+/// Occupies a UDP port, so that its node cannot start.
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 fn take_port(address: &str) -> UdpSocket {
     let mut socket = None;
-    // Another test may have taken the port for a moment.
+    // Retry, because another test may be using the port for a moment.
     wait_until("the port is free", || {
         socket = UdpSocket::bind(address).ok();
         socket.is_some()
@@ -59,19 +63,24 @@ fn a_node_that_stays_down_does_not_fill_the_log() {
     let leader = cluster.leader();
     let follower = if leader == "metadata-1" { "metadata-2" } else { "metadata-1" };
     let log = || std::fs::read_to_string(cluster.path().join("nodes").join(&leader).join("log")).expect("a log");
-    let before = log().lines().count();
+    let lines_before = log().lines().count();
+
     cluster.launcher(&["kill", follower]).succeeds();
     wait_until("the leader has not reached the node for 15 s", || {
         let nodes = cluster.json(&["nodes"])["metadata"].as_array().expect("metadata nodes").clone();
         nodes.iter().any(|node| node["name"] == follower && node["last_contact_ms"].as_u64() >= Some(15_000))
     });
-    let lines = log().lines().skip(before).map(str::to_owned).collect::<Vec<_>>();
+
+    let lines = log().lines().skip(lines_before).map(str::to_owned).collect::<Vec<_>>();
     assert!((1..20).contains(&lines.len()), "{} lines:\n{}", lines.len(), lines.join("\n"));
+
     cluster.launcher(&["restart", follower]).succeeds();
     wait_until("the log shows how often the leader failed", || log().contains(", then no more: openraft"));
 }
 
-/// Tests promises A63 and A65 (`docs/GUARANTEES.md`). Numbers of nodes are refused if they are invalid or differ from
+/// Tests guarantees A63 and A65 (`docs/GUARANTEES.md`).
+///
+/// Numbers of nodes are refused if they are invalid or differ from
 /// those of the existing cluster.
 #[test]
 fn invalid_numbers_of_nodes_are_refused() {
@@ -81,73 +90,83 @@ fn invalid_numbers_of_nodes_are_refused() {
         command.args(["cluster", "up", "-d", "--dir"]).arg(directory.path().join("cluster")).args(arguments);
         CommandResult::run(command)
     };
+
     up(&["-m", "2"]).fails(2, "-m 1 or -m 3");
     up(&["-m", "0"]).fails(2, "metadata");
     up(&["-s", "0"]).fails(2, "storage");
     assert!(!directory.path().join("cluster").exists());
+
     let cluster = Cluster::start(1, 1);
     cluster.launcher(&["up", "-d", "-m", "1", "-s", "3"]).fails(2, "-s 1");
     cluster.launcher(&["kill", "storage-9"]).fails(3, "storage-9");
 }
 
-/// Starts a second process with the configuration of the node `storage-1`, but with another data directory.
-fn start_duplicate(cluster: &Cluster, data: &Path, more: &[&str]) -> Child {
+/// Starts a second process with `storage-1`'s configuration, but another data directory.
+fn start_duplicate(cluster: &Cluster, data: &Path, extra_arguments: &[&str]) -> Child {
     let mut command = executable();
     command.current_dir(cluster.path().join("nodes/storage-1"));
     command
         .args(["node", "storage", "--join", "--config", "node.toml", "--listen", "127.0.0.1:0", "--data"])
         .arg(data)
-        .args(more);
+        .args(extra_arguments);
     command.spawn().expect("the program starts")
 }
 
-/// The first process is suspended. When it continues, it ends and logs that a newer process has replaced it.
+/// The first process is suspended while the second one registers.
+///
+/// When the first one resumes, it logs that the cluster refuses it, and exits.
 #[test]
 fn a_second_process_of_a_node_replaces_a_silent_one() {
     let cluster = Cluster::start(1, 1);
     cluster.run(&["settings", "set", "heartbeat_interval_ms=200ms", "suspect_after_ms=1s"]).succeeds();
     let data = cluster.scratch();
-    let first = cluster.process("storage-1");
-    suspend(first);
+
+    let first_process = cluster.process("storage-1");
+    suspend(first_process);
     let duplicate = start_duplicate(&cluster, data.path(), &[]);
     wait_until("the second process has registered", || cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2);
-    kill_process(first, Signal::CONT).unwrap();
+
+    kill_process(first_process, Signal::CONT).unwrap();
     wait_until("the first process ends", || {
-        let local = cluster.launcher(&["status", "--json"]).succeeds().stdout;
-        let local: serde_json::Value = serde_json::from_str(&local).expect("JSON");
-        let nodes = local["nodes"].as_array().expect("nodes").clone();
+        let status = cluster.launcher(&["status", "--json"]).succeeds().stdout;
+        let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+        let nodes = status["nodes"].as_array().expect("nodes").clone();
         nodes.iter().any(|node| node["name"] == "storage-1" && node["pid"].is_null())
     });
     let log = cluster.launcher(&["logs", "storage-1", "--lines", "200"]).succeeds().stdout;
     assert!(log.contains("the cluster refuses this node"), "{log}");
+
     let storage = || cluster.json(&["nodes"])["storage"][0].clone();
     wait_until("the second process is the node", || storage()["state"] == "alive");
     assert_eq!(storage()["incarnation"], 2);
+
     signal(&duplicate, Signal::TERM);
     assert!(finish(duplicate, TIMEOUT).status.success());
 }
 
-/// Tests promise A66 (`docs/GUARANTEES.md`). If an actor (a restartable part of a node) keeps failing, the node ends.
-/// `status --actors` lists all actors.
+/// Tests guarantee A66 (`docs/GUARANTEES.md`).
+///
+/// If an actor (a restartable part of a node) keeps failing, the node exits. `status --actors` lists all actors.
 #[test]
 fn a_node_ends_if_an_actor_keeps_failing() {
     let cluster = Cluster::start(1, 1);
-    let shown = cluster.json(&["status", "--actors"])["nodes"].as_array().expect("nodes").clone();
-    let names: Vec<String> = shown
+    let nodes = cluster.json(&["status", "--actors"])["nodes"].as_array().expect("nodes").clone();
+    let names: Vec<String> = nodes
         .iter()
         .flat_map(|node| node["actors"].as_array().cloned().unwrap_or_default())
         .map(|actor| format!("{} {}", actor["name"].as_str().unwrap_or_default(), actor["restarts"]))
         .collect();
-    assert!(shown.len() == 2 && names.contains(&"HeartbeatActor 0".to_owned()), "{names:?}");
+    assert!(nodes.len() == 2 && names.contains(&"HeartbeatActor 0".to_owned()), "{names:?}");
+
     cluster.launcher(&["stop", "storage-1"]).succeeds();
-    // This node cannot save the id of its cluster: it first runs without a metadata node, and then the test blocks the
-    // name of the file for the id.
+    // Prepare a node that cannot save its cluster id. Let it create its store without reaching a metadata node, and then put a directory where it would write the id.
     let data = cluster.scratch();
-    let new = start_duplicate(&cluster, data.path(), &["--metadata", "127.0.0.1:1"]);
+    let first_run = start_duplicate(&cluster, data.path(), &["--metadata", "127.0.0.1:1"]);
     wait_until("the store exists", || data.path().join("STORE.copy").exists());
-    signal(&new, Signal::KILL);
-    finish(new, TIMEOUT);
+    signal(&first_run, Signal::KILL);
+    finish(first_run, TIMEOUT);
     std::fs::create_dir(data.path().join("STORE.new")).unwrap();
+
     let output = finish(start_duplicate(&cluster, data.path(), &[]), TIMEOUT);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(stderr.contains("HeartbeatActor failed 6 times within 60s"), "{stderr}");

@@ -34,25 +34,33 @@ impl<const SERVICE: usize, const METHOD: u8> Request for Empty<SERVICE, METHOD> 
     type Reply = ();
 }
 
-/// Sends one type of request, and returns the error.
+/// Sends one type of request without content, and returns the error, if any.
 pub type Call = for<'a> fn(&'a TestPeer, &'a Destination) -> Pin<Box<dyn Future<Output = Option<CallError>> + 'a>>;
 
-/// Returns functions that send the request types of a service from number 1 on, and some that do not exist.
+/// Returns a [`Call`] for each method of a service, starting at method 1.
+///
+/// The last calls use method numbers that do not exist.
 pub fn all_calls(service: Service) -> Vec<Call> {
     macro_rules! calls {
         ($service:tt: $($method:literal)+) => {
             vec![$((|caller, to| Box::pin(async { caller.call(to, &Empty::<$service, $method>).await.err() })) as Call),+]
         };
     }
+
+    /// Returns the calls for a service with few methods.
     fn few<const SERVICE: usize>() -> Vec<Call> {
         calls!(SERVICE: 1 2 3 4 5 6 7 8 9 10 11 12)
     }
-    let all = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149 150);
-    let mut calls = Service::ALL.into_iter().zip([all, few::<1>(), few::<2>(), few::<3>(), few::<4>(), few::<5>()]);
-    calls.find(|(listed, _)| *listed == service).expect("every service is listed").1
+
+    let namespace_calls = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149 150);
+    let mut calls =
+        Service::ALL.into_iter().zip([namespace_calls, few::<1>(), few::<2>(), few::<3>(), few::<4>(), few::<5>()]);
+    calls.find(|(candidate, _)| *candidate == service).expect("every service is listed").1
 }
 
-/// Returns true if a gateway may send this request of clients: what it needs to upload and to read, and all about objects.
+/// Returns true if gateways may send this client request too.
+///
+/// They may send the requests for uploading and reading, and all requests about objects.
 fn is_for_gateways(service: Service, method: u8) -> bool {
     match service {
         Service::Namespace => matches!(method, 1..=3 | 6 | 12 | 19 | 22 | 28 | 31 | 71 | 81..=97 | 141),
@@ -61,8 +69,69 @@ fn is_for_gateways(service: Service, method: u8) -> bool {
     }
 }
 
-/// Tests promise A59 (`docs/GUARANTEES.md`). Each role sends every type of request to every service. Only the question
-/// who the leader is may come from any role.
+/// Returns the roles that may send a request, except for the rights in [`is_for_gateways`].
+fn permitted_roles(service: Service, method: u8) -> &'static [Role] {
+    match service {
+        Service::Namespace => namespace_roles(method),
+        Service::Membership | Service::Replicas => &[Role::Storage],
+        Service::Raft => &[Role::Metadata],
+        // Storage nodes read the shards of stripes, so they use this service too.
+        Service::Chunks if method == ReadChunk::METHOD || CHUNKS.requirement(method).is_none() => {
+            &[Role::Client, Role::Admin, Role::Storage]
+        }
+        Service::Chunks => &[Role::Client, Role::Admin],
+        Service::Node => &[Role::Client, Role::Admin, Role::Storage, Role::Metadata],
+    }
+}
+
+/// Returns the [`permitted_roles`] for a method of the namespace service.
+fn namespace_roles(method: u8) -> &'static [Role] {
+    match method {
+        ForwardRequest::METHOD | SetKeyHost::METHOD | ProbePorts::METHOD => &[Role::Client, Role::Admin],
+        // These methods administer invitations, issuers and hosts.
+        100..=102 | 106..=110 => &[Role::Admin],
+        ListCredentials::METHOD
+        | ShowAdmission::METHOD
+        | Once::<AdmitKey>::METHOD
+        | SkipRevocationLists::METHOD
+        | Once::<RevokeKey>::METHOD
+        | ExportKeySecret::METHOD
+        | Once::<ImportKeySecret>::METHOD => &[Role::Admin],
+        // None of the roles in this test may send these.
+        Join::METHOD | RenewCertificate::METHOD | ReportHost::METHOD => &[],
+        ServeForwarded::METHOD => &[Role::Metadata],
+        ReadBackup::METHOD => &[Role::Admin, Role::Metadata, Role::Storage],
+        ServeSigned::METHOD | ServeAwaited::METHOD | FetchAccessKey::METHOD => &[Role::Gateway],
+        Once::<ChangeSettings>::METHOD
+        | Once::<AddUser>::METHOD
+        | Once::<RemoveUser>::METHOD
+        | Once::<SetMembership>::METHOD
+        | Once::<SetBucketLimit>::METHOD
+        | Once::<SetUpUser>::METHOD
+        | Once::<ChangeUser>::METHOD
+        | Once::<SetBucketOwner>::METHOD
+        | ShowUser::METHOD
+        | ListUsers::METHOD
+        | ListRevocations::METHOD
+        | CheckUsage::METHOD
+        | Once::<AddMetadataNode>::METHOD
+        | Once::<RemoveMetadataNode>::METHOD
+        | Once::<SetNodeMode>::METHOD
+        | DiscardUnknown::METHOD
+        | Once::<GiveUp>::METHOD
+        | ExcuseMembers::METHOD
+        | TakeSnapshot::METHOD
+        | Once::<RaiseLevel>::METHOD
+        | Once::<SetNote>::METHOD
+        | Once::<SetSnapshotSchedule>::METHOD
+        | Once::<ChangeMirror>::METHOD => &[Role::Admin, Role::Metadata],
+        _ => &[Role::Client, Role::Admin, Role::Metadata],
+    }
+}
+
+/// Tests guarantee A59 (`docs/GUARANTEES.md`).
+///
+/// Each role sends every type of request to every service. Only `WhoLeads` is open to all roles.
 #[tokio::test]
 async fn each_role_can_only_send_its_own_requests() {
     let cluster = Cluster::shared();
@@ -75,129 +144,90 @@ async fn each_role_can_only_send_its_own_requests() {
     ]
     .map(|(role, name)| (role, TestPeer::new(&cluster, role, name)))
     .into();
-    let (metadata, storage) = (destination(&cluster, &cluster.leader()), destination(&cluster, "storage-1"));
+    let metadata = destination(&cluster, &cluster.leader());
+    let storage = destination(&cluster, "storage-1");
+
     for service in Service::ALL {
-        let (serving, other, roles): (_, _, &[Role]) = match service {
-            Service::Namespace => (&metadata, Some(&storage), &[Role::Client, Role::Admin, Role::Metadata]),
-            Service::Membership => (&metadata, Some(&storage), &[Role::Storage]),
-            Service::Raft => (&metadata, Some(&storage), &[Role::Metadata]),
-            Service::Chunks => (&storage, Some(&metadata), &[Role::Client, Role::Admin]),
-            Service::Replicas => (&storage, Some(&metadata), &[Role::Storage]),
-            Service::Node => (&storage, None, &[Role::Client, Role::Admin, Role::Storage, Role::Metadata]),
+        let (serving_node, wrong_node) = match service {
+            Service::Namespace | Service::Membership | Service::Raft => (&metadata, Some(&storage)),
+            Service::Chunks | Service::Replicas => (&storage, Some(&metadata)),
+            // Every node offers this service.
+            Service::Node => (&storage, None),
         };
+
         for (call, method) in all_calls(service).into_iter().zip(1..) {
-            let roles: &[Role] = match method {
-                ForwardRequest::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
-                // Invitations, issuers and hosts.
-                100..=102 | 106..=110 if service == Service::Namespace => &[Role::Admin],
-                ListCredentials::METHOD
-                | ShowAdmission::METHOD
-                | Once::<AdmitKey>::METHOD
-                | SkipRevocationLists::METHOD
-                    if service == Service::Namespace =>
-                {
-                    &[Role::Admin]
-                }
-                SetKeyHost::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
-                Join::METHOD | RenewCertificate::METHOD | ReportHost::METHOD if service == Service::Namespace => &[],
-                ProbePorts::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
-                // Storage nodes read the members of stripes, so they use this service too.
-                method
-                    if service == Service::Chunks
-                        && (method == ReadChunk::METHOD || CHUNKS.requirement(method).is_none()) =>
-                {
-                    &[Role::Client, Role::Admin, Role::Storage]
-                }
-                ServeForwarded::METHOD if service == Service::Namespace => &[Role::Metadata],
-                ReadBackup::METHOD if service == Service::Namespace => &[Role::Admin, Role::Metadata, Role::Storage],
-                ServeSigned::METHOD | ServeAwaited::METHOD | FetchAccessKey::METHOD
-                    if service == Service::Namespace =>
-                {
-                    &[Role::Gateway]
-                }
-                Once::<RevokeKey>::METHOD | ExportKeySecret::METHOD | Once::<ImportKeySecret>::METHOD
-                    if service == Service::Namespace =>
-                {
-                    &[Role::Admin]
-                }
-                Once::<ChangeSettings>::METHOD
-                | Once::<AddUser>::METHOD
-                | Once::<RemoveUser>::METHOD
-                | Once::<SetMembership>::METHOD
-                | Once::<SetBucketLimit>::METHOD
-                | Once::<SetUpUser>::METHOD
-                | Once::<ChangeUser>::METHOD
-                | Once::<SetBucketOwner>::METHOD
-                | ShowUser::METHOD
-                | ListUsers::METHOD
-                | ListRevocations::METHOD
-                | CheckUsage::METHOD
-                | Once::<AddMetadataNode>::METHOD
-                | Once::<RemoveMetadataNode>::METHOD
-                | Once::<SetNodeMode>::METHOD
-                | DiscardUnknown::METHOD
-                | Once::<GiveUp>::METHOD
-                | ExcuseMembers::METHOD
-                | TakeSnapshot::METHOD
-                | Once::<RaiseLevel>::METHOD
-                | Once::<SetNote>::METHOD
-                | Once::<SetSnapshotSchedule>::METHOD
-                | Once::<ChangeMirror>::METHOD
-                    if service == Service::Namespace =>
-                {
-                    &[Role::Admin, Role::Metadata]
-                }
-                _ => roles,
-            };
+            let roles = permitted_roles(service, method);
             for (role, caller) in &callers {
-                let refused = call(caller, serving).await == Some(CallError::Refused(Refusal::NotPermitted));
-                // Unknown requests are reported as such to every role that uses the service at all.
+                let is_refused = call(caller, serving_node).await == Some(CallError::Refused(Refusal::NotPermitted));
+                // If a role may use the service at all, an unknown method is refused as unknown, and not as forbidden.
                 let is_open = service == WhoLeads::SERVICE
                     && (method == WhoLeads::METHOD || NAMESPACE.requirement(method).is_none());
                 let is_permitted =
                     roles.contains(role) || is_open || *role == Role::Gateway && is_for_gateways(service, method);
-                assert_eq!(refused, !is_permitted, "{role} sends request {method} to {service:?}");
-                if let Some(other) = other {
-                    let answer = call(caller, other).await;
+                assert_eq!(is_refused, !is_permitted, "{role} sends request {method} to {service:?}");
+
+                if let Some(wrong_node) = wrong_node {
+                    let answer = call(caller, wrong_node).await;
                     let unknown = Some(CallError::Refused(Refusal::UnknownMethod));
-                    assert_eq!(answer, unknown, "{role} sends request {method} of {service:?} to {other}");
+                    assert_eq!(answer, unknown, "{role} sends request {method} of {service:?} to {wrong_node}");
                 }
             }
         }
     }
+
     for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE] {
-        let tried = all_calls(table.service).len();
-        assert!(table.rows.iter().all(|row| usize::from(row.method) < tried), "every request is tried");
+        let methods_tried = all_calls(table.service).len();
+        assert!(table.rows.iter().all(|row| usize::from(row.method) < methods_tried), "every request is tried");
     }
 }
 
-/// Tests promise A59 (`docs/GUARANTEES.md`). A user has configured the certificate of a node for the client.
+/// Tests guarantee A59 (`docs/GUARANTEES.md`).
+///
+/// A user has configured the certificate of a node for the client.
 #[test]
 fn a_client_with_a_node_certificate_is_refused_with_the_reason() {
     let cluster = Cluster::shared();
-    let own = std::fs::read_to_string(cluster.path().join("client.toml")).unwrap();
+    let client_settings = std::fs::read_to_string(cluster.path().join("client.toml")).unwrap();
     let file = cluster.path().join("node-as-client.toml");
-    std::fs::write(&file, own.replace("certs/client.", "certs/storage-2.")).unwrap();
+    std::fs::write(&file, client_settings.replace("certs/client.", "certs/storage-2.")).unwrap();
+
     let result = cluster.run(&["list", "--timeout", "3s", "--cluster", file.to_str().unwrap()]);
     std::fs::remove_file(file).unwrap();
     result.fails(11, "the certificate's role does not allow this request");
 }
 
-/// Tests promise A59 (`docs/GUARANTEES.md`). A storage node cannot change the state of another node by sending that
+/// The fields of `nodes --json` that identify a storage node's current process.
+#[derive(Debug, PartialEq)]
+struct Registration {
+    incarnation: serde_json::Value,
+    store: serde_json::Value,
+    address: serde_json::Value,
+}
+
+/// Tests guarantee A59 (`docs/GUARANTEES.md`).
+///
+/// A storage node cannot change the state of another node by sending that
 /// node's registration number, address or store id.
 #[tokio::test]
 async fn a_storage_node_can_only_speak_for_itself() {
     let cluster = fast_cluster(1, 2);
     let metadata = destination(&cluster, "metadata-1");
     cluster.launcher(&["restart", "storage-1"]).succeeds();
-    let known = |node: &str| {
+
+    let registration = |node: &str| {
         let node = cluster.json(&["nodes", node]);
-        ["incarnation", "store", "address"].map(|field| node[field].clone())
+        Registration {
+            incarnation: node["incarnation"].clone(),
+            store: node["store"].clone(),
+            address: node["address"].clone(),
+        }
     };
-    wait_until("the second incarnation of node 1 is known", || known("storage-1")[0] == 2);
-    let (first, second) = (known("storage-1"), known("storage-2"));
+    wait_until("the second incarnation of node 1 is known", || registration("storage-1").incarnation == 2);
+    let first_registration = registration("storage-1");
+    let second_registration = registration("storage-2");
+
     let stranger = TestPeer::new(&cluster, Role::Storage, "9");
-    let other = TestPeer::new(&cluster, Role::Storage, "2");
+    let second_node = TestPeer::new(&cluster, Role::Storage, "2");
     let heartbeat = |incarnation| Heartbeat {
         position: None,
         unreached: Vec::new(),
@@ -211,24 +241,26 @@ async fn a_storage_node_can_only_speak_for_itself() {
         copying: Vec::new(),
         backup: None,
     };
+
     cluster.launcher(&["kill", "storage-1"]).succeeds();
-    // Heartbeats of other nodes do not keep node 1 alive, even if they contain the number of its latest registration.
+    // Other nodes' heartbeats do not revive node 1, even if they carry its current incarnation.
     wait_until("node 1 is dead", || health(&cluster, 1) == "dead");
-    for caller in [&stranger, &other] {
+    for caller in [&stranger, &second_node] {
         let answer = caller.call(&metadata, &heartbeat(2)).await;
         assert!(matches!(answer, Err(CallError::Refused(Refusal::Unavailable))), "{answer:?}");
     }
-    other.call(&metadata, &heartbeat(1)).await.expect("its own heartbeat is accepted");
+    second_node.call(&metadata, &heartbeat(1)).await.expect("its own heartbeat is accepted");
     assert_eq!(health(&cluster, 1), "dead");
+
     // A registration with the store id and address of node 1 still registers node 2, because the certificate decides.
     let text = |value: &serde_json::Value| value.as_str().expect("a text").to_owned();
-    let address: SocketAddr = text(&first[2]).parse().unwrap();
-    let store = StoreId(u128::from_str_radix(&text(&first[1]), 16).unwrap());
+    let address: SocketAddr = text(&first_registration.address).parse().unwrap();
+    let store = StoreId(u128::from_str_radix(&text(&first_registration.store), 16).unwrap());
     let load = StorageLoad::default();
     cluster.launcher(&["kill", "storage-2"]).succeeds();
     wait_until("node 2 is dead", || health(&cluster, 2) == "dead");
-    // The wait has blocked the runtime, so the old connection has timed out.
-    let other = TestPeer::new(&cluster, Role::Storage, "2");
+    // Connect again: the wait blocked the runtime, so the old connection has timed out.
+    let second_node = TestPeer::new(&cluster, Role::Storage, "2");
     let claim = Register {
         position: None,
         location: Default::default(),
@@ -239,8 +271,9 @@ async fn a_storage_node_can_only_speak_for_itself() {
         address,
         load,
     };
-    let registered = other.call(&metadata, &claim).await.expect("its own registration is accepted");
-    assert!(registered.incarnation > Incarnation(1));
-    assert_eq!((known("storage-1"), health(&cluster, 1)), (first, "dead".to_owned()));
-    assert_ne!(known("storage-2"), second);
+
+    let response = second_node.call(&metadata, &claim).await.expect("its own registration is accepted");
+    assert!(response.incarnation > Incarnation(1));
+    assert_eq!((registration("storage-1"), health(&cluster, 1)), (first_registration, "dead".to_owned()));
+    assert_ne!(registration("storage-2"), second_registration);
 }

@@ -3,29 +3,38 @@
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::recovery::{NODES, lose_disks, recover, text};
 
-/// Tests promise A72 (`docs/GUARANTEES.md`). One metadata node has kept its disk, and no backup is needed.
+/// Tests guarantee A72 (`docs/GUARANTEES.md`).
+///
+/// One metadata node has kept its disk, and no backup is needed.
 #[test]
 fn one_metadata_disk_is_enough_to_recover_all_names() {
     let cluster = Cluster::start(3, 3);
     let content = bytes(300_000, 73);
     cluster.put("file", &content);
+
+    // A recovery is refused while this node or another metadata node runs.
     recover(&cluster, &[]).fails(1, "in use by another process");
     let backup = cluster.path().join("copy.backup");
     cluster.run(&["meta", "backup", text(&backup)]).succeeds();
     cluster.put("later", &content);
     cluster.launcher(&["kill", "metadata-1"]).succeeds();
     recover(&cluster, &[]).fails(1, "is running and has its metadata");
+
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
     wait_until("metadata-1 has caught up", || {
         let nodes = cluster.json(&["nodes"]);
-        let applied: Vec<_> = nodes["metadata"].as_array().expect("nodes").iter().map(|it| &it["log_index"]).collect();
-        applied.windows(2).all(|pair| pair[0] == pair[1])
+        let log_indexes: Vec<_> =
+            nodes["metadata"].as_array().expect("nodes").iter().map(|node| &node["log_index"]).collect();
+        log_indexes.windows(2).all(|pair| pair[0] == pair[1])
     });
-    let lost = lose_disks(&cluster);
-    std::fs::rename(lost.path().join("metadata-1"), cluster.data("metadata-1")).expect("its data");
+
+    // Lose all metadata disks except the first.
+    let lost_disks = lose_disks(&cluster);
+    std::fs::rename(lost_disks.path().join("metadata-1"), cluster.data("metadata-1")).expect("its data");
     recover(&cluster, &["--from", text(&backup)]).fails(1, "the data directory contains metadata already");
-    let found = recover(&cluster, &["--dry-run"]).succeeds();
-    assert!(found.stderr.contains("about 2 files"), "{}", found.stderr);
+    let dry_run = recover(&cluster, &["--dry-run"]).succeeds();
+    assert!(dry_run.stderr.contains("about 2 files"), "{}", dry_run.stderr);
+
     let result = recover(&cluster, &["--lost", "metadata-2,metadata-3"]).succeeds();
     assert!(result.stderr.contains("recovered 2 files"), "{}", result.stderr);
     for node in NODES {

@@ -3,19 +3,22 @@
 use dfs_tests::cluster::wait_until;
 use dfs_tests::health::{copies, health, start_cluster};
 
-/// Tests promises A89 and A91 (`docs/GUARANTEES.md`).
+/// Tests guarantees A89 and A91 (`docs/GUARANTEES.md`).
 #[test]
 fn files_without_a_live_copy_are_named_and_their_node_is_removed_only_by_force() {
     let cluster = start_cluster(1, 2);
     cluster.run(&["settings", "set", "replication=1"]).succeeds();
     cluster.put("photos/a", b"content");
     cluster.run(&["copy", "--from", "photos/a", "--to", "photos/b"]).succeeds();
-    let holder = *copies(&cluster, "photos/a")[0].0.first().unwrap();
+
+    let holder = *copies(&cluster, "photos/a")[0].holders.first().unwrap();
     let node = format!("storage-{holder}");
     cluster.launcher(&["kill", &node]).succeeds();
     wait_until("the node is dead", || health(&cluster, holder) == "dead");
-    let listed = cluster.run(&["fsck"]).fails(7, "1 chunk has no live copy").stdout;
-    assert!(listed.contains("photos/a") && listed.contains("photos/b"), "{listed}");
+
+    let report = cluster.run(&["fsck"]).fails(7, "1 chunk has no live copy").stdout;
+    assert!(report.contains("photos/a") && report.contains("photos/b"), "{report}");
+
     cluster.run(&["nodes", "remove", &node]).fails(6, "the only copy of 1 chunk, such as of photos/");
     cluster.run(&["nodes", "remove", &node, "--force"]).succeeds();
     cluster.run(&["fsck"]).fails(7, "1 chunk has no live copy");

@@ -5,7 +5,7 @@ use dfs_tests::fault::restart_with;
 use dfs_tests::health::fast_cluster;
 use dfs_tests::status::{ask, wait_for_check};
 
-/// Tests promise A52 (`docs/GUARANTEES.md`).
+/// Tests guarantee A52 (`docs/GUARANTEES.md`).
 #[test]
 fn the_verdict_follows_the_loss_of_copies() {
     let cluster = fast_cluster(1, 3);
@@ -16,17 +16,18 @@ fn the_verdict_follows_the_loss_of_copies() {
     wait_for_check(&cluster, 1, "DFS WARNING - degraded: 2 chunks have too few copies (and 1 other problem)");
     wait_until("status names the verdict, the node and a command", || {
         let screen = cluster.run(&["status"]).stdout;
-        let places = ["degraded: 2 problems\n", "storage-3 is dead\n", " dfs-cli why storage-3\n", "\nleader "];
-        let places = places.map(|part| screen.find(part));
-        places[0] == Some(0) && places.is_sorted()
+        let positions = ["degraded: 2 problems\n", "storage-3 is dead\n", " dfs-cli why storage-3\n", "\nleader "];
+        let positions = positions.map(|part| screen.find(part));
+        positions[0] == Some(0) && positions.is_sorted()
     });
     wait_until("the leader names the file", || {
         let files = ask(&cluster, async |admin| admin.degraded_files().await).expect("the files").files;
-        let found = files.iter().map(|file| (file.name.to_string(), file.copies, file.lacking.0[2]));
-        found.eq([("photos/cat.jpg".to_owned(), 3, 2)])
+        // `lacking.0[2]` counts the chunks that have two live replicas.
+        let summaries = files.iter().map(|file| (file.name.to_string(), file.copies, file.lacking.0[2]));
+        summaries.eq([("photos/cat.jpg".to_owned(), 3, 2)])
     });
 
-    // With one copy for new files, the last node can accept uploads.
+    // Lower the default replication to 1, so that the last node can accept uploads.
     cluster.run(&["replication", "--name", "photos/cat.jpg", "--copies", "3"]).succeeds();
     cluster.run(&["settings", "set", "replication=1"]).succeeds();
     cluster.launcher(&["kill", "storage-2"]).succeeds();
@@ -42,14 +43,15 @@ fn the_verdict_follows_the_loss_of_copies() {
     assert!(check.code == 2 && check.stdout.contains(r#""verdict": "unavailable""#), "{}", check.stdout);
 }
 
-/// Tests promise A180 (`docs/GUARANTEES.md`).
+/// Tests guarantee A180 (`docs/GUARANTEES.md`).
 #[test]
 fn a_cluster_that_gets_a_second_host_is_degraded_until_repair_has_spread_its_chunks() {
     let cluster = fast_cluster(1, 4);
     cluster.run(&["settings", "set", "rebalance_mib_per_s=0"]).succeeds();
     cluster.run(&["drain", "storage-4", "--no-wait"]).succeeds();
     cluster.put_replicated("a", b"content");
-    // The new host has no room yet.
+
+    // Move the empty node to a new host, at first without free space.
     let settings = std::fs::read_to_string(cluster.settings_file("storage-4")).unwrap();
     fill_disk(&cluster, "storage-4", "host = \"elm\"");
     wait_until("the host is known", || cluster.run(&["nodes"]).stdout.contains("elm"));
@@ -59,35 +61,40 @@ fn a_cluster_that_gets_a_second_host_is_degraded_until_repair_has_spread_its_chu
         screen.contains("warning    1 chunk has all copies on one host")
     });
 
+    // Give the node its free space back, so that repair can use it.
     std::fs::write(cluster.settings_file("storage-4"), settings).unwrap();
     restart_with(&cluster, "storage-4", "host = \"elm\"");
     wait_for_check(&cluster, 0, "DFS OK - healthy\n");
+
     for node in ["storage-1", "storage-2", "storage-3"] {
         cluster.launcher(&["kill", node]).succeeds();
     }
     assert_eq!(cluster.get("a"), b"content");
 }
 
-/// Restarts a storage node with a reserve that is larger than its disk, and with a further line of settings.
-fn fill_disk(cluster: &Cluster, node: &str, line: &str) {
+/// Makes a storage node's disk look full, by restarting it with a huge reserve.
+fn fill_disk(cluster: &Cluster, node: &str, extra_setting: &str) {
     let settings = std::fs::read_to_string(cluster.settings_file(node)).unwrap();
-    let others = settings.lines().filter(|line| !line.starts_with("reserve_bytes")).map(|line| format!("{line}\n"));
-    std::fs::write(cluster.settings_file(node), others.collect::<String>()).unwrap();
-    restart_with(cluster, node, &format!("reserve_bytes = \"1000000GiB\"\n{line}"));
+    let other_lines = settings.lines().filter(|line| !line.starts_with("reserve_bytes"));
+    let other_settings: String = other_lines.map(|line| format!("{line}\n")).collect();
+    std::fs::write(cluster.settings_file(node), other_settings).unwrap();
+
+    restart_with(cluster, node, &format!("reserve_bytes = \"1000000GiB\"\n{extra_setting}"));
 }
 
-/// Tests promise A181 (`docs/GUARANTEES.md`).
+/// Tests guarantee A181 (`docs/GUARANTEES.md`).
 #[test]
 fn full_disks_are_called_full_and_the_advice_frees_space() {
     let cluster = fast_cluster(1, 2);
     cluster.put_replicated("a", b"content");
     cluster.run(&["delete", "a"]).succeeds();
+
     fill_disk(&cluster, "storage-1", "");
     wait_for_check(&cluster, 2, "DFS CRITICAL - unavailable: uploads cannot be acknowledged: the disks are full");
     wait_until("all advice is to make room", || {
         let problems = cluster.json(&["status"])["problems"].as_array().cloned().unwrap_or_default();
-        let advice = problems.iter().filter(|problem| problem["severity"] != "notice");
-        let frees = |text: &str| text.contains("disks add") && text.contains("purge` deleted files");
-        advice.map(|problem| frees(problem["advice"].as_str().unwrap())).eq([true, true])
+        let serious_problems = problems.iter().filter(|problem| problem["severity"] != "notice");
+        let frees_space = |text: &str| text.contains("disks add") && text.contains("purge` deleted files");
+        serious_problems.map(|problem| frees_space(problem["advice"].as_str().unwrap())).eq([true, true])
     });
 }

@@ -13,13 +13,17 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::PathBuf;
 
-/// Tests promise A115 (`docs/GUARANTEES.md`). The tree goes up, through the cluster, to another cluster and down.
+/// Tests guarantee A115 (`docs/GUARANTEES.md`).
+///
+/// The tree is uploaded, copied within the cluster, copied to another cluster, and downloaded.
 #[test]
 fn a_tree_stays_the_same_on_every_route() {
-    let (cluster, other) = (Cluster::shared(), Cluster::start(1, 1));
+    let cluster = Cluster::shared();
+    let other = Cluster::start(1, 1);
     let user = User::of(&cluster);
     user.run(&format!("cluster add other {}", other.path().display())).succeeds();
     user.create_source();
+
     let sync_all = || {
         let routes = ["source dfs:sync/a", "dfs:sync/a/ dfs:sync/b", "dfs:sync/b other:", "other: copy"];
         let changes = routes.map(|route| user.sync(&format!("--delete {route}")));
@@ -33,11 +37,15 @@ fn a_tree_stays_the_same_on_every_route() {
     fs::set_permissions(user.path("source/a.txt"), Permissions::from_mode(0o700)).unwrap();
     fs::hard_link(user.path("source/large"), user.path("source/more")).unwrap();
     fs::remove_dir_all(user.path("source/gone")).unwrap();
+
     // A file becomes a directory, and a directory and a link become files.
     fs::remove_file(user.path("source/a")).unwrap();
     fs::remove_dir_all(user.path("source/d/e")).unwrap();
     fs::remove_file(user.path("source/link")).unwrap();
-    ["a/b", "d/e", "link"].iter().for_each(|name| user.write(&format!("source/{name}"), "new"));
+    for name in ["a/b", "d/e", "link"] {
+        user.write(&format!("source/{name}"), "new");
+    }
+
     let expected = "copy a/b, copy d/e, copy link, delete a, delete d/e/, delete d/e/f, delete gone/, delete gone/x, \
                     delete link, link more, mkdir a/, update a.txt, update d/touched";
     assert_eq!(sync_all(), [expected; 4]);
@@ -61,14 +69,19 @@ fn a_tree_stays_the_same_on_every_route() {
 fn nothing_is_written_through_a_local_link() {
     let cluster = Cluster::shared();
     let user = User::of(&cluster);
-    ["source/d/x", "source/f", "outside/x", "outside/y"].iter().for_each(|name| user.write(name, name));
+    for name in ["source/d/x", "source/f", "outside/x", "outside/y"] {
+        user.write(name, name);
+    }
     symlink("../outside", user.path("source/escape")).unwrap();
     user.run("sync source dfs:sync-links").succeeds();
+
+    // Fill the target with links that lead out of it.
     fs::create_dir(user.path("copy")).unwrap();
     for (name, target) in [("d", "../outside"), ("f", "../outside/x"), ("surplus", "../outside")] {
         symlink(target, user.path("copy").join(name)).unwrap();
     }
     let outside = user.tree("outside");
+
     let changes = user.changes("--delete dfs:sync-links copy");
     assert_eq!(changes, "copy d/x, copy f, delete d, delete f, delete surplus, mkdir d/, skip escape");
     assert_eq!(user.sync("--all-links dfs:sync-links copy"), "copy escape");
@@ -79,19 +92,23 @@ fn nothing_is_written_through_a_local_link() {
 fn an_unchanged_tree_needs_one_request_per_thousand_entries() {
     let cluster = Cluster::start(1, 1);
     let user = User::of(&cluster);
-    // Empty files cost no more than their names.
-    (0..1100).for_each(|number| user.write(&format!("source/{}/{number}", number % 50), ""));
+    // Use empty files, which are fast to upload.
+    for number in 0..1100 {
+        user.write(&format!("source/{}/{number}", number % 50), "");
+    }
     user.run("sync source dfs:tree").succeeds();
+
     let requests = || -> f64 {
         let page = metrics(&cluster.address("metadata-1"));
         let lines = page.lines().filter(|line| line.starts_with("dfs_requests_total{service=\"namespace\""));
         lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
     };
+
     for route in ["source dfs:tree", "dfs:tree source"] {
         let before = requests();
         let totals = user.run(&format!("sync --delete --json {route}")).succeeds().stdout;
         assert!(totals.lines().count() == 1 && totals.contains(r#""unchanged":1100"#), "{totals}");
-        // Two pages and a few lookups, which a busy machine may repeat. Even one request per directory would be more.
+        // Expect two pages and a few lookups, which a busy machine may retry. One request per directory would exceed the limit.
         assert!((2.0..25.0).contains(&(requests() - before)), "{route}: {}", requests() - before);
     }
 }
@@ -100,17 +117,21 @@ fn an_unchanged_tree_needs_one_request_per_thousand_entries() {
 fn overwrite_replaces_a_file_with_a_directory_and_back() {
     let cluster = Cluster::shared();
     let user = User::of(&cluster);
-    ["one/a", "one/b/x", "two/a/y", "two/a/z/z", "two/b"].iter().for_each(|name| user.write(name, name));
+    for name in ["one/a", "one/b/x", "two/a/y", "two/a/z/z", "two/b"] {
+        user.write(name, name);
+    }
     user.run("upload -r one --name swapped").succeeds();
+
     assert_eq!(user.run("upload -r two --name swapped").code, 4);
     user.run("upload -r two --name swapped --overwrite").succeeds();
     user.run("download -r swapped --out copy").succeeds();
     assert_eq!(user.tree("copy"), user.tree("two"));
 }
 
-/// Deletes a file of the source between the plan and its execution.
+/// Deletes a source file after the transfer is planned, and before it runs.
 struct Deleter {
     file: PathBuf,
+    /// The path and the outcome of each finished entry.
     results: RefCell<Vec<String>>,
 }
 
@@ -121,11 +142,8 @@ impl Observer for Deleter {
         match event {
             Event::Planned(_) => fs::remove_file(&self.file).unwrap(),
             Event::Done(done) if !done.path.is_empty() => {
-                self.results.borrow_mut().push(format!(
-                    "{} {:?}",
-                    done.path,
-                    done.result.as_ref().map(|it| it.outcome)
-                ));
+                let outcome = done.result.as_ref().map(|report| report.outcome);
+                self.results.borrow_mut().push(format!("{} {outcome:?}", done.path));
             }
             _ => {}
         }
@@ -138,82 +156,101 @@ impl Observer for Deleter {
 
 #[tokio::test]
 async fn a_file_that_vanishes_from_the_source_is_only_reported() {
-    let (cluster, world) = (Cluster::shared(), &World::production("test"));
-    let (user, client) = (User::of(&cluster), Client::connect(cluster.path()).await.unwrap());
+    let cluster = Cluster::shared();
+    let world = &World::production("test");
+    let user = User::of(&cluster);
+    let client = Client::connect(cluster.path()).await.unwrap();
     user.write("source/a", "new bytes");
-    ["a", "surplus"].iter().for_each(|name| cluster.put(&format!("vanish/{name}"), b"old"));
-    let (source, target) =
-        (&Side::local(user.path("source")), &Side::cluster(world, client, "vanish".parse().ok(), String::new()));
+    for name in ["a", "surplus"] {
+        cluster.put(&format!("vanish/{name}"), b"old");
+    }
+
+    let source = &Side::local(user.path("source"));
+    let target = &Side::cluster(world, client, "vanish".parse().ok(), String::new());
     let options = &Options::new(Goal::Mirror(Comparison { deletes: true, ..Comparison::default() }));
     let observer = &Deleter { file: user.path("source/a"), results: RefCell::default() };
     Transfer { world, source, target, options, observer, kept: &Kept::default() }.run().await.unwrap();
+
     assert_eq!(observer.results.take(), ["a Ok(Vanished)", "surplus Ok(Deleted)"]);
     assert_eq!(cluster.get("vanish/a"), b"old");
 }
 
 #[tokio::test]
 async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_etag() {
-    let (from, to) = (S3::shared(), S3::start(1, 1, 1));
-    let user = User::of(&from.cluster);
-    user.run(&format!("cluster add other {}", to.cluster.path().display())).succeeds();
-    let (source, target) = (from.bucket("relay"), to.bucket("relay"));
+    let source_s3 = S3::shared();
+    let target_s3 = S3::start(1, 1, 1);
+    let user = User::of(&source_s3.cluster);
+    user.run(&format!("cluster add other {}", target_s3.cluster.path().display())).succeeds();
+
+    let source = source_s3.bucket("relay");
+    let target = target_s3.bucket("relay");
     for key in ["d/page", "empty"] {
-        let put =
-            from.put(&format!("/{source}/{key}")).header("content-type", "text/html").header("x-amz-meta-color", "red");
+        let put = source_s3
+            .put(&format!("/{source}/{key}"))
+            .header("content-type", "text/html")
+            .header("x-amz-meta-color", "red");
         put.header("x-amz-tagging", "a=1").body(&key[5..]).send().succeeds();
     }
-    let [one, other] =
-        [Client::connect(from.cluster.path()).await.unwrap(), Client::connect(to.cluster.path()).await.unwrap()];
-    let change = async |name: &str, owner: u32, value: Option<&str>| {
-        let (owner, mode) = (Some(FileOwner { user: owner, group: 7 }), Some(0o700.into()));
+
+    let source_client = Client::connect(source_s3.cluster.path()).await.unwrap();
+    let target_client = Client::connect(target_s3.cluster.path()).await.unwrap();
+    let change_attributes = async |name: &str, owner: u32, value: Option<&str>| {
+        let owner = Some(FileOwner { user: owner, group: 7 });
+        let mode = Some(0o700.into());
         let extended = ExtendedChange { name: "user.note".to_owned(), value: value.map(Into::into) };
         let name: FileName = format!("{source}/{name}").parse().unwrap();
-        one.tree()
+        source_client
+            .tree()
             .set_attributes(name, AttributeChange { owner, mode, ..AttributeChange::default() }, Some(extended))
             .await
             .unwrap();
     };
-    let describe = async |client: &Client, name: String| match client
-        .tree()
-        .find(name.parse::<FileName>().unwrap())
-        .await
-        .unwrap()
-        .unwrap()
-    {
-        ListEntry::File(it) => (it.attributes.modified, it.attributes.mode, it.attributes.owner, it.extended),
-        ListEntry::Directory(it) => (it.attributes.modified, it.attributes.mode, it.attributes.owner, it.extended),
+
+    let describe = async |client: &Client, name: String| {
+        let entry = client.tree().find(name.parse::<FileName>().unwrap()).await.unwrap().unwrap();
+        let (attributes, extended) = match entry {
+            ListEntry::File(file) => (file.attributes, file.extended),
+            ListEntry::Directory(directory) => (directory.attributes, directory.extended),
+        };
+        (attributes.modified, attributes.mode, attributes.owner, extended)
     };
-    let check = async |copy: &str| {
+
+    let assert_same_attributes = async |copy: &str| {
         for name in ["d", "d/page", "empty"] {
             assert_eq!(
-                describe(&other, format!("{copy}/{name}")).await,
-                describe(&one, format!("{source}/{name}")).await,
+                describe(&target_client, format!("{copy}/{name}")).await,
+                describe(&source_client, format!("{source}/{name}")).await,
                 "{name}"
             );
         }
     };
+
     let headers = |s3: &S3, path: String| {
-        let read = s3.get(&path).send().succeeds();
+        let response = s3.get(&path).send().succeeds();
         ["etag", "content-type", "x-amz-meta-color", "x-amz-tagging-count"]
-            .map(|name| read.header(name).unwrap().to_owned())
+            .map(|name| response.header(name).unwrap().to_owned())
     };
+
     for (owner, value) in [(1001, Some("x")), (1002, None)] {
-        change("d", owner, value).await;
-        change("d/page", owner, value).await;
+        change_attributes("d", owner, value).await;
+        change_attributes("d/page", owner, value).await;
         user.sync(&format!("dfs:{source} other:{target}"));
-        check(&target).await;
+        assert_same_attributes(&target).await;
         user.run(&format!("cp -r --overwrite dfs:{source} other:plain")).succeeds();
-        check("plain").await;
+        assert_same_attributes("plain").await;
     }
+
     user.run(&format!("cp dfs:{source}/d/page other:{target}/single")).succeeds();
     user.run(&format!("cp dfs:{source}/empty other:{target}/single")).fails(4, "already exists");
     for (key, copy) in [("d/page", "d/page"), ("empty", "empty"), ("d/page", "single")] {
-        assert_eq!(headers(&to, format!("/{target}/{copy}")), headers(&from, format!("/{source}/{key}")));
+        assert_eq!(headers(&target_s3, format!("/{target}/{copy}")), headers(&source_s3, format!("/{source}/{key}")));
     }
+
     // A change of the metadata alone makes `sync` copy the object again.
-    let copy = from.put(&format!("/{source}/empty")).header("x-amz-copy-source", format!("/{source}/empty"));
+    let copy = source_s3.put(&format!("/{source}/empty")).header("x-amz-copy-source", format!("/{source}/empty"));
     copy.header("x-amz-metadata-directive", "REPLACE").header("x-amz-meta-color", "blue").send().succeeds();
     assert_eq!(user.sync(&format!("dfs:{source} other:{target}")), "copy empty");
+
     // This copy has the right bytes and attributes, but no ETag.
     user.run(&format!("cp --overwrite other:plain/d/page other:{target}/d/page")).succeeds();
     assert_eq!(user.changes(&format!("--checksum dfs:{source} other:{target}")), "copy d/page");

@@ -8,14 +8,18 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Tests promises A13 and A15 (`docs/GUARANTEES.md`). The upload is interrupted as with Ctrl-C.
+/// Tests guarantees A13 and A15 (`docs/GUARANTEES.md`).
+///
+/// The upload is interrupted as with Ctrl-C.
 #[test]
 fn an_interrupted_upload_says_how_to_resume_and_starts_over_if_the_source_changed() {
     let cluster = Cluster::start(1, 3);
     let scratch = cluster.scratch();
-    let (file, content) = (scratch.path().join("source"), bytes(CHUNKS * CHUNK, 16));
+    let file = scratch.path().join("source");
+    let content = bytes(CHUNKS * CHUNK, 16);
     std::fs::write(&file, &content).unwrap();
     interrupt_upload(&cluster, &file, "a13", Signal::INT).fails(130, "run the same command again");
+
     // If the size of the local file has changed, the upload starts over.
     std::fs::write(&file, &content[..CHUNKS * CHUNK - 1]).unwrap();
     let result = cluster.run(&arguments(&file, "a13")).succeeds();
@@ -23,62 +27,74 @@ fn an_interrupted_upload_says_how_to_resume_and_starts_over_if_the_source_change
     assert!(!result.stderr.contains("resuming"), "{}", result.stderr);
     assert!(cluster.get("a13") == content[..CHUNKS * CHUNK - 1]);
 
-    let mut comparing = arguments(&file, "compared");
+    let mut checksum_arguments = arguments(&file, "compared");
     interrupt_upload(&cluster, &file, "compared", Signal::TERM);
+
     // The file has the same size but another time and content. `--checksum` compares only the content.
     let modified = file.metadata().unwrap().modified().unwrap() - Duration::from_secs(60);
-    let mut changed = content[..CHUNKS * CHUNK - 1].to_vec();
-    changed[10] ^= 1;
-    std::fs::write(&file, &changed).unwrap();
+    let mut new_content = content[..CHUNKS * CHUNK - 1].to_vec();
+    new_content[10] ^= 1;
+    std::fs::write(&file, &new_content).unwrap();
     std::fs::File::options().write(true).open(&file).unwrap().set_modified(modified).unwrap();
-    comparing.push("--checksum".to_owned());
-    let result = cluster.run(&comparing).succeeds();
+
+    checksum_arguments.push("--checksum".to_owned());
+    let result = cluster.run(&checksum_arguments).succeeds();
     assert!(result.stderr.contains("of 200 chunks are already uploaded"), "{}", result.stderr);
     assert!(result.stderr.contains("uploaded 1 chunk again because the file had changed"), "{}", result.stderr);
-    assert!(cluster.get("compared") == changed);
+    assert!(cluster.get("compared") == new_content);
 }
 
-/// Tests promise A15 (`docs/GUARANTEES.md`). Disk images and containers may change without another size or time.
+/// Tests guarantee A15 (`docs/GUARANTEES.md`).
+///
+/// Disk images and containers can change while their size and modification time stay the same.
 #[test]
 fn a_resumed_upload_never_mixes_two_versions_of_a_file() {
     let cluster = Cluster::start(1, 1);
     let scratch = cluster.scratch();
-    let (file, mut content) = (scratch.path().join("image"), bytes(CHUNKS * CHUNK, 74));
+    let file = scratch.path().join("image");
+    let mut content = bytes(CHUNKS * CHUNK, 74);
     std::fs::write(&file, &content).unwrap();
     let modified = file.metadata().unwrap().modified().unwrap();
     interrupt_upload(&cluster, &file, "image", Signal::KILL);
-    // One of these chunks is already stored, the other is not.
+
+    // Change one chunk that is already stored, and one that is not.
     content[3 * CHUNK] ^= 1;
     content[(CHUNKS - 3) * CHUNK] ^= 1;
     std::fs::write(&file, &content).unwrap();
     std::fs::File::options().write(true).open(&file).unwrap().set_modified(modified).unwrap();
+
     let result = cluster.run(&arguments(&file, "image")).succeeds();
     assert!(result.stderr.contains("uploaded 1 chunk again because the file had changed"), "{}", result.stderr);
     assert!(cluster.get("image") == content);
 }
 
-/// Tests promise A78 (`docs/GUARANTEES.md`).
+/// Tests guarantee A78 (`docs/GUARANTEES.md`).
 #[test]
 fn a_file_that_changes_while_it_is_uploaded_is_refused_unless_it_only_grows() {
     let cluster = Cluster::start(1, 1);
     let scratch = cluster.scratch();
-    let (file, content) = (scratch.path().join("source"), bytes(CHUNKS * CHUNK, 17));
+    let file = scratch.path().join("source");
+    let content = bytes(CHUNKS * CHUNK, 17);
+
     let open = || std::fs::File::options().write(true).open(&file).unwrap();
-    let shorter = || open().set_len((CHUNKS * CHUNK - 1) as u64).unwrap();
-    let touched = || open().set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
-    for change in [&shorter as &dyn Fn(), &touched] {
+    let shrink = || open().set_len((CHUNKS * CHUNK - 1) as u64).unwrap();
+    let touch = || open().set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
+    for change in [&shrink as &dyn Fn(), &touch] {
         std::fs::write(&file, &content).unwrap();
         upload_with_pause(&cluster, &file, "changing", |_| change()).fails(9, file.to_str().unwrap());
         assert!(cluster.names("").is_empty());
     }
+
     std::fs::write(&file, &content).unwrap();
-    let longer = || open().set_len((CHUNKS * CHUNK + 1) as u64).unwrap();
-    let result = upload_with_pause(&cluster, &file, "growing", |_| longer()).succeeds();
+    let grow = || open().set_len((CHUNKS * CHUNK + 1) as u64).unwrap();
+    let result = upload_with_pause(&cluster, &file, "growing", |_| grow()).succeeds();
     assert!(result.stderr.contains("has grown in the meantime; its first 50 MiB are stored"), "{}", result.stderr);
     assert!(cluster.get("growing") == content);
 }
 
-/// Tests promise A13 (`docs/GUARANTEES.md`). An upload that was started with `nohup` continues when its terminal is closed.
+/// Tests guarantee A13 (`docs/GUARANTEES.md`).
+///
+/// An upload that was started with `nohup` continues when its terminal is closed.
 #[test]
 fn an_upload_under_nohup_continues_without_its_terminal() {
     let cluster = Cluster::shared();
@@ -87,38 +103,48 @@ fn an_upload_under_nohup_continues_without_its_terminal() {
     nohup.arg(command.get_program()).args(command.get_args());
     nohup.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let mut child = nohup.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let (content, mut input) = (bytes(1_000_000, 18), child.stdin.take().unwrap());
+
+    let content = bytes(1_000_000, 18);
+    let mut input = child.stdin.take().unwrap();
     let (first, rest) = content.split_at(500_000);
-    // This is more than a pipe holds, so the command has read some of it.
+    // Write more than a pipe holds, to be sure that the command has started reading.
     input.write_all(first).unwrap();
+
     signal(&child, Signal::HUP);
     input.write_all(rest).unwrap();
     drop(input);
+
     CommandResult::wait(child).succeeds();
     assert!(cluster.get("nohup") == content);
 }
 
-/// Tests promise A22 (`docs/GUARANTEES.md`). One storage node hangs, and the upload continues with others.
+/// Tests guarantee A22 (`docs/GUARANTEES.md`).
+///
+/// One storage node hangs, and the upload continues with others.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 fn a_hanging_node_hardly_delays_an_upload() {
     let cluster = Cluster::start(1, 4);
     let scratch = cluster.scratch();
-    let (file, content) = (scratch.path().join("source"), bytes(CHUNKS * CHUNK, 22));
+    let file = scratch.path().join("source");
+    let content = bytes(CHUNKS * CHUNK, 22);
     std::fs::write(&file, &content).unwrap();
-    let began = std::time::Instant::now();
+
+    let start = std::time::Instant::now();
     cluster.run(&arguments(&file, "warm")).succeeds();
-    let usual = began.elapsed();
+    let baseline = start.elapsed();
+
     let mut paused = None;
     let result = upload_with_pause(&cluster, &file, "a22", |_| {
         paused = Some((PausedNode::new(&cluster, "storage-2"), std::time::Instant::now()));
     });
-    let (paused, since) = paused.expect("the upload was paused");
-    let took = since.elapsed();
+    let (paused, pause_time) = paused.expect("the upload was paused");
+    let duration = pause_time.elapsed();
     // The limit allows for a new connection, another choice of storage nodes, and a busy machine.
-    let bound = 2 * usual + std::time::Duration::from_secs(3);
+    let limit = 2 * baseline + std::time::Duration::from_secs(3);
     drop(paused);
+
     result.succeeds();
-    assert!(took < bound, "{took:?} after the node was paused; a whole upload takes {usual:?}");
+    assert!(duration < limit, "{duration:?} after the node was paused; a whole upload takes {baseline:?}");
     assert!(cluster.get("a22") == content);
 }

@@ -1,14 +1,15 @@
-//! Tests `verify`, which checks every copy of files.
+//! Tests `verify`, which checks every replica of a file's chunks.
 
 use dfs_tests::cluster::Cluster;
 
-/// Tests promise A87 (`docs/GUARANTEES.md`).
+/// Tests guarantee A87 (`docs/GUARANTEES.md`).
 #[test]
 fn verify_names_what_it_cannot_check() {
     let cluster = Cluster::start(1, 3);
     cluster.run(&["verify", "--all"]).succeeds();
     cluster.run(&["verify", "--name", "a"]).fails(3, "no such file: a");
     cluster.run(&["verify", "--prefix", "a"]).fails(3, "no file name begins with \"a\"");
+
     cluster.put_replicated("a", b"content");
     cluster.launcher(&["kill", "storage-2"]).succeeds();
     let result = cluster.run(&["verify", "--name", "a", "--timeout", "2s"]).fails(5, "1 copy was not checked");

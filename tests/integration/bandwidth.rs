@@ -1,4 +1,4 @@
-//! Tests `--bwlimit`. A busy machine only makes transfers slower, so the tests check how long they take at least.
+//! Tests `--bwlimit`. The tests check only minimum durations, because a busy machine slows transfers down.
 
 use dfs_tests::cluster::{Cluster, CommandResult, bytes};
 use std::time::Duration;
@@ -14,6 +14,7 @@ fn every_transfer_stays_below_the_limit() {
     for (number, part) in content.chunks(30 << 10).enumerate() {
         std::fs::write(scratch.path().join(format!("tree/{number}")), part).unwrap();
     }
+
     // Each command moves 300 KiB, some of them in parallel transfers.
     for line in [
         "upload file throttled/file --chunk-size 64KiB",
@@ -26,9 +27,11 @@ fn every_transfer_stays_below_the_limit() {
     ] {
         let mut command = cluster.command(&line.split(' ').collect::<Vec<_>>());
         command.args(["--bwlimit", "300K"]).current_dir(scratch.path());
-        let began = Instant::now();
+
+        let start = Instant::now();
         CommandResult::run(command).succeeds();
-        assert!(began.elapsed() >= Duration::from_millis(850), "{line}: {:?}", began.elapsed());
+        assert!(start.elapsed() >= Duration::from_millis(850), "{line}: {:?}", start.elapsed());
     }
+
     assert!(std::fs::read(scratch.path().join("copy")).unwrap() == content);
 }

@@ -3,7 +3,9 @@
 use dfs_tests::cluster::{Cluster, CommandResult, bytes};
 use std::process::Stdio;
 
-/// Tests promise A84 (`docs/GUARANTEES.md`). Several programs append to the same file at the same time.
+/// Tests guarantee A84 (`docs/GUARANTEES.md`).
+///
+/// Several programs append to the same file at the same time.
 #[test]
 fn appended_bytes_stay_together_and_none_are_lost() {
     const BLOCK: usize = 100_000;
@@ -16,33 +18,36 @@ fn appended_bytes_stay_together_and_none_are_lost() {
             path
         })
         .collect();
+
     let append =
         |path: &std::path::Path| cluster.command(&["append", "-q", "-n", "a84/log", "-f", path.to_str().unwrap()]);
     for _ in 0..2 {
-        let running: Vec<_> = files.iter().map(|path| append(path).spawn().expect("the program starts")).collect();
-        for child in running {
+        let children: Vec<_> = files.iter().map(|path| append(path).spawn().expect("the program starts")).collect();
+        for child in children {
             CommandResult::wait(child).succeeds();
         }
     }
+
     let log = cluster.get("a84/log");
     let mut blocks: Vec<u8> = log.chunks(BLOCK).map(|block| block[0]).collect();
     assert!(log.chunks(BLOCK).all(|block| block.len() == BLOCK && block.iter().all(|byte| *byte == block[0])));
     blocks.sort_unstable();
     assert_eq!(blocks, (0..8).flat_map(|number| [number; 2]).collect::<Vec<_>>());
 
-    // From a pipe.
-    let mut piped = cluster.command(&["append", "-f", "-", "-n", "a84/log", "--json"]);
+    // Append from a pipe.
+    let mut command = cluster.command(&["append", "-f", "-", "-n", "a84/log", "--json"]);
     let mut source = std::process::Command::new("echo").arg("end").stdout(Stdio::piped()).spawn().expect("echo starts");
-    piped.stdin(source.stdout.take().expect("a pipe"));
-    let grown = CommandResult::run(piped).succeeds().stdout;
+    command.stdin(source.stdout.take().expect("a pipe"));
+    let output = CommandResult::run(command).succeeds().stdout;
     source.wait().expect("echo ends");
-    assert!(grown.contains(&format!("\"size_bytes\":{}", log.len() + 4)), "{grown}");
+    assert!(output.contains(&format!("\"size_bytes\":{}", log.len() + 4)), "{output}");
     assert!(cluster.get("a84/log") == [&log[..], b"end\n"].concat());
+
     let missing = scratch.path().join("missing");
     cluster.run(&["append", "-n", "a84/log", "-f", missing.to_str().unwrap()]).fails(8, "missing");
 }
 
-/// Tests promise A85 (`docs/GUARANTEES.md`).
+/// Tests guarantee A85 (`docs/GUARANTEES.md`).
 #[test]
 fn copies_take_no_space_and_do_not_depend_on_the_original() {
     let cluster = Cluster::start(1, 3);
@@ -50,25 +55,30 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
     cluster.put("d/a", &content);
     cluster.put("d/e/b", b"small");
     cluster.run(&["mkdir", "-n", "d/empty"]).succeeds();
-    let used = || -> Vec<u64> {
+
+    let chunks_per_node = || -> Vec<u64> {
         let nodes = cluster.json(&["nodes"]);
         nodes["storage"].as_array().unwrap().iter().map(|node| node["chunks"].as_u64().expect("chunks")).collect()
     };
-    dfs_tests::cluster::wait_until("all copies are there", || used() == [4, 4, 4]);
+    dfs_tests::cluster::wait_until("all copies are there", || chunks_per_node() == [4, 4, 4]);
+
     cluster.run(&["copy", "--from", "d", "--to", "copy"]).succeeds();
     cluster.run(&["copy", "--from", "d/a", "--to", "copy/a"]).fails(4, "copy/a already exists");
     cluster.run(&["copy", "--from", "d/e/b", "--to", "copy/a", "--overwrite"]).succeeds();
     cluster.run(&["copy", "--from", "d/a", "--to", "single"]).succeeds();
     cluster.run(&["copy", "--from", "d", "--to", "d/inside"]).fails(4, "below d itself");
     cluster.run(&["copy", "--from", "nothing", "--to", "x"]).fails(3, "no such file or directory: nothing");
+
     cluster.run(&["delete", "-r", "d/", "--yes"]).succeeds();
     assert_eq!(cluster.names(""), ["copy/a", "copy/e/b", "copy/empty/", "single"]);
     assert_eq!(cluster.get("copy/a"), b"small");
     assert!(cluster.get("single") == content);
-    assert_eq!(used(), [4, 4, 4]);
+    assert_eq!(chunks_per_node(), [4, 4, 4]);
+
     // Uploads, appends and range reads work on copies as on other files.
     let scratch = cluster.scratch();
-    let (file, part) = (scratch.path().join("more"), scratch.path().join("part"));
+    let file = scratch.path().join("more");
+    let part = scratch.path().join("part");
     std::fs::write(&file, b"more").unwrap();
     cluster.run(&["append", "-f", file.to_str().unwrap(), "-n", "single"]).succeeds();
     cluster.run(&["download", "-n", "single", "--range", "8999998-", "-o", part.to_str().unwrap()]).succeeds();
@@ -77,7 +87,7 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
     assert_eq!(cluster.json(&["stat", "-n", "single"])["extents"], 2);
 }
 
-/// Tests promise A86 (`docs/GUARANTEES.md`).
+/// Tests guarantee A86 (`docs/GUARANTEES.md`).
 #[test]
 fn deleted_and_replaced_files_can_be_restored() {
     let cluster = Cluster::shared();
@@ -85,18 +95,19 @@ fn deleted_and_replaced_files_can_be_restored() {
     let content = bytes(5_000_000, 86);
     cluster.put("a86/a", &content);
     cluster.put("a86/d/b", b"first");
-    let first = cluster.json(&["stat", "-n", "a86/d/b"])["id"].to_string();
+    let first_id = cluster.json(&["stat", "-n", "a86/d/b"])["id"].to_string();
     let newer = scratch.path().join("newer");
     std::fs::write(&newer, b"second").unwrap();
     cluster.run(&["upload", "-f", newer.to_str().unwrap(), "-n", "a86/d/b", "--overwrite"]).succeeds();
     cluster.run(&["delete", "-r", "a86/", "--yes"]).succeeds();
     assert!(cluster.names("a86/").is_empty());
-    let listed = cluster.json(&["list", "--deleted", "--prefix", "a86/"]);
-    let shown =
+
+    let listing = cluster.json(&["list", "--deleted", "--prefix", "a86/"]);
+    let describe =
         |file: &serde_json::Value| [&file["name"], &file["reason"]].map(|text| text.as_str().unwrap()).join(" ");
-    let files = listed["deleted_files"].as_array().unwrap().iter().filter(|entry| entry["type"] == "file");
-    let listed: Vec<_> = files.map(shown).collect();
-    assert_eq!(listed, ["a86/a deleted", "a86/d/b deleted", "a86/d/b replaced"]);
+    let files = listing["deleted_files"].as_array().unwrap().iter().filter(|entry| entry["type"] == "file");
+    let descriptions: Vec<_> = files.map(describe).collect();
+    assert_eq!(descriptions, ["a86/a deleted", "a86/d/b deleted", "a86/d/b replaced"]);
 
     cluster.run(&["undelete", "-n", "a86/a"]).succeeds();
     assert!(cluster.get("a86/a") == content);
@@ -105,12 +116,12 @@ fn deleted_and_replaced_files_can_be_restored() {
     assert_eq!(cluster.names("a86/"), ["a86/a", "a86/d/b"]);
     assert_eq!(cluster.get("a86/d/b"), b"second");
 
-    // The version before an overwrite.
-    cluster.run(&["undelete", "--id", &first]).fails(4, "a86/d/b already exists");
-    cluster.run(&["undelete", "--id", &first, "--to", "a86/old"]).succeeds();
+    // Restore the version that was overwritten.
+    cluster.run(&["undelete", "--id", &first_id]).fails(4, "a86/d/b already exists");
+    cluster.run(&["undelete", "--id", &first_id, "--to", "a86/old"]).succeeds();
     assert_eq!(cluster.get("a86/old"), b"first");
-    assert_eq!(cluster.json(&["stat", "-n", "a86/old"])["id"].to_string(), first, "it keeps its inode");
-    cluster.run(&["undelete", "--id", &first, "--to", "a86/d/b", "--overwrite"]).succeeds();
+    assert_eq!(cluster.json(&["stat", "-n", "a86/old"])["id"].to_string(), first_id, "it keeps its inode");
+    cluster.run(&["undelete", "--id", &first_id, "--to", "a86/d/b", "--overwrite"]).succeeds();
     assert_eq!(cluster.get("a86/d/b"), b"first");
     cluster.run(&["undelete", "-n", "a86/d/b", "--overwrite"]).succeeds();
     assert_eq!(cluster.get("a86/d/b"), b"second", "an undelete can be undone");
@@ -118,7 +129,9 @@ fn deleted_and_replaced_files_can_be_restored() {
     cluster.run(&["undelete", "-r", "a86/unknown"]).fails(3, "a86/unknown");
 }
 
-/// Tests promise A112 (`docs/GUARANTEES.md`). The space is freed later, which this test does not wait for.
+/// Tests guarantee A112 (`docs/GUARANTEES.md`).
+///
+/// The space is freed later, which this test does not wait for.
 #[test]
 fn purged_files_cannot_be_restored() {
     let cluster = Cluster::start(1, 1);
@@ -128,17 +141,20 @@ fn purged_files_cannot_be_restored() {
     for prefix in ["a", "d"] {
         cluster.run(&["delete", "--prefix", prefix, "--yes"]).succeeds();
     }
+
     let trash = || -> Vec<String> {
-        let listed = cluster.json(&["list", "--deleted"]);
-        let files = listed["deleted_files"].as_array().unwrap().iter().filter(|entry| entry["type"] == "file");
+        let listing = cluster.json(&["list", "--deleted"]);
+        let files = listing["deleted_files"].as_array().unwrap().iter().filter(|entry| entry["type"] == "file");
         files.map(|file| file["name"].as_str().unwrap().to_owned()).collect()
     };
+
     cluster.run(&["purge", "--all"]).fails(2, "cannot ask for confirmation");
     cluster.run(&["purge", "kept", "--yes"]).fails(3, "no deleted file named kept");
     assert_eq!(cluster.json(&["purge", "a", "--yes"]), serde_json::json!({ "files": 1, "file_bytes": 7 }));
     cluster.run(&["undelete", "-n", "a"]).fails(3, "no such file");
     assert_eq!(cluster.json(&["purge", "-r", "d", "--yes"])["files"], 2);
     assert_eq!(trash(), ["ab", "dx"]);
+
     cluster.run(&["undelete", "-n", "ab"]).succeeds();
     cluster.run(&["purge", "--all", "--yes"]).succeeds();
     assert!(trash().is_empty());

@@ -5,6 +5,7 @@ use dfs_tests::dashboard::Dashboard;
 use dfs_tests::health::start_cluster;
 use std::net::TcpStream;
 
+/// Returns the status code of an HTTP response.
 fn status(response: &str) -> &str {
     response.split(' ').nth(1).unwrap_or_default()
 }
@@ -13,33 +14,37 @@ fn status(response: &str) -> &str {
 fn only_the_browser_that_has_used_the_link_is_served() {
     let cluster = Cluster::shared();
     let mut dashboard = Dashboard::start(&cluster);
-    let (address, entry) = dashboard.link_parts();
-    let (port, entry) = (address.strip_prefix("127.0.0.1:").unwrap().to_owned(), entry.to_owned());
+    let (address, entry_path) = dashboard.link_parts();
+    let port = address.strip_prefix("127.0.0.1:").unwrap().to_owned();
+    let entry_path = entry_path.to_owned();
     assert!(TcpStream::connect(format!("127.0.0.2:{port}")).is_err(), "it listens on one address only");
     cluster.run(&["dashboard", "--port", &port]).fails(1, "--port");
-    // None of these uses up the token.
+
+    // None of these requests consumes the link's token.
     for (method, path, headers, expected) in [
-        ("GET", &*entry, "Host: evil.test", "403"),
-        ("GET", &entry, "Host: localhost\r\nSec-Purpose: prefetch", "403"),
-        ("HEAD", &entry, "Host: localhost", "405"),
+        ("GET", &*entry_path, "Host: evil.test", "403"),
+        ("GET", &entry_path, "Host: localhost\r\nSec-Purpose: prefetch", "403"),
+        ("HEAD", &entry_path, "Host: localhost", "405"),
         ("GET", "/?token=", "Host: localhost", "403"),
         ("GET", "/", "Host: localhost", "403"),
     ] {
         assert_eq!(status(&dashboard.request(method, path, headers)), expected, "{method} {path} {headers}");
     }
+
     let session = dashboard.enter();
-    let (home, cookie) = (&*session.home, &session.cookie);
-    let admitted = format!("Host: localhost:1234\r\nCookie: {cookie}");
+    let home = &*session.home;
+    let cookie = &session.cookie;
+    let valid_headers = format!("Host: localhost:1234\r\nCookie: {cookie}");
     for (method, path, headers, expected) in [
-        ("GET", home, &*admitted, "200"),
-        ("GET", &entry, "Host: localhost", "403"),
+        ("GET", home, &*valid_headers, "200"),
+        ("GET", &entry_path, "Host: localhost", "403"),
         ("GET", home, "Host: localhost", "403"),
-        ("GET", home, &format!("{admitted}0"), "403"),
+        ("GET", home, &format!("{valid_headers}0"), "403"),
         ("GET", home, &format!("Host: evil.test\r\nCookie: {cookie}"), "403"),
-        ("GET", "/00000000000000000000000000000000/", &admitted, "403"),
-        ("POST", home, &admitted, "405"),
-        ("GET", &format!("{home}file?name=../a"), &admitted, "404"),
-        ("GET", "/assets/../Cargo.toml", &admitted, "404"),
+        ("GET", "/00000000000000000000000000000000/", &valid_headers, "403"),
+        ("POST", home, &valid_headers, "405"),
+        ("GET", &format!("{home}file?name=../a"), &valid_headers, "404"),
+        ("GET", "/assets/../Cargo.toml", &valid_headers, "404"),
         ("GET", "/assets/live.js", "Host: localhost", "200"),
     ] {
         let response = dashboard.request(method, path, headers);
@@ -47,11 +52,13 @@ fn only_the_browser_that_has_used_the_link_is_served() {
         assert!(response.contains("content-security-policy: default-src 'none'; script-src 'self';"), "{response}");
         assert!(expected == "200" || !response.contains("Healthy"), "{response}");
     }
-    let second = dashboard.enter();
-    assert_eq!(status(&dashboard.get(&second, "nodes")), "200");
+
+    let second_session = dashboard.enter();
+    assert_eq!(status(&dashboard.get(&second_session, "nodes")), "200");
+
     dashboard.process.kill().unwrap();
-    let notes = std::io::read_to_string(dashboard.process.stderr.take().unwrap()).unwrap();
-    assert!(notes.contains(&format!("ssh -L {port}:127.0.0.1:{port} ")), "{notes}");
+    let stderr = std::io::read_to_string(dashboard.process.stderr.take().unwrap()).unwrap();
+    assert!(stderr.contains(&format!("ssh -L {port}:127.0.0.1:{port} ")), "{stderr}");
     cluster.run(&["dashboard", "--cluster", "/no/such/cluster"]).fails(3, "no cluster");
 }
 
@@ -63,6 +70,7 @@ fn the_pages_follow_a_cluster_into_trouble() {
     let session = dashboard.enter();
     let wait_for = |page: &str, parts: &[&str]| dashboard.wait_for(&session, page, parts);
     wait_for("", &["Storage nodes alive 3 of 3"]);
+
     cluster.put_replicated("a b/<script>", b"the secret contents");
     cluster.put_replicated("big", &bytes(5 << 20, 1));
     wait_for("", &["Healthy The leader", "Files 2", "All copies 3", "Nothing to repair"]);
@@ -72,17 +80,20 @@ fn the_pages_follow_a_cluster_into_trouble() {
         let latency = page.split("aria-label=\"Client latency").nth(1).expect("a chart");
         latency.split('"').next().is_some_and(|label| label.contains("at most"))
     });
+
     wait_for("nodes", &["leader 0 entries", "storage-2 alive", "until 20", env!("CARGO_PKG_VERSION")]);
     wait_for("node?name=storage-2", &["ChunkStoreActor running 0 restarts"]);
     wait_for("node?name=storage-9", &["This node is not known"]);
     wait_for("files", &["a b 1 entry", "big 5 MiB"]);
     wait_for("file?name=nothing", &["Nothing to show"]);
+
+    // Pages escape file names, and never show a file's content.
     let odd_file = "file?name=a%20b/%3Cscript%3E";
     for page in [wait_for("files?name=a%20b", &["&lt;script&gt; 19 B"]), wait_for(odd_file, &["Live copies 3 of 3"])] {
         assert!(page.matches("<script").count() == 1 && !page.contains("secret contents"), "{page}");
     }
 
-    // The commands in the trash restore what they are next to.
+    // The trash page shows a working `undelete` command next to the file.
     cluster.run(&["copy", "--from", "big", "--to", "gone"]).succeeds();
     cluster.run(&["delete", "--name", "gone"]).succeeds();
     let trash = wait_for("trash", &["gone 5 MiB deleted"]);
@@ -97,11 +108,13 @@ fn the_pages_follow_a_cluster_into_trouble() {
     wait_for("node?name=storage-2", &["The node does not respond", "nodes remove storage-2", "storage-2 is dead:"]);
     wait_for("events", &["storage-2 is dead:"]);
 
+    // Without a quorum, the pages show the last known figures.
     for node in ["metadata-1", "metadata-2"] {
         cluster.launcher(&["kill", node]).succeeds();
     }
     wait_for("", &["Unavailable", "metadata-1 no response", "metadata-3 up for", "Grey figures are", "Files 2"]);
     wait_for("files", &["Grey figures are", "big 5 MiB"]);
+
     cluster.launcher(&["up", "-d"]).succeeds();
     wait_for("", &["Healthy The leader", "All copies 3"]);
 }

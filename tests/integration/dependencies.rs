@@ -107,10 +107,12 @@ fn cargo(arguments: &str) -> String {
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
         .expect("cargo runs");
+
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("cargo prints text")
 }
 
+/// Returns the output of `cargo metadata`.
 fn metadata() -> Value {
     serde_json::from_str(&cargo("metadata --format-version 1 --no-deps")).expect("cargo metadata is JSON")
 }
@@ -118,37 +120,44 @@ fn metadata() -> Value {
 /// Returns the dependencies of each crate in this project, except those that only its tests use.
 fn dependencies(metadata: &Value) -> BTreeMap<String, BTreeSet<String>> {
     let packages = metadata["packages"].as_array().expect("packages");
-    let ours = packages.iter().filter(|package| package["source"].is_null());
-    ours.map(|package| {
+    let workspace_packages = packages.iter().filter(|package| package["source"].is_null());
+
+    let mut dependencies_by_crate = BTreeMap::new();
+    for package in workspace_packages {
+        // A normal dependency has no kind. `dfs-tests` has only tests, so all its dependencies count.
         let dependencies = package["dependencies"].as_array().expect("dependencies");
         let names = dependencies
             .iter()
             .filter(|dependency| dependency["kind"].is_null() || package["name"] == "dfs-tests")
             .map(|dependency| dependency["name"].as_str().expect("a name").to_owned());
-        (package["name"].as_str().expect("a name").to_owned(), names.collect())
-    })
-    .collect()
+        dependencies_by_crate.insert(package["name"].as_str().expect("a name").to_owned(), names.collect());
+    }
+
+    dependencies_by_crate
 }
 
 #[test]
 fn crates_use_only_the_crates_they_may() {
     let dependencies = dependencies(&metadata());
     let names: Vec<&str> = dependencies.keys().map(String::as_str).collect();
-    let mut known: Vec<&str> = ALLOWED.iter().map(|(name, _)| *name).collect();
-    known.sort_unstable();
-    assert_eq!(names, known, "every crate of the workspace is listed");
+    let mut listed_names: Vec<&str> = ALLOWED.iter().map(|(name, _)| *name).collect();
+    listed_names.sort_unstable();
+    assert_eq!(names, listed_names, "every crate of the workspace is listed");
+
     for (name, allowed) in ALLOWED {
-        let ours = dependencies[*name].iter().filter(|dependency| dependency.starts_with("dfs-"));
-        for dependency in ours {
+        let own_crates = dependencies[*name].iter().filter(|dependency| dependency.starts_with("dfs-"));
+        for dependency in own_crates {
             assert!(allowed.contains(&dependency.as_str()), "{name} must not use {dependency}");
         }
     }
+
     for (library, owners) in OWNERS {
         let crates_with_code = dependencies.iter().filter(|(name, _)| *name != "dfs-features");
         let users: Vec<&String> =
             crates_with_code.filter(|(_, uses)| uses.contains(*library)).map(|(name, _)| name).collect();
         assert_eq!(users, *owners, "only {owners:?} may use {library}");
     }
+
     for library in FORBIDDEN_IN_CORE {
         assert!(!dependencies["dfs-core"].contains(*library), "dfs-core must not use {library}");
     }
@@ -182,6 +191,7 @@ fn all_commands_share_one_build() {
 fn there_is_one_tls_provider() {
     let lock = include_str!("../../Cargo.lock");
     let has = |name: &str| lock.lines().any(|line| line == format!("name = \"{name}\""));
+
     assert!(has("ring"), "ring is the provider");
     for other in ["aws-lc-rs", "aws-lc-sys", "aws-lc-fips-sys", "openssl", "openssl-sys", "native-tls", "boring"] {
         assert!(!has(other), "{other} must not be a dependency");
@@ -191,9 +201,12 @@ fn there_is_one_tls_provider() {
 /// Fails if a source file under `path` contains `text`. Files with only tests are exempt.
 fn assert_absent(path: &Path, text: &str) {
     if path.is_dir() {
-        let entries = std::fs::read_dir(path).expect("the directory is readable");
-        return entries.for_each(|entry| assert_absent(&entry.expect("an entry").path(), text));
+        for entry in std::fs::read_dir(path).expect("the directory is readable") {
+            assert_absent(&entry.expect("an entry").path(), text);
+        }
+        return;
     }
+
     let source = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     assert!(path.ends_with("tests.rs") || !source.contains(text), "{} must not use {text}", path.display());
 }
@@ -201,7 +214,7 @@ fn assert_absent(path: &Path, text: &str) {
 #[test]
 fn folders_do_not_use_the_folders_above_them() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for (folder, others) in [
+    for (folder, forbidden_modules) in [
         ("actors/src/runtime", &["metadata", "storage"][..]),
         ("actors/src/metadata", &["storage"]),
         ("actors/src/storage", &["metadata"]),
@@ -209,7 +222,9 @@ fn folders_do_not_use_the_folders_above_them() {
         ("cli/src/view", &["command", "verb"]),
         ("cli/src/command", &["verb"]),
     ] {
-        others.iter().for_each(|other| assert_absent(&root.join(folder), &format!("crate::{other}::")));
+        for module in forbidden_modules {
+            assert_absent(&root.join(folder), &format!("crate::{module}::"));
+        }
     }
 }
 
@@ -225,10 +240,13 @@ fn the_libraries_of_the_command_line_do_not_print() {
     }
 }
 
-/// The simulator runs the logic of the mount, so that must work without a kernel.
+/// The mount's logic must work without a kernel, because the simulator runs it.
 #[test]
 fn only_one_folder_of_the_mount_uses_fuser() {
     let entries = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../mount/src")).expect("the sources");
     let paths = entries.map(|entry| entry.expect("an entry").path());
-    paths.filter(|path| !path.ends_with("kernel")).for_each(|path| assert_absent(&path, "fuser::"));
+
+    for path in paths.filter(|path| !path.ends_with("kernel")) {
+        assert_absent(&path, "fuser::");
+    }
 }

@@ -12,12 +12,15 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Returns the lines of a Markdown text without the fences. A line in a code block has the language of the block.
+/// Returns the lines of a Markdown text, each with the language of its code block, if any.
+///
+/// Skips the fences themselves.
 fn lines(markdown: &str) -> impl Iterator<Item = (Option<&str>, &str)> {
     let mut language = None;
     markdown.lines().filter_map(move |line| match line.trim_start().strip_prefix("```") {
         Some(tag) => {
-            language = language.xor(Some(tag));
+            // A fence opens a block, or closes the open one.
+            language = if language.is_none() { Some(tag) } else { None };
             None
         }
         None => Some((language, line)),

@@ -10,13 +10,16 @@ use std::process::Child;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
+/// Sends SIGINT to a paused process, resumes it, and waits until it exits.
 fn interrupt(child: Child) -> CommandResult {
     signal(&child, Signal::INT);
     signal(&child, Signal::CONT);
     CommandResult::wait(child)
 }
 
-/// Tests promises A8 and A13 (`docs/GUARANTEES.md`). The temporary file is kept and verified, and only the rest is
+/// Tests guarantees A8 and A13 (`docs/GUARANTEES.md`).
+///
+/// The temporary file is kept and verified, and only the rest is
 /// downloaded.
 #[test]
 fn an_interrupted_download_resumes() {
@@ -31,13 +34,14 @@ fn an_interrupted_download_resumes() {
     result.fails(130, "run the same command again to resume");
     assert_eq!(std::fs::read(&out).unwrap(), b"old");
     let part = partial_files(scratch.path()).pop().expect("the temporary file is kept");
-    // If part of the file was changed, the changed chunk and all later ones are downloaded again.
-    let damaged = File::options().write(true).open(&part).unwrap();
-    damaged.write_all_at(&[content[9 * MIB] ^ 1], 9 * MIB as u64).unwrap();
 
-    let again = cluster.download("big", &out).succeeds();
-    assert!(again.stderr.contains("8 MiB of 120 MiB are already downloaded"), "{}", again.stderr);
-    assert!(again.stderr.contains("112 MiB in"), "only the rest was fetched: {}", again.stderr);
+    // If part of the file was changed, the changed chunk and all later ones are downloaded again.
+    let partial_file = File::options().write(true).open(&part).unwrap();
+    partial_file.write_all_at(&[content[9 * MIB] ^ 1], 9 * MIB as u64).unwrap();
+
+    let retry = cluster.download("big", &out).succeeds();
+    assert!(retry.stderr.contains("8 MiB of 120 MiB are already downloaded"), "{}", retry.stderr);
+    assert!(retry.stderr.contains("112 MiB in"), "only the rest was fetched: {}", retry.stderr);
     assert!(std::fs::read(&out).unwrap() == content);
     assert!(partial_files(scratch.path()).is_empty());
 
@@ -46,8 +50,8 @@ fn an_interrupted_download_resumes() {
     let mut child = pause_download_at(&cluster, "big", &out, 10 * MIB as u64, &["--parallel=1"]);
     child.kill().unwrap();
     child.wait().unwrap();
-    let again = cluster.download("big", &out).succeeds();
-    assert!(again.stderr.contains("are already downloaded"), "{}", again.stderr);
+    let retry = cluster.download("big", &out).succeeds();
+    assert!(retry.stderr.contains("are already downloaded"), "{}", retry.stderr);
     assert!(std::fs::read(&out).unwrap() == content);
 
     // With `--no-resume`, the temporary file is not kept.
@@ -59,10 +63,10 @@ fn an_interrupted_download_resumes() {
     std::fs::write(&out, b"old").unwrap();
     interrupt(pause_download_at(&cluster, "big", &out, 10 * MIB as u64, &["--parallel=1"])).fails(130, "are kept");
     cluster.run(&["delete", "-n", "big"]).succeeds();
-    let other = bytes(9 * MIB, 14);
-    cluster.put("big", &other);
-    let again = cluster.download("big", &out).succeeds();
-    assert!(!again.stderr.contains("are already downloaded"), "{}", again.stderr);
-    assert!(std::fs::read(&out).unwrap() == other);
+    let new_content = bytes(9 * MIB, 14);
+    cluster.put("big", &new_content);
+    let retry = cluster.download("big", &out).succeeds();
+    assert!(!retry.stderr.contains("are already downloaded"), "{}", retry.stderr);
+    assert!(std::fs::read(&out).unwrap() == new_content);
     assert!(partial_files(scratch.path()).is_empty());
 }

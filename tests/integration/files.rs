@@ -8,26 +8,32 @@ use std::process::Stdio;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// Tests promise A1 (`docs/GUARANTEES.md`).
+/// Tests guarantee A1 (`docs/GUARANTEES.md`).
 #[test]
 fn a_small_file_comes_back_identical_and_has_one_chunk() {
     let cluster = Cluster::shared();
     let content = bytes(42, 1);
+
     cluster.put("a01/small", &content);
     assert_eq!(cluster.get("a01/small"), content);
     let stat = cluster.json(&["stat", "--name", "a01/small"]);
     assert_eq!((&stat["size_bytes"], &stat["chunks"]), (&42.into(), &1.into()), "{stat}");
 }
 
-/// Tests promises A2 and A3 (`docs/GUARANTEES.md`). Files have sizes around the boundaries of chunks and of groups (16
+/// Tests guarantees A2 and A3 (`docs/GUARANTEES.md`).
+///
+/// Files have sizes around the boundaries of chunks and of groups (16
 /// chunks). With the smallest chunks, a group has 1 MiB.
 #[test]
 fn files_of_every_boundary_size_come_back_identical() {
     let cluster = Cluster::shared();
     let scratch = cluster.scratch();
-    let (chunk, group) = (64 * KIB, MIB);
+    let chunk = 64 * KIB;
+    let group = MIB;
+
     for size in [0, 1, chunk - 1, chunk, chunk + 1, 2 * chunk, group - 1, group, group + 1, 2 * group + chunk + 7] {
-        let (name, content) = (format!("a02/{size}"), bytes(size, size as u64 + 7));
+        let name = format!("a02/{size}");
+        let content = bytes(size, size as u64 + 7);
         let file = scratch.path().join("source");
         std::fs::write(&file, &content).unwrap();
         let file = file.to_str().unwrap();
@@ -39,13 +45,14 @@ fn files_of_every_boundary_size_come_back_identical() {
     }
 }
 
-/// Tests promise A3 (`docs/GUARANTEES.md`).
+/// Tests guarantee A3 (`docs/GUARANTEES.md`).
 #[test]
 fn chunk_sizes_outside_64_kib_to_64_mib_are_refused() {
     let cluster = Cluster::shared();
     let scratch = cluster.scratch();
     let file = scratch.path().join("source");
     std::fs::write(&file, b"x").unwrap();
+
     for size in ["0", "-1", "1KiB", "128MiB", "65537", "four"] {
         let option = format!("--chunk-size={size}");
         let result = cluster.run(&["upload", "-f", file.to_str().unwrap(), "-n", "a03/x", &option]);
@@ -55,7 +62,7 @@ fn chunk_sizes_outside_64_kib_to_64_mib_are_refused() {
     assert!(cluster.names("a03/").is_empty());
 }
 
-/// Tests promise A4 (`docs/GUARANTEES.md`).
+/// Tests guarantee A4 (`docs/GUARANTEES.md`).
 #[test]
 fn a_listing_is_sorted_and_can_be_limited_to_a_prefix_and_a_number() {
     let cluster = Cluster::shared();
@@ -63,20 +70,22 @@ fn a_listing_is_sorted_and_can_be_limited_to_a_prefix_and_a_number() {
     for name in names {
         cluster.put(name, name.as_bytes());
     }
-    let mut sorted = names;
-    sorted.sort_unstable();
-    assert_eq!(cluster.names("a04/"), sorted);
+
+    let mut sorted_names = names;
+    sorted_names.sort_unstable();
+    assert_eq!(cluster.names("a04/"), sorted_names);
     assert_eq!(cluster.names("a04/a"), ["a04/a-b", "a04/a.txt", "a04/a/x", "a04/a0"]);
     assert!(cluster.names("a04/zzz").is_empty());
     assert!(cluster.names("").len() >= names.len());
-    let none = cluster.run(&["list", "--limit", "0"]);
-    assert_eq!(none.code, 2, "an empty page says nothing about the files: {}", none.stdout);
-    let limited = cluster.json(&["list", "--prefix", "a04/", "--limit", "2"]);
-    assert_eq!(limited["entries"].as_array().unwrap().len(), 2, "{limited}");
-    assert_eq!(limited["more"], true, "{limited}");
+
+    let empty_page = cluster.run(&["list", "--limit", "0"]);
+    assert_eq!(empty_page.code, 2, "an empty page says nothing about the files: {}", empty_page.stdout);
+    let page = cluster.json(&["list", "--prefix", "a04/", "--limit", "2"]);
+    assert_eq!(page["entries"].as_array().unwrap().len(), 2, "{page}");
+    assert_eq!(page["more"], true, "{page}");
 }
 
-/// Tests promise A5 (`docs/GUARANTEES.md`).
+/// Tests guarantee A5 (`docs/GUARANTEES.md`).
 #[test]
 fn standard_input_can_be_uploaded_and_downloads_go_to_standard_output() {
     let cluster = Cluster::shared();
@@ -84,23 +93,27 @@ fn standard_input_can_be_uploaded_and_downloads_go_to_standard_output() {
         let content = bytes(size, 5);
         let name = format!("a05/{size}");
         let mut upload = cluster.command(&["upload", "-f", "-", "-n", &name]);
+
         let mut child = upload.stdin(Stdio::piped()).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
-        let sent = content.clone();
+        let input = content.clone();
         #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
-        let feeder = std::thread::spawn(move || stdin.write_all(&sent));
+        let feeder = std::thread::spawn(move || stdin.write_all(&input));
         CommandResult::wait(child).succeeds();
         feeder.join().unwrap().unwrap();
+
         let download = cluster.command(&["download", "-n", &name, "-o", "-"]).spawn().unwrap();
         let output = finish(download, TIMEOUT);
         assert!(output.status.success() && output.stdout == content, "{size}: {:?}", output.stderr);
     }
+
     // If the output device is full, the download fails, even if only the last buffered bytes cannot be written.
     cluster.put("a05/line", b"no end of a line");
     let mut download = cluster.command(&["download", "-n", "a05/line", "-o", "-"]);
-    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-    let child = download.stdout(full).spawn().unwrap();
+    let full_device = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    let child = download.stdout(full_device).spawn().unwrap();
     CommandResult::wait(child).fails(8, "cannot write to standard output");
+
     // If the reader closes the pipe early, this is not an error.
     let mut download = cluster.command(&["download", "-n", &format!("a05/{}", 9 * MIB + 13), "-o", "-"]);
     let mut child = download.spawn().unwrap();
@@ -109,7 +122,7 @@ fn standard_input_can_be_uploaded_and_downloads_go_to_standard_output() {
     assert_eq!(result.stderr, "");
 }
 
-/// Tests promise A78 (`docs/GUARANTEES.md`).
+/// Tests guarantee A78 (`docs/GUARANTEES.md`).
 #[test]
 fn empty_standard_input_replaces_a_file_only_if_asked_to() {
     let cluster = Cluster::shared();
@@ -118,43 +131,51 @@ fn empty_standard_input_replaces_a_file_only_if_asked_to() {
         let mut command = cluster.command(&[&["upload", "-f", "-", "-n", "a78/dump", "--overwrite"], options].concat());
         CommandResult::wait(command.stdin(Stdio::null()).spawn().unwrap())
     };
+
     upload(&[]).fails(8, "standard input is empty; a78/dump is not replaced");
     assert_eq!(cluster.get("a78/dump"), b"a good dump");
+
     upload(&["--allow-empty"]).succeeds();
     assert_eq!(cluster.get("a78/dump"), b"");
 }
 
-/// Tests promise A78 (`docs/GUARANTEES.md`).
+/// Tests guarantee A78 (`docs/GUARANTEES.md`).
 #[test]
 fn a_file_that_states_a_wrong_size_is_stored_with_all_its_bytes() {
     let cluster = Cluster::shared();
-    // They state 0, 0 and 4096 bytes. The second one returns nothing from its second byte on.
+    // These files report sizes of 0, 0 and 4096 bytes. The second one returns nothing to a read at a non-zero offset.
     for path in ["/proc/version", "/proc/sys/kernel/pid_max", "/sys/devices/system/cpu/online"] {
         cluster.upload(Path::new(path), &format!("a78{path}")).succeeds();
         assert_eq!(cluster.get(&format!("a78{path}")), std::fs::read(path).unwrap(), "{path}");
     }
 }
 
-/// Tests promise A8 (`docs/GUARANTEES.md`).
+/// Tests guarantee A8 (`docs/GUARANTEES.md`).
 #[test]
 fn a_download_writes_into_devices_and_pipes_and_never_replaces_them() {
     let cluster = Cluster::shared();
     cluster.put("a08/stream", b"content");
     let scratch = cluster.scratch();
-    // A link stands for /dev/stdout, which an older version would have replaced.
-    let (link, redirected) = (scratch.path().join("stdout"), scratch.path().join("redirected"));
+
+    // Use a link of our own in place of /dev/stdout, so that a bug cannot replace the real one.
+    let link = scratch.path().join("stdout");
+    let redirected = scratch.path().join("redirected");
     std::os::unix::fs::symlink("/proc/self/fd/1", &link).unwrap();
     let mut output = std::fs::File::create(&redirected).unwrap();
     output.write_all(b"header ").unwrap();
+
     let mut download = cluster.command(&["download", "-q", "-n", "a08/stream", "-o", link.to_str().unwrap()]);
     CommandResult::wait(download.stdout(output).spawn().unwrap()).succeeds();
     assert_eq!(std::fs::read(&redirected).unwrap(), b"header content");
     assert!(link.symlink_metadata().unwrap().is_symlink());
+
     cluster.run(&["download", "-q", "-n", "a08/stream", "-o", "/dev/null"]).succeeds();
     assert!(!Path::new("/dev/null").metadata().unwrap().is_file());
 }
 
-/// Tests promise A6 (`docs/GUARANTEES.md`). The upload does not use `--overwrite`.
+/// Tests guarantee A6 (`docs/GUARANTEES.md`).
+///
+/// The upload does not use `--overwrite`.
 #[test]
 fn uploading_to_an_existing_name_fails_and_changes_nothing() {
     let cluster = Cluster::shared();
@@ -162,112 +183,125 @@ fn uploading_to_an_existing_name_fails_and_changes_nothing() {
     let scratch = cluster.scratch();
     let file = scratch.path().join("source");
     std::fs::write(&file, b"second").unwrap();
+
     cluster.upload(&file, "a06/name").fails(4, "a06/name");
     assert_eq!(cluster.get("a06/name"), b"first");
     cluster.run(&["upload", "-f", file.to_str().unwrap(), "-n", "a06/name", "--checksum"]).fails(4, "a06/name");
+
     // If the existing file is identical, the error says so. This helps users whose first upload succeeded but whose
     // reply was lost.
-    let again = |more: &[&str]| {
+    let upload = |options: &[&str]| {
         let arguments = ["upload", "-f", file.to_str().unwrap(), "-n", "a06/again"];
-        cluster.run(&[&arguments, more].concat())
+        cluster.run(&[&arguments, options].concat())
     };
-    again(&[]).succeeds();
-    again(&[]).fails(4, "it is already uploaded: inode");
-    again(&["--checksum"]).fails(4, "has the same bytes");
-    again(&["--overwrite"]).succeeds();
+    upload(&[]).succeeds();
+    upload(&[]).fails(4, "it is already uploaded: inode");
+    upload(&["--checksum"]).fails(4, "has the same bytes");
+    upload(&["--overwrite"]).succeeds();
+
     cluster.upload(&file, "a06/name/below").fails(4, "a06/name/below");
     cluster.upload(&file, "a06").fails(4, "a06");
 }
 
-/// Tests promise A7 (`docs/GUARANTEES.md`).
+/// Tests guarantee A7 (`docs/GUARANTEES.md`).
 #[test]
 fn unsafe_names_are_refused_by_every_command() {
     let cluster = Cluster::shared();
     let scratch = cluster.scratch();
     let file = scratch.path().join("source");
     std::fs::write(&file, b"x").unwrap();
-    let long = "x".repeat(300);
-    for name in ["", "/etc/passwd", "a//b", "a/", "./a", "a/../b", "..", &["d"; 513].join("/"), &long] {
+
+    let long_name = "x".repeat(300);
+    for name in ["", "/etc/passwd", "a//b", "a/", "./a", "a/../b", "..", &["d"; 513].join("/"), &long_name] {
         for verb in ["upload", "download", "stat", "delete"] {
             let option = format!("--name={name}");
             let mut arguments = vec![verb, &option];
             if verb == "upload" {
                 arguments.extend(["-f", file.to_str().unwrap()]);
             }
+
             let mut command = cluster.command(&arguments);
-            let result = CommandResult::run({
-                command.current_dir(scratch.path());
-                command
-            });
+            command.current_dir(scratch.path());
+            let result = CommandResult::run(command);
             assert_eq!(result.code, 2, "{verb} {name:?}: {}", result.stderr);
             assert!(!result.stderr.contains("panicked"), "{}", result.stderr);
         }
     }
-    let left: Vec<_> = std::fs::read_dir(scratch.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(left, ["source"], "no download wrote anything");
+
+    let local_names: Vec<_> =
+        std::fs::read_dir(scratch.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    assert_eq!(local_names, ["source"], "no download wrote anything");
 }
 
-/// Tests promise A8 (`docs/GUARANTEES.md`).
+/// Tests guarantee A8 (`docs/GUARANTEES.md`).
 #[test]
 fn a_failed_download_does_not_change_the_local_file() {
     let cluster = Cluster::shared();
     let scratch = cluster.scratch();
     let file = scratch.path().join("old");
     std::fs::write(&file, b"old").unwrap();
+
     cluster.download("a08/unknown", &file).fails(3, "a08/unknown");
     assert_eq!(std::fs::read(&file).unwrap(), b"old");
     assert_eq!(std::fs::read_dir(scratch.path()).unwrap().count(), 1, "no temporary file is left");
+
     cluster.put("a08/known", b"new");
     cluster.download("a08/known", &file).succeeds();
     assert_eq!(std::fs::read(&file).unwrap(), b"new");
     assert_eq!(std::fs::read_dir(scratch.path()).unwrap().count(), 1, "no temporary file is left");
 }
 
-/// Tests promise A9 (`docs/GUARANTEES.md`).
+/// Tests guarantee A9 (`docs/GUARANTEES.md`).
 #[test]
 fn missing_local_and_remote_files_have_their_own_exit_codes() {
     let cluster = Cluster::shared();
     let mut offline = executable();
     offline.args(["upload", "-f", "/nonexistent/file", "-n", "x", "--cluster", "/nonexistent/cluster"]);
     CommandResult::run(offline).fails(8, "/nonexistent/file");
+
     cluster.run(&["stat", "-n", "a09/unknown"]).fails(3, "a09/unknown");
     cluster.run(&["delete", "-n", "a09/unknown"]).fails(3, "a09/unknown");
 }
 
-/// Tests promise A10 (`docs/GUARANTEES.md`).
+/// Tests guarantee A10 (`docs/GUARANTEES.md`).
 #[test]
 fn files_can_be_deleted_by_name_and_by_id() {
     let cluster = Cluster::shared();
     cluster.put("a10/by-name", b"1");
     cluster.put("a10/by-id", b"2");
     let id = cluster.json(&["stat", "--name", "a10/by-id"])["id"].to_string();
+
     cluster.run(&["delete", "--name", "a10/by-name"]).succeeds();
     assert_eq!(cluster.names("a10/"), ["a10/by-id"]);
     cluster.run(&["delete", "--id", id.trim_matches('"')]).succeeds();
     assert!(cluster.names("a10/").is_empty());
+
     let scratch = cluster.scratch();
     cluster.download("a10/by-name", &scratch.path().join("x")).fails(3, "a10/by-name");
     cluster.put("a10/by-name", b"again");
     assert_eq!(cluster.get("a10/by-name"), b"again");
 }
 
-/// Tests promise A12 (`docs/GUARANTEES.md`).
+/// Tests guarantee A12 (`docs/GUARANTEES.md`).
 #[test]
 fn a_range_read_returns_exactly_its_bytes() {
     let cluster = Cluster::shared();
     let scratch = cluster.scratch();
-    let (block, chunk) = (64 * KIB, 128 * KIB);
+    let block = 64 * KIB;
+    let chunk = 128 * KIB;
     let group = 16 * chunk;
     let content = bytes(group + chunk + 7, 12);
     let size = content.len();
     let file = scratch.path().join("source");
     std::fs::write(&file, &content).unwrap();
     cluster.run(&["upload", "-f", file.to_str().unwrap(), "-n", "a12", "--chunk-size", "128KiB"]).succeeds();
+
     let out = scratch.path().join("part");
     let get = |range: &str| {
         let option = format!("--range={range}");
         cluster.run(&["download", "-n", "a12", "-o", out.to_str().unwrap(), &option])
     };
+
     for (first, last) in [
         (0, 0),
         (block - 1, block),
@@ -282,10 +316,12 @@ fn a_range_read_returns_exactly_its_bytes() {
         get(&format!("{first}-{last}")).succeeds();
         assert!(std::fs::read(&out).unwrap() == content[first..size.min(last + 1)], "{first}-{last}");
     }
+
     get(&format!("{}-", group + 3)).succeeds();
     assert!(std::fs::read(&out).unwrap() == content[group + 3..]);
     get("-9").succeeds();
     assert!(std::fs::read(&out).unwrap() == content[size - 9..]);
+
     get(&format!("{size}-")).fails(6, &format!("{size} bytes"));
     assert!(std::fs::read(&out).unwrap() == content[size - 9..], "the local file has not changed");
     let result = get("9-1");

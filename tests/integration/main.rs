@@ -1,8 +1,8 @@
 //! Tests the main job of every feature, with real processes, disks and sockets.
 //!
-//! `cargo test --workspace` runs these tests. The target `extended` has the further faults, edge cases and limits.
+//! `cargo test --workspace` runs these tests. The target `extended` covers more faults, edge cases and limits.
 //!
-//! `docs/GUARANTEES.md` lists the promises to users. Doc comments name them by number, such as A15.
+//! `docs/GUARANTEES.md` lists the guarantees. Doc comments cite them by number, such as A15.
 
 mod bandwidth;
 mod copies;

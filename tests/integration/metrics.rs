@@ -7,17 +7,21 @@ use dfs_tests::metrics::{http_request, metrics, value};
 fn every_node_serves_metrics_and_refuses_invalid_requests() {
     let cluster = Cluster::start(1, 1);
     cluster.put("counted", &[7; 100_000]);
-    let (metadata, storage) = (cluster.address("metadata-1"), cluster.address("storage-1"));
+    let metadata = cluster.address("metadata-1");
+    let storage = cluster.address("storage-1");
+
     for garbage in ["GET\r\n\r\n", "GET / HTTP/1.1\r\n\r\n", "\u{0}\u{1}\u{2}\r\n\r\n"] {
         assert!(http_request(&storage, garbage).starts_with("HTTP/1.1 4"), "{garbage:?}");
     }
+
     let page = metrics(&storage);
-    let written = "dfs_requests_total{service=\"chunks\",method=\"write_chunk\",outcome=\"done\"}";
-    assert_eq!(value(&page, written), 1.0);
+    let writes_metric = "dfs_requests_total{service=\"chunks\",method=\"write_chunk\",outcome=\"done\"}";
+    assert_eq!(value(&page, writes_metric), 1.0);
     assert!(value(&page, "dfs_disk_bytes_total{operation=\"write\"}") >= 100_000.0);
     assert!(value(&page, "dfs_network_bytes_total{direction=\"received\"}") >= 100_000.0);
     assert!(value(&page, "process_cpu_seconds_total") > 0.0);
     assert!(value(&page, "process_resident_memory_bytes") > 1_000_000.0);
+
     wait_until("the leader counts the storage node", || {
         value(&metrics(&metadata), "dfs_storage_nodes{state=\"alive\"}") == 1.0
     });

@@ -1,4 +1,6 @@
-//! Promises 102 to 106 and 111: the cluster as a directory, with the real kernel. `docs/MOUNT.md` names the test of each line.
+//! Tests guarantees 102 to 106 and 111: the cluster as a directory, with the real kernel.
+//!
+//! `docs/MOUNT.md` names the test for each behaviour that it describes.
 
 mod commands;
 mod csi;

@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, CommandResult, executable, wait_until};
 use std::path::Path;
 use tempfile::TempDir;
 
-/// Tests promise A63 (`docs/GUARANTEES.md`).
+/// Tests guarantee A63 (`docs/GUARANTEES.md`).
 #[test]
 fn one_command_starts_a_cluster_and_one_removes_it() {
     let cluster = Cluster::start(1, 2);
@@ -13,19 +13,23 @@ fn one_command_starts_a_cluster_and_one_removes_it() {
     let nodes = status["nodes"].as_array().expect("nodes");
     assert_eq!(nodes.len(), 3, "{status}");
     let pids: Vec<u64> = nodes.iter().map(|node| node["pid"].as_u64().expect("a running process")).collect();
+
     // Starting a cluster that is already running changes nothing.
     cluster.launcher(&["up", "-d"]).succeeds();
     cluster.put("file", b"content");
+
     cluster.launcher(&["down"]).succeeds();
     wait_until("all processes have ended", || pids.iter().all(|pid| !Path::new(&format!("/proc/{pid}/exe")).exists()));
+
     // The files still exist after a restart.
     cluster.launcher(&["up", "-d"]).succeeds();
     assert_eq!(cluster.get("file"), b"content");
+
     cluster.launcher(&["down", "--purge"]).succeeds();
     assert!(!cluster.path().exists());
 }
 
-/// Tests promise A65 (`docs/GUARANTEES.md`).
+/// Tests guarantee A65 (`docs/GUARANTEES.md`).
 #[test]
 fn a_wrong_setting_is_reported_with_its_name() {
     let directory = TempDir::new().unwrap();
@@ -36,46 +40,56 @@ fn a_wrong_setting_is_reported_with_its_name() {
         command.args(["node", "storage", "--config"]).arg(&config).args(flags);
         CommandResult::run(command)
     };
-    let whole = "node = 1\nlisten = \"127.0.0.1:0\"\nmetadata = [\"127.0.0.1:7001\"]\ndata = \"d\"\nca = \"ca.pem\"\n\
+
+    let valid_settings = "node = 1\nlisten = \"127.0.0.1:0\"\nmetadata = [\"127.0.0.1:7001\"]\ndata = \"d\"\nca = \"ca.pem\"\n\
                  certificate = \"c.pem\"\nkey = \"c.key\"\n";
-    start(&format!("{whole}reserve = 7\n"), &[]).fails(2, "reserve");
-    start(&format!("{whole}reserve_bytes = \"7 parsecs\"\n"), &[]).fails(2, "reserve_bytes");
-    start(&whole.replace("127.0.0.1:0", "0.0.0.0:0"), &[]).fails(2, "advertise");
+    start(&format!("{valid_settings}reserve = 7\n"), &[]).fails(2, "reserve");
+    start(&format!("{valid_settings}reserve_bytes = \"7 parsecs\"\n"), &[]).fails(2, "reserve_bytes");
+    start(&valid_settings.replace("127.0.0.1:0", "0.0.0.0:0"), &[]).fails(2, "advertise");
     start("", &[]).fails(2, "node");
-    start(whole, &["--max-udp-payload-bytes", "64"]).fails(2, "max-udp-payload-bytes");
-    let result = start(whole, &[]);
+    start(valid_settings, &["--max-udp-payload-bytes", "64"]).fails(2, "max-udp-payload-bytes");
+
+    let result = start(valid_settings, &[]);
     assert_ne!(result.code, 0);
     assert!(result.stderr.contains("ca.pem"), "{}", result.stderr);
 }
 
-/// Tests promise A65 (`docs/GUARANTEES.md`). The settings apply to the whole cluster.
+/// Tests guarantee A65 (`docs/GUARANTEES.md`).
+///
+/// The settings apply to the whole cluster.
 #[test]
 fn cluster_settings_can_change_at_run_time_and_contradictions_are_refused() {
     let cluster = Cluster::start(1, 1);
     let value = |key: &str| {
-        let shown = cluster.json(&["settings", "show"]);
-        let settings = shown["settings"].as_array().expect("settings").clone();
+        let report = cluster.json(&["settings", "show"]);
+        let settings = report["settings"].as_array().expect("settings").clone();
         settings.iter().find(|setting| setting["key"] == key).unwrap_or_else(|| panic!("no {key}"))["value"].clone()
     };
     assert_eq!(value("dead_after_ms"), 30_000);
+
     let set = |changes: &[&str]| cluster.run(&[&["settings", "set"], changes].concat());
     let result =
         set(&["suspect_after_ms=1s"]).fails(2, "suspect_after_ms = 1 s is too short for heartbeat_interval_ms = 3 s");
     assert!(result.stderr.contains("hint: set suspect_after_ms to 6 s or more"), "{}", result.stderr);
     set(&["replication=2"]).fails(6, "2 copies need 2 storage nodes; the cluster has 1");
+
     set(&["heartbeat_interval_ms=200ms", "suspect_after_ms=600ms", "dead_after_ms=1s"]).succeeds();
     assert_eq!((value("heartbeat_interval_ms"), value("dead_after_ms")), (200.into(), 1000.into()));
+
     // The storage node receives the new heartbeat interval in the reply to its next heartbeat.
     let storage = || cluster.json(&["nodes"])["storage"][0].clone();
-    let mut in_time = 0;
+    let mut recent_contacts = 0;
     wait_until("the node sends several heartbeats a second", || {
-        in_time = if storage()["last_contact_ms"].as_u64().is_some_and(|ms| ms < 500) { in_time + 1 } else { 0 };
-        in_time == 10
+        recent_contacts =
+            if storage()["last_contact_ms"].as_u64().is_some_and(|ms| ms < 500) { recent_contacts + 1 } else { 0 };
+        recent_contacts == 10
     });
+
     // The changed settings still apply after a restart.
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
     wait_until("there is a leader", || cluster.run(&["settings", "show"]).code == 0);
     assert_eq!(value("dead_after_ms"), 1000);
+
     cluster.launcher(&["kill", "storage-1"]).succeeds();
     wait_until("the node is declared dead after a second", || storage()["state"] == "dead");
 }
@@ -84,18 +98,21 @@ fn cluster_settings_can_change_at_run_time_and_contradictions_are_refused() {
 fn a_benchmark_leaves_no_files() {
     let cluster = Cluster::start(1, 1);
     let size = ["--size", "1MiB", "--total", "4MiB", "--parallel", "2"];
-    let measured = cluster.json(&[&["bench", "--rounds", "2", "--duration", "200ms", "--floor"], &size[..]].concat());
-    let work = measured["work"].as_array().expect("work");
+    let report = cluster.json(&[&["bench", "--rounds", "2", "--duration", "200ms", "--floor"], &size[..]].concat());
+
+    let work = report["work"].as_array().expect("work");
     let names: Vec<&str> = work.iter().map(|line| line["work"].as_str().expect("a name")).collect();
     let expected =
         ["upload", "download", "first byte", "small write", "small read", "create", "stat", "list", "delete"];
     assert_eq!(names, expected);
+
     for line in work {
         assert!(line["operations"].as_u64() > Some(0), "{line}");
         assert!(line["latency_ms"]["max"].as_f64() >= line["latency_ms"]["p50"].as_f64(), "{line}");
         assert!(line["cpu_ms_per_operation"]["storage"].is_number(), "{line}");
         assert_eq!(line["rounds"].as_array().map(Vec::len), Some(2), "{line}");
-        // Heartbeats and the clock add some entries.
+
+        // The limits allow for the log entries that heartbeats and the clock add.
         let entries_max = match line["work"].as_str() {
             Some("upload" | "small write" | "create") => 2.5,
             Some("delete") => 1.5,
@@ -103,12 +120,14 @@ fn a_benchmark_leaves_no_files() {
         };
         assert!(line["log_entries_per_operation"].as_f64() < Some(entries_max), "{line}");
     }
-    for part in measured["floor"]["parts"].as_array().expect("parts") {
+
+    for part in report["floor"]["parts"].as_array().expect("parts") {
         assert!(part["seconds"].as_f64() > Some(0.0), "{part}");
     }
-    assert!(measured["floor"]["work"][0]["ratio"].as_f64() > Some(0.0), "{}", measured["floor"]);
+    assert!(report["floor"]["work"][0]["ratio"].as_f64() > Some(0.0), "{}", report["floor"]);
     assert!(work[0]["bytes"].as_u64() <= Some(4 << 20), "{}", work[0]);
-    assert!(measured["memory_peak_bytes"]["metadata"].as_u64() > Some(1 << 20), "{measured}");
+    assert!(report["memory_peak_bytes"]["metadata"].as_u64() > Some(1 << 20), "{report}");
+
     assert!(cluster.names("").is_empty());
     cluster.run(&["bench", "--size", "0"]).fails(2, "--size");
 }

@@ -1,4 +1,4 @@
-//! Tests failure domains, numbers of copies, and the commands that explain them.
+//! Tests failure domains, replica counts, and the commands that explain them.
 
 use dfs_tests::cluster::{Cluster, wait_until};
 use dfs_tests::fault::restart_with;
@@ -9,16 +9,19 @@ fn wait_for_output(cluster: &Cluster, arguments: &[&str], text: &str) {
     wait_until(text, || cluster.run(arguments).stdout.contains(text));
 }
 
-/// Tests promises A95 and A99 (`docs/GUARANTEES.md`).
+/// Tests guarantees A95 and A99 (`docs/GUARANTEES.md`).
 #[test]
 fn a_copy_moves_to_a_new_zone_and_the_cluster_says_why() {
     let cluster = Cluster::start(1, 4);
     cluster.run(&["settings", "set", "rebalance_mib_per_s=0"]).succeeds();
-    // Repair would move a copy at once if all were on one host.
+
+    // Add a second host first. If all replicas were on one host, repair would move one at once.
     restart_with(&cluster, "storage-3", "host = \"elm\"");
     wait_for_output(&cluster, &["nodes"], "elm");
     cluster.run(&["drain", "storage-4", "--no-wait"]).succeeds();
     cluster.put_replicated("a", b"content");
+
+    // Move the empty node to a new zone. The chunk stays misplaced while rebalancing is off.
     restart_with(&cluster, "storage-4", "zone = \"west\"");
     cluster.run(&["drain", "storage-4", "--cancel"]).succeeds();
     wait_for_output(&cluster, &["fsck"], "1 misplaced");
@@ -26,27 +29,33 @@ fn a_copy_moves_to_a_new_zone_and_the_cluster_says_why() {
     wait_for_output(&cluster, &["why", "a"], "should move");
     cluster.run(&["replication", "-n", "a", "--copies", "4"]).fails(6, "there are 2");
     cluster.run(&["rebalance"]).fails(6, "rebalancing is off");
+
     cluster.run(&["settings", "set", "rebalance_mib_per_s=1"]).succeeds();
     wait_for_output(&cluster, &["why", "a"], "to storage-4 and read back, because its copies shared");
-    wait_until("another copy is gone", || copies(&cluster, "a")[0].0.len() == 3);
-    assert!(copies(&cluster, "a")[0].0.contains(&4));
+    wait_until("another copy is gone", || copies(&cluster, "a")[0].holders.len() == 3);
+    assert!(copies(&cluster, "a")[0].holders.contains(&4));
 }
 
-/// Tests promises A96, A98 and A99 (`docs/GUARANTEES.md`).
+/// Tests guarantees A96, A98 and A99 (`docs/GUARANTEES.md`).
 #[test]
 fn files_inherit_the_copies_of_their_directory() {
     let cluster = start_cluster(1, 3);
-    ["d/old", "d/own/old", "other"].iter().for_each(|name| cluster.put_replicated(name, b"content"));
+    for name in ["d/old", "d/own/old", "other"] {
+        cluster.put_replicated(name, b"content");
+    }
+
     cluster.run(&["replication", "-n", "d", "--copies", "4"]).fails(6, "4 copies");
     cluster.run(&["replication", "-n", "nothing", "--copies", "2"]).fails(3, "nothing");
     cluster.run(&["replication", "-n", "d/own", "--copies", "1"]).succeeds();
     cluster.run(&["replication", "-n", "d/", "--copies", "2"]).succeeds();
     cluster.put("d/below/new", b"content");
+
     for (name, expected) in [("d/old", 2), ("d/own/old", 1), ("d/below/new", 2), ("other", 3)] {
         assert_eq!(cluster.run(&["replication", "-n", name]).stdout, format!("{expected}\n"));
-        wait_until(name, || copies(&cluster, name)[0].0.len() == expected);
+        wait_until(name, || copies(&cluster, name)[0].holders.len() == expected);
         assert_eq!(cluster.get(name), b"content");
     }
+
     cluster.launcher(&["kill", "storage-3"]).succeeds();
     wait_for_output(&cluster, &["why", "other"], "start or add a storage node");
     wait_for_output(&cluster, &["why", "storage-3"], "start it");

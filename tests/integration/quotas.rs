@@ -1,4 +1,4 @@
-//! Promises 130 to 133: `du`, quotas, and unfinished uploads.
+//! Tests guarantees 130 to 133: `du`, quotas, and unfinished uploads.
 
 use dfs_core::checksum::ChunkSums;
 use dfs_tests::chunk_writer::ChunkWriter;
@@ -14,16 +14,17 @@ const KIB: usize = 1024;
 
 /// Runs a command line whose arguments have no spaces.
 fn run(cluster: &Cluster, line: &str) -> CommandResult {
-    cluster.run(&Vec::from_iter(line.split(' ')))
+    cluster.run(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// Returns one field of each line that a command prints with `--json`.
 fn column(cluster: &Cluster, line: &str, field: &str) -> Value {
-    let lines = run(cluster, &format!("{line} --json")).succeeds().stdout;
-    lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()[field].clone()).collect()
+    let output = run(cluster, &format!("{line} --json")).succeeds().stdout;
+    output.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()[field].clone()).collect()
 }
 
-fn from_pipe(cluster: &Cluster, name: &str) -> Child {
+/// Starts an upload that reads from a pipe.
+fn start_piped_upload(cluster: &Cluster, name: &str) -> Child {
     let mut upload = cluster.command(&["upload", "-f", "-", "-n", name, "--chunk-size", "64KiB"]);
     upload.stdin(Stdio::piped()).spawn().unwrap()
 }
@@ -32,18 +33,19 @@ fn from_pipe(cluster: &Cluster, name: &str) -> Child {
 fn du_shows_the_sums_and_a_quota_refuses_what_would_exceed_it() {
     let cluster = Cluster::shared();
     let scratch = cluster.scratch();
-    let [small, large] = [("small", 60 * KIB), ("large", 5000 * KIB)].map(|(name, size)| {
-        fs::write(scratch.path().join(name), bytes(size, 1)).unwrap();
-        scratch.path().join(name)
-    });
+    let small = scratch.path().join("small");
+    let large = scratch.path().join("large");
+    fs::write(&small, bytes(60 * KIB, 1)).unwrap();
+    fs::write(&large, bytes(5000 * KIB, 1)).unwrap();
+
     cluster.upload(&small, "limited/x/a").succeeds();
     cluster.put("limited/y/deep/b", &[1; 7]);
     assert_eq!(column(&cluster, "du limited -d 1", "name"), json!(["limited/x/", "limited/y/", "limited/"]));
     assert_eq!(column(&cluster, "du limited limited/y/deep/b", "stored_bytes"), json!([60 * KIB + 7, 7]));
     run(&cluster, "du limited/none").fails(3, "no such file or directory");
 
-    let set = run(&cluster, "quota limited/x --bytes 100KiB --files 2").succeeds();
-    assert!(set.stdout.contains("60 KiB of 100 KiB") && set.stdout.contains("1 of 2"), "{}", set.stdout);
+    let result = run(&cluster, "quota limited/x --bytes 100KiB --files 2").succeeds();
+    assert!(result.stdout.contains("60 KiB of 100 KiB") && result.stdout.contains("1 of 2"), "{}", result.stdout);
     let refusal = "the quota of limited/x/ is exceeded: 60 KiB of 100 KiB used";
     cluster.upload(&small, "limited/x/b").fails(12, refusal);
     cluster.upload(&large, "limited/x/b").fails(12, refusal);
@@ -57,17 +59,19 @@ fn du_shows_the_sums_and_a_quota_refuses_what_would_exceed_it() {
         let page = metrics(&cluster.address(&cluster.leader()));
         sample(&page, &format!("dfs_quota_used_bytes{{inode=\"{id}\"}}")) == Some(61_440.0)
     });
-    let changed = || run(&cluster, "events").stdout.contains("the quota of limited/x from none to 100 KiB and 2 files");
-    wait_until("an event names the change", changed);
+    let has_event =
+        || run(&cluster, "events").stdout.contains("the quota of limited/x from none to 100 KiB and 2 files");
+    wait_until("an event names the change", has_event);
     assert!(run(&cluster, "quota").succeeds().stdout.contains("limited/x/"));
 
     run(&cluster, "delete limited/x/a").succeeds();
     cluster.upload(&small, "limited/x/b").succeeds();
     assert!(run(&cluster, "quota limited/x --none").succeeds().stderr.contains("no quota applies"));
     cluster.upload(&large, "limited/x/c").succeeds();
-    // Files of other tests may lack copies, so the exit code can differ from 0.
-    let checked: Value = serde_json::from_str(&run(&cluster, "fsck --json").stdout).unwrap();
-    assert_eq!(checked["wrong_usage"], json!([]));
+
+    // Ignore the exit code, because the files of other tests may lack replicas.
+    let report: Value = serde_json::from_str(&run(&cluster, "fsck --json").stdout).unwrap();
+    assert_eq!(report["wrong_usage"], json!([]));
 }
 
 #[test]
@@ -77,35 +81,37 @@ fn an_upload_reserves_its_space_until_it_is_aborted_by_a_user_or_by_its_client()
     run(&cluster, "quota reserved --bytes 1MiB --files 1").succeeds();
     let uploads = || column(&cluster, "quota reserved", "reserved_files");
 
-    let mut waiting = from_pipe(&cluster, "reserved/waiting");
-    waiting.stdin.as_mut().unwrap().write_all(&bytes(200 * KIB, 1)).unwrap();
+    let mut idle_upload = start_piped_upload(&cluster, "reserved/waiting");
+    idle_upload.stdin.as_mut().unwrap().write_all(&bytes(200 * KIB, 1)).unwrap();
     wait_until("the upload is open", || uploads() == json!([1]));
     run(&cluster, "mkdir reserved/d").fails(12, "dfs-cli abort");
     run(&cluster, "abort reserved/wait").fails(3, "no unfinished upload");
     run(&cluster, "abort reserved/waiting").succeeds();
     assert_eq!(uploads(), json!([0]));
-    drop(waiting.stdin.take());
-    CommandResult::wait(waiting).fails(6, "is gone");
+    drop(idle_upload.stdin.take());
+    CommandResult::wait(idle_upload).fails(6, "is gone");
 
-    let mut endless = from_pipe(&cluster, "reserved/endless");
-    let (mut pipe, block) = (endless.stdin.take().unwrap(), bytes(1024 * KIB, 2));
+    let mut endless_upload = start_piped_upload(&cluster, "reserved/endless");
+    let mut pipe = endless_upload.stdin.take().unwrap();
+    let block = bytes(1024 * KIB, 2);
     assert!((0..64).any(|_| pipe.write_all(&block).is_err()), "the upload ends before its pipe");
-    CommandResult::wait(endless).fails(12, "the quota of reserved/ is exceeded");
+    CommandResult::wait(endless_upload).fails(12, "the quota of reserved/ is exceeded");
     wait_until("the client has aborted its upload", || uploads() == json!([0]));
 }
 
-/// No quota counts such a chunk, so it must not wait for the inventory, which comes after ten minutes.
+/// No quota covers such a chunk, so its deletion cannot wait ten minutes for the next inventory.
 #[tokio::test]
 async fn a_chunk_that_is_written_with_the_token_of_a_finished_upload_is_deleted() {
     let cluster = Cluster::start(1, 1);
     let writer = ChunkWriter::new(&cluster).await;
     writer.store(b"used").await;
     writer.write(1, b"left over", ChunkSums::of(b"left over")).await.unwrap();
-    let deleted = async {
+
+    let deletion = async {
         while writer.held(1).await.is_some() {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, deleted).await.expect("the chunk is deleted");
+    tokio::time::timeout(TIMEOUT, deletion).await.expect("the chunk is deleted");
     assert!(writer.held(0).await.is_some());
 }

@@ -3,32 +3,36 @@
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::recovery::{NODES, lose_disks, recover, text};
 
-/// Tests promise A72 (`docs/GUARANTEES.md`). All metadata disks are lost, and a storage node has a backup. Later, two of
-/// the old disks return.
+/// Tests guarantee A72 (`docs/GUARANTEES.md`).
+///
+/// All metadata disks are lost, and a storage node has a backup. Later, one of the old disks returns.
 #[test]
 fn a_backup_on_a_storage_node_brings_back_the_names() {
     let cluster = Cluster::start(3, 3);
     cluster.run(&["settings", "set", "backup_interval_ms=1s", "dead_after_ms=15s"]).succeeds();
     let content = bytes(5_000_000, 72);
     cluster.put("directory/file", &content);
-    let index = || cluster.json(&["status"])["leader"]["applied_index"].as_u64().expect("an index");
-    let stored = index();
-    let backups = cluster.data("storage-2").join("backups");
-    let newest = || {
-        let names = std::fs::read_dir(&backups).into_iter().flatten().flatten().map(|entry| entry.file_name());
-        let names = names.filter_map(|name| name.to_str()?.strip_suffix(".backup")?.split_once('-')?.1.parse().ok());
-        names.max().unwrap_or(0_u64)
-    };
-    wait_until("a backup has the file", || newest() >= stored);
 
-    let lost = lose_disks(&cluster);
+    let upload_index = cluster.json(&["status"])["leader"]["applied_index"].as_u64().expect("an index");
+    let backups = cluster.data("storage-2").join("backups");
+    let newest_backup_index = || {
+        // A backup's file name ends with its log index.
+        let names = std::fs::read_dir(&backups).into_iter().flatten().flatten().map(|entry| entry.file_name());
+        let indexes = names.filter_map(|name| name.to_str()?.strip_suffix(".backup")?.split_once('-')?.1.parse().ok());
+        indexes.max().unwrap_or(0_u64)
+    };
+    wait_until("a backup has the file", || newest_backup_index() >= upload_index);
+
+    let old_disks = lose_disks(&cluster);
     recover(&cluster, &[]).fails(1, "there is no metadata in the data directory");
     recover(&cluster, &["--from", text(&backups)]).fails(1, "metadata-2 and metadata-3 do not respond");
     recover(&cluster, &["--lost", "metadata-2,metadata-3", "--from", text(&backups)]).succeeds();
-    recover(&cluster, &["--from", text(lost.path())]).fails(8, "cannot read");
+    recover(&cluster, &["--from", text(old_disks.path())]).fails(8, "cannot read");
+
     for node in NODES {
         cluster.launcher(&["restart", node]).succeeds();
     }
+
     assert_eq!(cluster.get("directory/file"), content);
     cluster.put("after", &content);
     wait_until("all metadata nodes have votes", || {
@@ -40,7 +44,7 @@ fn a_backup_on_a_storage_node_brings_back_the_names() {
     // One node returns with its disk from before the recovery. It must not take part again.
     cluster.launcher(&["kill", "metadata-2"]).succeeds();
     std::fs::remove_dir_all(cluster.data("metadata-2")).expect("its data");
-    std::fs::rename(lost.path().join("metadata-2"), cluster.data("metadata-2")).expect("its old data");
+    std::fs::rename(old_disks.path().join("metadata-2"), cluster.data("metadata-2")).expect("its old data");
     cluster.launcher(&["restart", "metadata-2"]).fails(1, "the cluster's metadata was recovered without this node");
     assert_eq!(cluster.get("after"), content);
 }

@@ -1,18 +1,19 @@
-//! Tests that missing copies of chunks are replaced automatically.
+//! Tests that missing replicas are replaced automatically.
 
 use dfs_tests::cluster::{Cluster, bytes, wait_until, wait_within};
 use dfs_tests::health::{REPAIRED_WITHIN, copies, health, start_cluster};
 
-/// Returns the total number of chunk copies on all nodes that are alive.
+/// Returns the total number of replicas on all live nodes.
 fn count_copies(cluster: &Cluster) -> u64 {
     let nodes = cluster.json(&["nodes"]);
     let storage = nodes["storage"].as_array().expect("storage nodes").iter();
-    let alive = storage.filter(|node| node["state"] == "alive");
-    alive.filter_map(|node| node["chunks"].as_u64()).sum()
+    let live_nodes = storage.filter(|node| node["state"] == "alive");
+    live_nodes.filter_map(|node| node["chunks"].as_u64()).sum()
 }
 
-/// Tests promise A39 (`docs/GUARANTEES.md`). One of five storage nodes is killed. Every chunk gets three verified copies
-/// on other nodes, and no unnecessary copies are made. The return of the killed node changes nothing.
+/// Tests guarantee A39 (`docs/GUARANTEES.md`).
+///
+/// One of five storage nodes is killed. Its chunks get three verified replicas on other nodes, and no more. The return of the killed node changes nothing.
 #[test]
 fn the_chunks_of_a_dead_node_are_copied_to_other_nodes() {
     let cluster = start_cluster(1, 5);
@@ -21,25 +22,32 @@ fn the_chunks_of_a_dead_node_are_copied_to_other_nodes() {
     for (i, content) in contents.iter().enumerate() {
         cluster.put(&name(i), content);
     }
-    let all = |cluster: &Cluster| (0..contents.len()).flat_map(|i| copies(cluster, &name(i))).collect::<Vec<_>>();
-    wait_until("every chunk has three copies", || all(&cluster).iter().all(|(holders, _)| holders.len() == 3));
-    let before = all(&cluster);
-    let victim = *before[0].0.first().expect("a holder");
+
+    let all_chunks =
+        |cluster: &Cluster| (0..contents.len()).flat_map(|i| copies(cluster, &name(i))).collect::<Vec<_>>();
+    wait_until("every chunk has three copies", || all_chunks(&cluster).iter().all(|chunk| chunk.holders.len() == 3));
+
+    let chunks_before = all_chunks(&cluster);
+    let victim = *chunks_before[0].holders.first().expect("a holder");
     cluster.launcher(&["kill", &format!("storage-{victim}")]).succeeds();
+
     let is_repaired = |cluster: &Cluster| {
-        all(cluster).iter().zip(&before).all(|((holders, verified), (had, _))| {
-            let was_hit = had.contains(&victim);
-            holders.len() == 3 && !holders.contains(&victim) && (!was_hit || verified == holders)
+        all_chunks(cluster).iter().zip(&chunks_before).all(|(chunk, chunk_before)| {
+            let lost_replica = chunk_before.holders.contains(&victim);
+            let is_complete = chunk.holders.len() == 3 && !chunk.holders.contains(&victim);
+            is_complete && (!lost_replica || chunk.verified == chunk.holders)
         })
     };
     wait_within(REPAIRED_WITHIN, "every chunk is back to three verified copies", || is_repaired(&cluster));
-    wait_until("no unnecessary copy was made", || count_copies(&cluster) == 3 * before.len() as u64);
+    wait_until("no unnecessary copy was made", || count_copies(&cluster) == 3 * chunks_before.len() as u64);
+
     for (i, content) in contents.iter().enumerate() {
         assert!(cluster.get(&name(i)) == *content);
     }
-    let settled: Vec<_> = all(&cluster).into_iter().map(|(holders, _)| holders).collect();
+
+    let holders_after_repair: Vec<_> = all_chunks(&cluster).into_iter().map(|chunk| chunk.holders).collect();
     cluster.launcher(&["restart", &format!("storage-{victim}")]).succeeds();
     wait_until("the dead node is alive again", || health(&cluster, victim) == "alive");
-    let now: Vec<_> = all(&cluster).into_iter().map(|(holders, _)| holders).collect();
-    assert_eq!(now, settled);
+    let holders_after_return: Vec<_> = all_chunks(&cluster).into_iter().map(|chunk| chunk.holders).collect();
+    assert_eq!(holders_after_return, holders_after_repair);
 }

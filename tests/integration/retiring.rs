@@ -3,28 +3,35 @@
 use dfs_tests::cluster::bytes;
 use dfs_tests::health::{copies, start_cluster};
 
-/// Tests promises A88, A89 and A90 (`docs/GUARANTEES.md`).
+/// Tests guarantees A88, A89 and A90 (`docs/GUARANTEES.md`).
 #[test]
 fn a_drained_node_is_removed_and_nothing_is_missing() {
     let cluster = start_cluster(1, 4);
     let content = bytes(9_000_000, 1);
     cluster.put_replicated("a", &content);
-    let holders: Vec<String> = copies(&cluster, "a")[0].0.iter().map(|node| format!("storage-{node}")).collect();
-    let (node, other) = (holders[0].as_str(), holders[1].as_str());
+    let holders: Vec<String> = copies(&cluster, "a")[0].holders.iter().map(|node| format!("storage-{node}")).collect();
+    let node = holders[0].as_str();
+    let other = holders[1].as_str();
+
     cluster.run(&["drain", "storage-9"]).fails(3, "there is no node storage-9");
     cluster.run(&["nodes", "remove", node, "--force"]).fails(6, "neither dead nor drained");
+
+    // A file that needs all four nodes blocks the drain.
     cluster.run(&["replication", "--name", "a", "--copies", "4"]).succeeds();
-    let stuck = cluster.run(&["drain", node]);
-    assert!(stuck.stderr.contains("a needs 4 copies"), "{}", stuck.stderr);
+    let blocked_drain = cluster.run(&["drain", node]);
+    assert!(blocked_drain.stderr.contains("a needs 4 copies"), "{}", blocked_drain.stderr);
+
     cluster.run(&["replication", "--name", "a", "--copies", "3"]).succeeds();
-    let drained = cluster.run(&["drain", node]).succeeds();
-    assert!(drained.stderr.contains("may be switched off"), "{}", drained.stderr);
+    let drain = cluster.run(&["drain", node]).succeeds();
+    assert!(drain.stderr.contains("may be switched off"), "{}", drain.stderr);
     cluster.run(&["drain", other]).fails(6, "only 2 would be left");
+
     cluster.launcher(&["kill", node]).succeeds();
     cluster.run(&["nodes", "remove", node]).succeeds();
-    assert!(copies(&cluster, "a").iter().all(|(holders, _)| holders.len() == 3));
+    assert!(copies(&cluster, "a").iter().all(|chunk| chunk.holders.len() == 3));
     assert_eq!(cluster.json(&["status"])["storage"]["nodes"], 3);
     assert!(cluster.get("a") == content);
+
     cluster.run(&["maintenance", other]).succeeds();
     cluster.run(&["maintenance", &holders[2]]).fails(6, "a write needs 2 storage nodes");
     cluster.run(&["maintenance", &holders[2], "--force"]).succeeds();

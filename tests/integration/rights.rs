@@ -1,4 +1,4 @@
-//! Promises 140 to 143: users, groups and grants, as the command line shows them.
+//! Tests guarantees 140 to 143: users, groups and grants, through the command line.
 
 use dfs_tests::cluster::{Cluster, CommandResult, add_user, executable, wait_until};
 use serde_json::Value;
@@ -15,24 +15,28 @@ fn run(file: &Path, line: &str) -> CommandResult {
     CommandResult::run(command)
 }
 
-/// Tests promises 140, 142 and 143. It includes what any client could do before there were rights.
+/// Tests guarantees 140, 142 and 143, including the commands that once needed no rights.
 #[test]
 fn users_share_what_they_choose_and_every_change_has_an_author() {
     let cluster = Cluster::start(1, 2);
-    let (settings, audit) = (cluster.settings_file("metadata-1"), cluster.path().join("audit.jsonl"));
-    fs::write(&settings, format!("audit_log = {audit:?}\n{}", fs::read_to_string(&settings).unwrap())).unwrap();
+    let settings = cluster.settings_file("metadata-1");
+    let audit_log = cluster.path().join("audit.jsonl");
+    fs::write(&settings, format!("audit_log = {audit_log:?}\n{}", fs::read_to_string(&settings).unwrap())).unwrap();
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
-    let (admin, alice, bob) =
-        (&cluster.path().join("client.toml"), &add_user(&cluster, "alice"), &add_user(&cluster, "bob"));
+
+    let admin = &cluster.path().join("client.toml");
+    let alice = &add_user(&cluster, "alice");
+    let bob = &add_user(&cluster, "bob");
     run(admin, "users add alice").fails(4, "the user alice already exists");
     run(admin, "users add carol --quota 1MiB --output alice.toml").fails(4, "alice.toml");
     run(admin, "users show carol").fails(3, "there is no user carol");
-    let added = run(admin, "users add dave --quota 1GiB").succeeds().stderr;
-    assert!(added.contains("1 GiB and 65536 files"), "{added}");
+    let message = run(admin, "users add dave --quota 1GiB").succeeds().stderr;
+    assert!(message.contains("1 GiB and 65536 files"), "{message}");
+
     fs::create_dir_all(cluster.path().join("tree/empty")).unwrap();
     fs::write(cluster.path().join("tree/pay"), "secret").unwrap();
 
-    // The file verbs need nothing but rights on the files.
+    // The file commands need only rights on the files.
     for line in [
         "put tree/pay home/alice/",
         "put -r tree home/alice/",
@@ -54,9 +58,11 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     ] {
         run(alice, line).succeeds();
     }
+
+    // Bob has no access to Alice's files, or to the administrator's commands.
     assert_eq!(run(bob, "ls home").succeeds().stdout.split_whitespace().collect::<Vec<_>>(), ["bob/"]);
-    let refused = run(bob, "cat home/alice/pay").fails(DENIED, "bob lacks the right `read` on home/alice/pay");
-    assert!(refused.stderr.contains("dfs-cli grant DIRECTORY --user bob --allow read"), "{}", refused.stderr);
+    let refusal = run(bob, "cat home/alice/pay").fails(DENIED, "bob lacks the right `read` on home/alice/pay");
+    assert!(refusal.stderr.contains("dfs-cli grant DIRECTORY --user bob --allow read"), "{}", refusal.stderr);
     for line in [
         "cat home/alice/none",
         "ls home/alice",
@@ -73,21 +79,28 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     run(bob, "meta backup stolen").fails(DENIED, "admin");
     run(bob, "users list").fails(DENIED, "admin");
 
+    // Alice shares a directory with a group.
     run(admin, "groups add team bob carol").fails(3, "there is no user carol");
     run(admin, "groups add team alice bob").succeeds();
     run(alice, "grant home/alice/team --group team --allow list,read").succeeds();
     assert_eq!(run(bob, "cat home/alice/team/pay").succeeds().stdout, "secret");
     run(bob, "rm home/alice/team/pay").fails(DENIED, "`write` on home/alice/team");
-    let shown = run(alice, "grants home/alice/team/pay").succeeds().stdout;
+
+    let grants = run(alice, "grants home/alice/team/pay").succeeds().stdout;
     let expected =
         "DIRECTORY GRANTED TO RIGHTS home/alice user alice list,read,write,manage home/alice/team group team list,read";
-    assert_eq!(shown.split_whitespace().collect::<Vec<_>>().join(" "), expected);
-    let me: Value = serde_json::from_str(&run(bob, "whoami --json").succeeds().stdout).unwrap();
-    assert_eq!((&me["groups"][0], &me["grants"][0]["directory"]), (&"team".into(), &"home/alice/team".into()));
+    assert_eq!(grants.split_whitespace().collect::<Vec<_>>().join(" "), expected);
+    let identity: Value = serde_json::from_str(&run(bob, "whoami --json").succeeds().stdout).unwrap();
+    assert_eq!(
+        (&identity["groups"][0], &identity["grants"][0]["directory"]),
+        (&"team".into(), &"home/alice/team".into())
+    );
+
     run(alice, "revoke home/alice/team --group taem").fails(3, "group taem has no grant");
     run(admin, "groups remove team --yes").succeeds();
     run(bob, "cat home/alice/team/pay").fails(DENIED, "`read`");
 
+    // An observer sees the events, but not the paths of Alice's files.
     run(admin, "groups add observers bob").succeeds();
     let events = |file| run(file, "events").succeeds().stdout.split_whitespace().collect::<Vec<_>>().join(" ");
     wait_until("the events are written", || events(admin).contains("added bob to the group observers"));
@@ -105,10 +118,10 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     run(admin, "users add bob").fails(6, "its name cannot be used again");
     assert_eq!(run(admin, "grants home/bob").succeeds().stdout, "");
 
-    let lines: Vec<Value> = fs::read_to_string(audit).unwrap().lines().map(|line| line.parse().unwrap()).collect();
-    let has = |user: &str, outcome: &str, text: &str| {
+    let lines: Vec<Value> = fs::read_to_string(audit_log).unwrap().lines().map(|line| line.parse().unwrap()).collect();
+    let is_audited = |user: &str, outcome: &str, text: &str| {
         lines.iter().any(|line| line["user"] == user && line["outcome"] == outcome && line.to_string().contains(text))
     };
-    assert!(has("alice", "done", "home/alice/copied") && has("bob", "refused", "home/alice/pay"));
-    assert!(has("bob", "refused", "list_users") && !has("bob", "done", ""));
+    assert!(is_audited("alice", "done", "home/alice/copied") && is_audited("bob", "refused", "home/alice/pay"));
+    assert!(is_audited("bob", "refused", "list_users") && !is_audited("bob", "done", ""));
 }

@@ -14,6 +14,7 @@ fn a_new_cluster_is_healthy_as_soon_as_all_nodes_have_reported() {
     let cluster = Cluster::start(1, 1);
     cluster.run(&["settings", "set", "dead_after_ms=1h"]).succeeds();
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
+
     wait_for_check(&cluster, 0, "DFS OK - healthy\n");
     assert!(cluster.json(&["status"])["repair"].is_null(), "the leader still waits before it declares nodes dead");
 }
@@ -31,7 +32,7 @@ fn heartbeats_carry_traffic_and_versions() {
     const SIZE: u64 = 3_000_000;
     let cluster = fast_cluster(1, 2);
     cluster.run(&["settings", "set", "replication=1"]).succeeds();
-    // The leader counts the traffic of a node from its first heartbeat on.
+    // Wait for the nodes to report, because the leader counts a node's traffic only after its first heartbeat.
     wait_for_check(&cluster, 0, "DFS OK");
 
     cluster.put("file", &bytes(SIZE as usize, 35));
@@ -50,19 +51,20 @@ fn heartbeats_carry_traffic_and_versions() {
     cluster.get("file");
     wait_until("the totals continue after a restart", || has_counted(2, 0));
 
-    let holder = copies(&cluster, "file")[0].0.first().copied().expect("a copy");
+    let holder = copies(&cluster, "file")[0].holders.first().copied().expect("a copy");
     cluster.run(&["drain", &format!("storage-{holder}")]).succeeds();
     wait_until("the ordered copy is counted", || has_counted(2, 1));
 
     let mut command = executable();
     command.arg("--version");
-    let printed = CommandResult::run(command).succeeds().stdout;
-    let build = printed.trim().rsplit(' ').next().expect("a version");
+    let output = CommandResult::run(command).succeeds().stdout;
+    let build = output.trim().rsplit(' ').next().expect("a version");
     let (version, commit) = build.split_once('+').map_or((build, None), |(version, commit)| (version, Some(commit)));
+
     wait_until("all nodes report this build", || {
         let nodes = cluster.json(&["nodes"]);
-        let all = [&nodes["metadata"][0], &nodes["storage"][0], &nodes["storage"][1]];
-        all.iter().all(|node| node["version"] == version && node["commit"].as_str() == commit)
+        let all_nodes = [&nodes["metadata"][0], &nodes["storage"][0], &nodes["storage"][1]];
+        all_nodes.iter().all(|node| node["version"] == version && node["commit"].as_str() == commit)
             && cluster.run(&["nodes"]).stdout.contains(build)
     });
 }

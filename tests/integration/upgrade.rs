@@ -5,39 +5,48 @@ use dfs_tests::cluster::{Cluster, CommandResult, build, executable, this_build, 
 #[test]
 fn nodes_and_clients_run_with_the_example_settings() {
     let cluster = Cluster::start(1, 1);
-    let (metadata, storage) = (cluster.address("metadata-1"), cluster.address("storage-1"));
-    // Only addresses and paths differ on this machine.
-    let local = |example: &str, certificates: &str| {
-        let text = example
+    let metadata = cluster.address("metadata-1");
+    let storage = cluster.address("storage-1");
+
+    // Replaces the addresses and paths of an example with those of this cluster.
+    let adapt = |example: &str, certificates: &str| {
+        let mut text = example
             .replace("10.0.0.11:7001", &storage)
             .replace("/var/lib/dfs/metadata", "data")
             .replace("/var/lib/dfs/storage", "data");
-        let text = (1..=11).fold(text, |text, host| {
-            text.replace(&format!("10.0.0.{host}:7001"), &metadata)
-                .replace(&format!("10.0.0.{host}:9100"), "127.0.0.1:0")
-        });
+        for host in 1..=11 {
+            text = text.replace(&format!("10.0.0.{host}:7001"), &metadata);
+            text = text.replace(&format!("10.0.0.{host}:9100"), "127.0.0.1:0");
+        }
         assert!(!text.contains("\"10."), "{text}");
-        ["ca = \"", "certificate = \"", "key = \""]
-            .iter()
-            .fold(text, |text, key| text.replace(key, &format!("{key}{certificates}/")))
+
+        for key in ["ca = \"", "certificate = \"", "key = \""] {
+            text = text.replace(key, &format!("{key}{certificates}/"));
+        }
+        text
     };
+
     for (node, example) in [
         ("metadata-1", include_str!("../../docs/examples/metadata.toml")),
         ("storage-1", include_str!("../../docs/examples/storage.toml")),
     ] {
-        std::fs::write(cluster.settings_file(node), local(example, "../../certs")).unwrap();
+        std::fs::write(cluster.settings_file(node), adapt(example, "../../certs")).unwrap();
         cluster.launcher(&["restart", node]).succeeds();
     }
+
     let mut issue = executable();
     issue.args(["certs", "issue", "--role", "admin", "--name", "operator", "--dir"]).arg(cluster.path().join("certs"));
     CommandResult::run(issue).succeeds();
-    std::fs::write(cluster.path().join("client.toml"), local(include_str!("../../docs/examples/client.toml"), "certs"))
+    std::fs::write(cluster.path().join("client.toml"), adapt(include_str!("../../docs/examples/client.toml"), "certs"))
         .unwrap();
+
     cluster.put("a", b"content");
     assert_eq!(cluster.json(&["nodes"])["storage"][0]["zone"], "east");
 }
 
-/// Tests promise A101 (`docs/GUARANTEES.md`). The next release is this one with one more format level.
+/// Tests guarantee A101 (`docs/GUARANTEES.md`).
+///
+/// The next release is this one with one more format level.
 #[test]
 fn an_upgrade_can_be_undone_until_it_is_finalized() {
     let cluster = Cluster::start(1, 1);
@@ -47,12 +56,15 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
         command.args(["cluster", "restart", node, "--dir"]).arg(cluster.path());
         CommandResult::run(command).succeeds();
     };
-    let (old, new) = (this_build(), env!("CARGO_BIN_EXE_dfs-next-release"));
+    let old = this_build();
+    let new = env!("CARGO_BIN_EXE_dfs-next-release");
     let backup = scratch.path().join("backup");
     let finalize = || cluster.run(&["upgrade", "finalize", "--backup", backup.to_str().unwrap()]);
+
     cluster.put("a", b"content");
     assert!(finalize().succeeds().stderr.contains("nothing to do"));
 
+    // Finalizing fails while any node runs the old build.
     restart(new, "metadata-1");
     assert_eq!(cluster.json(&["upgrade", "status"])["lacking"], serde_json::json!(["storage-1"]));
     finalize().fails(6, "storage-1");
@@ -69,6 +81,7 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");
     assert!(cluster.run(&["meta", "backup", backup.to_str().unwrap()]).succeeds().stderr.contains("was not checked"));
 
+    // The old build now refuses to start.
     for node in ["storage-1", "metadata-1"] {
         wait_until("the node has stored the level", || {
             std::fs::read_to_string(cluster.data(node).join("FORMAT")).is_ok_and(|text| text.starts_with("level 3 "))

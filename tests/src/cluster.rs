@@ -17,12 +17,14 @@ const CLUSTERS_MAX: usize = 8;
 /// How long a test waits for a command.
 pub const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Returns the path of the program under test. `DFS_CLI` can name an optimised build of this tree, by its absolute path.
+/// Returns the path of the program under test.
+///
+/// To test an optimised build of this tree, set `DFS_CLI` to its absolute path.
 pub fn this_build() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| {
         let path = std::env::var("DFS_CLI").or_else(|_| std::env::var("CARGO_BIN_EXE_dfs-under-test"));
         path.unwrap_or_else(|_| {
-            // This test runs without Cargo, for example in a debugger. It is in `deps`, next to the program.
+            // The test runs without Cargo, for example in a debugger. Its executable is in the directory `deps`, which is next to the program.
             let test = std::env::current_exe().expect("the path of this test");
             test.parent().expect("a directory").with_file_name("dfs-under-test").display().to_string()
         })
@@ -38,13 +40,14 @@ pub struct Cluster {
     _permit: ClusterPermit,
 }
 
-/// Returns a command that runs the program under test. Variables with the prefixes `DFS_` and `AWS_` are removed from its
-/// environment, and its output is captured. Nodes use the datagrams of a network with an MTU of 1,500 bytes.
+/// Returns a command that runs the program under test and captures its output.
+///
+/// The command inherits no `DFS_` or `AWS_` variables. Its datagrams fit an MTU of 1,500 bytes.
 pub fn executable() -> Command {
     build(this_build())
 }
 
-/// Like [`executable`], for any build of the program.
+/// Like [`executable`], for another build or any other program.
 pub fn build(path: &str) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars_os() {
@@ -52,6 +55,7 @@ pub fn build(path: &str) -> Command {
             command.env_remove(name);
         }
     }
+
     command.env("DFS_MAX_UDP_PAYLOAD_BYTES", "1472");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
@@ -85,9 +89,9 @@ impl Cluster {
         self.json(&["cluster", "env"])
     }
 
-    /// Returns a cluster of one metadata node and three storage nodes. Tests share it if they do not disturb others.
+    /// Returns the shared cluster, which has one metadata node and three storage nodes.
     ///
-    /// Three metadata nodes would almost double the CPU time of these tests.
+    /// Use it in tests that do not disturb others. Three metadata nodes would almost double their CPU time.
     pub fn shared() -> Arc<Cluster> {
         Cluster::shared_or_start(1)
     }
@@ -95,12 +99,15 @@ impl Cluster {
     /// Returns the shared cluster. If no test uses it now, starts it with `metadata` metadata nodes.
     pub(crate) fn shared_or_start(metadata: u16) -> Arc<Cluster> {
         static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
+
         let mut shared = SHARED.lock();
-        shared.upgrade().unwrap_or_else(|| {
-            let cluster = Arc::new(Cluster::start(metadata, 3));
-            *shared = Arc::downgrade(&cluster);
-            cluster
-        })
+        if let Some(cluster) = shared.upgrade() {
+            return cluster;
+        }
+
+        let cluster = Arc::new(Cluster::start(metadata, 3));
+        *shared = Arc::downgrade(&cluster);
+        cluster
     }
 
     /// Returns the directory that `dfs-cli cluster` uses for this cluster.
@@ -118,6 +125,8 @@ impl Cluster {
         let mut command = executable();
         command.arg("cluster").args(arguments).arg("--dir").arg(self.path());
         let result = CommandResult::run(command);
+
+        // Reserve the nodes' ports, so that no other test takes one while its node is stopped.
         if arguments[0] == "up"
             && let Ok(record) = std::fs::read_to_string(self.path().join("cluster.toml"))
         {
@@ -125,10 +134,11 @@ impl Cluster {
             let ports: BTreeMap<String, u16> = record["ports"].clone().try_into().expect("ports");
             self.ports.reserve(ports.into_values());
         }
+
         result
     }
 
-    /// Returns an address for a further process. No other test gets it while this cluster exists.
+    /// Reserves an address for an extra process. No other test gets it while this cluster exists.
     pub fn free_address(&self) -> String {
         format!("127.0.0.1:{}", self.ports.reserve_free(0).expect("a free port"))
     }
@@ -167,12 +177,15 @@ impl Cluster {
         self.upload(&file, name).succeeds();
     }
 
-    /// Uploads a file, and waits until all its copies count. An upload needs only a majority of them.
+    /// Uploads a file, and waits until the cluster lists all its replicas.
+    ///
+    /// The upload itself waits only for a majority of them.
     pub fn put_replicated(&self, name: &str, bytes: &[u8]) {
         self.put(name, bytes);
-        let wanted = self.json(&["stat", "--name", name])["replication"].as_u64();
+
+        let replication = self.json(&["stat", "--name", name])["replication"].as_u64();
         wait_until("the file has all its copies", || {
-            crate::health::copies(self, name).iter().all(|(holders, _)| Some(holders.len() as u64) == wanted)
+            crate::health::copies(self, name).iter().all(|chunk| Some(chunk.holders.len() as u64) == replication)
         });
     }
 
@@ -192,26 +205,27 @@ impl Cluster {
 
     /// Returns the names of all files that start with `prefix`.
     pub fn names(&self, prefix: &str) -> Vec<String> {
-        let listed = self.json(&["list", "--prefix", prefix]);
-        let files = listed["entries"].as_array().expect("entries");
+        let listing = self.json(&["list", "--prefix", prefix]);
+        let files = listing["entries"].as_array().expect("entries");
         files.iter().map(|file| file["name"].as_str().expect("a name").to_owned()).collect()
     }
 
     /// Returns the name of the metadata leader, such as `metadata-1`.
     pub fn leader(&self) -> String {
-        // By default this command waits for only five seconds, which a busy machine can exceed.
+        // Raise the timeout, because a busy machine can exceed the default of five seconds.
         let nodes = self.json(&["nodes", "--timeout", "30s"]);
         let metadata = nodes["metadata"].as_array().expect("metadata nodes");
         let leader = metadata.iter().find(|node| node["leader"] == true).expect("a leader");
         leader["name"].as_str().expect("a name").to_owned()
     }
 
-    /// Returns what `dfs-cli cluster status` reports about a node.
+    /// Returns a node's entry in the output of `dfs-cli cluster status`.
     fn local_node(&self, node: &str) -> serde_json::Value {
         let status = self.launcher(&["status", "--json"]).succeeds();
         let status: serde_json::Value = serde_json::from_str(&status.stdout).expect("JSON");
-        let found = status["nodes"].as_array().expect("nodes").iter().find(|other| other["name"] == node).cloned();
-        found.unwrap_or_else(|| panic!("no {node}"))
+
+        let entry = status["nodes"].as_array().expect("nodes").iter().find(|other| other["name"] == node).cloned();
+        entry.unwrap_or_else(|| panic!("no {node}"))
     }
 
     pub fn process(&self, node: &str) -> Pid {
@@ -227,6 +241,7 @@ impl Cluster {
         self.data(node).with_file_name("node.toml")
     }
 
+    /// Returns a node's data directory.
     pub fn data(&self, node: &str) -> PathBuf {
         self.path().join("nodes").join(node).join("data")
     }
@@ -253,21 +268,24 @@ pub fn add_user(cluster: &Cluster, name: &str) -> PathBuf {
     file
 }
 
-/// The exit code and the output of a command that has ended.
+/// The exit code and the output of a finished command.
 #[derive(Debug)]
 pub struct CommandResult {
+    /// The exit code, or -1 if a signal killed the process.
     pub code: i32,
     pub stdout: String,
     pub stderr: String,
 }
 
 impl CommandResult {
-    /// Runs a command and waits until it ends. The largest uploads take minutes on an overloaded machine.
+    /// Runs a command and waits until it exits.
+    ///
+    /// The timeout is long, because the largest uploads take minutes on an overloaded machine.
     pub fn run(mut command: Command) -> CommandResult {
         CommandResult::from(finish(command.spawn().expect("the program starts"), TIMEOUT * 5))
     }
 
-    /// Waits until a process ends.
+    /// Waits up to [`TIMEOUT`] for a process to exit.
     pub fn wait(child: Child) -> CommandResult {
         CommandResult::from(finish(child, TIMEOUT))
     }
@@ -281,12 +299,13 @@ impl CommandResult {
 
     /// Panics unless the command failed with exit code `code` and an error that contains `text`.
     ///
-    /// Also panics if the error has more than two further lines, or if the program itself panicked.
+    /// Also panics if the error message has more than three lines, or if the program itself panicked.
     #[track_caller]
     pub fn fails(self, code: i32, text: &str) -> CommandResult {
         assert_eq!(self.code, code, "{}\n{}", self.stdout, self.stderr);
         assert!(self.stderr.contains(text), "{text:?} is not in:\n{}", self.stderr);
-        // Long commands also print their progress, which does not belong to the error.
+
+        // Do not count the progress lines that long commands print.
         let is_progress = |line: &&str| {
             ["uploading ", "downloading ", "checking ", "verifying ", "syncing ", "copying "]
                 .iter()
@@ -294,6 +313,7 @@ impl CommandResult {
         };
         let lines = self.stderr.lines().filter(|line| !is_progress(line)).count();
         assert!(lines <= 3, "more than an error and its hint:\n{}", self.stderr);
+
         assert!(!self.stderr.contains("panicked"), "{}", self.stderr);
         self
     }
@@ -319,9 +339,12 @@ pub fn signal(child: &Child, signal: Signal) {
     kill_process(pid(child), signal).expect("the process exists");
 }
 
-/// Sends SIGSTOP, and waits until all threads of the process have stopped. On a busy machine, they keep running for a while.
+/// Sends SIGSTOP, and waits until all threads of the process have stopped.
+///
+/// On a busy machine, threads keep running for a while after the signal.
 pub fn suspend(process: Pid) {
     kill_process(process, Signal::STOP).expect("the process exists");
+
     wait_within(TIMEOUT, "the process has stopped", || {
         let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("the process exists").flatten();
         let mut states = threads.map(|thread| std::fs::read_to_string(thread.path().join("status")));
@@ -329,12 +352,13 @@ pub fn suspend(process: Pid) {
     });
 }
 
-/// Waits until a process ends. Kills the process after `timeout`.
+/// Waits until a process exits. After `timeout`, kills the process and panics.
 pub fn finish(child: Child, timeout: Duration) -> Output {
     let pid = pid(&child);
     let (sender, receiver) = std::sync::mpsc::channel();
     #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
     std::thread::spawn(move || sender.send(child.wait_with_output()));
+
     match receiver.recv_timeout(timeout) {
         Ok(output) => output.expect("the process was started here"),
         Err(_) => {
@@ -344,21 +368,23 @@ pub fn finish(child: Child, timeout: Duration) -> Output {
     }
 }
 
-/// Waits until a condition is true. Panics after three times [`TIMEOUT`], which is enough for repair to make a copy that
-/// an upload has left out.
+/// Waits until a condition is true. Panics after three times [`TIMEOUT`].
+///
+/// That is long enough for repair to add a replica that an upload skipped.
 #[track_caller]
 pub fn wait_until(condition: &str, is_met: impl FnMut() -> bool) {
     wait_within(3 * TIMEOUT, condition, is_met);
 }
 
+/// Polls `is_met` until it returns true. After `timeout`, panics with the text `condition`.
 #[track_caller]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 pub fn wait_within(timeout: Duration, condition: &str, mut is_met: impl FnMut() -> bool) {
-    let began = Instant::now();
+    let start = Instant::now();
     while !is_met() {
-        assert!(began.elapsed() < timeout, "not within {timeout:?}: {condition}");
-        // The pause grows, because most conditions start a process, whose CPU time the other tests then lack.
-        std::thread::sleep((began.elapsed() / 20).clamp(Duration::from_millis(50), Duration::from_millis(500)));
+        assert!(start.elapsed() < timeout, "not within {timeout:?}: {condition}");
+        // Poll less often over time. Most checks start a process, which takes CPU time from other tests.
+        std::thread::sleep((start.elapsed() / 20).clamp(Duration::from_millis(50), Duration::from_millis(500)));
     }
 }
 
@@ -372,6 +398,7 @@ pub fn bytes(length: usize, seed: u64) -> Vec<u8> {
         state ^= state >> 27;
         state.wrapping_mul(0x2545_f491_4f6c_dd1d)
     };
+
     let mut bytes = vec![0; length.next_multiple_of(8)];
     for word in bytes.as_chunks_mut().0 {
         *word = next().to_le_bytes();
@@ -383,32 +410,34 @@ pub fn bytes(length: usize, seed: u64) -> Vec<u8> {
 /// The right to run a cluster. At most [`CLUSTERS_MAX`] exist at the same time.
 pub struct ClusterPermit;
 
-static RUNNING: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
+static RUNNING_CLUSTERS: Mutex<usize> = Mutex::new(0);
+static PERMIT_RELEASED: Condvar = Condvar::new();
 
 impl ClusterPermit {
+    /// Blocks until a permit is free, and takes it.
     pub fn acquire() -> ClusterPermit {
-        let mut running = RUNNING.0.lock();
-        RUNNING.1.wait_while(&mut running, |running| *running >= CLUSTERS_MAX);
-        *running += 1;
+        let mut count = RUNNING_CLUSTERS.lock();
+        PERMIT_RELEASED.wait_while(&mut count, |count| *count >= CLUSTERS_MAX);
+        *count += 1;
         ClusterPermit
     }
 }
 
 impl Drop for ClusterPermit {
     fn drop(&mut self) {
-        *RUNNING.0.lock() -= 1;
-        RUNNING.1.notify_one();
+        *RUNNING_CLUSTERS.lock() -= 1;
+        PERMIT_RELEASED.notify_one();
     }
 }
 
-/// Says that this test is skipped because a program is missing. With `CI=true` the test fails instead.
+/// Reports that this test is skipped because a program is missing. Panics with `CI=true`.
 pub fn skip_for_program(reason: impl std::fmt::Display) {
     assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "no test is skipped with CI=true: {reason}");
     skip(reason);
 }
 
-/// Says that this test, or a part of it, is skipped.
+/// Reports that this test, or a part of it, is skipped.
 pub fn skip(reason: impl std::fmt::Display) {
-    // The test harness would hide the output of `eprintln!`.
+    // Write to stderr directly, because the test harness captures the output of `eprintln!`.
     let _ = writeln!(std::io::stderr(), "skipped {}: {reason}", std::thread::current().name().unwrap_or_default());
 }

@@ -5,35 +5,45 @@ use crate::kubelet::{Kubelet, Manner, size};
 use crate::mount::{is_skipped, lacks_root};
 use dfs_csi::grpc::Code;
 use dfs_csi::message::*;
-use std::fs::{self};
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
+/// Starts a kubelet with the CSI driver. Returns `None` if the test cannot mount as root.
 pub fn start(cluster: impl FnOnce() -> Arc<Cluster>, class: &str) -> Option<Kubelet> {
-    (!lacks_root() && !is_skipped(&[])).then(|| Kubelet::start(cluster(), class))
+    if lacks_root() || is_skipped(&[]) {
+        return None;
+    }
+
+    Some(Kubelet::start(cluster(), class))
 }
 
 pub fn deletion_of(volume: &str) -> DeleteVolume {
     DeleteVolume { volume_id: volume.to_owned() }
 }
 
-/// Takes a volume through all calls.
-pub fn live(kubelet: &Kubelet) {
-    let (volume, content) = (kubelet.create("first", None), bytes(300_000, 1));
+/// Creates, uses, expands, snapshots, clones and deletes a volume.
+pub fn exercise_volume(kubelet: &Kubelet) {
+    let volume = kubelet.create("first", None);
+    let content = bytes(300_000, 1);
     let pod = kubelet.start_pod(&volume, "pod");
     assert_eq!(pod.metadata().unwrap().mode() & 0o7777, 0o2777);
     fs::create_dir(pod.join("d")).and_then(|()| fs::write(pod.join("d/file"), &content)).unwrap();
     fs::hard_link(pod.join("d/file"), pod.join("link")).unwrap();
-    let expanded = kubelet.call(&ControllerExpandVolume { volume_id: volume.clone(), capacity_range: size(16 << 20) });
-    assert_eq!(expanded.capacity_bytes, 16 << 20);
+
+    let expansion = kubelet.call(&ControllerExpandVolume { volume_id: volume.clone(), capacity_range: size(16 << 20) });
+    assert_eq!(expansion.capacity_bytes, 16 << 20);
+
     let snapshot_id = kubelet
         .call(&CreateSnapshot { source_volume_id: volume.clone(), name: format!("of-{}", kubelet.class) })
         .snapshot
         .snapshot_id;
     fs::write(pod.join("later"), "later").unwrap();
-    let of_snapshot = ContentSource { snapshot: Some(SourceId { id: snapshot_id.clone() }), volume: None };
-    let of_volume = ContentSource { snapshot: None, volume: Some(SourceId { id: volume.clone() }) };
-    for (name, source) in [("restored", of_snapshot), ("cloned", of_volume)] {
+
+    // Create one volume from the snapshot, and one from the volume. Only the second has the file `later`.
+    let snapshot_source = ContentSource { snapshot: Some(SourceId { id: snapshot_id.clone() }), volume: None };
+    let volume_source = ContentSource { snapshot: None, volume: Some(SourceId { id: volume.clone() }) };
+    for (name, source) in [("restored", snapshot_source), ("cloned", volume_source)] {
         let copy = kubelet.create(name, Some(source));
         let manner = kubelet.manner.replace(Manner::Once);
         let root = kubelet.start_pod(&copy, name);
@@ -42,10 +52,12 @@ pub fn live(kubelet: &Kubelet) {
             (root.join("d/file").metadata().unwrap().nlink(), root.join("later").exists()),
             (2, name == "cloned")
         );
+
         kubelet.end_pod(&copy, name);
         kubelet.call(&deletion_of(&copy));
         kubelet.manner.set(manner);
     }
+
     kubelet.end_pod(&volume, "pod");
     kubelet.fails(&deletion_of(&volume), Code::FAILED_PRECONDITION, "delete its snapshots first");
     kubelet.call(&DeleteSnapshot { snapshot_id });

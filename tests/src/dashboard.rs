@@ -8,13 +8,15 @@ use std::process::{Child, ChildStdout};
 /// A running `dfs-cli dashboard`.
 pub struct Dashboard {
     pub process: Child,
+    /// The dashboard's output. It prints a new link whenever one is used.
     links: BufReader<ChildStdout>,
-    /// The last link that it has printed.
+    /// The last link that the dashboard printed.
     pub link: String,
 }
 
 /// The secrets that a browser gets for its token.
 pub struct Session {
+    /// The secret path below which the session's pages are served.
     pub home: String,
     pub cookie: String,
 }
@@ -42,29 +44,33 @@ impl Dashboard {
     pub fn request(&self, method: &str, path: &str, headers: &str) -> String {
         let mut connection = TcpStream::connect(self.link_parts().0).unwrap();
         connection.set_read_timeout(Some(2 * TIMEOUT)).unwrap();
+
         let request = format!("{method} {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
         connection.write_all(request.as_bytes()).unwrap();
+
         let mut response = String::new();
         connection.read_to_string(&mut response).unwrap();
         response
     }
 
-    /// Uses the link, and reads the next one.
+    /// Opens a session with the current link, and reads the next link.
     pub fn enter(&mut self) -> Session {
         let response = self.request("GET", self.link_parts().1, "Host: localhost");
         let line = response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect("a cookie");
         let [cookie, path, "HttpOnly", "SameSite=Strict"] = line.split("; ").collect::<Vec<_>>()[..] else {
             panic!("{line}");
         };
+
         self.read_link();
         Session { home: path.strip_prefix("Path=").unwrap().to_owned(), cookie: cookie.to_owned() }
     }
 
+    /// Requests a page as the session's browser would.
     pub fn get(&self, Session { home, cookie }: &Session, page: &str) -> String {
         self.request("GET", &format!("{home}{page}"), &format!("Host: localhost\r\nCookie: other=1; {cookie}"))
     }
 
-    /// Waits until the text of a page has all these parts. Returns the page.
+    /// Waits until a page's text contains all of `parts`. Returns the page's HTML.
     #[track_caller]
     pub fn wait_for(&self, session: &Session, page: &str, parts: &[&str]) -> String {
         let mut html = String::new();

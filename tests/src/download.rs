@@ -11,21 +11,24 @@ pub fn partial_files(directory: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|extension| extension == "part")).collect()
 }
 
-/// Starts a download and pauses its process when the temporary file has at least `least` bytes.
-pub fn pause_download_at(cluster: &Cluster, name: &str, out: &Path, least: u64, flags: &[&str]) -> Child {
+/// Starts a download and pauses its process when the temporary file has at least `min_bytes` bytes.
+pub fn pause_download_at(cluster: &Cluster, name: &str, out: &Path, min_bytes: u64, flags: &[&str]) -> Child {
     let arguments = ["download", "-n", name, "-o", out.to_str().unwrap()];
     let mut command = cluster.command(&[&arguments, flags].concat());
     let child = command.spawn().unwrap();
+
     let directory = out.parent().unwrap();
     wait_until("the download is in progress", || {
-        // The process is paused while the test checks the file, so that the download cannot finish in the meantime.
+        // Pause the process before checking the file, so that the download cannot finish meanwhile.
         signal(&child, Signal::STOP);
-        let enough =
-            partial_files(directory).first().is_some_and(|part| part.metadata().is_ok_and(|part| part.len() >= least));
-        if !enough {
+        let has_enough = partial_files(directory)
+            .first()
+            .is_some_and(|part| part.metadata().is_ok_and(|part| part.len() >= min_bytes));
+        if !has_enough {
             signal(&child, Signal::CONT);
         }
-        enough
+        has_enough
     });
+
     child
 }

@@ -13,24 +13,29 @@ pub fn segments(cluster: &Cluster, node: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Damages the chunks of a storage node: flips a bit wherever `pattern` occurs. Returns the number of occurrences.
+/// Damages a storage node's chunks by flipping a bit wherever `pattern` occurs.
+///
+/// Returns the number of occurrences.
 pub fn flip_bits(cluster: &Cluster, node: &str, pattern: &[u8]) -> usize {
-    let mut flipped = 0;
+    let mut flip_count = 0;
+
     for path in segments(cluster, node) {
         let mut content = std::fs::read(&path).unwrap();
-        // Most of a segment is still unused, and searching that would take seconds.
-        while let Some(used) = content.strip_suffix(&[0; 4096]) {
-            content.truncate(used.len());
+        // Cut off the trailing zeros. Most of a segment is unused, and searching it would take seconds.
+        while let Some(used_part) = content.strip_suffix(&[0; 4096]) {
+            content.truncate(used_part.len());
         }
+
         let file = std::fs::File::options().write(true).open(&path).unwrap();
-        for place in
-            content.windows(pattern.len()).enumerate().filter(|(_, window)| *window == pattern).map(|(place, _)| place)
-        {
-            file.write_all_at(&[content[place] ^ 1], place as u64).unwrap();
-            flipped += 1;
+        for (offset, window) in content.windows(pattern.len()).enumerate() {
+            if window == pattern {
+                file.write_all_at(&[content[offset] ^ 1], offset as u64).unwrap();
+                flip_count += 1;
+            }
         }
     }
-    flipped
+
+    flip_count
 }
 
 /// Pauses the process of a node. Dropping this value resumes the process.
@@ -50,7 +55,7 @@ impl Drop for PausedNode {
     }
 }
 
-/// Adds a line to the settings of a node, and restarts it.
+/// Adds a line to a node's settings, and restarts the node.
 pub fn restart_with(cluster: &Cluster, node: &str, line: &str) {
     let settings = cluster.settings_file(node);
     std::fs::write(&settings, format!("{}{line}\n", std::fs::read_to_string(&settings).unwrap())).unwrap();

@@ -1,4 +1,4 @@
-//! Plays Kubernetes: runs the parts of the driver, and calls them as the kubelet and the sidecars do.
+//! Imitates Kubernetes: runs the CSI driver's processes, and calls them as the kubelet and the sidecars do.
 
 use crate::cluster::{Cluster, TIMEOUT, executable, wait_until, wait_within};
 use dfs_csi::grpc::{self, Code, Status};
@@ -14,30 +14,35 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
+/// The processes of the CSI driver.
 pub const PARTS: [&str; 3] = ["controller", "mounter", "node"];
 const MULTI_NODE_MULTI_WRITER: EnumValue = EnumValue { value: 5 };
 
-/// How a call is made.
+/// How [`Kubelet::call`] sends a request.
 #[derive(Clone, Copy, Debug)]
 pub enum Manner {
     Once,
-    /// Twice at the same time, and then once more.
+    /// Sends the request twice at the same time, and then a third time.
     Repeated,
-    /// All parts are killed during the call, each time a little later, until it has succeeded. Then they are killed again.
+    /// Kills and restarts the driver during the call, a little later on each attempt.
+    ///
+    /// When an attempt finishes, restarts the driver again and repeats the request.
     Interrupted,
 }
 
-/// One node of Kubernetes with all parts of the driver.
+/// A Kubernetes node that runs all parts of the driver.
 pub struct Kubelet {
     pub cluster: Arc<Cluster>,
     /// The directory of the StorageClass.
     pub class: String,
     pub manner: Cell<Manner>,
     root: TempDir,
+    /// The running processes, by their names in [`PARTS`].
     parts: RefCell<BTreeMap<&'static str, Child>>,
     runtime: tokio::runtime::Runtime,
 }
 
+/// Returns the capability of a volume that many nodes can write, mounted for `group`.
 pub fn capability(group: &str) -> Option<VolumeCapability> {
     let mount = MountVolume { volume_mount_group: group.to_owned(), ..MountVolume::default() };
     Some(VolumeCapability { block: None, mount: Some(mount), access_mode: Some(MULTI_NODE_MULTI_WRITER) })
@@ -47,11 +52,16 @@ pub fn size(bytes: i64) -> Option<CapacityRange> {
     Some(CapacityRange { required_bytes: bytes, limit_bytes: 0 })
 }
 
+/// Returns true if the driver refused a call because another one for the same volume is running.
+fn is_aborted<T>(outcome: &Result<T, Status>) -> bool {
+    outcome.as_ref().is_err_and(|status| status.code == Code::ABORTED)
+}
+
 impl Kubelet {
     /// Runs `csi setup` for a directory, and starts the driver with its Secrets.
     pub fn start(cluster: Arc<Cluster>, class: &str) -> Kubelet {
-        let (root, runtime) =
-            (TempDir::new().unwrap(), tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
+        let root = TempDir::new().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let kubelet = Kubelet {
             cluster,
             class: class.to_owned(),
@@ -60,25 +70,30 @@ impl Kubelet {
             parts: RefCell::default(),
             runtime,
         };
-        ["kubelet", "tmp"].iter().for_each(|name| fs::create_dir(kubelet.path(name)).unwrap());
-        // The directory of a real kubelet is a shared mount too.
+
+        for name in ["kubelet", "tmp"] {
+            fs::create_dir(kubelet.path(name)).unwrap();
+        }
+
+        // Make the directory a shared mount, as that of a real kubelet is.
         rustix::mount::mount_bind(kubelet.path("kubelet"), kubelet.path("kubelet")).unwrap();
         rustix::mount::mount_change(kubelet.path("kubelet"), MountPropagationFlags::PRIVATE).unwrap();
         rustix::mount::mount_change(kubelet.path("kubelet"), MountPropagationFlags::SHARED).unwrap();
+
         kubelet.apply_secrets();
         kubelet.start_parts();
         kubelet
     }
 
+    /// Runs `csi setup`, and saves the client file of each Secret under the Secret's name.
     pub fn apply_secrets(&self) {
         let list: serde_json::Value =
             serde_json::from_str(&self.cluster.run(&["csi", "setup", &self.class]).succeeds().stdout).unwrap();
+
         for secret in list["items"].as_array().unwrap().iter().filter(|item| item["kind"] == "Secret") {
-            fs::write(
-                self.path(secret["metadata"]["name"].as_str().unwrap()),
-                secret["stringData"]["client.toml"].as_str().unwrap(),
-            )
-            .unwrap();
+            let name = secret["metadata"]["name"].as_str().unwrap();
+            let client_file = secret["stringData"]["client.toml"].as_str().unwrap();
+            fs::write(self.path(name), client_file).unwrap();
         }
     }
 
@@ -86,25 +101,25 @@ impl Kubelet {
         self.root.path().join(name)
     }
 
-    /// Starts the parts that do not run.
+    /// Starts the parts that are not running, and waits until all parts respond.
     pub fn start_parts(&self) {
         for part in PARTS.into_iter().filter(|part| !self.parts.borrow().contains_key(part)) {
             let mut command = executable();
             command.args(["csi", part, "--socket"]).arg(self.socket(part)).env("TMPDIR", self.path("tmp"));
-            match part {
-                "node" => command.args(["--name", "oak", "--mounter"]).arg(self.socket("mounter")),
-                _ => command
-                    .arg("--secret")
-                    .arg(self.path(&format!("dfs-csi-{part}")))
-                    .arg("--state-dir")
-                    .arg(self.path(part)),
-            };
+            if part == "node" {
+                command.args(["--name", "oak", "--mounter"]).arg(self.socket("mounter"));
+            } else {
+                command.arg("--secret").arg(self.path(&format!("dfs-csi-{part}")));
+                command.arg("--state-dir").arg(self.path(part));
+            }
             if part == "mounter" {
                 command.arg("--volumes-dir").arg(self.path("volumes"));
             }
+
             let log = File::options().create(true).append(true).open(self.path("log")).unwrap();
             self.parts.borrow_mut().insert(part, command.stderr(log).spawn().unwrap());
         }
+
         for part in PARTS {
             wait_until("the part serves", || self.runtime.block_on(grpc::call(&self.socket(part), &Probe {})).is_ok());
         }
@@ -116,6 +131,13 @@ impl Kubelet {
         }
     }
 
+    fn kill_parts(&self) {
+        for part in PARTS {
+            self.kill(part);
+        }
+    }
+
+    /// Returns the process that mounts a volume. Its id is the first word of the mount's status.
     pub fn mount_process(&self, volume: &str) -> Pid {
         let mut status = [0; 4096];
         let length = rustix::fs::getxattr(self.staging(volume), "system.dfs.status", &mut status).unwrap();
@@ -123,12 +145,14 @@ impl Kubelet {
         Pid::from_raw(pid).unwrap()
     }
 
-    /// Sends a signal to the mount process of a volume, and waits until it has gone.
+    /// Sends a signal to a volume's mount process, and waits until it exits.
     pub fn end_mount(&self, volume: &str, signal: Signal) {
         let pid = self.mount_process(volume);
         rustix::process::kill_process(pid, signal).unwrap();
+
+        // Look for open files, because a process stays in `/proc` until its parent reaps it.
         wait_until("the process has gone", || {
-            fs::read_dir(format!("/proc/{pid}/fd")).map_or(true, |mut open| open.next().is_none())
+            fs::read_dir(format!("/proc/{pid}/fd")).map_or(true, |mut open_files| open_files.next().is_none())
         });
     }
 
@@ -136,20 +160,22 @@ impl Kubelet {
         self.path(&format!("{part}.sock"))
     }
 
+    /// Returns the socket of the part that serves the method `M`.
     fn socket_of<M: Method>(&self) -> PathBuf {
         self.socket(if M::PATH.contains("Controller/") { "controller" } else { "node" })
     }
 
-    /// Makes a call once. It is repeated only while another one for the same volume runs.
+    /// Sends a request. Retries only while another call for the same volume is running.
     pub fn try_call<M: Method>(&self, request: &M) -> Result<M::Response, Status> {
         let mut outcome = None;
         wait_within(3 * TIMEOUT, "the earlier call ends", || {
-            let returned = outcome.insert(self.runtime.block_on(grpc::call(&self.socket_of::<M>(), request)));
-            !returned.as_ref().is_err_and(|status| status.code == Code::ABORTED)
+            let result = outcome.insert(self.runtime.block_on(grpc::call(&self.socket_of::<M>(), request)));
+            !is_aborted(result)
         });
         outcome.unwrap()
     }
 
+    /// Panics unless a request fails with `code` and a one-line message that contains `text`.
     #[track_caller]
     pub fn fails<M: Method<Response: std::fmt::Debug>>(&self, request: &M, code: Code, text: &str) {
         let status = self.try_call(request).unwrap_err();
@@ -159,36 +185,48 @@ impl Kubelet {
     /// Makes a call in the way that `manner` selects. All responses must be the same.
     #[track_caller]
     pub fn call<M: Method<Response: PartialEq + std::fmt::Debug>>(&self, request: &M) -> M::Response {
-        let (socket, mut earlier) = (self.socket_of::<M>(), Vec::new());
-        match self.manner.get() {
-            Manner::Once => {}
-            Manner::Repeated => {
-                let both = self
-                    .runtime
-                    .block_on(async { tokio::join!(grpc::call(&socket, request), grpc::call(&socket, request)) });
-                earlier.extend([both.0, both.1]);
-            }
-            Manner::Interrupted => {
-                for time in std::iter::successors(Some(Duration::from_millis(2)), |time| Some(*time * 3 / 2)) {
-                    let outcome =
-                        self.runtime.block_on(async { tokio::time::timeout(time, grpc::call(&socket, request)).await });
-                    PARTS.iter().for_each(|part| self.kill(part));
-                    self.start_parts();
-                    assert!(time < TIMEOUT, "{} never ends", M::PATH);
-                    if let Ok(outcome) = outcome {
-                        earlier.push(outcome);
-                        break;
-                    }
-                }
-            }
-        }
+        let earlier_outcomes = match self.manner.get() {
+            Manner::Once => Vec::new(),
+            Manner::Repeated => self.call_twice_at_once(request),
+            Manner::Interrupted => vec![self.call_with_restarts(request)],
+        };
+
         let response = self.try_call(request).unwrap_or_else(|status| panic!("{}: {status}", M::PATH));
-        for outcome in
-            earlier.into_iter().filter(|outcome| !outcome.as_ref().is_err_and(|status| status.code == Code::ABORTED))
-        {
-            assert_eq!(outcome.as_ref(), Ok(&response), "{}", M::PATH);
+        for outcome in earlier_outcomes {
+            if !is_aborted(&outcome) {
+                assert_eq!(outcome.as_ref(), Ok(&response), "{}", M::PATH);
+            }
         }
+
         response
+    }
+
+    fn call_twice_at_once<M: Method>(&self, request: &M) -> Vec<Result<M::Response, Status>> {
+        let socket = self.socket_of::<M>();
+        let calls = async { tokio::join!(grpc::call(&socket, request), grpc::call(&socket, request)) };
+
+        let (first, second) = self.runtime.block_on(calls);
+        vec![first, second]
+    }
+
+    /// Retries a call with a growing timeout until it finishes. Restarts the driver after each attempt.
+    #[track_caller]
+    fn call_with_restarts<M: Method>(&self, request: &M) -> Result<M::Response, Status> {
+        let socket = self.socket_of::<M>();
+        let mut timeout = Duration::from_millis(2);
+
+        loop {
+            let attempt =
+                self.runtime.block_on(async { tokio::time::timeout(timeout, grpc::call(&socket, request)).await });
+            self.kill_parts();
+            self.start_parts();
+
+            assert!(timeout < TIMEOUT, "{} never ends", M::PATH);
+            if let Ok(outcome) = attempt {
+                return outcome;
+            }
+            timeout = timeout * 3 / 2;
+        }
     }
 
     /// Returns the request for a volume of 8 MiB.
@@ -207,10 +245,12 @@ impl Kubelet {
         self.call(&self.claim(name, source)).volume.volume_id
     }
 
+    /// Returns the path at which a volume is staged.
     fn staging(&self, volume: &str) -> String {
         self.path(&format!("kubelet/staging-{}", volume.replace([':', '/'], "-"))).display().to_string()
     }
 
+    /// Returns the path at which a pod's volume is published.
     fn target(&self, pod: &str) -> String {
         self.path(&format!("kubelet/{pod}")).display().to_string()
     }
@@ -255,7 +295,7 @@ impl Kubelet {
         self.call(&self.unstaging_of(volume));
     }
 
-    /// Returns the directories on which volumes are mounted, once for each mount.
+    /// Returns the mount points of all volumes. A path appears once for each mount on it.
     pub fn mounts(&self) -> Vec<String> {
         let table = fs::read_to_string("/proc/self/mounts").unwrap();
         let paths = table.lines().filter(|line| line.contains(" fuse.dfs ")).filter_map(|line| line.split(' ').nth(1));
@@ -265,10 +305,12 @@ impl Kubelet {
 
 impl Drop for Kubelet {
     fn drop(&mut self) {
-        PARTS.iter().for_each(|part| self.kill(part));
+        self.kill_parts();
+
         for path in self.mounts().into_iter().rev().map(PathBuf::from).chain([self.path("kubelet")]) {
             let _ = rustix::mount::unmount(path, UnmountFlags::DETACH);
         }
+
         if std::thread::panicking() {
             eprintln!("{}", fs::read_to_string(self.path("log")).unwrap_or_default());
         }

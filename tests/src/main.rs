@@ -1,4 +1,6 @@
-//! `dfs-cli` as the tests run it: `cargo test` builds no other package's executable, so the tests bring their own.
+//! The copy of `dfs-cli` that the tests run.
+//!
+//! The tests need their own, because `cargo test` does not build the executables of other packages.
 
 use std::process::ExitCode;
 

@@ -9,9 +9,10 @@ pub fn http_request(address: &str, request: &str) -> String {
     let mut connection = TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
     connection.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
     connection.write_all(request.as_bytes()).expect("a request");
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).expect("an answer");
-    answer
+
+    let mut response = String::new();
+    connection.read_to_string(&mut response).expect("an answer");
+    response
 }
 
 /// Returns the metrics page of the node whose metrics address is `address`.
@@ -20,8 +21,8 @@ pub fn metrics(address: &str) -> String {
 }
 
 /// Returns the value of a metric, or `None` if the page does not contain the metric.
-pub fn sample(page: &str, sample: &str) -> Option<f64> {
-    let line = page.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '));
+pub fn sample(page: &str, name: &str) -> Option<f64> {
+    let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.map(|line| line.parse().expect("a number"))
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tempfile::TempDir;
 
-/// Ends a test, and says why, if this machine cannot mount or lacks one of these programs.
+/// Skips the rest of a test if this machine cannot mount or lacks one of these programs.
 #[macro_export]
 macro_rules! needs {
     ($($program:literal),*) => {
@@ -22,50 +22,56 @@ macro_rules! needs {
 
 pub const MIB: usize = 1 << 20;
 
-/// Shell functions: `is TEXT COMMAND...` checks the output of a command, and `fails TEXT COMMAND...` its error.
-/// `soon COMMAND...` waits until a command succeeds.
+/// Shell functions that every script can use.
+///
+/// - `is TEXT COMMAND...` checks that a command prints exactly `TEXT`.
+/// - `fails TEXT COMMAND...` checks that a command fails with output that contains `TEXT`.
+/// - `soon COMMAND...` retries a command for up to 20 seconds.
 const CHECKS: &str = r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 is() { local got; got=$("${@:2}"); [[ $got == "$1" ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
 fails() { local got; ! got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
 soon() { local end=$((SECONDS + 20)); until "$@"; do ((SECONDS < end)) || { echo "never: $*" >&2; exit 1; }; sleep 0.1; done; }
 "#;
 
-/// Python functions: `same` compares two values, and `fails` checks the error number of a call. `dfs` runs a command.
-const PYTHON_CHECKS: &str = r#"import errno, fcntl, mmap, os, subprocess, time
-from os import O_APPEND, O_CREAT, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY
-from pathlib import Path
-A, B, PREFIX = Path(os.environ["ROOT"]), Path(os.environ["OTHER"]), os.environ["PREFIX"]
-def same(got, expected): assert got == expected, f"{got} instead of {expected}"
-def dfs(*words): subprocess.run([os.environ["DFS"], *words], check=True, stdout=subprocess.DEVNULL)
-def fails(number, call, *arguments):
-    try: call(*arguments)
-    except OSError as error: return same(error.errno, number)
-    raise AssertionError(f"{call} succeeds")
-"#;
+/// The directory `tests` of the repository. Scripts find their Python programs below it, as `$TESTS`.
+const TESTS_DIRECTORY: &str = env!("CARGO_MANIFEST_DIR");
 
-/// Adds rows to a database, in 20 transactions.
+/// A shell loop that prints 20 SQL transactions, each of which adds two rows.
 pub const INSERTS: &str = r#"for n in {1..20}; do echo "begin; create table if not exists t(a integer primary key, b);
     create index if not exists i on t(b); insert into t(b) values (randomblob(3000)), (randomblob(50));
     update t set b = randomblob(900) where a % 7 = $n % 7; commit;"; done"#;
 
-/// Returns true, and says why, if this machine cannot mount or lacks one of these programs.
+/// Returns true, and prints the reason, if this machine cannot mount or lacks one of these programs.
 pub fn is_skipped(programs: &[&str]) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let helper = (!rustix::process::geteuid().is_root()).then_some(&"fusermount3");
-    let missing =
-        programs.iter().chain(helper).find(|name| !std::env::split_paths(&path).any(|it| it.join(name).exists()));
-    match (File::options().read(true).write(true).open("/dev/fuse"), missing) {
-        (Err(error), _) => crate::cluster::skip(format_args!("/dev/fuse: {error}")),
-        (_, Some(program)) => crate::cluster::skip_for_program(format_args!("{program} is not installed")),
-        _ => return false,
+    if let Err(error) = File::options().read(true).write(true).open("/dev/fuse") {
+        crate::cluster::skip(format_args!("/dev/fuse: {error}"));
+        return true;
     }
-    true
+
+    let mut programs = programs.to_vec();
+    if !rustix::process::geteuid().is_root() {
+        programs.push("fusermount3");
+    }
+
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    for program in programs {
+        let is_installed = std::env::split_paths(&path).any(|directory| directory.join(program).exists());
+        if !is_installed {
+            crate::cluster::skip_for_program(format_args!("{program} is not installed"));
+            return true;
+        }
+    }
+
+    false
 }
 
-/// Returns true, and says so, unless the tests run as root.
+/// Returns true, and reports the test as skipped, unless it runs as root.
 pub fn lacks_root() -> bool {
-    let lacks = !rustix::process::geteuid().is_root();
-    lacks.then(|| crate::cluster::skip("this needs root")).is_some()
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        crate::cluster::skip("this needs root");
+    }
+    !is_root
 }
 
 pub fn is_mounted(path: &Path) -> bool {
@@ -77,9 +83,11 @@ pub fn is_mounted(path: &Path) -> bool {
 /// A running `dfs-cli mount`.
 pub struct Mounted {
     pub process: Child,
+    /// The mount point.
     pub root: PathBuf,
+    /// The cluster's directory that is mounted. Empty for the whole cluster.
     pub prefix: String,
-    /// A local directory, which scripts know as `$LOCAL`.
+    /// A local scratch directory, available to scripts as `$LOCAL`.
     pub local: TempDir,
     pub cluster: Arc<Cluster>,
 }
@@ -93,27 +101,33 @@ impl Mounted {
     /// Mounts a new directory of a cluster.
     pub fn new(cluster: impl Into<Arc<Cluster>>, options: &[&str]) -> Mounted {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let (cluster, prefix) = (cluster.into(), format!("mount-{}", NEXT.fetch_add(1, Ordering::Relaxed)));
+        let cluster = cluster.into();
+        let prefix = format!("mount-{}", NEXT.fetch_add(1, Ordering::Relaxed));
         cluster.run(&["mkdir", "--name", &prefix]).succeeds();
         Mounted::start(cluster, prefix, options)
     }
 
-    /// Mounts the same directory as another machine would.
+    /// Mounts the same directory a second time, as another machine would.
     pub fn again(&self, options: &[&str]) -> Mounted {
         Mounted::start(Arc::clone(&self.cluster), self.prefix.clone(), options)
     }
 
+    /// Mounts the existing directory `prefix`, and waits until the mount is ready.
     pub fn start(cluster: Arc<Cluster>, prefix: String, options: &[&str]) -> Mounted {
         let local = cluster.scratch();
         let root = local.path().join("mounted");
         fs::create_dir(&root).unwrap();
+
         let mut command = cluster.command(&["mount"]);
         if !prefix.is_empty() {
             command.args(["--prefix", &prefix]);
         }
         // Pass `--shared` explicitly, because the default depends on who runs the tests.
-        command.args((!options.contains(&"--personal")).then_some("--shared"));
+        if !options.contains(&"--personal") {
+            command.arg("--shared");
+        }
         command.args(options).arg(&root).stderr(File::create(local.path().join("log")).unwrap());
+
         let mut mounted = Mounted { process: command.spawn().unwrap(), root, prefix, local, cluster };
         wait_until("the cluster is mounted", || {
             assert_eq!(mounted.process.try_wait().unwrap(), None);
@@ -130,11 +144,12 @@ impl Mounted {
         self.root.join(name)
     }
 
-    /// Downloads a file without the mount.
+    /// Downloads a file directly from the cluster, bypassing the mount.
     pub fn stored(&self, name: &str) -> Vec<u8> {
         self.cluster.get(&format!("{}/{name}", self.prefix))
     }
 
+    /// Returns a command that runs a Bash script in the mounted directory.
     pub fn shell(&self, script: &str) -> Command {
         let mut command = build("bash");
         command.arg("-c").arg(format!("{CHECKS}cd \"$ROOT\"\n{script}"));
@@ -142,6 +157,7 @@ impl Mounted {
         command
             .envs([("DFS", this_build()), ("PREFIX", &self.prefix), ("LC_ALL", "C")])
             .env("DFS_CLUSTER", self.cluster.path());
+        command.env("TESTS", TESTS_DIRECTORY);
         command
     }
 
@@ -151,25 +167,30 @@ impl Mounted {
         ended(self.shell(script).spawn().unwrap()).succeeds();
     }
 
-    /// Runs a script in the mounted directory. It knows another mount as `$OTHER`.
+    /// Runs a script in the mounted directory, with another mount's path in `$OTHER`.
     #[track_caller]
     pub fn run_with(&self, other: &Mounted, script: &str) {
         ended(self.shell(script).env("OTHER", &other.root).spawn().unwrap()).succeeds();
     }
 
-    /// Runs a Python program in the mounted directory. It knows this mount as `A`, and another one as `B`.
+    /// Runs a Python program in the mounted directory. `path` is relative to the directory `tests`.
+    ///
+    /// The program can import `src/mount/checks.py`, where this mount is `FIRST` and `other` is `SECOND`.
     #[track_caller]
-    pub fn run_python(&self, other: &Mounted, program: &str) {
-        self.run_with(other, &format!("python3 - <<'END'\n{PYTHON_CHECKS}{program}\nEND"));
+    pub fn run_python(&self, other: &Mounted, path: &str) {
+        // `-B` keeps `__pycache__` out of the source tree.
+        self.run_with(other, &format!(r#"PYTHONPATH="$TESTS/src/mount" python3 -B "$TESTS/{path}""#));
     }
 
-    /// Starts a program that writes a file and keeps it open until it is waited for. A file of this process would be stored
-    /// whenever another test starts a program, because the child closes it.
+    /// Starts a program that writes a file, and keeps it open until the test waits for the program.
+    ///
+    /// The test cannot keep the file open itself. Any program that another test starts would inherit and close the descriptor, which stores the file.
     pub fn writer(&self, name: &str, bytes: &[u8]) -> Child {
-        // `dd` closes a duplicate of the file at its start. `tee` does not.
+        // Use `tee`, because `dd` closes a duplicate of the descriptor when it starts.
         let script = format!("exec tee {name} >/dev/null");
         let mut child = self.shell(&script).stdin(Stdio::piped()).spawn().unwrap();
         child.stdin.as_mut().unwrap().write_all(bytes).unwrap();
+
         wait_until("all is written", || {
             fs::metadata(self.path(name)).is_ok_and(|file| file.len() >= bytes.len() as u64)
         });
@@ -184,16 +205,21 @@ impl Drop for Mounted {
             let _ = self.process.wait();
         }
         let _ = self.cluster.command(&["umount"]).arg(&self.root).output();
-        self.log().lines().filter(|line| !line.starts_with("mounted on")).for_each(|line| println!("{line}"));
+
+        for line in self.log().lines().filter(|line| !line.starts_with("mounted on")) {
+            println!("{line}");
+        }
     }
 }
 
-/// Waits for a script. The timeout is long: on a busy machine, git needs ten minutes for its thousands of requests.
+/// Waits until a script exits.
+///
+/// The timeout is long: on a busy machine, git needs ten minutes for its thousands of requests.
 pub fn ended(child: Child) -> CommandResult {
     finish(child, 40 * TIMEOUT).into()
 }
 
-/// Prints all that a restore must bring back.
+/// The shell function `describe DIRECTORY`, which prints a tree's attributes, checksums and ACLs.
 pub const DESCRIBE: &str = r#"describe() { (cd "$1"; find . -printf '%p %y %m %U:%G %n %l %T@\n' | sort; find . -type f -exec sha256sum {} + | sort; getfacl -nRP . | sort); }
 "#;
 

@@ -1,4 +1,4 @@
-//! `dfs-cli` of an imagined next release, which supports one more format level.
+//! `dfs-cli` of a hypothetical next release, which supports one more format level.
 
 use std::process::ExitCode;
 

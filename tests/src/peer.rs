@@ -33,7 +33,7 @@ impl TestPeer {
         TestPeer { peers: endpoint.peers(), world }
     }
 
-    /// Sends a request and waits for the reply. Uses the connection for small requests, not the one for file data.
+    /// Sends a request on the control connection, and waits for the reply.
     pub async fn call<R: Request>(&self, to: &Destination, request: &R) -> Result<R::Reply, CallError> {
         self.peers.call(to, ConnectionClass::Control, request, deadline()).await
     }
@@ -41,7 +41,8 @@ impl TestPeer {
     /// Commits a new file of `size` bytes. An empty one needs no upload.
     pub async fn create(&self, to: &Destination, name: FileName, size: u64, upload: Option<UploadedBytes>) -> FileInfo {
         static REQUESTS: AtomicU64 = AtomicU64::new(1);
-        let (number, time) = (REQUESTS.fetch_add(1, Ordering::Relaxed), FileTime(1));
+        let number = REQUESTS.fetch_add(1, Ordering::Relaxed);
+        let time = FileTime(1);
         let first_tried = self.call(to, &ShowTime {}).await.expect("the time");
         let key = RequestKey {
             id: RequestId(number.into()),
@@ -50,12 +51,14 @@ impl TestPeer {
             operation: OperationId(number),
             session: None,
         };
+
         let target = CommitTarget::Path(name.into(), FileAttributes::from(time).into());
         let commit = Commit { upload, ..Commit::whole(target, Expect::Absent, size) };
         self.call(to, &key.of(commit)).await.expect("a file").file
     }
 }
 
+/// Loads the certificate and key for `role` and `name`. Issues them first if they do not exist.
 fn identity(cluster: &Cluster, role: Role, name: &str) -> Identity {
     let directory = cluster.path().join("certs");
     let stem = format!("{}-{name}", role.word());
@@ -64,8 +67,10 @@ fn identity(cluster: &Cluster, role: Role, name: &str) -> Identity {
         issue.args(["certs", "issue", "--role", role.word(), "--name", name, "--dir"]).arg(&directory);
         CommandResult::run(issue).succeeds();
     }
+
     let read = |name: &str| std::fs::read_to_string(directory.join(name)).expect("a PEM file");
-    let (certificate, key) = (read(&format!("{stem}.pem")), read(&format!("{stem}.key")));
+    let certificate = read(&format!("{stem}.pem"));
+    let key = read(&format!("{stem}.key"));
     Identity::from_pem(&read("ca.pem"), &certificate, &key).expect("an identity")
 }
 

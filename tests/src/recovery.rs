@@ -1,4 +1,4 @@
-//! Loses the metadata disks of a cluster, and recovers the metadata.
+//! Simulates the loss of a cluster's metadata disks, and recovers the metadata.
 
 use crate::cluster::Cluster;
 use std::path::{Path, PathBuf};
@@ -7,12 +7,12 @@ pub const NODES: [&str; 3] = ["metadata-1", "metadata-2", "metadata-3"];
 
 /// Kills the metadata nodes and moves their data to another directory. Returns that directory.
 pub fn lose_disks(cluster: &Cluster) -> tempfile::TempDir {
-    let lost = tempfile::tempdir_in(cluster.path()).expect("a directory");
+    let old_disks = tempfile::tempdir_in(cluster.path()).expect("a directory");
     for node in NODES {
         cluster.launcher(&["kill", node]).succeeds();
-        std::fs::rename(cluster.data(node), lost.path().join(node)).expect("its data");
+        std::fs::rename(cluster.data(node), old_disks.path().join(node)).expect("its data");
     }
-    lost
+    old_disks
 }
 
 /// Runs `dfs-cli meta recover` for metadata node 1.

@@ -5,7 +5,7 @@ mod request;
 mod response;
 pub mod signature;
 
-pub use request::Request;
+pub use request::{Request, SignedHead};
 pub use response::{Connection, Response};
 
 use crate::cluster::Cluster;
@@ -25,6 +25,7 @@ pub struct S3 {
     pub key: Option<Key>,
 }
 
+/// Extracts the access key from a command's JSON output. Panics if it has none.
 pub fn key_in(output: &Value) -> Option<Key> {
     let field = |name: &str| output[name].as_str().expect("a key").to_owned();
     Some(Key { id: field("access_key_id"), secret: field("secret_access_key") })
@@ -43,6 +44,7 @@ impl S3 {
         let cluster = shared.upgrade().unwrap_or_else(|| Arc::new(Cluster::with_gateways(1, 3, 2)));
         *shared = Arc::downgrade(&cluster);
         drop(shared);
+
         S3::of(cluster)
     }
 
@@ -53,21 +55,23 @@ impl S3 {
         S3 { cluster, address: address.to_owned(), key: key_in(&settings) }
     }
 
-    /// Adds a user who may own ten buckets, and returns a sender with a key of that user.
+    /// Adds a user who may own ten buckets, and returns a client with that user's key.
     pub fn new_user(&self, name: &str) -> S3 {
-        let (scratch, cluster) = (self.cluster.scratch(), &self.cluster);
+        let scratch = self.cluster.scratch();
+        let cluster = &self.cluster;
         let mut add = cluster.command(&["users", "add", name, "--buckets", "10", "--object-lock", "36525d"]);
         add.current_dir(scratch.path());
         crate::cluster::CommandResult::run(add).succeeds();
+
         S3 { key: key_in(&cluster.json(&["s3", "key", "create", "--user", name])), ..self.clone() }
     }
 
-    /// Returns a sender without a key.
+    /// Returns a client that sends unsigned requests.
     pub fn anonymous(&self) -> S3 {
         S3 { key: None, ..self.clone() }
     }
 
-    /// Returns a sender to another gateway, such as `gateway-2`.
+    /// Returns a client for another gateway, such as `gateway-2`.
     pub fn through(&self, gateway: &str) -> S3 {
         S3 { address: self.cluster.address(gateway), ..self.clone() }
     }
@@ -109,15 +113,16 @@ impl S3 {
     }
 }
 
-/// Returns the header `ETag` of a request that has succeeded.
+/// Returns a response's `ETag` header. Panics if the request failed.
 #[track_caller]
 pub fn etag(response: Response) -> String {
     response.succeeds().header("etag").expect("an ETag").to_owned()
 }
 
-/// Returns true, and says so, if one of the shell commands in `probes` fails.
+/// Returns true, and reports the test as skipped, if one of the shell commands in `probes` fails.
 pub fn is_skipped(probes: &[&str]) -> bool {
-    let works = |probe: &str| Command::new("sh").args(["-c", probe]).output().is_ok_and(|it| it.status.success());
+    let works =
+        |probe: &str| Command::new("sh").args(["-c", probe]).output().is_ok_and(|output| output.status.success());
     let Some(probe) = probes.iter().find(|probe| !works(probe)) else { return false };
     crate::cluster::skip_for_program(format_args!("`{probe}` fails"));
     true

@@ -15,10 +15,12 @@ use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU8, Ordering};
 use tempfile::TempDir;
 
-/// Some machines, numbered from 1. Commands run in one directory, which is also the home of the administrator.
+/// The machines of one cluster, numbered from 1.
+///
+/// All commands run in one temporary directory, which also contains the administrator's home.
 pub struct Site {
     directory: TempDir,
-    /// The first three parts of the addresses.
+    /// The first three octets of the machines' IP addresses.
     pub network: String,
     /// The running service of each machine.
     pub services: Mutex<BTreeMap<u8, Child>>,
@@ -28,8 +30,10 @@ pub struct Site {
 impl Site {
     #[allow(clippy::new_without_default, reason = "this waits for a permit")]
     pub fn new() -> Site {
+        // Give each site its own loopback network, so that all sites can use the same ports.
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let network = format!("127.{}.{}", 1 + std::process::id() % 250, NEXT.fetch_add(1, Ordering::Relaxed));
+
         Site {
             _permit: ClusterPermit::acquire(),
             directory: TempDir::new().unwrap(),
@@ -38,18 +42,19 @@ impl Site {
         }
     }
 
-    /// Returns a cluster of machine 1 with these disks. It notices failures within seconds.
+    /// Starts a cluster on machine 1 with these disks. It detects failures within seconds.
     pub fn founded(disks: &str) -> Site {
         let site = Site::new();
         site.run(1, &format!("init --data {disks} --same-disk {}", site.host(1))).succeeds();
         site.start(1);
         site.until_reachable(1);
+
         site.admin("settings set heartbeat_interval_ms=200ms suspect_after_ms=3s dead_after_ms=5s rebalance_min_mib=0")
             .succeeds();
         site
     }
 
-    /// Returns a cluster of three machines, each with a metadata node and a disk.
+    /// Starts a cluster of three machines, each with a metadata node and a disk.
     pub fn of_three() -> Site {
         let site = Site::founded("a1");
         let invitation = site.invite("metadata --uses 2");
@@ -57,6 +62,7 @@ impl Site {
             site.join(machine, &invitation, &format!("--data a{machine}")).succeeds();
             site.start(machine);
         }
+
         site.until_whole(3, 3);
         site
     }
@@ -74,6 +80,7 @@ impl Site {
         format!("--address {} --name m{machine}", self.address(machine))
     }
 
+    /// Returns a command that runs the program under test on a machine.
     pub fn command(&self, machine: u8, line: &str) -> Command {
         self.command_of(executable(), machine, line)
     }
@@ -92,17 +99,19 @@ impl Site {
         CommandResult::run(self.command(machine, line))
     }
 
-    /// Runs a command on a machine without nodes.
+    /// Runs a command as the administrator, on a machine without nodes.
     pub fn admin(&self, line: &str) -> CommandResult {
         self.run(0, line)
     }
 
+    /// Runs an administrator's command with `--json`. Returns null if it prints no valid JSON.
     pub fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.admin(&format!("{line} --json")).stdout).unwrap_or_default()
     }
 
-    pub fn invite(&self, terms: &str) -> String {
-        self.admin(&format!("invite {terms}")).succeeds().stdout.trim().to_owned()
+    /// Runs `invite` with these arguments, and returns the invitation.
+    pub fn invite(&self, arguments: &str) -> String {
+        self.admin(&format!("invite {arguments}")).succeeds().stdout.trim().to_owned()
     }
 
     pub fn join(&self, machine: u8, invitation: &str, options: &str) -> CommandResult {
@@ -114,21 +123,25 @@ impl Site {
         self.start_as(machine, self.command(machine, "serve"));
     }
 
+    /// Adapts a machine's settings for tests, and starts its service with `command`.
     pub fn start_as(&self, machine: u8, command: Command) {
-        // The default is a share of the file system, which this machine may not have free.
         let settings = self.path(&format!("m{machine}/machine.toml"));
         let mut table: toml::Table = fs::read_to_string(&settings).unwrap().parse().unwrap();
+
+        // Reserve no space. The default reserve is a share of the file system, which may not be free here.
         table["settings"]["storage"] = toml::toml! { reserve_bytes = "0" metrics_listen = "off" }.into();
         table["settings"]["metadata"] = toml::toml! { metrics_listen = "off" }.into();
-        // As in `executable`, whose variable the service does not pass on.
+
+        // Set the same datagram size as `executable`, because the service does not pass that variable to its nodes.
         for role in ["storage", "metadata"] {
             table["settings"][role].as_table_mut().unwrap().insert("max_udp_payload_bytes".to_owned(), 1472.into());
         }
+
         fs::write(settings, table.to_string()).unwrap();
         self.spawn(machine, command);
     }
 
-    /// Starts the service with the settings that `machine.toml` has.
+    /// Starts a machine's service without changing its `machine.toml`.
     pub fn start_unchanged(&self, machine: u8) {
         self.spawn(machine, self.command(machine, "serve"));
     }
@@ -156,20 +169,26 @@ impl Site {
         nodes.iter().map(|node| (text(&node["name"]), text(&node["state"]))).collect()
     }
 
-    /// Waits until the cluster responds to a machine. A start can take longer than a command waits for a connection.
+    /// Waits until a machine can reach the cluster.
+    ///
+    /// The cluster's start can take longer than a command's connection timeout.
     pub fn until_reachable(&self, machine: u8) {
         wait_until("the cluster responds", || self.run(machine, "disks list").code == 0);
     }
 
     pub fn until_state(&self, node: &str, state: &str) {
-        wait_until(&format!("{node} is {state}"), || self.states().get(node).is_some_and(|found| found == state));
+        wait_until(&format!("{node} is {state}"), || {
+            self.states().get(node).is_some_and(|current_state| current_state == state)
+        });
     }
 
     /// Waits until the cluster has this many working metadata and storage nodes, and no others.
     pub fn until_whole(&self, metadata: usize, storage: usize) {
         wait_until("all nodes work", || {
-            let (members, states) = (self.json("nodes")["metadata"].as_array().map_or(0, Vec::len), self.states());
+            let members = self.json("nodes")["metadata"].as_array().map_or(0, Vec::len);
+            let states = self.states();
             let are_alive = states.len() == storage && states.values().all(|state| state == "alive");
+
             are_alive && members == metadata && !self.problems().iter().any(|kind| kind == "metadata_nodes_degraded")
         });
     }
@@ -186,14 +205,14 @@ impl Site {
         self.admin(&format!("upload --file source --name file-{seed} --chunk-size 256KiB")).succeeds();
     }
 
-    /// Checks what [`Site::put`] has uploaded.
+    /// Downloads a file that [`Site::put`] uploaded, and checks its content.
     pub fn check(&self, seed: u64) {
         let _ = fs::remove_file(self.path("copy"));
         self.admin(&format!("download --name file-{seed} --out copy")).succeeds();
         assert!(fs::read(self.path("copy")).unwrap() == bytes(1_500_000, seed));
     }
 
-    /// Lets `machine` mirror a directory of `source` under the same name.
+    /// Sets up a mirror of a directory of `source`, under the same name. `machine` runs it.
     pub fn follow(&self, machine: u8, source: &Site, directory: &str) {
         let invitation = source.admin(&format!("mirror allow {directory} other-site")).succeeds().stdout;
         self.run(machine, &format!("mirror add {directory} --from {invitation} --every 1s")).succeeds();
@@ -205,7 +224,7 @@ impl Site {
         wait_until("the mirror has the file", || self.admin(&read).stdout == text);
     }
 
-    /// Waits until all chunks have all their copies, in the right places.
+    /// Waits until every chunk has all its replicas, and none is misplaced.
     pub fn until_repaired(&self) {
         wait_until("fsck succeeds", || self.admin("fsck").code == 0);
     }
@@ -214,7 +233,7 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         for (machine, mut service) in std::mem::take(self.services.get_mut()) {
-            // The nodes end with it.
+            // Killing the service also stops its nodes.
             let _ = service.kill().and_then(|()| service.wait());
             if std::thread::panicking() {
                 eprintln!("the log of machine {machine}:\n{}", self.log(machine));
@@ -228,12 +247,15 @@ pub fn process(site: &Site, machine: u8, node: u64) -> Pid {
     process_of(site, machine, "storage", node)
 }
 
+/// Finds a node's process by searching the command lines in `/proc`.
 pub fn process_of(site: &Site, machine: u8, role: &str, node: u64) -> Pid {
     let directory = site.path(&format!("m{machine}"));
-    let wanted = [format!("node\0{role}\0--node\0{node}\0"), format!("--machine\0{}\0", directory.display())];
-    let is_it = |entry: &fs::DirEntry| {
-        fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| wanted.iter().all(|part| line.contains(part)))
+    let arguments = [format!("node\0{role}\0--node\0{node}\0"), format!("--machine\0{}\0", directory.display())];
+    let is_node = |entry: &fs::DirEntry| {
+        fs::read_to_string(entry.path().join("cmdline"))
+            .is_ok_and(|line| arguments.iter().all(|part| line.contains(part)))
     };
-    let found = fs::read_dir("/proc").unwrap().flatten().find(is_it).expect("the node runs");
-    Pid::from_raw(found.file_name().to_str().unwrap().parse().unwrap()).unwrap()
+
+    let entry = fs::read_dir("/proc").unwrap().flatten().find(is_node).expect("the node runs");
+    Pid::from_raw(entry.file_name().to_str().unwrap().parse().unwrap()).unwrap()
 }

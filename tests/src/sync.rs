@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
-/// A user with a current directory and names for clusters.
+/// A user with a private working directory and private names for clusters.
 pub struct User<'a> {
     pub cluster: &'a Cluster,
     pub home: TempDir,
@@ -40,42 +40,55 @@ impl User<'_> {
         CommandResult::run(command)
     }
 
-    /// Runs `sync`, and returns its changes in alphabetical order. Changes of the time of a directory are left out, because
-    /// they depend on the resolution of the clock.
+    /// Runs `sync`, and returns its changes in alphabetical order.
+    ///
+    /// Omits updates of a directory's time, because they depend on the clock's resolution.
     #[track_caller]
     pub fn changes(&self, arguments: &str) -> String {
-        let listed = self.run(&format!("sync -v {arguments}")).succeeds().stdout;
-        let mut lines: Vec<String> =
-            listed.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")).collect();
+        let output = self.run(&format!("sync -v {arguments}")).succeeds().stdout;
+        let collapse_spaces = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+
+        let mut lines: Vec<String> = output.lines().map(collapse_spaces).collect();
         lines.retain(|line| !(line.starts_with("update") && line.ends_with('/')));
         lines.sort();
         lines.join(", ")
     }
 
-    /// Checks that a dry run lists what `sync` then does, and that another run does nothing.
+    /// Runs `sync`, and returns its changes.
+    ///
+    /// Also checks that a dry run predicts the changes, and that a second run does nothing.
     #[track_caller]
     pub fn sync(&self, arguments: &str) -> String {
-        let (planned, done) = (self.changes(&format!("--dry-run {arguments}")), self.changes(arguments));
-        assert_eq!(planned, done);
-        let again = self.run(&format!("sync -v --checksum {arguments}")).succeeds();
-        assert!(again.stdout.is_empty() && again.stderr.contains("is up to date"), "{again:?}");
-        done
+        let plan = self.changes(&format!("--dry-run {arguments}"));
+        let changes = self.changes(arguments);
+        assert_eq!(plan, changes);
+
+        let second_run = self.run(&format!("sync -v --checksum {arguments}")).succeeds();
+        assert!(second_run.stdout.is_empty() && second_run.stderr.contains("is up to date"), "{second_run:?}");
+        changes
     }
 
-    /// Describes everything below a local directory.
+    /// Describes the attributes and content of every path below a local directory, for comparison.
     pub fn tree(&self, root: &str) -> BTreeMap<PathBuf, String> {
-        let (root, mut found) = (self.path(root), BTreeMap::new());
+        let root = self.path(root);
+        let mut descriptions = BTreeMap::new();
         let mut directories = vec![root.clone()];
+
         while let Some(directory) = directories.pop() {
             for path in directory.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
-                let it = path.symlink_metadata().unwrap();
-                let content = it.is_file().then(|| dfs_core::checksum::Digest::of(&fs::read(&path).unwrap()));
-                let description = (it.mode(), it.nlink(), it.modified().unwrap(), content, path.read_link().ok());
-                found.insert(path.strip_prefix(&root).unwrap().to_owned(), format!("{description:?}"));
-                directories.extend(it.is_dir().then_some(path));
+                let metadata = path.symlink_metadata().unwrap();
+                let content = metadata.is_file().then(|| dfs_core::checksum::Digest::of(&fs::read(&path).unwrap()));
+                let description =
+                    (metadata.mode(), metadata.nlink(), metadata.modified().unwrap(), content, path.read_link().ok());
+                descriptions.insert(path.strip_prefix(&root).unwrap().to_owned(), format!("{description:?}"));
+
+                if metadata.is_dir() {
+                    directories.push(path);
+                }
             }
         }
-        found
+
+        descriptions
     }
 
     pub fn set_time(&self, path: &str, seconds: u64) {
@@ -91,10 +104,12 @@ impl User<'_> {
             self.write(&format!("source/{name}"), name);
             self.set_time(&format!("source/{name}"), 1000);
         }
+
         self.write("source/large", bytes(200_000, 1));
         self.write("source/nothing", "");
         File::create(self.path("source/sparse")).unwrap().write_all_at(b"end", 1 << 20).unwrap();
         fs::write(self.path("source").join(OsStr::from_bytes(b"bad\xff\n")), "x").unwrap();
+
         fs::create_dir(self.path("source/empty")).unwrap();
         fs::hard_link(self.path("source/large"), self.path("source/d/large")).unwrap();
         symlink("d", self.path("source/link")).unwrap();

@@ -1,6 +1,6 @@
 //! Compares the contents of files, and reads a cluster's files as the source of an upload.
 //!
-//! Where the cluster has checksums of whole chunks, a comparison transfers only those.
+//! Where possible, a comparison fetches only the checksums of chunks, not their bytes.
 
 use bytes::Bytes;
 use dfs_client::failure::Failure;
@@ -15,31 +15,40 @@ use std::io::{self, Cursor};
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
-/// A file of a cluster.
+/// A file in a cluster, with a client that can read it.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredFile<'a> {
     pub client: &'a Client,
     pub info: &'a FileInfo,
 }
 
-/// True if a local file has the bytes of a stored one of the same type and size. A file that cannot be read has not.
+/// Returns true if the local file at `path` has the same bytes as a stored file.
+///
+/// Both must have the same type and size. An unreadable local file counts as different.
 pub async fn equals_local(world: &World, stored: StoredFile<'_>, path: &Path) -> Result<bool, Failure> {
-    let (StoredFile { client, info }, owned) = (stored, path.to_owned());
+    let StoredFile { client, info } = stored;
+    let owned_path = path.to_owned();
+
     if info.attributes.file_type == FileType::Symlink {
-        let Ok(target) = blocking(world, move || owned.read_link()).await? else { return Ok(false) };
-        return Ok(client.verified_prefix(info, Cursor::new(target.into_os_string().into_vec())).await? == info.size);
+        let Ok(target) = blocking(world, move || owned_path.read_link()).await? else { return Ok(false) };
+        let content = Cursor::new(target.into_os_string().into_vec());
+        return Ok(client.verified_prefix(info, content).await? == info.size);
     }
-    let Ok(file) = blocking(world, move || to_read(Links::Refused).open(owned)).await? else { return Ok(false) };
+
+    let Ok(file) = blocking(world, move || to_read(Links::Refused).open(owned_path)).await? else { return Ok(false) };
     let is_verified = client.verified_prefix(info, file).await? == info.size;
     if is_verified || info.extents == 0 {
         return Ok(is_verified);
     }
-    // An edited file may use parts of chunks, for which there are no checksums.
+
+    // Compare the bytes themselves: an edited file may use parts of chunks, and those parts have no checksums.
     let Ok(local) = FileSource::open_with(&world.scope, path, to_read(Links::Refused)).await else { return Ok(false) };
     have_same_bytes(local, StoredSource::new(stored)).await
 }
 
-/// True if two files of one cluster use the same chunks. If they do not, a copy costs less than a comparison.
+/// Returns true if two files in one cluster use the same chunks.
+///
+/// Files with different chunks are not compared further, because a copy within a cluster is cheaper than reading them.
 pub async fn share_chunks(client: &Client, one: &FileInfo, other: &FileInfo) -> Result<bool, Failure> {
     if one.blob.is_some() || other.blob.is_some() {
         return Ok(one.blob == other.blob);
@@ -47,34 +56,47 @@ pub async fn share_chunks(client: &Client, one: &FileInfo, other: &FileInfo) -> 
     Ok(client.tree().extents(one.revision()).await? == client.tree().extents(other.revision()).await?)
 }
 
-/// True if two files of the same size in different clusters have the same bytes and the same holes.
+/// Returns true if two files in different clusters have the same bytes and holes.
+///
+/// Both must have the same size.
 pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<bool, Failure> {
+    // Checksums are comparable only if both files are whole blobs with the same chunk size.
     let chunk_size = one.info.chunk_size;
-    let (Some(blob), Some(other_blob), true) = (one.info.blob, other.info.blob, other.info.chunk_size == chunk_size)
-    else {
-        let (mut one, mut other) = (StoredSource::new(one), StoredSource::new(other));
-        return Ok(one.find_data().await? == other.find_data().await? && have_same_bytes(one, other).await?);
+    let (blob, other_blob) = match (one.info.blob, other.info.blob) {
+        (Some(blob), Some(other_blob)) if other.info.chunk_size == chunk_size => (blob, other_blob),
+        _ => {
+            let mut one = StoredSource::new(one);
+            let mut other = StoredSource::new(other);
+            let have_same_holes = one.find_data().await? == other.find_data().await?;
+            return Ok(have_same_holes && have_same_bytes(one, other).await?);
+        }
     };
-    let mut first = 0;
-    while u64::from(first) * u64::from(CHUNKS_PER_GROUP) < chunk_size.chunk_count(one.info.size) {
+
+    let mut next_group = 0;
+    while u64::from(next_group) * u64::from(CHUNKS_PER_GROUP) < chunk_size.chunk_count(one.info.size) {
         let (page, other_page) = tokio::try_join!(
-            one.client.tree().locate_page(one.info.inode, blob, GroupIndex(first)),
-            other.client.tree().locate_page(other.info.inode, other_blob, GroupIndex(first)),
+            one.client.tree().locate_page(one.info.inode, blob, GroupIndex(next_group)),
+            other.client.tree().locate_page(other.info.inode, other_blob, GroupIndex(next_group)),
         )?;
         if page.groups.is_empty() || other_page.groups.is_empty() {
             return Ok(false);
         }
-        for (group, other) in page.groups.iter().zip(&other_page.groups) {
-            if !group.chunks.iter().map(|chunk| chunk.checksum).eq(other.chunks.iter().map(|chunk| chunk.checksum)) {
+
+        for (group, other_group) in page.groups.iter().zip(&other_page.groups) {
+            let checksums = group.chunks.iter().map(|chunk| chunk.checksum);
+            let other_checksums = other_group.chunks.iter().map(|chunk| chunk.checksum);
+            if !checksums.eq(other_checksums) {
                 return Ok(false);
             }
-            first += 1;
+            next_group += 1;
         }
     }
     Ok(true)
 }
 
-/// Reads two sources up to their first difference. One that is local and cannot be read counts as different.
+/// Returns true if two sources deliver the same bytes. Stops at the first difference.
+///
+/// A local source that cannot be read counts as different.
 async fn have_same_bytes(mut one: impl Source, mut other: impl Source) -> Result<bool, Failure> {
     let mut compare = async || {
         loop {
@@ -82,21 +104,23 @@ async fn have_same_bytes(mut one: impl Source, mut other: impl Source) -> Result
             if expected.is_empty() {
                 return io::Result::Ok(other.read(1).await?.is_empty());
             }
+
             while !expected.is_empty() {
-                let found = other.read(expected.len()).await?;
-                if found.is_empty() || found != expected.split_to(found.len()) {
+                let actual = other.read(expected.len()).await?;
+                if actual.is_empty() || actual != expected.split_to(actual.len()) {
                     return Ok(false);
                 }
             }
         }
     };
+
     match compare().await.map_err(read_error) {
         Err(ClientError::Source(_)) => Ok(false),
-        compared => Ok(compared?),
+        result => Ok(result?),
     }
 }
 
-/// Returns the error of the client that a [`StoredSource`] has wrapped.
+/// Unwraps the client error from a failed read of a [`StoredSource`].
 pub fn read_error(cause: io::Error) -> ClientError {
     cause.downcast().unwrap_or_else(ClientError::Source)
 }
@@ -114,12 +138,16 @@ impl<'a> StoredSource<'a> {
         StoredSource { file, data: vec![FileSpan::from(0..file.info.size)], reader: None }
     }
 
-    /// Leaves out the holes of the file, unless it has none or too many.
+    /// Finds the file's data ranges, and restricts later reads to them.
+    ///
+    /// Returns `None` if the file has no holes or too many. Reads then deliver the whole file.
     async fn find_data(&mut self) -> Result<Option<SparseLayout>, ClientError> {
         let StoredFile { client, info } = self.file;
         if info.size.saturating_sub(info.data_bytes) < HOLE_BYTES_MIN {
             return Ok(None);
         }
+
+        // Merge neighbouring extents if the gap between them is too small to count as a hole.
         let mut data = Vec::<FileSpan>::new();
         for extent in client.tree().extents(info.revision()).await? {
             match data.last_mut() {
@@ -132,6 +160,7 @@ impl<'a> StoredSource<'a> {
         if data.len() > HOLES_MAX {
             return Ok(None);
         }
+
         self.data.clone_from(&data);
         Ok(Some(SparseLayout { size: info.size, data }))
     }

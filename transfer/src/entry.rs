@@ -10,12 +10,14 @@ use dfs_core::wire::metadata::{DirectoryInfo, ExtendedAttributes, FileAttributes
 /// A file or directory of a tree.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// The path below the root. That of a directory ends with a slash, and that of the root is empty.
+    /// The path relative to the root.
+    ///
+    /// A directory's path ends with a slash, and the root's path is empty.
     pub path: NameBytes,
     pub node: Node,
 }
 
-/// What is at a path.
+/// The kind of an entry, with its metadata.
 #[derive(Clone, Debug)]
 pub enum Node {
     File(FileNode),
@@ -33,7 +35,7 @@ pub enum Node {
 pub struct FileNode {
     pub size: u64,
     pub attributes: FileAttributes,
-    /// Number of names of the file, also outside of the tree.
+    /// Number of hard links to the file, including links outside the tree.
     pub links: u64,
     pub origin: Origin,
 }
@@ -45,16 +47,16 @@ pub enum Origin {
     Stored(Box<FileInfo>),
 }
 
-/// Equal for all names of one file in a tree.
+/// Identifies a file. All hard links to a file have the same identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileIdentity {
     Local(LocalInode),
     Stored(InodeId),
 }
 
-/// The attributes that a target gets from its source. Absent ones are neither compared nor changed.
+/// The attributes that a transfer copies from the source to the target.
 ///
-/// A directory of a cluster that exists only because of its files has no attributes.
+/// Absent attributes are neither compared nor changed. An implicit directory, which exists in a cluster only because it contains files, has no attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
     pub modified: Option<FileTime>,
@@ -82,12 +84,15 @@ impl From<DirectoryInfo> for Stamp {
 
 impl From<FileInfo> for FileNode {
     fn from(file: FileInfo) -> FileNode {
-        let (size, attributes, links) = (file.size, file.attributes, file.links.into());
+        let size = file.size;
+        let attributes = file.attributes;
+        let links = file.links.into();
         FileNode { size, attributes, links, origin: Origin::Stored(Box::new(file)) }
     }
 }
 
 impl FileNode {
+    /// Returns the attributes that a copy of this file should get.
     pub fn stamp(&self) -> Stamp {
         let extended = if let Origin::Stored(file) = &self.origin { Some(file.extended.clone()) } else { None };
         Stamp { extended, ..self.attributes.into() }
@@ -101,8 +106,9 @@ impl FileNode {
     }
 }
 
-/// Returns the path of the directory that contains an entry. That of the root is the root.
+/// Returns the path of an entry's parent directory. The root is its own parent.
 pub fn parent(path: &NameBytes) -> &[u8] {
     let name = path.without_slash();
-    &name[..name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)]
+    let end = name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+    &name[..end]
 }

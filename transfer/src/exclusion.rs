@@ -10,6 +10,7 @@ use std::str::FromStr;
 #[derive(Clone, Debug)]
 pub struct Pattern {
     glob: Glob,
+    /// True if the pattern ends with a slash, and so matches only directories.
     only_directories: bool,
 }
 
@@ -27,8 +28,12 @@ impl FromStr for Pattern {
 
     fn from_str(text: &str) -> Result<Pattern, InvalidPattern> {
         let name = text.trim_end_matches('/');
+        if name.is_empty() {
+            return Err(InvalidPattern::Empty);
+        }
+
+        // A leading `/` or `./` anchors the pattern at the root. Other patterns match at any depth.
         let glob = match name.strip_prefix('/').or(name.strip_prefix("./")) {
-            _ if name.is_empty() => return Err(InvalidPattern::Empty),
             Some(from_root) => from_root.to_owned(),
             None => format!("**/{name}"),
         };
@@ -45,7 +50,7 @@ pub struct Exclusions {
 }
 
 impl Exclusions {
-    /// Fails if the patterns are too large to be compiled.
+    /// Compiles the patterns. Fails if they are too large.
     pub fn new(patterns: &[Pattern]) -> Result<Exclusions, InvalidPattern> {
         let for_files = patterns.iter().filter(|pattern| !pattern.only_directories);
         Ok(Exclusions {
@@ -54,7 +59,9 @@ impl Exclusions {
         })
     }
 
-    /// True if a pattern matches the [path of an entry](super::entry::Entry::path). The root never matches.
+    /// Returns true if a pattern matches an [entry's path](super::entry::Entry::path).
+    ///
+    /// The root never matches.
     pub fn matches(&self, path: &NameBytes) -> bool {
         let patterns = if path.ends_with(b"/") { &self.directories } else { &self.files };
         !patterns.is_empty()

@@ -1,4 +1,4 @@
-//! Copies trees of files: from this machine to a cluster, back, within a cluster, and between two.
+//! Copies trees of files: to a cluster, from a cluster, within a cluster, and between two clusters.
 //!
 //! A [`Transfer`] has three stages. `scan` reads trees in the order of their names, with one request per thousand entries.
 //! `plan` decides what to change. `run` carries that out, with the operations of `side` and `update`. An [`Observer`] gets
@@ -44,7 +44,7 @@ pub struct Transfer<'a> {
     pub source: &'a Side,
     /// The tree that is changed or created.
     pub target: &'a Side,
-    /// What to do.
+    /// The goal and the settings of the transfer.
     pub options: &'a Options,
     /// Receives the results.
     pub observer: &'a dyn Observer,
@@ -63,10 +63,11 @@ impl std::fmt::Debug for Transfer<'_> {
 pub enum Goal {
     /// The target becomes equal to the source. Both are scanned.
     Mirror(Comparison),
-    /// The files of the source are added to the target. The target is not scanned, so it may be large, or have directories
-    /// that this user cannot list. Instead, each file is compared with the one that has its name.
+    /// The source's files are added to the target.
+    ///
+    /// The target is not scanned, so it may be large or contain directories that this user cannot list. Instead, each file is compared with the target's file of the same name.
     Add {
-        /// True if a local target that already exists gets the attributes of the source's root too.
+        /// True if an existing local target directory gets the source directory's attributes.
         sets_root: bool,
     },
     /// The files of a cluster are read and checked. The target is not used.
@@ -76,7 +77,7 @@ pub enum Goal {
 /// How a mirror compares files and handles differences.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
-    /// Deletes what the source does not have.
+    /// Deletes entries that exist only in the target.
     pub deletes: bool,
     /// Deletes even if the source has no files.
     pub allows_empty: bool,
@@ -91,9 +92,9 @@ pub struct Comparison {
 /// The options of a [`Transfer`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What it achieves.
+    /// Whether to mirror, add or verify files.
     pub goal: Goal,
-    /// What is neither copied nor deleted.
+    /// Patterns for paths that are neither copied nor deleted.
     pub exclude: Vec<Pattern>,
     /// Whether symbolic links in a local source are followed.
     pub links: Links,
@@ -109,11 +110,17 @@ impl Options {
     /// Returns the default options for a goal.
     #[must_use]
     pub fn new(goal: Goal) -> Options {
-        let (exclude, uploading, saving) = Default::default();
-        Options { goal, exclude, links: Links::Refused, parallel: None, uploading, saving }
+        Options {
+            goal,
+            exclude: Vec::new(),
+            links: Links::Refused,
+            parallel: None,
+            uploading: UploadOptions::default(),
+            saving: SaveOptions::default(),
+        }
     }
 
-    /// Returns how the trees are compared, if they are.
+    /// Returns the comparison settings of a mirror, or `None` for other goals.
     fn comparison(&self) -> Option<Comparison> {
         if let Goal::Mirror(comparison) = self.goal { Some(comparison) } else { None }
     }

@@ -3,29 +3,29 @@
 use dfs_client::failure::Failure;
 use dfs_client::{FileInfo, FileName, InodeId, NameBytes, Progress};
 
-/// Follows the downloads of a [`Saver`](crate::Saver). The defaults ignore everything.
+/// Observes the downloads of a [`Saver`](crate::Saver). The default methods do nothing.
 pub trait SaveObserver {
-    /// The first `bytes` of `file` are already there, from an interrupted download.
+    /// Called when a download resumes after the first `bytes` of `file`.
     fn resuming(&self, _file: &FileInfo, _bytes: u64) {}
 
-    /// A local copy is about to be compared with `file`. Returns the receiver of the comparison's progress.
+    /// Called before a local copy is compared with `file`. Returns a progress receiver.
     fn checking(&self, _file: &FileInfo) -> Box<dyn Progress> {
         Box::new(())
     }
 }
 
-/// Follows a [`Transfer`](crate::Transfer).
+/// Receives the events and the progress of a [`Transfer`](crate::Transfer).
 pub trait Observer: SaveObserver {
     /// Receives the next event.
     fn report(&self, event: Event<'_>);
 
-    /// The work on a file begins. Returns the receiver of its progress.
+    /// Called when the work on a file begins. Returns the receiver of its progress.
     fn begin_file(&self) -> Box<dyn FileProgress + '_>;
 }
 
 /// Receives the progress of one file among many.
 pub trait FileProgress: Progress {
-    /// The work on the file, which has `size` bytes, has ended. It may have failed, or have transferred only a part.
+    /// Called when the work on a file of `size` bytes ends, whether or not it succeeded.
     fn end(&self, size: u64);
 
     /// Returns how many bytes an interrupted upload had already stored.
@@ -43,15 +43,15 @@ impl FileProgress for () {
 /// Something that has happened in a transfer.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
-    /// The files whose contents are copied or compared, as far as they are known by now.
+    /// The running total of the files whose contents will be copied or compared.
     Planned(TreeSize),
     /// The work on a path has ended.
     Done(PathResult<'a>),
     /// This many files are up to date, and need no work.
     Unchanged(u64),
-    /// This many files and directories are not deleted, because something has failed.
+    /// This many files and directories were not deleted, because an earlier step failed.
     Spared(u64),
-    /// This directory was deleted with this many files, because the source has a file of its name.
+    /// A file from the source replaced this directory, which contained this many files.
     ReplacedDirectory(&'a FileName, u64),
     /// More than this many files have hard links, so some become copies.
     TooManyHardLinks(usize),
@@ -60,13 +60,15 @@ pub enum Event<'a> {
 /// The result for one path.
 #[derive(Clone, Copy, Debug)]
 pub struct PathResult<'a> {
-    /// The path below the root. That of a directory ends with a slash, and that of the root is empty.
+    /// The path relative to the root.
+    ///
+    /// A directory's path ends with a slash, and the root's path is empty.
     pub path: &'a NameBytes,
-    /// The file in the cluster: the source of a download, or else the target.
+    /// The file's inode: in the source if that is a cluster, otherwise in the target.
     pub id: Option<InodeId>,
-    /// The size of a file.
+    /// The file's size. Absent for directories and deletions.
     pub bytes: Option<u64>,
-    /// What was done.
+    /// The outcome, or the reason for the failure.
     pub result: &'a Result<Transferred, Failure>,
 }
 
@@ -91,14 +93,14 @@ pub enum Outcome {
     SkippedLink,
     /// The file is a device node, and was not created.
     SkippedDevice,
-    /// The source of a mirror had the file or directory when it was scanned, but has lost it since. The target stays as it is.
+    /// The entry was deleted from a mirror's source after the scan. The target is unchanged.
     Vanished,
 }
 
-/// The result of work that has succeeded.
+/// The result of successfully transferring one path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transferred {
-    /// What was done.
+    /// How the target changed.
     pub outcome: Outcome,
     /// Number of bytes that an interrupted earlier run had already transferred.
     pub resumed_bytes: u64,
@@ -113,15 +115,16 @@ impl From<Outcome> for Transferred {
 /// The number and total size of the files in a tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TreeSize {
-    /// Their number.
+    /// Number of files.
     pub files: u64,
-    /// The sum of their sizes.
+    /// Total size of the files.
     pub bytes: u64,
 }
 
 impl TreeSize {
     /// Counts a file of this size.
     pub fn add_file(&mut self, bytes: u64) {
-        *self = TreeSize { files: self.files + 1, bytes: self.bytes.saturating_add(bytes) };
+        self.files += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
     }
 }

@@ -15,7 +15,9 @@ pub fn split_target<T>(arguments: &[T]) -> (&[T], Option<&T>) {
     }
 }
 
-/// Fails if several sources would get one name. The usual cause is a pattern such as `*.jpg` without a target.
+/// Fails if there are several sources and the target is not a directory.
+///
+/// The usual cause is a pattern such as `*.jpg` without a target.
 pub fn check_target(sources: usize, target: impl Display, is_directory: bool) -> Result<(), Failure> {
     if sources == 1 || is_directory {
         return Ok(());
@@ -27,16 +29,19 @@ pub fn check_target(sources: usize, target: impl Display, is_directory: bool) ->
 /// Fails if two sources have the same target, where one would replace the other.
 pub fn check_distinct<T: Ord>(
     targets: impl IntoIterator<Item = T>,
-    shown: impl Fn(&T) -> String,
+    display: impl Fn(&T) -> String,
 ) -> Result<(), Failure> {
-    let mut known = BTreeSet::new();
-    match targets.into_iter().find_map(|target| known.replace(target)) {
-        Some(target) => {
-            Err(Failure::new(FailureKind::Usage, format_args!("several sources would become {}", shown(&target)))
-                .hint("give them different targets, in separate commands"))
+    let mut unique_targets = BTreeSet::new();
+    for target in targets {
+        if let Some(duplicate) = unique_targets.replace(target) {
+            return Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("several sources would become {}", display(&duplicate)),
+            )
+            .hint("give them different targets, in separate commands"));
         }
-        None => Ok(()),
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -47,8 +52,10 @@ mod tests {
     fn the_last_of_several_arguments_is_the_target() {
         assert_eq!(split_target(&[1]), (&[1][..], None));
         assert_eq!(split_target(&[1, 2, 3]), (&[1, 2][..], Some(&3)));
+
         assert!(check_target(1, "a", false).is_ok() && check_target(2, "a", true).is_ok());
         assert_eq!(check_target(2, "a", false).unwrap_err().kind, FailureKind::Usage);
+
         assert!(check_distinct([1, 2], i32::to_string).is_ok());
         assert_eq!(check_distinct([1, 2, 1], i32::to_string).unwrap_err().message, "several sources would become 1");
     }

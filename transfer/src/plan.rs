@@ -1,4 +1,4 @@
-//! Decides what makes a target equal to a source: a pure state machine.
+//! Plans the changes that make a target equal to a source. This is a pure state machine.
 //!
 //! The [`Planner`] receives the paths of both trees in bytewise order. It remembers only the directories above the
 //! current path, and a few files. Deliberately absent: disks, networks, and the contents of files.
@@ -10,7 +10,7 @@ use dfs_core::wire::metadata::{FileMode, FileType};
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 
-/// The options that decide what is changed.
+/// The options that affect the plan. See [`Comparison`](crate::Comparison).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rules {
     pub deletes: bool,
@@ -27,13 +27,13 @@ pub struct Plan {
     pub failures: Vec<(NameBytes, Failure)>,
     /// Directories that were gone before they could be read. The target keeps them.
     pub vanished: Vec<(NameBytes, Failure)>,
-    /// What is removed because the source has something of another type at its path.
+    /// Entries to remove because the source has an entry of another type at their path.
     pub obstacles: Vec<Entry>,
     pub new_directories: Vec<(NameBytes, Stamp)>,
     pub files: Vec<FileStep>,
-    /// What is removed because the source does not have it.
+    /// Entries to remove because they exist only in the target.
     pub surplus: Vec<Entry>,
-    /// The directories in which nothing more changes.
+    /// Directories whose entries are all planned, so that their attributes can be set.
     pub finished_directories: Vec<DirectoryStep>,
     /// Number of files that need no step.
     pub unchanged: u64,
@@ -45,9 +45,9 @@ pub struct FileStep {
     pub path: NameBytes,
     pub source: FileNode,
     pub target: Option<FileNode>,
-    /// False if the target is known to have the bytes of the source, or is copied anyway.
+    /// True if the contents must be compared to decide whether to copy the file.
     pub needs_comparison: bool,
-    /// What to do unless the comparison finds other bytes.
+    /// The change to make. If the comparison finds a difference, the file is copied instead.
     pub change: FileChange,
 }
 
@@ -59,11 +59,12 @@ pub enum FileChange {
     Copy,
 }
 
-/// A directory that gets its attributes if they differ, or if something in it has changed.
+/// Sets a directory's attributes, if they differ or if one of its entries has changed.
 #[derive(Debug)]
 pub struct DirectoryStep {
     pub path: NameBytes,
     pub stamp: Stamp,
+    /// True if the target's attributes differed from the source's during the scan.
     pub differs: bool,
 }
 
@@ -87,7 +88,7 @@ impl Plan {
     }
 }
 
-/// Compares two trees.
+/// Compares two trees path by path, and builds a [`Plan`].
 #[derive(Debug)]
 pub struct Planner {
     rules: Rules,
@@ -95,51 +96,61 @@ pub struct Planner {
     pub plan: Plan,
     /// The directories from the root down to the current path.
     open: Vec<OpenDirectory>,
-    /// Files that only one tree has. The other tree may have a directory of the same name, which comes later:
-    /// `a` < `a.txt` < `a/`. That directory comes first for the last file.
-    lone: Vec<(NameBytes, LoneFile)>,
+    /// A stack of files that only one tree has, and that cannot be planned yet.
+    ///
+    /// The other tree may have a directory of the same name, which sorts later: `a` < `a.txt` < `a/`. The scan reaches that position first for the file on top.
+    lone_files: Vec<(NameBytes, LoneFile)>,
     /// The directory below which nothing is compared.
     skipped: Option<NameBytes>,
 }
 
+/// A file that only the source or only the target has.
 #[derive(Debug)]
 enum LoneFile {
     Source(FileNode),
     Target(FileNode),
 }
 
+/// A directory that the planner has entered and not yet left.
 #[derive(Debug)]
 struct OpenDirectory {
     step: DirectoryStep,
     fate: Fate,
-    /// True if it is new, or if there is a step for one of its entries.
+    /// True if the directory is new, or if the plan has a step for one of its entries.
     may_change: bool,
-    /// True if something below it must stay.
+    /// True if the directory cannot be removed, because an entry below it must stay.
     is_pinned: bool,
 }
 
+/// What the plan does with a directory in the target.
 #[derive(Debug)]
 enum Fate {
+    /// The source has the directory too.
     Stays,
+    /// Only the target has the directory, so it is deleted.
     Surplus,
-    /// It gives way to this file of the source.
+    /// This file from the source replaces the directory.
     Replaced(FileNode),
 }
 
 impl Planner {
     pub fn new(rules: Rules) -> Planner {
-        Planner { rules, plan: Plan::default(), open: Vec::new(), lone: Vec::new(), skipped: None }
+        Planner { rules, plan: Plan::default(), open: Vec::new(), lone_files: Vec::new(), skipped: None }
     }
 
-    /// Takes the first path from the next entries of both trees. A queue may be empty only at the end of its tree.
-    /// Returns false, and completes the plan, if both are.
+    /// Plans the next path: the smaller one at the front of the two queues.
+    ///
+    /// A queue may be empty only at the end of its tree. If both are empty, completes the plan and returns false.
     pub fn advance(&mut self, source: &mut VecDeque<Entry>, target: &mut VecDeque<Entry>) -> bool {
         let order = match (source.front(), target.front()) {
             (Some(source), Some(target)) => source.path.cmp(&target.path),
             (Some(_), None) => Ordering::Less,
             (None, _) => Ordering::Greater,
         };
-        match (source.pop_front_if(|_| order.is_le()), target.pop_front_if(|_| order.is_ge())) {
+        let source_entry = if order.is_le() { source.pop_front() } else { None };
+        let target_entry = if order.is_ge() { target.pop_front() } else { None };
+
+        match (source_entry, target_entry) {
             (Some(source), target) => self.handle(source.path, Some(source.node), target.map(|target| target.node)),
             (None, Some(target)) => self.handle(target.path, None, Some(target.node)),
             (None, None) => {
@@ -150,11 +161,13 @@ impl Planner {
         true
     }
 
+    /// Plans one path, given its entry in each tree.
     fn handle(&mut self, path: NameBytes, source: Option<Node>, target: Option<Node>) {
         if self.skipped.as_ref().is_some_and(|skipped| path.starts_with(skipped)) {
             return;
         }
-        let namesake = self.move_to(Some(&path));
+
+        let same_name_file = self.move_to(Some(&path));
         match (source, target) {
             (Some(Node::Unreadable(failure)), _) | (_, Some(Node::Unreadable(failure))) => {
                 self.plan.failures.push((path.clone(), failure));
@@ -165,23 +178,23 @@ impl Planner {
                 self.keep(path);
             }
             (Some(Node::Excluded), _) | (_, Some(Node::Excluded)) => {
-                if let Some(LoneFile::Source(_)) = namesake {
+                if let Some(LoneFile::Source(_)) = same_name_file {
                     self.refuse(&path);
                 }
                 self.keep(path);
             }
             (Some(Node::File(source)), Some(Node::File(target))) => self.compare(path, source, target),
-            (Some(Node::File(source)), _) => self.lone.push((path, LoneFile::Source(source))),
-            (_, Some(Node::File(target))) => self.lone.push((path, LoneFile::Target(target))),
+            (Some(Node::File(source)), _) => self.lone_files.push((path, LoneFile::Source(source))),
+            (_, Some(Node::File(target))) => self.lone_files.push((path, LoneFile::Target(target))),
             (Some(Node::Directory(source)), target) => {
-                if let Some(LoneFile::Target(file)) = namesake {
-                    self.clear(path.without_slash().into(), Node::File(file));
+                if let Some(LoneFile::Target(file)) = same_name_file {
+                    self.remove_obstacle(path.without_slash().into(), Node::File(file));
                 }
                 let target = if let Some(Node::Directory(stamp)) = target { Some(stamp) } else { None };
                 self.enter(path, source, target);
             }
             (None, Some(Node::Directory(stamp))) => {
-                let fate = match namesake {
+                let fate = match same_name_file {
                     Some(LoneFile::Source(file)) => Fate::Replaced(file),
                     _ if self.rules.deletes => Fate::Surplus,
                     _ => return self.keep(path),
@@ -193,66 +206,85 @@ impl Planner {
         }
     }
 
-    /// Plans the files and directories that end before `path`, or all of them. Returns the file that has the same name as
-    /// the directory `path`.
+    /// Plans the pending files and directories that end before `path`, or all with `None`.
+    ///
+    /// If `path` is a directory and a pending file has the same name, returns that file.
     fn move_to(&mut self, path: Option<&NameBytes>) -> Option<LoneFile> {
-        let mut namesake = None;
+        let mut same_name_file = None;
         let as_directory = |file: &NameBytes| NameBytes::concat(&[file, b"/"]);
-        while let Some((name, file)) = self.lone.pop_if(|(name, _)| path.is_none_or(|path| as_directory(name) <= *path))
-        {
+        let is_due = |name: &NameBytes| path.is_none_or(|path| as_directory(name) <= *path);
+        while let Some((name, file)) = self.lone_files.pop_if(|(name, _)| is_due(name)) {
             match file {
-                file if path == Some(&as_directory(&name)) => namesake = Some(file),
+                file if path == Some(&as_directory(&name)) => same_name_file = Some(file),
                 LoneFile::Source(source) => self.create(name, source),
                 LoneFile::Target(target) => self.remove(name, Node::File(target)),
             }
         }
-        while let Some(left) = self.open.pop_if(|open| path.is_none_or(|path| !path.starts_with(&open.step.path))) {
-            self.leave(left);
+
+        let contains_path = |directory: &OpenDirectory| path.is_some_and(|path| path.starts_with(&directory.step.path));
+        while let Some(directory) = self.open.pop_if(|directory| !contains_path(directory)) {
+            self.leave(directory);
         }
-        namesake
+
+        same_name_file
     }
 
+    /// Plans a file that both trees have.
     fn compare(&mut self, path: NameBytes, source: FileNode, target: FileNode) {
-        let (wanted, found) = (source.attributes, target.attributes);
-        if self.rules.keeps_newer && found.modified > wanted.modified {
+        if self.rules.keeps_newer && target.attributes.modified > source.attributes.modified {
             self.plan.unchanged += 1;
             return;
         }
-        if wanted.file_type != found.file_type && found.file_type != FileType::Regular {
-            // A download does not replace special files, nor links to directories.
-            self.clear(path.clone(), Node::File(target));
+
+        let type_differs = source.attributes.file_type != target.attributes.file_type;
+        if type_differs && target.attributes.file_type != FileType::Regular {
+            // Remove the target first: a download replaces neither special files nor links to directories.
+            self.remove_obstacle(path.clone(), Node::File(target));
             return self.create(path, source);
         }
-        let change = match self.differs(&source.stamp(), &target.stamp()) {
-            _ if wanted.file_type != found.file_type || source.size != target.size => FileChange::Copy,
-            false => FileChange::Nothing,
-            // Other names of the target would get the attributes too.
-            true if target.links > source.links => FileChange::Copy,
-            true => FileChange::Attributes,
+
+        let change = if type_differs || source.size != target.size {
+            FileChange::Copy
+        } else if !self.differs(&source.stamp(), &target.stamp()) {
+            FileChange::Nothing
+        } else if target.links > source.links {
+            // Copy the file, because new attributes would also affect the target's other hard links.
+            FileChange::Copy
+        } else {
+            FileChange::Attributes
         };
-        let is_doubtful = self.rules.compares_contents || wanted.modified != found.modified;
-        let needs_comparison = change != FileChange::Copy && source.size > 0 && is_doubtful;
+        let contents_may_differ =
+            self.rules.compares_contents || source.attributes.modified != target.attributes.modified;
+        let needs_comparison = change != FileChange::Copy && source.size > 0 && contents_may_differ;
+
         // A file with several names needs a step anyway, because its other names are linked to it.
         if change == FileChange::Nothing && !needs_comparison && source.links < 2 {
             self.plan.unchanged += 1;
         } else {
-            self.touch(&path);
+            self.mark_parent_changed(&path);
             self.plan.files.push(FileStep { path, source, target: Some(target), needs_comparison, change });
         }
     }
 
-    fn differs(&self, wanted: &Stamp, found: &Stamp) -> bool {
+    /// Returns true if the source has an attribute that the target should have but lacks.
+    fn differs(&self, source: &Stamp, target: &Stamp) -> bool {
         let mode = |stamp: &Stamp| {
             if self.rules.ignores_set_id { stamp.mode.map(FileMode::without_set_id) } else { stamp.mode }
         };
-        wanted.modified.is_some() && wanted.modified != found.modified
-            || wanted.mode.is_some() && mode(wanted) != mode(found)
-            || found.extended.is_some() && wanted.extended.is_some() && found.extended != wanted.extended
-            || found.extended.is_some() && wanted.owner.is_some() && found.owner != wanted.owner
+        let time_differs = source.modified.is_some() && source.modified != target.modified;
+        let mode_differs = source.mode.is_some() && mode(source) != mode(target);
+
+        // Only a target in a cluster gets an owner and extended attributes.
+        let is_target_stored = target.extended.is_some();
+        let extended_differs = source.extended.is_some() && source.extended != target.extended;
+        let owner_differs = source.owner.is_some() && source.owner != target.owner;
+
+        time_differs || mode_differs || (is_target_stored && (extended_differs || owner_differs))
     }
 
+    /// Plans the copy of a file that the target lacks.
     fn create(&mut self, path: NameBytes, source: FileNode) {
-        self.touch(&path);
+        self.mark_parent_changed(&path);
         self.plan.files.push(FileStep {
             path,
             source,
@@ -264,92 +296,100 @@ impl Planner {
 
     /// Enters a directory of the source.
     fn enter(&mut self, path: NameBytes, source: Stamp, target: Option<Stamp>) {
-        // A directory that exists only because of its files would disappear with the last one.
+        // Treat an implicit directory in the target as missing, unless the source's is implicit too. It has no attributes, and would disappear with its last file.
         let target = target.filter(|target| target.modified.is_some() || source.modified.is_none());
         if target.is_none() {
-            self.touch(&path);
+            self.mark_parent_changed(&path);
             self.plan.new_directories.push((path.clone(), source.clone()));
         }
+
         let differs = target.as_ref().is_some_and(|target| self.differs(&source, target));
         let stamp = Stamp { mode: source.mode.or(target.as_ref().and_then(|target| target.mode)), ..source };
         let step = DirectoryStep { path, stamp, differs };
         self.open.push(OpenDirectory { step, fate: Fate::Stays, may_change: target.is_none(), is_pinned: false });
     }
 
-    fn leave(&mut self, OpenDirectory { step, fate, may_change, is_pinned }: OpenDirectory) {
+    /// Plans a directory itself, after all of its entries.
+    fn leave(&mut self, directory: OpenDirectory) {
+        let OpenDirectory { step, fate, may_change, is_pinned } = directory;
         match fate {
             Fate::Surplus if !is_pinned => return self.remove(step.path, Node::Directory(step.stamp)),
             Fate::Replaced(source) if !is_pinned => {
                 self.create(step.path.without_slash().into(), source);
-                return self.clear(step.path, Node::Directory(step.stamp));
+                return self.remove_obstacle(step.path, Node::Directory(step.stamp));
             }
             Fate::Replaced(_) => {
-                // Its entries are in the way of nothing now.
-                self.plan
-                    .surplus
-                    .extend(self.plan.obstacles.extract_if(.., |entry| entry.path.starts_with(&step.path)));
+                // The directory must stay, so its removable entries are no longer obstacles, only surplus.
+                let entries = self.plan.obstacles.extract_if(.., |entry| entry.path.starts_with(&step.path));
+                self.plan.surplus.extend(entries);
                 self.refuse(&step.path);
             }
             Fate::Surplus | Fate::Stays => {}
         }
+
         if is_pinned {
-            self.pin(&step.path);
+            self.pin_parent(&step.path);
         }
         if may_change || step.differs {
             self.plan.finished_directories.push(step);
         }
     }
 
-    /// Removes what only the target has, if the rules say so.
+    /// Plans the removal of an entry that only the target has, if the rules allow deletions.
     fn remove(&mut self, path: NameBytes, node: Node) {
         if !self.rules.deletes {
-            self.pin(&path);
-        } else if self
-            .open
-            .iter()
-            .any(|open| matches!(open.fate, Fate::Replaced(_)) && path.starts_with(&open.step.path))
-        {
-            self.clear(path, node);
+            self.pin_parent(&path);
+            return;
+        }
+
+        let is_in_replaced_directory =
+            self.open.iter().any(|open| matches!(open.fate, Fate::Replaced(_)) && path.starts_with(&open.step.path));
+        if is_in_replaced_directory {
+            self.remove_obstacle(path, node);
         } else {
-            self.touch(&path);
+            self.mark_parent_changed(&path);
             self.plan.surplus.push(Entry { path, node });
         }
     }
 
-    /// Removes an obstacle.
-    fn clear(&mut self, path: NameBytes, node: Node) {
-        self.touch(&path);
+    /// Plans the removal of an entry that is in the way of a source entry.
+    fn remove_obstacle(&mut self, path: NameBytes, node: Node) {
+        self.mark_parent_changed(&path);
         self.plan.obstacles.push(Entry { path, node });
     }
 
     /// Leaves a path of the target as it is, with everything below it.
     fn keep(&mut self, path: NameBytes) {
-        self.pin(&path);
-        self.skipped = Some(path).filter(|path| path.is_empty() || path.ends_with(b"/"));
+        self.pin_parent(&path);
+        let is_directory = path.is_empty() || path.ends_with(b"/");
+        self.skipped = if is_directory { Some(path) } else { None };
     }
 
     /// Reports that a file cannot take the place of a directory.
     fn refuse(&mut self, directory: &NameBytes) {
-        let reason = match self.rules.deletes {
-            true => "the target has a directory of this name, with entries that are excluded or unreadable",
-            false => "the target has a directory of this name; --delete replaces it",
+        let reason = if self.rules.deletes {
+            "the target has a directory of this name, with entries that are excluded or unreadable"
+        } else {
+            "the target has a directory of this name; --delete replaces it"
         };
         self.plan.failures.push((directory.without_slash().into(), Failure::new(FailureKind::AlreadyExists, reason)));
     }
 
-    fn touch(&mut self, path: &NameBytes) {
-        if let Some(directory) = self.directory_of(path) {
+    /// Records that an entry of the parent directory of `path` may change.
+    fn mark_parent_changed(&mut self, path: &NameBytes) {
+        if let Some(directory) = self.parent_directory(path) {
             directory.may_change = true;
         }
     }
 
-    fn pin(&mut self, path: &NameBytes) {
-        if let Some(directory) = self.directory_of(path) {
+    /// Keeps the parent directory of `path` from being removed.
+    fn pin_parent(&mut self, path: &NameBytes) {
+        if let Some(directory) = self.parent_directory(path) {
             directory.is_pinned = true;
         }
     }
 
-    fn directory_of(&mut self, path: &NameBytes) -> Option<&mut OpenDirectory> {
+    fn parent_directory(&mut self, path: &NameBytes) -> Option<&mut OpenDirectory> {
         let parent = parent(path);
         self.open.iter_mut().rfind(|open| *open.step.path == *parent)
     }

@@ -1,4 +1,4 @@
-//! Copies files from one cluster to another, with everything that describes them.
+//! Copies files from one cluster to another, with all their metadata.
 //!
 //! The headers, the user metadata and the tags of an object are extended attributes, so every copy gets them. An ETag exists
 //! only in a bucket. A copy from one bucket to another keeps the ETag too.
@@ -16,26 +16,36 @@ use tokio::sync::Mutex;
 /// Copies files from one cluster to another. The bytes pass through this machine.
 #[derive(Debug)]
 pub struct Relay<'a> {
-    from: End<'a>,
-    to: End<'a>,
+    from: RelayEnd<'a>,
+    to: RelayEnd<'a>,
 }
 
+/// One of the two clusters of a relay.
 #[derive(Debug)]
-struct End<'a> {
+struct RelayEnd<'a> {
     client: &'a Client,
-    /// The last top-level name that was looked up, and its directory if it is a bucket.
-    bucket: Mutex<Option<(BucketName, Option<InodeId>)>>,
+    /// Caches the last bucket lookup.
+    last_lookup: Mutex<Option<BucketLookup>>,
+}
+
+/// The result of checking whether a top-level name is a bucket.
+#[derive(Debug)]
+struct BucketLookup {
+    name: BucketName,
+    /// The bucket's directory. Absent if the user can see no bucket of this name.
+    directory: Option<InodeId>,
 }
 
 impl<'a> Relay<'a> {
-    /// Creates a relay from the cluster of `from` to that of `to`.
+    /// Creates a relay that reads with the client `from` and writes with the client `to`.
     #[must_use]
     pub fn new(from: &'a Client, to: &'a Client) -> Relay<'a> {
-        let [from, to] = [from, to].map(|client| End { client, bucket: Mutex::default() });
+        let from = RelayEnd { client: from, last_lookup: Mutex::default() };
+        let to = RelayEnd { client: to, last_lookup: Mutex::default() };
         Relay { from, to }
     }
 
-    /// Copies `file` with its attributes, its chunk size and its holes. `request` has the new name.
+    /// Copies `file` with its attributes, chunk size and holes to the name in `request`.
     pub async fn copy(&self, file: &FileInfo, request: UploadRequest<'_>) -> Result<FileInfo, Failure> {
         let name = request.name.clone();
         let request = UploadRequest {
@@ -44,6 +54,7 @@ impl<'a> Relay<'a> {
             resume: Resume::SameTime,
             ..request
         };
+
         Box::pin(self.upload(file, request)).await.map_err(|error| match error {
             ClientError::Source(cause) => read_error(cause).into(),
             ClientError::Refused(Refusal::Bucket(BucketRefusal::ConditionFailed)) => {
@@ -53,51 +64,63 @@ impl<'a> Relay<'a> {
         })
     }
 
+    /// Streams `file` from the source cluster into an upload to the target cluster.
     async fn upload(&self, file: &FileInfo, request: UploadRequest<'_>) -> Result<FileInfo, ClientError> {
-        let (source, to) = (StoredSource::new(StoredFile { client: self.from.client, info: file }), self.to.client);
+        let source = StoredSource::new(StoredFile { client: self.from.client, info: file });
+        let to = self.to.client;
+
+        // In a bucket, upload an object, which commits the ETag and the S3 metadata with the bytes.
         if file.attributes.file_type == FileType::Regular
             && let Some(key) = self.to.key(&request.name).await?
             && let digests = self.from.digests(file).await?
             && (digests.is_some() || !file.extended.0.is_empty())
         {
-            let if_none_match = (request.replace == Replace::Never).then_some(EtagPattern::Any);
+            let if_none_match = if request.replace == Replace::Never { Some(EtagPattern::Any) } else { None };
             let condition = ObjectCondition { if_none_match, ..ObjectCondition::default() };
             let properties = ObjectProperties { extended: file.extended.clone(), ..ObjectProperties::default() };
             return to.upload_object(source, request, NewObject { key, condition, digests, properties }).await;
         }
+
         let copy = to.upload(source, request).await?;
         to.tree().set_extended(FileTarget::Inode(copy.inode), &copy.extended, &file.extended).await?;
         Ok(copy)
     }
 
-    /// True if `target` is an object whose ETag, headers or user metadata are not those of `source`. As in S3, these belong to a
-    /// version of the object, so only a new copy changes them.
+    /// Returns true if `target` is an object whose S3 metadata differs from that of `source`.
+    ///
+    /// As in S3, the ETag, the headers and the user metadata belong to an object's version, so only a new copy changes them.
     pub(crate) async fn is_other_object(&self, source: &FileInfo, target: &FileInfo) -> Result<bool, ClientError> {
         if self.to.key(&target.name).await?.is_none() {
             return Ok(false);
         }
-        let is_fixed = |(name, _): &(&String, &Vec<u8>)| describes_bytes(name);
-        if source.extended.0.iter().filter(is_fixed).ne(target.extended.0.iter().filter(is_fixed)) {
+
+        let is_immutable = |(name, _): &(&String, &Vec<u8>)| describes_bytes(name);
+        if source.extended.0.iter().filter(is_immutable).ne(target.extended.0.iter().filter(is_immutable)) {
             return Ok(true);
         }
-        let Some(wanted) = self.from.digests(source).await? else { return Ok(false) };
-        Ok(self.to.digests(target).await?.is_none_or(|found| found.etag != wanted.etag))
+
+        let Some(source_digests) = self.from.digests(source).await? else { return Ok(false) };
+        Ok(self.to.digests(target).await?.is_none_or(|target_digests| target_digests.etag != source_digests.etag))
     }
 }
 
-impl End<'_> {
-    /// Returns the key of a name, if that is in a bucket.
+impl RelayEnd<'_> {
+    /// Returns the object key for a file name, or `None` if the name is not in a bucket.
     async fn key(&self, name: &FileName) -> Result<Option<ObjectKey>, ClientError> {
-        let Some((top, below)) = BucketName::split(name) else { return Ok(None) };
-        let mut last = self.bucket.lock().await;
-        let bucket = match &*last {
-            Some((known, bucket)) if *known == top => *bucket,
+        let Some((bucket_name, key)) = BucketName::split(name) else { return Ok(None) };
+
+        let mut last_lookup = self.last_lookup.lock().await;
+        let bucket = match &*last_lookup {
+            Some(lookup) if lookup.name == bucket_name => lookup.directory,
             _ => {
-                let found = if_visible(self.client.buckets().find(&top).await)?;
-                last.insert((top, found.map(|found| found.info.directory))).1
+                let bucket = if_visible(self.client.buckets().find(&bucket_name).await)?;
+                let directory = bucket.map(|bucket| bucket.info.directory);
+                *last_lookup = Some(BucketLookup { name: bucket_name, directory });
+                directory
             }
         };
-        let name = FileName::new(below)?;
+
+        let name = FileName::new(key)?;
         Ok(bucket.map(|bucket| ObjectKey { bucket, name, is_directory: false }))
     }
 
@@ -105,13 +128,20 @@ impl End<'_> {
     async fn digests(&self, file: &FileInfo) -> Result<Option<Digests>, ClientError> {
         let Some(key) = self.key(&file.name).await? else { return Ok(None) };
         let request = OpenObject { key, version: None, parts: PartRange { after: 0, limit: 0 }, locates: false };
-        let object = if_visible(self.client.objects().open(&request).await)?;
-        // Ignore the digests if the object has changed since `file` was found.
-        let object = object.filter(|object| object.file.as_ref().is_some_and(|it| it.revision() == file.revision()));
-        Ok(object.and_then(|object| object.summary.digests).filter(|digests| digests.etag.parts != Some(0)))
+        let Some(object) = if_visible(self.client.objects().open(&request).await)? else { return Ok(None) };
+
+        // Ignore the digests if the object has changed since `file` was looked up.
+        let is_same_revision = object.file.as_ref().is_some_and(|info| info.revision() == file.revision());
+        if !is_same_revision {
+            return Ok(None);
+        }
+
+        // An ETag with zero parts is derived from the revision, not from the bytes.
+        Ok(object.summary.digests.filter(|digests| digests.etag.parts != Some(0)))
     }
 }
 
+/// Turns the errors "not found" and "denied" into `None`.
 fn if_visible<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => Ok(None),

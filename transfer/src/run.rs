@@ -1,7 +1,6 @@
 //! Runs a transfer: scans the trees at the same time, and carries out the plan in batches.
 //!
-//! Paths that fail are reported and the others continue, unless a cluster does not respond. After the first failure,
-//! a mirror deletes nothing more: a file that could not be copied may be the new name of one that would be deleted.
+//! A failed path is reported and the transfer continues, unless a cluster does not respond. After the first failure, a mirror stops deleting: the file that failed to copy may have been renamed, and then the surplus file is the target's only copy.
 
 use crate::entry::{Entry, FileIdentity, Node, Stamp, parent};
 use crate::exclusion::Exclusions;
@@ -9,7 +8,7 @@ use crate::observer::{Event, Outcome, PathResult, Transferred, TreeSize};
 use crate::plan::{DirectoryStep, FileStep, Plan, Planner, Rules};
 use crate::scan::{Role, Scan};
 use crate::side::Side;
-use crate::update::FileUpdates;
+use crate::update::{FileUpdate, FileUpdates};
 use crate::{Comparison, Goal, Transfer, overlap};
 use dfs_client::InodeId;
 use dfs_client::failure::{Failure, FailureKind};
@@ -23,19 +22,28 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use tokio::sync::mpsc;
 
-/// Number of planned steps at which a batch is carried out. Each step takes up to a kilobyte.
+/// Number of planned steps in a batch. Each step takes up to a kilobyte of memory.
 const STEPS_MAX: usize = 64 * 1024;
-/// The batch size if the target is not scanned. Nearly all steps then copy a file, so the last steps of a large batch would be stale.
+/// Number of planned steps in a batch if the target is not scanned.
+///
+/// Nearly every step then copies a file, so the last steps of a large batch would be stale.
 const ADDED_STEPS_MAX: usize = 4096;
 /// Number of results of [`Scan::next_entries`] by which a scan may be ahead of the planner.
 const PAGES_AHEAD: usize = 4;
 
+/// The attributes of the two root directories of a transfer.
+struct Roots {
+    /// The attributes that the target's root should get from the source.
+    source: Stamp,
+    /// The current attributes of the target's root. Absent if it is missing or not scanned.
+    target: Option<Stamp>,
+}
+
 impl<'a> Transfer<'a> {
-    /// Does the work. A path that fails is only reported to the observer.
+    /// Runs the transfer. The failure of a single path goes to the observer, not the caller.
     ///
     /// # Errors
-    /// The source is no directory, the trees overlap, a cluster does not respond, or a mirror would delete although its source
-    /// has no files.
+    /// Fails if the source is not a directory, the trees overlap, a cluster does not respond, or a mirror would delete files although its source has none.
     #[must_use]
     pub fn run(self) -> LocalBoxFuture<'a, Result<(), Failure>> {
         async move {
@@ -43,32 +51,37 @@ impl<'a> Transfer<'a> {
             if let (Side::Local(_), Side::Local(_)) = (source, target) {
                 return Err(Failure::new(FailureKind::Usage, "both directories are local"));
             }
+
             let exclusions = self.exclusions()?;
-            let (source_root, target_root) = self.find_roots().await?;
+            let roots = self.find_roots().await?;
             if options.is_mirror() {
                 overlap::check(source, target, &exclusions)?;
             }
+
+            // Do not let an empty source, such as an unmounted disk, wipe the target by accident.
             let Comparison { deletes, allows_empty, .. } = options.comparison().unwrap_or_default();
-            let scan_source = || self.scan_source(source_root.clone(), &exclusions);
+            let scan_source = || self.scan_source(roots.source.clone(), &exclusions);
             let may_delete = !deletes || allows_empty || has_file(world, scan_source()).await?;
-            let (planned, has_failed, changed, missing) = Default::default();
+
             let run = Run {
                 transfer: self,
                 updates: FileUpdates::new(self),
                 may_delete,
-                planned,
-                has_failed,
-                changed,
-                missing,
+                planned: Cell::default(),
+                has_failed: Cell::new(false),
+                changed: RefCell::default(),
+                missing: RefCell::default(),
             };
-            run.compare(scan_source(), Scan::new(target, Role::Target, target_root, &exclusions)).await
+            run.compare(scan_source(), Scan::new(target, Role::Target, roots.target, &exclusions)).await
         }
         .boxed_local()
     }
 
     /// Counts the files of the source. Returns `None` if they cannot be listed.
     pub async fn measure(self) -> Option<TreeSize> {
-        let (mut scan, mut size) = (self.scan_source(Stamp::default(), &self.exclusions().ok()?), TreeSize::default());
+        let mut scan = self.scan_source(Stamp::default(), &self.exclusions().ok()?);
+        let mut size = TreeSize::default();
+
         loop {
             let entries = scan.next_entries(self.world).await.ok()?;
             if entries.is_empty() {
@@ -91,21 +104,22 @@ impl<'a> Transfer<'a> {
         Scan::new(self.source, role, Some(root), exclusions)
     }
 
-    /// Returns the attributes that the root of the target should get, and those that it has if it exists and is scanned.
-    async fn find_roots(&self) -> Result<(Stamp, Option<Stamp>), Failure> {
+    /// Looks up the root directories. Fails if the source does not exist.
+    async fn find_roots(&self) -> Result<Roots, Failure> {
         let Transfer { source, target, options, .. } = *self;
         let find_target = async { if options.is_mirror() { target.find_root().await } else { Ok(None) } };
-        let (wanted, found) = tokio::try_join!(source.find_root(), find_target)?;
-        let Some(wanted) = wanted else {
+        let (source_root, target_root) = tokio::try_join!(source.find_root(), find_target)?;
+        let Some(source_root) = source_root else {
             let kind = if let Side::Local(_) = source { FailureKind::LocalFile } else { FailureKind::NotFound };
             return Err(Failure::new(kind, format_args!("no such directory: {source}")));
         };
-        // A local directory that the user has made keeps its permissions. The root of a cluster has none.
-        let is_fixed = match target {
+
+        // An existing local directory usually keeps its attributes, and a cluster's root has none.
+        let keeps_attributes = match target {
             Side::Local(local) => options.goal != Goal::Add { sets_root: true } && local.root.exists(),
             Side::Cluster(cluster) => cluster.prefix.is_empty(),
         };
-        Ok((if is_fixed { Stamp::default() } else { wanted }, found))
+        Ok(Roots { source: if keeps_attributes { Stamp::default() } else { source_root }, target: target_root })
     }
 }
 
@@ -113,8 +127,11 @@ impl<'a> Transfer<'a> {
 async fn has_file(world: &World, mut scan: Scan) -> Result<bool, Failure> {
     loop {
         let entries = scan.next_entries(world).await?;
-        if entries.is_empty() || entries.iter().any(|entry| matches!(entry.node, Node::File(_))) {
-            return Ok(!entries.is_empty());
+        if entries.is_empty() {
+            return Ok(false);
+        }
+        if entries.iter().any(|entry| matches!(entry.node, Node::File(_))) {
+            return Ok(true);
         }
     }
 }
@@ -123,26 +140,31 @@ async fn has_file(world: &World, mut scan: Scan) -> Result<bool, Failure> {
 struct Run<'a> {
     transfer: Transfer<'a>,
     updates: FileUpdates<'a>,
-    /// False if the source has no files, and the user has not said that this is right.
+    /// False if the source has no files and the user did not pass `--allow-empty`.
     may_delete: bool,
-    /// The files of all plans so far whose contents are copied or compared.
+    /// The running total of the files whose contents are copied or compared.
     planned: Cell<TreeSize>,
     has_failed: Cell<bool>,
     /// The unfinished directories of the target that are new, or whose entries have changed.
     changed: RefCell<BTreeSet<NameBytes>>,
-    /// The unfinished directories that could not be created. Something else may have their names.
+    /// The unfinished directories that could not be created.
+    ///
+    /// They get no attributes, because another entry may be at their path.
     missing: RefCell<BTreeSet<NameBytes>>,
 }
 
 impl Run<'_> {
+    /// Feeds both scans to the planner, and carries out its plan in batches.
     async fn compare(&self, source: Scan, target: Scan) -> Result<(), Failure> {
         let Transfer { world, options, observer, .. } = self.transfer;
-        let ((mut source, reading_source), (mut target, reading_target)) =
-            (Feed::new(world, source), Feed::new(world, target));
+        let (mut source, reading_source) = Feed::new(world, source);
+        let (mut target, reading_target) = Feed::new(world, target);
+
         let Comparison { deletes, keeps_newer, compares_contents, .. } = options.comparison().unwrap_or_default();
         let ignores_set_id = matches!(self.transfer.target, Side::Local(_)) && !options.saving.privileged;
         let mut planner = Planner::new(Rules { deletes, keeps_newer, compares_contents, ignores_set_id });
         let steps_max = if options.is_mirror() { STEPS_MAX } else { ADDED_STEPS_MAX };
+
         let planning = async move {
             while planner.advance(source.entries().await?, target.entries().await?) {
                 if planner.plan.steps() >= steps_max {
@@ -152,47 +174,66 @@ impl Run<'_> {
             self.perform(planner.plan).await
         };
         tokio::try_join!(reading_source, reading_target, planning)?;
-        self.updates
-            .hard_links
-            .exceeded_limit()
-            .into_iter()
-            .for_each(|limit| observer.report(Event::TooManyHardLinks(limit)));
+
+        if let Some(limit) = self.updates.hard_links.exceeded_limit() {
+            observer.report(Event::TooManyHardLinks(limit));
+        }
         Ok(())
     }
 
+    /// Carries out one batch of steps.
     async fn perform(&self, plan: Plan) -> Result<(), Failure> {
         let Plan { failures, vanished, obstacles, new_directories, files, surplus, finished_directories, unchanged } =
             plan;
         let Transfer { source, target, observer, .. } = self.transfer;
+
         observer.report(Event::Unchanged(unchanged));
-        failures.into_iter().try_for_each(|(path, failure)| self.record(&path, Err(failure)))?;
-        vanished.into_iter().try_for_each(|(path, failure)| self.record(&path, self.vanished(failure)))?;
+        for (path, failure) in failures {
+            self.record(&path, Err(failure))?;
+        }
+        for (path, failure) in vanished {
+            self.record(&path, self.vanished(failure))?;
+        }
+
         if !surplus.is_empty() && !self.may_delete && !self.has_failed.get() {
             let message = format!("{source} has no files; nothing is deleted from {target}");
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("check the path, the patterns and that its disk is mounted, or add --allow-empty"));
         }
-        let mut planned = self.planned.get();
-        files.iter().filter(|step| step.reads_contents()).for_each(|step| planned.add_file(step.source.size));
-        self.planned.set(planned);
-        observer.report(Event::Planned(planned));
+
+        let mut total = self.planned.get();
+        for step in files.iter().filter(|step| step.reads_contents()) {
+            total.add_file(step.source.size);
+        }
+        self.planned.set(total);
+        observer.report(Event::Planned(total));
+
+        // Clear the way, create directories from the top down, and then transfer the files.
         self.remove(obstacles).await?;
         for level in by_depth(new_directories, |(path, _)| path) {
-            each(level, CHANGES_IN_FLIGHT_MAX, async |(path, stamp)| self.make_directory(path, stamp).await).await?;
+            run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |(path, stamp)| {
+                self.make_directory(path, stamp).await
+            })
+            .await?;
         }
-        each(files, self.updates.at_once(), async |step| self.update(step).await).await?;
+        run_concurrently(files, self.updates.at_once(), async |step| self.update(step).await).await?;
+
         if self.has_failed.get() {
             observer.report(Event::Spared(surplus.len() as u64));
         } else {
             self.remove(surplus).await?;
         }
+
+        // Set directory attributes last, because changing an entry updates its directory's mtime.
         for level in by_depth(finished_directories, |step| &step.path).into_iter().rev() {
-            each(level, CHANGES_IN_FLIGHT_MAX, async |step| self.finish(step).await).await?;
+            run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |step| self.finish(step).await).await?;
         }
         Ok(())
     }
 
-    /// Returns the result for a path that was deleted from the source since the scan. That is a failure, except in a mirror.
+    /// Returns the result for a path that was deleted from the source after the scan.
+    ///
+    /// Only a mirror tolerates this. Other transfers report `failure`.
     fn vanished(&self, failure: Failure) -> Result<Outcome, Failure> {
         if self.transfer.options.is_mirror() { Ok(Outcome::Vanished) } else { Err(failure) }
     }
@@ -201,6 +242,7 @@ impl Run<'_> {
         self.transfer.options.goal != Goal::Verify && !self.transfer.options.is_dry_run()
     }
 
+    /// Creates a directory in the target, and reports the result.
     async fn make_directory(&self, path: NameBytes, stamp: Stamp) -> Result<(), Failure> {
         let Transfer { world, target, options, .. } = self.transfer;
         let make = async || {
@@ -209,91 +251,116 @@ impl Run<'_> {
             }
             target.make_directory(world, &path, stamp.clone(), options.saving).await
         };
-        let mut made = if self.changes_target() { make().await } else { Ok(()) };
+        let mut result = if self.changes_target() { make().await } else { Ok(()) };
+
+        // If a file is in the way and may be replaced, delete it and retry.
         if let Side::Cluster(to) = target
-            && made.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
-            && self.transfer.make_space(to, &to.name(&path)?, true).await
+            && result.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
+            && self.transfer.remove_obstacles(to, &to.name(&path)?, true).await
         {
-            made = make().await;
+            result = make().await;
         }
+
+        // A mirror cannot continue without its root.
         if path.is_empty() && options.is_mirror() {
-            made.clone()?;
+            result.clone()?;
         }
-        let unfinished = if made.is_ok() { &self.changed } else { &self.missing };
-        unfinished.borrow_mut().insert(path.clone());
-        // A directory that exists only because of its files is reported with them.
+
+        let directories = if result.is_ok() { &self.changed } else { &self.missing };
+        directories.borrow_mut().insert(path.clone());
+
+        // Do not report an implicit directory: the results of its files cover it.
         if !options.is_mirror() && stamp == Stamp::default() && !path.is_empty() {
             return Ok(());
         }
-        self.record(&path, made.map(|()| Outcome::Created))
+        self.record(&path, result.map(|()| Outcome::Created))
     }
 
+    /// Updates one file in the target, and reports the result.
     async fn update(&self, step: FileStep) -> Result<(), Failure> {
         let progress = self.transfer.observer.begin_file();
         let Transfer { world, source, .. } = self.transfer;
-        let updated = match self.updates.update(&step, &*progress).await {
+        let result = match self.updates.update(&step, &*progress).await {
             Err(failure) if failure.kind != FailureKind::Unavailable && source.is_gone(world, &step.path).await => {
-                self.vanished(failure).map(|outcome| (None, outcome.into()))
+                self.vanished(failure).map(|outcome| FileUpdate::new(None, outcome))
             }
-            updated => updated,
+            result => result,
         };
         if step.reads_contents() {
             progress.end(step.source.size);
         }
-        let placed = updated.as_ref().ok().and_then(|(identity, _)| *identity);
-        let id = [Some(step.source.identity()), placed].into_iter().find_map(|identity| match identity {
-            Some(FileIdentity::Stored(inode)) => Some(inode),
+
+        let target_identity = result.as_ref().ok().and_then(|update| update.identity);
+        let id = match (step.source.identity(), target_identity) {
+            (FileIdentity::Stored(inode), _) | (_, Some(FileIdentity::Stored(inode))) => Some(inode),
             _ => None,
+        };
+
+        // A download returns its resumed bytes, but an upload reports them through `progress`.
+        let result = result.map(|FileUpdate { transferred, .. }| {
+            let resumed_bytes = transferred.resumed_bytes.max(progress.resumed_bytes());
+            Transferred { resumed_bytes, ..transferred }
         });
-        let resumed = |done: Transferred| done.resumed_bytes.max(progress.resumed_bytes());
-        let result = updated.map(|(_, done)| Transferred { resumed_bytes: resumed(done), ..done });
         self.report(&step.path, id, Some(step.source.size), &result)
     }
 
-    /// Removes files, and then directories from the deepest on.
+    /// Removes entries from the target: first the files, then the directories, deepest first.
     async fn remove(&self, entries: Vec<Entry>) -> Result<(), Failure> {
         let (mut files, directories): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|entry| matches!(entry.node, Node::File(_)));
+
+        // Batch the files by directory, within a request's limits on names and bytes.
         files.sort_by(|one, other| parent(&one.path).cmp(parent(&other.path)));
         let mut requests = Vec::new();
         for siblings in files.chunk_by(|one, other| parent(&one.path) == parent(&other.path)) {
-            let longest =
-                self.transfer.target.prefix().len() + siblings.iter().map(|entry| entry.path.len()).max().unwrap_or(1);
-            requests.extend(siblings.chunks((DELETED_NAMES_BYTES / longest).clamp(1, DELETED_FILES_MAX)));
+            let path_bytes_max = siblings.iter().map(|entry| entry.path.len()).max().unwrap_or(1);
+            let name_bytes_max = self.transfer.target.prefix().len() + path_bytes_max;
+            let files_per_request = (DELETED_NAMES_BYTES / name_bytes_max).clamp(1, DELETED_FILES_MAX);
+            requests.extend(siblings.chunks(files_per_request));
         }
-        each(requests, CHANGES_IN_FLIGHT_MAX, async |siblings| self.remove_siblings(siblings).await).await?;
+        run_concurrently(requests, CHANGES_IN_FLIGHT_MAX, async |siblings| self.remove_siblings(siblings).await)
+            .await?;
+
         for level in by_depth(directories, |entry| &entry.path).into_iter().rev() {
-            each(level, CHANGES_IN_FLIGHT_MAX, async |entry| self.remove_siblings(&[entry]).await).await?;
+            run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |entry| self.remove_siblings(&[entry]).await).await?;
         }
         Ok(())
     }
 
+    /// Removes files of one directory, or one empty directory, and reports the results.
     async fn remove_siblings(&self, entries: &[Entry]) -> Result<(), Failure> {
-        let results = match self.transfer.options.is_dry_run() {
-            true => vec![Ok(true); entries.len()],
-            false => self.transfer.target.remove(self.transfer.world, entries).await,
+        let results = if self.transfer.options.is_dry_run() {
+            vec![Ok(true); entries.len()]
+        } else {
+            self.transfer.target.remove(self.transfer.world, entries).await
         };
-        for (Entry { path, .. }, removed) in entries.iter().zip(results) {
+
+        for (Entry { path, .. }, result) in entries.iter().zip(results) {
             self.changed.borrow_mut().remove(path);
-            if removed != Ok(false) {
-                self.record(path, removed.map(|_| Outcome::Deleted))?;
+            let was_already_gone = result == Ok(false);
+            if !was_already_gone {
+                self.record(path, result.map(|_| Outcome::Deleted))?;
             }
         }
         Ok(())
     }
 
-    async fn finish(&self, DirectoryStep { path, stamp, differs }: DirectoryStep) -> Result<(), Failure> {
+    /// Sets a directory's attributes after all of its entries are done.
+    async fn finish(&self, step: DirectoryStep) -> Result<(), Failure> {
+        let DirectoryStep { path, stamp, differs } = step;
         let Transfer { world, target, options, .. } = self.transfer;
         let has_changed = self.changed.borrow_mut().remove(&path);
         if self.missing.borrow_mut().remove(&path) {
             return Ok(());
         }
+
         if (differs || has_changed)
             && self.changes_target()
-            && let Err(failure) = target.stamp(world, (&path, FileType::Regular), stamp, options.saving).await
+            && let Err(failure) = target.stamp(world, &path, FileType::Regular, stamp, options.saving).await
         {
             return self.record(&path, Err(failure));
         }
+
         if differs && !has_changed { self.record(&path, Ok(Outcome::Updated)) } else { Ok(()) }
     }
 
@@ -302,7 +369,7 @@ impl Run<'_> {
         self.report(path, None, None, &result.map(Transferred::from))
     }
 
-    /// Reports the result for a path. Fails if the transfer cannot go on.
+    /// Reports the result for a path. Fails if a cluster is unavailable, which ends the run.
     fn report(
         &self,
         path: &NameBytes,
@@ -311,8 +378,8 @@ impl Run<'_> {
         result: &Result<Transferred, Failure>,
     ) -> Result<(), Failure> {
         let changes_parent = match result {
-            Ok(done) if done.outcome != Outcome::Vanished => {
-                matches!(done.outcome, Outcome::Copied | Outcome::Linked | Outcome::Created | Outcome::Deleted)
+            Ok(transferred) if transferred.outcome != Outcome::Vanished => {
+                matches!(transferred.outcome, Outcome::Copied | Outcome::Linked | Outcome::Created | Outcome::Deleted)
             }
             // Even a failed attempt at a file may have changed the permissions and the mtime of its directory.
             _ => bytes.is_some(),
@@ -320,8 +387,10 @@ impl Run<'_> {
         if changes_parent {
             self.changed.borrow_mut().insert(parent(path).into());
         }
+
         self.has_failed.set(self.has_failed.get() || result.is_err());
         self.transfer.observer.report(Event::Done(PathResult { path, id, bytes, result }));
+
         match result {
             Err(failure) if failure.kind == FailureKind::Unavailable => Err(failure.clone()),
             _ => Ok(()),
@@ -349,10 +418,13 @@ impl Feed {
                 }
             }
         };
+
         (Feed { pages, entries: VecDeque::new(), is_complete: false }, reading)
     }
 
-    /// Returns the next entries. There are none only at the end of the tree: a scan that has failed never looks complete.
+    /// Returns the queue of the next entries, and refills it if it is empty.
+    ///
+    /// The queue stays empty only at the end of the tree. A failed scan returns an error, so it never looks complete.
     async fn entries(&mut self) -> Result<&mut VecDeque<Entry>, Failure> {
         if self.entries.is_empty() && !self.is_complete {
             self.entries = self.pages.recv().await.ok_or_else(Failure::interrupted)?.into();
@@ -362,8 +434,12 @@ impl Feed {
     }
 }
 
-/// Calls `work` for all items, several at once. Stops at the first error.
-async fn each<T>(items: Vec<T>, at_once: usize, work: impl AsyncFn(T) -> Result<(), Failure>) -> Result<(), Failure> {
+/// Calls `work` for each item, with up to `at_once` in flight. Stops at the first error.
+async fn run_concurrently<T>(
+    items: Vec<T>,
+    at_once: usize,
+    work: impl AsyncFn(T) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     stream::iter(items).map(async |item| work(item).await).buffer_unordered(at_once).try_collect().await
 }
 

@@ -32,17 +32,19 @@ pub struct SaveOptions {
 impl SaveOptions {
     /// Returns the permissions to restore for a file or directory, if any.
     pub(crate) fn mode(self, stored: Option<FileMode>) -> Option<FileMode> {
-        let mode = stored.filter(|_| !self.no_preserve);
-        if self.privileged { mode } else { mode.map(FileMode::without_set_id) }
+        if self.no_preserve {
+            return None;
+        }
+        if self.privileged { stored } else { stored.map(FileMode::without_set_id) }
     }
 
     /// Returns the modification time to restore for a file or directory, if any.
     fn modified(self, attributes: FileAttributes) -> Option<FileTime> {
-        (!self.no_preserve).then_some(attributes.modified)
+        if self.no_preserve { None } else { Some(attributes.modified) }
     }
 }
 
-/// Saves the files of one command.
+/// Saves the files that one command downloads.
 #[derive(Clone)]
 pub struct Saver<'a> {
     world: &'a World,
@@ -71,11 +73,12 @@ impl<'a> Saver<'a> {
         Saver { world, client, options, observer, kept: kept.clone(), leftovers: Arc::default() }
     }
 
-    /// Returns the outcome of [`Saver::save`] if that would skip the file.
-    pub(crate) async fn skips(&self, file: &FileInfo, below: &Path) -> Result<Option<Outcome>, Failure> {
+    /// Returns the reason why [`Saver::save`] would skip a file, or `None` if it would not.
+    pub(crate) async fn skips(&self, file: &FileInfo, relative_path: &Path) -> Result<Option<Outcome>, Failure> {
         Ok(match file.attributes.file_type {
             FileType::Symlink if !self.options.all_links => {
-                (!link::stays_inside(below, &self.read_link(file).await?)).then_some(Outcome::SkippedLink)
+                let target = self.read_link(file).await?;
+                if link::stays_inside(relative_path, &target) { None } else { Some(Outcome::SkippedLink) }
             }
             FileType::CharacterDevice(_) | FileType::BlockDevice(_) if !self.options.privileged => {
                 Some(Outcome::SkippedDevice)
@@ -84,18 +87,20 @@ impl<'a> Saver<'a> {
         })
     }
 
-    /// Restores a file of any type at the local path `out`. `below` is its path in the directory that is downloaded.
+    /// Restores a file of any type at the local path `out`.
+    ///
+    /// `relative_path` is the file's path within the downloaded directory.
     pub async fn save(
         &self,
         file: &FileInfo,
         out: &Path,
-        below: &Path,
+        relative_path: &Path,
         request: DownloadRequest,
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
         match file.attributes.file_type {
             FileType::Regular => self.save_regular(file, out, request, progress).await,
-            FileType::Symlink => self.save_link(file, out, below).await,
+            FileType::Symlink => self.save_link(file, out, relative_path).await,
             FileType::CharacterDevice(_) | FileType::BlockDevice(_) if !self.options.privileged => {
                 Ok(Outcome::SkippedDevice.into())
             }
@@ -103,7 +108,9 @@ impl<'a> Saver<'a> {
         }
     }
 
-    /// Downloads a file to the local path `out`. Resumes an interrupted download, and skips a file that is up to date.
+    /// Downloads a regular file to the local path `out`.
+    ///
+    /// Resumes an interrupted download, and skips a file that is up to date.
     async fn save_regular(
         &self,
         file: &FileInfo,
@@ -114,38 +121,58 @@ impl<'a> Saver<'a> {
         let outcome = Outcome::Copied;
         if self.options.no_resume || request.range.is_some() {
             let part = self.with_attributes(file, &request, PartFile::create(out, &self.world.entropy)?);
-            download_file(self.world, self.client, file, (part, 0), request, progress).await?;
+            download_file(self.world, self.client, file, part, 0, request, progress).await?;
             return Ok(Transferred { outcome, resumed_bytes: 0 });
         }
-        let (target, size) = (out.to_owned(), file.size);
-        if let Some((copy, found)) = blocking(self.world, move || open_of_size(&target, size)).await?
-            && self.correct_bytes(file, copy).await? == file.size
-        {
-            let modified = file.attributes.modified;
-            if !self.options.no_preserve && found != modified {
-                let target = out.to_owned();
-                blocking(self.world, move || change_modified(&target, found, modified)).await?;
-            }
+
+        if self.reuse_local_copy(file, out).await? {
             return Ok(Outcome::Unchanged.into());
         }
-        let (target, source, entropy) = (out.to_owned(), file.clone(), self.world.entropy.clone());
-        let (leftovers, kept) = (Arc::clone(&self.leftovers), self.kept.clone());
+
+        // Open the hidden file, which an interrupted run may have left.
+        let target = out.to_owned();
+        let source = file.clone();
+        let entropy = self.world.entropy.clone();
+        let leftovers = Arc::clone(&self.leftovers);
+        let kept = self.kept.clone();
         let open = move || {
             let part = PartFile::resume(&target, &source, &leftovers, &kept, &entropy)?;
-            let written = part.written().map_err(|cause| Failure::local_file("read", &target, &cause))?;
-            Ok::<_, Failure>((part, written))
+            let partial_copy = part.written().map_err(|cause| Failure::local_file("read", &target, &cause))?;
+            Ok::<_, Failure>((part, partial_copy))
         };
-        let (part, written) = blocking(self.world, open).await??;
+        let (part, partial_copy) = blocking(self.world, open).await??;
         let part = self.with_attributes(file, &request, part);
-        let resumed_bytes = match written {
-            Some(written) => self.correct_bytes(file, written).await?,
+
+        // Resume after the bytes that match the cluster's checksums.
+        let resumed_bytes = match partial_copy {
+            Some(partial_copy) => self.matching_bytes(file, partial_copy).await?,
             None => 0,
         };
         if resumed_bytes > 0 {
             self.observer.resuming(file, resumed_bytes);
         }
-        download_file(self.world, self.client, file, (part, resumed_bytes), request, progress).await?;
+
+        download_file(self.world, self.client, file, part, resumed_bytes, request, progress).await?;
         Ok(Transferred { outcome, resumed_bytes })
+    }
+
+    /// Returns true if `out` already has the bytes of `file`, and then corrects its mtime.
+    async fn reuse_local_copy(&self, file: &FileInfo, out: &Path) -> Result<bool, Failure> {
+        let target = out.to_owned();
+        let size = file.size;
+        let Some((copy, local_time)) = blocking(self.world, move || open_of_size(&target, size)).await? else {
+            return Ok(false);
+        };
+        if self.matching_bytes(file, copy).await? != file.size {
+            return Ok(false);
+        }
+
+        let stored_time = file.attributes.modified;
+        if !self.options.no_preserve && local_time != stored_time {
+            let target = out.to_owned();
+            blocking(self.world, move || change_modified(&target, local_time, stored_time)).await?;
+        }
+        Ok(true)
     }
 
     /// Returns the path that a symbolic link contains.
@@ -153,33 +180,41 @@ impl<'a> Saver<'a> {
         if file.size > link::TARGET_BYTES_MAX {
             return Err(Failure::new(FailureKind::Refused, "the path in this symbolic link is too long"));
         }
-        let (mut reader, mut content) = (self.client.download(file, &DownloadRequest::default())?, Vec::new());
+
+        let mut reader = self.client.download(file, &DownloadRequest::default())?;
+        let mut content = Vec::new();
         while let Some(bytes) = reader.next().await? {
             content.extend_from_slice(&bytes);
         }
         Ok(link::target(content))
     }
 
-    /// Restores a symbolic link at the local path `out`. `below` is its path in the directory that is downloaded.
-    async fn save_link(&self, file: &FileInfo, out: &Path, below: &Path) -> Result<Transferred, Failure> {
+    /// Restores a symbolic link at `out`. By default, skips a link that leaves the tree.
+    async fn save_link(&self, file: &FileInfo, out: &Path, relative_path: &Path) -> Result<Transferred, Failure> {
         let target = self.read_link(file).await?;
-        if !self.options.all_links && !link::stays_inside(below, &target) {
+        if !self.options.all_links && !link::stays_inside(relative_path, &target) {
             return Ok(Outcome::SkippedLink.into());
         }
-        let (path, temporary, modified) = (out.to_owned(), self.temporary(out), self.options.modified(file.attributes));
-        let replaced = blocking(self.world, move || link::replace(&path, &temporary, &target, modified)).await?;
-        let is_new = replaced.map_err(|cause| Failure::local_file("write", out, &cause))?;
+
+        let path = out.to_owned();
+        let temporary = self.temporary(out);
+        let modified = self.options.modified(file.attributes);
+        let result = blocking(self.world, move || link::replace(&path, &temporary, &target, modified)).await?;
+        let is_new = result.map_err(|cause| Failure::local_file("write", out, &cause))?;
         Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
     }
 
     /// Creates a named pipe, a socket or a device node at the local path `out`.
     async fn save_special(&self, file: &FileInfo, out: &Path) -> Result<Transferred, Failure> {
-        let (path, temporary, file_type) = (out.to_owned(), self.temporary(out), file.attributes.file_type);
+        let path = out.to_owned();
+        let temporary = self.temporary(out);
+        let file_type = file.attributes.file_type;
         let mode = self.options.mode(file.attributes.mode).unwrap_or_else(new_file_mode);
         let modified = self.options.modified(file.attributes);
-        let replaced =
+
+        let result =
             blocking(self.world, move || special_file::replace(&path, &temporary, file_type, mode, modified)).await?;
-        let is_new = replaced.map_err(|cause| Failure::local_file("create", out, &cause))?;
+        let is_new = result.map_err(|cause| Failure::local_file("create", out, &cause))?;
         Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
     }
 
@@ -188,9 +223,10 @@ impl<'a> Saver<'a> {
         directory_of(out).join(format!(".{:016x}.link", self.world.entropy.number()))
     }
 
-    /// Sets the attributes that `part` gets when it is complete: those of the source file, as far as the options ask for them.
+    /// Gives `part` the attributes of `file` that the options preserve.
     fn with_attributes(&self, file: &FileInfo, request: &DownloadRequest, mut part: PartFile) -> PartFile {
-        let modified = self.options.modified(file.attributes).filter(|_| request.range.is_none());
+        // A byte range is not a full copy, so it does not get the file's modification time.
+        let modified = if request.range.is_none() { self.options.modified(file.attributes) } else { None };
         part.set_attributes(modified, self.options.mode(file.attributes.mode));
         if self.options.privileged {
             part.allow_set_id();
@@ -199,31 +235,36 @@ impl<'a> Saver<'a> {
     }
 
     /// Returns how many bytes at the beginning of a local copy match the file in the cluster.
-    async fn correct_bytes(&self, file: &FileInfo, copy: File) -> Result<u64, Failure> {
+    async fn matching_bytes(&self, file: &FileInfo, copy: File) -> Result<u64, Failure> {
         let progress = self.observer.checking(file);
         progress.started(None);
         Ok(self.client.verified_prefix(file, MeasuredReader { file: copy, progress }).await?)
     }
 
-    /// Makes `path` a hard link to the local file `first`. Returns `None` if it must be saved as a file of its own, for
-    /// example because the local file system has no hard links.
-    pub(crate) async fn link(&self, first: &Path, path: &Path, below: &Path) -> Option<Outcome> {
-        let (first, temporary, path, below) =
-            (first.to_owned(), self.temporary(path), path.to_owned(), below.to_owned());
+    /// Makes `path` a hard link to the local file `first`.
+    ///
+    /// Returns `None` if `path` must be saved as a separate file, for example because the local file system has no hard links.
+    pub(crate) async fn link(&self, first: &Path, path: &Path, relative_path: &Path) -> Option<Outcome> {
+        let first = first.to_owned();
+        let temporary = self.temporary(path);
+        let path = path.to_owned();
+        let relative_path = relative_path.to_owned();
         let all_links = self.options.all_links;
+
         let link = move || {
-            // The same symbolic link leads to another place from another directory.
-            if !all_links && first.read_link().is_ok_and(|target| !link::stays_inside(&below, &target)) {
+            // Check a symbolic link again: from this directory, its target may be outside the tree.
+            if !all_links && first.read_link().is_ok_and(|target| !link::stays_inside(&relative_path, &target)) {
                 return None;
             }
             hard_link::replace(&path, &temporary, &first).ok()
         };
+
         let is_new = blocking(self.world, link).await.ok()??;
         Some(if is_new { Outcome::Linked } else { Outcome::Unchanged })
     }
 }
 
-/// A local file that shows the progress while it is read.
+/// A local file that reports progress while it is read.
 struct MeasuredReader {
     file: File,
     progress: Box<dyn Progress>,
@@ -247,81 +288,95 @@ async fn write_sparse(
     mut reader: FileReader,
     mut file: File,
     progress: &dyn Progress,
-    failed: impl Fn(&io::Error) -> Failure,
+    to_failure: impl Fn(&io::Error) -> Failure,
 ) -> Result<(), Failure> {
     progress.started(Some(reader.remaining()));
     while reader.remaining() > 0 {
-        let hole = reader.skip_hole().await?;
-        let bytes = if hole == 0 { reader.next().await?.unwrap_or_default() } else { Bytes::new() };
-        let length = hole + bytes.len() as u64;
+        // Each iteration writes either a hole or a piece of data.
+        let hole_bytes = reader.skip_hole().await?;
+        let bytes = if hole_bytes == 0 { reader.next().await?.unwrap_or_default() } else { Bytes::new() };
+        let length = hole_bytes + bytes.len() as u64;
+
         let write = move || {
-            if hole > 0 {
-                let end = file.stream_position()? + hole;
+            if hole_bytes > 0 {
+                let end = file.stream_position()? + hole_bytes;
                 file.set_len(end)?;
                 file.seek(SeekFrom::Start(end))?;
             }
             file.write_all(&bytes).map(|()| file)
         };
-        file = blocking(world, write).await?.map_err(|cause| failed(&cause))?;
+        file = blocking(world, write).await?.map_err(|cause| to_failure(&cause))?;
         progress.advanced(length);
     }
     Ok(())
 }
 
-/// Opens a regular file if it has exactly `size` bytes. Returns `None` for other files and for empty ones.
+/// Opens a regular file of exactly `size` bytes, and also returns its modification time.
+///
+/// Returns `None` for any other file, and for an empty one.
 fn open_of_size(path: &Path, size: u64) -> Option<(File, FileTime)> {
     let is_regular = path.symlink_metadata().is_ok_and(|metadata| metadata.is_file());
-    let file = is_regular.then(|| File::open(path).ok())??;
-    let opened = file.metadata().ok()?;
-    let modified = opened.modified().ok()?.into();
-    (size > 0 && opened.len() == size).then_some((file, modified))
+    if !is_regular {
+        return None;
+    }
+
+    let file = File::open(path).ok()?;
+    let metadata = file.metadata().ok()?;
+    let modified = metadata.modified().ok()?.into();
+    if size > 0 && metadata.len() == size { Some((file, modified)) } else { None }
 }
 
-/// Changes the modification time of a file, unless the file has been modified since the time `from`.
+/// Sets a file's modification time to `to`, if it still is `from`.
 fn change_modified(path: &Path, from: FileTime, to: FileTime) {
     if let Ok(file) = File::open(path)
-        && file.metadata().and_then(|metadata| metadata.modified()).is_ok_and(|found| FileTime::from(found) == from)
+        && file.metadata().and_then(|metadata| metadata.modified()).is_ok_and(|time| FileTime::from(time) == from)
     {
         set_modified(&file, to);
     }
 }
 
-/// Downloads a file into the hidden file `part`, and then renames that to its target. The download starts at an offset,
-/// and the bytes before the offset must already be correct.
+/// Downloads a file into the hidden file `part`, and renames that to its target.
+///
+/// The download starts at `offset`. The bytes before it must already be correct.
 pub async fn download_file(
     world: &World,
     client: &Client,
     file: &FileInfo,
-    (part, offset): (PartFile, u64),
+    part: PartFile,
+    offset: u64,
     mut request: DownloadRequest,
     progress: &dyn Progress,
 ) -> Result<(), Failure> {
     let out = part.target().to_owned();
-    let failed = |cause: &io::Error| Failure::local_file("write", &out, cause);
-    let writer = part.writer_from(offset).map_err(|cause| failed(&cause))?;
+    let to_failure = |cause: &io::Error| Failure::local_file("write", &out, cause);
+    let writer = part.writer_from(offset).map_err(|cause| to_failure(&cause))?;
+
     if offset > 0 {
         request.range = Some(ByteRange::From { first: offset, last: None });
     }
-    if offset == 0 || offset < file.size {
-        write_sparse(world, client.download(file, &request)?, writer, progress, failed).await?;
+    let is_already_complete = offset > 0 && offset >= file.size;
+    if !is_already_complete {
+        write_sparse(world, client.download(file, &request)?, writer, progress, to_failure).await?;
     }
-    blocking(world, move || part.finish()).await?.map_err(|cause| failed(&cause))
+
+    blocking(world, move || part.finish()).await?.map_err(|cause| to_failure(&cause))
 }
 
-/// Writes all bytes from `reader` to `writer`. `failed` converts a write error into a failure.
+/// Writes all bytes from `reader` to `writer`. `to_failure` converts write errors.
 pub async fn write_all(
     world: &World,
     mut reader: FileReader,
     mut writer: impl Write + Send + 'static,
     progress: &dyn Progress,
-    failed: impl Fn(&io::Error) -> Failure,
+    to_failure: impl Fn(&io::Error) -> Failure,
 ) -> Result<(), Failure> {
     progress.started(Some(reader.remaining()));
     while let Some(bytes) = reader.next().await? {
         let length = bytes.len() as u64;
         let write = move || writer.write_all(&bytes).map(|()| writer);
-        writer = blocking(world, write).await?.map_err(|cause| failed(&cause))?;
+        writer = blocking(world, write).await?.map_err(|cause| to_failure(&cause))?;
         progress.advanced(length);
     }
-    blocking(world, move || writer.flush()).await?.map_err(|cause| failed(&cause))
+
+    blocking(world, move || writer.flush()).await?.map_err(|cause| to_failure(&cause))
 }

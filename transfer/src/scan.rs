@@ -28,30 +28,32 @@ use std::path::{Path, PathBuf};
 /// Which tree of a transfer is scanned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// In a local source, unfinished downloads are left out. So are paths that make no valid name after `prefix`.
+    /// The tree that is read. A local scan of it skips unfinished downloads.
     Source {
+        /// The target's prefix. A local path fails unless it forms a valid name with this prefix.
         prefix: NameBytes,
         links: Links,
     },
     Target,
 }
 
-/// The position in a tree.
+/// A scan in progress.
 #[derive(Debug)]
 pub enum Scan {
-    /// Absent while another thread reads the disk.
+    /// A scan of a local tree. It is `None` while a blocking thread has the state.
     Local(Option<LocalScan>),
     Cluster(Listing, ListedTree),
-    /// A tree that does not exist, or is not looked at.
+    /// A tree that does not exist or is not scanned.
     Empty,
 }
 
 impl Scan {
-    /// Begins to scan a directory. `root` is absent if that does not exist.
+    /// Starts a scan. `root` has the root's attributes, or is `None` if there is no root.
     pub fn new(side: &Side, role: Role, root: Option<Stamp>, exclusions: &Exclusions) -> Scan {
         let Some(stamp) = root else { return Scan::Empty };
         let root = vec![Entry { path: NameBytes::default(), node: Node::Directory(stamp) }];
         let exclusions = exclusions.clone();
+
         match side {
             Side::Local(local) => {
                 Scan::Local(Some(LocalScan { root: local.root.clone(), role, exclusions, pending: root }))
@@ -67,18 +69,18 @@ impl Scan {
     pub async fn next_entries(&mut self, world: &World) -> Result<Vec<Entry>, Failure> {
         match self {
             Scan::Empty => Ok(Vec::new()),
-            Scan::Local(place) => {
-                let mut scan = place.take().expect("a scan that has failed is not used again");
+            Scan::Local(slot) => {
+                let mut scan = slot.take().expect("a scan that has failed is not used again");
                 let (entries, scan) =
                     blocking(world, move || (scan.by_ref().take(LIST_PAGE_MAX).collect(), scan)).await?;
-                *place = Some(scan);
+                *slot = Some(scan);
                 Ok(entries)
             }
             Scan::Cluster(listing, tree) => {
                 while tree.entries.len() < LIST_PAGE_MAX
-                    && let Some(listed) = listing.next_name().await?
+                    && let Some(name) = listing.next_name().await?
                 {
-                    tree.add(listed)?;
+                    tree.add(name)?;
                 }
                 Ok(std::mem::take(&mut tree.entries))
             }
@@ -86,33 +88,39 @@ impl Scan {
     }
 }
 
-/// Turns a listing of a cluster into entries. It adds the directories that exist only because of their files.
+/// Turns a cluster's listing into entries, and adds the implicit directories.
 #[derive(Debug)]
 pub struct ListedTree {
     prefix: NameBytes,
     exclusions: Exclusions,
-    /// The last path that was added, and whether all below it is left out.
-    last: (NameBytes, bool),
+    /// The path of the last entry that was added.
+    last_path: NameBytes,
+    /// True if that entry is excluded or unreadable, so that everything below it is skipped.
+    is_last_skipped: bool,
     entries: Vec<Entry>,
 }
 
 impl ListedTree {
     fn new(prefix: NameBytes, exclusions: Exclusions, entries: Vec<Entry>) -> ListedTree {
-        ListedTree { prefix, exclusions, last: Default::default(), entries }
+        ListedTree { prefix, exclusions, last_path: NameBytes::default(), is_last_skipped: false, entries }
     }
 
-    fn add(&mut self, listed: ListedName) -> Result<(), ClientError> {
-        let text = match &listed {
+    /// Adds a listed name, after the implicit directories above it.
+    fn add(&mut self, item: ListedName) -> Result<(), ClientError> {
+        let text = match &item {
             ListedName::Entry(entry) => entry.text(),
             ListedName::TooLong(name) => name.clone(),
         };
         let path =
             text.strip_prefix(&*self.prefix).ok_or(ClientError::InvalidReply("a listed name lacks the prefix"))?;
-        let known = path.iter().zip(self.last.0.iter()).take_while(|(one, other)| one == other).count();
-        for end in (known + 1..path.len()).filter(|end| path[end - 1] == b'/') {
+
+        // Add the ancestors that this path does not share with the previous one.
+        let common_length = path.iter().zip(self.last_path.iter()).take_while(|(one, other)| one == other).count();
+        for end in (common_length + 1..path.len()).filter(|end| path[end - 1] == b'/') {
             self.push(&path[..end], Node::Directory(Stamp::default()));
         }
-        match listed {
+
+        match item {
             ListedName::Entry(ListEntry::Directory(_)) if path.is_empty() => {}
             ListedName::Entry(ListEntry::Directory(directory)) => self.push(path, Node::Directory(directory.into())),
             ListedName::Entry(ListEntry::File(file)) => self.push(path, Node::File(file.into())),
@@ -123,13 +131,17 @@ impl ListedTree {
         Ok(())
     }
 
+    /// Appends an entry, unless it is below a skipped directory.
     fn push(&mut self, path: &[u8], node: Node) {
-        if matches!(&self.last, (last, true) if last.ends_with(b"/") && path.starts_with(last)) {
+        let is_below_last = self.last_path.ends_with(b"/") && path.starts_with(&self.last_path);
+        if self.is_last_skipped && is_below_last {
             return;
         }
+
         let path = NameBytes::from(path);
         let node = if self.exclusions.matches(&path) { Node::Excluded } else { node };
-        self.last = (path.clone(), matches!(node, Node::Excluded | Node::Unreadable(_)));
+        self.last_path = path.clone();
+        self.is_last_skipped = matches!(node, Node::Excluded | Node::Unreadable(_));
         self.entries.push(Entry { path, node });
     }
 }
@@ -140,54 +152,65 @@ pub struct LocalScan {
     root: PathBuf,
     role: Role,
     exclusions: Exclusions,
-    /// The entries that were read but not returned. The next one is last.
+    /// A stack of the entries that were read but not yet returned.
     pending: Vec<Entry>,
 }
 
 impl LocalScan {
-    /// Returns all entries of a directory, the first one last. Fails if one of them cannot be read.
+    /// Returns a directory's entries in reverse order. Fails if one of them cannot be read.
     fn read(&self, directory: &NameBytes) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
-        for found in self.root.join(OsStr::from_bytes(directory)).read_dir()? {
-            let found = found?;
-            let name = found.file_name();
-            let metadata = match found.metadata() {
-                Err(cause) if cause.kind() == io::ErrorKind::NotFound => continue,
-                _ if self.role != Role::Target && is_unfinished(&name.to_string_lossy()) => continue,
-                metadata => metadata,
-            };
+        for child in self.root.join(OsStr::from_bytes(directory)).read_dir()? {
+            let child = child?;
+            let name = child.file_name();
+            let metadata = child.metadata();
+            let has_vanished = metadata.as_ref().is_err_and(|cause| cause.kind() == io::ErrorKind::NotFound);
+            let is_unfinished_source = self.role != Role::Target && is_unfinished(&name.to_string_lossy());
+            if has_vanished || is_unfinished_source {
+                continue;
+            }
+
             let is_link = metadata.as_ref().is_ok_and(Metadata::is_symlink);
             let is_followed = is_link && matches!(self.role, Role::Source { links: Links::Followed, .. });
-            let metadata = if is_followed { self.follow(&found.path()) } else { metadata };
-            let is_directory =
-                metadata.as_ref().map(Metadata::is_dir).or_else(|_| found.file_type().map(|kind| kind.is_dir()))?;
+            let metadata = if is_followed { self.follow(&child.path()) } else { metadata };
+            let is_directory = match &metadata {
+                Ok(metadata) => metadata.is_dir(),
+                Err(_) => child.file_type()?.is_dir(),
+            };
+
             let path = NameBytes::concat(&[directory, name.as_bytes(), if is_directory { b"/" } else { b"" }]);
             let node = match (metadata, self.check_name(&path)) {
                 _ if self.exclusions.matches(&path) => Node::Excluded,
-                (_, Err(invalid)) => Node::Unreadable(Failure::new(FailureKind::LocalFile, invalid)),
+                (_, Err(error)) => Node::Unreadable(Failure::new(FailureKind::LocalFile, error)),
                 (Err(cause), _) if is_followed => Node::Unreadable(self.unreadable(&path, &cause)),
                 (metadata, Ok(())) => node(&metadata?, is_followed)?,
             };
             entries.push(Entry { path, node });
         }
+
         entries.sort_unstable_by(|one, other| other.path.cmp(&one.path));
         Ok(entries)
     }
 
-    /// Returns what a symbolic link points to. Fails if that is a directory of the tree above the link.
+    /// Returns the metadata of a symbolic link's target.
+    ///
+    /// Fails if the target is one of the link's ancestors in the tree, which would be a cycle.
     fn follow(&self, link: &Path) -> io::Result<Metadata> {
-        let found = link.metadata()?;
-        let is_same =
-            |above: &Path| above.metadata().is_ok_and(|it| (it.dev(), it.ino()) == (found.dev(), found.ino()));
-        if found.is_dir() && link.ancestors().skip(1).take_while(|above| above.starts_with(&self.root)).any(is_same) {
+        let target = link.metadata()?;
+
+        let is_target = |path: &Path| {
+            path.metadata().is_ok_and(|metadata| metadata.dev() == target.dev() && metadata.ino() == target.ino())
+        };
+        let mut ancestors = link.ancestors().skip(1).take_while(|ancestor| ancestor.starts_with(&self.root));
+        if target.is_dir() && ancestors.any(is_target) {
             return Err(io::Error::other("it is a symbolic link to a directory above it"));
         }
-        Ok(found)
+        Ok(target)
     }
 
     /// Returns the failure for an unreadable path.
     ///
-    /// Results show only the path below the root, which users read as a source path. So the message for a target has the whole path.
+    /// A target's message includes the full path. Results show only the relative path, which users would take for a path in the source.
     fn unreadable(&self, path: &NameBytes, cause: &io::Error) -> Failure {
         match self.role {
             Role::Source { .. } => {
@@ -199,6 +222,7 @@ impl LocalScan {
         }
     }
 
+    /// Fails if a source path would not be a valid name in the target cluster.
     fn check_name(&self, path: &NameBytes) -> Result<(), InvalidName> {
         let Role::Source { prefix, .. } = &self.role else { return Ok(()) };
         FileName::new(NameBytes::concat(&[prefix, path]).without_slash()).map(drop)
@@ -215,8 +239,8 @@ impl Iterator for LocalScan {
                 Ok(entries) => self.pending.extend(entries),
                 Err(cause) => {
                     let is_gone = cause.kind() == io::ErrorKind::NotFound && !entry.path.is_empty();
-                    let node = if is_gone { Node::Vanished } else { Node::Unreadable };
-                    entry.node = node(self.unreadable(&entry.path, &cause));
+                    let failure = self.unreadable(&entry.path, &cause);
+                    entry.node = if is_gone { Node::Vanished(failure) } else { Node::Unreadable(failure) };
                 }
             }
         }
@@ -224,12 +248,15 @@ impl Iterator for LocalScan {
     }
 }
 
-/// Converts local metadata into a node. A file reached through a symbolic link (`is_followed`) is not treated as a hard link.
+/// Converts local metadata into a node.
+///
+/// A file reached through a symbolic link (`is_followed`) is not treated as a hard link.
 fn node(metadata: &Metadata, is_followed: bool) -> io::Result<Node> {
     let attributes = attributes(metadata)?;
     if metadata.is_dir() {
         return Ok(Node::Directory(attributes.into()));
     }
+
     let origin = Origin::Local(LocalInode::of(metadata));
     Ok(Node::File(FileNode {
         size: metadata.len(),
@@ -248,11 +275,13 @@ mod tests {
     const FILES: [&str; 6] = ["a.b/c", "a/b/c/d", "a/b/e", "a/skip/x/y", "a/skip/z", "a0"];
     const ENTRIES: &str = " a.b/ a.b/c a/ a/b/ a/b/c/ a/b/c/d a/b/e a/skip/! a0";
 
+    /// Returns the initial state of a scan that excludes `skip`.
     fn start() -> (Exclusions, Vec<Entry>) {
         let root = Entry { path: NameBytes::default(), node: Node::Directory(Stamp::default()) };
         (Exclusions::new(&["skip".parse().unwrap()]).unwrap(), vec![root])
     }
 
+    /// Joins the paths of `entries`, and marks excluded ones with `!`.
     fn shown(entries: impl IntoIterator<Item = Entry>) -> String {
         let word = |entry: Entry| format!("{}{}", entry.path, if let Node::Excluded = entry.node { "!" } else { "" });
         entries.into_iter().map(word).collect::<Vec<_>>().join(" ")
@@ -262,20 +291,23 @@ mod tests {
     fn a_listing_gets_all_its_directories() {
         let (exclusions, root) = start();
         let mut tree = ListedTree::new("top/".into(), exclusions, root);
-        FILES.iter().for_each(|name| {
-            tree.add(ListedName::Entry(ListEntry::File(file_info(&format!("top/{name}"), 1)))).unwrap()
-        });
+        for name in FILES {
+            tree.add(ListedName::Entry(ListEntry::File(file_info(&format!("top/{name}"), 1)))).unwrap();
+        }
+
         assert_eq!(shown(tree.entries), ENTRIES);
     }
 
     #[test]
     fn a_local_tree_has_the_order_of_a_listing() {
-        let (directory, (exclusions, pending)) = (tempfile::tempdir().unwrap(), start());
+        let directory = tempfile::tempdir().unwrap();
+        let (exclusions, pending) = start();
         for name in FILES.into_iter().chain([".a.0123456789ab.7@230.part"]) {
             let path = directory.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "").unwrap();
         }
+
         assert_eq!(
             shown(LocalScan {
                 root: directory.path().into(),
@@ -287,14 +319,17 @@ mod tests {
         );
     }
 
+    /// Scans a local source, and describes each entry below the root.
     fn scan(root: &Path, prefix: &str, links: Links) -> Vec<String> {
-        let ((exclusions, pending), role) = (start(), Role::Source { prefix: prefix.into(), links });
+        let (exclusions, pending) = start();
+        let role = Role::Source { prefix: prefix.into(), links };
         let word = |Entry { path, node }| match node {
             Node::File(file) if file.attributes.file_type == FileType::Regular => format!("{path} {}", file.links),
             Node::File(file) => format!("{path} {:?}", file.attributes.file_type),
             Node::Unreadable(failure) => format!("{path}: {}", failure.message.rsplit(": ").next().unwrap()),
             _ => path.to_string(),
         };
+
         LocalScan { root: root.into(), role, exclusions, pending }.skip(1).map(word).collect()
     }
 
@@ -309,6 +344,7 @@ mod tests {
             std::os::unix::fs::symlink(target, root.join(link)).unwrap();
         }
         let _socket = std::os::unix::net::UnixListener::bind(root.join("s")).unwrap();
+
         assert_eq!(
             scan(root, "p/", Links::Refused).join(", "),
             r"a/, a/b/, a/b/one 2, a/loop Symlink, bad\xff\x0a 2, c Symlink, d Symlink, e Symlink, s Socket"
@@ -324,13 +360,14 @@ mod tests {
     fn a_tree_that_is_too_deep_is_skipped_below_the_limit() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(directory.path().join("d/d/d/d")).unwrap();
-        let found = scan(directory.path(), &"p/".repeat(510), Links::Refused);
-        assert!(found.len() == 3 && found[2].ends_with("more than 512 components"), "{found:?}");
+        let entries = scan(directory.path(), &"p/".repeat(510), Links::Refused);
+        assert!(entries.len() == 3 && entries[2].ends_with("more than 512 components"), "{entries:?}");
     }
 
     #[test]
     fn a_directory_may_vanish_but_not_the_root() {
-        let (directory, (exclusions, pending)) = (tempfile::tempdir().unwrap(), start());
+        let directory = tempfile::tempdir().unwrap();
+        let (exclusions, pending) = start();
         let root = directory.path().join("root");
         let scan = || LocalScan {
             root: root.clone(),
@@ -339,6 +376,7 @@ mod tests {
             pending: pending.clone(),
         };
         assert!(matches!(scan().next().unwrap().node, Node::Unreadable(_)));
+
         std::fs::create_dir_all(root.join("a")).unwrap();
         let mut scan = scan();
         scan.next().unwrap();

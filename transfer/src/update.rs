@@ -1,6 +1,6 @@
 //! Brings one file of the target up to date: compares it, copies it, links it, or sets its attributes.
 //!
-//! A file with several names is looked at once, and its other names become hard links.
+//! A file with several names is transferred once, and its other names become hard links.
 
 use crate::contents::StoredFile;
 use crate::entry::{FileIdentity, FileNode, Origin};
@@ -36,13 +36,25 @@ enum Route<'a> {
     BetweenClusters { from: &'a ClusterSide, to: &'a ClusterSide, relay: Relay<'a> },
 }
 
-type Updated = (Option<FileIdentity>, Transferred);
+/// The result of updating one file.
+pub struct FileUpdate {
+    /// The target file, if it is known. See [`Placed::identity`].
+    pub identity: Option<FileIdentity>,
+    pub transferred: Transferred,
+}
 
-/// A file of the target that is up to date.
+impl FileUpdate {
+    /// Creates the result of an update that resumed no earlier transfer.
+    pub fn new(identity: Option<FileIdentity>, outcome: Outcome) -> FileUpdate {
+        FileUpdate { identity, transferred: outcome.into() }
+    }
+}
+
+/// An up-to-date file in the target, to which the source's other names can be linked.
 #[derive(Debug)]
 pub struct Placed {
     path: NameBytes,
-    /// Absent for a new local file, and for a copy that a dry run has not made.
+    /// The file's identity. Absent for a new local file, and for a copy in a dry run.
     identity: Option<FileIdentity>,
 }
 
@@ -61,6 +73,7 @@ impl<'a> FileUpdates<'a> {
             }
             (Side::Local(_), Side::Local(_)) => unreachable!("a transfer refuses two local directories"),
         };
+
         FileUpdates { transfer, route, upload_memory: UploadMemory::default(), hard_links: HardLinks::default() }
     }
 
@@ -69,32 +82,39 @@ impl<'a> FileUpdates<'a> {
         if let Route::Download { .. } = self.route { DOWNLOADS_AT_ONCE } else { UPLOADS_AT_ONCE }
     }
 
-    /// Carries out a step, except in a dry run. Also returns the file of the target, as in [`Placed`].
-    pub async fn update(&self, step: &FileStep, progress: &dyn Progress) -> Result<Updated, Failure> {
+    /// Carries out a step. A dry run only determines what the outcome would be.
+    pub async fn update(&self, step: &FileStep, progress: &dyn Progress) -> Result<FileUpdate, Failure> {
         let FileStep { path, source, .. } = step;
         if let (Goal::Verify, Route::Download { from, memory, .. }) = (self.transfer.options.goal, &self.route) {
             let reader = from.client.download(stored(source), &self.download_request(memory))?;
             write_all(self.transfer.world, reader, std::io::sink(), progress, Failure::output).await?;
-            return Ok((None, Outcome::Verified.into()));
+            return Ok(FileUpdate::new(None, Outcome::Verified));
         }
-        let mut first = self.hard_links.first_name(source.identity(), source.links).await;
-        let mut updated = self.place(step, first.get(), progress).await;
+
+        let mut first_name = self.hard_links.first_name(source.identity(), source.links).await;
+        let mut result = self.place(step, first_name.get(), progress).await;
+
+        // If an entry of another type is in the way and may be replaced, delete it and retry.
         if let Route::Upload { to, .. } = self.route
-            && updated.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
-            && self.transfer.make_space(to, &to.name(path)?, false).await
+            && result.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
+            && self.transfer.remove_obstacles(to, &to.name(path)?, false).await
         {
-            updated = self.place(step, first.get(), progress).await;
+            result = self.place(step, first_name.get(), progress).await;
         }
-        let (identity, done) = updated?;
-        if matches!(done.outcome, Outcome::Copied | Outcome::Updated | Outcome::Unchanged)
-            && self.is_still_linked(step).await?
-        {
-            first.set(Placed { path: path.clone(), identity });
+        let update = result?;
+
+        // Remember the file, so that the source's other names can be linked to it.
+        let is_up_to_date =
+            matches!(update.transferred.outcome, Outcome::Copied | Outcome::Updated | Outcome::Unchanged);
+        if is_up_to_date && self.is_still_linked(step).await? {
+            first_name.set(Placed { path: path.clone(), identity: update.identity });
         }
-        Ok((identity, done))
+        Ok(update)
     }
 
-    /// True if the source has hard links. For an upload, also checks that the path still names the inode that the scan found.
+    /// Returns true if the source file has several hard links.
+    ///
+    /// For an upload, also checks that the path still names the inode that the scan found.
     async fn is_still_linked(&self, FileStep { path, source, .. }: &FileStep) -> Result<bool, Failure> {
         match (&self.route, source.identity()) {
             (Route::Upload { from, .. }, FileIdentity::Local(inode)) if source.links > 1 => {
@@ -105,39 +125,55 @@ impl<'a> FileUpdates<'a> {
         }
     }
 
-    /// Makes the target a name of `first`, or else gives it the bytes and the attributes of the source.
+    /// Gives the target file the source's bytes and attributes.
+    ///
+    /// If `first` is the copy of an earlier name of the source, tries a hard link to it instead.
     async fn place(
         &self,
         step: &FileStep,
         first: Option<&Placed>,
         progress: &dyn Progress,
-    ) -> Result<Updated, Failure> {
-        let (found, is_dry_run) = (step.target.as_ref().map(FileNode::identity), self.transfer.options.is_dry_run());
-        if found.is_some() && first.is_some_and(|first| first.identity == found) {
-            return Ok((found, Outcome::Unchanged.into()));
+    ) -> Result<FileUpdate, Failure> {
+        let identity = step.target.as_ref().map(FileNode::identity);
+        let is_already_linked = identity.is_some() && first.is_some_and(|first| first.identity == identity);
+        if is_already_linked {
+            return Ok(FileUpdate::new(identity, Outcome::Unchanged));
         }
-        let is_stale = self.is_other_object(step).await? || step.needs_comparison && !self.is_equal(step).await?;
+
+        let is_stale = self.is_other_object(step).await? || (step.needs_comparison && !self.is_equal(step).await?);
         let change = if is_stale { FileChange::Copy } else { step.change };
+
+        // A download may skip device nodes, and symbolic links that leave the tree.
         if let Route::Download { saver, .. } = &self.route
             && (change == FileChange::Copy || first.is_some())
-            && let Some(skipped) = saver.skips(stored(&step.source), relative(&step.path)).await?
+            && let Some(outcome) = saver.skips(stored(&step.source), relative(&step.path)).await?
         {
-            return Ok((None, skipped.into()));
+            return Ok(FileUpdate::new(None, outcome));
         }
-        if let Some(first) = first
-            && let Some(outcome) = if is_dry_run { Some(Outcome::Linked) } else { self.link(first, &step.path).await? }
-        {
-            return Ok((first.identity, outcome.into()));
+
+        let is_dry_run = self.transfer.options.is_dry_run();
+        if let Some(first) = first {
+            let outcome = if is_dry_run { Some(Outcome::Linked) } else { self.link(first, &step.path).await? };
+            if let Some(outcome) = outcome {
+                return Ok(FileUpdate::new(first.identity, outcome));
+            }
         }
+
         match change {
-            FileChange::Nothing => Ok((found, Outcome::Unchanged.into())),
-            FileChange::Attributes if is_dry_run => Ok((found, Outcome::Updated.into())),
-            FileChange::Attributes => self.stamp(step).await.map(|()| (found, Outcome::Updated.into())),
-            FileChange::Copy if is_dry_run => Ok((None, Outcome::Copied.into())),
+            FileChange::Nothing => Ok(FileUpdate::new(identity, Outcome::Unchanged)),
+            FileChange::Attributes => {
+                if !is_dry_run {
+                    self.stamp(step).await?;
+                }
+                Ok(FileUpdate::new(identity, Outcome::Updated))
+            }
+            FileChange::Copy if is_dry_run => Ok(FileUpdate::new(None, Outcome::Copied)),
             FileChange::Copy => self.copy(step, progress).await,
         }
     }
 
+    /// Returns true if the target needs a new copy because its S3 metadata differs.
+    ///
     /// See [`Relay::is_other_object`].
     async fn is_other_object(&self, step: &FileStep) -> Result<bool, ClientError> {
         match (&self.route, &step.target) {
@@ -150,7 +186,9 @@ impl<'a> FileUpdates<'a> {
 
     /// True if the target has the bytes of the source.
     async fn is_equal(&self, FileStep { path, source, target, .. }: &FileStep) -> Result<bool, Failure> {
-        let (Some(target), world) = (target, self.transfer.world) else { return Ok(false) };
+        let Some(target) = target else { return Ok(false) };
+        let world = self.transfer.world;
+
         match &self.route {
             Route::Upload { from, to } => contents::equals_local(world, to.file(target), &from.path(path)).await,
             Route::Download { from, to, .. } => contents::equals_local(world, from.file(source), &to.path(path)).await,
@@ -162,12 +200,13 @@ impl<'a> FileUpdates<'a> {
         }
     }
 
+    /// Gives the target file the source's attributes.
     async fn stamp(&self, FileStep { path, source, .. }: &FileStep) -> Result<(), Failure> {
         let Transfer { world, target, options, .. } = self.transfer;
-        target.stamp(world, (path, source.attributes.file_type), source.stamp(), options.saving).await
+        target.stamp(world, path, source.attributes.file_type, source.stamp(), options.saving).await
     }
 
-    /// Makes `path` another name of a file. Returns `None` if it must be a file of its own.
+    /// Makes `path` a hard link to `first`. Returns `None` if it must be copied instead.
     async fn link(&self, first: &Placed, path: &NameBytes) -> Result<Option<Outcome>, Failure> {
         let Transfer { world, target, options, .. } = self.transfer;
         match (&self.route, target, first.identity) {
@@ -176,13 +215,18 @@ impl<'a> FileUpdates<'a> {
                 Ok(saver.link(&to.path(&first.path), &to.path(path), relative(path)).await)
             }
             (_, Side::Cluster(to), Some(FileIdentity::Stored(inode))) => {
-                let (name, replaces) = (to.name(path)?, options.uploading.replace != Replace::Never);
-                match if options.is_mirror() { None } else { to.tree.find(name.clone()).await? } {
+                let name = to.name(path)?;
+                let replaces = options.uploading.replace != Replace::Never;
+
+                // Only a mirror has scanned the target. Other transfers must look the name up.
+                let existing_entry = if options.is_mirror() { None } else { to.tree.find(name.clone()).await? };
+                match existing_entry {
                     Some(entry) if entry.inode() == inode => return Ok(Some(Outcome::Unchanged)),
                     // The name is taken. Treat it as a separate file, which is unchanged if it has the same bytes.
                     Some(_) if !replaces => return Ok(None),
                     _ => {}
                 }
+
                 match to.tree.link(inode, name.clone(), replaces).await {
                     Ok(_) => Ok(Some(Outcome::Linked)),
                     Err(
@@ -196,23 +240,25 @@ impl<'a> FileUpdates<'a> {
         }
     }
 
-    /// Creates or replaces the target.
-    async fn copy(&self, step: &FileStep, progress: &dyn Progress) -> Result<Updated, Failure> {
-        let (FileStep { path, source, target, .. }, Transfer { world, options, .. }) = (step, self.transfer);
-        let (UploadOptions { chunk_size, replication, replace, resume }, parallel) =
-            (options.uploading, options.parallel);
+    /// Copies the source file to the target, which it creates or replaces.
+    async fn copy(&self, step: &FileStep, progress: &dyn Progress) -> Result<FileUpdate, Failure> {
+        let FileStep { path, source, .. } = step;
+        let options = self.transfer.options;
+        let UploadOptions { chunk_size, replication, replace, resume } = options.uploading;
+        let parallel = options.parallel;
         let request = |to: &ClusterSide| {
             let request = UploadRequest::new(to.name(path)?, source.attributes);
             Ok::<_, Failure>(UploadRequest { chunk_size, replication, replace, parallel, resume, progress, ..request })
         };
+
         let (file, outcome) = match &self.route {
             Route::Upload { from, to } => {
-                self.transfer.upload((&from.path(path), source), &to.client, request(to)?, &self.upload_memory).await?
+                self.transfer.upload(&from.path(path), source, &to.client, request(to)?, &self.upload_memory).await?
             }
             Route::WithinCluster(side) => {
                 let name = side.name(path)?;
-                let copied = side.tree.copy_revision(stored(source), name.clone(), replace).await;
-                (copied.map_err(|error| of_upload(error, &name))?, Outcome::Copied)
+                let result = side.tree.copy_revision(stored(source), name.clone(), replace).await;
+                (result.map_err(|error| of_upload(error, &name))?, Outcome::Copied)
             }
             Route::BetweenClusters { to, relay, .. } => {
                 let file = stored(source);
@@ -221,22 +267,41 @@ impl<'a> FileUpdates<'a> {
                 (relay.copy(file, UploadRequest { parallel: Some(parallel), ..request(to)? }).await?, Outcome::Copied)
             }
             Route::Download { to, saver, memory, .. } => {
-                self.transfer.target.prepare(world, path, options.is_mirror()).await?;
-                let (mut saver, request) = (saver.clone(), self.download_request(memory));
-                // Do not resume if the target has more hard links than the source: resuming would keep a file with the right bytes, and its links.
-                saver.options.no_resume |= target.as_ref().is_some_and(|target| target.links > source.links);
-                let saved = saver.save(stored(source), &to.path(path), relative(path), request, progress).await?;
-                if !options.is_mirror() {
-                    return Ok((None, saved));
-                }
-                // Set the attributes, because a download keeps the permissions of the file that it replaces.
-                if target.is_some() || saved.outcome == Outcome::Unchanged {
-                    self.stamp(step).await?;
-                }
-                return Ok((None, Transferred { outcome: Outcome::Copied, ..saved }));
+                let transferred = self.download(step, to, saver, memory, progress).await?;
+                return Ok(FileUpdate { identity: None, transferred });
             }
         };
-        Ok((Some(FileIdentity::Stored(file.inode)), outcome.into()))
+        Ok(FileUpdate::new(Some(FileIdentity::Stored(file.inode)), outcome))
+    }
+
+    /// Downloads the source file into the local tree `to`.
+    async fn download(
+        &self,
+        step: &FileStep,
+        to: &LocalSide,
+        saver: &Saver<'a>,
+        memory: &TransferMemory,
+        progress: &dyn Progress,
+    ) -> Result<Transferred, Failure> {
+        let FileStep { path, source, target, .. } = step;
+        let Transfer { world, options, .. } = self.transfer;
+        self.transfer.target.prepare(world, path, options.is_mirror()).await?;
+
+        // Force a new file if the target has more hard links than the source. Otherwise the saver would keep a file with the right bytes, and with it the extra links.
+        let mut saver = saver.clone();
+        saver.options.no_resume |= target.as_ref().is_some_and(|target| target.links > source.links);
+
+        let request = self.download_request(memory);
+        let transferred = saver.save(stored(source), &to.path(path), relative(path), request, progress).await?;
+        if !options.is_mirror() {
+            return Ok(transferred);
+        }
+
+        // Set the attributes, because a download keeps the permissions of the file that it replaces.
+        if target.is_some() || transferred.outcome == Outcome::Unchanged {
+            self.stamp(step).await?;
+        }
+        Ok(Transferred { outcome: Outcome::Copied, ..transferred })
     }
 
     fn download_request(&self, memory: &TransferMemory) -> DownloadRequest {
@@ -254,7 +319,7 @@ impl ClusterSide {
     }
 }
 
-/// Returns the metadata of a file that a scan of a cluster has found.
+/// Returns the metadata of a file in a cluster. Panics if the file is local.
 fn stored(node: &FileNode) -> &FileInfo {
     match &node.origin {
         Origin::Stored(file) => file,

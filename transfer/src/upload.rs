@@ -18,12 +18,12 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// How files are stored in a cluster. The fields are those of [`UploadRequest`].
+/// How files are stored in a cluster. See the same fields of [`UploadRequest`].
 #[derive(Clone, Copy, Debug)]
 pub struct UploadOptions {
-    /// The size of chunks. A copy from a cluster keeps that of its source.
+    /// The chunk size. A copy from a cluster keeps its source's chunk size instead.
     pub chunk_size: Option<ChunkSize>,
-    /// The number of copies.
+    /// The number of replicas of each chunk.
     pub replication: Option<u8>,
     /// Whether files are replaced.
     pub replace: Replace,
@@ -37,7 +37,7 @@ impl Default for UploadOptions {
     }
 }
 
-/// The memory that many uploads share, in blocks of [`BLOCK_BYTES`].
+/// The memory budget that all uploads share, in blocks of [`BLOCK_BYTES`].
 #[derive(Debug)]
 pub struct UploadMemory(Semaphore);
 
@@ -50,28 +50,30 @@ impl Default for UploadMemory {
 impl UploadMemory {
     /// Waits for the memory that the upload of a file of `size` bytes needs.
     pub async fn reserve(&self, size: u64, chunk_size: ChunkSize, parallel: usize) -> SemaphorePermit<'_> {
-        let ahead = u64::from(chunk_size.bytes()).saturating_mul(parallel as u64 + 2);
-        let bytes = size.min(ahead).min(CLIENT_IN_FLIGHT_BYTES as u64);
-        self.0.acquire_many(bytes.div_ceil(BLOCK_BYTES.into()) as u32).await.expect("the semaphore is never closed")
+        let window_bytes = u64::from(chunk_size.bytes()).saturating_mul(parallel as u64 + 2);
+        let bytes = size.min(window_bytes).min(CLIENT_IN_FLIGHT_BYTES as u64);
+        let blocks = bytes.div_ceil(BLOCK_BYTES.into()) as u32;
+        self.0.acquire_many(blocks).await.expect("the semaphore is never closed")
     }
 }
 
 /// A local file, and the request to upload it.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalFile<'a> {
-    /// The request.
+    /// The file's name in the cluster, its attributes and the upload options.
     pub request: &'a UploadRequest<'a>,
-    /// The size in bytes, or `None` if the file states none.
+    /// The size in bytes, or `None` if it is not known in advance.
     pub size: Option<u64>,
-    /// Where the file is.
+    /// The local path.
     pub path: &'a Path,
     /// Whether `path` may be a symbolic link.
     pub links: Links,
 }
 
 impl LocalFile<'_> {
-    /// Returns the file that already has the requested name in the cluster, if it is the same as the local file. Compares
-    /// the contents if `request.resume` is [`Resume::AnyTime`], otherwise the size and the modification time.
+    /// Returns the cluster's file of the requested name, if it equals the local file.
+    ///
+    /// Compares the contents if `request.resume` is [`Resume::AnyTime`], otherwise the size and the modification time.
     pub async fn find_same(&self, world: &World, client: &Client) -> Result<Option<FileInfo>, Failure> {
         let LocalFile { request, size, path, links } = *self;
         let Some(size) = size else { return Ok(None) };
@@ -80,19 +82,24 @@ impl LocalFile<'_> {
             Err(ClientError::NotFound { .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let (stored, wanted) = (file.attributes.mode, request.attributes.mode);
-        // A file without data has no chunks, so the cluster does not keep its chunk size.
-        let is_stored_differently = stored.is_some() && stored != wanted
-            || file.stored_bytes > 0 && request.chunk_size.is_some_and(|size| size != file.chunk_size)
-            || request.replication.is_some_and(|replication| replication != file.replication);
-        let is_regular = file.attributes.file_type == FileType::Regular;
-        if file.size != size || !is_regular || request.replace != Replace::Never && is_stored_differently {
+        if file.size != size || file.attributes.file_type != FileType::Regular {
             return Ok(None);
         }
+
+        let mode_differs = file.attributes.mode.is_some() && file.attributes.mode != request.attributes.mode;
+        // A file without data has no chunks, so the cluster does not keep its chunk size.
+        let chunk_size_differs =
+            file.stored_bytes > 0 && request.chunk_size.is_some_and(|size| size != file.chunk_size);
+        let replication_differs = request.replication.is_some_and(|replication| replication != file.replication);
+        let is_stored_differently = mode_differs || chunk_size_differs || replication_differs;
+        if is_stored_differently && request.replace != Replace::Never {
+            return Ok(None);
+        }
+
         let is_same = if request.resume == Resume::AnyTime {
-            let owned = path.to_owned();
-            let opened = blocking(world, move || to_read(links).open(owned)).await?;
-            let copy = opened.map_err(|cause| Failure::local_file("read", path, &cause))?;
+            let owned_path = path.to_owned();
+            let result = blocking(world, move || to_read(links).open(owned_path)).await?;
+            let copy = result.map_err(|cause| Failure::local_file("read", path, &cause))?;
             client.verified_prefix(&file, copy).await? == size
         } else {
             file.attributes.modified == request.attributes.modified
@@ -102,32 +109,39 @@ impl LocalFile<'_> {
 }
 
 impl Transfer<'_> {
-    /// Uploads the file at `path`. Unless the target was scanned, an equal file that has the name stays.
+    /// Uploads the file at `path`, which the scan described as `node`.
+    ///
+    /// Skips the upload if the target has an equal file. A mirror has checked that already.
     pub(crate) async fn upload(
         &self,
-        (path, found): (&Path, &FileNode),
+        path: &Path,
+        node: &FileNode,
         client: &Client,
         request: UploadRequest<'_>,
         memory: &UploadMemory,
     ) -> Result<(FileInfo, Outcome), Failure> {
-        if found.attributes.file_type != FileType::Regular {
+        if node.attributes.file_type != FileType::Regular {
             return self.upload_special(path, client, request).await;
         }
-        let (world, links) = (self.world, self.options.links);
+
+        let world = self.world;
+        let links = self.options.links;
         let parallel = client.parallel_chunks(request.parallel, request.chunk_size.unwrap_or_default());
-        let _memory = memory.reserve(found.size, request.chunk_size.unwrap_or_default(), parallel).await;
-        let source = open_found(world, path, links).await?;
+        let _memory = memory.reserve(node.size, request.chunk_size.unwrap_or_default(), parallel).await;
+
+        let source = open_scanned_file(world, path, links).await?;
         let attributes = source.attributes().unwrap_or(request.attributes);
         let request = UploadRequest { attributes, parallel: Some(parallel), ..request };
         let local = LocalFile { request: &request, size: source.size(), path, links };
-        // Look for an equal file first only if the upload may replace it. Otherwise a taken name is refused at once, so the lookup can
-        // wait until then, which saves a request for each new file.
+
+        // Look for an equal file before an upload that could replace it. Any other upload fails at once if the name is taken, so it can do the lookup afterwards. That saves a request for each new file.
         if !self.options.is_mirror()
             && request.replace != Replace::Never
             && let Some(file) = local.find_same(world, client).await?
         {
             return Ok((file, Outcome::Unchanged));
         }
+
         let error = match client.upload(source, request.clone()).await {
             Ok(file) => return Ok((file, Outcome::Copied)),
             Err(error) => error,
@@ -147,37 +161,44 @@ impl Transfer<'_> {
         client: &Client,
         request: UploadRequest<'_>,
     ) -> Result<(FileInfo, Outcome), Failure> {
-        let mut content = Bytes::new();
-        if request.attributes.file_type == FileType::Symlink {
-            let owned = path.to_owned();
-            let target = blocking(self.world, move || owned.read_link()).await?;
-            content =
-                target.map_err(|cause| Failure::local_file("read", path, &cause))?.into_os_string().into_vec().into();
-        }
+        let content = if request.attributes.file_type == FileType::Symlink {
+            let owned_path = path.to_owned();
+            let target = blocking(self.world, move || owned_path.read_link()).await?;
+            let target = target.map_err(|cause| Failure::local_file("read", path, &cause))?;
+            Bytes::from(target.into_os_string().into_vec())
+        } else {
+            Bytes::new()
+        };
+
         if !self.options.is_mirror()
             && let Some(file) = find_same_special(client, &content, &request).await?
         {
             return Ok((file, Outcome::Unchanged));
         }
+
         let name = request.name.clone();
-        let uploaded = client.upload(content, UploadRequest { progress: &(), ..request }).await;
-        uploaded.map(|file| (file, Outcome::Copied)).map_err(|error| of_upload(error, &name))
+        let result = client.upload(content, UploadRequest { progress: &(), ..request }).await;
+        result.map(|file| (file, Outcome::Copied)).map_err(|error| of_upload(error, &name))
     }
 
-    /// If files may be replaced, deletes the file that has the name of a new directory or of one above `name`, or the
-    /// directory that has the name of a new file. Returns true if another attempt may succeed. A mirror plans this instead.
-    pub(crate) async fn make_space(&self, to: &ClusterSide, name: &FileName, is_directory: bool) -> bool {
+    /// Deletes the entries that keep a new file or directory from being created at `name`.
+    ///
+    /// An obstacle is a file where a directory is needed, or a directory where the new file goes. Returns true if a retry may succeed. Does nothing if files may not be replaced, or in a mirror, whose plan already removes obstacles.
+    pub(crate) async fn remove_obstacles(&self, to: &ClusterSide, name: &FileName, is_directory: bool) -> bool {
         if self.options.is_mirror() || self.options.uploading.replace == Replace::Never {
             return false;
         }
-        let (tree, bytes) = (to.client.tree(), name.as_bytes());
-        let ends =
+
+        // Check each path from the target's root down to `name` itself.
+        let tree = to.client.tree();
+        let bytes = name.as_bytes();
+        let component_ends =
             (to.prefix.without_slash().len()..=bytes.len()).filter(|end| matches!(bytes.get(*end), None | Some(b'/')));
-        for above in ends.filter_map(|end| FileName::new(&bytes[..end]).ok()) {
-            let is_new_file = above == *name && !is_directory;
-            match tree.find(above.clone()).await {
+        for path in component_ends.filter_map(|end| FileName::new(&bytes[..end]).ok()) {
+            let is_new_file = path == *name && !is_directory;
+            match tree.find(path.clone()).await {
                 // Ignore a failure: the uploads of other entries may delete the same file. If the file stays, the next attempt reports that.
-                Ok(Some(ListEntry::File(file))) if !is_new_file => drop(tree.delete(above, Some(file.inode)).await),
+                Ok(Some(ListEntry::File(file))) if !is_new_file => drop(tree.delete(path, Some(file.inode)).await),
                 Ok(Some(ListEntry::Directory(_))) if is_new_file => {
                     let removal = tree.delete_all(name.prefix(), |_, _| {}).await;
                     self.observer.report(Event::ReplacedDirectory(name, removal.files));
@@ -189,7 +210,9 @@ impl Transfer<'_> {
     }
 }
 
-/// Like [`LocalFile::find_same`] for a file that is not regular. Its content is short or empty, so it is compared whatever its time.
+/// Like [`LocalFile::find_same`], for a symbolic link or a special file.
+///
+/// Always compares the content, because it is short or empty.
 async fn find_same_special(
     client: &Client,
     content: &Bytes,
@@ -197,21 +220,28 @@ async fn find_same_special(
 ) -> Result<Option<FileInfo>, ClientError> {
     let file = match client.tree().stat(request.name.clone()).await {
         Err(ClientError::NotFound { .. }) => return Ok(None),
-        found => found?,
+        result => result?,
     };
-    let (stored, wanted) = (file.attributes, request.attributes);
-    let replaces_mode = request.replace != Replace::Never && wanted.mode.is_some() && stored.mode != wanted.mode;
-    let is_same = (stored.file_type, file.size) == (wanted.file_type, content.len() as u64)
-        && !replaces_mode
-        && (content.is_empty() || client.verified_prefix(&file, Cursor::new(content.clone())).await? == file.size);
+
+    if file.attributes.file_type != request.attributes.file_type || file.size != content.len() as u64 {
+        return Ok(None);
+    }
+
+    let mode_differs = request.attributes.mode.is_some() && file.attributes.mode != request.attributes.mode;
+    if mode_differs && request.replace != Replace::Never {
+        return Ok(None);
+    }
+
+    let is_same = content.is_empty() || client.verified_prefix(&file, Cursor::new(content.clone())).await? == file.size;
     Ok(is_same.then_some(file))
 }
 
-/// Opens a local file that was found in the directory tree. Unless links are followed, fails if a symbolic link has
-/// replaced the file since then.
-async fn open_found(world: &World, path: &Path, links: Links) -> Result<FileSource, Failure> {
-    let opened = FileSource::open_with(&world.scope, path, to_read(links)).await;
-    opened.map_err(|cause| match Errno::from_io_error(&cause) {
+/// Opens a local file that the scan found.
+///
+/// Unless links are followed, fails if a symbolic link has replaced the file since the scan.
+async fn open_scanned_file(world: &World, path: &Path, links: Links) -> Result<FileSource, Failure> {
+    let result = FileSource::open_with(&world.scope, path, to_read(links)).await;
+    result.map_err(|cause| match Errno::from_io_error(&cause) {
         Some(Errno::LOOP) => Failure::new(FailureKind::LocalFile, "a symbolic link has replaced it"),
         _ => Failure::local_file("read", path, &cause),
     })
@@ -228,17 +258,21 @@ mod tests {
     async fn a_link_or_a_pipe_that_came_to_a_files_place_is_neither_followed_nor_waited_for() {
         let world = World::production("test");
         let directory = tempfile::tempdir().unwrap();
-        let (file, link, pipe) =
-            (directory.path().join("file"), directory.path().join("link"), directory.path().join("pipe"));
+        let file = directory.path().join("file");
+        let link = directory.path().join("link");
+        let pipe = directory.path().join("pipe");
         std::fs::write(&file, "x").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
-        open_found(&world, &file, Links::Refused).await.unwrap();
-        let failure = open_found(&world, &link, Links::Refused).await.unwrap_err();
+
+        open_scanned_file(&world, &file, Links::Refused).await.unwrap();
+        let failure = open_scanned_file(&world, &link, Links::Refused).await.unwrap_err();
         assert!(failure.kind == FailureKind::LocalFile && failure.message.contains("a symbolic link"), "{failure}");
-        let opened = timeout(Duration::from_secs(10), open_found(&world, &pipe, Links::Refused)).await;
+
+        let opened = timeout(Duration::from_secs(10), open_scanned_file(&world, &pipe, Links::Refused)).await;
         let failure = opened.expect("nobody waits for a writer").unwrap_err();
         assert!(failure.message.contains("is not a regular file"), "{failure}");
-        open_found(&world, &link, Links::Followed).await.unwrap();
+
+        open_scanned_file(&world, &link, Links::Followed).await.unwrap();
     }
 }

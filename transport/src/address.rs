@@ -43,22 +43,29 @@ impl FromStr for HostAddress {
         if let Ok(address) = text.parse() {
             return Ok(HostAddress::Ip(address));
         }
+
         let (host, port) = text.rsplit_once(':').ok_or(InvalidAddress)?;
         let port = port.parse().ok().filter(|port| *port != 0).ok_or(InvalidAddress)?;
+
         if is_host_name(host) { Ok(HostAddress::Name { host: host.to_owned(), port }) } else { Err(InvalidAddress) }
     }
 }
 
-/// True for a host name as in RFC 1123, section 2.1. Underscores are accepted too, because container networks use them.
-/// The last part of a name is never a number; that would be a mistyped IP address.
+/// Returns true if `host` is a valid host name (RFC 1123, section 2.1).
+///
+/// Underscores are accepted too, because container networks use them.
 fn is_host_name(host: &str) -> bool {
     let is_label = |label: &str| {
-        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-        (1..=LABEL_MAX).contains(&label.len()) && label.bytes().all(allowed) && !label.starts_with('-')
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+        (1..=LABEL_MAX).contains(&label.len()) && label.bytes().all(is_allowed) && !label.starts_with('-')
     };
+
     let labels = host.strip_suffix('.').unwrap_or(host);
-    let last = labels.rsplit('.').next().unwrap_or_default();
-    host.len() <= HOST_MAX && labels.split('.').all(is_label) && !last.bytes().all(|byte| byte.is_ascii_digit())
+    let last_label = labels.rsplit('.').next().unwrap_or_default();
+    // A name that ends in a number is a mistyped IP address.
+    let ends_in_number = last_label.bytes().all(|byte| byte.is_ascii_digit());
+
+    host.len() <= HOST_MAX && labels.split('.').all(is_label) && !ends_in_number
 }
 
 impl fmt::Display for HostAddress {
@@ -90,31 +97,37 @@ impl TryFrom<String> for HostAddress {
     }
 }
 
-/// Returns the present IP addresses of all these hosts, without duplicates. Leaves out host names that cannot be
-/// resolved, and logs them.
+/// Resolves `addresses` to their current IP addresses, without duplicates.
+///
+/// Logs and skips host names that cannot be resolved.
 pub(crate) async fn resolve(world: &World, addresses: &[HostAddress]) -> Vec<SocketAddr> {
-    let found = join_all(addresses.iter().map(async |address| match address {
+    let lookups = join_all(addresses.iter().map(async |address| match address {
         HostAddress::Ip(address) => vec![*address],
         HostAddress::Name { host, port } => resolve_name(world, host, *port).await,
     }));
-    let mut resolved = Vec::new();
-    for address in found.await.into_iter().flatten() {
-        if !resolved.contains(&address) {
-            resolved.push(address);
+
+    let mut unique_addresses = Vec::new();
+    for address in lookups.await.into_iter().flatten() {
+        if !unique_addresses.contains(&address) {
+            unique_addresses.push(address);
         }
     }
-    resolved
+    unique_addresses
 }
 
+/// Looks up one host name. If the lookup fails or times out, logs a warning and returns no addresses.
 async fn resolve_name(world: &World, host: &str, port: u16) -> Vec<SocketAddr> {
-    let (network, name) = (world.network.clone(), host.to_owned());
-    let resolving = world.scope.blocking(move || network.resolve(&name, port));
-    let error = match timeout(RESOLVE_WAIT, resolving).await {
-        Ok(Ok(Ok(found))) => return found,
+    let network = world.network.clone();
+    let name = host.to_owned();
+    let lookup = world.scope.blocking(move || network.resolve(&name, port));
+
+    let error = match timeout(RESOLVE_WAIT, lookup).await {
+        Ok(Ok(Ok(addresses))) => return addresses,
         Ok(Ok(Err(error))) => error.to_string(),
         Ok(Err(killed)) => killed.to_string(),
         Err(_) => format!("no result within {RESOLVE_WAIT:?}"),
     };
+
     tracing::warn!(host, %error, "cannot resolve a host name");
     Vec::new()
 }
@@ -129,10 +142,11 @@ mod tests {
             let address: HostAddress = text.parse().unwrap();
             assert_eq!(address.to_string(), text);
         }
-        let long = format!("{}:1", "a".repeat(LABEL_MAX + 1));
-        let wrong =
+
+        let long_label = format!("{}:1", "a".repeat(LABEL_MAX + 1));
+        let invalid_texts =
             ["", "localhost", "localhost:0", "localhost:70000", ":7400", "a..b:1", "-a:1", "a b:1", "10.0.0.256:1"];
-        for text in wrong.into_iter().chain([long.as_str(), "::1:7400", "10.0.1:7400"]) {
+        for text in invalid_texts.into_iter().chain([long_label.as_str(), "::1:7400", "10.0.1:7400"]) {
             assert_eq!(text.parse::<HostAddress>(), Err(InvalidAddress), "{text}");
         }
     }
@@ -142,6 +156,7 @@ mod tests {
         let world = World::production("test");
         let addresses = ["10.0.0.1:5", "localhost:7", "no-such-host.invalid:7", "127.0.0.1:7"];
         let addresses = addresses.map(|text| text.parse().unwrap());
+
         let found = resolve(&world, &addresses).await;
         assert_eq!(found[0], ([10, 0, 0, 1], 5).into());
         assert!(found.contains(&([127, 0, 0, 1], 7).into()), "{found:?}");

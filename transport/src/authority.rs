@@ -1,9 +1,11 @@
-//! The certificate authorities: a single one whose certificates people copy, or a root with an issuer that the cluster keeps.
+//! Certificate authorities.
+//!
+//! A cluster uses either a single authority, whose certificates operators distribute by hand, or a root authority with an intermediate one (the issuer) that the cluster stores.
 //!
 //! Each certificate has one name `dfs://<trust domain>/<role>/<name>`, an Ed25519 key and a limited validity. Nodes can
 //! use their certificates as servers and as clients, clients only as clients.
 //!
-//! The authority stores nothing. The cluster has the list of revoked keys.
+//! An authority keeps no record of its certificates. The cluster stores the revocation list.
 
 mod issuer;
 
@@ -27,9 +29,11 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// How long the certificate of a new authority is valid: 10 years.
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
-/// How long before its creation a certificate becomes valid, because the clocks of machines differ.
+/// How far a new certificate is backdated, to tolerate clock skew between machines.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3600);
-/// The last second of the year 9999 as Unix time. No certificate may be valid for longer (RFC 5280, section 4.1.2.5).
+/// The latest expiry that a certificate can have: the end of the year 9999, as Unix time.
+///
+/// See RFC 5280, section 4.1.2.5.
 const LAST_MOMENT_S: u64 = 253_402_300_799;
 
 /// Why a certificate authority or a certificate cannot be created or read.
@@ -44,7 +48,7 @@ pub enum AuthorityError {
     /// The certificate does not belong to an authority with a name of the form `dfs://<trust domain>/ca`.
     #[error("this is not the certificate of an authority with a name of the form dfs://<trust domain>/ca")]
     NotAnAuthority,
-    /// The authority cannot sign issuers.
+    /// The authority is not a root, so it cannot sign intermediate authorities.
     #[error("this is not a recovery key; `dfs-cli init` writes one")]
     NotARoot,
     /// The name in the certificate is not valid for a node or client.
@@ -89,11 +93,14 @@ impl Authority {
         Authority::self_signed(world, AUTHORITY_VALIDITY, 0)
     }
 
-    /// `intermediates` is the number of authorities that may be between this one and a certificate.
+    /// Creates a self-signed authority with a new key and a random trust domain.
+    ///
+    /// Its certificate chains may contain at most `intermediates` intermediate authorities.
     fn self_signed(world: &World, validity: Duration, intermediates: u8) -> Result<Authority, AuthorityError> {
         let domain = TrustDomain(world.entropy.number());
         let mut params = authority_params(domain, &format!("dfs authority {domain}"), intermediates)?;
         set_validity(&mut params, world.wall_clock.now(), validity, CLOCK_TOLERANCE)?;
+
         let key = new_key()?;
         let certificate = params.self_signed(&key).map_err(AuthorityError::Creating)?;
         Ok(Authority { domain, certificate_pem: certificate.pem(), issuer: rcgen::Issuer::new(params, key) })
@@ -107,13 +114,15 @@ impl Authority {
         let der = certificate_der(certificate)?;
         let domain = authority_domain(&der).ok_or(AuthorityError::NotAnAuthority)?;
         let key = KeyPair::from_pem(key).map_err(|_| AuthorityError::NotItsKey)?;
-        let (_, parsed) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::NotACertificate)?;
-        if !parsed.is_ca() {
+
+        let (_, x509) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::NotACertificate)?;
+        if !x509.is_ca() {
             return Err(AuthorityError::NotAnAuthority);
         }
-        if parsed.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
+        if x509.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
             return Err(AuthorityError::NotItsKey);
         }
+
         let issuer = rcgen::Issuer::from_ca_cert_der(&der, key).map_err(AuthorityError::Creating)?;
         Ok(Authority { domain, certificate_pem: certificates_pem([&der]), issuer })
     }
@@ -142,13 +151,15 @@ impl Authority {
         self.domain
     }
 
-    /// Returns a copy of this authority that issues certificates in the name of another, to test that they are refused.
+    /// Returns a copy of this authority that claims another trust domain, to forge certificates.
     #[cfg(test)]
     pub(crate) fn pretending(&self, domain: TrustDomain) -> Authority {
         Authority { domain, ..Authority::from_pem(&self.certificate_pem, &self.key_pem()).unwrap() }
     }
 
-    /// Creates a private key and a certificate for a node or client. The certificate expires `validity` after `now`.
+    /// Creates a private key and a certificate for a node or client.
+    ///
+    /// The certificate expires `validity` after `now`.
     ///
     /// # Errors
     /// [`AuthorityError`] if the name or the validity is invalid.
@@ -161,22 +172,22 @@ impl Authority {
     ) -> Result<IssuedCertificate, AuthorityError> {
         let mut params = peer_params(&PeerIdentity::new(self.domain, role, name)?)?;
         set_validity(&mut params, now, validity, CLOCK_TOLERANCE)?;
+
         let key = new_key()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(AuthorityError::Creating)?;
         Ok(IssuedCertificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
     }
 
-    /// Returns true if this authority has signed the certificate, even if it has expired.
+    /// Returns true if this authority signed the certificate. Does not check its expiry.
     #[must_use]
     pub fn has_issued(&self, certificate_pem: &str) -> bool {
-        let (Ok(own), Ok(other)) = (certificate_der(self.certificate_pem()), certificate_der(certificate_pem)) else {
-            return false;
-        };
-        let (Ok((_, own)), Ok((_, other))) = (X509Certificate::from_der(&own), X509Certificate::from_der(&other))
-        else {
-            return false;
-        };
-        other.verify_signature(Some(own.public_key())).is_ok()
+        let Ok(authority_der) = certificate_der(self.certificate_pem()) else { return false };
+        let Ok(subject_der) = certificate_der(certificate_pem) else { return false };
+
+        let Ok((_, authority)) = X509Certificate::from_der(&authority_der) else { return false };
+        let Ok((_, subject)) = X509Certificate::from_der(&subject_der) else { return false };
+
+        subject.verify_signature(Some(authority.public_key())).is_ok()
     }
 }
 
@@ -213,21 +224,23 @@ pub struct CertificateSummary {
 /// [`AuthorityError`] if the text is not a certificate, or the certificate has no valid `dfs://` name.
 pub fn describe(certificate_pem: &str) -> Result<CertificateSummary, AuthorityError> {
     let der = certificate_der(certificate_pem)?;
-    let (_, parsed) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::NotACertificate)?;
+    let (_, x509) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::NotACertificate)?;
     let wall_time = |seconds: i64| WallTime(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000));
-    let is_authority = parsed.is_ca();
+
+    let is_authority = x509.is_ca();
     let (domain, role, name) = if is_authority {
         (authority_domain(&der).ok_or(AuthorityError::NotAnAuthority)?, None, "ca".to_owned())
     } else {
         let peer = PeerIdentity::of_certificate(&der).ok_or(AuthorityError::Name(InvalidName::Form))?;
         (peer.domain, Some(peer.role), peer.name)
     };
+
     Ok(CertificateSummary {
         domain,
         role,
         name,
-        not_before: wall_time(parsed.validity().not_before.timestamp()),
-        not_after: wall_time(parsed.validity().not_after.timestamp()),
+        not_before: wall_time(x509.validity().not_before.timestamp()),
+        not_after: wall_time(x509.validity().not_after.timestamp()),
         fingerprint: Digest::of(&der),
         key: key_id(&der).ok_or(AuthorityError::NotACertificate)?,
         is_authority,
@@ -242,6 +255,7 @@ fn new_key() -> Result<KeyPair, AuthorityError> {
     KeyPair::generate_for(&PKCS_ED25519).map_err(AuthorityError::Creating)
 }
 
+/// Returns certificate parameters in which only the names are set.
 fn params(uri: &str, common_name: &str) -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::default();
     params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(AuthorityError::Creating)?)];
@@ -250,6 +264,7 @@ fn params(uri: &str, common_name: &str) -> Result<CertificateParams, AuthorityEr
     Ok(params)
 }
 
+/// Returns the certificate parameters of an authority that may have up to `intermediates` authorities below it.
 fn authority_params(domain: TrustDomain, name: &str, intermediates: u8) -> Result<CertificateParams, AuthorityError> {
     let mut params = params(&format!("dfs://{domain}/ca"), name)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(intermediates));
@@ -257,14 +272,17 @@ fn authority_params(domain: TrustDomain, name: &str, intermediates: u8) -> Resul
     Ok(params)
 }
 
+/// Returns the certificate parameters of a node or client. Only nodes may act as TLS servers.
 fn peer_params(peer: &PeerIdentity) -> Result<CertificateParams, AuthorityError> {
     let mut params = params(&peer.uri(), &format!("dfs {peer}"))?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = match peer.role.is_client() {
-        true => vec![ExtendedKeyUsagePurpose::ClientAuth],
-        false => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
+
+    params.extended_key_usages = if peer.role.is_client() {
+        vec![ExtendedKeyUsagePurpose::ClientAuth]
+    } else {
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
     };
     Ok(params)
 }
@@ -277,10 +295,14 @@ fn set_validity(
     tolerance: Duration,
 ) -> Result<(), AuthorityError> {
     let now = Duration::from_millis(now.0);
-    let end = now.checked_add(validity).filter(|end| end.as_secs() <= LAST_MOMENT_S && validity.as_secs() > 0);
+    let end = now.checked_add(validity).ok_or(AuthorityError::Validity)?;
+    if validity.as_secs() == 0 || end.as_secs() > LAST_MOMENT_S {
+        return Err(AuthorityError::Validity);
+    }
+
     let epoch = date_time_ymd(1970, 1, 1);
     params.not_before = epoch + Duration::from_secs(now.saturating_sub(tolerance).as_secs());
-    params.not_after = epoch + Duration::from_secs(end.ok_or(AuthorityError::Validity)?.as_secs());
+    params.not_after = epoch + Duration::from_secs(end.as_secs());
     Ok(())
 }
 

@@ -1,10 +1,10 @@
-//! A connection to a peer, and the evidence that the peer works.
+//! A connection to a peer, with the counters that show whether the peer is alive.
 //!
 //! A peer is *silent* while no packet arrives from it. A connection *stalls* while none of its transfers makes progress,
 //! even if the peer sends keep-alives. Both are judged for the whole connection: on a slow link, one stream can wait for
 //! minutes behind the others.
 //!
-//! Progress is payload that arrives, payload that leaves after it had to wait, or the peer's report of progress.
+//! A connection makes *progress* when payload arrives, when a blocked write proceeds, or when the peer reports progress.
 
 use crate::endpoint::{self, pieces_of};
 use crate::exchange::CallError;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
-/// How many times a connection is looked at within a limit for silence or a stall.
+/// How many times a connection is checked during one silence timeout or stall timeout.
 pub(crate) const CHECKS_PER_LIMIT: u32 = 16;
 
 /// An open connection to a peer. Clones refer to the same connection.
@@ -29,15 +29,18 @@ pub struct PeerConnection(Arc<Shared>);
 struct Shared {
     quic: quinn::Connection,
     scope: Scope,
+    /// Incremented whenever a transfer on this connection makes progress.
     progress: AtomicU64,
-    /// Set after the hellos, if the connection is for bulk data.
+    /// Set on a bulk connection once both sides have exchanged hellos.
     bulk: OnceLock<BulkTerms>,
 }
 
+/// The negotiated properties of a bulk connection.
 #[derive(Debug)]
 struct BulkTerms {
-    /// True if both sides have announced large packets.
+    /// True if both sides support large packets.
     allows_large_packets: bool,
+    /// Reserves the memory for this connection's enlarged flow-control windows.
     _window_growth: Option<OwnedSemaphorePermit>,
 }
 
@@ -46,10 +49,12 @@ struct BulkTerms {
 pub(crate) struct WeakConnection(Weak<Shared>);
 
 impl WeakConnection {
+    /// Returns true if the connection has not been dropped.
     pub(crate) fn exists(&self) -> bool {
         self.0.strong_count() > 0
     }
 
+    /// Returns true if this reference points to `connection`.
     pub(crate) fn is(&self, connection: &PeerConnection) -> bool {
         self.0.as_ptr() == Arc::as_ptr(&connection.0)
     }
@@ -64,7 +69,9 @@ impl PeerConnection {
         PeerConnection(Arc::new(Shared { quic, scope, progress: AtomicU64::new(0), bulk: OnceLock::new() }))
     }
 
-    /// Adapts the connection to the two hellos, which were accepted.
+    /// Configures a bulk connection after both hellos were accepted.
+    ///
+    /// Records whether it may use large packets, and enlarges its flow-control windows if needed.
     pub(crate) fn handle_hellos(&self, endpoint: &endpoint::Shared, ours: &Hello, theirs: &Hello) {
         if ours.class == ConnectionClass::Bulk {
             self.0.bulk.get_or_init(|| BulkTerms {
@@ -74,18 +81,20 @@ impl PeerConnection {
         }
     }
 
-    /// Returns true if this is a connection for bulk data whose sides have both announced large packets.
+    /// Returns true if this is a bulk connection and both sides support large packets.
     pub(crate) fn allows_large_packets(&self) -> bool {
         self.0.bulk.get().is_some_and(|terms| terms.allows_large_packets)
     }
 
-    /// Returns the error for a stream that has failed.
+    /// Returns the error to report for a failed stream on this connection.
+    ///
+    /// If a large-packet connection was closed, the caller can retry on the ordinary connection.
     pub(crate) fn broken(&self) -> CallError {
-        let is_given_up = pieces_of(self.0.quic.remote_address()).is_some() && self.0.quic.close_reason().is_some();
-        if is_given_up { CallError::Rerouted } else { CallError::Broken }
+        let uses_large_packets = pieces_of(self.0.quic.remote_address()).is_some();
+        if uses_large_packets && self.0.quic.close_reason().is_some() { CallError::Rerouted } else { CallError::Broken }
     }
 
-    /// Returns the number of clones, including this one. Each open stream has some.
+    /// Returns the number of handles to this connection. Open streams hold handles too.
     pub(crate) fn clones(&self) -> usize {
         Arc::strong_count(&self.0)
     }
@@ -120,7 +129,7 @@ impl PeerConnection {
         self.0.progress.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the time that is added to each limit, because packets travel and wait in queues.
+    /// Returns the time to add to each timeout for this connection's network delay.
     pub(crate) fn allowance(&self) -> Duration {
         allowance(self.0.quic.rtt())
     }
@@ -130,35 +139,45 @@ impl PeerConnection {
         self.stalled_and(limit, |_| true).await;
     }
 
-    /// Waits until the connection has stalled for at least `limit`, and `is_enough` returns true for the length of the stall.
+    /// Like [`PeerConnection::stalled`], but `is_enough` must also accept the stall's duration.
     pub async fn stalled_and(&self, limit: Duration, is_enough: impl Fn(Duration) -> bool) {
-        let (stopwatch, mut progress) = (self.scope().stopwatch(), Unchanged::default());
+        let stopwatch = self.scope().stopwatch();
+        let mut progress = CounterWatch::default();
+
         loop {
             let stall = progress.observe(self.progress(), &stopwatch);
             if stall >= limit && stall >= limit + self.allowance() && is_enough(stall) {
                 return;
             }
+
             sleep(limit / CHECKS_PER_LIMIT).await;
         }
     }
 }
 
-/// Returns the time that is added to a limit on a path with this round-trip time: enough to repeat a lost packet.
+/// Returns the time to add to a timeout so that a lost packet can be retransmitted.
 #[must_use]
 pub fn allowance(round_trip: Duration) -> Duration {
     (2 * round_trip).min(Duration::from_millis(ROUND_TRIPS_ALLOWED_MAX_MS))
 }
 
-/// The last value of a counter, and the running time at which it was first seen.
+/// Measures how long a counter has been unchanged.
 #[derive(Debug, Default)]
-pub(crate) struct Unchanged(Option<(u64, Duration)>);
+pub(crate) struct CounterWatch {
+    last_count: Option<u64>,
+    /// The stopwatch's reading when `last_count` was first observed.
+    changed_at: Duration,
+}
 
-impl Unchanged {
+impl CounterWatch {
     /// Returns for how long the counter has had the value `count`.
     pub(crate) fn observe(&mut self, count: u64, stopwatch: &Stopwatch) -> Duration {
         let now = stopwatch.elapsed();
-        let since = self.0.filter(|(last, _)| *last == count).map_or(now, |(_, since)| since);
-        self.0 = Some((count, since));
-        now.saturating_sub(since)
+        if self.last_count != Some(count) {
+            self.last_count = Some(count);
+            self.changed_at = now;
+        }
+
+        now.saturating_sub(self.changed_at)
     }
 }

@@ -20,7 +20,7 @@ pub struct EncodedRequest {
     pub(crate) service: Service,
     method: u8,
     version: u8,
-    /// The message, after room for its header.
+    /// Reserved space for the header, followed by the encoded message.
     bytes: Vec<u8>,
 }
 
@@ -32,14 +32,16 @@ impl EncodedRequest {
         EncodedRequest { service: R::SERVICE, method: R::METHOD, version: R::VERSION, bytes }
     }
 
-    /// Returns the form in which another request encloses this one.
+    /// Wraps this request, so that another metadata node can forward it to the leader.
     #[must_use]
     pub fn enclosed(&self) -> ForwardRequest {
         let message = self.bytes[REQUEST_HEADER_BYTES..].to_vec();
         ForwardRequest { method: self.method, version: self.version, message }
     }
 
-    /// Returns the request with its header. The peer has `deadline_ms` milliseconds for it.
+    /// Fills in the header, and returns the bytes to send.
+    ///
+    /// The peer must respond within `deadline_ms`.
     pub(crate) fn into_frame(self, deadline_ms: u32) -> Result<Bytes, Refusal> {
         let EncodedRequest { service, method, version, bytes } = self;
         let header = |length| RequestHeader { service: service as u8, method, version, deadline_ms, length }.encode();
@@ -76,7 +78,7 @@ pub(crate) fn decode_reply<T: DeserializeOwned>(reply: Result<ReceivedMessage, C
 /// Encodes messages for the peer of one exchange.
 #[derive(Clone, Copy, Debug)]
 pub struct MessageEncoder {
-    /// Messages have their fields up to this level.
+    /// Fields that were added after this format level are omitted.
     pub(crate) level: FormatLevel,
     pub(crate) bytes_max: usize,
 }

@@ -50,9 +50,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long [`Endpoint::close`] of a node repeats that it has closed, to peers that still send (RFC 9000, section 10.2.1).
+/// How long [`Endpoint::close`] waits on a node.
+///
+/// Meanwhile the node repeats its close frame to peers that still send (RFC 9000, section 10.2.1).
 const CLOSE_WAIT: Duration = Duration::from_millis(100);
-/// The same for a client. It only needs to say so once, and a user waits for it.
+/// How long [`Endpoint::close`] waits on a client.
+///
+/// A user is waiting, and sending the close frame once is enough.
 const CLIENT_CLOSE_WAIT: Duration = Duration::from_millis(1);
 
 /// The address and the limits of an [`Endpoint`].
@@ -60,13 +64,15 @@ const CLIENT_CLOSE_WAIT: Duration = Duration::from_millis(1);
 pub struct EndpointSettings {
     /// The UDP address to listen on. Port 0 selects any free port.
     pub listen: SocketAddr,
-    /// If present, peers of other clusters are refused from the start.
+    /// The expected cluster. If set, even the first connection to another cluster is refused.
     pub cluster: Option<ClusterId>,
-    /// The maximum UDP payload to send and accept, in bytes. Larger packets are used only if both sides of a connection
-    /// accept them.
+    /// The maximum UDP payload to send and accept, in bytes.
+    ///
+    /// A connection uses only packet sizes that both sides accept.
     pub max_udp_payload: u16,
-    /// If true, bulk data travels in large packets that are cut into datagrams, wherever the peer and the path allow it. This
-    /// needs a `max_udp_payload` of at least 16,000.
+    /// Enables large packets for bulk data, wherever the peer and the path allow them.
+    ///
+    /// A large packet is cut into several datagrams. This needs a `max_udp_payload` of at least 16,000.
     pub large_packets: bool,
     /// The maximum number of incoming connections.
     pub connections_max: usize,
@@ -76,7 +82,7 @@ pub struct EndpointSettings {
     pub handshakes_max: usize,
     /// The maximum memory for request messages of all connections together, in bytes.
     pub request_bytes_max: usize,
-    /// The program of this process, which peers learn when they connect.
+    /// The software version that this endpoint announces to its peers.
     pub build: Build,
 }
 
@@ -127,7 +133,7 @@ pub(crate) struct Shared {
     pub(crate) world: World,
     pub(crate) identity: Identity,
     pub(crate) validator: Arc<PeerValidator>,
-    /// Close connections whose certificates have expired, and reload the local one.
+    /// The tasks that close connections with expired certificates and reload the local certificate.
     _tasks: Vec<OwnedTask<()>>,
     settings: EndpointSettings,
     pub(crate) configs: QuicConfigs,
@@ -135,33 +141,44 @@ pub(crate) struct Shared {
     pub(crate) socket: Arc<PacketSocket>,
     /// The number of open incoming connections, by the role of the peer.
     connections: [Gauge; Role::ALL.len()],
+    /// The template of the hello that this endpoint sends on each new connection.
     hello: Mutex<Hello>,
     /// True if this is a metadata node and the metadata of the cluster was recovered without it.
     outdated: watch::Sender<bool>,
     /// On a metadata node: the storage nodes whose last hello had a newer history of the metadata.
     newer_storage: Mutex<BTreeSet<NodeId>>,
-    /// The metadata nodes, as far as this endpoint has learned of them.
+    /// The last known members of the metadata cluster.
     members: Mutex<Vec<NodeAddress>>,
 }
 
 impl Shared {
-    /// Checks the hello of a peer against `local`, the hello of this endpoint on the same connection. If the cluster's
-    /// metadata was recovered, learns this from metadata nodes.
+    /// Checks a peer's hello against `local`, this endpoint's hello on the same connection.
+    ///
+    /// Also updates this endpoint if the hello shows that the cluster's metadata was recovered.
     pub(crate) fn check_hello(&self, theirs: &Hello, local: &Hello, peer: &PeerIdentity) -> Result<(), Refusal> {
         self.check_cluster(theirs.cluster)?;
-        let checked = theirs.check(local, peer);
+        let verdict = theirs.check(local, peer);
+
+        // Track the storage nodes that report a newer metadata history than ours.
         if let (Role::Storage, Some(node)) = (peer.role, peer.node()) {
-            let mut newer = self.newer_storage.lock();
-            let _ = if checked == Err(Refusal::Outdated) { newer.insert(node) } else { newer.remove(&node) };
+            let mut newer_nodes = self.newer_storage.lock();
+            if verdict == Err(Refusal::Outdated) {
+                newer_nodes.insert(node);
+            } else {
+                newer_nodes.remove(&node);
+            }
         }
-        match (&checked, theirs.cluster, local.cluster) {
+
+        match (&verdict, theirs.cluster, local.cluster) {
             (Err(Refusal::Outdated), ..) => self.set_outdated(peer),
+            // Adopt the history of a recovered cluster, but only from a metadata node.
             (Ok(()), Some(new), Some(old)) if peer.role == Role::Metadata && new.replaces(&old) => {
                 self.hello.lock().cluster = Some(new);
             }
             _ => {}
         }
-        checked
+
+        verdict
     }
 
     /// Checks the cluster of a peer against [`EndpointSettings::cluster`].
@@ -172,7 +189,9 @@ impl Shared {
         }
     }
 
-    /// Notes that `peer` has newer metadata than this metadata node. Only other metadata nodes are believed.
+    /// Marks this metadata node as outdated, because `peer` has a newer metadata history.
+    ///
+    /// Ignores the claim unless `peer` is a metadata node too.
     pub(crate) fn set_outdated(&self, peer: &PeerIdentity) {
         if peer.role == Role::Metadata && self.identity.peer().role == Role::Metadata {
             self.outdated.send_replace(true);
@@ -199,8 +218,9 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Opens the UDP socket. No connections are accepted before [`Endpoint::serve`]. Must be called inside a tokio
-    /// runtime.
+    /// Opens the UDP socket. Must be called inside a tokio runtime.
+    ///
+    /// No connections are accepted before [`Endpoint::serve`].
     ///
     /// # Errors
     /// [`BindError`] names the setting that cannot be used.
@@ -219,8 +239,9 @@ impl Endpoint {
         Endpoint::open(world, identity, settings, validator, tasks)
     }
 
-    /// Opens another socket with the same certificate, cluster and revocation list. Its tasks run in the scope of `world`, on the
-    /// current runtime. It must not outlive this endpoint, which keeps the certificate up to date.
+    /// Opens another socket with the same certificate, cluster and revocation list.
+    ///
+    /// Its tasks run in `world`'s scope on the current runtime. It must not outlive this endpoint, which keeps the certificate up to date.
     ///
     /// # Errors
     /// The same as those of [`Endpoint::bind`].
@@ -228,11 +249,15 @@ impl Endpoint {
         let Shared { identity, settings, validator, .. } = &*self.shared;
         let mut settings = settings.clone();
         settings.listen.set_port(0);
+
         let sibling = Endpoint::open(world, identity.clone(), settings, validator.clone(), Vec::new())?;
-        self.cluster().inspect(|cluster| sibling.set_cluster(*cluster));
+        if let Some(cluster) = self.cluster() {
+            sibling.set_cluster(cluster);
+        }
         Ok(sibling)
     }
 
+    /// Binds the socket and creates the endpoint, which takes ownership of the background `tasks`.
     fn open(
         world: &World,
         identity: Identity,
@@ -241,11 +266,17 @@ impl Endpoint {
         tasks: Vec<OwnedTask<()>>,
     ) -> Result<Endpoint, BindError> {
         let configs = QuicConfigs::new(world, &identity, &settings)?;
-        let failed = |source| BindError::Socket { address: settings.listen, source };
-        let socket = BatchingSocket::new(world.network.bind(settings.listen).map_err(failed)?, world.scope.clone());
-        let socket = Arc::new(PacketSocket::new(Arc::new(socket), &settings).map_err(failed)?);
-        let (config, runtime) = (configs.endpoint.clone(), QuicRuntime::new(&world.scope));
-        let quinn = quinn::Endpoint::new_with_abstract_socket(config, None, socket.clone(), runtime).map_err(failed)?;
+
+        let socket_error = |source| BindError::Socket { address: settings.listen, source };
+        let socket =
+            BatchingSocket::new(world.network.bind(settings.listen).map_err(socket_error)?, world.scope.clone());
+        let socket = Arc::new(PacketSocket::new(Arc::new(socket), &settings).map_err(socket_error)?);
+
+        let config = configs.endpoint.clone();
+        let runtime = QuicRuntime::new(&world.scope);
+        let quinn =
+            quinn::Endpoint::new_with_abstract_socket(config, None, socket.clone(), runtime).map_err(socket_error)?;
+
         let features = if settings.uses_large_packets() { hello::LARGE_PACKETS } else { 0 };
         let shared = Arc::new(Shared {
             quinn,
@@ -263,13 +294,15 @@ impl Endpoint {
             newer_storage: Mutex::default(),
             members: Mutex::default(),
         });
+
         Ok(Endpoint { peers: Peers::new(shared.clone()), shared })
     }
 
-    /// Opens another socket with the same certificate, whose connections can only renew it.
+    /// Opens a second endpoint whose connections may only be used to renew the certificate.
     pub(crate) fn for_renewal(&self) -> Result<Endpoint, BindError> {
         let Shared { world, identity, settings, .. } = &*self.shared;
         let listen = SocketAddr::new(settings.listen.ip(), 0);
+
         let endpoint = Endpoint::bind(world, identity.clone(), EndpointSettings { listen, ..settings.clone() })?;
         endpoint.shared.hello.lock().only_renews = true;
         Ok(endpoint)
@@ -281,13 +314,15 @@ impl Endpoint {
         &self.shared.identity
     }
 
-    /// Returns the metadata nodes that this endpoint has last learned of.
+    /// Returns the last known members of the metadata cluster.
     #[must_use]
     pub fn members(&self) -> Vec<NodeAddress> {
         self.shared.members.lock().clone()
     }
 
-    /// Notes the metadata nodes, so that a renewal finds them although the configured ones are gone.
+    /// Records the members of the metadata cluster. Ignores an empty list.
+    ///
+    /// Certificate renewal uses them, so it still works after the configured nodes are gone.
     pub fn set_members(&self, members: &[NodeAddress]) {
         if !members.is_empty() {
             members.clone_into(&mut self.shared.members.lock());
@@ -308,7 +343,7 @@ impl Endpoint {
         self.shared.identity.peer()
     }
 
-    /// Returns the program of this process.
+    /// Returns the software version that this endpoint announces.
     #[must_use]
     pub fn build(&self) -> Build {
         self.shared.settings.build
@@ -320,20 +355,23 @@ impl Endpoint {
         self.shared.identity.key_id()
     }
 
-    /// Signs a message with the key of this endpoint. Returns `None` if the key fails.
+    /// Signs a message with this endpoint's key. Returns `None` if signing fails.
     #[must_use]
     pub fn sign(&self, message: &[u8]) -> Option<CertifiedSignature> {
         self.shared.identity.sign(message)
     }
 
-    /// Returns who has signed a message, if the signature is right and the signer could connect to this endpoint now.
+    /// Verifies a message's signature, and returns the signer's identity.
+    ///
+    /// Returns `None` if the signature is invalid, or if this endpoint would refuse the signer's certificate.
     #[must_use]
     pub fn signer(&self, message: &[u8], signature: &CertifiedSignature) -> Option<PeerIdentity> {
         let signer = self.shared.identity.signer(message, signature, self.shared.world.wall_clock.now())?;
-        self.validator().check_certificate(&signer).ok().map(|()| signer.peer)
+        self.validator().check_certificate(&signer).ok()?;
+        Some(signer.peer)
     }
 
-    /// Returns the part of this endpoint that has the revocation list.
+    /// Returns the validator, which checks peers against the revocation list.
     #[must_use]
     pub fn validator(&self) -> &PeerValidator {
         &self.shared.validator
@@ -351,8 +389,9 @@ impl Endpoint {
         self.shared.identity.authority_expires()
     }
 
-    /// Sets the cluster that this endpoint belongs to. New connections with peers of other clusters are refused from
-    /// now on.
+    /// Sets the cluster that this endpoint belongs to.
+    ///
+    /// From now on, new connections with peers of other clusters are refused.
     pub fn set_cluster(&self, cluster: ClusterIdentity) {
         self.shared.hello.lock().cluster = Some(cluster);
     }
@@ -363,26 +402,27 @@ impl Endpoint {
         self.shared.hello.lock().cluster
     }
 
-    /// Waits until this metadata node learns from another one that the cluster's metadata was recovered without it.
+    /// Waits until this metadata node learns that it missed a recovery of the metadata.
     pub async fn outdated(&self) {
-        // The sender lives as long as the endpoint.
+        // The wait cannot fail, because the endpoint owns the channel's sender.
         let _ = self.shared.outdated.subscribe().wait_for(|outdated| *outdated).await;
     }
 
-    /// Returns the storage nodes that refuse this metadata node, because they report a newer history of the metadata. This is
-    /// only their claim.
+    /// Returns the storage nodes that report a newer metadata history than this node has.
+    ///
+    /// They refuse to work with this metadata node. Their claim is not verified.
     #[must_use]
     pub fn newer_storage_nodes(&self) -> BTreeSet<NodeId> {
         self.shared.newer_storage.lock().clone()
     }
 
-    /// Returns the incarnation (number of the process start) of this storage node, or `None` before it has registered.
+    /// Returns this storage node's incarnation, or `None` before it has registered.
     #[must_use]
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.shared.hello.lock().incarnation
     }
 
-    /// Sets the incarnation (number of the process start) of this storage node. Peers receive it on new connections.
+    /// Sets this storage node's incarnation. Peers receive it on new connections.
     pub fn set_incarnation(&self, incarnation: Incarnation) {
         self.shared.hello.lock().incarnation = Some(incarnation);
     }
@@ -399,8 +439,9 @@ impl Endpoint {
         self.peers.clone()
     }
 
-    /// Accepts connections and passes each request to `dispatch`. The returned future ends when the endpoint is closed.
-    /// Dropping it stops new connections only.
+    /// Accepts connections and passes each request to `dispatch`.
+    ///
+    /// The returned future completes when the endpoint is closed. Dropping it leaves existing connections open.
     pub fn serve(&self, dispatch: Arc<dyn Dispatch>) -> BoxFuture<'static, ()> {
         self.shared.quinn.set_server_config(Some(self.shared.configs.server.clone()));
         Box::pin(server::serve(self.shared.clone(), dispatch))
@@ -435,8 +476,9 @@ impl Endpoint {
         self.shared.quinn.set_server_config(None);
         self.shared.configs.is_closed.store(true, Ordering::Relaxed);
         self.shared.quinn.close(quinn::VarInt::from_u32(0), b"");
+
         let wait = if self.shared.identity.peer().role.is_client() { CLIENT_CLOSE_WAIT } else { CLOSE_WAIT };
-        // Peers that miss this notice by their own timeouts.
+        // Give the close frames time to leave. A peer that misses them times out instead.
         let _ = tokio::time::timeout(wait, self.shared.quinn.wait_idle()).await;
     }
 }

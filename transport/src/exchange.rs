@@ -2,7 +2,7 @@
 //!
 //! Messages have a header with their length. Payload is raw bytes without a header, so the receiver first declares its
 //! length with [`Exchange::expect_payload`]. All waits of an exchange have one deadline or, in a transfer,
-//! [`TransferLimits`]. Time in which the own process stands still counts for neither.
+//! [`TransferLimits`]. Neither counts the time during which this process is suspended.
 //!
 //! Dropping an exchange before [`Exchange::finish`] resets the stream, so a transfer that was cut off never looks
 //! complete to the peer. Every wait can be cancelled. A cancelled receive loses no data.
@@ -38,9 +38,13 @@ use std::time::Duration;
 use timer::WaitTimer;
 use tokio::time::Instant;
 
-/// The time allowed for sending a refusal after the request's deadline, and for receiving a refusal after the peer has
-/// stopped reading.
+/// The extra time allowed for a refusal.
+///
+/// It applies to sending one after the request's deadline, and to receiving one after the peer has stopped reading.
 const REFUSAL_WAIT: Duration = Duration::from_secs(1);
+
+/// The two directions of a QUIC stream, as quinn returns them.
+pub(crate) type BiStream = (quinn::SendStream, quinn::RecvStream);
 
 /// Why a request to a peer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,8 +61,9 @@ pub enum CallError {
     /// The stream ended early or contained malformed data. The peer may have executed the request.
     #[error("the connection broke before the response was complete")]
     Broken,
-    /// The connection with large packets has ended, which is no fault of the peer. The peer may have executed the request. The
-    /// next one goes over the ordinary connection.
+    /// The large-packet connection was closed, which does not mean that the peer has failed.
+    ///
+    /// The peer may have executed the request. A retry uses the ordinary connection.
     #[error("the path does not suit large packets")]
     Rerouted,
 }
@@ -74,14 +79,14 @@ impl CallError {
         }
     }
 
-    /// True if a storage node refused the token of the request. The node works, and a new token may help.
+    /// True if a storage node refused the request's token, so a retry needs a new one.
     #[must_use]
     pub fn needs_new_token(&self) -> bool {
         matches!(self, CallError::Refused(Refusal::TokenExpired | Refusal::TokenInvalid))
     }
 }
 
-/// One request to or from a peer, with its responses and all raw data (payload) that follow on the same QUIC stream.
+/// One request with its responses and payload (raw bytes), all on the same QUIC stream.
 #[derive(Debug)]
 pub struct Exchange {
     send: SendHalf,
@@ -92,24 +97,29 @@ impl Exchange {
     /// Wraps the two directions of a QUIC stream. `message_max` is the maximum size of a message, in bytes.
     pub(crate) fn new(
         connection: &PeerConnection,
-        (send, receive): (quinn::SendStream, quinn::RecvStream),
+        streams: BiStream,
         limits: WaitLimits,
         message_max: usize,
     ) -> Exchange {
-        let (traffic, timer) = (Arc::new(Traffic::default()), || WaitTimer::new(connection.clone(), limits));
+        let (send, receive) = streams;
+        let traffic = Arc::new(Traffic::default());
+        let timer = || WaitTimer::new(connection.clone(), limits);
+
         Exchange {
             send: SendHalf::new(send, timer(), message_max, traffic.clone()),
             receive: ReceiveHalf::new(receive, timer(), message_max, traffic),
         }
     }
 
-    /// Sends the fields of all messages up to the format level that the peer supports.
+    /// Sets the format level of outgoing messages to the newest that the peer supports.
     pub(crate) fn for_level(mut self, level: FormatLevel) -> Exchange {
         self.send.level = level;
         self
     }
 
-    /// Leaves out all fields above `level`, because the peer passes the messages on to a program that supports no more.
+    /// Omits fields newer than `level` from outgoing messages.
+    ///
+    /// Use this if the peer forwards the messages to an older program.
     pub fn limit_level(&mut self, level: FormatLevel) {
         self.send.level = self.send.level.min(level);
     }
@@ -119,24 +129,25 @@ impl Exchange {
     /// # Errors
     /// [`CallError::Refused`] if the peer has refused the request, or if the message is too large.
     pub async fn send_message<T: Serialize>(&mut self, message: &T) -> Result<(), CallError> {
-        let sent = self.send.send_message(message).await;
-        self.or_refusal(sent).await
+        let outcome = self.send.send_message(message).await;
+        self.or_refusal(outcome).await
     }
 
-    /// Sends the request, which is encoded with its header. The response cannot arrive before the peer has all of it.
+    /// Sends an encoded request, including its header.
     pub(crate) async fn send_request(&mut self, request: Bytes) -> Result<(), CallError> {
+        // Extend the response's deadline, because the peer must first receive the whole request.
         self.receive.timer.allow_for(request.len());
-        let sent = self.send.send_encoded(request).await;
-        self.or_refusal(sent).await
+        let outcome = self.send.send_encoded(request).await;
+        self.or_refusal(outcome).await
     }
 
-    /// Sends raw bytes without a header. The peer must know their number from an earlier message.
+    /// Sends raw bytes without a header. An earlier message must have announced their length.
     ///
     /// # Errors
     /// [`CallError::Refused`] if the peer has refused the request.
     pub async fn send_payload(&mut self, payload: Bytes) -> Result<(), CallError> {
-        let sent = self.send.send_payload(payload).await;
-        self.or_refusal(sent).await
+        let outcome = self.send.send_payload(payload).await;
+        self.or_refusal(outcome).await
     }
 
     /// Receives the next message from the peer.
@@ -168,7 +179,7 @@ impl Exchange {
         self.receive.expect_payload(length);
     }
 
-    /// See [`ReceiveHalf::has_more`].
+    /// Returns true if more data arrived with the last message. See [`ReceiveHalf::has_more`].
     #[must_use]
     pub fn has_more(&self) -> bool {
         self.receive.has_more()
@@ -203,49 +214,53 @@ impl Exchange {
         self.send.encoder()
     }
 
-    /// Like [`Exchange::reply`] for a message, and like [`Exchange::refuse`] for a refusal.
+    /// Sends an already encoded reply or a refusal, and ends the exchange.
     pub fn reply_encoded(
         mut self,
         reply: Result<EncodedMessage, Refusal>,
     ) -> BoxFuture<'static, Result<(), CallError>> {
         Box::pin(async move {
-            let sent = match reply {
+            let outcome = match reply {
                 Ok(EncodedMessage(message)) => self.send.send_encoded(message).await,
                 Err(refusal) => return self.refuse(refusal).await,
             };
-            self.or_refusal(sent).await?;
+
+            self.or_refusal(outcome).await?;
             self.finish().await
         })
     }
 
-    /// Waits for `work`, and meanwhile sends keep-alives, so that the peer does not give up. See
-    /// [`SendHalf::keep_alive_while`].
+    /// Runs `work` while sending keep-alives, so that the peer does not time out.
+    ///
+    /// See [`SendHalf::keep_alive_while`].
     pub async fn keep_alive_while<T>(&mut self, work: impl Future<Output = T>) -> T {
         self.send.keep_alive_while(work).await
     }
 
-    /// See [`SendHalf::send_until_gone`].
+    /// Repeats `message` until the peer disconnects. See [`SendHalf::send_until_gone`].
     pub async fn send_until_gone(&mut self, message: &impl Serialize) {
         self.send.send_until_gone(message).await;
     }
 
-    /// Receives the reply from `source` and sends it to the peer, with all keep-alives before it. If `source` fails,
-    /// the peer's request is refused with [`Refusal::Unavailable`].
+    /// Relays the keep-alives and the reply from `source` to the peer.
+    ///
+    /// If `source` fails, refuses the peer's request with [`Refusal::Unavailable`].
     ///
     /// # Errors
     /// The same as those of [`Exchange::send_message`].
     pub async fn reply_from(mut self, mut source: Exchange) -> Result<(), CallError> {
         loop {
-            match source.receive.receive_frame().await {
-                Ok(Some((kind @ (FrameKind::KeepAlive | FrameKind::Progress), _))) => {
-                    self.send.send_frame(kind, &[]).await?
-                }
-                Ok(Some((kind @ (FrameKind::Message | FrameKind::GrownMessage(_)), message))) => {
-                    self.send.send_frame(kind, &message).await?;
+            let Ok(Some((kind, content))) = source.receive.receive_frame().await else {
+                return self.refuse(Refusal::Unavailable).await;
+            };
+
+            match kind {
+                FrameKind::KeepAlive | FrameKind::Progress => self.send.send_frame(kind, &[]).await?,
+                FrameKind::Message | FrameKind::GrownMessage(_) => {
+                    self.send.send_frame(kind, &content).await?;
                     return self.finish().await;
                 }
-                Ok(Some((FrameKind::Refusal, refusal))) => return self.refuse(decode_refusal(&refusal)).await,
-                Ok(None) | Err(_) => return self.refuse(Refusal::Unavailable).await,
+                FrameKind::Refusal => return self.refuse(decode_refusal(&content)).await,
             }
         }
     }
@@ -255,6 +270,7 @@ impl Exchange {
     /// # Errors
     /// The same as those of [`SendHalf::refuse`].
     pub async fn refuse(self, refusal: Refusal) -> Result<(), CallError> {
+        // Keep the receiving half until the refusal is sent: dropping it asks the peer to stop sending.
         let Exchange { send, receive: _receive } = self;
         send.refuse(refusal).await
     }
@@ -279,7 +295,7 @@ impl Exchange {
         self.receive.timer.set_limits(limits.into());
     }
 
-    /// Returns the time after which sending and receiving fail with [`CallError::TimedOut`]. A transfer has none.
+    /// Returns the deadline for sending and receiving. A transfer has none.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         self.receive.timer.limits().deadline
@@ -291,14 +307,16 @@ impl Exchange {
         self.receive.connection()
     }
 
-    /// Sets the priority of this stream among the streams of its connection. Data of higher priority is sent first. The
-    /// default is 0.
+    /// Sets this stream's priority within its connection.
+    ///
+    /// Data of higher priority is sent first. The default is 0.
     pub fn set_priority(&mut self, priority: i32) {
         self.send.set_priority(priority);
     }
 
-    /// Returns a [`Probe`], which reports whether this side finished, refused or dropped the exchange. The probe also
-    /// works after the exchange was dropped.
+    /// Returns a [`Probe`] that reports how this side ended the exchange.
+    ///
+    /// The probe still works after the exchange is dropped.
     #[must_use]
     pub fn probe(&self) -> Probe {
         self.send.probe()
@@ -309,6 +327,7 @@ impl Exchange {
         let (sent, received) = self.receive.traffic.bytes();
         total.sent.fetch_add(sent, Ordering::Relaxed);
         total.received.fetch_add(received, Ordering::Relaxed);
+
         self.send.traffic = total.clone();
         self.receive.traffic = total.clone();
     }
@@ -324,12 +343,14 @@ impl Exchange {
         self.receive.message_max = message_max;
     }
 
-    /// Returns the result `sent` of a send. If the send failed because the peer stopped reading, receives the peer's
-    /// refusal and returns that instead.
-    async fn or_refusal(&mut self, sent: Result<(), CallError>) -> Result<(), CallError> {
+    /// Returns a send's `outcome`, or the peer's refusal if that made the send fail.
+    ///
+    /// A peer that refuses a request stops reading, which the sender first sees as a write error.
+    async fn or_refusal(&mut self, outcome: Result<(), CallError>) -> Result<(), CallError> {
         if !std::mem::take(&mut self.send.stopped) {
-            return sent;
+            return outcome;
         }
+
         let scope = self.connection().scope().clone();
         match Box::pin(scope.timeout(REFUSAL_WAIT, self.receive.receive_message::<()>())).await {
             Ok(Err(CallError::Refused(refusal))) => Err(refusal.into()),

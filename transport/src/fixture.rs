@@ -88,6 +88,7 @@ pub(crate) async fn echo(request: Echo, exchange: Exchange) {
     let _ = exchange.reply(&request).await;
 }
 
+/// Makes `endpoint` accept connections, and pass each [`Echo`] request to `handler`.
 pub(crate) fn serve<F>(
     world: &World,
     endpoint: &Endpoint,
@@ -95,9 +96,8 @@ pub(crate) fn serve<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    world
-        .scope
-        .spawn_transient(TaskName::Listener, endpoint.serve(Arc::new(Handler { world: world.clone(), handler })));
+    let dispatch = Arc::new(Handler { world: world.clone(), handler });
+    world.scope.spawn_transient(TaskName::Listener, endpoint.serve(dispatch));
 }
 
 struct Handler<H> {
@@ -122,6 +122,7 @@ async fn refuse(exchange: Exchange, refusal: Refusal) {
     let _ = exchange.refuse(refusal).await;
 }
 
+/// Returns the destination of the storage node `id`, which listens on `endpoint`.
 pub(crate) fn storage(id: u64, endpoint: &Endpoint) -> Destination {
     storage_at(id, endpoint.local_address().unwrap())
 }
@@ -130,18 +131,20 @@ pub(crate) fn storage_at(id: u64, address: SocketAddr) -> Destination {
     Destination { address, role: Role::Storage, node: Some(NodeId(id)) }
 }
 
+/// Returns a deadline `seconds` from now.
 pub(crate) fn within(seconds: u64) -> Instant {
     Instant::now() + Duration::from_secs(seconds)
 }
 
 /// Waits until `condition` is true. Panics after 10 seconds.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let waiting = async {
+    let poll_loop = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), waiting).await.unwrap_or_else(|_| panic!("never: {what}"));
+
+    tokio::time::timeout(Duration::from_secs(10), poll_loop).await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
 /// A wall clock that always returns the same time.
@@ -166,6 +169,7 @@ impl Warnings {
         Warnings { lines, _guard: guard }
     }
 
+    /// Waits until a warning that contains `text` was logged.
     pub(crate) async fn wait_for(&self, text: &str) {
         eventually(&format!("a warning with {text:?}, only {:?}", self.lines.lock()), || {
             self.lines.lock().iter().any(|line| line.contains(text))
@@ -174,6 +178,7 @@ impl Warnings {
     }
 }
 
+/// A tracing subscriber that stores each warning or error as a line of text.
 struct Collector(Arc<Mutex<Vec<String>>>);
 
 impl tracing::Subscriber for Collector {

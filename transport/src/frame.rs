@@ -9,8 +9,7 @@
 //! frame:   kind u8 | length u32
 //! ```
 //!
-//! The kind of a message that has [added fields](dfs_core::format::Added) is 128 plus their format level. Only a peer that supports
-//! this level receives one.
+//! If a message has [added fields](dfs_core::format::Added), its `kind` is 128 plus their format level. Such a message is sent only to peers that support this level.
 
 use bytes::Bytes;
 use dfs_core::format::{FormatLevel, at_level};
@@ -22,12 +21,12 @@ use serde::Serialize;
 pub(crate) const REQUEST_HEADER_BYTES: usize = 16;
 pub(crate) const FRAME_HEADER_BYTES: usize = 5;
 pub(crate) const HELLO_BYTES_MAX: usize = 4096;
-/// Most messages fit into this many bytes.
+/// The initial capacity of an encoding buffer. Most messages fit into it.
 const USUAL_BYTES_MAX: usize = 512;
 
 /// The first byte of every request. Another header format would use another value.
 const MAGIC: u8 = 0xD1;
-/// Added to the level of a [`FrameKind::GrownMessage`].
+/// The kind byte of a [`FrameKind::GrownMessage`] is this value plus the format level.
 const GROWN: u8 = 128;
 
 /// Returns the maximum size of a message of this service, in bytes.
@@ -64,17 +63,18 @@ impl RequestHeader {
         let [MAGIC, service, method, version, d0, d1, d2, d3, l0, l1, l2, l3, 0, 0, 0, 0] = bytes else {
             return Err(Refusal::Malformed);
         };
+
         let deadline_ms = u32::from_le_bytes([d0, d1, d2, d3]);
         Ok(RequestHeader { service, method, version, deadline_ms, length: u32::from_le_bytes([l0, l1, l2, l3]) })
     }
 }
 
-/// What a peer sends after the request: the expected message, or a refusal.
+/// The type of a frame that follows the request: a message, a refusal or a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameKind {
     /// The message that the protocol expects next.
     Message,
-    /// A message with the added fields up to this format level.
+    /// A message that includes the fields added up to this format level.
     GrownMessage(u8),
     /// A refusal instead of the expected message.
     Refusal,
@@ -102,6 +102,7 @@ impl FrameHeader {
             FrameKind::Progress => 4,
             FrameKind::GrownMessage(level) => GROWN + level,
         };
+
         [kind, l0, l1, l2, l3]
     }
 
@@ -117,6 +118,7 @@ impl FrameHeader {
             }
             _ => return Err(Refusal::Malformed),
         };
+
         Ok(FrameHeader { kind, length: u32::from_le_bytes([l0, l1, l2, l3]) })
     }
 }
@@ -138,34 +140,44 @@ pub(crate) fn encode_frame<T: Serialize>(kind: FrameKind, message: &T, max: usiz
     set_header(serialize::<FRAME_HEADER_BYTES, T>(message), max, |length| FrameHeader { kind, length }.encode())
 }
 
-/// Encodes a message with its frame header, and with its fields up to `level`.
+/// Encodes a message with its frame header, omitting fields newer than `level`.
 ///
 /// # Errors
 /// [`Refusal::TooLarge`] if the message has more than `max` bytes.
 pub(crate) fn encode_message<T: Serialize>(level: FormatLevel, message: &T, max: usize) -> Result<Bytes, Refusal> {
-    let (bytes, used) = at_level(level, || serialize::<FRAME_HEADER_BYTES, T>(message));
-    let kind = match used {
+    let (bytes, used_level) = at_level(level, || serialize::<FRAME_HEADER_BYTES, T>(message));
+    let kind = match used_level {
         FormatLevel::FIRST => FrameKind::Message,
         FormatLevel(level) => FrameKind::GrownMessage(level as u8),
     };
+
     set_header(bytes, max, |length| FrameHeader { kind, length }.encode())
 }
 
-/// Encodes a message after `N` bytes for its header, so that both leave in one packet.
+/// Encodes a message into a buffer whose first `N` bytes are reserved for the header.
+///
+/// With one buffer, the header and the message can be sent in one packet.
 pub(crate) fn serialize<const N: usize, T: Serialize>(message: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES_MAX);
     bytes.resize(N, 0);
     postcard::to_extend(message, bytes).expect("every protocol type has a postcard encoding")
 }
 
-/// Fills in the first `N` bytes. `header` creates them from the length of the message.
+/// Writes the header into the first `N` bytes. `header` builds it from the message's length.
+///
+/// # Errors
+/// [`Refusal::TooLarge`] if the message has more than `max` bytes.
 pub(crate) fn set_header<const N: usize>(
     mut bytes: Vec<u8>,
     max: usize,
     header: impl FnOnce(u32) -> [u8; N],
 ) -> Result<Bytes, Refusal> {
-    let length = u32::try_from(bytes.len() - N).ok().filter(|length| *length as usize <= max);
-    bytes[..N].copy_from_slice(&header(length.ok_or(Refusal::TooLarge)?));
+    let length = u32::try_from(bytes.len() - N).map_err(|_| Refusal::TooLarge)?;
+    if length as usize > max {
+        return Err(Refusal::TooLarge);
+    }
+
+    bytes[..N].copy_from_slice(&header(length));
     Ok(bytes.into())
 }
 

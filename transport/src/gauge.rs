@@ -40,7 +40,8 @@ pub struct GaugeGuard(Gauge);
 
 impl Drop for GaugeGuard {
     fn drop(&mut self) {
-        self.0.0.present.fetch_sub(1, Ordering::Relaxed);
-        self.0.0.ended.fetch_add(1, Ordering::Relaxed);
+        let Gauge(counts) = &self.0;
+        counts.present.fetch_sub(1, Ordering::Relaxed);
+        counts.ended.fetch_add(1, Ordering::Relaxed);
     }
 }

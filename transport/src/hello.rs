@@ -14,7 +14,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::PROTOCOL_VERSIONS;
 use serde::{Deserialize, Serialize};
 
-/// In [`Hello::features`]: the sender joins the pieces of large packets.
+/// The flag in [`Hello::features`] that says that the sender can reassemble large packets.
 pub(crate) const LARGE_PACKETS: u64 = 1;
 
 /// The first message of each side on a connection. Newer builds append fields, which older builds ignore.
@@ -30,7 +30,7 @@ pub(crate) struct Hello {
     pub(crate) cluster: Option<ClusterIdentity>,
     pub(crate) role: Role,
     pub(crate) node: Option<NodeId>,
-    /// The sender's incarnation (number of its process start) as a storage node. Absent before it has registered.
+    /// The sender's incarnation, if it is a storage node that has registered.
     pub(crate) incarnation: Option<Incarnation>,
     /// Flags for optional protocol features, such as [`LARGE_PACKETS`].
     pub(crate) features: u64,
@@ -41,8 +41,7 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
-    /// Creates the hello of this process, the first message that it sends on a connection. The cluster is still
-    /// unknown.
+    /// Creates this process's hello, without a cluster.
     pub(crate) fn new(identity: &PeerIdentity) -> Hello {
         Hello {
             oldest: *PROTOCOL_VERSIONS.start(),
@@ -63,16 +62,19 @@ impl Hello {
         postcard::take_from_bytes(bytes).map(|(hello, _)| hello).map_err(|_| Refusal::Malformed)
     }
 
-    /// Checks the hello of a peer, the first message on a connection. Its role and node id must be those in the peer's
-    /// certificate, and it must share a protocol version and a format level with the `local` hello. If both sides know their cluster, both
-    /// clusters must be the same, and no side may be a metadata node with outdated metadata.
+    /// Checks a peer's hello against its certificate and the `local` hello.
+    ///
+    /// The role and node id must match the certificate, and both sides must share a protocol version and a format level. If both know their cluster, it must be the same, and neither may be a metadata node with outdated metadata.
     pub(crate) fn check(&self, local: &Hello, certificate: &PeerIdentity) -> Result<(), Refusal> {
-        if self.oldest > local.newest || self.newest < local.oldest || !self.build.levels.overlaps(local.build.levels) {
+        let shares_protocol = self.oldest <= local.newest && self.newest >= local.oldest;
+        if !shares_protocol || !self.build.levels.overlaps(local.build.levels) {
             return Err(Refusal::UnsupportedVersion);
         }
+
         if self.role != certificate.role || self.node != certificate.node() {
             return Err(Refusal::NotPermitted);
         }
+
         match (self.cluster, local.cluster) {
             (Some(theirs), Some(ours)) if theirs.id != ours.id => Err(Refusal::WrongCluster),
             (Some(theirs), Some(ours)) if theirs != ours => self.check_history(theirs.replaces(&ours), local),
@@ -80,13 +82,13 @@ impl Hello {
         }
     }
 
-    /// Refuses the connection if one side is a metadata node whose metadata was replaced by a recovery. `is_newer` is
-    /// true if the peer's metadata has the newer history. Two nodes that are not metadata nodes always accept each
-    /// other: they learn the current history from metadata nodes.
-    fn check_history(&self, is_newer: bool, local: &Hello) -> Result<(), Refusal> {
-        if is_newer && local.role == Role::Metadata {
+    /// Refuses the connection if either side is a metadata node that missed a recovery.
+    ///
+    /// Other nodes are accepted with an old history, because they learn the current one from the metadata nodes.
+    fn check_history(&self, is_peer_newer: bool, local: &Hello) -> Result<(), Refusal> {
+        if is_peer_newer && local.role == Role::Metadata {
             Err(Refusal::Outdated)
-        } else if !is_newer && self.role == Role::Metadata {
+        } else if !is_peer_newer && self.role == Role::Metadata {
             Err(Refusal::OldHistory)
         } else {
             Ok(())
@@ -122,13 +124,17 @@ mod tests {
         let ours = hello(Some(1));
         assert_eq!(hello(Some(2)).check(&ours, &node("3")), Err(Refusal::WrongCluster));
         assert_eq!(hello(Some(1)).check(&ours, &node("4")), Err(Refusal::NotPermitted));
+
         let client = PeerIdentity::new(TrustDomain(1), Role::Client, "3").unwrap();
         assert_eq!(hello(Some(1)).check(&ours, &client), Err(Refusal::NotPermitted));
+
         let newer = Hello { oldest: ours.newest + 1, newest: ours.newest + 2, ..hello(Some(1)) };
         assert_eq!(newer.check(&ours, &node("3")), Err(Refusal::UnsupportedVersion));
+
         let mut next = hello(Some(1));
         next.build.levels = dfs_core::format::LevelRange::WITH_TRIAL;
         assert_eq!(next.check(&ours, &node("3")), Ok(()));
+
         next.build.levels.oldest = next.build.levels.newest;
         assert_eq!(next.check(&ours, &node("3")), Err(Refusal::UnsupportedVersion));
     }
@@ -138,6 +144,7 @@ mod tests {
         let old = ClusterIdentity::from(ClusterId(1));
         let new = old.history.next([], WallTime(1_800_000_000_000), 7);
         let metadata = PeerIdentity::new(TrustDomain(1), Role::Metadata, "3").unwrap();
+
         let check = |theirs: (&PeerIdentity, History), ours: (&PeerIdentity, History)| {
             let hello = |(identity, history): (&PeerIdentity, History)| Hello {
                 cluster: Some(ClusterIdentity { history, ..old }),
@@ -145,7 +152,9 @@ mod tests {
             };
             hello(theirs).check(&hello(ours), theirs.0)
         };
-        let (storage, old) = (node("3"), old.history);
+
+        let storage = node("3");
+        let old = old.history;
         for (theirs, ours, refusal) in [
             ((&metadata, old), (&metadata, new), Refusal::OldHistory),
             ((&metadata, old), (&storage, new), Refusal::OldHistory),
@@ -154,6 +163,7 @@ mod tests {
         ] {
             assert_eq!(check(theirs, ours), Err(refusal), "{theirs:?} and {ours:?}");
         }
+
         assert_eq!(check((&metadata, new), (&storage, old)), Ok(()), "the storage node adopts the new history");
         assert_eq!(check((&storage, old), (&metadata, new)), Ok(()));
         assert_eq!(check((&storage, old), (&storage, new)), Ok(()));

@@ -56,8 +56,12 @@ impl FromStr for TrustDomain {
     type Err = InvalidName;
 
     fn from_str(text: &str) -> Result<TrustDomain, InvalidName> {
-        let well_formed = text.len() == 16 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        u64::from_str_radix(text, 16).ok().filter(|_| well_formed).map(TrustDomain).ok_or(InvalidName::Domain)
+        let is_well_formed = text.len() == 16 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        if !is_well_formed {
+            return Err(InvalidName::Domain);
+        }
+
+        u64::from_str_radix(text, 16).map(TrustDomain).map_err(|_| InvalidName::Domain)
     }
 }
 
@@ -100,8 +104,10 @@ impl PeerIdentity {
     pub fn new(domain: TrustDomain, role: Role, name: &str) -> Result<PeerIdentity, InvalidName> {
         match role {
             Role::Metadata | Role::Storage => {
-                // Ids are compared both as text and as numbers, so each id has only one valid spelling.
-                name.parse::<NodeId>().ok().filter(|id| id.to_string() == name).ok_or(InvalidName::Node)?;
+                // Accept only the canonical spelling, because ids are compared both as text and as numbers.
+                if !name.parse::<NodeId>().is_ok_and(|id| id.to_string() == name) {
+                    return Err(InvalidName::Node);
+                }
             }
             Role::Client | Role::Admin | Role::Gateway | Role::Host | Role::Joiner => {
                 if !Principal::is_name(name) {
@@ -109,6 +115,7 @@ impl PeerIdentity {
                 }
             }
         }
+
         Ok(PeerIdentity { domain, role, name: name.to_owned() })
     }
 
@@ -118,7 +125,9 @@ impl PeerIdentity {
         if self.role.is_client() { None } else { self.name.parse().ok() }
     }
 
-    /// Returns the name under which a client or gateway gets tokens and permits. No user can have that of another role.
+    /// Returns the name that identifies this peer in tokens and per-client limits.
+    ///
+    /// Gateways, hosts, joiners and storage nodes get their role as a prefix, so that their names cannot collide with a user's.
     #[must_use]
     pub fn client_name(&self) -> Cow<'_, str> {
         match self.role {
@@ -152,6 +161,7 @@ impl PeerIdentity {
         let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
         let mut names = certificate.valid_uri_names().filter(|name| name.starts_with("dfs://"));
         let name = names.next()?;
+
         // A certificate with two names is refused, because programs could disagree about which name counts.
         if names.next().is_some() { None } else { PeerIdentity::from_uri(name).ok() }
     }
@@ -163,33 +173,42 @@ impl fmt::Display for PeerIdentity {
     }
 }
 
-/// What the certificate of a peer says.
+/// The fields of a peer's certificate chain that identify and validate the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerCertificate {
     /// The role and name of the peer.
     pub peer: PeerIdentity,
     /// The key of the peer.
     pub key: KeyId,
-    /// When the certificate or an intermediate one expires.
+    /// The earliest expiry in the chain.
     pub expires: WallTime,
-    /// The start of the certificate's validity, if no issuer of the cluster has signed it. A stolen issuer could write any time.
+    /// The start of the certificate's validity.
+    ///
+    /// Absent if one of the cluster's issuers signed it, because a thief of the issuer's key could choose any time.
     pub signed_after: Option<WallTime>,
     /// The keys of all intermediate certificates that the peer has sent.
     pub issuers: Vec<KeyId>,
-    /// The earliest history in which one of them was made. Absent unless the cluster signs its certificates.
+    /// The oldest metadata history in which one of the `issuers` was created.
+    ///
+    /// Absent unless the cluster signs its own certificates.
     pub history: Option<History>,
 }
 
 impl PeerCertificate {
-    /// Reads a certificate and its intermediate ones, without checking their signatures.
+    /// Parses a certificate chain, without checking its signatures.
     pub(crate) fn of_chain(chain: &[CertificateDer<'_>]) -> Option<PeerCertificate> {
-        let own = chain.first()?;
+        let (leaf, intermediates) = chain.split_first()?;
+        let peer = PeerIdentity::of_certificate(leaf)?;
+        let key = key_id(leaf)?;
         let expires = chain.chunks(1).map(last_expiry).min()?;
-        let issuers = chain[1..].iter().map(key_id).collect::<Option<_>>()?;
-        let history = chain[1..].iter().filter_map(|issuer| issued::issuer_history(issuer)).min();
-        let start = x509_parser::parse_x509_certificate(own).ok()?.1.validity().not_before.timestamp();
-        let signed_after = history.is_none().then(|| WallTime(u64::try_from(start).unwrap_or(0).saturating_mul(1000)));
-        let (peer, key) = (PeerIdentity::of_certificate(own)?, key_id(own)?);
+
+        let issuers = intermediates.iter().map(key_id).collect::<Option<_>>()?;
+        let history = intermediates.iter().filter_map(|issuer| issued::issuer_history(issuer)).min();
+
+        let (_, x509) = x509_parser::parse_x509_certificate(leaf).ok()?;
+        let not_before = wall_time(x509.validity().not_before.timestamp());
+        let signed_after = if history.is_none() { Some(not_before) } else { None };
+
         Some(PeerCertificate { peer, key, expires, signed_after, issuers, history })
     }
 }
@@ -212,13 +231,14 @@ pub enum IdentityPart {
 }
 
 impl IdentityPart {
-    /// Reads the file that has this part.
+    /// Reads this part of an identity from the file at `path`.
     ///
     /// # Errors
-    /// The file cannot be read, or has a private key that others can read.
+    /// The file cannot be read, or it contains a private key and other users can access it.
     pub fn read(self, path: &Path) -> Result<String, IdentityError> {
         let unreadable = |source| IdentityError::Unreadable { part: self, path: path.to_owned(), source };
         let text = std::fs::read_to_string(path).map_err(unreadable)?;
+
         if self == IdentityPart::Key {
             check_private(path)?;
         }
@@ -226,12 +246,14 @@ impl IdentityPart {
     }
 }
 
-/// Checks that only its owner can access a file with a private key.
+/// Checks that a private key file is accessible only to its owner.
 ///
 /// # Errors
 /// [`IdentityError::ExposedKey`].
 pub fn check_private(path: &Path) -> Result<(), IdentityError> {
-    let is_exposed = path.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0);
+    const GROUP_AND_OTHERS: u32 = 0o077;
+
+    let is_exposed = path.metadata().is_ok_and(|metadata| metadata.permissions().mode() & GROUP_AND_OTHERS != 0);
     if is_exposed { Err(IdentityError::ExposedKey { path: path.to_owned() }) } else { Ok(()) }
 }
 
@@ -297,13 +319,22 @@ struct Inner {
     peer: PeerIdentity,
     roots: Arc<RootCertStore>,
     /// The certificate and key that new connections use.
-    certified: Mutex<(Arc<CertifiedKey>, PeerCertificate)>,
-    /// True if a peer has refused that certificate because its issuer is revoked.
+    current: Mutex<CurrentCertificate>,
+    /// True if a peer refused the current certificate because its issuer is revoked.
     is_superseded: watch::Sender<bool>,
     store: OnceLock<Arc<dyn IdentityStore>>,
     authorities: Vec<CertificateDer<'static>>,
     authority_expires: WallTime,
     key: PrivateKeyDer<'static>,
+}
+
+/// The local certificate chain. A renewal replaces it.
+#[derive(Clone)]
+struct CurrentCertificate {
+    /// The chain and its private key, in the form that TLS needs.
+    certified_key: Arc<CertifiedKey>,
+    /// The parsed fields of the chain.
+    fields: PeerCertificate,
 }
 
 impl Identity {
@@ -317,9 +348,10 @@ impl Identity {
         let key =
             PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| IdentityError::Malformed(IdentityPart::Key))?;
         let identity = Identity::from_der(authorities, chain, key)?;
-        let own = identity.peer().domain;
-        match identity.0.authorities.iter().filter_map(authority_domain).find(|domain| *domain != own) {
-            Some(authority) => Err(IdentityError::OtherAuthority { certificate: own, authority }),
+
+        let own_domain = identity.peer().domain;
+        match identity.0.authorities.iter().filter_map(authority_domain).find(|domain| *domain != own_domain) {
+            Some(authority) => Err(IdentityError::OtherAuthority { certificate: own_domain, authority }),
             None => Ok(identity),
         }
     }
@@ -337,20 +369,23 @@ impl Identity {
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Identity, IdentityError> {
-        let own = PeerCertificate::of_chain(&chain).ok_or(IdentityError::Unnamed)?;
+        let fields = PeerCertificate::of_chain(&chain).ok_or(IdentityError::Unnamed)?;
+
         let mut roots = RootCertStore::empty();
         for certificate in &authorities {
             roots.add(certificate.clone()).map_err(|_| IdentityError::Malformed(IdentityPart::Authority))?;
         }
-        let certified =
+
+        let certified_key =
             CertifiedKey::from_der(chain, key.clone_key(), &tls::provider()).map_err(|error| match error {
                 rustls::Error::InconsistentKeys(_) => IdentityError::KeyMismatch,
                 _ => IdentityError::UnusableKey,
             })?;
+
         Ok(Identity(Arc::new(Inner {
-            peer: own.peer.clone(),
+            peer: fields.peer.clone(),
             roots: Arc::new(roots),
-            certified: Mutex::new((Arc::new(certified), own)),
+            current: Mutex::new(CurrentCertificate { certified_key: Arc::new(certified_key), fields }),
             is_superseded: watch::Sender::new(false),
             store: OnceLock::new(),
             authority_expires: last_expiry(&authorities),
@@ -368,13 +403,13 @@ impl Identity {
     /// Returns when the local certificate expires.
     #[must_use]
     pub fn expires(&self) -> WallTime {
-        self.0.certified.lock().1.expires
+        self.0.current.lock().fields.expires
     }
 
     /// Returns the id of the local key.
     #[must_use]
     pub fn key_id(&self) -> KeyId {
-        self.0.certified.lock().1.key
+        self.0.current.lock().fields.key
     }
 
     /// Returns when the certificate of the authority expires. TLS does not check this (RFC 5280, section 6.1.1).
@@ -383,20 +418,24 @@ impl Identity {
         self.0.authority_expires
     }
 
-    /// Uses the certificate and key of `renewed` for all new connections. Returns false if it is the same certificate.
+    /// Switches to the certificate and key of `renewed` for all new connections.
+    ///
+    /// Returns false if the certificate is unchanged.
     ///
     /// # Errors
-    /// [`IdentityError::NoRenewal`]. The present certificate stays in use.
+    /// [`IdentityError::NoRenewal`] if the new certificate has another name or is not trusted. The current one stays in use.
     pub fn renew(&self, renewed: &Identity, now: WallTime) -> Result<bool, IdentityError> {
-        let new = renewed.certified();
-        if new.cert == self.certified().cert {
+        let candidate = renewed.certified();
+        if candidate.cert == self.certified().cert {
             return Ok(false);
         }
-        if renewed.peer() != self.peer() || !tls::is_trusted(&new.cert, self.peer().role, &self.0.roots, now) {
+
+        if renewed.peer() != self.peer() || !tls::is_trusted(&candidate.cert, self.peer().role, &self.0.roots, now) {
             return Err(IdentityError::NoRenewal);
         }
-        let new = renewed.0.certified.lock().clone();
-        *self.0.certified.lock() = new;
+
+        let replacement = renewed.0.current.lock().clone();
+        *self.0.current.lock() = replacement;
         self.0.is_superseded.send_replace(false);
         Ok(true)
     }
@@ -405,8 +444,9 @@ impl Identity {
         self.0.roots.clone()
     }
 
+    /// Returns the current certificate chain with its private key.
     pub(crate) fn certified(&self) -> Arc<CertifiedKey> {
-        self.0.certified.lock().0.clone()
+        self.0.current.lock().certified_key.clone()
     }
 
     pub(crate) fn key_bytes(&self) -> &[u8] {
@@ -418,6 +458,11 @@ impl Identity {
 fn last_expiry(certificates: &[CertificateDer<'_>]) -> WallTime {
     let parsed = certificates.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
     let seconds = parsed.map(|(_, certificate)| certificate.validity().not_after.timestamp()).max().unwrap_or(0);
+    wall_time(seconds)
+}
+
+/// Converts a Unix timestamp from a certificate. Times before 1970 become zero.
+fn wall_time(seconds: i64) -> WallTime {
     WallTime(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000))
 }
 
@@ -429,12 +474,15 @@ impl fmt::Debug for Identity {
 
 /// Reads all certificates in a PEM text. Fails if there is none, or if any is malformed.
 fn certificates(part: IdentityPart, pem: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    found.ok().filter(|found| !found.is_empty()).ok_or(IdentityError::Malformed(part))
+    match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>() {
+        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
+        _ => Err(IdentityError::Malformed(part)),
+    }
 }
 
-/// Reads the trust domain from an authority's certificate, which has a name `dfs://<trust domain>/ca`. Returns `None`
-/// for authorities made with other tools, which need no such name.
+/// Reads the trust domain from an authority's name, `dfs://<trust domain>/ca`.
+///
+/// Returns `None` for authorities made with other tools, which need no such name.
 pub(crate) fn authority_domain(certificate: &CertificateDer<'_>) -> Option<TrustDomain> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     certificate.valid_uri_names().find_map(|name| name.strip_prefix("dfs://")?.strip_suffix("/ca")?.parse().ok())

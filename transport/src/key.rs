@@ -1,4 +1,6 @@
-//! The Ed25519 keys that machines and users draw when they join. The cluster sees only their public halves.
+//! The Ed25519 keys that machines and users generate when they join a cluster.
+//!
+//! The cluster receives only the public keys.
 
 use crate::world::World;
 use dfs_core::id::KeyId;
@@ -8,26 +10,27 @@ use rcgen::{KeyPair, SigningKey};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, SubjectPublicKeyInfoDer};
 
-/// What precedes the key in PKCS #8 (RFC 8410, section 7).
+/// The bytes that precede an Ed25519 private key in PKCS #8 (RFC 8410, section 7).
 const PREFIX: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// A private key, with the operations on it.
+/// An Ed25519 private key that this process holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnKey(pub PrivateKey);
 
 impl OwnKey {
-    /// Draws a new key.
+    /// Generates a random key.
     #[must_use]
     pub fn generate(world: &World) -> OwnKey {
         OwnKey(PrivateKey(world.entropy.bytes()))
     }
 
-    /// Reads what [`OwnKey::to_pem`] returns.
+    /// Parses the output of [`OwnKey::to_pem`].
     #[must_use]
     pub fn from_pem(text: &str) -> Option<OwnKey> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).ok()?;
-        Some(OwnKey(PrivateKey(der.secret_pkcs8_der().strip_prefix(&PREFIX)?.try_into().ok()?)))
+        let key_bytes = der.secret_pkcs8_der().strip_prefix(&PREFIX)?.try_into().ok()?;
+        Some(OwnKey(PrivateKey(key_bytes)))
     }
 
     /// Returns the private key as PEM.
@@ -42,7 +45,9 @@ impl OwnKey {
         PublicKey(self.pair().public_key_raw().try_into().expect("an Ed25519 key has 32 bytes"))
     }
 
-    /// Returns the public key for a request that is sent with the key `sender`.
+    /// Returns the public key with a proof of possession.
+    ///
+    /// The proof is valid only in a request whose sender authenticates with the key `sender`.
     #[must_use]
     pub fn prove(&self, sender: KeyId) -> ProvenKey {
         let signature = self.pair().sign(&ProvenKey::message(sender)).expect("Ed25519 signs every message");
@@ -58,16 +63,16 @@ impl OwnKey {
     }
 }
 
-/// Returns true if the holder of this key has agreed to a request that is sent with the key `sender`.
+/// Verifies a proof of possession from [`OwnKey::prove`], in a request sent by `sender`.
 #[must_use]
 pub fn is_proven(proven: &ProvenKey, sender: KeyId) -> bool {
     let der = SubjectPublicKeyInfoDer::from(proven.key.to_der());
-    webpki::RawPublicKeyEntity::try_from(&der).is_ok_and(|key| {
-        key.verify_signature(webpki::ring::ED25519, &ProvenKey::message(sender), &proven.signature).is_ok()
-    })
+    let Ok(key) = webpki::RawPublicKeyEntity::try_from(&der) else { return false };
+
+    key.verify_signature(webpki::ring::ED25519, &ProvenKey::message(sender), &proven.signature).is_ok()
 }
 
-/// Returns certificates in DER as PEM.
+/// Converts DER certificates to one PEM text.
 pub fn certificates_pem(certificates: impl IntoIterator<Item: AsRef<[u8]>>) -> String {
     encode_pem("CERTIFICATE", certificates)
 }
@@ -84,8 +89,11 @@ mod tests {
     #[test]
     fn a_proof_counts_only_for_its_key_and_its_sender() {
         let world = World::production("test");
-        let ([own, other], sender) = ([(); 2].map(|()| OwnKey::generate(&world)), KeyId([1; 16]));
+        let own = OwnKey::generate(&world);
+        let other = OwnKey::generate(&world);
+        let sender = KeyId([1; 16]);
         assert_eq!(OwnKey::from_pem(&own.to_pem()), Some(own));
+
         let proven = own.prove(sender);
         assert!(is_proven(&proven, sender) && !is_proven(&proven, KeyId([2; 16])));
         assert!(!is_proven(&ProvenKey { key: other.public(), ..proven }, sender));

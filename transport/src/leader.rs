@@ -27,8 +27,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Finds the leader of the metadata cluster and sends requests to it. Concurrent requests share what they learn about
-/// the cluster.
+/// Finds the leader of the metadata cluster and sends requests to it.
+///
+/// Concurrent requests share what they learn about the cluster.
 #[derive(Debug)]
 pub struct MetadataLeader {
     endpoint: Endpoint,
@@ -36,12 +37,13 @@ pub struct MetadataLeader {
     seeds: Vec<HostAddress>,
     patience: Patience,
     search: Arc<Mutex<LeaderSearch>>,
-    /// Number of nodes to ask until the host names in `seeds` are resolved again.
+    /// How many more nodes to ask before resolving the host names in `seeds` again.
     until_resolved: AtomicUsize,
     /// The lookups of host names that run in the background.
     lookups: Gauge,
     /// When this value was created. All times in `search` are relative to this one.
     started: Instant,
+    /// True once any metadata node has replied.
     reached: AtomicBool,
 }
 
@@ -62,20 +64,29 @@ impl Patience {
     }
 }
 
-/// Returns, for a failure, how long after the start of a call a retry is allowed.
+/// Maps an error to its retry period, which is measured from the start of the call.
 pub type RetryTime<'a> = &'a (dyn Fn(&CallError) -> Duration + Sync);
 
 /// The failed attempts of one request.
-struct Tries {
-    began: Stopwatch,
+struct RetryState {
+    /// Started before the first attempt.
+    stopwatch: Stopwatch,
     failures: u32,
-    /// The number of failures in a row that a retry at the same node would not fix, such as a refused certificate.
-    lasting: usize,
+    /// The number of consecutive failures that a retry at the same node would not fix.
+    permanent_failures: usize,
+}
+
+/// The result of asking a metadata node for the leader.
+struct LeaderLookup {
+    leadership: Leadership,
+    /// True if the search now has a leader to send requests to.
+    has_leader: bool,
 }
 
 impl MetadataLeader {
-    /// Creates a sender that finds the leader through `seeds`, the configured addresses of metadata nodes. A leader
-    /// that does not reply within the limits of `patience` counts as failed.
+    /// Creates a sender that finds the leader through `seeds`, the configured metadata nodes.
+    ///
+    /// A leader that does not reply within the limits of `patience` counts as failed.
     #[must_use]
     pub fn new(endpoint: Endpoint, seeds: Vec<HostAddress>, patience: Patience) -> MetadataLeader {
         MetadataLeader {
@@ -108,8 +119,9 @@ impl MetadataLeader {
         self.search.lock().set_members(members);
     }
 
-    /// Sends a request to the metadata leader and returns the reply. Retries failed requests: for each failure,
-    /// `patience` returns how long after the start of the call a retry is allowed, in running time.
+    /// Sends a request to the metadata leader, with retries, and returns the reply.
+    ///
+    /// `patience` maps each error to its retry period, which is measured in running time from the start of the call.
     ///
     /// # Errors
     /// A refusal that a retry would not change, or the last failure when the time for retries is over.
@@ -121,19 +133,20 @@ impl MetadataLeader {
         decode_reply(self.call_encoded(&EncodedRequest::new(request), &patience).await)
     }
 
-    /// Like [`MetadataLeader::call`], for a request of any type.
+    /// Like [`MetadataLeader::call`], for an already encoded request.
     pub fn call_encoded<'a>(
         &'a self,
         request: &'a EncodedRequest,
         patience: RetryTime<'a>,
     ) -> BoxFuture<'a, Result<ReceivedMessage, CallError>> {
         Box::pin(async move {
-            let mut tries = self.begin_tries();
+            let mut retries = self.new_retry_state();
+
             loop {
                 match self.try_leader(request).await {
                     Ok(Some(reply)) => return Ok(reply),
                     Ok(None) => {}
-                    Err(error) => self.wait_after(error, &mut tries, patience).await?,
+                    Err(error) => self.wait_after(error, &mut retries, patience).await?,
                 }
             }
         })
@@ -145,101 +158,132 @@ impl MetadataLeader {
     /// The same as those of [`MetadataLeader::call`].
     pub fn who_leads<'a>(&'a self, patience: RetryTime<'a>) -> BoxFuture<'a, Result<Leadership, CallError>> {
         Box::pin(async move {
-            let mut tries = self.begin_tries();
+            let mut retries = self.new_retry_state();
+
             loop {
                 match self.ask_next_node().await {
-                    Ok((leadership, _)) => return Ok(leadership),
-                    Err(error) => self.wait_after(error, &mut tries, patience).await?,
+                    Ok(lookup) => return Ok(lookup.leadership),
+                    Err(error) => self.wait_after(error, &mut retries, patience).await?,
                 }
             }
         })
     }
 
-    /// Sends a request to the known leader, or searches for the leader. Returns `None` if the caller should try again
-    /// at once.
+    /// Sends a request to the known leader, or searches for the leader if none is known.
+    ///
+    /// Returns `None` if the caller should retry at once.
     async fn try_leader(&self, request: &EncodedRequest) -> Result<Option<ReceivedMessage>, CallError> {
         let (leader, proxy) = {
             let search = self.search.lock();
             (search.leader(), search.proxy())
         };
         let Some(NodeAddress { node, address }) = leader else {
-            let (_, is_known) = self.ask_next_node().await?;
-            return if is_known { Ok(None) } else { Err(CallError::Refused(Refusal::Unavailable)) };
+            let lookup = self.ask_next_node().await?;
+            return if lookup.has_leader { Ok(None) } else { Err(CallError::Refused(Refusal::Unavailable)) };
         };
+
+        // While there is no connection to the leader, another metadata node forwards namespace requests.
         let direct = (address, Some(node));
         let is_connected = || self.endpoint.peers().is_connected(&destination(direct), ConnectionClass::Control);
-        let (asked, outcome) = match proxy.filter(|_| request.service == Service::Namespace && !is_connected()) {
-            Some(proxy) => {
-                (proxy.0, self.attempt(proxy, EncodedRequest::new(&request.enclosed()), self.patience).await)
+        let (recipient, outcome) = match proxy {
+            Some(proxy) if request.service == Service::Namespace && !is_connected() => {
+                let forward_request = EncodedRequest::new(&request.enclosed());
+                let (proxy_address, _) = proxy;
+                (proxy_address, self.attempt(proxy, forward_request, self.patience).await)
             }
-            None => (address, self.attempt(direct, request.clone(), self.patience).await),
+            _ => (address, self.attempt(direct, request.clone(), self.patience).await),
         };
+
         let mut search = self.search.lock();
         match outcome {
             Ok(reply) => {
-                search.handle_reply(asked);
+                search.handle_reply(recipient);
                 Ok(Some(reply))
             }
             Err(CallError::Refused(refusal)) => {
-                // The refusal of a forwarded request counts as that of the leader.
-                let has_other = search.handle_refusal(address, &refusal, self.started.elapsed());
-                if has_other { Ok(None) } else { Err(CallError::Refused(refusal)) }
+                // Attribute the refusal to the leader, even if another node forwarded the request.
+                let has_other_leader = search.handle_refusal(address, &refusal, self.started.elapsed());
+                if has_other_leader { Ok(None) } else { Err(CallError::Refused(refusal)) }
             }
             Err(error) => {
-                search.handle_failure(asked, self.started.elapsed());
+                search.handle_failure(recipient, self.started.elapsed());
                 Err(error)
             }
         }
     }
 
-    /// Asks the next metadata node which node is the leader. The returned flag is true if a leader is now known.
-    async fn ask_next_node(&self) -> Result<(Leadership, bool), CallError> {
+    /// Asks the next metadata node for the leader, and updates the search with its reply.
+    async fn ask_next_node(&self) -> Result<LeaderLookup, CallError> {
         let node = self.next_node().await?;
-        let patience = Patience::only(Duration::from_millis(METADATA_ATTEMPT_MS));
-        let outcome = decode_reply(self.attempt(node, EncodedRequest::new(&WhoLeads {}), patience).await).and_then(
-            |leadership: Leadership| {
-                // The node may not have had a cluster yet when it sent its hello.
-                let checked = self.endpoint.shared.check_cluster(leadership.cluster);
-                checked.map(|()| leadership).map_err(|refusal| UnreachableReason::Hello(refusal).into())
-            },
-        );
-        outcome.iter().for_each(|leadership| self.endpoint.set_members(&leadership.members));
-        let (mut search, now) = (self.search.lock(), self.started.elapsed());
-        let leadership = outcome.inspect_err(|_| search.handle_failure(node.0, now))?;
+        let (address, _) = node;
+        let outcome = self.request_leadership(node).await;
+        if let Ok(leadership) = &outcome {
+            self.endpoint.set_members(&leadership.members);
+        }
+
+        let mut search = self.search.lock();
+        let now = self.started.elapsed();
+        let leadership = outcome.inspect_err(|_| search.handle_failure(address, now))?;
+
         if let (Some(cluster), None) = (leadership.cluster, self.endpoint.cluster()) {
-            // From now on, nodes of another cluster are refused.
+            // Adopt the first cluster that replies. From now on, nodes of other clusters are refused.
             self.endpoint.set_cluster(cluster);
         }
+
         search.set_members(leadership.members.clone());
-        let is_known = search.handle_named(node.0, leadership.leader, now);
-        Ok((leadership, is_known))
+        let has_leader = search.handle_named(address, leadership.leader, now);
+        Ok(LeaderLookup { leadership, has_leader })
     }
 
-    /// Returns the metadata node to ask next. Resolves host names again each time that all known nodes were asked.
+    /// Sends [`WhoLeads`] to `node`, and checks that the reply comes from the expected cluster.
+    async fn request_leadership(&self, node: MetadataNode) -> Result<Leadership, CallError> {
+        let patience = Patience::only(Duration::from_millis(METADATA_ATTEMPT_MS));
+        let reply = self.attempt(node, EncodedRequest::new(&WhoLeads {}), patience).await;
+        let leadership: Leadership = decode_reply(reply)?;
+
+        // Check the cluster again, because the node may not have belonged to one when it sent its hello.
+        self.endpoint.shared.check_cluster(leadership.cluster).map_err(UnreachableReason::Hello)?;
+        Ok(leadership)
+    }
+
+    /// Returns the metadata node to ask next.
+    ///
+    /// Resolves the host names again after each round through all known nodes.
     async fn next_node(&self) -> Result<MetadataNode, CallError> {
-        let known = self.search.lock().nodes().len();
-        let left = self.until_resolved.load(Ordering::Relaxed);
-        self.until_resolved.store(left.checked_sub(1).unwrap_or(known), Ordering::Relaxed);
-        if left == 0 {
-            let (peers, seeds, search) = (self.endpoint.peers(), self.seeds.clone(), Arc::clone(&self.search));
-            let resolving = async move {
-                let addresses = peers.resolve(&seeds).await;
-                search.lock().set_seeds(addresses);
-            };
-            if known == 0 {
-                resolving.await;
-            } else if self.seeds.iter().any(|seed| matches!(seed, HostAddress::Name { .. }))
-                && self.lookups.value() == 0
-            {
-                // Name servers may be slow or down. The known nodes are asked meanwhile.
-                let lookup = self.lookups.enter();
-                drop(self.endpoint.world().scope.spawn_transient(TaskName::NameLookup, async move {
-                    resolving.await;
-                    drop(lookup);
-                }));
-            }
+        let node_count = self.search.lock().nodes().len();
+        let countdown = self.until_resolved.load(Ordering::Relaxed);
+        self.until_resolved.store(countdown.checked_sub(1).unwrap_or(node_count), Ordering::Relaxed);
+
+        if countdown == 0 {
+            self.resolve_seeds(node_count > 0).await;
         }
+
         self.search.lock().next_node().ok_or(CallError::Unreachable(UnreachableReason::UnknownHost))
+    }
+
+    /// Resolves the configured addresses. Waits for the result only if no node is known yet.
+    async fn resolve_seeds(&self, has_known_nodes: bool) {
+        let peers = self.endpoint.peers();
+        let seeds = self.seeds.clone();
+        let search = Arc::clone(&self.search);
+        let lookup = async move {
+            let addresses = peers.resolve(&seeds).await;
+            search.lock().set_seeds(addresses);
+        };
+
+        if !has_known_nodes {
+            return lookup.await;
+        }
+
+        // Resolve in the background, one lookup at a time, because name servers may be slow or down.
+        let has_host_names = self.seeds.iter().any(|seed| matches!(seed, HostAddress::Name { .. }));
+        if has_host_names && self.lookups.value() == 0 {
+            let lookup_guard = self.lookups.enter();
+            drop(self.endpoint.world().scope.spawn_transient(TaskName::NameLookup, async move {
+                lookup.await;
+                drop(lookup_guard);
+            }));
+        }
     }
 
     /// Sends a request to a metadata node and waits for the reply.
@@ -249,15 +293,18 @@ impl MetadataLeader {
         request: EncodedRequest,
         Patience { silence, total }: Patience,
     ) -> Result<ReceivedMessage, CallError> {
-        let (peers, deadline) = (self.endpoint.peers(), Instant::now() + total);
-        let called = peers.call_within(destination(node), ConnectionClass::Control, request, Some(silence), deadline);
-        let outcome = called.await.map_err(|error| match error {
-            // No revocation is taken back, so other nodes need not be asked.
+        let peers = self.endpoint.peers();
+        let deadline = Instant::now() + total;
+        let call = peers.call_within(destination(node), ConnectionClass::Control, request, Some(silence), deadline);
+
+        let outcome = call.await.map_err(|error| match error {
+            // Report a final refusal: a revocation is permanent, so asking other nodes is pointless.
             CallError::Unreachable(UnreachableReason::OwnCertificate(CertificateFault::Revoked)) => {
                 CallError::Refused(Refusal::Revoked)
             }
             error => error,
         });
+
         match &outcome {
             Ok(_) | Err(CallError::Refused(_)) => self.reached.store(true, Ordering::Relaxed),
             Err(error) => tracing::debug!(address = %node.0, %error, "no reply from a metadata node"),
@@ -265,29 +312,38 @@ impl MetadataLeader {
         outcome
     }
 
-    fn begin_tries(&self) -> Tries {
-        Tries { began: self.endpoint.world().scope.stopwatch(), failures: 0, lasting: 0 }
+    fn new_retry_state(&self) -> RetryState {
+        RetryState { stopwatch: self.endpoint.world().scope.stopwatch(), failures: 0, permanent_failures: 0 }
     }
 
     /// Waits before the next attempt, or returns `error` if the request should not be retried.
-    async fn wait_after(&self, error: CallError, tries: &mut Tries, patience: RetryTime<'_>) -> Result<(), CallError> {
-        tries.failures += 1;
-        tries.lasting = if error.is_retryable() { 0 } else { tries.lasting + 1 };
-        // Another node may accept a certificate that one node refused. A refused request would be refused by all nodes.
+    async fn wait_after(
+        &self,
+        error: CallError,
+        retries: &mut RetryState,
+        patience: RetryTime<'_>,
+    ) -> Result<(), CallError> {
+        retries.failures += 1;
+        retries.permanent_failures = if error.is_retryable() { 0 } else { retries.permanent_failures + 1 };
+
+        // A permanent refusal is final, because every node would repeat it. After other permanent errors, such as a rejected certificate, try each node once.
         let is_final = match &error {
             CallError::Refused(refusal) => !refusal.is_retryable(),
-            _ => tries.lasting > 0 && tries.lasting >= self.search.lock().nodes().len(),
+            _ => retries.permanent_failures > 0 && retries.permanent_failures >= self.search.lock().nodes().len(),
         };
+
         // A request is retried at least once, however long its first attempt took.
-        let is_over = tries.failures > 1 && tries.began.elapsed() >= patience(&error);
-        if is_final || is_over {
+        let is_out_of_time = retries.failures > 1 && retries.stopwatch.elapsed() >= patience(&error);
+        if is_final || is_out_of_time {
             return Err(error);
         }
-        sleep(LEADER_BACKOFF.after(tries.failures, self.endpoint.world().entropy.number())).await;
+
+        sleep(LEADER_BACKOFF.after(retries.failures, self.endpoint.world().entropy.number())).await;
         Ok(())
     }
 }
 
-fn destination((address, node): MetadataNode) -> Destination {
+fn destination(metadata_node: MetadataNode) -> Destination {
+    let (address, node) = metadata_node;
     Destination { address, role: Role::Metadata, node }
 }

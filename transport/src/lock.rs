@@ -17,7 +17,7 @@ use std::ops::{Deref, DerefMut};
 #[derive(Debug, Default)]
 pub struct Mutex<T>(parking_lot::Mutex<T>);
 
-/// A lock for many readers or one writer, without poisoning. The order of both is checked alike.
+/// A reader-writer lock without poisoning. The order check treats reads like writes.
 #[derive(Debug, Default)]
 pub struct RwLock<T>(parking_lot::RwLock<T>);
 
@@ -67,7 +67,7 @@ impl<T> RwLock<T> {
         Guard { _held: HeldLock::before_wait(type_name::<T>()), guard: self.0.read() }
     }
 
-    /// Blocks the thread until it alone has the lock.
+    /// Blocks the thread until it has exclusive access.
     ///
     /// # Panics
     /// In a debug build, if this could deadlock.
@@ -101,12 +101,14 @@ impl<G: DerefMut> DerefMut for Guard<G> {
 mod tests {
     use super::*;
 
-    /// A type of its own for each lock of the tests.
+    /// Gives each lock in the tests a distinct type, because the order check identifies locks by type.
     #[derive(Default)]
     struct Value<const N: u8>;
 
+    /// Takes the lock `INNER` while holding the lock `OUTER`.
     fn nest<const OUTER: u8, const INNER: u8>() {
-        let (outer, inner) = (Mutex::new(Value::<OUTER>), RwLock::new(Value::<INNER>));
+        let outer = Mutex::new(Value::<OUTER>);
+        let inner = RwLock::new(Value::<INNER>);
         let _guards = (outer.lock(), inner.read());
     }
 
@@ -126,10 +128,14 @@ mod tests {
 
     #[test]
     fn locks_can_be_released_in_any_order_and_tried_in_any_order() {
-        let (first, second) = (Mutex::new(Value::<5>), Mutex::new(Value::<6>));
-        let (outer, inner) = (first.lock(), second.lock());
+        let first = Mutex::new(Value::<5>);
+        let second = Mutex::new(Value::<6>);
+        let outer = first.lock();
+        let inner = second.lock();
+
         drop(outer);
         assert!(first.try_lock().is_some());
+
         drop(inner);
         nest::<5, 6>();
     }

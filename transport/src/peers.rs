@@ -18,7 +18,7 @@ use crate::address::{self, HostAddress};
 use crate::connection::{PeerConnection, allowance};
 use crate::encoded::{EncodedRequest, ReceivedMessage, decode_reply};
 use crate::endpoint::Shared;
-use crate::exchange::{CallError, Exchange, TransferLimits, WaitLimits};
+use crate::exchange::{BiStream, CallError, Exchange, TransferLimits, WaitLimits};
 use crate::frame;
 use crate::lock::Mutex;
 use dfs_core::build::Build;
@@ -26,7 +26,7 @@ use dfs_core::id::{NodeId, Role};
 use dfs_core::wire::Request;
 use futures_util::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
-use slot::ConnectionSlot;
+use slot::{ConnectionSlot, ConnectionStatus};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -36,12 +36,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum number of connections to other nodes that are managed at once. At this limit, a new connection replaces
-/// the least recently used one.
+/// The maximum number of outgoing connections. The least recently used one is evicted first.
 const SLOTS_MAX: usize = 1024;
 
-/// What a connection is used for. Small messages and bulk data have separate connections, so that messages never wait
-/// behind data.
+/// The purpose of a connection.
+///
+/// Small messages and bulk data have separate connections, so that messages never wait behind data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ConnectionClass {
     /// A connection for small messages.
@@ -76,8 +76,7 @@ impl fmt::Display for Destination {
 #[derive(Debug, Default)]
 struct Slots {
     map: Mutex<BTreeMap<(Destination, ConnectionClass), Arc<ConnectionSlot>>>,
-    /// Counts the uses of all connections. Each `ConnectionSlot` stores the count at its last use, to find the least
-    /// recently used one.
+    /// A logical clock that ticks at each use of a slot, to find the least recently used one.
     uses: AtomicU64,
 }
 
@@ -99,8 +98,9 @@ impl Peers {
         self.shared.hello(ConnectionClass::Control).build
     }
 
-    /// Returns the present IP addresses of these hosts, without duplicates. Leaves out host names that cannot be
-    /// resolved.
+    /// Resolves `hosts` to their current IP addresses, without duplicates.
+    ///
+    /// Skips host names that cannot be resolved.
     pub async fn resolve(&self, hosts: &[HostAddress]) -> Vec<SocketAddr> {
         address::resolve(&self.shared.world, hosts).await
     }
@@ -119,7 +119,9 @@ impl Peers {
         self.call_within(*to, class, EncodedRequest::new(request), None, deadline).map(decode_reply)
     }
 
-    /// Like [`Peers::call`]. With a limit for `silence`, it waits like [`Peers::open_patiently`].
+    /// Like [`Peers::call`], for an encoded request.
+    ///
+    /// If `silence` is set, the call also fails after that long without a packet from the peer.
     pub(crate) fn call_within(
         &self,
         to: Destination,
@@ -147,8 +149,9 @@ impl Peers {
         self.open_within(*to, class, EncodedRequest::new(request), deadline.into(), Duration::ZERO)
     }
 
-    /// Does the same as [`Peers::open`] for a request that may take long. The exchange fails after `silence` without a
-    /// packet from the peer, which sends keep-alives, and at `deadline` in any case.
+    /// Like [`Peers::open`], for a slow request during which the peer sends keep-alives.
+    ///
+    /// The exchange fails after `silence` without a packet from the peer, and at `deadline` in any case.
     ///
     /// # Errors
     /// The same as those of [`Peers::open`].
@@ -164,8 +167,9 @@ impl Peers {
         self.open_within(*to, class, EncodedRequest::new(request), limits, Duration::ZERO)
     }
 
-    /// Does the same as [`Peers::open`] for a transfer of bulk data, which has no deadline. The peer may let the request wait for
-    /// at most `queueing` before it begins.
+    /// Like [`Peers::open`], for a bulk transfer, which has no deadline.
+    ///
+    /// The peer may keep the request in its queue for at most `queueing`.
     ///
     /// # Errors
     /// The same as those of [`Peers::open`].
@@ -179,7 +183,9 @@ impl Peers {
         self.open_within(*to, ConnectionClass::Bulk, EncodedRequest::new(request), limits.into(), queueing)
     }
 
-    /// Sends a request. The peer has time until the deadline in `limits`, or else `queueing`.
+    /// Opens a stream and sends an encoded request on it.
+    ///
+    /// The request header gives the peer the time until the deadline in `limits`, or `queueing` if there is no deadline.
     fn open_within(
         &self,
         to: Destination,
@@ -189,27 +195,35 @@ impl Peers {
         queueing: Duration,
     ) -> BoxFuture<'_, Result<Exchange, CallError>> {
         Box::pin(async move {
-            let time = limits.deadline.map_or(queueing, |deadline| deadline.saturating_duration_since(Instant::now()));
-            let (message_max, stopwatch) =
-                (frame::message_bytes_max(request.service), self.shared.world.scope.stopwatch());
-            let (connection, streams) = self.stream(&to, class, limits, time).await?;
-            let deadline_ms = u32::try_from(time.saturating_sub(stopwatch.elapsed()).as_millis()).unwrap_or(u32::MAX);
+            let timeout =
+                limits.deadline.map_or(queueing, |deadline| deadline.saturating_duration_since(Instant::now()));
+            let message_max = frame::message_bytes_max(request.service);
+
+            let stopwatch = self.shared.world.scope.stopwatch();
+            let (connection, streams) = self.stream(&to, class, limits, timeout).await?;
+
+            // Deduct the time spent connecting from the peer's timeout. Time during which this process was suspended does not count.
+            let deadline_ms =
+                u32::try_from(timeout.saturating_sub(stopwatch.elapsed()).as_millis()).unwrap_or(u32::MAX);
             let deadline = limits.deadline.map(|deadline| deadline + stopwatch.standstill());
+
             let mut exchange = Exchange::new(&connection, streams, WaitLimits { deadline, ..limits }, message_max);
             exchange.send_request(request.into_frame(deadline_ms)?).await?;
             Ok(exchange)
         })
     }
 
-    /// Returns true if a connection to the peer is open. Otherwise opens one in the background, unless the last attempt
-    /// has just failed.
+    /// Returns true if a connection to the peer is open.
+    ///
+    /// Otherwise starts to connect in the background, unless the last attempt has just failed.
     #[must_use]
     pub fn is_connected(&self, to: &Destination, class: ConnectionClass) -> bool {
-        matches!(self.slot(to, class).current(&self.shared), Ok(Ok(_)))
+        matches!(self.slot(to, class).connect_if_needed(&self.shared), ConnectionStatus::Open(_))
     }
 
-    /// Returns the round-trip time to a peer as measured by QUIC (RFC 9002, section 5), or `None` if no bulk connection
-    /// to the peer is open.
+    /// Returns the round-trip time of the bulk connection to a peer, if one is open.
+    ///
+    /// This is QUIC's estimate (RFC 9002, section 5).
     #[must_use]
     pub fn round_trip(&self, to: &Destination) -> Option<Duration> {
         self.slots.map.lock().get(&(*to, ConnectionClass::Bulk))?.round_trip()
@@ -226,50 +240,59 @@ impl Peers {
     #[must_use]
     pub fn largest_datagram(&self) -> Option<u16> {
         let slots = self.slots.map.lock().clone();
-        let bulk = slots.iter().filter(|((_, class), _)| *class == ConnectionClass::Bulk);
-        bulk.filter_map(|(_, slot)| Some(slot.open_connection()?.quic().stats().path.current_mtu)).max()
+        let bulk_slots = slots.iter().filter(|((_, class), _)| *class == ConnectionClass::Bulk);
+        bulk_slots.filter_map(|(_, slot)| Some(slot.open_connection()?.quic().stats().path.current_mtu)).max()
     }
 
-    /// Returns the same for the bulk connection to one peer.
+    /// Returns the largest datagram size, in bytes, of the bulk connection to one peer.
     #[must_use]
     pub fn largest_datagram_to(&self, to: &Destination) -> Option<u16> {
         let slot = self.slots.map.lock().get(&(*to, ConnectionClass::Bulk)).cloned()?;
         Some(slot.open_connection()?.quic().stats().path.current_mtu)
     }
 
-    /// Opens a new QUIC stream to a peer within `time`, and connects to the peer first if needed. With a limit for `silence`,
-    /// each of the two steps has that long instead. A transfer gets the connection with large packets if there is one.
+    /// Opens a QUIC stream to a peer within `timeout`, connecting first if needed.
+    ///
+    /// If `silence` is set, it replaces `timeout`, and applies separately to connecting and to opening the stream.
     async fn stream(
         &self,
         to: &Destination,
         class: ConnectionClass,
         WaitLimits { deadline, silence, .. }: WaitLimits,
-        time: Duration,
-    ) -> Result<(PeerConnection, (quinn::SendStream, quinn::RecvStream)), CallError> {
-        let (slot, scope) = (self.slot(to, class), &self.shared.world.scope);
-        let (stopwatch, left) = (scope.stopwatch(), |spent| silence.unwrap_or(time.saturating_sub(spent)));
+        timeout: Duration,
+    ) -> Result<(PeerConnection, BiStream), CallError> {
+        let slot = self.slot(to, class);
+        let scope = &self.shared.world.scope;
+        let stopwatch = scope.stopwatch();
+        let time_left = |elapsed| silence.unwrap_or(timeout.saturating_sub(elapsed));
+
         // The first attempt may find that an existing connection was lost. The second attempt then opens a new
         // connection.
         for _ in 0..2 {
-            let mut connecting = pin!(slot.connection(&self.shared));
-            let mut connected = scope.timeout(left(stopwatch.elapsed()), &mut connecting).await;
-            if connected.is_err() && silence.is_some() {
-                // Connecting takes two round trips. The own link may be as slow as it is for other peers.
-                connected = scope.timeout(2 * allowance(self.longest_round_trip()), connecting).await;
+            let mut attempt = pin!(slot.connection(&self.shared));
+            let mut outcome = scope.timeout(time_left(stopwatch.elapsed()), &mut attempt).await;
+            if outcome.is_err() && silence.is_some() {
+                // Extend the wait for the two round trips of connecting. The local link may be slow, so assume the longest round trip to any peer.
+                outcome = scope.timeout(2 * allowance(self.longest_round_trip()), attempt).await;
             }
-            let connection = connected.unwrap_or(Err(UnreachableReason::Silent))?;
-            if let Some(large) = deadline.is_none().then(|| slot.large_connection()).flatten()
+            let connection = outcome.unwrap_or(Err(UnreachableReason::Silent))?;
+
+            // A request without a deadline is a transfer, which prefers the large-packet connection.
+            if deadline.is_none()
+                && let Some(large) = slot.large_connection()
                 && let Some(Ok(streams)) = large.quic().open_bi().now_or_never()
             {
                 return Ok((large, streams));
             }
-            let opened = scope.timeout(left(stopwatch.elapsed()), connection.quic().open_bi()).await;
-            match opened {
+
+            let stream_outcome = scope.timeout(time_left(stopwatch.elapsed()), connection.quic().open_bi()).await;
+            match stream_outcome {
                 Err(_) => return Err(CallError::TimedOut),
                 Ok(Ok(streams)) => return Ok((connection, streams)),
                 Ok(Err(_)) => slot.forget(&connection),
             }
         }
+
         Err(CallError::Unreachable(UnreachableReason::Lost))
     }
 
@@ -287,15 +310,21 @@ impl Peers {
         Ok(self.slot(to, class).connection(&self.shared).await?.quic().clone())
     }
 
+    /// Returns the slot for a destination and class, creating it if needed, and marks it as used.
     fn slot(&self, to: &Destination, class: ConnectionClass) -> Arc<ConnectionSlot> {
         let now = self.slots.uses.fetch_add(1, Ordering::Relaxed);
         let mut map = self.slots.map.lock();
         let key = (*to, class);
+
+        // Evict the least recently used slot if a new one would exceed the limit.
         if map.len() >= SLOTS_MAX && !map.contains_key(&key) {
-            let evictable = map.iter().filter(|(_, slot)| slot.is_evictable());
-            let oldest = evictable.min_by_key(|(_, slot)| slot.used.load(Ordering::Relaxed)).map(|(key, _)| *key);
-            oldest.and_then(|key| map.remove(&key));
+            let candidates = map.iter().filter(|(_, slot)| slot.is_evictable());
+            let oldest = candidates.min_by_key(|(_, slot)| slot.used.load(Ordering::Relaxed)).map(|(key, _)| *key);
+            if let Some(oldest) = oldest {
+                map.remove(&oldest);
+            }
         }
+
         let slot = map.entry(key).or_insert_with(|| Arc::new(ConnectionSlot::new(*to, class)));
         slot.used.store(now, Ordering::Relaxed);
         slot.clone()

@@ -3,9 +3,9 @@
 //! Every endpoint does this if its identity has a store: nodes, mounts and programs that use the client library. After a
 //! renewal, new requests use new connections.
 //!
-//! A [`Renewer`] gets the certificate from a cluster that signs them.
+//! If the cluster signs its own certificates, a [`Renewer`] requests the new one.
 //!
-//! Deliberately absent: another name or authority. These need a restart.
+//! A reload cannot change the name or the authority. That needs a restart.
 
 mod renewer;
 
@@ -30,30 +30,40 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 /// Spawns the task that reloads `identity` from `store`.
 pub(crate) fn spawn_reload(world: World, identity: Identity, store: Arc<dyn IdentityStore>) -> OwnedTask<()> {
     let scope = world.scope.clone();
-    scope.spawn_restartable(TaskName::CertificateReload, move || follow(world.clone(), identity.clone(), store.clone()))
+    scope.spawn_restartable(TaskName::CertificateReload, move || {
+        reload_periodically(world.clone(), identity.clone(), store.clone())
+    })
 }
 
-/// Uses a renewed certificate as soon as its files are complete, and warns while it or the authority expires soon.
-async fn follow(world: World, identity: Identity, store: Arc<dyn IdentityStore>) -> Infallible {
-    // The process may have a newer certificate than its files, if it cannot write them.
-    let mut stored = identity.chain();
-    let (mut failure, mut logged, mut logged_at) = (None, Vec::new(), Instant::now());
+/// Polls `store` for a renewed certificate, and warns about certificates that expire soon.
+async fn reload_periodically(world: World, identity: Identity, store: Arc<dyn IdentityStore>) -> Infallible {
+    // React only to changes in the store. The certificate in use may be newer than the stored one, if saving it failed.
+    let mut stored_chain = identity.chain();
+    let mut failure = None;
+    let mut last_warnings = Vec::new();
+    let mut logged_at = Instant::now();
+
     loop {
         let mut warnings = expiry_warnings(&identity, world.wall_clock.now());
         warnings.extend(failure.take());
-        if warnings != logged || logged_at.elapsed() >= WARNING_INTERVAL {
-            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-            (logged, logged_at) = (warnings, Instant::now());
+        if warnings != last_warnings || logged_at.elapsed() >= WARNING_INTERVAL {
+            for warning in &warnings {
+                tracing::warn!("{warning}");
+            }
+            last_warnings = warnings;
+            logged_at = Instant::now();
         }
+
         sleep(RELOAD_INTERVAL).await;
         let store = store.clone();
-        let Ok(loaded) = world.scope.blocking(move || store.load()).await else { continue };
-        let renewed = loaded.and_then(|loaded| {
-            let is_new = loaded.chain() != stored && identity.renew(&loaded, world.wall_clock.now())?;
-            stored = loaded.chain();
+        let Ok(outcome) = world.scope.blocking(move || store.load()).await else { continue };
+        let renewal = outcome.and_then(|candidate| {
+            let is_new = candidate.chain() != stored_chain && identity.renew(&candidate, world.wall_clock.now())?;
+            stored_chain = candidate.chain();
             Ok(is_new)
         });
-        match renewed {
+
+        match renewal {
             Ok(true) => tracing::info!("using the renewed certificate"),
             Ok(false) => {}
             Err(error) => failure = Some(format!("keeping the present certificate: {error}")),
@@ -61,27 +71,31 @@ async fn follow(world: World, identity: Identity, store: Arc<dyn IdentityStore>)
     }
 }
 
+/// Returns warnings if the local certificate or the authority's certificate expires soon.
 fn expiry_warnings(identity: &Identity, now: WallTime) -> Vec<String> {
-    let certificates = [
-        (
-            identity.peer().to_string(),
-            identity.expires(),
-            "replace it by a renewed one, which is used without a restart",
-        ),
-        (
-            "the authority".to_owned(),
-            identity.authority_expires(),
-            "create a new one, and issue all certificates again",
-        ),
-    ];
-    let warning = |(owner, expires, advice): (String, WallTime, &str)| {
-        let end = ASN1Time::from_timestamp(i64::try_from(expires.0 / 1000).ok()?).ok()?.to_datetime();
-        let (date, hour, minute) = (end.date(), end.hour(), end.minute());
-        let state = if expires <= now { "expired at" } else { "is valid only until" };
-        let is_soon = Duration::from_millis(expires.0.saturating_sub(now.0)) < EXPIRY_WARNING;
-        is_soon.then(|| format!("the certificate of {owner} {state} {date} {hour:02}:{minute:02} UTC; {advice}"))
-    };
-    certificates.into_iter().filter_map(warning).collect()
+    let advice = "replace it by a renewed one, which is used without a restart";
+    let local_warning = expiry_warning(&identity.peer().to_string(), identity.expires(), now, advice);
+
+    let advice = "create a new one, and issue all certificates again";
+    let authority_warning = expiry_warning("the authority", identity.authority_expires(), now, advice);
+
+    local_warning.into_iter().chain(authority_warning).collect()
+}
+
+/// Returns a warning if `owner`'s certificate has expired, or will within [`EXPIRY_WARNING`].
+fn expiry_warning(owner: &str, expires: WallTime, now: WallTime, advice: &str) -> Option<String> {
+    let time_left = Duration::from_millis(expires.0.saturating_sub(now.0));
+    if time_left >= EXPIRY_WARNING {
+        return None;
+    }
+
+    let end = ASN1Time::from_timestamp(i64::try_from(expires.0 / 1000).ok()?).ok()?.to_datetime();
+    let date = end.date();
+    let hour = end.hour();
+    let minute = end.minute();
+
+    let state = if expires <= now { "expired at" } else { "is valid only until" };
+    Some(format!("the certificate of {owner} {state} {date} {hour:02}:{minute:02} UTC; {advice}"))
 }
 
 #[cfg(test)]
@@ -95,18 +109,23 @@ mod tests {
         let fixture = Fixture::new();
         let early = fixture.identity(Role::Client, "me");
         assert!(expiry_warnings(&early, fixture.world.wall_clock.now()).is_empty());
-        let only = |identity: &Identity, now| <[String; 1]>::try_from(expiry_warnings(identity, now)).unwrap();
-        assert!(only(&early, early.expires())[0].contains("of client me expired at 20"));
+
+        let only_warning = |identity: &Identity, now| <[String; 1]>::try_from(expiry_warnings(identity, now)).unwrap();
+        assert!(only_warning(&early, early.expires())[0].contains("of client me expired at 20"));
+
         let soon = WallTime(early.authority_expires().0 - 1000);
         let late = fixture.identity_at(Role::Client, "me", soon);
-        assert!(only(&late, soon)[0].contains("of the authority is valid only until"));
+        assert!(only_warning(&late, soon)[0].contains("of the authority is valid only until"));
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_endpoint_of_a_client_reloads_its_certificate() {
-        let (fixture, directory) = (Fixture::new(), tempfile::tempdir().unwrap());
-        let [ca, certificate] = ["ca", "certificate"].map(|name| directory.path().join(name));
+        let fixture = Fixture::new();
+        let directory = tempfile::tempdir().unwrap();
+        let ca = directory.path().join("ca");
+        let certificate = directory.path().join("certificate");
         let key = tempfile::NamedTempFile::new().unwrap();
+
         let issue = || {
             let issued = fixture.authority.issue(Role::Client, "me", YEAR, fixture.world.wall_clock.now()).unwrap();
             std::fs::write(&ca, fixture.authority.certificate_pem()).unwrap();
@@ -114,9 +133,12 @@ mod tests {
             std::fs::write(&key, issued.key_pem).unwrap();
             Identity::load(&ca, &certificate, key.path()).unwrap()
         };
+
         let endpoint = crate::fixture::bind(&fixture.world, issue());
-        let (renewed, end) = (issue().key_id(), Instant::now() + 100 * RELOAD_INTERVAL);
-        while endpoint.key_id() != renewed {
+        let renewed_key = issue().key_id();
+
+        let end = Instant::now() + 100 * RELOAD_INTERVAL;
+        while endpoint.key_id() != renewed_key {
             assert!(Instant::now() < end, "the certificate is reloaded");
             sleep(RELOAD_INTERVAL).await;
         }

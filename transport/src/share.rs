@@ -17,11 +17,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
 
-/// Limits how many permits of a pool each client can hold at the same time. A permit is the right to work on one
-/// request.
+/// Limits how many permits of a pool each client can hold at the same time.
+///
+/// A permit is the right to work on one request.
 #[derive(Debug)]
 pub struct ClientShares {
+    /// The maximum number of permits per client.
     each: usize,
+    /// The maximum number of permits per gateway.
     each_gateway: usize,
     clients: Mutex<BTreeMap<String, Weak<Semaphore>>>,
 }
@@ -42,24 +45,33 @@ impl ClientShares {
     /// Returns the semaphore that limits this client, or `None` if the peer is a node, which has no limit.
     #[must_use]
     pub fn of(&self, peer: &PeerIdentity) -> Option<Arc<Semaphore>> {
+        if !peer.role.is_client() {
+            return None;
+        }
+
         let permits = if peer.role == Role::Gateway { self.each_gateway } else { self.each };
-        peer.role.is_client().then(|| self.named(&peer.client_name(), permits))
+        Some(self.semaphore_for(&peer.client_name(), permits))
     }
 
-    /// Returns the semaphore that limits the requests of a signer through all gateways. It is as large as that of a client.
+    /// Returns the semaphore that limits one S3 signer's requests across all gateways.
+    ///
+    /// A signer gets as many permits as a client.
     #[must_use]
     pub fn of_signer(&self, signer: &Signer) -> Arc<Semaphore> {
-        // The name of no client or gateway has a space.
-        self.named(&format!("signer {signer}"), self.each)
+        // This key cannot collide with a client's or gateway's name, because those contain no spaces.
+        self.semaphore_for(&format!("signer {signer}"), self.each)
     }
 
-    fn named(&self, name: &str, permits: usize) -> Arc<Semaphore> {
+    /// Returns the semaphore for `name`, and creates it with `permits` if there is none.
+    fn semaphore_for(&self, name: &str, permits: usize) -> Arc<Semaphore> {
         let mut clients = self.clients.lock();
         if let Some(share) = clients.get(name).and_then(Weak::upgrade) {
             return share;
         }
-        // A new client removes the records of clients that hold no permits.
+
+        // Before adding a client, forget the clients that hold no permits.
         clients.retain(|_, share| share.strong_count() > 0);
+
         let share = Arc::new(Semaphore::new(permits));
         clients.insert(name.to_owned(), Arc::downgrade(&share));
         share
@@ -79,7 +91,9 @@ mod tests {
     fn a_gateway_has_a_larger_share_than_its_signers_and_than_a_user_with_its_name() {
         let shares = ClientShares::new(2).with_gateways(16);
         let key = |id: &str| shares.of_signer(&Signer::Key(id.parse().unwrap(), 1));
-        let [gateway, user] = [Role::Gateway, Role::Client].map(|role| shares.of(&peer(role, "anonymous")).unwrap());
+        let gateway = shares.of(&peer(Role::Gateway, "anonymous")).unwrap();
+        let user = shares.of(&peer(Role::Client, "anonymous")).unwrap();
+
         let all = [gateway, user, shares.of_signer(&Signer::Anonymous), key("first"), key("second"), key("first")];
         let take_all = |share: &Arc<Semaphore>| share.forget_permits(usize::MAX);
         assert_eq!(all.each_ref().map(take_all), [14, 2, 2, 2, 2, 0]);
@@ -90,14 +104,18 @@ mod tests {
         let shares = ClientShares::new(2);
         let greedy = peer(Role::Client, "greedy");
         let take = |peer: &PeerIdentity| shares.of(peer).unwrap().try_acquire_owned();
+
         let held = [take(&greedy).unwrap(), take(&greedy).unwrap()];
         assert!(take(&greedy).is_err(), "its share is used up");
+
         let other = take(&peer(Role::Client, "other")).unwrap();
         assert!(shares.of(&peer(Role::Storage, "1")).is_none());
         assert!(shares.of(&peer(Role::Metadata, "1")).is_none());
+
         drop(held);
         drop(other);
         drop(take(&greedy).unwrap());
+
         // The next new client removes the records of the others.
         let _last = take(&peer(Role::Client, "last")).unwrap();
         assert_eq!(shares.clients.lock().len(), 1);

@@ -3,7 +3,7 @@
 //! A certificate is accepted if the authority signed it, if it is valid at the current time, and if it allows the use
 //! as server or client. The endpoint then reads the peer's identity from the certificate's name.
 //!
-//! Not supported are older TLS versions, server names, session resumption and early data. A resumed session would skip
+//! Older TLS versions, server names, session resumption and early data are not supported. A resumed session would skip
 //! the check of the client's certificate, and early data can be replayed.
 
 use crate::identity::Identity;
@@ -34,8 +34,9 @@ const ALPN: &[u8] = b"dfs/1";
 /// A placeholder for the server name that the QUIC library requires. The name is neither sent nor checked.
 pub(crate) const SERVER_NAME: &str = "dfs";
 
-/// Returns the cryptographic algorithms of all connections, implemented by the library `ring`. AES-128-GCM comes first
-/// because it is the fastest on CPUs with AES instructions.
+/// Returns the cryptographic algorithms for all connections, implemented by `ring`.
+///
+/// AES-128-GCM comes first, because it is the fastest on CPUs with AES instructions.
 pub(crate) fn provider() -> CryptoProvider {
     CryptoProvider {
         cipher_suites: vec![
@@ -111,13 +112,14 @@ impl quinn::TimeSource for TlsClock {
     }
 }
 
-/// Returns true if peers with these authorities accept the certificate chain of a node or client at the time `now`.
+/// Returns true if `chain` leads to one of the `roots`, and is valid for `role` at `now`.
 pub(crate) fn is_trusted(chain: &[CertificateDer<'_>], role: Role, roots: &RootCertStore, now: WallTime) -> bool {
-    let Some((own, intermediates)) = chain.split_first() else { return false };
-    let Ok(own) = webpki::EndEntityCert::try_from(own) else { return false };
+    let Some((leaf, intermediates)) = chain.split_first() else { return false };
+    let Ok(leaf) = webpki::EndEntityCert::try_from(leaf) else { return false };
+
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
     let usage = if role.is_client() { webpki::KeyUsage::client_auth() } else { webpki::KeyUsage::server_auth() };
-    own.verify_for_usage(SIGNATURES.all, &roots.roots, intermediates, now, usage, None, None).is_ok()
+    leaf.verify_for_usage(SIGNATURES.all, &roots.roots, intermediates, now, usage, None, None).is_ok()
 }
 
 impl ResolvesServerCert for Identity {
@@ -144,11 +146,13 @@ pub(crate) fn server_config(
     let provider = Arc::new(provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(identity.roots(), provider.clone()).build()?;
     let resolver = Arc::new(identity.clone());
+
     let mut config = ServerConfig::builder_with_details(provider, Arc::new(TlsClock(clock.clone())))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("the provider has suites for TLS 1.3")
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(resolver);
+
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -160,12 +164,14 @@ pub(crate) fn client_config(identity: &Identity, clock: &Arc<dyn WallClock>) -> 
     let provider = Arc::new(provider());
     let verifier = ChainVerifier { roots: identity.roots(), algorithms: provider.signature_verification_algorithms };
     let resolver = Arc::new(identity.clone());
+
     let mut config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock(clock.clone())))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("the provider has suites for TLS 1.3")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_cert_resolver(resolver);
+
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_sni = false;
@@ -216,8 +222,9 @@ impl ServerCertVerifier for ChainVerifier {
     }
 }
 
-/// The key that signs stateless resets (RFC 9000, section 10.3.2). A restarted node uses them to end the connections of
-/// its earlier process. The key is derived from the node's private key, so nobody else can do that.
+/// The key that signs stateless resets (RFC 9000, section 10.3.2).
+///
+/// A restarted node uses resets to close the connections of its previous incarnation. The key is derived from the node's private key, so it survives restarts and resets cannot be forged.
 pub(crate) struct ResetKey {
     hkdf: &'static dyn rustls::crypto::tls13::Hkdf,
     key: rustls::crypto::tls13::OkmBlock,
@@ -238,6 +245,7 @@ impl quinn::crypto::HmacKey for ResetKey {
     }
 
     fn signature_len(&self) -> usize {
+        // The output size of HMAC-SHA256.
         32
     }
 
@@ -252,6 +260,7 @@ impl quinn::crypto::HmacKey for ResetKey {
 pub(crate) fn anonymous_client(identity: &Identity) -> quinn::ClientConfig {
     let provider = Arc::new(provider());
     let verifier = ChainVerifier { roots: identity.roots(), algorithms: provider.signature_verification_algorithms };
+
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
@@ -259,6 +268,7 @@ pub(crate) fn anonymous_client(identity: &Identity) -> quinn::ClientConfig {
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     config.alpn_protocols = vec![ALPN.to_vec()];
+
     let crypto = quinn::crypto::rustls::QuicClientConfig::try_from(config).unwrap();
     quinn::ClientConfig::new(Arc::new(crypto))
 }

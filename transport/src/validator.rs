@@ -3,7 +3,7 @@
 //! TLS checks a certificate once, in the handshake. The validator checks it again whenever the revocation list changes, and
 //! when it expires. It does so for incoming and outgoing connections.
 //!
-//! Deliberately absent: how a node gets the list. Clients have none.
+//! This module does not fetch the revocation list: each node passes it in. Clients have no list.
 
 use crate::connection::{PeerConnection, WeakConnection};
 use crate::identity::{PeerCertificate, PeerIdentity};
@@ -20,14 +20,17 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// The longest time between two checks. Timers do not notice that the clock was set, or that the machine slept.
+/// The maximum time between two expiry checks.
+///
+/// One long timer would not notice that the wall clock was set, or that the machine slept.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Which side has opened a connection.
+/// Which side opened a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
+    /// The peer opened it.
     Incoming,
-    /// The local side. It can connect to a removed metadata node, to add that node again.
+    /// The local side opened it. It may lead to a removed metadata node, to add that node again.
     Outgoing,
 }
 
@@ -35,7 +38,9 @@ pub(crate) enum Direction {
 pub struct PeerValidator {
     clock: Arc<dyn WallClock>,
     peers: Mutex<ValidatedPeers>,
+    /// Wakes the expiry task if a new connection's certificate may expire before the next check.
     expires_soon: Notify,
+    /// Notified when a removed metadata node tries to connect.
     refused_member: Notify,
 }
 
@@ -49,10 +54,11 @@ struct ValidatedPeers {
 struct RevocationList {
     users: BTreeSet<String>,
     keys: BTreeSet<KeyId>,
-    /// Issuers from before any of these histories are revoked.
+    /// An issuer is revoked if it was created before one of these metadata histories.
     histories: BTreeSet<History>,
+    /// The metadata nodes that were removed from the cluster.
     removed: BTreeSet<NodeId>,
-    /// The metadata nodes that are members now, although they may be in `removed`.
+    /// The current metadata nodes. They are accepted even if they are in `removed`.
     members: BTreeSet<NodeId>,
 }
 
@@ -63,26 +69,33 @@ struct WatchedConnection {
 }
 
 impl RevocationList {
+    /// Checks that neither the peer nor the issuer of its certificate is revoked.
     fn check_certificate(&self, certificate: &PeerCertificate, direction: Direction) -> Result<(), CertificateFault> {
         self.check(&certificate.peer, certificate.key, direction)?;
-        let is_superseded = certificate.issuers.iter().any(|issuer| self.keys.contains(issuer))
-            || certificate.history.is_some_and(|made_in| Some(&made_in) < self.histories.last());
-        if is_superseded { Err(CertificateFault::Superseded) } else { Ok(()) }
+
+        let has_revoked_issuer = certificate.issuers.iter().any(|issuer| self.keys.contains(issuer));
+        let has_outdated_issuer = match (certificate.history, self.histories.last()) {
+            (Some(issuer_history), Some(cutoff)) => issuer_history < *cutoff,
+            _ => false,
+        };
+
+        if has_revoked_issuer || has_outdated_issuer { Err(CertificateFault::Superseded) } else { Ok(()) }
     }
 
+    /// Checks that the peer's key and user are not revoked, and that it is not a removed node.
     fn check(&self, peer: &PeerIdentity, key: KeyId, direction: Direction) -> Result<(), CertificateFault> {
-        // A gateway is no user, whatever its name. Only its key can be revoked.
+        // Revoking a user does not affect a gateway with the same name. Gateways are revoked by key.
         let is_user = matches!(peer.role, Role::Client | Role::Admin);
         if self.keys.contains(&key) || (is_user && self.users.contains(&peer.name)) {
             return Err(CertificateFault::Revoked);
         }
-        let member = peer.node().filter(|_| peer.role == Role::Metadata && direction == Direction::Incoming);
-        match member {
-            Some(node) if self.removed.contains(&node) && !self.members.contains(&node) => {
-                Err(CertificateFault::Removed)
-            }
-            _ => Ok(()),
+
+        let is_removed = |node: NodeId| self.removed.contains(&node) && !self.members.contains(&node);
+        if peer.role == Role::Metadata && direction == Direction::Incoming && peer.node().is_some_and(is_removed) {
+            return Err(CertificateFault::Removed);
         }
+
+        Ok(())
     }
 }
 
@@ -101,18 +114,19 @@ impl PeerValidator {
                     Revoked::Key(key) => list.keys.insert(*key),
                     Revoked::Member(node) => list.removed.insert(*node),
                     Revoked::IssuersBefore(history) => list.histories.insert(*history),
-                    // No connection is made with these.
+                    // These entries do not concern certificates.
                     Revoked::AccessKey(..) | Revoked::Rights { .. } => false,
                 };
             }
         }
+
         self.close_invalid();
     }
 
-    /// Sets the present members of the metadata cluster. [`Revoked::Member`] does not apply to them.
+    /// Sets the current metadata nodes. [`Revoked::Member`] does not apply to them.
     pub fn set_members(&self, members: BTreeSet<NodeId>) {
-        let before = std::mem::replace(&mut self.peers.lock().list.members, members.clone());
-        if !before.is_subset(&members) {
+        let old_members = std::mem::replace(&mut self.peers.lock().list.members, members.clone());
+        if !old_members.is_subset(&members) {
             self.close_invalid();
         }
     }
@@ -128,7 +142,7 @@ impl PeerValidator {
     /// Checks a certificate and its issuer against the revocation list.
     ///
     /// # Errors
-    /// Those of [`PeerValidator::check`], or else [`CertificateFault::Superseded`].
+    /// The errors of [`PeerValidator::check`], or [`CertificateFault::Superseded`] if the issuer is revoked.
     pub fn check_certificate(&self, certificate: &PeerCertificate) -> Result<(), CertificateFault> {
         self.peers.lock().list.check_certificate(certificate, Direction::Incoming)
     }
@@ -138,17 +152,20 @@ impl PeerValidator {
         self.refused_member.notified().await;
     }
 
-    /// Checks the certificate of a new connection. If it is valid, the connection is closed when that changes.
+    /// Checks a new connection's certificate, and monitors it from now on.
+    ///
+    /// The validator closes the connection when the certificate expires or is revoked.
     pub(crate) fn watch(
         &self,
         connection: &PeerConnection,
         certificate: PeerCertificate,
         direction: Direction,
     ) -> Result<(), CertificateFault> {
-        let watched = WatchedConnection { connection: connection.downgrade(), certificate, direction };
+        let entry = WatchedConnection { connection: connection.downgrade(), certificate, direction };
         let ValidatedPeers { list, connections } = &mut *self.peers.lock();
-        match self.time_left(&watched, list) {
-            Ok(left) if left < CHECK_INTERVAL => self.expires_soon.notify_one(),
+
+        match self.time_left(&entry, list) {
+            Ok(time_left) if time_left < CHECK_INTERVAL => self.expires_soon.notify_one(),
             Ok(_) => {}
             Err(fault) => {
                 if fault == CertificateFault::Removed {
@@ -157,50 +174,60 @@ impl PeerValidator {
                 return Err(fault);
             }
         }
-        // The vector grows only if its connections are open.
+
+        // Remove dropped connections before the vector would have to grow.
         if connections.len() == connections.capacity() {
-            connections.retain(|watched| watched.connection.exists());
+            connections.retain(|entry| entry.connection.exists());
         }
-        connections.push(watched);
+        connections.push(entry);
         Ok(())
     }
 
     /// Closes each connection when its certificate expires. Never returns.
     pub(crate) async fn close_expired(self: Arc<Self>) -> Infallible {
         loop {
-            let _ = timeout(self.close_invalid(), self.expires_soon.notified()).await;
+            let until_next_check = self.close_invalid();
+            let _ = timeout(until_next_check, self.expires_soon.notified()).await;
         }
     }
 
     /// Closes the connections whose certificates are no longer valid. Returns the time until the next check.
     fn close_invalid(&self) -> Duration {
-        let (mut next, mut invalid) = (CHECK_INTERVAL, Vec::new());
+        let mut until_next_check = CHECK_INTERVAL;
+        let mut invalid_connections = Vec::new();
+
         {
             let ValidatedPeers { list, connections } = &mut *self.peers.lock();
-            connections.retain(|watched| match self.time_left(watched, list) {
-                Ok(left) => {
-                    next = next.min(left);
-                    watched.connection.exists()
+            connections.retain(|entry| match self.time_left(entry, list) {
+                Ok(time_left) => {
+                    until_next_check = until_next_check.min(time_left);
+                    entry.connection.exists()
                 }
                 Err(fault) => {
-                    invalid.extend(watched.connection.upgrade().map(|connection| (connection, fault)));
+                    if let Some(connection) = entry.connection.upgrade() {
+                        invalid_connections.push((connection, fault));
+                    }
                     false
                 }
             });
         }
-        for (connection, fault) in invalid {
+
+        for (connection, fault) in invalid_connections {
             let reason = UnreachableReason::PeerCertificate(fault);
             tracing::info!(address = %connection.quic().remote_address(), "connection closed: {reason}");
             reason.close(connection.quic());
         }
-        next
+
+        until_next_check
     }
 
-    fn time_left(&self, watched: &WatchedConnection, list: &RevocationList) -> Result<Duration, CertificateFault> {
-        list.check_certificate(&watched.certificate, watched.direction)?;
-        match watched.certificate.expires.0.saturating_sub(self.clock.now().0) {
+    /// Returns the time until a connection's certificate expires, or why it is already invalid.
+    fn time_left(&self, entry: &WatchedConnection, list: &RevocationList) -> Result<Duration, CertificateFault> {
+        list.check_certificate(&entry.certificate, entry.direction)?;
+
+        match entry.certificate.expires.0.saturating_sub(self.clock.now().0) {
             0 => Err(CertificateFault::Expired),
-            left => Ok(Duration::from_millis(left)),
+            remaining_ms => Ok(Duration::from_millis(remaining_ms)),
         }
     }
 }

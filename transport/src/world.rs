@@ -5,7 +5,7 @@
 //!
 //! - [`Scope`] spawns all tasks of a node, reports their failures to their owners, and can end all of them at once.
 //! - [`Stopwatch`] measures the time in which the process could run. Deadlines for peers use it.
-//! - [`Worker`] is a worker that runs blocking jobs one after another: a thread in production, a task with simulated
+//! - [`Worker`] runs blocking jobs one after another: on a thread in production, in a task with simulated
 //!   delays in simulation.
 //! - [`TaskThread`] runs async tasks on another core.
 //! - [`WallClock`], [`Entropy`] and [`Network`] provide the date and time, randomness and sockets. No other code
@@ -58,11 +58,12 @@ pub trait Network: Send + Sync + 'static {
     /// Fails if the address is in use or does not belong to this machine.
     fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>>;
 
-    /// Returns the MTU of this machine's route to `address`, with the IP and UDP headers, if it is known. Other parts of the path
-    /// may have a smaller one.
+    /// Returns the MTU of this machine's route to `address`, if it is known.
+    ///
+    /// The MTU includes the IP and UDP headers. Later hops may have a smaller one.
     fn route_mtu(&self, address: SocketAddr) -> Option<usize>;
 
-    /// Returns the present IP addresses of a host name, each with `port`. Blocks, possibly for many seconds.
+    /// Resolves a host name to its IP addresses, each with `port`. May block for many seconds.
     ///
     /// # Errors
     /// The name is unknown, or no name server responds.
@@ -126,7 +127,7 @@ pub struct World {
 }
 
 impl World {
-    /// Returns the same clock, randomness and network, with tasks that are spawned through `scope`.
+    /// Returns a copy of this world that spawns its tasks in `scope`.
     #[must_use]
     pub fn with_scope(&self, scope: Scope) -> World {
         World { scope, ..self.clone() }
@@ -139,12 +140,12 @@ impl fmt::Debug for World {
     }
 }
 
-/// A UDP socket that only shows whether its port is free, and whether packets reach it.
+/// A UDP socket for diagnostics: it tests whether a port is free and reachable.
 #[derive(Debug)]
 pub struct TestSocket(Arc<dyn quinn::AsyncUdpSocket>);
 
 impl TestSocket {
-    /// Takes a port.
+    /// Binds a socket to `address`.
     ///
     /// # Errors
     /// The same as for [`Network::bind`].
@@ -155,8 +156,11 @@ impl TestSocket {
     /// Drops the next packet, and returns true if there was one. Does not wait.
     #[must_use]
     pub fn has_received(&self) -> bool {
-        let (mut context, mut bytes) = (Context::from_waker(Waker::noop()), vec![0; u16::MAX.into()]);
-        let (buffers, sources) = (&mut [io::IoSliceMut::new(&mut bytes)], &mut [Default::default()]);
+        let mut context = Context::from_waker(Waker::noop());
+        let mut bytes = vec![0; u16::MAX.into()];
+        let buffers = &mut [io::IoSliceMut::new(&mut bytes)];
+        let sources = &mut [Default::default()];
+
         matches!(self.0.poll_recv(&mut context, buffers, sources), Poll::Ready(Ok(1..)))
     }
 }

@@ -1,7 +1,6 @@
-//! Collects the decisions of the metadata leader, and writes them to the metadata in batches.
+//! Collects the leader's decisions as events, and writes them to the metadata in batches.
 //!
-//! No decision waits for its event. So a leader that fails can lose the events of its last second. The events of an
-//! operator's commands do not pass through here once the cluster has the second format level.
+//! A decision takes effect before its event is written, so a leader that crashes can lose the last second of events. From format level 2 on, the state machine records the events of operator commands itself, and they bypass this log.
 
 use dfs_core::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
 use dfs_core::meta::RecordEvents;
@@ -14,42 +13,50 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
+/// How often the pending events are written.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The events that are not written yet. Clones share them.
+/// A buffer of events that are not written yet. Clones share the buffer.
 #[derive(Clone)]
 pub struct EventLog {
     clock: Arc<dyn WallClock>,
-    waiting: Arc<Mutex<Vec<Event>>>,
+    pending: Arc<Mutex<Vec<Event>>>,
 }
 
 impl EventLog {
     /// Creates an empty log.
     #[must_use]
     pub fn new(clock: Arc<dyn WallClock>) -> EventLog {
-        EventLog { clock, waiting: Arc::default() }
+        EventLog { clock, pending: Arc::default() }
     }
 
-    /// Adds an event with the present time.
+    /// Adds an event with the current time. Drops the event if the buffer is full.
     pub fn add(&self, decision: Decision) {
-        let mut waiting = self.waiting.lock();
-        let is_counted = waiting.last_mut().is_some_and(|last| last.decision.absorb(&decision));
-        if !is_counted && (waiting.len() as u64) < EVENTS_KEPT_MAX {
-            waiting.push(Event { at: self.clock.now(), decision });
+        let mut pending = self.pending.lock();
+
+        // Merge repeats of the same action into the previous event.
+        let is_merged = pending.last_mut().is_some_and(|last| last.decision.absorb(&decision));
+        if !is_merged && (pending.len() as u64) < EVENTS_KEPT_MAX {
+            pending.push(Event { at: self.clock.now(), decision });
         }
     }
 
-    /// Drops the waiting events of a leader that has lost its leadership. They would come after those of its successor.
+    /// Drops the pending events when this node loses the leadership.
+    ///
+    /// If they were written later, they would appear after the next leader's events.
     pub(crate) fn clear(&self) {
-        self.waiting.lock().clear();
+        self.pending.lock().clear();
     }
 
-    /// Writes the events while this node is the leader.
+    /// Writes the pending events periodically. Runs while this node is the leader.
     pub(crate) async fn write(self, raft: RaftHandle) -> Infallible {
         loop {
             sleep(WRITE_INTERVAL).await;
-            let mut events = std::mem::take(&mut *self.waiting.lock());
+
+            // Drop events that the cluster's format level cannot store.
+            let mut events = std::mem::take(&mut *self.pending.lock());
             events.retain(|event| event.decision.level() <= raft.state().level);
+
             for page in events.chunks(EVENTS_PAGE_MAX) {
                 if let Err(refusal) = raft.write(RecordEvents { events: page.to_vec() }).await {
                     tracing::debug!(%refusal, "events were not recorded");

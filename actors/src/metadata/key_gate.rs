@@ -1,7 +1,6 @@
-//! Lists each key at its first use, and holds keys back after a recovery. See ADR 0054.
+//! Records each key on first use, and blocks unknown keys after a recovery. See ADR 0054.
 //!
-//! Every request to a metadata leader passes the gate after the check of the revocation list. The state machine decides. A key that
-//! has passed once passes again without a read: only a recovery closes the gate, and that needs a new process.
+//! The leader checks every request against the revocation list first, and then at this gate. The state machine decides whether to accept a key. The gate caches accepted keys. This is safe because only a recovery can reverse the decision, and a recovery restarts the process.
 
 use dfs_core::format::Behaviour;
 use dfs_core::id::{KeyId, NodeName, Role};
@@ -22,29 +21,30 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Maximum number of keys that pass without a read. At this limit, the cache is cleared.
+/// Maximum number of accepted keys in the cache. At this limit, the cache is cleared.
 const PASSED_KEYS_MAX: usize = 20_000;
-/// The pause before a metadata node checks again whether its own key is listed, and the time for the leader's reply.
+/// How often a node checks that its own key is listed. Also the timeout for the leader's reply.
 const OWN_KEY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Decides whether the leader serves a key that is not revoked. Clones share what they know.
+/// Decides whether the leader serves a key that is not revoked. Clones share one cache.
 #[derive(Clone)]
 pub struct KeyGate {
     raft: RaftHandle,
     endpoint: Endpoint,
+    /// The cache of accepted keys, each with the identity that it was accepted for.
     passed: Arc<Mutex<BTreeMap<KeyId, PeerIdentity>>>,
 }
 
-/// How a request has passed the [`KeyGate`].
+/// Why the [`KeyGate`] let a request through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Passage {
-    /// The cluster lists the key of the sender.
+    /// The sender's key is in the cluster's list of keys.
     Listed,
     /// The request needs no listed key, or the format level has no such list.
     Unchecked,
 }
 
-/// What the [`KeyGate`] needs of a request.
+/// The fields of a request that the [`KeyGate`] checks.
 pub(crate) struct Sender {
     peer: PeerIdentity,
     key: KeyId,
@@ -64,8 +64,9 @@ fn holder_of(peer: &PeerIdentity) -> KeyHolder {
     KeyHolder { role: peer.role, name: peer.name.clone(), host: None }
 }
 
-/// Returns true if a request has to wait for the revocation lists after a recovery. Nodes and hosts must be able to bring the
-/// cluster back, but they get no rights over files and make no keys meanwhile.
+/// Returns true if a request must wait until the revocation lists are restored.
+///
+/// After a recovery, the storage nodes send their revocation lists back to the leader. Meanwhile, nodes and hosts must be able to restart the cluster, but they cannot access files or add keys.
 fn waits_for_lists(sender: &Sender) -> bool {
     match sender.peer.role {
         Role::Client | Role::Admin | Role::Gateway => true,
@@ -76,37 +77,43 @@ fn waits_for_lists(sender: &Sender) -> bool {
 }
 
 impl KeyGate {
-    /// Creates a gate that no key has passed.
+    /// Creates a gate with an empty cache.
     #[must_use]
     pub fn new(raft: RaftHandle, endpoint: Endpoint) -> KeyGate {
         KeyGate { raft, endpoint, passed: Arc::default() }
     }
 
-    /// Returns a key with what its certificate says.
+    /// Describes a key and its certificate in the form that the state machine checks.
     pub(crate) fn presented(&self, holder: KeyHolder, key: KeyId, signed_after: Option<WallTime>) -> PresentedKey {
-        let is_member = self.raft.state().members.iter().any(|it| Some(NodeName::metadata(it.node)) == holder.node());
+        let is_member =
+            self.raft.state().members.iter().any(|member| Some(NodeName::metadata(member.node)) == holder.node());
         PresentedKey { key, holder, signed_after, is_member }
     }
 
-    /// Checks the key of a request, and lists it if it is new. If `may_stay_unlisted`, a key that the cluster would accept also
-    /// passes while nothing can be written.
+    /// Checks the sender's key, and adds it to the cluster's list if it is new.
+    ///
+    /// With `may_stay_unlisted`, an acceptable new key passes even if the Raft log cannot be written.
     pub(crate) async fn check(&self, sender: &Sender, may_stay_unlisted: bool) -> Result<Passage, Refusal> {
-        // An invitation is listed when it is made, and a renewal checks its key itself.
-        if sender.peer.role == Role::Joiner || (sender.service, sender.method) == (Service::Namespace, WhoLeads::METHOD)
-        {
+        // Joiners need no check here: an invitation's key is listed when it is created, and the renewal handler does its own check.
+        let asks_for_leader = sender.service == Service::Namespace && sender.method == WhoLeads::METHOD;
+        if sender.peer.role == Role::Joiner || asks_for_leader {
             return Ok(Passage::Unchecked);
         }
-        let has_passed = self.passed.lock().get(&sender.key) == Some(&sender.peer);
-        // For metadata nodes and hosts, only some requests wait for the revocation lists. An earlier pass does not cover those.
-        let is_decided = !matches!(sender.peer.role, Role::Metadata | Role::Host) || !waits_for_lists(sender);
-        if has_passed && is_decided {
+
+        // Only some requests of metadata nodes and hosts wait for the revocation lists. These bypass the cache, because the cached result may come from a request that did not have to wait.
+        let is_cached = self.passed.lock().get(&sender.key) == Some(&sender.peer);
+        let bypasses_cache = matches!(sender.peer.role, Role::Metadata | Role::Host) && waits_for_lists(sender);
+        if is_cached && !bypasses_cache {
             return Ok(Passage::Listed);
-        } else if !self.raft.state().level.has(Behaviour::KeyAdmission) {
+        }
+        if !self.raft.state().level.has(Behaviour::KeyAdmission) {
             return Ok(Passage::Unchecked);
         }
+
         let key = self.presented(holder_of(&sender.peer), sender.key, sender.signed_after);
-        // The box keeps the futures of all requests small.
+        // Box this rare path, so that it does not enlarge the future of every request.
         let passage = Box::pin(self.judge(key, waits_for_lists(sender), may_stay_unlisted)).await?;
+
         if passage == Passage::Listed {
             let mut passed = self.passed.lock();
             if passed.len() >= PASSED_KEYS_MAX {
@@ -117,23 +124,35 @@ impl KeyGate {
         Ok(passage)
     }
 
-    async fn judge(&self, presented: PresentedKey, waits: bool, may_stay_unlisted: bool) -> Result<Passage, Refusal> {
-        let (key, judged) = (presented.key, presented.clone());
+    /// Asks the state machine whether it accepts a key, and records the key's first use.
+    ///
+    /// With `needs_lists`, it also fails until the revocation lists are restored after a recovery.
+    async fn judge(
+        &self,
+        presented: PresentedKey,
+        needs_lists: bool,
+        may_stay_unlisted: bool,
+    ) -> Result<Passage, Refusal> {
+        let key = presented.key;
+        let candidate = presented.clone();
         let read = self.raft.read_local(move |view| {
-            let verdict = meta::judge_key(view, &judged)?;
-            if waits && verdict != KeyVerdict::Unknown {
+            let verdict = meta::judge_key(view, &candidate)?;
+            if needs_lists && verdict != KeyVerdict::Unknown {
                 meta::check_lists_returned(view, Some(key))?;
             }
             Ok::<_, MetadataError>(verdict)
         });
-        // A follower may have an old state, so it replaces the refusal with one that names the leader.
+
+        // A follower's state may be stale, so it redirects the sender to the leader instead of refusing the key.
         let verdict = read.await.map_err(|refusal| self.raft.check_leadership().err().unwrap_or(refusal))?;
         if verdict == KeyVerdict::Listed {
             return Ok(Passage::Listed);
         }
+
+        // The write returns false if the key must wait for an administrator to admit it.
         match self.raft.write(RecordKeyUse { presented }).await {
             Ok(true) if verdict == KeyVerdict::New => Ok(Passage::Listed),
-            // An administrator has just admitted the key. The retry is judged again.
+            // An administrator admitted the key after the read. Make the sender retry, which repeats all checks.
             Ok(true) => Err(Refusal::Unavailable),
             Ok(false) => Err(Refusal::KeyNotAdmitted { key }),
             Err(Refusal::RecoveryNeeded | Refusal::Unavailable | Refusal::NotLeader { .. })
@@ -145,27 +164,38 @@ impl KeyGate {
         }
     }
 
-    /// Shows the key of this metadata node to the leader, which otherwise sees it only in the Raft protocol. Never returns.
+    /// Keeps this metadata node's own key in the cluster's list. Never returns.
+    ///
+    /// Raft messages bypass the gate, so a follower sends the leader an ordinary request to get its key listed.
     pub(crate) async fn list_own_key(self) -> Infallible {
-        let (mut states, mut listed) = (self.raft.states(), None);
+        let mut states = self.raft.states();
+        let mut listed_key = None;
+
         loop {
             let ready = states.wait_for(|state| state.level.has(Behaviour::KeyAdmission) && state.leader.is_some());
             let Ok(leader) = ready.await.map(|state| state.leader) else { return std::future::pending().await };
+
             let key = self.endpoint.key_id();
-            if let Some(leader) = leader.filter(|_| listed != Some(key)) {
-                let own = self.presented(holder_of(self.endpoint.identity()), key, None);
-                let to = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
-                let judged = own.clone();
-                let is_listed = match self.raft.read_local(move |view| meta::judge_key(view, &judged)).await {
+            if let Some(leader) = leader
+                && listed_key != Some(key)
+            {
+                let own_key = self.presented(holder_of(self.endpoint.identity()), key, None);
+                let destination =
+                    Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
+                let candidate = own_key.clone();
+
+                let is_listed = match self.raft.read_local(move |view| meta::judge_key(view, &candidate)).await {
                     Ok(KeyVerdict::Listed) => true,
-                    _ if self.raft.is_leader() => self.judge(own, false, false).await.is_ok(),
+                    _ if self.raft.is_leader() => self.judge(own_key, false, false).await.is_ok(),
                     _ => {
-                        let (peers, deadline) = (self.endpoint.peers(), Instant::now() + OWN_KEY_PAUSE);
-                        peers.call(&to, ConnectionClass::Control, &ShowTime {}, deadline).await.is_ok()
+                        let peers = self.endpoint.peers();
+                        let deadline = Instant::now() + OWN_KEY_PAUSE;
+                        peers.call(&destination, ConnectionClass::Control, &ShowTime {}, deadline).await.is_ok()
                     }
                 };
-                listed = is_listed.then_some(key);
+                listed_key = is_listed.then_some(key);
             }
+
             sleep(OWN_KEY_PAUSE).await;
         }
     }

@@ -1,8 +1,8 @@
-//! `LifecycleActor`: lets objects, older versions and multipart uploads expire, as the rules of their buckets say.
+//! `LifecycleActor`: applies the buckets' lifecycle rules.
 //!
-//! On the leader, its task passes through all buckets page by page, and then pauses for [`LIFECYCLE_PAUSE_MS`]. It reads the
-//! local state, because each log entry checks its conditions again. The actor owns only the position of the pass, and receives no
-//! messages. No other actor needs it, so it starts late in the supervision tree of a metadata node.
+//! The rules expire objects, older versions and multipart uploads. On the leader, the actor's task scans all buckets page by page, and then pauses for [`LIFECYCLE_PAUSE_MS`]. A stale local read is harmless, because the state machine checks the rules again when it applies an entry.
+//!
+//! The actor owns only the scan's position, and receives no messages. No other actor needs it, so it starts late in the metadata node's supervision tree.
 
 use dfs_core::limit::LIFECYCLE_PAUSE_MS;
 use dfs_core::meta::LifecyclePass;
@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The pause before the first pass, and after one that has failed or has not run because this node is not the leader.
+/// The pause before the first pass, after a failed pass, and while this node is a follower.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
-/// The pause between two pages, which leaves the disk and the log to clients.
+/// The pause between two pages, so that the scan does not slow down clients.
 const PAGE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The [`LifecycleActor`] receives no messages.
@@ -34,7 +34,7 @@ pub struct LifecycleArguments {
     pub scope: Scope,
     /// The Raft engine, which stores the buckets.
     pub raft: RaftHandle,
-    /// Tells the time for rules with a date, and for retentions.
+    /// The clock for rules with a date, and for object lock retention.
     pub wall_clock: Arc<dyn WallClock>,
 }
 
@@ -53,7 +53,9 @@ impl Actor for LifecycleActor {
 }
 
 async fn expire_regularly(arguments: LifecycleArguments) -> Infallible {
-    let (mut pass, mut pause) = (LifecyclePass::default(), RETRY_PAUSE);
+    let mut pass = LifecyclePass::default();
+    let mut pause = RETRY_PAUSE;
+
     loop {
         sleep(pause).await;
         pause = match finish_pass(&arguments, &mut pass).await {
@@ -67,17 +69,21 @@ async fn expire_regularly(arguments: LifecycleArguments) -> Infallible {
     }
 }
 
-/// Continues a pass until its end. The objects of a page that fails wait for the next pass.
+/// Runs the rest of a pass. If a page fails, its objects expire in the next pass.
 async fn finish_pass(arguments: &LifecycleArguments, pass: &mut LifecyclePass) -> Result<(), Refusal> {
     let LifecycleArguments { raft, wall_clock, .. } = arguments;
     loop {
         raft.check_leadership()?;
         raft.check_history()?;
-        let (mut running, now, wall) = (std::mem::take(pass), raft.cluster_time(), wall_clock.now());
-        let (expired, advanced) =
-            raft.read_local(move |view| running.advance(view, now, wall).map(|expired| (expired, running))).await?;
+
+        let mut cursor = std::mem::take(pass);
+        let now = raft.cluster_time();
+        let wall_time = wall_clock.now();
+        let (expired, next_cursor) =
+            raft.read_local(move |view| cursor.advance(view, now, wall_time).map(|expired| (expired, cursor))).await?;
         let Some(expired) = expired else { return Ok(()) };
-        *pass = advanced;
+        *pass = next_cursor;
+
         if !expired.is_empty() {
             raft.write(expired).await?;
         }

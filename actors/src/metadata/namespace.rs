@@ -1,12 +1,11 @@
-//! `NamespaceActor`: serves the requests of clients about files, directories and the cluster.
+//! `NamespaceActor`: serves client requests about files, directories and the cluster.
 //!
 //! The actor has no data of its own: the Raft engine stores the metadata. Each request runs in its own task, which uses
 //! the Raft engine and the `NodeWatcher`. In the supervision tree of a metadata node, the actor starts after the
 //! `NodeWatcher`. It serves up to [`METADATA_REQUESTS_MAX`] requests at the same time, and up to
 //! [`METADATA_REQUESTS_PER_CLIENT_MAX`] for one client or access key. Long results are divided into pages.
 //!
-//! The leader sends keep-alives while it works on a request. Metadata nodes that are not the leader forward requests of
-//! clients that cannot reach it.
+//! The leader sends keep-alives while it works on a request. If a client cannot reach the leader, a follower forwards its requests.
 //!
 //! Before a read, the leader confirms with a majority that it still leads (read index, section 6.4 of Ongaro's
 //! dissertation on Raft). This makes reads linearizable. The leader also chooses the storage nodes for new chunks,
@@ -60,8 +59,8 @@ use dfs_transport::world::{Entropy, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::timeout_at;
 
-/// The requests that are served even if the metadata is an old copy. They show what has happened.
-const DIAGNOSIS: [u8; 7] = [
+/// The requests that are served even if the metadata is outdated, so operators can diagnose it.
+const DIAGNOSTIC_METHODS: [u8; 7] = [
     WhoLeads::METHOD,
     ClusterStatus::METHOD,
     ListNodes::METHOD,
@@ -73,14 +72,13 @@ const DIAGNOSIS: [u8; 7] = [
 
 /// A message to the [`NamespaceActor`].
 pub enum NamespaceMessage {
-    /// Serve this request of a client.
+    /// Serve this client request.
     Serve(AdmittedRequest),
 }
 
-/// Creates the route by which the `ListenerActor` passes requests about files and the cluster to the
-/// [`NamespaceActor`]. `slot` refers to that actor.
+/// Creates the listener's route to the [`NamespaceActor`] in `slot`.
 ///
-/// Clients send most of them. Storage nodes also use this route to find the metadata leader.
+/// Most requests on this route come from clients. Storage nodes use it to find the metadata leader.
 #[must_use]
 pub fn route(slot: &ActorSlot<NamespaceMessage>) -> Route {
     Route::new(NAMESPACE, "NamespaceActor", METADATA_REQUESTS_MAX, slot, NamespaceMessage::Serve)
@@ -90,7 +88,9 @@ pub fn route(slot: &ActorSlot<NamespaceMessage>) -> Route {
 /// The actor that serves requests about files, directories and the cluster.
 pub struct NamespaceActor;
 
-/// Serves the requests for a [`NamespaceActor`], with handles to the other parts of its node. Each request has a clone.
+/// The request handlers of the [`NamespaceActor`].
+///
+/// It holds handles to the other parts of the node. Each request gets its own clone.
 #[derive(Clone)]
 pub struct NamespaceServer {
     /// Runs the tasks that serve the requests.
@@ -99,29 +99,29 @@ pub struct NamespaceServer {
     pub raft: RaftHandle,
     /// The network endpoint of this node, for requests that are forwarded to the leader.
     pub endpoint: Endpoint,
-    /// Knows which storage nodes are healthy and can store new chunks.
+    /// Tracks which storage nodes are healthy and can store new chunks.
     pub watcher: WatcherHandle,
-    /// Knows how far the repair of missing copies has progressed.
+    /// Reports the progress of repair.
     pub repair: RepairHandle,
-    /// Knows which sessions are alive.
+    /// Tracks which sessions are alive.
     pub sessions: SessionHandle,
-    /// Knows what the freeing of space waits for.
+    /// Tracks the progress of freeing the space of deleted files.
     pub freed: FreedSpace,
-    /// Knows which storage nodes may fetch backups.
+    /// Decides which storage nodes may fetch backups.
     pub backups: BackupNodes,
-    /// Knows which senders are revoked.
+    /// Checks senders against the revocation list.
     pub revocations: RevocationFollower,
-    /// Knows which keys the cluster accepts.
+    /// Checks that the cluster accepts a sender's key.
     pub keys: KeyGate,
     /// The source of random numbers for the choice of storage nodes.
     pub entropy: Entropy,
     /// Blob numbers for small files.
     pub ids: IdPool,
-    /// The last count of the quotas that are nearly full.
+    /// The cached result of the last scan for nearly full quotas.
     pub full_quotas: QuotaCount,
-    /// The last reports of the services of machines.
+    /// The latest report from each host's service.
     pub contacts: host::HostContacts,
-    /// The last reports of the processes that run mirrors.
+    /// The latest report from each process that runs a mirror.
     pub mirrors: mirror::MirrorReports,
     /// The clients that were recorded as unable to decode stripes.
     pub old_clients: old_client::OldClientTimes,
@@ -160,53 +160,67 @@ impl NamespaceServer {
         admitted.serve(&self.scope, |inbound| async move { server.serve(inbound).await });
     }
 
+    /// Checks the sender of a request, runs the request's handler, and sends the reply.
     async fn serve(&self, mut inbound: InboundRequest) {
         let caller = caller_of(&inbound);
-        let (raft, client) = (&self.raft, &caller);
+        let raft = &self.raft;
+        let client = &caller;
         if audit::is_enabled() {
             inbound.key_user = inbound.exchange.keep_alive_while(Box::pin(raft.key_user(client))).await;
         }
+
+        // Check that the sender may make this request.
         let sender = Sender::of(&inbound);
         let admission = async {
-            let is_diagnosis = DIAGNOSIS.contains(&inbound.method);
-            if !is_diagnosis {
+            let is_diagnostic = DIAGNOSTIC_METHODS.contains(&inbound.method);
+            if !is_diagnostic {
                 raft.check_history()?;
-                // The last leader may have revoked the key of the sender.
+                // Wait until the previous leader's entries are applied: one of them may revoke the sender's key.
                 raft.settle().await?;
             }
+
             self.revocations.check(&inbound.peer, inbound.key).await?;
             // The leader checks a forwarded request when it arrives there.
             let passage = match inbound.method {
                 ForwardRequest::METHOD => Passage::Unchecked,
-                _ => self.keys.check(&sender, is_diagnosis).await?,
+                _ => self.keys.check(&sender, is_diagnostic).await?,
             };
             self.check_observer(inbound.method, client).await.map(|()| passage)
         };
+
         let client = &match inbound.exchange.keep_alive_while(admission).await {
             Ok(Passage::Listed) => caller.with_key(inbound.key),
             Ok(Passage::Unchecked) => caller,
             Err(refusal) => return refuse(inbound, refusal).await,
         };
-        if let Some(Err(refusal)) = inbound.seen.map(|seen| seen.check_recent(raft.leader_time()?)) {
+
+        // Refuse a gateway's change if it arrives too late: its client may no longer be waiting.
+        if let Some(seen) = inbound.seen
+            && let Err(refusal) = raft.leader_time().and_then(|now| seen.check_recent(now))
+        {
             // Refuse without an entry in the audit log: this refusal is how a gateway learns the leader's time.
             return drop(inbound.exchange.refuse(refusal).await);
         }
+
         if inbound.method == ForwardRequest::METHOD {
             return Box::pin(self.forward(inbound)).await;
         }
+
         self.note_old_client(&inbound);
         let reply = match self.start_reply(&inbound, client) {
             Ok(reply) => inbound.exchange.keep_alive_while(timeout_at(inbound.deadline, reply)).await,
             Err(refusal) => Ok(Err(refusal)),
         };
+
         match reply.unwrap_or(Err(Refusal::DeadlineExceeded)) {
-            // If the client has disconnected, it repeats the request when it still needs the reply.
+            // Ignore a failed send. A disconnected client retries if it still needs the reply.
             Ok(reply) => drop(inbound.exchange.reply_encoded(Ok(reply)).await),
             Err(refusal) => refuse(inbound, refusal).await,
         }
     }
 }
 
+/// Records a refusal in the audit log, and sends it to the client.
 async fn refuse(inbound: InboundRequest, refusal: Refusal) {
     audit::record_refusal(&caller_of(&inbound), inbound.key_user.as_deref(), NAMESPACE.name(inbound.method), &refusal);
     drop(inbound.exchange.refuse(refusal).await);

@@ -7,7 +7,7 @@
 //!
 //! The actor also frees the space of deleted files ([`FreedSpace`]), drains nodes with failing disks, and writes events.
 //!
-//! Metadata nodes never connect to storage nodes. All that they know about storage nodes comes from heartbeats.
+//! Metadata nodes never connect to storage nodes. They learn about them only through heartbeats.
 
 mod backup_nodes;
 mod freed_space;
@@ -49,14 +49,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The maximum number of registrations, heartbeats and inventories that are served at the same time.
 const MEMBERSHIP_REQUESTS_MAX: usize = 4096;
-/// How long a new leader waits before it retries to confirm its leadership.
+/// How long a new leader waits before it tries again to confirm its leadership.
 const BARRIER_RETRY: Duration = Duration::from_millis(200);
 /// How often the leader checks the health of all registered storage nodes.
 pub const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A message to the [`NodeWatcher`].
 pub enum WatcherMessage {
-    /// Serve this registration or heartbeat of a storage node.
+    /// Serve this request from a storage node.
     Serve(AdmittedRequest),
     /// This metadata node has become the leader. The cluster has these settings.
     BecameLeader(ClusterSettings),
@@ -66,11 +66,11 @@ pub enum WatcherMessage {
     LostLeadership,
     /// A registered storage node sent a heartbeat, or has just registered.
     Heartbeat(ReceivedHeartbeat),
-    /// All registered storage nodes, sent at each [`HEALTH_INTERVAL`]. The watcher then updates the health of these nodes.
+    /// Update the health of all registered storage nodes. Sent every [`HEALTH_INTERVAL`].
     Registered(Arc<StorageNodes>),
-    /// Reply with those of the given storage nodes that can store new chunks.
+    /// Reply with the subset of these storage nodes that can store new chunks.
     Candidates(Vec<(NodeId, Domains)>, RpcReplyPort<Vec<PlacementCandidate>>),
-    /// Reply with the storage nodes that this one should try to reach.
+    /// Reply with the peers that this storage node should probe.
     Probed(NodeId, RpcReplyPort<Vec<NodeId>>),
     /// Reply with the status of each of the given storage nodes, in the same order.
     Status(Vec<NodeId>, RpcReplyPort<Vec<NodeStatus>>),
@@ -89,7 +89,7 @@ pub struct ReceivedHeartbeat {
     pub load: StorageLoad,
     /// True if the sender is about to stop and should get no new chunks.
     pub leaving: bool,
-    /// Other storage nodes that are slow to store the sender's copies.
+    /// Other storage nodes that are slow to store replicas from the sender.
     pub slow: Vec<SlowPeer>,
     /// Other storage nodes that the sender cannot reach.
     pub unreached: Vec<NodeId>,
@@ -100,7 +100,7 @@ pub struct ReceivedHeartbeat {
 pub struct WatcherHandle(pub ActorSlot<WatcherMessage>);
 
 impl WatcherHandle {
-    /// Returns those of `nodes` that can store new chunks. The list is empty if this metadata node is not the leader.
+    /// Returns the subset of `nodes` that can store new chunks. Empty on a follower.
     ///
     /// # Errors
     /// Returns an error if the `NodeWatcher` is restarting, or did not reply by `deadline`.
@@ -112,8 +112,9 @@ impl WatcherHandle {
         self.0.ask(|port| WatcherMessage::Candidates(nodes, port), deadline).await
     }
 
-    /// Returns the status of each of `nodes`, in the same order. If this metadata node is not the leader, the health of
-    /// all nodes is unknown.
+    /// Returns the status of each of `nodes`, in the same order.
+    ///
+    /// On a follower, the health of all nodes is unknown.
     ///
     /// # Errors
     /// Returns an error if the `NodeWatcher` is restarting, or did not reply by `deadline`.
@@ -121,7 +122,7 @@ impl WatcherHandle {
         self.0.ask(|port| WatcherMessage::Status(nodes, port), deadline).await
     }
 
-    /// Returns the traffic of all storage nodes under this leader. It is empty if this metadata node is not the leader.
+    /// Returns the storage nodes' traffic during this leader's term. Empty on a follower.
     ///
     /// # Errors
     /// Returns an error if the `NodeWatcher` is restarting, or did not reply by `deadline`.
@@ -130,8 +131,7 @@ impl WatcherHandle {
     }
 }
 
-/// Creates the route by which the `ListenerActor` passes registrations, heartbeats and inventories to the [`NodeWatcher`]. `slot`
-/// refers to that actor.
+/// Creates the listener's route to the [`NodeWatcher`] in `slot`.
 #[must_use]
 pub fn route(slot: &ActorSlot<WatcherMessage>) -> Route {
     Route::new(MEMBERSHIP, "NodeWatcher", MEMBERSHIP_REQUESTS_MAX, slot, WatcherMessage::Serve)
@@ -149,11 +149,11 @@ pub struct WatcherArguments {
     pub raft: RaftHandle,
     /// The endpoint of this node, which signs the revocation list.
     pub endpoint: Endpoint,
-    /// Lists the keys of storage nodes at their first use.
+    /// Checks each storage node's key, and records it on first use.
     pub keys: KeyGate,
-    /// The handle through which others reach this actor.
+    /// The handle to this actor.
     pub handle: WatcherHandle,
-    /// Plans copies when nodes fail. The watcher sends it the health of all storage nodes.
+    /// Replaces the replicas of failed nodes. The watcher sends it the health of all nodes.
     pub repair: RepairHandle,
     /// Chooses the storage nodes that keep backups of the metadata.
     pub backups: BackupNodes,
@@ -161,7 +161,7 @@ pub struct WatcherArguments {
     pub freed: FreedSpace,
     /// Records decisions for operators.
     pub events: EventLog,
-    /// Draws the ids of requests.
+    /// The source of random request ids.
     pub entropy: Entropy,
 }
 
@@ -183,23 +183,27 @@ struct Leadership {
     _recording: OwnedTask<()>,
     settings: ClusterSettings,
     disk_errors: DiskErrors,
-    /// The task that begins the drain of a failing node.
+    /// The task that starts draining a node with a failing disk.
     draining: Option<OwnedTask<()>>,
 }
 
 impl WatcherState {
+    /// Resets the health records, and starts the tasks that run only on the leader.
     fn became_leader(&mut self, settings: ClusterSettings, me: &ActorRef<WatcherMessage>) {
-        // This node may have lost and regained the leadership without a message about the loss.
+        // Reset the repair scheduler: this node may have lost and regained the leadership without the watcher noticing.
         self.arguments.repair.deposed();
         let tracker = HealthTracker::new(settings.clone(), self.started.elapsed());
+
         let WatcherArguments { scope, raft, freed, events, .. } = &self.arguments;
         let polling = scope.spawn_permanent(TaskName::NodeHealth, poll_registered(raft.clone(), me.clone()));
         let reclaiming = scope.spawn_permanent(TaskName::SpaceReclaim, freed.clone().reclaim(raft.clone()));
+
         let leadership = raft.leadership();
         if let Some(leader) = leadership.leader {
             events.add(Decision::LeaderElected { leader: leader.node, term: leadership.term });
         }
         let recording = scope.spawn_permanent(TaskName::EventLog, events.clone().write(raft.clone()));
+
         self.leadership = Some(Leadership {
             tracker,
             traffic: TrafficTracker::new(leadership.term, raft.cluster_time(), self.started.elapsed()),
@@ -215,12 +219,15 @@ impl WatcherState {
     /// Updates the health of these nodes and logs each change.
     fn update(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         let Some(Leadership { tracker, .. }) = &mut self.leadership else { return };
+
         for (node, change) in tracker.update(nodes, self.started.elapsed(), self.arguments.raft.cluster_time()) {
             let HealthChange { from, to, cause, .. } = change;
+            // A new leader's first heartbeat from a node is not worth an event.
             if (from, to) != (Health::Unknown, Health::Alive) {
                 self.arguments.events.add(Decision::HealthChanged { node, change });
             }
-            // Lines of events with a name are always logged, also if a node keeps changing.
+
+            // The `name` exempts these lines from repeat suppression, so every change of a flapping node is logged.
             if matches!(to, Health::Suspect | Health::Dead) {
                 tracing::warn!(name: "health_change", %cause, "storage node {node} changed from {from} to {to}");
             } else {
@@ -229,11 +236,12 @@ impl WatcherState {
         }
     }
 
-    /// Sends the health of all registered nodes to the `RepairScheduler`, and drains a node whose disk is failing.
+    /// Sends all nodes' health to the `RepairScheduler`, and drains a node with a failing disk.
     fn report(&mut self, nodes: &StorageNodes) {
         let Some(Leadership { tracker, settings, disk_errors, draining, .. }) = &mut self.leadership else {
             return;
         };
+
         let now = self.started.elapsed();
         let time = self.arguments.raft.cluster_time();
         tracker.update_absences(
@@ -241,8 +249,13 @@ impl WatcherState {
             nodes.described(),
             now,
         );
+
         let facts = |record: &NodeRecord| {
-            let load = tracker.load(record.node).inspect(|load| disk_errors.record(record.node, load.disk_errors, now));
+            let load = tracker.load(record.node);
+            if let Some(load) = &load {
+                disk_errors.record(record.node, load.disk_errors, now);
+            }
+
             let load = load.unwrap_or_default();
             let facts = NodeFacts {
                 address: record.address,
@@ -262,17 +275,16 @@ impl WatcherState {
             (record.node, facts)
         };
         let nodes = nodes.iter().map(facts).collect();
+
+        // Start a drain only after the previous drain task has finished.
         draining.take_if(|task| task.now_or_never().is_some());
         if draining.is_none()
             && let Some((node, errors)) = disk_errors.node_to_drain(&nodes, settings)
         {
-            *draining = Some(
-                self.arguments
-                    .scope
-                    .spawn_transient(TaskName::AutomaticDrain, drain(self.arguments.clone(), node, errors))
-                    .owned(),
-            );
+            let task = drain(self.arguments.clone(), node, errors);
+            *draining = Some(self.arguments.scope.spawn_transient(TaskName::AutomaticDrain, task).owned());
         }
+
         self.arguments.repair.observed(Observation {
             listened: tracker.has_listened(now),
             nodes,
@@ -294,6 +306,7 @@ impl Actor for NodeWatcher {
     ) -> Result<WatcherState, ActorProcessingErr> {
         // If the watcher restarts while this node is the leader, the `RepairScheduler` must start over too.
         arguments.repair.deposed();
+
         let following = follow_leadership(arguments.raft.clone(), me);
         let following = arguments.scope.spawn_permanent(TaskName::Leadership, following);
         Ok(WatcherState { arguments, started: Instant::now(), leadership: None, _following: following })
@@ -310,6 +323,7 @@ impl Actor for NodeWatcher {
         if let Some(gap) = tracker.as_mut().and_then(|tracker| tracker.advance(now)) {
             tracing::warn!(?gap, "this process was paused; the gap is not counted as silence of storage nodes");
         }
+
         match (message, tracker) {
             (WatcherMessage::Serve(admitted), _) => {
                 let arguments = state.arguments.clone();
@@ -323,13 +337,16 @@ impl Actor for NodeWatcher {
             }
             (WatcherMessage::SettingsChanged(settings), Some(tracker)) => {
                 tracker.change_settings(settings.clone(), now);
-                state.leadership.iter_mut().for_each(|leadership| leadership.settings.clone_from(&settings));
+                if let Some(leadership) = &mut state.leadership {
+                    leadership.settings = settings;
+                }
             }
             (WatcherMessage::Heartbeat(heartbeat), Some(tracker)) => {
                 let ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached } = heartbeat;
                 tracker.record_heartbeat(node, incarnation, load, leaving, now);
                 tracker.record_slow_peers(node, slow, now);
                 tracker.record_unreached(node, &unreached, now);
+
                 if let Some(leadership) = &mut state.leadership {
                     leadership.traffic.record(node, incarnation, load.traffic);
                 }
@@ -355,15 +372,17 @@ impl Actor for NodeWatcher {
             }
             (WatcherMessage::SettingsChanged(_) | WatcherMessage::Heartbeat(_), None) => {}
         }
+
         Ok(())
     }
 }
 
-/// Begins the drain of a node whose disk has had `errors` errors.
+/// Starts draining a node because of its disk errors.
 async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
     let WatcherArguments { raft, events, entropy, .. } = arguments;
-    // The command changes no inode and removes nothing.
-    let (time, operation) = (FileTime::default(), OperationId(0));
+    // Use placeholders: these fields only matter to commands that change or remove files.
+    let time = FileTime::default();
+    let operation = OperationId(0);
     let key = RequestKey {
         id: RequestId(entropy.wide_number()),
         first_tried: raft.cluster_time(),
@@ -371,11 +390,13 @@ async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
         operation,
         session: None,
     };
+
     if raft.write(key.of(SetNodeMode { node, mode: NodeMode::Draining })).await.is_ok() {
         tracing::warn!("{} is draining: its disk had {errors} errors within a day", NodeName::storage(node));
         events.add(Decision::DiskFailing { node, errors });
     }
-    // The next decision must see the new mode.
+
+    // Keep the task alive until the watcher has seen the new mode, so that its next decision takes this drain into account.
     sleep(2 * HEALTH_INTERVAL).await;
 }
 
@@ -387,29 +408,30 @@ async fn poll_registered(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> Infa
     }
 }
 
-/// Sends a message to the watcher when this node becomes leader or loses the leadership, and when the settings of the
-/// cluster change while it leads.
+/// Notifies the watcher of leadership changes, and of settings changes while this node leads.
 async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> &'static str {
     let mut states = raft.states();
-    // If this node is the leader: its term, and the settings that the watcher received last.
-    let mut leads: Option<(u64, ClusterSettings)> = None;
+    // While this node leads: its term, and the settings last sent to the watcher.
+    let mut leadership: Option<(u64, ClusterSettings)> = None;
+
     loop {
         let (is_leader, term, settings) = {
             let state = states.borrow_and_update();
             (state.leads(), state.term, state.settings.clone())
         };
-        let mut is_settled = true;
-        match &mut leads {
+
+        let mut needs_retry = false;
+        match &mut leadership {
             _ if !is_leader => {
-                if let Some((term, _)) = leads.take() {
+                if let Some((term, _)) = leadership.take() {
                     tracing::info!(term, "this node is no longer the metadata leader");
                     let _ = me.send_message(WatcherMessage::LostLeadership);
                 }
             }
-            Some((known, sent)) if *known == term => {
-                if let Some(settings) = settings.filter(|settings| settings != sent) {
+            Some((known_term, sent_settings)) if *known_term == term => {
+                if let Some(settings) = settings.filter(|settings| settings != sent_settings) {
                     tracing::info!(?settings, "the settings of the cluster have changed");
-                    sent.clone_from(&settings);
+                    sent_settings.clone_from(&settings);
                     let _ = me.send_message(WatcherMessage::SettingsChanged(settings));
                 }
             }
@@ -417,17 +439,18 @@ async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> &'
                 // This read waits until the new leader has applied everything that earlier leaders committed.
                 if let Ok(Some((_, settings))) = raft.look_up(|view| meta::cluster(view)).await {
                     tracing::info!(term, "this node is the metadata leader");
-                    leads = Some((term, settings.clone()));
+                    leadership = Some((term, settings.clone()));
                     let _ = me.send_message(WatcherMessage::BecameLeader(settings));
                 } else {
-                    is_settled = false;
+                    needs_retry = true;
                 }
             }
         }
+
+        // Wait for the Raft state to change. If the read failed, retry soon even without a change.
         let change = states.changed();
-        // Confirming the leadership may succeed later, even if the Raft state does not change.
-        let changed = if is_settled { change.await } else { timeout(BARRIER_RETRY, change).await.unwrap_or(Ok(())) };
-        if changed.is_err() {
+        let result = if needs_retry { timeout(BARRIER_RETRY, change).await.unwrap_or(Ok(())) } else { change.await };
+        if result.is_err() {
             return "the Raft engine no longer reports its state";
         }
     }

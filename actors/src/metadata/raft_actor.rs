@@ -1,9 +1,6 @@
-//! `RaftActor`: serves the requests of the Raft protocol, and ends the node if the Raft engine fails.
+//! `RaftActor`: serves Raft requests, and makes the node exit if the Raft engine fails.
 //!
-//! The actor receives requests of other metadata nodes. It is the first child of the metadata node's supervision tree,
-//! because all other actors there need the Raft engine. A failed engine cannot start again within the process. The
-//! actor therefore fails after every restart, until the supervisor gives up and the node ends with the reason. At most
-//! `RAFT_REQUESTS_MAX` requests run at the same time.
+//! The actor receives requests from other metadata nodes. It is the first child in the metadata node's supervision tree, because all other actors need the Raft engine. A failed engine cannot restart within the process. The actor therefore fails after every restart, until it reaches the supervisor's restart limit and the node exits with the reason. At most `RAFT_REQUESTS_MAX` requests run at the same time.
 //!
 //! Cluster time is a clock that all metadata nodes share through the Raft log. While the stored metadata contains
 //! deadlines, the leader writes the time to the log every ten seconds.
@@ -22,23 +19,21 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often the leader checks whether it must write cluster time, the clock that all metadata nodes share, to the Raft
-/// log. See [`meta::needs_ticks`].
+/// How often the leader writes the cluster time to the log while [`meta::needs_ticks`] holds.
 const TICK_INTERVAL: Duration = Duration::from_secs(10);
-/// The maximum number of concurrent requests of the Raft protocol.
+/// The maximum number of concurrent Raft requests.
 const RAFT_REQUESTS_MAX: usize = 256;
 
-/// A request of another metadata node to the [`RaftActor`].
+/// A request from another metadata node to the [`RaftActor`].
 pub struct RaftMessage(AdmittedRequest);
 
-/// Creates the route by which the `ListenerActor` passes requests of the Raft protocol to the [`RaftActor`]. `slot`
-/// refers to that actor.
+/// Creates the listener's route to the [`RaftActor`] in `slot`.
 #[must_use]
 pub fn route(slot: &ActorSlot<RaftMessage>) -> Route {
     Route::new(RAFT, "RaftActor", RAFT_REQUESTS_MAX, slot, RaftMessage)
 }
 
-/// The actor that serves the Raft protocol and ends the node if the Raft engine fails.
+/// The actor that serves Raft requests, and makes the node exit if the Raft engine fails.
 pub struct RaftActor;
 
 /// The arguments for starting a [`RaftActor`].
@@ -48,7 +43,7 @@ pub struct RaftArguments {
     pub scope: Scope,
     /// The Raft engine of this metadata node.
     pub raft: RaftHandle,
-    /// The network endpoint of this node. The actor sets the endpoint's cluster id once the Raft state contains it.
+    /// This node's network endpoint. The actor sets its cluster id once that is known.
     pub endpoint: Endpoint,
     /// Passes the revocation list to the endpoint. The actor runs it.
     pub revocations: RevocationFollower,
@@ -74,7 +69,7 @@ impl Actor for RaftActor {
         _: ActorRef<RaftMessage>,
         RaftArguments { scope, raft, endpoint, revocations, keys }: RaftArguments,
     ) -> Result<RaftActorState, ActorProcessingErr> {
-        // The listener starts later, so it refuses revoked peers from its start. After a failure, the task tries again.
+        // Load the revocation list before the listener starts, so that it never accepts a revoked peer. If this fails, the `follow` task retries.
         let _ = revocations.catch_up().await;
 
         let tasks = [
@@ -112,8 +107,9 @@ async fn until_unusable(raft: RaftHandle, endpoint: Endpoint) -> String {
     }
 }
 
-/// Sets the cluster id of the endpoint once the Raft state contains it. From then on, the endpoint refuses peers of
-/// other clusters.
+/// Sets the endpoint's cluster id once the Raft state contains it.
+///
+/// From then on, the endpoint refuses peers from other clusters.
 async fn learn_cluster(raft: RaftHandle, endpoint: Endpoint) {
     let mut states = raft.states();
     if let Ok(state) = states.wait_for(|state| state.cluster.is_some()).await
@@ -123,14 +119,14 @@ async fn learn_cluster(raft: RaftHandle, endpoint: Endpoint) {
     }
 }
 
-/// Regularly writes cluster time, the clock that all metadata nodes share, to the Raft log. Does this only while this
-/// node is the leader and [`meta::needs_ticks`] returns true.
+/// On the leader, periodically writes the cluster time to the log if the metadata needs it.
 async fn tick(raft: RaftHandle) -> Infallible {
     loop {
         sleep(TICK_INTERVAL).await;
         if !raft.is_leader() || raft.check_history().is_err() {
             continue;
         }
+
         let now = raft.cluster_time();
         if let Ok(true) = raft.read_local(move |view| meta::needs_ticks(view, now)).await
             && let Err(refusal) = raft.write(Tick).await

@@ -1,9 +1,8 @@
-//! Passes the revocation list and the members of the cluster from the Raft engine to the endpoint of a metadata node.
+//! Copies the revocation list and the Raft membership to a metadata node's endpoint.
 //!
 //! The endpoint then refuses revoked peers for all services, including Raft.
 //!
-//! A removed metadata node can be added again and become the leader while this node is away. This node would refuse the
-//! entry that says so. Therefore it asks the other members when it has refused a removed node.
+//! While this node is offline, a removed metadata node can be added again and become the leader. This node would refuse that leader, and so never learn that it is a member again. Therefore, after refusing a removed node, it asks the other members for the current membership.
 
 use dfs_core::id::{KeyId, NodeId, Role};
 use dfs_core::meta;
@@ -22,27 +21,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The pause before the other members are asked, the time for their replies, and the pause after a failed read.
+/// The delay before retrying a read or asking other members. Also the timeout for their replies.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Keeps the revocation list of the endpoint up to date. Clones share their progress.
+/// Keeps the endpoint's revocation list up to date. Clones share their progress.
 #[derive(Clone)]
 pub struct RevocationFollower {
     raft: RaftHandle,
     endpoint: Endpoint,
-    /// The number of entries that the endpoint has.
+    /// The number of revocations that were copied to the endpoint.
     passed: Arc<AtomicU64>,
 }
 
 impl RevocationFollower {
-    /// Creates a follower that has passed nothing yet.
+    /// Creates a follower that starts at the beginning of the revocation list.
     #[must_use]
     pub fn new(raft: RaftHandle, endpoint: Endpoint) -> RevocationFollower {
         RevocationFollower { raft, endpoint, passed: Arc::default() }
     }
 
-    /// Checks the sender of a request against all entries that this node has applied. The endpoint may not have the last ones
-    /// yet, and does not see who has sent a forwarded request.
+    /// Checks a request's sender against all revocations that this node has applied.
+    ///
+    /// The endpoint's own check is not enough: its list may lag, and it does not see the original sender of a forwarded request.
     pub(crate) async fn check(&self, peer: &PeerIdentity, key: KeyId) -> Result<(), Refusal> {
         self.catch_up().await?;
         self.endpoint.validator().check(peer, key).map_err(|fault| match fault {
@@ -51,38 +51,43 @@ impl RevocationFollower {
         })
     }
 
-    /// Passes all entries that this node has applied.
+    /// Copies all newly applied revocations to the endpoint.
     pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
         loop {
             let first = self.passed.load(Ordering::Acquire);
             if first >= self.raft.revocations() {
                 return Ok(());
             }
-            // The box keeps the futures of all requests small.
+
+            // Box this rare path, so that it does not enlarge the future of every request.
             let entries = Box::pin(self.raft.read_local(move |view| meta::revocations(view, first))).await?;
             if entries.is_empty() {
                 return Err(Refusal::Unavailable);
             }
+
             self.endpoint.validator().revoke(&entries);
             self.passed.fetch_max(first + entries.len() as u64, Ordering::AcqRel);
         }
     }
 
-    /// Passes each change of the list or of the members. Never returns.
+    /// Updates the endpoint whenever the revocation list or the membership changes.
     pub(crate) async fn follow(self) -> Infallible {
         let mut states = self.raft.states();
-        // The members according to nodes that have applied at least as much as this one, if this node does not know them.
-        let mut vouched = BTreeSet::new();
+        // Members that up-to-date peers report, but that are not in this node's own membership yet.
+        let mut reported_members = BTreeSet::new();
+
         loop {
             let members = states.borrow_and_update().members.clone();
             let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
-            vouched.retain(|node| !nodes.contains(node));
-            self.endpoint.validator().set_members(&nodes | &vouched);
+            reported_members.retain(|node| !nodes.contains(node));
+            self.endpoint.validator().set_members(&nodes | &reported_members);
+
             if self.catch_up().await.is_err() {
                 sleep(PAUSE).await;
                 continue;
             }
-            let changed = async {
+
+            let local_change = async {
                 while states.changed().await.is_ok() {
                     let is_behind = self.passed.load(Ordering::Acquire) < self.raft.revocations();
                     if is_behind || states.borrow().members != members {
@@ -91,34 +96,45 @@ impl RevocationFollower {
                 }
                 std::future::pending().await
             };
-            let is_sure = vouched.is_empty();
-            let asked = async {
-                if is_sure {
+
+            // Ask the peers after a removed node was refused, and keep asking while they report extra members.
+            let agrees_with_peers = reported_members.is_empty();
+            let peer_query = async {
+                if agrees_with_peers {
                     self.endpoint.validator().refused_member().await;
                 }
                 sleep(PAUSE).await;
                 self.ask_members(&members).await
             };
+
             tokio::select! {
                 biased;
-                () = changed => {}
-                named = asked => vouched = named,
+                () = local_change => {}
+                peer_members = peer_query => reported_members = peer_members,
             }
         }
     }
 
-    /// Returns the members that others know who have applied at least as many entries as this node.
+    /// Returns the membership according to the most up-to-date peer.
+    ///
+    /// The set is empty if all peers that reply are behind this node.
     async fn ask_members(&self, members: &[NodeAddress]) -> BTreeSet<NodeId> {
-        let (peers, deadline) = (self.endpoint.peers(), Instant::now() + PAUSE);
+        let peers = self.endpoint.peers();
+        let deadline = Instant::now() + PAUSE;
         let others = members.iter().filter(|member| Some(member.node) != self.endpoint.identity().node());
         let others: Vec<_> = others
             .map(|other| Destination { address: other.address, role: Role::Metadata, node: Some(other.node) })
             .collect();
-        let calls: Vec<_> =
-            others.iter().map(|to| peers.call(to, ConnectionClass::Control, &WhoLeads {}, deadline)).collect();
-        let applied = self.raft.state().applied;
-        let newest = join_all(calls).await.into_iter().flatten().max_by_key(|reply| reply.applied);
-        let named = newest.into_iter().filter(|reply| reply.applied >= applied).flat_map(|reply| reply.members);
-        named.map(|member| member.node).collect()
+        let calls: Vec<_> = others
+            .iter()
+            .map(|destination| peers.call(destination, ConnectionClass::Control, &WhoLeads {}, deadline))
+            .collect();
+
+        let own_applied = self.raft.state().applied;
+        let newest_reply = join_all(calls).await.into_iter().flatten().max_by_key(|reply| reply.applied);
+        match newest_reply {
+            Some(reply) if reply.applied >= own_applied => reply.members.iter().map(|member| member.node).collect(),
+            _ => BTreeSet::new(),
+        }
     }
 }

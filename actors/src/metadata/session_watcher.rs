@@ -1,9 +1,8 @@
-//! `SessionWatcher`: ends the sessions of clients that have stopped renewing them, and the claims of users who have lost their
-//! rights.
+//! `SessionWatcher`: expires sessions, and takes locks from users who lost their rights.
 //!
-//! The actor owns the [`LeaseTable`]. It receives renewals from the `NamespaceActor`, and the list of sessions from a task of its
-//! own, which also ends the expired ones. In the supervision tree of a metadata node, it starts before the `NamespaceActor`. After a
-//! restart, as after an election, every session has a full lease. Its mailbox has at most one message for each running request.
+//! The actor owns the [`LeaseTable`], and receives renewals from the `NamespaceActor`. Its background task periodically sends it the list of sessions, and ends the expired ones. After a restart or an election, every session starts with a full lease.
+//!
+//! The actor starts before the `NamespaceActor` in the supervision tree. Its mailbox holds at most one message per running request.
 
 use crate::metadata::event_log::EventLog;
 use dfs_core::format::Behaviour;
@@ -25,35 +24,40 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, broadcast};
 use tokio::time::{Instant, sleep};
 
-/// The expired sessions are read in one of this many checks.
+/// The number of lease checks between two sweeps for abandoned sessions.
 const CHECKS_PER_SWEEP: u32 = 1200;
+/// Maximum number of log entries per sweep, so that a sweep cannot delay lease checks for long.
+const SWEEP_BATCHES_MAX: usize = 64;
+/// The number of lock changes that are buffered. A waiter that falls further behind wakes up.
+const LOCK_CHANGES_MAX: usize = 256;
 
 /// A message to the [`SessionWatcher`].
 pub enum SessionMessage {
     /// A client has renewed its session.
     Renewed(SessionId),
-    /// The leader has read the sessions with a quorum. The reply has those that have expired.
+    /// Check the leases of these sessions, and reply with the expired ones.
     Check(SessionCheck, RpcReplyPort<Vec<SessionId>>),
 }
 
-/// The sessions at one time.
+/// All open sessions, from a linearizable read by the leader.
 pub struct SessionCheck {
     leadership: LeadershipId,
     sessions: Vec<SessionId>,
     lease: Duration,
 }
 
-/// Refers to the [`SessionWatcher`], and wakes the requests that wait for locks.
+/// A handle to the [`SessionWatcher`]. It also wakes requests that wait for locks.
 #[derive(Clone)]
 pub struct SessionHandle {
-    /// The actor.
+    /// Where the actor receives its messages.
     pub slot: ActorSlot<SessionMessage>,
-    /// The files whose locks have changed. `None` stands for all.
+    /// Announces the files whose locks have changed. `None` means all files.
     changes: broadcast::Sender<Option<InodeId>>,
+    /// Limits the number of waiting requests.
     waiters: Arc<Semaphore>,
 }
 
-/// A request that waits for a change of the locks of one file.
+/// A request that waits for a file's locks to change.
 pub(crate) struct LockWaiter<'h> {
     inode: InodeId,
     changes: broadcast::Receiver<Option<InodeId>>,
@@ -62,18 +66,21 @@ pub(crate) struct LockWaiter<'h> {
 
 impl Default for SessionHandle {
     fn default() -> SessionHandle {
-        let (changes, waiters) = (broadcast::Sender::new(256), Arc::new(Semaphore::new(LOCK_WAITERS_MAX)));
+        let changes = broadcast::Sender::new(LOCK_CHANGES_MAX);
+        let waiters = Arc::new(Semaphore::new(LOCK_WAITERS_MAX));
         SessionHandle { slot: ActorSlot::new(), changes, waiters }
     }
 }
 
 impl SessionHandle {
-    /// Starts the lease of a session again.
+    /// Renews a session's lease.
     pub(crate) fn renew(&self, session: SessionId) -> Result<(), Refusal> {
         self.slot.cast(SessionMessage::Renewed(session)).map_err(|_| Refusal::Unavailable)
     }
 
-    /// Ends a session for `caller`. If that is the cluster, the session has expired, and its client can resume it.
+    /// Ends a session on behalf of `caller`.
+    ///
+    /// [`Caller::Cluster`] means that the lease expired. The client can then still resume the session.
     pub(crate) async fn end(
         &self,
         raft: &RaftHandle,
@@ -87,29 +94,32 @@ impl SessionHandle {
             }
             _ => raft.write_for(caller, EndSession { session }).await?,
         };
+
         if let Some(label) = label {
-            let by = (*caller != Caller::Cluster).then(|| caller.name().to_owned());
+            let by = if *caller == Caller::Cluster { None } else { Some(caller.name().to_owned()) };
             events.add(Decision::SessionEnded { session, label, by });
             self.wake(None);
         }
         Ok(())
     }
 
-    /// Wakes the waiters of a file, or of all files.
+    /// Wakes the requests that wait for a file's locks. `None` wakes all waiters.
     pub(crate) fn wake(&self, inode: Option<InodeId>) {
-        // This fails if nobody waits.
+        // Sending only fails if there are no waiters.
         let _ = self.changes.send(inode);
     }
 
-    /// Starts to watch the locks of a file, unless too many requests wait.
+    /// Subscribes to a file's lock changes. Returns `None` if there are too many waiters.
     pub(crate) fn watch(&self, inode: InodeId) -> Option<LockWaiter<'_>> {
-        Some(LockWaiter { inode, _permit: self.waiters.try_acquire().ok()?, changes: self.changes.subscribe() })
+        let permit = self.waiters.try_acquire().ok()?;
+        Some(LockWaiter { inode, changes: self.changes.subscribe(), _permit: permit })
     }
 }
 
 impl LockWaiter<'_> {
-    /// Waits until the locks of the file may have changed.
+    /// Waits until the file's locks may have changed.
     pub(crate) async fn changed(&mut self) {
+        // Skip the changes to other files.
         while matches!(self.changes.recv().await, Ok(Some(other)) if other != self.inode) {}
     }
 }
@@ -124,7 +134,7 @@ pub struct SessionArguments {
     pub scope: Scope,
     /// The Raft engine, which stores the sessions.
     pub raft: RaftHandle,
-    /// Refers to this actor.
+    /// The handle to this actor.
     pub handle: SessionHandle,
     /// Records that sessions have expired.
     pub events: EventLog,
@@ -167,14 +177,18 @@ impl Actor for SessionWatcher {
 }
 
 impl SessionState {
+    /// Ages all leases by the time since the last check, and returns the expired sessions.
     fn expired(&mut self, check: &SessionCheck) -> Vec<SessionId> {
-        let before = self.checked.replace((check.leadership, Instant::now()));
-        let Some((_, since)) = before.filter(|(leadership, _)| *leadership == check.leadership) else {
-            // Another leader may have received renewals in between.
-            self.leases = LeaseTable::default();
-            return Vec::new();
-        };
-        self.leases.handle_check(&check.sessions, since.elapsed(), check.lease)
+        match self.checked.replace((check.leadership, Instant::now())) {
+            Some((leadership, checked_at)) if leadership == check.leadership => {
+                self.leases.handle_check(&check.sessions, checked_at.elapsed(), check.lease)
+            }
+            _ => {
+                // Restart all leases, because another leader may have received renewals since the last check.
+                self.leases = LeaseTable::default();
+                Vec::new()
+            }
+        }
     }
 }
 
@@ -194,33 +208,41 @@ async fn check_regularly(arguments: SessionArguments) -> Infallible {
     }
 }
 
-/// Ends the expired sessions, and checks the rights for the next claims. If it `sweeps`, it also forgets the sessions that nobody has
-/// resumed.
-async fn check(arguments: &SessionArguments, pass: &mut ClaimPass, sweeps: bool) -> Result<(), Refusal> {
+/// Ends expired sessions, and checks that the next page of claims is still permitted.
+///
+/// If `is_sweep_due`, it also deletes expired sessions that were never resumed.
+async fn check(arguments: &SessionArguments, pass: &mut ClaimPass, is_sweep_due: bool) -> Result<(), Refusal> {
     let SessionArguments { raft, handle, events, .. } = arguments;
-    if sweeps {
-        // Forget at most 64 batches, so that the sweep does not delay the check of leases for long. The rest waits for the next sweep.
+
+    if is_sweep_due {
         let abandoned = raft.read_local(|view| meta::abandoned_sessions(view)).await?;
-        for sessions in abandoned.chunks(FORGOTTEN_SESSIONS_MAX).take(64) {
+        for sessions in abandoned.chunks(FORGOTTEN_SESSIONS_MAX).take(SWEEP_BATCHES_MAX) {
             raft.write(ForgetSessions { sessions: sessions.to_vec() }).await?;
         }
     }
+
     if raft.read_local(|view| meta::counters(view)).await?.sessions == 0 {
         return Ok(());
     }
+
+    // End the sessions whose leases have expired.
     let leadership = raft.leadership_id();
     let (sessions, lease) = raft.read(|view| meta::all_sessions(view)).await?;
     let message = |reply| SessionMessage::Check(SessionCheck { leadership, sessions, lease }, reply);
     for session in handle.slot.ask(message, Instant::now() + CHECK_INTERVAL).await? {
         handle.end(raft, events, session, &Caller::Cluster).await?;
     }
-    let mut running = std::mem::take(pass);
-    let forbidden;
-    (forbidden, *pass) = raft.read_local(move |view| running.advance(view).map(|found| (found, running))).await?;
-    if !forbidden.claims.is_empty() {
-        tracing::info!(claims = forbidden.claims.len(), "taking locks from users who have lost their rights");
-        raft.write(forbidden).await?;
+
+    // Remove the claims of users who no longer have rights to the file.
+    let mut cursor = std::mem::take(pass);
+    let (violations, next_cursor) =
+        raft.read_local(move |view| cursor.advance(view).map(|violations| (violations, cursor))).await?;
+    *pass = next_cursor;
+    if !violations.claims.is_empty() {
+        tracing::info!(claims = violations.claims.len(), "taking locks from users who have lost their rights");
+        raft.write(violations).await?;
         handle.wake(None);
     }
+
     Ok(())
 }

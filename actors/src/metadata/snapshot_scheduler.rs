@@ -1,7 +1,6 @@
-//! `SnapshotScheduler`: takes and deletes the snapshots of schedules.
+//! `SnapshotScheduler`: takes and deletes scheduled snapshots.
 //!
-//! On the leader, its task looks for due schedules in the local state. Each log entry checks its conditions again, so the actor owns
-//! nothing, and receives no messages. No other actor needs it, so it starts late in the supervision tree of a metadata node.
+//! On the leader, the actor's task looks for due schedules in the local state. The state machine checks again that a schedule is due when it applies the entry. The actor has no state and receives no messages. No other actor needs it, so it starts late in the metadata node's supervision tree.
 
 use dfs_core::meta;
 use dfs_core::refusal::Refusal;
@@ -20,7 +19,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// The [`SnapshotScheduler`] receives no messages.
 pub enum SchedulerMessage {}
 
-/// The actor that runs the schedules of snapshots.
+/// The actor that runs snapshot schedules.
 pub struct SnapshotScheduler;
 
 /// The arguments for starting a [`SnapshotScheduler`].
@@ -30,7 +29,7 @@ pub struct ScheduleArguments {
     pub scope: Scope,
     /// The Raft engine, which stores the schedules.
     pub raft: RaftHandle,
-    /// Gives the current hour, day, week and month.
+    /// The clock that determines the current hour, day, week and month.
     pub wall_clock: Arc<dyn WallClock>,
 }
 
@@ -54,17 +53,20 @@ async fn run_regularly(arguments: ScheduleArguments) -> Infallible {
         if arguments.raft.is_leader()
             && let Err(refusal) = run_due(&arguments).await
         {
-            // `status` reports a schedule that stays behind.
+            // A debug line is enough, because `status` reports schedules that fall behind.
             tracing::debug!(%refusal, "the schedules of snapshots were not run");
         }
     }
 }
 
+/// Writes one log entry for each schedule that is due.
 async fn run_due(ScheduleArguments { raft, wall_clock, .. }: &ScheduleArguments) -> Result<(), Refusal> {
     raft.check_history()?;
-    let (now, wall) = (raft.cluster_time(), wall_clock.now());
-    for due in raft.read_local(move |view| meta::due_schedules(view, now, wall)).await? {
-        raft.write(due).await?;
+
+    let now = raft.cluster_time();
+    let wall_time = wall_clock.now();
+    for command in raft.read_local(move |view| meta::due_schedules(view, now, wall_time)).await? {
+        raft.write(command).await?;
     }
     Ok(())
 }

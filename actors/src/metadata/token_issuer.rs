@@ -32,7 +32,7 @@ impl TokenIssuer {
         Ok(TokenIssuer { nodes: raft.storage_nodes(), now, expires: now.plus(settings.token_lifetime()) })
     }
 
-    /// Lets the tokens expire at another time.
+    /// Returns an issuer whose tokens expire at `expires`.
     pub fn until(self, expires: ClusterTime) -> TokenIssuer {
         TokenIssuer { expires, ..self }
     }
@@ -42,7 +42,7 @@ impl TokenIssuer {
         self.nodes.key(node).map(|key| key.issue(permission, self.expires))
     }
 
-    /// Signs a placement, so that this or another metadata leader recognises it when the client brings it back.
+    /// Signs a placement, so that any leader can verify it when the client commits.
     ///
     /// # Errors
     /// [`Refusal::Unavailable`] if the cluster is not initialised.
@@ -51,20 +51,23 @@ impl TokenIssuer {
         Ok(key.issue(&placement.permission(client), self.expires))
     }
 
-    /// Returns an assignment of storage nodes for a client, which can then write to these nodes.
+    /// Turns an allocation into a placement, with node addresses and write tokens for `client`.
     pub fn placement(&self, allocation: Allocation, client: &str) -> GroupPlacement {
         let Allocation { blob, group, epoch, chunk_size, write_quorum, nodes } = allocation;
         let nodes = self.addresses(nodes);
-        let domains =
-            Domains::renumbered(&nodes.iter().map(|address| self.nodes.domains(address.node)).collect::<Vec<_>>());
+        let domains: Vec<_> = nodes.iter().map(|address| self.nodes.domains(address.node)).collect();
+        let domains = Domains::renumbered(&domains);
+
+        // The tokens are derived from the placement, so build it without them first.
         let placement =
             GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes, domains, tokens: Vec::new() };
         let tokens = self.issue_all(&placement.nodes, &placement.permission(client));
         GroupPlacement { tokens, ..placement }
     }
 
-    /// Returns the addresses of these storage nodes, and a token to read this blob from each. The tokens expire after
-    /// [`READ_TOKEN_MS`], because storage nodes do not know when a grant is withdrawn.
+    /// Returns the addresses of `nodes`, and a token to read `blob` from each.
+    ///
+    /// The tokens expire after [`READ_TOKEN_MS`], because storage nodes do not learn when a grant is withdrawn.
     pub fn readable(
         &self,
         blob: BlobId,
@@ -77,10 +80,10 @@ impl TokenIssuer {
         (nodes, tokens)
     }
 
-    /// Returns the addresses of these storage nodes, without those that never registered.
+    /// Returns the addresses of `nodes`, skipping any node that never registered.
     pub fn addresses(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeAddress> {
-        let known = nodes.into_iter().filter_map(|node| self.nodes.get(node));
-        known.map(|record| NodeAddress { node: record.node, address: record.address }).collect()
+        let records = nodes.into_iter().filter_map(|node| self.nodes.get(node));
+        records.map(|record| NodeAddress { node: record.node, address: record.address }).collect()
     }
 
     fn issue_all(&self, nodes: &[NodeAddress], permission: &Permission<'_>) -> Vec<Token> {

@@ -8,9 +8,7 @@
 //! ([`ClientShares`]). A request that gets no permit is refused before it reaches an actor, so clients cannot fill an
 //! actor's mailbox.
 //!
-//! A table lists which roles (client, storage node, metadata node) may send which request. If a metadata node forwards
-//! the request of a client, the role and the permits of the client apply, not those of the metadata node. A request
-//! that a gateway sends for a signer needs a permit from the shares of both.
+//! A table lists which roles (client, storage node, metadata node) may send which request. A forwarded request uses the original client's role and permits. A gateway's request on behalf of an S3 signer counts against both the gateway's share and the signer's share.
 //!
 //! The [`Meter`] counts each request with its outcome, duration and bytes.
 
@@ -66,33 +64,33 @@ impl AdmittedRequest {
         &self.inbound
     }
 
-    /// Serves the request in a new task of `scope`. The permits are released when the task ends. Log lines of the task
-    /// contain the actor's name and the request's number.
+    /// Serves the request in a new task of `scope`, and releases the permits when it ends.
+    ///
+    /// The task's log lines contain the actor's name and the request's number.
     pub fn serve<F>(self, scope: &Scope, serve: impl FnOnce(InboundRequest) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let AdmittedRequest { inbound, permits, measurement, waiting, span } = self;
         drop(waiting);
+
         // The future is boxed because spawning moves it several times.
         let work = Box::pin(serve(*inbound));
         let work = async move {
-            let _held = (permits, measurement);
+            let _guards = (permits, measurement);
             work.await;
         };
         scope.spawn_request(work.instrument(span));
     }
 }
 
-/// Lets a node stop without interrupting requests. Once the gate closes, running requests may finish and new ones are
-/// refused.
+/// Lets a node shut down without interrupting requests.
 ///
-/// Requests of the Raft protocol and requests for a description of the node are served until the process ends.
+/// Once the gate closes, running requests may finish and new ones are refused. Raft requests and requests for the node's description are served until the process exits.
 #[derive(Clone, Debug)]
 pub struct Gate(Arc<Semaphore>);
 
-/// The maximum number of requests that an open [`Gate`] lets in at the same time. All routes together serve fewer, so
-/// only a closed gate refuses requests.
+/// The permits of a [`Gate`]. More than all routes together, so an open gate never refuses.
 const GATE_PERMITS: u32 = 1 << 20;
 
 impl Gate {
@@ -102,15 +100,17 @@ impl Gate {
         Gate(Arc::new(Semaphore::new(GATE_PERMITS as usize)))
     }
 
-    /// Refuses new requests, and waits until the running ones have finished. Returns false if some are still running at
-    /// `deadline`.
+    /// Refuses new requests, and waits for the running ones to finish.
+    ///
+    /// Returns false if some are still running at `deadline`.
     pub async fn close(&self, deadline: Instant) -> bool {
         // The semaphore is fair: while this call waits for all permits, no new request gets one.
-        let drained = timeout_at(deadline, self.0.acquire_many(GATE_PERMITS)).await.is_ok();
+        let is_drained = timeout_at(deadline, self.0.acquire_many(GATE_PERMITS)).await.is_ok();
         self.0.close();
-        drained
+        is_drained
     }
 
+    /// Takes a permit for a request. Returns `None` for services that bypass the gate.
     fn enter(&self, service: Service) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
         match service {
             Service::Raft | Service::Node => Ok(None),
@@ -127,21 +127,22 @@ impl Default for Gate {
     }
 }
 
-/// Connects a group of requests with the actor that serves them, and limits how many run at the same time.
+/// Connects a service's requests to their actor, and limits how many run concurrently.
 pub struct Route {
     requests: &'static RequestTable,
     actor: &'static str,
     permits: Arc<Semaphore>,
     permits_max: usize,
     shares: ClientShares,
+    /// Returns true while the actor is not running.
     is_vacant: Box<dyn Fn() -> bool + Send + Sync>,
     deliver: Box<dyn Fn(AdmittedRequest) + Send + Sync>,
 }
 
 impl Route {
-    /// Creates a route that passes the requests in the table `requests` to the actor that `slot` refers to, at most
-    /// `permits` at the same time. `wrap` converts a request into a message to the actor. `actor` is the actor's name
-    /// in logs and metrics.
+    /// Creates a route that passes `requests` to the actor in `slot`, at most `permits` at a time.
+    ///
+    /// `wrap` converts a request into the actor's message. `actor` is the actor's name in logs and metrics.
     pub fn new<M: Message + Sync>(
         requests: &'static RequestTable,
         actor: &'static str,
@@ -149,23 +150,25 @@ impl Route {
         slot: &ActorSlot<M>,
         wrap: fn(AdmittedRequest) -> M,
     ) -> Route {
-        let (slot, vacant) = (slot.clone(), slot.clone());
+        let slot = slot.clone();
+        let watched_slot = slot.clone();
+
         Route {
             requests,
             actor,
             permits: Arc::new(Semaphore::new(permits)),
             permits_max: permits,
             shares: ClientShares::new(permits),
-            is_vacant: Box::new(move || vacant.is_vacant()),
-            // If the actor has just ended, the request is dropped, and its sender gets an error.
+            is_vacant: Box::new(move || watched_slot.is_vacant()),
+            // If the actor has just stopped, the request is dropped, and its sender gets an error.
             deliver: Box::new(move |admitted| drop(slot.cast(wrap(admitted)))),
         }
     }
 
-    /// Limits each client to `each` requests of this route at the same time. A gateway gets most of the permits.
+    /// Limits each client to `per_client` concurrent requests. A gateway may use most permits.
     #[must_use]
-    pub fn shared(self, each: usize) -> Route {
-        Route { shares: ClientShares::new(each).with_gateways(self.permits_max), ..self }
+    pub fn shared(self, per_client: usize) -> Route {
+        Route { shares: ClientShares::new(per_client).with_gateways(self.permits_max), ..self }
     }
 }
 
@@ -179,72 +182,113 @@ struct Router {
     requests: AtomicU64,
 }
 
-impl Router {
-    /// Returns the route and the permits of a request. If the request is refused, returns the refusal and the reason
-    /// for metrics. A forwarded or signed request is replaced by the request that it encloses.
-    fn admit(&self, inbound: &mut InboundRequest) -> Result<(&Route, RequestPermits), (Refusal, &'static str)> {
-        let route = self.routes.iter().find(|route| route.requests.service == inbound.service);
-        let route = route.ok_or((Refusal::UnknownMethod, "unknown_service"))?;
-        let check = |inbound: &InboundRequest| {
-            let is_permitted = route.requests.permits(inbound.peer.role, inbound.method);
-            if is_permitted { Ok(()) } else { Err((Refusal::NotPermitted, "not_permitted")) }
-        };
-        check(inbound)?;
-        if (inbound.service, inbound.method) == (ServeForwarded::SERVICE, ServeForwarded::METHOD) {
-            unwrap_forwarded(inbound).map_err(|refusal| (refusal, "malformed"))?;
-            check(inbound)?;
-        }
-        if inbound.service == ServeSigned::SERVICE && SIGNED_METHODS.contains(&inbound.method) {
-            unwrap_signed(inbound).map_err(|refusal| (refusal, "malformed"))?;
-            check(inbound)?;
-        }
-        if (route.is_vacant)() {
-            return Err((Refusal::Unavailable, "actor_restarting"));
-        }
-        let gate = self.gate.enter(inbound.service).map_err(|refusal| (refusal, "stopping"))?;
-        let signer_share = inbound.signer.as_ref().map(|signer| route.shares.of_signer(signer).try_acquire_owned());
-        let signer_share = signer_share.transpose().map_err(|_| (Refusal::Overloaded, "client_share"))?;
-        let share = route.shares.of(&inbound.peer).map(Semaphore::try_acquire_owned).transpose();
-        let share = share.map_err(|_| (Refusal::Overloaded, "client_share"))?;
-        let permit = route.permits.clone().try_acquire_owned().map_err(|_| (Refusal::Overloaded, "overloaded"))?;
-        Ok((route, RequestPermits { _route: permit, _share: share, _signer_share: signer_share, _gate: gate }))
+/// Why the router refused a request.
+struct Rejection {
+    /// The reply to the sender.
+    refusal: Refusal,
+    /// The label in metrics.
+    reason: &'static str,
+}
+
+impl Rejection {
+    fn new(refusal: Refusal, reason: &'static str) -> Rejection {
+        Rejection { refusal, reason }
     }
 }
 
-/// Replaces a forwarded request by the request of the client, as if the client had sent it to this node.
+impl Router {
+    /// Finds a request's route, checks the sender's role, and takes the request's permits.
+    ///
+    /// A forwarded or signed request is replaced by the request that it wraps.
+    fn admit(&self, inbound: &mut InboundRequest) -> Result<(&Route, RequestPermits), Rejection> {
+        let Some(route) = self.routes.iter().find(|route| route.requests.service == inbound.service) else {
+            return Err(Rejection::new(Refusal::UnknownMethod, "unknown_service"));
+        };
+
+        // Check the sender's role for the outer request, and again for each request inside it.
+        let check_role = |inbound: &InboundRequest| {
+            let is_permitted = route.requests.permits(inbound.peer.role, inbound.method);
+            if is_permitted { Ok(()) } else { Err(Rejection::new(Refusal::NotPermitted, "not_permitted")) }
+        };
+        check_role(inbound)?;
+        if inbound.service == ServeForwarded::SERVICE && inbound.method == ServeForwarded::METHOD {
+            unwrap_forwarded(inbound).map_err(|refusal| Rejection::new(refusal, "malformed"))?;
+            check_role(inbound)?;
+        }
+        if inbound.service == ServeSigned::SERVICE && SIGNED_METHODS.contains(&inbound.method) {
+            unwrap_signed(inbound).map_err(|refusal| Rejection::new(refusal, "malformed"))?;
+            check_role(inbound)?;
+        }
+
+        if (route.is_vacant)() {
+            return Err(Rejection::new(Refusal::Unavailable, "actor_restarting"));
+        }
+        Ok((route, self.take_permits(route, inbound)?))
+    }
+
+    /// Takes all permits that a request needs, without waiting.
+    fn take_permits(&self, route: &Route, inbound: &InboundRequest) -> Result<RequestPermits, Rejection> {
+        let gate = self.gate.enter(inbound.service).map_err(|refusal| Rejection::new(refusal, "stopping"))?;
+
+        let signer_share = inbound.signer.as_ref().map(|signer| route.shares.of_signer(signer).try_acquire_owned());
+        let signer_share = signer_share.transpose().map_err(|_| Rejection::new(Refusal::Overloaded, "client_share"))?;
+
+        let share = route.shares.of(&inbound.peer).map(Semaphore::try_acquire_owned).transpose();
+        let share = share.map_err(|_| Rejection::new(Refusal::Overloaded, "client_share"))?;
+
+        let permit =
+            route.permits.clone().try_acquire_owned().map_err(|_| Rejection::new(Refusal::Overloaded, "overloaded"))?;
+        Ok(RequestPermits { _route: permit, _share: share, _signer_share: signer_share, _gate: gate })
+    }
+}
+
+/// Unwraps a forwarded request, as if the client had sent it directly to this node.
 fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     let ServeForwarded { client, role, key, build, request } = inbound.decode()?;
-    // A request cannot be forwarded twice, and nodes send their own.
+    // Only client requests may be forwarded, and only once.
     if request.method == ForwardRequest::METHOD || !role.is_client() {
         return Err(Refusal::Malformed);
     }
+
     let client = PeerIdentity::new(inbound.peer.domain, role, &client);
     inbound.peer = client.map_err(|_| Refusal::Malformed)?;
-    (inbound.key, inbound.signed_after, inbound.build) = (key, None, build);
+    inbound.key = key;
+    inbound.signed_after = None;
+    inbound.build = build;
     inbound.exchange.limit_level(build.levels.newest);
-    (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
+
+    inbound.method = request.method;
+    inbound.version = request.version;
+    inbound.message = request.message.into();
     Ok(())
 }
 
 /// The methods with which a gateway wraps a request that it sends for a signer.
 const SIGNED_METHODS: [u8; 2] = [ServeSigned::METHOD, ServeAwaited::METHOD];
 
-/// Replaces the request of a gateway by the one that it sends for a signer. The role stays that of the gateway.
+/// Unwraps a request that a gateway sends for a signer. The sender's role stays `Gateway`.
 fn unwrap_signed(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     let (seen, ServeSigned { signer, request }) = match inbound.method {
         ServeAwaited::METHOD => inbound.decode().map(|ServeAwaited { seen, signed }| (Some(seen), signed))?,
         _ => (None, inbound.decode()?),
     };
-    // Only the gateway itself can send these.
-    if [ForwardRequest::METHOD, FetchAccessKey::METHOD].iter().chain(&SIGNED_METHODS).any(|it| *it == request.method) {
+
+    // A gateway may send these requests only for itself, never for a signer.
+    let is_gateway_only = matches!(request.method, ForwardRequest::METHOD | FetchAccessKey::METHOD)
+        || SIGNED_METHODS.contains(&request.method);
+    if is_gateway_only {
         return Err(Refusal::Malformed);
     }
-    (inbound.signer, inbound.seen) = (Some(signer), seen);
-    (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
+
+    inbound.signer = Some(signer);
+    inbound.seen = seen;
+    inbound.method = request.method;
+    inbound.version = request.version;
+    inbound.message = request.message.into();
     Ok(())
 }
 
-/// Returns whose rights an unwrapped request has.
+/// Returns the caller whose rights apply to an unwrapped request.
 pub(crate) fn caller_of(inbound: &InboundRequest) -> Caller {
     match inbound.signer.clone() {
         Some(signer) => Caller::Signed { gateway: inbound.peer.client_name().into_owned(), signer },
@@ -261,14 +305,16 @@ impl Dispatch for Router {
                 inbound.exchange.count_into(&self.meter.traffic(inbound.service));
                 let waiting = self.meter.queue(route.actor).enter();
                 let measurement = self.meter.begin(route.requests, inbound.method, inbound.exchange.probe());
+
                 let inbound = Box::new(inbound);
                 (route.deliver)(AdmittedRequest { inbound, permits, measurement, waiting, span });
             }
-            Err((refusal, reason)) => {
+            Err(Rejection { refusal, reason }) => {
                 self.meter.reject(inbound.service, reason);
                 if inbound.service == NAMESPACE.service {
                     audit::record_refusal(&caller_of(&inbound), None, NAMESPACE.name(inbound.method), &refusal);
                 }
+
                 tracing::debug!(peer = %inbound.peer, service = ?inbound.service, %refusal, "refused a request");
                 self.scope.spawn_request(inbound.exchange.refuse(refusal));
             }
@@ -288,12 +334,11 @@ pub struct ListenerArguments {
     pub scope: Scope,
     /// The network endpoint from which the actor accepts requests.
     pub endpoint: Endpoint,
-    /// A reference to this actor itself, which stays valid when the actor restarts. The actor serves the requests for a
-    /// description of the node.
+    /// This actor's own slot, to which it routes requests for the node's description.
     pub slot: ActorSlot<ListenerMessage>,
     /// The routes to the other actors of this node.
     pub routes: Vec<Route>,
-    /// Returns the current status of this node, such as its version and uptime, for clients that request it.
+    /// Returns this node's current status, such as its version and uptime.
     pub describe: Arc<dyn Fn() -> NodeDescription + Send + Sync>,
     /// Counts the requests and measures their durations.
     pub meter: Meter,
@@ -324,12 +369,14 @@ impl Actor for ListenerActor {
         for route in &routes {
             meter.watch_pool(route.requests.service.name(), &route.permits, route.permits_max);
         }
+
         let router = Router { scope: scope.clone(), routes, meter, gate, requests: AtomicU64::new(0) };
         let serving = endpoint.serve(Arc::new(router));
         let accepting = scope.spawn_permanent(TaskName::Listener, async {
             serving.await;
             "the endpoint accepts no more connections"
         });
+
         Ok(ListenerState { scope, describe, accepting })
     }
 

@@ -1,4 +1,4 @@
-//! Measures the requests that a node serves: their number, outcomes, durations, bytes, and how many wait.
+//! Measures a node's requests: counts, outcomes, durations, bytes and queue lengths.
 //!
 //! Each node has its own meter, so several nodes can run in one process. No function here blocks or waits. Memory: one
 //! small record for each request type and each pool of permits.
@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+/// The counters for one request type.
 #[derive(Debug, Default)]
 struct MethodMeter {
     outcomes: [AtomicU64; ExchangeOutcome::ALL.len()],
@@ -48,18 +49,26 @@ pub struct PoolReport {
 #[derive(Clone, Debug, Default)]
 pub struct Meter(Arc<MeterRecords>);
 
+/// A pool of permits whose use appears in the metrics.
+#[derive(Debug)]
+struct WatchedPool {
+    permits: Arc<Semaphore>,
+    limit: usize,
+}
+
 #[derive(Debug, Default)]
 struct MeterRecords {
     methods: Mutex<BTreeMap<(Service, &'static str), Arc<MethodMeter>>>,
-    pools: Mutex<BTreeMap<&'static str, (Arc<Semaphore>, usize)>>,
+    pools: Mutex<BTreeMap<&'static str, WatchedPool>>,
     traffic: Mutex<BTreeMap<Service, Arc<Traffic>>>,
     queues: Mutex<BTreeMap<&'static str, Gauge>>,
     rejected: Mutex<BTreeMap<(Service, &'static str), u64>>,
 }
 
 impl Meter {
-    /// Starts to measure a request. `method` is the number of its type in the table `requests`. `probe` must belong to
-    /// the request, and reports its outcome. The measurement ends when the returned value is dropped.
+    /// Starts measuring a request. The measurement ends when the returned value is dropped.
+    ///
+    /// `method` identifies the request's type in `requests`. `probe` must belong to the request, and reports its outcome.
     #[must_use]
     pub fn begin(&self, requests: &RequestTable, method: u8, probe: Probe) -> RequestMeasurement {
         let key = (requests.service, requests.name(method));
@@ -67,13 +76,14 @@ impl Meter {
         RequestMeasurement { meter, probe, began: Instant::now() }
     }
 
-    /// Counts a request that was refused before it reached an actor. `reason` is a short word for metrics, such as
-    /// `overloaded`.
+    /// Counts a request that was refused before it reached an actor.
+    ///
+    /// `reason` is the label in metrics, such as `overloaded`.
     pub fn reject(&self, service: Service, reason: &'static str) {
         *self.0.rejected.lock().entry((service, reason)).or_default() += 1;
     }
 
-    /// Returns the counter of bytes that were sent and received for a service. The caller updates the counter.
+    /// Returns a service's counter of sent and received bytes, for the caller to update.
     #[must_use]
     pub fn traffic(&self, service: Service) -> Arc<Traffic> {
         self.0.traffic.lock().entry(service).or_default().clone()
@@ -87,7 +97,7 @@ impl Meter {
 
     /// Includes a pool of `limit` permits in [`Meter::pools`]. A pool with the same name is replaced.
     pub fn watch_pool(&self, pool: &'static str, permits: &Arc<Semaphore>, limit: usize) {
-        self.0.pools.lock().insert(pool, (permits.clone(), limit));
+        self.0.pools.lock().insert(pool, WatchedPool { permits: permits.clone(), limit });
     }
 
     /// Returns the number and durations of finished requests, for each service and request type.
@@ -100,10 +110,11 @@ impl Meter {
                 .map(|outcome| (outcome, meter.outcomes[outcome as usize].load(Ordering::Relaxed))),
             durations: meter.durations.distribution(),
         };
+
         self.0.methods.lock().iter().map(report).collect()
     }
 
-    /// Returns the number of requests that were refused before they reached an actor, by service and reason.
+    /// Returns how many requests were refused before reaching an actor, by service and reason.
     #[must_use]
     pub fn rejected(&self) -> BTreeMap<(Service, &'static str), u64> {
         self.0.rejected.lock().clone()
@@ -124,11 +135,12 @@ impl Meter {
     /// Returns how many permits of each pool are in use.
     #[must_use]
     pub fn pools(&self) -> Vec<PoolReport> {
-        let report = |(pool, (permits, limit)): (&&'static str, &(Arc<Semaphore>, usize))| PoolReport {
+        let report = |(pool, WatchedPool { permits, limit }): (&&'static str, &WatchedPool)| PoolReport {
             pool,
             limit: *limit,
             held: limit.saturating_sub(permits.available_permits()),
         };
+
         self.0.pools.lock().iter().map(report).collect()
     }
 }
@@ -158,13 +170,16 @@ mod tests {
         for method in [200, 201, 202] {
             drop(meter.begin(NAMESPACE, method, Probe::default()));
         }
+
         let methods = meter.methods();
         assert_eq!(methods.len(), 1, "{methods:?}");
         assert_eq!((methods[0].method, methods[0].outcomes[0]), ("other", (ExchangeOutcome::Failed, 3)));
+
         let permits = Arc::new(Semaphore::new(5));
         let _held = permits.clone().try_acquire_many_owned(2).unwrap();
         meter.watch_pool("things", &permits, 5);
         assert_eq!(meter.pools(), [PoolReport { pool: "things", limit: 5, held: 2 }]);
+
         let waiting = [meter.queue("actor").enter(), meter.queue("actor").enter()];
         assert_eq!(meter.queues(), [("actor", 2)]);
         drop(waiting);

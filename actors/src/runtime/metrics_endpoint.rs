@@ -1,4 +1,4 @@
-//! `MetricsActor`: serves the metrics of the node to Prometheus over HTTP.
+//! `MetricsActor`: serves the node's metrics to Prometheus over HTTP.
 //!
 //! The actor only accepts connections; it receives no messages. It is the last child in the node's supervision tree,
 //! because no other actor needs it. It serves up to `CONNECTIONS_MAX` connections at the same time; more wait in the
@@ -34,21 +34,21 @@ const CONNECTIONS_MAX: usize = 8;
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// How long one connection may take in total.
 const SERVE_WITHIN: Duration = Duration::from_secs(5);
-/// The pause after a connection could not be accepted, usually because the process has no free file descriptors.
+/// The pause after a failed `accept`, which usually means that file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The media type of the metrics.
 const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// A function that returns the current metrics of the node in the text format of Prometheus.
+/// A function that returns the node's current metrics in the Prometheus text format.
 pub type RenderMetrics = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 
 /// A function that returns the targets for Prometheus, or `None` if they are not known now.
 pub type RenderTargets = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// A reference to the [`MetricsActor`] that stays valid when the actor restarts. The actor has no messages.
+/// The slot of the [`MetricsActor`], which receives no messages.
 pub type MetricsSlot = ActorSlot<()>;
 
-/// The actor that serves the metrics of the node to Prometheus.
+/// The actor that serves the node's metrics to Prometheus.
 pub struct MetricsActor;
 
 /// The arguments for starting a [`MetricsActor`].
@@ -56,11 +56,11 @@ pub struct MetricsActor;
 pub struct MetricsArguments {
     /// Runs the background tasks of this actor.
     pub scope: Scope,
-    /// The socket that accepts connections of Prometheus.
+    /// The socket that accepts connections from Prometheus.
     pub listener: Arc<TcpListener>,
     /// Creates the page with the current metrics.
     pub render: RenderMetrics,
-    /// Creates the list of all nodes for the HTTP service discovery of Prometheus, as JSON. Only metadata nodes have one.
+    /// Lists all nodes as JSON for Prometheus service discovery. Set only on metadata nodes.
     pub targets: Option<RenderTargets>,
 }
 
@@ -79,11 +79,12 @@ impl Actor for MetricsActor {
     }
 }
 
+/// Accepts connections, and serves each one in its own task.
 async fn accept(arguments: MetricsArguments) -> Infallible {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut routes = routes(arguments.render);
     if let Some(targets) = arguments.targets {
-        // After an error, Prometheus keeps the targets that it has.
+        // Return an error while the targets are unknown, so that Prometheus keeps its previous list.
         let reply = |json: Option<String>| json.map(|json| ([(CONTENT_TYPE, "application/json")], json));
         let list = move || async move { reply(targets()).ok_or(StatusCode::SERVICE_UNAVAILABLE) };
         routes = routes.route("/targets", get(list));
@@ -108,7 +109,9 @@ async fn accept(arguments: MetricsArguments) -> Infallible {
     }
 }
 
-/// Serves one request. `axum::serve` would do this in tasks without an owner, and without these bounds.
+/// Serves one request on a connection.
+///
+/// This avoids `axum::serve`, which spawns unsupervised tasks and does not apply these limits.
 async fn serve(connection: impl AsyncRead + AsyncWrite + Unpin + 'static, routes: Router) -> hyper::Result<()> {
     let mut http = http1::Builder::new();
     http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
@@ -117,8 +120,8 @@ async fn serve(connection: impl AsyncRead + AsyncWrite + Unpin + 'static, routes
 
 fn routes(render: RenderMetrics) -> Router {
     let metrics = |State(render): State<RenderMetrics>| async move { ([(CONTENT_TYPE, TEXT_FORMAT)], render().await) };
-    let elsewhere = || async { (StatusCode::NOT_FOUND, "metrics are at GET /metrics\n") };
-    Router::new().route("/metrics", get(metrics)).fallback(elsewhere).with_state(render)
+    let not_found = || async { (StatusCode::NOT_FOUND, "metrics are at GET /metrics\n") };
+    Router::new().route("/metrics", get(metrics)).fallback(not_found).with_state(render)
 }
 
 #[cfg(test)]
@@ -130,12 +133,14 @@ mod tests {
     async fn ask(request: &[u8]) -> String {
         let (mut client, server) = duplex(64 * 1024);
         client.write_all(request).await.unwrap();
+
         let render: RenderMetrics = Arc::new(|| Box::pin(async { "dfs_ready 1\n".to_owned() }));
-        // An invalid request is an error, and gets a response too.
+        // Ignore the result: an invalid request returns an error, but still gets a response.
         let _ = serve(server, routes(render)).await;
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).await.unwrap();
-        answer
+
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     #[tokio::test]
@@ -173,12 +178,15 @@ mod tests {
         let render: RenderMetrics = Arc::new(|| Box::pin(async { String::new() }));
         let _accepting =
             scope.clone().spawn_request(accept(MetricsArguments { targets: None, scope, listener, render })).owned();
+
         let mut idle = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
             idle.push(tokio::net::TcpStream::connect(address).await.unwrap());
         }
+
         let mut last = tokio::net::TcpStream::connect(address).await.unwrap();
         last.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.unwrap();
+
         let mut answer = String::new();
         let answered = timeout(3 * SERVE_WITHIN + Duration::from_secs(1), last.read_to_string(&mut answer)).await;
         assert!(answered.is_ok() && answer.starts_with("HTTP/1.1 200"), "{answered:?} {answer}");

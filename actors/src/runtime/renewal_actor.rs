@@ -1,8 +1,8 @@
-//! `RenewalActor`: keeps the certificate of a node valid, in a cluster that signs certificates.
+//! `RenewalActor`: renews a node's certificate, if the cluster issues its own certificates.
 //!
-//! The actor receives no messages, and no other actor needs it. A storage node asks the metadata leader. A metadata node signs its own
-//! certificate, so it needs no leader: the members can meet again after all of them were off for a year. It asks the others only if it
-//! has missed a change of the issuer.
+//! A storage node asks the metadata leader. A metadata node signs its own certificate, so it needs no leader: the members can reconnect even after all of them were offline for a year. It asks the other members only if it missed an issuer rotation.
+//!
+//! The actor receives no messages, and no other actor needs it.
 
 use dfs_core::meta::{self, MetadataError};
 use dfs_core::task::TaskName;
@@ -17,7 +17,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a metadata node looks for a new issuer. `certs rotate` waits for it.
+/// How often a metadata node checks for a new issuer. `certs rotate` waits for this check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The [`RenewalActor`] has no messages.
@@ -33,7 +33,7 @@ pub struct RenewalArguments {
     pub scope: Scope,
     /// The endpoint with the certificate.
     pub endpoint: Endpoint,
-    /// Asks the leader, and installs certificates.
+    /// Requests certificates from the leader, and installs them.
     pub renewer: Arc<Renewer>,
     /// The Raft engine, on a metadata node.
     pub raft: Option<RaftHandle>,
@@ -54,30 +54,40 @@ impl Actor for RenewalActor {
 }
 
 impl RenewalArguments {
+    /// Renews the certificate whenever necessary. A metadata node first tries to sign it itself.
     async fn keep_valid(self) -> Infallible {
         let Some(raft) = &self.raft else { return self.renewer.keep_valid().await };
+
         loop {
             self.endpoint.set_members(&raft.state().members);
             if let Err(error) = self.sign_own(raft).await {
                 tracing::debug!(%error, "this node cannot sign its own certificate");
             }
+
             self.renewer.renew_if_due().await;
             self.renewer.wait(CHECK_INTERVAL).await;
         }
     }
 
-    /// Signs a new certificate if its issuer was replaced, or if it is due and this node knows no newer issuer.
+    /// Signs a new certificate for this node if its issuer was replaced or renewal is due.
     async fn sign_own(&self, raft: &RaftHandle) -> Result<(), ActorProcessingErr> {
-        let (identity, now) = (self.endpoint.credentials(), self.endpoint.world().wall_clock.now());
-        // With a certificate of the root it asks the leader, which then records its key.
-        let Some((own, made_in)) = identity.issuer().zip(identity.issuer_history()) else { return Ok(()) };
+        let identity = self.endpoint.credentials();
+        let now = self.endpoint.world().wall_clock.now();
+
+        // If the root key signed the certificate, leave the renewal to the leader, which also records the node's key.
+        let Some((own_issuer, issuer_history)) = identity.issuer().zip(identity.issuer_history()) else {
+            return Ok(());
+        };
         let read = raft.read_local(move |view| {
-            Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::is_replaced(view, own, made_in)?))
+            Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::is_replaced(view, own_issuer, issuer_history)?))
         });
         let (issuer, is_replaced) = read.await?;
-        // If peers refuse the newest issuer of this state, the node has missed a rotation, and only they can help.
-        if is_replaced || own == issuer.id && identity.is_due(now) && !identity.is_superseded() {
-            let (peer, key) = (identity.peer(), public_key(&identity.chain()[0]).ok_or("the key is not Ed25519")?);
+
+        // If peers refuse the newest issuer that this node knows, it has missed a rotation, and must get its certificate from them.
+        let needs_routine_renewal = || own_issuer == issuer.id && identity.is_due(now) && !identity.is_superseded();
+        if is_replaced || needs_routine_renewal() {
+            let peer = identity.peer();
+            let key = public_key(&identity.chain()[0]).ok_or("the key is not Ed25519")?;
             let chain = Issuer::new(issuer)?.certify(peer.role, &peer.name, key, now)?;
             self.renewer.install(chain).await?;
         }

@@ -4,9 +4,9 @@
 //! fetches a backup when the last one is older than the setting `backup_interval_ms`. It keeps the newest ones in the
 //! directory `backups` of the data directory. `dfs-cli meta recover` restores them.
 //!
-//! On a full disk, a backup uses the space that the chunk store holds for it. If that is too little, older backups are removed.
+//! On a full disk, a backup uses the space that the chunk store reserves for it. If that is not enough, older backups are removed.
 //!
-//! The first backup after a start of the process is fetched at once. So is another one if the file of the last one is gone.
+//! The actor fetches a backup at once after the process starts, and also if the last backup's file disappears.
 
 use dfs_core::id::History;
 use dfs_core::limit::{BACKUPS_KEPT, LEADER_ATTEMPT_MS};
@@ -33,14 +33,14 @@ use tokio::time::Instant;
 const DIRECTORY: &str = "backups";
 const UNFINISHED: &str = "backups/unfinished.tmp";
 const EXTENSION: &str = ".backup";
-/// How long to wait for a reply of one metadata node.
+/// How long to wait for a reply from one metadata node.
 const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
 /// How long one part of a backup may take, including the search for a new leader.
 const PART_WITHIN: Duration = Duration::from_secs(30);
 /// The shortest time between two attempts.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// The time between two checks that the file of the last backup exists.
+/// How often the actor checks that the last backup's file still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A message to the [`BackupActor`].
@@ -56,9 +56,9 @@ pub enum BackupMessage {
 /// A handle to the [`BackupActor`], which stays valid when the actor restarts.
 #[derive(Clone, Debug, Default)]
 pub struct BackupHandle {
-    /// The reference through which messages reach the actor.
+    /// Where the actor receives its messages.
     pub slot: ActorSlot<BackupMessage>,
-    taken: Arc<Mutex<Option<TakenBackup>>>,
+    latest: Arc<Mutex<Option<TakenBackup>>>,
     lacks_space: Arc<AtomicBool>,
 }
 
@@ -74,7 +74,7 @@ struct TakenBackup {
 }
 
 impl BackupHandle {
-    /// Reports that the metadata leader wants this node to keep backups that are at most `interval` old.
+    /// Asks the actor to keep a backup that is at most `interval` old.
     pub fn wanted(&self, interval: Duration) {
         let _ = self.slot.cast(BackupMessage::Wanted(interval));
     }
@@ -82,13 +82,13 @@ impl BackupHandle {
     /// Returns the time since the last backup, or `None` if this process has not taken one.
     #[must_use]
     pub fn age(&self) -> Option<Duration> {
-        self.taken.lock().map(|taken| taken.at.elapsed())
+        self.latest.lock().map(|backup| backup.at.elapsed())
     }
 
     /// Returns the size of the last backup, or zero if this process has not taken one.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.taken.lock().map_or(0, |taken| taken.bytes)
+        self.latest.lock().map_or(0, |backup| backup.bytes)
     }
 
     /// Returns true if this node should keep backups, and the last one did not fit on its disk.
@@ -102,18 +102,19 @@ impl BackupHandle {
         self.lacks_space.store(lacks_space, Ordering::Relaxed);
     }
 
-    /// Returns the index of the last log entry in the last backup. Returns `None` if this process has not taken one of this
-    /// history of the metadata.
+    /// Returns the last log index in the latest backup.
+    ///
+    /// Returns `None` if this process has no backup that belongs to `history`.
     #[must_use]
     pub fn last_entry(&self, history: History) -> Option<u64> {
-        self.taken.lock().filter(|taken| taken.history == history).map(|taken| taken.last)
+        self.latest.lock().filter(|backup| backup.history == history).map(|backup| backup.last)
     }
 }
 
 /// The arguments for starting a [`BackupActor`].
 #[derive(Clone)]
 pub struct BackupArguments {
-    /// The handle through which others reach this actor.
+    /// The handle to this actor.
     pub handle: BackupHandle,
     /// Runs the background tasks of this actor.
     pub scope: Scope,
@@ -123,7 +124,7 @@ pub struct BackupArguments {
     pub seeds: Vec<HostAddress>,
     /// The data directory of this node.
     pub disk: Arc<dyn Disk>,
-    /// Holds space for the next backup.
+    /// Reserves disk space for the next backup.
     pub store: ChunkStore,
 }
 
@@ -143,46 +144,78 @@ pub struct BackupActor;
 pub struct BackupState {
     arguments: BackupArguments,
     /// When the last attempt ended.
-    tried: Option<Instant>,
+    last_attempt: Option<Instant>,
     /// When the last check began.
-    checked: Instant,
+    last_check: Instant,
+    /// The running fetch or check. Only one runs at a time.
     task: Option<OwnedTask<()>>,
 }
 
-/// Returns the path of a backup that ends with the log entry `last`. Later histories have higher numbers.
+/// Returns the path of a backup that ends at log index `last`. Paths sort oldest first.
 fn path_of(history: History, last: u64) -> String {
     format!("{DIRECTORY}/{:010}-{last:016}{EXTENSION}", history.number())
 }
 
 impl BackupArguments {
-    /// Fetches a backup, checks it, and removes those that are no longer needed.
+    /// Makes one attempt at a backup, cleans up after a failure, and logs the outcome.
+    async fn attempt_backup(&self) {
+        let outcome = self.back_up().await;
+
+        let is_full =
+            |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        self.handle.set_lacks_space(matches!(&outcome, Err(BackupError::Disk(error)) if is_full(error)));
+        if outcome.is_err() {
+            // Remove the partial file. If that fails too, the next attempt overwrites it.
+            let _ = self.on_disk(|disk| disk.remove(UNFINISHED)).await;
+        }
+
+        match outcome {
+            Ok(()) => tracing::debug!("stored a backup of the metadata"),
+            Err(BackupError::Call(CallError::Refused(Refusal::BackupGone | Refusal::NotPermitted))) => {
+                tracing::debug!("the metadata leader or its choice has changed during a backup");
+            }
+            Err(error) => tracing::warn!(%error, "cannot store a backup of the metadata; trying again"),
+        }
+    }
+
+    /// Fetches a backup, verifies it, and removes obsolete backups.
     async fn back_up(&self) -> Result<(), BackupError> {
         let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
+
+        // Start with an empty temporary file.
         let store = self.store.clone();
         self.on_disk(move |disk| {
             make_space(&store, disk, 0)?;
             disk.create_directory(DIRECTORY)?;
-            // Otherwise a power failure could remove the directory with all backups.
+            // Sync the parent, so that a power failure cannot lose the backup directory.
             disk.sync_directory("")?;
             disk.open(UNFINISHED, true)?.set_length(0)
         })
         .await?;
-        let (mut position, mut offset) = (None, 0);
+
+        // Download the backup page by page.
+        let mut position = None;
+        let mut offset = 0;
         loop {
             let page = leader.call(&ReadBackup { position }, |_| PART_WITHIN).await?;
-            let (store, length) = (self.store.clone(), page.bytes.len() as u64);
+            let store = self.store.clone();
+            let length = page.bytes.len() as u64;
             self.on_disk(move |disk| {
                 make_space(&store, disk, length)?;
                 disk.open(UNFINISHED, false)?.write_at(offset, &[IoSlice::new(&page.bytes)])
             })
             .await?;
+
             offset += length;
             position = page.next;
             if position.is_none() {
                 break;
             }
         }
-        let (history, levels) = (self.history(), self.endpoint.build().levels);
+
+        // Sync and verify the file before it replaces older backups.
+        let history = self.history();
+        let levels = self.endpoint.build().levels;
         let last = self
             .on_disk(move |disk| {
                 disk.open(UNFINISHED, false)?.sync_data()?;
@@ -193,20 +226,22 @@ impl BackupArguments {
                 Ok(last)
             })
             .await?;
-        *self.handle.taken.lock() = Some(TakenBackup { at: Instant::now(), history, last, bytes: offset });
+
+        *self.handle.latest.lock() = Some(TakenBackup { at: Instant::now(), history, last, bytes: offset });
         Ok(())
     }
 
-    /// Forgets the last backup if its file is gone or has another length.
-    async fn check(&self, taken: TakenBackup) {
-        let path = path_of(taken.history, taken.last);
+    /// Forgets the last backup if its file is missing or has the wrong length.
+    async fn check(&self, backup: TakenBackup) {
+        let path = path_of(backup.history, backup.last);
         let is_lost = match self.on_disk(move |disk| disk.open(&path, false)?.length()).await {
-            Ok(bytes) => bytes != taken.bytes,
+            Ok(bytes) => bytes != backup.bytes,
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         };
+
         if is_lost {
             tracing::warn!("the last backup of the metadata was deleted or changed; taking another one");
-            *self.handle.taken.lock() = None;
+            *self.handle.latest.lock() = None;
         }
     }
 
@@ -215,6 +250,7 @@ impl BackupArguments {
         self.endpoint.cluster().map_or(History::default(), |cluster| cluster.history)
     }
 
+    /// Runs blocking disk I/O outside the async runtime.
     async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Disk) -> io::Result<T> + Send + 'static,
@@ -224,7 +260,7 @@ impl BackupArguments {
     }
 }
 
-/// Makes room for the next `bytes` of a backup. If necessary, only the newest backup stays.
+/// Frees space for the next `bytes` of a backup, removing older backups if necessary.
 fn make_space(store: &ChunkStore, disk: &dyn Disk, bytes: u64) -> io::Result<()> {
     store.make_space_for_backup(bytes).or_else(|error| {
         remove_obsolete(disk, 1).map_err(|_| error)?;
@@ -232,26 +268,73 @@ fn make_space(store: &ChunkStore, disk: &dyn Disk, bytes: u64) -> io::Result<()>
     })
 }
 
-fn remove_obsolete(disk: &dyn Disk, kept: usize) -> io::Result<()> {
-    obsolete(disk.list(DIRECTORY)?, kept).iter().try_for_each(|old| disk.remove(&format!("{DIRECTORY}/{old}")))
+fn remove_obsolete(disk: &dyn Disk, keep_count: usize) -> io::Result<()> {
+    for name in obsolete(disk.list(DIRECTORY)?, keep_count) {
+        disk.remove(&format!("{DIRECTORY}/{name}"))?;
+    }
+    Ok(())
 }
 
-/// Returns the names of the backups to remove: all but the `kept` newest ones, and the last one from before each recovery of
-/// the metadata. Such a backup may contain files that the recovery has lost.
-fn obsolete(mut names: Vec<String>, kept: usize) -> Vec<String> {
+/// Returns the names of the backups to remove.
+///
+/// The newest `keep_count` backups stay. So does the last backup before each recovery, because it may contain files that the recovery lost.
+fn obsolete(mut names: Vec<String>, keep_count: usize) -> Vec<String> {
     names.retain(|name| name.ends_with(EXTENSION));
     names.sort_unstable();
+
+    // An old backup is obsolete if the next one belongs to the same history.
     let history = |name: &str| name.split('-').next().map(str::to_owned);
-    let is_last_of_history =
-        |(index, name): (usize, &String)| names.get(index + 1).is_none_or(|next| history(next) != history(name));
-    let older = names.len().saturating_sub(kept);
+    let old_count = names.len().saturating_sub(keep_count);
     names
         .iter()
-        .enumerate()
-        .take(older)
-        .filter(|named| !is_last_of_history(*named))
-        .map(|(_, name)| name.clone())
+        .zip(names.iter().skip(1))
+        .take(old_count)
+        .filter(|(name, next)| history(name) == history(next))
+        .map(|(name, _)| name.clone())
         .collect()
+}
+
+impl BackupState {
+    /// Starts a backup if one is due. Otherwise checks the last backup's file from time to time.
+    fn handle_wanted(&mut self, interval: Duration, me: ActorRef<BackupMessage>) {
+        if self.task.is_some() {
+            return;
+        }
+
+        let latest = *self.arguments.handle.latest.lock();
+        let is_due =
+            latest.is_none_or(|backup| backup.at.elapsed() >= interval || backup.history != self.arguments.history());
+        let may_try = self.last_attempt.is_none_or(|ended_at| ended_at.elapsed() >= PAUSE.min(interval));
+
+        if is_due && may_try {
+            self.start_backup(me);
+        } else if let Some(backup) = latest
+            && self.last_check.elapsed() >= CHECK_INTERVAL
+        {
+            self.start_check(backup, me);
+        }
+    }
+
+    fn start_backup(&mut self, me: ActorRef<BackupMessage>) {
+        let arguments = self.arguments.clone();
+        let work = async move {
+            arguments.attempt_backup().await;
+            let _ = me.send_message(BackupMessage::Ended);
+        };
+
+        self.task = Some(self.arguments.scope.spawn_transient(TaskName::BackupFetch, work).owned());
+    }
+
+    fn start_check(&mut self, backup: TakenBackup, me: ActorRef<BackupMessage>) {
+        let arguments = self.arguments.clone();
+        let work = async move {
+            arguments.check(backup).await;
+            let _ = me.send_message(BackupMessage::Checked);
+        };
+
+        self.last_check = Instant::now();
+        self.task = Some(self.arguments.scope.spawn_transient(TaskName::BackupCheck, work).owned());
+    }
 }
 
 impl Actor for BackupActor {
@@ -264,7 +347,7 @@ impl Actor for BackupActor {
         _: ActorRef<BackupMessage>,
         arguments: BackupArguments,
     ) -> Result<BackupState, ActorProcessingErr> {
-        Ok(BackupState { arguments, tried: None, checked: Instant::now(), task: None })
+        Ok(BackupState { arguments, last_attempt: None, last_check: Instant::now(), task: None })
     }
 
     async fn handle(
@@ -274,52 +357,10 @@ impl Actor for BackupActor {
         state: &mut BackupState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            BackupMessage::Wanted(interval) => {
-                let taken = *state.arguments.handle.taken.lock();
-                let is_due = taken
-                    .is_none_or(|taken| taken.at.elapsed() >= interval || taken.history != state.arguments.history())
-                    && state.tried.is_none_or(|tried| tried.elapsed() >= PAUSE.min(interval));
-                if is_due && state.task.is_none() {
-                    let arguments = state.arguments.clone();
-                    let work = async move {
-                        let outcome = arguments.back_up().await;
-                        let is_full = |error: &io::Error| {
-                            matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-                        };
-                        arguments
-                            .handle
-                            .set_lacks_space(matches!(&outcome, Err(BackupError::Disk(error)) if is_full(error)));
-                        if outcome.is_err() {
-                            // If this fails, the next attempt overwrites the file.
-                            let _ = arguments.on_disk(|disk| disk.remove(UNFINISHED)).await;
-                        }
-                        match outcome {
-                            Ok(()) => tracing::debug!("stored a backup of the metadata"),
-                            Err(BackupError::Call(CallError::Refused(Refusal::BackupGone | Refusal::NotPermitted))) => {
-                                tracing::debug!("the metadata leader or its choice has changed during a backup");
-                            }
-                            Err(error) => tracing::warn!(%error, "cannot store a backup of the metadata; trying again"),
-                        }
-                        let _ = me.send_message(BackupMessage::Ended);
-                    };
-                    state.task = Some(state.arguments.scope.spawn_transient(TaskName::BackupFetch, work).owned());
-                } else if let Some(taken) = taken.filter(|_| state.task.is_none())
-                    && state.checked.elapsed() >= CHECK_INTERVAL
-                {
-                    let arguments = state.arguments.clone();
-                    let work = async move {
-                        arguments.check(taken).await;
-                        let _ = me.send_message(BackupMessage::Checked);
-                    };
-                    (state.checked, state.task) = (
-                        Instant::now(),
-                        Some(state.arguments.scope.spawn_transient(TaskName::BackupCheck, work).owned()),
-                    );
-                }
-            }
+            BackupMessage::Wanted(interval) => state.handle_wanted(interval, me),
             BackupMessage::Checked => state.task = None,
             BackupMessage::Ended => {
-                state.tried = Some(Instant::now());
+                state.last_attempt = Some(Instant::now());
                 state.task = None;
             }
         }
@@ -335,8 +376,10 @@ mod tests {
     fn the_newest_backups_and_the_last_ones_before_recoveries_are_kept() {
         let obsolete = |names| obsolete(names, BACKUPS_KEPT);
         let names = |names: &[&str]| names.iter().map(|name| format!("{name}.backup")).collect::<Vec<_>>();
+
         assert_eq!(obsolete(names(&["0-1", "0-2", "0-3"])), names(&[]));
         assert_eq!(obsolete(names(&["0-4", "0-2", "0-3", "0-1"])), names(&["0-1"]));
+
         let recovered = names(&["0-1", "0-2", "5-1", "5-2", "8-1", "8-2", "8-3", "8-4"]);
         assert_eq!(obsolete(recovered), names(&["0-1", "5-1", "8-1"]));
         assert_eq!(obsolete(vec!["unfinished.tmp".to_owned(); 9]), names(&[]));

@@ -1,11 +1,8 @@
-//! `ChunkStoreActor`: serves reads and writes of stored chunks, and ends the node if its disk has failed.
+//! `ChunkStoreActor`: serves chunk reads and writes, and makes the node exit if its disk fails.
 //!
-//! The actor receives requests of clients ([`Service::Chunks`]) and of other storage nodes ([`Service::Replicas`]). It
-//! is part of the storage node's supervision tree. If the disk has failed, the actor fails at every restart, so that
-//! the supervisor gives up and the node ends with that reason.
+//! The actor receives requests from clients ([`Service::Chunks`]) and from other storage nodes ([`Service::Replicas`]). It is part of the storage node's supervision tree. After a disk failure, the actor fails at every restart, until it reaches the supervisor's restart limit and the node exits with that reason.
 //!
-//! There are separate limits for concurrent reads, checks of copies, writes from clients, and writes from other storage
-//! nodes. One client can use only a part of the first three.
+//! There are separate concurrency limits for reads, replica checks, writes from clients, and writes from other storage nodes. A single client can use only a share of the first three.
 
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::meter::Meter;
@@ -29,8 +26,12 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Why the actor fails, and cannot start again while this process runs.
+/// The actor's error after a disk failure. The failure lasts until the process exits.
 const DISK_FAILED: &str = "the disk failed; the store takes no more work";
+/// How many client requests are admitted per transfer that may run. The rest of them wait.
+const CLIENT_ADMISSION_FACTOR: usize = 4;
+/// Like [`CLIENT_ADMISSION_FACTOR`], for writes from other storage nodes.
+const REPLICA_ADMISSION_FACTOR: usize = 2;
 
 /// A message to the [`ChunkStoreActor`].
 pub enum ChunkStoreMessage {
@@ -38,37 +39,50 @@ pub enum ChunkStoreMessage {
     Serve(AdmittedRequest),
 }
 
-/// Returns the routes by which the `ListenerActor` passes requests for chunks to the [`ChunkStoreActor`]. `slot` refers
-/// to that actor.
+/// Creates the listener's routes to the [`ChunkStoreActor`] in `slot`.
 #[must_use]
 pub fn routes(slot: &ActorSlot<ChunkStoreMessage>) -> Vec<Route> {
     let transfers = STORE_READS_MAX + PRIMARY_WRITES_MAX;
-    let of_one_client = STORE_READS_PER_CLIENT_MAX + PRIMARY_WRITES_PER_CLIENT_MAX;
+    let transfers_per_client = STORE_READS_PER_CLIENT_MAX + PRIMARY_WRITES_PER_CLIENT_MAX;
+
     let route = |requests, permits| Route::new(requests, "ChunkStoreActor", permits, slot, ChunkStoreMessage::Serve);
-    vec![route(CHUNKS, 4 * transfers).shared(4 * of_one_client), route(REPLICAS, 2 * REPLICA_WRITES_MAX)]
+    vec![
+        route(CHUNKS, CLIENT_ADMISSION_FACTOR * transfers).shared(CLIENT_ADMISSION_FACTOR * transfers_per_client),
+        route(REPLICAS, REPLICA_ADMISSION_FACTOR * REPLICA_WRITES_MAX),
+    ]
 }
 
-/// The actor that serves reads and writes of chunks. Its meter shows how many of them run.
+/// The actor that serves chunk reads and writes. It reports its pools' usage to the meter.
 pub struct ChunkStoreActor(pub Meter);
 
-/// Limits how many transfers of one kind, such as reads, run at the same time, in total and for each client.
+/// Limits the concurrent transfers of one kind, such as reads, in total and per client.
 #[derive(Clone)]
 struct Pool {
     permits: Arc<Semaphore>,
     shares: Arc<ClientShares>,
 }
 
+/// The permits that a transfer holds until it ends.
+struct TransferPermits {
+    /// Counts towards the client's own limit. `None` if the peer is a node.
+    _share: Option<OwnedSemaphorePermit>,
+    /// Counts towards the pool's total limit.
+    _total: OwnedSemaphorePermit,
+}
+
 impl Pool {
-    /// Waits until a transfer for `peer` may start, and returns the permits to hold until it ends. The first one counts
-    /// towards the client's own limit, and is `None` for nodes. The second one counts towards the limit of all
-    /// transfers. A client that has reached its limit does not delay others.
-    async fn permit(&self, peer: &PeerIdentity) -> (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit) {
+    /// Waits until a transfer for `peer` may start.
+    async fn permit(&self, peer: &PeerIdentity) -> TransferPermits {
         const OPEN: &str = "pools are never closed";
+
+        // Wait for the client's share first, so that a client at its limit does not delay others.
         let share = match self.shares.of(peer) {
             Some(share) => Some(share.acquire_owned().await.expect(OPEN)),
             None => None,
         };
-        (share, self.permits.clone().acquire_owned().await.expect(OPEN))
+        let total = self.permits.clone().acquire_owned().await.expect(OPEN);
+
+        TransferPermits { _share: share, _total: total }
     }
 }
 
@@ -87,14 +101,19 @@ impl ChunkStoreState {
     /// Starts a task that serves the request once it gets a permit.
     fn serve(&self, admitted: AdmittedRequest) {
         let node = self.node.clone();
-        let (reads, primary_writes) = (self.reads.clone(), self.primary_writes.clone());
-        let (replica_writes, checks) = (self.replica_writes.clone(), self.checks.clone());
+        let reads = self.reads.clone();
+        let primary_writes = self.primary_writes.clone();
+        let replica_writes = self.replica_writes.clone();
+        let checks = self.checks.clone();
+
         admitted.serve(&self.node.scope, move |inbound| async move {
             let peer = inbound.peer.clone();
-            let is_transfer =
-                [ReadChunk::METHOD, WriteChunk::METHOD].contains(&inbound.method) && peer.role != Role::Storage;
-            let _transfer = (inbound.service == Service::Chunks && is_transfer).then(|| node.clients.begin());
-            // Without the boxes, every request would copy the largest of the futures.
+            let is_client_transfer = inbound.service == Service::Chunks
+                && [ReadChunk::METHOD, WriteChunk::METHOD].contains(&inbound.method)
+                && peer.role != Role::Storage;
+            let _transfer = if is_client_transfer { Some(node.clients.begin()) } else { None };
+
+            // Box each handler. Otherwise every request's future would be as large as the largest one.
             match (inbound.service, inbound.method) {
                 (Service::Chunks, ReadChunk::METHOD) => Box::pin(read::serve(node, reads.permit(&peer), inbound)).await,
                 (Service::Chunks, HeldChunks::METHOD) => {
@@ -134,10 +153,11 @@ impl Actor for ChunkStoreActor {
             store.failed().await;
             DISK_FAILED
         });
-        let pool = |name, limit, each| {
+
+        let pool = |name, limit, per_client| {
             let permits = Arc::new(Semaphore::new(limit));
             self.0.watch_pool(name, &permits, limit);
-            Pool { permits, shares: Arc::new(ClientShares::new(each).with_gateways(limit)) }
+            Pool { permits, shares: Arc::new(ClientShares::new(per_client).with_gateways(limit)) }
         };
         Ok(ChunkStoreState {
             node,

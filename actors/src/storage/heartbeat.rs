@@ -1,19 +1,15 @@
-//! `HeartbeatActor`: registers this storage node with the metadata leader, sends heartbeats, and receives orders.
+//! `HeartbeatActor`: registers this storage node, sends heartbeats, and receives orders.
 //!
 //! The actor owns one task, which sends one request at a time to the metadata leader. It is part of the storage node's
 //! supervision tree. Before the node stops, the actor also reports this to the leader.
 //!
 //! Heartbeats carry the reports of the [`ReportOutbox`](dfs_engine::report_outbox::ReportOutbox). Replies contain
-//! orders of the leader to copy or verify chunks. The `ReplicatorActor` executes them. Replies also list blobs that no
+//! the leader's orders to copy or verify chunks. The `ReplicatorActor` executes them. Replies also list blobs that no
 //! file uses any more. The actor deletes their chunks.
 //!
-//! Each request shows the newest position of the metadata that the node knows. A leader that lacks it has an old copy of the
-//! metadata. It refuses all storage nodes, which wait for a recovery.
+//! Each request includes the newest metadata position that the node has seen. If the leader's history lacks that position, its metadata is outdated. It then refuses all storage nodes until the metadata is recovered.
 //!
-//! After each process start, the node registers with the cluster and gets a new number, its incarnation. Every
-//! heartbeat contains this number. The cluster refuses a process for good if a newer process of the same node has
-//! registered, or if the node belongs to another cluster. The actor then fails at every restart, until its supervisor
-//! gives up and the node ends with the reason.
+//! After each process start, the node registers with the cluster and gets a new number, its incarnation. Every heartbeat contains this number. The cluster permanently refuses a process if a newer process of the same node has registered, or if the node belongs to another cluster. The actor then fails at every restart, until it reaches the supervisor's restart limit and the node exits with the reason.
 
 mod deletion;
 mod position;
@@ -53,12 +49,13 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::Instrument;
 
-/// How long to wait for a reply of one metadata node. With a shorter time, requests would be repeated while its disk is
-/// slow, and add to its work.
+/// How long to wait for a reply from one metadata node.
+///
+/// With a shorter timeout, retries would add to the load of a node whose disk is already slow.
 const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
-/// How long one registration or heartbeat may take in total, including requests to several metadata nodes.
+/// Total timeout for a registration or heartbeat, including the search for the leader.
 const CALL_WITHIN: Duration = Duration::from_secs(5);
-/// The average pause before the next request if a request has failed, or if reports about chunks are ready to send.
+/// The average pause before the next request after a failure, or while reports are waiting.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Number of missed heartbeats after which the node logs a warning.
@@ -75,8 +72,7 @@ pub enum HeartbeatMessage {
 pub struct HeartbeatHandle(pub ActorSlot<HeartbeatMessage>);
 
 impl HeartbeatHandle {
-    /// Reports to the metadata leader that this node is about to stop, so that the node gets no new chunks or repair
-    /// orders.
+    /// Tells the leader that this node is stopping, so that it gets no new chunks or orders.
     ///
     /// # Errors
     /// Returns an error if the leader did not reply by `deadline`.
@@ -88,19 +84,19 @@ impl HeartbeatHandle {
 /// The arguments for starting a [`HeartbeatActor`].
 #[derive(Clone)]
 pub struct HeartbeatArguments {
-    /// The handle through which others reach this actor.
+    /// The handle to this actor.
     pub handle: HeartbeatHandle,
     /// The storage node for which the actor sends heartbeats.
     pub node: StorageNode,
-    /// Receives the requests of the leader to keep backups of the metadata.
+    /// Keeps metadata backups when the leader asks for them.
     pub backups: BackupHandle,
     /// The revocation list of this node. The actor keeps it up to date.
     pub revocations: Arc<RevocationKeeper>,
-    /// Checks the chunks of the node. The actor passes on the settings of the cluster.
+    /// Scrubs the node's chunks. The actor forwards the cluster settings to it.
     pub scrub: ScrubHandle,
-    /// The network endpoint of this node. The actor sets its cluster id and incarnation after the registration.
+    /// This node's endpoint. The actor sets its cluster id and incarnation after registering.
     pub endpoint: Endpoint,
-    /// A random number for this start of the process. The leader uses it to recognise a repeated registration.
+    /// A random id for this process, by which the leader recognises a repeated registration.
     pub boot: BootId,
     /// True if the operator allows the node's data directory to replace an earlier one.
     pub may_replace: bool,
@@ -112,11 +108,11 @@ pub struct HeartbeatArguments {
     pub ready: Arc<AtomicBool>,
     /// Counts successful and failed heartbeats.
     pub meter: Arc<HeartbeatMeter>,
-    /// The reason why the cluster refuses this process for good. Empty until that happens.
+    /// Why the cluster permanently refused this process. Empty unless that has happened.
     pub refused: Arc<OnceLock<String>>,
-    /// Where the node is.
+    /// The node's zone, rack and host.
     pub location: Location,
-    /// The format level of the node's data directory. The actor raises it to that of the cluster.
+    /// The data directory's format level. The actor raises it to the cluster's level.
     pub level: Arc<DirectoryLevel>,
 }
 
@@ -163,89 +159,105 @@ pub struct HeartbeatState {
 }
 
 impl HeartbeatArguments {
-    /// Registers this node, then sends heartbeats. Returns the first error that cannot be solved by trying again.
-    /// `leaving` receives the reply ports of [`HeartbeatMessage::Leave`].
-    async fn run(&self, mut leaving: mpsc::UnboundedReceiver<RpcReplyPort<()>>) -> HeartbeatError {
+    /// Registers this node and sends heartbeats, until a permanent error occurs.
+    ///
+    /// `leave_requests` receives the reply ports of [`HeartbeatMessage::Leave`].
+    async fn run(&self, mut leave_requests: mpsc::UnboundedReceiver<RpcReplyPort<()>>) -> HeartbeatError {
         let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
         let position = match KnownPosition::resume(&self.node.scope, self.node.store.clone()).await {
             Ok(position) => position,
             Err(error) => return error.into(),
         };
+
         let mut refused_since = None;
         loop {
-            let registered = match self.register(&leader, &position).await {
-                Ok(registered) => registered,
-                // The other process may just have ended. It is certainly alive if it has sent a heartbeat since the first try.
+            let registration = match self.register(&leader, &position).await {
+                Ok(registration) => registration,
+                // Another process holds this node's id, but it may have just exited. Keep retrying unless it has sent a heartbeat since the first refusal, which proves that it is alive.
                 Err(HeartbeatError::Call(CallError::Refused(Refusal::NodeInUse { silent, .. })))
                     if refused_since.get_or_insert_with(Instant::now).elapsed() < silent + CALL_WITHIN =>
                 {
-                    sleep(self.soon()).await;
+                    sleep(self.retry_delay()).await;
                     continue;
                 }
                 Err(error) if error.is_final() => return error,
                 Err(error) => {
                     tracing::info!(%error, "cannot register yet; trying again");
-                    sleep(self.soon()).await;
+                    sleep(self.retry_delay()).await;
                     continue;
                 }
             };
             refused_since = None;
-            let ended = tokio::select! {
+
+            let result = tokio::select! {
                 biased;
-                ended = self.send_heartbeat(&leader, &registered, &position, &mut leaving) => ended,
-                never = self.revocations.follow(&leader, registered.incarnation) => match never {},
+                result = self.send_heartbeats(&leader, &registration, &position, &mut leave_requests) => result,
+                never = self.revocations.follow(&leader, registration.incarnation) => match never {},
             };
-            if let Err(error) = ended {
+
+            if let Err(error) = result {
                 return error;
             }
             tracing::warn!("the cluster's metadata was recovered; this node registers again");
         }
     }
 
-    /// Sends heartbeats for a registration. Ends if the metadata that knows it was replaced by a recovery. Returns the
-    /// first error that cannot be solved by trying again.
-    async fn send_heartbeat(
+    /// Sends heartbeats for one registration.
+    ///
+    /// Returns `Ok` if the metadata was recovered, so the node must register again. Returns an error if retrying cannot help.
+    async fn send_heartbeats(
         &self,
         leader: &MetadataLeader,
-        registered: &Registered,
+        registration: &Registered,
         position: &KnownPosition,
-        leaving: &mut mpsc::UnboundedReceiver<RpcReplyPort<()>>,
+        leave_requests: &mut mpsc::UnboundedReceiver<RpcReplyPort<()>>,
     ) -> Result<(), HeartbeatError> {
         let mut deletion = Deletion::resume(self.node.store.clone(), self.node.entropy.clone()).await?;
         let mut newest_order = OrderMark::NONE;
         let mut probes = Probes::default();
-        let (mut interval, mut answered, mut is_cut_off) =
-            (registered.settings.heartbeat_interval(), Instant::now(), false);
-        let (mut is_leaving, mut waiting) = (false, Vec::new());
-        // True if repair may have replaced copies of this node. The time before its start is unknown.
+        let mut interval = registration.settings.heartbeat_interval();
+        let mut last_reply_at = Instant::now();
+        let mut is_cut_off = false;
+        let mut is_leaving = false;
+        let mut leave_ports: Vec<RpcReplyPort<()>> = Vec::new();
+        // True if the node was offline for so long that repair may have replaced its replicas. Assume so at first, because the downtime before the start is unknown.
         let mut was_offline = true;
+
         loop {
-            let began = Instant::now();
-            let heartbeat = self.heartbeat(registered, position, is_leaving, &deletion, &probes);
+            let sent_at = Instant::now();
+            let heartbeat = self.heartbeat(registration, position, is_leaving, &deletion, &probes);
             let outcome = leader.call(&heartbeat, |_| CALL_WITHIN).await;
-            if !is_leaving && self.endpoint.cluster() != Some(registered.cluster) {
+            if !is_leaving && self.endpoint.cluster() != Some(registration.cluster) {
                 return Ok(());
             }
-            let mut next = Instant::now() + self.soon();
+
+            let mut next_heartbeat_at = Instant::now() + self.retry_delay();
             match outcome {
                 Ok(reply) => {
-                    self.meter.answered.record(began.elapsed());
+                    self.meter.answered.record(sent_at.elapsed());
                     if std::mem::take(&mut is_cut_off) {
-                        tracing::info!(after = ?answered.elapsed(), "the metadata leader answers heartbeats again");
+                        tracing::info!(after = ?last_reply_at.elapsed(), "the metadata leader answers heartbeats again");
                     }
-                    was_offline |= answered.elapsed() >= Duration::from_millis(reply.settings.suspect_after_ms);
+
+                    // If the cluster is missing chunks, take an inventory: this node may still have replicas that the metadata dropped while it was offline.
+                    was_offline |= last_reply_at.elapsed() >= Duration::from_millis(reply.settings.suspect_after_ms);
                     if *reply.lacks_chunks && std::mem::take(&mut was_offline) {
                         self.scrub.take_inventory();
                     }
-                    (interval, answered) = (reply.settings.heartbeat_interval(), Instant::now());
+
+                    interval = reply.settings.heartbeat_interval();
+                    last_reply_at = Instant::now();
                     position.advance(reply.position);
                     self.store_level(reply.level).await;
                     self.revocations.take_reply(&reply);
                     probes.follow(&self.node, &reply.probed);
                     self.take_reply(reply, leader, &mut newest_order, &mut deletion);
-                    waiting.drain(..).for_each(|port: RpcReplyPort<()>| drop(port.send(())));
+
+                    for port in leave_ports.drain(..) {
+                        let _ = port.send(());
+                    }
                     if self.node.reports.is_empty() {
-                        next = Instant::now() + interval;
+                        next_heartbeat_at = Instant::now() + interval;
                     }
                 }
                 Err(error) => {
@@ -254,29 +266,33 @@ impl HeartbeatArguments {
                     if error.is_final() {
                         return Err(error);
                     }
+
                     tracing::debug!(%error, "a heartbeat failed; trying again");
-                    if !is_cut_off && answered.elapsed() >= interval * MISSED_HEARTBEATS {
+                    if !is_cut_off && last_reply_at.elapsed() >= interval * MISSED_HEARTBEATS {
                         is_cut_off = true;
                         tracing::warn!(%error, "cannot reach the metadata leader, or it refuses; this node keeps trying");
                     }
                 }
             }
-            let urgent = async {
+
+            // Wait until the next heartbeat is due, or until there is something to report.
+            let urgent_report = async {
                 self.node.reports.urgent().await;
-                sleep(self.soon()).await;
+                sleep(self.retry_delay()).await;
             };
             tokio::select! {
-                () = sleep_until(next) => {}
-                () = urgent => {}
+                () = sleep_until(next_heartbeat_at) => {}
+                () = urgent_report => {}
                 () = deletion.done() => {}
-                Some(port) = leaving.recv() => {
+                Some(port) = leave_requests.recv() => {
                     is_leaving = true;
-                    waiting.push(port);
+                    leave_ports.push(port);
                 }
             }
         }
     }
 
+    /// Registers this process with the leader, and saves its cluster membership on disk.
     async fn register(&self, leader: &MetadataLeader, position: &KnownPosition) -> Result<Registered, HeartbeatError> {
         let store = &self.node.store;
         let request = Register {
@@ -289,40 +305,51 @@ impl HeartbeatArguments {
             location: self.location.clone(),
             load: StorageLoad { is_unchecked: store.cluster().is_some(), ..self.load() },
         };
-        let known = request.cluster;
-        let registered = leader.call(&request, |_| CALL_WITHIN).await?;
-        leader.set_members(registered.members.clone());
-        // The node must save its cluster id before it serves requests. That fails while its disk is full.
-        let Registered { cluster, key, .. } = registered;
+        let previous_cluster = request.cluster;
+        let registration = leader.call(&request, |_| CALL_WITHIN).await?;
+        leader.set_members(registration.members.clone());
+
+        // Save the cluster id before serving any requests. This fails while the disk is full.
+        let Registered { cluster, key, .. } = registration;
         match store.join(StoreMembership { cluster, key }).await {
-            // After a recovery of the metadata, it is enough to save the new history later.
-            Err(error) if store.cluster().is_some_and(|known| known.id == registered.cluster.id) => {
+            // Tolerate a failure if the store already has this cluster's id. The new history from a recovery can be saved later.
+            Err(error)
+                if store.cluster().is_some_and(|previous_cluster| previous_cluster.id == registration.cluster.id) =>
+            {
                 tracing::warn!(%error, "cannot save that the cluster's metadata was recovered");
             }
-            saved => saved?,
+            result => result?,
         }
-        self.store_level(registered.level).await;
+
+        self.store_level(registration.level).await;
         self.node.time.restart();
-        self.endpoint.set_cluster(registered.cluster);
-        self.endpoint.set_incarnation(registered.incarnation);
-        if known.is_some_and(|known| known != cluster) {
-            // Recovered metadata does not know the copies that have moved since its backup.
+        self.endpoint.set_cluster(registration.cluster);
+        self.endpoint.set_incarnation(registration.incarnation);
+
+        if previous_cluster.is_some_and(|previous_cluster| previous_cluster != cluster) {
+            // Take an inventory after a recovery: the restored metadata does not know about replicas that moved after its backup.
             self.scrub.take_inventory();
         }
-        if !self.ready.swap(true, Ordering::Relaxed) {
-            if known.is_none() {
-                // The metadata counts no copies in a new store.
+
+        let is_first_registration = !self.ready.swap(true, Ordering::Relaxed);
+        if is_first_registration {
+            if previous_cluster.is_none() {
+                // A new store needs no inventory, because the metadata lists no replicas in it.
                 self.scrub.set_checked();
             } else if store.may_have_lost_chunks() {
                 self.scrub.take_inventory();
             }
-            let Registered { cluster, incarnation, .. } = registered;
+
+            let Registered { cluster, incarnation, .. } = registration;
             tracing::info!(cluster = %cluster.id, %incarnation, "registered with the cluster");
         }
-        Ok(registered)
+
+        Ok(registration)
     }
 
-    /// Stores the format level of the cluster. Until that succeeds, the node keeps the formats that it has, and each heartbeat tries again.
+    /// Raises the data directory's format level to the cluster's.
+    ///
+    /// If this fails, the node keeps its current formats, and retries after the next heartbeat.
     async fn store_level(&self, level: FormatLevel) {
         if level > self.level.get() {
             let directory = self.level.clone();
@@ -338,9 +365,10 @@ impl HeartbeatArguments {
         StorageLoad { traffic, ..self.node.store.load() }
     }
 
+    /// Builds the next heartbeat.
     fn heartbeat(
         &self,
-        registered: &Registered,
+        registration: &Registered,
         position: &KnownPosition,
         leaving: bool,
         deletion: &Deletion,
@@ -352,9 +380,11 @@ impl HeartbeatArguments {
             Report::Copies { .. } | Report::Written { .. } | Report::Receipt { .. } | Report::Encoded { .. } => false,
         };
         let reports = reports.batch(is_obsolete);
-        // Copies count as pending until the leader has received the report about them.
-        let unknown = reports.iter().filter(|report| matches!(report, Report::Copies { .. })).count();
-        let pending_copies = replicator.pending() + unknown as u64;
+
+        // New replicas count as pending until the leader has acknowledged their reports.
+        let unacknowledged_count = reports.iter().filter(|report| matches!(report, Report::Copies { .. })).count();
+        let pending_copies = replicator.pending() + unacknowledged_count as u64;
+
         let backup_age_ms = self.backups.age().map(whole_milliseconds);
         let UnknownChunks { chunks: unknown_chunks, bytes: unknown_bytes } = self.scrub.unknown_chunks();
         let certificate_expires = Some(self.endpoint.certificate_expires());
@@ -371,7 +401,8 @@ impl HeartbeatArguments {
             is_unchecked: !self.scrub.is_checked(),
             ..self.load()
         };
-        let Registered { cluster, incarnation, .. } = *registered;
+
+        let Registered { cluster, incarnation, .. } = *registration;
         let backup = self.backups.last_entry(cluster.history);
         Heartbeat {
             incarnation,
@@ -388,6 +419,7 @@ impl HeartbeatArguments {
         }
     }
 
+    /// Passes the settings and work in a heartbeat reply to the other parts of the node.
     fn take_reply(
         &self,
         reply: HeartbeatReply,
@@ -400,14 +432,17 @@ impl HeartbeatArguments {
         self.scrub.follow_discards(reply.discarded_before);
         self.scrub.delete_surplus(reply.surplus);
         self.node.replicator.change_settings(&reply.settings);
+
         leader.set_members(reply.members);
         self.node.time.advance(reply.cluster_time);
         self.node.reports.acknowledge(reply.reports_taken);
+
         self.node.store.hold_space_for_backup(reply.backup_bytes);
         match reply.backup_age_max_ms {
             Some(age) => self.backups.wanted(Duration::from_millis(age)),
             None => self.backups.set_lacks_space(false),
         }
+
         for order in reply.orders {
             if order.mark < *newest_order {
                 tracing::warn!(mark = ?order.mark, newest = ?newest_order, "ignored an order of a former leader");
@@ -418,7 +453,8 @@ impl HeartbeatArguments {
         }
     }
 
-    fn soon(&self) -> Duration {
+    /// Returns a short random delay, so that nodes do not all retry at the same time.
+    fn retry_delay(&self) -> Duration {
         self.node.entropy.jitter(RETRY_AFTER)
     }
 }
@@ -433,22 +469,23 @@ impl Actor for HeartbeatActor {
         _: ActorRef<HeartbeatMessage>,
         arguments: HeartbeatArguments,
     ) -> Result<HeartbeatState, ActorProcessingErr> {
-        // If the cluster has refused this process for good, it must not register again: that would shut out the newer
-        // process that has replaced it.
-        if let Some(refused) = arguments.refused.get() {
-            return Err(refused.clone().into());
+        // Never register again after a permanent refusal. That would lock out the newer process that replaced this one.
+        if let Some(reason) = arguments.refused.get() {
+            return Err(reason.clone().into());
         }
+
         let (leaving, requests) = mpsc::unbounded_channel();
-        let running = arguments.clone();
+        let task_arguments = arguments.clone();
         let heartbeats = async move {
-            match running.run(requests).await {
+            match task_arguments.run(requests).await {
                 HeartbeatError::Call(CallError::Refused(refusal)) => {
-                    running.refused.get_or_init(|| format!("the cluster refuses this node: {refusal}")).clone()
+                    task_arguments.refused.get_or_init(|| format!("the cluster refuses this node: {refusal}")).clone()
                 }
                 error => error.to_string(),
             }
         };
-        // Log lines of the task contain the actor's name.
+
+        // Keep the current span, so that the task's log lines contain the actor's name.
         let task = arguments.node.scope.spawn_permanent(TaskName::Heartbeats, heartbeats.in_current_span());
         Ok(HeartbeatState { arguments, leaving, task })
     }

@@ -1,11 +1,11 @@
-//! `ReplicatorActor`: copies chunks of this storage node to other nodes, and verifies its own copies.
+//! `ReplicatorActor`: copies chunks to other storage nodes, and verifies local replicas.
 //!
-//! The actor receives copies that uploads did not wait for, and orders of the metadata leader. It keeps them in a queue
-//! (`queue`) and sends the chunks to the other nodes. It is part of the storage node's supervision tree. At most
+//! The work has two sources: uploads that finished before all replicas were written, and the metadata leader's orders. The actor queues the work
+//! (`queue`) and sends the chunks to their targets. It is part of the storage node's supervision tree. At most
 //! [`COPIES_QUEUED_MAX`](dfs_core::limit::COPIES_QUEUED_MAX) copies are queued, and
 //! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) run at the same time.
 //!
-//! The queue is in memory only. If the process crashes, the metadata leader finds the missing copies and orders them
+//! The queue is in memory only. If the process crashes, the metadata leader finds the missing replicas and orders them
 //! again.
 
 mod queue;
@@ -47,9 +47,16 @@ const TARGET_BACKOFF: Backoff = Backoff::new(500, 30_000);
 pub enum ReplicatorMessage {
     /// Add this copy or verification to the queue.
     Add(QueuedCopy),
-    /// An attempt to copy or verify a chunk has ended after this time, with this result.
-    Ended(QueuedCopy, Duration, Result<ReplicaWritten, CopyError>),
-    /// The pause after a failed copy is over, or ordered copies have rested.
+    /// An attempt to copy or verify a chunk ended.
+    Ended {
+        /// The copy or verification that was attempted.
+        copy: QueuedCopy,
+        /// How long the attempt took.
+        duration: Duration,
+        /// The replica's confirmation, or the reason for the failure.
+        outcome: Result<ReplicaWritten, CopyError>,
+    },
+    /// A target's backoff or the throttling of repair is over, so more copies may start.
     Due,
 }
 
@@ -58,6 +65,7 @@ pub enum ReplicatorMessage {
 pub struct ReplicatorHandle {
     /// The reference through which messages reach the actor.
     pub slot: ActorSlot<ReplicatorMessage>,
+    /// The number of replicas that this node still has to create for finished uploads.
     pending: Arc<AtomicU64>,
     /// The ordered copies that are running, each with its target.
     copying: Arc<Mutex<Vec<(ChunkId, NodeId)>>>,
@@ -73,19 +81,30 @@ impl Default for ReplicatorHandle {
 }
 
 impl ReplicatorHandle {
-    /// Queues a copy that is still missing after an upload, because the upload did not wait for it. `length` is the size
-    /// of the chunk in bytes.
+    /// Queues the creation of a replica that an upload did not wait for.
+    ///
+    /// `length` is the size of the chunk in bytes.
     pub fn catch_up(&self, copy: CopyJob, length: u32, checksum: Digest) {
         let deadline = Instant::now() + Duration::from_millis(PENDING_COPY_WITHIN_MS);
         let CopyJob { chunk, epoch, target, permit } = copy;
-        let (target, permit, origin) = (Some(target), Some(permit), CopyOrigin::Upload { length });
-        self.add(QueuedCopy { chunk, epoch, checksum, target, permit, deadline, origin, work: CopyWork::Stored });
+
+        self.add(QueuedCopy {
+            chunk,
+            epoch,
+            checksum,
+            target: Some(target),
+            permit: Some(permit),
+            deadline,
+            origin: CopyOrigin::Upload { length },
+            work: CopyWork::Stored,
+        });
     }
 
     /// Queues a copy or a verification that the metadata leader has ordered.
     pub fn order(&self, Order { mark, task, token }: Order) {
         let deadline = Instant::now() + Duration::from_millis(ORDER_WITHIN_MS);
         let (chunk, epoch, copy) = task.key();
+
         let (checksum, address, is_urgent, work) = match task {
             OrderTask::Copy { checksum, address, is_urgent, .. } => {
                 (checksum, Some(address), is_urgent, CopyWork::Stored)
@@ -97,6 +116,7 @@ impl ReplicatorHandle {
             // The digest is a placeholder: the checksums of the parity are not known yet.
             OrderTask::Encode { stripes, .. } => (Digest([0; 32]), None, false, CopyWork::Encode(stripes)),
         };
+
         let target = copy.zip(address).map(|(copy, address)| NodeAddress { node: copy.target, address });
         let permit = token.map(|token| CopyPermit::Order { checksum, token });
         let origin = CopyOrigin::Order { mark, copy, is_urgent };
@@ -109,7 +129,7 @@ impl ReplicatorHandle {
         }
     }
 
-    /// Returns the number of copies that uploads did not wait for and that are not finished yet.
+    /// Returns the number of replicas that this node still has to create for finished uploads.
     #[must_use]
     pub fn pending(&self) -> u64 {
         self.pending.load(Ordering::Relaxed)
@@ -121,20 +141,21 @@ impl ReplicatorHandle {
         self.copying.lock().clone()
     }
 
-    /// Takes over the current settings of the cluster.
+    /// Applies the current cluster settings.
     pub fn change_settings(&self, settings: &ClusterSettings) {
         self.repair_share.store(settings.repair_share, Ordering::Relaxed);
     }
 
-    /// Returns how long repair rests after a copy or a verification that took this long, so that it gets only its share of the
-    /// time.
-    fn rest(&self, took: Duration) -> Duration {
+    /// Returns how long repair must pause after it worked for `work_time`.
+    ///
+    /// The pause limits repair to the share of time that [`ClusterSettings::repair_share`] allows.
+    fn repair_pause(&self, work_time: Duration) -> Duration {
         let share = self.repair_share.load(Ordering::Relaxed).clamp(1, 100) as f64 / 100.0;
-        took.mul_f64(1.0 / share - 1.0)
+        work_time.mul_f64(1.0 / share - 1.0)
     }
 }
 
-/// The actor that copies chunks to other nodes and verifies this node's own copies.
+/// The actor that copies chunks to other nodes and verifies local replicas.
 pub struct ReplicatorActor;
 
 /// The state of a running [`ReplicatorActor`].
@@ -142,23 +163,27 @@ pub struct ReplicatorState {
     node: StorageNode,
     queue: CopyQueue,
     running: BTreeMap<CopyKey, OwnedTask<()>>,
+    /// Sends [`ReplicatorMessage::Due`] when the next pause ends.
     #[allow(dead_code, reason = "held: the timer ends with the actor")]
     timer: Option<OwnedTask<()>>,
 }
 
 impl ReplicatorState {
-    /// Starts queued copies up to the maximum number of concurrent ones, except to targets that must pause after a
-    /// failure. Also starts a timer for the end of the next pause.
+    /// Starts as many copies as the queue allows now, and sets a timer for the next ones.
     fn start_copies(&mut self, me: &ActorRef<ReplicatorMessage>) {
         let now = Instant::now();
+
         while let Some(copy) = self.queue.start_next(now) {
-            let (key, node, me) = (copy.key(), self.node.clone(), me.clone());
+            let key = copy.key();
+            let node = self.node.clone();
+            let me = me.clone();
             let work = async move {
-                let outcome = make(&node, &copy).await;
-                let _ = me.send_message(ReplicatorMessage::Ended(copy, now.elapsed(), outcome));
+                let outcome = execute(&node, &copy).await;
+                let _ = me.send_message(ReplicatorMessage::Ended { copy, duration: now.elapsed(), outcome });
             };
             self.running.insert(key, self.node.scope.spawn_transient(TaskName::Replication, work).owned());
         }
+
         self.timer = self.queue.next_due(now).map(|due| {
             let me = me.clone();
             let timer = async move {
@@ -169,18 +194,26 @@ impl ReplicatorState {
         });
     }
 
-    fn ended(&mut self, copy: QueuedCopy, took: Duration, outcome: Result<ReplicaWritten, CopyError>) {
+    /// Handles the end of an attempt: queues the copy for a retry, or reports its outcome.
+    fn handle_ended(&mut self, copy: QueuedCopy, duration: Duration, outcome: Result<ReplicaWritten, CopyError>) {
         self.running.remove(&copy.key());
-        let is_repair = matches!(copy.origin, CopyOrigin::Order { is_urgent: false, .. });
-        if is_repair && outcome.is_ok() && self.node.clients.are_active() {
-            self.queue.rest(Instant::now(), self.node.replicator.rest(took));
+
+        // Throttle non-urgent repair while clients are using this node.
+        let is_routine_repair = matches!(copy.origin, CopyOrigin::Order { is_urgent: false, .. });
+        if is_routine_repair && outcome.is_ok() && self.node.clients.are_active() {
+            self.queue.throttle(Instant::now(), self.node.replicator.repair_pause(duration));
         }
-        let (chunk, epoch, target) = (copy.chunk, copy.epoch, copy.target.map(|target| target.node));
+
+        let chunk = copy.chunk;
+        let epoch = copy.epoch;
+        let target = copy.target.map(|target| target.node);
         match outcome {
             Err(CopyError::Target(error)) if error.is_retryable() => {
                 tracing::debug!(%chunk, %epoch, ?target, %error, "a copy failed and is tried again later");
                 let pause = |failures| TARGET_BACKOFF.after(failures, self.node.entropy.number());
-                for copy in self.queue.retry(copy, Instant::now(), pause) {
+                let abandoned_copies = self.queue.retry(copy, Instant::now(), pause);
+
+                for copy in abandoned_copies {
                     tracing::warn!(chunk = %copy.chunk, ?target, "a target does not take an ordered copy");
                     self.report(&copy, Err(CopyError::Target(CallError::TimedOut)));
                 }
@@ -191,6 +224,7 @@ impl ReplicatorState {
                     Ok(_) => tracing::info!(%chunk, %epoch, ?target, origin = ?copy.origin, "a copy is durable"),
                     Err(error) => tracing::warn!(%chunk, %epoch, ?target, %error, "a copy is given up"),
                 }
+
                 self.queue.finish(&copy, outcome.is_ok());
                 self.report(&copy, outcome);
             }
@@ -200,6 +234,7 @@ impl ReplicatorState {
     /// Adds the result of a copy to the reports for the metadata leader.
     fn report(&self, copy: &QueuedCopy, outcome: Result<ReplicaWritten, CopyError>) {
         let QueuedCopy { chunk, epoch, checksum, target, .. } = *copy;
+
         match copy.origin {
             CopyOrigin::Upload { length } => {
                 if let (Ok(written), Some(target)) = (outcome, target) {
@@ -209,7 +244,10 @@ impl ReplicatorState {
                     self.node.reports.add(Report::Copies { report, proofs });
                 }
             }
+
+            // `execute` has already reported the parity checksums.
             CopyOrigin::Order { .. } if matches!(copy.work, CopyWork::Encode(_)) => {}
+
             CopyOrigin::Order { mark, copy, .. } => {
                 let proof = outcome.as_ref().map(|written| written.proof).unwrap_or_default();
                 if let Some(outcome) = order_outcome(outcome) {
@@ -219,29 +257,45 @@ impl ReplicatorState {
             }
         }
     }
+
+    /// Updates the values that the [`ReplicatorHandle`] exposes to other actors.
+    fn publish_progress(&self) {
+        self.node.replicator.pending.store(self.queue.pending() as u64, Ordering::Relaxed);
+
+        let running_orders = self.running.keys().filter(|key| key.is_ordered);
+        let copies = running_orders.filter_map(|key| Some((key.chunk, key.target?))).collect();
+        *self.node.replicator.copying.lock() = copies;
+    }
 }
 
-/// Copies a chunk to another node, or verifies this node's own copy. Returns the confirmation of the node with the copy.
-async fn make(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten, CopyError> {
+/// Runs one queued job: encodes stripes, verifies a local replica, or sends a chunk.
+///
+/// Returns the confirmation of the node that stores the replica.
+async fn execute(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten, CopyError> {
     let QueuedCopy { chunk, epoch, checksum, .. } = *copy;
+
     if let CopyWork::Encode(stripes) = &copy.work {
-        let (group, encoded) =
-            ((chunk.blob.number, chunk.index.group().data()), Box::pin(encode(node, chunk.blob, stripes)).await);
-        node.reports.add(Report::Encoded { group, checksums: encoded.as_ref().cloned().unwrap_or_default() });
-        return encoded.map(|_| ReplicaWritten { checksum, proof: CopyProof::default() });
+        let group = (chunk.blob.number, chunk.index.group().data());
+        let parity_checksums = Box::pin(encode(node, chunk.blob, stripes)).await;
+        node.reports.add(Report::Encoded { group, checksums: parity_checksums.as_ref().cloned().unwrap_or_default() });
+        return parity_checksums.map(|_| ReplicaWritten { checksum, proof: CopyProof::default() });
     }
+
+    // A job without a target verifies the local replica.
     let Some(target) = copy.target else {
-        let found = read_back_from_disk(node, RecordKey { chunk, epoch }, checksum);
-        let found = node.scope.timeout(VERIFY_WITHIN, found).await.unwrap_or(Err(Refusal::ChunkUnreadable));
-        let checksum = found.map_err(CopyError::Source)?;
-        // A node needs no proof for its own copy.
+        let verification = read_back_from_disk(node, RecordKey { chunk, epoch }, checksum);
+        let outcome = node.scope.timeout(VERIFY_WITHIN, verification).await.unwrap_or(Err(Refusal::ChunkUnreadable));
+        let checksum = outcome.map_err(CopyError::Source)?;
+        // The leader needs no proof when a node reports on its own replica.
         return Ok(ReplicaWritten { checksum, proof: CopyProof::default() });
     };
+
     let permit = copy.permit.clone().ok_or(CopyError::Target(CallError::Refused(Refusal::TokenInvalid)))?;
     let job = CopyJob { chunk, epoch, target, permit };
     match &copy.work {
         CopyWork::Rebuild(sources) => {
-            send_computed(node, job, &Box::pin(rebuild(node, chunk, checksum, sources)).await?).await
+            let shard = Box::pin(rebuild(node, chunk, checksum, sources)).await?;
+            send_computed(node, job, &shard).await
         }
         CopyWork::Stored | CopyWork::Encode(_) => copy_to(node, job, None).await,
     }
@@ -249,7 +303,7 @@ async fn make(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten, C
 
 /// Converts the result of an order for the report to the metadata leader.
 ///
-/// Returns `None`, so that nothing is reported, if the result does not show whether any copy is intact.
+/// Returns `None` if the result says nothing about the state of either replica. Such a result is not reported.
 fn order_outcome(outcome: Result<ReplicaWritten, CopyError>) -> Option<OrderOutcome> {
     Some(match outcome {
         Ok(written) => OrderOutcome::Done { read_back: written.checksum },
@@ -257,9 +311,9 @@ fn order_outcome(outcome: Result<ReplicaWritten, CopyError>) -> Option<OrderOutc
         Err(CopyError::Source(Refusal::ChunkDamaged)) => OrderOutcome::SourceDamaged,
         Err(CopyError::Source(Refusal::ChunkUnreadable)) => OrderOutcome::SourceUnreadable,
         Err(CopyError::Disagrees) => OrderOutcome::Disagrees,
-        // If this node is stopping or its disk has failed, the error does not show whether the copy is intact.
+        // This node is stopping or its disk has failed. The replica may still be intact.
         Err(CopyError::Source(_)) => return None,
-        // The leader orders the copy again, with a new token.
+        // Report nothing: the leader will order the copy again, with a new token.
         Err(CopyError::Target(error)) if error.needs_new_token() => return None,
         Err(
             CopyError::Conflict
@@ -281,8 +335,10 @@ impl Actor for ReplicatorActor {
         _: ActorRef<ReplicatorMessage>,
         node: StorageNode,
     ) -> Result<ReplicatorState, ActorProcessingErr> {
+        // The handle survives a restart of the actor but the queue does not, so reset the published progress.
         node.replicator.pending.store(0, Ordering::Relaxed);
         node.replicator.copying.lock().clear();
+
         Ok(ReplicatorState { node, queue: CopyQueue::default(), running: BTreeMap::new(), timer: None })
     }
 
@@ -294,19 +350,18 @@ impl Actor for ReplicatorActor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             ReplicatorMessage::Add(copy) => {
-                let (chunk, target) = (copy.chunk, copy.target.map(|target| target.node));
+                let chunk = copy.chunk;
+                let target = copy.target.map(|target| target.node);
                 if !state.queue.add(copy) {
                     tracing::warn!(%chunk, ?target, "dropped a copy because too many are queued; repair will make it");
                 }
             }
-            ReplicatorMessage::Ended(copy, took, outcome) => state.ended(copy, took, outcome),
+            ReplicatorMessage::Ended { copy, duration, outcome } => state.handle_ended(copy, duration, outcome),
             ReplicatorMessage::Due => {}
         }
+
         state.start_copies(&me);
-        state.node.replicator.pending.store(state.queue.pending() as u64, Ordering::Relaxed);
-        let ordered = state.running.keys().filter(|(.., is_ordered)| *is_ordered);
-        let copying = ordered.filter_map(|(chunk, _, target, _)| Some((*chunk, (*target)?))).collect();
-        *state.node.replicator.copying.lock() = copying;
+        state.publish_progress();
         Ok(())
     }
 }
@@ -318,10 +373,11 @@ mod tests {
     #[test]
     fn repair_gets_its_share_of_the_time() {
         let handle = ReplicatorHandle::default();
-        let took = Duration::from_millis(100);
-        for (repair_share, rest_ms) in [(100, 0), (50, 100), (10, 900), (1, 9900)] {
+        let work_time = Duration::from_millis(100);
+
+        for (repair_share, pause_ms) in [(100, 0), (50, 100), (10, 900), (1, 9900)] {
             handle.change_settings(&ClusterSettings { repair_share, ..ClusterSettings::default() });
-            assert_eq!(handle.rest(took).as_millis(), rest_ms, "{repair_share} %");
+            assert_eq!(handle.repair_pause(work_time).as_millis(), pause_ms, "{repair_share} %");
         }
     }
 }

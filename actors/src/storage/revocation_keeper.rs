@@ -1,11 +1,12 @@
-//! Keeps the revocation list on a storage node: fetches it from the metadata leader, passes it to the endpoint, and saves it.
+//! Keeps a storage node's revocation list up to date.
 //!
-//! The saved list applies from the start of the process, even if no leader responds. After each registration, the node fetches
-//! the whole list again. If the metadata lacks entries that the node has, a recovery has lost them, and the node returns them.
+//! The node fetches the list from the metadata leader, applies it to its endpoint, and saves it. The saved list applies from the start of the process, even if no leader responds.
+//!
+//! After each registration, the node fetches the whole list again. If the node has entries that the leader lacks, a metadata recovery lost them, and the node sends them back.
 //! It then reports that the leader has all its entries, because clients wait for that report.
-//! A page whose signer is revoked is fetched again.
+//! The node also fetches a page again if its signer is revoked.
 //!
-//! The `HeartbeatActor` runs the keeper, and reports the length of the leader's list. Heartbeats do not wait for it.
+//! The `HeartbeatActor` runs the [`RevocationKeeper`], and passes it the length of the leader's list. Heartbeats never wait for a fetch.
 
 use dfs_core::format::{Behaviour, FormatLevel};
 use dfs_core::id::Incarnation;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How long one request may take, including the search for the leader. The next heartbeat causes another try.
+/// The timeout of a request, including the search for the leader. The next heartbeat retries.
 const CALL_WITHIN: Duration = Duration::from_secs(5);
 
 /// The revocation list of a storage node.
@@ -35,28 +36,33 @@ pub struct RevocationKeeper {
     scope: Scope,
     endpoint: Endpoint,
     disk: Arc<dyn Disk>,
-    list: Mutex<KeptList>,
+    list: Mutex<LocalList>,
+    /// Wakes [`RevocationKeeper::follow`] after each heartbeat reply.
     heartbeat: Notify,
 }
 
+/// This node's copy of the revocation list.
 #[derive(Default)]
-struct KeptList {
-    /// Pages from before the last registration, until `fetched` has their entries.
+struct LocalList {
+    /// Older pages, such as those from before the last registration.
+    ///
+    /// Each is kept until `fetched` contains all of its entries.
     earlier: Vec<SignedRevocations>,
     /// The first pages of the leader's list. All but the last one are full.
     fetched: Vec<SignedRevocations>,
-    /// The length of the leader's list.
-    listed: u64,
+    /// The number of entries in the leader's list.
+    leader_entries: u64,
     /// The format level of the cluster.
     level: FormatLevel,
+    /// True if the pages changed since they were last saved.
     is_unsaved: bool,
 }
 
-impl KeptList {
-    /// Returns the number of the first page that is missing or incomplete, if the leader has more entries.
+impl LocalList {
+    /// Returns the number of the next page to fetch, or `None` if the list is complete.
     fn next_page(&self) -> Option<usize> {
         let entries = self.fetched_entries();
-        ((entries as u64) < self.listed).then_some(entries / REVOCATIONS_PAGE_MAX)
+        if (entries as u64) < self.leader_entries { Some(entries / REVOCATIONS_PAGE_MAX) } else { None }
     }
 
     fn fetched_entries(&self) -> usize {
@@ -66,135 +72,173 @@ impl KeptList {
     /// Returns the earlier pages with entries that the leader lacks, and drops the others.
     fn lost_pages(&mut self) -> Vec<SignedRevocations> {
         if !self.earlier.is_empty() {
-            let fetched: BTreeSet<_> = self.fetched.iter().flat_map(|page| &page.entries).collect();
-            self.earlier.retain(|page| page.entries.iter().any(|entry| !fetched.contains(entry)));
+            let current_entries: BTreeSet<_> = self.fetched.iter().flat_map(|page| &page.entries).collect();
+            self.earlier.retain(|page| page.entries.iter().any(|entry| !current_entries.contains(entry)));
         }
         self.earlier.clone()
     }
 }
 
 impl RevocationKeeper {
-    /// Reads the saved list, and passes it to the endpoint. Without a readable list, the node waits for that of the leader.
+    /// Loads the saved list, and applies it to the endpoint.
+    ///
+    /// If the list is unreadable, the node starts with an empty one until it has fetched the leader's.
     ///
     /// # Errors
     /// The node was killed.
     pub async fn open(scope: Scope, endpoint: Endpoint, disk: Arc<dyn Disk>) -> Result<RevocationKeeper, Killed> {
-        let saved = disk.clone();
-        let earlier = scope.blocking(move || revocation_file::load(&*saved)).await?.unwrap_or_else(|error| {
+        let source_disk = disk.clone();
+        let earlier = scope.blocking(move || revocation_file::load(&*source_disk)).await?.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the saved revocation list; it is fetched from the metadata leader");
             Vec::new()
         });
-        earlier.iter().for_each(|page| endpoint.validator().revoke(&page.entries));
-        let list = Mutex::new(KeptList { earlier, ..KeptList::default() });
+
+        for page in &earlier {
+            endpoint.validator().revoke(&page.entries);
+        }
+
+        let list = Mutex::new(LocalList { earlier, ..LocalList::default() });
         Ok(RevocationKeeper { scope, endpoint, disk, list, heartbeat: Notify::new() })
     }
 
-    /// Takes the members of the metadata cluster and the length of the list from the reply to a heartbeat.
+    /// Records the Raft members and the list's length from a heartbeat reply, and starts an update.
     pub(crate) fn take_reply(&self, reply: &HeartbeatReply) {
         self.endpoint.validator().set_members(reply.members.iter().map(|member| member.node).collect());
+
         {
             let mut list = self.list.lock();
-            (list.listed, list.level) = (reply.revocations, reply.level);
+            list.leader_entries = reply.revocations;
+            list.level = reply.level;
         }
+
         self.heartbeat.notify_one();
     }
 
-    /// Follows the list of the leader, from a registration on. Never returns.
+    /// Keeps the list in sync with the leader's. Call this after each registration; it never returns.
     pub(crate) async fn follow(&self, leader: &MetadataLeader, incarnation: Incarnation) -> std::convert::Infallible {
+        // Set all pages aside, so that the whole list is fetched again and compared with them.
         {
-            let KeptList { earlier, fetched, .. } = &mut *self.list.lock();
+            let LocalList { earlier, fetched, .. } = &mut *self.list.lock();
             earlier.append(fetched);
         }
-        let (mut has_warned, mut reported, mut checked) = (false, None, 0);
+
+        let mut has_warned = false;
+        let mut last_report = None;
+        let mut checked_entries = 0;
+
         loop {
             self.heartbeat.notified().await;
-            let updated = self.update(leader, &mut checked).await;
+            let mut outcome = self.update(leader, &mut checked_entries).await;
+
+            // Save even after a failed update, which may have fetched some pages.
             match self.save().await {
                 Ok(()) => has_warned = false,
-                Err(_) if std::mem::replace(&mut has_warned, true) => {}
-                Err(error) => tracing::warn!(%error, "cannot save the revocation list; trying again"),
+                Err(_) if has_warned => {}
+                Err(error) => {
+                    has_warned = true;
+                    tracing::warn!(%error, "cannot save the revocation list; trying again");
+                }
             }
-            if let Err(error) = async {
-                updated?;
-                self.report(leader, incarnation, &mut reported).await
+
+            if outcome.is_ok() {
+                outcome = self.report(leader, incarnation, &mut last_report).await;
             }
-            .await
-            {
+            if let Err(error) = outcome {
                 tracing::debug!(%error, "the revocation list was not updated; trying again");
             }
         }
     }
 
-    /// Reports that the leader has all entries of this node, unless that was `reported` before with the same saved entries.
+    /// Confirms to the leader that it has all of this node's entries.
+    ///
+    /// The report includes the number of entries that this node has saved. It is skipped if that number equals `last_report`.
     async fn report(
         &self,
         leader: &MetadataLeader,
         incarnation: Incarnation,
-        reported: &mut Option<u64>,
+        last_report: &mut Option<u64>,
     ) -> Result<(), CallError> {
-        let saved = match &*self.list.lock() {
+        let saved_entries = match &*self.list.lock() {
             list if !list.level.has(Behaviour::KeyAdmission) => return Ok(()),
             // Report even if the list could not be saved, so that clients do not wait for a full disk.
-            KeptList { is_unsaved: true, .. } => 0,
+            list if list.is_unsaved => 0,
             list => list.fetched_entries() as u64,
         };
-        if *reported != Some(saved) {
-            leader.call(&ReportRevocations { incarnation, saved }, |_| CALL_WITHIN).await?;
-            *reported = Some(saved);
+
+        if *last_report != Some(saved_entries) {
+            leader.call(&ReportRevocations { incarnation, saved: saved_entries }, |_| CALL_WITHIN).await?;
+            *last_report = Some(saved_entries);
         }
         Ok(())
     }
 
-    /// Fetches the new entries, and sends the leader those that it has lost.
+    /// Fetches new entries from the leader, and sends back any entries that the leader lost.
     ///
-    /// `checked` is the number of entries when the signers were last checked.
-    async fn update(&self, leader: &MetadataLeader, checked: &mut usize) -> Result<(), CallError> {
+    /// `checked_entries` is the length that the list had when the signers of its pages were last checked.
+    async fn update(&self, leader: &MetadataLeader, checked_entries: &mut usize) -> Result<(), CallError> {
         self.fetch(leader).await?;
+
+        // A new entry may revoke the signer of an older page, so check the signers whenever the length changes.
         let entries = self.list.lock().fetched_entries();
-        if entries != *checked {
+        if entries != *checked_entries {
             self.set_aside_invalid_pages();
             self.fetch(leader).await?;
-            *checked = entries;
+            *checked_entries = entries;
         }
+
         self.return_lost(leader).await
     }
 
-    /// Makes the node fetch the list again from the first page whose signer could not connect any more. A leader would refuse that
-    /// page after a recovery. The last page is always new.
+    /// Sets aside the first page whose signer is no longer valid, and all later pages.
+    ///
+    /// The next fetch replaces them with newly signed pages. This is necessary because a leader would refuse to take the invalid page back after a recovery.
     fn set_aside_invalid_pages(&self) {
         let Some(cluster) = self.endpoint.cluster() else { return };
         let pages = self.list.lock().fetched.clone();
+        // Skip the last page, which was just fetched.
+        let Some((_, older_pages)) = pages.split_last() else { return };
+
         let is_invalid = |page: &SignedRevocations| {
             self.endpoint.signer(&SignedRevocations::message(cluster.id, &page.entries), &page.signature).is_none()
         };
-        if let Some(first) = pages.split_last().and_then(|(_, older)| older.iter().position(is_invalid)) {
-            let KeptList { earlier, fetched, .. } = &mut *self.list.lock();
-            earlier.extend(fetched.drain(first..));
+        if let Some(first_invalid) = older_pages.iter().position(is_invalid) {
+            let LocalList { earlier, fetched, .. } = &mut *self.list.lock();
+            earlier.extend(fetched.drain(first_invalid..));
         }
     }
 
+    /// Fetches all missing or incomplete pages, and applies their entries to the endpoint.
     async fn fetch(&self, leader: &MetadataLeader) -> Result<(), CallError> {
         let next_page = || self.list.lock().next_page();
-        while let Some(number) = next_page() {
-            let first = (number * REVOCATIONS_PAGE_MAX) as u64;
+
+        while let Some(page_number) = next_page() {
+            let first = (page_number * REVOCATIONS_PAGE_MAX) as u64;
             let page = leader.call(&FetchRevocations { first }, |_| CALL_WITHIN).await?;
             self.endpoint.validator().revoke(&page.entries);
-            let (list, is_last) = (&mut *self.list.lock(), page.entries.len() < REVOCATIONS_PAGE_MAX);
-            // After a recovery, the page that is replaced may have entries that the new one lacks.
-            let replaced = list.fetched.drain(number..).filter(|old| !page.entries.starts_with(&old.entries));
-            list.earlier.extend(replaced);
+
+            let list = &mut *self.list.lock();
+            let is_last = page.entries.len() < REVOCATIONS_PAGE_MAX;
+
+            // Keep the replaced page unless the new one extends it. After a recovery, the new page may lack some entries.
+            let diverging_pages =
+                list.fetched.drain(page_number..).filter(|old| !page.entries.starts_with(&old.entries));
+            list.earlier.extend(diverging_pages);
             list.fetched.push(page);
             list.is_unsaved = true;
+
             if is_last {
                 break;
             }
         }
+
         Ok(())
     }
 
+    /// Sends back the pages with entries that the leader lost in a recovery.
     async fn return_lost(&self, leader: &MetadataLeader) -> Result<(), CallError> {
-        let lost = self.list.lock().lost_pages();
-        for page in lost {
+        let lost_pages = self.list.lock().lost_pages();
+
+        for page in lost_pages {
             match leader.call(&ReturnRevocations(page.clone()), |_| CALL_WITHIN).await {
                 Err(CallError::Refused(Refusal::NotPermitted)) => {
                     let entries: Vec<String> = page.entries.iter().map(ToString::to_string).collect();
@@ -202,23 +246,29 @@ impl RevocationKeeper {
                         "a recovery has lost revocations whose signer is no longer valid; revoke these again: {}",
                         entries.join(", ")
                     );
+
+                    // Drop the page, because the leader will keep refusing it.
                     let mut list = self.list.lock();
                     list.earlier.retain(|earlier| *earlier != page);
                     list.is_unsaved = true;
                 }
-                returned => returned?,
+                outcome => outcome?,
             }
         }
+
         Ok(())
     }
 
+    /// Writes all pages to disk if they changed.
     async fn save(&self) -> io::Result<()> {
         let pages = match &*self.list.lock() {
-            KeptList { is_unsaved: false, .. } => return Ok(()),
-            KeptList { earlier, fetched, .. } => [&earlier[..], fetched].concat(),
+            LocalList { is_unsaved: false, .. } => return Ok(()),
+            LocalList { earlier, fetched, .. } => [&earlier[..], fetched].concat(),
         };
+
         let disk = self.disk.clone();
         self.scope.blocking(move || revocation_file::save(&*disk, &pages)).await??;
+
         self.list.lock().is_unsaved = false;
         Ok(())
     }

@@ -2,10 +2,10 @@
 //!
 //! - It reads every chunk once in `scrub_period_ms`. A damaged chunk is reported to the metadata leader, and repaired.
 //! - Some minutes after each start and then daily, it compares all its chunks with the metadata (`inventory`). In between,
-//!   it deletes the copies that the leader names as surplus.
-//! - It asks about new chunks within seconds, and deletes those that no file can use (`recent_writes`).
+//!   it deletes the replicas that the leader lists as surplus.
+//! - Within seconds of a write, it asks the leader about the new chunk, and deletes it if no file can use it (`recent_writes`).
 //!
-//! The first two tasks go through the index in the order of its keys, with pauses.
+//! The first two tasks walk the chunk index in key order, with pauses.
 
 mod inventory;
 mod recent_writes;
@@ -31,24 +31,24 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-/// Scrubbing saves its position at once if it has spent more time than this on one chunk.
-const SAVED_PAUSE: Duration = Duration::from_secs(10);
+/// Scrubbing saves its position after any chunk that took longer than this, including the pause.
+const SAVE_POSITION_AFTER: Duration = Duration::from_secs(10);
 /// Number of chunks whose keys scrubbing reads from the index at once.
 const SCRUB_PAGE: usize = 64;
 /// Pause before scrubbing starts from the first chunk again.
 const SCRUB_RESTART_PAUSE: Duration = Duration::from_secs(60);
-/// Longest pause between two chunks. A small store is read more often than necessary.
+/// The longest pause between two chunks. A small store therefore finishes its pass early.
 const CHUNK_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The [`ScrubActor`] receives no messages.
 pub enum ScrubMessage {}
 
-/// The chunks on a disk that belong to another history of the metadata.
+/// Counts the chunks from another metadata history, such as the one before a recovery.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UnknownChunks {
     /// Number of chunks.
     pub chunks: u64,
-    /// Bytes on disk that they use.
+    /// The disk space that the chunks use, in bytes.
     pub bytes: u64,
 }
 
@@ -57,17 +57,17 @@ pub struct UnknownChunks {
 pub struct ScrubHandle {
     /// The reference to the actor.
     pub slot: ActorSlot<ScrubMessage>,
-    /// The chunks whose ids the metadata has not given out.
+    /// The chunks whose ids the current metadata never allocated.
     unknown: Arc<Mutex<UnknownChunks>>,
     /// The last value of [`HeartbeatReply::discarded_before`](dfs_core::wire::membership::HeartbeatReply::discarded_before).
     discarded_before: Arc<Mutex<Option<BlobNumber>>>,
     /// The time in which all chunks are read once, in milliseconds.
     period_ms: Arc<AtomicU64>,
-    /// The copies that the leader has last named as surplus.
+    /// The leader's latest list of surplus replicas on this node.
     surplus: watch::Sender<Vec<InventoryRecord>>,
     /// True once the chunks were compared with the metadata since the start of the node.
     is_checked: Arc<AtomicBool>,
-    /// Asks for an early inventory.
+    /// Wakes the inventory task before its next run is due.
     hurry: Arc<Notify>,
 }
 
@@ -92,19 +92,21 @@ impl ScrubHandle {
         self.hurry.notify_one();
     }
 
-    /// Deletes these copies if the leader permits it. Replaces an earlier list that was not begun yet.
+    /// Schedules these surplus replicas for deletion, which the leader still has to confirm.
+    ///
+    /// Replaces an earlier list if work on that list has not started yet.
     pub fn delete_surplus(&self, records: Vec<InventoryRecord>) {
         if !records.is_empty() {
             self.surplus.send_replace(records);
         }
     }
 
-    /// Takes over the current settings of the cluster.
+    /// Applies the current cluster settings.
     pub fn change_settings(&self, settings: &ClusterSettings) {
         self.period_ms.store(settings.scrub_period_ms, Ordering::Relaxed);
     }
 
-    /// Returns the chunks that belong to another history of the metadata, according to the last inventory.
+    /// Returns the chunks from another metadata history that the last inventory found.
     #[must_use]
     pub fn unknown_chunks(&self) -> UnknownChunks {
         *self.unknown.lock()
@@ -121,18 +123,20 @@ impl ScrubHandle {
         self.is_checked.store(true, Ordering::Relaxed);
     }
 
-    /// Begins an inventory if an operator has given up the chunks of other histories since the last call.
-    pub fn follow_discards(&self, before: BlobNumber) {
-        let previous = self.discarded_before.lock().replace(before);
-        if previous.is_some_and(|previous| previous < before) {
+    /// Starts an inventory if `discarded_before` increased since the last call.
+    ///
+    /// It increases when an operator discards the chunks of other metadata histories.
+    pub fn follow_discards(&self, discarded_before: BlobNumber) {
+        let previous = self.discarded_before.lock().replace(discarded_before);
+        if previous.is_some_and(|previous| previous < discarded_before) {
             self.take_inventory();
         }
     }
 
-    /// Returns how long scrubbing may take for a chunk of this size if the store has `total` bytes.
-    fn share(&self, bytes: u64, total: u64) -> Duration {
+    /// Returns a chunk's share of the scrub period, which is proportional to its size.
+    fn time_budget(&self, chunk_bytes: u64, store_bytes: u64) -> Duration {
         let period = Duration::from_millis(self.period_ms.load(Ordering::Relaxed));
-        period.mul_f64(bytes as f64 / total as f64).min(CHUNK_PAUSE_MAX)
+        period.mul_f64(chunk_bytes as f64 / store_bytes as f64).min(CHUNK_PAUSE_MAX)
     }
 }
 
@@ -159,7 +163,7 @@ pub struct ScrubState {
 }
 
 impl ScrubArguments {
-    /// Reads all chunks again and again, so slowly that it takes as long as the setting says.
+    /// Reads all chunks in an endless loop, at a pace of one pass per scrub period.
     async fn scrub(self) -> Infallible {
         // If the saved position cannot be read, start with the first chunk.
         let mut saved_position = self.node.store.scrubbed().await.unwrap_or_default();
@@ -177,47 +181,54 @@ impl ScrubArguments {
     /// Reads all chunks whose keys follow `after`.
     async fn scrub_pass(&self, mut after: Option<RecordKey>) -> Result<(), StoreError> {
         let store = &self.node.store;
-        let mut readable = None;
-        // New chunks have higher keys. They are read the next time, so that each pass ends.
+        let mut last_readable = None;
+        // Stop at the current last key, so that the pass ends even while new chunks arrive. The next pass reads them.
         let end = store.last().await?;
 
         loop {
             let chunks = store.list(after, SCRUB_PAGE).await?;
-            let total = store.load().chunk_bytes.max(1);
-            let known = chunks.iter().take_while(|chunk| Some(chunk.key) <= end);
-            for chunk in known.clone() {
-                let began = Instant::now();
-                if self.verify(chunk, readable).await {
-                    readable = Some(chunk.key);
+            let store_bytes = store.load().chunk_bytes.max(1);
+            let chunks_in_pass = chunks.iter().take_while(|chunk| Some(chunk.key) <= end);
+
+            for chunk in chunks_in_pass.clone() {
+                let start = Instant::now();
+                if self.verify(chunk, last_readable).await {
+                    last_readable = Some(chunk.key);
                 }
                 after = Some(chunk.key);
-                // The setting can change meanwhile.
-                while began.elapsed() < self.handle.share(chunk.bytes, total) {
-                    let rest = self.handle.share(chunk.bytes, total).saturating_sub(began.elapsed());
-                    sleep(SCRUB_RESTART_PAUSE.min(rest)).await;
+
+                // Sleep for the rest of the chunk's time budget. Do so in steps, because the scrub period may change.
+                let budget = || self.handle.time_budget(chunk.bytes, store_bytes);
+                while start.elapsed() < budget() {
+                    let remaining_time = budget().saturating_sub(start.elapsed());
+                    sleep(SCRUB_RESTART_PAUSE.min(remaining_time)).await;
                 }
-                if began.elapsed() > SAVED_PAUSE {
+
+                if start.elapsed() > SAVE_POSITION_AFTER {
                     let _ = store.save_scrubbed(after).await;
                 }
             }
-            // If this fails, for example because the disk is full, an earlier position is saved.
+
+            // Ignore errors such as a full disk: after a restart, scrubbing merely resumes from an earlier position.
             let _ = store.save_scrubbed(after).await;
-            if known.count() < SCRUB_PAGE {
+            if chunks_in_pass.count() < SCRUB_PAGE {
                 return Ok(());
             }
         }
     }
 
-    /// Reads a chunk from the disk and checks it. Returns true if it is intact. `readable` is a chunk that the disk has
-    /// just read.
-    async fn verify(&self, chunk: &StoredChunk, readable: Option<RecordKey>) -> bool {
-        let checked = read_from_disk(&self.node, chunk.key, readable, SCRUB_RESTART_PAUSE).await;
-        if let Err(refusal) = &checked
+    /// Reads a chunk from disk, and returns true if it is intact.
+    ///
+    /// `last_readable` is a chunk that was read successfully just before. It helps to tell a damaged chunk from an offline disk.
+    async fn verify(&self, chunk: &StoredChunk, last_readable: Option<RecordKey>) -> bool {
+        let outcome = read_from_disk(&self.node, chunk.key, last_readable, SCRUB_RESTART_PAUSE).await;
+        if let Err(refusal) = &outcome
             && !matches!(refusal, Refusal::ChunkMissing | Refusal::Stopping)
         {
             tracing::warn!(chunk = %chunk.key, %refusal, "scrubbing cannot verify a chunk");
         }
-        checked.is_ok()
+
+        outcome.is_ok()
     }
 }
 
@@ -234,9 +245,9 @@ impl Actor for ScrubActor {
         let scope = arguments.node.scope.clone();
         let inventories = scope.spawn_permanent(TaskName::Inventory, arguments.clone().take_inventories());
         let recent_writes = scope.spawn_permanent(TaskName::RecentWrites, arguments.clone().check_recent_writes());
-        Ok(ScrubState {
-            tasks: [inventories, recent_writes, scope.spawn_permanent(TaskName::Scrub, arguments.scrub())],
-        })
+        let scrubbing = scope.spawn_permanent(TaskName::Scrub, arguments.scrub());
+
+        Ok(ScrubState { tasks: [inventories, recent_writes, scrubbing] })
     }
 
     async fn handle(

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The data and connections that all actors and transfers of a storage node share. Clones refer to the same ones.
+/// The state that all actors and transfers of a storage node share. Clones share it too.
 #[derive(Clone)]
 pub struct StorageNode {
     /// The number of this storage node in the cluster.
@@ -36,15 +36,15 @@ pub struct StorageNode {
     pub peers: Peers,
     /// Copies chunks to other nodes in the background, after uploads and for repair.
     pub replicator: ReplicatorHandle,
-    /// Reports about chunks, such as new or damaged copies. Heartbeats send them to the metadata leader.
+    /// Reports about new or damaged replicas. Heartbeats carry them to the metadata leader.
     pub reports: ReportOutbox,
-    /// How long other storage nodes take to store copies that this node sends.
+    /// How long other storage nodes take to store the chunks that this node sends them.
     pub latencies: MeasuredLatencies,
-    /// The transfers of clients that use this node now.
+    /// Tracks whether clients are reading or writing chunks on this node.
     pub clients: ClientActivity,
-    /// The transfers that this node has completed. Heartbeats send the totals to the metadata leader.
+    /// Totals of the completed transfers. Heartbeats carry them to the metadata leader.
     pub traffic: Arc<Mutex<Traffic>>,
-    /// The chunks of uploads that may turn out to be left over.
+    /// Recently uploaded chunks, which are deleted if it turns out that no file can use them.
     pub writes: Arc<Mutex<RecentWrites>>,
     /// The cluster time in the last reply of the metadata leader.
     pub time: LastClusterTime,
@@ -60,7 +60,7 @@ impl LastClusterTime {
         self.0.fetch_max(time.0, Ordering::Relaxed);
     }
 
-    /// Forgets the time. A recovery of the metadata can continue with an earlier one.
+    /// Resets the time to zero, because a metadata recovery can set the cluster time back.
     pub fn restart(&self) {
         self.0.store(0, Ordering::Relaxed);
     }
@@ -77,7 +77,9 @@ impl StorageNode {
         StorageNode { scope, ..self.clone() }
     }
 
-    /// Checks that the token of a request permits it. Without a reply of the metadata leader, tokens do not expire.
+    /// Checks that a request's token grants `permission`.
+    ///
+    /// Expiry is checked against the cluster time in the leader's last reply, so tokens do not expire while the leader is unreachable.
     ///
     /// # Errors
     /// [`Refusal::TokenInvalid`] or [`Refusal::TokenExpired`].
@@ -86,31 +88,31 @@ impl StorageNode {
         key.check(permission, token, self.time.get())
     }
 
-    /// Proves to the metadata leader that this node has a durable copy of a chunk.
+    /// Signs a proof for the metadata leader that this node has a durable replica of a chunk.
     #[must_use]
     pub fn prove(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, length: u32) -> CopyProof {
         self.store.key().map_or(CopyProof::default(), |key| key.prove(chunk, epoch, checksum, length))
     }
 
-    /// Records that a write for an upload has ended, whether it has succeeded or not.
+    /// Records that an upload's write ended, successfully or not.
     pub fn record_write(&self, chunk: ChunkId, epoch: Epoch) {
         self.writes.lock().handle_write(InventoryRecord { chunk, epoch });
     }
 
     /// Records how long a replica took to store a chunk after it had received the last byte.
     ///
-    /// If this node gave up waiting, `took` is the time that it waited.
-    pub fn record_latency(&self, replica: NodeAddress, took: Duration) {
+    /// If the wait timed out, `latency` is the time that this node waited.
+    pub fn record_latency(&self, replica: NodeAddress, latency: Duration) {
         let round_trip = self.peers.round_trip(&destination(replica)).unwrap_or_default();
         let now = self.latencies.started.elapsed();
-        self.latencies.paces.lock().record(replica.node, took, round_trip, now);
+        self.latencies.measurements.lock().record(replica.node, latency, round_trip, now);
     }
 }
 
-/// How long after a transfer of a client the next one probably follows.
+/// Clients count as active for this long after a transfer, because another one often follows.
 const CLIENT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The transfers of clients that use this storage node. Clones share them.
+/// Tracks whether clients are using this storage node. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct ClientActivity(Arc<Mutex<ClientTransfers>>);
 
@@ -120,7 +122,7 @@ struct ClientTransfers {
     last_end: Option<Instant>,
 }
 
-/// A running transfer of a client. It ends when this is dropped.
+/// A guard that counts a client's transfer as running until it is dropped.
 pub struct ClientTransfer(ClientActivity);
 
 impl ClientActivity {
@@ -131,7 +133,7 @@ impl ClientActivity {
         ClientTransfer(self.clone())
     }
 
-    /// Returns true if a client uses this node now.
+    /// Returns true if a client's transfer is running or has just ended.
     #[must_use]
     pub fn are_active(&self) -> bool {
         let transfers = self.0.lock();
@@ -141,34 +143,36 @@ impl ClientActivity {
 
 impl Drop for ClientTransfer {
     fn drop(&mut self) {
-        let mut transfers = self.0.0.lock();
+        let ClientTransfer(activity) = self;
+        let mut transfers = activity.0.lock();
         transfers.running -= 1;
         transfers.last_end = Some(Instant::now());
     }
 }
 
-/// How long other storage nodes take to store copies, measured by this node. Clones share the measurements.
+/// The write latencies of other storage nodes, as this node measures them. Clones share them.
 #[derive(Clone, Debug)]
 pub struct MeasuredLatencies {
+    /// The time from which the timestamps of the measurements count.
     started: Instant,
-    paces: Arc<Mutex<ReplicaLatencies>>,
+    measurements: Arc<Mutex<ReplicaLatencies>>,
 }
 
 impl Default for MeasuredLatencies {
     fn default() -> MeasuredLatencies {
-        MeasuredLatencies { started: Instant::now(), paces: Arc::default() }
+        MeasuredLatencies { started: Instant::now(), measurements: Arc::default() }
     }
 }
 
 impl MeasuredLatencies {
-    /// Returns the storage nodes that store copies much more slowly than others, as measured by this node.
+    /// Returns the storage nodes that store replicas much more slowly than the others.
     #[must_use]
     pub fn slow(&self) -> Vec<SlowPeer> {
-        self.paces.lock().slow(self.started.elapsed())
+        self.measurements.lock().slow(self.started.elapsed())
     }
 }
 
-/// Returns where to connect to a storage node, and which role and node number its certificate must show.
+/// Returns a storage node's address, with the role and id that its certificate must show.
 #[must_use]
 pub fn destination(address: NodeAddress) -> Destination {
     Destination { address: address.address, role: Role::Storage, node: Some(address.node) }

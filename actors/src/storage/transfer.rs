@@ -13,7 +13,7 @@
 //! - [`check`]: verifies stored chunks for a client.
 //! - [`held`]: lists which chunks are stored here, so that an interrupted upload can resume.
 //!
-//! No transfer has a deadline. It fails if its peer is silent or makes no progress, or if the own disk does not respond.
+//! Transfers have no deadline. A transfer fails if its peer is silent or makes no progress, or if the local disk hangs.
 
 pub mod check;
 pub mod copy;
@@ -35,8 +35,9 @@ use std::time::Duration;
 
 /// How long a transfer may make no progress.
 const STALL: Duration = Duration::from_millis(TRANSFER_STALL_MS);
-/// The limits of a transfer that nobody can move to another node. QUIC alone is not enough: if this process was suspended, it
-/// takes the pause for a slow network, and notices much later than usual that the peer has given up (RFC 9000, section 10.1).
+/// The timeouts of a transfer that cannot fail over to another node.
+///
+/// QUIC's idle timeout is not enough. If this process was suspended, QUIC mistakes the pause for a slow network, and takes much longer than usual to notice that the peer is gone (RFC 9000, section 10.1).
 const LIMITS: TransferLimits = TransferLimits { silence: STALL, stall: STALL };
 
 /// The reason why a transfer failed.
@@ -50,27 +51,34 @@ pub enum TransferError {
     Lost(#[from] CallError),
 }
 
-/// Waits for an operation of the own disk, so that keep-alives do not keep a peer waiting for ever.
+/// Runs an operation on the local disk with a timeout.
+///
+/// Without it, a hung disk would make the peer wait forever, because the peer still receives keep-alives.
 async fn on_disk<T, E: Into<Refusal>>(
     node: &StorageNode,
     operation: impl Future<Output = Result<T, E>>,
 ) -> Result<T, Refusal> {
-    let done = node.scope.timeout(Duration::from_millis(DISK_WAIT_MS), operation).await;
-    done.map_err(|_| Refusal::DeadlineExceeded)?.map_err(Into::into)
+    match node.scope.timeout(Duration::from_millis(DISK_WAIT_MS), operation).await {
+        Ok(outcome) => outcome.map_err(Into::into),
+        Err(_) => Err(Refusal::DeadlineExceeded),
+    }
 }
 
-/// Sends the bytes of a chunk while it waits for the replica's reply, so that its keep-alives and its refusal are seen.
+/// Sends a chunk to a replica, and listens for its reply at the same time.
+///
+/// Listening early lets this node see the replica's keep-alives, or its refusal. `is_broken` recognizes the send error that means a broken stream.
 async fn send_and_listen<T, E: From<CallError>>(
     sending: impl Future<Output = Result<(), E>>,
     is_broken: impl Fn(&E) -> bool,
     listening: impl Future<Output = Result<T, CallError>>,
 ) -> Result<T, E> {
     let mut listening = std::pin::pin!(listening);
+
     tokio::select! {
         biased;
-        sent = sending => match sent {
+        send_result = sending => match send_result {
             Ok(()) => Ok(listening.await?),
-            // A replica that refuses a chunk stops the transfer, and sends the reason.
+            // A replica that refuses a chunk stops the stream and sends the reason. Prefer that reason to the send error.
             Err(error) if is_broken(&error) => Err(listening.await.err().map_or(error, E::from)),
             Err(error) => Err(error),
         },
@@ -78,8 +86,9 @@ async fn send_and_listen<T, E: From<CallError>>(
     }
 }
 
-/// Waits until a replica replies to an offered chunk. Returns the checksum if the replica already has the chunk, or
-/// `None` if the data must be sent.
+/// Waits for a replica's answer to an offered chunk.
+///
+/// Returns the checksum if the replica already has the chunk, or `None` if the data must be sent.
 async fn already_held(exchange: &mut ReceiveHalf) -> Result<Option<Digest>, CallError> {
     loop {
         match exchange.receive_message().await? {

@@ -16,7 +16,7 @@ pub struct TransferArgs {
     pub bandwidth: BandwidthArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Accepted as in rclone. A terminal shows the progress anyway.
+    /// Ignored, for compatibility with rclone. Progress is always shown on a terminal.
     #[arg(short = 'P', long = "progress", hide = true)]
     _progress: bool,
 }
@@ -30,14 +30,14 @@ pub struct BandwidthArgs {
 }
 
 impl BandwidthArgs {
-    /// Returns these settings with the limit.
+    /// Returns `settings` with the bandwidth limit applied.
     pub fn limit(self, settings: ClientSettings) -> ClientSettings {
         ClientSettings { bytes_per_second_max: self.bwlimit.and_then(|limit| limit.0), ..settings }
     }
 }
 
 impl TransferArgs {
-    /// Returns these options for the cluster that the arguments are in, like [`ClusterArgs::of`].
+    /// Returns these options for the cluster that `paths` are in, like [`ClusterArgs::of`].
     pub fn of<'a>(&self, paths: impl IntoIterator<Item = &'a RemotePath>) -> Result<TransferArgs, Failure> {
         Ok(TransferArgs { cluster: self.cluster.of(paths)?, ..*self })
     }

@@ -1,18 +1,22 @@
-//! Identifies this build of the program. No library knows the commit, so a new commit rebuilds only `main`.
+//! Identifies this build of the program.
+//!
+//! `main` passes the git commit in at run time, so that a new commit does not rebuild the libraries.
 
 use dfs_core::build::{Build, GitCommit};
 use dfs_core::format::LevelRange;
 use std::sync::OnceLock;
 
-/// The version that `main` was stamped with.
+/// The version with the git commit, which `main` sets at startup.
 pub static STAMP: OnceLock<&str> = OnceLock::new();
 
-/// Returns the version and the git commit, such as `0.1.0+8d6aba2c31`. Without a stamp or a git work tree, only the version.
+/// Returns the version and the git commit, such as `0.1.0+8d6aba2c31`.
+///
+/// The commit is missing if [`STAMP`] is unset, or if the program was built outside a git work tree.
 pub fn version() -> &'static str {
     STAMP.get().copied().unwrap_or(env!("CARGO_PKG_VERSION"))
 }
 
-/// The format levels of this program, if they are not the usual ones. Only a program of the tests sets them.
+/// Overrides the format levels that this program supports. Only a test binary sets it.
 pub static LEVELS: OnceLock<LevelRange> = OnceLock::new();
 
 /// Returns the build that nodes of this program report.
@@ -21,7 +25,7 @@ pub fn current() -> Build {
     Build { commit, levels: LEVELS.get().copied().unwrap_or_default(), ..Build::default() }
 }
 
-/// Returns this program, for the commands of a machine.
+/// Describes this program to `dfs_machine`: its build, and where it prints notes.
 pub fn program() -> dfs_machine::Program {
     dfs_machine::Program { build: current(), notes: crate::view::output::NOTES }
 }

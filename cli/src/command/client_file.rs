@@ -29,11 +29,12 @@ pub struct ClientFileArgs {
 }
 
 impl ClientFileArgs {
+    /// Converts the options into a request for a client file.
     pub fn request(&self) -> ClientFileRequest {
         ClientFileRequest { output: self.output.clone(), days: self.days, ca_dir: self.ca_dir.clone(), notes: NOTES }
     }
 
-    /// Returns true if a path was given for the client file or the authority.
+    /// Returns true if `--output` or `--ca-dir` was given.
     pub fn names_a_file(&self) -> bool {
         self.output.is_some() || self.ca_dir.is_some()
     }
@@ -50,18 +51,21 @@ impl ClientFileArgs {
         role: Role,
         name: &str,
     ) -> Result<PreparedClientFile, Failure> {
-        let id = client.admin().cluster_id().await?;
-        let own = ClusterFile::find(&cluster.path()?).map_err(ClientError::from)?;
-        self.request().prepare(world, own, id, role, name)
+        let cluster_id = client.admin().cluster_id().await?;
+        let own_file = ClusterFile::find(&cluster.path()?).map_err(ClientError::from)?;
+        self.request().prepare(world, own_file, cluster_id, role, name)
     }
 }
 
-/// Returns the directory of the cluster's authority, if its key is on this machine.
+/// Returns the directory of the cluster's CA, if the CA's key is on this machine.
 pub fn own_authority(cluster: &ClusterChoice) -> Option<PathBuf> {
-    authority_directory(&ClusterFile::find(&cluster.path().ok()?).ok()?)
+    let cluster_file = ClusterFile::find(&cluster.path().ok()?).ok()?;
+    authority_directory(&cluster_file)
 }
 
-/// Returns true if new keys need an invitation: the cluster signs certificates itself, and its root key is not on this machine.
+/// Returns true if a new key needs an invitation instead of a client file.
+///
+/// That is the case if the cluster signs certificates itself, and its root key is not on this machine.
 pub fn needs_invitations(cluster: &ClusterChoice, client: &Client) -> bool {
     client.joining().credentials().is_renewable() && own_authority(cluster).is_none()
 }
@@ -77,32 +81,40 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_file_is_private_and_complete_and_nothing_is_written_before_all_checks() {
-        let (world, home, other) =
-            (World::production("test"), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let world = World::production("test");
+        let home = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         for directory in [&home, &other] {
             CertificateDirectory::new(directory.path(), NOTES).complete(&world, []).unwrap();
         }
+
         let text = "addresses = ['10.0.0.1:7001']\nca = 'ca.pem'\ncertificate = 'client.pem'\nkey = 'client.key'";
         std::fs::write(home.path().join("client.toml"), text).unwrap();
-        let (own, path) = (ClusterFile::find(home.path()).unwrap(), other.path().join("alice.toml"));
+        let own_file = ClusterFile::find(home.path()).unwrap();
+
+        let path = other.path().join("alice.toml");
         let prepare = |output: &Path, ca_dir: Option<&Path>, name| {
             let arguments = ClientFileArgs { output: Some(output.into()), days: 1, ca_dir: ca_dir.map(Into::into) };
-            arguments.request().prepare(&world, own.clone(), ClusterId(7), Role::Client, name)
+            arguments.request().prepare(&world, own_file.clone(), ClusterId(7), Role::Client, name)
         };
+
         assert_eq!(prepare(&path, Some(other.path()), "alice").unwrap_err().kind, FailureKind::Usage);
         assert_eq!(prepare(&path, None, "../alice").unwrap_err().kind, FailureKind::Usage);
         assert_eq!(prepare(&path.join("a"), None, "alice").unwrap_err().kind, FailureKind::LocalFile);
+
         let prepared = prepare(&path, None, "alice").unwrap();
         assert!(!path.exists() && !format!("{prepared:?}").contains("PRIVATE"));
+
         let issued = prepared.write().unwrap();
         assert_eq!(prepare(&path, None, "alice").unwrap_err().kind, FailureKind::AlreadyExists);
-        let listed = CertificateDirectory::new(home.path(), NOTES).list().unwrap();
-        assert_eq!((listed[0].name.as_str(), listed[0].key.to_string()), ("alice", issued.key.clone()));
+        let certificates = CertificateDirectory::new(home.path(), NOTES).list().unwrap();
+        assert_eq!((certificates[0].name.as_str(), certificates[0].key.to_string()), ("alice", issued.key.clone()));
 
         drop(home);
         let file = ClusterFile::find(&path).unwrap();
-        assert_eq!((file.cluster, &file.addresses), (Some(ClusterId(7)), &own.addresses));
+        assert_eq!((file.cluster, &file.addresses), (Some(ClusterId(7)), &own_file.addresses));
         assert_eq!(file.identity().unwrap().key_id().to_string(), issued.key);
+
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
         assert!(file.identity().unwrap_err().to_string().contains("chmod 600"));
     }

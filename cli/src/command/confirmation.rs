@@ -4,11 +4,12 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_transport::world::World;
 use std::io::{self, IsTerminal, Write};
 
-/// Checks that the user can be asked, unless the command `is_confirmed` already.
+/// Fails if the command needs a confirmation, but standard input is not a terminal.
 pub fn check_can_confirm(is_confirmed: bool) -> Result<(), Failure> {
     if is_confirmed || io::stdin().is_terminal() {
         return Ok(());
     }
+
     Err(Failure::new(FailureKind::Usage, "cannot ask for confirmation: standard input is not a terminal")
         .hint("use --yes to go on without confirmation"))
 }
@@ -20,13 +21,14 @@ pub async fn confirmed(world: &World, question: String) -> Result<bool, Failure>
     answer.map_err(|cause| Failure::new(FailureKind::Usage, format_args!("cannot read the answer: {cause}")))
 }
 
-/// Prints a question and waits for the answer. Standard error is not locked while waiting, so that another task can
-/// report an interruption.
+/// Prints a question, waits for the answer, and returns true if it is yes.
 fn ask(question: &str, read_line: impl FnOnce(&mut String) -> io::Result<usize>) -> io::Result<bool> {
+    // Unlock standard error before waiting, so that another task can report an interruption.
     {
         let mut terminal = io::stderr().lock();
         terminal.write_all(question.as_bytes()).and_then(|()| terminal.flush())?;
     }
+
     let mut answer = String::new();
     read_line(&mut answer).map(|_| is_yes(&answer))
 }
@@ -50,6 +52,7 @@ mod tests {
             answer.push('y');
             written.recv_timeout(Duration::from_secs(10)).map(usize::from).map_err(io::Error::other)
         });
+
         assert!(answered.unwrap());
     }
 

@@ -14,7 +14,7 @@ use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Environment variable with the same meaning as `--cluster`. Used if that is not given.
+/// Environment variable that selects the cluster if `--cluster` is not given.
 pub const CLUSTER_VARIABLE: &str = "DFS_CLUSTER";
 
 /// The option with which every command selects its cluster.
@@ -32,26 +32,36 @@ impl ClusterChoice {
         self.cluster.clone().or_else(variable)
     }
 
-    /// Returns the given text as a name, unless it is a path. It is a path if it cannot be a name, or if only a local file
-    /// or directory has this name.
+    /// Returns the cluster's name, if the user selected the cluster by name and not by path.
+    ///
+    /// An argument that is a valid name counts as a path only if no cluster has that name, and a local file or directory does.
     pub fn name(&self) -> Option<ClusterName> {
-        let given = self.given()?;
-        let name: ClusterName = given.to_str()?.parse().ok()?;
-        (name.path().is_ok() || !given.exists()).then_some(name)
+        let argument = self.given()?;
+        let name: ClusterName = argument.to_str()?.parse().ok()?;
+
+        let is_local_path = name.path().is_err() && argument.exists();
+        if is_local_path { None } else { Some(name) }
     }
 
-    /// Returns the path of the cluster directory or cluster file. If no cluster is given, that is the local cluster, or
-    /// the one that this user has joined if there is no local one. So trying something never reaches a cluster in production.
+    /// Returns the path of the cluster directory or cluster file.
+    ///
+    /// The default is the local cluster or, if there is none, the cluster that this user joined. The local cluster comes first, so that an experiment does not reach a production cluster by accident.
     ///
     /// # Errors
     /// No cluster has the given name, or there is no home directory.
     pub fn path(&self) -> Result<PathBuf, Failure> {
         let path = self.local_path()?;
-        let is_chosen = self.given().is_some() || path.join(FILE_NAME).exists();
-        Ok(own_client_file::default_path().ok().filter(|joined| !is_chosen && joined.exists()).unwrap_or(path))
+        let is_given_or_local = self.given().is_some() || path.join(FILE_NAME).exists();
+
+        match own_client_file::default_path() {
+            Ok(client_file) if !is_given_or_local && client_file.exists() => Ok(client_file),
+            _ => Ok(path),
+        }
     }
 
-    /// Like [`ClusterChoice::path`], for the commands that start and stop a local cluster.
+    /// Like [`ClusterChoice::path`], but never defaults to the cluster that the user joined.
+    ///
+    /// The commands that start and stop a local cluster use this.
     pub fn local_path(&self) -> Result<PathBuf, Failure> {
         match self.name() {
             Some(name) => name.path(),
@@ -92,41 +102,46 @@ impl ClusterArgs {
         open(world, &self.path()?, self.settings())
     }
 
-    /// Creates a client for commands that only show the state of the cluster. It waits for a leader for 5 s by default,
-    /// because these commands can show some of the state without one. If this user has no cluster, but can read the
-    /// directory of the machine, the client has the key of the host.
+    /// Creates a client for commands that only show the state of the cluster.
+    ///
+    /// By default it waits only 5 s for a leader, because these commands can show some of the state without one. If this user has no cluster file, but can read the machine's directory, the client uses the host's key.
     ///
     /// # Errors
     /// The same as for [`client`](Self::client).
-    pub fn looking_client(&self, world: &World) -> Result<Client, Failure> {
+    pub fn status_client(&self, world: &World) -> Result<Client, Failure> {
         let timeout = self.timeout.unwrap_or(ClientSettings::default().connect_timeout);
-        let (looking, machine) = (ClusterArgs { timeout: Some(timeout), ..self.clone() }, MachineArgs::default());
+        let options = ClusterArgs { timeout: Some(timeout), ..self.clone() };
+
+        let machine = MachineArgs::default();
         let has_cluster = self.choice.given().is_some()
             || self.path().is_ok_and(|path| path.is_file() || path.join(FILE_NAME).exists());
         if has_cluster || !machine.has_joined() {
-            return looking.client(world);
+            return options.client(world);
         }
+
         let directory = machine.open()?;
-        directory.client_of(HOST, world, &directory.read()?, looking.settings())
+        directory.client_of(HOST, world, &directory.read()?, options.settings())
     }
 
-    /// Returns the settings of a client with these options.
+    /// Returns the client settings, with `--timeout` applied.
     pub fn settings(&self) -> ClientSettings {
-        let usual = ClientSettings::default();
-        let Some(timeout) = self.timeout else { return usual };
+        let defaults = ClientSettings::default();
+        let Some(timeout) = self.timeout else { return defaults };
+
         ClientSettings {
             connect_timeout: timeout,
             operation_timeout: timeout,
-            too_few_nodes_timeout: usual.too_few_nodes_timeout.min(timeout),
-            trash_timeout: usual.trash_timeout.min(timeout),
+            too_few_nodes_timeout: defaults.too_few_nodes_timeout.min(timeout),
+            trash_timeout: defaults.trash_timeout.min(timeout),
             read_timeout: timeout,
-            ..usual
+            ..defaults
         }
     }
 }
 
-/// Creates a client from a cluster file (the addresses and certificates that a client needs), or from the directory
-/// that contains one. Does not connect yet.
+/// Creates a client from a cluster file, or from the directory that contains one.
+///
+/// The file holds the addresses and certificates that a client needs. The client does not connect yet.
 pub fn open(world: &World, path: &Path, settings: ClientSettings) -> Result<Client, Failure> {
     Ok(Client::from_file(world, path, settings)?)
 }

@@ -1,4 +1,6 @@
-//! Handles the credentials that descend from the key, user or host that `certs revoke`, `users remove` or `nodes remove --host` ends.
+//! Lists and revokes the descendants of a key, user or host that is being removed.
+//!
+//! A descendant is a credential that was created with the removed one, directly or indirectly. `certs revoke`, `users remove` and `nodes remove --host` share this code.
 
 use crate::view::output::note;
 use crate::view::table::count;
@@ -19,46 +21,54 @@ pub struct DescentArgs {
 }
 
 impl DescentArgs {
+    /// Returns true if `--made-since` was given.
     pub fn is_given(self) -> bool {
         self.made_since.is_some()
     }
 
-    /// Finds the descendants. Changes nothing.
+    /// Finds the credentials that descend from `ancestor`. Changes nothing.
     pub async fn prepare(self, client: &Client, ancestor: Ancestor) -> Result<PreparedDescent, Failure> {
         let since = match self.made_since {
             None => None,
             Some(moment) => {
-                // Use the leader's clock, because the leader has recorded when each credential was made.
+                // Use the leader's clock, because the leader recorded when each credential was made.
                 let now = client.joining().probe(Vec::new()).await?.time;
-                Some(WallTime(now.0.saturating_sub(whole_milliseconds(moment.age(now, "--made-since")?))))
+                let age_ms = whole_milliseconds(moment.age(now, "--made-since")?);
+                Some(WallTime(now.0.saturating_sub(age_ms)))
             }
         };
+
         Ok(client.admin().prepare_descent(ancestor, since).await?)
     }
 }
 
-/// Ends the descendants that have to end, and lists all.
+/// Revokes the descendants that `prepared` selects, and prints the outcome for each.
 pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Failure> {
-    let is_unknown = |info: &&CredentialInfo| {
-        let is_of_user = matches!(info.credential, Credential::UserKey(..) | Credential::AccessKey(_));
-        is_of_user && info.made.is_none() && !info.state.has_ended()
+    let has_unknown_maker = |info: &&CredentialInfo| {
+        let is_user_key = matches!(info.credential, Credential::UserKey(..) | Credential::AccessKey(_));
+        is_user_key && info.made.is_none() && !info.state.has_ended()
     };
-    let unknown = prepared.credentials().filter(is_unknown).count() as u64;
-    let ended = client.admin().end_descendants(prepared).await;
-    let advise = |error| Failure::from(error).hint("not all that descends from it has ended; run this again");
-    report(&ended.map_err(advise)?, "has ended");
-    if unknown > 0 {
-        let keys = count(unknown, "key of a user is", "keys of users are");
+    let unknown_count = prepared.credentials().filter(has_unknown_maker).count() as u64;
+
+    let descendants = client.admin().end_descendants(prepared).await;
+    let add_hint = |error| Failure::from(error).hint("not all that descends from it has ended; run this again");
+    report(&descendants.map_err(add_hint)?, "has ended");
+
+    if unknown_count > 0 {
+        let keys = count(unknown_count, "key of a user is", "keys of users are");
         note(format_args!("{keys} from before format level 2, with maker unknown: check `dfs-cli certs list`"));
     }
+
     Ok(())
 }
 
-/// Lists descendants. `ends` is the label for a descendant that ends, such as `has ended`.
-pub fn report(descendants: &[Descendant], ends: &str) {
+/// Prints one line for each descendant: whether it stays valid, and who made it.
+///
+/// `revoked_label` marks the descendants that are revoked, such as `has ended` or `would end`.
+pub fn report(descendants: &[Descendant], revoked_label: &str) {
     for Descendant { info, fate } in descendants {
         let outcome = match fate {
-            Fate::EndsWithAncestor | Fate::EndsByTime => ends,
+            Fate::EndsWithAncestor | Fate::EndsByTime => revoked_label,
             Fate::Stays => "stays",
             Fate::OwnKey => "stays, because it is your own",
             Fate::RunningNode => "stays, because its node may be running",
@@ -70,9 +80,11 @@ pub fn report(descendants: &[Descendant], ends: &str) {
             Maker::Issuer(_) => "made outside the cluster with its signing key".to_owned(),
             Maker::Key { name, .. } => format!("made by {name}"),
         };
-        let made = info.made.map(|made| format!(", {} UTC", utc(made))).unwrap_or_default();
-        note(format_args!("  {outcome}: {} ({maker}{made})", info.credential));
+
+        let creation_time = info.made.map(|creation_time| format!(", {} UTC", utc(creation_time))).unwrap_or_default();
+        note(format_args!("  {outcome}: {} ({maker}{creation_time})", info.credential));
     }
+
     if descendants.iter().any(|descendant| descendant.fate == Fate::Stays) {
         note(
             "end what you do not trust with `certs revoke`, `s3 key revoke` and `revoke`, or all since a theft with --made-since TIME",

@@ -2,7 +2,7 @@
 
 use dfs_client::failure::FailureKind;
 
-/// All exit codes in ascending order, each with its kind of failure and its description for the help.
+/// All exit codes in ascending order, each with its kind of failure and its help text.
 const CODES: [(u8, FailureKind, &str); 14] = [
     (0, FailureKind::OutputClosed, "success"),
     (1, FailureKind::Other, "any other error"),
@@ -20,14 +20,14 @@ const CODES: [(u8, FailureKind, &str); 14] = [
     (130, FailureKind::Interrupted, "interrupted by Ctrl-C or SIGTERM"),
 ];
 
-/// Returns the exit code of a command that ends with this kind of failure.
+/// Returns the exit code for this kind of failure.
 pub fn code(kind: FailureKind) -> u8 {
-    CODES.iter().find(|row| row.1 == kind).map_or(1, |row| row.0)
+    CODES.into_iter().find(|&(_, row_kind, _)| row_kind == kind).map_or(1, |(code, _, _)| code)
 }
 
 /// Returns the kind of failure that has this exit code.
 pub fn kind_of(code: i32) -> Option<FailureKind> {
-    CODES.iter().find(|row| i32::from(row.0) == code).map(|row| row.1)
+    CODES.into_iter().find(|&(row_code, _, _)| i32::from(row_code) == code).map(|(_, kind, _)| kind)
 }
 
 /// Formats the list of all exit codes for `--help`.

@@ -18,23 +18,24 @@ pub struct MachineArgs {
 }
 
 impl MachineArgs {
+    /// Returns the absolute path of the machine's directory.
     pub fn path(&self) -> PathBuf {
         let variable = || std::env::var_os("DFS_MACHINE").filter(|value| !value.is_empty()).map(PathBuf::from);
         let path = self.dir.clone().or_else(variable).unwrap_or_else(|| DEFAULT.into());
         std::path::absolute(&path).unwrap_or(path)
     }
 
-    /// Returns true if the machine has joined a cluster, as far as this user can see.
+    /// Returns true if the machine joined a cluster, and this user can access its directory.
     pub fn has_joined(&self) -> bool {
         self.path().join(FILE).exists()
     }
 
-    /// See [`MachineDirectory::open`].
+    /// Opens the machine's directory. See [`MachineDirectory::open`].
     pub fn open(&self) -> Result<MachineDirectory, Failure> {
         MachineDirectory::open(self.path(), build::program())
     }
 
-    /// See [`MachineDirectory::create`].
+    /// Creates the machine's directory. See [`MachineDirectory::create`].
     pub fn create(&self) -> Result<MachineDirectory, Failure> {
         MachineDirectory::create(self.path(), build::program())
     }

@@ -6,7 +6,9 @@ use dfs_client::ClientError;
 /// Maximum number of failures that are printed one by one. Further failures are only counted.
 const FAILURES_SHOWN_MAX: u64 = 20;
 
-/// Returns a function that prints why a file was not changed. `outcome` begins the line, such as `not deleted`.
+/// Returns a callback that prints why a file was not changed.
+///
+/// `outcome` is the prefix of each line, such as `not deleted`.
 pub fn failure_notes(outcome: &'static str) -> impl FnMut(&str, &ClientError) {
     let mut failures = 0;
     move |name, error| {

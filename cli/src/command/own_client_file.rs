@@ -15,30 +15,36 @@ pub struct OwnFileArgs {
     pub client_file: Option<PathBuf>,
 }
 
-/// Returns the path of the client file that commands use if no cluster is given and there is no local one.
+/// Returns the path of the user's default client file.
+///
+/// Commands use it if no cluster is given and there is no local cluster.
 pub fn default_path() -> Result<PathBuf, Failure> {
     Ok(BaseDirectory::Configuration.path()?.join(FILE_NAME))
 }
 
 impl OwnFileArgs {
+    /// Returns the path from `--client-file`, or else the default path.
     pub fn path(&self) -> Result<PathBuf, Failure> {
         self.client_file.clone().map_or_else(default_path, Ok)
     }
 
-    /// Returns the path of the file, after checking that it can be written. Creates its directory.
+    /// Creates the file's directory, checks that the file can be written, and returns its path.
     pub fn prepare(&self) -> Result<PathBuf, Failure> {
-        self.path().and_then(|path| dfs_machine::client_file::prepare(&path).map(|()| path))
+        let path = self.path()?;
+        dfs_machine::client_file::prepare(&path)?;
+        Ok(path)
     }
 }
 
-/// Says how commands use a new client file.
+/// Prints where a new client file was written, and how to use it.
 pub fn report(path: &Path, identity: &Identity) {
-    let has_local = local_cluster().is_ok_and(|local| local.join(FILE_NAME).exists());
-    let is_default = default_path().is_ok_and(|default| default == path) && !has_local;
+    let has_local_cluster = local_cluster().is_ok_and(|local| local.join(FILE_NAME).exists());
+    let is_default = default_path().is_ok_and(|default| default == path) && !has_local_cluster;
     let usage = if is_default {
         "commands use it by default".to_owned()
     } else {
         format!("use it with --cluster {}", path.display())
     };
+
     note(format_args!("wrote the client file of {} to {}; {usage}", identity.peer().name, path.display()));
 }

@@ -1,52 +1,65 @@
-//! Finds an invitation in the arguments of any command, so that no error repeats it.
+//! Finds an invitation in a command's arguments, so that no error message leaks its secret.
 //!
 //! Mail programs and terminals break long lines. The shell then passes an invitation as several arguments.
 
 use dfs_client::{InvalidInvitation, Invitation};
 use std::ffi::OsString;
 
-/// The number of pieces that are looked at.
+/// Maximum number of pieces into which an invitation may be broken.
 const PIECES_MAX: usize = 128;
-/// An invitation is longer than this, and has no secret in its first characters.
+/// Minimum length of text that is hidden. An invitation is longer, and its start holds no secret.
 const LENGTH_MIN: usize = 256;
-/// A shorter piece may be an option. It has less than half of a key.
+/// Minimum length of a piece that is hidden.
+///
+/// A shorter piece may be an option, and reveals less than half of a key.
 const SECRET_LENGTH_MIN: usize = 20;
 
-fn begins_one(text: &str) -> bool {
+/// Returns true if `text` starts like an invitation, even if it is incomplete or damaged.
+fn starts_invitation(text: &str) -> bool {
     text.parse::<Invitation>() != Err(InvalidInvitation::Other)
 }
 
-/// Joins consecutive arguments that are a whole invitation. Its checksum shows where it ends.
+/// Joins consecutive arguments that together form an invitation into one argument.
 pub fn join_pieces(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    let Some(first) = arguments.iter().position(|argument| begins_one(&argument.to_string_lossy())) else {
+    let Some(first) = arguments.iter().position(|argument| starts_invitation(&argument.to_string_lossy())) else {
         return arguments;
     };
+
+    // Append pieces until the text parses: the checksum only matches after the last piece.
     let mut text = String::new();
-    let more = arguments[first..].iter().take(PIECES_MAX).position(|piece| {
+    let extra_pieces = arguments[first..].iter().take(PIECES_MAX).position(|piece| {
         text += &piece.to_string_lossy();
         text.parse::<Invitation>().is_ok()
     });
-    if let Some(more) = more {
-        arguments.drain(first..first + more);
+
+    if let Some(extra_pieces) = extra_pieces {
+        arguments.drain(first..first + extra_pieces);
         arguments[first] = text.into();
     }
     arguments
 }
 
-/// Returns an error text without the pieces of an invitation in the arguments of this process, also of a damaged one.
+/// Redacts from `text` any invitation, even a damaged one, in this process's arguments.
 pub fn hide(text: &str) -> String {
     let line = std::env::args_os().skip(1).collect::<Vec<_>>().join(" ".as_ref());
-    hide_of(&line.to_string_lossy(), text)
+    redact(&line.to_string_lossy(), text)
 }
 
-fn hide_of(line: &str, text: &str) -> String {
-    let words = line.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
-    let words = words.skip_while(|word| !begins_one(word)).filter(|word| word.len() >= SECRET_LENGTH_MIN);
+/// Redacts from `text` the pieces of an invitation that is in `command_line`.
+fn redact(command_line: &str, text: &str) -> String {
+    let words = command_line.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
+    let words = words.skip_while(|word| !starts_invitation(word)).filter(|word| word.len() >= SECRET_LENGTH_MIN);
     let pieces: Vec<&str> = words.take(PIECES_MAX).collect();
+
     if pieces.concat().len() < LENGTH_MIN {
         return text.to_owned();
     }
-    pieces.iter().fold(text.to_owned(), |text, piece| text.replace(piece, "[invitation]"))
+
+    let mut redacted_text = text.to_owned();
+    for piece in pieces {
+        redacted_text = redacted_text.replace(piece, "[invitation]");
+    }
+    redacted_text
 }
 
 #[cfg(test)]
@@ -56,9 +69,10 @@ mod tests {
     #[test]
     fn a_name_that_only_begins_like_an_invitation_stays() {
         let name = "dfs1-backup-of-the-second-disk";
-        assert_eq!(hide_of(&format!("rm {name}"), name), name);
+        assert_eq!(redact(&format!("rm {name}"), name), name);
         assert_eq!(join_pieces(vec![name.into(), "b".into()]), [name, "b"]);
+
         let rest = "x".repeat(300);
-        assert_eq!(hide_of(&format!("join --name=dfs1-a {rest}"), &format!("'{rest}'")), "'[invitation]'");
+        assert_eq!(redact(&format!("join --name=dfs1-a {rest}"), &format!("'{rest}'")), "'[invitation]'");
     }
 }

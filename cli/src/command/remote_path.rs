@@ -22,18 +22,22 @@ pub struct NameArgs {
 }
 
 impl NameArgs {
+    /// Returns the paths, whether they were given as positional arguments or with `--name`.
     pub fn paths(&self) -> Vec<RemotePath> {
         RemotePath::all(&self.paths, self.name.as_ref())
     }
 }
 
-/// Parses a positional argument.
+/// Parses a path in a cluster, with an optional `CLUSTER:` prefix.
 pub fn remote_path() -> impl TypedValueParser<Value = RemotePath> {
     OsStringValueParser::new().try_map(|text| RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()))
 }
 
 impl ClusterArgs {
-    /// Returns these options for the cluster that the arguments are in. Fails if they are in different ones.
+    /// Returns these options for the cluster that `paths` are in.
+    ///
+    /// # Errors
+    /// The paths are in different clusters, or no cluster has the name in their prefix.
     pub fn of<'a>(&self, paths: impl IntoIterator<Item = &'a RemotePath>) -> Result<ClusterArgs, Failure> {
         let mut clusters = paths.into_iter().map(|path| path.cluster.as_ref());
         let first = clusters.next().flatten();
@@ -41,7 +45,11 @@ impl ClusterArgs {
             return Err(Failure::new(FailureKind::Usage, "this command works on one cluster at a time")
                 .hint("write the same CLUSTER: before all names, or use --cluster"));
         }
-        first.map_or_else(|| Ok(self.clone()), |name| self.named(name))
+
+        match first {
+            Some(name) => self.named(name),
+            None => Ok(self.clone()),
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs a command in a single-threaded Tokio runtime, and ends it on signals such as Ctrl-C.
+//! Runs a command in a single-threaded Tokio runtime, and cancels it on signals such as Ctrl-C.
 
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
@@ -6,14 +6,19 @@ use dfs_machine::interrupt::Interrupt;
 use dfs_transport::world::World;
 use futures_util::future::LocalBoxFuture;
 
-/// Default limit of threads for blocking jobs. It is that of Tokio.
+/// Default limit of threads for blocking jobs, the same as Tokio's.
 pub const THREADS_MAX: usize = 512;
 
-/// The work of a command. It is boxed, so that the code that runs it is compiled once per result type, not once per command.
+/// The future of a running command.
+///
+/// It is boxed, so that the code that runs it is compiled once per result type, not once per command.
 type Work<'w, T> = LocalBoxFuture<'w, Result<T, Failure>>;
+/// A command that has not started yet.
 type Command<'c, T> = Box<dyn FnOnce(World) -> Work<'c, T> + 'c>;
 
-/// Runs a future to completion in a new Tokio runtime. Does not wait for an unfinished read of standard input.
+/// Runs a future to completion in a new Tokio runtime.
+///
+/// It does not wait for unfinished blocking jobs, such as a read of standard input.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     block_on_with(THREADS_MAX, work)
 }
@@ -29,12 +34,16 @@ fn block_on_boxed<T>(threads: usize, work: Work<'_, T>) -> Result<T, Failure> {
         .max_blocking_threads(threads)
         .build()
         .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start a runtime: {cause}")))?;
+
     let outcome = runtime.block_on(work);
     runtime.shutdown_background();
     outcome
 }
 
-/// Runs a command without signal handling. The command may handle signals itself. It fails if a background task does.
+/// Runs a command without signal handling. The command may handle signals itself.
+///
+/// # Errors
+/// The command or one of its background tasks failed.
 pub fn run<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<T, Failure> {
     run_boxed(Box::new(|world| Box::pin(command(world))))
 }
@@ -44,7 +53,7 @@ fn run_boxed<T>(command: Command<'_, T>) -> Result<T, Failure> {
         let world = World::production("dfs-cli");
         let scope = world.scope.clone();
 
-        // The command comes first, so that it can report the failure of a task itself.
+        // Poll the command first, so that it can report a failed task in its own words.
         let outcome = tokio::select! {
             biased;
             outcome = scope.enter(command(world)) => outcome,
@@ -56,8 +65,9 @@ fn run_boxed<T>(command: Command<'_, T>) -> Result<T, Failure> {
     })
 }
 
-/// Runs a command until it completes or a signal such as Ctrl-C arrives. On a signal the command's future is dropped,
-/// which cleans up.
+/// Runs a command until it completes or a signal such as Ctrl-C arrives.
+///
+/// A signal drops the command's future, whose destructors clean up.
 pub fn run_interruptible<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<T, Failure> {
     run_boxed_interruptible(Box::new(|world| Box::pin(command(world))))
 }
@@ -72,7 +82,7 @@ fn run_boxed_interruptible<T>(command: Command<'_, T>) -> Result<T, Failure> {
     })
 }
 
-/// Connects to a cluster and runs a command on it. A signal such as Ctrl-C ends the command at once.
+/// Connects to a cluster and runs a command on it. A signal such as Ctrl-C cancels it.
 pub fn run_with_client<T>(
     connect: impl FnOnce(&World) -> Result<Client, Failure>,
     command: impl AsyncFnOnce(&World, &Client) -> Result<T, Failure>,
@@ -85,8 +95,9 @@ pub fn run_with_client<T>(
     })
 }
 
-/// Stops this process from getting huge pages. The allocator asks for them because they save CPU time. A process
-/// with many threads or large caches would need much more memory.
+/// Disables transparent huge pages for this process.
+///
+/// The allocator requests them to save CPU time, but they cost much memory in a process with many threads or large caches.
 pub fn avoid_huge_pages() {
     // If the kernel refuses, the process just needs more memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

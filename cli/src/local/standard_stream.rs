@@ -11,7 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 static IS_INPUT_CLOSED: AtomicBool = AtomicBool::new(false);
 static IS_OUTPUT_CLOSED: AtomicBool = AtomicBool::new(false);
 
-/// The loader calls the functions in this section before the standard library starts (elf(5)).
+/// Registers `record_closed_streams` to run before the standard library starts.
+///
+/// The loader calls every function in the section `.init_array` (elf(5)).
 #[allow(unsafe_code, reason = "the function makes two system calls, and needs nothing of the standard library")]
 #[unsafe(link_section = ".init_array")]
 #[used]

@@ -1,4 +1,4 @@
-//! Generates docs/JSON.md from the types that commands print, and tests that the page is complete and up to date.
+//! Generates docs/JSON.md from the report types, and tests that it is complete and current.
 
 mod tables;
 
@@ -78,14 +78,17 @@ impl Section {
         self
     }
 
+    /// Returns whether the heading names `command`, with or without arguments.
     fn describes(&self, command: &str) -> bool {
         self.heading.split(", ").any(|line| format!("{line} ").starts_with(&format!("{command} ")))
     }
 }
 
 fn example_listing() -> ListReport {
-    let (attributes, changed) = (WallTime(1_795_336_565_000).into(), FileTime(1_795_336_565_000_000_000));
+    let attributes = WallTime(1_795_336_565_000).into();
+    let changed = FileTime(1_795_336_565_000_000_000);
     let file = FileInfo { attributes, changed, ..file_info("photos/cat.jpg", 2_500_000) };
+
     let entries = [ListEntry::Directory(directory_info("photos/2026", 3)), ListEntry::File(file)];
     ListReport { entries: entries.iter().map(EntryReport::from).collect(), more: false }
 }
@@ -160,27 +163,33 @@ fn sections() -> Vec<Section> {
 
 /// Returns the subcommands that have `--json`, at any depth, such as `settings show`.
 fn commands_with_json(parent: &Command) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut commands = Vec::new();
     for command in parent.get_subcommands() {
         let name = command.get_name();
         if command.get_arguments().any(|argument| argument.get_long() == Some("json")) {
-            found.push(name.to_owned());
+            commands.push(name.to_owned());
         }
-        found.extend(commands_with_json(command).iter().map(|below| format!("{name} {below}")));
+        commands.extend(commands_with_json(command).iter().map(|subcommand| format!("{name} {subcommand}")));
     }
-    found
+
+    commands
 }
 
 #[test]
 fn the_page_is_up_to_date() {
-    let update = format!("{UPDATE_VARIABLE}=1 cargo test -p dfs-cli --lib json_manual");
+    let update_command = format!("{UPDATE_VARIABLE}=1 cargo test -p dfs-cli --lib json_manual");
     let sections: String = sections().into_iter().map(|section| section.text).collect();
-    let page =
-        format!("<!-- Generated from the types and their doc comments: {update} -->\n\n{INTRODUCTION}{sections}");
+    let page = format!(
+        "<!-- Generated from the types and their doc comments: {update_command} -->\n\n{INTRODUCTION}{sections}"
+    );
+
     if env::var_os(UPDATE_VARIABLE).is_some() {
         fs::write(PATH, &page).unwrap();
     }
-    assert!(fs::read_to_string(PATH).unwrap() == page, "docs/JSON.md is out of date; to write it, run: {update}");
+    assert!(
+        fs::read_to_string(PATH).unwrap() == page,
+        "docs/JSON.md is out of date; to write it, run: {update_command}"
+    );
 }
 
 #[test]
@@ -192,8 +201,10 @@ fn every_field_has_a_description() {
 
 #[test]
 fn every_command_with_json_has_a_section() {
-    let (mut commands, sections) = (commands_with_json(&CommandLine::command()), sections());
+    let mut commands = commands_with_json(&CommandLine::command());
+    let sections = sections();
     assert!(commands.iter().any(|command| command == "settings show"), "{commands:?}");
+
     commands.retain(|command| !sections.iter().any(|section| section.describes(command)));
     assert!(commands.is_empty(), "add the output of {commands:?} to `sections` in {}", file!());
 }

@@ -26,9 +26,12 @@ fn grant_table(grants: &[GrantReport]) -> Table<3> {
     table
 }
 
-/// Returns the line about the buckets that a user may own, unless it may own none.
+/// Returns the label and text that show a user's bucket limit, or `None` if it is zero.
 fn bucket_limit(user: &UserReport) -> Option<(&'static str, String)> {
-    (user.buckets_max > 0).then(|| ("buckets", format!("at most {}", user.buckets_max)))
+    if user.buckets_max == 0 {
+        return None;
+    }
+    Some(("buckets", format!("at most {}", user.buckets_max)))
 }
 
 /// Formats a list of names for a table.

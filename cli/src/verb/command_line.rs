@@ -16,7 +16,9 @@ pub struct CommandLine {
 }
 
 impl CommandLine {
-    /// Parses the arguments of the process. The error may also be the text of `--help` or `--version`.
+    /// Parses the arguments of the process.
+    ///
+    /// The output of `--help` and `--version` is returned as an error too.
     pub fn from_arguments(arguments: Vec<OsString>) -> Result<CommandLine, clap::Error> {
         let command = without_short_name(CommandLine::command(), arguments.get(1));
         let matches = help::grouped(command).try_get_matches_from(arguments);
@@ -24,47 +26,59 @@ impl CommandLine {
     }
 }
 
-/// Refuses `-n` for `--name` after `rm`, `put` and `get`. Who types these expects a dry run, as in rclone and in our `sync`.
+/// Removes `-n` as the short form of `--name` if `verb` is an alias such as `rm`, `put` or `get`.
+///
+/// Users of these aliases expect `-n` to mean a dry run, as in rclone and in our `sync`.
 fn without_short_name(command: Command, verb: Option<&OsString>) -> Command {
-    let is_alias = |candidate: &Command| verb.is_some_and(|verb| candidate.get_all_aliases().any(|it| it == verb));
+    let is_alias =
+        |candidate: &Command| verb.is_some_and(|verb| candidate.get_all_aliases().any(|alias| alias == verb));
     let is_name = |argument: &Arg| argument.get_id() == "name";
-    command.mut_subcommands(|candidate| match is_alias(&candidate) {
-        true => candidate.mut_args(|argument| if is_name(&argument) { argument.short(None) } else { argument }),
-        false => candidate,
+
+    command.mut_subcommands(|candidate| {
+        if !is_alias(&candidate) {
+            return candidate;
+        }
+        candidate.mut_args(|argument| if is_name(&argument) { argument.short(None) } else { argument })
     })
 }
 
-/// Removes the tips that mislead. Clap suggests `--exclude` for `--include`, and to pass an unknown option as a name.
-/// Adds one for the name of a cluster.
+/// Removes misleading tips from a clap error, and adds one if the user typed a cluster's name.
 fn without_bad_tips(mut error: clap::Error) -> clap::Error {
-    let (typed, tip) = match error.kind() {
+    let (input_key, suggestion_key) = match error.kind() {
         ErrorKind::UnknownArgument => (ContextKind::InvalidArg, ContextKind::SuggestedArg),
         ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, ContextKind::SuggestedSubcommand),
         _ => return error,
     };
-    let typed = error.get(typed).map(ToString::to_string).unwrap_or_default();
-    let is_close = |word: &String| word.starts_with(&typed) || strsim::damerau_levenshtein(&typed, word) < 2;
-    let close: Vec<String> = match error.remove(tip) {
+    let input = error.get(input_key).map(ToString::to_string).unwrap_or_default();
+
+    // Keep only completions and corrections of a single typo. Clap would suggest `--exclude` for `--include`.
+    let is_close = |word: &String| word.starts_with(&input) || strsim::damerau_levenshtein(&input, word) < 2;
+    let suggestions: Vec<String> = match error.remove(suggestion_key) {
         Some(ContextValue::String(word)) => [word].into_iter().filter(is_close).collect(),
         Some(ContextValue::Strings(words)) => words.into_iter().filter(is_close).collect(),
         _ => Vec::new(),
     };
-    if close.is_empty() {
-        // The line of usage repeats the tip.
+    if suggestions.is_empty() {
+        // Remove the usage line too, because it repeats the suggestion.
         error.remove(ContextKind::Usage);
     } else {
-        error.insert(tip, ContextValue::Strings(close));
+        error.insert(suggestion_key, ContextValue::Strings(suggestions));
     }
+
+    // Remove clap's tip to pass an unknown option as a name.
     error.remove(ContextKind::Suggested);
-    if let Ok(cluster) = typed.trim_end_matches(':').parse::<ClusterName>()
+
+    if let Ok(cluster) = input.trim_end_matches(':').parse::<ClusterName>()
         && cluster.path().is_ok()
     {
         let tip = format!("to use the cluster {cluster}, write '--cluster {cluster}'");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
+
     error
 }
 
+/// Returns the end of the top-level help: examples and exit codes.
 fn after_help() -> String {
     let examples = "\
 Examples:
@@ -100,6 +114,7 @@ mod tests {
                 check(verb);
             }
         }
+
         check(&CommandLine::command());
     }
 
@@ -202,6 +217,7 @@ mod tests {
             let error = CommandLine::from_arguments(line.split(' ').map(OsString::from).collect()).unwrap_err();
             error.to_string().contains("tip:")
         };
+
         assert_eq!(["dfs-cli stauts", "dfs-cli sync a b --exlude c", "dfs-cli sync a b --dry"].map(has_tip), [true; 3]);
         assert_eq!(["dfs-cli rb", "dfs-cli sync a b --include c", "dfs-cli mv a b --dry-run"].map(has_tip), [false; 3]);
     }

@@ -20,8 +20,11 @@ Examples:
 Names of clusters, of nodes, and of files and directories in the cluster, are completed too.";
 
 const PROGRAM: &str = "dfs-cli";
+/// The environment variable with which a shell script requests completions.
 const VARIABLE: &str = "COMPLETE";
-/// The scripts of the library do not handle names with spaces, quotes or colons.
+/// Our own completion scripts, by shell.
+///
+/// The scripts of `clap_complete` do not handle names with spaces, quotes or colons.
 const SCRIPTS: [(&str, &str); 3] = [
     ("bash", include_str!("completions/dfs-cli.bash")),
     ("fish", include_str!("completions/dfs-cli.fish")),
@@ -42,21 +45,23 @@ impl CompletionsArgs {
     }
 }
 
-/// Prints the candidates if a shell has started this process to complete a word. Returns false otherwise.
+/// Prints the candidates and returns true if a shell ran this process to complete a word.
 pub fn answer_shell() -> Result<bool, Failure> {
-    // Other programs may use the same variable.
+    // Require the `--` that the scripts pass, because other programs may set the same variable.
     if std::env::args_os().nth(1).is_none_or(|first| first != "--") {
         return Ok(false);
     }
+
     let completion = CompleteEnv::with_factory(|| candidate::with_completers(CommandLine::command())).var(VARIABLE);
-    let answered = completion.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref());
-    answered.map_err(|_| Failure::new(FailureKind::Usage, ""))
+    let outcome = completion.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref());
+    outcome.map_err(|_| Failure::new(FailureKind::Usage, ""))
 }
 
+/// Returns our completion script for `shell`, or else the one from `clap_complete`.
 fn script(shell: &str) -> std::io::Result<Vec<u8>> {
     let mut script = Vec::new();
-    if let Some((_, own)) = SCRIPTS.iter().find(|(name, _)| *name == shell) {
-        script.extend_from_slice(own.as_bytes());
+    if let Some((_, own_script)) = SCRIPTS.iter().find(|(name, _)| *name == shell) {
+        script.extend_from_slice(own_script.as_bytes());
     } else if let Some(completer) = Shells::builtins().completer(shell) {
         completer.write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script)?;
     }

@@ -1,4 +1,4 @@
-//! `csi`: the parts of the driver for Kubernetes, and the command that prepares a cluster for them.
+//! `csi`: runs the components of the Kubernetes CSI driver, and prepares a cluster for them.
 
 mod setup;
 
@@ -84,18 +84,20 @@ impl CsiArgs {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             CsiVerb::Setup(arguments) => arguments.run(),
-            CsiVerb::Controller(part) => run_part(async |world, interrupt| {
-                until(interrupt, Controller::serve(&part.socket, part.secret(world)?)).await
+            CsiVerb::Controller(part) => run_component(async |world, interrupt| {
+                until_signal(interrupt, Controller::serve(&part.socket, part.secret(world)?)).await
             }),
-            CsiVerb::Node { socket, mounter, name } => run_part(async |world, interrupt| {
-                until(interrupt, NodePlugin::serve(world, &socket, name, mounter)).await
+            CsiVerb::Node { socket, mounter, name } => run_component(async |world, interrupt| {
+                until_signal(interrupt, NodePlugin::serve(world, &socket, name, mounter)).await
             }),
-            CsiVerb::Mounter { part, volumes_dir } => run_part(async |world, interrupt| {
+            CsiVerb::Mounter { part, volumes_dir } => run_component(async |world, interrupt| {
                 let program =
                     std::env::current_exe().map_err(|cause| Failure::local_file("find", "dfs-cli".as_ref(), &cause))?;
                 let mounter = Mounter::new(part.secret(world)?, program, volumes_dir)?;
-                until(interrupt, mounter.serve(&part.socket)).await?;
-                until(interrupt, async {
+                until_signal(interrupt, mounter.serve(&part.socket)).await?;
+
+                // After the first signal, wait until the mounts have stored their data. A second signal ends the wait.
+                until_signal(interrupt, async {
                     mounter.wait_until_stored().await;
                     Ok(())
                 })
@@ -105,18 +107,24 @@ impl CsiArgs {
     }
 }
 
-fn run_part(part: impl AsyncFnOnce(&World, &mut Interrupt) -> Result<(), Failure>) -> Result<(), Failure> {
+/// Sets up logging and signal handling, and runs one component of the driver.
+fn run_component(part: impl AsyncFnOnce(&World, &mut Interrupt) -> Result<(), Failure>) -> Result<(), Failure> {
     runtime::avoid_huge_pages();
+
     let filter = "dfs_csi=info,dfs_supervision=info,dfs_transport::renewal=info,dfs_transport::world=warn";
     let log = tracing_subscriber::fmt().with_env_filter(filter);
     let _ = log.with_ansi(false).with_writer(std::io::stderr).try_init();
+
     runtime::run(async |world| part(&world, &mut Interrupt::listen()?).await)
 }
 
 /// Runs `work` until a signal such as SIGTERM arrives.
-async fn until(interrupt: &mut Interrupt, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+async fn until_signal(
+    interrupt: &mut Interrupt,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
     tokio::select! {
-        ended = work => ended,
+        outcome = work => outcome,
         () = interrupt.received() => Ok(()),
     }
 }

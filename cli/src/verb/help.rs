@@ -1,4 +1,4 @@
-//! The list of commands in `dfs-cli --help`, in groups. Clap itself can only print one list.
+//! Groups the commands in `dfs-cli --help` by topic. Clap can only print one flat list.
 
 use clap::Command;
 
@@ -24,23 +24,31 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Shell and manual", &["completions", "man"]),
 ];
 
-/// Makes the help of the program show its commands in groups.
+/// Changes the program's help text to list its commands in [`GROUPS`].
 pub fn grouped(program: Command) -> Command {
-    let (header, literal) = (*program.get_styles().get_header(), *program.get_styles().get_literal());
-    let names =
-        |verb: &Command| Vec::from_iter([verb.get_name()].into_iter().chain(verb.get_visible_aliases())).join(", ");
-    let width = program.get_subcommands().map(|verb| names(verb).len()).max().unwrap_or(0);
+    let header = *program.get_styles().get_header();
+    let literal = *program.get_styles().get_literal();
+    let width = program.get_subcommands().map(|verb| name_and_aliases(verb).len()).max().unwrap_or(0);
+
     let groups = GROUPS.map(|(title, verbs)| {
         let lines = verbs.iter().filter_map(|name| program.find_subcommand(name)).map(|verb| {
             let about = verb.get_about().map(ToString::to_string).unwrap_or_default();
-            format!("\n  {literal}{:<width$}{literal:#}  {about}", names(verb))
+            format!("\n  {literal}{:<width$}{literal:#}  {about}", name_and_aliases(verb))
         });
         format!("{header}{title}:{header:#}{}", lines.collect::<String>())
     });
+
     let options = format!("{header}Options:{header:#}\n{{options}}");
     program
         .before_help(groups.join("\n\n"))
         .help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{{before-help}}{options}{{after-help}}"))
+}
+
+/// Formats a command's name and its visible aliases, such as `upload, put`.
+fn name_and_aliases(verb: &Command) -> String {
+    let mut names = vec![verb.get_name()];
+    names.extend(verb.get_visible_aliases());
+    names.join(", ")
 }
 
 #[cfg(test)]
@@ -56,6 +64,7 @@ mod tests {
             let name = verb.get_name();
             let groups = GROUPS.iter().filter(|(_, verbs)| verbs.contains(&name)).count();
             assert_eq!(groups, 1, "{name} must be in one of the GROUPS");
+
             let line = help.lines().find(|line| line.split([' ', ',']).nth(2) == Some(name) && line.starts_with("  "));
             assert!(line.is_some_and(|line| line.len() <= 80), "{name}: {line:?}");
         }

@@ -1,4 +1,4 @@
-//! Commands that try the system: local clusters, the demo, faults, benchmarks and the simulator.
+//! Commands for trying out and testing the system: local clusters, the demo, fault injection, benchmarks and the simulator.
 
 pub mod bench;
 pub mod chaos;

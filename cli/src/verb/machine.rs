@@ -18,20 +18,24 @@ use dfs_machine::network;
 /// The directories that the packaged systemd unit makes read-only.
 const PROTECTED: [&str; 3] = ["/usr", "/etc", "/boot"];
 
-/// Prints the nodes of a machine, its ports, and how to start it.
+/// Prints a machine's nodes and ports, and how to start its service.
 fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failure> {
     let is_packaged = directory.root() == std::path::Path::new(DEFAULT);
+
     for node in &file.nodes {
         let Some(data) = directory.data_of(node) else {
-            let listen = file.settings_of(node);
-            note(format_args!("  {:<11} {}", node.name, listen["listen"].as_str().unwrap_or_default()));
+            // A gateway has no data directory, so print only its listening address.
+            let settings = file.settings_of(node);
+            note(format_args!("  {:<11} {}", node.name, settings["listen"].as_str().unwrap_or_default()));
             continue;
         };
+
         note(format_args!("  {:<11} {}  {}", node.name, file.address_of(node), data.display()));
-        if let Some(hidden) = PROTECTED.iter().find(|hidden| is_packaged && data.starts_with(hidden)) {
-            note(format_args!("warning: under systemd, the service cannot write below {hidden}; use /mnt or /srv"));
+        if is_packaged && let Some(protected) = PROTECTED.iter().find(|protected| data.starts_with(protected)) {
+            note(format_args!("warning: under systemd, the service cannot write below {protected}; use /mnt or /srv"));
         }
     }
+
     note(format_args!("open these ports to all nodes and clients: {}", network::ports_to_open(file)));
     if directory.service_lock().is_held()? {
         note("the service is running, and starts new nodes by itself");
@@ -43,11 +47,14 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
     Ok(())
 }
 
-/// Says which state an interrupted `leave` or `disks remove` has left. `nodes` are the arguments of `drain` for its nodes.
+/// Adds a hint on how to finish or cancel an interrupted `leave` or `disks remove`.
+///
+/// `nodes` holds the arguments with which `drain` selects the affected nodes.
 fn explain_interruption(failure: Failure, nodes: &str) -> Failure {
     if failure.kind != Failure::interrupted().kind {
         return failure;
     }
+
     failure.hint(format_args!(
         "a drain that has begun goes on, and no disk can be wiped yet; run this again to finish, or go back with `dfs-cli drain {nodes} --cancel`"
     ))

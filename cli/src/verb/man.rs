@@ -25,8 +25,9 @@ impl ManArgs {
     pub fn run(self) -> Result<(), Failure> {
         let pages = pages().map_err(|cause| Failure::output(&cause))?;
         let Some(directory) = self.dir else {
-            return pages.first().map_or(Ok(()), |main| print_bytes(&main.text));
+            return pages.first().map_or(Ok(()), |main_page| print_bytes(&main_page.text));
         };
+
         write(&directory, &pages)?;
         note(format_args!("wrote {} pages to {}", pages.len(), directory.display()));
         Ok(())
@@ -42,19 +43,26 @@ struct ManualPage {
 
 /// Generates the main manual page, and then one page for each command and subcommand.
 fn pages() -> io::Result<Vec<ManualPage>> {
-    fn add(command: &Command, pages: &mut Vec<ManualPage>) -> io::Result<()> {
-        let page = Man::new(command.clone());
-        let mut text = Vec::new();
-        page.render(&mut text)?;
-        pages.push(ManualPage { file: page.get_filename(), text });
-        command.get_subcommands().filter(|verb| !verb.is_hide_set()).try_for_each(|verb| add(verb, pages))
-    }
-    // Subcommands have their full names only after `build`.
+    // Build the command first, which gives the subcommands their full names.
     let mut command = CommandLine::command().disable_help_subcommand(true);
     command.build();
+
     let mut pages = Vec::new();
-    add(&command, &mut pages)?;
+    add_pages(&command, &mut pages)?;
     Ok(pages)
+}
+
+/// Appends the pages of `command` and of all its visible subcommands.
+fn add_pages(command: &Command, pages: &mut Vec<ManualPage>) -> io::Result<()> {
+    let page = Man::new(command.clone());
+    let mut text = Vec::new();
+    page.render(&mut text)?;
+    pages.push(ManualPage { file: page.get_filename(), text });
+
+    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
+        add_pages(verb, pages)?;
+    }
+    Ok(())
 }
 
 fn write(directory: &Path, pages: &[ManualPage]) -> Result<(), Failure> {
@@ -76,8 +84,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let place = directory.path().join("share/man1");
         write(&place, &pages().unwrap()).unwrap();
+
         let read = |name: &str| fs::read_to_string(place.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert!(read("dfs-cli.1").contains("Exit codes"));
+
         fn check(command: &Command, name: &str, read: &dyn Fn(&str) -> String) {
             for verb in command.get_subcommands() {
                 let name = format!("{name}-{}", verb.get_name());
@@ -87,6 +97,7 @@ mod tests {
                 check(verb, &name, read);
             }
         }
+
         check(&CommandLine::command(), "dfs-cli", &read);
     }
 
@@ -95,6 +106,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("file");
         fs::write(&file, "").unwrap();
+
         let failure = write(&file.join("man1"), &[]).unwrap_err();
         assert_eq!(failure.kind, FailureKind::LocalFile);
         assert!(failure.message.contains("file/man1"), "{failure}");

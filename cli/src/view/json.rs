@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// Serialising fails only for maps whose keys are not text.
+/// The reason why serialising a report cannot fail: only non-string map keys would make it.
 const ALWAYS_JSON: &str = "reports have only text as keys";
 
 /// Formats a report as JSON on one line, without a newline.

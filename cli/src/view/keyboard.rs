@@ -4,21 +4,27 @@ use dfs_transport::world::World;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use std::io::{self, Read};
 
-/// While this exists, the terminal delivers keys at once and does not show them. Ctrl-C still sends its signal.
+/// A guard that turns off the terminal's line buffering and echo until it is dropped.
+///
+/// Ctrl-C still sends its signal.
 #[derive(Debug)]
 pub struct Keyboard {
+    /// The terminal settings to restore on drop.
     previous: Termios,
 }
 
 impl Keyboard {
-    /// Returns `None` if standard input is not a terminal.
+    /// Starts reading single keys. Returns `None` if standard input is not a terminal.
     pub fn open() -> Option<Keyboard> {
         let previous = tcgetattr(io::stdin()).ok()?;
+
         let mut modes = previous.clone();
         modes.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
+        // A read blocks until one byte arrives, without a timeout.
         modes.special_codes[SpecialCodeIndex::VMIN] = 1;
         modes.special_codes[SpecialCodeIndex::VTIME] = 0;
         tcsetattr(io::stdin(), OptionalActions::Now, &modes).ok()?;
+
         Some(Keyboard { previous })
     }
 

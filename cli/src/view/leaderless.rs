@@ -1,6 +1,6 @@
-//! A cluster without a metadata leader: what each metadata node reports about itself.
+//! Shows a cluster that has no metadata leader, using each metadata node's own report.
 //!
-//! Deliberately absent: files and storage nodes. Only a leader knows their state.
+//! Files and storage nodes are not shown, because only a leader knows their state.
 
 use crate::view::table::{Table, labelled};
 use dfs_client::failure::Failure;
@@ -8,8 +8,9 @@ use dfs_client::report::words;
 use dfs_client::{Client, ClientError, Leaderless};
 use dfs_core::id::NodeName;
 
-/// Converts the error of a request that needs a metadata leader to the failure of the command, with advice. If metadata
-/// nodes respond but have no leader, first calls `show` to print their reports.
+/// Converts the error of a request to the leader into a failure with advice.
+///
+/// If the metadata nodes respond but have no leader, first calls `show` to print their reports.
 pub async fn explain(
     client: &Client,
     error: ClientError,
@@ -18,26 +19,30 @@ pub async fn explain(
     if !matches!(error, ClientError::Unavailable { .. }) {
         return error.into();
     }
+
     let failure = Failure::from(error);
     let Some(leaderless) = client.admin().leaderless().await else { return failure };
-    // The command fails in any case, so a print error is ignored.
+
+    // Ignore a print error, because the command fails anyway.
     let _ = show(&leaderless);
     failure.hint(leaderless.hint())
 }
 
 /// Formats the figures of `dfs-cli status` for a cluster without a leader.
 pub fn screen(leaderless: &Leaderless) -> String {
-    let known = &leaderless.leadership;
-    let last = known.leader.map(|leader| format!(" (last known: {})", NodeName::metadata(leader.node)));
+    let leadership = &leaderless.leadership;
+    let last_leader = leadership.leader.map(|leader| format!(" (last known: {})", NodeName::metadata(leader.node)));
+
     let mut metadata = format!("{} of {} responding", leaderless.descriptions().len(), leaderless.members.len());
     for member in &leaderless.members {
         metadata += &format!("\n{} at {}: {}", member.name, member.address, words::member_state(member));
     }
+
     let unknown = || "unknown without a leader".to_owned();
     labelled([
-        ("cluster", known.cluster.map_or("unknown".to_owned(), |cluster| cluster.id.to_string())),
-        ("leader", format!("none in term {}{}", known.term, last.unwrap_or_default())),
-        ("log index", known.applied.to_string()),
+        ("cluster", leadership.cluster.map_or("unknown".to_owned(), |cluster| cluster.id.to_string())),
+        ("leader", format!("none in term {}{}", leadership.term, last_leader.unwrap_or_default())),
+        ("log index", leadership.applied.to_string()),
         ("metadata", metadata),
         ("storage", unknown()),
         ("files", unknown()),
@@ -64,6 +69,7 @@ mod tests {
     use dfs_core::wire::NodeAddress;
     use dfs_core::wire::metadata::Leadership;
 
+    /// Returns a cluster of three metadata nodes, of which the first `responding` respond.
     fn leaderless(responding: u64) -> Leaderless {
         let member = |node: u64| {
             let name = format!("metadata-{node}");
@@ -91,8 +97,10 @@ mod tests {
         assert!(screen.contains("metadata-1 at 127.0.0.1:7001: up for 5.0 s\n"), "{screen}");
         assert!(screen.contains("metadata-3 at 127.0.0.1:7001: no response\n"), "{screen}");
         assert!(screen.contains("storage    unknown without a leader\n"), "{screen}");
+
         let table = super::table(&leaderless(1));
         assert!(table.contains("metadata-2  127.0.0.1:7001  no response\n"), "{table}");
+
         let json = value(&leaderless(1).report());
         assert!(json["leader"].is_null() && json["storage"].is_null(), "{json}");
     }
@@ -112,11 +120,13 @@ mod tests {
         }
         assert!(wiped.hint().starts_with("2 of 3 metadata nodes have lost their metadata"));
         assert!(super::screen(&wiped).contains("metadata-3 at 127.0.0.1:7001: up for 5.0 s, has no vote\n"));
+
         // A node without a log knows no members.
         let mut unknown = Leaderless { members: Vec::new(), ..leaderless(3) };
         unknown.leadership.members.clear();
         assert!(!unknown.hint().contains("recover"), "{}", unknown.hint());
-        // The third node may still have everything.
+
+        // The node that does not respond may still have all metadata.
         wiped.members[0] = no_report("metadata-1");
         wiped.members[1] = report("metadata-2");
         assert!(wiped.hint().ends_with("start the others"), "{}", wiped.hint());

@@ -1,12 +1,14 @@
-//! What nodes report about themselves: their process, and the state of their actors (components that are restarted
-//! after a failure).
+//! Formats the nodes' reports about their own processes and actors.
+//!
+//! An actor is a component that the node restarts after a failure.
 
 use crate::view::table::Table;
 use dfs_client::NodeReport;
 use dfs_client::report::{ProcessesReport, words};
 
-/// Formats a table with the actors (restartable components) of all nodes. A node that did not respond has one row with
-/// the reason.
+/// Formats a table of all nodes' actors.
+///
+/// A node that did not respond gets one row with the reason.
 pub fn actors_table(nodes: &[NodeReport]) -> String {
     let mut table = Table::new(["NODE", "ACTOR", "STATE", ">RESTARTS", "LAST FAILURE"]);
     for node in nodes {
@@ -23,7 +25,7 @@ pub fn actors_table(nodes: &[NodeReport]) -> String {
     table.to_string()
 }
 
-/// Returns the reports of these nodes in the form for programs.
+/// Converts the nodes' reports for `--json`.
 pub fn processes(nodes: &[NodeReport]) -> ProcessesReport {
     ProcessesReport { nodes: nodes.iter().map(NodeReport::process).collect() }
 }
@@ -41,6 +43,7 @@ pub mod tests {
         let lines: Vec<&str> = shown.lines().collect();
         assert!(lines[1].ends_with("RaftActor  running         2  1 min 1 s ago: disk full"), "{shown}");
         assert!(lines[2].starts_with("storage-1   ?") && lines[2].ends_with("no response"), "{shown}");
+
         let silent = value(&nodes[1].process());
         assert!(silent["responding"] == false && silent["ready"].is_null() && silent["actors"].is_null(), "{silent}");
     }

@@ -1,4 +1,6 @@
-//! Prints to standard output and standard error. The macros of the standard library would panic when a write fails.
+//! Prints to standard output and standard error.
+//!
+//! Use these functions instead of `println!` and `eprintln!`, which panic when a write fails.
 
 use crate::local::standard_stream::StandardOutput;
 use crate::view::json;
@@ -29,7 +31,10 @@ pub fn show<R: Serialize>(
 
 /// Prints one line of JSON for each report.
 pub fn print_lines(reports: impl IntoIterator<Item = impl Serialize>) -> Result<(), Failure> {
-    reports.into_iter().try_for_each(|report| print(json::line(&report) + "\n"))
+    for report in reports {
+        print(json::line(&report) + "\n")?;
+    }
+    Ok(())
 }
 
 /// Prints one line to standard error. Ignores write errors.
@@ -37,13 +42,15 @@ pub fn note(text: impl Display) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
-/// Passes the remarks of libraries to [`note`].
+/// The callback through which library crates print messages with [`note`].
 pub const NOTES: dfs_machine::Notes = dfs_machine::Notes(|text| note(text));
 
-/// Prints one JSON value per line to standard output. If the reader closes the pipe, the command continues without
-/// output.
+/// Prints one JSON value per line to standard output.
+///
+/// If the reader closes the pipe, the command continues without output.
 #[derive(Debug, Default)]
 pub struct JsonLines {
+    /// The first write error. Nothing is written after it.
     failure: Option<Failure>,
 }
 
@@ -54,23 +61,32 @@ impl JsonLines {
 
     fn write(&mut self, output: &mut impl Write, report: &impl Serialize) {
         if self.failure.is_none() {
-            let written = output.write_all((json::line(report) + "\n").as_bytes());
-            self.failure = written.map_err(|cause| Failure::output(&cause)).err();
+            let result = output.write_all((json::line(report) + "\n").as_bytes());
+            self.failure = result.map_err(|cause| Failure::output(&cause)).err();
         }
     }
 
-    /// Fails if `outcome` is a failure, or if a line could not be written. A closed pipe is not an error.
+    /// Fails if `outcome` is a failure, or if a line could not be written.
+    ///
+    /// A closed pipe is not an error.
     pub fn conclude(self, outcome: Result<(), Failure>) -> Result<(), Failure> {
-        outcome
-            .and_then(|()| self.failure.filter(|failure| failure.kind != FailureKind::OutputClosed).map_or(Ok(()), Err))
+        outcome?;
+
+        match self.failure {
+            Some(failure) if failure.kind != FailureKind::OutputClosed => Err(failure),
+            _ => Ok(()),
+        }
     }
 }
 
-/// Formats a failure with its advice, for standard error. Returns an empty text if the failure has no message.
+/// Formats a failure and its hint for standard error.
+///
+/// Returns an empty string if the failure has no message.
 pub fn failure_text(failure: &Failure) -> String {
     if failure.message.is_empty() {
         return String::new();
     }
+
     let hint = failure.hint.as_ref().map(|hint| format!(" {} {hint}\n", Stream::Error.paint(Tone::Heading, "hint:")));
     format!("{} {failure}\n{}", Stream::Error.paint(Tone::Bad, "error:"), hint.unwrap_or_default())
 }
@@ -80,13 +96,17 @@ mod tests {
     use super::*;
     use std::io;
 
-    /// A writer that accepts this many writes and then fails with this error. It collects the bytes.
-    struct Output(usize, io::ErrorKind, Vec<u8>);
+    /// A writer that collects the bytes of its first writes, and then fails.
+    struct FailingWriter {
+        writes_left: usize,
+        error: io::ErrorKind,
+        bytes: Vec<u8>,
+    }
 
-    impl Write for Output {
+    impl Write for FailingWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0 = self.0.checked_sub(1).ok_or(self.1)?;
-            self.2.extend_from_slice(bytes);
+            self.writes_left = self.writes_left.checked_sub(1).ok_or(self.error)?;
+            self.bytes.extend_from_slice(bytes);
             Ok(bytes.len())
         }
 
@@ -98,16 +118,21 @@ mod tests {
     #[test]
     fn a_closed_pipe_does_not_change_the_outcome_of_the_work() {
         let closed = || {
-            let (mut lines, mut output) = (JsonLines::default(), Output(1, io::ErrorKind::BrokenPipe, Vec::new()));
-            (0..3).for_each(|_| lines.write(&mut output, &7));
-            assert_eq!(output.2, b"7\n");
+            let mut lines = JsonLines::default();
+            let mut output = FailingWriter { writes_left: 1, error: io::ErrorKind::BrokenPipe, bytes: Vec::new() };
+            for _ in 0..3 {
+                lines.write(&mut output, &7);
+            }
+            assert_eq!(output.bytes, b"7\n");
             lines
         };
+
         assert_eq!(closed().conclude(Ok(())), Ok(()));
         let failed = Failure::new(FailureKind::Integrity, "1 of 2 files were not downloaded");
         assert_eq!(closed().conclude(Err(failed.clone())), Err(failed));
+
         let mut lines = JsonLines::default();
-        lines.write(&mut Output(0, io::ErrorKind::StorageFull, Vec::new()), &7);
+        lines.write(&mut FailingWriter { writes_left: 0, error: io::ErrorKind::StorageFull, bytes: Vec::new() }, &7);
         assert_eq!(lines.conclude(Ok(())).unwrap_err().kind, FailureKind::LocalFile);
     }
 }

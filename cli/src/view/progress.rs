@@ -1,5 +1,6 @@
-//! Shows the progress of uploads and downloads on standard error: a bar on a terminal, otherwise a line every few
-//! seconds.
+//! Shows the progress of uploads and downloads on standard error.
+//!
+//! A terminal gets a bar. A file or pipe gets a line every few seconds.
 
 mod line;
 
@@ -21,9 +22,9 @@ use tokio::time::Instant;
 
 /// Minimum time between two progress lines, if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
-/// Minimum time between two bars.
+/// Minimum time between two redraws of the bar.
 const BAR_INTERVAL: Duration = Duration::from_millis(100);
-/// The width of a terminal that does not tell its size.
+/// The assumed width of a terminal that does not report its size.
 const COLUMNS_DEFAULT: usize = 80;
 
 /// Shows the progress of one upload or download.
@@ -45,23 +46,28 @@ enum DisplayStyle {
 
 #[derive(Debug)]
 struct TransferState {
+    /// The expected number of bytes, if it is known.
     total: Option<u64>,
+    /// Bytes done so far, including those that a resumed upload did not send again.
     bytes: u64,
-    /// Bytes of files that have ended without their transfer, because they were skipped or failed.
+    /// Bytes that were not transferred, because their files were skipped or failed.
     skipped_bytes: u64,
-    /// Absent for a single file.
+    /// The numbers of finished and expected files. `None` for a single file.
     files: Option<Share>,
     /// The chunks that an interrupted upload had already stored. Absent if no upload is resumed.
-    left: Option<AlreadyStored>,
-    /// Number of already stored chunks that differ from the local file, and their total size in bytes. They are
-    /// uploaded again.
-    differing: (u64, u64),
+    already_stored: Option<AlreadyStored>,
+    /// Number of already stored chunks that differ from the local file, and are uploaded again.
+    differing_chunks: u64,
+    /// Total size of the differing chunks.
+    differing_bytes: u64,
+    /// The earliest time at which the progress is drawn again.
     next_line: Instant,
 }
 
 impl ProgressDisplay {
-    /// Creates the progress display of a transfer, such as `uploading` `photos/cat.jpg`. Prints nothing if `quiet` is
-    /// true.
+    /// Creates a display whose title is `verb` and `name`, such as `uploading cat.jpg`.
+    ///
+    /// The display prints nothing if `quiet` is true.
     pub fn new(verb: &'static str, name: &str, quiet: bool) -> ProgressDisplay {
         let style = if quiet {
             DisplayStyle::Quiet
@@ -71,15 +77,19 @@ impl ProgressDisplay {
         } else {
             DisplayStyle::Lines
         };
+
+        // Draw a bar at once, but delay the first line, so that short transfers print none.
         let now = Instant::now();
         let next_line = if matches!(style, DisplayStyle::Bar(_)) { now } else { now + LINE_INTERVAL };
+
         let state = Mutex::new(TransferState {
             total: None,
             bytes: 0,
             skipped_bytes: 0,
             files: None,
-            left: None,
-            differing: (0, 0),
+            already_stored: None,
+            differing_chunks: 0,
+            differing_bytes: 0,
             next_line,
         });
         ProgressDisplay { verb, name: name.to_owned(), started: now, style, state }
@@ -90,16 +100,19 @@ impl ProgressDisplay {
     }
 
     /// Prints the result of the transfer, such as `uploaded cat.jpg: 3 MiB in 850 ms (3.5 MiB/s)`.
-    pub fn finish(&self, done: &str) {
+    pub fn finish(&self, past_verb: &str) {
         self.clear();
         if self.is_quiet() {
             return;
         }
+
         let state = self.state.lock();
         let bytes = state.bytes - state.resumed_bytes();
-        note(format_args!("{done} {}: {}", self.name, speed_summary(bytes, self.started.elapsed())));
-        if let (chunks @ 1.., _) = state.differing {
-            note(format_args!("uploaded {} again because the file had changed", count(chunks, "chunk", "chunks")));
+        note(format_args!("{past_verb} {}: {}", self.name, speed_summary(bytes, self.started.elapsed())));
+
+        if state.differing_chunks > 0 {
+            let chunks = count(state.differing_chunks, "chunk", "chunks");
+            note(format_args!("uploaded {chunks} again because the file had changed"));
         }
     }
 
@@ -120,10 +133,13 @@ impl ProgressDisplay {
         if self.is_quiet() || now < state.next_line {
             return;
         }
-        let (title, position) = (format!("{} {}", self.verb, self.name), state.position(now - self.started));
+
+        let title = format!("{} {}", self.verb, self.name);
+        let position = state.position(now - self.started);
+
         if let DisplayStyle::Bar(bar) = &self.style {
             state.next_line = now + BAR_INTERVAL;
-            // The last column is for the cursor.
+            // Leave the last column free for the cursor.
             let columns = Stream::Error.size().map_or(COLUMNS_DEFAULT, |size| size.columns) - 1;
             bar.set_message(position.with_bar(&title, columns));
         } else {
@@ -132,6 +148,7 @@ impl ProgressDisplay {
         }
     }
 
+    /// Prints a message above the bar, unless the display is quiet.
     fn remark(&self, text: std::fmt::Arguments<'_>) {
         match &self.style {
             DisplayStyle::Bar(bar) => bar.suspend(|| note(text)),
@@ -160,9 +177,9 @@ impl Progress for ProgressDisplay {
         self.draw(&mut state);
     }
 
-    fn resumed(&self, left: &AlreadyStored) {
-        self.state.lock().left = Some(*left);
-        let AlreadyStored { chunks, chunks_total, .. } = left;
+    fn resumed(&self, stored_chunks: &AlreadyStored) {
+        self.state.lock().already_stored = Some(*stored_chunks);
+        let AlreadyStored { chunks, chunks_total, .. } = stored_chunks;
         self.remark(format_args!("resuming {}: {chunks} of {chunks_total} chunks are already uploaded", self.name));
     }
 
@@ -187,26 +204,30 @@ impl Progress for ProgressDisplay {
 
     fn differed(&self, _: ChunkIndex, length: u32) {
         let mut state = self.state.lock();
-        state.differing = (state.differing.0 + 1, state.differing.1 + u64::from(length));
+        state.differing_chunks += 1;
+        state.differing_bytes += u64::from(length);
     }
 }
 
 impl TransferState {
+    /// Returns the figures to display. The rate counts only bytes that were really transferred.
     fn position(&self, elapsed: Duration) -> Position {
         let bytes = Share { done: self.bytes.saturating_add(self.skipped_bytes), total: self.total };
         Position { bytes, files: self.files, bytes_per_second: per_second(self.bytes - self.resumed_bytes(), elapsed) }
     }
 
-    fn expect(&mut self, size: TreeSize) {
+    /// Sets the expected numbers of bytes and files.
+    fn set_totals(&mut self, size: TreeSize) {
         self.total = Some(size.bytes);
         self.files.get_or_insert_default().total = Some(size.files);
     }
 
     /// Returns how many bytes of an interrupted upload were not sent again.
     fn resumed_bytes(&self) -> u64 {
-        let resumed = self.left.map_or(0, |left| left.bytes.saturating_sub(self.differing.1));
-        // An upload that fails may not have compared all of them.
-        resumed.min(self.bytes)
+        let reusable_bytes = self.already_stored.map_or(0, |chunks| chunks.bytes.saturating_sub(self.differing_bytes));
+
+        // Cap the count at the progress: a failed upload may not have compared all stored chunks.
+        reusable_bytes.min(self.bytes)
     }
 }
 
@@ -215,10 +236,10 @@ impl TransferState {
 pub struct SharedProgress(ProgressDisplay);
 
 impl SharedProgress {
-    /// Shows an event that is not about results.
+    /// Shows a transfer's totals or warnings. Ignores the results of single files.
     pub fn show(&self, event: Event<'_>) {
         match event {
-            Event::Planned(size) => self.0.state.lock().expect(size),
+            Event::Planned(size) => self.0.state.lock().set_totals(size),
             Event::ReplacedDirectory(name, files) => {
                 let files = count(files, "file", "files");
                 self.warn(format_args!("deleted the directory {name} with {files}, because it is a file now"));
@@ -236,37 +257,43 @@ impl SharedProgress {
         SharedProgress(display)
     }
 
-    /// Runs the transfers, and meanwhile counts their files to show how many are left. The transfers do not wait for the
-    /// count, and it does not start if nothing is shown.
+    /// Runs `work`, and runs `count` concurrently to find the totals for the display.
+    ///
+    /// `work` does not wait for `count`. A quiet display never starts `count`.
     pub async fn counting<T>(&self, count: impl Future<Output = Option<TreeSize>>, work: impl Future<Output = T>) -> T {
         let count = async {
             if !self.is_quiet()
                 && let Some(size) = count.await
             {
                 let mut state = self.0.state.lock();
-                state.expect(size);
+                state.set_totals(size);
+
+                // Redraw a bar at once, even if it was just drawn.
                 if matches!(self.0.style, DisplayStyle::Bar(_)) {
                     state.next_line = self.0.started;
                 }
                 self.0.draw(&mut state);
             }
+
+            // Never complete, so that only `work` ends the `select!` below.
             std::future::pending::<T>().await
         };
+
         tokio::select! {
             biased;
             never = count => never,
-            done = work => done,
+            result = work => result,
         }
     }
 
-    /// Prints why a file failed, above the bar. This is also printed if the progress is not.
+    /// Prints a warning above the bar, even if the display is quiet.
     pub fn warn(&self, text: std::fmt::Arguments<'_>) {
         if self.is_quiet() { note(text) } else { self.0.remark(text) }
     }
 
     /// Adds a file to the transfers that are shown together.
     pub fn file(&self) -> ShareOfFile<'_> {
-        ShareOfFile { shared: self, resumed: AtomicU64::new(0), bytes: AtomicU64::new(0) }
+        ShareOfFile { shared: self, resumed_bytes: AtomicU64::new(0), bytes: AtomicU64::new(0) }
     }
 
     pub fn is_quiet(&self) -> bool {
@@ -279,8 +306,8 @@ impl SharedProgress {
     }
 
     /// Prints the result of all transfers, such as `uploaded 7 files below photos: 3 MiB in 850 ms (3.5 MiB/s)`.
-    pub fn finish(&self, done: &str) {
-        self.0.finish(done);
+    pub fn finish(&self, past_verb: &str) {
+        self.0.finish(past_verb);
     }
 }
 
@@ -288,7 +315,9 @@ impl SharedProgress {
 #[derive(Debug)]
 pub struct ShareOfFile<'a> {
     shared: &'a SharedProgress,
-    resumed: AtomicU64,
+    /// Bytes of an interrupted upload that need not be sent again.
+    resumed_bytes: AtomicU64,
+    /// Bytes of this file that are done so far.
     bytes: AtomicU64,
 }
 
@@ -297,14 +326,15 @@ impl FileProgress for ShareOfFile<'_> {
     fn end(&self, size: u64) {
         let mut state = self.shared.0.state.lock();
         state.files.get_or_insert_default().done += 1;
-        state.skipped_bytes =
-            state.skipped_bytes.saturating_add(size.saturating_sub(self.bytes.load(Ordering::Relaxed)));
+        let skipped_bytes = size.saturating_sub(self.bytes.load(Ordering::Relaxed));
+        state.skipped_bytes = state.skipped_bytes.saturating_add(skipped_bytes);
+
         self.shared.0.draw(&mut state);
     }
 
     /// Returns how many bytes of an interrupted upload were not sent again.
     fn resumed_bytes(&self) -> u64 {
-        self.resumed.load(Ordering::Relaxed)
+        self.resumed_bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -316,16 +346,19 @@ impl Progress for ShareOfFile<'_> {
         self.shared.0.advanced(bytes);
     }
 
-    fn resumed(&self, left: &AlreadyStored) {
-        self.resumed.store(left.bytes, Ordering::Relaxed);
-        let mut all = self.shared.0.state.lock();
-        all.left.get_or_insert(AlreadyStored { chunks: 0, chunks_total: 0, bytes: 0 }).bytes += left.bytes;
+    fn resumed(&self, stored_chunks: &AlreadyStored) {
+        self.resumed_bytes.store(stored_chunks.bytes, Ordering::Relaxed);
+
+        let mut state = self.shared.0.state.lock();
+        let total = state.already_stored.get_or_insert(AlreadyStored { chunks: 0, chunks_total: 0, bytes: 0 });
+        total.bytes += stored_chunks.bytes;
     }
 
     fn differed(&self, _: ChunkIndex, length: u32) {
-        self.resumed.fetch_sub(u64::from(length), Ordering::Relaxed);
-        if let Some(left) = &mut self.shared.0.state.lock().left {
-            left.bytes = left.bytes.saturating_sub(u64::from(length));
+        // The chunk is uploaded again, so it no longer counts as resumed.
+        self.resumed_bytes.fetch_sub(u64::from(length), Ordering::Relaxed);
+        if let Some(total) = &mut self.shared.0.state.lock().already_stored {
+            total.bytes = total.bytes.saturating_sub(u64::from(length));
         }
     }
 }
@@ -337,11 +370,14 @@ mod tests {
     #[test]
     fn skipped_and_failed_files_count_as_done() {
         let progress = SharedProgress::new("uploading", "a", true);
-        let (sent, skipped) = (progress.file(), progress.file());
+        let sent = progress.file();
+        let skipped = progress.file();
+
         sent.advanced(1024);
         sent.end(1024);
         skipped.end(2048);
-        progress.0.state.lock().expect(TreeSize { files: 3, bytes: 4096 });
+        progress.0.state.lock().set_totals(TreeSize { files: 3, bytes: 4096 });
+
         assert_eq!(progress.0.state.lock().position(Duration::ZERO).plain(), "2 of 3 files, 3 KiB of 4 KiB (75 %)");
     }
 

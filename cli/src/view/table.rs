@@ -1,14 +1,19 @@
-//! Formats text for people: tables, and lists of labelled values. Both fit the terminal of standard output.
+//! Formats tables and lists of labelled values to fit the terminal of standard output.
 
 use crate::view::terminal::{Stream, Tone, width, wrap};
 pub use dfs_core::unit::count;
 use std::fmt::{self, Display};
 
-/// A table is split before text gets narrower than this. It is the width of an IPv4 address with its port.
+/// Minimum width of a wrapped text column. A table is split rather than made narrower.
+///
+/// This is the width of an IPv4 address with its port.
 const TEXT_COLUMNS_MIN: usize = 21;
+/// Width of the labels in [`labelled`].
 const LABEL_COLUMNS: usize = 10;
 
-/// A text table with two spaces between columns. Columns whose heading begins with `>` are aligned to the right.
+/// A text table with two spaces between columns.
+///
+/// A column whose heading begins with `>` is right-aligned.
 pub struct Table<const N: usize> {
     heading: [&'static str; N],
     rows: Vec<Vec<String>>,
@@ -20,7 +25,7 @@ impl<const N: usize> Table<N> {
         Table { heading, rows: Vec::new(), shows_heading: true }
     }
 
-    /// Omits the heading of the table. A long table is printed in pages, and only the first page has the heading.
+    /// Omits the heading, for the second and later pages of a long table.
     pub fn without_heading(self) -> Table<N> {
         Table { shows_heading: false, ..self }
     }
@@ -37,38 +42,49 @@ impl<const N: usize> Display for Table<N> {
 }
 
 impl<const N: usize> Table<N> {
-    fn fitted(&self, room: usize) -> String {
-        fit(&self.heading, &self.rows, self.shows_heading, room)
+    fn fitted(&self, line_width: usize) -> String {
+        fit(&self.heading, &self.rows, self.shows_heading, line_width)
     }
 }
 
-/// Formats the table of a library like a [`Table`].
+/// Formats a heading and rows like a [`Table`]. Library crates take this as a callback.
 pub fn lay_out(heading: &[&'static str], rows: &[Vec<String>]) -> String {
     fit(heading, rows, true, Stream::Output.columns())
 }
 
-/// Formats the table with lines of at most `room` columns. Nothing is left out: long text continues on the next
-/// line, and columns that still do not fit follow as another table, which repeats the first column.
-fn fit(names: &[&'static str], rows: &[Vec<String>], shows_heading: bool, room: usize) -> String {
+/// Formats a table whose lines are at most `line_width` wide.
+///
+/// Nothing is cut off. Long text wraps, and columns that still do not fit move to another table, which repeats the first column.
+fn fit(names: &[&'static str], rows: &[Vec<String>], shows_heading: bool, line_width: usize) -> String {
     let heading = names.iter().map(|name| name.trim_start_matches('>').to_owned()).collect::<Vec<_>>();
     let columns = (0..names.len()).map(|index| {
-        let cells = rows.iter().chain([&heading]).map(|row| width(&row[index]));
-        Column { index, width: cells.max().unwrap_or(0), is_number: names[index].starts_with('>') }
+        let cell_widths = rows.iter().chain([&heading]).map(|row| width(&row[index]));
+        Column { index, width: cell_widths.max().unwrap_or(0), is_number: names[index].starts_with('>') }
     });
-    let parts = split(columns, room).into_iter().map(|mut columns| {
-        let gap = narrow(&mut columns, room);
-        let heading = shows_heading.then(|| lines(&heading, &columns, gap, |_| Some(Tone::Heading)));
-        let rows = rows.iter().map(|row| lines(row, &columns, gap, |index| tone(names[index], &row[index])));
-        heading.into_iter().chain(rows).collect::<String>()
-    });
-    parts.collect::<Vec<_>>().join("\n")
+
+    let mut tables = Vec::new();
+    for mut columns in split(columns, line_width) {
+        let gap = narrow(&mut columns, line_width);
+
+        let mut text = String::new();
+        if shows_heading {
+            text += &format_row(&heading, &columns, gap, |_| Some(Tone::Heading));
+        }
+        for row in rows {
+            text += &format_row(row, &columns, gap, |index| tone(names[index], &row[index]));
+        }
+        tables.push(text);
+    }
+
+    tables.join("\n")
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Column {
+    /// The position of this column's cell in each row.
     index: usize,
     width: usize,
-    /// Numbers are aligned to the right, and never broken.
+    /// True for a column of numbers, which is right-aligned and never wrapped.
     is_number: bool,
 }
 
@@ -78,50 +94,68 @@ impl Column {
     }
 }
 
-/// Distributes columns over as few tables as possible.
-fn split(columns: impl Iterator<Item = Column>, room: usize) -> Vec<Vec<Column>> {
-    let mut parts: Vec<Vec<Column>> = Vec::new();
+/// Distributes the columns over as few tables as possible. Each begins with the first column.
+fn split(columns: impl Iterator<Item = Column>, line_width: usize) -> Vec<Vec<Column>> {
+    let used_width = |table: &[Column]| table.iter().map(|column| column.width_min() + 1).sum::<usize>();
+
+    let mut tables: Vec<Vec<Column>> = Vec::new();
     for column in columns {
-        let used = |part: &[Column]| part.iter().map(|column| column.width_min() + 1).sum::<usize>();
-        match parts.last_mut() {
-            Some(part) if part.len() == 1 || used(part) + column.width_min() <= room => part.push(column),
-            Some(part) => {
-                let first = part[0];
-                parts.push(vec![first, column]);
+        match tables.last_mut() {
+            // A table always takes a second column, even one that does not fit.
+            Some(table) if table.len() == 1 || used_width(table) + column.width_min() <= line_width => {
+                table.push(column)
             }
-            None => parts.push(vec![column]),
+            Some(table) => {
+                let first_column = table[0];
+                tables.push(vec![first_column, column]);
+            }
+            None => tables.push(vec![column]),
         }
     }
-    parts
+    tables
 }
 
-/// Narrows the widest text until the columns fit. Returns the number of spaces between them.
-fn narrow(columns: &mut [Column], room: usize) -> usize {
-    let gaps = columns.len() - 1;
-    let gap = if columns.iter().map(Column::width_min).sum::<usize>() + 2 * gaps <= room { 2 } else { 1 };
-    let excess = (columns.iter().map(|column| column.width).sum::<usize>() + gap * gaps).saturating_sub(room);
+/// Narrows the widest text columns until the table fits. Returns the gap between columns.
+fn narrow(columns: &mut [Column], line_width: usize) -> usize {
+    let gap_count = columns.len() - 1;
+    let content_width_min: usize = columns.iter().map(Column::width_min).sum();
+    let gap = if content_width_min + 2 * gap_count <= line_width { 2 } else { 1 };
+
+    let content_width: usize = columns.iter().map(|column| column.width).sum();
+    let excess = (content_width + gap * gap_count).saturating_sub(line_width);
     for _ in 0..excess {
-        let texts = columns.iter_mut().filter(|column| !column.is_number && column.width > 2);
-        texts.max_by_key(|column| column.width).into_iter().for_each(|column| column.width -= 1);
+        let text_columns = columns.iter_mut().filter(|column| !column.is_number && column.width > 2);
+        if let Some(widest) = text_columns.max_by_key(|column| column.width) {
+            widest.width -= 1;
+        }
     }
+
     gap
 }
 
-/// Formats one row. `tone` returns the colour of the cell with an index.
-fn lines(row: &[String], columns: &[Column], gap: usize, tone: impl Fn(usize) -> Option<Tone>) -> String {
+/// Formats one row, which takes several lines if a cell wraps.
+///
+/// `tone` maps a cell's index to its colour.
+fn format_row(row: &[String], columns: &[Column], gap: usize, tone: impl Fn(usize) -> Option<Tone>) -> String {
     let cells: Vec<Vec<String>> = columns.iter().map(|column| wrap(&row[column.index], column.width)).collect();
+    let line_count = cells.iter().map(Vec::len).max().unwrap_or(0);
+
     let mut text = String::new();
-    for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
+    for line_index in 0..line_count {
         let mut line = String::new();
         for (cell, column) in cells.iter().zip(columns) {
-            let piece = cell.get(number).map_or("", String::as_str);
+            let piece = cell.get(line_index).map_or("", String::as_str);
             let padding = column.width.saturating_sub(width(piece));
-            let before = if column.is_number { padding } else { 0 };
-            let tone = tone(column.index).filter(|_| !piece.is_empty());
-            line += &" ".repeat(before);
-            line += &tone.map_or_else(|| piece.to_owned(), |tone| Stream::Output.paint(tone, piece));
-            line += &" ".repeat(padding - before + gap);
+            let left_padding = if column.is_number { padding } else { 0 };
+
+            line += &" ".repeat(left_padding);
+            match tone(column.index) {
+                Some(tone) if !piece.is_empty() => line += &Stream::Output.paint(tone, piece),
+                _ => line += piece,
+            }
+            line += &" ".repeat(padding - left_padding + gap);
         }
+
         text += line.trim_end();
         text.push('\n');
     }
@@ -141,16 +175,17 @@ fn tone(heading: &str, cell: &str) -> Option<Tone> {
 
 /// Formats a list of values, each after its label. Further lines of a value are indented.
 pub fn labelled(values: impl IntoIterator<Item = (&'static str, String)>) -> String {
-    let room = Stream::Output.columns().saturating_sub(LABEL_COLUMNS + 1);
+    let value_width = Stream::Output.columns().saturating_sub(LABEL_COLUMNS + 1);
     let entry = |(label, value): (&str, String)| {
-        let lines: Vec<String> = value.split('\n').flat_map(|line| wrap(line, room)).collect();
+        let lines: Vec<String> = value.split('\n').flat_map(|line| wrap(line, value_width)).collect();
         let label = Stream::Output.paint(Tone::Heading, format_args!("{label:<LABEL_COLUMNS$}"));
         format!("{label} {}\n", lines.join(&format!("\n{:LABEL_COLUMNS$} ", "")))
     };
+
     values.into_iter().map(entry).collect()
 }
 
-/// Returns a number of references, such as `2 older versions`.
+/// Formats a count of references of one kind, such as `2 older versions`.
 pub fn counted(kind: dfs_core::wire::metadata::ReferenceKind, number: u64) -> String {
     let (one, several) = kind.words();
     count(number, one, several)
@@ -165,6 +200,7 @@ mod tests {
         let mut table = Table::new(["NAME", ">SIZE", "STATE"]);
         table.row([&"größer", &"7 B", &""]);
         table.row([&"b", &"1.5 MiB", &"alive"]);
+
         let shown = table.to_string();
         assert_eq!(shown, "NAME       SIZE  STATE\ngrößer      7 B\nb       1.5 MiB  alive\n");
         assert_eq!(table.without_heading().to_string().lines().count(), 2);
@@ -182,13 +218,19 @@ mod tests {
     fn a_table_fits_the_terminal_and_loses_nothing() {
         let mut table = Table::new([">ID", ">SIZE", "NAME"]);
         table.row([&7, &"1.5 MiB", &"photos/2026/summer/写真/cat.jpg"]);
+
         assert_eq!(
             table.fitted(36),
             "ID     SIZE  NAME\n 7  1.5 MiB  photos/2026/summer/\n             写真/cat.jpg\n"
         );
         assert!(table.fitted(30).starts_with("ID     SIZE\n 7  1.5 MiB\n\nID  NAME\n"));
-        for room in 10..50 {
-            assert!(table.fitted(room).lines().all(|line| width(line) <= room), "{}", table.fitted(room));
+
+        for line_width in 10..50 {
+            assert!(
+                table.fitted(line_width).lines().all(|line| width(line) <= line_width),
+                "{}",
+                table.fitted(line_width)
+            );
         }
     }
 

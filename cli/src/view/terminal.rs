@@ -1,7 +1,6 @@
-//! The size and the colours of the terminal, and text that fits it.
+//! Detects the terminal's size and colour support, and fits text to its width.
 //!
-//! Output to files and pipes is never wrapped, shortened or coloured. Widths count columns, of which a character such as
-//! `写` takes two.
+//! Output to files and pipes is never wrapped, shortened or coloured. Widths are in terminal columns: a wide character such as `写` takes two.
 
 use console::{Style, strip_ansi_codes};
 use std::fmt::Display;
@@ -10,15 +9,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Returns the number of columns that a text takes. Colours take none.
 pub use console::measure_text_width as width;
 
-/// False in unit tests, whose results must not depend on the terminal in which they run.
-static IS_USED: AtomicBool = AtomicBool::new(false);
+/// True if output adapts to the terminal.
+///
+/// It stays false in unit tests, whose results must not depend on the terminal in which they run.
+static ADAPTS_OUTPUT: AtomicBool = AtomicBool::new(false);
 
-/// From now on, output adapts to the terminal that it is written to.
+/// Makes all later output adapt to the terminal's width and colour support.
 pub fn adapt_output() {
-    IS_USED.store(true, Ordering::Relaxed);
+    ADAPTS_OUTPUT.store(true, Ordering::Relaxed);
 }
 
-/// Where text is written to.
+/// Standard output or standard error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
     Output,
@@ -32,7 +33,7 @@ pub struct TerminalSize {
     pub rows: usize,
 }
 
-/// What a colour means. The text must say the same without it.
+/// The meaning of a colour. Text must be just as clear without its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
     Heading,
@@ -43,11 +44,15 @@ pub enum Tone {
 }
 
 impl Stream {
-    /// Returns the present size of the terminal. Absent if the stream is no terminal, or one that has no size.
+    /// Returns the terminal's current size, or `None` if there is no terminal or no size.
     pub fn size(self) -> Option<TerminalSize> {
         let stream = if self == Stream::Output { rustix::stdio::stdout() } else { rustix::stdio::stderr() };
         let size = rustix::termios::tcgetwinsize(stream).ok().filter(|size| size.ws_col > 0)?;
-        IS_USED.load(Ordering::Relaxed).then(|| TerminalSize { columns: size.ws_col.into(), rows: size.ws_row.into() })
+        if !ADAPTS_OUTPUT.load(Ordering::Relaxed) {
+            return None;
+        }
+
+        Some(TerminalSize { columns: size.ws_col.into(), rows: size.ws_row.into() })
     }
 
     /// Returns the number of columns that a line may take.
@@ -55,12 +60,15 @@ impl Stream {
         self.size().map_or(usize::MAX, |size| size.columns)
     }
 
-    /// Colours a text if the stream is a terminal with colours, unless `NO_COLOR` is set (<https://no-color.org>).
+    /// Colours a text if the stream is a terminal that supports colours.
+    ///
+    /// `NO_COLOR` turns this off (<https://no-color.org>).
     pub fn paint(self, tone: Tone, text: impl Display) -> String {
         let has_colours = if self == Stream::Output { console::colors_enabled } else { console::colors_enabled_stderr };
-        if !IS_USED.load(Ordering::Relaxed) || !has_colours() || std::env::var_os("NO_COLOR").is_some() {
+        if !ADAPTS_OUTPUT.load(Ordering::Relaxed) || !has_colours() || std::env::var_os("NO_COLOR").is_some() {
             return text.to_string();
         }
+
         let style = match tone {
             Tone::Heading => Style::new().bold(),
             Tone::Directory => Style::new().blue().bold(),
@@ -72,41 +80,53 @@ impl Stream {
     }
 }
 
-/// Returns how many of these characters fit into `columns`, in bytes.
+/// Returns the length in bytes of the longest prefix of `characters` that fits `columns`.
 fn fitting_bytes(characters: impl Iterator<Item = char>, columns: usize) -> usize {
-    let mut used = 0;
-    let fitting = characters.take_while(|character| {
-        used += width(character.encode_utf8(&mut [0; 4]));
-        used <= columns
+    let mut used_columns = 0;
+    let prefix = characters.take_while(|character| {
+        used_columns += width(character.encode_utf8(&mut [0; 4]));
+        used_columns <= columns
     });
-    fitting.map(char::len_utf8).sum()
+    prefix.map(char::len_utf8).sum()
 }
 
-/// Replaces the middle of a text by `…` if it takes more than `columns`. Both ends of a name say most about it.
+/// Replaces the middle of a text with `…` if the text is wider than `columns`.
+///
+/// Keeps both ends, because they identify a name best.
 pub fn shorten(text: &str, columns: usize) -> String {
     if width(text) <= columns {
         return text.to_owned();
     }
-    let Some(room) = columns.checked_sub(1) else { return String::new() };
-    let head = &text[..fitting_bytes(text.chars(), room / 2)];
-    let tail = &text[text.len() - fitting_bytes(text.chars().rev(), room.saturating_sub(width(head)))..];
+
+    // The ellipsis takes one column.
+    let Some(text_columns) = columns.checked_sub(1) else { return String::new() };
+
+    let head = &text[..fitting_bytes(text.chars(), text_columns / 2)];
+    let tail_bytes = fitting_bytes(text.chars().rev(), text_columns.saturating_sub(width(head)));
+    let tail = &text[text.len() - tail_bytes..];
     format!("{head}…{tail}")
 }
 
-/// Breaks a line into lines of at most `columns`, if possible at a space or after a slash. A line that is broken loses
-/// its colours.
+/// Wraps a line to `columns`, if possible at a space or after a slash.
+///
+/// A wrapped line loses its colours.
 pub fn wrap(line: &str, columns: usize) -> Vec<String> {
     if width(line) <= columns {
         return vec![line.to_owned()];
     }
+
     let plain = strip_ansi_codes(line);
-    let (mut lines, mut rest) = (Vec::new(), &*plain);
+    let mut lines = Vec::new();
+    let mut rest = &*plain;
     while let Some(first) = rest.chars().next() {
-        let fitting = fitting_bytes(rest.chars(), columns).max(first.len_utf8());
-        let end = match rest[..fitting].rfind([' ', '/']) {
-            Some(gap) if gap > 0 && fitting < rest.len() && !rest[fitting..].starts_with(' ') => gap + 1,
-            _ => fitting,
+        // Take at least one character, so that the loop always advances.
+        let limit = fitting_bytes(rest.chars(), columns).max(first.len_utf8());
+        let splits_word = limit < rest.len() && !rest[limit..].starts_with(' ');
+        let end = match rest[..limit].rfind([' ', '/']) {
+            Some(separator) if separator > 0 && splits_word => separator + 1,
+            _ => limit,
         };
+
         lines.push(rest[..end].trim_end().to_owned());
         rest = rest[end..].trim_start_matches(' ');
     }

@@ -1,4 +1,4 @@
-//! The results of uploads and downloads: printed as JSON, counted, and combined into one exit code.
+//! Counts the results of uploads and downloads, prints them, and derives the exit code.
 
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::SharedProgress;
@@ -31,7 +31,7 @@ impl FileResult<'_> {
     /// Returns the result for `--json`. `goal` is the word for success, such as `uploaded`.
     pub fn report(&self, goal: &'static str) -> TransferReport {
         TransferReport {
-            outcome: match self.result.as_ref().map(|done| done.outcome) {
+            outcome: match self.result.as_ref().map(|transfer| transfer.outcome) {
                 Ok(Outcome::Unchanged) => "unchanged",
                 Ok(Outcome::Linked) => "linked",
                 Ok(Outcome::SkippedLink | Outcome::SkippedDevice) => "skipped",
@@ -48,14 +48,16 @@ impl FileResult<'_> {
     }
 }
 
-/// The combined results of many uploads or downloads. With `--json`, it prints a line for each file and then the
-/// totals, even after an interruption.
+/// The combined results of many uploads or downloads.
+///
+/// With `--json`, prints a line for each file and then the totals, even after an interruption.
 #[derive(Debug)]
 pub struct TransferTotals {
     /// The word for success, such as `uploaded`.
     goal: &'static str,
     /// Prints one JSON value per line. Absent without `--json`.
     lines: Option<JsonLines>,
+    /// Number of files that were transferred or linked.
     done: u64,
     unchanged: u64,
     skipped_links: u64,
@@ -63,6 +65,7 @@ pub struct TransferTotals {
     failed: u64,
     bytes: u64,
     resumed_bytes: u64,
+    /// The kinds of the failures so far, which determine the exit code.
     kinds: BTreeSet<FailureKind>,
 }
 
@@ -82,6 +85,7 @@ impl TransferTotals {
         }
     }
 
+    /// Counts one file's result, and prints it with `--json`.
     pub fn add(&mut self, file: &FileResult<'_>) {
         match file.result {
             Ok(Transferred { outcome: Outcome::Unchanged, .. }) => self.unchanged += 1,
@@ -98,6 +102,7 @@ impl TransferTotals {
                 self.kinds.insert(failure.kind);
             }
         }
+
         if let Some(lines) = &mut self.lines {
             lines.print(&file.report(self.goal));
         }
@@ -111,12 +116,16 @@ impl TransferTotals {
         self.done + self.unchanged + self.skipped_links + self.skipped_devices + self.failed
     }
 
-    /// Prints the totals, and fails if any file failed. `stopped` is the reason if some files were not tried.
-    pub fn conclude(mut self, progress: &SharedProgress, stopped: Option<Failure>) -> Result<(), Failure> {
+    /// Prints the totals, and fails if any file failed.
+    ///
+    /// `fatal_error` is the failure that stopped the transfer before it had tried all files.
+    pub fn conclude(mut self, progress: &SharedProgress, fatal_error: Option<Failure>) -> Result<(), Failure> {
         progress.clear();
-        if self.done > 0 || self.is_empty() && stopped.is_none() {
+        let had_nothing_to_do = self.is_empty() && fatal_error.is_none();
+        if self.done > 0 || had_nothing_to_do {
             progress.finish(&format!("{} {} below", self.goal, count(self.done, "file", "files")));
         }
+
         if self.unchanged > 0 && !progress.is_quiet() {
             note(format_args!("skipped {} without changes", count(self.unchanged, "file", "files")));
         }
@@ -128,11 +137,16 @@ impl TransferTotals {
             let devices = count(self.skipped_devices, "device node", "device nodes");
             note(format_args!("skipped {devices}; --privileged creates them too"));
         }
-        let lines = self.print_totals(stopped.as_ref()).unwrap_or_default();
-        lines.conclude(stopped.map_or_else(|| self.verdict(), Err))
+
+        let lines = self.print_totals(fatal_error.as_ref()).unwrap_or_default();
+        let result = match fatal_error {
+            Some(failure) => Err(failure),
+            None => self.verdict(),
+        };
+        lines.conclude(result)
     }
 
-    fn report(&self, stopped: Option<&Failure>) -> TransferTotalsReport {
+    fn report(&self, fatal_error: Option<&Failure>) -> TransferTotalsReport {
         TransferTotalsReport {
             done: self.done,
             unchanged: self.unchanged,
@@ -140,15 +154,16 @@ impl TransferTotals {
             failed: self.failed,
             bytes: self.bytes,
             resumed_bytes: self.resumed_bytes,
-            error: stopped.map(|failure| failure.message.clone()),
+            error: fatal_error.map(|failure| failure.message.clone()),
         }
     }
 
-    /// Prints the totals as the last line of JSON, and returns the printer. Prints nothing and returns `None` without
-    /// `--json`, or if the totals were already printed.
-    fn print_totals(&mut self, stopped: Option<&Failure>) -> Option<JsonLines> {
+    /// Prints the totals as the last line of JSON, and returns the printer.
+    ///
+    /// Returns `None` without `--json`, or if the totals were already printed.
+    fn print_totals(&mut self, fatal_error: Option<&Failure>) -> Option<JsonLines> {
         let mut lines = self.lines.take()?;
-        lines.print(&self.report(stopped));
+        lines.print(&self.report(fatal_error));
         Some(lines)
     }
 
@@ -159,8 +174,9 @@ impl TransferTotals {
             (Some(kind), 1) => *kind,
             _ => FailureKind::Other,
         };
-        let all = self.files();
-        let message = format!("{} of {all} files were not {}", self.failed, self.goal);
+
+        let file_count = self.files();
+        let message = format!("{} of {file_count} files were not {}", self.failed, self.goal);
         Err(Failure::new(kind, message).hint("the reasons are listed above"))
     }
 }
@@ -178,7 +194,7 @@ pub struct TreeView<'a> {
     pub totals: RefCell<TransferTotals>,
     /// The local directory, unless files are only verified.
     pub root: Option<&'a Path>,
-    /// What the names in the cluster begin with.
+    /// The common prefix of the files' names in the cluster.
     pub prefix: NameBytes,
     pub is_upload: bool,
 }
@@ -194,21 +210,25 @@ impl SaveObserver for TreeView<'_> {
 impl Observer for TreeView<'_> {
     fn report(&self, event: Event<'_>) {
         match event {
+            // The totals count only files, so ignore created directories.
             Event::Done(PathResult { result: Ok(Transferred { outcome: Outcome::Created, .. }), .. }) => {}
             Event::Done(PathResult { path, id, bytes, result }) => {
-                let whole = NameBytes::concat(&[&self.prefix, path]);
+                let full_name = NameBytes::concat(&[&self.prefix, path]);
                 let path = self.root.map(|root| root.join(OsStr::from_bytes(path.without_slash())));
-                let (name, path, mut totals) =
-                    (FileName::new(whole.without_slash()).ok(), path.as_deref(), self.totals.borrow_mut());
+                let name = FileName::new(full_name.without_slash()).ok();
+                let path = path.as_deref();
+
+                let mut totals = self.totals.borrow_mut();
                 if let Err(failure) = result {
-                    let shown = path
-                        .filter(|_| self.is_upload)
-                        .map_or_else(|| whole.to_string(), |path| path.display().to_string());
-                    self.progress.warn(format_args!("not {}: {shown}: {failure}", totals.goal));
+                    let source = match path {
+                        Some(path) if self.is_upload => path.display().to_string(),
+                        _ => full_name.to_string(),
+                    };
+                    self.progress.warn(format_args!("not {}: {source}: {failure}", totals.goal));
                 }
                 totals.add(&FileResult { name: name.as_ref(), path, id, bytes, result });
             }
-            // The command counts the whole source itself.
+            // Ignore the planned size: the command measures the whole source itself.
             Event::Planned(_) => {}
             other => self.progress.show(other),
         }
@@ -219,7 +239,7 @@ impl Observer for TreeView<'_> {
     }
 }
 
-/// Says that a download resumes after `bytes`.
+/// Tells the user that a download resumes at the offset `bytes`.
 pub fn note_resuming(file: &FileInfo, bytes: u64) {
     note(format_args!(
         "resuming {}: {} of {} are already downloaded",
@@ -234,14 +254,18 @@ mod tests {
     use super::*;
     use crate::view::json::tests::value;
 
+    /// Returns the totals of one copied file, one unchanged file, and a failure of each kind.
     fn totals(kinds: &[FailureKind]) -> TransferTotals {
         let mut totals = TransferTotals::new("uploaded", false);
         let mut add = |result: Result<Transferred, Failure>| {
             totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &result });
         };
+
         add(Ok(Transferred { outcome: Outcome::Copied, resumed_bytes: 2 }));
         add(Ok(Transferred { outcome: Outcome::Unchanged, resumed_bytes: 0 }));
-        kinds.iter().for_each(|kind| add(Err(Failure::new(*kind, "broken"))));
+        for kind in kinds {
+            add(Err(Failure::new(*kind, "broken")));
+        }
         totals
     }
 
@@ -250,9 +274,11 @@ mod tests {
         let progress = SharedProgress::new("downloading", "a", true);
         let verdict = |kinds: &[FailureKind]| totals(kinds).conclude(&progress, None);
         assert_eq!(verdict(&[]), Ok(()));
+
         let alike = verdict(&[FailureKind::Integrity, FailureKind::Integrity]).unwrap_err();
         assert_eq!((alike.kind, alike.message.as_str()), (FailureKind::Integrity, "2 of 4 files were not uploaded"));
         assert_eq!(verdict(&[FailureKind::Integrity, FailureKind::LocalFile]).unwrap_err().kind, FailureKind::Other);
+
         let stopped =
             totals(&[FailureKind::Integrity]).conclude(&progress, Some(Failure::new(FailureKind::Unavailable, "gone")));
         assert_eq!(stopped.unwrap_err().kind, FailureKind::Unavailable);
@@ -265,6 +291,7 @@ mod tests {
         for outcome in [Outcome::Linked, Outcome::SkippedLink, Outcome::SkippedDevice] {
             totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &Ok(outcome.into()) });
         }
+
         let json = value(&totals.report(None));
         assert_eq!((&json["done"], &json["skipped"], &json["bytes"]), (&2.into(), &2.into(), &7.into()));
     }
@@ -275,8 +302,10 @@ mod tests {
         let printed = |result: &Result<Transferred, Failure>| {
             value(&FileResult { name: Some(&name), path: None, id: None, bytes: None, result }.report("uploaded"))
         };
+
         let uploaded = printed(&Ok(Transferred { outcome: Outcome::Copied, resumed_bytes: 1 }));
         assert!(uploaded["outcome"] == "uploaded" && uploaded["error"].is_null(), "{uploaded}");
+
         let failed = printed(&Err(Failure::new(FailureKind::NotFound, "none")));
         assert!(failed["outcome"] == "failed" && failed["error"] == "none", "{failed}");
     }

@@ -15,8 +15,9 @@ use dfs_core::wire::metadata::{
 use dfs_core::wire::metadata::{ChangeUser, SetUpUser, UserSettings};
 use dfs_core::wire::metadata::{HOMES, ListEntry};
 
-/// The operations on users and groups. All but [`Users::who_am_i`] need an administrator. See
-/// [`Client::users`].
+/// The operations on users and groups. See [`Client::users`].
+///
+/// Only administrators can use them, except for [`Users::who_am_i`].
 #[derive(Clone, Copy, Debug)]
 pub struct Users<'c>(pub(crate) &'c ClientContext);
 
@@ -30,7 +31,7 @@ impl Users<'_> {
         self.0.leader.ask(&WhoAmI {}, Subject::Cluster).await
     }
 
-    /// Adds a user. It gets all rights on the directory `home`, which is created if necessary.
+    /// Adds a user with all rights on the directory `home`, which is created if necessary.
     ///
     /// # Errors
     /// The user exists or was removed, or a file has the name of the directory.
@@ -40,24 +41,29 @@ impl Users<'_> {
         self.0.ask_once(&AddUser { name: name.to_owned(), home }, subject).await
     }
 
-    /// Like [`Users::add`], with settings. Until the cluster is upgraded, the quota becomes that of the home.
+    /// Like [`Users::add`], but also stores the user's settings.
+    ///
+    /// A cluster at format level 1 has no user settings, so there the quota applies to the home directory.
     ///
     /// # Errors
-    /// Also if the cluster has format level 1, and there are other settings.
+    /// Also fails if the cluster has format level 1 and `settings` has more than the home's quota.
     pub async fn set_up(self, name: &str, home: Option<FileName>, settings: UserSettings) -> Result<(), ClientError> {
         let path = home.clone().map(Into::into);
         let subject = path.as_ref().map_or(Subject::Cluster, Subject::NewName);
         let home_with = |quota| home.clone().map(|directory| Home { directory, quota });
-        let of_home = UserSettings {
+
+        // The only setting that a cluster at format level 1 can store is the home's quota.
+        let level_1_settings = UserSettings {
             quota: if home.is_some() { settings.quota } else { Quota::default() },
             ..UserSettings::default()
         };
+
         let user = AddUser { name: name.to_owned(), home: home_with(Quota::default()) };
         match self.0.ask_once(&SetUpUser { user, settings }, subject).await {
-            Err(error) if error.needs_upgrade() && settings == of_home => {
+            Err(error) if error.needs_upgrade() && settings == level_1_settings => {
                 self.add(name, home_with(settings.quota)).await
             }
-            added => added,
+            result => result,
         }
     }
 
@@ -69,10 +75,12 @@ impl Users<'_> {
         Ok(self.0.ask_once(change, Subject::Cluster).await?.after)
     }
 
-    /// Locks a user out for good, and then revokes its grants. Its files stay. Can be repeated after an error.
+    /// Locks a user out permanently, and then revokes the user's grants.
+    ///
+    /// The user's files remain. The call can be repeated after an error.
     ///
     /// # Errors
-    /// The name is that of this client.
+    /// A client cannot remove its own user.
     pub async fn remove(self, name: &str) -> Result<(), ClientError> {
         self.0.ask_once(&RemoveUser { name: name.to_owned() }, Subject::Cluster).await?;
         Grants(self.0).revoke_all(&Principal::User(name.to_owned())).await.map(drop)
@@ -86,7 +94,7 @@ impl Users<'_> {
         self.0.leader.ask(&ShowUser { name: name.to_owned() }, Subject::Cluster).await
     }
 
-    /// Returns all users that were added, by name.
+    /// Returns all added users, sorted by name.
     pub async fn list(self) -> Result<Vec<UserInfo>, ClientError> {
         all_pages(self.0, Subject::Cluster, |all: &[UserInfo]| ListUsers {
             after: all.last().map(|last| last.name.clone()),
@@ -94,8 +102,9 @@ impl Users<'_> {
         .await
     }
 
-    /// Adds users to a group, or removes them if `is_member` is false. Returns those for whom this is a change. Up to
-    /// [`CHANGED_MEMBERS_MAX`] users change in one step.
+    /// Adds users to a group, or removes them if `is_member` is false.
+    ///
+    /// Returns the users whose membership changed. Each request changes up to [`CHANGED_MEMBERS_MAX`] users.
     ///
     /// # Errors
     /// A user was never added, or would be in too many groups.
@@ -105,12 +114,13 @@ impl Users<'_> {
         users: &[String],
         is_member: bool,
     ) -> Result<Vec<String>, ClientError> {
-        let mut changed = Vec::new();
+        let mut changed_users = Vec::new();
         for users in users.chunks(CHANGED_MEMBERS_MAX) {
             let request = SetMembership { group: group.to_owned(), users: users.to_vec(), is_member };
-            changed.extend(self.0.ask_once(&request, Subject::Cluster).await?);
+            changed_users.extend(self.0.ask_once(&request, Subject::Cluster).await?);
         }
-        Ok(changed)
+
+        Ok(changed_users)
     }
 }
 
@@ -128,7 +138,7 @@ impl Grants<'_> {
         self.change(ChangeGrant { directory: directory.into(), principal, added: rights, removed: Rights::NONE }).await
     }
 
-    /// Takes rights out of the grant that a user or group has on a directory. Grants on other directories stay.
+    /// Revokes rights of a user or group on one directory, without touching other grants.
     ///
     /// # Errors
     /// The directory does not exist, or this client may not manage it.
@@ -154,6 +164,7 @@ impl Grants<'_> {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(grants.len())
     }
 
@@ -169,18 +180,20 @@ impl Grants<'_> {
         .await
     }
 
-    /// Returns the grants of a user and of all its groups, by the names of their directories.
+    /// Returns the grants of a user and of the user's groups, sorted by directory name.
     pub async fn usable_by(self, user: &UserInfo) -> Result<Vec<Grant>, ClientError> {
         let mut grants = Vec::new();
         for principal in user.principals() {
             grants.extend(self.of(&principal).await?);
         }
+
         grants.sort_by(|first, second| first.name.cmp(&second.name));
         Ok(grants)
     }
 
-    /// Returns the grants that apply to a file or directory, the nearest first. Without `manage` there, returns only those that
-    /// apply to this client.
+    /// Returns the grants that apply to a file or directory, the nearest first.
+    ///
+    /// A client without the `manage` right there sees only the grants that apply to itself.
     ///
     /// # Errors
     /// The target does not exist, or this client has no right there.
@@ -195,20 +208,32 @@ impl Grants<'_> {
 }
 
 impl Client {
-    /// Returns the directory to record as a user's home: `given`, or else the default home if none is recorded.
+    /// Returns the directory to record as a user's home.
     ///
-    /// Version 0.1.0 did not record the homes of its users.
+    /// Version 0.1.0 did not record homes. So without `explicit_home`, this looks for the default home directory, unless the user already has a recorded home.
     ///
     /// # Errors
-    /// `given` does not exist.
-    pub async fn find_home(&self, user: &str, given: Option<&FileName>) -> Result<Option<InodeId>, ClientError> {
-        if let Some(home) = given {
-            let found = self.tree().find(home.clone()).await?;
-            return Ok(Some(found.ok_or_else(|| ClientError::NotFound { target: home.clone().into() })?.inode()));
-        } else if self.users().show(user).await?.home.is_some() {
+    /// `explicit_home` does not exist.
+    pub async fn find_home(
+        &self,
+        user: &str,
+        explicit_home: Option<&FileName>,
+    ) -> Result<Option<InodeId>, ClientError> {
+        if let Some(home) = explicit_home {
+            return match self.tree().find(home.clone()).await? {
+                Some(entry) => Ok(Some(entry.inode())),
+                None => Err(ClientError::NotFound { target: home.clone().into() }),
+            };
+        }
+
+        if self.users().show(user).await?.home.is_some() {
             return Ok(None);
         }
-        let usual = self.tree().find(FileName::new(format!("{HOMES}/{user}"))?).await?;
-        Ok(usual.filter(|entry| matches!(entry, ListEntry::Directory(_))).map(|entry| entry.inode()))
+
+        let default_home = FileName::new(format!("{HOMES}/{user}"))?;
+        match self.tree().find(default_home).await? {
+            Some(ListEntry::Directory(directory)) => Ok(Some(directory.inode)),
+            _ => Ok(None),
+        }
     }
 }

@@ -26,7 +26,7 @@ impl AccessKeys<'_> {
     /// Adds a key from another system. Needs an administrator.
     ///
     /// # Errors
-    /// Another key has this id. The other errors are those of [`AccessKeys::create`].
+    /// Another key has this id. See also [`AccessKeys::create`].
     pub async fn import(
         self,
         id: AccessKeyId,
@@ -45,7 +45,9 @@ impl AccessKeys<'_> {
         self.0.ask_once(&RevokeAccessKey { id: id.clone() }, Subject::Cluster).await
     }
 
-    /// Returns the keys of a user, by user and id. Without a user, an administrator gets all keys, and others get their own.
+    /// Returns a user's keys, sorted by user and id.
+    ///
+    /// If `user` is `None`, an administrator gets all keys, and other callers get their own.
     pub async fn list(self, user: Option<&str>) -> Result<Vec<AccessKeyInfo>, ClientError> {
         all_pages(self.0, Subject::Cluster, |all: &[AccessKeyInfo]| ListAccessKeys {
             user: user.map(str::to_owned),
@@ -54,20 +56,24 @@ impl AccessKeys<'_> {
         .await
     }
 
-    /// Returns a key with its secret, to check a signature. Needs the client of a gateway, without a signer.
+    /// Returns a key with its secret, so that a gateway can check a signature.
+    ///
+    /// The caller must be the gateway itself, not acting for a signer.
     ///
     /// # Errors
-    /// There is no such key, or a recovery has lost the secret that it was made with.
+    /// The key does not exist, or a recovery lost the cluster secret that it was derived from.
     pub async fn fetch(self, id: &AccessKeyId) -> Result<AccessKey, ClientError> {
         self.0.leader.ask(&FetchAccessKey { id: id.clone() }, Subject::Cluster).await
     }
 
-    /// Returns the secret from which those of all keys are derived. Backups do not contain it. Needs an administrator.
+    /// Returns the cluster secret, from which each key's secret is derived.
+    ///
+    /// Backups do not contain it. Needs an administrator.
     pub async fn export_secret(self) -> Result<KeySecret, ClientError> {
         self.0.leader.ask(&ExportKeySecret {}, Subject::Cluster).await
     }
 
-    /// Gives the cluster back the secret that it had before a recovery. Needs an administrator.
+    /// Restores the cluster secret after a recovery. Needs an administrator.
     ///
     /// # Errors
     /// [`Refusal::NotFound`](dfs_core::refusal::Refusal::NotFound) if the keys were not made with this secret.

@@ -50,6 +50,8 @@ use tokio::time::Instant;
 
 /// How long [`Admin::path_mtu`] waits for larger datagrams.
 const MTU_SEARCH: Duration = Duration::from_secs(2);
+/// The pause between two checks of [`Admin::path_mtu`].
+const MTU_POLL: Duration = Duration::from_millis(20);
 
 /// All nodes of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,20 +60,24 @@ pub struct ClusterNodes {
     pub metadata: Vec<MetadataNodeInfo>,
     /// The storage nodes of the cluster, sorted by node id.
     pub storage: Vec<StorageNodeInfo>,
-    /// The S3 gateways that machines run.
+    /// The S3 gateways on the cluster's hosts.
     pub gateways: Vec<GatewayInfo>,
 }
 
-/// What the metadata nodes that respond report about themselves, by their id.
+/// The self-description of each responding metadata node, by node id.
 pub type MemberDescriptions = BTreeMap<NodeId, NodeDescription>;
 
 impl ClusterNodes {
-    /// Returns when the certificates of the nodes expire, as far as that is known.
+    /// Returns the certificate expiry time of each node that has reported one.
     pub fn certificates<'n>(&'n self, members: &'n MemberDescriptions) -> impl Iterator<Item = (NodeName, WallTime)> {
-        let storage = self.storage.iter().filter(|node| node.health == Health::Alive);
-        let storage =
-            storage.filter_map(|node| Some((NodeName::storage(node.address.node), node.load?.certificate_expires?)));
-        members.iter().map(|(node, member)| (NodeName::metadata(*node), member.certificate_expires)).chain(storage)
+        let metadata = members.iter().map(|(node, member)| (NodeName::metadata(*node), member.certificate_expires));
+        let storage = self
+            .storage
+            .iter()
+            .filter(|node| node.health == Health::Alive)
+            .filter_map(|node| Some((NodeName::storage(node.address.node), node.load?.certificate_expires?)));
+
+        metadata.chain(storage)
     }
 }
 
@@ -80,13 +86,12 @@ impl ClusterNodes {
 pub struct Admin<'c>(pub(crate) &'c Arc<ClientContext>);
 
 impl Admin<'_> {
-    /// Asks any one metadata node for the leader and the members of the metadata cluster. Works even if there is no
-    /// leader.
+    /// Asks any metadata node for the current leader and members. Works without a leader.
     pub async fn who_leads(self) -> Result<Leadership, ClientError> {
         self.0.leader.who_leads().await
     }
 
-    /// Returns the id of the cluster. Asks any one metadata node, unless one has responded before.
+    /// Returns the cluster's id, and asks a metadata node if it is not known yet.
     pub async fn cluster_id(self) -> Result<ClusterId, ClientError> {
         let cluster = match self.0.endpoint.cluster() {
             None => self.who_leads().await?.cluster,
@@ -95,7 +100,9 @@ impl Admin<'_> {
         Ok(cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id)
     }
 
-    /// Asks the leader for the members of the metadata cluster. Another node may not know the latest changes.
+    /// Returns the members of the metadata cluster, and updates this client's list of them.
+    ///
+    /// Asks the leader, because a follower may not know the latest changes.
     pub async fn members(self) -> Result<Vec<NodeAddress>, ClientError> {
         let page = self.0.leader.ask(&ListNodes { after: None }, Subject::Cluster).await?;
         let members: Vec<NodeAddress> = page.metadata.iter().map(|member| member.address).collect();
@@ -103,19 +110,26 @@ impl Admin<'_> {
         Ok(members)
     }
 
-    /// Finds the size of the largest datagram that reaches a node, in bytes of UDP payload. Takes two seconds, unless `expected` gets through.
+    /// Finds the size of the largest datagram that reaches a node, in bytes of UDP payload.
+    ///
+    /// Returns as soon as the size reaches `expected`, or else after two seconds.
     ///
     /// # Errors
     /// The node does not respond.
     pub async fn path_mtu(self, address: SocketAddr, role: Role, expected: u16) -> Result<u16, CallError> {
-        let (to, end) = (Destination { address, role, node: None }, Instant::now() + MTU_SEARCH);
+        let destination = Destination { address, role, node: None };
+        let deadline = Instant::now() + MTU_SEARCH;
+
         loop {
-            self.0.peers.call(&to, ConnectionClass::Bulk, &DescribeNode {}, Instant::now() + MTU_SEARCH).await?;
-            let found = self.0.peers.largest_datagram_to(&to).unwrap_or(0);
-            if found >= expected || Instant::now() >= end {
-                return Ok(found);
+            self.0
+                .peers
+                .call(&destination, ConnectionClass::Bulk, &DescribeNode {}, Instant::now() + MTU_SEARCH)
+                .await?;
+            let mtu = self.0.peers.largest_datagram_to(&destination).unwrap_or(0);
+            if mtu >= expected || Instant::now() >= deadline {
+                return Ok(mtu);
             }
-            tokio::time::sleep(MTU_SEARCH / 100).await;
+            tokio::time::sleep(MTU_POLL).await;
         }
     }
 
@@ -124,13 +138,14 @@ impl Admin<'_> {
     /// # Errors
     /// The node does not respond in time, or its role is not `role`.
     pub async fn describe_node(self, address: SocketAddr, role: Role) -> Result<NodeDescription, CallError> {
-        let to = Destination { address, role, node: None };
+        let destination = Destination { address, role, node: None };
         let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS);
-        self.0.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await
+        self.0.peers.call(&destination, ConnectionClass::Control, &DescribeNode {}, deadline).await
     }
 
-    /// Asks the metadata nodes that respond to the leader to describe themselves, all at the same time. Their version and
-    /// their certificate are known only to them.
+    /// Asks all responding metadata nodes to describe themselves, concurrently.
+    ///
+    /// The leader does not know their versions and certificates.
     pub async fn describe_members(self, members: &[MetadataNodeInfo]) -> MemberDescriptions {
         let addresses = members.iter().filter(|member| member.responds()).map(|member| member.address);
         let requests = addresses.map(|NodeAddress { node, address }| async move {
@@ -149,11 +164,13 @@ impl Admin<'_> {
     pub async fn nodes(self) -> Result<ClusterNodes, ClientError> {
         let mut nodes = ClusterNodes { metadata: Vec::new(), storage: Vec::new(), gateways: Vec::new() };
         let mut after: Option<NodeId> = None;
+
         loop {
             let page: NodePage = self.0.leader.ask(&ListNodes { after }, Subject::Cluster).await?;
             nodes.metadata.extend(page.metadata);
             nodes.storage.extend(page.storage);
             nodes.gateways.extend(page.gateways.0);
+
             let last = nodes.storage.last().map(|node| node.address.node);
             if !page.more {
                 return Ok(nodes);
@@ -165,23 +182,24 @@ impl Admin<'_> {
         }
     }
 
-    /// Returns a summary of the state of the cluster. Needs a metadata leader; [`Admin::who_leads`] works without one.
+    /// Returns a summary of the cluster's state.
+    ///
+    /// Needs a metadata leader; [`Admin::who_leads`] works without one.
     pub async fn status(self) -> Result<ClusterSummary, ClientError> {
         self.0.leader.ask(&ClusterStatus {}, Subject::Cluster).await
     }
 
-    /// Returns the health changes of a storage node, such as from alive to dead, that the current metadata leader has
-    /// recorded.
+    /// Returns a storage node's health changes, as recorded by the current metadata leader.
     pub async fn node_history(self, node: NodeId) -> Result<NodeHealthHistory, ClientError> {
         self.0.leader.ask(&NodeHistory { node }, Subject::Cluster).await
     }
 
-    /// Returns the settings that apply to the whole cluster, such as the default number of copies.
+    /// Returns the cluster-wide settings, such as the default number of replicas.
     pub async fn settings(self) -> Result<ClusterSettings, ClientError> {
         self.0.leader.ask(&ShowSettings {}, Subject::Cluster).await
     }
 
-    /// Changes settings of the cluster. Either all changes take effect or none. Returns the new settings.
+    /// Changes cluster settings atomically, and returns the new settings.
     ///
     /// # Errors
     /// The new settings would contradict each other.
@@ -205,8 +223,9 @@ impl Admin<'_> {
         self.0.ask_once(&RemoveMetadataNode { node }, Subject::Cluster).await
     }
 
-    /// Returns the next part of a backup of the metadata. `position` is what the previous part contained, and absent for
-    /// a new backup. The bytes of all parts together are the backup file.
+    /// Returns the next part of a metadata backup.
+    ///
+    /// Pass `None` to start a backup, and then the position from the previous part. The concatenated parts form the backup file.
     ///
     /// # Errors
     /// [`Refusal::BackupGone`](dfs_core::refusal::Refusal::BackupGone) if the backup has to start again, because the
@@ -215,24 +234,29 @@ impl Admin<'_> {
         self.0.leader.ask(&ReadBackup { position }, Subject::Cluster).await
     }
 
-    /// Gives up the chunks of files that recoveries of the metadata have lost. No backup can bring these files back
-    /// afterwards. `history` is that of [`Admin::status`].
+    /// Discards the chunks of files that were lost in metadata recoveries.
+    ///
+    /// No backup can bring these files back afterwards. Take `history` from [`Admin::status`].
     ///
     /// # Errors
-    /// The metadata was recovered again since.
+    /// Another recovery happened after `history` was read.
     pub async fn discard_unknown_chunks(self, history: History) -> Result<(), ClientError> {
         self.0.leader.ask(&DiscardUnknown { history }, Subject::Cluster).await
     }
 
-    /// Changes the mode of a storage node. Before a removal, [`Admin::count_copies`] shows what depends on the node.
+    /// Changes the mode of a storage node.
+    ///
+    /// Before a removal, [`Admin::count_copies`] shows which chunks depend on the node.
     ///
     /// # Errors
-    /// The node does not exist, or too few nodes would be left for the default number of copies.
+    /// The node does not exist, or too few nodes would be left for the default number of replicas.
     pub async fn set_node_mode(self, node: NodeId, mode: NodeMode) -> Result<(), ClientError> {
         self.0.ask_once(&SetNodeMode { node, mode }, Subject::Cluster).await
     }
 
-    /// Finds out what erasure coding has saved and can save. Reads the records of all blobs.
+    /// Returns how much space erasure coding has saved and could still save.
+    ///
+    /// Reads the records of all blobs.
     pub async fn survey_coding(self) -> Result<CodingSurvey, ClientError> {
         let mut sum = CodingSurvey::default();
         loop {
@@ -244,35 +268,43 @@ impl Admin<'_> {
         }
     }
 
-    /// Counts the live copies of all chunks, or the copies that the chunks on the node `without` have elsewhere. Reads only
-    /// metadata. Calls `at_risk` for files that lack copies or are misplaced, more than once for large or composed ones.
+    /// Counts the live replicas of all chunks, from the metadata alone.
+    ///
+    /// If `without` names a node, only that node's chunks are examined, and only their replicas on other nodes count. Calls `at_risk` for each under-replicated or misplaced file, possibly several times for a large or composed file.
     pub async fn count_copies(
         self,
         without: Option<NodeId>,
         mut at_risk: impl FnMut(FileAtRisk),
     ) -> Result<ChunkTotals, ClientError> {
-        let counted = |file, is_counted| {
+        let report_if_counted = |file, is_counted| {
             if is_counted {
                 at_risk(file);
             }
         };
-        self.count_all_copies(without, counted).await
+        self.count_all_copies(without, report_if_counted).await
     }
 
-    /// Like [`Admin::count_copies`], but also calls `at_risk`, with `false`, for the references that the totals leave out.
+    /// Like [`Admin::count_copies`], but also reports references that the totals leave out.
     ///
-    /// These references raise no alarm, or a drain of `without` does not wait for them.
+    /// For such a reference, the second argument of `at_risk` is false. It either raises no alarm, or does not delay a drain of `without`.
     pub async fn count_all_copies(
         self,
         without: Option<NodeId>,
         mut at_risk: impl FnMut(FileAtRisk, bool),
     ) -> Result<ChunkTotals, ClientError> {
-        let (mut totals, mut after) = (ChunkTotals::default(), None);
+        let mut totals = ChunkTotals::default();
+        let mut after = None;
+
         loop {
             let page = self.0.leader.ask(&CountCopies { without, after }, Subject::Cluster).await?;
             totals += page.totals;
-            page.files.into_iter().for_each(|file| at_risk(file, true));
-            page.others.0.into_iter().for_each(|file| at_risk(file, false));
+            for file in page.files {
+                at_risk(file, true);
+            }
+            for file in page.others.0 {
+                at_risk(file, false);
+            }
+
             after = page.next;
             if after.is_none() {
                 return Ok(totals);
@@ -280,13 +312,14 @@ impl Admin<'_> {
         }
     }
 
-    /// Returns the files with the fewest live copies. It costs little, because repair has found them already;
-    /// [`Admin::count_copies`] reads all metadata and finds all.
+    /// Returns the files with the fewest live replicas.
+    ///
+    /// This is cheap, because repair has already found them. For a complete list, use [`Admin::count_copies`], which reads all metadata.
     pub async fn degraded_files(self) -> Result<DegradedFiles, ClientError> {
         self.0.leader.ask(&ListDegradedFiles {}, Subject::Cluster).await
     }
 
-    /// Returns the events from the number `first` on with their numbers, oldest first.
+    /// Returns the events with their numbers, oldest first, starting at number `first`.
     pub async fn events(self, mut first: u64) -> Result<Vec<(u64, Event)>, ClientError> {
         let mut events = Vec::new();
         loop {
@@ -297,19 +330,23 @@ impl Admin<'_> {
         }
     }
 
-    /// Returns up to `limit` receipts of repair, newest first.
+    /// Returns up to `limit` repair receipts, newest first.
     pub async fn receipts(self, filter: ReceiptFilter, limit: usize) -> Result<Vec<ReceiptRecord>, ClientError> {
-        let (mut receipts, mut next) = (Vec::new(), Some(u64::MAX));
-        while let Some(before) = next.filter(|_| receipts.len() < limit) {
-            let found = self.0.leader.ask(&FindReceipts { filter, before }, Subject::Cluster).await?;
-            receipts.extend(found.receipts);
-            next = found.before;
+        let mut receipts = Vec::new();
+        let mut next = Some(u64::MAX);
+        while let Some(before) = next
+            && receipts.len() < limit
+        {
+            let page = self.0.leader.ask(&FindReceipts { filter, before }, Subject::Cluster).await?;
+            receipts.extend(page.receipts);
+            next = page.before;
         }
+
         receipts.truncate(limit);
         Ok(receipts)
     }
 
-    /// Explains the chunk in these ranges that is in the worst state. Returns `None` if they have no chunks.
+    /// Explains the state of the least healthy chunk in `ranges`, if they have any chunks.
     pub async fn explain(self, mut ranges: Vec<ExplainChunks>) -> Result<Option<ChunkExplanation>, ClientError> {
         let mut worst = None;
         while let Some(range) = ranges.pop() {
@@ -317,6 +354,7 @@ impl Admin<'_> {
             worst = worst.into_iter().chain(page.worst).min_by_key(ChunkExplanation::rank);
             ranges.extend(page.next.map(|first| ExplainChunks { first, ..range }));
         }
+
         Ok(worst)
     }
 }

@@ -21,18 +21,18 @@ use std::str::FromStr;
 
 const PREFIX: &str = "dfs1-";
 
-/// An invitation with its private key. Whoever has it can join, so it is a secret.
+/// An invitation with its private key. Keep it secret: anyone who has it can join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     /// The id of the cluster.
     pub cluster: ClusterId,
     /// The addresses of metadata nodes.
     pub addresses: Vec<HostAddress>,
-    /// What it is for.
+    /// The role in which the invited machine or user joins.
     pub role: InvitedRole,
-    /// When it was made, by the clock of the leader.
+    /// When the invitation was created, by the leader's clock.
     pub created: WallTime,
-    /// When it expires, by the same clock.
+    /// When the invitation expires, by the leader's clock.
     pub expires: WallTime,
     /// The certificate of the cluster's root, in DER.
     pub root: Vec<u8>,
@@ -40,13 +40,13 @@ pub struct Invitation {
     pub(crate) key: PrivateKey,
 }
 
-/// Why a text is no invitation. The error does not repeat the text.
+/// Why a text is not a valid invitation. The error never includes the secret text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidInvitation {
-    /// The text does not begin like one.
+    /// The text lacks the prefix of an invitation.
     #[error("this is not an invitation, which begins with {PREFIX}")]
     Other,
-    /// A later release has made it.
+    /// A later release created the invitation.
     #[error("this invitation needs a newer release")]
     TooNew,
     /// Characters are missing or wrong.
@@ -89,9 +89,14 @@ impl FromStr for Invitation {
             let version = text.strip_prefix("dfs").and_then(|rest| rest.split_once('-')?.0.parse::<u8>().ok());
             return Err(if version.is_some() { InvalidInvitation::TooNew } else { InvalidInvitation::Other });
         };
+
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(encoded).map_err(|_| InvalidInvitation::Damaged)?;
-        let content = bytes.split_last_chunk().filter(|(content, crc)| crc32c(content).to_le_bytes() == **crc);
-        content.and_then(|(content, _)| encoding::decode(content).ok()).ok_or(InvalidInvitation::Damaged)
+        let (content, checksum) = bytes.split_last_chunk().ok_or(InvalidInvitation::Damaged)?;
+        if crc32c(content).to_le_bytes() != *checksum {
+            return Err(InvalidInvitation::Damaged);
+        }
+
+        encoding::decode(content).map_err(|_| InvalidInvitation::Damaged)
     }
 }
 
@@ -111,11 +116,14 @@ mod tests {
             certificate: vec![vec![4; 40], vec![5; 40]],
             key: PrivateKey([6; 32]),
         };
+
         let line = invitation.reveal();
         assert_eq!(format!(" {}\n{}\r\n", &line[..70], &line[70..]).parse(), Ok(invitation));
+
         for length in PREFIX.len()..line.len() {
             assert_eq!(line[..length].parse::<Invitation>(), Err(InvalidInvitation::Damaged));
         }
+
         assert_eq!(line.replacen("dfs1", "dfs2", 1).parse::<Invitation>(), Err(InvalidInvitation::TooNew));
         assert_eq!("/mnt/disk1".parse::<Invitation>(), Err(InvalidInvitation::Other));
     }

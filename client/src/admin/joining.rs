@@ -14,6 +14,7 @@ use dfs_core::wire::metadata::{
     ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost, RevokeInvitation, RevokeIssuers, SetIssuer,
 };
 use dfs_transport::address::HostAddress;
+use dfs_transport::exchange::CallError;
 use dfs_transport::identity::Identity;
 use dfs_transport::key::OwnKey;
 use dfs_transport::renewal::RenewalError;
@@ -24,6 +25,7 @@ use tokio::time::{Instant, sleep};
 
 /// How long the metadata nodes have to sign their certificates with a new issuer.
 const ROTATION_WAIT: Duration = Duration::from_secs(10);
+/// The pause between two checks during [`ROTATION_WAIT`].
 const ROTATION_POLL: Duration = Duration::from_millis(200);
 
 /// The operations on invitations, hosts and certificates. See [`Client::joining`](crate::Client::joining).
@@ -37,25 +39,29 @@ impl Joining<'_> {
         self.0.endpoint.credentials()
     }
 
-    /// Sends the report of the service of a machine. Returns those of its storage nodes that are silent or refuse chunks.
+    /// Sends a host service's report to the leader.
+    ///
+    /// Returns the host's storage nodes that are silent or refuse chunks.
     pub async fn report_host(&self, report: &ReportHost) -> Result<Vec<NodeId>, ClientError> {
         self.0.leader.ask(report, Subject::Cluster).await
     }
 
-    /// Makes an invitation that can be used `uses` times within `validity`. Only administrators can.
+    /// Creates an invitation for `uses` joins within `validity`. Needs an administrator.
     ///
     /// # Errors
-    /// [`JoinRefusal::NoIssuer`] if the certificates of the cluster come from an authority outside.
+    /// [`JoinRefusal::NoIssuer`] if an external authority signs the cluster's certificates.
     pub async fn invite(&self, role: InvitedRole, uses: u32, validity: Duration) -> Result<Invitation, ClientError> {
         let key = OwnKey::generate(&self.0.world);
         let request = Invite { key: key.public(), role: role.clone(), uses, validity };
         let certificate = self.0.leader.ask(&request, Subject::Cluster).await?;
         let expires = Identity::from_parts(self.credentials().root(), certificate.clone(), key)?.expires();
+
         let leadership = self.0.leader.who_leads().await?;
-        let names = self.0.leader.seeds().iter().filter(|seed| matches!(seed, HostAddress::Name { .. })).cloned();
+        let host_names = self.0.leader.seeds().iter().filter(|seed| matches!(seed, HostAddress::Name { .. })).cloned();
+
         Ok(Invitation {
             cluster: leadership.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id,
-            addresses: names.chain(leadership.members.iter().map(|member| member.address.into())).collect(),
+            addresses: host_names.chain(leadership.members.iter().map(|member| member.address.into())).collect(),
             role,
             created: WallTime(expires.0.saturating_sub(whole_milliseconds(validity))),
             expires,
@@ -75,11 +81,12 @@ impl Joining<'_> {
         self.0.leader.ask(&RevokeInvitation { key }, Subject::Cluster).await
     }
 
-    /// Gets certificates for the key of a user or host, and for those of the host's new nodes. `name` is what a new host wants to be
-    /// called. This client has an [invitation](Invitation::client), or is a host that adds disks. The same keys get the same names again.
+    /// Requests certificates for the key of a user or host, and for the host's new nodes.
+    ///
+    /// `name` is the preferred name of a new host. This client must come from an [invitation](Invitation::client), or belong to a host that adds disks. A retry with the same keys gets the same names.
     ///
     /// # Errors
-    /// A [`JoinRefusal`]. No invitation is used then.
+    /// A [`JoinRefusal`]. A refused request does not use up the invitation.
     pub async fn join(&self, holder: OwnKey, name: &str, nodes: &[(Role, OwnKey)]) -> Result<Joined, ClientError> {
         let sender = self.0.endpoint.key_id();
         let request = Join {
@@ -88,12 +95,15 @@ impl Joining<'_> {
             nodes: nodes.iter().map(|(role, key)| (*role, key.prove(sender))).collect(),
             time: self.0.world.wall_clock.now(),
         };
-        let joined = self.0.leader.ask(&request, Subject::Cluster).await?;
-        let is_complete = joined.certificates.len() == nodes.len() + 1;
-        if is_complete { Ok(joined) } else { Err(ClientError::InvalidReply("a certificate is missing")) }
+
+        let reply = self.0.leader.ask(&request, Subject::Cluster).await?;
+        let is_complete = reply.certificates.len() == nodes.len() + 1;
+        if is_complete { Ok(reply) } else { Err(ClientError::InvalidReply("a certificate is missing")) }
     }
 
-    /// Makes the leader try to connect to these addresses, for a second. Users can name none, and learn only the leader's time.
+    /// Makes the leader try to connect to these addresses for one second.
+    ///
+    /// Ordinary users must pass an empty list, and learn only the leader's time.
     pub async fn probe(&self, targets: Vec<(Role, SocketAddr)>) -> Result<ProbedPorts, ClientError> {
         self.0.leader.ask(&ProbePorts { targets }, Subject::Cluster).await
     }
@@ -103,16 +113,21 @@ impl Joining<'_> {
     /// # Errors
     /// The cluster signs no certificates, or refuses this key.
     pub async fn renew(&self) -> Result<(), RenewalError> {
-        let no_issuer =
-            || RenewalError::Call(dfs_transport::exchange::CallError::Refused(JoinRefusal::NoIssuer.into()));
-        self.0.upkeep.as_ref().ok_or_else(no_issuer)?.renewer.renew().await
+        let Some(upkeep) = &self.0.upkeep else {
+            return Err(RenewalError::Call(CallError::Refused(JoinRefusal::NoIssuer.into())));
+        };
+        upkeep.renewer.renew().await
     }
 
-    /// Returns true if an administrator has this name. The caller must be one.
+    /// Returns true if an administrator has this name. Needs an administrator.
     pub async fn has_administrator(&self, name: &str) -> Result<bool, ClientError> {
-        // The cluster does not list an administrator from the recovery key until its first renewal.
-        Ok(self.0.endpoint.identity().name == name
-            || self.holders().await?.iter().any(|(_, holder)| holder.role == Role::Admin && holder.name == name))
+        // Check the caller first. An administrator created with the recovery key is not listed until its first renewal.
+        if self.0.endpoint.identity().name == name {
+            return Ok(true);
+        }
+
+        let holders = self.holders().await?;
+        Ok(holders.iter().any(|(_, holder)| holder.role == Role::Admin && holder.name == name))
     }
 
     /// Lists the keys that the cluster has certified, with their holders.
@@ -140,9 +155,12 @@ impl Joining<'_> {
 
     /// Returns the history of the metadata, which a new issuer must name.
     pub async fn history(&self) -> Result<History, ClientError> {
-        // Another node than the leader may not know the cluster yet.
+        // Find the leader with a request first, because a follower may not know the cluster's history yet.
         self.issuers().await?;
-        Ok(self.0.leader.who_leads().await?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.history)
+
+        let leadership = self.0.leader.who_leads().await?;
+        let cluster = leadership.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?;
+        Ok(cluster.history)
     }
 
     /// Makes the cluster sign with a new issuer. The certificates of the earlier ones stay valid.
@@ -150,26 +168,32 @@ impl Joining<'_> {
         self.0.ask_once(issuer, Subject::Cluster).await
     }
 
-    /// Makes the cluster sign with a new issuer, and revokes the earlier ones. Everybody else renews when a node refuses the old certificate.
-    /// Returns the metadata nodes that respond but have not signed their own yet; then nothing is revoked.
+    /// Makes the cluster sign with a new issuer, and revokes the earlier issuers.
+    ///
+    /// The metadata nodes must switch first. If some respond but do not switch in time, this returns their names and revokes nothing. Other nodes and clients renew their certificates when a node refuses the old ones.
     pub async fn rotate(&self, issuer: &SetIssuer) -> Result<Vec<NodeName>, ClientError> {
         self.set_issuer(issuer).await?;
-        let (admin, end) = (Admin(self.0), Instant::now() + ROTATION_WAIT);
+
+        // Wait until all responding members use the new issuer. A member with a revoked certificate would be cut off from the leader, and would never learn of the new issuer.
+        let admin = Admin(self.0);
+        let deadline = Instant::now() + ROTATION_WAIT;
         loop {
-            // Members with the old issuer could no longer hear the leader, and so never learn of the new one.
             let members = admin.nodes().await?.metadata;
-            let described = admin.describe_members(&members).await;
-            let responding = members.iter().filter(|member| member.responds()).map(|member| member.address.node);
+            let descriptions = admin.describe_members(&members).await;
+            let responding_nodes = members.iter().filter(|member| member.responds()).map(|member| member.address.node);
             let is_late =
-                |node: &_| described.get(node).is_none_or(|member| member.issuer.is_some_and(|own| own != issuer.id));
-            let late: Vec<NodeName> = responding.filter(is_late).map(NodeName::metadata).collect();
-            if late.is_empty() {
+                |node: &_| descriptions.get(node).is_none_or(|member| member.issuer.is_some_and(|id| id != issuer.id));
+            let late_nodes: Vec<NodeName> = responding_nodes.filter(is_late).map(NodeName::metadata).collect();
+
+            if late_nodes.is_empty() {
                 break;
-            } else if Instant::now() >= end {
-                return Ok(late);
+            }
+            if Instant::now() >= deadline {
+                return Ok(late_nodes);
             }
             sleep(ROTATION_POLL).await;
         }
+
         self.0.leader.ask(&RevokeIssuers { before: issuer.id }, Subject::Cluster).await?;
         Ok(Vec::new())
     }

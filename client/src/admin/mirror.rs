@@ -1,14 +1,20 @@
-//! Mirrors: a directory of one cluster follows the snapshots of a directory of another one. See ADR 0064.
+//! Mirrors, which keep a copy of a directory in another cluster. See ADR 0064.
 //!
-//! A mirror is a client of both clusters. All its state is in the metadata of the target, so any machine can run the next round.
+//! A mirror is a client of both clusters. It keeps all its state in the target's metadata, so any machine can run the next round.
 //!
-//! A *round* copies one snapshot of the source, its *goal*. The *base* is the source's snapshot of the last complete round, and the
-//! *checkpoint* is the target's snapshot of the same state.
+//! - The *source* is the original directory, and the *target* is its read-only copy.
+//! - A *round* copies one snapshot of the source, its *goal*.
+//! - The *base* is the source snapshot that the last complete round copied.
+//! - The *checkpoint* is the target's snapshot with the same contents as the base.
+//! - A *run* is one attempt at a round. If it is interrupted, the round stays *open* and the next run resumes it.
+//!
+//! This file sets mirrors up and changes their roles. `runner` schedules the rounds, `round` chooses the goal, `walk` copies the names, and `content` copies the bytes. `verification` checks the result.
 
 mod content;
 mod equality;
 mod round;
 mod runner;
+mod sides;
 mod verification;
 mod walk;
 
@@ -41,26 +47,28 @@ pub struct Mirrors(pub(crate) Snapshots);
 /// The options for a new target. See [`NewTarget`].
 #[derive(Clone, Debug)]
 pub struct TargetOptions {
-    /// How often and how fast it copies.
+    /// How often and how fast the target copies.
     pub pace: MirrorPace,
-    /// If true, it gets [`NewTarget::SCHEDULE`] unless it has a schedule.
+    /// If true, the target gets [`NewTarget::SCHEDULE`] unless it has a snapshot schedule.
     pub needs_schedule: bool,
-    /// The name of a held snapshot for the changes that the source lacks. Without it, such changes are refused.
+    /// The name of a held snapshot in which to preserve the directory's local changes.
+    ///
+    /// Without it, a directory with changes that the source lacks cannot become a target.
     pub keep: Option<String>,
     /// If true, the source can be a bucket with versioning. Only its current objects are copied.
     pub accepts_versions: bool,
 }
 
-/// Why an operation on a mirror has failed. None of these changes the snapshot of the last complete round.
+/// Why a mirror operation failed. No failure changes the last complete round's snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum MirrorError {
-    /// A request to the cluster of the directory has failed.
+    /// A request to the directory's own cluster failed.
     #[error(transparent)]
     Local(#[from] ClientError),
-    /// A request to the source has failed.
+    /// A request to the source cluster failed.
     #[error("at the source: {0}")]
     Source(ClientError),
-    /// The source is another cluster or directory than the one that the mirror was added for.
+    /// The mirror was set up for a different source cluster or directory.
     #[error("the mirror was added for another source")]
     OtherSource,
     /// The source can still be written to.
@@ -74,7 +82,7 @@ pub enum MirrorError {
         "{0} is the name of an ordinary user, an administrator or a target, whose rights the other site must not get"
     )]
     OrdinaryUser(String),
-    /// This other directory of the cluster is a target of the same source.
+    /// The named directory of this cluster already mirrors the same source.
     #[error("{0} is a mirror of that source already")]
     HasTarget(String),
     /// The source lacks the snapshot that the next round would start from.
@@ -89,9 +97,9 @@ pub enum MirrorError {
     /// One file or directory could not be copied, so the round stays open.
     #[error("cannot mirror {name}: {cause}")]
     Name {
-        /// Its name below the source.
+        /// The path relative to the source directory.
         name: NameBytes,
-        /// Why.
+        /// Why it could not be copied.
         cause: Box<MirrorError>,
     },
     /// The directory could not be prepared for snapshots.
@@ -127,31 +135,36 @@ impl MirrorError {
         }
     }
 
-    /// Returns true if the target has refused something that the goal contains, so that the same goal would fail again.
-    fn is_about_goal(&self) -> bool {
-        self.local().is_some_and(|error| {
-            matches!(error, ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) | ClientError::Name(_))
-                || error.kind() == ErrorKind::Quota
-        })
+    /// Returns true if the target refused the goal's contents, so a retry would fail too.
+    fn is_caused_by_goal(&self) -> bool {
+        let Some(error) = self.local() else { return false };
+
+        let is_bad_name =
+            matches!(error, ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) | ClientError::Name(_));
+        is_bad_name || error.kind() == ErrorKind::Quota
     }
 
     /// Returns the refusal of the target's cluster, if that is the cause.
     fn refusal(&self) -> Option<&MirrorRefusal> {
-        if let ClientError::Refused(Refusal::Mirror(refusal)) = self.local()? { Some(refusal) } else { None }
+        match self.local()? {
+            ClientError::Refused(Refusal::Mirror(refusal)) => Some(refusal),
+            _ => None,
+        }
     }
 }
 
 impl Tree {
-    /// Returns the directories with a role in a mirror that this client can list, by name.
+    /// Returns the mirror sources and targets that this client may list, sorted by name.
     pub async fn mirrors(&self) -> Result<Vec<MirrorStatus>, ClientError> {
-        let mut all = Vec::new();
+        let mut mirrors = Vec::new();
         for root in self.snapshot_roots().await?.into_iter().filter(|root| root.has_mirror) {
             match self.show_mirror(FileTarget::Inode(root.inode)).await {
                 Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::NotFound) => {}
-                status => all.push(status?),
+                status => mirrors.push(status?),
             }
         }
-        Ok(all)
+
+        Ok(mirrors)
     }
 
     async fn show_mirror(&self, directory: FileTarget) -> Result<MirrorStatus, ClientError> {
@@ -161,17 +174,17 @@ impl Tree {
 }
 
 impl Mirrors {
-    /// Returns the role of the directory.
+    /// Returns the directory's mirror role and status.
     pub async fn show(&self) -> Result<MirrorStatus, ClientError> {
         self.0.tree.show_mirror(self.0.target()).await
     }
 
     /// Changes the role of the directory with one log entry.
     ///
-    /// The methods named after a change also run the steps before and after it.
+    /// Prefer methods such as [`Mirrors::promote`], which also run the steps before and after the change.
     ///
     /// # Errors
-    /// Also if a file in the directory has a name outside of it.
+    /// Fails if a file in the directory also has a hard link outside of it.
     pub async fn change(&self, change: MirrorChange) -> Result<(), MirrorError> {
         let request = ChangeMirror { directory: self.0.target(), change };
         loop {
@@ -179,82 +192,95 @@ impl Mirrors {
                 Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::LinksUnchecked))) => {
                     self.0.prepare().await.map_err(MirrorError::Snapshot)?;
                 }
-                changed => return Ok(changed?),
+                result => return Ok(result?),
             }
         }
     }
 
-    /// Makes the directory a source for `user`, who gets the rights `list` and `read` on it, and no others. Can be repeated.
+    /// Makes the directory a mirror source for `user`.
+    ///
+    /// The user gets only the rights `list` and `read` on it. The call can be repeated.
     ///
     /// # Errors
-    /// Also if an ordinary user has this name.
+    /// The directory is a target, or an ordinary user has this name.
     pub async fn allow(&self, user: &str) -> Result<(), MirrorError> {
         if self.show().await?.target().is_some() {
             return Err(MirrorRefusal::IsTarget.into());
         }
+
         // Refuse the names of administrators too: they have no user record, but can own buckets and sessions under their name.
         if user.starts_with(TARGET_USER_PREFIX) || Joining(&self.0.tree.client).has_administrator(user).await? {
             return Err(MirrorError::OrdinaryUser(user.to_owned()));
         }
+
         self.set_up_user(user).await?;
         self.change(MirrorChange::Allow(user.to_owned())).await?;
-        let grants = Grants(&self.0.tree.client);
-        Ok(grants
-            .grant(self.0.target(), Principal::User(user.to_owned()), Right::List | Right::Read)
-            .await
-            .map(drop)?)
+
+        let principal = Principal::User(user.to_owned());
+        Grants(&self.0.tree.client).grant(self.0.target(), principal, Right::List | Right::Read).await?;
+        Ok(())
     }
 
     /// Adds the user of a mirror, unless it exists. Returns its settings.
     async fn set_up_user(&self, name: &str) -> Result<UserSettings, MirrorError> {
-        let (users, settings) =
-            (Users(&self.0.tree.client), UserSettings { is_mirror: true, ..UserSettings::default() });
+        let users = Users(&self.0.tree.client);
+        let settings = UserSettings { is_mirror: true, ..UserSettings::default() };
         let settings = match users.set_up(name, None, settings).await {
+            Ok(()) => settings,
             Err(ClientError::Refused(Refusal::UserExists { .. })) => *users.show(name).await?.settings,
-            added => added.map(|()| settings)?,
+            Err(error) => return Err(error.into()),
         };
+
         if settings.is_mirror { Ok(settings) } else { Err(MirrorError::OrdinaryUser(name.to_owned())) }
     }
 
-    /// Returns a user for a new target. The name of an earlier one cannot be used again.
+    /// Sets up a user for a new target, and returns its name.
     async fn new_user(&self) -> Result<String, MirrorError> {
         let root = self.show().await?.place.root;
+
         for number in 1_u64.. {
             let name = format!("{TARGET_USER_PREFIX}{root}-{number}");
             match self.set_up_user(&name).await {
+                // Skip the names of ordinary users and of former targets, which cannot be reused.
                 Ok(UserSettings { is_disabled: true, .. })
                 | Err(
                     MirrorError::OrdinaryUser(_)
                     | MirrorError::Local(ClientError::Refused(Refusal::UserRemoved { .. })),
                 ) => {}
-                found => return found.map(|_| name),
+                Ok(_) => return Ok(name),
+                Err(error) => return Err(error),
             }
         }
+
         unreachable!("a cluster has fewer users")
     }
 
-    /// Makes the directory the target of `source`, unless it is that already. It must be absent, empty, or unchanged since a snapshot
-    /// that both sides have; see [`TargetOptions::keep`]. Returns the user for its rounds, who can act only in this directory.
+    /// Makes the directory a target of `source`, unless it already is.
+    ///
+    /// The directory must be absent, empty, or unchanged since a snapshot that both sides have; see [`TargetOptions::keep`]. Returns the user that runs the rounds, who has rights only in this directory.
     ///
     /// # Errors
     /// [`MirrorError::Diverged`] has the changes that would be lost.
     pub async fn add(&self, source: &Mirrors, options: &TargetOptions) -> Result<String, MirrorError> {
-        let status = source.show().await.map_err(MirrorError::Source)?;
+        let source_status = source.show().await.map_err(MirrorError::Source)?;
         let old_role = match self.show().await {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
-            own => own?.mirror.map(|mirror| mirror.role),
+            result => result?.mirror.map(|mirror| mirror.role),
         };
+
         let user = match &old_role {
-            Some(MirrorRole::Target(target)) if target.source == status.place => target.user.clone(),
+            Some(MirrorRole::Target(target)) if target.source == source_status.place => target.user.clone(),
             Some(MirrorRole::Target(_)) => return Err(MirrorError::OtherSource),
             _ => {
-                self.check_new_source(&status, options.accepts_versions).await?;
-                self.become_target(source, status.place, options.clone()).await?
+                self.check_new_source(&source_status, options.accepts_versions).await?;
+                self.become_target(source, source_status.place, options.clone()).await?
             }
         };
-        if let Some(MirrorRole::Source(former)) = old_role {
-            self.revoke_readers(former).await?;
+
+        if let Some(MirrorRole::Source(source_role)) = old_role {
+            self.revoke_readers(source_role).await?;
         }
+
         let rights = Right::List | Right::Read | Right::Write.into();
         Grants(&self.0.tree.client).grant(self.0.target(), Principal::User(user.clone()), rights).await?;
         Ok(user)
@@ -265,10 +291,14 @@ impl Mirrors {
         if source.has_versions && !accepts_versions {
             return Err(MirrorError::HasVersions);
         }
+
         // Refuse a second target of the same source: with the same user there, each would delete the snapshots of the other.
-        let is_twin = |other: &&MirrorStatus| other.target().is_some_and(|other| other.source == source.place);
-        let all = self.0.tree.mirrors().await?;
-        all.iter().find(is_twin).map_or(Ok(()), |twin| Err(MirrorError::HasTarget(mirror_name(twin))))
+        for mirror in self.0.tree.mirrors().await? {
+            if mirror.target().is_some_and(|target| target.source == source.place) {
+                return Err(MirrorError::HasTarget(mirror_name(&mirror)));
+            }
+        }
+        Ok(())
     }
 
     /// Creates the directory if necessary, and gives it the role of a target. Returns its user.
@@ -276,65 +306,94 @@ impl Mirrors {
         &self,
         source: &Mirrors,
         place: MirrorSource,
-        TargetOptions { pace, needs_schedule, keep, .. }: TargetOptions,
+        options: TargetOptions,
     ) -> Result<String, MirrorError> {
-        let (tree, theirs) = (&self.0.tree, source.0.list().await.map_err(MirrorError::Source)?);
+        let tree = &self.0.tree;
+        let source_snapshots = source.0.list().await.map_err(MirrorError::Source)?;
+
         if let Some(name) = &self.0.directory
             && tree.find(name.clone()).await?.is_none()
         {
             tree.make_directory(name.clone(), FileTime::from(tree.client.world.wall_clock.now())).await?;
         }
-        let common = self.0.list().await?.into_iter().rfind(|own| {
-            matches!(own.author, SnapshotAuthor::Mirror(_)) && theirs.iter().any(|other| other.id == own.id)
+
+        // Find the newest mirror snapshot that both sides have.
+        let common_snapshot = self.0.list().await?.into_iter().rfind(|snapshot| {
+            matches!(snapshot.author, SnapshotAuthor::Mirror(_))
+                && source_snapshots.iter().any(|other| other.id == snapshot.id)
         });
-        let id = common.as_ref().map(|info| info.id);
-        let new = NewTarget { source: place, user: String::new(), pace, needs_schedule, common: id, keep };
-        // Try with an empty user name first. The cluster checks the user last, so any other refusal comes before a user is created.
-        match (self.change(MirrorChange::Add(new.clone())).await, common) {
-            (Err(MirrorError::Local(ClientError::Refused(Refusal::UnknownUser { .. }))), _) => {}
-            (Err(error), Some(common)) if error.refusal() == Some(&MirrorRefusal::Diverged) => {
-                return Err(MirrorError::Diverged(self.0.diff(&common.name, None).await?));
+        let new_target = NewTarget {
+            source: place,
+            user: String::new(),
+            pace: options.pace,
+            needs_schedule: options.needs_schedule,
+            common: common_snapshot.as_ref().map(|snapshot| snapshot.id),
+            keep: options.keep,
+        };
+
+        // Try with an empty user name first, so that a refusal leaves no new user behind. The cluster checks the user last.
+        match self.change(MirrorChange::Add(new_target.clone())).await {
+            Ok(()) | Err(MirrorError::Local(ClientError::Refused(Refusal::UnknownUser { .. }))) => {}
+            Err(error) => {
+                if error.refusal() == Some(&MirrorRefusal::Diverged)
+                    && let Some(snapshot) = common_snapshot
+                {
+                    return Err(MirrorError::Diverged(self.0.diff(&snapshot.name, None).await?));
+                }
+                return Err(error);
             }
-            (other, _) => other?,
         }
+
         let user = self.new_user().await?;
-        self.change(MirrorChange::Add(NewTarget { user: user.clone(), ..new })).await.map(|()| user)
+        self.change(MirrorChange::Add(NewTarget { user: user.clone(), ..new_target })).await?;
+        Ok(user)
     }
 
-    /// Holds the checkpoint of a target, and makes its next round compare both trees. If `source` is given, the target switches to it.
+    /// Makes a target's next round compare both trees in full.
+    ///
+    /// Also puts a hold on the checkpoint. If `source` is given, the target switches to that source.
     ///
     /// # Errors
     /// The target is paused or unconfirmed, or [`Mirrors::add`] would refuse the new source.
     pub async fn resync(&self, source: Option<&MirrorStatus>, accepts_versions: bool) -> Result<(), MirrorError> {
-        let old = self.show().await?.mirror.ok_or(MirrorRefusal::NotTarget)?.runnable_target()?.source;
-        if let Some(new) = source.filter(|new| new.place != old) {
-            self.check_new_source(new, accepts_versions).await?;
+        let mirror = self.show().await?.mirror.ok_or(MirrorRefusal::NotTarget)?;
+        let mut place = mirror.runnable_target()?.source;
+
+        if let Some(new_source) = source
+            && new_source.place != place
+        {
+            self.check_new_source(new_source, accepts_versions).await?;
+            place = new_source.place;
         }
-        self.change(MirrorChange::Resync(source.map_or(old, |new| new.place))).await
+
+        self.change(MirrorChange::Resync(place)).await
     }
 
-    /// Makes a target writable, and removes its user. Returns the snapshot of the source that the target equals.
+    /// Makes a target writable, removes its user, and returns the last copied snapshot.
     ///
     /// The target must have the last state of its demoted source. With `is_forced`, the source may have later changes, and an open round
     /// is stopped and undone. On a demoted source, `is_forced` makes the source writable again.
     ///
     /// # Errors
-    /// Also if no round is complete yet.
+    /// Even a forced promotion fails if no round has completed yet.
     pub async fn promote(&self, is_forced: bool) -> Result<Option<MirrorGoal>, MirrorError> {
         let mut target = self.show().await?.target().cloned();
-        if let Some(target) = target.as_mut().filter(|_| is_forced) {
+        if is_forced && let Some(target) = &mut target {
             target.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
             self.stop_round().await?;
             *target = self.role().await?;
         }
+
         self.change(MirrorChange::Promote { is_forced }).await?;
-        let goal = target.as_ref().and_then(|target| target.checkpoint).map(|checkpoint| checkpoint.goal);
-        self.remove_user(target).await;
-        Ok(goal)
+
+        let Some(target) = target else { return Ok(None) };
+        self.remove_user(&target.user).await;
+        Ok(target.checkpoint.map(|checkpoint| checkpoint.goal))
     }
 
-    /// Ends the role of the directory. A target keeps the state of its last complete round. The users of a source lose their rights
-    /// on it, and the snapshots of their mirrors are deleted unless they are held.
+    /// Turns a source or target back into an ordinary directory.
+    ///
+    /// A target keeps the contents of its last complete round. A source's mirror users lose their rights on it, and their snapshots are deleted unless they are held.
     pub async fn remove(&self) -> Result<(), MirrorError> {
         match self.show().await?.mirror.ok_or(MirrorRefusal::NotTarget)?.role {
             MirrorRole::Target(target) => {
@@ -343,20 +402,22 @@ impl Mirrors {
                 }
                 self.abort_uploads().await?;
                 self.change(MirrorChange::Remove).await?;
-                self.remove_user(Some(target)).await;
+                self.remove_user(&target.user).await;
             }
             MirrorRole::Source(source) if source.is_demoted => return Err(MirrorRefusal::NeedsForce.into()),
-            // The role ends last, so that an interrupted call can be repeated.
             MirrorRole::Source(source) => {
                 self.revoke_readers(source).await?;
-                for info in self.0.list().await? {
-                    if matches!(info.author, SnapshotAuthor::Mirror(_)) && !info.is_held {
-                        self.0.change(&info.name, SnapshotAction::Delete).await?;
+                for snapshot in self.0.list().await? {
+                    if matches!(snapshot.author, SnapshotAuthor::Mirror(_)) && !snapshot.is_held {
+                        self.0.change(&snapshot.name, SnapshotAction::Delete).await?;
                     }
                 }
+
+                // Remove the role last, so that an interrupted call can be repeated.
                 self.change(MirrorChange::Remove).await?;
             }
         }
+
         Ok(())
     }
 
@@ -376,16 +437,19 @@ impl Mirrors {
         if self.role().await?.round.is_some() { self.restore().await } else { Ok(()) }
     }
 
-    /// Removes the user of a former target, so that the machines delete its keys. The cluster has disabled it already.
-    async fn remove_user(&self, target: Option<TargetRole>) {
-        let (users, Some(TargetRole { user, .. })) = (Users(&self.0.tree.client), target) else { return };
-        if users.show(&user).await.is_ok_and(|info| info.settings.is_mirror)
-            && let Err(error) = users.remove(&user).await
-        {
+    /// Removes a former target's user, so that the hosts delete its keys.
+    ///
+    /// A failure is only logged, because the cluster has already disabled the user.
+    async fn remove_user(&self, user: &str) {
+        let users = Users(&self.0.tree.client);
+        let is_mirror_user = users.show(user).await.is_ok_and(|info| info.settings.is_mirror);
+
+        if is_mirror_user && let Err(error) = users.remove(user).await {
             tracing::warn!(user, %error, "the user of the mirror is disabled, but was not removed");
         }
     }
 
+    /// Reads the target's current state. Fails if the directory is not a target.
     async fn role(&self) -> Result<TargetRole, MirrorError> {
         Ok(self.show().await?.target().cloned().ok_or(MirrorRefusal::NotTarget)?)
     }
@@ -394,8 +458,8 @@ impl Mirrors {
 /// Returns the name of a mirrored directory, or its id if the name is hidden.
 #[must_use]
 pub fn mirror_name(status: &MirrorStatus) -> String {
-    status
-        .directory
-        .as_ref()
-        .map_or_else(|| format!("the directory {}", status.place.root), |name| name.or_root().to_string())
+    match &status.directory {
+        Some(name) => name.or_root().to_string(),
+        None => format!("the directory {}", status.place.root),
+    }
 }

@@ -1,4 +1,4 @@
-//! Lists the [references](ReferenceKind) other than named files, and changes the number of copies of all references.
+//! Lists [references](ReferenceKind) other than named files, and changes their replication.
 
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
@@ -14,7 +14,9 @@ use dfs_transport::lock::Mutex;
 use futures_util::{TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Lists references, one kind after the other. It is not a snapshot: a reference whose kind changes meanwhile may be missing.
+/// Lists references, one kind after the other.
+///
+/// The listing is not atomic: it may miss a reference whose kind changes meanwhile.
 #[derive(Debug)]
 pub struct ReferenceListing {
     tree: Tree,
@@ -23,7 +25,9 @@ pub struct ReferenceListing {
     kinds: VecDeque<ReferenceKind>,
     after: Option<ReferenceCursor>,
     page: VecDeque<ListedReference>,
-    /// The references of displaced bytes listed so far; one can appear on several pages. They exist only for changes of the last minutes.
+    /// The references to displaced bytes listed so far, because one can appear on several pages.
+    ///
+    /// The set stays small: such references exist only for the changes of the last few minutes.
     displaced: BTreeSet<ReferenceId>,
     is_unsupported: bool,
 }
@@ -36,7 +40,9 @@ impl ReferenceListing {
         self
     }
 
-    /// Returns the next reference, or `None` after the last one. A caller who may not list the names gets none.
+    /// Returns the next reference, or `None` after the last one.
+    ///
+    /// The listing is empty if the caller may not list the names.
     ///
     /// # Errors
     /// The cluster does not respond.
@@ -53,53 +59,60 @@ impl ReferenceListing {
                 }
                 page => page?,
             };
+
             if page.next.is_none() {
                 self.kinds.pop_front();
             } else if page.next == self.after {
                 return Err(ClientError::InvalidReply("a page of keepers does not follow the previous one"));
             }
-            page.references
-                .retain(|listed| kind != ReferenceKind::Displaced || self.displaced.insert(listed.reference.id));
-            (self.after, self.page) = (page.next, page.references.into());
+
+            if kind == ReferenceKind::Displaced {
+                page.references.retain(|item| self.displaced.insert(item.reference.id));
+            }
+            self.after = page.next;
+            self.page = page.references.into();
         }
+
         Ok(self.page.pop_front())
     }
 
-    /// Returns true if the listing has ended because the leader runs release 0.1.0, which cannot list references.
+    /// Returns true if the leader runs release 0.1.0, which cannot list references.
     #[must_use]
     pub fn is_unsupported(&self) -> bool {
         self.is_unsupported
     }
 }
 
-/// Why a reference's number of copies was not changed.
+/// Why a reference's replica count was not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeptCopies {
-    /// It is a locked version, which never gets fewer.
+    /// The reference is a locked version, whose replica count never decreases.
     Locked,
     /// The cluster is at format level 1.
     LevelTooLow,
-    /// The caller lacks the right `manage` where it was.
+    /// The caller lacks the `manage` right at the reference's original path.
     Denied,
-    /// It is an open upload or a held file.
+    /// The reference is an open upload or a held file.
     InUse,
-    /// It is in a snapshot, and the caller is no administrator.
+    /// The reference is in a snapshot, and the caller is not an administrator.
     InSnapshot,
 }
 
 /// The result of [`Tree::inherit_replication`] and [`Tree::apply_replication`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedReplication {
-    /// Number of references of each kind that have the number of copies now.
+    /// Number of references that now have the requested replica count, by kind.
     pub changed: BTreeMap<ReferenceKind, u64>,
-    /// Number of references that still have a different number of copies, by kind and reason.
+    /// Number of references that still have a different replica count, by kind and reason.
     pub unchanged: BTreeMap<(ReferenceKind, KeptCopies), u64>,
-    /// True if only files with a name were reached. See [`ReferenceListing::is_unsupported`].
+    /// True if only named files were changed. See [`ReferenceListing::is_unsupported`].
     pub is_partial: bool,
 }
 
 impl AppliedReplication {
-    /// Counts the result of one change. `differs` is false if the reference is known to have the right number already.
+    /// Counts the result of one change, and passes unexpected errors on.
+    ///
+    /// `differs` is false if the reference already has the right replica count. Most refusals then count as success.
     fn add(&mut self, kind: ReferenceKind, differs: bool, result: Result<(), ClientError>) -> Result<(), ClientError> {
         let reason = match result {
             Ok(()) => None,
@@ -114,6 +127,7 @@ impl AppliedReplication {
             }
             Err(error) => return Err(error),
         };
+
         match reason {
             None => *self.changed.entry(kind).or_default() += 1,
             Some(reason) => *self.unchanged.entry((kind, reason)).or_default() += 1,
@@ -138,16 +152,19 @@ impl Tree {
     }
 
     /// Returns all blobs of a reference, or `None` if it is gone.
-    pub async fn kept_blobs(&self, listed: &ListedReference) -> Result<Option<Vec<KeptBlob>>, ClientError> {
-        if let Some(blob) = listed.blob {
+    pub async fn kept_blobs(&self, item: &ListedReference) -> Result<Option<Vec<KeptBlob>>, ClientError> {
+        if let Some(blob) = item.blob {
             return Ok(Some(vec![blob]));
         }
-        let (mut request, mut blobs) = (ListKeptBlobs { reference: listed.reference.id, after: None }, Vec::new());
+
+        let mut request = ListKeptBlobs { reference: item.reference.id, after: None };
+        let mut blobs = Vec::new();
         loop {
             let page = match self.client.leader.ask(&request, Subject::Cluster).await {
                 Err(ClientError::Refused(Refusal::NotFound)) => return Ok(None),
                 page => page?,
             };
+
             blobs.extend(page.blobs);
             match page.next {
                 None => return Ok(Some(blobs)),
@@ -162,30 +179,34 @@ impl Tree {
         self.client.leader.ask(&LocateOpenBlob { blob, first }, Subject::Cluster).await
     }
 
-    /// Gives everything below a directory the number of copies that it inherits: files, older versions, parts and the trash.
-    /// `expected` is the number of the directory. Calls `done` for each file. Can be repeated after an error.
+    /// Resets everything below a directory to its inherited replica count.
+    ///
+    /// This covers files, older versions, parts and the trash. `expected` is the directory's replica count. Calls `on_file` for each changed file. Can be repeated after an error.
     pub async fn inherit_replication(
         &self,
         directory: &FileName,
         expected: u8,
-        done: impl Fn(),
+        on_file: impl Fn(),
     ) -> Result<AppliedReplication, ClientError> {
         let files = stream::try_unfold(self.list(directory.prefix()), async |mut listing| {
             Ok(listing.next().await?.map(|file| (file.name, listing)))
         });
-        let applied = Mutex::new(AppliedReplication::default());
+
+        let totals = Mutex::new(AppliedReplication::default());
         let inherit = async |name: FileName| {
-            let result = self.set_replication(name, None).await.map(|_| done());
-            applied.lock().add(ReferenceKind::File, true, result)
+            let result = self.set_replication(name, None).await.map(|_| on_file());
+            totals.lock().add(ReferenceKind::File, true, result)
         };
         files.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await?;
-        // Files come first, because one that is replaced meanwhile becomes another kind of reference.
+
+        // Change the other references last, because a file that is replaced meanwhile becomes one of them.
         let names = ReferenceNames { prefix: directory.prefix(), is_whole: false };
-        self.set_reference_copies(names, None, Some(expected), &applied).await
+        self.set_reference_copies(names, None, Some(expected), &totals).await
     }
 
-    /// Changes the number of copies of the older versions, the parts and the trash of one name. With `None` it is inherited.
-    /// `expected` is the resulting number, if it is known.
+    /// Sets the replica count of one name's older versions, parts and trash items.
+    ///
+    /// If `copies` is `None`, they inherit the count. `expected` is the resulting count, if it is known.
     pub async fn apply_replication(
         &self,
         name: &FileName,
@@ -196,30 +217,33 @@ impl Tree {
         self.set_reference_copies(names, copies, expected, &Mutex::default()).await
     }
 
+    /// Sets the replica count of all references with these names, and adds them to `totals`.
     async fn set_reference_copies(
         &self,
         names: ReferenceNames,
         copies: Option<u8>,
         expected: Option<u8>,
-        applied: &Mutex<AppliedReplication>,
+        totals: &Mutex<AppliedReplication>,
     ) -> Result<AppliedReplication, ClientError> {
-        // Displaced bytes have the copies of their file.
+        // Skip displaced bytes, which follow their file's replica count.
         let mut listing = self.references(names).only(|kind| kind != ReferenceKind::Displaced);
         let references = stream::try_unfold(&mut listing, async |listing| Ok(listing.next().await?.zip(Some(listing))));
-        let set = async |listed: ListedReference| {
-            let (kind, differs) = (listed.reference.role.kind(), expected != Some(listed.copies));
+
+        let set_copies = async |item: ListedReference| {
+            let kind = item.reference.role.kind();
+            let differs = expected != Some(item.copies);
             if kind.follows_replication() {
-                let result = self
-                    .ask_once(SetReferenceCopies { reference: listed.reference.id, copies }, Subject::Cluster)
-                    .await;
-                return applied.lock().add(kind, differs, result.map(drop));
+                let request = SetReferenceCopies { reference: item.reference.id, copies };
+                let result = self.ask_once(request, Subject::Cluster).await;
+                return totals.lock().add(kind, differs, result.map(drop));
             }
             if differs {
-                *applied.lock().unchanged.entry((kind, KeptCopies::InUse)).or_default() += 1;
+                *totals.lock().unchanged.entry((kind, KeptCopies::InUse)).or_default() += 1;
             }
             Ok(())
         };
-        references.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, set).await?;
-        Ok(AppliedReplication { is_partial: listing.is_unsupported(), ..applied.lock().clone() })
+
+        references.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, set_copies).await?;
+        Ok(AppliedReplication { is_partial: listing.is_unsupported(), ..totals.lock().clone() })
     }
 }

@@ -1,7 +1,8 @@
-//! Rolls a directory back to a snapshot. It visits only the names that differ, and moves no bytes.
+//! Rolls a directory back to a snapshot.
 //!
-//! Each step compares one name in the snapshot and in the tree, so an interrupted run can be repeated. Directories with grants, a
-//! quota or snapshots of their own stay where they are, unless the round of a mirror is undone.
+//! A rollback visits only the names that differ, and transfers no file contents. Each step compares one name's *past* entry, in the snapshot, with its *live* entry, so an interrupted run can be repeated.
+//!
+//! Directories with grants, a quota or snapshots of their own stay where they are, unless the rollback undoes a mirror's round.
 
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::snapshot::Snapshots;
@@ -21,28 +22,35 @@ use dfs_core::wire::metadata::{
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Directories are moved back in this many rounds at most. Those that are still elsewhere are copied.
+/// Maximum number of passes that move renamed directories back. Any left over are copied.
 const MOVE_ROUNDS_MAX: usize = 8;
+/// The mode that a mount shows for a directory without one.
+const DEFAULT_DIRECTORY_MODE: u32 = 0o755;
+/// The mode that a mount shows for a file without one.
+const DEFAULT_FILE_MODE: u32 = 0o644;
+
+/// The names to restore. If a name maps to true, everything below it is restored too.
+type PendingNames = BTreeMap<Vec<u8>, bool>;
 
 /// What [`Snapshots::roll_back`] restores.
 #[derive(Clone, Debug)]
 pub struct RollbackRequest {
     /// The name of the snapshot.
     pub snapshot: String,
-    /// A file or directory below the directory of the snapshot; absent for all of it.
+    /// The file or directory to restore, relative to the snapshot. `None` restores everything.
     pub part: Option<FileName>,
-    /// If present, the snapshot is copied to this whole name, which must be free, instead of being restored in place.
+    /// An unused full path to copy the snapshot to. `None` restores in place.
     pub to: Option<FileName>,
 }
 
 /// What a rollback has changed.
 #[derive(Debug, Default)]
 pub struct Rollback {
-    /// Number of names of files that have got their former contents or attributes.
+    /// Number of file names whose contents or attributes were restored.
     pub files: u64,
     /// Number of files and directories that the snapshot lacks. They are in the trash.
     pub removed: u64,
-    /// The names below the restored directory that are not as they were, with the reasons.
+    /// The names that could not be restored, relative to the restored directory, and why.
     pub failed: BTreeMap<NameBytes, ClientError>,
 }
 
@@ -77,44 +85,60 @@ impl Snapshots {
     /// Returns the differences that a rollback in place would undo.
     ///
     /// # Errors
-    /// Also if the snapshot does not have the requested part.
+    /// The snapshot does not exist, or does not contain the requested part.
     pub async fn plan_rollback(&self, request: &RollbackRequest) -> Result<Vec<Difference>, ClientError> {
-        let mut all = self.diff(&request.snapshot, None).await?;
-        let Some(part) = &request.part else { return Ok(all) };
-        let past = FileName::new(self.past_name(request))?;
-        let top = self.tree.find(past.clone()).await?.ok_or(ClientError::NotFound { target: past.clone().into() })?;
-        // Add the part's names of modified files with hard links. The diff lists only one name of each, which can be outside of the part.
-        let edited = inodes_of(&all, &DifferenceKind::Modified);
-        let mut add_link = |entry: &ListEntry| match entry {
-            ListEntry::File(file) if file.links > 1 && edited.contains(&file.inode.original()) => {
-                let name = join(part.as_bytes(), below(file.name.as_bytes(), past.as_bytes()).unwrap_or_default());
-                all.push(Difference {
-                    name: name[..].into(),
-                    kind: DifferenceKind::Modified,
-                    inode: file.inode.original(),
-                });
-            }
-            _ => {}
+        let mut differences = self.diff(&request.snapshot, None).await?;
+        let Some(part) = &request.part else { return Ok(differences) };
+        let part = part.as_bytes();
+
+        let past_path = FileName::new(self.past_name(request))?;
+        self.add_modified_links(&mut differences, part, &past_path).await?;
+        differences.sort();
+        differences.dedup();
+
+        // Also keep differences above the part, because a directory there may have been moved or replaced.
+        let is_inside = |name: &NameBytes| relative_to(name.without_slash(), part).is_some();
+        let affects_part = |name: &NameBytes| is_inside(name) || relative_to(part, name.without_slash()).is_some();
+        differences.retain(|Difference { name, kind, .. }| match kind {
+            DifferenceKind::Renamed(old_name) => affects_part(old_name) || affects_part(name),
+            DifferenceKind::Modified => is_inside(name),
+            DifferenceKind::Added | DifferenceKind::Removed => affects_part(name),
+        });
+
+        Ok(differences)
+    }
+
+    /// Adds a difference for each hard link that a modified file has in `part`.
+    ///
+    /// A diff lists only one name of each file, which can be outside of the part. `past_path` is the part's full path in the snapshot.
+    async fn add_modified_links(
+        &self,
+        differences: &mut Vec<Difference>,
+        part: &[u8],
+        past_path: &FileName,
+    ) -> Result<(), ClientError> {
+        let Some(root) = self.tree.find(past_path.clone()).await? else {
+            return Err(ClientError::NotFound { target: past_path.clone().into() });
         };
-        add_link(&top);
-        if matches!(top, ListEntry::Directory(_)) && !edited.is_empty() {
-            let mut listing = self.tree.list(past.prefix());
+
+        let modified_inodes = inodes_of(differences, &DifferenceKind::Modified);
+        let mut add_link = |entry: &ListEntry| {
+            let ListEntry::File(file) = entry else { return };
+            let inode = file.inode.original();
+            if file.links > 1 && modified_inodes.contains(&inode) {
+                let name = join(part, relative_to(file.name.as_bytes(), past_path.as_bytes()).unwrap_or_default());
+                differences.push(Difference { name: name[..].into(), kind: DifferenceKind::Modified, inode });
+            }
+        };
+
+        add_link(&root);
+        if is_directory(&root) && !modified_inodes.is_empty() {
+            let mut listing = self.tree.list(past_path.prefix());
             while let Some(entry) = listing.next_entry().await? {
                 add_link(&entry);
             }
         }
-        all.sort();
-        all.dedup();
-        // Also keep differences above the part, because a directory there can have been moved or replaced.
-        let concerns = |name: &NameBytes| {
-            below(name.without_slash(), part.as_bytes()).or(below(part.as_bytes(), name.without_slash())).is_some()
-        };
-        all.retain(|it| match &it.kind {
-            DifferenceKind::Renamed(from) => concerns(from) || concerns(&it.name),
-            DifferenceKind::Modified => below(it.name.without_slash(), part.as_bytes()).is_some(),
-            DifferenceKind::Added | DifferenceKind::Removed => concerns(&it.name),
-        });
-        Ok(all)
+        Ok(())
     }
 
     /// Restores a snapshot or a part of it. Calls `progress` for each name.
@@ -123,32 +147,29 @@ impl Snapshots {
     /// The snapshot or the part does not exist, `to` exists, or the cluster does not respond. A refused change does not stop the others.
     pub async fn roll_back(&self, request: &RollbackRequest, progress: &impl Fn()) -> Result<Rollback, ClientError> {
         let part = request.part.as_ref().map_or(&[][..], FileName::as_bytes);
-        let live = request.to.as_ref().map_or_else(|| join(self.prefix(), part), |to| to.as_bytes().to_vec());
-        let tree = self.tree.in_operation(self.tree.operation());
-        let mut run = Run {
-            tree,
-            past: self.past_name(request),
-            live,
-            is_copy: request.to.is_some(),
-            shared: BTreeSet::new(),
-            unlinked: BTreeSet::new(),
-            linked: BTreeMap::new(),
-            directories: Vec::new(),
-            done: Rollback::default(),
+        let live_root = match &request.to {
+            Some(destination) => destination.as_bytes().to_vec(),
+            None => join(self.prefix(), part),
         };
-        let mut names = BTreeMap::new();
-        if let Some(to) = &request.to {
-            if run.then(b"").await?.is_none() {
-                return Err(match request.part {
-                    Some(_) => ClientError::NotFound { target: FileName::new(run.past)?.into() },
-                    None => ClientError::Refused(SnapshotRefusal::NoSuchSnapshot.into()),
-                });
-            }
-            if run.now(b"").await?.is_some() {
-                return Err(ClientError::NameExists { name: to.clone() });
-            }
-            names.insert(Vec::new(), true);
+        let mut run = RollbackRun {
+            tree: self.tree.in_operation(self.tree.operation()),
+            past_root: self.past_name(request),
+            live_root,
+            is_copy: request.to.is_some(),
+            shared_inodes: BTreeSet::new(),
+            unlinked_inodes: BTreeSet::new(),
+            restored_links: BTreeMap::new(),
+            directories: Vec::new(),
+            report: Rollback::default(),
+        };
+
+        let names = if let Some(destination) = &request.to {
+            run.check_copy(request, destination).await?;
+
+            // Copy the root with everything below it.
+            PendingNames::from([(Vec::new(), true)])
         } else {
+            // Move renamed directories back first, so that their entries need not be restored one by one.
             let mut differences = self.plan_rollback(request).await?;
             for _ in 0..MOVE_ROUNDS_MAX {
                 if !run.move_back(&differences, part).await? {
@@ -156,37 +177,23 @@ impl Snapshots {
                 }
                 differences = self.plan_rollback(request).await?;
             }
+
             if request.part.is_some() {
-                run.shared = inodes_of(&differences, &DifferenceKind::Modified);
+                run.shared_inodes = inodes_of(&differences, &DifferenceKind::Modified);
             }
-            run.unlinked = inodes_of(&differences, &DifferenceKind::Removed);
-            for Difference { name, kind, .. } in &differences {
-                let from = if let DifferenceKind::Renamed(from) = kind { Some(from) } else { None };
-                for name in from.into_iter().chain([name]) {
-                    let inner = below(name.without_slash(), part);
-                    if inner.is_some() || below(part, name.without_slash()).is_some() {
-                        *names.entry(inner.unwrap_or_default().to_vec()).or_default() |=
-                            from.is_some() || inner.is_none();
-                    }
-                    // Restore the parent directory too, even if it does not differ yet: replacing a file changes its mtime.
-                    if let Some(inner) = inner {
-                        // An exact run restores all ancestors, because they can vanish with their last entry and be created again.
-                        let ends = (0..inner.len()).rev().filter(|at| inner[*at] == b'/').chain([0]);
-                        for end in ends.take(if run.is_exact() { usize::MAX } else { 1 }) {
-                            names.entry(inner[..end].to_vec()).or_default();
-                        }
-                    }
-                }
-            }
-        }
+            run.unlinked_inodes = inodes_of(&differences, &DifferenceKind::Removed);
+            run.affected_names(&differences, part)
+        };
+
         run.restore(names, progress).await?;
-        Ok(run.done)
+        Ok(run.report)
     }
 
     fn prefix(&self) -> &[u8] {
         self.directory.as_ref().map_or(&[], FileName::as_bytes)
     }
 
+    /// Returns the full path of the requested snapshot, or of the requested part in it.
     fn past_name(&self, request: &RollbackRequest) -> Vec<u8> {
         let snapshot = join(&join(self.prefix(), SNAPSHOTS_DIRECTORY.as_bytes()), request.snapshot.as_bytes());
         join(&snapshot, request.part.as_ref().map_or(&[], FileName::as_bytes))
@@ -194,224 +201,345 @@ impl Snapshots {
 }
 
 fn inodes_of(differences: &[Difference], kind: &DifferenceKind) -> BTreeSet<InodeId> {
-    differences.iter().filter(|it| it.kind == *kind).map(|it| it.inode).collect()
+    differences.iter().filter(|difference| difference.kind == *kind).map(|difference| difference.inode).collect()
 }
 
-fn join(above: &[u8], name: &[u8]) -> Vec<u8> {
-    [above, name].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&b'/')
+/// Joins two paths with a slash. Either may be empty.
+fn join(directory: &[u8], name: &[u8]) -> Vec<u8> {
+    [directory, name].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&b'/')
 }
 
 /// Returns `name` relative to `directory`, or `None` if it is outside.
-fn below<'n>(name: &'n [u8], directory: &[u8]) -> Option<&'n [u8]> {
+fn relative_to<'n>(name: &'n [u8], directory: &[u8]) -> Option<&'n [u8]> {
     let rest = name.strip_prefix(directory)?;
     if directory.is_empty() || rest.is_empty() { Some(rest) } else { rest.strip_prefix(b"/") }
 }
 
-/// One rollback. Its names are below `past` and below `live`.
-struct Run {
+/// A rollback in progress. Its names are relative to both `past_root` and `live_root`.
+struct RollbackRun {
     tree: Tree,
-    past: Vec<u8>,
-    live: Vec<u8>,
-    /// True if `live` is another place than that of the snapshot. No existing file is used then.
+    /// The full path of the restored file or directory in the snapshot.
+    past_root: Vec<u8>,
+    /// The full path that it is restored to.
+    live_root: Vec<u8>,
+    /// True if the snapshot is copied to a new path. No existing file is reused then.
     is_copy: bool,
-    /// The changed inodes that can have other names outside of `live`. These names must keep their present bytes.
-    shared: BTreeSet<InodeId>,
-    /// The inodes that have lost a name since the snapshot. They may get it back, so they cannot stand for another file.
-    unlinked: BTreeSet<InodeId>,
-    /// The live inode of each file with hard links that was restored, by its inode in the snapshot.
-    linked: BTreeMap<InodeId, InodeId>,
-    /// The directories that get their attributes at the end, the highest first.
+    /// The modified inodes that may also have names outside of `live_root`.
+    ///
+    /// Those names must keep their current bytes.
+    shared_inodes: BTreeSet<InodeId>,
+    /// The inodes that have lost a name since the snapshot.
+    ///
+    /// They may get that name back, so they cannot be reused for another file.
+    unlinked_inodes: BTreeSet<InodeId>,
+    /// Maps the original inode of each restored hard-linked file to its live inode.
+    restored_links: BTreeMap<InodeId, InodeId>,
+    /// The directories whose attributes are restored at the end, parents first.
     directories: Vec<(Vec<u8>, DirectoryInfo)>,
-    done: Rollback,
+    report: Rollback,
 }
 
-/// A file of the snapshot, and the file that has its name now.
+/// A file to restore.
 struct FileStep {
+    /// The full live path.
     name: FileName,
-    then: FileInfo,
-    now: Option<FileInfo>,
+    /// The file in the snapshot.
+    past: FileInfo,
+    /// The file that has the name now, if any.
+    live: Option<FileInfo>,
 }
 
-impl Run {
-    /// Returns true if this run undoes a mirror's round. The mirror then retakes its snapshot, which must equal the source's exactly.
+/// The result of a [`FileStep`].
+struct RestoredFile {
+    inode: InodeId,
+    /// False if the file already matched the snapshot.
+    is_changed: bool,
+}
+
+impl RollbackRun {
+    /// Returns true if this run undoes a mirror's round.
+    ///
+    /// The mirror then retakes its snapshot, which must equal the source's exactly.
     fn is_exact(&self) -> bool {
         self.tree.session.is_some()
     }
 
-    async fn then(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
-        self.tree.find(FileName::new(join(&self.past, name))?).await
+    async fn find_past(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
+        self.tree.find(FileName::new(join(&self.past_root, name))?).await
     }
 
-    async fn now(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
-        let whole = join(&self.live, name);
-        self.tree
-            .find(if whole.is_empty() { FileTarget::Inode(InodeId::ROOT) } else { FileName::new(whole)?.into() })
-            .await
+    async fn find_live(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
+        let path = join(&self.live_root, name);
+        let target = if path.is_empty() { FileTarget::Inode(InodeId::ROOT) } else { FileName::new(path)?.into() };
+        self.tree.find(target).await
     }
 
-    /// Gives renamed directories their former names, where these are free. Returns true if any has moved.
+    /// Checks that the snapshot or part to copy exists, and that `destination` does not.
+    async fn check_copy(&self, request: &RollbackRequest, destination: &FileName) -> Result<(), ClientError> {
+        if self.find_past(b"").await?.is_none() {
+            return Err(match request.part {
+                Some(_) => ClientError::NotFound { target: FileName::new(self.past_root.clone())?.into() },
+                None => ClientError::Refused(SnapshotRefusal::NoSuchSnapshot.into()),
+            });
+        }
+
+        if self.find_live(b"").await?.is_some() {
+            return Err(ClientError::NameExists { name: destination.clone() });
+        }
+        Ok(())
+    }
+
+    /// Gives renamed directories their old names, if these are free. Returns true if any moved.
     async fn move_back(&self, differences: &[Difference], part: &[u8]) -> Result<bool, ClientError> {
         let mut has_moved = false;
-        // The deepest come first, so that the present names of the others stay valid.
+
+        // Move children before their parents, so that the remaining paths stay valid.
         for Difference { name, kind, inode } in differences.iter().rev() {
-            let DifferenceKind::Renamed(former) = kind else { continue };
-            let inner = below(name.without_slash(), part).zip(below(former.without_slash(), part));
-            let Some((from, to)) = inner.filter(|(from, to)| name.ends_with(b"/") && from != to) else { continue };
-            let [from, to] = [from, to].map(|name| FileName::new(join(&self.live, name)));
-            let request = MoveName { from: from?.into(), to: to?.into(), replaces: false, expected: Some(*inode) };
+            let DifferenceKind::Renamed(old_name) = kind else { continue };
+            let Some(from) = relative_to(name.without_slash(), part) else { continue };
+            let Some(to) = relative_to(old_name.without_slash(), part) else { continue };
+            if !name.ends_with(b"/") || from == to {
+                continue;
+            }
+
+            let from = FileName::new(join(&self.live_root, from))?;
+            let to = FileName::new(join(&self.live_root, to))?;
+            let request = MoveName { from: from.into(), to: to.into(), replaces: false, expected: Some(*inode) };
             match self.tree.rename(request).await {
+                Ok(_) => has_moved = true,
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-                moved => has_moved |= moved.is_ok(),
+                Err(_) => {}
             }
         }
+
         Ok(has_moved)
     }
 
-    /// Restores these names. If a name maps to true, everything below it is restored too.
-    async fn restore(&mut self, mut names: BTreeMap<Vec<u8>, bool>, progress: &impl Fn()) -> Result<(), ClientError> {
-        // Retry the names that exceeded a quota while their number falls: a file may fit only after later names were removed.
-        let mut waiting = usize::MAX;
-        loop {
-            self.restore_in_order(names, progress).await?;
-            let lacking = self.done.failed.iter().filter(|(_, error)| error.kind() == ErrorKind::Quota);
-            names = lacking.map(|(name, _)| (name.to_vec(), true)).collect();
-            if names.is_empty() || names.len() >= std::mem::replace(&mut waiting, names.len()) {
+    /// Returns the names in `part` that must be restored to undo `differences`.
+    fn affected_names(&self, differences: &[Difference], part: &[u8]) -> PendingNames {
+        let mut names = PendingNames::new();
+
+        for Difference { name, kind, .. } in differences {
+            let old_name = if let DifferenceKind::Renamed(old_name) = kind { Some(old_name) } else { None };
+            for path in old_name.into_iter().chain([name]) {
+                if let Some(name) = relative_to(path.without_slash(), part) {
+                    // A rename affects everything below both of its names.
+                    *names.entry(name.to_vec()).or_default() |= old_name.is_some();
+                    self.add_ancestors(&mut names, name);
+                } else if relative_to(part, path.without_slash()).is_some() {
+                    // A directory above the part has changed, so restore the whole part.
+                    names.insert(Vec::new(), true);
+                }
+            }
+        }
+
+        names
+    }
+
+    /// Adds the parent of `name`, because restoring an entry changes the parent's mtime.
+    ///
+    /// An exact run adds all ancestors, because they can vanish with their last entry and be created again.
+    fn add_ancestors(&self, names: &mut PendingNames, name: &[u8]) {
+        let slashes = (0..name.len()).rev().filter(|index| name[*index] == b'/');
+        for end in slashes.chain([0]) {
+            names.entry(name[..end].to_vec()).or_default();
+            if !self.is_exact() {
                 break;
             }
-            self.done.failed.retain(|_, error| error.kind() != ErrorKind::Quota);
         }
+    }
+
+    /// Restores `names`, and then the attributes of the directories among them.
+    async fn restore(&mut self, mut names: PendingNames, progress: &impl Fn()) -> Result<(), ClientError> {
+        // Retry the names that exceeded a quota while their number falls: a file may fit only after later names were removed.
+        let mut previous_failures = usize::MAX;
+        loop {
+            self.restore_in_order(names, progress).await?;
+
+            let quota_failures = self.report.failed.iter().filter(|(_, error)| error.kind() == ErrorKind::Quota);
+            names = quota_failures.map(|(name, _)| (name.to_vec(), true)).collect();
+            if names.is_empty() || names.len() >= previous_failures {
+                break;
+            }
+
+            previous_failures = names.len();
+            self.report.failed.retain(|_, error| error.kind() != ErrorKind::Quota);
+        }
+
         // Set the attributes of directories last, because restoring their entries has changed their mtimes.
-        for (name, then) in std::mem::take(&mut self.directories).into_iter().rev() {
-            let set = match self.now(&name).await {
-                Ok(Some(now @ ListEntry::Directory(_))) => self.set_facts(&now, &ListEntry::Directory(then)).await,
-                other => other.map(|_| false),
+        for (name, past) in std::mem::take(&mut self.directories).into_iter().rev() {
+            let result = match self.find_live(&name).await {
+                Ok(Some(live @ ListEntry::Directory(_))) => {
+                    self.restore_attributes(&live, &ListEntry::Directory(past)).await
+                }
+                Ok(_) => continue,
+                Err(error) => Err(error),
             };
-            self.note(&name, set)?;
+            self.record(&name, result)?;
         }
+
         Ok(())
     }
 
     /// Restores names in sorted batches, so each directory comes before its entries.
-    async fn restore_in_order(
-        &mut self,
-        mut names: BTreeMap<Vec<u8>, bool>,
-        progress: &impl Fn(),
-    ) -> Result<(), ClientError> {
+    async fn restore_in_order(&mut self, mut names: PendingNames, progress: &impl Fn()) -> Result<(), ClientError> {
         while !names.is_empty() {
-            let batch = Vec::from_iter(std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX));
-            let both = async |(name, _): &(Vec<u8>, bool)| tokio::try_join!(biased; self.then(name), self.now(name));
-            let (found, mut files) = (join_all(Vec::from_iter(batch.iter().map(both))).await, Vec::new());
-            for ((name, is_deep), found) in batch.into_iter().zip(found) {
-                let step = match found {
-                    Ok(found) => self.restore_name(&name, found, is_deep.then_some(&mut names)).await,
+            // Look up the whole batch concurrently.
+            let batch: Vec<_> = std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX).collect();
+            let look_up = async |(name, _): &(Vec<u8>, bool)| tokio::try_join!(biased; self.find_past(name), self.find_live(name));
+            let lookups = join_all(Vec::from_iter(batch.iter().map(look_up))).await;
+
+            // Handle removals, directories and hard links in order, and collect the other files.
+            let mut file_names = Vec::new();
+            let mut file_steps = Vec::new();
+            for ((name, is_recursive), lookup) in batch.into_iter().zip(lookups) {
+                let pending = if is_recursive { Some(&mut names) } else { None };
+                let result = match lookup {
+                    Ok((past, live)) => self.restore_name(&name, past, live, pending).await,
                     Err(error) => Err(error),
                 };
-                files.extend(self.note(&name, step)?.flatten().map(|step| (name, step)));
+                if let Some(step) = self.record(&name, result)?.flatten() {
+                    file_names.push(name);
+                    file_steps.push(step);
+                }
                 progress();
             }
-            let (batch, steps): (Vec<_>, Vec<_>) = files.into_iter().unzip();
-            let restored = join_all(Vec::from_iter(steps.into_iter().map(|step| self.restore_file(step)))).await;
-            for (name, restored) in batch.iter().zip(restored) {
-                self.done.files += u64::from(self.note(name, restored)?.is_some_and(|(_, is_changed)| is_changed));
+
+            // Restore the collected files concurrently.
+            let restores: Vec<_> = file_steps.into_iter().map(|step| self.restore_file(step)).collect();
+            let results = join_all(restores).await;
+            for (name, result) in file_names.iter().zip(results) {
+                if self.record(name, result)?.is_some_and(|file| file.is_changed) {
+                    self.report.files += 1;
+                }
             }
+        }
+
+        Ok(())
+    }
+
+    /// Restores one name, or returns a step for the caller if it is a file with a single link.
+    ///
+    /// If `pending` is given, a directory adds its past and live entries to it.
+    async fn restore_name(
+        &mut self,
+        name: &[u8],
+        past: Option<ListEntry>,
+        mut live: Option<ListEntry>,
+        pending: Option<&mut PendingNames>,
+    ) -> Result<Option<FileStep>, ClientError> {
+        // Remove the live entry if the snapshot lacks the name, or has another type of entry there.
+        let has_same_type = past.as_ref().map(is_directory) == live.as_ref().map(is_directory);
+        if !has_same_type && let Some(entry) = live.take() {
+            self.remove(entry).await?;
+        }
+
+        match past {
+            Some(ListEntry::Directory(past)) => {
+                if let Some(pending) = pending {
+                    self.add_entries(pending, &self.past_root, name).await?;
+                    if live.is_some() {
+                        self.add_entries(pending, &self.live_root, name).await?;
+                    }
+                }
+
+                if live.is_none() || past.is_kept {
+                    self.make_directory(name, &past, live).await?;
+                }
+                self.directories.push((name.to_vec(), past));
+            }
+            Some(ListEntry::File(past)) => {
+                let live = if let Some(ListEntry::File(file)) = live { Some(file) } else { None };
+                let step = FileStep { name: FileName::new(join(&self.live_root, name))?, past, live };
+                if step.past.links == 1 {
+                    return Ok(Some(step));
+                }
+
+                if self.restore_link(name, step).await? {
+                    self.report.files += 1;
+                }
+            }
+            None => {}
+        }
+
+        Ok(None)
+    }
+
+    /// Adds the entries of the directory `name` below `root` to `pending`.
+    async fn add_entries(&self, pending: &mut PendingNames, root: &[u8], name: &[u8]) -> Result<(), ClientError> {
+        for entry in self.entries(&join(root, name)).await? {
+            pending.insert(join(name, base_of(&entry)), true);
         }
         Ok(())
     }
 
-    /// Restores one name. For a file with a single link, it returns the step for the caller to run. A directory adds its entries to `below`.
-    async fn restore_name(
-        &mut self,
-        name: &[u8],
-        (then, mut now): (Option<ListEntry>, Option<ListEntry>),
-        below: Option<&mut BTreeMap<Vec<u8>, bool>>,
-    ) -> Result<Option<FileStep>, ClientError> {
-        let is_directory = |entry: &ListEntry| matches!(entry, ListEntry::Directory(_));
-        if let Some(other) = now.take_if(|now| then.as_ref().is_none_or(|then| is_directory(then) != is_directory(now)))
-        {
-            self.remove(other).await?;
-        }
-        match then {
-            Some(ListEntry::Directory(then)) => {
-                if let Some(names) = below {
-                    for above in [&self.past].into_iter().chain(now.is_some().then_some(&self.live)) {
-                        let entries = self.entries(&join(above, name)).await?;
-                        names.extend(entries.iter().map(|entry| (join(name, base_of(entry)), true)));
-                    }
-                }
-                if now.is_none() || then.is_kept {
-                    self.make_directory(name, &then, now).await?;
-                }
-                self.directories.push((name.to_vec(), then));
-            }
-            Some(ListEntry::File(then)) => {
-                let now = if let Some(ListEntry::File(now)) = now { Some(now) } else { None };
-                let step = FileStep { name: FileName::new(join(&self.live, name))?, then, now };
-                if step.then.links == 1 {
-                    return Ok(Some(step));
-                }
-                self.done.files += u64::from(self.restore_link(name, step).await?);
-            }
-            None => {}
-        }
-        Ok(None)
-    }
-
-    /// Records why a name is not restored. Fails only if the other names cannot be restored either.
-    fn note<T>(&mut self, name: &[u8], result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    /// Returns the value of `result`, or records its error for `name` and returns `None`.
+    ///
+    /// Fails only with an error that would also stop the other names.
+    fn record<T>(&mut self, name: &[u8], result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
         match result {
             Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage) => Err(error),
             Err(error) => {
-                self.done.failed.insert(name.into(), error);
+                self.report.failed.insert(name.into(), error);
                 Ok(None)
             }
             Ok(value) => Ok(Some(value)),
         }
     }
 
-    /// Makes a directory that stays while its entries are replaced.
+    /// Ensures that a directory exists, and does not vanish while its entries are replaced.
     async fn make_directory(
         &self,
         name: &[u8],
-        then: &DirectoryInfo,
-        now: Option<ListEntry>,
+        past: &DirectoryInfo,
+        live: Option<ListEntry>,
     ) -> Result<(), ClientError> {
-        let whole = join(&self.live, name);
-        if whole.is_empty() || matches!(now, Some(ListEntry::Directory(DirectoryInfo { is_kept: true, .. }))) {
+        let path = join(&self.live_root, name);
+        let is_permanent = matches!(live, Some(ListEntry::Directory(DirectoryInfo { is_kept: true, .. })));
+        if path.is_empty() || is_permanent {
             return Ok(());
         }
-        self.tree.make_directory(FileName::new(whole)?, then.attributes).await.map(drop)
+
+        self.tree.make_directory(FileName::new(path)?, past.attributes).await.map(drop)
     }
 
+    /// Lists all entries of the directory with this full path.
     async fn entries(&self, directory: &[u8]) -> Result<Vec<ListEntry>, ClientError> {
         let prefix = if directory.is_empty() { NameBytes::default() } else { NameBytes::concat(&[directory, b"/"]) };
-        let (mut request, mut all) =
-            (ListLevel { start: InodeId::ROOT, prefix, after: None, limit: u32::MAX }, Vec::new());
+        let mut request = ListLevel { start: InodeId::ROOT, prefix, after: None, limit: u32::MAX };
+        let mut entries = Vec::new();
+
         loop {
             let page = self.tree.list_level_page(&request).await?;
             request.after = page.entries.last().map(ListEntry::text);
-            all.extend(page.entries);
+            entries.extend(page.entries);
             if !page.more || request.after.is_none() {
-                return Ok(all);
+                return Ok(entries);
             }
         }
     }
 
-    /// Moves a file or a tree to the trash. It is no error if the entry is already gone with a directory above it.
+    /// Moves a file or a tree to the trash.
+    ///
+    /// The entry may already be gone, together with a directory above it.
     async fn remove(&mut self, entry: ListEntry) -> Result<(), ClientError> {
-        let removed = match entry {
+        let result = match entry {
             ListEntry::File(file) => self.tree.delete(file.name, Some(file.inode)).await.map(drop),
             ListEntry::Directory(DirectoryInfo { name, inode, .. }) => {
-                for inner in self.entries(name.as_bytes()).await? {
-                    Box::pin(self.remove(inner)).await?;
+                for child in self.entries(name.as_bytes()).await? {
+                    Box::pin(self.remove(child)).await?;
                 }
+
                 match self.tree.usage(FileTarget::Inode(inode)).await {
-                    Ok(found) if found.usage.unnamed.is_some() && !self.is_exact() => return Ok(()),
+                    // Keep a directory that has grants, a quota or snapshots.
+                    Ok(reply) if reply.usage.unnamed.is_some() && !self.is_exact() => return Ok(()),
                     _ => self.tree.remove_directory(name, false, Some(inode)).await,
                 }
             }
         };
-        match removed {
-            Ok(()) => self.done.removed += 1,
+
+        match result {
+            Ok(()) => self.report.removed += 1,
             Err(ClientError::NotFound { .. }) => {}
             // The directory stays, because a directory below it has grants, a quota or snapshots.
             Err(ClientError::Refused(Refusal::DirectoryNotEmpty)) if !self.is_exact() => {}
@@ -420,94 +548,144 @@ impl Run {
         Ok(())
     }
 
-    /// Restores one name of a file with hard links.
+    /// Restores one name of a file with hard links. Returns true if anything changed.
     async fn restore_link(&mut self, name: &[u8], mut step: FileStep) -> Result<bool, ClientError> {
-        let (original, mut is_linked) = (step.then.inode.original(), false);
-        let wanted = self
-            .linked
-            .get(&original)
-            .copied()
-            .or((!self.is_copy && !self.shared.contains(&original)).then_some(original));
-        if let Some(wanted) = wanted.filter(|wanted| step.now.as_ref().is_none_or(|now| now.inode != *wanted)) {
-            match self.tree.link(wanted, step.name.clone(), true).await {
-                Ok(ListEntry::File(file)) => (step.now, is_linked) = (Some(file), true),
+        // Link to the inode that another name of the file was restored to, or else to the original inode if it may be reused.
+        let original = step.past.inode.original();
+        let restored_inode = self.restored_links.get(&original).copied();
+        let may_reuse_original = !self.is_copy && !self.shared_inodes.contains(&original);
+        let link_target = if restored_inode.is_none() && may_reuse_original { Some(original) } else { restored_inode };
+
+        let mut has_new_link = false;
+        if let Some(inode) = link_target
+            && step.live.as_ref().is_none_or(|live| live.inode != inode)
+        {
+            match self.tree.link(inode, step.name.clone(), true).await {
+                Ok(ListEntry::File(file)) => {
+                    step.live = Some(file);
+                    has_new_link = true;
+                }
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
                 // A grant made after the snapshot can forbid the link. Record the failure; the name gets a separate file.
-                Err(error @ ClientError::Refused(Refusal::CrossesMark)) if self.linked.contains_key(&original) => {
-                    self.note(name, Err::<(), _>(error))?;
+                Err(error @ ClientError::Refused(Refusal::CrossesMark)) if restored_inode.is_some() => {
+                    self.record(name, Err::<(), _>(error))?;
                 }
-                // The file has expired, or has left the directory.
+                // Continue without the link: the inode has expired, or has left the directory.
                 _ => {}
             }
         }
-        if self.linked.contains_key(&original) && step.now.as_ref().map(|now| now.inode) == wanted {
-            return Ok(is_linked);
+
+        // Restore the contents only once for all names.
+        if step.live.as_ref().is_some_and(|live| Some(live.inode) == restored_inode) {
+            return Ok(has_new_link);
         }
-        let (inode, is_changed) = self.restore_file(step).await?;
-        self.linked.insert(original, inode);
-        Ok(is_linked || is_changed)
+
+        let file = self.restore_file(step).await?;
+        self.restored_links.insert(original, file.inode);
+        Ok(has_new_link || file.is_changed)
     }
 
-    /// Restores one file, in the same inode if it still has that. Returns the inode, and true if anything has changed.
-    async fn restore_file(&self, FileStep { name, then, now }: FileStep) -> Result<(InodeId, bool), ClientError> {
-        // Do not change an inode in place if it may have other names outside of what is restored.
-        let may_change = |now: &FileInfo| now.links == 1 || then.links > 1 && !self.shared.contains(&now.inode);
-        let own = now.filter(|now| now.attributes.file_type == then.attributes.file_type && may_change(now));
-        let has_bytes =
-            |now: &FileInfo| now.size == then.size && (then.size == 0 || now.blob.is_some() && now.blob == then.blob);
-        let is_equal = |now: &FileInfo| then.links == 1 && has_bytes(now) && !self.unlinked.contains(&now.inode);
-        let own = own.filter(|now| now.inode == then.inode.original() || is_equal(now));
-        let (mut is_changed, mut file) = (true, None);
-        match own {
-            Some(now) if has_bytes(&now) => (is_changed, file) = (false, Some(now)),
-            Some(now) if now.attributes.file_type == FileType::Regular => {
-                let (writer, mut change) =
-                    (FileWriter::new(&self.tree.client), Rewrite { source: &then, name: &name, inode: now.inode });
-                match Box::pin(
-                    writer.in_operation(self.tree.operation()).in_session(self.tree.session).write(&mut change),
-                )
-                .await
-                {
-                    Ok(committed) => file = Some(committed.file),
-                    // With hard links, do not fall back to a new file: it would have only one of the names.
-                    Err(error) if error.kind() == ErrorKind::Unavailable || now.links > 1 => return Err(error),
-                    // Fall back to a new file. A bucket with versioning, for example, refuses changes in place.
-                    Err(_) => {}
-                }
-            }
-            _ => {}
-        }
-        let file = match file {
-            Some(file) => file,
-            None => Box::pin(self.tree.copy_revision(&then, name, Replace::Any)).await?,
+    /// Restores a file's contents and attributes, in the live inode if possible.
+    async fn restore_file(&self, step: FileStep) -> Result<RestoredFile, ClientError> {
+        let FileStep { name, past, live } = step;
+        let live = live.filter(|live| self.may_reuse(live, &past));
+        let is_up_to_date = live.as_ref().is_some_and(|live| has_same_bytes(live, &past));
+
+        let reused_file = match live {
+            Some(live) if is_up_to_date => Some(live),
+            Some(live) if live.attributes.file_type == FileType::Regular => self.rewrite(&name, &live, &past).await?,
+            _ => None,
         };
+        let file = match reused_file {
+            Some(file) => file,
+            None => Box::pin(self.tree.copy_revision(&past, name, Replace::Any)).await?,
+        };
+
         let inode = file.inode;
-        Ok((inode, self.set_facts(&ListEntry::File(file), &ListEntry::File(then)).await? || is_changed))
+        let has_new_attributes = self.restore_attributes(&ListEntry::File(file), &ListEntry::File(past)).await?;
+        Ok(RestoredFile { inode, is_changed: has_new_attributes || !is_up_to_date })
     }
 
-    /// Gives an inode its former times, mode, owner and extended attributes. Returns true if any were different.
-    async fn set_facts(&self, now: &ListEntry, then: &ListEntry) -> Result<bool, ClientError> {
-        if let Some(revision) = then.in_snapshot().filter(|_| self.is_exact()) {
-            let (inode, attributes, extended) = (now.inode(), then.attributes(), then.extended().clone());
-            let digests = self.tree.trace(revision).await?.and_then(|traced| traced.digests);
-            let is_kept = !matches!(then, ListEntry::Directory(DirectoryInfo { is_kept: false, .. }));
-            self.tree.set_mirrored_facts(SetMirroredFacts { inode, attributes, extended, digests, is_kept }).await?;
+    /// Returns true if `past` may be restored into the inode of `live`.
+    fn may_reuse(&self, live: &FileInfo, past: &FileInfo) -> bool {
+        // Do not change an inode that may have other names outside of the rollback.
+        let owns_all_links = live.links == 1 || (past.links > 1 && !self.shared_inodes.contains(&live.inode));
+        if !owns_all_links || live.attributes.file_type != past.attributes.file_type {
+            return false;
+        }
+
+        let is_original = live.inode == past.inode.original();
+        let is_equal_copy =
+            past.links == 1 && has_same_bytes(live, past) && !self.unlinked_inodes.contains(&live.inode);
+        is_original || is_equal_copy
+    }
+
+    /// Restores the bytes of `live` in place. Returns `None` if a new file is needed instead.
+    async fn rewrite(
+        &self,
+        name: &FileName,
+        live: &FileInfo,
+        past: &FileInfo,
+    ) -> Result<Option<FileInfo>, ClientError> {
+        let writer =
+            FileWriter::new(&self.tree.client).in_operation(self.tree.operation()).in_session(self.tree.session);
+        let mut change = Rewrite { source: past, name, inode: live.inode };
+
+        match Box::pin(writer.write(&mut change)).await {
+            Ok(outcome) => Ok(Some(outcome.file)),
+            // With hard links, do not fall back to a new file: it would have only one of the names.
+            Err(error) if error.kind() == ErrorKind::Unavailable || live.links > 1 => Err(error),
+            // Fall back to a new file. A bucket with versioning, for example, refuses changes in place.
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Restores times, mode, owner and extended attributes. Returns true if any were set.
+    async fn restore_attributes(&self, live: &ListEntry, past: &ListEntry) -> Result<bool, ClientError> {
+        if self.is_exact()
+            && let Some(revision) = past.in_snapshot()
+        {
+            let digests = self.tree.trace(revision).await?.and_then(|trace| trace.digests);
+            let request = SetMirroredFacts {
+                inode: live.inode(),
+                attributes: past.attributes(),
+                extended: past.extended().clone(),
+                digests,
+                is_kept: !matches!(past, ListEntry::Directory(DirectoryInfo { is_kept: false, .. })),
+            };
+            self.tree.set_mirrored_facts(request).await?;
             return Ok(true);
         }
-        let (target, FileAttributes { modified, accessed, mode, owner, .. }) =
-            (FileTarget::Inode(now.inode()), then.attributes());
-        // A mode cannot be removed. One that has been added since becomes the one that a mount showed before.
-        let usual = FileMode::from(if matches!(then, ListEntry::Directory(_)) { 0o755 } else { 0o644 });
-        let mode = mode.or(now.attributes().mode.map(|_| usual));
+
+        // A mode cannot be removed. If one was added after the snapshot, set the default that a mount showed before.
+        let FileAttributes { modified, accessed, mut mode, owner, .. } = past.attributes();
+        if mode.is_none() && live.attributes().mode.is_some() {
+            mode = Some(FileMode::from(if is_directory(past) { DEFAULT_DIRECTORY_MODE } else { DEFAULT_FILE_MODE }));
+        }
         let change = AttributeChange { modified: Some(modified), accessed, mode, owner, clears_set_id: false };
+
         // Set the mode even if only extended attributes differ: when an ACL is removed, its mask replaces the group bits of the stored mode.
-        let differs = change.apply(now.attributes()) != now.attributes() || now.extended() != then.extended();
+        let differs = change.apply(live.attributes()) != live.attributes() || live.extended() != past.extended();
+        if !differs {
+            return Ok(false);
+        }
+
         // Set the mode before the extended attributes: the mode changes the ACL, and restoring the ACL then sets the mode again.
-        let changed = if differs { Some(self.tree.set_attributes(target.clone(), change, None).await?) } else { None };
-        let found = changed.as_ref().unwrap_or(now).extended();
-        self.tree.set_extended(target, found, then.extended()).await?;
-        Ok(differs)
+        let target = FileTarget::Inode(live.inode());
+        let entry = self.tree.set_attributes(target.clone(), change, None).await?;
+        self.tree.set_extended(target, entry.extended(), past.extended()).await?;
+        Ok(true)
     }
+}
+
+/// Returns true if both files are empty, or consist of the same blob.
+fn has_same_bytes(live: &FileInfo, past: &FileInfo) -> bool {
+    let has_same_blob = live.blob.is_some() && live.blob == past.blob;
+    live.size == past.size && (past.size == 0 || has_same_blob)
+}
+
+fn is_directory(entry: &ListEntry) -> bool {
+    matches!(entry, ListEntry::Directory(_))
 }
 
 fn base_of(entry: &ListEntry) -> &[u8] {

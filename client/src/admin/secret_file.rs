@@ -25,6 +25,7 @@ mod tests {
         let secret = KeySecret(std::array::from_fn(|index| index as u8 * 8));
         let text = encode(&secret);
         assert_eq!(decode(text.trim()), Some(secret));
+
         for bad in ["", &text[1..64], &text.trim().repeat(2), &text.trim().replace('8', "g")] {
             assert_eq!(decode(bad), None, "{bad}");
         }

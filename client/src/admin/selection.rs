@@ -7,7 +7,7 @@ use dfs_core::name::{FileName, NameBytes};
 pub enum Selection {
     /// The file with exactly this name.
     File(FileName),
-    /// All names that begin with this text. If it ends with a slash, that is a directory with everything below it.
+    /// All names that begin with this text. A trailing slash selects a whole directory.
     Prefix(NameBytes),
 }
 

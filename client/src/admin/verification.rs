@@ -1,8 +1,6 @@
-//! Verifies files and all other [references](ReferenceKind): checks every copy of every chunk.
+//! Checks every replica of every chunk of files and other [references](ReferenceKind).
 //!
-//! The client asks the metadata leader which storage nodes have copies, and asks each node to read its copies from its
-//! disk. No chunk data is transferred. The nodes report damaged and missing copies to the metadata leader, and repair
-//! replaces them.
+//! The client asks the metadata leader which storage nodes have replicas, and asks each node to read them from its disk. No chunk data is transferred. The nodes report damaged and missing replicas to the metadata leader, and repair replaces them.
 //!
 //! Files that are deleted or replaced meanwhile are verified too, as long as they can be restored.
 
@@ -15,11 +13,11 @@ use crate::admin::references::ReferenceListing;
 use crate::files::client::Client;
 use crate::files::download::{FileRevision, list_all};
 use crate::files::error::ClientError;
-use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, InodeId, NodeId};
+use dfs_core::id::{BlobNumber, GroupIndex, InodeId};
 use dfs_core::limit::{CHUNKS_PER_GROUP, COPY_CHECK_BYTES_MAX, FILES_VERIFIED_AT_ONCE};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::chunk::{CheckCopies, CopyState, RecordedCopy};
+use dfs_core::wire::chunk::{CheckCopies, RecordedCopy};
 use dfs_core::wire::metadata::{
     Extent, FileInfo, GroupHolder, GroupLocations, GroupPage, KeptBlob, ListedReference, ReferenceKind, ReferenceNames,
     ReferenceRole,
@@ -29,52 +27,58 @@ use dfs_transport::lock::Mutex;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use nodes::CheckingNodes;
-use report::{CheckedGroup, CheckedHolder};
+use report::{CheckedGroup, CheckedHolder, GroupReplies};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// Maximum number of groups of the same blob that are checked at once. A group is up to 16 consecutive chunks.
+/// Maximum number of a blob's chunk groups that are checked at once.
 const GROUPS_AT_ONCE: usize = 8;
-/// Maximum number of blobs that a run remembers, so that it checks a blob of several files only once.
+/// Maximum number of blobs whose results are cached for other files that share them.
 const BLOBS_KNOWN_MAX: usize = 1 << 20;
 
 impl Client {
-    /// Checks every copy of every chunk of a file. `results` gets the results while the check runs.
+    /// Checks every replica of a file's chunks, and updates `results` as it goes.
     ///
     /// # Errors
-    /// The metadata leader does not respond. Copies that are damaged or cannot be checked are not errors.
+    /// The metadata leader does not respond. Replicas that are damaged or cannot be checked are not errors.
     pub async fn verify(&self, file: &FileInfo, results: &Verification) -> Result<(), ClientError> {
-        Run::new(self, results).check_file(file).await
+        VerificationRun::new(self, results).check_file(file).await
     }
 
-    /// Checks a file and its older versions. If no file has the name, it checks all other references with this name.
+    /// Checks a file and its older versions.
+    ///
+    /// If no file has the name, checks all other references with this name instead.
     ///
     /// # Errors
     /// The same as for [`Client::verify`], and [`ClientError::NotFound`] if nothing has the name.
     pub async fn verify_name(&self, name: &FileName, results: &Verification) -> Result<(), ClientError> {
-        let run = Run::new(self, results);
-        let others = self.tree().references(ReferenceNames { prefix: name.into(), is_whole: true });
+        let run = VerificationRun::new(self, results);
+        let references = self.tree().references(ReferenceNames { prefix: name.into(), is_whole: true });
+
         match self.tree().stat(name.clone()).await {
             Ok(file) => {
                 run.check_file(&file).await?;
-                run.check_references(others.only(|kind| kind == ReferenceKind::OlderVersion)).await.map(drop)
+                run.check_references(references.only(|kind| kind == ReferenceKind::OlderVersion)).await.map(drop)
             }
-            Err(missing @ ClientError::NotFound { .. }) => {
-                run.check_references(others).await?.then_some(()).ok_or(missing)
+            Err(error @ ClientError::NotFound { .. }) => {
+                let has_references = run.check_references(references).await?;
+                if has_references { Ok(()) } else { Err(error) }
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Checks every copy of every chunk of all references whose names begin with `prefix`. `results` gets the results while
-    /// the check runs.
+    /// Like [`Client::verify`], for all references whose names begin with `prefix`.
     ///
     /// # Errors
     /// The same as for [`Client::verify`].
     pub async fn verify_all(&self, prefix: impl Into<NameBytes>, results: &Verification) -> Result<(), ClientError> {
-        let (run, prefix) = (Run::new(self, results), prefix.into());
-        let (mut listing, mut checks) = (self.tree().list(prefix.clone()), FuturesUnordered::new());
+        let run = VerificationRun::new(self, results);
+        let prefix = prefix.into();
+
+        let mut listing = self.tree().list(prefix.clone());
+        let mut checks = FuturesUnordered::new();
         while let Some(file) = listing.next().await? {
             let run = &run;
             checks.push(async move { run.check_file(&file).await });
@@ -82,10 +86,11 @@ impl Client {
                 checks.next().await.transpose()?;
             }
         }
-        while let Some(checked) = checks.next().await {
-            checked?;
+        while let Some(result) = checks.next().await {
+            result?;
         }
-        // Files come first, because one that is replaced meanwhile becomes another kind of reference.
+
+        // Check the other references last, because a file that is replaced meanwhile becomes one of them.
         run.check_references(self.tree().references(ReferenceNames { prefix, is_whole: false })).await.map(drop)
     }
 }
@@ -93,14 +98,23 @@ impl Client {
 /// The reference whose blobs are being checked.
 #[derive(Clone, Copy, Debug)]
 struct Owner {
-    /// Its file; absent for an open upload.
+    /// The reference's inode. An open upload has none.
     inode: Option<InodeId>,
-    /// The number of copies that it asks for.
+    /// The reference's replica count.
     copies: u8,
-    /// True if the reference consists of one blob. Otherwise its blobs can have other numbers of copies than `copies`.
+    /// True if the reference consists of one blob.
+    ///
+    /// Otherwise the replica counts of its blobs can differ from `copies`.
     is_whole: bool,
-    /// True if only its chunks with an intact copy are reported.
+    /// True if the reference was abandoned, so its lost chunks are not reported as problems.
     is_given_up: bool,
+}
+
+impl Owner {
+    /// Returns how many replicas each chunk should have, or 0 if that is unknown.
+    fn expected_replicas(self) -> u8 {
+        if self.is_whole { self.copies } else { 0 }
+    }
 }
 
 /// Returns true if a request has failed because the reference no longer exists.
@@ -109,20 +123,20 @@ fn is_gone(error: &ClientError) -> bool {
 }
 
 /// One verification of one or more files.
-struct Run<'a> {
+struct VerificationRun<'a> {
     client: &'a Client,
     results: &'a Verification,
     nodes: CheckingNodes,
-    /// What was found for each blob. Another file with the same blob waits for the result of the first one.
+    /// The cached result for each blob. Files that share a blob wait for the first check.
     blobs: Mutex<BTreeMap<BlobNumber, Arc<OnceCell<CopyProblems>>>>,
-    /// The result for intact blobs, which takes no further memory.
+    /// One result that all intact blobs share, to save memory.
     intact: Arc<OnceCell<CopyProblems>>,
 }
 
-impl<'a> Run<'a> {
-    fn new(client: &'a Client, results: &'a Verification) -> Run<'a> {
+impl<'a> VerificationRun<'a> {
+    fn new(client: &'a Client, results: &'a Verification) -> VerificationRun<'a> {
         let intact = Arc::new(OnceCell::new_with(Some(CopyProblems::default())));
-        Run { client, results, nodes: CheckingNodes::default(), blobs: Mutex::default(), intact }
+        VerificationRun { client, results, nodes: CheckingNodes::default(), blobs: Mutex::default(), intact }
     }
 
     async fn check_file(&self, file: &FileInfo) -> Result<(), ClientError> {
@@ -137,102 +151,125 @@ impl<'a> Run<'a> {
 
     /// Checks the references of a listing. Returns false if it has none.
     async fn check_references(&self, mut listing: ReferenceListing) -> Result<bool, ClientError> {
-        let (mut checks, mut has_any) = (FuturesUnordered::new(), false);
-        while let Some(listed) = listing.next().await? {
+        let mut checks = FuturesUnordered::new();
+        let mut has_any = false;
+
+        while let Some(item) = listing.next().await? {
             has_any = true;
-            checks.push(self.check_reference(listed));
+            checks.push(self.check_reference(item));
             if checks.len() >= FILES_VERIFIED_AT_ONCE {
                 checks.next().await.transpose()?;
             }
         }
-        while let Some(checked) = checks.next().await {
-            checked?;
+        while let Some(result) = checks.next().await {
+            result?;
         }
+
         if listing.is_unsupported() {
             self.results.set_partial();
         }
         Ok(has_any)
     }
 
-    async fn check_reference(&self, listed: ListedReference) -> Result<(), ClientError> {
-        let ListedReference { reference, copies, is_given_up, may_read, .. } = &listed;
+    /// Checks all blobs of a reference other than a named file, and records the result.
+    async fn check_reference(&self, item: ListedReference) -> Result<(), ClientError> {
+        let ListedReference { reference, copies, is_given_up, may_read, .. } = &item;
         if !may_read {
             self.results.add_denied();
             return Ok(());
         }
-        let Some(blobs) = self.client.tree().kept_blobs(&listed).await? else {
+        let Some(blobs) = self.client.tree().kept_blobs(&item).await? else {
             self.results.add_gone();
             return Ok(());
         };
-        let is_whole = listed.blob.is_some() && reference.role != ReferenceRole::Upload && !is_given_up;
+
+        let is_whole = item.blob.is_some() && reference.role != ReferenceRole::Upload && !is_given_up;
         let owner = Owner { inode: reference.id.inode(), copies: *copies, is_whole, is_given_up: *is_given_up };
-        let (mut found, mut checked) = (CopyProblems::default(), 0);
+
+        let mut totals = CopyProblems::default();
+        let mut checked_blobs = 0;
         for blob in &blobs {
             match self.check_once(owner, *blob).await {
-                // Displaced bytes expire one by one.
+                // Skip a blob that is gone. The blobs of displaced bytes expire one by one.
                 Err(error) if is_gone(&error) => {}
                 problems => {
-                    found.add(&problems?);
-                    checked += 1;
+                    totals.add(&problems?);
+                    checked_blobs += 1;
                 }
             }
         }
-        if checked == 0 && !blobs.is_empty() {
+
+        if checked_blobs == 0 && !blobs.is_empty() {
             self.results.add_gone();
-        } else if checked > 0 || reference.role != ReferenceRole::Displaced {
-            self.results.add_reference(&reference.name, reference.role, owner.inode, found);
+        } else if checked_blobs > 0 || reference.role != ReferenceRole::Displaced {
+            self.results.add_reference(&reference.name, reference.role, owner.inode, totals);
         }
         Ok(())
     }
 
+    /// Checks the blobs of one revision of a file.
     async fn check_revision(&self, file: &FileInfo) -> Result<CopyProblems, ClientError> {
-        let (client, revision) = (&self.client.context, FileRevision::new(file.clone()));
+        let client = &self.client.context;
+        let revision = FileRevision::new(file.clone());
         let mut extents = revision.all_extents(client).await?;
+
         loop {
             match self.check_blobs(file, &extents).await {
-                // A merge may have replaced the blob.
-                Err(gone @ ClientError::NotFound { .. }) => {
-                    let outdated = std::mem::replace(&mut extents, list_all(client, file.revision()).await?);
-                    if outdated == extents {
-                        return Err(gone);
+                // A merge may have replaced the blob, so retry if the extents have changed.
+                Err(error @ ClientError::NotFound { .. }) => {
+                    let new_extents = list_all(client, file.revision()).await?;
+                    if new_extents == extents {
+                        return Err(error);
                     }
+                    extents = new_extents;
                 }
-                checked => return checked,
+                result => return result,
             }
         }
     }
 
+    /// Checks each blob that `extents` use, and adds up the problems.
     async fn check_blobs(&self, file: &FileInfo, extents: &[Extent]) -> Result<CopyProblems, ClientError> {
-        let used =
-            |&Extent { blob: id, blob_size: size, chunk_size, .. }| (id, KeptBlob { number: id, size, chunk_size });
-        let blobs: BTreeMap<BlobNumber, KeptBlob> = extents.iter().map(used).collect();
-        let (copies, is_whole) = (file.replication, file.extents <= 1);
-        let owner = Owner { inode: Some(file.inode), copies, is_whole, is_given_up: false };
-        let mut found = CopyProblems::default();
-        for blob in blobs.into_values() {
-            found.add(&self.check_once(owner, blob).await?);
+        let mut blobs = BTreeMap::new();
+        for extent in extents {
+            let blob = KeptBlob { number: extent.blob, size: extent.blob_size, chunk_size: extent.chunk_size };
+            blobs.insert(blob.number, blob);
         }
-        Ok(found)
+
+        let owner = Owner {
+            inode: Some(file.inode),
+            copies: file.replication,
+            is_whole: file.extents <= 1,
+            is_given_up: false,
+        };
+        let mut problems = CopyProblems::default();
+        for blob in blobs.into_values() {
+            problems.add(&self.check_once(owner, blob).await?);
+        }
+        Ok(problems)
     }
 
-    /// Checks all copies of a blob, unless that was done for another reference.
+    /// Checks all replicas of a blob, unless that was done for another reference.
     async fn check_once(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
         if owner.is_given_up {
             // Do not cache this result for other references of the blob, because it leaves out the lost chunks.
             return self.check_blob(owner, blob).await;
         }
-        let (cell, mut is_known) = (self.known(blob.number), true);
+
+        let cell = self.cache_entry(blob.number);
+        let mut is_cached = true;
         let check = || {
-            is_known = false;
+            is_cached = false;
             self.check_blob(owner, blob)
         };
-        let checked = *cell.get_or_try_init(check).await?;
-        if is_known {
+        let problems = *cell.get_or_try_init(check).await?;
+
+        if is_cached {
             self.results.add_known(blob.size);
-        } else if checked == CopyProblems::default() {
+        } else if problems == CopyProblems::default() {
             self.blobs.lock().insert(blob.number, Arc::clone(&self.intact));
         }
-        Ok(checked)
+        Ok(problems)
     }
 
     async fn locate(&self, owner: Owner, blob: BlobNumber, first: GroupIndex) -> Result<GroupPage, ClientError> {
@@ -242,8 +279,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Returns the result for a blob, which may not be there yet.
-    fn known(&self, blob: BlobNumber) -> Arc<OnceCell<CopyProblems>> {
+    /// Returns the cell for a blob's result, which is empty until the blob has been checked.
+    fn cache_entry(&self, blob: BlobNumber) -> Arc<OnceCell<CopyProblems>> {
         let mut blobs = self.blobs.lock();
         let cell = Arc::clone(blobs.entry(blob).or_default());
         if blobs.len() > BLOBS_KNOWN_MAX {
@@ -252,32 +289,39 @@ impl<'a> Run<'a> {
         cell
     }
 
-    /// Checks all copies of a blob, which `owner` keeps.
+    /// Checks all replicas of one of `owner`'s blobs, several groups at once.
     async fn check_blob(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
-        let groups = blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
-        let (mut found, mut checks, mut next) = (CopyProblems::default(), FuturesUnordered::new(), 0);
-        while u64::from(next) < groups {
-            let page = Arc::new(self.locate(owner, blob.number, GroupIndex(next)).await?);
+        let group_count = blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
+        let mut problems = CopyProblems::default();
+        let mut checks = FuturesUnordered::new();
+        let mut next_group = 0;
+
+        while u64::from(next_group) < group_count {
+            let page = Arc::new(self.locate(owner, blob.number, GroupIndex(next_group)).await?);
             if page.groups.is_empty() {
                 return Err(ClientError::InvalidReply("a page of locations has no groups"));
             }
-            for place in 0..page.groups.len() {
+
+            for index in 0..page.groups.len() {
                 let page = Arc::clone(&page);
-                checks.push(async move { self.check_group(owner, blob, &page, &page.groups[place]).await });
+                checks.push(async move { self.check_group(owner, blob, &page, &page.groups[index]).await });
                 if checks.len() >= GROUPS_AT_ONCE
                     && let Some(group) = checks.next().await
                 {
-                    found.add(&group?.problems());
+                    problems.add(&group?.problems());
                 }
-                next += 1;
+                next_group += 1;
             }
         }
+
         while let Some(group) = checks.next().await {
-            found.add(&group?.problems());
+            problems.add(&group?.problems());
         }
-        Ok(found)
+
+        Ok(problems)
     }
 
+    /// Checks the replicas of one group, and adds them to the results.
     async fn check_group(
         &self,
         owner: Owner,
@@ -286,84 +330,65 @@ impl<'a> Run<'a> {
         group: &GroupLocations,
     ) -> Result<CheckedGroup, ClientError> {
         if let Some(parity) = group.parity_group() {
-            return self.check_stripes(owner, blob, page, [group, &parity]).await;
+            return self.check_stripes(owner, blob, page, group, &parity).await;
         }
+
         let holders = self.check_holders(blob, page, group).await;
-        let mut states = holders.iter().flat_map(|holder| &holder.states);
-        if states.any(|(_, state)| *state == Some(CopyState::Missing)) {
-            // Fails if the file was deleted for good meanwhile. Its copies are then missing for that reason.
+        if holders.iter().any(CheckedHolder::has_missing) {
+            // Locate the group again, because its replicas may have moved. This fails if they are missing because the file was purged.
             let page = self.locate(owner, blob.number, group.group).await?;
-            // A copy has moved if the chunk now has enough others.
-            let now = page.groups.first().map_or(&[][..], |group| &group.holders);
-            let has_moved = |node, slot| {
-                let mut holders = now.iter().filter(|holder| holder.held.has(slot));
-                holders.clone().count() >= usize::from(owner.copies) && holders.all(|holder| holder.node != node)
-            };
-            let is_fine = |holder: &CheckedHolder| {
-                holder.states.iter().all(|(slot, state)| match state {
-                    Some(CopyState::Missing) => has_moved(holder.node, *slot),
-                    state => matches!(state, None | Some(CopyState::Intact { .. })),
-                })
-            };
-            if holders.iter().all(is_fine)
-                && let Some(group) = page.groups.first()
+            if let Some(new_group) = page.groups.first()
+                && holders.iter().all(|holder| holder.is_explained_by_moves(new_group, owner.copies))
             {
-                return Box::pin(self.check_group(owner, blob, &page, group)).await;
+                return Box::pin(self.check_group(owner, blob, &page, new_group)).await;
             }
         }
+
         let length = |slot| blob.chunk_size.chunk_length(blob.size, u64::from(group.group.chunk(slot).0));
-        let checked = match owner.is_given_up {
-            true => CheckedGroup::without_lost(group, holders, length),
-            false => CheckedGroup::new(group, if owner.is_whole { owner.copies } else { 0 }, &holders, length),
+        let summary = if owner.is_given_up {
+            CheckedGroup::without_lost(group, holders, length)
+        } else {
+            CheckedGroup::new(group, owner.expected_replicas(), &holders, length)
         };
-        self.results.add_group(&checked);
-        Ok(checked)
+        self.results.add_group(&summary);
+        Ok(summary)
     }
 
-    /// Checks a group and its parity. If copies are missing because the group has changed meanwhile, checks it again.
+    /// Checks an erasure-coded group and its parity, and adds them to the results.
     async fn check_stripes(
         &self,
         owner: Owner,
         blob: KeptBlob,
         page: &GroupPage,
-        groups @ [data, parity]: [&GroupLocations; 2],
+        data: &GroupLocations,
+        parity: &GroupLocations,
     ) -> Result<CheckedGroup, ClientError> {
-        let holders: [_; 2] =
-            tokio::join!(biased; self.check_holders(blob, page, data), self.check_holders(blob, page, parity)).into();
-        let missing = holders.iter().zip(groups).flat_map(|(holders, group)| {
-            let states = holders.iter().flat_map(|holder| holder.states.iter().map(move |state| (holder.node, state)));
-            states
-                .filter(|(_, (_, state))| *state == Some(CopyState::Missing))
-                .map(|(node, (slot, _))| (group.group.chunk(*slot), node))
-        });
-        let missing = Vec::from_iter(missing);
-        if !missing.is_empty() {
-            let page = self.locate(owner, blob.number, data.group).await?;
-            // Check again only if the leader lists none of the missing copies any more. A lost copy stays listed if it was the last one.
-            let has_moved = |now: &GroupLocations, (chunk, node): (ChunkIndex, NodeId)| {
-                let holders =
-                    if now.parity.is_none() && chunk.group().is_parity() { &[] } else { now.holders_beside(chunk) };
-                holders.iter().all(|holder| holder.node != node || !holder.worth_trying().has(chunk.slot()))
-            };
-            if let Some(now) = page.groups.first().filter(|now| missing.iter().all(|copy| has_moved(now, *copy))) {
-                return Box::pin(self.check_group(owner, blob, &page, now)).await;
+        let (data_holders, parity_holders) =
+            tokio::join!(biased; self.check_holders(blob, page, data), self.check_holders(blob, page, parity));
+        let data = GroupReplies { locations: data, holders: data_holders };
+        let parity = GroupReplies { locations: parity, holders: parity_holders };
+
+        // Check again if the leader no longer lists any of the missing replicas, because then they have only moved. A lost replica stays listed if it was the last one.
+        if data.holders.iter().chain(&parity.holders).any(CheckedHolder::has_missing) {
+            let page = self.locate(owner, blob.number, data.locations.group).await?;
+            if let Some(new_group) = page.groups.first()
+                && !data.lacks_replica_listed_in(new_group)
+                && !parity.lacks_replica_listed_in(new_group)
+            {
+                return Box::pin(self.check_group(owner, blob, &page, new_group)).await;
             }
         }
-        let checked = CheckedGroup::of_stripes(
-            groups,
-            if owner.is_whole { owner.copies } else { 0 },
-            &holders,
-            owner.is_given_up,
-        );
-        self.results.add_group(&checked);
-        Ok(checked)
+
+        let summary = CheckedGroup::of_stripes(&data, &parity, owner.expected_replicas(), owner.is_given_up);
+        self.results.add_group(&summary);
+        Ok(summary)
     }
 
     async fn check_holders(&self, blob: KeptBlob, page: &GroupPage, group: &GroupLocations) -> Vec<CheckedHolder> {
         join_all(group.holders.iter().map(|holder| self.check_holder(blob, page, group, holder))).await
     }
 
-    /// Asks one storage node to check its copies of a group's chunks.
+    /// Asks one storage node to check its replicas of a group's chunks.
     async fn check_holder(
         &self,
         blob: KeptBlob,
@@ -371,26 +396,39 @@ impl<'a> Run<'a> {
         group: &GroupLocations,
         holder: &GroupHolder,
     ) -> CheckedHolder {
-        let mut checked = CheckedHolder { node: holder.node, states: Vec::new() };
         let access = page.addresses.iter().zip(&page.tokens).find(|(address, _)| address.node == holder.node);
-        let held =
-            holder.worth_trying().slots().filter_map(|slot| Some((slot, group.chunks.get(slot as usize)?.epoch)));
-        let held: Vec<_> = held.collect();
+        let replicas: Vec<_> = holder
+            .worth_trying()
+            .slots()
+            .filter_map(|slot| Some((slot, group.chunks.get(slot as usize)?.epoch)))
+            .collect();
+
         let chunk_bytes = blob.chunk_size.bytes();
-        for held in held.chunks((COPY_CHECK_BYTES_MAX / chunk_bytes).max(1) as usize) {
-            let copies =
-                held.iter().map(|(slot, epoch)| RecordedCopy { index: group.group.chunk(*slot), epoch: *epoch });
-            let asked = match access {
+        let batch_size = (COPY_CHECK_BYTES_MAX / chunk_bytes).max(1) as usize;
+        let mut states = Vec::new();
+
+        for batch in replicas.chunks(batch_size) {
+            let reply = match access {
                 Some((address, token)) => {
-                    let request = CheckCopies { blob: group.blob, copies: copies.collect(), token: *token };
-                    let bytes = chunk_bytes.saturating_mul(u32::try_from(held.len()).unwrap_or(u32::MAX));
+                    let copies = batch
+                        .iter()
+                        .map(|(slot, epoch)| RecordedCopy { index: group.group.chunk(*slot), epoch: *epoch })
+                        .collect();
+                    let request = CheckCopies { blob: group.blob, copies, token: *token };
+                    let bytes = chunk_bytes.saturating_mul(u32::try_from(batch.len()).unwrap_or(u32::MAX));
                     self.nodes.check(&self.client.context, *address, &request, bytes).await
                 }
                 None => Err(CallError::TimedOut),
             };
-            let states = asked.map_or_else(|_| vec![None; held.len()], |states| states.into_iter().map(Some).collect());
-            checked.states.extend(held.iter().map(|(slot, _)| *slot).zip(states));
+
+            // If the request failed, its replicas count as unchecked.
+            let slots = batch.iter().map(|(slot, _)| *slot);
+            match reply {
+                Ok(batch_states) => states.extend(slots.zip(batch_states.into_iter().map(Some))),
+                Err(_) => states.extend(slots.map(|slot| (slot, None))),
+            }
         }
-        checked
+
+        CheckedHolder { node: holder.node, states }
     }
 }

@@ -21,15 +21,17 @@ use std::sync::Arc;
 pub struct Buckets<'c>(pub(crate) &'c Arc<ClientContext>);
 
 impl Buckets<'_> {
-    /// Creates a bucket, or makes an existing directory one.
+    /// Creates a bucket, or turns an existing directory into one.
     ///
     /// # Errors
-    /// The name is taken, or the owner has as many buckets as it may have.
+    /// The name is taken, or the owner has reached the bucket limit.
     pub async fn create(self, request: &CreateBucket) -> Result<BucketInfo, ClientError> {
         self.0.ask_once(request, Subject::File(&request.name.directory().into())).await
     }
 
-    /// Removes an empty bucket with its directory. With `keeps_files`, the directory stays and need not be empty.
+    /// Removes an empty bucket and its directory.
+    ///
+    /// With `keeps_files`, the directory stays and need not be empty.
     ///
     /// # Errors
     /// The bucket is not empty, or this client may not manage it.
@@ -37,13 +39,18 @@ impl Buckets<'_> {
         self.0.ask_once(&RemoveBucket { bucket, keeps_files }, Subject::Cluster).await
     }
 
-    /// Returns the file that made the removal of a bucket fail with `error`, if no listing of objects shows it.
+    /// Explains why a bucket that looks empty could not be removed.
+    ///
+    /// If `error` says that the bucket is not empty although it lists no objects, returns a file that listings hide.
     pub async fn find_hidden_file(self, bucket: InodeId, error: &ClientError) -> Option<NameBytes> {
-        error.bucket_refusal().filter(|refusal| **refusal == BucketRefusal::NotEmpty)?;
+        if error.bucket_refusal() != Some(&BucketRefusal::NotEmpty) {
+            return None;
+        }
+
         let keys =
             KeySelection { bucket, prefix: String::new(), delimiter: String::new(), after: String::new(), limit: 1 };
-        let page = Objects(self.0).list(keys).await.ok().filter(|page| page.items.is_empty())?;
-        page.hidden.0
+        let page = Objects(self.0).list(keys).await.ok()?;
+        if page.items.is_empty() { page.hidden.0 } else { None }
     }
 
     /// Gives a bucket to another user. Only an administrator may do that.
@@ -78,7 +85,7 @@ impl Buckets<'_> {
         self.0.leader.ask(&ShowBucket { bucket }, Subject::Cluster).await
     }
 
-    /// Returns the buckets that this client owns, by name. An administrator gets all.
+    /// Returns this client's buckets, sorted by name. An administrator gets all buckets.
     pub async fn list(self) -> Result<Vec<BucketInfo>, ClientError> {
         all_pages(self.0, Subject::Cluster, |all: &[BucketInfo]| ListBuckets {
             after: all.last().map(|last| last.name.to_string()),
@@ -89,7 +96,7 @@ impl Buckets<'_> {
     /// Sets how many buckets a user may own.
     ///
     /// # Errors
-    /// The user was never added, or this client is no administrator.
+    /// The user was never added, or this client is not an administrator.
     pub async fn set_limit(self, user: &str, buckets: u32) -> Result<(), ClientError> {
         self.0.ask_once(&SetBucketLimit { user: user.to_owned(), buckets }, Subject::Cluster).await
     }

@@ -39,8 +39,9 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::io::AsyncRead;
 
-/// A handle to one cluster, which reads and writes files. [`Client::tree`] and [`Client::admin`] have the other operations.
-/// Clones share the network connections.
+/// A handle for reading and writing the files of one cluster.
+///
+/// [`Client::tree`] and [`Client::admin`] have the other operations. Clones share the network connections.
 ///
 /// To cancel a method, drop its future. If the cluster does not respond, a method fails after a timeout from
 /// [`ClientSettings`]. In that case, a change such as a deletion may or may not have taken effect. If the method
@@ -52,8 +53,9 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to a cluster. `cluster` is the path of the cluster's directory or [cluster file](ClusterFile). Must be
-    /// called inside a tokio runtime.
+    /// Connects to a cluster, given the path of its directory or [cluster file](ClusterFile).
+    ///
+    /// Must be called inside a tokio runtime.
     ///
     /// # Errors
     /// The cluster file is missing or invalid, or no metadata node responds.
@@ -63,8 +65,9 @@ impl Client {
         Ok(client)
     }
 
-    /// Creates a client from a cluster's directory or [cluster file](ClusterFile). It sends nothing before its first request,
-    /// and uses a renewed certificate within ten seconds.
+    /// Creates a client from a cluster's directory or [cluster file](ClusterFile).
+    ///
+    /// The client sends nothing before its first request. It picks up a renewed certificate from the file within ten seconds.
     ///
     /// # Errors
     /// The cluster file is missing or invalid, or the local socket cannot be opened.
@@ -74,8 +77,9 @@ impl Client {
         Client::bind(world, file.identity()?, file.addresses.clone(), settings, Some(file.store()))
     }
 
-    /// Creates a client without a cluster file. `world` provides the clock, randomness and sockets; `seeds` are
-    /// addresses of metadata nodes, such as [`SocketAddr`]s. The client sends nothing before its first request.
+    /// Creates a client without a cluster file.
+    ///
+    /// `world` provides the clock, randomness and sockets. `seeds` are addresses of metadata nodes, such as [`SocketAddr`]s. The client sends nothing before its first request.
     ///
     /// # Errors
     /// `seeds` is empty, or the local socket cannot be opened.
@@ -88,6 +92,7 @@ impl Client {
         Client::bind(world, identity, seeds.into_iter().map(Into::into).collect(), settings, None)
     }
 
+    /// Opens a local socket that suits the first seed's address family, and creates the client.
     fn bind(
         world: &World,
         identity: Identity,
@@ -95,23 +100,23 @@ impl Client {
         settings: ClientSettings,
         file: Option<ClusterFileStore>,
     ) -> Result<Client, ClientError> {
-        let first = seeds.first().ok_or(ClientError::NoSeeds)?;
+        let first_seed = seeds.first().ok_or(ClientError::NoSeeds)?;
         let bind = |listen: SocketAddr| {
-            let usual = EndpointSettings { listen, cluster: settings.cluster, ..EndpointSettings::default() };
-            let max_udp_payload = settings.max_udp_payload.unwrap_or(usual.max_udp_payload);
-            Endpoint::bind(
-                world,
-                identity.clone(),
-                EndpointSettings { max_udp_payload, large_packets: settings.large_packets, ..usual },
-            )
+            let defaults = EndpointSettings { listen, cluster: settings.cluster, ..EndpointSettings::default() };
+            let max_udp_payload = settings.max_udp_payload.unwrap_or(defaults.max_udp_payload);
+            let settings = EndpointSettings { max_udp_payload, large_packets: settings.large_packets, ..defaults };
+            Endpoint::bind(world, identity.clone(), settings)
         };
-        let (any_v4, any_v6) = ((Ipv4Addr::UNSPECIFIED, 0).into(), (Ipv6Addr::UNSPECIFIED, 0).into());
-        let endpoint = match (settings.listen, first) {
+
+        let any_v4 = (Ipv4Addr::UNSPECIFIED, 0).into();
+        let any_v6 = (Ipv6Addr::UNSPECIFIED, 0).into();
+        let endpoint = match (settings.listen, first_seed) {
             (Some(listen), _) => bind(listen),
             (None, HostAddress::Ip(SocketAddr::V4(_))) => bind(any_v4),
             // An IPv6 socket can also send to IPv4 addresses.
             (None, _) => bind(any_v6).or_else(|_| bind(any_v4)),
         }?;
+
         Ok(Client::with_context(ClientContext::new(world, endpoint, seeds, settings, file)))
     }
 
@@ -120,9 +125,9 @@ impl Client {
         Client { tree: Tree::new(context.clone()), context }
     }
 
-    /// Returns a client whose requests have the rights of `signer`. This client needs the certificate of a gateway.
+    /// Returns a client whose requests have the rights of `signer`.
     ///
-    /// The call is cheap. Both clients share their connections and what they know about the nodes, but nothing about files.
+    /// This client must have a gateway's certificate. The call is cheap: both clients share their connections and their knowledge of the nodes, but no information about files.
     #[must_use]
     pub fn signed_by(&self, signer: Signer) -> Client {
         Client::with_context(self.context.signed_by(signer, None))
@@ -190,14 +195,15 @@ impl Client {
         self.context.endpoint.certificate_expires()
     }
 
-    /// Returns the history of the metadata that this client has last seen. A recovery of the cluster changes it.
+    /// Returns the metadata history that this client last saw. A recovery starts a new one.
     #[must_use]
     pub fn history(&self) -> Option<History> {
         self.context.endpoint.cluster().map(|cluster| cluster.history)
     }
 
-    /// Creates a file from bytes, such as `&b"text"[..]`, or from everything that a reader delivers. Returns once the
-    /// file is durable.
+    /// Creates a file from a reader or from bytes, such as `&b"text"[..]`.
+    ///
+    /// Returns once the file is durable.
     ///
     /// # Errors
     /// The same as for [`Client::upload`].
@@ -206,8 +212,9 @@ impl Client {
         self.upload(ReaderSource(content), request).await
     }
 
-    /// Uploads the local file at `path` as a new file with the same modification time. Returns once the new file is
-    /// durable.
+    /// Uploads the local file at `path` as a new file with the same modification time.
+    ///
+    /// Returns once the new file is durable.
     ///
     /// # Errors
     /// The same as for [`Client::upload`].
@@ -224,19 +231,23 @@ impl Client {
     /// The file does not exist, is larger than 64 MiB or cannot be read.
     pub async fn get(&self, name: &str) -> Result<Vec<u8>, ClientError> {
         let reader = self.read(name, ..).await?;
-        match reader.remaining() {
-            size if size > CLIENT_IN_FLIGHT_BYTES as u64 => Err(ClientError::TooLargeForMemory { size }),
-            _ => reader.read_all().await,
+        let size = reader.remaining();
+        if size > CLIENT_IN_FLIGHT_BYTES as u64 {
+            return Err(ClientError::TooLargeForMemory { size });
         }
+
+        reader.read_all().await
     }
 
-    /// Opens a file to read a range of its bytes, such as `..` or `0..4096`. A range that extends beyond the end of the
-    /// file is shortened.
+    /// Opens a file to read a range of its bytes, such as `..` or `0..4096`.
+    ///
+    /// A range that extends beyond the end of the file is shortened.
     ///
     /// # Errors
     /// The file does not exist.
     pub async fn read(&self, name: &str, range: impl RangeBounds<u64>) -> Result<FileReader, ClientError> {
         let (file, locations) = self.look_up(FileName::new(name)?.into()).await?;
+
         let first = match range.start_bound() {
             Bound::Included(first) => *first,
             Bound::Excluded(before) => before.saturating_add(1),
@@ -247,38 +258,35 @@ impl Client {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
+
         let offset = first.min(file.size);
         let span = FileSpan { offset, length: end.min(file.size).saturating_sub(offset) };
-        Ok(FileReader::new(
-            Arc::clone(&self.context),
-            FileRevision::new(file),
-            locations,
-            vec![span],
-            &DownloadRequest::default(),
-        ))
+        Ok(self.read_located(FileRevision::new(file), locations, vec![span], &DownloadRequest::default()))
     }
 
-    /// Creates a file with the bytes of `source`. The file becomes visible under its name once a majority of the copies
-    /// of every chunk is durable. If the upload fails, no part of the file is visible. The file gets the
-    /// [holes](Source::skip_holes) of the source, except in an append.
+    /// Creates a file with the bytes of `source`.
+    ///
+    /// The file becomes visible under its name once a majority of each chunk's replicas is durable. If the upload fails, no part of the file is visible. The source's [holes](Source::skip_holes) are preserved, except in an append.
     ///
     /// # Errors
     /// A file with this name already exists, the source cannot be read, or too few storage nodes are available.
     pub async fn upload(&self, mut source: impl Source, request: UploadRequest<'_>) -> Result<FileInfo, ClientError> {
-        let new = NewInode { id: None, attributes: request.attributes, replication: request.replication };
-        let destination = Destination::name(&self.tree, request.name.clone().into(), request.replace, new);
+        let new_inode = NewInode { id: None, attributes: request.attributes, replication: request.replication };
+        let destination = Destination::name(&self.tree, request.name.clone().into(), request.replace, new_inode);
         let layout = match request.replace {
             Replace::Append => None,
             _ => source.skip_holes().await.map_err(ClientError::of_source)?,
         };
-        self.write((source, layout), StageRequest::from(&request), destination).await
+
+        self.write(source, layout, StageRequest::from(&request), destination).await
     }
 
-    /// Like [`Client::upload`] for a regular file that is an object from its first moment, with digests and properties that are
-    /// known beforehand. `request.name` is the whole name of its key. Its condition decides whether an object is replaced.
+    /// Like [`Client::upload`], but creates an S3 object with known digests and properties.
+    ///
+    /// `request.name` is the object's full path. The condition in `object` decides whether an existing object is replaced.
     ///
     /// # Errors
-    /// Those of [`Client::upload`], and the rules of buckets.
+    /// The same as for [`Client::upload`], or the bucket's rules refuse the object.
     pub async fn upload_object(
         &self,
         mut source: impl Source,
@@ -286,11 +294,10 @@ impl Client {
         object: NewObject,
     ) -> Result<FileInfo, ClientError> {
         let layout = source.skip_holes().await.map_err(ClientError::of_source)?;
-        self.write((source, layout), StageRequest::from(&request), Destination::object(object, request.attributes))
-            .await
+        self.write(source, layout, StageRequest::from(&request), Destination::object(object, request.attributes)).await
     }
 
-    /// Opens one revision of a file for reading. `file` is a result of [`Tree::stat`] or [`Tree::list`].
+    /// Opens a revision for reading, as returned by [`Tree::stat`] or [`Tree::list`].
     ///
     /// # Errors
     /// The requested range begins beyond the end of the file.
@@ -298,8 +305,9 @@ impl Client {
         Ok(self.read_revision(FileRevision::new(file.clone()), vec![request.span(file)?], request))
     }
 
-    /// Looks up a file and starts to read it, like [`Tree::stat`] and [`Client::download`]. Files of up to 16 chunks need only one
-    /// request to the metadata leader.
+    /// Looks up a file and starts to read it, like [`Tree::stat`] and [`Client::download`].
+    ///
+    /// Files of up to 16 chunks need only one request to the metadata leader.
     pub async fn open(
         &self,
         target: impl Into<FileTarget>,
@@ -310,6 +318,7 @@ impl Client {
         Ok(FileReader::new(Arc::clone(&self.context), FileRevision::new(file), locations, vec![span], request))
     }
 
+    /// Returns a file's metadata, and any chunk locations that came with it.
     async fn look_up(&self, target: FileTarget) -> Result<(FileInfo, GroupPage), ClientError> {
         match self.tree().open(target.clone()).await? {
             OpenedEntry { entry: Some(ListEntry::File(file)), locations, .. } => Ok((file, locations)),
@@ -317,9 +326,9 @@ impl Client {
         }
     }
 
-    /// Compares a local copy, such as a partial download, with a file in the cluster. Returns how many bytes at
-    /// the start of the copy match the file, counted in whole chunks and holes. The cluster sends only checksums. If
-    /// reading `copy` fails, the comparison ends there.
+    /// Returns how many leading bytes of a local copy, such as a partial download, match `file`.
+    ///
+    /// Only whole chunks and holes count, because the cluster sends only checksums. If reading `copy` fails, the comparison ends there.
     ///
     /// # Errors
     /// This revision of the file no longer exists.
@@ -327,8 +336,9 @@ impl Client {
         download::verified_prefix(&self.context, file, copy).await
     }
 
-    /// Appends everything that a reader delivers to a file, or creates the file. Several clients can append to the same
-    /// file. The bytes of each call stay together.
+    /// Appends `content` to a file, which is created if necessary.
+    ///
+    /// Several clients can append to the same file. The bytes of each call stay together.
     ///
     /// # Errors
     /// The same as for [`Client::upload`].
@@ -337,8 +347,9 @@ impl Client {
         self.upload(ReaderSource(content), UploadRequest { replace: Replace::Append, ..request }).await
     }
 
-    /// Writes everything that a reader delivers over the bytes of a file from `offset` on, in one atomic step. The file keeps
-    /// its inode, and grows if necessary.
+    /// Atomically overwrites a file's bytes with `content`, starting at `offset`.
+    ///
+    /// The file keeps its inode, and grows if necessary.
     ///
     /// # Errors
     /// [`ClientError::Replaced`] if the bytes of the file have changed since `file` was looked up. The other errors are those of
@@ -352,28 +363,35 @@ impl Client {
         let request =
             StageRequest { chunk_size: Some(file.chunk_size), ..StageRequest::new(UploadTarget::Inode(file.inode)) };
         let destination = Destination::range(file, offset, self.context.world.wall_clock.now().into());
-        self.write((ReaderSource(content), None), request, destination).await
+        self.write(ReaderSource(content), None, request, destination).await
     }
 
+    /// Uploads `source`, commits it to `destination`, and merges the file's extents if needed.
     async fn write(
         &self,
-        (source, layout): (impl Source, Option<SparseLayout>),
+        source: impl Source,
+        layout: Option<SparseLayout>,
         request: StageRequest<'_>,
         destination: Destination<'_>,
     ) -> Result<FileInfo, ClientError> {
-        let (writer, overwrites) = (self.writer().with_progress(request.progress), destination.overwrites());
+        let writer = self.writer().with_progress(request.progress);
+        let overwrites = destination.overwrites();
         let mut upload = SourceUpload::new(Stager::new(&self.context, source, request), layout, destination);
-        let committed = writer.write(&mut upload).await;
-        Box::pin(upload.finish(committed.as_ref().err())).await;
-        let committed = committed?;
-        // A write that leaves no waste itself does not wait for that of others.
-        let merge = FileMerge::after(&committed).filter(|_| overwrites || !committed.crowded.is_empty());
-        if let Some(mut merge) = merge
+
+        let result = writer.write(&mut upload).await;
+        Box::pin(upload.finish(result.as_ref().err())).await;
+        let outcome = result?;
+
+        // Merge only after an overwrite, or if the file has too many extents. An append should not wait to reclaim the space that other writes wasted.
+        let should_merge = overwrites || !outcome.crowded.is_empty();
+        if should_merge
+            && let Some(mut merge) = FileMerge::after(&outcome)
             && let Err(error) = Box::pin(merge.run(&self.context, false)).await
         {
-            tracing::warn!(name = %committed.file.name, %error, "the bytes are stored, but the file could not be merged");
+            tracing::warn!(name = %outcome.file.name, %error, "the bytes are stored, but the file could not be merged");
         }
-        Ok(committed.file)
+
+        Ok(outcome.file)
     }
 
     /// Returns the number of bytes that this client has sent, counted as UDP payload.
@@ -382,7 +400,7 @@ impl Client {
         self.traffic().iter().map(|thread| thread.sent_bytes).sum()
     }
 
-    /// Returns what the socket of each thread has sent and received, beginning with the client's own.
+    /// Returns the traffic of the client's own socket, followed by each transfer thread's.
     #[must_use]
     pub fn traffic(&self) -> Vec<ThreadTraffic> {
         self.endpoints().iter().map(ThreadTraffic::of).collect()
@@ -392,15 +410,17 @@ impl Client {
         [vec![self.context.endpoint.clone()], self.context.threads.endpoints()].concat()
     }
 
-    /// Returns how many chunks of this size a transfer moves at once if it has `asked` for that many. The default grows with the
-    /// round trip to the cluster, once there is a connection.
+    /// Returns how many chunks of this size a transfer moves at once.
+    ///
+    /// `preference` overrides the default, which grows with the round-trip time to the cluster.
     #[must_use]
-    pub fn parallel_chunks(&self, asked: Option<usize>, chunk_size: ChunkSize) -> usize {
-        self.context.parallel_chunks(asked, chunk_size)
+    pub fn parallel_chunks(&self, preference: Option<usize>, chunk_size: ChunkSize) -> usize {
+        self.context.parallel_chunks(preference, chunk_size)
     }
 
-    /// Returns the size of the largest datagram that this client can send to a storage node now, in bytes. `None` if it has no
-    /// connection for chunks.
+    /// Returns the size of the largest datagram that can reach a storage node now, in bytes.
+    ///
+    /// Returns `None` if the client has no connection for chunk data.
     #[must_use]
     pub fn largest_datagram(&self) -> Option<u16> {
         self.context.peers.largest_datagram()
@@ -411,7 +431,9 @@ impl Client {
         self.context.leader.is_coding().await
     }
 
-    /// Closes all connections and notifies the nodes. Operations in progress fail. A certificate that is due is renewed first.
+    /// Closes all connections and notifies the nodes.
+    ///
+    /// Operations in progress fail. If the certificate is due for renewal, it is renewed first.
     pub async fn close(&self) {
         if let Some(upkeep) = &self.context.upkeep {
             upkeep.finish().await;

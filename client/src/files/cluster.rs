@@ -1,4 +1,4 @@
-//! The cluster file, which contains the addresses of a cluster, and the certificate and private key of the client.
+//! The cluster file, which holds a cluster's addresses and the client's credentials.
 //!
 //! A cluster file is a small TOML file. Relative paths in a cluster file start at the directory of that file:
 //!
@@ -32,11 +32,11 @@ use std::{fmt, io};
 /// Name of the cluster file in a cluster directory.
 pub const FILE_NAME: &str = "client.toml";
 
-/// The contents of a cluster file: the addresses of the cluster, and the credentials of the client.
+/// The contents of a cluster file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterFile {
-    /// Where the file is.
+    /// The path that the file was read from.
     #[serde(skip)]
     pub path: PathBuf,
     /// The id of the cluster. Without it, the client uses the cluster that responds first.
@@ -56,14 +56,14 @@ pub struct ClusterFile {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged, from = "String")]
 pub enum Pem {
-    /// It is in this file.
+    /// The path of a PEM file.
     File(PathBuf),
-    /// It is in the cluster file itself.
+    /// The PEM text, embedded in the cluster file.
     Text(String),
 }
 
 impl Pem {
-    /// Returns the text of this part of an identity.
+    /// Returns the PEM text, and reads it from its file if necessary.
     ///
     /// # Errors
     /// The file cannot be read, or has a private key that others can read.
@@ -77,7 +77,7 @@ impl Pem {
 
 impl From<String> for Pem {
     fn from(value: String) -> Pem {
-        // Even a damaged key must not be taken for a path, which error messages show.
+        // Treat anything that resembles PEM as text. Error messages show paths, so a damaged key would leak as one.
         if value.contains("-----") || value.contains('\n') { Pem::Text(value) } else { Pem::File(value.into()) }
     }
 }
@@ -139,23 +139,26 @@ pub enum ClusterFileError {
 }
 
 impl ClusterFile {
-    /// Reads a cluster file. `path` is the file, or a directory that contains `client.toml`. Relative paths in the file
-    /// are resolved against the directory of the file.
+    /// Reads a cluster file, given its path or a directory that contains `client.toml`.
+    ///
+    /// Relative paths in the file are resolved against the file's directory.
     ///
     /// # Errors
     /// The cluster file does not exist or is not valid.
     pub fn find(path: &Path) -> Result<ClusterFile, ClusterFileError> {
-        let (mut found, _) = ClusterFile::parse(path)?;
-        let directory = found.path.parent().unwrap_or(Path::new(""));
-        for pem in [&mut found.ca, &mut found.certificate, &mut found.key] {
+        let (mut file, _) = ClusterFile::parse(path)?;
+
+        let directory = file.path.parent().unwrap_or(Path::new(""));
+        for pem in [&mut file.ca, &mut file.certificate, &mut file.key] {
             if let Pem::File(path) = pem {
                 *path = directory.join(&*path);
             }
         }
-        Ok(found)
+
+        Ok(file)
     }
 
-    /// Changes a cluster file atomically. The comments at its beginning stay.
+    /// Changes a cluster file atomically, and preserves its leading comments.
     ///
     /// # Errors
     /// The file cannot be read or written.
@@ -163,6 +166,7 @@ impl ClusterFile {
         let (old, text) = ClusterFile::parse(path)?;
         let mut new = old.clone();
         change(&mut new);
+
         if new != old {
             let comments: String = text.split_inclusive('\n').take_while(|line| line.starts_with('#')).collect();
             replace_file(&old.path, &(comments + &toml::to_string(&new)?))?;
@@ -170,22 +174,26 @@ impl ClusterFile {
         Ok(())
     }
 
-    /// Returns the values of a file as they are written, and its text.
+    /// Reads a cluster file without resolving its relative paths. Also returns the raw text.
     fn parse(path: &Path) -> Result<(ClusterFile, String), ClusterFileError> {
-        let file = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() };
-        let text = std::fs::read_to_string(&file).map_err(|cause| match cause.kind() {
+        let file_path = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() };
+        let text = std::fs::read_to_string(&file_path).map_err(|cause| match cause.kind() {
             io::ErrorKind::NotFound => ClusterFileError::Missing { path: path.to_owned() },
-            _ => ClusterFileError::Unreadable { path: file.clone(), cause },
+            _ => ClusterFileError::Unreadable { path: file_path.clone(), cause },
         })?;
-        let found: ClusterFile = toml::from_str(&text)
-            .map_err(|cause| ClusterFileError::Malformed { path: file.clone(), cause: Box::new(cause) })?;
-        if found.addresses.is_empty() {
-            return Err(ClusterFileError::NoAddresses { path: file });
+
+        let contents: ClusterFile = toml::from_str(&text)
+            .map_err(|cause| ClusterFileError::Malformed { path: file_path.clone(), cause: Box::new(cause) })?;
+        if contents.addresses.is_empty() {
+            return Err(ClusterFileError::NoAddresses { path: file_path });
         }
-        Ok((ClusterFile { path: file, ..found }, text))
+
+        Ok((ClusterFile { path: file_path, ..contents }, text))
     }
 
-    /// Loads the certificates and the private key. A client with this identity reads the file again regularly.
+    /// Loads the certificates and the private key.
+    ///
+    /// A client with this identity reloads the file regularly.
     ///
     /// # Errors
     /// A certificate or the private key is missing or invalid.
@@ -193,10 +201,10 @@ impl ClusterFile {
         Ok(self.read_identity()?.with_store(self.store()))
     }
 
-    /// Returns the file as the place for renewed certificates.
+    /// Returns a store that saves renewed certificates to this file.
     #[must_use]
     pub fn store(&self) -> ClusterFileStore {
-        // The process may change its working directory.
+        // Use an absolute path, because the process may change its working directory.
         let path = std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone());
         ClusterFileStore { path, cluster: self.cluster }
     }
@@ -205,13 +213,16 @@ impl ClusterFile {
         if matches!(self.key, Pem::Text(_)) {
             check_private(&self.path)?;
         }
-        let (ca, certificate) =
-            (self.ca.read(IdentityPart::Authority)?, self.certificate.read(IdentityPart::Certificate)?);
+
+        let ca = self.ca.read(IdentityPart::Authority)?;
+        let certificate = self.certificate.read(IdentityPart::Certificate)?;
         Identity::from_pem(&ca, &certificate, &self.key.read(IdentityPart::Key)?)
     }
 }
 
-/// A cluster file that a client keeps up to date. Updates are skipped if the file now belongs to another cluster or key.
+/// A cluster file that a client keeps up to date.
+///
+/// Updates are skipped if the file now belongs to another cluster or key.
 #[derive(Clone, Debug)]
 pub struct ClusterFileStore {
     path: PathBuf,
@@ -220,7 +231,7 @@ pub struct ClusterFileStore {
 }
 
 impl ClusterFileStore {
-    /// Replaces the IP addresses in the file by those of the present metadata nodes. Host names stay.
+    /// Replaces the file's IP addresses with the current members'. Host names stay.
     pub(crate) fn save_members(&self, members: &[NodeAddress]) -> Result<(), StoreError> {
         ClusterFile::update(&self.path, |file| {
             if file.cluster == self.cluster {
@@ -237,12 +248,15 @@ impl IdentityStore for ClusterFileStore {
     }
 
     fn save(&self, certificate_pem: &str) -> Result<(), StoreError> {
-        let (file, renewed) = (ClusterFile::find(&self.path)?, Pem::Text(certificate_pem.to_owned()));
-        // Fails if the certificate is not for the key that the file has now.
-        ClusterFile { certificate: renewed.clone(), ..file.clone() }.read_identity()?;
+        let file = ClusterFile::find(&self.path)?;
+        let new_certificate = Pem::Text(certificate_pem.to_owned());
+
+        // Check that the certificate matches the key that the file has now.
+        ClusterFile { certificate: new_certificate.clone(), ..file.clone() }.read_identity()?;
+
         match file.certificate {
             Pem::File(path) => Ok(replace_file(&path, certificate_pem)?),
-            Pem::Text(_) => ClusterFile::update(&self.path, |file| file.certificate = renewed),
+            Pem::Text(_) => ClusterFile::update(&self.path, |file| file.certificate = new_certificate),
         }
     }
 }
@@ -258,21 +272,23 @@ mod tests {
         key = "/etc/dfs/client.key"
     "#;
 
+    /// Writes a cluster file, and checks that its path and its directory load the same contents.
     fn find_in(text: &str) -> Result<ClusterFile, ClusterFileError> {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join(FILE_NAME), text).unwrap();
-        let found = ClusterFile::find(directory.path());
+
+        let by_directory = ClusterFile::find(directory.path());
         let by_file = ClusterFile::find(&directory.path().join(FILE_NAME));
-        assert_eq!(found.as_ref().ok(), by_file.as_ref().ok());
-        found.inspect(|found| assert!(matches!(&found.ca, Pem::File(ca) if ca.starts_with(directory.path()))))
+        assert_eq!(by_directory.as_ref().ok(), by_file.as_ref().ok());
+        by_directory.inspect(|file| assert!(matches!(&file.ca, Pem::File(ca) if ca.starts_with(directory.path()))))
     }
 
     #[test]
     fn paths_are_relative_to_the_file() {
-        let found = find_in(GOOD).unwrap();
-        assert_eq!(found.addresses.len(), 2);
-        assert!(matches!(found.certificate, Pem::File(path) if path.ends_with("certs/client.pem")));
-        assert_eq!(found.key, Pem::File("/etc/dfs/client.key".into()));
+        let file = find_in(GOOD).unwrap();
+        assert_eq!(file.addresses.len(), 2);
+        assert!(matches!(file.certificate, Pem::File(path) if path.ends_with("certs/client.pem")));
+        assert_eq!(file.key, Pem::File("/etc/dfs/client.key".into()));
     }
 
     #[test]
@@ -282,10 +298,12 @@ mod tests {
         let write = |cluster| std::fs::write(&path, format!("cluster = \"{}\"{GOOD}", ClusterId(cluster))).unwrap();
         let address = "10.0.0.9:7400".parse().unwrap();
         let members = [NodeAddress { node: dfs_core::id::NodeId(1), address }];
+
         write(1);
         let store = ClusterFile::find(&path).unwrap().store();
         store.save_members(&members).unwrap();
         assert!(ClusterFile::find(&path).unwrap().addresses.contains(&HostAddress::Ip(address)));
+
         write(2);
         let other = ClusterFile::find(&path).unwrap();
         store.save_members(&members).unwrap();
@@ -303,6 +321,7 @@ mod tests {
     fn a_file_without_addresses_is_refused() {
         let text = GOOD.replace(r#""127.0.0.1:7400", "metadata.example.com:7400""#, "");
         assert!(matches!(find_in(&text), Err(ClusterFileError::NoAddresses { .. })));
+
         let text = GOOD.replace("127.0.0.1:7400", "localhost");
         assert!(matches!(find_in(&text), Err(ClusterFileError::Malformed { .. })));
     }
@@ -311,6 +330,7 @@ mod tests {
     fn a_missing_file_is_an_error_that_names_the_path() {
         let directory = tempfile::tempdir().unwrap();
         let missing = directory.path().join("none");
+
         let error = ClusterFile::find(&missing).unwrap_err().to_string();
         assert!(error.contains(missing.to_str().unwrap()), "{error}");
         assert!(matches!(ClusterFile::find(directory.path()), Err(ClusterFileError::Missing { .. })));

@@ -1,4 +1,4 @@
-//! What all operations of a client share: its connections, and what it knows about the nodes.
+//! The connections and the knowledge about nodes that all operations of a client share.
 
 use crate::files::cluster::ClusterFileStore;
 use crate::files::error::{ClientError, Subject};
@@ -24,12 +24,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// For how long the error of an upload waits for its abort.
+/// How long a failed upload waits for the leader to confirm its abort.
 const ABORT_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Additional bytes in flight per second of round-trip time. A chunk takes four round trips, so this gives 128 MiB/s.
+/// Additional bytes in flight per second of round-trip time.
+///
+/// A chunk takes four round trips, so this gives 128 MiB/s.
 const DISTANT_BYTES_PER_SECOND: f64 = 4.0 * 128.0 * 1024.0 * 1024.0;
 
-/// The state that all operations of a client share. The clients of a gateway's signers differ only in `leader`.
+/// The state that all operations of a client share.
+///
+/// A gateway clones it for each signer, and the clones differ only in `leader`.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientContext {
     pub(crate) world: World,
@@ -75,15 +79,18 @@ impl ClientContext {
     /// Implements [`Client::signed_by`](crate::Client::signed_by) and [`Client::signed_for`](crate::Client::signed_for).
     pub(crate) fn signed_by(&self, signer: Signer, waiter: Option<Arc<dyn Waiter>>) -> ClientContext {
         let mut context = self.clone();
-        (context.leader.signer, context.leader.waiter) = (Some(signer), waiter);
+        context.leader.signer = Some(signer);
+        context.leader.waiter = waiter;
         context
     }
 
     /// Implements [`Client::parallel_chunks`](crate::Client::parallel_chunks).
-    pub(crate) fn parallel_chunks(&self, asked: Option<usize>, chunk_size: ChunkSize) -> usize {
-        let on_the_way = || DISTANT_BYTES_PER_SECOND * self.peers.shortest_round_trip().as_secs_f64();
-        let usual = || PARALLEL_DEFAULT + on_the_way() as usize / chunk_size.bytes() as usize;
-        asked.unwrap_or_else(usual).clamp(1, PARALLEL_MAX)
+    pub(crate) fn parallel_chunks(&self, preference: Option<usize>, chunk_size: ChunkSize) -> usize {
+        let chunks = preference.unwrap_or_else(|| {
+            let extra_bytes = DISTANT_BYTES_PER_SECOND * self.peers.shortest_round_trip().as_secs_f64();
+            PARALLEL_DEFAULT + extra_bytes as usize / chunk_size.bytes() as usize
+        });
+        chunks.clamp(1, PARALLEL_MAX)
     }
 
     /// Returns the id for a new operation.
@@ -94,20 +101,22 @@ impl ClientContext {
     /// Returns the key for a new request, which is an operation of its own.
     pub(crate) async fn new_key(&self) -> Result<RequestKey, ClientError> {
         let first_tried = self.leader.time().await?;
-        let (id, time) = (RequestId(self.world.entropy.wide_number()), self.world.wall_clock.now().into());
+        let id = RequestId(self.world.entropy.wide_number());
+        let time = self.world.wall_clock.now().into();
         Ok(RequestKey { id, first_tried, time, operation: self.new_operation(), session: None })
     }
 
-    /// Gives up an upload that has failed for good, so that it no longer counts against quotas. If the leader does not respond
-    /// soon, the upload is left to expire.
+    /// Aborts a failed upload, so that it no longer counts against quotas.
+    ///
+    /// If the leader does not respond soon, the upload is left to expire.
     pub(crate) async fn abort(&self, request: AbortUpload) {
-        let aborted = timeout(ABORT_WAIT_MAX, Box::pin(self.leader.ask(&request, Subject::Cluster))).await;
-        if !matches!(aborted, Ok(Ok(_))) {
+        let result = timeout(ABORT_WAIT_MAX, Box::pin(self.leader.ask(&request, Subject::Cluster))).await;
+        if !matches!(result, Ok(Ok(_))) {
             tracing::debug!(blob = %request.blob, "could not abort an upload");
         }
     }
 
-    /// Sends a request that takes effect once, however often it has to be repeated. Errors name the `subject`.
+    /// Sends a request that takes effect only once, even if retried. Errors name `subject`.
     pub(crate) async fn ask_once<R: Clone>(
         &self,
         request: &R,

@@ -6,7 +6,7 @@ use crate::files::writer::Replace;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{AttributeChange, DirectoryInfo, FileTarget, ListEntry};
+use dfs_core::wire::metadata::{AttributeChange, DirectoryInfo, FileInfo, FileTarget, ListEntry};
 use dfs_core::wire::metadata::{ExtendedAttributes, ExtendedChange, is_acl};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
@@ -17,13 +17,30 @@ pub struct CopiedFiles {
     pub files: u64,
     /// Total size of the copied files in bytes.
     pub bytes: u64,
-    /// Number of created directories. Those that exist only because of their files are not counted.
+    /// Number of created directories, except ones that exist only because they have entries.
     pub directories: u64,
 }
 
+impl CopiedFiles {
+    /// Counts a finished file copy, or passes its error on.
+    fn record(&mut self, result: Result<FileInfo, ClientError>) -> Result<(), ClientError> {
+        match result {
+            Ok(file) => {
+                self.files += 1;
+                self.bytes += file.size;
+                Ok(())
+            }
+            // Skip a file that was permanently deleted after it was listed.
+            Err(ClientError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
 impl Tree {
-    /// Copies everything in a directory, as one operation. Each file is copied atomically, but not the directory as a whole.
-    /// Hard links become separate files. Stops at the first error.
+    /// Copies everything in a directory, as one operation.
+    ///
+    /// Each file is copied atomically, but the directory as a whole is not. Hard links become separate files. Stops at the first error.
     ///
     /// # Errors
     /// The same as those of [`Tree::copy`]. [`Refusal::NameConflict`] if `to` is in the directory.
@@ -36,7 +53,7 @@ impl Tree {
         copy_directory(&self.in_operation(self.operation()), from, to, replace).await
     }
 
-    /// Gives these directories their modification times again, after entries were added to them.
+    /// Restores the modification times of directories after entries were added to them.
     pub(crate) async fn set_directory_times(&self, directories: &[DirectoryInfo]) -> Result<(), ClientError> {
         for batch in directories.chunks(CHANGES_IN_FLIGHT_MAX) {
             let mut changes = FuturesUnordered::new();
@@ -45,14 +62,17 @@ impl Tree {
                     AttributeChange { modified: Some(directory.attributes.modified), ..AttributeChange::default() };
                 changes.push(self.set_attributes(FileTarget::Inode(directory.inode), change, None));
             }
-            while let Some(changed) = changes.next().await {
-                match changed {
-                    // Another client may have removed the directory.
-                    Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                    _ => {}
+
+            while let Some(result) = changes.next().await {
+                // Ignore a directory that another client has removed.
+                if let Err(error) = result
+                    && error.kind() != ErrorKind::NotFound
+                {
+                    return Err(error);
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -67,66 +87,70 @@ async fn copy_directory(
     if to.prefix().starts_with(&from.prefix()) {
         return Err(ClientError::Refused(Refusal::NameConflict));
     }
-    let mut copied = CopiedFiles::default();
+
+    let mut totals = CopiedFiles::default();
     let mut listing = tree.list(from.prefix());
-    let (mut copies, mut filled) = (FuturesUnordered::new(), Vec::new());
-    loop {
-        let entry = listing.next_entry().await?;
-        let is_last = entry.is_none();
-        if let Some(entry) = entry {
-            let text = entry.text();
-            let rest = text
-                .without_slash()
-                .strip_prefix(from.as_bytes())
-                .ok_or(ClientError::InvalidReply("a listed name lacks the prefix"))?;
-            let name = FileName::new([to.as_bytes(), rest].concat())?;
-            match entry {
-                ListEntry::File(file) => copies.push(async move { tree.copy_revision(&file, name, replace).await }),
-                ListEntry::Directory(directory) if directory.is_kept => {
-                    let DirectoryInfo { inode, extended, .. } = tree.make_directory(name, directory.attributes).await?;
-                    tree.set_extended(FileTarget::Inode(inode), &extended, &directory.extended).await?;
-                    filled.extend((directory.entries > 0).then_some(DirectoryInfo { inode, ..directory }));
-                    copied.directories += 1;
+    let mut copies = FuturesUnordered::new();
+    let mut nonempty_directories = Vec::new();
+
+    while let Some(entry) = listing.next_entry().await? {
+        let path = entry.text();
+        let Some(suffix) = path.without_slash().strip_prefix(from.as_bytes()) else {
+            return Err(ClientError::InvalidReply("a listed name lacks the prefix"));
+        };
+        let name = FileName::new([to.as_bytes(), suffix].concat())?;
+
+        match entry {
+            ListEntry::File(file) => copies.push(async move { tree.copy_revision(&file, name, replace).await }),
+            ListEntry::Directory(directory) if directory.is_kept => {
+                let DirectoryInfo { inode, extended, .. } = tree.make_directory(name, directory.attributes).await?;
+                tree.set_extended(FileTarget::Inode(inode), &extended, &directory.extended).await?;
+                if directory.entries > 0 {
+                    nonempty_directories.push(DirectoryInfo { inode, ..directory });
                 }
-                ListEntry::Directory(_) => {}
+                totals.directories += 1;
             }
+            // Any other directory is created implicitly, along with its first entry.
+            ListEntry::Directory(_) => {}
         }
-        while is_last && !copies.is_empty() || copies.len() >= CHANGES_IN_FLIGHT_MAX {
-            match copies.next().await {
-                Some(Ok(file)) => {
-                    copied.files += 1;
-                    copied.bytes += file.size;
-                }
-                // The file was deleted after it was listed, and can no longer be restored.
-                Some(Err(ClientError::NotFound { .. })) | None => {}
-                Some(Err(error)) => return Err(error),
-            }
-        }
-        if is_last {
-            return tree.set_directory_times(&filled).await.map(|()| copied);
+
+        if copies.len() >= CHANGES_IN_FLIGHT_MAX
+            && let Some(result) = copies.next().await
+        {
+            totals.record(result)?;
         }
     }
+
+    while let Some(result) = copies.next().await {
+        totals.record(result)?;
+    }
+
+    tree.set_directory_times(&nonempty_directories).await?;
+    Ok(totals)
 }
 
 impl Tree {
-    /// Changes the extended attributes of a file or directory from `found` to `wanted`.
+    /// Changes the extended attributes of a file or directory from `old_set` to `new_set`.
     pub async fn set_extended(
         &self,
         target: FileTarget,
-        found: &ExtendedAttributes,
-        wanted: &ExtendedAttributes,
+        old_set: &ExtendedAttributes,
+        new_set: &ExtendedAttributes,
     ) -> Result<(), ClientError> {
-        let surplus = found.0.keys().filter(|name| !wanted.0.contains_key(*name)).map(|name| (name, None));
-        let differing = wanted.0.iter().filter(|(name, value)| found.0.get(*name) != Some(value));
-        // Removals come first, because the total size has a limit.
-        for (name, value) in surplus.chain(differing.map(|(name, value)| (name, Some(value.clone())))) {
+        let removals = old_set.0.keys().filter(|name| !new_set.0.contains_key(*name)).map(|name| (name, None));
+        let updates = new_set.0.iter().filter(|(name, value)| old_set.0.get(*name) != Some(value));
+
+        // Remove attributes first, because their total size is limited.
+        for (name, value) in removals.chain(updates.map(|(name, value)| (name, Some(value.clone())))) {
             let change = ExtendedChange { name: name.clone(), value };
             match self.set_attributes(target.clone(), AttributeChange::default(), Some(change)).await {
-                // Skip an ACL that the format level cannot store. The mode alone gives nobody more rights than the ACL would.
+                Ok(_) => {}
+                // Skip an ACL that the format level cannot store. The mode alone never grants more than the ACL would.
                 Err(ClientError::Refused(Refusal::LevelTooLow { .. })) if is_acl(name) => {}
-                changed => _ = changed?,
+                Err(error) => return Err(error),
             }
         }
+
         Ok(())
     }
 }

@@ -55,7 +55,7 @@ use tokio::sync::{OnceCell, mpsc};
 const AHEAD: usize = 2;
 /// Maximum number of pieces that wait for the caller. The smallest piece takes one block of memory.
 const PIECES_MAX: usize = CLIENT_IN_FLIGHT_BYTES / BLOCK_BYTES as usize;
-/// Number of groups whose locations are kept, because the extents of an edited file use the same ones again and again.
+/// Maximum number of groups in a [`LocationCache`].
 const LOCATED_MAX: u32 = 1024;
 /// Number of chunks whose locations the metadata leader sends in one page.
 const CHUNKS_PER_PAGE: u32 = LOCATE_PAGE_MAX as u32 * CHUNKS_PER_GROUP;
@@ -63,34 +63,77 @@ const CHUNKS_PER_PAGE: u32 = LOCATE_PAGE_MAX as u32 * CHUNKS_PER_GROUP;
 /// The options of a download.
 #[derive(Clone, Debug, Default)]
 pub struct DownloadRequest {
-    /// Number of chunks to read at the same time, at most [`PARALLEL_MAX`](crate::files::settings::PARALLEL_MAX). If the chunks
-    /// are large, fewer are read, so that they use at most 64 MiB of memory. The default is
-    /// [`Client::parallel_chunks`](crate::Client::parallel_chunks).
+    /// Number of chunks to read at the same time.
+    ///
+    /// The default is [`Client::parallel_chunks`](crate::Client::parallel_chunks), and the maximum is [`PARALLEL_MAX`](crate::files::settings::PARALLEL_MAX). Large chunks lower the number, so that they use at most 64 MiB of memory.
     pub parallel: Option<usize>,
     /// The range of bytes to read. `None` reads the whole file.
     pub range: Option<ByteRange>,
-    /// A memory limit that this download shares with others. Chunks that wait for a slow caller keep their share.
+    /// A memory limit that this download shares with others.
+    ///
+    /// Chunks that wait for a slow caller still count against it.
     pub memory: Option<TransferMemory>,
-    /// If true, the first block is read alone, so that the first bytes arrive without waiting for whole chunks. This costs one more
-    /// request.
+    /// If true, the first block is read separately, which costs one more request.
+    ///
+    /// The first bytes then arrive without waiting for a whole chunk.
     pub starts_early: bool,
 }
 
 impl DownloadRequest {
-    /// Returns the requested bytes of a file.
+    /// Resolves the requested range against the file's size.
     pub(crate) fn span(&self, file: &FileInfo) -> Result<FileSpan, ClientError> {
-        Ok(self.range.map_or(Ok(FileSpan { offset: 0, length: file.size }), |range| range.resolve(file.size))?)
+        match self.range {
+            Some(range) => Ok(range.resolve(file.size)?),
+            None => Ok(FileSpan { offset: 0, length: file.size }),
+        }
     }
 }
 
-/// The locations of consecutive chunks of a blob. The first read of one of these chunks requests the locations.
+/// The locations of consecutive chunks of a blob, requested by the first read that needs them.
 #[derive(Clone)]
 struct LocationPage {
+    /// The page's position in the blob, in units of [`CHUNKS_PER_PAGE`].
     number: u32,
     blob: BlobNumber,
     /// The first group of chunks to locate. A group is up to 16 consecutive chunks.
     first: GroupIndex,
     cell: Arc<OnceCell<Locations>>,
+}
+
+/// Recently used chunk locations. The extents of an edited file often share the same groups.
+struct LocationCache {
+    /// The locations by blob, first group and last group.
+    cells: BTreeMap<(BlobNumber, GroupIndex, GroupIndex), Arc<OnceCell<Locations>>>,
+    /// The number of groups that `cells` cover.
+    groups: u32,
+    /// The locations that came with the file's lookup, if any. They fill the first cell.
+    initial: Option<Locations>,
+}
+
+impl LocationCache {
+    /// Returns the page that begins with the group of `chunk`, for a read up to the group `last`.
+    fn page(&mut self, blob: BlobNumber, chunk: ChunkIndex, last: GroupIndex) -> LocationPage {
+        if self.groups >= LOCATED_MAX {
+            self.cells.clear();
+            self.groups = 0;
+        }
+
+        let first = chunk.group();
+        let cell = self.cells.entry((blob, first, last)).or_insert_with(|| {
+            self.groups += (last.0 - first.0 + 1).min(LOCATE_PAGE_MAX as u32);
+            Arc::new(OnceCell::new_with(self.initial.take()))
+        });
+        LocationPage { number: chunk.0 / CHUNKS_PER_PAGE, blob, first, cell: Arc::clone(cell) }
+    }
+}
+
+/// Limits how far a download reads ahead of its caller.
+struct ReadAhead<'b> {
+    /// Maximum number of concurrent reads.
+    parallel: usize,
+    budget: &'b MemoryBudget,
+    /// True if the first block must be delivered before any other read begins.
+    starts_early: bool,
 }
 
 /// The next part of a download with its memory reservation, or the error that ended the download.
@@ -119,9 +162,9 @@ impl PieceContent {
             PieceContent::Data(bytes) if max < bytes.len() => bytes.split_to(max),
             PieceContent::Data(bytes) => std::mem::take(bytes),
             PieceContent::Hole(length) => {
-                let taken = (*length).min(max.min(ZEROS.len()) as u64);
-                *length -= taken;
-                Bytes::from_static(&ZEROS[..taken as usize])
+                let count = (*length).min(max.min(ZEROS.len()) as u64);
+                *length -= count;
+                Bytes::from_static(&ZEROS[..count as usize])
             }
         }
     }
@@ -148,21 +191,24 @@ impl FileReader {
     pub(crate) fn new(
         client: Arc<ClientContext>,
         file: Arc<FileRevision>,
-        known: GroupPage,
+        locations: GroupPage,
         spans: Vec<FileSpan>,
         request: &DownloadRequest,
     ) -> FileReader {
-        // The channel has room for every piece that has memory. So no read waits for the caller, which would make its
-        // storage node look slow.
+        // Size the channel for every piece that the memory budget allows. A read then never waits for the caller, which would make its storage node look slow.
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
-        let (scope, info, request) = (client.world.scope.clone(), file.clone(), request.clone());
+        let scope = client.world.scope.clone();
+        let revision = file.clone();
+        let request = request.clone();
         let remaining = spans.iter().map(|span| span.length).sum();
+
         let task = scope.spawn_request(async move {
             let mut delivery = Delivery { pieces: sender, bytes: 0 };
-            if let Err(error) = read_revision(&client, &info, known, &spans, &request, &mut delivery).await {
+            if let Err(error) = read_revision(&client, &revision, locations, &spans, &request, &mut delivery).await {
                 delivery.send(Err(error)).await;
             }
         });
+
         FileReader { file, remaining, pieces, rest: PieceContent::Hole(0), memory: None, _task: task.owned() }
     }
 
@@ -192,16 +238,17 @@ impl FileReader {
         poll_fn(|cx| self.poll_piece(cx, max)).await
     }
 
-    /// Skips the hole that the next bytes belong to, and returns the number of skipped zeros. Returns zero before data and at the
-    /// end. Another hole may follow.
+    /// Skips the hole at the current position, and returns the number of skipped zeros.
+    ///
+    /// Returns zero if data comes next, and at the end. Another hole may follow the skipped one.
     ///
     /// # Errors
     /// The same as for [`FileReader::next`].
     pub async fn skip_hole(&mut self) -> Result<u64, ClientError> {
         poll_fn(|cx| self.poll_rest(cx)).await?;
-        let skipped = if let PieceContent::Hole(length) = &mut self.rest { std::mem::take(length) } else { 0 };
-        self.remaining -= skipped;
-        Ok(skipped)
+        let zeros = if let PieceContent::Hole(length) = &mut self.rest { std::mem::take(length) } else { 0 };
+        self.remaining -= zeros;
+        Ok(zeros)
     }
 
     /// Reads all remaining bytes into memory.
@@ -221,6 +268,7 @@ impl FileReader {
         if self.remaining == 0 {
             return Poll::Ready(Ok(None));
         }
+
         let piece = self.rest.take(max);
         self.remaining -= piece.len() as u64;
         Poll::Ready(Ok(Some(piece)))
@@ -232,7 +280,8 @@ impl FileReader {
             self.memory = None;
             if self.remaining > 0 {
                 let (content, memory) = ready!(self.pieces.poll_recv(cx)).unwrap_or(Err(ClientError::Stopped))?;
-                (self.rest, self.memory) = (content, Some(memory));
+                self.rest = content;
+                self.memory = Some(memory);
             }
         }
         Poll::Ready(Ok(()))
@@ -248,7 +297,7 @@ impl AsyncRead for FileReader {
     }
 }
 
-/// The error of a read wraps a [`ClientError`].
+/// A failed read returns an I/O error that wraps a [`ClientError`].
 impl Source for FileReader {
     fn size(&self) -> Option<u64> {
         Some(self.remaining)
@@ -274,127 +323,156 @@ impl Delivery {
     }
 }
 
-/// Reads the ranges `spans` of a revision. If a merge has replaced its blobs, the rest is read from the new ones.
+/// Reads `spans` of a revision, one page of extents at a time.
+///
+/// If a merge replaces the file's blobs meanwhile, the rest is read from the new blobs.
 async fn read_revision(
     client: &ClientContext,
     file: &FileRevision,
-    known: GroupPage,
+    locations: GroupPage,
     spans: &[FileSpan],
     request: &DownloadRequest,
-    pieces: &mut Delivery,
+    delivery: &mut Delivery,
 ) -> Result<(), ClientError> {
-    let mut known =
-        file.info.blob.map(|blob| Locations::of_only_group(file.info.inode, blob, known)).transpose()?.flatten();
-    // The pages share the budget, because pieces of earlier ones may still wait for the caller.
+    let mut locations = match file.info.blob {
+        Some(blob) => Locations::of_only_group(file.info.inode, blob, locations)?,
+        None => None,
+    };
     let mut budget = None::<(ChunkSize, MemoryBudget)>;
+
     loop {
-        let rest: Vec<FileSpan> = skip(spans, pieces.bytes).filter(|span| span.length > 0).collect();
-        let (Some(first), Some(last)) = (rest.first(), rest.last()) else { return Ok(()) };
+        let remaining_spans: Vec<FileSpan> = skip(spans, delivery.bytes).filter(|span| span.length > 0).collect();
+        let Some(first) = remaining_spans.first() else { return Ok(()) };
+        let last = remaining_spans.last().unwrap_or(first);
         let page = file.page(client, (first.offset..first.end().max(last.end())).into()).await?;
+
         let sizes = page.extents.iter().map(|extent| extent.chunk_size);
         let chunk_size = sizes.max_by_key(|size| size.bytes()).unwrap_or(file.info.chunk_size);
-        budget.take_if(|(size, _)| size.bytes() < chunk_size.bytes());
+
         // A file of at most one chunk uses the fixed default, because the round-trip time does not matter for it.
-        let usual = (file.info.size <= chunk_size.bytes().into()).then_some(PARALLEL_DEFAULT);
-        let parallel = client.parallel_chunks(request.parallel.or(usual), chunk_size);
+        let fixed_default = if file.info.size <= chunk_size.bytes().into() { Some(PARALLEL_DEFAULT) } else { None };
+        let parallel = client.parallel_chunks(request.parallel.or(fixed_default), chunk_size);
+
+        // Keep the budget from page to page, because earlier pieces may still wait for the caller. Replace it only for larger chunks.
+        budget.take_if(|(size, _)| size.bytes() < chunk_size.bytes());
         let (_, budget) = budget.get_or_insert_with(|| {
             (chunk_size, MemoryBudget::new(chunk_size, parallel + AHEAD).within(request.memory.as_ref()))
         });
-        let listed = leading(&rest, page.end);
-        match read_spans(
-            client,
-            (&file.info, &page.extents),
-            known.take(),
-            &listed,
-            (request, parallel, budget),
-            pieces,
-        )
-        .await
-        {
+
+        let read_ahead = ReadAhead { parallel, budget, starts_early: request.starts_early && delivery.bytes == 0 };
+        let page_spans = leading(&remaining_spans, page.end);
+        let result =
+            read_spans(client, &file.info, &page.extents, locations.take(), &page_spans, read_ahead, delivery).await;
+        match result {
             Err(ClientError::NotFound { .. }) => file.renew(client, &page, first.offset).await?,
-            read => read?,
+            result => result?,
         }
     }
 }
 
-/// Reads the chunks that contain the ranges `spans`, several at once, and sends them to `pieces` in order.
+/// Reads the chunks that contain `spans`, several at once, and delivers them in file order.
 async fn read_spans(
     client: &ClientContext,
-    (info, extents): (&FileInfo, &[Extent]),
-    mut known: Option<Locations>,
+    info: &FileInfo,
+    extents: &[Extent],
+    locations: Option<Locations>,
     spans: &[FileSpan],
-    (request, parallel, budget): (&DownloadRequest, usize, &MemoryBudget),
-    pieces: &mut Delivery,
+    read_ahead: ReadAhead<'_>,
+    delivery: &mut Delivery,
 ) -> Result<(), ClientError> {
-    let mut is_early = request.starts_early && pieces.bytes == 0;
+    let ReadAhead { parallel, budget, mut starts_early } = read_ahead;
     let read_bytes = client.receiving.pacer.as_ref().map_or(CHUNK_BYTES_MAX, Pacer::read_bytes);
-    let mut reads = FuturesOrdered::new();
-    let (mut located, mut located_groups, mut recent) = (BTreeMap::new(), 0, RecentBlocks::default());
     let segments: Vec<Segment> = spans.iter().flat_map(|span| segments(extents, *span)).collect();
+
+    let mut reads = FuturesOrdered::new();
+    let mut location_cache = LocationCache { cells: BTreeMap::new(), groups: 0, initial: locations };
+    let mut block_cache = RecentBlocks::default();
+
     for segment in segments {
         let (blob, blob_size, chunk_size, span) = match segment {
             Segment::Uploaded { blob, blob_size, chunk_size, span } => (blob, blob_size, chunk_size, span),
             Segment::Hole(length) => {
                 while !reads.is_empty() {
-                    hand_on(&mut reads, pieces).await?;
+                    deliver_next(&mut reads, delivery).await?;
                 }
-                pieces.send(Ok((PieceContent::Hole(length), budget.take(BLOCK_BYTES as usize).await?))).await;
+                let memory = budget.take(BLOCK_BYTES as usize).await?;
+                delivery.send(Ok((PieceContent::Hole(length), memory))).await;
                 continue;
             }
         };
-        // Fails before the first read if the file has too many chunks.
-        let last = chunk_index(span.end().saturating_sub(1) / u64::from(chunk_size.bytes()))?.group();
+
+        // Find the last group now, so that a file with too many chunks fails before the first read.
+        let last_group = chunk_index(span.end().saturating_sub(1) / u64::from(chunk_size.bytes()))?.group();
+        // Start with a placeholder page that matches no chunk.
         let mut page = LocationPage { number: u32::MAX, blob, first: GroupIndex(0), cell: Arc::default() };
-        let block = u64::from(BLOCK_BYTES);
-        let early = if is_early { span.length.min(block - span.offset % block) } else { 0 };
-        let halves =
-            [FileSpan { length: early, ..span }, FileSpan { offset: span.offset + early, length: span.length - early }];
-        let parts = halves.into_iter().filter(|half| half.length > 0).flat_map(|half| half.parts(chunk_size));
-        for part in parts.flat_map(|part| split(part, read_bytes)) {
+
+        for part in plan_reads(span, chunk_size, read_bytes, starts_early) {
             let index = chunk_index(part.index)?;
             let chunk_length = chunk_size.chunk_length(blob_size, part.index);
             let target = ReadTarget { inode: info.inode, blob, index, chunk_length, part };
-            // Chunks get memory in file order. Otherwise a chunk could wait forever for memory that a later chunk holds.
+
+            // Reserve memory in file order. Otherwise a chunk could wait forever for memory that a later chunk holds.
             let bytes = target.blocks().length as usize;
             let memory = loop {
-                let free = budget.try_take(bytes).filter(|_| reads.len() < parallel);
-                match free {
-                    Some(memory) => break memory,
-                    None if reads.is_empty() => break budget.take(bytes).await?,
-                    None => hand_on(&mut reads, pieces).await?,
+                if let Some(memory) = budget.try_take(bytes)
+                    && reads.len() < parallel
+                {
+                    break memory;
                 }
+                if reads.is_empty() {
+                    break budget.take(bytes).await?;
+                }
+                deliver_next(&mut reads, delivery).await?;
             };
-            let number = index.0 / CHUNKS_PER_PAGE;
-            if page.number != number {
-                if located_groups >= LOCATED_MAX {
-                    (located, located_groups) = (BTreeMap::new(), 0);
-                }
-                let cell = located.entry((blob, index.group(), last)).or_insert_with(|| {
-                    located_groups += (last.0 - index.group().0 + 1).min(LOCATE_PAGE_MAX as u32);
-                    Arc::new(OnceCell::new_with(known.take()))
-                });
-                let cell = Arc::clone(cell);
-                page = LocationPage { number, blob, first: index.group(), cell };
+
+            if page.number != index.0 / CHUNKS_PER_PAGE {
+                page = location_cache.page(blob, index, last_group);
             }
-            let (page, shared) = (page.clone(), recent.share(&target));
+            let page = page.clone();
+            let shared_blocks = block_cache.share(&target);
+
             // Without the box, the queue would allocate and copy the large future several times.
             reads.push_back(Box::pin(async move {
-                let locate = || Box::pin(locate_page(client, info.inode, &page, last));
+                let locate = || Box::pin(locate_page(client, info.inode, &page, last_group));
                 let locations = page.cell.get_or_try_init(locate).await?;
                 let fetch = |target| fetch_part(client, target, locations, budget);
-                Ok((PieceContent::Data(recent_blocks::read(target, shared, fetch).await?), memory))
+                Ok((PieceContent::Data(recent_blocks::read(target, shared_blocks, fetch).await?), memory))
             }));
-            if std::mem::take(&mut is_early) {
-                hand_on(&mut reads, pieces).await?;
-                // The caller gets these bytes before the other reads begin.
+
+            // Let the caller take the first block before the other reads begin.
+            if starts_early {
+                starts_early = false;
+                deliver_next(&mut reads, delivery).await?;
                 tokio::task::yield_now().await;
             }
         }
     }
+
     while !reads.is_empty() {
-        hand_on(&mut reads, pieces).await?;
+        deliver_next(&mut reads, delivery).await?;
     }
     Ok(())
+}
+
+/// Splits a span of a blob into reads of at most `read_bytes`, each within one chunk.
+///
+/// With `starts_early`, the first read ends at the first block boundary.
+fn plan_reads(
+    span: FileSpan,
+    chunk_size: ChunkSize,
+    read_bytes: u32,
+    starts_early: bool,
+) -> impl Iterator<Item = ChunkSpan> {
+    let block_bytes = u64::from(BLOCK_BYTES);
+    let head_length = if starts_early { span.length.min(block_bytes - span.offset % block_bytes) } else { 0 };
+    let head = FileSpan { length: head_length, ..span };
+    let tail = FileSpan { offset: span.offset + head_length, length: span.length - head_length };
+
+    [head, tail]
+        .into_iter()
+        .filter(|span| span.length > 0)
+        .flat_map(move |span| span.parts(chunk_size))
+        .flat_map(move |part| split(part, read_bytes))
 }
 
 /// Splits a part of a chunk at each multiple of `bytes`.
@@ -410,19 +488,18 @@ fn chunk_index(index: u64) -> Result<ChunkIndex, ClientError> {
     u32::try_from(index).map(ChunkIndex).map_err(|_| ClientError::TooManyChunks)
 }
 
-/// Waits until the next chunk in file order has been read, and sends it to `pieces`.
-async fn hand_on(
+/// Waits for the next read in file order, and delivers its bytes.
+async fn deliver_next(
     reads: &mut FuturesOrdered<impl Future<Output = Piece>>,
-    pieces: &mut Delivery,
+    delivery: &mut Delivery,
 ) -> Result<(), ClientError> {
     if let Some(read) = reads.next().await {
-        pieces.send(Ok(read?)).await;
+        delivery.send(Ok(read?)).await;
     }
     Ok(())
 }
 
-/// Asks the metadata leader which storage nodes hold the chunks that `page` covers, but not beyond the group `last`. A
-/// group is up to 16 consecutive chunks.
+/// Asks the leader which storage nodes hold the chunks of `page`, up to the group `last`.
 async fn locate_page(
     client: &ClientContext,
     inode: InodeId,
@@ -431,5 +508,5 @@ async fn locate_page(
 ) -> Result<Locations, ClientError> {
     let page_groups = CHUNKS_PER_PAGE / CHUNKS_PER_GROUP;
     let end = (page.number + 1).saturating_mul(page_groups).min(last.0 + 1);
-    Locations::of(client, (inode, page.blob), page.first, end - page.first.0).await
+    Locations::of(client, inode, page.blob, page.first, end - page.first.0).await
 }

@@ -44,7 +44,7 @@ pub enum ClientError {
     #[error("cannot open a socket: {0}")]
     Bind(#[from] BindError),
     /// No metadata node has ever responded to this client.
-    #[error("{}", unreachable(tried, cause))]
+    #[error("{}", describe_unreachable(tried, cause))]
     Unreachable {
         /// Addresses of the metadata nodes that the client tried.
         tried: Vec<HostAddress>,
@@ -60,7 +60,7 @@ pub enum ClientError {
         cause: CallError,
     },
     /// The requested file does not exist.
-    #[error("{}", missing(target))]
+    #[error("{}", describe_missing(target))]
     NotFound {
         /// The name, inode or revision of the requested file.
         target: FileTarget,
@@ -88,16 +88,16 @@ pub enum ClientError {
     /// The available storage nodes are on too few hosts, or in too few racks or zones, for a durable write.
     #[error("{0}")]
     TooFewDomains(DomainShortage),
-    /// The cluster no longer accepts this upload: it has expired or was aborted, or another client has resumed it.
+    /// The upload expired or was aborted, or another client resumed it.
     #[error("the upload of {name} is gone: another run of it took over, or it expired or was aborted")]
     UploadGone {
         /// Name of the file that was being uploaded.
         name: FileName,
     },
-    /// Chunks, writes or the majority of the metadata nodes would be unavailable while this node is away.
+    /// Taking this node offline would make chunks, writes or the metadata quorum unavailable.
     #[error("{node} is needed: without it, {risk}")]
     NodeIndispensable {
-        /// The node.
+        /// The node that the cluster needs.
         node: NodeName,
         /// What would be unavailable.
         risk: MaintenanceRisk,
@@ -109,7 +109,7 @@ pub enum ClientError {
     #[error("{0}")]
     QuotaExceeded(Box<QuotaExcess>),
     /// The cluster refused the request for a reason that has no variant of its own in `ClientError`.
-    #[error("{}", refused(.0))]
+    #[error("{}", describe_refusal(.0))]
     Refused(Refusal),
     /// The metadata leader sent an invalid reply. The text says what is wrong.
     #[error("invalid reply from the metadata leader: {0}")]
@@ -137,7 +137,7 @@ pub enum ClientError {
         cause: TransferFailure,
     },
     /// A chunk cannot be read from any storage node.
-    #[error("chunk {chunk} cannot be read: {}", listed(attempts))]
+    #[error("chunk {chunk} cannot be read: {}", describe_attempts(attempts))]
     ChunkUnreadable {
         /// The chunk that could not be read.
         chunk: ChunkId,
@@ -150,7 +150,7 @@ pub enum ClientError {
     /// The source changed during the upload.
     #[error("{what} changed during the upload")]
     SourceChanged {
-        /// What the error message calls the source, usually its path.
+        /// The source's name in the error message, usually its path.
         what: String,
     },
     /// The source of an upload delivered more or fewer bytes than the size that it had reported.
@@ -164,7 +164,9 @@ pub enum ClientError {
     /// The client was shut down during the operation.
     #[error("the client was shut down")]
     Stopped,
-    /// The [`Waiter`](crate::Waiter) of a change has gone. A try that began earlier may have taken effect.
+    /// The [`Waiter`](crate::Waiter) stopped waiting for the change.
+    ///
+    /// An earlier attempt may still have taken effect.
     #[error("nobody waits for the result any more")]
     Abandoned,
 }
@@ -182,7 +184,7 @@ pub enum ErrorKind {
     Refused,
     /// The user lacks a right, or the role of its certificate does not allow the request.
     Denied,
-    /// A quota is full. Delete files, or have it raised.
+    /// A quota is exhausted. Delete files, or ask for a higher quota.
     Quota,
     /// Data cannot be stored or read. The storage nodes need attention.
     Storage,
@@ -193,6 +195,7 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
+    /// Classifies a refusal that concerns buckets, objects or access keys.
     fn of_bucket(refusal: &BucketRefusal) -> ErrorKind {
         use BucketRefusal as Rule;
         match refusal {
@@ -210,7 +213,7 @@ impl ErrorKind {
 }
 
 impl ClientError {
-    /// Returns true if the cluster cannot do this until it is upgraded and finalized.
+    /// Returns true if the request needs a cluster upgrade, or the finalization of one.
     #[must_use]
     pub fn needs_upgrade(&self) -> bool {
         matches!(self, ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod))
@@ -227,7 +230,7 @@ impl ClientError {
         )
     }
 
-    /// Returns the rule of buckets, objects or access keys that has refused the request, if that is the error.
+    /// Returns the refusal, if the request broke a rule for buckets, objects or access keys.
     #[must_use]
     pub fn bucket_refusal(&self) -> Option<&BucketRefusal> {
         match self {
@@ -300,8 +303,9 @@ impl ClientError {
         }
     }
 
-    /// Converts an error from reading the source of an upload: to `SourceChanged` if the error wraps a
-    /// [`SourceChanged`], otherwise to `Source`.
+    /// Converts an error from reading the source of an upload.
+    ///
+    /// The result is `SourceChanged` if the error wraps a [`SourceChanged`], and `Source` otherwise.
     pub(crate) fn of_source(error: io::Error) -> ClientError {
         match error.downcast::<SourceChanged>() {
             Ok(SourceChanged { what }) => ClientError::SourceChanged { what },
@@ -309,7 +313,7 @@ impl ClientError {
         }
     }
 
-    /// Converts a refusal by the metadata leader into an error. `subject` is what the request was about.
+    /// Converts the leader's refusal into an error that names the request's `subject`.
     pub(crate) fn of_refusal(refusal: Refusal, subject: Subject<'_>) -> ClientError {
         match (refusal, subject) {
             (Refusal::NotFound, _) => match subject.target() {
@@ -352,12 +356,12 @@ pub(crate) enum Subject<'a> {
     Commit(&'a Commit),
     /// The request creates this name, which should be free.
     NewName(&'a FilePath),
-    /// The request gives `from`, which should exist, the name `to`, which should be free.
+    /// The request renames or links the existing file `from` to the free name `to`.
     Move { from: &'a FileTarget, to: &'a FilePath },
 }
 
 impl Subject<'_> {
-    /// Returns the file that should exist.
+    /// Returns the file that a `NotFound` refusal of the request refers to.
     fn target(self) -> Option<FileTarget> {
         match self {
             Subject::File(target) | Subject::Move { from: target, .. } => Some(target.clone()),
@@ -371,7 +375,9 @@ impl Subject<'_> {
         }
     }
 
-    /// Returns the name that the request writes to. A file that it names by its id is called `#17`, for example.
+    /// Returns the name that the request writes to.
+    ///
+    /// If the request addresses a file by inode, the name has the form `#17`.
     pub(crate) fn name(self) -> FileName {
         match self {
             Subject::Upload(UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path))
@@ -396,31 +402,32 @@ pub enum TransferFailure {
     /// The transfer made no progress for too long.
     #[error("no progress")]
     Stalled,
-    /// The connection broke while the client's own process stood still. The storage node is not at fault.
+    /// The connection broke while the client's process was suspended. The node is not at fault.
     #[error("this process was suspended")]
     Suspended,
     /// The storage node sent bytes or checksums that do not match the chunk.
     #[error("the bytes do not match their checksum")]
     WrongBytes,
-    /// The storage node acknowledged fewer copies than a durable write needs.
+    /// The storage node acknowledged fewer replicas than a durable write needs.
     #[error("{acknowledged} of {needed} copies were acknowledged")]
     TooFewCopies {
-        /// Number of copies that the storage node acknowledged.
+        /// Number of replicas that the storage node acknowledged.
         acknowledged: usize,
-        /// Number of copies that a durable write needs.
+        /// Number of replicas that a durable write needs.
         needed: u8,
     },
-    /// The storage node has already stored other bytes for the same chunk and epoch. The epoch is the number of the
-    /// upload's choice of storage nodes.
+    /// The storage node has already stored different bytes for the same chunk and epoch.
     #[error("the node has other bytes for this chunk")]
     Conflict,
-    /// The metadata leader lists the storage node as a holder of the chunk, but has not sent the node's address.
+    /// The leader listed the node as a holder of the chunk, but did not send its address.
     #[error("its address is unknown")]
     NoAddress,
 }
 
 impl TransferFailure {
-    /// Returns the real cause of the failure of a transfer that `stopwatch` has timed.
+    /// Replaces a transport error with its likely cause. `stopwatch` has timed the transfer.
+    ///
+    /// A lost connection becomes `Suspended` if this process was paused long enough for the connection to time out.
     pub(crate) fn explained(self, stopwatch: &Stopwatch) -> TransferFailure {
         let could_idle_out = stopwatch.standstill() >= Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
         match self {
@@ -433,9 +440,10 @@ impl TransferFailure {
     }
 }
 
-fn unreachable(tried: &[HostAddress], cause: &CallError) -> String {
+fn describe_unreachable(tried: &[HostAddress], cause: &CallError) -> String {
     let addresses: Vec<String> = tried.iter().map(HostAddress::to_string).collect();
     let addresses = addresses.join(", ");
+
     match cause {
         CallError::TimedOut | CallError::Unreachable(UnreachableReason::Silent) => {
             format!("no response from {addresses}")
@@ -444,7 +452,7 @@ fn unreachable(tried: &[HostAddress], cause: &CallError) -> String {
     }
 }
 
-fn refused(refusal: &Refusal) -> String {
+fn describe_refusal(refusal: &Refusal) -> String {
     match refusal {
         Refusal::AccessDenied { .. }
         | Refusal::Bucket(_)
@@ -458,7 +466,7 @@ fn refused(refusal: &Refusal) -> String {
     }
 }
 
-fn missing(target: &FileTarget) -> String {
+fn describe_missing(target: &FileTarget) -> String {
     match target {
         FileTarget::Path(path) => format!("no such file: {path}"),
         FileTarget::Inode(_) => format!("no such file: {target}"),
@@ -466,10 +474,11 @@ fn missing(target: &FileTarget) -> String {
     }
 }
 
-fn listed(attempts: &[(NodeId, TransferFailure)]) -> String {
+fn describe_attempts(attempts: &[(NodeId, TransferFailure)]) -> String {
     if attempts.is_empty() {
         return "no storage node has a copy".to_owned();
     }
+
     let attempts: Vec<String> =
         attempts.iter().map(|(node, failure)| format!("storage node {node}: {failure}")).collect();
     attempts.join("; ")
@@ -491,6 +500,7 @@ mod tests {
                 (NodeId(2), TransferFailure::Call(CallError::Refused(Refusal::ChunkMissing))),
             ],
         };
+
         let text = error.to_string();
         assert!(text.contains("chunk 7:3"), "{text}");
         assert!(text.contains("storage node 1: the bytes do not match"), "{text}");
@@ -504,6 +514,7 @@ mod tests {
         let tried = ["10.0.0.1:7400", "10.0.0.2:7400"].map(|text| text.parse().unwrap()).to_vec();
         let error = ClientError::Unreachable { tried, cause: CallError::TimedOut };
         assert_eq!(error.to_string(), "no response from 10.0.0.1:7400, 10.0.0.2:7400");
+
         let error = ClientError::Unavailable { waited: Duration::from_secs(7), cause: CallError::Broken };
         assert!(error.to_string().starts_with("no response from the metadata leader for 7 s: "), "{error}");
     }
@@ -514,13 +525,17 @@ mod tests {
         let target = FileTarget::from(name.clone());
         let new = FileAttributes::from(WallTime(0)).into();
         let commit = Commit::whole(CommitTarget::Path(name.into(), new), Expect::Any, 0);
-        let missing = ClientError::of_refusal(Refusal::NotFound, Subject::File(&target));
-        assert_eq!(missing.to_string(), "no such file: a/b");
-        let taken = ClientError::of_refusal(Refusal::NameExists, Subject::Commit(&commit));
-        assert_eq!(taken.kind(), ErrorKind::AlreadyExists);
+
+        let not_found = ClientError::of_refusal(Refusal::NotFound, Subject::File(&target));
+        assert_eq!(not_found.to_string(), "no such file: a/b");
+
+        let name_exists = ClientError::of_refusal(Refusal::NameExists, Subject::Commit(&commit));
+        assert_eq!(name_exists.kind(), ErrorKind::AlreadyExists);
+
         let replaced = ClientError::of_refusal(Refusal::Replaced, Subject::Commit(&commit));
         assert_eq!(replaced.kind(), ErrorKind::AlreadyExists);
         assert_eq!(replaced.to_string(), "another upload replaced a/b meanwhile");
+
         let other = ClientError::of_refusal(Refusal::NotFound, Subject::Cluster);
         assert!(matches!(other, ClientError::Refused(Refusal::NotFound)));
     }

@@ -1,4 +1,4 @@
-//! Limits how many chunks a client transfers at once, so that each one ends soon on a slow link too.
+//! Limits how many chunks a client transfers at once, so that each finishes soon even on a slow link.
 //!
 //! More chunks at once would not be faster. They would occupy storage nodes for minutes, and an interrupted upload would
 //! have no complete chunk to resume from.
@@ -17,22 +17,29 @@ use tokio::sync::Notify;
 
 /// Maximum number of bytes to receive at once. Transfers record their progress after each such piece.
 pub(crate) const PIECE_BYTES: usize = 256 * 1024;
-const TIME_AIM: Duration = Duration::from_millis(TRANSFER_TIME_AIM_MS);
+/// The target duration of one transfer. The window shrinks when transfers take longer.
+const TARGET_TIME: Duration = Duration::from_millis(TRANSFER_TIME_AIM_MS);
 
-/// Admits the transfers of one direction, in the order in which they arrive. All operations of a client share it.
+/// Admits the transfers of one direction, first come, first served.
+///
+/// All operations of a client share the window.
 #[derive(Debug, Default)]
 pub(crate) struct TransferWindow {
-    /// Held by the transfer that is next.
+    /// Orders the waiting transfers. The first one in line holds the lock.
     queue: tokio::sync::Mutex<()>,
     load: Mutex<WindowLoad>,
-    ended: Notify,
-    /// Absent if the bandwidth is not limited.
+    /// Wakes the first waiting transfer when a running one ends.
+    slot_freed: Notify,
+    /// Enforces the bandwidth limit, if there is one.
     pub(crate) pacer: Option<Pacer>,
 }
 
+/// The size of a window, and how much of it is in use.
 #[derive(Debug)]
 struct WindowLoad {
+    /// The window's current size.
     bytes_max: u64,
+    /// The total size of the running transfers.
     bytes: u64,
     transfers: usize,
 }
@@ -43,13 +50,13 @@ impl Default for WindowLoad {
     }
 }
 
-/// The place of one transfer in a [`TransferWindow`]. Dropping it frees the place.
+/// One transfer's slot in a [`TransferWindow`]. Dropping it frees the slot.
 #[derive(Debug)]
 pub(crate) struct Admission<'a> {
     window: &'a TransferWindow,
     bytes: u64,
-    /// The bytes of all transfers when this one began.
-    load: u64,
+    /// The total size of the running transfers when this one began, including itself.
+    bytes_in_flight: u64,
 }
 
 impl TransferWindow {
@@ -57,18 +64,20 @@ impl TransferWindow {
         TransferWindow { pacer: bytes_per_second_max.map(Pacer::new), ..TransferWindow::default() }
     }
 
-    /// Waits until a transfer of `bytes` bytes may begin. Unless the bandwidth is limited, one block never waits, and gets
-    /// no place.
+    /// Waits until a transfer of `bytes` bytes may begin.
+    ///
+    /// Without a bandwidth limit, a transfer of at most one block needs no slot and gets `None` immediately.
     pub(crate) async fn admit(&self, bytes: u32) -> Option<Admission<'_>> {
         if bytes <= BLOCK_BYTES && self.pacer.is_none() {
             return None;
         }
-        let _next = self.queue.lock().await;
+
+        let _first_in_line = self.queue.lock().await;
         loop {
             if let Some(admission) = self.try_admit(bytes.into()) {
                 return Some(admission);
             }
-            self.ended.notified().await;
+            self.slot_freed.notified().await;
         }
     }
 
@@ -78,21 +87,27 @@ impl TransferWindow {
         if load.transfers >= TRANSFERS_AT_ONCE_MIN && load.bytes + bytes > bytes_max {
             return None;
         }
+
         load.transfers += 1;
         load.bytes += bytes;
-        Some(Admission { window: self, bytes, load: load.bytes })
+        Some(Admission { window: self, bytes, bytes_in_flight: load.bytes })
     }
 }
 
 impl Admission<'_> {
-    /// Ends a transfer that succeeded after the time `took`, and adapts the window.
-    pub(crate) fn succeed(self, took: Duration) {
+    /// Ends a successful transfer, and resizes the window according to its `duration`.
+    pub(crate) fn succeed(self, duration: Duration) {
         let mut load = self.window.load.lock();
-        // At the speed that it saw, this many bytes pass in the time that is aimed at (Little's law).
-        let fitting = self.load.max(load.bytes) as f64 * TIME_AIM.div_duration_f64(took);
-        load.bytes_max = match took > TIME_AIM {
-            true => load.bytes_max.min(fitting as u64),
-            false => load.bytes_max.max((load.bytes_max + self.bytes).min(fitting as u64)),
+
+        // Estimate the window size at which a transfer would take the target time (Little's law).
+        let bytes_in_flight = self.bytes_in_flight.max(load.bytes);
+        let ideal_bytes = (bytes_in_flight as f64 * TARGET_TIME.div_duration_f64(duration)) as u64;
+
+        // Shrink to that size at once, but grow by at most the size of this transfer.
+        load.bytes_max = if duration > TARGET_TIME {
+            load.bytes_max.min(ideal_bytes)
+        } else {
+            load.bytes_max.max((load.bytes_max + self.bytes).min(ideal_bytes))
         };
     }
 }
@@ -104,7 +119,7 @@ impl Drop for Admission<'_> {
             load.transfers -= 1;
             load.bytes -= self.bytes;
         }
-        self.window.ended.notify_one();
+        self.window.slot_freed.notify_one();
     }
 }
 
@@ -113,16 +128,19 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
-    /// Begins as many transfers of 4 MiB as the window admits, ends them after `took`, and returns their number.
-    fn round(window: &TransferWindow, took: Duration) -> usize {
-        let admitted: Vec<_> = (0..16).map_while(|_| window.admit(4 << 20).now_or_never()?).collect();
-        admitted.into_iter().map(|admission| admission.succeed(took)).count()
+    /// Fills the window with transfers of 4 MiB that each take `duration`. Returns their number.
+    fn round(window: &TransferWindow, duration: Duration) -> usize {
+        let admissions: Vec<_> = (0..16).map_while(|_| window.admit(4 << 20).now_or_never()?).collect();
+        admissions.into_iter().map(|admission| admission.succeed(duration)).count()
     }
 
     #[test]
     fn fewer_chunks_travel_at_once_while_they_are_slow() {
-        let (window, quick, slow) = (TransferWindow::default(), TIME_AIM / 100, 12 * TIME_AIM);
-        let rounds = [quick, quick, slow, slow, quick, quick, quick, quick].map(|took| round(&window, took));
+        let window = TransferWindow::default();
+        let quick = TARGET_TIME / 100;
+        let slow = 12 * TARGET_TIME;
+
+        let rounds = [quick, quick, slow, slow, quick, quick, quick, quick].map(|duration| round(&window, duration));
         assert_eq!(rounds, [4, 8, 16, 2, 2, 2, 4, 8]);
     }
 
@@ -132,6 +150,7 @@ mod tests {
             let window = TransferWindow::new(NonZeroU64::new(rate));
             (0..100).map_while(|_| window.admit(1000).now_or_never()).collect::<Vec<_>>().len()
         };
+
         assert_eq!([1024, 20_000, 0].map(admitted), [2, 10, 100]);
     }
 }

@@ -4,8 +4,8 @@
 //! reads to a share of all reads plus a small burst (Dean and Barroso, "The Tail at Scale", CACM 2013). So clients do
 //! not overload a cluster that is slow as a whole.
 //!
-//! A read that seems to be stuck is *rescued* by another replica, whatever the budget. But reads that queue on the client's own
-//! link look the same, and each rescue makes the queue longer. So only one chunk is rescued at a time, unless other reads show
+//! If a read seems to be stuck, the client *rescues* it: it reads another replica regardless of the budget. But reads also look stuck when the client's own
+//! link is congested, and each rescue adds to the congestion. So only one chunk is rescued at a time, unless other reads show
 //! that the link is free.
 
 use dfs_core::limit::{EXTRA_READS_BURST, EXTRA_READS_PERMILLE, READ_STILL_MAX_MS, READ_STILL_MIN_MS};
@@ -30,9 +30,9 @@ const THROUGHPUT_BYTES_MIN: u32 = 256 * 1024;
 const STALL_FACTOR: u32 = 2;
 /// A read is late if the transfer of its bytes takes this many times the median of recent reads.
 const TRANSFER_FACTOR: u32 = 4;
-/// Cost of one hedged read: an extra read from a second replica, because the first one is late. The budget for hedged
-/// reads counts thousandths of a read.
+/// The cost of one hedged read. The budget counts thousandths of a read.
 const ONE_READ: u32 = 1000;
+const MEBIBYTE: f64 = 1024.0 * 1024.0;
 
 /// How long one read from a storage node took.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,8 +48,10 @@ pub(crate) struct ReadTiming {
 impl ReadTiming {
     /// Returns the transfer time per MiB, or `None` if the read was too short to measure it.
     pub(crate) fn per_mebibyte(&self) -> Option<Duration> {
-        let is_long = self.bytes >= THROUGHPUT_BYTES_MIN;
-        is_long.then(|| self.transfer.mul_f64(f64::from(1 << 20) / f64::from(self.bytes)))
+        if self.bytes < THROUGHPUT_BYTES_MIN {
+            return None;
+        }
+        Some(self.transfer.mul_f64(MEBIBYTE / f64::from(self.bytes)))
     }
 }
 
@@ -64,19 +66,22 @@ pub(crate) struct ReadPatience {
     pub(crate) is_measured: bool,
 }
 
-/// Decides when a client may read from a second replica too. All transfers of a client share one policy.
+/// Decides when a read may be hedged. All transfers of a client share one policy.
 #[derive(Debug, Default)]
 pub(crate) struct HedgePolicy {
     recent: Mutex<RecentReads>,
+    /// Held as the [`RescueTurn`] while a chunk is being rescued.
     rescuing: tokio::sync::Mutex<()>,
 }
 
-/// The right to rescue the reads of one chunk although the client's link may be busy.
+/// The exclusive permission to rescue a chunk's reads while the client's link may be congested.
 pub(crate) type RescueTurn<'a> = MutexGuard<'a, ()>;
 
 #[derive(Debug)]
 struct RecentReads {
+    /// The times to the first byte, oldest first.
     first_byte: VecDeque<Duration>,
+    /// The transfer times per MiB, oldest first. Short reads are not included.
     per_mebibyte: VecDeque<Duration>,
     /// Remaining budget for hedged reads, in thousandths of a read.
     budget: u32,
@@ -90,43 +95,50 @@ impl Default for RecentReads {
 }
 
 impl HedgePolicy {
-    /// Returns the time limits of a new read of `bytes` bytes. Each new read also adds to the budget for hedged reads.
+    /// Returns the time limits for a new read of `bytes` bytes.
+    ///
+    /// Each new read also adds to the budget for hedged reads.
     pub(crate) fn begin_read(&self, bytes: u32) -> ReadPatience {
         let mut recent = self.recent.lock();
         recent.budget = (recent.budget + EXTRA_READS_PERMILLE * ONE_READ / 1000).min(EXTRA_READS_BURST * ONE_READ);
+
         let stall = percentile(&recent.first_byte, 95).map_or(STALL_UNKNOWN, |time| time * STALL_FACTOR);
         let stall = stall.clamp(Duration::from_millis(READ_STILL_MIN_MS), Duration::from_millis(READ_STILL_MAX_MS));
+
         let median = percentile(&recent.per_mebibyte, 50);
-        let mebibyte = median.unwrap_or(MEBIBYTE_UNKNOWN).max(MEBIBYTE_MIN);
-        let transfer = (mebibyte * TRANSFER_FACTOR).mul_f64(f64::from(bytes) / f64::from(1 << 20));
-        let is_short = bytes < THROUGHPUT_BYTES_MIN && recent.first_byte.len() >= SAMPLES_MIN;
-        ReadPatience { stall, total: stall + transfer, is_measured: is_short || median.is_some() }
+        let time_per_mebibyte = median.unwrap_or(MEBIBYTE_UNKNOWN).max(MEBIBYTE_MIN);
+        let transfer = (time_per_mebibyte * TRANSFER_FACTOR).mul_f64(f64::from(bytes) / MEBIBYTE);
+
+        // A short read mostly waits for its first byte, so its limit needs no throughput samples.
+        let is_measured_short_read = bytes < THROUGHPUT_BYTES_MIN && recent.first_byte.len() >= SAMPLES_MIN;
+        ReadPatience { stall, total: stall + transfer, is_measured: is_measured_short_read || median.is_some() }
     }
 
     /// Records how long a successful read took.
     pub(crate) fn record_read(&self, timing: &ReadTiming) {
         let mut recent = self.recent.lock();
-        push(&mut recent.first_byte, timing.first_byte);
+        push_sample(&mut recent.first_byte, timing.first_byte);
         if let Some(time) = timing.per_mebibyte() {
-            push(&mut recent.per_mebibyte, time);
+            push_sample(&mut recent.per_mebibyte, time);
         }
     }
 
     /// Takes one hedged read out of the budget. Returns false if the remaining budget is too small.
     pub(crate) fn spend(&self) -> bool {
         let mut recent = self.recent.lock();
-        let left = recent.budget.checked_sub(ONE_READ);
-        recent.budget = left.unwrap_or(recent.budget);
-        left.is_some()
+        let Some(remainder) = recent.budget.checked_sub(ONE_READ) else { return false };
+        recent.budget = remainder;
+        true
     }
 
-    /// Returns the turn to rescue reads, unless another chunk has it.
+    /// Takes the [`RescueTurn`]. Returns `None` while another chunk is being rescued.
     pub(crate) fn rescue_turn(&self) -> Option<RescueTurn<'_>> {
         self.rescuing.try_lock().ok()
     }
 }
 
-fn push(times: &mut VecDeque<Duration>, time: Duration) {
+/// Adds a sample, and drops the oldest one if the list is full.
+fn push_sample(times: &mut VecDeque<Duration>, time: Duration) {
     if times.len() == SAMPLES_MAX {
         times.pop_front();
     }
@@ -138,8 +150,11 @@ fn percentile(times: &VecDeque<Duration>, percent: usize) -> Option<Duration> {
     if times.len() < SAMPLES_MIN {
         return None;
     }
+
     let rank = (times.len() * percent / 100).min(times.len() - 1);
-    Some(*Vec::from(times.clone()).select_nth_unstable(rank).1)
+    let mut samples = Vec::from(times.clone());
+    let (_, sample, _) = samples.select_nth_unstable(rank);
+    Some(*sample)
 }
 
 #[cfg(test)]
@@ -154,19 +169,24 @@ mod tests {
         ReadPatience { stall: milliseconds(stall), total: milliseconds(total), is_measured: true }
     }
 
+    /// Records `count` equal reads. The times are in milliseconds.
     fn serve(policy: &HedgePolicy, count: u32, first_byte: u64, transfer: u64, bytes: u32) {
         let timing = ReadTiming { first_byte: milliseconds(first_byte), transfer: milliseconds(transfer), bytes };
-        (0..count).for_each(|_| policy.record_read(&timing));
+        for _ in 0..count {
+            policy.record_read(&timing);
+        }
     }
 
     #[test]
     fn patience_follows_recent_reads() {
         let policy = HedgePolicy::default();
         assert_eq!(policy.begin_read(0).stall, STALL_UNKNOWN);
+
         serve(&policy, 7, 400, 4, 1 << 20);
         assert_eq!(policy.begin_read(0).stall, STALL_UNKNOWN, "too few samples");
         serve(&policy, 64, 100, 50, 1 << 20);
         assert_eq!(policy.begin_read(2 << 20), known(200, 600));
+
         // Old slow reads are dropped, and a few slow reads do not change the limits.
         serve(&policy, 61, 40, 20, 1 << 20);
         serve(&policy, 3, 5000, 5000, 1 << 20);
@@ -178,6 +198,7 @@ mod tests {
         let policy = HedgePolicy::default();
         serve(&policy, 64, 0, 0, 1 << 20);
         assert_eq!(policy.begin_read(1 << 20), known(50, 90));
+
         serve(&policy, 64, 3000, 0, 1 << 20);
         assert_eq!(policy.begin_read(0).stall, milliseconds(500));
     }
@@ -186,6 +207,7 @@ mod tests {
     fn small_reads_do_not_measure_throughput() {
         let policy = HedgePolicy::default();
         serve(&policy, 64, 1, 1000, 4096);
+
         let guess = ReadPatience { is_measured: false, ..known(50, 450) };
         assert_eq!(policy.begin_read(1 << 20), guess);
         assert!(policy.begin_read(THROUGHPUT_BYTES_MIN - 1).is_measured, "the first byte is most of a small read");
@@ -196,9 +218,15 @@ mod tests {
         let policy = HedgePolicy::default();
         let spent = |policy: &HedgePolicy| (0..100).take_while(|_| policy.spend()).count();
         assert_eq!(spent(&policy), 8);
-        (0..95).for_each(|_| _ = policy.begin_read(1));
+
+        for _ in 0..95 {
+            policy.begin_read(1);
+        }
         assert_eq!(spent(&policy), 8, "the budget is bounded");
-        (0..39).for_each(|_| _ = policy.begin_read(1));
+
+        for _ in 0..39 {
+            policy.begin_read(1);
+        }
         assert_eq!(spent(&policy), 3);
     }
 }

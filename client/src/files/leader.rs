@@ -25,19 +25,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long a client caches the cluster time.
 const TIME_KEPT: Duration = Duration::from_millis(CLUSTER_TIME_KEPT_MS);
 /// How long a client caches whether erasure coding is on.
 const CODING_KEPT: Duration = Duration::from_secs(30);
 
-/// Sends requests to the metadata leader. Clones share the search for the leader, and the cluster time.
+/// Sends requests to the metadata leader.
+///
+/// Clones share the leader's address and the cached cluster time.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderClient {
     leader: Arc<MetadataLeader>,
     settings: ClientSettings,
     scope: Scope,
     endpoint: Endpoint,
-    time: Arc<KnownTime>,
-    /// Whether erasure coding is on, and when that was requested.
+    time: Arc<TimeCache>,
+    /// Caches whether erasure coding is on, with the time of the leader's reply.
     coding: Arc<Mutex<Option<(bool, Instant)>>>,
     /// If present, each request is sent inside a [`ServeSigned`].
     pub(crate) signer: Option<Signer>,
@@ -45,15 +48,23 @@ pub(crate) struct LeaderClient {
     pub(crate) waiter: Option<Arc<dyn Waiter>>,
 }
 
+/// The leader's clock readings that a client has cached.
 #[derive(Debug, Default)]
-struct KnownTime {
-    /// The last known cluster time, when it was requested, and the history of the metadata then. A recovery begins another
-    /// history, and advances the time.
-    last: Mutex<Option<(ClusterTime, Instant, Option<ClusterIdentity>)>>,
-    /// Held while the time is requested in advance. Nobody waits for it.
+struct TimeCache {
+    last: Mutex<Option<TimeReading>>,
+    /// Held during an early refresh. Other callers skip their refresh instead of waiting.
     refreshing: tokio::sync::Mutex<()>,
-    /// The time in the last [`Refusal::Late`].
+    /// The leader's time from the last [`Refusal::Late`].
     of_leader: Mutex<LeaderTime>,
+}
+
+/// A cluster time that the leader has reported.
+#[derive(Clone, Copy, Debug)]
+struct TimeReading {
+    time: ClusterTime,
+    requested_at: Instant,
+    /// The cluster's identity at the reading. A recovery changes the identity and advances the time, which invalidates the reading.
+    cluster: Option<ClusterIdentity>,
 }
 
 impl LeaderClient {
@@ -67,6 +78,7 @@ impl LeaderClient {
             silence: Duration::from_millis(METADATA_ATTEMPT_MS),
             total: Duration::from_millis(METADATA_WORK_MS),
         };
+
         LeaderClient {
             leader: Arc::new(MetadataLeader::new(endpoint.clone(), seeds, patience)),
             scope,
@@ -79,8 +91,9 @@ impl LeaderClient {
         }
     }
 
-    /// Sends a request to the metadata leader, and retries until the timeout from [`ClientSettings`]. Errors name the
-    /// `subject`.
+    /// Sends a request to the leader, and retries until the timeout from [`ClientSettings`].
+    ///
+    /// Errors name the `subject`.
     pub(crate) fn ask<'a, R: Request>(
         &'a self,
         request: &R,
@@ -89,7 +102,9 @@ impl LeaderClient {
         self.ask_encoded(EncodedRequest::new(request), subject, None).map(decode)
     }
 
-    /// Like [`LeaderClient::ask`], for a change. No try of it begins after the [`Waiter`] has gone.
+    /// Like [`LeaderClient::ask`], for a request that changes something.
+    ///
+    /// No attempt starts after the [`Waiter`] has stopped waiting.
     pub(crate) fn ask_change<'a, R>(
         &'a self,
         request: &Once<R>,
@@ -101,6 +116,7 @@ impl LeaderClient {
         self.ask_encoded(EncodedRequest::new(request), subject, self.waiter.as_deref()).map(decode)
     }
 
+    /// Sends an encoded request, on behalf of the signer if there is one.
     fn ask_encoded<'a>(
         &'a self,
         request: EncodedRequest,
@@ -108,20 +124,23 @@ impl LeaderClient {
         waiter: Option<&'a dyn Waiter>,
     ) -> BoxFuture<'a, Result<ReceivedMessage, ClientError>> {
         Box::pin(async move {
-            let began = self.scope.stopwatch();
+            let stopwatch = self.scope.stopwatch();
             let signed = self.signer.clone().map(|signer| ServeSigned { signer, request: request.enclosed() });
+
             let reply = match (signed, waiter) {
                 (None, _) => self.call(request).await,
                 (Some(signed), None) => self.call(EncodedRequest::new(&signed)).await,
                 (Some(signed), Some(waiter)) => {
-                    let awaited = while_waiting(waiter, Box::pin(self.call_awaited(signed, &began)));
-                    awaited.await.ok_or(ClientError::Abandoned)?
+                    let call = while_waiting(waiter, Box::pin(self.call_awaited(signed, &stopwatch)));
+                    call.await.ok_or(ClientError::Abandoned)?
                 }
             };
-            reply.map_err(|cause| self.error(cause, subject, &began))
+
+            reply.map_err(|cause| self.error(cause, subject, &stopwatch))
         })
     }
 
+    /// Sends a request, and retries it for as long as its failures allow.
     async fn call(&self, request: EncodedRequest) -> Result<ReceivedMessage, CallError> {
         // After a `TrashFull`, keep the trash timeout for all later errors. Timeouts count from the first try, so one lost try after a long
         // wait would otherwise end the call.
@@ -129,75 +148,95 @@ impl LeaderClient {
         let patience = |cause: &CallError| {
             let is_full = matches!(cause, CallError::Refused(Refusal::TrashFull));
             let was_full = awaits_trash.fetch_or(is_full, Ordering::Relaxed);
-            self.patience(cause).max(if was_full { self.settings.trash_timeout } else { Duration::ZERO })
+            let timeout = self.retry_timeout(cause);
+            if was_full { timeout.max(self.settings.trash_timeout) } else { timeout }
         };
+
         self.leader.call_encoded(&request, &patience).await
     }
 
-    /// Sends a change, and again with the leader's time while the leader refuses it as late. The caller checks the waiter before each poll.
-    async fn call_awaited(&self, signed: ServeSigned, began: &Stopwatch) -> Result<ReceivedMessage, CallError> {
-        let mut awaited = ServeAwaited { seen: *self.time.of_leader.lock(), signed };
+    /// Sends a change that the leader must refuse if it arrives late.
+    ///
+    /// After such a refusal, sends the change again with the leader's current time. This confirms that the waiter is still waiting, so the caller must check the waiter before each poll.
+    async fn call_awaited(&self, signed: ServeSigned, stopwatch: &Stopwatch) -> Result<ReceivedMessage, CallError> {
+        let mut request = ServeAwaited { seen: *self.time.of_leader.lock(), signed };
+
         loop {
-            match self.call(EncodedRequest::new(&awaited)).await {
-                Err(CallError::Refused(Refusal::Late { now })) if began.elapsed() < self.settings.operation_timeout => {
-                    (awaited.seen, *self.time.of_leader.lock()) = (now, now);
+            match self.call(EncodedRequest::new(&request)).await {
+                Err(CallError::Refused(Refusal::Late { now }))
+                    if stopwatch.elapsed() < self.settings.operation_timeout =>
+                {
+                    request.seen = now;
+                    *self.time.of_leader.lock() = now;
                 }
-                // The leader is of release 0.1.0.
+                // A leader of release 0.1.0 does not know `ServeAwaited`, so send the plain signed request.
                 Err(CallError::Refused(Refusal::UnknownMethod)) => {
-                    return self.call(EncodedRequest::new(&awaited.signed)).await;
+                    return self.call(EncodedRequest::new(&request.signed)).await;
                 }
                 reply => return reply,
             }
         }
     }
 
-    /// Returns the cluster time, a clock that the metadata nodes share. Requests that change something carry the cluster time
-    /// of their first attempt.
+    /// Returns the cluster time, a clock that the metadata nodes share.
     ///
-    /// The result is at most [`CLUSTER_TIME_KEPT_MS`] old. It is never extrapolated, because cluster time stands still between
-    /// two leaders, and a time that is too late could let a request take effect twice.
+    /// Requests that change something carry the cluster time of their first attempt.
+    ///
+    /// The result is at most [`CLUSTER_TIME_KEPT_MS`] old. It is never extrapolated, because cluster time stops while there is
+    /// no leader, and a time that is too late could let a request take effect twice.
     pub(crate) async fn time(&self) -> Result<ClusterTime, ClientError> {
-        match self.known_time(TIME_KEPT) {
+        match self.cached_time(TIME_KEPT) {
             Some(time) => Ok(time),
             None => Box::pin(self.request_time()).await,
         }
     }
 
-    /// Requests the cluster time if it will soon be too old, so that [`LeaderClient::time`] need not wait. Of many concurrent
-    /// callers, only one sends a request.
+    /// Refreshes the cached cluster time early, so that [`LeaderClient::time`] need not wait.
+    ///
+    /// Does nothing if the time is still fresh, or if another caller is refreshing it.
     pub(crate) async fn refresh_time(&self) -> Result<(), ClientError> {
-        if self.known_time(TIME_KEPT / 2).is_some() {
+        if self.cached_time(TIME_KEPT / 2).is_some() {
             return Ok(());
         }
+
         match self.time.refreshing.try_lock() {
             Ok(_refreshing) => Box::pin(self.request_time()).await.map(drop),
             Err(_) => Ok(()),
         }
     }
 
-    fn known_time(&self, age_max: Duration) -> Option<ClusterTime> {
-        let (time, since, cluster) = (*self.time.last.lock())?;
-        (cluster == self.endpoint.cluster() && since.elapsed() < age_max).then_some(time)
+    /// Returns the cached cluster time, if it is younger than `age_max` and still valid.
+    fn cached_time(&self, age_max: Duration) -> Option<ClusterTime> {
+        let reading = (*self.time.last.lock())?;
+        let is_valid = reading.cluster == self.endpoint.cluster() && reading.requested_at.elapsed() < age_max;
+        is_valid.then_some(reading.time)
     }
 
+    /// Asks the leader for the cluster time, and caches it.
     async fn request_time(&self) -> Result<ClusterTime, ClientError> {
-        let now = Instant::now();
+        let requested_at = Instant::now();
         let time = self.ask(&ShowTime {}, Subject::Cluster).await?;
-        *self.time.last.lock() = Some((time, now, self.endpoint.cluster()));
+        *self.time.last.lock() = Some(TimeReading { time, requested_at, cluster: self.endpoint.cluster() });
         Ok(time)
     }
 
-    /// Returns true if erasure coding is on. A leader of 0.1.0 refuses a gateway's request for the settings, which counts as off.
+    /// Returns true if erasure coding is on.
+    ///
+    /// A leader of release 0.1.0 refuses a gateway's request for the settings. A refusal counts as off.
     pub(crate) async fn is_coding(&self) -> Result<bool, ClientError> {
-        let known = *self.coding.lock();
-        if let Some((is_on, _)) = known.filter(|(_, at)| at.elapsed() < CODING_KEPT) {
+        let cache_entry = *self.coding.lock();
+        if let Some((is_on, cached_at)) = cache_entry
+            && cached_at.elapsed() < CODING_KEPT
+        {
             return Ok(is_on);
         }
-        let as_itself = LeaderClient { signer: None, waiter: None, ..self.clone() };
-        let is_on = match as_itself.ask(&ShowSettings {}, Subject::Cluster).await {
+
+        let unsigned_client = LeaderClient { signer: None, waiter: None, ..self.clone() };
+        let is_on = match unsigned_client.ask(&ShowSettings {}, Subject::Cluster).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
             settings => settings.is_ok_and(|settings| settings.is_coding()),
         };
+
         *self.coding.lock() = Some((is_on, Instant::now()));
         Ok(is_on)
     }
@@ -214,12 +253,13 @@ impl LeaderClient {
 
     /// Asks any one metadata node which node is the leader.
     pub(crate) async fn who_leads(&self) -> Result<Leadership, ClientError> {
-        let began = self.scope.stopwatch();
-        let leadership = self.leader.who_leads(&|cause| self.patience(cause)).await;
-        leadership.map_err(|cause| self.error(cause, Subject::Cluster, &began))
+        let stopwatch = self.scope.stopwatch();
+        let leadership = self.leader.who_leads(&|cause| self.retry_timeout(cause)).await;
+        leadership.map_err(|cause| self.error(cause, Subject::Cluster, &stopwatch))
     }
 
-    fn patience(&self, cause: &CallError) -> Duration {
+    /// Returns how long to keep retrying a request that fails with `cause`.
+    fn retry_timeout(&self, cause: &CallError) -> Duration {
         match cause {
             CallError::Refused(
                 Refusal::TooFewNodes { .. }
@@ -233,13 +273,14 @@ impl LeaderClient {
         }
     }
 
-    fn error(&self, cause: CallError, subject: Subject<'_>, began: &Stopwatch) -> ClientError {
+    /// Converts a request's last failure into the error for the caller.
+    fn error(&self, cause: CallError, subject: Subject<'_>, stopwatch: &Stopwatch) -> ClientError {
         use Refusal::{Internal, NotLeader, Stopping, Unavailable};
         match cause {
             CallError::Refused(refusal) if !matches!(refusal, NotLeader { .. } | Unavailable | Stopping | Internal) => {
                 ClientError::of_refusal(refusal, subject)
             }
-            cause if self.leader.was_reached() => ClientError::Unavailable { waited: began.elapsed(), cause },
+            cause if self.leader.was_reached() => ClientError::Unavailable { waited: stopwatch.elapsed(), cause },
             cause => ClientError::Unreachable { tried: self.leader.seeds().to_vec(), cause },
         }
     }

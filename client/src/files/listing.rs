@@ -17,11 +17,12 @@ use std::sync::Arc;
 pub struct Listing {
     client: Arc<ClientContext>,
     prefix: NameBytes,
-    /// The text of the last entry of the last page.
+    /// The name after which the next page begins.
     after: Option<NameBytes>,
     page: VecDeque<ListEntry>,
+    /// True if the leader may have more pages.
     more: bool,
-    /// True if a name in a snapshot was too long.
+    /// True if the listing skipped a name in a snapshot because it was too long.
     has_omitted: bool,
 }
 
@@ -44,11 +45,12 @@ impl Listing {
         }
     }
 
-    /// Returns the next file, or the next directory that was created with [`Tree::make_directory`](crate::Tree::make_directory). Returns `None`
-    /// after the last one. A directory comes before everything in it.
+    /// Returns the next file or directory, or `None` after the last one.
+    ///
+    /// Only directories that were created with [`Tree::make_directory`](crate::Tree::make_directory) are listed. A directory comes before its contents.
     ///
     /// # Errors
-    /// The same as those of [`Listing::next`]. A name in a snapshot that is too long fails the listing after all other names.
+    /// As for [`Listing::next`]. If a name in a snapshot is too long, the listing returns all other names and then fails.
     pub async fn next_entry(&mut self) -> Result<Option<ListEntry>, ClientError> {
         loop {
             match self.next_name().await? {
@@ -69,18 +71,22 @@ impl Listing {
             let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
             let request = ListFiles { prefix: self.prefix.clone(), after: self.after.clone(), limit };
             let page = self.client.leader.ask(&request, Subject::Cluster).await?;
-            let passed = page.passed.0.clone().map(|(PassedName::Absent(name) | PassedName::TooLong(name))| name);
-            let last = page.entries.last().map(ListEntry::text).or(passed);
-            if page.more && last <= self.after {
+
+            // Continue after the page's last entry or, if the page is empty, after the name that the leader skipped.
+            let skipped_name = page.passed.0.clone().map(|(PassedName::Absent(name) | PassedName::TooLong(name))| name);
+            let last_name = page.entries.last().map(ListEntry::text).or(skipped_name);
+            if page.more && last_name <= self.after {
                 return Err(ClientError::InvalidReply("a page of files does not follow the previous one"));
             }
-            self.after = last.or(self.after.take());
+
+            self.after = last_name.or(self.after.take());
             self.more = page.more;
             self.page = page.entries.into();
             if let Some(PassedName::TooLong(name)) = page.passed.0 {
                 return Ok(Some(ListedName::TooLong(name)));
             }
         }
+
         Ok(self.page.pop_front().map(ListedName::Entry))
     }
 }
@@ -95,7 +101,9 @@ pub enum ListedName {
     TooLong(NameBytes),
 }
 
-/// Requests one page. Asks again while the leader only skips names that a snapshot lacks, so a page is empty only at the end.
+/// Requests one page of entries. The page is empty only at the end of the listing.
+///
+/// In a snapshot, the leader may return an empty page after skipping many absent names. This function then advances the request's cursor, which `after` selects, and asks again.
 pub(crate) async fn page<R: Request<Reply = EntryPage>>(
     client: &ClientContext,
     mut request: R,
@@ -116,18 +124,20 @@ pub(crate) async fn page<R: Request<Reply = EntryPage>>(
     }
 }
 
-/// Requests pages until one is empty. `next` makes the request from the items so far.
+/// Requests pages until one is empty, and returns all their items.
+///
+/// `next_request` builds each request from the items received so far.
 pub(crate) async fn all_pages<T, R: Request<Reply = Vec<T>>>(
     client: &ClientContext,
     subject: Subject<'_>,
-    next: impl Fn(&[T]) -> R,
+    next_request: impl Fn(&[T]) -> R,
 ) -> Result<Vec<T>, ClientError> {
-    let mut all = Vec::new();
+    let mut items = Vec::new();
     loop {
-        let request = next(&all);
+        let request = next_request(&items);
         match client.leader.ask(&request, subject).await? {
-            page if page.is_empty() => return Ok(all),
-            page => all.extend(page),
+            page if page.is_empty() => return Ok(items),
+            page => items.extend(page),
         }
     }
 }

@@ -6,18 +6,21 @@ use dfs_transport::world::Killed;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A limit on the memory that several transfers use together; 64 MiB by default. Clones share the same limit.
+/// A limit on the memory that several transfers use together.
+///
+/// The default is 64 MiB. Clones share the same limit.
 #[derive(Clone, Debug)]
 pub struct TransferMemory {
     free: Arc<Semaphore>,
+    /// The limit, in blocks of 64 KiB.
     blocks: u32,
 }
 
-/// The memory limit of one transfer. Requests for memory are granted in the order in which they arrive.
+/// The memory limit of one transfer. Memory is granted first come, first served.
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryBudget {
     own: Arc<Semaphore>,
-    /// The size of `own`.
+    /// The total number of permits in `own`, one for each block of 64 KiB.
     blocks: u32,
     /// A second limit, which this transfer shares with others.
     shared: Option<TransferMemory>,
@@ -54,20 +57,21 @@ impl TransferMemory {
 }
 
 impl MemoryBudget {
-    /// Creates a limit that allows `chunks` chunks in memory: at most 64 MiB, but always enough for one chunk.
+    /// Creates a budget for `chunks` chunks: at most 64 MiB, but always enough for one chunk.
     pub(crate) fn new(chunk_size: ChunkSize, chunks: usize) -> MemoryBudget {
         let mut budget = MemoryBudget { own: Arc::new(Semaphore::new(0)), blocks: 0, shared: None };
         budget.grow(chunk_size, chunks);
         budget
     }
 
-    /// Raises the limit to that of [`MemoryBudget::new`] with these arguments.
+    /// Raises the limit to `chunks` chunks, within the bounds of [`MemoryBudget::new`].
     pub(crate) fn grow(&mut self, chunk_size: ChunkSize, chunks: usize) {
         let chunk_bytes = chunk_size.bytes() as usize;
         let bytes = chunk_bytes.saturating_mul(chunks).min(CLIENT_IN_FLIGHT_BYTES).max(chunk_bytes);
-        let more = blocks(bytes).saturating_sub(self.blocks);
-        self.own.add_permits(more as usize);
-        self.blocks += more;
+
+        let extra_blocks = blocks(bytes).saturating_sub(self.blocks);
+        self.own.add_permits(extra_blocks as usize);
+        self.blocks += extra_blocks;
     }
 
     /// Adds a second limit, `memory`, which this transfer shares with others.
@@ -107,14 +111,15 @@ mod tests {
 
     #[test]
     fn the_bound_holds_for_any_chunk_size_and_leaves_space_for_one() {
-        let room = |chunk: u64, chunks| {
+        let limit_bytes = |chunk: u64, chunks| {
             MemoryBudget::new(ChunkSize::try_from(chunk).unwrap(), chunks).own.available_permits()
                 * BLOCK_BYTES as usize
         };
-        assert_eq!(room(4 << 20, 8), 32 << 20);
-        assert_eq!(room(64 << 20, 8), CLIENT_IN_FLIGHT_BYTES);
-        assert_eq!(room(64 << 20, 0), 64 << 20);
-        assert_eq!(room(64 << 10, 8), 512 << 10);
+
+        assert_eq!(limit_bytes(4 << 20, 8), 32 << 20);
+        assert_eq!(limit_bytes(64 << 20, 8), CLIENT_IN_FLIGHT_BYTES);
+        assert_eq!(limit_bytes(64 << 20, 0), 64 << 20);
+        assert_eq!(limit_bytes(64 << 10, 8), 512 << 10);
     }
 
     #[test]
@@ -122,13 +127,16 @@ mod tests {
         let memory = TransferMemory::default();
         let size = ChunkSize::try_from(16_u64 << 20).unwrap();
         let transfers: Vec<MemoryBudget> = (0..3).map(|_| MemoryBudget::new(size, 2).within(Some(&memory))).collect();
+
         let mut permits: Vec<MemoryPermit> = Vec::new();
         for transfer in &transfers {
             permits.extend((0..4).map_while(|_| transfer.try_take(16 << 20)));
         }
+
         // The first two transfers each got memory for two chunks. Nothing is left for the third.
         assert_eq!(permits.len() * (16 << 20), CLIENT_IN_FLIGHT_BYTES);
         assert!(transfers[2].try_take(1).is_none());
+
         permits.pop();
         assert!(transfers[2].try_take(16 << 20).is_some());
     }

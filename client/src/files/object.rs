@@ -21,8 +21,7 @@ use std::sync::Arc;
 
 /// The operations on objects. See [`Client::objects`](crate::Client::objects).
 ///
-/// A key without an object is [`ClientError::NotFound`]. [`ClientError::bucket_refusal`] returns the rule of buckets that a
-/// request has broken.
+/// A key without an object fails with [`ClientError::NotFound`]. If a request breaks a bucket rule, [`ClientError::bucket_refusal`] returns that rule.
 #[derive(Clone, Copy, Debug)]
 pub struct Objects<'c>(pub(crate) &'c Arc<ClientContext>);
 
@@ -35,10 +34,10 @@ impl Objects<'_> {
         self.0.leader.ask(request, Subject::File(&file_of(&request.key))).await
     }
 
-    /// Starts to read the bytes that `span` has within an object. The `range` of the request is ignored. Returns `None` for a
-    /// directory or a delete marker.
+    /// Starts to read the range `span` of an object that this client has opened.
     ///
-    /// This client must have opened the object. If that has returned locations, the leader gets no further request.
+    /// Returns `None` for a directory or a delete marker. The span is clipped to the object's size, and the request's `range` is ignored.
+    /// If `object` includes the chunk locations, the read needs no further request to the leader.
     #[must_use]
     pub fn read(self, object: &OpenedObject, span: FileSpan, request: &DownloadRequest) -> Option<FileReader> {
         let file = object.file.clone()?;
@@ -50,35 +49,43 @@ impl Objects<'_> {
     /// Creates the directory of a key that ends with a slash.
     ///
     /// # Errors
-    /// A file is in the way, or the condition does not hold.
+    /// A file has the same name or a parent's name, or the request's condition does not hold.
     pub async fn put_directory(self, request: &PutDirectory) -> Result<StoredObject, ClientError> {
         self.0.ask_once(request, Subject::File(&file_of(&request.key))).await
     }
 
-    /// Deletes any number of objects or versions of one bucket, as one operation. Returns a result for each, in order.
+    /// Deletes any number of objects or versions of one bucket, as one operation.
+    ///
+    /// Returns a result for each object, in order.
     ///
     /// # Errors
-    /// The bucket is gone, or the leader does not respond. Some of the objects may be deleted then.
+    /// The bucket is gone, or the leader does not respond. Some objects may already have been deleted.
     pub async fn delete(
         self,
         objects: &[DeleteObject],
         bypasses_governance: bool,
     ) -> Result<Vec<DeletionResult>, ClientError> {
-        let (operation, mut results) = (self.0.new_operation(), Vec::with_capacity(objects.len()));
+        let operation = self.0.new_operation();
+        let mut results = Vec::with_capacity(objects.len());
+
         while results.len() < objects.len() {
             let batch = first_batch(&objects[results.len()..]);
             let key = RequestKey { operation, ..self.0.new_key().await? };
             let request = key.of(DeleteObjects { objects: batch.to_vec(), bypasses_governance });
-            let deleted = self.0.leader.ask_change(&request, Subject::Cluster).await?;
-            if deleted.len() != batch.len() {
+
+            let batch_results = self.0.leader.ask_change(&request, Subject::Cluster).await?;
+            if batch_results.len() != batch.len() {
                 return Err(ClientError::InvalidReply("a deletion has too few or too many results"));
             }
-            results.extend(deleted);
+            results.extend(batch_results);
         }
+
         Ok(results)
     }
 
-    /// Changes the tags or the lock of a version. Returns its id, unless the bucket has never had versioning.
+    /// Changes a version's tags or lock.
+    ///
+    /// Returns the version's id, or `None` if the bucket has never had versioning.
     ///
     /// # Errors
     /// The version does not exist, or its lock forbids the change.
@@ -112,14 +119,14 @@ fn file_of(key: &ObjectKey) -> FileTarget {
     FileTarget::Path(key.path())
 }
 
-/// Returns the first objects that fit into one log entry, and at least one.
+/// Returns the longest prefix of `objects` that fits one log entry, but at least one object.
 fn first_batch(objects: &[DeleteObject]) -> &[DeleteObject] {
     let mut bytes = 0;
-    let fitting = objects.iter().take(DELETED_FILES_MAX).take_while(|object| {
+    let batch = objects.iter().take(DELETED_FILES_MAX).take_while(|object| {
         bytes += encoding::size(object);
         bytes <= DELETED_NAMES_BYTES
     });
-    &objects[..fitting.count().max(1)]
+    &objects[..batch.count().max(1)]
 }
 
 #[cfg(test)]
@@ -134,6 +141,7 @@ mod tests {
             let key = ObjectKey::new(InodeId(2), key).unwrap();
             first_batch(&vec![DeleteObject { key, version: None, condition: ObjectCondition::default() }; 1000]).len()
         };
+
         assert_eq!(batch("short"), DELETED_FILES_MAX);
         assert!((100..128).contains(&batch(&vec!["a".repeat(255); 4].join("/"))));
     }

@@ -13,10 +13,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a failure or a slow read counts against a storage node. This is longer than the silence after which the
-/// metadata leader stops choosing a node.
+/// How long a failure or a slow read counts against a storage node.
+///
+/// This is longer than the leader takes to stop choosing a silent node.
 const RECENT: Duration = Duration::from_secs(15);
-/// How long a client remembers that its patience with a storage node was too short.
+/// How long a storage node keeps its longer write timeout after a write to it timed out.
 const PATIENCE_KEPT: Duration = Duration::from_secs(300);
 
 /// The recent speed and failures of all storage nodes, as one client has seen them.
@@ -29,20 +30,39 @@ pub(crate) struct PeerHealth {
 
 #[derive(Debug, Default)]
 struct Records {
+    /// When each storage node last failed.
     failed: BTreeMap<NodeId, Instant>,
+    /// When each storage node last lost a race against a read that started later.
     overtaken: BTreeMap<NodeId, Instant>,
-    /// For each storage node, when it last stored a chunk, and how long that took.
-    stored: BTreeMap<NodeId, (Instant, Duration)>,
-    /// The same for reads.
-    read: BTreeMap<NodeId, (Instant, Duration)>,
-    /// For each storage node, when a write last gave it up, and how long the next one waits.
-    patience: BTreeMap<NodeId, (Instant, Duration)>,
+    /// Each storage node's last successful write.
+    writes: BTreeMap<NodeId, TimedRecord>,
+    /// Each storage node's last successful read.
+    reads: BTreeMap<NodeId, TimedRecord>,
+    /// The longer timeout for each storage node on which a write timed out.
+    patience: BTreeMap<NodeId, TimedRecord>,
     first_byte: PeerLatencies,
     /// For each storage node, the time from a request to the end of the first MiB. Short reads are not included.
     mebibyte: PeerLatencies,
 }
 
-/// How well a storage node has served this client recently. Reads try good nodes first and failed nodes last.
+/// A duration, and when it was recorded.
+#[derive(Debug)]
+struct TimedRecord {
+    duration: Duration,
+    recorded_at: Instant,
+}
+
+impl TimedRecord {
+    fn new(duration: Duration) -> TimedRecord {
+        TimedRecord { duration, recorded_at: Instant::now() }
+    }
+
+    fn age(&self) -> Duration {
+        self.recorded_at.elapsed()
+    }
+}
+
+/// How well a storage node has served this client recently, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PeerRank {
     /// The storage node had no recent problem.
@@ -64,7 +84,7 @@ impl PeerHealth {
         self.records.lock().failed.insert(node, Instant::now());
     }
 
-    /// Clears the earlier failures of a storage node, which has served a read whose duration says nothing about its speed.
+    /// Clears a storage node's failure after a successful read, without recording its speed.
     pub(crate) fn record_response(&self, node: NodeId) {
         self.records.lock().failed.remove(&node);
     }
@@ -74,75 +94,94 @@ impl PeerHealth {
         self.records.lock().overtaken.insert(node, Instant::now());
     }
 
-    /// Records how long a successful read from a storage node took, and clears the node's earlier failures.
+    /// Records the timing of a successful read, and clears the node's earlier failures.
     pub(crate) fn record_read(&self, node: NodeId, timing: &ReadTiming) {
-        let (now, mut records) = (self.started.elapsed(), self.records.lock());
+        let now = self.started.elapsed();
+        let mut records = self.records.lock();
         records.failed.remove(&node);
         records.overtaken.remove(&node);
-        records.read.insert(node, (Instant::now(), timing.first_byte + timing.transfer));
+
+        records.reads.insert(node, TimedRecord::new(timing.first_byte + timing.transfer));
         records.first_byte.record(node, timing.first_byte, now);
         if let Some(time) = timing.per_mebibyte() {
             records.mebibyte.record(node, timing.first_byte + time, now);
         }
     }
 
-    /// Records that a storage node has made a chunk durable. `took` is the time from the request to the
-    /// acknowledgement.
-    pub(crate) fn record_write(&self, node: NodeId, took: Duration) {
+    /// Records a successful write, which took `duration` from request to acknowledgement.
+    pub(crate) fn record_write(&self, node: NodeId, duration: Duration) {
         let mut records = self.records.lock();
         records.failed.remove(&node);
-        records.stored.insert(node, (Instant::now(), took));
+        records.writes.insert(node, TimedRecord::new(duration));
     }
 
-    /// Records that a write gave up these nodes after `patience`. If they only pause now and then, twice as long may be enough.
+    /// Records that a write to these nodes timed out after `patience`.
+    ///
+    /// The next write waits twice as long, which may be enough if the nodes only pause now and then.
     pub(crate) fn record_impatience(&self, nodes: &[NodeId], patience: Duration) {
-        self.records.lock().patience.extend(nodes.iter().map(|node| (*node, (Instant::now(), 2 * patience))));
+        let mut records = self.records.lock();
+        for node in nodes {
+            records.patience.insert(*node, TimedRecord::new(2 * patience));
+        }
     }
 
-    /// Returns how long a write to these nodes should at least wait for a silent one.
+    /// Returns the minimum timeout for a write to these nodes, given their recent timeouts.
     pub(crate) fn patience_with(&self, nodes: impl Iterator<Item = NodeId>) -> Duration {
         let records = self.records.lock();
-        let recent =
-            nodes.filter_map(|node| records.patience.get(&node)).filter(|(at, _)| at.elapsed() < PATIENCE_KEPT);
-        recent.map(|(_, patience)| *patience).max().unwrap_or_default()
+        nodes
+            .filter_map(|node| records.patience.get(&node))
+            .filter(|record| record.age() < PATIENCE_KEPT)
+            .map(|record| record.duration)
+            .max()
+            .unwrap_or_default()
     }
 
-    /// Returns true if another storage node is clearly faster than `node`, whose transfer has made no progress for the time
-    /// `still`: the other node has stored a chunk meanwhile, in less than half this time.
-    pub(crate) fn others_are_quicker(&self, node: NodeId, still: Duration) -> bool {
-        let is_quicker = |(at, took): &(Instant, Duration)| at.elapsed() < still && 2 * *took < still;
-        self.records.lock().stored.iter().any(|(other, stored)| *other != node && is_quicker(stored))
+    /// Returns true if another node is clearly faster than `node`, whose write has stalled.
+    ///
+    /// The other node must have stored a chunk during the `stall`, and taken less than half as long.
+    pub(crate) fn others_are_quicker(&self, node: NodeId, stall: Duration) -> bool {
+        let is_quicker = |write: &TimedRecord| write.age() < stall && 2 * write.duration < stall;
+        self.records.lock().writes.iter().any(|(other, write)| *other != node && is_quicker(write))
     }
 
-    /// Returns true if a storage node other than the `late` ones has served a read that took less than `time`, less than twice
-    /// that time ago. The client's own link is then not the reason why they are late.
+    /// Returns true if a node outside `late` recently served a read in less than `time`.
+    ///
+    /// The client's own link is then not the cause of the delay. A read counts as recent for twice `time`.
     pub(crate) fn others_serve_within(&self, late: &[NodeId], time: Duration) -> bool {
-        let is_quick = |(at, took): &(Instant, Duration)| at.elapsed() < 2 * time && *took < time;
-        self.records.lock().read.iter().any(|(other, read)| !late.contains(other) && is_quick(read))
+        let is_quick = |read: &TimedRecord| read.age() < 2 * time && read.duration < time;
+        self.records.lock().reads.iter().any(|(other, read)| !late.contains(other) && is_quick(read))
     }
 
-    /// Returns the storage nodes that failed recently, the latest failure first. Returns at most [`EXCLUDED_NODES_MAX`]
-    /// nodes, because an upload cannot exclude more in one request.
+    /// Returns the storage nodes that failed recently, the latest failure first.
+    ///
+    /// Returns at most [`EXCLUDED_NODES_MAX`] nodes, because an upload cannot exclude more in one request.
     pub(crate) fn failed(&self) -> Vec<NodeId> {
         let records = self.records.lock();
-        let recent = records.failed.iter().filter(|(_, at)| at.elapsed() < RECENT);
-        let mut nodes: Vec<_> = recent.map(|(node, at)| (*at, *node)).collect();
+        let recent_failures = records.failed.iter().filter(|(_, failed_at)| failed_at.elapsed() < RECENT);
+        let mut nodes: Vec<_> = recent_failures.map(|(node, failed_at)| (*failed_at, *node)).collect();
+
         nodes.sort_unstable_by(|a, b| b.cmp(a));
         nodes.into_iter().take(EXCLUDED_NODES_MAX).map(|(_, node)| node).collect()
     }
 
-    /// Returns the ranks of the storage nodes that were slow or failed recently. All other nodes are good.
+    /// Returns the ranks of the nodes that were slow or failed recently. All others are good.
     pub(crate) fn ranks(&self) -> BTreeMap<NodeId, PeerRank> {
-        let (now, records) = (self.started.elapsed(), self.records.lock());
-        let (first_byte, mebibyte) = (records.first_byte.recent(now), records.mebibyte.recent(now));
+        let now = self.started.elapsed();
+        let records = self.records.lock();
+        let first_byte = records.first_byte.recent(now);
+        let mebibyte = records.mebibyte.recent(now);
         let quickest = |latencies: &BTreeMap<_, Duration>| latencies.values().min().copied().unwrap_or_default();
-        let (quickest_first_byte, quickest_mebibyte) = (quickest(&first_byte), quickest(&mebibyte));
+        let quickest_first_byte = quickest(&first_byte);
+        let quickest_mebibyte = quickest(&mebibyte);
+
         // A node that served only small reads is compared by the time to the first byte.
-        let slow = first_byte.iter().filter(|(node, first_byte)| match mebibyte.get(node) {
+        let slow_nodes = first_byte.iter().filter(|(node, first_byte)| match mebibyte.get(node) {
             Some(mebibyte) => is_slow(*mebibyte, quickest_mebibyte),
             None => is_slow(**first_byte, quickest_first_byte),
         });
-        let mut ranks: BTreeMap<_, _> = slow.map(|(node, _)| (*node, PeerRank::Slow)).collect();
+        let mut ranks: BTreeMap<_, _> = slow_nodes.map(|(node, _)| (*node, PeerRank::Slow)).collect();
+
+        // Add the failed nodes last, so that `Failed` overrides `Slow`.
         for (times, rank) in [(&records.overtaken, PeerRank::Slow), (&records.failed, PeerRank::Failed)] {
             ranks.extend(times.iter().filter(|(_, at)| at.elapsed() < RECENT).map(|(node, _)| (*node, rank)));
         }
@@ -177,8 +216,10 @@ mod tests {
         health.record_failure(TWO);
         health.record_failure(NodeId(3));
         health.record_write(NodeId(3), Duration::ZERO);
+
         assert_eq!(health.failed(), [TWO, ONE]);
         assert_eq!(rank(&health, ONE), PeerRank::Failed);
+
         advance(RECENT - 5 * SECOND).await;
         assert_eq!(health.failed(), [TWO]);
         advance(RECENT).await;
@@ -188,7 +229,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn no_more_nodes_are_excluded_than_a_request_may_name() {
         let health = PeerHealth::new();
-        (0..100).for_each(|node| health.record_failure(NodeId(node)));
+        for node in 0..100 {
+            health.record_failure(NodeId(node));
+        }
         assert_eq!(health.failed().len(), EXCLUDED_NODES_MAX);
     }
 
@@ -198,8 +241,10 @@ mod tests {
         health.record_overtaken(ONE);
         assert_eq!(rank(&health, ONE), PeerRank::Slow);
         assert!(health.failed().is_empty(), "it has not failed");
+
         advance(RECENT).await;
         assert_eq!(rank(&health, ONE), PeerRank::Good);
+
         health.record_overtaken(ONE);
         read(&health, ONE, 1);
         assert_eq!(rank(&health, ONE), PeerRank::Good);
@@ -214,9 +259,13 @@ mod tests {
             read(&health, TWO, 5);
         }
         assert_eq!((rank(&health, ONE), rank(&health, TWO)), (PeerRank::Slow, PeerRank::Good));
+
         advance(REMEMBERED).await;
         assert_eq!(rank(&health, ONE), PeerRank::Good);
-        (0..=SAMPLES_MIN).for_each(|_| read(&health, ONE, 5));
+
+        for _ in 0..=SAMPLES_MIN {
+            read(&health, ONE, 5);
+        }
         assert_eq!(rank(&health, ONE), PeerRank::Good, "it is quick now");
     }
 
@@ -225,7 +274,9 @@ mod tests {
         for latencies in [[30, 2, 40], [900, 700, 800]] {
             let health = PeerHealth::new();
             for _ in 0..SAMPLES_MIN {
-                (1..).zip(latencies).for_each(|(node, latency)| read(&health, NodeId(node), latency));
+                for (node, latency) in (1..).zip(latencies) {
+                    read(&health, NodeId(node), latency);
+                }
             }
             assert!(health.ranks().is_empty(), "{latencies:?}");
         }
@@ -237,12 +288,16 @@ mod tests {
         let read = |node, first_byte, transfer, bytes| {
             let milliseconds = Duration::from_millis;
             let timing = ReadTiming { first_byte: milliseconds(first_byte), transfer: milliseconds(transfer), bytes };
-            (0..SAMPLES_MIN).for_each(|_| health.record_read(node, &timing));
+            for _ in 0..SAMPLES_MIN {
+                health.record_read(node, &timing);
+            }
         };
+
         read(ONE, 2, 0, 4096);
         read(TWO, 2, 100, 1 << 20);
         read(NodeId(3), 3, 90, 1 << 20);
         assert!(health.ranks().is_empty());
+
         read(NodeId(4), 200, 0, 4096);
         read(NodeId(5), 2, 900, 1 << 20);
         assert_eq!((rank(&health, NodeId(4)), rank(&health, NodeId(5))), (PeerRank::Slow, PeerRank::Slow));
@@ -256,10 +311,13 @@ mod tests {
         advance(SECOND).await;
         health.record_write(NodeId(1), SECOND);
         let second = Instant::now();
+
         advance(SECOND).await;
         assert!(!health.others_are_quicker(NodeId(2), start.elapsed()), "it may be as slow as the others");
+
         advance(Duration::from_millis(1)).await;
         assert!(health.others_are_quicker(NodeId(2), start.elapsed()));
+
         advance(7 * SECOND).await;
         assert!(!health.others_are_quicker(NodeId(1), start.elapsed()), "a node is not compared with itself");
         assert!(!health.others_are_quicker(NodeId(2), second.elapsed()), "that was before");

@@ -1,7 +1,7 @@
-//! Prepares blobs (an id and storage nodes) ahead while many small files are written. That saves each file a request.
+//! Prepares blobs in advance while many small files are written, which saves each file a request.
 //!
-//! A file may thus use a blob that was prepared for another name. This is safe: the commit checks rights and quotas anyway, and
-//! refuses a blob with the wrong number of copies.
+//! A prepared blob is an id and a choice of storage nodes. A file may use a blob that was prepared for another name. This is safe: the commit checks rights and quotas anyway, and
+//! refuses a blob with the wrong number of replicas.
 
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, Subject};
@@ -15,13 +15,15 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a prepared blob stays usable after its request. An older blob could be placed on nodes that have since failed or been drained.
+/// How long a prepared blob stays usable after its request.
+///
+/// An older blob could be placed on nodes that have since failed or been drained.
 const KEPT_TIME: Duration = Duration::from_secs(1);
-/// Blobs are requested ahead once a run reaches this many files per second.
+/// Spare blobs are requested once a [`Run`] reaches this many files per second.
 const RUN_FILES_MIN: usize = 8;
-/// How long no blobs are requested ahead after the leader has refused such a request or a prepared blob.
+/// How long to stop requesting spare blobs after the leader refused the request or a spare blob.
 const PAUSE: Duration = Duration::from_secs(30);
-/// The maximum number of signers and chunk sizes that have a run at once.
+/// Maximum number of [`Run`]s that a client tracks at once.
 const RUNS_MAX: usize = 64;
 
 /// A client's prepared blobs that are not used yet.
@@ -31,58 +33,99 @@ pub(crate) struct PreparedStock(Mutex<Stock>);
 #[derive(Debug, Default)]
 struct Stock {
     runs: Vec<Run>,
+    /// No spare blobs are requested before this time.
     paused_until: Option<Instant>,
 }
 
-/// Who writes a small file, and with which chunk size. A prepared blob is used only for files of the same kind.
-type FileKind = (Option<Signer>, ChunkSize);
+/// The properties that small files must share to use each other's prepared blobs.
+#[derive(Clone, Debug, PartialEq)]
+struct FileKind {
+    signer: Option<Signer>,
+    chunk_size: ChunkSize,
+}
 
-/// Small files that follow each other within [`KEPT_TIME`].
+/// A series of small files of one kind, written within [`KEPT_TIME`] of each other.
 #[derive(Debug)]
 struct Run {
     kind: FileKind,
-    /// The number of files in the current second, which began at `counted_since`, and in the one before.
-    files: [usize; 2],
+    files_this_second: usize,
+    files_last_second: usize,
+    /// When the current second began.
     counted_since: Instant,
     /// The unused blobs, each with the time of its request.
     blobs: VecDeque<(PreparedBlob, Instant)>,
+    /// Counts the requests for spare blobs that are in flight.
     refills: Gauge,
 }
 
-/// The variant of [`UploadedBytes`] for a small blob.
+impl Run {
+    /// Starts a run with its first file.
+    fn new(kind: FileKind, now: Instant) -> Run {
+        Run {
+            kind,
+            files_this_second: 1,
+            files_last_second: 0,
+            counted_since: now,
+            blobs: VecDeque::new(),
+            refills: Gauge::default(),
+        }
+    }
+
+    /// Counts one more file, and returns the run's rate in files per second.
+    fn count_file(&mut self, now: Instant) -> usize {
+        if now >= self.counted_since + KEPT_TIME {
+            self.files_last_second = self.files_this_second;
+            self.files_this_second = 0;
+            self.counted_since = now;
+        }
+
+        self.files_this_second += 1;
+        self.files_this_second.max(self.files_last_second)
+    }
+
+    fn drop_expired_blobs(&mut self, now: Instant) {
+        while self.blobs.pop_front_if(|(_, requested_at)| now >= *requested_at + KEPT_TIME).is_some() {}
+    }
+}
+
+/// Builds the variant of [`UploadedBytes`] that says whether a small blob was prepared in advance.
 type BlobOrigin = fn(Box<SmallUpload>) -> UploadedBytes;
 
 /// How a file gets its blob.
 enum Supply {
+    /// The file uses this spare blob.
     Stocked(PreparedBlob),
+    /// The file requests only its own blob.
     Single,
-    /// It requests this many more for the next files.
+    /// The file requests its own blob, and this many spare blobs for the next files.
     Refill(u16, GaugeGuard),
 }
 
 impl Stock {
+    /// Counts a new file, and decides how it gets its blob.
     fn supply(&mut self, kind: &FileKind, now: Instant) -> Supply {
         self.runs.retain(|run| now < run.counted_since + 2 * KEPT_TIME);
         if self.paused_until > Some(now) {
             return Supply::Single;
         }
+
         let Some(run) = self.runs.iter_mut().find(|run| run.kind == *kind) else {
-            let (blobs, refills) = Default::default();
-            let run = Run { kind: kind.clone(), files: [1, 0], counted_since: now, blobs, refills };
-            self.runs.extend((self.runs.len() < RUNS_MAX).then_some(run));
+            if self.runs.len() < RUNS_MAX {
+                self.runs.push(Run::new(kind.clone(), now));
+            }
             return Supply::Single;
         };
-        if now >= run.counted_since + KEPT_TIME {
-            (run.files, run.counted_since) = ([0, run.files[0]], now);
+
+        let files_per_second = run.count_file(now);
+        run.drop_expired_blobs(now);
+
+        // Request only enough blobs for a quarter of a second, because unused blobs count against the user for minutes.
+        let refill_size = (files_per_second / 4).min(PREPARED_AHEAD_MAX.into());
+        let is_running_low = run.blobs.len() <= refill_size / 2;
+        if files_per_second >= RUN_FILES_MIN && is_running_low && run.refills.value() == 0 {
+            return Supply::Refill(refill_size as u16, run.refills.enter());
         }
-        run.files[0] += 1;
-        while run.blobs.pop_front_if(|(_, asked)| now >= *asked + KEPT_TIME).is_some() {}
-        // Request only as many blobs as a quarter of a second uses, because unused blobs count against the user for minutes.
-        let files = run.files[0].max(run.files[1]);
-        let more = (files / 4).min(PREPARED_AHEAD_MAX.into());
-        if files >= RUN_FILES_MIN && run.blobs.len() <= more / 2 && run.refills.value() == 0 {
-            return Supply::Refill(more as u16, run.refills.enter());
-        }
+
         run.blobs.pop_front().map_or(Supply::Single, |(blob, _)| Supply::Stocked(blob))
     }
 }
@@ -93,42 +136,50 @@ impl PreparedStock {
         self.0.lock().runs.clear();
     }
 
-    /// Drops the stock after the commit of one of its blobs has failed, so that the next files do not upload their bytes in vain too.
+    /// Drops all spare blobs after the commit of one of them failed.
+    ///
+    /// Otherwise the next files might also upload their bytes in vain.
     pub(crate) fn handle_refused(&self, error: &ClientError) {
         if matches!(error, ClientError::Refused(Refusal::PreparedForOtherTarget)) { self.pause() } else { self.clear() }
     }
 
-    /// Drops all blobs, and gets no more for a while.
+    /// Drops all spare blobs, and stops requesting new ones for [`PAUSE`].
     fn pause(&self) {
         *self.0.lock() = Stock { runs: Vec::new(), paused_until: Some(Instant::now() + PAUSE) };
     }
 }
 
 impl ClientContext {
-    /// Returns an id and storage nodes for a small blob, and how its commit must name it.
+    /// Returns an id and storage nodes for a small blob, from the stock or from the leader.
+    ///
+    /// The [`BlobOrigin`] wraps the finished upload for its commit.
     pub(crate) async fn prepare(&self, request: PrepareBlob) -> Result<(PreparedBlob, BlobOrigin), ClientError> {
-        let (kind, asked) = ((self.leader.signer.clone(), request.chunk_size), Instant::now());
-        let is_usual = request.size <= EAGER_CHUNK_BYTES_MAX && request.replication.is_none();
-        let supply = if is_usual { self.prepared.0.lock().supply(&kind, asked) } else { Supply::Single };
+        let kind = FileKind { signer: self.leader.signer.clone(), chunk_size: request.chunk_size };
+        let requested_at = Instant::now();
+        let may_use_stock = request.size <= EAGER_CHUNK_BYTES_MAX && request.replication.is_none();
+        let supply = if may_use_stock { self.prepared.0.lock().supply(&kind, requested_at) } else { Supply::Single };
+
         let subject = Subject::Upload(&request.target);
         match supply {
             Supply::Stocked(blob) => return Ok((blob, UploadedBytes::Ahead)),
             Supply::Single => {}
-            Supply::Refill(more, _refilling) => {
-                match self.leader.ask(&PrepareBlobs { first: request.clone(), more }, subject).await {
-                    // The leader is of release 0.1.0.
+            Supply::Refill(spare_count, _refilling) => {
+                match self.leader.ask(&PrepareBlobs { first: request.clone(), more: spare_count }, subject).await {
+                    // A leader of release 0.1.0 cannot prepare spare blobs. Request a single blob below.
                     Err(ClientError::Refused(Refusal::UnknownMethod)) => self.prepared.pause(),
                     Err(error) => return Err(error),
                     Ok(mut blobs) => {
-                        let own = blobs.pop().ok_or(ClientError::InvalidReply("it has no blob"))?;
+                        let own_blob = blobs.pop().ok_or(ClientError::InvalidReply("it has no blob"))?;
                         if let Some(run) = self.prepared.0.lock().runs.iter_mut().find(|run| run.kind == kind) {
-                            run.blobs.extend(blobs.into_iter().take(more.into()).map(|blob| (blob, asked)));
+                            run.blobs
+                                .extend(blobs.into_iter().take(spare_count.into()).map(|blob| (blob, requested_at)));
                         }
-                        return Ok((own, UploadedBytes::Small));
+                        return Ok((own_blob, UploadedBytes::Small));
                     }
                 }
             }
         }
+
         Ok((self.leader.ask(&request, subject).await?, UploadedBytes::Small))
     }
 }
@@ -139,13 +190,18 @@ mod tests {
 
     #[test]
     fn only_a_fast_run_requests_blobs_ahead_and_one_request_at_a_time() {
-        let (mut stock, kind, began) = (Stock::default(), (None, ChunkSize::default()), Instant::now());
+        let mut stock = Stock::default();
+        let kind = FileKind { signer: None, chunk_size: ChunkSize::default() };
+        let began = Instant::now();
         let mut supply = |ms: u64| stock.supply(&kind, began + Duration::from_millis(ms));
+
         assert!((0..50).all(|file| matches!(supply(file * 200), Supply::Single)));
         assert!((1..RUN_FILES_MIN).all(|_| matches!(supply(20_000), Supply::Single)));
+
         let refill = supply(20_000);
         assert!(matches!(refill, Supply::Refill(2, _)));
         assert!((0..1000).all(|_| matches!(supply(20_000), Supply::Single)));
+
         drop(refill);
         assert!(matches!(supply(20_000), Supply::Refill(PREPARED_AHEAD_MAX, _)));
         assert!(matches!(supply(30_000), Supply::Single));

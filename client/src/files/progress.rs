@@ -4,25 +4,35 @@ use dfs_core::id::ChunkIndex;
 use dfs_core::wire::metadata::UploadDifference;
 use std::fmt;
 
-/// Receives reports about the progress of one upload. The upload makes one call at a time. The methods must not block.
+/// Receives reports about the progress of one upload.
+///
+/// The upload makes one call at a time. The methods must not block.
 pub trait Progress: Send + Sync {
-    /// Called when the upload starts. `total` is the size of the source in bytes, or the size hint of the request if
-    /// the size is unknown. `None` if there is neither.
+    /// Called when the upload starts.
+    ///
+    /// `total` is the source's size in bytes, or else the request's size hint, if either is known.
     fn started(&self, total: Option<u64>);
+
     /// Called when `bytes` more bytes of the file are durable.
     fn advanced(&self, bytes: u64);
+
     /// Called when the upload resumes an interrupted one. The argument says how much is already stored.
-    fn resumed(&self, _left: &AlreadyStored) {}
-    /// Called when an interrupted upload of the same name differs in size, modification time or options, so the new
-    /// upload starts from the beginning. The argument is the difference.
+    fn resumed(&self, _stored: &AlreadyStored) {}
+
+    /// Called when the upload starts over, because an interrupted upload does not match it.
+    ///
+    /// The two have the same name, but differ in size, modification time or options. The argument says how.
     fn restarted(&self, _difference: UploadDifference) {}
-    /// Called when an interrupted upload has the same size and modification time but another first chunk, so the new
-    /// upload starts from the beginning.
+
+    /// Called when the upload starts over, because an interrupted upload has another first chunk.
+    ///
+    /// The size and the modification time were the same.
     fn restarted_for_other_bytes(&self) {}
-    /// Called when a chunk from the interrupted upload differs from the source, so the chunk is sent again. `_length`
-    /// is the length of the chunk in bytes.
+
+    /// Called when a stored chunk of `_length` bytes differs from the source and is sent again.
     fn differed(&self, _chunk: ChunkIndex, _length: u32) {}
-    /// Called when all bytes are sent, but `_chunks` chunks have lost copies that repair must replace before the commit.
+
+    /// Called when the commit must wait until repair has restored the replicas of `_chunks` chunks.
     fn waits_for_repair(&self, _chunks: u64) {}
 }
 

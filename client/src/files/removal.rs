@@ -1,6 +1,6 @@
 //! Deletes all files and directories whose names begin with a prefix, several at once.
 //!
-//! A request has many names, each with the inode that it had in the listing. So a file that was replaced or moved after it
+//! Each request deletes many names, and gives the inode that each name had in the listing. So a file that was replaced or moved after it
 //! was listed is kept, and so are hard links outside of the prefix.
 
 use crate::files::error::{ClientError, ErrorKind};
@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 
-/// Maximum number of requests to delete many files that a client sends at once. More would delay other clients.
+/// Maximum number of batch deletions in flight. More would delay other clients.
 const FILE_REQUESTS_IN_FLIGHT_MAX: usize = 2;
 
 /// The result of [`Tree::delete_all`](crate::Tree::delete_all): how many files were deleted, and how many were not.
@@ -20,7 +20,7 @@ const FILE_REQUESTS_IN_FLIGHT_MAX: usize = 2;
 pub struct Removal {
     /// Number of deleted files.
     pub files: u64,
-    /// Number of deleted directories. Those that exist only because of their files are not counted.
+    /// Number of deleted directories, not counting implicit ones, which vanish with their last file.
     pub directories: u64,
     /// Total size of the deleted files in bytes.
     pub bytes: u64,
@@ -35,19 +35,20 @@ pub struct Removal {
 impl Tree {
     /// Counts what [`Tree::delete_all`] would delete with each of the prefixes.
     pub async fn count_all(&self, prefixes: &[NameBytes]) -> Result<Removal, ClientError> {
-        let mut found = Removal::default();
+        let mut totals = Removal::default();
         for prefix in prefixes {
             let mut listing = self.list(prefix);
             while let Some(entry) = listing.next_entry().await? {
-                found.add(&entry);
+                totals.add(&entry);
             }
         }
-        Ok(found)
+
+        Ok(totals)
     }
 
-    /// Deletes all files and directories whose names begin with `prefix`, as one operation. Files that are replaced or
-    /// moved during the deletion are kept. `on_failure` is called for each entry that could not be
-    /// deleted.
+    /// Deletes all files and directories whose names begin with `prefix`, as one operation.
+    ///
+    /// Files that are replaced or moved during the deletion are kept. `on_failure` is called for each entry that could not be deleted.
     pub async fn delete_all(
         &self,
         prefix: impl Into<NameBytes>,
@@ -61,9 +62,13 @@ impl Tree {
 async fn delete_all(tree: &Tree, prefix: NameBytes, mut on_failure: impl FnMut(&ListEntry, &ClientError)) -> Removal {
     let mut removal = Removal::default();
     let mut listing = tree.list(prefix);
-    let (mut batch, mut batch_bytes, mut is_listed) = (Vec::new(), 0, false);
-    let (mut deletions, mut directories) = (FuturesUnordered::new(), ListedDirectories::default());
-    while removal.stopped.is_none() && !is_listed {
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
+    let mut is_listing_done = false;
+    let mut deletions = FuturesUnordered::new();
+    let mut directories = ListedDirectories::default();
+
+    while removal.stopped.is_none() && !is_listing_done {
         match listing.next_entry().await {
             Ok(Some(entry @ ListEntry::File(_))) => {
                 batch_bytes += entry.text().len();
@@ -71,49 +76,56 @@ async fn delete_all(tree: &Tree, prefix: NameBytes, mut on_failure: impl FnMut(&
             }
             Ok(Some(entry)) => directories.enter(entry),
             Ok(None) => {
-                is_listed = true;
+                is_listing_done = true;
                 directories.leave_all();
             }
             Err(error) => removal.stopped = Some(error),
         }
-        // Directories wait for their files. So each is empty, and reaches the trash with its attributes.
-        let are_directories_due = is_listed || directories.complete.len() >= DELETED_DIRECTORIES_MAX;
+
+        // Send the batch of files when it is full, or when directories are about to be deleted.
+        let are_directories_due = is_listing_done || directories.complete.len() >= DELETED_DIRECTORIES_MAX;
         let is_full = batch.len() == DELETED_FILES_MAX || batch_bytes >= DELETED_NAMES_BYTES;
-        if is_full || are_directories_due && !batch.is_empty() {
+        if is_full || (are_directories_due && !batch.is_empty()) {
             batch_bytes = 0;
             deletions.push(delete(tree, std::mem::take(&mut batch)));
         }
+
+        // Finish all file deletions before deleting directories. Each directory is then empty, and reaches the trash with its attributes.
         let in_flight_max = if are_directories_due { 1 } else { FILE_REQUESTS_IN_FLIGHT_MAX };
         while deletions.len() >= in_flight_max
             && let Some((outcome, batch)) = deletions.next().await
         {
             removal.count(&batch, outcome, &mut on_failure);
         }
+
         if are_directories_due {
             delete_directories(tree, std::mem::take(&mut directories.complete), &mut removal, &mut on_failure).await;
         }
     }
+
     while let Some((outcome, batch)) = deletions.next().await {
         removal.count(&batch, outcome, &mut on_failure);
     }
     removal
 }
 
-/// The directories of a listing that are not deleted yet. A listing has each directory right before the names below it.
+/// The listed directories that have not been deleted yet.
+///
+/// A listing returns each directory right before its contents.
 #[derive(Default)]
 struct ListedDirectories {
-    /// The directories that may have more names, the outermost first. Each contains the next one.
+    /// The directories that are still being listed, outermost first. Each contains the next one.
     open: Vec<ListEntry>,
-    /// The directories whose names are all listed.
+    /// The directories whose contents have been listed completely.
     complete: Vec<ListEntry>,
 }
 
 impl ListedDirectories {
-    /// Adds the next directory of the listing.
+    /// Adds the listing's next directory, and completes the open ones that do not contain it.
     fn enter(&mut self, directory: ListEntry) {
         let name = directory.text();
-        while let Some(left) = self.open.pop_if(|open| !name.starts_with(&open.text())) {
-            self.complete.push(left);
+        while let Some(finished_directory) = self.open.pop_if(|open| !name.starts_with(&open.text())) {
+            self.complete.push(finished_directory);
         }
         self.open.push(directory);
     }
@@ -124,7 +136,7 @@ impl ListedDirectories {
     }
 }
 
-/// Deletes directories whose files are deleted, the deepest first. Deletes none after a failure.
+/// Deletes emptied directories, the deepest first. Stops once any deletion has failed.
 async fn delete_directories(
     tree: &Tree,
     directories: Vec<ListEntry>,
@@ -133,13 +145,16 @@ async fn delete_directories(
 ) {
     let mut by_depth = BTreeMap::<usize, Vec<ListEntry>>::new();
     for directory in directories {
-        by_depth.entry(directory.text().split(|byte| *byte == b'/').count()).or_default().push(directory);
+        let depth = directory.text().split(|byte| *byte == b'/').count();
+        by_depth.entry(depth).or_default().push(directory);
     }
+
     for level in by_depth.into_values().rev() {
         for directories in level.chunks(CHANGES_IN_FLIGHT_MAX) {
             if removal.failed > 0 || removal.stopped.is_some() {
                 return;
             }
+
             let deletions: Vec<_> = directories.iter().map(|directory| delete(tree, vec![directory.clone()])).collect();
             for (outcome, batch) in join_all(deletions).await {
                 removal.count(&batch, outcome, on_failure);
@@ -148,21 +163,23 @@ async fn delete_directories(
     }
 }
 
-/// Deletes listed files with one request, or one directory. Returns true for each entry that was deleted, and false for each
-/// that was already gone. Also returns the entries.
+/// Deletes a batch of files, or a single directory, with one request.
+///
+/// Returns the outcome and the batch. The outcome has true for each deleted entry, and false for each entry that was already gone.
 async fn delete(tree: &Tree, batch: Vec<ListEntry>) -> (Result<Vec<bool>, ClientError>, Vec<ListEntry>) {
     if let [ListEntry::Directory(info)] = &batch[..] {
-        // If another client has added an entry, the directory disappears with it.
+        // If another client has added an entry meanwhile, the directory stays until it is empty again.
         return match tree.remove_directory(info.name.clone(), true, Some(info.inode)).await {
             Err(ClientError::NotFound { .. }) => (Ok(vec![false]), batch),
             outcome => (outcome.map(|()| vec![true]), batch),
         };
     }
-    let file = |entry: &ListEntry| match entry {
+
+    let to_deletion = |entry: &ListEntry| match entry {
         ListEntry::File(info) => Some(DeleteFile { path: info.name.clone().into(), expected: Some(info.inode) }),
         ListEntry::Directory(_) => None,
     };
-    let files = batch.iter().filter_map(file).collect();
+    let files = batch.iter().filter_map(to_deletion).collect();
     (tree.delete_listed(files).await, batch)
 }
 
@@ -178,6 +195,7 @@ impl Removal {
         }
     }
 
+    /// Counts the outcome of one batch. Stops the removal if the cluster is unavailable.
     fn count(
         &mut self,
         batch: &[ListEntry],
@@ -187,15 +205,19 @@ impl Removal {
         match outcome {
             Ok(deleted) => {
                 for (entry, is_deleted) in batch.iter().zip(deleted) {
-                    match is_deleted {
-                        true => self.add(entry),
-                        false => self.gone += 1,
+                    if is_deleted {
+                        self.add(entry);
+                    } else {
+                        self.gone += 1;
                     }
                 }
             }
             Err(error) => {
                 self.failed += batch.len() as u64;
-                batch.iter().for_each(|entry| on_failure(entry, &error));
+                for entry in batch {
+                    on_failure(entry, &error);
+                }
+
                 if error.kind() == ErrorKind::Unavailable {
                     self.stopped.get_or_insert(error);
                 }

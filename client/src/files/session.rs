@@ -1,10 +1,10 @@
-//! Sessions, in which a client locks files and holds those without a name.
+//! Sessions, in which a client locks files and keeps unlinked files alive.
 //!
-//! A session ends when its client has not renewed it for a lease. The client may not know that, so every change that depends on
+//! A session expires if its client does not renew it within the lease. The client may not notice that, so every change that depends on
 //! a lock names its session: [`Tree::in_session`](crate::Tree::in_session), [`FileWriter::in_session`](crate::FileWriter::in_session).
 //!
-//! A request that finds its session expired tries to resume it, and is then sent again. So locks survive a network outage unless
-//! somebody else has used the files, or a change has failed meanwhile: [`Session::record_failure`].
+//! If a request finds its session expired, the client tries to resume the session and sends the request again. So locks survive a network outage, unless
+//! another client used the files or a change failed meanwhile ([`Session::record_failure`]).
 
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, ErrorKind, Subject};
@@ -32,7 +32,7 @@ pub struct Sessions<'c>(pub(crate) &'c Arc<ClientContext>);
 pub struct Session {
     client: Arc<ClientContext>,
     id: SessionId,
-    /// The number of the last request in each slot.
+    /// The sequence number of the last [`SetClaim`] in each slot. Claims in one slot run one at a time.
     slots: [Mutex<u64>; SESSION_SLOTS],
 }
 
@@ -41,6 +41,7 @@ pub struct Session {
 pub(crate) struct OwnSessions(dfs_transport::lock::Mutex<BTreeMap<SessionId, u64>>);
 
 impl OwnSessions {
+    /// Returns the session's number of failed changes, or `None` if it has ended.
     fn failures(&self, session: SessionId) -> Option<u64> {
         self.0.lock().get(&session).copied()
     }
@@ -48,10 +49,19 @@ impl OwnSessions {
     pub(crate) fn record_failure(&self, session: SessionId) {
         self.0.lock().entry(session).and_modify(|failures| *failures += 1);
     }
+
+    /// Resets the session's number of failed changes, if it still equals `expected`.
+    fn clear_failures(&self, session: SessionId, expected: u64) {
+        if let Some(failures) = self.0.lock().get_mut(&session)
+            && *failures == expected
+        {
+            *failures = 0;
+        }
+    }
 }
 
 impl ClientContext {
-    /// Sends a request that depends on a session, if one is given. Resumes the session if it has expired.
+    /// Sends a request with `ask`. If `session` has expired, resumes it and asks again.
     pub(crate) async fn in_session<T, F>(
         &self,
         session: Option<SessionId>,
@@ -68,7 +78,9 @@ impl ClientContext {
         }
     }
 
-    /// Resumes a session. After a refusal, it is never tried again, because a program has been told that its locks are lost.
+    /// Resumes an expired session, unless one of its changes has failed.
+    ///
+    /// A refusal is final, because the caller then reports to a program that its locks are lost.
     fn resume(&self, session: SessionId) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
             if self.sessions.failures(session) == Some(0) {
@@ -80,6 +92,7 @@ impl ClientContext {
                     Err(_) => {}
                 }
             }
+
             self.sessions.0.lock().remove(&session);
             Err(ClientError::Refused(Refusal::SessionEnded))
         })
@@ -91,11 +104,12 @@ impl Sessions<'_> {
     pub async fn open(self, label: &str) -> Result<Session, ClientError> {
         let label = label[..label.floor_char_boundary(SESSION_LABEL_BYTES_MAX)].to_owned();
         let id = self.0.ask_once(&OpenSession { label }, Subject::Cluster).await?;
+
         self.0.sessions.0.lock().insert(id, 0);
         Ok(Session { client: Arc::clone(self.0), id, slots: Default::default() })
     }
 
-    /// Ends a session and releases its locks. Does nothing if it has ended before.
+    /// Ends a session and releases its locks. Does nothing if the session has already ended.
     ///
     /// # Errors
     /// The session belongs to another user, and this client is not an administrator.
@@ -103,12 +117,14 @@ impl Sessions<'_> {
         self.0.leader.ask(&EndSession { session }, Subject::Cluster).await
     }
 
-    /// Returns a lock of another session that prevents the requested one.
+    /// Returns another session's lock that conflicts with the requested lock, if there is one.
     pub async fn find_conflict(self, request: &FindConflict) -> Result<Option<Lock>, ClientError> {
         self.0.leader.ask(request, Subject::Cluster).await
     }
 
-    /// Returns those of the files that have no name any more. They are freed after a while, unless a session claims them.
+    /// Returns the files among `inodes` that no longer have a name.
+    ///
+    /// The cluster frees such files after a while, unless a session claims them.
     pub async fn find_unlinked(self, inodes: &[InodeId]) -> Result<Vec<InodeId>, ClientError> {
         let mut unlinked = Vec::new();
         for inodes in inodes.chunks(CHECKED_INODES_MAX) {
@@ -124,32 +140,32 @@ impl Sessions<'_> {
     pub async fn find_unchanged(self, revisions: &[Revision]) -> Result<Vec<InodeId>, ClientError> {
         let mut unchanged = Vec::new();
         for revisions in revisions.chunks(CHECKED_INODES_MAX) {
-            unchanged
-                .extend(self.0.leader.ask(&FindUnchanged { revisions: revisions.to_vec() }, Subject::Cluster).await?);
+            let request = FindUnchanged { revisions: revisions.to_vec() };
+            unchanged.extend(self.0.leader.ask(&request, Subject::Cluster).await?);
         }
         Ok(unchanged)
     }
 
-    /// Returns all sessions, by id.
+    /// Returns all sessions, sorted by id.
     pub async fn list(self) -> Result<Vec<SessionInfo>, ClientError> {
-        let mut all: Vec<SessionInfo> = Vec::new();
+        let mut sessions: Vec<SessionInfo> = Vec::new();
         loop {
-            let request = ListSessions { after: all.last().map(|last| last.id) };
+            let request = ListSessions { after: sessions.last().map(|last| last.id) };
             match self.0.leader.ask(&request, Subject::Cluster).await? {
-                page if page.is_empty() => return Ok(all),
-                page => all.extend(page),
+                page if page.is_empty() => return Ok(sessions),
+                page => sessions.extend(page),
             }
         }
     }
 
-    /// Returns the files that a session locks or holds, by id.
+    /// Returns the files that a session locks or holds, sorted by inode.
     pub async fn claims(self, session: SessionId) -> Result<Vec<ClaimInfo>, ClientError> {
-        let mut all: Vec<ClaimInfo> = Vec::new();
+        let mut claims: Vec<ClaimInfo> = Vec::new();
         loop {
-            let request = ListClaims { session, after: all.last().map(|last| last.inode) };
+            let request = ListClaims { session, after: claims.last().map(|last| last.inode) };
             match self.0.leader.ask(&request, Subject::Cluster).await? {
-                page if page.is_empty() => return Ok(all),
-                page => all.extend(page),
+                page if page.is_empty() => return Ok(claims),
+                page => claims.extend(page),
             }
         }
     }
@@ -162,26 +178,30 @@ impl Session {
         self.id
     }
 
-    /// Starts the lease again, and returns its length.
+    /// Renews the lease, and returns its duration.
     pub async fn renew(&self) -> Result<Duration, ClientError> {
-        let (client, request) = (&self.client, RenewSession { session: self.id });
+        let client = &self.client;
+        let request = RenewSession { session: self.id };
         let failures = client.sessions.failures(self.id).ok_or(ClientError::Refused(Refusal::SessionEnded))?;
         let lease = client.in_session(Some(self.id), || client.leader.ask(&request, Subject::Cluster)).await?;
-        // Forget the failures from before this renewal, which the session has survived, unless another one was recorded meanwhile.
-        client.sessions.0.lock().entry(self.id).and_modify(|now| *now = if *now == failures { 0 } else { *now });
+
+        // The session has survived the earlier failures, so forget them, unless another change failed during the renewal.
+        client.sessions.clear_failures(self.id, failures);
         Ok(lease)
     }
 
-    /// Records that a change under the locks of this session has failed, or was dropped. If the session turns out to have expired,
-    /// it is not resumed, because its programs could not tell which of their changes had taken effect.
+    /// Records that a change under this session's locks failed or was dropped.
+    ///
+    /// If the session turns out to have expired, it is not resumed, because its programs could not tell which of their changes took effect.
     pub fn record_failure(&self) {
         self.client.sessions.record_failure(self.id);
     }
 
-    /// Sets all locks of this session on a file, with one round trip. With an empty list the session only holds the file, and with
-    /// `None` it releases the file.
+    /// Sets all of this session's locks on a file, in one round trip.
     ///
-    /// If the call fails or is cancelled, it may still take effect until the next one for this file has returned.
+    /// An empty list holds the file without locking it. `None` releases the file.
+    ///
+    /// A call that fails or is cancelled may still take effect, until the next call for the same file returns.
     pub async fn claim(&self, inode: InodeId, locks: Option<Vec<Lock>>) -> Result<ClaimOutcome, ClientError> {
         let mut number = self.slots[SetClaim::slot(inode)].lock().await;
         *number += 1;

@@ -6,13 +6,14 @@ use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// Timeouts and local address of a client. No timeout ends a transfer while its bytes move, and none counts time in which
-/// the client's process stands still. Limits for silence grow with the round-trip time.
+/// A client's timeouts, bandwidth limit and local address.
+///
+/// A transfer never times out while it makes progress. Time in which the client's process is suspended does not count. Timeouts for silent peers grow with the round-trip time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSettings {
     /// Local address from which the client sends. `None` chooses any free port.
     pub listen: Option<SocketAddr>,
-    /// The id of the cluster. If present, the client refuses nodes of other clusters that have the same authority.
+    /// The cluster's id. If set, the client refuses other clusters even if they share its certificate authority.
     pub cluster: Option<ClusterId>,
     /// The maximum UDP payload to try, in bytes. `None` uses the default of the transport.
     pub max_udp_payload: Option<u16>,
@@ -20,22 +21,24 @@ pub struct ClientSettings {
     pub large_packets: bool,
     /// The maximum number of threads that transfer chunks, including the caller's. `None` is one for each core, at most four.
     pub threads: Option<usize>,
-    /// Limit on the contents of files that all transfers together send per second, and on those that they receive.
+    /// Limit on the file data that all transfers together move per second, in each direction.
     pub bytes_per_second_max: Option<NonZeroU64>,
     /// Timeout of a request while no metadata node has ever responded to this client.
     pub connect_timeout: Duration,
-    /// How long a failed request to the metadata leader is retried, at least once. A leader that needs longer for a
-    /// request sends keep-alives, and the client waits. An upload also fails after this time if writes of the same
+    /// How long a failed request to the metadata leader is retried.
+    ///
+    /// There is always at least one retry. A leader that needs longer for a request sends keep-alives, and the client waits. An upload also fails after this time if writes of the same
     /// group of chunks keep failing.
     pub operation_timeout: Duration,
     /// How long to retry a request while too few storage nodes are available for a write.
     pub too_few_nodes_timeout: Duration,
-    /// How long a request waits until the trash of a quota is freed.
+    /// How long a request waits for the cluster to free space in a quota's full trash.
     pub trash_timeout: Duration,
-    /// How long a commit waits while repair makes no progress with uploaded chunks that have lost copies.
+    /// How long a commit waits for the repair of its chunks' lost replicas, if repair makes no progress.
     pub repair_timeout: Duration,
-    /// How long a storage node may be silent during a write before the client uses another node. The client also
-    /// replaces a node whose transfer makes no progress for this time while other nodes are faster.
+    /// How long a storage node may be silent during a write before the client uses another node.
+    ///
+    /// The client also replaces a node whose transfer makes no progress for this time while other nodes are faster.
     ///
     /// Each time the client replaces a node for the same chunks, the limit doubles, up to `stall_timeout`. So the
     /// client stops switching when all nodes are slow.
@@ -43,8 +46,9 @@ pub struct ClientSettings {
     /// How long a read may make no progress before it fails. Also the upper limit for
     /// `write_patience`.
     pub stall_timeout: Duration,
-    /// Maximum time without progress in a read before the client also reads from another replica. Usually the client
-    /// does so earlier, after a multiple of the time that recent reads took.
+    /// Maximum time without progress in a read before the client also reads another replica.
+    ///
+    /// Usually the client does so earlier, after a multiple of the time that recent reads took.
     pub read_patience: Duration,
     /// How long to retry all replicas of a chunk before the read fails. They are tried at least twice.
     pub read_timeout: Duration,
@@ -72,7 +76,7 @@ impl Default for ClientSettings {
     }
 }
 
-/// Default number of chunks that an upload or a download transfers at the same time, over a short round trip.
+/// Default number of chunks that one transfer has in flight when the round-trip time is short.
 pub const PARALLEL_DEFAULT: usize = 6;
 /// Maximum number of chunks that an upload or a download transfers at the same time.
 pub const PARALLEL_MAX: usize = 32;

@@ -1,4 +1,6 @@
-//! Takes, lists, compares and deletes snapshots. Their files are read like any others, below `DIRECTORY/.snapshots/NAME`.
+//! Takes, lists, compares and deletes snapshots.
+//!
+//! A snapshot's files are read like any others, below `DIRECTORY/.snapshots/NAME`.
 
 use crate::files::error::{ClientError, Subject};
 use crate::files::listing;
@@ -13,46 +15,48 @@ use dfs_core::wire::metadata::{
     SnapshotAction, SnapshotInfo, SnapshotRefusal, SnapshotSchedule,
 };
 
-/// A comparison begins again this many times if snapshots are deleted meanwhile.
+/// Maximum number of tries for a comparison, which restarts if snapshots are deleted meanwhile.
 const DIFF_TRIES_MAX: u32 = 5;
 
 /// The operations on the snapshots of one directory. See [`Client::snapshots`](crate::Client::snapshots).
 #[derive(Clone, Debug)]
 pub struct Snapshots {
     pub(crate) tree: Tree,
+    /// The directory's name, or `None` for the root.
     pub(crate) directory: Option<FileName>,
 }
 
-/// Why a directory did not get a snapshot or a schedule.
+/// Why taking a snapshot or setting a schedule failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// A request to the cluster failed.
     #[error(transparent)]
     Request(#[from] ClientError),
-    /// At least these files also have names outside of the directory.
+    /// These files have hard links outside of the directory. The list may be incomplete.
     #[error("these files also have hard links outside of the directory: {}", join_names(.0))]
     CrossingLinks(Vec<FileName>),
 }
 
 impl Tree {
-    /// Like [`Tree::open`], by an id in a snapshot.
+    /// Like [`Tree::open`], for an inode in a snapshot.
     pub async fn open_in_snapshot(&self, request: &OpenInSnapshot) -> Result<OpenedEntry, ClientError> {
         self.client.leader.ask(request, Subject::Cluster).await
     }
 
-    /// Like [`Tree::list_level_page`], by an id in a snapshot.
+    /// Like [`Tree::list_level_page`], for a directory's inode in a snapshot.
     pub async fn list_in_snapshot(&self, request: ListInSnapshot) -> Result<EntryPage, ClientError> {
         listing::page(&self.client, request, |request| &mut request.after).await
     }
 
     /// Implements [`Snapshots::list`].
     pub(crate) async fn snapshots_of(&self, directory: &FileTarget) -> Result<Vec<SnapshotInfo>, ClientError> {
-        let mut all: Vec<SnapshotInfo> = Vec::new();
+        let mut snapshots: Vec<SnapshotInfo> = Vec::new();
         loop {
-            let request = ListSnapshots { directory: directory.clone(), after: all.last().map(|last| last.number) };
+            let request =
+                ListSnapshots { directory: directory.clone(), after: snapshots.last().map(|last| last.number) };
             match self.client.leader.ask(&request, Subject::File(directory)).await? {
-                page if page.is_empty() => return Ok(all),
-                page => all.extend(page),
+                page if page.is_empty() => return Ok(snapshots),
+                page => snapshots.extend(page),
             }
         }
     }
@@ -61,7 +65,8 @@ impl Tree {
     pub(crate) async fn differences(
         &self,
         directory: &FileTarget,
-        (from, to): (&str, Option<&str>),
+        from: &str,
+        to: Option<&str>,
         bytes_max: usize,
     ) -> Result<Option<Vec<Difference>>, ClientError> {
         let mut request = DiffSnapshots {
@@ -70,38 +75,50 @@ impl Tree {
             to: to.map(str::to_owned),
             after: None,
         };
-        let (mut all, mut bytes, mut tries) = (Vec::new(), 0, 1);
+        let mut differences = Vec::new();
+        let mut bytes = 0;
+        let mut tries = 1;
+
         while bytes <= bytes_max {
-            match self.client.leader.ask(&request, Subject::File(directory)).await {
+            let page = match self.client.leader.ask(&request, Subject::File(directory)).await {
                 Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::DeletedMeanwhile)))
                     if tries < DIFF_TRIES_MAX =>
                 {
-                    (all, bytes, request.after, tries) = (Vec::new(), 0, None, tries + 1);
+                    differences = Vec::new();
+                    bytes = 0;
+                    request.after = None;
+                    tries += 1;
+                    continue;
                 }
-                page => {
-                    let page = page?;
-                    bytes += page.differences.iter().map(|it| size_of_val(it) + 2 * it.name.len()).sum::<usize>();
-                    all.extend(page.differences);
-                    request.after = page.next;
-                    if request.after.is_none() && bytes <= bytes_max {
-                        all.sort();
-                        return Ok(Some(all));
-                    }
-                }
+                reply => reply?,
+            };
+
+            bytes += page.differences.iter().map(estimated_memory).sum::<usize>();
+            differences.extend(page.differences);
+
+            request.after = page.next;
+            if request.after.is_none() && bytes <= bytes_max {
+                differences.sort();
+                return Ok(Some(differences));
             }
         }
+
         Ok(None)
     }
 
-    /// Returns the directories with snapshots or a schedule that this client can see, by name.
+    /// Returns the visible directories that have snapshots or a schedule, sorted by name.
     pub async fn snapshot_roots(&self) -> Result<Vec<RootInfo>, ClientError> {
-        let (mut request, mut all) = (ListRoots { after: None }, Vec::new());
+        let mut request = ListRoots { after: None };
+        let mut roots = Vec::new();
+
         loop {
             let page = self.client.leader.ask(&request, Subject::Cluster).await?;
-            all.extend(page.roots);
+            roots.extend(page.roots);
+
+            // Stop after the last page, whose cursor is `None`, or if the cursor does not advance.
             if page.next <= request.after {
-                all.sort_by(|one, other| one.directory.cmp(&other.directory));
-                return Ok(all);
+                roots.sort_by(|one, other| one.directory.cmp(&other.directory));
+                return Ok(roots);
             }
             request.after = page.next;
         }
@@ -116,33 +133,36 @@ impl Snapshots {
     /// Takes a snapshot. Before the first snapshot of a directory, the cluster checks the hard links in it.
     ///
     /// # Errors
-    /// Also if a file in the directory has a name outside of it.
+    /// The request fails, or a file in the directory has a hard link outside of it.
     pub async fn create(&self, name: &str) -> Result<SnapshotInfo, SnapshotError> {
         self.ask_when_ready(CreateSnapshot { directory: self.target(), name: name.to_owned() }).await
     }
 
-    /// Takes the snapshot with which a rollback can be undone, under a name with the time.
+    /// Takes a snapshot from which a rollback can be undone. Its name includes the current time.
     ///
     /// # Errors
-    /// Those of [`Snapshots::create`].
+    /// As for [`Snapshots::create`].
     pub async fn create_before_rollback(&self) -> Result<SnapshotInfo, SnapshotError> {
         let now = self.tree.client.world.wall_clock.now();
         self.create(&format!("before-restore-{}.{:03}", SnapshotInfo::name_at(now), now.0 % 1000)).await
     }
 
-    /// Replaces the schedule. An empty one leaves the existing snapshots alone.
+    /// Replaces the schedule. Setting an empty schedule keeps the existing snapshots.
     ///
     /// # Errors
-    /// Those of [`Snapshots::create`], or this client is no administrator.
+    /// As for [`Snapshots::create`]. Also fails if this client is not an administrator.
     pub async fn set_schedule(&self, schedule: SnapshotSchedule) -> Result<(), SnapshotError> {
         self.ask_when_ready(SetSnapshotSchedule { directory: self.target(), schedule }).await
     }
 
+    /// Sends a request. If the directory's hard links are unchecked, has them checked and retries.
     async fn ask_when_ready<R: Clone>(&self, request: R) -> Result<<Once<R> as Request>::Reply, SnapshotError>
     where
         Once<R>: Request,
     {
-        let (directory, client) = (self.target(), &self.tree.client);
+        let directory = self.target();
+        let client = &self.tree.client;
+
         loop {
             match client.ask_once(&request, Subject::File(&directory)).await {
                 Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::LinksUnchecked))) => self.prepare().await?,
@@ -151,6 +171,7 @@ impl Snapshots {
         }
     }
 
+    /// Asks the leader to check that no hard link leaves the directory, and waits for the result.
     pub(crate) async fn prepare(&self) -> Result<(), SnapshotError> {
         let request = PrepareSnapshots { directory: self.target() };
         loop {
@@ -173,12 +194,17 @@ impl Snapshots {
         self.tree.snapshots_of(&self.target()).await
     }
 
-    /// Returns what has changed from a snapshot to a later one, or until now, sorted by name.
+    /// Returns the changes from snapshot `from` to snapshot `to` or the present, sorted by name.
     pub async fn diff(&self, from: &str, to: Option<&str>) -> Result<Vec<Difference>, ClientError> {
-        Ok(self.tree.differences(&self.target(), (from, to), usize::MAX).await?.unwrap_or_default())
+        Ok(self.tree.differences(&self.target(), from, to, usize::MAX).await?.unwrap_or_default())
     }
 }
 
+/// Estimates how many bytes of memory a difference uses.
+fn estimated_memory(difference: &Difference) -> usize {
+    size_of_val(difference) + 2 * difference.name.len()
+}
+
 fn join_names(names: &[FileName]) -> String {
-    Vec::from_iter(names.iter().map(ToString::to_string)).join(", ")
+    names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -22,16 +22,18 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 const READ_BYTES: usize = 1024 * 1024;
 /// Maximum number of bytes that are read to find out whether a source is empty.
 const AHEAD_BYTES: usize = 64 * 1024;
-/// Largest size that a file of `/proc` or `/sys` states without having it, in bytes.
+/// The largest placeholder size that a file in `/proc` or `/sys` reports, in bytes.
 const PSEUDO_SIZE_MAX: u64 = 4096;
 /// The unit of `st_blocks`, in bytes.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// Delivers the bytes of an upload in order. The upload reads each byte once, and keeps in memory what it may have to
-/// send again.
+/// Delivers the bytes of an upload in order.
+///
+/// The upload reads each byte once, and buffers the bytes that it may have to send again.
 pub trait Source: Send {
-    /// Returns the total size of the source in bytes, if known. The upload fails if the source delivers more or fewer
-    /// bytes.
+    /// Returns the total size of the source in bytes, if known.
+    ///
+    /// The upload fails if the source delivers more or fewer bytes.
     fn size(&self) -> Option<u64>;
 
     /// Returns the next bytes of the source: at least 1 and at most `max`, or none at the end.
@@ -41,8 +43,9 @@ pub trait Source: Send {
     /// [`ClientError::SourceChanged`](crate::ClientError::SourceChanged) if the error wraps a [`SourceChanged`].
     fn read(&mut self, max: usize) -> impl Future<Output = io::Result<Bytes>> + Send;
 
-    /// Makes the source leave out its holes, and returns where its data is. From then on, `size` and `read` cover only the data.
-    /// Returns `None` if the source knows no holes. An upload may call this once, before the first read.
+    /// Makes the source skip its holes, and returns the ranges that contain data.
+    ///
+    /// From then on, `size` and `read` cover only the data. Returns `None` if the source has no known holes. An upload may call this once, before the first read.
     ///
     /// # Errors
     /// The same as for [`Source::read`].
@@ -61,12 +64,13 @@ impl Source for Bytes {
     }
 }
 
-/// Reports that the source of an upload changed while it was read. A [`Source`] returns this wrapped in an
-/// [`io::Error`].
+/// Reports that the source of an upload changed while it was read.
+///
+/// A [`Source`] returns this wrapped in an [`io::Error`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} changed while it was read")]
 pub struct SourceChanged {
-    /// What the error message calls the source, usually its path.
+    /// The source's name in the error message, usually its path.
     pub what: String,
 }
 
@@ -76,8 +80,9 @@ impl From<SourceChanged> for io::Error {
     }
 }
 
-/// Uploads a regular file, up to the size that it has when it is opened. The upload fails if these bytes change while
-/// they are read. A file without a size that has bytes, such as `/proc/cpuinfo`, is read to its end. A sparse
+/// Uploads a regular file, up to the size that it had when it was opened.
+///
+/// The upload fails if these bytes change while they are read. A pseudo file that reports a wrong size, such as `/proc/cpuinfo`, is read to its end. A sparse
 /// file keeps its holes.
 #[derive(Debug)]
 pub struct FileSource {
@@ -86,18 +91,18 @@ pub struct FileSource {
     /// The size in bytes, or `None` if the file system does not know it.
     size: Option<u64>,
     modified: Option<SystemTime>,
-    /// When the file or its metadata last changed (ctime). Programs cannot set this time.
-    changed: (i64, i64),
+    /// When the file or its metadata last changed, in seconds and nanoseconds. Programs cannot set this time.
+    ctime: (i64, i64),
     mode: u32,
     /// True if the file uses so little space that it may have holes.
     may_have_holes: bool,
     /// The ranges that the source delivers.
     data: Vec<FileSpan>,
-    /// What is left of them.
+    /// The parts of `data` that have not been read yet.
     unread: VecDeque<FileSpan>,
     /// The offset after the last read.
     position: u64,
-    /// The CRC32C of all bytes so far.
+    /// The CRC32C of all bytes that have been read.
     crc: u32,
     /// True once a check after the last read found the file unchanged.
     is_checked: bool,
@@ -114,15 +119,15 @@ impl FileSource {
         FileSource::open_with(scope, path, options).await
     }
 
-    /// Opens a file as the source of an upload, with custom options, for example to refuse symbolic links.
+    /// Like [`FileSource::open`], with custom options, for example to refuse symbolic links.
     ///
     /// # Errors
     /// The same as for [`FileSource::open`].
     pub async fn open_with(scope: &Scope, path: &Path, options: OpenOptions) -> io::Result<FileSource> {
-        let owned = path.to_owned();
+        let owned_path = path.to_owned();
         let (file, metadata) = scope
             .blocking(move || {
-                let file = options.open(owned)?;
+                let file = options.open(owned_path)?;
                 let metadata = file.metadata()?;
                 io::Result::Ok((file, metadata))
             })
@@ -133,17 +138,20 @@ impl FileSource {
                 format!("{} is not a regular file", path.display()),
             ));
         }
+
         let mut reader = PipeSource::new(scope, file);
         let has_size = !may_be_pseudo(&metadata) || reader.has_size(&metadata).await?;
-        let data = Vec::from_iter((metadata.len() > 0).then(|| FileSpan::from(0..metadata.len())));
+        let data = if metadata.len() > 0 { vec![FileSpan::from(0..metadata.len())] } else { Vec::new() };
+        let unallocated_bytes = metadata.len().saturating_sub(metadata.blocks() * STAT_BLOCK_BYTES);
+
         Ok(FileSource {
             reader,
             path: path.to_owned(),
             size: has_size.then_some(metadata.len()),
             modified: metadata.modified().ok(),
-            changed: (metadata.ctime(), metadata.ctime_nsec()),
+            ctime: (metadata.ctime(), metadata.ctime_nsec()),
             mode: metadata.permissions().mode(),
-            may_have_holes: metadata.len().saturating_sub(metadata.blocks() * STAT_BLOCK_BYTES) >= HOLE_BYTES_MIN / 2,
+            may_have_holes: unallocated_bytes >= HOLE_BYTES_MIN / 2,
             unread: data.clone().into(),
             data,
             position: 0,
@@ -152,18 +160,19 @@ impl FileSource {
         })
     }
 
-    /// Returns the file's modification time and permissions. Returns `None` if the local file system records no
-    /// modification times.
+    /// Returns the file's modification time and permissions.
+    ///
+    /// Returns `None` if the local file system records no modification times.
     #[must_use]
     pub fn attributes(&self) -> Option<FileAttributes> {
         Some(FileAttributes { mode: Some(self.mode.into()), ..FileTime::from(self.modified?).into() })
     }
 
-    fn changed(&self) -> io::Error {
+    fn changed_error(&self) -> io::Error {
         SourceChanged { what: self.path.display().to_string() }.into()
     }
 
-    /// If all bytes were read, fails if the file has changed.
+    /// Checks once, after the last byte was read, that the file has not changed.
     async fn check_at_end(&mut self) -> io::Result<()> {
         if self.unread.is_empty() && !self.is_checked {
             self.check_unchanged().await?;
@@ -174,43 +183,53 @@ impl FileSource {
 
     /// Fails if the file has changed since it was opened, other than by appending to it.
     async fn check_unchanged(&mut self) -> io::Result<()> {
-        let metadata = self.reader.with(|file| file.metadata()).await?;
+        let metadata = self.reader.with_reader(|file| file.metadata()).await?;
         let size = self.size.unwrap_or_default();
-        let same = match metadata.len().cmp(&size) {
+
+        let is_unchanged = match metadata.len().cmp(&size) {
             Ordering::Less => false,
             Ordering::Equal if metadata.modified().ok() != self.modified => false,
-            Ordering::Equal if (metadata.ctime(), metadata.ctime_nsec()) == self.changed => true,
-            // Only the permissions may have changed, or the file may have grown. But a program may also have written to the
-            // part that was read, and then set the old modification time.
+            Ordering::Equal if (metadata.ctime(), metadata.ctime_nsec()) == self.ctime => true,
+            // Read the file again and compare checksums. The change may be a harmless `chmod` or append, but a program may also have
+            // overwritten bytes and then restored the modification time.
             Ordering::Equal | Ordering::Greater => {
                 let data = self.data.clone();
-                self.reader.with(move |file| crc_of(file, &data, size)).await? == Some(self.crc)
+                self.reader.with_reader(move |file| crc_of(file, &data, size)).await? == Some(self.crc)
             }
         };
-        if same { Ok(()) } else { Err(self.changed()) }
+
+        if is_unchanged { Ok(()) } else { Err(self.changed_error()) }
     }
 }
 
-/// True if this may be a file of `/proc` or `/sys`. They use no disk space, and most state a size of zero or one page
-/// whatever they contain.
+/// Returns true if this may be a pseudo file in `/proc` or `/sys`.
+///
+/// These files use no disk space, and most report a size of zero or one page, whatever they contain.
 fn may_be_pseudo(metadata: &Metadata) -> bool {
-    metadata.len() == 0 || metadata.len() <= PSEUDO_SIZE_MAX && metadata.blocks() == 0
+    metadata.len() == 0 || (metadata.len() <= PSEUDO_SIZE_MAX && metadata.blocks() == 0)
 }
 
-/// Returns the CRC32C of the ranges `data` of a file. Returns `None` unless the rest of its first `size` bytes is zero.
+/// Returns the CRC32C of the ranges `data` of a file.
+///
+/// Returns `None` if the holes around these ranges, up to offset `size`, no longer contain only zeros.
 fn crc_of(file: &mut File, data: &[FileSpan], size: u64) -> io::Result<Option<u32>> {
     file.rewind()?;
-    let (mut position, mut buffer, mut crc) = (0, vec![0; READ_BYTES], 0);
+    let mut position = 0;
+    let mut buffer = vec![0; READ_BYTES];
+    let mut crc = 0;
+
     for span in data {
         if !has_zeros(file, span.offset - position)? {
             return Ok(None);
         }
+
         let mut reader = file.take(span.length);
-        while let read @ 1.. = reader.read(&mut buffer)? {
-            crc = crc32c_append(crc, &buffer[..read]);
+        while let bytes_read @ 1.. = reader.read(&mut buffer)? {
+            crc = crc32c_append(crc, &buffer[..bytes_read]);
         }
         position = span.end();
     }
+
     Ok(has_zeros(file, size - position)?.then_some(crc))
 }
 
@@ -223,36 +242,52 @@ impl Source for FileSource {
         if self.size.is_none() {
             return self.reader.read(max).await;
         }
-        let Some(&span) = self.unread.front() else { return self.check_at_end().await.map(|()| Bytes::new()) };
+        let Some(&span) = self.unread.front() else {
+            self.check_at_end().await?;
+            return Ok(Bytes::new());
+        };
+
+        // Skip the hole before the next range, if there is one.
         if span.offset != self.position {
-            self.reader.with(move |file| file.seek(SeekFrom::Start(span.offset))).await?;
+            self.reader.with_reader(move |file| file.seek(SeekFrom::Start(span.offset))).await?;
         }
         let bytes = self.reader.read(usize::try_from(span.length).unwrap_or(usize::MAX).min(max)).await?;
         if bytes.is_empty() {
-            return Err(self.changed());
+            // The file was truncated.
+            return Err(self.changed_error());
         }
+
         self.crc = crc32c_append(self.crc, &bytes);
         self.position = span.offset + bytes.len() as u64;
         self.unread[0] = (self.position..span.end()).into();
         if self.position == span.end() {
             self.unread.pop_front();
         }
-        self.check_at_end().await.map(|()| bytes)
+
+        self.check_at_end().await?;
+        Ok(bytes)
     }
 
     async fn skip_holes(&mut self) -> io::Result<Option<SparseLayout>> {
-        let Some(size) = self.size.filter(|_| self.may_have_holes) else { return Ok(None) };
-        let layout = self.reader.with(move |file| SparseLayout::of_file(file, size)).await?;
-        (self.data, self.unread) = (layout.data.clone(), layout.data.clone().into());
+        let Some(size) = self.size else { return Ok(None) };
+        if !self.may_have_holes {
+            return Ok(None);
+        }
+
+        let layout = self.reader.with_reader(move |file| SparseLayout::of_file(file, size)).await?;
+        self.data = layout.data.clone();
+        self.unread = layout.data.clone().into();
         Ok(Some(layout))
     }
 }
 
-/// Uploads the bytes of a blocking reader of unknown length, such as standard input. While a read waits for data, it
-/// occupies a thread, even after the upload was cancelled.
+/// Uploads the bytes of a blocking reader of unknown length, such as standard input.
+///
+/// A read that waits for data occupies a thread, even after the upload was cancelled.
 #[derive(Debug)]
 pub struct PipeSource<R> {
     scope: Scope,
+    /// `None` while a blocking task owns the reader.
     reader: Option<R>,
     /// Bytes that were read ahead.
     ahead: Bytes,
@@ -265,7 +300,7 @@ impl<R: Read + Send + 'static> PipeSource<R> {
         PipeSource { scope: scope.clone(), reader: Some(reader), ahead: Bytes::new(), size: None }
     }
 
-    /// States the number of bytes. An upload then fails if the reader has more or fewer.
+    /// Declares the source's size. An upload then fails if the reader has more or fewer bytes.
     #[must_use]
     pub fn with_size(self, size: Option<u64>) -> PipeSource<R> {
         PipeSource { size, ..self }
@@ -282,30 +317,32 @@ impl<R: Read + Send + 'static> PipeSource<R> {
         Ok(self.ahead.is_empty())
     }
 
-    /// Waits for the first bytes, and keeps those that are there for the next read. Returns their number.
+    /// Waits for the first bytes, and buffers them for the next read. Returns their number.
     async fn read_ahead(&mut self) -> io::Result<usize> {
-        let first = self.with(|reader| {
+        let first_read = self.with_reader(|reader| {
             let mut bytes = vec![0; AHEAD_BYTES];
-            let read = loop {
+            let length = loop {
                 match reader.read(&mut bytes) {
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                    read => break read?,
+                    outcome => break outcome?,
                 }
             };
-            bytes.truncate(read);
+            bytes.truncate(length);
             Ok(Bytes::from(bytes))
         });
-        self.ahead = first.await?;
+
+        self.ahead = first_read.await?;
         Ok(self.ahead.len())
     }
 
     /// Runs `work`, which may block, on another thread and gives it the reader.
-    async fn with<T: Send + 'static>(
+    async fn with_reader<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut R) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        // A cancelled read still owns the reader. So the source cannot be read again.
+        // The reader is missing if an earlier read was cancelled, because its task never gave the reader back.
         let mut reader = self.reader.take().ok_or(io::ErrorKind::Interrupted)?;
+
         let (reader, outcome) = self
             .scope
             .blocking(move || {
@@ -313,22 +350,26 @@ impl<R: Read + Send + 'static> PipeSource<R> {
                 (reader, outcome)
             })
             .await?;
+
         self.reader = Some(reader);
         outcome
     }
 }
 
 impl PipeSource<File> {
-    /// Reads the first bytes of a file, and returns true if it has the size that it states. Some files of `/proc` have to
-    /// be read at once, because they return nothing from the second byte on.
-    async fn has_size(&mut self, stated: &Metadata) -> io::Result<bool> {
-        let (size, read) = (stated.len(), self.read_ahead().await? as u64);
-        if read == size || read > size && size > 0 {
+    /// Reads the file's first bytes, and returns true if its reported size can be trusted.
+    ///
+    /// The bytes are fetched with one large read, because some files in `/proc` return nothing at any offset but zero.
+    async fn has_size(&mut self, metadata: &Metadata) -> io::Result<bool> {
+        let size = metadata.len();
+        let bytes_read = self.read_ahead().await? as u64;
+        if bytes_read == size || (bytes_read > size && size > 0) {
             return Ok(true);
         }
-        // The file may be a usual one that changes at this moment.
-        let now = self.with(|file| file.metadata()).await?;
-        Ok(now.len() != size || now.modified().ok() != stated.modified().ok())
+
+        // The sizes disagree. If the metadata has changed too, this is an ordinary file that is being written.
+        let new_metadata = self.with_reader(|file| file.metadata()).await?;
+        Ok(new_metadata.len() != size || new_metadata.modified().ok() != metadata.modified().ok())
     }
 }
 
@@ -341,11 +382,12 @@ impl<R: Read + Send + 'static> Source for PipeSource<R> {
         if !self.ahead.is_empty() {
             return Ok(self.ahead.split_to(max.min(self.ahead.len())));
         }
-        let wanted = max.min(READ_BYTES);
-        self.with(move |reader| {
-            let mut bytes = Vec::with_capacity(wanted);
-            // A pipe delivers small pieces. They are collected into fewer large ones.
-            reader.by_ref().take(wanted as u64).read_to_end(&mut bytes)?;
+
+        let limit = max.min(READ_BYTES);
+        self.with_reader(move |reader| {
+            let mut bytes = Vec::with_capacity(limit);
+            // A pipe delivers small pieces, so keep reading until the buffer is full.
+            reader.by_ref().take(limit as u64).read_to_end(&mut bytes)?;
             Ok(Bytes::from(bytes))
         })
         .await
@@ -362,9 +404,9 @@ impl<R: AsyncRead + Send + Unpin> Source for ReaderSource<R> {
     }
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
-        let wanted = max.min(READ_BYTES);
-        let mut bytes = Vec::with_capacity(wanted);
-        (&mut self.0).take(wanted as u64).read_to_end(&mut bytes).await?;
+        let limit = max.min(READ_BYTES);
+        let mut bytes = Vec::with_capacity(limit);
+        (&mut self.0).take(limit as u64).read_to_end(&mut bytes).await?;
         Ok(bytes.into())
     }
 }
@@ -377,11 +419,11 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     async fn drain(source: &mut impl Source) -> io::Result<Vec<u8>> {
-        let mut all = Vec::new();
+        let mut content = Vec::new();
         loop {
             match source.read(300_000).await? {
-                bytes if bytes.is_empty() => return Ok(all),
-                bytes => all.extend_from_slice(&bytes),
+                bytes if bytes.is_empty() => return Ok(content),
+                bytes => content.extend_from_slice(&bytes),
             }
         }
     }
@@ -392,12 +434,15 @@ mod tests {
         let content: Vec<u8> = (0..2_500_000_u32).map(|i| (i % 251) as u8).collect();
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(&content).unwrap();
+
         let mut from_file = FileSource::open(&world.scope, file.path()).await.unwrap();
         assert_eq!(from_file.size(), Some(2_500_000));
         assert_eq!(drain(&mut from_file).await.unwrap(), content);
+
         let mut from_pipe = PipeSource::new(&world.scope, io::Cursor::new(content.clone()));
         assert_eq!(from_pipe.size(), None);
         assert_eq!(drain(&mut from_pipe).await.unwrap(), content);
+
         assert_eq!(drain(&mut Bytes::from(content.clone())).await.unwrap(), content);
     }
 
@@ -409,9 +454,11 @@ mod tests {
             std::fs::write(file.path(), [7; 1000]).unwrap();
             let mut source = FileSource::open(&world.scope, file.path()).await.unwrap();
             source.read(100).await.unwrap();
-            // The clock of a file system may stand still for some milliseconds.
+
+            // Wait for a new modification time: file system clocks tick only every few milliseconds.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             std::fs::write(file.path(), content).unwrap();
+
             let error = drain(&mut source).await.unwrap_err().downcast::<SourceChanged>().unwrap();
             assert_eq!(error.what, file.path().display().to_string());
         }
@@ -426,11 +473,13 @@ mod tests {
             let modified = file.path().metadata().unwrap().modified().unwrap();
             let mut source = FileSource::open(&world.scope, file.path()).await.unwrap();
             source.read(100).await.unwrap();
+
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             if changes_content {
                 std::fs::write(file.path(), [&[8][..], &[7; 999]].concat()).unwrap();
             }
             file.as_file().set_modified(modified).unwrap();
+
             let read = drain(&mut source).await.map_err(|error| error.downcast::<SourceChanged>().unwrap());
             assert_eq!(read.is_err(), changes_content, "{read:?}");
         }
@@ -444,6 +493,7 @@ mod tests {
             file.as_file().write_all_at(b"data", 1 << 20).unwrap();
             let mut source = FileSource::open(&world.scope, file.path()).await.unwrap();
             assert_eq!(source.skip_holes().await.unwrap().unwrap().data, [FileSpan { offset: 1 << 20, length: 4 }]);
+
             file.as_file().write_all_at(&[fills_hole.into()], 5).unwrap();
             file.as_file().set_len(2 << 20).unwrap();
             assert_eq!(drain(&mut source).await.ok(), (!fills_hole).then(|| b"data".to_vec()));
@@ -458,6 +508,7 @@ mod tests {
             let content: Vec<u8> = (0..length).map(|i| (i % 251) as u8).collect();
             file.write_all(&content).unwrap();
             let mut source = FileSource::open(&world.scope, file.path()).await.unwrap();
+
             file.write_all(b"a new line").unwrap();
             assert_eq!(source.size(), Some(u64::from(length)));
             assert_eq!(drain(&mut source).await.unwrap(), content);
@@ -469,6 +520,7 @@ mod tests {
         let world = World::production("test");
         let path = Path::new("/proc/self/maps");
         assert_eq!(path.metadata().unwrap().len(), 0);
+
         let mut source = FileSource::open(&world.scope, path).await.unwrap();
         assert_eq!(source.size(), None);
         assert!(drain(&mut source).await.unwrap().len() > 1000);

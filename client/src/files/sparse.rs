@@ -1,6 +1,6 @@
 //! Finds the holes of local files with `SEEK_HOLE` and `SEEK_DATA` (lseek(2)).
 //!
-//! A file system that does not know its holes reports none. Its zeros are then read like other bytes.
+//! On a file system that cannot report holes, their zeros are read like other bytes.
 
 use dfs_core::limit::{HOLE_BYTES_MIN, HOLES_MAX};
 use dfs_core::range::FileSpan;
@@ -14,32 +14,37 @@ use std::io::{self, Cursor, Read, Seek};
 /// Number of bytes to read at once where zeros are expected.
 const ZEROS_BYTES: u64 = 256 * 1024;
 
-/// Where a source with holes has its data. See [`Source::skip_holes`](crate::Source::skip_holes).
+/// The data ranges of a sparse source. See [`Source::skip_holes`](crate::Source::skip_holes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SparseLayout {
     /// The size of the source with its holes, in bytes.
     pub size: u64,
-    /// The ranges between the holes, in order. None is empty.
+    /// The non-empty ranges between the holes, in order.
     pub data: Vec<FileSpan>,
 }
 
 impl SparseLayout {
-    /// Finds the largest holes in the first `size` bytes of a file, and rewinds it. Smaller holes count as data.
+    /// Finds the largest holes in the first `size` bytes of a file, and rewinds the file.
+    ///
+    /// Smaller holes count as data.
     pub(crate) fn of_file(file: &mut File, size: u64) -> io::Result<SparseLayout> {
-        let mut next = 0;
+        let mut position = 0;
         let holes = std::iter::from_fn(|| {
-            let start = seek(&*file, SeekFrom::Hole(next)).ok().filter(|start| *start < size)?;
+            let start = seek(&*file, SeekFrom::Hole(position)).ok().filter(|start| *start < size)?;
             let end = next_data(file, start).ok()?.min(size);
-            // Another program may have filled the hole meanwhile.
-            next = end.max(start + 1);
+            // Always advance, even if another program filled the hole between the two seeks.
+            position = end.max(start + 1);
             Some(FileSpan::from(start..end))
         });
         let layout = SparseLayout::around(holes, size, HOLES_MAX);
-        file.rewind().map(|()| layout)
+
+        file.rewind()?;
+        Ok(layout)
     }
 
-    /// Returns the layout that has the `count` largest of these holes.
+    /// Returns a layout that keeps the `count` largest of `holes`, and treats the rest as data.
     fn around(holes: impl Iterator<Item = FileSpan>, size: u64, count: usize) -> SparseLayout {
+        // Use a min-heap, so that `pop` drops the smallest hole.
         let mut largest = BinaryHeap::new();
         for hole in holes.filter(|hole| hole.length >= HOLE_BYTES_MIN) {
             largest.push(Reverse((hole.length, hole.offset)));
@@ -47,9 +52,12 @@ impl SparseLayout {
                 largest.pop();
             }
         }
+
         let mut holes: Vec<FileSpan> =
             largest.into_iter().map(|Reverse((length, offset))| FileSpan { offset, length }).collect();
         holes.sort_by_key(|hole| hole.offset);
+
+        // Each data range runs from the end of one hole to the start of the next.
         let starts = [0].into_iter().chain(holes.iter().map(|hole| hole.end()));
         let ends = holes.iter().map(|hole| hole.offset).chain([size]);
         let data = starts.zip(ends).filter(|(start, end)| start < end).map(|(start, end)| (start..end).into());
@@ -59,7 +67,9 @@ impl SparseLayout {
 
 /// A local copy of a file, which [`Client::verified_prefix`](crate::Client::verified_prefix) reads from its beginning.
 pub trait LocalCopy: Read + Send + 'static {
-    /// Skips at most `max` bytes of a hole at the current position, and returns their number. The default knows no holes.
+    /// Skips at most `max` bytes of a hole at the current position, and returns their number.
+    ///
+    /// The default implementation skips nothing.
     ///
     /// # Errors
     /// The position cannot be read or changed.
@@ -74,7 +84,8 @@ impl LocalCopy for File {
     fn skip_hole(&mut self, max: u64) -> io::Result<u64> {
         let position = self.stream_position()?;
         let length = next_data(self, position).map_or(0, |data| data.saturating_sub(position).min(max));
-        self.seek(io::SeekFrom::Start(position + length)).map(|_| length)
+        self.seek(io::SeekFrom::Start(position + length))?;
+        Ok(length)
     }
 }
 
@@ -82,22 +93,26 @@ impl LocalCopy for File {
 fn next_data(file: &File, offset: u64) -> io::Result<u64> {
     match seek(file, SeekFrom::Data(offset)) {
         Err(Errno::NXIO) => Ok(file.metadata()?.len()),
-        found => Ok(found?),
+        outcome => Ok(outcome?),
     }
 }
 
-/// Returns true if `copy` goes on with `length` zeros, and moves past them.
+/// Returns true if the next `length` bytes of `copy` are zeros, and moves past them.
 pub(crate) fn has_zeros(copy: &mut impl LocalCopy, mut length: u64) -> io::Result<bool> {
     let mut piece = Vec::new();
+
     while length > 0 {
         length -= copy.skip_hole(length)?;
-        let wanted = length.min(ZEROS_BYTES);
+
+        let piece_length = length.min(ZEROS_BYTES);
         piece.clear();
-        if copy.by_ref().take(wanted).read_to_end(&mut piece)? as u64 != wanted || piece.iter().any(|byte| *byte != 0) {
+        let bytes_read = copy.by_ref().take(piece_length).read_to_end(&mut piece)? as u64;
+        if bytes_read != piece_length || piece.iter().any(|byte| *byte != 0) {
             return Ok(false);
         }
-        length -= wanted;
+        length -= piece_length;
     }
+
     Ok(true)
 }
 
@@ -113,6 +128,7 @@ mod tests {
         };
         let holes = [0..4, 5..6, 7..9, 10..20].map(span);
         let data = |count| SparseLayout::around(holes.into_iter(), holes[3].end(), count).data;
+
         assert_eq!(data(4), [span(4..7), span(9..10)]);
         assert_eq!(data(2), [span(4..10)]);
         assert_eq!(data(0), [span(0..20)]);
@@ -127,6 +143,7 @@ mod tests {
             file.seek(io::SeekFrom::Start(offset)).unwrap();
             has_zeros(&mut file, length).unwrap()
         };
+
         assert_eq!([zeros(0, (1 << 20) + 2), zeros(0, (1 << 20) + 3)], [true, false]);
         assert_eq!([zeros(3 << 19, 1 << 19), zeros(3 << 19, (1 << 19) + 1)], [true, false]);
     }

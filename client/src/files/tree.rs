@@ -21,11 +21,13 @@ use dfs_core::wire::metadata::{
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The operations on the names of a cluster. They need only the metadata leader. See [`Client::tree`](crate::Client::tree).
+/// The operations on a cluster's namespace. See [`Client::tree`](crate::Client::tree).
+///
+/// They need only the metadata leader.
 #[derive(Clone, Debug)]
 pub struct Tree {
     pub(crate) client: Arc<ClientContext>,
-    /// The operation of all changes. If absent, each call is an operation of its own.
+    /// The operation that all changes belong to. If `None`, each call is its own operation.
     operation: Option<OperationId>,
     pub(crate) session: Option<SessionId>,
 }
@@ -35,13 +37,17 @@ impl Tree {
         Tree { client, operation: None, session: None }
     }
 
-    /// Returns a tree whose changes all belong to one operation. [`Tree::restore_all`] undoes their removals together.
+    /// Returns a tree whose changes all belong to one operation.
+    ///
+    /// [`Tree::restore_all`] restores everything that one operation has removed.
     #[must_use]
     pub fn in_operation(&self, operation: OperationId) -> Tree {
         Tree { operation: Some(operation), ..self.clone() }
     }
 
-    /// Returns a tree whose changes depend on the locks of a session, if one is given. They fail once it has ended.
+    /// Returns a tree whose changes depend on the locks of `session`, if one is given.
+    ///
+    /// The changes fail once the session has ended.
     #[must_use]
     pub fn in_session(self, session: Option<SessionId>) -> Tree {
         Tree { session, ..self }
@@ -61,15 +67,20 @@ impl Tree {
     where
         Once<R>: Request,
     {
-        let (client, session) = (&self.client, self.session);
-        let reply = async {
+        let client = &self.client;
+        let session = self.session;
+
+        let call = async {
             let key = client.new_key().await?;
             let request = RequestKey { operation: self.operation.unwrap_or(key.operation), session, ..key }.of(request);
             let request = &request;
             client.in_session(session, move || client.leader.ask(request, subject)).await
         };
-        let reply = reply.await;
-        if let (Some(session), Err(ErrorKind::Unavailable)) = (session, reply.as_ref().map_err(ClientError::kind)) {
+        let reply = call.await;
+
+        // Without a reply, the change may or may not have taken effect, so the session must not be resumed.
+        let is_outcome_unknown = reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable);
+        if is_outcome_unknown && let Some(session) = session {
             client.sessions.record_failure(session);
         }
         reply
@@ -110,7 +121,7 @@ impl Tree {
         self.client.leader.ask(request, Subject::Cluster).await
     }
 
-    /// Removes a name of a file. It can be restored for a while.
+    /// Removes one name of a file. The name can be restored from the trash for a while.
     ///
     /// # Errors
     /// The file does not exist, or is not the `expected` one.
@@ -119,20 +130,23 @@ impl Tree {
         self.ask_once(DeleteFile { path: path.clone(), expected }, Subject::File(&FileTarget::Path(path))).await
     }
 
-    /// Removes up to [`DELETED_FILES_MAX`](dfs_core::limit::DELETED_FILES_MAX) names of files. Returns for each whether it was
-    /// removed. Names that are gone, or belong to another file than the expected one, are left out.
+    /// Removes up to [`DELETED_FILES_MAX`](dfs_core::limit::DELETED_FILES_MAX) file names.
+    ///
+    /// Returns for each name whether it was removed. A name is skipped if it is gone, or no longer belongs to the expected file.
     pub async fn delete_listed(&self, files: Vec<DeleteFile>) -> Result<Vec<bool>, ClientError> {
         let count = files.len();
-        let deleted = self.ask_once(DeleteFiles { files }, Subject::Cluster).await?;
-        if deleted.len() == count {
-            Ok(deleted)
+        let results = self.ask_once(DeleteFiles { files }, Subject::Cluster).await?;
+
+        if results.len() == count {
+            Ok(results)
         } else {
             Err(ClientError::InvalidReply("a deletion has too few or too many results"))
         }
     }
 
-    /// Creates a directory. It stays when it is empty. If the directory exists, it gets these attributes, unless they have no
-    /// permissions.
+    /// Creates a directory that continues to exist when it is empty.
+    ///
+    /// If the directory already exists, it gets `attributes`, provided that they include permissions.
     ///
     /// # Errors
     /// A file has this name, or the name of a directory in its path.
@@ -157,8 +171,9 @@ impl Tree {
         self.ask_once(request, Subject::NewName(&path)).await
     }
 
-    /// Removes a directory. If it is not empty, it is removed together with its last entry if `when_empty` is true, and
-    /// the request fails otherwise.
+    /// Removes a directory.
+    ///
+    /// If the directory is not empty, the request fails, unless `when_empty` is true. The directory is then removed later, together with its last entry.
     ///
     /// # Errors
     /// The directory does not exist, is not the `expected` one, or is not empty.
@@ -187,20 +202,22 @@ impl Tree {
 
     /// Like [`Tree::move_name`], with all options.
     pub async fn rename(&self, request: MoveName) -> Result<MovedName, ClientError> {
-        let (from, to) = (FileTarget::Path(request.from.clone()), request.to.clone());
+        let from = FileTarget::Path(request.from.clone());
+        let to = request.to.clone();
         self.ask_once(request, Subject::Move { from: &from, to: &to }).await
     }
 
-    /// Swaps two names of files or directories in one step. Returns what has each name afterwards.
+    /// Swaps two files or directories atomically. Returns the entry that each name has afterwards.
     ///
     /// # Errors
-    /// A name does not exist, is not that of the expected inode, or is below the other one.
+    /// A name does not exist, does not belong to the expected inode, or is below the other name.
     pub async fn exchange(&self, request: ExchangeNames) -> Result<[ListEntry; 2], ClientError> {
         self.ask_once(request, Subject::Cluster).await
     }
 
-    /// Gives a file another name (a hard link), or takes a file or directory out of the trash. With `replaces`, a file takes the
-    /// name from another file.
+    /// Creates a hard link to a file, or takes a file or directory out of the trash.
+    ///
+    /// If `replaces` is true, a file may replace another file at `path`.
     ///
     /// # Errors
     /// The inode does not exist or is a directory that has a name, or `path` exists and must not be replaced.
@@ -215,8 +232,9 @@ impl Tree {
         self.ask_once(request, Subject::Move { from: &FileTarget::Inode(inode), to: &to }).await
     }
 
-    /// Copies a file to a new inode. No data is transferred: both files use the same chunks. The exception is a file that was
-    /// edited, if the copy has other grants or another quota.
+    /// Copies a file to a new inode.
+    ///
+    /// Usually no data is transferred, because both files share the same chunks. But an edited file's bytes are transferred if the copy has other grants or another quota.
     ///
     /// # Errors
     /// `from` does not exist, `to` exists and must not be replaced, or `replace` is [`Replace::Append`].
@@ -239,9 +257,11 @@ impl Tree {
     ) -> Result<FileInfo, ClientError> {
         let writer = FileWriter::new(&self.client).in_operation(self.operation()).in_session(self.session);
         let mut copy = FileCopy::new(&self.client, self, source, to.into(), replace);
+
+        // Try to share the source's blobs. If the leader refuses that, transfer the bytes instead.
         match writer.write(&mut copy).await {
             Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooLarge)) => copy.transfer_bytes().await?,
-            copied => return Ok(copied?.file),
+            outcome => return Ok(outcome?.file),
         }
         Ok(Box::pin(writer.write(&mut copy)).await?.file)
     }
@@ -254,7 +274,7 @@ impl Tree {
         list_all(&self.client, revision).await
     }
 
-    /// Returns the first extents that a revision of a file has in a span, which must not be empty.
+    /// Returns the first page of a revision's extents in `span`, which must not be empty.
     ///
     /// # Errors
     /// This revision is not stored any more.
@@ -262,8 +282,9 @@ impl Tree {
         list_page(&self.client, revision, span).await
     }
 
-    /// Returns which storage nodes hold the chunks of one blob of a file, one page at a time. The page begins with the group
-    /// `first`. A group is up to 16 consecutive chunks.
+    /// Returns one page of the chunk locations of a file's blob.
+    ///
+    /// The page begins with the group `first`. A group is up to 16 consecutive chunks.
     ///
     /// # Errors
     /// The file does not exist, or does not use this blob.
@@ -295,7 +316,9 @@ impl Tree {
         self.client.leader.ask(&request, Subject::File(&request.target)).await
     }
 
-    /// Changes the attributes of a file or directory, and returns it. The directory then stays when it is empty.
+    /// Changes the attributes of a file or directory, and returns the updated entry.
+    ///
+    /// A directory with attributes continues to exist when it is empty.
     ///
     /// # Errors
     /// The target does not exist, or its extended attributes would be too large.
@@ -309,18 +332,21 @@ impl Tree {
         self.ask_once(SetAttributes { target: target.clone(), change, extended }, Subject::File(&target)).await
     }
 
-    /// Changes the user or the group, and keeps the other one. Before format level 2 this takes two steps, and can undo what
-    /// another client does between them.
+    /// Changes the owning user or group, and leaves the other of the two unchanged.
+    ///
+    /// Before format level 2 this takes a read and a write, and can overwrite another client's change between them.
     ///
     /// # Errors
     /// The target does not exist.
     pub async fn change_owner(&self, request: ChangeOwner) -> Result<ListEntry, ClientError> {
         match self.ask_once(request.clone(), Subject::File(&request.target)).await {
             Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {}
-            changed => return changed,
+            outcome => return outcome,
         }
-        let stored = self.find(request.target.clone()).await?.and_then(|entry| entry.attributes().owner);
-        self.set_attributes(request.target.clone(), request.completed(stored), None).await
+
+        // The cluster is too old for `ChangeOwner`. Read the current owner, and set both the user and the group.
+        let current_owner = self.find(request.target.clone()).await?.and_then(|entry| entry.attributes().owner);
+        self.set_attributes(request.target.clone(), request.completed(current_owner), None).await
     }
 
     /// Reserves ids for files that this client creates later. See [`NewInode::id`](dfs_core::wire::metadata::NewInode::id).
@@ -328,29 +354,33 @@ impl Tree {
         self.ask_once(ReserveInodes, Subject::Cluster).await
     }
 
-    /// Ends the grace period of everything in the trash whose name begins with `prefix`, or is `prefix` if `whole_name` is true.
-    /// It cannot be restored afterwards, and its space is freed soon.
+    /// Permanently deletes everything in the trash whose name begins with `prefix`.
+    ///
+    /// If `whole_name` is true, the name must equal `prefix`. Purged items cannot be restored, and their space is freed soon.
     pub async fn purge(&self, prefix: impl Into<NameBytes>, whole_name: bool) -> Result<Purged, ClientError> {
         let request = Purge { prefix: prefix.into(), whole_name };
-        let mut all = Purged { more: true, ..Purged::default() };
-        while all.more {
+        let mut total = Purged { more: true, ..Purged::default() };
+
+        while total.more {
             let Purged { files, bytes, more } = self.ask_once(request.clone(), Subject::Cluster).await?;
-            all = Purged { files: all.files + files, bytes: all.bytes.saturating_add(bytes), more };
+            total = Purged { files: total.files + files, bytes: total.bytes.saturating_add(bytes), more };
         }
-        Ok(all)
+
+        Ok(total)
     }
 
-    /// Returns the number of copies of a file, or of new files below a directory.
+    /// Returns the number of replicas of a file, or of new files below a directory.
     pub async fn replication(&self, target: impl Into<FileTarget>) -> Result<Replication, ClientError> {
         let request = ShowReplication { target: target.into() };
         self.client.leader.ask(&request, Subject::File(&request.target)).await
     }
 
-    /// Changes the number of copies of a file, or of new files below a directory. With `None` it is inherited. Does not wait until
-    /// copies are made or deleted.
+    /// Changes the number of replicas of a file, or of new files below a directory.
+    ///
+    /// With `None`, the number is inherited. Does not wait until replicas are created or deleted.
     ///
     /// # Errors
-    /// The target does not exist, or the cluster has fewer storage nodes than copies.
+    /// The target does not exist, or the cluster has fewer than `copies` storage nodes.
     pub async fn set_replication(
         &self,
         target: impl Into<FileTarget>,

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often a running client checks whether its file has the present metadata nodes.
+/// How often a running client checks whether its cluster file lists the current metadata nodes.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The upkeep of one client. It runs until this value is dropped.
+/// Renews a client's certificate and updates its cluster file, until this value is dropped.
 pub(crate) struct Upkeep {
     endpoint: Endpoint,
     pub(crate) renewer: Arc<Renewer>,
@@ -24,7 +24,9 @@ pub(crate) struct Upkeep {
 }
 
 impl Upkeep {
-    /// Returns `None` if the cluster does not renew this certificate. That of an invitation is meant to expire.
+    /// Starts the background task. Returns `None` if the cluster does not renew this certificate.
+    ///
+    /// An invitation's certificate is never renewed, because it is meant to expire.
     pub(crate) fn start(endpoint: &Endpoint, seeds: &[HostAddress], file: Option<ClusterFileStore>) -> Option<Upkeep> {
         if endpoint.identity().role == dfs_core::id::Role::Joiner {
             return None;
@@ -42,12 +44,15 @@ impl Upkeep {
         Some(Upkeep { endpoint: endpoint.clone(), renewer, file, _task: task })
     }
 
-    /// Completes what is due, because a short command would end before it. Does nothing if the cluster has never responded.
+    /// Renews the certificate if that is due, and saves the metadata nodes' addresses.
+    ///
+    /// A short command needs this because it exits before the background task acts. Does nothing if the cluster has never responded.
     pub(crate) async fn finish(&self) {
         let members = self.endpoint.members();
         if members.is_empty() {
             return;
         }
+
         self.renewer.renew_if_due().await;
         if let Some(file) = &self.file {
             save_members(&self.endpoint, file, members).await;
@@ -70,12 +75,12 @@ async fn keep_up(renewer: Arc<Renewer>, endpoint: Endpoint, file: Option<Cluster
 ///
 /// Saving at exit is not enough: a mount or a mirror can outlive all nodes in its cluster file, and then be killed.
 async fn follow_members(endpoint: Endpoint, file: ClusterFileStore) -> Infallible {
-    let mut saved = Vec::new();
+    let mut saved_members = Vec::new();
     loop {
         sleep(SAVE_INTERVAL).await;
         let members = endpoint.members();
-        if !members.is_empty() && members != saved {
-            saved.clone_from(&members);
+        if !members.is_empty() && members != saved_members {
+            saved_members.clone_from(&members);
             save_members(&endpoint, &file, members).await;
         }
     }

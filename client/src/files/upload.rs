@@ -56,7 +56,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// Number of chunks to read ahead, in addition to the chunks that are being sent.
-const AHEAD: usize = 2;
+const READ_AHEAD_CHUNKS: usize = 2;
 
 /// Makes the bytes of `source` durable. Implements [`Client::stage`](crate::Client::stage).
 pub(crate) async fn stage<S: Source>(
@@ -65,34 +65,37 @@ pub(crate) async fn stage<S: Source>(
     request: StageRequest<'_>,
 ) -> Result<StagedUpload, ClientError> {
     let mut stager = Stager::new(client, source, request);
-    let staged = stager.stage().await;
-    stager.finish(staged.as_ref().err()).await;
-    staged
+    let outcome = stager.stage().await;
+    stager.finish(outcome.as_ref().err()).await;
+    outcome
 }
 
-/// Makes the bytes of one source durable. It keeps a small source in memory, and can upload it a second time.
+/// Makes the bytes of one source durable.
+///
+/// A small source stays in memory, so that it can be uploaded a second time.
 pub(crate) struct Stager<'a, S> {
     client: &'a ClientContext,
     request: StageRequest<'a>,
     /// The size of the source in bytes, if it is known.
-    said: Option<u64>,
-    /// Absent once an open upload has taken the source.
+    declared_size: Option<u64>,
+    /// `None` once a regular upload has consumed the source.
     chunker: Option<Chunker<S>>,
     /// The only chunk of a source that was staged as a small blob.
     small: Option<Chunk>,
-    /// Aborts the open upload, once there is one.
+    /// The request that aborts the upload, once the leader has opened one.
     opened: Option<AbortUpload>,
 }
 
 impl<'a, S: Source> Stager<'a, S> {
     pub(crate) fn new(client: &'a ClientContext, source: S, request: StageRequest<'a>) -> Stager<'a, S> {
-        let (said, budget) = (source.size(), MemoryBudget::new(request.chunk_size(), 1 + AHEAD));
+        let declared_size = source.size();
+        let budget = MemoryBudget::new(request.chunk_size(), 1 + READ_AHEAD_CHUNKS);
         let budget = budget.within(request.memory.as_ref());
         let chunker = Chunker::new(source, client.world.scope.clone(), request.chunk_size(), budget);
-        Stager { client, request, said, chunker: Some(chunker), small: None, opened: None }
+        Stager { client, request, declared_size, chunker: Some(chunker), small: None, opened: None }
     }
 
-    /// Returns true if [`Stager::stage`] can be called once more after it has succeeded.
+    /// Returns true if [`Stager::stage`] can be called again after it has succeeded.
     pub(crate) fn can_stage_again(&self) -> bool {
         self.small.is_some()
     }
@@ -102,67 +105,88 @@ impl<'a, S: Source> Stager<'a, S> {
         self.opened
     }
 
-    /// Uploads the source. A second call uploads a small source like a large one.
+    /// Uploads the source.
+    ///
+    /// A small source first tries the shortcut in [`small_file`]. A second call sends it as a regular upload.
     pub(crate) async fn stage(&mut self) -> Result<StagedUpload, ClientError> {
         let mut chunker = self.chunker.take().expect("a large source is staged once");
-        if let Some(first) = self.small.take() {
-            return Box::pin(self.send(chunker, first)).await;
+        if let Some(first_chunk) = self.small.take() {
+            return Box::pin(self.send(chunker, first_chunk)).await;
         }
+
         if self.request.chunk_size.is_none()
-            && let Some(fitting) = self.fit_to_stripes(&mut chunker).await?
+            && let Some(chunk_size) = self.fit_to_stripes(&mut chunker).await?
         {
-            (self.request.chunk_size, chunker.chunk_size) = (Some(fitting), fitting);
+            self.request.chunk_size = Some(chunk_size);
+            chunker.chunk_size = chunk_size;
         }
-        self.request.progress.started(self.said.or(self.request.size_hint));
-        // The first chunk is read before the first request. So an unreadable source starts no upload, and the size of a short
-        // pipe is known.
-        let Some(first) = chunker.next().await? else { return Ok(StagedUpload::default()) };
-        if small_file::is_small(&self.request, self.said, &first) {
-            if self.said.is_some() {
-                // Fails if the source has more bytes than it said.
+        self.request.progress.started(self.declared_size.or(self.request.size_hint));
+
+        // Read the first chunk before sending any request, so that an unreadable source starts no upload and a short pipe's size is known.
+        let Some(first_chunk) = chunker.next().await? else { return Ok(StagedUpload::default()) };
+
+        if small_file::is_small(&self.request, self.declared_size, &first_chunk) {
+            if self.declared_size.is_some() {
+                // Read to the end, which fails if the source has more bytes than it declared.
                 chunker.next().await?;
             }
+
             let patience = self.timeouts().node_first;
-            if let Some(staged) = Box::pin(small_file::stage(self.client, &self.request, &first, patience)).await? {
-                (self.chunker, self.small) = (Some(chunker), Some(first));
-                return Ok(staged);
+            if let Some(upload) =
+                Box::pin(small_file::stage(self.client, &self.request, &first_chunk, patience)).await?
+            {
+                self.chunker = Some(chunker);
+                self.small = Some(first_chunk);
+                return Ok(upload);
             }
         }
-        Box::pin(self.send(chunker, first)).await
+
+        Box::pin(self.send(chunker, first_chunk)).await
     }
 
-    /// Returns the chunk size with which the source fills its stripes, or `None` if that is the default size or erasure coding is off.
+    /// Returns the chunk size with which the source fills its stripes.
     ///
-    /// The size of a short pipe is found by reading it into memory.
+    /// Returns `None` if that is the default size, or if erasure coding is off.
     async fn fit_to_stripes(&mut self, chunker: &mut Chunker<S>) -> Result<Option<ChunkSize>, ClientError> {
-        let fitting = |size| Some(fitting_chunk_size(Some(size))).filter(|it| *it != ChunkSize::default());
+        let custom_chunk_size = |size| {
+            let chunk_size = fitting_chunk_size(Some(size));
+            if chunk_size == ChunkSize::default() { None } else { Some(chunk_size) }
+        };
         let leader = &self.client.leader;
         let is_coding = || Box::pin(leader.is_coding());
-        Ok(match self.said.or(self.request.size_hint).map(fitting) {
-            Some(Some(size)) => is_coding().await?.then_some(size),
-            None if chunker.find_size(UNCODED_BYTES_MAX).await?.is_none() && is_coding().await? => {
-                chunker.find_size(SHORT_STREAM_BYTES).await?.and_then(fitting)
-            }
-            Some(None) | None => None,
-        })
+
+        if let Some(size) = self.declared_size.or(self.request.size_hint) {
+            let Some(chunk_size) = custom_chunk_size(size) else { return Ok(None) };
+            return Ok(is_coding().await?.then_some(chunk_size));
+        }
+
+        // The source is a pipe. If it is short, reading it into memory reveals its size.
+        let is_too_small_to_code = chunker.find_size(UNCODED_BYTES_MAX).await?.is_some();
+        if is_too_small_to_code || !is_coding().await? {
+            return Ok(None);
+        }
+        Ok(chunker.find_size(SHORT_STREAM_BYTES).await?.and_then(custom_chunk_size))
     }
 
-    /// Ends the work. Without an `error`, reports the progress of a small source, because it is not uploaded again. Otherwise
-    /// aborts the upload if it has failed for good.
+    /// Cleans up after the upload has succeeded, or has failed with `error`.
+    ///
+    /// A small source reports its progress only now, because it might have been uploaded twice. A failed upload is aborted unless it is still useful.
     pub(crate) async fn finish(self, error: Option<&ClientError>) {
         match (error, &self.small, self.opened) {
             (None, Some(chunk), _) => self.request.progress.advanced(chunk.sums.length.into()),
-            (Some(error), _, Some(upload)) if self.fails_for_good(error) => self.client.abort(upload).await,
+            (Some(error), _, Some(upload)) if self.should_abort(error) => self.client.abort(upload).await,
             _ => {}
         }
     }
 
-    /// Returns true if no later run should resume the upload after this error, and the leader can be told so.
-    fn fails_for_good(&self, error: &ClientError) -> bool {
-        let (StageRequest { source_time, resume, .. }, chunk_size) = (&self.request, self.request.chunk_size());
-        let is_resumable = source_time.is_some() && self.said > Some(chunk_size.bytes().into());
+    /// Returns true if the upload should be aborted after `error`, and not kept for resuming.
+    fn should_abort(&self, error: &ClientError) -> bool {
+        let StageRequest { source_time, resume, .. } = &self.request;
+        let chunk_size = self.request.chunk_size();
+        let is_resumable = source_time.is_some() && self.declared_size > Some(chunk_size.bytes().into());
+
         match error.kind() {
-            // The commit may still take effect.
+            // Keep the upload, because its commit may still take effect.
             ErrorKind::Unavailable => false,
             ErrorKind::Quota => true,
             ErrorKind::Changed => !is_resumable || *resume != Resume::AnyTime,
@@ -181,32 +205,45 @@ impl<'a, S: Source> Stager<'a, S> {
 
     /// Opens an upload, and sends `first` and the other chunks of the source.
     async fn send(&mut self, mut chunker: Chunker<S>, first: Chunk) -> Result<StagedUpload, ClientError> {
-        let (client, request, said) = (self.client, &self.request, self.said);
-        let size_hint = match said {
-            None if first.sums.length < request.chunk_size().bytes() => Some(chunker.given()),
-            _ => said.or(request.size_hint).filter(|size| *size > 0),
+        let client = self.client;
+        let request = &self.request;
+        let declared_size = self.declared_size;
+        let size_hint = match declared_size {
+            // A pipe that did not fill its first chunk has ended, so its size is known.
+            None if first.sums.length < request.chunk_size().bytes() => Some(chunker.bytes_read()),
+            _ => declared_size.or(request.size_hint).filter(|size| *size > 0),
         };
-        let opened = OpenedUpload::new(client, request, (said, Some(first.sums.checksum())), size_hint).await?;
+
+        let opened = OpenedUpload::new(client, request, declared_size, first.sums.checksum(), size_hint).await?;
         let OpenedUpload { blob, nonce, first_group, resume_state, interrupted } = opened;
         self.opened = Some(AbortUpload { blob, nonce: Some(nonce) });
         let resume_state = Arc::new(resume_state);
 
-        let chunks_total = said.map(|size| request.chunk_size().chunk_count(size));
-        // The round trip to the cluster is known by now.
+        let chunks_total = declared_size.map(|size| request.chunk_size().chunk_count(size));
+        // Choose the parallelism only now, because it depends on the measured round-trip time.
         let parallel = client.parallel_chunks(request.parallel, request.chunk_size());
-        chunker.budget.grow(request.chunk_size(), parallel + AHEAD);
+        chunker.budget.grow(request.chunk_size(), parallel + READ_AHEAD_CHUNKS);
         let mut plan = UploadPlan::new(blob, nonce, chunks_total, parallel, self.timeouts(), Arc::clone(&resume_state));
-        let primary = first_group.as_ref().and_then(|group| Some(group.primary_and_replicas(ChunkIndex(0))?.0.node));
+
+        let first_targets = first_group.as_ref().and_then(|group| group.primary_and_replicas(ChunkIndex(0)));
+        let primary = first_targets.map(|(primary, _)| primary.node);
         if let Some(placement) = first_group {
             plan.handle_placed(placement)?;
         }
-        let failed = client.peer_health.failed();
-        if small_file::is_small(request, said, &first) && primary.is_some_and(|primary| failed.contains(&primary)) {
-            plan.avoid(&failed);
+
+        // A small file may be here because its primary has just failed. Do not send it to that node again.
+        let failed_nodes = client.peer_health.failed();
+        if small_file::is_small(request, declared_size, &first)
+            && primary.is_some_and(|primary| failed_nodes.contains(&primary))
+        {
+            plan.avoid(&failed_nodes);
         }
-        let recorded = interrupted.map(|interrupted| StoredChecksums::new(client, interrupted, resume_state.groups()));
-        let mut feed = ChunkFeed::new(chunker, resume_state, first, recorded);
-        let (sender, fed) = mpsc::channel(1);
+
+        // Read the source and send its chunks concurrently.
+        let stored_checksums =
+            interrupted.map(|interrupted| StoredChecksums::new(client, interrupted, resume_state.groups()));
+        let mut feed = ChunkFeed::new(chunker, resume_state, first, stored_checksums);
+        let (sender, receiver) = mpsc::channel(1);
         let feeding = async {
             while let Some(next) = feed.next().await? {
                 // Sending fails only if the upload has failed, which ends this future too.
@@ -215,10 +252,12 @@ impl<'a, S: Source> Stager<'a, S> {
             drop(sender);
             Ok::<(), ClientError>(())
         };
+
         let mut run = RunningUpload::new(client, plan, &request.target, request.progress);
-        tokio::try_join!(feeding, run.drive(fed))?;
+        tokio::try_join!(feeding, run.drive(receiver))?;
+
         let reports = run.plan.take_last_reports();
-        Ok(StagedUpload(Some(UploadedBytes::Open(FinishedUpload { blob, nonce, size: feed.given(), reports }))))
+        Ok(StagedUpload(Some(UploadedBytes::Open(FinishedUpload { blob, nonce, size: feed.bytes_read(), reports }))))
     }
 }
 
@@ -233,22 +272,24 @@ struct OpenedUpload<'a> {
 }
 
 impl<'a> OpenedUpload<'a> {
-    /// Resumes an interrupted upload of the same source, or creates a new upload. `said` is the size of the source in
-    /// bytes, `first` the checksum of the first chunk.
+    /// Resumes an interrupted upload of the same source, or creates a new upload.
     async fn new(
         client: &ClientContext,
         request: &'a StageRequest<'a>,
-        (said, first): (Option<u64>, Option<Digest>),
+        declared_size: Option<u64>,
+        first_checksum: Digest,
         size_hint: Option<u64>,
     ) -> Result<OpenedUpload<'a>, ClientError> {
         // A file of one chunk has nothing to resume.
-        let large = said.filter(|size| *size > u64::from(request.chunk_size().bytes()));
-        if let Some(size) = large.filter(|_| request.resume != Resume::Never)
+        if let Some(size) = declared_size
+            && size > u64::from(request.chunk_size().bytes())
+            && request.resume != Resume::Never
             && let Some(source_time) = request.source_time
-            && let Some(opened) = OpenedUpload::resume(client, request, (size, first), source_time).await?
+            && let Some(opened) = OpenedUpload::resume(client, request, size, first_checksum, source_time).await?
         {
             return Ok(opened);
         }
+
         // This must be a new nonce, because `resume` may have taken over an upload that did not match.
         let nonce = UploadNonce(client.world.entropy.wide_number());
         let create = CreateBlob {
@@ -259,6 +300,7 @@ impl<'a> OpenedUpload<'a> {
             size_hint,
             source_time: request.source_time,
         };
+
         let created: CreatedBlob = client.leader.ask(&create, Subject::Upload(&request.target)).await?;
         let CreatedBlob { blob, first_group, .. } = created;
         Ok(OpenedUpload { blob, nonce, first_group, resume_state: ResumeState::default(), interrupted: None })
@@ -268,13 +310,17 @@ impl<'a> OpenedUpload<'a> {
     async fn resume(
         client: &ClientContext,
         request: &'a StageRequest<'a>,
-        (size, first): (u64, Option<Digest>),
+        size: u64,
+        first_checksum: Digest,
         source_time: FileTime,
     ) -> Result<Option<OpenedUpload<'a>>, ClientError> {
         let nonce = UploadNonce(client.world.entropy.wide_number());
-        let (target, chunk_size, replication) = (request.target.clone(), request.chunk_size(), request.replication);
-        let compared = request.resume == Resume::AnyTime;
-        let resume = ResumeUpload { nonce, target, size, source_time, compared, chunk_size, replication };
+        let target = request.target.clone();
+        let chunk_size = request.chunk_size();
+        let replication = request.replication;
+        let ignores_time = request.resume == Resume::AnyTime;
+        let resume = ResumeUpload { nonce, target, size, source_time, compared: ignores_time, chunk_size, replication };
+
         let resumed = match client.leader.ask(&resume, Subject::Upload(&request.target)).await? {
             FoundUpload::Resumed(resumed) => resumed,
             FoundUpload::Other(difference) => {
@@ -283,21 +329,26 @@ impl<'a> OpenedUpload<'a> {
             }
             FoundUpload::Nothing => return Ok(None),
         };
+
         let blob = resumed.blob;
         let interrupted = InterruptedUpload { target: &request.target, nonce, blob, size, chunk_size };
         let resume_state = ResumeState::collect(client, &interrupted, &resumed).await?;
+
         // The first chunk has already been read. If it differs from the stored one, the source has changed.
-        if !compared && !resume_state.may_start_with(first) {
+        if !ignores_time && !resume_state.may_start_with(first_checksum) {
             request.progress.restarted_for_other_bytes();
             return Ok(None);
         }
+
         let (chunks, bytes) = resume_state.chunks_and_bytes();
         request.progress.resumed(&AlreadyStored { chunks, chunks_total: chunk_size.chunk_count(size), bytes });
         Ok(Some(OpenedUpload { blob, nonce, first_group: None, resume_state, interrupted: Some(interrupted) }))
     }
 }
 
+/// A request for a group's placement that is in flight.
 type Placing<'a> = BoxFuture<'a, Result<GroupPlacement, ClientError>>;
+/// A chunk write that is in flight. It returns the write together with its outcome.
 type Transfer<'a> = Abortable<BoxFuture<'a, (ChunkWrite, Result<ChunkWritten, TransferFailure>)>>;
 
 /// The state of an upload that is sending chunks.
@@ -335,28 +386,29 @@ impl<'a> RunningUpload<'a> {
         }
     }
 
-    /// Runs the upload until every chunk is durable. `fed` delivers the chunks.
-    async fn drive(&mut self, mut fed: mpsc::Receiver<NextChunk>) -> Result<(), ClientError> {
-        let mut more = true;
+    /// Runs the upload until every chunk from `receiver` is durable.
+    async fn drive(&mut self, mut receiver: mpsc::Receiver<NextChunk>) -> Result<(), ClientError> {
+        let mut has_more_chunks = true;
         loop {
-            let wake = self.perform();
+            let wake_at = self.start_ready_steps();
             if self.plan.is_complete() {
                 return Ok(());
             }
+
             tokio::select! {
                 biased;
-                placed = if_any(&mut self.placing) => {
+                placement = await_if_some(&mut self.placing) => {
                     self.placing = None;
-                    self.plan.handle_placed(placed?)?;
+                    self.plan.handle_placed(placement?)?;
                 }
                 Some(outcome) = self.transfers.next() => {
                     // Aborted transfers have no result.
-                    if let Ok((send, outcome)) = outcome {
-                        self.finish(&send, outcome)?;
+                    if let Ok((write, outcome)) = outcome {
+                        self.finish_write(&write, outcome)?;
                     }
                 }
-                next = fed.recv(), if more => match next {
-                    Some(NextChunk::Missing(chunk)) => self.take(chunk),
+                next = receiver.recv(), if has_more_chunks => match next {
+                    Some(NextChunk::Missing(chunk)) => self.queue_chunk(chunk),
                     Some(NextChunk::Stored(index, length)) => {
                         self.plan.handle_stored(index);
                         self.progress.advanced(u64::from(length));
@@ -364,42 +416,45 @@ impl<'a> RunningUpload<'a> {
                     Some(NextChunk::Differs(chunk, epoch)) => {
                         self.progress.differed(chunk.index, chunk.sums.length);
                         self.plan.handle_differs(chunk.index, epoch);
-                        self.take(chunk);
+                        self.queue_chunk(chunk);
                     }
                     None => {
-                        more = false;
+                        has_more_chunks = false;
                         self.plan.handle_end();
                     }
                 },
-                () = self.stopwatch.sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
+                () = self.stopwatch.sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {}
             }
         }
     }
 
-    fn take(&mut self, chunk: Chunk) {
+    /// Adds a chunk to the plan, and keeps its bytes until they are durable.
+    fn queue_chunk(&mut self, chunk: Chunk) {
         self.plan.handle_missing(chunk.index, chunk.sums.length);
         self.chunks.insert(chunk.index, Arc::new(chunk));
     }
 
     /// Starts all requests and transfers that can start now. Returns when to call this function again.
-    fn perform(&mut self) -> Option<Instant> {
-        let (client, target) = (self.client, self.target);
+    fn start_ready_steps(&mut self) -> Option<Instant> {
+        let client = self.client;
+        let target = self.target;
         loop {
             let now = self.stopwatch.now();
             match self.plan.next_step(now, &client.peer_health.failed()) {
                 UploadStep::Wait(until) => return until,
                 UploadStep::Place(request) => {
-                    let asking = async move { client.leader.ask(&request, Subject::Upload(target)).await };
-                    self.placing = Some(Box::pin(asking));
+                    let call = async move { client.leader.ask(&request, Subject::Upload(target)).await };
+                    self.placing = Some(Box::pin(call));
                 }
-                UploadStep::Write(send) => {
-                    let index = send.request.index;
+                UploadStep::Write(write) => {
+                    let index = write.request.index;
                     let chunk = self.chunks.get(&index).map(Arc::clone).expect("a chunk is kept until it is durable");
                     let sending = async move {
-                        let admission = client.sending.admit(send.request.length).await;
-                        let written = transfer::write_chunk(client, &send, &chunk, admission).await;
-                        (send, written)
+                        let admission = client.sending.admit(write.request.length).await;
+                        let outcome = transfer::write_chunk(client, &write, &chunk, admission).await;
+                        (write, outcome)
                     };
+
                     let (abort, registration) = AbortHandle::new_pair();
                     self.transfers.push(Abortable::new(Box::pin(sending), registration));
                     self.aborts.insert(index, abort);
@@ -408,29 +463,40 @@ impl<'a> RunningUpload<'a> {
         }
     }
 
-    /// Handles the end of the transfer `send`: a durable chunk or a failure.
-    fn finish(&mut self, send: &ChunkWrite, outcome: Result<ChunkWritten, TransferFailure>) -> Result<(), ClientError> {
-        let (client, now) = (self.client, self.stopwatch.now());
-        let index = send.request.index;
+    /// Reports the outcome of `write` to the plan. Fails if the plan abandons the upload.
+    fn finish_write(
+        &mut self,
+        write: &ChunkWrite,
+        outcome: Result<ChunkWritten, TransferFailure>,
+    ) -> Result<(), ClientError> {
+        let client = self.client;
+        let now = self.stopwatch.now();
+        let index = write.request.index;
         self.aborts.remove(&index);
+
         match outcome {
-            Ok(written) => {
+            Ok(acknowledgement) => {
                 self.chunks.remove(&index);
-                self.plan.handle_written(send, written);
-                self.progress.advanced(u64::from(send.request.length));
+                self.plan.handle_written(write, acknowledgement);
+                self.progress.advanced(u64::from(write.request.length));
             }
             Err(failure) => {
-                let reaction = Reaction::to(&failure, send.primary.node);
+                let reaction = Reaction::to(&failure, write.primary.node);
                 tracing::info!(
-                    chunk = %send.request.chunk(), epoch = %send.request.placement.epoch, primary = %send.primary.node, %failure,
+                    chunk = %write.request.chunk(), epoch = %write.request.placement.epoch, primary = %write.primary.node, %failure,
                     "could not write a chunk; retrying"
                 );
+
                 if let Reaction::Replace { blamed } = &reaction {
-                    blamed.iter().for_each(|node| client.peer_health.record_failure(*node));
+                    for node in blamed {
+                        client.peer_health.record_failure(*node);
+                    }
                 }
+
+                // Abort the other transfers to the failed nodes. The plan sends their chunks again.
                 let entropy = &client.world.entropy;
-                for stopped in self.plan.handle_failed(send, failure, &reaction, now, entropy)? {
-                    if let Some(abort) = self.aborts.remove(&stopped) {
+                for cancelled_chunk in self.plan.handle_failed(write, failure, &reaction, now, entropy)? {
+                    if let Some(abort) = self.aborts.remove(&cancelled_chunk) {
                         abort.abort();
                     }
                 }
@@ -440,8 +506,8 @@ impl<'a> RunningUpload<'a> {
     }
 }
 
-/// Waits for the future. Without a future, waits forever.
-async fn if_any<F: Future + Unpin>(future: &mut Option<F>) -> F::Output {
+/// Awaits `future`, or waits forever if it is `None`.
+async fn await_if_some<F: Future + Unpin>(future: &mut Option<F>) -> F::Output {
     match future {
         Some(future) => future.await,
         None => pending().await,

@@ -1,4 +1,4 @@
-//! Usage and quotas. The cluster keeps the sums of each directory, so no call reads a tree.
+//! Usage and quotas. The cluster keeps totals for each directory, so no call has to walk a tree.
 
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
@@ -19,7 +19,9 @@ impl Tree {
         self.client.leader.ask(&request, Subject::File(&request.target)).await
     }
 
-    /// Returns one page of the directories in a directory, with their usage. `after` is the last one of the previous page.
+    /// Returns one page of a directory's subdirectories, with their usage.
+    ///
+    /// `after` is the last subdirectory of the previous page.
     pub async fn usage_page(&self, directory: InodeId, after: Option<InodeId>) -> Result<UsagePage, ClientError> {
         let page: UsagePage = self.client.leader.ask(&ListUsage { directory, after }, Subject::Cluster).await?;
         if page.more && page.directories.last().map(|(_, usage)| usage.inode) <= after {
@@ -28,7 +30,7 @@ impl Tree {
         Ok(page)
     }
 
-    /// Changes the limits of a directory, and returns the new ones. They may be below its usage.
+    /// Changes a directory's quota, and returns the new limits. They may be below the current usage.
     ///
     /// # Errors
     /// The target does not exist, or is a file.
@@ -50,17 +52,21 @@ impl Tree {
         Ok(page)
     }
 
-    /// Returns the space for writes to a file or below a directory: that of its quotas, or else of the cluster.
+    /// Returns the space that is available for writes to a file or below a directory.
+    ///
+    /// The result comes from the quotas that apply there or, without a quota, from the whole cluster.
     pub async fn space(&self, inode: InodeId) -> Result<Space, ClientError> {
         self.client.leader.ask(&ShowSpace { inode }, Subject::Cluster).await
     }
 
-    /// Gives up an unfinished upload, which then fails if it still runs. Returns false if it is not open.
+    /// Aborts an unfinished upload. Returns false if the upload is not open.
+    ///
+    /// A client that is still running the upload gets an error.
     pub async fn abort_upload(&self, blob: BlobNumber) -> Result<bool, ClientError> {
         match self.client.leader.ask(&AbortUpload { blob, nonce: None }, Subject::Cluster).await {
-            // Only an administrator learns whether an upload is closed, or hidden from it.
+            // Users other than administrators get this refusal both for a closed upload and for one that they may not see.
             Err(ClientError::UploadGone { .. } | ClientError::Refused(Refusal::UploadGone)) => Ok(false),
-            aborted => aborted,
+            outcome => outcome,
         }
     }
 }

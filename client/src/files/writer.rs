@@ -37,13 +37,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Conflicts that a write resolves without a pause. Each shows that another client makes progress.
+/// Number of conflicts that a write retries without a backoff.
+///
+/// A conflict shows that another client is making progress.
 const CONFLICTS_WITHOUT_PAUSE: u32 = 3;
 
-/// A merge of the extents of a file. It returns the file afterwards, or `None` if it is gone or has another revision.
+/// A merge of a file's extents.
+///
+/// It returns the merged file, or `None` if the file is gone or has another revision.
 pub type Merging<'a> = BoxFuture<'a, Result<Option<FileInfo>, ClientError>>;
 
-/// A change of the bytes of one file. In each round, a [`FileWriter`] calls `plan`, then `stage`, and then commits.
+/// A change to one file's bytes.
+///
+/// In each round, a [`FileWriter`] calls `plan`, then `stage`, and then commits.
 pub trait FileChange: Send {
     /// Why the change fails.
     type Error: Send;
@@ -54,20 +60,24 @@ pub trait FileChange: Send {
     /// Returns the commit that makes the change, without its upload.
     fn plan(&mut self) -> impl Future<Output = Result<Commit<()>, Self::Error>> + Send;
 
-    /// Uploads the bytes of the commit's ranges, usually with [`Client::stage`](crate::Client::stage). It may return the upload
-    /// of an earlier round, unless that was discarded. It may also complete the commit, such as with the size of a pipe.
+    /// Uploads the bytes of the commit's ranges, usually with [`Client::stage`](crate::Client::stage).
+    ///
+    /// It may return the upload of an earlier round, unless that was discarded. It may also fill in parts of the commit, such as the size of a pipe.
     fn stage(&mut self, commit: &mut Commit<()>) -> impl Future<Output = Result<StagedUpload, Self::Error>> + Send;
 
     /// Drops the last upload, which can never be committed. Fails if the bytes cannot be uploaded again.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), Self::Error>;
 
-    /// Adapts the change to what another client has done, or gives up. `conflict` is [`ClientError::Replaced`] or
-    /// [`ClientError::NameExists`].
+    /// Adapts the change to another client's conflicting write, or fails.
+    ///
+    /// `conflict` is [`ClientError::Replaced`] or [`ClientError::NameExists`].
     fn rebase(&mut self, conflict: ClientError) -> impl Future<Output = Result<(), Self::Error>> + Send {
         async { Err(Self::error(conflict)) }
     }
 
-    /// Runs a merge that makes room for the commit. A change can watch it, and use its result for the next plan.
+    /// Runs a merge that frees extents or quota for the commit.
+    ///
+    /// An implementation can use the merge's result for its next plan.
     fn make_space(&mut self, merging: Merging<'_>) -> impl Future<Output = Result<(), Self::Error>> + Send {
         async { merging.await.map(drop).map_err(Self::error) }
     }
@@ -90,13 +100,15 @@ impl<'a> FileWriter<'a> {
         FileWriter { client, operation: None, session: None, time: None, time_limit, progress: &() }
     }
 
-    /// Sets the operation that the trash records for what a write replaces. By default, each write is an operation of its own.
+    /// Sets the operation under which the trash records the versions that a write replaces.
+    ///
+    /// By default, each write is its own operation.
     #[must_use]
     pub fn in_operation(self, operation: OperationId) -> FileWriter<'a> {
         FileWriter { operation: Some(operation), ..self }
     }
 
-    /// Makes a write depend on the locks of a session, if one is given. It fails once that has ended.
+    /// Makes writes depend on the locks of `session`, if given. They fail once the session has ended.
     #[must_use]
     pub fn in_session(self, session: Option<SessionId>) -> FileWriter<'a> {
         FileWriter { session, ..self }
@@ -108,58 +120,71 @@ impl<'a> FileWriter<'a> {
         FileWriter { time: Some(time), ..self }
     }
 
-    /// Sets for how long a write is retried, from the start of its second round. The default is
+    /// Sets how long a write is retried, counted from the start of its second round.
+    ///
+    /// The default is
     /// [`operation_timeout`](crate::ClientSettings::operation_timeout).
     #[must_use]
     pub fn with_time_limit(self, time_limit: Duration) -> FileWriter<'a> {
         FileWriter { time_limit, ..self }
     }
 
-    /// Sets who is notified when a commit waits for repair.
+    /// Sets the observer that is notified when a commit waits for repair.
     #[must_use]
     pub fn with_progress(self, progress: &'a dyn Progress) -> FileWriter<'a> {
         FileWriter { progress, ..self }
     }
 
-    /// Makes a change. In rare cases the result is that of an earlier round, whose commit was refused and then delivered again.
+    /// Uploads and commits a change.
+    ///
+    /// In rare cases the result comes from an earlier round, because a delayed duplicate of a refused commit succeeded.
     ///
     /// # Errors
-    /// An error of the change, a refusal that no retry helps against, or the last refusal when the time limit has passed.
+    /// The change's own error, a permanent refusal, or the last refusal once the time limit has passed.
     pub async fn write<C: FileChange>(&self, change: &mut C) -> Result<Committed, C::Error> {
         self.resume(change, &mut CommitTries::new(RequestId(self.client.world.entropy.wide_number()))).await
     }
 
-    /// Like [`FileWriter::write`], for a caller that tries again after an error. All calls with the same `tries` take effect at
-    /// most once together. So the change must stay the same while they are [undecided](CommitTries::is_undecided).
+    /// Like [`FileWriter::write`], for a caller that retries after an error.
+    ///
+    /// Of all calls with the same `tries`, at most one takes effect. So the change must stay the same while the tries are [undecided](CommitTries::is_undecided).
     ///
     /// # Errors
     /// As for `write`. [`Refusal::OutcomeUnknown`] if the cluster no longer knows whether an earlier call has taken effect.
     pub async fn resume<C: FileChange>(&self, change: &mut C, tries: &mut CommitTries) -> Result<Committed, C::Error> {
         let client = self.client;
         let operation = self.operation.unwrap_or_else(|| client.new_operation());
-        let (mut retrying, mut conflicts, mut failures) = (None::<Stopwatch>, 0, 0);
+        // This clock starts after the first round.
+        let mut retry_clock = None::<Stopwatch>;
+        let mut conflicts = 0;
+        let mut backoffs = 0;
+
         loop {
-            let mut planned = change.plan().await?;
-            // The commit needs the cluster time, which costs no round trip of its own here. The boxes keep this future small.
+            let mut plan = change.plan().await?;
+            // Refresh the cluster time during the upload, so that the commit need not wait for it. The boxes keep this future small.
             let refresh = async { client.leader.refresh_time().await.map_err(C::error) };
-            let (staged, ()) = tokio::try_join!(biased; Box::pin(change.stage(&mut planned)), refresh)?;
-            let commit = planned.with_upload(staged.clone().into_bytes());
+            let (upload, ()) = tokio::try_join!(biased; Box::pin(change.stage(&mut plan)), refresh)?;
+
+            let commit = plan.with_upload(upload.clone().into_bytes());
             let error = match Box::pin(self.commit(&commit, operation, tries)).await {
                 Ok(committed) => return Ok(committed),
                 Err(error) => error,
             };
+
             if commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead) {
                 client.prepared.handle_refused(&error);
             }
-            if retrying.as_ref().is_some_and(|retrying| retrying.elapsed() > self.time_limit) {
+            if retry_clock.as_ref().is_some_and(|retry_clock| retry_clock.elapsed() > self.time_limit) {
                 return Err(C::error(error));
             }
+
+            // Remove the cause of the refusal, if possible.
             let is_conflict = matches!(error, ClientError::Replaced { .. } | ClientError::NameExists { .. });
             match error {
                 _ if is_conflict => change.rebase(error).await?,
                 _ if error.needs_new_upload() => {
                     change.discard_upload(error)?;
-                    staged.abort(client).await;
+                    upload.abort(client).await;
                 }
                 ClientError::Refused(Refusal::TooManyExtents { span })
                     if matches!(commit.mode, CommitMode::InPlace | CommitMode::Append) =>
@@ -167,30 +192,37 @@ impl<'a> FileWriter<'a> {
                     change.make_space(merge::make_space(*self, &commit, span)).await?;
                 }
                 // Free the stored bytes that the file no longer uses, because they may be what exceeds the quota.
-                ClientError::QuotaExceeded(_) if commit.mode == CommitMode::InPlace && retrying.is_none() => {
+                ClientError::QuotaExceeded(_) if commit.mode == CommitMode::InPlace && retry_clock.is_none() => {
                     change.make_space(merge::free_unused(client, &commit.target)).await?;
                 }
                 _ => return Err(C::error(error)),
             }
+
+            // Back off, except after the first round and after the first few conflicts.
             conflicts += u32::from(is_conflict);
-            if retrying.is_some() && (!is_conflict || conflicts > CONFLICTS_WITHOUT_PAUSE) {
-                failures += 1;
-                sleep(PEER_BACKOFF.after(failures, client.world.entropy.number())).await;
+            if retry_clock.is_some() && (!is_conflict || conflicts > CONFLICTS_WITHOUT_PAUSE) {
+                backoffs += 1;
+                sleep(PEER_BACKOFF.after(backoffs, client.world.entropy.number())).await;
             }
-            retrying.get_or_insert_with(|| client.world.scope.stopwatch());
+            retry_clock.get_or_insert_with(|| client.world.scope.stopwatch());
         }
     }
 
-    /// Sends a commit. If chunks have lost copies, waits for repair while it makes progress: a pipe cannot be read again.
+    /// Sends a commit. If chunks have lost replicas, retries for as long as repair makes progress.
+    ///
+    /// Uploading the chunks again is not always possible, because a pipe can be read only once.
     async fn commit(
         &self,
         commit: &Commit,
         operation: OperationId,
         tries: &mut CommitTries,
     ) -> Result<Committed, ClientError> {
-        let (client, pause) = (self.client, Duration::from_millis(COMMIT_PAUSE_MS));
-        // Pauses are added up, so that time in which this process did not run is not counted.
-        let (mut fewest, mut waited) = (u64::MAX, Duration::ZERO);
+        let client = self.client;
+        let pause = Duration::from_millis(COMMIT_PAUSE_MS);
+        let mut fewest_pending = u64::MAX;
+        // Add up the pauses instead of reading a clock, so that a suspension of this process does not count.
+        let mut stalled_for = Duration::ZERO;
+
         loop {
             let now = client.leader.time().await?;
             let time = self.time.unwrap_or_else(|| client.world.wall_clock.now().into());
@@ -202,24 +234,32 @@ impl<'a> FileWriter<'a> {
                 session: self.session,
             };
             let request = key.of(tries.without_recorded_reports(commit));
+
             let ask = || client.leader.ask_change(&request, Subject::Commit(commit));
             let error = match client.in_session(self.session, ask).await {
                 Ok(committed) => return Ok(committed),
                 Err(error) => error,
             };
+
             tries.handle_refused(commit, &error, now);
             let chunks = match error {
-                ClientError::Refused(Refusal::CopiesPending { chunks }) if waited < client.settings.repair_timeout => {
+                ClientError::Refused(Refusal::CopiesPending { chunks })
+                    if stalled_for < client.settings.repair_timeout =>
+                {
                     chunks
                 }
                 error => return Err(error),
             };
-            if fewest == u64::MAX {
+
+            let is_first_wait = fewest_pending == u64::MAX;
+            if is_first_wait {
                 tracing::info!(name = %Subject::Commit(commit).name(), chunks, "the commit waits until repair has replaced lost copies");
                 self.progress.waits_for_repair(chunks);
             }
-            waited = if chunks < fewest { pause } else { waited + pause };
-            fewest = fewest.min(chunks);
+
+            // Restart the timeout whenever repair makes progress.
+            stalled_for = if chunks < fewest_pending { pause } else { stalled_for + pause };
+            fewest_pending = fewest_pending.min(chunks);
             sleep(pause).await;
         }
     }

@@ -1,7 +1,7 @@
-//! The verdict on a cluster, and its problems with what to do about each.
+//! Diagnoses a cluster: an overall verdict, and each problem with its remedy.
 //!
 //! `status`, `status --check` and the dashboard all show a [`Diagnosis`], so they cannot disagree. A cluster is healthy
-//! only with proof: what the leader has not checked yet is a problem too.
+//! only after the leader has checked it: an unfinished check also counts as a problem.
 //!
 //! Deliberately absent: requests and clocks. The caller passes in what it has received.
 
@@ -56,11 +56,12 @@ impl From<Impact> for Verdict {
     }
 }
 
-/// One thing that is wrong with a cluster, and what to do about it. The texts are in lower case, on one line, and have no
-/// full stop.
+/// A problem in a cluster, and what to do about it.
+///
+/// Each text is a single line in lower case, without a full stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// What the problem is about.
+    /// The problem as a typed value.
     pub cause: health::Problem,
     /// What is wrong.
     pub message: String,
@@ -88,19 +89,23 @@ pub struct Diagnosis {
 }
 
 impl Diagnosis {
-    /// Judges a cluster by the summary of its leader. See also [`Diagnosis::with_certificates`].
+    /// Diagnoses a cluster from its leader's summary.
+    ///
+    /// See also [`Diagnosis::with_certificates`].
     #[must_use]
     pub fn of(summary: &ClusterSummary) -> Diagnosis {
         Diagnosis::new(summary.problems.iter().map(|problem| reported::explain(problem, summary)).collect())
     }
 
-    /// Judges a cluster without a leader. `responding` has the descriptions of those members of `leadership` that respond.
+    /// Diagnoses a cluster that has no leader.
+    ///
+    /// `responding` describes the metadata nodes that responded.
     #[must_use]
     pub fn without_leader(leadership: &Leadership, responding: &[&NodeDescription]) -> Diagnosis {
         Diagnosis::new(vec![leaderless::explain(leadership, responding)])
     }
 
-    /// Judges a cluster in which no metadata node responds. `error` is that of the request.
+    /// Diagnoses a cluster in which no metadata node responds, given the request's `error`.
     #[must_use]
     pub fn unreachable(error: &ClientError) -> Diagnosis {
         Diagnosis::new(vec![Problem {
@@ -111,8 +116,9 @@ impl Diagnosis {
         }])
     }
 
-    /// Like [`Diagnosis::of`], but judges the certificates of the authority and of `nodes` at the time `now`. The leader does not know
-    /// those of the other metadata nodes.
+    /// Like [`Diagnosis::of`], but also checks certificate expiry times against `now`.
+    ///
+    /// The caller passes the expiry times of the `authority` and the `nodes`, because the leader does not know the other metadata nodes' certificates.
     #[must_use]
     pub fn with_certificates(
         summary: &ClusterSummary,
@@ -120,9 +126,15 @@ impl Diagnosis {
         nodes: impl IntoIterator<Item = (NodeName, WallTime)>,
         now: WallTime,
     ) -> Diagnosis {
-        let found = health::certificate_problems(authority, nodes, now);
-        let others = summary.problems.iter().filter(|problem| found.iter().all(|own| own.kind() != problem.kind()));
-        Diagnosis::new(others.chain(&found).map(|problem| reported::explain(problem, summary)).collect())
+        let expiry_problems = health::certificate_problems(authority, nodes, now);
+
+        // These problems replace the leader's problems of the same kind.
+        let other_problems = summary
+            .problems
+            .iter()
+            .filter(|problem| expiry_problems.iter().all(|expiry| expiry.kind() != problem.kind()));
+        let problems = other_problems.chain(&expiry_problems);
+        Diagnosis::new(problems.map(|problem| reported::explain(problem, summary)).collect())
     }
 
     fn new(mut problems: Vec<Problem>) -> Diagnosis {
@@ -133,6 +145,6 @@ impl Diagnosis {
     /// Returns the worst problem, unless the cluster is healthy.
     #[must_use]
     pub fn reason(&self) -> Option<&Problem> {
-        self.problems.first().filter(|_| self.verdict != Verdict::Healthy)
+        if self.verdict == Verdict::Healthy { None } else { self.problems.first() }
     }
 }

@@ -1,7 +1,7 @@
-//! An error as a person reads it: what went wrong, and what to do.
+//! User-facing errors, which say what went wrong and what to do.
 //!
 //! The lower layers return typed errors, such as [`ClientError`], which programs match on. Each converts into a
-//! [`Failure`], which adds the advice. Tools only show a failure, or sort it by its kind.
+//! [`Failure`], which adds the advice. Tools only display a failure, or branch on its kind.
 
 mod advice;
 mod bucket;
@@ -21,7 +21,7 @@ use std::path::Path;
 /// The class of a [`Failure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FailureKind {
-    /// Nobody reads the output any more. The work ends, but nothing is wrong.
+    /// The reader closed the output. The command stops, but this is not an error.
     OutputClosed,
     /// No other kind fits.
     Other,
@@ -54,7 +54,7 @@ pub enum FailureKind {
 /// An error with a message and optional advice. Its `Display` form is the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Its class.
+    /// The class of the failure.
     pub kind: FailureKind,
     /// Error message for the user, on one line. Empty if nothing is to be printed.
     pub message: String,
@@ -63,7 +63,9 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Creates a failure. The first line of `message` becomes the error message, and further lines become the advice.
+    /// Creates a failure.
+    ///
+    /// The first line of `message` becomes the error message, and further lines become the advice.
     pub fn new(kind: FailureKind, message: impl Display) -> Failure {
         let text = message.to_string();
         let (first, rest) = text.split_once('\n').unwrap_or((&text, ""));
@@ -83,13 +85,14 @@ impl Failure {
         Failure::new(FailureKind::Interrupted, "interrupted")
     }
 
-    /// A failure to use a local file or directory. `doing` is a verb for the failed action, such as `read`.
-    pub fn local_file(doing: &str, path: &Path, cause: &io::Error) -> Failure {
-        Failure::new(FailureKind::LocalFile, format_args!("cannot {doing} {}: {}", path.display(), plain(cause)))
+    /// A failure to use a local file or directory. `action` is a verb, such as `read`.
+    pub fn local_file(action: &str, path: &Path, cause: &io::Error) -> Failure {
+        Failure::new(FailureKind::LocalFile, format_args!("cannot {action} {}: {}", path.display(), plain(cause)))
     }
 
-    /// A failure to write to standard output. If the reader has closed the pipe (`… | head`), it has no
-    /// message.
+    /// A failure to write to standard output.
+    ///
+    /// The failure has no message if the reader closed the pipe, as in `… | head`.
     #[must_use]
     pub fn output(cause: &io::Error) -> Failure {
         if cause.kind() == io::ErrorKind::BrokenPipe {
@@ -116,24 +119,33 @@ pub fn plain(cause: &io::Error) -> String {
     }
 }
 
+/// Joins the non-empty lines of a text with semicolons.
 fn one_line(text: &str) -> String {
     text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
-/// Fails if the command stopped early, or could not change `failed` files. `done` says what was changed, and `change` is
-/// what should have happened to the others, such as `deleted`.
+/// Checks that a command processed all of its files.
+///
+/// `summary` describes the completed work. `change` says what should have happened to the `failed` files, such as `deleted`. `stop_cause` is the error that ended the command early.
 ///
 /// # Errors
 /// The command stopped early, or `failed` is not zero.
-pub fn check_complete(done: &str, change: &str, failed: u64, stopped: Option<ClientError>) -> Result<(), Failure> {
-    if let Some(error) = stopped {
+pub fn check_complete(
+    summary: &str,
+    change: &str,
+    failed: u64,
+    stop_cause: Option<ClientError>,
+) -> Result<(), Failure> {
+    if let Some(error) = stop_cause {
         let failure = Failure::from(error);
-        return Err(Failure { message: format!("{done}, then stopped: {}", failure.message), ..failure });
+        return Err(Failure { message: format!("{summary}, then stopped: {}", failure.message), ..failure });
     }
+
     if failed > 0 {
-        let message = format!("{done}; {failed} could not be {change}");
+        let message = format!("{summary}; {failed} could not be {change}");
         return Err(Failure::new(FailureKind::Other, message).hint("run the same command again to retry"));
     }
+
     Ok(())
 }
 
@@ -145,11 +157,13 @@ mod tests {
     fn a_failure_is_two_lines_at_most() {
         let failure = Failure::new(FailureKind::NotFound, "no such file: a").hint("look\nhere");
         assert_eq!((failure.message.as_str(), failure.hint.as_deref()), ("no such file: a", Some("look; here")));
+
         let failure = Failure::new(FailureKind::NotFound, "no such file: a\n see `list`\n  or ask");
         assert_eq!(
             (failure.message.as_str(), failure.hint.as_deref()),
             ("no such file: a", Some("see `list`; or ask"))
         );
+
         let cause = io::Error::from_raw_os_error(2);
         let failure = Failure::local_file("read", Path::new("/x"), &cause);
         assert_eq!(failure.to_string(), "cannot read /x: no such file or directory");

@@ -1,4 +1,4 @@
-//! How users name clusters and the paths in them, such as `prod:photos/`, and where their own files are.
+//! Names of clusters and paths, such as `prod:photos/`, and the user's local directories.
 
 pub mod base_directory;
 pub mod cluster_name;

@@ -1,9 +1,9 @@
-//! Limits of bandwidth as users write them, such as `1.5MiB`.
+//! Parses bandwidth limits, such as `1.5MiB`.
 
 use std::num::NonZeroU64;
 use std::str::FromStr;
 
-/// The lowest limit, in bytes per second. Below it, the packets that keep connections alive outweigh the contents.
+/// The lowest limit, in bytes per second. Below it, keep-alive packets outweigh the data.
 const RATE_MIN: f64 = 1024.0;
 
 /// Bytes per second, written as for rsync and rclone. `0` and `off` mean no limit.
@@ -13,10 +13,10 @@ pub struct RateLimit(pub Option<NonZeroU64>);
 /// Why a text is not a valid rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRate {
-    /// It has no number, or an unknown unit.
+    /// The text has no number, or an unknown unit.
     #[error("write bytes per second with K, M or G, such as 500K or 1.5MiB, or 0 for no limit")]
     Malformed,
-    /// It is below the lowest limit.
+    /// The rate is below 1 KiB per second.
     #[error("the lowest limit is 1KiB; 0 means no limit")]
     TooLow,
 }
@@ -28,11 +28,14 @@ impl FromStr for RateLimit {
         if text == "off" {
             return Ok(RateLimit(None));
         }
+
         let text = text.strip_suffix("/s").unwrap_or(text);
-        let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+        let unit_start = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+        let (number, unit) = text.split_at(unit_start);
         let number: f64 = number.parse().map_err(|_| InvalidRate::Malformed)?;
-        // `Mb` is left out, because it may mean bits.
-        let unit: u32 = match unit.trim_start() {
+
+        // Reject `Mb`, because it may mean megabits.
+        let unit_bytes: u32 = match unit.trim_start() {
             "B" => 1,
             "" | "k" | "K" | "Ki" | "KiB" => 1 << 10,
             "m" | "M" | "Mi" | "MiB" => 1 << 20,
@@ -42,10 +45,12 @@ impl FromStr for RateLimit {
             "GB" => 1_000_000_000,
             _ => return Err(InvalidRate::Malformed),
         };
-        match number * f64::from(unit) {
-            rate if rate > 0.0 && rate < RATE_MIN => Err(InvalidRate::TooLow),
-            rate => Ok(RateLimit(NonZeroU64::new(rate as u64))),
+
+        let rate = number * f64::from(unit_bytes);
+        if rate > 0.0 && rate < RATE_MIN {
+            return Err(InvalidRate::TooLow);
         }
+        Ok(RateLimit(NonZeroU64::new(rate as u64)))
     }
 }
 
@@ -61,6 +66,7 @@ mod tests {
         {
             assert_eq!(rate(text), Ok(bytes), "{text}");
         }
+
         assert_eq!([rate("0"), rate("off"), rate("0.1B")], [Ok(0), Ok(0), Err(InvalidRate::TooLow)]);
         for wrong in ["", "fast", "-1M", "1e3", "1..2M", "10Mbit", "10Mb", "inf"] {
             assert_eq!(rate(wrong), Err(InvalidRate::Malformed), "{wrong}");

@@ -1,4 +1,4 @@
-//! Reports for operators: what the cluster replies, in the form in which programs read it.
+//! Reports for operators: the cluster's replies in a machine-readable form.
 //!
 //! A report is made from wire types and implements [`serde::Serialize`]. Its fields, in their order, are the JSON that
 //! commands print. Users rely on them, so a field is never renamed or removed. `None`, which is null in JSON, means that

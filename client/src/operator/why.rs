@@ -12,7 +12,6 @@ use dfs_core::name::FileName;
 use dfs_core::repair::{ChunkExplanation, NodeVerdict};
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::membership::CopyReason;
-use dfs_core::wire::metadata::StorageLoad;
 use dfs_core::wire::metadata::{
     BlobReference, ChunkTotals, ExplainChunks, Health, KeptBlob, NodeMode, ReceiptFilter, ReferenceNames,
     StorageNodeInfo,
@@ -24,173 +23,254 @@ const HISTORY_MAX: usize = 8;
 /// Maximum number of storage nodes that are shown for a chunk.
 const NODES_MAX: usize = 32;
 
-/// Explains a file by its chunk that is in the worst state.
+/// A reference to blobs, with the least healthy of their chunks.
+struct ReferenceHealth {
+    reference: BlobReference,
+    worst: ChunkExplanation,
+}
+
+/// Explains a file's state by describing its least healthy chunk.
 pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure> {
     let mut others = other_references(client, &name).await?;
     let info = match client.tree().stat(name).await {
-        // A key that is deleted can still have older versions.
+        // A deleted file can still have references, such as older versions. Explain the least healthy one.
         Err(ClientError::NotFound { .. }) if !others.is_empty() => {
-            let (reference, worst) = others.remove(0);
+            let ReferenceHealth { reference, worst } = others.remove(0);
             let file = vec![format!("{reference}; no chunk under this name is in a worse state than this one")];
-            return Ok(WhyReport::File { file, worst: chunk(client, &worst).await?, others: lacking(&others) });
+            return Ok(WhyReport::File {
+                file,
+                worst: chunk(client, &worst).await?,
+                others: under_replicated_lines(&others),
+            });
         }
         info => info?,
     };
-    let others = lacking(&others);
+    let others = under_replicated_lines(&others);
+
     let ranges = client.tree().extents(info.revision()).await?.iter().map(words::chunk_range).collect();
     let Some(worst) = client.admin().explain(ranges).await? else {
-        let what = if info.size == 0 { "empty" } else { "one hole" };
+        let contents = if info.size == 0 { "empty" } else { "one hole" };
         return Ok(WhyReport::FileWithoutChunks {
-            file: vec![format!("{} is {what}, and needs no storage node", info.name)],
+            file: vec![format!("{} is {contents}, and needs no storage node", info.name)],
             others,
         });
     };
+
     let line = format!("{}, {}; no chunk of it is in a worse state than this one", info.name, ByteCount(info.size));
     Ok(WhyReport::File { file: vec![line], worst: chunk(client, &worst).await?, others })
 }
 
-/// Returns the other references of a name that are in the worst state, each with its worst chunk, and the worst first.
-async fn other_references(client: &Client, name: &FileName) -> Result<Vec<(BlobReference, ChunkExplanation)>, Failure> {
-    let (mut listing, mut found) =
-        (client.tree().references(ReferenceNames { prefix: name.into(), is_whole: true }), Vec::new());
-    while let Some(listed) = listing.next().await? {
-        let blobs = if listed.may_read { client.tree().kept_blobs(&listed).await? } else { None };
-        let range = |blob: &KeptBlob| {
-            let last = u32::try_from(blob.chunk_size.chunk_count(blob.size).checked_sub(1)?).ok()?;
-            Some(ExplainChunks { blob: blob.number, first: ChunkIndex(0), last: ChunkIndex(last) })
-        };
-        let worst = client.admin().explain(blobs.iter().flatten().filter_map(range).collect()).await?;
-        found.extend(worst.map(|worst| (listed.reference, worst)));
-        found.sort_by_key(|(_, worst)| worst.rank());
-        found.truncate(HISTORY_MAX);
+/// Returns the least healthy references with this name, worst first.
+///
+/// The file that currently has the name is not included.
+async fn other_references(client: &Client, name: &FileName) -> Result<Vec<ReferenceHealth>, Failure> {
+    let mut listing = client.tree().references(ReferenceNames { prefix: name.into(), is_whole: true });
+    let mut references = Vec::new();
+
+    while let Some(entry) = listing.next().await? {
+        let blobs = if entry.may_read { client.tree().kept_blobs(&entry).await? } else { None };
+        let ranges = blobs.iter().flatten().filter_map(all_chunks).collect();
+        let Some(worst) = client.admin().explain(ranges).await? else { continue };
+
+        references.push(ReferenceHealth { reference: entry.reference, worst });
+        references.sort_by_key(|health| health.worst.rank());
+        references.truncate(HISTORY_MAX);
     }
-    Ok(found)
+
+    Ok(references)
 }
 
-fn lacking(references: &[(BlobReference, ChunkExplanation)]) -> Vec<String> {
-    let lacking = references.iter().filter(|(_, worst)| worst.waits.is_some());
-    lacking.map(|(reference, worst)| format!("{reference}: {}", live_copies(worst))).collect()
+/// Returns the range of all chunks in a blob, or `None` if the blob is empty.
+fn all_chunks(blob: &KeptBlob) -> Option<ExplainChunks> {
+    let chunk_count = blob.chunk_size.chunk_count(blob.size);
+    let last = u32::try_from(chunk_count.checked_sub(1)?).ok()?;
+    Some(ExplainChunks { blob: blob.number, first: ChunkIndex(0), last: ChunkIndex(last) })
 }
 
-fn live_copies(told: &ChunkExplanation) -> String {
-    match told.stripe.as_ref().map(|stripe| (stripe.stage.word(), stripe.margin)) {
-        None => format!("{} has {} of {} live copies", told.chunk, told.live, told.replication),
-        Some((stage, None)) => {
-            format!("{} is in a stripe ({stage}) with too few members left to decode it", told.chunk)
-        }
-        Some((stage, Some(margin))) => format!("{} is in a stripe ({stage}), and {}", told.chunk, margin_text(margin)),
+/// Returns one line for each reference that lacks replicas.
+fn under_replicated_lines(references: &[ReferenceHealth]) -> Vec<String> {
+    references
+        .iter()
+        .filter(|health| health.worst.waits.is_some())
+        .map(|health| format!("{}: {}", health.reference, redundancy_text(&health.worst)))
+        .collect()
+}
+
+/// Says how many live replicas a chunk has, or how many failures its stripe survives.
+fn redundancy_text(explanation: &ChunkExplanation) -> String {
+    let chunk = &explanation.chunk;
+    let Some(stripe) = &*explanation.stripe else {
+        return format!("{chunk} has {} of {} live copies", explanation.live, explanation.replication);
+    };
+
+    let stage = stripe.stage.word();
+    match stripe.margin {
+        Some(margin) => format!("{chunk} is in a stripe ({stage}), and {}", margin_text(margin)),
+        None => format!("{chunk} is in a stripe ({stage}) with too few members left to decode it"),
     }
 }
 
-/// Says where the shards of the stripe of a chunk are, or why the cluster can code nothing.
+/// Lists the locations of the shards in a chunk's stripe, or says why coding is impossible.
 async fn stripe_lines(
     client: &Client,
-    told: &ChunkExplanation,
+    explanation: &ChunkExplanation,
     nodes: &[StorageNodeInfo],
 ) -> Result<Vec<String>, Failure> {
-    let Some(stripe) = &*told.stripe else {
+    let Some(stripe) = &*explanation.stripe else {
         let shortage = if client.is_coding().await? { coding_shortage(nodes) } else { None };
         return Ok(Vec::from_iter(shortage.map(|shortage| format!("it is not erasure coded: {shortage}"))));
     };
-    let line = |(index, holders): &(ChunkIndex, Vec<NodeId>)| {
+
+    let shard_line = |(index, holders): &(ChunkIndex, Vec<NodeId>)| {
         let name =
             if index.group().is_parity() { format!("parity {}", index.slot()) } else { format!("chunk {index}") };
-        let holders = Vec::from_iter(holders.iter().copied().map(NodeName::storage));
-        format!("{name} is on {}", if holders.is_empty() { "no live node".to_owned() } else { words::names(&holders) })
+        let holders: Vec<NodeName> = holders.iter().copied().map(NodeName::storage).collect();
+        let place = if holders.is_empty() { "no live node".to_owned() } else { words::names(&holders) };
+        format!("{name} is on {place}")
     };
-    Ok(stripe.shards.iter().map(line).collect())
+    Ok(stripe.shards.iter().map(shard_line).collect())
 }
 
 /// Explains a chunk.
-pub async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnswer, Failure> {
-    let known = client.admin().nodes().await?.storage;
-    let has_shard = |id| told.stripe.iter().flat_map(|stripe| &stripe.shards).any(|(_, holders)| holders.contains(&id));
-    let row = |(verdict, id): &(_, NodeId)| {
-        let is_taken = matches!(verdict, NodeVerdict::Free | NodeVerdict::SameDomain) && has_shard(*id);
-        let node = known.iter().find(|node| node.address.node == *id)?;
-        Some([
-            NodeName::storage(*id).to_string(),
-            words::place(node),
-            words::storage_state(node),
-            if is_taken { "has another member of the stripe" } else { words::verdict_text(*verdict) }.to_owned(),
-        ])
+pub async fn chunk(client: &Client, explanation: &ChunkExplanation) -> Result<ChunkAnswer, Failure> {
+    let blob = explanation.chunk.blob.number;
+    let storage_nodes = client.admin().nodes().await?.storage;
+
+    let filter = ReceiptFilter::Chunk(blob, explanation.chunk.index);
+    let mut receipts = receipts(client, filter, explanation.stripe.is_some()).await?;
+    if receipts.is_empty() {
+        receipts.push("none is kept; at an upload, nodes are chosen by failure domain, free space and load".to_owned());
+    }
+
+    let mut chunk_lines = vec![redundancy_text(explanation)];
+    chunk_lines.extend(stripe_lines(client, explanation, &storage_nodes).await?);
+    let references = client.admin().references_of(blob).await?;
+
+    let is_undecodable = explanation.stripe.as_ref().is_some_and(|stripe| stripe.margin.is_none());
+    let next_step = if is_undecodable {
+        "start a node that has any member of the stripe; `dfs-cli stat --chunks` lists them"
+    } else {
+        words::next_for_chunk(explanation)
     };
-    let rows: Vec<_> = told.nodes.iter().take(NODES_MAX).filter_map(row).collect();
-    let [a, b, c] = [0, 1, 2].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    let nodes =
-        rows.iter().map(|[name, place, state, verdict]| format!("{name:a$}  {place:b$}  {state:c$}  {verdict}"));
-    let more = (told.nodes.len() > NODES_MAX).then(|| format!("and {} more", told.nodes.len() - NODES_MAX));
-    let receipts =
-        receipts(client, ReceiptFilter::Chunk(told.chunk.blob.number, told.chunk.index), told.stripe.is_some()).await?;
-    let placed = "none is kept; at an upload, nodes are chosen by failure domain, free space and load";
+
     Ok(ChunkAnswer {
-        chunk: [vec![live_copies(told)], stripe_lines(client, told, &known).await?].concat(),
-        references: client
-            .admin()
-            .references_of(told.chunk.blob.number)
-            .await?
-            .iter()
-            .map(BlobReference::to_string)
-            .collect(),
-        waits: Vec::from_iter(told.waits.map(|why| why.to_string())),
-        next: vec![
-            match &*told.stripe {
-                Some(stripe) if stripe.margin.is_none() => {
-                    "start a node that has any member of the stripe; `dfs-cli stat --chunks` lists them"
-                }
-                _ => words::next_for_chunk(told),
-            }
-            .to_owned(),
-        ],
-        nodes: nodes.chain(more).collect(),
-        receipts: if receipts.is_empty() { vec![placed.to_owned()] } else { receipts },
+        chunk: chunk_lines,
+        references: references.iter().map(BlobReference::to_string).collect(),
+        waits: explanation.waits.iter().map(ToString::to_string).collect(),
+        next: vec![next_step.to_owned()],
+        nodes: node_table(explanation, &storage_nodes),
+        receipts,
     })
+}
+
+/// One row of [`node_table`].
+struct NodeRow {
+    name: String,
+    place: String,
+    state: String,
+    verdict: &'static str,
+}
+
+/// Returns aligned lines that say why each storage node has or lacks a replica of a chunk.
+fn node_table(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Vec<String> {
+    let has_shard = |id: NodeId| {
+        let mut shards = explanation.stripe.iter().flat_map(|stripe| &stripe.shards);
+        shards.any(|(_, holders)| holders.contains(&id))
+    };
+
+    let mut rows = Vec::new();
+    for &(verdict, id) in explanation.nodes.iter().take(NODES_MAX) {
+        let Some(node) = nodes.iter().find(|node| node.address.node == id) else { continue };
+        let has_other_shard = matches!(verdict, NodeVerdict::Free | NodeVerdict::SameDomain) && has_shard(id);
+        rows.push(NodeRow {
+            name: NodeName::storage(id).to_string(),
+            place: words::place(node),
+            state: words::storage_state(node),
+            verdict: if has_other_shard { "has another member of the stripe" } else { words::verdict_text(verdict) },
+        });
+    }
+
+    let name_width = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
+    let place_width = rows.iter().map(|row| row.place.len()).max().unwrap_or(0);
+    let state_width = rows.iter().map(|row| row.state.len()).max().unwrap_or(0);
+
+    let mut lines = Vec::new();
+    for NodeRow { name, place, state, verdict } in rows {
+        lines.push(format!("{name:name_width$}  {place:place_width$}  {state:state_width$}  {verdict}"));
+    }
+    if explanation.nodes.len() > NODES_MAX {
+        lines.push(format!("and {} more", explanation.nodes.len() - NODES_MAX));
+    }
+    lines
 }
 
 /// Explains a storage node.
 pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure> {
-    let (info, summary) = (client.admin().storage_node(name).await?, client.admin().status().await?);
-    let troubled = summary.storage_troubled.iter().find(|node| node.address.node == name.id);
-    let state =
-        troubled.map_or_else(|| words::storage_state(&info), |node| figures::condition(node, summary.cluster_time));
-    let errors = |load: StorageLoad| count(load.disk_errors, "error", "errors");
-    let disk = info.disk.as_ref().filter(|_| info.disk_fault().is_some()).map(words::disk_failure);
-    let disk = disk.or(info.load.map(|load| format!("{} full; {} since its start", words::fill(&load), errors(load))));
-    let left = client.admin().count_copies(Some(name.id), drop).await?;
-    let (chunks, lacking, only) = (left.chunks, left.under_replicated, left.unavailable);
-    let all = client.admin().events(0).await?;
-    let about_node = all.iter().filter(|(_, event)| event.decision.storage_node() == Some(name.id));
-    let events: Vec<String> = about_node.map(|(number, event)| event_line(*number, event)).collect();
+    let info = client.admin().storage_node(name).await?;
+    let summary = client.admin().status().await?;
+    let state = match summary.storage_troubled.iter().find(|node| node.address.node == name.id) {
+        Some(unhealthy_node) => figures::condition(unhealthy_node, summary.cluster_time),
+        None => words::storage_state(&info),
+    };
+
+    // Count the replicas that the node's chunks would have without it.
+    let totals = client.admin().count_copies(Some(name.id), drop).await?;
+    let ChunkTotals { chunks, under_replicated, unavailable, .. } = totals;
+
+    let all_events = client.admin().events(0).await?;
+    let node_events = all_events.iter().filter(|(_, event)| event.decision.storage_node() == Some(name.id));
+    let events: Vec<String> = node_events.map(|(number, event)| event_line(*number, event)).collect();
+
     Ok(WhyReport::Node {
         node: vec![format!("{name} in {} is {state}", words::place(&info))],
-        disk: Vec::from_iter(disk),
-        chunks: vec![format!("{chunks} count on it; without it {lacking} lack a copy, and {only} have none")],
-        next: vec![next_for(&info, name, left)],
+        disk: disk_line(&info).into_iter().collect(),
+        chunks: vec![format!(
+            "{chunks} count on it; without it {under_replicated} lack a copy, and {unavailable} have none"
+        )],
+        next: vec![next_for_node(&info, name, totals)],
         events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),
         receipts: receipts(client, ReceiptFilter::Node(name.id), false).await?,
     })
 }
 
-fn next_for(info: &StorageNodeInfo, name: NodeName, left: ChunkTotals) -> String {
-    match (info.mode, info.health) {
-        _ if let Some(HostDisk { host, disk }) = info.disk.as_ref().filter(|_| info.disk_fault().is_some()) => {
-            match left.unavailable {
-                0 => format!(
-                    "mount a new disk there, and run on {host}: `dfs-cli disks replace {}`",
-                    words::argument(disk.directory.clone())
-                ),
-                _ => "keep the disk, and try to mount it again: it has the only copies of some chunks".to_owned(),
-            }
+/// Returns the node's disk if it has failed.
+fn failed_disk(info: &StorageNodeInfo) -> Option<&HostDisk> {
+    if info.disk_fault().is_some() { info.disk.as_ref() } else { None }
+}
+
+/// Describes a disk's failure, or else its usage and errors from the last heartbeat.
+fn disk_line(info: &StorageNodeInfo) -> Option<String> {
+    if let Some(disk) = failed_disk(info) {
+        return Some(words::disk_failure(disk));
+    }
+
+    let load = info.load?;
+    let errors = count(load.disk_errors, "error", "errors");
+    Some(format!("{} full; {errors} since its start", words::fill(&load)))
+}
+
+/// Returns the recommended next step for a storage node.
+///
+/// `totals` counts the replicas that the node's chunks have on other nodes.
+fn next_for_node(info: &StorageNodeInfo, name: NodeName, totals: ChunkTotals) -> String {
+    if let Some(HostDisk { host, disk }) = failed_disk(info) {
+        if totals.unavailable > 0 {
+            return "keep the disk, and try to mount it again: it has the only copies of some chunks".to_owned();
         }
-        (NodeMode::Active, Health::Dead) if info.disk.is_some() && left.unavailable == 0 => {
+        let directory = words::argument(disk.directory.clone());
+        return format!("mount a new disk there, and run on {host}: `dfs-cli disks replace {directory}`");
+    }
+
+    match (info.mode, info.health) {
+        (NodeMode::Active, Health::Dead) if info.disk.is_some() && totals.unavailable == 0 => {
             format!(
                 "start its host and its service, and see `dfs-cli doctor` there; if the host is lost, run `dfs-cli nodes remove --host {}`",
                 info.location.host
             )
         }
-        (_, Health::Dead) if left.unavailable > 0 => "start it: it has the only copies of some chunks".to_owned(),
+        (_, Health::Dead) if totals.unavailable > 0 => "start it: it has the only copies of some chunks".to_owned(),
         (NodeMode::Maintenance { .. }, Health::Dead) => "start it before its maintenance ends".to_owned(),
-        (NodeMode::Draining, _) if left.under_replicated == 0 => {
+        (NodeMode::Draining, _) if totals.under_replicated == 0 => {
             format!("switch it off, and run `dfs-cli nodes remove {name}`")
         }
         (NodeMode::Draining, _) => format!("`dfs-cli drain {name}` shows what the drain waits for"),
@@ -204,10 +284,13 @@ fn next_for(info: &StorageNodeInfo, name: NodeName, left: ChunkTotals) -> String
     }
 }
 
-/// Describes the last changes of copies. `is_shard` is true if they are known to be those of a shard of a stripe.
+/// Describes the latest replica changes that match `filter`.
+///
+/// `is_shard` is true if the chunk is known to be a shard of a stripe.
 async fn receipts(client: &Client, filter: ReceiptFilter, is_shard: bool) -> Result<Vec<String>, Failure> {
-    let (receipts, now) =
-        (client.admin().receipts(filter, HISTORY_MAX).await?, client.admin().status().await?.cluster_time);
+    let receipts = client.admin().receipts(filter, HISTORY_MAX).await?;
+    let now = client.admin().status().await?.cluster_time;
+
     let lines = receipts
         .iter()
         .rev()
@@ -215,35 +298,40 @@ async fn receipts(client: &Client, filter: ReceiptFilter, is_shard: bool) -> Res
     Ok(lines.collect())
 }
 
+/// Describes one change to a chunk's replicas, and its reason.
 fn receipt_text(receipt: &ReceiptRecord, is_shard: bool) -> String {
-    let (index, source) = (receipt.chunk.index, NodeName::storage(receipt.source));
-    let (chunk, is_shard) = match index.group().is_parity() {
-        true => (
-            format!("parity {} of group {} of blob {}", index.slot(), index.group().data(), receipt.chunk.blob.number),
-            true,
-        ),
-        false => (receipt.chunk.to_string(), is_shard),
+    let index = receipt.chunk.index;
+    let source = NodeName::storage(receipt.source);
+    let is_parity = index.group().is_parity();
+    let is_shard = is_shard || is_parity;
+    let chunk = if is_parity {
+        format!("parity {} of group {} of blob {}", index.slot(), index.group().data(), receipt.chunk.blob.number)
+    } else {
+        receipt.chunk.to_string()
     };
+
     let (target, replaced, reason) = match receipt.change {
         CopyChange::Missing => return format!("{chunk} was missing on {source}"),
         CopyChange::Damaged => return format!("{chunk} was damaged on {source}"),
         CopyChange::Made { target, replaced, reason, .. } => (NodeName::storage(target), replaced, reason),
     };
-    let old = replaced.map_or("a node".to_owned(), |node| NodeName::storage(node).to_string());
-    let why = match reason {
+
+    let old_node = replaced.map_or("a node".to_owned(), |node| NodeName::storage(node).to_string());
+    let cause = match reason {
         CopyReason::Found => return format!("{chunk} was found on {source} and read back"),
         CopyReason::StoreLost | CopyReason::TooFew if is_shard && replaced.is_none() => {
             "a copy of it was missing".to_owned()
         }
         CopyReason::Misplaced if is_shard => "each member of a stripe needs a disk of its own".to_owned(),
-        CopyReason::NodeDead => format!("{old} was dead"),
-        CopyReason::StoreLost => format!("{old} had lost its disk"),
-        CopyReason::Drain => format!("{old} was draining"),
+        CopyReason::NodeDead => format!("{old_node} was dead"),
+        CopyReason::StoreLost => format!("{old_node} had lost its disk"),
+        CopyReason::Drain => format!("{old_node} was draining"),
         CopyReason::TooFew => "it had too few copies".to_owned(),
         CopyReason::Misplaced => "its copies shared a failure domain".to_owned(),
         CopyReason::Rebalance => format!("{target} was emptier"),
     };
-    // Say "sent" for a stripe shard, because its sender may have computed it instead of reading a copy.
-    let sent = if is_shard { "sent" } else { "copied" };
-    format!("{chunk} was {sent} from {source} to {target} and read back, because {why}")
+
+    // Say "sent" for a shard, because the sender may have computed it instead of reading a replica.
+    let verb = if is_shard { "sent" } else { "copied" };
+    format!("{chunk} was {verb} from {source} to {target} and read back, because {cause}")
 }

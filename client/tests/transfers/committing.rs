@@ -19,7 +19,9 @@ const CHUNK: usize = 65536;
 struct StubbornAppend<'a> {
     client: &'a Client,
     file: &'a FileInfo,
+    /// The upload for the next commit. It is reused until the writer discards it.
     staged: Option<StagedUpload>,
+    /// How many times the bytes were uploaded.
     uploads: u32,
 }
 
@@ -59,8 +61,11 @@ impl FileChange for StubbornAppend<'_> {
     }
 }
 
-/// Delivers its bytes only after something else has happened.
-struct After<F>(Option<F>, Bytes);
+/// A source that runs `event` before it delivers its first bytes.
+struct After<F> {
+    event: Option<F>,
+    bytes: Bytes,
+}
 
 impl<F: Future<Output = ()> + Send> Source for After<F> {
     fn size(&self) -> Option<u64> {
@@ -68,10 +73,10 @@ impl<F: Future<Output = ()> + Send> Source for After<F> {
     }
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
-        if let Some(event) = self.0.take() {
+        if let Some(event) = self.event.take() {
             event.await;
         }
-        self.1.read(max).await
+        self.bytes.read(max).await
     }
 }
 
@@ -79,6 +84,7 @@ impl<F: Future<Output = ()> + Send> Source for After<F> {
 async fn an_empty_source_is_staged_without_a_request() {
     let cluster = Cluster::start();
     cluster.metadata.elect(None);
+
     let request = StageRequest::new(UploadTarget::Create(named("file").into()));
     assert_eq!(cluster.client().stage(Bytes::new(), request).await.unwrap().into_bytes(), None);
 }
@@ -88,7 +94,8 @@ async fn all_commits_of_a_write_are_one_request_with_its_operation_and_time() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let file = client.put("log", &b"some "[..]).await.unwrap();
-    let other = cluster.metadata.take_commits()[0].key.id;
+    let earlier_id = cluster.metadata.take_commits()[0].key.id;
+
     let refusals = [
         Refusal::Replaced,
         Refusal::CopiesLost,
@@ -96,13 +103,16 @@ async fn all_commits_of_a_write_are_one_request_with_its_operation_and_time() {
         Refusal::CopiesPending { chunks: 1 },
     ];
     cluster.metadata.refuse_commits(refusals, false);
-    let (mut append, time) = (StubbornAppend::new(&client, &file), FileTime::from(WallTime(9)));
+
+    let mut append = StubbornAppend::new(&client, &file);
+    let time = FileTime::from(WallTime(9));
     client.writer().in_operation(OperationId(7)).changed_at(time).write(&mut append).await.unwrap();
+
     assert_eq!((download(&client, "log").await.unwrap(), append.uploads), (b"some more".to_vec(), 2));
     let keys: Vec<_> = cluster.metadata.take_commits().iter().map(|commit| commit.key).collect();
     assert_eq!(keys, [keys[0]; 5]);
     assert_eq!((keys[0].operation, keys[0].time), (OperationId(7), time));
-    assert_ne!(keys[0].id, other);
+    assert_ne!(keys[0].id, earlier_id);
 }
 
 #[tokio::test]
@@ -110,6 +120,7 @@ async fn a_late_duplicate_of_a_refused_commit_is_not_followed_by_a_second_append
     let cluster = Cluster::start();
     let client = cluster.client();
     client.put("log", &b"some "[..]).await.unwrap();
+
     cluster.metadata.refuse_commits([Refusal::TooManyExtents { span: (0..1).into() }], true);
     assert_eq!(client.append("log", &b"more"[..]).await.unwrap().size, 9);
     assert_eq!(download(&client, "log").await.unwrap(), b"some more");
@@ -121,8 +132,10 @@ async fn a_write_ends_at_its_time_limit() {
     let client = cluster.client();
     let file = client.put("log", &b"some "[..]).await.unwrap();
     cluster.metadata.refuse_commits(vec![Refusal::CopiesLost; 1000], false);
+
     let writer = client.writer().with_time_limit(Duration::from_millis(200));
     let error = writer.write(&mut StubbornAppend::new(&client, &file)).await.unwrap_err();
+
     assert!(error.needs_new_upload(), "{error}");
     assert!((3..20).contains(&cluster.metadata.take_commits().len()));
 }
@@ -131,9 +144,11 @@ async fn a_write_ends_at_its_time_limit() {
 async fn a_lost_upload_is_sent_again_only_if_its_source_is_still_in_memory() {
     let cluster = Cluster::start();
     let client = cluster.client();
+
     cluster.metadata.refuse_commits([Refusal::TokenExpired], false);
     upload(&client, "small", 10).await.unwrap();
     assert_eq!(download(&client, "small").await.unwrap(), content(10));
+
     cluster.metadata.refuse_commits([Refusal::CopiesLost], false);
     assert!(upload(&client, "large", 2 * CHUNK).await.unwrap_err().needs_new_upload());
 }
@@ -141,11 +156,14 @@ async fn a_lost_upload_is_sent_again_only_if_its_source_is_still_in_memory() {
 #[tokio::test]
 async fn small_writes_share_requests_for_the_cluster_time() {
     let cluster = Cluster::start();
-    let (client, begun) = (cluster.client(), tokio::time::Instant::now());
+    let client = cluster.client();
+
+    let start = tokio::time::Instant::now();
     for file in 0..30 {
         upload(&client, &file.to_string(), 10).await.unwrap();
     }
-    assert!(u64::from(cluster.metadata.time_requests()) <= 2 + begun.elapsed().as_secs() / 2);
+
+    assert!(u64::from(cluster.metadata.time_requests()) <= 2 + start.elapsed().as_secs() / 2);
 }
 
 #[tokio::test]
@@ -153,15 +171,18 @@ async fn an_unchanged_or_removed_file_is_replaced_and_a_changed_one_is_not() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let unchanged = || UploadRequest { replace: Replace::Unchanged, ..request("file") };
+
     let first = client.upload(content(1), unchanged()).await.unwrap();
     assert_ne!(client.upload(content(2), unchanged()).await.unwrap().inode, first.inode);
 
     let append = async { drop(client.append("file", &b"x"[..]).await.unwrap()) };
-    let error = client.upload(After(Some(append), content(5)), unchanged()).await.unwrap_err();
+    let source = After { event: Some(append), bytes: content(5) };
+    let error = client.upload(source, unchanged()).await.unwrap_err();
     assert_eq!(error.to_string(), "another upload replaced file meanwhile");
 
     let delete = async { drop(client.tree().delete(named("file"), None).await.unwrap()) };
-    assert_eq!(client.upload(After(Some(delete), content(6)), unchanged()).await.unwrap().size, 6);
+    let source = After { event: Some(delete), bytes: content(6) };
+    assert_eq!(client.upload(source, unchanged()).await.unwrap().size, 6);
 }
 
 #[tokio::test]
@@ -169,11 +190,14 @@ async fn overwriting_keeps_the_inode_and_expects_the_revision() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let first = client.put("file", &b"0123456"[..]).await.unwrap();
+
     let second = client.overwrite(&first, 2, &b"ab"[..]).await.unwrap();
     let third = client.overwrite(&second, 9, &b"z"[..]).await.unwrap();
     assert_eq!((third.inode, download(&client, "file").await.unwrap()), (first.inode, b"01ab456\0\0z".to_vec()));
+
     let error = client.overwrite(&second, 0, &b"late"[..]).await.unwrap_err();
     assert!(matches!(&error, ClientError::Replaced { name } if *name == first.name), "{error}");
+
     let old = client.download(&second, &DownloadRequest::default()).unwrap();
     assert_eq!(old.read_all().await.unwrap(), b"01ab456");
 }
@@ -182,25 +206,29 @@ async fn overwriting_keeps_the_inode_and_expects_the_revision() {
 async fn a_full_file_is_merged_and_its_reader_continues_with_the_new_blobs() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    // Only a small extent of the first blob stays, and follows another one. So a merge uploads both again.
+
+    // Overwrite all but the last chunk of the first blob, so that the file ends with two small extents. A merge uploads both again.
     let first = upload(&client, "file", 40 * CHUNK).await.unwrap();
     let earlier = client.overwrite(&first, 0, &vec![7; 39 * CHUNK][..]).await.unwrap();
     let file = client.overwrite(&earlier, 38 * CHUNK as u64, &vec![7; CHUNK][..]).await.unwrap();
     let mut expected = content(40 * CHUNK).to_vec();
     expected[..39 * CHUNK].fill(7);
+
     let mut reader =
         client.download(&file, &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() }).unwrap();
-    let start = reader.next().await.unwrap().unwrap();
+    let first_piece = reader.next().await.unwrap().unwrap();
 
+    // Force the next append to merge, and expire the revisions that still use the first blob.
     cluster.metadata.with(|files| files.fill_with_extents(&file));
     cluster.metadata.with(|files| [&first, &earlier].map(|old| files.expire(old.revision())));
     cluster.metadata.take_commits();
+
     client.append("file", &b"end"[..]).await.unwrap();
     let modes: Vec<_> = cluster.metadata.take_commits().iter().map(|commit| commit.request.mode).collect();
     assert_eq!(modes, [CommitMode::Append, CommitMode::Merge, CommitMode::Append]);
     assert!(!cluster.metadata.with(|files| files.uses(file.inode, first.blob.unwrap())));
 
-    assert!([start.to_vec(), reader.read_all().await.unwrap()].concat() == expected);
+    assert!([first_piece.to_vec(), reader.read_all().await.unwrap()].concat() == expected);
     assert!(download(&client, "file").await.unwrap() == [&expected[..], b"end"].concat());
 }
 
@@ -210,11 +238,14 @@ async fn a_reader_of_a_purged_file_fails_with_a_clear_error() {
     let client = cluster.client();
     let file = upload(&client, "old/1", 3).await.unwrap();
     upload(&client, "old/2", 4).await.unwrap();
+
     client.tree().delete_all("old/", |_, error| panic!("{error}")).await;
     let read = || client.download(&file, &DownloadRequest::default()).unwrap().read_all();
     assert_eq!(read().await.unwrap(), content(3));
+
     let purged = client.tree().purge("old/", false).await.unwrap();
     assert_eq!((purged.files, purged.bytes, purged.more), (2, 7, false));
+
     let error = read().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotFound);
     assert!(error.to_string().ends_with("it was purged or has expired"), "{error}");

@@ -1,5 +1,6 @@
-//! A fake cluster in memory. Its nodes have real network endpoints on loopback, but store everything in maps. Tests can
-//! switch faults on and off.
+//! A fake cluster in memory.
+//!
+//! Its nodes have real network endpoints on loopback, but store everything in maps. Tests can switch faults on and off.
 
 use crate::metadata::Metadata;
 use crate::storage::{Fault, Storage};
@@ -28,6 +29,7 @@ pub struct Cluster {
     pub metadata: Arc<Metadata>,
     pub storage: Vec<Arc<Storage>>,
     authority: Authority,
+    /// The metadata nodes' endpoints, followed by the storage nodes' endpoints.
     endpoints: Vec<Endpoint>,
 }
 
@@ -40,27 +42,32 @@ impl Cluster {
     pub fn with_storage_nodes(count: u64) -> Cluster {
         let world = World::production("test");
         let authority = Authority::create(&world).unwrap();
+
         let bind = |role, id: u64| {
-            let issued = authority.issue(role, &id.to_string(), YEAR, world.wall_clock.now()).unwrap();
-            let identity = identity(&authority, &issued.certificate_pem, &issued.key_pem);
+            let identity = issue_identity(&authority, &world, role, &id.to_string());
             let listen = (Ipv4Addr::LOCALHOST, 0).into();
             Endpoint::bind(&world, identity, EndpointSettings { listen, ..EndpointSettings::default() }).unwrap()
         };
         let address =
             |endpoint: &Endpoint, id| NodeAddress { node: NodeId(id), address: endpoint.local_address().unwrap() };
-        let voters: Vec<Endpoint> = (1..=3).map(|id| bind(Role::Metadata, id)).collect();
-        let members = voters.iter().zip(1..).map(|(endpoint, id)| address(endpoint, id)).collect();
-        let keepers: Vec<Endpoint> = (1..=count).map(|id| bind(Role::Storage, id)).collect();
-        let nodes: Vec<NodeAddress> = keepers.iter().zip(1..).map(|(endpoint, id)| address(endpoint, id)).collect();
+
+        let metadata_endpoints: Vec<Endpoint> = (1..=3).map(|id| bind(Role::Metadata, id)).collect();
+        let members = metadata_endpoints.iter().zip(1..).map(|(endpoint, id)| address(endpoint, id)).collect();
+
+        let storage_endpoints: Vec<Endpoint> = (1..=count).map(|id| bind(Role::Storage, id)).collect();
+        let nodes: Vec<NodeAddress> =
+            storage_endpoints.iter().zip(1..).map(|(endpoint, id)| address(endpoint, id)).collect();
         let storage: Vec<Arc<Storage>> = nodes.iter().map(|node| Arc::new(Storage::new(node.node))).collect();
         let metadata = Arc::new(Metadata::new(members, nodes));
-        for (endpoint, id) in voters.iter().zip(1..) {
+
+        for (endpoint, id) in metadata_endpoints.iter().zip(1..) {
             world.scope.spawn_transient(TaskName::Listener, endpoint.serve(metadata.member(&world, NodeId(id))));
         }
-        for (endpoint, node) in keepers.iter().zip(&storage) {
+        for (endpoint, node) in storage_endpoints.iter().zip(&storage) {
             world.scope.spawn_transient(TaskName::Listener, endpoint.serve(node.dispatch(&world, &storage)));
         }
-        let endpoints = voters.into_iter().chain(keepers).collect();
+
+        let endpoints = metadata_endpoints.into_iter().chain(storage_endpoints).collect();
         Cluster { world, metadata, storage, authority, endpoints }
     }
 
@@ -76,6 +83,7 @@ impl Cluster {
         )
     }
 
+    /// Creates a client that first contacts the metadata nodes at `seeds`.
     pub fn client_with(&self, seeds: Vec<SocketAddr>, settings: ClientSettings) -> Client {
         self.client_in(&self.world, seeds, settings)
     }
@@ -87,21 +95,22 @@ impl Cluster {
         seeds: impl IntoIterator<Item: Into<HostAddress>>,
         settings: ClientSettings,
     ) -> Client {
-        let issued = self.authority.issue(Role::Client, "test", YEAR, self.world.wall_clock.now()).unwrap();
-        let identity = identity(&self.authority, &issued.certificate_pem, &issued.key_pem);
+        let identity = issue_identity(&self.authority, &self.world, Role::Client, "test");
         let listen = Some((Ipv4Addr::LOCALHOST, 0).into());
         Client::new(world, identity, seeds, ClientSettings { listen, ..settings }).unwrap()
     }
 
     /// Creates a directory with a cluster file, and with a certificate and key for a new client.
     pub fn directory(&self) -> TempDir {
-        let issued = self.authority.issue(Role::Client, "stranger", YEAR, self.world.wall_clock.now()).unwrap();
+        let credentials = self.authority.issue(Role::Client, "stranger", YEAR, self.world.wall_clock.now()).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
+
         write("ca.pem", self.authority.certificate_pem());
-        write("client.pem", &issued.certificate_pem);
-        write("client.key", &issued.key_pem);
+        write("client.pem", &credentials.certificate_pem);
+        write("client.key", &credentials.key_pem);
         std::fs::set_permissions(directory.path().join("client.key"), Permissions::from_mode(0o600)).unwrap();
+
         let addresses: Vec<String> = self.metadata.addresses().iter().map(SocketAddr::to_string).collect();
         let paths = r#"ca = "ca.pem"
 certificate = "client.pem"
@@ -112,11 +121,11 @@ key = "client.key""#;
 
     /// Returns an address at which no node responds.
     pub async fn dead_address(&self) -> SocketAddr {
-        let issued = self.authority.issue(Role::Metadata, "9", YEAR, self.world.wall_clock.now()).unwrap();
-        let identity = identity(&self.authority, &issued.certificate_pem, &issued.key_pem);
+        let identity = issue_identity(&self.authority, &self.world, Role::Metadata, "9");
         let listen = (Ipv4Addr::LOCALHOST, 0).into();
         let settings = EndpointSettings { listen, ..EndpointSettings::default() };
         let endpoint = Endpoint::bind(&self.world, identity, settings).unwrap();
+
         let address = endpoint.local_address().unwrap();
         endpoint.close().await;
         address
@@ -133,6 +142,7 @@ key = "client.key""#;
         self.storage[self.position(node)].set_fault(fault);
     }
 
+    /// Returns the node's index in `storage`.
     fn position(&self, node: NodeId) -> usize {
         self.storage.iter().position(|storage| storage.node() == node).unwrap()
     }
@@ -149,12 +159,15 @@ impl Drop for Cluster {
     }
 }
 
-fn identity(authority: &Authority, certificate: &str, key: &str) -> Identity {
-    Identity::from_pem(authority.certificate_pem(), certificate, key).unwrap()
+/// Issues a certificate and key that are valid for a year.
+fn issue_identity(authority: &Authority, world: &World, role: Role, name: &str) -> Identity {
+    let credentials = authority.issue(role, name, YEAR, world.wall_clock.now()).unwrap();
+    Identity::from_pem(authority.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem).unwrap()
 }
 
 /// Returns `length` pseudo-random bytes, which are the same in each call.
 pub fn content(length: usize) -> Bytes {
+    // Use the top byte of a linear congruential generator.
     let mut state = 1_u32;
     let mut next = || {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

@@ -21,11 +21,13 @@ pub fn named(name: &str) -> FileName {
     FileName::new(name).unwrap()
 }
 
+/// Returns an upload request with a chunk size of 64 KiB.
 pub fn request(name: &str) -> UploadRequest<'_> {
     let request = UploadRequest::new(FileName::new(name).unwrap(), WallTime(5));
     UploadRequest { chunk_size: (64_u32 * 1024).try_into().ok(), ..request }
 }
 
+/// Uploads `length` bytes of [`content`].
 pub async fn upload(client: &Client, name: &str, length: usize) -> Result<FileInfo, ClientError> {
     client.upload(content(length), request(name)).await
 }
@@ -39,6 +41,7 @@ async fn a_client_seeded_only_with_a_follower_reaches_the_leader() {
     let cluster = Cluster::start();
     let follower = cluster.metadata.addresses()[2];
     let client = cluster.client_with(vec![follower], ClientSettings::default());
+
     upload(&client, "file", 10).await.unwrap();
     assert_eq!(client.admin().who_leads().await.unwrap().leader.unwrap().node, NodeId(1));
 }
@@ -48,12 +51,13 @@ async fn a_client_with_one_dead_seed_reaches_the_leader() {
     let cluster = Cluster::start();
     let seeds = vec![cluster.dead_address().await, cluster.metadata.addresses()[1]];
     let client = cluster.client_with(seeds, ClientSettings::default());
-    let begun = Instant::now();
+
+    let start = Instant::now();
     upload(&client, "file", 10).await.unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
 }
 
-/// A name server that knows one address for all names.
+/// A network that resolves every host name to `address`, or fails if that is `None`.
 struct OneHost {
     network: Arc<dyn Network>,
     address: Arc<Mutex<Option<SocketAddr>>>,
@@ -82,11 +86,14 @@ async fn a_cluster_whose_addresses_have_all_changed_is_found_through_its_host_na
     let host: HostAddress = "metadata.example.com:7000".parse().unwrap();
     let settings = ClientSettings { connect_timeout: Duration::from_secs(1), ..ClientSettings::default() };
     let client = cluster.client_in(&world, [host], settings);
+
     let error = client.tree().stat(named("file")).await.unwrap_err().to_string();
     assert_eq!(error, "cannot connect to metadata.example.com:7000: the host name cannot be resolved");
+
     *address.lock() = Some(cluster.dead_address().await);
     let error = client.tree().stat(named("file")).await.unwrap_err().to_string();
     assert_eq!(error, "no response from metadata.example.com:7000");
+
     *address.lock() = Some(cluster.metadata.addresses()[1]);
     upload(&client, "file", 10).await.unwrap();
 }
@@ -106,16 +113,18 @@ async fn a_request_waits_for_an_election() {
     let cluster = Cluster::start();
     let client = cluster.client();
     upload(&client, "before", 10).await.unwrap();
+
     cluster.metadata.elect(None);
     let metadata = cluster.metadata.clone();
-    let electing = async {
+    let election = async {
         tokio::time::sleep(Duration::from_millis(700)).await;
         metadata.elect(Some(NodeId(2)));
     };
-    let begun = Instant::now();
-    let (uploaded, ()) = tokio::join!(upload(&client, "during", 10), electing);
-    uploaded.unwrap();
-    assert!(begun.elapsed() < Duration::from_millis(700 + 1500), "{:?}", begun.elapsed());
+
+    let start = Instant::now();
+    let (outcome, ()) = tokio::join!(upload(&client, "during", 10), election);
+    outcome.unwrap();
+    assert!(start.elapsed() < Duration::from_millis(700 + 1500), "{:?}", start.elapsed());
 }
 
 #[tokio::test]
@@ -124,13 +133,15 @@ async fn a_cluster_without_a_leader_or_without_nodes_is_a_bounded_wait_and_a_cle
     let second = Duration::from_secs(1);
     let settings = ClientSettings { operation_timeout: second, connect_timeout: second, ..ClientSettings::default() };
     let client = cluster.client_with(cluster.metadata.addresses(), settings.clone());
+
     cluster.metadata.elect(None);
     let error = client.tree().stat(named("file")).await.unwrap_err();
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
-    let nobody = cluster.dead_address().await;
-    let error = cluster.client_with(vec![nobody], settings).tree().stat(named("file")).await.unwrap_err();
+
+    let dead_address = cluster.dead_address().await;
+    let error = cluster.client_with(vec![dead_address], settings).tree().stat(named("file")).await.unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
-    assert!(error.to_string().contains(&nobody.to_string()), "{error}");
+    assert!(error.to_string().contains(&dead_address.to_string()), "{error}");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
 }
 
@@ -138,13 +149,15 @@ async fn a_cluster_without_a_leader_or_without_nodes_is_a_bounded_wait_and_a_cle
 async fn an_answer_that_is_lost_at_any_step_changes_nothing() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    for lost in 1..=2 {
-        let created = cluster.metadata.uploads_opened();
-        cluster.metadata.lose_answers(lost);
-        let name = format!("file {lost}");
+
+    for lost_replies in 1..=2 {
+        let uploads_before = cluster.metadata.uploads_opened();
+        cluster.metadata.lose_answers(lost_replies);
+        let name = format!("file {lost_replies}");
         upload(&client, &name, 20 * 65536).await.unwrap();
-        assert_eq!(cluster.metadata.uploads_opened(), created + 1);
-        cluster.metadata.lose_answers(lost);
+        assert_eq!(cluster.metadata.uploads_opened(), uploads_before + 1);
+
+        cluster.metadata.lose_answers(lost_replies);
         assert_eq!(download(&client, &name).await.unwrap(), content(20 * 65536));
     }
 }
@@ -156,6 +169,7 @@ async fn a_listing_goes_through_all_pages_in_order() {
     for name in ["b/2", "a", "b/1", "b/3", "c"] {
         upload(&client, name, 1).await.unwrap();
     }
+
     let names = |mut listing: dfs_client::Listing| async move {
         let mut names = Vec::new();
         while let Some(file) = listing.next().await.unwrap() {
@@ -163,6 +177,7 @@ async fn a_listing_goes_through_all_pages_in_order() {
         }
         names
     };
+
     assert_eq!(names(client.tree().list("")).await, ["a", "b/1", "b/2", "b/3", "c"]);
     assert_eq!(names(client.tree().list("b")).await, ["b/1", "b/2", "b/3"]);
     assert!(names(client.tree().list("x")).await.is_empty());
@@ -174,16 +189,19 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
     let client = cluster.client();
     let info = upload(&client, "file", 100).await.unwrap();
     assert_eq!(client.tree().stat(FileTarget::Inode(info.inode)).await.unwrap(), info);
+
     assert_eq!(client.tree().delete(named("file"), None).await.unwrap(), FileInfo { links: 0, ..info.clone() });
     for error in [client.tree().stat(named("file")).await.map(|_| ()), download(&client, "file").await.map(|_| ())] {
         let error = error.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NotFound);
         assert!(error.to_string().contains("no such file: file"), "{error}");
     }
+
     client.tree().purge("file", true).await.unwrap();
     let error =
         client.tree().locate_page(info.inode, info.blob.unwrap(), dfs_core::id::GroupIndex(0)).await.unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");
+
     let error = client.admin().status().await.unwrap_err();
     assert!(matches!(error, ClientError::Refused(Refusal::UnknownMethod)), "{error}");
 }
@@ -196,23 +214,25 @@ async fn all_files_below_a_prefix_are_deleted_though_answers_are_lost() {
     for file in 0..count {
         upload(&client, &format!("b/{file}"), 0).await.unwrap();
     }
-    let other = upload(&client, "a", 1).await.unwrap();
+    let other_file = upload(&client, "a", 1).await.unwrap();
     let entries = cluster.metadata.entries();
+
     cluster.metadata.lose_answers(3);
     let mut failures = Vec::new();
     let removal =
         client.tree().delete_all("b/", |entry, error| failures.push(format!("{}: {error}", entry.text()))).await;
+
     assert_eq!(failures, [""; 0]);
     assert!(removal.stopped.is_none());
     assert_eq!((removal.files, removal.gone, removal.failed), (count as u64, 0, 0));
     assert_eq!(cluster.metadata.entries(), entries + 3, "one for many files");
-    assert_eq!(client.tree().list("").next().await.unwrap().unwrap(), other);
+    assert_eq!(client.tree().list("").next().await.unwrap().unwrap(), other_file);
 
-    // A repeated deletion gets the first result, and another one finds no file.
-    let listed = vec![DeleteFile { path: other.name.into(), expected: Some(other.inode) }];
+    // The retry after a lost reply gets the original result. A new request finds no file.
+    let deletions = vec![DeleteFile { path: other_file.name.into(), expected: Some(other_file.inode) }];
     cluster.metadata.lose_answers(1);
-    assert_eq!(client.tree().delete_listed(listed.clone()).await.unwrap(), [true]);
-    assert_eq!(client.tree().delete_listed(listed).await.unwrap(), [false]);
+    assert_eq!(client.tree().delete_listed(deletions.clone()).await.unwrap(), [true]);
+    assert_eq!(client.tree().delete_listed(deletions).await.unwrap(), [false]);
     assert_eq!(cluster.metadata.entries(), entries + 5);
 }
 
@@ -226,21 +246,25 @@ async fn deleting_many_files_stops_when_the_cluster_does_not_answer() {
     for file in 0..count {
         upload(&client, &format!("b/{file}"), 0).await.unwrap();
     }
-    let uploaded = cluster.metadata.entries();
+
+    let entries_before = cluster.metadata.entries();
     let metadata = cluster.metadata.clone();
     let mut failures = 0;
-    let begun = Instant::now();
+    let start = Instant::now();
     let removal = client.tree().delete_all("b/", |_, _| failures += 1);
-    let ending = async {
-        while metadata.entries() == uploaded {
+
+    // Remove the leader as soon as the first deletion is committed.
+    let leader_loss = async {
+        while metadata.entries() == entries_before {
             tokio::task::yield_now().await;
         }
         metadata.elect(None);
     };
-    let (removal, ()) = tokio::join!(removal, ending);
-    let stopped = removal.stopped.expect("it stops");
-    assert_eq!(stopped.kind(), ErrorKind::Unavailable, "{stopped}");
+    let (removal, ()) = tokio::join!(removal, leader_loss);
+
+    let error = removal.stopped.expect("it stops");
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     assert!(removal.files >= 1 && removal.files + removal.gone + removal.failed < count as u64);
     assert_eq!(removal.failed, failures);
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
 }

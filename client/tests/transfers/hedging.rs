@@ -1,4 +1,6 @@
-//! Tests of slow and silent replicas: a reader soon continues with another replica, and avoids the slow one afterwards.
+//! Tests of slow and silent replicas.
+//!
+//! A reader soon switches to another replica, and avoids the slow one afterwards.
 
 use crate::fake::{Cluster, content};
 use crate::finding::{download, named, request, upload};
@@ -18,19 +20,24 @@ async fn no_read_waits_for_a_second_because_of_one_bad_node() {
         let cluster = Cluster::start();
         let client = cluster.client();
         upload(&client, "file", LENGTH).await.unwrap();
-        let (mut bytes, mut last, mut longest) = (Vec::new(), Instant::now(), Duration::ZERO);
+
+        // Turn the fault on halfway through the file, and time the wait for each piece.
+        let mut bytes = Vec::new();
+        let mut last_piece_at = Instant::now();
+        let mut longest_wait = Duration::ZERO;
         let mut reader = client.read("file", ..).await.unwrap();
         while let Some(piece) = reader.next().await.unwrap() {
-            longest = longest.max(last.elapsed());
+            longest_wait = longest_wait.max(last_piece_at.elapsed());
             bytes.extend_from_slice(&piece);
             if bytes.len() >= LENGTH / 2 {
                 cluster.set_fault(NodeId(1), fault);
             }
-            last = Instant::now();
+            last_piece_at = Instant::now();
         }
+
         assert!(bytes == content(LENGTH), "{fault:?}");
-        // This allows for a busy machine. The simulation tests the limit of one second.
-        assert!(longest < 2 * SECOND, "{fault:?}: {longest:?}");
+        // Allow two seconds, because the machine may be busy. The simulator tests the one-second limit.
+        assert!(longest_wait < 2 * SECOND, "{fault:?}: {longest_wait:?}");
     }
 }
 
@@ -40,7 +47,10 @@ async fn where_all_nodes_are_busy_and_say_so_a_read_waits_for_its_turn() {
     let settings = ClientSettings { stall_timeout: SECOND, read_timeout: SECOND, ..ClientSettings::default() };
     let client = cluster.client_with(cluster.metadata.addresses(), settings);
     upload(&client, "file", 100_000).await.unwrap();
-    cluster.storage.iter().for_each(|node| node.set_fault(Fault::Busy(2 * SECOND)));
+
+    for node in &cluster.storage {
+        node.set_fault(Fault::Busy(2 * SECOND));
+    }
     assert!(download(&client, "file").await.unwrap() == content(100_000));
 }
 
@@ -50,12 +60,14 @@ async fn a_node_that_was_slow_gets_less_work() {
         let cluster = Cluster::start();
         let client = cluster.client();
         upload(&client, "file", LENGTH).await.unwrap();
+
         cluster.set_fault(NodeId(1), fault);
         for _ in 0..2 {
             assert!(download(&client, "file").await.unwrap() == content(LENGTH), "{fault:?}");
         }
+
         let reads: Vec<u32> = cluster.storage.iter().map(|node| node.reads()).collect();
-        // Of 82 reads, only those that had already started when the fault was noticed.
+        // Of the 82 reads, the slow node gets only the few that started before the client noticed the fault.
         assert!(reads[0] <= 10, "{fault:?}: {reads:?}");
     }
 }
@@ -66,11 +78,12 @@ async fn a_read_that_comes_in_drops_is_overtaken() {
     let client = cluster.client();
     let request = UploadRequest { chunk_size: (1024_u32 * 1024).try_into().ok(), ..request("file") };
     client.upload(content(3 << 20), request).await.unwrap();
+
     // The node never pauses for long, but the whole read would take thirteen seconds.
     cluster.set_fault(NodeId(1), Fault::Trickles(SECOND / 10));
-    let begun = Instant::now();
+    let start = Instant::now();
     assert!(download(&client, "file").await.unwrap() == content(3 << 20));
-    assert!(begun.elapsed() < 4 * SECOND, "{:?}", begun.elapsed());
+    assert!(start.elapsed() < 4 * SECOND, "{:?}", start.elapsed());
 }
 
 #[tokio::test]
@@ -79,18 +92,21 @@ async fn without_memory_for_one_more_the_one_that_stands_still_makes_space() {
     let client = cluster.client();
     upload(&client, "file", LENGTH).await.unwrap();
     cluster.set_fault(NodeId(3), Fault::Hangs);
+
     let request = DownloadRequest { parallel: Some(1), ..DownloadRequest::default() };
     let file = client.tree().stat(named("file")).await.unwrap();
     let mut reader = client.download(&file, &request).unwrap();
     let mut bytes = reader.next().await.unwrap().unwrap().to_vec();
+
     // There is memory for three chunks, and the test still holds the first. The node that hangs does not count its
     // read, so the third counted read is the one that replaces the hanging read.
     let reads = || cluster.storage.iter().map(|node| node.reads()).sum::<u32>();
-    let end = Instant::now() + 4 * SECOND;
+    let deadline = Instant::now() + 4 * SECOND;
     while reads() < 3 {
-        assert!(Instant::now() < end, "the read that hangs was not replaced");
+        assert!(Instant::now() < deadline, "the read that hangs was not replaced");
         tokio::time::sleep(SECOND / 100).await;
     }
+
     bytes.extend(reader.read_all().await.unwrap());
     assert!(bytes == content(LENGTH));
 }
@@ -100,11 +116,15 @@ async fn a_cluster_that_is_slow_as_a_whole_is_not_asked_much_more_often() {
     let cluster = Cluster::start();
     let client = cluster.client();
     upload(&client, "file", LENGTH).await.unwrap();
-    cluster.storage.iter().for_each(|node| cluster.set_fault(node.node(), Fault::Late(SECOND / 3)));
-    let begun = Instant::now();
+    for node in &cluster.storage {
+        cluster.set_fault(node.node(), Fault::Late(SECOND / 3));
+    }
+
+    let start = Instant::now();
     assert!(download(&client, "file").await.unwrap() == content(LENGTH));
+
     let reads: u32 = cluster.storage.iter().map(|node| node.reads()).sum();
     let chunks = u32::try_from(CHUNKS).unwrap();
     assert!(reads <= chunks + chunks / 10 + 8, "{reads} reads of {CHUNKS} chunks");
-    assert!(begun.elapsed() < 10 * SECOND, "{:?}", begun.elapsed());
+    assert!(start.elapsed() < 10 * SECOND, "{:?}", start.elapsed());
 }

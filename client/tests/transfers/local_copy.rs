@@ -1,4 +1,4 @@
-//! Tests of a partial local copy: the client finds out how much is correct and reads only the rest.
+//! Tests that the client verifies a partial local copy and downloads only the rest.
 
 use crate::fake::{Cluster, content};
 use crate::finding::{named, request};
@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read};
 
 const CHUNK: usize = 2 * BLOCK_BYTES as usize;
+/// Length of the test file: three full groups, one full chunk and 9 bytes.
 const LENGTH: usize = 3 * 16 * CHUNK + CHUNK + 9;
 
 async fn put(client: &Client) -> FileInfo {
@@ -23,7 +24,8 @@ async fn a_copy_is_right_up_to_the_first_chunk_that_is_not_whole_or_differs() {
     let client = cluster.client();
     let info = put(&client).await;
     let whole = content(LENGTH).to_vec();
-    for (length, right) in [
+
+    for (length, valid_bytes) in [
         (0, 0),
         (CHUNK - 1, 0),
         (CHUNK, CHUNK),
@@ -32,15 +34,23 @@ async fn a_copy_is_right_up_to_the_first_chunk_that_is_not_whole_or_differs() {
         (LENGTH, LENGTH),
     ] {
         let copy = Cursor::new(whole[..length].to_vec());
-        assert_eq!(client.verified_prefix(&info, copy).await.unwrap(), right as u64, "{length}");
+        assert_eq!(client.verified_prefix(&info, copy).await.unwrap(), valid_bytes as u64, "{length}");
     }
-    for (flipped, right) in [(0, 0), (CHUNK - 1, 0), (20 * CHUNK + 3, 20 * CHUNK), (LENGTH - 1, LENGTH - 9)] {
+
+    for (flipped_offset, valid_bytes) in
+        [(0, 0), (CHUNK - 1, 0), (20 * CHUNK + 3, 20 * CHUNK), (LENGTH - 1, LENGTH - 9)]
+    {
         let mut copy = whole.clone();
-        copy[flipped] ^= 1;
-        assert_eq!(client.verified_prefix(&info, Cursor::new(copy)).await.unwrap(), right as u64, "{flipped}");
+        copy[flipped_offset] ^= 1;
+        assert_eq!(
+            client.verified_prefix(&info, Cursor::new(copy)).await.unwrap(),
+            valid_bytes as u64,
+            "{flipped_offset}"
+        );
     }
-    let longer = Cursor::new([&whole[..], b"more"].concat());
-    assert_eq!(client.verified_prefix(&info, longer).await.unwrap(), LENGTH as u64);
+
+    let longer_copy = Cursor::new([&whole[..], b"more"].concat());
+    assert_eq!(client.verified_prefix(&info, longer_copy).await.unwrap(), LENGTH as u64);
     assert!(cluster.storage.iter().all(|node| node.reads() == 0), "only checksums were asked for");
 }
 
@@ -51,18 +61,21 @@ async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_revision_that_is_g
     impl Read for Failing {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             // The copy is read in pieces of odd sizes, with an error in the third chunk.
-            let piece = buffer.len().min(1001);
-            match self.0.position() {
-                position if position > 2 * CHUNK as u64 + 7 => Err(io::ErrorKind::PermissionDenied.into()),
-                _ => self.0.read(&mut buffer[..piece]),
+            let piece_length = buffer.len().min(1001);
+            if self.0.position() > 2 * CHUNK as u64 + 7 {
+                return Err(io::ErrorKind::PermissionDenied.into());
             }
+            self.0.read(&mut buffer[..piece_length])
         }
     }
+
     let cluster = Cluster::start();
     let client = cluster.client();
     let info = put(&client).await;
+
     let copy = Failing(Cursor::new(content(LENGTH).to_vec()));
     assert_eq!(client.verified_prefix(&info, copy).await.unwrap(), 2 * CHUNK as u64);
+
     client.tree().delete(named("file"), None).await.unwrap();
     client.tree().purge("file", true).await.unwrap();
     let error = client.verified_prefix(&info, Cursor::new(content(LENGTH).to_vec())).await.unwrap_err();
@@ -74,11 +87,13 @@ async fn the_rest_of_a_revision_is_read_without_what_comes_before() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let info = put(&client).await;
+
     let first = 30 * CHUNK;
     let range = Some(ByteRange::From { first: first as u64, last: None });
     let request = DownloadRequest { range, memory: Some(TransferMemory::default()), ..DownloadRequest::default() };
     let rest = client.download(&info, &request).unwrap().read_all().await.unwrap();
     assert!(rest == content(LENGTH)[first..]);
+
     let reads: BTreeSet<u32> =
         cluster.storage.iter().flat_map(|node| node.take_reads()).map(|read| read.chunk.index.0).collect();
     let chunks = u32::try_from(LENGTH.div_ceil(CHUNK)).unwrap();

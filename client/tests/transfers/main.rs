@@ -1,4 +1,4 @@
-//! Tests of the client against a fake cluster in memory over real network endpoints, with and without faults.
+//! Tests of the client against a fake cluster on loopback, with and without faults.
 
 mod committing;
 mod fake;

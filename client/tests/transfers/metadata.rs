@@ -1,4 +1,4 @@
-//! A fake metadata cluster in memory. All its nodes share one map, which contains what a real leader would commit.
+//! A fake metadata cluster whose nodes share one state in memory.
 
 use crate::namespace::Namespace;
 use dfs_core::checksum::Digest;
@@ -22,11 +22,17 @@ use std::sync::Arc;
 
 const REPLICATION: u8 = 3;
 const QUORUM: u8 = 2;
-/// The fake storage nodes do not check tokens.
+/// Small blobs are numbered above this, so that they do not collide with opened uploads.
+const SMALL_BLOB_NUMBER_BASE: u64 = 1_000_000;
+/// Groups per page of locations. This is small, so that clients must request several pages.
+const PAGE_GROUPS_MAX: u32 = 2;
+/// A dummy token. The fake storage nodes do not check it.
 const TOKEN: Token = Token { expires: ClusterTime(u64::MAX), mac: [0; 16] };
 
 pub struct Metadata {
+    /// The metadata nodes.
     members: Vec<NodeAddress>,
+    /// The storage nodes.
     nodes: Vec<NodeAddress>,
     state: Mutex<State>,
 }
@@ -38,15 +44,15 @@ struct State {
     answers_to_lose: u32,
     /// Number of requests that changed something. In a real cluster, each would be an entry of the Raft log.
     entries: u32,
-    created: u64,
-    /// Number of blob numbers that were given out for small blobs.
-    prepared: u64,
+    uploads_opened: u64,
+    small_blobs_prepared: u64,
     blobs: BTreeMap<BlobNumber, Blob>,
     namespace: Namespace,
-    /// The results of the requests with a key.
+    /// The results of executed requests by request id, for answering retries.
     results: BTreeMap<RequestId, Box<dyn Any + Send>>,
-    /// All commits that have arrived, and what happens to the next ones.
+    /// The commits that arrived since the last call of [`Metadata::take_commits`].
     commits: Vec<Once<Commit>>,
+    /// The refusals that the next commits will get, in order.
     refusals: VecDeque<Refusal>,
     /// If true, a duplicate of the next refused commit is executed right after the refusal.
     has_duplicate: bool,
@@ -54,13 +60,14 @@ struct State {
 }
 
 struct Blob {
-    /// Absent for a small blob, and after the commit.
+    /// The request that opened the upload. `None` for a small blob, and after the commit.
     create: Option<CreateBlob>,
     groups: BTreeMap<GroupIndex, GroupPlacement>,
-    chunks: BTreeMap<ChunkIndex, Copies>,
+    chunks: BTreeMap<ChunkIndex, StoredChunk>,
 }
 
-struct Copies {
+/// A chunk that a client reported as durable.
+struct StoredChunk {
     epoch: Epoch,
     length: u32,
     checksum: Digest,
@@ -82,18 +89,23 @@ impl Metadata {
         self.state.lock().leader = leader;
     }
 
+    /// Makes the leader execute the next `count` requests without replying.
     pub fn lose_answers(&self, count: u32) {
         self.state.lock().answers_to_lose = count;
     }
 
+    /// Returns the number of requests that changed the state.
     pub fn entries(&self) -> u32 {
         self.state.lock().entries
     }
 
-    /// Refuses the next commits. With `has_duplicate`, a duplicate of the first one is executed right after its refusal.
+    /// Refuses the next commits.
+    ///
+    /// With `has_duplicate`, a duplicate of the first commit is executed right after its refusal.
     pub fn refuse_commits(&self, refusals: impl IntoIterator<Item = Refusal>, has_duplicate: bool) {
         let mut state = self.state.lock();
-        (state.refusals, state.has_duplicate) = (refusals.into_iter().collect(), has_duplicate);
+        state.refusals = refusals.into_iter().collect();
+        state.has_duplicate = has_duplicate;
     }
 
     /// Returns the commits that have arrived since the last call.
@@ -117,16 +129,17 @@ impl Metadata {
 
     /// Returns the number of uploads that were opened. Small blobs need none.
     pub fn uploads_opened(&self) -> u64 {
-        self.state.lock().created
+        self.state.lock().uploads_opened
     }
 
-    /// Returns the highest epoch of all groups of chunks. The epoch rises when a group gets other storage nodes.
+    /// Returns the highest epoch of any group. Each new placement raises a group's epoch.
     pub fn highest_epoch(&self) -> Epoch {
         let state = self.state.lock();
         let groups = state.blobs.values().flat_map(|blob| blob.groups.values());
         groups.map(|group| group.epoch).max().unwrap()
     }
 
+    /// Returns the request handler of one metadata node.
     pub fn member(self: &Arc<Metadata>, world: &World, node: NodeId) -> Arc<dyn Dispatch> {
         Arc::new(Member { metadata: Arc::clone(self), world: world.clone(), node })
     }
@@ -143,69 +156,87 @@ impl Metadata {
         }
     }
 
+    /// Opens an upload and places its first group.
     fn create(&self, request: CreateBlob) -> Result<CreatedBlob, Refusal> {
         let mut state = self.state.lock();
-        if let Some((blob, known)) = state.blobs.iter().find(|(_, blob)| blob.has_nonce(request.nonce)) {
-            let first_group = known.groups.get(&GroupIndex(0)).cloned();
+
+        // A retry gets the upload that the first attempt opened.
+        if let Some((blob, upload)) = state.blobs.iter().find(|(_, blob)| blob.has_nonce(request.nonce)) {
+            let first_group = upload.groups.get(&GroupIndex(0)).cloned();
             return Ok(CreatedBlob { blob: *blob, replication: REPLICATION, first_group });
         }
+
         state.check_target(&request.target)?;
         state.entries += 1;
-        state.created += 1;
-        let blob = BlobNumber(state.created);
+        state.uploads_opened += 1;
+
+        let blob = BlobNumber(state.uploads_opened);
         let first_group = self.place(blob, GroupIndex(0), Epoch::FIRST, &[]);
         let groups = BTreeMap::from([(GroupIndex(0), first_group.clone())]);
         state.blobs.insert(blob, Blob { create: Some(request), groups, chunks: BTreeMap::new() });
         Ok(CreatedBlob { blob, replication: REPLICATION, first_group: Some(first_group) })
     }
 
+    /// Places a small blob without opening an upload.
     fn prepare(&self, request: &PrepareBlob) -> Result<PreparedBlob, Refusal> {
         let mut state = self.state.lock();
         state.check_target(&request.target)?;
-        state.prepared += 1;
-        let placement = self.place(BlobNumber(1_000_000 + state.prepared), GroupIndex(0), Epoch::FIRST, &[]);
+
+        state.small_blobs_prepared += 1;
+        let number = BlobNumber(SMALL_BLOB_NUMBER_BASE + state.small_blobs_prepared);
+        let placement = self.place(number, GroupIndex(0), Epoch::FIRST, &[]);
         Ok(PreparedBlob { replication: REPLICATION, placement, permit: TOKEN })
     }
 
+    /// Chooses a group's storage nodes. Uses `excluded` nodes only to reach the write quorum.
     fn place(&self, number: BlobNumber, group: GroupIndex, epoch: Epoch, excluded: &[NodeId]) -> GroupPlacement {
-        let good = self.nodes.iter().filter(|node| !excluded.contains(&node.node));
-        let mut nodes: Vec<NodeAddress> = good.copied().take(usize::from(REPLICATION)).collect();
-        let rest = self.nodes.iter().filter(|node| excluded.contains(&node.node)).copied();
-        let missing = usize::from(QUORUM).saturating_sub(nodes.len());
-        nodes.extend(rest.take(missing));
+        let preferred_nodes = self.nodes.iter().filter(|node| !excluded.contains(&node.node));
+        let mut nodes: Vec<NodeAddress> = preferred_nodes.copied().take(usize::from(REPLICATION)).collect();
+        let fallback_nodes = self.nodes.iter().filter(|node| excluded.contains(&node.node)).copied();
+        let shortfall = usize::from(QUORUM).saturating_sub(nodes.len());
+        nodes.extend(fallback_nodes.take(shortfall));
+
         let tokens = vec![TOKEN; nodes.len()];
         let chunk_size = ChunkSize::default();
-        let (write_quorum, domains) = (WriteQuorum::anywhere(QUORUM), vec![Default::default(); nodes.len()]);
+        let write_quorum = WriteQuorum::anywhere(QUORUM);
+        let domains = vec![Default::default(); nodes.len()];
         let blob = BlobId { number, random: number.0 ^ 0x5eed };
         GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes, domains, tokens }
     }
 
+    /// Records the request's chunk reports, and places the group under the requested epoch.
     fn allocate(&self, request: AllocateGroup) -> Result<GroupPlacement, Refusal> {
         let mut state = self.state.lock();
         let blob = state.open(request.blob, request.nonce)?;
-        if let Some(known) = blob.groups.get(&request.group)
-            && known.epoch >= request.epoch
+
+        // Keep the current placement if its epoch is high enough.
+        if let Some(current_placement) = blob.groups.get(&request.group)
+            && current_placement.epoch >= request.epoch
         {
-            let known = known.clone();
+            let current_placement = current_placement.clone();
             if !request.reports.is_empty() {
-                blob.take(&request.reports)?;
+                blob.record_reports(&request.reports)?;
                 state.entries += 1;
             }
-            return Ok(known);
+            return Ok(current_placement);
         }
-        blob.take(&request.reports)?;
+
+        blob.record_reports(&request.reports)?;
         let placement = self.place(request.blob, request.group, request.epoch, &request.excluded);
         blob.groups.insert(request.group, placement.clone());
         state.entries += 1;
         Ok(placement)
     }
 
+    /// Hands the target's newest open upload to the caller, if it has the same source.
     fn resume(&self, request: &ResumeUpload) -> Result<FoundUpload, Refusal> {
         let mut state = self.state.lock();
         state.check_target(&request.target)?;
-        let fits = |blob: &Blob| blob.create.as_ref().is_some_and(|create| create.target == request.target);
-        let newest = state.blobs.iter_mut().rev().find(|(_, blob)| fits(blob));
-        let Some((id, blob)) = newest else { return Ok(FoundUpload::Nothing) };
+
+        let has_same_target = |blob: &Blob| blob.create.as_ref().is_some_and(|create| create.target == request.target);
+        let newest_upload = state.blobs.iter_mut().rev().find(|(_, blob)| has_same_target(blob));
+        let Some((id, blob)) = newest_upload else { return Ok(FoundUpload::Nothing) };
+
         let create = blob.create.as_mut().unwrap();
         let difference = if create.size_hint != Some(request.size) {
             Some(UploadDifference::Size)
@@ -219,56 +250,64 @@ impl Metadata {
         if let Some(difference) = difference {
             return Ok(FoundUpload::Other(difference));
         }
-        let (groups, reported) = (blob.groups.len(), blob.chunks.len() as u64);
-        let resumed =
+
+        let groups = blob.groups.len();
+        let reported = blob.chunks.len() as u64;
+        let upload =
             ResumedUpload { blob: *id, replication: REPLICATION, groups: u32::try_from(groups).unwrap(), reported };
+
+        // Replace the nonce, so that the previous client can no longer use the upload.
         if create.nonce != request.nonce {
             create.nonce = request.nonce;
             state.entries += 1;
         }
-        Ok(FoundUpload::Resumed(resumed))
+        Ok(FoundUpload::Resumed(upload))
     }
 
+    /// Returns one page of an open upload's placements and reported chunks.
     fn locate_upload(&self, request: &LocateUpload) -> Result<UploadPage, Refusal> {
         let mut state = self.state.lock();
         let blob = state.open(request.blob, request.nonce)?;
-        // Pages are short, so that clients must request the rest.
-        let groups = blob.groups.range(request.first..).take(request.limit.min(2) as usize);
+
+        let groups = blob.groups.range(request.first..).take(request.limit.min(PAGE_GROUPS_MAX) as usize);
         let groups = groups.map(|(index, placement)| {
             let chunks = blob.chunks.range(index.chunk(0)..=index.chunk(CHUNKS_PER_GROUP - 1));
-            let recorded = |(index, copies): (&ChunkIndex, &Copies)| RecordedChunk {
+            let to_record = |(index, chunk): (&ChunkIndex, &StoredChunk)| RecordedChunk {
                 index: *index,
-                epoch: copies.epoch,
-                length: copies.length,
-                checksum: copies.checksum,
+                epoch: chunk.epoch,
+                length: chunk.length,
+                checksum: chunk.checksum,
             };
-            UploadGroup { placement: placement.clone(), chunks: chunks.map(recorded).collect() }
+            UploadGroup { placement: placement.clone(), chunks: chunks.map(to_record).collect() }
         });
         Ok(UploadPage { groups: groups.collect() })
     }
 
-    /// Executes a request unless its result is known.
+    /// Executes a request once. A retry gets the saved result.
     fn once<R, T: Clone + Send + 'static>(
         &self,
         Once { key, request }: Once<R>,
         execute: impl FnOnce(&mut State, RequestKey, R) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         let mut state = self.state.lock();
-        if let Some(known) = state.results.get(&key.id) {
-            return Ok(known.downcast_ref::<T>().unwrap().clone());
+        if let Some(saved_result) = state.results.get(&key.id) {
+            return Ok(saved_result.downcast_ref::<T>().unwrap().clone());
         }
+
         let result = execute(&mut state, key, request)?;
         state.entries += 1;
         state.results.insert(key.id, Box::new(result.clone()));
         Ok(result)
     }
 
+    /// Executes a commit, unless the test has queued a refusal for it.
     fn commit(&self, request: Once<Commit>) -> Result<Committed, Refusal> {
-        let (refusal, has_duplicate) = {
-            let mut state = self.state.lock();
-            state.commits.push(request.clone());
-            (state.refusals.pop_front(), std::mem::take(&mut state.has_duplicate))
-        };
+        let mut state = self.state.lock();
+        state.commits.push(request.clone());
+        let refusal = state.refusals.pop_front();
+        let has_duplicate = std::mem::take(&mut state.has_duplicate);
+        drop(state);
+
         let Some(refusal) = refusal else { return self.once(request, State::commit) };
         if has_duplicate {
             self.once(request, State::commit).unwrap();
@@ -276,19 +315,23 @@ impl Metadata {
         Err(refusal)
     }
 
+    /// Returns one page of a committed blob's chunk locations.
     fn locate(&self, request: &LocateGroups) -> Result<GroupPage, Refusal> {
         let state = self.state.lock();
-        let blob = state.blobs.get(&request.blob).filter(|_| state.namespace.uses(request.inode, request.blob));
-        let blob = blob.ok_or(Refusal::NotFound)?;
-        let last = blob.chunks.keys().next_back().ok_or(Refusal::NotFound)?.group().0;
-        // Pages are short, so that clients must request the rest.
-        let groups = (request.first.0..=last).take(request.limit.min(2) as usize);
+        let blob = state.blobs.get(&request.blob).ok_or(Refusal::NotFound)?;
+        if !state.namespace.uses(request.inode, request.blob) {
+            return Err(Refusal::NotFound);
+        }
+
+        let last_group = blob.chunks.keys().next_back().ok_or(Refusal::NotFound)?.group().0;
+        let groups = (request.first.0..=last_group).take(request.limit.min(PAGE_GROUPS_MAX) as usize);
         let groups = groups.map(|group| blob.locate(GroupIndex(group))).collect();
         Ok(GroupPage { groups, addresses: self.nodes.clone(), tokens: vec![TOKEN; self.nodes.len()] })
     }
 }
 
 impl State {
+    /// Refuses an upload that would create a file under an existing name.
     fn check_target(&self, target: &UploadTarget) -> Result<(), Refusal> {
         match target {
             UploadTarget::Create(path) if self.namespace.find(&FileTarget::Path(path.clone())).is_some() => {
@@ -298,41 +341,60 @@ impl State {
         }
     }
 
+    /// Returns the blob of an open upload, if `nonce` still owns it.
     fn open(&mut self, blob: BlobNumber, nonce: UploadNonce) -> Result<&mut Blob, Refusal> {
         self.blobs.get_mut(&blob).filter(|blob| blob.has_nonce(nonce)).ok_or(Refusal::UploadGone)
     }
 
     fn commit(&mut self, key: RequestKey, commit: Commit) -> Result<Committed, Refusal> {
-        let uploaded = match &commit.upload {
+        let extent = match &commit.upload {
+            Some(upload) => Some(self.record_upload(upload)?),
             None => None,
-            Some(UploadedBytes::Small(small) | UploadedBytes::Ahead(small)) => {
+        };
+        let reply = self.namespace.commit(key, commit.with_upload(extent))?;
+
+        // Close the upload.
+        if let Some(extent) = extent
+            && let Some(blob) = self.blobs.get_mut(&extent.blob)
+        {
+            blob.create = None;
+        }
+        Ok(reply)
+    }
+
+    /// Records an upload's last chunks. Returns an extent that covers the whole blob.
+    fn record_upload(&mut self, upload: &UploadedBytes) -> Result<Extent, Refusal> {
+        let whole_blob =
+            |blob, length: u64, chunk_size| Extent { offset: 0, blob, blob_size: length, chunk_size, from: 0, length };
+
+        match upload {
+            UploadedBytes::Small(small) | UploadedBytes::Ahead(small) => {
                 let placement = small.prepared.placement.clone();
-                let (number, groups) = (placement.blob.number, BTreeMap::from([(GroupIndex(0), placement)]));
+                let number = placement.blob.number;
+                let groups = BTreeMap::from([(GroupIndex(0), placement)]);
                 let mut blob = Blob { create: None, groups, chunks: BTreeMap::new() };
-                blob.take(&[GroupReport {
+
+                blob.record_reports(&[GroupReport {
                     group: GroupIndex(0),
                     epoch: Epoch::FIRST,
                     chunks: vec![small.chunk.clone()],
                 }])?;
                 self.blobs.insert(number, blob);
-                Some((number, small.chunk.length.into(), small.chunk_size))
+                Ok(whole_blob(number, small.chunk.length.into(), small.chunk_size))
             }
-            Some(UploadedBytes::Open(upload)) => {
+            UploadedBytes::Open(upload) => {
                 let blob = self.open(upload.blob, upload.nonce)?;
-                blob.take(&upload.reports)?;
+                blob.record_reports(&upload.reports)?;
+
                 let chunk_size = blob.create.as_ref().unwrap().chunk_size;
-                let (reported, expected) = (blob.chunks.len() as u64, chunk_size.chunk_count(upload.size));
+                let reported = blob.chunks.len() as u64;
+                let expected = chunk_size.chunk_count(upload.size);
                 if reported != expected {
                     return Err(Refusal::Incomplete { reported, expected });
                 }
-                Some((upload.blob, upload.size, chunk_size))
+                Ok(whole_blob(upload.blob, upload.size, chunk_size))
             }
-        };
-        let whole =
-            |(blob, length, chunk_size)| Extent { offset: 0, blob, blob_size: length, chunk_size, from: 0, length };
-        let committed = self.namespace.commit(key, commit.with_upload(uploaded.map(whole)))?;
-        uploaded.and_then(|(blob, ..)| self.blobs.get_mut(&blob)?.create.take());
-        Ok(committed)
+        }
     }
 }
 
@@ -341,41 +403,46 @@ impl Blob {
         self.create.as_ref().is_some_and(|create| create.nonce == nonce)
     }
 
-    fn take(&mut self, reports: &[GroupReport]) -> Result<(), Refusal> {
+    /// Checks each reported chunk against its group's placement, and records it.
+    fn record_reports(&mut self, reports: &[GroupReport]) -> Result<(), Refusal> {
         for report in reports {
             let placement = self.groups.get(&report.group).ok_or(Refusal::BadReport)?;
             if placement.epoch != report.epoch {
                 return Err(Refusal::StaleEpoch { current: placement.epoch });
             }
+
             for chunk in &report.chunks {
-                let placed = |node: &NodeId| placement.nodes.iter().any(|known| known.node == *node);
-                if chunk.holders.len() < usize::from(QUORUM) || !chunk.holders.iter().all(placed) {
+                let is_in_placement = |node: &NodeId| placement.nodes.iter().any(|address| address.node == *node);
+                if chunk.holders.len() < usize::from(QUORUM) || !chunk.holders.iter().all(is_in_placement) {
                     return Err(Refusal::BadReport);
                 }
-                let copies = Copies {
+
+                let record = StoredChunk {
                     epoch: report.epoch,
                     length: chunk.length,
                     checksum: chunk.checksum,
                     holders: chunk.holders.clone(),
                 };
-                self.chunks.insert(chunk.index, copies);
+                self.chunks.insert(chunk.index, record);
             }
         }
         Ok(())
     }
 
+    /// Returns a group's chunks and the nodes that hold them.
     fn locate(&self, group: GroupIndex) -> GroupLocations {
-        let mut held: BTreeMap<NodeId, ChunkMask> = BTreeMap::new();
+        let mut chunks_by_node: BTreeMap<NodeId, ChunkMask> = BTreeMap::new();
         let mut chunks = Vec::new();
         for slot in 0..CHUNKS_PER_GROUP {
-            let Some(copies) = self.chunks.get(&group.chunk(slot)) else { break };
-            chunks.push(ChunkLocation { epoch: copies.epoch, checksum: copies.checksum });
-            for node in &copies.holders {
-                let mask = held.entry(*node).or_default();
+            let Some(chunk) = self.chunks.get(&group.chunk(slot)) else { break };
+            chunks.push(ChunkLocation { epoch: chunk.epoch, checksum: chunk.checksum });
+            for node in &chunk.holders {
+                let mask = chunks_by_node.entry(*node).or_default();
                 *mask = mask.union(ChunkMask::of(slot));
             }
         }
-        let holders = held
+
+        let holders = chunks_by_node
             .into_iter()
             .map(|(node, held)| GroupHolder { node, held, bad: ChunkMask(0), verified: ChunkMask::EMPTY })
             .collect();
@@ -384,6 +451,7 @@ impl Blob {
     }
 }
 
+/// The request handler of one fake metadata node.
 struct Member {
     metadata: Arc<Metadata>,
     world: World,
@@ -394,32 +462,54 @@ impl Dispatch for Member {
     fn dispatch(&self, inbound: InboundRequest) {
         let metadata = Arc::clone(&self.metadata);
         let node = self.node;
+
         self.world.scope.spawn_request(async move {
-            let (metadata, leading) = (&*metadata, Some(node));
-            /// Serves a request that must take effect once, with a method of the namespace.
+            let metadata = &*metadata;
+            let required_leader = Some(node);
+
+            /// Serves a request with a method of [`Namespace`]. A retry gets the saved result.
             macro_rules! change {
                 ($method:ident) => {
-                    answer(inbound, metadata, leading, |r| {
-                        metadata.once(r, |state, key, r| state.namespace.$method(key, r))
+                    answer(inbound, metadata, required_leader, |request| {
+                        metadata.once(request, |state, key, request| state.namespace.$method(key, request))
                     })
                     .await
                 };
             }
+
             let stat = |target| metadata.state.lock().namespace.stat(&target);
             match inbound.method {
                 WhoLeads::METHOD => answer::<WhoLeads>(inbound, metadata, None, |_| Ok(metadata.who_leads())).await,
-                ShowTime::METHOD => answer::<ShowTime>(inbound, metadata, leading, |_| Ok(metadata.time())).await,
-                CreateBlob::METHOD => answer(inbound, metadata, leading, |r| metadata.create(r)).await,
-                AllocateGroup::METHOD => answer(inbound, metadata, leading, |r| metadata.allocate(r)).await,
-                PrepareBlob::METHOD => answer(inbound, metadata, leading, |r| metadata.prepare(&r)).await,
-                Once::<Commit>::METHOD => answer(inbound, metadata, leading, |r| metadata.commit(r)).await,
-                ResumeUpload::METHOD => answer(inbound, metadata, leading, |r| metadata.resume(&r)).await,
-                LocateUpload::METHOD => answer(inbound, metadata, leading, |r| metadata.locate_upload(&r)).await,
-                LocateGroups::METHOD => answer(inbound, metadata, leading, |r| metadata.locate(&r)).await,
-                StatFile::METHOD => answer(inbound, metadata, leading, |r: StatFile| stat(r.target)).await,
+                ShowTime::METHOD => {
+                    answer::<ShowTime>(inbound, metadata, required_leader, |_| Ok(metadata.time())).await
+                }
+                CreateBlob::METHOD => {
+                    answer(inbound, metadata, required_leader, |request| metadata.create(request)).await
+                }
+                AllocateGroup::METHOD => {
+                    answer(inbound, metadata, required_leader, |request| metadata.allocate(request)).await
+                }
+                PrepareBlob::METHOD => {
+                    answer(inbound, metadata, required_leader, |request| metadata.prepare(&request)).await
+                }
+                Once::<Commit>::METHOD => {
+                    answer(inbound, metadata, required_leader, |request| metadata.commit(request)).await
+                }
+                ResumeUpload::METHOD => {
+                    answer(inbound, metadata, required_leader, |request| metadata.resume(&request)).await
+                }
+                LocateUpload::METHOD => {
+                    answer(inbound, metadata, required_leader, |request| metadata.locate_upload(&request)).await
+                }
+                LocateGroups::METHOD => {
+                    answer(inbound, metadata, required_leader, |request| metadata.locate(&request)).await
+                }
+                StatFile::METHOD => {
+                    answer(inbound, metadata, required_leader, |request: StatFile| stat(request.target)).await
+                }
                 OpenEntry::METHOD => {
-                    let open = |r: OpenEntry| {
-                        let entry = metadata.with(|it| it.find(&r.target));
+                    let open = |request: OpenEntry| {
+                        let entry = metadata.with(|namespace| namespace.find(&request.target));
                         Ok(OpenedEntry {
                             entry,
                             rights: Rights::ALL,
@@ -428,22 +518,35 @@ impl Dispatch for Member {
                             locations: GroupPage::default(),
                         })
                     };
-                    answer(inbound, metadata, leading, open).await;
+                    answer(inbound, metadata, required_leader, open).await;
                 }
                 FindEntry::METHOD => {
-                    let found = |target| FoundEntry {
-                        entry: metadata.with(|it| it.find(&target)),
+                    let find = |target| FoundEntry {
+                        entry: metadata.with(|namespace| namespace.find(&target)),
                         rights: Rights::ALL,
                         is_sealed: false,
                         is_read_only: false.into(),
                     };
-                    answer(inbound, metadata, leading, |r: FindEntry| Ok(found(r.target))).await;
+                    answer(inbound, metadata, required_leader, |request: FindEntry| Ok(find(request.target))).await;
                 }
-                ListFiles::METHOD => answer(inbound, metadata, leading, |r| Ok(metadata.with(|it| it.list(&r)))).await,
+                ListFiles::METHOD => {
+                    answer(inbound, metadata, required_leader, |request| {
+                        Ok(metadata.with(|namespace| namespace.list(&request)))
+                    })
+                    .await
+                }
                 ListDeleted::METHOD => {
-                    answer(inbound, metadata, leading, |r| Ok(metadata.with(|it| it.list_deleted(&r)))).await
+                    answer(inbound, metadata, required_leader, |request| {
+                        Ok(metadata.with(|namespace| namespace.list_deleted(&request)))
+                    })
+                    .await
                 }
-                ListExtents::METHOD => answer(inbound, metadata, leading, |r| metadata.with(|it| it.extents(&r))).await,
+                ListExtents::METHOD => {
+                    answer(inbound, metadata, required_leader, |request| {
+                        metadata.with(|namespace| namespace.extents(&request))
+                    })
+                    .await
+                }
                 Once::<DeleteFile>::METHOD => change!(delete),
                 Once::<DeleteFiles>::METHOD => change!(delete_files),
                 Once::<MakeDirectory>::METHOD => change!(make_directory),
@@ -457,29 +560,35 @@ impl Dispatch for Member {
     }
 }
 
-/// Replies to one request. With `leading`, refuses the request unless that node is the leader.
+/// Executes one request and replies, unless the test asked to lose the reply.
+///
+/// If `required_leader` names a node that is not the leader, the request is refused.
 async fn answer<R: Request>(
     inbound: InboundRequest,
     metadata: &Metadata,
-    leading: Option<NodeId>,
+    required_leader: Option<NodeId>,
     work: impl FnOnce(R) -> Result<R::Reply, Refusal>,
 ) {
     let leader = metadata.who_leads().leader;
-    let leads = leading.is_none() || leading == leader.map(|leader| leader.node);
+    let may_serve = required_leader.is_none() || required_leader == leader.map(|leader| leader.node);
     let outcome = match inbound.decode::<R>() {
-        Ok(_) if !leads => Err(Refusal::NotLeader { leader }),
+        Ok(_) if !may_serve => Err(Refusal::NotLeader { leader }),
         Ok(request) => work(request),
         Err(refusal) => Err(refusal),
     };
-    let lost = leading.is_some() && leads && {
+
+    let mut is_reply_lost = false;
+    if required_leader.is_some() && may_serve {
         let mut state = metadata.state.lock();
-        let lost = state.answers_to_lose > 0;
+        is_reply_lost = state.answers_to_lose > 0;
         state.answers_to_lose = state.answers_to_lose.saturating_sub(1);
-        lost
-    };
+    }
+
     let exchange = inbound.into_exchange();
+    if is_reply_lost {
+        return;
+    }
     let _ = match outcome {
-        _ if lost => return,
         Ok(reply) => exchange.reply(&reply).await,
         Err(refusal) => exchange.refuse(refusal).await,
     };

@@ -1,4 +1,6 @@
-//! The files, directories and trash of the fake metadata cluster. Names are whole names, and only kept directories exist.
+//! The files, directories and trash of the fake metadata cluster.
+//!
+//! Entries are keyed by their full paths. A directory exists only if a client created it explicitly.
 
 use dfs_core::id::{BlobNumber, CommitNumber, InodeId, Revision};
 use dfs_core::limit::{RANGE_BYTES, RANGE_EXTENTS_CROWDED};
@@ -15,35 +17,42 @@ const PAGE: usize = 2;
 
 #[derive(Default)]
 pub struct Namespace {
-    /// The last inode number, commit number or number of a removal.
+    /// One counter for inode numbers, commit numbers and trash item numbers.
     counter: u64,
     inodes: BTreeMap<InodeId, ListEntry>,
     names: BTreeMap<FileName, InodeId>,
     /// The extents of all revisions that can be read.
     revisions: BTreeMap<Revision, Vec<Extent>>,
     trash: Vec<DeletedFile>,
-    /// The file that only a merge can change.
+    /// A file that refuses edits with `TooManyExtents` until it is merged.
     full: Option<InodeId>,
 }
 
 impl Namespace {
-    /// Pretends that a file has so many extents that only a merge can change it. Its first bytes get an extent each.
+    /// Pretends that a file has so many extents that only a merge can change it.
+    ///
+    /// Splits the start of the file into one-byte extents.
     pub fn fill_with_extents(&mut self, file: &FileInfo) {
         let extents = self.revisions.get_mut(&file.revision()).unwrap();
-        let (first, count) = (extents[0], RANGE_EXTENTS_CROWDED / 2);
-        let byte = |number| Extent { offset: number, from: first.from + number, length: 1, ..first };
-        extents.splice(..1, (0..count).map(byte).chain([Extent { length: first.length - count, ..byte(count) }]));
+        let first = extents[0];
+        let count = RANGE_EXTENTS_CROWDED / 2;
+
+        let one_byte = |offset| Extent { offset, from: first.from + offset, length: 1, ..first };
+        let remainder = Extent { length: first.length - count, ..one_byte(count) };
+        extents.splice(..1, (0..count).map(one_byte).chain([remainder]));
         self.full = Some(file.inode);
     }
 
-    /// Ends the time in which this revision can be read.
+    /// Expires a revision, so that it can no longer be read.
     pub fn expire(&mut self, revision: Revision) {
         self.revisions.remove(&revision);
     }
 
     /// Makes everything in the trash older.
     pub fn age_trash(&mut self, milliseconds: u64) {
-        self.trash.iter_mut().for_each(|item| item.removed_ms += milliseconds);
+        for item in &mut self.trash {
+            item.removed_ms += milliseconds;
+        }
     }
 
     pub fn find(&self, target: &FileTarget) -> Option<ListEntry> {
@@ -60,13 +69,15 @@ impl Namespace {
         }
     }
 
+    /// Returns whether any readable revision of the inode uses the blob.
     pub fn uses(&self, inode: InodeId, blob: BlobNumber) -> bool {
         let mut revisions = self.revisions.iter().filter(|(revision, _)| revision.inode == inode);
         revisions.any(|(_, extents)| extents.iter().any(|extent| extent.blob == blob))
     }
 
+    /// Returns a revision's extents, clipped to the requested span.
     pub fn extents(&self, request: &ListExtents) -> Result<ExtentList, Refusal> {
-        let cut = |extent: &Extent| {
+        let clip = |extent: &Extent| {
             let part = extent.span().overlap(request.span)?;
             Some(Extent {
                 offset: part.offset,
@@ -75,15 +86,18 @@ impl Namespace {
                 ..*extent
             })
         };
-        let extents = self.revisions.get(&request.revision).ok_or(Refusal::NotFound)?.iter().filter_map(cut).collect();
+
+        let extents = self.revisions.get(&request.revision).ok_or(Refusal::NotFound)?.iter().filter_map(clip).collect();
         Ok(ExtentList { extents, end: request.span.end() })
     }
 
     pub fn list(&self, request: &ListFiles) -> EntryPage {
         let entries = self.names.iter().map(|(name, inode)| self.entry(*inode, name));
-        let mut entries: Vec<_> =
-            entries.filter(|it| it.text().starts_with(&request.prefix) && Some(it.text()) > request.after).collect();
+        let mut entries: Vec<_> = entries
+            .filter(|entry| entry.text().starts_with(&request.prefix) && Some(entry.text()) > request.after)
+            .collect();
         entries.sort_by_key(ListEntry::text);
+
         EntryPage {
             passed: Default::default(),
             more: entries.len() > PAGE,
@@ -92,58 +106,76 @@ impl Namespace {
     }
 
     pub fn list_deleted(&self, request: &ListDeleted) -> DeletedPage {
+        // Invert the number in the key, so that the newest item of each name sorts first.
         let key = |item: &DeletedFile| [&item.entry.text()[..], &[0], &(!item.number).to_be_bytes()].concat();
         let items = self.trash.iter().filter(|item| is_named(item, &request.prefix, request.whole_name));
         let mut files: Vec<_> = items.filter(|item| Some(key(item)) > request.after).cloned().collect();
         files.sort_by_key(|item| (item.entry.text(), Reverse(item.number)));
+
         let next = (files.len() > PAGE).then(|| key(&files[PAGE - 1]));
         DeletedPage { files: files.into_iter().take(PAGE).collect(), next }
     }
 
     /// Executes a commit. Its upload is given as one extent.
     pub fn commit(&mut self, key: RequestKey, commit: Commit<Extent>) -> Result<Committed, Refusal> {
-        let present = match &commit.target {
+        let existing_file = match &commit.target {
             CommitTarget::Path(path, _) => self.stat(&FileTarget::Path(path.clone())).ok(),
             CommitTarget::Inode(inode) => Some(self.stat(&FileTarget::Inode(*inode))?),
             CommitTarget::Nameless(..) | CommitTarget::Object(_) | CommitTarget::Part(_) => {
                 return Err(Refusal::UnknownMethod);
             }
         };
-        match (commit.expect, present.as_ref().map(FileInfo::revision)) {
+        match (commit.expect, existing_file.as_ref().map(FileInfo::revision)) {
             (Expect::Absent, Some(_)) => return Err(Refusal::NameExists),
-            (Expect::Revision(expected), found) if found != Some(expected) => return Err(Refusal::Replaced),
+            (Expect::Revision(expected), actual) if actual != Some(expected) => return Err(Refusal::Replaced),
             _ => {}
         }
-        let kept = present.filter(|_| commit.mode != CommitMode::Replace);
+
+        // A replacement creates a new inode. All other modes edit the existing one.
+        let edited_file = if commit.mode == CommitMode::Replace { None } else { existing_file };
         if commit.mode == CommitMode::Merge {
             self.full = None;
-        } else if kept.as_ref().is_some_and(|file| self.full == Some(file.inode)) {
+        } else if edited_file.as_ref().is_some_and(|file| self.full == Some(file.inode)) {
             return Err(Refusal::TooManyExtents { span: (0..RANGE_BYTES).into() });
         }
-        let previous = kept.as_ref().map(FileInfo::revision);
+
+        let previous = edited_file.as_ref().map(FileInfo::revision);
         let mut extents = match commit.base.or(previous) {
             Some(revision) => self.extents(&ListExtents { revision, span: (0..u64::MAX).into() })?.extents,
             None => Vec::new(),
         };
-        let shift = kept.as_ref().filter(|_| commit.mode == CommitMode::Append).map_or(0, |file| file.size);
+
+        // Write the uploaded ranges over the old extents. An append's offsets count from the end of the file.
+        let shift = match &edited_file {
+            Some(file) if commit.mode == CommitMode::Append => file.size,
+            _ => 0,
+        };
         let mut from = 0;
         for range in commit.ranges.iter().filter(|range| range.is_uploaded()) {
-            let (offset, length) = (shift + range.span.offset, range.span.length);
-            extents = covered(&extents, Extent { offset, from, length, ..commit.upload.unwrap() });
+            let offset = shift + range.span.offset;
+            let length = range.span.length;
+            extents = overwrite(&extents, Extent { offset, from, length, ..commit.upload.unwrap() });
             from += length;
         }
-        let mut file = match (kept, &commit.target) {
+
+        let mut file = match (edited_file, &commit.target) {
             (Some(file), _) => file,
             (None, CommitTarget::Path(path, new)) => self.create(key, &path.name, new.attributes, commit.upload),
             (None, _) => return Err(Refusal::UnknownMethod),
         };
         if commit.mode != CommitMode::Merge {
-            file.commit = CommitNumber(self.draw());
+            file.commit = CommitNumber(self.next_number());
         }
         file.size = shift + commit.size;
         file.attributes = commit.attributes.apply(file.attributes);
-        file.blob = extents.first().filter(|it| it.length == file.size && it.length == it.blob_size).map(|it| it.blob);
+
+        // A file that consists of one whole blob names that blob and reports no extents.
+        file.blob = extents
+            .first()
+            .filter(|extent| extent.length == file.size && extent.length == extent.blob_size)
+            .map(|extent| extent.blob);
         file.extents = if file.blob.is_some() { 0 } else { u32::try_from(extents.len()).unwrap() };
+
         self.revisions.insert(file.revision(), extents);
         self.inodes.insert(file.inode, ListEntry::File(file.clone()));
         Ok(Committed { file, previous, crowded: Vec::new(), object: None })
@@ -154,6 +186,7 @@ impl Namespace {
         if request.expected.is_some_and(|expected| expected != file.inode) {
             return Err(Refusal::NotFound);
         }
+
         self.remove(key, &file.name, RemovalReason::Deleted);
         Ok(FileInfo { links: file.links - 1, ..file })
     }
@@ -165,8 +198,7 @@ impl Namespace {
     pub fn make_directory(&mut self, key: RequestKey, request: MakeDirectory) -> Result<DirectoryInfo, Refusal> {
         let directory = DirectoryInfo {
             snapshot: Default::default(),
-
-            inode: InodeId(self.draw()),
+            inode: InodeId(self.next_number()),
             parent: InodeId::ROOT,
             name: request.path.name,
             entries: 0,
@@ -176,6 +208,7 @@ impl Namespace {
             changed: key.time,
             extended: ExtendedAttributes::default(),
         };
+
         self.inodes.insert(directory.inode, ListEntry::Directory(directory.clone()));
         self.add(key, &directory.name, directory.inode);
         Ok(directory)
@@ -195,7 +228,10 @@ impl Namespace {
         if self.names.contains_key(&name) && !replaces {
             return Err(Refusal::NameExists);
         }
+
         self.add(key, &name, inode);
+
+        // Remove this name from the trash if the link restored it.
         let entry = self.entry(inode, &name);
         self.trash.retain(|item| (item.entry.inode(), item.entry.text()) != (inode, entry.text()));
         Ok(entry)
@@ -206,25 +242,28 @@ impl Namespace {
         let (ListEntry::File(FileInfo { attributes, .. }) | ListEntry::Directory(DirectoryInfo { attributes, .. })) =
             &mut entry;
         *attributes = request.change.apply(*attributes);
+
         self.inodes.insert(entry.inode(), entry.clone());
         Ok(entry)
     }
 
     /// Purges one file at a time, so that clients must ask again.
     pub fn purge(&mut self, _: RequestKey, request: Purge) -> Result<Purged, Refusal> {
-        let found = self.trash.iter().position(|item| is_named(item, &request.prefix, request.whole_name));
-        let Some(ListEntry::File(file)) = found.map(|found| self.trash.remove(found).entry) else {
+        let position = self.trash.iter().position(|item| is_named(item, &request.prefix, request.whole_name));
+        let Some(ListEntry::File(file)) = position.map(|position| self.trash.remove(position).entry) else {
             return Ok(Purged::default());
         };
+
         self.revisions.retain(|revision, _| revision.inode != file.inode);
         Ok(Purged { files: 1, bytes: file.size, more: true })
     }
 
-    fn draw(&mut self) -> u64 {
+    fn next_number(&mut self) -> u64 {
         self.counter += 1;
         InodeId::ROOT.0 + self.counter
     }
 
+    /// Links a new inode under `name` and returns it as an empty file. The caller stores it.
     fn create(
         &mut self,
         key: RequestKey,
@@ -232,8 +271,9 @@ impl Namespace {
         attributes: FileAttributes,
         upload: Option<Extent>,
     ) -> FileInfo {
-        let inode = InodeId(self.draw());
+        let inode = InodeId(self.next_number());
         self.add(key, name, inode);
+
         FileInfo {
             inode,
             name: name.clone(),
@@ -260,16 +300,21 @@ impl Namespace {
         }
     }
 
+    /// Links an inode under `name`, and moves any previous entry to the trash.
     fn add(&mut self, key: RequestKey, name: &FileName, inode: InodeId) {
         self.remove(key, name, RemovalReason::Replaced);
         self.names.insert(name.clone(), inode);
         self.count_link(name, inode, key.time, 1);
     }
 
+    /// Moves the entry `name` to the trash, if it exists.
     fn remove(&mut self, key: RequestKey, name: &FileName, reason: RemovalReason) {
         let Some(inode) = self.names.remove(name) else { return };
         self.count_link(name, inode, key.time, -1);
-        let (entry, operation, number) = (self.entry(inode, name), key.operation, self.draw());
+
+        let entry = self.entry(inode, name);
+        let operation = key.operation;
+        let number = self.next_number();
         self.trash.push(DeletedFile {
             written_ms: Default::default(),
             entry,
@@ -286,6 +331,7 @@ impl Namespace {
         if let Some(ListEntry::File(file)) = self.inodes.get_mut(&inode) {
             file.links = file.links.saturating_add_signed(change);
         }
+
         let parent =
             name.to_string().rsplit_once('/').and_then(|(parent, _)| self.names.get(&FileName::new(parent).unwrap()));
         if let Some(ListEntry::Directory(directory)) = parent.and_then(|parent| self.inodes.get_mut(parent)) {
@@ -295,17 +341,21 @@ impl Namespace {
     }
 }
 
+/// Returns whether the item's name starts with `prefix` or, with `whole_name`, equals it.
 fn is_named(item: &DeletedFile, prefix: &[u8], whole_name: bool) -> bool {
     if whole_name { *item.entry.text() == *prefix } else { item.entry.text().starts_with(prefix) }
 }
 
 /// Returns the extents of a file after `new` was written over them.
-fn covered(extents: &[Extent], new: Extent) -> Vec<Extent> {
+fn overwrite(extents: &[Extent], new: Extent) -> Vec<Extent> {
     let within = |span: FileSpan| {
         extents.iter().filter_map(move |old| {
             let FileSpan { offset, length } = span.overlap(FileSpan { offset: old.offset, length: old.length })?;
             Some(Extent { offset, length, from: old.from + (offset - old.offset), ..*old })
         })
     };
-    within((0..new.offset).into()).chain([new]).chain(within((new.offset + new.length..u64::MAX).into())).collect()
+
+    let head = within((0..new.offset).into());
+    let tail = within((new.offset + new.length..u64::MAX).into());
+    head.chain([new]).chain(tail).collect()
 }

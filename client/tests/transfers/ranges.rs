@@ -1,5 +1,6 @@
-//! Tests of reading a range of a file: the client delivers exactly these bytes and reads only the blocks that contain
-//! them.
+//! Tests of reading a range of a file.
+//!
+//! The client delivers exactly the requested bytes, and reads only the blocks that contain them.
 
 use crate::fake::{Cluster, content};
 use crate::finding::{named, request};
@@ -26,28 +27,29 @@ async fn get(client: &Client, range: &str) -> Result<Vec<u8>, ClientError> {
     client.download(&file, &request)?.read_all().await
 }
 
-/// Returns the blocks that clients have read since the last call, each once, by their index in the file.
+/// Returns the sorted indexes of the file's blocks that were read since the last call.
 fn blocks_read(cluster: &Cluster) -> Vec<usize> {
     let reads = cluster.storage.iter().flat_map(|node| node.take_reads());
     let mut blocks: Vec<usize> = reads
         .flat_map(|read| {
-            let first = read.chunk.index.0 as usize * 3 + read.offset as usize / BLOCK;
-            let end = read.chunk.index.0 as usize * 3 + (read.offset + read.length).div_ceil(BLOCK_BYTES) as usize;
+            let chunk_start = read.chunk.index.0 as usize * (CHUNK / BLOCK);
+            let first = chunk_start + read.offset as usize / BLOCK;
+            let end = chunk_start + (read.offset + read.length).div_ceil(BLOCK_BYTES) as usize;
             first..end
         })
         .collect();
+
     blocks.sort_unstable();
-    // On a busy machine, a late read is repeated.
+    // Drop duplicates, because the client repeats slow reads on a busy machine.
     blocks.dedup();
     blocks
 }
 
-/// Returns the offsets at which blocks, chunks, groups and the file end, and the offsets directly before and after
-/// them.
+/// Returns the offsets at and next to the boundaries of blocks, chunks, groups and the file.
 fn edges() -> Vec<usize> {
     let edges = [0, BLOCK, CHUNK, CHUNK + 2 * BLOCK, GROUP, 2 * GROUP, 2 * GROUP + BLOCK, LENGTH];
-    let around = edges.into_iter().flat_map(|edge| [edge.saturating_sub(1), edge, edge + 1]);
-    around.filter(|byte| *byte < LENGTH).collect::<BTreeSet<usize>>().into_iter().collect()
+    let offsets = edges.into_iter().flat_map(|edge| [edge.saturating_sub(1), edge, edge + 1]);
+    offsets.filter(|byte| *byte < LENGTH).collect::<BTreeSet<usize>>().into_iter().collect()
 }
 
 #[tokio::test]
@@ -57,13 +59,14 @@ async fn a_range_is_exactly_its_bytes_from_exactly_its_blocks() {
     put(&client).await;
     let whole = content(LENGTH);
     let edges = edges();
+
     for (position, first) in edges.iter().enumerate() {
         // Combine each offset with itself, the next two and the last one.
         for last in edges[position..].iter().take(3).chain(edges.last()) {
             let range = format!("{first}-{last}");
             assert!(get(&client, &range).await.unwrap() == whole[*first..=*last], "{range}");
-            let wanted: Vec<usize> = (first / BLOCK..=last / BLOCK).collect();
-            assert_eq!(blocks_read(&cluster), wanted, "{range}");
+            let expected_blocks: Vec<usize> = (first / BLOCK..=last / BLOCK).collect();
+            assert_eq!(blocks_read(&cluster), expected_blocks, "{range}");
         }
     }
 }
@@ -75,6 +78,7 @@ async fn open_ended_ranges_and_suffixes_end_with_the_file() {
     put(&client).await;
     let whole = content(LENGTH);
     let last = LENGTH - 1;
+
     for (range, from) in [
         ("0-".to_owned(), 0),
         (format!("{}-", LENGTH - 7), LENGTH - 7),
@@ -94,12 +98,14 @@ async fn a_range_beyond_the_end_is_an_error_that_names_the_size() {
     let cluster = Cluster::start();
     let client = cluster.client();
     put(&client).await;
+
     for range in [format!("{LENGTH}-"), format!("{LENGTH}-{}", LENGTH + 5), "-0".to_owned()] {
         let error = get(&client, &range).await.unwrap_err();
         assert!(matches!(error, ClientError::RangeBeyondEnd(_)), "{error}");
         assert!(error.to_string().contains(&format!("{LENGTH} bytes")), "{error}");
         assert_eq!(error.kind(), ErrorKind::Refused);
     }
+
     assert!(blocks_read(&cluster).is_empty());
 }
 
@@ -111,8 +117,10 @@ async fn a_part_of_a_chunk_is_checked_as_a_whole_chunk_is() {
         put(&client).await;
         cluster.set_fault(NodeId(1), fault);
         cluster.set_fault(NodeId(3), fault);
-        // The flipped bit is in the middle of the first chunk, which is read from the first node first.
-        let (first, last) = (CHUNK / 2 - 10, CHUNK / 2 + 10);
+
+        // The faults flip a bit in the middle of a chunk. Read that part of chunk 0, for which the client tries node 1 first.
+        let first = CHUNK / 2 - 10;
+        let last = CHUNK / 2 + 10;
         let bytes = get(&client, &format!("{first}-{last}")).await.unwrap();
         assert!(bytes == content(LENGTH)[first..=last], "{fault:?}");
     }
@@ -124,10 +132,12 @@ async fn an_early_start_delivers_the_first_block_before_others_are_read() {
     let client = cluster.client();
     put(&client).await;
     let whole = content(LENGTH);
+
     for first in [0, CHUNK - 1, CHUNK + 7, LENGTH - 2] {
         let range = Some(format!("{first}-").parse().unwrap());
         let request = DownloadRequest { range, starts_early: true, ..DownloadRequest::default() };
         let mut reader = client.download(&client.tree().stat(named("file")).await.unwrap(), &request).unwrap();
+
         let end = (first + 1).next_multiple_of(BLOCK).min(LENGTH);
         assert!(reader.next().await.unwrap().unwrap() == whole[first..end], "{first}");
         if first == 0 {

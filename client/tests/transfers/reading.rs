@@ -16,6 +16,7 @@ async fn reads_spread_over_the_replicas() {
     let client = cluster.client();
     upload(&client, "file", LENGTH).await.unwrap();
     assert_eq!(download(&client, "file").await.unwrap(), content(LENGTH));
+
     let reads: Vec<u32> = cluster.storage.iter().map(|node| node.reads()).collect();
     // Each node serves a third of the reads. On a busy machine, a few late reads are repeated.
     assert!(reads.iter().all(|reads| (10..=20).contains(reads)), "{reads:?}");
@@ -27,6 +28,7 @@ async fn a_replica_with_wrong_bytes_is_replaced_and_its_bytes_reach_nobody() {
         let cluster = Cluster::start();
         let client = cluster.client();
         upload(&client, "file", LENGTH).await.unwrap();
+
         cluster.set_fault(NodeId(2), fault);
         assert_eq!(download(&client, "file").await.unwrap(), content(LENGTH), "{fault:?}");
     }
@@ -37,6 +39,7 @@ async fn a_replica_that_lost_a_chunk_is_replaced() {
     let cluster = Cluster::start();
     let client = cluster.client();
     upload(&client, "file", LENGTH).await.unwrap();
+
     cluster.storage[0].forget();
     cluster.storage[2].forget();
     assert_eq!(download(&client, "file").await.unwrap(), content(LENGTH));
@@ -52,9 +55,10 @@ async fn a_replica_that_hangs_or_is_dead_costs_a_bounded_time() {
             Fault::Dead => cluster.kill(NodeId(1)).await,
             fault => cluster.set_fault(NodeId(1), fault),
         }
-        let begun = Instant::now();
+
+        let start = Instant::now();
         assert_eq!(download(&client, "file").await.unwrap(), content(LENGTH));
-        assert!(begun.elapsed() < Duration::from_secs(4), "{fault:?}: {:?}", begun.elapsed());
+        assert!(start.elapsed() < Duration::from_secs(4), "{fault:?}: {:?}", start.elapsed());
     }
 }
 
@@ -63,9 +67,11 @@ async fn a_chunk_without_any_good_replica_is_an_error_that_names_it() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let info = upload(&client, "file", 3 * 65536).await.unwrap();
+
     cluster.storage[0].forget();
     cluster.set_fault(NodeId(2), Fault::Rotten);
     cluster.set_fault(NodeId(3), Fault::Lying);
+
     let error = download(&client, "file").await.unwrap_err();
     assert!(matches!(&error, ClientError::ChunkUnreadable { attempts, .. } if attempts.len() == 3), "{error}");
     assert!(error.to_string().contains(&format!("chunk {}:0", info.blob.unwrap())), "{error}");
@@ -82,15 +88,20 @@ async fn hanging_replicas_everywhere_are_a_bounded_wait_and_an_error() {
         read_timeout: 5 * tenth,
         ..ClientSettings::default()
     };
+
     let client = cluster.client_with(cluster.metadata.addresses(), settings);
     upload(&client, "file", 65536).await.unwrap();
-    (1..=3).for_each(|node| cluster.set_fault(NodeId(node), Fault::Hangs));
-    let begun = Instant::now();
+    for node in 1..=3 {
+        cluster.set_fault(NodeId(node), Fault::Hangs);
+    }
+
+    let start = Instant::now();
     let error = download(&client, "file").await.unwrap_err();
     assert!(matches!(error, ClientError::ChunkUnreadable { .. }), "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    assert!(start.elapsed() < Duration::from_secs(5));
 }
 
+/// Returns the number of read requests that all storage nodes have received.
 fn reads(cluster: &Cluster) -> u64 {
     cluster.storage.iter().map(|node| u64::from(node.reads())).sum()
 }
@@ -102,15 +113,18 @@ async fn a_slow_caller_is_not_overrun() {
     let file = upload(&client, "file", LENGTH).await.unwrap();
     let request = DownloadRequest { parallel: Some(3), ..DownloadRequest::default() };
     let mut reader = client.download(&file, &request).unwrap();
-    let (mut bytes, mut most) = (Vec::new(), 0);
+
+    let mut bytes = Vec::new();
+    let mut read_ahead_max = 0;
     while let Some(piece) = reader.next().await.unwrap() {
         tokio::time::sleep(Duration::from_millis(5)).await;
         bytes.extend_from_slice(&piece);
-        most = most.max(reads(&cluster) - bytes.len() as u64 / 65536);
+        read_ahead_max = read_ahead_max.max(reads(&cluster) - bytes.len() as u64 / 65536);
     }
+
     assert_eq!(bytes, content(LENGTH));
     // Five chunks are read ahead. On a busy machine, a few late reads are repeated.
-    assert!(most <= 7, "{most} chunks were read ahead");
+    assert!(read_ahead_max <= 7, "{read_ahead_max} chunks were read ahead");
 }
 
 #[tokio::test]
@@ -118,12 +132,17 @@ async fn a_reader_that_is_dropped_stops_reading() {
     let cluster = Cluster::start();
     let client = cluster.client();
     upload(&client, "file", LENGTH).await.unwrap();
-    cluster.storage.iter().for_each(|node| node.set_fault(Fault::Late(Duration::from_millis(100))));
+    for node in &cluster.storage {
+        node.set_fault(Fault::Late(Duration::from_millis(100)));
+    }
+
     let mut reader = client.read("file", ..).await.unwrap();
     reader.next().await.unwrap();
     drop(reader);
+
+    // Let the requests in flight arrive, then check that no more follow.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let before = reads(&cluster);
+    let reads_before = reads(&cluster);
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(reads(&cluster), before);
+    assert_eq!(reads(&cluster), reads_before);
 }

@@ -9,18 +9,20 @@ use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Creates `p/` and `p/sub/` with modes, and one file with a name in each.
-async fn plant(client: &Client) {
+/// Creates the directories `p/` and `p/sub/`, and one file with a hard link in each.
+async fn create_tree(client: &Client) {
     for (name, mode) in [("p", 0o750), ("p/sub", 0o1777)] {
         let attributes = FileAttributes { mode: Some(mode.into()), ..WallTime(1).into() };
         client.tree().make_directory(named(name), attributes).await.unwrap();
     }
+
     let file = upload(client, "p/app.db", 10).await.unwrap();
     client.tree().link(file.inode, named("p/sub/link"), false).await.unwrap();
 }
 
 async fn entries(client: &Client, prefix: &str) -> Vec<ListEntry> {
-    let (mut listing, mut entries) = (client.tree().list(prefix), Vec::new());
+    let mut listing = client.tree().list(prefix);
+    let mut entries = Vec::new();
     while let Some(entry) = listing.next_entry().await.unwrap() {
         entries.push(entry);
     }
@@ -39,34 +41,43 @@ async fn delete(client: &Client, prefix: &str) {
     assert!(removal.stopped.is_none());
 }
 
+/// Restores the deleted entries below `p/`. Panics on any failure.
 async fn restore(client: &Client, scope: RestoreScope) -> Restoration {
-    let done = client.tree().restore_all("p/", scope, |entry, error| panic!("{}: {error}", entry.text())).await;
-    assert!(done.stopped.is_none(), "{done:?}");
-    done
+    let restoration = client.tree().restore_all("p/", scope, |entry, error| panic!("{}: {error}", entry.text())).await;
+    assert!(restoration.stopped.is_none(), "{restoration:?}");
+    restoration
 }
 
 #[tokio::test]
 async fn the_last_operation_is_undone_with_its_directories_and_links() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    plant(&client).await;
+    create_tree(&client).await;
+
+    // Delete a file in an earlier operation, which must not be undone.
     upload(&client, "p/app.db-journal", 1).await.unwrap();
     client.tree().delete(named("p/app.db-journal"), None).await.unwrap();
     cluster.metadata.with(|files| files.age_trash(60_000));
+
     let before = entries(&client, "p/").await;
     delete(&client, "p/").await;
     assert_eq!(entries(&client, "").await, []);
     let in_trash =
         async |entry: &ListEntry| client.tree().find(FileTarget::Inode(entry.inode())).await.unwrap().unwrap();
-    let trashed = attributes(&in_trash(&before[0]).await);
+    let attributes_in_trash = attributes(&in_trash(&before[0]).await);
 
-    let done = restore(&client, RestoreScope::LastOperation).await;
-    assert_eq!((done.files, done.directories, done.blocked), (2, 2, 0));
-    assert_eq!(done.earlier, [EarlierOperation { age: MINUTE, items: 1 }]);
+    let restoration = restore(&client, RestoreScope::LastOperation).await;
+    assert_eq!((restoration.files, restoration.directories, restoration.blocked), (2, 2, 0));
+    assert_eq!(restoration.earlier, [EarlierOperation { age: MINUTE, items: 1 }]);
+
     let after = entries(&client, "p/").await;
     let identity = |entry: &ListEntry| (entry.text(), entry.inode(), attributes(entry).mode);
     assert_eq!(after.iter().map(identity).collect::<Vec<_>>(), before.iter().map(identity).collect::<Vec<_>>());
-    assert_eq!(attributes(&after[0]), trashed, "restoring its entries does not change the time of a directory");
+    assert_eq!(
+        attributes(&after[0]),
+        attributes_in_trash,
+        "restoring its entries does not change the time of a directory"
+    );
     assert_eq!(client.tree().stat(named("p/app.db")).await.unwrap().links, 2);
 }
 
@@ -74,7 +85,7 @@ async fn the_last_operation_is_undone_with_its_directories_and_links() {
 async fn a_tree_with_more_directories_than_a_client_remembers_is_deleted_and_restored() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    plant(&client).await;
+    create_tree(&client).await;
     let attributes_of_all = FileAttributes { mode: Some(0o700.into()), ..WallTime(1).into() };
     for number in 0..=DELETED_DIRECTORIES_MAX / 2 {
         for name in [format!("p/{number}"), format!("p/{number}/inner")] {
@@ -82,12 +93,15 @@ async fn a_tree_with_more_directories_than_a_client_remembers_is_deleted_and_res
         }
         upload(&client, &format!("p/{number}/last"), 0).await.unwrap();
     }
+
     let identities = async || -> Vec<_> {
         entries(&client, "").await.iter().map(|entry| (entry.text(), entry.inode(), attributes(entry).mode)).collect()
     };
     let before = identities().await;
+
     delete(&client, "p/").await;
     assert_eq!(identities().await, []);
+
     restore(&client, RestoreScope::LastOperation).await;
     assert_eq!(identities().await, before);
 }
@@ -96,27 +110,31 @@ async fn a_tree_with_more_directories_than_a_client_remembers_is_deleted_and_res
 async fn a_time_selects_several_operations_and_the_last_deletion_of_each_name() {
     let cluster = Cluster::start();
     let client = cluster.client();
+
+    // Delete the files 4, 3, 2 and 1 minutes ago. Their lengths tell them apart.
     for (name, length) in [("p/old", 1), ("p/twice", 2), ("p/twice", 3), ("p/taken", 4)] {
         upload(&client, name, length).await.unwrap();
         client.tree().delete(named(name), None).await.unwrap();
         cluster.metadata.with(|files| files.age_trash(60_000));
     }
     upload(&client, "p/taken", 5).await.unwrap();
-    let done = restore(&client, RestoreScope::Since(3 * MINUTE)).await;
-    assert_eq!((done.files, done.bytes, done.blocked), (1, 3, 1));
-    assert_eq!(done.earlier, [EarlierOperation { age: 4 * MINUTE, items: 1 }]);
+
+    let restoration = restore(&client, RestoreScope::Since(3 * MINUTE)).await;
+    assert_eq!((restoration.files, restoration.bytes, restoration.blocked), (1, 3, 1));
+    assert_eq!(restoration.earlier, [EarlierOperation { age: 4 * MINUTE, items: 1 }]);
 }
 
 #[tokio::test]
 async fn files_return_into_a_directory_that_was_created_again() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    plant(&client).await;
+    create_tree(&client).await;
     delete(&client, "p/").await;
-    let new = client.tree().make_directory(named("p"), WallTime(2)).await.unwrap();
-    let done = restore(&client, RestoreScope::LastOperation).await;
-    assert_eq!((done.files, done.directories, done.blocked), (2, 1, 0));
-    assert_eq!(entries(&client, "p/").await[0].inode(), new.inode);
+    let new_directory = client.tree().make_directory(named("p"), WallTime(2)).await.unwrap();
+
+    let restoration = restore(&client, RestoreScope::LastOperation).await;
+    assert_eq!((restoration.files, restoration.directories, restoration.blocked), (2, 1, 0));
+    assert_eq!(entries(&client, "p/").await[0].inode(), new_directory.inode);
 }
 
 #[tokio::test]
@@ -125,8 +143,10 @@ async fn a_replaced_file_is_restored_with_its_inode() {
     let client = cluster.client();
     let old = client.put("file", &b"old"[..]).await.unwrap();
     client.put("other", &b"new"[..]).await.unwrap();
+
     client.tree().copy(named("other"), named("file"), Replace::Any).await.unwrap();
     assert_eq!(download(&client, "file").await.unwrap(), b"new");
+
     client.tree().restore(&named("file"), named("file"), Replace::Never).await.unwrap_err();
     assert_eq!(client.tree().restore(&named("file"), named("file"), Replace::Any).await.unwrap().inode, old.inode);
     assert_eq!(download(&client, "file").await.unwrap(), b"old");
@@ -136,11 +156,13 @@ async fn a_replaced_file_is_restored_with_its_inode() {
 async fn copied_directories_keep_their_times() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    plant(&client).await;
+    create_tree(&client).await;
     let change = AttributeChange { modified: Some(WallTime(3).into()), ..AttributeChange::default() };
     client.tree().set_attributes(named("p"), change, None).await.unwrap();
-    let copied = client.tree().copy_directory(&named("p"), &named("q"), Replace::Never).await.unwrap();
-    assert_eq!((copied.files, copied.directories), (2, 2));
-    let of = async |prefix| entries(&client, prefix).await.iter().map(attributes).collect::<Vec<_>>();
-    assert_eq!(of("q/").await, of("p/").await);
+
+    let totals = client.tree().copy_directory(&named("p"), &named("q"), Replace::Never).await.unwrap();
+    assert_eq!((totals.files, totals.directories), (2, 2));
+
+    let attributes_below = async |prefix| entries(&client, prefix).await.iter().map(attributes).collect::<Vec<_>>();
+    assert_eq!(attributes_below("q/").await, attributes_below("p/").await);
 }

@@ -1,4 +1,4 @@
-//! Fake storage nodes in memory. A primary writes the copies of its replicas directly into their maps.
+//! Fake storage nodes in memory. A primary writes directly into the other nodes' maps.
 
 use bytes::{Bytes, BytesMut};
 use dfs_core::checksum::ChunkSums;
@@ -25,7 +25,7 @@ use tokio::time::timeout;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     None,
-    /// The network endpoint of the node is closed.
+    /// The node's network endpoint is closed.
     Dead,
     /// The node accepts requests but never replies.
     Hangs,
@@ -39,7 +39,7 @@ pub enum Fault {
     KeepsSilent,
     /// The node has no free space.
     Full,
-    /// The node acknowledges a write although only its own copy exists.
+    /// The node acknowledges a write although only its own replica exists.
     AcknowledgesOneCopy,
     /// The node acknowledges a write with the checksum of other bytes.
     AcknowledgesOtherBytes,
@@ -51,14 +51,16 @@ pub enum Fault {
     Trickles(Duration),
     /// The node breaks the connection in the middle of a chunk.
     BreaksOff,
-    /// The node returns other bytes than it received, with the original checksums.
+    /// The node returns corrupted bytes with the original checksums.
     Rotten,
-    /// The node returns other bytes than it received, with checksums that match the wrong bytes.
+    /// The node returns corrupted bytes with checksums that match them.
     Lying,
 }
 
 /// Interval at which a busy node sends keep-alive messages.
-const SIGN: Duration = Duration::from_millis(250);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(250);
+/// Size of the pieces that a node sends with [`Fault::Trickles`].
+const TRICKLE_BYTES: usize = 8192;
 
 pub struct Storage {
     node: NodeId,
@@ -73,13 +75,19 @@ struct State {
     reads: Vec<ReadChunk>,
     /// Number of bytes that clients have sent to this node.
     received: u64,
+    /// How long the node waits before it acknowledges a write.
     delay: Duration,
 }
 
 impl Storage {
     pub fn new(node: NodeId) -> Storage {
-        let (fault, delay) = (Fault::None, Duration::ZERO);
-        let state = State { fault, chunks: BTreeMap::new(), reads: Vec::new(), received: 0, delay };
+        let state = State {
+            fault: Fault::None,
+            chunks: BTreeMap::new(),
+            reads: Vec::new(),
+            received: 0,
+            delay: Duration::ZERO,
+        };
         Storage { node, state: Mutex::new(state), writing: watch::Sender::new(0) }
     }
 
@@ -124,6 +132,7 @@ impl Storage {
         self.state.lock().chunks.values().map(|(bytes, _)| bytes.len() as u64).sum()
     }
 
+    /// Drops all chunks, as if the node had lost its disk.
     pub fn forget(&self) {
         self.state.lock().chunks.clear();
     }
@@ -132,56 +141,64 @@ impl Storage {
         self.state.lock().fault
     }
 
-    /// Stores a copy of a chunk if the node works. Returns the id of the node if it stored the copy.
-    fn keep(&self, request: &WriteChunk, bytes: &Bytes, sums: &ChunkSums) -> Option<NodeId> {
+    /// Stores a replica unless the node's fault prevents it. Returns the node's id on success.
+    fn store(&self, request: &WriteChunk, bytes: &Bytes, sums: &ChunkSums) -> Option<NodeId> {
         let mut state = self.state.lock();
-        let lives = !matches!(state.fault, Fault::Dead | Fault::Hangs | Fault::Full);
-        lives.then(|| {
-            state.chunks.insert((request.chunk(), request.placement.epoch), (bytes.clone(), sums.clone()));
-            self.node
-        })
+        if matches!(state.fault, Fault::Dead | Fault::Hangs | Fault::Full) {
+            return None;
+        }
+
+        state.chunks.insert((request.chunk(), request.placement.epoch), (bytes.clone(), sums.clone()));
+        Some(self.node)
     }
 
-    pub fn dispatch(self: &Arc<Storage>, world: &World, all: &[Arc<Storage>]) -> Arc<dyn Dispatch> {
-        Arc::new(Keeper { storage: Arc::clone(self), all: all.to_vec(), world: world.clone() })
+    /// Returns this node's request handler. `nodes` are all storage nodes of the cluster.
+    pub fn dispatch(self: &Arc<Storage>, world: &World, nodes: &[Arc<Storage>]) -> Arc<dyn Dispatch> {
+        Arc::new(RequestHandler { storage: Arc::clone(self), nodes: nodes.to_vec(), world: world.clone() })
     }
 }
 
-struct Keeper {
+struct RequestHandler {
     storage: Arc<Storage>,
-    all: Vec<Arc<Storage>>,
+    nodes: Vec<Arc<Storage>>,
     world: World,
 }
 
-impl Dispatch for Keeper {
+impl Dispatch for RequestHandler {
     fn dispatch(&self, inbound: InboundRequest) {
-        let (storage, all) = (Arc::clone(&self.storage), self.all.clone());
+        let storage = Arc::clone(&self.storage);
+        let nodes = self.nodes.clone();
+
         self.world.scope.spawn_request(async move {
             if storage.fault() == Fault::Hangs {
-                let _held = inbound;
+                // Keep the request open, so that the client sees silence instead of an error.
+                let _request = inbound;
                 return std::future::pending().await;
             }
+
             let _ = match inbound.method {
                 WriteChunk::METHOD => {
                     storage.writing.send_modify(|writing| *writing += 1);
-                    let written = write(&storage, &all, inbound).await;
+                    let outcome = write(&storage, &nodes, inbound).await;
                     storage.writing.send_modify(|writing| *writing -= 1);
-                    written
+                    outcome
                 }
                 ReadChunk::METHOD => read(&storage, inbound).await,
-                HeldChunks::METHOD => held(&storage, inbound).await,
+                HeldChunks::METHOD => list_chunks(&storage, inbound).await,
                 _ => inbound.into_exchange().refuse(Refusal::UnknownMethod).await,
             };
         });
     }
 }
 
-async fn write(storage: &Storage, all: &[Arc<Storage>], inbound: InboundRequest) -> Result<(), CallError> {
+/// Serves a write as its primary: receives the chunk, replicates it and acknowledges it.
+async fn write(storage: &Storage, nodes: &[Arc<Storage>], inbound: InboundRequest) -> Result<(), CallError> {
     let request: WriteChunk = inbound.decode()?;
     let mut exchange = inbound.into_exchange();
     if storage.fault() == Fault::Full {
         return exchange.refuse(Refusal::StoreFull).await;
     }
+
     exchange.send_message(&WriteAnswer::Send).await?;
     exchange.expect_payload(u64::from(request.length));
     let bytes = receive(&mut exchange, storage).await?;
@@ -189,20 +206,24 @@ async fn write(storage: &Storage, all: &[Arc<Storage>], inbound: InboundRequest)
     if storage.fault() == Fault::HangsBeforeAcknowledging {
         return std::future::pending().await;
     }
+
     let sums = ChunkSums::of(&bytes);
     if sums != trailer.sums {
         return exchange.refuse(Refusal::ChecksumMismatch).await;
     }
+
+    // Simulate a slow disk, and send keep-alive messages meanwhile.
     let mut delay = storage.state.lock().delay;
-    while delay > SIGN || storage.fault() == Fault::WaitsForEver {
-        tokio::time::sleep(SIGN).await;
-        delay = delay.saturating_sub(SIGN);
+    while delay > KEEP_ALIVE_INTERVAL || storage.fault() == Fault::WaitsForEver {
+        tokio::time::sleep(KEEP_ALIVE_INTERVAL).await;
+        delay = delay.saturating_sub(KEEP_ALIVE_INTERVAL);
         exchange.send_message(&WriteReply::Waiting).await?;
     }
     tokio::time::sleep(delay).await;
+
     let (_, replicas) = request.placement.primary_and_replicas(request.index).expect("a placement has nodes");
     let write_quorum = request.placement.write_quorum.copies;
-    let mut holders: Vec<NodeId> = storage.keep(&request, &bytes, &sums).into_iter().collect();
+    let mut holders: Vec<NodeId> = storage.store(&request, &bytes, &sums).into_iter().collect();
     let mut checksum = sums.checksum();
     match storage.fault() {
         Fault::AcknowledgesOneCopy => {}
@@ -211,10 +232,12 @@ async fn write(storage: &Storage, all: &[Arc<Storage>], inbound: InboundRequest)
             holders.extend(replicas.iter().map(|replica| replica.node));
         }
         _ => {
-            let keeping = replicas
-                .iter()
-                .filter_map(|replica| all.iter().find(|node| node.node == replica.node)?.keep(&request, &bytes, &sums));
-            holders.extend(keeping);
+            for replica in replicas.iter() {
+                if let Some(peer) = nodes.iter().find(|peer| peer.node == replica.node) {
+                    holders.extend(peer.store(&request, &bytes, &sums));
+                }
+            }
+
             if storage.fault() == Fault::KeepsSilent {
                 return std::future::pending().await;
             }
@@ -226,20 +249,18 @@ async fn write(storage: &Storage, all: &[Arc<Storage>], inbound: InboundRequest)
             }
         }
     }
-    exchange
-        .reply(&WriteReply::Written(ChunkWritten {
-            checksum,
-            proofs: vec![CopyProof::default(); holders.len()],
-            holders,
-        }))
-        .await
+
+    let proofs = vec![CopyProof::default(); holders.len()];
+    exchange.reply(&WriteReply::Written(ChunkWritten { checksum, proofs, holders })).await
 }
 
+/// Receives a chunk's bytes, unless the node's fault interrupts the transfer.
 async fn receive(exchange: &mut Exchange, storage: &Storage) -> Result<Bytes, CallError> {
     let mut bytes = BytesMut::new();
     while let Some(piece) = exchange.receive_payload(64 * 1024).await? {
         bytes.extend_from_slice(&piece);
         storage.state.lock().received += piece.len() as u64;
+
         match storage.fault() {
             Fault::BreaksOff => return Err(CallError::Broken),
             Fault::HangsMidway => return std::future::pending().await,
@@ -249,64 +270,68 @@ async fn receive(exchange: &mut Exchange, storage: &Storage) -> Result<Bytes, Ca
     Ok(bytes.freeze())
 }
 
-async fn held(storage: &Storage, inbound: InboundRequest) -> Result<(), CallError> {
+/// Replies with the chunks that this node stores for one placement.
+async fn list_chunks(storage: &Storage, inbound: InboundRequest) -> Result<(), CallError> {
     let HeldChunks { placement } = inbound.decode()?;
-    let chunks: Vec<HeldChunk> = {
-        let state = storage.state.lock();
-        let wanted = |chunk: &ChunkId, epoch: &Epoch| {
-            chunk.blob == placement.blob && chunk.index.group() == placement.group && *epoch == placement.epoch
-        };
-        let held = state.chunks.iter().filter(|((chunk, epoch), _)| wanted(chunk, epoch));
-        held.map(|((chunk, _), (_, sums))| HeldChunk {
-            index: chunk.index,
-            length: sums.length,
-            checksum: sums.checksum(),
-        })
-        .collect()
-    };
+
+    let mut chunks = Vec::new();
+    for ((chunk, epoch), (_, sums)) in &storage.state.lock().chunks {
+        let is_in_group = chunk.blob == placement.blob && chunk.index.group() == placement.group;
+        if is_in_group && *epoch == placement.epoch {
+            chunks.push(HeldChunk { index: chunk.index, length: sums.length, checksum: sums.checksum() });
+        }
+    }
+
     inbound.into_exchange().reply(&HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks }).await
 }
 
+/// Serves a read. The node's fault can corrupt, delay or interrupt the reply.
 async fn read(storage: &Storage, inbound: InboundRequest) -> Result<(), CallError> {
     let request: ReadChunk = inbound.decode()?;
     let mut exchange = inbound.into_exchange();
-    let found = {
+
+    let replica = {
         let mut state = storage.state.lock();
         state.reads.push(request.clone());
         state.chunks.get(&(request.chunk, request.epoch)).cloned()
     };
-    let Some((mut bytes, mut sums)) = found else { return exchange.refuse(Refusal::ChunkMissing).await };
+    let Some((mut bytes, mut sums)) = replica else { return exchange.refuse(Refusal::ChunkMissing).await };
+
     if matches!(storage.fault(), Fault::Rotten | Fault::Lying) {
-        let mut rotten = bytes.to_vec();
-        let middle = rotten.len() / 2;
-        rotten[middle] ^= 1;
-        bytes = rotten.into();
+        let mut corrupted_bytes = bytes.to_vec();
+        let middle = corrupted_bytes.len() / 2;
+        corrupted_bytes[middle] ^= 1;
+        bytes = corrupted_bytes.into();
     }
     if storage.fault() == Fault::Lying {
         sums = ChunkSums::of(&bytes);
     }
+
+    // Widen the range to whole blocks, because each checksum covers one block.
     let end = (request.offset + request.length).next_multiple_of(BLOCK_BYTES).min(sums.length);
     let offset = request.offset / BLOCK_BYTES * BLOCK_BYTES;
     let length = end - offset;
     let mut bytes = bytes.slice(offset as usize..end as usize);
-    if let Fault::Late(time) = storage.fault() {
-        tokio::time::sleep(time).await;
+
+    if let Fault::Late(delay) = storage.fault() {
+        tokio::time::sleep(delay).await;
     }
-    if let Fault::Busy(time) = storage.fault() {
-        let end = tokio::time::Instant::now() + time;
-        while tokio::time::Instant::now() < end {
-            tokio::time::sleep(SIGN).await;
+    if let Fault::Busy(delay) = storage.fault() {
+        let deadline = tokio::time::Instant::now() + delay;
+        while tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(KEEP_ALIVE_INTERVAL).await;
             exchange.send_message(&ReadAnswer::Waiting).await?;
         }
     }
+
     exchange.send_message(&ReadAnswer::Found(FoundBytes { sums, offset, length })).await?;
     if storage.fault() == Fault::BreaksOff {
         let half = bytes.slice(..bytes.len() / 2);
         return exchange.send_payload(half).await;
     }
     if let Fault::Trickles(pause) = storage.fault() {
-        while bytes.len() > 8192 {
-            exchange.send_payload(bytes.split_to(8192)).await?;
+        while bytes.len() > TRICKLE_BYTES {
+            exchange.send_payload(bytes.split_to(TRICKLE_BYTES)).await?;
             tokio::time::sleep(pause).await;
         }
     }

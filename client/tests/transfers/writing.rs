@@ -16,7 +16,7 @@ use tokio::time::Instant;
 const CHUNK: usize = 65536;
 
 /// Creates a client with short timeouts.
-fn hasty(cluster: &Cluster) -> Client {
+fn impatient_client(cluster: &Cluster) -> Client {
     let settings = ClientSettings {
         stall_timeout: Duration::from_millis(500),
         operation_timeout: Duration::from_secs(2),
@@ -30,17 +30,18 @@ async fn files_of_every_interesting_size_come_back_identical() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let group = 16 * CHUNK;
+
     for length in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 2 * CHUNK, group, group + 1, 3 * group + 7] {
-        let before = cluster.metadata.entries();
+        let entries_before = cluster.metadata.entries();
         let name = format!("known {length}");
         let info = upload(&client, &name, length).await.unwrap();
         assert_eq!(info.size, length as u64);
         assert_eq!(download(&client, &name).await.unwrap(), content(length), "{length}");
-        // One request stores a file of one chunk. Otherwise, one creates the file, one places each further group of chunks, and
-        // one commits the file.
-        let usual = 1 + u32::try_from(length.div_ceil(group)).unwrap();
-        let entries = if length <= CHUNK { 1 } else { usual };
-        assert_eq!(cluster.metadata.entries() - before, entries, "{length}");
+
+        // A file of one chunk takes one log entry. A larger file takes one to open the upload, one for each group after the first, and one to commit.
+        let multi_chunk_entries = 1 + u32::try_from(length.div_ceil(group)).unwrap();
+        let entries = if length <= CHUNK { 1 } else { multi_chunk_entries };
+        assert_eq!(cluster.metadata.entries() - entries_before, entries, "{length}");
 
         let name = format!("piped {length}");
         let source = PipeSource::new(&cluster.world.scope, io::Cursor::new(content(length)));
@@ -48,8 +49,8 @@ async fn files_of_every_interesting_size_come_back_identical() {
         assert_eq!(info.size, length as u64);
         assert_eq!(download(&client, &name).await.unwrap(), content(length), "{length}");
         // After a whole chunk, the client does not know yet whether the pipe has ended.
-        let piped = if length < CHUNK { 1 } else { usual };
-        assert_eq!(cluster.metadata.entries() - before, entries + piped, "{length}");
+        let pipe_entries = if length < CHUNK { 1 } else { multi_chunk_entries };
+        assert_eq!(cluster.metadata.entries() - entries_before, entries + pipe_entries, "{length}");
     }
 }
 
@@ -58,6 +59,7 @@ async fn a_name_that_is_taken_is_refused() {
     let cluster = Cluster::start();
     let client = cluster.client();
     upload(&client, "file", 10).await.unwrap();
+
     let error = upload(&client, "file", 20).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::AlreadyExists);
     assert_eq!(download(&client, "file").await.unwrap(), content(10));
@@ -75,16 +77,19 @@ async fn a_primary_that_is_gone_or_wrong_is_replaced() {
         Fault::AcknowledgesOtherBytes,
         Fault::BreaksOff,
     ];
+
     for fault in faults {
         let cluster = Cluster::start();
-        let client = hasty(&cluster);
+        let client = impatient_client(&cluster);
         match fault {
             Fault::Dead => cluster.kill(NodeId(2)).await,
             fault => cluster.set_fault(NodeId(2), fault),
         }
-        let begun = Instant::now();
+
+        let start = Instant::now();
         upload(&client, "file", 40 * CHUNK).await.unwrap_or_else(|error| panic!("{fault:?}: {error}"));
-        assert!(begun.elapsed() < Duration::from_secs(10), "{fault:?}: {:?}", begun.elapsed());
+
+        assert!(start.elapsed() < Duration::from_secs(10), "{fault:?}: {:?}", start.elapsed());
         assert_eq!(cluster.metadata.highest_epoch(), Epoch(2), "{fault:?}");
         assert_eq!(download(&client, "file").await.unwrap(), content(40 * CHUNK), "{fault:?}");
     }
@@ -92,116 +97,154 @@ async fn a_primary_that_is_gone_or_wrong_is_replaced() {
 
 #[tokio::test]
 async fn a_primary_that_dies_on_the_way_is_replaced_and_durable_chunks_are_not_sent_again() {
-    struct Kill<'a>(&'a Cluster, AtomicU64);
-    impl Progress for Kill<'_> {
+    /// Makes node 1 hang once more than ten chunks are durable.
+    struct FaultTrigger<'a> {
+        cluster: &'a Cluster,
+        durable_bytes: AtomicU64,
+    }
+
+    impl Progress for FaultTrigger<'_> {
         fn started(&self, total: Option<u64>) {
             assert_eq!(total, Some(40 * CHUNK as u64));
         }
+
         fn advanced(&self, bytes: u64) {
-            if self.1.fetch_add(bytes, Ordering::Relaxed) > 10 * CHUNK as u64 {
-                self.0.set_fault(NodeId(1), Fault::Hangs);
+            if self.durable_bytes.fetch_add(bytes, Ordering::Relaxed) > 10 * CHUNK as u64 {
+                self.cluster.set_fault(NodeId(1), Fault::Hangs);
             }
         }
     }
+
     let cluster = Cluster::start();
-    let client = hasty(&cluster);
-    let progress = Kill(&cluster, AtomicU64::new(0));
+    let client = impatient_client(&cluster);
+    let progress = FaultTrigger { cluster: &cluster, durable_bytes: AtomicU64::new(0) };
     let request = UploadRequest { progress: &progress, ..request("file") };
     client.upload(content(40 * CHUNK), request).await.unwrap();
-    assert_eq!(progress.1.load(Ordering::Relaxed), 40 * CHUNK as u64);
+
+    assert_eq!(progress.durable_bytes.load(Ordering::Relaxed), 40 * CHUNK as u64);
     assert_eq!(download(&client, "file").await.unwrap(), content(40 * CHUNK));
-    // There are at most three copies of each chunk, plus other copies of chunks that were being sent when the node
-    // hung.
+    // Allow three replicas of each chunk, plus 16 for the chunks that were in flight when the node hung.
     assert!(cluster.stored_bytes() <= (3 * 40 + 16) * CHUNK as u64);
 }
 
 #[tokio::test]
 async fn success_is_never_reported_below_the_write_quorum() {
     let cluster = Cluster::start();
-    let client = hasty(&cluster);
-    (1..=3).for_each(|node| cluster.set_fault(NodeId(node), Fault::AcknowledgesOneCopy));
-    let begun = Instant::now();
+    let client = impatient_client(&cluster);
+    for node in 1..=3 {
+        cluster.set_fault(NodeId(node), Fault::AcknowledgesOneCopy);
+    }
+
+    let start = Instant::now();
     let error = upload(&client, "file", 3 * CHUNK).await.unwrap_err();
-    let told = matches!(
+
+    let is_below_quorum = matches!(
         error,
         ClientError::ChunkUnwritable { cause: TransferFailure::TooFewCopies { acknowledged: 1, needed: 2 }, .. }
     );
-    assert!(told, "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(8));
+    assert!(is_below_quorum, "{error}");
+    assert!(start.elapsed() < Duration::from_secs(8));
     assert_eq!(download(&client, "file").await.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
 #[tokio::test]
 async fn too_few_living_nodes_are_an_error_and_nothing_is_visible() {
     let cluster = Cluster::start();
-    let client = hasty(&cluster);
+    let client = impatient_client(&cluster);
     cluster.set_fault(NodeId(1), Fault::Hangs);
     cluster.set_fault(NodeId(2), Fault::Full);
-    let begun = Instant::now();
+
+    let start = Instant::now();
     let error = upload(&client, "file", CHUNK).await.unwrap_err();
+
     assert!(matches!(error, ClientError::ChunkUnwritable { .. }), "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(8), "{:?}", start.elapsed());
     assert_eq!(download(&client, "file").await.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
 #[tokio::test]
 async fn a_pipe_is_uploaded_in_bounded_memory() {
-    /// Counts the bytes that the upload holds in memory: those that were read but are not durable yet.
-    struct Endless<'a>(u64, &'a AtomicU64, &'a AtomicU64);
-    impl Source for Endless<'_> {
+    /// A source that tracks how many bytes the upload holds in memory.
+    struct MeteredSource<'a> {
+        remaining_bytes: u64,
+        /// Bytes that were read but are not durable yet.
+        buffered_bytes: &'a AtomicU64,
+        peak_bytes: &'a AtomicU64,
+    }
+
+    impl Source for MeteredSource<'_> {
         fn size(&self) -> Option<u64> {
             None
         }
+
         async fn read(&mut self, max: usize) -> io::Result<Bytes> {
-            let bytes = content(max.min(10_000).min(usize::try_from(self.0).unwrap()));
-            self.0 -= bytes.len() as u64;
-            let held = self.1.fetch_add(bytes.len() as u64, Ordering::Relaxed) + bytes.len() as u64;
-            self.2.fetch_max(held, Ordering::Relaxed);
+            let bytes = content(max.min(10_000).min(usize::try_from(self.remaining_bytes).unwrap()));
+            let length = bytes.len() as u64;
+            self.remaining_bytes -= length;
+
+            let buffered_bytes = self.buffered_bytes.fetch_add(length, Ordering::Relaxed) + length;
+            self.peak_bytes.fetch_max(buffered_bytes, Ordering::Relaxed);
             Ok(bytes)
         }
     }
+
+    /// Subtracts durable bytes from the count of buffered bytes.
     struct Durable<'a>(&'a AtomicU64);
+
     impl Progress for Durable<'_> {
         fn started(&self, total: Option<u64>) {
             assert_eq!(total, None);
         }
+
         fn advanced(&self, bytes: u64) {
             self.0.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
+
     let cluster = Cluster::start();
-    cluster.storage.iter().for_each(|node| node.set_delay(Duration::from_millis(5)));
+    for node in &cluster.storage {
+        node.set_delay(Duration::from_millis(5));
+    }
     let client = cluster.client();
-    let (held, most) = (AtomicU64::new(0), AtomicU64::new(0));
+
+    let buffered_bytes = AtomicU64::new(0);
+    let peak_bytes = AtomicU64::new(0);
     let length = 100 * CHUNK as u64 + 5;
-    let request = UploadRequest { parallel: Some(4), progress: &Durable(&held), ..request("file") };
-    let info = client.upload(Endless(length, &held, &most), request).await.unwrap();
+    let request = UploadRequest { parallel: Some(4), progress: &Durable(&buffered_bytes), ..request("file") };
+    let source = MeteredSource { remaining_bytes: length, buffered_bytes: &buffered_bytes, peak_bytes: &peak_bytes };
+    let info = client.upload(source, request).await.unwrap();
+
     assert_eq!(info.size, length);
-    let most = most.load(Ordering::Relaxed);
-    assert!((4 * CHUNK as u64..=6 * CHUNK as u64).contains(&most), "{most}");
+    let peak_bytes = peak_bytes.load(Ordering::Relaxed);
+    assert!((4 * CHUNK as u64..=6 * CHUNK as u64).contains(&peak_bytes), "{peak_bytes}");
 }
 
 #[tokio::test]
 async fn a_source_that_fails_leaves_nothing_visible() {
+    /// A source that counts its reads and fails at the 20th.
     struct Failing(u32);
+
     impl Source for Failing {
         fn size(&self) -> Option<u64> {
             None
         }
+
         async fn read(&mut self, max: usize) -> io::Result<Bytes> {
             self.0 += 1;
             if self.0 < 20 { Ok(content(max)) } else { Err(io::ErrorKind::BrokenPipe.into()) }
         }
     }
+
     let cluster = Cluster::start();
     let client = cluster.client();
+
     let error = client.upload(Failing(0), request("file")).await.unwrap_err();
     assert!(matches!(error, ClientError::Source(_)), "{error}");
     assert_eq!(error.kind(), ErrorKind::Local);
     assert_eq!(download(&client, "file").await.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
-/// A22: the client replaces a primary that hangs or dies within a second, whatever step the primary was in.
+/// Tests guarantee A22: the client replaces a hung or dead primary within a second.
 #[tokio::test]
 async fn a_primary_that_hangs_at_any_step_costs_less_than_a_second() {
     for fault in [Fault::Dead, Fault::Hangs, Fault::HangsMidway, Fault::HangsBeforeAcknowledging, Fault::WaitsForEver] {
@@ -212,11 +255,13 @@ async fn a_primary_that_hangs_at_any_step_costs_less_than_a_second() {
             Fault::Dead => cluster.kill(NodeId(2)).await,
             fault => cluster.set_fault(NodeId(2), fault),
         }
-        let begun = Instant::now();
+
+        let start = Instant::now();
         // The file has one group of chunks, so the upload meets the broken node only once.
         upload(&client, "file", 16 * CHUNK).await.unwrap_or_else(|error| panic!("{fault:?}: {error}"));
-        // The rest of the upload takes a moment on a busy machine.
-        assert!(begun.elapsed() < Duration::from_millis(2_500), "{fault:?}: {:?}", begun.elapsed());
+
+        // Allow extra time for the rest of the upload, because the machine may be busy.
+        assert!(start.elapsed() < Duration::from_millis(2_500), "{fault:?}: {:?}", start.elapsed());
         assert_eq!(cluster.metadata.highest_epoch(), Epoch(2), "{fault:?}");
         assert_eq!(download(&client, "file").await.unwrap(), content(16 * CHUNK), "{fault:?}");
     }
@@ -225,8 +270,11 @@ async fn a_primary_that_hangs_at_any_step_costs_less_than_a_second() {
 #[tokio::test]
 async fn nodes_that_are_all_slow_are_not_changed_for_each_other() {
     let cluster = Cluster::start();
-    cluster.storage.iter().for_each(|node| node.set_delay(Duration::from_millis(1_700)));
+    for node in &cluster.storage {
+        node.set_delay(Duration::from_millis(1_700));
+    }
     let client = cluster.client_with(cluster.metadata.addresses(), ClientSettings::default());
+
     upload(&client, "file", 3 * CHUNK).await.unwrap();
     assert_eq!(cluster.metadata.highest_epoch(), Epoch(1));
 }

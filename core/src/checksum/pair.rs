@@ -1,7 +1,6 @@
 //! The SHA-256 (FIPS 180-4) of two whole blocks of a chunk at once.
 //!
-//! Each round of SHA-256 waits for the one before, so the SHA instructions of x86-64 are idle half of the time. The rounds of a
-//! second block fill that time. No library offers this. `sha2` is used on all other processors, and is the oracle of the test.
+//! Each round of SHA-256 depends on the previous one, so the SHA instructions of x86-64 are idle half of the time. Interleaving the rounds of a second block fills that time, which no library does. Other processors use `sha2`, and the tests compare against it.
 
 use super::Digest;
 use crate::limit::BLOCK_BYTES;
@@ -19,6 +18,7 @@ pub(super) fn digests(pair: &[u8; PAIR_BYTES]) -> [Digest; 2] {
     {
         return digests;
     }
+
     [Digest::of(first), Digest::of(second)]
 }
 
@@ -43,10 +43,12 @@ mod x86 {
     const INITIAL_STATE: [u32; 8] =
         [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
 
-    /// The working variables A, B, E, F and C, D, G, H, as the instructions want them.
+    /// The working variables, packed for the SHA instructions: (A, B, E, F) and (C, D, G, H).
     type State = (__m128i, __m128i);
 
-    /// Returns `None` if the processor lacks the instructions. Each block must have [`BLOCK_BYTES`].
+    /// Hashes both blocks, or returns `None` if the processor lacks the SHA instructions.
+    ///
+    /// Each block must be [`BLOCK_BYTES`] long.
     #[allow(unsafe_code, reason = "calls code for processor features that it has detected")]
     pub(super) fn try_digests(blocks: [&[u8]; 2]) -> Option<[Digest; 2]> {
         // SAFETY: the processor has the features that `digests` enables. SSE4.1 includes SSSE3.
@@ -57,9 +59,12 @@ mod x86 {
     fn digests([first, second]: [&[u8]; 2]) -> [Digest; 2] {
         let [a, b, c, d, e, f, g, h] = INITIAL_STATE.map(u32::cast_signed);
         let mut states = [(_mm_set_epi32(a, b, e, f), _mm_set_epi32(c, d, g, h)); 2];
+
+        // Both blocks end with the same padding: a one bit, zeros, and the length in bits (FIPS 180-4, section 5.1.1).
         let mut padding = [0; 64];
         padding[0] = 0x80;
         padding[56..].copy_from_slice(&(8 * u64::from(BLOCK_BYTES)).to_be_bytes());
+
         for (first, second) in first.as_chunks().0.iter().zip(second.as_chunks().0).chain([(&padding, &padding)]) {
             states = compress(states, [load(first), load(second)]);
         }
@@ -70,7 +75,8 @@ mod x86 {
     #[inline]
     #[target_feature(enable = "sha,sse4.1")]
     fn load(message: &[u8; 64]) -> [__m128i; 4] {
-        let (halves, swap) = (message.as_chunks().0, _mm_set_epi64x(0x0c0d_0e0f_0809_0a0b, 0x0405_0607_0001_0203));
+        let halves = message.as_chunks().0;
+        let swap = _mm_set_epi64x(0x0c0d_0e0f_0809_0a0b, 0x0405_0607_0001_0203);
         let words = |at: usize| {
             _mm_shuffle_epi8(_mm_set_epi64x(i64::from_le_bytes(halves[at + 1]), i64::from_le_bytes(halves[at])), swap)
         };
@@ -82,6 +88,7 @@ mod x86 {
     #[target_feature(enable = "sha,sse4.1")]
     fn compress(before: [State; 2], mut words: [[__m128i; 4]; 2]) -> [State; 2] {
         let mut states = before;
+
         // Unroll the loop with a macro. The compiler does not unroll one of this size, and would move all words to other registers in each step.
         macro_rules! steps {
             ($($step:literal)+) => {$(
@@ -97,13 +104,16 @@ mod x86 {
             )+};
         }
         steps!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15);
+
         let add = |(a, b): State, (c, d): State| (_mm_add_epi32(a, c), _mm_add_epi32(b, d));
         [add(states[0], before[0]), add(states[1], before[1])]
     }
 
+    /// Unpacks the final state into a digest.
     #[target_feature(enable = "sha,sse4.1")]
     fn digest((abef, cdgh): State) -> Digest {
-        let (ab, cd) = (_mm_extract_epi64::<1>(abef), _mm_extract_epi64::<1>(cdgh));
+        let ab = _mm_extract_epi64::<1>(abef);
+        let cd = _mm_extract_epi64::<1>(cdgh);
         let pairs = [ab, cd, _mm_extract_epi64::<0>(abef), _mm_extract_epi64::<0>(cdgh)].map(i64::to_be_bytes);
         Digest(pairs.as_flattened().try_into().expect("four times eight bytes"))
     }
@@ -112,6 +122,7 @@ mod x86 {
     fn two_blocks_at_once_have_the_digests_of_the_library() {
         let block = BLOCK_BYTES as usize;
         let bytes: Vec<u8> = (0..3 * BLOCK_BYTES).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
+
         for blocks in [[&bytes[..block], &bytes[block + 3..][..block]], [&vec![0; block], &vec![0xFF; block]]] {
             let Some(digests) = try_digests(blocks) else { return println!("skipped: no SHA instructions") };
             assert_eq!(digests, blocks.map(Digest::of));

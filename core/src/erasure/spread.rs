@@ -1,4 +1,4 @@
-//! Checks how the copies of a chunk and the other shards of its stripe are spread over disks and failure domains.
+//! Checks how a stripe's shards are spread over disks and failure domains.
 
 use super::{PARITY_SHARDS, SHARDS};
 use crate::id::NodeId;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// A storage node with a copy.
+/// A storage node that holds a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// Its id. A node has one disk.
@@ -17,7 +17,7 @@ pub struct Holder {
     pub domains: Domains,
 }
 
-/// How many disks, or else how many hosts, can still be lost without losing a chunk, whichever they are.
+/// How many disks or hosts can fail, in the worst case, without losing a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Margin {
     /// The number of disks.
@@ -26,34 +26,44 @@ pub struct Margin {
     pub hosts: u32,
 }
 
-/// Returns the margin of one chunk, or `None` if it cannot be read. `shards` has the holders of each shard of its stripe, or only those
-/// of the chunk if it has no parity. `chunk` is its place in that list.
+/// Returns the margin of one chunk, or `None` if the chunk cannot be read.
 ///
-/// A chunk with parity is lost when its own copies and all copies of any two other shards are lost.
+/// `shards` lists the holders of each shard in the stripe, and `chunk` is an index into it. For a chunk without parity, it has only one element.
+///
+/// A chunk with parity is lost when all of its replicas and all replicas of any two other shards are lost.
 #[must_use]
 pub fn margin(shards: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
     let others = || (0..shards.len()).filter(move |other| *other != chunk);
-    let fewest = |id: fn(&Holder) -> u64| {
-        let count = |lost: &[usize]| BTreeSet::from_iter(lost.iter().flat_map(|it| &shards[*it]).map(id)).len() as u32;
-        let pairs =
-            others().flat_map(|first| others().filter(move |it| *it > first).map(move |second| (first, second)));
+
+    // The fewest disks or hosts, as identified by `id`, whose failure loses the chunk.
+    let failures_to_lose = |id: fn(&Holder) -> u64| {
+        let count = |lost_shards: &[usize]| {
+            let ids: BTreeSet<u64> = lost_shards.iter().flat_map(|shard| &shards[*shard]).map(id).collect();
+            ids.len() as u32
+        };
+        let pairs = others()
+            .flat_map(|first| others().filter(move |second| *second > first).map(move |second| (first, second)));
         pairs.map(|(first, second)| count(&[chunk, first, second])).min().unwrap_or_else(|| count(&[chunk]))
     };
+
     Some(Margin {
-        disks: fewest(|holder| holder.node.0).checked_sub(1)?,
-        hosts: fewest(|holder| DomainKind::Host.of(holder.domains)).checked_sub(1)?,
+        disks: failures_to_lose(|holder| holder.node.0).checked_sub(1)?,
+        hosts: failures_to_lose(|holder| DomainKind::Host.of(holder.domains)).checked_sub(1)?,
     })
 }
 
-/// Returns true if the `holders` of a chunk make its parity unnecessary: it has its `copies`, in as many failure domains as a write needs.
-/// `stripe` has the holders of all shards.
+/// Returns true if a chunk is replicated well enough to do without its parity.
+///
+/// It needs at least `copies` holders, in as many failure domains as a write needs. `stripe` lists the holders of all shards.
 #[must_use]
 pub fn can_replace_stripe(holders: &[Holder], copies: u8, stripe: &[Holder]) -> bool {
-    let domains = |holders: &[Holder]| Vec::from_iter(holders.iter().map(|holder| holder.domains));
+    let domains = |holders: &[Holder]| holders.iter().map(|holder| holder.domains).collect::<Vec<_>>();
     holders.len() >= copies.into() && keeps_spread(copies, &domains(stripe), &domains(holders))
 }
 
-/// The most shards of a stripe in one zone, in one rack and on one host. A disk has one at most.
+/// The maximum number of a stripe's shards in one zone, one rack and one host.
+///
+/// The array is indexed by [`DomainKind`]. A disk always holds at most one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpreadLimit([u32; 3]);
 
@@ -64,9 +74,9 @@ pub enum SpreadShortage {
     Disks(usize),
     /// The `count` domains of this kind can hold only `shards` shards of a stripe.
     Domains {
-        /// Their kind.
+        /// The kind of failure domain.
         kind: DomainKind,
-        /// Their number.
+        /// The number of such domains in the cluster.
         count: usize,
         /// The number of shards that they can hold.
         shards: usize,
@@ -74,22 +84,32 @@ pub enum SpreadShortage {
 }
 
 impl SpreadLimit {
-    /// Returns the limit for the stripes that exist. `staying` are the nodes that stay in the cluster, also dead ones.
+    /// Returns the limit for existing stripes.
+    ///
+    /// `staying` are the nodes that stay in the cluster, including dead ones.
     ///
     /// The limits for zones and racks apply only if the nodes can hold a stripe within them, so that the first disk in a second zone or
     /// rack does not stop repair. If they cannot, there is a [`SpreadShortage`], and no further group is coded.
     pub fn of(staying: impl Iterator<Item = Domains> + Clone) -> SpreadLimit {
-        let (SpreadLimit([zone, rack, host]), any) = (SpreadLimit::for_new_stripes(staying.clone()), SHARDS as u32);
-        let mut limits = [SpreadLimit([zone, rack, host]), SpreadLimit([any, rack, host])].into_iter();
-        limits.find(|limit| limit.shards_on(staying.clone()) == SHARDS).unwrap_or(SpreadLimit([any, any, host]))
+        let SpreadLimit([zone, rack, host]) = SpreadLimit::for_new_stripes(staying.clone());
+        let unlimited = SHARDS as u32;
+
+        // Try the full limit first. Then drop the limit per zone, and finally the one per rack.
+        let mut limits = [SpreadLimit([zone, rack, host]), SpreadLimit([unlimited, rack, host])].into_iter();
+        limits
+            .find(|limit| limit.shards_on(staying.clone()) == SHARDS)
+            .unwrap_or(SpreadLimit([unlimited, unlimited, host]))
     }
 
-    /// Returns the limit with which a stripe survives the loss of a host, and that of a zone or rack if there are several.
+    /// Returns the limit that lets a stripe survive the loss of one failure domain.
+    ///
+    /// Zones and racks are limited only if the cluster has several.
     fn for_new_stripes(staying: impl Iterator<Item = Domains> + Clone) -> SpreadLimit {
         let first = staying.clone().next();
         SpreadLimit(DomainKind::ALL.map(|kind| {
             let has_several = || staying.clone().any(|node| first.is_some_and(|first| kind.of(first) != kind.of(node)));
-            (if kind == DomainKind::Host || has_several() { PARITY_SHARDS } else { SHARDS }) as u32
+            let shards_max = if kind == DomainKind::Host || has_several() { PARITY_SHARDS } else { SHARDS };
+            shards_max as u32
         }))
     }
 
@@ -99,41 +119,51 @@ impl SpreadLimit {
         SpreadLimit([self.0[0], self.0[1], 1])
     }
 
-    /// Returns [`SpreadLimit::one_per_host`] if these nodes can hold a stripe within that, and otherwise this limit.
+    /// Tightens the limit to one shard per host, if these nodes can still hold a stripe.
     #[must_use]
     pub fn strictest_on(self, with_space: impl Iterator<Item = Domains>) -> SpreadLimit {
         if self.one_per_host().shards_on(with_space) == SHARDS { self.one_per_host() } else { self }
     }
 
-    /// Returns how many shards of a stripe these nodes can hold. Domains are nested, so the order of the nodes does not matter.
+    /// Returns how many shards of a stripe these nodes can hold.
+    ///
+    /// Domains are nested, so the order of the nodes does not matter.
     pub fn shards_on(self, nodes: impl Iterator<Item = Domains>) -> usize {
-        let mut taken = Vec::with_capacity(SHARDS);
+        let mut holders = Vec::with_capacity(SHARDS);
         for node in nodes {
-            if taken.len() == SHARDS {
+            if holders.len() == SHARDS {
                 break;
-            } else if self.allows(node, &taken) {
-                taken.push(node);
+            } else if self.allows(node, &holders) {
+                holders.push(node);
             }
         }
-        taken.len()
+        holders.len()
     }
 
-    /// Returns true if a further shard can be on `node`. `taken` are the nodes of the others.
+    /// Returns true if `node` may hold a shard, given the `holders` of the other shards.
     #[must_use]
-    pub fn allows(self, node: Domains, taken: &[Domains]) -> bool {
-        node.overlap(taken).0.into_iter().zip(self.0).all(|(others, most)| others < most)
+    pub fn allows(self, node: Domains, holders: &[Domains]) -> bool {
+        node.overlap(holders).0.into_iter().zip(self.0).all(|(shard_count, shards_max)| shard_count < shards_max)
     }
 
-    /// Gives as many shards as possible a disk of their own within the limit. `shards` has the holders of each, the preferred ones first.
-    /// Returns the chosen holder of each.
+    /// Assigns a separate disk to as many shards as the limit allows.
+    ///
+    /// `shards` lists each shard's holders in order of preference. Returns the chosen holder for each shard.
     #[must_use]
     pub fn assign(self, shards: &[Vec<Holder>]) -> Vec<Option<Holder>> {
-        let mut disks = Vec::from_iter(shards.iter().flatten());
+        let mut disks: Vec<&Holder> = shards.iter().flatten().collect();
         disks.sort_by_key(|holder| holder.node);
         disks.dedup();
-        let most = self.shards_on(disks.into_iter().map(|holder| holder.domains));
-        let mut search = Search { limit: self, shards, most, chosen: Vec::new(), best: vec![None; shards.len()] };
-        search.extend();
+        let assignable_max = self.shards_on(disks.into_iter().map(|holder| holder.domains));
+
+        let mut search = AssignmentSearch {
+            limit: self,
+            shards,
+            assignable_max,
+            current: Vec::new(),
+            best: vec![None; shards.len()],
+        };
+        search.assign_next_shard();
         search.best
     }
 
@@ -144,48 +174,72 @@ impl SpreadLimit {
     }
 }
 
-/// A backtracking search that assigns a holder to each shard. Six shards with a few copies each need at most some hundred steps.
-struct Search<'s> {
+/// A backtracking search that assigns a holder to each shard.
+///
+/// Six shards with a few replicas each take at most a few hundred steps.
+struct AssignmentSearch<'s> {
     limit: SpreadLimit,
     shards: &'s [Vec<Holder>],
     /// An upper bound for the number of shards that can be assigned.
-    most: usize,
-    chosen: Vec<Option<Holder>>,
+    assignable_max: usize,
+    /// The choices for the first shards, on the branch that is being explored.
+    current: Vec<Option<Holder>>,
+    /// The assignment that covers the most shards so far.
     best: Vec<Option<Holder>>,
 }
 
-impl Search<'_> {
-    fn extend(&mut self) {
-        let (shards, taken) = (self.shards, Vec::from_iter(self.chosen.iter().flatten().map(|it| it.domains)));
-        let rest = &shards[self.chosen.len()..];
-        let possible = self.most.min(taken.len() + rest.iter().filter(|holders| !holders.is_empty()).count());
-        if possible <= self.best.iter().flatten().count() {
+impl AssignmentSearch<'_> {
+    /// Tries each choice for the next shard, and recurses for the remaining shards.
+    fn assign_next_shard(&mut self) {
+        let shards = self.shards;
+        let used_domains: Vec<Domains> = self.current.iter().flatten().map(|holder| holder.domains).collect();
+        let remaining_shards = &shards[self.current.len()..];
+
+        // Prune this branch if it cannot beat the best assignment.
+        let candidate_count = remaining_shards.iter().filter(|holders| !holders.is_empty()).count();
+        let upper_bound = self.assignable_max.min(used_domains.len() + candidate_count);
+        if upper_bound <= self.best.iter().flatten().count() {
             return;
         }
-        let Some(holders) = rest.first() else { return self.best.clone_from(&self.chosen) };
+
+        let Some(holders) = remaining_shards.first() else {
+            self.best.clone_from(&self.current);
+            return;
+        };
+
+        // Try each holder, and then try leaving the shard unassigned.
         for choice in holders.iter().copied().map(Some).chain([None]) {
-            let is_free = |new: Holder| self.chosen.iter().flatten().all(|other| other.node != new.node);
-            if choice.is_none_or(|new| is_free(new) && self.limit.allows(new.domains, &taken)) {
-                self.chosen.push(choice);
-                self.extend();
-                self.chosen.pop();
+            let is_unused = |holder: Holder| self.current.iter().flatten().all(|other| other.node != holder.node);
+            if choice.is_none_or(|holder| is_unused(holder) && self.limit.allows(holder.domains, &used_domains)) {
+                self.current.push(choice);
+                self.assign_next_shard();
+                self.current.pop();
             }
         }
     }
 }
 
 impl SpreadShortage {
-    /// Returns what these nodes lack for a stripe, if anything.
+    /// Returns why these nodes cannot hold a stripe, or `None` if they can.
     #[must_use]
     pub fn of(nodes: &[Domains]) -> Option<SpreadShortage> {
-        let whole = SpreadLimit::for_new_stripes(nodes.iter().copied());
-        let of_kind = |kind: DomainKind| {
-            let limit = SpreadLimit(std::array::from_fn(|at| if at < kind as usize { u32::MAX } else { whole.0[at] }));
+        if nodes.len() < SHARDS {
+            return Some(SpreadShortage::Disks(nodes.len()));
+        }
+
+        // Add the limits one at a time, from hosts to zones, and report the first that cannot be met.
+        let full_limit = SpreadLimit::for_new_stripes(nodes.iter().copied());
+        for kind in DomainKind::ALL.into_iter().rev() {
+            let limit =
+                SpreadLimit(std::array::from_fn(
+                    |index| if index < kind as usize { u32::MAX } else { full_limit.0[index] },
+                ));
             let shards = limit.shards_on(nodes.iter().copied());
-            (shards < SHARDS).then(|| SpreadShortage::Domains { kind, count: kind.count(nodes), shards })
-        };
-        let few_disks = (nodes.len() < SHARDS).then_some(SpreadShortage::Disks(nodes.len()));
-        few_disks.or_else(|| DomainKind::ALL.into_iter().rev().find_map(of_kind))
+            if shards < SHARDS {
+                return Some(SpreadShortage::Domains { kind, count: kind.count(nodes), shards });
+            }
+        }
+        None
     }
 }
 

@@ -1,4 +1,4 @@
-//! Compares the code with its formula, and the margin with trying all failures.
+//! Checks the erasure code against its formula, and the margin against an exhaustive search of failures.
 
 use super::*;
 use crate::checksum::ChunkSums;
@@ -9,30 +9,46 @@ fn size(bytes: u64) -> ChunkSize {
     ChunkSize::try_from(bytes).unwrap()
 }
 
+/// Multiplies two elements of GF(2^8), bit by bit.
 fn multiply(mut left: u8, right: u8) -> u8 {
-    (0..8).fold(0, |product, bit| {
-        let term = if right >> bit & 1 == 1 { left } else { 0 };
-        left = left << 1 ^ if left >= 0x80 { 0x1d } else { 0 };
-        product ^ term
-    })
+    let mut product = 0;
+    for bit in 0..8 {
+        if right >> bit & 1 == 1 {
+            product ^= left;
+        }
+
+        // Double `left`, modulo the field's polynomial x^8 + x^4 + x^3 + x^2 + 1.
+        let reduction = if left >= 0x80 { 0x1d } else { 0 };
+        left = (left << 1) ^ reduction;
+    }
+    product
 }
 
-/// Returns all shards of the only stripe of a blob, by the formula.
+/// Computes all shards of a blob with one stripe, without using the encoder under test.
 fn shards_by_formula(bytes: u64) -> (Stripe, Vec<Vec<u8>>) {
     let stripe = GroupShape::of(bytes, size(128 << 10), GroupIndex(0)).stripe_of(ChunkIndex(0)).0;
+
+    // Fill each data shard with a different pattern.
     let data = |shard: usize| (0..stripe.length(shard)).map(move |at| (at * 31 + (at >> 8) + shard as u32 * 77) as u8);
-    let mut shards = Vec::from_iter((0..DATA_SHARDS).map(|shard| Vec::from_iter(data(shard))));
-    let digests = shards.iter().flat_map(|data| data.chunks(BLOCK_BYTES as usize)).flat_map(|it| Digest::of(it).0);
-    let digests = Vec::from_iter(digests);
+    let mut shards: Vec<Vec<u8>> = (0..DATA_SHARDS).map(|shard| data(shard).collect()).collect();
+
+    // Each parity shard ends with the digests of all data blocks.
+    let blocks = shards.iter().flat_map(|data| data.chunks(BLOCK_BYTES as usize));
+    let digests: Vec<u8> = blocks.flat_map(|block| Digest::of(block).0).collect();
+
+    // Parity shard j is the sum of the data shards i, each divided by (4 + j) ^ i.
     for j in 0..PARITY_SHARDS as u8 {
         let mut parity = vec![0; shards[0].len()];
         for i in 0..DATA_SHARDS as u8 {
-            let inverse = (0..=255).find(|it| multiply(*it, (4 + j) ^ i) == 1).unwrap();
-            let table = Vec::from_iter((0..=255).map(|byte| multiply(byte, inverse)));
-            parity.iter_mut().zip(&shards[usize::from(i)]).for_each(|(sum, byte)| *sum ^= table[usize::from(*byte)]);
+            let inverse = (0..=255).find(|candidate| multiply(*candidate, (4 + j) ^ i) == 1).unwrap();
+            let products: Vec<u8> = (0..=255).map(|byte| multiply(byte, inverse)).collect();
+            for (sum, byte) in parity.iter_mut().zip(&shards[usize::from(i)]) {
+                *sum ^= products[usize::from(*byte)];
+            }
         }
         shards.push([parity, digests.clone()].concat());
     }
+
     (stripe, shards)
 }
 
@@ -41,52 +57,69 @@ fn any_four_shards_give_what_the_formula_says() {
     for bytes in [1, 70_001, 128 << 10, 300_000, 512 << 10] {
         let (stripe, shards) = shards_by_formula(bytes);
         let sums = Vec::from_iter(shards.iter().map(|bytes| ChunkSums::of(bytes)));
-        for (wanted, other) in stripe.shards().flat_map(|wanted| stripe.shards().map(move |other| (wanted, other))) {
-            let is_known = |shard| stripe.shards().any(|it| it == shard) && shard != wanted && shard != other;
-            let mut known = std::array::from_fn(|it| is_known(it).then_some((&shards[it][..], &sums[it])));
-            assert!(rebuild(stripe, known, wanted).unwrap() == shards[wanted], "{bytes}: {wanted} without {other}");
-            known.iter_mut().find_map(Option::take);
-            assert_eq!(rebuild(stripe, known, wanted).is_some(), wanted == other);
+
+        for (target, other) in stripe.shards().flat_map(|target| stripe.shards().map(move |other| (target, other))) {
+            let is_known = |shard| stripe.shards().any(|index| index == shard) && shard != target && shard != other;
+            let mut sources =
+                std::array::from_fn(|index| is_known(index).then_some((&shards[index][..], &sums[index])));
+            assert!(rebuild(stripe, sources, target).unwrap() == shards[target], "{bytes}: {target} without {other}");
+
+            // With one source fewer, enough remain only if a single shard was missing.
+            sources.iter_mut().find_map(Option::take);
+            assert_eq!(rebuild(stripe, sources, target).is_some(), target == other);
         }
     }
 }
 
-/// Stored parity must stay readable, so this file never changes.
+/// Stored parity must stay readable, so `formats/parity.txt` must never change.
 #[test]
 fn parity_is_encoded_as_recorded() {
     let (stripe, shards) = shards_by_formula(300_000);
     let sums = Vec::from_iter(shards.iter().map(|bytes| ChunkSums::of(bytes)));
-    let known = std::array::from_fn(|it| (it < 3).then_some((&shards[it][..], &sums[it])));
+    let sources = std::array::from_fn(|index| (index < 3).then_some((&shards[index][..], &sums[index])));
     let line = |shard| {
-        let bytes = rebuild(stripe, known, shard).unwrap();
+        let bytes = rebuild(stripe, sources, shard).unwrap();
         format!("{} {} {}\n", stripe.chunk(shard), bytes.len(), Digest::of(&bytes))
     };
+
     let recorded = include_str!("../../../formats/parity.txt").lines().filter(|line| !line.starts_with('#'));
     assert_eq!(line(4) + &line(5), String::from_iter(recorded.map(|line| format!("{line}\n"))));
 }
 
 #[test]
 fn each_chunk_of_a_group_and_of_its_parity_is_one_shard() {
-    let (group, chunk_size) = (GroupIndex(2), size(64 << 10));
+    let group = GroupIndex(2);
+    let chunk_size = size(64 << 10);
     let shape = GroupShape::of((32 + 9) * (64 << 10) - 1, chunk_size, group);
+
     let chunks = shape.stripes(group).flat_map(|stripe| stripe.shards().map(move |shard| (stripe, shard)));
     let mut chunks = Vec::from_iter(chunks.map(|(stripe, shard)| {
         assert_eq!(shape.stripe_of(stripe.chunk(shard)), (stripe, shard));
         stripe.chunk(shard).0
     }));
     chunks.sort_unstable();
+
+    // The indexes of parity chunks have the top bit set.
     assert_eq!(chunks, Vec::from_iter((32..41).chain((1 << 31) + 32..(1 << 31) + 38)));
     assert_eq!(shape.parity_bytes(), 2 * (3 * (64 << 10) - 1 + 9 * 32));
 }
 
 #[test]
 fn a_blob_is_coded_only_if_that_saves_a_fifth() {
-    let (default, mib) = (ChunkSize::default(), 1 << 20);
+    let default = ChunkSize::default();
+    let mib = 1 << 20;
+
     assert_eq!(coded_bytes(mib, size(256 << 10), 3), Err(Unsuitable::Small));
     assert_eq!([1, 4].map(|copies| coded_bytes(64 * mib, default, copies)), [Err(Unsuitable::Copies); 2]);
     assert_eq!(coded_bytes(999 * mib, size(17 * mib), 3), Err(Unsuitable::LargeChunks));
-    assert_eq!([5, 6].map(|it| coded_bytes(it * mib, default, 3)), [Err(Unsuitable::LittleSaving), Ok(14 * mib)]);
-    assert_eq!([12, 16].map(|it| coded_bytes(it * mib, default, 2)), [Err(Unsuitable::LittleSaving), Ok(24 * mib)]);
+    assert_eq!(
+        [5, 6].map(|size_mib| coded_bytes(size_mib * mib, default, 3)),
+        [Err(Unsuitable::LittleSaving), Ok(14 * mib)]
+    );
+    assert_eq!(
+        [12, 16].map(|size_mib| coded_bytes(size_mib * mib, default, 2)),
+        [Err(Unsuitable::LittleSaving), Ok(24 * mib)]
+    );
 }
 
 #[test]
@@ -96,6 +129,7 @@ fn fitting_chunks_take_little_more_than_one_and_a_half() {
         on_disk.sum::<u64>() as f64 / sizes.iter().sum::<u64>() as f64
     };
     let files = Vec::from_iter((1 << 20..20 << 20).step_by(12_345));
+
     for sizes in [&[5 << 20][..], &[8 << 20], &[(100 << 20) + 1], &[(1 << 30) + 1], &files] {
         assert!(ratio(sizes, |bytes| fitting_chunk_size(Some(bytes))) <= 1.55, "{}", sizes[0]);
     }
@@ -105,10 +139,12 @@ fn fitting_chunks_take_little_more_than_one_and_a_half() {
 
 #[test]
 fn a_shortage_names_what_is_missing() {
+    // Each node is given as (zone, host).
     let shortage = |nodes: &[(u64, u64)]| {
         let nodes = Vec::from_iter(nodes.iter().map(|&(zone, host)| Domains([zone, zone, host])));
-        SpreadShortage::of(&nodes).map(|it| it.to_string()).unwrap_or_default()
+        SpreadShortage::of(&nodes).map(|details| details.to_string()).unwrap_or_default()
     };
+
     assert!(shortage(&[(0, 1), (0, 2), (0, 3), (0, 4), (0, 5)]).ends_with("has 5"));
     assert!(shortage(&[(0, 1), (0, 1), (0, 1), (0, 2), (0, 2), (0, 3)]).ends_with("3 hosts can give only 5"));
     assert!(shortage(&[(0, 1), (0, 1), (0, 2), (0, 2), (1, 3), (1, 3)]).ends_with("can give only 4"));
@@ -118,6 +154,7 @@ fn a_shortage_names_what_is_missing() {
 
 const DISKS: u64 = 8;
 
+/// Generates the holders of each shard of a stripe. A single shard stands for a replicated chunk.
 fn stripes() -> impl Strategy<Value = Vec<Vec<Holder>>> {
     let holder = |disk| Holder { node: NodeId(disk), domains: Domains([0, 0, disk % 3]) };
     let holders =
@@ -125,17 +162,27 @@ fn stripes() -> impl Strategy<Value = Vec<Vec<Holder>>> {
     prop_oneof![prop::collection::vec(holders.clone(), 1), prop::collection::vec(holders, 3..=SHARDS)]
 }
 
-/// Returns the most shards that get a disk, by trying everything.
-fn most_assigned(shards: &[Vec<Holder>], taken: &[Holder]) -> usize {
-    let Some((holders, rest)) = shards.split_first() else { return taken.len() };
-    let fits = |new: &&Holder| !taken.contains(new) && taken.iter().filter(|it| it.domains == new.domains).count() < 2;
-    let with = holders.iter().filter(fits).map(|new| most_assigned(rest, &[taken, &[*new]].concat()));
-    with.fold(most_assigned(rest, taken), usize::max)
+/// Returns the largest number of shards that can each get their own disk, by exhaustive search.
+///
+/// A host takes at most two shards. `used_disks` already hold earlier shards, which count towards the result.
+fn most_assigned(shards: &[Vec<Holder>], used_disks: &[Holder]) -> usize {
+    let Some((holders, rest)) = shards.split_first() else { return used_disks.len() };
+
+    // Either skip the first shard, or assign it to one of its holders.
+    let mut best = most_assigned(rest, used_disks);
+    for holder in holders {
+        let shards_on_host = used_disks.iter().filter(|disk| disk.domains == holder.domains).count();
+        if !used_disks.contains(holder) && shards_on_host < 2 {
+            best = best.max(most_assigned(rest, &[used_disks, &[*holder]].concat()));
+        }
+    }
+    best
 }
 
 proptest! {
     #[test]
     fn the_margin_is_what_any_failure_leaves(shards in stripes()) {
+        // Find how many failures shard 0 always survives. `failed` has one bit for each disk or host.
         let survived = |id: fn(&Holder) -> u64| {
             let is_lost = |failed: &u32| {
                 let is_gone = |holders: &&Vec<Holder>| holders.iter().all(|holder| failed >> id(holder) & 1 == 1);
@@ -143,17 +190,19 @@ proptest! {
             };
             (0..1 << DISKS).filter(is_lost).map(u32::count_ones).min()?.checked_sub(1)
         };
+
         let expected = survived(|holder| holder.node.0).zip(survived(|holder| DomainKind::Host.of(holder.domains)));
         prop_assert_eq!(margin(&shards, 0).map(|margin| (margin.disks, margin.hosts)), expected);
     }
 
     #[test]
     fn no_assignment_is_larger_and_a_whole_one_survives_two_disks_or_a_host(shards in stripes()) {
-        let chosen = SpreadLimit::of(std::iter::empty()).assign(&shards);
-        prop_assert_eq!(chosen.iter().flatten().count(), most_assigned(&shards, &[]));
-        let alone = Vec::from_iter(chosen.iter().map(|holder| Vec::from_iter(*holder)));
-        if shards.len() > 1 && chosen.iter().all(Option::is_some) {
-            prop_assert!(margin(&alone, 0).is_some_and(|margin| margin.disks == 2 && margin.hosts >= 1));
+        let assignment = SpreadLimit::of(std::iter::empty()).assign(&shards);
+        prop_assert_eq!(assignment.iter().flatten().count(), most_assigned(&shards, &[]));
+
+        let sole_holders = Vec::from_iter(assignment.iter().map(|holder| Vec::from_iter(*holder)));
+        if shards.len() > 1 && assignment.iter().all(Option::is_some) {
+            prop_assert!(margin(&sole_holders, 0).is_some_and(|margin| margin.disks == 2 && margin.hosts >= 1));
         }
     }
 }

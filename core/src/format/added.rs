@@ -1,4 +1,4 @@
-//! Fields that a later format level has added to a reply, a kept result or a record.
+//! Fields that a later format level added to a reply, a stored result or a record.
 //!
 //! Postcard has no tags, so a reader must know which fields the bytes contain. A value is therefore encoded *at a level*, and
 //! that level is stored or sent with it: in the frame of a reply, and as the version of a record. The Kafka protocol gives its
@@ -12,14 +12,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::Cell;
 use std::ops::{Add, Deref, DerefMut, Sub};
 
-/// A field that exists from the format level `LEVEL` on. Below that level it takes no bytes, and is read as the default.
+/// A field that was added in format level `LEVEL`.
+///
+/// Below that level it takes no bytes, and decodes as the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Added<const LEVEL: u16, T>(pub T);
 
-/// The form of an added field below its level.
+/// The empty placeholder that is encoded for an added field below its level.
 #[derive(Serialize, Deserialize)]
 struct AbsentField;
 
+/// The state of the innermost [`at_level`] call on this thread.
 #[derive(Clone, Copy)]
 struct Levels {
     /// Fields up to this level are present.
@@ -32,7 +35,7 @@ thread_local! {
     static LEVELS: Cell<Levels> = const { Cell::new(Levels { allowed: FormatLevel::FIRST, used: FormatLevel::FIRST }) };
 }
 
-/// Restores the outer levels, also after a panic.
+/// Restores the previous value of `LEVELS` when dropped, even during a panic.
 struct Restore(Levels);
 
 impl Drop for Restore {
@@ -41,13 +44,15 @@ impl Drop for Restore {
     }
 }
 
-/// Runs `code`, which encodes or decodes with all fields up to `level`. Also returns the lowest level that gives the same bytes.
+/// Runs `code`, during which encoding and decoding include all fields up to `level`.
+///
+/// Returns its result, and the lowest level that gives the same bytes.
 pub fn at_level<T>(level: FormatLevel, code: impl FnOnce() -> T) -> (T, FormatLevel) {
     let _outer = Restore(LEVELS.replace(Levels { allowed: level, used: FormatLevel::FIRST }));
     (code(), LEVELS.get().used)
 }
 
-/// Returns true if a field of this level is present, and notes its use.
+/// Returns true if fields of `level` are included, and if so records the level as used.
 fn is_present(level: FormatLevel) -> bool {
     let Levels { allowed, used } = LEVELS.get();
     if level <= allowed {
@@ -145,6 +150,7 @@ mod tests {
             let field = |place: usize| item.get(place).copied().unwrap_or_default();
             assert_eq!(decode_at(lowest, &bytes), Ok((vec![Grown(1, field(1).into(), field(2).into()); 2], 9_u8)));
         }
+
         assert_eq!(
             decode(&encode(&page)),
             Ok((vec![(1_u8,); 2], 9_u8)),

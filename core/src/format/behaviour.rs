@@ -1,37 +1,51 @@
 //! What the cluster does differently from one format level to the next.
 //!
-//! Members of two releases apply the same log, so `apply` must never change what it does at a released level. A change gets a
-//! variant here, and the code keeps the old behaviour for lower levels. The recorded logs in `formats/` check this.
+//! Raft members from two releases apply the same log, so `apply` must never change its behaviour at a released level. Each change gets a variant here, and the code keeps the old behaviour for lower levels. The recorded logs in `formats/` check this.
 
 use super::FormatLevel;
 
-/// A rule that holds from some format level on.
+/// A change of behaviour that takes effect at a certain format level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behaviour {
-    /// `apply` writes the events of rights, keys, quotas and purges. Before, the leader wrote them in a later entry.
+    /// `apply` itself records the events for rights, keys, quotas and purges.
+    ///
+    /// At lower levels, the leader records them in a later log entry.
     EventsInApply,
-    /// Each older version and each part has a row with its bucket and its key.
+    /// An index maps each older version and each part to its bucket and key.
     IndexesReferences,
-    /// A blob gets fewer copies when the version that has asked for more is removed, and references can be given up.
+    /// Removing a version lowers a blob's replication to what its other references need.
+    ///
+    /// References can also be abandoned.
     FollowsReferences,
-    /// Top-level names that are removed are remembered. `apply` refuses a bucket with a reserved name, and a shared home.
+    /// The cluster remembers removed top-level names.
+    ///
+    /// `apply` refuses a bucket with a reserved name, and a shared home directory.
     ReservedNames,
-    /// Each credential records its maker. Access keys end with their maker, and the keys of users with their host.
+    /// Each credential records the key that created it.
+    ///
+    /// Access keys are revoked with that key, and user keys with their host.
     CredentialOrigins,
-    /// The cluster lists each key at its first use. After a recovery, clients wait for the revocation lists, and unknown keys for
-    /// an administrator.
+    /// The cluster records each key when it is first used.
+    ///
+    /// After a recovery, clients must wait for the revocation lists, and an administrator must admit unknown keys.
     KeyAdmission,
-    /// The revocation list also has access keys, withdrawn rights, and the lost keys of metadata nodes.
+    /// The revocation list covers access keys, withdrawn rights and lost metadata node keys.
     AllCredentialsRevoked,
-    /// One set of rules gives files their owners, modes, access control lists and metadata. Extended attributes can be larger, and
-    /// an inode records when it got its name.
+    /// One set of rules assigns owners, modes, access control lists and metadata to files.
+    ///
+    /// Extended attributes can also be larger, and an inode records when it got its name.
     CommonFacts,
-    /// A version that loses its name in a bucket is listed in the trash, and a link removes the delete markers above it.
+    /// The trash lists versions that are unlinked in a bucket.
+    ///
+    /// Linking a version again removes the delete markers above it.
     RestoresVersions,
-    /// Quotas limit the data of files, and bound the unused parts of their blobs separately. Parts get credit for the object that
-    /// they replace. The trash counts stored bytes.
+    /// Quotas count file data, and limit the unused bytes in blobs separately.
+    ///
+    /// The parts of an upload get credit for the object that they replace. The trash counts stored bytes.
     ChargesData,
-    /// Users have settings, and need a permission to enable object lock. A bucket works without its owner.
+    /// Users have settings, and need permission to enable object lock.
+    ///
+    /// A bucket also keeps working without its owner.
     UserSettings,
     /// A session that expires leaves a record of its locks, from which it can be resumed.
     ResumesSessions,

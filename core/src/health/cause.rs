@@ -12,11 +12,11 @@ use RefusalCause::{Cluster, Passing, Request};
 /// What causes a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalCause {
-    /// The request or its sender. The cluster works as it should.
+    /// The request or its sender is at fault, not the cluster.
     Request,
     /// A transient condition that ends without an operator, or that the client library resolves.
     Passing,
-    /// The state of the cluster can cause it. If that lasts, the cluster has one of these problems.
+    /// The cluster may be at fault. If the refusal persists, it has one of these problems.
     Cluster(&'static [Kind]),
 }
 
@@ -196,7 +196,9 @@ impl JoinRefusal {
 }
 
 impl WaitReason {
-    /// Returns the problems that can cause this wait. The cluster has one of them while chunks wait. Empty if the wait ends by itself.
+    /// Returns the problems that can cause this wait, or none if it ends by itself.
+    ///
+    /// The cluster reports one of them for as long as chunks wait.
     #[must_use]
     pub fn problems(self) -> &'static [Kind] {
         match self {
@@ -221,7 +223,9 @@ impl WaitReason {
 }
 
 impl FreeingWait {
-    /// Returns the problems that can cause this wait. The cluster has one of them if the wait lasts. Empty if the wait ends by itself.
+    /// Returns the problems that can cause this wait, or none if it ends by itself.
+    ///
+    /// The cluster reports one of them if the wait persists.
     #[must_use]
     pub fn problems(self) -> &'static [Kind] {
         match self {

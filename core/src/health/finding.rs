@@ -1,4 +1,4 @@
-//! Finds problems in what the leader knows about the cluster.
+//! Derives problems from the leader's view of the cluster.
 
 use super::majority::{Majority, host_at, member_host};
 use super::{Problem, ProblemKind};
@@ -16,122 +16,161 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// With this many metadata nodes and hosts with storage nodes, a cluster works without any one machine.
+/// Number of metadata nodes, and of storage hosts, needed to survive losing a machine.
 pub const MACHINES_MIN: u64 = 3;
 /// Certificates that expire within this time are reported.
 pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
-/// With less than this part of the usable space free, in percent, space is low.
+/// Space counts as low when less than this percentage of the usable space is free.
 pub const SPACE_LOW_PERCENT: u64 = 15;
-/// The time that a backup of the metadata may take, in milliseconds. A cluster that is younger needs none yet.
+/// Time allowed for a metadata backup to finish, in milliseconds.
+///
+/// A cluster that is younger than this needs no backup yet.
 const BACKUP_LATE_MS: u64 = 2 * 60 * 1000;
 /// A metadata node that lacks more log entries than this is behind.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 
-/// Returns true if a backup of this age is recent, so that at most one after it was missed.
+/// Returns true if a backup of this age is recent: at most one later backup was missed.
 #[must_use]
 pub fn is_backup_recent(age_ms: u64, settings: &ClusterSettings) -> bool {
     age_ms < settings.backup_interval_ms.saturating_mul(2).saturating_add(BACKUP_LATE_MS)
 }
 
-/// Returns a problem that names the first of these nodes, unless there are none.
-fn naming(nodes: impl Iterator<Item = NodeId>, problem: fn(Vec<NodeId>) -> Problem) -> Option<Problem> {
-    Some(nodes.take(TROUBLED_NODES_MAX).collect::<Vec<_>>()).filter(|nodes| !nodes.is_empty()).map(problem)
+/// Returns a problem that lists the first few `nodes`, or `None` if there are none.
+fn problem_with_nodes(nodes: impl Iterator<Item = NodeId>, problem: fn(Vec<NodeId>) -> Problem) -> Option<Problem> {
+    let nodes: Vec<NodeId> = nodes.take(TROUBLED_NODES_MAX).collect();
+    if nodes.is_empty() { None } else { Some(problem(nodes)) }
 }
 
-fn counting(number: u64, problem: fn(u64) -> Problem) -> Option<Problem> {
+/// Returns a problem with this count, or `None` if the count is zero.
+fn problem_with_count(number: u64, problem: fn(u64) -> Problem) -> Option<Problem> {
     (number > 0).then(|| problem(number))
+}
+
+/// A live storage node, with its last report about its disk.
+#[derive(Clone, Copy, Debug)]
+pub struct LiveDisk {
+    /// The node's id.
+    pub node: NodeId,
+    /// The node's mode, such as active or draining.
+    pub mode: NodeMode,
+    /// The load from the node's last heartbeat.
+    pub load: StorageLoad,
 }
 
 /// Returns the problems that live storage nodes report about their disks.
 #[must_use]
-pub fn disk_problems(nodes: &[(NodeId, NodeMode, StorageLoad)]) -> Vec<Problem> {
-    let found = |is: fn(NodeMode, &StorageLoad) -> bool, problem| {
-        naming(nodes.iter().filter(|(_, mode, load)| is(*mode, load)).map(|(node, ..)| *node), problem)
+pub fn disk_problems(disks: &[LiveDisk]) -> Vec<Problem> {
+    let check = |is_affected: fn(&LiveDisk) -> bool, problem| {
+        problem_with_nodes(disks.iter().filter(|disk| is_affected(disk)).map(|disk| disk.node), problem)
     };
+
     let problems = [
-        found(|_, load| load.disk_hangs, Problem::StorageDisksHang),
-        found(|mode, load| mode.stays() && load.is_full(), Problem::StorageDisksFull),
-        found(|_, load| load.lacks_space_for_backup, Problem::NoSpaceForBackup),
-        found(|_, load| load.disk_errors > 0, Problem::StorageDiskErrors),
+        check(|disk| disk.load.disk_hangs, Problem::StorageDisksHang),
+        check(|disk| disk.mode.stays() && disk.load.is_full(), Problem::StorageDisksFull),
+        check(|disk| disk.load.lacks_space_for_backup, Problem::NoSpaceForBackup),
+        check(|disk| disk.load.disk_errors > 0, Problem::StorageDiskErrors),
     ];
     problems.into_iter().flatten().collect()
 }
 
-/// Returns the problems of the metadata nodes as a whole. The disks of those in `full` are nearly full, and the leader has applied
-/// the entry `applied`. `storage` has the address and the host of each storage node.
+/// Returns the problems of the metadata nodes as a group.
+///
+/// `full_members` have nearly full disks. `applied_index` is the last log entry that the leader applied. `storage` lists each storage node's address and host.
 #[must_use]
 pub fn member_problems(
     members: &[MetadataNodeInfo],
-    full: &[NodeId],
-    applied: u64,
+    full_members: &[NodeId],
+    applied_index: u64,
     storage: &[(IpAddr, &str)],
 ) -> Vec<Problem> {
     let is_behind = |member: &&MetadataNodeInfo| {
-        let lag = member.matched.map(|matched| applied.saturating_sub(matched));
+        let lag = member.matched.map(|matched| applied_index.saturating_sub(matched));
         !member.leads && !member.is_degraded() && lag > Some(LAG_ENTRIES_MAX)
     };
+
     let problems = [
-        naming(full.iter().copied(), Problem::MetadataDisksFull),
-        naming(members.iter().filter(is_behind).map(|member| member.address.node), Problem::MetadataNodesBehind),
+        problem_with_nodes(full_members.iter().copied(), Problem::MetadataDisksFull),
+        problem_with_nodes(
+            members.iter().filter(is_behind).map(|member| member.address.node),
+            Problem::MetadataNodesBehind,
+        ),
         match members.len() as u64 {
-            few @ ..MACHINES_MIN => Some(Problem::FewMetadataNodes(few)),
+            count @ ..MACHINES_MIN => Some(Problem::FewMetadataNodes(count)),
             MACHINES_MIN.. => indispensable_host(members, storage).map(Problem::MajorityOnOneHost),
         },
     ];
     problems.into_iter().flatten().collect()
 }
 
-/// Returns a host without which the metadata nodes have no majority, if there are enough hosts to avoid that.
-/// Metadata nodes that do not work are reported separately.
+/// Returns a host whose failure would cost the metadata nodes their majority.
+///
+/// Returns `None` if there are too few hosts to avoid that, or if a metadata node is degraded, which is reported separately.
 fn indispensable_host(members: &[MetadataNodeInfo], storage: &[(IpAddr, &str)]) -> Option<String> {
-    let hosts: Vec<_> =
+    let member_hosts: Vec<(NodeId, String)> =
         members.iter().map(|member| (member.address.node, member_host(member.address, storage))).collect();
-    let on = |host: &String| -> Vec<NodeId> { hosts.iter().filter(|it| it.1 == *host).map(|it| it.0).collect() };
-    let is_needed = |host: &&String| !Majority::without(members, |node| on(host).contains(&node)).holds();
-    let needed = hosts.iter().map(|(_, host)| host).find(is_needed)?;
-    let addresses: BTreeSet<IpAddr> = storage.iter().map(|(address, _)| *address).collect();
-    let others = addresses.into_iter().map(|address| host_at(address, storage));
-    let all: BTreeSet<String> = hosts.iter().map(|(_, host)| host.clone()).chain(others).collect();
-    (all.len() as u64 >= MACHINES_MIN && !members.iter().any(MetadataNodeInfo::is_degraded)).then(|| needed.clone())
+    let keeps_majority_without = |failed_host: &String| {
+        let is_offline =
+            |node: NodeId| member_hosts.iter().any(|(member, host)| *member == node && host == failed_host);
+        Majority::without(members, is_offline).holds()
+    };
+    let critical_host = member_hosts.iter().map(|(_, host)| host).find(|host| !keeps_majority_without(host))?;
+
+    let storage_addresses: BTreeSet<IpAddr> = storage.iter().map(|(address, _)| *address).collect();
+    let storage_hosts = storage_addresses.into_iter().map(|address| host_at(address, storage));
+    let all_hosts: BTreeSet<String> = member_hosts.iter().map(|(_, host)| host.clone()).chain(storage_hosts).collect();
+    let has_enough_hosts = all_hosts.len() as u64 >= MACHINES_MIN;
+    if !has_enough_hosts || members.iter().any(MetadataNodeInfo::is_degraded) {
+        return None;
+    }
+
+    Some(critical_host.clone())
 }
 
-/// Returns the problems of a cluster that machines join by invitation. Other clusters have no `issuers`.
+/// Returns the problems of a cluster that machines join by invitation.
 pub fn joining_problems(
     issuers: &[IssuerInfo],
     can_sign: bool,
     metadata_nodes: u64,
     storage_hosts: u64,
 ) -> Vec<Problem> {
+    // A cluster without issuers does not use invitations.
+    if issuers.is_empty() {
+        return Vec::new();
+    }
+
     let is_incomplete = metadata_nodes.min(storage_hosts) < MACHINES_MIN;
     let problems = [
         is_incomplete.then_some(Problem::Incomplete { metadata_nodes, storage_hosts }),
         issuers.iter().find_map(|issuer| issuer.known_to).map(Problem::IssuerExposed),
         (!can_sign).then_some(Problem::IssuerLost),
     ];
-    problems.into_iter().flatten().filter(|_| !issuers.is_empty()).collect()
+    problems.into_iter().flatten().collect()
 }
 
 /// Returns the problems of a cluster that keeps clients waiting after a recovery.
 pub fn admission_problems(waits: AdmissionWaits) -> Vec<Problem> {
     let problems = [
-        naming(waits.lists.into_iter(), Problem::RevocationsAwaited),
-        counting(waits.keys.into(), Problem::KeysWaiting),
+        problem_with_nodes(waits.lists.into_iter(), Problem::RevocationsAwaited),
+        problem_with_count(waits.keys.into(), Problem::KeysWaiting),
     ];
     problems.into_iter().flatten().collect()
 }
 
 /// Returns the problems that make acknowledged writes less durable.
-/// Writes need `quorum` by default. `hosts` is the number of hosts of all storage nodes.
+///
+/// `quorum` is the default write quorum, and `hosts` is the number of hosts with storage nodes.
 pub fn write_problems(settings: &ClusterSettings, quorum: WriteQuorum, hosts: usize) -> Vec<Problem> {
     let is_lowered = settings.write_domains_max < write_quorum(REPLICATION_MAX).into();
+    let has_few_hosts = (1..quorum.copies.into()).contains(&hosts);
+
     let problems = [
-        (1..quorum.copies.into()).contains(&hosts).then_some(Problem::FewHosts(hosts as u64)),
+        has_few_hosts.then_some(Problem::FewHosts(hosts as u64)),
         is_lowered.then_some(Problem::WriteDomainsLowered(settings.write_domains_max)),
     ];
     problems.into_iter().flatten().collect()
 }
 
-/// Returns the problems of a cluster with these numbers of revocations and sessions.
+/// Reports a full revocation list, and sessions that have reached 90% of their limit.
 pub fn limit_problems(revocations: u64, sessions: u64) -> Vec<Problem> {
     let problems = [
         (revocations >= REVOCATIONS_MAX).then_some(Problem::RevocationsFull),
@@ -140,35 +179,44 @@ pub fn limit_problems(revocations: u64, sessions: u64) -> Vec<Problem> {
     problems.into_iter().flatten().collect()
 }
 
-/// Returns the problems of certificates that expire within [`EXPIRY_WARNING`]: that of the authority, and the first of `nodes`.
+/// Reports certificates that expire within [`EXPIRY_WARNING`].
+///
+/// Checks the authority's certificate, and the node certificate that expires first.
 pub fn certificate_problems(
     authority: WallTime,
     nodes: impl IntoIterator<Item = (NodeName, WallTime)>,
     now: WallTime,
 ) -> Vec<Problem> {
     let is_soon = |expires: WallTime| Duration::from_millis(expires.0.saturating_sub(now.0)) < EXPIRY_WARNING;
-    let first = nodes.into_iter().min_by_key(|(node, expires)| (*expires, *node));
-    let problems = [
-        is_soon(authority).then_some(Problem::AuthorityExpires(authority)),
-        first
-            .filter(|(_, expires)| is_soon(*expires))
-            .map(|(node, expires)| Problem::CertificateExpires(node, expires)),
-    ];
-    problems.into_iter().flatten().collect()
+    let first_to_expire = nodes.into_iter().min_by_key(|(node, expires)| (*expires, *node));
+
+    let mut problems = Vec::new();
+    if is_soon(authority) {
+        problems.push(Problem::AuthorityExpires(authority));
+    }
+    if let Some((node, expires)) = first_to_expire
+        && is_soon(expires)
+    {
+        problems.push(Problem::CertificateExpires(node, expires));
+    }
+    problems
 }
 
 impl ClusterSummary {
-    /// Adds the problems that follow from the other fields of the summary, and puts the worst problems first.
+    /// Adds the problems that follow from the summary's other fields, and sorts worst first.
     #[must_use]
     pub fn diagnosed(mut self) -> ClusterSummary {
-        let faulty = |node: &MetadataNodeInfo| Some(Problem::MetadataNodeFaulty(node.address.node, node.fault?));
-        self.problems.extend(self.metadata_troubled.iter().filter_map(faulty));
+        let fault_problem = |node: &MetadataNodeInfo| Some(Problem::MetadataNodeFaulty(node.address.node, node.fault?));
+        self.problems.extend(self.metadata_troubled.iter().filter_map(fault_problem));
+
         // Skip these checks if the metadata is outdated: it refuses all storage nodes, so they only seem dead.
         if !self.has(ProblemKind::MetadataOutdated) {
             self.problems.extend(self.copy_problems());
             self.problems.extend(self.node_problems());
             self.problems.extend(self.space_problems());
         }
+
+        // `Incomplete` already reports the number of metadata nodes.
         if self.has(ProblemKind::Incomplete) {
             self.problems.retain(|problem| problem.kind() != ProblemKind::FewMetadataNodes);
         }
@@ -176,73 +224,89 @@ impl ClusterSummary {
         self
     }
 
-    /// Returns the storage nodes that should be in service and are not, except those that are only full, or have another problem that says why.
+    /// Returns the storage nodes that should be in service but are not.
+    ///
+    /// Omits nodes that are merely full, and nodes whose state another problem explains.
     pub fn degraded_storage(&self) -> impl Iterator<Item = &UnhealthyNode> {
         let is_full = |node: NodeId| {
             self.problems
                 .iter()
                 .any(|problem| matches!(problem, Problem::StorageDisksFull(full) if full.contains(&node)))
         };
+
         let degraded = self.storage_troubled.iter().filter(|node| node.is_degraded() && !*node.is_explained);
         degraded.filter(move |node| node.unreachable.is_some() || !is_full(node.address.node))
     }
 
-    /// Returns the metadata nodes that do not count towards a majority, except those of hosts that are down.
+    /// Returns the metadata nodes that do not count towards a majority.
+    ///
+    /// Omits nodes whose whole host is reported as down.
     pub fn degraded_members(&self) -> impl Iterator<Item = &MetadataNodeInfo> {
         let is_explained = |node: NodeId| {
             self.problems
                 .iter()
                 .any(|problem| matches!(problem, Problem::HostDown(outage) if outage.members.contains(&node)))
         };
+
         self.metadata_troubled.iter().filter(move |node| node.is_degraded() && !is_explained(node.address.node))
     }
 
+    /// Returns the problems of chunk replication and repair.
     fn copy_problems(&self) -> Vec<Problem> {
         let repair = &self.repair;
-        let last_copies = repair.lacking.0[1];
-        let below = repair.chunks_below.saturating_sub(repair.chunks_unavailable + last_copies);
-        // If no chunk lacks copies or shares a host, only those of draining nodes can wait.
-        let only_drains = repair.chunks_below == 0 && !self.has(ProblemKind::ChunksOnOneHost);
-        let stuck = repair.held_back.keys().find(|reason| reason.problems().contains(&ProblemKind::DrainStuck));
+        let last_replica_chunks = repair.lacking.0[1];
+        let under_replicated_chunks =
+            repair.chunks_below.saturating_sub(repair.chunks_unavailable + last_replica_chunks);
+
+        // If no chunk lacks replicas or is confined to one host, any waiting work must belong to a drain.
+        let only_drains_wait = repair.chunks_below == 0 && !self.has(ProblemKind::ChunksOnOneHost);
+        let stuck_reason = repair.held_back.keys().find(|reason| reason.problems().contains(&ProblemKind::DrainStuck));
         let is_draining = self.storage_troubled.iter().any(|node| node.mode == NodeMode::Draining);
-        let found = [
+        let stuck_drain = if only_drains_wait && is_draining { stuck_reason.copied() } else { None };
+
+        let problems = [
             (repair.swept.is_none() && !self.has(ProblemKind::CopiesUnchecked)).then_some(Problem::CopiesUnchecked),
-            counting(repair.chunks_unavailable, Problem::ChunksUnavailable),
-            counting(last_copies, Problem::ChunksWithLastCopy),
-            counting(below, Problem::ChunksUnderReplicated),
-            stuck.filter(|_| only_drains && is_draining).copied().map(Problem::DrainStuck),
-            counting(repair.unindexed_groups, Problem::RepairIndexIncomplete),
+            problem_with_count(repair.chunks_unavailable, Problem::ChunksUnavailable),
+            problem_with_count(last_replica_chunks, Problem::ChunksWithLastCopy),
+            problem_with_count(under_replicated_chunks, Problem::ChunksUnderReplicated),
+            stuck_drain.map(Problem::DrainStuck),
+            problem_with_count(repair.unindexed_groups, Problem::RepairIndexIncomplete),
         ];
-        found.into_iter().flatten().collect()
+        problems.into_iter().flatten().collect()
     }
 
     fn node_problems(&self) -> Vec<Problem> {
-        let members =
-            |is: fn(&MetadataNodeInfo) -> bool| self.metadata_troubled.iter().filter(|it| is(it)).count() as u64;
-        let storage = |is: fn(&UnhealthyNode) -> bool| {
-            self.storage_troubled.iter().filter(move |node| is(node)).map(|node| node.address.node)
+        let diverged_members = self.metadata_troubled.iter().filter(|node| node.differs).count() as u64;
+        let storage_nodes = |is_affected: fn(&UnhealthyNode) -> bool| {
+            self.storage_troubled.iter().filter(move |node| is_affected(node)).map(|node| node.address.node)
         };
-        let found = [
-            counting(self.degraded_members().count() as u64, Problem::MetadataNodesDegraded),
-            counting(members(|node| node.differs), Problem::MetadataNodesDiverged),
-            counting(self.degraded_storage().count() as u64, Problem::StorageNodesDegraded),
-            naming(storage(|node| node.mode == NodeMode::Draining), Problem::StorageNodesDraining),
-            naming(storage(|node| node.slow), Problem::StorageNodesSlow),
+
+        let problems = [
+            problem_with_count(self.degraded_members().count() as u64, Problem::MetadataNodesDegraded),
+            problem_with_count(diverged_members, Problem::MetadataNodesDiverged),
+            problem_with_count(self.degraded_storage().count() as u64, Problem::StorageNodesDegraded),
+            problem_with_nodes(storage_nodes(|node| node.mode == NodeMode::Draining), Problem::StorageNodesDraining),
+            problem_with_nodes(storage_nodes(|node| node.slow), Problem::StorageNodesSlow),
         ];
-        found.into_iter().flatten().collect()
+        problems.into_iter().flatten().collect()
     }
 
+    /// Returns the problems of backups and disk space.
     fn space_problems(&self) -> Vec<Problem> {
-        let is_new = self.backup_age_ms.is_none() && self.cluster_time.0 < BACKUP_LATE_MS;
+        let is_new_cluster = self.backup_age_ms.is_none() && self.cluster_time.0 < BACKUP_LATE_MS;
         // Without live storage nodes, nothing is known about their backups.
-        let lacks_backup = self.backups == 0 && self.storage_alive > 0 && !is_new;
-        let (free, total) = (u128::from(self.usable.free_bytes), u128::from(self.usable.total_bytes));
-        let is_low = free * 100 < total * u128::from(SPACE_LOW_PERCENT) && !self.has(ProblemKind::StorageDisksFull);
-        let found = [
+        let lacks_backup = self.backups == 0 && self.storage_alive > 0 && !is_new_cluster;
+
+        let free_bytes = u128::from(self.usable.free_bytes);
+        let total_bytes = u128::from(self.usable.total_bytes);
+        let is_low =
+            free_bytes * 100 < total_bytes * u128::from(SPACE_LOW_PERCENT) && !self.has(ProblemKind::StorageDisksFull);
+
+        let problems = [
             lacks_backup.then_some(Problem::NoRecentBackup),
             is_low.then_some(Problem::SpaceLow),
-            counting(self.unknown_bytes, |bytes| Problem::UnknownChunks(ByteCount(bytes))),
+            problem_with_count(self.unknown_bytes, |bytes| Problem::UnknownChunks(ByteCount(bytes))),
         ];
-        found.into_iter().flatten().collect()
+        problems.into_iter().flatten().collect()
     }
 }

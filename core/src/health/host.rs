@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A host of which nothing responds.
+/// A host on which no node responds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostOutage {
     /// Its name.
@@ -18,11 +18,11 @@ pub struct HostOutage {
     pub disks: u64,
     /// Its metadata nodes.
     pub members: Vec<NodeId>,
-    /// For how much longer repair waits for it; absent if it does not.
+    /// How much longer repair waits for the host to return; absent if it is not waiting.
     pub repair_in: Option<Duration>,
 }
 
-/// What the leader knows about the nodes and their hosts.
+/// The leader's view of the nodes and their hosts.
 #[derive(Clone, Copy, Debug)]
 pub struct ObservedHosts<'o> {
     /// The metadata nodes.
@@ -42,58 +42,90 @@ pub struct ObservedHosts<'o> {
 /// The result of [`ObservedHosts::problems`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostProblems {
-    /// The problems. There are at most [`TROUBLED_NODES_MAX`] of hosts and disks.
+    /// The problems, with at most [`TROUBLED_NODES_MAX`] for hosts and disks together.
     pub problems: Vec<Problem>,
     /// The storage nodes whose state these problems explain.
     pub explained: BTreeSet<NodeId>,
 }
 
 impl ObservedHosts<'_> {
-    /// Finds hosts that are down, disks that have failed, and gateways that do not run. Skips those in maintenance.
+    /// Finds failed hosts, disks and gateways, except those in maintenance.
     #[must_use]
     pub fn problems(&self) -> HostProblems {
         let mut hosts: BTreeMap<[&str; 3], Vec<&StorageNodeInfo>> = BTreeMap::new();
-        self.storage.iter().for_each(|node| hosts.entry(node.location.names()).or_default().push(node));
-        let (mut found, mut away) = (Vec::new(), BTreeSet::new());
+        for node in self.storage {
+            hosts.entry(node.location.names()).or_default().push(node);
+        }
+
+        // Each finding is a problem, and the storage nodes whose state it explains.
+        let mut findings = Vec::new();
+        let mut offline_machines = BTreeSet::new();
         for disks in hosts.values() {
             let in_service = || disks.iter().filter(|disk| !matches!(disk.mode, NodeMode::Maintenance { .. }));
             let outage = self.outage(disks);
             if outage.is_some() || in_service().next().is_none() {
-                away.extend(self.machine_of(disks[0]));
+                offline_machines.extend(self.machine_of(disks[0]));
             }
-            if let Some(outage) = outage.filter(|_| disks.iter().any(|disk| disk.mode == NodeMode::Active)) {
-                found.push((Problem::HostDown(outage), disks.iter().map(|disk| disk.address.node).collect()));
+
+            // Report a host that is down once, instead of each of its disks.
+            if let Some(outage) = outage
+                && disks.iter().any(|disk| disk.mode == NodeMode::Active)
+            {
+                findings.push((Problem::HostDown(outage), disks.iter().map(|disk| disk.address.node).collect()));
                 continue;
             }
-            let failed = in_service().filter(|disk| disk.disk_fault().is_some());
-            found.extend(failed.map(|disk| (Problem::DiskFailed(disk.address.node), vec![disk.address.node])));
+
+            let failed_disks = in_service().filter(|disk| disk.disk_fault().is_some());
+            findings.extend(failed_disks.map(|disk| (Problem::DiskFailed(disk.address.node), vec![disk.address.node])));
         }
-        let (mut problems, explained): (Vec<_>, Vec<Vec<_>>) = found.into_iter().take(TROUBLED_NODES_MAX).unzip();
-        let down = self.gateways.iter().filter(|it| it.is_missing() && !away.contains(&it.host));
-        let down: Vec<_> = down.map(|gateway| gateway.address.node).take(TROUBLED_NODES_MAX).collect();
-        problems.extend((!down.is_empty()).then_some(Problem::GatewaysDown(down)));
+        let (mut problems, explained): (Vec<_>, Vec<Vec<_>>) = findings.into_iter().take(TROUBLED_NODES_MAX).unzip();
+
+        // Skip the gateways on machines that are down or in maintenance.
+        let missing_gateways: Vec<_> = self
+            .gateways
+            .iter()
+            .filter(|gateway| gateway.is_missing() && !offline_machines.contains(&gateway.host))
+            .map(|gateway| gateway.address.node)
+            .take(TROUBLED_NODES_MAX)
+            .collect();
+        if !missing_gateways.is_empty() {
+            problems.push(Problem::GatewaysDown(missing_gateways));
+        }
+
         HostProblems { problems, explained: explained.into_iter().flatten().collect() }
     }
 
+    /// Returns the name of the machine whose service runs `node`, if there is one.
     fn machine_of(&self, node: &StorageNodeInfo) -> Option<&String> {
         self.described.0.get(&NodeName::storage(node.address.node)).map(|described| &described.host)
     }
 
-    /// Describes the host with these disks if it is down. Without a service, one silent disk says nothing about its host.
+    /// Returns the outage of the host with these disks, or `None` if the host is up.
     fn outage(&self, disks: &[&StorageNodeInfo]) -> Option<HostOutage> {
-        let (host, machine) = (&disks[0].location.host, self.machine_of(disks[0]));
-        let is_silent = machine.map_or(disks.len() > 1, |machine| !self.responding.contains(machine));
+        let host = &disks[0].location.host;
+        let machine = self.machine_of(disks[0]);
+        let is_silent = match machine {
+            Some(machine) => !self.responding.contains(machine),
+            // Without a service, a single silent disk does not show that the whole host is down.
+            None => disks.len() > 1,
+        };
         if !is_silent || disks.iter().any(|disk| matches!(disk.health, Health::Alive | Health::Unknown)) {
             return None;
         }
+
+        // The host is also up if one of its metadata nodes responds.
         let hosts: Vec<_> =
             self.storage.iter().map(|node| (node.address.address.ip(), node.location.host.as_str())).collect();
-        let is_on_it = |member: &&MetadataNodeInfo| match &*member.host {
-            Some(own) => Some(own) == machine,
+        let is_on_host = |member: &&MetadataNodeInfo| match &*member.host {
+            Some(member_machine) => Some(member_machine) == machine,
             None => member_host(member.address, &hosts) == *host,
         };
-        let members = || self.metadata.iter().filter(is_on_it);
-        (!members().any(MetadataNodeInfo::responds)).then(|| HostOutage {
+        let members = || self.metadata.iter().filter(is_on_host);
+        if members().any(MetadataNodeInfo::responds) {
+            return None;
+        }
+
+        Some(HostOutage {
             host: host.clone(),
             disks: disks.len() as u64,
             members: members().map(|member| member.address.node).collect(),

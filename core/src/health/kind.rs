@@ -1,5 +1,12 @@
 //! The list of all kinds of problems: their names, what they mean for the cluster, and who finds them.
 
+/// One row of the table of problem kinds.
+struct KindRow {
+    name: &'static str,
+    impact: Impact,
+    finder: Finder,
+}
+
 /// Defines [`ProblemKind`] from a table.
 macro_rules! problem_kinds {
     ($($kind:ident $name:literal $impact:ident $finder:ident;)+) => {
@@ -13,9 +20,11 @@ macro_rules! problem_kinds {
             /// All kinds.
             pub const ALL: &[ProblemKind] = &[$(ProblemKind::$kind),+];
 
-            fn row(self) -> (&'static str, Impact, Finder) {
+            fn row(self) -> KindRow {
                 match self {
-                    $(ProblemKind::$kind => ($name, Impact::$impact, Finder::$finder),)+
+                    $(ProblemKind::$kind => {
+                        KindRow { name: $name, impact: Impact::$impact, finder: Finder::$finder }
+                    })+
                 }
             }
         }
@@ -37,7 +46,7 @@ problem_kinds! {
     ChunksOnOneHost        "chunks_on_one_host"        Degraded    Leader;
     MajorityOnOneHost      "majority_on_one_host"      Degraded    Leader;
     NoRecentBackup         "no_recent_backup"          Degraded    Leader;
-    NoSpaceForBackup        "no_room_for_backup"        Degraded    Leader;
+    NoSpaceForBackup       "no_room_for_backup"        Degraded    Leader;
     MetadataNodesDegraded  "metadata_nodes_degraded"   Degraded    Leader;
     MetadataNodesBehind    "metadata_nodes_behind"     Degraded    Leader;
     MetadataNodeStalled    "metadata_node_stalled"     Degraded    Leader;
@@ -91,19 +100,19 @@ impl ProblemKind {
     /// Returns the name in JSON, metrics and alarms.
     #[must_use]
     pub fn name(self) -> &'static str {
-        self.row().0
+        self.row().name
     }
 
     /// Returns what a problem of this kind means for the cluster.
     #[must_use]
     pub fn impact(self) -> Impact {
-        self.row().1
+        self.row().impact
     }
 
     /// Returns who finds problems of this kind.
     #[must_use]
     pub fn finder(self) -> Finder {
-        self.row().2
+        self.row().finder
     }
 
     /// Returns how soon a problem of this kind needs an operator.
@@ -123,7 +132,7 @@ impl ProblemKind {
 pub enum Impact {
     /// The cluster is healthy.
     Notice,
-    /// The leader has not looked yet.
+    /// The leader has not finished its checks.
     Unchecked,
     /// Redundancy or a safeguard is reduced.
     Degraded,
@@ -133,14 +142,16 @@ pub enum Impact {
     Unavailable,
 }
 
-/// Who finds a problem.
+/// The component that detects a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finder {
     /// The metadata leader. The problem is in its summary and in the metric `dfs_problems`.
     Leader,
-    /// A client that gets no summary. The problem has an alarm of its own.
+    /// A client, when it cannot get a summary. The problem has its own alarm.
     Client,
-    /// Only an alarm, from the history of the counters of one node. Such a problem must be a notice, since `status` lacks it.
+    /// Only a monitoring alarm, which watches one node's counters over time.
+    ///
+    /// `status` cannot show such a problem, so it must be a notice.
     Alarm,
 }
 
@@ -149,7 +160,7 @@ pub enum Finder {
 pub enum Severity {
     /// The operator should know, but nothing is broken. The cluster counts as healthy.
     Notice,
-    /// The leader has not looked yet.
+    /// The leader has not finished its checks.
     Unknown,
     /// Redundancy or a safeguard is reduced.
     Warning,

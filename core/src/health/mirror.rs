@@ -5,7 +5,7 @@ use crate::wire::metadata::{MirrorActivity, MirrorStatus, TargetRole};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A target is late if its lag is this much longer than two intervals.
+/// A target is late if its lag exceeds two intervals plus this grace period.
 const LATE_AFTER: Duration = Duration::from_secs(5 * 60);
 
 /// What is wrong with a mirror. Later variants are worse.
@@ -13,46 +13,53 @@ const LATE_AFTER: Duration = Duration::from_secs(5 * 60);
 pub enum MirrorFault {
     /// Its last complete snapshot is too old.
     Late,
-    /// Its last try has failed.
+    /// Its last attempt failed.
     Fails,
-    /// The last verification has found differences.
+    /// The last verification found differences.
     Differs,
     /// It is read-only after a recovery.
     Unconfirmed,
 }
 
 impl MirrorStatus {
-    /// Returns the state of a target.
+    /// Returns the target's state, or `None` if the directory is not a mirror target.
     #[must_use]
     pub fn target(&self) -> Option<&TargetRole> {
         self.mirror.as_ref()?.target()
     }
 
-    /// Returns the lag of a target.
+    /// Returns how far a target is behind its source, or `None` if this is no target.
     #[must_use]
     pub fn lag(&self) -> Option<Duration> {
         Some(self.target()?.lag(self.now))
     }
 
-    /// Returns the worst fault. A first round can take any time, as long as a process works on it.
+    /// Returns the mirror's worst fault, if it has any.
     #[must_use]
     pub fn fault(&self) -> Option<MirrorFault> {
         if self.mirror.as_ref()?.is_unconfirmed {
             return Some(MirrorFault::Unconfirmed);
         }
-        let (target, activity) = (self.target()?, self.activity.as_ref());
-        let is_filling = target.checkpoint.is_none() && activity.is_some_and(|it| it.work.is_some());
+
+        let target = self.target()?;
+        let activity = self.activity.as_ref();
+        // The first round is never late, as long as a process is working on it.
+        let is_first_round_running =
+            target.checkpoint.is_none() && activity.is_some_and(|activity| activity.work.is_some());
         let lag_max = target.pace.interval.saturating_mul(2).saturating_add(LATE_AFTER);
+
         if target.verified.is_some_and(|verdict| verdict.differences > 0) {
             Some(MirrorFault::Differs)
-        } else if !target.is_paused && activity.is_some_and(|it| it.failure.is_some()) {
+        } else if !target.is_paused && activity.is_some_and(|activity| activity.failure.is_some()) {
             Some(MirrorFault::Fails)
+        } else if !is_first_round_running && target.lag(self.now) > lag_max {
+            Some(MirrorFault::Late)
         } else {
-            (!is_filling && target.lag(self.now) > lag_max).then_some(MirrorFault::Late)
+            None
         }
     }
 
-    /// Removes the name of the directory, and the text of an error, which can name a file.
+    /// Hides the directory's name and the error text, which may contain a file name.
     pub(super) fn hide_names(&mut self) {
         self.directory = None;
         if let Some(failure) = self.activity.as_mut().and_then(|activity| activity.failure.as_mut()) {
@@ -63,11 +70,11 @@ impl MirrorStatus {
 }
 
 impl MirrorActivity {
-    /// Makes the texts short and printable. They reach the terminals of administrators.
+    /// Shortens the texts and strips control characters, so that they are safe to print.
     pub fn clean(&mut self) {
-        let words = self.failure.iter_mut().flat_map(|failure| [&mut failure.message, &mut failure.advice]);
-        for text in words.chain([&mut self.host]) {
-            text.retain(|letter| !letter.is_control());
+        let failure_texts = self.failure.iter_mut().flat_map(|failure| [&mut failure.message, &mut failure.advice]);
+        for text in failure_texts.chain([&mut self.host]) {
+            text.retain(|character| !character.is_control());
             if text.len() > MIRROR_TEXT_BYTES_MAX {
                 // Cut out the middle and keep the end, because the cause of an error follows the file name.
                 let half = MIRROR_TEXT_BYTES_MAX / 2 - 2;

@@ -1,4 +1,4 @@
-//! Walks the list of problems, the refusals, the waits and the alarms.
+//! Checks that the lists of problems, refusals, wait reasons and alarms agree with each other.
 
 use super::*;
 use crate::build::Build;
@@ -21,23 +21,31 @@ fn variants<T: Serialize + DeserializeOwned>() -> Vec<T> {
     Catalog::default().variants::<T>().into_iter().map(|sample| sample.value).collect()
 }
 
+/// Returns a sample of every problem, including each fault of a metadata node or a mirror.
 fn all_problems() -> Vec<Problem> {
     let faults = variants::<MemberFault>().into_iter().map(|fault| Problem::MetadataNodeFaulty(NodeId(1), fault));
     let mirrors = variants::<MirrorFault>().into_iter().map(|fault| Problem::MirrorFaulty(InodeId::ROOT, fault));
     variants::<Problem>().into_iter().chain(faults).chain(mirrors).collect()
 }
 
+/// Reads a file in `docs/`.
 fn document(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name)).unwrap()
 }
 
-/// Returns the summary of a cluster that is a day old, and has no problem.
+/// Returns the summary of a healthy cluster that is one day old.
 fn sound() -> ClusterSummary {
     static SAMPLE: LazyLock<ClusterSummary> = LazyLock::new(|| Catalog::default().sample().value);
+
     let mut summary = SAMPLE.clone();
-    (summary.problems, summary.metadata_troubled, summary.storage_troubled) = Default::default();
-    (summary.repair, summary.usable, summary.unknown_bytes) = Default::default();
+    summary.problems = Default::default();
+    summary.metadata_troubled = Default::default();
+    summary.storage_troubled = Default::default();
+    summary.usable = Default::default();
+    summary.unknown_bytes = Default::default();
+    summary.repair = Default::default();
     summary.repair.swept = Some(Default::default());
+
     ClusterSummary {
         backups: 3,
         backup_age_ms: Some(0),
@@ -51,6 +59,7 @@ fn sound() -> ClusterSummary {
 fn each_kind_has_its_own_name_and_can_be_found() {
     let names: BTreeSet<&str> = ProblemKind::ALL.iter().map(|kind| kind.name()).collect();
     assert_eq!(names.len(), ProblemKind::ALL.len());
+
     let reported: BTreeSet<ProblemKind> = all_problems().iter().map(Problem::kind).collect();
     for kind in ProblemKind::ALL {
         assert_eq!(reported.contains(kind), kind.finder() != Finder::Alarm, "{kind:?}");
@@ -71,6 +80,7 @@ fn the_manual_lists_each_kind_with_its_severity() {
 fn every_refusal_that_can_last_belongs_to_a_problem() {
     let buckets = variants::<BucketRefusal>().into_iter().map(Refusal::from);
     let joins = variants::<JoinRefusal>().into_iter().map(Refusal::from);
+
     for refusal in variants::<Refusal>().into_iter().chain(buckets).chain(joins) {
         match refusal.cause() {
             RefusalCause::Request => {
@@ -80,6 +90,7 @@ fn every_refusal_that_can_last_belongs_to_a_problem() {
             RefusalCause::Cluster(kinds) => assert!(!kinds.is_empty(), "{refusal:?} names no problem"),
         }
     }
+
     for refusal in [Refusal::MetadataFull, Refusal::DisksFull { full: 3, nodes: 3 }, Refusal::RecoveryNeeded] {
         let RefusalCause::Cluster(kinds) = refusal.cause() else { panic!("{refusal:?}") };
         assert_eq!(kinds[0].impact(), Impact::Unavailable, "{refusal:?} stops all uploads");
@@ -91,7 +102,8 @@ fn every_wait_that_can_last_belongs_to_a_problem() {
     let draining = Catalog::default().sample::<crate::wire::metadata::UnhealthyNode>().value;
     for reason in variants::<WaitReason>() {
         assert_eq!(reason.is_stuck(), !reason.problems().is_empty(), "{reason:?}");
-        // A chunk waits because it lacks copies, or because one is on a draining node.
+
+        // A chunk waits because it lacks replicas, or because a replica is on a draining node.
         for is_drain in [false, true] {
             let is_lost = reason.problems() == [ProblemKind::ChunksUnavailable];
             let mut summary = sound();
@@ -100,11 +112,13 @@ fn every_wait_that_can_last_belongs_to_a_problem() {
             summary.repair.chunks_below = (is_lost || !is_drain).into();
             let node = crate::wire::metadata::UnhealthyNode { mode: NodeMode::Draining, ..draining.clone() };
             summary.storage_troubled.extend(is_drain.then_some(node));
+
             let summary = summary.diagnosed();
             let is_shown = !summary.is_healthy() && reason.problems().iter().any(|kind| summary.has(*kind));
             assert_eq!(is_shown, reason.is_stuck(), "{reason:?}: {:?}", summary.problems);
         }
     }
+
     for wait in variants::<FreeingWait>() {
         assert_eq!(wait.problems().is_empty(), wait == FreeingWait::RepairCopies, "{wait:?}");
     }
@@ -112,49 +126,59 @@ fn every_wait_that_can_last_belongs_to_a_problem() {
 
 #[test]
 fn every_alarm_belongs_to_a_problem_and_every_problem_raises_an_alarm() {
-    let (rules, mut raised) = (document("alarms.yml"), BTreeSet::new());
+    let rules = document("alarms.yml");
+    let mut covered_kinds = BTreeSet::new();
     for rule in rules.split("- alert: ").skip(1) {
         let field = |name| rule.lines().find_map(|line| line.trim().strip_prefix(name));
-        let named = field("problems: ").unwrap_or_else(|| panic!("this alarm names no problem: {rule}"));
-        if named.contains("$labels.kind") {
+        let problem_names = field("problems: ").unwrap_or_else(|| panic!("this alarm names no problem: {rule}"));
+
+        // A generic alarm covers the leader's problems of some severities, except for the kinds that it excludes.
+        if problem_names.contains("$labels.kind") {
             let levels = field("expr: ").and_then(|query| query.split('"').nth(1)).expect("the levels of the problems");
-            let excepted = rule.split_once("kind!~\"").and_then(|(_, rest)| rest.split('"').next()).unwrap_or_default();
+            let exceptions =
+                rule.split_once("kind!~\"").and_then(|(_, rest)| rest.split('"').next()).unwrap_or_default();
             let is_matched = |kind: &&ProblemKind| {
                 kind.finder() == Finder::Leader
-                    && !excepted.split('|').any(|name| name == kind.name())
+                    && !exceptions.split('|').any(|name| name == kind.name())
                     && levels.split('|').any(|level| level == kind.severity().word())
             };
-            raised.extend(ProblemKind::ALL.iter().filter(is_matched));
+            covered_kinds.extend(ProblemKind::ALL.iter().filter(is_matched));
             continue;
         }
-        for name in named.split(' ') {
+
+        for name in problem_names.split(' ') {
             let kind = ProblemKind::ALL.iter().find(|kind| kind.name() == name);
-            raised.insert(kind.unwrap_or_else(|| panic!("there is no problem {name}: {rule}")));
+            covered_kinds.insert(kind.unwrap_or_else(|| panic!("there is no problem {name}: {rule}")));
         }
     }
+
     for kind in ProblemKind::ALL {
         let needs_alarm = kind.impact() != Impact::Notice || kind.finder() == Finder::Alarm;
-        assert!(raised.contains(kind) || !needs_alarm, "no alarm is raised for {kind:?}");
+        assert!(covered_kinds.contains(kind) || !needs_alarm, "no alarm is raised for {kind:?}");
     }
 }
 
 #[test]
 fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdict() {
-    let released =
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/releases/0.1.0/core.txt"));
-    let released = released.unwrap().lines().filter(|line| line.starts_with("type Problem::")).count();
+    let catalog_path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/releases/0.1.0/core.txt");
+    let catalog = std::fs::read_to_string(catalog_path).unwrap();
+    let released_variants = catalog.lines().filter(|line| line.starts_with("type Problem::")).count();
+
     for problem in all_problems() {
         let summary = ClusterSummary { problems: vec![problem.clone()], ..sound() };
         assert_eq!(summary.clone().limited_to(FormatLevel::NEWEST), summary);
-        let limited = summary.clone().limited_to(FormatLevel::FIRST);
+
+        // The first encoded byte is the index of the variant.
+        let old_summary = summary.clone().limited_to(FormatLevel::FIRST);
         assert!(
-            limited.problems.iter().all(|sent| usize::from(crate::encoding::encode(sent)[0]) < released),
+            old_summary.problems.iter().all(|sent| usize::from(crate::encoding::encode(sent)[0]) < released_variants),
             "{problem:?}"
         );
-        let finds_itself = problem.kind().finder() == Finder::Client
+
+        let is_found_by_client = problem.kind().finder() == Finder::Client
             || matches!(problem, Problem::CertificateExpires(..) | Problem::AuthorityExpires(_));
         let is_critical = |summary: &ClusterSummary| summary.severity().map(|worst| worst == Severity::Critical);
-        assert!(finds_itself || is_critical(&limited) == is_critical(&summary), "{problem:?}");
+        assert!(is_found_by_client || is_critical(&old_summary) == is_critical(&summary), "{problem:?}");
     }
 }
 
@@ -164,12 +188,14 @@ fn only_a_new_cluster_is_healthy_without_a_recent_backup() {
         let cluster_time = ClusterTime(minutes * 60_000);
         ClusterSummary { backups: 0, backup_age_ms, cluster_time, ..sound() }.diagnosed().problems
     };
+
     assert_eq!(sound().diagnosed().problems, []);
     assert_eq!(problems(1, None), []);
     assert_eq!(problems(3, None), [Problem::NoRecentBackup]);
     assert_eq!(problems(4320, Some(72 * 3_600_000)), [Problem::NoRecentBackup]);
 }
 
+/// Returns the address of a node on the machine 10.0.0.`machine`.
 fn at(node: u64, machine: u8) -> NodeAddress {
     NodeAddress { node: NodeId(node), address: ([10, 0, 0, machine], 7000).into() }
 }
@@ -187,10 +213,11 @@ fn members(machines: &[u8]) -> Vec<MetadataNodeInfo> {
         differs: false,
         fault: None,
     };
+
     (1..).zip(machines).map(member).collect()
 }
 
-/// Returns live storage nodes, each on a machine and with the name of a host.
+/// Returns one live storage node for each (machine, host name).
 fn storage(places: &[(u8, &str)]) -> Vec<StorageNodeInfo> {
     let node = |(node, (machine, host)): (u64, &(u8, &str))| StorageNodeInfo {
         disk: Default::default(),
@@ -207,6 +234,7 @@ fn storage(places: &[(u8, &str)]) -> Vec<StorageNodeInfo> {
         unreachable: None,
         location: Location { host: (*host).to_owned(), ..Location::default() },
     };
+
     (1..).zip(places).map(node).collect()
 }
 
@@ -217,7 +245,9 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
             storage.iter().map(|(machine, host)| (at(1, *machine).address.ip(), *host)).collect();
         member_problems(&members(machines), &[], 0, &storage)
     };
-    let (three, on_oak) = ([(1, "oak"), (2, "elm"), (3, "ash")], [Problem::MajorityOnOneHost("oak".to_owned())]);
+    let three = [(1, "oak"), (2, "elm"), (3, "ash")];
+    let on_oak = [Problem::MajorityOnOneHost("oak".to_owned())];
+
     assert_eq!(problems(&[1, 2, 3], &three), []);
     assert_eq!(problems(&[1, 1, 2], &three), on_oak);
     assert_eq!(problems(&[1, 1, 2, 3], &three), on_oak, "two of four are no majority");
@@ -230,10 +260,12 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
 
 #[test]
 fn a_maintenance_must_leave_a_majority_that_works_and_has_space() {
-    let (mut members, mut storage) = (members(&[1, 2, 3]), storage(&[(1, "oak"), (2, "elm"), (2, "elm"), (3, "ash")]));
+    let mut members = members(&[1, 2, 3]);
+    let mut storage = storage(&[(1, "oak"), (2, "elm"), (2, "elm"), (3, "ash")]);
     let elm = members_on_hosts(&members, &storage, Some("elm"), |_| false);
     assert_eq!(elm, BTreeSet::from([NodeId(2)]));
     assert_eq!(members_on_hosts(&members, &storage, None, |node| node.address.node == NodeId(2)), BTreeSet::new());
+
     let one_left = Majority { left: 1, needed: 2 };
     assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), None);
     assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[NodeId(2)]), None);
@@ -243,10 +275,15 @@ fn a_maintenance_must_leave_a_majority_that_works_and_has_space() {
     );
 
     storage[3].mode = NodeMode::Maintenance { until: ClusterTime(1) };
-    let refused = Some((NodeId(2), MaintenanceRisk::Majority(one_left)));
-    assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), refused, "ash may be switched off at any moment");
+    let majority_risk = Some((NodeId(2), MaintenanceRisk::Majority(one_left)));
+    assert_eq!(
+        find_member_risk(&elm, &[], &members, &storage, &[]),
+        majority_risk,
+        "ash may be switched off at any moment"
+    );
+
     storage[3].mode = NodeMode::Active;
     members[2].votes = false;
-    assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), refused, "ash is catching up");
+    assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), majority_risk, "ash is catching up");
     assert_eq!(find_member_risk(&BTreeSet::from([NodeId(3)]), &[], &members, &storage, &[]), None, "ash is not missed");
 }

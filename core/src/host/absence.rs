@@ -1,8 +1,6 @@
-//! Decides which silent disks are expected back, because their host probably reboots.
+//! Decides which silent disks are expected back, because their host is probably rebooting.
 //!
-//! An absence begins when all disks of a host are silent, if it has several or has announced a shutdown. Its disks are awaited until
-//! each has returned or has failed, or the delay is used up. Absences within an hour add up, so that a host which keeps crashing gets
-//! its copies replaced. A new leader starts counting again.
+//! An absence begins when all of a host's disks fall silent, provided that the host has several disks or announced a shutdown. Repair then waits until each disk returns or fails, or the delay runs out. Absences within an hour add up, so that the replicas on a host that keeps crashing are eventually replaced. A new leader starts counting from zero.
 
 use crate::id::NodeId;
 use crate::model::Health;
@@ -10,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-/// An absence counts against the delay for this long after its end.
-const REMEMBERED: Duration = Duration::from_secs(3600);
+/// How long a past absence still counts against the repair delay.
+const ABSENCE_MEMORY: Duration = Duration::from_secs(3600);
 
 /// What the leader knows about a storage node.
 #[derive(Clone, Copy, Debug)]
@@ -22,9 +20,9 @@ pub struct DiskPresence {
     pub host: u64,
     /// Its health.
     pub health: Health,
-    /// True if the service of its host has found that its disk has failed.
+    /// True if the host's service reported that the disk failed.
     pub has_failed: bool,
-    /// True if that service has announced a shutdown.
+    /// True if the host's service announced a shutdown.
     pub is_stopping: bool,
 }
 
@@ -36,28 +34,40 @@ pub struct HostAbsences {
     awaited: BTreeMap<NodeId, Duration>,
 }
 
+/// The recent absences of one host.
 #[derive(Clone, Debug, Default)]
 struct Absences {
     ended: Vec<Range<Duration>>,
-    /// When the present absence began, and its disks that have not returned.
-    present: Option<(Duration, BTreeSet<NodeId>)>,
+    current: Option<CurrentAbsence>,
+}
+
+/// An absence that has not ended yet.
+#[derive(Clone, Debug)]
+struct CurrentAbsence {
+    since: Duration,
+    /// The disks that have not returned.
+    missing: BTreeSet<NodeId>,
 }
 
 impl HostAbsences {
     /// Updates the absences from the state of all storage nodes. Call this about once per second.
     pub fn update(&mut self, mut disks: Vec<DiskPresence>, delay: Duration, now: Duration) {
         disks.sort_by_key(|disk| disk.host);
-        let mut before = std::mem::take(self).hosts;
+        let mut previous_hosts = std::mem::take(self).hosts;
+
         for disks in disks.chunk_by(|one, other| one.host == other.host) {
-            let mut absences = before.remove(&disks[0].host).unwrap_or_default();
-            let left = absences.update(disks, delay, now);
-            let missing = absences.present.iter().flat_map(|(_, missing)| missing).filter(|_| !left.is_zero());
-            self.awaited.extend(missing.map(|node| (*node, left)));
+            let mut absences = previous_hosts.remove(&disks[0].host).unwrap_or_default();
+            let remaining_delay = absences.update(disks, delay, now);
+            if let Some(absence) = &absences.current
+                && !remaining_delay.is_zero()
+            {
+                self.awaited.extend(absence.missing.iter().map(|node| (*node, remaining_delay)));
+            }
             self.hosts.insert(disks[0].host, absences);
         }
     }
 
-    /// Returns for how much longer a silent node is expected back, if it is.
+    /// Returns how much longer to wait for a silent node, or `None` if it is not awaited.
     #[must_use]
     pub fn awaited_for(&self, node: NodeId) -> Option<Duration> {
         self.awaited.get(&node).copied()
@@ -71,19 +81,25 @@ impl Absences {
         let is_offline = disks.iter().all(is_silent) && (disks.len() > 1 || disks[0].is_stopping);
         if is_offline {
             // Await only suspect disks. A disk that is already dead was lost before this absence.
-            let (_, missing) = self.present.get_or_insert((now, BTreeSet::new()));
+            let CurrentAbsence { missing, .. } =
+                self.current.get_or_insert(CurrentAbsence { since: now, missing: BTreeSet::new() });
             missing.extend(disks.iter().filter(|disk| disk.health == Health::Suspect).map(|disk| disk.node));
         }
-        self.ended.retain(|absence| now < absence.end + REMEMBERED);
-        let Some((since, missing)) = &mut self.present else { return delay };
+
+        self.ended.retain(|absence| now < absence.end + ABSENCE_MEMORY);
+        let Some(CurrentAbsence { since, missing }) = &mut self.current else { return delay };
+
+        // Stop waiting for disks that have returned or failed.
         missing.retain(|node| disks.iter().any(|disk| disk.node == *node && is_silent(disk) && !disk.has_failed));
-        let earlier: Duration = self.ended.iter().map(|absence| absence.end - absence.start).sum();
-        let left = delay.saturating_sub(earlier + now.saturating_sub(*since));
-        if !is_offline && (missing.is_empty() || left.is_zero()) {
+
+        let earlier_downtime: Duration = self.ended.iter().map(|absence| absence.end - absence.start).sum();
+        let remaining_delay = delay.saturating_sub(earlier_downtime + now.saturating_sub(*since));
+
+        if !is_offline && (missing.is_empty() || remaining_delay.is_zero()) {
             self.ended.push(*since..now);
-            self.present = None;
+            self.current = None;
         }
-        left
+        remaining_delay
     }
 }
 
@@ -92,11 +108,12 @@ mod tests {
     use super::*;
     use Health::{Alive, Dead, Suspect};
 
-    /// Applies the health of the disks of one host at a minute, and returns the minutes for which each is awaited.
+    /// Reports one host's disk health at `minute`. Returns each disk's remaining wait in minutes.
     fn at<const N: usize>(absences: &mut HostAbsences, minute: u64, health: [Health; N]) -> [Option<u64>; N] {
         with(absences, minute, health, |disk| disk)
     }
 
+    /// Like `at`, but passes each disk through `change` first.
     fn with<const N: usize>(
         absences: &mut HostAbsences,
         minute: u64,
@@ -110,12 +127,14 @@ mod tests {
             has_failed: false,
             is_stopping: false,
         };
+
         absences.update(
             (0..).zip(health).map(disk).map(change).collect(),
             Duration::from_secs(600),
             Duration::from_secs(60 * minute),
         );
-        std::array::from_fn(|node| absences.awaited_for(NodeId(node as u64)).map(|left| left.as_secs() / 60))
+
+        std::array::from_fn(|node| absences.awaited_for(NodeId(node as u64)).map(|wait| wait.as_secs() / 60))
     }
 
     #[test]

@@ -8,8 +8,9 @@ pub const BUCKET_NAME_BYTES: RangeInclusive<usize> = 3..=63;
 pub const BUCKET_SETTINGS_BYTES_MAX: usize = 128 * 1024;
 /// Maximum number of lifecycle rules of a bucket.
 pub const LIFECYCLE_RULES_MAX: usize = 1000;
-/// Maximum number of grants that a bucket policy stands for.
+/// Maximum number of grants that a bucket policy translates to.
 pub const POLICY_GRANTS_MAX: usize = 64;
+
 /// Maximum number of parts of a multipart upload.
 pub const PARTS_MAX: u16 = 10_000;
 /// Minimum size of each part except the last one, in bytes.
@@ -18,21 +19,29 @@ pub const PART_BYTES_MIN: u64 = 5 * 1024 * 1024;
 pub const MULTIPART_IDLE_DAYS: u32 = 7;
 /// Maximum number of parts that one log entry frees, and of multipart uploads that it aborts.
 pub const FREED_PARTS_PER_ENTRY_MAX: usize = 256;
-/// Number of older versions and parts from level 1 that one log entry indexes. It can index more, to finish the parts of an upload.
+/// Number of older versions and parts from format level 1 that one log entry indexes.
+///
+/// An entry may exceed this to finish the parts of one upload.
 pub const INDEXED_REFERENCES_PER_ENTRY: usize = 512;
-/// Maximum number of rows that one page of a listing of objects passes over, because they are no objects.
+
+/// Maximum number of rows that a page of an object listing skips as not being objects.
 pub const PASSED_KEYS_MAX: usize = 4096;
 /// Maximum number of versions and uploads that one step of the lifecycle checks.
 pub const LIFECYCLE_PAGE_MAX: u32 = 200;
 /// The pause between two passes of the lifecycle through all buckets, in milliseconds.
 pub const LIFECYCLE_PAUSE_MS: u64 = 10 * 60 * 1000;
+
 /// The length of the id of an access key, in bytes.
 pub const ACCESS_KEY_ID_BYTES: RangeInclusive<usize> = 3..=128;
 /// The length of the secret of an access key, in bytes.
 pub const ACCESS_SECRET_BYTES: RangeInclusive<usize> = 8..=128;
 /// Maximum number of access keys of one user.
 pub const ACCESS_KEYS_PER_USER_MAX: usize = 100;
-/// Maximum time from when a gateway last saw its client waiting until the change reaches the leader, in milliseconds.
+/// Maximum age of a gateway's change when it reaches the leader, in milliseconds.
+///
+/// The age counts from when the gateway last saw that its client was still waiting.
 pub const AWAITED_CHANGE_AGE_MAX_MS: u64 = 5 * 1000;
-/// Maximum number of names of removed buckets that stay reserved for one owner. Beyond it, the oldest becomes free.
+/// Maximum number of removed buckets whose names stay reserved for one owner.
+///
+/// Beyond it, the oldest name becomes free.
 pub const FORMER_BUCKETS_PER_OWNER_MAX: u64 = 10_000;

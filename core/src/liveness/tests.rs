@@ -4,6 +4,7 @@ use crate::slowness::PeerTimes;
 const START: Duration = Duration::from_secs(1000);
 const NODE: NodeId = NodeId(1);
 
+/// Returns the time `count` seconds after the leader's election.
 fn seconds(count: u64) -> Duration {
     START + Duration::from_secs(count)
 }
@@ -16,10 +17,14 @@ fn load(available_bytes: u64) -> StorageLoad {
     StorageLoad { available_bytes, ..StorageLoad::default() }
 }
 
+/// Records a heartbeat at second `at`.
+///
+/// It reports its incarnation as the free space, so that a test can see which heartbeat counted.
 fn heartbeat(tracker: &mut HealthTracker, node: u64, incarnation: u64, at: u64) {
     tracker.record_heartbeat(NodeId(node), Incarnation(incarnation), load(incarnation), false, seconds(at));
 }
 
+/// Returns the health of [`NODE`] at each of these seconds.
 fn health<const N: usize>(tracker: &HealthTracker, at: [u64; N]) -> [Health; N] {
     at.map(|at| tracker.health(NODE, seconds(at)))
 }
@@ -32,6 +37,7 @@ fn silent_seconds(tracker: &HealthTracker, at: u64) -> Option<u64> {
 fn a_silent_node_becomes_suspect_and_then_dead() {
     let mut tracker = tracker();
     heartbeat(&mut tracker, 1, 1, 5);
+
     let expected = [Health::Alive, Health::Alive, Health::Suspect, Health::Suspect, Health::Dead];
     assert_eq!(health(&tracker, [5, 14, 15, 34, 35]), expected);
     assert_eq!(silent_seconds(&tracker, 35), Some(30));
@@ -44,19 +50,23 @@ fn a_pause_of_the_leader_is_not_counted_as_silence() {
         heartbeat(&mut tracker, 1, 1, at);
         assert_eq!(tracker.advance(seconds(at)), None);
     }
+
     assert_eq!(tracker.advance(seconds(45)), None, "a little late");
     assert_eq!(silent_seconds(&tracker, 45), Some(5));
-    let back = 45 + 3600;
-    assert_eq!(tracker.advance(seconds(back)), Some(Duration::from_secs(3600)));
-    assert_eq!(tracker.update([NODE, NodeId(2)], seconds(back), ClusterTime(1))[0].1.to, Health::Alive);
-    assert_eq!(silent_seconds(&tracker, back), Some(5));
-    assert!(tracker.has_listened(seconds(back)), "as before");
+
+    // The leader pauses for an hour.
+    let pause_end = 45 + 3600;
+    assert_eq!(tracker.advance(seconds(pause_end)), Some(Duration::from_secs(3600)));
+    assert_eq!(tracker.update([NODE, NodeId(2)], seconds(pause_end), ClusterTime(1))[0].1.to, Health::Alive);
+    assert_eq!(silent_seconds(&tracker, pause_end), Some(5));
+    assert!(tracker.has_listened(seconds(pause_end)), "as before");
+
     // Silence after the pause counts again.
-    for at in back + 1..back + 25 {
+    for at in pause_end + 1..pause_end + 25 {
         assert_eq!(tracker.advance(seconds(at)), None);
     }
     let expected = [Health::Alive, Health::Suspect, Health::Suspect, Health::Dead];
-    assert_eq!(health(&tracker, [4, 5, 24, 25].map(|at| back + at)), expected);
+    assert_eq!(health(&tracker, [4, 5, 24, 25].map(|at| pause_end + at)), expected);
 }
 
 #[test]
@@ -64,6 +74,7 @@ fn where_windows_are_short_a_short_pause_of_the_leader_is_not_counted_either() {
     let short = ClusterSettings { suspect_after_ms: 500, dead_after_ms: 1_000, ..ClusterSettings::default() };
     let mut tracker = HealthTracker::new(short, START);
     heartbeat(&mut tracker, 1, 1, 1);
+
     assert_eq!(tracker.advance(seconds(2)), None, "no longer than the usual interval between calls");
     assert_eq!(tracker.advance(seconds(5)), Some(Duration::from_secs(3)));
     assert_eq!(silent_seconds(&tracker, 5), Some(1));
@@ -91,6 +102,7 @@ fn a_heartbeat_revives_a_dead_node() {
     let mut tracker = tracker();
     heartbeat(&mut tracker, 1, 1, 0);
     assert_eq!(health(&tracker, [60]), [Health::Dead]);
+
     heartbeat(&mut tracker, 1, 2, 60);
     assert_eq!((health(&tracker, [60]), tracker.load(NODE)), ([Health::Alive], Some(load(2))));
 }
@@ -101,6 +113,7 @@ fn a_heartbeat_of_an_older_incarnation_does_not_count() {
     heartbeat(&mut tracker, 1, 2, 0);
     heartbeat(&mut tracker, 1, 1, 20);
     assert_eq!((health(&tracker, [20]), tracker.load(NODE)), ([Health::Suspect], Some(load(2))));
+
     heartbeat(&mut tracker, 1, 3, 20);
     assert_eq!((health(&tracker, [20]), tracker.load(NODE)), ([Health::Alive], Some(load(3))));
 }
@@ -120,6 +133,7 @@ fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
     let full = StorageLoad { refuses_chunks: true, ..load(7) };
     tracker.record_heartbeat(NodeId(1), Incarnation(1), busy, false, seconds(3));
     tracker.record_heartbeat(NodeId(2), Incarnation(1), full, false, seconds(3));
+
     let registered = || (1..=3).map(|node| (NodeId(node), Domains::default()));
     let alive = PlacementCandidate {
         domains: Default::default(),
@@ -137,6 +151,7 @@ fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
         fresh: false,
         slow: false,
     };
+
     assert_eq!(tracker.candidates(registered(), seconds(5)), [alive, unknown]);
     assert_eq!(tracker.candidates(registered(), seconds(11)), [alive]);
     assert_eq!(tracker.candidates(registered(), seconds(14)), []);
@@ -145,7 +160,9 @@ fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
 #[test]
 fn a_candidate_that_several_nodes_report_as_slow_is_slow_unless_it_is_leaving() {
     let mut tracker = tracker();
-    (1..=3).for_each(|node| heartbeat(&mut tracker, node, 1, 3));
+    for node in 1..=3 {
+        heartbeat(&mut tracker, node, 1, 3);
+    }
     let times = PeerTimes { copy_ms: 300, round_trip_ms: 1 };
     let slow = |tracker: &HealthTracker| -> Vec<bool> {
         tracker
@@ -154,6 +171,7 @@ fn a_candidate_that_several_nodes_report_as_slow_is_slow_unless_it_is_leaving() 
             .map(|candidate| candidate.slow)
             .collect()
     };
+
     for reporter in [1, 2] {
         assert_eq!(slow(&tracker), [false, false]);
         let report = vec![SlowPeer { node: NodeId(3), times, usual: times }];
@@ -161,6 +179,8 @@ fn a_candidate_that_several_nodes_report_as_slow_is_slow_unless_it_is_leaving() 
     }
     assert_eq!(slow(&tracker), [false, true]);
     assert!(tracker.status(NodeId(3), seconds(4)).slow);
+
+    // Node 3 announces that it is leaving.
     tracker.record_heartbeat(NodeId(3), Incarnation(1), load(1), true, seconds(4));
     assert!(!tracker.status(NodeId(3), seconds(4)).slow);
 }
@@ -171,20 +191,25 @@ fn every_change_of_health_is_recorded_with_its_cause() {
     let time = |at: u64| ClusterTime(at * 1000);
     let update = |tracker: &mut HealthTracker, at: u64| tracker.update([NODE], seconds(at), time(at));
     assert_eq!(update(&mut tracker, 1), [], "nothing is known yet");
+
     heartbeat(&mut tracker, 1, 3, 2);
     let change = |at, from, to, cause| HealthChange { at: time(at), from, to, cause };
-    let received = HealthCause::Heartbeat { incarnation: Incarnation(3) };
+    let by_heartbeat = HealthCause::Heartbeat { incarnation: Incarnation(3) };
     let silence = |silent_ms| HealthCause::Silence { silent_ms };
-    let alive = change(2, Health::Unknown, Health::Alive, received);
+    let alive = change(2, Health::Unknown, Health::Alive, by_heartbeat);
     assert_eq!(update(&mut tracker, 2), [(NODE, alive)]);
     assert_eq!(update(&mut tracker, 11), []);
+
     let suspect = change(12, Health::Alive, Health::Suspect, silence(10_000));
     assert_eq!(update(&mut tracker, 12), [(NODE, suspect)]);
+
     let dead = change(33, Health::Suspect, Health::Dead, silence(31_000));
     assert_eq!(update(&mut tracker, 33), [(NODE, dead)]);
+
     heartbeat(&mut tracker, 1, 3, 40);
-    let revived = change(40, Health::Dead, Health::Alive, received);
+    let revived = change(40, Health::Dead, Health::Alive, by_heartbeat);
     assert_eq!(update(&mut tracker, 40), [(NODE, revived)]);
+
     assert_eq!(tracker.status(NODE, seconds(40)).history, [alive, suspect, dead, revived]);
     assert_eq!(tracker.status(NodeId(9), seconds(40)).history, []);
 }
@@ -197,6 +222,7 @@ fn the_history_of_a_node_is_bounded() {
         tracker.update([NODE], seconds(round * 20), ClusterTime(round));
         tracker.update([NODE], seconds(round * 20 + 15), ClusterTime(round));
     }
+
     let history = tracker.status(NODE, seconds(800)).history;
     assert_eq!(history.len(), HEALTH_HISTORY_MAX);
     assert_eq!(history.last().map(|last| (last.at, last.to)), Some((ClusterTime(39), Health::Suspect)));
@@ -206,13 +232,18 @@ fn the_history_of_a_node_is_bounded() {
 fn a_leaving_node_gets_no_work_and_is_dead_only_after_the_window() {
     let mut tracker = tracker();
     heartbeat(&mut tracker, 1, 2, 40);
+
+    // The next two heartbeats announce that the node is leaving.
     tracker.record_heartbeat(NODE, Incarnation(1), load(1), true, seconds(40));
     assert_eq!(health(&tracker, [40]), [Health::Alive], "an earlier incarnation does not count");
+
     tracker.record_heartbeat(NODE, Incarnation(2), load(1), true, seconds(40));
     assert_eq!(tracker.candidates([NODE].map(|node| (node, Domains::default())), seconds(40)), []);
     assert_eq!(health(&tracker, [40, 69, 70]), [Health::Suspect, Health::Suspect, Health::Dead]);
+
     let changes = tracker.update([NODE], seconds(41), ClusterTime(1));
     assert_eq!(changes[0].1.cause, HealthCause::Leaving);
+
     heartbeat(&mut tracker, 1, 3, 71);
     assert_eq!(health(&tracker, [71]), [Health::Alive]);
 }
@@ -229,8 +260,12 @@ fn shorter_windows_count_once_every_live_node_must_know_its_new_interval() {
     let mut tracker = tracker();
     let shorter = ClusterSettings { suspect_after_ms: 6_000, dead_after_ms: 9_000, ..ClusterSettings::default() };
     tracker.change_settings(shorter, START);
-    (1..10).for_each(|at| assert_eq!(tracker.advance(seconds(at)), None));
+
+    for at in 1..10 {
+        assert_eq!(tracker.advance(seconds(at)), None);
+    }
     assert_eq!(health(&tracker, [5, 6, 9, 10]), [Health::Unknown, Health::Unknown, Health::Unknown, Health::Suspect]);
+
     tracker.advance(seconds(10));
     assert_eq!(health(&tracker, [5, 6, 9]), [Health::Unknown, Health::Suspect, Health::Dead]);
 }

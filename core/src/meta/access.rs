@@ -1,10 +1,9 @@
-//! Decides what a caller may do. Nothing outside this folder and [`Requester`] judges by grants.
+//! Decides what a caller may do. Only this module and [`Requester`] evaluate grants.
 //!
 //! An [`Access`] is one caller in one view of the state. A log entry is checked in the state to which it is applied, and a
 //! query in the state that it reads. So no change can come between a check and what it allows.
 //!
-//! Without a right, a name is refused with [`Refusal::AccessDenied`], whether it exists or not. An id is refused as if it did not
-//! exist, unless the caller has another right there.
+//! If the caller lacks a right, a request by path fails with [`Refusal::AccessDenied`], whether or not the path exists. A request by id fails as if the inode did not exist, unless the caller has some other right on it.
 //!
 //! Deliberately absent: grants that deny, grants on files, and any use of the mode bits and owners of inodes.
 
@@ -30,12 +29,12 @@ mod usage;
 pub mod user;
 mod way;
 
-use crate::format::FormatLevel;
-use crate::meta::inode::past_file::PastFile;
 pub use permit::Permit;
 
+use crate::format::FormatLevel;
 use crate::id::{InodeId, Revision, Role};
 use crate::meta::cluster::{access_key, revocation};
+use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::{NOBODY, Requester};
 use crate::meta::inode::{description, inodes, version};
 use crate::meta::record::Caller;
@@ -45,11 +44,11 @@ use crate::model::{BucketRefusal, FilePath, FileTarget, OBSERVERS, Revoked, Righ
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 
-/// What one caller may do in one view of the state. Its public methods are the queries of clients.
+/// One caller's access to one view of the state. Its public methods answer client queries.
 pub struct Access<'v> {
     pub(super) view: &'v dyn StateReader,
     requester: Requester,
-    /// False for a client whose build does not know snapshots, and could not list them completely.
+    /// False for a client that predates snapshots, and could not list them completely.
     knows_snapshots: bool,
 }
 
@@ -57,24 +56,24 @@ pub struct Access<'v> {
 pub(super) fn user_of(view: &dyn StateReader, caller: &Caller) -> Result<String, MetadataError> {
     match caller {
         Caller::Signed { signer: Signer::Anonymous, .. } => Ok(NOBODY.to_owned()),
-        Caller::Signed { signer: Signer::Key(id, salt), .. } => match access_key::usable(view, id)?.info {
-            info if info.salt == *salt => Ok(info.user),
-            _ => Err(BucketRefusal::NoSuchAccessKey.into()),
-        },
+        Caller::Signed { signer: Signer::Key(id, salt), .. } => {
+            let key = access_key::usable(view, id)?.info;
+            if key.salt == *salt { Ok(key.user) } else { Err(BucketRefusal::NoSuchAccessKey.into()) }
+        }
         _ => Ok(caller.name().to_owned()),
     }
 }
 
-/// How far a path leads.
-struct Descent {
-    /// The directory with the whole path, if there is one.
+/// The result of following a path as far as it exists.
+struct PathWalk {
+    /// The directory at the end of the path, if it exists.
     directory: Option<InodeId>,
-    /// The rights in the last directory on the path that exists.
+    /// The caller's rights in the deepest existing directory on the path.
     rights: Rights,
 }
 
 impl<'v> Access<'v> {
-    /// Reads the groups of a caller.
+    /// Resolves the caller to a user, and loads that user's groups.
     ///
     /// # Errors
     /// [`Refusal::Revoked`] if the user was removed, [`Refusal::UserDisabled`], [`BucketRefusal::NoSuchAccessKey`].
@@ -83,11 +82,14 @@ impl<'v> Access<'v> {
         if *caller != Caller::Cluster && revocation::is_revoked(view, &Revoked::User(user.clone()))? {
             return Err(Refusal::Revoked.into());
         }
+
         let requester = Requester::read(view, &user, caller.is_privileged())?;
         if requester.is_disabled {
             return Err(Refusal::UserDisabled { user }.into());
         }
-        Ok(Access::with(view, requester.signed(matches!(caller, Caller::Signed { .. }))))
+
+        let is_signed = matches!(caller, Caller::Signed { .. });
+        Ok(Access::with(view, requester.signed(is_signed)))
     }
 
     fn with(view: &'v dyn StateReader, requester: Requester) -> Access<'v> {
@@ -122,30 +124,38 @@ impl<'v> Access<'v> {
         if self.is_observer() { Ok(()) } else { Err(Refusal::NotObserver { user: self.requester.user.clone() }) }
     }
 
+    /// Returns true for administrators, hosts and members of the observers group.
     fn is_observer(&self) -> bool {
         let is_host = self.requester.user.split_once('/').is_some_and(|(role, _)| role == Role::Host.word());
         self.requester.is_privileged || self.requester.groups.contains(OBSERVERS) || is_host
     }
 
-    /// Returns true if the caller may use what belongs to `user`.
+    /// Returns true if the caller is `user` or an administrator.
     pub(super) fn owns(&self, user: &str) -> bool {
         self.requester.is_privileged || self.requester.user == user
     }
 
-    /// Checks that the caller has rights on a file or directory. The grants on a directory itself count.
+    /// Checks that the caller has the `needed` rights on a file or directory.
+    ///
+    /// For a directory, its own grants count too.
     pub(super) fn require(&self, target: &FileTarget, needed: impl Into<Rights>) -> Result<Permit, MetadataError> {
-        let (needed, permit) = (needed.into(), self.permit(target)?);
-        match (needed.without(permit.rights).iter().next(), target) {
-            (None, _) => Ok(permit),
-            (Some(right), FileTarget::Path(path)) => Err(self.deny(path.start, path.name.as_bytes(), right)),
-            (Some(_), _) if permit.rights.is_empty() && !self.is_on_the_way(target)? => Err(Refusal::NotFound.into()),
-            (Some(right), FileTarget::Inode(id) | FileTarget::Revision(Revision { inode: id, .. })) => {
-                Err(self.requester.lacks(right, self.shown_name(*id, permit)?).into())
+        let needed = needed.into();
+        let permit = self.permit(target)?;
+        let Some(missing_right) = needed.without(permit.rights).iter().next() else { return Ok(permit) };
+
+        match target {
+            FileTarget::Path(path) => Err(self.deny(path.start, path.name.as_bytes(), missing_right)),
+            FileTarget::Inode(id) | FileTarget::Revision(Revision { inode: id, .. }) => {
+                // Do not reveal that the inode exists to a caller who cannot see it.
+                if permit.rights.is_empty() && !self.is_on_the_way(target)? {
+                    return Err(Refusal::NotFound.into());
+                }
+                Err(self.requester.lacks(missing_right, self.shown_name(*id, permit)?).into())
             }
         }
     }
 
-    /// Checks that the caller has rights in the directory that has a name, or would get it.
+    /// Checks the caller's rights in the parent directory of `path`, which need not exist.
     pub(super) fn require_above(&self, path: &FilePath, needed: impl Into<Rights>) -> Result<Permit, MetadataError> {
         let rights = self.rights_at(path.start, directory_of(path.name.as_bytes()))?;
         match needed.into().without(rights).iter().next() {
@@ -154,13 +164,19 @@ impl<'v> Access<'v> {
         }
     }
 
-    /// Like [`Access::require_above`] for any target. The root has no parent, so only an administrator passes there.
+    /// Like [`Access::require_above`], for any target.
+    ///
+    /// The root has no parent, so only an administrator passes the check for it.
     pub(super) fn require_on_parent(&self, target: &FileTarget, right: Right) -> Result<Permit, MetadataError> {
+        if self.requester.is_privileged {
+            return Ok(Permit::ALL);
+        }
+
         let id = match target {
-            _ if self.requester.is_privileged => return Ok(Permit::ALL),
             FileTarget::Path(path) => return self.require_above(path, right),
             FileTarget::Inode(id) | FileTarget::Revision(Revision { inode: id, .. }) => *id,
         };
+
         self.look_at(target)?.ok_or(Refusal::NotFound)?;
         match inodes::get(self.view, id)?.as_ref().and_then(|record| record.first_link()) {
             Some(link) => self.require(&FileTarget::Inode(link.directory), right),
@@ -169,83 +185,116 @@ impl<'v> Access<'v> {
         }
     }
 
-    /// Returns what the caller may do with a file or directory. Without any right on an id, it need not exist.
+    /// Returns what the caller may do with a file or directory.
+    ///
+    /// An inode that does not exist gives the same result as one on which the caller has no rights.
     fn permit(&self, target: &FileTarget) -> Result<Permit, MetadataError> {
+        if self.requester.is_privileged {
+            return Ok(Permit::ALL);
+        }
+
         Ok(match target {
-            _ if self.requester.is_privileged => Permit::ALL,
             FileTarget::Path(path) => Permit::by_name(self.rights_at(path.start, path.name.as_bytes())?),
             FileTarget::Inode(id) => self.on_inode(*id)?.unwrap_or(Permit::NONE),
             FileTarget::Revision(revision) => self.on_revision(*revision)?,
         })
     }
 
-    /// Returns what the caller may do with an inode, if that exists.
+    /// Returns what the caller may do with an inode, or `None` if it does not exist.
     fn on_inode(&self, id: InodeId) -> Result<Option<Permit>, StateError> {
         let Some(record) = inodes::get(self.view, id)? else { return Ok(None) };
-        let first = self.requester.at_first_name(self.view, id, &record)?;
-        let is_enough = first.has(Right::Read) && first.has(Right::Write);
-        let others = if is_enough { Rights::NONE } else { self.requester.at_other_names(self.view, id, &record)? };
-        Ok(Some(Permit { rights: first | others, shows_name: first.has(Right::List) }))
+        let first_link_rights = self.requester.at_first_name(self.view, id, &record)?;
+
+        // Other hard links can add rights. Look them up only if the first link is not enough.
+        let can_read_and_write = first_link_rights.has(Right::Read) && first_link_rights.has(Right::Write);
+        let other_link_rights =
+            if can_read_and_write { Rights::NONE } else { self.requester.at_other_names(self.view, id, &record)? };
+        Ok(Some(Permit {
+            rights: first_link_rights | other_link_rights,
+            shows_name: first_link_rights.has(Right::List),
+        }))
     }
 
-    /// A revision is judged where its file is now. An old version can outlast its file, and is then judged where it was.
+    /// Returns what the caller may do with a revision of a file.
+    ///
+    /// The rights come from the file's current location. An old version can outlive its file, in which case they come from its last location.
     fn on_revision(&self, revision: Revision) -> Result<Permit, StateError> {
         if let Some(file) = PastFile::of_revision(self.view, revision)? {
             let rights = file.rights(self.view, &self.requester)?;
             return Ok(Permit { rights, shows_name: rights.has(Right::List) });
         }
-        let file = self.on_inode(revision.inode)?;
-        if file.is_some_and(|permit| permit.rights.is_empty()) {
+
+        let file_permit = self.on_inode(revision.inode)?;
+        if file_permit.is_some_and(|permit| permit.rights.is_empty()) {
             return Ok(Permit::NONE);
         }
-        let current = inodes::get(self.view, revision.inode)?.and_then(|record| Some(record.version()?.commit));
-        let is_current = current == Some(revision.commit);
-        let old = if is_current { None } else { version::find_old(self.view, None, revision)? };
-        let Some(old) = old else { return Ok(file.unwrap_or(Permit::NONE)) };
-        let then = self.requester.on_old_version(self.view, &old)?;
-        let now = file.unwrap_or(Permit::by_name(then));
-        Ok(Permit { shows_name: now.shows_name && then.has(Right::List), ..now })
+
+        let current_commit = inodes::get(self.view, revision.inode)?.and_then(|record| Some(record.version()?.commit));
+        let is_current = current_commit == Some(revision.commit);
+        let old_version = if is_current { None } else { version::find_old(self.view, None, revision)? };
+        let Some(old_version) = old_version else { return Ok(file_permit.unwrap_or(Permit::NONE)) };
+
+        // Show an old version's name only if the caller may also list its former location.
+        let former_rights = self.requester.on_old_version(self.view, &old_version)?;
+        let permit = file_permit.unwrap_or(Permit::by_name(former_rights));
+        Ok(Permit { shows_name: permit.shows_name && former_rights.has(Right::List), ..permit })
     }
 
-    /// Returns the rights in the last directory that exists on a path below `start`.
+    /// Returns the caller's rights in the deepest existing directory on `path`.
     fn rights_at(&self, start: InodeId, path: &[u8]) -> Result<Rights, MetadataError> {
         if self.requester.is_privileged { Ok(Rights::ALL) } else { Ok(self.descend(start, path)?.rights) }
     }
 
-    /// Follows a path below `start`. It may be empty, or end with a slash.
-    fn descend(&self, start: InodeId, path: &[u8]) -> Result<Descent, MetadataError> {
+    /// Follows `path` from `start`, and accumulates the caller's rights along it.
+    ///
+    /// The path may be empty, or end with a slash.
+    fn descend(&self, start: InodeId, path: &[u8]) -> Result<PathWalk, MetadataError> {
         path::check_start(self.view, start)?;
-        let (mut directory, mut rights) = (start, self.requester.in_directory(self.view, start)?);
+
+        let mut directory = start;
+        let mut rights = self.requester.in_directory(self.view, start)?;
         for component in path.split_inclusive(|byte| *byte == b'/') {
             let component = component.strip_suffix(b"/").unwrap_or(component);
-            let Some(inner) = path::directory_in(self.view, directory, component)? else {
-                return Ok(Descent { directory: None, rights });
+            let Some(child) = path::directory_in(self.view, directory, component)? else {
+                return Ok(PathWalk { directory: None, rights });
             };
-            directory = inner;
+            directory = child;
             if rights != Rights::ALL {
-                rights = rights | self.requester.granted_on(self.view, inner)?;
+                rights = rights | self.requester.granted_on(self.view, child)?;
             }
         }
-        Ok(Descent { directory: Some(directory), rights })
+
+        Ok(PathWalk { directory: Some(directory), rights })
     }
 
-    /// Returns the error for a name below `start` on which the caller lacks a right. It depends on nothing below `start`.
+    /// Builds the error for a path below `start` on which the caller lacks `right`.
+    ///
+    /// It reads nothing below `start`, so the error cannot reveal whether the path exists.
     fn deny(&self, start: InodeId, name: &[u8], right: Right) -> MetadataError {
-        let refusal = || -> Result<Refusal, MetadataError> {
-            let (name, permit) = (NameBytes::from(name), self.permit(&FileTarget::Inode(start))?);
-            Ok(match start {
-                InodeId::ROOT => self.requester.lacks(right, name.without_slash().into()),
-                _ if permit.rights.is_empty() && !self.ways()?.contains(start) => Refusal::DirectoryGone,
-                _ => {
-                    let whole = NameBytes::concat(&[&self.shown_name(start, permit)?, b"/", &name]);
-                    self.requester.lacks(right, whole.without_slash().into())
-                }
-            })
-        };
-        refusal().map_or_else(|error| error, Into::into)
+        match self.denial(start, name, right) {
+            Ok(refusal) => refusal.into(),
+            Err(error) => error,
+        }
     }
 
-    /// Returns the whole name of an inode if the caller may see it, and otherwise its number.
+    /// Chooses the refusal for [`Access::deny`]. Fails if the state cannot be read.
+    fn denial(&self, start: InodeId, name: &[u8], right: Right) -> Result<Refusal, MetadataError> {
+        let name = NameBytes::from(name);
+        let permit = self.permit(&FileTarget::Inode(start))?;
+        if start == InodeId::ROOT {
+            return Ok(self.requester.lacks(right, name.without_slash().into()));
+        }
+
+        // Do not reveal that `start` exists to a caller who cannot see it.
+        if permit.rights.is_empty() && !self.ways()?.contains(start) {
+            return Ok(Refusal::DirectoryGone);
+        }
+
+        let full_name = NameBytes::concat(&[&self.shown_name(start, permit)?, b"/", &name]);
+        Ok(self.requester.lacks(right, full_name.without_slash().into()))
+    }
+
+    /// Returns an inode's full path if the caller may see it, and otherwise its number.
     fn shown_name(&self, id: InodeId, permit: Permit) -> Result<NameBytes, StateError> {
         match inodes::get(self.view, id)? {
             Some(record) if permit.shows_name || id == InodeId::ROOT => {
@@ -256,7 +305,7 @@ impl<'v> Access<'v> {
     }
 }
 
-/// Returns the part of a name or prefix up to its last slash, with that slash.
+/// Returns a name or prefix up to and including its last slash.
 fn directory_of(name: &[u8]) -> &[u8] {
     &name[..name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)]
 }

@@ -1,4 +1,4 @@
-//! Blobs and the copies of their chunks. Nothing here knows names or files.
+//! Blobs and the replicas of their chunks. Nothing here knows names or files.
 
 pub mod allocation;
 pub mod charge;

@@ -1,4 +1,4 @@
-//! What S3 does with objects besides storing them: listing, deleting, tagging and locking.
+//! S3 operations other than storing objects: listing, deleting, tagging and locking.
 
 pub mod change;
 pub mod deletion;

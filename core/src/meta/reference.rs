@@ -1,4 +1,4 @@
-//! What operators do with the references of bytes: list them, change their copies, and give them up.
+//! Operator commands for blob references: listing, changing replication, and abandoning.
 
 pub mod blobs;
 pub mod copies;

@@ -1,4 +1,4 @@
-//! What repair, the inventories of storage nodes and operators need to know about copies.
+//! Replica bookkeeping and queries for repair, storage node inventories and operators.
 
 pub mod coding;
 pub mod copies;

@@ -1,4 +1,4 @@
-//! Sessions, and their claims on files: locks, and holds of files without a name.
+//! Sessions and their claims. A claim locks a file, or keeps a deleted file readable.
 
 pub mod claim;
 pub mod expired;

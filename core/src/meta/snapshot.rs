@@ -1,4 +1,6 @@
-//! Takes, deletes, schedules and compares snapshots, and gives roots their roles in mirrors. [`past`](super::inode::past) keeps their rows.
+//! Takes, deletes, schedules and compares snapshots, and manages mirror roles.
+//!
+//! [`past`](super::inode::past) saves the rows that snapshots need.
 
 pub mod catalog;
 pub mod deletion;

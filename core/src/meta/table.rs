@@ -1,7 +1,7 @@
 //! Typed tables in the ordered map of byte strings. [`tables`](super::state::tables) lists all of them.
 //!
 //! A key is the number of its table, followed by the parts of the [`Key`]. A value is the version of its [`Record`], followed
-//! by postcard. Decoding never panics, and fails with a [`DamagedRecord`] unless the bytes are exactly one valid row.
+//! by the record in postcard encoding. Decoding never panics, and fails with a [`DamagedRecord`] unless the bytes are exactly one valid row.
 
 mod error;
 mod key;
@@ -28,8 +28,9 @@ use std::ops::RangeBounds;
 pub trait Record: Serialize + DeserializeOwned {
     /// The first version of the format.
     const VERSION: u8;
-    /// The later versions in their order, each with the level whose [added fields](crate::format::Added) it has. All versions are
-    /// read for ever, and a record gets a newer one when it is written again.
+    /// The later versions in order, each with the level whose [added fields](crate::format::Added) it includes.
+    ///
+    /// Every version stays readable. A record is upgraded the next time that it is written.
     const LATER: &[(u8, FormatLevel)] = &[];
 
     /// Returns true if the parts of the record do not contradict each other.
@@ -37,10 +38,10 @@ pub trait Record: Serialize + DeserializeOwned {
         true
     }
 
-    /// Encodes the record with the newest version that a cluster at `level` has.
+    /// Encodes the record in the newest version that a cluster at `level` supports.
     fn to_bytes(&self, level: FormatLevel) -> Vec<u8> {
-        let later = Self::LATER.iter().rfind(|(_, since)| *since <= level);
-        let (version, level) = later.copied().unwrap_or((Self::VERSION, FormatLevel::FIRST));
+        let later_version = Self::LATER.iter().rfind(|(_, since)| *since <= level);
+        let (version, level) = later_version.copied().unwrap_or((Self::VERSION, FormatLevel::FIRST));
         at_level(level, || encoding::encode_after(&[version], self)).0
     }
 
@@ -48,7 +49,7 @@ pub trait Record: Serialize + DeserializeOwned {
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (version, bytes) = bytes.split_first()?;
         let mut versions = [(Self::VERSION, FormatLevel::FIRST)].into_iter().chain(Self::LATER.iter().copied());
-        let (_, level) = versions.find(|(known, _)| known == version)?;
+        let (_, level) = versions.find(|(candidate, _)| candidate == version)?;
         encoding::decode_at(level, bytes).ok().filter(Self::is_sound)
     }
 }
@@ -58,7 +59,7 @@ impl Record for () {
     const VERSION: u8 = 1;
 }
 
-/// The rows of one kind: records `V`, ordered by their keys `K`.
+/// A table of records `V`, ordered by their keys `K`.
 pub struct Table<K, V> {
     number: u8,
     name: &'static str,
@@ -110,7 +111,7 @@ impl<K: Key, V: Record> Table<K, V> {
     /// Writes a row in the format of the cluster's level.
     ///
     /// # Panics
-    /// If that level does not have the table. Members of an earlier release would not write the row.
+    /// If the table does not exist at that level. Raft members that run an earlier release would not write the row.
     pub fn put(self, state: &mut StateOverlay<'_>, key: K, record: &V) {
         assert!(self.level <= state.level, "format level {} has no table {}", state.level, self.name);
         state.put(self.encode(&key), record.to_bytes(state.level));
@@ -138,7 +139,7 @@ impl<K: Key, V: Record> Table<K, V> {
         self.damaged_at(&self.encode(&key))
     }
 
-    /// Returns a key as it is stored. That is also the cursor for [`KeyRange::after`].
+    /// Encodes a key. The result also serves as a cursor for [`KeyRange::after`].
     pub fn encode(self, key: &K) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(32);
         bytes.push(self.number);
@@ -152,8 +153,13 @@ impl<K: Key, V: Record> Table<K, V> {
     }
 
     fn decode_key(self, key: &[u8]) -> Result<K, DamagedRecord> {
-        let read = |mut rest: &[u8]| K::read(&mut rest).filter(|_| rest.is_empty());
-        key.strip_prefix(&[self.number]).and_then(read).ok_or_else(|| self.damaged_at(key))
+        if let Some(mut rest) = key.strip_prefix(&[self.number])
+            && let Some(decoded_key) = K::read(&mut rest)
+            && rest.is_empty()
+        {
+            return Ok(decoded_key);
+        }
+        Err(self.damaged_at(key))
     }
 
     fn decode_value(self, key: &[u8], value: &[u8]) -> Result<V, DamagedRecord> {

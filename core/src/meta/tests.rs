@@ -1,4 +1,4 @@
-//! The state machine on a map in memory, and requests for it.
+//! The test harness: the state machine on an in-memory map, and builders for its requests.
 
 mod access;
 mod boundary;
@@ -108,7 +108,7 @@ pub const CHUNK: u32 = 65_536;
 /// The random part of all blob ids.
 pub const RANDOM: u64 = u64::MAX - 77;
 
-/// The wall time at cluster time zero, and the modification time of all sources.
+/// The wall time at cluster time zero, and the modification time of every uploaded file.
 const START: WallTime = WallTime(1_700_000_000_000);
 
 /// A state in memory that counts reads.
@@ -117,10 +117,11 @@ pub struct Memory {
     pub pairs: BTreeMap<Vec<u8>, Vec<u8>>,
     pub gets: Cell<usize>,
     pub scans: Cell<usize>,
+    /// The largest limit that any scan asked for.
     pub scan_limit_max: Cell<usize>,
-    /// The keys that were deleted. A scan of an LSM tree passes over them.
+    /// The tombstones of deleted keys, which a scan of an LSM tree has to skip.
     pub deleted: BTreeSet<Vec<u8>>,
-    /// Number of keys that were looked up or passed by scans, with those that were deleted.
+    /// The number of keys that lookups and scans visited, including tombstones.
     pub touched: Cell<usize>,
 }
 
@@ -137,16 +138,23 @@ impl StateReader for Memory {
         if is_empty(start, end) {
             return Ok(Pairs::new());
         }
+
         let range = self.pairs.range::<[u8], _>((start, end)).take(limit);
-        let found: Pairs = range.map(|(key, value)| (key.clone(), value.clone())).collect();
-        let last = found.last().filter(|_| found.len() == limit);
-        let passed = self.deleted.range::<[u8], _>((start, last.map_or(end, |(last, _)| Bound::Included(last))));
-        self.touched.set(self.touched.get() + found.len() + passed.count());
-        Ok(found)
+        let pairs: Pairs = range.map(|(key, value)| (key.clone(), value.clone())).collect();
+
+        // A scan that reaches its limit stops at its last key, and visits no tombstones after that.
+        let scan_end = match pairs.last() {
+            Some((last_key, _)) if pairs.len() == limit => Bound::Included(last_key.as_slice()),
+            _ => end,
+        };
+        let tombstones = self.deleted.range::<[u8], _>((start, scan_end)).count();
+        self.touched.set(self.touched.get() + pairs.len() + tombstones);
+
+        Ok(pairs)
     }
 }
 
-/// Returns true if no key is between the bounds. A `BTreeMap` panics for some of these.
+/// Returns true if the bounds form an empty range, on which `BTreeMap::range` may panic.
 fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     match (start, end) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
@@ -156,6 +164,7 @@ fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
 }
 
 impl Memory {
+    /// Applies a batch of changes, in which `None` deletes the key.
     pub fn write(&mut self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) {
         for (key, value) in changes {
             match value {
@@ -179,26 +188,27 @@ const SECRET: TokenSecret = TokenSecret([1; 32]);
 pub struct Machine {
     pub state: Memory,
     pub log: Vec<Entry>,
+    /// The cluster time of the next entry, in milliseconds.
     pub now: u64,
     pub leadership: LeadershipId,
-    /// The name of the client that sends the next requests. Only [`ADMIN`] passes every check of rights.
+    /// The user who sends the next requests. Only [`ADMIN`] has all rights.
     pub user: &'static str,
-    /// If present, the next requests come through a gateway instead.
+    /// If set, the next requests come through a gateway with this signer, and `user` is ignored.
     pub signer: Option<Signer>,
     /// The operation of the next requests.
     pub operation: OperationId,
-    /// Their session.
+    /// The session of the next requests.
     pub session: Option<crate::id::SessionId>,
-    /// The format level at which the cluster has started.
+    /// The format level at which the cluster started.
     level: FormatLevel,
     /// True if all tables are checked after each entry.
     is_checked: bool,
-    /// What clients remember about their open uploads.
+    /// The target and precondition of each open upload, which a real client would remember.
     targets: BTreeMap<BlobNumber, (UploadTarget, Expect)>,
     recording: replay::Recording,
 }
 
-/// Returns the time for which deleted and replaced files can be restored, in milliseconds.
+/// Returns how long deleted and replaced files stay in the trash, in milliseconds.
 fn delete_grace_ms() -> u64 {
     ClusterSettings::default().delete_grace_ms
 }
@@ -215,6 +225,7 @@ impl Machine {
         let settings = ClusterSettings::default();
         machine.apply(Initialise { level, cluster: ClusterId(1), settings, secret: SECRET }).unwrap();
         machine.level = level;
+
         for node in 1..=nodes {
             machine.register(node, u128::from(node), u128::from(node)).unwrap();
         }
@@ -242,35 +253,40 @@ impl Machine {
         }
     }
 
-    /// Returns the queries of the client.
+    /// Returns a view of the state that runs queries with the current user's rights.
     pub fn access(&self) -> Access<'_> {
         Access::of(&self.state, &self.caller()).unwrap()
     }
 
-    /// Returns the next entry.
+    /// Builds the log entry for a command, with the current time and user.
     pub fn entry(&self, command: impl Into<Proposal>) -> Entry {
         let mut entry = Entry::new(ClusterTime(self.now), self.leadership, self.caller(), command);
         *entry.wall_time = self.level.has(Behaviour::EventsInApply).then_some(WallTime(START.0 + self.now));
         entry
     }
 
-    /// Applies an entry. A refused entry must change only what a tick changes.
+    /// Applies an entry, and records it in the log.
     pub fn execute(&mut self, entry: Entry) -> Result<Outcome, Refusal> {
         entry.check_size().unwrap();
         let change = apply(&self.state, &entry).unwrap();
+
+        // A refused entry must have the same effect as a tick.
         if change.outcome.is_err() {
             let tick = Entry::new(entry.time, self.leadership, Caller::Cluster, Tick);
             assert_eq!(change.changes, apply(&self.state, &tick).unwrap().changes, "{entry} was refused");
         }
+
         self.recording.add(&self.state, &entry, &change);
         self.log.push(entry);
         self.state.write(change.changes);
+
         if self.is_checked {
             consistency::check(&self.state);
         }
         change.outcome
     }
 
+    /// Applies a command as the current user, and returns its outcome.
     pub fn apply<C: LogCommand>(&mut self, command: C) -> Result<C::Outcome, Refusal> {
         self.execute(self.entry(command)).map(|outcome| C::outcome(outcome).expect("the outcome of this command"))
     }
@@ -280,11 +296,12 @@ impl Machine {
         RequestKey { operation: self.operation, session: self.session, ..request_key(request, self.now) }
     }
 
-    /// Applies a request with a key that no other one has.
+    /// Applies a request with a fresh request key.
     pub fn once<R, T>(&mut self, request: R) -> Result<T, Refusal>
     where
         Once<R>: LogCommand<Outcome = T>,
     {
+        // The high bit keeps the id apart from the small ids that tests choose.
         self.apply(self.key(1 << 126 | self.log.len() as u128).of(request))
     }
 
@@ -294,7 +311,7 @@ impl Machine {
         self.apply(Tick).unwrap();
     }
 
-    /// Frees what has expired, until nothing is left of it.
+    /// Reclaims space until no expired item remains.
     pub fn reclaim_all(&mut self) {
         while self.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }).unwrap() {}
     }
@@ -311,7 +328,7 @@ impl Machine {
         })
     }
 
-    /// Files with a name, their bytes, open uploads and storage nodes.
+    /// Returns the counts of named files, their bytes, open uploads and storage nodes.
     pub fn totals(&self) -> [u64; 4] {
         let counters = counters(&self.state).unwrap();
         [counters.files, counters.file_bytes, counters.open_uploads, counters.storage_nodes]
@@ -329,7 +346,7 @@ impl Machine {
     }
 }
 
-/// Returns the result of a query on a state that can be read.
+/// Returns a query's result or refusal, and panics if the state could not be read.
 pub fn query<T>(result: Result<T, MetadataError>) -> Result<T, Refusal> {
     result.map_err(|error| match error {
         MetadataError::Refused(refusal) => refusal,
@@ -337,7 +354,7 @@ pub fn query<T>(result: Result<T, MetadataError>) -> Result<T, Refusal> {
     })
 }
 
-/// Returns the id of a chunk that [`Machine::create`] has opened an upload for.
+/// Returns the id of a chunk in a blob that [`Machine::create`] created.
 pub fn chunk_id(blob: BlobNumber, index: ChunkIndex) -> ChunkId {
     ChunkId { blob: BlobId { number: blob, random: RANDOM }, index }
 }
@@ -358,16 +375,18 @@ pub fn by_name(text: &str) -> FileTarget {
     name(text).into()
 }
 
-/// Returns the time by the clocks of clients at a cluster time.
+/// Returns the time that a client's clock shows at the cluster time `now`.
 pub fn file_time(now: u64) -> FileTime {
     WallTime(START.0 + now).into()
 }
 
-pub fn request_key(request: u128, tried: u64) -> RequestKey {
-    let (time, operation) = (file_time(tried), OperationId::default());
-    RequestKey { id: RequestId(request), first_tried: ClusterTime(tried), time, operation, session: None }
+pub fn request_key(request: u128, first_tried_ms: u64) -> RequestKey {
+    let time = file_time(first_tried_ms);
+    let operation = OperationId::default();
+    RequestKey { id: RequestId(request), first_tried: ClusterTime(first_tried_ms), time, operation, session: None }
 }
 
+/// Builds a request that opens an upload for a new file named `text`.
 pub fn create_request(nonce: u128, text: &str) -> CreateBlob {
     CreateBlob {
         nonce: UploadNonce(nonce),
@@ -389,7 +408,7 @@ pub fn append_request(nonce: u128, text: &str) -> CreateBlob {
     CreateBlob { target: UploadTarget::Append(path(text)), source_time: None, ..create_request(nonce, text) }
 }
 
-/// A request to resume the upload of [`create_request`], from a source of `size` bytes.
+/// Builds a request to resume the upload of [`create_request`] from a source of `size` bytes.
 pub fn resume_request(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
     let CreateBlob { nonce, target, chunk_size, replication, .. } = create_request(nonce, text);
     TakeOverUpload { nonce, target, size, source_time: START.into(), compared: false, chunk_size, replication }
@@ -401,7 +420,9 @@ pub fn resume_over(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
 }
 
 pub fn allocate_request(blob: BlobNumber, nonce: u128, group: u32, epoch: u32) -> AllocateGroup {
-    let (nonce, group, epoch) = (UploadNonce(nonce), GroupIndex(group), Epoch(epoch));
+    let nonce = UploadNonce(nonce);
+    let group = GroupIndex(group);
+    let epoch = Epoch(epoch);
     AllocateGroup { blob, nonce, group, epoch, excluded: vec![], reports: vec![] }
 }
 
@@ -413,7 +434,7 @@ pub fn report(group: u32, epoch: u32, chunks: Vec<ChunkReport>) -> GroupReport {
     GroupReport { group: GroupIndex(group), epoch: Epoch(epoch), chunks }
 }
 
-/// A report of a chunk. `content` determines its checksum.
+/// Builds the report of a stored chunk. `content` determines its checksum.
 pub fn chunk(index: u32, length: u32, content: u8, holders: &[u64]) -> ChunkReport {
     ChunkReport {
         index: ChunkIndex(index),
@@ -424,6 +445,7 @@ pub fn chunk(index: u32, length: u32, content: u8, holders: &[u64]) -> ChunkRepo
     }
 }
 
+/// Returns a fake checksum that differs for each chunk index and content.
 pub fn checksum(index: u32, content: u8) -> Digest {
     Digest::of(&[&index.to_be_bytes()[..], &[content]].concat())
 }

@@ -1,4 +1,4 @@
-//! Names: paths, links, directories, listings, and what users do with the trash.
+//! The directory tree: paths, links, directories, listings, and user operations on the trash.
 
 pub mod attribute;
 pub mod deleted;

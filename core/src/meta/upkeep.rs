@@ -1,4 +1,4 @@
-//! Work that no client asks for: freeing space, and the recovery of the metadata.
+//! Maintenance that no client requests: expiry, space reclamation and metadata recovery.
 
 pub mod lifecycle;
 pub mod reclaim;

@@ -15,19 +15,21 @@ pub const EVERYONE: &str = "everyone";
 pub const ANONYMOUS: &str = "anonymous";
 /// The built-in group whose members see the state of the cluster.
 pub const OBSERVERS: &str = "observers";
-/// The top-level directory that has the homes of users by default. Only an administrator can make a bucket with this name.
+/// The top-level directory that holds users' home directories by default.
+///
+/// Only an administrator can create a bucket with this name.
 pub const HOMES: &str = "home";
 
-/// One thing that a grant allows in a directory and below it. No right includes another.
+/// A permission on a directory and everything below it. No right implies another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Right {
-    /// To see names.
+    /// Allows listing names.
     List,
-    /// To read files.
+    /// Allows reading files.
     Read,
-    /// To create, change and delete files and directories.
+    /// Allows creating, changing and deleting files and directories.
     Write,
-    /// To change grants and redundancy, to purge, and to set the quotas of directories below.
+    /// Allows changing grants and redundancy, purging, and setting subdirectory quotas.
     Manage,
 }
 
@@ -53,7 +55,7 @@ impl fmt::Display for Right {
     }
 }
 
-/// A set of rights. Its text is a list such as `list,read`.
+/// A set of rights, written as a list such as `list,read`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rights(pub(crate) u8);
 
@@ -130,7 +132,7 @@ impl fmt::Debug for Rights {
     }
 }
 
-/// Error: a text is not a list of rights.
+/// The error for a string that is not a list of rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected all, or some of list, read, write and manage, with commas between them")]
 pub struct InvalidRights;
@@ -139,14 +141,22 @@ impl FromStr for Rights {
     type Err = InvalidRights;
 
     fn from_str(text: &str) -> Result<Rights, InvalidRights> {
-        text.split(',').try_fold(Rights::NONE, |rights, word| match word {
-            "all" => Ok(Rights::ALL),
-            _ => Ok(rights | Right::ALL.into_iter().find(|right| right.word() == word).ok_or(InvalidRights)?.into()),
-        })
+        let mut rights = Rights::NONE;
+
+        for word in text.split(',') {
+            if word == "all" {
+                rights = Rights::ALL;
+            } else {
+                let right = Right::ALL.into_iter().find(|right| right.word() == word).ok_or(InvalidRights)?;
+                rights = rights | Rights::from(right);
+            }
+        }
+
+        Ok(rights)
     }
 }
 
-/// Who gets a grant.
+/// The user or group that a grant applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Principal {
     /// The client with this name in its certificate.
@@ -189,28 +199,28 @@ impl fmt::Display for Principal {
 /// Adds a user, so that it can be a member of groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddUser {
-    /// The name in the certificates of the user.
+    /// The name in the user's certificates.
     pub name: String,
     /// A directory on which the user gets all rights.
     pub home: Option<Home>,
 }
 
-/// A grant that would apply to the home of a new user.
+/// An existing grant that would give others access to a new user's home directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the {principal} has a grant on {directory}, and would have rights on this home")]
 pub struct SharedHome {
     /// The home, or a directory above it.
     pub directory: NameBytes,
-    /// Who has the grant.
+    /// The user or group that has the grant.
     pub principal: Principal,
 }
 
-/// The directory of a new user.
+/// The home directory of a new user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
-    /// Its name. It is created if it does not exist.
+    /// The directory's path. The directory is created if it does not exist.
     pub directory: FileName,
-    /// Its quota. Without any limit, an existing directory keeps its own.
+    /// The directory's quota. If this sets no limit, an existing directory keeps its quota.
     pub quota: Quota,
 }
 
@@ -220,14 +230,18 @@ impl From<FileName> for Home {
     }
 }
 
-/// Removes a user from all groups, and revokes the name for good. It need not have been added. Its files stay.
+/// Removes a user from all groups, and revokes the name permanently.
+///
+/// This also works for a user who was never added. The user's files stay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveUser {
     /// The name of the user.
     pub name: String,
 }
 
-/// Adds users to a group, or removes them. A group exists while it has members. Returns the users for whom this is a change.
+/// Adds users to a group, or removes them from it.
+///
+/// A group exists while it has members. Returns the users whose membership changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetMembership {
     /// The name of the group.
@@ -238,12 +252,14 @@ pub struct SetMembership {
     pub is_member: bool,
 }
 
-/// Changes the rights that a user or group has on a directory. A grant without rights is removed.
+/// Changes the rights that a user or group has on a directory.
+///
+/// A grant that is left without rights is removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeGrant {
     /// The directory.
     pub directory: FileTarget,
-    /// Whose grant is changed.
+    /// The user or group whose grant changes.
     pub principal: Principal,
     /// The rights that the grant gets.
     pub added: Rights,
@@ -265,19 +281,24 @@ pub struct ChangedGrant {
 /// The file or directory that an event is about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventPlace {
-    /// Its identity.
+    /// The inode's id.
     pub inode: InodeId,
-    /// The start of the whole name that it had then; empty for the root. Absent if the reader may not see it.
+    /// The full path at the time of the event, possibly truncated; empty for the root.
+    ///
+    /// Absent if the reader may not see the path.
     pub name: Option<NameBytes>,
 }
 
 impl EventPlace {
-    /// Describes an inode with this whole name. A long name is cut, and then ends with `...`.
+    /// Describes an inode by its full path. A long path is truncated and ends with `...`.
     #[must_use]
     pub fn new(inode: InodeId, name: &[u8]) -> EventPlace {
-        let cut = |start| NameBytes::concat(&[start, b"..."]);
-        let start = name.get(..EVENT_NAME_BYTES_MAX).filter(|start| start.len() < name.len());
-        EventPlace { inode, name: Some(start.map_or_else(|| name.into(), cut)) }
+        let name = if name.len() > EVENT_NAME_BYTES_MAX {
+            NameBytes::concat(&[&name[..EVENT_NAME_BYTES_MAX], b"..."])
+        } else {
+            name.into()
+        };
+        EventPlace { inode, name: Some(name) }
     }
 }
 

@@ -11,28 +11,32 @@ use std::str::FromStr;
 #[serde(try_from = "String")]
 pub struct AccessKeyId(String);
 
-/// The secret of an access key. It is never logged or stored as it is.
+/// The secret of an access key. It is never logged, or stored in plain text.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct AccessSecret(String);
 
-/// Error: a text is not the id or the secret of an access key.
+/// The error for a string that is not a valid access key id or secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAccessKey {
-    /// It is not an id.
+    /// The id is invalid.
     #[error("the id of an access key has 3 to 128 letters, digits, dots, hyphens and underscores")]
     Id,
-    /// It is not a secret.
+    /// The secret is invalid.
     #[error("the secret of an access key has 8 to 128 printable ASCII characters, without spaces")]
     Secret,
 }
 
 impl AccessKeyId {
-    /// Returns an id of 20 characters, like those of AWS, with 85 bits of a random number.
+    /// Builds an AWS-style id of 20 characters from 85 bits of `random`.
     #[must_use]
     pub fn from_random(random: u128) -> AccessKeyId {
-        let digit = |place: u32| char::from(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"[(random >> (5 * place)) as usize % 32]);
-        AccessKeyId("DFS".chars().chain((0..17).map(digit)).collect())
+        const BASE32_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+        const BITS_PER_DIGIT: u32 = 5;
+        const DIGITS: u32 = 17;
+
+        let digit = |place: u32| char::from(BASE32_ALPHABET[(random >> (BITS_PER_DIGIT * place)) as usize % 32]);
+        AccessKeyId("DFS".chars().chain((0..DIGITS).map(digit)).collect())
     }
 
     /// Returns the id as text.
@@ -97,13 +101,14 @@ impl fmt::Debug for AccessSecret {
     }
 }
 
-/// Who has signed a request to a gateway.
+/// The identity that signed a request to a gateway.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Signer {
-    /// Nobody. The request has the rights of the group [`ANONYMOUS`](super::ANONYMOUS).
+    /// The request is unsigned, and has the rights of the group [`ANONYMOUS`](super::ANONYMOUS).
     Anonymous,
-    /// The key with this id and this [`AccessKeyInfo::salt`]. A revoked id can be imported again, and the old secret that a
-    /// gateway remembers must not work then.
+    /// The access key with this id and [`AccessKeyInfo::salt`].
+    ///
+    /// A revoked id can be imported again. The salt ensures that an old secret in a gateway's cache does not work then.
     Key(AccessKeyId, u64),
 }
 
@@ -119,34 +124,36 @@ impl fmt::Display for Signer {
 /// Describes an access key, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKeyInfo {
-    /// Its id.
+    /// The key's public id.
     pub id: AccessKeyId,
-    /// The user whose grants it has. It never has the rights of an administrator.
+    /// The user whose grants apply. A key never has administrator rights.
     pub user: String,
-    /// A random number of the leader, which enters its secret.
+    /// A random number that the leader chose, used to derive the key's secret.
     pub salt: u64,
-    /// When it was created or imported.
+    /// When the key was created or imported.
     pub created: FileTime,
-    /// True if it comes from another system.
+    /// True if the key was imported from another system.
     pub is_imported: bool,
 }
 
 impl AccessKeyInfo {
-    /// Returns what a gateway calls the sender of requests with this key.
+    /// Returns the identity of requests that are signed with this key.
     #[must_use]
     pub fn signer(&self) -> Signer {
         Signer::Key(self.id.clone(), self.salt)
     }
 }
 
-/// Revokes an access key at once. Its user and administrators can do that.
+/// Revokes an access key immediately. Allowed for the key's user and for administrators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeAccessKey {
     /// The key.
     pub id: AccessKeyId,
 }
 
-/// The secret from which those of all access keys are derived. Only metadata nodes have it, and backups do not contain it.
+/// The master secret from which the secrets of all access keys are derived.
+///
+/// Only metadata nodes have it, and backups do not contain it.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeySecret(pub [u8; 32]);
 
@@ -156,8 +163,9 @@ impl fmt::Debug for KeySecret {
     }
 }
 
-/// Gives the cluster back the secret that it had before a recovery. Keys that were made with another one stop working.
-/// Refused with [`NotFound`](crate::refusal::Refusal::NotFound) unless one of the first keys was made with it.
+/// Restores the master secret that the cluster had before a recovery.
+///
+/// Keys derived from another secret stop working. Refused with [`NotFound`](crate::refusal::Refusal::NotFound) unless one of the first keys was derived from this secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportKeySecret {
     /// The exported secret.

@@ -1,4 +1,4 @@
-//! POSIX access control lists: acl(5). They are extended attributes, in the format that Linux gives them.
+//! POSIX access control lists (acl(5)), stored as extended attributes in Linux's format.
 //!
 //! With an access list, stat(2) shows its mask in place of the group's permissions. A client that does not enforce the list would
 //! give the mask to the whole group. So the stored mode is [`Acl::safe_permissions`], and [`posix_mode`] computes the usual one.
@@ -6,12 +6,14 @@
 use super::{ExtendedAttributes, ExtendedChange, FileAttributes, FileMode};
 use crate::refusal::Refusal;
 
-/// The extended attribute with the list that decides who may use a file or directory.
+/// The extended attribute that holds the access ACL of a file or directory.
 pub const ACCESS_ACL: &str = "system.posix_acl_access";
-/// The extended attribute of a directory with the list that new entries inherit.
+/// The extended attribute that holds the ACL that a directory's new entries inherit.
 pub const DEFAULT_ACL: &str = "system.posix_acl_default";
 
-/// The version in the first four bytes. This and the tags are from `include/uapi/linux/posix_acl_xattr.h`.
+/// The format version, stored in the first four bytes.
+///
+/// The version and the tags are from `include/uapi/linux/posix_acl_xattr.h`.
 const ACL_VERSION: u32 = 2;
 const OWNER_TAG: u16 = 0x01;
 const USER_TAG: u16 = 0x02;
@@ -19,6 +21,19 @@ const OWNING_GROUP_TAG: u16 = 0x04;
 const GROUP_TAG: u16 = 0x08;
 const MASK_TAG: u16 = 0x10;
 const OTHER_TAG: u16 = 0x20;
+
+/// The read, write and execute bits.
+const RWX: u16 = 0o7;
+/// The set-user-ID, set-group-ID and sticky bits of a mode.
+const SPECIAL_MODE_BITS: u32 = 0o7000;
+
+/// One entry of an encoded ACL.
+struct AclEntry {
+    tag: u16,
+    /// The id of a named user or group, or `u32::MAX` for other tags.
+    id: u32,
+    permissions: u16,
+}
 
 /// A valid access control list. Permissions are three bits, as in a mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,13 +46,15 @@ pub struct Acl {
     pub group: u16,
     /// Named groups, each with its id and its permissions.
     pub groups: Vec<(u32, u16)>,
-    /// Limits the permissions of named users and of all groups. Absent only if there are no named users or groups.
+    /// Limits the permissions of named users and of all groups.
+    ///
+    /// Absent only if there are no named users or groups.
     pub mask: Option<u16>,
     /// The permissions of everybody else.
     pub other: u16,
 }
 
-/// Returns true if an extended attribute is one of the two lists.
+/// Returns true if `attribute` names the access ACL or the default ACL.
 #[must_use]
 pub fn is_acl(attribute: &str) -> bool {
     attribute == ACCESS_ACL || attribute == DEFAULT_ACL
@@ -46,30 +63,40 @@ pub fn is_acl(attribute: &str) -> bool {
 /// Returns the mode that stat(2) shows.
 #[must_use]
 pub fn posix_mode(attributes: &FileAttributes, extended: &ExtendedAttributes) -> Option<FileMode> {
-    let of_list = |acl: Acl| with_permissions(attributes.mode, acl.permissions());
-    Acl::stored(extended, ACCESS_ACL).map(of_list).or(attributes.mode)
+    match Acl::stored(extended, ACCESS_ACL) {
+        Some(acl) => Some(with_permissions(attributes.mode, acl.permissions())),
+        None => attributes.mode,
+    }
 }
 
+/// Replaces the nine permission bits of a mode, and keeps its special bits.
 fn with_permissions(mode: Option<FileMode>, permissions: u16) -> FileMode {
-    (mode.map_or(0, u32::from) & 0o7000 | u32::from(permissions)).into()
+    let special_bits = mode.map_or(0, u32::from) & SPECIAL_MODE_BITS;
+    (special_bits | u32::from(permissions)).into()
 }
 
 impl Acl {
-    /// Returns the list in an extended attribute, if that exists and is valid.
+    /// Returns the ACL stored in `attribute`, or `None` if it is missing or invalid.
     #[must_use]
     pub fn stored(extended: &ExtendedAttributes, attribute: &str) -> Option<Acl> {
         Acl::decode(extended.0.get(attribute)?)
     }
 
-    /// Reads the value of an extended attribute. Returns `None` if it is no valid list.
+    /// Parses the value of an extended attribute. Returns `None` if it is not a valid ACL.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Acl> {
         let (entries, []) = value.strip_prefix(&ACL_VERSION.to_le_bytes())?.as_chunks::<8>() else { return None };
+
         let mut acl = Acl::default();
         let mut tags = Vec::new();
         for &[tag, tag_high, permissions, permissions_high, ref id @ ..] in entries {
-            let (tag, id) = (u16::from_le_bytes([tag, tag_high]), u32::from_le_bytes(*id));
-            let permissions = Some(u16::from_le_bytes([permissions, permissions_high])).filter(|bits| *bits <= 7)?;
+            let tag = u16::from_le_bytes([tag, tag_high]);
+            let id = u32::from_le_bytes(*id);
+            let permissions = u16::from_le_bytes([permissions, permissions_high]);
+            if permissions > RWX {
+                return None;
+            }
+
             match tag {
                 OWNER_TAG => acl.owner = permissions,
                 USER_TAG => acl.users.push((id, permissions)),
@@ -81,33 +108,39 @@ impl Acl {
             }
             tags.push(tag);
         }
+
+        // Comparing the tags with the canonical sequence detects missing, repeated and misordered tags.
+        let is_canonical = acl.entries().map(|entry| entry.tag).eq(tags);
         let lacks_mask = acl.mask.is_none() && acl.named().next().is_some();
-        let is_complete = acl.entries().map(|(tag, ..)| tag).eq(tags);
-        (is_complete && !lacks_mask).then_some(acl)
+        (is_canonical && !lacks_mask).then_some(acl)
     }
 
-    /// Returns the value of the extended attribute.
+    /// Encodes the ACL as the value of an extended attribute.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut value = ACL_VERSION.to_le_bytes().to_vec();
-        for (tag, id, permissions) in self.entries() {
-            value.extend([tag, permissions].into_iter().flat_map(u16::to_le_bytes).chain(id.to_le_bytes()));
+        for AclEntry { tag, id, permissions } in self.entries() {
+            value.extend(tag.to_le_bytes());
+            value.extend(permissions.to_le_bytes());
+            value.extend(id.to_le_bytes());
         }
         value
     }
 
-    /// Returns the tag, the id and the permissions of each entry, in the order that Linux requires.
-    fn entries(&self) -> impl Iterator<Item = (u16, u32, u16)> {
-        let unnamed = |tag, permissions| (tag, u32::MAX, permissions);
+    /// Returns the entries in the order that Linux requires.
+    fn entries(&self) -> impl Iterator<Item = AclEntry> {
+        let unnamed = |tag, permissions| AclEntry { tag, id: u32::MAX, permissions };
+
         [unnamed(OWNER_TAG, self.owner)]
             .into_iter()
-            .chain(self.users.iter().map(|&(id, permissions)| (USER_TAG, id, permissions)))
+            .chain(self.users.iter().map(|&(id, permissions)| AclEntry { tag: USER_TAG, id, permissions }))
             .chain([unnamed(OWNING_GROUP_TAG, self.group)])
-            .chain(self.groups.iter().map(|&(id, permissions)| (GROUP_TAG, id, permissions)))
+            .chain(self.groups.iter().map(|&(id, permissions)| AclEntry { tag: GROUP_TAG, id, permissions }))
             .chain(self.mask.map(|mask| unnamed(MASK_TAG, mask)))
             .chain([unnamed(OTHER_TAG, self.other)])
     }
 
+    /// Returns the permissions of all named users and groups.
     fn named(&self) -> impl Iterator<Item = u16> {
         self.users.iter().chain(&self.groups).map(|(_, permissions)| *permissions)
     }
@@ -118,10 +151,11 @@ impl Acl {
         self.owner << 6 | self.mask.unwrap_or(self.group) << 3 | self.other
     }
 
-    /// Returns the nine bits of the widest mode that gives nobody more than the list does.
+    /// Returns the widest permission bits that grant no user more than the ACL does.
     #[must_use]
     pub fn safe_permissions(&self) -> u16 {
-        let mask = self.mask.unwrap_or(7);
+        let mask = self.mask.unwrap_or(RWX);
+
         // A named user may be in the owning group or not, so its permissions limit both the group bits and the other bits.
         let group = self.users.iter().fold(self.group & mask, |least, (_, permissions)| least & permissions);
         let other = self.named().fold(self.other, |least, permissions| least & permissions & mask);
@@ -132,19 +166,24 @@ impl Acl {
     #[must_use]
     pub fn with_mode(mut self, mode: FileMode) -> Acl {
         let bits = |shift: u32| (u32::from(mode) >> shift & 7) as u16;
-        (self.owner, self.other) = (bits(6), bits(0));
+        self.owner = bits(6);
+        self.other = bits(0);
+
+        // The group bits set the mask if there is one, and otherwise the owning group's permissions.
         *self.mask.as_mut().unwrap_or(&mut self.group) = bits(3);
         self
     }
 
-    /// Returns the access list of an entry that is created with this mode, if this is the default list of its directory.
+    /// Derives the access ACL of a new entry with this mode from its directory's default ACL.
     #[must_use]
     pub fn inherited(self, mode: FileMode) -> Acl {
-        let both = u32::from(mode) & u32::from(self.permissions());
-        self.with_mode(both.into())
+        let common_bits = u32::from(mode) & u32::from(self.permissions());
+        self.with_mode(common_bits.into())
     }
 
-    /// Makes this the access list of a file or directory. A list without a mask is stored only as the mode.
+    /// Stores this ACL as the access ACL of a file or directory.
+    ///
+    /// An ACL without a mask is stored only as the mode.
     pub fn assign(&self, attributes: &mut FileAttributes, extended: &mut ExtendedAttributes) {
         attributes.mode = Some(with_permissions(attributes.mode, self.safe_permissions()));
         match self.mask {
@@ -155,21 +194,28 @@ impl Acl {
 }
 
 impl ExtendedChange {
-    /// Makes the change, and keeps the mode in step with the access list. Does not check the size.
+    /// Applies the change, and keeps the mode consistent with the access ACL.
+    ///
+    /// Does not check the size of the attributes.
     ///
     /// # Errors
     /// [`Refusal::Malformed`] if the value of a list is not valid.
     pub fn apply(&self, attributes: &mut FileAttributes, extended: &mut ExtendedAttributes) -> Result<(), Refusal> {
-        let acl =
-            self.value.as_ref().filter(|_| is_acl(&self.name)).map(|it| Acl::decode(it).ok_or(Refusal::Malformed));
-        match (self.name.as_str(), acl.transpose()?) {
+        let acl = match &self.value {
+            Some(value) if is_acl(&self.name) => Some(Acl::decode(value).ok_or(Refusal::Malformed)?),
+            _ => None,
+        };
+
+        match (self.name.as_str(), acl) {
             (ACCESS_ACL, Some(acl)) => acl.assign(attributes, extended),
             (ACCESS_ACL, None) => {
+                // The ACL is being removed, so store the mode that stat(2) has shown until now.
                 attributes.mode = posix_mode(attributes, extended);
                 extended.change(self);
             }
             _ => extended.change(self),
         }
+
         Ok(())
     }
 }
@@ -186,16 +232,21 @@ mod tests {
         )
     }
 
-    /// The access check of acl(5), for a user who is not the owner. The owning group has the id zero.
-    fn allows(acl: &Acl, user: u32, groups: &[u32], wanted: u16) -> bool {
+    /// The access check of acl(5), for a user who is not the owner.
+    ///
+    /// The owning group has the id zero.
+    fn allows(acl: &Acl, user: u32, groups: &[u32], access: u16) -> bool {
         let mask = acl.mask.unwrap_or(7);
         if let Some((_, permissions)) = acl.users.iter().find(|(id, _)| *id == user) {
-            return wanted & !(permissions & mask) == 0;
+            return access & !(permissions & mask) == 0;
         }
-        let all = [(0, acl.group)].into_iter().chain(acl.groups.iter().copied());
-        match Vec::from_iter(all.filter(|(id, _)| groups.contains(id))) {
-            matching if matching.is_empty() => wanted & !acl.other == 0,
-            matching => matching.iter().any(|(_, permissions)| wanted & !(permissions & mask) == 0),
+
+        let group_entries = [(0, acl.group)].into_iter().chain(acl.groups.iter().copied());
+        let matches: Vec<_> = group_entries.filter(|(id, _)| groups.contains(id)).collect();
+        if matches.is_empty() {
+            access & !acl.other == 0
+        } else {
+            matches.iter().any(|(_, permissions)| access & !(permissions & mask) == 0)
         }
     }
 
@@ -208,6 +259,7 @@ mod tests {
         ) {
             let safe = acl.safe_permissions();
             let by_mode = if groups.contains(&0) { safe >> 3 & 7 } else { safe & 7 };
+
             prop_assert!(allows(&acl, user, &groups, by_mode));
             prop_assert_eq!(Acl::decode(&acl.encode()), Some(acl));
         }
@@ -224,9 +276,11 @@ mod tests {
             [32, 0, 0, 0, 255, 255, 255, 255],
         ];
         let value = |order: &[usize]| [vec![2, 0, 0, 0], order.iter().flat_map(|at| entries[*at]).collect()].concat();
+
         let acl = Acl::decode(&value(&[0, 1, 2, 3, 4])).unwrap();
         assert_eq!((acl.permissions(), acl.safe_permissions(), &acl.users[..]), (0o660, 0o640, &[(1000, 6)][..]));
         assert_eq!(acl.encode(), value(&[0, 1, 2, 3, 4]));
+
         for invalid in [&[0, 1, 2, 4][..], &[1, 0, 2, 3, 4], &[0, 0, 2, 4], &[0, 2], &[]] {
             assert_eq!(Acl::decode(&value(invalid)), None, "{invalid:?}");
         }

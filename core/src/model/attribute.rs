@@ -15,23 +15,24 @@ pub struct FileAttributes {
     pub modified: FileTime,
     /// The access time, if a client has set it. Reads do not change it.
     pub accessed: Option<FileTime>,
-    /// The permissions. Absent if neither a source nor the directory had any. With an access control list, see
-    /// [`posix_mode`](super::posix_mode).
+    /// The permissions; absent if neither the source file nor the parent directory had any.
+    ///
+    /// If there is an access control list, see [`posix_mode`](super::posix_mode).
     pub mode: Option<FileMode>,
-    /// The owner. Absent if neither the request, its user nor the directory had one.
+    /// The owner; absent if the request, its user and the parent directory all have none.
     pub owner: Option<FileOwner>,
 }
 
-/// What an inode is that is not a directory: inode(7).
+/// The type of an inode that is not a directory. See inode(7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FileType {
-    /// A file with bytes.
+    /// A regular file.
     Regular,
     /// A symbolic link. Its bytes are the target.
     Symlink,
     /// A named pipe.
     Fifo,
-    /// The name of a socket.
+    /// A Unix domain socket.
     Socket,
     /// A character device with this number (`st_rdev`).
     CharacterDevice(u64),
@@ -39,7 +40,7 @@ pub enum FileType {
     BlockDevice(u64),
 }
 
-/// The permissions of a file or directory, with the sticky, set-group-ID and set-user-ID bits: the lowest twelve bits of its mode.
+/// The lowest twelve bits of a mode: permissions, sticky, set-group-ID and set-user-ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "u32")]
 pub struct FileMode(u32);
@@ -51,16 +52,26 @@ impl From<u32> for FileMode {
 }
 
 impl FileMode {
-    /// Returns the mode without the bits that give privileges. Set-group-ID gives none unless the group can execute: inode(7).
+    const SET_USER_ID: u32 = 0o4000;
+    const SET_GROUP_ID: u32 = 0o2000;
+    const GROUP_EXECUTE: u32 = 0o010;
+
+    /// Returns the mode without the bits that give privileges.
+    ///
+    /// Set-group-ID stays if the group cannot execute the file, because it then gives no privilege. See inode(7).
     #[must_use]
     pub fn unprivileged(self) -> FileMode {
-        FileMode(self.0 & if self.0 & 0o010 == 0 { 0o3777 } else { 0o1777 })
+        if self.0 & FileMode::GROUP_EXECUTE == 0 {
+            FileMode(self.0 & !FileMode::SET_USER_ID)
+        } else {
+            self.without_set_id()
+        }
     }
 
-    /// Returns the mode without set-user-ID and set-group-ID, which let one user run a program as another one.
+    /// Returns the mode without the set-user-ID and set-group-ID bits.
     #[must_use]
     pub fn without_set_id(self) -> FileMode {
-        FileMode(self.0 & 0o1777)
+        FileMode(self.0 & !(FileMode::SET_USER_ID | FileMode::SET_GROUP_ID))
     }
 }
 
@@ -89,7 +100,9 @@ impl From<FileTime> for FileAttributes {
     }
 }
 
-/// The numeric user and group that own a file. Only mounts enforce permissions; the cluster does not.
+/// The numeric user and group that own a file.
+///
+/// Only mounts enforce permissions; the cluster does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FileOwner {
     /// The user id.
@@ -109,8 +122,9 @@ pub struct AttributeChange {
     pub mode: Option<FileMode>,
     /// The user and the group.
     pub owner: Option<FileOwner>,
-    /// True if the file loses the bits that give privileges, as after a write by an unprivileged program. The cluster does this,
-    /// because a client may not know the present mode.
+    /// True to clear the set-ID bits, as a write by an unprivileged program does.
+    ///
+    /// The cluster clears them, because the client may not know the current mode.
     pub clears_set_id: bool,
 }
 
@@ -118,9 +132,8 @@ impl AttributeChange {
     /// Returns the attributes after the change.
     #[must_use]
     pub fn apply(self, old: FileAttributes) -> FileAttributes {
-        let modified = self.modified.unwrap_or(old.modified);
         FileAttributes {
-            modified,
+            modified: self.modified.unwrap_or(old.modified),
             accessed: self.accessed.or(old.accessed),
             mode: self.mode.or(old.mode).map(|mode| if self.clears_set_id { mode.unprivileged() } else { mode }),
             owner: self.owner.or(old.owner),
@@ -128,16 +141,16 @@ impl AttributeChange {
         }
     }
 
-    /// Returns the change that has the effect of this one and then of `later`.
+    /// Combines this change and a `later` one into a single change with the same effect.
     #[must_use]
     pub fn then(self, later: AttributeChange) -> AttributeChange {
-        let modified = later.modified.or(self.modified);
         AttributeChange {
-            modified,
+            modified: later.modified.or(self.modified),
             accessed: later.accessed.or(self.accessed),
             mode: later.mode.or(self.mode),
             owner: later.owner.or(self.owner),
-            clears_set_id: later.clears_set_id || self.clears_set_id && later.mode.is_none(),
+            // A later chmod overrides an earlier clearing of the set-ID bits.
+            clears_set_id: later.clears_set_id || (self.clears_set_id && later.mode.is_none()),
         }
     }
 }
@@ -156,13 +169,14 @@ pub struct ExtendedChange {
 }
 
 impl ExtendedAttributes {
-    /// Returns the size of all names and values, with their lengths, in bytes.
+    /// Returns the total size of all names and values in bytes, including length fields.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.0.iter().map(|(name, value)| name.len() + value.len() + 4).sum()
+        const LENGTH_FIELDS_BYTES: usize = 4;
+        self.0.iter().map(|(name, value)| name.len() + value.len() + LENGTH_FIELDS_BYTES).sum()
     }
 
-    /// Sets or removes one attribute, and nothing else. See [`ExtendedChange::apply`].
+    /// Sets or removes one attribute. Unlike [`ExtendedChange::apply`], ignores the mode.
     pub(crate) fn change(&mut self, ExtendedChange { name, value }: &ExtendedChange) {
         match value {
             Some(value) => self.0.insert(name.clone(), value.clone()),
@@ -171,7 +185,9 @@ impl ExtendedAttributes {
     }
 }
 
-/// Changes the attributes of a file or directory. The directory then stays when it is empty.
+/// Changes the attributes of a file or directory.
+///
+/// An implicit directory becomes explicit, so it stays when it is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAttributes {
     /// The file or directory.
@@ -182,7 +198,7 @@ pub struct SetAttributes {
     pub extended: Option<ExtendedChange>,
 }
 
-/// Like [`SetAttributes`], for a change that keeps the stored user id or group id.
+/// Like [`SetAttributes`], but can change only the user id or only the group id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeOwner {
     /// The file or directory.
@@ -198,7 +214,7 @@ pub struct ChangeOwner {
 }
 
 impl ChangeOwner {
-    /// Returns the whole change for a file that has the owner `stored`.
+    /// Returns the full attribute change, taking missing ids from the `stored` owner.
     #[must_use]
     pub fn completed(&self, stored: Option<FileOwner>) -> AttributeChange {
         let old = stored.unwrap_or(self.default);
@@ -217,10 +233,12 @@ mod tests {
         let after = |change: AttributeChange, mode: u32| {
             change.apply(FileAttributes { mode: Some(mode.into()), ..FileTime(0).into() }).mode.map(u32::from)
         };
+
         assert_eq!(
             [0o6755, 0o6745, 0o1777, 0o600].map(|mode| after(write, mode)),
             [0o755, 0o2745, 0o1777, 0o600].map(Some)
         );
+
         let chmod = AttributeChange { mode: Some(0o4711.into()), ..AttributeChange::default() };
         assert_eq!([write.then(chmod), chmod.then(write)].map(|change| after(change, 0)), [Some(0o4711), Some(0o711)]);
     }

@@ -11,12 +11,14 @@ use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
-/// The name of a bucket and of its directory. It follows the naming rules of Amazon S3, so it is also a part of a host name.
+/// The name of a bucket and of its directory.
+///
+/// It follows Amazon S3's naming rules, so it can be part of a host name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct BucketName(String);
 
-/// Error: a text is not the name of a bucket.
+/// The error for a string that is not a valid bucket name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a bucket name has 3 to 63 lower-case letters, digits, hyphens and dots, and each part begins and ends with a letter or digit"
@@ -28,7 +30,9 @@ impl TryFrom<String> for BucketName {
 
     fn try_from(text: String) -> Result<BucketName, InvalidBucketName> {
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        let is_label = |it: &str| !it.is_empty() && it.trim_matches('-') == it && it.bytes().all(is_allowed);
+        let is_label =
+            |label: &str| !label.is_empty() && label.trim_matches('-') == label && label.bytes().all(is_allowed);
+
         let is_valid = BUCKET_NAME_BYTES.contains(&text.len()) && text.split('.').all(is_label);
         if is_valid && text.parse::<Ipv4Addr>().is_err() { Ok(BucketName(text)) } else { Err(InvalidBucketName) }
     }
@@ -43,11 +47,11 @@ impl FromStr for BucketName {
 }
 
 impl BucketName {
-    /// Splits the whole name of a file into a bucket and a key, if it can be that of an object.
+    /// Splits a full path into a bucket name and a key, if the path could name an object.
     #[must_use]
     pub fn split(name: &crate::name::FileName) -> Option<(BucketName, &str)> {
-        let (top, key) = str::from_utf8(name.as_bytes()).ok()?.split_once('/')?;
-        Some((top.parse().ok()?, key))
+        let (bucket, key) = str::from_utf8(name.as_bytes()).ok()?.split_once('/')?;
+        Some((bucket.parse().ok()?, key))
     }
 
     /// Returns the name as text.
@@ -56,7 +60,7 @@ impl BucketName {
         &self.0
     }
 
-    /// Returns the whole name of the bucket's directory.
+    /// Returns the path of the bucket's directory.
     #[must_use]
     pub fn directory(&self) -> FileName {
         FileName::new(self.as_str()).expect("a bucket name is a valid file name")
@@ -72,24 +76,26 @@ impl fmt::Display for BucketName {
 /// Describes a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketInfo {
-    /// Its directory. Requests name the bucket by this id, so none can reach a later bucket with the same name.
+    /// The bucket's directory.
+    ///
+    /// Requests identify the bucket by this id, so they cannot reach a later bucket with the same name.
     pub directory: InodeId,
-    /// Its name.
+    /// The bucket's name.
     pub name: BucketName,
-    /// The user for whom it counts.
+    /// The user who owns the bucket.
     pub owner: String,
-    /// When it was created or adopted.
+    /// When the bucket was created, or its directory was adopted.
     pub created: FileTime,
-    /// Whether it keeps versions.
+    /// Whether the bucket keeps older versions.
     pub versioning: Versioning,
-    /// Present if its objects can be locked. That cannot be undone.
+    /// Present if object lock is enabled. It cannot be disabled again.
     pub locking: Option<Locking>,
 }
 
 /// Whether a bucket keeps the objects that are deleted or replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Versioning {
-    /// It has never kept any. A bucket cannot return to this state.
+    /// Versioning was never enabled. A bucket cannot return to this state.
     Off,
     /// Each new object is a version with an id of its own.
     Enabled,
@@ -97,10 +103,10 @@ pub enum Versioning {
     Suspended,
 }
 
-/// The object lock of a bucket.
+/// A bucket's object lock configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Locking {
-    /// The retention of each new object that comes without one, by any interface.
+    /// The retention for new objects that specify none, whichever interface creates them.
     pub default: Option<(RetentionMode, RetentionPeriod)>,
 }
 
@@ -109,7 +115,7 @@ pub struct Locking {
 pub enum RetentionPeriod {
     /// This many days.
     Days(u32),
-    /// This many years of 365 days, with a further day for each four.
+    /// This many years of 365 days, plus one leap day per four years, rounded up.
     Years(u32),
 }
 
@@ -127,9 +133,9 @@ impl RetentionPeriod {
 /// The settings of a bucket that few requests need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketSettings {
-    /// What expires, and when.
+    /// The rules that expire objects and uploads.
     pub lifecycle: Vec<LifecycleRule>,
-    /// Which web pages may use the bucket. The first rule that fits applies.
+    /// The rules for cross-origin requests. The first matching rule applies.
     pub cors: Vec<CorsRule>,
     /// The tags of the bucket itself.
     pub tags: BTreeMap<String, String>,
@@ -137,24 +143,28 @@ pub struct BucketSettings {
     pub policy: Option<String>,
 }
 
-/// Lets objects, older versions and unfinished multipart uploads expire. Days are counted in cluster time.
+/// A rule that expires objects, older versions and unfinished multipart uploads.
+///
+/// Days are counted in cluster time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LifecycleRule {
     /// The name of the rule.
     pub id: String,
     /// False if the rule has no effect.
     pub is_enabled: bool,
-    /// The objects that it applies to.
+    /// The objects that the rule applies to.
     pub filter: ObjectFilter,
     /// When current objects are deleted. With versioning, they become older versions.
     pub expiry: Option<ObjectExpiry>,
-    /// True if a delete marker is removed when its key has no other version. A rule with an `expiry` does that too.
+    /// True if a delete marker is removed when its key has no other version.
+    ///
+    /// A rule with an `expiry` does that too.
     pub removes_lone_markers: bool,
-    /// The days after which a version is deleted, from when it stopped being the latest one.
+    /// Deletes a version this many days after it stopped being the latest.
     pub older_version_days: Option<u32>,
-    /// This many of the newest older versions stay nevertheless.
+    /// The number of most recent older versions to keep regardless of their age.
     pub older_versions_kept: Option<u8>,
-    /// The days after which an unfinished multipart upload is aborted, from its start.
+    /// Aborts an unfinished multipart upload this many days after it started.
     pub multipart_days: Option<u32>,
 }
 
@@ -169,7 +179,9 @@ pub struct ObjectFilter {
     pub larger_than: Option<u64>,
     /// The object has fewer bytes than this.
     pub smaller_than: Option<u64>,
-    /// True if the prefix was given without a filter, as in the first version of the S3 API. Clients expect the same form back.
+    /// True if the prefix was given without a filter, as in the first version of the S3 API.
+    ///
+    /// Clients expect the same form back.
     pub is_bare_prefix: bool,
 }
 
@@ -178,7 +190,7 @@ pub struct ObjectFilter {
 pub enum ObjectExpiry {
     /// This many days after its last commit.
     Days(u32),
-    /// From this time on, by the clock of the leader.
+    /// At this time, by the leader's clock.
     Date(WallTime),
 }
 
@@ -187,25 +199,25 @@ pub enum ObjectExpiry {
 pub struct CorsRule {
     /// The name of the rule.
     pub id: Option<String>,
-    /// The origins. Each can have one `*`.
+    /// The allowed origins. Each may contain one `*` wildcard.
     pub origins: Vec<String>,
-    /// The HTTP methods.
+    /// The allowed HTTP methods.
     pub methods: Vec<String>,
-    /// The request headers. Each can have one `*`.
+    /// The allowed request headers. Each may contain one `*` wildcard.
     pub headers: Vec<String>,
     /// The response headers that scripts may read.
     pub exposed_headers: Vec<String>,
-    /// For how long a browser may keep the result of a preflight request, in seconds.
+    /// How long a browser may cache the result of a preflight request, in seconds.
     pub max_age_seconds: Option<u32>,
 }
 
-/// The rights that users and groups have on the directory of a bucket, apart from its policy.
+/// The grants on a bucket's directory, excluding grants from the bucket policy.
 pub type BucketAcl = BTreeMap<Principal, Rights>;
 
-/// A bucket policy, with the grants that it stands for.
+/// A bucket policy, and the grants that it translates to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketPolicy {
-    /// The document, which is only stored.
+    /// The policy document. Metadata nodes store it, but do not interpret it.
     pub text: String,
     /// At most [`POLICY_GRANTS_MAX`](crate::limit::POLICY_GRANTS_MAX) grants.
     pub grants: Vec<PolicyGrant>,
@@ -216,7 +228,7 @@ pub struct BucketPolicy {
 pub struct PolicyGrant {
     /// A directory in the bucket, which is created if necessary; absent for the bucket itself.
     pub below: Option<FileName>,
-    /// Who gets the rights.
+    /// The user or group that gets the rights.
     pub principal: Principal,
     /// What the grant allows.
     pub rights: Rights,
@@ -229,11 +241,11 @@ pub struct CreateBucket {
     pub name: BucketName,
     /// The owner; the caller if absent. Only an administrator can name another user.
     pub owner: Option<String>,
-    /// True if an existing directory becomes the bucket. That needs `manage` on it.
+    /// True to turn an existing directory into the bucket, which needs `manage` on it.
     pub adopts: bool,
     /// True if the bucket gets versioning and object lock.
     pub has_locking: bool,
-    /// Further grants.
+    /// Grants in addition to the owner's.
     pub acl: BucketAcl,
 }
 
@@ -242,8 +254,9 @@ pub struct CreateBucket {
 pub struct RemoveBucket {
     /// The directory of the bucket.
     pub bucket: InodeId,
-    /// If true, the directory stays with its files, and the bucket must never have had versioning. If false, the bucket must be
-    /// empty.
+    /// True to keep the directory and its files.
+    ///
+    /// That is possible only if the bucket never had versioning. If false, the bucket must be empty.
     pub keeps_files: bool,
 }
 
@@ -272,9 +285,11 @@ pub enum BucketChange {
     Cors(Vec<CorsRule>),
     /// Replaces the tags.
     Tags(BTreeMap<String, String>),
-    /// Replaces the grants on the directory, except those of the policy. The owner keeps all rights.
+    /// Replaces the grants on the directory, except those of the policy.
+    ///
+    /// The owner keeps all rights.
     Acl(BucketAcl),
-    /// Withdraws the rights that the last policy has added, and adds those of this one.
+    /// Replaces the policy: withdraws the old policy's grants, and adds the new ones.
     Policy(Option<BucketPolicy>),
 }
 
@@ -296,36 +311,38 @@ impl fmt::Display for BucketChange {
 /// Sets how many buckets a user may own. Existing buckets stay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetBucketLimit {
-    /// A user that was added.
+    /// The name of an existing user.
     pub user: String,
     /// The number of buckets.
     pub buckets: u32,
 }
 
-/// Why a request about a bucket, an object or an access key is refused. Kept results contain this type.
+/// Why a request about a bucket, an object or an access key is refused.
+///
+/// This type is stored in saved request results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum BucketRefusal {
-    /// The directory is gone, or is no bucket.
+    /// The directory no longer exists, or is not a bucket.
     #[error("there is no such bucket")]
     NoSuchBucket,
-    /// A bucket, a directory or a file has the name.
+    /// A bucket, directory or file with this name already exists.
     #[error("a bucket, directory or file with this name already exists")]
     NameTaken,
     /// The owner in the request already has a bucket with this name.
     #[error("this bucket already exists")]
     AlreadyOwned,
-    /// The user has as many buckets as it may have.
+    /// The user has reached the bucket limit.
     #[error("{user} may own {limit} buckets; an admin can raise this limit")]
     TooManyBuckets {
         /// The name of the user.
         user: String,
-        /// Its limit.
+        /// The maximum number of buckets that the user may own.
         limit: u32,
     },
     /// The bucket has files, directories, versions, or too many multipart uploads to abort at once.
     #[error("the bucket is not empty")]
     NotEmpty,
-    /// The directory of a bucket cannot be moved, replaced or removed like others.
+    /// A bucket's directory cannot be moved, replaced or removed like an ordinary one.
     #[error("this directory is a bucket; remove the bucket first")]
     IsBucket,
     /// A bucket with versioning allows no edit, append, link or move, and only regular files.
@@ -334,7 +351,7 @@ pub enum BucketRefusal {
     /// Versioning cannot be enabled while files in the bucket have several names.
     #[error("files in the bucket have hard links, so it cannot keep versions")]
     HasHardLinks,
-    /// The change does not fit the versioning or the object lock of the bucket.
+    /// The change conflicts with the bucket's versioning or object lock state.
     #[error("object lock needs versioning, and neither can be turned off")]
     WrongState,
     /// The bucket has no object lock.
@@ -349,13 +366,13 @@ pub enum BucketRefusal {
     /// The version is a delete marker.
     #[error("this version is a delete marker")]
     IsMarker,
-    /// The object is not as the condition of the request says.
+    /// The object does not satisfy the request's condition.
     #[error("the object does not meet the condition of the request")]
     ConditionFailed,
     /// The multipart upload was completed or aborted, or never existed.
     #[error("there is no such multipart upload")]
     NoSuchUpload,
-    /// A listed part does not exist, or has another ETag. Also for a part number that is out of range.
+    /// A listed part does not exist, has a different ETag, or has an out-of-range number.
     #[error("part {0} does not exist, or has another ETag")]
     InvalidPart(u16),
     /// The parts are not listed in ascending order.
@@ -364,7 +381,7 @@ pub enum BucketRefusal {
     /// A part other than the last one is smaller than [`PART_BYTES_MIN`](crate::limit::PART_BYTES_MIN).
     #[error("part {0} is too small")]
     PartTooSmall(u16),
-    /// A bucket can have [`LIFECYCLE_RULES_MAX`] lifecycle rules, and settings of a limited size.
+    /// The settings are too large, or have more than [`LIFECYCLE_RULES_MAX`] lifecycle rules.
     #[error("the settings of the bucket are too large; it can have {LIFECYCLE_RULES_MAX} lifecycle rules")]
     SettingsTooLarge,
     /// The access key does not exist, or was revoked.
@@ -376,16 +393,18 @@ pub enum BucketRefusal {
     /// The user has [`ACCESS_KEYS_PER_USER_MAX`](crate::limit::ACCESS_KEYS_PER_USER_MAX) keys.
     #[error("this user has too many access keys; revoke one first")]
     TooManyAccessKeys,
-    /// The access key was made with another secret of the cluster, which a recovery has lost.
+    /// The access key was derived from a master secret that was lost in a recovery.
     #[error("the access key is from before a recovery; an admin must import the cluster's secret")]
     SecretLost,
-    /// For one key of several: the caller lacks a right on it.
+    /// The caller lacks a right on one key of a batch.
     #[error("access denied")]
     Denied,
-    /// For one key of several: an older version cannot become the current one, because a file or directory is in its way.
+    /// A file or directory prevents an older version from becoming current.
+    ///
+    /// Reported for one key of a batch.
     #[error("the key {0} conflicts with a file or directory on its path")]
     Conflict(NameBytes),
-    /// For one key of several: the quota has no room for another delete marker.
+    /// The delete marker for one key of a batch would exceed the quota.
     #[error("the quota has no room for a delete marker")]
     NoSpace,
     /// The name is [`HOMES`](super::HOMES), or was in use for something that the caller did not own.
@@ -402,7 +421,9 @@ pub enum BucketRefusal {
         /// The longest retention that is allowed.
         days: u32,
     },
-    /// The removed buckets of the user have more in the trash than its quota. That lasts until the items expire or are purged.
+    /// The trash of the user's removed buckets exceeds the user's quota.
+    ///
+    /// That lasts until the items expire or are purged.
     #[error("the removed buckets of this user have more in the trash than its quota allows")]
     RemovedBucketsFull,
 }

@@ -1,4 +1,4 @@
-//! The nodes of the cluster, and what operators decide about it: the modes of storage nodes, and the settings.
+//! The addresses, modes and health of nodes, and the commands that change modes and settings.
 
 use crate::id::NodeId;
 use crate::id::NodeName;
@@ -8,25 +8,29 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
 
-/// What an operator has decided about a storage node. It does not depend on the node's health.
+/// The administrative state of a storage node, which is independent of its health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeMode {
     /// The node is used as usual.
     #[default]
     Active,
-    /// The node may be away. Its copies are not replaced while their chunks have a write quorum of other copies.
+    /// The node may be offline.
+    ///
+    /// Its replicas are not replaced while their chunks still have a write quorum on other nodes.
     Maintenance {
         /// When the node is active again, in cluster time.
         until: ClusterTime,
     },
-    /// The node is not chosen for new chunks, and its copies move to other nodes.
+    /// The node gets no new chunks, and its replicas move to other nodes.
     Draining,
-    /// The node is no longer a part of the cluster. Its copies do not count, and its data directory is refused.
+    /// The node has left the cluster.
+    ///
+    /// Its replicas no longer count, and its data directory is refused.
     Removed,
 }
 
 impl NodeMode {
-    /// Returns the mode at the cluster time `now`, when a maintenance may be over.
+    /// Returns the effective mode at `now`: an expired maintenance counts as active.
     #[must_use]
     pub fn at(self, now: ClusterTime) -> NodeMode {
         match self {
@@ -62,9 +66,9 @@ pub struct SetNodeMode {
     pub mode: NodeMode,
 }
 
-/// Records that metadata nodes and gateways may be away for maintenance. The reply lists all metadata nodes that are then excused.
+/// Records that metadata nodes and gateways may be offline for maintenance.
 ///
-/// This keeps a further maintenance from breaking the majority, and mutes the alarm for a gateway. It does not affect Raft.
+/// The record prevents another maintenance from breaking the majority, and mutes the alarm for a gateway. It does not affect Raft. The reply lists all metadata nodes that are now in maintenance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExcuseMembers {
     /// The metadata nodes and gateways.
@@ -73,7 +77,7 @@ pub struct ExcuseMembers {
     pub until: ClusterTime,
 }
 
-/// Changes settings of the cluster: all requested ones or none. The reply has the settings after the change.
+/// Changes cluster settings atomically, and returns the resulting settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSettings {
     /// The new values. There must be at least one, and each setting can appear only once.
@@ -88,9 +92,11 @@ pub enum Health {
     Unknown,
     /// The node sends heartbeats regularly.
     Alive,
-    /// The node has sent no heartbeat for `suspect_after_ms`, or is shutting down. It gets no new work.
+    /// The node has sent no heartbeat for `suspect_after_ms`, or is shutting down.
+    ///
+    /// It gets no new work.
     Suspect,
-    /// The node has sent no heartbeat for `dead_after_ms`. Its copies of chunks do not count.
+    /// The node has sent no heartbeat for `dead_after_ms`. Its replicas no longer count.
     Dead,
 }
 

@@ -1,5 +1,6 @@
-//! The commit: the only change that gives bytes to a file. In one atomic step it can create a file, overwrite many ranges,
-//! make holes and change the size.
+//! The commit, which is the only command that changes a file's contents.
+//!
+//! In one atomic step it can create a file, overwrite many ranges, punch holes and change the size.
 //!
 //! | operation | upload | base | target | mode |
 //! |---|---|---|---|---|
@@ -16,25 +17,32 @@ use crate::id::{InodeId, Revision};
 use crate::range::FileSpan;
 use serde::{Deserialize, Serialize};
 
-/// Gives bytes to a file. `U` is the form of the upload, which the leader changes when it has checked the proofs.
+/// Changes the contents of a file.
+///
+/// `U` describes the upload. The leader converts it to another type after checking the proofs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commit<U> {
-    /// Has the bytes of those `ranges` that are uploaded, one after the other. Absent if there are none.
+    /// The upload with the concatenated bytes of all uploaded `ranges`, if there are any.
     pub upload: Option<U>,
-    /// Has the bytes outside of `ranges`, for `Replace` and `Merge`. Beyond its end, or without it, they are zero.
-    /// `InPlace` has a base only for ranges with [`RangeSource::Base`].
+    /// The revision that supplies the bytes outside `ranges`, for `Replace` and `Merge`.
+    ///
+    /// These bytes are zero beyond its end, or if there is no base. `InPlace` has a base only for ranges with [`RangeSource::Base`].
     pub base: Option<Revision>,
-    /// The changed ranges, in file order and without overlaps. For `Append`, offsets count from the end of the file.
+    /// The changed ranges, in file order and without overlaps.
+    ///
+    /// For `Append`, offsets count from the end of the file.
     pub ranges: Vec<EditedRange>,
-    /// The size of the result in bytes. For `Append`, the number of added bytes. For `Merge`, the size of the base.
+    /// The size of the result in bytes.
+    ///
+    /// For `Append`, the number of added bytes. For `Merge`, the size of the base.
     pub size: u64,
     /// Changes the attributes of the file, whether it is new or not.
     pub attributes: AttributeChange,
     /// The file that gets the bytes.
     pub target: CommitTarget,
-    /// What the target must be. Otherwise the commit is refused (compare-and-swap).
+    /// The precondition on the target, which makes the commit a compare-and-swap.
     pub expect: Expect,
-    /// What happens to the bytes that the target has.
+    /// How the new bytes combine with the target's existing contents.
     pub mode: CommitMode,
 }
 
@@ -50,29 +58,32 @@ pub struct EditedRange {
 /// Where the bytes of an [`EditedRange`] come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RangeSource {
-    /// They are the next bytes of the upload.
+    /// The range takes the next bytes of the upload.
     Upload,
-    /// They are zero and take no space.
+    /// The range reads as zeros and takes no space.
     Hole,
-    /// They are the bytes of the base from this offset on, with its holes. The file then shares the blobs of the base. Only
-    /// `Replace` and `InPlace` can have such ranges.
+    /// The range is copied from this offset of the base, including holes.
+    ///
+    /// The file then shares the base's blobs. Only `Replace` and `InPlace` can have such ranges.
     Base(u64),
 }
 
-/// The file that a commit gives bytes to.
+/// The file that a commit writes to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitTarget {
-    /// A new inode, which takes the name from the file that has it. Other names of that file stay. Only an append goes to the
-    /// file that has the name.
+    /// A new inode at this path, which replaces any file there.
+    ///
+    /// The replaced file keeps its other hard links. An append writes to the existing file instead.
     Path(FilePath, NewInode),
-    /// This file, under whatever names it has by then, or in the trash.
+    /// An existing file, even if it was renamed or moved to the trash meanwhile.
     Inode(InodeId),
-    /// A new inode without a name. It can be used for [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS). It has the rights and
-    /// the quotas of this directory, which may be in the trash. If the directory is gone, it has those of the root.
+    /// A new inode without a name.
+    ///
+    /// It can be used for [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS). It gets the rights and quotas of the given directory, which may be in the trash, or of the root if the directory is gone.
     Nameless(InodeId, NewInode),
     /// A new object. The mode must be `Replace`, and the expectation `Any`.
     Object(Box<NewObject>),
-    /// A part of a multipart upload, with the same mode and expectation.
+    /// A part of a multipart upload. The mode must be `Replace`, and the expectation `Any`.
     Part(Box<NewPart>),
 }
 
@@ -81,36 +92,43 @@ pub enum CommitTarget {
 pub struct NewInode {
     /// An id from [`ReserveInodes`]; absent if the cluster chooses one.
     pub id: Option<InodeId>,
-    /// Without permissions or an owner, it gets those of the file that it replaces.
+    /// The file's attributes. A missing mode or owner is taken from the replaced file.
     pub attributes: FileAttributes,
-    /// The number of copies. If absent, it is that of the upload or the directory, and at least that of the base.
-    /// Without the right `manage`, it can only be that of the directory.
+    /// The replication factor.
+    ///
+    /// Defaults to the upload's or the directory's factor, but to no less than the base's. A caller without `manage` can only choose the directory's factor.
     pub replication: Option<u8>,
 }
 
-/// What the target of a commit must be.
+/// The precondition of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expect {
-    /// Nothing has the name. Otherwise: [`NameExists`](crate::refusal::Refusal::NameExists).
+    /// The name must be unused.
+    ///
+    /// Otherwise the commit fails with [`NameExists`](crate::refusal::Refusal::NameExists).
     Absent,
-    /// The last commit wins.
+    /// There is no precondition, so the last commit wins.
     Any,
-    /// The target is this file, with these bytes. Otherwise: [`Replaced`](crate::refusal::Refusal::Replaced).
+    /// The target must still be at this revision.
+    ///
+    /// Otherwise the commit fails with [`Replaced`](crate::refusal::Refusal::Replaced).
     Revision(Revision),
 }
 
-/// What a commit does with the bytes that its target has.
+/// How a commit combines its bytes with the target's existing contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitMode {
-    /// The target gets a new version, of the base and the ranges.
+    /// The target gets a new version, which consists of the base overlaid with the ranges.
     Replace,
-    /// The ranges cover the bytes of the file. The cost depends only on the extents that they overwrite.
+    /// The ranges overwrite parts of the file.
+    ///
+    /// The cost depends only on the extents that they overwrite.
     InPlace,
-    /// The uploaded bytes follow those that the file has at the commit.
+    /// The uploaded bytes are added at the end of the file as of the commit.
     Append,
-    /// The ranges are uploaded, and have the same bytes as the base. They replace only what has not changed since the base. The
-    /// revision and the times of the file stay. Refused with [`Replaced`](crate::refusal::Refusal::Replaced) if the base is not
-    /// a revision of the current version that can still be read.
+    /// Defragments the file: the uploaded ranges contain the same bytes as the base.
+    ///
+    /// They replace only the parts that have not changed since the base. The file keeps its revision and times. Refused with [`Replaced`](crate::refusal::Refusal::Replaced) unless the base is a readable revision of the current version.
     Merge,
 }
 
@@ -121,15 +139,17 @@ pub struct Committed {
     pub file: FileInfo,
     /// The revision that this inode had before; absent if it is new.
     pub previous: Option<Revision>,
-    /// Ranges with so many extents that the caller should merge them. Few commits report the same range, so that clients seldom
-    /// merge it at once.
+    /// Ranges with so many extents that the caller should merge them.
+    ///
+    /// Only a few commits report each range, so that several clients rarely merge it at the same time.
     pub crowded: Vec<FileSpan>,
     /// The version and the digests, if the target is an object or a part.
     pub object: Option<StoredObject>,
 }
 
-/// Reserves [`RESERVED_INODES`](crate::limit::RESERVED_INODES) ids for [`NewInode::id`]. A mount needs the id of a file before
-/// anything is stored. Only the caller can use them, and each only once.
+/// Reserves [`RESERVED_INODES`](crate::limit::RESERVED_INODES) ids for [`NewInode::id`].
+///
+/// A mount needs a file's id before anything is stored. Only the caller can use the ids, and each only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReserveInodes;
 
@@ -137,7 +157,7 @@ impl EditedRange {
     /// Returns the ranges of a commit whose `size` bytes are all uploaded.
     #[must_use]
     pub fn all(size: u64) -> Vec<EditedRange> {
-        (size > 0).then(|| EditedRange::uploaded((0..size).into())).into_iter().collect()
+        if size == 0 { Vec::new() } else { vec![EditedRange::uploaded((0..size).into())] }
     }
 
     /// Returns a range whose bytes are in the upload.
@@ -172,14 +192,17 @@ impl From<FileAttributes> for NewInode {
 }
 
 impl<U> Commit<U> {
-    /// Returns a commit that replaces the bytes of `target` by `size` uploaded ones. The upload is not set yet.
+    /// Returns a commit that replaces the contents of `target` with `size` uploaded bytes.
+    ///
+    /// The caller must still set the upload.
     #[must_use]
     pub fn whole(target: CommitTarget, expect: Expect, size: u64) -> Commit<U> {
-        let (ranges, attributes) = (EditedRange::all(size), AttributeChange::default());
+        let ranges = EditedRange::all(size);
+        let attributes = AttributeChange::default();
         Commit { upload: None, base: None, ranges, size, attributes, target, expect, mode: CommitMode::Replace }
     }
 
-    /// Returns a commit that gives the bytes and attributes of a file to a new one.
+    /// Returns a commit that copies a file's contents and attributes to a new file.
     #[must_use]
     pub fn copy(source: &FileInfo, to: FilePath, expect: Expect) -> Commit<U> {
         let whole = Commit::whole(CommitTarget::Path(to, source.attributes.into()), expect, source.size);

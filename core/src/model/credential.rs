@@ -1,10 +1,12 @@
-//! Who has made a credential, and the commands that admit keys after a recovery. See ADR 0054.
+//! The origins of credentials, and the commands that admit keys after a recovery.
+//!
+//! See ADR 0054.
 
 use super::{AccessKeyId, KeyHolder, Principal, Rights};
 use crate::id::{InodeId, KeyId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Names a credential. Listings have the order of this type.
+/// Identifies a credential. Listings are sorted by this id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CredentialId {
     /// The key of a user, node or host.
@@ -19,28 +21,29 @@ pub enum CredentialId {
     Grant(InodeId, Principal, Rights),
 }
 
-/// Who has made a credential.
+/// The creator of a credential.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Maker {
     /// The credential is from before format level 2, or the cluster did not know it before its first use.
     #[default]
     Unknown,
-    /// The recovery key has certified it.
+    /// The recovery key certified the credential.
     RecoveryKey,
-    /// A key has made it: directly, with an invitation, or with an access key.
+    /// A key's holder created the credential: directly, by invitation, or with an access key.
     Key {
         /// The id of that key.
         key: KeyId,
-        /// The name of its user, or of its node or host with the role.
+        /// The name of the key's user, or the role and name of its node or host.
         name: String,
     },
-    /// The key has a certificate of an issuer, but the cluster has not requested that certificate, or a recovery has lost the record.
-    /// The id is that of the oldest valid issuer at the first use of the key. The key ends when this issuer does.
+    /// An issuer certified the key, but the cluster has no record of that.
+    ///
+    /// Either the cluster did not request the certificate, or a recovery lost the record. The id names the oldest issuer that was valid when the key was first used. The key is valid only as long as that issuer is.
     Issuer(KeyId),
 }
 
 impl Maker {
-    /// Returns the key that has made the credential, if the cluster knows it.
+    /// Returns the key that created the credential, if the cluster knows it.
     #[must_use]
     pub fn key(&self) -> Option<KeyId> {
         match self {
@@ -50,12 +53,14 @@ impl Maker {
     }
 }
 
-/// Makes the cluster accept a key that it does not know. Returns false if it accepts the key already.
+/// Makes the cluster accept a key that it does not know.
+///
+/// Returns false if it accepts the key already.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitKey {
     /// The key.
     pub key: KeyId,
-    /// What its certificate says. Not needed for a key that waits for admission.
+    /// The holder named in the key's certificate. Optional if the key awaits admission.
     pub holder: Option<KeyHolder>,
 }
 
@@ -66,20 +71,22 @@ pub struct SkipRevocationLists {
     pub nodes: Vec<NodeId>,
 }
 
-/// Records on which host the key of the sender was made. The first record stays, so a thief cannot change it.
+/// Records the host on which the sender's key was generated.
+///
+/// Only the first record counts, so someone who steals the key cannot change it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetKeyHost {
     /// The name of the host.
     pub host: String,
 }
 
-/// The administrator that a recovered cluster serves at once.
+/// The administrator who has immediate access to a recovered cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryAdmin {
     /// The key.
     pub key: KeyId,
-    /// The name in its certificate.
+    /// The name in the key's certificate.
     pub name: String,
-    /// The host on which the recovery has made the key. Absent for a key that existed before.
+    /// The host on which the recovery generated the key; absent if the key existed before.
     pub host: Option<String>,
 }

@@ -6,9 +6,9 @@ use crate::name::NameBytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Creates a directory. It stays when it is empty. If the directory
-/// exists, this replaces its attributes. A request without permissions does not change a directory that was created
-/// explicitly.
+/// Creates an explicit directory, which stays even when it is empty.
+///
+/// If the directory exists, replaces its attributes. A request without permissions leaves an existing explicit directory unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MakeDirectory {
     /// The name of the directory, without a slash at the end.
@@ -19,46 +19,49 @@ pub struct MakeDirectory {
     pub is_exclusive: bool,
 }
 
-/// Removes a directory. It is in the trash for a while.
+/// Moves a directory to the trash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveDirectory {
     /// The name of the directory, without a slash at the end.
     pub path: FilePath,
-    /// What happens if the directory is not empty. If true, it is removed together with its last entry. If false, the
-    /// request is refused.
+    /// If true, a non-empty directory is removed later, together with its last entry.
+    ///
+    /// If false, the request is refused for a non-empty directory.
     pub when_empty: bool,
-    /// If present, the request is refused with `NotFound` unless this inode has the name.
+    /// If set, the request fails with `NotFound` unless the path leads to this inode.
     pub expected: Option<InodeId>,
 }
 
-/// Removes one name of a file. Without its last name, the file is in the trash for a while.
+/// Removes one name of a file. A file that loses its last name moves to the trash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteFile {
-    /// The name.
+    /// The name to remove.
     pub path: FilePath,
-    /// If present, the request is refused with `NotFound` unless this inode has the name.
+    /// If set, the request fails with `NotFound` unless the path leads to this inode.
     pub expected: Option<InodeId>,
 }
 
-/// Removes several names. Returns for each whether it was removed, or had gone before.
+/// Removes several names, and returns for each whether it still existed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteFiles {
-    /// At most [`DELETED_FILES_MAX`](crate::limit::DELETED_FILES_MAX).
+    /// The names to remove, at most [`DELETED_FILES_MAX`](crate::limit::DELETED_FILES_MAX).
     pub files: Vec<DeleteFile>,
 }
 
-/// Gives a file another name: a hard link. Also takes a file or directory out of the trash, with its identity.
+/// Creates a hard link, or restores an inode from the trash with its id unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MakeLink {
     /// The file, or a directory in the trash.
     pub inode: InodeId,
     /// The new name.
     pub path: FilePath,
-    /// If true, a file can take the name from another file.
+    /// If true, the file replaces an existing file at `path`.
     pub replaces: bool,
 }
 
-/// Moves a file or a directory to another name. If both names belong to the same file, nothing changes: rename(2).
+/// Moves a file or a directory to another name.
+///
+/// As in rename(2), nothing changes if both names are links to the same file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveName {
     /// The current name of the file or directory.
@@ -67,7 +70,7 @@ pub struct MoveName {
     pub to: FilePath,
     /// If true, a file can replace a file, and a directory can replace an empty directory.
     pub replaces: bool,
-    /// If present, the request is refused with `NotFound` unless this inode has the name `from`.
+    /// If set, the request fails with `NotFound` unless `from` leads to this inode.
     pub expected: Option<InodeId>,
 }
 
@@ -80,12 +83,16 @@ pub enum MovedName {
     Directory,
 }
 
-/// Swaps two names of files or directories: `RENAME_EXCHANGE` of rename(2). Returns what has each name afterwards.
+/// Swaps two files or directories, like rename(2) with `RENAME_EXCHANGE`.
+///
+/// Returns the entry at each path after the swap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExchangeNames {
-    /// Both names must exist, and neither may be below the other. If they belong to the same file, nothing changes.
+    /// The paths to swap. Both must exist, and neither may be below the other.
+    ///
+    /// Nothing changes if they are links to the same file.
     pub paths: [FilePath; 2],
-    /// If present, the request is refused with `NotFound` unless these inodes have the names.
+    /// If set, the request fails with `NotFound` unless the paths lead to these inodes.
     pub expected: Option<[InodeId; 2]>,
 }
 
@@ -94,9 +101,9 @@ pub struct ExchangeNames {
 pub enum RemovalReason {
     /// The name was removed.
     Deleted,
-    /// The name belongs to another file.
+    /// Another file took the name.
     Replaced,
-    /// The file has kept its name, and all its bytes were replaced.
+    /// The file kept its name, but its whole contents were replaced.
     Overwritten,
 }
 
@@ -110,12 +117,14 @@ impl fmt::Display for RemovalReason {
     }
 }
 
-/// Ends the grace period of what is in the trash under some names. One request purges a limited number.
+/// Ends the grace period of the trash items with matching names.
+///
+/// One request purges a limited number of items.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Purge {
-    /// Purges what had a name that starts with this text.
+    /// Selects the items whose former path starts with this prefix.
     pub prefix: NameBytes,
-    /// Purges only what had `prefix` as its whole name.
+    /// If true, the former path must equal `prefix`.
     pub whole_name: bool,
 }
 
@@ -126,6 +135,6 @@ pub struct Purged {
     pub files: u64,
     /// Their total size in bytes. Bytes that other files use too are not freed.
     pub bytes: u64,
-    /// True if the request must be sent again, with another key.
+    /// True if items remain, so the client must repeat the request with a new request key.
     pub more: bool,
 }

@@ -1,4 +1,4 @@
-//! Describes files and directories, as the results of changes and of queries.
+//! The metadata of files and directories, as commands and queries return it.
 
 use super::{ExtendedAttributes, FileAttributes};
 use crate::format::Added;
@@ -13,37 +13,40 @@ use serde::{Deserialize, Serialize};
 pub struct FileInfo {
     /// The identity of the file.
     pub inode: InodeId,
-    /// The name in the request, or below the start directory of a listing. For a request with an id, a whole name that the file
-    /// has, or had last.
+    /// The file's path, as given in the request or relative to a listing's start directory.
+    ///
+    /// For a request by inode id, this is one of the file's full paths, or its last one if it was deleted.
     pub name: FileName,
-    /// The last change of its bytes.
+    /// The commit that last changed the file's contents.
     pub commit: CommitNumber,
     /// The size of the file in bytes.
     pub size: u64,
     /// The chunk size of the upload that created this version.
     pub chunk_size: ChunkSize,
-    /// The number of copies that each chunk should have.
+    /// The number of replicas that each chunk should have.
     pub replication: u8,
     /// The type, times, permissions and owner.
     pub attributes: FileAttributes,
-    /// When anything about the inode changed last (ctime). It rises with every change, and cannot be set.
+    /// When the inode last changed (ctime). It increases with every change, and cannot be set.
     pub changed: FileTime,
     /// Number of names; zero in the trash.
     pub links: u32,
-    /// The blob, if it is the whole file.
+    /// The file's blob, if the file consists of exactly one whole blob.
     pub blob: Option<BlobNumber>,
-    /// Otherwise the number of extents, which a reader has to list. Without both, all bytes are zero.
+    /// The number of extents that a reader must list if there is no `blob`.
+    ///
+    /// A file with neither a blob nor extents reads as zeros.
     pub extents: u32,
     /// The number of bytes outside of holes.
     pub data_bytes: u64,
-    /// The size of the blobs that have these bytes. It includes their parts that were overwritten.
+    /// The total size of the blobs that the file uses, including their overwritten parts.
     pub stored_bytes: u64,
     /// The extended attributes.
     pub extended: ExtendedAttributes,
 }
 
 impl FileInfo {
-    /// Returns the id of the bytes that this metadata describes.
+    /// Returns the revision that this metadata describes.
     #[must_use]
     pub fn revision(&self) -> Revision {
         Revision { inode: self.inode, commit: self.commit }
@@ -64,7 +67,7 @@ pub enum ListEntry {
 pub struct DirectoryInfo {
     /// The identity of the directory.
     pub inode: InodeId,
-    /// The directory that contains it. That of the root is the root, and so is that of a directory in the trash.
+    /// The parent directory. For the root and for a directory in the trash, this is the root.
     pub parent: InodeId,
     /// The name of the directory as in [`FileInfo::name`], without a slash at the end.
     pub name: FileName,
@@ -74,13 +77,17 @@ pub struct DirectoryInfo {
     pub subdirectories: u64,
     /// False if the directory exists only because of its entries, and disappears with the last one.
     pub is_kept: bool,
-    /// The times, permissions and owner. The modification time rises when an entry is added or removed.
+    /// The times, permissions and owner.
+    ///
+    /// The modification time rises when an entry is added or removed.
     pub attributes: FileAttributes,
-    /// When anything about the inode changed last (ctime).
+    /// When the inode last changed (ctime).
     pub changed: FileTime,
     /// The extended attributes.
     pub extended: ExtendedAttributes,
-    /// The number of the snapshot that it is in, if any. [`CommitNumber::NOW`] for the directory that has the snapshots of a root.
+    /// The number of the snapshot that contains the directory, if any.
+    ///
+    /// [`CommitNumber::NOW`] marks the directory that lists a root's snapshots.
     pub snapshot: Added<2, Option<CommitNumber>>,
 }
 
@@ -88,16 +95,19 @@ impl DirectoryInfo {
     /// Like [`ListEntry::in_snapshot`] for the directory that contains this one.
     #[must_use]
     pub fn parent_in_snapshot(&self) -> Option<Revision> {
-        let commit = self.snapshot.filter(|_| self.parent.is_in_snapshots())?;
-        Some(Revision {
-            inode: self.parent,
-            commit: if self.parent == self.inode { CommitNumber::NOW } else { commit },
-        })
+        let snapshot = (*self.snapshot)?;
+        if !self.parent.is_in_snapshots() {
+            return None;
+        }
+
+        // A snapshot's top directory shares its inode id with its parent, which lists the snapshots.
+        let commit = if self.parent == self.inode { CommitNumber::NOW } else { snapshot };
+        Some(Revision { inode: self.parent, commit })
     }
 }
 
 impl ListEntry {
-    /// Returns its id together with the number of its snapshot, if it is in one.
+    /// Returns the entry's inode id and snapshot number, if the entry is in a snapshot.
     #[must_use]
     pub fn in_snapshot(&self) -> Option<Revision> {
         match self {
@@ -142,7 +152,7 @@ impl ListEntry {
         }
     }
 
-    /// Returns the whole name of the file or directory. The name of a directory ends with a slash.
+    /// Returns the entry's name, with a trailing slash for a directory.
     #[must_use]
     pub fn text(&self) -> NameBytes {
         match self {

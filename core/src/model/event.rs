@@ -1,4 +1,4 @@
-//! What the cluster and its operators have decided.
+//! The event log, which records the decisions of the cluster and its operators.
 
 use super::{
     AccessKeyId, ChangedGrant, ChangedQuota, EventPlace, InvitedRole, KeyHolder, NodeAddress, NodeMode, Principal,
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// An entry in the log of decisions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// When it was made, by the clock of the leader's machine.
+    /// When the decision was made, by the leader's clock.
     pub at: WallTime,
     /// The decision and its evidence.
     pub decision: Decision,
@@ -26,8 +26,7 @@ pub struct Event {
 
 /// A decision of the metadata leader or of an operator.
 ///
-/// The metadata stores this type, so a change to it or to the type of a field changes the stored format. All fields
-/// are short, so that a page of events fits into a log entry. Clients make the sentences.
+/// The metadata stores this type, so a change to it or to the type of a field changes the stored format. All fields are short, so that a page of events fits into a log entry. Clients format the events as text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
     /// A metadata node became the leader.
@@ -82,7 +81,7 @@ pub enum Decision {
     DiskFailing {
         /// The storage node.
         node: NodeId,
-        /// Number of errors of the disk within a day.
+        /// Number of disk errors within a day.
         errors: u64,
     },
     /// An operator changed settings.
@@ -101,7 +100,7 @@ pub enum Decision {
     },
     /// Repair cannot make some replicas.
     RepairStuck {
-        /// What the chunks wait for.
+        /// Why the chunks cannot be repaired yet.
         reason: WaitReason,
         /// Number of waiting chunks.
         chunks: u64,
@@ -127,7 +126,7 @@ pub enum Decision {
         /// The history that the recovery began.
         history: History,
     },
-    /// An operator gave up the chunks of files that recoveries have lost.
+    /// An operator discarded the chunks of files that were lost in recoveries.
     UnknownChunksDiscarded {
         /// The name of the operator.
         by: String,
@@ -146,13 +145,13 @@ pub enum Decision {
         /// Number of entries that the metadata lacked.
         entries: u64,
     },
-    /// A session that had locks or held files has ended.
+    /// A session that had locks or held files ended.
     SessionEnded {
         /// The session.
         session: SessionId,
-        /// How its client had described it.
+        /// The label that the client gave the session.
         label: String,
-        /// Who has ended it; absent if it has expired.
+        /// The user who ended the session; absent if it expired.
         by: Option<String>,
     },
     /// An administrator added a user.
@@ -161,7 +160,7 @@ pub enum Decision {
         by: String,
         /// The name of the user.
         user: String,
-        /// The directory on which it got all rights, and the quota that this got.
+        /// The user's home directory and its quota.
         home: Option<(EventPlace, Quota)>,
     },
     /// An administrator removed a user.
@@ -184,75 +183,75 @@ pub enum Decision {
     },
     /// A grant was made, changed or removed.
     GrantChanged {
-        /// Who has changed it.
+        /// The user who changed the grant.
         by: String,
-        /// Whose grant it is.
+        /// The user or group that the grant applies to.
         principal: Principal,
         /// The directory, and the rights before and after.
         change: ChangedGrant,
     },
     /// A quota was set, changed or lifted.
     QuotaChanged {
-        /// Who has changed it.
+        /// The user who changed the quota.
         by: String,
         /// The directory, and the limits before and after.
         change: ChangedQuota,
     },
-    /// The number of copies of a file or directory was set.
+    /// The replication factor of a file or directory was set.
     RedundancySet {
-        /// Who has set it.
+        /// The user who set the factor.
         by: String,
         /// The file or directory.
         place: EventPlace,
-        /// The number of copies.
+        /// The new replication factor.
         copies: u8,
-        /// Number of other files that the same user gave the same number right afterwards.
+        /// Number of further files for which the user set the same factor right afterwards.
         others: u64,
     },
     /// An access key was created or imported.
     AccessKeyCreated {
-        /// Who has created it.
+        /// The user who created the key.
         by: String,
         /// The id of the key.
         id: AccessKeyId,
-        /// The user whose rights it has.
+        /// The user that the key belongs to.
         user: String,
-        /// True if it comes from another system.
+        /// True if the key was imported from another system.
         is_imported: bool,
     },
     /// An access key was revoked.
     AccessKeyRevoked {
-        /// Who has revoked it.
+        /// The user who revoked the key.
         by: String,
         /// The id of the key.
         id: AccessKeyId,
-        /// The user whose rights it had.
+        /// The user that the key belonged to.
         user: String,
     },
-    /// An administrator received the secret from which those of access keys are derived.
+    /// An administrator exported the master secret of the access keys.
     KeySecretExported {
         /// The name of the administrator.
         by: String,
     },
-    /// An administrator gave that secret back after a recovery.
+    /// An administrator imported the master secret of the access keys after a recovery.
     KeySecretImported {
         /// The name of the administrator.
         by: String,
     },
     /// A bucket was created, or a directory became one.
     BucketCreated {
-        /// Who has created it.
+        /// The user who created the bucket.
         by: String,
-        /// Its directory.
+        /// The bucket's directory.
         place: EventPlace,
-        /// The user for whom it counts.
+        /// The user who owns the bucket.
         owner: String,
     },
     /// A bucket was removed.
     BucketRemoved {
-        /// Who has removed it.
+        /// The user who removed the bucket.
         by: String,
-        /// Its directory.
+        /// The bucket's directory.
         place: EventPlace,
     },
     /// An administrator set how many buckets a user may own.
@@ -264,22 +263,22 @@ pub enum Decision {
         /// The number of buckets.
         buckets: u32,
     },
-    /// An operator has finalized an upgrade.
+    /// An operator finalized an upgrade.
     LevelRaised {
         /// The name of the operator.
         by: String,
         /// The new format level.
         level: FormatLevel,
     },
-    /// An administrator made an invitation.
+    /// An administrator created an invitation.
     Invited {
         /// The name of the administrator.
         by: String,
         /// The id of the invitation.
         invitation: KeyId,
-        /// What it is for.
+        /// The role that the invitation offers.
         role: InvitedRole,
-        /// How often it can be used.
+        /// How many times the invitation can be used.
         uses: u32,
     },
     /// An administrator revoked an invitation.
@@ -289,11 +288,11 @@ pub enum Decision {
         /// The id of the invitation.
         invitation: KeyId,
     },
-    /// The cluster certified the key of a user, or those of a host and its new nodes.
+    /// The cluster certified a user's key, or the keys of a host and its new nodes.
     Joined {
         /// The user or host.
         holder: KeyHolder,
-        /// Its key.
+        /// The key of the user or host.
         key: KeyId,
         /// Number of new nodes.
         nodes: u32,
@@ -316,26 +315,26 @@ pub enum Decision {
     },
     /// Deleted files were purged, and can no longer be restored.
     Purged {
-        /// Who has purged them.
+        /// The user who purged the files.
         by: String,
-        /// Their name, or the start of their names, as a name below the root.
+        /// The full path of the files, or a prefix of their paths.
         place: EventPlace,
-        /// True if `place` has the start of their names.
+        /// True if `place` is a prefix.
         is_prefix: bool,
         /// Number of files and versions.
         files: u64,
         /// Their total size.
         bytes: u64,
     },
-    /// An administrator gave up a reference whose bytes are lost.
+    /// An administrator abandoned a reference whose bytes are lost.
     ReferenceAbandoned {
         /// The name of the administrator.
         by: String,
-        /// Its file and its name.
+        /// The reference's inode and path.
         place: EventPlace,
-        /// What it was.
+        /// The kind of reference.
         role: super::ReferenceRole,
-        /// Number of further references that were given up right after it.
+        /// Number of further references that were abandoned right afterwards.
         others: u64,
     },
     /// An administrator made the cluster accept a key that it did not know.
@@ -344,7 +343,7 @@ pub enum Decision {
         by: String,
         /// The key.
         key: KeyId,
-        /// What its certificate says.
+        /// The holder named in the key's certificate.
         holder: KeyHolder,
     },
     /// After a recovery, an administrator stopped waiting for the revocation list of a storage node.
@@ -354,16 +353,16 @@ pub enum Decision {
         /// The storage node.
         node: NodeId,
     },
-    /// An administrator has changed the settings of a user.
+    /// An administrator changed a user's settings.
     UserChanged {
         /// The name of the administrator.
         by: String,
         /// The name of the user.
         user: String,
-        /// Its settings now.
+        /// The user's new settings.
         settings: super::UserSettings,
     },
-    /// An administrator has given a bucket to another user.
+    /// An administrator transferred a bucket to another user.
     BucketOwnerSet {
         /// The name of the administrator.
         by: String,
@@ -372,20 +371,22 @@ pub enum Decision {
         /// The new owner.
         owner: String,
     },
-    /// A session that had expired has got its locks back.
+    /// An expired session resumed and got its locks back.
     SessionResumed {
         /// The session.
         session: SessionId,
-        /// How its client has described it.
+        /// The label that the client gave the session.
         label: String,
     },
-    /// A user has taken or changed a snapshot, or set a schedule. Snapshots that a schedule takes or deletes cause no event.
+    /// A user took or changed a snapshot, or set a schedule.
+    ///
+    /// Snapshots that a schedule takes or deletes cause no event.
     SnapshotsChanged {
         /// The name of the user.
         by: String,
         /// The directory.
         place: EventPlace,
-        /// What was done.
+        /// The action that the user took.
         change: super::SnapshotEvent,
     },
 }
@@ -397,12 +398,12 @@ pub enum StartKind {
     Joined,
     /// The node has the same data directory as before.
     Restarted,
-    /// The node has another data directory than before.
+    /// The node has a different data directory than before.
     NewStore,
 }
 
 impl Decision {
-    /// Returns the file or directory that the decision names, so that the name can be hidden from a reader.
+    /// Returns the path in the decision, so that the caller can hide it from a reader.
     pub fn place_mut(&mut self) -> Option<&mut EventPlace> {
         match self {
             Decision::GrantChanged { change: ChangedGrant { place, .. }, .. }
@@ -419,29 +420,38 @@ impl Decision {
         }
     }
 
-    /// Counts `next` in this decision, if it does the same to further files. Otherwise, a change of many files would push all
-    /// other events out of the log.
+    /// Merges `next` into this decision if it repeats the same action on more files.
+    ///
+    /// Returns true if it was merged. Without merging, a bulk change would push all other events out of the log.
     pub fn absorb(&mut self, next: &Decision) -> bool {
         match (self, next) {
             (
                 Decision::RedundancySet { by, copies, others, .. },
-                Decision::RedundancySet { by: user, copies: number, .. },
-            ) if by == user && copies == number => {
+                Decision::RedundancySet { by: next_by, copies: next_copies, .. },
+            ) if by == next_by && copies == next_copies => {
                 *others += 1;
             }
             (
                 Decision::Purged { by, place, is_prefix, files, bytes },
-                Decision::Purged { by: user, place: name, is_prefix: kind, files: more, bytes: size },
-            ) if (&*by, &*place, &*is_prefix) == (user, name, kind) => {
-                (*files, *bytes) = (*files + more, bytes.saturating_add(*size));
+                Decision::Purged {
+                    by: next_by,
+                    place: next_place,
+                    is_prefix: next_is_prefix,
+                    files: next_files,
+                    bytes: next_bytes,
+                },
+            ) if by == next_by && place == next_place && is_prefix == next_is_prefix => {
+                *files += next_files;
+                *bytes = bytes.saturating_add(*next_bytes);
             }
-            (Decision::ReferenceAbandoned { by, others, .. }, Decision::ReferenceAbandoned { by: user, .. })
-                if by == user =>
+            (Decision::ReferenceAbandoned { by, others, .. }, Decision::ReferenceAbandoned { by: next_by, .. })
+                if by == next_by =>
             {
                 *others += 1;
             }
             _ => return false,
         }
+
         true
     }
 
@@ -497,7 +507,7 @@ impl Decision {
         }
     }
 
-    /// Removes what a build cannot decode whose newest format level is `level`.
+    /// Removes the setting changes that a build with format level `level` cannot decode.
     pub fn limit_to(&mut self, level: FormatLevel) {
         if let Decision::SettingsChanged { changes, .. } = self {
             changes.retain(|change| change.key.setting().level <= level);

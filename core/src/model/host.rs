@@ -1,4 +1,4 @@
-//! What the service of a machine says about its nodes and their disks. See ADR 0058.
+//! The description of a host's nodes and disks, as its service reports it. See ADR 0058.
 
 use crate::id::NodeName;
 use crate::limit::{DESCRIBED_NODES_MAX, DISK_TEXT_BYTES_MAX};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
 
-/// The nodes of a machine, as its service has last described them.
+/// The nodes of a machine, as its service last reported them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostDescription {
     /// At most [`DESCRIBED_NODES_MAX`] nodes.
@@ -18,22 +18,26 @@ pub struct HostDescription {
 /// A node of a machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostedNode {
-    /// Its role and number.
+    /// The node's role and number.
     pub name: NodeName,
-    /// Where others reach it: TCP for a gateway, else UDP.
+    /// The node's address: TCP for a gateway, and UDP otherwise.
     pub address: SocketAddr,
-    /// Where Prometheus reaches it; absent if only its own machine can.
+    /// The address of the metrics endpoint; absent if it is reachable only locally.
     pub metrics: Option<SocketAddr>,
     /// The disk of a storage node; absent in a local cluster.
     pub disk: Option<DiskDescription>,
 }
 
-/// The disk of a storage node. Each text has at most [`DISK_TEXT_BYTES_MAX`] bytes, and no control characters.
+/// The disk of a storage node.
+///
+/// Each string has at most [`DISK_TEXT_BYTES_MAX`] bytes, and no control characters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskDescription {
     /// The absolute path of the data directory.
     pub directory: String,
-    /// The devices below it with their serial numbers, as of the node's last start; empty if they are unknown.
+    /// The underlying devices and their serial numbers, as of the node's last start.
+    ///
+    /// Empty if they are unknown.
     pub device: String,
     /// Present if the service has found that the disk does not work.
     pub fault: Option<DiskFault>,
@@ -42,11 +46,11 @@ pub struct DiskDescription {
 /// How a disk has failed. Variants can only be added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskFault {
-    /// It returns this error.
+    /// The disk returns this error.
     Fails(String),
-    /// It does not respond.
+    /// The disk does not respond.
     Hangs,
-    /// The directory does not have the label of its node.
+    /// The data directory lacks its node's label, for example because it is not mounted.
     Missing,
 }
 
@@ -61,7 +65,7 @@ impl fmt::Display for DiskFault {
 }
 
 impl DiskDescription {
-    /// Returns true if a text fits into a description.
+    /// Returns true if `text` is short enough and has no control characters.
     #[must_use]
     pub fn is_text(text: &str) -> bool {
         text.len() <= DISK_TEXT_BYTES_MAX && !text.chars().any(char::is_control)
@@ -72,11 +76,13 @@ impl HostDescription {
     /// Returns true if the description is within its limits.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        let fits = |disk: &DiskDescription| {
+        let is_valid_disk = |disk: &DiskDescription| {
             let fault = disk.fault.as_ref().map(DiskFault::to_string).unwrap_or_default();
             [&disk.directory, &disk.device, &fault].into_iter().all(|text| DiskDescription::is_text(text))
         };
-        self.nodes.len() <= DESCRIBED_NODES_MAX && self.nodes.iter().filter_map(|node| node.disk.as_ref()).all(fits)
+
+        self.nodes.len() <= DESCRIBED_NODES_MAX
+            && self.nodes.iter().filter_map(|node| node.disk.as_ref()).all(is_valid_disk)
     }
 }
 
@@ -85,6 +91,6 @@ impl HostDescription {
 pub struct DescribeHost {
     /// The name of the host.
     pub name: String,
-    /// Its new description.
+    /// The host's new description.
     pub description: HostDescription,
 }

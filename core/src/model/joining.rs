@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct PublicKey(pub [u8; 32]);
 
 impl PublicKey {
-    /// What precedes the key in its `SubjectPublicKeyInfo` (RFC 8410, section 4).
+    /// The DER bytes before the key in a `SubjectPublicKeyInfo` (RFC 8410, section 4).
     const PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
     /// Reads a `SubjectPublicKeyInfo` in DER. Returns `None` for other kinds of keys.
@@ -28,7 +28,7 @@ impl PublicKey {
         [&PublicKey::PREFIX[..], &self.0].concat()
     }
 
-    /// Returns the id of the key.
+    /// Returns the key's id, which is a prefix of the digest of its DER encoding.
     #[must_use]
     pub fn id(self) -> KeyId {
         let digest = Digest::of(&self.to_der());
@@ -41,7 +41,7 @@ impl PublicKey {
 pub struct PrivateKey(pub [u8; 32]);
 
 impl PrivateKey {
-    /// Stands for a key where it must not appear.
+    /// A placeholder for a key that must not be revealed.
     pub const HIDDEN: PrivateKey = PrivateKey([0; 32]);
 }
 
@@ -51,7 +51,7 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-/// What an invitation lets its holder become.
+/// The role in which the holder of an invitation may join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InvitedRole {
     /// A host with storage nodes.
@@ -81,37 +81,37 @@ impl fmt::Display for InvitedRole {
 /// An invitation, without its private key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InvitationInfo {
-    /// The id of its key, which is also the id of the invitation.
+    /// The id of the invitation's key, which also identifies the invitation.
     pub key: KeyId,
-    /// What it is for.
+    /// The role that the invitation offers.
     pub role: InvitedRole,
-    /// How often it can be used.
+    /// How many times the invitation can be used.
     pub uses: u32,
-    /// How often it was used.
+    /// How many times the invitation has been used.
     pub used: u32,
-    /// When it expires, by the clock of the leader.
+    /// When the invitation expires, by the leader's clock.
     pub expires: WallTime,
-    /// The administrator who has made it.
+    /// The administrator who created the invitation.
     pub by: String,
-    /// The key with which that administrator has made it.
+    /// The key that the administrator used to create the invitation.
     pub by_key: KeyId,
-    /// True if an administrator has revoked it.
+    /// True if an administrator revoked the invitation.
     pub is_revoked: bool,
 }
 
-/// Revokes an invitation. Those who have joined with it stay.
+/// Revokes an invitation. Users and hosts that already joined with it are not affected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeInvitation {
     /// The id of the invitation.
     pub key: KeyId,
 }
 
-/// For whom the cluster has certified a key.
+/// The user, node or host for which the cluster certified a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyHolder {
     /// The role in the certificates.
     pub role: Role,
-    /// The name in the certificates: that of a user, or the number of a node or host.
+    /// The name in the certificates: a user name, or the number of a node or host.
     pub name: String,
     /// The name of the host that has the key, unless it belongs to a user.
     pub host: Option<String>,
@@ -126,7 +126,7 @@ impl KeyHolder {
 }
 
 impl From<NodeName> for KeyHolder {
-    /// Returns a node that has no host yet.
+    /// Returns the holder for a node that has no host yet.
     fn from(node: NodeName) -> KeyHolder {
         KeyHolder { role: node.role, name: node.id.to_string(), host: None }
     }
@@ -149,18 +149,22 @@ pub struct RemoveHost {
     pub name: String,
 }
 
-/// Makes an intermediate authority the one with which the cluster signs. The earlier ones stay valid until they are revoked.
+/// Sets the intermediate authority that signs the cluster's certificates.
+///
+/// Earlier issuers stay valid until they are revoked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetIssuer {
-    /// Its certificate in DER, which the root key has signed.
+    /// The issuer's certificate in DER, signed by the root key.
     pub certificate: Vec<u8>,
-    /// The id of its key.
+    /// The id of the issuer's key.
     pub id: KeyId,
-    /// Its private key. Backups do not contain it.
+    /// The issuer's private key. Backups do not contain it.
     pub key: PrivateKey,
 }
 
-/// Revokes all issuers before one, also those that recoveries have lost. Returns the keys that it has revoked.
+/// Revokes all issuers older than a given one, including issuers lost in recoveries.
+///
+/// Returns the revoked keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeIssuers {
     /// The first issuer that stays valid.
@@ -170,9 +174,9 @@ pub struct RevokeIssuers {
 /// An intermediate authority of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuerInfo {
-    /// The id of its key.
+    /// The id of the issuer's key.
     pub id: KeyId,
-    /// A metadata node that knows its private key, and was removed.
+    /// A removed metadata node that knows the issuer's private key, if any.
     pub known_to: Option<NodeId>,
 }
 
@@ -185,37 +189,37 @@ pub enum JoinRefusal {
     /// The invitation has expired.
     #[error("the invitation has expired")]
     Expired,
-    /// The invitation was used as often as it may be.
+    /// The invitation has no uses left.
     #[error("the invitation is used up")]
     UsedUp,
     /// The invitation was revoked.
     #[error("the invitation was revoked")]
     Revoked,
-    /// The invitation or the host does not allow these nodes.
+    /// The role of the invitation or host does not allow the requested nodes.
     #[error("the invitation is for another role")]
     OtherRole,
-    /// There are [`INVITATIONS_MAX`] invitations.
+    /// The cluster already has [`INVITATIONS_MAX`] invitations.
     #[error("there are {INVITATIONS_MAX} invitations that have not expired")]
     TooManyInvitations,
-    /// The host has had [`HOST_NODES_MAX`] nodes.
+    /// The host has reached its lifetime limit of [`HOST_NODES_MAX`] nodes.
     #[error("a host cannot have more than {HOST_NODES_MAX} nodes")]
     TooManyNodes,
     /// A key in the request belongs to somebody else.
     #[error("this key is in use for another node or user")]
     KeyInUse,
-    /// The clock of the sender differs from that of the leader by this much.
+    /// The sender's clock differs from the leader's by this much.
     #[error("the clocks of this machine and of the cluster differ by {} minutes", .0.as_secs() / 60)]
     ClockDiffers(Duration),
-    /// The cluster has its certificates from an authority outside.
+    /// An external authority issues the cluster's certificates.
     #[error("this cluster signs no certificates: they come from an authority outside")]
     NoIssuer,
     /// The metadata was recovered from a backup, which lacks the key of the issuer.
     #[error("the cluster has lost its signing key in a recovery; run `dfs-cli certs rotate`")]
     IssuerLost,
-    /// The root key of this cluster has not signed the issuer, or it is revoked.
+    /// The issuer is revoked, or was not signed by this cluster's root key.
     #[error("this is not the recovery key of this cluster")]
     ForeignIssuer,
-    /// The issuer with which the cluster signs cannot be revoked.
+    /// The current issuer cannot be revoked.
     #[error("the cluster signs with this key; `dfs-cli certs rotate` replaces it")]
     IssuerInUse,
     /// The cluster has not certified this key, or a recovery has lost the record.
@@ -226,10 +230,10 @@ pub enum JoinRefusal {
     /// No host with this name has joined.
     #[error("the cluster does not know this host")]
     UnknownHost,
-    /// The host cannot be removed before this node.
+    /// This node must be removed before its host.
     #[error("{0} of this host is still in the cluster")]
     HostHasNode(NodeName),
-    /// A recovery has lost a host, and another one has joined with its name since.
+    /// The host's record was lost in a recovery, and another host has taken its name.
     #[error(
         "another host has this name; change it in machine.toml, and run `dfs-cli certs renew --recovery-key FILE` again"
     )]

@@ -1,4 +1,6 @@
-//! Mirrors. A root of one cluster, the *target*, follows the snapshots of a root of another one, the *source*. See ADR 0064.
+//! Mirrors, which copy a directory tree from one cluster to another.
+//!
+//! The *target* directory follows the snapshots of the *source* directory. Each *round* copies one snapshot, its *goal*. The last complete round is the *checkpoint*. See ADR 0064.
 
 use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget, SnapshotSchedule};
 use crate::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
@@ -10,26 +12,27 @@ use std::fmt;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// The name of the snapshot that the last complete round has taken at a target.
+/// The name of the snapshot that a target takes when it completes a round.
 pub const LATEST_SNAPSHOT: &str = "latest";
 
-/// The role of a root in a mirror.
+/// The mirroring state of a snapshot root.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
-    /// Its role.
+    /// Whether the root is a source or a target.
     pub role: MirrorRole,
-    /// True from a recovery of the metadata until an administrator has set or confirmed the role. The sites may have switched
-    /// since the backup, so the root is read-only and paused.
+    /// True after a metadata recovery, until an administrator sets or confirms the role.
+    ///
+    /// The sites may have swapped roles since the backup, so the root is read-only and paused meanwhile.
     pub is_unconfirmed: bool,
 }
 
-/// Whether a root is copied, or is the copy.
+/// Whether a root is the source or the target of a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant, reason = "few roots have a role")]
 pub enum MirrorRole {
-    /// Other clusters copy it.
+    /// Other clusters copy the root.
     Source(SourceRole),
-    /// It is a copy. Only the session of a round can change it.
+    /// The root is a copy. Only the session that runs a round can change it.
     Target(TargetRole),
 }
 
@@ -38,35 +41,35 @@ pub enum MirrorRole {
 pub struct SourceRole {
     /// The users that may take snapshots for their mirrors.
     pub users: BTreeSet<String>,
-    /// True if it is read-only, for a planned switch.
+    /// True if the source was made read-only for a planned switchover.
     pub is_demoted: bool,
 }
 
 /// The state of a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetRole {
-    /// What it copies.
+    /// The directory that the target copies.
     pub source: MirrorSource,
     /// The user of this cluster that runs the rounds.
     pub user: String,
-    /// True if that user may begin no round.
+    /// True if no new round may begin.
     pub is_paused: bool,
-    /// How often and how fast it copies.
+    /// How often and how fast the target copies.
     pub pace: MirrorPace,
-    /// When it became a target.
+    /// When the directory became a target.
     pub added: ClusterTime,
-    /// The last comparison of the checkpoint with its source, since the last resync.
+    /// The result of the latest verification against the source. A resync clears it.
     pub verified: Option<MirrorVerdict>,
     /// The last complete round. While no round is open, the tree equals its snapshot.
     pub checkpoint: Option<MirrorCheckpoint>,
-    /// The round that has begun, and is not complete.
+    /// The round in progress, if any.
     pub round: Option<MirrorRound>,
 }
 
 /// How often and how fast a target copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPace {
-    /// The time from the start of one round to that of the next, at least [`MirrorPace::INTERVAL_MIN`].
+    /// The time between the starts of two rounds, at least [`MirrorPace::INTERVAL_MIN`].
     pub interval: Duration,
     /// The bandwidth limit for reading file contents from the source.
     pub bytes_per_second_max: Option<NonZeroU64>,
@@ -75,7 +78,7 @@ pub struct MirrorPace {
 /// The result of comparing a checkpoint with its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorVerdict {
-    /// When it was recorded.
+    /// When the result was recorded.
     pub time: ClusterTime,
     /// The number of names that differ.
     pub differences: u64,
@@ -84,27 +87,31 @@ pub struct MirrorVerdict {
 /// Identifies a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorSource {
-    /// Its cluster.
+    /// The source cluster.
     pub cluster: ClusterId,
-    /// Its directory there.
+    /// The mirrored directory in the source cluster.
     pub root: InodeId,
 }
 
-/// A snapshot of the source, as the goal of a round.
+/// The source snapshot that a round copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorGoal {
-    /// Its id. The checkpoint gets the same one.
+    /// The snapshot's id. The target's checkpoint gets the same id.
     pub id: SnapshotId,
-    /// When it was taken, by the clock of the source.
+    /// When the snapshot was taken, by the source's clock.
     pub time: WallTime,
-    /// True if the source was demoted before the snapshot was taken. The snapshot then has the final state of the source.
+    /// True if the source was demoted before the snapshot was taken.
+    ///
+    /// The snapshot then has the final state of the source.
     pub is_last: bool,
 }
 
-/// A round that is not complete.
+/// A mirror round in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorRound {
-    /// The snapshot that the round copies. If it is the goal of the checkpoint, the round restores the checkpoint.
+    /// The snapshot that the round copies.
+    ///
+    /// If this is the checkpoint's goal, the round rolls the tree back to the checkpoint.
     pub goal: MirrorGoal,
     /// When the goal was first recorded.
     pub began: ClusterTime,
@@ -119,33 +126,35 @@ pub struct MirrorRound {
 /// How the next round of a target starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoundStart {
-    /// It finishes the open round, which has this goal.
+    /// Finish the open round, which has this goal.
     Resume(MirrorGoal),
-    /// It restores the checkpoint first, and then takes a new goal.
+    /// Roll back to the checkpoint, and then copy a new snapshot.
     Restore,
-    /// It takes a new goal.
+    /// Copy a new snapshot.
     Fresh,
 }
 
-/// A complete round.
+/// The record of a completed mirror round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorCheckpoint {
-    /// The snapshot of the source that it has copied.
+    /// The source snapshot that the round copied.
     pub goal: MirrorGoal,
-    /// When its goal was first recorded. The time since then is the lag.
+    /// When the round's goal was first recorded. The mirror's lag is measured from here.
     pub began: ClusterTime,
     /// The number of the snapshot [`LATEST_SNAPSHOT`].
     pub number: CommitNumber,
-    /// False after [`MirrorChange::Resync`]. The next round then compares both trees, and does not start from this checkpoint.
+    /// True if the next round can start from this checkpoint.
+    ///
+    /// [`MirrorChange::Resync`] clears it, so that the next round compares both trees in full.
     pub is_common: bool,
 }
 
-/// Changes the role of a directory. Only an administrator can do that.
+/// Changes a directory's role in a mirror. Only administrators may do this.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeMirror {
     /// The directory.
     pub directory: FileTarget,
-    /// What to do.
+    /// The change to make.
     pub change: MirrorChange,
 }
 
@@ -156,13 +165,15 @@ pub enum MirrorChange {
     Allow(String),
     /// Makes the directory a target.
     Add(NewTarget),
-    /// Stops the running round of a target, and allows no further one.
+    /// Stops a target's running round, and prevents new rounds.
     Pause,
     /// Ends a pause.
     Resume,
     /// Changes how often and how fast a target copies.
     SetPace(MirrorPace),
-    /// Holds the checkpoint of a target, and makes the next round compare both trees. The source may be another one.
+    /// Makes a target's next round compare both trees in full.
+    ///
+    /// Also puts a hold on the checkpoint's snapshot. The given source may differ from the previous one.
     Resync(MirrorSource),
     /// Makes a source read-only.
     Demote,
@@ -173,14 +184,16 @@ pub enum MirrorChange {
     },
     /// Confirms the role after a recovery.
     Confirm,
-    /// Makes it an ordinary root. Its files and snapshots stay. Like a promotion, this disables the user of a target.
+    /// Turns the directory back into an ordinary snapshot root.
+    ///
+    /// Its files and snapshots stay. Like a promotion, this disables a target's user.
     Remove,
 }
 
-/// What a new target needs.
+/// The configuration of a new mirror target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTarget {
-    /// What it copies.
+    /// The directory to copy.
     pub source: MirrorSource,
     /// See [`TargetRole::user`]. It needs the rights `list`, `read` and `write`.
     pub user: String,
@@ -188,9 +201,13 @@ pub struct NewTarget {
     pub pace: MirrorPace,
     /// If true, the directory gets [`NewTarget::SCHEDULE`] unless it has a schedule.
     pub needs_schedule: bool,
-    /// A snapshot that both sides have. Without one, everything in the directory counts as a local change.
+    /// A snapshot that both sides have.
+    ///
+    /// Without one, everything in the directory counts as a local change.
     pub common: Option<SnapshotId>,
-    /// The name of a held snapshot that preserves the local changes since `common`. Without it, the request is refused if there are any.
+    /// The name of a held snapshot that preserves the local changes since `common`.
+    ///
+    /// Without it, the request is refused if there are any.
     pub keep: Option<String>,
 }
 
@@ -201,41 +218,49 @@ pub struct TakeMirrorSnapshot {
     pub directory: FileTarget,
 }
 
-/// Begins or completes a round. The key of the request must have a session, except for [`RoundStep::Verified`].
+/// Begins or completes a round.
+///
+/// The request key must name a session, except for [`RoundStep::Verified`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceMirror {
     /// The target.
     pub directory: FileTarget,
-    /// What to do.
+    /// The step to take.
     pub step: RoundStep,
 }
 
-/// A step of a round. The first two give the round to the session of their request, and take it from any other.
+/// A step of a mirror round.
+///
+/// `Begin` and `Restore` assign the round to the request's session, even if another session was running it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoundStep {
-    /// Begins a round, or resumes the one with this goal. A round without a base can also get another goal.
+    /// Begins a round, or resumes the open round if it has this goal.
+    ///
+    /// An open round without a base can also switch to a new goal.
     Begin {
-        /// The id of [`TargetRole::base`], as the caller has seen it before it chose the goal.
+        /// The id of [`TargetRole::base`] that the caller saw before it chose the goal.
         from: Option<SnapshotId>,
-        /// The goal.
+        /// The source snapshot to copy.
         goal: MirrorGoal,
     },
-    /// Gives up the goal of the open round. The round then restores the checkpoint.
+    /// Abandons the open round's goal. The round then rolls back to the checkpoint.
     Restore,
-    /// Takes the snapshot [`LATEST_SNAPSHOT`], because the tree equals the goal.
+    /// Reports that the tree equals the goal, and takes the snapshot [`LATEST_SNAPSHOT`].
     Complete,
     /// Records that this many names differ between the checkpoint and its source.
     Verified(u64),
 }
 
-/// Sets the attributes and digests of an inode of a target to exactly these values. Only the session of a round can do that.
+/// Overwrites the attributes and digests of an inode in a mirror target.
+///
+/// Only the session that runs the round may do this.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetMirroredFacts {
     /// The file or directory.
     pub inode: InodeId,
-    /// Its times, mode and owner. The type must be the one that it has.
+    /// The new times, mode and owner. The file type must not change.
     pub attributes: FileAttributes,
-    /// All its extended attributes.
+    /// The complete new set of extended attributes.
     pub extended: ExtendedAttributes,
     /// The digests of a file. They stay as they are if this is absent.
     pub digests: Option<Digests>,
@@ -243,7 +268,7 @@ pub struct SetMirroredFacts {
     pub is_kept: bool,
 }
 
-/// Why a request about a mirror, or a change in one, is refused.
+/// Why a mirror request, or a write to a mirrored directory, is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum MirrorRefusal {
@@ -286,25 +311,29 @@ pub enum MirrorRefusal {
 }
 
 impl Mirror {
-    /// Returns its state if it is a target.
+    /// Returns the target state, or `None` if the root is a source.
     #[must_use]
     pub fn target(&self) -> Option<&TargetRole> {
         if let MirrorRole::Target(target) = &self.role { Some(target) } else { None }
     }
 
-    /// Returns its state if it is a target that may run rounds.
+    /// Returns the target state, if the root may run rounds.
     ///
     /// # Errors
-    /// Says why it may not.
+    /// Fails if the root is not a target, is unconfirmed, or is paused.
     pub fn runnable_target(&self) -> Result<&TargetRole, MirrorRefusal> {
-        match self.target().ok_or(MirrorRefusal::NotTarget)? {
-            _ if self.is_unconfirmed => Err(MirrorRefusal::Unconfirmed),
-            target if target.is_paused => Err(MirrorRefusal::Paused),
-            target => Ok(target),
+        let target = self.target().ok_or(MirrorRefusal::NotTarget)?;
+        if self.is_unconfirmed {
+            return Err(MirrorRefusal::Unconfirmed);
         }
+        if target.is_paused {
+            return Err(MirrorRefusal::Paused);
+        }
+
+        Ok(target)
     }
 
-    /// Returns the session of the open round, which can change the root although that is read-only.
+    /// Returns the open round's session, which may write to the otherwise read-only root.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         self.target()?.round.as_ref()?.session
@@ -313,10 +342,13 @@ impl Mirror {
     /// Checks that programs can change the files of the root.
     ///
     /// # Errors
-    /// Says why it is read-only.
+    /// Fails if the root is unconfirmed, a target, or a demoted source.
     pub fn check_writable(&self) -> Result<(), MirrorRefusal> {
+        if self.is_unconfirmed {
+            return Err(MirrorRefusal::Unconfirmed);
+        }
+
         match self.role {
-            _ if self.is_unconfirmed => Err(MirrorRefusal::Unconfirmed),
             MirrorRole::Source(SourceRole { is_demoted: false, .. }) => Ok(()),
             MirrorRole::Source(_) | MirrorRole::Target(_) => Err(MirrorRefusal::ReadOnly),
         }
@@ -335,7 +367,9 @@ impl Default for MirrorPace {
 }
 
 impl NewTarget {
-    /// The usual schedule of a target. Its snapshots outlast the deletion or the encryption of all files at the source.
+    /// The default snapshot schedule of a target.
+    ///
+    /// These snapshots preserve the data if all files at the source are deleted or encrypted.
     pub const SCHEDULE: SnapshotSchedule = SnapshotSchedule { hourly: 24, daily: 7, weekly: 0, monthly: 0 };
 }
 
@@ -361,7 +395,9 @@ impl TargetRole {
         now.since(self.checkpoint.map_or(self.added, |checkpoint| checkpoint.began))
     }
 
-    /// Decides how the next round starts. `source_has` tells whether the source still has a snapshot.
+    /// Decides how the next round starts.
+    ///
+    /// `source_has` returns true if the source still has the given snapshot.
     #[must_use]
     pub fn next_start(&self, source_has: impl Fn(SnapshotId) -> bool) -> RoundStart {
         match &self.round {
@@ -369,7 +405,7 @@ impl TargetRole {
             Some(_) if self.is_restoring() => RoundStart::Restore,
             Some(round) if source_has(round.goal.id) => RoundStart::Resume(round.goal),
             Some(_) if self.base().is_some() => RoundStart::Restore,
-            // Without a base, a round compares what it finds in the tree, so it can get another goal.
+            // Without a base, a round compares the whole tree, so it can switch to a new goal.
             Some(_) => RoundStart::Fresh,
         }
     }
@@ -377,13 +413,15 @@ impl TargetRole {
     /// Returns true if the open round restores the checkpoint.
     #[must_use]
     pub fn is_restoring(&self) -> bool {
-        self.round.as_ref().zip(self.checkpoint).is_some_and(|(round, checkpoint)| round.goal.id == checkpoint.goal.id)
+        let (Some(round), Some(checkpoint)) = (&self.round, &self.checkpoint) else { return false };
+        round.goal.id == checkpoint.goal.id
     }
 }
 
 impl MirrorGoal {
-    /// Returns the name of the directory in the root that has the temporary names of a round. It cannot clash with a name in
-    /// the snapshot, because nobody knows the id before the snapshot is taken.
+    /// Returns the name of the directory in the root that holds a round's temporary entries.
+    ///
+    /// It cannot clash with a name in the snapshot, because the id is unknown until the snapshot is taken.
     #[must_use]
     pub fn work_directory(&self) -> String {
         format!(".mirror-{}", self.id)
@@ -391,7 +429,7 @@ impl MirrorGoal {
 }
 
 impl fmt::Display for MirrorChange {
-    /// Writes what follows "has" and precedes "of DIRECTORY".
+    /// Writes the action for a sentence of the form "USER has ACTION of DIRECTORY".
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             MirrorChange::Allow(user) => write!(f, "allowed {user} a mirror"),

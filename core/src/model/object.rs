@@ -13,23 +13,24 @@ use std::str::FromStr;
 
 /// The prefix of the names of all extended attributes that S3 sets.
 pub const S3_ATTRIBUTES: &str = "user.s3.";
-/// Begins the name of the extended attribute of each tag.
+/// The prefix of the extended attributes that store tags.
 pub const TAG_ATTRIBUTE: &str = "user.s3.tag.";
-/// Begins the name of the extended attribute of each `x-amz-meta-` header.
+/// The prefix of the extended attributes that store `x-amz-meta-` headers.
 pub const METADATA_ATTRIBUTE: &str = "user.s3.meta.";
-/// Begins the name of the extended attribute of each stored HTTP header, such as `content-type`.
+/// The prefix of the extended attributes that store HTTP headers, such as `content-type`.
 pub const HEADER_ATTRIBUTE: &str = "user.s3.header.";
 
-/// Returns true if an extended attribute is a header or user metadata. A client may need these to read the bytes of an object.
+/// Returns true if an extended attribute is an HTTP header or user metadata.
+///
+/// A client may need these attributes to interpret an object's contents.
 #[must_use]
 pub fn describes_bytes(attribute: &str) -> bool {
     attribute.starts_with(HEADER_ATTRIBUTE) || attribute.starts_with(METADATA_ATTRIBUTE)
 }
 
-/// Returns true if an extended attribute is a header or user metadata that is wrong once the file has other bytes.
+/// Returns true if an S3 attribute becomes stale when the file's contents change.
 ///
-/// Programs choose the names of metadata freely. These are the words that they use for digests, sizes, times and encryption: rclone
-/// has `mtime` and `md5chksum`, s3cmd has `s3cmd-attrs`, and the encryption clients of Amazon have `x-amz-iv`.
+/// Programs name their metadata freely, so this looks for common words for digests, sizes, times and encryption. For example, rclone uses `mtime` and `md5chksum`, s3cmd uses `s3cmd-attrs`, and Amazon's encryption clients use `x-amz-iv`.
 #[must_use]
 pub fn depends_on_bytes(attribute: &str) -> bool {
     const WORDS: [&str; 12] = [
@@ -46,27 +47,32 @@ pub fn depends_on_bytes(attribute: &str) -> bool {
         "sha",
         "size",
     ];
-    const BEGINNINGS: [&str; 7] = ["blake", "crc", "md5", "sha1", "sha2", "sha3", "sha5"];
-    let is_known = |word: &str| WORDS.contains(&word) || BEGINNINGS.iter().any(|start| word.starts_with(start));
+    const PREFIXES: [&str; 7] = ["blake", "crc", "md5", "sha1", "sha2", "sha3", "sha5"];
+
+    let is_known = |word: &str| WORDS.contains(&word) || PREFIXES.iter().any(|prefix| word.starts_with(prefix));
     match attribute.strip_prefix(METADATA_ATTRIBUTE) {
         Some(name) => name.starts_with("x-amz-") || name.split(['-', '_', '.']).any(is_known),
         None => attribute.strip_prefix(HEADER_ATTRIBUTE) == Some("content-encoding"),
     }
 }
 
-/// Names an object. Requests fail with [`BucketRefusal::NoSuchBucket`] if the directory is no bucket.
+/// Identifies an object by its bucket and key.
+///
+/// Requests fail with [`BucketRefusal::NoSuchBucket`] if the directory is not a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectKey {
     /// The directory of the bucket.
     pub bucket: InodeId,
     /// The name below that directory.
     pub name: FileName,
-    /// True if the key ends with a slash. It then names a directory that stays when it is empty, which has no versions.
+    /// True if the key ends with a slash.
+    ///
+    /// Such a key names an explicit directory, and has no versions.
     pub is_directory: bool,
 }
 
 impl ObjectKey {
-    /// Returns the object with this key, or the reason why no file can have it as its name.
+    /// Parses an S3 key. Fails if the key is not a valid file path.
     pub fn new(bucket: InodeId, key: &str) -> Result<ObjectKey, InvalidName> {
         let directory = key.strip_suffix('/');
         Ok(ObjectKey { bucket, name: FileName::new(directory.unwrap_or(key))?, is_directory: directory.is_some() })
@@ -78,7 +84,7 @@ impl ObjectKey {
         FilePath { start: self.bucket, name: self.name.clone(), parents: Parents::Implicit }
     }
 
-    /// Returns the key as a listing has it.
+    /// Returns the key as listings show it, with a trailing slash for a directory.
     #[must_use]
     pub fn text(&self) -> NameBytes {
         if self.is_directory { self.name.prefix() } else { (&self.name).into() }
@@ -91,38 +97,44 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// Identifies a version of an object among those of its key. Its text is `null`, or 16 hexadecimal digits.
+/// An S3 version id, written as `null` or as 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ObjectVersion {
     /// The version that was stored while versioning was not enabled.
     Null,
-    /// The version or delete marker that this commit has created.
+    /// The version or delete marker that this commit created.
     Id(CommitNumber),
 }
 
-/// Identifies a multipart upload. Later ones have higher ids. Its text is 16 hexadecimal digits.
+/// The id of a multipart upload, written as 16 hexadecimal digits.
+///
+/// Later uploads have higher ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MultipartId(pub u64);
 
-/// An entity tag. Its text has no quotes: 32 hexadecimal digits, and a hyphen with `parts` unless it is an MD5 of the bytes.
+/// An HTTP entity tag.
+///
+/// It is written without quotes, as 32 hexadecimal digits followed by `-` and `parts` if that is present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Etag {
-    /// The MD5 of the bytes, or that of the digests of the parts, or a digest of the revision.
+    /// The MD5 of the contents, the MD5 of the parts' digests, or a digest of the revision.
     pub digest: [u8; 16],
     /// The number of parts; zero for a digest of the revision, and absent for the MD5 of the bytes.
     pub parts: Option<u16>,
 }
 
-/// Error: a text is no ETag, version id or upload id of this system.
+/// The error for a string that is not a valid ETag, version id or upload id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is not an id that the cluster has given out")]
 pub struct InvalidObjectId;
 
 impl Etag {
-    /// The ETag of an object without bytes: the MD5 of the empty message (RFC 1321, appendix A.5).
+    /// The ETag of an empty object: the MD5 of the empty message (RFC 1321, appendix A.5).
     pub const EMPTY: Etag = Etag { digest: 0xd41d8cd98f00b204e9800998ecf8427e_u128.to_be_bytes(), parts: None };
 
-    /// Returns the ETag of bytes whose MD5 is not known. It ends with `-0`, so that no client takes it for one.
+    /// Derives an ETag from a revision, for contents whose MD5 is unknown.
+    ///
+    /// The ETag ends with `-0`, so that clients do not mistake it for an MD5.
     #[must_use]
     pub fn of_revision(revision: Revision) -> Etag {
         let mut digest = [0; 16];
@@ -131,25 +143,35 @@ impl Etag {
     }
 }
 
-fn hexadecimal(text: &str, digits: usize) -> Result<u128, InvalidObjectId> {
+/// Parses a number of exactly `digits` hexadecimal digits.
+fn parse_hex(text: &str, digits: usize) -> Result<u128, InvalidObjectId> {
     let is_valid = text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    u128::from_str_radix(text, 16).ok().filter(|_| is_valid).ok_or(InvalidObjectId)
+    if !is_valid {
+        return Err(InvalidObjectId);
+    }
+
+    u128::from_str_radix(text, 16).map_err(|_| InvalidObjectId)
 }
 
 impl FromStr for Etag {
     type Err = InvalidObjectId;
 
     fn from_str(text: &str) -> Result<Etag, InvalidObjectId> {
-        let (digest, parts) = text.split_once('-').map_or((text, None), |(digest, parts)| (digest, Some(parts)));
-        let parts = parts.map(str::parse).transpose().map_err(|_| InvalidObjectId)?;
-        Ok(Etag { digest: hexadecimal(digest, 32)?.to_be_bytes(), parts })
+        let (digest, parts) = match text.split_once('-') {
+            Some((digest, parts)) => (digest, Some(parts.parse::<u16>().map_err(|_| InvalidObjectId)?)),
+            None => (text, None),
+        };
+        Ok(Etag { digest: parse_hex(digest, 32)?.to_be_bytes(), parts })
     }
 }
 
 impl fmt::Display for Etag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.digest))?;
-        self.parts.map_or(Ok(()), |parts| write!(f, "-{parts}"))
+        if let Some(parts) = self.parts {
+            write!(f, "-{parts}")?;
+        }
+        Ok(())
     }
 }
 
@@ -157,7 +179,7 @@ impl FromStr for MultipartId {
     type Err = InvalidObjectId;
 
     fn from_str(text: &str) -> Result<MultipartId, InvalidObjectId> {
-        Ok(MultipartId(hexadecimal(text, 16)? as u64))
+        Ok(MultipartId(parse_hex(text, 16)? as u64))
     }
 }
 
@@ -173,7 +195,7 @@ impl FromStr for ObjectVersion {
     fn from_str(text: &str) -> Result<ObjectVersion, InvalidObjectId> {
         match text {
             "null" => Ok(ObjectVersion::Null),
-            _ => Ok(ObjectVersion::Id(CommitNumber(hexadecimal(text, 16)? as u64))),
+            _ => Ok(ObjectVersion::Id(CommitNumber(parse_hex(text, 16)? as u64))),
         }
     }
 }
@@ -203,48 +225,51 @@ pub enum ChecksumAlgorithm {
 pub struct ChecksumKind {
     /// The algorithm.
     pub algorithm: ChecksumAlgorithm,
-    /// True if it is the checksum of the checksums of the parts, and false if it is that of all bytes.
+    /// True if the checksum covers the parts' checksums instead of the object's bytes.
     pub is_composite: bool,
 }
 
 /// A checksum that a gateway has verified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectChecksum {
-    /// How it is computed.
+    /// How the checksum is computed.
     pub kind: ChecksumKind,
-    /// At most 32 bytes. A CRC is big-endian.
+    /// The checksum, at most 32 bytes long. A CRC is big-endian.
     pub value: Vec<u8>,
 }
 
-/// The digests of the bytes of an object or part. Every edit clears them; a whole copy and a merge keep them.
+/// The digests of an object's or part's contents.
+///
+/// Every edit clears them. Copying a whole file and merging extents keep them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digests {
     /// The ETag.
     pub etag: Etag,
-    /// A further checksum, if the writer has asked for one.
+    /// An additional checksum, if the writer requested one.
     pub checksum: Option<ObjectChecksum>,
 }
 
-/// Who can end a retention early.
+/// The S3 retention mode, which decides whether a retention can end early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetentionMode {
-    /// A caller with `manage` that asks for it.
+    /// A caller with `manage` can explicitly bypass the retention.
     Governance,
-    /// Nobody.
+    /// No user can end the retention early.
     Compliance,
 }
 
-/// Protects a version until a time. It ends when the clock shows that time, and as much cluster time has passed as was left
-/// when it was set. So a wrong clock cannot end it early.
+/// Protects an object version from deletion until a given time.
+///
+/// The retention ends only when the wall clock has reached that time and its full duration has also passed in cluster time. So a wrong clock cannot end it early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRetention {
-    /// Who can end it early.
+    /// Whether the retention can be bypassed.
     pub mode: RetentionMode,
-    /// When it ends.
+    /// When the retention ends.
     pub until: WallTime,
 }
 
-/// What protects a version from being deleted.
+/// The retention and legal hold that protect a version from deletion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectLock {
     /// The retention, if there is one. It may have ended.
@@ -258,7 +283,7 @@ pub struct ObjectLock {
 pub enum EtagPattern {
     /// `*`, which matches every object.
     Any,
-    /// These ETags. Texts that no object can have are left out, so the list may be empty.
+    /// Any of these ETags. Malformed ETags are dropped, so the list may be empty.
     OneOf(Vec<Etag>),
 }
 
@@ -273,98 +298,116 @@ impl EtagPattern {
     }
 }
 
-/// What an object must be for a change to take effect. Otherwise: [`BucketRefusal::ConditionFailed`].
+/// The preconditions for changing an object.
+///
+/// If one does not hold, the request fails with [`BucketRefusal::ConditionFailed`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectCondition {
-    /// The object matches. If there is none, a write fails with [`NotFound`](crate::refusal::Refusal::NotFound).
+    /// The object's ETag must match this pattern.
+    ///
+    /// If the object does not exist, a write fails with [`NotFound`](crate::refusal::Refusal::NotFound).
     pub if_match: Option<EtagPattern>,
-    /// No object matches.
+    /// The object must be absent, or its ETag must not match this pattern.
     pub if_none_match: Option<EtagPattern>,
-    /// The object has this size in bytes.
+    /// The object must have this size in bytes.
     pub size: Option<u64>,
-    /// The object was last modified in this second since 1970.
+    /// The object must have this modification time, in seconds since 1970.
     pub modified_second: Option<i64>,
 }
 
-/// What a new object has besides its bytes.
+/// The metadata of a new object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectProperties {
-    /// Its headers, user metadata and tags. See [`HEADER_ATTRIBUTE`], [`METADATA_ATTRIBUTE`] and [`TAG_ATTRIBUTE`].
+    /// The headers, user metadata and tags.
+    ///
+    /// See [`HEADER_ATTRIBUTE`], [`METADATA_ATTRIBUTE`] and [`TAG_ATTRIBUTE`].
     pub extended: ExtendedAttributes,
-    /// Its protection. Anything but the default needs a bucket with object lock.
+    /// The retention and legal hold. Setting either needs a bucket with object lock.
     pub lock: ObjectLock,
 }
 
-/// The target of a commit that creates an object. It gets its owner and its mode like any file without a source.
+/// The target of a commit that creates an object.
+///
+/// The object gets the same default owner and mode as any new file that specifies none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewObject {
-    /// Its key, which must not name a directory.
+    /// The object's key, which must not name a directory.
     pub key: ObjectKey,
-    /// What the present object must be.
+    /// The preconditions on the key's current object.
     pub condition: ObjectCondition,
-    /// Its digests. If absent, a whole copy has those of its source.
+    /// The object's digests. If absent, a copy of a whole file keeps the source's digests.
     pub digests: Option<Digests>,
-    /// Its attributes and its lock.
+    /// The object's attributes and lock.
     pub properties: ObjectProperties,
 }
 
-/// The target of a commit that stores a part of a multipart upload. It replaces the part with the same number.
+/// The target of a commit that stores a part of a multipart upload.
+///
+/// It replaces the part with the same number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewPart {
     /// The upload.
     pub upload: Multipart,
-    /// From 1 to [`PARTS_MAX`](crate::limit::PARTS_MAX).
+    /// The part number, from 1 to [`PARTS_MAX`](crate::limit::PARTS_MAX).
     pub number: u16,
-    /// Its digests. If absent, a whole copy has those of its source.
+    /// The part's digests. If absent, a copy of a whole file keeps the source's digests.
     pub digests: Option<Digests>,
 }
 
-/// Describes the version that a change has stored.
+/// Describes the object version or part that a request stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredObject {
-    /// Its version; absent if the bucket has never had versioning, and for a part.
+    /// The version id; absent for a part, or if the bucket never had versioning.
     pub version: Option<ObjectVersion>,
-    /// Its digests.
+    /// The ETag and checksum.
     pub digests: Digests,
-    /// The time of its last commit.
+    /// The time of the object's last commit.
     pub modified: FileTime,
 }
 
-/// Creates the directory of a key that ends with a slash. If it exists, it stays from now on, and gets these attributes.
+/// Creates the directory for a key that ends with a slash.
+///
+/// An existing directory gets these attributes, and from then on stays when it is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutDirectory {
     /// The key.
     pub key: ObjectKey,
-    /// What the present object must be.
+    /// The preconditions on the key's current object.
     pub condition: ObjectCondition,
-    /// Its headers, user metadata and tags.
+    /// The directory's headers, user metadata and tags.
     pub extended: ExtendedAttributes,
 }
 
-/// Deletes objects or versions, each on its own. Returns a [`DeletionResult`] for each.
+/// Deletes objects or versions independently, and returns a [`DeletionResult`] for each.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteObjects {
-    /// At most [`DELETED_FILES_MAX`](crate::limit::DELETED_FILES_MAX), all in the same bucket.
+    /// At most [`DELETED_FILES_MAX`](crate::limit::DELETED_FILES_MAX) objects, all in one bucket.
     pub objects: Vec<DeleteObject>,
-    /// True if retentions in governance mode do not count where the caller has `manage`.
+    /// True to bypass governance-mode retentions on objects that the caller may manage.
     pub bypasses_governance: bool,
 }
 
-/// One object of [`DeleteObjects`]. Deleting what does not exist succeeds, whatever the condition says.
+/// One object of [`DeleteObjects`].
+///
+/// Deleting a missing object succeeds, regardless of the condition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteObject {
     /// The key.
     pub key: ObjectKey,
-    /// The version or delete marker to remove for good. If absent, a bucket with versioning gets a delete marker.
+    /// The version or delete marker to remove permanently.
+    ///
+    /// If absent, a bucket with versioning gets a delete marker.
     pub version: Option<ObjectVersion>,
-    /// What the object or version must be.
+    /// The preconditions on the object or version.
     pub condition: ObjectCondition,
 }
 
-/// The delete marker that a deletion has created or removed, if any, or why it was refused.
+/// The outcome of one deletion, with the delete marker that it created or removed, if any.
 pub type DeletionResult = Result<Option<ObjectVersion>, BucketRefusal>;
 
-/// Changes the tags or the lock of a version. Returns its id, unless the bucket has never had versioning.
+/// Changes the tags or the lock of a version.
+///
+/// Returns its id, unless the bucket has never had versioning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeObject {
     /// The key.
@@ -375,12 +418,14 @@ pub struct ChangeObject {
     pub change: ObjectChange,
 }
 
-/// A change of a version that leaves its bytes as they are. All need `write`, and those that weaken a lock need `manage`.
+/// A change to the metadata of an object version.
+///
+/// Every change needs `write`. Weakening a lock also needs `manage`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectChange {
     /// Replaces all tags.
     Tags(BTreeMap<String, String>),
-    /// Sets or removes the retention. One that is in force can only be extended.
+    /// Sets or removes the retention. An active retention can only be extended.
     Retention {
         /// The new retention.
         retention: Option<ObjectRetention>,
@@ -394,9 +439,9 @@ pub enum ObjectChange {
 /// Names a multipart upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Multipart {
-    /// The key of the object that it creates.
+    /// The key of the object that the upload creates.
     pub key: ObjectKey,
-    /// Its id.
+    /// The upload's id.
     pub id: MultipartId,
 }
 
@@ -406,25 +451,29 @@ impl fmt::Display for Multipart {
     }
 }
 
-/// Starts a multipart upload. It is aborted if it gets no part for [`MULTIPART_IDLE_DAYS`](crate::limit::MULTIPART_IDLE_DAYS).
+/// Starts a multipart upload.
+///
+/// It is aborted if it gets no part for [`MULTIPART_IDLE_DAYS`](crate::limit::MULTIPART_IDLE_DAYS).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateMultipart {
     /// The key, which must not name a directory.
     pub key: ObjectKey,
-    /// What the object gets.
+    /// The metadata of the future object.
     pub properties: ObjectProperties,
     /// The checksum that the object gets, if any.
     pub checksum: Option<ChecksumKind>,
 }
 
-/// Joins parts into an object, without moving bytes. While that is the current object, a repetition gets the same result.
+/// Joins the parts of an upload into an object, without moving data.
+///
+/// Repeating the request returns the same result as long as that object is the current version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteMultipart {
     /// The upload.
     pub upload: Multipart,
     /// The number and the [`Etag::digest`] of each part, in ascending order. Other parts are freed.
     pub parts: Vec<(u16, [u8; 16])>,
-    /// What the present object must be.
+    /// The preconditions on the key's current object.
     pub condition: ObjectCondition,
     /// The digests of the object.
     pub digests: Digests,
@@ -437,18 +486,18 @@ pub struct AbortMultipart {
     pub upload: Multipart,
 }
 
-/// Describes a part of a multipart upload, or of the object that it has become.
+/// Describes a part of a multipart upload, or of a completed multipart object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartInfo {
-    /// Its number. The parts of an object are numbered from 1 without gaps.
+    /// The part number. The parts of a completed object are numbered from 1 without gaps.
     pub number: u16,
-    /// The offset of its first byte in the object; zero in an upload.
+    /// The part's offset in the object; zero while the upload is incomplete.
     pub offset: u64,
-    /// Its size in bytes.
+    /// The part's size in bytes.
     pub size: u64,
-    /// Its digests.
+    /// The part's ETag and checksum.
     pub digests: Digests,
-    /// When it was stored.
+    /// When the part was stored.
     pub modified: FileTime,
 }
 
@@ -461,9 +510,13 @@ mod tests {
         let of_parts = Etag { parts: Some(10_000), ..Etag::EMPTY };
         assert_eq!(Etag::EMPTY.to_string(), "d41d8cd98f00b204e9800998ecf8427e");
         assert_eq!(of_parts.to_string().parse(), Ok(of_parts));
+
         for version in [ObjectVersion::Null, ObjectVersion::Id(CommitNumber(u64::MAX))] {
             assert_eq!(version.to_string().parse(), Ok(version));
         }
-        assert!(["", "1", "+000000000000001", "00000000000000001"].iter().all(|it| it.parse::<MultipartId>().is_err()));
+
+        assert!(
+            ["", "1", "+000000000000001", "00000000000000001"].iter().all(|text| text.parse::<MultipartId>().is_err())
+        );
     }
 }

@@ -5,19 +5,20 @@ use crate::name::FileName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A name relative to a directory. If the directory is gone, the request fails with
-/// [`Refusal::DirectoryGone`](crate::refusal::Refusal::DirectoryGone).
+/// A name relative to a directory.
+///
+/// If the directory is gone, the request fails with [`Refusal::DirectoryGone`](crate::refusal::Refusal::DirectoryGone).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilePath {
     /// The directory in which the path starts.
     pub start: InodeId,
     /// The name below that directory.
     pub name: FileName,
-    /// What happens to the directories on the path.
+    /// Whether parent directories are created and removed automatically.
     pub parents: Parents,
 }
 
-/// What a request does with the directories above a name that it adds or removes.
+/// How a request treats the parent directories of a name that it adds or removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Parents {
     /// Missing directories are created, and disappear with their last entry, as in an object store.
@@ -35,7 +36,7 @@ impl FilePath {
 }
 
 impl From<FileName> for FilePath {
-    /// Returns the path of a whole name, as the command line uses it.
+    /// Returns a path that starts at the root, as the command line uses it.
     fn from(name: FileName) -> FilePath {
         FilePath { start: InodeId::ROOT, name, parents: Parents::Implicit }
     }
@@ -53,11 +54,13 @@ impl fmt::Display for FilePath {
 /// Identifies a file or directory in a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileTarget {
-    /// What has this name now.
+    /// The file or directory that is currently at this path.
     Path(FilePath),
     /// This inode. A file is also found while it is in the trash.
     Inode(InodeId),
-    /// The current revision of a file, or the last one of a version in the trash. It can only be read.
+    /// A file's current revision, or the final revision of a version in the trash.
+    ///
+    /// This target is read-only.
     Revision(Revision),
 }
 

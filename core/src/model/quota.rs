@@ -7,7 +7,7 @@ use crate::unit::ByteCount;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The limits of a directory. Without any, it has no quota.
+/// The limits of a directory. If both are absent, the directory has no quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
     /// The limit for the data of all files below the directory, in bytes and before redundancy.
@@ -25,7 +25,9 @@ pub enum QuotaKind {
     Files,
 }
 
-/// Changes the quota of a directory, and returns the new one. It may be below the usage.
+/// Changes a directory's quota, and returns the new one.
+///
+/// The new limits may be lower than the current usage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetQuota {
     /// The directory.
@@ -39,9 +41,9 @@ pub struct SetQuota {
 pub struct ChangedQuota {
     /// The directory.
     pub place: EventPlace,
-    /// Its limits before the change.
+    /// The limits before the change.
     pub before: Quota,
-    /// Its limits now.
+    /// The limits after the change.
     pub after: Quota,
 }
 
@@ -60,36 +62,43 @@ pub enum LimitChange {
     /// The limit stays as it is.
     #[default]
     Keep,
-    /// This is the new limit. `None` lifts it.
+    /// Sets the limit, or removes it if `None`.
     Set(Option<u64>),
 }
 
-/// Gives up an open upload, and frees its chunks and its reservation. Returns false if it is not open.
+/// Aborts an open upload, and frees its chunks and its quota reservation.
+///
+/// Returns false if the upload is not open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbortUpload {
     /// The blob that the upload creates.
     pub blob: BlobNumber,
-    /// If given, the upload is aborted only while it has this random id. So a run that has failed does not abort the run that
-    /// has resumed it.
+    /// If set, the upload is aborted only if it still has this random id.
+    ///
+    /// This prevents a failed client from aborting an upload that another client has resumed.
     pub nonce: Option<UploadNonce>,
 }
 
-/// The quota that a request would exceed. All numbers are bytes, or files and directories.
+/// The quota that a request would exceed.
+///
+/// Depending on `kind`, all amounts count either bytes or files and directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaExcess {
     /// The directory with the quota.
     pub inode: InodeId,
-    /// Its whole name; empty for the root. It is `#` and the id if the caller may not see it.
+    /// The directory's full path; empty for the root.
+    ///
+    /// If the caller may not see the path, this is `#` followed by the inode id.
     pub directory: NameBytes,
-    /// Which of its limits is too low.
+    /// Which limit would be exceeded.
     pub kind: QuotaKind,
-    /// That limit.
+    /// The value of the limit.
     pub limit: u64,
     /// The usage without the request.
     pub used: u64,
-    /// What other open uploads have reserved.
+    /// The amount that other open uploads have reserved.
     pub reserved: u64,
-    /// What the request needs in addition.
+    /// The additional amount that the request needs.
     pub needed: u64,
 }
 
@@ -135,11 +144,20 @@ impl fmt::Display for Quota {
 
 impl fmt::Display for QuotaExcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (show, unit): (fn(u64) -> String, _) = match self.kind {
-            QuotaKind::Bytes => (|bytes| ByteCount(bytes).to_string(), ""),
-            QuotaKind::Files => (|files| files.to_string(), " files and directories"),
+        let show = |amount: u64| match self.kind {
+            QuotaKind::Bytes => ByteCount(amount).to_string(),
+            QuotaKind::Files => amount.to_string(),
         };
-        let [limit, used, reserved, needed] = [self.limit, self.used, self.reserved, self.needed].map(show);
+        let unit = match self.kind {
+            QuotaKind::Bytes => "",
+            QuotaKind::Files => " files and directories",
+        };
+
+        let limit = show(self.limit);
+        let used = show(self.used);
+        let reserved = show(self.reserved);
+        let needed = show(self.needed);
+
         write!(f, "the quota of {}/ is exceeded: {used} of {limit}{unit} used", self.directory)?;
         if self.reserved > 0 {
             write!(f, ", {reserved} reserved by unfinished uploads")?;
@@ -149,14 +167,18 @@ impl fmt::Display for QuotaExcess {
 }
 
 impl QuotaChange {
-    /// Returns the change of a user's quota. If `files` is absent, the file limit is one for each 16 KiB, as in mke2fs(8), and at
-    /// least 10,000. A limit of bytes alone would let the user fill the metadata with empty files.
+    /// Builds a change of a user's quota, with a default for the file limit.
+    ///
+    /// If `files` is absent, the limit is one file per 16 KiB, as in mke2fs(8), and at least 10,000. A byte limit alone would let the user fill the metadata with empty files.
     #[must_use]
     pub fn of_user(bytes: LimitChange, files: Option<LimitChange>) -> QuotaChange {
-        let usual = match bytes {
-            LimitChange::Set(bytes) => LimitChange::Set(bytes.map(|bytes| (bytes / (16 * 1024)).max(10_000))),
+        const BYTES_PER_FILE: u64 = 16 * 1024;
+        const FILES_MIN: u64 = 10_000;
+
+        let default_files = match bytes {
+            LimitChange::Set(bytes) => LimitChange::Set(bytes.map(|bytes| (bytes / BYTES_PER_FILE).max(FILES_MIN))),
             LimitChange::Keep => LimitChange::Keep,
         };
-        QuotaChange { bytes, files: files.unwrap_or(usual) }
+        QuotaChange { bytes, files: files.unwrap_or(default_files) }
     }
 }

@@ -1,8 +1,8 @@
-//! The references: everything that can keep the bytes of a blob. See ADR 0053.
+//! References to blobs: everything that prevents a blob from being freed. See ADR 0053.
 //!
 //! [`ReferenceKind`] is a closed list. Code that must cover all references matches it without a wildcard, or walks [`ReferenceKind::ALL`].
 //!
-//! Deliberately absent: the chunks that a recovery of the metadata does not know. Nobody can read them, and nothing repairs them.
+//! Chunks that are unknown after a metadata recovery deliberately have no reference. They cannot be read, and are not repaired.
 
 use super::{EventPlace, MultipartId, ObjectVersion};
 use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, SessionId};
@@ -19,26 +19,26 @@ pub enum ReferenceKind {
     OlderVersion,
     /// A part of a multipart upload.
     Part,
-    /// A file without a name that only a session keeps.
+    /// A deleted file that a session still holds open.
     Held,
     /// A deleted, replaced or overwritten file in the trash.
     Trash,
-    /// Bytes that a change has displaced. They stay for a short time, so that readers can finish.
+    /// Overwritten bytes, which stay for a short time so that readers can finish.
     Displaced,
     /// An open upload.
     Upload,
-    /// A file in a snapshot, which has changed or lost its name since.
+    /// A file in a snapshot that was changed or deleted after the snapshot was taken.
     Snapshot,
 }
 
 /// How the bytes of a reference count against the quotas above it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuotaEffect {
-    /// They count as used.
+    /// The bytes count as used.
     Used,
-    /// They count as reserved.
+    /// The bytes count as reserved.
     Reserved,
-    /// They do not count.
+    /// The bytes do not count.
     Exempt,
 }
 
@@ -55,7 +55,7 @@ impl ReferenceKind {
         ReferenceKind::Snapshot,
     ];
 
-    /// Returns the words for one and for several references of this kind.
+    /// Returns the singular and plural name of this kind, for messages.
     #[must_use]
     pub fn words(self) -> (&'static str, &'static str) {
         match self {
@@ -97,8 +97,9 @@ impl ReferenceKind {
         }
     }
 
-    /// Returns true if [`SetReferenceCopies`] can change the number of copies of a reference of this kind.
-    /// Displaced bytes have the number of their file, a held file has no directory to inherit from, and the client of an upload chooses it.
+    /// Returns true if [`SetReferenceCopies`] applies to this kind of reference.
+    ///
+    /// Displaced bytes use their file's replication factor, a held file has no directory to inherit one from, and an upload's client chooses its own.
     #[must_use]
     pub fn follows_replication(self) -> bool {
         match self {
@@ -112,7 +113,7 @@ impl ReferenceKind {
     }
 }
 
-/// The kind of a reference, with what tells it apart from others of the same name.
+/// The kind of a reference, with details that distinguish references with the same path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ReferenceRole {
     /// A file with a name.
@@ -121,7 +122,7 @@ pub enum ReferenceRole {
     OlderVersion(ObjectVersion),
     /// The part of a multipart upload with this number.
     Part(MultipartId, u16),
-    /// A file without a name. This is one of the sessions that keep it.
+    /// A deleted file, with one of the sessions that hold it open.
     Held(SessionId),
     /// A file in the trash.
     Trash,
@@ -129,7 +130,7 @@ pub enum ReferenceRole {
     Displaced,
     /// An open upload.
     Upload,
-    /// A file in a snapshot. Its name says in which.
+    /// A file in a snapshot. The file's path identifies the snapshot.
     Snapshot,
 }
 
@@ -149,7 +150,9 @@ impl ReferenceRole {
         }
     }
 
-    /// Returns the text that follows the name of the reference, with a space before it. It is empty for a file.
+    /// Returns the text to print after the reference's path, including a leading space.
+    ///
+    /// The text is empty for a file.
     #[must_use]
     pub fn suffix(self) -> String {
         match self {
@@ -167,9 +170,9 @@ impl ReferenceRole {
 /// Identifies a reference. A version keeps its id when its kind changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ReferenceId {
-    /// The version of a file that this commit has created.
+    /// The version of a file that this commit created.
     Version(InodeId, CommitNumber),
-    /// The blobs of such a version that only its displaced extents use.
+    /// The blobs that only the displaced extents of this file version use.
     Displaced(InodeId, CommitNumber),
     /// The open upload of this blob.
     Upload(BlobNumber),
@@ -189,15 +192,18 @@ impl ReferenceId {
     }
 }
 
-/// A reference with its name and role, as users see it. It is shown as `vault/db (version 000000000000002a)`.
+/// A reference with its name and role, as users see it.
+///
+/// It is shown as `vault/db (version 000000000000002a)`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BlobReference {
-    /// The whole name that it has, had or will get. That of an object is its bucket and its key. The name ends with a number if
-    /// the reference has no name, or if the caller may not list it.
+    /// The current, former or future full path. For an object, this is its bucket and key.
+    ///
+    /// The path ends with a number if the reference has no name, or if the caller may not list it.
     pub name: FileName,
-    /// What it is.
+    /// The kind of reference.
     pub role: ReferenceRole,
-    /// Its id in requests.
+    /// The id by which requests name the reference.
     pub id: ReferenceId,
 }
 
@@ -207,49 +213,53 @@ impl fmt::Display for BlobReference {
     }
 }
 
-/// Changes the number of copies of a reference. It is refused with `NotFound` unless [`ReferenceKind::follows_replication`].
+/// Changes the replication factor of a reference.
+///
+/// Refused with `NotFound` unless [`ReferenceKind::follows_replication`] is true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetReferenceCopies {
     /// The reference.
     pub reference: ReferenceId,
-    /// The number of copies. If absent, the reference gets as many as a new file with its name would.
+    /// The replication factor. Defaults to the factor of a new file at the same path.
     pub copies: Option<u8>,
 }
 
-/// Gives up a reference whose bytes are lost, so that it raises no alarm and no drain waits for it.
+/// Abandons a reference whose bytes are lost.
+///
+/// The reference then raises no alarm, and no drain waits for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GiveUp {
     /// The reference.
     pub reference: ReferenceId,
-    /// One of its groups with a chunk that has no copy. The cluster checks this.
+    /// A group of the reference in which a chunk has no replica. The cluster verifies this.
     pub lost: (BlobNumber, GroupIndex),
 }
 
 /// The result of [`GiveUp`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReferenceFate {
-    /// Nothing has changed, because each chunk has a copy on a node that is not dead, or is in maintenance.
+    /// Nothing changed: each chunk has a replica on a node that is not dead, or is in maintenance.
     NotLost,
     /// The file or version is in the trash now.
     Deleted,
     /// The part or the upload is gone. Its client must send it again.
     Discarded,
-    /// A lock protects the version. It stays, with its other chunks.
+    /// An object lock protects the version, so it stays with its remaining chunks.
     Locked,
     /// The reference had no name, and expires at its usual time.
     Expires,
-    /// It stays in its snapshots, with its other chunks.
+    /// The file stays in its snapshots with its remaining chunks.
     InSnapshot,
 }
 
 /// The result of [`GiveUp`] in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GivenUp {
-    /// The file and the name of the reference. An upload has the root as its file.
+    /// The reference's inode and path. For an upload, the inode is the root.
     pub place: EventPlace,
-    /// What the reference was before.
+    /// The kind of reference before it was abandoned.
     pub role: ReferenceRole,
-    /// What has become of it.
+    /// What happened to the reference.
     pub fate: ReferenceFate,
 }
 

@@ -1,33 +1,33 @@
-//! The number of copies of a file or directory.
+//! The replication factor of a file or directory.
 
 use super::{EventPlace, FileTarget};
 use serde::{Deserialize, Serialize};
 
-/// Changes the number of copies of a file, or of the files that are uploaded below a directory from now on.
+/// Changes the replication factor of a file, or of future uploads below a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetReplication {
     /// The file or directory.
     pub target: FileTarget,
-    /// The number of copies; absent for that of the directories above, or of the cluster.
+    /// The number of replicas; absent to inherit it from a parent directory or the cluster.
     pub copies: Option<u8>,
 }
 
-/// The number of copies of a file, or of new files below a directory.
+/// The replication factor of a file, or of new files below a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
-    /// The number of copies.
+    /// The number of replicas.
     pub copies: u8,
-    /// True if the name is that of a directory.
+    /// True if the target is a directory.
     pub is_directory: bool,
 }
 
 /// The result of [`SetReplication`] in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangedReplication {
-    /// The file or directory. The caller may not know this name.
+    /// The file or directory, with a full path that the caller may not know.
     pub place: EventPlace,
-    /// The number of copies before the change.
+    /// The replication factor before the change.
     pub before: u8,
-    /// The number of copies after it.
+    /// The replication factor after the change.
     pub after: Replication,
 }

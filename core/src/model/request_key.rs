@@ -1,21 +1,28 @@
-//! The key of a change that must take effect exactly once.
+//! The idempotency key of a change that must take effect exactly once.
 
 use crate::id::{OperationId, RequestId, SessionId};
 use crate::time::{ClusterTime, FileTime};
 use serde::{Deserialize, Serialize};
 
-/// Identifies a request and all its retries, and says when and as a part of what it was made.
+/// Identifies a request and all its retries, and carries its time and context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestKey {
     /// A random id.
     pub id: RequestId,
-    /// The cluster time when the client first tried the request, as the leader has reported it. It may be slightly too
-    /// early. If it is too long ago, the request is refused, because the leader cannot tell whether an earlier try was executed.
+    /// The cluster time of the first attempt, as reported by the leader.
+    ///
+    /// It may be slightly too early. A request that is too old is refused, because the leader no longer knows whether an earlier attempt was executed.
     pub first_tried: ClusterTime,
-    /// The time by the clock of the client. Changed inodes get it as their ctime, and changed directories as their mtime.
+    /// The client's wall-clock time.
+    ///
+    /// It becomes the ctime of changed inodes, and the mtime of changed directories.
     pub time: FileTime,
-    /// The trash records this for everything that the request removes, so that one command can be undone as a whole.
+    /// The user operation that the request belongs to.
+    ///
+    /// The trash records it with each removal, so that one command can be undone as a whole.
     pub operation: OperationId,
-    /// The session on whose locks the change depends, if any. The change is refused if that session has ended.
+    /// The session on whose locks the change depends, if any.
+    ///
+    /// The change is refused if that session has ended.
     pub session: Option<SessionId>,
 }

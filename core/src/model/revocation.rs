@@ -16,19 +16,25 @@ pub enum Revoked {
     Key(KeyId),
     /// All certificates of this metadata node, while it is not a member of the cluster.
     Member(NodeId),
-    /// All certificates of issuers that were made before this history began. A recovery may have lost the ids of their keys.
+    /// All certificates from issuers that were created before this history began.
+    ///
+    /// These issuers cannot be revoked by key id, because a recovery may have lost the ids.
     IssuersBefore(History),
-    /// The access key with this id and salt. It is deleted, and the entry deletes it again after a recovery.
+    /// The deleted access key with this id and salt.
+    ///
+    /// If a recovery brings the key back, this entry deletes it again.
     AccessKey(AccessKeyId, u64),
-    /// Rights that were taken out of a grant. The entry takes them out again after a recovery.
+    /// Rights that were withdrawn from a grant.
+    ///
+    /// If a recovery brings the rights back, this entry withdraws them again.
     Rights {
         /// The directory with the grant.
         directory: InodeId,
-        /// Who had the rights.
+        /// The user or group that had the rights.
         principal: Principal,
         /// The rights.
         rights: Rights,
-        /// When they were withdrawn. Later grants stay.
+        /// When the rights were withdrawn. Grants made after this time are not affected.
         time: ClusterTime,
     },
 }

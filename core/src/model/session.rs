@@ -1,4 +1,4 @@
-//! Sessions, and the locks that they have.
+//! Client sessions and their file locks.
 //!
 //! A session *claims* each file that it locks, or keeps open after its last name was removed. A claimed file is never freed.
 
@@ -7,7 +7,7 @@ use crate::limit::SESSION_SLOTS;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// The two families of locks. As on Linux, those of one never conflict with those of the other.
+/// The two families of locks. As on Linux, locks of different families never conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LockKind {
     /// A lock of the whole file: flock(2).
@@ -16,25 +16,25 @@ pub enum LockKind {
     Record,
 }
 
-/// Whom a lock excludes. The stronger mode is the greater one.
+/// Whether a lock is shared or exclusive. The stronger mode compares as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LockMode {
-    /// It excludes exclusive locks.
+    /// Conflicts only with exclusive locks.
     Shared,
-    /// It excludes all other locks.
+    /// Conflicts with all other locks.
     Exclusive,
 }
 
 /// An advisory lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
-    /// Its family.
+    /// The lock's family.
     pub kind: LockKind,
-    /// Whom it excludes.
+    /// Whether the lock is shared or exclusive.
     pub mode: LockMode,
     /// The locked offsets. Never empty.
     pub range: Range<u64>,
-    /// The id of the process that has taken it, on its machine.
+    /// The id of the process that took the lock, on the client's machine.
     pub process: u32,
 }
 
@@ -42,14 +42,14 @@ impl Lock {
     /// The range of a lock of the whole file, however long it becomes.
     pub const WHOLE_FILE: Range<u64> = 0..1 << 63;
 
-    /// Returns true if this lock excludes everybody that `other` excludes.
+    /// Returns true if this lock contains `other`, in the same family and at least as strong.
     #[must_use]
     pub fn covers(&self, other: &Lock) -> bool {
         let contains = self.range.start <= other.range.start && other.range.end <= self.range.end;
         contains && self.kind == other.kind && self.mode >= other.mode
     }
 
-    /// Returns true if two owners cannot have both locks.
+    /// Returns true if different owners cannot hold the two locks at the same time.
     #[must_use]
     pub fn conflicts_with(&self, other: &Lock) -> bool {
         let overlaps = self.range.start < other.range.end && other.range.start < self.range.end;
@@ -60,59 +60,73 @@ impl Lock {
 /// Opens a session. It lasts while its client renews it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSession {
-    /// Tells operators whose session this is, such as a host and a mount point. At most
-    /// [`SESSION_LABEL_BYTES_MAX`](crate::limit::SESSION_LABEL_BYTES_MAX).
+    /// A description for operators, such as a host and a mount point.
+    ///
+    /// At most [`SESSION_LABEL_BYTES_MAX`](crate::limit::SESSION_LABEL_BYTES_MAX) bytes long.
     pub label: String,
 }
 
-/// Ends a session and releases its claims. Does nothing if it has ended. Only its user and administrators can do this.
+/// Ends a session and releases its claims.
+///
+/// Does nothing if it has ended. Only its user and administrators can do this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndSession {
     /// The session.
     pub session: SessionId,
 }
 
-/// Replaces the claim of a session on a file, unless one of its locks conflicts with that of another session. Conflicts within
-/// the session are the client's business.
+/// Replaces a session's claim on a file, unless a lock conflicts with another session.
 ///
-/// The request has the whole claim, so a client that does not know the outcome of a request only has to send another one.
-/// Requests are numbered in slots, as in NFS (RFC 8881, section 2.10.6.1), so a late one never undoes its successor.
+/// The client resolves conflicts within its own session.
+///
+/// The request contains the whole claim, so after an unknown outcome the client can simply send another request. Requests are numbered per slot, as in NFS (RFC 8881, section 2.10.6.1), so a delayed request never undoes a later one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetClaim {
     /// The session.
     pub session: SessionId,
     /// The file. It need not be stored yet.
     pub inode: InodeId,
-    /// Higher than that of all earlier requests in the [slot](SetClaim::slot) of the file. A retry has the same number.
+    /// The sequence number, which increases within the file's [slot](SetClaim::slot).
+    ///
+    /// A retry has the same number.
     pub number: u64,
-    /// All locks of the session on the file. Empty if it only holds the file, and absent to release the file.
+    /// All locks of the session on the file.
+    ///
+    /// Empty if it only holds the file, and absent to release the file.
     pub locks: Option<Vec<Lock>>,
 }
 
 impl SetClaim {
-    /// Returns the slot of the requests about a file. A client has one request at a time in each slot.
+    /// Returns the slot of the requests about a file.
+    ///
+    /// A client has one request at a time in each slot.
     #[must_use]
     pub fn slot(inode: InodeId) -> usize {
         (inode.0 % SESSION_SLOTS as u64) as usize
     }
 }
 
-/// Ends a session whose lease has run out, like [`EndSession`], and remembers its locks for [`ResumeSession`].
+/// Ends a session whose lease has run out.
+///
+/// Unlike [`EndSession`], remembers the session's locks for [`ResumeSession`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireSession {
     /// The session.
     pub session: SessionId,
 }
 
-/// Deletes the records of expired sessions, so that they cannot be resumed. Ignores sessions that have not expired.
+/// Deletes the records of expired sessions, so that they cannot be resumed.
+///
+/// Ignores sessions that have not expired.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForgetSessions {
-    /// At most [`FORGOTTEN_SESSIONS_MAX`](crate::limit::FORGOTTEN_SESSIONS_MAX).
+    /// At most [`FORGOTTEN_SESSIONS_MAX`](crate::limit::FORGOTTEN_SESSIONS_MAX) sessions.
     pub sessions: Vec<SessionId>,
 }
 
-/// Brings an expired session back with all its locks, if none of its locked files was locked, changed, unlinked or moved since.
-/// Does nothing if the session has not ended. Only its user can do this.
+/// Restores an expired session with all its locks.
+///
+/// That is possible only if none of its locked files was locked, changed, unlinked or moved since. Does nothing if the session has not ended. Only the session's user may do this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeSession {
     /// The session.

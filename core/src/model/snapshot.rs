@@ -16,38 +16,40 @@ use time::OffsetDateTime;
 
 /// The name below a root under which its snapshots can be read. It is never listed.
 pub const SNAPSHOTS_DIRECTORY: &str = ".snapshots";
-/// The built-in group whose members can take snapshots where they have the right `manage`.
+/// The built-in group whose members can snapshot the directories that they manage.
 pub const SNAPSHOTTERS: &str = "snapshotters";
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// A snapshot.
+/// Describes a snapshot of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotInfo {
-    /// Tells it apart from every other snapshot, also from one that had its name before.
+    /// A unique id, which also distinguishes snapshots that reuse a name.
     pub id: SnapshotId,
-    /// The snapshot contains all commits with lower numbers. No commit and no other snapshot has the same number.
+    /// The snapshot contains all commits with lower numbers.
+    ///
+    /// No commit and no other snapshot has the same number.
     pub number: CommitNumber,
-    /// Its directory.
+    /// The directory that the snapshot covers.
     pub root: InodeId,
-    /// Unique among the snapshots of that directory.
+    /// The snapshot's name, unique within its root.
     pub name: String,
-    /// When it was taken, by the clock of the leader.
+    /// When the snapshot was taken, by the leader's clock.
     pub time: WallTime,
-    /// Who has taken it.
+    /// Who took the snapshot.
     pub author: SnapshotAuthor,
-    /// True if nobody can delete it until an administrator releases it.
+    /// True if the snapshot cannot be deleted until an administrator releases it.
     pub is_held: bool,
-    /// Number of names of files in it.
+    /// Number of files in the snapshot, counting each hard link.
     pub files: u64,
     /// The size of these files in bytes.
     pub bytes: u64,
 }
 
-/// Who has taken a snapshot.
+/// Who took a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotAuthor {
-    /// The schedule of its directory, which also deletes it.
+    /// The directory's schedule, which also deletes the snapshot later.
     Schedule,
     /// This administrator.
     Administrator(String),
@@ -57,20 +59,22 @@ pub enum SnapshotAuthor {
     Mirror(String),
 }
 
-/// How many snapshots a schedule keeps: the first one of each of the last hours, days, weeks and months, by UTC.
+/// How many snapshots a schedule keeps.
+///
+/// It keeps the first snapshot of each recent hour, day, week and month, in UTC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotSchedule {
-    /// The number of hours.
+    /// The number of hourly snapshots to keep.
     pub hourly: u16,
-    /// The number of days.
+    /// The number of daily snapshots to keep.
     pub daily: u16,
-    /// The number of weeks. They begin on Monday.
+    /// The number of weekly snapshots to keep. Weeks begin on Monday.
     pub weekly: u16,
-    /// The number of months.
+    /// The number of monthly snapshots to keep.
     pub monthly: u16,
 }
 
-/// One kind of period of a schedule.
+/// An interval at which a schedule takes snapshots.
 #[derive(Clone, Copy, Debug)]
 pub enum SnapshotTier {
     /// An hour.
@@ -83,8 +87,9 @@ pub enum SnapshotTier {
     Monthly,
 }
 
-/// Marks a directory as a root, and checks the next hard links. Only a directory with linked files needs this before its first
-/// snapshot or its schedule.
+/// Marks a directory as a root, and checks that a batch of its hard links stay inside it.
+///
+/// Only a directory that contains hard links needs this, before its first snapshot or schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrepareSnapshots {
     /// The directory.
@@ -94,11 +99,13 @@ pub struct PrepareSnapshots {
 /// The result of [`PrepareSnapshots`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootReadiness {
-    /// The request must be sent again.
+    /// More hard links remain to be checked, so the request must be sent again.
     Checking,
     /// The directory can get snapshots.
     Ready,
-    /// At least these files also have names outside of the directory. It is no root.
+    /// The directory cannot be a root, because these files have hard links outside it.
+    ///
+    /// The list may be incomplete.
     CrossingLinks(Vec<FileName>),
 }
 
@@ -107,18 +114,18 @@ pub enum RootReadiness {
 pub struct CreateSnapshot {
     /// The directory.
     pub directory: FileTarget,
-    /// See [`SnapshotRefusal::InvalidName`].
+    /// The snapshot's name. [`SnapshotRefusal::InvalidName`] lists the rules.
     pub name: String,
 }
 
 /// Deletes, holds or releases a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSnapshot {
-    /// Its directory.
+    /// The snapshot's root directory.
     pub directory: FileTarget,
-    /// Its name.
+    /// The snapshot's name.
     pub name: String,
-    /// What to do.
+    /// The action to take.
     pub action: SnapshotAction,
 }
 
@@ -133,7 +140,7 @@ pub enum SnapshotAction {
     Release,
 }
 
-/// Replaces the schedule of a directory. An empty one takes and deletes no snapshots.
+/// Replaces a directory's schedule. An empty schedule neither takes nor deletes snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetSnapshotSchedule {
     /// The directory.
@@ -142,7 +149,7 @@ pub struct SetSnapshotSchedule {
     pub schedule: SnapshotSchedule,
 }
 
-/// What somebody has done to the snapshots of a directory.
+/// A user's change to a directory's snapshots, as the event log records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotEvent {
     /// The snapshot with this name was taken.
@@ -151,11 +158,11 @@ pub enum SnapshotEvent {
     Changed(String, SnapshotAction),
     /// The directory got this schedule.
     Scheduled(SnapshotSchedule),
-    /// Its role in a mirror was changed.
+    /// The directory's role in a mirror changed.
     Mirror(MirrorChange),
 }
 
-/// Why a request about snapshots, or a change near them, is refused.
+/// Why a snapshot request, or a change that would affect snapshots, is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SnapshotRefusal {
@@ -210,9 +217,15 @@ impl SnapshotInfo {
     /// Returns the name of a scheduled snapshot, such as `2026-12-29_07.00.00`.
     #[must_use]
     pub fn name_at(time: WallTime) -> String {
-        let at = utc(time);
-        let (year, month, day) = at.to_calendar_date();
-        format!("{year:04}-{:02}-{day:02}_{:02}.{:02}.{:02}", u8::from(month), at.hour(), at.minute(), at.second())
+        let date_time = utc(time);
+        let (year, month, day) = date_time.to_calendar_date();
+        format!(
+            "{year:04}-{:02}-{day:02}_{:02}.{:02}.{:02}",
+            u8::from(month),
+            date_time.hour(),
+            date_time.minute(),
+            date_time.second()
+        )
     }
 
     /// Returns the name of a mirror's snapshot with this number.
@@ -228,8 +241,11 @@ impl SnapshotInfo {
     pub fn check_name(name: &str) -> Result<(), SnapshotRefusal> {
         let is_plain = name.starts_with(|first: char| first.is_ascii_alphanumeric())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:".contains(&byte));
-        let is_scheduled = name.replace(|it: char| it.is_ascii_digit(), "0") == "0000-00-00_00.00.00";
+
+        // Names in the formats that schedules and mirrors use are reserved.
+        let is_scheduled = name.replace(|character: char| character.is_ascii_digit(), "0") == "0000-00-00_00.00.00";
         let is_mirrored = name.strip_prefix("mirror-").is_some_and(|number| number.parse::<u64>().is_ok());
+
         if is_plain && !is_scheduled && !is_mirrored && name.len() <= SNAPSHOT_NAME_BYTES_MAX {
             Ok(())
         } else {
@@ -243,21 +259,22 @@ fn utc(time: WallTime) -> OffsetDateTime {
 }
 
 impl SnapshotTier {
-    /// Returns the number of the period that has this time.
+    /// Returns the index of the hour, day, week or month that contains `time`.
     #[must_use]
     pub fn period(self, time: WallTime) -> u64 {
         match self {
             SnapshotTier::Hourly => time.0 / HOUR_MS,
             SnapshotTier::Daily => time.0 / DAY_MS,
-            // 1970 began on a Thursday.
+            // Shift by three days so that weeks begin on Monday: 1970 began on a Thursday.
             SnapshotTier::Weekly => (time.0 / DAY_MS + 3) / 7,
             SnapshotTier::Monthly => {
-                u64::from(utc(time).year().unsigned_abs()) * 12 + u64::from(u8::from(utc(time).month()))
+                let date = utc(time);
+                u64::from(date.year().unsigned_abs()) * 12 + u64::from(u8::from(date.month()))
             }
         }
     }
 
-    /// Returns the length of the longest period.
+    /// Returns the maximum length of one period of this tier.
     #[must_use]
     pub fn length(self) -> Duration {
         Duration::from_millis(match self {
@@ -270,30 +287,37 @@ impl SnapshotTier {
 }
 
 impl SnapshotSchedule {
-    /// Returns the tiers that keep snapshots, the shortest first, each with its number.
+    /// Returns the enabled tiers, shortest first, with how many snapshots each keeps.
     pub fn tiers(self) -> impl Iterator<Item = (SnapshotTier, u16)> {
         use SnapshotTier::{Daily, Hourly, Monthly, Weekly};
         let all = [(Hourly, self.hourly), (Daily, self.daily), (Weekly, self.weekly), (Monthly, self.monthly)];
         all.into_iter().filter(|(_, count)| *count > 0)
     }
 
-    /// Returns the positions of those scheduled snapshots that no tier keeps. `times` has the oldest one first. Only periods with a
-    /// snapshot count, so neither a pause nor a jump of the clock lets snapshots expire early.
+    /// Returns the indexes of the scheduled snapshots that no tier keeps.
+    ///
+    /// `times` lists the snapshots, oldest first. Only periods that have a snapshot count, so neither an outage nor a clock jump expires snapshots early.
     #[must_use]
     pub fn expired(self, times: &[WallTime]) -> Vec<usize> {
-        let mut kept = BTreeSet::new();
+        let mut kept_indexes = BTreeSet::new();
         for (tier, count) in self.tiers() {
-            let is_first = |at: &usize| *at == 0 || tier.period(times[at - 1]) != tier.period(times[*at]);
-            kept.extend((0..times.len()).rev().filter(is_first).take(count.into()));
+            let is_first_of_period =
+                |index: &usize| *index == 0 || tier.period(times[index - 1]) != tier.period(times[*index]);
+            kept_indexes.extend((0..times.len()).rev().filter(is_first_of_period).take(count.into()));
         }
-        (0..times.len()).filter(|at| !kept.is_empty() && !kept.contains(at)).collect()
+
+        // An empty schedule deletes nothing.
+        if kept_indexes.is_empty() {
+            return Vec::new();
+        }
+        (0..times.len()).filter(|index| !kept_indexes.contains(index)).collect()
     }
 }
 
 impl fmt::Display for SnapshotSchedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let tiers = Vec::from_iter(self.tiers().map(|(tier, count)| format!("{count} {tier:?}").to_lowercase()));
-        f.pad(&if tiers.is_empty() { "none".to_owned() } else { tiers.join(", ") })
+        let tiers: Vec<_> = self.tiers().map(|(tier, count)| format!("{count} {tier:?}").to_lowercase()).collect();
+        if tiers.is_empty() { f.pad("none") } else { f.pad(&tiers.join(", ")) }
     }
 }
 

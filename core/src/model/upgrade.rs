@@ -1,22 +1,24 @@
-//! The changes that belong to upgrades.
+//! The commands for upgrading a cluster.
 
 use crate::format::FormatLevel;
 use serde::{Deserialize, Serialize};
 
-/// Raises the format level of the cluster. It is refused while a node that is not removed lacks support for it. The result
-/// is false if the cluster already has this level or a higher one.
+/// Raises the cluster's format level.
+///
+/// Refused unless all nodes support the level, apart from removed ones. Returns false if the cluster already has this level or a higher one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseLevel {
     /// The new level.
     pub level: FormatLevel,
 }
 
-/// Stores a number in the record of a user, and returns the one before. It has no other use than to be the command of
-/// [`FormatLevel::TRIAL`].
+/// Stores a number in a user's record, and returns the previous number.
+///
+/// This command exists only to test upgrades to [`FormatLevel::TRIAL`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetNote {
     /// The name of the user.
     pub user: String,
-    /// The number. It is cut to [`trial_note_max`](crate::settings::ClusterSettings::trial_note_max).
+    /// The number, capped at [`trial_note_max`](crate::settings::ClusterSettings::trial_note_max).
     pub note: u64,
 }

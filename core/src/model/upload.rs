@@ -1,4 +1,4 @@
-//! What an upload is meant for, and which of its chunks are durable.
+//! The targets of uploads, and the reports of their durable chunks.
 
 use super::FilePath;
 use crate::checksum::Digest;
@@ -6,8 +6,9 @@ use crate::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId, Uplo
 use crate::token::CopyProof;
 use serde::{Deserialize, Serialize};
 
-/// What an upload is meant for. It selects the number of copies, names the upload in listings, and lets a hopeless one fail
-/// early. Only the commit decides where the bytes go.
+/// The intended destination of an upload.
+///
+/// It selects the replication factor, names the upload in listings, and lets an upload fail early if its commit would be refused. Only the commit decides where the bytes go.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UploadTarget {
     /// A new file, whose name must be free.
@@ -16,7 +17,7 @@ pub enum UploadTarget {
     Replace(FilePath),
     /// The end of the file with this name, or a new file.
     Append(FilePath),
-    /// This file.
+    /// An existing file.
     Inode(InodeId),
     /// A new file without a name, as in [`CommitTarget::Nameless`](super::CommitTarget::Nameless).
     Nameless(InodeId),
@@ -27,13 +28,15 @@ pub enum UploadTarget {
 pub struct GroupReport {
     /// The position of the group in its blob, from zero.
     pub group: GroupIndex,
-    /// The epoch in which the chunks were written. Each new assignment of storage nodes starts an epoch.
+    /// The epoch in which the chunks were written.
+    ///
+    /// Each new assignment of storage nodes starts an epoch.
     pub epoch: Epoch,
     /// The durable chunks. Each can appear only once.
     pub chunks: Vec<ChunkReport>,
 }
 
-/// Reports that a chunk is durable on enough storage nodes, as confirmed by the node that received it from the client.
+/// Reports that a chunk is durable on enough storage nodes, as its primary confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkReport {
     /// The position of the chunk in its blob, from zero.
@@ -42,7 +45,7 @@ pub struct ChunkReport {
     pub length: u32,
     /// The checksum of the chunk.
     pub checksum: Digest,
-    /// The assigned storage nodes that have a durable copy of the chunk.
+    /// The assigned storage nodes that have a durable replica of the chunk.
     pub holders: Vec<NodeId>,
     /// The proofs of these nodes, in the same order. The leader checks and removes them.
     pub proofs: Vec<CopyProof>,

@@ -1,25 +1,31 @@
-//! What an administrator sets for a user besides its groups and grants. These exist from format level 2 on.
+//! Per-user settings other than groups and grants. Added in format level 2.
 
 use super::{AddUser, FileOwner, Quota, QuotaChange};
 use crate::id::InodeId;
 use serde::{Deserialize, Serialize};
 
-/// The settings of a user. By default a user has none of them.
+/// The settings of a user. All are unset by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserSettings {
     /// The uid and the gid of the files that the user creates without naming an owner.
     pub owner: Option<FileOwner>,
-    /// The limits for the home and all buckets of the user together.
+    /// The combined quota of the user's home directory and buckets.
     pub quota: Quota,
-    /// The longest retention in a bucket for which the user enables object lock, in days. With zero, the user cannot enable it.
+    /// The maximum retention, in days, in buckets for which the user enables object lock.
+    ///
+    /// Zero means that the user cannot enable object lock.
     pub lock_days: u32,
     /// True if all requests of the user are refused.
     pub is_disabled: bool,
-    /// True for the user of a mirror. No grant to a group applies to it, not even one to everyone.
+    /// True if the user runs a mirror.
+    ///
+    /// Grants to groups, including `everyone`, do not apply to such a user.
     pub is_mirror: bool,
 }
 
-/// Like [`AddUser`], with settings. A home that did not exist gets the owner in the settings, and then the mode 0700.
+/// Like [`AddUser`], but also applies settings.
+///
+/// If the settings have an owner, a newly created home gets that owner and the mode 0700.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetUpUser {
     /// The name and the home.
@@ -28,10 +34,10 @@ pub struct SetUpUser {
     pub settings: UserSettings,
 }
 
-/// Changes settings of a user. Absent fields stay as they are. No file changes.
+/// Changes a user's settings. Absent fields and existing files are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeUser {
-    /// A user that was added.
+    /// The name of an existing user.
     pub name: String,
     /// The new [`UserSettings::owner`].
     pub owner: Option<Option<FileOwner>>,
@@ -41,7 +47,7 @@ pub struct ChangeUser {
     pub lock_days: Option<u32>,
     /// The new [`UserSettings::is_disabled`].
     pub is_disabled: Option<bool>,
-    /// The directory that counts as the home for the quota of the user.
+    /// The home directory to count against the user's quota.
     pub home: Option<InodeId>,
 }
 
@@ -50,15 +56,19 @@ pub struct ChangeUser {
 pub struct ChangedUser {
     /// The settings before the change.
     pub before: UserSettings,
-    /// The settings now.
+    /// The settings after the change.
     pub after: UserSettings,
 }
 
-/// Gives a bucket to another user, who gets all rights on it. The former owner loses its grant on the bucket itself.
+/// Gives a bucket to another user, who gets all rights on it.
+///
+/// The former owner loses its grant on the bucket itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetBucketOwner {
     /// The directory of the bucket.
     pub bucket: InodeId,
-    /// A user that was added. The bucket counts for its limits from now on, even if it exceeds them.
+    /// The new owner, who must be an existing user.
+    ///
+    /// The bucket counts against this user's limits from now on, even if that exceeds them.
     pub owner: String,
 }

@@ -1,4 +1,4 @@
-//! The bytes of names, and the text that stands for them in terminals, logs and JSON.
+//! Raw name bytes, and their escaped form for terminals, logs and JSON.
 
 use crate::encoding;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -7,47 +7,56 @@ use std::fmt::{self, Write};
 use std::ops::Deref;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
-/// A name or a part of one, not checked: a component, a prefix, or a position in a listing. It need not be UTF-8.
+/// The length of an escape sequence, `\xNN`.
+const ESCAPE_BYTES: usize = 4;
+
+/// An unvalidated name, component, prefix or listing cursor. It need not be UTF-8.
 ///
-/// It is shown, and written in JSON, as text in which `\xNN` stands for one byte. That form is used for bytes that are not valid
-/// UTF-8, for control characters, and for a backslash that would be read as the start of such an escape. So the text is safe for
-/// a terminal, and [`NameBytes::from_escaped`] gives the bytes back.
+/// For display and in JSON, some bytes are escaped as `\xNN`: invalid UTF-8, control characters, and a backslash that would look like the start of an escape. So the text is safe for a terminal, and [`NameBytes::from_escaped`] recovers the bytes.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NameBytes(Vec<u8>);
 
 impl NameBytes {
-    /// Joins pieces, with nothing between them.
+    /// Concatenates byte strings without a separator.
     #[must_use]
     pub fn concat(pieces: &[&[u8]]) -> NameBytes {
         NameBytes(pieces.concat())
     }
 
-    /// Returns the bytes that are shown as `text`.
+    /// Parses the escaped form that `Display` produces.
     #[must_use]
     pub fn from_escaped(text: &str) -> NameBytes {
-        let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+        let mut bytes = Vec::with_capacity(text.len());
+        let mut rest = text.as_bytes();
+
         while let Some(first) = rest.first() {
-            let (byte, length) = escape_at(rest).map_or((*first, 1), |byte| (byte, 4));
-            bytes.push(byte);
-            rest = &rest[length..];
+            if let Some(byte) = escape_at(rest) {
+                bytes.push(byte);
+                rest = &rest[ESCAPE_BYTES..];
+            } else {
+                bytes.push(*first);
+                rest = &rest[1..];
+            }
         }
+
         NameBytes(bytes)
     }
 
-    /// Returns the whole name of a directory for people: `/` if it is the empty name of the root.
+    /// Returns the name for display, with `/` in place of the root's empty name.
     #[must_use]
     pub fn or_root(&self) -> NameBytes {
         if self.is_empty() { "/".into() } else { self.clone() }
     }
 
-    /// Returns the bytes without the slashes at their end.
+    /// Returns the bytes without trailing slashes.
     #[must_use]
     pub fn without_slash(&self) -> &[u8] {
-        &self.0[..self.0.iter().rposition(|byte| *byte != b'/').map_or(0, |last| last + 1)]
+        let length = self.0.iter().rposition(|byte| *byte != b'/').map_or(0, |last| last + 1);
+        &self.0[..length]
     }
 }
 
-/// Returns the byte for which `\xNN` at the start of `text` stands, if it starts so.
+/// Decodes the `\xNN` escape at the start of `text`, if there is one.
 fn escape_at(text: &[u8]) -> Option<u8> {
     let [b'\\', b'x', high, low, ..] = *text else { return None };
     u8::try_from(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?).ok()
@@ -57,9 +66,11 @@ impl fmt::Display for NameBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let escape = |text: &mut String, bytes: &[u8]| bytes.iter().try_for_each(|byte| write!(text, "\\x{byte:02x}"));
         let mut text = String::with_capacity(self.0.len());
+
         for chunk in self.0.utf8_chunks() {
-            for (at, character) in chunk.valid().char_indices() {
-                let rest = &chunk.valid().as_bytes()[at..];
+            for (offset, character) in chunk.valid().char_indices() {
+                let rest = &chunk.valid().as_bytes()[offset..];
+                // Escape a backslash only if it would be read back as the start of an escape.
                 if character.is_control() || escape_at(rest).is_some() {
                     escape(&mut text, &rest[..character.len_utf8()])?;
                 } else {
@@ -68,6 +79,7 @@ impl fmt::Display for NameBytes {
             }
             escape(&mut text, chunk.invalid())?;
         }
+
         f.pad(&text)
     }
 }
@@ -92,6 +104,7 @@ impl PartialEq<&str> for NameBytes {
     }
 }
 
+/// Implements `From` for each source type, given a function that converts it to bytes.
 macro_rules! made_from {
     ($($source:ty: $bytes:expr;)+) => {$(
         impl From<$source> for NameBytes {

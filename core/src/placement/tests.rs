@@ -1,9 +1,12 @@
+//! Choosing the storage nodes for a group of chunks.
+
 use super::*;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
 const GIB: u64 = 1 << 30;
 
+/// Returns a healthy, idle node with this much free space.
 fn candidate(node: u64, available_gib: u64) -> PlacementCandidate {
     PlacementCandidate {
         domains: Default::default(),
@@ -15,34 +18,31 @@ fn candidate(node: u64, available_gib: u64) -> PlacementCandidate {
     }
 }
 
-/// Chooses `needed` to `wanted` nodes in a cluster with one host.
+/// Chooses up to `replication` nodes, and at least `quorum_size`, in a cluster with one host.
 fn choose(
     candidates: &[PlacementCandidate],
-    wanted: usize,
-    needed: usize,
+    replication: usize,
+    quorum_size: usize,
     excluded: &[NodeId],
     seed: u64,
 ) -> Result<Vec<NodeId>, Refusal> {
-    let quorum = WriteQuorum::anywhere(needed.try_into().unwrap());
-    super::choose(
-        candidates,
-        PlacementGoal { replication: wanted.try_into().unwrap(), quorum, hosts: 1 },
-        excluded,
-        seed,
-    )
+    let quorum = WriteQuorum::anywhere(quorum_size.try_into().unwrap());
+    let goal = PlacementGoal { replication: replication.try_into().unwrap(), quorum, hosts: 1 };
+    super::choose(candidates, goal, excluded, seed)
 }
 
 /// Returns how often each node is chosen in `rounds` choices.
-fn tally(candidates: &[PlacementCandidate], wanted: usize, rounds: u64) -> BTreeMap<u64, u64> {
+fn tally(candidates: &[PlacementCandidate], replication: usize, rounds: u64) -> BTreeMap<u64, u64> {
     let mut tally = BTreeMap::new();
     for seed in 0..rounds {
-        for node in choose(candidates, wanted, 1, &[], seed).unwrap() {
+        for node in choose(candidates, replication, 1, &[], seed).unwrap() {
             *tally.entry(node.0).or_default() += 1;
         }
     }
     tally
 }
 
+/// Asserts that `actual` is within 10% of `expected`.
 fn assert_about(actual: u64, expected: u64) {
     assert!(actual.abs_diff(expected) * 10 <= expected, "{actual} is not about {expected}");
 }
@@ -52,7 +52,11 @@ fn equal_nodes_are_chosen_equally_often() {
     let candidates: Vec<_> = (1..=6).map(|node| candidate(node, 100)).collect();
     let tally = tally(&candidates, 3, 10_000);
     assert_eq!(tally.len(), 6);
-    tally.values().for_each(|count| assert_about(*count, 5_000));
+    for count in tally.values() {
+        assert_about(*count, 5_000);
+    }
+
+    // A node also comes first in a sixth of the placements.
     let firsts = (0..6_000).filter(|seed| choose(&candidates, 3, 2, &[], *seed).unwrap()[0] == NodeId(4));
     assert_about(firsts.count() as u64, 1_000);
 }
@@ -61,6 +65,8 @@ fn equal_nodes_are_chosen_equally_often() {
 fn nodes_with_free_space_and_few_writes_are_chosen_more_often() {
     let busy = PlacementCandidate { writes: 3, ..candidate(3, 400) };
     let tally = tally(&[candidate(1, 100), candidate(2, 300), busy], 1, 10_000);
+
+    // The weights are 100, 300, and 400 / (1 + 3 writes).
     assert_about(tally[&1], 2_000);
     assert_about(tally[&2], 6_000);
     assert_about(tally[&3], 2_000);
@@ -70,9 +76,10 @@ fn nodes_with_free_space_and_few_writes_are_chosen_more_often() {
 fn a_node_without_a_recent_heartbeat_is_chosen_only_if_others_are_too_few() {
     let unknown = |node| PlacementCandidate { available_bytes: 0, fresh: false, ..candidate(node, 0) };
     let candidates = [unknown(1), candidate(2, 1), unknown(3), candidate(4, 1)];
+
     for seed in 0..100 {
-        let chosen = choose(&candidates, 3, 2, &[], seed).unwrap();
-        assert!(chosen[..2].contains(&NodeId(2)) && chosen[..2].contains(&NodeId(4)) && chosen.len() == 3);
+        let nodes = choose(&candidates, 3, 2, &[], seed).unwrap();
+        assert!(nodes[..2].contains(&NodeId(2)) && nodes[..2].contains(&NodeId(4)) && nodes.len() == 3);
         assert!(choose(&candidates, 2, 2, &[], seed).unwrap().iter().all(|node| [2, 4].contains(&node.0)));
     }
 }
@@ -81,10 +88,11 @@ fn a_node_without_a_recent_heartbeat_is_chosen_only_if_others_are_too_few() {
 fn an_excluded_node_is_taken_only_for_the_quorum() {
     let candidates: Vec<_> = (1..=3).map(|node| candidate(node, 10)).collect();
     for seed in 0..100 {
-        let chosen = choose(&candidates, 3, 2, &[NodeId(1)], seed).unwrap();
-        assert!(chosen.len() == 2 && !chosen.contains(&NodeId(1)), "two are enough: {chosen:?}");
-        let chosen = choose(&candidates, 3, 2, &[NodeId(1), NodeId(2)], seed).unwrap();
-        assert!(chosen.len() == 2 && chosen[0] == NodeId(3), "the others come first: {chosen:?}");
+        let nodes = choose(&candidates, 3, 2, &[NodeId(1)], seed).unwrap();
+        assert!(nodes.len() == 2 && !nodes.contains(&NodeId(1)), "two are enough: {nodes:?}");
+
+        let nodes = choose(&candidates, 3, 2, &[NodeId(1), NodeId(2)], seed).unwrap();
+        assert!(nodes.len() == 2 && nodes[0] == NodeId(3), "the others come first: {nodes:?}");
     }
 }
 
@@ -97,18 +105,21 @@ fn too_few_candidates_are_refused() {
 #[test]
 fn a_placement_spans_the_hosts_of_the_quorum_or_is_refused() {
     let on_host = |node: u64| PlacementCandidate { domains: Domains([0, 0, node.div_ceil(2)]), ..candidate(node, 9) };
-    let all = [1, 2, 3, 4].map(on_host);
+    let all_nodes = [1, 2, 3, 4].map(on_host);
+
+    // Returns the number of chosen nodes, and the number of their hosts.
     let hosts = |candidates: &[PlacementCandidate], hosts: usize, excluded: &[u64], seed| {
         let goal = PlacementGoal { replication: 3, quorum: WriteQuorum::within(3, [1, 1, hosts]), hosts };
         let excluded: Vec<_> = excluded.iter().copied().map(NodeId).collect();
-        let chosen = super::choose(candidates, goal, &excluded, seed)?;
-        Ok((chosen.len(), chosen.iter().map(|node| node.0.div_ceil(2)).collect::<BTreeSet<_>>().len()))
+        let nodes = super::choose(candidates, goal, &excluded, seed)?;
+        Ok((nodes.len(), nodes.iter().map(|node| node.0.div_ceil(2)).collect::<BTreeSet<_>>().len()))
     };
+
     for seed in 0..100 {
-        assert_eq!(hosts(&all, 2, &[], seed), Ok((3, 2)));
-        assert_eq!(hosts(&all, 2, &[3, 4], seed), Ok((3, 2)), "the quorum needs an excluded node");
-        assert_eq!(hosts(&all, 3, &[], seed), Ok((2, 2)), "the third copy waits for the third host");
-        assert!(matches!(hosts(&all[..2], 3, &[], seed), Err(Refusal::TooFewDomains(_))));
+        assert_eq!(hosts(&all_nodes, 2, &[], seed), Ok((3, 2)));
+        assert_eq!(hosts(&all_nodes, 2, &[3, 4], seed), Ok((3, 2)), "the quorum needs an excluded node");
+        assert_eq!(hosts(&all_nodes, 3, &[], seed), Ok((2, 2)), "the third copy waits for the third host");
+        assert!(matches!(hosts(&all_nodes[..2], 3, &[], seed), Err(Refusal::TooFewDomains(_))));
     }
 }
 
@@ -120,18 +131,20 @@ proptest! {
         replication in 1_u8..9,
         seed: u64,
     ) {
-        let place = |(node, (zone, rack, host, fresh)): (u64, (u64, u64, u64, bool))| {
+        let mut candidates = Vec::new();
+        for (node, (zone, rack, host, fresh)) in (0..).zip(places) {
             let domains = Domains([zone, zone * 2 + rack, zone * 4 + rack * 2 + host]);
-            PlacementCandidate { domains, fresh, ..candidate(node, 9) }
-        };
-        let candidates: Vec<_> = (0..).zip(places).map(place).collect();
+            candidates.push(PlacementCandidate { domains, fresh, ..candidate(node, 9) });
+        }
         let goal = PlacementGoal { replication, quorum: WriteQuorum::within(replication, [3, 6, 12]), hosts: 12 };
         let excluded: Vec<_> = excluded.into_iter().map(NodeId).collect();
-        let chosen = super::choose(&candidates, goal, &excluded, seed);
-        prop_assert_eq!(chosen.is_ok(), goal.quorum.is_met(&domains(&candidates)));
-        if let Ok(chosen) = chosen {
-            let taken: Vec<_> = candidates.iter().filter(|it| chosen.contains(&it.node)).map(|it| it.domains).collect();
-            prop_assert!(goal.quorum.is_met(&taken) && taken.len() <= replication.into());
+
+        let choice = super::choose(&candidates, goal, &excluded, seed);
+        prop_assert_eq!(choice.is_ok(), goal.quorum.is_met(&domains(&candidates)));
+        if let Ok(nodes) = choice {
+            let placement = candidates.iter().filter(|candidate| nodes.contains(&candidate.node));
+            let used_domains: Vec<_> = placement.map(|candidate| candidate.domains).collect();
+            prop_assert!(goal.quorum.is_met(&used_domains) && used_domains.len() <= replication.into());
         }
     }
 
@@ -139,13 +152,14 @@ proptest! {
     fn a_choice_is_distinct_sufficient_and_a_function_of_its_seed(
         nodes in prop::collection::btree_map(0_u64..20, (any::<u64>(), any::<u32>(), any::<bool>()), 0..20),
         excluded in prop::collection::vec(0_u64..20, 0..10),
-        wanted in 0_usize..9,
-        needed in 0_usize..6,
+        replication in 0_usize..9,
+        quorum_size in 0_usize..6,
         seed: u64,
     ) {
         let candidates: Vec<_> = nodes
             .iter()
-            .map(|(node, (available_bytes, writes, fresh))| PlacementCandidate { domains: Default::default(),
+            .map(|(node, (available_bytes, writes, fresh))| PlacementCandidate {
+                domains: Default::default(),
                 node: NodeId(*node),
                 available_bytes: *available_bytes,
                 writes: *writes,
@@ -154,20 +168,23 @@ proptest! {
             })
             .collect();
         let excluded: Vec<_> = excluded.into_iter().map(NodeId).collect();
-        let all: BTreeSet<_> = candidates.iter().map(|candidate| candidate.node).collect();
-        let chosen = choose(&candidates, wanted, needed, &excluded, seed);
-        prop_assert_eq!(&chosen, &choose(&candidates, wanted, needed, &excluded, seed));
-        match chosen {
-            Ok(chosen) => {
-                let set: BTreeSet<_> = chosen.iter().copied().collect();
-                prop_assert_eq!(set.len(), chosen.len());
-                prop_assert!(set.is_subset(&all));
-                prop_assert!(chosen.len() >= needed && chosen.len() <= wanted.max(needed));
-                let welcome = all.iter().filter(|node| !excluded.contains(node)).count();
-                let avoided = chosen.iter().filter(|node| excluded.contains(node)).count();
-                prop_assert_eq!(avoided, needed.saturating_sub(welcome));
+        let all_nodes: BTreeSet<_> = candidates.iter().map(|candidate| candidate.node).collect();
+
+        let choice = choose(&candidates, replication, quorum_size, &excluded, seed);
+        prop_assert_eq!(&choice, &choose(&candidates, replication, quorum_size, &excluded, seed));
+        match choice {
+            Ok(choice) => {
+                let distinct_nodes: BTreeSet<_> = choice.iter().copied().collect();
+                prop_assert_eq!(distinct_nodes.len(), choice.len());
+                prop_assert!(distinct_nodes.is_subset(&all_nodes));
+                prop_assert!(choice.len() >= quorum_size && choice.len() <= replication.max(quorum_size));
+
+                // Excluded nodes are chosen only to complete the quorum.
+                let allowed_count = all_nodes.iter().filter(|node| !excluded.contains(node)).count();
+                let excluded_count = choice.iter().filter(|node| excluded.contains(node)).count();
+                prop_assert_eq!(excluded_count, quorum_size.saturating_sub(allowed_count));
             }
-            Err(_) => prop_assert!(all.len() < needed),
+            Err(_) => prop_assert!(all_nodes.len() < quorum_size),
         }
     }
 }
@@ -175,9 +192,12 @@ proptest! {
 #[test]
 fn a_slow_node_is_chosen_less_often_but_still_sometimes() {
     let slow = PlacementCandidate { slow: true, ..candidate(1, 400) };
-    let all = [slow, candidate(2, 400), candidate(3, 400), candidate(4, 400)];
-    let first = |node: u64| (0..4000).filter(|seed| choose(&all, 1, 1, &[], *seed).unwrap() == [NodeId(node)]).count();
-    let (slow, quick) = (first(1), first(2));
+    let candidates = [slow, candidate(2, 400), candidate(3, 400), candidate(4, 400)];
+    let times_chosen =
+        |node: u64| (0..4000).filter(|seed| choose(&candidates, 1, 1, &[], *seed).unwrap() == [NodeId(node)]).count();
+
+    let slow = times_chosen(1);
+    let quick = times_chosen(2);
     assert!((100..250).contains(&slow), "a fortieth of the odds is its share: {slow} of 4000");
     assert!(quick > 5 * slow, "{quick}");
 }
@@ -192,6 +212,7 @@ fn small_chunks_share_a_primary_for_a_short_time_and_healthy_nodes_take_turns() 
         share_primary(&mut nodes, &candidates, ClusterTime(now));
         nodes.map(|node| node.0)
     };
+
     let mut primaries = [0; 3];
     for start in (0..3000).map(|turn| turn * PRIMARY_TURN_MS) {
         let first = order([1, 2, 3, 4, 5], start);
@@ -199,5 +220,8 @@ fn small_chunks_share_a_primary_for_a_short_time_and_healthy_nodes_take_turns() 
         assert_eq!(first[3..], [4, 5]);
         primaries[first[0] as usize - 1] += 1;
     }
-    primaries.into_iter().for_each(|count| assert_about(count, 1000));
+
+    for count in primaries {
+        assert_about(count, 1000);
+    }
 }

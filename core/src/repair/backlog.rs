@@ -1,8 +1,7 @@
 //! The leader's list of chunk groups that need repair, most urgent first.
 //!
 //! The backlog contains only ids and numbers. The current state of a group is read again before its repair is planned.
-//! When the backlog is full, a more urgent group replaces the least urgent one, which the next scan finds again. Some
-//! groups with unreadable chunks always have a place, although nothing can be done for them: `status` reports from this list.
+//! When the backlog is full, a more urgent group replaces the least urgent one, which the next scan finds again. Some slots are reserved for groups with unreadable chunks. They cannot be repaired, but `status` reports them from this list.
 //!
 //! Groups that cannot be repaired now do not delay others: they come last, and a quarter of each selection goes to the
 //! groups that have been due longest.
@@ -10,7 +9,7 @@
 use super::plan::WaitReason;
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stripe::{least_limit, live, staying};
-use super::{CodingFacts, FileStatus, GroupFacts, GroupId, KnownNodes};
+use super::{ChunkFacts, CodingFacts, FileStatus, GroupFacts, GroupId, KnownNodes};
 use crate::erasure::CodingStage;
 use crate::limit::{
     DEGRADED_BLOBS_MAX, REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_UNREADABLE_MIN, REPAIR_BACKLOG_VERIFIES_MAX,
@@ -19,44 +18,72 @@ use crate::wire::metadata::LackingChunks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The repair that a group of chunks needs. A copy is live if its node is not dead and still has the data directory
-/// with the copy.
+/// The repair that a group of chunks needs.
+///
+/// A replica is live if its node is not dead and still has the data directory that holds it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupNeeds {
-    /// The lowest number of live copies among the chunks that need new copies and have at least one live copy. Absent if
-    /// there is no such chunk. A confined chunk counts as one with two copies.
+    /// The lowest number of live replicas among the readable chunks that need new replicas.
+    ///
+    /// Absent if there is no such chunk. A chunk that is confined to one host counts as having two replicas.
     pub fewest_live: Option<u32>,
-    /// Number of chunks in the group with fewer live copies than they should have.
+    /// Number of chunks in the group with fewer live replicas than they should have.
     pub chunks_below: u32,
-    /// Number of chunks in the group without a live copy.
+    /// Number of chunks in the group without a live replica.
     pub chunks_unavailable: u32,
     /// Number of chunks in the group that are confined to one host.
     pub chunks_confined: u32,
-    /// The chunks of `chunks_below`, by their number of live copies.
+    /// The chunks of `chunks_below`, by their number of live replicas.
     pub lacking: LackingChunks,
-    /// Number of missing copies of the group's chunks.
+    /// Number of missing replicas of the group's chunks.
     pub copies_missing: u32,
-    /// Total size of the missing copies in bytes.
+    /// Total size of the missing replicas in bytes.
     pub bytes_missing: u64,
-    /// Total size of the missing copies that can be made from a live copy, in bytes.
+    /// Total size of the missing replicas that can be copied from a live one, in bytes.
     pub bytes_to_copy: u64,
     /// True if the file was deleted or replaced.
     pub removed: bool,
-    /// True if a chunk of a deleted or replaced file has no live copy. It is not counted as missing, but the group stays
-    /// in the backlog, because a node with a copy may return.
+    /// True if a chunk of a deleted or replaced file has no live replica.
+    ///
+    /// It is not counted as missing, but the group stays in the backlog, because a node with a replica may return.
     pub removed_without_copy: bool,
-    /// True if some copies of repaired chunks were not read back and checked yet.
-    /// Also true if a chunk has surplus copies, which are deleted after such checks.
+    /// True if some replicas of repaired chunks have not been read back and checked yet.
+    ///
+    /// Also true if a chunk has surplus replicas, which are deleted after such checks.
     pub unverified: bool,
 }
 
 impl GroupNeeds {
-    /// Returns true if the group has missing copies, or copies to check.
+    /// Returns true if the group has missing replicas, or replicas to check.
     #[must_use]
     pub fn is_needy(&self) -> bool {
         self.chunks_below > 0 || self.fewest_live.is_some() || self.unverified || self.removed_without_copy
     }
 
+    /// Counts a chunk of `length` bytes that has too few live replicas.
+    fn add_degraded_chunk(&mut self, length: u32, live_replicas: u32, missing_replicas: u32) {
+        self.chunks_below += 1;
+        if let Some(chunks) = self.lacking.0.get_mut(live_replicas as usize) {
+            *chunks += 1;
+        }
+
+        let bytes = u64::from(missing_replicas) * u64::from(length);
+        self.copies_missing += missing_replicas;
+        self.bytes_missing += bytes;
+
+        if live_replicas == 0 {
+            self.chunks_unavailable += 1;
+        } else {
+            self.bytes_to_copy += bytes;
+        }
+    }
+
+    /// Records that a chunk with this many live replicas needs a new one.
+    fn lower_fewest_live(&mut self, live_replicas: u32) {
+        self.fewest_live = Some(self.fewest_live.map_or(live_replicas, |fewest| fewest.min(live_replicas)));
+    }
+
+    /// Returns the group's urgency. `stuck` is true if planning found no source or target.
     fn rank(&self, stuck: bool) -> Urgency {
         match self.fewest_live {
             Some(live) if !stuck => Urgency::Repairable { live, removed: self.removed },
@@ -70,14 +97,15 @@ impl GroupNeeds {
 /// How urgent the repair of a group is. The most urgent variant comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
-    /// Missing copies can be made. `live` is the number of live copies of the worst chunk. Fewer are more urgent. Files
-    /// that were deleted or replaced come after others with as few copies.
+    /// Missing replicas can be made.
+    ///
+    /// `live` is the worst chunk's number of live replicas; fewer are more urgent. At the same number, deleted or replaced files come last.
     Repairable { live: u32, removed: bool },
-    /// No missing copies can be made, but existing copies must be checked.
+    /// No missing replicas can be made, but existing ones must be checked.
     Unverified,
-    /// Copies are missing, but the last attempt found no node to copy from or no node to copy to.
+    /// Replicas are missing, but the last attempt found no source or no target node.
     Stuck,
-    /// Every chunk with missing copies has lost all its copies.
+    /// Every chunk with missing replicas has lost all of them.
     Lost,
 }
 
@@ -85,94 +113,119 @@ enum Urgency {
 #[must_use]
 pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
     let removed = group.purpose == FileStatus::Removed;
-    let mut assessment = GroupNeeds { removed, ..GroupNeeds::default() };
+    let mut needs = GroupNeeds { removed, ..GroupNeeds::default() };
     if group.purpose == FileStatus::Gone {
-        return assessment;
+        return needs;
     }
+
     for chunk in &group.chunks {
         let worth = group.live_worth(chunk, nodes);
-        let (live, missing) = (worth.copies, worth.missing());
-        if live == 0 && removed {
-            assessment.removed_without_copy = true;
+        let live_replicas = worth.copies;
+        let missing_replicas = worth.missing();
+        if live_replicas == 0 && removed {
+            needs.removed_without_copy = true;
             continue;
         }
-        if missing > 0 {
-            // Count no missing copies for a coded chunk here. `assess_stripes` counts them once for the whole stripe.
-            let missing = if group.is_coded() { 0 } else { missing };
-            let bytes = u64::from(missing) * u64::from(chunk.length);
-            assessment.chunks_below += 1;
-            if let Some(chunks) = assessment.lacking.0.get_mut(live as usize) {
-                *chunks += 1;
-            }
-            assessment.copies_missing += missing;
-            assessment.bytes_missing += bytes;
-            if live == 0 {
-                assessment.chunks_unavailable += 1;
-            } else {
-                assessment.bytes_to_copy += bytes;
-            }
+
+        if missing_replicas > 0 {
+            // Count no missing replicas for a coded chunk here. `assess_stripes` counts them once for the whole stripe.
+            let missing_replicas = if group.is_coded() { 0 } else { missing_replicas };
+            needs.add_degraded_chunk(chunk.length, live_replicas, missing_replicas);
         }
-        if group.is_coded() {
-            continue;
+        if !group.is_coded() {
+            assess_replicas(group, chunk, live_replicas, nodes, &mut needs);
         }
-        let is_confined = chunk.is_confined(group.replication, nodes);
-        assessment.chunks_confined += u32::from(is_confined);
-        if is_confined || live > 0 && chunk.count(|copy| copy.stays(nodes)) < u32::from(group.replication) {
-            let live = if is_confined { CONFINED_LIKE_LIVE } else { live };
-            assessment.fewest_live = Some(assessment.fewest_live.map_or(live, |fewest| fewest.min(live)));
-        }
-        let mut live = chunk.copies.iter().filter(|copy| copy.is_live(nodes));
-        let touched = live.clone().any(|copy| copy.verified);
-        assessment.unverified |= group.purpose == FileStatus::Visible
-            && group.coding().is_none()
-            && touched
-            && live.any(|copy| !copy.verified);
-        assessment.unverified |= group.has_surplus(chunk, nodes);
     }
-    assess_stripes(group, nodes, &mut assessment);
-    assessment
+
+    assess_stripes(group, nodes, &mut needs);
+    needs
 }
 
-/// Adds what the stripes of a group need.
+/// Adds the copying and verification that a replicated chunk needs to `needs`.
+fn assess_replicas(
+    group: &GroupFacts,
+    chunk: &ChunkFacts,
+    live_replicas: u32,
+    nodes: &KnownNodes,
+    needs: &mut GroupNeeds,
+) {
+    if chunk.is_confined(group.replication, nodes) {
+        needs.chunks_confined += 1;
+        needs.lower_fewest_live(CONFINED_LIKE_LIVE);
+    } else if live_replicas > 0 && chunk.count(|copy| copy.stays(nodes)) < u32::from(group.replication) {
+        needs.lower_fewest_live(live_replicas);
+    }
+
+    // Once one live replica of a visible chunk is verified, verify the others too.
+    let live_copies = || chunk.copies.iter().filter(|copy| copy.is_live(nodes));
+    let is_partly_verified = live_copies().any(|copy| copy.verified) && live_copies().any(|copy| !copy.verified);
+    needs.unverified |= group.purpose == FileStatus::Visible && group.coding().is_none() && is_partly_verified;
+
+    // Replicas must also be verified before a surplus one is deleted.
+    needs.unverified |= group.has_surplus(chunk, nodes);
+}
+
+/// Adds the repair and verification that a group's stripes need to `needs`.
 fn assess_stripes(group: &GroupFacts, nodes: &KnownNodes, needs: &mut GroupNeeds) {
     let Some(CodingFacts { coding, stripes, .. }) = group.coding() else { return };
+
     for stripe in stripes {
         needs.unverified |= stripe.needs_checks(coding.stage, group.replication, nodes);
         needs.unverified |= coding.stage == CodingStage::Building && !coding.is_agreed();
         if coding.stage != CodingStage::Coded {
             continue;
         }
-        let (limit, worth) = (least_limit(nodes), stripe.least_worth(nodes));
+
+        // A stripe's worth is its equivalent number of replicas, or zero if it is unreadable.
+        let limit = least_limit(nodes);
+        let worth = stripe.least_worth(nodes);
         if worth > 0 && !limit.is_met(&stripe.holders(&staying(nodes))) {
-            needs.fewest_live = Some(needs.fewest_live.map_or(worth, |fewest| fewest.min(worth)));
+            needs.lower_fewest_live(worth);
         }
-        let is_counted = worth > 0 || !needs.removed;
-        let chosen = limit.assign(&stripe.holders(&live(nodes)));
-        for (shard, _) in stripe.shards.iter().zip(chosen).filter(|(_, it)| it.is_none() && is_counted) {
+
+        // Do not report the missing shards of a deleted file that cannot be rebuilt.
+        if worth == 0 && needs.removed {
+            continue;
+        }
+
+        let holders = limit.assign(&stripe.holders(&live(nodes)));
+        for (shard, _) in stripe.shards.iter().zip(holders).filter(|(_, holder)| holder.is_none()) {
             needs.copies_missing += 1;
             needs.bytes_missing += u64::from(shard.length);
-            needs.bytes_to_copy += if worth > 0 { shard.length.into() } else { 0 };
+            if worth > 0 {
+                needs.bytes_to_copy += u64::from(shard.length);
+            }
         }
     }
 }
 
-/// The blobs in the backlog that lack the most copies.
+/// The blobs in the backlog that lack the most replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DegradedBlobs {
     /// At most [`DEGRADED_BLOBS_MAX`] blobs, worst first. Each is given by one of its groups.
     pub blobs: Vec<(GroupId, LackingChunks)>,
-    /// True if more blobs lack copies.
+    /// True if more blobs lack replicas.
     pub more: bool,
 }
 
-/// The leader's list of chunk groups that need repair. It has at most [`REPAIR_BACKLOG_MAX`] groups.
+/// The degraded chunks of one blob, summed over its groups in the backlog.
+struct DegradedBlob {
+    first_group: GroupId,
+    is_removed: bool,
+    lacking: LackingChunks,
+}
+
+/// The leader's list of chunk groups that need repair.
+///
+/// It has at most [`REPAIR_BACKLOG_MAX`] groups.
 #[derive(Clone, Debug, Default)]
 pub struct RepairBacklog {
     groups: BTreeMap<GroupId, BacklogEntry>,
+    /// An index of `groups`, most urgent first.
     ranks: BTreeSet<(Urgency, GroupId)>,
-    /// Number of groups that have copies to check but none to make ([`Urgency::Unverified`]).
+    /// Number of groups that have replicas to check but none to make ([`Urgency::Unverified`]).
     unverified: usize,
-    /// Number of groups that have a chunk without a live copy.
+    /// Number of groups that have a chunk without a live replica.
     unreadable: usize,
     /// Number of chunks that are confined to one host.
     confined: u64,
@@ -187,7 +240,9 @@ struct BacklogEntry {
     due: Duration,
     /// Why chunks of the group wait for repair, and the number of these chunks.
     waits: Option<(WaitReason, u32)>,
-    /// True if the last attempt found no node to copy from or no node to copy to. [`RepairBacklog::hurry`] resets it.
+    /// True if the last attempt found no node to copy from or no node to copy to.
+    ///
+    /// [`RepairBacklog::hurry`] resets it.
     stuck: bool,
 }
 
@@ -200,10 +255,11 @@ impl BacklogEntry {
         self.needs.chunks_unavailable > 0
     }
 
-    /// Returns true if the repair can be planned now. A group that waits for busy nodes is always due. Otherwise less
-    /// urgent groups would get the nodes as soon as they have finished a copy.
+    /// Returns true if the repair can be planned now.
+    ///
+    /// A group that waits for busy nodes is always due. Otherwise less urgent groups would get the nodes as soon as they have finished a copy.
     fn is_due(&self, now: Duration) -> bool {
-        self.due <= now || self.waits.is_some_and(|(why, _)| why.is_busy())
+        self.due <= now || self.waits.is_some_and(|(reason, _)| reason.is_busy())
     }
 }
 
@@ -220,124 +276,159 @@ impl RepairBacklog {
         self.confined
     }
 
-    /// Adds a group to the backlog, or updates the repair that it needs. Returns the time when the group was first
-    /// found to need repair. Returns `None` if the group is not in the backlog afterwards, because it needs nothing or
-    /// the backlog is full.
+    /// Adds a group to the backlog, or updates its needs.
+    ///
+    /// Returns when the group was first found to need repair. Returns `None` if the group is not in the backlog afterwards, because it needs nothing or the backlog is full.
     pub fn note(&mut self, group: &GroupFacts, needs: GroupNeeds, now: Duration) -> Option<Duration> {
-        let place = (group.blob, group.group);
-        let known = self.take(place);
+        let id = (group.blob, group.group);
+        let old_entry = self.take(id);
         if !needs.is_needy() {
             return None;
         }
-        let entry = BacklogEntry {
-            needs,
-            ..known.unwrap_or(BacklogEntry { needs, since: now, due: now, waits: None, stuck: false })
+
+        let entry = match old_entry {
+            Some(old_entry) => BacklogEntry { needs, ..old_entry },
+            None => BacklogEntry { needs, since: now, due: now, waits: None, stuck: false },
         };
         if !self.make_space_for(&entry) {
             return None;
         }
+
         let since = entry.since;
-        self.put(place, entry);
+        self.put(id, entry);
         Some(since)
     }
 
-    /// Returns true if the backlog has space for a new group. If necessary, removes a less urgent group.
+    /// Returns true if a new group fits, after evicting a less urgent one if necessary.
     fn make_space_for(&mut self, newcomer: &BacklogEntry) -> bool {
-        let has_claim = newcomer.is_unreadable() && self.unreadable < REPAIR_BACKLOG_UNREADABLE_MIN;
-        if !has_claim && newcomer.rank() == Urgency::Unverified && self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX {
+        let has_reserved_slot = newcomer.is_unreadable() && self.unreadable < REPAIR_BACKLOG_UNREADABLE_MIN;
+        let exceeds_verify_limit =
+            newcomer.rank() == Urgency::Unverified && self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX;
+        if exceeds_verify_limit && !has_reserved_slot {
             return false;
         }
         if !self.is_full() {
             return true;
         }
-        let stays = |place| self.unreadable <= REPAIR_BACKLOG_UNREADABLE_MIN && self.groups[place].is_unreadable();
-        let least = self.ranks.iter().rev().find(|(_, place)| !stays(place)).copied();
-        least.filter(|(rank, _)| has_claim || *rank > newcomer.rank()).and_then(|(_, place)| self.take(place)).is_some()
+
+        // Evict the least urgent group that does not occupy a reserved slot.
+        let is_protected =
+            |id: &GroupId| self.unreadable <= REPAIR_BACKLOG_UNREADABLE_MIN && self.groups[id].is_unreadable();
+        let Some(&(victim_rank, victim)) = self.ranks.iter().rev().find(|(_, id)| !is_protected(id)) else {
+            return false;
+        };
+        let is_more_urgent = newcomer.rank() < victim_rank;
+        if !is_more_urgent && !has_reserved_slot {
+            return false;
+        }
+
+        self.take(victim).is_some()
     }
 
-    fn put(&mut self, place: GroupId, entry: BacklogEntry) {
+    /// Inserts a group that is not in the backlog, and updates the index and counters.
+    fn put(&mut self, id: GroupId, entry: BacklogEntry) {
         let rank = entry.rank();
         self.unverified += usize::from(rank == Urgency::Unverified);
         self.unreadable += usize::from(entry.is_unreadable());
         self.confined += u64::from(entry.needs.chunks_confined);
-        self.ranks.insert((rank, place));
-        self.groups.insert(place, entry);
+
+        self.ranks.insert((rank, id));
+        self.groups.insert(id, entry);
     }
 
-    fn take(&mut self, place: GroupId) -> Option<BacklogEntry> {
-        let entry = self.groups.remove(&place)?;
+    /// Removes and returns a group's entry, and updates the index and counters.
+    fn take(&mut self, id: GroupId) -> Option<BacklogEntry> {
+        let entry = self.groups.remove(&id)?;
+
         self.unverified -= usize::from(entry.rank() == Urgency::Unverified);
         self.unreadable -= usize::from(entry.is_unreadable());
         self.confined -= u64::from(entry.needs.chunks_confined);
-        self.ranks.remove(&(entry.rank(), place));
+        self.ranks.remove(&(entry.rank(), id));
+
         Some(entry)
     }
 
     /// Removes a group of chunks from the repair backlog.
-    pub fn forget(&mut self, place: GroupId) {
-        self.take(place);
+    pub fn forget(&mut self, id: GroupId) {
+        self.take(id);
     }
 
-    /// Selects up to `limit` groups whose repair is due: three quarters by urgency, the others by how long they have
-    /// been due.
+    /// Selects up to `limit` groups whose repair is due.
+    ///
+    /// Three quarters are chosen by urgency, and the rest by how long they have been due.
     #[must_use]
     pub fn due(&self, now: Duration, limit: usize) -> Vec<GroupId> {
-        let due = |place: &GroupId| self.groups.get(place).filter(|entry| entry.is_due(now));
-        let mut urgent = self.ranks.iter().map(|(_, place)| *place).filter(|place| due(place).is_some());
-        let mut places: Vec<GroupId> = urgent.by_ref().take(limit - limit / 4).collect();
-        let mut others: Vec<GroupId> = urgent.collect();
-        others.sort_by_key(|place| due(place).map(|entry| entry.due));
-        places.extend(others.into_iter().take(limit / 4));
-        places
+        let due_entry = |id: &GroupId| self.groups.get(id).filter(|entry| entry.is_due(now));
+        let mut by_urgency = self.ranks.iter().map(|(_, id)| *id).filter(|id| due_entry(id).is_some());
+        let mut ids: Vec<GroupId> = by_urgency.by_ref().take(limit - limit / 4).collect();
+
+        let mut others: Vec<GroupId> = by_urgency.collect();
+        others.sort_by_key(|id| due_entry(id).map(|entry| entry.due));
+        ids.extend(others.into_iter().take(limit / 4));
+
+        ids
     }
 
-    /// Records the result of planning the repair of a group: why chunks still wait, and the time `due` at which to plan
-    /// again.
-    pub fn planned(&mut self, place: GroupId, waits: Option<(WaitReason, u32)>, due: Duration) {
-        let stuck = waits.is_some_and(|(why, _)| why.is_stuck());
-        if let Some(entry) = self.take(place) {
-            self.put(place, BacklogEntry { waits, due, stuck, ..entry });
+    /// Records why a group's chunks still wait after planning, and when to plan it again.
+    pub fn planned(&mut self, id: GroupId, waits: Option<(WaitReason, u32)>, due: Duration) {
+        let stuck = waits.is_some_and(|(reason, _)| reason.is_stuck());
+        if let Some(entry) = self.take(id) {
+            self.put(id, BacklogEntry { waits, due, stuck, ..entry });
         }
     }
 
     /// Makes the repair of a group due now, so that it is planned in the next round.
-    pub fn hurry(&mut self, place: GroupId, now: Duration) {
-        if let Some(entry) = self.take(place) {
-            self.put(place, BacklogEntry { due: entry.due.min(now), stuck: false, ..entry });
+    pub fn hurry(&mut self, id: GroupId, now: Duration) {
+        if let Some(entry) = self.take(id) {
+            self.put(id, BacklogEntry { due: entry.due.min(now), stuck: false, ..entry });
         }
     }
 
-    /// Makes the repair of all groups due now. Call this when a storage node has joined, restarted or changed its
-    /// health, because repairs that were impossible may now be possible.
+    /// Makes the repair of all groups due now.
+    ///
+    /// Call this when a storage node has joined, restarted or changed its health, because repairs that were impossible may now be possible.
     pub fn hurry_all(&mut self, now: Duration) {
-        let places: Vec<GroupId> = self.groups.keys().copied().collect();
-        places.into_iter().for_each(|place| self.hurry(place, now));
+        let ids: Vec<GroupId> = self.groups.keys().copied().collect();
+        for id in ids {
+            self.hurry(id, now);
+        }
     }
 
-    /// Returns the number of files with at least one group in the backlog for which `holds` returns true.
+    /// Counts the files that have a group in the backlog whose needs satisfy `predicate`.
     #[must_use]
-    pub fn files_with(&self, holds: impl Fn(&GroupNeeds) -> bool) -> u64 {
-        let mut last = None;
+    pub fn files_with(&self, predicate: impl Fn(&GroupNeeds) -> bool) -> u64 {
+        let mut previous_blob = None;
         let mut files = 0;
-        for (file, _) in self.groups.iter().filter(|(_, entry)| holds(&entry.needs)).map(|(place, _)| *place) {
-            files += u64::from(last.replace(file) != Some(file));
+
+        // Groups are sorted by blob, so the groups of one file are adjacent.
+        for (&(blob, _), entry) in &self.groups {
+            if predicate(&entry.needs) && previous_blob != Some(blob) {
+                previous_blob = Some(blob);
+                files += 1;
+            }
         }
+
         files
     }
 
-    /// Returns the blobs whose chunks have the fewest live copies. Those of deleted and replaced files come last.
+    /// Returns the blobs whose chunks have the fewest live replicas.
+    ///
+    /// The blobs of deleted and replaced files come last.
     #[must_use]
     pub fn degraded_blobs(&self) -> DegradedBlobs {
-        let mut found: Vec<(bool, GroupId, LackingChunks)> = Vec::new();
-        for (place, entry) in self.groups.iter().filter(|(_, entry)| entry.needs.chunks_below > 0) {
-            match found.last_mut() {
-                Some((_, (blob, _), lacking)) if *blob == place.0 => *lacking += entry.needs.lacking,
-                _ => found.push((entry.needs.removed, *place, entry.needs.lacking)),
+        // Sum up the groups of each blob, which are adjacent in the map.
+        let mut blobs: Vec<DegradedBlob> = Vec::new();
+        for (id, entry) in self.groups.iter().filter(|(_, entry)| entry.needs.chunks_below > 0) {
+            let GroupNeeds { removed, lacking, .. } = entry.needs;
+            match blobs.last_mut() {
+                Some(blob) if blob.first_group.0 == id.0 => blob.lacking += lacking,
+                _ => blobs.push(DegradedBlob { first_group: *id, is_removed: removed, lacking }),
             }
         }
-        found.sort_by_cached_key(|(removed, _, lacking)| (*removed, lacking.fewest_live()));
-        let more = found.len() > DEGRADED_BLOBS_MAX || self.is_full();
-        let blobs = found.into_iter().take(DEGRADED_BLOBS_MAX).map(|(_, place, lacking)| (place, lacking));
+
+        blobs.sort_by_cached_key(|blob| (blob.is_removed, blob.lacking.fewest_live()));
+        let more = blobs.len() > DEGRADED_BLOBS_MAX || self.is_full();
+        let blobs = blobs.into_iter().take(DEGRADED_BLOBS_MAX).map(|blob| (blob.first_group, blob.lacking));
         DegradedBlobs { blobs: blobs.collect(), more }
     }
 
@@ -350,21 +441,21 @@ impl RepairBacklog {
     #[must_use]
     pub fn waits(&self) -> BTreeMap<WaitReason, u64> {
         let mut waits = BTreeMap::new();
-        for (why, chunks) in self.groups.values().filter_map(|entry| entry.waits) {
-            *waits.entry(why).or_default() += u64::from(chunks);
+        for (reason, chunks) in self.groups.values().filter_map(|entry| entry.waits) {
+            *waits.entry(reason).or_default() += u64::from(chunks);
         }
         waits
     }
 
-    /// Returns true if copies or checks wait for each other, so that there is no time for rebalancing.
+    /// Returns true if repair work is queueing up, so that rebalancing should wait.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX / 2 || self.waits().into_keys().any(WaitReason::is_busy)
     }
 
-    /// Returns when a group was first found to need repair, if it does.
+    /// Returns when a group was first found to need repair, if it is in the backlog.
     #[must_use]
-    pub fn since(&self, place: GroupId) -> Option<Duration> {
-        self.groups.get(&place).map(|entry| entry.since)
+    pub fn since(&self, id: GroupId) -> Option<Duration> {
+        self.groups.get(&id).map(|entry| entry.since)
     }
 }

@@ -1,17 +1,19 @@
-//! Moves copies to better failure domains and to emptier nodes, and chooses the surplus copies to delete.
+//! Moves replicas to better failure domains and to emptier nodes, and chooses surplus replicas to delete.
 //!
-//! A move has two independent steps: the chunk gets one copy too many, and loses one when all were read back. The second
-//! step needs nothing from the first, so a new leader finishes the moves of the previous one.
+//! A move has two independent steps. First the chunk gets an extra replica. Then, once all its replicas are verified, one of them is
+//! deleted. The second step needs no state from the first, so a new leader finishes the moves of the previous one.
+//!
+//! A *wave* is the set of moves that are planned from one measurement of the nodes' disk usage.
 
-use super::fill::{Fill, space};
-use super::plan::{has_space, order_copy, source};
+use super::fill::{Fill, size_on_disk};
+use super::plan::{Destination, choose_source, has_capacity, order_copy};
 use super::stripe::{StripeFacts, in_service, least_limit, strictest_limit};
-use super::stripe_plan::is_fresh;
+use super::stripe_plan::is_newly_coded;
 use super::{
     ChunkFacts, ClusterView, FileStatus, GroupFacts, GroupScan, KnownNodes, OrderLeases, ScanCursor, ScanRange,
     WaitReason,
 };
-use crate::erasure::CodingStage;
+use crate::erasure::{CodingStage, Holder};
 use crate::id::{ChunkId, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_COPIES_MAX};
 use crate::location::{self, Domains};
@@ -22,11 +24,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum number of moves that are planned from one measurement of the nodes' fill.
+/// Maximum number of moves in one wave.
 const WAVE_MOVES_MAX: usize = 16_384;
-/// Time after the last step of a move until heartbeats show its effect. It includes a pause between two scans.
+/// How long it takes until heartbeats reflect a finished move. This includes the pause between two scans.
 const SETTLE: Duration = Duration::from_secs(20);
-/// Moves that are not done after this time no longer hold back others.
+/// A wave ends at most this long after its last order, even if some of its moves are unfinished.
 const SETTLE_MAX: Duration = Duration::from_secs(30 * 60);
 /// Minimum pause between two searches of all groups.
 const SEARCH_PAUSE: Duration = Duration::from_secs(60);
@@ -34,13 +36,13 @@ const SEARCH_PAUSE: Duration = Duration::from_secs(60);
 const PAUSE_SHARE: u32 = 9;
 /// Maximum number of pages of groups that are searched between two observations of the nodes.
 const PAGES_MAX: u32 = 16;
-/// Unused budget is kept for this long, because orders travel only with heartbeats.
+/// How long a node can save up unused budget. Orders arrive in bursts, because they travel with heartbeat replies.
 const BURST_MS: i128 = 3_000;
 
 /// What rebalancing is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BalanceState {
-    /// It is not known yet whether copies should move.
+    /// It is not known yet whether replicas should move.
     #[default]
     Searching,
     /// Copies are moving.
@@ -80,20 +82,21 @@ pub struct BalanceSummary {
 pub struct BalanceLeft {
     /// The bytes to move.
     pub bytes: u64,
-    /// The time that this takes.
+    /// The estimated time to move them.
     pub time: Duration,
 }
 
-/// A search of all groups for copies that should move.
+/// A search of all groups for replicas that should move.
 #[derive(Clone, Debug, Default)]
 struct Search {
     began: Duration,
+    /// Where the next page starts. `None` for the first page.
     after: Option<ScanCursor>,
-    /// True if the result may no longer hold at the end: copies have moved, or nodes have changed.
+    /// True if replicas moved or nodes changed during the search, so that it has to be repeated.
     is_stale: bool,
 }
 
-/// A copy that should be on another node.
+/// A replica that should be on another node.
 struct Move<'c> {
     chunk: &'c ChunkFacts,
     from: NodeId,
@@ -101,48 +104,86 @@ struct Move<'c> {
     reason: CopyReason,
 }
 
-/// Plans moves and deletions of copies. Only the metadata leader has one.
+/// A storage node that is in service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ServingNode {
+    id: NodeId,
+    domains: Domains,
+    takes_moves: bool,
+}
+
+/// A node that could receive a moved replica.
+struct MoveTarget {
+    node: NodeId,
+    domains: Domains,
+    fill: Fill,
+    /// The cached result of [`Fill::fraction`].
+    fraction: u128,
+}
+
+/// The start of the current rebalancing, from which its pace is measured.
+#[derive(Clone, Copy, Debug)]
+struct RebalanceStart {
+    time: Duration,
+    /// The total size of the moves that were ordered before.
+    ordered_bytes: u64,
+}
+
+/// Plans moves and deletions of replicas. Only the metadata leader has one.
 #[derive(Clone, Debug, Default)]
 pub struct Balancer {
     settings: ClusterSettings,
-    /// The nodes that are in service: their domains, and whether they take moves.
-    shards: Vec<(NodeId, Domains, bool)>,
-    /// How full the nodes are when all moves of this wave are done.
+    serving: Vec<ServingNode>,
+    /// How full each node will be once all moves of this wave are done.
     fills: BTreeMap<NodeId, Fill>,
-    /// The moves of this wave, each with the node that is to lose its copy.
+    /// The moves of this wave, each with the node that is to lose its replica.
     wave: BTreeMap<ChunkId, NodeId>,
+    /// When heartbeats are expected to reflect all moves of this wave.
     settled_at: Duration,
     search: Option<Search>,
     next_search: Duration,
+    /// How many more pages may be searched before the next call of [`Balancer::observe`].
     pages_left: u32,
-    /// Bytes that each node may send or receive now. One move can make them negative.
+    /// The bytes that each node may still send or receive. A move can overdraw the budget.
     budgets: BTreeMap<NodeId, i128>,
-    /// When the present rebalancing began, and the bytes that had moved before.
-    moving_since: Option<(Duration, u64)>,
+    moving_since: Option<RebalanceStart>,
     observed_at: Duration,
-    /// The copies that each node is told to delete with its next heartbeat.
+    /// The replicas that each node should delete. They are sent with the reply to its next heartbeat.
     surplus: BTreeMap<NodeId, BTreeSet<InventoryRecord>>,
-    /// The nodes that are deleting copies, and when they should be done.
+    /// The nodes that are deleting replicas, and when they should be done.
     deleting: BTreeMap<NodeId, Duration>,
     last_move: Duration,
+    /// The number and size of the moves ordered so far. Its `state` is not used.
     ordered: BalanceSummary,
 }
 
 impl Balancer {
-    /// Takes in the state of the nodes. To be called about once per second.
+    /// Updates budgets, wave and search from the nodes' state. Call this about once per second.
     pub fn observe(&mut self, nodes: &KnownNodes, settings: &ClusterSettings, leases: &OrderLeases, now: Duration) {
-        let serving = || nodes.iter().filter(|(_, facts)| facts.is_in_service());
-        let shards: Vec<_> = serving().map(|(node, facts)| (*node, facts.domains, facts.takes_moves())).collect();
-        if shards != self.shards || *settings != self.settings {
-            (self.shards, self.settings, self.next_search) = (shards, settings.clone(), now);
+        let nodes_in_service = || nodes.iter().filter(|(_, facts)| facts.is_in_service());
+        let serving: Vec<_> = nodes_in_service()
+            .map(|(node, facts)| ServingNode { id: *node, domains: facts.domains, takes_moves: facts.takes_moves() })
+            .collect();
+        if serving != self.serving || *settings != self.settings {
+            self.serving = serving;
+            self.settings = settings.clone();
+            self.next_search = now;
             self.surplus.clear();
-            self.search.iter_mut().for_each(|search| search.is_stale = true);
+            if let Some(search) = &mut self.search {
+                search.is_stale = true;
+            }
         }
-        let rate = i128::from(settings.rebalance_mib_per_s) << 20;
-        let passed_ms = now.saturating_sub(self.observed_at).as_millis().cast_signed();
-        let refilled = |node: &NodeId| self.budgets.get(node).unwrap_or(&0) + rate * passed_ms / 1000;
-        self.budgets = nodes.keys().map(|node| (*node, refilled(node).min(rate * BURST_MS / 1000))).collect();
-        (self.observed_at, self.pages_left) = (now, PAGES_MAX);
+
+        // Refill the budgets, like token buckets.
+        let bytes_per_s = i128::from(settings.rebalance_mib_per_s) << 20;
+        let elapsed_ms = now.saturating_sub(self.observed_at).as_millis().cast_signed();
+        let budget_max = bytes_per_s * BURST_MS / 1000;
+        let refill = |node: &NodeId| self.budgets.get(node).unwrap_or(&0) + bytes_per_s * elapsed_ms / 1000;
+        self.budgets = nodes.keys().map(|node| (*node, refill(node).min(budget_max))).collect();
+        self.observed_at = now;
+        self.pages_left = PAGES_MAX;
+
+        // End the wave once heartbeats reflect its moves, and then measure the disk usage again.
         if leases.copied_chunks().any(|chunk| self.wave.contains_key(&chunk)) {
             self.settled_at = now + SETTLE;
         }
@@ -151,33 +192,47 @@ impl Balancer {
             self.wave.clear();
             self.fills.clear();
         }
-        for (node, facts) in serving() {
+        for (node, facts) in nodes_in_service() {
             self.fills.entry(*node).or_insert(Fill::of(facts));
         }
-        if rate == 0 || !self.may_need_moves() {
-            (self.search, self.next_search) = (None, now);
-            self.moving_since.take_if(|_| self.wave.is_empty());
+
+        if bytes_per_s == 0 || !self.may_need_moves() {
+            self.search = None;
+            self.next_search = now;
+            if self.wave.is_empty() {
+                self.moving_since = None;
+            }
         } else if self.search.is_none() && self.wave.is_empty() && now >= self.next_search {
             self.search = Some(Search { began: now, ..Search::default() });
         }
     }
 
-    /// Returns false if the nodes alone show that no copy has to move.
+    /// Returns false if the nodes' domains and disk usage rule out any useful move.
     fn may_need_moves(&self) -> bool {
-        let domains: Vec<Domains> = self.shards.iter().map(|(_, domains, _)| *domains).collect();
+        // Placement matters only if there are several domains of a kind, and some nodes share one.
+        let domains: Vec<Domains> = self.serving.iter().map(|node| node.domains).collect();
         let can_be_misplaced = Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
-        let (fills, min_bytes) = (|| self.fills.values().copied(), self.settings.rebalance_min_mib << 20);
-        let emptiest = fills().min_by_key(|fill| Fill { used: fill.used.saturating_add(min_bytes), ..*fill }.part());
+
+        let fills = || self.fills.values().copied();
+        let min_bytes = self.settings.rebalance_min_mib << 20;
+        let emptiest =
+            fills().min_by_key(|fill| Fill { used: fill.used.saturating_add(min_bytes), ..*fill }.fraction());
+
         can_be_misplaced || emptiest.is_some_and(|emptiest| fills().any(|fill| fill.can_give(emptiest, min_bytes)))
     }
 
-    /// Returns the groups to read for [`Balancer::plan`], or `None` if it is not the time for moves.
+    /// Returns the groups to read for [`Balancer::plan`], or `None` if no page is due.
     #[must_use]
     pub fn next_page(&self) -> Option<GroupScan> {
-        let search = self.search.as_ref().filter(|_| self.pages_left > 0 && self.may_move())?;
+        let search = self.search.as_ref()?;
+        if self.pages_left == 0 || !self.may_move() {
+            return None;
+        }
+
         Some(GroupScan { range: ScanRange::All, after: search.after.clone(), number: 0 })
     }
 
+    /// Returns true if some node has budget left, and the wave is not full.
     fn may_move(&self) -> bool {
         self.budgets.values().any(|budget| *budget > 0) && self.wave.len() < WAVE_MOVES_MAX
     }
@@ -186,56 +241,77 @@ impl Balancer {
         self.budgets.get(&node).is_some_and(|budget| *budget > 0)
     }
 
-    /// Plans moves for the groups of a page, after which the search continues at `next`. Returns the orders, each with the node
-    /// that executes it. If some moves have to wait, the same page is read again.
+    /// Plans moves for one page of groups, and returns each order with the node that executes it.
+    ///
+    /// The search then continues at `next`. If some moves have to wait, it reads the same page again.
     pub fn plan(
         &mut self,
-        (groups, next): (&[GroupFacts], Option<ScanCursor>),
+        groups: &[GroupFacts],
+        next: Option<ScanCursor>,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Vec<(NodeId, OrderTask)> {
         let Some(mut search) = self.search.take() else { return Vec::new() };
-        let (mut orders, mut waits) = (Vec::new(), false);
+
+        let mut orders = Vec::new();
+        let mut must_wait = false;
         for group in groups.iter().filter(|group| group.purpose != FileStatus::Gone && !group.group.is_parity()) {
             if let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving) {
-                for stripe in facts.stripes.iter().filter(|_| group.is_coded()) {
+                if !group.is_coded() {
+                    continue;
+                }
+                for stripe in &facts.stripes {
                     match self.plan_shard_move(stripe, view, leases) {
                         Ok(order) => orders.push(order),
-                        Err(why) => waits |= why.is_busy(),
+                        Err(reason) => must_wait |= reason.is_busy(),
                     }
                 }
                 continue;
             }
-            // Most chunks of a group are on the same nodes, and need not be compared with all nodes again.
-            let mut stays = None;
-            // The commit of an open upload may be waiting for a copy in another failure domain.
+
+            // Most chunks of a group are on the same nodes. If one cannot move, skip the following ones with the same replicas.
+            let mut unmovable_replicas = None;
+            // Also move misplaced chunks of open uploads, whose commit may be waiting for a replica in another failure domain.
             for chunk in group.chunks.iter().filter(|chunk| group.is_stored() || chunk.is_misplaced(view.nodes)) {
-                if stays == Some(&chunk.copies) || self.wave.contains_key(&chunk.chunk) {
+                if unmovable_replicas == Some(&chunk.copies) || self.wave.contains_key(&chunk.chunk) {
                     continue;
                 }
                 match self.plan_move(chunk, group.replication, view, leases) {
                     Ok(order) => orders.push(order),
-                    Err(why) => (stays, waits) = (Some(&chunk.copies), waits || why.is_busy()),
+                    Err(reason) => {
+                        unmovable_replicas = Some(&chunk.copies);
+                        must_wait |= reason.is_busy();
+                    }
                 }
             }
         }
+
         search.is_stale |= !orders.is_empty();
-        self.pages_left = if waits { 0 } else { self.pages_left.saturating_sub(1) };
-        match next {
-            _ if waits => self.search = Some(search),
-            Some(_) => self.search = Some(Search { after: next, ..search }),
-            None if search.is_stale && self.wave.is_empty() => {
-                self.search = Some(Search { began: view.now, ..Search::default() })
-            }
-            None if search.is_stale => {}
-            None => {
-                self.next_search = view.now + SEARCH_PAUSE.max(view.now.saturating_sub(search.began) * PAUSE_SHARE);
-                self.moving_since = None;
-            }
+        if must_wait {
+            self.pages_left = 0;
+            self.search = Some(search);
+        } else {
+            self.pages_left = self.pages_left.saturating_sub(1);
+            self.advance_search(search, next, view.now);
         }
         orders
     }
 
+    /// Continues the search at `next`, or schedules another search if this one is complete.
+    fn advance_search(&mut self, search: Search, next: Option<ScanCursor>, now: Duration) {
+        if next.is_some() {
+            self.search = Some(Search { after: next, ..search });
+        } else if !search.is_stale {
+            // The search found nothing to move.
+            self.next_search = now + SEARCH_PAUSE.max(now.saturating_sub(search.began) * PAUSE_SHARE);
+            self.moving_since = None;
+        } else if self.wave.is_empty() {
+            // Repeat a stale search at once. If a wave is in progress, `observe` repeats it after the wave.
+            self.search = Some(Search { began: now, ..Search::default() });
+        }
+    }
+
+    /// Plans a move of one replica of a chunk.
     fn plan_move(
         &mut self,
         chunk: &ChunkFacts,
@@ -244,83 +320,100 @@ impl Balancer {
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
         self.check_may_move(chunk, replication, view, leases)?;
+
         let is_safe = |before: &[Domains], after: &[Domains]| keeps_spread(replication, before, after);
         let best = self.best_move(std::slice::from_ref(chunk), &is_safe, view, leases);
         self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
     }
 
-    /// Plans a move of one shard of a coded stripe. Its shards are spread and balanced like the copies of one chunk.
+    /// Plans a move of one shard of a coded stripe.
+    ///
+    /// The shards of a stripe are spread and balanced like the replicas of one chunk.
     fn plan_shard_move(
         &mut self,
         stripe: &StripeFacts,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
-        stripe.shards.iter().try_for_each(|shard| self.check_may_move(shard, 1, view, leases))?;
+        for shard in &stripe.shards {
+            self.check_may_move(shard, 1, view, leases)?;
+        }
         if stripe.shards.iter().any(|shard| self.wave.contains_key(&shard.chunk)) {
             return Err(WaitReason::UnderWay);
         }
-        let (least, strictest) = (least_limit(view.nodes), strictest_limit(view.nodes));
-        // Deletion keeps the strictest limit. After a move that is worse by that limit, it would delete the new copy, again and again.
+
+        let least = least_limit(view.nodes);
+        let strictest = strictest_limit(view.nodes);
+        // Also reject a move that is worse by the strictest limit. Deletion applies that limit, so it would remove the new replica, and the move would repeat forever.
         let is_safe = |before: &[Domains], after: &[Domains]| {
             least.shards_on(after.iter().copied()) == after.len()
                 && strictest.shards_on(after.iter().copied()) >= strictest.shards_on(before.iter().copied())
         };
+
         let best = self.best_move(&stripe.shards, &is_safe, view, leases);
         self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
     }
 
+    /// Checks that another move is allowed, and that the chunk has exactly its replicas.
     fn check_may_move(
         &self,
         chunk: &ChunkFacts,
-        copies: u8,
+        replication: u8,
         view: &ClusterView<'_>,
         leases: &OrderLeases,
     ) -> Result<(), WaitReason> {
         if !self.may_move() || leases.copies() >= REPAIR_COPIES_MAX / 4 {
             return Err(WaitReason::ClusterBusy);
         }
-        let is_settled = chunk.in_service(view.nodes).count() == usize::from(copies)
+
+        let is_settled = chunk.in_service(view.nodes).count() == usize::from(replication)
             && leases.of_chunk(chunk.chunk, chunk.epoch).next().is_none();
         if is_settled { Ok(()) } else { Err(WaitReason::UnderWay) }
     }
 
+    /// Orders the copy for a move, adds it to the wave, and charges both nodes' budgets.
     fn order_move(
         &mut self,
         Move { chunk, from, to, reason }: Move<'_>,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
-        let busy = leases.busy(to);
-        // Half of a node's limit is left for repair. A node that receives copies is not permitted to delete any.
-        if !has_space(2 * busy.takes, 2 * busy.taken_bytes, chunk.length)
-            || self.deleting.contains_key(&to)
-            || !self.has_budget(to)
-        {
+        // Count the target's workload twice, to reserve half of its limit for repair. Also wait while the target is deleting, because
+        // the leader does not permit deletions on a node that receives replicas.
+        let workload = leases.busy(to);
+        let is_below_limit = has_capacity(2 * workload.takes, 2 * workload.taken_bytes, chunk.length);
+        if !is_below_limit || self.deleting.contains_key(&to) || !self.has_budget(to) {
             return Err(WaitReason::TargetsBusy);
         }
-        // Fails with the reason if no node can send the chunk at all.
-        source(chunk, view, leases)?;
+
+        // Check that some node can send the chunk at all. Then choose among the holders that have budget left.
+        choose_source(chunk, view, leases)?;
         let copies = chunk.copies.iter().copied().filter(|copy| self.has_budget(copy.node)).collect();
-        let sender = source(&ChunkFacts { copies, ..*chunk }, view, leases).map_err(|_| WaitReason::SourcesBusy)?;
-        let order = order_copy((chunk, chunk.live(view.nodes)), (sender, to), (None, reason), view, leases)?;
-        let bytes = space(chunk.length);
+        let sender =
+            choose_source(&ChunkFacts { copies, ..*chunk }, view, leases).map_err(|_| WaitReason::SourcesBusy)?;
+        let destination = Destination { target: to, replaces: None, reason };
+        let order = order_copy(chunk, chunk.live(view.nodes), sender, destination, view, leases)?;
+
+        let bytes = size_on_disk(chunk.length);
         self.fills.entry(from).and_modify(|fill| fill.used = fill.used.saturating_sub(bytes));
         self.fills.entry(to).and_modify(|fill| fill.used = fill.used.saturating_add(bytes));
         self.wave.insert(chunk.chunk, from);
         self.settled_at = view.now + SETTLE;
+
         for node in [sender, to] {
             *self.budgets.entry(node).or_default() -= i128::from(bytes);
         }
-        self.moving_since.get_or_insert((view.now, self.ordered.bytes));
+
+        self.moving_since.get_or_insert(RebalanceStart { time: view.now, ordered_bytes: self.ordered.bytes });
         self.last_move = view.now;
         self.ordered.moves += 1;
         self.ordered.bytes += u64::from(chunk.length);
         Ok(order)
     }
 
-    /// Returns which copy of these chunks should move, and where. Failure domains matter more than balance. `is_safe` gets the domains of all
-    /// their copies before and after a move.
+    /// Chooses which replica of these chunks should move, and where.
+    ///
+    /// `is_safe` can veto a move. It receives the domains of all replicas before and after the move.
     fn best_move<'c>(
         &self,
         chunks: &'c [ChunkFacts],
@@ -328,62 +421,97 @@ impl Balancer {
         view: &ClusterView<'_>,
         leases: &OrderLeases,
     ) -> Option<Move<'c>> {
-        let bytes = space(chunks.iter().map(|chunk| chunk.length).max()?);
-        let unfit: Vec<NodeId> = chunks.iter().flat_map(|chunk| leases.unfit_targets(chunk.chunk, view.now)).collect();
-        let is_free = |node: NodeId| chunks.iter().all(|chunk| !chunk.is_on(node)) && !unfit.contains(&node);
-        let free = self.shards.iter().filter(|(node, _, takes)| *takes && is_free(*node));
-        let free = free.filter_map(|(node, domains, _)| {
-            let fill = self.fills.get(node).filter(|fill| fill.room.saturating_sub(fill.used) >= bytes)?;
-            Some((*node, *domains, *fill, fill.part()))
-        });
-        let free: Vec<_> = free.collect();
+        let bytes = size_on_disk(chunks.iter().map(|chunk| chunk.length).max()?);
+        let min_bytes = bytes.max(self.settings.rebalance_min_mib << 20);
+        let targets = self.move_targets(chunks, bytes, view, leases);
         let (holders, domains): (Vec<NodeId>, Vec<Domains>) = chunks
             .iter()
             .flat_map(|chunk| chunk.in_service(view.nodes))
             .map(|(copy, node)| (copy.node, node.domains))
             .unzip();
-        let moves = holders.iter().enumerate().filter_map(|(place, from)| {
-            let (others, own) = (location::others(&domains, place), *self.fills.get(from)?);
-            let (to, target, fill, _) =
-                free.iter().min_by_key(|(_, target, _, part)| (target.overlap(&others), *part))?;
-            let (before, after) = (domains[place].overlap(&others), target.overlap(&others));
-            let balances = after == before && own.can_give(*fill, bytes.max(self.settings.rebalance_min_mib << 20));
-            let is_safe = || is_safe(&domains, &[&others[..], &[*target]].concat());
-            ((after < before || balances) && is_safe()).then_some((after < before, own.part(), *from, *to))
+
+        // Find the best target for each replica, and keep the moves that are useful and safe.
+        let moves = holders.iter().enumerate().filter_map(|(index, from)| {
+            let others = location::others(&domains, index);
+            let holder_fill = *self.fills.get(from)?;
+            let target = targets.iter().min_by_key(|target| (target.domains.overlap(&others), target.fraction))?;
+
+            let old_overlap = domains[index].overlap(&others);
+            let new_overlap = target.domains.overlap(&others);
+            let improves_spread = new_overlap < old_overlap;
+            let improves_balance = new_overlap == old_overlap && holder_fill.can_give(target.fill, min_bytes);
+            if !improves_spread && !improves_balance {
+                return None;
+            }
+
+            let new_domains = [&others[..], &[target.domains]].concat();
+            if !is_safe(&domains, &new_domains) {
+                return None;
+            }
+            Some((improves_spread, holder_fill.fraction(), *from, target.node))
         });
-        let (spreads, _, from, to) = moves.max()?;
-        let reason = if spreads { CopyReason::Misplaced } else { CopyReason::Rebalance };
+
+        // Prefer a move to a better failure domain, then a move off the fullest node.
+        let (improves_spread, _, from, to) = moves.max()?;
+        let reason = if improves_spread { CopyReason::Misplaced } else { CopyReason::Rebalance };
         Some(Move { chunk: chunks.iter().find(|chunk| chunk.is_on(from))?, from, to, reason })
     }
 
-    /// Chooses the copies to delete of those chunks that have too many, if all were read back: unreachable ones, then
-    /// the ones that share most failure domains with others, then the ones on the fullest nodes. Never chooses a copy
-    /// that the spread over failure domains needs.
-    pub fn choose_surplus(&mut self, group: &GroupFacts, view: &ClusterView<'_>) {
-        for (stage, stripe) in
-            group.coding().iter().flat_map(|facts| facts.stripes.iter().map(|it| (facts.coding.stage, it)))
-        {
-            self.choose_surplus_shards((stripe, stage, group.replication), view);
+    /// Returns the nodes that hold none of these chunks, and can take a replica of `bytes` bytes.
+    fn move_targets(
+        &self,
+        chunks: &[ChunkFacts],
+        bytes: u64,
+        view: &ClusterView<'_>,
+        leases: &OrderLeases,
+    ) -> Vec<MoveTarget> {
+        let unfit_nodes: Vec<NodeId> =
+            chunks.iter().flat_map(|chunk| leases.unfit_targets(chunk.chunk, view.now)).collect();
+        let is_eligible = |node: NodeId| chunks.iter().all(|chunk| !chunk.is_on(node)) && !unfit_nodes.contains(&node);
+
+        let mut targets = Vec::new();
+        for node in self.serving.iter().filter(|node| node.takes_moves && is_eligible(node.id)) {
+            if let Some(&fill) = self.fills.get(&node.id)
+                && fill.capacity.saturating_sub(fill.used) >= bytes
+            {
+                targets.push(MoveTarget { node: node.id, domains: node.domains, fill, fraction: fill.fraction() });
+            }
         }
+        targets
+    }
+
+    /// Chooses which replicas to delete from the chunks that have too many.
+    ///
+    /// All replicas of a chunk must be verified first. Unreachable replicas are deleted first, then the replicas that share the most
+    /// failure domains with others, then the ones on the fullest nodes. A replica that the spread over failure domains needs is never chosen.
+    pub fn choose_surplus(&mut self, group: &GroupFacts, view: &ClusterView<'_>) {
+        if let Some(facts) = group.coding() {
+            for stripe in &facts.stripes {
+                self.choose_surplus_shards(stripe, facts.coding.stage, group.replication, view);
+            }
+        }
+
         for chunk in group.chunks.iter().filter(|chunk| group.has_surplus(chunk, view.nodes)) {
             let mut holders: Vec<_> = chunk.in_service(view.nodes).collect();
-            let moved = self.wave.get(&chunk.chunk).copied();
-            if moved.is_some() {
+            let moved_from = self.wave.get(&chunk.chunk).copied();
+            if moved_from.is_some() {
                 self.settled_at = view.now + SETTLE;
             }
             if holders.iter().any(|(copy, _)| !copy.verified) {
                 continue;
             }
+
             while holders.len() > usize::from(group.replication) {
                 let domains: Vec<Domains> = holders.iter().map(|(_, node)| node.domains).collect();
+                // Sort the most dispensable replica to the end.
                 holders.sort_by_key(|(copy, node)| {
-                    let place = domains.iter().position(|domains| *domains == node.domains).unwrap_or(0);
+                    let index = domains.iter().position(|domains| *domains == node.domains).unwrap_or(0);
                     (
-                        keeps_spread(group.replication, &domains, &location::others(&domains, place)),
+                        keeps_spread(group.replication, &domains, &location::others(&domains, index)),
                         !node.is_reachable,
                         node.domains.overlap(&domains),
-                        moved == Some(copy.node),
-                        Fill::of(node).part(),
+                        moved_from == Some(copy.node),
+                        Fill::of(node).fraction(),
                     )
                 });
                 let Some((worst, _)) = holders.pop() else { break };
@@ -392,94 +520,125 @@ impl Balancer {
         }
     }
 
-    /// Chooses the surplus copies of a stripe: all but one of each shard if it is coded, or the parity once its data has its copies back.
+    /// Chooses which replicas of a stripe to delete.
+    ///
+    /// A coded stripe keeps one replica of each shard. A stripe that returns to replication drops its parity once its data is fully replicated.
     fn choose_surplus_shards(
         &mut self,
-        (stripe, stage, replication): (&StripeFacts, CodingStage, u8),
+        stripe: &StripeFacts,
+        stage: CodingStage,
+        replication: u8,
         view: &ClusterView<'_>,
     ) {
-        let mut kept = vec![None; stripe.shards.len()];
         match stage {
-            CodingStage::Leaving if stripe.has_copies(replication, view.nodes, |copy| copy.verified) => {}
-            CodingStage::Building | CodingStage::Leaving => return,
+            CodingStage::Leaving if stripe.has_copies(replication, view.nodes, |copy| copy.verified) => {
+                for shard in stripe.shards.iter().filter(|shard| shard.is_parity()) {
+                    for (copy, _) in shard.in_service(view.nodes) {
+                        self.list_surplus(shard, copy.node, view);
+                    }
+                }
+            }
+            CodingStage::Building | CodingStage::Leaving => {}
             CodingStage::Coded => {
                 if stripe.shards.iter().any(|shard| self.wave.contains_key(&shard.chunk)) {
                     self.settled_at = view.now + SETTLE;
                 }
-                let mut holders = stripe.verified_holders(view.nodes);
-                if !is_fresh(stripe) && holders != stripe.holders(&in_service(view.nodes)) {
-                    return;
+
+                let Some(holders) = self.holders_to_keep(stripe, view) else { return };
+                for (shard, holder) in stripe.shards.iter().zip(holders) {
+                    for (copy, _) in shard.in_service(view.nodes).filter(|(copy, _)| copy.node != holder.node) {
+                        self.list_surplus(shard, copy.node, view);
+                    }
                 }
-                let only = Vec::from_iter(holders.iter().filter(|it| it.len() == 1).map(|it| it[0].domains));
-                for (holders, shard) in holders.iter_mut().zip(&stripe.shards) {
-                    holders.sort_by_key(|holder| {
-                        let (node, is_moved) =
-                            (&view.nodes[&holder.node], self.wave.get(&shard.chunk) == Some(&holder.node));
-                        (!node.is_reachable, holder.domains.overlap(&only), is_moved, Fill::of(node).part())
-                    });
-                }
-                kept = strictest_limit(view.nodes).assign(&holders);
-                if kept.contains(&None) {
-                    return;
-                }
-            }
-        }
-        for (shard, kept) in
-            stripe.shards.iter().zip(kept).filter(|(it, _)| stage == CodingStage::Coded || it.is_parity())
-        {
-            for (copy, _) in shard.in_service(view.nodes).filter(|(copy, _)| kept.is_none_or(|it| it.node != copy.node))
-            {
-                self.list_surplus(shard, copy.node, view);
             }
         }
     }
 
+    /// Chooses the node that keeps each shard, or returns `None` if nothing may be deleted yet.
+    fn holders_to_keep(&self, stripe: &StripeFacts, view: &ClusterView<'_>) -> Option<Vec<Holder>> {
+        // After a move, wait until all replicas are verified, so that the better one can stay.
+        let mut holders = stripe.verified_holders(view.nodes);
+        if !is_newly_coded(stripe) && holders != stripe.holders(&in_service(view.nodes)) {
+            return None;
+        }
+
+        // Sort each shard's holders by preference. Avoid the domains of the shards that have only one holder.
+        let fixed_domains: Vec<Domains> =
+            holders.iter().filter(|candidates| candidates.len() == 1).map(|candidates| candidates[0].domains).collect();
+        for (candidates, shard) in holders.iter_mut().zip(&stripe.shards) {
+            candidates.sort_by_key(|holder| {
+                let node = &view.nodes[&holder.node];
+                let is_moved = self.wave.get(&shard.chunk) == Some(&holder.node);
+                (!node.is_reachable, holder.domains.overlap(&fixed_domains), is_moved, Fill::of(node).fraction())
+            });
+        }
+
+        strictest_limit(view.nodes).assign(&holders).into_iter().collect()
+    }
+
+    /// Queues the replica of `chunk` on `node` for deletion, unless the node's queue is full.
     fn list_surplus(&mut self, chunk: &ChunkFacts, node: NodeId, view: &ClusterView<'_>) {
         self.deleting.insert(node, view.now + 3 * self.settings.heartbeat_interval());
-        let listed = self.surplus.entry(node).or_default();
-        if listed.len() < INVENTORY_PAGE_MAX {
-            listed.insert(InventoryRecord { chunk: chunk.chunk, epoch: chunk.epoch });
+
+        let queue = self.surplus.entry(node).or_default();
+        if queue.len() < INVENTORY_PAGE_MAX {
+            queue.insert(InventoryRecord { chunk: chunk.chunk, epoch: chunk.epoch });
         }
     }
 
-    /// Takes `bytes` from the budget of a node, for a conversion that it begins. Returns false if that has to wait. A node that receives
-    /// copies is not permitted to delete any, so conversions also wait while any node is deleting.
+    /// Charges a conversion of `bytes` bytes to a node's budget. Returns false if it has to wait.
+    ///
+    /// Conversions also wait while any node is deleting, because the leader does not permit deletions on a node that receives replicas.
     pub(super) fn spend(&mut self, node: NodeId, bytes: u64) -> bool {
-        let may_spend = self.has_budget(node) && self.deleting.is_empty();
-        self.budgets.entry(node).and_modify(|budget| *budget -= if may_spend { i128::from(bytes) } else { 0 });
-        may_spend
+        if !self.has_budget(node) || !self.deleting.is_empty() {
+            return false;
+        }
+
+        self.budgets.entry(node).and_modify(|budget| *budget -= i128::from(bytes));
+        true
     }
 
-    /// Returns the copies that a node should delete. Those that it keeps are chosen again.
+    /// Takes the list of replicas that a node should delete.
+    ///
+    /// If the node fails to delete a replica, a later scan chooses it again.
     pub fn hand_out(&mut self, node: NodeId) -> Vec<InventoryRecord> {
         self.surplus.remove(&node).into_iter().flatten().collect()
     }
 
-    /// Estimates what has to move until all nodes are equally full, and how long that takes at the pace so far. It is not faster than the
-    /// budget of the emptiest node allows.
+    /// Estimates how much data has to move until all nodes are equally full, and how long it takes.
+    ///
+    /// The estimate assumes the pace so far, limited by the budget of the emptiest node.
     #[must_use]
     pub fn left(&self, now: Duration) -> Option<BalanceLeft> {
-        let (since, before) = self.moving_since?;
-        let sum = |part: fn(&Fill) -> u64| self.fills.values().map(|fill| part(fill) as f64).sum::<f64>();
-        let even = sum(|fill| fill.used) / sum(|fill| fill.room);
-        let lacking = || self.fills.values().map(|fill| (even * fill.room as f64 - fill.used as f64).max(0.0));
-        let bytes: f64 = lacking().sum();
-        let at_pace = bytes * now.saturating_sub(since).as_secs_f64() / (self.ordered.bytes - before) as f64;
-        let at_budget = lacking().fold(0.0, f64::max) / (self.settings.rebalance_mib_per_s << 20) as f64;
-        let time = Duration::try_from_secs_f64(at_pace.max(at_budget)).ok()?;
+        let start = self.moving_since?;
+
+        // Add up how many bytes each node is below the average fill.
+        let total = |field: fn(&Fill) -> u64| self.fills.values().map(|fill| field(fill) as f64).sum::<f64>();
+        let average = total(|fill| fill.used) / total(|fill| fill.capacity);
+        let deficits = || self.fills.values().map(|fill| (average * fill.capacity as f64 - fill.used as f64).max(0.0));
+        let bytes: f64 = deficits().sum();
+
+        let moved_bytes = self.ordered.bytes - start.ordered_bytes;
+        let seconds_at_pace = bytes * now.saturating_sub(start.time).as_secs_f64() / moved_bytes as f64;
+        let seconds_at_budget = deficits().fold(0.0, f64::max) / (self.settings.rebalance_mib_per_s << 20) as f64;
+        let time = Duration::try_from_secs_f64(seconds_at_pace.max(seconds_at_budget)).ok()?;
+
         (bytes >= 1.0).then_some(BalanceLeft { bytes: bytes as u64, time })
     }
 
     /// Returns the progress of rebalancing.
     #[must_use]
     pub fn summary(&self) -> BalanceSummary {
-        let state = match &self.search {
-            _ if self.settings.rebalance_mib_per_s == 0 => BalanceState::Off,
-            _ if !self.wave.is_empty() => BalanceState::Moving,
-            Some(_) => BalanceState::Searching,
-            None if !self.deleting.is_empty() => BalanceState::Searching,
-            None => BalanceState::Balanced,
+        let state = if self.settings.rebalance_mib_per_s == 0 {
+            BalanceState::Off
+        } else if !self.wave.is_empty() {
+            BalanceState::Moving
+        } else if self.search.is_some() || !self.deleting.is_empty() {
+            BalanceState::Searching
+        } else {
+            BalanceState::Balanced
         };
+
         BalanceSummary { state, ..self.ordered }
     }
 }

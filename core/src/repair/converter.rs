@@ -1,7 +1,9 @@
-//! Decides when groups get parity, when their extra copies may be deleted, and when they return to full replication. See ADR 0065.
+//! Converts groups between replication and erasure coding. See ADR 0065.
 //!
-//! The converter searches all groups for those that should change, and begins each within the budget of rebalancing. From then on, the
-//! index of repair has the group, and [`plan`](super::plan()) sends its shards. So a new leader finishes what the last one has begun.
+//! The converter decides when a group gets parity, when its extra replicas may be deleted, and when it returns to full replication.
+//!
+//! It searches all groups for candidates, and starts each conversion within the rebalancing budget. From then on, the group is in the
+//! repair index, and [`plan`](super::plan()) distributes its shards. So a new leader finishes the conversions of the previous one.
 
 use super::stripe::{StripeFacts, least_limit, strictest_limit, with_space};
 use super::stripe_plan::sources;
@@ -25,40 +27,47 @@ use std::time::Duration;
 
 /// Minimum pause between two searches.
 const SEARCH_PAUSE: Duration = Duration::from_secs(10);
-/// The pause after a search that has begun nothing is this many times as long as the search.
+/// The pause after a search that found nothing is this many times as long as the search.
 const PAUSE_SHARE: u32 = 9;
 /// Maximum number of pages that are searched between two observations of the nodes.
 const PAGES_MAX: u32 = 16;
-/// The number of earlier states that are remembered.
+/// Maximum length of [`Converter::marks`].
 const MARKS_MAX: usize = 256;
-/// The number of remembered states that span `erasure_after_ms`.
+/// How many marks are recorded in a period of `erasure_after_ms`.
 const MARKS_PER_AGE: u64 = 64;
-/// Maximum number of steps that wait for a log entry. Further ones are found again.
+/// Minimum time between two marks.
+const MARK_INTERVAL_MS_MIN: u64 = 1000;
+/// Maximum time between two marks.
+const MARK_INTERVAL_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+/// Maximum number of steps that wait to be logged. Further steps are dropped, and a later scan finds them again.
 const STEPS_MAX: usize = 16 * CODING_STEPS_MAX;
-/// How long a node is reported after it has disagreed with another one.
+/// How long a node is reported as a problem after it computed a shard differently from another node.
 const DISPUTE_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The state of erasure coding in the metadata at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CodingProgress {
-    /// The time of the state.
+    /// The cluster time of that moment.
     pub time: ClusterTime,
-    /// The index of its last log entry.
+    /// The index of the last applied log entry.
     pub applied: u64,
     /// The number of the next blob.
     pub next_blob: BlobNumber,
-    /// The groups with parity.
+    /// The totals of all groups with parity.
     pub totals: CodingTotals,
-    /// True if its settings have erasure coding on.
+    /// True if the settings enable erasure coding.
     pub is_coding: bool,
     /// See [`may_code`](crate::meta::may_code).
     pub may_code: bool,
 }
 
+/// A search of all groups for candidates to convert.
 #[derive(Clone, Debug, Default)]
 struct Search {
     began: Duration,
+    /// Where the next page starts. `None` for the first page.
     after: Option<ScanCursor>,
+    /// True if the search has found a group to convert.
     has_found: bool,
 }
 
@@ -67,43 +76,55 @@ struct Search {
 pub struct Converter {
     settings: ClusterSettings,
     latest: CodingProgress,
-    /// Earlier states, the oldest first. They show how old a blob is, and which parity a backup has.
+    /// Samples of earlier states, oldest first. They show how old a blob is, and which parity a backup contains.
     marks: VecDeque<CodingProgress>,
-    /// A backup of the metadata has all parity with a lower epoch.
+    /// All parity with an epoch below this one is recorded in a metadata backup.
     backed_up_before: Option<Epoch>,
-    /// The highest epoch of parity that was seen while it was being built.
+    /// The highest parity epoch seen in a group at the stage `Building`.
     newest_parity: Option<Epoch>,
     /// True if the nodes that stay in the cluster can hold a stripe.
     has_disks: bool,
-    /// True if the nodes that have room now can hold a stripe.
+    /// True if the nodes that have free space now can hold a stripe.
     has_space: bool,
     search: Option<Search>,
     next_search: Duration,
+    /// How many more pages may be searched before the next call of [`Converter::observe`].
     pages_left: u32,
+    /// The steps that wait to be logged.
     steps: BTreeMap<GroupId, CodingStep>,
-    /// The nodes that have disagreed, each with the time at which it last did.
+    /// The nodes that disagreed about the bytes of a shard, each with the time of its latest dispute.
     disputants: BTreeMap<NodeId, Duration>,
-    /// The groups that they have disagreed on, until their encoders are known.
+    /// The disputed groups whose encoders [`Converter::review`] has not looked up yet.
     disputed: BTreeSet<GroupId>,
     now: Duration,
 }
 
 impl Converter {
-    /// Records the state of the nodes. `backed_up` is the last log entry that a backup has. Call this about once per second.
+    /// Records the state of the nodes. Call this about once per second.
+    ///
+    /// `backed_up` is the index of the last log entry that a metadata backup contains.
     pub fn observe(&mut self, nodes: &KnownNodes, settings: &ClusterSettings, backed_up: Option<u64>, now: Duration) {
         if *settings != self.settings {
-            (self.settings, self.search, self.next_search) = (settings.clone(), None, now);
+            self.settings = settings.clone();
+            self.search = None;
+            self.next_search = now;
         }
+
         let has_backup = |mark: &&CodingProgress| Some(mark.applied) <= backed_up;
-        self.backed_up_before =
-            self.backed_up_before.max(self.marks.iter().rfind(has_backup).map(|it| parity_epoch(it.time)));
+        let backup_epoch = self.marks.iter().rfind(has_backup).map(|mark| parity_epoch(mark.time));
+        self.backed_up_before = self.backed_up_before.max(backup_epoch);
+
         if settings.is_coding() {
-            let staying = nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains);
-            self.has_disks = SpreadShortage::of(&Vec::from_iter(staying)).is_none();
+            let domains: Vec<_> = nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains).collect();
+            self.has_disks = SpreadShortage::of(&domains).is_none();
             self.has_space = self.has_disks && least_limit(nodes).shards_on(with_space(nodes)) == SHARDS;
         }
-        (self.pages_left, self.now) = (PAGES_MAX, now);
+
+        self.pages_left = PAGES_MAX;
+        self.now = now;
         self.disputants.retain(|_, time| now < *time + DISPUTE_KEPT);
+
+        // With erasure coding off, the remaining work is to convert coded groups back.
         let has_work = if settings.is_coding() { self.may_begin() } else { self.latest.totals.coded_bytes > 0 };
         if !has_work || settings.rebalance_mib_per_s == 0 {
             self.search = None;
@@ -114,47 +135,57 @@ impl Converter {
 
     /// Records the latest state of the metadata.
     pub fn note(&mut self, state: CodingProgress) {
-        let pause_ms = (self.settings.erasure_after_ms / MARKS_PER_AGE).clamp(1000, 24 * 60 * 60 * 1000);
-        if self.marks.back().is_none_or(|last| state.time.0 >= last.time.0 + pause_ms) {
+        let interval_ms =
+            (self.settings.erasure_after_ms / MARKS_PER_AGE).clamp(MARK_INTERVAL_MS_MIN, MARK_INTERVAL_MS_MAX);
+        if self.marks.back().is_none_or(|last| state.time.0 >= last.time.0 + interval_ms) {
             self.marks.push_back(state);
             self.marks.drain(..self.marks.len().saturating_sub(MARKS_MAX));
         }
+
         self.latest = state;
     }
 
+    /// Returns true if more groups may be encoded now.
     fn may_begin(&self) -> bool {
         self.settings.is_coding() && self.latest.may_code && self.has_space
     }
 
-    /// Returns true if any group has parity, or may have got some since the last state.
+    /// Returns true if any group has parity, or may have received it since the latest state.
     #[must_use]
     pub fn has_parity(&self) -> bool {
         self.settings.is_coding() || self.latest.totals.has_parity()
     }
 
-    /// Returns true if parity waits for a backup, so that the next one should come sooner.
+    /// Returns true if new parity is waiting for a metadata backup, which should then run sooner.
     #[must_use]
     pub fn awaits_backup(&self) -> bool {
         self.latest.may_code && self.latest.totals.building_bytes > 0 && self.newest_parity >= self.backed_up_before
     }
 
-    /// Returns the problems of erasure coding: an obstacle to conversion, and nodes that have computed different bytes.
+    /// Returns the problems to report: the first obstacle to conversion, and disputed parity.
     #[must_use]
     pub fn problems(&self) -> Vec<Problem> {
         let is_on = self.settings.is_coding() && self.latest.is_coding;
-        let has_work = is_on || !self.settings.is_coding() && self.latest.totals.coded_bytes > 0;
+        let has_work = is_on || (!self.settings.is_coding() && self.latest.totals.coded_bytes > 0);
         let obstacles = [
             (CodingObstacle::Disks, is_on && !self.has_disks),
             (CodingObstacle::OldClients, is_on && !self.latest.may_code),
             (CodingObstacle::NoBudget, has_work && self.settings.rebalance_mib_per_s == 0),
             (CodingObstacle::Space, is_on && !self.has_space),
         ];
-        let held_back = obstacles.into_iter().find(|(_, holds)| *holds).map(|(it, _)| Problem::CodingHeldBack(it));
-        let nodes = Vec::from_iter(self.disputants.keys().copied().take(TROUBLED_NODES_MAX));
-        held_back.into_iter().chain((!nodes.is_empty()).then_some(Problem::ParityDisputed(nodes))).collect()
+
+        let mut problems = Vec::new();
+        if let Some((obstacle, _)) = obstacles.into_iter().find(|(_, applies)| *applies) {
+            problems.push(Problem::CodingHeldBack(obstacle));
+        }
+        if !self.disputants.is_empty() {
+            let nodes = self.disputants.keys().copied().take(TROUBLED_NODES_MAX).collect();
+            problems.push(Problem::ParityDisputed(nodes));
+        }
+        problems
     }
 
-    /// Records that a node has computed other bytes for a shard of a group than the metadata records.
+    /// Records that `node` computed a shard of `group` that does not match the recorded checksum.
     pub fn handle_disagreement(&mut self, group: GroupId, node: NodeId) {
         self.disputants.insert(node, self.now);
         self.disputed.insert(group);
@@ -166,68 +197,86 @@ impl Converter {
     /// Returns the groups to read for [`Converter::plan`], or `None` if no page is due.
     #[must_use]
     pub fn next_page(&self) -> Option<GroupScan> {
-        let search = self.search.as_ref().filter(|_| self.pages_left > 0 && self.steps.len() < STEPS_MAX)?;
+        let search = self.search.as_ref()?;
+        if self.pages_left == 0 || self.steps.len() >= STEPS_MAX {
+            return None;
+        }
+
         Some(GroupScan { range: ScanRange::All, after: search.after.clone(), number: 0 })
     }
 
-    /// Begins to convert the groups of a page, after which the search continues at `next`. Returns the orders, each with the node that
-    /// executes it. If some groups have to wait, the same page is read again.
+    /// Starts converting one page of groups, and returns each order with the node that executes it.
+    ///
+    /// The search then continues at `next`. If some groups have to wait, it reads the same page again.
     pub fn plan(
         &mut self,
-        (groups, next): (&[GroupFacts], Option<ScanCursor>),
+        groups: &[GroupFacts],
+        next: Option<ScanCursor>,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
         balancer: &mut Balancer,
     ) -> Vec<(NodeId, OrderTask)> {
         let Some(mut search) = self.search.take() else { return Vec::new() };
+
+        // Only blobs older than `erasure_after_ms` are encoded. Blob numbers grow over time, so a mark of that age gives the boundary.
         let is_old = |mark: &&CodingProgress| view.time.0.saturating_sub(mark.time.0) >= self.settings.erasure_after_ms;
-        let old_before = self.marks.iter().chain([&self.latest]).rfind(is_old).map(|mark| mark.next_blob);
-        let (mut orders, mut waits) = (Vec::new(), false);
+        let first_young_blob = self.marks.iter().chain([&self.latest]).rfind(is_old).map(|mark| mark.next_blob);
+
+        let mut orders = Vec::new();
+        let mut must_wait = false;
         for group in groups.iter().filter(|group| group.is_stored() && !group.group.is_parity()) {
-            let place = (group.blob, group.group);
-            if self.steps.contains_key(&place) || leases.encodings().any(|(other, _)| other == place) {
+            let id = (group.blob, group.group);
+            if self.steps.contains_key(&id) || leases.encodings().any(|(other, _)| other == id) {
                 continue;
             }
-            let has_begun = match &group.parity {
+
+            match &group.parity {
                 ParityFacts::Possible(shape)
-                    if self.may_begin() && Some(group.blob) < old_before && is_sound(group, view) =>
+                    if self.may_begin() && Some(group.blob) < first_young_blob && is_healthy(group, view) =>
                 {
-                    let order = order_encoding(group, *shape, view, leases, balancer);
-                    order.map(|order| orders.push(order)).is_some()
+                    match order_encoding(group, *shape, view, leases, balancer) {
+                        Some(order) => orders.push(order),
+                        None => must_wait = true,
+                    }
                 }
                 ParityFacts::Present(facts) if group.is_coded() && !self.settings.is_coding() => {
-                    let holders = group.chunks.iter().flat_map(|chunk| chunk.in_service(view.nodes));
-                    let bytes = facts.coding.shape.bytes() * u64::from(group.replication - 1);
-                    let mut holders = holders.map(|(copy, _)| copy.node).peekable();
-                    (holders.peek().is_none() || holders.any(|node| balancer.spend(node, bytes)))
-                        && self.steps.insert(place, CodingStep::Leave).is_none()
+                    if charge_replication(group, facts.coding.shape, view, balancer) {
+                        self.steps.insert(id, CodingStep::Leave);
+                    } else {
+                        must_wait = true;
+                    }
                 }
                 _ => continue,
-            };
-            (search.has_found, waits) = (true, waits || !has_begun);
+            }
+            search.has_found = true;
         }
-        self.pages_left = if waits { 0 } else { self.pages_left.saturating_sub(1) };
-        if waits {
+
+        self.pages_left = if must_wait { 0 } else { self.pages_left.saturating_sub(1) };
+        if must_wait {
             self.search = Some(search);
         } else if next.is_some() {
             self.search = Some(Search { after: next, ..search });
         } else {
-            let took = if search.has_found { Duration::ZERO } else { view.now.saturating_sub(search.began) };
-            self.next_search = view.now + SEARCH_PAUSE.max(took * PAUSE_SHARE);
+            let elapsed = if search.has_found { Duration::ZERO } else { view.now.saturating_sub(search.began) };
+            self.next_search = view.now + SEARCH_PAUSE.max(elapsed * PAUSE_SHARE);
         }
         orders
     }
 
-    /// Records the checksums that `encoder` has computed for an order. There are none if it has failed.
+    /// Records the parity checksums that `encoder` computed. An empty list means that it failed.
     pub fn handle_encoded(&mut self, group: GroupId, encoder: NodeId, checksums: Vec<Digest>) {
         if !checksums.is_empty() {
             self.steps.insert(group, CodingStep::Begin { encoder, checksums });
         }
     }
 
-    /// Finds out whether a group that is changing can take its next step.
+    /// Queues the next step of a group's conversion, if the group is ready for it.
     pub fn review(&mut self, group: &GroupFacts, nodes: &KnownNodes) {
-        let Some(CodingFacts { coding, stripes, .. }) = group.coding().filter(|_| group.is_stored()) else { return };
+        let Some(CodingFacts { coding, stripes, .. }) = group.coding() else { return };
+        if !group.is_stored() {
+            return;
+        }
+
         // Report the encoder too. Until a second host has confirmed its parity, either node may be the wrong one.
         if self.disputed.remove(&(group.blob, group.group)) && !coding.is_agreed() {
             self.disputants.insert(coding.encoder, self.now);
@@ -235,39 +284,55 @@ impl Converter {
         if coding.stage == CodingStage::Building {
             self.newest_parity = self.newest_parity.max(Some(coding.epoch));
         }
+
         let is_spread = |stripe: &StripeFacts| strictest_limit(nodes).is_met(&stripe.verified_holders(nodes));
-        let has_left = |stripe: &StripeFacts| {
+        let is_replicated = |stripe: &StripeFacts| {
             stripe.has_copies(group.replication, nodes, |copy| copy.verified)
                 && !stripe.needs_checks(coding.stage, group.replication, nodes)
         };
         let is_backed_up = Some(coding.epoch) < self.backed_up_before;
+        let may_complete = is_backed_up && self.latest.may_code && coding.is_agreed();
+
         let step = match coding.stage {
             CodingStage::Building if !self.settings.is_coding() || !self.has_disks => CodingStep::Leave,
-            CodingStage::Building
-                if is_backed_up && self.latest.may_code && coding.is_agreed() && stripes.iter().all(is_spread) =>
-            {
-                CodingStep::Complete
-            }
-            CodingStage::Leaving if stripes.iter().all(has_left) => CodingStep::Finish,
+            CodingStage::Building if may_complete && stripes.iter().all(is_spread) => CodingStep::Complete,
+            CodingStage::Leaving if stripes.iter().all(is_replicated) => CodingStep::Finish,
             CodingStage::Building | CodingStage::Coded | CodingStage::Leaving => return,
         };
+
         if self.steps.len() < STEPS_MAX {
             self.steps.insert((group.blob, group.group), step);
         }
     }
 
-    /// Returns the next command, if steps are due. If the command is lost, its steps are found again.
+    /// Takes a batch of queued steps as a command for the log.
+    ///
+    /// If the command is lost, a later scan finds its steps again.
     pub fn next_command(&mut self, nodes: &KnownNodes) -> Option<AdvanceCoding> {
-        let steps = Vec::from_iter(std::iter::from_fn(|| self.steps.pop_first()).take(CODING_STEPS_MAX));
-        let alive = nodes.iter().filter(|(_, facts)| facts.is_in_service()).map(|(node, _)| *node);
-        (!steps.is_empty()).then(|| AdvanceCoding { steps, alive: alive.collect() })
+        if self.steps.is_empty() {
+            return None;
+        }
+
+        let steps = std::iter::from_fn(|| self.steps.pop_first()).take(CODING_STEPS_MAX).collect();
+        let alive = nodes.iter().filter(|(_, facts)| facts.is_in_service()).map(|(node, _)| *node).collect();
+        Some(AdvanceCoding { steps, alive })
     }
 }
 
-/// Returns true if a group is needed, and all its chunks have exactly their copies.
-fn is_sound(group: &GroupFacts, view: &ClusterView<'_>) -> bool {
+/// Returns true if a group is visible, and no chunk has missing or surplus replicas.
+fn is_healthy(group: &GroupFacts, view: &ClusterView<'_>) -> bool {
     group.purpose == FileStatus::Visible
         && group.chunks.iter().all(|chunk| chunk.in_service(view.nodes).count() == usize::from(group.replication))
+}
+
+/// Charges one holder's budget for replicating a coded group again.
+///
+/// Returns false if the conversion has to wait.
+fn charge_replication(group: &GroupFacts, shape: GroupShape, view: &ClusterView<'_>, balancer: &mut Balancer) -> bool {
+    let bytes = shape.bytes() * u64::from(group.replication - 1);
+    let replicas = group.chunks.iter().flat_map(|chunk| chunk.in_service(view.nodes));
+    let mut holders = replicas.map(|(copy, _)| copy.node).peekable();
+    holders.peek().is_none() || holders.any(|node| balancer.spend(node, bytes))
 }
 
 /// Orders a holder to compute the parity of a group. Returns `None` if that has to wait.
@@ -278,30 +343,37 @@ fn order_encoding(
     leases: &mut OrderLeases,
     balancer: &mut Balancer,
 ) -> Option<(NodeId, OrderTask)> {
-    let mut held = BTreeMap::<NodeId, usize>::new();
-    group
-        .chunks
-        .iter()
-        .flat_map(|it| it.in_service(view.nodes))
-        .for_each(|(copy, _)| *held.entry(copy.node).or_default() += 1);
-    let most = held.values().copied().max()?;
-    let busy = |node: NodeId| leases.encodings().filter(|(_, encoder)| *encoder == node).count();
-    let mut able =
-        Vec::from_iter(held.into_iter().filter(|(node, it)| *it == most && busy(*node) < ENCODINGS_PER_NODE_MAX));
-    // Rotate the candidates by the time, so that a retry is likely to get another encoder.
-    let turn = (group.blob.0 + u64::from(group.group.0)).wrapping_add(view.time.0).checked_rem(able.len() as u64)?;
-    able.rotate_left(turn as usize);
-    able.sort_by_key(|(node, _)| busy(*node));
-    let of_stripe = |stripe: Stripe| {
+    // The candidates are the nodes that hold the most chunks of the group, and so have to fetch the fewest.
+    let mut chunk_counts = BTreeMap::<NodeId, usize>::new();
+    for (copy, _) in group.chunks.iter().flat_map(|chunk| chunk.in_service(view.nodes)) {
+        *chunk_counts.entry(copy.node).or_default() += 1;
+    }
+    let count_max = chunk_counts.values().copied().max()?;
+    let encodings_on = |node: NodeId| leases.encodings().filter(|(_, encoder)| *encoder == node).count();
+    let mut candidates: Vec<NodeId> = chunk_counts
+        .into_iter()
+        .filter(|(node, count)| *count == count_max && encodings_on(*node) < ENCODINGS_PER_NODE_MAX)
+        .map(|(node, _)| node)
+        .collect();
+
+    // Prefer the least busy candidate. Break ties by the time, so that a retry is likely to get another encoder.
+    let seed = (group.blob.0 + u64::from(group.group.0)).wrapping_add(view.time.0);
+    let rotation = seed.checked_rem(candidates.len() as u64)?;
+    candidates.rotate_left(rotation as usize);
+    candidates.sort_by_key(|node| encodings_on(*node));
+
+    let sources_of = |stripe: Stripe| {
         let shards =
-            group.chunks.iter().filter(|it| stripe.shards().any(|shard| stripe.chunk(shard) == it.chunk.index));
+            group.chunks.iter().filter(|data| stripe.shards().any(|shard| stripe.chunk(shard) == data.chunk.index));
         sources(&StripeFacts { stripe, shards: shards.cloned().collect() }, |_| true, view, leases)
     };
-    let stripes = shape.stripes(group.group).map(of_stripe).collect::<Option<_>>()?;
+    let stripes = shape.stripes(group.group).map(sources_of).collect::<Option<_>>()?;
+
     // Charge the budget for the expected traffic: the parity, and about a quarter of the data.
     let bytes = shape.parity_bytes() + shape.bytes() / 4;
-    let (node, _) = able.into_iter().find(|(node, _)| balancer.spend(*node, bytes))?;
+    let node = candidates.into_iter().find(|node| balancer.spend(*node, bytes))?;
+
     let chunk = ChunkId { blob: group.chunks.first()?.chunk.blob, index: group.group.parity().chunk(0) };
-    leases.grant_encoding(chunk, (node, view.nodes.get(&node)?.incarnation), view.now);
+    leases.grant_encoding(chunk, node, view.nodes.get(&node)?.incarnation, view.now);
     Some((node, OrderTask::Encode { chunk, stripes }))
 }

@@ -1,7 +1,7 @@
-//! Explains where the copies of a chunk are, and what its repair waits for.
+//! Explains where the replicas of a chunk are, and what its repair waits for.
 
-use super::stripe::{live, staying};
-use super::{ChunkFacts, ClusterView, GroupFacts, NodeFacts, OrderLeases, RepairBacklog, WaitReason, plan};
+use super::stripe::{StripeFacts, live, staying};
+use super::{ChunkFacts, ClusterView, GroupFacts, KnownNodes, NodeFacts, OrderLeases, RepairBacklog, WaitReason, plan};
 use crate::erasure::{CodingStage, Margin};
 use crate::format::Added;
 use crate::id::{ChunkId, ChunkIndex, NodeId};
@@ -9,58 +9,58 @@ use crate::wire::metadata::Health;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
-/// Why a storage node has a copy of a chunk, or has none.
+/// Why a storage node has a replica of a chunk, or has none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum NodeVerdict {
-    /// It has a copy, and has read it back since its start.
+    /// The node has a replica, and has verified it since it started.
     Verified,
-    /// It has confirmed a durable copy.
+    /// The node has confirmed a durable replica.
     Holds,
-    /// It had the last copy, and has reported it as damaged or missing.
+    /// The node had the last replica, and reported it as damaged or missing.
     Bad,
-    /// It had a copy in a data directory that was replaced.
+    /// The node had a replica in a data directory that was replaced.
     StoreLost,
-    /// It is getting a copy.
+    /// The node is receiving a replica.
     Receives,
-    /// It could take a copy.
+    /// The node could take a replica.
     Free,
-    /// Other nodes share fewer failure domains with the copies.
+    /// Other nodes are better targets: they share fewer failure domains with the existing replicas.
     SameDomain,
-    /// It has recently failed to read or store this chunk.
+    /// The node recently failed to read or store this chunk.
     Failed,
-    /// Its disk is full or has failed.
+    /// The node's disk is full or has failed.
     NoSpace,
-    /// It is not alive, is draining, or cannot be reached.
+    /// The node is not alive, is draining, or cannot be reached.
     Unusable,
 }
 
-/// What the leader knows about the copies of a chunk.
+/// What the leader knows about the replicas of a chunk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkExplanation {
     /// The id of the chunk.
     pub chunk: ChunkId,
-    /// The number of copies that it should have.
+    /// The number of replicas that it should have.
     pub replication: u8,
-    /// The number of copies on nodes that are not dead.
+    /// The number of replicas on nodes that are not dead.
     pub live: u32,
-    /// What missing copies wait for; absent if none is missing.
+    /// Why the missing replicas have to wait; absent if none is missing.
     pub waits: Option<WaitReason>,
-    /// True if a copy should move to another failure domain.
+    /// True if a replica should move to another failure domain.
     pub is_misplaced: bool,
-    /// All storage nodes, those with copies first.
+    /// All storage nodes, those with replicas first.
     pub nodes: Vec<(NodeVerdict, NodeId)>,
-    /// Present if the chunk has parity. `replication` and `live` then say what it is [worth](super::ChunkWorth) in copies.
+    /// The chunk's stripe, if it has parity. `replication` and `live` then count [equivalent replicas](super::ChunkWorth).
     pub stripe: Added<2, Option<ExplainedStripe>>,
 }
 
 /// The stripe of a chunk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExplainedStripe {
-    /// How far its coding has come.
+    /// The stage of the stripe's conversion.
     pub stage: CodingStage,
-    /// The margin of the chunk; absent if it cannot be read.
+    /// How many more failures the chunk survives; absent if it cannot be read.
     pub margin: Option<Margin>,
-    /// The shards, each with the nodes that have a live copy.
+    /// The shards, each with the nodes that have a live replica.
     pub shards: Vec<(ChunkIndex, Vec<NodeId>)>,
 }
 
@@ -72,8 +72,9 @@ impl ChunkExplanation {
     }
 }
 
-/// Explains the chunk of these groups that is in the worst state. Returns `None` if they have no chunks. The reason to wait
-/// comes from the planner itself.
+/// Explains the chunk of these groups that is in the worst state.
+///
+/// Returns `None` if the groups have no data chunks.
 #[must_use]
 pub fn explain(
     groups: &[GroupFacts],
@@ -81,65 +82,105 @@ pub fn explain(
     leases: &OrderLeases,
     backlog: &RepairBacklog,
 ) -> Option<ChunkExplanation> {
-    let chunks = groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)));
-    let is_misplaced =
-        |group: &GroupFacts, chunk: &ChunkFacts| group.coding().is_none() && chunk.is_misplaced(view.nodes);
-    let rank = |group: &GroupFacts, chunk: &ChunkFacts| {
-        let (worth, staying) = (group.live_worth(chunk, view.nodes), group.worth(chunk, &staying(view.nodes)));
-        let has_copy = chunk.live(view.nodes) > 0;
-        (
-            worth.copies.min(worth.wanted),
-            staying.copies.min(worth.wanted),
-            has_copy,
-            Reverse(is_misplaced(group, chunk)),
-        )
-    };
-    let (group, chunk) =
-        chunks.filter(|(group, _)| !group.group.is_parity()).min_by_key(|(group, chunk)| rank(group, chunk))?;
-    let since = backlog.since((group.blob, group.group)).unwrap_or(view.now);
-    let mut planned = plan(&[(group.with_chunks(vec![chunk.clone()]), since)], view, &mut leases.clone());
+    let (group, chunk) = worst_chunk(groups, view.nodes)?;
     let stripe = group.coding().and_then(|facts| Some((facts.coding.stage, facts.stripe_of(chunk.chunk)?.0)));
-    planned
-        .held_back
-        .retain(|held| stripe.is_none_or(|(_, it)| it.shards.iter().any(|shard| shard.chunk == held.chunk)));
-    let (taken, worth) = (chunk.domains(view.nodes), group.live_worth(chunk, view.nodes));
-    let lacks = (group.worth(chunk, &staying(view.nodes)).missing() > 0).then_some(WaitReason::UnderWay);
-    let judge = |node: NodeId, facts: &NodeFacts| match chunk.copies.iter().find(|copy| copy.node == node) {
-        Some(copy) if copy.verified => NodeVerdict::Verified,
-        Some(copy) if copy.counts => NodeVerdict::Holds,
-        Some(copy) if copy.bad.is_some() => NodeVerdict::Bad,
-        _ if leases.of_chunk(chunk.chunk, chunk.epoch).any(|(target, _)| target == node) => NodeVerdict::Receives,
-        Some(_) => NodeVerdict::StoreLost,
-        _ if facts.health != Health::Alive || !facts.mode.stays() || !facts.is_reachable => NodeVerdict::Unusable,
-        _ if !facts.takes_chunks || facts.available_bytes < u64::from(chunk.length) => NodeVerdict::NoSpace,
-        _ if leases.is_avoided(chunk.chunk, node, view.now) => NodeVerdict::Failed,
-        _ => NodeVerdict::Free,
+
+    // Get the reason for waiting from a dry run of the planner. It plans all stripes of the group, so ignore the other stripes.
+    let since = backlog.since((group.blob, group.group)).unwrap_or(view.now);
+    let mut dry_run = plan(&[(group.with_chunks(vec![chunk.clone()]), since)], view, &mut leases.clone());
+    if let Some((_, stripe)) = stripe {
+        dry_run.held_back.retain(|wait| stripe.shards.iter().any(|shard| shard.chunk == wait.chunk));
+    }
+    let waits = match dry_run.held_back.first() {
+        Some(wait) => Some(wait.why),
+        None if group.worth(chunk, &staying(view.nodes)).missing() > 0 => Some(WaitReason::UnderWay),
+        None => None,
     };
-    let judged = view.nodes.iter().map(|(node, facts)| (judge(*node, facts), facts.domains.overlap(&taken), *node));
-    let best =
-        judged.clone().filter(|(verdict, ..)| *verdict == NodeVerdict::Free).map(|(_, overlap, _)| overlap).min();
-    let waits = planned.held_back.first().map(|held| held.why).or(lacks);
-    let best = best.filter(|_| !matches!(waits, Some(WaitReason::HostAwaited | WaitReason::HostsTooFull)));
-    let nodes = judged.map(|(verdict, overlap, node)| match verdict {
-        NodeVerdict::Free if Some(overlap) > best => (NodeVerdict::SameDomain, node),
-        verdict => (verdict, node),
+
+    let stripe = stripe.map(|(stage, stripe)| ExplainedStripe {
+        stage,
+        margin: group.margin(chunk, &live(view.nodes)),
+        shards: shard_holders(stripe, view.nodes),
     });
-    let mut nodes: Vec<_> = nodes.collect();
-    nodes.sort_unstable();
+    let worth = group.live_worth(chunk, view.nodes);
     Some(ChunkExplanation {
         chunk: chunk.chunk,
         replication: worth.wanted as u8,
         live: worth.copies,
         waits,
-        is_misplaced: is_misplaced(group, chunk),
-        nodes,
-        stripe: stripe
-            .map(|(stage, stripe)| {
-                let holders =
-                    stripe.holders(&live(view.nodes)).into_iter().map(|it| it.iter().map(|it| it.node).collect());
-                let shards = stripe.shards.iter().map(|shard| shard.chunk.index).zip(holders).collect();
-                ExplainedStripe { stage, margin: group.margin(chunk, &live(view.nodes)), shards }
-            })
-            .into(),
+        is_misplaced: is_misplaced(group, chunk, view.nodes),
+        nodes: node_verdicts(chunk, waits, view, leases),
+        stripe: stripe.into(),
     })
+}
+
+/// Returns the data chunk that has the least redundancy, with its group.
+fn worst_chunk<'g>(groups: &'g [GroupFacts], nodes: &KnownNodes) -> Option<(&'g GroupFacts, &'g ChunkFacts)> {
+    let data_groups = groups.iter().filter(|group| !group.group.is_parity());
+    let chunks = data_groups.flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)));
+
+    chunks.min_by_key(|(group, chunk)| {
+        let worth = group.live_worth(chunk, nodes);
+        let live_replicas = worth.copies.min(worth.wanted);
+        let staying_replicas = group.worth(chunk, &staying(nodes)).copies.min(worth.wanted);
+        let has_replica = chunk.live(nodes) > 0;
+        (live_replicas, staying_replicas, has_replica, Reverse(is_misplaced(group, chunk, nodes)))
+    })
+}
+
+fn is_misplaced(group: &GroupFacts, chunk: &ChunkFacts, nodes: &KnownNodes) -> bool {
+    group.coding().is_none() && chunk.is_misplaced(nodes)
+}
+
+/// Returns each shard of a stripe with the nodes that have a live replica of it.
+fn shard_holders(stripe: &StripeFacts, nodes: &KnownNodes) -> Vec<(ChunkIndex, Vec<NodeId>)> {
+    let shards = stripe.shards.iter().zip(stripe.holders(&live(nodes)));
+    shards.map(|(shard, holders)| (shard.chunk.index, holders.iter().map(|holder| holder.node).collect())).collect()
+}
+
+/// Returns for every storage node why it has a replica of `chunk` or not, holders first.
+fn node_verdicts(
+    chunk: &ChunkFacts,
+    wait: Option<WaitReason>,
+    view: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> Vec<(NodeVerdict, NodeId)> {
+    let used_domains = chunk.domains(view.nodes);
+    let overlap = |node: NodeId| view.nodes[&node].domains.overlap(&used_domains);
+    let mut verdicts: Vec<_> =
+        view.nodes.iter().map(|(node, facts)| (node_verdict(chunk, *node, facts, view, leases), *node)).collect();
+
+    // Only the nodes in the best failure domains remain `Free`. If the chunk is waiting for another host, none does.
+    let awaits_host = matches!(wait, Some(WaitReason::HostAwaited | WaitReason::HostsTooFull));
+    let free_nodes = verdicts.iter().filter(|(verdict, _)| *verdict == NodeVerdict::Free);
+    let least_overlap = free_nodes.map(|(_, node)| overlap(*node)).min();
+    for (verdict, node) in &mut verdicts {
+        if *verdict == NodeVerdict::Free && (awaits_host || Some(overlap(*node)) > least_overlap) {
+            *verdict = NodeVerdict::SameDomain;
+        }
+    }
+
+    verdicts.sort_unstable();
+    verdicts
+}
+
+/// Returns why one node has a replica of `chunk` or not, regardless of failure domains.
+fn node_verdict(
+    chunk: &ChunkFacts,
+    node: NodeId,
+    facts: &NodeFacts,
+    view: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> NodeVerdict {
+    match chunk.copies.iter().find(|copy| copy.node == node) {
+        Some(copy) if copy.verified => NodeVerdict::Verified,
+        Some(copy) if copy.counts => NodeVerdict::Holds,
+        Some(copy) if copy.bad.is_some() => NodeVerdict::Bad,
+        _ if leases.of_chunk(chunk.chunk, chunk.epoch).any(|(target, _)| target == node) => NodeVerdict::Receives,
+        Some(_) => NodeVerdict::StoreLost,
+        None if facts.health != Health::Alive || !facts.mode.stays() || !facts.is_reachable => NodeVerdict::Unusable,
+        None if !facts.takes_chunks || facts.available_bytes < u64::from(chunk.length) => NodeVerdict::NoSpace,
+        None if leases.is_avoided(chunk.chunk, node, view.now) => NodeVerdict::Failed,
+        None => NodeVerdict::Free,
+    }
 }

@@ -2,35 +2,42 @@
 
 use super::NodeFacts;
 
-/// Nothing moves to a node that is at least this full, in percent of the fill of the node that has the copy.
+/// Two nodes count as balanced if the emptier one's fill is at least this percentage of the fuller one's.
 const BALANCED_PERCENT: u128 = 90;
+/// The approximate size of a stored chunk's header and checksums.
+const RECORD_OVERHEAD_BYTES: u64 = 512;
+/// The unit in which a disk allocates space.
+const DISK_BLOCK_BYTES: u64 = 4096;
 
-/// The bytes of a node's chunks, and the room that it has for chunks in total.
+/// The disk usage of a storage node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Fill {
+    /// The bytes that the node's chunks occupy.
     pub used: u64,
-    pub room: u64,
+    /// The bytes available for chunks in total, used or free.
+    pub capacity: u64,
 }
 
 impl Fill {
     pub fn of(node: &NodeFacts) -> Fill {
-        Fill { used: node.chunk_bytes, room: node.chunk_bytes.saturating_add(node.available_bytes) }
+        Fill { used: node.chunk_bytes, capacity: node.chunk_bytes.saturating_add(node.available_bytes) }
     }
 
-    /// Returns the used part of the room, in units of 2^-64.
-    pub fn part(self) -> u128 {
-        (u128::from(self.used) << 64) / u128::from(self.room.max(self.used).max(1))
+    /// Returns the used fraction of the capacity, in units of 2^-64.
+    pub fn fraction(self) -> u128 {
+        (u128::from(self.used) << 64) / u128::from(self.capacity.max(self.used).max(1))
     }
 
-    /// Returns true if `other` is clearly emptier, and would not be fuller if `bytes` moved to it.
-    pub fn can_give(self, other: Fill, bytes: u64) -> bool {
-        let given = Fill { used: self.used.saturating_sub(bytes), ..self };
-        let taken = Fill { used: other.used.saturating_add(bytes), ..other };
-        other.part() * 100 < self.part() * BALANCED_PERCENT && taken.part() <= given.part()
+    /// Returns true if `target` is clearly emptier, and moving `bytes` to it would not overshoot.
+    pub fn can_give(self, target: Fill, bytes: u64) -> bool {
+        let is_clearly_emptier = target.fraction() * 100 < self.fraction() * BALANCED_PERCENT;
+        let source_after = Fill { used: self.used.saturating_sub(bytes), ..self };
+        let target_after = Fill { used: target.used.saturating_add(bytes), ..target };
+        is_clearly_emptier && target_after.fraction() <= source_after.fraction()
     }
 }
 
-/// Returns about how many bytes a chunk of `length` bytes takes on a disk, with its header and checksums.
-pub(super) fn space(length: u32) -> u64 {
-    (u64::from(length) + 512).next_multiple_of(4096)
+/// Estimates the disk space for a chunk of `length` bytes, with its header and checksums.
+pub(super) fn size_on_disk(length: u32) -> u64 {
+    (u64::from(length) + RECORD_OVERHEAD_BYTES).next_multiple_of(DISK_BLOCK_BYTES)
 }

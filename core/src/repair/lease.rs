@@ -9,7 +9,7 @@
 //! the cause. The sending node is then used for this chunk only if there is no other.
 //!
 //! A new leader has no leases and may order a copy that is already in progress. That is harmless: the receiving node
-//! finds that it has the copy, or at worst there is one copy too many.
+//! finds that it has the replica, or at worst the chunk gets a surplus replica.
 
 use crate::erasure::DATA_SHARDS;
 use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
@@ -23,15 +23,15 @@ use std::time::Duration;
 const LEASE: Duration = Duration::from_millis(ORDER_LEASE_MS);
 const AVOID: Duration = Duration::from_millis(ORDER_AVOID_MS);
 
-/// The leases of all repair orders in progress. A lease is the time for which an order counts as in progress.
+/// The leases of all repair orders in progress.
 #[derive(Clone, Debug, Default)]
 pub struct OrderLeases {
-    /// The leases of copies, by chunk and receiving node.
+    /// The leases of copy orders, by chunk and receiving node.
     copies: BTreeMap<(ChunkId, NodeId), CopyLease>,
-    /// The leases of checks, by chunk and by the node that checks its copy.
+    /// The leases of verify orders, by chunk and by the node that verifies its replica.
     verifies: BTreeMap<(ChunkId, NodeId), VerifyLease>,
-    /// The orders to compute parity, by their first parity chunks: the node, its incarnation, and the end of the lease.
-    encodings: BTreeMap<ChunkId, (NodeId, Incarnation, Duration)>,
+    /// The leases of orders to compute parity, by the group's first parity chunk.
+    encodings: BTreeMap<ChunkId, EncodingLease>,
     /// The repair work in progress on each node.
     busy: BTreeMap<NodeId, NodeWorkload>,
     /// Nodes that failed with a chunk. A node is not used for this chunk until the given time.
@@ -39,19 +39,30 @@ pub struct OrderLeases {
     /// Senders of copies that did not arrive, by chunk. Other senders are preferred for this chunk until the given
     /// time.
     doubted: BTreeMap<(ChunkId, NodeId), Duration>,
-    /// Copies without a lease may be in progress until this time: those whose node is silent or got the order twice, and those
-    /// that an earlier leader has ordered.
+    /// Until this time, copies may be running without a lease.
+    ///
+    /// That happens if a node is silent or received an order twice, or if an earlier leader ordered the copy.
     unknown_until: Duration,
+}
+
+/// A storage node's process at the time when an order was planned.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeProcess {
+    /// The id of the node.
+    pub node: NodeId,
+    /// The node's incarnation. If it changes, the node has restarted and lost the order.
+    pub incarnation: Incarnation,
 }
 
 /// An order to copy a chunk that counts as in progress until its lease ends.
 #[derive(Clone, Debug)]
 struct CopyLease {
     epoch: Epoch,
-    /// The node that sends the copy, and its incarnation (process start) when the order was planned.
-    source: (NodeId, Incarnation),
-    /// The incarnation (process start) of the node that receives the copy.
+    /// The process that sends the replica.
+    source: NodeProcess,
+    /// The incarnation of the node that receives the replica.
     incarnation: Incarnation,
+    /// The node whose lost replica the new one replaces.
     replaces: Option<NodeId>,
     bytes: u64,
     /// The bytes that the order adds to the workload of its source.
@@ -62,29 +73,38 @@ struct CopyLease {
     settled: bool,
 }
 
+/// An order to read a replica back and compare its checksum.
 #[derive(Clone, Debug)]
 struct VerifyLease {
-    /// The incarnation (process start) of the node that has the order.
+    /// The incarnation of the node that has the order.
     incarnation: Incarnation,
     bytes: u64,
     until: Duration,
+    /// See [`CopyLease::settled`].
     settled: bool,
+}
+
+/// An order to compute the parity of a group.
+#[derive(Clone, Debug)]
+struct EncodingLease {
+    encoder: NodeProcess,
+    until: Duration,
 }
 
 /// The repair work in progress on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeWorkload {
-    /// Number of copies that the node sends.
+    /// Number of replicas that the node is sending.
     pub sends: usize,
-    /// Total size of the copies that the node sends, in bytes.
+    /// Total size of the replicas that the node is sending, in bytes.
     pub sent_bytes: u64,
-    /// Number of copies that the node receives.
+    /// Number of replicas that the node is receiving.
     pub takes: usize,
-    /// Total size of the copies that the node receives, in bytes.
+    /// Total size of the replicas that the node is receiving, in bytes.
     pub taken_bytes: u64,
-    /// Number of copies that the node reads back and checks.
+    /// Number of replicas that the node is verifying.
     pub verifies: usize,
-    /// Total size of the copies that the node reads back and checks, in bytes.
+    /// Total size of the replicas that the node is verifying, in bytes.
     pub verified_bytes: u64,
 }
 
@@ -100,19 +120,19 @@ impl OrderLeases {
         self.copies.keys().map(|(chunk, _)| *chunk)
     }
 
-    /// Records that an earlier leader may have ordered copies.
+    /// Records that an earlier leader may have issued copy orders.
     pub fn expect_unknown_copies(&mut self, now: Duration) {
-        // A lease can begin late, when its node gets the order again.
+        // Wait for two lease periods, because a lease restarts when its order is sent again.
         self.unknown_until = self.unknown_until.max(now + 2 * LEASE);
     }
 
-    /// Returns true if storage nodes may be making copies for repair, also such that have no lease.
+    /// Returns true if repair copies may be running, with or without a lease.
     #[must_use]
     pub fn copies_may_run(&self, now: Duration) -> bool {
         !self.copies.is_empty() || now < self.unknown_until
     }
 
-    /// Returns the number of copies that storage nodes are reading back and checking for repair.
+    /// Returns the number of verify orders in progress.
     #[must_use]
     pub fn verifies(&self) -> usize {
         self.verifies.len()
@@ -129,31 +149,34 @@ impl OrderLeases {
         &'n self,
         nodes: &'n KnownNodes,
     ) -> impl Iterator<Item = (NodeId, &'n NodeFacts, NodeWorkload)> {
-        // Both maps have the same order. Searching for each node would take most of the time of repair planning.
-        let mut busy = self.busy.iter().peekable();
+        // Walk both sorted maps in step. A lookup for each node would dominate the time of repair planning.
+        let mut workloads = self.busy.iter().peekable();
         nodes.iter().map(move |(node, facts)| {
-            while busy.next_if(|(other, _)| *other < node).is_some() {}
-            let workload = busy.next_if(|(other, _)| *other == node).map(|(_, workload)| *workload);
+            while workloads.next_if(|(other, _)| *other < node).is_some() {}
+            let workload = workloads.next_if(|(other, _)| *other == node).map(|(_, workload)| *workload);
             (*node, facts, workload.unwrap_or_default())
         })
     }
 
-    /// Returns the copies of a chunk that are in progress for this epoch. Each has the node that receives the copy and,
-    /// if any, the node whose lost copy it replaces.
+    /// Returns the copies of a chunk that are in progress for this epoch.
+    ///
+    /// Each item is the receiving node and, if any, the node whose lost replica it replaces.
     pub fn of_chunk(&self, chunk: ChunkId, epoch: Epoch) -> impl Iterator<Item = (NodeId, Option<NodeId>)> {
-        let all = self.copies.range((chunk, NodeId(0))..=(chunk, NodeId(u64::MAX)));
-        all.filter(move |(_, lease)| lease.epoch == epoch).map(|((_, target), lease)| (*target, lease.replaces))
+        let leases = self.copies.range((chunk, NodeId(0))..=(chunk, NodeId(u64::MAX)));
+        leases.filter(move |(_, lease)| lease.epoch == epoch).map(|((_, target), lease)| (*target, lease.replaces))
     }
 
-    /// Returns the nodes that must not get a copy of the chunk now: those to which one is in progress, whatever the epoch
-    /// in which the chunk was written, and those that recently failed to store or to read the chunk.
+    /// Returns the nodes that must not receive a replica of the chunk now.
+    ///
+    /// These nodes are already receiving one, of any epoch, or recently failed to store or read the chunk.
     pub fn unfit_targets(&self, chunk: ChunkId, now: Duration) -> impl Iterator<Item = NodeId> {
-        let all = (chunk, NodeId(0))..=(chunk, NodeId(u64::MAX));
-        let takers = self.copies.range(all.clone()).map(|((_, target), _)| *target);
-        takers.chain(self.avoided.range(all).filter(move |(_, until)| now < **until).map(|((_, node), _)| *node))
+        let keys = (chunk, NodeId(0))..=(chunk, NodeId(u64::MAX));
+        let receivers = self.copies.range(keys.clone()).map(|((_, target), _)| *target);
+        let failures = self.avoided.range(keys).filter(move |(_, until)| now < **until);
+        receivers.chain(failures.map(|((_, node), _)| *node))
     }
 
-    /// Returns true if the node is reading back and checking its copy of the chunk.
+    /// Returns true if the node is verifying its replica of the chunk.
     #[must_use]
     pub fn is_verifying(&self, chunk: ChunkId, node: NodeId) -> bool {
         self.verifies.contains_key(&(chunk, node))
@@ -171,13 +194,12 @@ impl OrderLeases {
         self.doubted.get(&(chunk, node)).is_some_and(|until| now < *until)
     }
 
-    /// Records an order to copy a chunk as in progress for [`ORDER_LEASE_MS`]. `source` is the node that sends the
-    /// copy, and `bytes` is the size of the copy.
+    /// Grants a lease of [`ORDER_LEASE_MS`] for an order to copy a chunk of `bytes` bytes.
     pub fn grant_copy(
         &mut self,
         chunk: ChunkId,
         epoch: Epoch,
-        source: (NodeId, Incarnation),
+        source: NodeProcess,
         copy: &CopyOrder,
         bytes: u64,
         now: Duration,
@@ -193,85 +215,95 @@ impl OrderLeases {
             until: now + LEASE,
             settled: false,
         };
-        self.end_copy((chunk, target));
-        let sender = self.busy.entry(source.0).or_default();
+        self.end_copy(chunk, target);
+
+        let sender = self.busy.entry(source.node).or_default();
         sender.sends += 1;
         sender.sent_bytes += bytes;
-        let taker = self.busy.entry(target).or_default();
-        taker.takes += 1;
-        taker.taken_bytes += bytes;
+
+        let receiver = self.busy.entry(target).or_default();
+        receiver.takes += 1;
+        receiver.taken_bytes += bytes;
+
         self.copies.insert((chunk, target), lease);
     }
 
-    /// Like [`OrderLeases::grant_copy`], for a shard that its source computes. The source's workload grows by the four shards it reads.
+    /// Like [`OrderLeases::grant_copy`], for a shard that `source` rebuilds.
+    ///
+    /// The source's workload grows by all the shards that it has to read.
     pub fn grant_rebuild(
         &mut self,
         chunk: ChunkId,
         epoch: Epoch,
-        source: (NodeId, Incarnation),
+        source: NodeProcess,
         copy: &CopyOrder,
         bytes: u64,
         now: Duration,
     ) {
         self.grant_copy(chunk, epoch, source, copy, bytes, now);
-        let further = (DATA_SHARDS as u64 - 1) * bytes;
-        self.copies.entry((chunk, copy.target)).and_modify(|lease| lease.source_bytes += further);
-        self.busy.entry(source.0).or_default().sent_bytes += further;
+
+        let extra_bytes = (DATA_SHARDS as u64 - 1) * bytes;
+        self.copies.entry((chunk, copy.target)).and_modify(|lease| lease.source_bytes += extra_bytes);
+        self.busy.entry(source.node).or_default().sent_bytes += extra_bytes;
     }
 
-    /// Records an order to compute the parity of a group as in progress. `chunk` is its first parity chunk.
-    pub fn grant_encoding(&mut self, chunk: ChunkId, (node, incarnation): (NodeId, Incarnation), now: Duration) {
-        self.encodings.insert(chunk, (node, incarnation, now + Duration::from_millis(ENCODING_LEASE_MS)));
+    /// Grants a lease for an order to compute a group's parity. `chunk` is the first parity chunk.
+    pub fn grant_encoding(&mut self, chunk: ChunkId, node: NodeId, incarnation: Incarnation, now: Duration) {
+        let until = now + Duration::from_millis(ENCODING_LEASE_MS);
+        self.encodings.insert(chunk, EncodingLease { encoder: NodeProcess { node, incarnation }, until });
     }
 
     /// Returns the groups whose parity is being computed, each with its node.
     pub fn encodings(&self) -> impl Iterator<Item = (GroupId, NodeId)> {
-        self.encodings.iter().map(|(chunk, (node, ..))| ((chunk.blob.number, chunk.index.group().data()), *node))
+        self.encodings.iter().map(|(chunk, lease)| (data_group(*chunk), lease.encoder.node))
     }
 
-    /// Ends the order of `node` to compute the parity of a group. Returns false if it has none.
-    pub fn settle_encoding(&mut self, (blob, group): GroupId, node: NodeId) -> bool {
-        let is_it = |chunk: &ChunkId, lease: &mut (NodeId, _, _)| {
-            (chunk.blob.number, chunk.index.group().data(), lease.0) == (blob, group, node)
-        };
-        self.encodings.extract_if(.., is_it).count() > 0
+    /// Ends the lease of `node` for computing a group's parity. Returns false if there is none.
+    pub fn settle_encoding(&mut self, group: GroupId, node: NodeId) -> bool {
+        self.encodings.extract_if(.., |chunk, lease| data_group(*chunk) == group && lease.encoder.node == node).count()
+            > 0
     }
 
-    /// Records an order to read back and check a node's own copy of a chunk as in progress for [`ORDER_LEASE_MS`].
-    /// `bytes` is the size of the copy.
-    pub fn grant_verify(
-        &mut self,
-        chunk: ChunkId,
-        (node, incarnation): (NodeId, Incarnation),
-        bytes: u64,
-        now: Duration,
-    ) {
-        self.end_verify((chunk, node));
-        let busy = self.busy.entry(node).or_default();
-        busy.verifies += 1;
-        busy.verified_bytes += bytes;
+    /// Grants a lease of [`ORDER_LEASE_MS`] for an order to verify a replica of `bytes` bytes.
+    pub fn grant_verify(&mut self, chunk: ChunkId, node: NodeId, incarnation: Incarnation, bytes: u64, now: Duration) {
+        self.end_verify(chunk, node);
+
+        let workload = self.busy.entry(node).or_default();
+        workload.verifies += 1;
+        workload.verified_bytes += bytes;
+
         self.verifies.insert((chunk, node), VerifyLease { incarnation, bytes, until: now + LEASE, settled: false });
     }
 
-    /// Renews the lease of an order that is being sent to `node`. Returns false if the order must not be sent, because
-    /// its lease has ended or its result has arrived.
+    /// Renews the lease of an order that is being sent to `node`.
+    ///
+    /// Returns false if the order must not be sent, because its lease has ended or its result has arrived.
     pub fn hand_out(&mut self, node: NodeId, task: &OrderTask, now: Duration) -> bool {
-        let is_wanted = self.wants(node, task);
-        let until = match task {
-            OrderTask::Encode { .. } => return is_wanted,
+        if !self.wants(node, task) {
+            return false;
+        }
+
+        let expiry = match task {
+            // The lease of an encoding is never extended.
+            OrderTask::Encode { .. } => None,
             OrderTask::Copy { chunk, copy, .. } | OrderTask::Rebuild { chunk, copy, .. } => {
                 self.copies.get_mut(&(*chunk, copy.target)).map(|lease| &mut lease.until)
             }
             OrderTask::Verify { chunk, .. } => self.verifies.get_mut(&(*chunk, node)).map(|lease| &mut lease.until),
         };
-        until.filter(|_| is_wanted).map(|until| *until = now + LEASE).is_some()
+        if let Some(expiry) = expiry {
+            *expiry = now + LEASE;
+        }
+        true
     }
 
-    /// Renews the leases of the copies that `source` is sending, each given with its target. On a slow link, a copy can take
-    /// longer than a lease. A running copy without a lease, such as one that an earlier leader has ordered, is remembered too.
+    /// Renews the leases of the copies that `source` reports as running, by chunk and target.
+    ///
+    /// On a slow link, a copy can take longer than its lease. A running copy without a lease, such as one that an earlier leader
+    /// ordered, still counts for [`OrderLeases::copies_may_run`].
     pub fn renew(&mut self, source: NodeId, copying: &[(ChunkId, NodeId)], now: Duration) {
         for copy in copying {
-            match self.copies.get_mut(copy).filter(|lease| lease.source.0 == source) {
+            match self.copies.get_mut(copy).filter(|lease| lease.source.node == source) {
                 Some(lease) => lease.until = now + LEASE,
                 None => self.unknown_until = self.unknown_until.max(now + LEASE),
             }
@@ -282,21 +314,25 @@ impl OrderLeases {
     #[must_use]
     pub fn wants(&self, node: NodeId, task: &OrderTask) -> bool {
         match task {
-            OrderTask::Encode { chunk, .. } => self.encodings.get(chunk).is_some_and(|lease| lease.0 == node),
+            OrderTask::Encode { chunk, .. } => {
+                self.encodings.get(chunk).is_some_and(|lease| lease.encoder.node == node)
+            }
             OrderTask::Copy { chunk, epoch, copy, .. } | OrderTask::Rebuild { chunk, epoch, copy, .. } => self
                 .copies
                 .get(&(*chunk, copy.target))
-                .is_some_and(|lease| lease.source.0 == node && lease.epoch == *epoch && !lease.settled),
+                .is_some_and(|lease| lease.source.node == node && lease.epoch == *epoch && !lease.settled),
             OrderTask::Verify { chunk, .. } => self.verifies.get(&(*chunk, node)).is_some_and(|lease| !lease.settled),
         }
     }
 
-    /// Records the result of an order that `node` has executed. If a copy was made, returns its size in bytes.
+    /// Records the result of an order that `node` executed. Returns the bytes copied, if any.
     pub fn settle(&mut self, node: NodeId, receipt: &Receipt, now: Duration) -> Option<u64> {
         let Receipt { chunk, copy, outcome, .. } = *receipt;
+
+        // After a failure, avoid the node that may have caused it for a while.
         match outcome {
             OrderOutcome::Done { .. } => {}
-            // The node can get a new copy at once.
+            // The node reported the loss on its own, so no order failed. It may receive a new replica at once.
             OrderOutcome::SourceMissing if receipt.mark == OrderMark::NONE => {}
             OrderOutcome::SourceMissing
             | OrderOutcome::SourceDamaged
@@ -312,85 +348,115 @@ impl OrderLeases {
                 self.avoided.extend(copy.map(|copy| ((chunk, copy.target), now + AVOID)));
             }
         }
+
+        // A receipt without a copy belongs to a verify order.
         let Some(copy) = copy else {
             if let Some(lease) = self.verifies.get_mut(&(chunk, node)) {
                 lease.settled = true;
             }
             return None;
         };
+
         let lease =
-            self.copies.get_mut(&(chunk, copy.target)).filter(|lease| lease.source.0 == node && !lease.settled)?;
+            self.copies.get_mut(&(chunk, copy.target)).filter(|lease| lease.source.node == node && !lease.settled)?;
         lease.settled = true;
         matches!(outcome, OrderOutcome::Done { .. }).then_some(lease.bytes)
     }
 
-    /// Ends the leases of orders whose results are recorded in the replicated state. Call this just before the state is
-    /// read for the next round of planning. Returns true if fewer than [`REPAIR_COPIES_MAX`] copies are in progress, so
-    /// that more can be planned.
+    /// Ends the leases of orders whose results are recorded in the replicated state.
+    ///
+    /// Call this just before reading the state for the next round of planning. Returns true if fewer than [`REPAIR_COPIES_MAX`] copies
+    /// are in progress, so that more can be planned.
     pub fn begin_round(&mut self) -> bool {
         self.end(|_, copy| copy.settled, |_, verify| verify.settled);
         self.copies.len() < REPAIR_COPIES_MAX
     }
 
-    /// Ends the leases of orders that have timed out, or whose nodes have died or restarted. These orders no longer
-    /// count as in progress and can be planned again. Returns their number.
+    /// Ends the leases of orders that timed out, or whose nodes died or restarted.
+    ///
+    /// These orders can then be planned again. Returns the number of ended copy and verify leases.
     pub fn expire(&mut self, nodes: &KnownNodes, now: Duration) -> usize {
         self.avoided.retain(|_, until| now < *until);
         self.doubted.retain(|_, until| now < *until);
-        let late = self.copies.iter().filter(|(_, lease)| !lease.settled && now >= lease.until);
-        self.doubted.extend(late.map(|((chunk, _), lease)| ((*chunk, lease.source.0), now + AVOID)));
-        let lives = |(node, incarnation): (NodeId, Incarnation)| {
+
+        // If a copy timed out, prefer another sender for the retry.
+        let timeouts = self.copies.iter().filter(|(_, lease)| !lease.settled && now >= lease.until);
+        self.doubted.extend(timeouts.map(|((chunk, _), lease)| ((*chunk, lease.source.node), now + AVOID)));
+
+        let is_running = |node: NodeId, incarnation: Incarnation| {
             nodes.get(&node).is_some_and(|node| node.health != Health::Dead && node.incarnation == incarnation)
         };
-        self.encodings.retain(|_, (node, incarnation, until)| now < *until && lives((*node, *incarnation)));
+        let copy_has_failed = |target: NodeId, lease: &CopyLease| {
+            now >= lease.until
+                || !is_running(target, lease.incarnation)
+                || !is_running(lease.source.node, lease.source.incarnation)
+        };
+        let verify_has_failed =
+            |node: NodeId, lease: &VerifyLease| now >= lease.until || !is_running(node, lease.incarnation);
+
+        self.encodings
+            .retain(|_, lease| now < lease.until && is_running(lease.encoder.node, lease.encoder.incarnation));
         self.end(
-            |target, it| !it.settled && (now >= it.until || !lives((target, it.incarnation)) || !lives(it.source)),
-            |node, it| !it.settled && (now >= it.until || !lives((node, it.incarnation))),
+            |target, lease| !lease.settled && copy_has_failed(target, lease),
+            |node, lease| !lease.settled && verify_has_failed(node, lease),
         )
     }
 
-    /// Ends the leases for which `ends_copy` or `ends_verify` returns true. Returns the number of ended leases.
+    /// Ends the leases that `ends_copy` or `ends_verify` selects, and returns their number.
     fn end(
         &mut self,
         ends_copy: impl Fn(NodeId, &CopyLease) -> bool,
         ends_verify: impl Fn(NodeId, &VerifyLease) -> bool,
     ) -> usize {
-        let copies = self.copies.iter().filter(|((_, target), it)| ends_copy(*target, it));
-        let copies: Vec<_> = copies.map(|(place, _)| *place).collect();
-        let verifies = self.verifies.iter().filter(|((_, node), it)| ends_verify(*node, it));
-        let verifies: Vec<_> = verifies.map(|(place, _)| *place).collect();
-        copies.iter().for_each(|place| self.end_copy(*place));
-        verifies.iter().for_each(|place| self.end_verify(*place));
+        let copies = self.copies.iter().filter(|((_, target), lease)| ends_copy(*target, lease));
+        let copies: Vec<_> = copies.map(|(key, _)| *key).collect();
+        let verifies = self.verifies.iter().filter(|((_, node), lease)| ends_verify(*node, lease));
+        let verifies: Vec<_> = verifies.map(|(key, _)| *key).collect();
+
+        for &(chunk, target) in &copies {
+            self.end_copy(chunk, target);
+        }
+        for &(chunk, node) in &verifies {
+            self.end_verify(chunk, node);
+        }
         copies.len() + verifies.len()
     }
 
-    fn end_copy(&mut self, place: (ChunkId, NodeId)) {
-        let Some(lease) = self.copies.remove(&place) else { return };
+    /// Removes a copy's lease, and subtracts it from the workloads of both nodes.
+    fn end_copy(&mut self, chunk: ChunkId, target: NodeId) {
+        let Some(lease) = self.copies.remove(&(chunk, target)) else { return };
         self.unknown_until = self.unknown_until.max(lease.until);
-        self.ease(lease.source.0, |busy| {
-            busy.sends -= 1;
-            busy.sent_bytes -= lease.source_bytes;
+
+        self.reduce_workload(lease.source.node, |workload| {
+            workload.sends -= 1;
+            workload.sent_bytes -= lease.source_bytes;
         });
-        self.ease(place.1, |busy| {
-            busy.takes -= 1;
-            busy.taken_bytes -= lease.bytes;
+        self.reduce_workload(target, |workload| {
+            workload.takes -= 1;
+            workload.taken_bytes -= lease.bytes;
         });
     }
 
-    fn end_verify(&mut self, place: (ChunkId, NodeId)) {
-        let Some(lease) = self.verifies.remove(&place) else { return };
-        self.ease(place.1, |busy| {
-            busy.verifies -= 1;
-            busy.verified_bytes -= lease.bytes;
+    fn end_verify(&mut self, chunk: ChunkId, node: NodeId) {
+        let Some(lease) = self.verifies.remove(&(chunk, node)) else { return };
+        self.reduce_workload(node, |workload| {
+            workload.verifies -= 1;
+            workload.verified_bytes -= lease.bytes;
         });
     }
 
-    fn ease(&mut self, node: NodeId, less: impl FnOnce(&mut NodeWorkload)) {
-        if let Some(busy) = self.busy.get_mut(&node) {
-            less(busy);
-            if *busy == NodeWorkload::default() {
+    /// Applies `reduce` to a node's workload, and drops the entry once the node is idle.
+    fn reduce_workload(&mut self, node: NodeId, reduce: impl FnOnce(&mut NodeWorkload)) {
+        if let Some(workload) = self.busy.get_mut(&node) {
+            reduce(workload);
+            if *workload == NodeWorkload::default() {
                 self.busy.remove(&node);
             }
         }
     }
+}
+
+/// Returns the data group that a data chunk or a parity chunk belongs to.
+pub(super) fn data_group(chunk: ChunkId) -> GroupId {
+    (chunk.blob.number, chunk.index.group().data())
 }

@@ -16,7 +16,7 @@ use crate::wire::metadata::Health;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const AGAIN: Duration = Duration::from_millis(ORDER_HAND_OUT_AGAIN_MS);
+const RESEND_DELAY: Duration = Duration::from_millis(ORDER_HAND_OUT_AGAIN_MS);
 
 /// The repair orders that wait to be sent, for each storage node.
 #[derive(Clone, Debug, Default)]
@@ -27,10 +27,9 @@ pub struct OrderOutbox {
 /// The repair orders that wait for one node.
 #[derive(Clone, Debug)]
 struct NodeOrders {
-    /// The highest mark of these orders (Raft term and log index on which an order is based). All of them are sent with
-    /// it, because nodes refuse lower marks than the highest that they have seen.
+    /// The highest mark of these orders. All of them are sent with it, because nodes refuse a mark below one they have seen.
     mark: OrderMark,
-    /// The orders, in the order in which they were planned.
+    /// The orders, oldest first.
     orders: Vec<QueuedOrder>,
 }
 
@@ -47,35 +46,43 @@ impl OrderOutbox {
     /// Adds an order for a node, to be sent with the reply to the node's next heartbeat.
     pub fn put(&mut self, node: NodeId, order: Order, now: Duration) {
         let Order { mark, task, .. } = order;
-        let waiting = self.nodes.entry(node).or_insert(NodeOrders { mark, orders: Vec::new() });
-        waiting.mark = waiting.mark.max(mark);
-        waiting.orders.retain(|entry| entry.task.key() != task.key());
-        waiting.orders.push(QueuedOrder { task, due: now, hand_outs: 0 });
+        let queue = self.nodes.entry(node).or_insert(NodeOrders { mark, orders: Vec::new() });
+        queue.mark = queue.mark.max(mark);
+
+        // The new order replaces an earlier one for the same work.
+        queue.orders.retain(|entry| entry.task.key() != task.key());
+        queue.orders.push(QueuedOrder { task, due: now, hand_outs: 0 });
     }
 
     /// Returns the number of orders that wait for a node.
     #[cfg(test)]
     pub(super) fn waiting(&self, node: NodeId) -> usize {
-        self.nodes.get(&node).map_or(0, |waiting| waiting.orders.len())
+        self.nodes.get(&node).map_or(0, |queue| queue.orders.len())
     }
 
-    /// Returns the orders to send with the reply to a node's heartbeat, at most [`ORDERS_PER_HEARTBEAT_MAX`]. Renews
-    /// their leases, the time for which they count as in progress.
+    /// Returns the orders to send with the reply to a node's heartbeat, and renews their leases.
+    ///
+    /// Returns at most [`ORDERS_PER_HEARTBEAT_MAX`] orders.
     pub fn hand_out(&mut self, node: NodeId, leases: &mut OrderLeases, now: Duration) -> Vec<Order> {
-        let Some(waiting) = self.nodes.get_mut(&node) else { return Vec::new() };
+        let Some(queue) = self.nodes.get_mut(&node) else { return Vec::new() };
+
         let mut orders = Vec::new();
-        waiting.orders.retain_mut(|entry| {
+        queue.orders.retain_mut(|entry| {
             if entry.due > now || orders.len() >= ORDERS_PER_HEARTBEAT_MAX {
+                // Keep the order for a later heartbeat, unless it is obsolete.
                 return leases.wants(node, &entry.task);
             }
             if !leases.hand_out(node, &entry.task, now) {
                 return false;
             }
-            orders.push(Order { mark: waiting.mark, task: entry.task.clone(), token: None });
-            (entry.due, entry.hand_outs) = (now + AGAIN, entry.hand_outs + 1);
+
+            orders.push(Order { mark: queue.mark, task: entry.task.clone(), token: None });
+            entry.due = now + RESEND_DELAY;
+            entry.hand_outs += 1;
             entry.hand_outs < ORDER_HAND_OUTS_MAX
         });
-        if waiting.orders.is_empty() {
+
+        if queue.orders.is_empty() {
             self.nodes.remove(&node);
         }
         orders

@@ -1,13 +1,13 @@
-//! The repair planner: a pure function that decides which copies to make and which to check.
+//! The repair planner: a pure function that decides which replicas to make and which to check.
 
-use super::lease::NodeWorkload;
+use super::lease::{NodeProcess, NodeWorkload, data_group};
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stripe_plan::{StripeNeed, order_rebuild, verify_stripes};
 use super::temporary_replica::{TemporaryReplicaRule, has_plenty_of_space};
-use super::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases};
+use super::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, NodeFacts, OrderLeases};
 use crate::erasure::CodingStage;
 use crate::format::FormatLevel;
-use crate::id::{ChunkId, Incarnation, NodeId};
+use crate::id::{ChunkId, NodeId};
 use crate::limit::{
     PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX, REPAIR_COPIES_PER_NODE_MAX,
     REPAIR_VERIFIES_PER_NODE_MIN, UPLOAD_QUIET_MS,
@@ -41,53 +41,55 @@ pub struct ClusterView<'s> {
 pub struct RepairPlan {
     /// The new orders, most urgent first. Each has the id of the node that executes it.
     pub orders: Vec<(NodeId, OrderTask)>,
-    /// The chunks that still have to wait for missing copies.
+    /// The chunks that still have to wait for missing replicas.
     pub held_back: Vec<WaitingChunk>,
 }
 
-/// A chunk that has to wait for missing copies.
+/// A chunk that has to wait for missing replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WaitingChunk {
     /// The id of the chunk.
     pub chunk: ChunkId,
-    /// Number of missing copies that the chunk waits for.
+    /// Number of missing replicas that the chunk waits for.
     pub missing: u32,
     /// Why the chunk has to wait.
     pub why: WaitReason,
 }
 
-/// Why a missing copy is not made now. Once released, variants can only be added at the end.
+/// Why a missing replica is not made now. Once released, variants can only be added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum WaitReason {
     /// The leader is new and does not know yet which nodes are dead.
     Listening,
     /// The file is still being uploaded.
     UploadUnderWay,
-    /// The primary of the chunk (the node that received it from the client) may still make the copy.
+    /// The primary of the chunk (the node that received it from the client) may still make the replica.
     LeftToPrimary,
-    /// All nodes that had a copy of the chunk are dead or have lost it.
+    /// All nodes that had a replica of the chunk are dead or have lost it.
     NoCopyLeft,
-    /// No node with a copy can send it now: each is silent, shutting down, or failed to read the chunk recently.
+    /// No node with a replica can send it now: each is silent, shutting down, or failed to read the chunk recently.
     NoSource,
-    /// No other node can store a copy of the chunk.
+    /// No other node can store a replica of the chunk.
     NoTarget,
-    /// The nodes that could send a copy already send as many copies as allowed.
+    /// The nodes that could send a replica are at their limit of concurrent copies.
     SourcesBusy,
-    /// The nodes that could store a copy already receive as many copies as allowed.
+    /// The nodes that could store a replica are at their limit of concurrent copies.
     TargetsBusy,
-    /// The whole cluster already makes as many copies as allowed.
+    /// The cluster is at its limit of concurrent copies.
     ClusterBusy,
-    /// The missing copies are already being made.
+    /// The missing replicas are already being made.
     UnderWay,
-    /// The missing copies are on nodes that are away for maintenance.
+    /// The missing replicas are on nodes that are offline for maintenance.
     Maintenance,
-    /// Only hosts that have a copy can take another one, and another host may return soon.
+    /// Only hosts that already have a replica could take one, and another host may return soon.
     HostAwaited,
-    /// Only hosts that have a copy can take another one, and they need their room for uploads.
+    /// Only hosts that already have a replica could take one, and they need their free space for uploads.
     HostsTooFull,
-    /// The last copy of the chunk is damaged or missing.
+    /// The last replica of the chunk is damaged or missing.
     LastCopyBad,
-    /// The missing copies are on a host that seems to reboot. It exists from format level 2 on: see [`WaitReason::limited_to`].
+    /// The missing replicas are on a host that seems to be rebooting.
+    ///
+    /// Added in format level 2; see [`WaitReason::limited_to`].
     HostAway,
 }
 
@@ -108,13 +110,13 @@ impl WaitReason {
         )
     }
 
-    /// Returns the closest reason that a client can decode whose newest format level is `level`.
+    /// Returns the closest reason that a client at format level `level` can decode.
     #[must_use]
     pub fn limited_to(self, level: FormatLevel) -> WaitReason {
-        if (self, level) == (WaitReason::HostAway, FormatLevel::FIRST) { WaitReason::Maintenance } else { self }
+        if self == WaitReason::HostAway && level == FormatLevel::FIRST { WaitReason::Maintenance } else { self }
     }
 
-    /// Returns true if the copy can be planned as soon as another one has finished.
+    /// Returns true if the wait ends as soon as a running copy finishes.
     #[must_use]
     pub fn is_busy(self) -> bool {
         matches!(self, WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy)
@@ -146,372 +148,491 @@ impl fmt::Display for WaitReason {
 }
 
 impl RepairPlan {
-    /// Returns the number of waiting chunks in each group, and the reason of the one that may be repaired first: a
-    /// reason with [`WaitReason::is_busy`] if there is one, and one with [`WaitReason::is_stuck`] only if all are stuck.
+    /// Returns for each group why it waits, and the number of its waiting chunks.
+    ///
+    /// If the chunks have different reasons, the one that is likely to end first wins: a [busy](WaitReason::is_busy) reason if there is
+    /// one, and a [stuck](WaitReason::is_stuck) reason only if all are stuck.
     #[must_use]
     pub fn waits(&self) -> BTreeMap<GroupId, (WaitReason, u32)> {
+        let rank = |reason: WaitReason| (reason.is_stuck(), !reason.is_busy());
+
         let mut waits: BTreeMap<GroupId, (WaitReason, u32)> = BTreeMap::new();
-        for held in &self.held_back {
-            let (why, chunks) =
-                waits.entry((held.chunk.blob.number, held.chunk.index.group().data())).or_insert((held.why, 0));
+        for wait in &self.held_back {
+            let (reason, chunks) = waits.entry(data_group(wait.chunk)).or_insert((wait.why, 0));
             *chunks += 1;
-            let rank = |why: WaitReason| (why.is_stuck(), !why.is_busy());
-            if rank(held.why) < rank(*why) {
-                *why = held.why;
+            if rank(wait.why) < rank(*reason) {
+                *reason = wait.why;
             }
         }
         waits
     }
 }
 
-/// A need for repair: a chunk lacks copies, or the shards of a stripe may lack disks of their own.
+/// Where a new replica goes, and why.
+#[derive(Clone, Copy)]
+pub(super) struct Destination {
+    /// The node that receives the replica.
+    pub target: NodeId,
+    /// The node whose lost or draining replica the new one replaces.
+    pub replaces: Option<NodeId>,
+    pub reason: CopyReason,
+}
+
+/// The sort key of a [`Need`]. Lower values are repaired first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Priority {
+    live_replicas: u32,
+    is_removed: bool,
+    chunk: ChunkId,
+}
+
+/// A chunk or a stripe that may need repair.
 enum Need<'g> {
+    /// A chunk lacks replicas.
     Copies(ChunkNeed<'g>),
+    /// Some shards of a stripe may lack a disk of their own.
     Disks(StripeNeed<'g>),
 }
 
-/// A chunk with missing copies. A confined chunk misses one on another host.
+/// A chunk with missing replicas. A chunk that is confined to one host counts as missing one.
 struct ChunkNeed<'g> {
     group: &'g GroupFacts,
     chunk: &'g ChunkFacts,
+    /// The number of live replicas, or its equivalent for a confined chunk or a chunk with parity.
     live: u32,
-    /// True if one more copy is enough, so that it can replace one on a draining node.
+    /// True if only one replica is missing. Only then may the new replica replace one on a draining node.
     needs_one: bool,
+    /// The number of replicas to order, or to report as waiting.
     missing: u32,
+    /// Why no replica can be ordered now, if there is a reason.
     wait: Option<WaitReason>,
     temporary_replicas: TemporaryReplicaRule,
 }
 
-/// Plans the copies to make and to check for `groups`. Records each new order in `leases`, so that it is not planned
-/// again while it is in progress.
+/// Plans which replicas of `groups` to create and to verify.
 ///
-/// Each group comes with the time when it was first found to need repair, on the clock of [`ClusterView::now`].
+/// Each new order is recorded in `leases`, so that it is not planned again while it is in progress. Each group comes with the time
+/// when it was first found to need repair, on the clock of [`ClusterView::now`].
 #[must_use]
-pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leases: &mut OrderLeases) -> RepairPlan {
-    let staying = situation.nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains);
-    let hosts = DomainKind::Host.count(&staying.collect::<Vec<_>>());
-    let mut needs = Vec::new();
-    for (group, since) in groups.iter().filter(|(group, _)| group.purpose != FileStatus::Gone) {
-        let removed = group.purpose == FileStatus::Removed;
-        for chunk in group.chunks.iter().filter(|_| !group.is_coded()) {
-            let need = need(group, chunk, *since, hosts, situation, leases);
-            needs.extend(need.map(|need| ((need.live, removed, chunk.chunk), Need::Copies(need))));
-        }
-        let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving) else { continue };
-        for stripe in &facts.stripes {
-            // A stripe that is being built comes after the copies of its data.
-            let Some(last) = stripe.shards.last() else { continue };
-            let (live, waited) = (group.live_worth(last, situation.nodes).copies, situation.now.saturating_sub(*since));
-            let need = Need::Disks(StripeNeed { stripe, coding: facts.coding, waited });
-            needs.extend((live > 0 || !removed).then_some(((live, removed, last.chunk), need)));
-        }
-    }
-    needs.sort_by_key(|(urgency, _)| *urgency);
+pub fn plan(groups: &[(GroupFacts, Duration)], view: &ClusterView<'_>, leases: &mut OrderLeases) -> RepairPlan {
+    let mut needs = find_needs(groups, view, leases);
+    needs.sort_by_key(|(priority, _)| *priority);
+
     let mut plan = RepairPlan::default();
     for (_, need) in &needs {
-        let need = match need {
-            Need::Copies(need) => need,
-            Need::Disks(stripe) => {
-                stripe.plan(situation, leases, &mut plan);
-                continue;
-            }
-        };
-        let mut missing = need.missing;
-        let mut why = need.wait;
-        while missing > 0 && why.is_none() {
-            match next_copy(need, situation, leases) {
-                Ok((source, task)) => {
-                    plan.orders.push((source, task));
-                    missing -= 1;
-                }
-                Err(reason) => why = Some(reason),
-            }
+        match need {
+            Need::Copies(chunk) => plan_copies(chunk, view, leases, &mut plan),
+            Need::Disks(stripe) => stripe.plan(view, leases, &mut plan),
         }
-        plan.held_back.extend(why.map(|why| WaitingChunk { chunk: need.chunk.chunk, missing, why }));
     }
-    if situation.listened {
+
+    if view.listened {
         for (group, _) in groups {
-            verify_stripes(group, situation, leases, &mut plan);
-            for chunk in
-                group.chunks.iter().filter(|_| group.coding().is_none_or(|it| it.coding.stage == CodingStage::Leaving))
-            {
-                // Repair checks each copy that it makes. So if one is checked, it has copied the chunk.
-                let was_copied = chunk.copies.iter().any(|copy| copy.verified && copy.is_live(situation.nodes));
-                let may_be_readable = chunk.copies.iter().any(|copy| copy.bad == Some(BadCopy::Unchecked));
-                if may_be_readable
-                    || was_copied && group.purpose == FileStatus::Visible
-                    || group.has_surplus(chunk, situation.nodes)
-                {
-                    verify(chunk, situation, leases, &mut plan.orders);
-                }
-            }
+            verify_stripes(group, view, leases, &mut plan);
+            verify_replicated_chunks(group, view, leases, &mut plan);
         }
     }
     plan
 }
 
-/// Returns the missing copies of a chunk, or `None` if no copy is missing. The result has a reason to wait if the
-/// copies cannot be made now. Limits on concurrent copies are checked later. `hosts` is the number of hosts that stay.
-fn need<'g>(
+/// Returns the chunks and stripes of `groups` that may need repair.
+fn find_needs<'g>(
+    groups: &'g [(GroupFacts, Duration)],
+    view: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> Vec<(Priority, Need<'g>)> {
+    let domains: Vec<_> = view.nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains).collect();
+    let hosts = DomainKind::Host.count(&domains);
+
+    let mut needs = Vec::new();
+    for (group, since) in groups.iter().filter(|(group, _)| group.purpose != FileStatus::Gone) {
+        let is_removed = group.purpose == FileStatus::Removed;
+        if !group.is_coded() {
+            for chunk in &group.chunks {
+                let Some(need) = chunk_need(group, chunk, *since, hosts, view, leases) else { continue };
+                let priority = Priority { live_replicas: need.live, is_removed, chunk: chunk.chunk };
+                needs.push((priority, Need::Copies(need)));
+            }
+        }
+
+        let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving) else { continue };
+        let waited = view.now.saturating_sub(*since);
+        for stripe in &facts.stripes {
+            // Rank a stripe by its last shard, so that a stripe that is being built sorts after its data chunks.
+            let Some(last_shard) = stripe.shards.last() else { continue };
+            let live_replicas = group.live_worth(last_shard, view.nodes).copies;
+            if live_replicas > 0 || !is_removed {
+                let priority = Priority { live_replicas, is_removed, chunk: last_shard.chunk };
+                needs.push((priority, Need::Disks(StripeNeed { stripe, coding: facts.coding, waited })));
+            }
+        }
+    }
+    needs
+}
+
+/// Orders as many of a chunk's missing replicas as possible, and records why the rest must wait.
+fn plan_copies(need: &ChunkNeed<'_>, view: &ClusterView<'_>, leases: &mut OrderLeases, plan: &mut RepairPlan) {
+    let mut missing = need.missing;
+    let mut wait = need.wait;
+    while missing > 0 && wait.is_none() {
+        match next_copy(need, view, leases) {
+            Ok(order) => {
+                plan.orders.push(order);
+                missing -= 1;
+            }
+            Err(reason) => wait = Some(reason),
+        }
+    }
+
+    if let Some(why) = wait {
+        plan.held_back.push(WaitingChunk { chunk: need.chunk.chunk, missing, why });
+    }
+}
+
+/// Adds verify orders for chunks that were repaired, or have a bad or a surplus replica.
+fn verify_replicated_chunks(
+    group: &GroupFacts,
+    view: &ClusterView<'_>,
+    leases: &mut OrderLeases,
+    plan: &mut RepairPlan,
+) {
+    if group.coding().is_some_and(|facts| facts.coding.stage != CodingStage::Leaving) {
+        return;
+    }
+
+    let is_visible = group.purpose == FileStatus::Visible;
+    for chunk in &group.chunks {
+        // Repair verifies each replica that it creates, so a verified replica indicates a repaired chunk.
+        let was_repaired = chunk.copies.iter().any(|copy| copy.verified && copy.is_live(view.nodes));
+        let may_be_readable = chunk.copies.iter().any(|copy| copy.bad == Some(BadCopy::Unchecked));
+        if may_be_readable || (was_repaired && is_visible) || group.has_surplus(chunk, view.nodes) {
+            verify(chunk, view, leases, &mut plan.orders);
+        }
+    }
+}
+
+/// Works out how many replicas a chunk is missing, and whether they have to wait.
+///
+/// Returns `None` if there is nothing to repair. Limits on concurrent copies are checked later. `hosts` is the number of hosts that
+/// stay in the cluster.
+fn chunk_need<'g>(
     group: &'g GroupFacts,
     chunk: &'g ChunkFacts,
     since: Duration,
     hosts: usize,
-    situation: &ClusterView<'_>,
+    view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Option<ChunkNeed<'g>> {
-    let live = group.live_worth(chunk, situation.nodes).copies;
-    let missing = u32::from(group.replication).saturating_sub(chunk.count(|copy| copy.stays(situation.nodes)));
-    let removed = group.purpose == FileStatus::Removed;
-    let only_spreads = missing == 0 && chunk.is_confined(group.replication, situation.nodes);
+    let live = group.live_worth(chunk, view.nodes).copies;
+    let missing = u32::from(group.replication).saturating_sub(chunk.count(|copy| copy.stays(view.nodes)));
+    let is_removed = group.purpose == FileStatus::Removed;
+    let only_spreads = missing == 0 && chunk.is_confined(group.replication, view.nodes);
     let missing = missing.max(only_spreads.into());
-    if missing == 0 || removed && live == 0 {
+    if missing == 0 || (is_removed && live == 0) {
         return None;
     }
-    let made = |node: NodeId| chunk.copies.iter().any(|copy| copy.node == node && copy.is_live(situation.nodes));
-    let under_way = leases.of_chunk(chunk.chunk, chunk.epoch).filter(|(target, _)| !made(*target)).count();
+
+    let has_arrived = |node: NodeId| chunk.copies.iter().any(|copy| copy.node == node && copy.is_live(view.nodes));
+    let in_progress = leases.of_chunk(chunk.chunk, chunk.epoch).filter(|(target, _)| !has_arrived(*target)).count();
+
+    // Count the offline replicas that are worth waiting for. Wait for a reboot only if replicas remain on two hosts, and for maintenance only if a write quorum remains.
     let has_quorum = live >= u32::from(write_quorum(group.replication));
-    let mut awaited = chunk.count(|copy| copy.is_awaited(situation.nodes));
-    if awaited > 0 && DomainKind::Host.count(&chunk.domains(situation.nodes)) < 2 {
-        awaited = 0;
+    let mut rebooting_replicas = chunk.count(|copy| copy.is_awaited(view.nodes));
+    if rebooting_replicas > 0 && DomainKind::Host.count(&chunk.domains(view.nodes)) < 2 {
+        rebooting_replicas = 0;
     }
-    let returning = awaited + chunk.count(|copy| has_quorum && copy.returns(situation.nodes));
-    let unplanned = missing.saturating_sub(returning).saturating_sub(u32::try_from(under_way).unwrap_or(u32::MAX));
-    let wait = if !situation.listened {
+    let returning_replicas = rebooting_replicas + chunk.count(|copy| has_quorum && copy.returns(view.nodes));
+    let replicas_to_order =
+        missing.saturating_sub(returning_replicas).saturating_sub(u32::try_from(in_progress).unwrap_or(u32::MAX));
+
+    let wait = if !view.listened {
         Some(WaitReason::Listening)
     } else if only_spreads {
-        (under_way > 0).then_some(WaitReason::UnderWay)
-    } else if is_moving(group.purpose, situation.time) && has_quorum && chunk.all_stay(situation.nodes) {
+        (in_progress > 0).then_some(WaitReason::UnderWay)
+    } else if is_active_upload(group.purpose, view.time) && has_quorum && chunk.all_stay(view.nodes) {
         Some(WaitReason::UploadUnderWay)
     } else if chunk.copies.iter().any(|copy| copy.bad.is_some()) && (live == 0 || group.coding().is_none()) {
         Some(WaitReason::LastCopyBad)
     } else if live == 0 {
         Some(WaitReason::NoCopyLeft)
-    } else if missing <= returning {
-        Some(if awaited > 0 { WaitReason::HostAway } else { WaitReason::Maintenance })
-    } else if unplanned == 0 {
+    } else if missing <= returning_replicas {
+        Some(if rebooting_replicas > 0 { WaitReason::HostAway } else { WaitReason::Maintenance })
+    } else if replicas_to_order == 0 {
         Some(WaitReason::UnderWay)
-    } else if group.coding().is_none() && is_left_to_primary(chunk, since, situation) {
+    } else if group.coding().is_none() && is_left_to_primary(chunk, since, view) {
         Some(WaitReason::LeftToPrimary)
     } else {
         None
     };
-    let waited = situation.now.saturating_sub(since);
+
+    let waited = view.now.saturating_sub(since);
     Some(ChunkNeed {
         group,
         chunk,
         live: if only_spreads { CONFINED_LIKE_LIVE } else { live },
         needs_one: missing == 1,
-        missing: if unplanned == 0 { missing } else { unplanned },
+        missing: if replicas_to_order == 0 { missing } else { replicas_to_order },
         wait,
         temporary_replicas: TemporaryReplicaRule { replication: group.replication, hosts, waited, only_spreads },
     })
 }
 
-/// Returns true if the file is an upload that has made progress recently. Copies that it never got are then left to
-/// the client and the primaries.
-fn is_moving(purpose: FileStatus, time: ClusterTime) -> bool {
+/// Returns true if the file is an upload that has made progress recently.
+///
+/// Repair leaves the unwritten replicas of such an upload to the client and the primaries.
+fn is_active_upload(purpose: FileStatus, time: ClusterTime) -> bool {
     match purpose {
         FileStatus::Upload { progress } => time.since(progress) < Duration::from_millis(UPLOAD_QUIET_MS),
         FileStatus::Visible | FileStatus::Removed | FileStatus::Gone => false,
     }
 }
 
-/// Returns true if the chunk has lost no copy and its primary may still be making the missing ones. This is assumed for
-/// [`PENDING_COPY_LEASE_MS`] after `since`, when the missing copies were first found.
-fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, situation: &ClusterView<'_>) -> bool {
-    chunk.all_stay(situation.nodes)
-        && situation.now.saturating_sub(since) < Duration::from_millis(PENDING_COPY_LEASE_MS)
+/// Returns true if the chunk has lost no replica, and its primary may still be sending the rest.
+///
+/// This is assumed for [`PENDING_COPY_LEASE_MS`] after `since`, when the replicas were first found missing.
+fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, view: &ClusterView<'_>) -> bool {
+    chunk.all_stay(view.nodes) && view.now.saturating_sub(since) < Duration::from_millis(PENDING_COPY_LEASE_MS)
 }
 
-/// Plans one copy of a chunk. Returns the order and the node that sends the copy, or the reason why the chunk has to
-/// wait.
+/// Plans one new replica of a chunk. Returns the sender and its order, or the reason to wait.
 fn next_copy(
     &ChunkNeed { group, chunk, live, needs_one, temporary_replicas, .. }: &ChunkNeed<'_>,
-    situation: &ClusterView<'_>,
+    view: &ClusterView<'_>,
     leases: &mut OrderLeases,
 ) -> Result<(NodeId, OrderTask), WaitReason> {
     if leases.copies() >= REPAIR_COPIES_MAX {
         return Err(WaitReason::ClusterBusy);
     }
+
+    // A chunk with parity needs no source, because it can be rebuilt from its stripe.
     let stripe = group.coding().and_then(|facts| Some((facts.stripe_of(chunk.chunk)?.0, &facts.coding)));
-    let source = match source(chunk, situation, leases) {
+    let source = match choose_source(chunk, view, leases) {
         Err(WaitReason::NoSource) if stripe.is_some() => None,
         source => Some(source?),
     };
-    let target = target(chunk, temporary_replicas, situation, leases)?;
+
+    let target = choose_target(chunk, temporary_replicas, view, leases)?;
     let (replaces, reason) = if temporary_replicas.only_spreads {
         (None, CopyReason::Misplaced)
     } else {
-        replaced(chunk, situation, leases)
+        replica_to_replace(chunk, view, leases)
     };
-    let replaces = replaces.filter(|_| needs_one || reason != CopyReason::Drain);
+    // Keep a draining node's replica until the last missing replica is made.
+    let replaces = if reason == CopyReason::Drain && !needs_one { None } else { replaces };
+    let destination = Destination { target, replaces, reason };
+
     match source {
-        Some(source) => order_copy((chunk, live), (source, target), (replaces, reason), situation, leases),
+        Some(source) => order_copy(chunk, live, source, destination, view, leases),
         None => {
-            order_rebuild(stripe.ok_or(WaitReason::NoSource)?, chunk, (target, replaces, reason), situation, leases)
+            let (stripe, coding) = stripe.ok_or(WaitReason::NoSource)?;
+            order_rebuild(stripe, coding, chunk, destination, view, leases)
         }
     }
 }
 
-/// Returns the order for a copy and the node that sends it, and records it in `leases`. The chunk is worth `live` copies.
+/// Creates an order to copy a chunk, grants its lease, and returns it with the sending node.
+///
+/// `live_replicas` decides whether the order is urgent. For a shard, pass the equivalent number of replicas.
 pub(super) fn order_copy(
-    (chunk, live): (&ChunkFacts, u32),
-    (source, target): (NodeId, NodeId),
-    (replaces, reason): (Option<NodeId>, CopyReason),
-    situation: &ClusterView<'_>,
+    chunk: &ChunkFacts,
+    live_replicas: u32,
+    source: NodeId,
+    destination: Destination,
+    view: &ClusterView<'_>,
     leases: &mut OrderLeases,
 ) -> Result<(NodeId, OrderTask), WaitReason> {
-    let sender = situation.nodes.get(&source).ok_or(WaitReason::NoSource)?;
-    let node = situation.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
-    let copy = CopyOrder { target, incarnation: node.incarnation, drops: node.drops, replaces, reason };
-    let (from, bytes) = ((source, sender.incarnation), u64::from(chunk.length));
-    leases.grant_copy(chunk.chunk, chunk.epoch, from, &copy, bytes, situation.now);
-    let is_urgent = live < 2 && !reason.is_move();
+    let Destination { target, replaces, reason } = destination;
+    let sender = view.nodes.get(&source).ok_or(WaitReason::NoSource)?;
+    let receiver = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
+
+    let copy = CopyOrder { target, incarnation: receiver.incarnation, drops: receiver.drops, replaces, reason };
+    let process = NodeProcess { node: source, incarnation: sender.incarnation };
+    leases.grant_copy(chunk.chunk, chunk.epoch, process, &copy, u64::from(chunk.length), view.now);
+
+    let is_urgent = live_replicas < 2 && !reason.is_move();
     let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
-    Ok((source, OrderTask::Copy { chunk, epoch, checksum, address: node.address, copy, is_urgent }))
+    Ok((source, OrderTask::Copy { chunk, epoch, checksum, address: receiver.address, copy, is_urgent }))
 }
 
-/// Chooses the node that sends a copy: one that is alive and below its limit, preferably with a checked copy, then the
-/// least busy one. A node whose copy recently did not arrive is used only if there is no other.
-pub(super) fn source(
+/// Chooses the node that sends a replica, among the live holders that are below their limit.
+///
+/// Prefers a verified replica, then the least busy node. A node whose last copy did not arrive is used only if there is no other.
+pub(super) fn choose_source(
     chunk: &ChunkFacts,
-    situation: &ClusterView<'_>,
+    view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Result<NodeId, WaitReason> {
-    let able: Vec<&CopyFacts> = answering(chunk, situation, leases).collect();
-    if able.is_empty() {
+    let candidates: Vec<&CopyFacts> = readable_replicas(chunk, view, leases).collect();
+    if candidates.is_empty() {
         return Err(WaitReason::NoSource);
     }
-    let is_doubted = |copy: &CopyFacts| leases.is_doubted(chunk.chunk, copy.node, situation.now);
-    let all_doubted = able.iter().all(|copy| is_doubted(copy));
-    let has_space = |busy: NodeWorkload| has_space(busy.sends, busy.sent_bytes, chunk.length);
-    able.into_iter()
-        .filter(|copy| (all_doubted || !is_doubted(copy)) && has_space(leases.busy(copy.node)))
+
+    let is_doubted = |copy: &CopyFacts| leases.is_doubted(chunk.chunk, copy.node, view.now);
+    let all_doubted = candidates.iter().all(|copy| is_doubted(copy));
+    let can_send = |workload: NodeWorkload| has_capacity(workload.sends, workload.sent_bytes, chunk.length);
+
+    candidates
+        .into_iter()
+        .filter(|copy| (all_doubted || !is_doubted(copy)) && can_send(leases.busy(copy.node)))
         .min_by_key(|copy| (!copy.verified, leases.busy(copy.node).sends, copy.node))
         .map(|copy| copy.node)
         .ok_or(WaitReason::SourcesBusy)
 }
 
-/// Returns true if a node with `copies` copies of `bytes` bytes in progress can get another one of `length` bytes. A
-/// single copy is always allowed, whatever its size.
-pub(super) fn has_space(copies: usize, bytes: u64, length: u32) -> bool {
-    let within = bytes.saturating_add(u64::from(length)) <= REPAIR_BYTES_PER_NODE_MAX;
-    copies == 0 || (copies < REPAIR_COPIES_PER_NODE_MAX && within)
+/// Returns true if a node's repair limits allow another order of `length` bytes.
+///
+/// The node already works on `orders` orders with a total of `bytes` bytes. A single order is always allowed, whatever its size.
+pub(super) fn has_capacity(orders: usize, bytes: u64, length: u32) -> bool {
+    let bytes_fit = bytes.saturating_add(u64::from(length)) <= REPAIR_BYTES_PER_NODE_MAX;
+    orders == 0 || (orders < REPAIR_COPIES_PER_NODE_MAX && bytes_fit)
 }
 
-/// Returns the copies that can be read now: their nodes are alive and have not failed with this chunk recently.
-pub(super) fn answering<'c>(
+/// Returns the replicas of a chunk that can be read now.
+pub(super) fn readable_replicas<'c>(
     chunk: &'c ChunkFacts,
-    situation: &'c ClusterView<'_>,
+    view: &'c ClusterView<'_>,
     leases: &'c OrderLeases,
 ) -> impl Iterator<Item = &'c CopyFacts> {
-    chunk.copies.iter().filter(|copy| copy.counts && can_read(copy.node, chunk, situation, leases))
+    chunk.copies.iter().filter(|copy| copy.counts && can_read(copy.node, chunk, view, leases))
 }
 
-fn can_read(node: NodeId, chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases) -> bool {
-    let alive = situation.nodes.get(&node).is_some_and(|node| node.health == Health::Alive);
-    alive && !leases.is_avoided(chunk.chunk, node, situation.now)
+/// Returns true if `node` is alive and has not failed with this chunk recently.
+fn can_read(node: NodeId, chunk: &ChunkFacts, view: &ClusterView<'_>, leases: &OrderLeases) -> bool {
+    let is_alive = view.nodes.get(&node).is_some_and(|node| node.health == Health::Alive);
+    is_alive && !leases.is_avoided(chunk.chunk, node, view.now)
 }
 
-/// Chooses the node that receives a copy. It is in the best failure domain, even if the copy has to wait for it;
-/// only a chunk with a single copy does not wait. Nodes with more free space are more likely.
-/// The choice is pseudorandom and depends on the chunk, so that a new leader tends to choose the same node.
-fn target(
+/// Chooses the node that receives a new replica.
+///
+/// The node is in the best failure domain, even if the chunk has to wait for it. Only a chunk with a single replica does not wait.
+/// Nodes with more free space are more likely. The choice is pseudorandom and depends on the chunk, so that a new leader tends to
+/// choose the same node.
+fn choose_target(
     chunk: &ChunkFacts,
     temporary_replicas: TemporaryReplicaRule,
-    situation: &ClusterView<'_>,
+    view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Result<NodeId, WaitReason> {
     let holders = chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
-    let excluded: Vec<NodeId> = holders.chain(leases.unfit_targets(chunk.chunk, situation.now)).collect();
-    let mut taken = chunk.domains(situation.nodes);
-    let coming = leases.of_chunk(chunk.chunk, chunk.epoch).map(|(target, _)| target).filter(|node| !chunk.is_on(*node));
-    taken.extend(coming.filter_map(|node| Some(situation.nodes.get(&node)?.domains)));
-    let (mut best, is_urgent) = (None, chunk.live(situation.nodes) < 2);
-    let (temporary_replicas_wait, mut why_none) =
-        (temporary_replicas.wait(chunk, &taken, situation.nodes), WaitReason::NoTarget);
-    let mut free = Vec::with_capacity(situation.nodes.len());
-    for (node, facts, busy) in leases.with_workloads(situation.nodes) {
-        let available_bytes = facts.available_bytes.saturating_sub(busy.taken_bytes);
-        let is_fit = facts.health == Health::Alive
-            && facts.takes_chunks
-            && facts.mode.stays()
-            && available_bytes >= u64::from(chunk.length)
-            && !excluded.contains(&node);
-        let is_temporary_replica = is_fit && temporary_replicas.applies(facts, &taken);
-        let is_tight = || !has_plenty_of_space(facts, busy.taken_bytes + u64::from(chunk.length));
-        if is_temporary_replica
-            && let Some(why) = temporary_replicas_wait.or_else(|| is_tight().then_some(WaitReason::HostsTooFull))
-        {
-            why_none = why;
+    let excluded_nodes: Vec<NodeId> = holders.chain(leases.unfit_targets(chunk.chunk, view.now)).collect();
+
+    // Replicas that are still being copied occupy their failure domains too.
+    let mut used_domains = chunk.domains(view.nodes);
+    let receivers =
+        leases.of_chunk(chunk.chunk, chunk.epoch).map(|(target, _)| target).filter(|node| !chunk.is_on(*node));
+    used_domains.extend(receivers.filter_map(|node| Some(view.nodes.get(&node)?.domains)));
+
+    let is_urgent = chunk.live(view.nodes) < 2;
+    let temporary_replicas_wait = temporary_replicas.wait(chunk, &used_domains, view.nodes);
+
+    // Find the best rank, and collect the nodes of that rank that are below their limit.
+    let mut best_rank = None;
+    let mut wait_reason = WaitReason::NoTarget;
+    let mut candidates = Vec::with_capacity(view.nodes.len());
+    for (node, facts, workload) in leases.with_workloads(view.nodes) {
+        if !can_store(facts, workload, chunk.length) || excluded_nodes.contains(&node) {
             continue;
         }
-        let is_free = has_space(busy.takes, busy.taken_bytes, chunk.length);
-        let rank = (!facts.is_reachable, is_temporary_replica, is_urgent && !is_free, facts.domains.overlap(&taken));
-        if is_fit && best.is_none_or(|best| rank < best) {
-            best = Some(rank);
-            free.clear();
+
+        let is_temporary_replica = temporary_replicas.applies(facts, &used_domains);
+        if is_temporary_replica {
+            if let Some(reason) = temporary_replicas_wait {
+                wait_reason = reason;
+                continue;
+            }
+            if !has_plenty_of_space(facts, workload.taken_bytes + u64::from(chunk.length)) {
+                wait_reason = WaitReason::HostsTooFull;
+                continue;
+            }
         }
-        if is_fit && best == Some(rank) && is_free {
-            let writes = facts.writes.saturating_add(u32::try_from(busy.takes).unwrap_or(u32::MAX));
-            free.push(PlacementCandidate {
-                node,
-                available_bytes,
-                writes,
-                fresh: true,
-                slow: false,
-                domains: facts.domains,
-            });
+
+        let is_busy = !has_capacity(workload.takes, workload.taken_bytes, chunk.length);
+        let overlap = facts.domains.overlap(&used_domains);
+        let rank = (!facts.is_reachable, is_temporary_replica, is_urgent && is_busy, overlap);
+        if best_rank.is_none_or(|best| rank < best) {
+            best_rank = Some(rank);
+            candidates.clear();
+        }
+        if best_rank == Some(rank) && !is_busy {
+            candidates.push(placement_candidate(node, facts, workload));
         }
     }
-    if best.is_none() {
-        return Err(why_none);
+
+    if best_rank.is_none() {
+        return Err(wait_reason);
     }
-    placement::choose_one(&free, seed(chunk)).ok_or(WaitReason::TargetsBusy)
+    placement::choose_one(&candidates, seed(chunk)).ok_or(WaitReason::TargetsBusy)
 }
 
-/// Returns the random seed for choosing the node that receives a copy. It depends only on the chunk.
+/// Returns true if a node accepts replicas, and has free space for another `length` bytes.
+pub(super) fn can_store(node: &NodeFacts, workload: NodeWorkload, length: u32) -> bool {
+    let available_bytes = node.available_bytes.saturating_sub(workload.taken_bytes);
+    node.health == Health::Alive && node.takes_chunks && node.mode.stays() && available_bytes >= u64::from(length)
+}
+
+/// Describes a node for placement, taking the replicas that it is receiving into account.
+pub(super) fn placement_candidate(node: NodeId, facts: &NodeFacts, workload: NodeWorkload) -> PlacementCandidate {
+    PlacementCandidate {
+        node,
+        available_bytes: facts.available_bytes.saturating_sub(workload.taken_bytes),
+        writes: facts.writes.saturating_add(u32::try_from(workload.takes).unwrap_or(u32::MAX)),
+        fresh: true,
+        slow: false,
+        domains: facts.domains,
+    }
+}
+
+/// Returns the seed for choosing a chunk's target node. It depends only on the chunk.
 pub(super) fn seed(chunk: &ChunkFacts) -> u64 {
+    /// 2^64 divided by the golden ratio. Multiplying by it scatters consecutive numbers.
+    const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
+
     let index = u64::from(chunk.chunk.index.0) << 32 | u64::from(chunk.epoch.0);
-    chunk.chunk.blob.number.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ index
+    chunk.chunk.blob.number.0.wrapping_mul(GOLDEN_RATIO) ^ index
 }
 
-/// Returns the node whose lost copy the next new copy replaces, if any, and the reason for the new copy. Skips lost
-/// copies that are already replaced by an order in progress.
-pub(super) fn replaced(
+/// Returns the node whose replica the next new replica replaces, if any, and the reason.
+///
+/// Skips replicas that an order in progress already replaces.
+pub(super) fn replica_to_replace(
     chunk: &ChunkFacts,
-    situation: &ClusterView<'_>,
+    view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> (Option<NodeId>, CopyReason) {
-    let named = |node: NodeId| leases.of_chunk(chunk.chunk, chunk.epoch).any(|(_, replaces)| replaces == Some(node));
-    let lost = chunk.copies.iter().filter(|copy| !copy.stays(situation.nodes) && !named(copy.node));
-    let returns = |copy: &CopyFacts| copy.returns(situation.nodes) || copy.is_awaited(situation.nodes);
-    match lost.min_by_key(|copy| (returns(copy), copy.is_live(situation.nodes), !copy.counts, copy.node)) {
-        Some(copy) if copy.is_live(situation.nodes) => (Some(copy.node), CopyReason::Drain),
+    let is_being_replaced =
+        |node: NodeId| leases.of_chunk(chunk.chunk, chunk.epoch).any(|(_, replaces)| replaces == Some(node));
+    let candidates = chunk.copies.iter().filter(|copy| !copy.stays(view.nodes) && !is_being_replaced(copy.node));
+
+    // Replace lost replicas first, then draining ones, and last the ones whose nodes are expected back.
+    let is_expected_back = |copy: &CopyFacts| copy.returns(view.nodes) || copy.is_awaited(view.nodes);
+    match candidates.min_by_key(|copy| (is_expected_back(copy), copy.is_live(view.nodes), !copy.counts, copy.node)) {
+        Some(copy) if copy.is_live(view.nodes) => (Some(copy.node), CopyReason::Drain),
         Some(copy) if copy.counts => (Some(copy.node), CopyReason::NodeDead),
         Some(copy) => (Some(copy.node), CopyReason::StoreLost),
         None => (None, CopyReason::TooFew),
     }
 }
 
-/// Adds orders to read back and check the unchecked copies of a chunk.
+/// Adds orders to verify the unchecked replicas of a chunk.
 pub(super) fn verify(
     chunk: &ChunkFacts,
-    situation: &ClusterView<'_>,
+    view: &ClusterView<'_>,
     leases: &mut OrderLeases,
     orders: &mut Vec<(NodeId, OrderTask)>,
 ) {
-    let unverified =
-        chunk.copies.iter().filter(|copy| copy.counts && !copy.verified || copy.bad == Some(BadCopy::Unchecked));
-    let unverified = unverified.filter(|copy| can_read(copy.node, chunk, situation, leases));
-    let unverified = unverified.filter_map(|copy| Some((copy.node, situation.nodes.get(&copy.node)?.incarnation)));
-    for (node, incarnation) in unverified.collect::<Vec<(NodeId, Incarnation)>>() {
-        let busy = leases.busy(node);
-        let has_space =
-            busy.verifies < REPAIR_VERIFIES_PER_NODE_MIN || has_space(busy.verifies, busy.verified_bytes, chunk.length);
-        if has_space && !leases.is_verifying(chunk.chunk, node) {
-            leases.grant_verify(chunk.chunk, (node, incarnation), u64::from(chunk.length), situation.now);
+    for copy in &chunk.copies {
+        let node = copy.node;
+        let is_unchecked = (copy.counts && !copy.verified) || copy.bad == Some(BadCopy::Unchecked);
+        if !is_unchecked || !can_read(node, chunk, view, leases) {
+            continue;
+        }
+        let Some(facts) = view.nodes.get(&node) else { continue };
+
+        let workload = leases.busy(node);
+        let is_below_limit = workload.verifies < REPAIR_VERIFIES_PER_NODE_MIN
+            || has_capacity(workload.verifies, workload.verified_bytes, chunk.length);
+        if is_below_limit && !leases.is_verifying(chunk.chunk, node) {
+            leases.grant_verify(chunk.chunk, node, facts.incarnation, u64::from(chunk.length), view.now);
             let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
             orders.push((node, OrderTask::Verify { chunk, epoch, checksum }));
         }

@@ -1,11 +1,11 @@
-//! Selects the groups of chunks that the leader checks next for missing copies.
+//! Selects the groups of chunks that the leader checks next for missing replicas.
 //!
-//! The metadata indexes the groups that can miss copies ([`ScanRange`]). The leader reads these groups page by page and
+//! The metadata indexes the groups that may be missing replicas ([`ScanRange`]). The leader reads these groups page by page and
 //! repeatedly: the first time without pauses, so that a new leader soon knows all losses, and later a page at a time.
 //! Scans take turns, so that a long one does not delay others.
 //!
 //! In addition, the leader slowly scans all groups. This is an audit: it finds missing index entries, which are bugs. It
-//! also finds copies to check again because their node has restarted.
+//! also finds replicas to check again because their node has restarted.
 //!
 //! While chunks may be confined to one host, the leader also searches all groups for them, until a whole search finds none.
 
@@ -20,9 +20,9 @@ use std::time::Duration;
 /// The groups of chunks that one scan reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScanRange {
-    /// The groups that have copies on this node. It is dead or draining.
+    /// The groups with replicas on this node, which is dead or draining.
     OnNode(NodeId),
-    /// The groups that have copies in data directories that their nodes have replaced.
+    /// The groups that have replicas in data directories that their nodes have replaced.
     OnReplacedStores,
     /// The groups that need this repair according to their own records.
     Needing(RecordedNeed),
@@ -32,13 +32,12 @@ pub enum ScanRange {
     Confined,
 }
 
-/// The repair that a group of chunks needs according to its own record, whatever has happened to the nodes.
+/// The repair that a group's own record calls for, regardless of the nodes' health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordedNeed {
-    /// A chunk has fewer recorded copies than it should have.
+    /// A chunk has fewer recorded replicas than it should have.
     Copies,
-    /// Some copies of a chunk were read back and checked, but not all.
-    /// Or a chunk has more recorded copies than it needs.
+    /// Only some of a chunk's replicas are verified, or the chunk has surplus replicas.
     Checks,
 }
 
@@ -53,11 +52,11 @@ pub struct GroupScan {
     pub range: ScanRange,
     /// Where the page starts. `None` for the first page of the scan.
     pub after: Option<ScanCursor>,
-    /// The number of the scan. If a scan starts again, its earlier pages do not count.
+    /// How often the scan was restarted. Pages that were requested before a restart are ignored.
     pub number: u64,
 }
 
-/// Decides which groups of chunks the leader reads next from the metadata to find missing copies, and when.
+/// Decides which groups the leader reads next to find missing replicas, and when.
 #[derive(Clone, Debug)]
 pub struct ScanSchedule {
     scans: BTreeMap<ScanRange, ScanProgress>,
@@ -69,13 +68,16 @@ pub struct ScanSchedule {
     layout: HostLayout,
     /// True if a confined chunk was read since the scan of [`ScanRange::Confined`] last began.
     found_confined: bool,
-    /// Whether a file with one copy was read during the last audit, and during the present one.
-    found_single: [bool; 2],
+    /// True if the previous audit found a file with a replication of one.
+    found_single_in_last_audit: bool,
+    /// True if the running audit has found a file with a replication of one.
+    found_single_in_this_audit: bool,
 }
 
-/// The progress of one scan, which starts again after its end.
+/// The progress of one scan. A scan starts over when it reaches its end.
 #[derive(Clone, Debug, Default)]
 struct ScanProgress {
+    /// See [`GroupScan::number`].
     number: u64,
     after: Option<ScanCursor>,
     /// When the next page is due.
@@ -87,7 +89,7 @@ struct ScanProgress {
 }
 
 impl ScanRange {
-    /// Returns true if chunks with too few copies are found by this scan.
+    /// Returns true if this scan finds chunks with too few replicas.
     fn finds_losses(self) -> bool {
         !matches!(self, ScanRange::Needing(RecordedNeed::Checks) | ScanRange::All | ScanRange::Confined)
     }
@@ -98,46 +100,59 @@ impl Default for ScanSchedule {
         let needs = [RecordedNeed::Copies, RecordedNeed::Checks].map(ScanRange::Needing);
         let ranges = needs.into_iter().chain([ScanRange::OnReplacedStores, ScanRange::All]);
         let scans = ranges.map(|range| (range, ScanProgress::default())).collect();
+
         ScanSchedule {
             scans,
             generations: BTreeMap::new(),
             pages: 0,
             layout: HostLayout::default(),
             found_confined: false,
-            found_single: [false; 2],
+            found_single_in_last_audit: false,
+            found_single_in_this_audit: false,
         }
     }
 }
 
 impl ScanSchedule {
-    /// Schedules scans for nodes that have died, begun to drain, registered with another data directory or were removed since
-    /// the last call.
+    /// Schedules scans for the nodes whose replicas need to be replaced.
+    ///
+    /// These nodes died, began to drain, replaced their data directory or were removed since the last call.
     pub fn observe(&mut self, nodes: &KnownNodes) {
-        let loses_copies =
+        let is_dead_or_draining =
             |node: &NodeId| nodes.get(node).is_some_and(|node| node.health == Health::Dead || !node.mode.stays());
-        self.scans.retain(|range, _| !matches!(range, ScanRange::OnNode(node) if !loses_copies(node)));
-        for node in nodes.keys().filter(|node| loses_copies(node)) {
+        self.scans.retain(|range, _| !matches!(range, ScanRange::OnNode(node) if !is_dead_or_draining(node)));
+        for node in nodes.keys().filter(|node| is_dead_or_draining(node)) {
             self.scans.entry(ScanRange::OnNode(*node)).or_default();
         }
-        if self.generations.iter().any(|(node, before)| nodes.get(node).is_none_or(|node| node.generation != *before)) {
-            let number = self.scans.get(&ScanRange::OnReplacedStores).map_or(0, |scan| scan.number + 1);
-            self.scans.insert(ScanRange::OnReplacedStores, ScanProgress { number, ..ScanProgress::default() });
+
+        let has_lost_store = self
+            .generations
+            .iter()
+            .any(|(node, generation)| nodes.get(node).is_none_or(|node| node.generation != *generation));
+        if has_lost_store {
+            self.restart(ScanRange::OnReplacedStores);
         }
         self.generations = nodes.iter().map(|(node, facts)| (*node, facts.generation)).collect();
     }
 
-    /// Starts the search for confined chunks again if the change of the layout may have confined some.
+    /// Starts a scan from the beginning, and invalidates any page of it that is being read.
+    fn restart(&mut self, range: ScanRange) {
+        let number = self.scans.get(&range).map_or(0, |scan| scan.number + 1);
+        self.scans.insert(range, ScanProgress { number, ..ScanProgress::default() });
+    }
+
+    /// Restarts the search for confined chunks if the new layout may have confined any.
     pub fn observe_layout(&mut self, layout: HostLayout) {
         if layout.may_have_confined(&self.layout) {
-            let number = self.scans.get(&ScanRange::Confined).map_or(0, |scan| scan.number + 1);
-            self.scans.insert(ScanRange::Confined, ScanProgress { number, ..ScanProgress::default() });
+            self.restart(ScanRange::Confined);
         }
         self.layout = layout;
     }
 
     /// Records what a group needs. Call this for the groups of a page before [`ScanSchedule::read`].
     pub fn note(&mut self, group: &GroupFacts, needs: &GroupNeeds) {
-        self.found_single[1] |= group.replication == 1 && group.is_stored();
+        self.found_single_in_this_audit |= group.replication == 1 && group.is_stored();
+
         if needs.chunks_confined > 0 {
             // Keep the search running: the backlog may drop the group, and no index would find it again.
             self.scans.entry(ScanRange::Confined).or_default();
@@ -145,26 +160,35 @@ impl ScanSchedule {
         }
     }
 
-    /// Makes the search for confined chunks due if this is its first pass, or if repair has none to work on. Returns true if so.
-    /// The caller then reads the next page without a pause.
+    /// Makes the search for confined chunks due now, unless repair already has enough of them.
+    ///
+    /// The first pass of the search is always due. Returns true if the caller should read the next page without a pause.
     pub fn hurry_confined(&mut self, backlog: &RepairBacklog) -> bool {
         let is_idle = backlog.confined() == 0 && !backlog.is_full();
-        let search = self.scans.get_mut(&ScanRange::Confined).filter(|search| search.ended.is_none() || is_idle);
-        search.map(|search| search.due = Duration::ZERO).is_some()
+        let Some(search) = self.scans.get_mut(&ScanRange::Confined) else { return false };
+        if search.ended.is_some() && !is_idle {
+            return false;
+        }
+
+        search.due = Duration::ZERO;
+        true
     }
 
-    /// Returns what is known about the spread of chunks. `layout` is the present one, which may not have been observed yet.
+    /// Summarises how well chunks are spread over hosts.
+    ///
+    /// `layout` is the current layout, which may be newer than the last observed one.
     #[must_use]
     pub fn spread(&self, layout: &HostLayout, backlog: &RepairBacklog) -> SpreadSummary {
         SpreadSummary {
             confined: backlog.confined(),
             is_checked: !self.scans.contains_key(&ScanRange::Confined) && !layout.may_have_confined(&self.layout),
-            has_single_copies: self.found_single.contains(&true),
+            has_single_copies: self.found_single_in_last_audit || self.found_single_in_this_audit,
         }
     }
 
-    /// Returns true if a scan that finds missing copies has never reached its end. The caller then reads the next page
-    /// without a pause.
+    /// Returns true if a scan for missing replicas has not finished its first pass.
+    ///
+    /// The caller then reads the next page without a pause.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         self.swept().is_none()
@@ -173,9 +197,11 @@ impl ScanSchedule {
     /// Returns the next page of groups to read, or `None` if no page is due.
     #[must_use]
     pub fn next(&self, now: Duration) -> Option<GroupScan> {
-        let due = self.scans.iter().filter(|(_, progress)| progress.due <= now);
+        // The first pass of a scan for missing replicas has priority. Otherwise the scans take turns.
+        let due_scans = self.scans.iter().filter(|(_, progress)| progress.due <= now);
         let is_urgent = |range: &ScanRange, progress: &ScanProgress| range.finds_losses() && progress.ended.is_none();
-        let next = due.min_by_key(|(range, progress)| (!is_urgent(range, progress), progress.turn));
+        let next = due_scans.min_by_key(|(range, progress)| (!is_urgent(range, progress), progress.turn));
+
         next.map(|(range, progress)| GroupScan {
             range: *range,
             after: progress.after.clone(),
@@ -185,9 +211,10 @@ impl ScanSchedule {
 
     /// Records that a page was read. `next` is where the scan continues, or `None` if it has reached its end.
     pub fn read(&mut self, page: &GroupScan, next: Option<ScanCursor>, now: Duration) {
-        // The scan may have ended or started again while the page was read.
-        let is_next = |progress: &&mut ScanProgress| (progress.number, &progress.after) == (page.number, &page.after);
+        // Ignore the page if its scan ended or restarted while it was being read.
+        let is_next = |progress: &&mut ScanProgress| progress.number == page.number && progress.after == page.after;
         let Some(progress) = self.scans.get_mut(&page.range).filter(is_next) else { return };
+
         self.pages += 1;
         let pause_ms = match (page.range, &next) {
             (ScanRange::All, _) => AUDIT_PAUSE_MS,
@@ -200,16 +227,19 @@ impl ScanSchedule {
         if progress.after.is_some() {
             return;
         }
+
+        // The pass is complete. The search for confined chunks stops after a pass that found none.
         progress.ended = Some(now);
         if page.range == ScanRange::All {
-            self.found_single = [self.found_single[1], false];
+            self.found_single_in_last_audit = std::mem::take(&mut self.found_single_in_this_audit);
         } else if page.range == ScanRange::Confined && !std::mem::take(&mut self.found_confined) {
             self.scans.remove(&ScanRange::Confined);
         }
     }
 
-    /// Returns a time after which all groups that can miss copies were read. Returns `None` if some were not read yet,
-    /// because this leader is new, or because a node has just died or replaced its data directory.
+    /// Returns the time since which every scan for missing replicas has completed a pass.
+    ///
+    /// Returns `None` if a scan is still in its first pass, because this leader is new, or a node has just died or replaced its data directory.
     #[must_use]
     pub fn swept(&self) -> Option<Duration> {
         let scans = self.scans.iter().filter(|(range, _)| range.finds_losses());

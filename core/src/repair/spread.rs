@@ -1,7 +1,7 @@
-//! Finds the chunks that have all their copies on one host.
+//! Finds the chunks that have all their replicas on one host.
 //!
-//! A chunk is *confined* if it has the several copies that it asks for, but all on one host, although there is another host.
-//! Repair gives it one more copy on another host. The [`Balancer`](super::Balancer) then deletes one that is surplus.
+//! A chunk is *confined* if it has all its replicas, two or more, on a single host, although the cluster has another host.
+//! Repair adds a replica on another host. The [`Balancer`](super::Balancer) then deletes the surplus replica.
 //!
 //! No index has these chunks, because a change of the nodes confines them without changing their records. So the leader reads all
 //! groups after its election, and after each change of the [`HostLayout`] that can confine chunks.
@@ -11,53 +11,67 @@ use crate::id::NodeId;
 use crate::location::{DomainKind, Domains};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A confined chunk is as urgent as one with this many live copies: it survives the loss of a disk, and perhaps nothing more.
+/// A confined chunk is repaired as urgently as a chunk with this many live replicas.
+///
+/// It survives the loss of a disk, but not the loss of its host.
 pub(super) const CONFINED_LIKE_LIVE: u32 = 2;
 
 impl ChunkFacts {
-    /// Returns true if the chunk is confined to one host. It should have `replication` copies.
+    /// Returns true if the chunk has `replication` replicas on one host, and another host exists.
     #[must_use]
     pub fn is_confined(&self, replication: u8, nodes: &KnownNodes) -> bool {
-        let live = self.copies.iter().filter(|copy| copy.is_live(nodes));
-        let mut hosts = live.filter_map(|copy| Some(DomainKind::Host.of(nodes.get(&copy.node)?.domains)));
-        let Some(host) = hosts.next().filter(|first| replication > 1 && hosts.all(|host| host == *first)) else {
+        let replicas = self.copies.iter().filter(|copy| copy.is_live(nodes));
+        let mut hosts = replicas.filter_map(|copy| Some(DomainKind::Host.of(nodes.get(&copy.node)?.domains)));
+        let Some(host) = hosts.next() else { return false };
+        if replication <= 1 || hosts.any(|other| other != host) {
             return false;
-        };
+        }
+
         self.live(nodes) >= u32::from(replication)
             && nodes.values().any(|node| node.mode.stays() && DomainKind::Host.of(node.domains) != host)
     }
 }
 
-/// The hosts of the storage nodes and one setting, which together decide whether chunks can be confined.
+/// The assignment of storage nodes to hosts, which decides whether chunks can be confined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostLayout {
-    /// The host of each storage node, and whether the node stays in the cluster.
-    nodes: BTreeMap<NodeId, (u64, bool)>,
-    /// The setting of this name. While it is low, uploads can confine chunks.
+    nodes: BTreeMap<NodeId, NodeHost>,
+    /// The cluster setting `write_domains_max`. While it is low, uploads can create confined chunks.
     write_domains_max: u64,
 }
 
+/// A storage node's entry in a [`HostLayout`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct NodeHost {
+    host: u64,
+    /// False if the node is leaving the cluster.
+    stays: bool,
+}
+
 impl HostLayout {
-    /// `nodes` are all storage nodes that are not removed. Each has its domains, and whether it stays in the cluster.
+    /// Creates the layout of all storage nodes that are not removed.
+    ///
+    /// Each node comes with its domains, and with whether it stays in the cluster.
     pub fn new(nodes: impl IntoIterator<Item = (NodeId, Domains, bool)>, write_domains_max: u64) -> HostLayout {
-        let nodes = nodes.into_iter().map(|(node, domains, stays)| (node, (DomainKind::Host.of(domains), stays)));
+        let nodes = nodes
+            .into_iter()
+            .map(|(node, domains, stays)| (node, NodeHost { host: DomainKind::Host.of(domains), stays }));
         HostLayout { nodes: nodes.collect(), write_domains_max }
     }
 
     /// Returns true if there are several hosts, and one of them has several nodes.
     fn can_confine(&self) -> bool {
-        let hosts = |with_leaving: bool| {
-            let nodes = self.nodes.values().filter(|(_, stays)| *stays || with_leaving);
-            nodes.map(|(host, _)| host).collect::<BTreeSet<_>>().len()
-        };
-        hosts(false) > 1 && hosts(true) < self.nodes.len()
+        let all_hosts: BTreeSet<_> = self.nodes.values().map(|node| node.host).collect();
+        let staying_hosts: BTreeSet<_> = self.nodes.values().filter(|node| node.stays).map(|node| node.host).collect();
+        staying_hosts.len() > 1 && all_hosts.len() < self.nodes.len()
     }
 
-    /// Returns true if chunks may be confined that were not with the layout `before`.
+    /// Returns true if the change from the layout `before` may have confined more chunks.
     #[must_use]
     pub fn may_have_confined(&self, before: &HostLayout) -> bool {
         let has_moved =
-            |(node, (host, _)): (&NodeId, &(u64, bool))| before.nodes.get(node).is_some_and(|old| old.0 != *host);
+            |(node, new): (&NodeId, &NodeHost)| before.nodes.get(node).is_some_and(|old| old.host != new.host);
+
         self.can_confine()
             && (!before.can_confine()
                 || self.write_domains_max != before.write_domains_max
@@ -70,8 +84,8 @@ impl HostLayout {
 pub struct SpreadSummary {
     /// Number of confined chunks in the backlog.
     pub confined: u64,
-    /// True if a search of all groups has found no confined chunk, and the layout has not confined any since.
+    /// True if a complete search found no confined chunk, and no layout change can have confined one since.
     pub is_checked: bool,
-    /// True if the present or the last audit has found a file that asks for one copy.
+    /// True if the running or the previous audit found a file with a replication of one.
     pub has_single_copies: bool,
 }

@@ -1,4 +1,4 @@
-//! What repair knows about stripes, and how safe a chunk is with or without one.
+//! The repair planner's view of stripes, and the redundancy of chunks with and without parity.
 
 use super::{ChunkFacts, CopyFacts, GroupFacts, KnownNodes, NodeFacts};
 use crate::erasure::{
@@ -13,50 +13,52 @@ use std::sync::Arc;
 /// Whether a group has parity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ParityFacts {
-    /// It has none, and its blob keeps its copies.
+    /// The group has no parity, and its blob is not suitable for erasure coding.
     #[default]
     Unsuitable,
-    /// It has none, and would have this shape.
+    /// The group has no parity yet, but could be encoded with this shape.
     Possible(GroupShape),
-    /// It has parity, or is parity.
+    /// The group has parity, or is itself a parity group.
     Present(Arc<CodingFacts>),
 }
 
 /// A group of data chunks together with its parity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CodingFacts {
-    /// The coding state in their records.
+    /// The coding state, as recorded in the metadata.
     pub coding: Coding,
-    /// Their stripes.
+    /// The stripes of the group.
     pub stripes: Vec<StripeFacts>,
-    /// How their shards must at least be spread.
+    /// The minimum spread of each stripe's shards over failure domains.
     pub limit: SpreadLimit,
 }
 
-/// One stripe and its copies.
+/// One stripe, with the replicas of its shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StripeFacts {
-    /// Its layout.
+    /// The layout of the stripe.
     pub stripe: Stripe,
-    /// Its shards, without those past the end of the blob.
+    /// The shards of the stripe. Shards past the end of the blob are omitted.
     pub shards: Vec<ChunkFacts>,
 }
 
-/// How safe a chunk is, in the terms of copies.
+/// The redundancy of a chunk, expressed as a number of replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkWorth {
-    /// The number of its copies. For a shard of a stripe, the number of copies that would survive as many lost disks. It is less than
-    /// `wanted` as long as the stripe lacks anything, and zero if the chunk cannot be read.
+    /// The number of replicas that the chunk has.
+    ///
+    /// For a shard, this is the number of replicas that would survive as many disk failures as its stripe. It is below `wanted` while
+    /// the stripe is degraded, and zero if the chunk cannot be read.
     pub copies: u32,
-    /// The number that it should have.
+    /// The number of replicas that the chunk should have.
     pub wanted: u32,
 }
 
-/// A filter of nodes: returns the failure domains of a node if its copies count, and otherwise `None`.
+/// A filter of nodes: returns the failure domains of a node if its replicas count, and otherwise `None`.
 pub(super) type Usable<'u> = &'u dyn Fn(NodeId) -> Option<Domains>;
 
 impl ChunkWorth {
-    /// Returns how much is missing.
+    /// Returns the number of missing replicas.
     #[must_use]
     pub fn missing(self) -> u32 {
         self.wanted.saturating_sub(self.copies)
@@ -64,25 +66,34 @@ impl ChunkWorth {
 }
 
 impl CodingFacts {
-    /// Sorts the chunks of a group and of its parity into stripes. Returns `None` if one is missing.
+    /// Arranges the chunks of a data group and its parity group into stripes.
+    ///
+    /// `chunks` are from one of the two groups, and `partner_chunks` from the other. Returns `None` if a shard is missing.
     #[must_use]
     pub fn new(
         coding: Coding,
         limit: SpreadLimit,
         group: GroupIndex,
-        chunks: [&[ChunkFacts]; 2],
+        chunks: &[ChunkFacts],
+        partner_chunks: &[ChunkFacts],
     ) -> Option<CodingFacts> {
-        let facts = |stripe: Stripe| {
-            let find = |shard| chunks.into_iter().flatten().find(|it| it.chunk.index == stripe.chunk(shard)).cloned();
-            Some(StripeFacts { stripe, shards: stripe.shards().map(find).collect::<Option<_>>()? })
-        };
-        Some(CodingFacts { coding, limit, stripes: coding.shape.stripes(group).map(facts).collect::<Option<_>>()? })
+        let find_chunk = |index| chunks.iter().chain(partner_chunks).find(|facts| facts.chunk.index == index).cloned();
+
+        let mut stripes = Vec::new();
+        for stripe in coding.shape.stripes(group) {
+            let shards = stripe.shards().map(|shard| find_chunk(stripe.chunk(shard))).collect::<Option<_>>()?;
+            stripes.push(StripeFacts { stripe, shards });
+        }
+        Some(CodingFacts { coding, limit, stripes })
     }
 
-    /// Returns the stripe of a chunk, and its place among the shards.
+    /// Returns the stripe of a chunk, and the chunk's index among its shards.
     #[must_use]
     pub fn stripe_of(&self, chunk: ChunkId) -> Option<(&StripeFacts, usize)> {
-        self.stripes.iter().find_map(|stripe| Some((stripe, stripe.shards.iter().position(|it| it.chunk == chunk)?)))
+        self.stripes.iter().find_map(|stripe| {
+            let index = stripe.shards.iter().position(|shard| shard.chunk == chunk)?;
+            Some((stripe, index))
+        })
     }
 }
 
@@ -93,8 +104,9 @@ impl ChunkFacts {
         self.chunk.index.group().is_parity()
     }
 
-    fn holders(&self, is_wanted: impl Fn(&CopyFacts) -> bool, usable: Usable<'_>) -> Vec<Holder> {
-        let copies = self.copies.iter().filter(|copy| copy.counts && is_wanted(copy));
+    /// Returns the usable nodes that have a valid replica for which `filter` is true.
+    fn holders(&self, filter: impl Fn(&CopyFacts) -> bool, usable: Usable<'_>) -> Vec<Holder> {
+        let copies = self.copies.iter().filter(|copy| copy.counts && filter(copy));
         copies.filter_map(|copy| Some(Holder { node: copy.node, domains: usable(copy.node)? })).collect()
     }
 }
@@ -105,7 +117,7 @@ impl StripeFacts {
         self.shards.iter().map(|shard| shard.holders(|_| true, usable)).collect()
     }
 
-    /// Returns the holders of each shard that are in service, and have read their copy back.
+    /// Returns for each shard the holders that are in service and have verified their replica.
     pub(super) fn verified_holders(&self, nodes: &KnownNodes) -> Vec<Vec<Holder>> {
         self.shards.iter().map(|shard| shard.holders(|copy| copy.verified, &in_service(nodes))).collect()
     }
@@ -113,7 +125,8 @@ impl StripeFacts {
     /// Returns the lowest number of disks whose loss makes one of the data chunks unreadable.
     pub(super) fn least_worth(&self, nodes: &KnownNodes) -> u32 {
         let holders = self.holders(&live(nodes));
-        (0..self.data().count()).map(|place| margin(&holders, place).map_or(0, |it| it.disks + 1)).min().unwrap_or(0)
+        let failures_to_lose = |index| margin(&holders, index).map_or(0, |margin| margin.disks + 1);
+        (0..self.data().count()).map(failures_to_lose).min().unwrap_or(0)
     }
 
     /// Returns the data chunks.
@@ -121,21 +134,27 @@ impl StripeFacts {
         self.shards.iter().filter(|shard| !shard.is_parity())
     }
 
-    /// Returns true if [`can_replace_stripe`] holds for the copies of each data chunk that are in service, and for which `is_wanted` is true.
-    pub(super) fn has_copies(&self, copies: u8, nodes: &KnownNodes, is_wanted: fn(&CopyFacts) -> bool) -> bool {
-        let all = self.holders(&such(nodes, |_| true)).concat();
-        self.data().all(|chunk| can_replace_stripe(&chunk.holders(is_wanted, &in_service(nodes)), copies, &all))
+    /// Returns true if every data chunk has enough replicas to do without parity.
+    ///
+    /// Only replicas that are in service and pass `filter` count. See [`can_replace_stripe`].
+    pub(super) fn has_copies(&self, replication: u8, nodes: &KnownNodes, filter: fn(&CopyFacts) -> bool) -> bool {
+        let all_holders = self.holders(&nodes_where(nodes, |_| true)).concat();
+        self.data()
+            .all(|chunk| can_replace_stripe(&chunk.holders(filter, &in_service(nodes)), replication, &all_holders))
     }
 
-    /// Returns true if each shard has a disk of its own, and some have extra copies. Deleting these must keep the strictest limit.
+    /// Returns true if each shard has a disk of its own, and some shards have extra replicas.
+    ///
+    /// Deleting the extra replicas must preserve the [`strictest_limit`].
     pub(super) fn has_further_copies(&self, nodes: &KnownNodes) -> bool {
         self.shards.iter().any(|shard| shard.in_service(nodes).nth(1).is_some())
             && least_limit(nodes).is_met(&self.holders(&in_service(nodes)))
     }
 
-    /// Returns true if copies have to be read back or deleted, before the stripe meets the goal of its stage.
+    /// Returns true if replicas must be verified or deleted before the stripe's stage is complete.
     pub(super) fn needs_checks(&self, stage: CodingStage, replication: u8, nodes: &KnownNodes) -> bool {
         let has_copy = |shard: &ChunkFacts| shard.in_service(nodes).next().is_some();
+
         match stage {
             CodingStage::Building => !strictest_limit(nodes).is_met(&self.verified_holders(nodes)),
             CodingStage::Coded => self.has_further_copies(nodes),
@@ -155,83 +174,103 @@ impl GroupFacts {
         if let ParityFacts::Present(facts) = &self.parity { Some(facts) } else { None }
     }
 
-    /// Returns true if the shards of the group need one copy each.
+    /// Returns true if the group is fully erasure-coded, so that each shard needs only one replica.
     pub(super) fn is_coded(&self) -> bool {
         self.coding().is_some_and(|facts| facts.coding.stage == CodingStage::Coded)
     }
 
-    /// Returns the margin of one of its chunks, or `None` if it cannot be read. `usable` returns the domains of the nodes that count.
+    /// Returns how many more failures a chunk survives, or `None` if it cannot be read.
+    ///
+    /// Only replicas on `usable` nodes count.
     #[must_use]
     pub fn margin(&self, chunk: &ChunkFacts, usable: Usable<'_>) -> Option<Margin> {
         match self.coding().and_then(|facts| facts.stripe_of(chunk.chunk)) {
-            Some((stripe, place)) => margin(&stripe.holders(usable), place),
+            Some((stripe, index)) => margin(&stripe.holders(usable), index),
             None => margin(&[chunk.holders(|_| true, usable)], 0),
         }
     }
 
-    /// Returns how safe one of its chunks is, by its margin. A parity chunk is as safe as the worst data chunk of its stripe.
+    /// Returns the redundancy of a chunk, counting only replicas on `usable` nodes.
+    ///
+    /// A parity chunk counts like the worst data chunk of its stripe.
     #[must_use]
     pub fn worth(&self, chunk: &ChunkFacts, usable: Usable<'_>) -> ChunkWorth {
-        // Without parity, counting the copies is enough, and cheaper than `margin`. This runs for each chunk of a cluster.
+        // Without parity, just count the replicas. That is cheaper than `margin`, and this code runs for every chunk in the cluster.
         let copies = chunk.count(|copy| copy.counts && usable(copy.node).is_some());
-        let alone = ChunkWorth { copies, wanted: self.replication.into() };
-        let Some(facts) = self.coding() else { return alone };
-        let Some((stripe, _)) = facts.stripe_of(chunk.chunk) else { return alone };
+        let without_parity = ChunkWorth { copies, wanted: self.replication.into() };
+        let Some(facts) = self.coding() else { return without_parity };
+        let Some((stripe, _)) = facts.stripe_of(chunk.chunk) else { return without_parity };
         if chunk.is_parity() {
-            return stripe.data().map(|data| self.worth(data, usable)).min_by_key(|it| it.copies).unwrap_or(alone);
+            return stripe
+                .data()
+                .map(|data| self.worth(data, usable))
+                .min_by_key(|worth| worth.copies)
+                .unwrap_or(without_parity);
         }
+
         let is_spread = || facts.limit.is_met(&stripe.holders(usable));
-        let (wanted, is_whole) = match facts.coding.stage {
-            CodingStage::Building => (alone.wanted, alone.missing() == 0),
-            CodingStage::Coded => (LIKE_COPIES.into(), is_spread()),
-            CodingStage::Leaving => {
-                (alone.wanted, alone.missing() == 0 || self.replication <= LIKE_COPIES && is_spread())
-            }
+        let is_replicated = without_parity.missing() == 0;
+        let is_healthy = match facts.coding.stage {
+            CodingStage::Building => is_replicated,
+            CodingStage::Coded => is_spread(),
+            CodingStage::Leaving => is_replicated || (self.replication <= LIKE_COPIES && is_spread()),
         };
-        let by_margin = || self.margin(chunk, usable).map_or(0, |margin| margin.disks + 1);
-        ChunkWorth { copies: if is_whole { wanted } else { by_margin().min(wanted.max(2) - 1) }, wanted }
+        let goal = u32::from(if self.is_coded() { LIKE_COPIES } else { self.replication });
+        if is_healthy {
+            return ChunkWorth { copies: goal, wanted: goal };
+        }
+
+        // Cap a degraded chunk's worth below the goal, but not at zero, which would mean unreadable.
+        let equivalent_replicas = self.margin(chunk, usable).map_or(0, |margin| margin.disks + 1);
+        ChunkWorth { copies: equivalent_replicas.min(goal.max(2) - 1), wanted: goal }
     }
 
-    /// Like [`GroupFacts::worth`], with the copies that are live.
+    /// Like [`GroupFacts::worth`], counting the live replicas.
     #[must_use]
     pub fn live_worth(&self, chunk: &ChunkFacts, nodes: &KnownNodes) -> ChunkWorth {
         self.worth(chunk, &live(nodes))
     }
 }
 
-fn such(nodes: &KnownNodes, is_wanted: fn(&NodeFacts) -> bool) -> impl Fn(NodeId) -> Option<Domains> {
-    move |node| nodes.get(&node).filter(|facts| is_wanted(facts)).map(|facts| facts.domains)
+/// Returns a [`Usable`] filter that selects the nodes for which `predicate` is true.
+fn nodes_where(nodes: &KnownNodes, predicate: fn(&NodeFacts) -> bool) -> impl Fn(NodeId) -> Option<Domains> {
+    move |node| nodes.get(&node).filter(|facts| predicate(facts)).map(|facts| facts.domains)
 }
 
+/// Selects the nodes that are not dead.
 pub(super) fn live(nodes: &KnownNodes) -> impl Fn(NodeId) -> Option<Domains> {
-    such(nodes, |node| node.health != Health::Dead)
+    nodes_where(nodes, |node| node.health != Health::Dead)
 }
 
+/// Selects the nodes that are neither dead nor leaving the cluster.
 pub(super) fn staying(nodes: &KnownNodes) -> impl Fn(NodeId) -> Option<Domains> {
-    such(nodes, |node| node.health != Health::Dead && node.mode.stays())
+    nodes_where(nodes, |node| node.health != Health::Dead && node.mode.stays())
 }
 
+/// Selects the nodes that are alive, and neither draining nor in maintenance.
 pub(super) fn in_service(nodes: &KnownNodes) -> impl Fn(NodeId) -> Option<Domains> {
-    such(nodes, NodeFacts::is_in_service)
+    nodes_where(nodes, NodeFacts::is_in_service)
 }
 
-/// Returns the limit that each stripe must keep. Dead nodes count, because their zones may come back.
+/// Returns the spread limit that every stripe must meet.
+///
+/// Dead nodes are included, because their zones may come back.
 pub(super) fn least_limit(nodes: &KnownNodes) -> SpreadLimit {
     SpreadLimit::of(nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains))
 }
 
-/// Returns the nodes that have room for shards.
+/// Returns the domains of the nodes that have free space for a shard.
 pub(super) fn with_space(nodes: &KnownNodes) -> impl Iterator<Item = Domains> {
     let has_space = |node: &&NodeFacts| node.takes_moves() && node.available_bytes >= u64::from(CHUNK_BYTES_MAX);
     nodes.values().filter(has_space).map(|node| node.domains)
 }
 
-/// Returns the limit that a stripe must keep when one of its copies is deleted.
+/// Returns the spread limit that a stripe must still meet after a replica is deleted.
 pub(super) fn strictest_limit(nodes: &KnownNodes) -> SpreadLimit {
     least_limit(nodes).strictest_on(with_space(nodes))
 }
 
-/// Returns true if six hosts have room, so that each shard of a stripe needs one of its own.
+/// Returns true if six hosts have free space, so that each shard needs a host of its own.
 #[must_use]
 pub fn needs_six_hosts(nodes: &KnownNodes) -> bool {
     strictest_limit(nodes) != least_limit(nodes)

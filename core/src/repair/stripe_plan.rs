@@ -1,11 +1,14 @@
-//! Plans the copies that give each shard of a stripe a disk of its own.
+//! Plans the orders that give each shard of a stripe a disk of its own.
 //!
-//! One rule serves new parity, dead disks and drains: as many shards as possible are assigned to the disks that have them, and each other
-//! shard is sent to a disk that fits. It is copied if a holder responds, and else rebuilt from the stripe. If no disk fits, a shard
-//! without any copy gets a *stand-in* beside others.
+//! One rule covers new parity, dead disks and drains. As many shards as possible are assigned to disks that already hold them. Each
+//! remaining shard is sent to a disk that meets the spread limit: it is copied if a holder responds, and rebuilt from the stripe
+//! otherwise. If no disk meets the limit, a shard without any replica gets a *temporary replica* next to other shards.
 
-use super::lease::NodeWorkload;
-use super::plan::{answering, has_space, order_copy, replaced, seed, source, verify};
+use super::lease::{NodeProcess, NodeWorkload};
+use super::plan::{
+    Destination, can_store, choose_source, has_capacity, order_copy, placement_candidate, readable_replicas,
+    replica_to_replace, seed, verify,
+};
 use super::stripe::{StripeFacts, in_service, least_limit, live, needs_six_hosts, strictest_limit};
 use super::temporary_replica::has_plenty_of_space;
 use super::{
@@ -15,7 +18,7 @@ use crate::erasure::{Coding, CodingStage, Holder, SpreadLimit, margin};
 use crate::id::NodeId;
 use crate::limit::{REPAIR_COPIES_MAX, STAND_IN_DELAY_MS};
 use crate::location::{DomainKind, Domains};
-use crate::placement::{self, PlacementCandidate};
+use crate::placement;
 use crate::wire::NodeAddress;
 use crate::wire::membership::{CopyOrder, CopyReason, OrderTask, ShardSource, StripeSources};
 use crate::wire::metadata::Health;
@@ -23,7 +26,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The number of holders of a shard that an order names.
+/// Maximum number of holders that an order lists for one shard.
 const HOLDERS_MAX: usize = 3;
 
 /// A stripe that is being built, or is coded.
@@ -34,49 +37,66 @@ pub(super) struct StripeNeed<'g> {
     pub waited: Duration,
 }
 
+/// Where the shards of a stripe are, or will be. Both lists are indexed by shard.
+struct ShardLayout {
+    limit: SpreadLimit,
+    /// The nodes that hold each shard, are receiving it, or are expected back with it.
+    holders: Vec<Vec<Holder>>,
+    /// The holder that gives each shard a disk of its own within `limit`, if there is one.
+    assignments: Vec<Option<Holder>>,
+}
+
+/// The node that is chosen to receive a shard.
+struct ShardTarget {
+    holder: Holder,
+    /// True if the node does not meet the spread limit, so that the shard has to move again later.
+    is_temporary: bool,
+}
+
 impl StripeNeed<'_> {
-    /// Adds the orders and the waits of the stripe to `plan`.
+    /// Adds an order or a reason to wait to `plan` for each shard that lacks a disk of its own.
     pub fn plan(&self, view: &ClusterView<'_>, leases: &mut OrderLeases, plan: &mut RepairPlan) {
         let is_building = self.coding.stage == CodingStage::Building;
-        // Use the strictest limit for a coded stripe only once it has extra copies. So the balancer begins to spread it further, within its
-        // budget, and repair finishes that.
+        // A coded stripe gets the strictest limit only once it has extra replicas. This way the balancer starts to spread it, within the rebalancing budget, and repair only finishes the job.
         let is_spreading = is_building || self.stripe.has_further_copies(view.nodes);
         let limit = if is_spreading { strictest_limit(view.nodes) } else { least_limit(view.nodes) };
-        let (present, mut expected) = (self.stripe.holders(&live(view.nodes)), self.expected_holders(view, leases));
-        let mut chosen = limit.assign(&expected);
-        // Shards without any copy come first.
-        let mut places = Vec::from_iter(0..present.len());
-        places.sort_by_key(|place| present[*place].len());
-        for place in places {
-            let shard = &self.stripe.shards[place];
+
+        let live_holders = self.stripe.holders(&live(view.nodes));
+        let holders = self.expected_holders(view, leases);
+        let assignments = limit.assign(&holders);
+        let mut layout = ShardLayout { limit, holders, assignments };
+
+        // Handle the shards without any replica first.
+        let mut indexes: Vec<usize> = (0..live_holders.len()).collect();
+        indexes.sort_by_key(|index| live_holders[*index].len());
+        for index in indexes {
+            let shard = &self.stripe.shards[index];
+            let is_live_on =
+                |node: NodeId| shard.is_on(node) && live_holders[index].iter().any(|holder| holder.node == node);
             let is_under_way = |node| leases.of_chunk(shard.chunk, shard.epoch).any(|(target, _)| target == node);
-            let is_agreed = !shard.is_parity() || self.coding.agreed.has(shard.chunk.index.slot());
-            let order = match chosen[place].map(|holder| holder.node) {
-                Some(node) if shard.is_on(node) && present[place].iter().any(|it| it.node == node) && is_agreed => {
-                    continue;
-                }
+            let is_confirmed = is_confirmed(shard, &self.coding);
+
+            let order = match layout.assignments[index].map(|holder| holder.node) {
+                Some(node) if is_live_on(node) && is_confirmed => continue,
                 _ if !view.listened => Err(WaitReason::Listening),
                 Some(node) if is_under_way(node) => Err(WaitReason::UnderWay),
                 // This parity was found after a recovery, and is not confirmed. Order another host to compute it.
-                Some(node) if !is_agreed => self.send(shard, (node, None, CopyReason::TooFew), view, leases),
-                Some(node) if view.nodes.get(&node).is_some_and(|it| it.is_awaited) => Err(WaitReason::HostAway),
+                Some(target) if !is_confirmed => {
+                    let destination = Destination { target, replaces: None, reason: CopyReason::TooFew };
+                    self.send(shard, destination, view, leases)
+                }
+                Some(node) if view.nodes.get(&node).is_some_and(|facts| facts.is_awaited) => Err(WaitReason::HostAway),
                 Some(_) => Err(WaitReason::Maintenance),
-                None if margin(&present, place).is_none() => {
+                None if margin(&live_holders, index).is_none() => {
                     let is_bad = shard.copies.iter().any(|copy| copy.bad.is_some());
                     Err(if is_bad { WaitReason::LastCopyBad } else { WaitReason::NoCopyLeft })
                 }
-                None => self.target(place, (limit, &chosen, &expected), view, leases).and_then(|(target, fits)| {
-                    let (replaces, reason) = match is_spreading && !present[place].is_empty() {
-                        true => (None, CopyReason::Misplaced),
-                        false => replaced(shard, view, leases),
-                    };
-                    // A stand-in does not replace the record of the lost copy, so that a new leader still finds the stripe.
-                    let order = self.send(shard, (target.node, replaces.filter(|_| fits), reason), view, leases)?;
-                    expected[place].push(target);
-                    chosen[place] = fits.then_some(target);
-                    Ok(order)
-                }),
+                None => {
+                    let is_move = is_spreading && !live_holders[index].is_empty();
+                    self.place_shard(index, is_move, &mut layout, view, leases)
+                }
             };
+
             match order {
                 Ok(order) => plan.orders.push(order),
                 Err(why) => plan.held_back.push(WaitingChunk { chunk: shard.chunk, missing: 1, why }),
@@ -84,170 +104,243 @@ impl StripeNeed<'_> {
         }
     }
 
-    /// Returns for each shard the holders that stay, then the targets of running orders, then the absent holders that are expected back.
-    /// Absent holders do not count if a shard of a coded stripe has neither a live copy nor one that is expected back.
+    /// Sends an unassigned shard to a new disk, and records that disk in `layout`.
+    ///
+    /// `is_move` is true if the shard has a live replica, and only needs a better failure domain.
+    fn place_shard(
+        &self,
+        index: usize,
+        is_move: bool,
+        layout: &mut ShardLayout,
+        view: &ClusterView<'_>,
+        leases: &mut OrderLeases,
+    ) -> Result<(NodeId, OrderTask), WaitReason> {
+        let shard = &self.stripe.shards[index];
+        let ShardTarget { holder, is_temporary } = self.choose_target(index, layout, view, leases)?;
+
+        let (replaces, reason) =
+            if is_move { (None, CopyReason::Misplaced) } else { replica_to_replace(shard, view, leases) };
+        // A temporary replica leaves the lost replica on record, so that a new leader still finds the stripe.
+        let replaces = if is_temporary { None } else { replaces };
+        let order = self.send(shard, Destination { target: holder.node, replaces, reason }, view, leases)?;
+
+        layout.holders[index].push(holder);
+        if !is_temporary {
+            layout.assignments[index] = Some(holder);
+        }
+        Ok(order)
+    }
+
+    /// Returns for each shard the nodes that have it or will have it, best first.
+    ///
+    /// The order is: holders that stay, targets of running orders, and offline holders that are expected back. Offline holders are left
+    /// out if a coded stripe has lost any shard for good.
     fn expected_holders(&self, view: &ClusterView<'_>, leases: &OrderLeases) -> Vec<Vec<Holder>> {
         let is_offline = |copy: &CopyFacts| copy.returns(view.nodes) || copy.is_awaited(view.nodes);
         let has_copy =
             |shard: &ChunkFacts| shard.copies.iter().any(|copy| copy.is_live(view.nodes) || is_offline(copy));
         let may_wait = self.coding.stage == CodingStage::Building || self.stripe.shards.iter().all(has_copy);
-        let of_shard = |shard: &ChunkFacts| {
-            let staying = shard.copies.iter().filter(|copy| copy.stays(view.nodes)).map(|copy| copy.node);
-            let coming = leases.of_chunk(shard.chunk, shard.epoch).map(|(target, _)| target);
-            let away = shard.copies.iter().filter(|copy| may_wait && is_offline(copy)).map(|copy| copy.node);
+
+        let holders_of = |shard: &ChunkFacts| {
+            let staying_nodes = shard.copies.iter().filter(|copy| copy.stays(view.nodes)).map(|copy| copy.node);
+            let receivers = leases.of_chunk(shard.chunk, shard.epoch).map(|(target, _)| target);
+            let offline_nodes = shard.copies.iter().filter(|copy| may_wait && is_offline(copy)).map(|copy| copy.node);
             let holder = |node| Some(Holder { node, domains: view.nodes.get(&node)?.domains });
-            staying.chain(coming).chain(away).filter_map(holder).collect()
+            staying_nodes.chain(receivers).chain(offline_nodes).filter_map(holder).collect()
         };
-        self.stripe.shards.iter().map(of_shard).collect()
+        self.stripe.shards.iter().map(holders_of).collect()
     }
 
-    /// Chooses the disk for a shard that is not assigned. The flag is false for a stand-in.
-    fn target(
+    /// Chooses the node that receives an unassigned shard.
+    fn choose_target(
         &self,
-        place: usize,
-        (limit, chosen, expected): (SpreadLimit, &[Option<Holder>], &[Vec<Holder>]),
+        index: usize,
+        layout: &ShardLayout,
         view: &ClusterView<'_>,
         leases: &OrderLeases,
-    ) -> Result<(Holder, bool), WaitReason> {
-        let (shard, length) = (&self.stripe.shards[place], u64::from(self.stripe.shards[place].length));
-        let unfit = Vec::from_iter(leases.unfit_targets(shard.chunk, view.now));
-        let is_able = |(node, facts, busy): &(NodeId, &NodeFacts, NodeWorkload)| {
-            (facts.health == Health::Alive && facts.takes_chunks && facts.mode.stays())
-                && facts.available_bytes.saturating_sub(busy.taken_bytes) >= length
-                && !shard.is_on(*node)
-                && !unfit.contains(node)
+    ) -> Result<ShardTarget, WaitReason> {
+        let shard = &self.stripe.shards[index];
+        let unfit_nodes: Vec<NodeId> = leases.unfit_targets(shard.chunk, view.now).collect();
+        let mut candidates: Vec<_> = leases
+            .with_workloads(view.nodes)
+            .filter(|(node, facts, workload)| {
+                can_store(facts, *workload, shard.length) && !shard.is_on(*node) && !unfit_nodes.contains(node)
+            })
+            .collect();
+
+        // While six hosts have free space, a shard on a draining node waits for a host of its own. A lost shard cannot wait.
+        let has_no_holder = layout.holders[index].is_empty();
+        let is_draining = has_no_holder && shard.live(view.nodes) > 0;
+        let needs_own_host = is_draining && needs_six_hosts(view.nodes);
+        let limit = if needs_own_host { layout.limit.one_per_host() } else { layout.limit };
+
+        // Keep the nodes that meet the limit. If there is none, fall back to a temporary replica.
+        let mut used_domains: Vec<Domains> = layout.assignments.iter().flatten().map(|holder| holder.domains).collect();
+        let meets_limit = |node: NodeId, domains: Domains| {
+            layout.assignments.iter().flatten().all(|holder| holder.node != node)
+                && limit.allows(domains, &used_domains)
         };
-        let mut able = Vec::from_iter(leases.with_workloads(view.nodes).filter(is_able));
-        let taken = Vec::from_iter(chosen.iter().flatten().map(|holder| holder.domains));
-        // While six hosts have room, a drained shard waits for a host of its own. A lost shard cannot wait.
-        let is_drained = expected[place].is_empty() && shard.live(view.nodes) > 0;
-        let needs_own_host = is_drained && needs_six_hosts(view.nodes);
-        let limit = if needs_own_host { limit.one_per_host() } else { limit };
-        let may_hold_temporary_replica =
-            self.coding.stage == CodingStage::Coded && expected[place].is_empty() && !needs_own_host;
-        let fits = |node: NodeId, domains: Domains| {
-            chosen.iter().flatten().all(|holder| holder.node != node) && limit.allows(domains, &taken)
-        };
-        let has_fitting = able.iter().any(|(node, facts, _)| fits(*node, facts.domains));
-        let mut beside = taken.clone();
-        if has_fitting {
-            able.retain(|(node, facts, _)| fits(*node, facts.domains));
-        } else if !may_hold_temporary_replica || able.is_empty() {
+        let is_temporary = !candidates.iter().any(|(node, facts, _)| meets_limit(*node, facts.domains));
+        let may_be_temporary = self.coding.stage == CodingStage::Coded && has_no_holder && !needs_own_host;
+        if !is_temporary {
+            candidates.retain(|(node, facts, _)| meets_limit(*node, facts.domains));
+        } else if !may_be_temporary || candidates.is_empty() {
             return Err(WaitReason::NoTarget);
         } else {
-            beside = expected.iter().flatten().map(|holder| holder.domains).collect();
-            // As with copies, a stand-in comes late and leaves room for uploads, unless the next lost disk would lose data.
-            if margin(&self.stripe.holders(&live(view.nodes)), place).is_some_and(|margin| margin.disks > 0) {
+            used_domains = layout.holders.iter().flatten().map(|holder| holder.domains).collect();
+
+            // Delay the temporary replica and leave free space for uploads, unless one more disk failure would lose data.
+            if margin(&self.stripe.holders(&live(view.nodes)), index).is_some_and(|margin| margin.disks > 0) {
                 if self.waited < Duration::from_millis(STAND_IN_DELAY_MS) {
                     return Err(WaitReason::HostAwaited);
                 }
-                able.retain(|(_, facts, busy)| has_plenty_of_space(facts, busy.taken_bytes + length));
+                let length = u64::from(shard.length);
+                candidates.retain(|(_, facts, workload)| has_plenty_of_space(facts, workload.taken_bytes + length));
             }
         }
-        let rank = |(node, facts, _): &(NodeId, &NodeFacts, NodeWorkload)| {
-            let on_disk = expected.iter().flatten().filter(|holder| !has_fitting && holder.node == *node).count();
-            (!facts.is_reachable, on_disk, facts.domains.overlap(&beside))
+
+        // Choose among the best-ranked nodes that are not too busy.
+        let rank = |node: NodeId, facts: &NodeFacts| {
+            let shards_on_disk = if is_temporary {
+                layout.holders.iter().flatten().filter(|holder| holder.node == node).count()
+            } else {
+                0
+            };
+            (!facts.is_reachable, shards_on_disk, facts.domains.overlap(&used_domains))
         };
-        let best = able.iter().map(rank).min().ok_or(WaitReason::HostsTooFull)?;
-        able.retain(|it| rank(it) == best && has_space(it.2.takes, it.2.taken_bytes, shard.length));
-        let candidate = |(node, facts, busy): (NodeId, &NodeFacts, NodeWorkload)| PlacementCandidate {
-            node,
-            available_bytes: facts.available_bytes.saturating_sub(busy.taken_bytes),
-            writes: facts.writes.saturating_add(u32::try_from(busy.takes).unwrap_or(u32::MAX)),
-            fresh: true,
-            slow: false,
-            domains: facts.domains,
-        };
-        let free = Vec::from_iter(able.into_iter().map(candidate));
-        let node = placement::choose_one(&free, seed(shard)).ok_or(WaitReason::TargetsBusy)?;
-        Ok((Holder { node, domains: view.nodes[&node].domains }, has_fitting))
+        let best_rank =
+            candidates.iter().map(|(node, facts, _)| rank(*node, facts)).min().ok_or(WaitReason::HostsTooFull)?;
+        let can_receive = |workload: NodeWorkload| has_capacity(workload.takes, workload.taken_bytes, shard.length);
+        let best_candidates: Vec<_> = candidates
+            .into_iter()
+            .filter(|(node, facts, workload)| rank(*node, facts) == best_rank && can_receive(*workload))
+            .map(|(node, facts, workload)| placement_candidate(node, facts, workload))
+            .collect();
+
+        let node = placement::choose_one(&best_candidates, seed(shard)).ok_or(WaitReason::TargetsBusy)?;
+        Ok(ShardTarget { holder: Holder { node, domains: view.nodes[&node].domains }, is_temporary })
     }
 
-    /// Orders a copy of a shard, or a rebuild if it has no source. Parity is always rebuilt until a second host has confirmed it.
+    /// Orders a copy of a shard, or a rebuild if no node can send it.
+    ///
+    /// Parity is always rebuilt until a second host has confirmed it.
     fn send(
         &self,
         shard: &ChunkFacts,
-        (target, replaces, reason): (NodeId, Option<NodeId>, CopyReason),
+        destination: Destination,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
         if leases.copies() >= REPAIR_COPIES_MAX {
             return Err(WaitReason::ClusterBusy);
         }
-        let is_agreed = !shard.is_parity() || self.coding.agreed.has(shard.chunk.index.slot());
-        match source(shard, view, leases) {
-            Ok(source) if is_agreed => order_copy(
-                (shard, self.stripe.least_worth(view.nodes)),
-                (source, target),
-                (replaces, reason),
-                view,
-                leases,
-            ),
-            Err(WaitReason::SourcesBusy) if is_agreed => Err(WaitReason::SourcesBusy),
-            _ => order_rebuild((self.stripe, &self.coding), shard, (target, replaces, reason), view, leases),
+
+        let may_copy = is_confirmed(shard, &self.coding);
+        match choose_source(shard, view, leases) {
+            Ok(source) if may_copy => {
+                order_copy(shard, self.stripe.least_worth(view.nodes), source, destination, view, leases)
+            }
+            Err(WaitReason::SourcesBusy) if may_copy => Err(WaitReason::SourcesBusy),
+            _ => order_rebuild(self.stripe, &self.coding, shard, destination, view, leases),
         }
     }
 }
 
-/// Returns the order to compute a shard and the node that executes it, and records it in `leases`. That node has the most of the other
-/// shards, and is not on the host of the encoder if the shard is parity that no second host has confirmed.
+/// Returns true for a data shard, and for parity that two hosts computed with the same result.
+fn is_confirmed(shard: &ChunkFacts, coding: &Coding) -> bool {
+    !shard.is_parity() || coding.agreed.has(shard.chunk.index.slot())
+}
+
+/// Creates an order to rebuild a shard, grants its lease, and returns it with the executing node.
 pub(super) fn order_rebuild(
-    (stripe, coding): (&StripeFacts, &Coding),
+    stripe: &StripeFacts,
+    coding: &Coding,
     shard: &ChunkFacts,
-    (target, replaces, reason): (NodeId, Option<NodeId>, CopyReason),
+    destination: Destination,
     view: &ClusterView<'_>,
     leases: &mut OrderLeases,
 ) -> Result<(NodeId, OrderTask), WaitReason> {
-    let is_agreed = !shard.is_parity() || coding.agreed.has(shard.chunk.index.slot());
+    let Destination { target, replaces, reason } = destination;
+
     // Compute unconfirmed parity from the data chunks only, so that the result does not depend on the encoder.
-    let is_input = |other: &ChunkFacts| other.chunk != shard.chunk && (is_agreed || !other.is_parity());
+    let is_input =
+        |other: &ChunkFacts| other.chunk != shard.chunk && (is_confirmed(shard, coding) || !other.is_parity());
     let sources = sources(stripe, is_input, view, leases).ok_or(WaitReason::NoSource)?;
-    let host = |node: &NodeFacts| DomainKind::Host.of(node.domains);
-    let doubted_host = view.nodes.get(&coding.encoder).map(host).filter(|_| !is_agreed);
-    let able = view.nodes.iter().filter(|(node, facts)| {
-        facts.health == Health::Alive
-            && **node != target
-            && Some(host(facts)) != doubted_host
-            && !leases.is_avoided(shard.chunk, **node, view.now)
-    });
-    let rank = |node: NodeId| {
-        let has = |source: &&ShardSource| source.holders.iter().any(|holder| holder.node == node);
-        (leases.is_doubted(shard.chunk, node, view.now), Reverse(sources.shards.iter().filter(has).count()))
-    };
-    let able = Vec::from_iter(able.map(|(node, facts)| (rank(*node), leases.busy(*node), *node, facts.incarnation)));
-    let best = able.iter().map(|(rank, ..)| *rank).min().ok_or(WaitReason::NoSource)?;
-    let free = able
-        .into_iter()
-        .filter(|(rank, busy, ..)| *rank == best && has_space(busy.sends, busy.sent_bytes, shard.length));
-    let (.., node, incarnation) = free.min_by_key(|(_, busy, ..)| busy.sends).ok_or(WaitReason::SourcesBusy)?;
-    let to = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
-    let copy = CopyOrder { target, incarnation: to.incarnation, drops: to.drops, replaces, reason };
+    let rebuilder = choose_rebuilder(shard, coding, target, &sources, view, leases)?;
+
+    let receiver = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
+    let copy = CopyOrder { target, incarnation: receiver.incarnation, drops: receiver.drops, replaces, reason };
     let ChunkFacts { chunk, epoch, checksum, length, .. } = *shard;
-    leases.grant_rebuild(chunk, epoch, (node, incarnation), &copy, length.into(), view.now);
+    leases.grant_rebuild(chunk, epoch, rebuilder, &copy, length.into(), view.now);
+
     let is_urgent = stripe.least_worth(view.nodes) < 2;
-    Ok((node, OrderTask::Rebuild { chunk, epoch, checksum, address: to.address, copy, is_urgent, sources }))
+    let task = OrderTask::Rebuild { chunk, epoch, checksum, address: receiver.address, copy, is_urgent, sources };
+    Ok((rebuilder.node, task))
 }
 
-/// Returns where the shards for which `is_input` is true can be read, or `None` if they are too few.
+/// Chooses the node that rebuilds a shard from `sources` and sends it to `target`.
+fn choose_rebuilder(
+    shard: &ChunkFacts,
+    coding: &Coding,
+    target: NodeId,
+    sources: &StripeSources,
+    view: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> Result<NodeProcess, WaitReason> {
+    // The encoder's host cannot confirm its own parity.
+    let host = |node: &NodeFacts| DomainKind::Host.of(node.domains);
+    let excluded_host = if is_confirmed(shard, coding) { None } else { view.nodes.get(&coding.encoder).map(host) };
+    let eligible_nodes = view.nodes.iter().filter(|(node, facts)| {
+        facts.health == Health::Alive
+            && **node != target
+            && Some(host(facts)) != excluded_host
+            && !leases.is_avoided(shard.chunk, **node, view.now)
+    });
+
+    // Prefer nodes that have not failed to send this shard, then nodes that hold the most inputs.
+    let rank = |node: NodeId| {
+        let is_local = |source: &&ShardSource| source.holders.iter().any(|holder| holder.node == node);
+        (leases.is_doubted(shard.chunk, node, view.now), Reverse(sources.shards.iter().filter(is_local).count()))
+    };
+    let candidates: Vec<_> = eligible_nodes.map(|(node, _)| (*node, rank(*node))).collect();
+    let best_rank = candidates.iter().map(|(_, rank)| *rank).min().ok_or(WaitReason::NoSource)?;
+
+    let can_send = |workload: NodeWorkload| has_capacity(workload.sends, workload.sent_bytes, shard.length);
+    let (node, _) = candidates
+        .into_iter()
+        .filter(|(node, rank)| *rank == best_rank && can_send(leases.busy(*node)))
+        .min_by_key(|(node, _)| leases.busy(*node).sends)
+        .ok_or(WaitReason::SourcesBusy)?;
+    Ok(NodeProcess { node, incarnation: view.nodes[&node].incarnation })
+}
+
+/// Returns where to read the shards that `is_input` selects, or `None` if too few are readable.
 pub(super) fn sources(
     stripe: &StripeFacts,
     is_input: impl Fn(&ChunkFacts) -> bool,
     view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Option<StripeSources> {
-    let source = |(shard, chunk): (usize, &ChunkFacts)| {
-        let address =
-            |copy: &CopyFacts| Some(NodeAddress { node: copy.node, address: view.nodes.get(&copy.node)?.address });
-        let holders = Vec::from_iter(answering(chunk, view, leases).filter_map(address).take(HOLDERS_MAX));
-        let source = ShardSource { shard: shard as u8, epoch: chunk.epoch, checksum: chunk.checksum, holders };
-        (is_input(chunk) && !source.holders.is_empty()).then_some(source)
-    };
-    let shards = Vec::from_iter(stripe.stripe.shards().zip(&stripe.shards).filter_map(source));
-    let sources = StripeSources { stripe: stripe.stripe, shards, tokens: BTreeMap::new() };
-    (sources.shards.len() >= stripe.stripe.shards_needed()).then_some(sources)
+    let address =
+        |copy: &CopyFacts| Some(NodeAddress { node: copy.node, address: view.nodes.get(&copy.node)?.address });
+
+    let mut shards = Vec::new();
+    for (shard, chunk) in stripe.stripe.shards().zip(&stripe.shards) {
+        let holders: Vec<_> = readable_replicas(chunk, view, leases).filter_map(address).take(HOLDERS_MAX).collect();
+        if is_input(chunk) && !holders.is_empty() {
+            shards.push(ShardSource { shard: shard as u8, epoch: chunk.epoch, checksum: chunk.checksum, holders });
+        }
+    }
+
+    if shards.len() < stripe.stripe.shards_needed() {
+        return None;
+    }
+    Some(StripeSources { stripe: stripe.stripe, shards, tokens: BTreeMap::new() })
 }
 
-/// Adds orders to read back the copies that must be verified before others are deleted, and the bad ones that may be readable by now.
+/// Adds verify orders for the stripes of a group.
+///
+/// The replicas that stay must be verified before others are deleted. Bad replicas are checked too, as they may be readable again.
 pub(super) fn verify_stripes(
     group: &GroupFacts,
     view: &ClusterView<'_>,
@@ -255,28 +348,33 @@ pub(super) fn verify_stripes(
     plan: &mut RepairPlan,
 ) {
     let Some(facts) = group.coding() else { return };
+
     for stripe in &facts.stripes {
         let needs_checks = stripe.needs_checks(facts.coding.stage, group.replication, view.nodes);
+
+        // Work out which holder will keep each shard, and prefer holders that are already verified.
         let mut holders = stripe.holders(&in_service(view.nodes));
         for (holders, verified) in holders.iter_mut().zip(stripe.verified_holders(view.nodes)) {
             holders.sort_by_key(|holder| !verified.contains(holder));
         }
-        let chosen = strictest_limit(view.nodes).assign(&holders);
-        let is_whole = chosen.iter().all(Option::is_some);
-        for (shard, chosen) in stripe.shards.iter().zip(chosen) {
-            let stays = |copy: &CopyFacts| match facts.coding.stage {
+        let assignments = strictest_limit(view.nodes).assign(&holders);
+        let all_assigned = assignments.iter().all(Option::is_some);
+
+        for (shard, assignment) in stripe.shards.iter().zip(assignments) {
+            let is_assigned = |copy: &CopyFacts| assignment.is_some_and(|holder| holder.node == copy.node);
+            let may_stay = |copy: &CopyFacts| match facts.coding.stage {
                 CodingStage::Leaving => !shard.is_parity(),
-                CodingStage::Building => is_whole && chosen.is_some_and(|holder| holder.node == copy.node),
-                // After a move, verify both copies, so that the balancer can keep either.
-                CodingStage::Coded => chosen.is_some_and(|holder| holder.node == copy.node) || !is_fresh(stripe),
+                CodingStage::Building => all_assigned && is_assigned(copy),
+                // After a move, verify both replicas, so that the balancer can keep either.
+                CodingStage::Coded => is_assigned(copy) || !is_newly_coded(stripe),
             };
-            let copies = shard.copies.iter().filter(|copy| copy.bad.is_some() || needs_checks && stays(copy));
+            let copies = shard.copies.iter().filter(|copy| copy.bad.is_some() || (needs_checks && may_stay(copy)));
             verify(&ChunkFacts { copies: copies.copied().collect(), ..*shard }, view, leases, &mut plan.orders);
         }
     }
 }
 
-/// Returns true if several data chunks of a stripe have further copies, as they do right after it was coded.
-pub(super) fn is_fresh(stripe: &StripeFacts) -> bool {
-    stripe.data().filter(|chunk| chunk.count(|copy| copy.counts) > 1).nth(1).is_some()
+/// Returns true if several data chunks have extra replicas, as they do right after coding.
+pub(super) fn is_newly_coded(stripe: &StripeFacts) -> bool {
+    stripe.data().filter(|chunk| chunk.count(|copy| copy.counts) > 1).count() > 1
 }

@@ -1,8 +1,8 @@
-//! Decides when repair puts a copy on a host that already has one, because another host is dead or full.
+//! Decides when repair puts a replica on a host that already has one, because another host is dead or full.
 //!
-//! Such a stand-in protects against the loss of a disk only, and moves again when the other host is back. If all chunks got
-//! one at once, the remaining hosts would fill up and refuse uploads. So stand-ins are made late, and only on nodes that are
-//! less than half full. A chunk with a single copy does not wait.
+//! Such a *temporary replica* protects only against the loss of a disk, and moves when the other host is back. If all chunks got
+//! one at once, the remaining hosts would fill up and refuse uploads. So temporary replicas are made after a delay, and only on nodes
+//! that are less than half full. A chunk with a single replica does not wait.
 
 use super::fill::Fill;
 use super::{ChunkFacts, KnownNodes, NodeFacts, WaitReason};
@@ -11,45 +11,51 @@ use crate::location::{DomainKind, Domains, is_temporary_replica};
 use crate::settings::write_quorum;
 use std::time::Duration;
 
-/// What decides about stand-ins for one chunk.
+/// Decides whether one chunk may get a temporary replica.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TemporaryReplicaRule {
-    /// The number of copies that the chunk should have.
+    /// The number of replicas that the chunk should have.
     pub replication: u8,
     /// The number of hosts that stay in the cluster, dead ones included.
     pub hosts: usize,
     /// How long the chunk has been waiting for repair.
     pub waited: Duration,
-    /// True if the chunk has enough copies, and only needs one on another host. A stand-in would not help then.
+    /// True if the chunk has enough replicas, and only needs one on another host. A temporary replica would not help.
     pub only_spreads: bool,
 }
 
 impl TemporaryReplicaRule {
-    /// Returns true if a copy on `node` would be a stand-in. `taken` are the copies that stay or are being made.
-    pub fn applies(self, node: &NodeFacts, taken: &[Domains]) -> bool {
-        is_temporary_replica(node.domains, taken, self.replication.into(), self.hosts)
+    /// Returns true if a replica on `node` would be a temporary replica.
+    ///
+    /// `used_domains` are the domains of the replicas that stay or are being made.
+    pub fn applies(self, node: &NodeFacts, used_domains: &[Domains]) -> bool {
+        is_temporary_replica(node.domains, used_domains, self.replication.into(), self.hosts)
     }
 
-    /// Returns why `chunk` cannot get a stand-in on any node now, if there is a reason.
-    pub fn wait(self, chunk: &ChunkFacts, taken: &[Domains], nodes: &KnownNodes) -> Option<WaitReason> {
+    /// Returns why `chunk` cannot get a temporary replica now, or `None` if it can.
+    pub fn wait(self, chunk: &ChunkFacts, used_domains: &[Domains], nodes: &KnownNodes) -> Option<WaitReason> {
         if self.only_spreads {
             return Some(WaitReason::NoTarget);
         }
-        let live = chunk.copies.iter().filter(|copy| copy.is_live(nodes));
-        let live = live.filter_map(|copy| Some(nodes.get(&copy.node)?.domains));
-        let with_draining: Vec<Domains> = live.chain(taken.iter().copied()).collect();
-        let needed = DomainKind::Host.count(&with_draining).min(write_quorum(self.replication).into());
-        // With its last missing copy, a chunk would no longer need the draining node that is its only other host.
-        if taken.len() + 1 >= usize::from(self.replication) && DomainKind::Host.count(taken) < needed {
+
+        // Do not let a temporary replica complete the chunk if its only other host is draining. The drain would then finish, and leave
+        // the chunk on too few hosts.
+        let live_replicas = chunk.copies.iter().filter(|copy| copy.is_live(nodes));
+        let live_domains = live_replicas.filter_map(|copy| Some(nodes.get(&copy.node)?.domains));
+        let all_domains: Vec<Domains> = live_domains.chain(used_domains.iter().copied()).collect();
+        let hosts_needed = DomainKind::Host.count(&all_domains).min(write_quorum(self.replication).into());
+        let is_last_missing = used_domains.len() + 1 >= usize::from(self.replication);
+        if is_last_missing && DomainKind::Host.count(used_domains) < hosts_needed {
             return Some(WaitReason::NoTarget);
         }
-        let is_safe = taken.len().max(chunk.live(nodes) as usize) >= 2;
-        (is_safe && self.waited < Duration::from_millis(STAND_IN_DELAY_MS)).then_some(WaitReason::HostAwaited)
+
+        let can_wait = used_domains.len().max(chunk.live(nodes) as usize) >= 2;
+        (can_wait && self.waited < Duration::from_millis(STAND_IN_DELAY_MS)).then_some(WaitReason::HostAwaited)
     }
 }
 
 /// Returns true if a node is at most half full after it has received `bytes` more.
 pub(super) fn has_plenty_of_space(node: &NodeFacts, bytes: u64) -> bool {
-    let Fill { used, room } = Fill::of(node);
-    used.saturating_add(bytes) <= room / 2
+    let Fill { used, capacity } = Fill::of(node);
+    used.saturating_add(bytes) <= capacity / 2
 }

@@ -1,4 +1,4 @@
-//! Groups and nodes for the tests of the planner.
+//! Fixtures for the tests of the repair planner.
 
 mod backlog;
 mod balancer;
@@ -14,9 +14,10 @@ use super::*;
 use crate::id::{BlobId, ChunkIndex};
 use crate::wire::membership::{CopyOrder, OrderMark, OrderOutcome, OrderTask, Receipt};
 
+/// The current time in most tests.
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A live node with much free space.
+/// Returns a live node with 1 TiB of free space.
 fn alive() -> NodeFacts {
     NodeFacts {
         is_awaited: Default::default(),
@@ -44,7 +45,7 @@ fn nodes(facts: &[NodeFacts]) -> KnownNodes {
     (1..).map(NodeId).zip(facts.iter().copied()).collect()
 }
 
-/// Returns a copy on the current data directory of a node.
+/// Returns an unverified replica in a node's current store.
 fn on(node: u64) -> CopyFacts {
     CopyFacts { node: NodeId(node), counts: true, verified: false, bad: None }
 }
@@ -53,6 +54,7 @@ fn chunk_id(blob: u64, index: u32) -> ChunkId {
     ChunkId { blob: BlobId { number: BlobNumber(blob), random: 1 }, index: ChunkIndex(index) }
 }
 
+/// Returns a chunk of 4 MiB with these replicas.
 fn chunk(blob: u64, index: u32, copies: &[CopyFacts]) -> ChunkFacts {
     ChunkFacts {
         chunk: chunk_id(blob, index),
@@ -63,25 +65,35 @@ fn chunk(blob: u64, index: u32, copies: &[CopyFacts]) -> ChunkFacts {
     }
 }
 
-/// A group of a committed file with replication factor 3, which has needed repair for an hour.
+/// Returns a group of a visible file with replication factor 3, and the time since which it needs repair.
+///
+/// That time is zero, an hour before [`plan_for`] runs.
 fn group(blob: u64, chunks: Vec<ChunkFacts>) -> (GroupFacts, Duration) {
-    let (blob, group) = (BlobNumber(blob), GroupIndex(0));
-    (
-        GroupFacts { blob, group, replication: 3, purpose: FileStatus::Visible, chunks, parity: Default::default() },
-        Duration::ZERO,
-    )
+    let blob = BlobNumber(blob);
+    let group = GroupIndex(0);
+    let facts =
+        GroupFacts { blob, group, replication: 3, purpose: FileStatus::Visible, chunks, parity: Default::default() };
+    (facts, Duration::ZERO)
 }
 
-/// Returns what a leader that knows the nodes plans after an hour.
+/// Runs the planner at the time [`HOUR`], as a leader that already knows the nodes' health.
 fn plan_for(groups: &[(GroupFacts, Duration)], nodes: &KnownNodes, leases: &mut OrderLeases) -> RepairPlan {
-    let situation = ClusterView { nodes, listened: true, now: HOUR, time: ClusterTime(3_600_000) };
-    plan(groups, &situation, leases)
+    let view = ClusterView { nodes, listened: true, now: HOUR, time: ClusterTime(3_600_000) };
+    plan(groups, &view, leases)
 }
 
-/// Returns the copies of a plan: source, chunk, target.
-fn copies(plan: &RepairPlan) -> Vec<(u64, ChunkId, CopyOrder)> {
+/// An order to copy a chunk from the node `source`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct PlannedCopy {
+    source: NodeId,
+    chunk: ChunkId,
+    order: CopyOrder,
+}
+
+/// Returns the copy orders of a plan.
+fn copies(plan: &RepairPlan) -> Vec<PlannedCopy> {
     let copy = |(source, task): &(NodeId, OrderTask)| match task {
-        OrderTask::Copy { chunk, copy, .. } => Some((source.0, *chunk, *copy)),
+        OrderTask::Copy { chunk, copy, .. } => Some(PlannedCopy { source: *source, chunk: *chunk, order: *copy }),
         OrderTask::Verify { .. } | OrderTask::Rebuild { .. } | OrderTask::Encode { .. } => None,
     };
     plan.orders.iter().filter_map(copy).collect()
@@ -93,6 +105,7 @@ fn receipt(order: &OrderTask, outcome: OrderOutcome) -> Receipt {
     Receipt { mark: OrderMark { term: 1, index: 1 }, chunk, epoch, copy, outcome }
 }
 
+/// Returns the node and the chunk of each verification in a plan.
 fn verifies(plan: &RepairPlan) -> Vec<(u64, ChunkId)> {
     let verify = |(node, task): &(NodeId, OrderTask)| match task {
         OrderTask::Verify { chunk, .. } => Some((node.0, *chunk)),
@@ -101,6 +114,7 @@ fn verifies(plan: &RepairPlan) -> Vec<(u64, ChunkId)> {
     plan.orders.iter().filter_map(verify).collect()
 }
 
+/// Returns the reason why each of a plan's waiting chunks must wait.
 fn reasons(plan: &RepairPlan) -> Vec<WaitReason> {
-    plan.held_back.iter().map(|held| held.why).collect()
+    plan.held_back.iter().map(|chunk| chunk.why).collect()
 }

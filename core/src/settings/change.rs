@@ -26,7 +26,7 @@ pub enum InvalidSettingChange {
         key: String,
     },
     /// The value is not valid for this setting.
-    #[error("{key} cannot be {value:?}; write {}, from {}", written(.key), .key.setting().bounds())]
+    #[error("{key} cannot be {value:?}; write {}, from {}", value_syntax(.key), .key.setting().bounds())]
     Value {
         /// The setting to change.
         key: SettingKey,
@@ -35,11 +35,13 @@ pub enum InvalidSettingChange {
     },
 }
 
+/// Lists the names of all settings, for an error message.
 fn names() -> String {
     CLUSTER_SETTINGS.iter().map(|setting| setting.name).collect::<Vec<_>>().join(", ")
 }
 
-fn written(key: &SettingKey) -> &'static str {
+/// Describes how to write a value of this setting, for an error message.
+fn value_syntax(key: &SettingKey) -> &'static str {
     match key.setting().unit {
         SettingUnit::Count => "a whole number",
         SettingUnit::Milliseconds => "a whole number with ms, s, min, h or d",
@@ -51,11 +53,14 @@ impl FromStr for SettingChange {
 
     fn from_str(text: &str) -> Result<Self, InvalidSettingChange> {
         let (key, value) = text.split_once('=').ok_or_else(|| InvalidSettingChange::NoValue(text.to_owned()))?;
-        let (key, value) = (key.trim(), value.trim());
+        let key = key.trim();
+        let value = value.trim();
+
         let setting = CLUSTER_SETTINGS.iter().find(|setting| setting.name == key);
         let setting = setting.ok_or_else(|| InvalidSettingChange::Unknown { key: key.to_owned() })?;
-        let read = setting.read(value).filter(|value| (setting.min..=setting.max).contains(value));
-        let value = read.ok_or_else(|| InvalidSettingChange::Value { key: setting.key, value: value.to_owned() })?;
+
+        let number = setting.read(value).filter(|value| (setting.min..=setting.max).contains(value));
+        let value = number.ok_or_else(|| InvalidSettingChange::Value { key: setting.key, value: value.to_owned() })?;
         Ok(SettingChange { key: setting.key, value })
     }
 }

@@ -7,11 +7,12 @@ use crate::unit::Milliseconds;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Identifies a cluster setting. Once released, variants can only be added at the end, because their order is the wire
-/// format.
+/// Identifies a cluster setting.
+///
+/// Once released, variants can only be added at the end, because their order is the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SettingKey {
-    /// The default number of copies: [`ClusterSettings::replication`].
+    /// The default number of replicas: [`ClusterSettings::replication`].
     Replication,
     /// The time between heartbeats: [`ClusterSettings::heartbeat_interval_ms`].
     HeartbeatIntervalMs,
@@ -29,7 +30,7 @@ pub enum SettingKey {
     DeleteGraceMs,
     /// The time in which each storage node reads all its chunks once: [`ClusterSettings::scrub_period_ms`].
     ScrubPeriodMs,
-    /// The share of time for repair while clients are at work: [`ClusterSettings::repair_share`].
+    /// The share of time for repair while clients are active: [`ClusterSettings::repair_share`].
     RepairShare,
     /// See [`ClusterSettings::rebalance_mib_per_s`].
     RebalanceMibPerS,
@@ -51,7 +52,7 @@ pub enum SettingKey {
     ErasureAfterMs,
     /// See [`ClusterSettings::erasure_despite_old_clients`].
     ErasureDespiteOldClients,
-    /// See [`ClusterSettings::trial_note_max`]. It stays the last one.
+    /// See [`ClusterSettings::trial_note_max`]. This variant must remain the last.
     TrialNoteMax,
 }
 
@@ -87,10 +88,10 @@ pub struct ClusterSetting {
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// Descriptions of the cluster settings that users have, in the order of [`SettingKey`].
+/// Descriptions of the user-visible cluster settings, in the order of [`SettingKey`].
 pub const CLUSTER_SETTINGS: &[ClusterSetting] = ALL_SETTINGS.split_at(SettingKey::TrialNoteMax as usize).0;
 
-/// The same, and the setting of [`FormatLevel::TRIAL`].
+/// [`CLUSTER_SETTINGS`], followed by the test setting of [`FormatLevel::TRIAL`].
 pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
     ClusterSetting {
         key: SettingKey::Replication,
@@ -136,7 +137,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         key: SettingKey::UploadExpiryMs,
         name: "upload_expiry_ms",
         unit: SettingUnit::Milliseconds,
-        // Storage nodes make missing copies of an upload for up to `PENDING_COPY_WITHIN_MS`.
+        // An upload must outlast its pending replication, which takes up to `PENDING_COPY_WITHIN_MS`.
         min: HOUR_MS / 4,
         max: 30 * 24 * HOUR_MS,
         relation: None,
@@ -157,7 +158,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         key: SettingKey::TokenLifetimeMs,
         name: "token_lifetime_ms",
         unit: SettingUnit::Milliseconds,
-        // Copies wait up to ten minutes, and the time of a new leader can be behind by five.
+        // A token must outlast pending replication (ten minutes) plus the lag of a new leader's clock (five minutes).
         min: HOUR_MS / 4,
         max: 30 * 24 * HOUR_MS,
         relation: None,
@@ -168,7 +169,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         key: SettingKey::DeleteGraceMs,
         name: "delete_grace_ms",
         unit: SettingUnit::Milliseconds,
-        // Running downloads can finish.
+        // The minimum gives running downloads of a deleted file time to finish.
         min: HOUR_MS / 4,
         max: 365 * 24 * HOUR_MS,
         relation: None,
@@ -350,7 +351,10 @@ impl ClusterSetting {
     #[must_use]
     pub fn bounds(&self) -> String {
         let bounds = format!("{} to {}", self.shown(self.min), self.shown(self.max));
-        self.relation.map_or(bounds.clone(), |relation| format!("{bounds}; {relation}"))
+        match self.relation {
+            Some(relation) => format!("{bounds}; {relation}"),
+            None => bounds,
+        }
     }
 }
 
@@ -383,7 +387,9 @@ impl ClusterSettings {
         }
     }
 
-    /// Sets the value of a setting, in the unit of the setting. Fails only if the value does not fit into the field.
+    /// Sets the value of a setting, in the unit of the setting.
+    ///
+    /// Fails only if the value does not fit into the field.
     /// [`ClusterSettings::check`] checks the bounds and how the value relates to other settings.
     pub(super) fn set(&mut self, key: SettingKey, value: u64) -> Result<(), InvalidSettings> {
         match key {
@@ -415,9 +421,11 @@ impl ClusterSettings {
     }
 }
 
-/// Lists all settings of the first format level, so that they do not depend on the defaults of the build that reads them. A
-/// later setting is listed only if it was changed, so that builds with and without it write the same bytes until then. Its default is
-/// therefore a part of the format.
+/// Converts the settings to their stored form.
+///
+/// The settings of the first format level are always listed, so that they do not depend on the reader's defaults. A newer setting is
+/// listed only if it differs from its default, so that old and new builds write the same bytes until then. Its default is
+/// therefore part of the format.
 impl From<ClusterSettings> for Vec<(u16, u64)> {
     fn from(settings: ClusterSettings) -> Vec<(u16, u64)> {
         let is_listed = |setting: &&ClusterSetting| {

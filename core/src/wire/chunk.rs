@@ -7,7 +7,7 @@
 //! **A read** is one stream. The storage node answers [`ReadChunk`] with a [`ReadAnswer`], the data and a
 //! [`ReadTrailer`]. If a stream ends before its trailer, the read has failed.
 //!
-//! **A check** ([`CheckCopies`]) transfers no data: the storage node reads its copies itself.
+//! **A check** ([`CheckCopies`]) transfers no data: the storage node reads its replicas itself.
 //!
 //! While a storage node waits for a free slot, its disk or other nodes, it sends `Waiting` every
 //! [`STILL_WORKING_INTERVAL_MS`](crate::limit::STILL_WORKING_INTERVAL_MS), so that the other side can distinguish a
@@ -28,7 +28,7 @@ pub struct WriteChunk {
     pub index: ChunkIndex,
     /// Number of data bytes that follow this message.
     pub length: u32,
-    /// How long a replica may be silent, in milliseconds. If the write needs its copy, the write then fails.
+    /// How long the primary waits for a silent node, in milliseconds. The write then fails if the quorum needs that node.
     pub patience_ms: u32,
 }
 
@@ -40,7 +40,7 @@ impl WriteChunk {
     }
 }
 
-/// Sends a copy of a chunk from one storage node to another.
+/// Sends a replica of a chunk from one storage node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteReplica {
     /// The id of the chunk to write.
@@ -49,11 +49,11 @@ pub struct WriteReplica {
     pub epoch: Epoch,
     /// Number of data bytes that follow this message.
     pub length: u32,
-    /// Shows that the sender may store the copy.
+    /// Proves that the sender may store the replica on this node.
     pub permit: CopyPermit,
 }
 
-/// Shows that a storage node may send a copy of a chunk to another one.
+/// Proves that a storage node may send a replica to another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyPermit {
     /// The chunk belongs to an upload. Both nodes are assigned to its group, and the sender is the primary of the chunk.
@@ -63,10 +63,11 @@ pub enum CopyPermit {
         /// The storage nodes of the chunk's group, as signed by the metadata leader.
         placement: GroupPlacement,
     },
-    /// The metadata leader has ordered the copy, for repair.
+    /// The metadata leader ordered the transfer, for repair.
     Order {
-        /// The checksum of the chunk in the metadata. The receiver checks the data against it, then reads its copy back
-        /// and checks it again.
+        /// The chunk's checksum in the metadata.
+        ///
+        /// The receiver checks the data against it, then reads its replica back and checks it again.
         checksum: Digest,
         /// The token from the order.
         token: Token,
@@ -74,8 +75,9 @@ pub enum CopyPermit {
 }
 
 impl CopyPermit {
-    /// Returns the checksum of the chunk in the metadata, for repair. Returns `None` for the copies of an upload, whose
-    /// data the sender checks itself.
+    /// Returns the checksum that a repair order expects.
+    ///
+    /// Returns `None` for an upload, whose data the sender checks itself.
     #[must_use]
     pub fn expected(&self) -> Option<Digest> {
         match self {
@@ -90,10 +92,11 @@ impl CopyPermit {
 pub enum WriteAnswer {
     /// The sender must send the data, then the trailer.
     Send,
-    /// The sender must not send the data, because the node already has a durable copy with this checksum. A primary
-    /// then copies the chunk to other nodes until enough copies are durable.
+    /// The node already has a durable replica, so the sender must not send the data.
+    ///
+    /// A primary then forwards the chunk to other nodes until enough replicas are durable.
     Held {
-        /// The checksum of the copy that the node has.
+        /// The checksum of the replica that the node has.
         checksum: Digest,
     },
     /// The node is still working on the request. Another response follows.
@@ -121,18 +124,18 @@ pub enum WriteReply {
 pub struct ChunkWritten {
     /// The checksum of the chunk, computed by the primary.
     pub checksum: Digest,
-    /// The storage nodes with a durable copy of the chunk, the primary first.
+    /// The storage nodes with a durable replica of the chunk, the primary first.
     pub holders: Vec<NodeId>,
-    /// The proofs of these nodes, in the same order.
+    /// One proof for each of `holders`, in the same order.
     pub proofs: Vec<CopyProof>,
 }
 
-/// Confirms that a storage node has a durable copy of a chunk.
+/// Confirms that a storage node has a durable replica of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaWritten {
-    /// The checksum of the copy.
+    /// The checksum of the replica.
     pub checksum: Digest,
-    /// Proves to the metadata leader that the node has the copy.
+    /// Proves to the metadata leader that the node has the replica.
     pub proof: CopyProof,
 }
 
@@ -147,7 +150,7 @@ pub struct ReadChunk {
     pub offset: u32,
     /// Number of bytes to read. The node rounds the end up to the end of a 64 KiB block, or of the chunk.
     pub length: u32,
-    /// The token of the metadata leader to read from this node.
+    /// The read token for this node, issued by the metadata leader.
     pub token: Token,
 }
 
@@ -156,7 +159,7 @@ pub struct ReadChunk {
 pub enum ReadAnswer {
     /// The node has the chunk. The data and then the trailer follow.
     Found(FoundBytes),
-    /// The node is still working on the request, because other reads come first. Another response follows.
+    /// The request is queued behind other reads. Another response follows.
     Waiting,
 }
 
@@ -190,11 +193,11 @@ pub struct HeldChunks {
 pub struct HeldChunkList {
     /// The chunks, ordered by position. There are at most [`CHUNKS_PER_GROUP`](crate::limit::CHUNKS_PER_GROUP).
     pub chunks: Vec<HeldChunk>,
-    /// Proves to the metadata leader that the node has these chunks, in the same order.
+    /// One proof for each of `chunks`, in the same order, to show to the metadata leader.
     pub proofs: Vec<CopyProof>,
 }
 
-/// A chunk of which a storage node has a durable copy.
+/// A chunk of which a storage node has a durable replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldChunk {
     /// The position of the chunk in its file, from zero.
@@ -205,19 +208,20 @@ pub struct HeldChunk {
     pub checksum: Digest,
 }
 
-/// Asks a storage node to read its copies of some chunks from its disk and to check them. No chunk data is sent. The
-/// node reports damaged and missing copies to the metadata leader.
+/// Asks a storage node to read some of its replicas from disk and verify them.
+///
+/// No chunk data is sent. The node reports damaged and missing replicas to the metadata leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckCopies {
-    /// The content that the chunks are a part of.
+    /// The blob that contains the chunks.
     pub blob: BlobId,
-    /// The copies to check, at most [`CHUNKS_PER_GROUP`](crate::limit::CHUNKS_PER_GROUP).
+    /// The replicas to check, at most [`CHUNKS_PER_GROUP`](crate::limit::CHUNKS_PER_GROUP).
     pub copies: Vec<RecordedCopy>,
-    /// The token of the metadata leader to read from this node.
+    /// The read token for this node, issued by the metadata leader.
     pub token: Token,
 }
 
-/// A copy that a storage node has according to the metadata.
+/// A replica that a storage node has according to the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedCopy {
     /// The position of the chunk in its file, from zero.
@@ -226,15 +230,16 @@ pub struct RecordedCopy {
     pub epoch: Epoch,
 }
 
-/// The state of the requested copies.
+/// The state of the requested replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedCopies {
-    /// The state of each copy, in the order of the request.
+    /// The state of each replica, in the order of the request.
     pub states: Vec<CopyState>,
 }
 
-/// What a storage node has found when it read a copy from its disk. Once released, variants can only be added at the
-/// end.
+/// The result of verifying a replica on disk.
+///
+/// Once released, variants can only be added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyState {
     /// The data matches the checksums that are stored with it.
@@ -246,6 +251,6 @@ pub enum CopyState {
     Damaged,
     /// The node does not have the chunk.
     Missing,
-    /// The disk returns errors, also for other chunks. The copy may be intact.
+    /// The disk returns errors for other chunks too, so the replica itself may be intact.
     Unreadable,
 }

@@ -22,24 +22,26 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Registers a process start of a storage node. A retry with the same boot id returns the same result.
+/// Registers a newly started storage node with the leader.
+///
+/// A retry with the same boot id returns the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Register {
-    /// A random id of this process start.
+    /// A random id that the process draws when it starts.
     pub boot: BootId,
     /// The id of the node's data directory.
     pub store: StoreId,
-    /// True if the operator allows this data directory to replace another one of the node.
+    /// True if the operator allows this data directory to replace the node's previous one.
     pub may_replace: bool,
     /// The cluster that the data directory belongs to; absent if the directory is new.
     pub cluster: Option<ClusterIdentity>,
-    /// The newest position of the metadata that a leader has given to the node, if any.
+    /// The latest log position that the node received from a leader, if any.
     pub position: Option<SignedPosition>,
     /// The address at which others reach the node.
     pub address: SocketAddr,
     /// The current load of the node.
     pub load: StorageLoad,
-    /// Where the node is.
+    /// The node's zone, rack and host.
     pub location: Location,
 }
 
@@ -48,7 +50,7 @@ pub struct Register {
 pub struct Registered {
     /// The identity of the cluster. The node stores it in its data directory.
     pub cluster: ClusterIdentity,
-    /// The number of this process start (incarnation). It is higher than those of all earlier starts of the node.
+    /// The node's new incarnation, which is higher than all its earlier ones.
     pub incarnation: Incarnation,
     /// The metadata nodes of the cluster.
     pub members: Vec<NodeAddress>,
@@ -56,54 +58,58 @@ pub struct Registered {
     pub settings: ClusterSettings,
     /// The key with which the node checks tokens.
     pub key: StoreKey,
-    /// The format level of the cluster. The node stores it in its data directory before it uses it.
+    /// The cluster's format level. The node saves the level in its data directory before using it.
     pub level: FormatLevel,
 }
 
-/// Shows the leader that a storage node is alive. Also contains the reports of the node.
+/// Tells the leader that a storage node is alive, and delivers the node's reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The incarnation (number of the process start) of the node that sends the heartbeat.
+    /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// The newest position of the metadata that a leader has given to the node, if any.
+    /// The latest log position that the node received from a leader, if any.
     pub position: Option<SignedPosition>,
     /// The current load of the node.
     pub load: StorageLoad,
-    /// The reports of the node, at most [`crate::limit::REPORTS_PER_HEARTBEAT_MAX`]. Others wait for the next
-    /// heartbeat.
+    /// Up to [`crate::limit::REPORTS_PER_HEARTBEAT_MAX`] reports. The rest wait for the next heartbeat.
     pub reports: Vec<Report>,
     /// True if the node is about to stop. It gets no new work from now on.
     pub leaving: bool,
     /// The storage nodes that are slow according to the measurements of this node.
     pub slow: Vec<SlowPeer>,
-    /// Those of [`HeartbeatReply::probed`] that this node cannot reach.
+    /// The nodes from [`HeartbeatReply::probed`] that this node cannot reach.
     pub unreached: Vec<NodeId>,
-    /// The ordered copies that the node is sending, each with its target. At most [`crate::limit::COPIES_AT_ONCE_MAX`].
+    /// The chunk and target of each copy order that the node is executing.
+    ///
+    /// There are at most [`crate::limit::COPIES_AT_ONCE_MAX`].
     pub copying: Vec<(ChunkId, NodeId)>,
-    /// The node has deleted all blobs before this number in the metadata's list of freed content.
+    /// The node's position in the list of freed blobs. It has deleted all blobs before this position.
     pub deleted_before: u64,
-    /// True while the node deletes the blobs that it has received last. It needs no others now.
+    /// True while the node is still deleting the last batch of freed blobs, and needs no new batch.
     pub is_deleting: bool,
-    /// The index of the last Raft log entry in the newest backup of this history of the metadata; absent if this
-    /// process has stored none.
+    /// The index of the last Raft log entry in the node's newest metadata backup.
+    ///
+    /// Only backups of the current history count. Absent if this process has stored none.
     pub backup: Option<u64>,
 }
 
-/// A change that has to be recorded in the metadata. A storage node repeats the report until the leader has accepted
-/// it.
+/// A change that the leader has to record in the metadata.
+///
+/// A storage node repeats the report until the leader accepts it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
-    /// Copies of a chunk became durable after the client got its reply, or the client has disappeared.
+    /// Replicas of a chunk became durable after the client got its reply, or after the client disappeared.
     Copies {
-        /// The durable copies.
+        /// The durable replicas.
         report: LateReport,
         /// The proofs of the nodes in [`LateReport::holders`], in the same order.
         proofs: Vec<CopyProof>,
     },
-    /// A chunk of an open upload was acknowledged. Its client may be idle or suspended for long before it reports the chunk.
-    /// The report is ignored if the chunk is already recorded.
+    /// A chunk of an open upload was acknowledged.
+    ///
+    /// The node reports it because an idle or suspended client may not do so for a long time. The report is ignored if the chunk is already recorded.
     Written {
-        /// The durable copies.
+        /// The durable replicas.
         report: LateReport,
         /// The proofs of the nodes in [`LateReport::holders`], in the same order.
         proofs: Vec<CopyProof>,
@@ -112,10 +118,10 @@ pub enum Report {
     Receipt {
         /// The result.
         receipt: Receipt,
-        /// The proof of the node that has received a copy.
+        /// The target node's proof that it stored the replica.
         proof: CopyProof,
     },
-    /// The storage node found that its own copy of a chunk is damaged.
+    /// The storage node found that its own replica of a chunk is damaged.
     Damaged {
         /// The id of the damaged chunk.
         chunk: ChunkId,
@@ -136,14 +142,13 @@ pub enum Report {
 pub struct HeartbeatReply {
     /// The current cluster time.
     pub cluster_time: ClusterTime,
-    /// The committed position of the metadata. The node keeps it, and shows it with its next requests.
+    /// The committed log position. The node saves it, and sends it with later requests.
     pub position: SignedPosition,
-    /// Changes when an operator gives up the chunks of other histories. The node then takes an inventory.
+    /// Changes when an operator discards the chunks of other histories. The node then takes an inventory.
     pub discarded_before: BlobNumber,
     /// The metadata nodes of the cluster.
     pub members: Vec<NodeAddress>,
-    /// Number of reports in the heartbeat that the leader has accepted, counted from the first. The node sends the
-    /// others again.
+    /// How many of the heartbeat's reports the leader accepted, from the first. The node resends the rest.
     pub reports_taken: u32,
     /// New work for the storage node.
     pub orders: Vec<Order>,
@@ -151,45 +156,53 @@ pub struct HeartbeatReply {
     pub probed: Vec<NodeAddress>,
     /// Blobs to delete, with all their chunks.
     pub freed: FreedBlobs,
-    /// The storage node should keep backups of the metadata that are at most this old, in milliseconds; absent if it should
-    /// keep none.
+    /// The maximum age of the node's metadata backup, in milliseconds.
+    ///
+    /// Absent if the node should not keep backups.
     pub backup_age_max_ms: Option<u64>,
-    /// The size of a backup of the metadata in bytes, or zero if it is unknown. Every storage node holds space for one.
+    /// The size of a metadata backup in bytes, or zero if unknown. Every storage node reserves this much space.
     pub backup_bytes: u64,
     /// The current settings of the cluster.
     pub settings: ClusterSettings,
-    /// Copies of which there are too many. The node asks with [`DropCopies`] before it deletes them.
+    /// The node's surplus replicas. It must ask with [`DropCopies`] before it deletes them.
     pub surplus: Vec<InventoryRecord>,
     /// The length of the revocation list. The node requests the entries that it lacks with [`FetchRevocations`].
     pub revocations: u64,
     /// See [`Registered::level`].
     pub level: FormatLevel,
-    /// True if some chunks have no usable copy. A node that was away takes an inventory then: it may have copies that repair
-    /// has replaced.
+    /// True if some chunks have no usable replica.
+    ///
+    /// A node that was offline then takes an inventory, because it may still have replicas that repair has replaced.
     pub lacks_chunks: crate::format::Added<2, bool>,
 }
 
-/// Requests up to [`REVOCATIONS_PAGE_MAX`](crate::limit::REVOCATIONS_PAGE_MAX) entries of the revocation list, oldest first.
+/// Requests a page of the revocation list, oldest first.
+///
+/// A page has up to [`REVOCATIONS_PAGE_MAX`](crate::limit::REVOCATIONS_PAGE_MAX) entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchRevocations {
     /// The number of entries to skip.
     pub first: u64,
 }
 
-/// Returns entries of the revocation list that the metadata has lost in a recovery.
+/// Gives revocations back to the leader after the metadata lost them in a recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReturnRevocations(pub SignedRevocations);
 
-/// Reports that a storage node has fetched the revocation list, and has returned the entries that the leader's list lacks.
+/// Reports that a storage node has reconciled its revocation list with the leader's.
+///
+/// The node has fetched the leader's list, and sent back the entries that were missing from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportRevocations {
-    /// The incarnation (number of the process start) of the node.
+    /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// The number of entries that the node has on its disk, with signatures of keys that are not revoked.
+    /// The number of entries on the node's disk. Entries signed by a revoked key do not count.
     pub saved: u64,
 }
 
-/// A page of the revocation list, signed by a metadata leader. So a stolen storage node cannot invent entries.
+/// A page of the revocation list, signed by a metadata leader.
+///
+/// The signature prevents a stolen storage node from forging entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedRevocations {
     /// The entries, oldest first.
@@ -199,14 +212,16 @@ pub struct SignedRevocations {
 }
 
 impl SignedRevocations {
-    /// Returns the bytes that a leader of `cluster` signs. Nothing that TLS signs begins like them (RFC 8446, section 4.4.3).
+    /// Returns the bytes that a leader of `cluster` signs.
+    ///
+    /// Their prefix differs from anything that TLS signs (RFC 8446, section 4.4.3), so neither signature can pass for the other.
     #[must_use]
     pub fn message(cluster: ClusterId, entries: &[Revoked]) -> Vec<u8> {
         crate::encoding::encode_after(b"dfs revocations\0", &(cluster, entries))
     }
 }
 
-/// A signature with the key of a certificate. The certificate of the authority is enough to check it.
+/// A signature with the signer's certificate chain. Checking it needs only the CA certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertifiedSignature {
     /// The certificate of the signer, and any intermediate ones, as DER.
@@ -215,16 +230,16 @@ pub struct CertifiedSignature {
     pub bytes: Vec<u8>,
 }
 
-/// A part of the metadata's list of freed content, which no file uses any more.
+/// A page of the metadata's list of freed blobs, which no file uses any more.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreedBlobs {
     /// The blobs to delete, at most [`FREED_BLOBS_PER_HEARTBEAT_MAX`](crate::limit::FREED_BLOBS_PER_HEARTBEAT_MAX).
     pub blobs: Vec<BlobId>,
-    /// The number in the list after these blobs. The node reports it as [`Heartbeat::deleted_before`].
+    /// The list position after these blobs. Once they are deleted, the node reports it as [`Heartbeat::deleted_before`].
     pub next: u64,
 }
 
-/// Compares chunks on the disk of a storage node with the copies that the metadata counts there.
+/// Compares a page of the chunks on a node's disk with the replicas that the metadata records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckInventory {
     /// The chunk after which `records` begins; absent if it begins with the first chunk on the disk.
@@ -241,20 +256,22 @@ pub struct CheckInventory {
 pub struct CheckedInventory {
     /// The indexes in `records` of the chunks that no file can ever use. The node deletes them.
     pub garbage: Vec<u32>,
-    /// The indexes in `records` of the chunks that have enough other copies. The node can ask with [`DropCopies`] whether
+    /// The indexes in `records` of the chunks that have enough other replicas. The node can ask with [`DropCopies`] whether
     /// it may delete them.
     pub surplus: Vec<u32>,
-    /// The indexes in `records` of the chunks that the node should read back and report, because its copy does not count
-    /// or because the chunk has more copies than necessary.
+    /// The indexes in `records` of the chunks that the node should verify and report.
+    ///
+    /// Either the metadata does not count this replica, or the chunk has surplus replicas.
     pub unverified: Vec<u32>,
-    /// The copies that the metadata counts on this node, but that are not in `records`.
+    /// The replicas that the metadata counts on this node, but that are not in `records`.
     pub missing: Vec<InventoryRecord>,
     /// The indexes in `records` of the chunks that may belong to files of another history of the metadata. They are kept.
     pub unknown: Vec<u32>,
-    /// True if a later inventory can find more, because the leader could not look for surplus copies, or small files may still be
-    /// stored with some of the chunks.
+    /// True if a later inventory may find more to delete.
+    ///
+    /// Either the leader could not look for surplus replicas, or some chunks may belong to small files that are not committed yet.
     pub is_partial: bool,
-    /// The current value for [`CopyOrder::drops`] of copies that the node finds on its own disk.
+    /// The value of [`CopyOrder::drops`] to use when the node reports replicas that it found on its own disk.
     pub drops: u32,
 }
 
@@ -263,7 +280,7 @@ pub struct CheckedInventory {
 pub struct CheckWrites {
     /// The chunks, at most [`INVENTORY_PAGE_MAX`](crate::limit::INVENTORY_PAGE_MAX).
     pub records: Vec<InventoryRecord>,
-    /// See [`Heartbeat::deleted_before`]. Chunks of these blobs were written after their deletion.
+    /// See [`Heartbeat::deleted_before`]. If a listed chunk belongs to such a blob, it arrived after the blob was deleted.
     pub deleted_before: u64,
 }
 
@@ -276,17 +293,18 @@ pub struct CheckedWrites {
     pub undecided: Vec<u32>,
 }
 
-/// Asks whether a storage node may delete its copies of these chunks, because there are enough others. Nobody must be able
-/// to write the chunks on this node until they are deleted.
+/// Asks whether a storage node may delete its surplus replicas of these chunks.
+///
+/// The node must block writes to these chunks until it has deleted them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DropCopies {
-    /// The incarnation (number of the process start) of the node.
+    /// The sender's incarnation.
     pub incarnation: Incarnation,
     /// The chunks, at most [`DROPPED_COPIES_MAX`](crate::limit::DROPPED_COPIES_MAX).
     pub records: Vec<InventoryRecord>,
 }
 
-/// The copies that a storage node must delete now. They no longer count.
+/// The replicas that a storage node must delete now. The metadata no longer counts them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DroppedCopies {
     /// The indexes in [`DropCopies::records`].
@@ -302,8 +320,9 @@ pub struct Order {
     pub mark: OrderMark,
     /// The work that the storage node has to do.
     pub task: OrderTask,
-    /// Permits the copy at the node that receives it. Absent if the order is not to copy a chunk, and until the order is
-    /// sent.
+    /// The token that allows the node to write the replica to its target.
+    ///
+    /// Absent if the order transfers no chunk, and until the order is sent.
     pub token: Option<Token>,
 }
 
@@ -318,14 +337,14 @@ pub enum OrderTask {
         epoch: Epoch,
         /// The checksum of the chunk. Both nodes check the data against it.
         checksum: Digest,
-        /// The address of the node that receives the copy.
+        /// The address of the node that receives the replica.
         address: SocketAddr,
-        /// The node that receives the copy, and the reason for the copy.
+        /// The node that receives the replica, and the reason for the order.
         copy: CopyOrder,
-        /// True if the chunk has only one copy left. It is copied without regard to clients.
+        /// True if the chunk has only one replica left. The copy is then not throttled in favour of clients.
         is_urgent: bool,
     },
-    /// Read this node's own copy of a chunk from disk, and check it.
+    /// Read this node's own replica of a chunk from disk, and check it.
     Verify {
         /// The id of the chunk to check.
         chunk: ChunkId,
@@ -334,25 +353,26 @@ pub enum OrderTask {
         /// The expected checksum of the chunk.
         checksum: Digest,
     },
-    /// Compute a member of a stripe from the others, and send it to another storage node as [`OrderTask::Copy`] does. It exists from format
-    /// level 2 on.
+    /// Rebuild a shard from the rest of its stripe, and send it to another storage node.
+    ///
+    /// The shard is sent as for [`OrderTask::Copy`]. Added in format level 2.
     Rebuild {
-        /// The id of the member.
+        /// The id of the shard to rebuild.
         chunk: ChunkId,
-        /// Its epoch.
+        /// The epoch of the shard.
         epoch: Epoch,
-        /// Its checksum. The node sends the result only if it has this checksum.
+        /// The expected checksum. The node sends the rebuilt shard only if it matches.
         checksum: Digest,
-        /// The address of the node that receives it.
+        /// The address of the node that receives the shard.
         address: SocketAddr,
-        /// That node, and the reason.
+        /// The node that receives the shard, and the reason for the order.
         copy: CopyOrder,
-        /// True if the stripe can lose no further disk.
+        /// True if one more disk failure would lose data.
         is_urgent: bool,
-        /// The other members.
+        /// Where to read the other shards.
         sources: StripeSources,
     },
-    /// Compute the parity of a group, and report only its checksums. It exists from format level 2 on.
+    /// Compute the parity of a group, and report only its checksums. Added in format level 2.
     Encode {
         /// The first parity chunk.
         chunk: ChunkId,
@@ -364,30 +384,31 @@ pub enum OrderTask {
 /// Where a storage node can read shards of one stripe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StripeSources {
-    /// The stripe.
+    /// The layout of the stripe.
     pub stripe: Stripe,
     /// The shards that can be read, the preferred ones first.
     pub shards: Vec<ShardSource>,
-    /// A token to read from each of their holders. Empty until the order is sent.
+    /// A read token for each node that holds one of the shards. Empty until the order is sent.
     pub tokens: BTreeMap<NodeId, Token>,
 }
 
 /// Where a storage node can read one shard of a stripe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardSource {
-    /// Its number in the stripe.
+    /// The shard's index in its stripe.
     pub shard: u8,
-    /// Its epoch.
+    /// The epoch in which the shard was written.
     pub epoch: Epoch,
-    /// Its checksum.
+    /// The checksum of the shard.
     pub checksum: Digest,
-    /// The nodes with a copy, the preferred ones first.
+    /// The nodes with a replica, the preferred ones first.
     pub holders: Vec<NodeAddress>,
 }
 
 impl OrderTask {
-    /// Returns the chunk with its epoch, and the details of the copy to make, if any. Orders for the same work have the same
-    /// key, even if it has become urgent.
+    /// Returns a key that identifies the work: the chunk, its epoch, and the copy to make, if any.
+    ///
+    /// The key stays the same when an order becomes urgent.
     #[must_use]
     pub fn key(&self) -> (ChunkId, Epoch, Option<CopyOrder>) {
         match self {
@@ -401,7 +422,7 @@ impl OrderTask {
 }
 
 impl From<Receipt> for Report {
-    /// Creates the report of a result that needs no proof of another node.
+    /// Wraps a receipt that needs no proof from another node.
     fn from(receipt: Receipt) -> Report {
         Report::Receipt { receipt, proof: CopyProof::default() }
     }

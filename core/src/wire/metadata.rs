@@ -1,6 +1,6 @@
 //! Requests from clients to the metadata cluster, and the request for information about a node.
 //!
-//! A client can repeat every request without further effect. Uploads are identified by a nonce (random id), and groups
+//! All requests are safe to retry. Uploads are identified by a nonce (random id), and groups
 //! of chunks by blob, position and epoch. All changes of files, directories and settings have a [`RequestKey`], and are
 //! executed only once. They carry values of the [`model`](crate::model), which this module exports too.
 

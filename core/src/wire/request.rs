@@ -21,8 +21,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 crate::requests! {
-    /// Requests about files, directories and the cluster. Every metadata node serves `who_leads` and
-    /// `forward_request`, and the metadata leader serves all others. A forwarded request gets its usual reply.
+    /// Requests about files, directories and the cluster.
+    ///
+    /// Every metadata node serves `who_leads` and `forward_request`. The leader serves all others.
+    /// A forwarded request gets its usual reply.
     pub NAMESPACE: Namespace {
         1  create_blob      CreateBlob               => CreatedBlob       [Client, Metadata, Gateway] Write;
         2  allocate_group   AllocateGroup            => GroupPlacement    [Client, Metadata, Gateway] Write;
@@ -134,14 +136,14 @@ crate::requests! {
         108 list_holders    ListHolders              => Vec<(KeyId, KeyHolder)> [Admin]      Admin;
         109 remove_host     Once<RemoveHost>         => ()                [Admin, Host]      Admin;
         110 revoke_issuers  RevokeIssuers            => Vec<KeyId>        [Admin]            Admin;
-        // Only the trial format level has this one. Releases contain it, so no other request can get its number.
+        // `set_note` works only at the trial format level. Releases contain it, so its number must not be reused.
         111 set_note        Once<SetNote>            => u64               [Admin, Metadata]  Admin;
-        112 list_keepers    ListReferences              => ReferencePage        [Client, Metadata] List;
+        112 list_keepers    ListReferences           => ReferencePage     [Client, Metadata] List;
         113 list_kept_blobs ListKeptBlobs            => KeptBlobs         [Client, Metadata] Read;
         114 locate_open_blob LocateOpenBlob          => GroupPage         [Client, Metadata] Read;
-        115 find_keepers    FindReferences              => Vec<BlobReference>       [Client, Metadata] Observer;
-        116 set_keeper_copies Once<SetReferenceCopies>  => Replication       [Client, Metadata] Manage;
-        117 give_up         Once<GiveUp>             => ReferenceFate        [Admin, Metadata]  Admin;
+        115 find_keepers    FindReferences           => Vec<BlobReference> [Client, Metadata] Observer;
+        116 set_keeper_copies Once<SetReferenceCopies> => Replication     [Client, Metadata] Manage;
+        117 give_up         Once<GiveUp>             => ReferenceFate     [Admin, Metadata]  Admin;
         118 serve_awaited   ServeAwaited             => ()                [Gateway]          Role;
         119 list_credentials ListCredentials         => Vec<CredentialInfo> [Admin]          Admin;
         120 show_admission  ShowAdmission            => AdmissionWaits    [Admin]            Admin;
@@ -196,7 +198,7 @@ crate::requests! {
         4  check_copies    CheckCopies    => CheckedCopies     [Client] Token;
     }
 
-    /// Requests to store copies of chunks. Storage nodes serve them for other storage nodes.
+    /// Requests to store replicas of chunks. Storage nodes serve them for other storage nodes.
     pub REPLICAS: Replicas {
         1  write_replica   WriteReplica   => ReplicaWritten    [Storage] Token;
     }
@@ -237,20 +239,21 @@ pub struct RequestRow {
     pub name: &'static str,
     /// The roles (client, metadata node, storage node) that can send the request.
     pub roles: &'static [Role],
-    /// What a client needs besides its role.
+    /// The permission that a client needs in addition to its role.
     pub requirement: Requirement,
 }
 
-/// What a client needs for a request. Administrators and metadata nodes meet every requirement except a token.
+/// The permission that a client needs for a request.
 ///
-/// [`Access`](crate::meta::Access) decides where a right is needed, and whether a request needs a second one.
+/// Administrators and metadata nodes meet every requirement except a token. [`Access`](crate::meta::Access) decides on which
+/// directory a right is needed, and whether the request needs a second right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {
-    /// Nothing but a role of the row.
+    /// One of the roles in [`RequestRow::roles`] is enough.
     Role,
-    /// A [token](crate::token) of the metadata leader.
+    /// A [token](crate::token) issued by the metadata leader.
     Token,
-    /// Any user can send it, and it concerns no other user.
+    /// Any user can send the request, because it does not affect other users.
     User,
     /// Any right on the file or directory.
     Lookup,
@@ -269,14 +272,15 @@ pub enum Requirement {
 }
 
 impl RequestTable {
-    /// Returns the name of the request with this number, or `other` if the number is unknown. So a sender cannot cause
-    /// new names in logs and metrics.
+    /// Returns the name of the request with this number.
+    ///
+    /// All unknown numbers are named `other`, so that a sender cannot create new labels in logs and metrics.
     #[must_use]
     pub fn name(&self, method: u8) -> &'static str {
         self.rows.iter().find(|row| row.method == method).map_or("other", |row| row.name)
     }
 
-    /// Returns what a client needs for the request with this number, or `None` if the number is unknown.
+    /// Returns the requirement of the request with this number, or `None` if the number is unknown.
     #[must_use]
     pub fn requirement(&self, method: u8) -> Option<Requirement> {
         self.rows.iter().find(|row| row.method == method).map(|row| row.requirement)
@@ -288,14 +292,19 @@ impl RequestTable {
     /// out which requests exist.
     #[must_use]
     pub fn permits(&self, role: Role, method: u8) -> bool {
-        let is_known = self.rows.iter().any(|row| row.method == method);
-        let fits = |listed: &Role| *listed == role || (*listed, role) == (Role::Client, Role::Admin);
-        self.rows.iter().any(|row| (row.method == method || !is_known) && row.roles.iter().any(fits))
+        let allows_role =
+            |row: &RequestRow| row.roles.contains(&role) || (role == Role::Admin && row.roles.contains(&Role::Client));
+
+        match self.rows.iter().find(|row| row.method == method) {
+            Some(row) => allows_role(row),
+            None => self.rows.iter().any(allows_role),
+        }
     }
 }
 
-/// Declares the requests of services. Creates a [`RequestTable`] for each service, and implements [`Request`] for each
-/// type.
+/// Declares the requests of services.
+///
+/// Creates a [`RequestTable`] for each service, and implements [`Request`] for each request type.
 ///
 /// The code does not compile if two requests of a service have the same number, or if a row has no requirement.
 #[macro_export]

@@ -8,7 +8,7 @@ use dfs_transport::world::World;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Runs `test` while a mounter serves. It receives the mounter and its socket.
+/// Starts a mounter, and runs `test` with the mounter and its socket path.
 async fn with_mounter(test: impl AsyncFnOnce(&Arc<Mounter>, &Path)) {
     let directory = tempfile::tempdir().unwrap();
     let path = |name| directory.path().join(name);
@@ -28,7 +28,7 @@ async fn with_mounter(test: impl AsyncFnOnce(&Arc<Mounter>, &Path)) {
     }
 }
 
-/// Waits for a condition. [`with_mounter`] limits the time.
+/// Polls a condition until it holds. The timeout in [`with_mounter`] ends the wait.
 async fn until(condition: impl Fn() -> bool) {
     while !condition() {
         sleep(Duration::from_millis(5)).await;
@@ -61,13 +61,13 @@ async fn a_volume_is_tried_again_after_a_panic_until_it_is_unstaged() {
     with_mounter(async |mounter, socket| {
         let volume_id = "dfs:volume".to_owned();
         let staging_target_path = socket.with_file_name("staging").display().to_string();
-        let unstaging =
+        let unstage_request =
             NodeUnstageVolume { volume_id: volume_id.clone(), staging_target_path: staging_target_path.clone() };
         let volume =
             StagedVolume::new(NodeStageVolume { volume_id, staging_target_path, volume_capability: None }).unwrap();
         let volume_actor = || actor(mounter, &volume.staging.source);
 
-        // The first actor panics before it does anything. So only a restarted one can fail to mount.
+        // Make the first actor panic at once. A mount failure then proves that the actor was restarted.
         let scope = &mounter.secret.world.scope;
         scope.inject_panic(TaskName::VolumeMount, 0);
         mounter.add_volume(volume.clone());
@@ -75,8 +75,8 @@ async fn a_volume_is_tried_again_after_a_panic_until_it_is_unstaged() {
         until(|| last_failure().is_some_and(|failure| failure.reason.contains("does not work"))).await;
         assert!(!scope.is_panic_pending());
 
-        // The call is refused while the actor tries to mount.
-        while let Err(status) = grpc::call(socket, &unstaging).await {
+        // Retry the call, because it is refused while the actor tries to mount.
+        while let Err(status) = grpc::call(socket, &unstage_request).await {
             assert_eq!(status.code, Code::ABORTED, "{status}");
         }
         until(|| volume_actor().is_none()).await;

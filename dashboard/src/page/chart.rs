@@ -1,13 +1,15 @@
 //! Draws values over time as SVG.
 //!
-//! The axes are placed in per cent, and only the lines are stretched. So a chart fits any width, and its text keeps its size.
+//! The axes are positioned in percentages, and only the lines are stretched. A chart therefore fits any width without distorting its text.
 
 use crate::history::HISTORY_SPAN;
 use dfs_core::unit::ByteCount;
 use maud::{Markup, html};
 use std::time::Duration;
 
-/// The time axis has this many parts, of a whole number of minutes each. It grows with the data.
+/// Number of divisions of the time axis.
+///
+/// Each is a whole number of minutes, and gets longer as the history grows.
 const TIME_PARTS: u64 = 3;
 
 /// What the values of a chart measure.
@@ -25,6 +27,7 @@ pub struct Series {
 }
 
 impl Unit {
+    /// Formats a value with its unit, such as `2 MiB/s` or `1.5 ms`.
     pub fn show(self, value: u64) -> String {
         match (self, value) {
             (Unit::BytesPerSecond, _) => format!("{}/s", ByteCount(value)),
@@ -34,16 +37,18 @@ impl Unit {
         }
     }
 
-    /// Returns the end of an axis that reaches `value`. It is a round number, and so is its half.
+    /// Rounds `value` up to an axis maximum. The maximum and its half are both round numbers.
     fn axis_end(self, value: u64) -> u64 {
-        let (least, base) = match self {
-            Unit::BytesPerSecond => (1 << 10, 1 << 10),
-            Unit::Microseconds => (1000, 1000),
+        const ROUND_FACTORS: [u64; 12] = [1, 2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600];
+
+        let base: u64 = match self {
+            Unit::BytesPerSecond => 1 << 10,
+            Unit::Microseconds => 1000,
         };
-        let units = std::iter::successors(Some(least), |unit: &u64| unit.checked_mul(base));
-        let ends =
-            units.flat_map(|unit| [1, 2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600].map(|n| unit.saturating_mul(n)));
-        ends.into_iter().find(|end| *end >= value).unwrap_or(u64::MAX)
+
+        let powers = std::iter::successors(Some(base), |power: &u64| power.checked_mul(base));
+        let mut candidates = powers.flat_map(|power| ROUND_FACTORS.map(|factor| power.saturating_mul(factor)));
+        candidates.find(|end| *end >= value).unwrap_or(u64::MAX)
     }
 }
 
@@ -51,18 +56,22 @@ impl Unit {
 pub fn chart(title: &str, unit: Unit, series: &[Series]) -> Markup {
     let points = || series.iter().flat_map(|series| &series.points);
     let peak = points().filter_map(|(_, value)| *value).max();
-    let end = unit.axis_end(peak.unwrap_or(0));
-    let oldest = points().map(|(age, _)| *age).max().unwrap_or_default().min(HISTORY_SPAN);
-    let part_minutes = oldest.as_secs().div_ceil(60 * TIME_PARTS).max(1);
+    let axis_end = unit.axis_end(peak.unwrap_or(0));
+
+    // Make the time axis just long enough for the oldest point.
+    let oldest_age = points().map(|(age, _)| *age).max().unwrap_or_default().min(HISTORY_SPAN);
+    let part_minutes = oldest_age.as_secs().div_ceil(60 * TIME_PARTS).max(1);
     let window = Duration::from_secs(60 * TIME_PARTS * part_minutes);
+
     let summary = peak.map_or("no transfers".to_owned(), |peak| format!("at most {}", unit.show(peak)));
-    let styled = || series.iter().zip(["first", "second"]);
+    let series_with_classes = || series.iter().zip(["first", "second"]);
+
     html! {
         section.card {
             header {
                 h2 { (title) }
                 ul.legend {
-                    @for (series, class) in styled() {
+                    @for (series, class) in series_with_classes() {
                         li {
                             svg aria-hidden="true" { path class={ "line " (class) } d="M1 6H15" {} }
                             (series.label)
@@ -72,7 +81,7 @@ pub fn chart(title: &str, unit: Unit, series: &[Series]) -> Markup {
                 }
             }
             svg.chart role="img" aria-label={ (title) " in the last " (window.as_secs() / 60) " minutes: " (summary) } {
-                @for (y, value) in [("0%", end), ("50%", end / 2), ("100%", 0)] {
+                @for (y, value) in [("0%", axis_end), ("50%", axis_end / 2), ("100%", 0)] {
                     line.rule x1="0" x2="100%" y1=(y) y2=(y) {}
                     text x="-8" y=(y) dy="4" text-anchor="end" { (unit.show(value)) }
                 }
@@ -84,8 +93,8 @@ pub fn chart(title: &str, unit: Unit, series: &[Series]) -> Markup {
                 text x="100%" y="100%" dy="20" text-anchor="end" { "now" }
                 @if peak.is_none() { text x="50%" y="30%" text-anchor="middle" { "No transfers yet" } }
                 svg viewBox="0 0 1000 1000" preserveAspectRatio="none" {
-                    @for (series, class) in styled() {
-                        @let (line, area) = paths(series, window, end);
+                    @for (series, class) in series_with_classes() {
+                        @let SeriesPaths { line, area } = paths(series, window, axis_end);
                         path class={ "area " (class) } d=(area) {}
                         path class={ "line " (class) } d=(line) {}
                     }
@@ -95,22 +104,35 @@ pub fn chart(title: &str, unit: Unit, series: &[Series]) -> Markup {
     }
 }
 
-/// Returns the SVG paths of a line and of the area below it, in a square of 1,000 units.
-fn paths(series: &Series, window: Duration, end: u64) -> (String, String) {
-    let place = |(age, value): &(Duration, Option<u64>)| {
+/// The SVG path data of one series.
+struct SeriesPaths {
+    line: String,
+    /// The area below the line.
+    area: String,
+}
+
+/// Plots a series in a square of 1,000 units, which spans `window` and the values to `axis_end`.
+fn paths(series: &Series, window: Duration, axis_end: u64) -> SeriesPaths {
+    let to_coordinates = |&(age, value): &(Duration, Option<u64>)| {
         let x = 1000.0 * (1.0 - age.div_duration_f64(window));
-        value.filter(|_| x >= 0.0).map(|value| (x, 1000.0 * (1.0 - value as f64 / end as f64)))
+        let y = 1000.0 * (1.0 - value? as f64 / axis_end as f64);
+        if x >= 0.0 { Some((x, y)) } else { None }
     };
-    let places: Vec<Option<(f64, f64)>> = series.points.iter().map(place).collect();
-    let (mut line, mut area) = (String::new(), String::new());
-    for run in places.split(Option::is_none) {
+    let coordinates: Vec<Option<(f64, f64)>> = series.points.iter().map(to_coordinates).collect();
+
+    // Draw each run of consecutive points separately, so that missing values leave a gap.
+    let mut line = String::new();
+    let mut area = String::new();
+    for run in coordinates.split(Option::is_none) {
         let (Some(Some((left, _))), Some(Some((right, _)))) = (run.first(), run.last()) else { continue };
         let corners = run.iter().flatten().map(|(x, y)| format!("{x:.1} {y:.0}")).collect::<Vec<_>>().join("L");
-        // The last segment has no length. It makes a single point visible.
+
+        // End with a zero-length segment (`h0`), which makes a run of one point visible.
         line += &format!("M{corners}h0");
         area += &format!("M{left:.1} 1000L{corners}L{right:.1} 1000z");
     }
-    (line, area)
+
+    SeriesPaths { line, area }
 }
 
 #[cfg(test)]
@@ -131,6 +153,6 @@ mod tests {
     fn a_line_has_a_gap_where_values_are_absent() {
         let points = [(200, Some(1)), (100, Some(0)), (75, Some(4)), (50, None), (0, Some(2))];
         let series = Series { label: "", points: points.map(|(age, value)| (Duration::from_secs(age), value)).into() };
-        assert_eq!(paths(&series, Duration::from_secs(100), 4).0, "M0.0 1000L250.0 0h0M1000.0 500h0");
+        assert_eq!(paths(&series, Duration::from_secs(100), 4).line, "M0.0 1000L250.0 0h0M1000.0 500h0");
     }
 }

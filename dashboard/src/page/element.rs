@@ -11,12 +11,14 @@ use maud::{Markup, Render, html};
 use std::fmt::Display;
 use std::time::Duration;
 
-/// A section of a page. `aside` is opposite the title.
+/// Renders a section of a page. `aside` is a short note to the right of the title.
 pub fn card(title: &str, aside: impl Render, body: Markup) -> Markup {
     html! { section.card { header { h2 { (title) } small { (aside) } } (body) } }
 }
 
-/// A table that scrolls sideways if it has to. Each heading has a text and the classes of its column.
+/// Renders a table that scrolls sideways if necessary.
+///
+/// Each heading is a pair of its text and its CSS classes. Narrow screens hide the `minor` columns, and very narrow ones also the `optional` columns.
 pub fn table(title: &str, headings: &[(&str, &str)], rows: Markup) -> Markup {
     html! {
         div.scroll tabindex="0" role="region" aria-label=(title) {
@@ -28,27 +30,27 @@ pub fn table(title: &str, headings: &[(&str, &str)], rows: Markup) -> Markup {
     }
 }
 
-/// Values, each after its label.
+/// Renders a list of labels and their values.
 pub fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
     html! { dl.facts { @for (label, value) in facts { dt { (label) } dd { (value) } } } }
 }
 
-/// Takes the place of a list that has nothing to show.
+/// Renders the placeholder for an empty list.
 pub fn empty(title: &str, explanation: impl Render) -> Markup {
     html! { p.empty { strong { (title) } (explanation) } }
 }
 
-/// A message above the content of a page.
+/// Renders a message above a page's content.
 pub fn banner(tone: Tone, body: Markup) -> Markup {
     html! { div class={ "banner " (tone.class()) } { (tone.icon()) p { (body) } } }
 }
 
-/// Links to other parts of a long list. Those without a route are left out.
+/// Renders links to other pages of a long list. Omits a link that has no route.
 pub fn pager(links: [(&str, Option<Route>); 2]) -> Markup {
     html! { div.more { @for (text, route) in links { @if let Some(route) = route { a href=(route) { (text) } } } } }
 }
 
-/// A horizontal bar. A part that is not zero is always visible.
+/// Renders `part` of `whole` as a horizontal bar. A non-zero part is always visible.
 pub fn bar(part: u64, whole: u64, tone: Tone) -> Markup {
     let width = if part == 0 { 0.0 } else { percent(part, whole).max(1.0) };
     html! {
@@ -56,7 +58,7 @@ pub fn bar(part: u64, whole: u64, tone: Tone) -> Markup {
     }
 }
 
-/// A bar for used space. It changes its colour when little is left.
+/// Renders a bar of used space, which changes its colour when free space runs low.
 pub fn space_bar(used: u64, total: u64) -> Markup {
     let tone = match percent(used, total) {
         95.0.. => Tone::Critical,
@@ -66,6 +68,7 @@ pub fn space_bar(used: u64, total: u64) -> Markup {
     bar(used, total, tone)
 }
 
+/// Returns `part` as a percentage of `whole`, at most 100.
 pub fn percent(part: u64, whole: u64) -> f64 {
     (100.0 * part as f64 / whole.max(1) as f64).min(100.0)
 }
@@ -74,12 +77,12 @@ pub fn node_link(name: NodeName) -> Markup {
     html! { a href=(Route::Node(name)) { (name) } }
 }
 
-/// A name of a file. Its characters cannot change the direction of the text around it.
+/// Renders a file name, isolated so that it cannot change the surrounding text's direction.
 pub fn name(name: impl Display) -> Markup {
     html! { bdi { (name.to_string()) } }
 }
 
-/// A date and time in UTC.
+/// Renders a date and time in UTC.
 pub fn time(at: impl Into<FileTime> + Copy) -> Markup {
     html! { time datetime=(rfc3339(at)) { (utc(at)) } }
 }
@@ -107,7 +110,7 @@ pub fn counted(number: u64, one: &str, many: &str) -> String {
     format!("{} {}", grouped(number), if number == 1 { one } else { many })
 }
 
-/// Returns the directories above a whole name, from the outermost on.
+/// Returns a path's ancestor directories, outermost first.
 pub fn parents(path: &[u8]) -> impl Iterator<Item = FileName> {
     (0..path.len()).filter(|end| path[*end] == b'/').filter_map(|end| FileName::new(&path[..end]).ok())
 }

@@ -1,4 +1,4 @@
-//! The decisions of the cluster.
+//! The events page, which lists the decisions of the cluster and its operators.
 
 use super::Context;
 use super::element::{card, empty, pager, time};
@@ -11,12 +11,14 @@ use maud::{Markup, html};
 /// Maximum number of events on the page.
 const ROWS_MAX: usize = 100;
 
+/// Renders the newest events whose numbers are below `before`.
 pub fn page(context: Context<'_>, before: Option<u64>) -> Markup {
-    let all = context.observation.events.iter().rev();
-    let mut older = all.filter(|(number, _)| before.is_none_or(|before| *number < before));
-    let shown: Vec<_> = older.by_ref().take(ROWS_MAX).collect();
-    let next = older.next().map(|(number, _)| Route::Events { before: Some(number + 1) });
-    let body = html! { (list(shown)) (pager([("Newest", before.map(|_| Route::EVENTS)), ("Older", next)])) };
+    let newest_first = context.observation.events.iter().rev();
+    let mut older_events = newest_first.filter(|(number, _)| before.is_none_or(|before| *number < before));
+    let page_events: Vec<_> = older_events.by_ref().take(ROWS_MAX).collect();
+    let next_page = older_events.next().map(|(number, _)| Route::Events { before: Some(number + 1) });
+
+    let body = html! { (list(page_events)) (pager([("Newest", before.map(|_| Route::EVENTS)), ("Older", next_page)])) };
     html! {
         div.title { h1 { "Events" } p { "What the cluster and its operators have decided, and why." } }
         (context.outage_notice())
@@ -24,12 +26,13 @@ pub fn page(context: Context<'_>, before: Option<u64>) -> Markup {
     }
 }
 
-/// Shows events with their numbers, in this order.
+/// Renders numbered events in the given order.
 pub fn list<'a>(events: impl IntoIterator<Item = &'a (u64, Event)>) -> Markup {
     let mut events = events.into_iter().peekable();
     if events.peek().is_none() {
         return empty("No events", "");
     }
+
     html! {
         ol.events {
             @for (number, event) in events {

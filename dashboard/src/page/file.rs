@@ -1,4 +1,4 @@
-//! One file: where its chunks are, and why.
+//! The page of one file, which shows where its chunks are stored and why.
 
 use super::Context;
 use super::command::{actions, advice, capitalised, option};
@@ -22,7 +22,10 @@ use std::collections::BTreeSet;
 const NODES_MAX: usize = 12;
 /// The map has at least this many columns, so that the chunks of a small file are not stretched.
 const COLUMNS_MIN: usize = 16;
+/// The fraction of its column that a cell fills. The rest is the gap to the next cell.
+const CELL_FILL: f64 = 0.86;
 
+/// Renders a file's chunk map, its least healthy chunk, its details and useful commands.
 pub fn page(context: Context<'_>, map: &ChunkMap) -> Markup {
     let name = option("name", map.file.name.as_bytes());
     let commands = actions([
@@ -31,6 +34,7 @@ pub fn page(context: Context<'_>, map: &ChunkMap) -> Markup {
         ("List its chunks", format!("dfs-cli stat {name}")),
         ("Download it", format!("dfs-cli download {name}")),
     ]);
+
     html! {
         (chunks(context, map))
         @if let Some(worst) = &map.worst { (explanation(context, worst)) }
@@ -53,14 +57,42 @@ fn details(file: &FileInfo) -> Markup {
     ])
 }
 
+/// Returns true if a storage node is known and not dead.
+fn is_live(context: Context<'_>, node: NodeId) -> bool {
+    context.observation.storage_node(node).is_some_and(|node| node.health != Health::Dead)
+}
+
+/// Counts a chunk's replicas on live nodes.
+///
+/// An erasure-coded chunk counts as the number of replicas that would survive as many failures, up to `replication`.
+fn count_live_replicas(context: Context<'_>, chunk: &MappedChunk, replication: usize) -> usize {
+    let Some(group) = &chunk.coded else {
+        return chunk.holders.iter().filter(|node| is_live(context, **node)).count();
+    };
+
+    let is_held = |index: ChunkIndex, node: NodeId| {
+        group.holders_beside(index).iter().any(|holder| holder.node == node && holder.held.has(index.slot()))
+    };
+    let replicas = group.worth_in_copies(chunk.index, |index, node| is_live(context, node) && is_held(index, node));
+    (replicas as usize).min(replication)
+}
+
+/// Renders one entry of the chunk map's legend.
+fn legend_entry(class: &str, text: &str) -> Markup {
+    html! {
+        li { svg aria-hidden="true" { rect class=(class) x="1" y="1" width="14" height="10" rx="2" {} } (text) }
+    }
+}
+
 /// Draws a column for each chunk, and a row for each node that has a replica of one.
 fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
     let ChunkMap { file, bytes, chunks, .. } = map;
-    let from = |from| Route::File { name: file.name.clone(), from };
+    let page_from = |from| Route::File { name: file.name.clone(), from };
     let pager = pager([
-        ("First chunks", (bytes.start > 0).then(|| from(0))),
-        ("Next chunks", (bytes.end < file.size).then(|| from(bytes.end))),
+        ("First chunks", (bytes.start > 0).then(|| page_from(0))),
+        ("Next chunks", (bytes.end < file.size).then(|| page_from(bytes.end))),
     ]);
+
     if chunks.is_empty() {
         return card(
             "Chunks",
@@ -68,74 +100,64 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
             html! { (empty("No chunks", "Empty files and holes need no storage node.")) (pager) },
         );
     }
+
     let nodes: BTreeSet<NodeId> =
         chunks.iter().flat_map(|chunk| [&chunk.holders, &chunk.damaged]).flatten().copied().collect();
-    let known = |node: NodeId| context.observation.storage_node(node);
-    let is_live = |node: NodeId| known(node).is_some_and(|node| node.health != Health::Dead);
-    let wanted = usize::from(file.replication.max(1));
-    let live = |chunk: &MappedChunk| match &chunk.coded {
-        Some(group) => {
-            let is_held = |index: ChunkIndex, node| {
-                group.holders_beside(index).iter().any(|it| it.node == node && it.held.has(index.slot()))
-            };
-            (group.worth_in_copies(chunk.index, |index, node| is_live(node) && is_held(index, node)) as usize)
-                .min(wanted)
-        }
-        None => chunk.holders.iter().filter(|node| is_live(**node)).count(),
-    };
-    let tone = |copies| Tone::of_copies(copies, file.replication);
-    let fewest = chunks.iter().map(live).min().unwrap_or_default();
+    let replication = usize::from(file.replication.max(1));
+    let live_replicas = |chunk: &MappedChunk| count_live_replicas(context, chunk, replication);
+    let tone = |replicas| Tone::of_copies(replicas, file.replication);
+    let replicas_min = chunks.iter().map(live_replicas).min().unwrap_or_default();
+
+    // Widths and heights are percentages of the row.
     let width = 100.0 / chunks.len().max(COLUMNS_MIN) as f64;
-    // `height` is in per cent of the row.
     let cell = |column: usize, class: &str, height: usize| {
         let chunk = &chunks[column];
         html! {
-            rect class=(class) x=(format!("{:.2}%", width * column as f64)) width=(format!("{:.2}%", width * 0.86))
-                y={ (100 - height) "%" } height={ (height) "%" } rx="2" {
+            rect class=(class) x=(format!("{:.2}%", width * column as f64))
+                width=(format!("{:.2}%", width * CELL_FILL)) y={ (100 - height) "%" } height={ (height) "%" } rx="2" {
                 title {
                     "Chunk " (chunk.blob) ":" (chunk.index) " at " (ByteCount(chunk.offset)) ": "
-                    (live(chunk)) " of " (wanted) " copies are live"
+                    (live_replicas(chunk)) " of " (replication) " copies are live"
                     @if chunk.coded.is_some() { ", if its parity is counted as copies" }
                 }
             }
         }
     };
-    let key = |class: &str, text: &str| {
-        html! {
-            li { svg aria-hidden="true" { rect class=(class) x="1" y="1" width="14" height="10" rx="2" {} } (text) }
-        }
-    };
+
     let body = html! {
         div.map {
-            span { b { "Live copies" } (tone(fewest).badge(format_args!("{fewest} of {wanted}"))) }
-            svg role="img" aria-label={ "Each chunk has at least " (fewest) " of " (wanted) " live copies" } {
-                @for (column, copies) in chunks.iter().map(live).enumerate() {
-                    @let height = if copies == 0 { 100 } else { 100 * copies.min(wanted) / wanted };
-                    (cell(column, &format!("level {}", tone(copies).class()), height))
+            span { b { "Live copies" } (tone(replicas_min).badge(format_args!("{replicas_min} of {replication}"))) }
+            svg role="img" aria-label={ "Each chunk has at least " (replicas_min) " of " (replication) " live copies" } {
+                @for (column, replicas) in chunks.iter().map(live_replicas).enumerate() {
+                    // Draw a chunk without live replicas at full height, so that it stays visible.
+                    @let height = if replicas == 0 { 100 } else { 100 * replicas.min(replication) / replication };
+                    (cell(column, &format!("level {}", tone(replicas).class()), height))
                 }
             }
             @for node in nodes {
-                @let held = chunks.iter().filter(|chunk| chunk.holders.contains(&node)).count();
+                @let held_chunks = chunks.iter().filter(|chunk| chunk.holders.contains(&node)).count();
                 span {
-                    (node_link(NodeName::storage(node))) @if let Some(known) = known(node) { (storage_badge(known)) }
+                    (node_link(NodeName::storage(node)))
+                    @if let Some(info) = context.observation.storage_node(node) { (storage_badge(info)) }
                 }
-                svg role="img" aria-label={ "Has " (held) " of these " (chunks.len()) " chunks" } {
+                svg role="img" aria-label={ "Has " (held_chunks) " of these " (chunks.len()) " chunks" } {
                     @for (column, chunk) in chunks.iter().enumerate() {
                         @if chunk.damaged.contains(&node) { (cell(column, "replica damaged", 100)) }
                         @else if chunk.holders.contains(&node) {
-                            (cell(column, if is_live(node) { "replica" } else { "replica away" }, 100))
+                            (cell(column, if is_live(context, node) { "replica" } else { "replica away" }, 100))
                         }
                     }
                 }
             }
         }
         ul.legend {
-            (key("replica", "Live copy"))
-            (key("replica away", "Copy on a dead node"))
-            (key("replica damaged", "Damaged or missing"))
+            (legend_entry("replica", "Live copy"))
+            (legend_entry("replica away", "Copy on a dead node"))
+            (legend_entry("replica damaged", "Damaged or missing"))
         }
         (pager)
     };
+
     let aside = html! {
         (counted(chunks.len() as u64, "chunk", "chunks")) " of up to " (ByteCount(file.chunk_size.bytes().into()))
         @if chunks.iter().any(|chunk| chunk.coded.is_some()) { ", erasure coded" }
@@ -144,26 +166,34 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
     card("Chunks on nodes", aside, body)
 }
 
+/// Explains a chunk's state, and why each node has or lacks a replica of it.
 fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Markup {
     let rows = html! {
         @for (verdict, node) in chunk.nodes.iter().take(NODES_MAX) {
-            @let known = context.observation.storage_node(*node);
+            @let info = context.observation.storage_node(*node);
             tr {
                 th scope="row" { (node_link(NodeName::storage(*node))) }
-                td.optional { @if let Some(known) = known { (dfs_client::report::words::place(known)) } }
-                td { @if let Some(known) = known { (storage_badge(known)) } }
+                td.optional { @if let Some(info) = info { (dfs_client::report::words::place(info)) } }
+                td { @if let Some(info) = info { (storage_badge(info)) } }
                 td.wide { (capitalised(words::verdict_text(*verdict))) }
             }
         }
     };
     let headings = [("Node", ""), ("Location", "optional"), ("State", ""), ("This chunk", "")];
-    let waits = chunk.waits.map(|reason| ("Waits", html! { (advice(&reason.to_string())) }));
+
     let state = html! { "Chunk " (chunk.chunk) " has " (chunk.live) " of " (chunk.replication) " live copies" };
-    let more = chunk.nodes.len().saturating_sub(NODES_MAX) as u64;
+    let mut summary = vec![("State", state)];
+    if let Some(reason) = chunk.waits {
+        summary.push(("Waits", html! { (advice(&reason.to_string())) }));
+    }
+    summary.push(("What to do", advice(words::next_for_chunk(chunk))));
+
+    let omitted_nodes = chunk.nodes.len().saturating_sub(NODES_MAX) as u64;
+
     let body = html! {
-        (facts([("State", state)].into_iter().chain(waits).chain([("What to do", advice(words::next_for_chunk(chunk)))])))
+        (facts(summary))
         (table("Nodes", &headings, rows))
-        @if more > 0 { p.soft { "And " (grouped(more)) " more." } }
+        @if omitted_nodes > 0 { p.soft { "And " (grouped(omitted_nodes)) " more." } }
     };
     card("Why", "No chunk above is in a worse state than this one", body)
 }

@@ -31,16 +31,18 @@ pub fn title(route: &Route) -> String {
     }
 }
 
-/// Shows the title, the way to it from the root, and the links to the other lists.
+/// Renders the title, its breadcrumbs, and the links to the other lists.
 pub fn heading(context: Context<'_>, route: &Route) -> Markup {
-    let current = match route {
+    let current_list = match route {
         Route::AtRisk => Route::AtRisk,
         Route::Trash { .. } => Route::TRASH,
         Route::Roots | Route::Snapshots { .. } => Route::Roots,
         _ => Route::ROOT,
     };
-    let at_risk = context.observation.report.as_ref().map_or(0, |report| report.summary.repair.files_below);
-    let at_risk = if at_risk > 0 { format!("At risk ({})", grouped(at_risk)) } else { "At risk".to_owned() };
+
+    let files_at_risk = context.observation.report.as_ref().map_or(0, |report| report.summary.repair.files_below);
+    let at_risk =
+        if files_at_risk > 0 { format!("At risk ({})", grouped(files_at_risk)) } else { "At risk".to_owned() };
     let path = subject(route).map(FileName::as_bytes).unwrap_or_default();
     let lists = [
         ("Browse", Route::ROOT),
@@ -49,6 +51,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
         ("Snapshots", Route::Roots),
     ];
     let is_shown = |link: &Route| context.observation.is_observer || *link != Route::AtRisk;
+
     html! {
         div.title {
             div {
@@ -66,17 +69,19 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
             }
             nav.switch aria-label="Lists of files" {
                 @for (text, link) in lists.into_iter().filter(|(_, link)| is_shown(link)) {
-                    a href=(link) aria-current=[(link == current).then_some("true")] { (text) }
+                    a href=(link) aria-current=[(link == current_list).then_some("true")] { (text) }
                 }
             }
         }
     }
 }
 
+/// Renders a path's last component.
 fn base(path: &FileName) -> Markup {
     name(NameBytes::from(path.base()))
 }
 
+/// Renders one page of a directory's entries.
 pub fn directory(route: &Route, page: &EntryPage) -> Markup {
     let rows = html! {
         @for entry in &page.entries {
@@ -102,8 +107,14 @@ pub fn directory(route: &Route, page: &EntryPage) -> Markup {
             }
         }
     };
-    let from = |after| Route::Directory { name: subject(route).cloned(), after };
-    let next = page.entries.last().filter(|_| page.more).map(|last| from(Some(last.text())));
+
+    let page_after = |after| Route::Directory { name: subject(route).cloned(), after };
+    let first_page = Some(page_after(None)).filter(|first| first != route);
+    let next_page = match page.entries.last() {
+        Some(last) if page.more => Some(page_after(Some(last.text()))),
+        _ => None,
+    };
+
     let headings =
         [("Name", ""), ("Size", "number"), ("Copies", "number optional"), ("Modified (UTC)", "number optional")];
     html! {
@@ -113,11 +124,12 @@ pub fn directory(route: &Route, page: &EntryPage) -> Markup {
                 (empty("No files yet", html! { "Upload one with " (command("dfs-cli upload --file FILE")) }))
             }
             @else { (empty("No entries", "The directory is empty, or does not exist.")) }
-            (pager([("First entries", Some(from(None)).filter(|first| first != route)), ("Next entries", next)]))
+            (pager([("First entries", first_page), ("Next entries", next_page)]))
         }
     }
 }
 
+/// Renders the files that lack replicas, from the leader's last report.
 pub fn at_risk(context: Context<'_>) -> Markup {
     let Some(report) = &context.observation.report else { return html! {} };
     let Some(degraded) = &report.degraded else {
@@ -128,22 +140,23 @@ pub fn at_risk(context: Context<'_>) -> Markup {
         let explanation = "Each chunk has all its copies on nodes that are not dead.";
         return context.aged(html! { div.card { (empty("No file is at risk", explanation)) } });
     }
+
     let rows = html! {
         @for file in &degraded.files {
             @let label = name(&file.name);
-            @let live = file.lacking.fewest_live().unwrap_or(file.copies.into());
+            @let live_replicas = file.lacking.fewest_live().unwrap_or(file.copies.into());
             tr {
                 td.wide {
-                    @let is_other = file.reference.as_ref().is_some_and(|reference| reference.name != file.name);
+                    @let has_no_page = file.reference.as_ref().is_some_and(|reference| reference.name != file.name);
                     @match file.kind {
-                        // An older version, a part or a held file has no page.
-                        _ if is_other => span.entry { (Icon::FILE) span { (label) } },
+                        // Do not link an older version, a part or a held file: they have no page.
+                        _ if has_no_page => span.entry { (Icon::FILE) span { (label) } },
                         FileKind::Named => a.entry href=(Route::file(file.name.clone())) { (Icon::FILE) (label) },
                         FileKind::Upload => span.entry { (Icon::FILE) span { (label) " " small { "being uploaded" } } },
                         FileKind::Removed => span.entry { (Icon::FILE) span { (label) " " small { "in the trash" } } },
                     }
                 }
-                td { (Tone::of_copies(live, file.copies).badge(format_args!("{live} of {}", file.copies))) }
+                td { (Tone::of_copies(live_replicas, file.copies).badge(format_args!("{live_replicas} of {}", file.copies))) }
                 td.number.optional { (grouped(file.lacking.total())) }
                 td.number.optional { (grouped(file.lacking.0[0])) }
             }
@@ -155,6 +168,7 @@ pub fn at_risk(context: Context<'_>) -> Markup {
         ("Chunks that lack copies", "number optional"),
         ("Unreadable chunks", "number optional"),
     ];
+
     let body = html! {
         (table("Files at risk", &headings, rows))
         @if degraded.more { p { "More files lack copies. To list all: " (command("dfs-cli fsck")) } }
@@ -162,6 +176,7 @@ pub fn at_risk(context: Context<'_>) -> Markup {
     context.aged(card("Files that lack copies", "Those with the fewest come first", body))
 }
 
+/// Renders one page of the trash, with the command that restores each item.
 pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Markup {
     let span = |milliseconds| rounded(Duration::from_millis(milliseconds));
     let rows = html! {
@@ -185,17 +200,19 @@ pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Markup 
         ("Kept for another", "minor"),
         ("To restore it", ""),
     ];
-    let next = page.next.clone().map(|after| Route::Trash { after: Some(after.into()) });
+
+    let next_page = page.next.clone().map(|after| Route::Trash { after: Some(after.into()) });
     let body = html! {
         @if !page.files.is_empty() { (table("Trash", &headings, rows)) }
-        @else if next.is_none() { (empty("Nothing to restore", "Deleted and replaced files stay here for a while.")) }
-        (pager([("First items", (*route != Route::TRASH).then_some(Route::TRASH)), ("Next items", next)]))
+        @else if next_page.is_none() { (empty("Nothing to restore", "Deleted and replaced files stay here for a while.")) }
+        (pager([("First items", (*route != Route::TRASH).then_some(Route::TRASH)), ("Next items", next_page)]))
     };
+
     let total = context.observation.report.as_ref().map(|report| ByteCount(report.summary.restorable_bytes));
     card("Deleted and replaced files", html! { @if let Some(total) = total { (total) " can be restored" } }, body)
 }
 
-/// Returns a command that restores an item, and replaces nothing.
+/// Returns a command that restores an item without overwriting an existing file.
 fn restoring_command(item: &DeletedFile) -> String {
     let arguments = match (&item.entry, item.reason) {
         (ListEntry::Directory(directory), _) => format!("--recursive {}", option("name", directory.name.as_bytes())),

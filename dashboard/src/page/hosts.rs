@@ -11,6 +11,7 @@ use dfs_core::wire::metadata::{GatewayInfo, MetadataNodeInfo, StorageLoad, Stora
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
+/// The nodes that run on one host.
 #[derive(Default)]
 struct Host<'n> {
     disks: Vec<&'n StorageNodeInfo>,
@@ -18,17 +19,21 @@ struct Host<'n> {
     gateways: Vec<&'n GatewayInfo>,
 }
 
+/// Renders a table with one row for each host.
 pub fn list(nodes: &ClusterNodes) -> Markup {
     let mut hosts: BTreeMap<&str, Host<'_>> = BTreeMap::new();
     for node in &nodes.storage {
         hosts.entry(&node.location.host).or_default().disks.push(node);
     }
-    for (host, node) in nodes.metadata.iter().filter_map(|node| Some((node.host.as_deref()?, node))) {
-        hosts.entry(host).or_default().members.push(node);
+    for node in &nodes.metadata {
+        if let Some(host) = node.host.as_deref() {
+            hosts.entry(host).or_default().members.push(node);
+        }
     }
     for node in &nodes.gateways {
         hosts.entry(&node.host).or_default().gateways.push(node);
     }
+
     let headings = [("Host", ""), ("Disks", ""), ("Fill", "minor"), ("Metadata and S3", "")];
     let rows = html! { @for (name, host) in &hosts { (row(name, host)) } };
     html! { @if !hosts.is_empty() { (card("Hosts", hosts.len().to_string(), table("Hosts", &headings, rows))) } }
@@ -37,30 +42,49 @@ pub fn list(nodes: &ClusterNodes) -> Markup {
 fn row(name: &str, host: &Host<'_>) -> Markup {
     let sum = |bytes: fn(StorageLoad) -> u64| host.disks.iter().filter_map(|disk| disk.load).map(bytes).sum();
     let load = StorageLoad {
-        chunk_bytes: sum(|it| it.chunk_bytes),
-        available_bytes: sum(|it| it.available_bytes),
+        chunk_bytes: sum(|load| load.chunk_bytes),
+        available_bytes: sum(|load| load.available_bytes),
         ..Default::default()
     };
+
     html! {
         tr {
             th scope="row" { (name) }
             td.wrap {
-                @for disk in &host.disks {
-                    @let (node, tone) = (NodeName::storage(disk.address.node), storage_tone(disk));
-                    @let label = disk.disk.as_ref().map_or_else(|| node.to_string(), |it| it.disk.directory.clone());
-                    a href=(Route::Node(node)) {
-                        (tone.badge(if tone == Tone::Good { label } else { format!("{label}: {}", storage_state(disk)) }))
-                    } " "
-                }
+                @for disk in &host.disks { (disk_link(disk)) " " }
             }
             td.minor { @if host.disks.iter().any(|disk| disk.load.is_some()) { (fill(&load)) } }
             td.wrap {
-                @for member in &host.members { div { (node_link(NodeName::metadata(member.address.node))) " " (member_badge(member)) } }
-                @for gateway in &host.gateways {
-                    @let tone = gateway.is_running.map_or(Tone::Muted, |runs| if runs { Tone::Good } else { Tone::Critical });
-                    div title=(gateway.address.address) { "gateway-" (gateway.address.node) " " (tone.badge(gateway_state(gateway))) }
+                @for member in &host.members {
+                    div { (node_link(NodeName::metadata(member.address.node))) " " (member_badge(member)) }
                 }
+                @for gateway in &host.gateways { (gateway_line(gateway)) }
             }
+        }
+    }
+}
+
+/// Renders a disk as a badge that links to its node. Names the state unless it is healthy.
+fn disk_link(node: &StorageNodeInfo) -> Markup {
+    let name = NodeName::storage(node.address.node);
+    let tone = storage_tone(node);
+    let label = node.disk.as_ref().map_or_else(|| name.to_string(), |host_disk| host_disk.disk.directory.clone());
+    let text = if tone == Tone::Good { label } else { format!("{label}: {}", storage_state(node)) };
+
+    html! { a href=(Route::Node(name)) { (tone.badge(text)) } }
+}
+
+/// Renders a gateway's name and state.
+fn gateway_line(gateway: &GatewayInfo) -> Markup {
+    let tone = match gateway.is_running {
+        Some(true) => Tone::Good,
+        Some(false) => Tone::Critical,
+        None => Tone::Muted,
+    };
+
+    html! {
+        div title=(gateway.address.address) {
+            "gateway-" (gateway.address.node) " " (tone.badge(gateway_state(gateway)))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One node: what the leader knows about it, what it reports about itself, and its history.
+//! The page of one node: the leader's view of it, its own report, and its events.
 
 use super::command::{actions, advice, capitalised};
 use super::element::{card, counted, empty, facts, grouped, rounded};
@@ -17,17 +17,19 @@ use std::time::Duration;
 /// Maximum number of events in the history.
 const EVENTS_MAX: usize = 30;
 
-/// `report` is absent if the cluster has no such node.
+/// Renders a node's page. `report` is `None` if the cluster has no such node.
 pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -> Markup {
     let Some(report) = report else {
         let unknown = empty("This node is not known", "It may have been removed.");
         return html! { div.title { h1 { (name) } } (context.outage_notice()) div.card { (unknown) } };
     };
+
     let observation = context.observation;
-    let storage = observation.storage_node(name.id).filter(|_| name.role == Role::Storage);
-    let member = observation.metadata_node(name.id).filter(|_| name.role == Role::Metadata);
+    let storage = if name.role == Role::Storage { observation.storage_node(name.id) } else { None };
+    let member = if name.role == Role::Metadata { observation.metadata_node(name.id) } else { None };
     let history = observation.events.iter().rev().filter(|(_, event)| is_about(&event.decision, name)).take(EVENTS_MAX);
-    let known = storage.map(storage_facts).or_else(|| member.map(|member| member_facts(context, member)));
+
+    let state = storage.map(storage_facts).or_else(|| member.map(|member| member_facts(context, member)));
     let (process, tree) = match &report.description {
         Ok(description) => (process(context, description), supervision_tree(description)),
         Err(cause) => (
@@ -35,6 +37,7 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
             empty("Unknown", "Only the node itself knows its actors."),
         ),
     };
+
     html! {
         div.title {
             h1 { (name) }
@@ -46,7 +49,7 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
         }
         (context.outage_notice())
         div.grid {
-            (context.aged(card("State", "As the leader knows it", known.unwrap_or_else(|| empty("Unknown", "")))))
+            (context.aged(card("State", "As the leader knows it", state.unwrap_or_else(|| empty("Unknown", "")))))
             (card("Process", "As the node reports it", process))
             (card("Supervision tree", "A failed actor is restarted", tree))
             (card("Commands", "", commands(name, storage)))
@@ -55,6 +58,7 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
     }
 }
 
+/// Returns true if a decision concerns this node.
 fn is_about(decision: &Decision, name: NodeName) -> bool {
     match *decision {
         Decision::LeaderElected { leader: node, .. } | Decision::MetadataNodeRemoved { member: node, .. } => {
@@ -65,10 +69,12 @@ fn is_about(decision: &Decision, name: NodeName) -> bool {
     }
 }
 
+/// Renders the time since the leader last heard from a node.
 fn ago(silent_ms: Option<u64>) -> Markup {
     html! { @if let Some(silent_ms) = silent_ms { (span_ms(silent_ms)) " ago" } @else { "none under this leader" } }
 }
 
+/// Renders the leader's view of a storage node.
 fn storage_facts(node: &StorageNodeInfo) -> Markup {
     let mut rows = vec![("Last heartbeat", ago(node.silent_ms))];
     if let Some(load) = &node.load {
@@ -84,10 +90,12 @@ fn storage_facts(node: &StorageNodeInfo) -> Markup {
             ("Transfers", html! { (load.writes) " in, " (load.reads) " out, " (pending) " pending" }),
         ]);
     }
+
     rows.push(("Incarnation", html! { (node.incarnation) }));
     facts(rows)
 }
 
+/// Renders the leader's view of a metadata node.
 fn member_facts(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
     let mut rows = vec![
         ("Term", html! { (node.term) }),
@@ -97,36 +105,46 @@ fn member_facts(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
     if !node.leads {
         rows.extend([("Lag", lag(context, node)), ("Last contact", ago(node.silent_ms))]);
     }
-    rows.extend(node.fault.map(|fault| ("Fault", advice(&format!("it {fault}")))));
+    if let Some(fault) = node.fault {
+        rows.push(("Fault", advice(&format!("it {fault}"))));
+    }
+
     facts(rows)
 }
 
+/// Renders a node's own report about its process.
 fn process(context: Context<'_>, node: &NodeDescription) -> Markup {
-    let ready = if node.ready { Tone::Good.badge("ready") } else { Tone::Warning.badge("not ready") };
+    let readiness = if node.ready { Tone::Good.badge("ready") } else { Tone::Warning.badge("not ready") };
     let mut rows = vec![
-        ("State", ready),
+        ("State", readiness),
         ("Up for", html! { (rounded(Duration::from_millis(node.uptime_ms))) }),
         ("Version", html! { (node.build) }),
         ("Certificate", certificate(node.certificate_expires, context.now)),
     ];
+
     if let Some(usage) = node.process {
         let memory =
             html! { (ByteCount(usage.resident_bytes)) " " small { "at most " (ByteCount(usage.resident_peak_bytes)) } };
         rows.extend([("CPU time", html! { (span_ms(usage.cpu_ms)) }), ("Memory", memory)]);
     }
-    rows.extend(node.metrics.map(|address| ("Metrics", html! { code { "http://" (address) "/metrics" } })));
+    if let Some(address) = node.metrics {
+        rows.push(("Metrics", html! { code { "http://" (address) "/metrics" } }));
+    }
+
     facts(rows)
 }
 
+/// Renders a node's actors with their states and restarts.
 fn supervision_tree(node: &NodeDescription) -> Markup {
     html! {
         b { (node.role) " supervisor" }
         ul.tree {
             @for actor in &node.actors {
                 @let restarts = counted(actor.restarts, "restart", "restarts");
+                @let tone = if actor.running { Tone::Good } else { Tone::Critical };
                 li {
                     span { (actor.name) }
-                    (if actor.running { Tone::Good } else { Tone::Critical }.badge(words::actor_state(actor)))
+                    (tone.badge(words::actor_state(actor)))
                     span.number { @if actor.restarts > 0 { b { (restarts) } } @else { small { (restarts) } } }
                     @if let Some(failure) = words::last_failure(actor) { small { "Failed " (failure) } }
                 }
@@ -135,12 +153,13 @@ fn supervision_tree(node: &NodeDescription) -> Markup {
     }
 }
 
-/// Returns the commands that make sense in the state of the node.
+/// Renders the commands that are useful in the node's current state.
 fn commands(name: NodeName, storage: Option<&StorageNodeInfo>) -> Markup {
     let show = ("Show it in the terminal", format!("dfs-cli nodes {name}"));
     let Some(node) = storage else {
         return actions([show, ("Replace or remove it", "dfs-cli meta --help".to_owned())]);
     };
+
     let mut commands = vec![("Show what depends on it", format!("dfs-cli why {name}")), show];
     let remove = ("Remove it from the cluster", format!("dfs-cli nodes remove {name}"));
     match (node.mode, node.health) {

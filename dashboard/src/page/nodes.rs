@@ -14,7 +14,7 @@ use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{Health, MetadataNodeInfo, NodeMode, StorageLoad, StorageNodeInfo};
 use maud::{Markup, html};
 
-/// Above a longer table, the nodes in trouble are listed too, because they would be hard to find.
+/// A table with more rows than this gets a list of its unhealthy nodes above it.
 const LONG_TABLE_ROWS: usize = 20;
 
 pub fn page(context: Context<'_>) -> Markup {
@@ -29,34 +29,41 @@ pub fn page(context: Context<'_>) -> Markup {
     }
 }
 
-/// Shows the metadata nodes. Without a leader, it shows what each one says about itself.
+/// Renders the table of metadata nodes. Without a leader, uses only their own reports.
 pub fn members(context: Context<'_>) -> Markup {
     let observation = context.observation;
     let rows = html! {
         @for member in &observation.members {
-            @let known = observation.metadata_node(member.name.id).filter(|_| observation.has_leader);
-            @let own = member.description.as_ref().ok();
-            @let index = own.and_then(|own| own.work.log_index).or(known.and_then(|known| known.matched));
+            @let info = if observation.has_leader { observation.metadata_node(member.name.id) } else { None };
+            @let description = member.description.as_ref().ok();
+            @let own_index = description.and_then(|description| description.work.log_index);
+            @let index = own_index.or(info.and_then(|info| info.matched));
             tr {
                 th scope="row" { (node_link(member.name)) }
                 td.wrap {
-                    @if let Some(known) = known { (member_badge(known)) }
+                    @if let Some(info) = info { (member_badge(info)) }
                     @else {
-                        (if own.is_some() { Tone::Notice } else { Tone::Critical }.badge(words::member_state(member)))
+                        @let tone = if description.is_some() { Tone::Notice } else { Tone::Critical };
+                        (tone.badge(words::member_state(member)))
                     }
                 }
-                td.number { @if let Some(known) = known { (lag(context, known)) } @else { (unknown()) } }
+                td.number { @if let Some(info) = info { (lag(context, info)) } @else { (unknown()) } }
                 td.number.optional[observation.has_leader] {
                     @if let Some(index) = index { (grouped(index)) } @else { (unknown()) }
                 }
                 td.minor { (member.address) }
                 td.optional {
-                    (own.map_or_else(unknown, |own| certificate(own.certificate_expires, context.now)))
+                    @if let Some(description) = description {
+                        (certificate(description.certificate_expires, context.now))
+                    } @else {
+                        (unknown())
+                    }
                 }
-                td.optional { @if let Some(own) = own { (own.build) } @else { (unknown()) } }
+                td.optional { @if let Some(description) = description { (description.build) } @else { (unknown()) } }
             }
         }
     };
+
     let headings = [
         ("Node", ""),
         ("State", ""),
@@ -66,6 +73,7 @@ pub fn members(context: Context<'_>) -> Markup {
         ("Certificate", "optional"),
         ("Version", "optional"),
     ];
+
     let aside = match &observation.report {
         Some(report) if observation.has_leader => format!("Raft members in term {}", report.summary.term),
         _ => "What each Raft member says".to_owned(),
@@ -73,38 +81,50 @@ pub fn members(context: Context<'_>) -> Markup {
     card("Metadata nodes", aside, table("Metadata nodes", &headings, rows))
 }
 
+/// Renders the placeholder for an unknown value.
 fn unknown() -> Markup {
     html! { span.soft aria-label="unknown" { "–" } }
 }
 
+/// Renders a metadata node's Raft role, or its problem if it has a critical one.
 pub fn member_badge(node: &MetadataNodeInfo) -> Markup {
-    match node {
-        _ if !node.responds() => Tone::Critical.badge("no response"),
-        _ if node.differs => Tone::Critical.badge("diverged"),
-        _ if node.fault.is_some() || !node.votes => Tone::Warning.badge(member_role(node)),
-        _ => Tone::Good.badge(member_role(node)),
+    if !node.responds() {
+        Tone::Critical.badge("no response")
+    } else if node.differs {
+        Tone::Critical.badge("diverged")
+    } else if node.fault.is_some() || !node.votes {
+        Tone::Warning.badge(member_role(node))
+    } else {
+        Tone::Good.badge(member_role(node))
     }
 }
 
-/// Shows how many log entries a member has less than the member that has the most.
+/// Renders how many log entries a member is behind the most advanced member.
 pub fn lag(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
     let members = context.observation.report.iter().flat_map(|report| &report.nodes.metadata);
-    match node.matched.zip(members.filter_map(|member| member.matched).max()) {
-        Some((own, most)) => html! { (counted(most.saturating_sub(own), "entry", "entries")) },
-        None => unknown(),
+    let highest_index = members.filter_map(|member| member.matched).max();
+
+    match (node.matched, highest_index) {
+        (Some(index), Some(highest_index)) => {
+            html! { (counted(highest_index.saturating_sub(index), "entry", "entries")) }
+        }
+        _ => unknown(),
     }
 }
 
+/// Renders the table of storage nodes, grouped by zone.
 fn storage_nodes(nodes: &[StorageNodeInfo], now: WallTime) -> Markup {
     if nodes.is_empty() {
         return card("Storage nodes", "", empty("No storage nodes", "None has joined the cluster yet."));
     }
-    let mut sorted: Vec<&StorageNodeInfo> = nodes.iter().collect();
-    sorted.sort_by(|a, b| a.location.names().cmp(&b.location.names()));
-    let troubled: Vec<&StorageNodeInfo> =
-        sorted.iter().copied().filter(|node| storage_tone(node) != Tone::Good).collect();
+
+    let mut sorted_nodes: Vec<&StorageNodeInfo> = nodes.iter().collect();
+    sorted_nodes.sort_by(|a, b| a.location.names().cmp(&b.location.names()));
+    let unhealthy_nodes: Vec<&StorageNodeInfo> =
+        sorted_nodes.iter().copied().filter(|node| storage_tone(node) != Tone::Good).collect();
+
     let rows = html! {
-        @for zone in sorted.chunk_by(|a, b| a.location.zone == b.location.zone) {
+        @for zone in sorted_nodes.chunk_by(|a, b| a.location.zone == b.location.zone) {
             @let name = &zone[0].location.zone;
             tr.group {
                 th scope="rowgroup" colspan="8" {
@@ -124,33 +144,39 @@ fn storage_nodes(nodes: &[StorageNodeInfo], now: WallTime) -> Markup {
         ("Certificate", "minor"),
         ("Version", "optional"),
     ];
+
     let body = html! {
-        @if nodes.len() > LONG_TABLE_ROWS && !troubled.is_empty() {
+        @if nodes.len() > LONG_TABLE_ROWS && !unhealthy_nodes.is_empty() {
             p.troubled {
-                @for node in troubled {
+                @for node in unhealthy_nodes {
                     @let name = NodeName::storage(node.address.node);
-                    a href=(Route::Node(name)) { (storage_tone(node).badge(format_args!("{name}: {}", storage_state(node)))) }
+                    a href=(Route::Node(name)) {
+                        (storage_tone(node).badge(format_args!("{name}: {}", storage_state(node))))
+                    }
                 }
             }
         }
         (table("Storage nodes", &headings, rows))
     };
-    card("Storage nodes", alive(&sorted), body)
+    card("Storage nodes", alive(&sorted_nodes), body)
 }
 
+/// Returns text such as `3 of 4 alive`.
 fn alive(nodes: &[&StorageNodeInfo]) -> String {
     format!("{} of {} alive", nodes.iter().filter(|node| node.health == Health::Alive).count(), nodes.len())
 }
 
 fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Markup {
+    // The load is unknown until the node reports it.
     let of_load = |show: &dyn Fn(&StorageLoad) -> Markup| node.load.as_ref().map_or_else(unknown, show);
+
     html! {
         tr {
             th scope="row" { (node_link(NodeName::storage(node.address.node))) }
             td.wrap { (storage_badge(node)) }
             td.optional {
                 @if !node.location.rack.is_empty() { span.soft { (node.location.rack) " / " } } (node.location.host)
-                @if let Some(it) = node.disk.as_ref() { ":" (it.disk.directory) }
+                @if let Some(host_disk) = node.disk.as_ref() { ":" (host_disk.disk.directory) }
             }
             td { (of_load(&fill)) }
             td.number.optional { (of_load(&|load| html! { (ByteCount(load.chunk_bytes)) })) }
@@ -161,6 +187,7 @@ fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Markup {
     }
 }
 
+/// Returns how much attention a storage node needs.
 pub fn storage_tone(node: &StorageNodeInfo) -> Tone {
     let is_impaired = node.slow || node.unreachable.is_some() || node.load.is_some_and(|load| load.refuses_chunks);
     match (node.health, node.mode) {
@@ -176,18 +203,23 @@ pub fn storage_badge(node: &StorageNodeInfo) -> Markup {
     storage_tone(node).badge(storage_state(node))
 }
 
-/// Shows the part of a node's room for chunks that is used.
+/// Renders how full a node is, relative to the space that its chunks can use.
 pub fn fill(load: &StorageLoad) -> Markup {
-    let room = load.chunk_bytes.saturating_add(load.available_bytes);
-    html! { span.fill { (space_bar(load.chunk_bytes, room)) (format!("{:.0} %", percent(load.chunk_bytes, room))) } }
+    let capacity = load.chunk_bytes.saturating_add(load.available_bytes);
+    let label = format!("{:.0} %", percent(load.chunk_bytes, capacity));
+    html! { span.fill { (space_bar(load.chunk_bytes, capacity)) (label) } }
 }
 
 /// Shows the day on which a certificate expires, with a warning if that is soon.
 pub fn certificate(expires: WallTime, now: WallTime) -> Markup {
     let day = utc(expires).split(' ').next().unwrap_or_default().to_owned();
-    match dfs_client::report::moment::remaining(expires, now) {
-        left if left.is_zero() => Tone::Critical.badge(format_args!("expired {day}")),
-        left if left < EXPIRY_WARNING => Tone::Warning.badge(format_args!("until {day}")),
-        _ => html! { "until " (day) },
+    let time_left = dfs_client::report::moment::remaining(expires, now);
+
+    if time_left.is_zero() {
+        Tone::Critical.badge(format_args!("expired {day}"))
+    } else if time_left < EXPIRY_WARNING {
+        Tone::Warning.badge(format_args!("until {day}"))
+    } else {
+        html! { "until " (day) }
     }
 }

@@ -1,9 +1,9 @@
-//! Pages that show nothing of the cluster, and that anybody may see.
+//! The public pages, which reveal nothing about the cluster.
 
 use super::command::command;
 use maud::{DOCTYPE, Markup, html};
 
-/// The first elements in the head of every page.
+/// Renders the `<head>` elements that all pages share.
 pub fn head(title: &str) -> Markup {
     html! {
         meta charset="utf-8";
@@ -14,6 +14,7 @@ pub fn head(title: &str) -> Markup {
     }
 }
 
+/// Renders a page with one message. With `forward_to`, the browser goes there at once.
 fn notice(title: &str, forward_to: Option<&str>, body: Markup) -> Markup {
     html! {
         (DOCTYPE)
@@ -31,11 +32,12 @@ fn notice(title: &str, forward_to: Option<&str>, body: Markup) -> Markup {
     }
 }
 
-/// Sends a browser that has used the token to the first page.
+/// Renders the page that forwards a browser to `home` after it has used the token.
 pub fn entry(home: &str) -> Markup {
     notice("Opening the dashboard", Some(home), html! { a href=(home) { "Continue" } })
 }
 
+/// Renders the page for a browser that has neither a valid token nor a session.
 pub fn stranger() -> Markup {
     let body = html! {
         div { "Each link to the dashboard works once. The terminal in which it runs shows a new one. To start it:" }

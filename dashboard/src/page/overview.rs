@@ -1,4 +1,4 @@
-//! The first page: the verdict with its reasons, and then the figures.
+//! The overview page: the cluster's health, its problems, and its main figures.
 
 use super::chart::{Series, Unit, chart};
 use super::command::{advice, capitalised, command};
@@ -28,6 +28,7 @@ pub fn page(context: Context<'_>) -> Markup {
     }
 }
 
+/// Renders the cluster's overall health, and each problem with its advice.
 fn verdict(diagnosis: &Diagnosis) -> Markup {
     let tone = Tone::from(diagnosis.verdict);
     let meaning = match diagnosis.verdict {
@@ -36,6 +37,7 @@ fn verdict(diagnosis: &Diagnosis) -> Markup {
         Verdict::DataAtRisk => "Some data cannot be read, or one more failure can lose it.",
         Verdict::Unavailable => "The cluster serves no requests, or accepts no uploads.",
     };
+
     html! {
         section class={ "card verdict " (tone.class()) } {
             div { (tone.icon()) div { h1 { (capitalised(&diagnosis.verdict.to_string())) } p { (meaning) } } }
@@ -60,13 +62,14 @@ fn verdict(diagnosis: &Diagnosis) -> Markup {
     }
 }
 
+/// Renders everything below the verdict: tiles, repair, charts, mirrors and events.
 fn figures(context: Context<'_>, report: &LeaderReport) -> Markup {
-    let latest = context.observation.events.iter().rev().take(EVENTS_SHOWN);
+    let latest_events = context.observation.events.iter().rev().take(EVENTS_SHOWN);
     html! {
         div.tiles { (tiles(&report.summary, context.observation.growth.forecast(report.summary.usable.free_bytes))) }
         div.grid { (repair::copies(&report.summary)) (repair::progress(report)) (charts(context)) }
         @if !report.summary.mirrors.is_empty() { (mirrors(&report.summary)) }
-        (card("Latest events", html! { a href=(Route::EVENTS) { "All events" } }, events::list(latest)))
+        (card("Latest events", html! { a href=(Route::EVENTS) { "All events" } }, events::list(latest_events)))
     }
 }
 
@@ -79,15 +82,22 @@ fn mirrors(summary: &ClusterSummary) -> Markup {
     card("Mirrors", command("dfs-cli mirror status"), table("Mirrors", &[("Directory", ""), ("State", "")], rows))
 }
 
+/// Renders one key figure, with a drawing and a note below it.
+fn tile(title: &str, figure: Markup, drawing: Markup, note: Markup) -> Markup {
+    html! { section.card.tile { h2 { (title) } strong { (figure) } (drawing) small { (note) } } }
+}
+
+/// Renders a tile that shows how many nodes of one kind are up.
+fn node_count_tile(title: &str, live_nodes: u32, all_nodes: u32, note: Markup) -> Markup {
+    let tone = if live_nodes < all_nodes { Tone::Warning } else { Tone::Good };
+    let figure = html! { (live_nodes) " " small { "of " (all_nodes) } };
+    tile(title, figure, bar(live_nodes.into(), all_nodes.into(), tone), note)
+}
+
+/// Renders the key figures: usable space, files, storage nodes and metadata nodes.
 fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
-    let tile = |title: &str, figure: Markup, drawing: Markup, note: Markup| {
-        html! { section.card.tile { h2 { (title) } strong { (figure) } (drawing) small { (note) } } }
-    };
-    let share = |part: u32, all: u32| {
-        let tone = if part < all { Tone::Warning } else { Tone::Good };
-        (html! { (part) " " small { "of " (all) } }, bar(part.into(), all.into(), tone))
-    };
-    let (total, free) = (summary.usable.total_bytes, summary.usable.free_bytes);
+    let total = summary.usable.total_bytes;
+    let free = summary.usable.free_bytes;
     let used = total.saturating_sub(free);
     let space_note = html! {
         (ByteCount(used)) " used of " (ByteCount(total))
@@ -95,22 +105,24 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
         @if let Some(node) = summary.usable.limited_by.first() { "; limited by " (node_link(NodeName::storage(*node))) }
         @if let Some(Forecast { full_in, observed }) = forecast {
             br;
-            @if let Some(time) = full_in { "Full in " (rough(time)) " at the rate of the last " } @else { "No growth in the last " }
-            @if observed.as_secs() < 120 { "minute" } @else { (rough(observed)) }
+            @if let Some(time) = full_in { "Full in " (rough_duration(time)) " at the rate of the last " }
+            @else { "No growth in the last " }
+            @if observed.as_secs() < 120 { "minute" } @else { (rough_duration(observed)) }
         }
     };
+
     let files_note = html! {
         (ByteCount(summary.file_bytes)) " in files" br;
         a href=(Route::TRASH) { (ByteCount(summary.restorable_bytes)) " in the trash" }
-        @if *summary.snapshot_bytes > 0 { br; a href=(Route::Roots) { (ByteCount(*summary.snapshot_bytes)) " in snapshots" } }
+        @if *summary.snapshot_bytes > 0 {
+            br; a href=(Route::Roots) { (ByteCount(*summary.snapshot_bytes)) " in snapshots" }
+        }
     };
+
     let [zones, _, hosts] = summary.domains.map(|number| number as u64);
     let storage_note = html! { "On " (counted(hosts, "host", "hosts")) " in " (counted(zones, "zone", "zones")) };
     let leader_note = html! { (node_link(NodeName::metadata(summary.leader.node))) " is the leader" };
-    let (storage, metadata) = (
-        share(summary.storage_alive, summary.storage_nodes),
-        share(summary.metadata_responding, summary.metadata_nodes),
-    );
+
     html! {
         @if summary.storage_alive == 0 {
             (tile("Usable space", html! { "Unknown" }, html! {}, html! { "No storage node is alive" }))
@@ -118,36 +130,53 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
             (tile("Usable space", html! { (ByteCount(free)) " " small { "free" } }, space_bar(used, total), space_note))
         }
         (tile("Files", html! { (grouped(summary.files)) }, html! {}, files_note))
-        (tile("Storage nodes alive", storage.0, storage.1, storage_note))
-        (tile("Metadata nodes up", metadata.0, metadata.1, leader_note))
+        (node_count_tile("Storage nodes alive", summary.storage_alive, summary.storage_nodes, storage_note))
+        (node_count_tile("Metadata nodes up", summary.metadata_responding, summary.metadata_nodes, leader_note))
     }
 }
 
-/// Shows a time in its largest unit.
-fn rough(time: std::time::Duration) -> Markup {
-    let units = [(365 * 86_400, "year", "years"), (86_400, "day", "days"), (3600, "hour", "hours")];
-    let (seconds, one, many) =
-        units.into_iter().find(|unit| time.as_secs() >= 2 * unit.0).unwrap_or((60, "minute", "minutes"));
-    html! { (counted(time.as_secs() / seconds, one, many)) }
+/// Renders a duration in the largest unit that fits into it at least twice, or in minutes.
+fn rough_duration(time: std::time::Duration) -> Markup {
+    let minutes = time.as_secs() / 60;
+    let hours = minutes / 60;
+    let days = hours / 24;
+    let years = days / 365;
+
+    html! {
+        @if years >= 2 { (counted(years, "year", "years")) }
+        @else if days >= 2 { (counted(days, "day", "days")) }
+        @else if hours >= 2 { (counted(hours, "hour", "hours")) }
+        @else { (counted(minutes, "minute", "minutes")) }
+    }
 }
 
-/// Selects one kind of transfers, and has its name.
-type TransferKind = (&'static str, fn(&TrafficRates) -> TransferRate);
+/// A kind of transfer that gets its own line in a chart.
+struct TransferKind {
+    label: &'static str,
+    /// Selects this kind's rate.
+    rate: fn(&TrafficRates) -> TransferRate,
+}
 
+/// Renders the throughput and latency charts for clients and for repair.
 fn charts(context: Context<'_>) -> Markup {
     let draw = |title: &str, unit: Unit, kinds: &[TransferKind]| {
         let value = |rate: TransferRate| match unit {
             Unit::BytesPerSecond => Some(rate.bytes_per_second as u64),
             Unit::Microseconds => rate.latency.map(|latency| latency.as_micros() as u64),
         };
-        let series = kinds.iter().map(|&(label, kind)| Series {
-            label,
-            points: context.observation.traffic.series(context.now, |rates| value(kind(rates))),
+        let series = kinds.iter().map(|kind| Series {
+            label: kind.label,
+            points: context.observation.traffic.series(context.now, |rates| value((kind.rate)(rates))),
         });
         chart(title, unit, &series.collect::<Vec<_>>())
     };
-    let clients: [TransferKind; 2] = [("Write", |rates| rates.writes), ("Read", |rates| rates.reads)];
-    let repair: [TransferKind; 1] = [("Copy", |rates| rates.repairs)];
+
+    let clients = [
+        TransferKind { label: "Write", rate: |rates| rates.writes },
+        TransferKind { label: "Read", rate: |rates| rates.reads },
+    ];
+    let repair = [TransferKind { label: "Copy", rate: |rates| rates.repairs }];
+
     html! {
         (draw("Client throughput", Unit::BytesPerSecond, &clients))
         (draw("Repair throughput", Unit::BytesPerSecond, &repair))

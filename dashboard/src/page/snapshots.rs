@@ -1,4 +1,6 @@
-//! The directories with snapshots, and the snapshots of one of them. Their files are browsed like any others.
+//! The pages that list the directories with snapshots, and one directory's snapshots.
+//!
+//! The ordinary directory pages show the files inside a snapshot.
 
 use super::Context;
 use super::command::{actions, command, quoted};
@@ -14,14 +16,16 @@ use std::cmp::Reverse;
 /// Maximum number of directories on the page.
 const ROOTS_MAX: usize = 200;
 
-/// Shows the directories whose snapshots keep the most.
+/// Renders the directories whose snapshots use the most space.
 pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Markup {
     if roots.is_empty() {
-        let how = html! { "Take one each day with " (command("dfs-cli snapshot schedule DIRECTORY --daily 7")) };
-        return html! { div.card { (empty("No snapshots", how)) } };
+        let suggestion = html! { "Take one each day with " (command("dfs-cli snapshot schedule DIRECTORY --daily 7")) };
+        return html! { div.card { (empty("No snapshots", suggestion)) } };
     }
-    let mut largest = Vec::from_iter(roots);
+
+    let mut largest: Vec<&RootInfo> = roots.iter().collect();
     largest.sort_by_key(|root| Reverse(root.kept_bytes));
+
     let rows = html! {
         @for root in largest.iter().take(ROOTS_MAX) {
             @let route = Route::Snapshots { name: FileName::new(&root.directory).ok() };
@@ -32,8 +36,10 @@ pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Markup {
             }
         }
     };
+
+    let headings = [("Name", ""), ("Schedule", "optional"), ("Only in snapshots", "number")];
     let body = html! {
-        (table("Directories with snapshots", &[("Name", ""), ("Schedule", "optional"), ("Only in snapshots", "number")], rows))
+        (table("Directories with snapshots", &headings, rows))
         @if roots.len() > ROOTS_MAX { p { "To list all: " (command("dfs-cli snapshot list")) } }
     };
     let total = context.observation.report.as_ref().map(|report| ByteCount(*report.summary.snapshot_bytes));
@@ -45,6 +51,7 @@ pub fn list(directory: Option<&FileName>, snapshots: &[SnapshotInfo]) -> Markup 
     let Some(newest) = snapshots.last() else {
         return html! { div.card { (empty("No snapshots", "The directory has none.")) } };
     };
+
     let prefix = directory.map(FileName::prefix).unwrap_or_default();
     let rows = html! {
         @for info in snapshots.iter().rev() {
@@ -59,7 +66,9 @@ pub fn list(directory: Option<&FileName>, snapshots: &[SnapshotInfo]) -> Markup 
                 td.optional {
                     @match &info.author {
                         SnapshotAuthor::Schedule => "the schedule",
-                        SnapshotAuthor::Administrator(user) | SnapshotAuthor::User(user) | SnapshotAuthor::Mirror(user) => (user),
+                        SnapshotAuthor::Administrator(user)
+                        | SnapshotAuthor::User(user)
+                        | SnapshotAuthor::Mirror(user) => (user),
                     }
                 }
                 td.number.optional { (grouped(info.files)) }
@@ -74,13 +83,16 @@ pub fn list(directory: Option<&FileName>, snapshots: &[SnapshotInfo]) -> Markup 
         ("Files", "number optional"),
         ("Size", "number"),
     ];
-    let of_newest = format!("{} {}", quoted(&[b"dfs:/", &prefix[..]].concat()), newest.name);
+
+    let arguments = format!("{} {}", quoted(&[b"dfs:/", &prefix[..]].concat()), newest.name);
     let commands = actions([
-        ("Show what has changed since the newest", format!("dfs-cli snapshot diff {of_newest}")),
-        ("Show what restoring it would undo", format!("dfs-cli snapshot restore {of_newest} --dry-run")),
+        ("Show what has changed since the newest", format!("dfs-cli snapshot diff {arguments}")),
+        ("Show what restoring it would undo", format!("dfs-cli snapshot restore {arguments} --dry-run")),
     ]);
+
+    let aside = counted(snapshots.len() as u64, "snapshot", "snapshots");
     html! {
-        (card("Snapshots", counted(snapshots.len() as u64, "snapshot", "snapshots"), table("Snapshots", &headings, rows)))
+        (card("Snapshots", aside, table("Snapshots", &headings, rows)))
         (card("Commands", "", commands))
     }
 }

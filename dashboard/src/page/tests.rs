@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 const NOW: WallTime = WallTime(1_800_000_000_000);
 
-/// Returns a cluster in trouble with this many storage nodes. All names are `name`.
+/// Returns an unhealthy cluster that uses `name` for every zone, rack, host, disk and file.
 fn observation(storage_nodes: u64, name: &str) -> Observation {
     let location = Location { zone: name.to_owned(), rack: name.to_owned(), host: name.to_owned() };
     let storage = (1..=storage_nodes).map(|node| StorageNodeInfo {
@@ -46,6 +46,7 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         ..storage_node(node)
     });
     let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, None)];
+
     let lacking = LackingChunks([1; 8]);
     let file = DegradedFile {
         name: FileName::new(name).unwrap(),
@@ -54,16 +55,22 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         lacking,
         reference: None.into(),
     };
+
     let address = storage_node(1).address.address;
-    let started = |number| {
-        let (node, start, location) = (NodeId(1), StartKind::Joined, location.clone());
+    let start_event = |number| {
+        let node = NodeId(1);
+        let start = StartKind::Joined;
+        let location = location.clone();
         (number, Event { at: NOW, decision: Decision::StorageNodeStarted { node, start, address, location } })
     };
+
+    // Record 15 minutes of traffic, with a sample every two seconds.
     let mut traffic = TrafficHistory::default();
     for second in (0..900).step_by(2) {
         let sample = TrafficSample { elapsed: Duration::from_secs(second), ..TrafficSample::default() };
         traffic.record(WallTime(NOW.0 - 900_000 + second * 1000), Some(sample));
     }
+
     let summary = summary().diagnosed();
     let gateways = vec![GatewayInfo {
         address: storage_node(7).address,
@@ -71,9 +78,11 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         is_running: Some(false),
         is_excused: false,
     }];
+
     let mut growth = Growth::default();
     growth.record(WallTime(NOW.0 - 3_600_000), 0);
     growth.record(NOW, 1 << 20);
+
     Observation {
         growth,
         at: NOW,
@@ -81,7 +90,7 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         has_leader: true,
         is_observer: true,
         members: vec![report("metadata-1"), no_report("metadata-2")],
-        events: Arc::new((0..10_000).map(started).collect()),
+        events: Arc::new((0..10_000).map(start_event).collect()),
         traffic,
         report: Some(Arc::new(LeaderReport {
             at: NOW,
@@ -92,15 +101,15 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
     }
 }
 
-/// Returns every kind of page with its lookup. All names are `name`.
+/// Returns the route and lookup of every kind of page, using `name` for files and users.
 fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     let path = FileName::new(format!("{name}/{name}")).unwrap();
     let file = file_info(&format!("{name}/{name}"), 1 << 40);
     let entries = vec![ListEntry::File(file.clone()), ListEntry::Directory(directory_info(name, 1))];
-    let deleted = |entry: &ListEntry| {
+
+    let trash_items = |entry: &ListEntry| {
         [RemovalReason::Deleted, RemovalReason::Overwritten].map(|reason| DeletedFile {
             written_ms: Default::default(),
-
             entry: entry.clone(),
             operation: OperationId(1),
             number: 1,
@@ -109,13 +118,16 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
             left_ms: 1,
         })
     };
-    let trash = DeletedPage { files: entries.iter().flat_map(deleted).collect(), next: Some(name.into()) };
+    let trash = DeletedPage { files: entries.iter().flat_map(trash_items).collect(), next: Some(name.into()) };
+
     let chunk = |index: u32| {
-        let (holders, damaged) = (vec![NodeId(1), NodeId(2)], vec![NodeId(3)]);
+        let holders = vec![NodeId(1), NodeId(2)];
+        let damaged = vec![NodeId(3)];
         MappedChunk { blob: BlobNumber(1), index: ChunkIndex(index), offset: 0, holders, damaged, coded: None }
     };
     let map = ChunkMap { file, bytes: 0..1 << 30, chunks: (0..256).map(chunk).collect(), worst: None };
-    let node = |name: &str| (Route::Node(name.parse().unwrap()), Subject::Node(Box::new(report(name))));
+    let node_page = |name: &str| (Route::Node(name.parse().unwrap()), Subject::Node(Box::new(report(name))));
+
     let usage = |stored_bytes| Usage {
         unnamed: None.into(),
         inode: file_info("a", 0).inode,
@@ -125,20 +137,21 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         stored_bytes,
         quota: Quota::default(),
     };
-    let (used, none) = (QuotaAmount { bytes: 95, files: 1 }, QuotaAmount::default());
+    let used = QuotaAmount { bytes: 95, files: 1 };
     let quota = Quota { bytes: Some(100), files: Some(9) };
-    let full = QuotaInfo {
+    let quota_info = QuotaInfo {
         unused_bytes: Default::default(),
         user: Default::default(),
         inode: usage(0).inode,
         directory: name.into(),
         quota,
         used,
-        reserved: none,
-        trash: none,
+        reserved: QuotaAmount::default(),
+        trash: QuotaAmount::default(),
     };
     let largest = vec![(path.clone(), usage(1 << 60)), (path.clone(), usage(1)), (path.clone(), usage(0))];
-    let usage = UsageMap { total: Some(usage(u64::MAX)), largest, quotas: vec![full], is_partial: true };
+    let usage = UsageMap { total: Some(usage(u64::MAX)), largest, quotas: vec![quota_info], is_partial: true };
+
     let root = RootInfo {
         inode: InodeId(2),
         directory: name.into(),
@@ -157,7 +170,8 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         files: 1,
         bytes: 1,
     };
-    let looked_up = [
+
+    let file_pages = [
         (Route::Roots, Subject::Roots(vec![root; 1000])),
         (Route::Snapshots { name: Some(path.clone()) }, Subject::Snapshots(vec![snapshot])),
         (Route::Usage { name: Some(path.clone()) }, Subject::Usage(usage)),
@@ -165,38 +179,41 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         (Route::file(path), Subject::File(Box::new(map))),
         (Route::TRASH, Subject::Trash(trash)),
     ];
-    let looked_up = looked_up.into_iter().chain(["storage-1", "storage-2", "storage-3", "metadata-2"].map(node));
-    let looked_up = looked_up.map(|(route, subject)| (route, Some(Lookup { at: NOW, subject: Ok(subject) })));
-    [Route::Overview, Route::Nodes, Route::AtRisk, Route::EVENTS]
-        .map(|route| (route, None))
-        .into_iter()
-        .chain(looked_up)
-        .collect()
+    let node_pages = ["storage-1", "storage-2", "storage-3", "metadata-2"].map(node_page);
+
+    let mut pages = vec![(Route::Overview, None), (Route::Nodes, None), (Route::AtRisk, None), (Route::EVENTS, None)];
+    for (route, subject) in file_pages.into_iter().chain(node_pages) {
+        pages.push((route, Some(Lookup { at: NOW, subject: Ok(subject) })));
+    }
+    pages
 }
 
-fn shown(observation: &Observation, (route, lookup): &(Route, Option<Lookup>)) -> String {
-    render(Context { observation, now: WallTime(NOW.0 + 42_000) }, route, lookup.as_ref()).into_string()
+/// Renders a page 42 seconds after [`NOW`].
+fn html_of(observation: &Observation, route: &Route, lookup: Option<&Lookup>) -> String {
+    render(Context { observation, now: WallTime(NOW.0 + 42_000) }, route, lookup).into_string()
 }
 
 #[test]
 fn no_name_of_a_file_or_zone_becomes_markup() {
     let name = "\"'><script>alert(1)";
     let observation = observation(3, name);
-    for page in pages(name) {
-        let html = shown(&observation, &page);
-        assert_eq!(html.matches("<script").count(), 1, "{}: {html}", page.0);
-        assert!(!html.contains(" style="), "the content security policy forbids inline styles: {}", page.0);
-        let has_names = page.0 != Route::Node("metadata-2".parse().unwrap());
-        assert_eq!(html.contains("&lt;script&gt;alert(1)"), has_names, "{}", page.0);
+
+    for (route, lookup) in pages(name) {
+        let html = html_of(&observation, &route, lookup.as_ref());
+        assert_eq!(html.matches("<script").count(), 1, "{route}: {html}");
+        assert!(!html.contains(" style="), "the content security policy forbids inline styles: {route}");
+
+        let has_names = route != Route::Node("metadata-2".parse().unwrap());
+        assert_eq!(html.contains("&lt;script&gt;alert(1)"), has_names, "{route}");
     }
 }
 
 #[test]
 fn hosts_are_shown_with_their_disks_and_gateways_and_the_overview_says_when_the_cluster_is_full() {
     let observation = observation(3, "h4");
-    let all = [Route::Overview, Route::Nodes].map(|route| shown(&observation, &(route, None))).concat();
+    let html = [Route::Overview, Route::Nodes].map(|route| html_of(&observation, &route, None)).concat();
     for part in ["<th scope=\"row\">h4</th>", "/mnt/h41", "/mnt/h42: ", "gateway-7", "ull in "] {
-        assert!(all.contains(part), "{part}: {all}");
+        assert!(html.contains(part), "{part}: {html}");
     }
 }
 
@@ -204,9 +221,10 @@ fn hosts_are_shown_with_their_disks_and_gateways_and_the_overview_says_when_the_
 #[test]
 fn every_command_to_copy_is_listed() {
     let observation = observation(3, "-a");
-    let all: String = pages("-a").iter().map(|page| shown(&observation, page)).collect();
+    let html: String =
+        pages("-a").iter().map(|(route, lookup)| html_of(&observation, route, lookup.as_ref())).collect();
     let commands: Vec<&str> =
-        all.split("class=\"command\"><code>").skip(1).filter_map(|rest| rest.split('<').next()).collect();
+        html.split("class=\"command\"><code>").skip(1).filter_map(|rest| rest.split('<').next()).collect();
     assert!(commands.len() > 20, "{commands:?}");
 
     let list = BTreeSet::from_iter(include_str!("tests/commands.txt").lines());
@@ -216,23 +234,25 @@ fn every_command_to_copy_is_listed() {
 #[test]
 fn without_a_leader_every_page_shows_its_last_data_with_their_age() {
     let outage = Observation { has_leader: false, ..observation(3, "a") };
-    for page in pages("a") {
-        let html = shown(&outage, &page);
-        assert!(html.contains("Grey figures are 42 s old") && html.contains("class=\"stack old\""), "{}", page.0);
-        let html = shown(&Observation { report: None, ..outage.clone() }, &(page.0, None));
+    for (route, lookup) in pages("a") {
+        let html = html_of(&outage, &route, lookup.as_ref());
+        assert!(html.contains("Grey figures are 42 s old") && html.contains("class=\"stack old\""), "{route}");
+
+        let html = html_of(&Observation { report: None, ..outage.clone() }, &route, None);
         assert!(html.contains("Only a leader knows"), "{html}");
     }
 }
 
 #[test]
 fn a_user_who_is_no_observer_sees_only_its_files() {
-    let restricted = Observation { is_observer: false, report: None, members: Vec::new(), ..observation(3, "a") };
+    let user_view = Observation { is_observer: false, report: None, members: Vec::new(), ..observation(3, "a") };
     let details = Lookup { at: NOW, subject: Ok(Subject::FileDetails(Box::new(file_info("a/a", 1)))) };
-    let others = pages("a").into_iter().filter(|(route, _)| !matches!(route, Route::File { .. }));
-    for page in others.chain([(Route::file("a/a".parse().unwrap()), Some(details))]) {
-        let html = shown(&restricted, &page);
+    let other_pages = pages("a").into_iter().filter(|(route, _)| !matches!(route, Route::File { .. }));
+
+    for (route, lookup) in other_pages.chain([(Route::file("a/a".parse().unwrap()), Some(details))]) {
+        let html = html_of(&user_view, &route, lookup.as_ref());
         let has_files = matches!(
-            page.0,
+            route,
             Route::Directory { .. }
                 | Route::File { .. }
                 | Route::Trash { .. }
@@ -240,24 +260,27 @@ fn a_user_who_is_no_observer_sees_only_its_files() {
                 | Route::Roots
                 | Route::Snapshots { .. }
         );
-        assert_eq!(html.contains("Browse your files"), !has_files, "{}", page.0);
-        // The lookups of this test are old enough for that notice.
+
+        assert_eq!(html.contains("Browse your files"), !has_files, "{route}");
+        // Pages with files may show the notice about a missing leader, because their lookups are 42 seconds old.
         assert!(has_files || !html.contains("No metadata leader"), "{html}");
         assert!(!["storage-", ">Nodes<", "At risk"].iter().any(|text| html.contains(text)), "{html}");
     }
 }
 
-/// Measures the CPU time of this thread, which does not depend on the load of the machine.
+/// Measures this thread's CPU time, which does not depend on the machine's load.
 #[test]
 fn a_page_of_a_thousand_nodes_takes_at_most_200_ms() {
     let observation = observation(1000, "a");
-    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
-    for page in pages("a") {
-        let before = used();
-        let html = shown(&observation, &page);
-        let took = used() - before;
-        println!("{}: {took:?}, {} bytes", page.0, html.len());
-        assert!(took < Duration::from_millis(200), "{} took {took:?}", page.0);
-        assert_eq!(html.contains("storage-1000"), page.0 == Route::Nodes);
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+
+    for (route, lookup) in pages("a") {
+        let start = cpu_time();
+        let html = html_of(&observation, &route, lookup.as_ref());
+        let render_time = cpu_time() - start;
+
+        println!("{route}: {render_time:?}, {} bytes", html.len());
+        assert!(render_time < Duration::from_millis(200), "{route} took {render_time:?}");
+        assert_eq!(html.contains("storage-1000"), route == Route::Nodes);
     }
 }

@@ -17,16 +17,16 @@ pub enum Tone {
 }
 
 impl Tone {
-    /// Returns the tone of a chunk that has `live` of the `wanted` copies.
-    pub fn of_copies(live: usize, wanted: u8) -> Tone {
-        match live {
+    /// Returns the tone of a chunk that has `live_replicas`, and should have `replication`.
+    pub fn of_copies(live_replicas: usize, replication: u8) -> Tone {
+        match live_replicas {
             0 => Tone::Critical,
-            _ if live < wanted.into() => Tone::Warning,
+            _ if live_replicas < replication.into() => Tone::Warning,
             _ => Tone::Good,
         }
     }
 
-    /// Returns the class that sets the colours.
+    /// Returns the CSS class that sets the colours.
     pub fn class(self) -> &'static str {
         match self {
             Tone::Good => "good",
@@ -47,7 +47,7 @@ impl Tone {
         })
     }
 
-    /// Shows a state in words, after the icon.
+    /// Renders `text` as a coloured label with this tone's icon.
     pub fn badge(self, text: impl Display) -> Markup {
         html! { span class={ "badge " (self.class()) } { (self.icon()) (text.to_string()) } }
     }

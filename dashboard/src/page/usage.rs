@@ -1,4 +1,4 @@
-//! The page of usage: a picture of the directories in one directory, their figures, and the fullest quotas.
+//! The usage page: a treemap and a table of one directory's subdirectories, and the fullest quotas.
 
 use super::command::command;
 use super::element::{banner, bar, card, counted, empty, grouped, name, parents, percent, table};
@@ -11,18 +11,20 @@ use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{Quota, QuotaInfo, Usage};
 use maud::{Markup, html};
 
-/// The picture in pixels on a wide screen. It is stretched to the width of the page.
+/// The treemap's size in pixels on a wide screen. It is stretched to the page's width.
 const PICTURE: Tile = Tile { x: 0.0, y: 0.0, width: 1000.0, height: 340.0 };
-/// The smallest width and height of a tile with a label, in the units of [`PICTURE`].
-const LABELLED_MIN: (f64, f64) = (70.0, 46.0);
-/// Number of the colours of tiles in the stylesheet.
+/// Minimum width of a tile that gets a label, in the units of [`PICTURE`].
+const LABELLED_WIDTH_MIN: f64 = 70.0;
+/// Minimum height of a tile that gets a label.
+const LABELLED_HEIGHT_MIN: f64 = 46.0;
+/// Number of tile colours in the stylesheet.
 const SHADES: usize = 4;
 
 pub fn title(directory: Option<&FileName>) -> String {
     directory.map_or("Usage".to_owned(), |directory| base(directory).to_string())
 }
 
-/// Shows the title, and the way to it from the root.
+/// Renders the title and its breadcrumbs.
 pub fn heading(directory: Option<&FileName>) -> Markup {
     let path = directory.map(FileName::as_bytes).unwrap_or_default();
     html! {
@@ -44,14 +46,18 @@ pub fn heading(directory: Option<&FileName>) -> Markup {
 
 pub fn page(map: &UsageMap) -> Markup {
     let nearly_full = map.quotas.iter().filter(|info| info.is_nearly_full()).count() as u64;
-    let least = if nearly_full == map.quotas.len() as u64 && nearly_full > 1 { "At least " } else { "" };
+
+    // The map holds only the fullest quotas. If all of them are nearly full, there may be more.
+    let qualifier = if nearly_full == map.quotas.len() as u64 && nearly_full > 1 { "At least " } else { "" };
+    let warning = html! { b { (qualifier) (counted(nearly_full, "quota is", "quotas are")) " nearly full." } };
+
     html! {
-        @if nearly_full > 0 {
-            (banner(Tone::Warning, html! { b { (least) (counted(nearly_full, "quota is", "quotas are")) " nearly full." } }))
-        }
+        @if nearly_full > 0 { (banner(Tone::Warning, warning)) }
         @if let Some(total) = &map.total { (directories(total, &map.largest)) }
         (quotas(&map.quotas))
-        @if map.is_partial { p.soft { "There are too many directories to compare all. See " (command("dfs-cli du --depth 1")) } }
+        @if map.is_partial {
+            p.soft { "There are too many directories to compare all. See " (command("dfs-cli du --depth 1")) }
+        }
     }
 }
 
@@ -59,10 +65,12 @@ fn base(directory: &FileName) -> NameBytes {
     directory.base().into()
 }
 
+/// Returns the route to a directory's usage page.
 fn link(directory: &FileName) -> Route {
     Route::Usage { name: Some(directory.clone()) }
 }
 
+/// Renders the largest subdirectories as a treemap and a table.
 fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
     let rows = html! {
         @for (directory, usage) in largest {
@@ -82,6 +90,7 @@ fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
         ("Files", "number optional"),
         ("Quota", "minor"),
     ];
+
     let body = html! {
         @if total.stored_bytes > 0 { (picture(total, largest)) }
         @else { (empty("Nothing is stored here", "Deleted files and unfinished uploads are not shown.")) }
@@ -92,29 +101,35 @@ fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
     card("Stored bytes by directory", sums, body)
 }
 
+/// Renders `part` of `whole` as a bar with its percentage.
 fn share(part: u64, whole: u64) -> Markup {
     html! { span.fill { (bar(part, whole, Tone::Notice)) small { (format!("{:.0} %", percent(part, whole))) } } }
 }
 
-/// Draws one tile for each directory, and one for the files and the smaller directories.
+/// Draws a treemap with a tile for each of the largest directories, and one for the rest.
 fn picture(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
     let mut parts: Vec<_> = largest.iter().map(|(directory, usage)| (Some(directory), usage.stored_bytes)).collect();
+
+    // Insert the rest as an unnamed part, keeping the parts in descending order.
     let rest = parts.iter().fold(total.stored_bytes, |rest, (_, bytes)| rest.saturating_sub(*bytes));
     parts.insert(parts.partition_point(|(_, bytes)| *bytes >= rest), (None, rest));
     parts.retain(|(_, bytes)| *bytes > 0);
+
     let weights: Vec<u64> = parts.iter().map(|(_, bytes)| *bytes).collect();
-    let across = |length: f64| format!("{:.2}%", 100.0 * length / PICTURE.width);
-    let down = |length: f64| format!("{:.2}%", 100.0 * length / PICTURE.height);
+    let x_percent = |length: f64| format!("{:.2}%", 100.0 * length / PICTURE.width);
+    let y_percent = |length: f64| format!("{:.2}%", 100.0 * length / PICTURE.height);
+
     html! {
         svg.treemap role="group" aria-label="Stored bytes by directory" {
-            @for (place, (tile, (directory, bytes))) in tiles(&weights, PICTURE).into_iter().zip(parts).enumerate() {
+            @for (index, (tile, (directory, bytes))) in tiles(&weights, PICTURE).into_iter().zip(parts).enumerate() {
                 @let label = directory.map_or("Other files".to_owned(), |directory| base(directory).to_string());
-                @let class = directory.map_or("rest".to_owned(), |_| format!("shade{}", place % SHADES));
+                @let class = directory.map_or("rest".to_owned(), |_| format!("shade{}", index % SHADES));
                 a href=[directory.map(link)] class=(class) {
                     title { (label) ": " (ByteCount(bytes)) }
-                    svg x=(across(tile.x)) y=(down(tile.y)) width=(across(tile.width)) height=(down(tile.height)) {
+                    svg x=(x_percent(tile.x)) y=(y_percent(tile.y))
+                        width=(x_percent(tile.width)) height=(y_percent(tile.height)) {
                         rect width="100%" height="100%" rx="6" {}
-                        @if tile.width >= LABELLED_MIN.0 && tile.height >= LABELLED_MIN.1 {
+                        @if tile.width >= LABELLED_WIDTH_MIN && tile.height >= LABELLED_HEIGHT_MIN {
                             text.label x="10" y="21" { (label) }
                             text x="10" y="38" { (ByteCount(bytes)) }
                         }
@@ -125,6 +140,7 @@ fn picture(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
     }
 }
 
+/// Renders a table of quotas and how much of each is used.
 fn quotas(quotas: &[QuotaInfo]) -> Markup {
     let rows = html! {
         @for info in quotas {
@@ -136,17 +152,22 @@ fn quotas(quotas: &[QuotaInfo]) -> Markup {
             };
             tr {
                 th.wrap scope="row" {
-                    a.entry href=(Route::Usage { name: directory }) { (Icon::DIRECTORY) (name(format!("{}/", info.directory))) }
+                    a.entry href=(Route::Usage { name: directory }) {
+                        (Icon::DIRECTORY) (name(format!("{}/", info.directory)))
+                    }
                 }
                 td { span.fill { (bar(info.percent(), 100, tone)) small { (info.percent()) " %" } } }
                 td.optional {
-                    @if tone == Tone::Critical { (tone.badge("Full")) } @else if tone == Tone::Warning { (tone.badge("Nearly full")) }
+                    @if tone == Tone::Critical { (tone.badge("Full")) }
+                    @else if tone == Tone::Warning { (tone.badge("Nearly full")) }
                 }
                 td.number.optional {
-                    (ByteCount(info.used.bytes)) @if let Some(limit) = info.quota.bytes { small { " of " (ByteCount(limit)) } }
+                    (ByteCount(info.used.bytes))
+                    @if let Some(limit) = info.quota.bytes { small { " of " (ByteCount(limit)) } }
                 }
                 td.number.optional {
-                    (grouped(info.used.files)) @if let Some(limit) = info.quota.files { small { " of " (grouped(limit)) } }
+                    (grouped(info.used.files))
+                    @if let Some(limit) = info.quota.files { small { " of " (grouped(limit)) } }
                 }
                 td.number.minor { (ByteCount(info.reserved.bytes)) }
             }
@@ -160,6 +181,7 @@ fn quotas(quotas: &[QuotaInfo]) -> Markup {
         ("Files", "number optional"),
         ("Reserved by uploads", "number minor"),
     ];
+
     let body = html! {
         @if !quotas.is_empty() {
             (table("Quotas", &headings, rows))

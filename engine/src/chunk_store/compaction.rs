@@ -8,7 +8,7 @@ use super::index::IndexedRecord;
 use super::reader::ChunkReader;
 use super::record::Position;
 use super::records::StoredRecords;
-use super::scan::{Found, Scan};
+use super::scan::{Scan, ScanItem};
 use super::writer::ChunkWriter;
 use super::{StoreError, scope_blocking};
 use std::collections::BTreeMap;
@@ -24,25 +24,37 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum speed at which records are moved, in bytes per second.
 const BYTES_PER_SECOND: u64 = 32 * 1024 * 1024;
 
-/// Minimum size of the last segment at which it can end early, in bytes.
+/// Compaction closes a mostly unused last segment only if it has at least this many bytes.
 const TAIL_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
-/// Segments that cannot be emptied now, each with its used bytes. They are looked at again when that number changes.
+/// The used bytes of each segment that cannot be emptied now, by segment number.
+///
+/// Compaction retries such a segment when its used bytes change.
 pub type StuckSegments = BTreeMap<u32, u64>;
+
+/// A mostly unused segment. Candidates are ordered by their used bytes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    used_bytes: u64,
+    number: u32,
+}
 
 /// Background task of a chunk store: moves the records out of segments that are mostly unused.
 pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
     let mut stuck = StuckSegments::new();
     let mut has_probed = false;
+
     loop {
         sleep(INTERVAL).await;
         let Some(workers) = workers.upgrade() else { return pending().await };
         let stored = &workers.stored;
+
         if !has_probed {
-            let probing = stored.clone();
-            let probed = scope_blocking(&stored.scope, move || probing.segments.probe_holes().map_err(unreadable));
-            has_probed = probed.await.is_ok();
+            let job_records = stored.clone();
+            let probe = scope_blocking(&stored.scope, move || job_records.segments.probe_holes().map_err(unreadable));
+            has_probed = probe.await.is_ok();
         }
+
         if stored.segments.keeps_holes()
             && let Err(error) = compact_next(&workers, &mut stuck).await
         {
@@ -51,27 +63,33 @@ pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
     }
 }
 
-/// Moves the records out of the least used segment, if they use less than half of it and there is room for them. Returns
-/// false if there is no such segment.
+/// Moves the records out of the least used segment, if they fill less than half of it.
+///
+/// Returns false if there is no such segment. Fails if the disk has no free space for the records.
 pub async fn compact_next(workers: &Arc<WriteWorkers>, stuck: &mut StuckSegments) -> Result<bool, StoreError> {
     let stored = &workers.stored;
-    let (finding, skipped) = (stored.clone(), stuck.clone());
-    let find = move || least_used_segment(&finding, &skipped);
-    let Some((number, used)) = scope_blocking(&stored.scope, find).await? else { return Ok(false) };
-    // Until the records have moved, the segment is not tried again.
-    stuck.insert(number, used);
-    let reading = stored.clone();
-    let records = scope_blocking(&stored.scope, move || records_in(&reading, number)).await?;
-    let bytes: u64 = records.iter().map(|record| record.location.layout.record_length).sum();
-    // Moving the others frees nothing if one record is damaged and has to stay.
-    if bytes < used {
+    let job_records = stored.clone();
+    let stuck_segments = stuck.clone();
+    let find = move || least_used_segment(&job_records, &stuck_segments);
+    let Some(Candidate { used_bytes, number }) = scope_blocking(&stored.scope, find).await? else { return Ok(false) };
+
+    // Mark the segment as stuck, so that it is not picked again unless its used bytes change.
+    stuck.insert(number, used_bytes);
+    let job_records = stored.clone();
+    let records = scope_blocking(&stored.scope, move || records_in(&job_records, number)).await?;
+    let movable_bytes: u64 = records.iter().map(|record| record.location.layout.record_length).sum();
+
+    // A damaged record cannot move and keeps the file alive, so moving the rest would free nothing.
+    if movable_bytes < used_bytes {
         return Ok(true);
     }
-    // The old place becomes free only when all records have moved.
-    if !stored.allocator.space.has_space(bytes, true) {
+
+    // All records must fit at once, because the old file is removed only after the last has moved.
+    if !stored.allocator.space.has_space(movable_bytes, true) {
         stuck.remove(&number);
         return Err(StoreError::Full);
     }
+
     tracing::info!(segment = number, records = records.len(), "moving the records of a segment that is mostly unused");
     for record in records {
         match move_record(workers, &record).await {
@@ -82,35 +100,50 @@ pub async fn compact_next(workers: &Arc<WriteWorkers>, stuck: &mut StuckSegments
                 return Err(error);
             }
         }
+
+        // Limit the rate, to leave disk bandwidth for clients.
         sleep(Duration::from_secs(record.location.layout.record_length) / BYTES_PER_SECOND as u32).await;
     }
+
     Ok(true)
 }
 
-/// Writes a record again.
+/// Moves a record by copying it to the tail. The new record replaces the old one.
 async fn move_record(workers: &Arc<WriteWorkers>, record: &IndexedRecord) -> Result<(), StoreError> {
     let stored = &workers.stored;
     let IndexedRecord { key, location } = *record;
     let Some(claim) = stored.claims.claim(key) else { return Err(StoreError::WriteInProgress) };
-    let (opening, workers, now) = (stored.clone(), workers.clone(), Instant::now());
+
+    let job_records = stored.clone();
+    let workers = workers.clone();
+    let now = Instant::now();
     let open = move || {
-        let reader = ChunkReader::open(opening.clone(), key)?;
-        let present = opening.index.get(&key).map_err(|error| opening.health.fail(&error, "read the index"))?;
-        if present != Some(location) {
+        let reader = ChunkReader::open(job_records.clone(), key)?;
+
+        // The record may have been deleted, replaced or found damaged since the scan.
+        let current_location =
+            job_records.index.get(&key).map_err(|error| job_records.health.fail(&error, "read the index"))?;
+        if current_location != Some(location) {
             return Err(StoreError::Missing);
         }
-        if opening.damaged.contains(&key, &location) {
+        if job_records.damaged.contains(&key, &location) {
             return Err(StoreError::Damaged);
         }
-        Ok((reader, ChunkWriter::reserve(&workers, claim, location.layout.payload_length, present, true, now)?))
+
+        let length = location.layout.payload_length;
+        let writer = ChunkWriter::reserve(&workers, claim, length, current_location, true, now)?;
+        Ok((reader, writer))
     };
     let (reader, mut writer) = scope_blocking(&stored.scope, open).await?;
-    let (mut from, length) = (0, location.layout.payload_length);
-    while from < length {
-        let piece = reader.read(from, length).await?;
-        from += piece.len() as u32;
+
+    let mut offset = 0;
+    let length = location.layout.payload_length;
+    while offset < length {
+        let piece = reader.read(offset, length).await?;
+        offset += piece.len() as u32;
         writer.write(piece).await?;
     }
+
     writer.seal(reader.sums()).await
 }
 
@@ -122,45 +155,54 @@ fn is_mostly_unused(used: u64, length: u64) -> bool {
     used.saturating_mul(2) < length
 }
 
-/// Returns the segment with the fewest used bytes, if they are less than half of it, and the number of these bytes.
-/// Leaves out segments with unfinished records, and those in `stuck`. Blocks the thread.
-fn least_used_segment(stored: &StoredRecords, stuck: &StuckSegments) -> Result<Option<(u32, u64)>, StoreError> {
-    let end = stored.settled().segment;
+/// Returns the segment with the fewest used bytes among those that are less than half used.
+///
+/// Skips `stuck` segments, and segments that may have unfinished records. Blocks the thread.
+fn least_used_segment(stored: &StoredRecords, stuck: &StuckSegments) -> Result<Option<Candidate>, StoreError> {
+    let first_unsettled = stored.settled().segment;
     let uses = stored.index.segment_uses().map_err(|error| stored.health.fail(&error, "read the index"))?;
-    let uses: BTreeMap<u32, u64> = uses.into_iter().map(|(number, used)| (number, used.bytes)).collect();
+
     let mut candidates = Vec::new();
-    for (number, used) in uses.iter().filter(|(number, used)| **number < end && stuck.get(number) != Some(*used)) {
+    for (&number, usage) in &uses {
+        if number >= first_unsettled || stuck.get(&number) == Some(&usage.bytes) {
+            continue;
+        }
+
         // If the file is missing, its chunks are lost and cannot move.
-        let length = stored.segments.get(*number).and_then(|segment| segment.file.length()).unwrap_or(0);
-        if is_mostly_unused(*used, length) {
-            candidates.push((*used, *number));
+        let length = stored.segments.get(number).and_then(|segment| segment.file.length()).unwrap_or(0);
+        if is_mostly_unused(usage.bytes, length) {
+            candidates.push(Candidate { used_bytes: usage.bytes, number });
         }
     }
-    // The last segment is next once it has ended.
+
+    // Close the last segment if it is mostly unused, so that a later round can compact it.
     let mut tail = stored.allocator.tail.lock();
     let Position { segment, offset } = tail.position();
-    if offset >= TAIL_BYTES_MIN && uses.get(&segment).is_some_and(|used| is_mostly_unused(*used, offset)) {
+    if offset >= TAIL_BYTES_MIN && uses.get(&segment).is_some_and(|usage| is_mostly_unused(usage.bytes, offset)) {
         tail.end_segment();
     }
-    Ok(candidates.into_iter().min().map(|(used, number)| (number, used)))
+
+    Ok(candidates.into_iter().min())
 }
 
-/// Returns the indexed records of a segment. Blocks the thread.
+/// Returns a segment's records that are indexed and undamaged. Blocks the thread.
 fn records_in(stored: &StoredRecords, number: u32) -> Result<Vec<IndexedRecord>, StoreError> {
     let segment = stored.segments.get(number).map_err(unreadable)?;
     let mut scan =
         Scan::new(&*segment.file, stored.owner, Position { segment: number, offset: 0 }).map_err(unreadable)?;
+
     let mut records = Vec::new();
     loop {
         match scan.step().map_err(unreadable)? {
-            Found::Record(key, location) => {
-                let present = stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
-                if present == Some(location) && !stored.damaged.contains(&key, &location) {
+            ScanItem::Record(key, location) => {
+                let indexed_location =
+                    stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
+                if indexed_location == Some(location) && !stored.damaged.contains(&key, &location) {
                     records.push(IndexedRecord { key, location });
                 }
             }
-            Found::End { .. } => return Ok(records),
-            Found::Broken(..) | Found::Dead(_) => {}
+            ScanItem::End { .. } => return Ok(records),
+            ScanItem::Broken(..) | ScanItem::Dead(_) => {}
         }
     }
 }

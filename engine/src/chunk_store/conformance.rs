@@ -1,5 +1,6 @@
-//! The guarantees of every chunk store, as one test for any disk and index. This crate runs it with the production
-//! implementations, and the simulator with simulated ones.
+//! A conformance test that checks the chunk store's guarantees on any disk and index.
+//!
+//! This crate runs it with the production implementations, and the simulator with simulated ones.
 //!
 //! The test panics if a guarantee is broken. It does not include power failures, because these need a disk that can
 //! lose writes.
@@ -31,9 +32,11 @@ pub struct Place {
     pub entropy: Entropy,
 }
 
-/// The data that the next chunk store in a test starts with. The previous store is already closed and dropped.
+/// The data that a test's next chunk store starts with.
+///
+/// The previous store is already closed and dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum InitialData {
     /// An empty data directory and an empty index.
     Fresh,
     /// The data directory and the index of the previous store.
@@ -65,7 +68,7 @@ const SIZES: [u32; 15] = [
     // The amount that a writer buffers, and that one read returns.
     DISK_PIECE_BYTES as u32,
     DISK_PIECE_BYTES as u32 + 1,
-    // Twice as much.
+    // Just below and above two such pieces.
     2 * READ_BYTES_MAX - 1,
     2 * READ_BYTES_MAX + 1,
     2 * 1024 * 1024,
@@ -77,8 +80,8 @@ const SIZES: [u32; 15] = [
 ///
 /// # Panics
 /// The store breaks a guarantee.
-pub async fn run(mut make: impl FnMut(Wanted) -> Place) {
-    let store = open(make(Wanted::Fresh)).await;
+pub async fn run(mut make: impl FnMut(InitialData) -> Place) {
+    let store = open(make(InitialData::Fresh)).await;
     a_new_store_is_empty(&store);
     chunks_of_any_size_are_read_as_they_were_written(&store).await;
     a_record_is_never_replaced(&store).await;
@@ -90,12 +93,14 @@ pub async fn run(mut make: impl FnMut(Wanted) -> Place) {
     held_chunks_of_a_group_are_listed(&store).await;
     a_store_belongs_to_one_cluster(&store).await;
 
-    let (id, load) = (store.id(), store.load());
-    let held_everywhere = |store: ChunkStore| async move {
+    // A reopened store has the same identity and chunks.
+    let id = store.id();
+    let load = store.load();
+    let assert_unchanged = |store: ChunkStore| async move {
         assert_eq!(store.id(), id);
         assert_eq!(store.cluster(), Some(ClusterId(5).into()));
-        let now = store.load();
-        assert_eq!((now.chunk_count, now.chunk_bytes), (load.chunk_count, load.chunk_bytes));
+        let current_load = store.load();
+        assert_eq!((current_load.chunk_count, current_load.chunk_bytes), (load.chunk_count, load.chunk_bytes));
         for (number, size) in (0_u64..).zip(SIZES) {
             assert_eq!(get(&store, chunk(number), Epoch(1)).await.unwrap(), content(number, size));
         }
@@ -103,11 +108,14 @@ pub async fn run(mut make: impl FnMut(Wanted) -> Place) {
         store
     };
     close(store).await;
-    let store = held_everywhere(open(make(Wanted::Same)).await).await;
+    let store = assert_unchanged(open(make(InitialData::Same)).await).await;
+
     put(&store, chunk(90), Epoch(1), &content(90, 5000)).await.unwrap();
     let load = store.load();
     close(store).await;
-    let store = open(make(Wanted::WithoutIndex)).await;
+
+    // A store without its index rebuilds the index from the segments.
+    let store = open(make(InitialData::WithoutIndex)).await;
     assert_eq!(store.load().chunk_count, load.chunk_count);
     assert_eq!(get(&store, chunk(90), Epoch(1)).await.unwrap(), content(90, 5000));
     a_held_chunk_is_not_written_again(&store).await;
@@ -126,6 +134,7 @@ pub fn chunk(number: u64) -> ChunkId {
 pub fn content(seed: u64, length: u32) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
     let mut bytes = vec![0; (length as usize).next_multiple_of(8)];
+
     for word in bytes.as_chunks_mut().0 {
         // xorshift64 (Marsaglia, 2003).
         state ^= state << 13;
@@ -133,6 +142,7 @@ pub fn content(seed: u64, length: u32) -> Vec<u8> {
         state ^= state << 17;
         *word = state.to_le_bytes();
     }
+
     bytes.truncate(length as usize);
     bytes
 }
@@ -163,8 +173,9 @@ pub async fn open_with(place: Place, settings: StoreSettings) -> Result<ChunkSto
     ChunkStore::open(OpenStore { scope: &scope, disk, index, entropy, reports, settings }).await
 }
 
-/// Writes a whole chunk in pieces of different sizes, and returns when it is durable. If the chunk is already stored,
-/// panics unless the stored checksum is that of `bytes`.
+/// Writes a whole chunk in pieces of different sizes, and returns when it is durable.
+///
+/// Panics if the chunk is already stored with other content.
 ///
 /// # Errors
 /// The errors of the chunk store.
@@ -177,15 +188,17 @@ pub async fn put(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, bytes: &[u8])
             return Ok(());
         }
     };
+
     let bytes = Bytes::copy_from_slice(bytes);
-    let mut at = 0;
-    while at < bytes.len() {
-        let end = (at + 100_001).min(bytes.len());
-        let middle = at + (end - at) / 3;
-        writer.write(bytes.slice(at..middle)).await?;
+    let mut offset = 0;
+    while offset < bytes.len() {
+        let end = (offset + 100_001).min(bytes.len());
+        let middle = offset + (end - offset) / 3;
+        writer.write(bytes.slice(offset..middle)).await?;
         writer.write(bytes.slice(middle..end)).await?;
-        at = end;
+        offset = end;
     }
+
     writer.seal(&sums).await
 }
 
@@ -199,18 +212,22 @@ pub async fn get(store: &ChunkStore, chunk: ChunkId, epoch: Epoch) -> Result<Vec
     while bytes.len() < reader.sums().length as usize {
         bytes.extend_from_slice(&reader.read(bytes.len() as u32, u32::MAX).await?);
     }
+
     assert_eq!(&ChunkSums::of(&bytes), reader.sums(), "the sums of {chunk} are not those of its bytes");
     Ok(bytes)
 }
 
+/// Closes the store, checks that it refuses requests, and waits until it releases its index.
 async fn close(store: ChunkStore) {
     store.close().await;
     assert_eq!(store.read(chunk(0), Epoch(1)).await.err(), Some(StoreError::Stopping));
     assert_eq!(store.begin_write(chunk(0), Epoch(7), 1).await.err(), Some(StoreError::Stopping));
     store.close().await;
-    // A background task that is in the middle of its work keeps the index open until it has noticed its end.
+
+    // A busy background task keeps the index open until it notices that the store was dropped.
     let stored = Arc::clone(&store.stored);
     drop(store);
+
     let release = async {
         while Arc::strong_count(&stored) > 1 {
             sleep(Duration::from_millis(1)).await;
@@ -219,6 +236,7 @@ async fn close(store: ChunkStore) {
     timeout(RELEASE_TIME_MAX, release).await.expect("a dropped store releases its index");
 }
 
+/// Returns the stored checksum if the store answers a write with [`BeginWrite::Held`].
 async fn held(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, length: u32) -> Option<Digest> {
     match store.begin_write(chunk, epoch, length).await {
         Ok(BeginWrite::Held { checksum, .. }) => Some(checksum),
@@ -226,6 +244,7 @@ async fn held(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, length: u32) -> 
     }
 }
 
+/// Begins to write a new chunk in epoch 1. Panics if the store refuses, or has the chunk.
 async fn writer(store: &ChunkStore, chunk: ChunkId, length: u32) -> super::ChunkWriter {
     match store.begin_write(chunk, Epoch(1), length).await {
         Ok(BeginWrite::Write(writer)) => writer,
@@ -248,6 +267,7 @@ async fn chunks_of_any_size_are_read_as_they_were_written(store: &ChunkStore) {
         put(store, chunk(number), Epoch(1), &content(number, size)).await.unwrap();
         assert_eq!(get(store, chunk(number), Epoch(1)).await.unwrap(), content(number, size), "{size} bytes");
     }
+
     let load = store.load();
     assert_eq!(load.chunk_count, SIZES.len() as u64);
     let bytes: u64 = SIZES.iter().map(|size| u64::from(*size)).sum();
@@ -256,11 +276,14 @@ async fn chunks_of_any_size_are_read_as_they_were_written(store: &ChunkStore) {
 }
 
 async fn a_record_is_never_replaced(store: &ChunkStore) {
-    let (first, other) = (content(20, 70_000), content(21, 70_000));
+    let first = content(20, 70_000);
+    let other = content(21, 70_000);
     put(store, chunk(20), Epoch(1), &first).await.unwrap();
     assert_eq!(held(store, chunk(20), Epoch(1), 70_000).await, Some(ChunkSums::of(&first).checksum()));
+
     // The announced length does not matter if the chunk is already stored.
     assert_eq!(held(store, chunk(20), Epoch(1), 1).await, Some(ChunkSums::of(&first).checksum()));
+
     // The same chunk with another epoch is another record.
     put(store, chunk(20), Epoch(2), &other).await.unwrap();
     assert_eq!(get(store, chunk(20), Epoch(1)).await.unwrap(), first);
@@ -271,29 +294,33 @@ async fn a_chunk_has_one_writer_at_a_time(store: &ChunkStore) {
     let first = writer(store, chunk(24), 10).await;
     assert_eq!(store.begin_write(chunk(24), Epoch(1), 10).await.err(), Some(StoreError::WriteInProgress));
     assert_eq!(store.load().writes, 1);
+
     drop(first);
     put(store, chunk(24), Epoch(1), &[7; 10]).await.unwrap();
 }
 
 async fn an_abandoned_write_leaves_nothing(store: &ChunkStore) {
-    let before = store.load().chunk_count;
+    let count_before = store.load().chunk_count;
     let bytes = content(28, 600_000);
-    for written in [0, 1000, 300_000, 600_000] {
+
+    for written_bytes in [0, 1000, 300_000, 600_000] {
         let mut writer = writer(store, chunk(28), 600_000).await;
-        writer.write(Bytes::copy_from_slice(&bytes[..written])).await.unwrap();
+        writer.write(Bytes::copy_from_slice(&bytes[..written_bytes])).await.unwrap();
         drop(writer);
         assert_eq!(get(store, chunk(28), Epoch(1)).await.err(), Some(StoreError::Missing));
     }
-    assert_eq!(store.load().chunk_count, before);
+
+    assert_eq!(store.load().chunk_count, count_before);
     put(store, chunk(28), Epoch(1), &bytes).await.unwrap();
     assert_eq!(get(store, chunk(28), Epoch(1)).await.unwrap(), bytes);
 }
 
 async fn what_does_not_fit_is_refused(store: &ChunkStore) {
-    let before = store.load().chunk_count;
+    let count_before = store.load().chunk_count;
     for length in [0, u32::MAX] {
         assert_eq!(store.begin_write(chunk(32), Epoch(1), length).await.err(), Some(StoreError::WrongLength));
     }
+
     let bytes = content(32, 1000);
     let sums = ChunkSums::of(&bytes);
     let payload = Bytes::copy_from_slice(&bytes);
@@ -311,7 +338,7 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
     assert_eq!(other_sums.seal(&ChunkSums { crcs: vec![], ..sums }).await, Err(StoreError::BadSums));
 
     assert_eq!(get(store, chunk(32), Epoch(1)).await.err(), Some(StoreError::Missing));
-    assert_eq!(store.load().chunk_count, before);
+    assert_eq!(store.load().chunk_count, count_before);
 }
 
 async fn writers_do_not_mix(store: &ChunkStore) {
@@ -326,6 +353,7 @@ async fn writers_do_not_mix(store: &ChunkStore) {
     for task in tasks {
         task.await.expect("the task ends").unwrap();
     }
+
     for number in 40..56 {
         let size = 1 + (number as u32 - 40) * 30_011;
         assert_eq!(get(store, chunk(number), Epoch(1)).await.unwrap(), content(number, size));
@@ -333,18 +361,22 @@ async fn writers_do_not_mix(store: &ChunkStore) {
 }
 
 async fn reads_return_the_requested_range(store: &ChunkStore) {
-    let (number, size) = (SIZES.len() as u64 - 1, SIZES[SIZES.len() - 1]);
+    let number = SIZES.len() as u64 - 1;
+    let size = SIZES[SIZES.len() - 1];
     let bytes = content(number, size);
     let reader = store.read(chunk(number), Epoch(1)).await.unwrap();
     assert_eq!(store.load().reads, 1);
-    let last = size / BLOCK_BYTES * BLOCK_BYTES;
-    for (from, end) in [(0, 1), (1, 4), (5, 50), (5, u32::MAX / BLOCK_BYTES), (last / BLOCK_BYTES, 99), (7, 7)] {
-        let (from, end) = (from * BLOCK_BYTES, end * BLOCK_BYTES);
+
+    let last_block = size / BLOCK_BYTES * BLOCK_BYTES;
+    for (from, end) in [(0, 1), (1, 4), (5, 50), (5, u32::MAX / BLOCK_BYTES), (last_block / BLOCK_BYTES, 99), (7, 7)] {
+        let from = from * BLOCK_BYTES;
+        let end = end * BLOCK_BYTES;
         let expected = &bytes[from as usize..end.min(size).min(from + READ_BYTES_MAX) as usize];
         assert_eq!(reader.read(from, end).await.unwrap(), expected, "{from} to {end}");
     }
+
     assert_eq!(reader.read(BLOCK_BYTES, BLOCK_BYTES + 1).await.unwrap().len(), BLOCK_BYTES as usize, "whole blocks");
-    assert!(reader.read(last + BLOCK_BYTES, u32::MAX).await.unwrap().is_empty());
+    assert!(reader.read(last_block + BLOCK_BYTES, u32::MAX).await.unwrap().is_empty());
 }
 
 async fn held_chunks_of_a_group_are_listed(store: &ChunkStore) {
@@ -357,11 +389,14 @@ async fn held_chunks_of_a_group_are_listed(store: &ChunkStore) {
             HeldChunk { index: chunk(number).index, length, checksum }
         })
         .collect();
+
     let unsealed = writer(store, ChunkId { blob, index: ChunkIndex(9) }, 10).await;
     assert_eq!(store.held(blob, GroupIndex(0), Epoch(1)).await.unwrap(), expected);
-    let guessed = BlobId { random: blob.random + 1, ..blob };
-    assert_eq!(store.held(guessed, GroupIndex(0), Epoch(1)).await.unwrap(), []);
+
+    let guessed_blob = BlobId { random: blob.random + 1, ..blob };
+    assert_eq!(store.held(guessed_blob, GroupIndex(0), Epoch(1)).await.unwrap(), []);
     drop(unsealed);
+
     for (group, epoch) in [(1, 1), (0, 2), (u32::MAX, 1)] {
         assert_eq!(store.held(blob, GroupIndex(group), Epoch(epoch)).await.unwrap(), []);
     }
@@ -371,6 +406,7 @@ async fn a_store_belongs_to_one_cluster(store: &ChunkStore) {
     let membership = |cluster, key| StoreMembership { cluster: ClusterId(cluster).into(), key: StoreKey([key; 32]) };
     store.join(membership(5, 1)).await.unwrap();
     store.join(membership(5, 2)).await.unwrap();
+
     assert_eq!(store.join(membership(6, 3)).await, Err(StoreError::WrongCluster));
     assert_eq!((store.cluster(), store.key()), (Some(ClusterId(5).into()), Some(StoreKey([2; 32]))));
 }

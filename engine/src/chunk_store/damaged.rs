@@ -3,8 +3,7 @@
 //! A damaged record is not reported as stored, is reported to the metadata leader as damaged, and can be replaced by
 //! the same content.
 //!
-//! The list is in memory only. After a restart, the next read of a damaged record finds the damage again. Records that
-//! a start finds damaged can be in this list only, and not in the index.
+//! The list is in memory only. After a restart, the next read of a damaged record finds the damage again. A damaged record that recovery finds may be in this list without being in the index.
 
 use super::index::Location;
 use super::lost::ShortSegments;
@@ -14,15 +13,18 @@ use dfs_core::wire::membership::Report;
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 
-/// Maximum number of records in [`DamagedRecords`], which then takes a few MiB. Reads still detect further damaged
-/// records, but do not report them to the metadata leader.
+/// Maximum number of records in [`DamagedRecords`]. A full list takes a few MiB.
+///
+/// Reads still detect further damaged records, but do not report them to the metadata leader.
 const REMEMBERED_MAX: usize = 65_536;
 
 /// The records (stored chunks) of one chunk store that are known to be damaged.
 pub struct DamagedRecords {
-    /// The key and the sequence number of each damaged record. A record that replaces it has another sequence number.
+    /// The sequence number of each damaged record, which distinguishes it from its replacement.
     records: Mutex<BTreeMap<RecordKey, u64>>,
-    /// Lost records count as damaged. There can be too many for the list, so the inventory reports them.
+    /// Missing or truncated segments, whose lost records count as damaged.
+    ///
+    /// There can be too many of these records for the list, so the inventory reports them instead.
     pub(super) short_segments: ShortSegments,
     pub(super) reports: ReportOutbox,
 }
@@ -34,16 +36,21 @@ impl DamagedRecords {
         DamagedRecords { records: Mutex::default(), short_segments: ShortSegments::default(), reports }
     }
 
-    /// Adds the damaged record with this key and sequence number to the list and reports it, unless the list has it
-    /// already. Returns true if the record was added.
+    /// Adds a damaged record to the list and reports it. Returns true if the record was added.
+    ///
+    /// Does nothing if the record is already listed, or the list is full.
     pub fn add(&self, key: RecordKey, sequence: u64) -> bool {
         let mut records = self.records.lock();
         let has_space = records.len() < REMEMBERED_MAX || records.contains_key(&key);
         let is_new = has_space && records.insert(key, sequence) != Some(sequence);
         drop(records);
-        let is_reported = is_new && self.reports.add(Report::Damaged { chunk: key.chunk, epoch: key.epoch });
-        if is_new && !is_reported {
-            // The next read finds the damage again, and reports it.
+        if !is_new {
+            return false;
+        }
+
+        let is_reported = self.reports.add(Report::Damaged { chunk: key.chunk, epoch: key.epoch });
+        if !is_reported {
+            // The outbox refused the report. Forget the record, so that the next read reports it.
             self.remove(&key);
         }
         is_reported
@@ -61,8 +68,7 @@ impl DamagedRecords {
         self.records.lock().contains_key(key)
     }
 
-    /// Removes the damaged record with this key from the list, because it was replaced or reads well again. Returns true
-    /// if the list had it.
+    /// Forgets a record that was replaced or is readable again. Returns true if it was listed.
     pub fn remove(&self, key: &RecordKey) -> bool {
         self.records.lock().remove(key).is_some()
     }
@@ -83,14 +89,16 @@ mod tests {
             _ => false,
         };
         let add = |number| damaged.add(RecordKey { chunk: chunk(0), epoch: Epoch(number) }, 1);
+
         std::thread::scope(|threads| {
-            let (finding, mut sent) = (threads.spawn(|| assert!((0..RECORDS).all(add))), 0);
-            while !finding.is_finished() || !damaged.reports.is_empty() {
-                let taken = u32::try_from(damaged.reports.batch(is_obsolete).len()).unwrap();
-                damaged.reports.acknowledge(taken);
-                sent += taken;
+            let finder = threads.spawn(|| assert!((0..RECORDS).all(add)));
+            let mut sent_count = 0;
+            while !finder.is_finished() || !damaged.reports.is_empty() {
+                let batch_size = u32::try_from(damaged.reports.batch(is_obsolete).len()).unwrap();
+                damaged.reports.acknowledge(batch_size);
+                sent_count += batch_size;
             }
-            assert_eq!(sent, RECORDS);
+            assert_eq!(sent_count, RECORDS);
         });
     }
 }

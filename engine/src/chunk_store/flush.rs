@@ -24,15 +24,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Semaphore, oneshot};
 
-/// Maximum number of write jobs that wait for the disk. This limits memory: each job contains a few hundred KiB of
-/// payload.
+/// Maximum number of write jobs that wait for the disk.
+///
+/// This bounds memory use, because each job holds a few hundred KiB of payload.
 const WRITE_JOBS_MAX: usize = 64;
 
-/// The two *workers* of a chunk store, threads that run jobs one after the other, and the work that waits for them.
+/// A chunk store's two worker threads, and the work that is queued for them.
 pub struct WriteWorkers {
     pub stored: Arc<StoredRecords>,
     /// Writes payload into segments.
     pub writes: Worker,
+    /// Limits the jobs of the write worker to [`WRITE_JOBS_MAX`].
     pub write_permits: Arc<Semaphore>,
     /// Makes payload durable, and changes the index.
     pub flushes: Worker,
@@ -40,26 +42,29 @@ pub struct WriteWorkers {
     pub sealed: Batcher<Sealed>,
     /// The sequence number of the next record, which its header and trailer both contain. Starts at a random number.
     pub next_sequence: AtomicU64,
-    /// The jobs that begin a write, and have not ended.
-    pub beginnings: Gauge,
+    /// Counts the running calls of `ChunkWriter::begin`, for the hang detector.
+    pub starting_writes: Gauge,
 }
 
 /// A record that is written except for its last piece, and not durable yet.
 pub struct Sealed {
     pub region: Region,
     pub claim: WriteClaim,
+    /// The last piece, which contains the trailer.
     pub last: Piece,
     pub header: Header,
     /// The damaged record of the same chunk that this record replaces, if there is one.
     pub replaces: Option<Location>,
     pub checksum: Digest,
+    /// Reports the outcome of the flush to the writer.
     pub done: oneshot::Sender<Result<(), StoreError>>,
 }
 
 impl Sealed {
-    /// Ends the write of a record: lets other writers write the same chunk, and then reports `outcome` to the writer.
+    /// Releases the record's region and claim, and then reports `outcome` to the writer.
     fn complete(self, outcome: Result<(), StoreError>) {
-        drop((self.region, self.claim));
+        drop(self.region);
+        drop(self.claim);
         let _ = self.done.send(outcome);
     }
 }
@@ -72,7 +77,7 @@ impl WriteWorkers {
             flushes: stored.scope.worker(TaskName::ChunkFlushes),
             sealed: Batcher::new(&stored.scope, BatchWaits::BACK_TO_BACK),
             next_sequence: AtomicU64::new(first_sequence),
-            beginnings: Gauge::default(),
+            starting_writes: Gauge::default(),
             stored,
         }
     }
@@ -82,6 +87,7 @@ impl WriteWorkers {
         if self.stored.health.writes_closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
+
         segment.file.write_at(offset, pieces).map_err(|error| {
             if is_unreadable(&error) {
                 return self.stored.health.fail(&error, "write a chunk");
@@ -96,67 +102,103 @@ impl WriteWorkers {
         let workers = self.clone();
         self.sealed.add(sealed, async move |batch| {
             let outcomes = workers.flushes.clone().run(move || workers.write_and_flush(batch)).await;
-            outcomes.into_iter().flatten().for_each(|(sealed, outcome)| sealed.complete(outcome));
+            for (sealed, outcome) in outcomes.into_iter().flatten() {
+                sealed.complete(outcome);
+            }
         });
     }
 
+    /// Writes the records' last pieces and flushes them. Returns each record with its outcome.
     fn write_and_flush(&self, mut batch: Vec<Sealed>) -> Vec<(Sealed, Result<(), StoreError>)> {
+        // Sort by position, so that adjacent small pieces can share one write.
         batch.sort_by_key(|sealed| sealed.header.position);
-        let write = |run: &[Sealed]| {
+        let mut write_results = Vec::with_capacity(batch.len());
+        for run in batch.chunk_by(Sealed::shares_write_with) {
             let pieces: Vec<IoSlice<'_>> = run.iter().map(|sealed| IoSlice::new(&sealed.last.buffer)).collect();
-            vec![self.write(&run[0].region.segment, run[0].last.offset, &pieces); run.len()]
-        };
-        let writes: Vec<_> = batch.chunk_by(Sealed::shares_write_with).flat_map(write).collect();
-        let (written, mut outcomes): (Vec<_>, Vec<_>) =
-            batch.into_iter().zip(writes).partition(|(_, write)| write.is_ok());
-        let mut written: Vec<Sealed> = written.into_iter().map(|(sealed, _)| sealed).collect();
-        if !written.is_empty() {
-            written.iter_mut().for_each(|sealed| sealed.region.keep());
-            let flushed = self.flush(&written);
-            outcomes.extend(written.into_iter().map(|sealed| (sealed, flushed)));
+            let result = self.write(&run[0].region.segment, run[0].last.offset, &pieces);
+            write_results.extend(std::iter::repeat_n(result, run.len()));
+        }
+
+        // A failed write affects only its own records. The others are still flushed.
+        let mut outcomes = Vec::new();
+        let mut written_records = Vec::new();
+        for (mut sealed, result) in batch.into_iter().zip(write_results) {
+            if result.is_ok() {
+                sealed.region.keep();
+                written_records.push(sealed);
+            } else {
+                outcomes.push((sealed, result));
+            }
+        }
+
+        if !written_records.is_empty() {
+            let result = self.flush(&written_records);
+            outcomes.extend(written_records.into_iter().map(|sealed| (sealed, result)));
         }
         outcomes
     }
 
+    /// Makes fully written records durable, and then adds them to the index.
     fn flush(&self, batch: &[Sealed]) -> Result<(), StoreError> {
-        let synced = if self.stored.health.is_failed() {
+        let sync_result = if self.stored.health.is_failed() {
             Err(StoreError::Failed)
         } else {
             self.sync(batch).map_err(|error| self.stored.health.fail(&error, "make chunks durable"))
         };
-        if synced.is_err() {
-            batch.iter().for_each(Sealed::disown);
-            return synced;
+        if sync_result.is_err() {
+            for sealed in batch {
+                sealed.invalidate();
+            }
+            return sync_result;
         }
-        let replaced =
-            |sealed: &Sealed| sealed.replaces.map(|location| IndexedRecord { key: sealed.header.key, location });
-        let replaced: Vec<IndexedRecord> = batch.iter().filter_map(replaced).collect();
+
+        self.add_to_index(batch)
+    }
+
+    /// Adds durable records to the index, and frees the records that they replace.
+    fn add_to_index(&self, batch: &[Sealed]) -> Result<(), StoreError> {
+        let old_records: Vec<IndexedRecord> = batch
+            .iter()
+            .filter_map(|sealed| sealed.replaces.map(|location| IndexedRecord { key: sealed.header.key, location }))
+            .collect();
+
         let mut totals = *self.stored.totals.lock();
-        replaced.iter().for_each(|damaged| totals.subtract(&damaged.location.layout));
-        batch.iter().for_each(|sealed| totals.add(sealed.header.position, &sealed.header.layout));
+        for record in &old_records {
+            totals.subtract(&record.location.layout);
+        }
+        for sealed in batch {
+            totals.add(sealed.header.position, &sealed.header.layout);
+        }
+
         self.stored
             .index
-            .commit(batch.iter().map(|sealed| (sealed.header.key, sealed.location())), &replaced, &totals)
+            .commit(batch.iter().map(|sealed| (sealed.header.key, sealed.location())), &old_records, &totals)
             .map_err(|error| self.stored.health.fail(&error, "enter chunks into the index"))?;
         *self.stored.totals.lock() = totals;
+
         for sealed in batch {
             self.stored.damaged.remove(&sealed.header.key);
         }
         let bytes = batch.iter().map(|sealed| sealed.header.layout.record_length).sum();
         self.stored.unsaved_bytes.fetch_add(bytes, Ordering::AcqRel);
-        if replaced.is_empty() { Ok(()) } else { self.stored.close_holes(replaced) }
+
+        if old_records.is_empty() { Ok(()) } else { self.stored.close_holes(old_records) }
     }
 
+    /// Syncs each segment of the batch once, and the directory if a segment is new.
     fn sync(&self, batch: &[Sealed]) -> io::Result<()> {
         let segments: BTreeMap<u32, _> =
             batch.iter().map(|sealed| (sealed.region.segment.number, &sealed.region.segment)).collect();
-        segments.values().try_for_each(|segment| segment.file.sync_data())?;
+        for segment in segments.values() {
+            segment.file.sync_data()?;
+        }
+
         self.stored.segments.sync_names(segments.values().copied())
     }
 }
 
 impl Sealed {
-    /// Returns true if the last pieces of two records are side by side, and too small for direct IO.
+    /// Returns true if the last pieces of two records are adjacent, and too small for direct IO.
     fn shares_write_with(&self, next: &Sealed) -> bool {
         self.region.segment.number == next.region.segment.number
             && self.last.offset + self.last.buffer.len() as u64 == next.last.offset
@@ -172,14 +214,17 @@ impl Sealed {
         }
     }
 
-    /// Marks a record as invalid on the disk, if possible, because its fdatasync failed. Its data may be only in the
-    /// page cache, where the next process would find it and consider it durable.
-    fn disown(&self) {
+    /// Tries to mark the record as invalid on disk, after its fdatasync failed.
+    ///
+    /// The data may be only in the page cache, where the next process would find it and consider it durable.
+    fn invalidate(&self) {
         let _ = self.region.segment.invalidate(&self.header);
     }
 }
 
-/// The region of a segment that is reserved for a record. If the record is abandoned, frees the space of the region.
+/// The part of a segment that is reserved for one record.
+///
+/// Dropping the region frees its disk space, unless [`Region::keep`] was called.
 pub struct Region {
     workers: Arc<WriteWorkers>,
     pub segment: Arc<Segment>,
@@ -193,7 +238,8 @@ pub struct Region {
 impl Region {
     /// Returns the region of the record that has this header.
     pub fn new(workers: Arc<WriteWorkers>, segment: Arc<Segment>, header: &Header) -> Region {
-        let (offset, length) = (header.position.offset, header.layout.record_length);
+        let offset = header.position.offset;
+        let length = header.layout.record_length;
         Region { workers, segment, offset, length, is_abandoned: true }
     }
 
@@ -208,17 +254,19 @@ impl Drop for Region {
         if !self.is_abandoned {
             return;
         }
-        // The next checkpoint lets a restart skip the region, like a region with a record.
+
+        // Count the region towards the next checkpoint, which saves a restart from scanning it.
         self.workers.stored.unsaved_bytes.fetch_add(self.length, Ordering::AcqRel);
-        let (workers, segment) = (self.workers.clone(), self.segment.clone());
+
+        let workers = self.workers.clone();
+        let segment = self.segment.clone();
         let range = self.offset..self.offset + self.length;
-        // The writes worker may still have writes of the record. The flushes worker can wait for the disk: file systems
-        // write what is cached of a range before they free it.
+        // Pass an empty job through the write worker first, because it may still have writes queued for this region. Then free the region on the flush worker, which may block: file systems write out a range's cached pages before they free it.
         self.workers.writes.post(
             || (),
             move |()| {
-                let freeing = workers.stored.clone();
-                workers.flushes.post(move || freeing.free_region(&segment, range), drop);
+                let stored = workers.stored.clone();
+                workers.flushes.post(move || stored.free_region(&segment, range), drop);
             },
         );
     }

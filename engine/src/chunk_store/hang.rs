@@ -1,7 +1,7 @@
-//! Notices a disk that neither finishes its work nor returns an error.
+//! Detects a disk that neither finishes its work nor returns an error.
 //!
 //! The disk *hangs* if one kind of job has been running for [`DISK_HANGS_AFTER_MS`], and no job of this kind has ended. The
-//! store then refuses new chunks, and waiting writers fail, so that they continue on other nodes. This ends with the hang.
+//! store then refuses new chunks, and waiting writers fail, so that they continue on other nodes. The store accepts chunks again when the disk responds.
 //!
 //! Time is counted in checks, so a pause of the process counts as one check, however long it is.
 
@@ -18,41 +18,42 @@ const CHECK_INTERVAL_MS: u64 = 2_000;
 /// The progress of one kind of job.
 struct WatchedJobs {
     unfinished: Gauge,
+    /// Number of jobs that had ended at the previous check.
     ended: u64,
-    /// Number of checks in a row that found unfinished jobs, and no newly ended one.
+    /// Number of consecutive checks in which jobs were pending but none had finished.
     idle_checks: u64,
 }
 
 impl WatchedJobs {
-    /// Returns true if the jobs hang.
+    /// Samples the progress of the jobs, and returns true if they hang.
     fn check(&mut self) -> bool {
         let ended = self.unfinished.ended();
         let is_stuck = self.unfinished.value() > 0 && ended == self.ended;
-        (self.ended, self.idle_checks) = (ended, if is_stuck { self.idle_checks + 1 } else { 0 });
+
+        self.ended = ended;
+        self.idle_checks = if is_stuck { self.idle_checks + 1 } else { 0 };
         self.idle_checks * CHECK_INTERVAL_MS >= DISK_HANGS_AFTER_MS
     }
 }
 
 /// Background task of a chunk store: keeps [`StoreHealth::hangs`](super::health::StoreHealth::hangs) up to date.
 pub async fn watch(workers: Weak<WriteWorkers>) -> Infallible {
-    let Some(jobs) = workers.upgrade().map(|workers| {
-        [
-            workers.writes.unfinished(),
-            workers.flushes.unfinished(),
-            workers.beginnings.clone(),
-            workers.stored.allocator.space_checks.clone(),
-        ]
-    }) else {
-        return pending().await;
-    };
-    let mut jobs = jobs.map(|unfinished| WatchedJobs { unfinished, ended: 0, idle_checks: 0 });
+    let Some(gauges) = workers.upgrade().map(|workers| job_gauges(&workers)) else { return pending().await };
+    let mut job_kinds = gauges.map(|unfinished| WatchedJobs { unfinished, ended: 0, idle_checks: 0 });
+
     loop {
         tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         let Some(workers) = workers.upgrade() else { return pending().await };
-        let hangs = jobs.iter_mut().map(WatchedJobs::check).filter(|hangs| *hangs).count() > 0;
+
+        // Check every kind without stopping early, because a check also updates its counters.
+        let mut hangs = false;
+        for jobs in &mut job_kinds {
+            hangs |= jobs.check();
+        }
         if hangs == workers.stored.health.is_hanging() {
             continue;
         }
+
         workers.stored.health.hangs.send_replace(hangs);
         if hangs {
             let seconds = DISK_HANGS_AFTER_MS / 1000;
@@ -61,4 +62,14 @@ pub async fn watch(workers: Weak<WriteWorkers>) -> Infallible {
             tracing::info!("the disk responds again");
         }
     }
+}
+
+/// Returns a gauge for each kind of job that waits for the disk.
+fn job_gauges(workers: &WriteWorkers) -> [Gauge; 4] {
+    [
+        workers.writes.unfinished(),
+        workers.flushes.unfinished(),
+        workers.starting_writes.clone(),
+        workers.stored.allocator.space_checks.clone(),
+    ]
 }

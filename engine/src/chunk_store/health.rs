@@ -1,4 +1,4 @@
-//! Whether a chunk store accepts work: it does not if it has failed or is closing, and not while its disk hangs.
+//! Tracks whether a chunk store must refuse work because it failed, is closing, or its disk hangs.
 
 use super::{StoreError, index};
 use crate::disk::Disk;
@@ -12,10 +12,11 @@ pub struct StoreHealth {
     disk: Arc<dyn Disk>,
     /// True while the disk does not respond.
     pub hangs: watch::Sender<bool>,
+    /// True once the disk or the index has failed. Only a restart resets it.
     pub failed: watch::Sender<bool>,
     /// True once the store accepts no more requests.
     pub closed: AtomicBool,
-    /// True once waiting writes to the disk are refused instead of executed, because the store is closing.
+    /// True once the closing store also refuses the disk writes that are already queued.
     pub writes_closed: AtomicBool,
 }
 
@@ -45,15 +46,18 @@ impl StoreHealth {
         *self.failed.borrow()
     }
 
-    /// Marks the store as failed, so that it accepts no more work. Logs `error` and `what`, the action that failed. If the
-    /// index is damaged, the next start builds it again. Always returns [`StoreError::Failed`]. Blocks the thread.
+    /// Marks the store as failed, so that it accepts no more work.
+    ///
+    /// Logs `error` and `what`, the action that failed. If the index is damaged, the next start rebuilds it. Always returns [`StoreError::Failed`]. Blocks the thread.
     pub fn fail(&self, error: &(dyn std::error::Error + 'static), what: &'static str) -> StoreError {
         tracing::error!(error, what, "the chunk store has failed and accepts no more work");
+
         if let Some(KeyValueError::Damaged(_)) = error.downcast_ref()
             && let Err(error) = index::note_index_damage(&*self.disk)
         {
             tracing::error!(%error, "cannot note that the index is damaged");
         }
+
         self.failed.send_replace(true);
         StoreError::Failed
     }
@@ -62,12 +66,12 @@ impl StoreHealth {
         *self.hangs.borrow()
     }
 
-    /// Waits for work of the disk. Returns [`StoreError::Hangs`] as soon as the disk hangs.
+    /// Awaits `work`, but fails with [`StoreError::Hangs`] as soon as the disk hangs.
     pub async fn unless_hanging<T>(&self, work: impl Future<Output = T>) -> Result<T, StoreError> {
         let mut hangs = self.hangs.subscribe();
         tokio::select! {
             biased;
-            done = work => Ok(done),
+            output = work => Ok(output),
             _ = hangs.wait_for(|hangs| *hangs) => Err(StoreError::Hangs),
         }
     }

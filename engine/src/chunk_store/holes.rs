@@ -6,8 +6,9 @@ use super::segment::Segments;
 use std::collections::BTreeMap;
 use std::io;
 
-/// Frees the space of deleted or replaced records, and removes them from the list of holes. Returns those for which this
-/// failed.
+/// Frees the space of deleted or replaced records, and removes them from the list of holes.
+///
+/// Returns the holes that could not be freed.
 ///
 /// # Errors
 /// An fdatasync or the index has failed.
@@ -17,34 +18,44 @@ pub fn close_holes(
     owner: Owner,
     mut holes: Vec<IndexedRecord>,
 ) -> io::Result<Vec<IndexedRecord>> {
-    let (mut open, mut closed) = (Vec::new(), Vec::new());
-    let mut changed = BTreeMap::new();
+    let mut open_holes = Vec::new();
+    let mut closed_holes = Vec::new();
+    let mut changed_segments = BTreeMap::new();
+
+    // Free each run of adjacent holes with one call. Chunks that were written together are often deleted together.
     holes.sort_unstable_by_key(|hole| hole.location.position);
-    // Chunks that were written together are often deleted together.
-    for holes in holes.chunk_by(|one, next| end(one) == next.location.position) {
-        let (position, end) = (holes[0].location.position, end(&holes[holes.len() - 1]));
-        let freed = segments.get(position.segment).and_then(|segment| {
+    for run in holes.chunk_by(|hole, next| end(hole) == next.location.position) {
+        let position = run[0].location.position;
+        let end = end(&run[run.len() - 1]);
+        let result = segments.get(position.segment).and_then(|segment| {
             if !segments.deallocate(&segment, position.offset..end.offset)? {
-                for hole in holes {
+                // The file system cannot punch holes, so mark the records as invalid instead.
+                for hole in run {
                     segment.invalidate(&dead_header(owner, hole))?;
                 }
             }
-            changed.insert(position.segment, segment);
+            changed_segments.insert(position.segment, segment);
             Ok(())
         });
-        match freed {
+
+        match result {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(%error, ?position, "cannot free the space of deleted chunks; trying again later");
-                open.extend(holes);
+                open_holes.extend(run);
             }
-            _ => closed.extend(holes),
+            // A missing segment file has no space left to free.
+            _ => closed_holes.extend(run),
         }
     }
-    changed.values().try_for_each(|segment| segment.file.sync_data())?;
-    if !closed.is_empty() {
-        index.forget(&closed).map_err(io::Error::other)?;
+
+    // Sync before forgetting the holes, so that a crash cannot bring their records back.
+    for segment in changed_segments.values() {
+        segment.file.sync_data()?;
     }
-    Ok(open)
+    if !closed_holes.is_empty() {
+        index.forget(&closed_holes).map_err(io::Error::other)?;
+    }
+    Ok(open_holes)
 }
 
 /// Returns the position after a record.
@@ -53,6 +64,7 @@ fn end(record: &IndexedRecord) -> Position {
     Position { offset: position.offset + record.location.layout.record_length, ..position }
 }
 
+/// Returns the header that marks the record of `hole` as invalid.
 fn dead_header(owner: Owner, hole: &IndexedRecord) -> Header {
     let super::index::Location { position, layout, sequence, .. } = hole.location;
     Header { state: State::Dead, owner, key: hole.key, layout, position, sequence }

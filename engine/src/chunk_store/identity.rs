@@ -16,7 +16,7 @@
 //! | 72..104 | the key with which the node checks tokens |
 //! | 104..108 | CRC32C of all bytes before |
 
-use super::record::{Owner, PAGE_BYTES, u32_at, u64_at, u128_at};
+use super::record::{Owner, PAGE_BYTES, array_at, u32_at, u64_at, u128_at};
 use crate::disk::{Disk, try_read, unreadable};
 use dfs_core::checksum::crc32c;
 use dfs_core::id::{ClusterId, ClusterIdentity, History, StoreId};
@@ -29,6 +29,8 @@ const NEW_PATH: &str = "STORE.new";
 const MAGIC: [u8; 8] = *b"DFS-STO\n";
 const VERSION: u32 = 3;
 const BYTES: usize = 108;
+/// Offset of the CRC, which covers all bytes before it.
+const CRC_OFFSET: usize = 104;
 
 /// The cluster that a chunk store belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,14 +44,16 @@ pub struct StoreMembership {
 /// The content of the file `STORE`, which identifies the chunk store in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The store's id, and a secret random number. Every record repeats both, to show that it belongs to this store.
+    /// The store's id and secret mark, which every record of the store repeats.
     pub owner: Owner,
     /// The cluster that the chunk store belongs to, or `None` if the store has not joined one.
     pub membership: Option<StoreMembership>,
 }
 
 impl Identity {
-    /// Reads the file `STORE`, or its copy if `STORE` is damaged or unreadable. Returns `None` if `STORE` does not exist.
+    /// Reads the file `STORE`, or its copy if `STORE` is damaged or unreadable.
+    ///
+    /// Returns `None` if `STORE` does not exist.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if both files are damaged, [`io::ErrorKind::Unsupported`] if another version of this
@@ -67,26 +71,30 @@ impl Identity {
         self.write(disk, COPY_PATH)
     }
 
-    /// Writes `STORE` and its copy again where they differ from this identity. If that fails, the next start tries again.
+    /// Rewrites `STORE` and its copy if they differ from this identity.
+    ///
+    /// A failure is only logged, because the next start tries again.
     pub fn restore_files(&self, disk: &dyn Disk) {
         for path in [PATH, COPY_PATH] {
-            let found = read(disk, path);
-            if let Err(error) = &found {
+            let content = read(disk, path);
+            if let Err(error) = &content {
                 tracing::error!(path, %error, "a file that identifies the store is damaged, and is written again");
             }
-            if !matches!(found, Ok(Some(found)) if found == *self)
-                && let Err(error) = self.write(disk, path)
-            {
+
+            let is_current = matches!(content, Ok(Some(identity)) if identity == *self);
+            if !is_current && let Err(error) = self.write(disk, path) {
                 tracing::warn!(path, %error, "cannot write a file that identifies the store");
             }
         }
     }
 
+    /// Replaces the file at `path` with this identity, atomically and durably.
     fn write(&self, disk: &dyn Disk, path: &str) -> io::Result<()> {
         let file = disk.open(NEW_PATH, true)?;
         file.set_length(0)?;
         file.write_at(0, &[io::IoSlice::new(&self.encode())])?;
         file.sync_data()?;
+
         disk.rename(NEW_PATH, path)?;
         disk.sync_directory("")
     }
@@ -94,6 +102,7 @@ impl Identity {
     fn encode(&self) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
         let mut put = |at: usize, field: &[u8]| bytes[at..at + field.len()].copy_from_slice(field);
+
         put(0, &MAGIC);
         put(8, &VERSION.to_le_bytes());
         put(12, &u32::from(self.membership.is_some()).to_le_bytes());
@@ -104,46 +113,60 @@ impl Identity {
             put(64, &cluster.history.0.to_le_bytes());
             put(72, &key.0);
         }
-        let crc = crc32c(&bytes[..104]);
-        bytes[104..].copy_from_slice(&crc.to_le_bytes());
+
+        let crc = crc32c(&bytes[..CRC_OFFSET]);
+        bytes[CRC_OFFSET..].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
 
     fn decode(bytes: &[u8]) -> Option<Identity> {
-        let whole = bytes.len() == BYTES
+        let is_valid = bytes.len() == BYTES
             && bytes[..8] == MAGIC
-            && crc32c(&bytes[..104]) == u32_at(bytes, 104)
+            && crc32c(&bytes[..CRC_OFFSET]) == u32_at(bytes, CRC_OFFSET)
             && u32_at(bytes, 8) == VERSION;
-        let membership = || {
-            let cluster = ClusterIdentity { id: ClusterId(u128_at(bytes, 48)), history: History(u64_at(bytes, 64)) };
-            Some(StoreMembership { cluster, key: StoreKey(bytes[72..104].try_into().ok()?) })
-        };
-        whole.then(|| Identity {
-            owner: Owner { store: StoreId(u128_at(bytes, 16)), mark: u128_at(bytes, 32) },
-            membership: (u32_at(bytes, 12) == 1).then(membership).flatten(),
-        })
+        if !is_valid {
+            return None;
+        }
+
+        let owner = Owner { store: StoreId(u128_at(bytes, 16)), mark: u128_at(bytes, 32) };
+        let has_cluster = u32_at(bytes, 12) == 1;
+        if !has_cluster {
+            return Some(Identity { owner, membership: None });
+        }
+
+        let cluster = ClusterIdentity { id: ClusterId(u128_at(bytes, 48)), history: History(u64_at(bytes, 64)) };
+        let key = StoreKey(array_at(bytes, 72));
+        Some(Identity { owner, membership: Some(StoreMembership { cluster, key }) })
     }
 }
 
+/// Reads one identity file. Returns `None` if it does not exist.
 fn read(disk: &dyn Disk, path: &str) -> io::Result<Option<Identity>> {
     let file = match disk.open(path, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
+
+    // Read one byte more than expected, to detect a file that is too long.
     let mut bytes = [0; BYTES + 1];
     let length = try_read(&*file, 0, &mut bytes)?.ok_or_else(unreadable)?;
     let bytes = &bytes[..length];
-    if length >= 12 && bytes[..8] == MAGIC && u32_at(bytes, 8) != VERSION {
+
+    let has_other_version = length >= 12 && bytes[..8] == MAGIC && u32_at(bytes, 8) != VERSION;
+    if has_other_version {
         return Err(io::ErrorKind::Unsupported.into());
     }
+
     Identity::decode(bytes).map(Some).ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
-/// Returns true if the disk can still read `STORE` or its copy. Otherwise, not a sector is defective but the whole disk.
+/// Returns true if the disk can still read `STORE` or its copy.
+///
+/// Callers use this to tell a bad sector from a disk that has failed completely.
 pub fn is_readable(disk: &dyn Disk) -> bool {
     [PATH, COPY_PATH].into_iter().any(|path| {
         disk.open(path, false).is_ok_and(|file| {
-            // The cache of the operating system can still have the file.
+            // Evict the file from the page cache, so that the read reaches the disk.
             file.drop_cached(0, PAGE_BYTES);
             matches!(try_read(&*file, 0, &mut [0; BYTES]), Ok(Some(_)))
         })
@@ -173,7 +196,8 @@ mod tests {
         fn a_flipped_bit_is_noticed(bit in 0..BYTES * 8) {
             let owner = Owner { store: StoreId(7), mark: 8 };
             let membership = StoreMembership { cluster: ClusterId(9).into(), key: StoreKey([7; 32]) };
-        let mut bytes = Identity { owner, membership: Some(membership) }.encode();
+            let mut bytes = Identity { owner, membership: Some(membership) }.encode();
+
             bytes[bit / 8] ^= 1 << (bit % 8);
             prop_assert_eq!(Identity::decode(&bytes), None);
         }

@@ -25,7 +25,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// Format version of the index's keys and values. An index with another version is rebuilt.
-const FORM: u32 = 5;
+const FORMAT_VERSION: u32 = 5;
+
+// The first byte of a key selects a single value or a table.
 const CHECKPOINT_KEY: [u8; 1] = [0];
 const TOTALS_KEY: [u8; 1] = [1];
 const RECORD_TABLE: u8 = 2;
@@ -34,24 +36,29 @@ const FREED_KEY: [u8; 1] = [4];
 const SCRUBBED_KEY: [u8; 1] = [5];
 const SEGMENT_TABLE: u8 = 6;
 const LOG_POSITION_KEY: [u8; 1] = [16];
+
+// The sizes of encoded keys and values.
 const KEY_BYTES: usize = 25;
 const LOCATION_BYTES: usize = 68;
+const TOTALS_BYTES: usize = 20;
+const CHECKPOINT_BYTES: usize = 32;
 
-/// The name of a file that exists if a part of the index could not be read. The next start then builds the index again.
+/// A marker file that tells the next start to rebuild the index, because it is damaged.
 const DAMAGED_PATH: &str = "INDEX-DAMAGED";
 
-/// Notes that the index is damaged.
+/// Durably creates the marker file that says that the index is damaged.
 pub fn note_index_damage(disk: &dyn Disk) -> io::Result<()> {
     disk.open(DAMAGED_PATH, true)?;
     disk.sync_directory("")
 }
 
-/// Returns true if an earlier process has found damage in the index. The caller then replaces the index, and calls
-/// [`forget_index_damage`].
+/// Returns true if an earlier process found damage in the index.
+///
+/// The caller then replaces the index, and calls [`forget_index_damage`].
 pub fn is_index_damaged(disk: &dyn Disk) -> io::Result<bool> {
     match disk.open(DAMAGED_PATH, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        found => found.map(|_| true),
+        result => result.map(|_| true),
     }
 }
 
@@ -61,7 +68,7 @@ pub fn forget_index_damage(disk: &dyn Disk) -> io::Result<()> {
     disk.sync_directory("")
 }
 
-/// What the index stores about a record (a chunk in a segment file): its position, and copies of some of its fields.
+/// The index entry of a record: its position, and copies of some of its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
     /// Position at which the record starts.
@@ -82,12 +89,14 @@ impl Location {
     }
 }
 
-/// A record, as the index describes it. It can be a hole: removed from the index, while its space may not be free yet.
+/// A record's key and location.
+///
+/// This type also describes a *hole*: a record that has left the index, but whose space may not be free yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexedRecord {
     /// The chunk and the epoch of the record.
     pub key: RecordKey,
-    /// The place of the record.
+    /// Where the record is stored.
     pub location: Location,
 }
 
@@ -98,8 +107,9 @@ pub struct Totals {
     pub chunks: u64,
     /// Total size of all records in bytes, including headers and padding.
     pub bytes: u64,
-    /// The number after the last segment file that ever had a record. Later files must not get these numbers, also if a
-    /// file was lost.
+    /// One more than the highest segment number that ever had a record.
+    ///
+    /// New segments must not reuse lower numbers, even if their files were lost.
     pub next_segment: u32,
 }
 
@@ -118,11 +128,11 @@ impl Totals {
     }
 }
 
-/// The index of a chunk store: finds the place in the segment files where a chunk is stored.
+/// A chunk store's index, which maps each chunk to its location in the segment files.
 pub struct ChunkIndex {
     store: StoreId,
     pairs: Arc<dyn KeyValue>,
-    /// Changes just after `pairs`. `None` during recovery.
+    /// A cache of the newest records, updated after each commit to `pairs`. `None` during recovery.
     newest: Option<Mutex<NewestRecords>>,
 }
 
@@ -133,15 +143,16 @@ impl ChunkIndex {
         ChunkIndex { store, pairs, newest: None }
     }
 
-    /// Keeps the newest records in memory from now on. Without a readable end of the index, it keeps none.
+    /// Enables the cache of the newest records, unless the index's last key cannot be read.
     #[must_use]
     pub fn with_cache(self) -> ChunkIndex {
         let last = self.last().inspect_err(|error| tracing::warn!(%error, "cannot read the end of the chunk index"));
         ChunkIndex { newest: last.ok().map(|last| Mutex::new(NewestRecords::new(last))), ..self }
     }
 
-    /// Returns what [`ChunkIndex::get`] would, or `None` if that may need the disk. The result may be outdated while the record
-    /// is being written or deleted.
+    /// Like [`ChunkIndex::get`], but uses only the cache. Returns `None` on a cache miss.
+    ///
+    /// The result may be outdated while the record is being written or deleted.
     pub fn get_cached(&self, key: &RecordKey) -> Option<Option<Location>> {
         self.newest.as_ref()?.lock().get(key)
     }
@@ -159,7 +170,9 @@ impl ChunkIndex {
         limit: usize,
     ) -> Result<Vec<IndexedRecord>, KeyValueError> {
         let bound = |index, epoch| encode_key(&RecordKey { chunk: ChunkId { blob, index }, epoch });
-        let (first, last) = (bound(Index(0), Epoch(0)), bound(Index(u32::MAX), Epoch(u32::MAX)));
+        let first = bound(Index(0), Epoch(0));
+        let last = bound(Index(u32::MAX), Epoch(u32::MAX));
+
         let after = after.map(|after| encode_key(&after));
         let start = after.as_ref().map_or(Bound::Included(&first[..]), |after| Bound::Excluded(&after[..]));
         self.scan(start, Bound::Included(&last), limit)
@@ -189,73 +202,89 @@ impl ChunkIndex {
         self.pairs.get(&SCRUBBED_KEY)?.filter(|key| !key.is_empty()).map(|key| decode_key(&key)).transpose()
     }
 
-    /// Saves the key of the last record that scrubbing has read. `None` means that it begins anew.
+    /// Saves the key of the last scrubbed record. `None` restarts scrubbing from the beginning.
     pub fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         batch.put(SCRUBBED_KEY, last.map_or(Vec::new(), |last| encode_key(&last).to_vec()));
         self.pairs.commit(batch, Durability::Buffered)
     }
 
-    /// Adds records to the index and sets its totals, all atomically. `replaced` are the earlier records of the same
-    /// chunks; they become holes. The changes survive the end of the process, but not a power failure.
+    /// Atomically adds records to the index and sets its totals.
+    ///
+    /// `replaced` lists the earlier records of the same chunks, which become holes. The changes survive a process crash, but not a power failure.
     pub fn commit(
         &self,
         records: impl IntoIterator<Item = (RecordKey, Location)>,
         replaced: &[IndexedRecord],
         totals: &Totals,
     ) -> Result<(), KeyValueError> {
-        let (mut batch, mut uses) = (Batch::new(), UseChanges::default());
+        let mut batch = Batch::new();
+        let mut uses = UseChanges::default();
         let records: Vec<_> = records.into_iter().collect();
         for (key, location) in &records {
             batch.put(encode_key(key), encode_location(location));
             uses.add(location);
         }
-        replaced.iter().for_each(|record| uses.subtract(&record.location));
+        for record in replaced {
+            uses.subtract(&record.location);
+        }
+
         put_holes(&mut batch, replaced);
         self.put_uses(&mut batch, uses)?;
         put_totals(&mut batch, totals);
         self.pairs.commit(batch, Durability::Buffered)?;
+
         if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
-            records.into_iter().for_each(|(key, location)| newest.insert(key, location));
+            for (key, location) in records {
+                newest.insert(key, location);
+            }
         }
         Ok(())
     }
 
-    /// Adds holes that were never in the index, because a start has found that their records cannot be used.
+    /// Adds holes for unusable records that recovery found, and that were never in the index.
     pub fn add_holes(&self, holes: &[IndexedRecord]) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         put_holes(&mut batch, holes);
         self.pairs.commit(batch, Durability::Buffered)
     }
 
-    /// Removes records from the index, which become holes, and sets the totals, all atomically. The changes survive a
-    /// power failure.
+    /// Atomically turns records into holes and sets the totals.
+    ///
+    /// The changes survive a power failure.
     pub fn remove(&self, records: &[IndexedRecord], totals: &Totals) -> Result<(), KeyValueError> {
-        let (mut batch, mut uses) = (Batch::new(), UseChanges::default());
+        let mut batch = Batch::new();
+        let mut uses = UseChanges::default();
         for IndexedRecord { key, location } in records {
             batch.delete(encode_key(key));
             uses.subtract(location);
         }
+
         put_holes(&mut batch, records);
         self.put_uses(&mut batch, uses)?;
         put_totals(&mut batch, totals);
         self.pairs.commit(batch, Durability::Synced)?;
+
         if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
-            records.iter().for_each(|record| newest.remove(&record.key));
+            for record in records {
+                newest.remove(&record.key);
+            }
         }
         Ok(())
     }
 
-    /// Returns all holes.
+    /// Returns the removed records whose space may not be free yet.
     pub fn holes(&self) -> Result<Vec<IndexedRecord>, KeyValueError> {
         let pairs = self.pairs.scan(Bound::Included(&[HOLE_TABLE]), Bound::Excluded(&[HOLE_TABLE + 1]), usize::MAX)?;
         pairs.iter().map(|(_, value)| decode_hole(value)).collect()
     }
 
-    /// Removes holes whose space is free.
+    /// Removes holes from the list, after their space was freed.
     pub fn forget(&self, holes: &[IndexedRecord]) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
-        holes.iter().for_each(|hole| batch.delete(hole_key(hole)));
+        for hole in holes {
+            batch.delete(hole_key(hole));
+        }
         self.pairs.commit(batch, Durability::Buffered)
     }
 
@@ -268,8 +297,9 @@ impl ChunkIndex {
         }
     }
 
-    /// Saves how many entries of the metadata's list of freed blobs this store has deleted. A power failure can restore an
-    /// earlier number.
+    /// Saves how far this store has worked through the metadata's list of freed blobs.
+    ///
+    /// A power failure can restore an earlier number.
     pub fn save_freed(&self, before: u64) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         batch.put(FREED_KEY, before.to_le_bytes());
@@ -292,42 +322,56 @@ impl ChunkIndex {
     pub fn totals(&self) -> Result<Totals, KeyValueError> {
         match self.pairs.get(&TOTALS_KEY)? {
             None => Ok(Totals::default()),
-            Some(value) if value.len() == 20 => {
+            Some(value) if value.len() == TOTALS_BYTES => {
                 Ok(Totals { chunks: u64_at(&value, 0), bytes: u64_at(&value, 8), next_segment: u32_at(&value, 16) })
             }
             Some(_) => Err(damaged()),
         }
     }
 
-    /// Returns the last checkpoint: the index contains all records before this position. Returns `None` if there is no
-    /// checkpoint, or if it belongs to another store or has another format version.
+    /// Returns the last checkpoint. The index contains all records before this position.
+    ///
+    /// Returns `None` if there is no checkpoint, or if it belongs to another store or has another format version.
     pub fn checkpoint(&self) -> Result<Option<Position>, KeyValueError> {
         let Some(value) = self.pairs.get(&CHECKPOINT_KEY)? else { return Ok(None) };
-        let ours = value.len() == 32 && u32_at(&value, 0) == FORM && u128_at(&value, 4) == self.store.0;
-        Ok(ours.then(|| Position { segment: u32_at(&value, 20), offset: u64_at(&value, 24) }))
+        let is_valid = value.len() == CHECKPOINT_BYTES
+            && u32_at(&value, 0) == FORMAT_VERSION
+            && u128_at(&value, 4) == self.store.0;
+        if !is_valid {
+            return Ok(None);
+        }
+
+        Ok(Some(Position { segment: u32_at(&value, 20), offset: u64_at(&value, 24) }))
     }
 
-    /// Makes all earlier changes of the index durable, then saves `position` as its checkpoint. The caller guarantees
-    /// that the index contains all records before this position.
+    /// Makes all earlier changes durable, and then saves `position` as the checkpoint.
+    ///
+    /// The caller guarantees that the index contains all records before this position.
     pub fn save_checkpoint(&self, position: Position) -> Result<(), KeyValueError> {
         self.pairs.persist()?;
-        let mut value = Vec::with_capacity(32);
-        value.extend_from_slice(&FORM.to_le_bytes());
+
+        let mut value = Vec::with_capacity(CHECKPOINT_BYTES);
+        value.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
         value.extend_from_slice(&self.store.0.to_le_bytes());
         value.extend_from_slice(&position.segment.to_le_bytes());
         value.extend_from_slice(&position.offset.to_le_bytes());
+
         let mut batch = Batch::new();
         batch.put(CHECKPOINT_KEY, value);
         self.pairs.commit(batch, Durability::Buffered)
     }
 
-    /// Deletes the whole index. The checkpoint is deleted first, so that a crash does not leave a partial index that
-    /// looks complete.
+    /// Deletes the whole index.
+    ///
+    /// The checkpoint has the lowest key and is deleted first, so a crash cannot leave a partial index that looks complete.
     pub fn clear(&self) -> Result<(), KeyValueError> {
         assert!(self.newest.is_none(), "only recovery clears the index");
+
         for page in key_value::pages(&*self.pairs, Bound::Unbounded, Bound::Unbounded) {
             let mut batch = Batch::new();
-            page?.into_iter().for_each(|(key, _)| batch.delete(key));
+            for (key, _) in page? {
+                batch.delete(key);
+            }
             self.pairs.commit(batch, Durability::Synced)?;
         }
         Ok(())
@@ -360,7 +404,7 @@ fn put_holes(batch: &mut Batch, holes: &[IndexedRecord]) {
     }
 }
 
-/// Returns the key of a hole. No two records ever have the same position.
+/// Returns a hole's key in the hole table. It uses the position, which is unique to the record.
 fn hole_key(hole: &IndexedRecord) -> Vec<u8> {
     let Position { segment, offset } = hole.location.position;
     [&[HOLE_TABLE][..], &segment.to_be_bytes(), &offset.to_be_bytes()].concat()
@@ -383,10 +427,11 @@ fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
 
 fn decode_key(bytes: &[u8]) -> Result<RecordKey, KeyValueError> {
     let bytes: [u8; KEY_BYTES] = bytes.try_into().map_err(|_| damaged())?;
-    let long = |at| u64::from_be_bytes(array_at(&bytes, at));
-    let short = |at| u32::from_be_bytes(array_at(&bytes, at));
-    let blob = BlobId { number: BlobNumber(long(1)), random: long(9) };
-    Ok(RecordKey { chunk: ChunkId { blob, index: Index(short(17)) }, epoch: Epoch(short(21)) })
+    let read_u64 = |at| u64::from_be_bytes(array_at(&bytes, at));
+    let read_u32 = |at| u32::from_be_bytes(array_at(&bytes, at));
+
+    let blob = BlobId { number: BlobNumber(read_u64(1)), random: read_u64(9) };
+    Ok(RecordKey { chunk: ChunkId { blob, index: Index(read_u32(17)) }, epoch: Epoch(read_u32(21)) })
 }
 
 fn encode_location(location: &Location) -> Vec<u8> {
@@ -405,6 +450,7 @@ fn decode_location(value: &[u8]) -> Result<Location, KeyValueError> {
     if value.len() != LOCATION_BYTES {
         return Err(damaged());
     }
+
     let location = Location {
         position: Position { segment: u32_at(value, 0), offset: u64_at(value, 4) },
         layout: Layout {
@@ -415,5 +461,6 @@ fn decode_location(value: &[u8]) -> Result<Location, KeyValueError> {
         sequence: u64_at(value, 28),
         checksum: Digest(array_at(value, 36)),
     };
-    location.layout.is_possible().then_some(location).ok_or_else(damaged)
+
+    if location.layout.is_possible() { Ok(location) } else { Err(damaged()) }
 }

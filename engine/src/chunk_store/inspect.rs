@@ -11,7 +11,7 @@ pub use super::segment::path as segment_path;
 
 use super::identity::Identity;
 use super::record::{Header, Trailer};
-use super::scan::{Condition, Scan, Seen};
+use super::scan::{Condition, ExaminedItem, Scan};
 use super::segment::{DIRECTORY, Segments};
 use crate::disk::{Disk, DiskFile};
 use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
@@ -25,7 +25,7 @@ const WINDOW_BYTES: usize = 1024 * 1024;
 /// The chunk store and the cluster that a data directory belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreOwner {
-    /// The store's id, and a secret random number. Every record repeats both, to show that it belongs to this store.
+    /// The store's id and secret mark, which every record of the store repeats.
     pub owner: Owner,
     /// The cluster that the chunk store belongs to, or `None` if the store has not joined one.
     pub cluster: Option<ClusterIdentity>,
@@ -62,8 +62,9 @@ pub enum RecordCondition {
     Dead,
 }
 
-/// Checksums whose CRCs and SHA-256s were found to be of the same bytes. The payload of further records with these checksums is only
-/// compared with the CRCs. There is one entry for each different chunk.
+/// A cache of verified chunk checksums, which avoids hashing the same content twice.
+///
+/// Each entry has CRCs and SHA-256 digests that are known to describe the same bytes. Further records with these checksums need only the CRC check.
 #[derive(Debug, Default)]
 pub struct VerifiedSums(BTreeMap<Digest, ChunkSums>);
 
@@ -86,10 +87,9 @@ impl StoredRecord {
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if the file `STORE` is damaged or has another format version.
 pub fn owner(disk: &dyn Disk) -> io::Result<Option<StoreOwner>> {
-    Ok(Identity::load(disk)?.map(|Identity { owner, membership }| StoreOwner {
-        owner,
-        cluster: membership.map(|membership| membership.cluster),
-    }))
+    let Some(identity) = Identity::load(disk)? else { return Ok(None) };
+    let cluster = identity.membership.map(|membership| membership.cluster);
+    Ok(Some(StoreOwner { owner: identity.owner, cluster }))
 }
 
 /// Returns the numbers of all segment files in a data directory, in ascending order.
@@ -104,20 +104,24 @@ pub fn segments(disk: &dyn Disk) -> io::Result<Vec<u32>> {
     }
 }
 
-/// Returns all records (stored chunks) in a data directory, ordered by position, including incomplete and damaged ones.
+/// Returns all records in a data directory, ordered by position.
+///
+/// Includes incomplete and damaged records.
 ///
 /// # Errors
 /// The disk cannot be read, or the file `STORE` is damaged.
-pub fn records(disk: &dyn Disk, verified: &mut VerifiedSums) -> io::Result<Vec<StoredRecord>> {
+pub fn records(disk: &dyn Disk, verified_sums: &mut VerifiedSums) -> io::Result<Vec<StoredRecord>> {
     let mut records = Vec::new();
     let Some(owner) = owner(disk)? else { return Ok(records) };
+
     for segment in segments(disk)? {
         let file = disk.open(&segment_path(segment), false)?;
         let mut reader = SegmentReader::new(&*file, owner.owner, Position { segment, offset: 0 })?;
-        while let Some(record) = reader.next_record(verified)? {
+        while let Some(record) = reader.next_record(verified_sums)? {
             records.push(record);
         }
     }
+
     Ok(records)
 }
 
@@ -128,8 +132,9 @@ pub struct SegmentReader<'f> {
 }
 
 impl<'f> SegmentReader<'f> {
-    /// Creates a reader for the records that the store `owner` has written. `from` must be the beginning of the segment
-    /// or the end of one of its records.
+    /// Creates a reader for the records that the store `owner` wrote.
+    ///
+    /// `from` must be the beginning of the segment or the end of one of its records.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -141,46 +146,56 @@ impl<'f> SegmentReader<'f> {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn next_record(&mut self, verified: &mut VerifiedSums) -> io::Result<Option<StoredRecord>> {
-        let Seen::Region(header, condition) = self.scan.examine()? else { return Ok(None) };
+    pub fn next_record(&mut self, verified_sums: &mut VerifiedSums) -> io::Result<Option<StoredRecord>> {
+        let ExaminedItem::Region(header, condition) = self.scan.examine()? else { return Ok(None) };
         let condition = match condition {
-            Condition::Whole(checksum) if self.fits_its_tree(&header, verified)? => RecordCondition::Whole(checksum),
+            Condition::Whole(checksum) if self.matches_sha256(&header, verified_sums)? => {
+                RecordCondition::Whole(checksum)
+            }
             Condition::Whole(checksum) | Condition::Damaged(checksum) => RecordCondition::Damaged(checksum),
             Condition::Unsealed => RecordCondition::Unsealed,
             Condition::Unreadable => RecordCondition::Unreadable,
             Condition::Dead => RecordCondition::Dead,
         };
+
         let Header { key, position, layout, .. } = header;
         let end = position.offset + layout.record_length;
         Ok(Some(StoredRecord { key, position, end, length: layout.payload_length, condition }))
     }
 
-    /// Returns true if the payload matches the SHA-256 checksums in the record's trailer. If only the CRCs match, the
-    /// stored bytes are not those that were verified when they arrived.
-    fn fits_its_tree(&self, header: &Header, verified: &mut VerifiedSums) -> io::Result<bool> {
+    /// Returns true if the payload matches the SHA-256 checksums in the record's trailer.
+    ///
+    /// If only the CRCs match, the stored bytes differ from the bytes that were verified on arrival.
+    fn matches_sha256(&self, header: &Header, verified_sums: &mut VerifiedSums) -> io::Result<bool> {
         let layout = &header.layout;
         let mut trailer = vec![0; layout.trailer_bytes()];
-        let filled = self.file.read_at(header.position.offset + layout.trailer_offset(), &mut trailer)?;
-        let Some(trailer) = Trailer::decode(&trailer[..filled], layout.payload_length) else { return Ok(false) };
+        let bytes_read = self.file.read_at(header.position.offset + layout.trailer_offset(), &mut trailer)?;
+        let Some(trailer) = Trailer::decode(&trailer[..bytes_read], layout.payload_length) else { return Ok(false) };
+
         let checksum = trailer.sums.checksum();
-        if verified.0.get(&checksum) == Some(&trailer.sums) {
+        if verified_sums.0.get(&checksum) == Some(&trailer.sums) {
             return Ok(true);
         }
-        let (mut at, end) = (u64::from(layout.payload_offset), layout.trailer_offset());
+
+        let mut offset = u64::from(layout.payload_offset);
+        let end = layout.trailer_offset();
         let mut hasher = ChunkHasher::new();
         let mut window = vec![0; WINDOW_BYTES.min(layout.payload_length as usize)];
-        while at < end {
-            let wanted = window.len().min((end - at) as usize);
-            let filled = self.file.read_at(header.position.offset + at, &mut window[..wanted])?;
-            if filled == 0 {
+        while offset < end {
+            let read_length = window.len().min((end - offset) as usize);
+            let bytes_read = self.file.read_at(header.position.offset + offset, &mut window[..read_length])?;
+            if bytes_read == 0 {
                 return Ok(false);
             }
-            hasher.update(&window[..filled]);
-            at += filled as u64;
+            hasher.update(&window[..bytes_read]);
+            offset += bytes_read as u64;
         }
-        let fits = trailer.sums == hasher.finish();
-        verified.0.extend(fits.then_some((checksum, trailer.sums)));
-        Ok(fits)
+
+        let is_match = trailer.sums == hasher.finish();
+        if is_match {
+            verified_sums.0.insert(checksum, trailer.sums);
+        }
+        Ok(is_match)
     }
 }
 

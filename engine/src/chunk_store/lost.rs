@@ -1,4 +1,4 @@
-//! Finds the records that the index has, but whose segment file is missing or too short.
+//! Finds indexed records whose segment file is missing or too short.
 //!
 //! Such a record is *lost*. It stays in the index until it is replaced or deleted, so it is readable again if an operator puts
 //! the file back.
@@ -13,52 +13,67 @@ use std::io;
 /// Number of records that are read from the index at once.
 const PAGE_RECORDS: usize = 1000;
 
-/// The segments with lost records at the start of the store, each with the length of its file. A missing file has length zero.
+/// The file length of each segment that had lost records when the store was opened.
+///
+/// A missing file has length zero.
 #[derive(Debug, Default)]
 pub struct ShortSegments(BTreeMap<u32, u64>);
 
 impl ShortSegments {
-    /// Compares the index with the segment files. Reads the records of the index only if a file is shorter than it once was.
-    /// Blocks the thread.
+    /// Finds missing and truncated segments by comparing the index with the files.
+    ///
+    /// Reads the index's records only if a file is shorter than it once was. Blocks the thread.
     pub fn find(disk: &dyn Disk, index: &ChunkIndex) -> Result<ShortSegments, StoreError> {
-        let mut short = ShortSegments::default();
-        for (number, used) in index.segment_uses()? {
+        let mut short_segments = ShortSegments::default();
+        for (number, usage) in index.segment_uses()? {
             let length = match disk.open(&segment::path(number), false) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
                 file => file.and_then(|file| file.length()),
             };
             match length {
-                Ok(length) => short.0.extend((length < used.end).then_some((number, length))),
+                Ok(length) if length < usage.end => {
+                    short_segments.0.insert(number, length);
+                }
+                Ok(_) => {}
                 Err(error) => tracing::warn!(%error, path = segment::path(number), "cannot open a segment"),
             }
         }
-        let lost = short.count_lost(index)?;
-        for (number, length) in &short.0 {
-            match lost.get(number) {
+
+        let lost_counts = short_segments.count_lost(index)?;
+        for (number, length) in &short_segments.0 {
+            match lost_counts.get(number) {
                 Some(chunks) => {
                     let path = segment::path(*number);
                     tracing::error!(path, length, chunks, "a segment is missing or too short; its chunks are reported");
                 }
-                // The records at the end of the file were deleted.
+                // Nothing is lost: the missing end of the file had only deleted records.
                 None => index.shorten_segment(*number, *length)?,
             }
         }
-        short.0.retain(|number, _| lost.contains_key(number));
-        Ok(short)
+
+        short_segments.0.retain(|number, _| lost_counts.contains_key(number));
+        Ok(short_segments)
     }
 
     /// Returns the number of lost records in each segment that has some.
     fn count_lost(&self, index: &ChunkIndex) -> Result<BTreeMap<u32, u64>, StoreError> {
-        let (mut lost, mut after) = (BTreeMap::new(), None);
-        while !self.is_empty() {
+        let mut lost_counts = BTreeMap::new();
+        if self.is_empty() {
+            return Ok(lost_counts);
+        }
+
+        let mut after = None;
+        loop {
             let records = index.list(after, PAGE_RECORDS)?;
             let Some(last) = records.last() else { break };
             after = Some(last.key);
+
             for record in records.iter().filter(|record| self.has_lost(&record.location)) {
-                *lost.entry(record.location.position.segment).or_default() += 1;
+                *lost_counts.entry(record.location.position.segment).or_default() += 1;
             }
         }
-        Ok(lost)
+
+        Ok(lost_counts)
     }
 
     /// Returns true if the record at this location is lost.

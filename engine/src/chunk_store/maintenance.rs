@@ -1,7 +1,7 @@
-//! What background tasks need: the deletion of chunks, and access to all chunks one after the other.
+//! Chunk store operations for background tasks: deleting, listing and scrubbing chunks.
 
 use super::allocator::Allocator;
-use super::deletion::{BlobDeletion, DeletedRecords, RECORDS_AT_ONCE};
+use super::deletion::{BlobDeletion, ClaimedRecords, DeletionCounts, RECORDS_AT_ONCE};
 use super::index::{ChunkIndex, IndexedRecord, Location};
 use super::record::RecordKey;
 use super::records::StoredRecords;
@@ -14,9 +14,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Between two steps, a deletion pauses for this many times the duration of a step. Writers use the disk meanwhile.
-const PAUSE_SHARE: u32 = 4;
-/// Maximum duration of this pause.
+/// After each batch, a deletion pauses this many times as long as the batch took.
+///
+/// The pause leaves the disk to writers.
+const PAUSE_FACTOR: u32 = 4;
+/// Maximum pause between two batches of a deletion.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A chunk in the store, as its index describes it.
@@ -32,7 +34,7 @@ pub struct StoredChunk {
     pub is_lost: bool,
 }
 
-/// What reads of the disk have found since the process started.
+/// The outcomes of chunk reads since the process started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckCounts {
     /// Number of chunks that were read completely and were intact.
@@ -49,20 +51,21 @@ impl ChunkStore {
         self.stored.reads.intact.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Records that the disk has returned the right bytes of a chunk. Returns true if the chunk counted as damaged until now.
+    /// Clears a chunk's damage mark after a good read. Returns true if the chunk was marked.
     #[must_use]
     pub fn found_intact(&self, key: &RecordKey) -> bool {
         self.stored.damaged.remove(key)
     }
 
-    /// Returns true if the store may lack chunks that it had when it last ran: a segment file is missing or too short, or the
-    /// index was rebuilt.
+    /// Returns true if chunks may have been lost since the store last ran.
+    ///
+    /// That is the case if a segment file is missing or too short, or if the index was rebuilt.
     #[must_use]
     pub fn may_have_lost_chunks(&self) -> bool {
         self.may_have_lost
     }
 
-    /// Returns what reads of the disk have found since the process started.
+    /// Returns the outcomes of chunk reads since the process started.
     #[must_use]
     pub fn checks(&self) -> CheckCounts {
         CheckCounts {
@@ -72,60 +75,64 @@ impl ChunkStore {
         }
     }
 
-    /// Deletes all chunks of these blobs, and frees their disk space. Returns their number, and their size in bytes. The
-    /// chunks do not come back after a power failure.
+    /// Durably deletes all chunks of these blobs, and frees their disk space.
     ///
     /// # Errors
-    /// [`StoreError::WriteInProgress`] if a chunk of these blobs is being written; some others may then be deleted.
+    /// [`StoreError::WriteInProgress`] if a chunk of these blobs is being written. Other chunks may already be deleted by then.
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
-    pub async fn delete(&self, blobs: Vec<BlobId>) -> Result<(u64, u64), StoreError> {
+    pub async fn delete(&self, blobs: Vec<BlobId>) -> Result<DeletionCounts, StoreError> {
         self.stored.health.check()?;
-        let (mut deletion, mut deleted) = (BlobDeletion::new(blobs), (0, 0));
+
+        let mut deletion = BlobDeletion::new(blobs);
+        let mut counts = DeletionCounts::default();
         while !deletion.is_done() {
-            let began = Instant::now();
+            let start = Instant::now();
             let stored = self.stored.clone();
             let find = move || deletion.next(&stored).map(|records| (deletion, records));
             let (rest, records) = scope_blocking(&self.stored.scope, find).await?;
-            let (chunks, bytes) = self.delete_claimed(records).await?;
+            counts += self.delete_claimed(records).await?;
             deletion = rest;
-            deleted = (deleted.0 + chunks, deleted.1 + bytes);
-            sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_SHARE)).await;
+
+            sleep(PAUSE_MAX.min(start.elapsed() * PAUSE_FACTOR)).await;
         }
-        Ok(deleted)
+
+        Ok(counts)
     }
 
-    /// Deletes these chunks, and frees their disk space. Leaves out those that do not exist or are being written. Returns
-    /// their number, and their size in bytes.
+    /// Deletes these chunks, and frees their disk space.
+    ///
+    /// Skips chunks that do not exist or are being written.
     ///
     /// # Errors
     /// As for [`ChunkStore::delete`].
-    pub async fn delete_records(&self, keys: Vec<RecordKey>) -> Result<(u64, u64), StoreError> {
+    pub async fn delete_records(&self, keys: Vec<RecordKey>) -> Result<DeletionCounts, StoreError> {
         self.stored.health.check()?;
-        let mut deleted = (0, 0);
+
+        let mut counts = DeletionCounts::default();
         for keys in keys.chunks(RECORDS_AT_ONCE) {
             let records = self.claim(keys.to_vec()).await?;
-            let (chunks, bytes) = self.delete_claimed(records).await?;
-            deleted = (deleted.0 + chunks, deleted.1 + bytes);
+            counts += self.delete_claimed(records).await?;
         }
-        Ok(deleted)
+        Ok(counts)
     }
 
-    /// Looks up these chunks for [`ChunkStore::delete_claimed`]. Leaves out those that do not exist or are being written.
-    /// Nobody can write the others until the result is dropped.
+    /// Claims these chunks for [`ChunkStore::delete_claimed`].
+    ///
+    /// Skips chunks that do not exist or are being written. The claimed chunks cannot be written until the result is dropped.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
-    pub async fn claim(&self, keys: Vec<RecordKey>) -> Result<DeletedRecords, StoreError> {
+    pub async fn claim(&self, keys: Vec<RecordKey>) -> Result<ClaimedRecords, StoreError> {
         self.stored.health.check()?;
         let stored = self.stored.clone();
-        scope_blocking(&self.stored.scope, move || DeletedRecords::find(&stored, &keys)).await
+        scope_blocking(&self.stored.scope, move || ClaimedRecords::find(&stored, &keys)).await
     }
 
-    /// Deletes these chunks, and frees their disk space. Returns their number, and their size in bytes.
+    /// Deletes the chunks that [`ChunkStore::claim`] returned, and frees their disk space.
     ///
     /// # Errors
     /// As for [`ChunkStore::delete`].
-    pub async fn delete_claimed(&self, records: DeletedRecords) -> Result<(u64, u64), StoreError> {
+    pub async fn delete_claimed(&self, records: ClaimedRecords) -> Result<DeletionCounts, StoreError> {
         let stored = self.stored.clone();
         self.workers.flushes.run(move || records.delete(&stored)).await.map_err(|_| StoreError::Stopping)?
     }
@@ -135,29 +142,32 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn list(&self, after: Option<RecordKey>, limit: usize) -> Result<Vec<StoredChunk>, StoreError> {
-        let chunk = |stored: &StoredRecords, record: &IndexedRecord| StoredChunk {
+        let describe = |stored: &StoredRecords, record: &IndexedRecord| StoredChunk {
             key: record.key,
             checksum: record.location.checksum,
             bytes: record.location.layout.record_length,
             is_lost: stored.damaged.short_segments.has_lost(&record.location),
         };
+
         self.look_up(move |stored| {
-            Ok(stored.index.list(after, limit)?.iter().map(|record| chunk(stored, record)).collect())
+            Ok(stored.index.list(after, limit)?.iter().map(|record| describe(stored, record)).collect())
         })
         .await
     }
 
-    /// Returns those of these chunks that are not in the store.
+    /// Returns the `keys` for which the store has no record.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn absent(&self, keys: Vec<RecordKey>) -> Result<Vec<RecordKey>, StoreError> {
         self.look_up(move |stored| {
-            let mut absent = Vec::new();
+            let mut missing_keys = Vec::new();
             for key in keys {
-                absent.extend(stored.index.get(&key)?.is_none().then_some(key));
+                if stored.index.get(&key)?.is_none() {
+                    missing_keys.push(key);
+                }
             }
-            Ok(absent)
+            Ok(missing_keys)
         })
         .await
     }
@@ -170,7 +180,7 @@ impl ChunkStore {
         self.look_up(|stored| stored.index.last()).await
     }
 
-    /// Removes a chunk from the cache of the operating system, so that the next read comes from the disk.
+    /// Evicts a chunk from the page cache, so that the next read comes from the disk.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
@@ -186,7 +196,7 @@ impl ChunkStore {
         .await
     }
 
-    /// Returns true if the disk can read the identity of the store now.
+    /// Returns true if the disk can still read the store's identity file.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
@@ -194,11 +204,11 @@ impl ChunkStore {
         self.look_up(|stored| Ok(super::identity::is_readable(&*stored.disk))).await
     }
 
-    /// Marks a chunk as damaged that the disk cannot read, so that it is reported and can be replaced.
+    /// Marks an unreadable chunk as damaged, so that it is reported and can be replaced.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
-    pub async fn give_up(&self, key: RecordKey) -> Result<(), StoreError> {
+    pub async fn mark_unreadable(&self, key: RecordKey) -> Result<(), StoreError> {
         self.look_up(move |stored| {
             if let Some(location) = stored.index.get(&key)? {
                 stored.add_damaged(key, &location);
@@ -240,24 +250,26 @@ impl ChunkStore {
         self.save(Allocator::make_space_for_index, move |index| index.save_log_position(position)).await
     }
 
-    /// Reads the index.
+    /// Runs `read` on a blocking thread. An index error marks the store as failed.
     async fn look_up<T: Send + 'static>(
         &self,
         read: impl FnOnce(&StoredRecords) -> Result<T, KeyValueError> + Send + 'static,
     ) -> Result<T, StoreError> {
         self.stored.health.check()?;
+
         let stored = self.stored.clone();
         let read = move || read(&stored).map_err(|error| stored.health.fail(&error, "read the index"));
         scope_blocking(&self.stored.scope, read).await
     }
 
-    /// Makes a small change of the index, unless the disk has no room for it.
+    /// Applies a small `change` to the index on the flush worker, if `make_space` succeeds.
     async fn save(
         &self,
         make_space: fn(&Allocator) -> Result<(), StoreError>,
         change: impl FnOnce(&ChunkIndex) -> Result<(), KeyValueError> + Send + 'static,
     ) -> Result<(), StoreError> {
         self.stored.health.check()?;
+
         let stored = self.stored.clone();
         let save = move || {
             make_space(&stored.allocator)?;
@@ -266,8 +278,9 @@ impl ChunkStore {
         self.workers.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
     }
 
-    /// Returns the number in the metadata's list before which this store has deleted all freed content. It can be lower
-    /// after a power failure, or when the index was rebuilt.
+    /// Returns how far this store has worked through the metadata's list of freed blobs.
+    ///
+    /// All blobs before this number are deleted. The number can go back after a power failure, or when the index is rebuilt.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].

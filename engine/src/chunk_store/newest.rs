@@ -1,7 +1,6 @@
-//! The records with the highest keys, in memory.
+//! An in-memory cache of the index entries with the highest keys.
 //!
-//! Blob numbers grow, so a new chunk nearly always has one of the highest keys. The store can thus begin to write it, and find it
-//! soon afterwards, without a thread that reads the index.
+//! Blob numbers grow, so a new chunk nearly always has one of the highest keys. The cache lets the store write such a chunk, and find it soon afterwards, without reading the index on a blocking thread.
 
 use super::index::Location;
 use super::record::RecordKey;
@@ -10,28 +9,36 @@ use std::collections::BTreeMap;
 /// Maximum number of records in memory. Each takes about 200 bytes.
 const RECORDS_MAX: usize = 16 * 1024;
 
-/// A complete copy of the part of the index after some key.
+/// A copy of all index entries above a certain key.
 pub struct NewestRecords {
-    /// All records with higher keys are in `records`. `None` is lower than all keys.
+    /// The cache covers all keys above this one. `None` means that it covers the whole index.
     after: Option<RecordKey>,
     records: BTreeMap<RecordKey, Location>,
 }
 
 impl NewestRecords {
-    /// Begins with an index whose highest key is `last`.
+    /// Creates an empty cache for an index whose highest key is `last`.
     pub fn new(last: Option<RecordKey>) -> NewestRecords {
         NewestRecords { after: last, records: BTreeMap::new() }
     }
 
-    /// Returns what the index has for this key, or `None` if the key is too low.
+    /// Looks up a record. Returns `None` if the key is below the cached range.
+    ///
+    /// `Some(None)` means that the record certainly does not exist.
     pub fn get(&self, key: &RecordKey) -> Option<Option<Location>> {
-        (Some(*key) > self.after).then(|| self.records.get(key).copied())
+        if self.covers(*key) { Some(self.records.get(key).copied()) } else { None }
+    }
+
+    fn covers(&self, key: RecordKey) -> bool {
+        Some(key) > self.after
     }
 
     pub fn insert(&mut self, key: RecordKey, location: Location) {
-        if Some(key) > self.after {
+        if self.covers(key) {
             self.records.insert(key, location);
         }
+
+        // Evict the lowest key, and shrink the cached range to exclude it.
         if self.records.len() > RECORDS_MAX {
             self.after = self.records.pop_first().map(|(first, _)| first);
         }
@@ -57,10 +64,12 @@ mod tests {
         let location = Location { position, layout: Layout::of(1), sequence: 0, checksum: Digest::of(b"") };
         let mut newest = NewestRecords::new(Some(key(10)));
         assert_eq!([10, 11].map(|number| newest.get(&key(number))), [None, Some(None)]);
+
         for number in (12..RECORDS_MAX + 14).chain([11]) {
             newest.insert(key(number), location);
         }
         newest.remove(&key(15));
+
         let expected = [None, None, None, Some(Some(location)), Some(None)];
         assert_eq!([11, 12, 13, 14, 15].map(|number| newest.get(&key(number))), expected);
         assert_eq!(newest.records.len(), RECORDS_MAX - 1);

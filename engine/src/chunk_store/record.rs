@@ -45,6 +45,8 @@ use std::fmt;
 pub const PAGE_BYTES: u64 = 4096;
 /// Size of a record's header in bytes.
 pub const HEADER_BYTES: usize = 128;
+/// Offset of the header's CRC, which covers all bytes before it.
+const HEADER_CRC_OFFSET: usize = 124;
 /// Size of the encoded key of a record in bytes.
 const KEY_BYTES: usize = 24;
 /// Size of a record's trailer in bytes, without the checksums of the blocks.
@@ -54,8 +56,9 @@ const TRAILER_BLOCK_BYTES: usize = 4 + 32;
 /// Maximum size of a record's trailer in bytes.
 pub const TRAILER_BYTES_MAX: usize =
     TRAILER_FIXED_BYTES + CHUNK_BYTES_MAX.div_ceil(BLOCK_BYTES) as usize * TRAILER_BLOCK_BYTES;
-/// Payloads of at most this many bytes directly follow the record's header. Larger payloads start on the next page, so
-/// that they can be read and written with direct IO.
+/// Payloads up to this size directly follow the record's header.
+///
+/// Larger payloads start on the next page, so that they can be read and written with direct IO.
 const SMALL_PAYLOAD_BYTES_MAX: u32 = 60 * 1024;
 /// A page of zeros, for padding.
 pub static ZERO_PAGE: [u8; PAGE_BYTES as usize] = [0; PAGE_BYTES as usize];
@@ -92,8 +95,7 @@ pub struct Position {
 pub struct Owner {
     /// The id of the chunk store.
     pub store: StoreId,
-    /// A secret random number of the chunk store. Each record repeats it, so that a user's data cannot imitate a
-    /// record.
+    /// The store's secret random number. It prevents user data from imitating a record.
     pub mark: u128,
 }
 
@@ -102,8 +104,9 @@ pub struct Owner {
 pub enum State {
     /// The record is valid if it is complete and undamaged.
     Live,
-    /// The record must be ignored, even if it is complete: it was deleted or replaced, or its data may never have reached
-    /// the disk.
+    /// The record must be ignored, even if it is complete.
+    ///
+    /// It was deleted or replaced, or its data may never have reached the disk.
     Dead,
 }
 
@@ -122,8 +125,8 @@ impl Layout {
     /// Returns the layout of a new record with `payload_length` bytes of payload.
     #[must_use]
     pub fn of(payload_length: u32) -> Layout {
-        let small = payload_length <= SMALL_PAYLOAD_BYTES_MAX;
-        let payload_offset = if small { HEADER_BYTES as u64 } else { PAGE_BYTES };
+        let is_small = payload_length <= SMALL_PAYLOAD_BYTES_MAX;
+        let payload_offset = if is_small { HEADER_BYTES as u64 } else { PAGE_BYTES };
         let end = payload_offset + u64::from(payload_length) + trailer_bytes(payload_length) as u64;
         let payload_offset = u32::try_from(payload_offset).unwrap_or(u32::MAX);
         Layout { payload_length, payload_offset, record_length: end.next_multiple_of(PAGE_BYTES) }
@@ -179,6 +182,7 @@ impl Header {
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let mut put = |at: usize, field: &[u8]| bytes[at..at + field.len()].copy_from_slice(field);
+
         put(0, &HEADER_MAGIC);
         put(8, &VERSION.to_le_bytes());
         put(10, &[if self.state == State::Live { 1 } else { 2 }]);
@@ -191,19 +195,22 @@ impl Header {
         put(88, &u64::from(self.position.segment).to_le_bytes());
         put(96, &self.position.offset.to_le_bytes());
         put(104, &self.sequence.to_le_bytes());
-        let crc = crc32c(&bytes[..124]);
-        bytes[124..].copy_from_slice(&crc.to_le_bytes());
+
+        let crc = crc32c(&bytes[..HEADER_CRC_OFFSET]);
+        bytes[HEADER_CRC_OFFSET..].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
 
-    /// Decodes the record header at the start of `bytes`. Returns `None` if the header is damaged, or has another
-    /// format version, owner or position.
+    /// Decodes the record header at the start of `bytes`.
+    ///
+    /// Returns `None` if the header is damaged, or has another format version, owner or position.
     #[must_use]
     pub fn decode(bytes: &[u8], owner: &Owner, position: Position) -> Option<Header> {
         let bytes = bytes.get(..HEADER_BYTES)?;
-        if bytes[..8] != HEADER_MAGIC || crc32c(&bytes[..124]) != u32_at(bytes, 124) {
+        if bytes[..8] != HEADER_MAGIC || !header_crc_matches(bytes) {
             return None;
         }
+
         let state = match bytes[10] {
             1 => State::Live,
             2 => State::Dead,
@@ -221,21 +228,29 @@ impl Header {
             position: Position { segment: u32::try_from(u64_at(bytes, 88)).ok()?, offset: u64_at(bytes, 96) },
             sequence: u64_at(bytes, 104),
         };
-        let fits = bytes[8..10] == VERSION.to_le_bytes()
+
+        let is_valid = bytes[8..10] == VERSION.to_le_bytes()
             && header.owner == *owner
             && header.position == position
             && header.layout.is_possible();
-        fits.then_some(header)
+        is_valid.then_some(header)
     }
 
-    /// Returns the version of the header at the start of `bytes`, if this store has written it and this build cannot read it.
+    /// Returns the format version of the header in `bytes`, if this build does not support it.
+    ///
+    /// Only an intact header that the store `owner` wrote counts.
     #[must_use]
     pub fn unknown_version(bytes: &[u8], owner: &Owner) -> Option<u16> {
         let bytes = bytes.get(..HEADER_BYTES).filter(|bytes| bytes[..8] == HEADER_MAGIC)?;
         let version = u16::from_le_bytes([bytes[8], bytes[9]]);
-        let is_own = (u128_at(bytes, 16), u128_at(bytes, 32)) == (owner.store.0, owner.mark);
-        (version != VERSION && is_own && crc32c(&bytes[..124]) == u32_at(bytes, 124)).then_some(version)
+        let is_own = u128_at(bytes, 16) == owner.store.0 && u128_at(bytes, 32) == owner.mark;
+
+        if version != VERSION && is_own && header_crc_matches(bytes) { Some(version) } else { None }
     }
+}
+
+fn header_crc_matches(header: &[u8]) -> bool {
+    crc32c(&header[..HEADER_CRC_OFFSET]) == u32_at(header, HEADER_CRC_OFFSET)
 }
 
 /// The trailer of a record in a segment file. A record without a valid trailer is incomplete.
@@ -263,8 +278,14 @@ impl Trailer {
         bytes.extend_from_slice(&encode_key(&self.key));
         bytes.extend_from_slice(&self.sequence.to_le_bytes());
         bytes.extend_from_slice(&self.checksum.0);
-        self.sums.crcs.iter().for_each(|crc| bytes.extend_from_slice(&crc.to_le_bytes()));
-        self.sums.digests.iter().for_each(|digest| bytes.extend_from_slice(&digest.0));
+
+        for crc in &self.sums.crcs {
+            bytes.extend_from_slice(&crc.to_le_bytes());
+        }
+        for digest in &self.sums.digests {
+            bytes.extend_from_slice(&digest.0);
+        }
+
         let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
         bytes
@@ -272,39 +293,49 @@ impl Trailer {
 
     /// Returns all valid trailers in `bytes`, at any offset.
     pub fn find_all(bytes: &[u8]) -> impl Iterator<Item = Trailer> {
-        let starts =
-            (0..bytes.len().saturating_sub(TRAILER_FIXED_BYTES)).filter(|at| bytes[*at..].starts_with(&TRAILER_MAGIC));
-        starts.filter_map(|at| {
-            let payload_length = Some(u32_at(bytes, at + 8)).filter(|length| *length <= CHUNK_BYTES_MAX)?;
-            Trailer::decode(bytes.get(at..at + trailer_bytes(payload_length))?, payload_length)
+        let starts = (0..bytes.len().saturating_sub(TRAILER_FIXED_BYTES))
+            .filter(|offset| bytes[*offset..].starts_with(&TRAILER_MAGIC));
+        starts.filter_map(|offset| {
+            let payload_length = u32_at(bytes, offset + 8);
+            if payload_length > CHUNK_BYTES_MAX {
+                return None;
+            }
+            Trailer::decode(bytes.get(offset..offset + trailer_bytes(payload_length))?, payload_length)
         })
     }
 
-    /// Decodes the trailer of a record with `payload_length` bytes of payload. Returns `None` if the trailer is
-    /// damaged.
+    /// Decodes the trailer of a record with `payload_length` bytes of payload.
+    ///
+    /// Returns `None` if the trailer is damaged.
     #[must_use]
     pub fn decode(bytes: &[u8], payload_length: u32) -> Option<Trailer> {
         let blocks = block_count(payload_length);
         if bytes.len() != trailer_bytes(payload_length) {
             return None;
         }
+
         let (content, crc) = bytes.split_at(bytes.len() - 4);
-        let fits = content[..8] == TRAILER_MAGIC
+        let is_valid = content[..8] == TRAILER_MAGIC
             && crc32c(content) == u32_at(crc, 0)
             && u32_at(content, 8) == payload_length
             && u32_at(content, 12) as usize == blocks;
-        if !fits {
+        if !is_valid {
             return None;
         }
+
         let (crcs, digests) = content[80..].split_at(4 * blocks);
         let sums = ChunkSums {
             length: payload_length,
             crcs: crcs.chunks_exact(4).map(|crc| u32_at(crc, 0)).collect(),
             digests: digests.chunks_exact(32).map(|digest| Digest(array_at(digest, 0))).collect(),
         };
+
         let checksum = Digest(array_at(content, 48));
-        let whole = sums.check_shape().is_ok() && sums.checksum() == checksum;
-        whole.then(|| Trailer { key: key_at(content, 16), sequence: u64_at(content, 40), sums, checksum })
+        if sums.check_shape().is_err() || sums.checksum() != checksum {
+            return None;
+        }
+
+        Some(Trailer { key: key_at(content, 16), sequence: u64_at(content, 40), sums, checksum })
     }
 }
 
@@ -318,6 +349,7 @@ fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
     bytes
 }
 
+/// Decodes the record key at offset `at`. The inverse of [`encode_key`].
 fn key_at(bytes: &[u8], at: usize) -> RecordKey {
     let blob = BlobId { number: BlobNumber(u64_at(bytes, at)), random: u64_at(bytes, at + 8) };
     let chunk = ChunkId { blob, index: ChunkIndex(u32_at(bytes, at + 16)) };

@@ -1,6 +1,6 @@
 //! The records of a chunk store: where they are, which are damaged, and which are being written.
 //!
-//! Readers, writers and background tasks share them. The locks here are held only for memory access.
+//! Readers, writers and background tasks share this state. Its own locks are held only for memory access.
 
 use super::allocator::Allocator;
 use super::damaged::DamagedRecords;
@@ -13,7 +13,7 @@ use super::recovery::Recovered;
 use super::segment::{Segment, Segments};
 use super::write_claims::WriteClaims;
 use super::{StoreError, StoreSettings};
-use crate::disk::{Disk, DiskLock};
+use crate::disk::{Disk, DiskLock, DiskSpace};
 use crate::key_value::KeyValueError;
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, GroupIndex};
 use dfs_core::limit::{CHUNK_BYTES_DEFAULT, CHUNKS_PER_GROUP};
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use tokio::time::Instant;
 
-/// The segments of a chunk store, and its knowledge of the records in them.
+/// The shared state of a chunk store: its segments, its index and the status of its records.
 pub struct StoredRecords {
     pub scope: Scope,
     pub disk: Arc<dyn Disk>,
@@ -40,18 +40,19 @@ pub struct StoredRecords {
     pub claims: WriteClaims,
     pub reads: ReadCounters,
     pub recent_reads: RecentReads,
-    /// Only the flushes worker changes the totals.
+    /// The number and size of all records. Only the flush worker changes them.
     pub totals: Mutex<Totals>,
     /// Deleted records whose space could not be freed yet.
     pub open_holes: Mutex<Vec<IndexedRecord>>,
-    /// True if the records of a segment may have been deleted since empty segments were looked for.
+    /// True if a segment may have become empty since the last search for empty segments.
     pub may_have_empty_segments: AtomicBool,
     /// Bytes of records that were written since the last checkpoint of the index.
     pub unsaved_bytes: AtomicU64,
+    /// The lock on the data directory. `None` once the store is closed.
     lock: Mutex<Option<DiskLock>>,
 }
 
-/// The reads of a chunk store, and what they have found.
+/// Counts a chunk store's reads and their outcomes.
 #[derive(Default)]
 pub struct ReadCounters {
     /// Number of chunks that are open for reading.
@@ -93,23 +94,24 @@ impl StoredRecords {
         }
     }
 
-    /// Returns the durable chunks of a group (up to 16 consecutive chunks of a file) in ascending order, without those
-    /// that are known to be damaged. Blocks the thread.
+    /// Returns the durable chunks of a group, in ascending order.
+    ///
+    /// Omits chunks that are known to be damaged. Blocks the thread.
     pub fn held(&self, blob: BlobId, group: GroupIndex, epoch: Epoch) -> Result<Vec<HeldChunk>, StoreError> {
-        let mut held = Vec::new();
+        let mut chunks = Vec::new();
         for slot in 0..CHUNKS_PER_GROUP {
-            let Some(first) = group.0.checked_mul(CHUNKS_PER_GROUP) else { break };
-            let index = ChunkIndex(first + slot);
+            let Some(first_index) = group.0.checked_mul(CHUNKS_PER_GROUP) else { break };
+            let index = ChunkIndex(first_index + slot);
             let key = RecordKey { chunk: ChunkId { blob, index }, epoch };
-            let found = self.index.get(&key).map_err(|error| self.health.fail(&error, "read the index"))?;
-            let sound = found.filter(|location| !self.damaged.contains(&key, location));
-            held.extend(sound.map(|location| HeldChunk {
-                index,
-                length: location.layout.payload_length,
-                checksum: location.checksum,
-            }));
+
+            let location = self.index.get(&key).map_err(|error| self.health.fail(&error, "read the index"))?;
+            if let Some(location) = location
+                && !self.damaged.contains(&key, &location)
+            {
+                chunks.push(HeldChunk { index, length: location.layout.payload_length, checksum: location.checksum });
+            }
         }
-        Ok(held)
+        Ok(chunks)
     }
 
     /// Returns true if the store has no record with this key, because it was deleted. Blocks the thread.
@@ -117,26 +119,27 @@ impl StoredRecords {
         matches!(self.index.get(key), Ok(None))
     }
 
-    /// Marks the record at `location` as damaged if `found` is [`StoreError::Damaged`] and the record was not replaced
-    /// meanwhile. Blocks the thread.
-    pub fn remember_if_damaged(&self, found: StoreError, key: RecordKey, location: &Location) {
-        let is_present = || self.index.get(&key).is_ok_and(|present| present.as_ref() == Some(location));
-        if found == StoreError::Damaged && is_present() {
+    /// Marks the record at `location` as damaged if `error` is [`StoreError::Damaged`].
+    ///
+    /// Does nothing if the record was replaced meanwhile. Blocks the thread.
+    pub fn remember_if_damaged(&self, error: StoreError, key: RecordKey, location: &Location) {
+        let is_current = || self.index.get(&key).is_ok_and(|entry| entry.as_ref() == Some(location));
+        if error == StoreError::Damaged && is_current() {
             self.add_damaged(key, location);
         }
     }
 
-    /// Marks the record at `location` as damaged, and counts it if this was not known.
+    /// Marks the record at `location` as damaged, and counts it unless it was already marked.
     pub fn add_damaged(&self, key: RecordKey, location: &Location) {
         let is_new = self.damaged.add(key, location.sequence);
         self.reads.damaged.fetch_add(u64::from(is_new), Ordering::Relaxed);
     }
 
-    /// Frees the space of deleted or replaced records. If this fails for some of them, the next deletion tries again.
+    /// Frees the space of deleted or replaced records. The next deletion retries any that fail.
     pub fn close_holes(&self, holes: Vec<IndexedRecord>) -> Result<(), StoreError> {
-        let open = close_holes(&self.segments, &self.index, self.owner, holes)
+        let remaining_holes = close_holes(&self.segments, &self.index, self.owner, holes)
             .map_err(|error| self.health.fail(&error, "free the space of deleted chunks"))?;
-        self.open_holes.lock().extend(open);
+        self.open_holes.lock().extend(remaining_holes);
         self.may_have_empty_segments.store(true, Ordering::Release);
         Ok(())
     }
@@ -147,65 +150,76 @@ impl StoredRecords {
         self.may_have_empty_segments.store(true, Ordering::Release);
     }
 
-    /// Returns the position for the next checkpoint of the index: no record before it is still being written.
+    /// Returns the position before which all writes have finished. A checkpoint can go there.
     pub fn settled(&self) -> Position {
         let tail = self.allocator.tail.lock();
         let end = tail.position();
         self.claims.first_region().map_or(end, |region| region.min(end))
     }
 
-    /// Saves a checkpoint of the index, so that a restart scans only later records. Must run on the flushes worker, the
-    /// worker that also adds records to the index.
+    /// Saves an index checkpoint, so that a restart scans only later records.
+    ///
+    /// Must run on the flush worker, which also adds records to the index.
     pub fn save_checkpoint(&self) -> Result<(), StoreError> {
         if self.health.is_failed() {
             return Err(StoreError::Failed);
         }
-        let unsaved = self.unsaved_bytes.swap(0, Ordering::AcqRel);
-        let (settled, last) = (self.settled(), self.allocator.tail.lock().segment());
-        // The last records before the checkpoint may be unfinished ones that were never synced. After a power failure,
-        // the segment must not be shorter than the checkpoint says.
-        let synced = last.iter().try_for_each(|segment| segment.file.sync_data());
-        synced
-            .and_then(|()| self.segments.sync_names(last.iter()))
+
+        let unsaved_bytes = self.unsaved_bytes.swap(0, Ordering::AcqRel);
+        let checkpoint = self.settled();
+        let last_segment = self.allocator.tail.lock().segment();
+
+        // Sync the last segment, so that a power failure cannot leave it shorter than the checkpoint. It may end with abandoned records, which no flush has synced.
+        let sync_result = last_segment.iter().try_for_each(|segment| segment.file.sync_data());
+        sync_result
+            .and_then(|()| self.segments.sync_names(last_segment.iter()))
             .map_err(|error| self.health.fail(&error, "sync a segment"))?;
-        // Saving the new checkpoint makes the earlier one durable.
-        let saved = self.index.checkpoint().and_then(|earlier| {
-            self.index.save_checkpoint(settled)?;
-            self.remove_empty_segments(earlier.map_or(0, |earlier| earlier.segment))
+
+        // Saving the new checkpoint makes only the previous one durable, so remove empty segments only up to that one.
+        let save_result = self.index.checkpoint().and_then(|previous| {
+            self.index.save_checkpoint(checkpoint)?;
+            self.remove_empty_segments(previous.map_or(0, |previous| previous.segment))
         });
-        saved.map_err(|error| {
-            self.unsaved_bytes.fetch_add(unsaved, Ordering::AcqRel);
+        save_result.map_err(|error| {
+            self.unsaved_bytes.fetch_add(unsaved_bytes, Ordering::AcqRel);
             self.health.fail(&error, "save the index")
         })
     }
 
-    /// Removes the segments before the number `checkpoint` that have no records. A start does not look for them, whatever a
-    /// power failure undoes. Must run on the flushes worker.
+    /// Removes the empty segments whose number is below `checkpoint`.
+    ///
+    /// The checkpoint must be durable, so that recovery does not expect these files after a power failure. Must run on the flush worker.
     fn remove_empty_segments(&self, checkpoint: u32) -> Result<(), KeyValueError> {
         if !self.may_have_empty_segments.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
-        let mut used: BTreeSet<u32> = self.index.segment_uses()?.into_keys().collect();
-        used.extend(self.open_holes.lock().iter().map(|hole| hole.location.position.segment));
+
+        let mut used_segments: BTreeSet<u32> = self.index.segment_uses()?.into_keys().collect();
+        used_segments.extend(self.open_holes.lock().iter().map(|hole| hole.location.position.segment));
+
+        // Close the last segment if it is empty and no write is running, so that a later call can remove it.
         let mut tail = self.allocator.tail.lock();
-        if tail.segment().is_some_and(|last| !used.contains(&last.number)) && self.claims.first_region().is_none() {
+        let is_tail_empty = tail.segment().is_some_and(|last| !used_segments.contains(&last.number));
+        if is_tail_empty && self.claims.first_region().is_none() {
             tail.end_segment();
         }
         drop(tail);
+
         let numbers = Segments::numbers(&*self.disk).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot list the segments");
             self.may_have_empty_segments.store(true, Ordering::Release);
             Vec::new()
         });
-        for number in numbers.into_iter().filter(|number| !used.contains(number)) {
-            let removed = if number < checkpoint { self.segments.remove(number) } else { Ok(()) };
-            if let Err(error) = &removed {
+        for number in numbers.into_iter().filter(|number| !used_segments.contains(number)) {
+            if number >= checkpoint {
+                // Try again after a later checkpoint.
+                self.may_have_empty_segments.store(true, Ordering::Release);
+            } else if let Err(error) = self.segments.remove(number) {
                 tracing::warn!(%error, segment = number, "cannot remove an empty segment");
-            }
-            if number >= checkpoint || removed.is_err() {
                 self.may_have_empty_segments.store(true, Ordering::Release);
             }
         }
+
         Ok(())
     }
 
@@ -220,8 +234,9 @@ impl StoredRecords {
     /// Returns the load of the chunk store, which heartbeats report to the metadata leader.
     pub fn load(&self) -> StorageLoad {
         let totals = *self.totals.lock();
-        let (capacity_bytes, available_bytes) = self.allocator.space.capacity_and_available();
+        let DiskSpace { capacity_bytes, available_bytes } = self.allocator.space.for_chunks();
         let disk_hangs = self.health.is_hanging();
+
         StorageLoad {
             file_system: self.disk.file_system(),
             capacity_bytes,

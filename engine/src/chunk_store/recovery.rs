@@ -6,10 +6,9 @@
 //!
 //! If a chunk has two complete records with the same epoch, the later one is valid. The earlier one was never
 //! acknowledged, because the store does not write an acknowledged record again. If a chunk has only incomplete or
-//! damaged records, the store reports the chunk as damaged, because the metadata may count this copy. If the metadata
-//! does not count the copy, the report is ignored.
+//! damaged records, the store reports the chunk as damaged, because the metadata may count this replica. If it does not, the report is ignored.
 //!
-//! Sectors that the disk cannot read cost only the records that they are in. The store reports these records as damaged if
+//! An unreadable sector affects only the records that overlap it. The store reports these records as damaged if
 //! it knows them from their header, their trailer or the index. It frees nothing there, because the disk may be able to
 //! read them later. If the disk can read nothing, the start fails.
 //!
@@ -25,8 +24,8 @@ use super::identity::{self, Identity};
 use super::index::{ChunkIndex, IndexedRecord, Location, Totals};
 use super::lost::ShortSegments;
 use super::record::{Header, Owner, PAGE_BYTES, Position, RecordKey, Trailer};
-use super::scan::{Defect, Found, Scan};
-use super::segment::{self, Segments};
+use super::scan::{Defect, Scan, ScanItem};
+use super::segment::{self, Segment, Segments};
 use crate::disk::{Disk, DiskFile, DiskLock, is_unreadable, unreadable};
 use crate::key_value::{KeyValue, KeyValueError};
 use crate::report_outbox::ReportOutbox;
@@ -41,7 +40,7 @@ use std::sync::Arc;
 /// Number of records per batch when recovery updates the index.
 const BATCH_RECORDS: usize = 1000;
 
-/// What was found in a data directory when it was opened. The chunk store is created from it.
+/// The result of recovery, from which the chunk store is created.
 pub struct Recovered {
     pub lock: DiskLock,
     pub identity: Identity,
@@ -52,7 +51,7 @@ pub struct Recovered {
     pub open_holes: Vec<IndexedRecord>,
     /// The number of the segment file that will be created for the next record.
     pub next_segment: u32,
-    /// True if the store may lack chunks that it had when it last ran.
+    /// True if chunks may have been lost since the store last ran.
     pub may_have_lost: bool,
 }
 
@@ -73,30 +72,38 @@ impl From<KeyValueError> for StoreError {
     }
 }
 
-/// Locks a data directory, reads which store it belongs to, and adds the records to the index that are missing there.
-/// In an empty directory, creates a store with the identity `fresh`. Blocks the thread.
+/// Locks a data directory, reads its identity, and brings its index up to date.
+///
+/// In an empty directory, creates a store with the identity `new_owner`. Blocks the thread.
 pub fn recover(
     scope: &Scope,
     disk: &Arc<dyn Disk>,
     pairs: Arc<dyn KeyValue>,
-    fresh: Owner,
+    new_owner: Owner,
     reports: ReportOutbox,
 ) -> Result<Recovered, StoreError> {
     let lock = disk.lock().map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => StoreError::Locked,
         _ => error.into(),
     })?;
+
     disk.create_directory(segment::DIRECTORY)?;
     // An earlier process may have created segments without syncing the directory. They must not vanish after the index
     // refers to them.
     disk.sync_directory("")?;
     disk.sync_directory(segment::DIRECTORY)?;
-    let numbers = Segments::numbers(&**disk)?;
-    let identity = load_identity(&**disk, fresh, numbers.is_empty())?;
+
+    let segment_numbers = Segments::numbers(&**disk)?;
+    let identity = load_identity(&**disk, new_owner, segment_numbers.is_empty())?;
     let index = ChunkIndex::new(identity.owner.store, pairs);
-    let (from, has_index) = start(&**disk, &index, &numbers)?;
+    let checkpoint = checkpoint_or_clear(&**disk, &index, &segment_numbers)?;
+    let has_index = checkpoint.is_some();
+    let scan_start = checkpoint.unwrap_or(Position { segment: 0, offset: 0 });
+
+    // Finish interrupted deletions first, so that the scan does not bring their records back.
     let segments = Segments::new(disk.clone());
     let open_holes = close_holes(&segments, &index, identity.owner, index.holes()?)?;
+
     let mut recovery = Recovery {
         index: &index,
         segments: &segments,
@@ -105,34 +112,47 @@ pub fn recover(
         totals: index.totals()?,
         batch: BTreeMap::new(),
         replaced: Vec::new(),
-        useless: Vec::new(),
+        unusable: Vec::new(),
         damaged: DamagedRecords::new(reports),
         skipped: Vec::new(),
     };
-    // An earlier file without indexed records is empty, unless it was away while the index was rebuilt.
-    let indexed = index.segment_uses()?;
-    for number in numbers.iter().copied().filter(|number| *number >= from.segment || !indexed.contains_key(number)) {
-        let offset = if number == from.segment { from.offset } else { 0 };
-        recovery.take_segment(scope, &**disk, identity.owner, Position { segment: number, offset })?;
+
+    // Scan everything after the checkpoint, and also earlier segments without indexed records. Those are usually empty, but a file may have been missing while the index was rebuilt.
+    let indexed_segments = index.segment_uses()?;
+    for &number in &segment_numbers {
+        if number < scan_start.segment && indexed_segments.contains_key(&number) {
+            continue;
+        }
+        let offset = if number == scan_start.segment { scan_start.offset } else { 0 };
+        recovery.scan_segment(scope, &**disk, identity.owner, Position { segment: number, offset })?;
     }
     recovery.commit()?;
     recovery.report_skipped()?;
+
     let Recovery { totals, mut damaged, .. } = recovery;
     damaged.short_segments = ShortSegments::find(&**disk, &index)?;
-    let may_have_lost = !damaged.short_segments.is_empty() || !has_index && identity.membership.is_some();
+    let was_rebuilt = !has_index && identity.membership.is_some();
+    let may_have_lost = !damaged.short_segments.is_empty() || was_rebuilt;
+
+    // Free the replaced and unusable records that the scan found.
     let open_holes = close_holes(&segments, &index, identity.owner, index.holes()?)?;
-    let next_segment = numbers.last().map_or(0, |last| last + 1).max(from.segment + u32::from(from.offset > 0));
-    let next_segment = next_segment.max(totals.next_segment);
+
+    // New records go into a new segment, with a number that was never used before.
+    let after_last_file = segment_numbers.last().map_or(0, |last| last + 1);
+    let after_checkpoint = scan_start.segment + u32::from(scan_start.offset > 0);
+    let next_segment = after_last_file.max(after_checkpoint).max(totals.next_segment);
     index.save_checkpoint(Position { segment: next_segment, offset: 0 })?;
     identity.restore_files(&**disk);
+
     Ok(Recovered { lock, identity, index, damaged, totals, open_holes, next_segment, may_have_lost })
 }
 
-fn load_identity(disk: &dyn Disk, fresh: Owner, empty: bool) -> Result<Identity, StoreError> {
+/// Reads the store's identity. If the directory has neither identity nor segments, creates one.
+fn load_identity(disk: &dyn Disk, new_owner: Owner, is_empty: bool) -> Result<Identity, StoreError> {
     match Identity::load(disk) {
         Ok(Some(identity)) => Ok(identity),
-        Ok(None) if empty => {
-            let identity = Identity { owner: fresh, membership: None };
+        Ok(None) if is_empty => {
+            let identity = Identity { owner: new_owner, membership: None };
             identity.save(disk)?;
             Ok(identity)
         }
@@ -144,23 +164,24 @@ fn load_identity(disk: &dyn Disk, fresh: Owner, empty: bool) -> Result<Identity,
     }
 }
 
-/// Returns where recovery starts to scan the segment files, and whether the index is valid: at the checkpoint if it is,
-/// otherwise at the first file. Deletes the content of an invalid index.
-fn start(disk: &dyn Disk, index: &ChunkIndex, numbers: &[u32]) -> Result<(Position, bool), StoreError> {
+/// Returns the index's checkpoint if it is valid. Otherwise clears the index for a rebuild.
+fn checkpoint_or_clear(disk: &dyn Disk, index: &ChunkIndex, numbers: &[u32]) -> Result<Option<Position>, StoreError> {
     if let Some(checkpoint) = index.checkpoint()?
         && checkpoint_fits(disk, checkpoint, numbers)?
     {
-        return Ok((checkpoint, true));
+        return Ok(Some(checkpoint));
     }
+
     if !numbers.is_empty() {
         tracing::warn!(segments = numbers.len(), "the chunk index is missing and is rebuilt from the segments");
     }
     index.clear()?;
-    Ok((Position { segment: 0, offset: 0 }, false))
+    Ok(None)
 }
 
-/// Returns true if the segment files are long enough to contain the checkpoint's position. Otherwise the index was made
-/// from other files.
+/// Returns true if the checkpoint's position lies within the segment files.
+///
+/// If it does not, the index was built from other files.
 fn checkpoint_fits(disk: &dyn Disk, checkpoint: Position, numbers: &[u32]) -> io::Result<bool> {
     if checkpoint.offset == 0 {
         return Ok(true);
@@ -168,17 +189,34 @@ fn checkpoint_fits(disk: &dyn Disk, checkpoint: Position, numbers: &[u32]) -> io
     if !numbers.contains(&checkpoint.segment) {
         return Ok(false);
     }
+
     let length = disk.open(&segment::path(checkpoint.segment), false)?.length()?;
     Ok(length.next_multiple_of(PAGE_BYTES) >= checkpoint.offset)
 }
 
 /// Logs an error of a segment file, and converts it.
 fn segment_error(position: Position, error: &io::Error) -> StoreError {
-    let (path, offset) = (segment::path(position.segment), position.offset);
+    let path = segment::path(position.segment);
+    let offset = position.offset;
     tracing::error!(path, offset, %error, "the disk returns errors for a segment");
     if is_unreadable(error) { StoreError::SegmentUnreadable(position) } else { StoreError::OpenFailed(error.kind()) }
 }
 
+/// A part of a segment that the disk cannot read, and that may contain records.
+struct SkippedRange {
+    segment: u32,
+    range: Range<u64>,
+}
+
+impl SkippedRange {
+    fn overlaps(&self, location: &Location) -> bool {
+        let Position { segment, offset } = location.position;
+        let end = offset + location.layout.record_length;
+        self.segment == segment && self.range.start < end && offset < self.range.end
+    }
+}
+
+/// The state of the scan that brings the index up to date.
 struct Recovery<'r> {
     index: &'r ChunkIndex,
     segments: &'r Segments,
@@ -187,68 +225,58 @@ struct Recovery<'r> {
     /// The positions of deleted records whose space could not be freed.
     deleted: BTreeSet<Position>,
     totals: Totals,
+    /// Valid records that are not committed to the index yet.
     batch: BTreeMap<RecordKey, Location>,
     /// Indexed records that later ones replace. Their space can be freed.
     replaced: Vec<IndexedRecord>,
     /// Unusable records that are not in the index. Their space can be freed.
-    useless: Vec<IndexedRecord>,
+    unusable: Vec<IndexedRecord>,
     /// Records that are incomplete or damaged, and have no complete replacement in the scanned segments.
     damaged: DamagedRecords,
-    /// Segments, each with a range that the disk cannot read and that may contain records.
-    skipped: Vec<(u32, Range<u64>)>,
+    skipped: Vec<SkippedRange>,
 }
 
 impl Recovery<'_> {
-    fn take_segment(&mut self, scope: &Scope, disk: &dyn Disk, owner: Owner, from: Position) -> Result<(), StoreError> {
+    /// Scans one segment from the position `from`, and handles each record in it.
+    fn scan_segment(&mut self, scope: &Scope, disk: &dyn Disk, owner: Owner, from: Position) -> Result<(), StoreError> {
         let path = segment::path(from.segment);
         let segment = self.segments.get(from.segment).map_err(|error| segment_error(from, &error))?;
         let file = &segment.file;
         file.sync_data().map_err(|error| segment_error(from, &error))?;
+
         let mut scan = Scan::new(&**file, owner, from)?;
-        let (mut records, mut holes) = (0_u64, 0_u64);
+        let mut records = 0_u64;
+        let mut holes = 0_u64;
         loop {
             if scope.is_killed() {
                 return Err(StoreError::Stopping);
             }
-            let found = scan.step().map_err(|error| segment_error(scan.position(), &error))?;
-            match found {
-                Found::Record(_, location) if self.deleted.contains(&location.position) => holes += 1,
-                Found::Record(key, location) => {
+
+            let step = scan.step().map_err(|error| segment_error(scan.position(), &error))?;
+            match step {
+                ScanItem::Record(_, location) if self.deleted.contains(&location.position) => holes += 1,
+                ScanItem::Record(key, location) => {
                     records += 1;
-                    self.take(key, location)?;
+                    self.add_record(key, location)?;
                 }
-                Found::Broken(header, defect) => {
+                ScanItem::Broken(header, defect) => {
                     holes += 1;
                     if defect == Defect::Unreadable {
                         check_disk(disk, header.position)?;
                         let offset = header.position.offset;
                         tracing::error!(path, offset, chunk = %header.key, "the disk cannot read a chunk");
                     }
-                    self.take_broken(&**file, owner, &header, defect)?;
+                    self.handle_broken(&**file, owner, &header, defect)?;
                 }
-                Found::Dead(header) => {
+                ScanItem::Dead(header) => {
                     holes += 1;
                     self.discard(&header);
                 }
-                Found::End { used } => {
-                    for range in scan.skipped() {
-                        check_disk(disk, Position { segment: from.segment, offset: range.start })?;
-                        let bytes = range.end - range.start;
-                        tracing::error!(path, offset = range.start, bytes, "the disk cannot read a part of a segment");
-                        self.skipped.push((from.segment, range.clone()));
-                        self.index.keep(from.segment, bytes)?;
-                    }
-                    for Trailer { key, sequence, sums, .. } in scan.stray_trailers()? {
-                        self.index.keep(from.segment, u64::from(sums.length))?;
-                        // This is harmless if a user has imitated the trailer, because the store does not have the chunk.
-                        if self.present(&key)?.is_none() {
-                            self.damaged.add(key, sequence);
-                        }
-                    }
-                    // Regions that were reserved for records and never written.
-                    scan.zeros().iter().cloned().for_each(|range| self.segments.free(&segment, range));
+                ScanItem::End { used } => {
+                    self.handle_gaps(disk, &segment, &mut scan)?;
                     tracing::info!(segment = from.segment, records, holes, "scanned a segment");
-                    // This removes only zeros.
+
+                    // Truncate the file. It has only zeros after `used`.
                     if used < file.length()? {
                         file.set_length(used)?;
                     }
@@ -258,9 +286,38 @@ impl Recovery<'_> {
         }
     }
 
-    /// Reports a record as damaged that cannot be used, unless the store has another one with the same key. Frees its
-    /// space if it is certain that the record was never acknowledged.
-    fn take_broken(
+    /// Handles the ranges between records that a finished scan has collected.
+    fn handle_gaps(&mut self, disk: &dyn Disk, segment: &Segment, scan: &mut Scan<'_>) -> Result<(), StoreError> {
+        let path = segment::path(segment.number);
+
+        // Keep unreadable ranges, because the disk may be able to read them later.
+        for range in scan.skipped() {
+            check_disk(disk, Position { segment: segment.number, offset: range.start })?;
+            let bytes = range.end - range.start;
+            tracing::error!(path, offset = range.start, bytes, "the disk cannot read a part of a segment");
+            self.skipped.push(SkippedRange { segment: segment.number, range: range.clone() });
+            self.index.keep(segment.number, bytes)?;
+        }
+
+        // A stray trailer belongs to a record that lost its header. User data can imitate a trailer, but that is harmless: only chunks that the store lacks are reported.
+        for Trailer { key, sequence, sums, .. } in scan.stray_trailers()? {
+            self.index.keep(segment.number, u64::from(sums.length))?;
+            if self.look_up(&key)?.is_none() {
+                self.damaged.add(key, sequence);
+            }
+        }
+
+        // Free the regions that were reserved for records but never written.
+        for range in scan.zeros() {
+            self.segments.free(segment, range.clone());
+        }
+        Ok(())
+    }
+
+    /// Reports an unusable record as damaged, unless the store has another with the same key.
+    ///
+    /// Frees the record's space if it is certain that the record was never acknowledged.
+    fn handle_broken(
         &mut self,
         file: &dyn DiskFile,
         owner: Owner,
@@ -268,104 +325,115 @@ impl Recovery<'_> {
         defect: Defect,
     ) -> Result<(), StoreError> {
         let Header { key, position, layout, sequence, .. } = *header;
-        // The index may already contain this record, because records can be indexed before the next checkpoint.
-        let present = self.present(&key)?;
-        if present.is_none_or(|present| present.sequence == sequence) {
+
+        // The index may already contain this record, because records are indexed before the next checkpoint.
+        let entry = self.look_up(&key)?;
+        let is_indexed = entry.is_some_and(|location| location.sequence == sequence);
+        if entry.is_none() || is_indexed {
             self.damaged.add(key, sequence);
         }
+
         match defect {
-            // If the index has the record, it was finished once, and its trailer was lost since.
-            Defect::Unfinished if present.is_none_or(|present| present.sequence != sequence) => self.discard(header),
-            // After a power failure, most such records were never acknowledged. If the index was lost, they may be old ones
-            // that have been damaged since, and are kept for an investigation. The wrong bytes may also come from the
-            // memory or a cable, so the record is read again.
-            Defect::Damaged if self.has_index && present.is_none_or(|present| present.sequence != sequence) => {
+            // Discard a record without a trailer, unless the index shows that it was once complete.
+            Defect::Unfinished if !is_indexed => self.discard(header),
+            // This is most likely an unacknowledged write that a power failure tore. Read it again before discarding it, because bad memory or a bad cable can also corrupt a read.
+            Defect::Damaged if self.has_index && !is_indexed => {
                 file.drop_cached(position.offset, layout.record_length);
-                let mut again = Scan::new(file, owner, position)?;
-                match again.step()? {
-                    Found::Record(key, location) if location.position == position => self.take(key, location)?,
-                    Found::Broken(_, Defect::Unreadable) => self.keep(header, present)?,
-                    _ if again.skipped().is_empty() => self.discard(header),
-                    _ => self.keep(header, present)?,
+                let mut rescan = Scan::new(file, owner, position)?;
+                match rescan.step()? {
+                    ScanItem::Record(key, location) if location.position == position => {
+                        self.add_record(key, location)?
+                    }
+                    ScanItem::Broken(_, Defect::Unreadable) => self.keep(header, is_indexed)?,
+                    _ if rescan.skipped().is_empty() => self.discard(header),
+                    _ => self.keep(header, is_indexed)?,
                 }
             }
-            // The disk may have been away for a moment.
+            // Retry once, because the disk may have been offline for a moment.
             Defect::Unreadable => match Scan::new(file, owner, position)?.step()? {
-                Found::Record(key, location) if location.position == position => self.take(key, location)?,
-                _ => self.keep(header, present)?,
+                ScanItem::Record(key, location) if location.position == position => self.add_record(key, location)?,
+                _ => self.keep(header, is_indexed)?,
             },
-            Defect::Damaged | Defect::Unfinished => self.keep(header, present)?,
+            // The record may have been acknowledged and damaged later. Keep it for an investigation.
+            Defect::Damaged | Defect::Unfinished => self.keep(header, is_indexed)?,
         }
         Ok(())
     }
 
-    /// Keeps the segment of a record that cannot be used now, and that the index does not have.
-    fn keep(&self, header: &Header, present: Option<Location>) -> Result<(), StoreError> {
-        if present.is_none_or(|present| present.sequence != header.sequence) {
+    /// Protects an unusable record's segment from removal. An indexed record already does that.
+    fn keep(&self, header: &Header, is_indexed: bool) -> Result<(), StoreError> {
+        if !is_indexed {
             self.index.keep(header.position.segment, header.layout.record_length)?;
         }
         Ok(())
     }
 
-    /// Reports the indexed records as damaged whose header or payload is in a range that was skipped.
+    /// Reports every indexed record that overlaps an unreadable range as damaged.
     fn report_skipped(&self) -> Result<(), StoreError> {
+        if self.skipped.is_empty() {
+            return Ok(());
+        }
+
         let mut after = None;
-        while !self.skipped.is_empty() {
+        loop {
             let records = self.index.list(after, BATCH_RECORDS)?;
             let Some(last) = records.last() else { break };
             after = Some(last.key);
-            for IndexedRecord { key, location: Location { position, layout, sequence, .. } } in records {
-                let end = position.offset + layout.record_length;
-                let is_hit = |(segment, range): &(u32, Range<u64>)| {
-                    *segment == position.segment && range.start < end && position.offset < range.end
-                };
-                if self.skipped.iter().any(is_hit) {
-                    self.damaged.add(key, sequence);
+
+            for IndexedRecord { key, location } in records {
+                if self.skipped.iter().any(|range| range.overlaps(&location)) {
+                    self.damaged.add(key, location.sequence);
                 }
             }
         }
         Ok(())
     }
 
-    /// Frees the space of a record that cannot be used.
+    /// Queues an unusable record, so that its space is freed after the scan.
     fn discard(&mut self, header: &Header) {
         let Header { key, position, layout, sequence, .. } = *header;
         let location = Location { position, layout, sequence, checksum: Digest([0; 32]) };
-        self.useless.push(IndexedRecord { key, location });
+        self.unusable.push(IndexedRecord { key, location });
     }
 
-    fn take(&mut self, key: RecordKey, location: Location) -> Result<(), StoreError> {
+    /// Adds a valid record to the batch. Of two records with the same key, the later one wins.
+    fn add_record(&mut self, key: RecordKey, location: Location) -> Result<(), StoreError> {
         self.damaged.remove(&key);
-        match self.present(&key)? {
-            Some(present) if present.position >= location.position => return Ok(()),
-            Some(present) => {
-                self.totals.subtract(&present.layout);
+
+        match self.look_up(&key)? {
+            Some(other) if other.position >= location.position => return Ok(()),
+            Some(other) => {
+                self.totals.subtract(&other.layout);
                 let is_indexed = !self.batch.contains_key(&key);
-                let earlier = if is_indexed { &mut self.replaced } else { &mut self.useless };
-                earlier.push(IndexedRecord { key, location: present });
+                let obsolete_records = if is_indexed { &mut self.replaced } else { &mut self.unusable };
+                obsolete_records.push(IndexedRecord { key, location: other });
             }
             None => {}
         }
+
         self.totals.add(location.position, &location.layout);
         self.batch.insert(key, location);
+
         if self.batch.len() >= BATCH_RECORDS { self.commit() } else { Ok(()) }
     }
 
-    fn present(&self, key: &RecordKey) -> Result<Option<Location>, StoreError> {
+    /// Looks up a record in the uncommitted batch, and then in the index.
+    fn look_up(&self, key: &RecordKey) -> Result<Option<Location>, StoreError> {
         Ok(match self.batch.get(key) {
-            Some(present) => Some(*present),
+            Some(location) => Some(*location),
             None => self.index.get(key)?,
         })
     }
 
+    /// Writes the collected records and holes to the index.
     fn commit(&mut self) -> Result<(), StoreError> {
-        self.index.add_holes(&std::mem::take(&mut self.useless))?;
+        self.index.add_holes(&std::mem::take(&mut self.unusable))?;
         let replaced = std::mem::take(&mut self.replaced);
         Ok(self.index.commit(std::mem::take(&mut self.batch), &replaced, &self.totals)?)
     }
 }
 
-/// Returns an error if the disk can read nothing any more, and not only the sector at `position`.
+/// Fails if the whole disk has become unreadable, rather than just the sector at `position`.
 fn check_disk(disk: &dyn Disk, position: Position) -> Result<(), StoreError> {
     if identity::is_readable(disk) { Ok(()) } else { Err(segment_error(position, &unreadable())) }
 }

@@ -17,13 +17,14 @@ use std::ops::Range;
 /// Number of bytes that are read from the segment file at once.
 const WINDOW_BYTES: usize = 1024 * 1024;
 const _: () = assert!(WINDOW_BYTES.is_multiple_of(BLOCK_BYTES as usize));
-/// Maximum length of an unreadable part of a segment file that the scan skips, in bytes. If more cannot be read, the whole
-/// disk has failed, and not a sector.
+/// The longest unreadable range that the scan skips, in bytes.
+///
+/// A longer range means that the whole disk has failed, rather than a few sectors.
 const SKIPPED_BYTES_MAX: u64 = 1024 * 1024;
 
-/// What the next part of a segment file contains. Returned by [`Scan::step`].
+/// The next item in a segment file, as [`Scan::step`] returns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum ScanItem {
     /// A complete and valid record: its key and its location.
     Record(RecordKey, Location),
     /// A record that cannot be used, with its header.
@@ -48,9 +49,9 @@ pub enum Defect {
     Unreadable,
 }
 
-/// What the next part of a segment file contains, with details about damaged records. Returned by [`Scan::examine`].
+/// The next item in a segment file with its exact condition, as [`Scan::examine`] returns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ExaminedItem {
     /// A record with a valid header.
     Region(Header, Condition),
     /// The end of the segment.
@@ -79,7 +80,9 @@ pub enum Condition {
 pub struct Scan<'s> {
     file: &'s dyn DiskFile,
     owner: Owner,
+    /// The position that the scan has reached.
     at: Position,
+    /// Length of the file in bytes.
     length: u64,
     /// Offset after which the scan has found only zeros so far.
     used: u64,
@@ -87,9 +90,9 @@ pub struct Scan<'s> {
     zeros: Vec<Range<u64>>,
     /// Ranges outside of records that the disk cannot read.
     skipped: Vec<Range<u64>>,
-    /// Ranges outside of records that contain other bytes than zeros.
+    /// Ranges outside of records that contain non-zero bytes.
     strays: Vec<Range<u64>>,
-    /// Offset up to which the search reads single pages, because the disk could not read all of them at once.
+    /// The search reads page by page up to this offset, because reading a whole window failed.
     single_pages_until: u64,
     buffer: Vec<u8>,
 }
@@ -112,40 +115,43 @@ impl<'s> Scan<'s> {
         })
     }
 
-    /// Returns the next record, even if it is damaged, or [`Found::End`] after the last record. Blocks the thread.
+    /// Returns the next record, even if it is damaged, or [`ScanItem::End`] after the last record. Blocks the thread.
     ///
     /// # Errors
     /// More than a few sectors of the file cannot be read. [`Scan::position`] returns where.
-    pub fn step(&mut self) -> io::Result<Found> {
+    pub fn step(&mut self) -> io::Result<ScanItem> {
         Ok(match self.examine()? {
-            Seen::Region(header, Condition::Whole(checksum)) => {
+            ExaminedItem::Region(header, Condition::Whole(checksum)) => {
                 let Header { position, layout, sequence, .. } = header;
-                Found::Record(header.key, Location { position, layout, sequence, checksum })
+                ScanItem::Record(header.key, Location { position, layout, sequence, checksum })
             }
-            Seen::Region(header, Condition::Damaged(_)) => Found::Broken(header, Defect::Damaged),
-            Seen::Region(header, Condition::Unsealed) => Found::Broken(header, self.defect_of_trailer(&header)?),
-            Seen::Region(header, Condition::Unreadable) => Found::Broken(header, Defect::Unreadable),
-            Seen::Region(header, Condition::Dead) => Found::Dead(header),
-            Seen::End { used } => Found::End { used },
+            ExaminedItem::Region(header, Condition::Damaged(_)) => ScanItem::Broken(header, Defect::Damaged),
+            ExaminedItem::Region(header, Condition::Unsealed) => {
+                ScanItem::Broken(header, self.defect_of_trailer(&header)?)
+            }
+            ExaminedItem::Region(header, Condition::Unreadable) => ScanItem::Broken(header, Defect::Unreadable),
+            ExaminedItem::Region(header, Condition::Dead) => ScanItem::Dead(header),
+            ExaminedItem::End { used } => ScanItem::End { used },
         })
     }
 
-    /// Returns the next record with a valid header, or [`Seen::End`] after the last record. Blocks the thread.
+    /// Returns the next record with a valid header, or [`ExaminedItem::End`] after the last record. Blocks the thread.
     ///
     /// # Errors
     /// More than a few sectors of the file cannot be read. [`Scan::position`] returns where.
-    pub fn examine(&mut self) -> io::Result<Seen> {
+    pub fn examine(&mut self) -> io::Result<ExaminedItem> {
         let header = match self.read_header()? {
             Some(header) => header,
             None => match self.search()? {
                 Some(header) => header,
-                None => return Ok(Seen::End { used: self.used }),
+                None => return Ok(ExaminedItem::End { used: self.used }),
             },
         };
+
         let condition = if header.state == State::Live { self.check(&header)? } else { Condition::Dead };
         self.at.offset += header.layout.record_length;
         self.used = self.at.offset.min(self.length);
-        Ok(Seen::Region(header, condition))
+        Ok(ExaminedItem::Region(header, condition))
     }
 
     /// Returns the ranges outside of records in which the scan has found only zeros.
@@ -158,19 +164,22 @@ impl<'s> Scan<'s> {
         &self.skipped
     }
 
-    /// Returns the trailers that the scan has found outside of records. The headers of their records are damaged or cannot
-    /// be read.
+    /// Returns the trailers outside of records, whose headers are damaged or unreadable.
     ///
     /// A user's payload can imitate a trailer, because trailers do not contain the secret number of the store.
     pub fn stray_trailers(&mut self) -> io::Result<Vec<Trailer>> {
         let mut trailers = Vec::new();
-        for Range { start: mut at, end } in std::mem::take(&mut self.strays) {
-            while at < end {
-                let window = WINDOW_BYTES.min((end - at) as usize);
-                let filled = try_read(self.file, at, &mut self.buffer[..window])?.unwrap_or(0);
-                trailers.extend(Trailer::find_all(&self.buffer[..filled]));
-                // The windows overlap, because a trailer can be at their edge.
-                at += if at + window as u64 == end { window } else { window - TRAILER_BYTES_MAX } as u64;
+        for range in std::mem::take(&mut self.strays) {
+            let mut offset = range.start;
+            while offset < range.end {
+                let window = WINDOW_BYTES.min((range.end - offset) as usize);
+                let bytes_read = try_read(self.file, offset, &mut self.buffer[..window])?.unwrap_or(0);
+                trailers.extend(Trailer::find_all(&self.buffer[..bytes_read]));
+
+                // Overlap the windows, so that a trailer on a boundary is not missed.
+                let is_last = offset + window as u64 == range.end;
+                let step = if is_last { window } else { window - TRAILER_BYTES_MAX };
+                offset += step as u64;
             }
         }
         Ok(trailers)
@@ -184,55 +193,62 @@ impl<'s> Scan<'s> {
     /// Returns the header at the current position if there is a valid one. Skips the page if the disk cannot read it.
     fn read_header(&mut self) -> io::Result<Option<Header>> {
         match try_read(self.file, self.at.offset, &mut self.buffer[..HEADER_BYTES])? {
-            Some(filled) => decode_header(&self.buffer[..filled], &self.owner, self.at),
+            Some(bytes_read) => decode_header(&self.buffer[..bytes_read], &self.owner, self.at),
             None => self.skip_page().map(|()| None),
         }
     }
 
-    /// Moves to the next page, because the disk cannot read this one.
+    /// Skips an unreadable page. Fails if too many consecutive pages are unreadable.
     fn skip_page(&mut self) -> io::Result<()> {
         let start = self.at.offset;
-        let is_long = |range: &Range<u64>| range.end == start && range.end - range.start >= SKIPPED_BYTES_MAX;
-        if self.skipped.last().is_some_and(is_long) {
+        let is_at_limit = |range: &Range<u64>| range.end == start && range.end - range.start >= SKIPPED_BYTES_MAX;
+        if self.skipped.last().is_some_and(is_at_limit) {
             return Err(unreadable());
         }
+
         add_page(&mut self.skipped, start);
         self.at.offset += PAGE_BYTES;
         self.used = self.at.offset.min(self.length);
         Ok(())
     }
 
-    /// Moves to the next page that starts with a valid header, and returns that header. Returns `None` at the end of
-    /// the file.
+    /// Advances to the next page that starts with a valid header, and returns that header.
+    ///
+    /// Returns `None` at the end of the file.
     fn search(&mut self) -> io::Result<Option<Header>> {
         while self.at.offset < self.length {
             let mut window = WINDOW_BYTES;
             if self.at.offset < self.single_pages_until {
                 window = PAGE_BYTES as usize;
-                let at = self.at;
-                // A page can have a readable header although the disk cannot read all of the page.
+                let page_start = self.at;
+                // Try the header alone first. It can be readable even if the rest of the page is not.
                 if let Some(header) = self.read_header()? {
                     return Ok(Some(header));
                 }
-                if self.at != at {
+                if self.at != page_start {
+                    // `read_header` skipped the page as unreadable.
                     continue;
                 }
             }
-            let Some(filled) = try_read(self.file, self.at.offset, &mut self.buffer[..window])? else {
+
+            let Some(bytes_read) = try_read(self.file, self.at.offset, &mut self.buffer[..window])? else {
                 if window == WINDOW_BYTES {
+                    // Retry this window page by page, to find the unreadable pages.
                     self.single_pages_until = self.at.offset + WINDOW_BYTES as u64;
                 } else {
                     self.skip_page()?;
                 }
                 continue;
             };
-            if filled == 0 {
+            if bytes_read == 0 {
                 break;
             }
-            for page in self.buffer[..filled].chunks(PAGE_BYTES as usize) {
+
+            for page in self.buffer[..bytes_read].chunks(PAGE_BYTES as usize) {
                 if let Some(header) = decode_header(page, &self.owner, self.at)? {
                     return Ok(Some(header));
                 }
+
                 let start = self.at.offset;
                 self.at.offset += PAGE_BYTES;
                 if page == &ZERO_PAGE[..page.len()] {
@@ -243,14 +259,16 @@ impl<'s> Scan<'s> {
                 }
             }
         }
+
         Ok(None)
     }
 
-    /// Returns why a record has no valid trailer. If only zeros are in its place, no trailer was written.
+    /// Determines why a record has no valid trailer. All zeros mean that it was never written.
     fn defect_of_trailer(&self, header: &Header) -> io::Result<Defect> {
         let mut bytes = vec![0; header.layout.trailer_bytes()];
-        let at = header.position.offset + header.layout.trailer_offset();
-        Ok(match try_read(self.file, at, &mut bytes)? {
+        let trailer_offset = header.position.offset + header.layout.trailer_offset();
+
+        Ok(match try_read(self.file, trailer_offset, &mut bytes)? {
             None => Defect::Unreadable,
             Some(_) if bytes.iter().all(|byte| *byte == 0) => Defect::Unfinished,
             Some(_) => Defect::Damaged,
@@ -261,39 +279,49 @@ impl<'s> Scan<'s> {
     fn check(&mut self, header: &Header) -> io::Result<Condition> {
         let layout = &header.layout;
         let mut bytes = vec![0; layout.trailer_bytes()];
-        let trailer_at = header.position.offset + layout.trailer_offset();
-        let Some(filled) = try_read(self.file, trailer_at, &mut bytes)? else { return Ok(Condition::Unreadable) };
-        let trailer = Trailer::decode(&bytes[..filled], layout.payload_length)
+        let trailer_offset = header.position.offset + layout.trailer_offset();
+        let Some(bytes_read) = try_read(self.file, trailer_offset, &mut bytes)? else {
+            return Ok(Condition::Unreadable);
+        };
+        let trailer = Trailer::decode(&bytes[..bytes_read], layout.payload_length)
             .filter(|trailer| trailer.key == header.key && trailer.sequence == header.sequence);
         let Some(trailer) = trailer else { return Ok(Condition::Unsealed) };
+
         let mut crcs = trailer.sums.crcs.iter();
-        let mut rest = layout.payload_length as usize;
-        let mut at = header.position.offset + u64::from(layout.payload_offset);
-        while rest > 0 {
-            let window = &mut self.buffer[..rest.min(WINDOW_BYTES)];
-            let Some(filled) = try_read(self.file, at, window)? else { return Ok(Condition::Unreadable) };
-            if filled < window.len() {
+        let mut remaining_bytes = layout.payload_length as usize;
+        let mut offset = header.position.offset + u64::from(layout.payload_offset);
+        while remaining_bytes > 0 {
+            let window = &mut self.buffer[..remaining_bytes.min(WINDOW_BYTES)];
+            let Some(bytes_read) = try_read(self.file, offset, window)? else { return Ok(Condition::Unreadable) };
+            if bytes_read < window.len() {
                 return Ok(Condition::Damaged(trailer.checksum));
             }
-            let good = window.chunks(BLOCK_BYTES as usize).all(|block| Some(&crc32c(block)) == crcs.next());
-            if !good {
+
+            let is_intact = window.chunks(BLOCK_BYTES as usize).all(|block| Some(&crc32c(block)) == crcs.next());
+            if !is_intact {
                 return Ok(Condition::Damaged(trailer.checksum));
             }
-            rest -= window.len();
-            at += window.len() as u64;
+
+            remaining_bytes -= window.len();
+            offset += window.len() as u64;
         }
+
         Ok(Condition::Whole(trailer.checksum))
     }
 }
 
-/// Like [`Header::decode`], but an unknown version is an error. The store would otherwise take the record for garbage, and overwrite it.
-fn decode_header(bytes: &[u8], owner: &Owner, at: Position) -> io::Result<Option<Header>> {
-    let Some(version) = Header::unknown_version(bytes, owner) else { return Ok(Header::decode(bytes, owner, at)) };
+/// Like [`Header::decode`], but an unknown format version is an error.
+///
+/// Otherwise the store would treat the record as garbage and overwrite it.
+fn decode_header(bytes: &[u8], owner: &Owner, position: Position) -> io::Result<Option<Header>> {
+    let Some(version) = Header::unknown_version(bytes, owner) else {
+        return Ok(Header::decode(bytes, owner, position));
+    };
     let text = format!("a chunk record has version {version}, which this build does not know");
     Err(io::Error::new(io::ErrorKind::Unsupported, text))
 }
 
-/// Adds the page at the offset `start` to sorted ranges of pages.
+/// Appends the page at offset `start` to `ranges`, extending the last range if it is adjacent.
 fn add_page(ranges: &mut Vec<Range<u64>>, start: u64) {
     match ranges.last_mut() {
         Some(range) if range.end == start => range.end += PAGE_BYTES,

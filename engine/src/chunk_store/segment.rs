@@ -15,6 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub const DIRECTORY: &str = "segments";
 /// Maximum number of recently used segment files that stay open for the next access.
 const OPEN_MAX: usize = 128;
+/// An offset beyond the end of every segment, where punching a hole changes nothing.
+const PROBE_OFFSET: u64 = 1 << 40;
 
 /// An open segment file.
 pub struct Segment {
@@ -27,11 +29,12 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Marks the record with this header as invalid, whatever state the header has. Writes the whole first page of the
-    /// record: if the disk cannot read the page, a part of it cannot be written.
+    /// Marks the record with this header as invalid.
+    ///
+    /// Overwrites the record's whole first page, because a partial write fails if the disk cannot read the page.
     pub fn invalidate(&self, header: &Header) -> io::Result<()> {
-        let dead = Header { state: State::Dead, ..*header }.encode();
-        let page = [IoSlice::new(&dead), IoSlice::new(&ZERO_PAGE[HEADER_BYTES..])];
+        let dead_header = Header { state: State::Dead, ..*header }.encode();
+        let page = [IoSlice::new(&dead_header), IoSlice::new(&ZERO_PAGE[HEADER_BYTES..])];
         self.file.write_at(header.position.offset, &page)
     }
 }
@@ -39,15 +42,23 @@ impl Segment {
 /// Opens and creates the segment files of a chunk store, and keeps recently used ones open.
 pub struct Segments {
     disk: Arc<dyn Disk>,
-    open: Mutex<Open>,
+    open: Mutex<OpenSegments>,
     /// True once the file system has shown that it cannot free parts of a file.
     keeps_holes: AtomicBool,
 }
 
+/// A least-recently-used cache of open segment files.
 #[derive(Default)]
-struct Open {
+struct OpenSegments {
+    /// A logical clock that advances with each lookup.
     clock: u64,
-    segments: BTreeMap<u32, (u64, Arc<Segment>)>,
+    segments: BTreeMap<u32, CachedSegment>,
+}
+
+struct CachedSegment {
+    /// The cache's clock at the last lookup of this segment.
+    last_use: u64,
+    segment: Arc<Segment>,
 }
 
 impl Segments {
@@ -69,6 +80,7 @@ impl Segments {
         if let Some(segment) = self.get_open(number) {
             return Ok(segment);
         }
+
         let file = self.disk.open(&path(number), false)?;
         Ok(self.keep(Segment { number, file, name_is_durable: AtomicBool::new(true) }))
     }
@@ -84,12 +96,13 @@ impl Segments {
         Ok(self.keep(Segment { number, file, name_is_durable: AtomicBool::new(false) }))
     }
 
-    /// Removes a segment file that contains nothing of value. After a power failure it can be there again.
+    /// Removes a segment file that is no longer needed. A power failure can bring it back.
     pub fn remove(&self, number: u32) -> io::Result<()> {
         self.disk.remove(&path(number))?;
-        // Closing a removed file frees its space, which takes too long to hold the lock.
-        let closed = self.open.lock().segments.remove(&number);
-        drop(closed);
+
+        // Close the file outside the lock. Closing a removed file frees its space, which is slow.
+        let entry = self.open.lock().segments.remove(&number);
+        drop(entry);
         Ok(())
     }
 
@@ -100,18 +113,20 @@ impl Segments {
         Ok(is_free)
     }
 
-    /// Frees the disk space of a range of a segment file that contains no chunk. If that fails, only disk space is wasted.
+    /// Frees a range that contains no chunk. A failure only wastes space, so it is just logged.
     pub fn free(&self, segment: &Segment, range: Range<u64>) {
         if let Err(error) = self.deallocate(segment, range) {
             tracing::warn!(%error, segment = segment.number, "cannot free the space of an unfinished chunk");
         }
     }
 
-    /// Finds out whether the file system can free parts of a file, without changing any.
+    /// Tests whether the file system can free parts of a file. Changes no data.
+    ///
+    /// [`Segments::keeps_holes`] returns the result.
     pub fn probe_holes(&self) -> io::Result<()> {
         if let Some(number) = Segments::numbers(&*self.disk)?.first() {
-            // No segment is as large as this.
-            self.deallocate(&*self.get(*number)?, 1 << 40..(1 << 40) + PAGE_BYTES)?;
+            let segment = self.get(*number)?;
+            self.deallocate(&segment, PROBE_OFFSET..PROBE_OFFSET + PAGE_BYTES)?;
         }
         Ok(())
     }
@@ -123,38 +138,46 @@ impl Segments {
 
     /// Makes the directory entries of these segment files durable.
     pub fn sync_names<'s>(&self, segments: impl Iterator<Item = &'s Arc<Segment>>) -> io::Result<()> {
-        let new: Vec<_> = segments.filter(|segment| !segment.name_is_durable.load(Ordering::Acquire)).collect();
-        if !new.is_empty() {
+        let new_segments: Vec<_> =
+            segments.filter(|segment| !segment.name_is_durable.load(Ordering::Acquire)).collect();
+        if !new_segments.is_empty() {
             self.disk.sync_directory(DIRECTORY)?;
-            new.iter().for_each(|segment| segment.name_is_durable.store(true, Ordering::Release));
+            for segment in new_segments {
+                segment.name_is_durable.store(true, Ordering::Release);
+            }
         }
         Ok(())
     }
 
-    /// Keeps a segment file open for later use. If too many are open, drops the one that was not used for the longest
-    /// time. If another thread has opened the same segment meanwhile, returns that one.
+    /// Adds an open segment to the cache, evicting the least recently used one if necessary.
+    ///
+    /// If another thread has opened the same segment meanwhile, returns that thread's handle.
     fn keep(&self, segment: Segment) -> Arc<Segment> {
-        let mut open = self.open.lock();
-        if let Some(present) = open.touch(segment.number) {
-            return present;
+        let mut cache = self.open.lock();
+        if let Some(cached_segment) = cache.touch(segment.number) {
+            return cached_segment;
         }
-        if open.segments.len() >= OPEN_MAX
-            && let Some(oldest) = open.segments.iter().min_by_key(|(_, (used, _))| *used).map(|(number, _)| *number)
+
+        if cache.segments.len() >= OPEN_MAX
+            && let Some((&oldest, _)) = cache.segments.iter().min_by_key(|(_, entry)| entry.last_use)
         {
-            open.segments.remove(&oldest);
+            cache.segments.remove(&oldest);
         }
-        let (number, used, segment) = (segment.number, open.clock, Arc::new(segment));
-        open.segments.insert(number, (used, segment.clone()));
+
+        let segment = Arc::new(segment);
+        let entry = CachedSegment { last_use: cache.clock, segment: segment.clone() };
+        cache.segments.insert(segment.number, entry);
         segment
     }
 }
 
-impl Open {
+impl OpenSegments {
+    /// Returns a segment if it is open, and marks it as recently used.
     fn touch(&mut self, number: u32) -> Option<Arc<Segment>> {
         self.clock += 1;
-        let (used, segment) = self.segments.get_mut(&number)?;
-        *used = self.clock;
-        Some(segment.clone())
+        let entry = self.segments.get_mut(&number)?;
+        entry.last_use = self.clock;
+        Some(entry.segment.clone())
     }
 }
 
@@ -165,6 +188,7 @@ pub fn path(number: u32) -> String {
 
 /// Returns the number in the name of a segment file, or `None` if `name` is not such a name.
 fn number(name: &str) -> Option<u32> {
-    let digits = name.strip_suffix(".seg").filter(|digits| digits.len() >= 8)?;
-    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok()).flatten()
+    let digits = name.strip_suffix(".seg")?;
+    let is_number = digits.len() >= 8 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    if is_number { digits.parse().ok() } else { None }
 }

@@ -3,34 +3,37 @@
 //! The file system is queried at most once a second. Between queries, the size of each new record is subtracted. Space
 //! that a segment has allocated but does not use yet counts as free.
 
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskSpace};
 use dfs_transport::lock::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Minimum disk space that chunks leave free if the settings do not say how much, in bytes.
+/// Minimum size of the default reserve, the disk space that chunks must leave free.
 const RESERVE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
-/// Share of the file system that chunks leave free if the settings do not say how much, as 1/n: 20 means 5 %.
+/// The default reserve is at least `1 / RESERVE_PART` of the file system, which is 5 %.
 const RESERVE_PART: u64 = 20;
-/// Free space that the file system must have before chunks are deleted, in bytes. The index needs it.
+/// Free bytes that the index needs on the file system before chunks can be deleted.
 pub const INDEX_SPACE_BYTES: u64 = 4 * 1024 * 1024;
-/// Free space that moving chunks leaves, in bytes, or half of the reserve if that is less. A segment can grow by 64 MiB at
-/// once, and the index needs as much.
-const MOVES_LEAVE_BYTES: u64 = 256 * 1024 * 1024;
+/// Compaction leaves this many bytes free, or half of the reserve if that is less.
+///
+/// A segment can grow by 64 MiB at once, and the index needs as much.
+const COMPACTION_HEADROOM_BYTES: u64 = 256 * 1024 * 1024;
 /// Minimum time between two queries of the file system for its free space.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 
 /// Tracks how many bytes of the file system are free for chunks.
 pub struct Space {
     reserve_bytes: Option<u64>,
-    /// The bytes that the file `SPARE` lacks. Chunks leave them free too.
-    owed_bytes: AtomicU64,
+    /// Bytes by which the file `SPARE` is below its target size. They are added to the reserve.
+    spare_shortfall: AtomicU64,
     reading: Mutex<Reading>,
 }
 
+/// The result of the last query of the file system.
 #[derive(Clone, Copy, Default)]
 struct Reading {
+    /// The time of the query. `None` before the first one.
     at: Option<Instant>,
     capacity: u64,
     /// Free bytes at the time of the query, minus the bytes reserved since then.
@@ -38,30 +41,33 @@ struct Reading {
 }
 
 impl Space {
-    /// Creates a tracker that reports no free space until [`Space::refresh`] is called. `reserve_bytes` is the space
-    /// that chunks leave free. `None` means 1 GiB or 5 % of the file system, whichever is larger.
+    /// Creates a tracker that reports no free space until [`Space::refresh`] is called.
+    ///
+    /// `reserve_bytes` is the space that chunks leave free. `None` means 1 GiB or 5 % of the file system, whichever is larger.
     #[must_use]
     pub fn new(reserve_bytes: Option<u64>) -> Space {
-        Space { reserve_bytes, owed_bytes: AtomicU64::new(0), reading: Mutex::default() }
+        Space { reserve_bytes, spare_shortfall: AtomicU64::new(0), reading: Mutex::default() }
     }
 
-    /// Keeps this many bytes free in addition to the reserve.
-    pub fn set_owed(&self, bytes: u64) {
-        self.owed_bytes.store(bytes, Ordering::Relaxed);
+    /// Keeps `bytes` free in addition to the reserve, so that the file `SPARE` can grow.
+    pub fn set_spare_shortfall(&self, bytes: u64) {
+        self.spare_shortfall.store(bytes, Ordering::Relaxed);
     }
 
-    /// Returns true if [`Space::refresh`] would do nothing.
+    /// Returns true if the last query is so recent that [`Space::refresh`] would do nothing.
     #[must_use]
     pub fn is_fresh(&self, now: Instant) -> bool {
         self.reading.lock().at.is_some_and(|at| now.saturating_duration_since(at) < FRESH_FOR)
     }
 
-    /// Queries the file system for its free space, at most once a second. `unused_bytes` is the space that the last
-    /// segment has allocated but does not use, and counts as free. The caller has locked the tail. Blocks the thread.
+    /// Queries the file system for its free space, at most once a second.
+    ///
+    /// `unused_bytes` is the last segment's preallocated space, which counts as free. The caller must hold the tail's lock. Blocks the thread.
     pub fn refresh(&self, now: Instant, disk: &dyn Disk, unused_bytes: u64) {
         if self.is_fresh(now) {
             return;
         }
+
         match disk.space() {
             Ok(space) => {
                 let free = space.available_bytes.saturating_add(unused_bytes);
@@ -71,39 +77,42 @@ impl Space {
         }
     }
 
-    /// Reserves `bytes` for a record. Returns false if there is not enough free space. Only records that move can use the
-    /// space that chunks leave free: it returns when their old segment is removed.
+    /// Reserves `bytes` for a record. Returns false if there is not enough free space.
+    ///
+    /// A record that compaction moves (`is_move`) may use a part of the reserve, because removing its old segment gives the space back.
     #[must_use]
-    pub fn take(&self, bytes: u64, moves: bool) -> bool {
+    pub fn take(&self, bytes: u64, is_move: bool) -> bool {
         let mut reading = self.reading.lock();
-        let enough = self.has_space_in(&reading, bytes, moves);
-        if enough {
+        let has_space = self.has_space_in(&reading, bytes, is_move);
+        if has_space {
             reading.free -= bytes;
         }
-        enough
+        has_space
     }
 
     /// Returns true if [`Space::take`] would succeed.
     #[must_use]
-    pub fn has_space(&self, bytes: u64, moves: bool) -> bool {
-        self.has_space_in(&self.reading.lock(), bytes, moves)
+    pub fn has_space(&self, bytes: u64, is_move: bool) -> bool {
+        self.has_space_in(&self.reading.lock(), bytes, is_move)
     }
 
-    fn has_space_in(&self, reading: &Reading, bytes: u64, moves: bool) -> bool {
+    fn has_space_in(&self, reading: &Reading, bytes: u64, is_move: bool) -> bool {
         let reserve = self.reserve(reading.capacity);
-        let left_free = if moves { (reserve / 2).min(MOVES_LEAVE_BYTES) } else { reserve };
-        bytes.saturating_add(left_free) <= reading.free
+        let headroom = if is_move { (reserve / 2).min(COMPACTION_HEADROOM_BYTES) } else { reserve };
+        bytes.saturating_add(headroom) <= reading.free
     }
 
     /// Returns the size of the file system and the space that is free for chunks, both in bytes.
     #[must_use]
-    pub fn capacity_and_available(&self) -> (u64, u64) {
+    pub fn for_chunks(&self) -> DiskSpace {
         let reading = *self.reading.lock();
-        (reading.capacity, reading.free.saturating_sub(self.reserve(reading.capacity)))
+        let available_bytes = reading.free.saturating_sub(self.reserve(reading.capacity));
+        DiskSpace { capacity_bytes: reading.capacity, available_bytes }
     }
 
+    /// Returns how many bytes new chunks must leave free on a file system of this `capacity`.
     fn reserve(&self, capacity: u64) -> u64 {
         let reserve = self.reserve_bytes.unwrap_or_else(|| RESERVE_BYTES_MIN.max(capacity / RESERVE_PART));
-        reserve.saturating_add(self.owed_bytes.load(Ordering::Relaxed))
+        reserve.saturating_add(self.spare_shortfall.load(Ordering::Relaxed))
     }
 }

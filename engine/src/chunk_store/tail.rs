@@ -15,25 +15,28 @@ const GROWTH_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The end of the last segment file, where a chunk store writes new records. The methods block the thread.
 pub struct Tail {
     next_segment: u32,
-    current: Option<Current>,
+    current: Option<ActiveSegment>,
 }
 
-struct Current {
+/// The segment that receives new records.
+struct ActiveSegment {
     segment: Arc<Segment>,
+    /// The offset after the last reserved region.
     end: u64,
+    /// The file's length in bytes, including preallocated space.
     allocated: u64,
 }
 
 impl Tail {
-    /// Creates the tail for a store that was just opened. The first record goes into a new segment file with the number
-    /// `next_segment`.
+    /// Creates the tail of a newly opened store. Its first record creates segment `next_segment`.
     #[must_use]
     pub fn new(next_segment: u32) -> Tail {
         Tail { next_segment, current: None }
     }
 
-    /// Returns the current end of the last segment. All existing records are before this position, and the next record
-    /// starts there or later.
+    /// Returns the current end of the last segment.
+    ///
+    /// All existing records are before this position, and the next record starts there or later.
     #[must_use]
     pub fn position(&self) -> Position {
         match &self.current {
@@ -54,32 +57,35 @@ impl Tail {
         self.current.as_ref().map_or(0, |current| current.allocated - current.end)
     }
 
-    /// Returns true if [`Tail::reserve`] would not access the disk.
+    /// Returns true if `length` bytes are preallocated, so [`Tail::reserve`] needs no disk access.
     #[must_use]
     pub fn has_space(&self, segment_bytes: u64, length: u64) -> bool {
         self.current.as_ref().is_some_and(|current| current.end + length <= current.allocated.min(segment_bytes))
     }
 
-    /// Reserves the next `length` bytes for a record. Begins a new segment if the last one would exceed
-    /// `segment_bytes`. A record that is larger than that gets its own segment.
+    /// Reserves the next `length` bytes for a record.
+    ///
+    /// Begins a new segment if the last one would exceed `segment_bytes`. A record that is larger than that gets its own segment.
     pub fn reserve(
         &mut self,
         segments: &Segments,
         segment_bytes: u64,
         length: u64,
     ) -> io::Result<(Arc<Segment>, Position)> {
-        let full = |current: &Current| current.end > 0 && current.end + length > segment_bytes;
-        if self.current.as_ref().is_some_and(full) {
+        let is_full = |current: &ActiveSegment| current.end > 0 && current.end + length > segment_bytes;
+        if self.current.as_ref().is_some_and(is_full) {
             self.end_segment();
         }
+
         let current = match &mut self.current {
             Some(current) => current,
-            none => {
+            empty_slot => {
                 let segment = segments.create(self.next_segment)?;
                 self.next_segment += 1;
-                none.insert(Current { segment, end: 0, allocated: 0 })
+                empty_slot.insert(ActiveSegment { segment, end: 0, allocated: 0 })
             }
         };
+
         current.grow(current.end + length, segment_bytes)?;
         let position = Position { segment: current.segment.number, offset: current.end };
         current.end += length;
@@ -102,15 +108,21 @@ impl Tail {
     }
 }
 
-impl Current {
-    fn grow(&mut self, needed: u64, segment_bytes: u64) -> io::Result<()> {
-        while self.allocated < needed {
-            let least = (needed - self.allocated).min(GROWTH_BYTES_MAX);
-            let step = segment_bytes.saturating_sub(self.allocated).clamp(least, GROWTH_BYTES_MAX);
+impl ActiveSegment {
+    /// Preallocates the file in large steps, until it has at least `needed_bytes`.
+    fn grow(&mut self, needed_bytes: u64, segment_bytes: u64) -> io::Result<()> {
+        while self.allocated < needed_bytes {
+            let step_min = (needed_bytes - self.allocated).min(GROWTH_BYTES_MAX);
+            let step = segment_bytes.saturating_sub(self.allocated).clamp(step_min, GROWTH_BYTES_MAX);
             let file = &self.segment.file;
-            // If the disk has no room for a whole step, it may still have room for this record.
-            let grown = file.allocate(self.allocated, step).map(|()| step);
-            self.allocated += grown.or_else(|_| file.allocate(self.allocated, least).map(|()| least))?;
+
+            if file.allocate(self.allocated, step).is_ok() {
+                self.allocated += step;
+            } else {
+                // The disk may lack the space for a whole step, but still have enough for this record.
+                file.allocate(self.allocated, step_min)?;
+                self.allocated += step_min;
+            }
         }
         Ok(())
     }

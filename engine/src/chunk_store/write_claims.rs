@@ -1,5 +1,6 @@
-//! The records that are being written. Each record has at most one writer, and each writer has its own region of a
-//! segment.
+//! Tracks the records that are being written.
+//!
+//! Each record has at most one writer, and each writer has its own region of a segment.
 //!
 //! The checkpoint of the index stays before the first region that is being written.
 
@@ -9,27 +10,33 @@ use dfs_transport::lock::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Ensures that each record has at most one writer at a time, and tracks which regions of the segment files are being
-/// written. Clones share this data.
+/// Ensures that each record has at most one writer at a time.
+///
+/// Also tracks which regions of the segment files are being written. Clones share this data.
 #[derive(Clone, Default)]
 pub struct WriteClaims(Arc<Mutex<Entries>>);
 
 #[derive(Default)]
 struct Entries {
+    /// The claimed records.
     keys: BTreeSet<RecordKey>,
+    /// The start of each region that is being written.
     regions: BTreeSet<Position>,
+    /// The blobs that are being deleted, and must not be written.
     blocked: BTreeSet<BlobId>,
 }
 
 impl WriteClaims {
-    /// Claims the record with this key for a writer. Returns `None` if another writer has claimed it, or if the blob is
-    /// blocked.
+    /// Claims the record with this key for a writer.
+    ///
+    /// Returns `None` if another writer has claimed it, or if the blob is blocked.
     #[must_use]
     pub fn claim(&self, key: RecordKey) -> Option<WriteClaim> {
         let mut entries = self.0.lock();
-        let claimed = !entries.blocked.contains(&key.chunk.blob) && entries.keys.insert(key);
+        let is_claimed = !entries.blocked.contains(&key.chunk.blob) && entries.keys.insert(key);
         drop(entries);
-        claimed.then(|| WriteClaim { claims: self.clone(), key, region: None })
+
+        if is_claimed { Some(WriteClaim { claims: self.clone(), key, region: None }) } else { None }
     }
 
     /// Returns the start of the first region that is being written, or `None` if there is none.
@@ -38,16 +45,18 @@ impl WriteClaims {
         self.0.lock().regions.first().copied()
     }
 
-    /// Keeps writers away from a blob, so that its records can be deleted. Returns `None` if a chunk of the blob is being
-    /// written.
+    /// Blocks all writes to a blob, so that its records can be deleted.
+    ///
+    /// Returns `None` if a chunk of the blob is being written, or the blob is already blocked.
     #[must_use]
     pub fn block(&self, blob: BlobId) -> Option<BlockedBlob> {
         let mut entries = self.0.lock();
-        let first = RecordKey { chunk: ChunkId { blob, index: ChunkIndex(0) }, epoch: Epoch(0) };
-        let has_writer = entries.keys.range(first..).next().is_some_and(|key| key.chunk.blob == blob);
-        let blocked = !has_writer && entries.blocked.insert(blob);
+        let first_key = RecordKey { chunk: ChunkId { blob, index: ChunkIndex(0) }, epoch: Epoch(0) };
+        let has_writer = entries.keys.range(first_key..).next().is_some_and(|key| key.chunk.blob == blob);
+        let is_blocked = !has_writer && entries.blocked.insert(blob);
         drop(entries);
-        blocked.then(|| BlockedBlob { claims: self.clone(), blob })
+
+        if is_blocked { Some(BlockedBlob { claims: self.clone(), blob }) } else { None }
     }
 
     /// Returns the number of records that are being written.
@@ -57,7 +66,7 @@ impl WriteClaims {
     }
 }
 
-/// A blob that nobody can write. Dropping this value lets writers in again.
+/// A guard that blocks all writes to a blob until it is dropped.
 pub struct BlockedBlob {
     claims: WriteClaims,
     blob: BlobId,

@@ -1,6 +1,6 @@
 //! Writes one chunk into its own region of a segment.
 //!
-//! The writer copies payload into a buffer, one piece of the record at a time. The writes worker, a thread that runs jobs in
+//! The writer copies payload into a buffer, one piece of the record at a time. The write worker, a thread that runs jobs in
 //! order, writes one piece while the next one arrives. The last piece has the record's trailer, and is written by the flush.
 //!
 //! A writer that is dropped before it is sealed frees the space of its region. After a crash, the region has a header without a
@@ -35,16 +35,18 @@ pub struct ChunkWriter {
     replaces: Option<Location>,
     /// The piece that is being filled.
     piece: Option<Piece>,
-    /// Number of payload bytes so far.
+    /// Number of payload bytes received so far.
     received: u32,
     /// Receives the result of the current write job.
-    posted: Option<oneshot::Receiver<Result<(), StoreError>>>,
+    pending_write: Option<oneshot::Receiver<Result<(), StoreError>>>,
+    /// The error that made this writer unusable. All later calls return it.
     failure: Option<StoreError>,
 }
 
 impl ChunkWriter {
-    /// Returns a writer with its own region of a segment, or the chunk's checksum if the chunk is already stored. If
-    /// the stored record is damaged, the writer replaces it, and accepts only the same content. Blocks the thread.
+    /// Returns a writer for a chunk, or the chunk's checksum if it is already stored.
+    ///
+    /// If the stored record is damaged, the writer replaces it, and accepts only the same content. Blocks the thread.
     pub(super) fn begin(
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
@@ -52,35 +54,41 @@ impl ChunkWriter {
         now: Instant,
     ) -> Result<BeginWrite, StoreError> {
         let stored = &workers.stored;
-        let (key, _unfinished) = (claim.key(), workers.beginnings.enter());
+        let key = claim.key();
+        let _unfinished = workers.starting_writes.enter();
+
         // The claim was made before this lookup, so the index has the record of any earlier writer.
-        let present = stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
-        if let Some(held) = present
-            && !(stored.damaged.contains(&key, &held) && held.layout.payload_length == length)
-        {
-            return Ok(BeginWrite::Held { checksum: held.checksum, length: held.layout.payload_length });
+        let old_location = stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
+        if let Some(location) = old_location {
+            let is_repair = stored.damaged.contains(&key, &location) && location.layout.payload_length == length;
+            if !is_repair {
+                return Ok(BeginWrite::Held { checksum: location.checksum, length: location.layout.payload_length });
+            }
         }
-        ChunkWriter::reserve(workers, claim, length, present, false, now).map(BeginWrite::Write)
+
+        ChunkWriter::reserve(workers, claim, length, old_location, false, now).map(BeginWrite::Write)
     }
 
-    /// Returns a writer with its own region of a segment. Its record replaces the record `present`, which must have the
-    /// same content. `moves` is true if this record only moves to another place. Blocks the thread.
+    /// Reserves a region of a segment, and returns a writer for it.
+    ///
+    /// If `replaces` is set, the new record replaces that record, and must have the same content. `is_move` is true if compaction is moving the record. Blocks the thread.
     pub(super) fn reserve(
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
         length: u32,
-        present: Option<Location>,
-        moves: bool,
+        replaces: Option<Location>,
+        is_move: bool,
         now: Instant,
     ) -> Result<ChunkWriter, StoreError> {
         let stored = &workers.stored;
         let tail = stored.allocator.tail.lock();
         stored.allocator.space.refresh(now, &*stored.disk, tail.unused_bytes());
-        ChunkWriter::reserve_in(workers, tail, claim, length, present, moves)
+        ChunkWriter::reserve_in(workers, tail, claim, length, replaces, is_move)
     }
 
-    /// Like [`ChunkWriter::begin`], but does not block. Gives the claim back unless the chunk is new and gets its region without
-    /// access to the disk.
+    /// The fast path of [`ChunkWriter::begin`], which never blocks.
+    ///
+    /// It works only if the chunk is known to be new and its region needs no disk access. Otherwise it gives the claim back.
     pub(super) fn try_begin(
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
@@ -88,15 +96,15 @@ impl ChunkWriter {
         now: Instant,
     ) -> Result<Result<ChunkWriter, StoreError>, WriteClaim> {
         let stored = &workers.stored;
-        let is_ready = stored.index.get_cached(&claim.key()) == Some(None) && stored.allocator.space.is_fresh(now);
-        match stored.allocator.tail.try_lock() {
-            Some(tail)
-                if is_ready && tail.has_space(stored.allocator.segment_bytes, Layout::of(length).record_length) =>
-            {
-                Ok(ChunkWriter::reserve_in(workers, tail, claim, length, None, false))
-            }
-            _ => Err(claim),
+        let is_known_new = stored.index.get_cached(&claim.key()) == Some(None);
+        let is_ready = is_known_new && stored.allocator.space.is_fresh(now);
+
+        let Some(tail) = stored.allocator.tail.try_lock() else { return Err(claim) };
+        if !is_ready || !tail.has_space(stored.allocator.segment_bytes, Layout::of(length).record_length) {
+            return Err(claim);
         }
+
+        Ok(ChunkWriter::reserve_in(workers, tail, claim, length, None, false))
     }
 
     /// Like [`ChunkWriter::reserve`], with the locked tail. Blocks the thread if the tail has to grow.
@@ -105,19 +113,23 @@ impl ChunkWriter {
         mut tail: MutexGuard<'_, Tail>,
         mut claim: WriteClaim,
         length: u32,
-        present: Option<Location>,
-        moves: bool,
+        replaces: Option<Location>,
+        is_move: bool,
     ) -> Result<ChunkWriter, StoreError> {
         let stored = &workers.stored;
-        let (key, layout) = (claim.key(), Layout::of(length));
-        if !stored.allocator.space.take(layout.record_length, moves) {
+        let key = claim.key();
+        let layout = Layout::of(length);
+        if !stored.allocator.space.take(layout.record_length, is_move) {
             return Err(StoreError::Full);
         }
+
+        // Claim the region before unlocking the tail, so that no checkpoint can move past it.
         let (segment, position) = tail
             .reserve(&stored.segments, stored.allocator.segment_bytes, layout.record_length)
             .map_err(|error| StoreError::of_write(&error))?;
         claim.add_region(position);
         drop(tail);
+
         let sequence = workers.next_sequence.fetch_add(1, Ordering::Relaxed);
         let header = Header { state: State::Live, owner: stored.owner, key, layout, position, sequence };
         Ok(ChunkWriter {
@@ -125,10 +137,10 @@ impl ChunkWriter {
             workers: workers.clone(),
             claim,
             header,
-            replaces: present,
+            replaces,
             piece: None,
             received: 0,
-            posted: None,
+            pending_write: None,
             failure: None,
         })
     }
@@ -142,11 +154,12 @@ impl ChunkWriter {
         self.write_and_inspect(&bytes, |_| {}).await
     }
 
-    /// Like [`write`](Self::write), but also passes all payload to `inspect`, in order. It gets two whole blocks at a time,
-    /// because the checksums of many small pieces take longer to compute.
+    /// Like [`write`](Self::write), but also passes all payload to `inspect`, in order.
+    ///
+    /// `inspect` gets two whole blocks at a time, because hashing many small pieces is slower.
     ///
     /// # Errors
-    /// Those of [`write`](Self::write).
+    /// The same as for [`write`](Self::write).
     pub async fn write_and_inspect(
         &mut self,
         mut bytes: &[u8],
@@ -155,52 +168,60 @@ impl ChunkWriter {
         self.check()?;
         let length = self.header.layout.payload_length;
         if bytes.len() > (length - self.received) as usize {
-            return Err(self.broken(StoreError::WrongLength));
+            return Err(self.fail(StoreError::WrongLength));
         }
+
         while !bytes.is_empty() {
+            // Copy bytes up to the end of the current pair of blocks.
             let piece = self.piece.get_or_insert_with(|| Piece::new(&self.header, self.received));
-            let pending = self.received as usize % PAIR_BYTES;
-            let (part, rest) = bytes.split_at(bytes.len().min(PAIR_BYTES - pending));
-            let start = piece.filled - pending;
+            let offset_in_pair = self.received as usize % PAIR_BYTES;
+            let (part, rest) = bytes.split_at(bytes.len().min(PAIR_BYTES - offset_in_pair));
+            let pair_start = piece.filled - offset_in_pair;
             piece.add(part);
             self.received += part.len() as u32;
-            if piece.filled - start == PAIR_BYTES || self.received == length {
-                inspect(&piece.buffer[start..piece.filled]);
+
+            if piece.filled - pair_start == PAIR_BYTES || self.received == length {
+                inspect(&piece.buffer[pair_start..piece.filled]);
             }
-            if let Some(full) = self.piece.take_if(|piece| piece.filled == piece.buffer.len()) {
-                self.post(full).await?;
+
+            if let Some(full_piece) = self.piece.take_if(|piece| piece.filled == piece.buffer.len()) {
+                self.post(full_piece).await?;
             }
             bytes = rest;
         }
+
         Ok(())
     }
 
-    /// Passes a piece to the writes worker, once the previous one is written.
+    /// Passes a piece to the write worker, once the previous piece is written.
     async fn post(&mut self, piece: Piece) -> Result<(), StoreError> {
-        // If this call is cancelled, the piece is lost.
+        // Mark the writer as failed while it waits, because cancelling this call loses the piece.
         self.failure = Some(StoreError::Stopping);
-        self.settle().await?;
+        self.wait_for_write().await?;
         let permit =
             self.workers.stored.health.unless_hanging(self.workers.write_permits.clone().acquire_owned()).await?;
         let permit = permit.map_err(|_| StoreError::Stopping)?;
         self.failure = None;
-        let (workers, segment) = (self.workers.clone(), self.region.segment.clone());
-        let (result, posted) = oneshot::channel();
-        self.posted = Some(posted);
+
+        let workers = self.workers.clone();
+        let segment = self.region.segment.clone();
+        let (sender, receiver) = oneshot::channel();
+        self.pending_write = Some(receiver);
         self.workers.writes.post(
             move || {
                 let _permit = permit;
                 workers.write(&segment, piece.offset, &[IoSlice::new(&piece.buffer)])
             },
             move |outcome| {
-                let _ = result.send(outcome);
+                let _ = sender.send(outcome);
             },
         );
         Ok(())
     }
 
-    /// Completes the chunk, and returns when the chunk is durable and readable. The caller must have verified that
-    /// `sums` match the payload, because all later reads rely on these checksums.
+    /// Completes the chunk, and returns when it is durable and readable.
+    ///
+    /// The caller must have verified that `sums` match the payload, because all later reads rely on these checksums.
     ///
     /// If the returned future is dropped, the chunk may still become durable.
     ///
@@ -210,41 +231,53 @@ impl ChunkWriter {
     /// record that had other content, [`StoreError::Failed`] if the disk has failed.
     pub async fn seal(mut self, sums: &ChunkSums) -> Result<(), StoreError> {
         self.check()?;
+
         let length = self.header.layout.payload_length;
-        let mut last = self.piece.take().filter(|_| self.received == length).ok_or(StoreError::WrongLength)?;
+        let mut last = self.piece.take().ok_or(StoreError::WrongLength)?;
+        if self.received != length {
+            return Err(StoreError::WrongLength);
+        }
         if sums.length != length || sums.check_shape().is_err() {
             return Err(StoreError::BadSums);
         }
         let checksum = sums.checksum();
-        if self.replaces.is_some_and(|damaged| damaged.checksum != checksum) {
+        if self.replaces.is_some_and(|old_record| old_record.checksum != checksum) {
             return Err(StoreError::OtherBytes);
         }
+
         let trailer = Trailer { key: self.header.key, sequence: self.header.sequence, sums: sums.clone(), checksum };
-        self.settle().await?;
+        self.wait_for_write().await?;
         last.add(&trailer.encode());
         last.pad_to(last.buffer.len());
+
+        // The flush worker writes the last piece, and makes the record durable.
         let ChunkWriter { workers, claim, region, header, replaces, .. } = self;
         let (done, outcome) = oneshot::channel();
         workers.enqueue(Sealed { region, claim, last, header, replaces, checksum, done });
         workers.stored.health.unless_hanging(outcome).await?.unwrap_or(Err(StoreError::Stopping))
     }
 
+    /// Returns an error if this writer has failed, or the store accepts no more work.
     fn check(&mut self) -> Result<(), StoreError> {
-        self.failure.map_or(Ok(()), Err)?;
+        if let Some(error) = self.failure {
+            return Err(error);
+        }
         self.workers.stored.health.check()
     }
 
-    fn broken(&mut self, error: StoreError) -> StoreError {
+    /// Makes this writer unusable, and returns `error`.
+    fn fail(&mut self, error: StoreError) -> StoreError {
         self.failure = Some(error);
         error
     }
 
     /// Waits for the current write job, if there is one.
-    async fn settle(&mut self) -> Result<(), StoreError> {
-        let Some(posted) = &mut self.posted else { return Ok(()) };
-        let outcome = self.workers.stored.health.unless_hanging(posted).await;
+    async fn wait_for_write(&mut self) -> Result<(), StoreError> {
+        let Some(receiver) = &mut self.pending_write else { return Ok(()) };
+        let outcome = self.workers.stored.health.unless_hanging(receiver).await;
         let outcome = outcome.and_then(|outcome| outcome.unwrap_or(Err(StoreError::Stopping)));
-        self.posted = None;
-        outcome.map_err(|error| self.broken(error))
+
+        self.pending_write = None;
+        outcome.map_err(|error| self.fail(error))
     }
 }

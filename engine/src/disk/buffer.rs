@@ -1,7 +1,6 @@
 //! Buffers for reading and writing files. Large ones are aligned for direct IO, and come from a pool.
 //!
-//! Fresh memory would cost as much as the reads and writes. The pool consists of huge pages if the system has any: with
-//! small pages, direct IO gives disks many small requests, and some are then slower than through the page cache.
+//! Allocating fresh memory would cost as much as the IO itself. The pool uses huge pages if the system has any. With small pages, direct IO is split into many small requests, which on some disks is slower than buffered IO.
 
 use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_transport::lock::Mutex;
@@ -13,9 +12,9 @@ use std::sync::LazyLock;
 pub const DIRECT_BYTES_MIN: usize = 128 * 1024;
 /// Direct IO needs offsets, lengths and memory addresses that are multiples of this. No common disk needs more.
 pub const DIRECT_ALIGNMENT: usize = 4096;
-/// Size of a pooled buffer: a piece of a chunk, with room for the header and the trailer of its record.
+/// Size of a pooled buffer: a piece of a chunk, plus its record's header and trailer.
 const POOLED_BYTES: usize = DISK_PIECE_BYTES + 64 * 1024;
-/// Number of pooled buffers. Only those that were ever used take memory.
+/// Number of pooled buffers. A buffer takes physical memory only after its first use.
 const POOLED_MAX: usize = 64;
 
 /// The pooled buffers of this process that are not in use.
@@ -29,6 +28,7 @@ static POOL: LazyLock<Mutex<Vec<&'static mut [u8]>>> = LazyLock::new(|| {
 /// Memory for one read or write.
 pub struct DiskBuffer {
     memory: Memory,
+    /// The part of `memory` that this buffer exposes.
     used: Range<usize>,
 }
 
@@ -44,14 +44,17 @@ impl DiskBuffer {
         if length < DIRECT_BYTES_MIN {
             return DiskBuffer { memory: Memory::Own(vec![0; length]), used: 0..length };
         }
+
         if length <= POOLED_BYTES
-            && let Some(pooled) = POOL.lock().pop()
+            && let Some(bytes) = POOL.lock().pop()
         {
-            return DiskBuffer { memory: Memory::Pooled(pooled), used: 0..length };
+            return DiskBuffer { memory: Memory::Pooled(bytes), used: 0..length };
         }
-        let own = vec![0; length + DIRECT_ALIGNMENT];
-        let start = own.as_ptr().align_offset(DIRECT_ALIGNMENT);
-        DiskBuffer { memory: Memory::Own(own), used: start..start + length }
+
+        // No pooled buffer is available. Over-allocate, so that the buffer can start at an aligned address.
+        let allocation = vec![0; length + DIRECT_ALIGNMENT];
+        let start = allocation.as_ptr().align_offset(DIRECT_ALIGNMENT);
+        DiskBuffer { memory: Memory::Own(allocation), used: start..start + length }
     }
 }
 

@@ -1,10 +1,10 @@
 //! The production [`Disk`]: a directory of the operating system.
 //!
 //! Only the owner of the directory can access its files. Paths that would leave the directory are refused. The lock is
-//! an advisory lock on the file `LOCK`. The kernel releases the lock whenever the process ends.
+//! an advisory lock on the file `LOCK`. The kernel releases the lock when the process exits.
 //!
 //! Large writes of whole pages from a [`DiskBuffer`](super::buffer::DiskBuffer) bypass the page cache (direct IO) where the
-//! file system supports it. They take much less CPU time. So do large reads of bytes that are needed once.
+//! file system supports it, which takes much less CPU time. Large reads of bytes that are needed only once also use direct IO.
 
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
 use super::{Disk, DiskFile, DiskLock, DiskSpace, is_unreadable, read_full};
@@ -29,8 +29,10 @@ const PIECES_MAX: usize = 1024;
 #[derive(Debug)]
 pub struct DirectoryDisk {
     root: PathBuf,
-    /// The open `root`. New files are created through this handle, because the path leads to the system's disk after an unmount.
-    opened: File,
+    /// An open handle to `root`, through which new files are created.
+    ///
+    /// After an unmount, the path would lead to the system disk instead.
+    root_handle: File,
     file_system: Option<u64>,
 }
 
@@ -41,12 +43,13 @@ impl DirectoryDisk {
     /// The errors of the operating system.
     pub fn open(path: &Path) -> io::Result<DirectoryDisk> {
         make_directory(path)?;
-        Ok(DirectoryDisk { root: path.to_owned(), opened: File::open(path)?, file_system: file_system(path) })
+        Ok(DirectoryDisk { root: path.to_owned(), root_handle: File::open(path)?, file_system: file_system(path) })
     }
 
+    /// Returns the full path of a file. Fails if `path` could leave the data directory.
     fn path(&self, path: &str) -> io::Result<PathBuf> {
-        let plain = path.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'));
-        if !plain {
+        let stays_inside = path.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'));
+        if !stays_inside {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a path must stay inside the data directory"));
         }
         Ok(self.root.join(path))
@@ -55,21 +58,23 @@ impl DirectoryDisk {
     /// Opens a file, and creates it if it does not exist. `path` must have been checked.
     fn create(&self, path: &str) -> io::Result<File> {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
-        Ok(rustix::fs::openat(&self.opened, path, flags, Mode::RUSR | Mode::WUSR)?.into())
+        Ok(rustix::fs::openat(&self.root_handle, path, flags, Mode::RUSR | Mode::WUSR)?.into())
     }
 
-    /// Returns the full path of a directory in the data directory. The empty path means the data directory itself.
-    /// Fails if the path would leave the data directory.
+    /// Like [`DirectoryDisk::path`], but the empty path means the data directory itself.
     fn directory(&self, path: &str) -> io::Result<PathBuf> {
         if path.is_empty() { Ok(self.root.clone()) } else { self.path(path) }
     }
 }
 
-/// Derives an id from the device of a directory and the boot of the kernel. The file system's own id would be the same on all
-/// machines that were cloned from one image.
+/// Derives a file system id from the directory's device number and the kernel's boot id.
+///
+/// The file system's own id would be the same on all machines that were cloned from one image.
 fn file_system(path: &Path) -> Option<u64> {
-    let boot = std::fs::read("/proc/sys/kernel/random/boot_id").ok()?;
-    let digest = Digest::of(&[&boot[..], &std::fs::metadata(path).ok()?.dev().to_le_bytes()].concat());
+    let boot_id = std::fs::read("/proc/sys/kernel/random/boot_id").ok()?;
+    let device = std::fs::metadata(path).ok()?.dev();
+
+    let digest = Digest::of(&[&boot_id[..], &device.to_le_bytes()].concat());
     digest.0.first_chunk().copied().map(u64::from_le_bytes)
 }
 
@@ -87,8 +92,9 @@ pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
 
 impl Disk for DirectoryDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        let whole = self.path(path)?;
-        let file = if create { self.create(path)? } else { OpenOptions::new().read(true).write(true).open(whole)? };
+        let full_path = self.path(path)?;
+        let file =
+            if create { self.create(path)? } else { OpenOptions::new().read(true).write(true).open(full_path)? };
         Ok(Arc::new(DirectoryFile::new(file)))
     }
 
@@ -118,6 +124,7 @@ impl Disk for DirectoryDisk {
 
     fn space(&self) -> io::Result<DiskSpace> {
         let space = rustix::fs::statvfs(&self.root)?;
+
         // File systems without a table of inodes report a total of zero, and never count as out of inodes.
         let lacks_inodes = space.f_files > 0 && space.f_favail < FREE_INODES_MIN;
         Ok(DiskSpace {
@@ -139,7 +146,7 @@ impl Disk for DirectoryDisk {
 
 struct DirectoryFile {
     file: File,
-    /// The same file for direct IO, from its first use on. `None` if the file system does not support it.
+    /// A second handle for direct IO, opened on first use. `None` if direct IO is not supported.
     direct: OnceLock<Option<File>>,
     /// True if reads update the access time, which may wait for the journal of the file system.
     updates_access_time: bool,
@@ -152,20 +159,22 @@ impl DirectoryFile {
         DirectoryFile { file, direct: OnceLock::new(), updates_access_time }
     }
 
-    /// Returns the file for direct IO, unless these bytes at this offset cannot use it.
+    /// Returns the handle for direct IO, if the buffer is large enough and the access is aligned.
     fn direct(&self, offset: u64, bytes: &[u8]) -> Option<&File> {
-        let is_aligned = |number: u64| number.is_multiple_of(DIRECT_ALIGNMENT as u64);
-        if bytes.len() < DIRECT_BYTES_MIN
-            || ![offset, bytes.len() as u64, bytes.as_ptr().addr() as u64].into_iter().all(is_aligned)
-        {
+        let is_aligned = [offset, bytes.len() as u64, bytes.as_ptr().addr() as u64]
+            .into_iter()
+            .all(|number| number.is_multiple_of(DIRECT_ALIGNMENT as u64));
+        if bytes.len() < DIRECT_BYTES_MIN || !is_aligned {
             return None;
         }
+
         let open = || {
             let flags = OFlags::DIRECT | if self.updates_access_time { OFlags::empty() } else { OFlags::NOATIME };
             let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
             let direct =
                 OpenOptions::new().read(true).write(true).custom_flags(flags.bits().cast_signed()).open(path).ok()?;
-            // Reading ahead could bring parts into the page cache that are being written with direct IO.
+
+            // Turn off read-ahead, which could cache ranges that are being written with direct IO.
             rustix::fs::fadvise(&self.file, 0, None, Advice::Random).ok()?;
             Some(direct)
         };
@@ -188,7 +197,8 @@ impl DiskFile for DirectoryFile {
     }
 
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
-        let (length, buffers) = (buffer.len(), &mut [IoSliceMut::new(buffer)]);
+        let length = buffer.len();
+        let buffers = &mut [IoSliceMut::new(buffer)];
         !self.updates_access_time
             && rustix::io::preadv2(&self.file, buffers, offset, ReadWriteFlags::NOWAIT) == Ok(length)
     }
@@ -198,11 +208,12 @@ impl DiskFile for DirectoryFile {
             && let Some(direct) = self.direct(offset, piece)
         {
             match direct.write_all_at(piece, offset) {
-                // This disk needs another alignment.
+                // This disk needs another alignment. Fall back to a buffered write.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
-                written => return written,
+                result => return result,
             }
         }
+
         for pieces in pieces.chunks(PIECES_MAX) {
             offset = write_all_vectored_at(&self.file, offset, pieces)?;
         }
@@ -222,19 +233,16 @@ impl DiskFile for DirectoryFile {
                 other => return Ok(other?),
             }
         }
+
         // This file system cannot reserve space, so later writes may still fail because the disk is full.
         let end = offset.saturating_add(length);
         if self.length()? < end { self.set_length(end) } else { Ok(()) }
     }
 
     fn deallocate(&self, offset: u64, length: u64) -> io::Result<bool> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         loop {
-            match rustix::fs::fallocate(
-                &self.file,
-                FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
-                offset,
-                length,
-            ) {
+            match rustix::fs::fallocate(&self.file, flags, offset, length) {
                 Err(Errno::INTR) => {}
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => return Ok(false),
                 other => return Ok(other.map(|()| true)?),
@@ -256,13 +264,15 @@ impl DiskFile for DirectoryFile {
     }
 }
 
-/// Writes all `pieces` one after the other, starting at `offset`, and returns the offset after the last one. There must
-/// be at most [`PIECES_MAX`] pieces.
+/// Writes all `pieces` in order at `offset`, and returns the offset after the last one.
+///
+/// There must be at most [`PIECES_MAX`] pieces.
 fn write_all_vectored_at(file: &File, mut offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<u64> {
     let mut rest = pieces.to_vec();
     let mut rest = rest.as_mut_slice();
-    // Skips empty pieces, because a write that returns zero bytes is treated as a full disk.
+    // Skip leading empty pieces, because a write of zero bytes is treated as a full disk.
     IoSlice::advance_slices(&mut rest, 0);
+
     while !rest.is_empty() {
         match rustix::io::pwritev(file, rest, offset) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -274,6 +284,7 @@ fn write_all_vectored_at(file: &File, mut offset: u64, pieces: &[IoSlice<'_>]) -
             Err(error) => return Err(error.into()),
         }
     }
+
     Ok(offset)
 }
 
@@ -292,6 +303,7 @@ mod tests {
         let (directory, disk) = disk();
         std::fs::rename(&disk.root, directory.path().join("unmounted")).unwrap();
         std::fs::create_dir(&disk.root).unwrap();
+
         disk.open("file", true).unwrap();
         disk.lock().unwrap();
         assert_eq!(std::fs::read_dir(&disk.root).unwrap().count(), 0);
@@ -303,9 +315,11 @@ mod tests {
         let file = disk.open("file", true).unwrap();
         let pieces: Vec<Vec<u8>> = (0..3000_usize).map(|i| vec![i as u8; i % 7]).collect();
         let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+
         file.write_at(5, &slices).unwrap();
         file.write_at(0, &[]).unwrap();
         file.write_at(0, &[IoSlice::new(&[])]).unwrap();
+
         let expected = [vec![0; 5], pieces.concat()].concat();
         let mut buffer = vec![0; expected.len() + 10];
         assert_eq!(file.read_at(0, &mut buffer).unwrap(), expected.len());
@@ -319,19 +333,24 @@ mod tests {
         let file = disk.open("file", true).unwrap();
         let page = DIRECT_ALIGNMENT;
         let mut content = super::super::buffer::DiskBuffer::new(DIRECT_BYTES_MIN + 5 * page);
-        content.iter_mut().zip(0u32..).for_each(|(byte, i)| *byte = (i / 7) as u8);
+        for (byte, i) in content.iter_mut().zip(0u32..) {
+            *byte = (i / 7) as u8;
+        }
+
         let read = |offset: usize, length: usize| {
             let mut bytes = vec![0; length];
             assert_eq!(file.read_at(offset as u64, &mut bytes).unwrap(), length);
-            let mut once = super::super::buffer::DiskBuffer::new(length);
-            assert!(file.read_once(offset as u64, &mut once).unwrap() == length && *once == bytes);
+            let mut uncached_bytes = super::super::buffer::DiskBuffer::new(length);
+            assert!(file.read_once(offset as u64, &mut uncached_bytes).unwrap() == length && *uncached_bytes == bytes);
             bytes
         };
-        // The last one is in the page cache before it is written with direct IO.
+
+        // The last range is already in the page cache when it is written with direct IO.
         for (offset, length) in [(0, content.len()), (page, content.len() - page), (page, DIRECT_BYTES_MIN)] {
             file.write_at(offset as u64, &[IoSlice::new(&content[..length])]).unwrap();
             assert!(read(offset, length) == content[..length]);
         }
+
         assert!(read(page + DIRECT_BYTES_MIN, page) == content[DIRECT_BYTES_MIN..][..page]);
         assert_eq!(file.length().unwrap(), content.len() as u64);
     }
@@ -340,12 +359,15 @@ mod tests {
     fn allocated_space_is_part_of_the_file() {
         let (_directory, disk) = disk();
         let file = disk.open("file", true).unwrap();
+
         file.allocate(0, 100_000).unwrap();
         assert_eq!(file.length().unwrap(), 100_000);
         file.allocate(0, 10).unwrap();
         assert_eq!(file.length().unwrap(), 100_000);
+
         file.set_length(7).unwrap();
         assert_eq!(file.length().unwrap(), 7);
+
         let space = disk.space().unwrap();
         assert!(space.available_bytes > 0 && space.available_bytes <= space.capacity_bytes);
     }
@@ -357,11 +379,13 @@ mod tests {
         let file = disk.open("file", true).unwrap();
         file.write_at(0, &[IoSlice::new(&[7; 3 << 20])]).unwrap();
         file.sync_data().unwrap();
+
         let allocated = || std::fs::metadata(directory.path().join("data/file")).unwrap().blocks() * 512;
         let before = allocated();
         file.deallocate(1 << 20, 1 << 20).unwrap();
         let mut bytes = vec![1; 3 << 20];
         assert_eq!(file.read_at(0, &mut bytes).unwrap(), 3 << 20);
+
         // Some file systems cannot free parts of a file.
         if allocated() < before {
             let expected = [[7; 1 << 20], [0; 1 << 20], [7; 1 << 20]].concat();
@@ -389,10 +413,12 @@ mod tests {
         for name in ["inner/b", "inner/a"] {
             disk.open(name, true).unwrap();
         }
+
         disk.rename("inner/b", "inner/c").unwrap();
         disk.remove("inner/a").unwrap();
         disk.sync_directory("inner").unwrap();
         disk.sync_directory("").unwrap();
+
         assert_eq!(disk.list("inner").unwrap(), ["c", "most"]);
         assert_eq!(disk.open("inner/a", false).err().unwrap().kind(), io::ErrorKind::NotFound);
     }
@@ -403,6 +429,7 @@ mod tests {
         let (_directory, disk) = disk();
         disk.open("file", true).unwrap();
         disk.create_directory("inner").unwrap();
+
         let mode = |path: &str| std::fs::metadata(disk.root.join(path)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode("file"), mode("inner")), (0o600, 0o700));
     }
@@ -412,6 +439,7 @@ mod tests {
         let (_directory, disk) = disk();
         let lock = disk.lock().unwrap();
         assert_eq!(disk.lock().err().unwrap().kind(), io::ErrorKind::WouldBlock);
+
         drop(lock);
         disk.lock().unwrap();
     }

@@ -6,8 +6,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Measurements of a data directory. Operations of key-value stores are not included, because they have their own
-/// histogram.
+/// The IO statistics of a data directory.
+///
+/// Key-value stores are not included, because they have their own histogram.
 #[derive(Debug, Default)]
 pub struct DiskMeter {
     /// Total bytes read from files.
@@ -143,10 +144,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let disk = MeteredDisk::new(Arc::new(DirectoryDisk::open(directory.path()).unwrap()));
         let file = disk.open("file", true).unwrap();
+
         file.write_at(0, &[io::IoSlice::new(b"abc"), io::IoSlice::new(b"de")]).unwrap();
         file.sync_data().unwrap();
         disk.sync_directory("").unwrap();
         assert_eq!(file.read_at(1, &mut [0; 64]).unwrap(), 4, "up to the end of the file");
+
         let meter = &disk.meter;
         let bytes = (meter.written_bytes.load(Ordering::Relaxed), meter.read_bytes.load(Ordering::Relaxed));
         assert_eq!(bytes, (5, 4));

@@ -31,6 +31,7 @@ struct CachedSnapshot {
     commit: u64,
 }
 
+/// The cache that a store shares with its snapshots.
 struct ValueCache {
     values: Cache<Vec<u8>, CachedValue, ByBytes>,
     /// The number of the last commit that has begun.
@@ -49,9 +50,11 @@ impl ValueCache {
 struct CachedValue {
     /// `None` if the key does not exist.
     value: Option<Vec<u8>>,
+    /// The value has not changed since the commit with this number.
     since: u64,
 }
 
+/// Weighs cache entries by their memory use.
 struct ByBytes;
 
 impl Weighter<Vec<u8>, CachedValue> for ByBytes {
@@ -69,7 +72,9 @@ impl CachedStore {
     }
 }
 
-/// Returns the value of `key` in `view`, which includes at least the commits up to `commit`.
+/// Reads `key` from the cache, or from `view` on a cache miss.
+///
+/// `view` must include at least the commits up to `commit`.
 fn get(
     cache: &RwLock<ValueCache>,
     view: &dyn KeyValueView,
@@ -79,9 +84,10 @@ fn get(
     if let Some(value) = cache.read().get(key, commit) {
         return Ok(value);
     }
+
     let value = view.get(key)?;
     let mut cache = cache.write();
-    // Otherwise the value may be outdated already.
+    // Cache the value only if no later commit has begun, which could have changed it.
     if cache.begun == commit {
         cache.values.insert(key.to_vec(), CachedValue { value: value.clone(), since: commit });
     }
@@ -105,26 +111,29 @@ impl KeyValueView for CachedStore {
 
 impl KeyValue for CachedStore {
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError> {
+        // Update the cached keys first. Readers ignore the new values until the commit has ended.
         let mut cache = self.cache.write();
         cache.begun += 1;
-        let since = cache.begun;
+        let commit_number = cache.begun;
         for change in &batch.changes {
             let (key, value) = match change {
                 Change::Put(key, value) => (key, Some(value)),
                 Change::Delete(key) => (key, None),
             };
             if cache.values.contains_key(key) {
-                cache.values.insert(key.clone(), CachedValue { value: value.cloned(), since });
+                cache.values.insert(key.clone(), CachedValue { value: value.cloned(), since: commit_number });
             }
         }
         drop(cache);
-        let committed = self.store.commit(batch, durability);
+
+        let result = self.store.commit(batch, durability);
         let mut cache = self.cache.write();
-        match committed {
-            Ok(()) => cache.ended = since,
+        match result {
+            Ok(()) => cache.ended = commit_number,
+            // The cache now has values that may never have been stored.
             Err(_) => cache.values.clear(),
         }
-        committed
+        result
     }
 
     fn persist(&self) -> Result<(), KeyValueError> {
@@ -168,6 +177,7 @@ mod tests {
     use proptest::prelude::*;
     use std::sync::atomic::{AtomicU64, Ordering};
 
+    /// Sets all `keys` to `value` in one batch, or deletes them if `value` is `None`.
     fn set(store: &CachedStore, keys: &[u8], value: Option<u64>) -> Result<(), KeyValueError> {
         let change = |&key: &u8| match value {
             Some(value) => Change::Put(vec![key], value.to_be_bytes().into()),
@@ -185,6 +195,7 @@ mod tests {
         let stores = MemoryStores::default();
         let store = CachedStore::new(stores.open("s").unwrap());
         assert_eq!(number(&store, 1), None);
+
         stores.store("s").panics.store(true, Ordering::SeqCst);
         set(&store, &[1], Some(7)).unwrap();
         assert_eq!((number(&store, 1), number(&*store.snapshot(), 1)), (Some(7), Some(7)));
@@ -195,8 +206,10 @@ mod tests {
         let stores = MemoryStores::default();
         let store = CachedStore::new(stores.open("s").unwrap());
         assert_eq!(number(&store, 1), None);
+
         stores.store("s").broken.store(true, Ordering::SeqCst);
         set(&store, &[1], Some(7)).unwrap_err();
+
         stores.store("s").broken.store(false, Ordering::SeqCst);
         set(&store, &[2], Some(8)).unwrap();
         assert_eq!(number(&store, 1), None);
@@ -206,7 +219,9 @@ mod tests {
     fn a_snapshot_during_commits_has_whole_batches_and_all_that_have_ended() {
         let directory = tempfile::tempdir().unwrap();
         let store = CachedStore::new(FjallStores::new(directory.path()).open("s").unwrap());
-        let (ended, last) = (AtomicU64::new(0), 5000);
+        let ended = AtomicU64::new(0);
+        let last = 5000;
+
         std::thread::scope(|threads| {
             threads.spawn(|| {
                 for value in 1..=last {
@@ -219,7 +234,8 @@ mod tests {
                 && before < last
             {
                 let snapshot = store.snapshot();
-                let (one, two) = (number(&*snapshot, 1), number(&*snapshot, 2));
+                let one = number(&*snapshot, 1);
+                let two = number(&*snapshot, 2);
                 assert!(one == two && one.unwrap_or(0) >= before, "{one:?} and {two:?} after {before}");
             }
         });

@@ -2,11 +2,9 @@
 //!
 //! Each store is a database with one keyspace, because the fsync of a database blocks all of its writers.
 //!
-//! Filters and indexes are divided into small blocks, except those of the newest files, which always stay in memory.
-//! By default fjall reads the filter of a whole file, up to a megabyte, for each lookup that does not find it in the
-//! cache.
+//! Filters and indexes are partitioned into small blocks, except in the newest files, where they always stay in memory. Without partitioning, each cache miss would make fjall read a whole file's filter, which can be a megabyte.
 //!
-//! fjall does not report all damage by itself. Opening a store therefore also checks what fjall would silently skip.
+//! fjall silently skips some kinds of damage, so opening a store also checks for missing and truncated journals.
 //!
 //! Deliberately absent: compression, key-value separation, and retries of failed writes. After a failed write, every
 //! later call fails too.
@@ -35,17 +33,19 @@ pub const CACHE_DEFAULT: ByteCount = ByteCount(64 * 1024 * 1024);
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
 /// Maximum size of the journals of each store, in bytes. fjall does not accept a lower limit.
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Size of the sorted tables, in bytes. The first level has four, and is rewritten whenever four write buffers were full.
+/// Size of a sorted table in bytes.
+///
+/// The first level has four tables, and is rewritten after every four full write buffers.
 const TABLE_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum number of open files of each store.
 const OPEN_FILES_MAX: usize = 256;
 /// The name of the only keyspace (table) in the fjall database of each store.
 const KEYSPACE: &str = "pairs";
-/// The end of each store's directory name. For example, the store `chunks` is in the directory `chunks.kv`.
+/// The suffix of a store's directory. For example, the store `chunks` is in `chunks.kv`.
 const SUFFIX: &str = ".kv";
-/// The end of the directory name of a store that is being removed. After a crash, such directories are deleted.
+/// The directory suffix of a store that is being removed. Leftovers of a crash are deleted.
 const REMOVED_SUFFIX: &str = ".kv-removed";
-/// The end of the directory name of a damaged store that is kept for an investigation.
+/// The directory suffix of a damaged store that is kept for an investigation.
 const SET_ASIDE_SUFFIX: &str = ".kv-damaged";
 /// The suffix of the journals, the files in which fjall records batches before they are in sorted tables.
 const JOURNAL_SUFFIX: &str = ".jnl";
@@ -82,6 +82,7 @@ impl FjallStores {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
         };
+
         let mut names = Vec::new();
         for entry in entries {
             let entry = entry?;
@@ -92,6 +93,7 @@ impl FjallStores {
                 names.push(name);
             }
         }
+
         Ok(names)
     }
 }
@@ -100,13 +102,18 @@ impl KeyValueStores for FjallStores {
     fn open(&self, name: &str) -> Result<Arc<dyn KeyValue>, KeyValueError> {
         fs::create_dir_all(&self.root)?;
         let path = self.root.join(format!("{name}{SUFFIX}"));
+
+        // Measure the journals first, because fjall may truncate them when it opens the store.
         let journals = FullJournal::find(&path)?;
+
         // fjall panics on some damaged files.
-        let opening = catch_unwind(AssertUnwindSafe(|| FjallStore::open(&path, self.cache)));
-        let store = opening.map_err(|_| KeyValueError::Damaged("the library fjall panicked".into()))??;
+        let result = catch_unwind(AssertUnwindSafe(|| FjallStore::open(&path, self.cache)));
+        let store = result.map_err(|_| KeyValueError::Damaged("the library fjall panicked".into()))??;
+
         for journal in journals {
             journal.check()?;
         }
+
         self.sync_root()?;
         Ok(Arc::new(store))
     }
@@ -114,14 +121,13 @@ impl KeyValueStores for FjallStores {
     fn remove(&self, name: &str) -> Result<(), KeyValueError> {
         // Renaming first makes the removal atomic: after a crash, the store is either complete, or the next call of
         // `sweep` removes it.
-        let removed = self.root.join(format!("{name}{REMOVED_SUFFIX}"));
-        match fs::rename(self.root.join(format!("{name}{SUFFIX}")), removed) {
+        let removed_path = self.root.join(format!("{name}{REMOVED_SUFFIX}"));
+        match fs::rename(self.root.join(format!("{name}{SUFFIX}")), removed_path) {
+            Ok(()) => self.sync_root()?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            renamed => {
-                renamed?;
-                self.sync_root()?;
-            }
+            Err(error) => return Err(error.into()),
         }
+
         self.sweep()?;
         Ok(())
     }
@@ -131,9 +137,11 @@ impl KeyValueStores for FjallStores {
         if !path.try_exists()? {
             return Ok(());
         }
-        for earlier in self.sweep()?.iter().filter(|name| name.ends_with(SET_ASIDE_SUFFIX)) {
-            fs::remove_dir_all(self.root.join(earlier))?;
+
+        for older_store in self.sweep()?.iter().filter(|name| name.ends_with(SET_ASIDE_SUFFIX)) {
+            fs::remove_dir_all(self.root.join(older_store))?;
         }
+
         fs::rename(path, self.root.join(format!("{name}{SET_ASIDE_SUFFIX}")))?;
         Ok(self.sync_root()?)
     }
@@ -151,12 +159,11 @@ struct FjallStore {
     keyspace: Keyspace,
 }
 
-/// A journal that fjall no longer writes, because a newer one exists. It is used to detect a journal whose last batches
-/// are missing.
+/// A journal that fjall no longer writes. It is used to detect lost batches.
 ///
 /// When fjall opens a store, it cuts each journal after the last complete batch. This is correct for the current
 /// journal, whose last write may be unfinished. But if a batch is missing at the end of an earlier journal, fjall still
-/// applies the newer ones, and the store has a content that it never had before.
+/// applies the newer ones, and the store ends up in a state that never existed.
 struct FullJournal {
     file: fs::File,
     /// The offset after the last byte that is not zero. fjall allocates journals in advance, filled with zeros.
@@ -164,31 +171,41 @@ struct FullJournal {
 }
 
 impl FullJournal {
-    /// Returns all journals except the current one of a store that is not open. Fails if an existing store has no
-    /// journal: fjall would open it, but treat new changes as older than existing ones.
+    /// Returns all journals of a closed store, except the current one.
+    ///
+    /// Fails if an existing store has no journal: fjall would open it, but treat new changes as older than existing ones.
     fn find(store: &Path) -> Result<Vec<FullJournal>, KeyValueError> {
         let entries = match fs::read_dir(store) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
         };
+
         let mut journals = BTreeMap::new();
         for entry in entries {
             let entry = entry?;
             let number =
                 entry.file_name().to_str().and_then(|name| name.strip_suffix(JOURNAL_SUFFIX)?.parse::<u64>().ok());
-            journals.extend(number.map(|number| (number, entry.path())));
+            if let Some(number) = number {
+                journals.insert(number, entry.path());
+            }
         }
-        if journals.pop_last().is_none() && store.join(CREATED).try_exists()? {
+
+        let current_journal = journals.pop_last();
+        if current_journal.is_none() && store.join(CREATED).try_exists()? {
             return Err(KeyValueError::Damaged("its journal is missing".into()));
         }
-        let open = |path| {
-            let file = fs::File::open(path)?;
-            let end = written_end(&file)?;
-            io::Result::Ok(FullJournal { file, end })
-        };
-        // An unreadable journal is damage.
-        let open = |path| open(path).map_err(|error| ::fjall::Error::Io(error).into());
-        journals.into_values().map(open).collect()
+
+        // Convert errors the way fjall's own are converted, so that an unreadable journal counts as damage.
+        journals
+            .values()
+            .map(|path| FullJournal::open(path).map_err(|error| KeyValueError::from(::fjall::Error::Io(error))))
+            .collect()
+    }
+
+    fn open(path: &Path) -> io::Result<FullJournal> {
+        let file = fs::File::open(path)?;
+        let end = written_end(&file)?;
+        Ok(FullJournal { file, end })
     }
 
     /// Fails if fjall has cut off batches of this journal. If fjall has deleted the whole file, that is not an error.
@@ -200,15 +217,17 @@ impl FullJournal {
     }
 }
 
-/// Returns the offset after the last byte of a file that is not zero.
+/// Returns the offset after a file's last non-zero byte.
 fn written_end(file: &fs::File) -> io::Result<u64> {
     let mut block = vec![0; 64 * 1024];
     let mut end = file.metadata()?.len();
+
+    // Search backwards, one block at a time.
     while end > 0 {
         let start = end.saturating_sub(block.len() as u64);
-        let read = &mut block[..(end - start) as usize];
-        file.read_exact_at(read, start)?;
-        if let Some(last) = read.iter().rposition(|byte| *byte != 0) {
+        let bytes = &mut block[..(end - start) as usize];
+        file.read_exact_at(bytes, start)?;
+        if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
             return Ok(start + last as u64 + 1);
         }
         end = start;
@@ -224,15 +243,17 @@ impl FjallStore {
             .max_cached_files(Some(OPEN_FILES_MAX))
             .worker_threads(1)
             .open()?;
+
         let options = || {
-            // The first value is for the newest files, the second for all others.
-            let divided = PartitioningPolicy::new([false, true]);
+            // Partition the filters and indexes of all files except the newest.
+            let partitioning = PartitioningPolicy::new([false, true]);
             KeyspaceCreateOptions::default()
                 .max_memtable_size(MEMTABLE_BYTES)
                 .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
-                .filter_block_partitioning_policy(divided.clone())
-                .index_block_partitioning_policy(divided)
+                .filter_block_partitioning_policy(partitioning.clone())
+                .index_block_partitioning_policy(partitioning)
         };
+
         let keyspace = database.keyspace(KEYSPACE, options)?;
         Ok(FjallStore { database, keyspace })
     }
@@ -264,6 +285,7 @@ impl KeyValue for FjallStore {
                 Durability::Synced => self.persist(),
             };
         }
+
         // All changes in a fjall batch have the same sequence number, so a batch may contain only one change per key.
         let mut last_changes = BTreeMap::new();
         for change in batch.changes {
@@ -272,10 +294,12 @@ impl KeyValue for FjallStore {
                 Change::Delete(key) => last_changes.insert(key, None),
             };
         }
-        let mut batch = self.database.batch().durability(Some(match durability {
+
+        let mode = match durability {
             Durability::Buffered => PersistMode::Buffer,
             Durability::Synced => PersistMode::SyncData,
-        }));
+        };
+        let mut batch = self.database.batch().durability(Some(mode));
         for (key, value) in last_changes {
             match value {
                 Some(value) => batch.insert(&self.keyspace, key, value),
@@ -305,8 +329,12 @@ impl FjallSnapshot {
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = Result<Pair, KeyValueError>> {
-        let range = || self.snapshot.range::<&[u8], _>(&self.keyspace, (start, end));
-        (!is_empty_range(start, end)).then(range).into_iter().flatten().map(pair)
+        let range = if is_empty_range(start, end) {
+            None
+        } else {
+            Some(self.snapshot.range::<&[u8], _>(&self.keyspace, (start, end)))
+        };
+        range.into_iter().flatten().map(pair)
     }
 }
 
@@ -323,17 +351,19 @@ impl KeyValueView for FjallSnapshot {
         self.pairs(start, end).next_back().transpose()
     }
 
-    /// A snapshot or an iterator of fjall keeps every later write buffer in memory. An iterator of the tree below it keeps only
-    /// the buffers and files that exist now.
+    /// Iterates over fjall's underlying tree directly, to bound memory use.
+    ///
+    /// A fjall snapshot or iterator keeps every later write buffer in memory. The tree's iterator keeps only the buffers and files that exist now.
     fn into_pages(self: Arc<Self>) -> Pages {
         let AnyTree::Standard(tree) = &self.keyspace.tree else { unreachable!("keys and values are not separated") };
         let mut pairs = tree.create_range::<&[u8], _>(&(..), self.snapshot.seqno(), None).map(|pair| {
             let (key, value) = pair.map_err(::fjall::Error::Storage)?;
             Ok((key.to_vec(), value.to_vec()))
         });
+
         Box::new(std::iter::from_fn(move || {
             let page: Result<Pairs, _> = pairs.by_ref().take(PAGE_PAIRS).collect();
-            (!page.as_ref().is_ok_and(Vec::is_empty)).then_some(page)
+            if page.as_ref().is_ok_and(Vec::is_empty) { None } else { Some(page) }
         }))
     }
 }
@@ -354,15 +384,16 @@ impl From<::fjall::Error> for KeyValueError {
                 }
             }
             ::fjall::Error::Locked => KeyValueError::Io(io::ErrorKind::ResourceBusy.into()),
-            // fjall does not say what had failed.
+            // fjall does not report the original error.
             ::fjall::Error::Poisoned => KeyValueError::Io(io::Error::other("the store has failed before")),
             error => KeyValueError::Damaged(Box::new(error)),
         }
     }
 }
 
-/// Returns true if an I/O error of fjall means that a file is missing, incomplete or unreadable. Other errors, such as a
-/// full disk or too many open files, say nothing about the files.
+/// Returns true if an IO error from fjall means that a file is missing, incomplete or unreadable.
+///
+/// Other errors, such as a full disk or too many open files, do not indicate damage.
 fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     match error.raw_os_error() {
@@ -400,21 +431,25 @@ mod tests {
             let changes = keys.map(|key| Change::Put(key.to_be_bytes().into(), vec![value; 100])).collect();
             store.commit(Batch { changes }, Durability::Buffered).unwrap();
         };
-        // The snapshot has a file and a write buffer.
+
+        // Take a snapshot whose data is partly in a file and partly in a write buffer.
         write(0..3000, 0);
         fjall.keyspace.rotate_memtable_and_wait().unwrap();
         write(3000..3100, 0);
         let snapshot = store.snapshot();
+
         write(0..3200, 1);
         let mut pages = snapshot.into_pages();
         let mut pairs = pages.next().unwrap().unwrap();
+
         for value in 2..22 {
             write(0..3200, value);
             fjall.keyspace.rotate_memtable_and_wait().unwrap();
         }
         fjall.keyspace.major_compact().unwrap();
-        let kept = fjall.keyspace.tree.version_free_list_len();
-        assert!(kept < 20, "fjall keeps {kept} versions of the tree, each with its write buffers");
+
+        let version_count = fjall.keyspace.tree.version_free_list_len();
+        assert!(version_count < 20, "fjall keeps {version_count} versions of the tree, each with its write buffers");
         pairs.extend(pages.flat_map(Result::unwrap));
         assert!(pairs.into_iter().eq((0..3100_u16).map(|key| (key.to_be_bytes().into(), vec![0; 100]))));
     }
@@ -427,8 +462,9 @@ mod tests {
             drop(stores.open(name).unwrap());
             stores.set_aside(name).unwrap();
         }
-        let left: Vec<_> = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-        assert_eq!(left, ["b.kv-damaged"]);
+
+        let names: Vec<_> = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(names, ["b.kv-damaged"]);
     }
 
     #[test]
@@ -437,6 +473,7 @@ mod tests {
             let error = KeyValueError::from(::fjall::Error::Storage(::fjall::LsmError::Io(error)));
             matches!(error, KeyValueError::Damaged(_))
         };
+
         for errno in [Errno::NOSPC, Errno::MFILE, Errno::NFILE, Errno::ACCESS, Errno::PERM, Errno::ROFS, Errno::NOMEM] {
             assert!(!is_damaged(errno.into()), "{errno}");
         }
@@ -444,6 +481,7 @@ mod tests {
             assert!(is_damaged(errno.into()), "{errno}");
         }
         assert!(is_damaged(io::ErrorKind::UnexpectedEof.into()));
+
         for error in [::fjall::Error::Locked, ::fjall::Error::Poisoned] {
             assert!(matches!(KeyValueError::from(error), KeyValueError::Io(_)));
         }
@@ -455,7 +493,8 @@ mod tests {
         let stores = FjallStores::new(directory.path());
         let path = directory.path().join("s.kv");
         let mut store = None;
-        // fjall deletes a full journal soon, so this may take several.
+
+        // Write until a full journal survives closing the store. fjall deletes them quickly, so this may take several attempts.
         let journal = (0..1000_u32).find_map(|number| {
             let mut batch = Batch::new();
             batch.put(number.to_be_bytes(), vec![7; 1024 * 1024]);
@@ -467,8 +506,9 @@ mod tests {
         });
         let journal = journal.unwrap();
         journal.check().unwrap();
+
         let names = fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path());
-        let oldest = names.filter(|path| path.extension().is_some_and(|found| found == "jnl")).min().unwrap();
+        let oldest = names.filter(|path| path.extension().is_some_and(|extension| extension == "jnl")).min().unwrap();
         fs::File::options().write(true).open(oldest).unwrap().set_len(journal.end - 1).unwrap();
         assert!(matches!(stores.open("s"), Err(KeyValueError::Damaged(_))));
     }
@@ -478,6 +518,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let stores = FjallStores::new(directory.path());
         drop(stores.open("s").unwrap());
+
         // Directories can be opened like files, but every read fails.
         fs::create_dir_all(directory.path().join("s.kv/1.jnl/file")).unwrap();
         fs::write(directory.path().join("s.kv/9.jnl"), "").unwrap();
@@ -491,6 +532,7 @@ mod tests {
         drop(stores.open("kept").unwrap());
         drop(stores.open("gone").unwrap());
         fs::rename(directory.path().join("gone.kv"), directory.path().join("gone.kv-removed")).unwrap();
+
         assert_eq!(stores.names().unwrap(), ["kept"]);
         assert!(!directory.path().join("gone.kv-removed").exists());
     }

@@ -26,11 +26,12 @@ pub(crate) struct MemoryStore {
     pub(crate) broken: AtomicBool,
     /// If true, reads panic.
     pub(crate) panics: AtomicBool,
-    /// If set, the store does not open, or returns this error for reads if it is open already.
+    /// If set, opening the store and reading from it fail with this error.
     pub(crate) failure: Mutex<Option<fn() -> KeyValueError>>,
 }
 
 impl MemoryStore {
+    /// Returns the injected failure, if there is one.
     fn check(&self) -> Result<(), KeyValueError> {
         self.failure.lock().map_or(Ok(()), |failure| Err(failure()))
     }
@@ -89,6 +90,7 @@ impl KeyValue for OpenMemoryStore {
         if self.0.broken.load(Ordering::SeqCst) {
             return Err(io::Error::other("a store that was broken on purpose").into());
         }
+
         let mut map = self.0.map.write();
         for change in batch.changes {
             match change {
@@ -96,6 +98,7 @@ impl KeyValue for OpenMemoryStore {
                 Change::Delete(key) => map.remove(&key),
             };
         }
+
         if durability == Durability::Synced {
             self.0.synced.fetch_add(1, Ordering::SeqCst);
         }
@@ -128,7 +131,7 @@ impl KeyValueView for MemorySnapshot {
 }
 
 fn pairs<'m>(map: &'m Map, start: Bound<&[u8]>, end: Bound<&[u8]>) -> impl DoubleEndedIterator<Item = Pair> + 'm {
-    let range = (!is_empty_range(start, end)).then(|| map.range::<[u8], _>((start, end)));
+    let range = if is_empty_range(start, end) { None } else { Some(map.range::<[u8], _>((start, end))) };
     range.into_iter().flatten().map(|(key, value)| (key.clone(), value.clone()))
 }
 

@@ -88,11 +88,14 @@ mod tests {
             batch.put(*b"k", *b"v");
             batch
         };
+
         store.commit(batch(), Durability::Buffered).unwrap();
         assert_eq!(stores.syncs.distribution().count(), 0);
+
         store.commit(batch(), Durability::Synced).unwrap();
         store.persist().unwrap();
         assert_eq!(stores.syncs.distribution().count(), 2);
+
         assert_eq!(store.get(b"k").unwrap().as_deref(), Some(&b"v"[..]));
         assert_eq!(stores.names().unwrap(), ["a"]);
     }

@@ -10,7 +10,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A member that has responded within this time still has its log. Leaders send several heartbeats in this time.
+/// A member must be silent for this long before its log can count as lost.
+///
+/// The leader sends several heartbeats in this time.
 const LOST_SILENCE_MIN: Duration = Duration::from_millis(250);
 
 /// The addresses at which metadata nodes have introduced themselves.
@@ -26,45 +28,64 @@ struct KnownAddresses {
     own: BTreeMap<MemberId, SocketAddr>,
     /// The addresses that other nodes have reported. They may be outdated.
     reported: BTreeMap<NodeId, SocketAddr>,
-    /// The member that each node was when it last introduced itself, and when that was. The member changes when a node
-    /// loses its log.
-    present: BTreeMap<NodeId, (MemberId, Instant)>,
+    /// Each node's latest introduction.
+    latest: BTreeMap<NodeId, LatestIntroduction>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LatestIntroduction {
+    /// The member id that the node reported. It changes when the node loses its log.
+    member: MemberId,
+    received_at: Instant,
 }
 
 impl MemberAddresses {
-    /// Returns the address at which a member has introduced itself last.
+    /// Returns the address from a member's latest introduction.
     pub(super) fn get(&self, member: MemberId) -> Option<SocketAddr> {
         self.0.lock().own.get(&member).copied()
     }
 
-    /// True if the node of a member has introduced itself as another member since the leader last heard from this one:
-    /// the node has lost this member's log. `silence` is the time since the leader last heard from the member.
+    /// Returns true if `member`'s node has lost that member's log.
     ///
-    /// A member that still responds keeps its log, even if an old disk of the same node runs on another machine.
+    /// That is the case if the node introduced itself under another member id after the member's last response to the leader. `silence` is the time since that response.
+    ///
+    /// A member that still responds has not lost its log, even if an old disk of the same node runs on another machine.
     pub(super) fn has_lost_log(&self, member: MemberId, silence: Option<Duration>) -> bool {
-        let introduced = self.0.lock().present.get(&member.node).copied();
-        introduced.is_some_and(|(present, at)| {
-            present != member && silence.is_none_or(|silence| silence > LOST_SILENCE_MIN && silence > at.elapsed())
-        })
-    }
-
-    /// Returns the addresses at which the node of a member may be, the most likely one first. `listed` is its address in
-    /// the list of members.
-    pub(super) fn candidates(&self, member: MemberId, listed: SocketAddr) -> Vec<SocketAddr> {
-        let known = self.0.lock();
-        let first = known.own.get(&member).copied().unwrap_or(listed);
-        let own = known.own.iter().filter(|(other, _)| other.node == member.node).map(|(_, address)| *address);
-        let others: BTreeSet<_> = own.chain([listed]).chain(known.reported.get(&member.node).copied()).collect();
-        [first].into_iter().chain(others.into_iter().filter(|other| *other != first)).collect()
-    }
-
-    pub(super) fn learn(&self, introduction: &Introduction) {
-        let mut known = self.0.lock();
-        // Such a process may be a second one with this log, and must not take the place of the first.
-        if !matches!(introduction.participation, Participation::Starting | Participation::Outdated) {
-            known.own.insert(introduction.member, introduction.address);
+        let Some(latest) = self.0.lock().latest.get(&member.node).copied() else { return false };
+        if latest.member == member {
+            return false;
         }
-        known.present.insert(introduction.member.node, (introduction.member, Instant::now()));
-        known.reported.extend(&introduction.others);
+
+        silence.is_none_or(|silence| silence > LOST_SILENCE_MIN && silence > latest.received_at.elapsed())
+    }
+
+    /// Returns the possible addresses of a member's node, the most likely one first.
+    ///
+    /// `listed` is its address in the list of members.
+    pub(super) fn candidates(&self, member: MemberId, listed: SocketAddr) -> Vec<SocketAddr> {
+        let addresses = self.0.lock();
+        let best = addresses.own.get(&member).copied().unwrap_or(listed);
+
+        let same_node = addresses.own.iter().filter(|(other, _)| other.node == member.node);
+        let mut fallbacks: BTreeSet<SocketAddr> = same_node.map(|(_, address)| *address).collect();
+        fallbacks.insert(listed);
+        fallbacks.extend(addresses.reported.get(&member.node).copied());
+        fallbacks.remove(&best);
+
+        std::iter::once(best).chain(fallbacks).collect()
+    }
+
+    /// Records the addresses in another node's introduction.
+    pub(super) fn learn(&self, introduction: &Introduction) {
+        let mut addresses = self.0.lock();
+
+        // Ignore the address of a starting or outdated process. It may run on a copy of the member's log, and must not displace the original.
+        if !matches!(introduction.participation, Participation::Starting | Participation::Outdated) {
+            addresses.own.insert(introduction.member, introduction.address);
+        }
+
+        let latest = LatestIntroduction { member: introduction.member, received_at: Instant::now() };
+        addresses.latest.insert(introduction.member.node, latest);
+        addresses.reported.extend(&introduction.others);
     }
 }

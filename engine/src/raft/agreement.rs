@@ -1,5 +1,6 @@
-//! Notices metadata nodes whose states differ, although they have applied the same log entries. This can only happen
-//! because of a bug or a defective machine, and such a node must not be trusted until [`rebuild`](super::rebuild) has replaced its state.
+//! Detects metadata nodes whose states differ although they applied the same log entries.
+//!
+//! Only a bug or a defective machine can cause this. Such a node must not be trusted until [`rebuild`](super::rebuild) has replaced its state.
 //!
 //! Each node computes a [digest](dfs_core::meta::extend_digest) of the changes that all entries have made so far, and remembers its value after every
 //! [`CHECKPOINT_ENTRIES`] entries. The nodes compare these values when they introduce themselves to each other.
@@ -8,15 +9,15 @@ use dfs_core::id::{NodeId, NodeName};
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Number of log entries between two values that are compared.
+/// Number of log entries between two checkpoints, at which the nodes compare their digests.
 const CHECKPOINT_ENTRIES: u64 = 64;
-/// Number of values that a node remembers. Nodes that are further behind are compared later.
+/// Number of checkpoints that a node keeps. A node that lags further is compared once it catches up.
 const CHECKPOINTS_MAX: usize = 16;
 
-/// The digest of all changes up to some log entries, by the index of the entry.
+/// Maps a log index to the digest of all changes up to that entry.
 pub(super) type Checkpoints = BTreeMap<u64, u64>;
 
-/// Remembers the digest after an entry, if the entry has an index at which digests are compared.
+/// Records `digest` if `index` is a checkpoint, and keeps only the latest checkpoints.
 pub(super) fn remember(checkpoints: &mut Checkpoints, index: u64, digest: u64) {
     if index.is_multiple_of(CHECKPOINT_ENTRIES) {
         checkpoints.insert(index, digest);
@@ -26,19 +27,23 @@ pub(super) fn remember(checkpoints: &mut Checkpoints, index: u64, digest: u64) {
     }
 }
 
-/// What this node knows about the digests of the metadata nodes that have votes.
+/// The latest digests that each voter has reported to this node.
 #[derive(Debug, Default)]
 pub(super) struct KnownDigests(Mutex<BTreeMap<NodeId, Checkpoints>>);
 
 impl KnownDigests {
-    /// Stores the digests of a node. `voters` are the nodes that have votes now.
+    /// Stores a node's digests, and logs an error for each node that is newly found to diverge.
+    ///
+    /// Drops the digests of nodes that are not among the current `voters`.
     pub(super) fn learn(&self, node: NodeId, checkpoints: Checkpoints, voters: &BTreeSet<NodeId>) {
-        let mut known = self.0.lock();
-        let before = outliers(&known, voters.len());
-        known.insert(node, checkpoints);
-        known.retain(|node, _| voters.contains(node));
-        for differing in outliers(&known, voters.len()).difference(&before) {
-            let name = NodeName::metadata(*differing);
+        let mut digests = self.0.lock();
+        let old_outliers = outliers(&digests, voters.len());
+
+        digests.insert(node, checkpoints);
+        digests.retain(|node, _| voters.contains(node));
+
+        for outlier in outliers(&digests, voters.len()).difference(&old_outliers) {
+            let name = NodeName::metadata(*outlier);
             tracing::error!(
                 name: "state_differs",
                 "{name} has diverged from the other metadata nodes; see `dfs-cli status`"
@@ -46,19 +51,19 @@ impl KnownDigests {
         }
     }
 
-    /// Returns the nodes whose state differs from that of a majority. `voters` is the number of nodes that have votes.
-    pub(super) fn outliers(&self, voters: usize) -> BTreeSet<NodeId> {
-        outliers(&self.0.lock(), voters)
+    /// Returns the nodes whose state differs from that of a majority of the voters.
+    pub(super) fn outliers(&self, voter_count: usize) -> BTreeSet<NodeId> {
+        outliers(&self.0.lock(), voter_count)
     }
 
     /// Returns true if two nodes differ, and no majority shows which of them is wrong.
-    pub(super) fn is_undecided(&self, voters: usize) -> bool {
-        let known = self.0.lock();
-        let outliers = outliers(&known, voters);
-        let trusted = || known.iter().filter(|(node, _)| !outliers.contains(node)).map(|(_, checkpoints)| checkpoints);
-        trusted()
-            .flatten()
-            .any(|(index, digest)| trusted().any(|other| other.get(index).is_some_and(|other| other != digest)))
+    pub(super) fn is_undecided(&self, voter_count: usize) -> bool {
+        let digests = self.0.lock();
+        let outliers = outliers(&digests, voter_count);
+        let trusted_checkpoints: Vec<&Checkpoints> =
+            digests.iter().filter(|(node, _)| !outliers.contains(node)).map(|(_, checkpoints)| checkpoints).collect();
+
+        trusted_checkpoints.iter().any(|first| trusted_checkpoints.iter().any(|second| disagree(first, second)))
     }
 
     /// Forgets the digests of a node whose state was replaced.
@@ -67,17 +72,25 @@ impl KnownDigests {
     }
 }
 
-/// Returns the nodes that have another digest than a majority of the voters at some entry. Without a majority, nobody knows which
-/// nodes are right, and the result is empty.
-fn outliers(known: &BTreeMap<NodeId, Checkpoints>, voters: usize) -> BTreeSet<NodeId> {
-    let holders = |index: &u64, digest: &u64| known.values().filter(|other| other.get(index) == Some(digest)).count();
-    let is_outvoted = |(index, own): (&u64, &u64)| {
-        known
-            .values()
-            .filter_map(|other| other.get(index))
-            .any(|other| other != own && holders(index, other) * 2 > voters)
+/// Returns true if two nodes have different digests for the same log index.
+fn disagree(first: &Checkpoints, second: &Checkpoints) -> bool {
+    first.iter().any(|(index, digest)| second.get(index).is_some_and(|other| other != digest))
+}
+
+/// Returns the nodes whose digest differs from the majority's at some checkpoint.
+///
+/// Without a majority it is unknown which nodes are right, so the result is empty.
+fn outliers(digests: &BTreeMap<NodeId, Checkpoints>, voter_count: usize) -> BTreeSet<NodeId> {
+    let has_majority = |index: &u64, digest: &u64| {
+        let votes = digests.values().filter(|checkpoints| checkpoints.get(index) == Some(digest)).count();
+        votes * 2 > voter_count
     };
-    known.iter().filter(|(_, checkpoints)| checkpoints.iter().any(is_outvoted)).map(|(node, _)| *node).collect()
+    let is_outvoted = |(index, own_digest): (&u64, &u64)| {
+        let mut digests_at_index = digests.values().filter_map(|checkpoints| checkpoints.get(index));
+        digests_at_index.any(|digest| digest != own_digest && has_majority(index, digest))
+    };
+
+    digests.iter().filter(|(_, checkpoints)| checkpoints.iter().any(is_outvoted)).map(|(node, _)| *node).collect()
 }
 
 #[cfg(test)]
@@ -88,24 +101,28 @@ mod tests {
         nodes.iter().map(|(node, checkpoints)| (NodeId(*node), checkpoints.iter().copied().collect())).collect()
     }
 
-    fn found(nodes: &[(u64, &[(u64, u64)])]) -> Vec<u64> {
+    /// Returns the outliers among three voters. Each node has an id and `(index, digest)` pairs.
+    fn outlier_ids(nodes: &[(u64, &[(u64, u64)])]) -> Vec<u64> {
         outliers(&known(nodes), 3).into_iter().map(|node| node.0).collect()
     }
 
     #[test]
     fn the_node_that_differs_from_a_majority_is_found() {
-        assert_eq!(found(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]), []);
-        assert_eq!(found(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[(64, 7)])]), [2]);
-        assert_eq!(found(&[(1, &[(64, 7)]), (2, &[(64, 8)])]), [], "nobody knows which one is right");
-        assert_eq!(found(&[(1, &[(64, 7), (128, 9)]), (2, &[(64, 7), (128, 9)]), (3, &[(64, 8)])]), [3]);
+        assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]), []);
+        assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[(64, 7)])]), [2]);
+        assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 8)])]), [], "nobody knows which one is right");
+        assert_eq!(outlier_ids(&[(1, &[(64, 7), (128, 9)]), (2, &[(64, 7), (128, 9)]), (3, &[(64, 8)])]), [3]);
         // A node that is behind is compared later.
-        assert_eq!(found(&[(1, &[(128, 9)]), (2, &[(64, 7)]), (3, &[(64, 8)])]), []);
+        assert_eq!(outlier_ids(&[(1, &[(128, 9)]), (2, &[(64, 7)]), (3, &[(64, 8)])]), []);
     }
 
     #[test]
     fn the_latest_digests_are_remembered() {
         let mut checkpoints = Checkpoints::new();
-        (0..64 * 40).for_each(|index| remember(&mut checkpoints, index, index));
+        for index in 0..64 * 40 {
+            remember(&mut checkpoints, index, index);
+        }
+
         assert_eq!((checkpoints.len(), checkpoints.first_key_value()), (16, Some((&(64 * 24), &(64 * 24)))));
     }
 }

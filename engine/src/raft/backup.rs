@@ -1,6 +1,6 @@
 //! Backups of the metadata: the last snapshot file, and the log entries since.
 //!
-//! The leader sends a backup in pages, and whoever requests them writes their bytes to a file. The leader remembers
+//! The leader sends a backup in pages, and the requester writes them to a file. The leader remembers
 //! nothing about a backup: each page contains the position of the next one.
 //!
 //! | part of the file | content |
@@ -14,7 +14,7 @@ use super::codec::{self, CodecError};
 use super::local_member::LocalMember;
 use super::log_store::{decode_entry, encode_entry};
 use super::network::SNAPSHOT_CHUNK_BYTES;
-use super::snapshot::{SnapshotFile, encode_frame};
+use super::snapshot::{Frame, SnapshotFile, encode_frame};
 use super::types::{LogEntry, Payload, StoredMembership};
 use crate::directory_level;
 use crate::disk::DiskFile;
@@ -25,46 +25,59 @@ use std::io;
 use std::sync::Arc;
 
 const MAGIC: [u8; 8] = *b"DFS-BKP\n";
-/// The size of the frame with the level, and of what follows it. Every release finds the level there.
+/// Size of the footer: the frame with the format level, the snapshot's length and the magic.
+///
+/// The size is fixed, so that every release can find the level.
 const FOOTER_BYTES: u64 = 11 + 16;
+/// The kind of the frame that contains the format level.
 const LEVEL: u8 = b'F';
+/// The kind of a frame that contains log entries.
 const ENTRIES: u8 = b'L';
 /// Approximate maximum size of a page in bytes. A frame of the snapshot has about half this size.
 const PAGE_BYTES: usize = SNAPSHOT_CHUNK_BYTES / 2;
 
-/// Returns the next part of a backup, or the first part of a new one.
+/// Returns the backup page at `position`, or starts a new backup if `position` is `None`.
 pub(super) async fn read_page(local: &LocalMember, position: Option<BackupPosition>) -> Result<BackupPage, Refusal> {
     let snapshot = local.network.machine.current_snapshot();
-    let (last, length) = snapshot.as_ref().map(|(last, file)| (*last, file.length - file.header)).unzip();
-    let length = length.unwrap_or(0);
-    let next = last.map_or(0, |last| last + 1);
-    let (applied, level) = local.network.machine.applied_level();
-    let end = next.max(applied + 1);
-    let position = position.unwrap_or(BackupPosition { snapshot: last, offset: 0, next, end, level });
-    if position.snapshot != last || position.offset > length || position.next > position.end {
+    let snapshot_index = snapshot.as_ref().map(|(index, _)| *index);
+    let snapshot_bytes = snapshot.as_ref().map_or(0, |(_, file)| file.length - file.header);
+
+    // A new backup covers the current snapshot and all applied entries after it.
+    let next = snapshot_index.map_or(0, |index| index + 1);
+    let (applied_index, level) = local.network.machine.applied_level();
+    let end = next.max(applied_index + 1);
+    let position = position.unwrap_or(BackupPosition { snapshot: snapshot_index, offset: 0, next, end, level });
+
+    // A backup cannot continue once a newer snapshot has replaced the one that it started with.
+    let is_out_of_range = position.offset > snapshot_bytes || position.next > position.end;
+    if position.snapshot != snapshot_index || is_out_of_range {
         return Err(Refusal::BackupGone);
     }
+
     match snapshot {
-        Some((_, file)) if position.offset < length => snapshot_page(local, file, position).await,
-        _ => entries_page(local, position, length).await,
+        Some((_, file)) if position.offset < snapshot_bytes => snapshot_page(local, file, position).await,
+        _ => entries_page(local, position, snapshot_bytes).await,
     }
 }
 
+/// Returns a page with the next frames of the snapshot file.
 async fn snapshot_page(
     local: &LocalMember,
     file: SnapshotFile,
     position: BackupPosition,
 ) -> Result<BackupPage, Refusal> {
-    let reading =
+    let result =
         local.network.scope.blocking(move || file.read_frames(file.header + position.offset, PAGE_BYTES / 4)).await;
-    let bytes = reading.map_err(|_| Refusal::Stopping)?.map_err(|error| {
+    let bytes = result.map_err(|_| Refusal::Stopping)?.map_err(|error| {
         local.network.machine.suspect_snapshot(&error);
         Refusal::BackupGone
     })?;
+
     let offset = position.offset + bytes.len() as u64;
     Ok(BackupPage { bytes, next: Some(BackupPosition { offset, ..position }) })
 }
 
+/// Returns a page with the next log entries, or the footer if all entries were sent.
 async fn entries_page(
     local: &LocalMember,
     position: BackupPosition,
@@ -74,17 +87,20 @@ async fn entries_page(
         let bytes = footer(position.level, snapshot_bytes).map_err(|_| Refusal::Internal)?;
         return Ok(BackupPage { bytes, next: None });
     }
+
     let log = local.own().log.reader().ok_or(Refusal::Stopping)?;
-    let read = log.read(position.next, position.end, PAGE_BYTES).await;
-    let entries: Vec<LogEntry> = read.map_err(|error| {
+    let result = log.read(position.next, position.end, PAGE_BYTES).await;
+    let entries: Vec<LogEntry> = result.map_err(|error| {
         local.network.machine.supersede_log(&error);
         Refusal::BackupGone
     })?;
+
     // Entries are missing if the log was purged meanwhile.
     let is_complete = (position.next..).zip(&entries).all(|(index, entry)| entry.log_id.index == index);
     if entries.is_empty() || !is_complete {
         return Err(Refusal::BackupGone);
     }
+
     let next = position.next + entries.len() as u64;
     let encode = |mut entry: LogEntry| {
         if let Payload::Normal(entry) = &mut entry.payload {
@@ -92,8 +108,9 @@ async fn entries_page(
         }
         encode_entry(&entry)
     };
-    let encoded: Vec<Vec<u8>> = entries.into_iter().map(encode).collect();
-    let bytes = encode_frame(ENTRIES, &codec::encode(&encoded)).map_err(|_| Refusal::TooLarge)?;
+    let encoded_entries: Vec<Vec<u8>> = entries.into_iter().map(encode).collect();
+    let bytes = encode_frame(ENTRIES, &codec::encode(&encoded_entries)).map_err(|_| Refusal::TooLarge)?;
+
     Ok(BackupPage { bytes, next: Some(BackupPosition { next, ..position }) })
 }
 
@@ -111,29 +128,36 @@ pub(super) struct Backup {
 }
 
 impl Backup {
-    /// Opens a backup file, and checks that it has an end.
+    /// Opens a backup file, and checks its footer.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the file is incomplete or not a backup.
     pub(super) fn open(file: Arc<dyn DiskFile>) -> io::Result<Backup> {
         let file = SnapshotFile::of(file)?;
-        let end = file.length.checked_sub(FOOTER_BYTES).ok_or(CodecError::Damaged)?;
-        let last = file.read_part(end, FOOTER_BYTES as usize)?;
+        let footer_offset = file.length.checked_sub(FOOTER_BYTES).ok_or(CodecError::Damaged)?;
+        let footer = file.read_part(footer_offset, FOOTER_BYTES as usize)?;
+
         let (snapshot_bytes, magic) =
-            last.last_chunk::<16>().and_then(|last| last.split_first_chunk()).ok_or(CodecError::Damaged)?;
+            footer.last_chunk::<16>().and_then(|tail| tail.split_first_chunk()).ok_or(CodecError::Damaged)?;
         let snapshot_bytes = u64::from_le_bytes(*snapshot_bytes);
-        if magic != MAGIC || snapshot_bytes > end {
+        if magic != MAGIC || snapshot_bytes > footer_offset {
             return Err(CodecError::Damaged.into());
         }
-        let (kind, level, _) = file.frame_at(end)?;
-        let level = level.try_into().ok().filter(|_| kind == LEVEL).ok_or(CodecError::Damaged)?;
+
+        let Frame { kind, payload: level, .. } = file.frame_at(footer_offset)?;
+        if kind != LEVEL {
+            return Err(CodecError::Damaged.into());
+        }
+        let level = level.try_into().map_err(|_| CodecError::Damaged)?;
         Ok(Backup { file, snapshot_bytes, level: FormatLevel(u16::from_le_bytes(level)) })
     }
 
     /// Returns the snapshot, or `None` if the backup contains only log entries.
     pub(super) fn snapshot(&self) -> Option<SnapshotFile> {
-        let length = self.snapshot_bytes;
-        (length > 0).then(|| SnapshotFile { file: self.file.file.clone(), length, header: 0 })
+        if self.snapshot_bytes == 0 {
+            return None;
+        }
+        Some(SnapshotFile { file: self.file.file.clone(), length: self.snapshot_bytes, header: 0 })
     }
 
     /// Returns the position of the first log entries in the file, for [`Backup::entries_at`].
@@ -141,22 +165,26 @@ impl Backup {
         self.snapshot_bytes
     }
 
-    /// Reads the log entries at a position in the file. Returns them and the position of the next ones, or `None` at the
-    /// end.
+    /// Reads the frame of log entries at `offset`.
+    ///
+    /// Returns the entries and the offset of the next frame, or `None` at the footer.
     pub(super) fn entries_at(&self, offset: u64) -> io::Result<Option<(Vec<LogEntry>, u64)>> {
         if offset == self.file.length - FOOTER_BYTES {
             return Ok(None);
         }
-        let (kind, payload, next) = self.file.frame_at(offset)?;
+
+        let Frame { kind, payload, end: next } = self.file.frame_at(offset)?;
         if kind != ENTRIES {
             return Err(CodecError::Damaged.into());
         }
-        let encoded: Vec<Vec<u8>> = codec::decode(&payload)?;
-        Ok(Some((encoded.iter().map(|bytes| decode_entry(bytes)).collect::<Result<_, _>>()?, next)))
+
+        let encoded_entries: Vec<Vec<u8>> = codec::decode(&payload)?;
+        let entries = encoded_entries.iter().map(|bytes| decode_entry(bytes)).collect::<Result<_, _>>()?;
+        Ok(Some((entries, next)))
     }
 }
 
-/// What a complete backup contains.
+/// A summary of a verified backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupContent {
     /// The index of the last log entry.
@@ -181,22 +209,27 @@ impl BackupContent {
 pub fn verify(file: Arc<dyn DiskFile>, levels: LevelRange) -> io::Result<BackupContent> {
     let backup = Backup::open(file)?;
     levels.check_readable(backup.level).map_err(directory_level::into_io)?;
+
     let snapshot = backup.snapshot().map(|snapshot| snapshot.verify()).transpose()?;
-    let (last, mut members) = snapshot.map(|meta| (meta.last_log_id, meta.last_membership)).unwrap_or_default();
-    let mut next = last.map_or(0, |last| last.index + 1);
+    let last_in_snapshot = snapshot.as_ref().and_then(|meta| meta.last_log_id);
+    let mut members = snapshot.map(|meta| meta.last_membership).unwrap_or_default();
+
+    // The entries must follow the snapshot without a gap.
+    let mut next_index = last_in_snapshot.map_or(0, |last| last.index + 1);
     let mut offset = backup.first_entries();
-    while let Some((entries, after)) = backup.entries_at(offset)? {
+    while let Some((entries, next_offset)) = backup.entries_at(offset)? {
         for entry in entries {
-            if entry.log_id.index != next {
+            if entry.log_id.index != next_index {
                 return Err(CodecError::Damaged.into());
             }
-            if let Payload::Membership(changed) = entry.payload {
-                members = StoredMembership::new(Some(entry.log_id), changed);
+            if let Payload::Membership(membership) = entry.payload {
+                members = StoredMembership::new(Some(entry.log_id), membership);
             }
-            next += 1;
+            next_index += 1;
         }
-        offset = after;
+        offset = next_offset;
     }
-    let last = next.checked_sub(1).ok_or(CodecError::Damaged)?;
+
+    let last = next_index.checked_sub(1).ok_or(CodecError::Damaged)?;
     Ok(BackupContent { last, members })
 }

@@ -1,5 +1,6 @@
-//! The encodings of Raft's data on disk and between metadata nodes. They are separate from openraft's types, which
-//! change with its releases.
+//! The encodings of Raft's data on disk and between metadata nodes.
+//!
+//! They are separate from openraft's types, which change with its releases.
 //!
 //! Stored values start with the version of their kind. The version of a message is that of its request.
 
@@ -14,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 
-/// No log reaches a higher index. Decoding refuses one, so that adding to an index cannot overflow.
+/// The highest valid log index. Decoding refuses higher ones, so index arithmetic cannot overflow.
 const INDEX_MAX: u64 = u64::MAX / 2;
 
-/// A kind of value that is stored.
+/// A type that is stored on disk with a version byte.
 pub(super) trait Stored {
-    /// The first byte of its encoding.
+    /// The format version, which is the first byte of the encoding.
     const VERSION: u8;
 }
 
@@ -31,7 +32,7 @@ macro_rules! versions {
     )+};
 }
 
-// The heads of logs and snapshots have their versions next to their types. A new command needs no new version of the entry.
+// The headers of logs and snapshots declare their versions next to their types. Adding a command does not change the version of `EntryForm`.
 versions! {
     EntryForm: 1;
     EntryForm<&Entry>: 1;
@@ -60,7 +61,7 @@ pub(super) enum CodecError {
 
 impl From<CodecError> for io::Error {
     fn from(error: CodecError) -> io::Error {
-        // Damaged files are replaced, and those of another build must stay.
+        // Use different error kinds: callers replace a damaged file, but must keep a file that another build wrote.
         match error {
             CodecError::Damaged => io::Error::new(io::ErrorKind::InvalidData, error),
             CodecError::UnknownVersion(_) => io::Error::new(io::ErrorKind::Unsupported, error),
@@ -95,7 +96,7 @@ pub(super) struct LogIdForm {
     pub index: u64,
 }
 
-/// Returns a decoded index of a log entry, or an error if no log can reach it.
+/// Returns a decoded log index, or an error if it exceeds [`INDEX_MAX`].
 pub(super) fn check_index(index: u64) -> Result<u64, CodecError> {
     if index <= INDEX_MAX { Ok(index) } else { Err(CodecError::Damaged) }
 }
@@ -116,8 +117,9 @@ impl From<LogIdForm> for LogId {
     }
 }
 
-/// A vote: a term, and the candidate that a member votes for in this term. If `committed` is true, the candidate has
-/// won and is the leader of the term.
+/// A vote: a term, and the candidate that a member votes for in that term.
+///
+/// If `committed` is true, the candidate has won and is the term's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct VoteForm {
     pub term: u64,
@@ -163,6 +165,7 @@ impl TryFrom<MembershipForm> for Membership {
         if form.voters.is_empty() && members.is_empty() {
             return Ok(Membership::default());
         }
+
         Membership::new(form.voters, members).map_err(|_| CodecError::Damaged)
     }
 }

@@ -4,8 +4,8 @@
 //! election is interrupted by the next one, and no leader is ever elected. Here, the timeout depends on how long the log
 //! needs for a flush, and doubles after repeated elections without a result. On fast disks it is [`TIMEOUT_MIN`].
 //!
-//! A member that was restored from an older copy votes for candidates that lack what it has forgotten. So members also
-//! compare candidates with the logs that other nodes have reported, and not only with their own.
+//! A member that was restored from an older copy has forgotten entries, so it would vote for a candidate that lacks
+//! them too. Members therefore compare a candidate's log with the logs that other nodes reported, as well as their own.
 
 use super::codec::LogIdForm;
 use super::own_member::OwnMember;
@@ -21,49 +21,64 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// Minimum time without a sign of an election or a leader after which a member stands for election.
+/// Minimum time that a member waits after a leader or candidate was last active, before it starts an election.
 const TIMEOUT_MIN: Duration = Duration::from_millis(300);
-/// The longest timeout that results from doubling it after elections without a result. A longer timeout is used only if
-/// the disk is so slow that an election needs it.
+/// Upper limit for doubling the timeout after failed elections.
+///
+/// The timeout is longer only if the disk is so slow that an election needs more time.
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
-/// Average time from the start of a metadata node until it stands for election. If there is a leader, the other members
-/// do not vote for it.
+/// Average time between a metadata node's start and its first election.
+///
+/// If there already is a leader, the other members reject the candidate.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(100);
-/// The number of flushes that an election may need one after the other: the candidate and the voters store the vote, and
-/// later store that the candidate has won.
-const FLUSHES: u32 = 6;
-/// The number of elections without a result before the timeout starts to double. The first ones often fail only because
-/// two members stand at the same time.
+/// The number of consecutive log flushes that one election may need.
+///
+/// The candidate and the voters store the vote, and later store that the candidate won.
+const FLUSHES_PER_ELECTION: u32 = 6;
+/// The number of failed elections before the timeout starts to double.
+///
+/// The first ones often fail only because two members stand at the same time.
 const QUICK_ELECTIONS: u32 = 2;
-/// After a start, the longest log is preferred for this time. A crash can hide that its last entries are committed.
-const PREFERENCE: Duration = Duration::from_secs(3);
+/// Limits how often the timeout doubles, so that the factor cannot overflow.
+const DOUBLINGS_MAX: u32 = 16;
+/// How long after a node's start candidates must match the longest reported log.
+///
+/// That log's last entries may be committed, although no node remembers this after a crash.
+const PREFER_LONGEST_LOG_FOR: Duration = Duration::from_secs(3);
 /// Time without a leader after which a member logs why it does not stand for election.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// What this member knows about elections and leaders.
+/// This member's election timer, and the log entries that it requires of candidates.
 pub(super) struct Elections {
     entropy: Entropy,
-    state: Mutex<State>,
+    state: Mutex<ElectionState>,
 }
 
-struct State {
-    /// The last sign of a leader or of an election.
-    sign: Sign,
-    at: Instant,
-    /// When this member heard a leader last, or when it started.
-    leader_at: Instant,
-    /// The number of elections that this member has started since it heard a leader.
-    started: u32,
+struct ElectionState {
+    /// The event that last restarted the election timer.
+    last_event: TimerEvent,
+    last_event_at: Instant,
+    /// When this member last heard from a leader, or when it started.
+    leader_heard_at: Instant,
+    /// The number of elections that this member has started since it heard from a leader.
+    attempts: u32,
     /// A random number that varies the current timeout.
     random: u64,
-    /// The last entry that another node has reported as committed. Every leader needs it.
+    /// The last entry that another node reported as committed. Every candidate must have it.
     required: Option<LogIdForm>,
-    /// The end of the longest log that was reported around a start, and when the preference for it ends.
-    preferred: Option<(LogIdForm, Instant)>,
+    preferred: Option<PreferredLog>,
 }
 
+/// The longest log that was reported while a node started. Candidates must match it for a short time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct PreferredLog {
+    last: LogIdForm,
+    expires_at: Instant,
+}
+
+/// An event that restarts the election timer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sign {
+enum TimerEvent {
     /// This member has just started.
     Start,
     /// A member stands for election.
@@ -76,67 +91,85 @@ impl Elections {
     pub(super) fn new(entropy: Entropy) -> Elections {
         let random = entropy.number();
         let now = Instant::now();
-        let state =
-            State { sign: Sign::Start, at: now, leader_at: now, started: 0, random, required: None, preferred: None };
+        let state = ElectionState {
+            last_event: TimerEvent::Start,
+            last_event_at: now,
+            leader_heard_at: now,
+            attempts: 0,
+            random,
+            required: None,
+            preferred: None,
+        };
+
         Elections { entropy, state: Mutex::new(state) }
     }
 
-    /// Records that this member has heard a leader, or leads.
+    /// Restarts the timer, because this member heard from a leader or is the leader.
     pub(super) fn heard_leader(&self) {
         let mut state = self.state.lock();
-        (state.sign, state.at, state.started) = (Sign::Leader, Instant::now(), 0);
-        (state.leader_at, state.preferred) = (state.at, None);
+        state.last_event = TimerEvent::Leader;
+        state.last_event_at = Instant::now();
+        state.attempts = 0;
+        state.leader_heard_at = state.last_event_at;
+        state.preferred = None;
     }
 
-    /// Starts the first timeout, because this member takes part from now on.
+    /// Starts the timer when this member begins to take part in Raft.
     pub(super) fn begin(&self) {
-        self.state.lock().at = Instant::now();
+        self.state.lock().last_event_at = Instant::now();
     }
 
     /// Records that candidates need the entry `committed`, and for a short time also the entry `preferred`.
     pub(super) fn require(&self, committed: Option<LogIdForm>, preferred: Option<LogIdForm>) {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         state.required = state.required.max(committed);
-        let earlier = state.preferred.filter(|(_, until)| *until > now);
-        state.preferred = earlier.max(preferred.map(|last| (last, now + PREFERENCE)));
+
+        let current = state.preferred.filter(|log| log.expires_at > now);
+        let candidate = preferred.map(|last| PreferredLog { last, expires_at: now + PREFER_LONGEST_LOG_FOR });
+        state.preferred = current.max(candidate);
     }
 
-    /// Returns true if a member whose log ends with `last` may become the leader, as far as other nodes have reported.
+    /// Returns true if a candidate whose log ends with `last` has all required entries.
     pub(super) fn accepts(&self, last: Option<LogIdForm>) -> bool {
         let state = self.state.lock();
-        let preferred = state.preferred.filter(|(_, until)| *until > Instant::now()).map(|(last, _)| last);
+        let preferred = state.preferred.filter(|log| log.expires_at > Instant::now()).map(|log| log.last);
         last >= state.required.max(preferred)
     }
 
-    /// Restarts the timeout, because this member has voted for a candidate or is not a voter.
-    pub(super) fn voted(&self) {
+    /// Restarts the timer, because this member voted for a candidate or cannot be one.
+    pub(super) fn postpone(&self) {
         let mut state = self.state.lock();
-        (state.sign, state.at) = (Sign::Election, Instant::now());
+        state.last_event = TimerEvent::Election;
+        state.last_event_at = Instant::now();
     }
 
-    /// Returns the time since this member last heard a leader, or since its start.
+    /// Returns the time since this member last heard from a leader, or since it started.
     pub(super) fn silence(&self) -> Duration {
-        self.state.lock().leader_at.elapsed()
+        self.state.lock().leader_heard_at.elapsed()
     }
 
-    fn started(&self) {
+    /// Counts an election that this member starts, and restarts the timer with new jitter.
+    fn record_attempt(&self) {
         let mut state = self.state.lock();
-        (state.sign, state.at) = (Sign::Election, Instant::now());
-        state.started = state.started.saturating_add(1);
+        state.last_event = TimerEvent::Election;
+        state.last_event_at = Instant::now();
+        state.attempts = state.attempts.saturating_add(1);
         state.random = self.entropy.number();
     }
 
-    /// Returns when this member stands for election, unless it hears a leader or votes for a candidate before. `flush`
-    /// is how long the log needs for a flush, and `lease` how long members refuse candidates after they have heard a
-    /// leader.
-    fn due(&self, flush: Duration, lease: Duration) -> Instant {
+    /// Returns when the election timer expires.
+    ///
+    /// `lease` is how long members reject candidates after they hear from a leader.
+    fn deadline(&self, flush_time: Duration, lease: Duration) -> Instant {
         let state = self.state.lock();
-        state.at
-            + match state.sign {
-                Sign::Start => jitter(FIRST_TIMEOUT, state.random),
-                Sign::Election => timeout(flush, state.started, state.random),
-                Sign::Leader => lease + timeout(flush, state.started, state.random),
-            }
+        let wait = match state.last_event {
+            TimerEvent::Start => jitter(FIRST_TIMEOUT, state.random),
+            TimerEvent::Election => timeout(flush_time, state.attempts, state.random),
+            TimerEvent::Leader => lease + timeout(flush_time, state.attempts, state.random),
+        };
+
+        state.last_event_at + wait
     }
 
     /// Starts elections when they are due, until Raft stops.
@@ -147,33 +180,38 @@ impl Elections {
         mut participation: watch::Receiver<Participation>,
         lease: Duration,
     ) {
-        while participation.wait_for(|present| *present == Participation::Active).await.is_ok() {
-            let due = self.due(log.flush_time(), lease);
-            if due > Instant::now() {
-                sleep_until(due).await;
+        while participation.wait_for(|current| *current == Participation::Active).await.is_ok() {
+            let deadline = self.deadline(log.flush_time(), lease);
+            if deadline > Instant::now() {
+                sleep_until(deadline).await;
                 continue;
             }
-            let (leads, votes) = {
+
+            let (is_leader, is_voter) = {
                 let metrics = raft.metrics();
                 let metrics = metrics.borrow_watched();
                 (metrics.state == ServerState::Leader, metrics.membership_config.voter_ids().any(|id| id == member))
             };
-            if leads {
+            if is_leader {
                 self.heard_leader();
                 continue;
             }
-            if !votes || machine.has_diverged() {
-                self.voted();
+
+            // Do not stand for election if this member must not become the leader.
+            if !is_voter || machine.has_diverged() {
+                self.postpone();
                 continue;
             }
+
             if !self.accepts(log.extent().and_then(|log| log.last)) {
                 if self.silence() > EXPLAIN_AFTER {
                     tracing::warn!("this node cannot lead: another metadata node has committed entries that it lacks");
                 }
-                self.voted();
+                self.postpone();
                 continue;
             }
-            self.started();
+
+            self.record_attempt();
             if raft.trigger().elect(true).await.is_err() {
                 return;
             }
@@ -181,14 +219,15 @@ impl Elections {
     }
 }
 
-/// Returns how long this member waits before it stands for election (again): after it has lost its leader, and after an
-/// election without a result. `flush` is the duration of a flush of the Raft log. `elections` is the number of
-/// elections that this member has started since it heard a leader. `random` varies the result, so that members do not
-/// stand at the same time.
-fn timeout(flush: Duration, elections: u32, random: u64) -> Duration {
-    let needed = TIMEOUT_MIN.max(flush * FLUSHES);
-    let doubled = needed.saturating_mul(1 << elections.saturating_sub(QUICK_ELECTIONS).min(16));
-    let timeout = doubled.min(needed.max(TIMEOUT_MAX));
+/// Returns how long a member waits after it loses its leader, or after a failed election.
+///
+/// `flush_time` is the duration of one log flush. `attempts` counts the member's elections since it heard from a
+/// leader. `random` varies the result, so that members do not stand at the same time.
+fn timeout(flush_time: Duration, attempts: u32, random: u64) -> Duration {
+    let base = TIMEOUT_MIN.max(flush_time * FLUSHES_PER_ELECTION);
+    let doublings = attempts.saturating_sub(QUICK_ELECTIONS).min(DOUBLINGS_MAX);
+    let timeout = base.saturating_mul(1 << doublings).min(base.max(TIMEOUT_MAX));
+
     timeout + jitter(timeout / 3, random)
 }
 
@@ -199,6 +238,7 @@ mod tests {
     #[test]
     fn the_timeout_follows_the_disk_and_doubles_without_a_result() {
         let ms = |flush, elections, random| timeout(Duration::from_millis(flush), elections, random).as_millis();
+
         assert_eq!([ms(1, 0, 0), ms(1, 0, 500), ms(1, 0, 1000)], [350, 400, 450]);
         assert_eq!([1, 2, 3, 4].map(|elections| ms(1, elections, 500)), [400, 400, 800, 1_600]);
         assert_eq!(ms(1_000, 0, 500), 8_000);

@@ -1,4 +1,4 @@
-//! The handle to the running Raft engine. It has all public functions, and passes each call to the part that owns it.
+//! The public interface of the running Raft engine. The handle forwards each call to one of these parts:
 //!
 //! | part | owns | uses |
 //! |---|---|---|
@@ -46,8 +46,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Maximum time that a shutdown waits until log and state are closed.
+/// Maximum time that a shutdown waits for the log and the state to close.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);
+/// Time between two checks whether the log and the state are closed.
+const CLOSE_POLL: Duration = Duration::from_millis(5);
 
 /// A handle to the Raft engine of this metadata node. Clones refer to the same engine.
 #[derive(Clone)]
@@ -68,11 +70,13 @@ impl RaftHandle {
         let introductions = Arc::new(Introductions::new(local.clone(), writer.clone(), seeds));
         let members = Arc::new(MemberUpdater::new(local.clone(), writer.clone(), introductions.clone()));
         let server = Arc::new(RaftServer::new(local.clone(), introductions.clone()));
+
         RaftHandle { local, writer, reader, introductions, members, server }
     }
 
-    /// Writes a command to the replicated log, waits until this metadata node has applied the command, and returns its
-    /// outcome. If an equal command (apart from the chosen storage nodes) is already being written, waits for that one.
+    /// Writes a command to the replicated log, and returns its outcome once it is applied here.
+    ///
+    /// If an equal command (apart from the chosen storage nodes) is already in flight, waits for that one instead.
     ///
     /// # Errors
     /// The refusal of the command. [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`]
@@ -81,10 +85,10 @@ impl RaftHandle {
         self.write_for(&Caller::Cluster, command)
     }
 
-    /// Like [`RaftHandle::write`], for a command that a client has asked for.
+    /// Like [`RaftHandle::write`], on behalf of a client.
     ///
     /// # Errors
-    /// Those of [`RaftHandle::write`].
+    /// The errors of [`RaftHandle::write`].
     pub fn write_for<C: LogCommand>(
         &self,
         caller: &Caller,
@@ -96,29 +100,32 @@ impl RaftHandle {
     /// Like [`RaftHandle::write_for`], for a command of any type.
     ///
     /// # Errors
-    /// Those of [`RaftHandle::write`].
+    /// The errors of [`RaftHandle::write`].
     pub fn write_proposal(&self, caller: &Caller, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, Refusal>> {
         let caller = caller.clone();
         Box::pin(async move {
+            // Check anonymous requests before they are appended, so that strangers cannot fill the log.
             if matches!(caller, Caller::Signed { signer: Signer::Anonymous, .. }) {
                 Box::pin(self.check_rights(caller.clone(), proposal.clone())).await?;
             }
+
             self.writer.write_proposal(caller, proposal).await
         })
     }
 
-    /// Refuses a command before it is in the log. Anybody can send requests without a key, and they must not fill it.
+    /// Checks that the current state allows the caller to run the command.
     async fn check_rights(&self, caller: Caller, proposal: Proposal) -> Result<(), Refusal> {
         self.look_up(move |view| proposal.check(&Access::of(view, &caller)?)).await
     }
 
-    /// Returns the user of the access key that has signed a request, for the audit log. Returns `None` for other
-    /// callers, and if the state of this node has no such key.
+    /// Returns the user whose access key signed a request, for the audit log.
+    ///
+    /// Returns `None` for other callers, and if this node does not know the key.
     pub async fn key_user(&self, caller: &Caller) -> Option<String> {
         self.writer.key_user(caller).await
     }
 
-    /// Checks that this metadata node is the leader, and that a quorum has acknowledged it recently.
+    /// Checks that this node is the leader, and that a quorum acknowledged it recently.
     ///
     /// # Errors
     /// [`Refusal::NotLeader`] or [`Refusal::Unavailable`].
@@ -126,8 +133,9 @@ impl RaftHandle {
         self.writer.check_leadership()
     }
 
-    /// Waits until [`RaftHandle::view`] includes every write that was acknowledged before this call. A quorum confirms
-    /// that this metadata node is still the leader.
+    /// Waits until [`RaftHandle::view`] includes every write acknowledged before this call.
+    ///
+    /// A quorum confirms that this metadata node is still the leader.
     ///
     /// # Errors
     /// [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`] without a quorum.
@@ -135,7 +143,9 @@ impl RaftHandle {
         self.reader.read_index().await
     }
 
-    /// Waits until a new leader has applied the entries of all earlier ones. Returns at once on other nodes, and afterwards.
+    /// Waits until a newly elected leader has applied the entries of all earlier leaders.
+    ///
+    /// Returns at once if this node has already done so, or is not the leader.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::read_index`].
@@ -143,8 +153,10 @@ impl RaftHandle {
         self.reader.settle().await
     }
 
-    /// Reads the replicated state linearizably: the state includes every write that was acknowledged before this call. At most
-    /// [`METADATA_SCANS_MAX`](dfs_core::limit::METADATA_SCANS_MAX) such reads run at once.
+    /// Reads the replicated state linearizably.
+    ///
+    /// The state includes every write that was acknowledged before this call. At most
+    /// [`METADATA_SCANS_MAX`](dfs_core::limit::METADATA_SCANS_MAX) of these reads run at once.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::read_index`] and [`RaftHandle::read_local`].
@@ -159,7 +171,7 @@ impl RaftHandle {
         self.reader.read(Box::new(move |view| erase(read(view)))).map(restore)
     }
 
-    /// Like [`RaftHandle::read`], for a few records. If they are all in memory, no other thread is needed.
+    /// Like [`RaftHandle::read`], for a few records. Runs inline if they are all cached.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::read`].
@@ -189,10 +201,10 @@ impl RaftHandle {
         self.local.read_local(read)
     }
 
-    /// Like [`RaftHandle::read_local`], for a few records. If they are all in memory, no other thread is needed.
+    /// Like [`RaftHandle::read_local`], for a few records. Runs inline if they are all cached.
     ///
     /// # Errors
-    /// The same as those of [`RaftHandle::read_local`].
+    /// The errors of [`RaftHandle::read_local`].
     pub fn look_up_local<T, E>(
         &self,
         read: impl Fn(&dyn StateReader) -> Result<T, E> + Send + 'static,
@@ -214,25 +226,27 @@ impl RaftHandle {
         backup::read_page(&self.local, position).await
     }
 
-    /// Returns true if the snapshot of this node includes the log entry with this index. Otherwise, starts a new one.
+    /// Returns true if this node's snapshot includes the log entry at `index`.
+    ///
+    /// If it does not, starts a new snapshot in the background.
     #[must_use]
     pub fn request_snapshot(&self, index: u64) -> bool {
         self.local.network.machine.request_snapshot(index)
     }
 
-    /// Returns how far the history has come in the log entries that this node has applied.
+    /// Returns the position in the metadata's history, as of the last applied entry.
     #[must_use]
     pub fn history(&self) -> HistoryProgress {
         self.local.network.machine.history()
     }
 
-    /// Returns the length of the revocation list in the log entries that this node has applied.
+    /// Returns the length of the revocation list, as of the last applied entry.
     #[must_use]
     pub fn revocations(&self) -> u64 {
         self.local.network.machine.revocations()
     }
 
-    /// Returns the id with which this node marks its log entries if it leads in the current term.
+    /// Returns the id that this node puts in its log entries if it leads in the current term.
     #[must_use]
     pub fn leadership_id(&self) -> LeadershipId {
         self.local.clock.leadership(self.local.states.borrow().term)
@@ -246,7 +260,9 @@ impl RaftHandle {
         self.writer.check_history()
     }
 
-    /// Checks that this leader has a position that `witness` knows to be committed. Otherwise, stops the metadata.
+    /// Checks that this leader's history includes `position`, which `witness` saw committed.
+    ///
+    /// If it does not, marks the metadata as outdated. The cluster then needs a recovery.
     ///
     /// # Errors
     /// [`Refusal::RecoveryNeeded`] if the metadata is an old copy, and the refusals of a write.
@@ -254,7 +270,9 @@ impl RaftHandle {
         self.writer.confirm_position(witness, position).await
     }
 
-    /// Checks that a majority of the metadata nodes responds and has room for new files, if any disk is nearly full.
+    /// Checks that the metadata nodes have enough free space for new files.
+    ///
+    /// If any voter's disk is nearly full, a majority of the voters must respond and have free space.
     ///
     /// # Errors
     /// [`Refusal::MetadataFull`].
@@ -262,7 +280,7 @@ impl RaftHandle {
         self.introductions.check_space().await
     }
 
-    /// Returns true if [`RaftHandle::check_space`] succeeds according to the last reports of the members.
+    /// Like [`RaftHandle::check_space`], but relies on the members' last reports.
     #[must_use]
     pub fn has_space(&self) -> bool {
         self.introductions.has_space()
@@ -274,8 +292,10 @@ impl RaftHandle {
         self.introductions.full_members()
     }
 
-    /// Creates a cluster of the metadata nodes `members`. They must be running, and must not belong to a cluster. After
-    /// [`InitialiseError::NoResponse`] or [`InitialiseError::NoMajority`], retry on the same node.
+    /// Creates a cluster of the metadata nodes `members`.
+    ///
+    /// They must be running, and must not belong to a cluster. After [`InitialiseError::NoResponse`] or
+    /// [`InitialiseError::NoMajority`], retry on the same node.
     ///
     /// # Errors
     /// [`InitialiseError`].
@@ -286,8 +306,9 @@ impl RaftHandle {
         settings: ClusterSettings,
         secret: TokenSecret,
     ) -> Result<(), InitialiseError> {
-        let (local, writer, introductions) = (&*self.local, &*self.writer, &*self.introductions);
-        Initialisation { local, writer, introductions }.initialise(members, cluster, settings, secret).await
+        let initialisation =
+            Initialisation { local: &self.local, writer: &self.writer, introductions: &self.introductions };
+        initialisation.initialise(members, cluster, settings, secret).await
     }
 
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.
@@ -299,11 +320,13 @@ impl RaftHandle {
         self.members.add_member(node).await
     }
 
-    /// Removes a metadata node from the cluster. The leader cannot remove itself, so it makes another node the leader.
+    /// Removes a metadata node from the cluster.
+    ///
+    /// The leader cannot remove itself, so it transfers the leadership instead.
     /// `prepare` runs after all checks, and before the change.
     ///
     /// # Errors
-    /// [`Refusal::NotLeader`] if this node is not the leader, or no longer. Repeat the request at the new leader.
+    /// [`Refusal::NotLeader`] if this node is not the leader or has just stepped down. Retry at the new leader.
     /// [`Refusal::MajorityNeeded`] if too few of the other nodes respond.
     pub async fn remove_member(
         &self,
@@ -313,29 +336,32 @@ impl RaftHandle {
         self.members.remove_member(node, prepare).await
     }
 
-    /// Returns the replication progress of each metadata node. The result is empty if this node is not the leader.
+    /// Returns each metadata node's replication progress. Empty unless this node is the leader.
     #[must_use]
     pub fn member_progress(&self) -> BTreeMap<NodeId, MemberProgress> {
         self.members.member_progress()
     }
 
-    /// Returns what keeps this metadata node from taking part in Raft, if an operator has to act.
+    /// Returns the fault that keeps this node out of Raft and needs an operator, if any.
     #[must_use]
     pub fn own_fault(&self) -> Option<MemberFault> {
         self.local.own_fault()
     }
 
-    /// Updates the list of members while this node leads. Sends this node's address to the other metadata nodes while
-    /// it receives nothing from a leader. Watches this node's log, disk and snapshot. A member of a cluster with other
-    /// nodes takes no part in Raft without this call.
+    /// Runs the engine's background work.
+    ///
+    /// On the leader, this keeps the list of members up to date. A node without a leader announces its address to the
+    /// others. Every node watches its own log, disk and snapshot. In a cluster of several nodes, a member takes no part
+    /// in Raft until this runs.
     ///
     /// The future may be replacing the log or the state at any time, so it cannot be dropped and started again.
     pub async fn watch_members(self) -> Infallible {
         self.members.watch_members().await
     }
 
-    /// Serves one request of [`Service::Raft`](dfs_core::wire::Service::Raft) from another metadata node. Call this in
-    /// a separate task, because a stream of log entries lasts as long as its leader leads.
+    /// Serves one [`Service::Raft`](dfs_core::wire::Service::Raft) request of another node.
+    ///
+    /// Call this in a separate task, because a stream of log entries stays open for as long as its sender leads.
     pub async fn serve(&self, inbound: InboundRequest) {
         self.server.serve(inbound).await;
     }
@@ -346,8 +372,9 @@ impl RaftHandle {
         self.local.state()
     }
 
-    /// Returns true if this metadata node considers itself the leader. [`RaftHandle::read_index`] confirms this with a
-    /// quorum.
+    /// Returns true if this metadata node considers itself the leader.
+    ///
+    /// [`RaftHandle::read_index`] confirms this with a quorum.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.local.is_leader()
@@ -359,8 +386,9 @@ impl RaftHandle {
         self.local.is_initialised()
     }
 
-    /// Returns a snapshot of this metadata node's current state. Reading from it blocks the thread, and fails if the
-    /// engine was shut down before this call.
+    /// Returns a snapshot of this metadata node's current state.
+    ///
+    /// Reading from it blocks the thread, and fails if the engine was shut down before this call.
     #[must_use]
     pub fn view(&self) -> StateView {
         self.local.network.machine.view()
@@ -372,7 +400,7 @@ impl RaftHandle {
         self.local.network.machine.storage_nodes()
     }
 
-    /// Returns the number of writes that wait for the log, and of jobs that wait to apply entries, each with its name.
+    /// Returns the name and length of two queues: log writes, and jobs that apply entries.
     #[must_use]
     pub fn queues(&self) -> [(&'static str, usize); 2] {
         [("raft-log", self.local.own().log.waiting()), ("raft-apply", self.local.network.machine.waiting())]
@@ -384,16 +412,19 @@ impl RaftHandle {
         self.local.states.subscribe()
     }
 
-    /// Returns the leader and the progress of this metadata node, in the form that clients receive.
+    /// Returns the leader, the members and this node's progress, as clients receive them.
     ///
-    /// This node is listed with its present address, also before the log has that. Clients save the list, and would otherwise
-    /// forget the only address that works.
+    /// This node is listed with its current address, even if the log still has an old one. Clients save the list, and
+    /// would otherwise forget the only address that works.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         let mut state = self.state();
-        for own in state.members.iter_mut().chain(&mut state.leader).filter(|it| it.node == self.local.member().node) {
-            own.address = self.local.address;
+        for member in state.members.iter_mut().chain(&mut state.leader) {
+            if member.node == self.local.member().node {
+                member.address = self.local.address;
+            }
         }
+
         Leadership {
             cluster: state.cluster,
             leader: state.leader,
@@ -404,8 +435,9 @@ impl RaftHandle {
         }
     }
 
-    /// Returns cluster time, the replicated clock. On the leader the clock advances. Other metadata nodes return the
-    /// last time that they applied.
+    /// Returns cluster time, the replicated clock.
+    ///
+    /// The clock advances on the leader. Other metadata nodes return the time of the last entry that they applied.
     #[must_use]
     pub fn cluster_time(&self) -> ClusterTime {
         let state = self.local.states.borrow();
@@ -417,29 +449,35 @@ impl RaftHandle {
     /// # Errors
     /// [`Refusal::NotLeader`] or [`Refusal::Unavailable`] if this node does not lead.
     pub fn leader_time(&self) -> Result<LeaderTime, Refusal> {
-        let (state, clock) = (self.local.states.borrow(), &self.local.clock);
+        let state = self.local.states.borrow();
         self.local.check_leads(&state)?;
+
+        let clock = &self.local.clock;
         Ok(LeaderTime { leadership: clock.leadership(state.term), time: clock.read(state.term, state.cluster_time) })
     }
 
-    /// Returns true if this node has a vote, as far as it knows. A node without a log does not know that it has lost one.
+    /// Returns true if this node is a voter in the last committed membership that it knows.
+    ///
+    /// A node that lost its log cannot tell that it was a voter before.
     #[must_use]
     pub fn has_vote(&self) -> bool {
         votes(&self.local.raft().metrics().borrow_watched().committed_membership_config, self.local.member())
     }
 
-    /// Returns the metadata nodes whose metadata differs from that of the others, because of a bug or a defective
-    /// machine.
+    /// Returns the metadata nodes whose state differs from the others'.
+    ///
+    /// This indicates a bug or a defective machine.
     #[must_use]
     pub fn differing_members(&self) -> BTreeSet<NodeId> {
         self.introductions.digests.outliers(self.local.voters().len())
     }
 
-    /// Returns how far this metadata node's log is written, committed, included in a snapshot, and purged.
+    /// Returns the indexes up to which the log is written, committed, snapshotted and purged.
     #[must_use]
     pub fn log_progress(&self) -> LogProgress {
         let metrics = self.local.raft().metrics();
         let metrics = metrics.borrow_watched();
+
         LogProgress {
             last: metrics.last_log_index,
             committed: metrics.local_committed.map(|committed| committed.index),
@@ -451,22 +489,24 @@ impl RaftHandle {
     /// Waits until Raft stops, and returns the reason.
     pub async fn failed(&self) -> RaftFailure {
         let mut states = self.states();
-        let stopped = states.wait_for(|state| state.running.is_err()).await;
-        stopped.ok().and_then(|state| state.running.err()).unwrap_or(RaftFailure::Stopped)
+        let Ok(state) = states.wait_for(|state| state.running.is_err()).await else { return RaftFailure::Stopped };
+        state.running.err().unwrap_or(RaftFailure::Stopped)
     }
 
-    /// Stops Raft and closes its files, so that the engine can be opened again. All other calls on the handles then
-    /// return errors. A [`StateView`] that is still in use keeps the key-value store of the state open.
+    /// Stops Raft and closes its files, so that the engine can be opened again.
+    ///
+    /// All later calls on any handle fail. A [`StateView`] that is still in use keeps the state's key-value store open.
     pub async fn shutdown(&self) {
         // This fails only if Raft has already stopped.
         let _ = self.local.raft().shutdown().await;
-        let state = self.local.network.machine.close();
-        let closed = async {
-            while !self.local.own().log.is_complete() || state.strong_count() > 0 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
+        let store = self.local.network.machine.close();
+
+        let until_closed = async {
+            while !self.local.own().log.is_closed() || store.strong_count() > 0 {
+                tokio::time::sleep(CLOSE_POLL).await;
             }
         };
-        if timeout(CLOSE_WAIT, closed).await.is_err() {
+        if timeout(CLOSE_WAIT, until_closed).await.is_err() {
             tracing::warn!("Raft stopped, but its log or state is still in use");
         }
     }

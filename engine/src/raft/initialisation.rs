@@ -20,6 +20,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Maximum time for the first election and the first entry of a new cluster.
 const INITIALISE_WAIT: Duration = Duration::from_secs(10);
+/// How long this node waits to become the leader before it asks the others to hand over.
+const ELECTION_WAIT: Duration = Duration::from_secs(1);
+/// Pause before the first entry is proposed again.
+const WRITE_RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Pause after a future member did not respond.
+const INTRODUCTION_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a new cluster cannot be initialised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,8 +45,9 @@ pub enum InitialiseError {
     /// A member already belongs to a cluster.
     #[error("{} belongs to a cluster already; check its address, and keep its data directory", NodeName::metadata(*.0))]
     MemberInUse(NodeId),
-    /// Most members have lost their logs since an earlier attempt to initialise this cluster. Start all members with
-    /// empty data directories.
+    /// Most members have lost their logs since an earlier attempt to initialise this cluster.
+    ///
+    /// Start all members with empty data directories.
     #[error("the data directories of most members have changed since an earlier attempt; start all with empty ones")]
     OtherLogs,
     /// The members did not elect a leader in time. Retry on the same node.
@@ -59,8 +66,7 @@ pub(super) struct Initialisation<'e> {
 }
 
 impl Initialisation<'_> {
-    /// Creates a cluster of the metadata nodes `members`. They must be running, and must not belong to a cluster. After
-    /// [`InitialiseError::NoResponse`] or [`InitialiseError::NoMajority`], retry on the same node.
+    /// Implements [`RaftHandle::initialise`](super::RaftHandle::initialise).
     pub(super) async fn initialise(
         &self,
         members: BTreeMap<NodeId, SocketAddr>,
@@ -75,55 +81,62 @@ impl Initialisation<'_> {
         if members.get(&self.local.member().node) != Some(&self.local.address) {
             return Err(InitialiseError::NotAMember);
         }
+
         let nodes = self.identify(&members, INITIALISE_WAIT).await?;
         match self.local.raft().initialize(nodes.clone()).await {
             Ok(()) => {}
-            // An earlier attempt may have set only the members. This attempt continues with the first entry.
+            // An earlier attempt stored the members, but may not have written the first entry. Resume it if a majority of
+            // those members still has its log.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
-                let present = membership.voter_ids().filter(|voter| nodes.contains_key(voter)).count();
-                if present * 2 <= membership.voter_ids().count() {
+                let surviving_voters = membership.voter_ids().filter(|voter| nodes.contains_key(voter)).count();
+                if surviving_voters * 2 <= membership.voter_ids().count() {
                     return Err(InitialiseError::OtherLogs);
                 }
             }
             Err(RaftError::APIError(InitializeError::NotInMembers(_))) => return Err(InitialiseError::NotAMember),
             Err(RaftError::Fatal(fatal)) => return Err(RaftFailure::from(&fatal).into()),
         }
+
         // If this fails, Raft has stopped, which the next step notices.
         let _ = self.local.raft().trigger().elect(true).await;
+
         let level = self.local.network.machine.level().supported().newest;
         let command = Initialise { cluster, settings, secret, level };
         self.introductions.initialises.store(true, Ordering::Relaxed);
-        let written = timeout(INITIALISE_WAIT, self.write_first(command)).await;
+        let outcome = timeout(INITIALISE_WAIT, self.write_first(command)).await;
         self.introductions.initialises.store(false, Ordering::Relaxed);
-        written.map_err(|_| InitialiseError::NoMajority)?
+
+        outcome.map_err(|_| InitialiseError::NoMajority)?
     }
 
     /// Waits until this metadata node is the leader, then writes the first entry.
     async fn write_first(&self, command: Initialise) -> Result<(), InitialiseError> {
         let mut states = self.local.states.subscribe();
         loop {
-            let changed = states.wait_for(|state| state.leads() || state.cluster.is_some() || state.running.is_err());
-            let Ok(changed) = timeout(Duration::from_secs(1), changed).await else {
-                // Another member leads, and hands over when it hears this.
+            let ready = states.wait_for(|state| state.leads() || state.cluster.is_some() || state.running.is_err());
+            let Ok(state) = timeout(ELECTION_WAIT, ready).await else {
+                // Another member may have won. It hands over when it learns that this node is initialising the cluster.
                 self.introductions.introduce_to_all().await;
                 continue;
             };
-            let state = changed.map_err(|_| RaftFailure::Stopped)?.clone();
+
+            let state = state.map_err(|_| RaftFailure::Stopped)?.clone();
             state.running?;
             if state.cluster.is_some() {
                 return Err(InitialiseError::AlreadyInitialised);
             }
+
             match self.writer.write(Caller::Cluster, command.clone()).await {
                 Ok(_) => return Ok(()),
-                Err(refusal) if refusal.is_retryable() => sleep(Duration::from_millis(50)).await,
+                Err(refusal) if refusal.is_retryable() => sleep(WRITE_RETRY_PAUSE).await,
                 // The command is refused only if another cluster was created meanwhile.
                 Err(_) => return Err(InitialiseError::AlreadyInitialised),
             }
         }
     }
 
-    /// Asks the nodes of a new cluster who they are, until `wait` has passed.
+    /// Asks each node of a new cluster for its member id, and retries for up to `wait`.
     ///
     /// # Errors
     /// A node does not respond, or belongs to a cluster already.
@@ -134,8 +147,10 @@ impl Initialisation<'_> {
     ) -> Result<BTreeMap<MemberId, Member>, InitialiseError> {
         let deadline = Instant::now() + wait;
         let mut members = BTreeMap::from([(self.local.member(), Member { address: self.local.address })]);
-        let mut missing: VecDeque<_> = nodes.iter().filter(|(node, _)| **node != self.local.member().node).collect();
-        while let Some((node, address)) = missing.pop_front() {
+        let mut pending_nodes: VecDeque<_> =
+            nodes.iter().filter(|(node, _)| **node != self.local.member().node).collect();
+
+        while let Some((node, address)) = pending_nodes.pop_front() {
             match self.introductions.introduce(*address, Some(*node)).await {
                 Some(Introduction { cluster: Some(_), .. }) => return Err(InitialiseError::MemberInUse(*node)),
                 Some(Introduction { member, address, .. }) => {
@@ -143,11 +158,12 @@ impl Initialisation<'_> {
                 }
                 None if Instant::now() >= deadline => return Err(InitialiseError::NoResponse(*node)),
                 None => {
-                    missing.push_back((node, address));
-                    sleep(Duration::from_millis(100)).await;
+                    pending_nodes.push_back((node, address));
+                    sleep(INTRODUCTION_RETRY_PAUSE).await;
                 }
             }
         }
+
         Ok(members)
     }
 }

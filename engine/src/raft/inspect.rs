@@ -58,7 +58,7 @@ pub struct StoredVote {
 pub struct StoredLog {
     /// The metadata node that the log belongs to, or `None` if there is no log yet.
     pub node: Option<NodeId>,
-    /// The random number that identifies the log. If a node loses its log, its new log gets another number.
+    /// The random number that identifies the log. A replacement log gets a new number.
     pub log: u64,
     /// The last vote of the metadata node.
     pub vote: Option<StoredVote>,
@@ -80,45 +80,51 @@ fn damaged(error: CodecError) -> KeyValueError {
     KeyValueError::Damaged(Box::new(error))
 }
 
-fn place(view: &dyn KeyValueView, key: &[u8]) -> Result<Option<LogPlace>, KeyValueError> {
+/// Reads the log id that is stored under `key`.
+fn read_log_place(view: &dyn KeyValueView, key: &[u8]) -> Result<Option<LogPlace>, KeyValueError> {
     let Some(bytes) = view.get(key)? else { return Ok(None) };
     Ok(Some(codec::decode::<LogIdForm>(&bytes).map_err(damaged)?.into()))
 }
 
-/// Reads the Raft log in a data directory, with the entries from index `first` on. Returns an empty log if there is
-/// none.
+/// Reads the Raft log in a data directory, with the entries from index `first` on.
+///
+/// Returns an empty log if there is none.
 ///
 /// # Errors
 /// The log cannot be read, or is damaged.
 pub fn log(disk: &dyn Disk, first: u64) -> io::Result<StoredLog> {
-    let Some(read) = ReadLog::read(disk).map_err(io::Error::other)? else { return Ok(StoredLog::default()) };
-    let stored = |bytes: Vec<u8>| -> io::Result<StoredEntry> {
+    let Some(raft_log) = ReadLog::read(disk).map_err(io::Error::other)? else { return Ok(StoredLog::default()) };
+
+    let stored_entry = |bytes: Vec<u8>| -> io::Result<StoredEntry> {
         let id = decode_entry(&bytes)?.log_id;
         Ok(StoredEntry { place: LogIdForm::from(id).into(), hash: Digest::of(&bytes) })
     };
-    let vote = |VoteForm { term, committed, node }| StoredVote { term, node: node.node, won: committed };
+    let stored_vote = |VoteForm { term, committed, node }| StoredVote { term, node: node.node, won: committed };
+
     Ok(StoredLog {
-        node: Some(read.head.node),
-        log: read.log,
-        vote: read.head.vote.map(vote),
-        purged: read.head.purged.map(LogPlace::from),
-        committed: read.head.committed.map(LogPlace::from),
-        entries: read.entries(first)?.into_iter().map(stored).collect::<Result<_, _>>()?,
+        node: Some(raft_log.head.node),
+        log: raft_log.log,
+        vote: raft_log.head.vote.map(stored_vote),
+        purged: raft_log.head.purged.map(LogPlace::from),
+        committed: raft_log.head.committed.map(LogPlace::from),
+        entries: raft_log.entries(first)?.into_iter().map(stored_entry).collect::<Result<_, _>>()?,
     })
 }
 
-/// Reads the entries with commands in the Raft log in a data directory, from index `first` on.
+/// Reads the Raft log's commands from index `first` on. Skips blank and membership entries.
 ///
 /// # Errors
 /// The log cannot be read, or is damaged.
 pub fn command_entries(disk: &dyn Disk, first: u64) -> io::Result<Vec<Entry>> {
-    let Some(read) = ReadLog::read(disk).map_err(io::Error::other)? else { return Ok(Vec::new()) };
+    let Some(raft_log) = ReadLog::read(disk).map_err(io::Error::other)? else { return Ok(Vec::new()) };
+
     let mut entries = Vec::new();
-    for bytes in read.entries(first)? {
+    for bytes in raft_log.entries(first)? {
         if let Payload::Normal(entry) = decode_entry(&bytes)?.payload {
             entries.push(entry);
         }
     }
+
     Ok(entries)
 }
 
@@ -135,11 +141,12 @@ pub fn state_store(disk: &dyn Disk) -> io::Result<String> {
 /// # Errors
 /// The state cannot be read.
 pub fn applied(view: &dyn KeyValueView) -> Result<Option<LogPlace>, KeyValueError> {
-    place(view, &APPLIED_KEY)
+    read_log_place(view, &APPLIED_KEY)
 }
 
-/// Returns a SHA-256 of a whole metadata state. Metadata nodes that have applied the same log entries have the same
-/// hash.
+/// Returns the SHA-256 of a whole metadata state.
+///
+/// Metadata nodes that have applied the same log entries have the same hash.
 ///
 /// # Errors
 /// The state cannot be read.
@@ -151,6 +158,7 @@ pub fn state_hash(view: &dyn KeyValueView) -> Result<Digest, KeyValueError> {
             hasher.update(part);
         }
     }
+
     Ok(Digest(hasher.finalize().into()))
 }
 

@@ -1,7 +1,7 @@
 //! How metadata nodes introduce themselves to each other, and what they learn from that.
 //!
-//! An introduction says who and where a node is, how far its log reaches, and whether it takes part in Raft. Nodes
-//! introduce themselves when they start, and while they hear no leader. The leader does so regularly.
+//! An introduction contains a node's id, its address, the end of its log, and whether it takes part in Raft. Nodes
+//! introduce themselves when they start, and while they have no leader. The leader does so regularly.
 
 use super::RaftFailure;
 use super::agreement::KnownDigests;
@@ -30,12 +30,12 @@ use tokio::time::{Instant, sleep};
 
 /// How long a node with a damaged log waits for a leader. Without one, the node does not start.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
-/// How often a recovery asks whether other metadata nodes run.
+/// How many times a recovery probes for other running metadata nodes.
 const RUNNING_TRIES: u32 = 2;
 /// Maximum time for a response to an introduction.
 const INTRODUCTION_WAIT: Duration = Duration::from_secs(1);
 
-/// What this metadata node tells the others, and what it has learned from them.
+/// Exchanges introductions with the other metadata nodes, and stores their reports.
 pub(super) struct Introductions {
     local: Arc<LocalMember>,
     writer: Arc<LogWriter>,
@@ -50,80 +50,106 @@ pub(super) struct Introductions {
 
 impl Introductions {
     pub(super) fn new(local: Arc<LocalMember>, writer: Arc<LogWriter>, seeds: Vec<HostAddress>) -> Introductions {
-        let (full_disks, reports, digests, initialises) = Default::default();
-        Introductions { local, writer, seeds, full_disks, reports, digests, initialises }
+        Introductions {
+            local,
+            writer,
+            seeds,
+            full_disks: FullDisks::default(),
+            reports: MemberReports::default(),
+            digests: KnownDigests::default(),
+            initialises: AtomicBool::new(false),
+        }
     }
 
-    /// Ends the start of this process, after the other nodes have said what they know: whether this member runs
-    /// elsewhere, and which entries a leader needs. The leader's answer is enough. Silent nodes are not waited for long.
+    /// Introduces a starting process to the other members, and then lets it take part in Raft.
+    ///
+    /// Their responses show whether this member also runs elsewhere, and which entries a candidate must have.
     pub(super) async fn finish_start(&self) {
         if self.local.participation() != Participation::Starting {
             return;
         }
+
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
         let others = membership.nodes().filter(|(_, member)| member.address != self.local.address);
         let mut answers: FuturesUnordered<_> =
             others.map(|(id, member)| self.introduce(member.address, Some(id.node)).boxed()).collect();
-        while answers.next().await.is_some_and(|found| !found.is_some_and(|found| found.leads)) {}
+
+        // Wait until the leader responds, or until all requests have ended or timed out.
+        while let Some(answer) = answers.next().await {
+            if answer.is_some_and(|other| other.leads) {
+                break;
+            }
+        }
+
         self.local.elections.begin();
-        self.local.participate(&[Participation::Starting], Participation::Active);
+        self.local.change_participation(&[Participation::Starting], Participation::Active);
     }
 
     /// Introduces this node to all metadata nodes that it knows.
     pub(super) async fn introduce_to_all(&self) {
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
-        let known = membership.nodes().filter(|(id, _)| id.node != self.local.member().node);
-        let known: Vec<(MemberId, SocketAddr)> = known.map(|(id, member)| (*id, member.address)).collect();
-        join_all(known.iter().map(|(member, address)| self.find(*member, *address))).await;
-        let configured = self.local.network.peers.resolve(&self.seeds).await;
-        let is_new =
-            |other: &SocketAddr| *other != self.local.address && known.iter().all(|(_, address)| address != other);
-        join_all(configured.into_iter().filter(is_new).map(|address| self.introduce(address, None))).await;
+        let other_members = membership.nodes().filter(|(id, _)| id.node != self.local.member().node);
+        let other_members: Vec<(MemberId, SocketAddr)> =
+            other_members.map(|(id, member)| (*id, member.address)).collect();
+        join_all(other_members.iter().map(|(member, address)| self.find(*member, *address))).await;
+
+        // Also try the seed addresses that belong to no known member.
+        let seeds = self.local.network.peers.resolve(&self.seeds).await;
+        let is_new = |other: &SocketAddr| {
+            *other != self.local.address && other_members.iter().all(|(_, address)| address != other)
+        };
+        join_all(seeds.into_iter().filter(is_new).map(|address| self.introduce(address, None))).await;
     }
 
-    /// Introduces this node to the node of a member, and returns that node's introduction. Tries the address `listed` and
-    /// all others that are known for that node. Returns `None` if it does not respond at any of them.
-    pub(super) async fn find(&self, member: MemberId, listed: SocketAddr) -> Option<Introduction> {
-        for address in self.local.network.addresses.candidates(member, listed) {
-            if let Some(found) = self.introduce(address, Some(member.node)).await {
-                return Some(found);
+    /// Exchanges introductions with a member's node, wherever it responds.
+    ///
+    /// Tries `listed_address` and all other known addresses of the node. Returns `None` if none of them responds.
+    pub(super) async fn find(&self, member: MemberId, listed_address: SocketAddr) -> Option<Introduction> {
+        for address in self.local.network.addresses.candidates(member, listed_address) {
+            if let Some(introduction) = self.introduce(address, Some(member.node)).await {
+                return Some(introduction);
             }
         }
+
         None
     }
 
-    /// Checks that a majority of the metadata nodes responds and has room for new files, if any disk is nearly full.
+    /// Implements [`RaftHandle::check_space`](super::RaftHandle::check_space).
     pub(super) async fn check_space(&self) -> Result<(), Refusal> {
         if self.has_space() {
             return Ok(());
         }
-        // The disks may have room again since the last check.
-        self.look_at_space().await;
+
+        // Refresh the reports before refusing, because space may have been freed since the last check.
+        self.refresh_own_space().await;
         self.introduce_to_all().await;
         if self.has_space() { Ok(()) } else { Err(Refusal::MetadataFull) }
     }
 
     /// Returns the members whose disks were nearly full at the last check.
     pub(super) fn full_members(&self) -> Vec<NodeId> {
-        let members = self.local.members().0.into_iter().map(|member| member.id.node);
+        let members = self.local.members().into_iter().map(|member| member.id.node);
         members.filter(|node| self.full_disks.contains(*node)).collect()
     }
 
+    /// Returns true if no voter is nearly full, or if a majority responds and has free space.
     pub(super) fn has_space(&self) -> bool {
-        let (mut voters, _) = self.local.members();
+        let mut voters = self.local.members();
         voters.retain(|member| member.votes);
-        let is_full = |member: &&MemberView| self.full_disks.contains(member.id.node);
-        let room = voters.iter().filter(|member| member.responds && !is_full(member)).count();
-        !voters.iter().any(|member| is_full(&member)) || room * 2 > voters.len()
+
+        let is_full = |member: &MemberView| self.full_disks.contains(member.id.node);
+        let usable_voters = voters.iter().filter(|member| member.responds && !is_full(member)).count();
+        !voters.iter().any(is_full) || usable_voters * 2 > voters.len()
     }
 
-    /// Updates what this node knows about its own disk.
-    pub(super) async fn look_at_space(&self) {
+    /// Checks whether this node's disk is nearly full, and logs when that changes.
+    pub(super) async fn refresh_own_space(&self) {
         let node = self.local.member().node;
         let machine = self.local.network.machine.clone();
         let Ok(is_nearly_full) = self.local.network.scope.blocking(move || machine.is_nearly_full()).await else {
             return;
         };
+
         if is_nearly_full != self.full_disks.contains(node) {
             self.full_disks.learn(node, is_nearly_full);
             if is_nearly_full {
@@ -134,81 +160,109 @@ impl Introductions {
         }
     }
 
-    /// Returns true if this node has applied as many entries as another one of its cluster, but not the same ones.
-    async fn lacks_state(&self, own: &Introduction, other: &Introduction) -> bool {
-        let Some((applied, theirs)) = own.state.zip(other.state) else { return false };
-        let is_comparable = own.cluster.is_some() && own.cluster == other.cluster && applied.index >= theirs.index;
-        // Skip nodes with the same log. If their numbers of changes differ, a state has diverged, and the digests detect that.
-        is_comparable
-            && !own.shares_log_with(other)
-            && !applied.position.covers(theirs.position)
-            && self.local.read_local(move |view| meta::has_position(view, theirs.position)).await == Ok(false)
+    /// Returns true if this node and another node of its cluster applied different entries.
+    ///
+    /// This node can tell only if it has applied at least as many entries as the other.
+    async fn diverges_from(&self, own: &Introduction, other: &Introduction) -> bool {
+        let (Some(own_state), Some(other_state)) = (own.state, other.state) else { return false };
+        let is_same_cluster = own.cluster.is_some() && own.cluster == other.cluster;
+        let is_comparable = is_same_cluster && own_state.index >= other_state.index;
+
+        // Skip a node that has the same log. If its state differs nevertheless, the comparison of digests detects that.
+        if !is_comparable || own.shares_log_with(other) {
+            return false;
+        }
+
+        let position = other_state.position;
+        !own_state.position.covers(position)
+            && self.local.read_local(move |view| meta::has_position(view, position)).await == Ok(false)
     }
 
-    /// Stores what another node has reported. `own` is the introduction that it gets from this node.
+    /// Acts on another node's introduction. `own` is this node's side of the same exchange.
     fn learn(&self, own: &Introduction, other: &Introduction) {
-        // This node could not decode the entries of the leader, and would only fall behind.
+        // Stop if this build does not support the cluster's format level: it could not decode the leader's entries.
         if let Err(unsupported) = self.local.network.machine.level().supported().check_readable(other.level)
             && own.cluster.is_none_or(|cluster| Some(cluster) == other.cluster)
         {
             return self.local.states.send_modify(|state| state.running = Err(RaftFailure::Level(unsupported)));
         }
+
+        // If two processes run with copies of one log, only one of them may keep it.
         if yields_to(own, other) && own.member == self.local.member() {
-            self.local.give_up_log(format_args!("is also used by a process at {}", other.address));
+            self.local.abandon_log(format_args!("is also used by a process at {}", other.address));
         }
         if other.member == own.member {
             return;
         }
+
+        // Withdraw from Raft if the leader has a different history, which would overwrite this node's entries.
         let diverges = own.diverges || other.diverges;
         if diverges && other.leads && !own.leads {
-            self.local.keep_lost_entries();
+            self.local.mark_conflicting();
         }
+
         self.local.network.addresses.learn(other);
         self.reports.learn(other);
-        if other.cluster.is_some()
-            && other.cluster == own.cluster
-            && !diverges
-            && other.participation != Participation::Conflicting
-        {
-            let is_start = [own, other].iter().any(|node| node.participation == Participation::Starting);
-            let preferred = other.log.last.filter(|_| is_start && other.participation.is_usable());
-            self.local.elections.require(other.log.committed, preferred);
+
+        let is_same_cluster = other.cluster.is_some() && other.cluster == own.cluster;
+        if is_same_cluster && !diverges && other.participation != Participation::Conflicting {
+            self.require_entries_of(own, other);
         }
-        // A second process of a node says nothing about the member's disk and state.
+
+        // Ignore the disk and state of a process that is not a member. It may be a second process of a member's node.
         if self.local.raft().metrics().borrow_watched().membership_config.get_node(&other.member).is_some() {
             self.full_disks.learn(other.member.node, other.nearly_full);
-            let voters = self.local.voters();
-            self.digests.learn(own.member.node, self.local.network.machine.checkpoints(), &voters);
-            let digests = if own.shares_log_with(other) { other.digests.clone() } else { Default::default() };
-            self.digests.learn(other.member.node, digests, &voters);
+            self.learn_digests(own, other);
         }
     }
 
-    /// Replies to the introduction of another metadata node, which says who and where that node is, with the
-    /// introduction of this one. If the sender is initialising the cluster, but this node was elected as leader, makes
-    /// the sender the leader.
+    /// Requires candidates to have the other node's committed entries.
+    ///
+    /// If either node is starting, candidates also need the other node's uncommitted entries for a short time.
+    fn require_entries_of(&self, own: &Introduction, other: &Introduction) {
+        let is_start = [own, other].iter().any(|node| node.participation == Participation::Starting);
+        let preferred = if is_start && other.participation.is_usable() { other.log.last } else { None };
+        self.local.elections.require(other.log.committed, preferred);
+    }
+
+    /// Stores both nodes' state digests for comparison.
+    fn learn_digests(&self, own: &Introduction, other: &Introduction) {
+        let voters = self.local.voters();
+        self.digests.learn(own.member.node, self.local.network.machine.checkpoints(), &voters);
+
+        // Digests are comparable only if both nodes have the same log.
+        let digests = if own.shares_log_with(other) { other.digests.clone() } else { Default::default() };
+        self.digests.learn(other.member.node, digests, &voters);
+    }
+
+    /// Processes another metadata node's introduction, and returns this node's own.
     pub(super) async fn answer_introduction(&self, introduction: &Introduction) -> Introduction {
         if self.full_disks.contains(self.local.member().node) {
-            self.look_at_space().await;
+            self.refresh_own_space().await;
         }
-        // The answer has the address at which the sender was known before.
+
+        // Build the response before learning the sender's address, so that it contains the previous one.
         let mut own = self.introduction();
-        own.diverges = self.lacks_state(&own, introduction).await;
+        own.diverges = self.diverges_from(&own, introduction).await;
         self.learn(&own, introduction);
+
+        // If this node won a new cluster's first election, hand over to the node that is initialising the cluster.
         if introduction.initialises && self.local.is_leader() && !self.local.is_initialised() {
             // If this fails, the other node introduces itself again.
             let _ = self.local.raft().trigger().transfer_leader(introduction.member).await;
         }
+
         own
     }
 
-    /// Returns how this node introduces itself.
+    /// Builds this node's introduction.
     pub(super) fn introduction(&self) -> Introduction {
         let own = self.local.own();
         let membership = own.raft.metrics().borrow_watched().membership_config.clone();
         let address_of = |(id, listed): (&MemberId, &Member)| {
             (id.node, self.local.network.addresses.get(*id).unwrap_or(listed.address))
         };
+
         Introduction {
             member: own.id,
             address: self.local.address,
@@ -226,31 +280,39 @@ impl Introductions {
         }
     }
 
-    /// Introduces this node to the metadata node at `address`, and returns that node's introduction. Returns `None` if it
-    /// does not respond, or if it is not `node`. Any node is accepted if `node` is `None`.
+    /// Introduces this node to the one at `address`, and returns that node's introduction.
+    ///
+    /// Returns `None` if it does not respond, or if it is not `node`. Any node is accepted if `node` is `None`.
     pub(super) async fn introduce(&self, address: SocketAddr, node: Option<NodeId>) -> Option<Introduction> {
-        let found = self.exchange_introductions(address, node).await?;
-        let own = self.local.member().node;
-        // Either this node has moved, or it runs twice.
-        if let Some(elsewhere) = found.others.get(&own).filter(|known| **known != self.local.address) {
-            self.exchange_introductions(*elsewhere, Some(own)).await;
+        let other = self.exchange_introductions(address, node).await?;
+
+        // If the other node knows this one under a different address, this node has moved or runs twice. Contact that
+        // address to detect a second process.
+        let own_node = self.local.member().node;
+        if let Some(&known_address) = other.others.get(&own_node)
+            && known_address != self.local.address
+        {
+            self.exchange_introductions(known_address, Some(own_node)).await;
         }
-        Some(found)
+
+        Some(other)
     }
 
+    /// Sends one introduction, and processes the response. Returns `None` if the call fails.
     async fn exchange_introductions(&self, address: SocketAddr, node: Option<NodeId>) -> Option<Introduction> {
         let to = Destination { address, role: Role::Metadata, node };
         let request = Introduce(self.introduction());
         let deadline = Instant::now() + INTRODUCTION_WAIT;
-        let found = self.local.network.peers.call(&to, ConnectionClass::Control, &request, deadline).await.ok()?;
+        let other = self.local.network.peers.call(&to, ConnectionClass::Control, &request, deadline).await.ok()?;
+
         let Introduce(mut own) = request;
-        own.diverges = self.lacks_state(&own, &found).await;
-        self.learn(&own, &found);
-        Some(found)
+        own.diverges = self.diverges_from(&own, &other).await;
+        self.learn(&own, &other);
+        Some(other)
     }
 }
 
-/// Returns the introductions of the metadata nodes that respond at these addresses. Asks each several times.
+/// Probes each address several times, and returns the introductions of all responding nodes.
 pub(super) async fn find_running(
     peers: &Peers,
     own: &Introduction,
@@ -259,30 +321,34 @@ pub(super) async fn find_running(
     let mut running = BTreeMap::new();
     for _ in 0..RUNNING_TRIES {
         for address in &addresses {
-            let to = Destination { address: *address, role: Role::Metadata, node: None };
-            let wait = Instant::now() + INTRODUCTION_WAIT;
-            let found = peers.call(&to, ConnectionClass::Control, &Introduce(own.clone()), wait).await;
-            running.extend(found.ok().map(|found| (found.member.node, found)));
+            if let Some(other) = probe(peers, own, *address).await {
+                running.insert(other.member.node, other);
+            }
         }
         sleep(CHECK_INTERVAL).await;
     }
+
     running
 }
 
-/// Waits until one of the metadata nodes at `addresses` leads, and a majority of the others responds to it. Returns false
-/// if that takes too long.
+/// Waits until a node at one of `addresses` leads with a quorum. Returns false on timeout.
 pub(super) async fn wait_for_leader(peers: &Peers, own: &Introduction, addresses: &[SocketAddr]) -> bool {
     let deadline = Instant::now() + LEADER_WAIT;
     while Instant::now() < deadline {
         for address in addresses {
-            let to = Destination { address: *address, role: Role::Metadata, node: None };
-            let wait = Instant::now() + INTRODUCTION_WAIT;
-            let found = peers.call(&to, ConnectionClass::Control, &Introduce(own.clone()), wait).await;
-            if found.is_ok_and(|found| found.leads) {
+            if probe(peers, own, *address).await.is_some_and(|other| other.leads) {
                 return true;
             }
         }
         sleep(CHECK_INTERVAL).await;
     }
+
     false
+}
+
+/// Sends `own` to the metadata node at `address`, and returns its introduction if it responds.
+async fn probe(peers: &Peers, own: &Introduction, address: SocketAddr) -> Option<Introduction> {
+    let to = Destination { address, role: Role::Metadata, node: None };
+    let deadline = Instant::now() + INTRODUCTION_WAIT;
+    peers.call(&to, ConnectionClass::Control, &Introduce(own.clone()), deadline).await.ok()
 }

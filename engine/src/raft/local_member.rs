@@ -1,16 +1,17 @@
-//! The member that this process is: its state, whether it takes part in Raft, and the replacement of an outdated log.
+//! This process as a Raft member: publishes its state, tracks whether it takes part, and replaces an outdated log.
 //!
-//! [`participation`](super::participation) has the rules. All other parts of the engine build on this one.
+//! [`participation`](super::participation) decides when a member may take part. All other parts of the engine build on
+//! this module.
 
 use super::clock::ClusterClock;
 use super::codec::{LogIdForm, VoteForm};
 use super::elections::Elections;
 use super::log_store::LogStore;
-use super::member_view::{MemberView, SILENCE_MAX, votes};
+use super::member_view::{MemberView, ReplicationView, SILENCE_MAX, votes};
 use super::network::RaftNetwork;
 use super::own_member::OwnMember;
 use super::participation::Participation;
-use super::query::{Lookup, Query, Reading, erase, restore};
+use super::query::{Lookup, Query, QueryOutput, Reading, erase, restore};
 use super::snapshot::SnapshotFile;
 use super::state::{RaftState, watch_raft};
 use super::state_machine::StateMachine;
@@ -42,7 +43,7 @@ const RELEASE_POLL: Duration = Duration::from_millis(5);
 
 /// This process as a member of the metadata cluster.
 pub(super) struct LocalMember {
-    /// openraft with the present log. It changes when an outdated log is replaced.
+    /// The running openraft instance. A new one is started when the log or the state is replaced.
     own: Mutex<OwnMember>,
     pub(super) participation: watch::Sender<Participation>,
     pub(super) states: watch::Sender<RaftState>,
@@ -53,6 +54,7 @@ pub(super) struct LocalMember {
     config: Arc<Config>,
     disk: Arc<dyn Disk>,
     entropy: Entropy,
+    /// The tasks that publish the state and start elections. Dropping them stops them.
     tasks: Mutex<Option<[OwnedTask<()>; 2]>>,
     /// Held while openraft is stopped to replace the log or the state.
     replacing: tokio::sync::Mutex<()>,
@@ -70,13 +72,16 @@ impl LocalMember {
     ) -> Result<LocalMember, RaftOpenError> {
         let own = OwnMember::start(config.clone(), network.clone(), log).await?;
         let metrics = own.raft.metrics().borrow_watched().clone();
+
+        // A member with peers must first ask them whether its log is outdated.
         let is_alone = metrics.membership_config.nodes().all(|(_, member)| member.address == address);
         let participation = if is_alone { Participation::Active } else { Participation::Starting };
-        let present = RaftState::new(&metrics, network.machine.summary().borrow().clone(), None);
+        let state = RaftState::new(&metrics, network.machine.summary().borrow().clone(), None);
+
         let local = LocalMember {
             own: Mutex::new(own.clone()),
             participation: watch::Sender::new(participation),
-            states: watch::Sender::new(present),
+            states: watch::Sender::new(state),
             network,
             address,
             elections: Arc::new(Elections::new(entropy.clone())),
@@ -88,17 +93,22 @@ impl LocalMember {
             replacing: tokio::sync::Mutex::default(),
         };
         local.watch(own);
+
         Ok(local)
     }
 
-    /// Makes `own` the member of this process. Publishes its state, and starts its elections.
+    /// Makes `own` the running instance, and spawns the tasks for its state and its elections.
     fn watch(&self, own: OwnMember) {
         *self.own.lock() = own.clone();
-        let (machine, clock, participation) =
-            (self.network.machine.clone(), self.clock.clone(), self.participation.subscribe());
-        let (metrics, server) = (own.raft.metrics(), own.raft.server_metrics());
-        let watching = watch_raft(metrics, server, machine, clock, participation.clone(), self.states.clone());
-        let electing = self.elections.clone().run(
+
+        let machine = self.network.machine.clone();
+        let clock = self.clock.clone();
+        let participation = self.participation.subscribe();
+        let metrics = own.raft.metrics();
+        let server = own.raft.server_metrics();
+        let state_task = watch_raft(metrics, server, machine, clock, participation.clone(), self.states.clone());
+
+        let election_task = self.elections.clone().run(
             own,
             self.network.machine.clone(),
             participation,
@@ -107,19 +117,24 @@ impl LocalMember {
 
         // Both tasks return only when Raft stops, which `RaftHandle::failed` reports.
         let tasks = [
-            self.network.scope.spawn_transient(TaskName::RaftState, watching).owned(),
-            self.network.scope.spawn_transient(TaskName::RaftElections, electing).owned(),
+            self.network.scope.spawn_transient(TaskName::RaftState, state_task).owned(),
+            self.network.scope.spawn_transient(TaskName::RaftElections, election_task).owned(),
         ];
         *self.tasks.lock() = Some(tasks);
     }
 
-    /// Ends what [`LocalMember::watch`] has started, so that the end of the member is not the end of the engine.
+    /// Stops the tasks of [`LocalMember::watch`], which would report a restart as a failure.
     fn stop_watching(&self) {
         let tasks = self.tasks.lock().take();
         drop(tasks);
-        self.states.send_modify(|state| (state.is_leader, state.leader) = (false, None));
+
+        self.states.send_modify(|state| {
+            state.is_leader = false;
+            state.leader = None;
+        });
     }
 
+    /// Returns the running openraft instance, with its member id and its log.
     pub(super) fn own(&self) -> OwnMember {
         self.own.lock().clone()
     }
@@ -132,14 +147,17 @@ impl LocalMember {
         self.own.lock().id
     }
 
+    /// Checks that this node leads according to `state`. A refusal names the leader, if known.
     pub(super) fn check_leads(&self, state: &RaftState) -> Result<(), Refusal> {
-        match state.running {
-            Err(_) => Err(Refusal::Stopping),
-            Ok(()) if state.leads() => Ok(()),
-            Ok(()) => {
-                Err(Refusal::NotLeader { leader: state.leader.filter(|leader| leader.node != self.member().node) })
-            }
+        if state.running.is_err() {
+            return Err(Refusal::Stopping);
         }
+        if state.leads() {
+            return Ok(());
+        }
+
+        let leader = state.leader.filter(|leader| leader.node != self.member().node);
+        Err(Refusal::NotLeader { leader })
     }
 
     /// Returns the current state of the Raft engine.
@@ -147,8 +165,7 @@ impl LocalMember {
         self.states.borrow().clone()
     }
 
-    /// Returns true if this metadata node considers itself the leader. [`RaftHandle::read_index`] confirms this with a
-    /// quorum.
+    /// Returns true if this metadata node considers itself the leader, without asking a quorum.
     pub(super) fn is_leader(&self) -> bool {
         self.states.borrow().leads()
     }
@@ -170,16 +187,18 @@ impl LocalMember {
         self.run_query(Box::new(move |view| erase(read(view)))).map(restore)
     }
 
-    /// Reads a few records. If they are all in memory, no other thread is needed. The lookup sees the state as it is at the first poll.
-    pub(super) async fn look_up(&self, lookup: Lookup) -> <Reading<'_> as Future>::Output {
-        let cached = lookup(&self.network.machine.view().cached());
-        match cached {
+    /// Runs a lookup against the cache, and repeats it on another thread after a cache miss.
+    ///
+    /// The lookup sees the state as of the future's first poll.
+    pub(super) async fn look_up(&self, lookup: Lookup) -> Result<QueryOutput, Refusal> {
+        let cached_result = lookup(&self.network.machine.view().cached());
+        match cached_result {
             Err(MetadataError::State(_)) => self.run_query(Box::new(move |view| lookup(view))).await,
             result => result.map_err(refusal_of),
         }
     }
 
-    /// Runs a query on another thread. The query sees the state as it is at the first poll.
+    /// Runs a query on another thread, against the state as of the future's first poll.
     pub(super) fn run_query(&self, query: Query) -> Reading<'_> {
         Box::pin(async move {
             let view = self.network.machine.view();
@@ -188,14 +207,21 @@ impl LocalMember {
         })
     }
 
-    /// Returns all members and the index of the last log entry. Returns no members if this node is not the leader.
-    pub(super) fn members(&self) -> (Vec<MemberView>, u64) {
+    /// Returns the leader's view of all members. Empty unless this node is the leader.
+    pub(super) fn members(&self) -> Vec<MemberView> {
+        self.replication().members
+    }
+
+    /// Returns the leader's view of all members, together with the end of its log.
+    pub(super) fn replication(&self) -> ReplicationView {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let (Some(replication), Some(heartbeats)) = (&metrics.replication, &metrics.heartbeat) else {
-            // No member has this entry. So after an election, none gets a vote before the next check.
-            return (Vec::new(), u64::MAX);
+            // This node is not the leader. Return an index that no member reaches, so that none counts as caught up if this
+            // node is elected before the next check.
+            return ReplicationView { members: Vec::new(), last_index: u64::MAX };
         };
+
         let silence = |id: &MemberId| heartbeats.get(id).copied().flatten().map(|at| at.elapsed());
         let responds = |id: &MemberId| silence(id).is_some_and(|silence| silence < SILENCE_MAX);
         let view = |(id, member): (&MemberId, &Member)| MemberView {
@@ -207,16 +233,20 @@ impl LocalMember {
             matched: replication.get(id).copied().flatten().map(|matched| matched.index),
             silence: if *id == self.member() { Some(Duration::ZERO) } else { silence(id) },
         };
-        (metrics.membership_config.nodes().map(view).collect(), metrics.last_log_index.unwrap_or(0))
+
+        ReplicationView {
+            members: metrics.membership_config.nodes().map(view).collect(),
+            last_index: metrics.last_log_index.unwrap_or(0),
+        }
     }
 
-    /// Returns the nodes that have votes.
+    /// Returns the voters of the committed membership.
     pub(super) fn voters(&self) -> BTreeSet<NodeId> {
         let metrics = self.raft().metrics();
         metrics.borrow_watched().committed_membership_config.voter_ids().map(|voter| voter.node).collect()
     }
 
-    /// Returns what keeps this metadata node from taking part in Raft, if an operator has to act.
+    /// Returns the fault that keeps this node out of Raft and needs an operator, if any.
     pub(super) fn own_fault(&self) -> Option<MemberFault> {
         self.participation().fault().or(self.own().log.is_overdue().then_some(MemberFault::DiskHangs))
     }
@@ -225,53 +255,72 @@ impl LocalMember {
         *self.participation.borrow()
     }
 
-    /// Changes the participation, if it is one of `from`. Returns true if it has changed.
-    pub(super) fn participate(&self, from: &[Participation], to: Participation) -> bool {
-        self.participation.send_if_modified(|present| {
-            let changes = from.contains(present);
-            if changes {
-                *present = to;
+    /// Sets the participation to `to` if it currently is one of `from`. Returns true if it did.
+    pub(super) fn change_participation(&self, from: &[Participation], to: Participation) -> bool {
+        self.participation.send_if_modified(|current| {
+            let is_allowed = from.contains(current);
+            if is_allowed {
+                *current = to;
             }
-            changes
+            is_allowed
         })
     }
 
-    /// Returns the member `to`, if this process is that member and is active. Waits while the process is starting.
+    /// Admits a request for the member `to`, and returns the instance that serves it.
+    ///
+    /// Waits while this process is starting. Refuses the request if this process is another member, or is not active.
     pub(super) async fn admit(&self, to: MemberId) -> Result<OwnMember, Refusal> {
         if self.participation() == Participation::Starting {
             let mut changes = self.participation.subscribe();
-            // The engine holds the sender.
-            let _ = changes.wait_for(|present| *present != Participation::Starting).await.map(drop);
+            // This cannot fail, because `self` holds the sender.
+            let _ = changes.wait_for(|current| *current != Participation::Starting).await.map(drop);
         }
-        match self.own() {
-            own if own.id != to => Err(Refusal::NotPermitted),
-            own if self.participation() == Participation::Active => Ok(own),
-            _ => Err(Refusal::Unavailable),
+
+        let own = self.own();
+        if own.id != to {
+            return Err(Refusal::NotPermitted);
         }
+        if self.participation() != Participation::Active {
+            return Err(Refusal::Unavailable);
+        }
+
+        Ok(own)
     }
 
-    /// Gives up the log if it lacks the entry that it has acknowledged to the leader of `term`.
-    pub(super) fn check_memory(&self, own: &OwnMember, term: u64, entry: Option<LogIdForm>) -> Result<(), Refusal> {
+    /// Checks that the log still has `entry`, which it acknowledged to the leader of `term`.
+    ///
+    /// A log without the entry is an older copy, and is abandoned.
+    pub(super) fn check_acknowledged(
+        &self,
+        own: &OwnMember,
+        term: u64,
+        entry: Option<LogIdForm>,
+    ) -> Result<(), Refusal> {
         let (Some(entry), Some(log)) = (entry, own.log.extent()) else { return Ok(()) };
         if !log.has_forgotten(self.network.machine.applied(), term, entry) {
             return Ok(());
         }
-        self.give_up_log(format_args!(
+
+        self.abandon_log(format_args!(
             "lacks entry {}, which it has acknowledged, so it is an older copy",
             entry.index
         ));
         Err(Refusal::Unavailable)
     }
 
-    /// Stops taking part with the present log. `reason` completes a sentence about the log.
-    pub(super) fn give_up_log(&self, reason: std::fmt::Arguments<'_>) {
+    /// Marks the log as outdated, so that this process stops using it and starts a new one.
+    ///
+    /// `reason` completes the warning that begins with "the Raft log".
+    pub(super) fn abandon_log(&self, reason: std::fmt::Arguments<'_>) {
         let from = [Participation::Starting, Participation::Active, Participation::DiskHangs];
-        if self.participate(&from, Participation::Outdated) {
+        if self.change_participation(&from, Participation::Outdated) {
             tracing::warn!("the Raft log {reason}; this process gives up its vote and joins again");
         }
     }
 
-    /// Stops taking part if a leader that has `entries` lacks an entry that is committed here.
+    /// Checks that this member is active and can follow a leader whose log contains `entries`.
+    ///
+    /// If the leader lacks an entry that is committed here, this member withdraws from Raft.
     pub(super) fn check_leader(
         &self,
         own: &OwnMember,
@@ -279,15 +328,16 @@ impl LocalMember {
         entries: impl Iterator<Item = LogIdForm>,
     ) -> Result<(), Refusal> {
         if own.log.extent().is_some_and(|log| log.contradicts(leader, entries)) {
-            self.keep_lost_entries();
+            self.mark_conflicting();
         }
+
         if self.participation() == Participation::Active { Ok(()) } else { Err(Refusal::Unavailable) }
     }
 
-    /// Stops taking part, so that the leader cannot replace the committed entries that it lacks.
-    pub(super) fn keep_lost_entries(&self) {
+    /// Withdraws from Raft, so that the leader cannot overwrite committed entries that it lacks.
+    pub(super) fn mark_conflicting(&self) {
         let from = [Participation::Starting, Participation::Active, Participation::DiskHangs];
-        if self.participate(&from, Participation::Conflicting) {
+        if self.change_participation(&from, Participation::Conflicting) {
             tracing::error!("{} {}", NodeName::metadata(self.member().node), MemberFault::HasLostEntries);
         }
     }
@@ -298,52 +348,65 @@ impl LocalMember {
         self.stop_watching();
         // This fails only if Raft has already stopped.
         let _ = old.raft.shutdown().await;
-        while !old.log.is_complete() {
+
+        while !old.log.is_closed() {
             sleep(RELEASE_POLL).await;
         }
+
         old
     }
 
-    /// Replaces the state by a snapshot of an entry that is applied here, and applies the log again from there. The member stays the
-    /// same. Keeps the state if the log may be purged beyond that entry.
+    /// Rolls the state back to a snapshot, and restarts openraft to apply the log from there.
+    ///
+    /// This node must already have applied the snapshot's last entry. The member id stays the same. The state is left
+    /// unchanged if the log may be purged beyond that entry.
     pub(super) async fn replace_state(&self, snapshot: SnapshotFile) -> Result<(), RaftOpenError> {
-        let (_replacing, machine) = (self.replacing.lock().await, &self.network.machine);
+        let _replacing = self.replacing.lock().await;
+        let machine = &self.network.machine;
         let old = self.stop_raft().await;
-        machine.go_back_to(snapshot).await.map_err(RaftOpenError::Storage)?;
+
+        machine.roll_back_to(snapshot).await.map_err(RaftOpenError::Storage)?;
+
         let (applied, _) = machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
         let log = LogStore::open(&self.network.scope, old.id.node, self.disk.clone(), old.id.log, applied).await?;
         self.watch(OwnMember::start(self.config.clone(), self.network.clone(), log).await?);
+
         Ok(())
     }
 
-    /// Sets the log aside, and continues as a new member. The state stays.
+    /// Sets the log aside, and restarts openraft as a new member with the same state.
     pub(super) async fn replace_log(&self) -> Result<(), RaftOpenError> {
         let _replacing = self.replacing.lock().await;
         let old = self.stop_raft().await;
+
         let (applied, _) = self.network.machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
-        let (disk, number) = (self.disk.clone(), self.entropy.number());
-        let log = LogStore::replace(&self.network.scope, old.id.node, disk, number, applied).await?;
+        let disk = self.disk.clone();
+        let log_number = self.entropy.number();
+        let log = LogStore::replace(&self.network.scope, old.id.node, disk, log_number, applied).await?;
         self.watch(OwnMember::start(self.config.clone(), self.network.clone(), log).await?);
-        self.participate(&[Participation::Outdated], Participation::Active);
+
+        self.change_participation(&[Participation::Outdated], Participation::Active);
         Ok(())
     }
 }
 
-/// Converts the error of writing a command or a new list of members.
+/// Converts the error of a log write or a membership change to a refusal.
 pub(super) fn refusal(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Refusal {
     match error {
         RaftError::Fatal(_) => Refusal::Stopping,
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => not_leader(forward),
-        // The command may have been applied, and a retry returns its outcome. The members may be changing already.
+        // Let the caller retry. The command may have been applied, or another membership change may be in progress.
         RaftError::APIError(_) => Refusal::Unavailable,
     }
 }
 
+/// Converts openraft's redirect to a refusal that names the leader, if known.
 pub(super) fn not_leader(forward: &ForwardToLeader<TypeConfig>) -> Refusal {
     let leader = forward.leader_id.zip(forward.leader_node);
     Refusal::NotLeader { leader: leader.map(|(id, member)| NodeAddress { node: id.node, address: member.address }) }
 }
 
+/// Converts a query's error to a refusal, and logs failures of the state.
 pub(super) fn refusal_of(error: MetadataError) -> Refusal {
     match error {
         MetadataError::Refused(refusal) => refusal,

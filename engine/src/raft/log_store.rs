@@ -22,7 +22,7 @@ mod tail;
 pub(in crate::raft) mod tests;
 
 pub(super) use read::{decode_entry, encode_entry};
-pub(super) use recovery::ReadLog;
+pub(super) use recovery::{ReadLog, SalvagedLog};
 
 use super::codec::{CodecError, LogIdForm};
 use super::participation::LogExtent;
@@ -79,7 +79,7 @@ struct Shared {
     applied: Option<LogId>,
 }
 
-/// The state of the log including all writes that are still in the queue. This is the state that Raft reads.
+/// The log's state as Raft sees it, including the writes that are still queued.
 struct QueuedState {
     vote: Option<Vote>,
     purged: Option<LogId>,
@@ -91,41 +91,43 @@ struct QueuedState {
 }
 
 impl LogStore {
-    /// Opens the Raft log of `node`, or creates a log if there is none. `number` is a random number that identifies a
-    /// new log. `applied` is the last log entry that the node has applied. If there is one, a missing log is an error.
+    /// Opens the Raft log of `node`, or creates one if there is none.
+    ///
+    /// `log_number` is a random number that identifies a new log. `applied` is the node's last applied entry. If the
+    /// node has applied any entry, a missing log is an error.
     pub(super) async fn open(
         scope: &Scope,
         node: NodeId,
         disk: Arc<dyn Disk>,
-        number: u64,
+        log_number: u64,
         applied: Option<LogId>,
     ) -> Result<LogStore, LogOpenError> {
         LogStore::start(scope, applied, move || match Segments::open(disk.clone(), SEGMENT_BYTES)? {
             Some(segments) if segments.head.node != node => Err(LogOpenError::OtherNode(segments.head.node)),
             Some(segments) => Ok(segments),
             None if applied.is_some() => Err(LogOpenError::Damaged),
-            None => Ok(Segments::create(disk, number, node, SEGMENT_BYTES)?),
+            None => Ok(Segments::create(disk, log_number, node, SEGMENT_BYTES)?),
         })
         .await
     }
 
-    /// Creates a new Raft log in place of the present one, whose files are kept in another directory.
+    /// Moves the current log's files to another directory, and creates a new Raft log.
     pub(super) async fn replace(
         scope: &Scope,
         node: NodeId,
         disk: Arc<dyn Disk>,
-        number: u64,
+        log_number: u64,
         applied: Option<LogId>,
     ) -> Result<LogStore, LogOpenError> {
         LogStore::start(scope, applied, move || {
-            let kept = set_aside(&*disk)?;
-            tracing::warn!("the previous Raft log is kept in {kept}; this node continues with a new one");
-            Ok(Segments::create(disk, number, node, SEGMENT_BYTES)?)
+            let old_directory = set_aside(&*disk)?;
+            tracing::warn!("the previous Raft log is kept in {old_directory}; this node continues with a new one");
+            Ok(Segments::create(disk, log_number, node, SEGMENT_BYTES)?)
         })
         .await
     }
 
-    /// Opens the files of the log on its worker thread, with `open`.
+    /// Starts the log's worker thread, and runs `open` on it to open the files.
     async fn start(
         scope: &Scope,
         applied: Option<LogId>,
@@ -133,7 +135,9 @@ impl LogStore {
     ) -> Result<LogStore, LogOpenError> {
         let worker = scope.worker(TaskName::RaftLog);
         let segments = worker.run(open).await??;
-        let (head, member) = (segments.head, MemberId { node: segments.head.node, log: segments.log });
+
+        let head = segments.head;
+        let member = MemberId { node: segments.head.node, log: segments.log };
         let state = QueuedState {
             vote: head.vote.map(Vote::from),
             purged: head.purged.map(LogId::from),
@@ -142,8 +146,10 @@ impl LogStore {
             tail: Tail::default(),
             queue: Queue::default(),
         };
+
         let index = segments.index.clone();
-        let (segments, state) = (Mutex::new(segments), Mutex::new(state));
+        let segments = Mutex::new(segments);
+        let state = Mutex::new(state);
         Ok(LogStore(Arc::new(Shared { member, scope: scope.clone(), worker, segments, index, state, applied })))
     }
 
@@ -157,22 +163,24 @@ impl LogStore {
         self.0.state().last.map(|last| last.index)
     }
 
-    /// Returns a value that shows when all handles to the log are dropped.
-    pub(super) fn watch_release(&self) -> LogRelease {
-        LogRelease(Arc::downgrade(&self.0))
+    /// Returns a weak handle, which does not keep the log open.
+    pub(super) fn downgrade(&self) -> WeakLog {
+        WeakLog(Arc::downgrade(&self.0))
     }
 
-    /// Calls `prepare`, which updates the queued state and returns a change. Queues this change and waits until it is
-    /// durable.
+    /// Queues a change, and waits until it is durable.
+    ///
+    /// `prepare` updates the queued state and returns the change, or `None` if there is nothing to write.
     async fn write(&self, prepare: impl FnOnce(&mut QueuedState) -> Option<Change>) -> io::Result<()> {
-        let (done, durable) = TypeConfig::oneshot();
+        let (sender, completion) = TypeConfig::oneshot();
         {
             let mut state = self.0.state();
             let Some(change) = prepare(&mut state) else { return Ok(()) };
-            state.queue.push(change, IOFlushed::signal(done));
+            state.queue.push(change, IOFlushed::signal(sender));
         }
-        self.0.kick();
-        durable.await.map_err(|_| io::Error::from(Killed))?
+
+        self.0.start_flush();
+        completion.await.map_err(|_| io::Error::from(Killed))?
     }
 }
 
@@ -182,33 +190,37 @@ fn set_aside(disk: &dyn Disk) -> io::Result<String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         names => names?,
     };
-    let earlier = disk.list(super::DIRECTORY)?.iter().filter(|name| name.starts_with("old-log-")).count();
-    let kept = format!("{}/old-log-{}", super::DIRECTORY, earlier + 1);
-    disk.create_directory(&kept)?;
+
+    let old_logs = disk.list(super::DIRECTORY)?.iter().filter(|name| name.starts_with("old-log-")).count();
+    let directory = format!("{}/old-log-{}", super::DIRECTORY, old_logs + 1);
+    disk.create_directory(&directory)?;
     disk.sync_directory(super::DIRECTORY)?;
+
     for name in names {
-        disk.rename(&format!("{}/{name}", segments::DIRECTORY), &format!("{kept}/{name}"))?;
-        disk.sync_directory(&kept)?;
+        disk.rename(&format!("{}/{name}", segments::DIRECTORY), &format!("{directory}/{name}"))?;
+        disk.sync_directory(&directory)?;
     }
-    Ok(kept)
+
+    Ok(directory)
 }
 
-/// Shows whether a log is still open, without keeping it open.
-pub(super) struct LogRelease(Weak<Shared>);
+/// A handle that inspects the Raft log without keeping it open.
+pub(super) struct WeakLog(Weak<Shared>);
 
-impl LogRelease {
-    /// Returns the log for reading, or `None` if it is closed. The log stays open until the result is dropped.
+impl WeakLog {
+    /// Returns a handle that keeps the log open for reading, or `None` if the log is closed.
     pub(super) fn reader(&self) -> Option<LogStore> {
         self.0.upgrade().map(LogStore)
     }
 
-    /// Returns the term of the latest vote, which may not be durable yet. No vote counts in an election before it shows here.
-    /// Returns `None` if the log is closed or has no vote.
+    /// Returns the term of the latest vote, or `None` if the log is closed or has no vote.
+    ///
+    /// The vote may not be durable yet. Every vote is visible here before it counts in an election.
     pub(super) fn term(&self) -> Option<u64> {
         self.0.upgrade()?.state().vote.map(|vote| vote.leader_id.term)
     }
 
-    /// Returns how far the log reaches, or `None` if it is closed.
+    /// Returns the log's vote, last entry and last committed entry, or `None` if it is closed.
     pub(super) fn extent(&self) -> Option<LogExtent> {
         let shared = self.0.upgrade()?;
         let state = shared.state();
@@ -216,7 +228,7 @@ impl LogRelease {
         Some(LogExtent { vote: state.vote.map(Into::into), last: state.last.map(Into::into), committed })
     }
 
-    /// Returns true if a flush takes much longer than a slow disk explains.
+    /// Returns true if the running flush takes so long that the disk probably hangs.
     pub(super) fn is_overdue(&self) -> bool {
         self.0.upgrade().is_some_and(|shared| shared.state().queue.is_overdue())
     }
@@ -226,13 +238,13 @@ impl LogRelease {
         self.0.upgrade().map_or(0, |shared| shared.state().queue.waiting())
     }
 
-    /// Returns how long the log needs to make a group of writes durable, as far as it is known.
+    /// Estimates how long the log needs to make a group of writes durable.
     pub(super) fn flush_time(&self) -> Duration {
         self.0.upgrade().map_or(Duration::ZERO, |shared| shared.state().queue.flush_time())
     }
 
     /// Returns true if all handles to the log are dropped, and its files closed.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.0.strong_count() == 0
     }
 }
@@ -242,13 +254,15 @@ impl Shared {
         self.state.lock()
     }
 
-    /// Starts a job for the queued writes, unless a job is running. The end of a job starts the next one.
-    fn kick(self: &Arc<Self>) {
+    /// Starts a flush of the queued writes, unless one is running. Each flush starts the next.
+    fn start_flush(self: &Arc<Self>) {
         if !self.state().queue.start() {
             return;
         }
-        let (worker, owner) = (self.clone(), self.clone());
-        self.worker.post(move || worker.flush(), move |group| owner.complete(group));
+
+        let for_flush = self.clone();
+        let for_completion = self.clone();
+        self.worker.post(move || for_flush.flush(), move |group| for_completion.complete(group));
     }
 
     /// Makes one group of writes durable. Runs on the log's worker thread.
@@ -257,6 +271,7 @@ impl Shared {
             let mut state = self.state();
             (state.queue.take_group(), state.committed)
         };
+
         let records = writes.iter().flat_map(|write| write.change.records()).collect();
         let outcome = self.segments.lock().append(records, committed.map(LogIdForm::from));
         FlushedGroup { writes, outcome }
@@ -268,22 +283,22 @@ impl Shared {
         if let Err(error) = &group.outcome {
             tracing::error!(%error, "the Raft log failed to write; this node must stop");
         }
+
         {
             let mut state = self.state();
-            match failure {
-                None => {
-                    if let Some(last) = group.writes.last() {
-                        state.tail.flushed(last.sequence);
-                    }
-                }
-                Some(_) => state.queue.fail(),
+            if failure.is_some() {
+                state.queue.fail();
+            } else if let Some(last) = group.writes.last() {
+                state.tail.flushed(last.sequence);
             }
         }
+
         for write in group.writes {
             write.complete(failure.map_or(Ok(()), |kind| Err(io::Error::from(kind))));
         }
+
         self.state().queue.finish();
-        self.kick();
+        self.start_flush();
     }
 }
 
@@ -314,8 +329,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         .await
     }
 
-    /// Only stores the value in memory. It is written with the next group, because the other members can supply it
-    /// again.
+    /// Stores the commit index in memory. It reaches the disk with the next group of writes.
+    ///
+    /// Losing it in a crash is harmless, because the other members supply it again.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.0.state().committed = committed;
         Ok(())
@@ -330,29 +346,35 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = LogEntry> + openraft::OptionalSend,
         I::IntoIter: openraft::OptionalSend,
     {
+        // Encode the entries before taking the lock.
         let with_bytes = |entry: LogEntry| {
             let bytes = read::encode_entry(&entry);
             (entry, bytes)
         };
-        let encoded: Vec<(LogEntry, Vec<u8>)> = entries.into_iter().map(with_bytes).collect();
+        let encoded_entries: Vec<(LogEntry, Vec<u8>)> = entries.into_iter().map(with_bytes).collect();
+
         {
             let mut state = self.0.state();
             let sequence = state.queue.next_sequence();
-            let mut pairs = Vec::with_capacity(encoded.len());
-            for (entry, bytes) in encoded {
-                let (id, size) = (entry.log_id, bytes.len());
+            let mut records = Vec::with_capacity(encoded_entries.len());
+            for (entry, bytes) in encoded_entries {
+                let id = entry.log_id;
+                let size = bytes.len();
                 state.last = Some(id);
                 state.tail.push(entry, size, sequence);
-                pairs.push((id, bytes));
+                records.push((id, bytes));
             }
-            state.queue.push(Change::Append(pairs), callback);
+            state.queue.push(Change::Append(records), callback);
         }
-        self.0.kick();
+
+        self.0.start_flush();
         Ok(())
     }
 
-    /// Removes the entries after `after`. Refuses to remove entries that are committed: they can only differ from the
-    /// leader's if this node belongs to another history of the cluster, and its state would then be wrong for ever.
+    /// Removes the entries after `after`, but refuses to remove committed entries.
+    ///
+    /// Committed entries differ from the leader's only if this node belongs to another history of the cluster. Replacing
+    /// them would leave its state permanently wrong.
     async fn truncate_after(&mut self, after: Option<LogId>) -> Result<(), io::Error> {
         let committed = self.0.state().committed.max(self.0.applied);
         if after < committed {
@@ -363,18 +385,22 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             );
             return Err(io::Error::other("refused to remove committed entries from the Raft log"));
         }
+
         self.write(|state| {
-            let first = after.map_or(0, |after| after.index + 1);
-            if first > state.last?.index {
+            let first_removed = after.map_or(0, |after| after.index + 1);
+            if first_removed > state.last?.index {
                 return None;
             }
+
             state.last = after.or(state.purged);
-            state.tail.truncate(first);
+            state.tail.truncate(first_removed);
             Some(Change::Truncate(after))
         })
         .await
     }
 
+    /// Queues the removal of all entries up to and including `upto`.
+    ///
     /// Does not wait for the disk, because Raft cannot send heartbeats meanwhile. After a power failure, the log may
     /// still contain the purged entries.
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
@@ -383,12 +409,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if state.purged.is_some_and(|purged| purged >= upto) {
                 return Ok(());
             }
+
             state.purged = Some(upto);
             state.last = state.last.max(Some(upto));
             state.tail.purge(upto.index);
             state.queue.push(Change::Purge(upto), IOFlushed::noop());
         }
-        self.0.kick();
+
+        self.0.start_flush();
         tracing::debug!(entry = upto.index, "purged the Raft log up to this entry");
         Ok(())
     }

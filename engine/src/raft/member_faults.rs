@@ -1,7 +1,7 @@
-//! What the leader reports about each member: its progress, and why it does not replicate.
+//! Detects why a member does not replicate, so that the leader can report it.
 //!
-//! A response to a heartbeat proves little. So the leader also checks that each member's durable log grows, and remembers
-//! what nodes say about themselves in their introductions.
+//! A faulty member may still answer heartbeats. The leader therefore also checks that each member's durable log grows,
+//! and stores the faults that nodes report in their introductions.
 
 use super::member_view::MemberView;
 use super::participation::Participation;
@@ -16,9 +16,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long an introduction counts. A process that hears no leader repeats it several times in this time.
+/// How long an introduction stays valid. A process without a leader repeats it much sooner.
 const REPORT_VALID: Duration = Duration::from_secs(10);
-/// A member is stalled if it lacks entries and stores none during this many checks of the members.
+/// A lagging member counts as stalled after this many checks without progress.
 const STALLED_CHECKS: u32 = 10;
 
 /// The latest introduction of each process.
@@ -31,51 +31,60 @@ struct MemberReport {
     participation: Participation,
     /// The position after the last entry that the process has applied.
     position: Option<LogPosition>,
-    at: Instant,
+    received_at: Instant,
 }
 
 impl MemberReport {
-    /// Lost entries stay lost when the node that has them is stopped.
+    /// Returns true if the report has not expired.
+    ///
+    /// A reported conflict never expires, because the leader still lacks the entries after the reporting node stops.
     fn is_valid(&self) -> bool {
-        self.at.elapsed() < REPORT_VALID || self.participation == Participation::Conflicting
+        self.received_at.elapsed() < REPORT_VALID || self.participation == Participation::Conflicting
     }
 }
 
 impl MemberReports {
+    /// Stores the report in an introduction, and drops expired reports.
     pub(super) fn learn(&self, introduction: &Introduction) {
         let Introduction { member, address, participation, state, .. } = *introduction;
         let position = state.map(|applied| applied.position);
+
         let mut reports = self.0.lock();
         reports.retain(|_, report| report.is_valid());
-        // A process that starts does not know its faults yet.
+
+        // Ignore a starting process, which does not know its faults yet.
         if participation != Participation::Starting {
-            reports.insert(member, MemberReport { address, participation, position, at: Instant::now() });
+            reports.insert(member, MemberReport { address, participation, position, received_at: Instant::now() });
         }
     }
 
-    /// Returns the fault that a silent member has reported.
+    /// Returns the fault that a member reported in its latest valid introduction.
     pub(super) fn fault(&self, member: MemberId) -> Option<MemberFault> {
         self.0.lock().get(&member).filter(|report| report.is_valid())?.participation.fault()
     }
 
-    /// Returns the nodes that have committed entries that a leader lacked, each with its position.
+    /// Returns the nodes that hold committed entries which a leader lacked, and their positions.
     pub(super) fn conflicting(&self) -> Vec<(NodeId, LogPosition)> {
         let reports = self.0.lock();
-        let conflicting = reports.iter().filter(|(_, report)| report.participation == Participation::Conflicting);
-        conflicting.filter_map(|(member, report)| Some((member.node, report.position?))).collect()
+        let conflicts = reports.iter().filter(|(_, report)| report.participation == Participation::Conflicting);
+        conflicts.filter_map(|(member, report)| Some((member.node, report.position?))).collect()
     }
 
-    /// Returns the address of a process of this node that is not one of the members.
+    /// Returns the address of an extra process that runs as `node` but is not a member.
     pub(super) fn second_process(&self, node: NodeId, members: &[MemberView]) -> Option<SocketAddr> {
         let is_member =
             |id: &MemberId, address| members.iter().any(|member| member.id == *id || member.address == address);
+
         let reports = self.0.lock();
-        let mut recent = reports.iter().filter(|(id, report)| id.node == node && report.at.elapsed() < REPORT_VALID);
-        recent.find(|(id, report)| !is_member(id, report.address)).map(|(_, report)| report.address)
+        reports
+            .iter()
+            .filter(|(id, report)| id.node == node && report.received_at.elapsed() < REPORT_VALID)
+            .find(|(id, report)| !is_member(id, report.address))
+            .map(|(_, report)| report.address)
     }
 }
 
-/// The members that respond, but lack entries.
+/// Tracks the members that respond but lag behind, to detect when they stop making progress.
 #[derive(Debug, Default)]
 pub(super) struct MemberStalls(Mutex<BTreeMap<MemberId, Stall>>);
 
@@ -83,23 +92,28 @@ pub(super) struct MemberStalls(Mutex<BTreeMap<MemberId, Stall>>);
 struct Stall {
     /// The last entry that the member has stored.
     matched: Option<u64>,
-    /// The number of checks since the member has stored that entry.
+    /// The number of checks since `matched` last changed.
     checks: u32,
 }
 
 impl MemberStalls {
-    /// Compares the members with the previous check. `last` is the index of the leader's last entry.
-    pub(super) fn check(&self, (members, last): (Vec<MemberView>, u64)) {
+    /// Counts one more check for each lagging member that made no progress since the last one.
+    ///
+    /// `last_index` is the index of the leader's last entry.
+    pub(super) fn check(&self, members: &[MemberView], last_index: u64) {
         let mut stalls = self.0.lock();
-        let behind = members.iter().filter(|member| member.responds && member.matched < Some(last));
-        let stall = |member: &MemberView| {
-            let before = stalls.get(&member.id).filter(|stall| stall.matched == member.matched);
-            let checks = before.map_or(0, |stall| stall.checks.saturating_add(1));
-            (member.id, Stall { matched: member.matched, checks })
-        };
-        *stalls = behind.map(stall).collect();
+        let previous_stalls = std::mem::take(&mut *stalls);
+
+        for member in members.iter().filter(|member| member.responds && member.matched < Some(last_index)) {
+            let checks = match previous_stalls.get(&member.id) {
+                Some(stall) if stall.matched == member.matched => stall.checks.saturating_add(1),
+                _ => 0,
+            };
+            stalls.insert(member.id, Stall { matched: member.matched, checks });
+        }
     }
 
+    /// Returns true if the member is stalled.
     pub(super) fn contains(&self, member: &MemberView) -> bool {
         let stalls = self.0.lock();
         stalls.get(&member.id).is_some_and(|stall| stall.checks >= STALLED_CHECKS && stall.matched == member.matched)
@@ -122,10 +136,14 @@ mod tests {
             silence: None,
         };
         let is_stalled = |matched: fn(u64) -> u64| {
-            let (stalls, checks) = (MemberStalls::default(), u64::from(STALLED_CHECKS));
-            (0..=checks).for_each(|check| stalls.check((vec![member(matched(check))], 100)));
+            let stalls = MemberStalls::default();
+            let checks = u64::from(STALLED_CHECKS);
+            for check in 0..=checks {
+                stalls.check(&[member(matched(check))], 100);
+            }
             stalls.contains(&member(matched(checks)))
         };
+
         assert!(is_stalled(|_| 99));
         assert!(!is_stalled(|_| 100), "there is nothing to store");
         assert!(!is_stalled(|check| check), "it is slow");

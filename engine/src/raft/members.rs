@@ -7,8 +7,8 @@
 //! A node that moved to another address introduces itself to the others, which then use the new address. The leader also
 //! stores the address in the list of members.
 //!
-//! A member whose log does not become durable stops taking part until its disk responds, and a leader hands over first.
-//! Otherwise the cluster would look healthy with one copy fewer.
+//! A member whose disk hangs withdraws from Raft until the disk responds. If it is the leader, it hands over first.
+//! Otherwise the cluster would look healthy although one member stores nothing.
 
 use super::RaftFailure;
 use super::introductions::Introductions;
@@ -36,43 +36,60 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The free disk space is checked once in this many checks of the members.
+/// Free disk space is measured once per this many rounds of member checks.
 const SPACE_ROUNDS: u64 = 10;
+/// Time between two checks whether enough voters respond to remove a node.
+const MAJORITY_POLL: Duration = Duration::from_millis(50);
 
-/// What the leader does to keep the list of members up to date.
+/// An action that the leader takes to keep the list of members up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum MemberStep {
     /// Complete a change of voters that an earlier leader has begun.
     Complete,
-    /// Ask the node of a silent member for its address and for the id of its log. If the log is new, add the node with
-    /// this log as a member without a vote.
+    /// Ask a silent member's node for its address and its log's id.
+    ///
+    /// If the log is new, add the node with this log as a member without a vote.
     Ask(MemberId),
-    /// Give a vote to a member that has caught up. Each log of a node is a member of its own, so this also removes the
-    /// members for logs that the node has lost.
+    /// Give a vote to a member that has caught up.
+    ///
+    /// Each log of a node is a separate member, so this also removes the members for the node's lost logs.
     GiveVote(MemberId),
-    /// Remove a member that has no vote and does not respond, because its node has responded with another log, which is
-    /// another member.
+    /// Remove a silent non-voter whose node responds as another member, with a different log.
     Remove(MemberId),
     /// Store the new address of a member.
     Move(MemberId, SocketAddr),
 }
 
-/// Returns the next steps for the members. A member has caught up when it has the log entry with the index `last`.
-/// `moved` returns the address at which a member has introduced itself.
-fn steps(members: &[MemberView], last: u64, moved: impl Fn(MemberId) -> Option<SocketAddr>) -> Vec<Step> {
-    let step = |member: &MemberView| {
-        let is_replaced =
-            || members.iter().any(|other| other.id.node == member.id.node && other.id != member.id && other.responds);
-        let has_caught_up = member.matched.is_some_and(|matched| matched >= last);
-        match moved(member.id) {
-            _ if !member.responds && !member.votes && is_replaced() => Some(Step::Remove(member.id)),
-            _ if !member.responds => Some(Step::Ask(member.id)),
-            Some(address) if address != member.address => Some(Step::Move(member.id, address)),
-            _ if !member.votes && has_caught_up => Some(Step::GiveVote(member.id)),
-            _ => None,
+/// Plans the next step for each member that needs one.
+///
+/// A member has caught up once it has the entry at `last_index`. `reported_address` returns the address in a member's
+/// latest introduction.
+fn plan_steps(
+    members: &[MemberView],
+    last_index: u64,
+    reported_address: impl Fn(MemberId) -> Option<SocketAddr>,
+) -> Vec<MemberStep> {
+    let mut steps = Vec::new();
+    for member in members {
+        let new_address = reported_address(member.id).filter(|address| *address != member.address);
+        let has_caught_up = member.matched.is_some_and(|matched| matched >= last_index);
+
+        if !member.responds {
+            let is_replaced =
+                members.iter().any(|other| other.id.node == member.id.node && other.id != member.id && other.responds);
+            steps.push(if !member.votes && is_replaced {
+                MemberStep::Remove(member.id)
+            } else {
+                MemberStep::Ask(member.id)
+            });
+        } else if let Some(address) = new_address {
+            steps.push(MemberStep::Move(member.id, address));
+        } else if !member.votes && has_caught_up {
+            steps.push(MemberStep::GiveVote(member.id));
         }
-    };
-    members.iter().filter_map(step).collect()
+    }
+
+    steps
 }
 
 /// Keeps the list of members up to date, and watches the members.
@@ -92,9 +109,7 @@ impl MemberUpdater {
         MemberUpdater { local, writer, introductions, stalls: MemberStalls::default() }
     }
 
-    /// Updates the list of members while this node leads. Sends this node's address to the other metadata nodes while
-    /// it receives nothing from a leader. Watches this node's log, state, disk and snapshot. A member of a cluster with other
-    /// nodes takes no part in Raft without this call. Never returns.
+    /// Implements [`RaftHandle::watch_members`](super::RaftHandle::watch_members).
     pub(super) async fn watch_members(&self) -> Infallible {
         let rebuilder = StateRebuilder { local: self.local.clone(), introductions: self.introductions.clone() };
         let machine = &self.local.network.machine;
@@ -111,80 +126,96 @@ impl MemberUpdater {
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.
     pub(super) async fn add_member(&self, node: NodeAddress) -> Result<(), Refusal> {
         self.writer.check_leadership()?;
-        let found = self.introductions.introduce(node.address, Some(node.node)).await.ok_or(Refusal::NodeSilent)?;
-        self.add_without_vote(&found).await
+        let introduction =
+            self.introductions.introduce(node.address, Some(node.node)).await.ok_or(Refusal::NodeSilent)?;
+        self.add_without_vote(&introduction).await
     }
 
-    /// Removes a metadata node from the cluster. The leader cannot remove itself, so it makes another node the leader.
+    /// Implements [`RaftHandle::remove_member`](super::RaftHandle::remove_member).
     pub(super) async fn remove_member(
         &self,
         node: NodeId,
         prepare: impl Future<Output = Result<(), Refusal>>,
     ) -> Result<(), Refusal> {
         self.writer.check_leadership()?;
+
+        // Wait until a majority of the remaining voters responds. A newly elected leader may not have heard from them yet.
         let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS / 2);
-        let (removed, voters) = loop {
-            let (members, _) = self.local.members();
-            let (removed, mut voters): (Vec<_>, Vec<_>) =
+        let (node_members, other_voters) = loop {
+            let members = self.local.members();
+            let (node_members, mut other_voters): (Vec<_>, Vec<_>) =
                 members.into_iter().partition(|member| member.id.node == node);
-            voters.retain(|member| member.votes);
-            let responding = voters.iter().filter(|member| member.responds && member.has_log).count();
-            let needed = voters.len() / 2 + 1;
+            other_voters.retain(|member| member.votes);
+
+            let responding = other_voters.iter().filter(|member| member.responds && member.has_log).count();
+            let needed = other_voters.len() / 2 + 1;
             if responding >= needed {
-                break (removed, voters);
+                break (node_members, other_voters);
             }
-            // A new leader has not heard the others yet.
+
             if Instant::now() >= deadline {
                 let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
                 return Err(Refusal::MajorityNeeded { responding: count(responding), needed: count(needed) });
             }
-            sleep(Duration::from_millis(50)).await;
+            sleep(MAJORITY_POLL).await;
         };
+
+        // The leader cannot remove itself. Hand over to the most up-to-date voter, and let the client retry there.
         if node == self.local.member().node {
-            let next = voters.iter().filter(|member| member.responds).max_by_key(|member| member.matched);
-            if let Some(next) = next {
-                self.local.raft().trigger().transfer_leader(next.id).await.map_err(|_| Refusal::Stopping)?;
+            let successor = other_voters.iter().filter(|member| member.responds).max_by_key(|member| member.matched);
+            if let Some(successor) = successor {
+                self.local.raft().trigger().transfer_leader(successor.id).await.map_err(|_| Refusal::Stopping)?;
             }
             return Err(Refusal::NotLeader { leader: None });
         }
+
         prepare.await?;
-        let (lost, joining): (Vec<_>, Vec<_>) = removed.into_iter().partition(|member| member.votes);
+
+        // A node has several members while it replaces a lost log. Remove them all.
+        let (voters, learners): (Vec<_>, Vec<_>) = node_members.into_iter().partition(|member| member.votes);
         let ids = |members: Vec<MemberView>| -> BTreeSet<MemberId> { members.iter().map(|member| member.id).collect() };
-        if !joining.is_empty() {
-            self.change_members(ChangeMembers::RemoveNodes(ids(joining))).await?;
+        if !learners.is_empty() {
+            self.change_members(ChangeMembers::RemoveNodes(ids(learners))).await?;
         }
-        if !lost.is_empty() {
-            self.change_members(ChangeMembers::RemoveVoters(ids(lost))).await?;
+        if !voters.is_empty() {
+            self.change_members(ChangeMembers::RemoveVoters(ids(voters))).await?;
         }
+
         Ok(())
     }
 
+    /// Finishes this node's start, and then checks the members at regular intervals.
     async fn update_members(&self) -> Infallible {
         self.introductions.finish_start().await;
         if !self.local.is_initialised() || self.has_moved() {
-            // If this node has lost its log, the leader must not count on its vote any longer.
+            // Announce a new log or address at once, so that the leader stops counting on the vote of a lost log.
             self.introductions.introduce_to_all().await;
         }
 
         let mut round = 0_u64;
         loop {
-            // Under load, a member always lacks the newest entries. It has caught up if it has those of the last check.
-            let (_, last) = self.local.members();
+            // Read the log's end before sleeping, and use it as the target for catching up. Under load, a member always
+            // lacks the very newest entries.
+            let last_index = self.local.replication().last_index;
             sleep(CHECK_INTERVAL).await;
+
             if round.is_multiple_of(SPACE_ROUNDS) {
-                self.introductions.look_at_space().await;
+                self.introductions.refresh_own_space().await;
                 if self.local.is_leader() {
                     self.introductions.introduce_to_all().await;
                 }
             }
+
             if self.local.is_leader() {
                 self.confirm_conflicting_members().await;
             }
-            for step in self.next_steps(last) {
-                if let Err(refusal) = self.take(step).await {
+            for step in self.next_steps(last_index) {
+                if let Err(refusal) = self.run_step(step).await {
                     tracing::debug!(%refusal, ?step, "the metadata members were not changed; this is tried again");
                 }
             }
+
+            // Announce this node while no leader contacts it. The leader may not know its address or its new log.
             if !self.local.is_leader() && self.local.elections.silence() > SILENCE_MAX {
                 self.introductions.introduce_to_all().await;
             }
@@ -192,34 +223,38 @@ impl MemberUpdater {
         }
     }
 
-    /// Returns true if the list of members has another address for this member.
+    /// Returns true if this node's address differs from the one in the list of members.
     fn has_moved(&self) -> bool {
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
         membership.get_node(&self.local.member()).is_some_and(|listed| listed.address != self.local.address)
     }
 
-    async fn add_without_vote(&self, found: &Introduction) -> Result<(), Refusal> {
-        if found.cluster.is_some() && found.cluster != self.local.state().cluster {
+    /// Adds the introduced node as a learner, unless it belongs to another cluster.
+    async fn add_without_vote(&self, introduction: &Introduction) -> Result<(), Refusal> {
+        if introduction.cluster.is_some() && introduction.cluster != self.local.state().cluster {
             return Err(Refusal::WrongCluster);
         }
-        let added = Member { address: found.address };
-        let adding = self.local.raft().add_learner(found.member, added, false).await;
-        adding.map(drop).map_err(|error| refusal(&error))
+
+        let member = Member { address: introduction.address };
+        let result = self.local.raft().add_learner(introduction.member, member, false).await;
+        result.map(drop).map_err(|error| refusal(&error))
     }
 
-    /// Changes the list of members. Voters that are removed are no longer members.
+    /// Changes the list of members. Removed voters do not stay as learners.
     async fn change_members(&self, change: ChangeMembers<MemberId, Member>) -> Result<(), Refusal> {
-        let changing = self.local.raft().change_membership(change, false).await;
-        changing.map(drop).map_err(|error| refusal(&error))
+        let result = self.local.raft().change_membership(change, false).await;
+        result.map(drop).map_err(|error| refusal(&error))
     }
 
     /// Replaces an outdated log, and watches the disk. Never returns.
     async fn watch_own_member(&self) -> Infallible {
         let mut changes = self.local.participation.subscribe();
         let mut was_overdue = false;
+
         loop {
-            let outdated = async { changes.wait_for(|present| *present == Participation::Outdated).await.is_ok() };
-            if timeout(CHECK_INTERVAL, outdated).await.is_ok() {
+            let until_outdated =
+                async { changes.wait_for(|current| *current == Participation::Outdated).await.is_ok() };
+            if timeout(CHECK_INTERVAL, until_outdated).await.is_ok() {
                 if let Err(error) = self.local.replace_log().await {
                     tracing::error!(%error, "cannot continue with a new Raft log");
                     self.local.states.send_modify(|state| state.running = Err(RaftFailure::Storage));
@@ -227,32 +262,42 @@ impl MemberUpdater {
                 }
                 self.introductions.introduce_to_all().await;
             }
-            // One check is not enough, because this process may have stood still.
+
+            // Require two overdue checks in a row. After a pause of this whole process, a healthy flush looks overdue too.
             let is_overdue = self.local.own().log.is_overdue();
             if is_overdue && was_overdue {
                 self.step_aside().await;
-            } else if !is_overdue && self.local.participate(&[Participation::DiskHangs], Participation::Active) {
+            } else if !is_overdue && self.local.change_participation(&[Participation::DiskHangs], Participation::Active)
+            {
                 tracing::info!(name: "disk_hangs", "the disk responds again");
             }
             was_overdue = is_overdue;
-            self.stalls.check(self.local.members());
+
+            let replication = self.local.replication();
+            self.stalls.check(&replication.members, replication.last_index);
         }
     }
 
-    /// Stops taking part because the disk hangs. A leader hands over to a member that has stored more than itself.
-    /// Without such a member it continues, because it can still serve reads.
+    /// Withdraws from Raft because this node's disk hangs.
+    ///
+    /// A leader first hands over to a member that has stored more entries. If there is none, it stays the leader,
+    /// because it can still serve reads.
     async fn step_aside(&self) {
         let own = self.local.own();
-        // openraft cannot report a later term until it has stored it.
+
+        // Compare the terms too. While openraft waits to store a later term, it still reports this node as the leader.
         if self.local.is_leader() && own.log.term() == Some(self.local.state().term) {
-            let (members, _) = self.local.members();
-            let stored = members.iter().find(|member| member.id == own.id).and_then(|member| member.matched);
-            let ahead = members.iter().filter(|member| member.votes && member.responds && member.matched > stored);
-            let Some(next) = ahead.max_by_key(|member| member.matched) else { return };
-            // If the other member does not take over, an election follows, because this one sends no more heartbeats.
-            let _ = own.raft.trigger().transfer_leader(next.id).await;
+            let members = self.local.members();
+            let own_matched = members.iter().find(|member| member.id == own.id).and_then(|member| member.matched);
+            let candidates =
+                members.iter().filter(|member| member.votes && member.responds && member.matched > own_matched);
+            let Some(successor) = candidates.max_by_key(|member| member.matched) else { return };
+
+            // Ignore a failed transfer. This node stops sending heartbeats, so an election follows anyway.
+            let _ = own.raft.trigger().transfer_leader(successor.id).await;
         }
-        if self.local.participate(&[Participation::Active], Participation::DiskHangs) {
+
+        if self.local.change_participation(&[Participation::Active], Participation::DiskHangs) {
             tracing::error!(
                 name: "disk_hangs",
                 "an fsync of the Raft log does not return; this node neither leads nor votes until its disk responds"
@@ -260,70 +305,89 @@ impl MemberUpdater {
         }
     }
 
-    /// Returns the replication progress of each metadata node. The result is empty if this node is not the leader.
+    /// Returns each metadata node's replication progress. Empty unless this node is the leader.
     pub(super) fn member_progress(&self) -> BTreeMap<NodeId, MemberProgress> {
-        let mut members = if self.local.is_leader() { self.local.members().0 } else { Vec::new() };
-        // A node that lost its log has two members until the new one has caught up. Only the new one counts.
+        let mut members = if self.local.is_leader() { self.local.members() } else { Vec::new() };
+        // A node that lost its log has two members until the new one has caught up. Sort the new one, which has no vote,
+        // last, so that it overwrites the old one in the map.
         members.sort_by_key(|member| !member.votes);
+
         let progress = |member: &MemberView| MemberProgress {
             matched: member.matched,
             silent_ms: member.silence.map(whole_milliseconds),
             votes: member.votes && member.has_log,
             fault: self.fault_of(member, &members),
         };
+
         members.iter().map(|member| (member.id.node, progress(member))).collect()
     }
 
-    /// Stops the metadata if another member has changes that this leader lacks. Otherwise there would be two histories
-    /// with acknowledged files, and a recovery can keep only one.
+    /// Marks the metadata as outdated if another member has changes that this leader lacks.
+    ///
+    /// Continuing would create two histories with acknowledged files, and a recovery can keep only one.
     async fn confirm_conflicting_members(&self) {
         for (node, position) in self.introductions.reports.conflicting() {
-            // A refusal is logged or temporary, and the next check tries again.
+            // Ignore refusals: permanent ones are already logged, and the next check retries temporary ones.
             let _ = self.writer.confirm_position(NodeName::metadata(node), position).await;
         }
     }
 
+    /// Returns the fault to show to operators for a member, if it has one.
     fn fault_of(&self, member: &MemberView, members: &[MemberView]) -> Option<MemberFault> {
         if !member.responds {
             return self.introductions.reports.fault(member.id);
         }
-        let own = if member.id == self.local.member() { self.local.own_fault() } else { None };
-        own.or(self.stalls.contains(member).then_some(MemberFault::Stalled))
-            .or_else(|| self.introductions.reports.second_process(member.id.node, members).map(MemberFault::RunsTwice))
+
+        if member.id == self.local.member()
+            && let Some(fault) = self.local.own_fault()
+        {
+            return Some(fault);
+        }
+        if self.stalls.contains(member) {
+            return Some(MemberFault::Stalled);
+        }
+
+        self.introductions.reports.second_process(member.id.node, members).map(MemberFault::RunsTwice)
     }
 
-    /// Returns the next steps for the members. `last` is the index of the last log entry at the previous check.
-    fn next_steps(&self, last: u64) -> Vec<Step> {
-        let (present, committed) = {
+    /// Plans the leader's next steps. `last_index` is the log's end at the previous check.
+    fn next_steps(&self, last_index: u64) -> Vec<MemberStep> {
+        let (membership, committed_membership) = {
             let metrics = self.local.raft().metrics();
             let metrics = metrics.borrow_watched();
             (metrics.membership_config.clone(), metrics.committed_membership_config.clone())
         };
-        if !self.local.is_leader() || present.log_id() != committed.log_id() {
+
+        // Make one change at a time: the previous one must be committed, and its joint consensus must be over.
+        if !self.local.is_leader() || membership.log_id() != committed_membership.log_id() {
             return Vec::new();
         }
-        if present.get_joint_config().len() > 1 {
-            return vec![Step::Complete];
+        if membership.get_joint_config().len() > 1 {
+            return vec![MemberStep::Complete];
         }
-        let moved = |member| {
+
+        let reported_address = |member| {
             if member == self.local.member() {
                 Some(self.local.address)
             } else {
                 self.local.network.addresses.get(member)
             }
         };
-        steps(&self.local.members().0, last, moved)
+        plan_steps(&self.local.members(), last_index, reported_address)
     }
 
-    async fn take(&self, step: Step) -> Result<(), Refusal> {
+    /// Carries out one planned change of the members.
+    async fn run_step(&self, step: MemberStep) -> Result<(), Refusal> {
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
         match step {
-            Step::Complete => self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await?,
-            Step::Ask(id) => {
+            // An empty change makes openraft leave the joint consensus.
+            MemberStep::Complete => self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await?,
+            MemberStep::Ask(id) => {
                 let Some(member) = membership.get_node(&id).copied() else { return Ok(()) };
-                let Some(found) = self.introductions.find(id, member.address).await else { return Ok(()) };
-                if membership.get_node(&found.member).is_none() {
-                    self.add_without_vote(&found).await?;
+                let Some(introduction) = self.introductions.find(id, member.address).await else { return Ok(()) };
+
+                if membership.get_node(&introduction.member).is_none() {
+                    self.add_without_vote(&introduction).await?;
                     let node = NodeName::metadata(id.node);
                     tracing::warn!(
                         name: "member_change",
@@ -331,18 +395,20 @@ impl MemberUpdater {
                     );
                 }
             }
-            Step::GiveVote(id) => {
-                let replaced = membership.voter_ids().filter(|voter| voter.node == id.node && *voter != id).collect();
-                let added = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-                self.change_members(ChangeMembers::Batch(vec![added, ChangeMembers::RemoveVoters(replaced)])).await?;
+            MemberStep::GiveVote(id) => {
+                let old_voters = membership.voter_ids().filter(|voter| voter.node == id.node && *voter != id).collect();
+                let promotion = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
+                self.change_members(ChangeMembers::Batch(vec![promotion, ChangeMembers::RemoveVoters(old_voters)]))
+                    .await?;
                 tracing::info!(name: "member_change", "{} has caught up and has a vote", NodeName::metadata(id.node));
             }
-            Step::Remove(id) => self.change_members(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await?,
-            Step::Move(id, address) => {
+            MemberStep::Remove(id) => self.change_members(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await?,
+            MemberStep::Move(id, address) => {
                 self.change_members(ChangeMembers::SetNodes(BTreeMap::from([(id, Member { address })]))).await?;
                 tracing::info!(name: "member_change", %address, "{} has a new address", NodeName::metadata(id.node));
             }
         }
+
         Ok(())
     }
 }
@@ -353,10 +419,18 @@ mod tests {
 
     const LAST: u64 = 1_000;
 
+    /// Returns a healthy voter that has caught up.
     fn member(node: u64, log: u64) -> MemberView {
         let id = MemberId { node: NodeId(node), log };
-        let (matched, silence) = (Some(LAST), None);
-        MemberView { id, address: address(node), votes: true, responds: true, has_log: true, matched, silence }
+        MemberView {
+            id,
+            address: address(node),
+            votes: true,
+            responds: true,
+            has_log: true,
+            matched: Some(LAST),
+            silence: None,
+        }
     }
 
     fn address(number: u64) -> SocketAddr {
@@ -365,28 +439,31 @@ mod tests {
 
     #[test]
     fn a_lost_log_is_replaced_by_the_new_one_of_its_node() {
-        let (lost, new) =
-            (MemberView { responds: false, ..member(2, 20) }, MemberView { votes: false, ..member(2, 21) });
-        let next = |members: &[MemberView]| steps(members, LAST, |_| None);
+        let lost = MemberView { responds: false, ..member(2, 20) };
+        let new = MemberView { votes: false, ..member(2, 21) };
+        let next = |members: &[MemberView]| plan_steps(members, LAST, |_| None);
+
         assert_eq!(next(&[member(1, 10), member(2, 20)]), []);
-        assert_eq!(next(&[member(1, 10), lost]), [Step::Ask(lost.id)]);
+        assert_eq!(next(&[member(1, 10), lost]), [MemberStep::Ask(lost.id)]);
+
         let behind = MemberView { matched: Some(LAST - 1), ..new };
-        assert_eq!(next(&[lost, behind]), [Step::Ask(lost.id)], "it has to catch up first");
-        assert_eq!(next(&[lost, new]), [Step::Ask(lost.id), Step::GiveVote(new.id)]);
+        assert_eq!(next(&[lost, behind]), [MemberStep::Ask(lost.id)], "it has to catch up first");
+        assert_eq!(next(&[lost, new]), [MemberStep::Ask(lost.id), MemberStep::GiveVote(new.id)]);
     }
 
     #[test]
     fn a_new_log_is_dropped_if_the_lost_one_returns() {
         let new = MemberView { votes: false, responds: false, ..member(2, 21) };
-        assert_eq!(steps(&[member(2, 20), new], LAST, |_| None), [Step::Remove(new.id)]);
+        assert_eq!(plan_steps(&[member(2, 20), new], LAST, |_| None), [MemberStep::Remove(new.id)]);
     }
 
     #[test]
     fn the_address_of_a_moved_node_is_stored_once_it_responds() {
         let silent = MemberView { responds: false, ..member(2, 20) };
         let moved = |_| Some(address(9));
-        assert_eq!(steps(&[silent], LAST, moved), [Step::Ask(silent.id)]);
-        assert_eq!(steps(&[member(2, 20)], LAST, moved), [Step::Move(silent.id, address(9))]);
-        assert_eq!(steps(&[member(9, 90)], LAST, moved), []);
+
+        assert_eq!(plan_steps(&[silent], LAST, moved), [MemberStep::Ask(silent.id)]);
+        assert_eq!(plan_steps(&[member(2, 20)], LAST, moved), [MemberStep::Move(silent.id, address(9))]);
+        assert_eq!(plan_steps(&[member(9, 90)], LAST, moved), []);
     }
 }

@@ -10,7 +10,7 @@ mod stream;
 use super::addresses::MemberAddresses;
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
-use super::types::{Member, MemberId, TypeConfig, Vote};
+use super::types::{LogId, Member, MemberId, TypeConfig, Vote};
 use super::wire::{Append, AskPreVote, AskVote, InstallSnapshot, StreamAppends, TransferLeadership};
 use dfs_core::id::Role;
 use dfs_core::wire::Request;
@@ -49,7 +49,7 @@ pub(super) struct RaftNetwork {
     pub(super) peers: Peers,
     pub(super) addresses: Arc<MemberAddresses>,
     pub(super) machine: StateMachine,
-    /// What the running openraft reports. `None` until it has started.
+    /// The metrics of the running openraft instance. `None` until it has started.
     pub(super) metrics: Arc<Mutex<Option<MetricsReceiver>>>,
 }
 
@@ -61,36 +61,46 @@ impl RaftNetwork {
         MemberClient { network: self.clone(), to, member: target, heartbeat }
     }
 
-    /// Sends the bytes of a snapshot file, and ends the sending direction.
+    /// Sends a snapshot file's bytes, and closes the sending half of the exchange.
     pub(super) async fn send_file(
         &self,
         snapshot: &SnapshotFile,
         exchange: &mut Exchange,
     ) -> Result<(), StreamingError<TypeConfig>> {
-        let failed = |error| StreamingError::from(rpc_error(&error));
+        let streaming_error = |error| StreamingError::from(rpc_error(&error));
+
         let mut offset = 0;
         while offset < snapshot.length {
             let source = snapshot.clone();
-            let reading = self.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
-            let chunk = reading.await.map_err(io::Error::from).flatten().map_err(|error| {
+            let read_job = self.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
+            let chunk = read_job.await.map_err(io::Error::from).flatten().map_err(|error| {
                 self.machine.suspect_snapshot(&error);
                 StreamingError::Network(NetworkError::new(&error))
             })?;
             offset += chunk.len() as u64;
+
             exchange.set_deadline(Instant::now() + SNAPSHOT_STEP);
-            exchange.send_payload(chunk.into()).await.map_err(failed)?;
+            exchange.send_payload(chunk.into()).await.map_err(streaming_error)?;
         }
-        exchange.finish().await.map_err(failed)
+
+        exchange.finish().await.map_err(streaming_error)
     }
 
     /// Returns the request that opens a stream of entries from the leader of `term` to a member.
     fn stream_request(&self, to: MemberId, term: u64) -> StreamAppends {
-        let metrics = self.metrics.lock().clone();
-        let acknowledged = metrics.and_then(|metrics| {
-            let metrics = metrics.borrow_watched();
-            *metrics.replication.as_ref().filter(|_| metrics.current_term == term)?.get(&to)?
-        });
+        let acknowledged = self.acknowledged_by(to, term);
         StreamAppends { to, term, acknowledged: acknowledged.map(Into::into) }
+    }
+
+    /// Returns the last entry that a member acknowledged, if this node is the leader of `term`.
+    fn acknowledged_by(&self, member: MemberId, term: u64) -> Option<LogId> {
+        let receiver = self.metrics.lock().clone()?;
+        let metrics = receiver.borrow_watched();
+        if metrics.current_term != term {
+            return None;
+        }
+
+        *metrics.replication.as_ref()?.get(&member)?
     }
 }
 
@@ -111,14 +121,15 @@ pub(super) struct MemberClient {
     network: RaftNetwork,
     to: Destination,
     member: MemberId,
-    /// True if the client sends only heartbeats. Each is a single call, while log entries are sent on a stream.
+    /// True if the client sends only heartbeats, which use single calls instead of a stream.
     heartbeat: bool,
 }
 
 impl MemberClient {
     async fn call<R: Request>(&mut self, request: &R, wait: Duration) -> Result<R::Reply, RPCError<TypeConfig>> {
         let deadline = Instant::now() + wait;
-        self.find();
+        self.refresh_address();
+
         self.network
             .peers
             .call(&self.to, ConnectionClass::Control, request, deadline)
@@ -127,33 +138,41 @@ impl MemberClient {
     }
 
     /// Uses the node's new address if it has moved.
-    fn find(&mut self) {
+    fn refresh_address(&mut self) {
         if let Some(address) = self.network.addresses.get(self.member) {
             self.to.address = address;
         }
     }
 
+    /// Sends a snapshot, and waits up to `answer_wait` for the member to install it.
     async fn send_snapshot(
         &mut self,
         vote: Vote,
         snapshot: SnapshotFile,
         answer_wait: Duration,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let announce = InstallSnapshot { to: self.member, vote: vote.into(), length: snapshot.length };
-        let failed = |error| StreamingError::from(rpc_error(&error));
+        let announcement = InstallSnapshot { to: self.member, vote: vote.into(), length: snapshot.length };
+        let streaming_error = |error| StreamingError::from(rpc_error(&error));
+
         let deadline = Instant::now() + SNAPSHOT_STEP;
-        self.find();
-        let mut exchange =
-            self.network.peers.open(&self.to, ConnectionClass::Bulk, &announce, deadline).await.map_err(failed)?;
+        self.refresh_address();
+        let mut exchange = self
+            .network
+            .peers
+            .open(&self.to, ConnectionClass::Bulk, &announcement, deadline)
+            .await
+            .map_err(streaming_error)?;
         self.network.send_file(&snapshot, &mut exchange).await?;
+
         exchange.set_deadline(Instant::now() + answer_wait);
-        let answer: super::wire::SnapshotAnswer = exchange.receive_message().await.map_err(failed)?;
+        let answer: super::wire::SnapshotAnswer = exchange.receive_message().await.map_err(streaming_error)?;
         Ok(SnapshotResponse::new(answer.vote.into()))
     }
 }
 
-/// Converts the error of a call. openraft waits before it retries an unreachable node, and retries after other errors
-/// at once.
+/// Converts a failed call to openraft's error type.
+///
+/// openraft backs off before it retries an unreachable node, but retries at once after a network error.
 fn rpc_error(error: &CallError) -> RPCError<TypeConfig> {
     match error {
         CallError::Unreachable(_) | CallError::Refused(_) => RPCError::Unreachable(Unreachable::new(error)),
@@ -189,7 +208,8 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         if self.heartbeat {
             return stream_append_sequential(self, requests, option);
         }
-        self.find();
+
+        self.refresh_address();
         Box::pin(stream::append(&self.network, &self.to, self.member, requests))
     }
 
@@ -201,8 +221,9 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         Ok(self.call(&AskVote::new(&request, self.member), VOTE_WAIT).await?.into())
     }
 
-    /// Asks the other node whether it would vote for this one. openraft's default implementation counts an unreachable
-    /// node as a vote.
+    /// Asks the other node whether it would vote for this one.
+    ///
+    /// This overrides openraft's default implementation, which counts an unreachable node as a vote.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,

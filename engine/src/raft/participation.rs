@@ -1,15 +1,15 @@
 //! Decides whether this process may take part in Raft with its log.
 //!
-//! Raft assumes that a member never forgets, and that it runs once. A data directory that was restored from a copy
-//! breaks both assumptions, and nothing in the directory shows it. Only the other nodes can:
+//! Raft assumes that a member never forgets, and that only one process runs it. A data directory that was restored from
+//! a copy breaks both assumptions. The directory itself looks normal, so only the other nodes can reveal this:
 //!
 //! - The leader names the last entry that the member has acknowledged. A log without it is an older copy.
-//! - Two processes with the same log meet through the addresses that other nodes report. One of them keeps the log.
-//! - The leader's log contradicts an entry that is committed here. Then an older copy has voted before anybody could
-//!   notice it, and this node may have the only copy of some entries.
+//! - Two processes with the same log find each other at the addresses that other nodes report. One keeps the log.
+//! - The leader's log contradicts an entry that is committed here. This means that an older copy voted before it was
+//!   detected, and this node may have the only copy of some entries.
 //!
-//! In the first two cases the node continues with a new log, which is a new member. In the third it changes nothing,
-//! and the leader stops the metadata.
+//! In the first two cases the node continues with a new log, as a new member. In the third case it leaves its files
+//! unchanged, and the leader marks the metadata as outdated until an operator recovers it.
 
 use super::codec::{LogIdForm, VoteForm};
 use super::wire::Introduction;
@@ -17,17 +17,20 @@ use dfs_core::wire::metadata::MemberFault;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
-/// Whether this process takes part in Raft. It votes, stands for election and accepts entries only while it is active.
+/// Whether this process takes part in Raft.
+///
+/// Only an active process votes, stands for election and accepts entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Participation {
     /// The process has started, and first asks the other nodes what they know about its log.
     Starting,
+    /// The process takes part normally.
     Active,
     /// A flush of the log does not return.
     DiskHangs,
     /// The log is an older copy, or another process uses it too. It is being replaced.
     Outdated,
-    /// The leader lacks entries that are committed here. This lasts until the process ends.
+    /// The leader lacks entries that are committed here. This lasts until the process exits.
     Conflicting,
 }
 
@@ -47,7 +50,7 @@ impl Participation {
     }
 }
 
-/// How far a log reaches, including writes that are not durable yet.
+/// A log's latest vote and last entries, including writes that are not durable yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LogExtent {
     pub vote: Option<VoteForm>,
@@ -57,27 +60,35 @@ pub(super) struct LogExtent {
 }
 
 impl LogExtent {
-    /// Returns true if this log lacks an entry that it has acknowledged to the leader of `term`. `applied` is the index
-    /// of the last applied entry, which is ahead of the log just after a snapshot was installed.
+    /// Returns true if this log lacks an entry that it acknowledged to the leader of `term`.
+    ///
+    /// `applied` is the index of the last applied entry. It is ahead of the log just after a snapshot is installed.
     pub(super) fn has_forgotten(&self, applied: Option<u64>, term: u64, acknowledged: LogIdForm) -> bool {
         match self.vote.map(|vote| vote.term) {
             // A later leader may have replaced the entry.
-            Some(own) if own > term => false,
-            Some(own) if own == term => {
+            Some(own_term) if own_term > term => false,
+            Some(own_term) if own_term == term => {
                 let is_logged = self.last.is_some_and(|last| last >= acknowledged && last.index >= acknowledged.index);
                 !is_logged && applied < Some(acknowledged.index)
             }
+            // The log has even forgotten this leader's term.
             _ => true,
         }
     }
 
-    /// Returns true if a leader whose log has `entries` cannot have the last entry that is committed here. Terms never
-    /// fall within a log. openraft does not check this: it trusts that all leaders have all committed entries.
+    /// Returns true if a leader whose log contains `entries` must lack an entry committed here.
+    ///
+    /// openraft does not check this: it trusts that every leader has all committed entries.
     pub(super) fn contradicts(&self, leader: VoteForm, mut entries: impl Iterator<Item = LogIdForm>) -> bool {
         let Some(committed) = self.committed else { return false };
         match self.vote {
-            Some(own) if own.term > leader.term => false,
-            Some(own) if own.term == leader.term && own.committed && own.node != leader.node => true,
+            // The leader is outdated, so Raft rejects it anyway.
+            Some(own_vote) if own_vote.term > leader.term => false,
+            // Two leaders were elected in the same term.
+            Some(own_vote) if own_vote.term == leader.term && own_vote.committed && own_vote.node != leader.node => {
+                true
+            }
+            // Terms never decrease within a log. Look for an entry that is out of order with the committed one.
             _ => entries.any(|entry| {
                 (entry.index <= committed.index && entry.term > committed.term)
                     || (entry.index >= committed.index && entry.term < committed.term)
@@ -86,14 +97,17 @@ impl LogExtent {
     }
 }
 
-/// Returns true if another process runs with the same log, and keeps it. The longer log wins, then the process that has
-/// finished its start. The addresses break a tie.
+/// Returns true if this process must abandon its log to another one that runs with a copy.
+///
+/// The process with the longer log wins, then the one that has finished starting, then the one with the lower address.
 pub(super) fn yields_to(own: &Introduction, other: &Introduction) -> bool {
     let rank = |process: &Introduction| {
         (process.log.last, process.participation != Participation::Starting, Reverse(process.address))
     };
-    let keeps_log = other.participation != Participation::Outdated;
-    own.member == other.member && own.address != other.address && keeps_log && rank(other) > rank(own)
+
+    let is_duplicate = own.member == other.member && own.address != other.address;
+    let other_uses_log = other.participation != Participation::Outdated;
+    is_duplicate && other_uses_log && rank(other) > rank(own)
 }
 
 #[cfg(test)]
@@ -126,6 +140,7 @@ mod tests {
     #[test]
     fn a_leader_without_a_committed_entry_contradicts_the_log() {
         let contradicts = |leader, entry| log().contradicts(leader, [entry].into_iter());
+
         assert!([id(2, 17), id(3, 18), id(4, 19)].into_iter().all(|entry| !contradicts(leader(4, 2), entry)));
         assert!([id(4, 12), id(4, 18), id(2, 18), id(2, 25)].into_iter().all(|entry| contradicts(leader(4, 2), entry)));
         assert!(contradicts(leader(3, 2), id(3, 18)), "the term has two leaders");
@@ -139,14 +154,17 @@ mod tests {
             participation,
             ..Introduction::without_log(NodeId(1), ([10, 0, 0, 1], port).into())
         };
-        let (active, starting) = (Participation::Active, Participation::Starting);
-        for (keeps, yields) in [
+        let active = Participation::Active;
+        let starting = Participation::Starting;
+
+        for (winner, loser) in [
             (process(2, 21, starting), process(1, 20, active)),
             (process(2, 20, active), process(1, 20, starting)),
             (process(1, 20, active), process(2, 20, active)),
         ] {
-            assert!(yields_to(&yields, &keeps) && !yields_to(&keeps, &yields));
+            assert!(yields_to(&loser, &winner) && !yields_to(&winner, &loser));
         }
+
         assert!(!yields_to(&process(1, 20, active), &process(1, 21, active)), "it has reached itself");
     }
 }

@@ -1,7 +1,7 @@
 //! Writes whose results are not known yet.
 //!
-//! A client repeats a request if it loses the connection. The retry waits for the entry that is already in the log, and
-//! writes no other one.
+//! A client retries a request if it loses the connection. The retry waits for the entry that is already in the log,
+//! instead of appending a second one.
 
 use super::local_member::refusal;
 use super::state_machine::StateMachine;
@@ -23,9 +23,9 @@ use tokio::time::Instant;
 /// An entry that waits to be appended to the log.
 pub(super) struct QueuedWrite {
     pub(super) entry: Entry,
-    /// It is recorded with the result, because the caller can stop waiting.
+    /// The change for the audit log. It travels with the write, because the caller may stop waiting.
     pub(super) audited: Option<AuditedChange>,
-    pub(super) end: WriteEnd,
+    pub(super) sender: ResultSender,
 }
 
 /// Receives the result of a write.
@@ -42,18 +42,23 @@ struct WriteTable {
     committed_at: Option<Instant>,
 }
 
-/// Sends the result of a write to all who wait for it. If this is dropped without a result, they get
-/// [`Refusal::Stopping`].
-pub(super) struct WriteEnd {
+/// Sends a write's result to all callers that wait for it.
+///
+/// If this is dropped without a result, they get [`Refusal::Stopping`].
+pub(super) struct ResultSender {
     request: Digest,
     result: watch::Sender<Option<Applied>>,
     writes: PendingWrites,
 }
 
 impl PendingWrites {
-    /// Returns the pending write of this request. If there is none, adds one, and also returns a [`WriteEnd`]: the
-    /// caller must then write the entry and report its result there. Fails if too many writes are pending.
-    pub(super) fn join(&self, request: Digest) -> Result<(PendingWrite, Option<WriteEnd>), Refusal> {
+    /// Returns the pending write for this request, and registers one if there is none.
+    ///
+    /// For a new write, also returns a [`ResultSender`]. The caller must then propose the entry and send its result.
+    ///
+    /// # Errors
+    /// [`Refusal::Overloaded`] if too many writes are pending.
+    pub(super) fn join(&self, request: Digest) -> Result<(PendingWrite, Option<ResultSender>), Refusal> {
         let table = &mut *self.0.lock();
         if let Some(write) = table.writes.get(&request) {
             return Ok((write.clone(), None));
@@ -61,9 +66,10 @@ impl PendingWrites {
         if table.writes.len() >= METADATA_REQUESTS_MAX {
             return Err(Refusal::Overloaded);
         }
+
         let (result, write) = watch::channel(None);
         table.writes.insert(request, write.clone());
-        Ok((write, Some(WriteEnd { request, result, writes: self.clone() })))
+        Ok((write, Some(ResultSender { request, result, writes: self.clone() })))
     }
 
     /// Returns true if a quorum has committed an entry of this leader within the last `time`.
@@ -72,22 +78,32 @@ impl PendingWrites {
     }
 }
 
-/// Appends entries to the log together, and ends their writes with the results.
+/// Appends the writes' entries to the log as one batch, and reports each write's result.
 pub(super) async fn propose(raft: openraft::Raft<TypeConfig, StateMachine>, writes: Vec<QueuedWrite>) {
-    let (entries, ends): (Vec<Entry>, Vec<_>) = writes.into_iter().map(|it| (it.entry, (it.end, it.audited))).unzip();
+    let (entries, waiters): (Vec<Entry>, Vec<_>) =
+        writes.into_iter().map(|write| (write.entry, (write.sender, write.audited))).unzip();
     let Ok(mut results) = raft.client_write_many(entries).await else { return };
-    for (end, audited) in ends {
-        let Some(Ok(written)) = results.next().await else { return };
-        if written.is_ok() {
-            end.writes.0.lock().committed_at = Some(Instant::now());
+
+    for (sender, audited_change) in waiters {
+        let Some(Ok(outcome)) = results.next().await else { return };
+        let result = match outcome {
+            Ok(commit) => {
+                sender.writes.0.lock().committed_at = Some(Instant::now());
+                commit.response
+            }
+            Err(error) => Err(refusal(&RaftError::APIError(error))),
+        };
+
+        if result.is_ok()
+            && let Some(change) = audited_change
+        {
+            change.record();
         }
-        let result = written.map_or_else(|error| Err(refusal(&RaftError::APIError(error))), |written| written.response);
-        audited.filter(|_| result.is_ok()).into_iter().for_each(AuditedChange::record);
-        end.result.send_replace(Some(result));
+        sender.result.send_replace(Some(result));
     }
 }
 
-impl Drop for WriteEnd {
+impl Drop for ResultSender {
     fn drop(&mut self) {
         self.writes.0.lock().writes.remove(&self.request);
     }

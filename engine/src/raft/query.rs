@@ -1,4 +1,6 @@
-//! Queries of the state whose types are erased, so that the code that runs them is compiled once, and not for each query.
+//! Type-erased queries of the metadata state.
+//!
+//! Erasing the types lets the code that runs queries be compiled once, instead of once per query.
 
 use super::StateView;
 use dfs_core::meta::{MetadataError, StateReader};
@@ -6,23 +8,26 @@ use dfs_core::refusal::Refusal;
 use futures_util::future::BoxFuture;
 use std::any::Any;
 
-/// The result of a query.
-pub(super) type Found = Box<dyn Any + Send>;
+/// The type-erased result of a query.
+pub(super) type QueryOutput = Box<dyn Any + Send>;
 /// A query that runs once, on another thread.
-pub(super) type Query = Box<dyn FnOnce(&StateView) -> Result<Found, MetadataError> + Send>;
+pub(super) type Query = Box<dyn FnOnce(&StateView) -> Result<QueryOutput, MetadataError> + Send>;
 /// A query that runs again if it needs a record that is not in memory.
-pub(super) type Lookup = Box<dyn Fn(&dyn StateReader) -> Result<Found, MetadataError> + Send>;
+pub(super) type Lookup = Box<dyn Fn(&dyn StateReader) -> Result<QueryOutput, MetadataError> + Send>;
 /// A running query.
-pub(super) type Reading<'a> = BoxFuture<'a, Result<Found, Refusal>>;
+pub(super) type Reading<'a> = BoxFuture<'a, Result<QueryOutput, Refusal>>;
 
-pub(super) fn erase<T: Send + 'static>(result: Result<T, impl Into<MetadataError>>) -> Result<Found, MetadataError> {
+/// Boxes a query's result to erase its type.
+pub(super) fn erase<T: Send + 'static>(
+    result: Result<T, impl Into<MetadataError>>,
+) -> Result<QueryOutput, MetadataError> {
     match result {
-        Ok(found) => Ok(Box::new(found)),
+        Ok(value) => Ok(Box::new(value)),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Undoes [`erase`].
-pub(super) fn restore<T: 'static>(result: Result<Found, Refusal>) -> Result<T, Refusal> {
+pub(super) fn restore<T: 'static>(result: Result<QueryOutput, Refusal>) -> Result<T, Refusal> {
     Ok(*result?.downcast().expect("a query returns its own type"))
 }

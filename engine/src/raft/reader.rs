@@ -1,8 +1,9 @@
 //! Linearizable reads of the replicated state (section 6.4 of Ongaro's dissertation).
 //!
-//! A leader applies each entry before it acknowledges it. Once it has applied an entry of its own term, its state also has all
-//! that earlier leaders have acknowledged. From then on, a read only has to know that there was no newer leader when it arrived.
-//! So the state is read while a majority confirms this. Reads that wait at the same time share one confirmation.
+//! A leader applies each entry before it acknowledges it. Once it has applied an entry of its own term, its state also
+//! includes every write that earlier leaders acknowledged. From then on, a read only needs proof that there was no newer
+//! leader when it arrived. The leader reads the state while a majority confirms this. Concurrent reads share one
+//! confirmation.
 //!
 //! The leader asks just enough members for their term. If they do not confirm it at once, and for the first read of a term,
 //! openraft sends heartbeats to all members (read index). No step depends on clocks.
@@ -32,26 +33,26 @@ use tokio::time::{Instant, timeout};
 
 /// Maximum time that a read waits for a quorum, and for the state to include the latest entries.
 const READ_WAIT: Duration = Duration::from_secs(1);
-/// All members are asked if those that were asked first take this much longer than twice their usual time.
-const FEW_WAIT: Duration = Duration::from_millis(2);
-/// Limit of the usual time, so that one pause does not delay the next round much.
-const USUAL_MAX: Duration = Duration::from_millis(100);
+/// The fast path gets this time plus twice its last latency. After that, all members are asked.
+const FAST_PATH_GRACE: Duration = Duration::from_millis(2);
+/// Limit for the remembered latency, so that one pause does not delay the next fallback much.
+const LATENCY_MAX: Duration = Duration::from_millis(100);
 
 /// Receives the term in which this node was confirmed as the leader.
 type WaitingRead = oneshot::Sender<Result<u64, Refusal>>;
 
-/// What earlier confirmations of the leadership have shown.
+/// The state that one confirmation of the leadership leaves for the next.
 #[derive(Default)]
 struct Confirmations {
-    /// The last term in which this node has led and has applied an entry of that term, or 0.
+    /// The last term in which this node, as leader, applied an entry of its own. 0 if there is none.
     term: AtomicU64,
-    /// Selects the members that are asked first. It grows whenever they were too slow.
-    turn: AtomicUsize,
-    /// How long the members that were asked first took last time, up to [`USUAL_MAX`]. Zero if they did not confirm.
-    usual: Mutex<Duration>,
+    /// Selects the members that the fast path asks. It advances whenever they are too slow.
+    rotation: AtomicUsize,
+    /// How long the fast path took last time, up to [`LATENCY_MAX`]. Zero if it failed.
+    latency: Mutex<Duration>,
 }
 
-/// The reads of this metadata node while it leads.
+/// Serves linearizable reads while this metadata node is the leader.
 pub(super) struct ConfirmedReader {
     local: Arc<LocalMember>,
     reads: Batcher<WaitingRead>,
@@ -70,70 +71,93 @@ impl ConfirmedReader {
         }
     }
 
-    /// Returns the term in which a quorum has confirmed this leader after this call.
+    /// Waits until a quorum confirms this leader, and returns the confirmed term.
     async fn confirmed_term(self: &Arc<Self>) -> Result<u64, Refusal> {
         self.local.check_leads(&self.local.states.borrow())?;
-        let (reader, (read, confirmed)) = (self.clone(), oneshot::channel());
-        // A confirmation that has already begun may have missed a newer leader.
+
+        let reader = self.clone();
+        let (read, confirmation) = oneshot::channel();
+        // Join the next confirmation. One that is already running could miss a leader elected just before this call.
         self.reads.add(read, async move |reads| {
             let result = reader.confirm_leadership().await;
-            reads.into_iter().for_each(|read| drop(read.send(result.clone())));
+            for read in reads {
+                let _ = read.send(result.clone());
+            }
         });
-        confirmed.await.unwrap_or(Err(Refusal::Stopping))
+
+        confirmation.await.unwrap_or(Err(Refusal::Stopping))
     }
 
-    /// Returns the current term if this node has applied an entry of it as the leader.
+    /// Returns the current term if this node, as its leader, has applied an entry of that term.
     fn settled_term(&self) -> Option<u64> {
         let term = self.confirmations.term.load(Ordering::Acquire);
-        (term == self.local.states.borrow().term).then_some(term)
+        if term == self.local.states.borrow().term { Some(term) } else { None }
     }
 
+    /// Confirms with a majority that this node still leads, and returns its term.
     async fn confirm_leadership(&self) -> Result<u64, Refusal> {
         let Some(term) = self.settled_term() else { return Box::pin(self.ask_all()).await };
-        let (begun, usual) = (Instant::now(), &self.confirmations.usual);
-        let wait = FEW_WAIT + std::mem::take(&mut *usual.lock()) * 2;
-        let mut few = pin!(self.ask_few(term));
-        let early = timeout(wait, &mut few).await;
-        if early != Ok(true) {
+
+        // Try the fast path first, which asks only as many members as a majority needs.
+        let started_at = Instant::now();
+        let latency = &self.confirmations.latency;
+        let wait = FAST_PATH_GRACE + std::mem::take(&mut *latency.lock()) * 2;
+        let mut fast_path = pin!(self.ask_few(term));
+        let fast_result = timeout(wait, &mut fast_path).await;
+
+        // Fall back to asking all members. If the fast path is merely slow, it may still finish first.
+        if fast_result != Ok(true) {
             tokio::select! {
                 biased;
-                true = few, if early.is_err() => {}
+                true = fast_path, if fast_result.is_err() => {}
                 result = Box::pin(self.ask_all()) => {
-                    self.confirmations.turn.fetch_add(1, Ordering::Relaxed);
+                    self.confirmations.rotation.fetch_add(1, Ordering::Relaxed);
                     return result;
                 }
             }
         }
-        *usual.lock() = begun.elapsed().min(USUAL_MAX);
+
+        *latency.lock() = started_at.elapsed().min(LATENCY_MAX);
         Ok(term)
     }
 
-    /// Returns true if this node and some other members, which are a majority together, have not voted after `term`. Other
-    /// votes in `term` do not matter, because a term has only one leader.
+    /// Returns true if a bare majority, including this node, has not voted after `term`.
+    ///
+    /// Votes for other candidates in `term` do not matter, because a term has only one leader.
     pub(super) async fn ask_few(&self, term: u64) -> bool {
-        let members = || self.local.raft().metrics().borrow_watched().membership_config.clone();
-        let asked = members();
-        // While the members change, there are two sets of voters.
-        let [voters] = &asked.membership().get_joint_config()[..] else { return false };
+        let current_membership = || self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let membership = current_membership();
+        // Leave a membership change, which has two sets of voters, to openraft.
+        let [voters] = &membership.membership().get_joint_config()[..] else { return false };
         if !voters.contains(&self.local.member()) {
             return false;
         }
-        let agrees = async |&to: &MemberId| {
-            let address = self.local.network.addresses.get(to).or(asked.get_node(&to).map(|member| member.address));
+
+        let confirms = async |&to: &MemberId| {
+            let address =
+                self.local.network.addresses.get(to).or(membership.get_node(&to).map(|member| member.address));
             let Some(address) = address else { return false };
             let node = Destination { address, role: Role::Metadata, node: Some(to.node) };
-            let (request, deadline) = (ShowTerm { to }, Instant::now() + READ_WAIT);
-            let theirs = self.local.network.peers.call(&node, ConnectionClass::Control, &request, deadline).await;
-            theirs.is_ok_and(|theirs| theirs <= term)
+
+            let request = ShowTerm { to };
+            let deadline = Instant::now() + READ_WAIT;
+            let their_term = self.local.network.peers.call(&node, ConnectionClass::Control, &request, deadline).await;
+            their_term.is_ok_and(|their_term| their_term <= term)
         };
+
+        // Ask half of the voters. Together with this node, they are a majority.
         let mut others: Vec<MemberId> = voters.iter().copied().filter(|voter| *voter != self.local.member()).collect();
-        let first = self.confirmations.turn.load(Ordering::Relaxed).checked_rem(others.len());
+        let first = self.confirmations.rotation.load(Ordering::Relaxed).checked_rem(others.len());
         others.rotate_left(first.unwrap_or(0));
-        let answers = join_all(others[..voters.len() / 2].iter().map(agrees)).await;
-        !answers.contains(&false) && self.local.own().log.term() == Some(term) && members() == asked
+        let answers = join_all(others[..voters.len() / 2].iter().map(confirms)).await;
+
+        // The answers count only if this node's term and the membership did not change meanwhile.
+        !answers.contains(&false) && self.local.own().log.term() == Some(term) && current_membership() == membership
     }
 
-    /// Lets openraft confirm the leadership, and waits until all committed entries are applied. Returns the term.
+    /// Confirms the leadership with openraft's read index, and returns the term.
+    ///
+    /// Also waits until all committed entries are applied.
     async fn ask_all(&self) -> Result<u64, Refusal> {
         let policy = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_WAIT);
         match timeout(READ_WAIT, self.local.raft().ensure_linearizable(policy)).await {
@@ -149,21 +173,21 @@ impl ConfirmedReader {
         }
     }
 
-    /// Waits until the state includes every write that was acknowledged before this call. A quorum confirms
-    /// that this metadata node is still the leader.
+    /// Implements [`RaftHandle::read_index`](super::RaftHandle::read_index).
     pub(super) async fn read_index(self: &Arc<Self>) -> Result<(), Refusal> {
         self.confirmed_term().await.map(drop)
     }
 
-    /// Waits until a new leader has applied the entries of all earlier ones. Returns at once on other nodes, and afterwards.
+    /// Implements [`RaftHandle::settle`](super::RaftHandle::settle).
     pub(super) async fn settle(self: &Arc<Self>) -> Result<(), Refusal> {
-        if self.local.is_leader() && self.settled_term().is_none() { Box::pin(self.read_index()).await } else { Ok(()) }
+        let is_new_leader = self.local.is_leader() && self.settled_term().is_none();
+        if is_new_leader { Box::pin(self.read_index()).await } else { Ok(()) }
     }
 
-    /// Reads the replicated state linearizably: the state includes every write that was acknowledged before this call. At most
-    /// [`METADATA_SCANS_MAX`] such reads run at once.
+    /// Runs a query linearizably. At most [`METADATA_SCANS_MAX`] queries run at once.
     pub(super) fn read(self: &Arc<Self>, query: Query) -> Reading<'_> {
         Box::pin(self.confirm(async {
+            // Move the permit into the query, which keeps running on its thread if the caller stops waiting.
             let permit = self.scans.clone().acquire_owned().await;
             let read = move |view: &StateView| {
                 let _permit = permit;
@@ -173,20 +197,25 @@ impl ConfirmedReader {
         }))
     }
 
-    /// Like [`ConfirmedReader::read`], for a few records. If they are all in memory, no other thread is needed.
+    /// Like [`ConfirmedReader::read`], for a few records. Runs inline if they are all cached.
     pub(super) fn look_up(self: &Arc<Self>, lookup: Lookup) -> Reading<'_> {
         Box::pin(self.confirm(self.local.look_up(lookup)))
     }
 
-    /// Runs `reading` while a majority confirms this leader. `reading` must take its view only when it is polled.
-    async fn confirm<T>(self: &Arc<Self>, reading: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
+    /// Runs `read` while a majority confirms this leader.
+    ///
+    /// `read` must not take its view of the state before it is polled.
+    async fn confirm<T>(self: &Arc<Self>, read: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
         let Some(term) = self.settled_term() else {
+            // A new leader's state may lack acknowledged writes, so confirm first and read afterwards.
             self.confirmed_term().await?;
-            return reading.await;
+            return read.await;
         };
-        // A refusal of `reading` depends on the state too, so it also waits for the confirmation.
-        let (confirmed, result) = tokio::try_join!(biased; self.confirmed_term(), reading.map(Ok))?;
-        // Another leader may have acknowledged writes between two terms of this one.
-        if confirmed == term { result } else { Err(Refusal::Unavailable) }
+
+        // Wait for the confirmation even if the read fails, because a refusal can also come from a stale state.
+        let (confirmed_term, result) = tokio::try_join!(biased; self.confirmed_term(), read.map(Ok))?;
+
+        // Discard the result if the term changed: another leader may have acknowledged writes in between.
+        if confirmed_term == term { result } else { Err(Refusal::Unavailable) }
     }
 }

@@ -8,7 +8,7 @@
 use super::backup::{self, Backup};
 use super::codec::LogIdForm;
 use super::inspect::LogPlace;
-use super::log_store::{LogOpenError, LogStore, ReadLog};
+use super::log_store::{LogStore, ReadLog, SalvagedLog};
 use super::state_machine::{self, StateMachine};
 use super::types::{LogId, Member, MemberId, Membership, StoredMembership, Vote, log_id};
 use super::wire::Introduction;
@@ -35,22 +35,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Exists while a recovery is in progress, and after one was interrupted.
+/// A file that exists while a recovery is in progress, and after one was interrupted.
 const MARKER: &str = "raft/recovering";
-/// The number of terms and log entries that a recovery skips. Other metadata nodes may have, or may still write, the next
-/// ones, which must not be mistaken for those of the recovered cluster.
+/// The number of terms that a recovery skips.
+///
+/// The old members may have used the next terms, or may still do so. Their entries must not be mistaken for the
+/// recovered cluster's.
 const SKIPPED_TERMS: u64 = 1 << 20;
+/// The number of log indexes that a recovery skips, for the same reason as [`SKIPPED_TERMS`].
 const SKIPPED_ENTRIES: u64 = 1 << 30;
-/// How many storage nodes are asked for their history at once, and how long each may take.
+/// How many storage nodes are asked for their history at once.
 const ASKED_AT_ONCE: usize = 512;
+/// Maximum time for a storage node to report its history.
 const ASK_WITHIN: Duration = Duration::from_secs(3);
-/// The marker's content if the recovery continues with the node's own metadata, and if it restores a backup.
+/// The marker's content if the recovery continues with the node's own metadata.
 const OWN: u8 = b'O';
+/// The marker's content if the recovery restores a backup.
 const RESTORE: u8 = b'R';
 
 /// Arguments of [`RecoverRaft::run`]. No Raft engine may use the data directory.
 pub struct RecoverRaft<'w> {
-    /// The environment of the node: its clock and its source of randomness, and the scope that owns all tasks.
+    /// The node's clock, its source of randomness, and the scope that owns its tasks.
     pub world: &'w World,
     /// The id of this metadata node.
     pub node: NodeId,
@@ -58,7 +63,7 @@ pub struct RecoverRaft<'w> {
     pub address: SocketAddr,
     /// Further addresses at which other metadata nodes may be found.
     pub seeds: Vec<HostAddress>,
-    /// Connections to the other metadata nodes. A recovery is refused while one of them runs with its metadata.
+    /// Connections to other nodes, used to check that no other member still runs with its metadata.
     pub peers: Peers,
     /// The data directory of this node.
     pub disk: Arc<dyn Disk>,
@@ -68,9 +73,9 @@ pub struct RecoverRaft<'w> {
     pub source: RecoverySource,
     /// The other metadata nodes that are known to have lost their disks for good.
     pub lost: BTreeSet<NodeId>,
-    /// The cluster that a backup must be of, if the machine knows its own.
+    /// The cluster that this machine belongs to, if known. A backup of another one is refused.
     pub cluster: Option<ClusterId>,
-    /// The administrator that the recovered cluster serves at once.
+    /// An administrator who is admitted to the recovered cluster at once.
     pub admin: Option<RecoveryAdmin>,
     /// The format levels of this build.
     pub levels: LevelRange,
@@ -83,18 +88,18 @@ pub enum RecoverySource {
     Own,
     /// A backup file. The data directory must contain no metadata.
     Backup(Arc<dyn DiskFile>),
-    /// Nothing: only report what a recovery with [`RecoverySource::Own`] would continue with.
+    /// Change nothing, and only report what [`RecoverySource::Own`] would recover.
     DryRun,
 }
 
-/// The metadata after a recovery, or what it would contain.
+/// A summary of the recovered metadata, or of the metadata that a dry run found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredState {
     /// The id of the cluster.
     pub cluster: ClusterId,
     /// The term and the index of the last log entry that was recovered. Later changes are lost.
     pub last: LogPlace,
-    /// Number of files. A dry run does not know the latest changes.
+    /// Number of files. A dry run does not count changes that are only in the log.
     pub files: u64,
     /// Number of uploads that were in progress. They have to start again.
     pub uploads: u64,
@@ -102,12 +107,15 @@ pub struct RecoveredState {
     pub others: Vec<NodeAddress>,
     /// True if the node's Raft log was damaged, so that its latest changes may be missing.
     pub log_damaged: bool,
-    /// Number of storage nodes that did not report their history. They refuse the recovered metadata if they know a recovery
-    /// on a machine whose clock was ahead.
+    /// Number of storage nodes that did not report their history.
+    ///
+    /// Such a node refuses the recovered metadata if it saw an earlier recovery on a machine whose clock was ahead.
     pub silent_storage: usize,
-    /// True if clients wait for the revocation lists of the storage nodes, and unknown keys for admission. That needs format level 2.
+    /// True if the recovered cluster guards against revoked keys, which needs format level 2.
+    ///
+    /// Clients then wait until the storage nodes have sent their revocation lists, and unknown keys must be admitted.
     pub guards_keys: bool,
-    /// The certificate in DER with which the cluster has signed last; absent if it does not sign.
+    /// The cluster's latest issuer certificate in DER, or `None` if it does not sign certificates.
     pub issuer: Option<Vec<u8>>,
     /// The names of the hosts that have joined.
     pub hosts: Vec<String>,
@@ -137,10 +145,10 @@ pub enum RecoveryError {
     /// The backup is incomplete or damaged.
     #[error("the backup is damaged or incomplete")]
     Backup,
-    /// The backup is not of [`RecoverRaft::cluster`].
+    /// The backup belongs to a different cluster than [`RecoverRaft::cluster`].
     #[error("this is a backup of another cluster")]
     OtherCluster,
-    /// Another build has written the backup, in a format that this one does not know.
+    /// Another build wrote the backup, in a format that this build does not know.
     #[error("cannot restore the backup: {0}")]
     BackupFormat(io::Error),
     /// The data directory belongs to another node, or cannot be used.
@@ -153,44 +161,42 @@ pub enum RecoveryError {
 
 /// Returns true if a recovery was interrupted.
 pub(super) fn is_interrupted(disk: &dyn Disk) -> io::Result<bool> {
-    Ok(interrupted(disk)?.is_some())
+    Ok(read_marker(disk)?.is_some())
 }
 
-/// Returns what the marker file of an interrupted recovery contains: [`OWN`] or [`RESTORE`].
-fn interrupted(disk: &dyn Disk) -> io::Result<Option<u8>> {
+/// Reads the marker file: [`OWN`], [`RESTORE`], or `None` if no recovery was interrupted.
+fn read_marker(disk: &dyn Disk) -> io::Result<Option<u8>> {
     let file = match disk.open(MARKER, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
+
     let mut kind = [OWN];
     file.read_at(0, &mut kind)?;
     Ok(Some(kind[0]))
 }
 
 impl RecoverRaft<'_> {
-    /// Recovers the metadata. Then start the node as usual.
+    /// Recovers the metadata. The node can then be started as usual.
     ///
     /// # Errors
-    /// [`RecoveryError`]. Nothing was changed, unless the disk failed. Then repeat the recovery.
+    /// [`RecoveryError`]. After a disk failure, repeat the recovery. Other errors leave the data directory unchanged.
     pub async fn run(self) -> Result<RecoveredState, RecoveryError> {
         let source = self.source.clone();
-        let (disk, stores) = (self.disk.clone(), self.stores.clone());
-        let restores = matches!(source, RecoverySource::Backup(_));
-        self.blocking(move || match interrupted(&*disk)? {
-            Some(RESTORE) if restores => remove_metadata(&*disk, &*stores).map_err(RecoveryError::from),
-            Some(RESTORE) => Err(RecoveryError::RestoreInterrupted),
-            _ => Ok(()),
-        })
-        .await?;
-        if !restores && !self.has_files().await? {
+        let is_restore = matches!(source, RecoverySource::Backup(_));
+        self.undo_interrupted_restore(is_restore).await?;
+        if !is_restore && !self.has_files().await? {
             return Err(RecoveryError::Nothing);
         }
+
         let machine =
             StateMachine::open(&self.world.scope, self.disk.clone(), self.stores.clone(), self.levels).await?;
         let members = machine.position().await?.membership;
-        let (log, problem) = self.log().await?;
+        let SalvagedLog { log, problem } = self.salvage_log().await?;
         let log_damaged = problem.is_some();
-        let logged = log.as_ref().and_then(|log| log.head.last);
+        let last_logged = log.as_ref().and_then(|log| log.head.last);
+
+        // Check the source, create the marker file, and then load the metadata into the state.
         match &source {
             RecoverySource::DryRun => {}
             RecoverySource::Own => {
@@ -200,41 +206,49 @@ impl RecoverRaft<'_> {
                 self.replay(&machine, log).await?;
             }
             RecoverySource::Backup(file) => {
-                if machine.applied().is_some() || logged.is_some() {
+                if machine.applied().is_some() || last_logged.is_some() {
                     return Err(RecoveryError::NotEmpty);
                 }
-                let (checked, levels) = (file.clone(), self.levels);
-                let content = self.blocking(move || backup::verify(checked, levels).map_err(invalid_backup)).await?;
+                let file_to_verify = file.clone();
+                let levels = self.levels;
+                let content =
+                    self.blocking(move || backup::verify(file_to_verify, levels).map_err(invalid_backup)).await?;
                 self.check_others(&content.members).await?;
                 self.mark(RESTORE).await?;
                 self.restore(&machine, file.clone()).await?;
             }
         }
+
+        // Read the values for the summary.
         let view = machine.view();
         let position = machine.position().await?;
         let (Some(last), Some((cluster, _))) = (position.last, meta::cluster(&view).map_err(io::Error::other)?) else {
             return Err(RecoveryError::Nothing);
         };
         let counters = meta::counters(&view).map_err(io::Error::other)?;
-        let storage = meta::all_nodes(&view).map_err(io::Error::other)?;
+        let storage_nodes = meta::all_nodes(&view).map_err(io::Error::other)?;
         let guards_keys = meta::format_level(&view).map_err(io::Error::other)?.has(Behaviour::KeyAdmission);
         let issuer = meta::issuer_certificate(&view).map_err(io::Error::other)?;
         let hosts = meta::host_names(&view).map_err(io::Error::other)?;
         drop(view);
-        if restores && self.cluster.is_some_and(|own| own != cluster.id) {
+
+        // Undo the restore if the backup turns out to belong to another cluster.
+        if is_restore && self.cluster.is_some_and(|own| own != cluster.id) {
             drop(machine.close());
-            let (disk, stores) = (self.disk.clone(), self.stores.clone());
+            let disk = self.disk.clone();
+            let stores = self.stores.clone();
             self.blocking(move || Ok(remove_metadata(&*disk, &*stores)?)).await?;
             self.unmark().await?;
             return Err(RecoveryError::OtherCluster);
         }
+
         let others = position.membership.nodes().filter(|(id, _)| id.node != self.node);
         let others: BTreeMap<NodeId, Member> = others.map(|(id, member)| (id.node, *member)).collect();
         let addresses = others.iter().map(|(node, member)| NodeAddress { node: *node, address: member.address });
-        let mut recovered = RecoveredState {
+        let mut summary = RecoveredState {
             cluster: cluster.id,
-            // A dry run does not apply the log.
-            last: logged.max(Some(LogIdForm::from(last))).unwrap_or(last.into()).into(),
+            // Consider the log's end too, because a dry run does not apply the log.
+            last: last_logged.max(Some(LogIdForm::from(last))).unwrap_or(last.into()).into(),
             files: counters.files,
             uploads: counters.open_uploads,
             others: addresses.collect(),
@@ -244,15 +258,33 @@ impl RecoverRaft<'_> {
             issuer,
             hosts,
         };
+
+        // Begin a new history that is later than any that the storage nodes have seen.
         if !matches!(source, RecoverySource::DryRun) {
-            let storage: Vec<NodeRecord> = storage.into_iter().filter(|node| node.mode != NodeMode::Removed).collect();
-            let seen = self.histories_of(&storage, cluster.id).await;
-            recovered.silent_storage = storage.len() - seen.len();
-            let history = cluster.history.next(seen, self.world.wall_clock.now(), self.world.entropy.number());
+            let storage_nodes: Vec<NodeRecord> =
+                storage_nodes.into_iter().filter(|node| node.mode != NodeMode::Removed).collect();
+            let histories = self.histories_of(&storage_nodes, cluster.id).await;
+            summary.silent_storage = storage_nodes.len() - histories.len();
+
+            let history = cluster.history.next(histories, self.world.wall_clock.now(), self.world.entropy.number());
             self.begin_history(&machine, history, last, others).await?;
         }
+
         drop(machine.close());
-        Ok(recovered)
+        Ok(summary)
+    }
+
+    /// Removes the remains of an interrupted restore. Only another restore may follow one.
+    async fn undo_interrupted_restore(&self, is_restore: bool) -> Result<(), RecoveryError> {
+        let disk = self.disk.clone();
+        let stores = self.stores.clone();
+
+        self.blocking(move || match read_marker(&*disk)? {
+            Some(RESTORE) if is_restore => remove_metadata(&*disk, &*stores).map_err(RecoveryError::from),
+            Some(RESTORE) => Err(RecoveryError::RestoreInterrupted),
+            _ => Ok(()),
+        })
+        .await
     }
 
     /// Returns true if the data directory has Raft files. A disk that is not mounted has none.
@@ -265,13 +297,13 @@ impl RecoverRaft<'_> {
         .await
     }
 
-    /// Reads the log up to the first damage. Also returns what is wrong with the log, if anything.
-    async fn log(&self) -> Result<(Option<ReadLog>, Option<LogOpenError>), RecoveryError> {
+    /// Reads the log up to the first damage.
+    async fn salvage_log(&self) -> Result<SalvagedLog, RecoveryError> {
         let disk = self.disk.clone();
         self.blocking(move || Ok(ReadLog::salvage(&*disk).map_err(RaftOpenError::from)?)).await
     }
 
-    /// Checks that the log belongs to this node and continues the state.
+    /// Checks that the log belongs to this node, and that no entry is missing after the state.
     fn check_log(&self, machine: &StateMachine, log: Option<&ReadLog>) -> Result<(), RecoveryError> {
         let Some(head) = log.map(|log| log.head) else { return Ok(()) };
         if head.node != self.node {
@@ -280,15 +312,18 @@ impl RecoverRaft<'_> {
         if head.purged.map(|purged| purged.index) > machine.applied() {
             return Err(RecoveryError::Incomplete);
         }
+
         Ok(())
     }
 
     /// Brings the state up to date with the log.
     async fn replay(&self, machine: &StateMachine, log: Option<ReadLog>) -> Result<(), RecoveryError> {
         let Some(log) = log.map(Arc::new) else { return Ok(()) };
+
         loop {
-            let (read, first) = (log.clone(), machine.applied().map_or(0, |applied| applied + 1));
-            let entries = self.blocking(move || Ok(read.page(first, RAFT_APPEND_BYTES_MAX)?)).await?;
+            let reader = log.clone();
+            let first = machine.applied().map_or(0, |applied| applied + 1);
+            let entries = self.blocking(move || Ok(reader.page(first, RAFT_APPEND_BYTES_MAX)?)).await?;
             if entries.is_empty() {
                 return Ok(());
             }
@@ -296,22 +331,27 @@ impl RecoverRaft<'_> {
         }
     }
 
-    /// Fails if another of these metadata nodes may still have its metadata. It would end when it meets this node.
+    /// Checks that every other member has lost its metadata, or is declared lost.
+    ///
+    /// A member that still has its metadata would exit when it meets the recovered node.
     async fn check_others(&self, members: &StoredMembership) -> Result<(), RecoveryError> {
-        let known = members.nodes().filter(|(id, _)| id.node != self.node);
+        let other_members = members.nodes().filter(|(id, _)| id.node != self.node);
         let (nodes, addresses): (BTreeSet<NodeId>, BTreeSet<SocketAddr>) =
-            known.map(|(id, member)| (id.node, member.address)).unzip();
-        let configured = self.peers.resolve(&self.seeds).await;
-        let addresses = addresses.into_iter().chain(configured).filter(|other| *other != self.address);
+            other_members.map(|(id, member)| (id.node, member.address)).unzip();
+        let seeds = self.peers.resolve(&self.seeds).await;
+        let addresses = addresses.into_iter().chain(seeds).filter(|other| *other != self.address);
+
         let own = Introduction::without_log(self.node, self.address);
-        let mut running = introductions::find_running(&self.peers, &own, addresses.collect()).await;
-        running.remove(&self.node);
-        if let Some(other) = running.values().find(|other| other.cluster.is_some()) {
+        let mut running_nodes = introductions::find_running(&self.peers, &own, addresses.collect()).await;
+        running_nodes.remove(&self.node);
+        if let Some(other) = running_nodes.values().find(|other| other.cluster.is_some()) {
             return Err(RecoveryError::OtherRuns(other.member.node));
         }
-        let silent = nodes.into_iter().filter(|node| !running.contains_key(node) && !self.lost.contains(node));
-        let silent: Vec<NodeId> = silent.collect();
-        if silent.is_empty() { Ok(()) } else { Err(RecoveryError::Silent(silent)) }
+
+        let silent_nodes =
+            nodes.into_iter().filter(|node| !running_nodes.contains_key(node) && !self.lost.contains(node));
+        let silent_nodes: Vec<NodeId> = silent_nodes.collect();
+        if silent_nodes.is_empty() { Ok(()) } else { Err(RecoveryError::Silent(silent_nodes)) }
     }
 
     /// Returns the history of each of these storage nodes that responds.
@@ -321,11 +361,12 @@ impl RecoverRaft<'_> {
             let deadline = Instant::now() + ASK_WITHIN;
             let ask = async |node: &NodeRecord| {
                 let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
-                let described = self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await;
-                described.ok()?.cluster.filter(|known| known.id == cluster).map(|known| known.history)
+                let description = self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await;
+                description.ok()?.cluster.filter(|identity| identity.id == cluster).map(|identity| identity.history)
             };
             histories.extend(join_all(nodes.iter().map(ask)).await.into_iter().flatten());
         }
+
         histories
     }
 
@@ -335,10 +376,11 @@ impl RecoverRaft<'_> {
         if let Some(snapshot) = backup.snapshot() {
             machine.restore(snapshot).await?;
         }
+
         let mut offset = backup.first_entries();
         loop {
-            let read = backup.clone();
-            let Some((entries, next)) = self.blocking(move || Ok(read.entries_at(offset)?)).await? else {
+            let reader = backup.clone();
+            let Some((entries, next)) = self.blocking(move || Ok(reader.entries_at(offset)?)).await? else {
                 return Ok(());
             };
             machine.catch_up(entries).await?;
@@ -346,7 +388,7 @@ impl RecoverRaft<'_> {
         }
     }
 
-    /// Makes this node the only member with a vote, and continues with a new log after the entry `last`.
+    /// Makes this node the only voter, and starts a new log after the entry `last`.
     async fn begin_history(
         &self,
         machine: &StateMachine,
@@ -354,18 +396,20 @@ impl RecoverRaft<'_> {
         last: LogId,
         others: BTreeMap<NodeId, Member>,
     ) -> Result<(), RecoveryError> {
-        let number = self.world.entropy.number();
-        let me = MemberId { node: self.node, log: number };
-        // No log has the number 0. The leader asks these nodes for their new logs.
+        let log_number = self.world.entropy.number();
+        let own_id = MemberId { node: self.node, log: log_number };
+        // List the other nodes with the placeholder log 0. The leader later asks them for their real logs.
         let members = others.into_iter().map(|(node, member)| (MemberId { node, log: 0 }, member));
-        let members = members.chain([(me, Member { address: self.address })]).collect::<BTreeMap<_, _>>();
-        let members = Membership::new(vec![BTreeSet::from([me])], members).map_err(io::Error::other)?;
+        let members = members.chain([(own_id, Member { address: self.address })]).collect::<BTreeMap<_, _>>();
+        let members = Membership::new(vec![BTreeSet::from([own_id])], members).map_err(io::Error::other)?;
+
         let term = (last.leader_id.term + SKIPPED_TERMS).max(history.number());
         let entry = log_id(term, last.index + SKIPPED_ENTRIES);
         let secret = TokenSecret(self.world.entropy.bytes());
         machine.begin_history(history, secret, self.world.wall_clock.now(), self.admin.clone(), entry, members).await?;
-        let log = LogStore::replace(&self.world.scope, self.node, self.disk.clone(), number, Some(entry)).await;
-        log.map_err(RaftOpenError::from)?.save_vote(&Vote::new(term, me)).await?;
+
+        let log = LogStore::replace(&self.world.scope, self.node, self.disk.clone(), log_number, Some(entry)).await;
+        log.map_err(RaftOpenError::from)?.save_vote(&Vote::new(term, own_id)).await?;
         self.unmark().await
     }
 
@@ -379,7 +423,7 @@ impl RecoverRaft<'_> {
         .await
     }
 
-    /// Creates the marker file, which says what a repeated recovery has to do.
+    /// Creates the marker file. `kind` lets the next recovery clean up if this one is interrupted.
     async fn mark(&self, kind: u8) -> Result<(), RecoveryError> {
         let disk = self.disk.clone();
         self.blocking(move || {
@@ -392,6 +436,7 @@ impl RecoverRaft<'_> {
         .await
     }
 
+    /// Runs blocking work on another thread.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, RecoveryError> + Send + 'static,
@@ -400,27 +445,31 @@ impl RecoverRaft<'_> {
     }
 }
 
-/// Removes the state that an interrupted restore has left.
+/// Removes the snapshot and the state that an unfinished restore left behind.
 fn remove_metadata(disk: &dyn Disk, stores: &dyn KeyValueStores) -> io::Result<()> {
     for name in disk.list(super::DIRECTORY)? {
-        if [state_machine::SNAPSHOT, state_machine::POINTER].contains(&&*format!("{}/{name}", super::DIRECTORY)) {
-            disk.remove(&format!("{}/{name}", super::DIRECTORY))?;
+        let path = format!("{}/{name}", super::DIRECTORY);
+        if path == state_machine::SNAPSHOT || path == state_machine::POINTER {
+            disk.remove(&path)?;
         }
     }
+
     for name in stores.names().map_err(io::Error::other)? {
         if state_machine::is_state_store(&name) {
             stores.remove(&name).map_err(io::Error::other)?;
         }
     }
+
     Ok(())
 }
 
-/// Lists metadata nodes with the verb that follows, such as `metadata-2 does`.
+/// Formats node names with a matching verb, such as `metadata-2 does`.
 fn names(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(|node| NodeName::metadata(*node).to_string()).collect();
     format!("{} {}", names.join(" and "), if nodes.len() == 1 { "does" } else { "do" })
 }
 
+/// Classifies an error from the verification of a backup.
 fn invalid_backup(error: io::Error) -> RecoveryError {
     match error.kind() {
         io::ErrorKind::InvalidData => RecoveryError::Backup,

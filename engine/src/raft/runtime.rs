@@ -10,7 +10,7 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-/// openraft's time limits for network calls are raised to this. The calls have shorter limits of their own.
+/// openraft's timeouts for network calls are raised to this, so that our own timeouts apply first.
 const CALL_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The tokio runtime, but each new task belongs to the scope of the task that spawned it.
@@ -47,8 +47,9 @@ impl AsyncRuntime for ScopedRuntime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// openraft limits its network calls with this. The limits are too short for slow disks, so the calls have limits of
-    /// their own (see [`network`](super::network)).
+    /// Extends the timeout that openraft sets for a network call, which is too short for slow disks.
+    ///
+    /// The calls have their own timeouts: see [`network`](super::network).
     fn timeout<R, F: Future<Output = R> + openraft::OptionalSend>(
         duration: Duration,
         future: F,
@@ -63,8 +64,9 @@ impl AsyncRuntime for ScopedRuntime {
         TokioRuntime::timeout_at(deadline, future)
     }
 
-    /// A task ends early if it panicked or if its scope was killed. In the second case nobody reads the result, so the
-    /// answer is always true.
+    /// Treats every task that ended early as panicked.
+    ///
+    /// The only other cause is a killed scope, and then no task is left to read the result.
     fn is_panic(_: &Self::JoinError) -> bool {
         true
     }

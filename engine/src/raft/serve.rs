@@ -1,9 +1,9 @@
 //! Serves the Raft requests of other metadata nodes, which [`network`](super::network) sends.
 //!
 //! Only metadata nodes are served, and none can act for another one: the vote in a request must belong to the node in
-//! the sender's certificate. The request must also name this member, which includes its log. A node that lost its log
-//! therefore refuses to vote or to acknowledge entries in place of its former self. So does a node whose log turns out to
-//! be an older copy: see [`participation`](super::participation).
+//! the sender's certificate. The request must also name this member, whose id includes the id of its log. A node that
+//! lost its log therefore refuses requests for the old log. So does a node whose log turns out to be an older copy: see
+//! [`participation`](super::participation).
 
 use super::codec::{LogIdForm, VoteForm};
 use super::introductions::Introductions;
@@ -32,11 +32,21 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
-/// Maximum time without a message on a stream of log entries. If the leader fails, the loss of the connection ends the
-/// stream much earlier.
+/// Maximum time without a message on a stream of log entries.
+///
+/// If the leader fails, the lost connection ends the stream much earlier.
 const STREAM_IDLE: Duration = Duration::from_secs(60 * 60);
 /// Maximum time for each step of a transfer or response.
 const STEP_WAIT: Duration = Duration::from_secs(10);
+/// Minimum time for sending a response, even if the request's deadline has passed.
+const REPLY_WAIT_MIN: Duration = Duration::from_secs(1);
+
+/// The sender and the receiver that a request names.
+struct Parties {
+    /// The sender's vote, which contains its member id.
+    from: VoteForm,
+    to: MemberId,
+}
 
 /// Serves the Raft protocol.
 pub(super) struct RaftServer {
@@ -50,96 +60,126 @@ impl RaftServer {
         RaftServer { local, introductions, incoming: IncomingSnapshots::default() }
     }
 
-    /// Serves one request of [`Service::Raft`](dfs_core::wire::Service::Raft) from another metadata node. Call this in
-    /// a separate task, because a stream of log entries lasts as long as its leader leads.
+    /// Implements [`RaftHandle::serve`](super::RaftHandle::serve).
     pub(super) async fn serve(&self, inbound: InboundRequest) {
-        // openraft spawns tasks in the scope of the current task. Without the box, the future would be twice as large.
-        self.local.network.scope.clone().enter(Box::pin(self.serve_inside(inbound))).await;
+        // Enter the node's scope, so that the tasks that openraft spawns belong to it. The box halves this future's size.
+        self.local.network.scope.clone().enter(Box::pin(self.dispatch(inbound))).await;
     }
 
-    async fn serve_inside(&self, inbound: InboundRequest) {
-        let Some(peer) = inbound.peer.node().filter(|_| inbound.peer.role == Role::Metadata) else {
-            return refuse(inbound.exchange, Refusal::NotPermitted).await;
+    /// Checks that the sender is a metadata node, and passes the request to its handler.
+    async fn dispatch(&self, inbound: InboundRequest) {
+        let peer = match inbound.peer.node() {
+            Some(node) if inbound.peer.role == Role::Metadata => node,
+            _ => return refuse(inbound.exchange, Refusal::NotPermitted).await,
         };
+
         match inbound.method {
-            AskVote::METHOD => self.answer(inbound, peer, |ask: &AskVote| (ask.vote, ask.to), Self::vote).await,
+            AskVote::METHOD => {
+                let parties = |ask: &AskVote| Parties { from: ask.vote, to: ask.to };
+                self.answer(inbound, peer, parties, Self::vote).await;
+            }
             AskPreVote::METHOD => {
-                self.answer(inbound, peer, |ask: &AskPreVote| (ask.0.vote, ask.0.to), Self::pre_vote).await
+                let parties = |AskPreVote(ask): &AskPreVote| Parties { from: ask.vote, to: ask.to };
+                self.answer(inbound, peer, parties, Self::pre_vote).await;
             }
             Append::METHOD => {
-                self.answer(inbound, peer, |append: &Append| (append.vote, append.to), Self::append).await
+                let parties = |append: &Append| Parties { from: append.vote, to: append.to };
+                self.answer(inbound, peer, parties, Self::append).await;
             }
             TransferLeadership::METHOD => {
-                self.answer(
-                    inbound,
-                    peer,
-                    |transfer: &TransferLeadership| (transfer.from, transfer.to),
-                    Self::take_leadership,
-                )
-                .await;
+                let parties = |transfer: &TransferLeadership| Parties { from: transfer.from, to: transfer.to };
+                self.answer(inbound, peer, parties, Self::take_leadership).await;
             }
-            ShowTerm::METHOD => match self.admitted(inbound.decode(), |show: &ShowTerm| show.to).await {
-                Ok((own, _)) => match own.log.term() {
-                    Some(term) => reply(inbound.exchange, &term).await,
-                    None => refuse(inbound.exchange, Refusal::NotPermitted).await,
-                },
-                Err(refusal) => refuse(inbound.exchange, refusal).await,
-            },
-            StreamAppends::METHOD => {
-                let admitted = self.admitted(inbound.decode(), |stream: &StreamAppends| stream.to).await;
-                let checked = admitted.and_then(|(own, stream)| {
-                    self.local.check_memory(&own, stream.term, stream.acknowledged).map(|()| own)
-                });
-                match checked {
-                    Ok(own) => Box::pin(self.append_all(own, inbound.into_exchange(), peer)).await,
-                    Err(refusal) => refuse(inbound.exchange, refusal).await,
-                }
-            }
-            InstallSnapshot::METHOD => {
-                match self.admitted(inbound.decode(), |announced: &InstallSnapshot| announced.to).await {
-                    Ok((own, announced)) if announced.vote.node.node == peer => {
-                        let mut exchange = inbound.into_exchange();
-                        match Box::pin(self.receive_snapshot(own, announced, &mut exchange)).await {
-                            Ok(answer) => reply(exchange, &answer).await,
-                            Err(refusal) => refuse(exchange, refusal).await,
-                        }
-                    }
-                    Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
-                    Err(refusal) => refuse(inbound.exchange, refusal).await,
-                }
-            }
-            FetchSnapshot::METHOD => match inbound.decode().and_then(|fetch| self.snapshot_for(&fetch)) {
-                Ok(snapshot) => {
-                    let mut exchange = inbound.into_exchange();
-                    // After a failure, the other node asks again.
-                    if exchange.send_message(&snapshot.length).await.is_ok() {
-                        let _ = Box::pin(self.local.network.send_file(&snapshot, &mut exchange)).await;
-                    }
-                }
-                Err(refusal) => refuse(inbound.exchange, refusal).await,
-            },
-            Introduce::METHOD => match inbound.decode::<Introduce>() {
-                Ok(Introduce(introduction)) if introduction.member.node == peer => {
-                    let answer = self.introductions.answer_introduction(&introduction).await;
-                    reply(inbound.exchange, &answer).await;
-                }
-                Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
-                Err(refusal) => refuse(inbound.exchange, refusal).await,
-            },
+            ShowTerm::METHOD => self.serve_term(inbound).await,
+            StreamAppends::METHOD => self.serve_append_stream(inbound, peer).await,
+            InstallSnapshot::METHOD => self.serve_install_snapshot(inbound, peer).await,
+            FetchSnapshot::METHOD => self.serve_fetch_snapshot(inbound).await,
+            Introduce::METHOD => self.serve_introduction(inbound, peer).await,
             _ => refuse(inbound.exchange, Refusal::UnknownMethod).await,
         }
     }
 
-    /// Returns the snapshot of this leader if it is new enough. Otherwise, starts a new one.
-    fn snapshot_for(&self, fetch: &FetchSnapshot) -> Result<SnapshotFile, Refusal> {
-        self.local.check_leads(&self.local.state())?;
-        let machine = &self.local.network.machine;
-        let snapshot = machine.request_snapshot(fetch.index).then(|| machine.current_snapshot()).flatten();
-        snapshot.map(|(_, file)| file).ok_or(Refusal::Unavailable)
+    /// Responds with the term of this member's latest vote.
+    async fn serve_term(&self, inbound: InboundRequest) {
+        match self.admit(inbound.decode(), |show: &ShowTerm| show.to).await {
+            Ok((own, _)) => match own.log.term() {
+                Some(term) => reply(inbound.exchange, &term).await,
+                None => refuse(inbound.exchange, Refusal::NotPermitted).await,
+            },
+            Err(refusal) => refuse(inbound.exchange, refusal).await,
+        }
     }
 
-    /// Returns a request with the member that serves it. `receiver` returns the member that the request is for.
-    async fn admitted<R>(
+    /// Accepts the leader's stream of entries, unless this log has lost an acknowledged entry.
+    async fn serve_append_stream(&self, inbound: InboundRequest, peer: NodeId) {
+        let admission = self.admit(inbound.decode(), |stream: &StreamAppends| stream.to).await;
+        let admission = admission.and_then(|(own, stream)| {
+            self.local.check_acknowledged(&own, stream.term, stream.acknowledged).map(|()| own)
+        });
+
+        match admission {
+            Ok(own) => Box::pin(self.append_all(own, inbound.into_exchange(), peer)).await,
+            Err(refusal) => refuse(inbound.exchange, refusal).await,
+        }
+    }
+
+    /// Accepts a snapshot from the leader, and responds once it is installed.
+    async fn serve_install_snapshot(&self, inbound: InboundRequest, peer: NodeId) {
+        match self.admit(inbound.decode(), |request: &InstallSnapshot| request.to).await {
+            Ok((own, request)) if request.vote.node.node == peer => {
+                let mut exchange = inbound.into_exchange();
+                match Box::pin(self.receive_snapshot(own, request, &mut exchange)).await {
+                    Ok(answer) => reply(exchange, &answer).await,
+                    Err(refusal) => refuse(exchange, refusal).await,
+                }
+            }
+            Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
+            Err(refusal) => refuse(inbound.exchange, refusal).await,
+        }
+    }
+
+    /// Sends this leader's snapshot to a node that rebuilds its state.
+    async fn serve_fetch_snapshot(&self, inbound: InboundRequest) {
+        let snapshot = match inbound.decode().and_then(|fetch| self.snapshot_for(&fetch)) {
+            Ok(snapshot) => snapshot,
+            Err(refusal) => return refuse(inbound.exchange, refusal).await,
+        };
+
+        // Ignore a failed transfer, because the other node asks again.
+        let mut exchange = inbound.into_exchange();
+        if exchange.send_message(&snapshot.length).await.is_ok() {
+            let _ = Box::pin(self.local.network.send_file(&snapshot, &mut exchange)).await;
+        }
+    }
+
+    /// Responds to another node's introduction with this node's own.
+    async fn serve_introduction(&self, inbound: InboundRequest, peer: NodeId) {
+        match inbound.decode::<Introduce>() {
+            Ok(Introduce(introduction)) if introduction.member.node == peer => {
+                let answer = self.introductions.answer_introduction(&introduction).await;
+                reply(inbound.exchange, &answer).await;
+            }
+            Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
+            Err(refusal) => refuse(inbound.exchange, refusal).await,
+        }
+    }
+
+    /// Returns this leader's snapshot if it is new enough. Otherwise starts one and refuses.
+    fn snapshot_for(&self, fetch: &FetchSnapshot) -> Result<SnapshotFile, Refusal> {
+        self.local.check_leads(&self.local.state())?;
+
+        let machine = &self.local.network.machine;
+        if !machine.request_snapshot(fetch.index) {
+            return Err(Refusal::Unavailable);
+        }
+
+        machine.current_snapshot().map(|(_, file)| file).ok_or(Refusal::Unavailable)
+    }
+
+    /// Checks that a request is for this member, and returns it with the running instance.
+    ///
+    /// `receiver` extracts the member that the request is addressed to.
+    async fn admit<R>(
         &self,
         request: Result<R, Refusal>,
         receiver: impl FnOnce(&R) -> MemberId,
@@ -149,20 +189,24 @@ impl RaftServer {
         Ok((self.local.admit(to).await?, request))
     }
 
-    /// Serves a request that has a single response. `parties` returns the vote and the receiver in the request, and `act`
-    /// executes the request.
+    /// Serves a request that has a single response.
+    ///
+    /// Runs `handler` only if the request's `parties` are `peer` and this member.
     async fn answer<R: Request>(
         &self,
         inbound: InboundRequest,
         peer: NodeId,
-        parties: impl Fn(&R) -> (VoteForm, MemberId),
-        act: impl AsyncFnOnce(&Self, OwnMember, R) -> Result<R::Reply, Refusal>,
+        parties: impl Fn(&R) -> Parties,
+        handler: impl AsyncFnOnce(&Self, OwnMember, R) -> Result<R::Reply, Refusal>,
     ) {
-        let answer = match self.admitted(inbound.decode::<R>(), |request| parties(request).1).await {
-            Ok((own, request)) if parties(&request).0.node.node == peer => Box::pin(act(self, own, request)).await,
+        let answer = match self.admit(inbound.decode::<R>(), |request| parties(request).to).await {
+            Ok((own, request)) if parties(&request).from.node.node == peer => {
+                Box::pin(handler(self, own, request)).await
+            }
             Ok(_) => Err(Refusal::NotPermitted),
             Err(refusal) => Err(refusal),
         };
+
         match answer {
             Ok(answer) => reply(inbound.exchange, &answer).await,
             Err(refusal) => refuse(inbound.exchange, refusal).await,
@@ -173,8 +217,9 @@ impl RaftServer {
         self.check_candidate(&ask)?;
         let response = own.raft.vote(ask.into()).await.map_err(|_| Refusal::Stopping)?;
         if response.vote_granted {
-            self.local.elections.voted();
+            self.local.elections.postpone();
         }
+
         Ok(response.into())
     }
 
@@ -183,29 +228,36 @@ impl RaftServer {
         own.raft.pre_vote(ask.0.into()).await.map(VoteAnswer::from).map_err(|_| Refusal::Stopping)
     }
 
-    /// Refuses a candidate that lacks entries which other nodes have reported. This node's own log may have lost them.
+    /// Refuses a candidate that lacks entries which other nodes have reported.
+    ///
+    /// Raft's own check is not enough, because this node's log may have lost the same entries.
     fn check_candidate(&self, ask: &AskVote) -> Result<(), Refusal> {
         if self.local.elections.accepts(ask.last) { Ok(()) } else { Err(Refusal::Unavailable) }
     }
 
     /// Serves a heartbeat.
     async fn append(&self, own: OwnMember, append: Append) -> Result<AppendAnswer, Refusal> {
-        self.local.check_memory(&own, append.vote.term, append.previous)?;
+        self.local.check_acknowledged(&own, append.vote.term, append.previous)?;
         let request: AppendEntriesRequest<TypeConfig> = append.try_into().map_err(|_| Refusal::Malformed)?;
         check_append(&self.local, &own, &request)?;
         store_level(&self.local, &request).await?;
-        let (previous, last) = (request.prev_log_id, request.entries.last().map(|entry| entry.log_id));
+
+        let previous = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id);
         let response = own.raft.append_entries(request).await.map_err(|_| Refusal::Stopping)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.local.elections.heard_leader();
         }
+
         Ok(response.into_stream_result(previous, last.or(previous)).into())
     }
 
+    /// Serves a leadership transfer. A node whose state has diverged refuses to take over.
     async fn take_leadership(&self, own: OwnMember, transfer: TransferLeadership) -> Result<(), Refusal> {
         if self.local.network.machine.has_diverged() && transfer.to == own.id {
             return Err(Refusal::Unavailable);
         }
+
         match own.raft.handle_transfer_leader(transfer.into()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Refusal::Unavailable),
@@ -213,15 +265,19 @@ impl RaftServer {
         }
     }
 
-    /// Serves a stream of requests to append entries. Responses are sent in order, and later requests may arrive before
-    /// them.
+    /// Serves a pipelined stream of append requests, and sends the responses in order.
     async fn append_all(&self, own: OwnMember, exchange: Exchange, peer: NodeId) {
         let (mut send, receive) = exchange.into_split();
-        let (local, member) = (self.local.clone(), own.clone());
+
+        // End the stream at the first request that this member must not append.
+        let local = self.local.clone();
+        let member = own.clone();
         let is_accepted = move |request: &_| {
-            let (checked, stored) = (check_append(&local, &member, request), store_level(&local, request));
-            async move { checked.is_ok() && stored.await.is_ok() }
+            let leader_check = check_append(&local, &member, request);
+            let level_update = store_level(&local, request);
+            async move { leader_check.is_ok() && level_update.await.is_ok() }
         };
+
         let mut answers = pin!(own.raft.stream_append(appends(receive, peer).take_while(is_accepted)));
         while let Some(Ok(answer)) = answers.next().await {
             if answer.is_ok() {
@@ -232,49 +288,61 @@ impl RaftServer {
                 return;
             }
         }
+
         // The leader opens a new stream in any case, so a lost end marker does no harm.
         let _ = send.finish();
     }
 
+    /// Receives the leader's snapshot into a temporary file, verifies it, and installs it.
     async fn receive_snapshot(
         &self,
         own: OwnMember,
-        announced: InstallSnapshot,
+        request: InstallSnapshot,
         exchange: &mut Exchange,
     ) -> Result<SnapshotAnswer, Refusal> {
-        let number = self.incoming.supersede(announced.vote)?;
+        // Cancel any earlier transfer, and wait until it has ended.
+        let number = self.incoming.supersede(request.vote)?;
         let mut newest = self.incoming.newest.subscribe();
         let turn = timeout(STEP_WAIT, self.incoming.turn.acquire()).await;
         let _turn = turn.ok().and_then(Result::ok).ok_or(Refusal::Overloaded)?;
+
         // Dropping this value removes the received file, whether the installation succeeds or not.
         let incoming = IncomingFile::new(&self.local.network.machine);
         let file = tokio::select! {
             biased;
             _ = newest.wait_for(|newest| newest.number != number) => return Err(Refusal::Overloaded),
-            file = incoming.receive(announced.length, exchange) => file?,
+            file = incoming.receive(request.length, exchange) => file?,
         };
-        let (verified, applied) = (file.clone(), self.local.network.machine.applied_position());
-        let checking = self.local.network.scope.blocking(move || -> io::Result<_> {
-            let meta = verified.verify()?;
-            // The snapshot replaces the state only if it is newer.
-            let replaced = applied.filter(|applied| Some(applied.index) < meta.last_log_id.map(|last| last.index));
-            Ok((meta, replaced.map_or(Ok(true), |replaced| verified.has_position(replaced.position))?))
+
+        // Verify the file. A snapshot that is newer than the state replaces it, so it must include all applied entries.
+        let file_to_verify = file.clone();
+        let applied = self.local.network.machine.applied_position();
+        let verification = self.local.network.scope.blocking(move || -> io::Result<_> {
+            let meta = file_to_verify.verify()?;
+            let last_index = meta.last_log_id.map(|last| last.index);
+            let includes_own_state = match applied {
+                Some(applied) if Some(applied.index) < last_index => file_to_verify.has_position(applied.position)?,
+                _ => true,
+            };
+            Ok((meta, includes_own_state))
         });
-        let (meta, has_own_state) = checking.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
+        let (meta, includes_own_state) = verification.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
             tracing::warn!(%error, "the snapshot of the leader is damaged after it was written to this node's disk");
             Refusal::ChecksumMismatch
         })?;
-        if !has_own_state {
-            self.local.keep_lost_entries();
+
+        if !includes_own_state {
+            self.local.mark_conflicting();
         }
-        self.local.check_leader(&own, announced.vote, meta.last_log_id.map(LogIdForm::from).into_iter())?;
+        self.local.check_leader(&own, request.vote, meta.last_log_id.map(LogIdForm::from).into_iter())?;
+
         let snapshot = openraft::Snapshot { meta, snapshot: file };
-        let installing = own.raft.install_full_snapshot(announced.vote.into(), snapshot).await;
-        Ok(SnapshotAnswer { vote: installing.map_err(|_| Refusal::Stopping)?.vote.into() })
+        let result = own.raft.install_full_snapshot(request.vote.into(), snapshot).await;
+        Ok(SnapshotAnswer { vote: result.map_err(|_| Refusal::Stopping)?.vote.into() })
     }
 }
 
-/// Refuses a request whose leader lacks entries that are committed here, or if this node no longer takes part.
+/// Checks that this member is active, and that the leader has all entries committed here.
 fn check_append(
     local: &LocalMember,
     own: &OwnMember,
@@ -284,8 +352,9 @@ fn check_append(
     local.check_leader(own, request.vote.into(), entries.map(LogIdForm::from))
 }
 
-/// Gives the data directory the format level of these entries, before they are in its log. The leader has proposed them after the
-/// cluster got this level, but this node may not have applied that yet.
+/// Raises the data directory's format level to that of the entries, before they are appended.
+///
+/// The leader proposed them after the cluster reached this level, but this node may not have applied that change yet.
 fn store_level(
     local: &LocalMember,
     request: &AppendEntriesRequest<TypeConfig>,
@@ -295,23 +364,29 @@ fn store_level(
         Payload::Blank | Payload::Membership(_) => None,
     });
     let machine = &local.network.machine;
-    let higher = levels.max().filter(|level| *level > machine.level().get()).map(|level| (machine.clone(), level));
+    let upgrade = match levels.max() {
+        Some(level) if level > machine.level().get() => Some((machine.clone(), level)),
+        _ => None,
+    };
+
     async move {
-        let Some((machine, level)) = higher else { return Ok(()) };
+        let Some((machine, level)) = upgrade else { return Ok(()) };
+
         let directory = machine.level().clone();
-        machine.scope().blocking(move || directory.raise(level)).await.map_err(|_| Refusal::Stopping)?.map_err(
-            |error| {
-                tracing::error!(%error, "cannot store the format level of the cluster");
-                Refusal::StoreFailed
-            },
-        )
+        let result = machine.scope().blocking(move || directory.raise(level)).await.map_err(|_| Refusal::Stopping)?;
+        result.map_err(|error| {
+            tracing::error!(%error, "cannot store the format level of the cluster");
+            Refusal::StoreFailed
+        })
     }
 }
 
-/// Admits one incoming snapshot at a time, and cancels it when a newer one is announced. The sender of the earlier one
-/// is probably gone, and waiting for its timeout would delay this metadata node.
+/// Admits one incoming snapshot at a time, and cancels it when a newer one is announced.
+///
+/// The earlier sender is probably gone, and waiting for its timeout would delay this metadata node.
 #[derive(Debug)]
 struct IncomingSnapshots {
+    /// Has a single permit, which the running transfer holds.
     turn: Semaphore,
     newest: watch::Sender<AnnouncedSnapshot>,
 }
@@ -332,8 +407,9 @@ impl Default for IncomingSnapshots {
 }
 
 impl IncomingSnapshots {
-    /// Cancels the current snapshot and admits a new one from the leader that `vote` names. Returns the number of the
-    /// new snapshot, or an error if the current one comes from a leader with a higher term.
+    /// Cancels the current transfer in favour of a new one, and returns the new one's number.
+    ///
+    /// `vote` identifies the sending leader. Fails if the current transfer comes from a leader with a higher term.
     fn supersede(&self, vote: VoteForm) -> Result<u64, Refusal> {
         let mut number = Err(Refusal::Overloaded);
         self.newest.send_if_modified(|newest| {
@@ -343,11 +419,14 @@ impl IncomingSnapshots {
             }
             number.is_ok()
         });
+
         number
     }
 }
 
-/// The file of an incoming snapshot. Dropping this value removes the file. After a crash, the next start removes it.
+/// The temporary file of an incoming snapshot.
+///
+/// Dropping this value removes the file. After a crash, the next start removes it.
 pub(super) struct IncomingFile {
     machine: StateMachine,
     path: String,
@@ -355,13 +434,16 @@ pub(super) struct IncomingFile {
 
 impl IncomingFile {
     pub(super) fn new(machine: &StateMachine) -> IncomingFile {
-        IncomingFile { machine: machine.clone(), path: machine.temporary() }
+        IncomingFile { machine: machine.clone(), path: machine.new_temporary_path() }
     }
 
+    /// Receives `length` bytes into the file, and opens it as a snapshot without verifying it.
     pub(super) async fn receive(&self, length: u64, exchange: &mut Exchange) -> Result<SnapshotFile, Refusal> {
         exchange.expect_payload(length);
+
         let mut offset = 0;
         while offset < length {
+            // Collect a whole chunk from the network, and write it with one call.
             let mut pieces = Vec::new();
             let mut bytes = 0;
             while bytes < SNAPSHOT_CHUNK_BYTES {
@@ -375,27 +457,34 @@ impl IncomingFile {
                     Err(_) => return Err(Refusal::DeadlineExceeded),
                 }
             }
-            let (machine, path, at) = (self.machine.clone(), self.path.clone(), offset);
-            let writing = self.machine.scope().blocking(move || -> io::Result<()> {
+
+            let machine = self.machine.clone();
+            let path = self.path.clone();
+            let chunk_offset = offset;
+            let write_job = self.machine.scope().blocking(move || -> io::Result<()> {
                 let slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
-                machine.disk().open(&path, true)?.write_at(at, &slices)
+                machine.disk().open(&path, true)?.write_at(chunk_offset, &slices)
             });
-            writing.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
+            write_job.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
                 tracing::error!(%error, "cannot write a snapshot of the leader");
                 Refusal::StoreFailed
             })?;
             offset += bytes as u64;
         }
-        let (machine, path) = (self.machine.clone(), self.path.clone());
-        let opening = self.machine.scope().blocking(move || SnapshotFile::open(machine.disk(), &path));
-        opening.await.map_err(|_| Refusal::Stopping)?.map_err(|_| Refusal::StoreFailed)
+
+        let machine = self.machine.clone();
+        let path = self.path.clone();
+        let open_job = self.machine.scope().blocking(move || SnapshotFile::open(machine.disk(), &path));
+        open_job.await.map_err(|_| Refusal::Stopping)?.map_err(|_| Refusal::StoreFailed)
     }
 }
 
 impl Drop for IncomingFile {
     fn drop(&mut self) {
-        let (scope, machine) = (self.machine.scope().clone(), self.machine.clone());
+        let scope = self.machine.scope().clone();
+        let machine = self.machine.clone();
         let path = std::mem::take(&mut self.path);
+
         self.machine.scope().spawn_request(async move {
             // If this fails, the next start removes the file.
             let _ = scope.blocking(move || machine.disk().remove(&path)).await;
@@ -415,9 +504,10 @@ fn appends(receive: ReceiveHalf, leader: NodeId) -> impl Stream<Item = AppendEnt
     })
 }
 
+/// Sends a response, and extends the deadline if too little time is left for that.
 async fn reply<T: Serialize>(mut exchange: Exchange, answer: &T) {
-    let soonest = Instant::now() + Duration::from_secs(1);
-    exchange.set_deadline(exchange.deadline().map_or(soonest, |deadline| deadline.max(soonest)));
+    let deadline_min = Instant::now() + REPLY_WAIT_MIN;
+    exchange.set_deadline(exchange.deadline().map_or(deadline_min, |deadline| deadline.max(deadline_min)));
     log_lost(exchange.reply(answer).await);
 }
 
@@ -425,8 +515,9 @@ async fn refuse(exchange: Exchange, refusal: Refusal) {
     log_lost(exchange.refuse(refusal).await);
 }
 
-fn log_lost(sent: Result<(), CallError>) {
-    if let Err(error) = sent {
+/// Logs that a response could not be sent.
+fn log_lost(result: Result<(), CallError>) {
+    if let Err(error) = result {
         tracing::debug!(%error, "a response to a metadata node was lost");
     }
 }

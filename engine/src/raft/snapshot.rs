@@ -18,20 +18,30 @@ use std::io::{self, IoSlice};
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-/// The first key that the Raft engine uses for its own data. A snapshot contains only the keys before this one.
+/// The first key of the Raft engine's own data. A snapshot contains only smaller keys.
 pub(super) const OWN_KEYS: [u8; 1] = [0xF0];
 
 const FRAME_HEADER_BYTES: usize = 9;
-/// Maximum payload in bytes of a frame, a part of the snapshot file with its own checksum. Frames with key-value pairs
-/// are much smaller, unless a single pair is large.
+/// Maximum payload of a frame, in bytes.
+///
+/// Frames with key-value pairs are much smaller, unless a single pair is large.
 const FRAME_BYTES_MAX: u32 = 16 * 1024 * 1024;
 /// Size in bytes at which a page of key-value pairs is complete. Each page is written as one frame.
 const PAGE_BYTES: usize = 256 * 1024;
 
+// The kinds of frames.
 const SECRET: u8 = b'S';
 const HEADER: u8 = b'H';
 const PAGE: u8 = b'P';
 const END: u8 = b'E';
+
+/// A part of a snapshot or backup file that has its own checksum.
+pub(super) struct Frame {
+    pub kind: u8,
+    pub payload: Vec<u8>,
+    /// The file offset after this frame, where the next one starts.
+    pub end: u64,
+}
 
 /// The position of a metadata state in the Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,13 +94,16 @@ impl fmt::Debug for SnapshotFile {
 pub(super) struct SnapshotWriter {
     file: Arc<dyn DiskFile>,
     offset: u64,
+    /// The offset of the header frame.
     header: u64,
+    /// The number of key-value pairs written so far.
     pairs: u64,
 }
 
 impl SnapshotWriter {
-    /// Creates a snapshot file at `path`, or overwrites an existing one, and writes the header. `secret` is the value of
-    /// [`SECRET_KEY`], which the pages must not contain.
+    /// Creates or overwrites the snapshot file at `path`, and writes its secret and header.
+    ///
+    /// `secret` is the value of [`SECRET_KEY`], which the pages must not contain.
     pub(super) fn create(
         disk: &dyn Disk,
         path: &str,
@@ -99,13 +112,16 @@ impl SnapshotWriter {
     ) -> io::Result<SnapshotWriter> {
         let file = disk.open(path, true)?;
         file.set_length(0)?;
+
         let mut writer = SnapshotWriter { file, offset: 0, header: 0, pairs: 0 };
         writer.frame(SECRET, &codec::encode(&secret))?;
         writer.header = writer.offset;
+
         let StatePosition { last, membership, log_bytes, digest } = position;
         let last = last.map(LogIdForm::from);
         let header = SnapshotHeader { last, membership: membership.into(), log_bytes: *log_bytes, digest: *digest };
         writer.frame(HEADER, &codec::encode(&header))?;
+
         Ok(writer)
     }
 
@@ -122,6 +138,7 @@ impl SnapshotWriter {
         Ok(SnapshotFile { file: self.file, length: self.offset, header: self.header })
     }
 
+    /// Appends one frame to the file.
     fn frame(&mut self, kind: u8, payload: &[u8]) -> io::Result<()> {
         let header = frame_header(kind, payload)?;
         self.file.write_at(self.offset, &[IoSlice::new(&header), IoSlice::new(payload)])?;
@@ -136,47 +153,52 @@ impl SnapshotFile {
         SnapshotFile::of(disk.open(path, false)?)
     }
 
-    /// Uses an open file without checking its content.
+    /// Wraps an open file and locates its header, without checking the content.
     pub(super) fn of(file: Arc<dyn DiskFile>) -> io::Result<SnapshotFile> {
         let length = file.length()?;
         let mut snapshot = SnapshotFile { file, length, header: 0 };
+
         match snapshot.frame_at(0) {
-            Ok((SECRET, _, next)) => snapshot.header = next,
+            Ok(Frame { kind: SECRET, end, .. }) => snapshot.header = end,
             Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
-            // A file from a backup, or a damaged one, whose header cannot be read later.
+            // The file has no secret: it comes from a backup, or is damaged. Damage shows when the header is read.
             Ok(_) | Err(_) => {}
         }
+
         Ok(snapshot)
     }
 
-    /// Reads the position of the state from the header of the snapshot.
+    /// Reads the state's log position from the snapshot's header.
     pub(super) fn position(&self) -> io::Result<StatePosition> {
-        let (kind, payload, _) = self.frame_at(self.header)?;
+        let Frame { kind, payload, .. } = self.frame_at(self.header)?;
         if kind != HEADER {
             return Err(CodecError::Damaged.into());
         }
+
         let SnapshotHeader { last, membership, log_bytes, digest } = codec::decode(&payload)?;
         Ok(StatePosition { last: last.map(LogId::from), membership: membership.try_into()?, log_bytes, digest })
     }
 
     /// Returns the value of [`SECRET_KEY`], or `None` if the snapshot comes from a backup.
     pub(super) fn secret(&self) -> io::Result<Option<Vec<u8>>> {
-        if self.header == 0 { Ok(None) } else { Ok(codec::decode(&self.frame_at(0)?.1)?) }
+        if self.header == 0 { Ok(None) } else { Ok(codec::decode(&self.frame_at(0)?.payload)?) }
     }
 
-    /// Passes all key-value pairs of the snapshot to `take` in pages, except the secret. Then checks that no pair is
-    /// missing.
-    pub(super) fn pages(&self, mut take: impl FnMut(Pairs) -> io::Result<()>) -> io::Result<()> {
-        let (_, _, mut offset) = self.frame_at(self.header)?;
+    /// Calls `visit` with each page of key-value pairs, and checks that no pair is missing.
+    ///
+    /// The pages do not contain the secret.
+    pub(super) fn pages(&self, mut visit: impl FnMut(Pairs) -> io::Result<()>) -> io::Result<()> {
+        let mut offset = self.frame_at(self.header)?.end;
         let mut count = 0;
+
         loop {
-            let (kind, payload, next) = self.frame_at(offset)?;
-            offset = next;
+            let Frame { kind, payload, end } = self.frame_at(offset)?;
+            offset = end;
             match kind {
                 PAGE => {
                     let pairs: Pairs = codec::decode(&payload)?;
                     count += pairs.len() as u64;
-                    take(pairs)?;
+                    visit(pairs)?;
                 }
                 END if codec::decode::<u64>(&payload)? == count && offset == self.length => return Ok(()),
                 _ => return Err(CodecError::Damaged.into()),
@@ -184,7 +206,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Reads and checks the whole snapshot file, and returns the log id and the members of the cluster from its header.
+    /// Reads and checks the whole file, and returns the log id and the members in its header.
     pub(super) fn verify(&self) -> io::Result<SnapshotMeta> {
         let position = self.position()?;
         self.secret()?;
@@ -199,67 +221,74 @@ impl SnapshotFile {
 
     /// Reads up to `bytes_max` bytes at `offset`, without interpreting them.
     pub(super) fn read_part(&self, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
-        let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut bytes = vec![0; left.min(bytes_max)];
+        let remaining_bytes = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; remaining_bytes.min(bytes_max)];
         self.read_exactly(offset, &mut bytes)?;
         Ok(bytes)
     }
 
-    /// Returns the bytes of whole frames from `offset` on, and checks them. Stops after `bytes_min` bytes, or at the end.
+    /// Reads and verifies whole frames from `offset` on, until `bytes_min` or the file's end.
     pub(super) fn read_frames(&self, offset: u64, bytes_min: usize) -> io::Result<Vec<u8>> {
-        let (mut bytes, mut offset) = (Vec::new(), offset);
+        let mut bytes = Vec::new();
+        let mut offset = offset;
         while bytes.len() < bytes_min && offset < self.length {
-            let (kind, payload, next) = self.frame_at(offset)?;
+            let Frame { kind, payload, end } = self.frame_at(offset)?;
             bytes.extend(frame_header(kind, &payload)?);
             bytes.extend(payload);
-            offset = next;
+            offset = end;
         }
+
         Ok(bytes)
     }
 
-    /// Reads the frame at `offset`. Returns its kind, its payload, and the offset of the next frame.
-    pub(super) fn frame_at(&self, offset: u64) -> io::Result<(u8, Vec<u8>, u64)> {
+    /// Reads the frame at `offset`, and verifies its checksum.
+    pub(super) fn frame_at(&self, offset: u64) -> io::Result<Frame> {
         let mut header = [0; FRAME_HEADER_BYTES];
         self.read_exactly(offset, &mut header)?;
         let [l0, l1, l2, l3, c0, c1, c2, c3, kind] = header;
         let length = u32::from_le_bytes([l0, l1, l2, l3]);
+        let stored_checksum = u32::from_le_bytes([c0, c1, c2, c3]);
+
         let start = offset + FRAME_HEADER_BYTES as u64;
         let end = start + u64::from(length);
         if length > FRAME_BYTES_MAX || end > self.length {
             return Err(CodecError::Damaged.into());
         }
+
         let mut payload = vec![0; length as usize];
         self.read_exactly(start, &mut payload)?;
-        if checksum(kind, &payload) != u32::from_le_bytes([c0, c1, c2, c3]) {
+        if checksum(kind, &payload) != stored_checksum {
             return Err(CodecError::Damaged.into());
         }
-        Ok((kind, payload, end))
+
+        Ok(Frame { kind, payload, end })
     }
 
+    /// Fills `buffer` from `offset`. A short read means that the file is damaged.
     fn read_exactly(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        match self.file.read_at(offset, buffer)? {
-            read if read == buffer.len() => Ok(()),
-            _ => Err(CodecError::Damaged.into()),
-        }
+        let bytes_read = self.file.read_at(offset, buffer)?;
+        if bytes_read == buffer.len() { Ok(()) } else { Err(CodecError::Damaged.into()) }
     }
 }
 
-/// Each call reads the whole file.
+/// Reads records directly from a snapshot. This is slow: each call reads the whole file.
 impl StateReader for SnapshotFile {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         Ok(self.scan(Bound::Included(key), Bound::Included(key), 1)?.pop().map(|(_, value)| value))
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
-        let mut found = Pairs::new();
-        let is_wanted = |(key, _): &Pair| RangeBounds::<[u8]>::contains(&(start, end), key.as_slice());
-        let read = self.pages(|pairs| {
-            let missing = limit - found.len();
-            found.extend(pairs.into_iter().filter(is_wanted).take(missing));
+        let mut matches = Pairs::new();
+        let is_in_range = |(key, _): &Pair| RangeBounds::<[u8]>::contains(&(start, end), key.as_slice());
+
+        let result = self.pages(|pairs| {
+            let remaining_count = limit - matches.len();
+            matches.extend(pairs.into_iter().filter(is_in_range).take(remaining_count));
             Ok(())
         });
-        read.map_err(KeyValueError::Io)?;
-        Ok(found)
+        result.map_err(KeyValueError::Io)?;
+
+        Ok(matches)
     }
 }
 
@@ -271,6 +300,7 @@ pub(super) fn encode_frame(kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
 fn frame_header(kind: u8, payload: &[u8]) -> io::Result<[u8; FRAME_HEADER_BYTES]> {
     let length = u32::try_from(payload.len()).ok().filter(|length| *length <= FRAME_BYTES_MAX);
     let length = length.ok_or_else(|| io::Error::from(io::ErrorKind::FileTooLarge))?;
+
     let mut header = [0; FRAME_HEADER_BYTES];
     header[..4].copy_from_slice(&length.to_le_bytes());
     header[4..8].copy_from_slice(&checksum(kind, payload).to_le_bytes());
@@ -282,24 +312,26 @@ fn checksum(kind: u8, payload: &[u8]) -> u32 {
     crc32c_append(crc32c(&[kind]), payload)
 }
 
-/// Passes all key-value pairs of a metadata state to `take` in pages, except the secret.
+/// Splits a metadata state into pages for `visit`, without the secret and the engine's keys.
 pub(super) fn state_pages(
     view: Arc<dyn KeyValueView>,
-    mut take: impl FnMut(&Pairs) -> io::Result<()>,
+    mut visit: impl FnMut(&Pairs) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut page = Pairs::new();
     let mut bytes = 0;
     let is_state = |(key, _): &Pair| key[..] < OWN_KEYS[..] && *key != SECRET_KEY;
-    for found in view.into_pages() {
-        for (key, value) in found.map_err(io::Error::other)?.into_iter().filter(is_state) {
+
+    for pairs in view.into_pages() {
+        for (key, value) in pairs.map_err(io::Error::other)?.into_iter().filter(is_state) {
             bytes += key.len() + value.len();
             page.push((key, value));
             if bytes >= PAGE_BYTES {
-                take(&page)?;
+                visit(&page)?;
                 page.clear();
                 bytes = 0;
             }
         }
     }
-    if page.is_empty() { Ok(()) } else { take(&page) }
+
+    if page.is_empty() { Ok(()) } else { visit(&page) }
 }

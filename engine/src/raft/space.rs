@@ -1,7 +1,7 @@
 //! Watches the free space on the disks of the metadata nodes.
 //!
-//! A metadata node ends when its disk is full. The leader therefore refuses new uploads while a majority of the nodes
-//! still has room for everything else, such as deletes.
+//! A metadata node exits when its disk is full. The leader therefore refuses new uploads early, while a majority of the
+//! nodes still has free space for other changes, such as deletes.
 
 use super::state_machine::StateMachine;
 use dfs_core::id::NodeId;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 /// Free space below which a disk counts as nearly full, in addition to the space for snapshots.
 const RESERVE_BYTES: u64 = 64 * 1024 * 1024;
-/// The disk needs room for this many copies of the metadata state, because snapshots are written beside the state.
+/// The disk needs free space for this many copies of the metadata state, to write snapshots.
 const STATE_COPIES: u64 = 3;
 
 /// The metadata nodes whose disks are nearly full, as far as this node knows.
@@ -18,6 +18,7 @@ const STATE_COPIES: u64 = 3;
 pub(super) struct FullDisks(Mutex<BTreeSet<NodeId>>);
 
 impl FullDisks {
+    /// Records whether a node's disk is nearly full.
     pub(super) fn learn(&self, node: NodeId, is_nearly_full: bool) {
         let mut nodes = self.0.lock();
         if is_nearly_full {
@@ -35,7 +36,7 @@ impl FullDisks {
 impl StateMachine {
     /// Returns true if the disk is nearly full. Blocks the thread.
     pub(super) fn is_nearly_full(&self) -> bool {
-        let needed = RESERVE_BYTES + STATE_COPIES * self.snapshot_bytes();
-        self.disk().space().is_ok_and(|space| space.available_bytes < needed)
+        let required_bytes = RESERVE_BYTES + STATE_COPIES * self.snapshot_bytes();
+        self.disk().space().is_ok_and(|space| space.available_bytes < required_bytes)
     }
 }

@@ -36,7 +36,7 @@ pub struct RaftState {
     pub cluster_time: ClusterTime,
     /// The identity of the cluster, or `None` if the cluster is not initialised.
     pub cluster: Option<ClusterIdentity>,
-    /// The cluster-wide settings that this metadata node has applied last, or `None` if the cluster is not initialised.
+    /// The last applied cluster-wide settings, or `None` if the cluster is not initialised.
     pub settings: Option<ClusterSettings>,
     /// The format level that this metadata node has applied last.
     pub level: FormatLevel,
@@ -49,16 +49,17 @@ pub struct RaftState {
 pub struct MemberProgress {
     /// The index of the last log entry that is known to be durable on the metadata node.
     pub matched: Option<u64>,
-    /// Milliseconds since the leader sent the last heartbeat that the metadata node acknowledged. `None` if the node
-    /// has not acknowledged any heartbeat of this leader.
+    /// Milliseconds since the leader sent the last heartbeat that the node acknowledged.
+    ///
+    /// `None` if the node has not acknowledged any heartbeat of this leader.
     pub silent_ms: Option<u64>,
     /// True if the metadata node has a vote. A node that lost its log gets its vote back when it has caught up.
     pub votes: bool,
-    /// What is wrong with the metadata node, apart from silence.
+    /// The metadata node's fault, if any. Not responding does not count as a fault.
     pub fault: Option<MemberFault>,
 }
 
-/// How far this metadata node's Raft log is written, committed, included in a snapshot, and purged.
+/// The indexes up to which this node's log is written, committed, snapshotted and purged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogProgress {
     /// The index of the last entry in the log.
@@ -78,6 +79,9 @@ impl RaftState {
         self.is_leader && self.running.is_ok()
     }
 
+    /// Combines openraft's metrics with the state's summary.
+    ///
+    /// If openraft has stopped, the state machine's `failure` takes precedence over openraft's own reason.
     pub(super) fn new(
         metrics: &RaftMetrics<TypeConfig>,
         summary: StateSummary,
@@ -121,8 +125,9 @@ fn address_of(membership: &StoredMembership, id: MemberId) -> Option<NodeAddress
     Some(NodeAddress { node: id.node, address: member.address })
 }
 
-/// Updates `states` until Raft stops. Receivers are notified only when the state changes, while openraft's complete
-/// metrics change with every heartbeat.
+/// Publishes the engine's state to `states` until Raft stops.
+///
+/// Receivers are notified only when the state changes, whereas openraft's metrics change with every heartbeat.
 pub(super) async fn watch_raft(
     mut metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     mut server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
@@ -132,37 +137,46 @@ pub(super) async fn watch_raft(
     states: watch::Sender<RaftState>,
 ) {
     let mut summaries = machine.summary();
-    let mut running = true;
+    let mut is_running = true;
+
     loop {
-        running &= follow(&mut metrics, &mut server).await;
+        is_running &= wait_until_consistent(&mut metrics, &mut server).await;
         let summary = summaries.borrow_and_update().clone();
         let mut state = RaftState::new(&metrics.borrow_and_update(), summary, machine.failure());
+
         if let Err(failure) = state.running
             && failure != RaftFailure::Stopped
         {
             tracing::error!(error = %failure, "Raft stopped; this node must stop");
         }
-        // Raft usually reports why it stops, but not if it panics.
-        if !running && state.running.is_ok() {
+        // Supply a reason if openraft stopped without reporting one, as it does after a panic.
+        if !is_running && state.running.is_ok() {
             state.running = Err(machine.failure().unwrap_or(RaftFailure::Stopped));
         }
-        // openraft gets no messages then, or waits for the disk. What it reports is outdated.
+
+        // Report no leader while this member is withdrawn. openraft then receives no messages or waits for the disk, so
+        // its metrics are stale.
         if !participation.borrow_and_update().is_usable() {
-            (state.is_leader, state.leader) = (false, None);
+            state.is_leader = false;
+            state.leader = None;
         }
+        // A node with a diverged state must not serve clients as the leader.
         if state.is_leader && machine.has_diverged() {
-            (state.is_leader, state.leader) = (false, None);
+            state.is_leader = false;
+            state.leader = None;
         }
+
         if state.leads() {
-            // Starts the clock when the term begins, not with the first write.
+            // Read the clock to start it when the term begins, instead of at the first write.
             clock.read(state.term, state.cluster_time);
         }
         publish(&states, state);
         if states.borrow().running.is_err() {
             return;
         }
+
         tokio::select! {
-            changed = server.changed() => running = changed.is_ok(),
+            changed = server.changed() => is_running = changed.is_ok(),
             // This cannot fail, because this task holds the machine and thus the sender.
             _ = summaries.changed() => {}
             Ok(()) = participation.changed() => {}
@@ -170,21 +184,26 @@ pub(super) async fn watch_raft(
     }
 }
 
-/// Waits until `metrics` and `server` agree on the values that both contain. openraft updates `server` first. Both may
-/// change again meanwhile, so they are compared after each change. Returns false if Raft has stopped.
-async fn follow(
+/// Waits until `metrics` and `server` agree on their common values.
+///
+/// openraft updates `server` first. Both may change again meanwhile, so they are compared after each change. Returns
+/// false if Raft has stopped.
+async fn wait_until_consistent(
     metrics: &mut WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     server: &mut WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
 ) -> bool {
     loop {
-        let part = server.borrow_and_update().clone();
-        let agree = |whole: &RaftMetrics<TypeConfig>| {
-            (whole.state, whole.current_leader, &whole.vote) == (part.state, part.current_leader, &part.vote)
-                && whole.membership_config == part.membership_config
+        let server_metrics = server.borrow_and_update().clone();
+        let agrees = |metrics: &RaftMetrics<TypeConfig>| {
+            metrics.state == server_metrics.state
+                && metrics.current_leader == server_metrics.current_leader
+                && metrics.vote == server_metrics.vote
+                && metrics.membership_config == server_metrics.membership_config
         };
-        if agree(&metrics.borrow_and_update()) {
+        if agrees(&metrics.borrow_and_update()) {
             return true;
         }
+
         let changed = tokio::select! {
             biased;
             changed = metrics.changed() => changed,
@@ -196,10 +215,11 @@ async fn follow(
     }
 }
 
+/// Stores the state, and notifies the receivers if it has changed.
 fn publish(states: &watch::Sender<RaftState>, state: RaftState) {
-    states.send_if_modified(|present| {
-        let modified = *present != state;
-        *present = state;
-        modified
+    states.send_if_modified(|current| {
+        let has_changed = *current != state;
+        *current = state;
+        has_changed
     });
 }

@@ -10,8 +10,8 @@
 //! a power failure the state may be older, and is updated from the durable log. Taking a snapshot makes the state
 //! durable before the log is purged.
 //!
-//! A snapshot contains the whole state, so a new one is only written once the log has grown as much as the state is
-//! large. The cost of snapshots is thus in proportion to the log, and the log stays in proportion to the state.
+//! A snapshot contains the whole state, so a new one is written only after the log has grown by the state's size. This
+//! keeps the cost of snapshots proportional to the log's growth, and the log's size proportional to the state's.
 //!
 //! Entries are applied on one worker thread. Applying is deterministic: if an entry panics, it does so on every
 //! metadata node and after every restart. Such a failure is therefore reported differently from a disk failure.
@@ -52,16 +52,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
-/// The key of the id of the last applied log entry.
+/// The key that stores the id of the last applied log entry.
 pub(super) const APPLIED_KEY: [u8; 1] = [0xF0];
-/// The key of the cluster's members, as of the last applied log entry.
+/// The key that stores the cluster's members, as of the last applied log entry.
 const MEMBERSHIP_KEY: [u8; 1] = [0xF1];
-/// The key of the total size of all applied log entries, in bytes. Every complete store has it: a new store gets it last.
+/// The key that stores the total size of all applied log entries, in bytes.
+///
+/// It is the last key written to a new store, so its presence shows that the store is complete.
 const LOG_BYTES_KEY: [u8; 1] = [0xF2];
-/// The key of the digest of the changes that all applied log entries have made. See [`agreement`].
+/// The key that stores the digest of all applied changes. See [`agreement`].
 const DIGEST_KEY: [u8; 1] = [0xF3];
-/// Log entries are applied in batches. A batch ends when its entries can change this many files or chunks, because reads wait
-/// for it.
+/// A batch of entries ends once it can change this many files or chunks.
+///
+/// Batches are kept small because reads wait for them.
 const BATCH_CHANGES: usize = 64;
 
 /// Frequently used values of the metadata state, kept in memory.
@@ -75,7 +78,7 @@ pub(super) struct StateSummary {
     pub digest: u64,
     /// The cluster time, a replicated clock.
     pub time: ClusterTime,
-    /// How far the history of the metadata has come.
+    /// The current position in the metadata's history.
     pub history: HistoryProgress,
     /// The identity of the cluster, or `None` if the cluster is not initialised.
     pub cluster: Option<ClusterIdentity>,
@@ -98,16 +101,16 @@ struct Shared {
     worker: Worker,
     disk: Arc<dyn Disk>,
     stores: Arc<dyn KeyValueStores>,
-    /// It is never lower than the level of anything in the state or in the log.
+    /// The data directory's format level. No record in the state or the log has a higher one.
     level: Arc<DirectoryLevel>,
     /// The current store of the state, or `None` after the shutdown of the engine.
     state: Mutex<Option<Arc<StateStore>>>,
-    /// What readers see of the state. It changes together with `summary`.
+    /// The view of the state that readers get. It changes together with `summary`.
     view: Mutex<StateView>,
     /// Stores that a snapshot has replaced, but that are still being read.
     retired: Mutex<Vec<Arc<StateStore>>>,
     snapshot: Mutex<Option<CurrentSnapshot>>,
-    /// Held while the snapshot file is replaced. This waits for the disk, so only worker threads take it.
+    /// Held while the snapshot file is replaced. That blocks, so async tasks must not take this lock.
     replacing: Mutex<()>,
     requests: SnapshotRequests,
     /// The latest digests to compare with those of other metadata nodes.
@@ -117,6 +120,7 @@ struct Shared {
     /// The number of the next temporary file.
     files: AtomicU64,
     summary: watch::Sender<StateSummary>,
+    /// The first failure to apply an entry, if any.
     failure: Mutex<Option<RaftFailure>>,
 }
 
@@ -139,7 +143,7 @@ impl CurrentSnapshot {
     }
 }
 
-/// Returns true if the log since the last snapshot is at least as large as that snapshot. Both sizes are in bytes.
+/// Returns true if the log since the last snapshot is at least as large as that snapshot.
 fn snapshot_is_due(log_bytes: u64, snapshot_bytes: u64) -> bool {
     log_bytes >= snapshot_bytes
 }
@@ -150,7 +154,7 @@ impl StateMachine {
         self.0.view.lock().clone()
     }
 
-    /// Shows the present content of the store to readers. `summary` must describe it.
+    /// Makes the store's current content visible to readers. `summary` must describe it.
     fn publish(&self, summary: StateSummary) {
         let mut view = self.0.view.lock();
         *view = StateView::new(self.0.state.lock().clone(), summary.storage_nodes.clone());
@@ -167,7 +171,7 @@ impl StateMachine {
         self.0.summary.borrow().revocations
     }
 
-    /// Returns how far the history of the metadata has come.
+    /// Returns the current position in the metadata's history.
     pub(super) fn history(&self) -> HistoryProgress {
         self.0.summary.borrow().history
     }
@@ -188,13 +192,15 @@ impl StateMachine {
         self.0.summary.subscribe()
     }
 
-    /// Takes a snapshot if the state has applied entries after `last`, the last entry in the log. The log may have lost
-    /// its end by a failed fsync. openraft then purges the log up to the state, and the snapshot ensures that the state
-    /// does not go back behind that point.
-    pub(super) async fn outlive_log(&self, last: Option<u64>) -> io::Result<()> {
+    /// Takes a snapshot if the state is ahead of the log, which ends at index `last`.
+    ///
+    /// This happens if the log lost its end in a failed fsync. openraft then purges the log up to the last applied entry,
+    /// and the snapshot ensures that the state never falls back behind that entry.
+    pub(super) async fn snapshot_if_ahead_of_log(&self, last: Option<u64>) -> io::Result<()> {
         if last >= self.applied() {
             return Ok(());
         }
+
         let mut builder = self.clone().get_snapshot_builder().await;
         builder.build_snapshot().await.map(drop)
     }
@@ -204,8 +210,9 @@ impl StateMachine {
         *self.0.failure.lock()
     }
 
-    /// Closes the key-value stores of the state. Views keep the current store open until they are dropped, which the
-    /// returned reference shows.
+    /// Closes the state's key-value stores.
+    ///
+    /// Existing views keep the current store open. The returned weak reference expires when the last one is dropped.
     pub(super) fn close(&self) -> Weak<StateStore> {
         self.0.retired.lock().clear();
         let state = self.0.state.lock().take();
@@ -213,34 +220,35 @@ impl StateMachine {
         state.as_ref().map_or_else(Weak::new, Arc::downgrade)
     }
 
+    /// Returns the current store. Fails after the engine was shut down.
     fn current(&self) -> io::Result<Arc<StateStore>> {
         self.0.state.lock().clone().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))
     }
 
-    fn failed(&self, failure: RaftFailure) {
+    /// Records why the state machine failed. Only the first failure is kept.
+    fn record_failure(&self, failure: RaftFailure) {
         self.0.failure.lock().get_or_insert(failure);
     }
 
-    /// Applies some log entries as one batch, and sends the results to those who wait for them.
+    /// Applies log entries as one batch, and sends each result to its waiting caller.
     async fn apply_batch(&self, items: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let (entries, responders): (Vec<_>, Vec<_>) = items.into_iter().unzip();
         let state = self.current()?;
-        let before = self.0.summary.borrow().clone();
+        let old_summary = self.0.summary.borrow().clone();
         let mut checkpoints = self.0.checkpoints.lock().clone();
         let level = self.0.level.clone();
-        let applying = self.0.worker.run(move || {
-            let (answers, summary) = apply(&*state.store, &entries, &before, &level, &mut checkpoints)?;
+
+        let job = self.0.worker.run(move || {
+            let (answers, summary) = apply(&*state.store, &entries, &old_summary, &level, &mut checkpoints)?;
             Ok((answers, summary, checkpoints))
         });
-        let (answers, summary, checkpoints) = applying.await?.map_err(|error| {
+        let (answers, summary, checkpoints) = job.await?.map_err(|error: ApplyError| {
             tracing::error!(%error, "cannot apply a log entry; this node must stop");
-            self.failed(match &error {
-                ApplyError::Panicked { index } => RaftFailure::EntryPanicked { index: *index },
-                ApplyError::Level(error) => unsupported_level(error).map_or(RaftFailure::Storage, RaftFailure::Level),
-                ApplyError::State(_) | ApplyError::Store(_) => RaftFailure::Storage,
-            });
+            self.record_failure(error.failure());
             io::Error::other(error)
         })?;
+
+        // Publish the new state before responding, so that a read after an acknowledged write sees that write.
         *self.0.checkpoints.lock() = checkpoints;
         self.publish(summary);
         for (responder, answer) in responders.into_iter().zip(answers) {
@@ -248,6 +256,7 @@ impl StateMachine {
                 responder.send(answer);
             }
         }
+
         Ok(())
     }
 
@@ -275,6 +284,7 @@ impl StateMachine {
         snapshot.as_ref().map(|snapshot| (snapshot.position.last.map_or(0, |last| last.index), snapshot.file.clone()))
     }
 
+    /// Returns the data directory's format level.
     pub(super) fn level(&self) -> &Arc<DirectoryLevel> {
         &self.0.level
     }
@@ -284,7 +294,7 @@ impl StateMachine {
     }
 
     /// Returns the path of a new temporary file.
-    pub(super) fn temporary(&self) -> String {
+    pub(super) fn new_temporary_path(&self) -> String {
         format!("raft/snapshot-{}.tmp", self.0.files.fetch_add(1, Ordering::Relaxed))
     }
 }
@@ -302,25 +312,39 @@ enum ApplyError {
     Level(#[from] io::Error),
 }
 
-/// Applies log entries in order, and commits their changes as one batch. `before` is the summary of the state before.
-/// Runs on the worker thread.
+impl ApplyError {
+    /// Returns the reason with which Raft stops after this error.
+    fn failure(&self) -> RaftFailure {
+        match self {
+            ApplyError::Panicked { index } => RaftFailure::EntryPanicked { index: *index },
+            ApplyError::Level(error) => unsupported_level(error).map_or(RaftFailure::Storage, RaftFailure::Level),
+            ApplyError::State(_) | ApplyError::Store(_) => RaftFailure::Storage,
+        }
+    }
+}
+
+/// Applies log entries in order, and commits their changes as one batch.
+///
+/// Returns each entry's result and the new summary. Runs on the worker thread.
 fn apply(
     store: &dyn KeyValue,
     entries: &[LogEntry],
-    before: &StateSummary,
+    old_summary: &StateSummary,
     level: &DirectoryLevel,
     checkpoints: &mut Checkpoints,
 ) -> Result<(Vec<Applied>, StateSummary), ApplyError> {
     let view = StoreView(store);
     let mut overlay = StateOverlay::new(&view);
     let mut answers = Vec::with_capacity(entries.len());
-    let mut own = Batch::new();
-    let mut digest = before.digest;
+    let mut membership_batch = Batch::new();
+    let mut digest = old_summary.digest;
+
+    // Apply the entries to an in-memory overlay, so that each sees the changes of the earlier ones.
     for entry in entries {
         answers.push(match &entry.payload {
             Payload::Blank => Ok(Outcome::Tick(())),
             Payload::Normal(command) => {
-                // After a panic, the overlay is not used again.
+                // Catching a panic is safe, because the overlay is not used afterwards.
                 let change = catch_unwind(AssertUnwindSafe(|| meta::apply(&overlay, command)))
                     .map_err(|_| ApplyError::Panicked { index: entry.log_id.index })??;
                 digest = meta::extend_digest(digest, entry.log_id.index, &change.changes);
@@ -328,18 +352,22 @@ fn apply(
             }
             Payload::Membership(membership) => {
                 let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
-                own.put(MEMBERSHIP_KEY, codec::encode(&StoredMembershipForm::from(&stored)));
+                membership_batch.put(MEMBERSHIP_KEY, codec::encode(&StoredMembershipForm::from(&stored)));
                 Ok(Outcome::Tick(()))
             }
         });
         agreement::remember(checkpoints, entry.log_id.index, digest);
     }
-    let storage_nodes = match StorageNodes::have_changed(&overlay) {
-        true => Arc::new(StorageNodes::read(&overlay)?),
-        false => before.storage_nodes.clone(),
+
+    let storage_nodes = if StorageNodes::have_changed(&overlay) {
+        Arc::new(StorageNodes::read(&overlay)?)
+    } else {
+        old_summary.storage_nodes.clone()
     };
     let mut summary = summarise(&overlay, storage_nodes)?;
+    // Raise the directory's format level before the store contains records of that level.
     level.raise(summary.level)?;
+
     let mut batch = Batch::new();
     for (key, value) in overlay.into_changes() {
         match value {
@@ -347,9 +375,11 @@ fn apply(
             None => batch.delete(key),
         }
     }
-    batch.changes.extend(own.changes);
+    batch.changes.extend(membership_batch.changes);
+
+    // Store the new log position in the same batch, so that it always matches the state.
     let size = |entry| codec::size(&EntryForm::from(entry)) as u64;
-    summary.log_bytes = before.log_bytes + entries.iter().map(size).sum::<u64>();
+    summary.log_bytes = old_summary.log_bytes + entries.iter().map(size).sum::<u64>();
     batch.put(LOG_BYTES_KEY, codec::encode(&summary.log_bytes));
     summary.digest = digest;
     batch.put(DIGEST_KEY, codec::encode(&digest));
@@ -357,15 +387,18 @@ fn apply(
         summary.applied = Some(last.log_id.index);
         batch.put(APPLIED_KEY, codec::encode(&LogIdForm::from(last.log_id)));
     }
+
     store.commit(batch, Durability::Buffered)?;
     Ok((answers, summary))
 }
 
-/// Reads the summary of a metadata state. Its position in the log is missing, because it is not part of the replicated
-/// state.
+/// Reads the summary of a metadata state.
+///
+/// The caller must fill in `applied`, `log_bytes` and `digest`, which are not part of the replicated state.
 fn summarise(view: &dyn meta::StateReader, storage_nodes: Arc<StorageNodes>) -> Result<StateSummary, StateError> {
     let (cluster, settings) = meta::cluster(view)?.unzip();
     let counters = meta::counters(view)?;
+
     Ok(StateSummary {
         time: counters.time,
         history: counters.history,
@@ -384,8 +417,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let state = self.current()?;
-        let reading = self.0.worker.run(move || store::position(&*state.store)).await?;
-        let position = reading.map_err(io::Error::other)?.unwrap_or_default();
+        let result = self.0.worker.run(move || store::position(&*state.store)).await?;
+        let position = result.map_err(io::Error::other)?.unwrap_or_default();
         Ok((position.last, position.membership))
     }
 
@@ -393,30 +426,37 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + openraft::OptionalSend,
     {
-        let (mut items, mut changes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut changes = 0;
         while let Some(item) = entries.try_next().await? {
             changes += match &item.0.payload {
                 Payload::Normal(entry) => entry.command.changes_max(),
                 Payload::Blank | Payload::Membership(_) => 1,
             };
             items.push(item);
+
             if changes >= BATCH_CHANGES {
                 changes = 0;
                 self.apply_batch(std::mem::take(&mut items)).await?;
             }
         }
+
         if items.is_empty() { Ok(()) } else { self.apply_batch(items).await }
     }
 
-    /// openraft asks for a snapshot after each `snapshot_entries` entries. Most of these snapshots are not due yet.
+    /// Returns a builder if a snapshot is forced or due.
+    ///
+    /// openraft asks after every `snapshot_entries` entries, which is usually too early.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let (log_bytes, snapshot_bytes) = match &*self.0.snapshot.lock() {
             Some(snapshot) => (snapshot.position.log_bytes, snapshot.file.length),
             None => (0, 0),
         };
-        let since = self.0.summary.borrow().log_bytes.saturating_sub(log_bytes);
-        // Take no snapshot of a diverged state unless forced. The leader's snapshot that replaces it must not be older than this node's.
-        if force || (snapshot_is_due(since, snapshot_bytes) && !self.has_diverged()) {
+        let new_log_bytes = self.0.summary.borrow().log_bytes.saturating_sub(log_bytes);
+
+        // Skip the snapshot of a diverged state unless it is forced. The leader's snapshot can replace this state only if
+        // it is at least as new as this node's own.
+        if force || (snapshot_is_due(new_log_bytes, snapshot_bytes) && !self.has_diverged()) {
             Some(self.get_snapshot_builder().await)
         } else {
             None
@@ -441,9 +481,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Writes the state at the time of the builder's creation to a snapshot file. Entries continue to be applied meanwhile.
+/// Writes a snapshot of the state as it was when the builder was created.
+///
+/// Entries continue to be applied meanwhile.
 pub(super) struct SnapshotBuilder {
     machine: StateMachine,
+    /// The store and a frozen view of it. `None` once used, or if the engine was shut down.
     state: Option<(Arc<StateStore>, Arc<dyn KeyValueView>)>,
 }
 
@@ -454,32 +497,40 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         &mut self,
     ) -> Result<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
         let (state, view) = self.state.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
-        let (machine, scope) = (self.machine.clone(), self.machine.scope());
-        let building = scope.blocking(move || -> io::Result<_> {
-            // openraft may purge the log up to the snapshot, so the state must be durable up to there.
+        let machine = self.machine.clone();
+        let scope = self.machine.scope();
+
+        let job = scope.blocking(move || -> io::Result<_> {
+            // Make the state durable first, because openraft may purge the log up to the snapshot.
             state.store.persist().map_err(io::Error::other)?;
             let (path, snapshot) = write_snapshot(&machine, view)?;
             machine.keep_snapshot(&path, snapshot)
         });
-        let snapshot = building.await??;
-        let (entry, bytes) = (snapshot.position.last.map(|last| last.index), snapshot.file.length);
+        let snapshot = job.await??;
+
+        let entry = snapshot.position.last.map(|last| last.index);
+        let bytes = snapshot.file.length;
         tracing::info!(entry, bytes, "took a metadata snapshot");
         Ok(snapshot.into_openraft())
     }
 }
 
-/// Writes a state to a temporary snapshot file, and reads it back. Returns the path of the file too. Blocks the thread.
+/// Writes a state to a temporary snapshot file, and verifies the file by reading it back.
+///
+/// Returns the file's path and the snapshot. Blocks the thread.
 fn write_snapshot(machine: &StateMachine, view: Arc<dyn KeyValueView>) -> io::Result<(String, CurrentSnapshot)> {
     let position = store::position(&*view).map_err(io::Error::other)?.unwrap_or_default();
-    let path = machine.temporary();
+    let path = machine.new_temporary_path();
     let secret = view.get(&SECRET_KEY).map_err(io::Error::other)?;
+
     let write = || -> io::Result<SnapshotFile> {
         let mut writer = SnapshotWriter::create(&*machine.0.disk, &path, &position, secret)?;
         state_pages(view, |page| writer.page(page))?;
         let file = writer.finish()?;
         file.verify().map(|_| file)
     };
-    // If the removal fails too, the next start removes the file.
+
+    // Remove the file after an error. If that fails too, the next start removes it.
     let file = write().inspect_err(|_| drop(machine.0.disk.remove(&path)))?;
     Ok((path, CurrentSnapshot { position, file }))
 }

@@ -40,15 +40,29 @@ use tokio::time::Instant;
 
 const SECRET: TokenSecret = TokenSecret([1; 32]);
 const CLUSTER: ClusterId = ClusterId(42);
+/// The longest time that a test waits for anything.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Metadata nodes in one process. They communicate over real sockets.
 struct Cluster {
     authority: Authority,
-    directories: BTreeMap<NodeId, (TempDir, MemoryStores)>,
+    directories: BTreeMap<NodeId, NodeData>,
+    /// The running nodes.
     nodes: BTreeMap<NodeId, Node>,
     /// The build of the nodes that start next.
     build: Build,
+}
+
+/// The files and key-value stores of a node, which survive its restarts.
+struct NodeData {
+    directory: TempDir,
+    stores: MemoryStores,
+}
+
+impl NodeData {
+    fn empty() -> NodeData {
+        NodeData { directory: tempfile::tempdir().unwrap(), stores: MemoryStores::default() }
+    }
 }
 
 struct Node {
@@ -58,7 +72,7 @@ struct Node {
     raft: RaftHandle,
 }
 
-/// Passes requests to Raft after Raft was opened, and says which build the node runs.
+/// Passes requests to Raft once it is open, and answers node requests with the node's build.
 struct ToRaft {
     world: World,
     raft: Arc<OnceLock<RaftHandle>>,
@@ -77,23 +91,26 @@ impl Dispatch for ToRaft {
 }
 
 impl Cluster {
+    /// Starts the nodes 1 to `count`, and initialises the cluster.
     async fn start(count: u64) -> Cluster {
         let authority = Authority::create(&World::production("authority")).unwrap();
         let mut cluster =
             Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new(), build: Build::default() };
         for id in 1..=count {
-            cluster.directories.insert(NodeId(id), (tempfile::tempdir().unwrap(), MemoryStores::default()));
+            cluster.directories.insert(NodeId(id), NodeData::empty());
             cluster.start_node(NodeId(id), ([127, 0, 0, 1], 0).into()).await;
         }
+
         let members = cluster.nodes.iter().map(|(id, node)| (*id, node.address)).collect();
         cluster.node(1).initialise(members, CLUSTER, ClusterSettings::default(), SECRET).await.unwrap();
         cluster
     }
 
     fn endpoint(&self, world: &World, role: Role, name: &str, listen: SocketAddr) -> Endpoint {
-        let issued = self.authority.issue(role, name, Duration::from_secs(3600), world.wall_clock.now()).unwrap();
+        let credentials = self.authority.issue(role, name, Duration::from_secs(3600), world.wall_clock.now()).unwrap();
         let identity =
-            Identity::from_pem(self.authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem).unwrap();
+            Identity::from_pem(self.authority.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem)
+                .unwrap();
         Endpoint::bind(world, identity, EndpointSettings { listen, build: self.build, ..EndpointSettings::default() })
             .unwrap()
     }
@@ -102,27 +119,32 @@ impl Cluster {
         let world = World::production(&format!("metadata-{id}"));
         let endpoint = self.endpoint(&world, Role::Metadata, &id.to_string(), listen);
         let address = endpoint.local_address().unwrap();
+
         let raft = Arc::new(OnceLock::new());
         world.scope.spawn_transient(
             TaskName::Listener,
             endpoint.serve(Arc::new(ToRaft { world: world.clone(), raft: raft.clone(), build: self.build })),
         );
-        let (directory, stores) = &self.directories[&id];
-        let others: Vec<SocketAddr> = self.nodes.values().map(|node| node.address).collect();
+
+        let NodeData { directory, stores } = &self.directories[&id];
+        let seeds: Vec<SocketAddr> = self.nodes.values().map(|node| node.address).collect();
         let stores = Arc::new(stores.clone());
-        let handle = open(&world, id, address, &endpoint, directory.path(), stores, &others).await.unwrap();
+        let handle = open(&world, id, address, &endpoint, directory.path(), stores, &seeds).await.unwrap();
         let _ = raft.set(handle.clone());
         world.scope.spawn_request(handle.clone().watch_members());
+
         self.nodes.insert(id, Node { world, endpoint, address, raft: handle });
     }
 
-    /// Ends a node at once, like a killed process, and waits until its address is free again.
+    /// Kills a node, waits until its address is free again, and returns the address.
     #[allow(clippy::disallowed_methods, reason = "it asks the operating system whether a socket is closed")]
     async fn kill(&mut self, id: NodeId) -> SocketAddr {
         let node = self.nodes.remove(&id).unwrap();
         node.world.scope.kill();
-        let (address, scope) = (node.address, node.world.scope.clone());
+        let address = node.address;
+        let scope = node.world.scope.clone();
         drop(node);
+
         wait_until("all tasks end", || scope.task_count() == 0).await;
         wait_until("the socket is closed", || std::net::UdpSocket::bind(address).is_ok()).await;
         address
@@ -132,6 +154,7 @@ impl Cluster {
         &self.nodes[&NodeId(id)].raft
     }
 
+    /// Waits until some node is the leader, and returns its id.
     async fn leader(&self) -> NodeId {
         let mut leader = None;
         wait_until("there is one leader", || {
@@ -144,7 +167,7 @@ impl Cluster {
 
     /// Writes to the leader, and retries if the leader changes.
     async fn write<C: LogCommand + Clone>(&self, command: C) -> C::Outcome {
-        let written = async {
+        let attempts = async {
             loop {
                 let leader = self.leader().await;
                 if let Ok(outcome) = self.nodes[&leader].raft.write(command.clone()).await {
@@ -153,7 +176,7 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, written).await.expect("a majority takes writes")
+        tokio::time::timeout(PATIENCE, attempts).await.expect("a majority takes writes")
     }
 
     async fn wait_for_equal_states(&self) {
@@ -162,6 +185,7 @@ impl Cluster {
     }
 }
 
+/// Opens the Raft engine of one node.
 async fn open(
     world: &World,
     node: NodeId,
@@ -169,7 +193,7 @@ async fn open(
     endpoint: &Endpoint,
     directory: &Path,
     stores: Arc<dyn KeyValueStores>,
-    others: &[SocketAddr],
+    seeds: &[SocketAddr],
 ) -> Result<RaftHandle, RaftOpenError> {
     let disk = Arc::new(DirectoryDisk::open(directory).unwrap());
     let peers = endpoint.peers();
@@ -178,7 +202,7 @@ async fn open(
         world,
         node,
         address,
-        seeds: others.iter().copied().map(Into::into).collect(),
+        seeds: seeds.iter().copied().map(Into::into).collect(),
         peers,
         disk,
         stores,
@@ -187,15 +211,17 @@ async fn open(
     RaftEngine::open(open).await
 }
 
-async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let waiting = async {
+/// Polls `holds` until it returns true. Panics with `description` after [`PATIENCE`].
+async fn wait_until(description: &str, mut holds: impl FnMut() -> bool) {
+    let poll = async {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+    tokio::time::timeout(PATIENCE, poll).await.unwrap_or_else(|_| panic!("not in time: {description}"));
 }
 
+/// Awaits `future`, and panics if it takes longer than [`PATIENCE`].
 async fn within<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(PATIENCE, future).await.expect("it happens in time")
 }
@@ -217,6 +243,7 @@ fn register(node: u64) -> RegisterNode {
     }
 }
 
+/// Returns the number of registered storage nodes.
 fn registered(raft: &RaftHandle) -> usize {
     meta::all_nodes(&raft.view()).unwrap().len()
 }
@@ -226,26 +253,30 @@ async fn three_nodes_elect_a_leader_that_writes_and_the_others_name_it() {
     let cluster = Cluster::start(3).await;
     assert_eq!(cluster.write(register(7)).await, Incarnation(1));
     cluster.wait_for_equal_states().await;
+
     let leader = cluster.leader().await;
-    let at = NodeAddress { node: leader, address: cluster.nodes[&leader].address };
+    let leader_address = NodeAddress { node: leader, address: cluster.nodes[&leader].address };
     let raft = &cluster.nodes[&leader].raft;
     raft.read_index().await.unwrap();
     assert_eq!(registered(raft), 1);
+
     let members = cluster.nodes.values().map(|node| node.address).collect();
-    let again = raft.initialise(members_of(members), CLUSTER, ClusterSettings::default(), SECRET).await;
-    assert_eq!(again, Err(InitialiseError::AlreadyInitialised));
+    let second_attempt = raft.initialise(members_of(members), CLUSTER, ClusterSettings::default(), SECRET).await;
+    assert_eq!(second_attempt, Err(InitialiseError::AlreadyInitialised));
+
     for (_, follower) in cluster.nodes.iter().filter(|(id, _)| **id != leader) {
-        let redirect = Refusal::NotLeader { leader: Some(at) };
+        let redirect = Refusal::NotLeader { leader: Some(leader_address) };
         assert_eq!(follower.raft.write(Tick).await, Err(redirect.clone()));
         assert_eq!(follower.raft.read_index().await, Err(redirect));
         assert!(follower.raft.is_initialised());
         let leadership = follower.raft.leadership();
         assert_eq!(
             (leadership.leader, leadership.cluster, leadership.members.len()),
-            (Some(at), Some(CLUSTER.into()), 3)
+            (Some(leader_address), Some(CLUSTER.into()), 3)
         );
         assert!(follower.raft.member_progress().is_empty());
     }
+
     wait_until("the leader knows how far the others are", || {
         let progress = raft.member_progress();
         let last = progress[&leader].matched;
@@ -254,6 +285,7 @@ async fn three_nodes_elect_a_leader_that_writes_and_the_others_name_it() {
     .await;
 }
 
+/// Assigns node ids to `addresses`, starting at 1.
 fn members_of(addresses: Vec<SocketAddr>) -> BTreeMap<NodeId, SocketAddr> {
     (1..).map(NodeId).zip(addresses).collect()
 }
@@ -264,31 +296,37 @@ async fn nothing_acknowledged_is_lost_with_the_leader_and_cluster_time_never_goe
     for node in 1..=20 {
         cluster.write(register(node)).await;
     }
-    let first = cluster.leader().await;
-    let time = cluster.nodes[&first].raft.cluster_time();
-    let address = cluster.kill(first).await;
+
+    let old_leader = cluster.leader().await;
+    let time_before = cluster.nodes[&old_leader].raft.cluster_time();
+    let address = cluster.kill(old_leader).await;
     cluster.write(register(21)).await;
-    let second = cluster.leader().await;
-    let raft = &cluster.nodes[&second].raft;
+
+    let new_leader = cluster.leader().await;
+    let raft = &cluster.nodes[&new_leader].raft;
     raft.read_index().await.unwrap();
     assert_eq!(registered(raft), 21);
-    let applied = raft.state().cluster_time;
-    assert!(applied.0 + 1000 > time.0, "{applied:?} after {time:?}");
-    cluster.start_node(first, address).await;
+    let time_after = raft.state().cluster_time;
+    assert!(time_after.0 + 1000 > time_before.0, "{time_after:?} after {time_before:?}");
+
+    cluster.start_node(old_leader, address).await;
     cluster.wait_for_equal_states().await;
-    assert_eq!(registered(cluster.node(first.0)), 21);
+    assert_eq!(registered(cluster.node(old_leader.0)), 21);
 }
 
 #[tokio::test]
 async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;
+
     let leader = cluster.leader().await;
-    let late = *cluster.nodes.keys().find(|id| **id != leader).unwrap();
-    let address = cluster.kill(late).await;
+    let follower = *cluster.nodes.keys().find(|id| **id != leader).unwrap();
+    let address = cluster.kill(follower).await;
     for node in 2..=300 {
         cluster.write(register(node)).await;
     }
+
+    // Purge the missed entries from both running nodes.
     for node in cluster.nodes.values() {
         let raft = &node.raft.local.raft();
         let applied = node.raft.state().applied;
@@ -298,19 +336,22 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
             metrics.borrow_watched().snapshot.is_some_and(|last| last.index >= applied)
         })
         .await;
+
         raft.trigger().purge_log(applied).await.unwrap();
         wait_until("the log is cut", || metrics.borrow_watched().purged.is_some_and(|last| last.index >= applied))
             .await;
     }
-    cluster.start_node(late, address).await;
+
+    cluster.start_node(follower, address).await;
     cluster.write(register(301)).await;
     cluster.wait_for_equal_states().await;
-    assert_eq!(registered(cluster.node(late.0)), 301);
-    let installed = cluster.node(late.0).local.raft().metrics().borrow_watched().snapshot;
-    assert!(installed.is_some(), "it came as a snapshot");
+    assert_eq!(registered(cluster.node(follower.0)), 301);
+    let snapshot = cluster.node(follower.0).local.raft().metrics().borrow_watched().snapshot;
+    assert!(snapshot.is_some(), "it came as a snapshot");
+
     // The node continues from the snapshot after another restart.
-    let address = cluster.kill(late).await;
-    cluster.start_node(late, address).await;
+    let address = cluster.kill(follower).await;
+    cluster.start_node(follower, address).await;
     cluster.write(register(302)).await;
     cluster.wait_for_equal_states().await;
 }
@@ -320,32 +361,37 @@ async fn a_request_that_is_repeated_while_it_is_written_gets_the_result_of_the_s
     let cluster = Cluster::start(1).await;
     let raft = cluster.node(1);
     let last = || raft.log_progress().last.unwrap();
-    let before = last();
+    let initial_index = last();
+
     let results = tokio::join!(raft.write(register(1)), raft.write(register(2)), raft.write(register(1)));
     assert_eq!(results, (Ok(Incarnation(1)), Ok(Incarnation(1)), Ok(Incarnation(1))));
-    assert_eq!(last(), before + 2);
+    assert_eq!(last(), initial_index + 2);
+
     raft.write(register(1)).await.unwrap();
-    assert_eq!(last(), before + 3, "the first write has ended");
+    assert_eq!(last(), initial_index + 3, "the first write has ended");
 }
 
 #[tokio::test]
 async fn a_leader_without_a_quorum_serves_neither_reads_nor_writes() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;
+
     let leader = cluster.leader().await;
     for id in [1, 2, 3].map(NodeId) {
         if id != leader {
             cluster.kill(id).await;
         }
     }
+
     let raft = cluster.nodes[&leader].raft.clone();
     let read = within(raft.read_index()).await;
     assert!(matches!(read, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{read:?}");
-    let written = within(raft.write(register(2))).await;
-    assert!(matches!(written, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{written:?}");
+    let write = within(raft.write(register(2))).await;
+    assert!(matches!(write, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{write:?}");
+
     let refused_at = Instant::now();
-    let written = within(raft.write(register(3))).await;
-    assert!(matches!(written, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{written:?}");
+    let write = within(raft.write(register(3))).await;
+    assert!(matches!(write, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{write:?}");
     assert!(refused_at.elapsed() < Duration::from_secs(1), "a leader that is cut off refuses at once");
     assert_eq!(registered(&raft), 1);
 }
@@ -355,24 +401,27 @@ async fn a_single_node_on_fjall_keeps_everything_over_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::create(&World::production("authority")).unwrap();
     let cluster = Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new(), build: Build::default() };
-    let mut before = None;
+
+    let mut previous_state = None;
     for round in 1..=3 {
         let world = World::production("metadata-1");
         let endpoint = cluster.endpoint(&world, Role::Metadata, "1", ([127, 0, 0, 1], 0).into());
         let address: SocketAddr = ([127, 0, 0, 1], 4000).into();
         let stores = Arc::new(FjallStores::new(directory.path()));
         let raft = open(&world, NodeId(1), address, &endpoint, directory.path(), stores, &[]).await.unwrap();
-        if let Some(before) = before.take() {
-            assert_eq!(bytes(&raft), before);
+        if let Some(previous_state) = previous_state.take() {
+            assert_eq!(bytes(&raft), previous_state);
         } else {
             let members = BTreeMap::from([(NodeId(1), address)]);
             raft.initialise(members, CLUSTER, ClusterSettings::default(), SECRET).await.unwrap();
         }
+
         wait_until("the node leads", || raft.is_leader()).await;
         raft.write(register(round)).await.unwrap();
         raft.read_index().await.unwrap();
         assert_eq!(registered(&raft), usize::try_from(round).unwrap());
-        before = Some(bytes(&raft));
+
+        previous_state = Some(bytes(&raft));
         raft.shutdown().await;
         assert_eq!(within(raft.failed()).await, RaftFailure::Stopped);
         assert_eq!(raft.write(Tick).await, Err(Refusal::Stopping));
@@ -384,43 +433,46 @@ async fn a_single_node_on_fjall_keeps_everything_over_a_restart() {
 async fn a_panic_while_applying_is_told_apart_and_ends_raft() {
     let cluster = Cluster::start(1).await;
     let raft = cluster.node(1);
-    let (_, stores) = &cluster.directories[&NodeId(1)];
+    let NodeData { directory, stores } = &cluster.directories[&NodeId(1)];
     let applied = raft.state().applied;
+
     stores.store("raft-state-0").panics.store(true, Ordering::SeqCst);
     assert!(raft.write(register(1)).await.is_err());
     assert_eq!(within(raft.failed()).await, RaftFailure::EntryPanicked { index: applied + 1 });
     assert_eq!(raft.write(register(1)).await, Err(Refusal::Stopping));
+
     let node = &cluster.nodes[&NodeId(1)];
     raft.shutdown().await;
     stores.store("raft-state-0").panics.store(false, Ordering::SeqCst);
-    let (directory, _) = &cluster.directories[&NodeId(1)];
-    let again =
+    let restarted_raft =
         open(&node.world, NodeId(1), node.address, &node.endpoint, directory.path(), Arc::new(stores.clone()), &[]);
-    let again = again.await.unwrap();
-    wait_until("the entry is applied after all", || registered(&again) == 1).await;
+    let restarted_raft = restarted_raft.await.unwrap();
+    wait_until("the entry is applied after all", || registered(&restarted_raft) == 1).await;
 }
 
 #[tokio::test]
 async fn a_disk_that_fails_ends_raft() {
-    let (cluster, machine) = (Cluster::start(1).await, Machine::new());
+    let cluster = Cluster::start(1).await;
+    let machine = Machine::new();
     let world = World::production("metadata-2");
     let endpoint = cluster.endpoint(&world, Role::Metadata, "2", ([127, 0, 0, 1], 0).into());
-    let (node, address, peers) = (NodeId(2), endpoint.local_address().unwrap(), endpoint.peers());
-    let (disk, stores) = (machine.disk(), Arc::new(MemoryStores::default()));
-    let (seeds, snapshot_entries) = (Vec::new(), 20_000);
+    let node = NodeId(2);
+    let address = endpoint.local_address().unwrap();
+
     let open = OpenRaft {
         world: &world,
         node,
         address,
-        seeds,
-        peers,
-        disk,
-        stores,
-        snapshot_entries,
+        seeds: Vec::new(),
+        peers: endpoint.peers(),
+        disk: machine.disk(),
+        stores: Arc::new(MemoryStores::default()),
+        snapshot_entries: 20_000,
         levels: Default::default(),
     };
     let raft = RaftEngine::open(open).await.unwrap();
     raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET).await.unwrap();
+
     machine.fail_syncs();
     assert!(within(raft.write(register(1))).await.is_err());
     assert_eq!(within(raft.failed()).await, RaftFailure::Storage);
@@ -432,11 +484,13 @@ async fn only_metadata_nodes_speak_raft_and_only_for_themselves() {
     let vote = codec::VoteForm { term: 99, committed: false, node: 2.into() };
     let ask = AskVote { to: cluster.node(1).local.member(), vote, last: None, transfer: true };
     let to = Destination { address: cluster.nodes[&NodeId(1)].address, role: Role::Metadata, node: Some(NodeId(1)) };
+
     for (role, name) in [(Role::Storage, "2"), (Role::Client, "somebody"), (Role::Metadata, "3")] {
         let world = World::production(name);
         let endpoint = cluster.endpoint(&world, role, name, ([127, 0, 0, 1], 0).into());
         let answer = endpoint.peers().call(&to, ConnectionClass::Control, &ask, Instant::now() + PATIENCE).await;
         assert_eq!(answer.err(), Some(CallError::Refused(Refusal::NotPermitted)), "{role:?}");
     }
+
     assert!(cluster.node(1).state().term < 99);
 }

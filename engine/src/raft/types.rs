@@ -34,8 +34,8 @@ pub(super) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 
 /// Identifies a member: a metadata node together with its log.
 ///
-/// A node that lost its log returns as another member. Its new log has forgotten entries and votes, and must therefore
-/// not vote in place of the old log, which has acknowledged them.
+/// A node that lost its log returns as a different member. It has forgotten the old member's votes and acknowledged
+/// entries, so it must not vote in that member's place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct MemberId {
     /// The metadata node.
@@ -50,14 +50,14 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// What the cluster knows about a member in addition to its id.
+/// The data that the membership stores for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Member {
     /// The address at which the other metadata nodes reach this member.
     pub address: SocketAddr,
 }
 
-/// openraft uses the default value for a voter without an address. This address reaches no node.
+/// An unreachable placeholder, which openraft uses for a voter without an address.
 impl Default for Member {
     fn default() -> Self {
         Member { address: SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)) }
@@ -69,7 +69,7 @@ pub(super) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(term), index)
 }
 
-/// The storage tests of openraft number their nodes.
+/// Lets openraft's storage tests, which identify nodes by number, create member ids.
 #[cfg(test)]
 impl From<u64> for MemberId {
     fn from(node: u64) -> MemberId {

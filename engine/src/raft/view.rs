@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// A snapshot of the metadata state. Later log entries do not change the snapshot. Reading blocks the thread.
+/// An immutable snapshot of the metadata state. Reading from it blocks the thread.
 ///
 /// Hold a view only for one request, because it prevents the removal of old data from the disk.
 #[derive(Clone)]
@@ -25,7 +25,7 @@ struct StateSnapshot {
 }
 
 impl StateView {
-    /// Returns a snapshot of the state in `store`, which has these storage nodes. If `store` is `None`, every read fails.
+    /// Takes a snapshot of the state in `store`. If `store` is `None`, every read fails.
     pub(super) fn new(store: Option<Arc<StateStore>>, storage_nodes: Arc<StorageNodes>) -> StateView {
         let snapshot = store.map(|store| StateSnapshot { view: store.store.snapshot(), _store: store });
         StateView { snapshot, storage_nodes }
@@ -45,7 +45,7 @@ impl StateView {
         Ok(inspect::applied(self.view()?)?.map_or(0, |last| last.index))
     }
 
-    /// Returns a reader of this snapshot that does not block. It fails if a record is not in memory, and for all scans.
+    /// Returns a reader that never blocks. It fails on a cache miss, and for all scans.
     pub(super) fn cached(&self) -> impl StateReader {
         CachedView(self)
     }
@@ -72,6 +72,7 @@ impl StateReader for StateView {
     }
 }
 
+/// Reads only the records of a [`StateView`] that are cached in memory.
 struct CachedView<'v>(&'v StateView);
 
 impl StateReader for CachedView<'_> {
@@ -88,7 +89,7 @@ fn not_cached() -> StateError {
     KeyValueError::Io(io::ErrorKind::WouldBlock.into()).into()
 }
 
-/// Reads the metadata state directly from a key-value store. Nobody may write to the store meanwhile.
+/// Reads the metadata state directly from a key-value store, which must not change meanwhile.
 #[derive(Clone, Copy)]
 pub struct StoreView<'s>(pub &'s dyn KeyValueView);
 

@@ -1,7 +1,6 @@
 //! The messages of the Raft protocol between metadata nodes. Each request names the member that it is for (`to`).
 //!
-//! These messages have versions. openraft's own messages have
-//! none, and change with its releases.
+//! We define our own versioned messages, because openraft's have no versions and change with its releases.
 
 use super::agreement::Checkpoints;
 use super::codec::{CodecError, EntryForm, LogIdForm, VoteForm};
@@ -23,7 +22,9 @@ use std::net::SocketAddr;
 pub(super) struct AskVote {
     pub to: MemberId,
     pub vote: VoteForm,
+    /// The last entry in the candidate's log.
     pub last: Option<LogIdForm>,
+    /// True if the previous leader asked the candidate to take over.
     pub transfer: bool,
 }
 
@@ -39,8 +40,9 @@ pub(super) struct VoteAnswer {
     last: Option<LogIdForm>,
 }
 
-/// A request to append log entries, or a heartbeat if there are no entries. `E` is [`Entry`] for decoding, and `&Entry`
-/// for encoding without a copy.
+/// A request to append log entries, or a heartbeat if there are no entries.
+///
+/// `E` is [`Entry`] for decoding, and `&Entry` for encoding without a copy.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Append<E = Entry> {
     pub to: MemberId,
@@ -56,9 +58,9 @@ pub(super) struct Append<E = Entry> {
 pub(super) enum AppendAnswer {
     /// The receiver's durable log equals the leader's log up to this entry.
     Matched(Option<LogIdForm>),
-    /// At the index of this entry, the receiver has another entry or none.
+    /// The receiver's log has a different entry at this index, or none.
     Conflict(LogIdForm),
-    /// The receiver's latest vote. Its term is higher than the sender's, so the sender is no longer the leader.
+    /// The receiver has this vote with a higher term, so the sender is no longer the leader.
     HigherVote(VoteForm),
 }
 
@@ -80,8 +82,9 @@ pub(super) struct InstallSnapshot {
     pub length: u64,
 }
 
-/// The response to [`InstallSnapshot`], with the receiver's latest vote. If the term of this vote is higher than the
-/// leader's, the snapshot was not installed.
+/// The response to [`InstallSnapshot`], with the receiver's latest vote.
+///
+/// If the vote's term is higher than the leader's, the snapshot was not installed.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotAnswer {
     pub vote: VoteForm,
@@ -101,18 +104,19 @@ pub(super) struct ShowTerm {
     pub to: MemberId,
 }
 
-/// Asks the leader for a snapshot that has the log entry with this index. The reply is its length, and its bytes follow. The leader
-/// refuses until it has written one.
+/// Asks the leader for a snapshot that includes the log entry at `index`.
+///
+/// The reply is the snapshot's length, followed by its bytes. The leader refuses until it has written such a snapshot.
 #[derive(Serialize, Deserialize)]
 pub(super) struct FetchSnapshot {
     pub index: u64,
 }
 
-/// Tells a metadata node who the sender is, and asks the same.
+/// Sends the sender's introduction to a metadata node, which responds with its own.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Introduce(pub Introduction);
 
-/// Who a metadata node is and where it can be reached. The receiver learns addresses from this that have changed.
+/// A metadata node's identity, address and progress, as it reports them to the others.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Introduction {
     pub member: MemberId,
@@ -124,11 +128,13 @@ pub(super) struct Introduction {
     pub level: FormatLevel,
     /// Whether the sender takes part in Raft.
     pub participation: Participation,
-    /// How far the sender's log reaches.
+    /// The vote and the last entries in the sender's log.
     pub log: LogExtent,
-    /// How far the sender's state has come. `None` if it has applied no entry.
+    /// The sender's last applied entry, or `None` if it has applied none.
     pub state: Option<AppliedPosition>,
-    /// True in a response if the two nodes have applied different entries. The node that has applied more can tell.
+    /// True in a response if the two nodes have applied different entries.
+    ///
+    /// A node can detect this only if it has applied at least as many entries as the other.
     pub diverges: bool,
     /// True if the sender leads, and a majority of the members responds to it.
     pub leads: bool,
@@ -146,38 +152,37 @@ pub(super) struct Introduction {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct AppliedPosition {
     pub index: u64,
-    /// Identifies the entries up to `index`. Their terms do not, if an older copy of a node has voted twice in a term.
+    /// Identifies the sequence of entries up to `index`.
+    ///
+    /// The term is not enough: if a node restored from an older copy votes twice, one term can have two leaders.
     pub position: LogPosition,
 }
 
 impl Introduction {
-    /// Returns true if both nodes follow one leader, and have last applied entries of one leadership. Their logs then agree.
+    /// Returns true if the two nodes' logs are known to agree.
+    ///
+    /// That is the case if they follow the same leader, and their last applied entries come from the same leadership.
     pub(super) fn shares_log_with(&self, other: &Introduction) -> bool {
         let leadership = |node: &Introduction| node.state.map(|applied| applied.position.leadership);
         self.log.vote == other.log.vote && leadership(self) == leadership(other)
     }
 
-    /// Introduces a node that has no usable log yet.
+    /// Builds the introduction of a node that has no usable log yet.
     pub(super) fn without_log(node: NodeId, address: SocketAddr) -> Introduction {
-        let member = MemberId { node, log: 0 };
-        let (leads, initialises, nearly_full) = (false, false, false);
-        let (digests, others) = (Checkpoints::new(), BTreeMap::new());
-        let (state, diverges) = (None, false);
-        let (participation, log) = (Participation::Outdated, LogExtent::default());
         Introduction {
-            member,
+            member: MemberId { node, log: 0 },
             address,
             cluster: None,
             level: FormatLevel::FIRST,
-            participation,
-            log,
-            state,
-            diverges,
-            leads,
-            initialises,
-            nearly_full,
-            digests,
-            others,
+            participation: Participation::Outdated,
+            log: LogExtent::default(),
+            state: None,
+            diverges: false,
+            leads: false,
+            initialises: false,
+            nearly_full: false,
+            digests: Checkpoints::new(),
+            others: BTreeMap::new(),
         }
     }
 }

@@ -17,17 +17,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Time without an acknowledgement from a quorum after which a leader refuses writes. Another leader has probably been
-/// elected, and new entries would only fill the log.
+/// A leader refuses writes if no quorum has acknowledged it for this long.
+///
+/// Another leader has probably been elected, and new entries would only fill the log.
 const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
-/// How long new entries wait to be appended together. With slow disks or long distances, several batches are under way.
+/// How long new entries wait to be appended as one batch.
+///
+/// With slow disks or long distances, several batches are in flight at once.
 const PROPOSAL_WAITS: BatchWaits = BatchWaits { turn: Duration::from_millis(5), items: Duration::from_millis(2) };
-/// Interval at which a caller that waits for a write checks that this metadata node still leads with a quorum.
+/// How often a waiting write checks that this metadata node still leads with a quorum.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum time that a caller waits while no entry is applied. The write may still be applied later.
-const STANDSTILL_MAX: Duration = Duration::from_secs(10);
+/// A write times out if no entry is applied for this long. It may still be applied later.
+const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// The writes of this metadata node while it leads.
+/// Appends commands to the log while this metadata node is the leader.
 pub(super) struct LogWriter {
     local: Arc<LocalMember>,
     wall_clock: Arc<dyn WallClock>,
@@ -41,8 +44,9 @@ impl LogWriter {
         LogWriter { local, wall_clock, writes: PendingWrites::default(), proposals }
     }
 
-    /// Writes a command to the replicated log, waits until this metadata node has applied the command, and returns its
-    /// outcome. If an equal command (apart from the chosen storage nodes) is already being written, waits for that one.
+    /// Writes a command to the replicated log, and returns its outcome once it is applied here.
+    ///
+    /// If an equal command (apart from the chosen storage nodes) is already in flight, waits for that one instead.
     pub(super) async fn write<C: LogCommand>(&self, caller: Caller, command: C) -> Result<C::Outcome, Refusal> {
         C::outcome(self.write_proposal(caller, command.into()).await?).ok_or(Refusal::Internal)
     }
@@ -50,48 +54,61 @@ impl LogWriter {
     /// Like [`LogWriter::write`], for a command of any type.
     pub(super) async fn write_proposal(&self, caller: Caller, command: Proposal) -> Result<Outcome, Refusal> {
         let key_user = if audit::is_enabled() { Box::pin(self.key_user(&caller)).await } else { None };
+
         let entry = {
             let state = self.local.states.borrow();
             self.local.check_leads(&state)?;
+
             let time = self.local.clock.read(state.term, state.cluster_time);
             let mut entry = Entry::new(time, self.local.clock.leadership(state.term), caller, command);
             entry.set_wall_time(self.wall_clock.now(), state.level);
-            // Members with an older build could not decode it.
+
+            // Refuse an entry above the cluster's format level, which members with an older build could not decode.
             entry.check_level(state.level)?;
             entry
         };
         entry.check_size()?;
         self.check_quorum()?;
-        let (write, end) = self.writes.join(entry.request_digest())?;
-        if let Some(end) = end {
+
+        // Propose the entry, unless this is a retry of a request that is still pending.
+        let (write, sender) = self.writes.join(entry.request_digest())?;
+        if let Some(sender) = sender {
             // The entry stays in the log's queue until its result is known, even if the caller stops waiting.
-            let (raft, audited) = (self.local.raft(), AuditedChange::of(&entry, key_user));
-            self.proposals.add(QueuedWrite { entry, audited, end }, |writes| propose(raft, writes));
+            let raft = self.local.raft();
+            let audited = AuditedChange::of(&entry, key_user);
+            self.proposals.add(QueuedWrite { entry, audited, sender }, |writes| propose(raft, writes));
         }
+
         self.result_of(write).await
     }
 
     /// Implements [`RaftHandle::key_user`](super::RaftHandle::key_user).
     pub(super) async fn key_user(&self, caller: &Caller) -> Option<String> {
-        let caller = matches!(caller, Caller::Signed { signer: Signer::Key(..), .. }).then(|| caller.clone())?;
+        if !matches!(caller, Caller::Signed { signer: Signer::Key(..), .. }) {
+            return None;
+        }
+
+        let caller = caller.clone();
         self.local.read_local(move |view| Access::of(view, &caller).map(|access| access.user().to_owned())).await.ok()
     }
 
-    /// Checks that this metadata node is the leader, and that a quorum has acknowledged it recently.
+    /// Checks that this node is the leader, and that a quorum acknowledged it recently.
     pub(super) fn check_leadership(&self) -> Result<(), Refusal> {
         self.local.check_leads(&self.local.states.borrow())?;
         self.check_quorum()
     }
 
+    /// Checks that a quorum recently acknowledged an entry or a heartbeat.
     fn check_quorum(&self) -> Result<(), Refusal> {
-        // While the disks of the other members are busy with entries, they acknowledge these instead of heartbeats.
+        // Count commits too, because members with busy disks acknowledge entries instead of heartbeats.
         let has_quorum = self.writes.has_committed_within(QUORUM_SILENCE_MAX)
             || has_quorum(&self.local.raft().metrics().borrow_watched());
         if has_quorum { Ok(()) } else { Err(Refusal::Unavailable) }
     }
 
-    /// Waits for the result of a write for as long as this metadata node leads with a quorum and applies entries.
+    /// Waits for a write's result. Fails if this node loses its quorum or stops applying entries.
     async fn result_of(&self, mut write: PendingWrite) -> Result<Outcome, Refusal> {
+        // The last applied index, and when this loop first saw it.
         let mut progress: Option<(u64, Instant)> = None;
         loop {
             match timeout(CHECK_INTERVAL, write.wait_for(Option::is_some)).await {
@@ -99,10 +116,12 @@ impl LogWriter {
                 Ok(Err(_)) => return Err(Refusal::Stopping),
                 Err(_) => self.check_leadership()?,
             }
+
+            // Time out only if the log makes no progress at all.
             let applied = self.local.state().applied;
             match progress {
-                Some((last, since)) if last == applied => {
-                    if since.elapsed() >= STANDSTILL_MAX {
+                Some((last_applied, seen_at)) if last_applied == applied => {
+                    if seen_at.elapsed() >= STALL_MAX {
                         return Err(Refusal::Unavailable);
                     }
                 }
@@ -113,17 +132,23 @@ impl LogWriter {
 
     /// Checks that the metadata is not known to be an old copy.
     pub(super) fn check_history(&self) -> Result<(), Refusal> {
-        self.local.network.machine.history().outdated_by.map_or(Ok(()), |_| Err(Refusal::RecoveryNeeded))
+        let is_outdated = self.local.network.machine.history().outdated_by.is_some();
+        if is_outdated { Err(Refusal::RecoveryNeeded) } else { Ok(()) }
     }
 
-    /// Checks that this leader has a position that `witness` knows to be committed. Otherwise, stops the metadata.
+    /// Implements [`RaftHandle::confirm_position`](super::RaftHandle::confirm_position).
     pub(super) async fn confirm_position(&self, witness: NodeName, position: LogPosition) -> Result<(), Refusal> {
         self.check_history()?;
-        if self.local.read_local(move |view| meta::has_position(view, position)).await?
-            || self.write(Caller::Cluster, ConfirmPosition { witness, position }).await?
-        {
+        if self.local.read_local(move |view| meta::has_position(view, position)).await? {
             return Ok(());
         }
+
+        // The local state may lag, so check again through the log. If the position is still missing, this command marks
+        // the metadata as outdated.
+        if self.write(Caller::Cluster, ConfirmPosition { witness, position }).await? {
+            return Ok(());
+        }
+
         tracing::error!("{witness} has seen newer metadata: {}", Refusal::RecoveryNeeded);
         Err(Refusal::RecoveryNeeded)
     }
@@ -131,7 +156,7 @@ impl LogWriter {
 
 /// Returns true if a quorum has acknowledged this leader recently.
 fn has_quorum(metrics: &RaftMetrics<TypeConfig>) -> bool {
-    let alone = metrics.membership_config.voter_ids().count() <= 1;
-    // A leader without any acknowledgement has just been elected.
-    alone || metrics.last_quorum_acked.is_none_or(|at| at.elapsed() < QUORUM_SILENCE_MAX)
+    let is_only_voter = metrics.membership_config.voter_ids().count() <= 1;
+    // A leader without any acknowledgement was just elected, so it counts as having a quorum.
+    is_only_voter || metrics.last_quorum_acked.is_none_or(|at| at.elapsed() < QUORUM_SILENCE_MAX)
 }

@@ -1,6 +1,6 @@
-//! The list of the operations. All that is not here is refused.
+//! The allowlist of operations. The gateway refuses anything that is not listed here.
 //!
-//! An entry is a promise that the operation does what the parameter, the header or the element asks for, or refuses its value.
+//! If a parameter, header or element is listed, the operation must either honour it or refuse its value.
 
 use super::Payload::{Form, Json, Nothing, Object, Xml};
 use super::xml::element;
@@ -8,19 +8,19 @@ use super::{Effect, Element, Operation, Payload};
 
 type Names = &'static [&'static str];
 
-/// The parameters that ask for nothing. SDKs repeat the name of the operation in `x-id`.
+/// Query parameters that have no effect. SDKs repeat the operation's name in `x-id`.
 pub(super) const HARMLESS_PARAMETERS: Names = &["x-id"];
 
 /// The headers that the gateway can safely ignore.
 pub(super) const HARMLESS_HEADERS: Names = &[
-    // They describe the client, or trace a request through a proxy.
+    // These describe the client, or trace a request through a proxy.
     "x-amz-api-version",
     "x-amz-cf-id",
     "x-amz-user-agent",
-    // They allow more in a response.
+    // These only allow optional additions to the response.
     "x-amz-checksum-mode",
     "x-amz-te",
-    // Nobody pays, and no key needs a token.
+    // The gateway has neither billing nor session tokens.
     "x-amz-request-payer",
     "x-amz-security-token",
 ];
@@ -29,14 +29,18 @@ pub(super) const HARMLESS_HEADERS: Names = &[
 pub(super) const PROTOCOL_HEADERS: Names =
     &["x-amz-content-sha256", "x-amz-date", "x-amz-expected-bucket-owner", "x-amz-storage-class"];
 
-/// The HTTP headers that make a change conditional or partial. Like the `x-amz-*` ones, they are refused unless an operation lists them.
+/// The HTTP headers that make a change conditional or partial.
+///
+/// Like `x-amz-*` headers, they are refused unless the operation lists them.
 pub(super) const GUARDED_HEADERS: Names =
     &["content-range", "if-match", "if-modified-since", "if-none-match", "if-unmodified-since"];
 
 /// The fields that sign a form.
 pub(super) const SIGNED_FORM_FIELDS: Names = &["x-amz-algorithm", "x-amz-credential", "x-amz-signature"];
 
-/// Clients send these without a value, also to a listing that does not have them. They are no subresources.
+/// Parameters that are not subresources, even if they have no value.
+///
+/// Clients send them empty, even to listings that do not define them.
 pub(super) const LISTING_PARAMETERS: Names = &[
     "continuation-token",
     "delimiter",
@@ -66,7 +70,7 @@ const ETAG_CONDITION: Names = &["if-match", "if-none-match"];
 const BYPASS: Names = &["x-amz-bypass-governance-retention"];
 const ACL: Names =
     &["x-amz-acl", "x-amz-grant-full-control", "x-amz-grant-read", "x-amz-grant-read-acp", "x-amz-grant-write-acp"];
-/// Only an ACL that is set by a request of its own, or that of a bucket, can have this grant.
+/// The write grant, which only PutObjectAcl and the ACL of a bucket accept.
 const GRANT_WRITE: Names = &["x-amz-grant-write"];
 const PROPERTIES: Names = &[
     "x-amz-meta-",
@@ -83,9 +87,13 @@ const SOURCE_CONDITION: Names = &[
     "x-amz-copy-source-if-none-match",
     "x-amz-copy-source-if-unmodified-since",
 ];
-/// No object has annotations, so copying them and leaving them out are the same.
+/// The headers that choose whether a copy keeps or replaces the source's attributes.
+///
+/// The annotation directive has no effect, because objects have no annotations here.
 const DIRECTIVES: Names = &["x-amz-metadata-directive", "x-amz-object-annotation-directive", "x-amz-tagging-directive"];
-/// Some clients repeat these headers of a whole transfer in each step of a multipart upload, where another step has acted on them.
+/// Headers that some clients repeat in every request of a multipart upload.
+///
+/// They describe the whole upload, so one request acts on them and the others ignore them.
 /// The AWS Common Runtime does the same with [`DIRECTIVES`] and [`SOURCE_CONDITION`].
 const REPEATED: Names = &[
     "x-amz-checksum-algorithm",
@@ -108,7 +116,7 @@ const CORS_XML: &Element = &element!(CORSConfiguration [
 ]);
 const DELETE_XML: &Element = &element!(Delete [Object [ETag Key LastModifiedTime Size VersionId] Quiet]);
 const HOLD_XML: &Element = &element!(LegalHold[Status]);
-/// The operation refuses transitions, and says why.
+/// The lifecycle rules. Transitions are listed only so that their refusal can give a reason.
 const LIFECYCLE_XML: &Element = &element!(LifecycleConfiguration [
     Rule [
         AbortIncompleteMultipartUpload [DaysAfterInitiation]
@@ -140,10 +148,12 @@ const READ_OBJECT: Names = &[
     "versionId",
 ];
 
+/// Describes a read-only operation.
 const fn reads(name: &'static str, parameters: Names) -> Operation {
     Operation { name, parameters, effect: Effect::Reads }
 }
 
+/// Describes a modifying operation.
 const fn changes(name: &'static str, parameters: Names, headers: &'static [Names], body: Payload) -> Operation {
     Operation { name, parameters, effect: Effect::Changes { headers, body } }
 }
@@ -183,11 +193,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
     changes("DeleteBucket", &[], &[], Nothing),
     changes("PutBucketAcl", &["acl"], &[ACL, CHECKSUM, GRANT_WRITE], Xml(ACL_XML)),
     changes("PutBucketCors", &["cors"], &[CHECKSUM], Xml(CORS_XML)),
-    // There are no transitions, so their minimum size changes nothing.
+    // The minimum size for transitions can be ignored, because transitions are refused.
     changes("PutBucketLifecycleConfiguration", &["lifecycle"], &[
         CHECKSUM, &["x-amz-transition-default-minimum-object-size"],
     ], Xml(LIFECYCLE_XML)),
-    // No policy takes rights from the owner.
+    // The confirmation header can be ignored, because a policy cannot lock the owner out.
     changes("PutBucketPolicy", &["policy"], &[CHECKSUM, &["x-amz-confirm-remove-self-bucket-access"]], Json),
     changes("PutBucketTagging", &["tagging"], &[CHECKSUM], Xml(TAGGING_XML)),
     changes("PutBucketVersioning", &["versioning"], &[CHECKSUM], Xml(VERSIONING_XML)),

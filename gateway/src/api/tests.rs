@@ -1,4 +1,4 @@
-//! Compares the list with the operations that the gateway implements, and with the S3 model of botocore.
+//! Compares [`OPERATIONS`] with the gateway's implementation and with botocore's S3 model.
 
 use super::*;
 use crate::operation::{IMPLEMENTED, Operations};
@@ -12,7 +12,7 @@ use std::io::Write;
 use std::process::Command;
 use std::sync::Arc;
 
-/// The operations of the model whose requests are those of another one.
+/// Pairs of botocore operations with identical requests. The first is routed as the second.
 const ALIASES: [(&str, &str); 4] = [
     ("GetBucketLifecycle", "GetBucketLifecycleConfiguration"),
     ("GetBucketNotification", "GetBucketNotificationConfiguration"),
@@ -20,7 +20,7 @@ const ALIASES: [(&str, &str); 4] = [
     ("PutBucketLifecycle", "PutBucketLifecycleConfiguration"),
 ];
 
-/// The beginnings of the headers and the XML elements of the model that the listed operations refuse on purpose.
+/// Prefixes of the headers and XML paths that supported operations refuse on purpose.
 const REFUSED: [&str; 19] = [
     "x-amz-bucket-namespace",
     "x-amz-checksum-md5",
@@ -43,6 +43,7 @@ const REFUSED: [&str; 19] = [
     "Retention/EventHoldDuration",
 ];
 
+/// An operation in botocore's S3 model.
 #[derive(serde::Deserialize)]
 struct ModelOperation {
     name: String,
@@ -51,6 +52,7 @@ struct ModelOperation {
     members: Vec<Member>,
 }
 
+/// A header, query parameter or XML element of a request.
 #[derive(serde::Deserialize)]
 struct Member {
     place: Place,
@@ -67,12 +69,12 @@ enum Place {
     Xml,
 }
 
-/// Records what the list says about the operation that s3s chooses, and ends the request there.
+/// An access check that records the operation that s3s chose, and then denies the request.
 #[derive(Clone, Default)]
-struct Chosen(Arc<Mutex<Option<&'static Operation>>>);
+struct RouteRecorder(Arc<Mutex<Option<&'static Operation>>>);
 
 #[async_trait::async_trait]
-impl S3Access for Chosen {
+impl S3Access for RouteRecorder {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let query = Query::of(request.uri());
         *self.0.lock() = Some(Operation::of(request.s3_op().name(), &query, request.headers())?);
@@ -80,41 +82,51 @@ impl S3Access for Chosen {
     }
 }
 
-/// Returns the operation that a request would run. Otherwise it must get `NotImplemented`.
+/// Returns the operation that a request would run.
+///
+/// If there is none, asserts that the response is `NotImplemented`.
 async fn route(method: &str, target: &str, headers: &[&str]) -> Option<&'static Operation> {
-    let (chosen, mut service) = (Chosen::default(), S3ServiceBuilder::new(Operations));
+    let recorder = RouteRecorder::default();
+    let mut service = S3ServiceBuilder::new(Operations);
     service.set_auth(SimpleAuth::new());
-    service.set_access(chosen.clone());
-    let request = http::Request::builder().method(method).uri(target);
-    let is_condition =
-        |name: &str| ["if-match", "if-none-match", "x-amz-if-match-size"].contains(&&*name.to_lowercase());
-    let request =
-        headers.iter().fold(request, |request, name| request.header(*name, if is_condition(name) { "1" } else { "" }));
+    service.set_access(recorder.clone());
+
+    let mut request = http::Request::builder().method(method).uri(target);
+    for name in headers {
+        let is_condition = ["if-match", "if-none-match", "x-amz-if-match-size"].contains(&&*name.to_lowercase());
+        request = request.header(*name, if is_condition { "1" } else { "" });
+    }
+
     let response = service.build().call(request.body(s3s::Body::empty()).unwrap()).await.unwrap();
-    let operation = *chosen.0.lock();
+    let operation = *recorder.0.lock();
     assert!(operation.is_some() || response.status() == 501, "{method} {target}: {}", response.status());
     operation
 }
 
 impl ModelOperation {
-    /// Routes a request with the required members, and one more.
-    async fn route(&self, further: Option<&Member>) -> Option<&'static Operation> {
-        let members = || self.members.iter().filter(|member| member.is_required).chain(further);
-        let names = |place| members().filter(move |it| it.place == place).map(|it| it.name.as_str());
+    /// Routes a request that has the required members and `extra_member`.
+    async fn route(&self, extra_member: Option<&Member>) -> Option<&'static Operation> {
+        let members = || self.members.iter().filter(|member| member.is_required).chain(extra_member);
+        let names = |place| members().filter(move |member| member.place == place).map(|member| member.name.as_str());
+
         let target = self.uri.replace("{Bucket}", "bucket").replace("{Key+}", "key");
-        let target = target.replace("WriteGetObjectResponse", "bucket");
-        let target = names(Place::Querystring)
-            .fold(target, |target, name| format!("{target}{}{name}=1", if target.contains('?') { '&' } else { '?' }));
+        let mut target = target.replace("WriteGetObjectResponse", "bucket");
+        for name in names(Place::Querystring) {
+            let separator = if target.contains('?') { '&' } else { '?' };
+            target = format!("{target}{separator}{name}=1");
+        }
+
         route(&self.method, &target, &names(Place::Header).collect::<Vec<_>>()).await
     }
 
+    /// Returns whether the gateway accepts `member` in a request for `operation`.
     async fn accepts(&self, operation: &Operation, member: &Member) -> bool {
         match (member.place, operation.payload()) {
             (Place::Xml, Payload::Xml(root)) => {
                 let path = || member.name.split('/');
                 let start: String = path().map(|name| format!("<{name}>")).collect();
                 let end: String = path().rev().map(|name| format!("</{name}>")).collect();
-                // A number cannot be empty.
+                // Try "1" as well as empty text, because a numeric element cannot be empty.
                 ["", "1"].iter().any(|text| XmlDocument::read(format!("{start}{text}{end}").as_bytes(), root).is_ok())
             }
             (Place::Xml, Payload::Nothing | Payload::Object | Payload::Form | Payload::Json) => false,
@@ -125,47 +137,57 @@ impl ModelOperation {
     }
 }
 
-/// Returns the model, or says that the test is skipped.
+/// Loads botocore's S3 model. Without botocore, prints a notice and returns `None`.
 fn botocore_model() -> Option<Vec<ModelOperation>> {
     let python = |program| Command::new("python3").args(["-c", program]).output();
     if !python("import botocore").is_ok_and(|output| output.status.success()) {
         assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "no test is skipped with CI=true: install boto3");
-        // The test harness would hide the output of `eprintln!`.
+        // Write to stderr directly, because the test harness hides the output of `eprintln!`.
         let _ = writeln!(std::io::stderr(), "skipped the comparison with the S3 model: python3 lacks boto3");
         return None;
     }
+
     let output = python(include_str!("describe_s3.py")).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Some(serde_json::from_slice(&output.stdout).unwrap())
 }
 
-/// If a newer botocore fails this test, add its new member to the list of operations or to [`REFUSED`].
+/// If a newer botocore fails this test, add its new member to [`OPERATIONS`] or [`REFUSED`].
 #[tokio::test]
 async fn each_operation_of_botocore_runs_as_itself_with_what_is_listed_or_is_refused() {
     let Some(model) = botocore_model() else { return };
-    let (mut wrong, mut served) = (Vec::new(), BTreeSet::from(["PostObject"]));
-    for modelled in &model {
-        let alias = ALIASES.iter().find(|(alias, _)| *alias == modelled.name).map(|(_, name)| *name);
-        let listed = Operation::named(alias.unwrap_or(&modelled.name)).ok().map(|operation| operation.name);
-        let routed = modelled.route(None).await;
-        assert_eq!(routed.map(|operation| operation.name), listed, "{}", modelled.name);
-        let Some(operation) = routed.filter(|_| alias.is_none()) else { continue };
-        served.insert(operation.name);
-        for member in &modelled.members {
-            let is_refused = REFUSED.iter().any(|start| format!("{}/", member.name).starts_with(start));
-            if modelled.accepts(operation, member).await == is_refused {
-                wrong.push(format!("{} {}", modelled.name, member.name));
+    let mut mismatches = Vec::new();
+    let mut served_names = BTreeSet::from(["PostObject"]);
+
+    for definition in &model {
+        let alias = ALIASES.iter().find(|(alias, _)| *alias == definition.name).map(|(_, name)| *name);
+        let listed_name = Operation::named(alias.unwrap_or(&definition.name)).ok().map(|operation| operation.name);
+        let routed = definition.route(None).await;
+        assert_eq!(routed.map(|operation| operation.name), listed_name, "{}", definition.name);
+
+        let Some(operation) = routed else { continue };
+        if alias.is_some() {
+            continue;
+        }
+
+        served_names.insert(operation.name);
+        for member in &definition.members {
+            let is_refused = REFUSED.iter().any(|prefix| format!("{}/", member.name).starts_with(prefix));
+            if definition.accepts(operation, member).await == is_refused {
+                mismatches.push(format!("{} {}", definition.name, member.name));
             }
         }
     }
-    assert!(wrong.is_empty(), "these are either both listed and refused, or neither: {wrong:#?}");
-    assert_eq!(served, OPERATIONS.iter().map(|operation| operation.name).collect());
+
+    assert!(mismatches.is_empty(), "these are either both listed and refused, or neither: {mismatches:#?}");
+    assert_eq!(served_names, OPERATIONS.iter().map(|operation| operation.name).collect());
 }
 
 #[test]
 fn the_list_has_the_implemented_operations_and_each_document_reaches_its_operation() {
     let listed = OPERATIONS.iter().filter(|operation| !matches!(operation.payload(), Payload::Form));
-    let listed = listed.map(|it| (format!("{}Input", it.name), matches!(it.payload(), Payload::Xml(_))));
+    let listed =
+        listed.map(|operation| (format!("{}Input", operation.name), matches!(operation.payload(), Payload::Xml(_))));
     let implemented = IMPLEMENTED.iter().map(|(input, document)| ((*input).to_owned(), !document.is_empty()));
     assert_eq!(listed.collect::<BTreeSet<_>>(), implemented.collect());
 }
@@ -175,18 +197,21 @@ fn every_change_refuses_an_unknown_parameter_or_header_and_every_read_an_unknown
     for operation in OPERATIONS {
         let refuses = |query: &str, header: &'static str| {
             let headers = HeaderMap::from_iter([(header.try_into().unwrap(), "1".try_into().unwrap())]);
-            let checked = Operation::of(operation.name, &Query::of(&format!("/?{query}").parse().unwrap()), &headers);
-            checked.is_err_and(|error| *error.code() == S3ErrorCode::NotImplemented)
+            let outcome = Operation::of(operation.name, &Query::of(&format!("/?{query}").parse().unwrap()), &headers);
+            outcome.is_err_and(|error| *error.code() == S3ErrorCode::NotImplemented)
         };
-        let (name, changes) = (operation.name, matches!(operation.effect, Effect::Changes { .. }));
+        let name = operation.name;
+        let is_change = matches!(operation.effect, Effect::Changes { .. });
+
         assert!(!refuses("x-id=Any", "x-amz-user-agent") && !refuses("", "x-amzn-trace-id"), "{name}");
         assert!(refuses("newFeature", "accept") && refuses("new-feature=", "accept"), "{name}");
         assert!(refuses("", "x-amz-server-side-encryption-customer-key"), "{name}");
+
         for query in ["v=3", "1700000000", "x-amz-acl=private", "Content-MD5=1"] {
-            assert_eq!(refuses(query, "accept"), changes, "{name}?{query}");
+            assert_eq!(refuses(query, "accept"), is_change, "{name}?{query}");
         }
         for header in ["x-amz-new-feature", "content-range", "if-unmodified-since"] {
-            assert_eq!(refuses("", header), changes, "{name} with {header}");
+            assert_eq!(refuses("", header), is_change, "{name} with {header}");
         }
     }
 }
@@ -212,17 +237,17 @@ async fn an_incomplete_request_is_not_taken_for_a_simpler_one() {
     }
 }
 
-/// The AWS Common Runtime copies these from the request of its caller into each step.
+/// The AWS Common Runtime repeats the caller's headers in each request of a multipart copy.
 #[tokio::test]
 async fn the_steps_of_a_multipart_copy_accept_the_headers_of_the_whole_copy() {
-    let repeated = ["x-amz-metadata-directive", "x-amz-copy-source-if-match", "x-amz-checksum-algorithm"];
+    let common_headers = ["x-amz-metadata-directive", "x-amz-copy-source-if-match", "x-amz-checksum-algorithm"];
     for (method, query, source) in [
         ("POST", "uploads", None),
         ("PUT", "uploadId=1&partNumber=1", Some("x-amz-copy-source")),
         ("POST", "uploadId=1", None),
         ("DELETE", "uploadId=1", None),
     ] {
-        let headers: Vec<_> = repeated.into_iter().chain(source).collect();
+        let headers: Vec<_> = common_headers.into_iter().chain(source).collect();
         assert!(route(method, &format!("/bucket/key?{query}"), &headers).await.is_some(), "{method} {query}");
     }
 }

@@ -1,7 +1,6 @@
-//! Reads an XML body, and refuses all in it that its operation does not understand.
+//! Reads an XML body, and refuses any content that the operation does not support.
 //!
-//! s3s drops CDATA sections, text between elements, attributes and some unknown elements. A lifecycle rule without its prefix
-//! applies to the whole bucket. So this module writes the document again with only elements and text, and s3s converts that.
+//! s3s silently drops CDATA sections, text between elements, attributes and some unknown elements. That is dangerous: a lifecycle rule that loses its prefix applies to the whole bucket. So this module rewrites the document with only known elements and plain text, and s3s parses the result.
 
 use quick_xml::Reader;
 use quick_xml::escape::resolve_xml_entity;
@@ -10,9 +9,13 @@ use s3s::xml::{Deserialize, Deserializer};
 use s3s::{S3Error, S3Result, s3_error};
 use std::fmt::Display;
 
-/// The only attribute with a meaning. It says which kind of grantee an ACL names.
+/// The only supported attribute. It gives the type of a grantee in an ACL.
 const TYPE_ATTRIBUTE: &str = "xsi:type";
-/// The elements that contain a number. s3s ends a number at the first non-digit, so `1,000` days would be one day.
+/// Maximum length of the cause in an error message, in characters.
+const CAUSE_CHARACTERS_MAX: usize = 200;
+/// The elements that must contain a whole number.
+///
+/// s3s stops parsing a number at the first non-digit, so it would read `1,000` days as one day.
 const NUMBERS: &[&str] = &[
     "Days",
     "DaysAfterInitiation",
@@ -26,7 +29,7 @@ const NUMBERS: &[&str] = &[
     "Years",
 ];
 
-/// An element that an operation understands. It has either text or other elements.
+/// The schema of a supported element, which contains either text or child elements.
 #[derive(Debug)]
 pub(crate) struct Element {
     pub(super) name: &'static str,
@@ -46,12 +49,13 @@ pub(super) use element;
 pub(crate) struct XmlDocument(String);
 
 impl XmlDocument {
-    /// Reads a document with this root (XML 1.0).
+    /// Reads an XML 1.0 document, and checks it against the schema `root`.
     pub(crate) fn read(bytes: &[u8], root: &'static Element) -> S3Result<XmlDocument> {
         let source = str::from_utf8(bytes).map_err(|_| malformed("it is not UTF-8"))?;
         let mut reader = Reader::from_str(source);
         reader.config_mut().expand_empty_elements = true;
-        let mut writer = DocumentWriter { root: Some(root), open: Vec::new(), written: String::new() };
+
+        let mut writer = DocumentWriter { root: Some(root), open: Vec::new(), output: String::new() };
         loop {
             match reader.read_event().map_err(malformed)? {
                 Event::Start(start) | Event::Empty(start) => writer.begin(&start)?,
@@ -63,46 +67,54 @@ impl XmlDocument {
                 Event::Comment(_) | Event::PI(_) => {}
                 Event::DocType(_) => return Err(malformed("a DOCTYPE is not supported")),
                 Event::Eof if writer.root.is_none() && writer.open.is_empty() => {
-                    return Ok(XmlDocument(writer.written));
+                    return Ok(XmlDocument(writer.output));
                 }
                 Event::Eof => return Err(malformed("it ends too early")),
             }
         }
     }
 
-    /// Converts the document to a type of s3s.
+    /// Deserializes the document into an s3s type.
     pub(crate) fn parse<T: for<'xml> Deserialize<'xml>>(&self) -> S3Result<T> {
         T::deserialize(&mut Deserializer::new(self.0.as_bytes())).map_err(malformed)
     }
 }
 
+/// Checks the reader's events against the schema, and writes the normalized document.
 struct DocumentWriter {
-    /// Absent once the root has begun.
+    /// The expected root element, or `None` after its start tag.
     root: Option<&'static Element>,
-    /// The elements that have begun and not ended, outermost first.
+    /// The currently open elements, outermost first.
     open: Vec<&'static Element>,
-    written: String,
+    output: String,
 }
 
 impl DocumentWriter {
+    /// Opens an element, if the schema allows it at this position.
     fn begin(&mut self, start: &BytesStart<'_>) -> S3Result<()> {
         let name = String::from_utf8_lossy(start.name().into_inner());
-        let (known, place) = match self.open.last() {
+        let (schema, parent_name) = match self.open.last() {
             Some(parent) => (parent.children.iter().find(|child| child.name == name), parent.name),
             None => (self.root.take().filter(|root| root.name == name), "this request"),
         };
-        let element = known.ok_or_else(|| malformed(format_args!("the element {name} is not supported in {place}")))?;
-        self.written.extend(["<", element.name]);
+        let element =
+            schema.ok_or_else(|| malformed(format_args!("the element {name} is not supported in {parent_name}")))?;
+
+        // Keep the type of a grantee, drop namespace declarations, and refuse other attributes.
+        self.output.extend(["<", element.name]);
         for attribute in start.attributes() {
             let attribute = attribute.map_err(malformed)?;
-            let (key, value) = (String::from_utf8_lossy(attribute.key.as_ref()), &attribute.value);
-            if element.name == "Grantee" && key == TYPE_ATTRIBUTE && value.iter().all(u8::is_ascii_alphabetic) {
-                self.written.extend([" ", TYPE_ATTRIBUTE, "=\"", &String::from_utf8_lossy(value), "\""]);
+            let key = String::from_utf8_lossy(attribute.key.as_ref());
+            let value = &attribute.value;
+            let is_grantee_type = element.name == "Grantee" && key == TYPE_ATTRIBUTE;
+            if is_grantee_type && value.iter().all(u8::is_ascii_alphabetic) {
+                self.output.extend([" ", TYPE_ATTRIBUTE, "=\"", &String::from_utf8_lossy(value), "\""]);
             } else if attribute.key.as_namespace_binding().is_none() {
                 return Err(malformed(format_args!("the attribute {key} is not supported in {name}")));
             }
         }
-        self.written.push('>');
+        self.output.push('>');
+
         self.open.push(element);
         Ok(())
     }
@@ -110,20 +122,24 @@ impl DocumentWriter {
     /// Closes the innermost element. The reader has checked that the end tag matches.
     fn end(&mut self) -> S3Result<()> {
         let Some(Element { name, .. }) = self.open.pop() else { return Ok(()) };
+
         if NUMBERS.contains(name) {
-            let text = self.written.rsplit_once('<').and_then(|(_, last)| last.split_once('>'));
-            if text.is_none_or(|(_, text)| text.parse::<i64>().is_err()) {
+            // The element's text follows the last tag in the output.
+            let tag_and_text = self.output.rsplit_once('<').and_then(|(_, tail)| tail.split_once('>'));
+            if tag_and_text.is_none_or(|(_, text)| text.parse::<i64>().is_err()) {
                 return Err(malformed(format_args!("{name} must be a whole number, without a unit")));
             }
         }
-        self.written.extend(["</", name, ">"]);
+
+        self.output.extend(["</", name, ">"]);
         Ok(())
     }
 
+    /// Appends text to the open leaf element. Anywhere else, only whitespace is allowed.
     fn add_text(&mut self, text: &str) -> S3Result<()> {
         match self.open.last() {
             Some(element) if element.children.is_empty() => {
-                self.written.push_str(&text.replace('&', "&amp;").replace('<', "&lt;").replace('\r', "&#13;"));
+                self.output.push_str(&text.replace('&', "&amp;").replace('<', "&lt;").replace('\r', "&#13;"));
             }
             _ if text.trim_ascii().is_empty() => {}
             Some(element) => return Err(malformed(format_args!("{} has elements, and no text", element.name))),
@@ -133,24 +149,29 @@ impl DocumentWriter {
     }
 }
 
+/// Returns the text of a character reference (`&#47;`) or a predefined entity (`&amp;`).
 fn resolve(reference: &BytesRef<'_>) -> S3Result<String> {
     if let Some(character) = reference.resolve_char_ref().map_err(malformed)? {
         return Ok(character.into());
     }
+
     let name = reference.decode().map_err(malformed)?;
     resolve_xml_entity(&name).map(str::to_owned).ok_or_else(|| malformed(format_args!("the entity {name} is unknown")))
 }
 
-/// Refuses a document whose bytes mean something else in its encoding than in UTF-8.
+/// Refuses a declared encoding other than UTF-8, unless the document is plain ASCII.
 fn check_encoding(declaration: &BytesDecl<'_>, source: &str) -> S3Result<()> {
     let Some(encoding) = declaration.encoding().transpose().map_err(malformed)? else { return Ok(()) };
     let is_utf8 = ["utf-8", "utf8"].iter().any(|name| encoding.eq_ignore_ascii_case(name.as_bytes()));
     if is_utf8 || source.is_ascii() { Ok(()) } else { Err(malformed("its encoding is not UTF-8")) }
 }
 
-/// Returns a `MalformedXML` error. The cause can quote the request, so it is shortened and loses its control characters.
+/// Returns a `MalformedXML` error.
+///
+/// The cause can quote the request, so it is truncated and stripped of control characters.
 fn malformed(cause: impl Display) -> S3Error {
-    let cause: String = cause.to_string().chars().filter(|character| !character.is_control()).take(200).collect();
+    let cause: String =
+        cause.to_string().chars().filter(|character| !character.is_control()).take(CAUSE_CHARACTERS_MAX).collect();
     s3_error!(MalformedXML, "the XML is refused: {cause}")
 }
 
@@ -177,6 +198,7 @@ mod tests {
             let document = read(&format!("{start}<Prefix>{written}</Prefix></Filter>\n</Rule>\n"));
             assert_eq!(document, Ok(format!("<Rule><Filter><Prefix>{text}</Prefix></Filter></Rule>")));
         }
+
         let grantee = read("<Rule><Grantee xmlns:xsi='urn:any' xsi:type='Group'/></Rule>");
         assert_eq!(grantee.as_deref(), Ok(r#"<Rule><Grantee xsi:type="Group"></Grantee></Rule>"#));
     }
@@ -185,6 +207,7 @@ mod tests {
     fn a_number_is_read_whole_or_refused() {
         let days = |text| read(&format!("<Rule><Days>{text}</Days></Rule>"));
         assert_eq!(days("1<![CDATA[0]]>").as_deref(), Ok("<Rule><Days>10</Days></Rule>"));
+
         for text in ["1,000", "1e3", "1 year", "1.5", "1>2", ""] {
             assert_eq!(days(text), Err(S3ErrorCode::MalformedXML), "{text}");
         }

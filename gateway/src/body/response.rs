@@ -1,4 +1,4 @@
-//! The body of a response that has the bytes of an object.
+//! Streams the bytes of an object as a response body.
 
 use crate::error;
 use crate::limit::PIECE_BYTES;
@@ -13,24 +13,25 @@ use s3s::{S3Error, S3ErrorCode, S3Result, StdError};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
-/// Returns the bytes of `reader` as a body. It waits for the first piece, so an unreadable object gets an S3 error.
+/// Returns a response body that streams the bytes of `reader`.
 ///
-/// If a later read fails, the body fails, and the server breaks the connection before the stated length is reached.
+/// It waits for the first piece, so an unreadable object still gets an S3 error response. If a later read fails, the server closes the connection before it has sent `Content-Length` bytes.
 pub(crate) async fn response_body(
     mut reader: FileReader,
     permit: TransferPermit,
-    revoked: Option<OwnedTask<S3Error>>,
+    revocation: Option<OwnedTask<S3Error>>,
 ) -> S3Result<StreamingBlob> {
     let first = reader.next_up_to(PIECE_BYTES).await.map_err(error::of_client)?;
-    Ok(StreamingBlob::new(ObjectBytes { first, reader, permit, revoked }))
+    Ok(StreamingBlob::new(ObjectBytes { first, reader, permit, revocation }))
 }
 
 struct ObjectBytes {
+    /// The piece that was read before the response began, until it is sent.
     first: Option<Bytes>,
     reader: FileReader,
     permit: TransferPermit,
-    /// Ends when the key of the request is revoked.
-    revoked: Option<OwnedTask<S3Error>>,
+    /// A task that completes with an error if the request's access key is revoked.
+    revocation: Option<OwnedTask<S3Error>>,
 }
 
 /// Keeps the memory of a transfer reserved while a piece waits for a slow client.
@@ -49,15 +50,20 @@ impl Stream for ObjectBytes {
     type Item = Result<Bytes, StdError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if let Some(Poll::Ready(ended)) = self.revoked.as_mut().map(|task| Pin::new(task).poll(cx)) {
-            self.revoked = None;
-            return Poll::Ready(Some(Err(ended.unwrap_or_else(|_| S3ErrorCode::ServiceUnavailable.into()).into())));
+        if let Some(task) = &mut self.revocation
+            && let Poll::Ready(outcome) = Pin::new(task).poll(cx)
+        {
+            self.revocation = None;
+            let error = outcome.unwrap_or_else(|_| S3ErrorCode::ServiceUnavailable.into());
+            return Poll::Ready(Some(Err(error.into())));
         }
+
         let next = match self.first.take() {
             Some(first) => Ok(Some(first)),
             None => ready!(pin!(self.reader.next_up_to(PIECE_BYTES)).poll(cx)),
         };
         let next = next.inspect_err(|error| tracing::warn!(%error, "a read failed; breaking the connection"))?;
+
         Poll::Ready(next.map(|bytes| Ok(Bytes::from_owner(ReservedPiece { bytes, _permit: self.permit.clone() }))))
     }
 }

@@ -1,7 +1,6 @@
-//! Rewrites an `aws-chunked` body, so that s3s never holds more than a bounded chunk.
+//! Rewrites an `aws-chunked` body to bound the size of the chunks, which s3s buffers whole.
 //!
-//! Unsigned chunks are cut into pieces, because some SDKs send a whole object as one. A signed chunk cannot be cut, so it has
-//! a maximum size and needs memory.
+//! Unsigned chunks are split into pieces, because some SDKs send a whole object as one chunk. A signed chunk cannot be split, so it has a maximum size and must reserve memory.
 
 use super::input::InputReader;
 use crate::body::incomplete;
@@ -16,29 +15,32 @@ use std::collections::VecDeque;
 const LINE_BYTES_MAX: usize = 128;
 const CRLF: Bytes = Bytes::from_static(b"\r\n");
 
-/// Passes on the chunks of one body.
+/// Checks the chunks of one body, and forwards them to s3s.
 pub(super) struct ChunkFilter {
     reader: InputReader,
     context: Context,
     is_signed: bool,
-    /// The stated bytes that no chunk has announced yet.
+    /// The bytes of the declared body length that no chunk header has covered yet.
     unannounced: u64,
     /// The bytes of the current chunk that were not read yet.
     unread: u64,
-    /// True after the chunk without bytes. s3s bounds the trailers that follow.
+    /// True after the final, empty chunk. s3s limits the size of the trailers that follow.
     is_in_trailer: bool,
+    /// Output that [`ChunkFilter::next`] has not returned yet.
     ready: VecDeque<Bytes>,
+    /// The memory reserved for the current chunk, if it is large and signed.
     memory: Option<PoolPermit>,
 }
 
 impl ChunkFilter {
-    /// Creates a filter for chunks that have `length` bytes together.
+    /// Creates a filter for a body whose chunks add up to `length` bytes.
     pub(super) fn new(reader: InputReader, context: Context, is_signed: bool, length: u64) -> ChunkFilter {
-        let (ready, memory) = (VecDeque::new(), None);
+        let ready = VecDeque::new();
+        let memory = None;
         ChunkFilter { reader, context, is_signed, unannounced: length, unread: 0, is_in_trailer: false, ready, memory }
     }
 
-    /// Returns the next bytes of the rewritten body, or none at its end.
+    /// Returns the next bytes of the rewritten body, or an empty buffer at its end.
     pub(super) async fn next(&mut self) -> S3Result<Bytes> {
         loop {
             match self.ready.pop_front() {
@@ -50,42 +52,60 @@ impl ChunkFilter {
         }
     }
 
+    /// Reads and checks a chunk header: `SIZE`, or `SIZE;chunk-signature=…` if signed.
     async fn begin_chunk(&mut self) -> S3Result<()> {
         self.memory = None;
+
         let line = self.reader.line(LINE_BYTES_MAX).await?;
         let line = str::from_utf8(&line).map_err(|_| incomplete())?;
         let (digits, extension) = line.split_at(line.find(';').unwrap_or(line.len()));
         let size = u64::from_str_radix(digits, 16).map_err(|_| incomplete())?;
+
         let ends_early = size == 0 && self.unannounced > 0;
-        if size > self.unannounced || ends_early || extension.is_empty() == self.is_signed {
+        let has_signature = !extension.is_empty();
+        if size > self.unannounced || ends_early || has_signature != self.is_signed {
             return Err(incomplete());
         }
+
         if self.is_signed && size > SIGNED_CHUNK_BYTES_MAX as u64 {
             return Err(s3_error!(EntityTooLarge, "a signed chunk may have {SIGNED_CHUNK_BYTES_MAX} bytes"));
         }
         if self.is_signed && size > PIECE_BYTES as u64 {
             self.memory = Some(self.context.gateway().signed_chunks.take(self.context.user(), size as u32).await?);
         }
-        (self.unannounced, self.unread, self.is_in_trailer) = (self.unannounced - size, size, size == 0);
+
+        self.unannounced -= size;
+        self.unread = size;
+        self.is_in_trailer = size == 0;
+
+        // Forward the header, unless `read_piece` splits the chunk and writes its own headers.
         if self.is_signed || size == 0 {
             self.ready.push_back(format!("{size:x}{extension}\r\n").into());
         }
         Ok(())
     }
 
+    /// Reads the next piece of the current chunk, and queues it for s3s.
     async fn read_piece(&mut self) -> S3Result<()> {
-        let wanted = self.unread.min(PIECE_BYTES as u64) as usize;
-        // s3s keeps the pieces of a signed chunk, so they must not be tiny.
-        let piece = if self.is_signed { self.reader.exactly(wanted).await? } else { self.reader.up_to(wanted).await? };
+        let length = self.unread.min(PIECE_BYTES as u64) as usize;
+        // Read full pieces of a signed chunk: s3s buffers them all, so they must not be tiny.
+        let piece = if self.is_signed { self.reader.exactly(length).await? } else { self.reader.up_to(length).await? };
         self.unread -= piece.len() as u64;
-        if piece.is_empty() || self.unread == 0 && self.reader.exactly(CRLF.len()).await? != CRLF {
+        if piece.is_empty() {
             return Err(incomplete());
         }
+
+        let ends_chunk = self.unread == 0;
+        if ends_chunk && self.reader.exactly(CRLF.len()).await? != CRLF {
+            return Err(incomplete());
+        }
+
+        // Each piece of an unsigned chunk becomes a chunk of its own.
         if !self.is_signed {
             self.ready.push_back(format!("{:x}\r\n", piece.len()).into());
         }
         self.ready.push_back(piece);
-        if !self.is_signed || self.unread == 0 {
+        if !self.is_signed || ends_chunk {
             self.ready.push_back(CRLF);
         }
         Ok(())

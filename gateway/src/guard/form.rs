@@ -1,7 +1,6 @@
-//! Reads the fields of a POST form, and finds those that s3s ignores.
+//! Reads a POST form: streams its file, and handles the fields that s3s ignores.
 //!
-//! The signature of a form is among its fields. So these are read for anybody, and the file only once its sender is known.
-//! s3s checks the signature and the policy with a stand-in for the file.
+//! A form's signature is one of its fields. So the fields are read before authentication, and the file only after it. s3s checks the signature and the policy on a copy of the form that has a placeholder for the file.
 
 use super::RequestInput;
 use super::input::InputReader;
@@ -22,14 +21,17 @@ use s3s::{S3Error, S3Result, s3_error};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The beginning of a form, with all fields and the head of the file.
+/// Maximum size of an unsigned form's placeholder file, in bytes.
+const UNSIGNED_PLACEHOLDER_BYTES_MAX: u64 = 1 << 20;
+
+/// The beginning of a form, with all fields and the headers of the file.
 #[derive(Clone)]
 pub(crate) struct Form {
-    /// All bytes before those of the file.
+    /// All bytes before the file's content.
     fields: Bytes,
-    /// The bytes after them that were read too.
+    /// The bytes after `fields` that were already read from the connection.
     rest: Bytes,
-    /// Ends the file.
+    /// The boundary that ends the file, with its leading CRLF.
     delimiter: Bytes,
     /// The sizes that the policy allows for the file, in bytes.
     sizes: RangeInclusive<u64>,
@@ -62,39 +64,43 @@ impl Form {
                 "a form may have {FORM_FILE_BYTES_MAX} bytes; upload the file in parts"
             ));
         }
+
         let mut rest = reader.buffer(FORM_FIELDS_BYTES_MAX.min(length as usize)).await?;
         reader.put_back();
         let extras = FormExtras::of(&String::from_utf8_lossy(&rest)).ok_or_else(malformed)?;
         let (delimiter, start) = find_file(&rest, extras.count).ok_or_else(malformed)?;
-        // s3s reports a policy that is not valid.
+
+        // Ignore an invalid policy here, because s3s reports it later.
         let policy = extras.policy.as_ref().and_then(|policy| PostPolicy::from_base64(policy).ok());
-        if let Some(policy) = policy.as_ref().filter(|_| extras.has("signature")) {
-            // s3s also takes a space between the date and the time, and Amazon S3 does not.
-            let text = extras.policy.as_ref().and_then(|policy| STANDARD.decode(policy).ok()).unwrap_or_default();
-            let document: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
-            if document["expiration"].as_str().is_some_and(|time| time.contains(' ')) {
-                return Err(s3_error!(InvalidPolicyDocument, "the expiration has the form 2026-11-22T08:30:00Z"));
-            }
-            super::check_expiry(time::OffsetDateTime::from(policy.expiration.clone()).unix_timestamp(), now)?;
+        if let Some(policy) = &policy
+            && extras.has("signature")
+        {
+            extras.check_version_2_expiration(policy, now)?;
         }
-        let sizes =
-            policy.iter().flat_map(|policy| &policy.conditions).fold(0..=FORM_FILE_BYTES_MAX, |sizes, it| match it {
-                PostPolicyCondition::ContentLengthRange { min, max } => *sizes.start().max(min)..=*sizes.end().min(max),
-                _ => sizes,
-            });
+
+        let sizes = allowed_file_sizes(policy.as_ref());
         Ok(Form { fields: rest.split_to(start), rest, delimiter, sizes, length: length - start as u64, extras })
     }
 
-    /// Returns the form for s3s. Its file has as few zeros as the policy allows, and they take no memory.
-    pub(crate) fn stand_in(&self) -> s3s::Body {
+    /// Returns a copy of the form for s3s, with zeros in place of the file.
+    ///
+    /// The placeholder is as short as the policy allows, and its pieces share one static buffer.
+    pub(crate) fn placeholder_body(&self) -> s3s::Body {
         static ZEROS: [u8; 32 * 1024] = [0; _];
-        // Limit the stand-in of an unsigned form to 1 MiB, because anybody can write its policy.
+
+        // Limit the placeholder of an unsigned form, because anyone can write its policy.
         let is_signed = self.extras.has("signature") || self.extras.has("x-amz-signature");
-        let size = self.length.min(*self.sizes.start()).min(if is_signed { u64::MAX } else { 1 << 20 }) as usize;
-        let file =
-            (0..size).step_by(ZEROS.len()).map(move |at| Bytes::from_static(&ZEROS[..ZEROS.len().min(size - at)]));
-        let pieces =
-            [self.fields.clone()].into_iter().chain(file).chain([[&self.delimiter[..], b"--\r\n"].concat().into()]);
+        let size_max = if is_signed { u64::MAX } else { UNSIGNED_PLACEHOLDER_BYTES_MAX };
+        let size = self.length.min(*self.sizes.start()).min(size_max) as usize;
+
+        let file = (0..size).step_by(ZEROS.len()).map(move |offset| {
+            let length = ZEROS.len().min(size - offset);
+            Bytes::from_static(&ZEROS[..length])
+        });
+        let closing_delimiter = Bytes::from([&self.delimiter[..], b"--\r\n"].concat());
+        let pieces = [self.fields.clone()].into_iter().chain(file).chain([closing_delimiter]);
+
+        // The pieces are always ready, so yield to other tasks from time to time.
         let pieces = iter(pieces).then(async |piece| {
             tokio::task::coop::consume_budget().await;
             Ok(piece)
@@ -102,9 +108,10 @@ impl Form {
         super::input::body_of(pieces.boxed(), SizeHint::default())
     }
 
-    /// Checks the fields, and adds the parts that s3s ignores and the real file to the input of the operation.
+    /// Checks the fields, and completes `input` with the real file and the fields s3s ignores.
     pub(crate) fn apply(&self, body: &Arc<RequestInput>, input: &mut PostObjectInput) -> S3Result<()> {
         self.extras.apply(input)?;
+
         let mut size = SizeHint::default();
         size.set_upper(self.length);
         input.body = Some(body.form_file(self.clone(), size).into());
@@ -112,21 +119,48 @@ impl Form {
     }
 }
 
-/// Returns the delimiter of a form, and the offset of the content that follows the first `parts` parts (RFC 2046, section 5.1.1).
-fn find_file(form: &[u8], parts: usize) -> Option<(Bytes, usize)> {
-    let after = |at: usize, text: &[u8]| Some(at + memmem::find(&form[at..], text)? + text.len());
-    let first = if form.starts_with(b"\r\n") { 2 } else { 0 };
-    let head = after(first, b"\r\n")?;
-    let between = [b"\r\n", &form[first..head]].concat();
-    let start = after((0..parts).try_fold(head, |at, _| after(at, &between))?, b"\r\n\r\n")?;
-    Some((Bytes::copy_from_slice(&between[..between.len() - 2]), start))
+/// Returns the file sizes that satisfy all `content-length-range` conditions of a policy.
+fn allowed_file_sizes(policy: Option<&PostPolicy>) -> RangeInclusive<u64> {
+    let mut size_min = 0_u64;
+    let mut size_max = FORM_FILE_BYTES_MAX;
+    for condition in policy.into_iter().flat_map(|policy| &policy.conditions) {
+        if let PostPolicyCondition::ContentLengthRange { min, max } = condition {
+            size_min = size_min.max(*min);
+            size_max = size_max.min(*max);
+        }
+    }
+
+    size_min..=size_max
+}
+
+/// Returns a form's delimiter and the offset of its file's content.
+///
+/// `field_count` is the number of parts before the file. See RFC 2046, section 5.1.1.
+fn find_file(form: &[u8], field_count: usize) -> Option<(Bytes, usize)> {
+    const CRLF: &[u8] = b"\r\n";
+    let skip_past = |offset: usize, text: &[u8]| Some(offset + memmem::find(&form[offset..], text)? + text.len());
+
+    // The first line is the boundary, which also separates all later parts.
+    let boundary_start = if form.starts_with(CRLF) { CRLF.len() } else { 0 };
+    let mut part_start = skip_past(boundary_start, CRLF)?;
+    let separator = [CRLF, &form[boundary_start..part_start]].concat();
+
+    // Skip the fields, and then the file's headers.
+    for _ in 0..field_count {
+        part_start = skip_past(part_start, &separator)?;
+    }
+    let content_start = skip_past(part_start, b"\r\n\r\n")?;
+
+    let delimiter = Bytes::copy_from_slice(&separator[..separator.len() - CRLF.len()]);
+    Some((delimiter, content_start))
 }
 
 /// Reads the file of a form, up to its delimiter.
 pub(super) struct FormFile {
     form: Form,
-    /// Absent after the delimiter.
+    /// The source of further bytes, or `None` once the file has ended.
     reader: Option<InputReader>,
+    /// The number of file bytes returned so far.
     size: u64,
 }
 
@@ -135,34 +169,46 @@ impl FormFile {
         FormFile { form, reader: Some(reader), size: 0 }
     }
 
-    /// Returns the next bytes, or none at the end.
+    /// Returns the next bytes of the file, or an empty buffer at its end.
     pub(super) async fn next(&mut self) -> S3Result<Bytes> {
         let Form { rest, delimiter, sizes, .. } = &mut self.form;
         let Some(reader) = &mut self.reader else { return Ok(Bytes::new()) };
+
         let (length, is_last) = loop {
-            // The last bytes could be the beginning of the delimiter.
-            match (memmem::find(rest, delimiter), rest.len().saturating_sub(delimiter.len())) {
-                (Some(end), _) => break (end, true),
-                (None, 0) => match reader.up_to(usize::MAX).await? {
-                    more if more.is_empty() => return Err(malformed()),
-                    more => *rest = [&rest[..], &more].concat().into(),
-                },
-                (None, certain) => break (certain, false),
+            if let Some(end) = memmem::find(rest, delimiter) {
+                break (end, true);
             }
+
+            // Hold back the last bytes, which could be the beginning of the delimiter.
+            let safe_length = rest.len().saturating_sub(delimiter.len());
+            if safe_length > 0 {
+                break (safe_length, false);
+            }
+
+            let bytes = reader.up_to(usize::MAX).await?;
+            if bytes.is_empty() {
+                return Err(malformed());
+            }
+            *rest = [&rest[..], &bytes].concat().into();
         };
+
         self.size += length as u64;
         if self.size > *sizes.end() {
             return Err(s3_error!(EntityTooLarge, "the file may have {} bytes", sizes.end()));
-        } else if is_last && self.size < *sizes.start() {
+        }
+        if is_last && self.size < *sizes.start() {
             return Err(s3_error!(EntityTooSmall, "the file must have {} bytes", sizes.start()));
-        } else if is_last {
-            // Fields after the file mean nothing. If they are read, the connection can be used again.
-            let mut allowed = FORM_FIELDS_BYTES_MAX;
-            while let skipped @ 1.. = reader.up_to(allowed).await?.len() {
-                allowed -= skipped;
+        }
+
+        if is_last {
+            // Discard any fields after the file, so that the connection can be reused.
+            let mut budget = FORM_FIELDS_BYTES_MAX;
+            while let skipped_bytes @ 1.. = reader.up_to(budget).await?.len() {
+                budget -= skipped_bytes;
             }
             self.reader = None;
         }
+
         Ok(rest.split_to(length))
     }
 }
@@ -171,12 +217,20 @@ fn malformed() -> S3Error {
     s3_error!(MalformedPOSTRequest, "the form is malformed, or has over {FORM_FIELDS_BYTES_MAX} bytes before its file")
 }
 
-/// Returns the name and the file name in the head of a part (RFC 7578, section 4.2).
-fn names_of(head: &str) -> Option<(&str, Option<&str>)> {
-    let headers = head.split("\r\n").map(|line| line.split_once(':').filter(|_| !line.contains(['\r', '\n'])));
-    let mut headers: Vec<_> = headers.collect::<Option<_>>()?;
-    headers.retain(|(name, _)| name.eq_ignore_ascii_case("content-disposition"));
-    let [(_, disposition)] = headers[..] else { return None };
+/// Returns the field name and the file name in a part's headers (RFC 7578, section 4.2).
+fn parse_disposition(head: &str) -> Option<(&str, Option<&str>)> {
+    let mut dispositions = Vec::new();
+    for line in head.split("\r\n") {
+        if line.contains(['\r', '\n']) {
+            return None;
+        }
+        let (name, value) = line.split_once(':')?;
+        if name.eq_ignore_ascii_case("content-disposition") {
+            dispositions.push(value);
+        }
+    }
+
+    let [disposition] = dispositions[..] else { return None };
     match disposition.trim_ascii().split('"').collect::<Vec<_>>()[..] {
         ["form-data; name=", name, ""] => Some((name, None)),
         ["form-data; name=", name, "; filename=", file_name, ""] => Some((name, Some(file_name))),
@@ -184,9 +238,12 @@ fn names_of(head: &str) -> Option<(&str, Option<&str>)> {
     }
 }
 
-/// Refuses a list of content types unless the policy allows each. s3s looks only at the first, and browsers use the last.
+/// Refuses a comma-separated list of content types unless the policy allows each of them.
+///
+/// s3s checks only the first type, but browsers use the last.
 fn check_content_types(types: &str, policy: &str) -> S3Result<()> {
     let policy = PostPolicy::from_base64(policy).map_err(|cause| s3_error!(InvalidPolicyDocument, "{cause}"))?;
+
     for condition in &policy.conditions {
         if let PostPolicyCondition::StartsWith { field, prefix } = condition
             && field == "content-type"
@@ -199,16 +256,19 @@ fn check_content_types(types: &str, policy: &str) -> S3Result<()> {
 }
 
 impl FormExtras {
-    /// s3s checks the fields against the policy, so it must find the same ones. Returns `None` if it could find others.
+    /// Parses the fields before the file. Returns `None` if the form is malformed or ambiguous.
+    ///
+    /// s3s checks the fields against the policy, so both parsers must find the same fields.
     fn of(form: &str) -> Option<FormExtras> {
         let mut extras = FormExtras::default();
         let (boundary, parts) = form.strip_prefix("\r\n").unwrap_or(form).split_once("\r\n")?;
         if boundary.contains('\n') {
             return None;
         }
+
         for (count, part) in parts.split(&format!("\r\n{boundary}\r\n")).enumerate() {
             let (head, value) = part.split_once("\r\n\r\n")?;
-            let (name, path) = names_of(head)?;
+            let (name, path) = parse_disposition(head)?;
             match name.to_ascii_lowercase().as_str() {
                 "file" => {
                     // Some browsers send the whole path.
@@ -222,6 +282,7 @@ impl FormExtras {
                 other => extras.others.push((other.to_owned(), value.to_owned())),
             }
         }
+
         None
     }
 
@@ -229,20 +290,39 @@ impl FormExtras {
         self.others.iter().any(|(name, _)| name == field)
     }
 
+    /// Checks the expiration in the policy of a form with Signature Version 2.
+    fn check_version_2_expiration(&self, policy: &PostPolicy, now: WallTime) -> S3Result<()> {
+        // Refuse a space between the date and the time, as Amazon S3 does. s3s accepts it.
+        let text = self.policy.as_ref().and_then(|policy| STANDARD.decode(policy).ok()).unwrap_or_default();
+        let document: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+        if document["expiration"].as_str().is_some_and(|time| time.contains(' ')) {
+            return Err(s3_error!(InvalidPolicyDocument, "the expiration has the form 2026-11-22T08:30:00Z"));
+        }
+
+        super::check_expiry(time::OffsetDateTime::from(policy.expiration.clone()).unix_timestamp(), now)
+    }
+
+    /// Checks the fields, and adds the file name, the ACL and the tags to `input`.
     fn apply(&self, input: &mut PostObjectInput) -> S3Result<()> {
-        self.others.iter().try_for_each(|(name, value)| Operation::check_field(name, value))?;
-        if let Some((types, policy)) = input.content_type.as_ref().zip(self.policy.as_ref()) {
+        for (name, value) in &self.others {
+            Operation::check_field(name, value)?;
+        }
+        if let (Some(types), Some(policy)) = (&input.content_type, &self.policy) {
             check_content_types(types, policy)?;
         }
+
         if let Some((before, after)) = input.key.split_once("${filename}") {
             input.key = [before, self.file_name.as_deref().unwrap_or_default(), after].concat();
         }
         if !s3s::path::check_key(&input.key) {
             return Err(s3_error!(KeyTooLongError));
         }
+
         if let Some(acl) = &self.acl {
             input.acl = Some(acl.clone().into());
         }
+
+        // Convert the tags from XML to the query string format of `x-amz-tagging`.
         if let Some(document) = &self.tagging {
             let tags = XmlDocument::read(document.as_bytes(), TAGGING_XML)?.parse::<Tagging>()?.tag_set;
             let encode =
@@ -250,6 +330,7 @@ impl FormExtras {
             let pairs = tags.into_iter().map(|tag| format!("{}={}", encode(tag.key), encode(tag.value)));
             input.tagging = Some(pairs.collect::<Vec<_>>().join("&"));
         }
+
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
-//! The body of a request between the connection and s3s. It is bounded in size and time.
+//! Feeds a request body from the connection to s3s, with limits on size and time.
 //!
-//! s3s hides the errors of a body behind its own. So the first one is kept here, and becomes the response.
+//! s3s replaces a body's errors with its own. So the original error is kept here, and becomes the response.
 
 use super::chunk::ChunkFilter;
 use super::form::FormFile;
@@ -25,7 +25,7 @@ use std::task::{self, Poll};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A parsed document needs up to this many times its size.
+/// The memory that parsing a document can need, as a multiple of the document's size.
 const DOCUMENT_GROWTH: u64 = 6;
 
 /// The body of one request.
@@ -39,23 +39,27 @@ pub(crate) struct RequestInput {
 
 #[derive(Default)]
 struct InputState {
-    /// The connection, and the bytes that it has delivered too early. Absent once s3s has begun to read.
+    /// The body stream and the bytes that were read ahead, or `None` once a reader took them.
     body: Option<(Incoming, Bytes)>,
+    /// Set when the request is admitted. Until then, s3s cannot read the body.
     usage: Option<(Context, BodyUse)>,
+    /// The error that ended the body.
     fault: Option<S3Error>,
     /// An XML body, once it has passed all checks.
     document: Option<XmlDocument>,
-    /// The memory of a document, for as long as the request runs.
+    /// The memory reserved for a document. It is held until the request ends.
     permit: Option<TransferPermit>,
 }
 
 /// What an operation does with the body of its request.
 pub(crate) enum BodyUse {
-    /// It stores the bytes while they arrive.
+    /// The operation stores the bytes as they arrive.
     Object,
     /// The body is the rest of a form. The operation stores the form's file while it arrives.
     Form,
-    /// The operation parses the body in memory, if it reads it at all. For XML, the element is the expected root.
+    /// The operation parses the body in memory, if it reads it at all.
+    ///
+    /// For XML, the element is the expected root.
     Document(S3Result<ExpectedDigests>, Option<&'static Element>),
 }
 
@@ -85,7 +89,7 @@ impl RequestInput {
         self.state.lock().body.is_some()
     }
 
-    /// Returns true if the connection has no more bytes of this body.
+    /// Returns true if the whole body was read from the connection.
     pub(crate) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Relaxed)
     }
@@ -95,51 +99,50 @@ impl RequestInput {
         self.received.load(Ordering::Relaxed)
     }
 
-    /// Returns why the body has failed, if it has.
+    /// Takes the error that ended the body, if any.
     pub(crate) fn take_fault(&self) -> Option<S3Error> {
         self.state.lock().fault.take()
     }
 
-    /// Returns a body for s3s. It takes the bytes only when s3s asks for the first ones.
+    /// Returns a body for s3s. It reads nothing from the connection until s3s polls it.
     pub(crate) fn body(self: &Arc<Self>, framing: Framing) -> s3s::Body {
-        self.flow(framing, None, self.length.map(SizeHint::with_exact).unwrap_or_default())
+        self.lazy_body(framing, None, self.length.map(SizeHint::with_exact).unwrap_or_default())
     }
 
-    /// Returns the file of a form whose beginning was read.
+    /// Returns a body that streams the file of a form whose fields were already read.
     pub(super) fn form_file(self: &Arc<Self>, form: Form, size: SizeHint) -> s3s::Body {
-        self.flow(Framing::Form, Some(form), size)
+        self.lazy_body(Framing::Form, Some(form), size)
     }
 
-    fn flow(self: &Arc<Self>, framing: Framing, form: Option<Form>, size: SizeHint) -> s3s::Body {
-        let pieces =
-            try_unfold((Arc::clone(self), Err(form)), move |(input, flow): (_, Result<BodyFlow, _>)| async move {
-                let next = async {
-                    let mut flow = match flow {
-                        Ok(flow) => flow,
-                        Err(form) => input.begin(framing, form).await?,
-                    };
-                    Ok((flow.next().await?, flow))
-                };
-                match next.await {
-                    Ok((piece, flow)) => Ok((!piece.is_empty()).then(|| (piece, (input, Ok(flow))))),
-                    Err(fault) => {
-                        input.state.lock().fault = Some(fault);
-                        Err(io::Error::from(io::ErrorKind::InvalidData))
-                    }
+    /// Returns a body that starts reading when first polled, and saves its error in `fault`.
+    fn lazy_body(self: &Arc<Self>, framing: Framing, form: Option<Form>, size: SizeHint) -> s3s::Body {
+        let stream = BodyStream { input: Arc::clone(self), framing, form, flow: None };
+        let pieces = try_unfold(stream, |mut stream| async move {
+            match stream.next().await {
+                Ok(piece) if piece.is_empty() => Ok(None),
+                Ok(piece) => Ok(Some((piece, stream))),
+                Err(fault) => {
+                    stream.input.state.lock().fault = Some(fault);
+                    Err(io::Error::from(io::ErrorKind::InvalidData))
                 }
-            });
+            }
+        });
+
         body_of(pieces.boxed(), size)
     }
 
+    /// Takes the body for reading. Fails if another reader took it and did not put it back.
     pub(super) fn reader(self: &Arc<Self>) -> S3Result<InputReader> {
         let (body, rest) =
             self.state.lock().body.take().ok_or_else(|| s3_error!(InternalError, "the body was read twice"))?;
         Ok(InputReader { input: Arc::clone(self), body, rest })
     }
 
+    /// Starts reading the body in the way its operation needs. Fails unless it was admitted.
     async fn begin(self: &Arc<Self>, framing: Framing, form: Option<Form>) -> S3Result<BodyFlow> {
         let (context, usage) = self.state.lock().usage.take().ok_or_else(|| s3_error!(AccessDenied))?;
         let mut reader = self.reader()?;
+
         match (usage, framing) {
             (BodyUse::Object, Framing::Chunked { is_signed, length }) => {
                 Ok(BodyFlow::Chunked(ChunkFilter::new(reader, context, is_signed, length)))
@@ -148,24 +151,68 @@ impl RequestInput {
             (_, Framing::Chunked { .. }) => Err(s3_error!(NotImplemented, "only objects and parts can be aws-chunked")),
             (BodyUse::Form, _) => Ok(BodyFlow::Form(Box::new(FormFile::new(form.ok_or_else(incomplete)?, reader)))),
             (BodyUse::Document(expected, root), _) => {
-                let (expected, length) = (expected?, self.length.unwrap_or(0));
-                if length > DOCUMENT_BYTES_MAX as u64 {
-                    return Err(s3_error!(MaxMessageLengthExceeded, "the body may have {DOCUMENT_BYTES_MAX} bytes"));
-                }
-                let permit = context.reserve_whole(length * DOCUMENT_GROWTH).await?;
-                self.state.lock().permit = Some(permit);
-                let (document, mut hasher) = (reader.whole().await?, expected.hasher());
-                hasher.update(&document);
-                expected.check(hasher, None)?;
-                let root = root.filter(|_| !document.is_empty());
-                let read = root.map(|root| XmlDocument::read(&document, root)).transpose()?;
-                self.state.lock().document = read;
+                let document = self.read_document(&context, &mut reader, expected?, root).await?;
                 Ok(BodyFlow::Document(document))
             }
         }
     }
+
+    /// Reads a whole body into memory, and verifies its digests.
+    ///
+    /// With a `root`, it also checks the body as XML, and keeps the result for [`RequestInput::document_of`].
+    async fn read_document(
+        &self,
+        context: &Context,
+        reader: &mut InputReader,
+        digests: ExpectedDigests,
+        root: Option<&'static Element>,
+    ) -> S3Result<Bytes> {
+        let length = self.length.unwrap_or(0);
+        if length > DOCUMENT_BYTES_MAX as u64 {
+            return Err(s3_error!(MaxMessageLengthExceeded, "the body may have {DOCUMENT_BYTES_MAX} bytes"));
+        }
+        let permit = context.reserve_whole(length * DOCUMENT_GROWTH).await?;
+        self.state.lock().permit = Some(permit);
+
+        let bytes = reader.whole().await?;
+        let mut hasher = digests.hasher();
+        hasher.update(&bytes);
+        digests.check(hasher, None)?;
+
+        let document = match root {
+            Some(root) if !bytes.is_empty() => Some(XmlDocument::read(&bytes, root)?),
+            _ => None,
+        };
+        self.state.lock().document = document;
+        Ok(bytes)
+    }
 }
 
+/// The state of a body that [`RequestInput::lazy_body`] returns.
+struct BodyStream {
+    input: Arc<RequestInput>,
+    framing: Framing,
+    /// The form whose file is to be read. The first read moves it into `flow`.
+    form: Option<Form>,
+    /// The source of the bytes, or `None` before the first read.
+    flow: Option<BodyFlow>,
+}
+
+impl BodyStream {
+    /// Returns the next bytes, or an empty buffer at the end.
+    async fn next(&mut self) -> S3Result<Bytes> {
+        let mut flow = match self.flow.take() {
+            Some(flow) => flow,
+            None => self.input.begin(self.framing, self.form.take()).await?,
+        };
+
+        let piece = flow.next().await?;
+        self.flow = Some(flow);
+        Ok(piece)
+    }
+}
+
+/// The source of a body's bytes, which depends on its framing and its operation.
 enum BodyFlow {
     Plain(InputReader),
     Chunked(ChunkFilter),
@@ -174,7 +221,7 @@ enum BodyFlow {
 }
 
 impl BodyFlow {
-    /// Returns the next bytes, or none at the end.
+    /// Returns the next bytes, or an empty buffer at the end.
     async fn next(&mut self) -> S3Result<Bytes> {
         match self {
             BodyFlow::Plain(reader) => reader.up_to(usize::MAX).await,
@@ -185,6 +232,7 @@ impl BodyFlow {
     }
 }
 
+/// Wraps a stream of pieces as an s3s body with this size hint.
 pub(super) fn body_of(pieces: BoxStream<'static, io::Result<Bytes>>, size: SizeHint) -> s3s::Body {
     s3s::Body::http_body_unsync(GuardedBody { pieces, size })
 }
@@ -216,6 +264,7 @@ impl Body for GuardedBody {
 pub(super) struct InputReader {
     input: Arc<RequestInput>,
     body: Incoming,
+    /// Bytes that were received but not returned yet.
     rest: Bytes,
 }
 
@@ -224,20 +273,23 @@ fn too_slow() -> S3Error {
 }
 
 impl InputReader {
-    /// Returns the stated length of the body.
+    /// Returns the value of `Content-Length`.
     pub(super) fn length(&self) -> Option<u64> {
         self.input.length
     }
 
-    /// Returns the next bytes: at least one and at most `max`, or none at the end.
+    /// Returns the next 1 to `max` bytes, or an empty buffer at the end.
     pub(super) async fn up_to(&mut self, max: usize) -> S3Result<Bytes> {
         while self.rest.is_empty() && !self.input.has_ended() {
             let next = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx));
-            let frame = timeout(STALL, next).await.map_err(|_| too_slow())?.transpose().map_err(|_| incomplete())?;
+            let frame = timeout(STALL, next).await.map_err(|_| too_slow())?;
+            let frame = frame.transpose().map_err(|_| incomplete())?;
+
             self.input.has_ended.store(frame.is_none() || self.body.is_end_stream(), Ordering::Relaxed);
             self.rest = frame.and_then(|frame| frame.into_data().ok()).unwrap_or_default();
             self.input.received.fetch_add(self.rest.len() as u64, Ordering::Relaxed);
         }
+
         Ok(self.rest.split_to(max.min(self.rest.len())))
     }
 
@@ -245,37 +297,48 @@ impl InputReader {
     pub(super) async fn exactly(&mut self, length: usize) -> S3Result<Bytes> {
         let mut piece = Vec::with_capacity(length);
         while piece.len() < length {
-            match self.up_to(length - piece.len()).await? {
-                bytes if bytes.is_empty() => return Err(incomplete()),
-                bytes => piece.extend_from_slice(&bytes),
+            let bytes = self.up_to(length - piece.len()).await?;
+            if bytes.is_empty() {
+                return Err(incomplete());
             }
+            piece.extend_from_slice(&bytes);
         }
+
         Ok(piece.into())
     }
 
     /// Returns the next line without its CRLF. Fails if it has more than `max` bytes.
     pub(super) async fn line(&mut self, max: usize) -> S3Result<Vec<u8>> {
+        const CRLF: &[u8] = b"\r\n";
+
         let mut line = Vec::new();
-        while !line.ends_with(b"\r\n") {
-            let wanted = self.rest.iter().take(max).position(|byte| *byte == b'\n').map_or(1, |end| end + 1);
-            match self.up_to(wanted).await? {
-                bytes if bytes.is_empty() || line.len() + bytes.len() > max + 2 => return Err(incomplete()),
-                bytes => line.extend_from_slice(&bytes),
+        while !line.ends_with(CRLF) {
+            // Never read past the line: take only one byte unless a line feed is already buffered.
+            let length = self.rest.iter().take(max).position(|byte| *byte == b'\n').map_or(1, |end| end + 1);
+            let bytes = self.up_to(length).await?;
+            if bytes.is_empty() || line.len() + bytes.len() > max + CRLF.len() {
+                return Err(incomplete());
             }
+            line.extend_from_slice(&bytes);
         }
-        line.truncate(line.len() - 2);
+
+        line.truncate(line.len() - CRLF.len());
         Ok(line)
     }
 
-    /// Copies the next `length` bytes into one piece, within a time limit. A slow client must not hold that memory for long.
+    /// Like [`InputReader::exactly`], but with a limit on the total time.
+    ///
+    /// The limit stops a slow client from holding the buffer's memory for long.
     pub(super) async fn buffer(&mut self, length: usize) -> S3Result<Bytes> {
-        let time = STALL + Duration::from_secs(length as u64 / BUFFERED_RATE_MIN);
-        timeout(time, self.exactly(length)).await.map_err(|_| too_slow())?
+        let time_limit = STALL + Duration::from_secs(length as u64 / BUFFERED_RATE_MIN);
+        timeout(time_limit, self.exactly(length)).await.map_err(|_| too_slow())?
     }
 
     /// Reads the whole body. The caller has checked its length.
     async fn whole(&mut self) -> S3Result<Bytes> {
         let bytes = self.buffer(self.length().unwrap_or(0) as usize).await?;
+
+        // More bytes can follow only if the request has no `Content-Length`.
         if self.up_to(1).await?.is_empty() { Ok(bytes) } else { Err(s3_error!(MissingContentLength)) }
     }
 

@@ -1,4 +1,4 @@
-//! Lets requests pass that other servers accept, and whose headers s3s cannot parse.
+//! Accepts requests with headers that other S3 servers tolerate but s3s cannot parse.
 //!
 //! The signature covers the headers as they were sent. So s3s gets such a request twice: first only to check its signature, and
 //! then without the signature, and with headers that it can parse.
@@ -15,120 +15,164 @@ use s3s::{Body, S3Request, S3Response, S3Result};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// The headers that an object keeps, whatever their values.
+/// The headers that are stored with an object, whatever their values.
 const STORED_HEADERS: [&str; 6] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
 const COPY_DATES: [&str; 2] = ["x-amz-copy-source-if-modified-since", "x-amz-copy-source-if-unmodified-since"];
 
-/// Stored headers that s3s does not get, as they were sent. A request has them in its extensions.
+/// A request extension with the original values of stored headers that are hidden from s3s.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VerbatimHeaders(pub(crate) HeaderMap);
 
-/// Where the trailers of the first pass appear. A request has this in its extensions.
+/// A request extension that gives the second pass access to the first pass's trailers.
 #[derive(Clone)]
 pub(crate) struct CheckedTrailers(pub(crate) Option<s3s::TrailingHeaders>);
 
-/// Converts stored headers from Latin-1 to UTF-8, and returns the originals. Python sends Latin-1, but signs UTF-8.
+/// Converts stored headers and user metadata from Latin-1 to UTF-8.
+///
+/// Python clients send Latin-1, but sign UTF-8. Returns the original values of the converted stored headers.
 pub(crate) fn transcode(headers: &mut HeaderMap) -> VerbatimHeaders {
-    let mut sent = HeaderMap::new();
+    let mut originals = HeaderMap::new();
     for (name, value) in headers.iter_mut().filter(|(_, value)| str::from_utf8(value.as_bytes()).is_err()) {
         let text: String = value.as_bytes().iter().copied().map(char::from).collect();
         let is_stored = STORED_HEADERS.contains(&name.as_str());
-        if let Ok(converted) = HeaderValue::try_from(text)
+        if let Ok(utf8_value) = HeaderValue::try_from(text)
             && (is_stored || name.as_str().starts_with("x-amz-meta-"))
         {
-            let original = std::mem::replace(value, converted);
-            sent.extend(is_stored.then(|| (name.clone(), original)));
+            let original = std::mem::replace(value, utf8_value);
+            if is_stored {
+                originals.append(name.clone(), original);
+            }
         }
     }
-    VerbatimHeaders(sent)
+
+    VerbatimHeaders(originals)
 }
 
-/// The headers that a link sets for its response, if they are not ASCII. A request has them in its extensions.
+/// A request extension with the non-ASCII headers that `response-*` parameters ask for.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VerbatimOverrides(pub(crate) HeaderMap);
 
 /// Returns true if s3s cannot parse a request as it is.
 pub(crate) fn is_needed(head: &Parts) -> bool {
-    !replacements(head).is_empty() || !overrides(head).is_empty()
+    !header_fixes(head).is_empty() || !overrides(head).is_empty()
 }
 
+/// Returns the response headers that `response-*` parameters set to non-ASCII values.
 fn overrides(head: &Parts) -> HeaderMap {
-    let header = |(name, value): (&str, &str)| {
-        let name = name.strip_prefix("response-").filter(|name| STORED_HEADERS.contains(name) && !value.is_ascii())?;
+    let has_overrides = head.uri.query().is_some_and(|query| query.contains("response-"));
+    if !has_overrides {
+        return HeaderMap::new();
+    }
+
+    let to_header = |(parameter, value): (&str, &str)| {
+        let name = parameter.strip_prefix("response-")?;
+        if !STORED_HEADERS.contains(&name) || value.is_ascii() {
+            return None;
+        }
         HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok())
     };
-    let has_any = head.uri.query().is_some_and(|query| query.contains("response-"));
-    if has_any { Query::of(&head.uri).pairs().filter_map(header).collect() } else { HeaderMap::new() }
+    Query::of(&head.uri).pairs().filter_map(to_header).collect()
 }
 
-/// Returns each header that s3s would refuse, with its replacement if it has one.
-fn replacements(head: &Parts) -> Vec<(HeaderName, Option<HeaderValue>)> {
-    let reads = head.method == Method::GET || head.method == Method::HEAD;
-    let replacement = |name: &HeaderName, value: &HeaderValue| {
-        let text = value.to_str().ok();
-        let is_date = || text.is_some_and(|text| Timestamp::parse(TimestampFormat::HttpDate, text).is_ok());
-        match name.as_str() {
-            "expires" if !is_date() => Some(None),
-            name if STORED_HEADERS.contains(&name) => text.is_none().then_some(None),
-            // A server may ignore a range, and must ignore an invalid date: RFC 9110, sections 14.2 and 13.1.3.
-            _ if reads && name == RANGE => text.is_none_or(|text| Range::parse(text).is_err()).then_some(None),
-            _ if reads && (name == IF_MODIFIED_SINCE || name == IF_UNMODIFIED_SINCE) && !is_date() => {
-                Some(text.and_then(usual_date))
-            }
-            name if COPY_DATES.contains(&name) && !is_date() => text.and_then(usual_date).map(Some),
-            _ => None,
-        }
-    };
-    head.headers.iter().filter_map(|(name, value)| Some((name.clone(), replacement(name, value)?))).collect()
+/// How the second pass changes a header that s3s would refuse.
+enum HeaderFix {
+    Remove,
+    Replace(HeaderValue),
 }
 
-/// Converts the older formats of RFC 9110, section 5.6.7, and that of RFC 3339.
-fn usual_date(text: &str) -> Option<HeaderValue> {
-    let internet = || Some(time::OffsetDateTime::from(Timestamp::parse(TimestampFormat::DateTime, text).ok()?).into());
-    let time = httpdate::parse_http_date(text).ok().or_else(internet).filter(|time| *time >= SystemTime::UNIX_EPOCH)?;
-    let mut usual = Vec::new();
-    Timestamp::from(time).format(TimestampFormat::HttpDate, &mut usual).ok()?;
-    usual.try_into().ok()
+/// Returns each header that s3s would refuse, with its fix.
+fn header_fixes(head: &Parts) -> Vec<(HeaderName, HeaderFix)> {
+    let is_read = head.method == Method::GET || head.method == Method::HEAD;
+    head.headers.iter().filter_map(|(name, value)| Some((name.clone(), header_fix(name, value, is_read)?))).collect()
 }
 
-/// Returns the head for the second pass. `sent` is the result of [`transcode`].
-pub(crate) fn without_signature(head: &Parts, sent: &VerbatimHeaders) -> Parts {
-    let (mut second, mut verbatim) = (head.clone(), HeaderMap::new());
-    for (name, replacement) in replacements(head) {
-        let replaced = match replacement {
-            Some(value) => second.headers.insert(&name, value),
-            None => second.headers.remove(&name),
-        };
-        let kept = sent.0.get(&name).cloned().or(replaced).filter(|_| STORED_HEADERS.contains(&name.as_str()));
-        verbatim.extend(kept.map(|value| (name, value)));
+/// Returns the fix for one header, or `None` to leave the header as it is.
+fn header_fix(name: &HeaderName, value: &HeaderValue, is_read: bool) -> Option<HeaderFix> {
+    let text = value.to_str().ok();
+    let is_date = || text.is_some_and(|text| Timestamp::parse(TimestampFormat::HttpDate, text).is_ok());
+    let is_range = || text.is_some_and(|text| Range::parse(text).is_ok());
+    let date_fix = || text.and_then(normalize_date).map(HeaderFix::Replace);
+    let is_date_condition = name == IF_MODIFIED_SINCE || name == IF_UNMODIFIED_SINCE;
+
+    match name.as_str() {
+        "expires" if !is_date() => Some(HeaderFix::Remove),
+        name if STORED_HEADERS.contains(&name) && text.is_none() => Some(HeaderFix::Remove),
+        // A server may ignore a range, and must ignore an invalid date: RFC 9110, sections 14.2 and 13.1.3.
+        _ if is_read && name == RANGE && !is_range() => Some(HeaderFix::Remove),
+        _ if is_read && is_date_condition && !is_date() => Some(date_fix().unwrap_or(HeaderFix::Remove)),
+        name if COPY_DATES.contains(&name) && !is_date() => date_fix(),
+        _ => None,
     }
-    second.headers.remove(http::header::AUTHORIZATION);
-    second.extensions.insert(VerbatimHeaders(verbatim));
-    let (overrides, is_presigned) = (overrides(head), Query::of(&head.uri).is_presigned());
-    // The guard has turned the parameters that stand for headers into headers.
+}
+
+/// Converts a date to the standard HTTP format.
+///
+/// Accepts the obsolete formats of RFC 9110, section 5.6.7, and RFC 3339.
+fn normalize_date(text: &str) -> Option<HeaderValue> {
+    let time: SystemTime = match httpdate::parse_http_date(text) {
+        Ok(time) => time,
+        Err(_) => time::OffsetDateTime::from(Timestamp::parse(TimestampFormat::DateTime, text).ok()?).into(),
+    };
+    if time < SystemTime::UNIX_EPOCH {
+        return None;
+    }
+
+    let mut http_date = Vec::new();
+    Timestamp::from(time).format(TimestampFormat::HttpDate, &mut http_date).ok()?;
+    http_date.try_into().ok()
+}
+
+/// Returns the request head for the second pass. `originals` is the result of [`transcode`].
+pub(crate) fn without_signature(head: &Parts, originals: &VerbatimHeaders) -> Parts {
+    let mut new_head = head.clone();
+
+    // Fix the headers. Keep the original values of stored headers, which the object gets.
+    let mut verbatim = HeaderMap::new();
+    for (name, fix) in header_fixes(head) {
+        let old_value = match fix {
+            HeaderFix::Replace(value) => new_head.headers.insert(&name, value),
+            HeaderFix::Remove => new_head.headers.remove(&name),
+        };
+        if STORED_HEADERS.contains(&name.as_str())
+            && let Some(value) = originals.0.get(&name).cloned().or(old_value)
+        {
+            verbatim.append(name, value);
+        }
+    }
+    new_head.headers.remove(http::header::AUTHORIZATION);
+    new_head.extensions.insert(VerbatimHeaders(verbatim));
+
+    // Remove from the query the signature, the parameters that the guard copied into headers, and the non-ASCII overrides.
+    let overrides = overrides(head);
+    let is_presigned = Query::of(&head.uri).is_presigned();
     let is_dropped = |name: &str| {
         let is_signature = name.to_ascii_lowercase().starts_with("x-amz-")
             || VERSION_2_PARAMETERS.contains(&name)
             || PRESIGNED_HEADERS.contains(&name);
-        is_presigned && is_signature || name.strip_prefix("response-").is_some_and(|name| overrides.contains_key(name))
+        let is_override = name.strip_prefix("response-").is_some_and(|name| overrides.contains_key(name));
+        (is_presigned && is_signature) || is_override
     };
     if let Some(query) = head.uri.query() {
-        let rest =
-            Vec::from_iter(query.split('&').filter(|pair| !pair.split('=').next().is_some_and(is_dropped))).join("&");
-        second.uri = format!("{}?{rest}", head.uri.path()).parse().unwrap_or(second.uri);
+        let pairs: Vec<&str> =
+            query.split('&').filter(|pair| !pair.split('=').next().is_some_and(is_dropped)).collect();
+        let rest = pairs.join("&");
+        new_head.uri = format!("{}?{rest}", head.uri.path()).parse().unwrap_or(new_head.uri);
     }
-    second.extensions.insert(VerbatimOverrides(overrides));
-    second
+    new_head.extensions.insert(VerbatimOverrides(overrides));
+
+    new_head
 }
 
-/// Takes a request from s3s once its signature is checked.
+/// An s3s route for the first pass, which captures the request after the signature check.
 #[derive(Clone, Default)]
 pub(crate) struct SignatureCheck(Arc<Mutex<Option<S3Request<Body>>>>);
 
 impl SignatureCheck {
-    /// Returns the request if its signature is right, or if it has none. Its body checks the signatures of its chunks.
-    pub(crate) fn passed(&self) -> Option<S3Request<Body>> {
+    /// Takes the captured request, if it had a valid signature or none.
+    ///
+    /// The request's body verifies the chunk signatures as it is read.
+    pub(crate) fn take_verified_request(&self) -> Option<S3Request<Body>> {
         self.0.lock().take()
     }
 }

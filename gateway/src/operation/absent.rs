@@ -1,4 +1,4 @@
-//! The settings that no bucket has here.
+//! The bucket settings that this gateway does not support.
 //!
 //! Tools such as Terraform read all settings of a bucket, and stop at `NotImplemented`. So reading one of these reports that it is
 //! not set, and deleting it succeeds. Setting it is `NotImplemented`. Like the other settings, they need `manage`.
@@ -135,11 +135,13 @@ impl Operations {
     }
 }
 
+/// Checks that the signer may manage the bucket, then reports the setting as not found.
 async fn not_configured<O>(context: Context, bucket: &str, code: &'static str, setting: &str) -> S3Result<O> {
     context.bucket_details(bucket).await?;
     Err(error::custom(code, StatusCode::NOT_FOUND, format_args!("the bucket has no {setting}")))
 }
 
+/// Checks that the signer may manage the bucket, then returns an empty response.
 async fn empty<O: Default>(context: Context, bucket: &str) -> S3Result<S3Response<O>> {
     context.bucket_details(bucket).await?;
     Ok(S3Response::new(O::default()))

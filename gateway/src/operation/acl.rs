@@ -1,6 +1,8 @@
-//! ACLs. The ACL of a bucket is the list of the grants on its directory, without those of its policy.
+//! Reads and sets the ACLs of buckets and objects.
 //!
-//! An object has no ACL of its own. It shows that of its bucket, and a request can only name an ACL that changes nothing.
+//! A bucket's ACL is the list of grants on its directory, excluding the grants from its policy.
+//!
+//! An object has no ACL of its own. Reading it returns the bucket's ACL, and setting it succeeds only if that would change nothing.
 
 mod grant;
 
@@ -22,7 +24,8 @@ impl Operations {
         request: S3Request<dto::GetBucketAclInput>,
     ) -> S3Result<S3Response<dto::GetBucketAclOutput>> {
         let details = Context::of(&request)?.bucket_details(&request.input.bucket).await?;
-        let (grants, owner) = (Some(grant::show(&details.acl)), Some(owner(&details.info.owner)));
+        let grants = Some(grant::show(&details.acl));
+        let owner = Some(owner(&details.info.owner));
         Ok(S3Response::new(dto::GetBucketAclOutput { grants, owner }))
     }
 
@@ -30,7 +33,8 @@ impl Operations {
         &self,
         request: S3Request<dto::PutBucketAclInput>,
     ) -> S3Result<S3Response<dto::PutBucketAclOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
         let headers = AclHeaders {
             canned: input.acl.as_ref().map(|acl| acl.as_str()),
             full_control: input.grant_full_control.as_deref(),
@@ -39,8 +43,9 @@ impl Operations {
             write: input.grant_write.as_deref(),
             write_acp: input.grant_write_acp.as_deref(),
         };
+
         let details = context.bucket_details(&input.bucket).await?;
-        let acl = match document(headers, input.access_control_policy.as_ref())? {
+        let acl = match acl_in_body(headers, input.access_control_policy.as_ref())? {
             Some(document) => parse_document(document, &details)?,
             None => headers.parse()?,
         };
@@ -51,10 +56,15 @@ impl Operations {
         &self,
         request: S3Request<dto::GetObjectAclInput>,
     ) -> S3Result<S3Response<dto::GetObjectAclOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
         let details = context.bucket_details(&input.bucket).await?;
+
+        // Open the object only to check that it exists and is readable.
         OpenedVersion::open(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
-        let (grants, owner) = (Some(grant::show(&details.acl)), Some(owner(&details.info.owner)));
+
+        let grants = Some(grant::show(&details.acl));
+        let owner = Some(owner(&details.info.owner));
         Ok(S3Response::new(dto::GetObjectAclOutput { grants, owner, ..Default::default() }))
     }
 
@@ -62,7 +72,8 @@ impl Operations {
         &self,
         request: S3Request<dto::PutObjectAclInput>,
     ) -> S3Result<S3Response<dto::PutObjectAclOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
         let headers = AclHeaders {
             canned: input.acl.as_ref().map(|acl| acl.as_str()),
             full_control: input.grant_full_control.as_deref(),
@@ -71,22 +82,25 @@ impl Operations {
             write: input.grant_write.as_deref(),
             write_acp: input.grant_write_acp.as_deref(),
         };
+
+        // Open the object only to check that it exists and is readable.
         OpenedVersion::open(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
-        match document(headers, input.access_control_policy.as_ref())? {
+
+        match acl_in_body(headers, input.access_control_policy.as_ref())? {
             Some(document) => {
                 let details = context.bucket_details(&input.bucket).await?;
-                require(parse_document(document, &details)? == details.acl)?;
+                require_unchanged(parse_document(document, &details)? == details.acl)?;
             }
             None => check_object_acl(&context, &input.bucket, &input.key, headers).await?,
         }
+
         Ok(S3Response::new(dto::PutObjectAclOutput::default()))
     }
 }
 
-/// Refuses the ACL of an object unless it changes nothing. Without ACL headers, this sends no request.
+/// Refuses ACL headers for an object unless they match the access that already applies.
 ///
-/// A canned ACL says whether the public reads the object, and must agree with the grants at its key. Grant headers must name all grants of
-/// the bucket, which only a caller with `manage` may learn.
+/// A canned ACL must agree with the existing grants on whether the public can read the object. Grant headers must list all of the bucket's grants, which only a caller with `manage` may see. Without ACL headers, no request goes to the leader.
 pub(super) async fn check_object_acl(
     context: &Context,
     bucket: &str,
@@ -97,13 +111,16 @@ pub(super) async fn check_object_acl(
         let mut acl = headers.parse()?;
         let details = context.bucket_details(bucket).await?;
         acl.insert(Principal::User(details.info.owner), Rights::ALL);
-        return require(acl == details.acl);
+        return require_unchanged(acl == details.acl);
     }
+
     let Some(canned) = headers.canned else { return Ok(()) };
     let FoundBucket { info, public, .. } = context.find_bucket(bucket).await?;
-    let anybody_reads = reads(&public, ANONYMOUS) || is_public(context, key::parse(info.directory, key)?).await?;
-    let users_read = reads(&public, EVERYONE);
-    require(match canned {
+    let anybody_reads =
+        group_can_read(&public, ANONYMOUS) || is_public(context, key::parse(info.directory, key)?).await?;
+    let users_read = group_can_read(&public, EVERYONE);
+
+    let changes_nothing = match canned {
         ObjectCannedACL::PRIVATE | ObjectCannedACL::BUCKET_OWNER_READ | ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL => {
             !anybody_reads && !users_read
         }
@@ -112,10 +129,11 @@ pub(super) async fn check_object_acl(
         ObjectCannedACL::PUBLIC_READ | ObjectCannedACL::PUBLIC_READ_WRITE => anybody_reads,
         ObjectCannedACL::AWS_EXEC_READ => false,
         _ => return Err(s3_error!(InvalidArgument, "there is no canned ACL {canned:?}")),
-    })
+    };
+    require_unchanged(changes_nothing)
 }
 
-/// Returns true if a request without a key can read an object with this key.
+/// Returns true if an anonymous request may read this object, whether or not it exists.
 async fn is_public(context: &Context, key: ObjectKey) -> S3Result<bool> {
     let open = OpenObject { key, version: None, parts: PartRange::default(), locates: false };
     match context.client().signed_by(Signer::Anonymous).objects().open(&open).await.map_err(error::of_client) {
@@ -126,10 +144,13 @@ async fn is_public(context: &Context, key: ObjectKey) -> S3Result<bool> {
     }
 }
 
-/// Returns the grants of an ACL in XML. It must leave the owner as it is: with all rights, unless that user was removed.
+/// Returns the grants of an XML ACL, and checks that the owner keeps all rights.
+///
+/// An owner whose user was removed has no grant, and needs none.
 fn parse_document(document: &dto::AccessControlPolicy, details: &BucketDetails) -> S3Result<BucketAcl> {
-    let (acl, owner) =
-        (grant::parse_document(document, &details.info.owner)?, Principal::User(details.info.owner.clone()));
+    let acl = grant::parse_document(document, &details.info.owner)?;
+
+    let owner = Principal::User(details.info.owner.clone());
     if details.acl.contains_key(&owner) && acl.get(&owner) != Some(&Rights::ALL) {
         return Err(s3_error!(NotImplemented, "an ACL must give FULL_CONTROL to the owner of the bucket"));
     }
@@ -137,22 +158,24 @@ fn parse_document(document: &dto::AccessControlPolicy, details: &BucketDetails) 
 }
 
 /// Returns the ACL in the body of a request, or `None` if it is in the headers.
-fn document<'a>(
+fn acl_in_body<'a>(
     headers: AclHeaders<'_>,
     body: Option<&'a dto::AccessControlPolicy>,
 ) -> S3Result<Option<&'a dto::AccessControlPolicy>> {
-    match (headers.canned.is_some() || headers.has_grants(), body) {
+    let has_acl_headers = headers.canned.is_some() || headers.has_grants();
+    match (has_acl_headers, body) {
         (true, Some(_)) => Err(s3_error!(UnexpectedContent, "the request has an ACL in its headers and in its body")),
         (false, None) => Err(s3_error!(MissingSecurityHeader, "the request has no ACL")),
         _ => Ok(body),
     }
 }
 
-fn reads(acl: &BucketAcl, group: &str) -> bool {
+fn group_can_read(acl: &BucketAcl, group: &str) -> bool {
     acl.get(&Principal::Group(group.to_owned())).is_some_and(|rights| rights.has(Right::Read))
 }
 
-fn require(changes_nothing: bool) -> S3Result<()> {
+/// Refuses an object ACL that would change who has access.
+fn require_unchanged(changes_nothing: bool) -> S3Result<()> {
     if changes_nothing {
         return Ok(());
     }

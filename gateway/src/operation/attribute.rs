@@ -20,9 +20,13 @@ const ATTRIBUTES: [&str; 5] = [
 #[derive(Clone, Copy)]
 struct BareEtag;
 
-/// Removes the quotes that s3s writes around the ETag, if this is a response to GetObjectAttributes. Only there it has none.
+/// Removes the quotes that s3s writes around the ETag in a GetObjectAttributes response.
+///
+/// This is the only response in which S3 has an unquoted ETag.
 pub(crate) fn unquote_etag(response: &mut HttpResponse) {
-    if let Some(document) = response.extensions().get::<BareEtag>().and_then(|_| response.body().bytes()) {
+    if response.extensions().get::<BareEtag>().is_some()
+        && let Some(document) = response.body().bytes()
+    {
         let text = String::from_utf8_lossy(&document).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>");
         *response.body_mut() = text.into();
     }
@@ -33,29 +37,36 @@ impl Operations {
         &self,
         request: S3Request<dto::GetObjectAttributesInput>,
     ) -> S3Result<S3Response<dto::GetObjectAttributesOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
+
         let names = || input.object_attributes.iter().flat_map(|list| list.as_str().split(',')).map(str::trim);
         if !names().all(|name| ATTRIBUTES.contains(&name)) {
             return Err(s3_error!(InvalidArgument, "the attributes of an object are {}", ATTRIBUTES.join(", ")));
         }
         let wants = |attribute| names().any(|name| name == attribute);
+
         let mut lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
         if wants(ObjectAttributes::OBJECT_PARTS) {
             lookup.parts = multipart::part_range(input.part_number_marker, input.max_parts)?;
         }
-        let opened = OpenedVersion::open(&context, lookup).await?;
-        let (object, digests) = (&opened.object, &opened.digests);
+        let version = OpenedVersion::open(&context, lookup).await?;
+        let object = &version.object;
+        let digests = &version.digests;
+
         let has_checksum = wants(ObjectAttributes::CHECKSUM) && digests.checksum.is_some();
         let has_parts = wants(ObjectAttributes::OBJECT_PARTS) && object.part_count > 0;
+        let object_size = if wants(ObjectAttributes::OBJECT_SIZE) { object.summary.size.try_into().ok() } else { None };
         let class = StorageClass::from_static(StorageClass::STANDARD);
+
         let mut response = S3Response::new(dto::GetObjectAttributesOutput {
             checksum: has_checksum.then(|| digest::checksum(digests)),
             e_tag: wants(ObjectAttributes::ETAG).then(|| digest::etag(digests)),
             last_modified: Some(digest::timestamp(object.summary.modified)),
-            object_parts: has_parts.then(|| parts(&opened, lookup.parts)),
-            object_size: object.summary.size.try_into().ok().filter(|_| wants(ObjectAttributes::OBJECT_SIZE)),
+            object_parts: has_parts.then(|| describe_parts(&version, lookup.parts)),
+            object_size,
             storage_class: wants(ObjectAttributes::STORAGE_CLASS).then_some(class),
-            version_id: opened.version_id(),
+            version_id: version.version_id(),
             ..dto::GetObjectAttributesOutput::default()
         });
         response.extensions.insert(BareEtag);
@@ -63,19 +74,26 @@ impl Operations {
     }
 }
 
-fn parts(opened: &OpenedVersion, range: PartRange) -> dto::GetObjectAttributesParts {
+/// Returns the page of parts that was requested with `range`.
+fn describe_parts(version: &OpenedVersion, range: PartRange) -> dto::GetObjectAttributesParts {
     let describe = |part: &PartInfo| {
-        let checksum = opened.digests.checksum.as_ref().map(|_| digest::checksum(&part.digests));
-        let (part_number, size) = (Some(part.number.into()), part.size.try_into().ok());
-        with_checksum!(checksum.unwrap_or_default(), dto::ObjectPart { part_number, size, ..Default::default() })
+        // Report a part's checksum only if the object has one too.
+        let checksum = match version.digests.checksum {
+            Some(_) => digest::checksum(&part.digests),
+            None => dto::Checksum::default(),
+        };
+        let part_number = Some(part.number.into());
+        let size = part.size.try_into().ok();
+        with_checksum!(checksum, dto::ObjectPart { part_number, size, ..Default::default() })
     };
-    let last = opened.object.parts.last().map_or(range.after, |part| part.number);
+
+    let last_number = version.object.parts.last().map_or(range.after, |part| part.number);
     dto::GetObjectAttributesParts {
-        is_truncated: Some(range.limit > 0 && last < opened.object.part_count),
+        is_truncated: Some(range.limit > 0 && last_number < version.object.part_count),
         max_parts: Some(range.limit.into()),
-        next_part_number_marker: Some(last.into()),
+        next_part_number_marker: Some(last_number.into()),
         part_number_marker: Some(range.after.into()),
-        parts: Some(opened.object.parts.iter().map(describe).collect()),
-        total_parts_count: Some(opened.object.part_count.into()),
+        parts: Some(version.object.parts.iter().map(describe).collect()),
+        total_parts_count: Some(version.object.part_count.into()),
     }
 }

@@ -12,9 +12,12 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-/// The first region of Amazon S3. Clients expect no location for it, and that its buckets can be created twice.
+/// The original region of Amazon S3, which has legacy behaviour.
+///
+/// Clients expect an empty location for it, and that creating one's own bucket again succeeds.
 const FIRST_REGION: &str = "us-east-1";
-// These limits are those of Amazon S3.
+
+// The same limits as in Amazon S3.
 const LISTED_BUCKETS_MAX: usize = 10_000;
 const TAGS_MAX: usize = 50;
 const TAG_KEY_CHARACTERS_MAX: usize = 128;
@@ -25,12 +28,15 @@ impl Operations {
         &self,
         request: S3Request<dto::CreateBucketInput>,
     ) -> S3Result<S3Response<dto::CreateBucketOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
+
         if context.user().is_none() {
             return Err(s3_error!(AccessDenied, "creating a bucket needs an access key"));
         }
         let name = input.bucket.parse().map_err(|cause| s3_error!(InvalidBucketName, "{cause}"))?;
         check_location(input, context.region())?;
+
         let headers = AclHeaders {
             canned: input.acl.as_ref().map(|acl| acl.as_str()),
             full_control: input.grant_full_control.as_deref(),
@@ -41,7 +47,9 @@ impl Operations {
         };
         let has_locking = input.object_lock_enabled_for_bucket == Some(true);
         let create = CreateBucket { name, owner: None, adopts: false, has_locking, acl: headers.parse()? };
+
         if let Err(cause) = context.client().buckets().create(&create).await {
+            // In us-east-1, the owner may create a bucket again with the same settings.
             let is_repeated = cause.bucket_refusal() == Some(&BucketRefusal::AlreadyOwned)
                 && context.region() == FIRST_REGION
                 && context.bucket_details(&input.bucket).await.is_ok_and(|existing| is_as_requested(existing, create));
@@ -49,6 +57,7 @@ impl Operations {
                 return Err(error::of_client(cause));
             }
         }
+
         context.forget_bucket(&input.bucket);
         Ok(S3Response::new(dto::CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }))
     }
@@ -57,14 +66,17 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteBucketInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketOutput>> {
-        let (context, name) = (Context::of(&request)?, &request.input.bucket);
+        let context = Context::of(&request)?;
+        let name = &request.input.bucket;
         let bucket = context.find_bucket(name).await?.info.directory;
+
         if let Err(cause) = context.client().buckets().remove(bucket, false).await {
             return Err(match context.client().buckets().explain_not_empty(bucket, &cause).await {
                 Some(explanation) => s3_error!(BucketNotEmpty, "{explanation}"),
                 None => error::of_client(cause),
             });
         }
+
         context.forget_bucket(name);
         Ok(S3Response::new(dto::DeleteBucketOutput {}))
     }
@@ -74,10 +86,11 @@ impl Operations {
         request: S3Request<dto::HeadBucketInput>,
     ) -> S3Result<S3Response<dto::HeadBucketOutput>> {
         let context = Context::of(&request)?;
-        let found = context.find_bucket(&request.input.bucket).await?;
-        if !found.rights.has(Right::List) && !*found.has_grant_below {
+        let bucket = context.find_bucket(&request.input.bucket).await?;
+        if !bucket.rights.has(Right::List) && !*bucket.has_grant_below {
             return Err(error::of_bucket(BucketRefusal::Denied));
         }
+
         Ok(S3Response::new(dto::HeadBucketOutput {
             bucket_region: Some(context.region().to_owned()),
             ..Default::default()
@@ -88,20 +101,26 @@ impl Operations {
         &self,
         request: S3Request<dto::ListBucketsInput>,
     ) -> S3Result<S3Response<dto::ListBucketsOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
+
         let limit = input.max_buckets.map_or(LISTED_BUCKETS_MAX, |limit| limit.try_into().unwrap_or(0));
         if !(1..=LISTED_BUCKETS_MAX).contains(&limit) {
             return Err(s3_error!(InvalidArgument, "max-buckets is from 1 to {LISTED_BUCKETS_MAX}"));
         }
+
         let mut buckets = match context.user() {
             Some(_) => context.client().buckets().list().await.map_err(error::of_client)?,
             None => Vec::new(),
         };
-        // The token is the last name on the page before.
+
+        // The continuation token is the last name of the previous page.
         let after = input.continuation_token.as_deref().unwrap_or_default();
         let prefix = input.prefix.as_deref().unwrap_or_default();
-        let is_here = input.bucket_region.as_deref().is_none_or(|region| region == context.region());
-        buckets.retain(|bucket| is_here && bucket.name.as_str() > after && bucket.name.as_str().starts_with(prefix));
+        let is_our_region = input.bucket_region.as_deref().is_none_or(|region| region == context.region());
+        buckets
+            .retain(|bucket| is_our_region && bucket.name.as_str() > after && bucket.name.as_str().starts_with(prefix));
+
         let continuation_token = (buckets.len() > limit).then(|| buckets[limit - 1].name.to_string());
         let buckets = buckets.into_iter().take(limit).map(|bucket| dto::Bucket {
             name: Some(bucket.name.to_string()),
@@ -116,7 +135,9 @@ impl Operations {
         }))
     }
 
-    /// Needs no right: all buckets are in the region of the gateway, and a user with a grant on one directory must learn it too.
+    /// Returns the gateway's region, which is the location of all buckets.
+    ///
+    /// This needs no right on the bucket, because a user with a grant on only one directory must learn the region too.
     pub(super) async fn get_bucket_location(
         &self,
         request: S3Request<dto::GetBucketLocationInput>,
@@ -131,15 +152,17 @@ impl Operations {
         &self,
         request: S3Request<dto::PutBucketVersioningInput>,
     ) -> S3Result<S3Response<dto::PutBucketVersioningOutput>> {
-        let given = &request.input.versioning_configuration;
-        if given.mfa_delete.as_ref().is_some_and(|it| it.as_str() != dto::MFADelete::DISABLED) {
+        let configuration = &request.input.versioning_configuration;
+        if configuration.mfa_delete.as_ref().is_some_and(|status| status.as_str() != dto::MFADelete::DISABLED) {
             return Err(s3_error!(NotImplemented, "MFA delete is not supported; object lock protects versions"));
         }
-        let versioning = match given.status.as_ref().map(BucketVersioningStatus::as_str) {
+
+        let versioning = match configuration.status.as_ref().map(BucketVersioningStatus::as_str) {
             Some(BucketVersioningStatus::ENABLED) => Versioning::Enabled,
             Some(BucketVersioningStatus::SUSPENDED) => Versioning::Suspended,
             _ => return Err(s3_error!(MalformedXML, "the status of versioning is Enabled or Suspended")),
         };
+
         Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Versioning(versioning)).await
     }
 
@@ -171,6 +194,7 @@ impl Operations {
         if tags.is_empty() {
             return Err(s3_error!(NoSuchTagSet, "the bucket has no tags"));
         }
+
         let tag_set = tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) }).collect();
         Ok(S3Response::new(dto::GetBucketTaggingOutput { tag_set }))
     }
@@ -185,27 +209,34 @@ impl Operations {
 
 /// Refuses a request for a bucket in another region.
 fn check_location(input: &dto::CreateBucketInput, region: &str) -> S3Result<()> {
-    let Some(given) = &input.create_bucket_configuration else { return Ok(()) };
-    if given.location_constraint.as_ref().is_some_and(|wanted| !["", "US", region].contains(&wanted.as_str())) {
+    let Some(configuration) = &input.create_bucket_configuration else { return Ok(()) };
+    // s3cmd sends `US` by default.
+    if configuration
+        .location_constraint
+        .as_ref()
+        .is_some_and(|location| !["", "US", region].contains(&location.as_str()))
+    {
         return Err(s3_error!(IllegalLocationConstraintException, "the region of this gateway is {region}"));
     }
     Ok(())
 }
 
-/// Returns true if an existing bucket has the grants and the object lock that a request to create it asks for.
+/// Returns true if an existing bucket has the ACL and the object lock that `request` asks for.
 fn is_as_requested(existing: BucketDetails, mut request: CreateBucket) -> bool {
     request.acl.insert(Principal::User(existing.info.owner), Rights::ALL);
     existing.acl == request.acl && existing.info.locking.is_some() == request.has_locking
 }
 
 /// Checks the tags of a bucket, or of the filter of a lifecycle rule.
-pub(super) fn parse_tags(given: &[dto::Tag]) -> S3Result<BTreeMap<String, String>> {
-    if given.len() > TAGS_MAX {
+pub(super) fn parse_tags(tag_set: &[dto::Tag]) -> S3Result<BTreeMap<String, String>> {
+    if tag_set.len() > TAGS_MAX {
         return Err(s3_error!(InvalidTag, "there are more than {TAGS_MAX} tags"));
     }
+
     let mut tags = BTreeMap::new();
-    for tag in given {
-        let (key, value) = (tag.key.clone().unwrap_or_default(), tag.value.clone().unwrap_or_default());
+    for tag in tag_set {
+        let key = tag.key.clone().unwrap_or_default();
+        let value = tag.value.clone().unwrap_or_default();
         if !(1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()) {
             return Err(s3_error!(InvalidTag, "the key of a tag has 1 to {TAG_KEY_CHARACTERS_MAX} characters"));
         }
@@ -216,5 +247,6 @@ pub(super) fn parse_tags(given: &[dto::Tag]) -> S3Result<BTreeMap<String, String
             return Err(s3_error!(InvalidTag, "two tags have the same key"));
         }
     }
+
     Ok(tags)
 }

@@ -1,6 +1,6 @@
-//! The conditions of requests (RFC 9110, section 13).
+//! Conditional requests (RFC 9110, section 13).
 //!
-//! The gateway evaluates those of a read, on the version that it has opened. The state machine evaluates those of a write.
+//! The gateway evaluates a read's conditions against the version that it opened. The state machine evaluates a write's conditions.
 
 use super::digest;
 use crate::error;
@@ -12,7 +12,7 @@ use s3s::dto::{ETag, ETagCondition, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
 use time::OffsetDateTime;
 
-/// The conditions of a read, or those on the source of a copy.
+/// The conditions on an object that is read or copied.
 #[derive(Clone, Copy)]
 pub(super) struct ReadCondition<'a> {
     pub(super) if_match: Option<&'a ETagCondition>,
@@ -22,22 +22,24 @@ pub(super) struct ReadCondition<'a> {
 }
 
 impl ReadCondition<'_> {
-    /// Returns false if the client already has this version. Fails if the version is not the one that the client requires.
+    /// Evaluates the conditions, and returns false if the client already has this version.
     ///
-    /// A condition on the ETag replaces the one on the time (section 13.2.2).
+    /// Fails if `If-Match` or `If-Unmodified-Since` does not hold. An ETag condition takes precedence over its time condition (RFC 9110, section 13.2.2).
     pub(super) fn is_modified(self, etag: Etag, modified: FileTime) -> S3Result<bool> {
         let etags = of_write(self.if_match, self.if_none_match);
-        let is_after = |time: &Timestamp| second(&digest::timestamp(modified)) > second(time);
-        let is_required = match etags.if_match {
+        let is_modified_after = |time: &Timestamp| unix_seconds(&digest::timestamp(modified)) > unix_seconds(time);
+
+        let precondition_holds = match etags.if_match {
             Some(pattern) => pattern.matches(etag),
-            None => !self.if_unmodified_since.is_some_and(is_after),
+            None => !self.if_unmodified_since.is_some_and(is_modified_after),
         };
-        if !is_required {
+        if !precondition_holds {
             return Err(failed());
         }
+
         Ok(match etags.if_none_match {
             Some(pattern) => !pattern.matches(etag),
-            None => self.if_modified_since.is_none_or(is_after),
+            None => self.if_modified_since.is_none_or(is_modified_after),
         })
     }
 }
@@ -61,26 +63,32 @@ pub(super) fn of_headers(headers: &HeaderMap) -> S3Result<ObjectCondition> {
     let parse = |name: HeaderName| {
         let mut values = headers.get_all(&name).iter();
         let condition = values.next().map(|value| ETagCondition::parse_http_header(value.as_bytes())).transpose();
-        let condition = condition.ok().filter(|_| values.next().is_none());
-        condition.ok_or_else(|| s3_error!(InvalidArgument, "{name} is invalid"))
+        let is_repeated = values.next().is_some();
+        match condition {
+            Ok(condition) if !is_repeated => Ok(condition),
+            _ => Err(s3_error!(InvalidArgument, "{name} is invalid")),
+        }
     };
+
     Ok(of_write(parse(IF_MATCH)?.as_ref(), parse(IF_NONE_MATCH)?.as_ref()))
 }
 
-/// Returns the whole seconds since 1970, which is all that an HTTP date has.
-pub(super) fn second(time: &Timestamp) -> i64 {
+/// Returns the whole seconds since 1970. HTTP dates have no finer resolution.
+pub(super) fn unix_seconds(time: &Timestamp) -> i64 {
     OffsetDateTime::from(time.clone()).unix_timestamp()
 }
 
-/// s3s takes a list for one ETag with quotes in it, so this function splits it again.
+/// Converts an ETag condition into a pattern. Weak ETags match only if `accepts_weak`.
 fn pattern(condition: &ETagCondition, accepts_weak: bool) -> EtagPattern {
+    // s3s parses a list of ETags as one ETag with quotes inside, so restore the list and split it.
     let list = match condition {
         ETagCondition::Any => return EtagPattern::Any,
         ETagCondition::ETag(ETag::Strong(text)) => text.clone(),
         ETagCondition::ETag(ETag::Weak(text)) => format!("W/{text}"),
     };
+
     let etags = list.split(',').map(str::trim).filter_map(|item| {
-        let item = item.strip_prefix("W/").filter(|_| accepts_weak).unwrap_or(item);
+        let item = if accepts_weak { item.strip_prefix("W/").unwrap_or(item) } else { item };
         item.trim_matches('"').parse().ok()
     });
     EtagPattern::OneOf(etags.collect())
@@ -92,10 +100,12 @@ mod tests {
 
     #[test]
     fn a_weak_etag_in_a_list_counts_only_for_if_none_match() {
-        let (weak, strong) = (Etag::EMPTY, Etag { parts: Some(2), ..Etag::EMPTY });
+        let weak = Etag::EMPTY;
+        let strong = Etag { parts: Some(2), ..Etag::EMPTY };
+
         for text in [format!(r#"W/"{weak}", "other", "{strong}""#), format!(r#""other",W/"{weak}" , "{strong}""#)] {
-            let stated = text.parse().unwrap();
-            let condition = of_write(Some(&stated), Some(&stated));
+            let header = text.parse().unwrap();
+            let condition = of_write(Some(&header), Some(&header));
             assert_eq!(condition.if_match, Some(EtagPattern::OneOf(vec![strong])));
             assert_eq!(condition.if_none_match, Some(EtagPattern::OneOf(vec![weak, strong])));
         }

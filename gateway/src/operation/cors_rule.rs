@@ -19,6 +19,7 @@ impl Operations {
         if !(1..=RULES_MAX).contains(&rules.len()) {
             return Err(s3_error!(MalformedXML, "a CORS configuration has 1 to {RULES_MAX} rules"));
         }
+
         let rules = rules.iter().map(parse).collect::<S3Result<_>>()?;
         Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Cors(rules)).await
     }
@@ -31,6 +32,7 @@ impl Operations {
         if rules.is_empty() {
             return Err(s3_error!(NoSuchCORSConfiguration, "the bucket has no CORS rules"));
         }
+
         Ok(S3Response::new(dto::GetBucketCorsOutput { cors_rules: Some(rules.into_iter().map(show).collect()) }))
     }
 
@@ -42,6 +44,7 @@ impl Operations {
     }
 }
 
+/// Validates an S3 CORS rule, and converts it to the stored form.
 fn parse(rule: &CORSRule) -> S3Result<CorsRule> {
     let max_age_seconds = rule.max_age_seconds.map(u32::try_from).transpose();
     let rule = CorsRule {
@@ -52,21 +55,24 @@ fn parse(rule: &CORSRule) -> S3Result<CorsRule> {
         exposed_headers: rule.expose_headers.clone().unwrap_or_default(),
         max_age_seconds: max_age_seconds.map_err(|_| s3_error!(MalformedXML, "MaxAgeSeconds is negative"))?,
     };
+
     if rule.origins.is_empty() || rule.methods.is_empty() {
         return Err(s3_error!(MalformedXML, "a CORS rule needs an origin and a method"));
     }
     if let Some(method) = rule.methods.iter().find(|method| !METHODS.contains(&method.as_str())) {
         return Err(s3_error!(InvalidRequest, "a CORS rule cannot allow the method {method:?}"));
     }
-    if let Some(pattern) = rule.origins.iter().chain(&rule.headers).find(|it| it.matches('*').count() > 1) {
+    if let Some(pattern) = rule.origins.iter().chain(&rule.headers).find(|pattern| pattern.matches('*').count() > 1) {
         return Err(s3_error!(InvalidRequest, "{pattern:?} has more than one *"));
     }
     if let Some(name) = rule.exposed_headers.iter().find(|name| name.parse::<http::HeaderName>().is_err()) {
         return Err(s3_error!(InvalidRequest, "{name:?} is not the name of a header"));
     }
+
     Ok(rule)
 }
 
+/// Converts a stored CORS rule to its S3 form.
 fn show(rule: CorsRule) -> CORSRule {
     CORSRule {
         id: rule.id,

@@ -1,4 +1,4 @@
-//! The ETag, the checksum and the time of an object or part, in the types of s3s.
+//! Converts the ETag, checksum and time of an object or a part into s3s types.
 
 use crate::checksum;
 use dfs_core::time::FileTime;
@@ -7,10 +7,13 @@ use s3s::dto::{self, ChecksumType, ETag, Timestamp};
 use s3s::{S3Result, s3_error};
 use time::{Duration, OffsetDateTime};
 
-/// Returns `$output` with the five checksum fields of a [`dto::Checksum`]. Many types have these fields, but share no trait.
+/// Copies the checksum fields of a [`dto::Checksum`] into `$output`, and returns `$output`.
+///
+/// This is a macro because many s3s types have these fields, but share no trait.
 macro_rules! with_checksum {
     ($checksum:expr, $output:expr) => {{
-        let (checksum, mut output): (&s3s::dto::Checksum, _) = (&$checksum, $output);
+        let checksum: &s3s::dto::Checksum = &$checksum;
+        let mut output = $output;
         output.checksum_crc32.clone_from(&checksum.checksum_crc32);
         output.checksum_crc32c.clone_from(&checksum.checksum_crc32c);
         output.checksum_crc64nvme.clone_from(&checksum.checksum_crc64nvme);
@@ -26,13 +29,17 @@ pub(super) fn etag(digests: &Digests) -> ETag {
     ETag::Strong(digests.etag.to_string())
 }
 
-/// Returns the checksum, which has no fields if there is none. A composite one ends with the number of parts.
+/// Returns the checksum fields of a response, which are all empty without a checksum.
+///
+/// A composite checksum ends with the number of parts.
 pub(super) fn checksum(digests: &Digests) -> dto::Checksum {
     let Some(checksum) = &digests.checksum else { return dto::Checksum::default() };
+
     let mut text = checksum::encode(&checksum.value);
     if checksum.kind.is_composite {
         text = format!("{text}-{}", digests.etag.parts.unwrap_or_default());
     }
+
     let field = |algorithm| (checksum.kind.algorithm == algorithm).then(|| text.clone());
     dto::Checksum {
         checksum_crc32: field(ChecksumAlgorithm::Crc32),
@@ -60,11 +67,17 @@ pub(super) fn parse_algorithm(name: Option<&dto::ChecksumAlgorithm>) -> S3Result
     name.map(|name| checksum::parse(name.as_str()).ok_or_else(unknown)).transpose()
 }
 
-/// Returns how a multipart upload computes its checksum. Without a type, it is composite if the algorithm allows that.
-pub(super) fn parse_kind(algorithm: ChecksumAlgorithm, stated: Option<&ChecksumType>) -> S3Result<ChecksumKind> {
+/// Returns how a multipart upload computes its checksum.
+///
+/// The default type is composite, if the algorithm allows that.
+pub(super) fn parse_kind(
+    algorithm: ChecksumAlgorithm,
+    requested_type: Option<&ChecksumType>,
+) -> S3Result<ChecksumKind> {
     let can_be_composite = algorithm != ChecksumAlgorithm::Crc64Nvme;
     let can_be_full = !matches!(algorithm, ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256);
-    let is_composite = match stated.map(ChecksumType::as_str) {
+
+    let is_composite = match requested_type.map(ChecksumType::as_str) {
         None => can_be_composite,
         Some(ChecksumType::COMPOSITE) if can_be_composite => true,
         Some(ChecksumType::FULL_OBJECT) if can_be_full => false,

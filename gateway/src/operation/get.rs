@@ -19,22 +19,16 @@ use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
 impl Operations {
     pub(super) async fn get_object(&self, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
         let overrides = verbatim_overrides(&request)?;
-        let opened = open(&context, input, true).await?;
-        let selection = select(&opened, input, &request.headers)?;
-        let mut output = describe(&opened, &selection, input);
-        if let Some(file) = opened.object.file.as_ref().filter(|_| selection.span.length > 0) {
-            let permit = context.reserve(selection.span.length, file.chunk_size).await?;
-            let reader = context.client().objects().read(&opened.object, selection.span, &permit.download_request());
-            if let Some(reader) = reader {
-                let watch =
-                    || context.world().scope.spawn_request(context.clone().until_revoked(input.bucket.clone())).owned();
-                let revoked = (selection.span.length > WATCHED_BYTES_MIN).then(watch);
-                output.body = Some(body::response_body(reader, permit, revoked).await?);
-            }
-        }
-        let mut headers = stored_headers(&opened, input);
+
+        let version = open(&context, input, true).await?;
+        let selection = select(&version, input, &request.headers)?;
+        let mut output = describe(&version, &selection, input);
+        output.body = stream_body(&context, &input.bucket, &version, selection.span).await?;
+
+        let mut headers = stored_headers(&version, input);
         headers.extend(overrides);
         Ok(S3Response::with_headers(output, headers))
     }
@@ -44,14 +38,43 @@ impl Operations {
         request: S3Request<dto::HeadObjectInput>,
     ) -> S3Result<S3Response<dto::HeadObjectOutput>> {
         let overrides = verbatim_overrides(&request)?;
-        let (context, input) = (Context::of(&request)?, input_of_head(request.input));
-        let opened = open(&context, &input, false).await?;
-        let selection = select(&opened, &input, &request.headers)?;
-        let mut response = response_to_head(describe(&opened, &selection, &input));
-        response.headers.extend(stored_headers(&opened, &input));
+        let context = Context::of(&request)?;
+        let input = input_of_head(request.input);
+
+        let version = open(&context, &input, false).await?;
+        let selection = select(&version, &input, &request.headers)?;
+
+        let mut response = response_to_head(describe(&version, &selection, &input));
+        response.headers.extend(stored_headers(&version, &input));
         response.headers.extend(overrides);
         Ok(response)
     }
+}
+
+/// Starts reading a span of an object. Returns `None` if there are no bytes to send.
+async fn stream_body(
+    context: &Context,
+    bucket: &str,
+    version: &OpenedVersion,
+    span: FileSpan,
+) -> S3Result<Option<dto::StreamingBlob>> {
+    let Some(file) = &version.object.file else { return Ok(None) };
+    if span.length == 0 {
+        return Ok(None);
+    }
+
+    let permit = context.reserve(span.length, file.chunk_size).await?;
+    let Some(reader) = context.client().objects().read(&version.object, span, &permit.download_request()) else {
+        return Ok(None);
+    };
+
+    // Abort a large download if its access key is revoked meanwhile.
+    let revocation = if span.length > WATCHED_BYTES_MIN {
+        Some(context.world().scope.spawn_request(context.clone().until_revoked(bucket.to_owned())).owned())
+    } else {
+        None
+    };
+    body::response_body(reader, permit, revocation).await.map(Some)
 }
 
 /// The bytes that a request reads.
@@ -63,8 +86,8 @@ struct Selection<'a> {
     digests: Option<&'a Digests>,
 }
 
-/// Opens the version that a request reads, and evaluates its conditions.
-async fn open(context: &Context, input: &GetObjectInput, locates: bool) -> S3Result<OpenedVersion> {
+/// Checks the `response-*` parameters, which override headers of the response.
+fn check_overrides(context: &Context, input: &GetObjectInput) -> S3Result<()> {
     let overrides = [
         &input.response_cache_control,
         &input.response_content_disposition,
@@ -72,13 +95,25 @@ async fn open(context: &Context, input: &GetObjectInput, locates: bool) -> S3Res
         &input.response_content_language,
         &input.response_content_type,
     ];
-    // Otherwise anybody could make a link that serves a public object as a web page.
-    if context.user().is_none() && (input.response_expires.is_some() || overrides.iter().any(|it| it.is_some())) {
+
+    // Require a signature. Otherwise anyone could make a link that serves a public object as a web page.
+    let has_overrides = input.response_expires.is_some() || overrides.iter().any(|value| value.is_some());
+    if context.user().is_none() && has_overrides {
         return Err(unsigned_override());
     }
+
     if overrides.into_iter().flatten().any(|value| http::HeaderValue::from_str(value).is_err()) {
         return Err(s3_error!(InvalidArgument, "a header for the response is invalid"));
     }
+    Ok(())
+}
+
+/// Opens the version that a request reads, and evaluates the request's conditions.
+///
+/// If `locates` is true, this also fetches the chunk locations for reading the bytes.
+async fn open(context: &Context, input: &GetObjectInput, locates: bool) -> S3Result<OpenedVersion> {
+    check_overrides(context, input)?;
+
     let mut lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
     lookup.locates = locates;
     if let Some(number) = input.part_number {
@@ -87,28 +122,39 @@ async fn open(context: &Context, input: &GetObjectInput, locates: bool) -> S3Res
         }
         lookup.parts = PartRange { after: multipart::part_number(number)? - 1, limit: 1 };
     }
-    let opened = OpenedVersion::open(context, lookup).await?;
+    let version = OpenedVersion::open(context, lookup).await?;
+
     let condition = ReadCondition {
         if_match: input.if_match.as_ref(),
         if_none_match: input.if_none_match.as_ref(),
         if_modified_since: input.if_modified_since.as_ref(),
         if_unmodified_since: input.if_unmodified_since.as_ref(),
     };
-    if condition.is_modified(opened.digests.etag, opened.object.summary.modified)? {
-        return Ok(opened);
+    if condition.is_modified(version.digests.etag, version.object.summary.modified)? {
+        return Ok(version);
     }
-    let stored = [CACHE_CONTROL, EXPIRES].into_iter();
-    let stored =
-        stored.filter_map(|name| property::header(&opened.object.extended, name.as_str()).map(|it| (name, it)));
-    let validators = [(ETAG, quoted_etag(&opened)), (LAST_MODIFIED, version::last_modified(&opened.object))];
-    Err(version::with_headers(s3_error!(NotModified), stored.chain(validators)))
+    Err(not_modified(&version))
+}
+
+/// Returns the 304 response for a version, with its caching headers and validators.
+fn not_modified(version: &OpenedVersion) -> S3Error {
+    let mut headers = Vec::new();
+    for name in [CACHE_CONTROL, EXPIRES] {
+        if let Some(value) = property::header(&version.object.extended, name.as_str()) {
+            headers.push((name, value));
+        }
+    }
+    headers.push((ETAG, quoted_etag(version)));
+    headers.push((LAST_MODIFIED, version::last_modified(&version.object)));
+
+    version::with_headers(s3_error!(NotModified), headers)
 }
 
 fn unsigned_override() -> S3Error {
     s3_error!(InvalidRequest, "only a signed request can set the headers of its response")
 }
 
-/// Returns the response headers that a request overrides, and that were hidden from s3s.
+/// Returns the non-ASCII `response-*` overrides, which the guard hid from s3s.
 fn verbatim_overrides<T>(request: &S3Request<T>) -> S3Result<HeaderMap> {
     let overrides = request.extensions.get::<VerbatimOverrides>().cloned().unwrap_or_default().0;
     if overrides.is_empty() || Context::of(request)?.user().is_some() {
@@ -118,38 +164,48 @@ fn verbatim_overrides<T>(request: &S3Request<T>) -> S3Result<HeaderMap> {
     }
 }
 
-fn quoted_etag(opened: &OpenedVersion) -> String {
-    format!("\"{}\"", opened.digests.etag)
+fn quoted_etag(version: &OpenedVersion) -> String {
+    format!("\"{}\"", version.digests.etag)
 }
 
-fn select<'a>(opened: &'a OpenedVersion, input: &GetObjectInput, headers: &HeaderMap) -> S3Result<Selection<'a>> {
-    let (object, size) = (&opened.object, opened.object.summary.size);
-    let whole = Selection { span: (0..size).into(), is_partial: false, digests: Some(&opened.digests) };
+/// Returns the bytes that a request selects: a part, a range or the whole object.
+fn select<'a>(version: &'a OpenedVersion, input: &GetObjectInput, headers: &HeaderMap) -> S3Result<Selection<'a>> {
+    let object = &version.object;
+    let size = version.object.summary.size;
+    let whole = Selection { span: (0..size).into(), is_partial: false, digests: Some(&version.digests) };
+
     if let Some(number) = input.part_number {
         return match object.parts.first() {
             Some(part) => {
                 let span = FileSpan { offset: part.offset, length: part.size };
                 Ok(Selection { span, is_partial: part.size > 0, digests: Some(&part.digests) })
             }
+            // An object that was not uploaded in parts counts as a single part.
             None if number == 1 => Ok(Selection { is_partial: size > 0, ..whole }),
             None => Err(error::of_bucket(BucketRefusal::InvalidPart(multipart::part_number(number)?))),
         };
     }
-    // RFC 9110, section 13.1.5. A date is no strong validator, because an object can change twice in a second.
-    let is_same = headers.get(IF_RANGE).is_none_or(|etag| *etag == quoted_etag(opened));
-    match input.range.filter(|_| is_same).map(|range| range.check(size)) {
-        Some(Ok(range)) if !range.is_empty() => Ok(Selection { span: range.into(), is_partial: true, digests: None }),
-        Some(Ok(_)) | None => Ok(whole),
-        Some(Err(_)) => {
+
+    let Some(range) = input.range else { return Ok(whole) };
+
+    // Ignore the range unless `If-Range` is the current ETag (RFC 9110, section 13.1.5). A date never matches, because an object can change twice in a second.
+    if headers.get(IF_RANGE).is_some_and(|etag| *etag != quoted_etag(version)) {
+        return Ok(whole);
+    }
+
+    match range.check(size) {
+        Ok(range) if range.is_empty() => Ok(whole),
+        Ok(range) => Ok(Selection { span: range.into(), is_partial: true, digests: None }),
+        Err(_) => {
             let error = s3_error!(InvalidRange, "the range is not within the {size} bytes of the object");
             Err(version::with_headers(error, [(CONTENT_RANGE, format!("bytes */{size}"))]))
         }
     }
 }
 
-/// Returns the headers that the object keeps, except those that the request overrides.
-fn stored_headers(opened: &OpenedVersion, input: &GetObjectInput) -> HeaderMap {
-    let headers = [
+/// Returns the headers stored with the object, unless the request overrides them.
+fn stored_headers(version: &OpenedVersion, input: &GetObjectInput) -> HeaderMap {
+    let candidates = [
         (CACHE_CONTROL, input.response_cache_control.is_some()),
         (CONTENT_DISPOSITION, input.response_content_disposition.is_some()),
         (CONTENT_ENCODING, input.response_content_encoding.is_some()),
@@ -157,54 +213,67 @@ fn stored_headers(opened: &OpenedVersion, input: &GetObjectInput) -> HeaderMap {
         (CONTENT_TYPE, input.response_content_type.is_some()),
         (EXPIRES, input.response_expires.is_some()),
     ];
-    let kept = headers.into_iter().filter(|(_, is_overridden)| !is_overridden);
-    kept.filter_map(|(name, _)| property::verbatim_header(&opened.object.extended, name.as_str()).map(|it| (name, it)))
-        .collect()
+
+    let mut headers = HeaderMap::new();
+    for (name, is_overridden) in candidates {
+        if !is_overridden && let Some(value) = property::verbatim_header(&version.object.extended, name.as_str()) {
+            headers.insert(name, value);
+        }
+    }
+    headers
 }
 
-/// Returns all of the response except its body and [`stored_headers`].
-fn describe(opened: &OpenedVersion, selection: &Selection<'_>, input: &GetObjectInput) -> GetObjectOutput {
-    let (object, span) = (&opened.object, selection.span);
-    let stored = |name| property::header(&object.extended, name);
+/// Builds the response, except for its body and the [`stored_headers`].
+fn describe(version: &OpenedVersion, selection: &Selection<'_>, input: &GetObjectInput) -> GetObjectOutput {
+    let object = &version.object;
+    let span = selection.span;
     let default_type = match object.file {
         Some(_) => mime_guess::from_path(&input.key).first_raw().unwrap_or("application/octet-stream"),
         None => "application/x-directory",
     };
-    let (metadata, missing) = property::metadata(&object.extended);
-    let count = |count: usize| i32::try_from(count).ok().filter(|count| *count > 0);
-    let (object_lock_mode, object_lock_retain_until_date, object_lock_legal_hold_status) = lock::headers(object.lock);
+    let (metadata, omitted_count) = property::metadata(&object.extended);
+    let retention = object.lock.retention;
+
+    // Report a checksum only if the object has one, although a part can have one on its own.
     let wants_checksum = input.checksum_mode.as_ref().is_some_and(|mode| mode.as_str() == ChecksumMode::ENABLED);
-    // A part can have a checksum that the object lacks.
-    let kind = opened.digests.checksum.as_ref().map(|checksum| checksum.kind).filter(|_| wants_checksum);
-    let (kind, digests) = kind.zip(selection.digests).unzip();
+    let checksum = match (&version.digests.checksum, selection.digests) {
+        (Some(object_checksum), Some(digests)) if wants_checksum => dto::Checksum {
+            checksum_type: Some(digest::checksum_type(object_checksum.kind)),
+            ..digest::checksum(digests)
+        },
+        _ => dto::Checksum::default(),
+    };
+
+    let nonzero = |count: usize| i32::try_from(count).ok().filter(|count| *count > 0);
     let content_range = || format!("bytes {}-{}/{}", span.offset, span.end() - 1, object.summary.size);
     let output = GetObjectOutput {
         accept_ranges: Some("bytes".to_owned()),
         cache_control: input.response_cache_control.clone(),
-        checksum_type: kind.map(digest::checksum_type),
+        checksum_type: checksum.checksum_type.clone(),
         content_disposition: input.response_content_disposition.clone(),
         content_encoding: input.response_content_encoding.clone(),
         content_language: input.response_content_language.clone(),
         content_length: span.length.try_into().ok(),
         content_range: selection.is_partial.then(content_range),
         content_type: input.response_content_type.clone().or_else(|| Some(default_type.to_owned())),
-        e_tag: Some(digest::etag(&opened.digests)),
+        e_tag: Some(digest::etag(&version.digests)),
         expires: input.response_expires.clone(),
         last_modified: Some(digest::timestamp(object.summary.modified)),
         metadata: Some(metadata),
-        missing_meta: count(missing),
-        object_lock_legal_hold_status,
-        object_lock_mode,
-        object_lock_retain_until_date,
-        parts_count: input.part_number.and(count(object.part_count.into())),
-        tag_count: count(tagging::stored(&object.extended).count()),
-        version_id: opened.version_id(),
-        website_redirect_location: stored("x-amz-website-redirect-location"),
+        missing_meta: nonzero(omitted_count),
+        object_lock_legal_hold_status: object.lock.legal_hold.map(lock::show_hold),
+        object_lock_mode: retention.map(|retention| dto::ObjectLockMode::from_static(lock::mode_name(retention.mode))),
+        object_lock_retain_until_date: retention.map(|retention| lock::timestamp(retention.until)),
+        parts_count: input.part_number.and(nonzero(object.part_count.into())),
+        tag_count: nonzero(tagging::stored(&object.extended).count()),
+        version_id: version.version_id(),
+        website_redirect_location: property::header(&object.extended, "x-amz-website-redirect-location"),
         ..GetObjectOutput::default()
     };
-    with_checksum!(digests.map(digest::checksum).unwrap_or_default(), output)
+    with_checksum!(checksum, output)
 }
 
+/// Converts a HeadObject input into the equivalent GetObject input.
 fn input_of_head(head: dto::HeadObjectInput) -> GetObjectInput {
     GetObjectInput {
         bucket: head.bucket,
@@ -227,6 +296,7 @@ fn input_of_head(head: dto::HeadObjectInput) -> GetObjectInput {
     }
 }
 
+/// Converts a GetObject output into the response to HeadObject.
 fn response_to_head(get: GetObjectOutput) -> S3Response<dto::HeadObjectOutput> {
     let output = dto::HeadObjectOutput {
         accept_ranges: get.accept_ranges,
@@ -256,6 +326,8 @@ fn response_to_head(get: GetObjectOutput) -> S3Response<dto::HeadObjectOutput> {
         website_redirect_location: get.website_redirect_location,
         ..dto::HeadObjectOutput::default()
     };
+
+    // `HeadObjectOutput` has no field for the tag count, so set its header directly.
     let tag_count = get.tag_count.map(|count| (s3s::header::X_AMZ_TAGGING_COUNT, count.into()));
     S3Response::with_headers(output, tag_count.into_iter().collect())
 }

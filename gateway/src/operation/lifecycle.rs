@@ -21,7 +21,9 @@ impl Operations {
         &self,
         request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
     ) -> S3Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
-        let rules = parse_rules(request.input.lifecycle_configuration.as_ref().map_or(&[], |it| &it.rules))?;
+        let rules = parse_rules(
+            request.input.lifecycle_configuration.as_ref().map_or(&[], |configuration| &configuration.rules),
+        )?;
         Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Lifecycle(rules)).await
     }
 
@@ -33,6 +35,7 @@ impl Operations {
         if rules.is_empty() {
             return Err(s3_error!(NoSuchLifecycleConfiguration, "the bucket has no lifecycle rules"));
         }
+
         let rules = Some(rules.into_iter().map(show).collect());
         Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules, ..Default::default() }))
     }
@@ -45,35 +48,45 @@ impl Operations {
     }
 }
 
-fn parse_rules(given: &[dto::LifecycleRule]) -> S3Result<Vec<LifecycleRule>> {
-    if !(1..=LIFECYCLE_RULES_MAX).contains(&given.len()) {
+/// Validates S3 lifecycle rules, and converts them to the stored form.
+fn parse_rules(input: &[dto::LifecycleRule]) -> S3Result<Vec<LifecycleRule>> {
+    if !(1..=LIFECYCLE_RULES_MAX).contains(&input.len()) {
         return Err(s3_error!(MalformedXML, "a lifecycle configuration has 1 to {LIFECYCLE_RULES_MAX} rules"));
     }
-    let mut rules = given.iter().map(parse).collect::<S3Result<Vec<_>>>()?;
+    let mut rules = input.iter().map(parse).collect::<S3Result<Vec<_>>>()?;
+
     let mut ids = BTreeSet::new();
-    if let Some(rule) = rules.iter().find(|rule| !rule.id.is_empty() && !ids.insert(rule.id.clone())) {
-        return Err(s3_error!(InvalidArgument, "two rules have the id {:?}", rule.id));
+    for rule in &rules {
+        if !rule.id.is_empty() && !ids.insert(rule.id.clone()) {
+            return Err(s3_error!(InvalidArgument, "two rules have the id {:?}", rule.id));
+        }
     }
+
+    // Give each unnamed rule the next unused id of the form `rule-N`.
     let free_ids = (1..).map(|number: usize| format!("rule-{number}")).filter(|id| !ids.contains(id));
     for (rule, id) in rules.iter_mut().filter(|rule| rule.id.is_empty()).zip(free_ids) {
         rule.id = id;
     }
+
     Ok(rules)
 }
 
-fn parse(given: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
-    let is_enabled = match given.status.as_str() {
+/// Validates one S3 lifecycle rule, and converts it to the stored form.
+fn parse(input: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
+    let is_enabled = match input.status.as_str() {
         ExpirationStatus::ENABLED => true,
         ExpirationStatus::DISABLED => false,
         _ => return Err(s3_error!(MalformedXML, "the status of a rule is Enabled or Disabled")),
     };
-    let id = given.id.clone().unwrap_or_default();
+
+    let id = input.id.clone().unwrap_or_default();
     if id.chars().count() > ID_CHARACTERS_MAX {
         return Err(s3_error!(InvalidArgument, "the id of a rule has at most {ID_CHARACTERS_MAX} characters"));
     }
-    let mut rule = LifecycleRule { id, is_enabled, filter: parse_filter(given)?, ..LifecycleRule::default() };
-    if let Some(expiration) = &given.expiration {
-        // Some clients send `false` beside the days or the date.
+
+    let mut rule = LifecycleRule { id, is_enabled, filter: parse_filter(input)?, ..LifecycleRule::default() };
+    if let Some(expiration) = &input.expiration {
+        // Some clients send `ExpiredObjectDeleteMarker` as `false` along with the days or the date.
         match (expiration.days, &expiration.date, expiration.expired_object_delete_marker) {
             (days @ Some(_), None, None | Some(false)) => rule.expiry = Some(ObjectExpiry::Days(parse_days(days)?)),
             (None, Some(date), None | Some(false)) => rule.expiry = Some(ObjectExpiry::Date(parse_date(date)?)),
@@ -81,30 +94,42 @@ fn parse(given: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
             _ => return Err(s3_error!(MalformedXML, "Expiration has one of Days, Date and ExpiredObjectDeleteMarker")),
         }
     }
-    if let Some(older) = &given.noncurrent_version_expiration {
-        rule.older_version_days = Some(parse_days(older.noncurrent_days)?);
-        rule.older_versions_kept = older.newer_noncurrent_versions.map(parse_kept).transpose()?;
+    if let Some(expiration) = &input.noncurrent_version_expiration {
+        rule.older_version_days = Some(parse_days(expiration.noncurrent_days)?);
+        rule.older_versions_kept = expiration.newer_noncurrent_versions.map(parse_kept).transpose()?;
     }
-    if let Some(abort) = &given.abort_incomplete_multipart_upload {
+    if let Some(abort) = &input.abort_incomplete_multipart_upload {
         rule.multipart_days = Some(parse_days(abort.days_after_initiation)?);
     }
-    for date in given.transitions.iter().flatten().filter_map(|transition| transition.date.as_ref()) {
-        parse_date(date)?;
-    }
-    if given.transitions.is_some() || given.noncurrent_version_transitions.is_some() {
-        return Err(s3_error!(NotImplemented, "transitions are not supported: there is only one storage class"));
-    }
-    if given.expiration.is_none() && rule.older_version_days.is_none() && rule.multipart_days.is_none() {
-        return Err(s3_error!(InvalidRequest, "a rule needs at least one action"));
-    }
-    let filter = &rule.filter;
-    let selects_objects = !filter.tags.is_empty() || filter.larger_than.is_some() || filter.smaller_than.is_some();
-    if selects_objects && (rule.removes_lone_markers || rule.multipart_days.is_some()) {
-        return Err(s3_error!(InvalidRequest, "delete markers and multipart uploads can only be selected by a prefix"));
-    }
+
+    check_actions(input, &rule)?;
     Ok(rule)
 }
 
+/// Refuses a rule with a transition, without an action, or with an unsuitable filter.
+fn check_actions(input: &dto::LifecycleRule, rule: &LifecycleRule) -> S3Result<()> {
+    // Report an invalid date in a transition first, although all transitions are refused.
+    for date in input.transitions.iter().flatten().filter_map(|transition| transition.date.as_ref()) {
+        parse_date(date)?;
+    }
+    if input.transitions.is_some() || input.noncurrent_version_transitions.is_some() {
+        return Err(s3_error!(NotImplemented, "transitions are not supported: there is only one storage class"));
+    }
+
+    if input.expiration.is_none() && rule.older_version_days.is_none() && rule.multipart_days.is_none() {
+        return Err(s3_error!(InvalidRequest, "a rule needs at least one action"));
+    }
+
+    let filter = &rule.filter;
+    let filters_by_tag_or_size =
+        !filter.tags.is_empty() || filter.larger_than.is_some() || filter.smaller_than.is_some();
+    if filters_by_tag_or_size && (rule.removes_lone_markers || rule.multipart_days.is_some()) {
+        return Err(s3_error!(InvalidRequest, "delete markers and multipart uploads can only be selected by a prefix"));
+    }
+    Ok(())
+}
+
+/// Returns a rule's filter, from either its `Filter` or its legacy `Prefix` element.
 fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
     let filter = match (&rule.prefix, &rule.filter) {
         (Some(prefix), None) => {
@@ -113,31 +138,36 @@ fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
         (None, Some(filter)) => filter,
         _ => return Err(s3_error!(MalformedXML, "a rule has either a Filter or a Prefix")),
     };
-    let single = dto::LifecycleRuleAndOperator {
+
+    // Treat a condition outside `And` like an `And` with one condition.
+    let top_level = dto::LifecycleRuleAndOperator {
         prefix: filter.prefix.clone().filter(|prefix| !prefix.is_empty()),
         tags: filter.tag.clone().map(|tag| vec![tag]),
         object_size_greater_than: filter.object_size_greater_than,
         object_size_less_than: filter.object_size_less_than,
     };
-    if count_conditions(&single) + usize::from(filter.and.is_some()) > 1 {
+    if count_conditions(&top_level) + usize::from(filter.and.is_some()) > 1 {
         return Err(s3_error!(MalformedXML, "a Filter with several conditions has them all in And"));
     }
-    let all = filter.and.as_ref().unwrap_or(&single);
+    let conditions = filter.and.as_ref().unwrap_or(&top_level);
+
     let size = |bytes: Option<i64>| {
         bytes.map(u64::try_from).transpose().map_err(|_| s3_error!(InvalidArgument, "a size is negative"))
     };
-    let (larger_than, smaller_than) = (size(all.object_size_greater_than)?, size(all.object_size_less_than)?);
+    let larger_than = size(conditions.object_size_greater_than)?;
+    let smaller_than = size(conditions.object_size_less_than)?;
     if smaller_than.is_some_and(|limit| limit <= larger_than.unwrap_or(0)) {
         return Err(s3_error!(InvalidArgument, "no object has a size between the limits of the filter"));
     }
-    let tags = parse_tags(all.tags.as_deref().unwrap_or_default())?;
-    let prefix = all.prefix.clone().unwrap_or_default();
+
+    let tags = parse_tags(conditions.tags.as_deref().unwrap_or_default())?;
+    let prefix = conditions.prefix.clone().unwrap_or_default();
     Ok(ObjectFilter { prefix, tags, larger_than, smaller_than, is_bare_prefix: false })
 }
 
-fn count_conditions(all: &dto::LifecycleRuleAndOperator) -> usize {
-    let sizes = all.object_size_greater_than.iter().chain(&all.object_size_less_than).count();
-    usize::from(all.prefix.is_some()) + all.tags.as_ref().map_or(0, Vec::len) + sizes
+fn count_conditions(conditions: &dto::LifecycleRuleAndOperator) -> usize {
+    let sizes = conditions.object_size_greater_than.iter().chain(&conditions.object_size_less_than).count();
+    usize::from(conditions.prefix.is_some()) + conditions.tags.as_ref().map_or(0, Vec::len) + sizes
 }
 
 fn parse_days(days: Option<i32>) -> S3Result<u32> {
@@ -146,6 +176,7 @@ fn parse_days(days: Option<i32>) -> S3Result<u32> {
     days.ok_or_else(|| s3_error!(InvalidArgument, "a number of days must be at least 1"))
 }
 
+/// Parses `NewerNoncurrentVersions`, the number of older versions that a rule keeps.
 fn parse_kept(versions: i32) -> S3Result<u8> {
     let versions = u8::try_from(versions).ok().filter(|versions| (1..=OLDER_VERSIONS_KEPT_MAX).contains(versions));
     versions.ok_or_else(|| s3_error!(InvalidArgument, "NewerNoncurrentVersions is from 1 to {OLDER_VERSIONS_KEPT_MAX}"))
@@ -156,6 +187,7 @@ fn parse_date(date: &dto::Timestamp) -> S3Result<WallTime> {
     date.ok_or_else(|| s3_error!(InvalidArgument, "a date must be at midnight UTC"))
 }
 
+/// Converts a stored lifecycle rule to its S3 form.
 fn show(rule: LifecycleRule) -> dto::LifecycleRule {
     let number = |days: u32| Some(i32::try_from(days).unwrap_or(i32::MAX));
     let has_other_action = rule.older_version_days.is_some() || rule.multipart_days.is_some();
@@ -165,11 +197,13 @@ fn show(rule: LifecycleRule) -> dto::LifecycleRule {
             Some(dto::LifecycleExpiration { date: Some(timestamp(date)), ..Default::default() })
         }
         None if has_other_action && !rule.removes_lone_markers => None,
+        // A rule needs an action, so without any other, show this one even if it is `false`.
         None => Some(dto::LifecycleExpiration {
             expired_object_delete_marker: Some(rule.removes_lone_markers),
             ..Default::default()
         }),
     };
+
     let status = if rule.is_enabled { ExpirationStatus::ENABLED } else { ExpirationStatus::DISABLED };
     dto::LifecycleRule {
         id: Some(rule.id),
@@ -189,24 +223,26 @@ fn show(rule: LifecycleRule) -> dto::LifecycleRule {
     }
 }
 
+/// Converts a stored filter to its S3 form, which uses `And` only for several conditions.
 fn show_filter(filter: ObjectFilter) -> dto::LifecycleRuleFilter {
     let size = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let tags = filter.tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) });
-    let all = dto::LifecycleRuleAndOperator {
+    let conditions = dto::LifecycleRuleAndOperator {
         prefix: Some(filter.prefix).filter(|prefix| !prefix.is_empty()),
         tags: Some(tags.collect()),
         object_size_greater_than: filter.larger_than.map(size),
         object_size_less_than: filter.smaller_than.map(size),
     };
-    match count_conditions(&all) {
+
+    match count_conditions(&conditions) {
         0 => dto::LifecycleRuleFilter { prefix: Some(String::new()), ..Default::default() },
         1 => dto::LifecycleRuleFilter {
             and: None,
-            prefix: all.prefix,
-            tag: all.tags.into_iter().flatten().next(),
-            object_size_greater_than: all.object_size_greater_than,
-            object_size_less_than: all.object_size_less_than,
+            prefix: conditions.prefix,
+            tag: conditions.tags.into_iter().flatten().next(),
+            object_size_greater_than: conditions.object_size_greater_than,
+            object_size_less_than: conditions.object_size_less_than,
         },
-        _ => dto::LifecycleRuleFilter { and: Some(all), ..Default::default() },
+        _ => dto::LifecycleRuleFilter { and: Some(conditions), ..Default::default() },
     }
 }

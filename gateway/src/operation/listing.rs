@@ -1,6 +1,6 @@
 //! The listings of a bucket: its objects, their versions, and its multipart uploads.
 //!
-//! The leader selects and orders the keys. A page begins after a key, so the gateway keeps nothing between two pages.
+//! The leader selects and orders the keys. Each request names the key after which its page begins, so the gateway keeps no state between pages.
 
 use super::{Operations, acl, digest, key, multipart};
 use crate::context::Context;
@@ -26,10 +26,12 @@ impl Operations {
         &self,
         request: S3Request<dto::ListObjectsInput>,
     ) -> S3Result<S3Response<dto::ListObjectsOutput>> {
-        let (context, input) = (Context::of(&request)?, request.input);
+        let context = Context::of(&request)?;
+        let input = request.input;
         let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
         let marker = input.marker.unwrap_or_default();
         let page = query.run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys)).await?;
+
         Ok(S3Response::new(dto::ListObjectsOutput {
             name: Some(input.bucket),
             prefix: query.prefix()?,
@@ -39,7 +41,7 @@ impl Operations {
             contents: Some(query.objects(&page, true)?),
             common_prefixes: query.common_prefixes(&page)?,
             delimiter: query.delimiter()?,
-            next_marker: query.encode_some(next(&page, |object| &object.key).0)?,
+            next_marker: query.encode_some(next_page_marker(&page, |object| &object.key))?,
             encoding_type: query.encoding,
             request_charged: None,
         }))
@@ -49,8 +51,11 @@ impl Operations {
         &self,
         request: S3Request<dto::ListObjectsV2Input>,
     ) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
-        let (context, input) = (Context::of(&request)?, request.input);
+        let context = Context::of(&request)?;
+        let input = request.input;
         let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+
+        // The continuation token is the last key of the previous page, in Base64.
         let after = match input.continuation_token.as_deref().filter(|token| !token.is_empty()) {
             Some(token) => {
                 let key = URL_SAFE_NO_PAD.decode(token).ok().and_then(|key| String::from_utf8(key).ok());
@@ -59,6 +64,7 @@ impl Operations {
             None => input.start_after.clone().unwrap_or_default(),
         };
         let page = query.run(&context, &input.bucket, &after, |keys| context.client().objects().list(keys)).await?;
+
         Ok(S3Response::new(dto::ListObjectsV2Output {
             name: Some(input.bucket),
             prefix: query.prefix()?,
@@ -66,7 +72,8 @@ impl Operations {
             key_count: page.items.len().try_into().ok(),
             continuation_token: input.continuation_token,
             is_truncated: Some(page.more),
-            next_continuation_token: next(&page, |object| &object.key).0.map(|key| URL_SAFE_NO_PAD.encode(key)),
+            next_continuation_token: next_page_marker(&page, |object| &object.key)
+                .map(|key| URL_SAFE_NO_PAD.encode(key)),
             contents: Some(query.objects(&page, input.fetch_owner == Some(true))?),
             common_prefixes: query.common_prefixes(&page)?,
             delimiter: query.delimiter()?,
@@ -80,37 +87,18 @@ impl Operations {
         &self,
         request: S3Request<dto::ListObjectVersionsInput>,
     ) -> S3Result<S3Response<dto::ListObjectVersionsOutput>> {
-        let (context, input) = (Context::of(&request)?, request.input);
+        let context = Context::of(&request)?;
+        let input = request.input;
         let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
-        let (marker, id_marker) = (input.key_marker.unwrap_or_default(), input.version_id_marker.unwrap_or_default());
+        let marker = input.key_marker.unwrap_or_default();
+        let id_marker = input.version_id_marker.unwrap_or_default();
         let after = parse_id_marker(&marker, &id_marker)?;
+
         let list = |keys| context.client().objects().list_versions(keys, after);
         let page = query.run(&context, &input.bucket, &marker, list).await?;
-        let mut entries = Vec::new();
-        for summary in items(&page) {
-            let dto::Object { checksum_algorithm, checksum_type, e_tag, key, last_modified, owner, size, .. } =
-                query.object(summary, Some(&page.owner))?;
-            let (is_latest, version_id) = (Some(summary.is_latest), Some(summary.version.to_string()));
-            if summary.digests.is_none() {
-                let marker = dto::DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id };
-                entries.push(VersionEntry::Marker(marker));
-                continue;
-            }
-            entries.push(VersionEntry::Version(dto::ObjectVersion {
-                checksum_algorithm,
-                checksum_type,
-                e_tag,
-                is_latest,
-                key,
-                last_modified,
-                owner,
-                restore_status: None,
-                size,
-                storage_class: Some(dto::ObjectVersionStorageClass::from_static(StorageClass::STANDARD)),
-                version_id,
-            }));
-        }
-        let (next_key, last) = next(&page, |version| &version.key);
+
+        let entries = items(&page).map(|summary| query.version(summary, &page.owner)).collect::<S3Result<Vec<_>>>()?;
+        let next_key = next_page_marker(&page, |version| &version.key);
         let head = dto::ListObjectVersionsOutput {
             common_prefixes: query.common_prefixes(&page)?,
             delete_markers: None,
@@ -120,13 +108,15 @@ impl Operations {
             max_keys: Some(query.max_keys),
             name: Some(input.bucket),
             next_key_marker: query.encode_some(next_key)?,
-            next_version_id_marker: last.map(|last| last.version.to_string()),
+            next_version_id_marker: next_page_item(&page).map(|summary| summary.version.to_string()),
             prefix: query.prefix()?,
             version_id_marker: Some(id_marker),
             versions: None,
             encoding_type: query.encoding,
             request_charged: None,
         };
+
+        // Give s3s an empty output. `order_versions` replaces it with the real listing.
         let mut response = S3Response::new(dto::ListObjectVersionsOutput::default());
         response.extensions.insert(VersionListing::write(&head, &entries)?);
         Ok(response)
@@ -136,15 +126,18 @@ impl Operations {
         &self,
         request: S3Request<dto::ListMultipartUploadsInput>,
     ) -> S3Result<S3Response<dto::ListMultipartUploadsOutput>> {
-        let (context, input) = (Context::of(&request)?, request.input);
+        let context = Context::of(&request)?;
+        let input = request.input;
         let query = KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
         let marker = input.key_marker.unwrap_or_default();
-        // Unlike that of a version, this marker is ignored without a key.
-        let id_marker = input.upload_id_marker.filter(|_| !marker.is_empty()).unwrap_or_default();
+        // Without a key marker, the upload id marker is ignored. For versions, that is an error.
+        let id_marker = if marker.is_empty() { String::new() } else { input.upload_id_marker.unwrap_or_default() };
         let after = parse_id_marker(&marker, &id_marker)?;
+
         let list = |keys| context.client().objects().list_multiparts(keys, after);
         let page = query.run(&context, &input.bucket, &marker, list).await?;
-        let (next_key, last) = next(&page, |upload| &upload.key);
+
+        let next_key = next_page_marker(&page, |upload| &upload.key);
         Ok(S3Response::new(dto::ListMultipartUploadsOutput {
             bucket: Some(input.bucket),
             common_prefixes: query.common_prefixes(&page)?,
@@ -153,7 +146,7 @@ impl Operations {
             key_marker: Some(query.encode(&marker)?),
             max_uploads: Some(query.max_keys),
             next_key_marker: query.encode_some(next_key)?,
-            next_upload_id_marker: last.map(|last| last.id.to_string()),
+            next_upload_id_marker: next_page_item(&page).map(|upload| upload.id.to_string()),
             prefix: query.prefix()?,
             upload_id_marker: Some(id_marker),
             uploads: Some(items(&page).map(|upload| query.upload(upload)).collect::<S3Result<_>>()?),
@@ -168,9 +161,9 @@ enum VersionEntry {
     Marker(dto::DeleteMarkerEntry),
 }
 
-/// The body of a response to ListObjectVersions, with versions and delete markers in one order: by key, newest first.
+/// The XML body of a ListObjectVersions response.
 ///
-/// s3s would write all markers before all versions. Clients rely on the order to tell which version a marker hides.
+/// Versions and delete markers are interleaved: by key, newest first. s3s would write all markers before all versions, but clients rely on the order to tell which version a marker hides.
 #[derive(Clone)]
 struct VersionListing(Bytes);
 
@@ -178,7 +171,8 @@ impl VersionListing {
     fn write(head: &dto::ListObjectVersionsOutput, entries: &[VersionEntry]) -> S3Result<VersionListing> {
         let mut document = Vec::new();
         let mut xml = Serializer::new(&mut document);
-        let written = xml.decl().and_then(|()| {
+
+        let result = xml.decl().and_then(|()| {
             xml.element_with_ns("ListVersionsResult", NAMESPACE, |xml| {
                 head.serialize_content(xml)?;
                 entries.iter().try_for_each(|entry| match entry {
@@ -187,12 +181,13 @@ impl VersionListing {
                 })
             })
         });
-        written.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))?;
+        result.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))?;
+
         Ok(VersionListing(document.into()))
     }
 }
 
-/// Gives a response to ListObjectVersions its body.
+/// Replaces the body of a ListObjectVersions response with the correctly ordered listing.
 pub(crate) fn order_versions(response: &mut HttpResponse) {
     if let Some(VersionListing(document)) = response.extensions_mut().remove() {
         *response.body_mut() = document.into();
@@ -203,7 +198,7 @@ pub(crate) fn order_versions(response: &mut HttpResponse) {
 struct KeyQuery {
     prefix: String,
     delimiter: String,
-    /// As the request states it. A page has at most [`LIST_PAGE_MAX`] items.
+    /// The limit in the request. Regardless of it, a page has at most [`LIST_PAGE_MAX`] items.
     max_keys: i32,
     encoding: Option<EncodingType>,
 }
@@ -222,6 +217,7 @@ impl KeyQuery {
         if encoding.as_ref().is_some_and(|encoding| encoding.as_str() != EncodingType::URL) {
             return Err(s3_error!(InvalidArgument, "the only encoding type is url"));
         }
+
         Ok(KeyQuery {
             prefix: prefix.unwrap_or_default(),
             delimiter: delimiter.unwrap_or_default(),
@@ -239,15 +235,20 @@ impl KeyQuery {
         list: impl Fn(KeySelection) -> F,
     ) -> S3Result<KeyPage<T>> {
         let list = |bucket| {
-            let (prefix, delimiter, after) = (self.prefix.clone(), self.delimiter.clone(), after.to_owned());
+            let prefix = self.prefix.clone();
+            let delimiter = self.delimiter.clone();
+            let after = after.to_owned();
             let page = list(KeySelection { bucket, prefix, delimiter, after, limit: self.max_keys.unsigned_abs() });
             async { page.await.map_err(error::of_client) }
         };
+
         let page = context.in_bucket(bucket, list).await?;
         Ok(KeyPage { more: page.more && !page.items.is_empty(), ..page })
     }
 
-    /// Returns a key as the response has it. Leaving a key out or changing it would mislead a program that synchronises.
+    /// Encodes a key for the response. Fails if the key needs URL encoding and that is off.
+    ///
+    /// Omitting or altering such a key would mislead synchronisation tools.
     fn encode(&self, key: &str) -> S3Result<String> {
         match self.encoding {
             Some(_) => Ok(utf8_percent_encode(key, ESCAPED).to_string()),
@@ -277,10 +278,11 @@ impl KeyQuery {
     }
 
     fn objects(&self, page: &KeyPage<ObjectSummary>, has_owner: bool) -> S3Result<Vec<dto::Object>> {
-        items(page).map(|summary| self.object(summary, has_owner.then_some(&page.owner))).collect()
+        let owner = has_owner.then_some(page.owner.as_str());
+        items(page).map(|summary| self.object(summary, owner)).collect()
     }
 
-    fn object(&self, summary: &ObjectSummary, owner: Option<&String>) -> S3Result<dto::Object> {
+    fn object(&self, summary: &ObjectSummary, owner: Option<&str>) -> S3Result<dto::Object> {
         let kind = summary.digests.as_ref().and_then(|digests| digests.checksum.as_ref()).map(|checksum| checksum.kind);
         Ok(dto::Object {
             checksum_algorithm: kind.map(|kind| vec![digest::algorithm(kind)]),
@@ -288,11 +290,38 @@ impl KeyQuery {
             e_tag: summary.digests.as_ref().map(digest::etag),
             key: Some(self.encode(&summary.key)?),
             last_modified: Some(digest::timestamp(summary.modified)),
-            owner: owner.map(|owner| acl::owner(owner)),
+            owner: owner.map(acl::owner),
             restore_status: None,
             size: summary.size.try_into().ok(),
             storage_class: Some(dto::ObjectStorageClass::from_static(StorageClass::STANDARD)),
         })
+    }
+
+    fn version(&self, summary: &ObjectSummary, owner: &str) -> S3Result<VersionEntry> {
+        let dto::Object { checksum_algorithm, checksum_type, e_tag, key, last_modified, owner, size, .. } =
+            self.object(summary, Some(owner))?;
+        let is_latest = Some(summary.is_latest);
+        let version_id = Some(summary.version.to_string());
+
+        // Only delete markers have no digests.
+        if summary.digests.is_none() {
+            let marker = dto::DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id };
+            return Ok(VersionEntry::Marker(marker));
+        }
+
+        Ok(VersionEntry::Version(dto::ObjectVersion {
+            checksum_algorithm,
+            checksum_type,
+            e_tag,
+            is_latest,
+            key,
+            last_modified,
+            owner,
+            restore_status: None,
+            size,
+            storage_class: Some(dto::ObjectVersionStorageClass::from_static(StorageClass::STANDARD)),
+            version_id,
+        }))
     }
 
     fn upload(&self, upload: &MultipartInfo) -> S3Result<dto::MultipartUpload> {
@@ -309,7 +338,7 @@ impl KeyQuery {
     }
 }
 
-/// Returns the items that are no common prefixes.
+/// Returns the items of a page, without the common prefixes.
 fn items<T>(page: &KeyPage<T>) -> impl Iterator<Item = &T> {
     page.items.iter().filter_map(|item| match item {
         KeyItem::One(item) => Some(item),
@@ -317,19 +346,35 @@ fn items<T>(page: &KeyPage<T>) -> impl Iterator<Item = &T> {
     })
 }
 
-/// Returns the key after which the next page begins, if there is one, and the last item unless that is a common prefix.
-fn next<T>(page: &KeyPage<T>, key: impl Fn(&T) -> &String) -> (Option<&str>, Option<&T>) {
-    match page.items.last().filter(|_| page.more) {
-        Some(KeyItem::One(item)) => (Some(key(item)), Some(item)),
-        Some(KeyItem::Prefix(prefix)) => (Some(prefix), None),
-        None => (None, None),
+/// Returns the key or common prefix after which the next page begins, if there is one.
+fn next_page_marker<T>(page: &KeyPage<T>, key: impl Fn(&T) -> &String) -> Option<&str> {
+    if !page.more {
+        return None;
+    }
+
+    match page.items.last()? {
+        KeyItem::One(item) => Some(key(item)),
+        KeyItem::Prefix(prefix) => Some(prefix),
     }
 }
 
-/// Returns the version or upload of the key `marker` after which a page begins.
+/// Returns the item after which the next page begins.
+///
+/// Returns `None` for the last page, and for a page that ends with a common prefix.
+fn next_page_item<T>(page: &KeyPage<T>) -> Option<&T> {
+    match page.items.last() {
+        Some(KeyItem::One(item)) if page.more => Some(item),
+        _ => None,
+    }
+}
+
+/// Parses the version or upload id after which a page begins. It needs a key `marker`.
 fn parse_id_marker<I: FromStr>(marker: &str, id: &str) -> S3Result<Option<I>> {
+    if id.is_empty() {
+        return Ok(None);
+    }
+
     match id.parse() {
-        _ if id.is_empty() => Ok(None),
         Ok(id) if !marker.is_empty() => Ok(Some(id)),
         _ => Err(s3_error!(InvalidArgument, "the id marker is invalid, or the key marker is missing")),
     }

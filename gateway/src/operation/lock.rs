@@ -1,6 +1,6 @@
-//! Object lock: the default of a bucket, and the retention and the legal hold of a version.
+//! Object lock: a bucket's default retention, and a version's retention and legal hold.
 //!
-//! This file only converts. The state machine decides which changes a lock allows.
+//! This module only converts requests and responses. The state machine decides which changes a lock allows.
 
 use super::version::{Lookup, OpenedVersion};
 use super::{Operations, key};
@@ -25,12 +25,12 @@ impl Operations {
         &self,
         request: S3Request<dto::PutObjectLockConfigurationInput>,
     ) -> S3Result<S3Response<dto::PutObjectLockConfigurationOutput>> {
-        let is_enabled = |it: &&dto::ObjectLockConfiguration| {
-            it.object_lock_enabled.as_ref().is_some_and(|status| status.as_str() == ObjectLockEnabled::ENABLED)
+        let is_enabled = |status: &ObjectLockEnabled| status.as_str() == ObjectLockEnabled::ENABLED;
+        let configuration = match &request.input.object_lock_configuration {
+            Some(configuration) if configuration.object_lock_enabled.as_ref().is_some_and(is_enabled) => configuration,
+            _ => return Err(s3_error!(MalformedXML, "ObjectLockEnabled must be Enabled")),
         };
-        let configuration = request.input.object_lock_configuration.as_ref().filter(is_enabled);
-        let configuration =
-            configuration.ok_or_else(|| s3_error!(MalformedXML, "ObjectLockEnabled must be Enabled"))?;
+
         let default = configuration.rule.as_ref().map(parse_default).transpose()?;
         Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Locking(Locking { default })).await
     }
@@ -42,14 +42,16 @@ impl Operations {
         let locking = Context::of(&request)?.usable_bucket(&request.input.bucket).await?.locking;
         let locking =
             locking.ok_or_else(|| s3_error!(ObjectLockConfigurationNotFoundError, "{}", BucketRefusal::NoLocking))?;
+
         let rule = locking.default.map(|(mode, period)| {
             let (days, years) = match period {
                 RetentionPeriod::Days(days) => (days.try_into().ok(), None),
                 RetentionPeriod::Years(years) => (None, years.try_into().ok()),
             };
-            let mode = Some(dto::ObjectLockRetentionMode::from_static(word(mode)));
+            let mode = Some(dto::ObjectLockRetentionMode::from_static(mode_name(mode)));
             dto::ObjectLockRule { default_retention: Some(dto::DefaultRetention { mode, days, years }) }
         });
+
         let object_lock_enabled = Some(ObjectLockEnabled::from_static(ObjectLockEnabled::ENABLED));
         let object_lock_configuration = Some(dto::ObjectLockConfiguration { object_lock_enabled, rule });
         Ok(S3Response::new(dto::GetObjectLockConfigurationOutput { object_lock_configuration }))
@@ -59,10 +61,15 @@ impl Operations {
         &self,
         request: S3Request<dto::PutObjectRetentionInput>,
     ) -> S3Result<S3Response<dto::PutObjectRetentionOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
-        let given = input.retention.as_ref().ok_or_else(|| s3_error!(MalformedXML, "the request has no retention"))?;
-        let (mode, until) = (given.mode.as_ref().map(|mode| mode.as_str()), given.retain_until_date.as_ref());
+        let context = Context::of(&request)?;
+        let input = &request.input;
+
+        let document =
+            input.retention.as_ref().ok_or_else(|| s3_error!(MalformedXML, "the request has no retention"))?;
+        let mode = document.mode.as_ref().map(|mode| mode.as_str());
+        let until = document.retain_until_date.as_ref();
         let retention = parse_retention(mode, until, context.world().wall_clock.now(), S3ErrorCode::MalformedXML)?;
+
         let bypasses_governance = input.bypass_governance_retention == Some(true);
         let change = ObjectChange::Retention { retention, bypasses_governance };
         change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &change).await
@@ -72,11 +79,13 @@ impl Operations {
         &self,
         request: S3Request<dto::GetObjectRetentionInput>,
     ) -> S3Result<S3Response<dto::GetObjectRetentionOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
         let lock = lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
+
         let retention = lock.retention.ok_or_else(|| never_set("retention"))?;
         let retention = Some(dto::ObjectLockRetention {
-            mode: Some(dto::ObjectLockRetentionMode::from_static(word(retention.mode))),
+            mode: Some(dto::ObjectLockRetentionMode::from_static(mode_name(retention.mode))),
             retain_until_date: Some(timestamp(retention.until)),
         });
         Ok(S3Response::new(dto::GetObjectRetentionOutput { retention }))
@@ -86,29 +95,38 @@ impl Operations {
         &self,
         request: S3Request<dto::PutObjectLegalHoldInput>,
     ) -> S3Result<S3Response<dto::PutObjectLegalHoldOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
         let status = input.legal_hold.as_ref().and_then(|hold| hold.status.as_ref());
         let is_held = parse_hold(status.map_or("", |status| status.as_str()), S3ErrorCode::MalformedXML)?;
-        change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &ObjectChange::LegalHold(is_held))
-            .await
+
+        let change = ObjectChange::LegalHold(is_held);
+        change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &change).await
     }
 
     pub(super) async fn get_object_legal_hold(
         &self,
         request: S3Request<dto::GetObjectLegalHoldInput>,
     ) -> S3Result<S3Response<dto::GetObjectLegalHoldOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
         let lock = lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
+
         let status = Some(show_hold(lock.legal_hold.ok_or_else(|| never_set("legal hold"))?));
         Ok(S3Response::new(dto::GetObjectLegalHoldOutput { legal_hold: Some(dto::ObjectLockLegalHold { status }) }))
     }
 }
 
+/// Returns the lock of a version. Fails if object lock is not enabled for its bucket.
 async fn lock_of(context: &Context, lookup: Lookup<'_>) -> S3Result<ObjectLock> {
     let object = OpenedVersion::open(context, lookup).await?.object;
-    object.bucket.locking.map(|_| object.lock).ok_or_else(|| error::of_bucket(BucketRefusal::NoLocking))
+    if object.bucket.locking.is_none() {
+        return Err(error::of_bucket(BucketRefusal::NoLocking));
+    }
+    Ok(object.lock)
 }
 
+/// Changes the retention or the legal hold of a version, and returns an empty response.
 async fn change_lock<O: Default>(
     context: &Context,
     bucket: &str,
@@ -121,6 +139,7 @@ async fn change_lock<O: Default>(
         let change = ChangeObject { key: key::parse(bucket, key)?, version, change: change.clone() };
         context.client().objects().change(&change).await.map_err(error::of_client)
     };
+
     context.in_bucket(bucket, change).await?;
     Ok(S3Response::new(O::default()))
 }
@@ -138,37 +157,31 @@ pub(super) fn of_headers(
     })
 }
 
-/// Returns the values of the `x-amz-object-lock-` headers that describe a lock: its mode, its end and its legal hold.
-pub(super) fn headers(
-    lock: ObjectLock,
-) -> (Option<ObjectLockMode>, Option<Timestamp>, Option<ObjectLockLegalHoldStatus>) {
-    (
-        lock.retention.map(|retention| ObjectLockMode::from_static(word(retention.mode))),
-        lock.retention.map(|retention| timestamp(retention.until)),
-        lock.legal_hold.map(show_hold),
-    )
-}
-
-/// Converts a time of the API, unless it is before 1970. It is rounded up, so that no retention gets shorter.
+/// Converts an S3 timestamp, or returns `None` if it is before 1970.
+///
+/// The time is rounded up to milliseconds, so that a retention never gets shorter.
 pub(super) fn wall_time(time: &Timestamp) -> Option<WallTime> {
     let nanoseconds = u128::try_from(OffsetDateTime::from(time.clone()).unix_timestamp_nanos()).ok()?;
     nanoseconds.div_ceil(MILLISECOND_NS).try_into().ok().map(WallTime)
 }
 
-/// Converts a time for the API. The latest one is in the year 9999.
+/// Converts a time into an S3 timestamp, capped at the year 9999.
 pub(super) fn timestamp(time: WallTime) -> Timestamp {
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * MILLISECOND_NS as i128);
     time.unwrap_or(Date::MAX.midnight().assume_utc()).into()
 }
 
+/// Parses a bucket's default retention.
 fn parse_default(rule: &dto::ObjectLockRule) -> S3Result<(RetentionMode, RetentionPeriod)> {
-    let given = rule.default_retention.clone().unwrap_or_default();
-    let mode = parse_mode(given.mode.as_ref().map_or("", |mode| mode.as_str()), S3ErrorCode::MalformedXML)?;
-    let period = match (given.days, given.years) {
+    let retention = rule.default_retention.clone().unwrap_or_default();
+    let mode = parse_mode(retention.mode.as_ref().map_or("", |mode| mode.as_str()), S3ErrorCode::MalformedXML)?;
+
+    let period = match (retention.days, retention.years) {
         (Some(days), None) => days.try_into().map(RetentionPeriod::Days),
         (None, Some(years)) => years.try_into().map(RetentionPeriod::Years),
         _ => return Err(s3_error!(MalformedXML, "a default retention has either Days or Years")),
     };
+
     match period {
         Ok(period) if (1..=DEFAULT_RETENTION_MAX.days()).contains(&period.days()) => Ok((mode, period)),
         _ => Err(error::custom(
@@ -179,7 +192,9 @@ fn parse_default(rule: &dto::ObjectLockRule) -> S3Result<(RetentionMode, Retenti
     }
 }
 
-/// `malformed` is the code for wrong syntax, which differs between headers and XML.
+/// Parses a retention, which must have both a mode and a future date, or neither.
+///
+/// `malformed` is the error code for bad syntax, which differs between headers and XML.
 fn parse_retention(
     mode: Option<&str>,
     until: Option<&Timestamp>,
@@ -198,12 +213,13 @@ fn parse_retention(
     }
 }
 
-fn parse_mode(mode: &str, malformed: S3ErrorCode) -> S3Result<RetentionMode> {
-    let known = [RetentionMode::Governance, RetentionMode::Compliance].into_iter().find(|known| word(*known) == mode);
-    known.ok_or_else(|| S3Error::with_message(malformed, "the mode of a retention is GOVERNANCE or COMPLIANCE"))
+fn parse_mode(name: &str, malformed: S3ErrorCode) -> S3Result<RetentionMode> {
+    let mode = [RetentionMode::Governance, RetentionMode::Compliance].into_iter().find(|mode| mode_name(*mode) == name);
+    mode.ok_or_else(|| S3Error::with_message(malformed, "the mode of a retention is GOVERNANCE or COMPLIANCE"))
 }
 
-fn word(mode: RetentionMode) -> &'static str {
+/// Returns the S3 name of a retention mode.
+pub(super) fn mode_name(mode: RetentionMode) -> &'static str {
     match mode {
         RetentionMode::Governance => ObjectLockMode::GOVERNANCE,
         RetentionMode::Compliance => ObjectLockMode::COMPLIANCE,
@@ -218,11 +234,12 @@ fn parse_hold(status: &str, malformed: S3ErrorCode) -> S3Result<bool> {
     }
 }
 
-fn show_hold(is_held: bool) -> ObjectLockLegalHoldStatus {
+/// Returns the S3 status of a legal hold: `ON` or `OFF`.
+pub(super) fn show_hold(is_held: bool) -> ObjectLockLegalHoldStatus {
     let status = if is_held { ObjectLockLegalHoldStatus::ON } else { ObjectLockLegalHoldStatus::OFF };
     ObjectLockLegalHoldStatus::from_static(status)
 }
 
-fn never_set(what: &str) -> S3Error {
-    s3_error!(NoSuchObjectLockConfiguration, "the object has no {what}")
+fn never_set(setting: &str) -> S3Error {
+    s3_error!(NoSuchObjectLockConfiguration, "the object has no {setting}")
 }

@@ -18,13 +18,15 @@ impl Operations {
         &self,
         request: S3Request<dto::CreateMultipartUploadInput>,
     ) -> S3Result<S3Response<dto::CreateMultipartUploadOutput>> {
-        let (context, input) = (&Context::of(&request)?, &request.input);
+        let context = &Context::of(&request)?;
+        let input = &request.input;
         let checksum = match (digest::parse_algorithm(input.checksum_algorithm.as_ref())?, &input.checksum_type) {
-            (Some(algorithm), stated) => Some(digest::parse_kind(algorithm, stated.as_ref())?),
+            (Some(algorithm), checksum_type) => Some(digest::parse_kind(algorithm, checksum_type.as_ref())?),
             (None, Some(_)) => return Err(s3_error!(InvalidRequest, "a checksum type needs an algorithm")),
             (None, None) => None,
         };
         let properties = &stated_properties!(input).check(&request, &input.bucket).await?;
+
         let create = |bucket| async move {
             let key = key::parse(bucket, &input.key)?;
             if key.is_directory {
@@ -34,6 +36,7 @@ impl Operations {
             context.client().objects().create_multipart(&create).await.map_err(error::of_client)
         };
         let id = context.in_bucket(&input.bucket, create).await?;
+
         Ok(S3Response::new(dto::CreateMultipartUploadOutput {
             bucket: Some(input.bucket.clone()),
             checksum_algorithm: checksum.map(digest::algorithm),
@@ -48,31 +51,38 @@ impl Operations {
         &self,
         mut request: S3Request<dto::UploadPartInput>,
     ) -> S3Result<S3Response<dto::UploadPartOutput>> {
-        let (context, stream) = (&Context::of(&request)?, request.input.body.take());
+        let context = &Context::of(&request)?;
+        let stream = request.input.body.take();
         let input = &request.input;
         let number = part_number(input.part_number)?;
+
         let (upload, info) = &find(context, &input.bucket, &input.key, &input.upload_id).await?;
         let algorithm = info.checksum.map(|kind| kind.algorithm);
         let body = RequestBody::new(&request, stream, algorithm)?;
+
         let target =
             |digests| CommitTarget::Part(Box::new(NewPart { upload: upload.clone(), number, digests: Some(digests) }));
-        let stored = body.store(&input.bucket, |_, source| put::upload(context, &upload.key, source, target)).await?;
-        let output = dto::UploadPartOutput { e_tag: Some(digest::etag(&stored.digests)), ..Default::default() };
-        Ok(S3Response::new(with_checksum!(digest::checksum(&stored.digests), output)))
+        let part = body.store(&input.bucket, |_, source| put::upload(context, &upload.key, source, target)).await?;
+
+        let output = dto::UploadPartOutput { e_tag: Some(digest::etag(&part.digests)), ..Default::default() };
+        Ok(S3Response::new(with_checksum!(digest::checksum(&part.digests), output)))
     }
 
     pub(super) async fn abort_multipart_upload(
         &self,
         request: S3Request<dto::AbortMultipartUploadInput>,
     ) -> S3Result<S3Response<dto::AbortMultipartUploadOutput>> {
-        let (context, input) = (&Context::of(&request)?, &request.input);
-        if let Some(stated) = &input.if_match_initiated_time {
-            // This time never changes, so it need not be compared in the same step.
+        let context = &Context::of(&request)?;
+        let input = &request.input;
+
+        if let Some(expected_time) = &input.if_match_initiated_time {
+            // An upload's start time never changes, so this check need not be atomic with the abort.
             let (_, info) = find(context, &input.bucket, &input.key, &input.upload_id).await?;
-            if digest::timestamp(info.started) != *stated {
+            if digest::timestamp(info.started) != *expected_time {
                 return Err(condition::failed());
             }
         }
+
         let abort = |bucket| async move {
             let upload = key::parse_upload(bucket, &input.key, &input.upload_id)?;
             context.client().objects().abort_multipart(&upload).await.map_err(error::of_client)
@@ -85,19 +95,22 @@ impl Operations {
         &self,
         request: S3Request<dto::ListPartsInput>,
     ) -> S3Result<S3Response<dto::ListPartsOutput>> {
-        let (context, input) = (&Context::of(&request)?, &request.input);
+        let context = &Context::of(&request)?;
+        let input = &request.input;
         let range = part_range(input.part_number_marker, input.max_parts)?;
         let (_, page) = list(context, &input.bucket, &input.key, &input.upload_id, range).await?;
+
         let describe = |part: &PartInfo| {
-            let described = dto::Part {
+            let entry = dto::Part {
                 e_tag: Some(digest::etag(&part.digests)),
                 last_modified: Some(digest::timestamp(part.modified)),
                 part_number: Some(part.number.into()),
                 size: part.size.try_into().ok(),
                 ..dto::Part::default()
             };
-            with_checksum!(digest::checksum(&part.digests), described)
+            with_checksum!(digest::checksum(&part.digests), entry)
         };
+
         Ok(S3Response::new(dto::ListPartsOutput {
             bucket: Some(input.bucket.clone()),
             checksum_algorithm: page.upload.checksum.map(digest::algorithm),
@@ -122,6 +135,7 @@ pub(super) async fn find(context: &Context, bucket: &str, key: &str, id: &str) -
     list(context, bucket, key, id, PartRange::default()).await.map(|(upload, page)| (upload, page.upload))
 }
 
+/// Looks up an open upload, and lists a range of its parts.
 async fn list(
     context: &Context,
     bucket: &str,
@@ -137,19 +151,19 @@ async fn list(
     context.in_bucket(bucket, list).await
 }
 
-/// Returns the user who has started an upload.
+/// Returns the user who started an upload.
 pub(super) fn initiator(upload: &MultipartInfo) -> dto::Initiator {
     let dto::Owner { display_name, id } = acl::owner(&upload.user);
     dto::Initiator { display_name, id }
 }
 
 /// Checks the number of a part.
-pub(super) fn part_number(stated: i32) -> S3Result<u16> {
-    let number = u16::try_from(stated).ok().filter(|number| (1..=PARTS_MAX).contains(number));
+pub(super) fn part_number(value: i32) -> S3Result<u16> {
+    let number = u16::try_from(value).ok().filter(|number| (1..=PARTS_MAX).contains(number));
     number.ok_or_else(|| s3_error!(InvalidArgument, "the number of a part is from 1 to {PARTS_MAX}"))
 }
 
-/// Returns the parts that one page of a listing has.
+/// Converts the marker and the limit of a part listing into a range, and caps both.
 pub(super) fn part_range(marker: Option<i32>, max_parts: Option<i32>) -> S3Result<PartRange> {
     let after = u16::try_from(marker.unwrap_or(0).min(PARTS_MAX.into()));
     let limit = u16::try_from(max_parts.unwrap_or(i32::MAX).min(LIST_PAGE_MAX as i32));

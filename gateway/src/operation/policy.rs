@@ -1,4 +1,6 @@
-//! Bucket policies. A policy is stored with the grants that it stands for, and only those grants have an effect.
+//! Bucket policies.
+//!
+//! A policy is translated into grants and stored with them. Only the grants have an effect.
 
 mod action;
 mod document;
@@ -15,6 +17,7 @@ impl Operations {
     ) -> S3Result<S3Response<dto::PutBucketPolicyOutput>> {
         let context = Context::of(&request)?;
         let bucket = context.bucket_details(&request.input.bucket).await?.info;
+
         let text = request.input.policy.clone();
         let grants = document::parse(&text, bucket.name.as_str(), bucket.versioning != Versioning::Off)?;
         context.change_setting_of(&bucket, BucketChange::Policy(Some(BucketPolicy { text, grants }))).await
@@ -36,18 +39,23 @@ impl Operations {
         Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Policy(None)).await
     }
 
-    /// A bucket is public if its ACL or its policy gives a right to `anonymous` or `everyone`, or if `anonymous` inherits one.
+    /// Reports whether a bucket is public.
+    ///
+    /// It is public if its ACL or its policy gives a right to `anonymous` or `everyone`, or if `anonymous` inherits one.
     pub(super) async fn get_bucket_policy_status(
         &self,
         request: S3Request<dto::GetBucketPolicyStatusInput>,
     ) -> S3Result<S3Response<dto::GetBucketPolicyStatusOutput>> {
-        let (context, bucket) = (Context::of(&request)?, &request.input.bucket);
+        let context = Context::of(&request)?;
+        let bucket = &request.input.bucket;
         let details = context.bucket_details(bucket).await?;
+
         let grants = details.settings.policy.map(|text| document::parse(&text, bucket, false)).transpose()?;
         let mut principals = details.acl.keys().chain(grants.iter().flatten().map(|grant| &grant.principal));
-        let is_public = principals
-            .any(|it| matches!(it, Principal::Group(name) if name == ANONYMOUS || name == EVERYONE))
-            || !context.anonymous_rights(&details.info).await?.is_empty();
+        let has_public_grant = principals
+            .any(|principal| matches!(principal, Principal::Group(name) if name == ANONYMOUS || name == EVERYONE));
+        let is_public = has_public_grant || !context.anonymous_rights(&details.info).await?.is_empty();
+
         let policy_status = Some(dto::PolicyStatus { is_public: Some(is_public) });
         Ok(S3Response::new(dto::GetBucketPolicyStatusOutput { policy_status }))
     }

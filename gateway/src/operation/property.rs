@@ -1,6 +1,6 @@
 //! The headers and the user metadata of an object, which are extended attributes of its file.
 //!
-//! A mount can put any bytes into these attributes. A response leaves out those that no header can have.
+//! A mount can put any bytes into these attributes. A response omits the attributes that are not valid in a header.
 
 use super::acl::AclHeaders;
 use super::{acl, lock, tagging};
@@ -12,13 +12,13 @@ use http::{HeaderName, HeaderValue};
 use s3s::dto::{self, Metadata, Timestamp, TimestampFormat};
 use s3s::{S3Request, S3Result, s3_error};
 
-/// Maximum size of the names and values of the user metadata of an object, in bytes. The same as in Amazon S3.
+/// Maximum total size of an object's user metadata, in bytes. The same as in Amazon S3.
 const METADATA_BYTES_MAX: usize = 2048;
 
-/// What a request gives to a new object besides its bytes.
+/// The unvalidated headers, metadata, tags, lock and ACL that a request gives a new object.
 pub(super) struct StatedProperties<'a> {
     pub(super) key: &'a str,
-    /// Each header that is stored, with its name.
+    /// The name and the value of each header that is stored with the object.
     pub(super) headers: [(&'static str, Option<&'a str>); 6],
     pub(super) expires: Option<&'a Timestamp>,
     pub(super) metadata: Option<&'a Metadata>,
@@ -29,7 +29,9 @@ pub(super) struct StatedProperties<'a> {
     pub(super) acl: AclHeaders<'a>,
 }
 
-/// Returns the [`StatedProperties`] of the input of a put, a copy or a new multipart upload, which have the same fields.
+/// Extracts the [`StatedProperties`] from an operation's input.
+///
+/// This is a macro because the inputs of PutObject, CopyObject and CreateMultipartUpload have the same fields, but share no trait.
 macro_rules! stated_properties {
     ($input:expr) => {
         super::property::StatedProperties {
@@ -62,19 +64,21 @@ macro_rules! stated_properties {
 pub(super) use stated_properties;
 
 impl StatedProperties<'_> {
-    /// Checks the properties of a new object in this bucket. Only an ACL needs a request to the leader.
+    /// Validates the properties of a new object, and converts them to the stored form.
+    ///
+    /// Only an ACL needs a request to the leader.
     pub(super) async fn check<I: Sync>(self, request: &S3Request<I>, bucket: &str) -> S3Result<ObjectProperties> {
         let now = Context::of(request)?.world().wall_clock.now();
         let lock = lock::of_headers(self.lock_mode, self.retain_until, self.legal_hold, now)?;
+
         let mut extended = tagging::of_header(self.tagging.unwrap_or_default())?;
         self.add_headers(&mut extended)?;
-        for (name, value) in request.extensions.get::<VerbatimHeaders>().into_iter().flat_map(|headers| &headers.0) {
-            extended
-                .0
-                .extend((!value.is_empty()).then(|| (format!("{HEADER_ATTRIBUTE}{name}"), value.as_bytes().to_vec())));
+        if let Some(headers) = request.extensions.get::<VerbatimHeaders>() {
+            add_verbatim_headers(headers, &mut extended);
         }
         self.add_metadata(&mut extended)?;
         check_size(&extended)?;
+
         acl::check_object_acl(&Context::of(request)?, bucket, self.key, self.acl).await?;
         Ok(ObjectProperties { extended, lock })
     }
@@ -88,12 +92,14 @@ impl StatedProperties<'_> {
                 extended.0.insert(format!("{HEADER_ATTRIBUTE}{name}"), value.into());
             }
         }
+
         if let Some(expires) = self.expires {
             let mut text = Vec::new();
-            let formatted = expires.format(TimestampFormat::HttpDate, &mut text);
-            formatted.map_err(|_| s3_error!(InvalidArgument, "expires is invalid"))?;
+            let result = expires.format(TimestampFormat::HttpDate, &mut text);
+            result.map_err(|_| s3_error!(InvalidArgument, "expires is invalid"))?;
             extended.0.insert(format!("{HEADER_ATTRIBUTE}expires"), text);
         }
+
         Ok(())
     }
 
@@ -104,6 +110,7 @@ impl StatedProperties<'_> {
             bytes += name.len() + value.len();
             extended.0.insert(format!("{METADATA_ATTRIBUTE}{name}"), value.clone().into());
         }
+
         if bytes > METADATA_BYTES_MAX {
             return Err(s3_error!(MetadataTooLarge, "user metadata can have {METADATA_BYTES_MAX} bytes"));
         }
@@ -111,7 +118,16 @@ impl StatedProperties<'_> {
     }
 }
 
-/// Fails if a file cannot have all these attributes.
+/// Adds the stored headers that the guard hid from s3s.
+fn add_verbatim_headers(headers: &VerbatimHeaders, extended: &mut ExtendedAttributes) {
+    for (name, value) in &headers.0 {
+        if !value.is_empty() {
+            extended.0.insert(format!("{HEADER_ATTRIBUTE}{name}"), value.as_bytes().to_vec());
+        }
+    }
+}
+
+/// Fails if the attributes exceed a file's size limit for extended attributes.
 pub(super) fn check_size(extended: &ExtendedAttributes) -> S3Result<()> {
     if extended.bytes() > EXTENDED_ATTRIBUTES_BYTES_MAX {
         let limit = EXTENDED_ATTRIBUTES_BYTES_MAX;
@@ -120,9 +136,12 @@ pub(super) fn check_size(extended: &ExtendedAttributes) -> S3Result<()> {
     Ok(())
 }
 
-/// Returns the attributes whose names begin with `start`, each with the rest of its name.
-pub(super) fn below<'a>(extended: &'a ExtendedAttributes, start: &'a str) -> impl Iterator<Item = (&'a str, &'a [u8])> {
-    extended.0.iter().filter_map(move |(name, value)| Some((name.strip_prefix(start)?, value.as_slice())))
+/// Returns the attributes whose names start with `prefix`, with the prefix removed.
+pub(super) fn with_prefix<'a>(
+    extended: &'a ExtendedAttributes,
+    prefix: &'a str,
+) -> impl Iterator<Item = (&'a str, &'a [u8])> {
+    extended.0.iter().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_slice())))
 }
 
 /// Returns a stored header.
@@ -131,29 +150,32 @@ pub(super) fn header(extended: &ExtendedAttributes, name: &str) -> Option<String
     String::from_utf8(value.clone()).ok().filter(|text| HeaderValue::from_str(text).is_ok())
 }
 
-/// Returns a stored header as it was sent, even if it is not UTF-8 or not valid for its name.
+/// Returns a stored header as it was sent, even if it is not UTF-8 or is malformed.
 pub(super) fn verbatim_header(extended: &ExtendedAttributes, name: &str) -> Option<HeaderValue> {
     HeaderValue::from_bytes(extended.0.get(&format!("{HEADER_ATTRIBUTE}{name}"))?).ok()
 }
 
-/// Returns the user metadata, and the number of entries that are left out. s3s encodes values that are not ASCII (RFC 2047).
+/// Returns the user metadata, and the number of entries omitted as invalid in a header.
+///
+/// s3s encodes non-ASCII values (RFC 2047).
 pub(super) fn metadata(extended: &ExtendedAttributes) -> (Metadata, usize) {
-    let entries = below(extended, METADATA_ATTRIBUTE);
+    let entries = with_prefix(extended, METADATA_ATTRIBUTE);
     let metadata: Metadata =
         entries.filter_map(|(name, value)| header_name(name).zip(String::from_utf8(value.to_vec()).ok())).collect();
-    let missing = below(extended, METADATA_ATTRIBUTE).count() - metadata.len();
-    (metadata, missing)
+
+    let omitted_count = with_prefix(extended, METADATA_ATTRIBUTE).count() - metadata.len();
+    (metadata, omitted_count)
 }
 
-/// Returns a name in lower case, if it can be part of the name of a header.
+/// Returns `name` in lower case, or `None` if it is not valid in a header name.
 fn header_name(name: &str) -> Option<String> {
     HeaderName::from_bytes(name.as_bytes()).ok().map(|name| name.as_str().to_owned())
 }
 
 /// Removes `aws-chunked`, which describes the request and not the object.
 fn without_chunking(encodings: &str) -> String {
-    let kept = encodings.split(',').filter(|encoding| !encoding.trim().eq_ignore_ascii_case("aws-chunked"));
-    kept.collect::<Vec<_>>().join(",").trim().to_owned()
+    let other_encodings = encodings.split(',').filter(|encoding| !encoding.trim().eq_ignore_ascii_case("aws-chunked"));
+    other_encodings.collect::<Vec<_>>().join(",").trim().to_owned()
 }
 
 #[cfg(test)]
@@ -162,7 +184,7 @@ mod tests {
 
     #[test]
     fn attributes_that_no_header_can_have_are_left_out() {
-        let stored: [(&str, &[u8]); 7] = [
+        let attributes: [(&str, &[u8]); 7] = [
             ("user.s3.header.content-type", b"text/html\r\nset-cookie: a=b"),
             ("user.s3.header.content-language", b"\xff"),
             ("user.s3.header.cache-control", b"no-cache"),
@@ -171,7 +193,8 @@ mod tests {
             ("user.s3.meta.", b"x"),
             ("user.s3.meta.binary", b"\xff"),
         ];
-        let extended = ExtendedAttributes(stored.map(|(name, value)| (name.to_owned(), value.to_vec())).into());
+        let extended = ExtendedAttributes(attributes.map(|(name, value)| (name.to_owned(), value.to_vec())).into());
+
         let headers = ["content-type", "content-language", "cache-control"].map(|name| header(&extended, name));
         assert_eq!(headers, [None, None, Some("no-cache".to_owned())]);
         assert_eq!(metadata(&extended), ([("color".to_owned(), "red".to_owned())].into(), 3));

@@ -11,7 +11,7 @@ use dfs_core::wire::metadata::{
     CommitTarget, Digests, NewObject, ObjectKey, ObjectLock, PutDirectory, StoredObject, UploadTarget,
 };
 use http::header::ETAG;
-use http::{HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method};
 use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 
 impl Operations {
@@ -19,37 +19,49 @@ impl Operations {
         &self,
         mut request: S3Request<dto::PutObjectInput>,
     ) -> S3Result<S3Response<dto::PutObjectOutput>> {
-        let (context, stream) = (&Context::of(&request)?, request.input.body.take());
+        let context = &Context::of(&request)?;
+        let stream = request.input.body.take();
         let input = &request.input;
         let body = RequestBody::new(&request, stream, None)?;
         let properties = &stated_properties!(input).check(&request, &input.bucket).await?;
         let condition = &condition::of_write(input.if_match.as_ref(), input.if_none_match.as_ref());
+
         let store = |bucket, source: BodySource| async move {
             let key = key::parse(bucket, &input.key)?;
-            let (condition, properties) = (condition.clone(), properties.clone());
+            let condition = condition.clone();
+            let properties = properties.clone();
             let object = NewObject { key: key.clone(), condition, digests: None, properties };
             if key.is_directory {
                 return put_directory(context, object, source.size().unwrap_or(u64::MAX)).await;
             }
+
             let target = |digests| CommitTarget::Object(Box::new(NewObject { digests: Some(digests), ..object }));
             upload(context, &key, source, target).await
         };
-        let stored = body.store(&input.bucket, store).await?;
-        let checksum = digest::checksum(&stored.digests);
-        // For a form, s3s writes this value as it is, and no header.
-        let (quoted, is_form) = (format!("\"{}\"", stored.digests.etag), request.method == Method::POST);
-        let header = HeaderValue::from_str(&quoted).ok().filter(|_| is_form).map(|value| (ETAG, value));
+        let new_object = body.store(&input.bucket, store).await?;
+
+        // For a form, s3s neither quotes the ETag nor sets its header, so do both here.
+        let is_form = request.method == Method::POST;
+        let quoted_etag = format!("\"{}\"", new_object.digests.etag);
+        let mut headers = HeaderMap::new();
+        if is_form && let Ok(value) = HeaderValue::from_str(&quoted_etag) {
+            headers.insert(ETAG, value);
+        }
+
+        let checksum = digest::checksum(&new_object.digests);
         let output = dto::PutObjectOutput {
             checksum_type: checksum.checksum_type.clone(),
-            e_tag: Some(if is_form { dto::ETag::Strong(quoted) } else { digest::etag(&stored.digests) }),
-            version_id: key::new_version(stored.version),
+            e_tag: Some(if is_form { dto::ETag::Strong(quoted_etag) } else { digest::etag(&new_object.digests) }),
+            version_id: key::new_version(new_object.version),
             ..dto::PutObjectOutput::default()
         };
-        Ok(S3Response::with_headers(with_checksum!(checksum, output), header.into_iter().collect()))
+        Ok(S3Response::with_headers(with_checksum!(checksum, output), headers))
     }
 }
 
-/// Stores a body as the object or part that `target` returns for its digests.
+/// Uploads a body, and commits it as an object or a part.
+///
+/// `target` builds the commit target from the body's digests, which are known only after the upload.
 pub(super) async fn upload(
     context: &Context,
     key: &ObjectKey,
@@ -58,17 +70,19 @@ pub(super) async fn upload(
 ) -> S3Result<StoredObject> {
     let stage = source.stage_request(UploadTarget::Replace(key.path()));
     let finish = |source: BodySource| {
-        let unchecked = || ClientError::Source(std::io::Error::other(crate::body::incomplete()));
-        std::future::ready(source.digests().get().map(target).ok_or_else(unchecked))
+        let incomplete_body = || ClientError::Source(std::io::Error::other(crate::body::incomplete()));
+        std::future::ready(source.digests().get().map(target).ok_or_else(incomplete_body))
     };
+
     context.client().objects().put(source, stage, finish).await.map_err(error::of_client)
 }
 
-/// Stores an object of `size` bytes whose key ends with a slash.
+/// Creates a directory for a key that ends with a slash. Fails unless `size` is zero.
 pub(super) async fn put_directory(context: &Context, object: NewObject, size: u64) -> S3Result<StoredObject> {
     if size > 0 || object.properties.lock != ObjectLock::default() {
         return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, without bytes or a lock"));
     }
+
     let request = PutDirectory { key: object.key, condition: object.condition, extended: object.properties.extended };
     context.client().objects().put_directory(&request).await.map_err(error::of_client)
 }

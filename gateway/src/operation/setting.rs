@@ -1,6 +1,6 @@
-//! Reads and changes the settings of a bucket in the name of a signer.
+//! Reads and changes a bucket's settings on behalf of a signer.
 //!
-//! These requests are rare, so each looks the bucket up again and uses no remembered directory.
+//! These requests are rare, so they bypass the bucket cache and always ask the leader.
 
 use crate::context::Context;
 use crate::error;
@@ -8,13 +8,13 @@ use dfs_core::wire::metadata::{BucketChange, BucketDetails, BucketInfo, BucketRe
 use s3s::{S3Response, S3Result};
 
 impl Context {
-    /// Looks up a bucket on which the signer has any right.
+    /// Looks up a bucket. Fails if the signer has no right on it.
     pub(super) async fn usable_bucket(&self, name: &str) -> S3Result<BucketInfo> {
-        let found = self.find_bucket(name).await?;
-        if found.rights.is_empty() { Err(error::of_bucket(BucketRefusal::Denied)) } else { Ok(found.info) }
+        let bucket = self.find_bucket(name).await?;
+        if bucket.rights.is_empty() { Err(error::of_bucket(BucketRefusal::Denied)) } else { Ok(bucket.info) }
     }
 
-    /// Returns the rights that a request without a key has on a bucket, from whichever grant.
+    /// Returns the rights of anonymous requests on a bucket, including inherited ones.
     pub(super) async fn anonymous_rights(&self, bucket: &BucketInfo) -> S3Result<Rights> {
         let client = self.client().signed_by(Signer::Anonymous);
         Ok(client.buckets().find(&bucket.name).await.map_err(error::of_client)?.rights)
@@ -26,7 +26,7 @@ impl Context {
         self.client().buckets().show(bucket).await.map_err(error::of_client)
     }
 
-    /// Changes a setting of the bucket with this name, and returns an empty response. Needs `manage`.
+    /// Changes a setting of the named bucket, and returns an empty response. Needs `manage`.
     pub(super) async fn change_setting<O: Default>(&self, name: &str, change: BucketChange) -> S3Result<S3Response<O>> {
         self.change_setting_of(&self.find_bucket(name).await?.info, change).await
     }

@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 use std::collections::BTreeMap;
 
-/// Maximum number of tags of an object. This limit and the next two are those of Amazon S3.
+/// Maximum number of tags on an object. This limit and the next two match Amazon S3.
 const TAGS_MAX: usize = 10;
 const KEY_CHARACTERS_MAX: usize = 128;
 const VALUE_CHARACTERS_MAX: usize = 256;
@@ -21,21 +21,25 @@ impl Operations {
         &self,
         request: S3Request<dto::GetObjectTaggingInput>,
     ) -> S3Result<S3Response<dto::GetObjectTaggingOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
         let lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
-        let opened = OpenedVersion::open(&context, lookup).await?;
+        let version = OpenedVersion::open(&context, lookup).await?;
+
         let tag = |(key, value): (&str, &str)| dto::Tag { key: Some(key.to_owned()), value: Some(value.to_owned()) };
-        let tag_set = stored(&opened.object.extended).map(tag).collect();
-        Ok(S3Response::new(dto::GetObjectTaggingOutput { tag_set, version_id: opened.version_id() }))
+        let tag_set = stored(&version.object.extended).map(tag).collect();
+        Ok(S3Response::new(dto::GetObjectTaggingOutput { tag_set, version_id: version.version_id() }))
     }
 
     pub(super) async fn put_object_tagging(
         &self,
         request: S3Request<dto::PutObjectTaggingInput>,
     ) -> S3Result<S3Response<dto::PutObjectTaggingOutput>> {
-        let (context, input) = (Context::of(&request)?, request.input);
-        let stated = input.tagging.tag_set.into_iter();
-        let tags = check(stated.map(|tag| Ok((tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))))?;
+        let context = Context::of(&request)?;
+        let input = request.input;
+        let tag_set = input.tagging.tag_set.into_iter();
+        let tags = check(tag_set.map(|tag| Ok((tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))))?;
+
         let version_id = replace(&context, &input.bucket, &input.key, input.version_id.as_deref(), &tags).await?;
         Ok(S3Response::new(dto::PutObjectTaggingOutput { version_id }))
     }
@@ -44,7 +48,8 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteObjectTaggingInput>,
     ) -> S3Result<S3Response<dto::DeleteObjectTaggingOutput>> {
-        let (context, input) = (Context::of(&request)?, &request.input);
+        let context = Context::of(&request)?;
+        let input = &request.input;
         let version = input.version_id.as_deref();
         let version_id = replace(&context, &input.bucket, &input.key, version, &Tags::new()).await?;
         Ok(S3Response::new(dto::DeleteObjectTaggingOutput { version_id }))
@@ -64,32 +69,36 @@ async fn replace(
         let change = ChangeObject { key: key::parse(bucket, key)?, version, change: ObjectChange::Tags(tags.clone()) };
         context.client().objects().change(&change).await.map_err(error::of_client)
     };
+
     Ok(context.in_bucket(bucket, change).await?.map(|version| version.to_string()))
 }
 
-/// Returns the attributes for the tags in `x-amz-tagging`, which has the form of a query string.
+/// Converts the `x-amz-tagging` header, a query string, into extended attributes.
 pub(super) fn of_header(header: &str) -> S3Result<ExtendedAttributes> {
     let decode = |text: &str| {
-        let decoded = percent_decode_str(&text.replace('+', " ")).decode_utf8().map(String::from);
-        decoded.map_err(|_| s3_error!(InvalidTag, "a tag is not UTF-8"))
+        let result = percent_decode_str(&text.replace('+', " ")).decode_utf8().map(String::from);
+        result.map_err(|_| s3_error!(InvalidTag, "a tag is not UTF-8"))
     };
+
     let pairs = header.split('&').filter(|pair| !pair.is_empty());
     let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     let tags = check(pairs.map(|(key, value)| Ok((decode(key)?, decode(value)?))))?;
+
     let attributes = tags.into_iter().map(|(key, value)| (format!("{TAG_ATTRIBUTE}{key}"), value.into_bytes()));
     Ok(ExtendedAttributes(attributes.collect()))
 }
 
-/// Returns the tags of an object, without those that a mount has given bytes that XML cannot have.
+/// Returns an object's tags. Skips unprintable ones, which a mount can have written.
 pub(super) fn stored(extended: &ExtendedAttributes) -> impl Iterator<Item = (&str, &str)> {
-    let tags = property::below(extended, TAG_ATTRIBUTE);
+    let tags = property::with_prefix(extended, TAG_ATTRIBUTE);
     let tags = tags.filter_map(|(key, value)| Some((key, str::from_utf8(value).ok()?)));
     tags.filter(|(key, value)| !key.is_empty() && is_printable(key) && is_printable(value))
 }
 
-fn check(stated: impl Iterator<Item = S3Result<(String, String)>>) -> S3Result<Tags> {
+/// Collects key-value pairs into tags, and enforces the limits on object tags.
+fn check(pairs: impl Iterator<Item = S3Result<(String, String)>>) -> S3Result<Tags> {
     let mut tags = Tags::new();
-    for tag in stated {
+    for tag in pairs {
         let (key, value) = tag?;
         if !(1..=KEY_CHARACTERS_MAX).contains(&key.chars().count()) || !is_printable(&key) {
             return Err(s3_error!(InvalidTag, "the key of a tag has 1 to {KEY_CHARACTERS_MAX} printable characters"));
@@ -101,6 +110,7 @@ fn check(stated: impl Iterator<Item = S3Result<(String, String)>>) -> S3Result<T
             return Err(s3_error!(InvalidTag, "an object has up to {TAGS_MAX} tags, and their keys differ"));
         }
     }
+
     Ok(tags)
 }
 
@@ -118,6 +128,7 @@ mod tests {
         for (key, value) in [("binary", &b"\xff"[..]), ("bell", b"\x07"), ("\x01", b"x"), ("", b"x")] {
             extended.0.insert(format!("{TAG_ATTRIBUTE}{key}"), value.to_vec());
         }
+
         assert_eq!(stored(&extended).collect::<Vec<_>>(), [("a b", "c&d"), ("bare", "")]);
     }
 }

@@ -10,7 +10,7 @@ use s3s::dto::TimestampFormat;
 use s3s::header::{X_AMZ_DELETE_MARKER, X_AMZ_VERSION_ID};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
-/// Names a version, and says what the caller needs of it.
+/// Identifies a version to open, and the details to fetch with it.
 #[derive(Clone, Copy)]
 pub(super) struct Lookup<'a> {
     bucket: &'a str,
@@ -18,27 +18,29 @@ pub(super) struct Lookup<'a> {
     version: Option<&'a str>,
     /// The parts to describe.
     pub(super) parts: PartRange,
-    /// True if the bytes will be read.
+    /// True to also fetch the chunk locations, which are needed to read the bytes.
     pub(super) locates: bool,
 }
 
 impl<'a> Lookup<'a> {
-    /// Names a version without its parts and its locations. It is the latest one if `version` is absent.
+    /// Creates a lookup without parts or locations. `version` defaults to the latest.
     pub(super) fn new(bucket: &'a str, key: &'a str, version: Option<&'a str>) -> Lookup<'a> {
         Lookup { bucket, key, version, parts: PartRange::default(), locates: false }
     }
 }
 
-/// A version that is no delete marker.
+/// An opened version of an object. It is never a delete marker.
 pub(super) struct OpenedVersion {
     pub(super) object: OpenedObject,
     pub(super) digests: Digests,
 }
 
 impl OpenedVersion {
-    /// Opens a version with one request to the leader, if the directory of the bucket is remembered.
+    /// Opens a version. This takes one request to the leader if the bucket is cached.
     pub(super) async fn open(context: &Context, lookup: Lookup<'_>) -> S3Result<OpenedVersion> {
-        let (version, Lookup { parts, locates, .. }) = (key::parse_version(lookup.version)?, lookup);
+        let version = key::parse_version(lookup.version)?;
+        let Lookup { parts, locates, .. } = lookup;
+
         let open = |bucket| async move {
             let open = OpenObject { key: key::parse(bucket, lookup.key)?, version, parts, locates };
             context.client().objects().open(&open).await.map_err(error::of_client)
@@ -47,9 +49,11 @@ impl OpenedVersion {
             S3ErrorCode::NoSuchKey => with_headers(error, [(X_AMZ_DELETE_MARKER, "false".to_owned())]),
             _ => error,
         })?;
+
+        // Only delete markers have no digests.
         match object.summary.digests.clone() {
             Some(digests) => Ok(OpenedVersion { object, digests }),
-            None => Err(of_marker(&object, version.is_some())),
+            None => Err(delete_marker_error(&object, version.is_some())),
         }
     }
 
@@ -59,30 +63,37 @@ impl OpenedVersion {
     }
 }
 
-/// Returns the time of a version as an HTTP date.
+/// Returns a version's modification time as an HTTP date.
 pub(super) fn last_modified(object: &OpenedObject) -> String {
     let mut text = Vec::new();
-    let formatted = digest::timestamp(object.summary.modified).format(TimestampFormat::HttpDate, &mut text);
-    formatted.ok().and_then(|()| String::from_utf8(text).ok()).unwrap_or_default()
+    match digest::timestamp(object.summary.modified).format(TimestampFormat::HttpDate, &mut text) {
+        Ok(()) => String::from_utf8(text).unwrap_or_default(),
+        Err(_) => String::new(),
+    }
 }
 
-/// Gives headers to the response for an error.
+/// Attaches response headers to an error. Invalid values are skipped.
 pub(super) fn with_headers(mut error: S3Error, headers: impl IntoIterator<Item = (HeaderName, String)>) -> S3Error {
-    let valid = headers.into_iter().filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?)));
-    let mut headers: HeaderMap = valid.collect();
-    // These headers replace those that s3s sets. A cache would store the type in a 304 as that of the object.
+    let valid_headers =
+        headers.into_iter().filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?)));
+    let mut headers: HeaderMap = valid_headers.collect();
+
+    // Set the content type, because these headers replace the defaults of s3s. Omit it in a 304, where a cache would store it as the object's type.
     if *error.code() != S3ErrorCode::NotModified {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     }
+
     error.set_headers(headers);
     error
 }
 
-fn of_marker(marker: &OpenedObject, is_named: bool) -> S3Error {
+/// Returns the error for reading a delete marker: 405 if requested by id, and otherwise 404.
+fn delete_marker_error(marker: &OpenedObject, has_version_id: bool) -> S3Error {
     let headers = [(X_AMZ_DELETE_MARKER, "true".to_owned()), (X_AMZ_VERSION_ID, marker.summary.version.to_string())];
-    if is_named {
-        let further = [(LAST_MODIFIED, last_modified(marker)), (ALLOW, "DELETE".to_owned())];
-        return with_headers(error::of_bucket(BucketRefusal::IsMarker), headers.into_iter().chain(further));
+    if has_version_id {
+        let extra_headers = [(LAST_MODIFIED, last_modified(marker)), (ALLOW, "DELETE".to_owned())];
+        return with_headers(error::of_bucket(BucketRefusal::IsMarker), headers.into_iter().chain(extra_headers));
     }
+
     with_headers(error::of_refusal(Refusal::NotFound), headers)
 }

@@ -1,4 +1,4 @@
-//! One connection: its handshake, its requests, and its end.
+//! Serves one connection: the TLS handshake, the requests, and the shutdown.
 
 use super::socket::{self, WatchedSocket};
 use super::{Server, http};
@@ -20,26 +20,26 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-/// Whether a connection is in use.
+/// Tracks whether a connection is in use, to decide when it may be closed.
 #[derive(Debug)]
 pub(crate) struct Activity {
     peer: SocketAddr,
     socket: Weak<Mutex<TcpStream>>,
-    /// What the connection does, and since when.
+    /// The current phase, and when it began.
     phase: Mutex<(Phase, Instant)>,
-    /// True if the last request had a right signature.
+    /// True if the last request had a valid signature.
     is_signed: AtomicBool,
-    /// True while bytes of a response wait for the client.
+    /// True while a write is blocked because the client is not reading fast enough.
     pub(super) is_blocked: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// No request runs.
+    /// No request is running.
     Idle,
-    /// A request runs that counts against nobody's share yet.
+    /// A request is running, but does not count against a user's share yet.
     Arriving,
-    /// A request runs that counts against the share of its user.
+    /// A request is running, and counts against its user's share.
     Admitted,
 }
 
@@ -48,13 +48,15 @@ impl Activity {
         *self.phase.lock() = (phase, Instant::now());
     }
 
-    /// Notes that the running request has got its permit.
+    /// Records that the running request was admitted.
     pub(crate) fn admit(&self, is_signed: bool) {
         self.is_signed.store(is_signed, Ordering::Relaxed);
         self.enter(Phase::Admitted);
     }
 
-    /// Returns the phase once it has lasted for a moment. Until then, a request may be on its way.
+    /// Returns the phase if it has lasted for at least [`IDLE_WHEN_CROWDED`].
+    ///
+    /// The delay protects a connection whose next request is already on its way.
     fn lasting_phase(&self) -> Option<Phase> {
         let (phase, since) = *self.phase.lock();
         (since.elapsed() >= IDLE_WHEN_CROWDED).then_some(phase)
@@ -64,10 +66,13 @@ impl Activity {
         self.lasting_phase() == Some(Phase::Idle) && !self.is_blocked.load(Ordering::Relaxed)
     }
 
-    /// Returns true if the connection has to give its place to another one. Shares bound the admitted requests.
+    /// Returns true if the connection may be closed to free its slot for a new one.
+    ///
+    /// Admitted requests are never interrupted, because the users' shares already limit them.
     fn is_dispensable(&self) -> bool {
-        let is_delivering = self.is_blocked.load(Ordering::Relaxed) && self.is_signed.load(Ordering::Relaxed);
-        self.lasting_phase().is_some_and(|phase| phase != Phase::Admitted) && !is_delivering
+        let is_sending_signed_response =
+            self.is_blocked.load(Ordering::Relaxed) && self.is_signed.load(Ordering::Relaxed);
+        self.lasting_phase().is_some_and(|phase| phase != Phase::Admitted) && !is_sending_signed_response
     }
 }
 
@@ -104,7 +109,7 @@ impl Drop for RunningRequest {
     }
 }
 
-/// Serves a connection until it ends, its place is needed, or it is idle while the gateway stops.
+/// Serves a connection until it closes, its slot is needed, or it is idle during shutdown.
 pub(super) async fn serve(
     server: Arc<Server>,
     stream: TcpStream,
@@ -113,44 +118,50 @@ pub(super) async fn serve(
     stopping: watch::Receiver<bool>,
 ) {
     let phase = Mutex::new((Phase::Idle, Instant::now()));
-    // Without this option, responses are only slower.
+    // Ignore a failure: without `TCP_NODELAY`, responses are merely slower.
     let _ = stream.set_nodelay(true);
     let stream = Arc::new(Mutex::new(stream));
     let socket = Arc::downgrade(&stream);
     let activity = Arc::new(Activity { peer, socket, phase, is_signed: false.into(), is_blocked: false.into() });
     let socket = WatchedSocket::new(stream, Arc::clone(&activity));
+
     let serving = async {
         match tls {
             None => serve_requests(&server, socket, &activity, stopping.clone()).await,
             Some(tls) => {
-                if let Ok(Ok(secured)) = timeout(HANDSHAKE_TIME, Box::pin(tls.accept(socket))).await {
-                    Box::pin(serve_requests(&server, secured, &activity, stopping.clone())).await;
+                if let Ok(Ok(tls_stream)) = timeout(HANDSHAKE_TIME, Box::pin(tls.accept(socket))).await {
+                    Box::pin(serve_requests(&server, tls_stream, &activity, stopping.clone())).await;
                 }
             }
         }
     };
-    let unwanted = async {
+
+    // Completes when the gateway wants this connection closed.
+    let eviction = async {
         loop {
-            let is_unwanted = tokio::select! {
+            let should_close = tokio::select! {
                 () = server.gateway.crowded.notified() => activity.is_dispensable(),
                 () = stopped(stopping.clone()).then(|()| sleep(IDLE_WHEN_CROWDED / 10)) => activity.is_idle(),
             };
-            if is_unwanted {
+            if should_close {
                 return;
             }
         }
     };
+
     tokio::select! {
         biased;
         () = serving => {}
-        () = unwanted => {}
+        () = eviction => {}
     }
 }
 
+/// Waits until the gateway begins to stop.
 async fn stopped(mut stopping: watch::Receiver<bool>) {
     let _ = stopping.wait_for(|is_stopping| *is_stopping).await;
 }
 
+/// Serves the HTTP requests on a stream, and then closes it.
 async fn serve_requests(
     server: &Arc<Server>,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -161,26 +172,28 @@ async fn serve_requests(
         let response = exchange::serve(Arc::clone(server), request, RunningRequest::begin(activity));
         response.map(Ok::<_, Infallible>).boxed()
     });
-    let ended = {
+
+    let result = {
         let mut connection = pin!(http().serve_connection(TokioIo::new(&mut stream), service));
         tokio::select! {
             biased;
-            ended = &mut connection => ended,
+            result = &mut connection => result,
             () = stopped(stopping) => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
         }
     };
-    if let Err(error) = &ended {
+    if let Err(error) = &result {
         tracing::debug!(peer = %activity.peer, %error, "a connection has failed");
     }
-    // After other errors there is no response to protect, and a response that has failed must not end cleanly.
-    if ended.err().is_none_or(|error| error.is_parse()) {
-        let lingering = async {
+
+    // Discard remaining input before closing, so that a reset cannot destroy the last response. Skip this after errors other than parse errors: there is no response to protect, and a failed response must not appear to end cleanly.
+    if result.err().is_none_or(|error| error.is_parse()) {
+        let drain = async {
             let _ = stream.shutdown().await;
             tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
         };
-        let _ = timeout(LINGER, lingering).await;
+        let _ = timeout(LINGER, drain).await;
     }
 }

@@ -14,25 +14,27 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
-/// Returns true if the client has closed or reset the connection, even if bytes that it sent before are still unread.
+/// Returns true if the client closed or reset the connection, even if unread bytes remain.
 ///
-/// This asks the kernel. What the runtime knows is outdated after the process has stood still.
+/// This asks the kernel directly, because the runtime's view is stale after the process was paused.
 pub(super) fn is_closed_by_peer(stream: &TcpStream) -> bool {
-    let mut asked = [PollFd::new(stream.as_fd(), PollFlags::from_bits_retain(nix::libc::POLLRDHUP))];
+    let mut descriptors = [PollFd::new(stream.as_fd(), PollFlags::from_bits_retain(nix::libc::POLLRDHUP))];
     loop {
-        match poll(&mut asked, PollTimeout::ZERO) {
+        match poll(&mut descriptors, PollTimeout::ZERO) {
             Err(nix::Error::EINTR) => {}
-            ready => return ready != Ok(0),
+            result => return result != Ok(0),
         }
     }
 }
 
-/// A socket with a deadline for each write. Reads have theirs where it is known that bytes are due.
+/// A socket with a deadline for each write.
+///
+/// Read deadlines are set by the callers, which know when bytes are expected.
 pub(super) struct WatchedSocket {
-    /// The requests on the connection also look at it, to see whether their client is still there.
+    /// Shared with [`Activity`], through which requests check that the client is still connected.
     stream: Arc<Mutex<TcpStream>>,
     activity: Arc<Activity>,
-    /// Present while a write waits.
+    /// The deadline of the blocked write, if there is one.
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
@@ -42,12 +44,14 @@ impl WatchedSocket {
         WatchedSocket { stream, activity, deadline: None }
     }
 
-    fn watch(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        self.activity.is_blocked.store(written.is_pending(), Ordering::Relaxed);
-        if written.is_ready() {
+    /// Passes on the result of a write, but fails it once it was blocked for [`STALL`].
+    fn watch(&mut self, cx: &mut Context<'_>, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        self.activity.is_blocked.store(result.is_pending(), Ordering::Relaxed);
+        if result.is_ready() {
             self.deadline = None;
-            return written;
+            return result;
         }
+
         let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(STALL)));
         deadline.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
@@ -61,8 +65,8 @@ impl AsyncRead for WatchedSocket {
 
 impl AsyncWrite for WatchedSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut *self.stream.lock()).poll_write(cx, bytes);
-        self.watch(cx, written)
+        let result = Pin::new(&mut *self.stream.lock()).poll_write(cx, bytes);
+        self.watch(cx, result)
     }
 
     fn poll_write_vectored(
@@ -70,8 +74,8 @@ impl AsyncWrite for WatchedSocket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut *self.stream.lock()).poll_write_vectored(cx, slices);
-        self.watch(cx, written)
+        let result = Pin::new(&mut *self.stream.lock()).poll_write_vectored(cx, slices);
+        self.watch(cx, result)
     }
 
     fn is_write_vectored(&self) -> bool {

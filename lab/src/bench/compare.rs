@@ -1,6 +1,6 @@
 //! `bench --compare`: the ratios between the results of two or more benchmarks.
 
-use super::report::median_and_spread;
+use super::report::{median, median_and_spread};
 use crate::table::{LayOut, Table};
 use dfs_client::failure::{Failure, FailureKind};
 use schemars::JsonSchema;
@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 use std::path::Path;
 
-/// The fields of the results that are compared. Those with one value per role are summed.
+/// JSON pointers to the compared fields. A field with one value per role is summed.
 const MEASURES: [&str; 7] = [
     "/operations_per_second",
     "/latency_ms/p50",
@@ -23,14 +23,15 @@ const MEASURES: [&str; 7] = [
 pub struct Runs(Vec<Value>);
 
 impl Runs {
-    /// Reads a file with the output of `bench --json`. The output of several runs can follow each other.
+    /// Reads a file with the concatenated output of one or more runs of `bench --json`.
     pub fn read(path: &Path) -> Result<Runs, Failure> {
-        let wrong = |cause: &dyn std::fmt::Display| {
+        let usage_error = |cause: &dyn std::fmt::Display| {
             let failure = Failure::new(FailureKind::Usage, format_args!("{}: {cause}", path.display()));
             failure.hint("name two files that `dfs-cli bench --json` has written")
         };
-        let text = std::fs::read_to_string(path).map_err(|cause| wrong(&cause))?;
-        Runs::parse(&text).map_err(|cause| wrong(&cause))
+
+        let text = std::fs::read_to_string(path).map_err(|cause| usage_error(&cause))?;
+        Runs::parse(&text).map_err(|cause| usage_error(&cause))
     }
 
     /// Like [`Runs::read`], for the text of the file.
@@ -39,6 +40,7 @@ impl Runs {
             .into_iter()
             .collect::<Result<_, _>>()
             .map_err(|e| e.to_string())?;
+
         let is_result = |run: &Value| run.pointer("/work/0/operations_per_second").is_some_and(Value::is_number);
         if runs.is_empty() || !runs.iter().all(is_result) {
             return Err("no results of a benchmark".to_owned());
@@ -46,6 +48,7 @@ impl Runs {
         Ok(Runs(runs))
     }
 
+    /// Returns the per-operation results of all runs.
     fn works(&self) -> impl Iterator<Item = &Value> {
         self.0.iter().filter_map(|run| run["work"].as_array()).flatten()
     }
@@ -61,21 +64,36 @@ impl Runs {
         names
     }
 
-    /// Returns the median of one value of an operation over all runs. `None` if a run does not have it.
+    /// Returns the median over all runs of the field at `pointer`, for the operation `name`.
+    ///
+    /// Returns `None` if a run lacks the field.
     fn median(&self, name: &str, pointer: &str) -> Option<f64> {
         let values = self.works().filter(|work| work["work"] == name).map(|work| number(work.pointer(pointer)?));
         let values: Vec<f64> = values.collect::<Option<_>>()?;
-        (!values.is_empty()).then(|| median_and_spread(&values).0)
+        if values.is_empty() { None } else { Some(median(&values)) }
     }
 
-    /// Returns the median of the operations per second over all rounds of all runs, and how far the others are from it.
-    fn rate(&self, name: &str) -> (f64, f64) {
-        let rounds = |work: &Value| match work["rounds"].as_array() {
-            Some(rounds) => rounds.iter().filter_map(Value::as_f64).collect(),
-            None => Vec::from_iter(work["operations_per_second"].as_f64()),
-        };
-        median_and_spread(&self.works().filter(|work| work["work"] == name).flat_map(rounds).collect::<Vec<_>>())
+    /// Returns the rate of the operation `name` over all rounds of all runs.
+    fn rate(&self, name: &str) -> Rate {
+        let mut rates = Vec::new();
+        for work in self.works().filter(|work| work["work"] == name) {
+            match work["rounds"].as_array() {
+                Some(rounds) => rates.extend(rounds.iter().filter_map(Value::as_f64)),
+                None => rates.extend(work["operations_per_second"].as_f64()),
+            }
+        }
+
+        let (median, spread) = median_and_spread(&rates);
+        Rate { median, spread }
     }
+}
+
+/// Operations per second, summarised over several rounds.
+#[derive(Clone, Copy)]
+struct Rate {
+    median: f64,
+    /// The largest deviation of a round from the median, as a fraction of the median.
+    spread: f64,
 }
 
 /// Returns a number, or the sum of an object's numbers.
@@ -86,15 +104,16 @@ fn number(value: &Value) -> Option<f64> {
     }
 }
 
-/// The ratios of all operations that both sides have measured.
+/// The ratios between two benchmarks, for each operation that both measured.
 pub struct Comparison {
     rows: Vec<Row>,
 }
 
+/// The comparison of one kind of operation.
 struct Row {
     name: String,
-    /// Operations per second and their spread, before and after.
-    rates: [(f64, f64); 2],
+    first_rate: Rate,
+    second_rate: Rate,
     /// The second value divided by the first one, in the order of [`MEASURES`].
     ratios: [Option<f64>; MEASURES.len()],
 }
@@ -102,19 +121,21 @@ struct Row {
 impl Comparison {
     /// Compares the operations that both benchmarks have measured. Fails if there is none.
     pub fn new(first: &Runs, second: &Runs) -> Result<Comparison, Failure> {
-        let others = second.names();
+        let second_names = second.names();
         let row = |name: &str| Row {
             name: name.to_owned(),
-            rates: [first.rate(name), second.rate(name)],
+            first_rate: first.rate(name),
+            second_rate: second.rate(name),
             ratios: MEASURES.map(|pointer| {
                 let (before, after) = match pointer {
-                    "/operations_per_second" => (first.rate(name).0, second.rate(name).0),
+                    "/operations_per_second" => (first.rate(name).median, second.rate(name).median),
                     _ => (first.median(name, pointer)?, second.median(name, pointer)?),
                 };
-                (before > 0.0).then_some(after / before)
+                if before > 0.0 { Some(after / before) } else { None }
             }),
         };
-        let rows: Vec<Row> = first.names().into_iter().filter(|name| others.contains(name)).map(row).collect();
+
+        let rows: Vec<Row> = first.names().into_iter().filter(|name| second_names.contains(name)).map(row).collect();
         if rows.is_empty() {
             return Err(Failure::new(FailureKind::Usage, "the two results have no operation in common"));
         }
@@ -138,10 +159,13 @@ impl Comparison {
                 ">LOG ENTRIES",
             ],
         );
-        for Row { name, rates, ratios } in &self.rows {
-            let [first, second] = rates.map(|(rate, spread)| format!("{rate:.1} ±{:.0} %", spread * 100.0));
-            let ratio = |ratio: Option<f64>| ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
-            let [rate, p50, p99, cpu, sent, syncs, entries] = ratios.map(ratio);
+
+        let format_rate = |Rate { median, spread }| format!("{median:.1} ±{:.0} %", spread * 100.0);
+        let format_ratio = |ratio: Option<f64>| ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
+        for Row { name, first_rate, second_rate, ratios } in &self.rows {
+            let first = format_rate(*first_rate);
+            let second = format_rate(*second_rate);
+            let [rate, p50, p99, cpu, sent, syncs, entries] = ratios.map(format_ratio);
             table.row([name, &first, &second, &rate, &p50, &p99, &cpu, &sent, &syncs, &entries]);
         }
         table.to_string()
@@ -160,8 +184,10 @@ impl Comparison {
                 fsyncs_per_operation: syncs,
                 log_entries_per_operation: entries,
             };
-            ComparedWork { work: row.name.clone(), operations_per_second: row.rates.map(|(rate, _)| rate), ratios }
+            let operations_per_second = [row.first_rate.median, row.second_rate.median];
+            ComparedWork { work: row.name.clone(), operations_per_second, ratios }
         };
+
         ComparisonReport { work: self.rows.iter().map(row).collect() }
     }
 }

@@ -1,13 +1,10 @@
-//! `bench --floor`: what this machine can do with the parts of an operation alone, and what CPU time each operation
-//! needs at least.
+//! `bench --floor`: estimates the minimum CPU time of each operation on this machine.
 //!
-//! The floor of an operation is the work that cannot be avoided: every copy crosses the network once, is checked and is
-//! written, and the metadata leader gets one request. Log entries and fsyncs are left out, because any number of operations
-//! can share one.
+//! The floor of an operation is the cost of its unavoidable parts, each measured in isolation: every replica crosses the network once, is checksummed and is written, and the metadata leader gets one request. Log entries and fsyncs are left out, because any number of operations can share one.
 
 use super::json::{FloorReport, PartReport, WorkFloorReport};
-use super::report::{GIB, TaskResult, median_and_spread};
-use super::work::{Task, Took, repeat};
+use super::report::{GIB, TaskResult, median};
+use super::work::{Measurement, Task, repeat};
 use crate::table::{LayOut, Table};
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
@@ -37,19 +34,19 @@ use tokio::time::Instant;
 const DURATION_MAX: Duration = Duration::from_millis(500);
 /// Size of the data that each repetition processes.
 const PIECE_BYTES: usize = 4 << 20;
-/// Encryption works on one packet at a time.
+/// Size of the packets that the encryption benchmark seals one at a time.
 const PACKET_BYTES: usize = 6000;
 /// The test file is overwritten after this many pieces.
 const FILE_PIECES: u64 = 64;
-/// Number of requests at once, as for small files.
+/// Number of parallel requests; the same as in the benchmark of small files.
 const CALLS: u16 = 32;
 /// Validity of the certificates that are made for the measurement.
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
-/// A part of an operation that is measured alone.
+/// A part of an operation that is measured in isolation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// Send data to another endpoint over QUIC, with the settings of all nodes. Both endpoints are in this process.
+    /// Send data over QUIC between two endpoints in this process, with a node's settings.
     Hop,
     Sha256,
     /// Encrypt data, as a part of `Hop`.
@@ -84,12 +81,18 @@ impl Part {
     }
 }
 
-/// The parts of an operation, measured alone.
+/// The time that a part takes per GiB or per operation; see [`Part::is_data`].
+struct PartCost {
+    seconds: f64,
+    cpu_seconds: f64,
+}
+
+/// The measured costs of the parts of an operation.
 pub struct Parts {
-    /// Number of copies of each chunk.
+    /// Number of replicas of each chunk.
     replication: usize,
-    /// Seconds and CPU seconds per GiB or per operation, in each round.
-    costs: BTreeMap<Part, Vec<(f64, f64)>>,
+    /// The cost of each part in each round.
+    costs: BTreeMap<Part, Vec<PartCost>>,
 }
 
 impl Parts {
@@ -102,73 +105,88 @@ impl Parts {
         self.costs.clear();
     }
 
-    /// Returns the medians of the seconds and the CPU seconds per GiB or per operation.
-    fn cost(&self, part: Part) -> (f64, f64) {
+    /// Returns the median cost of a part over all rounds.
+    fn cost(&self, part: Part) -> PartCost {
         let costs = self.costs.get(&part).map(Vec::as_slice).unwrap_or_default();
-        let median = |of: fn(&(f64, f64)) -> f64| median_and_spread(&costs.iter().map(of).collect::<Vec<_>>()).0;
-        (median(|cost| cost.0), median(|cost| cost.1))
+        let seconds: Vec<f64> = costs.iter().map(|cost| cost.seconds).collect();
+        let cpu_seconds: Vec<f64> = costs.iter().map(|cost| cost.cpu_seconds).collect();
+        PartCost { seconds: median(&seconds), cpu_seconds: median(&cpu_seconds) }
     }
 
-    /// Returns the CPU seconds that a GiB or an operation needs at least.
+    /// Returns the minimum CPU seconds that `task` needs per GiB or per operation.
     fn floor(&self, task: Task) -> f64 {
-        let copies = self.replication as f64;
-        let needed: &[(Part, f64)] = match task {
+        let replicas = self.replication as f64;
+        let part_counts: &[(Part, f64)] = match task {
             // The client and the first storage node both compute the SHA-256.
-            Task::Upload => &[(Part::Hop, copies), (Part::Sha256, 2.0), (Part::Crc32c, copies), (Part::Write, copies)],
+            Task::Upload => {
+                &[(Part::Hop, replicas), (Part::Sha256, 2.0), (Part::Crc32c, replicas), (Part::Write, replicas)]
+            }
             Task::Download => &[(Part::Hop, 1.0), (Part::Sha256, 1.0), (Part::Crc32c, 1.0)],
-            Task::SmallWrite => &[(Part::Call, copies + 1.0)],
+            Task::SmallWrite => &[(Part::Call, replicas + 1.0)],
             Task::FirstByte | Task::SmallRead => &[(Part::Call, 2.0)],
             Task::Create | Task::Stat | Task::List | Task::Delete | Task::Snapshot(_) => &[(Part::Call, 1.0)],
         };
-        needed.iter().map(|(part, times)| self.cost(*part).1 * times).sum()
+
+        part_counts.iter().map(|(part, count)| self.cost(*part).cpu_seconds * count).sum()
     }
 
+    /// Formats two tables: the cost of each part, and each task's floor and measured cost.
     pub fn text(&self, lay_out: LayOut, results: &[TaskResult]) -> String {
         let mut parts = Table::new(lay_out, ["PART ALONE", ">SPEED", ">CPU"]);
         for part in Part::ALL {
-            let (seconds, cpu) = self.cost(part);
-            let (speed, cpu) = match part.is_data() {
-                true => (format!("{}/s", ByteCount((GIB / seconds.max(1e-9)) as u64)), format!("{cpu:.2} s/GiB")),
-                false => (format!("{:.3} ms", seconds * 1000.0), format!("{:.3} ms", cpu * 1000.0)),
+            let PartCost { seconds, cpu_seconds } = self.cost(part);
+            let (speed, cpu) = if part.is_data() {
+                (format!("{}/s", ByteCount((GIB / seconds.max(1e-9)) as u64)), format!("{cpu_seconds:.2} s/GiB"))
+            } else {
+                (format!("{:.3} ms", seconds * 1000.0), format!("{:.3} ms", cpu_seconds * 1000.0))
             };
             parts.row([&part.name(), &speed, &cpu]);
         }
+
         let mut floors = Table::new(lay_out, ["FLOOR", "PER", ">CPU AT LEAST", ">CPU MEASURED", ">RATIO"]);
         for result in results {
-            let (unit, floor) = (result.units().0, self.floor(result.task));
-            let shown = |cpu: f64| match unit {
+            let unit = result.unit();
+            let floor = self.floor(result.task);
+            let format_cpu = |cpu: f64| match unit {
                 "GiB" => format!("{cpu:.2} s"),
                 _ => format!("{:.3} ms", cpu * 1000.0),
             };
-            let measured = result.cpu_seconds();
-            let ratio = measured.map(|measured| format!("{:.1}", measured / floor.max(1e-12)));
+            let measured_cpu = result.cpu_seconds();
+            let ratio = measured_cpu.map(|measured_cpu| format!("{:.1}", measured_cpu / floor.max(1e-12)));
             let or_unknown = |value: Option<String>| value.unwrap_or_else(|| "?".to_owned());
+
             floors.row([
                 &result.task.name(),
                 &unit,
-                &shown(floor),
-                &or_unknown(measured.map(shown)),
+                &format_cpu(floor),
+                &or_unknown(measured_cpu.map(format_cpu)),
                 &or_unknown(ratio),
             ]);
         }
+
         format!("{parts}\n{floors}")
     }
 
+    /// Returns the costs and the floors for `--json`.
     pub fn json(&self, results: &[TaskResult]) -> FloorReport {
         let part = |part: Part| {
-            let ((seconds, cpu_seconds), unit) = (self.cost(part), if part.is_data() { "GiB" } else { "operation" });
+            let PartCost { seconds, cpu_seconds } = self.cost(part);
+            let unit = if part.is_data() { "GiB" } else { "operation" };
             PartReport { part: part.name(), per: unit, seconds, cpu_seconds }
         };
+
         let floor = |result: &TaskResult| {
-            let (floor, measured) = (self.floor(result.task), result.cpu_seconds());
+            let floor = self.floor(result.task);
+            let measured_cpu = result.cpu_seconds();
             WorkFloorReport {
                 work: result.task.name(),
-                per: result.units().0,
+                per: result.unit(),
                 cpu_seconds: floor,
-                measured_cpu_seconds: measured,
-                ratio: measured.map(|measured| measured / floor.max(1e-12)),
+                measured_cpu_seconds: measured_cpu,
+                ratio: measured_cpu.map(|measured_cpu| measured_cpu / floor.max(1e-12)),
             }
         };
+
         FloorReport { parts: Part::ALL.map(part).into(), work: results.iter().map(floor).collect() }
     }
 }
@@ -190,15 +208,18 @@ pub struct PartsBench {
     scope: Scope,
     client: Endpoint,
     server: Endpoint,
-    to: Destination,
+    /// The address of `server`.
+    destination: Destination,
+    /// The test file for disk writes.
     file: Arc<dyn DiskFile>,
     content: Bytes,
     duration: Duration,
 }
 
 impl PartsBench {
-    /// Prepares the measurement, which takes at most `duration` for each part. The test file is in `directory`. It has no
-    /// name, so it ends with this process.
+    /// Creates two QUIC endpoints, and a test file in `directory`.
+    ///
+    /// Each part will be measured for at most `duration`.
     pub fn new(world: &World, directory: &Path, duration: Duration) -> Result<PartsBench, Failure> {
         let authority = Authority::create(world).map_err(failed)?;
         let endpoint = |role, name| -> Result<Endpoint, Failure> {
@@ -208,10 +229,14 @@ impl PartsBench {
             let settings = EndpointSettings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..EndpointSettings::default() };
             Endpoint::bind(world, identity, settings).map_err(failed)
         };
-        let (client, server) = (endpoint(Role::Client, "bench")?, endpoint(Role::Storage, "1")?);
+
+        let client = endpoint(Role::Client, "bench")?;
+        let server = endpoint(Role::Storage, "1")?;
         world.scope.spawn_transient(TaskName::Listener, server.serve(Arc::new(Receiver(world.scope.clone()))));
         let address = server.local_address().map_err(failed)?;
-        let to = Destination { address, role: Role::Storage, node: Some(NodeId(1)) };
+        let destination = Destination { address, role: Role::Storage, node: Some(NodeId(1)) };
+
+        // Unlink the test file at once, so that it disappears when this process exits.
         let name = format!(".dfs-bench-{:016x}", world.entropy.number());
         let open = || {
             let disk = DirectoryDisk::open(directory)?;
@@ -220,17 +245,19 @@ impl PartsBench {
             Ok(file)
         };
         let file = open().map_err(|cause: std::io::Error| failed(format_args!("{}: {cause}", directory.display())))?;
+
         let content = Bytes::from(vec![0x5a; PIECE_BYTES]);
-        let (scope, duration) = (world.scope.clone(), duration.min(DURATION_MAX));
-        Ok(PartsBench { scope, client, server, to, file, content, duration })
+        let scope = world.scope.clone();
+        let duration = duration.min(DURATION_MAX);
+        Ok(PartsBench { scope, client, server, destination, file, content, duration })
     }
 
     /// Measures all parts once and adds the results to `parts`.
     pub async fn measure(&self, parts: &mut Parts) -> Result<(), Failure> {
         let sums = ChunkSums::of(&self.content);
         for part in Part::ALL {
-            let before = cpu_seconds();
-            let took = match part {
+            let cpu_before = cpu_seconds();
+            let measurement = match part {
                 Part::Hop => repeat(2, u64::MAX, self.duration, async |_| self.push(self.content.clone()).await).await,
                 Part::Call => repeat(CALLS, u64::MAX, self.duration, async |_| self.push(Bytes::new()).await).await,
                 Part::Sha256 => self.compute(|bytes| sums.are_blocks_at(0, bytes)).await,
@@ -241,9 +268,12 @@ impl PartsBench {
                 }
                 Part::Flush => repeat(1, u64::MAX, self.duration, async |number| self.write(number, 4096).await).await,
             }?;
-            let cpu = cpu_seconds() - before;
-            let units = if part.is_data() { took.bytes as f64 / GIB } else { took.latencies.len() as f64 };
-            parts.costs.entry(part).or_default().push((took.elapsed.as_secs_f64() / units, cpu / units));
+
+            let cpu = cpu_seconds() - cpu_before;
+            let units =
+                if part.is_data() { measurement.bytes as f64 / GIB } else { measurement.latencies.len() as f64 };
+            let cost = PartCost { seconds: measurement.elapsed.as_secs_f64() / units, cpu_seconds: cpu / units };
+            parts.costs.entry(part).or_default().push(cost);
         }
         Ok(())
     }
@@ -253,31 +283,35 @@ impl PartsBench {
         self.server.close().await;
     }
 
+    /// Sends `content` to the server endpoint and waits for the reply. Returns its size.
     async fn push(&self, content: Bytes) -> Result<u64, Failure> {
         let bytes = content.len() as u64;
         let deadline = Instant::now() + Duration::from_secs(30);
         let push = async {
             let class = if bytes > 0 { ConnectionClass::Bulk } else { ConnectionClass::Control };
-            let mut exchange = self.client.peers().open(&self.to, class, &Push { bytes }, deadline).await?;
+            let mut exchange = self.client.peers().open(&self.destination, class, &Push { bytes }, deadline).await?;
             exchange.send_payload(content).await?;
             exchange.finish().await?;
             exchange.receive_message::<()>().await
         };
+
         push.await.map_err(|error| failed(format_args!("the measurement of QUIC failed: {error}")))?;
         Ok(bytes)
     }
 
-    async fn compute<T>(&self, compute: impl Fn(&[u8]) -> T) -> Result<Took, Failure> {
-        let once = async |_| {
+    /// Measures how fast `compute` processes the test data.
+    async fn compute<T>(&self, compute: impl Fn(&[u8]) -> T) -> Result<Measurement, Failure> {
+        let operation = async |_| {
             std::hint::black_box(compute(&self.content));
             Ok(PIECE_BYTES as u64)
         };
-        repeat(1, u64::MAX, self.duration, once).await
+        repeat(1, u64::MAX, self.duration, operation).await
     }
 
-    async fn encrypt(&self) -> Result<Took, Failure> {
+    /// Measures how fast AES-128-GCM encrypts the test data.
+    async fn encrypt(&self) -> Result<Measurement, Failure> {
         let key = LessSafeKey::new(UnboundKey::new(&AES_128_GCM, &[7; 16]).map_err(failed)?);
-        let once = async |_| {
+        let operation = async |_| {
             let mut packets = self.content.to_vec();
             for packet in packets.chunks_mut(PACKET_BYTES) {
                 let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
@@ -286,11 +320,14 @@ impl PartsBench {
             }
             Ok(PIECE_BYTES as u64)
         };
-        repeat(1, u64::MAX, self.duration, once).await
+
+        repeat(1, u64::MAX, self.duration, operation).await
     }
 
+    /// Writes `length` bytes to slot `number` of the test file, and syncs the file.
     async fn write(&self, number: u64, length: usize) -> Result<u64, Failure> {
-        let (file, content) = (self.file.clone(), self.content.slice(..length));
+        let file = self.file.clone();
+        let content = self.content.slice(..length);
         let write = move || {
             let offsets = (number % FILE_PIECES * length as u64..).step_by(DISK_PIECE_BYTES);
             for (offset, piece) in offsets.zip(content.chunks(DISK_PIECE_BYTES)) {
@@ -300,6 +337,7 @@ impl PartsBench {
             }
             file.sync_data()
         };
+
         self.scope.blocking(write).await.map_err(failed)?.map_err(failed)?;
         Ok(length as u64)
     }
@@ -312,6 +350,7 @@ impl Dispatch for Receiver {
     fn dispatch(&self, inbound: InboundRequest) {
         let Ok(Push { bytes }) = inbound.decode() else { return };
         let mut exchange = inbound.into_exchange();
+
         drop(self.0.spawn_request(async move {
             exchange.expect_payload(bytes);
             while exchange.receive_payload(PIECE_BYTES).await?.is_some() {}

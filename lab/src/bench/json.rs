@@ -67,8 +67,14 @@ pub struct LatencyReport {
 impl LatencyReport {
     /// Summarises durations in microseconds.
     pub fn of(latencies: &Histogram<u64>) -> LatencyReport {
-        let [p50, p90, p99, p999] = [0.5, 0.9, 0.99, 0.999].map(|it| latencies.value_at_quantile(it) as f64 / 1000.0);
-        LatencyReport { p50, p90, p99, p999, max: latencies.max() as f64 / 1000.0 }
+        let quantile_ms = |quantile| latencies.value_at_quantile(quantile) as f64 / 1000.0;
+        LatencyReport {
+            p50: quantile_ms(0.5),
+            p90: quantile_ms(0.9),
+            p99: quantile_ms(0.99),
+            p999: quantile_ms(0.999),
+            max: latencies.max() as f64 / 1000.0,
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Measures the gateway of a local cluster.
 //!
-//! All objects are in a new bucket of the user `dev`. It is deleted at the end, also after an interruption.
+//! All objects go into a new bucket of the user `dev`. The bucket is deleted at the end, even after an interruption.
 
 pub mod report;
 mod work;
@@ -24,11 +24,11 @@ pub struct S3Benchmark {
     pub duration: Duration,
     /// Number of small requests in parallel.
     pub parallel: u16,
-    /// Number of keys from which pages are listed. Creating them takes minutes per million.
+    /// Number of keys for the listing benchmark. Creating a million takes minutes.
     pub keys: u64,
     /// Number of parts of the multipart upload.
     pub parts: u16,
-    /// Number of transfers at once, of 5 MiB each; every second one is a PUT.
+    /// Number of concurrent transfers of 5 MiB each, half PUTs and half GETs.
     pub transfers: u16,
 }
 
@@ -42,36 +42,42 @@ impl S3Benchmark {
         Ok(())
     }
 
-    /// Measures the first gateway that runs, and deletes the objects.
+    /// Measures the first running gateway, and deletes the test objects.
     pub async fn run(&self, world: &World, launcher: &Launcher) -> Result<report::S3BenchReport, Failure> {
         let mut interrupt = Interrupt::listen()?;
-        let (s3, client) = (launcher.s3()?, launcher.client(ClientSettings::default())?);
+        let s3 = launcher.s3()?;
+        let client = launcher.client(ClientSettings::default())?;
         let name: BucketName = format!("bench-{:016x}", world.entropy.number()).parse().expect("a valid name");
         let bench = S3Bench::new(world, &client, s3, &name, self, launcher.program.notes)?;
+
         let owner = Some(DEV_USER.to_owned());
         let request =
             CreateBucket { name: name.clone(), owner, adopts: false, has_locking: false, acl: BucketAcl::new() };
         let bucket = client.buckets().create(&request).await?;
-        let measured = tokio::select! {
-            measured = bench.run() => measured,
+
+        let outcome = tokio::select! {
+            outcome = bench.run() => outcome,
             () = interrupt.received() => Err(Failure::interrupted()),
         };
+
+        // Clean up even after an interruption. A second interruption abandons the cleanup.
         let clean_up = async {
             client.buckets().remove(bucket.directory, true).await?;
             delete_all(&client, format!("{name}/")).await
         };
-        let cleaned = tokio::select! {
-            cleaned = clean_up => cleaned,
+        let cleanup_outcome = tokio::select! {
+            cleanup_outcome = clean_up => cleanup_outcome,
             () = interrupt.received() => Err(Failure::interrupted()),
         };
-        if cleaned.is_err() {
+        if cleanup_outcome.is_err() {
             launcher.program.notes.tell(format_args!(
                 "files below {name}/ are left: see `dfs-cli s3 bucket remove` and `dfs-cli delete -r`"
             ));
         }
         client.close().await;
-        let report = measured?;
-        cleaned?;
+
+        let report = outcome?;
+        cleanup_outcome?;
         Ok(report)
     }
 }

@@ -1,4 +1,4 @@
-//! What operations cost the client and the nodes of a cluster: CPU time, sent bytes, fsyncs, Raft log entries.
+//! The resources that the client and the nodes use: CPU time, sent bytes, fsyncs and Raft log entries.
 
 use dfs_client::{Client, ClusterNodes, NodeReport};
 use dfs_core::id::{NodeId, NodeName, Role};
@@ -7,8 +7,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The counters of all processes at one time. `None` for those that did not respond.
+/// A sample of the resource counters of all processes.
 pub struct Usage {
+    /// The counters of each process, or `None` if it did not respond.
     processes: BTreeMap<NodeName, Option<Counters>>,
     /// Context switches on this machine since it started.
     context_switches: Option<u64>,
@@ -47,7 +48,6 @@ impl ByRole<u64> {
     }
 
     fn plus(self, other: ByRole<u64>) -> ByRole<u64> {
-        let sum = |one: Option<u64>, other: Option<u64>| Some(one? + other?);
         ByRole {
             client: sum(self.client, other.client),
             metadata: sum(self.metadata, other.metadata),
@@ -56,7 +56,7 @@ impl ByRole<u64> {
     }
 }
 
-/// What some operations have cost.
+/// The resources that were used between two samples of [`Usage`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Costs {
     /// CPU time in milliseconds.
@@ -77,19 +77,20 @@ impl Costs {
             cpu_ms: self.cpu_ms.plus(other.cpu_ms),
             sent_bytes: self.sent_bytes.plus(other.sent_bytes),
             syncs: self.syncs.plus(other.syncs),
-            context_switches: self.context_switches.zip(other.context_switches).map(|(one, other)| one + other),
-            log_entries: self.log_entries.zip(other.log_entries).map(|(one, other)| one + other),
+            context_switches: sum(self.context_switches, other.context_switches),
+            log_entries: sum(self.log_entries, other.log_entries),
         }
     }
 }
 
 impl Usage {
-    /// Requests the counters of all nodes, and adds those of this client process.
+    /// Samples the counters of all nodes and of this client process.
     pub async fn now(client: &Client, nodes: &ClusterNodes) -> Usage {
         let work = NodeWork { sent_bytes: client.sent_bytes(), ..NodeWork::default() };
         Usage::of(&client.admin().node_reports(nodes).await, dfs_nodes::process_usage(), work)
     }
 
+    /// Combines the nodes' reports with this process's counters, `own` and `own_work`.
     pub fn of(reports: &[NodeReport], own: Option<ProcessUsage>, own_work: NodeWork) -> Usage {
         let node = |report: &NodeReport| {
             let node = report.description.as_ref().ok();
@@ -97,6 +98,7 @@ impl Usage {
                 node.map(|node| Counters { uptime_ms: node.uptime_ms, process: node.process, work: node.work });
             (report.name, counters)
         };
+
         let client = NodeName { role: Role::Client, id: NodeId(0) };
         let own = Counters { uptime_ms: 0, process: own, work: own_work };
         Usage {
@@ -107,24 +109,22 @@ impl Usage {
 
     /// Returns what all processes have used since `before`.
     pub fn since(&self, before: &Usage) -> Costs {
-        let spent = |value: fn(&Counters) -> Option<u64>| {
-            let since = |name: &NodeName, now: &Counters| {
-                let earlier =
-                    before.processes.get(name)?.as_ref().filter(|earlier| earlier.uptime_ms <= now.uptime_ms)?;
-                value(now)?.checked_sub(value(earlier)?)
+        let increase_by_role = |counter: fn(&Counters) -> Option<u64>| {
+            let process_increase = |name: &NodeName, now: &Counters| {
+                let earlier = before.processes.get(name)?.as_ref()?;
+                let has_restarted = now.uptime_ms < earlier.uptime_ms;
+                if has_restarted { None } else { increase(counter(earlier), counter(now)) }
             };
-            self.by_role(since, |sum, next| sum + next)
+            self.by_role(process_increase, |total, next| total + next)
         };
         let log_index = |usage: &Usage| usage.processes.values().flatten().filter_map(|node| node.work.log_index).max();
+
         Costs {
-            cpu_ms: spent(|counters| Some(counters.process?.cpu_ms)),
-            sent_bytes: spent(|counters| Some(counters.work.sent_bytes)),
-            syncs: spent(|counters| Some(counters.work.syncs)),
-            context_switches: self
-                .context_switches
-                .zip(before.context_switches)
-                .and_then(|(now, before)| now.checked_sub(before)),
-            log_entries: log_index(self).zip(log_index(before)).and_then(|(now, before)| now.checked_sub(before)),
+            cpu_ms: increase_by_role(|counters| Some(counters.process?.cpu_ms)),
+            sent_bytes: increase_by_role(|counters| Some(counters.work.sent_bytes)),
+            syncs: increase_by_role(|counters| Some(counters.work.syncs)),
+            context_switches: increase(before.context_switches, self.context_switches),
+            log_entries: increase(log_index(before), log_index(self)),
         }
     }
 
@@ -133,19 +133,33 @@ impl Usage {
         self.by_role(|_, now| Some(now.process?.resident_peak_bytes), u64::max)
     }
 
+    /// Computes `value` for each process, and combines the values of each role with `join`.
+    ///
+    /// A role has no result if one of its processes has no value.
     fn by_role(
         &self,
         value: impl Fn(&NodeName, &Counters) -> Option<u64>,
         join: impl Fn(u64, u64) -> u64,
     ) -> ByRole<u64> {
-        let of = |role| {
+        let for_role = |role| {
             let mut processes = self.processes.iter().filter(|(name, _)| name.role == role);
-            processes.try_fold(0, |joined, (name, now)| Some(join(joined, value(name, now.as_ref()?)?)))
+            processes.try_fold(0, |total, (name, counters)| Some(join(total, value(name, counters.as_ref()?)?)))
         };
-        ByRole { client: of(Role::Client), metadata: of(Role::Metadata), storage: of(Role::Storage) }
+        ByRole { client: for_role(Role::Client), metadata: for_role(Role::Metadata), storage: for_role(Role::Storage) }
     }
 }
 
+/// Adds two values, if both are known.
+pub fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    Some(one? + other?)
+}
+
+/// Returns how much a counter grew. Returns `None` if it shrank or a sample is missing.
+pub fn increase(before: Option<u64>, after: Option<u64>) -> Option<u64> {
+    after?.checked_sub(before?)
+}
+
+/// Returns the number of context switches on this machine since it booted.
 fn context_switches() -> Option<u64> {
     std::fs::read_to_string("/proc/stat").ok()?.lines().find_map(|line| line.strip_prefix("ctxt "))?.parse().ok()
 }

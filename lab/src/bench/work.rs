@@ -29,8 +29,9 @@ const SMALL_PARALLEL: u16 = 32;
 const FILL_PARALLEL: u16 = 128;
 /// Number of files in each directory that [`Bench::fill`] creates.
 const FILLED_PER_DIRECTORY: u64 = 1000;
-/// Number of significant decimal digits of recorded latencies. The longest latency that is recorded is an hour.
+/// Number of significant decimal digits of recorded latencies.
 const DIGITS: u8 = 3;
+/// Longer latencies are recorded as this value, which is one hour.
 const LATENCY_US_MAX: u64 = 3600 * 1_000_000;
 
 /// One measured kind of operation: a row in the table of results.
@@ -57,7 +58,9 @@ pub enum Task {
     Snapshot(SnapshotTask),
 }
 
-/// Returns the operations to measure for a kind of work, in order. Later operations use the files of earlier ones.
+/// Returns the operations to measure for a kind of work.
+///
+/// The order matters: later operations use the files of earlier ones.
 pub fn tasks(kind: Kind) -> &'static [Task] {
     match kind {
         Kind::Upload => &[Task::Upload],
@@ -93,6 +96,7 @@ impl Task {
 /// The parameters of a benchmark: file size, number of files, duration and parallel operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
+    /// Size of a large file in bytes.
     size: usize,
     /// Maximum number of large files to upload in each round.
     files_max: u64,
@@ -101,7 +105,9 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Checks the options of the benchmark. `size` is that of one large file, `total` that of all in `rounds` rounds.
+    /// Validates the options of the benchmark.
+    ///
+    /// `size` is the size of one large file. `total` limits the size of all large files over all `rounds`.
     pub fn new(
         size: ByteCount,
         total: ByteCount,
@@ -109,13 +115,17 @@ impl Plan {
         duration: Duration,
         parallel: Option<u16>,
     ) -> Result<Plan, Failure> {
-        let wrong = |message: String, hint: &str| Err(Failure::new(FailureKind::Usage, message).hint(hint));
+        let usage_error = |message: String, hint: &str| Err(Failure::new(FailureKind::Usage, message).hint(hint));
         if !(1..=SIZE_MAX).contains(&size.0) {
-            return wrong(format!("--size {size} is not valid"), "choose a size from 1B to 1GiB");
+            return usage_error(format!("--size {size} is not valid"), "choose a size from 1B to 1GiB");
         }
         if total < size {
-            return wrong(format!("--total {total} is less than one file of {size}"), "raise --total or lower --size");
+            return usage_error(
+                format!("--total {total} is less than one file of {size}"),
+                "raise --total or lower --size",
+            );
         }
+
         let files_max = (total.0 / size.0 / u64::from(rounds)).max(1);
         Ok(Plan { size: usize::try_from(size.0).unwrap_or(usize::MAX), files_max, duration, parallel })
     }
@@ -123,7 +133,7 @@ impl Plan {
 
 /// The measurements of one kind of operation.
 #[derive(Clone, Debug)]
-pub struct Took {
+pub struct Measurement {
     /// Number of transferred bytes, not counting replicas.
     pub bytes: u64,
     /// Time from the start of the first operation to the end of the last one.
@@ -137,13 +147,16 @@ pub struct Bench {
     client: Client,
     plan: Plan,
     prefix: String,
+    /// The content of each large file.
     large: Bytes,
+    /// The content of each small file.
     small: Bytes,
     /// The memory limit that all downloads share.
     memory: TransferMemory,
     round: Cell<u16>,
     /// Number of small files created in this round.
     small_files: Cell<u64>,
+    /// Number of empty files created in this round.
     empty_files: Cell<u64>,
     snapshots: snapshots::Progress,
 }
@@ -169,17 +182,18 @@ impl Bench {
         &self.client
     }
 
-    /// Returns the prefix that the names of all files of this benchmark have. It ends with a slash.
+    /// Returns the directory of all test files, with a trailing slash.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
+    /// Returns the name of a test file of the current round.
     fn name(&self, kind: &str, number: u64) -> Result<FileName, Failure> {
         file_name(format!("{}{}/{kind}-{number}", self.prefix, self.round.get()))
     }
 
     /// Returns the name of the file that all rounds download.
-    fn downloaded(&self) -> Result<FileName, Failure> {
+    fn download_name(&self) -> Result<FileName, Failure> {
         file_name(format!("{}read", self.prefix))
     }
 
@@ -190,12 +204,14 @@ impl Bench {
         self.empty_files.set(0);
     }
 
+    /// Uploads a file, and returns its size.
     async fn put(&self, name: FileName, content: Bytes) -> Result<u64, ClientError> {
         let bytes = content.len() as u64;
         self.client.upload(content, UploadRequest::new(name, WallTime(0))).await?;
         Ok(bytes)
     }
 
+    /// Downloads and discards a file, and returns its size.
     async fn get(&self, name: FileName) -> Result<u64, ClientError> {
         let request = DownloadRequest { memory: Some(self.memory.clone()), ..DownloadRequest::default() };
         let mut reader = self.client.open(name, &request).await?;
@@ -215,59 +231,58 @@ impl Bench {
     /// Creates the files that an operation needs. This time is not measured.
     pub async fn prepare(&self, task: Task) -> Result<(), Failure> {
         if task == Task::Download && self.round.get() == 0 {
-            self.put(self.downloaded()?, self.large.clone()).await?;
+            self.put(self.download_name()?, self.large.clone()).await?;
         } else if let Task::Snapshot(task) = task {
             self.prepare_snapshots(task).await?;
         }
         Ok(())
     }
 
-    pub async fn measure(&self, task: Task) -> Result<Took, Failure> {
-        let (small, empty) = (self.small_files.get().max(1), self.empty_files.get().max(1));
-        let large = self.plan.parallel.unwrap_or(LARGE_PARALLEL);
-        let many = self.plan.parallel.unwrap_or(SMALL_PARALLEL);
+    /// Repeats one kind of operation for the planned duration.
+    pub async fn measure(&self, task: Task) -> Result<Measurement, Failure> {
+        let small_files = self.small_files.get().max(1);
+        let empty_files = self.empty_files.get().max(1);
+        let large_parallel = self.plan.parallel.unwrap_or(LARGE_PARALLEL);
+        let small_parallel = self.plan.parallel.unwrap_or(SMALL_PARALLEL);
+
         match task {
             Task::Upload => {
                 let put = async |number| Ok(self.put(self.name("large", number)?, self.large.clone()).await?);
-                self.repeat(large, self.plan.files_max, put).await
+                self.repeat(large_parallel, self.plan.files_max, put).await
             }
-            Task::Download => self.repeat(large, u64::MAX, async |_| Ok(self.get(self.downloaded()?).await?)).await,
+            Task::Download => {
+                self.repeat(large_parallel, u64::MAX, async |_| Ok(self.get(self.download_name()?).await?)).await
+            }
             Task::FirstByte => {
                 let request = DownloadRequest { starts_early: true, ..DownloadRequest::default() };
-                let begin = async |_| {
-                    self.client.open(self.downloaded()?, &request).await?.next().await?;
+                let read_first_bytes = async |_| {
+                    self.client.open(self.download_name()?, &request).await?.next().await?;
                     Ok(0)
                 };
-                self.repeat(1, u64::MAX, begin).await
+                self.repeat(1, u64::MAX, read_first_bytes).await
             }
             Task::SmallWrite => {
-                let took = self
-                    .repeat(many, u64::MAX, async |number| {
-                        Ok(self.put(self.name("small", number)?, self.small.clone()).await?)
-                    })
-                    .await?;
-                self.small_files.set(took.latencies.len());
-                Ok(took)
+                let put = async |number| Ok(self.put(self.name("small", number)?, self.small.clone()).await?);
+                let measurement = self.repeat(small_parallel, u64::MAX, put).await?;
+                self.small_files.set(measurement.latencies.len());
+                Ok(measurement)
             }
             Task::SmallRead => {
-                self.repeat(many, u64::MAX, async |number| Ok(self.get(self.name("small", number % small)?).await?))
-                    .await
+                let get = async |number: u64| Ok(self.get(self.name("small", number % small_files)?).await?);
+                self.repeat(small_parallel, u64::MAX, get).await
             }
             Task::Create => {
-                let took = self
-                    .repeat(many, u64::MAX, async |number| {
-                        Ok(self.put(self.name("empty", number)?, Bytes::new()).await?)
-                    })
-                    .await?;
-                self.empty_files.set(took.latencies.len());
-                Ok(took)
+                let create = async |number| Ok(self.put(self.name("empty", number)?, Bytes::new()).await?);
+                let measurement = self.repeat(small_parallel, u64::MAX, create).await?;
+                self.empty_files.set(measurement.latencies.len());
+                Ok(measurement)
             }
             Task::Stat => {
                 let stat = async |number: u64| {
-                    self.client.tree().stat(self.name("empty", number % empty)?).await?;
+                    self.client.tree().stat(self.name("empty", number % empty_files)?).await?;
                     Ok(0)
                 };
-                self.repeat(many, u64::MAX, stat).await
+                self.repeat(small_parallel, u64::MAX, stat).await
             }
             Task::List => {
                 // Only the first page of names is requested.
@@ -275,26 +290,26 @@ impl Bench {
                     self.client.tree().list(format!("{}{}/", self.prefix, self.round.get())).next().await?;
                     Ok(0)
                 };
-                self.repeat(many, u64::MAX, list).await
+                self.repeat(small_parallel, u64::MAX, list).await
             }
             Task::Delete => {
                 let delete = async |number| {
                     self.client.tree().delete(self.name("empty", number)?, None).await?;
                     Ok(0)
                 };
-                self.repeat(many, self.empty_files.get(), delete).await
+                self.repeat(small_parallel, self.empty_files.get(), delete).await
             }
-            Task::Snapshot(task) => self.measure_snapshots(task, many).await,
+            Task::Snapshot(task) => self.measure_snapshots(task, small_parallel).await,
         }
     }
 
-    /// Repeats an operation for the planned duration, at most `times` times. `parallel` operations run at once.
+    /// Calls [`repeat`] with the planned duration.
     async fn repeat(
         &self,
         parallel: u16,
         times: u64,
         operation: impl AsyncFn(u64) -> Result<u64, Failure>,
-    ) -> Result<Took, Failure> {
+    ) -> Result<Measurement, Failure> {
         repeat(parallel, times, self.plan.duration, operation).await
     }
 
@@ -334,34 +349,41 @@ fn file_name(name: String) -> Result<FileName, Failure> {
     FileName::new(name).map_err(|error| Failure::new(FailureKind::Other, error))
 }
 
-/// Repeats an operation until `duration` is over or it ran `times` times. `parallel` operations run at once. Stops at
-/// the first failure.
+/// Repeats an operation until `duration` has passed or it has run `times` times.
+///
+/// Up to `parallel` operations run at once. Each gets its sequence number, and returns the number of bytes that it transferred. The first failure ends the measurement.
 pub(super) async fn repeat(
     parallel: u16,
     times: u64,
     duration: Duration,
     operation: impl AsyncFn(u64) -> Result<u64, Failure>,
-) -> Result<Took, Failure> {
-    let empty = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS)
+) -> Result<Measurement, Failure> {
+    let latencies = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS)
         .map_err(|error| Failure::new(FailureKind::Other, error))?;
-    let mut took = Took { bytes: 0, elapsed: Duration::ZERO, latencies: empty };
-    let begun = Instant::now();
+    let mut measurement = Measurement { bytes: 0, elapsed: Duration::ZERO, latencies };
+
+    let start = Instant::now();
     let mut next = 0;
-    let mut running = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
+
     loop {
-        while running.len() < usize::from(parallel) && next < times && (begun.elapsed() < duration || next == 0) {
-            let (operation, number) = (&operation, next);
-            running.push(async move {
-                let began = Instant::now();
-                operation(number).await.map(|bytes| (bytes, began.elapsed()))
+        // The first operation starts even if the time is already over.
+        while in_flight.len() < usize::from(parallel) && next < times && (start.elapsed() < duration || next == 0) {
+            let operation = &operation;
+            let number = next;
+            in_flight.push(async move {
+                let operation_start = Instant::now();
+                operation(number).await.map(|bytes| (bytes, operation_start.elapsed()))
             });
             next += 1;
         }
-        let Some(done) = running.next().await else { break };
-        let (bytes, latency) = done?;
-        took.bytes += bytes;
-        took.latencies.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
+
+        let Some(result) = in_flight.next().await else { break };
+        let (bytes, latency) = result?;
+        measurement.bytes += bytes;
+        measurement.latencies.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
     }
-    took.elapsed = begun.elapsed();
-    Ok(took)
+
+    measurement.elapsed = start.elapsed();
+    Ok(measurement)
 }

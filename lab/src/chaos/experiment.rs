@@ -21,31 +21,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// Interval between requests for the cluster's status.
 const POLL: Duration = Duration::from_millis(200);
-/// How long a fault lasts that causes no repair.
+/// Default duration of a fault that triggers no repair.
 const HOLD: Duration = Duration::from_secs(15);
-/// How long a gateway is away.
+/// Default time for which a gateway stays offline.
 const GATEWAY_HOLD: Duration = Duration::from_secs(2);
 /// How long the cluster may go without progress before it counts as not recovering.
 const RECOVERY: Duration = Duration::from_secs(300);
-/// Number of uploads of which one should get a copy on a certain node.
+/// Maximum number of uploads in an attempt to place a replica on a chosen node.
 const UPLOADS_MAX: usize = 200;
 
-/// The faults of one command.
+/// Runs the faults of one `chaos` command, and collects their results.
 pub struct Experiments<'a> {
     launcher: &'a Launcher,
     workload: &'a Workload,
     client: Client,
     nodes: BTreeSet<NodeName>,
+    /// The faults that are injected and not yet undone.
     active: RefCell<BTreeMap<NodeName, Fault>>,
     results: RefCell<Vec<FaultResult>>,
 }
 
-/// What was seen since a fault began.
-struct Watch {
+/// Tracks the cluster's reaction to one fault.
+struct FaultWatch {
     began: Instant,
-    /// When repair last made a copy, or the fault began or ended.
+    /// When repair last made a replica, or when the fault began or ended.
     progress: Instant,
+    /// The cluster's status at the last poll.
     status: ClusterSummary,
     result: FaultResult,
 }
@@ -69,24 +72,32 @@ impl<'a> Experiments<'a> {
         Ok(NodeName::metadata(self.client.admin().status().await?.leader.node))
     }
 
-    /// Refuses a fault of `node` unless the cluster can do without it. With `None`, checks what all storage nodes need.
-    pub async fn check_budget(&self, node: Option<NodeName>) -> Result<(), Failure> {
-        if let Some(node) = node.filter(|node| !self.nodes.contains(node)) {
+    /// Fails unless the cluster can tolerate a fault of `node`.
+    ///
+    /// With `None`, runs only the checks that apply to every storage node.
+    pub async fn check_fault_tolerance(&self, node: Option<NodeName>) -> Result<(), Failure> {
+        if let Some(node) = node
+            && !self.nodes.contains(&node)
+        {
             return Err(no_such_node(node));
         }
         self.check_running()?;
-        // A gateway keeps no state.
+
+        // The cluster tolerates any fault of a gateway, because a gateway keeps no state.
         if node.is_some_and(|node| node.role == Role::Gateway) {
             return Ok(());
         }
+
         let status = self.client.admin().status().await?;
-        if !is_whole(&status) {
+        if !all_in_service(&status) {
             return refuse("a node is not alive or not in service".to_owned(), "see `dfs-cli status`");
         }
+
         let is_metadata = node.is_some_and(|node| node.role == Role::Metadata);
-        let has_spare = match is_metadata {
-            true => status.metadata_nodes >= 3,
-            false => status.replication > 1 && status.storage_nodes > write_quorum(status.replication).into(),
+        let has_spare = if is_metadata {
+            status.metadata_nodes >= 3
+        } else {
+            status.replication > 1 && status.storage_nodes > write_quorum(status.replication).into()
         };
         if !has_spare {
             return refuse(
@@ -94,20 +105,21 @@ impl<'a> Experiments<'a> {
                 "use three nodes of each role, and several copies",
             );
         }
+
         if self.client.admin().count_copies(None, drop).await?.unavailable > 0 {
             return refuse("some files are unavailable already".to_owned(), "see `dfs-cli fsck`");
         }
         match node {
-            Some(node) => self.check_last_copies(node).await,
+            Some(node) => self.check_last_replicas(node).await,
             None => Ok(()),
         }
     }
 
-    /// Like [`Experiments::check_budget`], but gives the effects of an earlier fault some time to pass.
-    pub async fn wait_for_budget(&self, node: NodeName) -> Result<(), Failure> {
-        let began = Instant::now();
-        while let Err(failure) = self.check_budget(Some(node)).await {
-            if began.elapsed() > HOLD {
+    /// Retries [`Experiments::check_fault_tolerance`] for a while, so that an earlier fault can heal.
+    pub async fn wait_for_fault_tolerance(&self, node: NodeName) -> Result<(), Failure> {
+        let start = Instant::now();
+        while let Err(failure) = self.check_fault_tolerance(Some(node)).await {
+            if start.elapsed() > HOLD {
                 return Err(failure);
             }
             sleep(POLL).await;
@@ -115,14 +127,16 @@ impl<'a> Experiments<'a> {
         Ok(())
     }
 
-    async fn check_last_copies(&self, node: NodeName) -> Result<(), Failure> {
+    /// Fails if `node` stores the only replica of a chunk.
+    async fn check_last_replicas(&self, node: NodeName) -> Result<(), Failure> {
         if node.role == Role::Metadata {
             return Ok(());
         }
+
         match self.client.admin().count_copies(Some(node.id), drop).await?.unavailable {
             0 => Ok(()),
-            only => refuse(
-                format!("{node} has the only copy of {}", count(only, "chunk", "chunks")),
+            chunks => refuse(
+                format!("{node} has the only copy of {}", count(chunks, "chunk", "chunks")),
                 "give all files more copies with `dfs-cli replication`",
             ),
         }
@@ -140,18 +154,15 @@ impl<'a> Experiments<'a> {
 
     /// Injects these faults at the same time, and returns when the cluster has recovered.
     pub async fn run(&self, faults: &[(Fault, NodeName)], time: Option<Duration>) -> Result<(), Failure> {
-        self.workload.started().await;
+        self.workload.warmed_up().await;
         let step = self.results.borrow().last().map_or(1, |last| last.step + 1);
-        try_join_all(faults.iter().map(|fault| self.run_one(step, *fault, time))).await.map(drop)
+        try_join_all(faults.iter().map(|&(fault, node)| self.run_one(step, fault, node, time))).await.map(drop)
     }
 
-    async fn run_one(
-        &self,
-        step: u32,
-        (fault, node): (Fault, NodeName),
-        time: Option<Duration>,
-    ) -> Result<(), Failure> {
-        let (status, failed) = (self.client.admin().status().await?, self.workload.failed());
+    /// Runs one fault, and records its result even if the cluster does not recover.
+    async fn run_one(&self, step: u32, fault: Fault, node: NodeName, time: Option<Duration>) -> Result<(), Failure> {
+        let status = self.client.admin().status().await?;
+        let failures_before = self.workload.failed();
         let was_leader = node == NodeName::metadata(status.leader.node);
         let result = FaultResult {
             step,
@@ -163,96 +174,120 @@ impl<'a> Experiments<'a> {
             replicated: None,
             failed: 0,
         };
-        let mut watch = Watch { began: Instant::now(), progress: Instant::now(), status, result };
+        let mut watch = FaultWatch { began: Instant::now(), progress: Instant::now(), status, result };
+
         self.launcher.program.notes.tell(format_args!("{fault} {node}"));
-        let outcome = self.follow(&mut watch, time).await;
-        self.results.borrow_mut().push(FaultResult { failed: self.workload.failed() - failed, ..watch.result });
+        let outcome = self.inject_and_watch(&mut watch, time).await;
+        self.results
+            .borrow_mut()
+            .push(FaultResult { failed: self.workload.failed() - failures_before, ..watch.result });
         outcome
     }
 
-    async fn follow(&self, watch: &mut Watch, time: Option<Duration>) -> Result<(), Failure> {
+    /// Injects a fault, holds it, undoes it, and waits for the cluster to recover.
+    async fn inject_and_watch(&self, watch: &mut FaultWatch, time: Option<Duration>) -> Result<(), Failure> {
         let FaultResult { fault, node, .. } = watch.result;
         if node.role == Role::Gateway {
-            // The cluster does not notice it, and has nothing to repair.
+            // A gateway's fault needs no detection or repair, so there is nothing to watch.
             self.inject(watch).await?;
-            sleep(time.unwrap_or(if fault == Fault::Restart { Duration::ZERO } else { GATEWAY_HOLD })).await;
+            let default_hold = if fault == Fault::Restart { Duration::ZERO } else { GATEWAY_HOLD };
+            sleep(time.unwrap_or(default_hold)).await;
             return self.undo(node, fault).await;
         }
+
         let has_spare = node.role == Role::Storage && watch.status.storage_nodes > watch.status.replication.into();
         let dead_after = self.client.admin().settings().await?.dead_after();
+
         watch.began = Instant::now();
         self.inject(watch).await?;
+
+        // `None` holds the fault until the cluster has replaced the node's replicas.
         let hold = time.or(match fault {
             Fault::Kill | Fault::Pause | Fault::Partition if has_spare => None,
             Fault::Restart | Fault::Wipe | Fault::Corrupt => Some(Duration::ZERO),
             _ => Some(HOLD),
         });
+
         loop {
-            self.look(watch).await?;
+            self.poll_status(watch).await?;
             if watch.status.storage_dead > 0 && has_spare {
-                self.look_for_copies(watch).await;
+                self.poll_replication(watch).await;
             }
+
             if hold.is_none() && watch.progress.elapsed() > RECOVERY + dead_after {
                 return Err(Failure::new(
                     FailureKind::Unavailable,
                     format_args!("the copies of {node} were not replaced"),
                 ));
             }
-            // Files with as many copies as nodes cannot be repaired.
-            let needs_node = watch.status.repair.held_back.keys().eq([&WaitReason::NoTarget]);
-            let has_reacted = watch.result.replicated.is_some() || needs_node && watch.status.storage_dead > 0;
+
+            // Do not wait for repairs that lack a target node, as for a file with a replica on every node.
+            let lacks_target = watch.status.repair.held_back.keys().eq([&WaitReason::NoTarget]);
+            let has_reacted = watch.result.replicated.is_some() || (lacks_target && watch.status.storage_dead > 0);
             if hold.map_or(has_reacted, |hold| watch.began.elapsed() >= hold) {
                 break;
             }
         }
+
         self.undo(node, fault).await?;
         if fault == Fault::Wipe {
-            // The node is ready only when the leader knows of its new disk.
+            // The wipe is detected by now: the restart waited until the leader knew the new disk.
             watch.result.detected.get_or_insert(watch.began.elapsed());
         }
         self.recover(watch).await
     }
 
-    async fn recover(&self, watch: &mut Watch) -> Result<(), Failure> {
+    /// Waits until all nodes are in service and redundancy is restored.
+    async fn recover(&self, watch: &mut FaultWatch) -> Result<(), Failure> {
         watch.progress = Instant::now();
         let FaultResult { fault, node, .. } = watch.result;
+
         while watch.progress.elapsed() < RECOVERY {
-            self.look(watch).await?;
+            self.poll_status(watch).await?;
             if node.role == Role::Storage {
-                self.look_for_copies(watch).await;
+                self.poll_replication(watch).await;
             } else if watch.status.metadata_troubled.is_empty() {
                 watch.result.replicated.get_or_insert(watch.began.elapsed());
             }
-            if watch.result.replicated.is_some() && is_whole(&watch.status) {
+
+            if watch.result.replicated.is_some() && all_in_service(&watch.status) {
                 return Ok(());
             }
-            // The other fault of this step has its own limit.
+
+            // Do not time out while another fault of this step is active. It has its own timeout.
             if !self.active.borrow().is_empty() {
                 watch.progress = Instant::now();
             }
         }
+
         let message = format!("after {fault} {node}, the cluster has not recovered for {}", span(RECOVERY));
         Err(Failure::new(FailureKind::Unavailable, message).hint("see `dfs-cli status`"))
     }
 
-    async fn look(&self, watch: &mut Watch) -> Result<(), Failure> {
+    /// Polls the cluster's status, and records when the fault is detected and repair begins.
+    async fn poll_status(&self, watch: &mut FaultWatch) -> Result<(), Failure> {
         sleep(POLL).await;
         self.check_running()?;
-        let (status, node) = (self.client.admin().status().await?, watch.result.node);
-        if trouble(&status, node) > trouble(&watch.status, node)
-            || watch.result.was_leader && status.leader.node != node.id
-        {
+        let status = self.client.admin().status().await?;
+
+        let node = watch.result.node;
+        let has_worsened = trouble(&status, node) > trouble(&watch.status, node);
+        let has_lost_leadership = watch.result.was_leader && status.leader.node != node.id;
+        if has_worsened || has_lost_leadership {
             watch.result.detected.get_or_insert(watch.began.elapsed());
         }
+
         if node.role == Role::Storage && status.repair.copies_made > watch.status.repair.copies_made {
             watch.result.first_repair.get_or_insert(watch.began.elapsed());
             watch.progress = Instant::now();
         }
+
         watch.status = status;
         Ok(())
     }
 
-    async fn look_for_copies(&self, watch: &mut Watch) {
+    /// Records the first time at which no chunk is under-replicated.
+    async fn poll_replication(&self, watch: &mut FaultWatch) {
         if watch.result.replicated.is_none()
             && self.client.admin().count_copies(None, drop).await.is_ok_and(|totals| totals.under_replicated == 0)
         {
@@ -260,16 +295,17 @@ impl<'a> Experiments<'a> {
         }
     }
 
-    async fn inject(&self, watch: &mut Watch) -> Result<(), Failure> {
+    async fn inject(&self, watch: &mut FaultWatch) -> Result<(), Failure> {
         let FaultResult { fault, node, .. } = watch.result;
         self.active.borrow_mut().insert(node, fault);
+
         match fault {
             Fault::Kill => self.launcher.kill(node).await,
             Fault::Restart => self.launcher.stop(node).await,
             Fault::Wipe => {
                 self.launcher.kill(node).await?;
-                // The node may have got a last copy since the budget was checked.
-                self.check_last_copies(node).await?;
+                // Check again: the node may have received a chunk's only replica since the first check.
+                self.check_last_replicas(node).await?;
                 self.launcher.wipe(node)
             }
             Fault::Pause => self.launcher.send(node, Signal::STOP),
@@ -281,9 +317,10 @@ impl<'a> Experiments<'a> {
         }
     }
 
-    /// Damages a copy of a new file and reads it. Returns when the metadata has recorded the damage.
-    async fn corrupt(&self, watch: &mut Watch) -> Result<(), Failure> {
+    /// Damages a replica of a new file, and reads it until the leader records the damage.
+    async fn corrupt(&self, watch: &mut FaultWatch) -> Result<(), Failure> {
         let node = watch.result.node;
+        // Upload files until one of them has a replica on the node.
         for _ in 0..UPLOADS_MAX {
             let (file, content) = self.workload.upload_unique().await?;
             let Some(blob) = file.blob else { continue };
@@ -291,6 +328,7 @@ impl<'a> Experiments<'a> {
             if page.groups.iter().flat_map(|group| &group.holders).all(|holder| holder.node != node.id) {
                 continue;
             }
+
             self.launcher.flip_bit(node, content).await?;
             watch.began = Instant::now();
             while watch.began.elapsed() < RECOVERY {
@@ -303,11 +341,13 @@ impl<'a> Experiments<'a> {
                     return Ok(());
                 }
             }
+
             return Err(Failure::new(
                 FailureKind::Integrity,
                 format_args!("the damage to {} on {node} was not detected", file.name),
             ));
         }
+
         Err(Failure::new(FailureKind::Refused, format_args!("{node} gets no new chunks"))
             .hint(format_args!("see `dfs-cli why {node}`")))
     }
@@ -323,7 +363,7 @@ impl<'a> Experiments<'a> {
         Ok(())
     }
 
-    /// Undoes the faults that an error or an interruption has left.
+    /// Undoes the faults that are still active after an error or an interruption.
     pub async fn undo_all(&self) -> Result<(), Failure> {
         let mut outcome = Ok(());
         for (node, fault) in self.active.take() {
@@ -333,29 +373,33 @@ impl<'a> Experiments<'a> {
     }
 }
 
-fn refuse(why: String, hint: &str) -> Result<(), Failure> {
-    Err(Failure::new(FailureKind::Refused, why).hint(hint))
+fn refuse(message: String, hint: &str) -> Result<(), Failure> {
+    Err(Failure::new(FailureKind::Refused, message).hint(hint))
 }
 
-/// Returns 0 if the leader knows of no trouble with a node, 1 if the node is only slow, and otherwise 2.
-fn trouble(status: &ClusterSummary, name: NodeName) -> u8 {
-    match status.storage_troubled.iter().find(|node| NodeName::storage(node.address.node) == name) {
-        Some(node) => {
-            if is_in_service(node) {
-                1
-            } else {
-                2
-            }
-        }
-        None => 2 * u8::from(status.metadata_troubled.iter().any(|node| NodeName::metadata(node.address.node) == name)),
+/// How unhealthy a node is, from best to worst.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Trouble {
+    Healthy,
+    Slow,
+    OutOfService,
+}
+
+/// Returns how unhealthy the leader considers a node.
+fn trouble(status: &ClusterSummary, name: NodeName) -> Trouble {
+    if let Some(node) = status.storage_troubled.iter().find(|node| NodeName::storage(node.address.node) == name) {
+        return if is_in_service(node) { Trouble::Slow } else { Trouble::OutOfService };
     }
+
+    let is_troubled = status.metadata_troubled.iter().any(|node| NodeName::metadata(node.address.node) == name);
+    if is_troubled { Trouble::OutOfService } else { Trouble::Healthy }
 }
 
 /// Returns true if all nodes are in service. They may be slow.
-fn is_whole(status: &ClusterSummary) -> bool {
+fn all_in_service(status: &ClusterSummary) -> bool {
     status.metadata_troubled.is_empty() && status.storage_troubled.iter().all(is_in_service)
 }
 
 fn is_in_service(node: &UnhealthyNode) -> bool {
-    (node.health, node.mode) == (Health::Alive, NodeMode::Active) && !node.refuses_chunks && node.unreachable.is_none()
+    node.health == Health::Alive && node.mode == NodeMode::Active && !node.refuses_chunks && node.unreachable.is_none()
 }

@@ -11,22 +11,22 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;
 
-/// How the cluster has handled a fault. All times are from its begin.
+/// How the cluster handled a fault. All times count from the start of the fault.
 #[derive(Clone, Copy, Debug)]
 pub struct FaultResult {
     /// Faults with the same step began together.
     pub step: u32,
-    /// What was done.
+    /// The injected fault.
     pub fault: Fault,
-    /// To which node.
+    /// The node that had the fault.
     pub node: NodeName,
-    /// True if that was the metadata leader.
+    /// True if the node was the metadata leader.
     pub was_leader: bool,
     /// When the leader detected the fault.
     pub detected: Option<Duration>,
     /// When repair or rebalancing made the next replica.
     pub first_repair: Option<Duration>,
-    /// When all chunks had all their copies again, or all metadata nodes their vote.
+    /// When all chunks were fully replicated again, or all metadata nodes could vote again.
     pub replicated: Option<Duration>,
     /// Number of failed operations of the workload.
     pub failed: u64,
@@ -36,22 +36,21 @@ pub struct FaultResult {
 pub struct Verdict {
     /// The seed of the random choices.
     pub seed: u64,
-    /// How the cluster has handled each fault.
+    /// How the cluster handled each fault.
     pub faults: Vec<FaultResult>,
-    /// What the workload has done and found.
+    /// The workload's statistics, and the files that it found lost.
     pub totals: Totals,
 }
 
 impl Verdict {
     /// Fails if acknowledged data was lost.
     pub fn check(&self) -> Result<(), Failure> {
-        self.totals.lost.first().map_or(Ok(()), |name| {
-            Err(Failure::new(
-                FailureKind::Integrity,
-                format_args!("acknowledged data is lost or unreadable, such as {name}"),
-            )
-            .hint("the files are kept; see `dfs-cli why` and `dfs-cli events`"))
-        })
+        let Some(name) = self.totals.lost.first() else { return Ok(()) };
+        Err(Failure::new(
+            FailureKind::Integrity,
+            format_args!("acknowledged data is lost or unreadable, such as {name}"),
+        )
+        .hint("the files are kept; see `dfs-cli why` and `dfs-cli events`"))
     }
 
     /// Formats the verdict as text.
@@ -59,18 +58,19 @@ impl Verdict {
         let mut table =
             Table::new(lay_out, [">STEP", "FAULT", "NODE", ">DETECTED", ">FIRST REPAIR", ">REPLICATED", ">FAILED"]);
         let time = |time: Option<Duration>| time.map_or("-".to_owned(), |time| format!("{:.1} s", time.as_secs_f64()));
-        for it in &self.faults {
-            let node = format!("{}{}", it.node, if it.was_leader { " (leader)" } else { "" });
+        for result in &self.faults {
+            let node = format!("{}{}", result.node, if result.was_leader { " (leader)" } else { "" });
             table.row([
-                &it.step,
-                &it.fault,
+                &result.step,
+                &result.fault,
                 &node,
-                &time(it.detected),
-                &time(it.first_repair),
-                &time(it.replicated),
-                &it.failed,
+                &time(result.detected),
+                &time(result.first_repair),
+                &time(result.replicated),
+                &result.failed,
             ]);
         }
+
         let Totals { operations, failed, slowest, checked, lost, .. } = &self.totals;
         let work = format!(
             "seed {}: {operations} operations, {failed} failed, the slowest took {}",
@@ -82,16 +82,17 @@ impl Verdict {
 
     /// Returns the verdict for `--json`.
     pub fn json(&self) -> ChaosReport {
-        let fault = |it: &FaultResult| FaultReport {
-            step: it.step,
-            fault: it.fault.to_string(),
-            node: it.node.to_string(),
-            leader: it.was_leader,
-            detected_ms: it.detected.map(whole_milliseconds),
-            first_repair_ms: it.first_repair.map(whole_milliseconds),
-            replicated_ms: it.replicated.map(whole_milliseconds),
-            failed_operations: it.failed,
+        let fault = |result: &FaultResult| FaultReport {
+            step: result.step,
+            fault: result.fault.to_string(),
+            node: result.node.to_string(),
+            leader: result.was_leader,
+            detected_ms: result.detected.map(whole_milliseconds),
+            first_repair_ms: result.first_repair.map(whole_milliseconds),
+            replicated_ms: result.replicated.map(whole_milliseconds),
+            failed_operations: result.failed,
         };
+
         ChaosReport {
             seed: self.seed,
             faults: self.faults.iter().map(fault).collect(),

@@ -1,6 +1,6 @@
-//! Users who write, read and delete files during faults, and remember what was acknowledged.
+//! Simulated users who write, read and delete files during faults, and check that no acknowledged change is lost.
 
-use super::below;
+use super::random_below;
 use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, ReaderSource, Replace, UploadRequest, World};
 use dfs_machine::Notes;
@@ -18,8 +18,12 @@ const NAMES_PER_USER: usize = 200;
 const PAUSE: Duration = Duration::from_millis(200);
 /// Number of operations before the first fault, so that it has files to affect.
 const WARM_UP: u64 = 20;
+/// Most files are smaller than this.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+/// The size limit of the occasional large file.
+const LARGE_BYTES_MAX: usize = 9 << 20;
 
-/// The bytes of a file.
+/// The seed and the size from which a file's bytes are generated.
 #[derive(Clone, Copy, Debug)]
 struct Content {
     seed: u64,
@@ -34,7 +38,7 @@ impl Content {
     }
 }
 
-/// What the users have seen.
+/// The statistics and findings of the workload.
 #[derive(Debug, Default)]
 pub struct Totals {
     pub operations: u64,
@@ -42,34 +46,38 @@ pub struct Totals {
     pub slowest: Duration,
     /// Number of names that were checked at the end.
     pub checked: u64,
-    /// The names that did not have what was acknowledged.
+    /// The files whose acknowledged state was lost or unreadable.
     pub lost: BTreeSet<String>,
-    /// Why not all names could be checked.
+    /// The error that ended the final check early, if any.
     pub unchecked: Option<Failure>,
 }
 
+/// Runs the users, and tracks which contents each of their files may have.
 pub struct Workload {
     notes: Notes,
     world: World,
     client: Client,
     prefix: String,
-    /// What each name may have: the result of the last acknowledged change, or of a failed one.
-    possible: RefCell<BTreeMap<String, Possible>>,
+    /// The contents that a read of each file name may return.
+    possible: RefCell<BTreeMap<String, PossibleContents>>,
     totals: RefCell<Totals>,
     is_over: Cell<bool>,
 }
 
-/// `None` stands for no file.
+/// The contents that one file may have. `None` means that the file does not exist.
 #[derive(Default)]
-struct Possible {
+struct PossibleContents {
+    /// The result of the last acknowledged change.
     acknowledged: Option<Content>,
-    /// A change that has failed can still take effect later.
+    /// The results of failed changes, any of which can still take effect.
     unknown: Vec<Option<Content>>,
 }
 
-impl Possible {
-    fn allows(&self, found: Option<&[u8]>) -> bool {
-        [self.acknowledged].iter().chain(&self.unknown).any(|content| content.map(Content::bytes).as_deref() == found)
+impl PossibleContents {
+    /// Returns true if a read may return `bytes`.
+    fn allows(&self, bytes: Option<&[u8]>) -> bool {
+        let mut candidates = std::iter::once(&self.acknowledged).chain(&self.unknown);
+        candidates.any(|content| content.map(Content::bytes).as_deref() == bytes)
     }
 }
 
@@ -87,12 +95,13 @@ impl Workload {
         }
     }
 
-    /// Works until [`Workload::stop`].
+    /// Runs all users until [`Workload::stop`] is called.
     pub async fn run(&self, seed: u64) {
         join_all((1..=USERS).map(|user| self.work(user, seed))).await;
     }
 
-    pub async fn started(&self) {
+    /// Waits until the users have finished the warm-up operations.
+    pub async fn warmed_up(&self) {
         while self.totals.borrow().operations < WARM_UP {
             sleep(PAUSE).await;
         }
@@ -102,45 +111,56 @@ impl Workload {
         self.is_over.set(true);
     }
 
+    /// Returns the number of failed operations so far.
     pub fn failed(&self) -> u64 {
         self.totals.borrow().failed
     }
 
+    /// Runs one user's random operations until the workload stops.
     async fn work(&self, user: u64, seed: u64) {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         random.set_stream(user);
-        let mut names = 0;
+        let mut name_count = 0;
+
         while !self.is_over.get() {
-            let is_new = names == 0 || names < NAMES_PER_USER && below(&mut random, 4) == 0;
-            names += usize::from(is_new);
-            let name = format!("{}{user}/{}", self.prefix, if is_new { names - 1 } else { below(&mut random, names) });
-            let size_max = if below(&mut random, 25) == 0 { 9 << 20 } else { 64 << 10 };
-            let content = Content { seed: random.next_u64(), size: below(&mut random, size_max) };
-            let began = Instant::now();
-            let outcome = match if is_new { 0 } else { below(&mut random, 10) } {
+            let is_new = name_count == 0 || name_count < NAMES_PER_USER && random_below(&mut random, 4) == 0;
+            name_count += usize::from(is_new);
+            let index = if is_new { name_count - 1 } else { random_below(&mut random, name_count) };
+            let name = format!("{}{user}/{}", self.prefix, index);
+
+            let size_max = if random_below(&mut random, 25) == 0 { LARGE_BYTES_MAX } else { SMALL_BYTES_MAX };
+            let content = Content { seed: random.next_u64(), size: random_below(&mut random, size_max) };
+
+            // Always write a new name. Old names get 20% writes, 10% deletions and 70% reads.
+            let start = Instant::now();
+            let choice = if is_new { 0 } else { random_below(&mut random, 10) };
+            let outcome = match choice {
                 0..=1 => self.write(&name, content).await.map(drop),
                 2 => self.delete(&name).await,
                 _ => self.check(&name).await,
             };
-            self.count(
-                outcome.inspect_err(|error| self.notes.tell(format_args!("{name}: {error}"))).is_ok(),
-                began.elapsed(),
-            );
+
+            if let Err(error) = &outcome {
+                self.notes.tell(format_args!("{name}: {error}"));
+            }
+            self.count(outcome.is_ok(), start.elapsed());
             sleep(PAUSE).await;
         }
     }
 
-    fn count(&self, succeeded: bool, took: Duration) {
+    /// Adds a finished operation to the totals.
+    fn count(&self, succeeded: bool, duration: Duration) {
         let mut totals = self.totals.borrow_mut();
         totals.operations += 1;
         totals.failed += u64::from(!succeeded);
-        totals.slowest = totals.slowest.max(took);
+        totals.slowest = totals.slowest.max(duration);
     }
 
-    /// Uploads a small file whose bytes no other file has, and returns them.
+    /// Uploads a small file with unique bytes. Returns the file and its bytes.
     pub async fn upload_unique(&self) -> Result<(FileInfo, Vec<u8>), ClientError> {
         let content = Content { seed: self.world.entropy.number(), size: 64 };
-        Ok((self.write(&format!("{}{:016x}", self.prefix, content.seed), content).await?, content.bytes()))
+        let file = self.write(&format!("{}{:016x}", self.prefix, content.seed), content).await?;
+        Ok((file, content.bytes()))
     }
 
     async fn write(&self, name: &str, content: Content) -> Result<FileInfo, ClientError> {
@@ -148,45 +168,54 @@ impl Workload {
             replace: Replace::Any,
             ..UploadRequest::new(FileName::new(name)?, self.world.wall_clock.now())
         };
-        self.changed(name, Some(content), self.client.upload(ReaderSource(&content.bytes()[..]), request).await)
+        let outcome = self.client.upload(ReaderSource(&content.bytes()[..]), request).await;
+        self.record_change(name, Some(content), outcome)
     }
 
     async fn delete(&self, name: &str) -> Result<(), ClientError> {
         match self.client.tree().delete(FileName::new(name)?, None).await {
             Err(ClientError::NotFound { .. }) => self.check(name).await,
-            outcome => self.changed(name, None, outcome).map(drop),
+            outcome => self.record_change(name, None, outcome).map(drop),
         }
     }
 
-    fn changed<T>(&self, name: &str, to: Option<Content>, outcome: Result<T, ClientError>) -> Result<T, ClientError> {
-        let mut all = self.possible.borrow_mut();
-        let possible = all.entry(name.to_owned()).or_default();
+    /// Records an attempt to give a file `content`, and passes its `outcome` through.
+    fn record_change<T>(
+        &self,
+        name: &str,
+        content: Option<Content>,
+        outcome: Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let mut files = self.possible.borrow_mut();
+        let possible = files.entry(name.to_owned()).or_default();
         if outcome.is_ok() {
-            possible.acknowledged = to
+            possible.acknowledged = content
         } else {
-            possible.unknown.push(to)
+            possible.unknown.push(content)
         }
         outcome
     }
 
+    /// Reads a file, and records it as lost if no change explains its content.
     async fn check(&self, name: &str) -> Result<(), ClientError> {
-        let found = match self.client.get(name).await {
+        let bytes = match self.client.get(name).await {
             Err(ClientError::NotFound { .. }) => None,
-            found => Some(found?),
+            result => Some(result?),
         };
-        if self.possible.borrow().get(name).is_some_and(|possible| !possible.allows(found.as_deref())) {
+
+        if self.possible.borrow().get(name).is_some_and(|possible| !possible.allows(bytes.as_deref())) {
             self.totals.borrow_mut().lost.insert(name.to_owned());
         }
         Ok(())
     }
 
-    /// Reads all files. Deletes them if nothing was lost.
+    /// Checks all files and returns the totals. Deletes the files if all of them are intact.
     pub async fn conclude(&self) -> Totals {
         let names: Vec<String> = self.possible.borrow().keys().cloned().collect();
         for name in names {
-            let checked = self.check(&name).await;
+            let result = self.check(&name).await;
             let mut totals = self.totals.borrow_mut();
-            match checked {
+            match result {
                 Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::Storage => drop(totals.lost.insert(name)),
                 Err(error) => {
@@ -196,6 +225,7 @@ impl Workload {
             }
             totals.checked += 1;
         }
+
         let totals = self.totals.take();
         if totals.lost.is_empty() && totals.unchecked.is_none() {
             self.client

@@ -7,7 +7,7 @@ use dfs_machine::Notes;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The steps so far, and where the demo reports while it runs.
+/// Records the steps of the demo, and reports each one as it finishes.
 #[derive(Debug)]
 pub struct Journal {
     pub(super) notes: Notes,
@@ -18,6 +18,7 @@ pub struct Journal {
 
 #[derive(Debug)]
 struct JournalStep {
+    /// When the step began, counted from the start of the demo.
     at: Duration,
     name: &'static str,
     text: String,
@@ -25,7 +26,7 @@ struct JournalStep {
 }
 
 impl Journal {
-    /// Begins to measure the time.
+    /// Creates an empty journal whose clock starts now.
     pub fn start(notes: Notes, new_progress: NewProgress) -> Journal {
         Journal { notes, new_progress, started: Instant::now(), steps: Vec::new() }
     }
@@ -58,6 +59,7 @@ mod tests {
         tokio::time::advance(Duration::from_millis(1500)).await;
         journal.add("start", "3 + 3", started);
         journal.add("list", "a file", Instant::now());
+
         assert_eq!(
             journal.table(crate::table::plain),
             "AT  STEP  TOOK  RESULT\n0.0 s  start  1.5 s  3 + 3\n1.5 s  list  0 ms  a file\n"

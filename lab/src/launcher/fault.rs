@@ -18,20 +18,31 @@ impl Launcher {
         self.record()?;
         let path = self.layout.root().join("nodes/chaos.lock");
         let file = File::create(&path).map_err(|cause| Failure::local_file("lock", &path, &cause))?;
-        let busy = || Failure::new(FailureKind::Refused, "another `dfs-cli chaos` is running on this cluster");
-        local_file::try_lock(&file, &path).then_some(file).ok_or_else(busy)
+
+        if !local_file::try_lock(&file, &path) {
+            return Err(Failure::new(FailureKind::Refused, "another `dfs-cli chaos` is running on this cluster"));
+        }
+        Ok(file)
     }
 
     /// Sends a signal to a node, and does not wait for its effect.
     pub fn send(&self, name: NodeName, signal: Signal) -> Result<(), Failure> {
-        let sent = self.running(name).ok_or_else(|| not_running(name))?.signal(signal);
-        sent.map(drop)
+        let process = self.running(name).ok_or_else(|| not_running(name))?;
+        process
+            .signal(signal)
+            .map(drop)
             .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot signal {name}: {}", plain(&cause))))
     }
 
-    /// Tells a node to begin or end a fault. A restart also ends it.
+    /// Makes a node simulate `fault`, or stop doing so with `None`. A restart also clears it.
     pub fn set_fault(&self, name: NodeName, fault: Option<NodeFault>) -> Result<(), Failure> {
-        local_file::replace(&self.layout.fault(name), &Vec::from_iter(fault.map(|fault| fault as u8)), 0o600)?;
+        let content = match fault {
+            Some(fault) => vec![fault as u8],
+            None => Vec::new(),
+        };
+        local_file::replace(&self.layout.fault(name), &content, 0o600)?;
+
+        // The signal makes the node read the file.
         self.send(name, Signal::USR1)
     }
 
@@ -41,7 +52,7 @@ impl Launcher {
         std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))
     }
 
-    /// Flips a bit where the bytes `pattern` occur in the newest chunks of a storage node.
+    /// Finds `pattern` in a storage node's newest chunks, and flips one of its bits on disk.
     pub async fn flip_bit(&self, name: NodeName, pattern: Vec<u8>) -> Result<(), Failure> {
         let segments = self.layout.node(name).join("data/segments");
         let flip =
@@ -50,19 +61,25 @@ impl Launcher {
     }
 }
 
+/// Searches the segment files for `pattern`, newest data first, and flips a bit in it.
 fn flip_bit(directory: &Path, pattern: &[u8]) -> io::Result<()> {
     const STEP: usize = 1 << 20;
     let mut paths = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     paths.sort();
+
+    // Let the reads overlap, so that a pattern across a boundary is found too.
     let mut buffer = vec![0; STEP + pattern.len()];
     for path in paths.iter().rev() {
         let file = File::options().read(true).write(true).open(path)?;
         for offset in (0..=file.metadata()?.len() / STEP as u64).rev().map(|step| step * STEP as u64) {
             let length = file.read_at(&mut buffer, offset)?;
-            if let Some(at) = memchr::memmem::find(&buffer[..length], pattern) {
-                return file.write_all_at(&[buffer[at] ^ 1], offset + at as u64).and_then(|()| file.sync_data());
+            if let Some(position) = memchr::memmem::find(&buffer[..length], pattern) {
+                return file
+                    .write_all_at(&[buffer[position] ^ 1], offset + position as u64)
+                    .and_then(|()| file.sync_data());
             }
         }
     }
+
     Err(io::Error::other("the chunk is not there"))
 }

@@ -12,13 +12,13 @@ use std::io;
 
 /// The user whose access key `cluster up` prints.
 pub const DEV_USER: &str = "dev";
-/// The number of buckets that this user may own.
+/// The number of buckets that [`DEV_USER`] may own.
 const DEV_BUCKETS: u32 = 1000;
 
 /// What an S3 client needs to use a local cluster.
 #[derive(Debug)]
 pub struct LocalS3 {
-    /// The first gateway that is running, or else the first one.
+    /// The first running gateway, or the first gateway if none is running.
     pub gateway: LocalNode,
     /// The addresses of all gateways.
     pub endpoints: Vec<Endpoint>,
@@ -34,16 +34,18 @@ impl LocalS3 {
 }
 
 impl Launcher {
-    /// Adds the user `dev` and an access key for it, unless the cluster directory has that key already.
+    /// Adds the user `dev` with an access key, unless the cluster directory has that key.
     pub(super) async fn create_dev_key(&self) -> Result<(), Failure> {
         let path = self.layout.access_key();
         if path.exists() {
             return Ok(());
         }
+
         let client = self.client(ClientSettings::default())?;
-        let created = add_dev_user(&client).await;
+        let credentials = add_dev_user(&client).await;
         client.close().await;
-        let text = toml::to_string(&created?).map_err(|error| Failure::new(FailureKind::Other, error))?;
+
+        let text = toml::to_string(&credentials?).map_err(|error| Failure::new(FailureKind::Other, error))?;
         let heading =
             "# The access key of the user dev. If this file is missing, `dfs-cli cluster up` creates another key.";
         local_file::replace(&path, format!("{heading}\n{text}").as_bytes(), 0o600)
@@ -51,41 +53,50 @@ impl Launcher {
 
     /// Returns the gateways and the access key. Fails if the cluster has no gateway.
     pub fn s3(&self) -> Result<LocalS3, Failure> {
-        let gateways: Vec<LocalNode> = self.nodes()?.into_iter().filter(|it| it.name.role == Role::Gateway).collect();
-        let Some(gateway) = gateways.iter().find(|it| it.pid.is_some()).or(gateways.first()).cloned() else {
+        let gateways: Vec<LocalNode> =
+            self.nodes()?.into_iter().filter(|node| node.name.role == Role::Gateway).collect();
+        let Some(gateway) = gateways.iter().find(|node| node.pid.is_some()).or(gateways.first()).cloned() else {
             let message = format!("the cluster in {} has no S3 gateway", self.layout.root().display());
             return Err(Failure::new(FailureKind::NotFound, message).hint("add one with `dfs-cli cluster up -d -g 1`"));
         };
+
         let path = self.layout.access_key();
         let read = || toml::from_str(&std::fs::read_to_string(&path)?).map_err(|_| io::Error::other("it is damaged"));
         let credentials = read().map_err(|cause| {
             Failure::local_file("read", &path, &cause).hint("without this file, `dfs-cli cluster up` creates a new key")
         })?;
+
         Ok(LocalS3 {
             gateway,
-            endpoints: gateways.iter().map(|it| Endpoint::loopback(it.address.port())).collect(),
+            endpoints: gateways.iter().map(|node| Endpoint::loopback(node.address.port())).collect(),
             credentials,
         })
     }
 }
 
-/// Each step can be repeated after an interruption.
+/// Adds the user `dev`, lets it own buckets and lock objects, and creates an access key.
+///
+/// It is safe to call this again after an interruption.
 async fn add_dev_user(client: &Client) -> Result<Credentials, ClientError> {
     match client.users().add(DEV_USER, None).await {
         Ok(()) | Err(ClientError::Refused(Refusal::UserExists { .. })) => {}
         Err(error) => return Err(error),
     }
+
     if client.users().show(DEV_USER).await?.buckets_max == 0 {
         let locks = ChangeUser {
             name: DEV_USER.to_owned(),
             lock_days: Some(RETENTION_DAYS_MAX as u32),
             ..ChangeUser::default()
         };
-        match client.users().change(&locks).await {
-            Err(error) if !error.needs_upgrade() => return Err(error),
-            _ => {}
+        // Go on without object locks if the cluster's format level is too old for them.
+        if let Err(error) = client.users().change(&locks).await
+            && !error.needs_upgrade()
+        {
+            return Err(error);
         }
         client.buckets().set_limit(DEV_USER, DEV_BUCKETS).await?;
     }
+
     Ok(client.access_keys().create(Some(DEV_USER)).await?.into())
 }

@@ -32,12 +32,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct Hosts<'l> {
     launcher: &'l Launcher,
     record: &'l ClusterRecord,
-    /// Absent in a cluster of 0.1.0, whose nodes have development certificates. Its only machine is in their directory.
+    /// The key of the cluster's root authority.
+    ///
+    /// Absent in a cluster that release 0.1.0 created. Such a cluster has development certificates, and uses `certs/` as the directory of its only machine.
     root: Option<RecoveryKey>,
 }
 
 impl Launcher {
-    /// Creates the files that a cluster needs before its nodes can join or start, and renews certificates that are about to expire.
+    /// Creates the files that nodes need to join or start, and renews expiring certificates.
     pub(super) async fn prepare<'l>(&'l self, record: &'l ClusterRecord) -> Result<Hosts<'l>, Failure> {
         let certificates = CertificateDirectory::new(&self.layout.certificates(), self.program.notes);
         if !self.layout.certificates().join("ca.pem").exists() {
@@ -45,43 +47,62 @@ impl Launcher {
                 return Err(Failure::new(FailureKind::NotFound, "the certificates of this cluster are gone")
                     .hint("put the directory `certs` back, or start over with `dfs-cli cluster down --purge`"));
             }
-            // An interrupted first start may have written only the key.
+            // Remove the key that an interrupted first start may have left without a certificate.
             let _ = std::fs::remove_file(self.layout.certificates().join("ca.key"));
             certificates.create_root(&self.world)?;
         }
-        let hosts =
-            Hosts { launcher: self, record, root: RecoveryKey::of(&certificates.valid_authority(&self.world)?) };
-        let nodes = record.shape.names().filter(|_| hosts.root.is_none());
-        certificates.complete(&self.world, nodes.map(|name| (name.role, name.id.to_string())))?;
-        let client = format!(
+
+        let root = RecoveryKey::of(&certificates.valid_authority(&self.world)?);
+        let hosts = Hosts { launcher: self, record, root };
+
+        // Nodes get their certificates when they join, except in a cluster from release 0.1.0.
+        let legacy_nodes: Vec<NodeName> =
+            if hosts.root.is_none() { record.shape.names().collect() } else { Vec::new() };
+        certificates.complete(&self.world, legacy_nodes.iter().map(|name| (name.role, name.id.to_string())))?;
+
+        let client_file = format!(
             "# The cluster file for clients: `dfs-cli … --cluster {}`.\n\
              addresses = {:?}\nca = \"certs/ca.pem\"\ncertificate = \"certs/client.pem\"\nkey = \"certs/client.key\"\n",
             self.layout.root().display(),
             record.metadata_addresses(),
         );
-        create_file(&self.layout.client(), &client)?;
+        create_file(&self.layout.client(), &client_file)?;
         for name in record.shape.names() {
             let text = settings_text(record, name, &hosts.path(record.shape.host_of(name)));
             create_file(&self.layout.node(name).join(local::SETTINGS), &text)?;
         }
-        let Some(root) = &hosts.root else { return hosts.adopt().await.map(|()| hosts) };
+
+        let Some(root) = &hosts.root else {
+            hosts.adopt().await?;
+            return Ok(hosts);
+        };
         for name in record.shape.names() {
             certificates.link(name, &Path::new("..").join(hosts.path(record.shape.host_of(name))))?;
         }
-        for machine in (1..=record.shape.hosts()).map(|host| hosts.machine(host)) {
-            let Ok(file) = machine.read() else { continue };
-            let is_valid = |stem: String| {
-                machine.identity(stem).is_ok_and(|it| remaining(it.expires(), self.world.wall_clock.now()) > DAY)
-            };
-            if !file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]).all(is_valid) {
-                root.renew_machine(&self.world, &machine, &file)?;
-            }
-        }
+        hosts.renew_expiring_certificates(root)?;
         Ok(hosts)
     }
 }
 
 impl Hosts<'_> {
+    /// Renews a machine's certificates if one of them is unreadable or expires within a day.
+    fn renew_expiring_certificates(&self, root: &RecoveryKey) -> Result<(), Failure> {
+        let world = &self.launcher.world;
+        for host in 1..=self.record.shape.hosts() {
+            let machine = self.machine(host);
+            let Ok(file) = machine.read() else { continue };
+
+            let is_valid = |stem: String| {
+                machine.identity(stem).is_ok_and(|identity| remaining(identity.expires(), world.wall_clock.now()) > DAY)
+            };
+            let mut stems = file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
+            if !stems.all(is_valid) {
+                root.renew_machine(world, &machine, &file)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the directory of a machine, relative to the cluster directory.
     fn path(&self, host: u16) -> String {
         if self.root.is_some() { format!("hosts/{}", self.record.shape.host_name(host)) } else { "certs".to_owned() }
@@ -92,56 +113,71 @@ impl Hosts<'_> {
     }
 
     fn options(&self, host: u16) -> HostOptions {
-        let (address, name) = (Some(Shape::host_address(host)), Some(self.record.shape.host_name(host)));
+        let address = Some(Shape::host_address(host));
+        let name = Some(self.record.shape.host_name(host));
         HostOptions { address, name, ..HostOptions::default() }
     }
 
+    /// Returns a node's role, its port, and its directory relative to its machine's.
     fn place(&self, name: NodeName) -> LocalPlace {
-        let up = if self.root.is_some() { "../.." } else { ".." };
-        LocalPlace { role: name.role, port: self.record.ports[&name], home: format!("{up}/nodes/{name}").into() }
+        let cluster_directory = if self.root.is_some() { "../.." } else { ".." };
+        LocalPlace {
+            role: name.role,
+            port: self.record.ports[&name],
+            home: format!("{cluster_directory}/nodes/{name}").into(),
+        }
     }
 
     /// Returns true if a node is in the `machine.toml` of its machine.
-    fn has(&self, name: NodeName) -> bool {
+    fn has_joined(&self, name: NodeName) -> bool {
         let file = self.machine(self.record.shape.host_of(name)).read();
         file.is_ok_and(|file| file.nodes.iter().any(|node| node.name == name))
     }
 
-    /// Describes the nodes of a cluster of 0.1.0 in a `machine.toml`.
+    /// Writes a `machine.toml` that lists the nodes of a cluster from release 0.1.0.
     async fn adopt(&self) -> Result<(), Failure> {
         let cluster = self.record.cluster.ok_or_else(|| {
             Failure::new(FailureKind::Refused, "an earlier release has begun to create this cluster")
                 .hint("start over with `dfs-cli cluster down --purge`")
         })?;
+
         let mut file = self.options(1).describe(&self.launcher.world, cluster, Vec::new(), None).await?;
         let node = |name| MachineNode::new(name, self.record.ports[&name], None, Some(self.place(name).home));
         file.nodes = self.record.shape.names().map(node).collect();
         self.machine(1).write(&file)
     }
 
-    /// Lets all nodes join that have not yet. This starts the first metadata node, and adds it to `starts`.
+    /// Enrols all nodes that have not joined the cluster yet.
+    ///
+    /// Joining needs a leader, so this may start metadata nodes and add them to `starts`.
     pub async fn enrol(&self, client: &Client, starts: &mut Starts) -> Result<(), Failure> {
         let Some(root) = &self.root else { return Ok(()) };
-        let (world, shape) = (&self.launcher.world, self.record.shape);
-        // The cluster numbers the nodes in the order in which they join. An invitation is for a gateway, or for the disks of a host
-        // and up to one metadata node.
-        let mut lacking: BTreeSet<NodeName> = shape.names().filter(|name| !self.has(*name)).collect();
-        while let Some(first) = lacking.pop_first() {
+        let world = &self.launcher.world;
+        let shape = self.record.shape;
+
+        // Join in the order of the names, because the cluster numbers its nodes as they join. One invitation covers either a gateway, or a host's storage nodes and at most one metadata node.
+        let mut pending_nodes: BTreeSet<NodeName> = shape.names().filter(|name| !self.has_joined(*name)).collect();
+        while let Some(first) = pending_nodes.pop_first() {
             let host = shape.host_of(first);
-            let disks = lacking.extract_if(.., |name| name.role == Role::Storage && shape.host_of(*name) == host);
-            let local: Vec<_> = [first].into_iter().chain(disks).map(|name| self.place(name)).collect();
-            let (machine, options) = (self.machine(host), self.options(host));
+            let storage_nodes =
+                pending_nodes.extract_if(.., |name| name.role == Role::Storage && shape.host_of(*name) == host);
+            let local: Vec<_> = [first].into_iter().chain(storage_nodes).map(|name| self.place(name)).collect();
+            let machine = self.machine(host);
+            let options = self.options(host);
             create_private(machine.root())?;
-            if first == shape.names().next().unwrap_or(first) && self.record.cluster.is_none() {
+
+            let founds_cluster = shape.names().next() == Some(first) && self.record.cluster.is_none();
+            if founds_cluster {
                 let settings = ClusterSettings {
                     replication: shape.replication(),
                     host_repair_delay_ms: 0,
                     ..ClusterSettings::default()
                 };
                 let admin = client.joining().credentials().clone();
-                found_local(world, &machine, (root, admin), (&options, &local), settings).await?;
+                found_local(world, &machine, root, admin, &options, &local, settings).await?;
                 continue;
             }
+
             self.start_members(client, starts).await?;
             let role = match first.role {
                 Role::Metadata => InvitedRole::Metadata,
@@ -150,7 +186,8 @@ impl Hosts<'_> {
             };
             let invitation = client.joining().invite(role, 1, READY_TIMEOUT).await?;
             Joining { local, host: options, ..Joining::default() }.run(world, &machine, &invitation).await?;
-            if !self.has(first) {
+
+            if !self.has_joined(first) {
                 return Err(Failure::new(
                     FailureKind::Refused,
                     format_args!("the cluster has given {first} another number"),
@@ -161,9 +198,11 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Starts the metadata nodes that have joined, and waits for a leader. Does nothing if `starts` already has a node.
+    /// Starts the metadata nodes that have joined, and waits for a leader.
+    ///
+    /// Does nothing if `starts` already contains a node.
     async fn start_members(&self, client: &Client, starts: &mut Starts) -> Result<(), Failure> {
-        let members = self.record.shape.names().filter(|name| name.role == Role::Metadata && self.has(*name));
+        let members = self.record.shape.names().filter(|name| name.role == Role::Metadata && self.has_joined(*name));
         let members: Vec<_> = members.collect();
         if starts.is_empty() {
             self.start(&members, starts).await?;
@@ -172,43 +211,56 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Has the services start those of these nodes that do not run, and adds them to `starts`. Starts the services if needed.
+    /// Asks the services to start each stopped node in `names`, and adds it to `starts`.
+    ///
+    /// Also starts the services, if needed.
     pub async fn start(&self, names: &[NodeName], starts: &mut Starts) -> Result<(), Failure> {
-        let (launcher, end) = (self.launcher, Instant::now() + READY_TIMEOUT);
-        let mut waiting: Vec<_> = names.iter().copied().filter(|name| launcher.running(*name).is_none()).collect();
-        for name in &waiting {
+        let launcher = self.launcher;
+        let deadline = Instant::now() + READY_TIMEOUT;
+        let mut pending_nodes: Vec<_> =
+            names.iter().copied().filter(|name| launcher.running(*name).is_none()).collect();
+        for name in &pending_nodes {
             local::request_start(&launcher.layout.node(*name), &launcher.executable)?;
             launcher.started.lock().insert(*name);
             starts.insert(*name, Instant::now());
         }
-        while let Some(first) = waiting.first() {
-            for host in waiting.iter().map(|name| self.record.shape.host_of(*name)).collect::<BTreeSet<_>>() {
-                self.keep_service(&self.machine(host))?;
+
+        // Wait until the services have consumed all start requests.
+        while let Some(first) = pending_nodes.first() {
+            let hosts: BTreeSet<_> = pending_nodes.iter().map(|name| self.record.shape.host_of(*name)).collect();
+            for host in hosts {
+                self.ensure_service(&self.machine(host))?;
             }
-            if Instant::now() >= end {
+
+            if Instant::now() >= deadline {
                 let log = self.machine(self.record.shape.host_of(*first)).path(local::LOG);
                 let message = format!("the service has not started {first}: {}", local::log_file::last_message(&log));
                 return Err(
                     Failure::new(FailureKind::Other, message).hint(format_args!("its log is {}", log.display()))
                 );
             }
+
             sleep(POLL_INTERVAL).await;
-            waiting.retain(|name| launcher.layout.node(*name).join(local::START).exists());
+            pending_nodes.retain(|name| launcher.layout.node(*name).join(local::START).exists());
         }
         Ok(())
     }
 
-    /// Starts the service of a machine, unless it runs. The service ends by itself when none of its nodes runs.
-    fn keep_service(&self, machine: &MachineDirectory) -> Result<(), Failure> {
+    /// Starts a machine's service, unless it is running.
+    ///
+    /// The service exits by itself when none of its nodes is running.
+    fn ensure_service(&self, machine: &MachineDirectory) -> Result<(), Failure> {
         let launcher = self.launcher;
         if launcher.process(&machine.path(local::PID)).is_some() {
             return Ok(());
         }
+
         let mut command = Command::new(&launcher.executable);
         command.args(["serve", "--dir"]).arg(machine.root());
         if launcher.end_with_parent {
             command.args(["--end-with-parent", &std::process::id().to_string()]);
         }
+
         let service = local::spawn(&mut command, machine.root()).map_err(|cause| {
             Failure::new(
                 FailureKind::Other,
@@ -219,13 +271,18 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Gives the cluster a new signing key if a recovery has lost it. An operator would do that with the recovery key.
+    /// Gives the cluster a new signing key if a recovery lost the old one.
+    ///
+    /// In a real cluster, an operator does this with the recovery key.
     pub async fn restore_issuer(&self) {
-        let (Some(root), Ok(client)) = (&self.root, self.launcher.client(ready::client_settings())) else { return };
+        let client = self.launcher.client(ready::client_settings());
+        let Some(root) = &self.root else { return };
+        let Ok(client) = client else { return };
+
         if client.admin().status().await.is_ok_and(|summary| summary.has(ProblemKind::IssuerLost))
             && let Ok(issuer) = root.new_issuer(&self.launcher.world, &client).await
         {
-            // After a failure, `status` still shows the problem.
+            // Ignore a failure: `status` then keeps reporting the lost key.
             let _ = client.joining().set_issuer(&issuer).await;
         }
     }
@@ -237,7 +294,9 @@ fn create_file(path: &Path, text: &str) -> Result<(), Failure> {
     if path.exists() { Ok(()) } else { local_file::replace(path, text.as_bytes(), 0o644) }
 }
 
-/// Returns the first settings of a node whose keys are in the directory `machine`. The paths are relative, so the cluster can be moved.
+/// Returns the initial `node.toml` of a node whose keys are in the directory `machine`.
+///
+/// The paths are relative, so that the cluster directory can be moved.
 fn settings_text(record: &ClusterRecord, name: NodeName, machine: &str) -> String {
     let data = if name.role == Role::Gateway { "" } else { "data = \"data\"\n" };
     let mut text = format!(
@@ -247,8 +306,9 @@ fn settings_text(record: &ClusterRecord, name: NodeName, machine: &str) -> Strin
         name.id,
         record.address(name),
     );
+
     if name.role == Role::Storage {
-        // Set a fixed reserve. The default, a share of the file system, suits a dedicated disk, but a workstation often has less free.
+        // Set a fixed reserve. The default is a share of the file system, which is often more than a workstation's free space.
         text += "reserve_bytes = \"1GiB\"\n";
     }
     if name.role == Role::Storage && record.shape.hosts() > 1 {
@@ -268,6 +328,7 @@ mod tests {
     fn the_launchers_settings_are_settings_that_a_node_takes() {
         let shape = Shape::new(3, 1).unwrap();
         let record = ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None };
+
         for name in shape.names() {
             let text = settings_text(&record, name, "certs");
             let path = Path::new("/c/nodes/n/node.toml");

@@ -52,7 +52,7 @@ impl Layout {
         self.0.join("certs")
     }
 
-    /// Returns the directory with the directories of the machines.
+    /// Returns the directory that has one subdirectory for each machine.
     pub fn hosts(&self) -> PathBuf {
         self.0.join("hosts")
     }
@@ -82,12 +82,12 @@ impl Layout {
         self.node(name).join(local::PID)
     }
 
-    /// Returns the file that names the fault which a node is told to have.
+    /// Returns the file from which a node reads the fault to simulate.
     pub fn fault(&self, name: NodeName) -> PathBuf {
         self.node(name).join(local::FAULT)
     }
 
-    /// Creates the cluster directory unless it exists. A new directory is accessible only to its owner.
+    /// Creates the cluster directory, accessible only to its owner, unless it exists.
     pub fn create(&self) -> Result<(), Failure> {
         create_private(&self.0)
     }
@@ -111,6 +111,7 @@ mod tests {
         let layout = Layout::of(&parent.path().join("a/b")).unwrap();
         layout.create().unwrap();
         assert_eq!(layout.root().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+
         std::fs::write(layout.lock(), "").unwrap();
         assert!(layout.is_empty().unwrap());
         std::fs::write(layout.record(), "").unwrap();

@@ -11,24 +11,27 @@ use tokio::time::{Instant, sleep};
 /// Pause between two attempts to take the lock.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The exclusive right to change a cluster directory. The lock is released when this value is dropped or the process
-/// ends.
+/// The exclusive right to change a cluster directory.
+///
+/// The lock is released when this value is dropped or the process exits.
 #[derive(Debug)]
 pub struct DirectoryLock {
     _file: File,
 }
 
 impl DirectoryLock {
-    /// Locks an existing cluster directory. Fails if another process still holds the lock after `timeout`.
+    /// Locks an existing cluster directory. Waits at most `timeout` for another process.
     pub async fn acquire(layout: &Layout, timeout: Duration) -> Result<DirectoryLock, Failure> {
         let deadline = Instant::now() + timeout;
         let path = layout.lock();
+
         loop {
-            let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
-            let file = opened.map_err(|cause| Failure::local_file("lock", &path, &cause))?;
+            let result = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
+            let file = result.map_err(|cause| Failure::local_file("lock", &path, &cause))?;
             if local_file::try_lock(&file, &path) {
                 return Ok(DirectoryLock { _file: file });
             }
+
             if Instant::now() >= deadline {
                 let message = format!("another command is changing the cluster in {}", layout.root().display());
                 return Err(Failure::new(FailureKind::Other, message).hint("try again when it has finished"));
@@ -49,6 +52,7 @@ mod tests {
         let first = DirectoryLock::acquire(&layout, Duration::ZERO).await.unwrap();
         let failure = DirectoryLock::acquire(&layout, Duration::ZERO).await.unwrap_err();
         assert!(failure.message.contains("another command"), "{failure}");
+
         drop(first);
         DirectoryLock::acquire(&layout, Duration::ZERO).await.unwrap();
     }

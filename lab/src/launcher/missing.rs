@@ -18,28 +18,39 @@ impl MissingNodes {
         MissingNodes { shape, is_new, reasons: BTreeMap::new() }
     }
 
-    /// Adds a node with the reason why it did not start. Fails if the cluster does not work without the missing nodes.
+    /// Records why a node did not start.
+    ///
+    /// Fails if the cluster cannot work without the missing nodes.
     pub fn add(&mut self, name: NodeName, reason: Failure) -> Result<(), Failure> {
         let Failure { kind, hint, .. } = reason.clone();
         self.reasons.insert(name, reason);
-        let (metadata, storage) = (self.shape.metadata(), self.shape.storage());
-        let (needed, all) = match name.role {
-            // A new cluster is initialised with all metadata nodes.
-            Role::Metadata if self.is_new => (metadata, metadata),
-            Role::Metadata => (metadata / 2 + 1, metadata),
-            Role::Gateway => (0, self.shape.gateways()),
-            _ => (self.shape.write_quorum(), storage),
+
+        let role_count = match name.role {
+            Role::Metadata => self.shape.metadata(),
+            Role::Gateway => self.shape.gateways(),
+            _ => self.shape.storage(),
         };
-        if self.reasons.keys().filter(|missing| missing.role == name.role).count() <= usize::from(all - needed) {
+        let required_count = match name.role {
+            // A new cluster is initialised with all metadata nodes.
+            Role::Metadata if self.is_new => role_count,
+            Role::Metadata => role_count / 2 + 1,
+            Role::Gateway => 0,
+            _ => self.shape.write_quorum(),
+        };
+        let missing_count = self.reasons.keys().filter(|node| node.role == name.role).count();
+        if missing_count <= usize::from(role_count - required_count) {
             return Ok(());
         }
+
+        let subject = if self.is_new { "the first start" } else { "the cluster" };
+        let mut hints: Vec<String> = hint.into_iter().collect();
+        hints.push(format!("{subject} needs {required_count} of {role_count} {} nodes", name.role));
+        if self.is_new {
+            hints.push("`dfs-cli cluster down --purge` lets you start over with other ports".to_owned());
+        }
+
         let messages: Vec<&str> = self.reasons.values().map(|reason| reason.message.as_str()).collect();
-        let start = if self.is_new { "the first start" } else { "the cluster" };
-        let needs = format!("{start} needs {needed} of {all} {} nodes", name.role);
-        let again =
-            self.is_new.then(|| "`dfs-cli cluster down --purge` lets you start over with other ports".to_owned());
-        let hint = hint.into_iter().chain([needs]).chain(again).collect::<Vec<_>>().join("; ");
-        Err(Failure::new(kind, messages.join("; ")).hint(hint))
+        Err(Failure::new(kind, messages.join("; ")).hint(hints.join("; ")))
     }
 
     /// Returns the missing nodes, each with the reason why it did not start.
@@ -53,11 +64,12 @@ mod tests {
     use super::*;
     use dfs_client::failure::FailureKind;
 
-    /// Adds missing nodes to a cluster and returns the hint of the error, or `None` if the cluster works without them.
-    fn hint(shape: (u16, u16), is_new: bool, names: &[&str]) -> Option<String> {
-        let mut missing = MissingNodes::new(Shape::new(shape.0, shape.1).unwrap(), is_new);
+    /// Marks `names` as missing. Returns the error's hint, or `None` if the cluster works.
+    fn hint(metadata: u16, storage: u16, is_new: bool, names: &[&str]) -> Option<String> {
+        let mut missing = MissingNodes::new(Shape::new(metadata, storage).unwrap(), is_new);
         let reason = |name: &str| Failure::new(FailureKind::Other, format_args!("{name} ended")).hint("see its log");
         let outcome = names.iter().try_for_each(|name| missing.add(name.parse().unwrap(), reason(name)));
+
         let failure = outcome.err()?;
         assert!(names.iter().all(|name| failure.message.contains(name)), "{failure}");
         failure.hint
@@ -65,20 +77,21 @@ mod tests {
 
     #[test]
     fn a_cluster_works_with_a_majority_of_metadata_nodes_and_a_write_quorum_of_storage_nodes() {
-        assert_eq!(hint((3, 3), false, &["metadata-1", "storage-2"]), None);
-        assert_eq!(hint((1, 5), false, &["storage-1", "storage-2", "storage-3"]), None);
+        assert_eq!(hint(3, 3, false, &["metadata-1", "storage-2"]), None);
+        assert_eq!(hint(1, 5, false, &["storage-1", "storage-2", "storage-3"]), None);
+
         let needs = |text: &str| Some(format!("see its log; {text}"));
-        let two = hint((3, 3), false, &["metadata-1", "metadata-3"]);
+        let two = hint(3, 3, false, &["metadata-1", "metadata-3"]);
         assert_eq!(two, needs("the cluster needs 2 of 3 metadata nodes"));
-        assert_eq!(hint((1, 1), false, &["storage-1"]), needs("the cluster needs 1 of 1 storage nodes"));
-        let storage = hint((3, 3), false, &["metadata-1", "storage-1", "storage-2"]);
+        assert_eq!(hint(1, 1, false, &["storage-1"]), needs("the cluster needs 1 of 1 storage nodes"));
+        let storage = hint(3, 3, false, &["metadata-1", "storage-1", "storage-2"]);
         assert_eq!(storage, needs("the cluster needs 2 of 3 storage nodes"));
     }
 
     #[test]
     fn the_first_start_needs_all_metadata_nodes() {
-        assert_eq!(hint((3, 3), true, &["storage-2"]), None);
-        let metadata = hint((3, 3), true, &["metadata-3"]);
+        assert_eq!(hint(3, 3, true, &["storage-2"]), None);
+        let metadata = hint(3, 3, true, &["metadata-3"]);
         assert!(metadata.is_some_and(|hint| hint.contains("the first start needs 3 of 3 metadata nodes; `dfs-cli")));
     }
 }

@@ -10,27 +10,28 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// The ports to choose from. Linux assigns ports from 32768 to clients, so no client takes the port of a stopped node.
+/// The ports to choose from.
+///
+/// They are below Linux's ephemeral ports, which start at 32768, so no client takes the port of a stopped node.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The port of each node.
 pub type Ports = BTreeMap<NodeName, u16>;
 
-/// Ports of 127.0.0.1 that no launcher chooses until this value is dropped, even while no node listens on them.
+/// Keeps other launchers from choosing some ports, even while no node listens on them.
 ///
-/// A reservation is a Unix socket with an abstract name (`unix(7)`). Like a port, the name belongs to the network namespace and
-/// is free again when the process ends.
+/// A reservation is a Unix socket with an abstract name (`unix(7)`). Like a port, the name belongs to the network namespace. It is released when this value is dropped or the process exits.
 #[derive(Debug, Default)]
 pub struct PortReservations(Mutex<Vec<UnixDatagram>>);
 
 impl PortReservations {
-    /// Reserves ports that were chosen earlier. Skips those that are already reserved.
+    /// Reserves ports that were chosen earlier. Skips ports that are already reserved.
     pub fn reserve(&self, ports: impl IntoIterator<Item = u16>) {
-        let sockets = Vec::from_iter(ports.into_iter().flat_map(reservation));
+        let sockets: Vec<_> = ports.into_iter().flat_map(reservation).collect();
         self.0.lock().extend(sockets);
     }
 
-    /// Reserves a port that is free for UDP and TCP. The search starts at a port that depends on `random`.
+    /// Reserves a port that is free for UDP and TCP. `random` picks the first port to try.
     ///
     /// # Errors
     /// All ports are taken, or no socket can be opened.
@@ -38,13 +39,14 @@ impl PortReservations {
     pub fn reserve_free(&self, random: u16) -> std::io::Result<u16> {
         let first = PORTS.start + random % (PORTS.end - PORTS.start);
         for port in (first..PORTS.end).chain(PORTS.start..first) {
-            // The reservation comes first: trying a port takes it for a moment, in which another launcher's node may need it.
-            let free = reservation(port).and_then(|socket| {
+            // Reserve the port before probing it. The probe binds the port for a moment, which could make another launcher's node fail to start.
+            let probe = reservation(port).and_then(|socket| {
                 UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
                 TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
                 Ok(socket)
             });
-            match free {
+
+            match probe {
                 Ok(socket) => {
                     self.0.lock().push(socket);
                     return Ok(port);
@@ -57,21 +59,24 @@ impl PortReservations {
     }
 }
 
+/// Binds the socket that reserves `port`. Fails if the port is already reserved.
 fn reservation(port: u16) -> std::io::Result<UnixDatagram> {
     UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("dfs-port-{port}"))?)
 }
 
 impl Launcher {
-    /// Adds a free port for each node of a cluster that has none in `ports`. Reserves the old and the new ports.
+    /// Chooses a free port for each node that `ports` lacks. Reserves old and new ports.
     pub(super) fn choose_ports(&self, shape: Shape, mut ports: Ports) -> Result<Ports, Failure> {
         self.reservations.reserve(ports.values().copied());
+
         for name in shape.names() {
             while !ports.contains_key(&name) {
-                let free = self.reservations.reserve_free(u16::from_le_bytes(self.world.entropy.bytes()));
-                let port = free.map_err(|cause| {
+                let result = self.reservations.reserve_free(u16::from_le_bytes(self.world.entropy.bytes()));
+                let port = result.map_err(|cause| {
                     Failure::new(FailureKind::Other, format_args!("found no free port for {name}: {}", plain(&cause)))
                 })?;
-                // An old port is not reserved if another process held its reservation a moment ago.
+
+                // Skip a port that one of our nodes already has. Reserving it above failed if another process held the reservation at that moment.
                 if !ports.values().any(|old| *old == port) {
                     ports.insert(name, port);
                 }
@@ -110,9 +115,11 @@ mod tests {
 
     #[tokio::test]
     async fn clusters_that_start_together_get_different_ports() {
-        let (launchers, shape) = ([launcher(1), launcher(1)], Shape::new(3, 7).unwrap());
+        let launchers = [launcher(1), launcher(1)];
+        let shape = Shape::new(3, 7).unwrap();
         let chosen = launchers.iter().flat_map(|launcher| launcher.choose_ports(shape, Ports::new()).unwrap());
-        let ports = BTreeSet::from_iter(chosen.map(|(_, port)| port));
+        let ports: BTreeSet<_> = chosen.map(|(_, port)| port).collect();
+
         assert_eq!(ports.len(), 20);
         assert!(ports.iter().all(|port| PORTS.contains(port)));
     }
@@ -122,6 +129,7 @@ mod tests {
         let shape = Shape::new(1, 2).unwrap();
         let old = launcher(2).choose_ports(shape, Ports::new()).unwrap();
         let all = launcher(2).choose_ports(shape.with_gateways(2).unwrap(), old.clone()).unwrap();
+
         assert!(old.iter().all(|(name, port)| all[name] == *port));
         assert_eq!(BTreeSet::from_iter(all.into_values()).len(), 5);
     }
@@ -132,9 +140,10 @@ mod tests {
         let addresses = || PORTS.map(|port| (Ipv4Addr::LOCALHOST, port));
         let udp = addresses().find_map(|address| UdpSocket::bind(address).ok()).unwrap();
         let tcp = addresses().rev().find_map(|address| TcpListener::bind(address).ok()).unwrap();
-        for taken in [udp.local_addr(), tcp.local_addr()].map(|address| address.unwrap().port()) {
-            let port = PortReservations::default().reserve_free(taken - PORTS.start).unwrap();
-            assert!(port != taken && PORTS.contains(&port), "{port}");
+
+        for busy_port in [udp.local_addr(), tcp.local_addr()].map(|address| address.unwrap().port()) {
+            let port = PortReservations::default().reserve_free(busy_port - PORTS.start).unwrap();
+            assert!(port != busy_port && PORTS.contains(&port), "{port}");
         }
     }
 }

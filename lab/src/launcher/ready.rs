@@ -1,5 +1,6 @@
-//! Waits until the nodes of a local cluster are ready. The metadata leader reports their state, except that of
-//! gateways: they are ready when they listen on their ports.
+//! Waits until the nodes of a local cluster are ready.
+//!
+//! The leader reports the state of metadata and storage nodes. A gateway is ready when it listens on its port.
 
 use super::{Launcher, READY_TIMEOUT};
 use dfs_client::failure::{Failure, FailureKind};
@@ -13,20 +14,21 @@ use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// A metadata node is ready only if its last contact with the leader was at most this many milliseconds ago.
+/// A metadata node is ready only if it responded to the leader within this time.
 const METADATA_SILENCE_MS: u64 = 2_000;
 
 /// The start time of each node that this process has started.
 pub type Starts = BTreeMap<NodeName, Instant>;
 
-/// Returns client settings with short timeouts, for repeated requests to a cluster that is starting.
+/// Returns client settings with short timeouts, for polling a cluster that is starting.
 pub fn client_settings() -> ClientSettings {
     ClientSettings { connect_timeout: REQUEST_TIMEOUT, operation_timeout: REQUEST_TIMEOUT, ..ClientSettings::default() }
 }
 
 impl Launcher {
-    /// Waits until the nodes in `names` are ready. Passes each node that ends or is not ready in time to `on_failure`,
-    /// with the reason. If that returns an error, stops waiting and returns the error.
+    /// Waits until the nodes in `names` are ready.
+    ///
+    /// Calls `on_failure` for each node that exits or is not ready in time. An error from `on_failure` ends the wait and is returned.
     pub(super) async fn wait_until_ready(
         &self,
         client: &Client,
@@ -34,49 +36,72 @@ impl Launcher {
         starts: &Starts,
         mut on_failure: impl FnMut(NodeName, Failure) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let failed = |exit, name: NodeName, what: String| {
+        let node_failure = |kind, name: NodeName, problem: String| {
             let log = self.layout.log(name);
-            let message = format!("{name} {what}; last log message: {}", log_file::last_message(&log));
-            Failure::new(exit, message).hint(format_args!("its log is {}", log.display()))
+            let message = format!("{name} {problem}; last log message: {}", log_file::last_message(&log));
+            Failure::new(kind, message).hint(format_args!("its log is {}", log.display()))
         };
-        let (mut deadline, mut fewest_late) = (Instant::now() + READY_TIMEOUT, names.len());
+
+        let mut deadline = Instant::now() + READY_TIMEOUT;
+        let mut fewest_late = names.len();
         loop {
             for name in names.extract_if(.., |name| self.running(*name).is_none()) {
-                on_failure(name, failed(FailureKind::Other, name, "ended while it was starting".to_owned()))?;
+                on_failure(name, node_failure(FailureKind::Other, name, "ended while it was starting".to_owned()))?;
             }
-            let (gateways, others): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.role == Role::Gateway);
-            let mut late = Vec::new();
-            if !others.is_empty() {
-                late = match timeout(REQUEST_TIMEOUT, client.admin().nodes()).await {
-                    Ok(Ok(nodes)) => not_ready(&others, &nodes, |name| starts.get(&name).map(Instant::elapsed)),
-                    _ => others.iter().map(|name| (*name, NO_LEADER)).collect(),
-                };
-            }
-            for name in gateways {
-                let port = self.record_with(name)?.ports[&name];
-                if !self.running(name).is_some_and(|process| process.listens_on(port)) {
-                    late.push((name, "it does not listen on its port"));
-                }
-            }
-            if late.is_empty() {
+
+            let late_nodes = self.find_late_nodes(client, &names, starts).await?;
+            if late_nodes.is_empty() {
                 return Ok(());
             }
-            if late.len() < fewest_late {
-                (deadline, fewest_late) = (Instant::now() + READY_TIMEOUT, late.len());
+
+            // Extend the deadline whenever another node becomes ready.
+            if late_nodes.len() < fewest_late {
+                deadline = Instant::now() + READY_TIMEOUT;
+                fewest_late = late_nodes.len();
             } else if Instant::now() >= deadline {
-                return late.into_iter().try_for_each(|(name, reason)| {
-                    let what = format!("is not ready after {} s ({reason})", READY_TIMEOUT.as_secs());
-                    on_failure(name, failed(FailureKind::Unavailable, name, what))
-                });
+                for (name, reason) in late_nodes {
+                    let problem = format!("is not ready after {} s ({reason})", READY_TIMEOUT.as_secs());
+                    on_failure(name, node_failure(FailureKind::Unavailable, name, problem))?;
+                }
+                return Ok(());
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Polls the nodes in `names` once. Returns each one that is not ready, with the reason.
+    async fn find_late_nodes(
+        &self,
+        client: &Client,
+        names: &[NodeName],
+        starts: &Starts,
+    ) -> Result<Vec<(NodeName, &'static str)>, Failure> {
+        let (gateways, others): (Vec<NodeName>, Vec<NodeName>) =
+            names.iter().partition(|name| name.role == Role::Gateway);
+
+        let mut late_nodes = Vec::new();
+        if !others.is_empty() {
+            late_nodes = match timeout(REQUEST_TIMEOUT, client.admin().nodes()).await {
+                Ok(Ok(nodes)) => not_ready(&others, &nodes, |name| starts.get(&name).map(Instant::elapsed)),
+                _ => others.iter().map(|name| (*name, NO_LEADER)).collect(),
+            };
+        }
+
+        for name in gateways {
+            let port = self.record_with(name)?.ports[&name];
+            if !self.running(name).is_some_and(|process| process.listens_on(port)) {
+                late_nodes.push((name, "it does not listen on its port"));
+            }
+        }
+        Ok(late_nodes)
     }
 }
 
 const NO_LEADER: &str = "the metadata nodes have no leader";
 
-/// Returns the nodes that are not ready, with the reasons. `age` returns the time since this process started a node.
+/// Returns the nodes that are not ready according to the leader, with the reasons.
+///
+/// `age` returns the time since this process started a node.
 fn not_ready(
     names: &[NodeName],
     nodes: &ClusterNodes,
@@ -85,11 +110,13 @@ fn not_ready(
     if !nodes.metadata.iter().any(|node| node.leads) {
         return names.iter().map(|name| (*name, NO_LEADER)).collect();
     }
+
     let reason = |name: NodeName| {
-        // A contact before the node's start was with its previous process.
+        // Ignore a contact from before the node's start: it was with the previous process.
         let is_recent = |silent_ms: Option<u64>| {
-            silent_ms.is_some_and(|silent| age(name).is_none_or(|age| Duration::from_millis(silent) < age))
+            silent_ms.is_some_and(|ms| age(name).is_none_or(|age| Duration::from_millis(ms) < age))
         };
+
         let is_ready = if name.role == Role::Metadata {
             let node = nodes.metadata.iter().find(|node| node.address.node == name.id);
             if node.is_some_and(|node| !node.votes) {
@@ -100,12 +127,14 @@ fn not_ready(
             let node = nodes.storage.iter().find(|node| node.address.node == name.id);
             node.map(|node| node.health == Health::Alive && is_recent(node.silent_ms))
         };
+
         match is_ready {
             Some(true) => None,
             Some(false) => Some("the leader receives no response from it"),
             None => Some("it has not registered"),
         }
     };
+
     names.iter().filter_map(|name| Some((*name, reason(*name)?))).collect()
 }
 
@@ -116,7 +145,8 @@ mod tests {
     use dfs_client::sample::{metadata_node, storage_node};
     use dfs_core::wire::metadata::{MetadataNodeInfo, StorageNodeInfo};
 
-    fn judged(metadata: Vec<MetadataNodeInfo>, storage: Vec<StorageNodeInfo>, age_ms: Option<u64>) -> String {
+    /// Returns `ready`, or the first node that is not ready and the reason.
+    fn readiness(metadata: Vec<MetadataNodeInfo>, storage: Vec<StorageNodeInfo>, age_ms: Option<u64>) -> String {
         let names: Vec<NodeName> = Shape::new(3, 1).unwrap().names().collect();
         let nodes = ClusterNodes { gateways: Default::default(), metadata, storage };
         match not_ready(&names, &nodes, |_| age_ms.map(Duration::from_millis)).first() {
@@ -131,20 +161,28 @@ mod tests {
             || vec![metadata_node(1, false, Some(90)), metadata_node(2, true, None), metadata_node(3, false, Some(90))];
         let storage = |health, silent| vec![StorageNodeInfo { health, silent_ms: Some(silent), ..storage_node(1) }];
         let node = |silent| storage(Health::Alive, silent);
-        assert_eq!(judged(members(), node(2_500), None), "ready");
-        assert_eq!(judged(members(), node(2_500), Some(3_000)), "ready");
-        assert_eq!(judged(members(), node(2_500), Some(2_000)), "storage-1: the leader receives no response from it");
-        assert_eq!(judged(members(), Vec::new(), None), "storage-1: it has not registered");
+
+        assert_eq!(readiness(members(), node(2_500), None), "ready");
+        assert_eq!(readiness(members(), node(2_500), Some(3_000)), "ready");
+        assert_eq!(
+            readiness(members(), node(2_500), Some(2_000)),
+            "storage-1: the leader receives no response from it"
+        );
+        assert_eq!(readiness(members(), Vec::new(), None), "storage-1: it has not registered");
+
         let dead = storage(Health::Dead, 99_999);
-        assert_eq!(judged(members(), dead, None), "storage-1: the leader receives no response from it");
+        assert_eq!(readiness(members(), dead, None), "storage-1: the leader receives no response from it");
+
         let mut quiet = members();
         quiet[2].silent_ms = Some(2_001);
-        assert_eq!(judged(quiet, node(1), None), "metadata-3: the leader receives no response from it");
+        assert_eq!(readiness(quiet, node(1), None), "metadata-3: the leader receives no response from it");
+
         let mut replaced = members();
         replaced[2].votes = false;
-        assert_eq!(judged(replaced, node(1), None), "metadata-3: it is catching up and has no vote yet");
+        assert_eq!(readiness(replaced, node(1), None), "metadata-3: it is catching up and has no vote yet");
+
         let mut leaderless = members();
         leaderless[1].leads = false;
-        assert_eq!(judged(leaderless, node(1), None), "metadata-1: the metadata nodes have no leader");
+        assert_eq!(readiness(leaderless, node(1), None), "metadata-1: the metadata nodes have no leader");
     }
 }

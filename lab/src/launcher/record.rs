@@ -10,18 +10,20 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Number of the format of `cluster.toml`. Files with another number are refused.
+/// The format version of `cluster.toml`. Files with another version are refused.
 const FORMAT: u32 = 2;
 
 const HEADING: &str = "# A local cluster of dfs-cli. Written by `dfs-cli cluster up`; do not edit.\n";
 
+/// The validated contents of `cluster.toml`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterRecord {
     pub shape: Shape,
     /// Port of each node: TCP for a gateway, else UDP.
     pub ports: BTreeMap<NodeName, u16>,
-    /// Id of the cluster. Absent until the cluster has been ready once. After that, the cluster is never initialised
-    /// again.
+    /// The cluster's id. Absent until the cluster has been ready once.
+    ///
+    /// A cluster with an id is never initialised again.
     pub cluster: Option<ClusterId>,
 }
 
@@ -44,36 +46,54 @@ impl ClusterRecord {
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|cause| Failure::local_file("read", path, &cause))?,
         };
-        // The format is checked first, because other formats have other fields.
+
+        // Check the format first, because another format may have other fields.
         let format = toml::from_str(&text).ok().and_then(|table: toml::Table| table.get("format")?.as_integer());
-        if let Some(format) = format.filter(|format| *format != i64::from(FORMAT)) {
+        if let Some(format) = format
+            && format != i64::from(FORMAT)
+        {
             let message = format!("{} has the unknown format {format}", path.display());
             return Err(
                 Failure::new(FailureKind::LocalFile, message).hint("use the version of dfs-cli that created it")
             );
         }
+
         ClusterRecord::parse(&text).map(Some).ok_or_else(|| {
             Failure::new(FailureKind::LocalFile, format_args!("{} is damaged", path.display()))
                 .hint("create a new cluster in another directory")
         })
     }
 
+    /// Parses `cluster.toml`. Returns `None` if the text is malformed or inconsistent.
     fn parse(text: &str) -> Option<ClusterRecord> {
         let file: RecordFile = toml::from_str(text).ok()?;
-        let port = |(name, port): (String, u16)| Some((name.parse().ok()?, Some(port).filter(|port| *port > 0)?));
-        let ports: BTreeMap<NodeName, u16> = file.ports.into_iter().map(port).collect::<Option<_>>()?;
+
+        let mut ports: BTreeMap<NodeName, u16> = BTreeMap::new();
+        for (name, port) in file.ports {
+            if port == 0 {
+                return None;
+            }
+            ports.insert(name.parse().ok()?, port);
+        }
+
         let count = |role| u16::try_from(ports.keys().filter(|name| name.role == role).count()).ok();
         let shape = Shape::new(count(Role::Metadata)?, count(Role::Storage)?).ok()?;
         let shape = shape.with_gateways(count(Role::Gateway)?).ok()?.with_hosts(file.hosts.unwrap_or(1)).ok()?;
         let cluster = file.cluster.map(|cluster| cluster.parse()).transpose().ok()?;
-        shape.names().eq(ports.keys().copied()).then_some(ClusterRecord { shape, ports, cluster })
+
+        // The nodes of each role must be numbered from 1 without gaps.
+        if !shape.names().eq(ports.keys().copied()) {
+            return None;
+        }
+        Some(ClusterRecord { shape, ports, cluster })
     }
 
     /// Replaces `cluster.toml` atomically: after an interruption, the old file is still there.
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
         let cluster = self.cluster.map(|cluster| cluster.to_string());
         let ports = self.ports.iter().map(|(name, port)| (name.to_string(), *port)).collect();
-        let hosts = Some(self.shape.hosts()).filter(|hosts| *hosts > 1);
+        let hosts = if self.shape.hosts() > 1 { Some(self.shape.hosts()) } else { None };
+
         let text = toml::to_string(&RecordFile { format: FORMAT, cluster, hosts, ports });
         let text = text.map_err(|error| Failure::new(FailureKind::Other, error))?;
         local_file::replace(path, format!("{HEADING}{text}").as_bytes(), 0o644)
@@ -107,6 +127,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cluster.toml");
         assert!(matches!(ClusterRecord::read(&path), Ok(None)));
+
         for cluster in [None, Some(ClusterId(7))] {
             let record = ClusterRecord { cluster, ..record() };
             record.write(&path).unwrap();
@@ -124,7 +145,9 @@ mod tests {
             assert_eq!(failure.kind, FailureKind::LocalFile);
             failure.message
         };
+
         assert!(read("format = 3\nnodes = 7").contains("unknown format 3"));
+
         record().write(&path).unwrap();
         let good = std::fs::read_to_string(&path).unwrap();
         for bad in ["", "not toml", &good.replace("storage-2", "storage-3"), &good.replace("20001", "0")] {

@@ -1,4 +1,4 @@
-//! The state of a local cluster, for programs.
+//! The state of a local cluster as JSON.
 
 use super::LocalNode;
 use schemars::JsonSchema;

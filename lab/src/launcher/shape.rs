@@ -10,10 +10,10 @@ use std::net::{IpAddr, Ipv4Addr};
 const METADATA_NODES_MAX: u16 = 7;
 const STORAGE_NODES_MAX: u16 = 64;
 const GATEWAYS_MAX: u16 = 16;
-/// Number of copies of each chunk, if there are enough storage nodes.
+/// Number of replicas of each chunk, if there are enough storage nodes.
 const REPLICATION: u8 = 3;
 
-/// Valid numbers of nodes.
+/// The validated numbers of nodes and hosts in a local cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
     metadata: u16,
@@ -22,7 +22,9 @@ pub struct Shape {
     hosts: u16,
 }
 
-/// The numbers of nodes that a user has asked for. An absent number stays as it is, or gets its default.
+/// The numbers of nodes that a user requested.
+///
+/// For an absent number, an existing cluster keeps its value and a new one gets the default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestedShape {
     /// Number of metadata nodes: 1, 3, 5 or 7.
@@ -36,7 +38,7 @@ pub struct RequestedShape {
 }
 
 impl RequestedShape {
-    /// Checks the numbers, and takes those that are absent from `other`.
+    /// Fills in the absent numbers from `other`, and validates the result.
     pub fn or(self, other: Shape) -> Result<Shape, Failure> {
         Shape::new(self.metadata.unwrap_or(other.metadata), self.storage.unwrap_or(other.storage))?
             .with_gateways(self.gateways.unwrap_or(other.gateways))?
@@ -45,24 +47,26 @@ impl RequestedShape {
 }
 
 impl Shape {
-    /// Checks the numbers of metadata and storage nodes. The number of metadata nodes must be odd. There is no gateway.
+    /// Creates a shape with one host and no gateway.
+    ///
+    /// Fails if a number is out of range, or if the number of metadata nodes is even.
     pub fn new(metadata: u16, storage: u16) -> Result<Shape, Failure> {
-        let refused = |message: String, hint: String| Err(Failure::new(FailureKind::Usage, message).hint(hint));
+        let usage_error = |message: String, hint: String| Err(Failure::new(FailureKind::Usage, message).hint(hint));
         match (metadata, storage) {
-            (0, _) => refused(
+            (0, _) => usage_error(
                 "a cluster needs a metadata node".to_owned(),
                 "use -m 1, or -m 3 to survive the failure of one".to_owned(),
             ),
-            (many, _) if many > METADATA_NODES_MAX => refused(
+            (many, _) if many > METADATA_NODES_MAX => usage_error(
                 format!("{many} metadata nodes are too many"),
                 format!("use -m 1, 3, 5 or {METADATA_NODES_MAX}"),
             ),
-            (even, _) if even % 2 == 0 => refused(
+            (even, _) if even % 2 == 0 => usage_error(
                 format!("{even} metadata nodes survive no more failures than {}", even - 1),
                 format!("use -m {} or -m {}", even - 1, even + 1),
             ),
-            (_, 0) => refused("a cluster needs a storage node".to_owned(), "use -s 1 or more".to_owned()),
-            (_, many) if many > STORAGE_NODES_MAX => refused(
+            (_, 0) => usage_error("a cluster needs a storage node".to_owned(), "use -s 1 or more".to_owned()),
+            (_, many) if many > STORAGE_NODES_MAX => usage_error(
                 format!("{many} storage nodes are too many for one machine"),
                 format!("use at most -s {STORAGE_NODES_MAX}"),
             ),
@@ -70,7 +74,7 @@ impl Shape {
         }
     }
 
-    /// Checks and changes the number of gateways.
+    /// Sets the number of gateways. Fails if there are too many.
     pub fn with_gateways(self, gateways: u16) -> Result<Shape, Failure> {
         if gateways > GATEWAYS_MAX {
             return Err(Failure::new(
@@ -82,7 +86,7 @@ impl Shape {
         Ok(Shape { gateways, ..self })
     }
 
-    /// Checks and changes the number of hosts. Each needs a storage node.
+    /// Sets the number of hosts. Fails unless each host gets a storage node.
     pub fn with_hosts(self, hosts: u16) -> Result<Shape, Failure> {
         if (1..=self.storage).contains(&hosts) {
             return Ok(Shape { hosts, ..self });
@@ -96,12 +100,15 @@ impl Shape {
         self.hosts
     }
 
-    /// Returns the host of a node, from 1. Metadata nodes take turns, storage nodes are in blocks, and gateways are on the first.
+    /// Returns the number of a node's host, counting from 1.
+    ///
+    /// Metadata nodes are spread round-robin, and storage nodes in consecutive blocks. All gateways run on the first host.
     pub fn host_of(self, node: NodeName) -> u16 {
-        let (place, hosts) = (node.id.0 - 1, u64::from(self.hosts));
+        let index = node.id.0 - 1;
+        let hosts = u64::from(self.hosts);
         let host = match node.role {
-            Role::Metadata => place % hosts,
-            Role::Storage => place * hosts / u64::from(self.storage),
+            Role::Metadata => index % hosts,
+            Role::Storage => index * hosts / u64::from(self.storage),
             _ => 0,
         };
         u16::try_from(host + 1).expect("it is one of the hosts")
@@ -139,7 +146,7 @@ impl Shape {
         ids(self.metadata).map(NodeName::metadata).chain(ids(self.storage).map(NodeName::storage)).chain(gateways)
     }
 
-    /// Returns the number of copies of each chunk: three, or the number of storage nodes if there are fewer.
+    /// Returns the replication factor: three, or the number of storage nodes if that is less.
     pub fn replication(self) -> u8 {
         u8::try_from(self.storage).unwrap_or(REPLICATION).min(REPLICATION)
     }
@@ -192,9 +199,11 @@ mod tests {
     fn a_shape_names_its_nodes_and_its_copies() {
         let names: Vec<String> = Shape::new(1, 2).unwrap().names().map(|name| name.to_string()).collect();
         assert_eq!(names, ["metadata-1", "storage-1", "storage-2"]);
+
         let last = Shape::default().names().last().unwrap();
         assert_eq!(last.to_string(), "gateway-1");
         assert_eq!(Shape::default().with_gateways(17).unwrap_err().kind, FailureKind::Usage);
+
         let copies = [1, 2, 3, 5].map(|storage| Shape::new(1, storage).unwrap().replication());
         assert_eq!(copies, [1, 2, 3, 3]);
     }

@@ -7,11 +7,12 @@ fn launcher(world: &World, directory: &Path) -> Launcher {
     Launcher::new(world, &directory.join("cluster"), false, program).unwrap()
 }
 
-/// Creates a cluster, and starts a process that stands for its first node.
+/// Creates a cluster, and starts a `sleep` process in place of its first node.
 fn start_one(launcher: &Launcher) -> NodeName {
     launcher.layout.create().unwrap();
     let name = launcher.create_record(Shape::new(1, 1).unwrap()).unwrap().shape.names().next().unwrap();
     std::fs::create_dir_all(launcher.layout.node(name)).unwrap();
+
     let mut command = Command::new("sh");
     let child = dfs_machine::local::spawn(command.args(["-c", "exec sleep 600"]), &launcher.layout.node(name));
     launcher.services.lock().push(child.unwrap());
@@ -28,18 +29,22 @@ async fn a_node_is_killed_and_its_pid_forgotten() {
     let directory = tempfile::tempdir().unwrap();
     let launcher = launcher(&world, directory.path());
     let name = start_one(&launcher);
+
     let nodes = launcher.nodes().unwrap();
     assert_eq!(nodes.len(), 2);
     assert!(nodes[0].pid.is_some() && nodes[1].pid.is_none());
+
     launcher.kill(name).await.unwrap();
     assert!(launcher.running_nodes().unwrap().is_empty());
     assert_eq!(launcher.failure_of(name), None);
-    let again = launcher.kill(name).await.unwrap_err();
-    assert!(again.kind == FailureKind::NotFound && again.message.contains("is not running"), "{again}");
-    let unknown = launcher.kill("storage-9".parse().unwrap()).await.unwrap_err();
+
+    let failure = launcher.kill(name).await.unwrap_err();
+    assert!(failure.kind == FailureKind::NotFound && failure.message.contains("is not running"), "{failure}");
+
+    let failure = launcher.kill("storage-9".parse().unwrap()).await.unwrap_err();
     assert!(
-        unknown.kind == FailureKind::NotFound && unknown.message.contains("there is no node storage-9"),
-        "{unknown}"
+        failure.kind == FailureKind::NotFound && failure.message.contains("there is no node storage-9"),
+        "{failure}"
     );
 }
 
@@ -49,9 +54,11 @@ async fn another_launcher_stops_what_one_has_started() {
     let directory = tempfile::tempdir().unwrap();
     let first = launcher(&world, directory.path());
     let name = start_one(&first);
+
     let second = launcher(&world, directory.path());
     assert_eq!(second.down().await.unwrap(), [name]);
     assert!(first.running(name).is_none());
+
     assert_eq!(second.purge().await.unwrap(), []);
     assert!(!directory.path().join("cluster").exists());
     assert_eq!(second.purge().await.unwrap_err().kind, FailureKind::NotFound);
@@ -62,8 +69,10 @@ async fn another_shape_than_the_directorys_is_refused() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
     let launcher = launcher(&world, directory.path());
+
     assert_eq!(launcher.up(shape(Some(2), None)).await.unwrap_err().kind, FailureKind::Usage);
     assert!(!directory.path().join("cluster").exists());
+
     launcher.layout.create().unwrap();
     launcher.create_record(Shape::new(1, 2).unwrap()).unwrap();
     let failure = launcher.up(shape(Some(3), None)).await.unwrap_err();
@@ -79,14 +88,17 @@ async fn a_directory_with_something_else_in_it_is_left_alone() {
     launcher.layout.create().unwrap();
     let file = directory.path().join("cluster/thesis.tex");
     std::fs::write(&file, "precious").unwrap();
+
     assert_eq!(launcher.up(shape(None, None)).await.unwrap_err().kind, FailureKind::AlreadyExists);
     assert_eq!(launcher.purge().await.unwrap_err().kind, FailureKind::NotFound);
+
     // Deleting a cluster in this directory also keeps the user's file.
     launcher.record().unwrap_err();
     std::fs::remove_file(launcher.layout.lock()).unwrap();
     let shape = Shape::new(1, 1).unwrap();
     let record = ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None };
     record.write(&launcher.layout.record()).unwrap();
+
     launcher.purge().await.unwrap();
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "precious");
 }
@@ -98,6 +110,7 @@ async fn destroying_ends_everything_at_once() {
     let launcher = launcher(&world, directory.path());
     let name = start_one(&launcher);
     let process = launcher.running(name).unwrap();
+
     launcher.destroy();
     assert!(!process.is_running());
     assert!(!directory.path().join("cluster").exists());
@@ -106,12 +119,14 @@ async fn destroying_ends_everything_at_once() {
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "it stands for the process of the node")]
 async fn the_port_of_the_first_node_is_free_as_soon_as_the_cluster_is_founded() {
-    let (world, directory) = (World::production("test"), tempfile::tempdir().unwrap());
+    let world = World::production("test");
+    let directory = tempfile::tempdir().unwrap();
     let launcher = launcher(&world, directory.path());
     launcher.layout.create().unwrap();
     let record = launcher.create_record(Shape::new(1, 1).unwrap()).unwrap();
-    let (hosts, client) =
-        (launcher.prepare(&record).await.unwrap(), launcher.client(ready::client_settings()).unwrap());
+    let hosts = launcher.prepare(&record).await.unwrap();
+    let client = launcher.client(ready::client_settings()).unwrap();
+
     // The only storage node joins with the first metadata node, so this starts no process.
     hosts.enrol(&client, &mut Starts::new()).await.unwrap();
     std::net::UdpSocket::bind(&record.metadata_addresses()[0]).unwrap();

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 connection to a gateway, for one request after the other (RFC 9112).
+//! An HTTP/1.1 connection to a gateway that sends one request at a time (RFC 9112).
 
 use super::{Credentials, Endpoint, Request};
 use dfs_client::failure::{Failure, FailureKind, plain};
@@ -14,7 +14,7 @@ const BUFFER_BYTES: usize = 128 * 1024;
 const LINE_BYTES_MAX: u64 = 16 * 1024;
 /// Maximum size of a body that [`Response::text`] keeps.
 const TEXT_BYTES_MAX: usize = 4 << 20;
-/// Maximum time without a byte of a response's body.
+/// Maximum time to wait for the next byte of a response body.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 /// Maximum time until a request is sent and its response begins.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
@@ -24,30 +24,37 @@ pub struct Connection {
     world: World,
     endpoint: Endpoint,
     credentials: Credentials,
+    /// The idle TCP connection from the last request, if it can be reused.
     stream: Option<(BufReader<OwnedReadHalf>, OwnedWriteHalf)>,
 }
 
 /// A response that was read to its end.
 #[derive(Debug, Default)]
 pub struct Response {
-    /// The status code of HTTP.
+    /// The HTTP status code.
     pub status: u16,
-    /// The beginning of the body, unless that was passed to a function.
+    /// The start of the body. Empty if [`Connection::fetch`] streamed the body instead.
     pub text: String,
 }
 
 impl Response {
-    /// Returns the text of the first XML element with this name, as it is in the body.
+    /// Returns the text of the first XML element with this name, without unescaping it.
     pub fn element(&self, name: &str) -> Option<&str> {
-        Some(self.text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+        let (_, after_tag) = self.text.split_once(&format!("<{name}>"))?;
+        let (content, _) = after_tag.split_once('<')?;
+        Some(content)
     }
 
-    /// Fails if the response is an error. S3 can also report one in the body of a response with status 200.
+    /// Fails if the response is an error.
+    ///
+    /// S3 can also report an error in the body of a response with status 200.
     pub fn check(self) -> Result<Response, Failure> {
         if (200..300).contains(&self.status) && !self.text.contains("<Error>") {
             return Ok(self);
         }
-        let [code, message] = ["Code", "Message"].map(|name| self.element(name).unwrap_or_default());
+
+        let code = self.element("Code").unwrap_or_default();
+        let message = self.element("Message").unwrap_or_default();
         let kind = match self.status {
             403 => FailureKind::Denied,
             503 => FailureKind::Unavailable,
@@ -57,11 +64,12 @@ impl Response {
     }
 }
 
-/// What the head of a response says about its body.
+/// The status of a response, and the headers that are needed to read its body.
 struct Head {
     status: u16,
     length: u64,
     is_chunked: bool,
+    /// True if the gateway closes the connection after this response.
     closes: bool,
 }
 
@@ -71,16 +79,19 @@ impl Connection {
         Connection { world: world.clone(), endpoint, credentials, stream: None }
     }
 
-    /// Sends a request. Fails with [`FailureKind::Unavailable`] if the connection fails, or if the gateway asks for a retry.
+    /// Sends a request and reads the response.
+    ///
+    /// Fails with [`FailureKind::Unavailable`] if the connection fails, or if the gateway asks for a retry.
     pub async fn send(&mut self, request: Request, body: &[u8]) -> Result<Response, Failure> {
         self.exchange(request, body, None).await
     }
 
-    /// Like [`Connection::send`], but passes the body of a successful response to `receive`, piece by piece.
+    /// Like [`Connection::send`], but streams the body of a successful response to `receive`.
     pub async fn fetch(&mut self, request: Request, mut receive: impl FnMut(&[u8])) -> Result<(), Failure> {
         self.exchange(request, &[], Some(&mut receive)).await.map(drop)
     }
 
+    /// Signs and sends a request, and turns an error response into a failure.
     async fn exchange(&mut self, request: Request, body: &[u8], receive: Receiver<'_>) -> Result<Response, Failure> {
         let head = request.head(&self.endpoint, &self.credentials, self.world.wall_clock.now(), body.len());
         let response = self.transfer(head.as_bytes(), body, receive).await.map_err(|cause| {
@@ -91,6 +102,7 @@ impl Connection {
         response?.check()
     }
 
+    /// Writes a request and reads its response. Connects first, if necessary.
     async fn transfer(&mut self, head: &[u8], body: &[u8], receive: Receiver<'_>) -> io::Result<Response> {
         let (mut reader, mut writer) = match self.stream.take() {
             Some(stream) => stream,
@@ -101,7 +113,8 @@ impl Connection {
                 (BufReader::with_capacity(BUFFER_BYTES, reader), writer)
             }
         };
-        // A gateway can refuse a request before it has read the body. Its response then says more than the failed write.
+
+        // Read while writing, and ignore write errors. A gateway can refuse a request before it has read the body, and its response explains more than the failed write does.
         let write = async {
             let _ = writer.write_all_buf(&mut bytes::Buf::chain(head, body)).await;
             std::future::pending().await
@@ -114,13 +127,18 @@ impl Connection {
             }
         };
         let head = timeout(REQUEST_TIME_MAX, respond).await??;
+
         let is_success = (200..300).contains(&head.status);
         let mut text = Vec::new();
-        let mut keep = |piece: &[u8]| text.extend_from_slice(&piece[..piece.len().min(TEXT_BYTES_MAX - text.len())]);
+        let mut append_to_text = |piece: &[u8]| {
+            let length = piece.len().min(TEXT_BYTES_MAX - text.len());
+            text.extend_from_slice(&piece[..length]);
+        };
         match receive {
             Some(receive) if is_success => read_body(&mut reader, &head, receive).await?,
-            _ => read_body(&mut reader, &head, &mut keep).await?,
+            _ => read_body(&mut reader, &head, &mut append_to_text).await?,
         }
+
         if is_success && !head.closes {
             self.stream = Some((reader, writer));
         }
@@ -135,15 +153,18 @@ fn invalid() -> io::Error {
     io::Error::other("the response is not valid HTTP")
 }
 
-/// Reads one line, and returns it in lower case without its end.
+/// Reads one line, and returns it in lower case without the CRLF.
 async fn read_line(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<String> {
     let mut line = String::new();
     reader.take(LINE_BYTES_MAX).read_line(&mut line).await?;
     line.strip_suffix("\r\n").map(str::to_ascii_lowercase).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 
+/// Reads the status line and the headers of a response.
 async fn read_head(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Head> {
-    let status = read_line(reader).await?.split(' ').nth(1).and_then(|it| it.parse().ok()).ok_or_else(invalid)?;
+    let status_line = read_line(reader).await?;
+    let status = status_line.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(invalid)?;
+
     let mut head = Head { status, length: 0, is_chunked: false, closes: false };
     while let Some((name, value)) = read_line(reader).await?.split_once(':') {
         match (name, value.trim()) {
@@ -156,6 +177,7 @@ async fn read_head(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Head>
     Ok(head)
 }
 
+/// Streams a response body to `receive`, and decodes chunked transfer encoding.
 async fn read_body(
     reader: &mut (impl AsyncBufRead + Unpin),
     head: &Head,
@@ -164,11 +186,13 @@ async fn read_body(
     if !head.is_chunked {
         return read_exactly(reader, head.length, receive).await;
     }
+
     loop {
         let size = timeout(SILENCE_MAX, read_line(reader)).await??;
         let size = u64::from_str_radix(&size, 16).map_err(|_| invalid())?;
         read_exactly(reader, size, receive).await?;
-        // This reads the end of the chunk, or the trailers after the last one.
+
+        // Skip the CRLF after the chunk, or the trailers after the last chunk.
         while !timeout(SILENCE_MAX, read_line(reader)).await??.is_empty() {}
         if size == 0 {
             return Ok(());
@@ -176,6 +200,7 @@ async fn read_body(
     }
 }
 
+/// Streams exactly `length` bytes to `receive`. Fails if the connection closes earlier.
 async fn read_exactly(
     reader: &mut (impl AsyncBufRead + Unpin),
     length: u64,
@@ -188,6 +213,7 @@ async fn read_exactly(
         if length == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         receive(piece);
         rest.consume(length);
     }
@@ -200,7 +226,8 @@ mod tests {
 
     /// Reads a response. Returns its body, and the bytes after it.
     async fn read(mut bytes: &[u8]) -> io::Result<(Vec<u8>, &[u8])> {
-        let (head, mut body) = (read_head(&mut bytes).await?, Vec::new());
+        let head = read_head(&mut bytes).await?;
+        let mut body = Vec::new();
         read_body(&mut bytes, &head, &mut |piece| body.extend_from_slice(piece)).await?;
         Ok((body, bytes))
     }

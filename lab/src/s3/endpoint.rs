@@ -21,7 +21,9 @@ impl Endpoint {
         Endpoint { scheme: "http", authority: format!("127.0.0.1:{port}") }
     }
 
-    /// Returns the header `Host` as clients send it: in lower case, and without the default port. A signature covers it.
+    /// Returns the value of the `Host` header, which signatures cover.
+    ///
+    /// It has the form that clients send: in lower case, and without the default port.
     pub fn host(&self) -> &str {
         &self.authority
     }
@@ -37,11 +39,15 @@ impl FromStr for Endpoint {
             Some(("https", rest)) => ("https", ":443", rest),
             _ => return Err(InvalidEndpoint),
         };
+
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         let authority = rest.strip_suffix(default_port).unwrap_or(rest);
+
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
-        let is_valid = !authority.is_empty() && authority.bytes().all(is_allowed);
-        is_valid.then(|| Endpoint { scheme, authority: authority.to_owned() }).ok_or(InvalidEndpoint)
+        if authority.is_empty() || !authority.bytes().all(is_allowed) {
+            return Err(InvalidEndpoint);
+        }
+        Ok(Endpoint { scheme, authority: authority.to_owned() })
     }
 }
 
@@ -57,7 +63,7 @@ mod tests {
 
     #[test]
     fn an_endpoint_has_the_host_that_clients_send() {
-        let shown = |text: &str| text.parse::<Endpoint>().map(|it| it.to_string());
+        let shown = |text: &str| text.parse::<Endpoint>().map(|endpoint| endpoint.to_string());
         assert_eq!(shown("https://S3.example.org:443/").unwrap(), "https://s3.example.org");
         assert_eq!(shown("http://[::1]:443").unwrap(), "http://[::1]:443");
         for text in ["s3.example.org", "ftp://a", "http://", "http://a/b", "http://user@a", "http://a?b"] {

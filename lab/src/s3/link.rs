@@ -6,7 +6,7 @@ use dfs_core::wire::metadata::BucketName;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// For how long Signature Version 4 lets a URL be valid.
+/// The lifetimes that Signature Version 4 allows for a presigned URL.
 const VALIDITY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
 
 /// Parses `BUCKET/KEY` or `s3://BUCKET/KEY`, and returns the first form.
@@ -21,11 +21,11 @@ pub fn object_path(text: &str) -> Result<String, String> {
     Ok(path.to_owned())
 }
 
-/// Parses for how long a URL is valid, such as `10min`.
+/// Parses the lifetime of a presigned URL, such as `10min`.
 ///
 /// # Errors
 /// The text is not a time from one second to seven days.
 pub fn validity(text: &str) -> Result<Duration, String> {
     let span = parse_span(text).map_err(|error| error.to_string())?;
-    VALIDITY.contains(&span).then_some(span).ok_or_else(|| "choose a time from 1s to 7d".to_owned())
+    if VALIDITY.contains(&span) { Ok(span) } else { Err("choose a time from 1s to 7d".to_owned()) }
 }

@@ -14,11 +14,11 @@ const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 #[derive(Clone, Debug)]
 pub struct Request {
     method: &'static str,
-    /// With the leading slash, and encoded.
+    /// The percent-encoded path, with its leading slash.
     path: String,
-    /// The values are encoded. The names need no encoding.
+    /// The query parameters. The values are percent-encoded; the names need no encoding.
     query: BTreeMap<&'static str, String>,
-    /// The names are in lower case.
+    /// The headers to sign, with lower-case names.
     headers: BTreeMap<&'static str, String>,
 }
 
@@ -41,18 +41,21 @@ impl Request {
         self
     }
 
-    /// Returns the request line and the signed headers for a body of `length` bytes, with the empty line after them.
+    /// Signs the request, and returns its HTTP head for a body of `length` bytes.
     pub(super) fn head(self, endpoint: &Endpoint, credentials: &Credentials, now: WallTime, length: usize) -> String {
         let scope = Scope::new(REGION, now);
         let request = self
             .header("host", endpoint.host())
             .header("x-amz-content-sha256", UNSIGNED)
             .header("x-amz-date", &scope.time);
-        let (names, signature) = (request.header_names(), request.signature(credentials, &scope));
-        let (query, id) = (request.query_text(), &credentials.id);
-        let mark = if query.is_empty() { "" } else { "?" };
+        let names = request.header_names();
+        let signature = request.signature(credentials, &scope);
+
+        let query = request.query_text();
+        let id = &credentials.id;
+        let separator = if query.is_empty() { "" } else { "?" };
         format!(
-            "{} {}{mark}{query} HTTP/1.1\r\n{}content-length:{length}\r\n\
+            "{} {}{separator}{query} HTTP/1.1\r\n{}content-length:{length}\r\n\
              authorization:{ALGORITHM} Credential={id}/{}, SignedHeaders={names}, Signature={signature}\r\n\r\n",
             request.method,
             request.path,
@@ -73,25 +76,34 @@ impl Request {
         self.headers.iter().map(|(name, value)| format!("{name}:{value}{end}")).collect()
     }
 
+    /// Computes the request's signature, in hexadecimal.
     fn signature(&self, credentials: &Credentials, scope: &Scope) -> String {
-        let (query, headers, names) = (self.query_text(), self.header_lines("\n"), self.header_names());
-        let canonical = [self.method, &self.path, &query, &headers, &names, UNSIGNED].join("\n");
-        let hash = hex(digest::digest(&digest::SHA256, canonical.as_bytes()).as_ref());
-        let text = [ALGORITHM, &scope.time, &scope.path, &hash].join("\n");
-        // Each result is the key for the next step.
-        let first = format!("AWS4{}", credentials.secret.reveal()).into_bytes();
-        let sign = |key: Vec<u8>, text: &str| {
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
+        let query = self.query_text();
+        let headers = self.header_lines("\n");
+        let names = self.header_names();
+        let canonical_request = [self.method, &self.path, &query, &headers, &names, UNSIGNED].join("\n");
+
+        let hash = hex(digest::digest(&digest::SHA256, canonical_request.as_bytes()).as_ref());
+        let string_to_sign = [ALGORITHM, &scope.time, &scope.path, &hash].join("\n");
+
+        // Derive the signing key with a chain of HMACs, one for each component of the scope.
+        let sign = |key: &[u8], text: &str| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
         };
-        hex(&scope.path.split('/').chain([text.as_str()]).fold(first, sign))
+        let mut key = format!("AWS4{}", credentials.secret.reveal()).into_bytes();
+        for component in scope.path.split('/') {
+            key = sign(&key, component);
+        }
+
+        hex(&sign(&key, &string_to_sign))
     }
 }
 
-/// When and for which service a signature is made.
+/// The timestamp and the credential scope of a signature.
 struct Scope {
-    /// Such as `20261122T083605Z`.
+    /// The timestamp, such as `20261122T083605Z`.
     time: String,
-    /// The day, the region and the service.
+    /// The credential scope: `DAY/REGION/s3/aws4_request`.
     path: String,
 }
 
@@ -103,13 +115,14 @@ impl Scope {
     }
 }
 
-/// Returns a URL with which anybody can send the request from `now` on, for the time `valid`.
+/// Returns a URL that lets anyone send the request until `validity` after `now`.
 pub fn presign(
     request: Request,
-    (endpoint, region): (&Endpoint, &str),
+    endpoint: &Endpoint,
+    region: &str,
     credentials: &Credentials,
     now: WallTime,
-    valid: Duration,
+    validity: Duration,
 ) -> String {
     let scope = Scope::new(region, now);
     let request = request
@@ -117,17 +130,18 @@ pub fn presign(
         .query("X-Amz-Algorithm", ALGORITHM)
         .query("X-Amz-Credential", format_args!("{}/{}", credentials.id, scope.path))
         .query("X-Amz-Date", &scope.time)
-        .query("X-Amz-Expires", valid.as_secs())
+        .query("X-Amz-Expires", validity.as_secs())
         .query("X-Amz-SignedHeaders", "host");
+
     let signature = request.signature(credentials, &scope);
     format!("{endpoint}{}?{}&X-Amz-Signature={signature}", request.path, request.query_text())
 }
 
-/// Encodes all bytes except the unreserved characters of RFC 3986, section 2.3.
+/// Percent-encodes all bytes except the unreserved characters of RFC 3986, section 2.3.
 fn encode(text: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+    let encode = |byte: u8| {
+        let is_unreserved = byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+        if is_unreserved { char::from(byte).to_string() } else { format!("%{byte:02X}") }
     };
     text.bytes().map(encode).collect()
 }
@@ -143,9 +157,12 @@ mod tests {
     #[test]
     fn a_presigned_url_has_the_signature_that_botocore_computes() {
         let credentials = Credentials { id: "KEY".parse().unwrap(), secret: "a/secret+1".parse().unwrap() };
-        let (request, endpoint) = (Request::new("GET", "photos/a b+ä~/c"), Endpoint::loopback(9000));
-        let (now, valid) = (WallTime(1_795_336_565_123), Duration::from_secs(3600));
-        let url = presign(request, (&endpoint, REGION), &credentials, now, valid);
+        let request = Request::new("GET", "photos/a b+ä~/c");
+        let endpoint = Endpoint::loopback(9000);
+        let now = WallTime(1_795_336_565_123);
+        let valid = Duration::from_secs(3600);
+
+        let url = presign(request, &endpoint, REGION, &credentials, now, valid);
         assert!(url.starts_with("http://127.0.0.1:9000/photos/a%20b%2B%C3%A4~/c?"), "{url}");
         assert!(url.ends_with("=50205646ef983642a0cf5b0ca411b53f7e16a1d613ed381e6628096b9b3bc824"), "{url}");
     }

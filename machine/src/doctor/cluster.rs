@@ -1,4 +1,4 @@
-//! The checks of the service, and of the way to the cluster and back.
+//! Checks the service, and the network path between this machine and the cluster.
 
 use super::{Finding, REPLACE_KEYS, disk, gateway, nodes};
 use crate::directory::{HOST, MachineDirectory};
@@ -22,14 +22,18 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use std::net::SocketAddr;
 
-/// Clocks that differ by more than this give files misleading times, in milliseconds.
+/// The largest clock difference that gets no warning. A larger one makes file times misleading.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 2000;
 /// The number of nodes that are called at once.
 const CALLS_AT_ONCE: usize = 32;
 /// QUIC needs datagrams of 1200 bytes (RFC 9000, section 14).
 const PAYLOAD_MIN: usize = 1200;
-/// The search for the largest datagram ends a little below it.
+/// How far below the true maximum path MTU discovery may stop, in bytes.
 const PAYLOAD_SLACK: usize = 32;
+/// The combined size of the IPv4 and UDP headers.
+const IPV4_HEADERS_BYTES: usize = 28;
+/// The combined size of the IPv6 and UDP headers.
+const IPV6_HEADERS_BYTES: usize = 48;
 
 /// Checks the service, the disks, the keys and the network of a machine that has joined.
 pub async fn check_machine(world: &World, directory: &MachineDirectory, findings: &mut Vec<Finding>) {
@@ -37,46 +41,53 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
         Ok(file) => file,
         Err(failure) => return findings.push(Finding::failure("service", failure)),
     };
+
     findings.push(match directory.service_lock().is_held() {
         Ok(true) => Finding::ok("service", format_args!("it runs on {}", file.name)),
         Ok(false) => Finding::problem("service", "it is not running", "systemctl enable --now dfs"),
         Err(failure) => Finding::failure("service", failure),
     });
+
     let has_moved = network::listen_address(world, file.listen) != file.listen;
     if has_moved {
         let text = format!("this machine no longer has {}, but {}", file.address, network::own_addresses());
-        let new = network::other_source(&file).await.or(network::own_address(None).await.ok());
-        let new = new.map_or("ADDRESS".to_owned(), |address| address.to_string());
-        findings.push(Finding::problem("address", text, format_args!("dfs-cli set-address {new}")));
+        let new_address = network::other_source(&file).await.or(network::own_address(None).await.ok());
+        let new_address = new_address.map_or("ADDRESS".to_owned(), |address| address.to_string());
+        findings.push(Finding::problem("address", text, format_args!("dfs-cli set-address {new_address}")));
     }
+
     let check_disk = async |node| {
-        Some(
-            disk::check(&directory.data_of(node)?, Some(file.label_of(node)), file.reserve(), Some(directory.root()))
-                .await,
-        )
+        let data = directory.data_of(node)?;
+        Some(disk::check(&data, Some(file.label_of(node)), file.reserve(), Some(directory.root())).await)
     };
     findings.extend(join_all(file.nodes.iter().map(check_disk)).await.into_iter().flatten());
+
     // Skip the network checks if the address has changed: they would all fail, and report a wrong cause.
     if has_moved {
         return;
     }
+
     for node in file.nodes_of(Role::Gateway) {
         let finding = gateway::check(world, directory, &file, node).await;
         findings.push(finding.unwrap_or_else(|failure| Finding::failure("nodes", failure)));
     }
+
     let stems = file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
     let identities = stems.map(|stem| directory.identity(stem)).collect::<Result<Vec<_>, _>>();
     match identities.and_then(|identities| Ok((identities, directory.client(world, &file)?))) {
         Ok((identities, client)) => {
-            let first = identities.iter().min_by_key(|identity| identity.expires());
-            findings.extend(first.map(|first| certificate(world, first, "dfs-cli certs renew --recovery-key FILE")));
-            check_way(world, &client, Some(&file), findings).await;
+            if let Some(first_to_expire) = identities.iter().min_by_key(|identity| identity.expires()) {
+                findings.push(check_certificate(world, first_to_expire, "dfs-cli certs renew --recovery-key FILE"));
+            }
+            check_connection(world, &client, Some(&file), findings).await;
         }
         Err(failure) => findings.push(Finding::failure("certificate", failure)),
     }
 }
 
-/// Checks the connection to a cluster with the `client` of a user. `is_chosen` is true if the user has named that cluster.
+/// Checks a user's certificate and connection to the cluster.
+///
+/// `is_chosen` is true if the user named the cluster explicitly. Only then is a missing client file a problem.
 pub async fn check_client(
     world: &World,
     client: Result<Client, Failure>,
@@ -85,12 +96,12 @@ pub async fn check_client(
 ) {
     match client {
         Ok(client) => {
-            findings.push(certificate(
+            findings.push(check_certificate(
                 world,
                 client.joining().credentials(),
                 "ask an administrator for a new invitation or client file",
             ));
-            check_way(world, &client, None, findings).await;
+            check_connection(world, &client, None, findings).await;
         }
         Err(failure) if failure.kind == FailureKind::NotFound && !is_chosen => findings.push(Finding::ok(
             "cluster",
@@ -100,26 +111,33 @@ pub async fn check_client(
     }
 }
 
-fn certificate(world: &World, identity: &Identity, fix: &str) -> Finding {
-    let (owner, end) = (identity.peer(), utc(identity.expires()));
+/// Reports whether a certificate has expired or expires soon.
+fn check_certificate(world: &World, identity: &Identity, fix: &str) -> Finding {
+    let owner = identity.peer();
+    let expiry = utc(identity.expires());
+
     match identity.expires().0.saturating_sub(world.wall_clock.now().0) {
         0 => Finding::problem(
             "certificate",
-            format_args!("that of {owner} expired at {end} UTC"),
+            format_args!("that of {owner} expired at {expiry} UTC"),
             format_args!("check the clock; then {fix}"),
         ),
-        left if left < whole_milliseconds(EXPIRY_WARNING) => {
-            Finding::warning("certificate", format_args!("that of {owner} expires at {end} UTC"), fix)
+        remaining_ms if remaining_ms < whole_milliseconds(EXPIRY_WARNING) => {
+            Finding::warning("certificate", format_args!("that of {owner} expires at {expiry} UTC"), fix)
         }
-        _ => Finding::ok("certificate", format_args!("valid until {end} UTC")),
+        _ => Finding::ok("certificate", format_args!("valid until {expiry} UTC")),
     }
 }
 
-async fn check_way(world: &World, client: &Client, machine: Option<&MachineFile>, findings: &mut Vec<Finding>) {
-    let opened =
+/// Checks the leader, the nodes, the ports in both directions, the MTU and the clock.
+///
+/// `machine` is `None` when checking a user's client, which has no nodes or ports of its own.
+async fn check_connection(world: &World, client: &Client, machine: Option<&MachineFile>, findings: &mut Vec<Finding>) {
+    let ports_advice =
         machine.map(|file| format!("; this machine needs {}", network::ports_to_open(file))).unwrap_or_default();
-    let moved =
+    let address_advice =
         machine.map_or("", |_| "; if they have other addresses now, run `dfs-cli set-address --metadata ADDRESS`");
+
     let leadership = match client.admin().who_leads().await {
         Ok(leadership) => leadership,
         Err(ClientError::Refused(Refusal::Revoked)) if machine.is_some() => {
@@ -129,10 +147,11 @@ async fn check_way(world: &World, client: &Client, machine: Option<&MachineFile>
             return findings.push(Finding::failure("cluster", error.into()));
         }
         Err(error) => {
-            let fix = format!("start the metadata nodes, and let UDP through to them{opened}{moved}");
+            let fix = format!("start the metadata nodes, and let UDP through to them{ports_advice}{address_advice}");
             return findings.push(Finding::problem("cluster", Failure::from(error).message, fix));
         }
     };
+
     let mut nodes: Vec<(Role, NodeAddress)> =
         leadership.members.iter().map(|member| (Role::Metadata, *member)).collect();
     let Some(leader) = leadership.leader else {
@@ -141,113 +160,136 @@ async fn check_way(world: &World, client: &Client, machine: Option<&MachineFile>
             "it has no leader",
             "start most of the metadata nodes; see `dfs-cli status`",
         ));
-        return findings.push(ports_out(client, &nodes).await);
+        return findings.push(check_outbound_ports(client, &nodes).await);
     };
     findings
         .push(Finding::ok("cluster", format_args!("{} leads at {}", NodeName::metadata(leader.node), leader.address)));
-    let listed = client.admin().nodes().await;
-    let alive = listed.iter().flat_map(|known| &known.storage).filter(|node| node.health == Health::Alive);
-    nodes.extend(alive.map(|node| (Role::Storage, node.address)));
-    if let (Some(file), Ok(known)) = (machine, &listed) {
-        let elsewhere = file.nodes.iter().filter_map(|node| original::check(file, node, known).err());
-        findings.extend(elsewhere.map(|failure| Finding::failure("nodes", failure)));
+
+    let listing = client.admin().nodes().await;
+    let live_nodes =
+        listing.iter().flat_map(|cluster_nodes| &cluster_nodes.storage).filter(|node| node.health == Health::Alive);
+    nodes.extend(live_nodes.map(|node| (Role::Storage, node.address)));
+    if let (Some(file), Ok(cluster_nodes)) = (machine, &listing) {
+        let address_conflicts = file.nodes.iter().filter_map(|node| original::check(file, node, cluster_nodes).err());
+        findings.extend(address_conflicts.map(|failure| Finding::failure("nodes", failure)));
     }
-    let own = machine.iter().flat_map(|file| &file.nodes).map(|node| node.name);
-    findings.extend(nodes::check(listed, &own.filter(|name| name.role != Role::Gateway).collect::<Vec<_>>()));
-    findings.push(ports_out(client, &nodes).await);
+    let own_names = machine.iter().flat_map(|file| &file.nodes).map(|node| node.name);
+    let own_nodes: Vec<_> = own_names.filter(|name| name.role != Role::Gateway).collect();
+    findings.extend(nodes::check(listing, &own_nodes));
+
+    findings.push(check_outbound_ports(client, &nodes).await);
     if let Some(file) = machine {
-        findings.push(ports_in(world, client, file).await);
+        findings.push(check_inbound_ports(world, client, file).await);
     }
-    let is_elsewhere = |node: &&(Role, NodeAddress)| machine.is_none_or(|file| node.1.address.ip() != file.address);
-    let (role, other) = nodes.iter().find(is_elsewhere).copied().unwrap_or((Role::Metadata, leader));
-    findings.push(mtu(world, client, role, other.address).await);
-    findings.push(clock(world, client).await);
+
+    // Measure the MTU to another machine if possible, because packets to this one never cross the network.
+    let is_remote = |node: &NodeAddress| machine.is_none_or(|file| node.address.ip() != file.address);
+    let (role, peer) = nodes.iter().copied().find(|(_, node)| is_remote(node)).unwrap_or((Role::Metadata, leader));
+    findings.push(check_mtu(world, client, role, peer.address).await);
+
+    findings.push(check_clock(world, client).await);
     client.close().await;
 }
 
-async fn ports_out(client: &Client, nodes: &[(Role, NodeAddress)]) -> Finding {
+/// Checks that this machine can reach all `nodes`. Each node gets two tries.
+async fn check_outbound_ports(client: &Client, nodes: &[(Role, NodeAddress)]) -> Finding {
     let call = async |&(role, NodeAddress { node, address }): &(Role, NodeAddress)| {
         let describe = || client.admin().describe_node(address, role);
-        (describe().await.is_err() && describe().await.is_err()).then_some((NodeName { role, id: node }, address))
+        let is_silent = describe().await.is_err() && describe().await.is_err();
+        is_silent.then_some((NodeName { role, id: node }, address))
     };
-    let called: Vec<_> = stream::iter(nodes).map(call).buffered(CALLS_AT_ONCE).collect().await;
-    let (silent, addresses): (Vec<NodeName>, Vec<SocketAddr>) = called.into_iter().flatten().unzip();
+    let outcomes: Vec<_> = stream::iter(nodes).map(call).buffered(CALLS_AT_ONCE).collect().await;
+    let (silent_nodes, addresses): (Vec<NodeName>, Vec<SocketAddr>) = outcomes.into_iter().flatten().unzip();
+
     match addresses.first() {
         None => Finding::ok("ports out", format_args!("all {} nodes that were tried respond", nodes.len())),
         Some(first) => Finding::problem(
             "ports out",
-            format_args!("no response from {}", names(&silent)),
+            format_args!("no response from {}", names(&silent_nodes)),
             format_args!("start them if they are down; otherwise let UDP through to them, such as to {first}"),
         ),
     }
 }
 
-async fn ports_in(world: &World, client: &Client, file: &MachineFile) -> Finding {
+/// Checks that the leader can reach this machine's UDP ports.
+async fn check_inbound_ports(world: &World, client: &Client, file: &MachineFile) -> Finding {
     let nodes = file.nodes.iter().filter(|node| node.name.role != Role::Gateway);
     let ports: Vec<(Role, u16)> = nodes.map(|node| (node.name.role, node.port)).collect();
-    let needed = network::ports_to_open(file);
+    let required_ports = network::ports_to_open(file);
+
     match network::closed_ports(world, client, file, &ports).await {
-        Ok(closed) if closed.is_empty() => {
-            Finding::ok("ports in", format_args!("the leader reaches all UDP ports; keep {needed} open"))
+        Ok(closed_ports) if closed_ports.is_empty() => {
+            Finding::ok("ports in", format_args!("the leader reaches all UDP ports; keep {required_ports} open"))
         }
         Ok(_) if let Some(source) = network::other_source(file).await => Finding::problem(
             "address",
             format_args!("the leader cannot reach {}; this machine reaches it from {source}", file.address),
             format_args!("dfs-cli set-address {source}"),
         ),
-        Ok(closed) => Finding::problem(
+        Ok(closed_ports) => Finding::problem(
             "ports in",
-            format_args!("the leader cannot reach UDP {} at {}", network::port_list(closed), file.address),
-            format_args!("open {needed} in the firewall"),
+            format_args!("the leader cannot reach UDP {} at {}", network::port_list(closed_ports), file.address),
+            format_args!("open {required_ports} in the firewall"),
         ),
         Err(failure) => Finding::failure("ports in", failure),
     }
 }
 
-async fn mtu(world: &World, client: &Client, role: Role, address: SocketAddr) -> Finding {
+/// Checks that packets as large as the route's MTU really reach the node at `address`.
+async fn check_mtu(world: &World, client: &Client, role: Role, address: SocketAddr) -> Finding {
     let unknown = |cause: String| {
         let text = format!("that of the way to {address} is unknown: {cause}");
         Finding::warning("mtu", text, "check the route and the node there, and run this again")
     };
-    let Some(route) = world.network.route_mtu(address) else { return unknown("the kernel reports none".to_owned()) };
-    let headers = if address.is_ipv4() { 28 } else { 48 };
-    let (payload, peer) = (route.saturating_sub(headers).min(UDP_PAYLOAD_BYTES_DEFAULT.into()), address.ip());
+    let Some(route_mtu) = world.network.route_mtu(address) else {
+        return unknown("the kernel reports none".to_owned());
+    };
+
+    let headers = if address.is_ipv4() { IPV4_HEADERS_BYTES } else { IPV6_HEADERS_BYTES };
+    let payload = route_mtu.saturating_sub(headers).min(UDP_PAYLOAD_BYTES_DEFAULT.into());
+    let peer = address.ip();
     if payload < PAYLOAD_MIN {
-        let text = format!("the route to {peer} has an MTU of {route}, too small for QUIC");
+        let text = format!("the route to {peer} has an MTU of {route_mtu}, too small for QUIC");
         return Finding::problem("mtu", text, "raise it: ip link set DEVICE mtu 1500");
     }
-    let expected = u16::try_from(payload - PAYLOAD_SLACK).expect("it is below the default payload");
-    match client.admin().path_mtu(address, role, expected).await {
+
+    let expected_payload = u16::try_from(payload - PAYLOAD_SLACK).expect("it is below the default payload");
+    match client.admin().path_mtu(address, role, expected_payload).await {
         Err(error) => unknown(error.to_string()),
-        Ok(found) if found >= expected => {
-            Finding::ok("mtu", format_args!("the route to {peer} has an MTU of {route}, and large packets arrive"))
+        Ok(measured_payload) if measured_payload >= expected_payload => {
+            Finding::ok("mtu", format_args!("the route to {peer} has an MTU of {route_mtu}, and large packets arrive"))
         }
-        Ok(found) => Finding::warning(
+        Ok(measured_payload) => Finding::warning(
             "mtu",
             format_args!(
-                "the route to {peer} has an MTU of {route}, but only packets of {} bytes were seen to arrive",
-                usize::from(found) + headers
+                "the route to {peer} has an MTU of {route_mtu}, but only packets of {} bytes were seen to arrive",
+                usize::from(measured_payload) + headers
             ),
             "give all machines, switches and tunnels on the way the same MTU",
         ),
     }
 }
 
-async fn clock(world: &World, client: &Client) -> Finding {
-    let before = world.wall_clock.now().0;
-    let leader = match client.joining().probe(Vec::new()).await {
-        Ok(probed) => probed.time.0,
+/// Compares this machine's clock with the leader's.
+async fn check_clock(world: &World, client: &Client) -> Finding {
+    let request_time = world.wall_clock.now().0;
+    let leader_time = match client.joining().probe(Vec::new()).await {
+        Ok(reply) => reply.time.0,
         Err(error) => return Finding::failure("clock", error.into()),
     };
-    let (ahead, behind) = (before.saturating_sub(leader), leader.saturating_sub(world.wall_clock.now().0));
-    let text = format!(
-        "it is {} {} that of the leader",
-        span_ms(ahead.max(behind)),
-        if ahead > 0 { "ahead of" } else { "behind" }
-    );
-    match ahead.max(behind) {
-        ..=CLOCK_DIFFERENCE_MAX_MS => Finding::ok("clock", "it agrees with that of the leader"),
-        difference if difference <= JOIN_CLOCK_DIFFERENCE_MAX_MS => Finding::warning("clock", text, SET_CLOCK),
-        _ => Finding::problem("clock", text, SET_CLOCK),
+
+    // The leader read its clock between the request and the reply, so count only the distance from that interval.
+    let ahead_ms = request_time.saturating_sub(leader_time);
+    let behind_ms = leader_time.saturating_sub(world.wall_clock.now().0);
+    let difference_ms = ahead_ms.max(behind_ms);
+    let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    let text = format!("it is {} {direction} that of the leader", span_ms(difference_ms));
+
+    if difference_ms <= CLOCK_DIFFERENCE_MAX_MS {
+        Finding::ok("clock", "it agrees with that of the leader")
+    } else if difference_ms <= JOIN_CLOCK_DIFFERENCE_MAX_MS {
+        Finding::warning("clock", text, SET_CLOCK)
+    } else {
+        Finding::problem("clock", text, SET_CLOCK)
     }
 }

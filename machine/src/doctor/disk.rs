@@ -1,4 +1,4 @@
-//! The check of a disk.
+//! Checks a disk's label, free space and fsync latency.
 
 use super::Finding;
 use crate::label::{DiskLabel, MOUNT_ADVICE};
@@ -10,64 +10,76 @@ use dfs_core::unit::ByteCount;
 use std::path::Path;
 use std::time::Duration;
 
-/// A rotating disk needs about 10 ms for an fsync. Every acknowledgement waits for one.
+/// The fsync latency from which a disk counts as slow.
+///
+/// An HDD needs about 10 ms. Every write waits for an fsync before it is acknowledged.
 const SYNC_SLOW: Duration = Duration::from_millis(50);
 /// A disk that has not responded after this time counts as hanging.
-const DISK_WITHIN: Duration = Duration::from_secs(10);
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Checks the directory of the node with this `label`, or else one that is meant for a storage node. `machine` is the
-/// directory of the machine, if it has one.
+/// Checks a node's data directory, which should have `label`.
+///
+/// Without a label, checks whether the directory suits a new storage node. `machine` is the machine's directory, if there is one.
 pub async fn check(
     path: &Path,
     label: Option<DiskLabel>,
     reserve: Option<ByteCount>,
     machine: Option<&Path>,
 ) -> Finding {
-    let shown = path.display();
-    let replace = format!("mount a new one and run: dfs-cli disks replace {shown}");
-    let repair = match label {
-        Some(_) => format!("look at `dmesg` and `df`; if the disk has failed, {replace}"),
+    let path_text = path.display();
+    let replace_advice = format!("mount a new one and run: dfs-cli disks replace {path_text}");
+    let repair_advice = match label {
+        Some(_) => format!("look at `dmesg` and `df`; if the disk has failed, {replace_advice}"),
         None => "mount the disk, look at `dmesg`, and run this as root".to_owned(),
     };
-    let (text, fix) = match probe::test(path, label, DISK_WITHIN).await {
+
+    let (text, fix) = match probe::test(path, label, DISK_TIMEOUT).await {
         DiskCondition::Works { sync_time, space, device } => {
             let has_chunks = label.is_none_or(|label| label.node.role == Role::Storage);
-            return match has_chunks.then(|| space.check(path, reserve)) {
-                Some(Err(failure)) => Finding::failure("disk", failure),
-                Some(Ok(Some(full))) => Finding::warning("disk", full, "add a disk; `dfs-cli df` shows the space"),
-                Some(Ok(None)) if mount_point::is_of_system(&crate::system::Linux, device, machine) => {
-                    Finding::warning(
-                        "disk",
-                        mount_point::warning(path),
-                        "check that its disk is mounted; give each storage node a disk of its own",
-                    )
-                }
-                Some(Ok(None)) | None => speed(path, sync_time),
+            if !has_chunks {
+                return check_sync_time(path, sync_time);
+            }
+
+            return match space.check(path, reserve) {
+                Err(failure) => Finding::failure("disk", failure),
+                Ok(Some(warning)) => Finding::warning("disk", warning, "add a disk; `dfs-cli df` shows the space"),
+                Ok(None) if mount_point::is_system_disk(&crate::system::Linux, device, machine) => Finding::warning(
+                    "disk",
+                    mount_point::warning(path),
+                    "check that its disk is mounted; give each storage node a disk of its own",
+                ),
+                Ok(None) => check_sync_time(path, sync_time),
             };
         }
         DiskCondition::Unlabelled => (
-            format!("{shown} does not have the data of its node"),
-            format!("mount its disk; if that is lost, {replace}"),
+            format!("{path_text} does not have the data of its node"),
+            format!("mount its disk; if that is lost, {replace_advice}"),
         ),
-        DiskCondition::OfOtherNode(other) => (format!("{shown} has the disk of {other}"), MOUNT_ADVICE.to_owned()),
-        DiskCondition::Fails(cause) | DiskCondition::Refuses(cause) => (format!("cannot use {shown}: {cause}"), repair),
-        DiskCondition::Silent => (format!("{shown} has not responded for {}", span(DISK_WITHIN)), repair),
+        DiskCondition::OfOtherNode(other) => (format!("{path_text} has the disk of {other}"), MOUNT_ADVICE.to_owned()),
+        DiskCondition::Fails(cause) | DiskCondition::Refuses(cause) => {
+            (format!("cannot use {path_text}: {cause}"), repair_advice)
+        }
+        DiskCondition::Silent => (format!("{path_text} has not responded for {}", span(DISK_TIMEOUT)), repair_advice),
         DiskCondition::Unknown(cause) => (
-            format!("cannot run the test of {shown}: {cause}"),
+            format!("cannot run the test of {path_text}: {cause}"),
             "check that the user of the service can run this program".to_owned(),
         ),
     };
     Finding::problem("disk", text, fix)
 }
 
-fn speed(path: &Path, time: Duration) -> Finding {
-    let shown = path.display();
+fn check_sync_time(path: &Path, time: Duration) -> Finding {
+    let path_text = path.display();
     if time < SYNC_SLOW {
-        return Finding::ok("disk", format_args!("an fsync in {shown} takes {:.1} ms", time.as_secs_f64() * 1000.0));
+        return Finding::ok(
+            "disk",
+            format_args!("an fsync in {path_text} takes {:.1} ms", time.as_secs_f64() * 1000.0),
+        );
     }
+
     Finding::warning(
         "disk",
-        format_args!("an fsync in {shown} takes {}, and every write waits for one", span(time)),
+        format_args!("an fsync in {path_text} takes {}, and every write waits for one", span(time)),
         "look for other load and for errors (iostat -x, smartctl -a); give metadata nodes an SSD",
     )
 }

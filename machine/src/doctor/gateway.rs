@@ -1,4 +1,4 @@
-//! The check of a gateway of this machine.
+//! Checks a gateway that runs on this machine.
 
 use super::{Finding, REPLACE_KEYS, SEE_LOG};
 use crate::directory::MachineDirectory;
@@ -14,35 +14,37 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The time for each step. The health check of a gateway waits up to 2 s for the cluster.
-const STEP_WITHIN: Duration = Duration::from_secs(5);
+/// The timeout for each step. A gateway's health check waits up to 2 s for the cluster.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 const HEALTH_REQUEST: &[u8] = b"HEAD /_health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
 const HEALTHY: &[u8] = b"HTTP/1.1 200";
 
-/// Checks that the cluster accepts the key of the gateway, that the gateway has its port, and that it responds.
+/// Checks that the gateway's key is valid, that it owns its port, and that it responds.
 pub async fn check(
     world: &World,
     directory: &MachineDirectory,
     file: &MachineFile,
     node: &MachineNode,
 ) -> Result<Finding, Failure> {
-    let GatewaySettings { listen, tls, .. } = directory.settings((file, node), GatewaySettings::load)?;
-    let (name, client) =
-        (node.name, directory.client_of(node.name, world, file, dfs_client::ClientSettings::default())?);
-    let leadership = timeout(STEP_WITHIN, client.admin().who_leads()).await;
+    let GatewaySettings { listen, tls, .. } = directory.settings(file, node, GatewaySettings::load)?;
+    let name = node.name;
+
+    let client = directory.client_of(node.name, world, file, dfs_client::ClientSettings::default())?;
+    let leadership = timeout(STEP_TIMEOUT, client.admin().who_leads()).await;
     client.close().await;
     if let Ok(Err(ClientError::Refused(Refusal::Revoked))) = leadership {
         return Ok(Finding::problem("nodes", format_args!("the cluster has revoked {name}.key"), REPLACE_KEYS));
     }
+
     let problem = |text: &str| Finding::problem("nodes", format_args!("{name} at {listen}: {text}"), SEE_LOG);
-    Ok(match step(TcpStream::connect(listen)).await {
+    Ok(match with_timeout(TcpStream::connect(listen)).await {
         Err(cause) => problem(&plain(&cause)),
         Ok(_) if !directory.node_lock(name).is_held()? => Finding::problem(
             "nodes",
             format_args!("{name} does not serve {listen}, although a program listens there"),
             format!("find it with `ss -ltnp sport {}`, and stop it", listen.port()),
         ),
-        Ok(stream) => match step(ask_health(stream)).await {
+        Ok(stream) => match with_timeout(ask_health(stream)).await {
             // With HTTPS, the response is a TLS alert. It shows only that the process works.
             Ok(response) if response == HEALTHY || tls.is_some() => {
                 Finding::ok("nodes", format_args!("{name} responds at {listen}"))
@@ -53,13 +55,14 @@ pub async fn check(
     })
 }
 
-async fn step<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(STEP_WITHIN, work).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(STEP_TIMEOUT, work).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
 }
 
-/// Returns the start of the response.
+/// Sends a health request, and returns the start of the response's status line.
 async fn ask_health(mut stream: TcpStream) -> io::Result<Vec<u8>> {
     let mut response = Vec::new();
+
     stream.write_all(HEALTH_REQUEST).await?;
     stream.take(HEALTHY.len() as u64).read_to_end(&mut response).await?;
     Ok(response)

@@ -1,4 +1,4 @@
-//! The checks of the nodes: whether those of this machine work, and which others cannot be tried.
+//! Checks that this machine's nodes work, and reports other storage nodes that are offline.
 
 use super::{Finding, SEE_LOG};
 use dfs_client::failure::Failure;
@@ -8,10 +8,12 @@ use dfs_core::id::{NodeName, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::Health;
 
-/// Judges the leader's list of nodes. `own` are the metadata and storage nodes of this machine.
-pub fn check(listed: Result<ClusterNodes, ClientError>, own: &[NodeName]) -> Vec<Finding> {
-    let known = match listed {
-        Ok(known) => known,
+/// Turns the leader's list of nodes into findings.
+///
+/// `own_nodes` are this machine's metadata and storage nodes.
+pub fn check(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName]) -> Vec<Finding> {
+    let cluster_nodes = match listing {
+        Ok(cluster_nodes) => cluster_nodes,
         Err(error) => {
             let lacks_right = matches!(error, ClientError::Refused(Refusal::NotObserver { .. }));
             let Failure { message, hint, .. } = error.into();
@@ -20,27 +22,32 @@ pub fn check(listed: Result<ClusterNodes, ClientError>, own: &[NodeName]) -> Vec
             return vec![finding("nodes", format!("the storage nodes were not checked: {message}"), fix)];
         }
     };
-    let mut findings: Vec<Finding> = own.iter().filter_map(|node| fault(&known, *node)).collect();
-    if findings.is_empty() && !own.is_empty() {
-        findings.push(Finding::ok("nodes", format_args!("the leader has contact with {}", names(own))));
+
+    let mut findings: Vec<Finding> = own_nodes.iter().filter_map(|node| fault(&cluster_nodes, *node)).collect();
+    if findings.is_empty() && !own_nodes.is_empty() {
+        findings.push(Finding::ok("nodes", format_args!("the leader has contact with {}", names(own_nodes))));
     }
-    let down = known.storage.iter().filter(|info| info.health != Health::Alive);
-    let down: Vec<_> =
-        down.map(|info| NodeName::storage(info.address.node)).filter(|node| !own.contains(node)).collect();
-    if !down.is_empty() {
-        let text = format!("not alive, and so not checked: {}", names(&down));
+
+    let offline_nodes = cluster_nodes.storage.iter().filter(|info| info.health != Health::Alive);
+    let offline_nodes: Vec<_> = offline_nodes
+        .map(|info| NodeName::storage(info.address.node))
+        .filter(|node| !own_nodes.contains(node))
+        .collect();
+    if !offline_nodes.is_empty() {
+        let text = format!("not alive, and so not checked: {}", names(&offline_nodes));
         findings.push(Finding::warning("nodes", text, "see `dfs-cli status`"));
     }
     findings
 }
 
 /// Returns what is wrong with a node of this machine.
-fn fault(known: &ClusterNodes, node: NodeName) -> Option<Finding> {
+fn fault(cluster_nodes: &ClusterNodes, node: NodeName) -> Option<Finding> {
     let problem = |state: &str| Some(Finding::problem("nodes", format_args!("{node}: {state}"), SEE_LOG));
     let warning =
         |state: &str| Some(Finding::warning("nodes", format_args!("{node}: {state}"), "see `dfs-cli status`"));
+
     if node.role == Role::Metadata {
-        return match known.metadata.iter().find(|info| info.address.node == node.id) {
+        return match cluster_nodes.metadata.iter().find(|info| info.address.node == node.id) {
             None => problem("not in the cluster"),
             Some(info) if !info.responds() => problem("silent"),
             Some(info) if info.differs => problem("diverged"),
@@ -49,7 +56,8 @@ fn fault(known: &ClusterNodes, node: NodeName) -> Option<Finding> {
             Some(_) => None,
         };
     }
-    let Some(info) = known.storage.iter().find(|info| info.address.node == node.id) else {
+
+    let Some(info) = cluster_nodes.storage.iter().find(|info| info.address.node == node.id) else {
         return problem("not in the cluster");
     };
     let is_impaired = info.unreachable.is_some() || info.load.is_some_and(|load| load.refuses_chunks);
@@ -68,8 +76,8 @@ mod tests {
     use dfs_core::id::NodeId;
     use dfs_core::wire::metadata::StorageNodeInfo;
 
-    fn results(listed: Result<ClusterNodes, ClientError>, own: &[NodeName]) -> Vec<CheckResult> {
-        check(listed, own).iter().map(|finding| finding.result).collect()
+    fn results(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName]) -> Vec<CheckResult> {
+        check(listing, own_nodes).iter().map(|finding| finding.result).collect()
     }
 
     #[test]
@@ -88,6 +96,7 @@ mod tests {
             })
         };
         let own = [NodeName::storage(NodeId(1))];
+
         assert_eq!(results(with(Health::Alive), &own), [CheckResult::Ok]);
         assert_eq!(results(with(Health::Unknown), &own), [Warning]);
         assert_eq!(results(with(Health::Dead), &own), [Problem]);

@@ -10,11 +10,13 @@ use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_s
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A process of this machine. A later one with the same id is not taken for it.
+/// Identifies a process on this machine, even if the kernel later reuses its pid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
     pid: i32,
+    /// The start time, in clock ticks since boot.
     started: u64,
+    /// The kernel's boot id.
     boot: String,
 }
 
@@ -38,37 +40,41 @@ impl Process {
         local_file::replace(path, format!("{} {} {}\n", self.pid, self.started, self.boot).as_bytes(), 0o600)
     }
 
-    /// Returns its id.
+    /// Returns the process id.
     pub fn pid(&self) -> i32 {
         self.pid
     }
 
-    /// True if the process is running. False for a process that has ended but was not reaped yet.
+    /// Returns true if the process is running. A zombie does not count.
     pub fn is_running(&self) -> bool {
         start_time(self.pid) == Some(self.started) && boot().as_ref() == Some(&self.boot)
     }
 
-    /// True if this process listens on a TCP port of IPv4. A connection would not show that: another program may have the port.
+    /// Returns true if this process listens on an IPv4 TCP port.
+    ///
+    /// Connecting to the port would not prove that, because another program may own it.
     pub fn listens_on(&self, port: u16) -> bool {
         let files = std::fs::read_dir(format!("/proc/{}/fd", self.pid)).into_iter().flatten().flatten();
         let files: Vec<PathBuf> = files.filter_map(|file| file.path().read_link().ok()).collect();
         let sockets = std::fs::read_to_string(format!("/proc/{}/net/tcp", self.pid)).unwrap_or_default();
+
         let mut listeners = sockets.lines().filter_map(|line| listener_inode(line, port));
         listeners.any(|inode| files.contains(&format!("socket:[{inode}]").into()))
     }
 
-    /// Sends a signal to the process. Returns false if the process has ended.
+    /// Sends a signal to the process. Returns false if the process has exited.
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
         let Some(pid) = Pid::from_raw(self.pid) else { return Ok(false) };
-        // A pidfd always refers to the same process. Once that is known to be the right one, the signal cannot reach
-        // another.
-        let sent = match pidfd_open(pid, PidfdFlags::empty()) {
+
+        // Open a pidfd before checking the process's identity. A pidfd always refers to the same process, so the signal cannot reach a later one with the same pid.
+        let outcome = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(process) if self.is_running() => pidfd_send_signal(process, signal),
             Err(Errno::NOSYS | Errno::PERM) if self.is_running() => kill_process(pid, signal),
             Ok(_) => Err(Errno::SRCH),
             Err(error) => Err(error),
         };
-        match sent {
+
+        match outcome {
             Ok(()) => Ok(true),
             Err(Errno::SRCH) => Ok(false),
             Err(error) => Err(error.into()),
@@ -81,28 +87,36 @@ fn start_time(pid: i32) -> Option<u64> {
     running_since(&String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/stat")).ok()?))
 }
 
-/// Reads the start time from `/proc/PID/stat`: proc_pid_stat(5), fields 3, 20 and 22. Returns `None` if all threads of
-/// the process have ended.
+/// Parses the start time from `/proc/PID/stat`. Returns `None` if all threads have exited.
+///
+/// See proc_pid_stat(5), fields 3, 20 and 22.
 fn running_since(stat: &str) -> Option<u64> {
     // The second field is the program name in parentheses. The name itself may contain spaces and parentheses.
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace();
     let state = fields.next()?;
     let threads: u32 = fields.nth(16)?.parse().ok()?;
-    let started = fields.nth(1)?.parse().ok()?;
-    // The main thread can end before the others, which still hold the files and locks of the process.
-    let has_ended = matches!(state, "Z" | "X") && threads <= 1;
-    (!has_ended).then_some(started)
+    let start_ticks = fields.nth(1)?.parse().ok()?;
+
+    // A zombie main thread is not enough: other threads may still hold the process's files and locks.
+    let has_exited = matches!(state, "Z" | "X") && threads <= 1;
+    (!has_exited).then_some(start_ticks)
 }
 
-/// Returns the inode of the socket in a line of `/proc/net/tcp`, if that socket listens on `port`: proc_net(5), fields 2, 4 and 10.
+/// Returns the inode in a line of `/proc/net/tcp`, if that socket listens on `port`.
+///
+/// See proc_net(5), fields 2, 4 and 10.
 fn listener_inode(line: &str, port: u16) -> Option<&str> {
     const LISTEN: &str = "0A";
     let mut fields = line.split_whitespace();
-    let (address, state, inode) = (fields.nth(1)?, fields.nth(1)?, fields.nth(5)?);
+    let address = fields.nth(1)?;
+    let state = fields.nth(1)?;
+    let inode = fields.nth(5)?;
+
     (state == LISTEN && address.ends_with(&format!(":{port:04X}"))).then_some(inode)
 }
 
+/// Returns the kernel's boot id, which changes at every boot.
 fn boot() -> Option<String> {
     Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned())
 }
@@ -130,6 +144,7 @@ mod tests {
         own.write(&path).unwrap();
         assert_eq!(Process::read(&path), Some(own.clone()));
         assert!(own.is_running());
+
         for other in [
             Process { started: own.started + 1, ..own.clone() },
             Process { boot: "00000000-0000-0000-0000-000000000000".to_owned(), ..own.clone() },
@@ -138,6 +153,7 @@ mod tests {
             // If the signal were sent, it would end this test.
             assert!(!other.signal(Signal::KILL).unwrap());
         }
+
         for text in ["", "1", "0 1 x", "-1 1 x", "x y z"] {
             std::fs::write(&path, text).unwrap();
             assert_eq!(Process::read(&path), None, "{text}");
@@ -152,6 +168,7 @@ mod tests {
         while process.is_running() {
             std::hint::spin_loop();
         }
+
         assert!(!process.signal(Signal::TERM).unwrap());
         child.wait().unwrap();
     }

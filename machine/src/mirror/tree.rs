@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// The pause before the runner starts again. It ends before the leader forgets the last report.
+/// The pause before the runner restarts. It is short enough that the last report does not expire.
 const RUNNER_BACKOFF: Backoff = Backoff::new(500, MIRROR_SILENCE_MS / 2);
 
 /// Creates a client of one site.
@@ -37,25 +37,26 @@ pub struct SupervisedMirror {
     pub connect_source: Connector,
     /// Creates a client of the target.
     pub connect_target: Connector,
-    /// What a round may keep in memory.
+    /// The memory limits of a round.
     pub limits: RoundLimits,
-    /// The time between two verifications, if it is not the usual one.
+    /// Overrides the default time between two verifications.
     pub verification_interval: Option<Duration>,
 }
 
-/// What outlives the restarts of the runner.
+/// The state that survives restarts of the runner.
 struct MirrorState {
     mirror: SupervisedMirror,
     world: World,
     runner_id: u64,
     actors: Arc<TreeStatus>,
-    /// Ends the tree with the key that was revoked.
+    /// Stops the tree. The runner sends its key's id here when the key is revoked.
     exit: mpsc::Sender<KeyId>,
 }
 
 impl SupervisedMirror {
-    /// Runs the mirror until its key for the target is revoked, and returns that key. The future can be dropped at any
-    /// time.
+    /// Runs the mirror until its key for the target is revoked, and returns that key's id.
+    ///
+    /// The future can be dropped at any time.
     pub async fn run(self, world: &World) -> Result<KeyId, Failure> {
         let actors = Arc::new(TreeStatus::default());
         let (exit, mut exits) = mpsc::channel(1);
@@ -78,7 +79,7 @@ impl SupervisedMirror {
 }
 
 impl MirrorState {
-    /// Runs one runner. Returns only if it cannot create its client.
+    /// Runs one incarnation of the runner. Returns only if it cannot create its client.
     async fn run(self: Arc<Self>, scope: Scope) -> ClientError {
         let mirror = &self.mirror;
         let world = self.world.with_scope(scope);

@@ -15,7 +15,9 @@ pub fn report_repeats(scope: &Scope, repeats: Repeats) -> OwnedTask<()> {
     scope.spawn_restartable(TaskName::LogRepeats, move || repeats.clone().report())
 }
 
-/// At each SIGUSR1, sets the fault whose number is in the file `path`. Without a valid number, ends the current fault.
+/// At each SIGUSR1, injects the fault whose number is in the file `path`.
+///
+/// Clears the current fault if the file has no valid number.
 pub(super) fn follow_faults(
     scope: &Scope,
     path: PathBuf,
@@ -55,6 +57,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
+    /// Injects a panic into `task`, and waits until it has happened.
     async fn cause_panic(scope: &Scope, task: TaskName) {
         scope.inject_panic(task, 0);
         let panic = async {

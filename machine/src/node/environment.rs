@@ -1,4 +1,4 @@
-//! Sets up a node in this process: for `node`, and for a moment in `init` and `meta recover`.
+//! Sets up a node in this process, for `dfs-cli node`, `init` and `meta recover`.
 
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::build::Build;
@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// Opens the identity, the data directory and the metrics port of a node.
 pub fn open(settings: &NodeSettings, build: Build) -> Result<Environment, Failure> {
-    Environment::production(settings, build).map_err(unusable)
+    Environment::production(settings, build).map_err(environment_failure)
 }
 
 /// Like [`open`], for a node that lives only during a command.
@@ -17,7 +17,7 @@ pub fn open_without_metrics(settings: &NodeSettings, build: Build) -> Result<Env
     open(&NodeSettings { metrics_listen: MetricsListen::Off, ..settings.clone() }, build)
 }
 
-/// Runs a metadata node while `work` runs. That is how `init` and `meta recover` give it its first entries.
+/// Runs a metadata node during `work`, so that `init` and `meta recover` can send it requests.
 ///
 /// When this returns, another process can take the port and the data directory of the node.
 pub async fn with_node<T>(
@@ -29,14 +29,16 @@ pub async fn with_node<T>(
     let scope = environment.world.scope.clone();
     let node =
         dfs_nodes::start(settings, environment).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
+
     let outcome = work(&node).await;
+
     scope.enter(node.stop()).await;
     scope.wait_until_idle().await;
     outcome
 }
 
-/// Converts the error of creating the environment of a node.
-fn unusable(error: EnvironmentError) -> Failure {
+/// Converts an [`EnvironmentError`] into a failure of the matching kind.
+fn environment_failure(error: EnvironmentError) -> Failure {
     let kind = match &error {
         EnvironmentError::Settings(_) => FailureKind::Usage,
         EnvironmentError::Identity(_) | EnvironmentError::Data { .. } => FailureKind::LocalFile,
@@ -45,7 +47,9 @@ fn unusable(error: EnvironmentError) -> Failure {
     Failure::new(kind, error)
 }
 
-/// Reads the settings of a node outside the service with `parse`: from a file, the environment of this process, and options.
+/// Loads the settings of a node that runs without the service.
+///
+/// `parse` receives the `config` file, the environment variables and the command-line `flags`.
 pub fn load_settings<T>(
     config: Option<&Path>,
     flags: Vec<(&'static str, String)>,
@@ -55,10 +59,12 @@ pub fn load_settings<T>(
         Some(path) => std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))?,
         None => String::new(),
     };
+
     let file = config.map(|path| SettingsFile { path, text: &text });
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
         .collect();
+
     let sources = Sources { file, environment, flags };
     parse(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
 }

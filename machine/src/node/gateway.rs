@@ -7,17 +7,21 @@ use dfs_nodes::GatewayNode;
 use dfs_nodes::settings::GatewaySettings;
 use dfs_transport::world::World;
 
-/// Runs a gateway. After the first signal, running requests finish. A second one ends the process at once.
+/// Runs a gateway until a signal arrives or it fails.
+///
+/// After the first signal, running requests may finish. A second signal stops the process at once.
 ///
 /// The gateway of a machine holds `lock` while it serves, so that `doctor` can tell it from another program on its port.
 pub async fn run(world: &World, settings: &GatewaySettings, lock: Option<LockFile>) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen()?;
     let gateway = GatewayNode::start(world, settings).await;
     let gateway = gateway.map_err(|error| Failure::new(FailureKind::Other, error))?;
-    let _held = match &lock {
+
+    let _guard = match &lock {
         Some(lock) => lock.try_acquire().await?,
         None => None,
     };
+
     let outcome = tokio::select! {
         () = interrupt.received() => Ok(()),
         error = gateway.failed() => Err(Failure::new(FailureKind::Other, error)),
@@ -26,6 +30,7 @@ pub async fn run(world: &World, settings: &GatewaySettings, lock: Option<LockFil
         Ok(()) => tracing::info!("shutting down"),
         Err(failure) => tracing::error!("shutting down after a failure: {}", failure.message),
     }
+
     tokio::select! {
         () = gateway.stop() => {}
         () = interrupt.received() => tracing::warn!("the shutdown was interrupted"),

@@ -15,23 +15,23 @@ use tokio::time::sleep;
 
 /// How often a node checks whether the cluster has accepted it.
 const READY_POLL: Duration = Duration::from_millis(100);
-/// How often it checks whether `machine.toml` has changed.
+/// How often a node checks whether `machine.toml` has changed.
 const COPY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The data directory of a node, and the machine that has it.
 #[derive(Clone)]
 pub struct ServiceDisk {
     machine: MachineDirectory,
-    /// Where the directory is.
+    /// The path of the data directory.
     pub path: PathBuf,
     /// The label that the directory must have.
     pub label: DiskLabel,
-    /// The directory of a node of a local cluster.
+    /// The node's home directory, if it belongs to a local cluster.
     pub home: Option<PathBuf>,
 }
 
 impl ServiceDisk {
-    /// Describes the directory in the `settings` of a node of this machine.
+    /// Describes the data directory that a node's `settings` name.
     pub fn new(machine: MachineDirectory, settings: &NodeSettings) -> Result<ServiceDisk, Failure> {
         let file = machine.read()?;
         let label = DiskLabel { node: settings.name(), cluster: file.cluster };
@@ -39,7 +39,7 @@ impl ServiceDisk {
         Ok(ServiceDisk { machine, path: settings.data.clone(), label, home })
     }
 
-    /// Takes the lock of the node. Fails while a command removes the node, or an earlier process of it hangs.
+    /// Takes the node's lock. Fails if the node is being removed, or its previous process hangs.
     pub async fn lock(&self) -> Result<Lock, Failure> {
         let lock = self.machine.node_lock(self.label.node).try_acquire().await?;
         lock.ok_or_else(|| {
@@ -47,13 +47,16 @@ impl ServiceDisk {
         })
     }
 
-    /// Fails if the directory is that of another node. Without a label, the cluster still compares the id of the store.
+    /// Fails if the directory has another node's label.
+    ///
+    /// A missing label is accepted, because the cluster still checks the store's id.
     pub fn check_label(&self) -> Result<(), Failure> {
-        let Some(other) = self.found_label().filter(|found| *found != self.label) else { return Ok(()) };
+        let Some(other) = self.found_label().filter(|label| *label != self.label) else { return Ok(()) };
         let message = format!("this is the disk of {}", other.name_beside(self.label));
         Err(Failure::new(FailureKind::LocalFile, message).hint(MOUNT_ADVICE))
     }
 
+    /// Reads the label on the disk. Returns `None` if it is missing or unreadable.
     fn found_label(&self) -> Option<DiskLabel> {
         DiskLabel::read(&*self.machine.system, &self.path).ok().flatten()
     }
@@ -63,28 +66,32 @@ impl ServiceDisk {
         self.label.is_new_in(&*self.machine.system, &self.path)
     }
 
-    /// Waits until the cluster has accepted the node. Then keeps the label and the copy up to date, and never returns.
+    /// Keeps the label and the disk's copy of `machine.toml` up to date. Never returns.
+    ///
+    /// Changes nothing until the cluster has accepted the node.
     pub async fn maintain(&self, node: &Node, scope: &Scope) {
         while !node.is_ready() {
             sleep(READY_POLL).await;
         }
+
         let disk = self.clone();
-        if let Ok(Some(Err(error))) =
-            scope.blocking(move || disk.is_new().then(|| label::settle(&*disk.machine.system, &disk.path))).await
-        {
+        let settle_label =
+            move || if disk.is_new() { label::settle(&*disk.machine.system, &disk.path) } else { Ok(()) };
+        if let Ok(Err(error)) = scope.blocking(settle_label).await {
             tracing::warn!(%error, "cannot rename the file NEW in the data directory");
         }
+
+        // Record the mount point and the devices now, because they may vanish when the disk fails.
         let disk = self.clone();
         let record = move || {
             mount_point::record(&disk.machine, disk.label.node, &disk.path)?;
             crate::device::record(&disk.machine, disk.label.node, &disk.path)
         };
-        if self.label.node.role == Role::Storage
-            && self.home.is_none()
-            && let Ok(Err(failure)) = scope.blocking(record).await
-        {
+        let has_own_disk = self.label.node.role == Role::Storage && self.home.is_none();
+        if has_own_disk && let Ok(Err(failure)) = scope.blocking(record).await {
             tracing::warn!("{failure}");
         }
+
         loop {
             let disk = self.clone();
             if let Ok(Err(failure)) = scope.blocking(move || disk.copy_machine_file()).await {
@@ -94,14 +101,18 @@ impl ServiceDisk {
         }
     }
 
+    /// Copies `machine.toml` into the data directory if it has changed.
+    ///
     /// With the copy and the recovery key, a machine that has lost its system disk can use its data again.
     fn copy_machine_file(&self) -> Result<(), Failure> {
         let system = &*self.machine.system;
-        let (Ok(text), copy) = (system.read(&self.machine.path(FILE)), self.path.join(FILE)) else { return Ok(()) };
+        let Ok(text) = system.read(&self.machine.path(FILE)) else { return Ok(()) };
+        let copy = self.path.join(FILE);
         if system.read(&copy).is_ok_and(|old| old == text) {
             return Ok(());
         }
-        // An invalid file must not replace a good copy, and a mount point must stay empty.
+
+        // Never replace a good copy with an invalid file, and never write to the mount point of a missing disk.
         let may_copy = self.machine.read().is_ok() && self.found_label() == Some(self.label);
         if may_copy { system.replace(&copy, &text, 0o644) } else { Ok(()) }
     }

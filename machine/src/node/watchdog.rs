@@ -1,4 +1,4 @@
-//! Ends the process of a node whose runtime stands still, so that a service manager can start it again.
+//! Aborts a node's process if its runtime hangs, so that a service manager can restart it.
 //!
 //! All actors of a node share one thread. If that thread deadlocks or loops, the node logs nothing and ignores SIGTERM. So the
 //! runtime counts ticks, and another thread checks that the count grows.
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Time between two ticks of the runtime, and between two checks.
 const ROUND: Duration = Duration::from_secs(1);
-/// Number of rounds after which a runtime that stands still ends its process.
+/// The number of rounds for which the runtime may hang before the process is aborted.
 const ROUNDS_MAX: u32 = 30;
 /// The unit of CPU times in `/proc` (`USER_HZ`).
 const CPU_TICK_MS: u64 = 10;
@@ -28,21 +28,22 @@ pub async fn watch<T>(scope: &Scope, work: impl Future<Output = T>) -> Result<T,
     watch_with(scope, ROUND, abort, work).await
 }
 
+/// Like [`watch`], but checks once per `round`, and passes the cause of a hang to `on_hang`.
 async fn watch_with<T>(
     scope: &Scope,
     round: Duration,
-    end: impl FnOnce(&str) + Send + 'static,
+    on_hang: impl FnOnce(&str) + Send + 'static,
     work: impl Future<Output = T>,
 ) -> Result<T, TaskFailure> {
     let ticks = Arc::new(AtomicU64::new(0));
-    let watched = Arc::downgrade(&ticks);
+    let weak_ticks = Arc::downgrade(&ticks);
 
-    let started = File::open("/proc/thread-self/stat").and_then(|stat| {
+    let spawn_result = File::open("/proc/thread-self/stat").and_then(|stat| {
         let scope = scope.clone();
-        let check = move || find_standstill(&watched, round, || ThreadUse::read(&stat)).map(end);
+        let check = move || wait_for_hang(&weak_ticks, round, || ThreadStatus::read(&stat)).map(on_hang);
         spawn(move || _ = scope.run_linked(TaskName::Watchdog, check))
     });
-    if let Err(error) = started {
+    if let Err(error) = spawn_result {
         tracing::warn!(%error, "cannot start the watchdog; this node will not end itself if it hangs");
     }
 
@@ -61,39 +62,50 @@ async fn watch_with<T>(
 
 /// What the operating system reports about a thread.
 #[derive(Clone, Copy)]
-struct ThreadUse {
-    /// True if the thread waits for something else than a CPU or a debugger.
+struct ThreadStatus {
+    /// True if the thread waits for something other than a CPU or a debugger.
     is_blocked: bool,
     cpu_time: Duration,
 }
 
-impl ThreadUse {
+impl ThreadStatus {
     /// Reads the fields `state`, `utime` and `stime` (see proc_pid_stat(5)).
-    fn read(stat: &File) -> Option<ThreadUse> {
+    fn read(stat: &File) -> Option<ThreadStatus> {
         let mut bytes = [0; 1024];
         let length = stat.read_at(&mut bytes, 0).ok()?;
         let text = String::from_utf8_lossy(&bytes[..length]);
+
         let mut fields = text.rsplit_once(") ")?.1.split(' ');
         let is_blocked = matches!(fields.next()?, "S" | "D");
-        let times = fields.skip(10).take(2).map(|ticks| ticks.parse::<u64>().ok());
-        Some(ThreadUse { is_blocked, cpu_time: Duration::from_millis(CPU_TICK_MS * times.sum::<Option<u64>>()?) })
+        let cpu_ticks: Option<u64> = fields.skip(10).take(2).map(|ticks| ticks.parse::<u64>().ok()).sum();
+        Some(ThreadStatus { is_blocked, cpu_time: Duration::from_millis(CPU_TICK_MS * cpu_ticks?) })
     }
 }
 
-/// Blocks until the runtime stands still, and returns the likely cause. Returns `None` once `ticks` is dropped.
-fn find_standstill(
+/// Blocks until the runtime hangs, and returns the likely cause.
+///
+/// Returns `None` once `ticks` is dropped.
+fn wait_for_hang(
     ticks: &Weak<AtomicU64>,
     round: Duration,
-    mut read: impl FnMut() -> Option<ThreadUse>,
+    mut read: impl FnMut() -> Option<ThreadStatus>,
 ) -> Option<&'static str> {
-    let (mut last_tick, mut blocked_rounds, mut cpu_time_at_tick) = (None, 0, Duration::ZERO);
+    let mut last_tick = None;
+    let mut blocked_rounds = 0;
+    let mut cpu_time_at_tick = Duration::ZERO;
+
     loop {
         pause(round);
         let tick = Some(ticks.upgrade()?.load(Ordering::Relaxed));
         let Some(thread) = read() else { continue };
+
+        // A new tick shows that the runtime is making progress, so restart both measurements.
         if tick != last_tick {
-            (last_tick, blocked_rounds, cpu_time_at_tick) = (tick, 0, thread.cpu_time);
+            last_tick = tick;
+            blocked_rounds = 0;
+            cpu_time_at_tick = thread.cpu_time;
         }
+
         blocked_rounds += u32::from(thread.is_blocked);
         if blocked_rounds > ROUNDS_MAX {
             return Some("is blocked, by a deadlock or by a device that does not respond");
@@ -104,11 +116,12 @@ fn find_standstill(
     }
 }
 
-/// Logs why the node ends, and aborts the process. A core dump then has the stacks of all threads.
+/// Logs the cause and aborts the process, so that a core dump has the stacks of all threads.
 fn abort(cause: &str) {
     let seconds = (ROUND * ROUNDS_MAX).as_secs();
     let message = format!("this node has done nothing for {seconds} s, and ends itself: its main thread {cause}");
-    // The log may be what blocks the runtime.
+
+    // Log from another thread, because logging itself may be what hangs.
     let _ = spawn(move || tracing::error!("{message}"));
     pause(ROUND);
     std::process::abort();
@@ -132,7 +145,7 @@ mod tests {
 
     const SHORT_ROUND: Duration = Duration::from_millis(5);
 
-    /// Runs `work` under a watchdog. `work` can receive the cause of a standstill.
+    /// Runs `work` under a watchdog. `work` can receive the cause of a hang.
     async fn watched<T>(work: impl AsyncFnOnce(Receiver<String>) -> T) -> T {
         let (sender, causes) = mpsc::channel();
         let scope = World::production("node").scope;
@@ -171,13 +184,15 @@ mod tests {
 
     #[test]
     fn a_runtime_that_gets_no_cpu_is_left_alone() {
-        let (mut ticks, mut rounds) = (Some(Arc::default()), 0);
+        let mut ticks = Some(Arc::default());
+        let mut rounds = 0;
         let watched = ticks.as_ref().map(Arc::downgrade).unwrap();
         let starved = || {
             rounds += 1;
             ticks.take_if(|_| rounds > 10 * ROUNDS_MAX);
-            Some(ThreadUse { is_blocked: false, cpu_time: Duration::from_secs(7) })
+            Some(ThreadStatus { is_blocked: false, cpu_time: Duration::from_secs(7) })
         };
-        assert_eq!(find_standstill(&watched, Duration::from_micros(1), starved), None);
+
+        assert_eq!(wait_for_hang(&watched, Duration::from_micros(1), starved), None);
     }
 }

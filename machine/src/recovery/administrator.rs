@@ -1,6 +1,6 @@
-//! Chooses the administrator that a recovered cluster serves at once.
+//! Chooses the administrator who gets immediate access to a recovered cluster.
 //!
-//! With the recovery key it is a new one by default: a client file on this machine may have been revoked after the backup.
+//! With the recovery key, the default is to create a new administrator, because the key in an existing client file may have been revoked after the backup.
 
 use crate::client_file;
 use crate::file::MachineFile;
@@ -27,39 +27,54 @@ pub struct AdministratorChoice {
     pub own: Option<PathBuf>,
 }
 
+/// What is needed to create a new administrator.
+pub(super) struct AdministratorSigner<'a> {
+    /// Signs the administrator's certificate.
+    pub(super) root: &'a RecoveryKey,
+    /// This machine's name, which the cluster records with the new key.
+    pub(super) host: &'a str,
+}
+
 /// The administrator that a recovery records.
 pub struct Administrator {
-    /// Its name and its key.
+    /// The administrator's name and key id.
     pub record: RecoveryAdmin,
-    /// Its private key, unless the key is of an external authority.
+    /// The private key, unless it comes from an external certificate authority.
     pub(super) key: Option<OwnKey>,
-    /// Its client file.
+    /// The path of the client file.
     pub path: PathBuf,
-    /// Its certificate, if the administrator is new.
+    /// The certificate, if the administrator is new.
     pub new: Option<Identity>,
 }
 
 impl AdministratorChoice {
-    /// Returns the administrator, or `None` if none is available. `root` is the recovery key and this machine's name. Changes nothing.
+    /// Chooses the administrator, without writing a client file. Returns `None` if there is none.
+    ///
+    /// Prefers the named client file, then a new administrator from `signer`, then the user's own client file.
     pub(super) fn choose(
         &self,
         world: &World,
         node: &NodeSettings,
-        root: Option<(&RecoveryKey, &str)>,
+        signer: Option<AdministratorSigner<'_>>,
     ) -> Result<Option<Administrator>, Failure> {
         let node = Identity::load(&node.ca, &node.certificate, &node.key).map_err(ClientError::from)?;
-        let (root, host) = match (&self.named, root) {
-            (Some(path), _) => return Administrator::named(path, &node).map(Some),
-            (None, None) => return Ok(self.own.as_ref().and_then(|path| Administrator::named(path, &node).ok())),
-            (None, Some(root)) => root,
+        if let Some(path) = &self.named {
+            return Administrator::named(path, &node).map(Some);
+        }
+        let Some(AdministratorSigner { root, host }) = signer else {
+            return Ok(self.own.as_ref().and_then(|path| Administrator::named(path, &node).ok()));
         };
+
         // Use a random name: a fixed one could be that of a removed user, which the cluster refuses.
-        let (name, key) = (format!("recovery-{:08x}", world.entropy.number() as u32), OwnKey::generate(world));
+        let name = format!("recovery-{:08x}", world.entropy.number() as u32);
+        let key = OwnKey::generate(world);
+
         let path = self.new.clone().unwrap_or_else(|| format!("{name}.toml").into());
         client_file::prepare(&path).map_err(|failure| failure.hint("choose another file with --client-file"))?;
         if path.symlink_metadata().is_ok() {
             return Err(client_file::exists(&path));
         }
+
         let identity = root.admin_identity(world, &name, key)?;
         let record = RecoveryAdmin { key: identity.key_id(), name, host: Some(host.to_owned()) };
         Ok(Some(Administrator { record, key: Some(key), path, new: Some(identity) }))
@@ -67,7 +82,7 @@ impl AdministratorChoice {
 }
 
 impl Administrator {
-    /// Reads a client file. `node` is the identity of the metadata node.
+    /// Reads a client file, which must belong to an administrator of `node`'s cluster.
     fn named(path: &Path, node: &Identity) -> Result<Administrator, Failure> {
         let file = ClusterFile::find(path).map_err(ClientError::from)?;
         let identity = file.identity().map_err(ClientError::from)?;
@@ -76,6 +91,7 @@ impl Administrator {
             let message = format!("{} is not the client file of an administrator of this cluster", path.display());
             return Err(Failure::new(FailureKind::Usage, message).hint("name another one with --admin"));
         }
+
         let key = file.key.read(IdentityPart::Key).ok().and_then(|pem| OwnKey::from_pem(&pem));
         let record = RecoveryAdmin { key: identity.key_id(), name: peer.name.clone(), host: None };
         Ok(Administrator { record, key, path: file.path, new: None })

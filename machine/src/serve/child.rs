@@ -19,27 +19,28 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// A restarted process counts as down until it has run for this long.
-const WELL_AFTER: Duration = Duration::from_secs(10);
-/// How long a node has to stop. One that still runs after its own limit hangs.
-const NODE_STOP_WITHIN: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
-/// How long a gateway has to stop. It lets its requests finish for a minute.
-const GATEWAY_STOP_WITHIN: Duration = Duration::from_secs(65);
-/// How long the service waits for a killed node. One that hangs on its disk never ends.
-pub const KILL_WITHIN: Duration = Duration::from_secs(2);
+const HEALTHY_AFTER: Duration = Duration::from_secs(10);
+/// How long a node may take to stop. If it outlasts its own [`STOP_TIMEOUT`], it hangs.
+const NODE_STOP_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
+/// How long a gateway may take to stop. It gives its running requests a minute to finish.
+const GATEWAY_STOP_TIMEOUT: Duration = Duration::from_secs(65);
+/// How long the service waits for a killed node. A node that hangs on its disk never exits.
+pub const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The lifecycle of a child process.
 enum ProcessState {
-    /// Its actor has not run yet.
+    /// The process's actor has not run yet.
     New,
+    /// The process is not running, but may start again.
     Down,
     Running {
         process: Box<dyn NodeProcess>,
-        well_from: Instant,
+        /// From when the process counts as healthy.
+        healthy_from: Instant,
     },
-    Stopping {
-        process: Box<dyn NodeProcess>,
-        since: Instant,
-    },
-    /// It never starts again.
+    /// The process was asked to stop, and has not exited yet.
+    Stopping { process: Box<dyn NodeProcess>, since: Instant },
+    /// The process never starts again.
     Stopped,
 }
 
@@ -71,9 +72,13 @@ impl Children {
         Children { directory: directory.clone(), entropy: world.entropy.clone(), actors, processes: Mutex::default() }
     }
 
-    /// Makes the children match `nodes` and `mirrors`. Call this regularly, because a stop takes several steps.
+    /// Starts and stops children to match `nodes` and `mirrors`.
+    ///
+    /// Call this regularly, because stopping a process takes several steps.
     pub fn follow(&self, nodes: &[MachineNode], mirrors: &[InodeId]) {
-        let jobs = Vec::from_iter(nodes.iter().cloned().map(Job::Node).chain(mirrors.iter().copied().map(Job::Mirror)));
+        let node_jobs = nodes.iter().cloned().map(Job::Node);
+        let mirror_jobs = mirrors.iter().copied().map(Job::Mirror);
+        let jobs: Vec<Job> = node_jobs.chain(mirror_jobs).collect();
         let mut processes = self.processes.lock();
 
         // Stop the processes whose jobs were removed or changed.
@@ -86,7 +91,7 @@ impl Children {
             !is_gone
         });
 
-        // Compare names, so that a changed node starts only after its old process is gone.
+        // Start the missing jobs. Compare only names, so that a changed node starts after its old process is gone.
         for job in jobs {
             if processes.iter().all(|process| process.name() != job.name()) {
                 let state = Mutex::new(ProcessState::New);
@@ -98,7 +103,7 @@ impl Children {
         }
     }
 
-    /// Returns true if all nodes are of a local cluster, and none runs or is asked to.
+    /// Returns true if all nodes belong to a local cluster, and none is running or asked to start.
     pub fn are_idle(&self) -> bool {
         let processes = self.processes.lock();
         let mut nodes = processes.iter().filter(|process| process.job.node().is_some()).peekable();
@@ -111,7 +116,7 @@ impl Children {
         let processes = self.processes.lock();
         processes
             .iter()
-            .filter(|process| !process.is_well())
+            .filter(|process| !process.is_healthy())
             .filter_map(|process| Some(process.job.node()?.name))
             .collect()
     }
@@ -123,12 +128,17 @@ impl Children {
     /// Describes the processes in one line.
     pub fn status(&self) -> String {
         let names = |processes: Vec<&Arc<ChildProcess>>| {
-            Vec::from_iter(processes.iter().map(|process| process.name())).join(", ")
+            processes.iter().map(|process| process.name()).collect::<Vec<_>>().join(", ")
         };
 
-        match self.processes.lock().iter().partition::<Vec<_>, _>(|process| process.is_well()) {
-            (running, others) if others.is_empty() => format!("running: {}", names(running)),
-            (running, others) => format!("not running: {}; running: {}", names(others), names(running)),
+        let processes = self.processes.lock();
+        let (healthy_processes, down_processes): (Vec<_>, Vec<_>) =
+            processes.iter().partition(|process| process.is_healthy());
+
+        if down_processes.is_empty() {
+            format!("running: {}", names(healthy_processes))
+        } else {
+            format!("not running: {}; running: {}", names(down_processes), names(healthy_processes))
         }
     }
 }
@@ -165,10 +175,11 @@ impl ChildProcess {
         }
     }
 
+    /// Starts the process if it is new or down. A local node also needs a start request.
     fn start_if_due(&self) -> Result<(), Failure> {
         let mut state = self.state.lock();
         let probation = match *state {
-            ProcessState::Down if !self.is_local() => WELL_AFTER,
+            ProcessState::Down if !self.is_local() => HEALTHY_AFTER,
             ProcessState::New | ProcessState::Down => Duration::ZERO,
             ProcessState::Running { .. } | ProcessState::Stopping { .. } | ProcessState::Stopped => return Ok(()),
         };
@@ -178,7 +189,7 @@ impl ChildProcess {
             return Ok(());
         }
 
-        // Start it on the runtime's own thread. The kernel kills a child when the thread that started it exits.
+        // Spawn on the runtime's own thread, because the kernel kills a child when the thread that spawned it exits.
         let machine = self.directory.root();
         let process = match &self.job {
             Job::Node(node) => self.directory.system.start(machine, node),
@@ -187,7 +198,7 @@ impl ChildProcess {
         let process = process
             .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start {}: {cause}", self.name())))?;
 
-        *state = ProcessState::Running { process, well_from: Instant::now() + probation };
+        *state = ProcessState::Running { process, healthy_from: Instant::now() + probation };
         Ok(())
     }
 
@@ -216,21 +227,24 @@ impl ChildProcess {
     }
 
     /// Returns true if the process runs or is about to. After a failure, it must have run for a while.
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         match *self.state.lock() {
             ProcessState::New => true,
-            ProcessState::Running { well_from, .. } => well_from <= Instant::now(),
+            ProcessState::Running { healthy_from, .. } => healthy_from <= Instant::now(),
             ProcessState::Down | ProcessState::Stopping { .. } | ProcessState::Stopped => false,
         }
     }
 
+    /// Returns true once the service has begun to stop the process for good.
     fn is_retired(&self) -> bool {
         matches!(*self.state.lock(), ProcessState::Stopping { .. } | ProcessState::Stopped)
     }
 
-    /// Takes the next step to stop the process. Returns true when it is gone, or the service no longer waits for it.
+    /// Takes the next step to stop the process: first SIGTERM, and after a timeout SIGKILL.
+    ///
+    /// Returns true once the process has exited, or the service has abandoned it.
     fn stop(&self) -> bool {
-        let limit = self.job.node().map_or(NODE_STOP_WITHIN, |node| stop_time(node.name.role));
+        let limit = self.job.node().map_or(NODE_STOP_TIMEOUT, |node| stop_time(node.name.role));
         let mut state = self.state.lock();
 
         match std::mem::replace(&mut *state, ProcessState::Stopped) {
@@ -242,7 +256,7 @@ impl ChildProcess {
             ProcessState::Stopping { mut process, since } => {
                 if process.exit().is_some() {
                     return true;
-                } else if since.elapsed() > limit + KILL_WITHIN {
+                } else if since.elapsed() > limit + KILL_TIMEOUT {
                     tracing::error!("{} cannot be killed; its disk probably hangs", self.name());
                     return true;
                 } else if since.elapsed() > limit {
@@ -257,5 +271,5 @@ impl ChildProcess {
 
 /// Returns how long a node has to stop before it is killed.
 pub fn stop_time(role: Role) -> Duration {
-    if role == Role::Gateway { GATEWAY_STOP_WITHIN } else { NODE_STOP_WITHIN }
+    if role == Role::Gateway { GATEWAY_STOP_TIMEOUT } else { NODE_STOP_TIMEOUT }
 }

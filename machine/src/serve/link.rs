@@ -1,4 +1,6 @@
-//! The service's client of its cluster. It reports the machine to the leader, and follows the metadata nodes.
+//! The service's connection to its cluster.
+//!
+//! It reports the machine's state to the leader, and tracks the metadata nodes' addresses.
 
 use super::reporter::Reporter;
 use super::{ServiceState, TICK};
@@ -16,10 +18,10 @@ use tokio::time::sleep;
 
 /// How often the service asks for the addresses of the metadata nodes.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause after a failure to get these addresses, or to add the machine's own metadata node as a member.
+/// The pause after [`update_members`] fails.
 const MEMBERS_BACKOFF: Backoff = Backoff::new(250, 30_000);
 
-/// The client, and what it reports.
+/// The host's client, and the reporter that uses it.
 pub(super) struct ClusterLink {
     client: Client,
     reporter: Reporter,
@@ -31,12 +33,12 @@ impl ClusterLink {
     }
 }
 
-/// Returns false for a local cluster of 0.1.0, which has no hosts.
+/// Returns false for a local cluster created by release 0.1.0, which has no hosts to report.
 pub(super) fn is_needed(file: &MachineFile) -> bool {
     file.id != 0
 }
 
-/// Talks to the cluster. Returns only if it cannot create a client.
+/// Runs the `cluster-link` actor. Returns only if it cannot create a client.
 ///
 /// The client's tasks belong to `scope`. If one of them fails, only this actor restarts, with a new client.
 pub(super) async fn run(service: Arc<ServiceState>, scope: Scope) -> Failure {
@@ -44,7 +46,8 @@ pub(super) async fn run(service: Arc<ServiceState>, scope: Scope) -> Failure {
     let directory = &service.directory;
     let mut changes = service.file.subscribe();
     let mut link = service.link.lock().await;
-    // Drop the client of a failed actor without closing it, which needs its tasks.
+
+    // Drop a failed actor's client without closing it: closing needs the client's tasks, which ended with that actor.
     *link = None;
 
     // Create a new client whenever the nodes change: the same command may have changed the addresses or the keys.
@@ -54,6 +57,7 @@ pub(super) async fn run(service: Arc<ServiceState>, scope: Scope) -> Failure {
             Ok(client) => client,
             Err(failure) => return failure,
         };
+
         let reporter = Reporter::new(directory, file.clone());
         let old_link = link.take();
         let ClusterLink { client, reporter } = link.insert(ClusterLink { client, reporter });
@@ -70,12 +74,12 @@ pub(super) async fn run(service: Arc<ServiceState>, scope: Scope) -> Failure {
     }
 }
 
-/// Keeps the addresses of the metadata nodes in `machine.toml`, and adds the machine's own metadata nodes as members. Never returns.
-async fn follow_members(world: &World, directory: &MachineDirectory, known: &MachineFile, client: &Client) {
+/// Calls [`update_members`] regularly, with a back-off after failures. Never returns.
+async fn follow_members(world: &World, directory: &MachineDirectory, file: &MachineFile, client: &Client) {
     let mut failures = 0;
     loop {
         let mut pause = MEMBERS_INTERVAL;
-        match update_members(directory, known, client).await {
+        match update_members(directory, file, client).await {
             Ok(()) => failures = 0,
             Err(failure) => {
                 failures += 1;
@@ -86,23 +90,36 @@ async fn follow_members(world: &World, directory: &MachineDirectory, known: &Mac
                 }
             }
         }
+
         sleep(pause).await;
     }
 }
 
-async fn update_members(directory: &MachineDirectory, known: &MachineFile, client: &Client) -> Result<(), Failure> {
+/// Stores the Raft members' addresses in `machine.toml`, and adds missing members.
+///
+/// Each of this machine's metadata nodes is added if it is not a member yet. One refusal does not stop the others.
+async fn update_members(
+    directory: &MachineDirectory,
+    machine_file: &MachineFile,
+    client: &Client,
+) -> Result<(), Failure> {
     let members = client.admin().members().await?;
-    directory.update(known, |file| file.set_members(&members)).await?;
+    directory.update(machine_file, |file| file.set_members(&members)).await?;
+
     let mut outcome = Ok(());
-    for node in known.nodes_of(Role::Metadata).filter(|own| members.iter().all(|member| member.node != own.name.id)) {
-        let (name, address) = (node.name, known.address_of(node));
+    let new_nodes =
+        machine_file.nodes_of(Role::Metadata).filter(|node| members.iter().all(|member| member.node != node.name.id));
+    for node in new_nodes {
+        let name = node.name;
+        let address = machine_file.address_of(node);
         if let Err(error) = client.admin().add_metadata_node(NodeAddress { node: name.id, address }).await {
             let failure = Failure::from(error);
             outcome = Err(Failure { message: format!("{name} is not a member: {}", failure.message), ..failure });
             continue;
         }
+
         tracing::info!("{name} has joined the metadata cluster");
-        directory.update(known, |file| file.metadata.push(address.into())).await?;
+        directory.update(machine_file, |file| file.metadata.push(address.into())).await?;
     }
     outcome
 }

@@ -1,6 +1,6 @@
-//! Tells the metadata leader which nodes the machine runs, which of its disks have failed, and that it shuts down.
+//! Reports the machine's nodes, its failed disks and its shutdown to the metadata leader.
 //!
-//! A disk is tested only while its node is in trouble, so the others are not disturbed.
+//! A disk is tested only while its node is down, silent or refusing chunks, so healthy disks are not disturbed.
 
 use crate::device;
 use crate::directory::MachineDirectory;
@@ -19,22 +19,30 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// A disk that has not responded after this time hangs.
-const DISK_WITHIN: Duration = Duration::from_secs(10);
+/// A disk that does not respond within this time counts as hung.
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two tests of a disk.
 const TEST_PAUSE: Duration = Duration::from_secs(20);
-/// The pause after a test that hangs. Each leaves a process behind until the disk responds.
+/// The pause after a hung test. It is long, because each one leaves a stuck process behind.
 const HANG_PAUSE: Duration = Duration::from_secs(3600);
 /// How long a shutdown waits for the leader.
-const ANNOUNCE_WITHIN: Duration = Duration::from_secs(2);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The latest test of a disk.
+struct DiskTest {
+    fault: Option<DiskFault>,
+    /// When the disk should be tested again.
+    next_due: Instant,
+}
+
+/// Sends the host's reports, and tests the disks of its troubled nodes.
 pub struct Reporter {
     directory: MachineDirectory,
     file: MachineFile,
-    /// The nodes without their faults and devices.
+    /// The fixed part of each node's description. Each report adds the devices and faults.
     nodes: Vec<HostedNode>,
-    /// The last test of each disk in trouble, and when the next is due.
-    tests: BTreeMap<NodeName, (Option<DiskFault>, Instant)>,
+    /// The latest test of each troubled node's disk.
+    tests: BTreeMap<NodeName, DiskTest>,
 }
 
 impl Reporter {
@@ -53,94 +61,121 @@ impl Reporter {
                 }),
             }
         };
+
         let nodes = file.nodes.iter().take(DESCRIBED_NODES_MAX).map(describe).collect();
         Reporter { directory: directory.clone(), file, nodes, tests: BTreeMap::new() }
     }
 
-    /// Reports regularly, and when the set of nodes that are `down` changes. Never returns.
-    pub async fn run(&mut self, client: &Client, mut down: watch::Receiver<BTreeSet<NodeName>>) {
+    /// Sends a report regularly, and whenever `down_nodes` changes. Never returns.
+    pub async fn run(&mut self, client: &Client, mut down_nodes: watch::Receiver<BTreeSet<NodeName>>) {
         loop {
-            let mut troubled = down.borrow_and_update().clone();
-            let is_serving = |node: &&MachineNode| !troubled.contains(&node.name);
+            let mut troubled_nodes = down_nodes.borrow_and_update().clone();
+            let is_serving = |node: &&MachineNode| !troubled_nodes.contains(&node.name);
             let gateways = self.file.nodes_of(Role::Gateway).filter(is_serving).map(|node| node.name.id).collect();
+
             // A failure is not logged here: other parts of the service log why the cluster cannot be reached.
             let reply = client.joining().report_host(&ReportHost { description: self.describe(false), gateways }).await;
             match reply {
-                Ok(nodes) => troubled.extend(nodes.into_iter().map(NodeName::storage)),
-                Err(_) => troubled.extend(self.tests.keys()),
+                // The leader replies with the storage nodes that are silent or refuse chunks.
+                Ok(nodes) => troubled_nodes.extend(nodes.into_iter().map(NodeName::storage)),
+                // Without a reply, assume that the same nodes are still in trouble.
+                Err(_) => troubled_nodes.extend(self.tests.keys()),
             }
-            if !self.test_disks(&troubled).await {
-                let _ = timeout(Duration::from_millis(HOST_REPORT_INTERVAL_MS), down.changed()).await;
+
+            // Report a changed test result without waiting.
+            let has_changed = self.test_disks(&troubled_nodes).await;
+            if !has_changed {
+                let _ = timeout(Duration::from_millis(HOST_REPORT_INTERVAL_MS), down_nodes.changed()).await;
             }
         }
     }
 
-    /// Says that the machine shuts down, so that repair waits for it.
+    /// Reports that the machine is shutting down, so that repair waits for it to return.
     pub async fn announce_shutdown(&self, client: &Client) {
         let report = ReportHost { description: self.describe(true), gateways: Vec::new() };
-        if !matches!(timeout(ANNOUNCE_WITHIN, client.joining().report_host(&report)).await, Ok(Ok(_))) {
+        if !matches!(timeout(ANNOUNCE_TIMEOUT, client.joining().report_host(&report)).await, Ok(Ok(_))) {
             tracing::info!("no leader was reached to announce the shutdown");
         }
     }
 
+    /// Describes the host, with the current devices and faults of its disks.
     fn describe(&self, is_stopping: bool) -> HostDescription {
         let mut nodes = self.nodes.clone();
         for (name, disk) in nodes.iter_mut().filter_map(|node| Some((node.name, node.disk.as_mut()?))) {
-            disk.device = shortened(&device::recorded(&self.directory, name));
-            disk.fault = self.tests.get(&name).and_then(|(fault, _)| fault.clone());
+            disk.device = report_text(&device::recorded(&self.directory, name));
+            disk.fault = self.tests.get(&name).and_then(|test| test.fault.clone());
         }
         HostDescription { nodes, is_stopping }
     }
 
-    /// Tests those disks of `troubled` nodes that are due, and forgets the tests of others. Returns true if a result has changed.
-    async fn test_disks(&mut self, troubled: &BTreeSet<NodeName>) -> bool {
-        let before = self.describe(false);
-        self.tests.retain(|node, _| troubled.contains(node));
+    /// Runs the disk tests that are due for `troubled_nodes`, and drops the results of other nodes.
+    ///
+    /// Returns true if the host's description has changed.
+    async fn test_disks(&mut self, troubled_nodes: &BTreeSet<NodeName>) -> bool {
+        let old_description = self.describe(false);
+        self.tests.retain(|node, _| troubled_nodes.contains(node));
+
         let is_due = |node: &&MachineNode| {
-            troubled.contains(&node.name) && self.tests.get(&node.name).is_none_or(|(_, due)| *due <= Instant::now())
+            troubled_nodes.contains(&node.name)
+                && self.tests.get(&node.name).is_none_or(|test| test.next_due <= Instant::now())
         };
-        let due: Vec<_> = self.file.nodes_of(Role::Storage).filter(|node| node.home.is_none()).filter(is_due).collect();
+        let due_nodes: Vec<_> =
+            self.file.nodes_of(Role::Storage).filter(|node| node.home.is_none()).filter(is_due).collect();
         let test = |node: &&MachineNode| {
             let data = self.directory.data_of(node).unwrap_or_default();
-            self.directory.system.probe(data, self.file.label_of(node), DISK_WITHIN)
+            self.directory.system.probe(data, self.file.label_of(node), DISK_TIMEOUT)
         };
-        for (node, condition) in due.iter().zip(join_all(due.iter().map(test)).await) {
-            let (fault, pause) = match condition {
-                DiskCondition::Fails(cause) => (Some(DiskFault::Fails(shortened(&cause))), TEST_PAUSE),
-                DiskCondition::Silent => (Some(DiskFault::Hangs), HANG_PAUSE),
-                DiskCondition::Unlabelled => (Some(DiskFault::Missing), TEST_PAUSE),
-                DiskCondition::OfOtherNode(other) => {
-                    (Some(DiskFault::Fails(shortened(&format!("the disk of {other} is mounted there")))), TEST_PAUSE)
-                }
-                DiskCondition::Works { .. } | DiskCondition::Refuses(_) | DiskCondition::Unknown(_) => {
-                    (None, TEST_PAUSE)
-                }
-            };
-            let earlier = self.tests.insert(node.name, (fault.clone(), Instant::now() + pause));
-            if let Some(fault) = fault.filter(|_| earlier.is_none_or(|(earlier, _)| earlier.is_none())) {
+
+        for (node, condition) in due_nodes.iter().zip(join_all(due_nodes.iter().map(test)).await) {
+            let pause = if matches!(condition, DiskCondition::Silent) { HANG_PAUSE } else { TEST_PAUSE };
+            let fault = fault_of(condition);
+            let previous_test =
+                self.tests.insert(node.name, DiskTest { fault: fault.clone(), next_due: Instant::now() + pause });
+
+            let was_healthy = previous_test.is_none_or(|test| test.fault.is_none());
+            if was_healthy && let Some(fault) = fault {
                 tracing::error!("the disk of {} has failed: {fault}; see `dfs-cli disks replace --help`", node.name);
             }
         }
-        self.describe(false) != before
+
+        self.describe(false) != old_description
     }
 }
 
-fn shortened(text: &str) -> String {
+/// Returns the fault to report for a test result. A full disk or a failed test process is none.
+fn fault_of(condition: DiskCondition) -> Option<DiskFault> {
+    match condition {
+        DiskCondition::Fails(cause) => Some(DiskFault::Fails(report_text(&cause))),
+        DiskCondition::Silent => Some(DiskFault::Hangs),
+        DiskCondition::Unlabelled => Some(DiskFault::Missing),
+        DiskCondition::OfOtherNode(other) => {
+            Some(DiskFault::Fails(report_text(&format!("the disk of {other} is mounted there"))))
+        }
+        DiskCondition::Works { .. } | DiskCondition::Refuses(_) | DiskCondition::Unknown(_) => None,
+    }
+}
+
+/// Reduces `text` to printable ASCII, and to the length that a report allows.
+fn report_text(text: &str) -> String {
     text.chars().filter(|letter| matches!(letter, ' '..='~')).take(DISK_TEXT_BYTES_MAX).collect()
 }
 
-/// Returns the address of a node's metrics. Returns `None` if they are off, or only on loopback while the machine has another address.
+/// Returns the address at which other machines can read a node's metrics.
+///
+/// Returns `None` if metrics are off, or listen only on loopback while the machine has another address.
 fn metrics_address(directory: &MachineDirectory, file: &MachineFile, node: &MachineNode) -> Option<SocketAddr> {
     let listen = match node.name.role {
-        Role::Gateway => directory.settings((file, node), GatewaySettings::load).ok()?.metrics_listen?,
+        Role::Gateway => directory.settings(file, node, GatewaySettings::load).ok()?.metrics_listen?,
         role => {
-            match directory.settings((file, node), |sources| NodeSettings::load(role, sources)).ok()?.metrics_listen {
+            match directory.settings(file, node, |sources| NodeSettings::load(role, sources)).ok()?.metrics_listen {
                 MetricsListen::At(address) => address,
                 MetricsListen::Loopback => (Ipv4Addr::LOCALHOST, node.port).into(),
                 MetricsListen::Off => return None,
             }
         }
     };
+
     let address = if listen.ip().is_unspecified() { (file.address, listen.port()).into() } else { listen };
-    Some(address).filter(|address| !address.ip().is_loopback() || file.address.is_loopback())
+    let is_reachable = !address.ip().is_loopback() || file.address.is_loopback();
+    is_reachable.then_some(address)
 }

@@ -8,7 +8,7 @@
 //! └── storage-1, …     one for each node and mirror: starts its process, and fails when that exits
 //! ```
 //!
-//! The nodes end with the service. So every child has a back-off, and none can make the supervisor give up.
+//! If the service exits, all nodes die with it. So every child restarts with a back-off, which never exhausts the supervisor's restart limit.
 
 use super::child::ChildProcess;
 use super::{ServiceState, link};
@@ -43,6 +43,7 @@ pub(super) fn process_actor(process: Arc<ChildProcess>, entropy: &Entropy) -> Ch
         .with_backoff(PROCESS_BACKOFF, entropy)
 }
 
+/// Returns an actor that calls `run`, and restarts after [`ACTOR_BACKOFF`].
 fn actor<F>(service: &Arc<ServiceState>, task: TaskName, run: fn(Arc<ServiceState>, Scope) -> F) -> Child
 where
     F: Future<Output: Display> + Send + 'static,

@@ -45,12 +45,13 @@ impl System for Linux {
 
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         match (path.canonicalize(), path.file_name()) {
+            // If only the last component is missing, resolve its parent. A dangling link remains an error.
             (Err(cause), Some(name))
                 if cause.kind() == ErrorKind::NotFound && !path.with_file_name(name).is_symlink() =>
             {
                 Ok(directory_of(path).canonicalize()?.join(name))
             }
-            (found, _) => found,
+            (outcome, _) => outcome,
         }
     }
 
@@ -68,7 +69,12 @@ impl System for Linux {
 
     fn try_lock(&self, path: &Path, kind: LockKind) -> io::Result<Option<Lock>> {
         let file = File::options().read(true).append(true).create(true).open(path)?;
-        match if kind == LockKind::Shared { file.try_lock_shared() } else { file.try_lock() } {
+        let outcome = match kind {
+            LockKind::Shared => file.try_lock_shared(),
+            LockKind::Exclusive => file.try_lock(),
+        };
+
+        match outcome {
             Ok(()) => Ok(Some(Box::new(file))),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(cause)) => Err(cause),
@@ -80,34 +86,41 @@ impl System for Linux {
     }
 
     fn file_system(&self, directory: &Path) -> io::Result<FileSystem> {
-        let (device, found) = (directory.metadata()?.dev(), rustix::fs::statvfs(directory)?);
-        let [size, free] =
-            [found.f_blocks, found.f_bavail].map(|blocks| ByteCount(blocks.saturating_mul(found.f_frsize)));
+        let device = directory.metadata()?.dev();
+        let statistics = rustix::fs::statvfs(directory)?;
+        let size = ByteCount(statistics.f_blocks.saturating_mul(statistics.f_frsize));
+        let free = ByteCount(statistics.f_bavail.saturating_mul(statistics.f_frsize));
+
         let disks = whole_disks(Path::new(&format!("/sys/dev/block/{}:{}", major(device), minor(device))));
         Ok(FileSystem { device, space: DiskSpace { size, free }, disks })
     }
 
     fn check_rights(&self, path: &Path, privileges: Privileges) -> Result<(), Failure> {
-        let (shown, parent, service) = (path.display(), directory_of(path), user_name(privileges.owner.user));
+        let path_text = path.display();
+        let parent = directory_of(path);
+        let service_user = user_name(privileges.owner.user);
+
         if accessat(CWD, parent, Access::EXEC_OK, AtFlags::EACCESS).is_err() {
             return Err(Failure::new(
                 FailureKind::LocalFile,
-                format!("the user {service} cannot enter {}", parent.display()),
+                format!("the user {service_user} cannot enter {}", parent.display()),
             )
             .hint("choose another directory, or let that user pass those above it with chmod o+x"));
         }
-        let writable = |path: &Path| {
+
+        let check_writable = |path: &Path| {
             accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS)
                 .map_err(|cause| Failure::local_file("write to", path, &cause.into()))
         };
-        privileges.as_caller(|| match path.metadata().map(|found| found.uid()) {
-            Err(_) => writable(parent),
+        privileges.as_caller(|| match path.metadata().map(|metadata| metadata.uid()) {
+            Err(_) => check_writable(parent),
             // Root may also give away a directory of its own, such as the top directory of a new file system.
-            Ok(user) if user == privileges.owner.user || user == 0 && privileges.is_root() => writable(path),
-            Ok(user) => {
-                Err(Failure::new(FailureKind::LocalFile, format!("{shown} belongs to the user {}", user_name(user)))
-                    .hint(format_args!("choose another directory, or run: chown {service} {shown}")))
-            }
+            Ok(user) if user == privileges.owner.user || user == 0 && privileges.is_root() => check_writable(path),
+            Ok(user) => Err(Failure::new(
+                FailureKind::LocalFile,
+                format!("{path_text} belongs to the user {}", user_name(user)),
+            )
+            .hint(format_args!("choose another directory, or run: chown {service_user} {path_text}"))),
         })
     }
 
@@ -116,6 +129,7 @@ impl System for Linux {
             Err(cause) if cause.kind() != ErrorKind::AlreadyExists => return Err(cause),
             _ => sync_directory(directory_of(path))?,
         }
+
         let directory = local_file::to_read(local_file::Links::Refused).open(path)?;
         if directory.metadata()?.uid() != owner.user {
             fchown(&directory, Some(owner.user), Some(owner.group))?;
@@ -128,9 +142,11 @@ impl System for Linux {
     }
 
     fn start(&self, directory: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>> {
-        let (id, parent) = (node.name.id.to_string(), std::process::id().to_string());
+        let id = node.name.id.to_string();
+        let parent = std::process::id().to_string();
         let arguments = ["node", node.name.role.word(), "--node", &id, "--end-with-parent", &parent, "--machine"];
         let arguments = [&arguments.map(OsString::from)[..], &[directory.into()]].concat();
+
         if let Some(home) = &node.home {
             return Ok(Box::new(crate::local::start(&directory.join(home), &arguments)?));
         }
@@ -138,29 +154,38 @@ impl System for Linux {
     }
 
     fn start_mirror(&self, directory: &Path, root: dfs_client::InodeId) -> io::Result<Box<dyn NodeProcess>> {
-        let (root, parent) = (root.to_string(), std::process::id().to_string());
+        let root = root.to_string();
+        let parent = std::process::id().to_string();
         let arguments = ["serve", "--mirror", &root, "--end-with-parent", &parent, "--dir"];
         start_self(&[&arguments.map(OsString::from)[..], &[directory.into()]].concat())
     }
 }
 
-/// Starts a child from `/proc/self/exe`. A package may have replaced the program's file, and a crash must not upgrade a node.
+/// Starts a child that runs the same build as this process.
+///
+/// Uses `/proc/self/exe`, because a package upgrade may have replaced the program's file, and a restart after a crash must not upgrade a node.
 fn start_self(arguments: &[OsString]) -> io::Result<Box<dyn NodeProcess>> {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("dfs-cli").args(arguments);
-    let is_own = |name: &OsString| {
+
+    // Do not pass on settings from the environment, or systemd's variables for the service.
+    let is_for_service = |name: &OsString| {
         ["DFS_", "NOTIFY_", "WATCHDOG_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
     };
-    for name in std::env::vars_os().map(|(name, _)| name).filter(is_own) {
+    for name in std::env::vars_os().map(|(name, _)| name).filter(is_for_service) {
         command.env_remove(name);
     }
+
     // Give the child its own process group, so that Ctrl-C reaches it only once, through the service.
     Ok(Box::new(command.process_group(0).current_dir("/").stdin(Stdio::null()).spawn()?))
 }
 
 impl NodeProcess for Child {
     fn exit(&mut self) -> Option<String> {
-        self.try_wait().map_or_else(|cause| Some(cause.to_string()), |status| status.map(|it| it.to_string()))
+        match self.try_wait() {
+            Ok(status) => status.map(|status| status.to_string()),
+            Err(cause) => Some(cause.to_string()),
+        }
     }
 
     fn terminate(&mut self) {
@@ -173,7 +198,7 @@ impl NodeProcess for Child {
     }
 }
 
-/// Returns the whole disks below a device in sysfs.
+/// Returns the physical disks that back a device in sysfs.
 ///
 /// Follows partitions, logical volumes, RAID and encryption (Documentation/ABI/stable/sysfs-block in Linux).
 fn whole_disks(device: &Path) -> BTreeSet<PathBuf> {
@@ -181,9 +206,10 @@ fn whole_disks(device: &Path) -> BTreeSet<PathBuf> {
     if device.join("partition").exists() {
         return whole_disks(directory_of(&device));
     }
-    let below = fs::read_dir(device.join("slaves")).into_iter().flatten().flatten();
-    let below: BTreeSet<PathBuf> = below.flat_map(|entry| whole_disks(&entry.path())).collect();
-    if below.is_empty() { [device].into() } else { below }
+
+    let lower_devices = fs::read_dir(device.join("slaves")).into_iter().flatten().flatten();
+    let disks: BTreeSet<PathBuf> = lower_devices.flat_map(|entry| whole_disks(&entry.path())).collect();
+    if disks.is_empty() { [device].into() } else { disks }
 }
 
 #[cfg(test)]
@@ -202,6 +228,7 @@ mod tests {
         fs::create_dir_all(device("dm-0/slaves")).unwrap();
         symlink(device("sda/sda2"), device("dm-0/slaves/sda2")).unwrap();
         symlink(device("sdb/sdb1"), device("dm-0/slaves/sdb1")).unwrap();
+
         assert_eq!(whole_disks(&device("sda/sda1")), [device("sda")].into());
         assert_eq!(whole_disks(&device("dm-0")), [device("sda"), device("sdb")].into());
         assert_eq!(whole_disks(&device("0:42")), [device("0:42")].into());

@@ -1,4 +1,4 @@
-//! The requests of a kernel about open files.
+//! Handles the kernel's requests on open files.
 
 use super::FileSystem;
 use crate::WrittenBytes;
@@ -15,14 +15,17 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 impl FileSystem {
-    /// Returns the bytes of a range. There are fewer only at the end of the file.
+    /// Reads a range. The result is shorter only at the end of the file.
     pub async fn read(&self, handle: HandleNumber, span: FileSpan) -> Result<Bytes, Errno> {
         let file = self.volume.file(handle)?;
+        // Fail if the handle has lost a lock.
         self.volume.session_of_handle(&file, handle)?;
         self.volume.read(&file, span).await
     }
 
-    /// Copies the bytes of a write within the limits of memory. It never waits for other requests, and works on any thread.
+    /// Copies a write's bytes to memory, or to a temporary file if memory is short.
+    ///
+    /// This never waits for other requests, and may be called on any thread.
     pub fn receive(&self, bytes: &[u8]) -> WrittenBytes {
         self.volume.receive(bytes)
     }
@@ -38,19 +41,25 @@ impl FileSystem {
         if bytes.len() == 0 {
             return Ok(());
         }
+
         let file = self.volume.file(handle)?;
         let author = self.begin_change(self.session_through(handle, &file)?);
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
-        let failed = |error: &Errno| self.handle_failure(handle, &file, *error);
-        self.volume.write(&file, offset, bytes, origin, author).await.inspect_err(failed)?;
-        // The kernel does this itself for writes through its cache.
-        if file.is_direct && origin != WriteOrigin::Mapping {
-            if matches!(origin, WriteOrigin::Call(flags) if flags & libc::O_DSYNC != 0) {
-                self.volume.synchronise(&file).await.inspect_err(failed)?
+
+        let record_failure = |error: &Errno| self.handle_failure(handle, &file, *error);
+        self.volume.write(&file, offset, bytes, origin, author).await.inspect_err(record_failure)?;
+
+        // Honour `O_DSYNC` and drop stale pages after a direct write. For cached writes, the kernel takes care of both.
+        if file.is_direct
+            && let WriteOrigin::Call(flags) = origin
+        {
+            if flags & libc::O_DSYNC != 0 {
+                self.volume.synchronise(&file).await.inspect_err(record_failure)?;
             } else {
-                self.volume.update_cache(&file).await
+                self.volume.update_cache(&file).await;
             }
         }
+
         Ok(())
     }
 
@@ -68,8 +77,9 @@ impl FileSystem {
         self.volume.punch_hole(&file, range, author).await
     }
 
-    /// Copies a range of `source` to `offset` in `target` without moving bytes: copy_file_range(2). Returns the number of copied
-    /// bytes, which can be lower. After `EOPNOTSUPP`, the caller must read and write them.
+    /// Copies a range of `source` to `offset` in `target` by reference: copy_file_range(2).
+    ///
+    /// Returns the number of bytes copied, which may be less than requested. After `EOPNOTSUPP`, the caller must read and write the bytes itself.
     pub async fn copy_range(
         &self,
         source: HandleNumber,
@@ -80,8 +90,13 @@ impl FileSystem {
         let source = self.volume.file(source)?;
         let file = self.volume.file(target)?;
         let session = self.session_through(target, &file)?;
-        let copied = self.volume.copy_range(&source, span, &file, offset, session).await;
-        copied.inspect(|_| self.end_operation()).inspect_err(|error| self.handle_failure(target, &file, *error))
+
+        let outcome = self.volume.copy_range(&source, span, &file, offset, session).await;
+        match outcome {
+            Ok(_) => self.end_operation(),
+            Err(error) => self.handle_failure(target, &file, error),
+        }
+        outcome
     }
 
     /// Returns the offset of the next hole or the next data from `offset` on: lseek(2).
@@ -95,18 +110,22 @@ impl FileSystem {
         self.volume.synchronise(&file).await.inspect_err(|error| self.handle_failure(handle, &file, *error))
     }
 
-    /// Like [`FileSystem::synchronise`] if the handle can change the file, for close(2). Releases the record locks of
-    /// the process, which [`LockRequest::owner`](crate::LockRequest::owner) identifies as `owner`.
+    /// Handles close(2): releases the process's record locks, and stores a writer's changes.
+    ///
+    /// `owner` identifies the process, as in [`LockRequest::owner`](crate::LockRequest::owner).
     pub async fn flush(&self, handle: HandleNumber, owner: u64) -> Result<(), Errno> {
         let file = self.volume.file(handle)?;
         self.unlock_process(&file, owner).await?;
-        let flushed = if file.is_writer { self.volume.flush(&file).await } else { Ok(()) };
-        flushed.inspect_err(|error| self.handle_failure(handle, &file, *error))
+
+        if !file.is_writer {
+            return Ok(());
+        }
+        self.volume.flush(&file).await.inspect_err(|error| self.handle_failure(handle, &file, *error))
     }
 
     /// Drops the handle of a file, some time after its last `close`. Must not be interrupted.
     pub async fn release(&self, handle: HandleNumber) -> Result<(), Errno> {
-        // No program waits for this request, so supervise it as background work. Spawning would slow down each `close`.
+        // Supervise this request like a background task, because no program would see it fail. Poll it in place, because spawning would slow down each `close`.
         let scope = &self.volume.world().scope;
         let mut release = pin!(self.unlock_and_release(handle));
 
@@ -120,9 +139,11 @@ impl FileSystem {
     async fn unlock_and_release(&self, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.volume.file(handle)?;
         self.unlock_handle(&file, handle).await;
-        let released = self.volume.release(handle).await;
-        // An unlock whose program was interrupted may have found a loss meanwhile.
+
+        let outcome = self.volume.release(handle).await;
+
+        // Clear the handle's lost locks again: an interrupted unlock may have marked one as lost during the wait.
         self.volume.close_lockers(&file, |locker| locker.handle == handle);
-        released
+        outcome
     }
 }

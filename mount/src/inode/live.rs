@@ -18,10 +18,10 @@ use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// All inodes that exist, and their names.
+/// An index of all inodes in memory, by id and by name.
 pub struct LiveInodes {
     root: InodeId,
-    /// No inode may be dropped while this is locked.
+    /// Never drop an inode while holding this lock, because `Inode::drop` takes it too.
     names: Mutex<NameTable>,
     inodes: Mutex<BTreeMap<InodeId, Weak<Inode>>>,
     past: Mutex<PastIds>,
@@ -39,27 +39,40 @@ impl LiveInodes {
 
     /// Returns the id that this mount uses for an entry from the cluster.
     pub fn id_of(&self, entry: &ListEntry) -> InodeId {
-        entry.in_snapshot().map_or(entry.inode(), |revision| self.past.lock().id(revision))
+        match entry.in_snapshot() {
+            Some(revision) => self.past.lock().id(revision),
+            None => entry.inode(),
+        }
     }
 
     /// Returns the id that this mount uses for the parent of a directory.
     pub fn parent_of(&self, directory: &Inode) -> InodeId {
         let state = directory.state.lock();
-        state.links().past_parent().map_or(state.links().parent(), |revision| self.past.lock().id(revision))
+        match state.links().past_parent() {
+            Some(revision) => self.past.lock().id(revision),
+            None => state.links().parent(),
+        }
     }
 
-    /// Returns the revision behind an id, if the inode is in a snapshot. Fails with `ESTALE` if the mount has forgotten
-    /// the id.
+    /// Returns the revision that an id stands for, if the inode is in a snapshot.
+    ///
+    /// Fails with `ESTALE` if the mount has forgotten the id.
     pub fn in_snapshot(&self, id: InodeId) -> Result<Option<Revision>, Errno> {
-        id.is_in_snapshots().then(|| self.past.lock().revision(id).ok_or(Errno::STALE)).transpose()
+        if !id.is_in_snapshots() {
+            return Ok(None);
+        }
+
+        let revision = self.past.lock().revision(id).ok_or(Errno::STALE)?;
+        Ok(Some(revision))
     }
 
     /// Bounds the memory for the ids of inodes in snapshots.
     pub fn trim(&self) {
-        self.past.lock().trim(self.inodes.lock().range(InodeId(0).in_snapshots()..).map(|(id, _)| *id));
+        let first_snapshot_id = InodeId(0).in_snapshots();
+        self.past.lock().trim(self.inodes.lock().range(first_snapshot_id..).map(|(id, _)| *id));
     }
 
-    /// Creates an inode without a name. No other one may have its id.
+    /// Creates an inode without a name. Its id must not be in use.
     pub fn create(self: &Arc<Self>, state: InodeState) -> Arc<Inode> {
         self.insert(state.id(), state)
     }
@@ -68,6 +81,7 @@ impl LiveInodes {
         let live = Arc::clone(self);
         let reading = Semaphore::new(FILE_READS_BYTES_MAX);
         let inode = Arc::new(Inode { id, state: Mutex::new(state), reading, writing: Arc::default(), live });
+
         self.inodes.lock().insert(id, Arc::downgrade(&inode));
         inode
     }
@@ -82,21 +96,24 @@ impl LiveInodes {
         self.inodes.lock().get(&id)?.upgrade()
     }
 
-    /// Returns the inode of what a request from the time `asked` has found.
-    pub fn get_or_create(self: &Arc<Self>, entry: &ListEntry, asked: Instant) -> Arc<Inode> {
+    /// Returns the inode for an entry that was requested at `asked_at`, creating it if needed.
+    pub fn get_or_create(self: &Arc<Self>, entry: &ListEntry, asked_at: Instant) -> Arc<Inode> {
         let id = self.id_of(entry);
-        self.get(id).unwrap_or_else(|| self.insert(id, InodeState::found(entry, asked)))
+        self.get(id).unwrap_or_else(|| self.insert(id, InodeState::found(entry, asked_at)))
     }
 
+    /// Returns the inode that was last seen under a name.
     pub fn named(&self, name: &EntryName) -> Option<Arc<Inode>> {
         let id = self.names.lock().get(name)?;
         self.get(id)
     }
 
+    /// Converts an id to the kernel's inode number. They differ only for the root.
     pub fn number(&self, id: InodeId) -> InodeNumber {
         if id == self.root { InodeNumber::ROOT } else { InodeNumber(id.0) }
     }
 
+    /// Converts the kernel's inode number to an id.
     pub fn id(&self, number: InodeNumber) -> InodeId {
         if number == InodeNumber::ROOT { self.root } else { InodeId(number.0) }
     }
@@ -112,80 +129,112 @@ impl LiveInodes {
         self.named(name).filter(|inode| inode.is_local())
     }
 
-    /// Compares what a request from the time `asked` has found under a name with the known names.
-    pub fn compare(&self, name: &EntryName, entry: &ListEntry, asked: Instant) -> FoundName {
+    /// Compares the result of a lookup, sent at `asked_at`, with the cached names.
+    pub fn compare(&self, name: &EntryName, entry: &ListEntry, asked_at: Instant) -> FoundName {
         let inode = self.id_of(entry);
         let names = self.names.lock();
 
-        // The time in the kernel's cache starts a little later.
-        let is_cached = |other| names.seen(other).is_some_and(|seen| seen <= asked && asked < seen + 2 * CACHE_TIME);
+        // Allow twice the cache time, because the kernel starts its timer only when it gets the reply.
+        let is_cached = |other| {
+            names.seen_at(other).is_some_and(|seen_at| seen_at <= asked_at && asked_at < seen_at + 2 * CACHE_TIME)
+        };
         let mut siblings = names.of(inode).filter(|other| other.directory == name.directory && *other != name);
+
         FoundName {
             inode,
-            is_replaced: names.get(name).is_some_and(|known| known != inode),
+            is_replaced: names.get(name).is_some_and(|cached_id| cached_id != inode),
             has_cached_name: matches!(entry, ListEntry::Directory(_)) && siblings.any(is_cached),
         }
     }
 
-    /// Returns the inode for what a request from the time `asked` has found under a name.
-    pub fn enter(self: &Arc<Self>, name: &EntryName, entry: Option<&ListEntry>, asked: Instant) -> Option<Arc<Inode>> {
-        if let Some(known) = self.named(name) {
-            if self.is_newer(name, asked) {
-                return Some(known);
-            } else if entry.map(|entry| self.id_of(entry)) != Some(known.id) {
-                known.state.lock().expire(asked);
+    /// Caches the result of a lookup, sent at `asked_at`, and returns the name's inode.
+    ///
+    /// `entry` is `None` if the name did not exist. If the cache is newer than the result, the cache wins.
+    pub fn enter(
+        self: &Arc<Self>,
+        name: &EntryName,
+        entry: Option<&ListEntry>,
+        asked_at: Instant,
+    ) -> Option<Arc<Inode>> {
+        if let Some(cached_inode) = self.named(name) {
+            if self.is_newer(name, asked_at) {
+                return Some(cached_inode);
+            }
+
+            // Forget the name if it is gone, or now refers to another inode.
+            if entry.map(|entry| self.id_of(entry)) != Some(cached_inode.id) {
+                cached_inode.state.lock().expire(asked_at);
                 self.names.lock().remove(name);
             }
         }
-        let entry = entry.filter(|entry| !self.is_obsolete(name, entry, asked))?;
-        let inode = self.get_or_create(entry, asked);
-        let directory_access = self.get(name.directory).map_or(Access::NONE, |directory| directory.access());
-        inode.state.lock().handle_named(name, entry, directory_access, asked);
 
-        let mut names = self.names.lock();
-        if !matches!(entry, ListEntry::File(file) if file.links > 1) {
-            names.remove_old(inode.id, asked);
+        let entry = entry?;
+        if self.is_obsolete(name, entry, asked_at) {
+            return None;
         }
-        names.insert(name.clone(), inode.id, asked);
+
+        let inode = self.get_or_create(entry, asked_at);
+        let directory_access = self.get(name.directory).map_or(Access::NONE, |directory| directory.access());
+        inode.state.lock().handle_named(name, entry, directory_access, asked_at);
+
+        // An inode without hard links has only this name, so forget its older ones.
+        let mut names = self.names.lock();
+        let has_hard_links = matches!(entry, ListEntry::File(file) if file.links > 1);
+        if !has_hard_links {
+            names.remove_old(inode.id, asked_at);
+        }
+        names.insert(name.clone(), inode.id, asked_at);
+
         Some(inode)
     }
 
-    /// Like [`LiveInodes::enter`], with the rights and the seal that the reply has.
-    pub fn enter_found(self: &Arc<Self>, name: &EntryName, found: &FoundEntry, asked: Instant) -> Option<Arc<Inode>> {
-        self.enter(name, found.entry.as_ref(), asked).inspect(|inode| inode.state.lock().handle_rules(found))
+    /// Like [`LiveInodes::enter`], and also caches the access rights in the reply.
+    pub fn enter_found(
+        self: &Arc<Self>,
+        name: &EntryName,
+        reply: &FoundEntry,
+        asked_at: Instant,
+    ) -> Option<Arc<Inode>> {
+        let inode = self.enter(name, reply.entry.as_ref(), asked_at)?;
+        inode.state.lock().handle_rules(reply);
+        Some(inode)
     }
 
-    /// Returns true if the name is known to have gone since the time `asked`. The kernel would move a directory back to
-    /// it.
-    pub fn is_obsolete(&self, name: &EntryName, entry: &ListEntry, asked: Instant) -> bool {
+    /// Returns true if the entry's inode was unlinked or moved after `asked_at`.
+    ///
+    /// The kernel must not get such an entry, because it would move a directory back to its old name.
+    pub fn is_obsolete(&self, name: &EntryName, entry: &ListEntry, asked_at: Instant) -> bool {
         let Some(inode) = self.get(self.id_of(entry)) else { return false };
-        if self.is_newer(name, asked) {
+        if self.is_newer(name, asked_at) {
             return false;
         }
 
         let names = self.names.lock();
         let state = inode.state.lock();
-        let has_moved = state.is_directory() && names.of(inode.id).any(|other| names.is_newer(other, asked));
-        state.is_unlinked_since(asked) || has_moved
+        let has_moved = state.is_directory() && names.of(inode.id).any(|other| names.is_newer(other, asked_at));
+        state.is_unlinked_since(asked_at) || has_moved
     }
 
-    /// Records that this mount has added or removed a name in the cluster. `time` is the new ctime of its file.
+    /// Records that this mount gave a name to `inode` in the cluster, or removed the name.
+    ///
+    /// `time` is the file's new ctime, if it is known.
     pub fn record_name(&self, name: EntryName, inode: Option<&Inode>, time: Option<FileTime>) {
         let now = Instant::now();
         if let Some(directory) = self.get(name.directory) {
-            // A new file has had its name here since it was created.
+            // A new file has been visible in this mount since its creation, so the directory's times already reflect it.
             let is_shown = inode.is_some_and(|inode| self.names.lock().get(&name) == Some(inode.id));
             directory.state.lock().handle_stored_entry(time, is_shown, now);
         }
+
         match inode {
             Some(inode) => self.names.lock().insert(name, inode.id, now),
             None => self.names.lock().remove(&name),
         }
     }
 
-    /// Returns true if the mount knows the inode of a name better than a request from the time `asked`.
-    fn is_newer(&self, name: &EntryName, asked: Instant) -> bool {
-        self.new_file(name).is_some() || self.names.lock().is_newer(name, asked)
+    /// Returns true if the cached name is newer than a lookup that was sent at `asked_at`.
+    fn is_newer(&self, name: &EntryName, asked_at: Instant) -> bool {
+        self.new_file(name).is_some() || self.names.lock().is_newer(name, asked_at)
     }
 
     /// Returns the number of an inode's known names.

@@ -14,26 +14,29 @@ pub struct InterruptTable(Arc<Mutex<BTreeMap<u64, oneshot::Sender<()>>>>);
 pub struct Interrupt {
     table: InterruptTable,
     request: RequestId,
-    received: oneshot::Receiver<()>,
+    receiver: oneshot::Receiver<()>,
 }
 
 impl InterruptTable {
+    /// Makes a request interruptible until the result is dropped.
     pub fn watch(&self, request: RequestId) -> Interrupt {
-        let (sender, received) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.0.lock().insert(request.0, sender);
-        Interrupt { table: self.clone(), request, received }
+        Interrupt { table: self.clone(), request, receiver }
     }
 
     /// Interrupts a request, if it is being watched.
     pub fn interrupt(&self, request: RequestId) {
+        // Dropping the sender wakes the receiver.
         let sender = self.0.lock().remove(&request.0);
         drop(sender);
     }
 }
 
 impl Interrupt {
+    /// Waits until the kernel interrupts the request.
     pub async fn received(mut self) {
-        let _ = (&mut self.received).await;
+        let _ = (&mut self.receiver).await;
     }
 }
 

@@ -7,16 +7,17 @@ use fuser::{LockOwner, ReplyLock};
 use rustix::io::Errno;
 use std::ops::RangeInclusive;
 
-/// The offsets of an `flock`, as the kernel writes them.
+/// The range of an `flock`, with an inclusive end as in the kernel's requests.
 pub const WHOLE_FILE: RangeInclusive<u64> = 0..=Lock::WHOLE_FILE.end - 1;
 
-/// `mode` is `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
+/// Converts the kernel's lock request. `mode` is `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
 pub fn request(kind: LockKind, owner: LockOwner, offsets: RangeInclusive<u64>, mode: i32, waits: bool) -> LockRequest {
     let mode = match mode {
         libc::F_RDLCK => Some(LockMode::Shared),
         libc::F_WRLCK => Some(LockMode::Exclusive),
         _ => None,
     };
+
     LockRequest { kind, owner: owner.0, mode, range: *offsets.start()..offsets.end().saturating_add(1), waits }
 }
 

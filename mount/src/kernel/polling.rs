@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::time::Instant;
 
-/// Used only by the thread that receives requests.
+/// Busy-polls the FUSE device. Only the thread that receives requests uses it.
 #[derive(Default)]
 pub struct RequestPoller {
     device: OnceLock<OwnedFd>,
@@ -25,14 +25,20 @@ impl RequestPoller {
 
     /// Polls until the device has a request, for at most [`POLLING_TIME`].
     pub fn poll(&self) {
-        if self.paused.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
+        let is_paused =
+            self.paused.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok();
+        if is_paused {
             return;
         }
+
         let Some(device) = self.device.get() else { return };
-        let (mut wanted, end) = ([PollFd::new(device.as_fd(), PollFlags::POLLIN)], Instant::now() + POLLING_TIME);
-        while poll(&mut wanted, PollTimeout::ZERO) == Ok(0) {
-            if Instant::now() >= end {
-                return self.paused.store(POLLING_PAUSE_REQUESTS, Ordering::Relaxed);
+        let mut descriptors = [PollFd::new(device.as_fd(), PollFlags::POLLIN)];
+        let deadline = Instant::now() + POLLING_TIME;
+
+        while poll(&mut descriptors, PollTimeout::ZERO) == Ok(0) {
+            if Instant::now() >= deadline {
+                self.paused.store(POLLING_PAUSE_REQUESTS, Ordering::Relaxed);
+                return;
             }
         }
     }
@@ -45,13 +51,16 @@ mod tests {
 
     #[test]
     fn polling_pauses_after_it_has_found_no_request() {
-        let (poller, (device, mut kernel)) = (RequestPoller::default(), std::io::pipe().unwrap());
+        let poller = RequestPoller::default();
+        let (device, mut kernel) = std::io::pipe().unwrap();
         poller.connect(device.into());
         let poll = |_| {
             poller.poll();
             poller.paused.load(Ordering::Relaxed)
         };
+
         assert_eq!(poll(0), POLLING_PAUSE_REQUESTS);
+
         kernel.write_all(b"request").unwrap();
         assert!((0..=POLLING_PAUSE_REQUESTS).map(poll).eq((0..POLLING_PAUSE_REQUESTS).rev().chain([0])));
     }

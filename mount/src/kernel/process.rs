@@ -1,4 +1,4 @@
-//! Finds out about the processes that make requests, from `/proc`. The kernel names only the thread of a request.
+//! Reads information about calling processes from `/proc`. A FUSE request contains only a thread id.
 
 use crate::limit::{ANCESTORS_MAX, CACHE_TIME, THREADS_MAX};
 use crate::{InodeNumber, ProcessTree};
@@ -8,40 +8,46 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use tokio::time::Instant;
 
-/// The threads that have made requests lately, and their ancestors. Ids are reused, so it is emptied regularly.
+/// Caches information about recent callers and their ancestors.
+///
+/// The cache is cleared regularly, because Linux reuses process ids.
 #[derive(Default)]
 pub struct ProcessCache(Mutex<KnownThreads>);
 
 #[derive(Default)]
 struct KnownThreads {
     threads: BTreeMap<u32, ThreadFacts>,
-    emptied: Option<Instant>,
+    cleared_at: Option<Instant>,
 }
 
 struct ThreadFacts {
     process: u32,
     parent: Option<u32>,
-    /// Read when it is first needed.
+    /// The process's open files. They are read on first use.
     open: Option<OpenInodes>,
 }
 
+/// The inode numbers of a process's open files.
 enum OpenInodes {
     Known(BTreeSet<u64>),
+    /// `/proc` does not show them.
     Hidden,
 }
 
 impl ProcessCache {
-    /// Returns the id of the process, or that of the thread if `/proc` does not show it.
+    /// Returns a thread's process id, or the thread id if `/proc` does not show the thread.
     pub fn process_of(&self, thread: u32) -> u32 {
         self.facts(thread).process
     }
 
+    /// Returns a thread's cache entry, and reads it from `/proc` on a miss.
     fn facts(&self, thread: u32) -> MappedMutexGuard<'_, ThreadFacts> {
-        let mut known = self.0.lock();
-        if known.threads.len() >= THREADS_MAX || known.emptied.is_none_or(|time| time.elapsed() >= CACHE_TIME) {
-            *known = KnownThreads { threads: BTreeMap::new(), emptied: Some(Instant::now()) };
+        let mut cache = self.0.lock();
+        if cache.threads.len() >= THREADS_MAX || cache.cleared_at.is_none_or(|time| time.elapsed() >= CACHE_TIME) {
+            *cache = KnownThreads { threads: BTreeMap::new(), cleared_at: Some(Instant::now()) };
         }
-        MutexGuard::map(known, |known| known.threads.entry(thread).or_insert_with(|| read_facts(thread)))
+
+        MutexGuard::map(cache, |cache| cache.threads.entry(thread).or_insert_with(|| read_facts(thread)))
     }
 }
 
@@ -60,16 +66,19 @@ impl ProcessTree for ProcessCache {
 
     fn can_write(&self, process: u32, inode: InodeNumber, name: &[u8]) -> bool {
         let Ok(descriptors) = std::fs::read_dir(format!("/proc/{process}/fd")) else { return false };
+
         descriptors.flatten().any(|descriptor| {
-            // Files of other file systems can have the same number.
+            // Compare the name too, because a file on another file system can have the same inode number.
             let has_name = |path: PathBuf| path.file_name().is_some_and(|last| last.as_bytes() == name);
             if !std::fs::read_link(descriptor.path()).is_ok_and(has_name) {
                 return false;
             }
+
             let path = format!("/proc/{process}/fdinfo/{}", descriptor.file_name().display());
             let text = std::fs::read(path).unwrap_or_default();
             let flags = field::<String>(&text, "flags:").and_then(|octal| i32::from_str_radix(&octal, 8).ok());
-            field(&text, "ino:") == Some(inode.0) && flags.is_some_and(|it| it & libc::O_ACCMODE != libc::O_RDONLY)
+            let is_writable = flags.is_some_and(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY);
+            field(&text, "ino:") == Some(inode.0) && is_writable
         })
     }
 }
@@ -80,22 +89,27 @@ pub fn groups(thread: u32) -> Vec<u32> {
     field::<String>(&status, "Groups:").unwrap_or_default().split(' ').filter_map(|id| id.parse().ok()).collect()
 }
 
-/// Source: proc_pid_status(5).
+/// Reads a thread's process and parent. Source: proc_pid_status(5).
 fn read_facts(thread: u32) -> ThreadFacts {
     let status = std::fs::read(format!("/proc/{thread}/status")).unwrap_or_default();
     let parent = field(&status, "PPid:").filter(|parent| *parent != 0);
     ThreadFacts { process: field(&status, "Tgid:").unwrap_or(thread), parent, open: None }
 }
 
-/// Source: proc_pid_fdinfo(5). It shows inodes since Linux 5.14. Unlike `stat` of a descriptor, it makes no request to this mount.
+/// Reads the inode numbers of a process's open files.
+///
+/// Source: proc_pid_fdinfo(5), which shows them since Linux 5.14. Unlike `stat` on a descriptor, this sends no request to the mount.
 fn read_open(process: u32) -> OpenInodes {
     let Ok(descriptors) = std::fs::read_dir(format!("/proc/{process}/fdinfo")) else { return OpenInodes::Hidden };
-    // A descriptor may be closed meanwhile.
+
+    // Skip unreadable entries: the process may close descriptors during the scan.
     let texts = descriptors.flatten().filter_map(|descriptor| std::fs::read(descriptor.path()).ok());
     let inodes: BTreeSet<u64> = texts.filter_map(|text| field(&text, "ino:")).collect();
+
     if inodes.is_empty() { OpenInodes::Hidden } else { OpenInodes::Known(inodes) }
 }
 
+/// Parses the value on the line of a `/proc` file that starts with `name`.
 fn field<T: std::str::FromStr>(text: &[u8], name: &str) -> Option<T> {
     String::from_utf8_lossy(text).lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
 }
@@ -107,15 +121,18 @@ mod tests {
 
     #[test]
     fn all_threads_belong_to_their_process() {
-        let own = std::fs::read_link("/proc/thread-self").unwrap();
-        let thread = own.file_name().unwrap().to_str().unwrap().parse().unwrap();
+        let thread_path = std::fs::read_link("/proc/thread-self").unwrap();
+        let thread = thread_path.file_name().unwrap().to_str().unwrap().parse().unwrap();
         assert_eq!(ProcessCache::default().process_of(thread), std::process::id());
     }
 
     #[test]
     fn a_process_has_its_parent_and_its_open_files() {
-        let (cache, own, file) = (ProcessCache::default(), std::process::id(), tempfile::tempfile().unwrap());
-        assert_eq!(cache.ancestors(own).first().copied().unwrap_or(0), std::os::unix::process::parent_id());
-        assert!(cache.has_open(own, InodeNumber(file.metadata().unwrap().ino())));
+        let cache = ProcessCache::default();
+        let process = std::process::id();
+        let file = tempfile::tempfile().unwrap();
+
+        assert_eq!(cache.ancestors(process).first().copied().unwrap_or(0), std::os::unix::process::parent_id());
+        assert!(cache.has_open(process, InodeNumber(file.metadata().unwrap().ino())));
     }
 }

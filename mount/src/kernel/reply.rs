@@ -10,19 +10,25 @@ use fuser::{
 };
 use rustix::io::Errno;
 
+/// The block size that is reported for the file system and its directories.
 const BLOCK_BYTES: u32 = 4096;
+
+/// The unit of `st_blocks`: stat(2).
+const SECTOR_BYTES: u64 = 512;
 
 /// A reply that can carry a `T`.
 pub trait Reply<T>: Send + 'static {
     fn send(self, outcome: Result<T, Errno>);
 }
 
+/// The result of getxattr(2) or listxattr(2).
 pub struct XattrValue {
     pub bytes: Vec<u8>,
     /// The size of the program's buffer in bytes; zero if it asks for the size.
-    pub room: u32,
+    pub buffer_size: u32,
 }
 
+/// Implements [`Reply`] for each line of the form `reply type: value type => sender`.
 macro_rules! replies {
     ($($reply:ty: $value:ty => $send:expr;)+) => {$(
         impl Reply<$value> for $reply {
@@ -45,18 +51,18 @@ replies! {
     ReplyOpen: Opened => |reply, file| reply.opened(FileHandle(file.handle.0), flags(file));
     ReplyOpen: HandleNumber => |reply, directory| reply.opened(FileHandle(directory.0), FopenFlags::empty());
     ReplyAttr: Attributes => |reply, inode| reply.attr(&inode.valid, &attributes(inode));
-    ReplyEntry: Entry => entry;
-    ReplyCreate: (Entry, Opened) => created;
-    ReplyDirectoryPlus: DirectoryPage => entries;
-    ReplyStatfs: SpaceUse => space;
-    ReplyXattr: XattrValue => extended;
+    ReplyEntry: Entry => send_entry;
+    ReplyCreate: (Entry, Opened) => |reply, (entry, file)| send_created(reply, entry, file);
+    ReplyDirectoryPlus: DirectoryPage => send_entries;
+    ReplyStatfs: SpaceUse => send_space;
+    ReplyXattr: XattrValue => send_extended;
 }
 
 fn attributes(inode: Attributes) -> FileAttr {
     FileAttr {
         ino: INodeNo(inode.number.0),
         size: inode.size,
-        blocks: inode.stored_bytes.div_ceil(512),
+        blocks: inode.stored_bytes.div_ceil(SECTOR_BYTES),
         atime: inode.accessed.into(),
         mtime: inode.modified.into(),
         ctime: inode.changed.into(),
@@ -87,7 +93,7 @@ fn flags(file: Opened) -> FopenFlags {
     flags
 }
 
-fn entry(reply: ReplyEntry, entry: Entry) {
+fn send_entry(reply: ReplyEntry, entry: Entry) {
     reply.entry_with_ttls(
         &entry.attributes_valid,
         &entry.name_valid,
@@ -96,10 +102,10 @@ fn entry(reply: ReplyEntry, entry: Entry) {
     );
 }
 
-fn created(reply: ReplyCreate, (entry, file): (Entry, Opened)) {
-    let valid = entry.name_valid.min(entry.attributes_valid);
+fn send_created(reply: ReplyCreate, entry: Entry, file: Opened) {
+    let cache_time = entry.name_valid.min(entry.attributes_valid);
     reply.created(
-        &valid,
+        &cache_time,
         &attributes(entry.attributes),
         Generation(entry.attributes.generation),
         FileHandle(file.handle.0),
@@ -107,26 +113,34 @@ fn created(reply: ReplyCreate, (entry, file): (Entry, Opened)) {
     );
 }
 
-fn entries(mut reply: ReplyDirectoryPlus, page: DirectoryPage) {
-    page.fill(|next, name, entry| {
-        let (valid, attributes) = (entry.name_valid.min(entry.attributes_valid), attributes(entry.attributes));
-        reply.add(attributes.ino, next, name, &valid, &attributes, Generation(entry.attributes.generation))
+fn send_entries(mut reply: ReplyDirectoryPlus, page: DirectoryPage) {
+    page.fill(|next_offset, name, entry| {
+        let cache_time = entry.name_valid.min(entry.attributes_valid);
+        let attributes = attributes(entry.attributes);
+        reply.add(attributes.ino, next_offset, name, &cache_time, &attributes, Generation(entry.attributes.generation))
     });
+
     reply.ok();
 }
 
-fn space(reply: ReplyStatfs, space: SpaceUse) {
+fn send_space(reply: ReplyStatfs, space: SpaceUse) {
     let blocks = |bytes: u64| bytes / u64::from(BLOCK_BYTES);
-    let (total, free) = (blocks(space.total_bytes), blocks(space.free_bytes));
+    let total = blocks(space.total_bytes);
+    let free = blocks(space.free_bytes);
+
+    // Without a quota on files, report one free inode for each free block.
     let free_files = space.free_files.unwrap_or(free);
     let files = space.files.saturating_add(free_files);
+
     reply.statfs(total, free, free, files, free_files, BLOCK_BYTES, COMPONENT_BYTES_MAX as u32, BLOCK_BYTES);
 }
 
-fn extended(reply: ReplyXattr, XattrValue { bytes, room }: XattrValue) {
-    match room {
-        0 => reply.size(bytes.len() as u32),
-        _ if bytes.len() > room as usize => reply.error(fuser::Errno::ERANGE),
-        _ => reply.data(&bytes),
+fn send_extended(reply: ReplyXattr, XattrValue { bytes, buffer_size }: XattrValue) {
+    if buffer_size == 0 {
+        reply.size(bytes.len() as u32);
+    } else if bytes.len() > buffer_size as usize {
+        reply.error(fuser::Errno::ERANGE);
+    } else {
+        reply.data(&bytes);
     }
 }

@@ -1,4 +1,4 @@
-//! Receives the requests of the kernel on the thread of `fuser`, and calls the [`FileSystem`] for each.
+//! Receives the kernel's requests on `fuser`'s thread, and calls the [`FileSystem`] for each.
 
 use super::reply::XattrValue;
 use super::tasks::KernelRequests;
@@ -21,11 +21,14 @@ use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
+/// The most background requests, such as read-ahead, that the kernel may have in flight.
+const BACKGROUND_REQUESTS_MAX: u16 = 64;
+
 fn inode(number: INodeNo) -> InodeNumber {
     InodeNumber(number.0)
 }
 
-fn open(handle: FileHandle) -> HandleNumber {
+fn handle_number(handle: FileHandle) -> HandleNumber {
     HandleNumber(handle.0)
 }
 
@@ -37,21 +40,50 @@ fn attribute_name(name: &OsStr) -> Result<String, Errno> {
     name.to_str().map(str::to_owned).ok_or(Errno::NOTSUP)
 }
 
+fn new_time(time: TimeOrNow) -> NewTime {
+    match time {
+        TimeOrNow::SpecificTime(time) => NewTime::At(time.into()),
+        TimeOrNow::Now => NewTime::Now,
+    }
+}
+
+/// Clears an inode's set-group-ID bit, unless its group is one of the caller's `groups`.
+async fn clear_foreign_set_group_id(files: &FileSystem, inode: InodeNumber, groups: &[u32]) -> Result<(), Errno> {
+    let Attributes { mode, owner, .. } = files.attributes(inode).await?;
+
+    if u32::from(mode) & libc::S_ISGID != 0 && !groups.contains(&owner.group) {
+        let mode = Some(u32::from(mode) & !libc::S_ISGID);
+        files.set_attributes(inode, AttributeRequest { mode, ..AttributeRequest::default() }).await?;
+    }
+    Ok(())
+}
+
 impl Filesystem for KernelRequests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let locks = InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS;
         // Without `FUSE_AUTO_INVAL_DATA`, the kernel would serve cached pages for ever without asking.
-        let needed =
-            InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_ATOMIC_O_TRUNC | InitFlags::FUSE_AUTO_INVAL_DATA | locks;
-        // Files never have capabilities, so the kernel need not ask for them before each write. It then leaves the clearing of
-        // set-ID bits to the file system.
-        let useful =
-            InitFlags::FUSE_HANDLE_KILLPRIV_V2 | InitFlags::FUSE_PARALLEL_DIROPS | InitFlags::FUSE_CACHE_SYMLINKS;
-        let useful = useful | InitFlags::FUSE_EXPORT_SUPPORT | InitFlags::FUSE_DONT_MASK;
-        // A kernel that enforces access control lists also enforces modes.
-        let needed = if self.files.is_personal() { needed } else { needed | InitFlags::FUSE_POSIX_ACL };
-        config.add_capabilities(needed | useful & config.capabilities()).map_err(|_| io::ErrorKind::Unsupported)?;
-        let _ = (config.set_max_write(REQUEST_BYTES_MAX as u32), config.set_max_background(64));
+        let mut required_flags = InitFlags::FUSE_DO_READDIRPLUS
+            | InitFlags::FUSE_ATOMIC_O_TRUNC
+            | InitFlags::FUSE_AUTO_INVAL_DATA
+            | InitFlags::FUSE_POSIX_LOCKS
+            | InitFlags::FUSE_FLOCK_LOCKS;
+
+        // Leave access control lists off in a personal mount, because the kernel would then enforce modes too.
+        if !self.files.is_personal() {
+            required_flags |= InitFlags::FUSE_POSIX_ACL;
+        }
+
+        // `FUSE_HANDLE_KILLPRIV_V2` stops the kernel from asking for file capabilities before each write; our files never have any. In return, the mount must clear set-ID bits itself.
+        let optional_flags = InitFlags::FUSE_HANDLE_KILLPRIV_V2
+            | InitFlags::FUSE_PARALLEL_DIROPS
+            | InitFlags::FUSE_CACHE_SYMLINKS
+            | InitFlags::FUSE_EXPORT_SUPPORT
+            | InitFlags::FUSE_DONT_MASK;
+
+        let flags = required_flags | (optional_flags & config.capabilities());
+        config.add_capabilities(flags).map_err(|_| io::ErrorKind::Unsupported)?;
+
+        let _ = config.set_max_write(REQUEST_BYTES_MAX as u32);
+        let _ = config.set_max_background(BACKGROUND_REQUESTS_MAX);
         Ok(())
     }
 
@@ -68,13 +100,13 @@ impl Filesystem for KernelRequests {
 
     fn getattr(&self, request: &Request, number: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
         self.serve(request, reply, async move |files| match handle {
-            Some(handle) => files.attributes_of_open(inode(number), open(handle)).await,
+            Some(handle) => files.attributes_of_open(inode(number), handle_number(handle)).await,
             None => files.attributes(inode(number)).await,
         });
     }
 
-    fn access(&self, request: &Request, number: INodeNo, wanted: AccessFlags, reply: ReplyEmpty) {
-        self.serve(request, reply, async move |files| files.check_access(inode(number), wanted.bits()).await);
+    fn access(&self, request: &Request, number: INodeNo, mask: AccessFlags, reply: ReplyEmpty) {
+        self.serve(request, reply, async move |files| files.check_access(inode(number), mask.bits()).await);
     }
 
     fn setattr(
@@ -96,14 +128,15 @@ impl Filesystem for KernelRequests {
         clears_set_id: bool,
         reply: ReplyAttr,
     ) {
-        // An empty request is the only sign that `fallocate` or a `chown` without ids must clear the bits.
+        // Treat an empty request as "clear the set-ID bits". The kernel sends one for `fallocate`, and for a `chown` without ids.
         let is_empty = mode.or(user).or(group).is_none() && size.is_none() && accessed.or(modified).is_none();
+
         self.change(request, clears_set_id || is_empty, reply, async move |files| {
-            let [accessed, modified] = [accessed, modified].map(|time| match time? {
-                TimeOrNow::SpecificTime(time) => Some(NewTime::At(time.into())),
-                TimeOrNow::Now => Some(NewTime::Now),
-            });
-            let change = AttributeRequest { mode, user, group, size, modified, accessed, handle: handle.map(open) };
+            let accessed = accessed.map(new_time);
+            let modified = modified.map(new_time);
+
+            let change =
+                AttributeRequest { mode, user, group, size, modified, accessed, handle: handle.map(handle_number) };
             files.set_attributes(inode(number), change).await
         });
     }
@@ -164,7 +197,8 @@ impl Filesystem for KernelRequests {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let (name, target) = (name.to_owned(), target.as_os_str().as_encoded_bytes().to_vec());
+        let name = name.to_owned();
+        let target = target.as_os_str().as_encoded_bytes().to_vec();
         self.change(request, false, reply, async move |files| {
             files.make_link(inode(parent), &name, target, file_owner(owner)).await
         });
@@ -178,19 +212,26 @@ impl Filesystem for KernelRequests {
     fn rename(
         &self,
         request: &Request,
-        from: INodeNo,
-        old: &OsStr,
-        to: INodeNo,
-        new: &OsStr,
+        old_parent: INodeNo,
+        old_name: &OsStr,
+        new_parent: INodeNo,
+        new_name: &OsStr,
         flags: RenameFlags,
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let (from, to) = ((inode(from), old.to_owned()), (inode(to), new.to_owned()));
-        self.change(request, false, reply, async move |files| match flags {
-            RenameFlags::RENAME_EXCHANGE => files.exchange(from, to).await,
-            _ if RenameFlags::RENAME_NOREPLACE.contains(flags) => files.rename(from, to, flags.is_empty()).await,
-            _ => Err(Errno::INVAL),
+        let old_name = old_name.to_owned();
+        let new_name = new_name.to_owned();
+        let replaces = flags.is_empty();
+
+        self.change(request, false, reply, async move |files| {
+            if flags == RenameFlags::RENAME_EXCHANGE {
+                files.exchange(inode(old_parent), old_name, inode(new_parent), new_name).await
+            } else if replaces || flags == RenameFlags::RENAME_NOREPLACE {
+                files.rename(inode(old_parent), old_name, inode(new_parent), new_name, replaces).await
+            } else {
+                Err(Errno::INVAL)
+            }
         });
     }
 
@@ -230,9 +271,11 @@ impl Filesystem for KernelRequests {
 
     fn open(&self, request: &Request, number: INodeNo, flags: OpenFlags, clears_set_id: bool, reply: ReplyOpen) {
         let open = move |files: FileSystem| async move { files.open(inode(number), flags.0).await };
-        match flags.0 & libc::O_TRUNC {
-            0 => self.serve(request, reply, open),
-            _ => self.change(request, clears_set_id, reply, open),
+
+        if flags.0 & libc::O_TRUNC == 0 {
+            self.serve(request, reply, open);
+        } else {
+            self.change(request, clears_set_id, reply, open);
         }
     }
 
@@ -248,7 +291,7 @@ impl Filesystem for KernelRequests {
         reply: ReplyData,
     ) {
         let span = FileSpan { offset, length: length.into() };
-        self.serve(request, reply, async move |files| files.read(open(handle), span).await);
+        self.serve(request, reply, async move |files| files.read(handle_number(handle), span).await);
     }
 
     fn write(
@@ -263,10 +306,11 @@ impl Filesystem for KernelRequests {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let (thread, origin) = match kind.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            true => (0, WriteOrigin::Mapping),
-            false => (request.pid(), WriteOrigin::Call(flags.0)),
-        };
+        // Write a mapping's pages as thread 0, so that no signal interrupts the write.
+        let is_from_mapping = kind.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let thread = if is_from_mapping { 0 } else { request.pid() };
+        let origin = if is_from_mapping { WriteOrigin::Mapping } else { WriteOrigin::Call(flags.0) };
+
         let length = bytes.len() as u32;
         let Ok(bytes) = self.scope.run_request(|| self.files.receive(bytes)) else { return };
         let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid())) else { return };
@@ -274,7 +318,7 @@ impl Filesystem for KernelRequests {
         let clears_set_id = kind.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = Caller { process, thread, clears_set_id, umask: 0 };
         self.serve_thread(thread, reply, async move |files| {
-            files.called_by(caller).write(open(handle), offset, bytes, origin).await.map(|()| length)
+            files.called_by(caller).write(handle_number(handle), offset, bytes, origin).await.map(|()| length)
         });
     }
 
@@ -289,10 +333,11 @@ impl Filesystem for KernelRequests {
         reply: ReplyEmpty,
     ) {
         const PUNCH_HOLE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+
         self.change(request, false, reply, async move |files| match mode {
-            // After a refusal, the C library would write a byte into each block.
-            0 => files.extend(open(handle), offset + length).await,
-            PUNCH_HOLE => files.punch_hole(open(handle), offset..offset + length).await,
+            // Extend the file, although this reserves no space. After an error, the C library would write a byte into each block instead.
+            0 => files.extend(handle_number(handle), offset + length).await,
+            PUNCH_HOLE => files.punch_hole(handle_number(handle), offset..offset + length).await,
             _ => Err(Errno::OPNOTSUPP),
         });
     }
@@ -305,30 +350,32 @@ impl Filesystem for KernelRequests {
         offset: u64,
         _: INodeNo,
         target: FileHandle,
-        to: u64,
+        target_offset: u64,
         length: u64,
         _: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
         self.change(request, false, reply, async move |files| {
-            files.copy_range(open(source), FileSpan { offset, length }, open(target), to).await
+            files
+                .copy_range(handle_number(source), FileSpan { offset, length }, handle_number(target), target_offset)
+                .await
         });
     }
 
     fn lseek(&self, request: &Request, _: INodeNo, handle: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
-        // The kernel handles the other values itself.
+        // The kernel sends only `SEEK_DATA` and `SEEK_HOLE`.
         let kind = if whence == libc::SEEK_DATA { SpanKind::Data } else { SpanKind::Hole };
         self.serve(request, reply, async move |files| {
-            files.find_next(open(handle), offset.cast_unsigned(), kind).await
+            files.find_next(handle_number(handle), offset.cast_unsigned(), kind).await
         });
     }
 
     fn flush(&self, request: &Request, _: INodeNo, handle: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
-        self.serve(request, reply, async move |files| files.flush(open(handle), owner.0).await);
+        self.serve(request, reply, async move |files| files.flush(handle_number(handle), owner.0).await);
     }
 
     fn fsync(&self, request: &Request, _: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.serve(request, reply, async move |files| files.synchronise(open(handle)).await);
+        self.serve(request, reply, async move |files| files.synchronise(handle_number(handle)).await);
     }
 
     fn release(
@@ -341,7 +388,7 @@ impl Filesystem for KernelRequests {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        self.serve_thread(0, reply, async move |files| files.release(open(handle)).await);
+        self.serve_thread(0, reply, async move |files| files.release(handle_number(handle)).await);
     }
 
     fn opendir(&self, request: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
@@ -349,7 +396,7 @@ impl Filesystem for KernelRequests {
     }
 
     fn readdirplus(&self, request: &Request, _: INodeNo, handle: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {
-        self.serve(request, reply, async move |files| files.read_directory(open(handle), offset).await);
+        self.serve(request, reply, async move |files| files.read_directory(handle_number(handle), offset).await);
     }
 
     fn fsyncdir(&self, request: &Request, number: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
@@ -358,7 +405,7 @@ impl Filesystem for KernelRequests {
 
     fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
         self.serve_thread(0, reply, async move |files| {
-            files.release_directory(open(handle));
+            files.release_directory(handle_number(handle));
             Ok(())
         });
     }
@@ -378,22 +425,18 @@ impl Filesystem for KernelRequests {
         reply: ReplyEmpty,
     ) {
         let change = attribute_name(name).map(|name| ExtendedChange { name, value: Some(value.to_vec()) });
-        let must_exist = (flags != 0).then_some(flags & libc::XATTR_REPLACE != 0);
+        let must_exist = if flags == 0 { None } else { Some(flags & libc::XATTR_REPLACE != 0) };
+
+        // Setting an access control list clears the set-group-ID bit unless the caller is in the file's group, as chmod(2) does. The kernel leaves that to the file system.
         let is_unprivileged = name == ACCESS_ACL && request.uid() != Some(0) && !self.files.is_personal();
-        let read_groups = || Vec::from_iter(process::groups(request.pid()).into_iter().chain(request.gid()));
+        let read_groups = || process::groups(request.pid()).into_iter().chain(request.gid()).collect::<Vec<u32>>();
         let Ok(groups) = self.scope.run_request(|| is_unprivileged.then(read_groups)) else { return };
 
         self.change(request, false, reply, async move |files| {
-            // As with chmod(2), only a member of the group keeps the set-group-ID bit. The kernel leaves that to the file system.
             if let Some(groups) = groups {
-                let Attributes { mode, owner, .. } = files.attributes(inode(number)).await?;
-                if u32::from(mode) & libc::S_ISGID != 0 && !groups.contains(&owner.group) {
-                    let mode = Some(u32::from(mode) & !libc::S_ISGID);
-                    files
-                        .set_attributes(inode(number), AttributeRequest { mode, ..AttributeRequest::default() })
-                        .await?;
-                }
+                clear_foreign_set_group_id(&files, inode(number), &groups).await?;
             }
+
             files.set_extended(inode(number), change?, must_exist).await
         });
     }
@@ -405,34 +448,42 @@ impl Filesystem for KernelRequests {
         });
     }
 
-    fn getxattr(&self, request: &Request, number: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
+    fn getxattr(&self, request: &Request, number: INodeNo, name: &OsStr, buffer_size: u32, reply: ReplyXattr) {
+        // The mount serves the `system.dfs.*` attributes itself.
         let is_owner = request.uid().is_some_and(|user| user == 0 || user == self.files.owner().user);
         if name == STATUS_ATTRIBUTE && is_owner {
-            return self.serve(request, reply, async move |files| match files.has_failed() {
-                true => Err(FAILED_STATUS),
-                false => Ok(XattrValue { bytes: files.status().encode(), room }),
-            });
-        } else if name == TASKS_ATTRIBUTE && is_owner {
-            let statistics = self.scope.task_statistics();
-            return self.serve(request, reply, async move |_| {
-                Ok(XattrValue { bytes: describe_tasks(&statistics).into_bytes(), room })
-            });
-        } else if name == SOURCE_ATTRIBUTE {
             return self.serve(request, reply, async move |files| {
-                Ok(XattrValue { bytes: files.source().ok_or(Errno::NODATA)?.encode(), room })
+                if files.has_failed() {
+                    return Err(FAILED_STATUS);
+                }
+                Ok(XattrValue { bytes: files.status().encode(), buffer_size })
             });
         }
+
+        if name == TASKS_ATTRIBUTE && is_owner {
+            let statistics = self.scope.task_statistics();
+            return self.serve(request, reply, async move |_| {
+                Ok(XattrValue { bytes: describe_tasks(&statistics).into_bytes(), buffer_size })
+            });
+        }
+
+        if name == SOURCE_ATTRIBUTE {
+            return self.serve(request, reply, async move |files| {
+                Ok(XattrValue { bytes: files.source().ok_or(Errno::NODATA)?.encode(), buffer_size })
+            });
+        }
+
         let name = attribute_name(name);
         self.serve(request, reply, async move |files| {
-            Ok(XattrValue { bytes: files.extended(inode(number), &name?).await?, room })
+            Ok(XattrValue { bytes: files.extended(inode(number), &name?).await?, buffer_size })
         });
         self.poller.poll();
     }
 
-    fn listxattr(&self, request: &Request, number: INodeNo, room: u32, reply: ReplyXattr) {
+    fn listxattr(&self, request: &Request, number: INodeNo, buffer_size: u32, reply: ReplyXattr) {
         self.serve(request, reply, async move |files| {
             let names = files.extended_names(inode(number)).await?.into_iter();
-            Ok(XattrValue { bytes: names.flat_map(|name| (name + "\0").into_bytes()).collect(), room })
+            Ok(XattrValue { bytes: names.flat_map(|name| (name + "\0").into_bytes()).collect(), buffer_size })
         });
     }
 
@@ -449,7 +500,7 @@ impl Filesystem for KernelRequests {
         reply: ReplyLock,
     ) {
         let lock = lock::request(LockKind::Record, owner, first..=last, mode, false);
-        self.serve(request, reply, async move |files| files.find_conflict(open(handle), lock).await);
+        self.serve(request, reply, async move |files| files.find_conflict(handle_number(handle), lock).await);
     }
 
     fn setlk(
@@ -465,12 +516,8 @@ impl Filesystem for KernelRequests {
         waits: bool,
         reply: ReplyEmpty,
     ) {
-        self.serve_lock(
-            request,
-            open(handle),
-            lock::request(LockKind::Record, owner, first..=last, mode, waits),
-            reply,
-        );
+        let lock = lock::request(LockKind::Record, owner, first..=last, mode, waits);
+        self.serve_lock(request, handle_number(handle), lock, reply);
     }
 
     fn flock(
@@ -484,12 +531,8 @@ impl Filesystem for KernelRequests {
         waits: bool,
         reply: ReplyEmpty,
     ) {
-        self.serve_lock(
-            request,
-            open(handle),
-            lock::request(LockKind::Flock, owner, lock::WHOLE_FILE, mode, waits),
-            reply,
-        );
+        let lock = lock::request(LockKind::Flock, owner, lock::WHOLE_FILE, mode, waits);
+        self.serve_lock(request, handle_number(handle), lock, reply);
     }
 
     fn interrupt(&self, _: &Request, request: RequestId) -> Result<(), fuser::Errno> {

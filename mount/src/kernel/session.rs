@@ -24,8 +24,9 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Mounts the cluster on a directory. First removes a mount there whose process has died. Needs a Tokio runtime with one
-    /// thread. See [`FileSystem::start`] for the scope of `world`.
+    /// Mounts the cluster on a directory, replacing a mount whose process has died.
+    ///
+    /// Needs a single-threaded Tokio runtime. See [`FileSystem::start`] for the scope of `world`.
     ///
     /// # Errors
     /// The cluster does not respond, a directory cannot be used, or the kernel refuses.
@@ -36,44 +37,33 @@ impl Mount {
         settings: MountSettings,
     ) -> Result<Mount, MountError> {
         let path = mount_point::prepare(path)?;
-        let mut config = Config::default();
-        config.acl = if settings.allows_others { SessionACL::All } else { SessionACL::Owner };
-        config.mount_options = vec![
-            MountOption::FSName(settings.source.clone()),
-            // `MountOption::Subtype` has no effect for root.
-            MountOption::CUSTOM("subtype=dfs".to_owned()),
-            MountOption::NoAtime,
-            MountOption::NoDev,
-            MountOption::NoSuid,
-            if settings.refuses_programs { MountOption::NoExec } else { MountOption::Exec },
-            if settings.is_read_only { MountOption::RO } else { MountOption::RW },
-        ];
-        config.mount_options.extend((!settings.is_personal).then_some(MountOption::DefaultPermissions));
+        let config = fuse_config(&settings);
         if !settings.is_read_only {
-            let directory = settings.temporary_directory.canonicalize().map_err(MountError::TemporaryDirectory)?;
-            if directory.starts_with(&path) {
-                return Err(MountError::HidesTemporaryDirectory);
-            }
-            tempfile::tempfile_in(directory).map_err(MountError::TemporaryDirectory)?;
+            check_temporary_directory(&settings.temporary_directory, &path)?;
         }
+
         let scope = world.scope.clone();
         let files = FileSystem::start(world, client, settings).await?;
         let requests = KernelRequests::new(files.clone(), &scope);
         let poller = Arc::clone(&requests.poller);
+
         let mut session = Session::new(requests, &path, &config).map_err(MountError::Kernel)?;
         poller.connect(session.as_fd().try_clone_to_owned().map_err(MountError::Kernel)?);
         let unmounter = session.unmount_callable();
+
         let cache = Arc::new(FuseCache { notifier: session.notifier(), is_served: AtomicBool::new(true) });
         files.connect(cache.clone());
-        MountPoint::find(&path).inspect(MountPoint::raise_read_ahead);
+        if let Some(mount_point) = MountPoint::find(&path) {
+            mount_point.raise_read_ahead();
+        }
 
         let unmounted = Arc::new(Notify::new());
-        let serving = serve(scope.worker(TaskName::Fuse), session, cache, unmounted.clone());
-        let session = scope.spawn_permanent(TaskName::Fuse, serving);
+        let request_loop = serve(scope.worker(TaskName::Fuse), session, cache, unmounted.clone());
+        let session = scope.spawn_permanent(TaskName::Fuse, request_loop);
         Ok(Mount { files, scope, unmounter, unmounted, _session: session })
     }
 
-    /// Waits until somebody has unmounted the directory, or the mount has failed. [`Mount::stop`] must follow.
+    /// Waits until the directory is unmounted or the mount fails. Call [`Mount::stop`] next.
     pub async fn ended(&self) {
         tokio::select! {
             biased;
@@ -82,13 +72,13 @@ impl Mount {
         }
     }
 
-    /// Returns what is not stored yet.
+    /// Returns the mount's status, including the number of files with unstored changes.
     #[must_use]
     pub fn status(&self) -> MountStatus {
         self.scope.in_turn(|| self.files.status())
     }
 
-    /// Unmounts the directory, also if it is in use, and stores what programs have written until now.
+    /// Unmounts the directory, even if it is in use, and stores all pending changes.
     ///
     /// A failed mount stays mounted, so that programs get errors and do not write to the local directory below it. Its
     /// process must then exit, which fails all calls that still wait.
@@ -107,6 +97,39 @@ impl Mount {
     }
 }
 
+/// Translates the settings to FUSE mount options.
+fn fuse_config(settings: &MountSettings) -> Config {
+    let mut config = Config::default();
+    config.acl = if settings.allows_others { SessionACL::All } else { SessionACL::Owner };
+
+    config.mount_options = vec![
+        MountOption::FSName(settings.source.clone()),
+        // `MountOption::Subtype` has no effect for root.
+        MountOption::CUSTOM("subtype=dfs".to_owned()),
+        MountOption::NoAtime,
+        MountOption::NoDev,
+        MountOption::NoSuid,
+        if settings.refuses_programs { MountOption::NoExec } else { MountOption::Exec },
+        if settings.is_read_only { MountOption::RO } else { MountOption::RW },
+    ];
+    if !settings.is_personal {
+        config.mount_options.push(MountOption::DefaultPermissions);
+    }
+
+    config
+}
+
+/// Checks that the temporary directory is writable and outside the mount point.
+fn check_temporary_directory(directory: &Path, mount_point: &Path) -> Result<(), MountError> {
+    let directory = directory.canonicalize().map_err(MountError::TemporaryDirectory)?;
+    if directory.starts_with(mount_point) {
+        return Err(MountError::HidesTemporaryDirectory);
+    }
+
+    tempfile::tempfile_in(directory).map_err(MountError::TemporaryDirectory)?;
+    Ok(())
+}
+
 /// Serves the kernel's requests on `worker`. Returns only if that fails, with the reason.
 async fn serve(
     worker: Worker,
@@ -119,6 +142,7 @@ async fn serve(
         cache.is_served.store(false, Ordering::Relaxed);
         outcome
     };
+
     if let Err(error) = worker.run(run).await.unwrap_or_else(|killed| Err(killed.into())) {
         return format!("cannot read the kernel's requests: {error}");
     }
@@ -130,14 +154,17 @@ async fn serve(
 /// The kernel's cache of one mount.
 struct FuseCache {
     notifier: Notifier,
-    /// False once no thread reads requests. An invalidation could then wait for one of them for ever.
+    /// False once the request loop has exited. An invalidation could then hang for ever.
     is_served: AtomicBool,
 }
 
 impl FuseCache {
+    /// Drops an inode's cached attributes, and its pages in a range.
+    ///
+    /// A negative `offset` keeps all pages. A `length` of zero means up to the end of the file.
     fn invalidate(&self, inode: InodeNumber, offset: i64, length: i64) {
         if self.is_served.load(Ordering::Relaxed) {
-            // The call fails if the kernel has nothing cached, which is as good.
+            // Ignore the error: the call fails if the kernel has nothing cached.
             let _ = self.notifier.inval_inode(INodeNo(inode.0), offset, length);
         }
     }

@@ -1,4 +1,4 @@
-//! Runs each request of the kernel in a task, which also replies, and which signals can interrupt.
+//! Runs each kernel request in its own task, which sends the reply. Signals can interrupt these tasks.
 //!
 //! A panic drops the request's reply, and `fuser` sends `EIO` for a dropped reply. Work that precedes the task and
 //! could panic runs in [`Scope::run_request`], so that the thread survives.
@@ -16,6 +16,7 @@ use std::sync::{Arc, Once};
 const UNKNOWN_PROCESS: &str = "a program outside of this PID namespace takes locks; if it loses one, only the descriptor with \
     that lock fails, and its other changes go on; run the mount in the namespace of the host to fence whole processes";
 
+/// Dispatches FUSE requests to the [`FileSystem`].
 pub struct KernelRequests {
     pub(super) files: FileSystem,
     pub(super) scope: Scope,
@@ -23,13 +24,16 @@ pub struct KernelRequests {
     pub(super) processes: Arc<ProcessCache>,
     pub(super) interrupts: InterruptTable,
     pub(super) poller: Arc<RequestPoller>,
+    /// Ensures that [`UNKNOWN_PROCESS`] is logged only once.
     has_warned: Once,
 }
 
 impl KernelRequests {
     pub fn new(files: FileSystem, scope: &Scope) -> KernelRequests {
-        let (processes, interrupts) = (Arc::new(ProcessCache::default()), InterruptTable::default());
+        let processes = Arc::new(ProcessCache::default());
+        let interrupts = InterruptTable::default();
         files.connect_processes(processes.clone());
+
         KernelRequests {
             files,
             scope: scope.clone(),
@@ -58,7 +62,9 @@ impl KernelRequests {
         self.serve_thread(request.pid(), reply, operation);
     }
 
-    /// Like [`KernelRequests::serve`], for an operation whose process matters: it lists, creates, writes or removes something.
+    /// Like [`KernelRequests::serve`], but also looks up the caller's process id.
+    ///
+    /// Operations that list, create, write or remove need that id.
     pub(super) fn change<T: Send, F>(
         &self,
         request: &Request,
@@ -70,10 +76,11 @@ impl KernelRequests {
     {
         let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid())) else { return };
         let caller = Caller { process, thread: request.pid(), clears_set_id, umask: 0 };
+
         self.serve(request, reply, |files| operation(files.called_by(caller)));
     }
 
-    /// Like [`KernelRequests::change`], for a new file or directory.
+    /// Like [`KernelRequests::change`], but also passes the umask for a new inode.
     pub(super) fn make<T: Send, F>(
         &self,
         request: &Request,
@@ -91,6 +98,7 @@ impl KernelRequests {
         if request.pid() == 0 && lock.mode.is_some() {
             self.has_warned.call_once(|| tracing::warn!("{UNKNOWN_PROCESS}"));
         }
+
         let interrupt = self.interrupts.watch(request.request_id());
         self.change(request, false, reply, async move |files| {
             let waits = lock.waits && lock.mode.is_some();
@@ -102,7 +110,7 @@ impl KernelRequests {
         });
     }
 
-    /// Like [`KernelRequests::serve`], for a program with this thread id. Nothing interrupts thread zero.
+    /// Like [`KernelRequests::serve`], with an explicit thread. Thread 0 is never interrupted.
     pub(super) fn serve_thread<T: Send, F>(
         &self,
         thread: u32,
@@ -112,12 +120,14 @@ impl KernelRequests {
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
         let operation = Box::pin(operation(self.files.called_by(Caller { thread, ..Caller::default() })));
+
         self.spawn(async move {
-            reply.send(tokio::select! {
+            let outcome = tokio::select! {
                 biased;
                 outcome = operation => outcome,
                 () = signal::pending(thread), if thread != 0 => Err(Errno::INTR),
-            });
+            };
+            reply.send(outcome);
         });
     }
 }

@@ -4,21 +4,27 @@ use proptest::prelude::*;
 
 const FILE: InodeId = InodeId(7);
 
+/// Returns a locker that uses `id` as its owner, handle and process.
 fn locker(id: u64) -> Locker {
-    let (owner, process) = (LockOwner { kind: LockKind::Record, id }, id as u32);
+    let owner = LockOwner { kind: LockKind::Record, id };
+    let process = id as u32;
     Locker { owner, handle: HandleNumber(id), number: InodeNumber(FILE.0), process, opener: 9 }
 }
 
 #[test]
 fn lost_locks_exclude_nobody_and_are_remembered_until_the_file_is_closed() {
-    let (mut table, [first, second]) = (LockTable::default(), [1, 2].map(locker));
+    let mut table = LockTable::default();
+    let [first, second] = [1, 2].map(locker);
     table.raise(FILE, first, &first.lock(0..9, Exclusive));
     table.set_held(FILE, true);
+
     assert_eq!(table.handle_session_end(), [FILE]);
     assert_eq!(table.conflict(FILE, second.owner, &second.lock(0..9, Exclusive)), None);
     assert_eq!((table.claim(FILE), table.state(FILE)), (Some(Vec::new()), ClaimState::Unsettled));
+
     table.lower(FILE, first.owner, Lock::WHOLE_FILE, None);
     assert!(table.of_process(1).any(Holding::is_lost));
+
     table.forget_lost(FILE, first.owner);
     table.set_held(FILE, false);
     table.handle_claimed(FILE, None);
@@ -27,10 +33,13 @@ fn lost_locks_exclude_nobody_and_are_remembered_until_the_file_is_closed() {
 
 #[test]
 fn a_circle_of_waiters_is_a_deadlock_until_one_of_them_unlocks() {
-    let (mut table, [a, b, c]) = (LockTable::default(), [1, 2, 3].map(locker));
+    let mut table = LockTable::default();
+    let [a, b, c] = [1, 2, 3].map(locker);
     table.raise(FILE, c, &c.lock(0..1, Exclusive));
+
     assert!(table.begin_wait(a.owner, FILE, b.owner) && table.begin_wait(b.owner, FILE, c.owner));
     assert!(!table.begin_wait(c.owner, FILE, a.owner));
+
     table.lower(FILE, c.owner, 0..1, None);
     assert!(table.begin_wait(c.owner, FILE, a.owner));
 }
@@ -40,6 +49,7 @@ fn a_reply_about_an_older_claim_settles_nothing() {
     let mut table = LockTable::default();
     table.set_held(FILE, true);
     table.set_held(FILE, false);
+
     table.handle_claimed(FILE, Some(&[]));
     assert_eq!(table.unsettled(), [FILE]);
 }
@@ -49,30 +59,39 @@ proptest! {
     fn locks_agree_with_a_mode_for_each_byte(
         steps in proptest::collection::vec((0..3_usize, 0..12_u64, 1..6_u64, any::<Option<bool>>()), 0..40),
     ) {
-        let (mut table, mut model) = (LockTable::default(), [[None; 17]; 3]);
-        for (who, start, length, is_exclusive) in steps {
-            let (locker, range) = (locker(who as u64), start..start + length);
-            let (bytes, mode) = (start as usize..range.end as usize, is_exclusive.map(|it| if it { Exclusive } else { Shared }));
+        let mut table = LockTable::default();
+        // The model holds the lock mode of each of 17 bytes for each of 3 owners.
+        let mut model = [[None; 17]; 3];
+
+        for (owner_index, start, length, is_exclusive) in steps {
+            let locker = locker(owner_index as u64);
+            let range = start..start + length;
+            let bytes = start as usize..range.end as usize;
+            let mode = is_exclusive.map(|is_exclusive| if is_exclusive { Exclusive } else { Shared });
+
             if let Some(mode) = mode {
                 let lock = locker.lock(range.clone(), mode);
-                let mut held = (0..3).filter(|other| *other != who).flat_map(|other| &model[other][bytes.clone()]).flatten();
-                let is_blocked = held.any(|other: &LockMode| mode.max(*other) == Exclusive);
+                let mut other_modes = (0..3).filter(|other| *other != owner_index).flat_map(|other| &model[other][bytes.clone()]).flatten();
+                let is_blocked = other_modes.any(|other: &LockMode| mode.max(*other) == Exclusive);
                 prop_assert_eq!(table.conflict(FILE, locker.owner, &lock).is_some(), is_blocked);
                 if is_blocked {
                     continue;
                 }
+
                 let claim = table.claim_with(FILE, locker, &lock);
                 table.raise(FILE, locker, &lock);
                 prop_assert_eq!(table.claim(FILE), claim);
                 prop_assert!(table.holding(FILE, locker.owner).unwrap().covers(&lock));
             }
+
             table.lower(FILE, locker.owner, range, mode);
-            model[who][bytes].fill(mode);
-            let mut claimed = [[None; 17]; 3];
+            model[owner_index][bytes].fill(mode);
+
+            let mut claimed_modes = [[None; 17]; 3];
             for lock in table.claim(FILE).unwrap_or_default() {
-                claimed[lock.process as usize][lock.range.start as usize..lock.range.end as usize].fill(Some(lock.mode));
+                claimed_modes[lock.process as usize][lock.range.start as usize..lock.range.end as usize].fill(Some(lock.mode));
             }
-            prop_assert_eq!(claimed, model);
+            prop_assert_eq!(claimed_modes, model);
             prop_assert_eq!(table.is_empty(), model == [[None; 17]; 3]);
         }
     }

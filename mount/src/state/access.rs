@@ -24,7 +24,7 @@ impl Access {
         self.is_sealed
     }
 
-    /// Assumes the directory's rights. An entry has at least those.
+    /// Copies the directory's rights, because they also apply to each of its entries.
     pub(super) fn inherit_rights(&mut self, directory: Access) {
         self.rights = directory.rights;
     }
@@ -37,9 +37,11 @@ impl InodeState {
         self.access.is_sealed = is_sealed;
     }
 
-    /// Adopts the rights in a reply. A directory never leaves a bucket with versioning.
+    /// Adopts the access rights and restrictions in a reply.
     pub fn handle_rules(&mut self, reply: &FoundEntry) {
+        // Keep the seal of a directory or a draft, because neither can leave its versioned bucket.
         let stays_sealed = self.access.is_sealed && (self.is_directory() || self.lifecycle.is_versioned());
+
         self.access = Access {
             rights: reply.rights,
             is_read_only: *reply.is_read_only,
@@ -47,7 +49,9 @@ impl InodeState {
         };
     }
 
-    /// Fails unless the cached rights include `rights`: with `EROFS` in a read-only mirror, otherwise with `EACCES`.
+    /// Fails unless the cached rights include `rights`.
+    ///
+    /// The error is `EROFS` for a write to a read-only mirror, and `EACCES` otherwise.
     pub fn check_rights(&self, rights: Rights) -> Result<(), Errno> {
         if self.lifecycle.is_local() || rights.without(self.access.rights).is_empty() {
             Ok(())
@@ -58,7 +62,7 @@ impl InodeState {
         }
     }
 
-    /// Returns why the cluster would refuse a write to a stored file, according to its last reply.
+    /// Returns the error that a write to a stored file would get, judging by the last reply.
     pub fn write_refusal(&self) -> Option<Errno> {
         if !matches!(self.lifecycle, Lifecycle::Stored(_)) {
             None
@@ -66,12 +70,14 @@ impl InodeState {
             Some(Errno::STALE)
         } else if !self.access.rights.has(Right::Write) {
             Some(Errno::ACCESS)
+        } else if self.access.is_sealed {
+            Some(Errno::PERM)
         } else {
-            self.access.is_sealed.then_some(Errno::PERM)
+            None
         }
     }
 
-    /// Returns true if a write must ask the cluster first, because the cached state is old or forbids the write.
+    /// Returns true if the cached state is stale or forbids writes, so a write must refresh it.
     pub fn needs_write_check(&self, now: Instant) -> bool {
         let is_old = matches!(self.lifecycle, Lifecycle::Stored(_)) && self.needs_refresh(now);
         is_old || self.write_refusal().is_some()

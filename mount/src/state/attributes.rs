@@ -15,6 +15,12 @@ use rustix::io::Errno;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The estimated memory overhead of one extended attribute.
+const EXTENDED_OVERHEAD_BYTES: usize = 256;
+
+/// The set-user-ID, set-group-ID and sticky bits of a mode.
+const SPECIAL_MODE_BITS: u32 = 0o7000;
+
 /// The attributes that one call changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AttributeUpdate {
@@ -27,7 +33,9 @@ pub struct AttributeUpdate {
 }
 
 impl AttributeUpdate {
-    /// Returns the request that changes the user or the group, or that gives the file the owner `default`.
+    /// Returns the request that changes the owner, or `None` if the update needs none.
+    ///
+    /// `default` applies if the file has no owner yet.
     pub fn owner_change(self, target: FileTarget, default: FileOwner) -> Option<ChangeOwner> {
         let AttributeUpdate { change, user, group, needs_owner } = self;
         let changes_owner = user.or(group).is_some() || needs_owner;
@@ -42,7 +50,7 @@ pub struct CachedAttributes {
     extended: ExtendedAttributes,
     /// The stored ctime.
     changed: FileTime,
-    /// The time of the last change that is not stored: of the file, or of the directory's entries.
+    /// The time of the last unstored change to the file, or to the directory's entries.
     touched: Option<FileTime>,
 }
 
@@ -75,7 +83,7 @@ impl CachedAttributes {
 
     /// Returns the estimated memory of the extended attributes.
     pub fn extended_memory_bytes(&self) -> usize {
-        2 * self.extended.bytes() + 256 * self.extended.0.len()
+        2 * self.extended.bytes() + EXTENDED_OVERHEAD_BYTES * self.extended.0.len()
     }
 
     pub fn has_extended(&self, name: &str) -> bool {
@@ -111,13 +119,13 @@ impl CachedAttributes {
         }
     }
 
-    /// Records a change that is not stored. The shown ctime rises even if the local clock is behind.
+    /// Records an unstored change. The visible ctime advances even if the local clock lags.
     pub(super) fn touch(&mut self, now: FileTime) {
         let time = now.max(FileTime(self.changed.0.saturating_add(1)));
         self.touched = self.touched.max(Some(time));
     }
 
-    /// Shows the stored times again.
+    /// Forgets the time of the last unstored change, so that `stat` shows the stored times.
     pub(super) fn clear_touch(&mut self) {
         self.touched = None;
     }
@@ -136,7 +144,7 @@ pub(super) struct StoredTimes {
 }
 
 impl InodeState {
-    /// Returns the attributes for the kernel, with the pending changes, and records that the kernel has them.
+    /// Returns the attributes, including pending changes, and records that the kernel has them.
     pub fn show(&mut self, number: InodeNumber, ownership: Ownership, now: Instant) -> Attributes {
         self.handle_shown(now);
 
@@ -176,10 +184,11 @@ impl InodeState {
 
     /// Returns how long the kernel may cache the attributes.
     fn kernel_cache_time(&self) -> Duration {
-        // The kernel does not notice that a write clears set-ID bits, or that a commit changes a directory's times.
-        let may_change = self.has_set_id() || self.is_directory() && self.attributes.is_touched();
-        // The kernel would take the size of an older revision for the end of an open file.
-        let has_older_size = self.handles.is_open() && self.has_gone_back();
+        // Do not cache attributes that can change unnoticed by the kernel: a write clears set-ID bits, and a commit changes a directory's times.
+        let may_change = self.has_set_id() || (self.is_directory() && self.attributes.is_touched());
+
+        // Do not cache the size of an open file that was rolled back. The kernel would report an early end of file.
+        let has_older_size = self.handles.is_open() && self.is_rolled_back();
 
         if may_change || has_older_size || self.is_expired() { Duration::ZERO } else { CACHE_TIME }
     }
@@ -209,7 +218,7 @@ impl InodeState {
         }
     }
 
-    /// Returns true if this is a file with bits that give privileges.
+    /// Returns true if this is a file with set-ID bits that grant privileges.
     pub fn has_set_id(&self) -> bool {
         !self.is_directory() && self.shown_attributes().mode.is_some_and(|mode| mode != mode.unprivileged())
     }
@@ -222,18 +231,21 @@ impl InodeState {
             && let Some(mode) = stored.mode
         {
             default.inherited(mode).assign(stored, extended);
-            // The cluster expects this mode, and computes the stored one itself.
+
+            // Keep the mode that stat(2) shows. The commit must send that mode, and the cluster derives the stored one from it.
             self.attributes.stored.mode = self.shown_mode();
         }
     }
 
-    /// Returns the mode that has the same effect as `acl`, if the file is not stored and has no extended attributes.
+    /// Returns the mode that is equivalent to `acl`, if setting a mode is enough.
+    ///
+    /// That requires a list without a mask, and an unstored file without extended attributes.
     pub fn mode_for_acl(&self, acl: &Acl) -> Option<FileMode> {
         if acl.mask.is_some() || !self.lifecycle.is_local() || !self.attributes.extended.0.is_empty() {
             return None;
         }
 
-        let special_bits = u32::from(self.shown_mode()?) & 0o7000;
+        let special_bits = u32::from(self.shown_mode()?) & SPECIAL_MODE_BITS;
         Some((special_bits | u32::from(acl.permissions())).into())
     }
 
@@ -244,21 +256,24 @@ impl InodeState {
             let sets_id = change.mode.is_some_and(|mode| mode != mode.without_set_id());
             self.lifecycle.is_local() || change.modified.is_some() || sets_id
         } else {
-            // Only the cluster changes an access control list.
+            // A new mode also changes the access control list, and only the cluster can apply that.
             let changes_acl = change.mode.is_some() && self.attributes.has_extended(ACCESS_ACL);
             self.is_frozen() || changes_acl
         }
     }
 
-    /// Converts an update to a change. If it sets only a part of the owner, the rest comes from the cached owner.
+    /// Converts an update to a change. The cached owner supplies a missing user or group.
     pub fn complete_update(&self, update: AttributeUpdate, default_owner: FileOwner) -> AttributeChange {
         let owner = self.shown_attributes().owner;
         let update = AttributeUpdate { needs_owner: update.needs_owner && owner.is_none(), ..update };
-        let request = update.owner_change(FileTarget::Inode(self.id), default_owner);
-        request.map_or(update.change, |request| request.completed(owner))
+
+        match update.owner_change(FileTarget::Inode(self.id), default_owner) {
+            Some(request) => request.completed(owner),
+            None => update.change,
+        }
     }
 
-    /// Checks an update, and returns the id for its request.
+    /// Validates an update, and returns the inode id to send it to.
     ///
     /// If only this mount can reach the inode, this applies the update and returns `None`.
     pub fn begin_update(
@@ -292,17 +307,17 @@ impl InodeState {
         }
     }
 
-    /// Handles the creation or removal of a file in this directory that the cluster does not know.
+    /// Records that an unstored file was created in this directory, or removed from it.
     pub fn handle_local_entry(&mut self, time: FileTime, now: Instant) {
         self.attributes.touch(time);
         self.freshness.handle_entry_change(now);
     }
 
-    /// Handles a change of an entry of this directory by this mount. `time` is the new ctime of the entry's file. It is
-    /// also that of the directory, unless the directory has a later one. This saves a request after each change.
+    /// Updates this directory's times after this mount changed an entry in the cluster.
     ///
-    /// `is_shown` is true if the times have already risen for this entry. Files that are written at once are stored in
-    /// any order, so their times are often earlier. The next refresh then adds a few nanoseconds.
+    /// `time` is the new ctime of the entry's file. The cluster gives the directory the same time, unless it already has a later one. Adopting it saves a request after each change.
+    ///
+    /// `is_shown` is true if the directory's visible times already reflect the entry. An earlier `time` is then ignored, because files that are written concurrently are stored in any order. The next refresh advances the times by a few nanoseconds.
     pub fn handle_stored_entry(&mut self, time: Option<FileTime>, is_shown: bool, now: Instant) {
         self.freshness.handle_entry_change(now);
         match time {

@@ -21,7 +21,7 @@ impl InodeState {
             return Err(Errno::PERM);
         }
         if is_locked {
-            // The locks would stay with the old version.
+            // Refuse to replace a locked file, because its locks would stay with the old version.
             return Err(Errno::BUSY);
         }
 
@@ -31,22 +31,27 @@ impl InodeState {
         Ok(())
     }
 
-    /// Handles a change of a created draft's mode or owner. `is_name_taken` is true if a version has its name by now.
+    /// Records that a program changed the mode or owner of a draft that it created.
+    ///
+    /// `is_name_taken` is true if another client has created the same name in the meantime.
     pub fn handle_draft_adjusted(&mut self, is_name_taken: bool) {
         let origin = if is_name_taken { DraftOrigin::Changed } else { DraftOrigin::CreatedAndAdjusted };
         self.lifecycle.set_draft_origin(origin);
     }
 
-    /// Lets the next change of this stored file begin the draft that replaces it. `path` is its name.
+    /// Opens this version for writing. Its next change starts a draft for the name `path`.
     pub(super) fn open_version(&mut self, path: FilePath) {
         self.links.move_to(path.start);
         self.lifecycle.handle_version_opened(path);
         self.losses.forget_lost_name();
     }
 
-    /// Returns the draft that the next commit publishes. Returns `None` if that commit only stages it.
+    /// Returns the draft if the next commit publishes it, and not just stages it.
     pub fn published_draft(&self) -> Option<&Draft> {
-        if let Lifecycle::Draft(draft) = &self.lifecycle { self.pending.publishes().then_some(draft) } else { None }
+        match &self.lifecycle {
+            Lifecycle::Draft(draft) if self.pending.publishes() => Some(draft),
+            _ => None,
+        }
     }
 
     /// Returns true if changes go to a draft, and programs may still write to it.
@@ -54,45 +59,58 @@ impl InodeState {
         self.lifecycle.is_versioned() && self.handles.has_writers()
     }
 
-    /// Returns the commit that stores a draft as a new inode. Returns `None` if the changes go to the staged inode.
-    pub(super) fn plan_draft(&self, base: &DraftBase, new: NewInode, whole: &Commit<()>) -> Option<Commit<()>> {
+    /// Returns the commit that stores a draft as a new inode.
+    ///
+    /// Returns `None` if the changes go to the existing staged inode.
+    pub(super) fn plan_draft(
+        &self,
+        base: &DraftBase,
+        new_inode: NewInode,
+        template: &Commit<()>,
+    ) -> Option<Commit<()>> {
         let (target, expect) = match self.published_draft() {
             Some(Draft { path, origin, .. }) => {
                 let expect = match origin {
                     DraftOrigin::Created | DraftOrigin::CreatedExclusively => Expect::Absent,
                     DraftOrigin::CreatedAndAdjusted | DraftOrigin::Changed => Expect::Any,
                 };
-                (CommitTarget::Path(path.clone(), new), expect)
+                (CommitTarget::Path(path.clone(), new_inode), expect)
             }
             None if matches!(base, DraftBase::Staged(_)) => return None,
-            None => (CommitTarget::Nameless(self.links.parent(), new), Expect::Any),
+            None => (CommitTarget::Nameless(self.links.parent(), new_inode), Expect::Any),
         };
-        // The base also has the extended attributes, even if it is empty.
+
+        // Name the base even if it is empty, because the new inode gets its extended attributes from it.
         let base = if self.pending.replaces() { None } else { self.file().map(|file| file.info.revision()) };
-        Some(Commit { target, expect, base, ..whole.clone() })
+        Some(Commit { target, expect, base, ..template.clone() })
     }
 
-    /// Makes the commit that publishes a draft keep the mode and the owner of the version `replaced`, as they are at the commit.
-    pub fn plan_inheritance(&self, commit: &mut Commit<()>, replaced: &FileInfo) {
-        if let CommitTarget::Path(_, new) = &mut commit.target {
-            // Without a mode and an owner in the commit, the cluster copies both from the replaced version, but drops set-ID bits.
-            let keeps_set_id = self.has_set_id()
-                && (new.attributes.mode, new.attributes.owner) == (replaced.attributes.mode, replaced.attributes.owner);
-            if !keeps_set_id {
-                (new.attributes.mode, new.attributes.owner) = (None, None);
-                commit.expect = Expect::Revision(replaced.revision());
-            }
+    /// Adjusts a draft's commit so that it inherits the mode and owner of `old_version`.
+    pub fn plan_inheritance(&self, commit: &mut Commit<()>, old_version: &FileInfo) {
+        let CommitTarget::Path(_, new_inode) = &mut commit.target else { return };
+        let attributes = &mut new_inode.attributes;
+
+        // Omit the mode and the owner, so that the cluster copies them from the old version. That drops set-ID bits, so send both explicitly if the file has such bits and neither has changed.
+        let is_unchanged =
+            attributes.mode == old_version.attributes.mode && attributes.owner == old_version.attributes.owner;
+        let keeps_set_id = self.has_set_id() && is_unchanged;
+        if !keeps_set_id {
+            attributes.mode = None;
+            attributes.owner = None;
+            commit.expect = Expect::Revision(old_version.revision());
         }
     }
 
-    /// Ends the drafting of a file that no program can write, and that has nothing left to publish.
+    /// Turns a published or abandoned draft into a plain file once it has no writers.
     pub fn end_unused_draft(&mut self, now: Instant) {
         if self.handles.has_writers() || !matches!(self.lifecycle, Lifecycle::Published(..) | Lifecycle::Abandoned(_)) {
             return;
         }
+
         if !self.handles.is_open() && self.has_new_bytes() {
             self.discard_changes(now);
         }
+
         if !self.has_new_bytes() {
             self.lifecycle.handle_closed();
         }

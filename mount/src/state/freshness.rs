@@ -1,6 +1,6 @@
 //! Decides how long an inode's cached state is valid, and which replies are too old to replace it.
 //!
-//! A reply counts from the time at which its request was sent. That time is called `asked`.
+//! A reply's age is measured from the time at which its request was sent, which is called `asked_at`.
 
 use super::{InodeState, Validity};
 use crate::limit::CACHE_TIME;
@@ -14,14 +14,16 @@ pub struct Freshness {
     /// Replies to requests from before this time are outdated.
     known_since: Instant,
     /// When this mount last changed an entry of this directory.
-    entry_changed: Option<Instant>,
-    /// When the last request was sent that returned the attributes. Absent if they have changed since.
-    refreshed: Option<Instant>,
-    /// When this mount last got a lock while the file was open. Replies to earlier requests are not a refresh.
-    lock_granted: Option<Instant>,
-    /// When the last request was sent that found the content current.
-    confirmed: Option<Instant>,
-    /// `open` does not rely on requests that were sent until this time.
+    entry_changed_at: Option<Instant>,
+    /// When the cached attributes were requested, or `None` if they have expired.
+    refreshed_at: Option<Instant>,
+    /// When this mount last got a lock while the file was open.
+    ///
+    /// Replies to earlier requests do not count as a refresh.
+    lock_granted_at: Option<Instant>,
+    /// The send time of the last request that confirmed the cached content.
+    confirmed_at: Option<Instant>,
+    /// `open` ignores confirmations that were requested at or before this time.
     doubted_until: Option<Instant>,
     /// The newest commit among the file's earlier cached revisions.
     newest_commit: Option<CommitNumber>,
@@ -31,50 +33,50 @@ impl Freshness {
     pub(super) fn new(now: Instant) -> Freshness {
         Freshness {
             known_since: now,
-            entry_changed: None,
-            refreshed: Some(now),
-            lock_granted: None,
-            confirmed: None,
+            entry_changed_at: None,
+            refreshed_at: Some(now),
+            lock_granted_at: None,
+            confirmed_at: None,
             doubted_until: None,
             newest_commit: None,
         }
     }
 
     /// Returns true if the cached state is newer than a reply.
-    pub(super) fn is_newer_than(&self, asked: Instant) -> bool {
-        asked < self.known_since
+    pub(super) fn is_newer_than(&self, asked_at: Instant) -> bool {
+        asked_at < self.known_since
     }
 
     /// Returns true if this mount changed an entry of this directory after `time`.
     pub(super) fn has_entry_change_after(&self, time: Instant) -> bool {
-        self.entry_changed > Some(time)
+        self.entry_changed_at > Some(time)
     }
 
-    /// Returns true if the cached state may have become outdated after `time`, for example through a lock's grant.
+    /// Returns true if an event after `time`, such as a lock grant, cast doubt on the cache.
     pub(super) fn is_doubted_since(&self, time: Instant) -> bool {
         self.doubted_until > Some(time)
     }
 
     /// Records that a reply had the inode's attributes.
-    pub(super) fn handle_reply(&mut self, asked: Instant) {
-        self.known_since = asked;
-        self.refresh(asked);
+    pub(super) fn handle_reply(&mut self, asked_at: Instant) {
+        self.known_since = asked_at;
+        self.refresh(asked_at);
     }
 
     /// Records that a reply found the cached content current.
-    pub(super) fn confirm(&mut self, asked: Instant) {
-        self.confirmed = Some(asked);
+    pub(super) fn confirm(&mut self, asked_at: Instant) {
+        self.confirmed_at = Some(asked_at);
     }
 
     /// Records that the cached state is the result of this mount's own change.
     pub(super) fn handle_own_change(&mut self, now: Instant) {
         self.known_since = now;
-        self.refreshed = Some(now);
+        self.refreshed_at = Some(now);
     }
 
     /// Records that this mount changed an entry of this directory.
     pub(super) fn handle_entry_change(&mut self, now: Instant) {
-        self.entry_changed = Some(now);
+        self.entry_changed_at = Some(now);
     }
 
     /// Remembers the commit of a revision that leaves the cache.
@@ -82,62 +84,64 @@ impl Freshness {
         self.newest_commit = self.newest_commit.max(Some(commit));
     }
 
-    /// Makes `open` ask the cluster, until a lookup after this time.
+    /// Makes `open` ask the cluster, unless a lookup after `time` confirms the content.
     pub(super) fn doubt_until(&mut self, time: Instant) {
         self.doubted_until = self.doubted_until.max(Some(time));
     }
 
-    fn refresh(&mut self, asked: Instant) {
-        let is_after_lock = Some(asked) >= self.lock_granted;
-        self.refreshed = is_after_lock.then_some(asked);
+    /// Marks the attributes as fresh, unless they were requested before the last lock grant.
+    fn refresh(&mut self, asked_at: Instant) {
+        let is_after_lock = Some(asked_at) >= self.lock_granted_at;
+        self.refreshed_at = is_after_lock.then_some(asked_at);
     }
 }
 
 impl InodeState {
     /// Returns true if `stat` must ask the cluster.
     pub fn needs_refresh(&self, now: Instant) -> bool {
-        let is_old = self.freshness.refreshed.is_none_or(|asked| now >= asked + CACHE_TIME);
+        let is_old = self.freshness.refreshed_at.is_none_or(|asked_at| now >= asked_at + CACHE_TIME);
         is_old && !self.has_private_changes() && !self.is_removed_directory()
     }
 
-    /// Returns true if this file is known to be outdated, or may be since a lock was granted.
+    /// Returns true if a change or a lock grant has invalidated this shared file's attributes.
     pub fn is_expired(&self) -> bool {
-        self.freshness.refreshed.is_none() && !self.is_directory() && self.lifecycle.is_shared()
+        self.freshness.refreshed_at.is_none() && !self.is_directory() && self.lifecycle.is_shared()
     }
 
-    /// Returns true if `open` need not ask the cluster, because the lookup of the same system call has done so.
+    /// Returns true if `open` needs no request, because its lookup just confirmed the content.
     pub fn is_confirmed(&self, now: Instant) -> bool {
-        let is_recent = self.freshness.confirmed.is_some_and(|asked| now < asked + CACHE_TIME);
-        self.lifecycle.is_local() || is_recent && self.freshness.confirmed > self.freshness.doubted_until
+        let is_recent = self.freshness.confirmed_at.is_some_and(|asked_at| now < asked_at + CACHE_TIME);
+        let is_trusted = self.freshness.confirmed_at > self.freshness.doubted_until;
+        self.lifecycle.is_local() || (is_recent && is_trusted)
     }
 
     /// Returns true if a listing of this directory may lack a change by this mount.
-    pub fn is_listing_outdated(&self, asked: Instant) -> bool {
-        self.freshness.entry_changed >= Some(asked)
+    pub fn is_listing_outdated(&self, asked_at: Instant) -> bool {
+        self.freshness.entry_changed_at >= Some(asked_at)
     }
 
     /// Returns true if the file is at an older commit than the mount has seen before.
     ///
     /// Only a recovery of the cluster or replies out of order cause that.
-    pub fn has_gone_back(&self) -> bool {
+    pub fn is_rolled_back(&self) -> bool {
         self.file().is_some_and(|file| Some(file.info.commit) < self.freshness.newest_commit)
     }
 
     /// Records whether a new file's name is taken in the cluster.
-    pub fn handle_name_checked(&mut self, is_taken: bool, asked: Instant) {
-        if !self.lifecycle.is_new() || self.freshness.is_newer_than(asked) {
+    pub fn handle_name_checked(&mut self, is_taken: bool, asked_at: Instant) {
+        if !self.lifecycle.is_new() || self.freshness.is_newer_than(asked_at) {
             return;
         }
 
         if is_taken {
             self.pending.fall_behind();
         }
-        self.freshness.refresh(asked);
+        self.freshness.refresh(asked_at);
     }
 
     /// Adopts the state that this file had when its lock was granted.
-    pub fn handle_locked(&mut self, entry: Option<&ListEntry>, asked: Instant, now: Instant) -> Validity {
-        let validity = self.handle_found(entry, asked);
+    pub fn handle_locked(&mut self, entry: Option<&ListEntry>, asked_at: Instant, now: Instant) -> Validity {
+        let validity = self.handle_found(entry, asked_at);
 
         // Ignore the replies to running requests: the cluster may have served them before the grant.
         match validity {
@@ -152,15 +156,15 @@ impl InodeState {
     ///
     /// Replies in flight still serve the calls that wait for them.
     pub fn handle_lock_granted(&mut self, now: Instant) {
-        self.freshness.lock_granted = Some(now);
-        self.freshness.refreshed = None;
+        self.freshness.lock_granted_at = Some(now);
+        self.freshness.refreshed_at = None;
         self.freshness.doubt_until(now);
     }
 
-    /// Records that the inode has changed in the cluster until this time, in an unknown way.
+    /// Invalidates the cached state, because the inode changed in the cluster before `time`.
     pub fn expire(&mut self, time: Instant) {
         self.freshness.known_since = self.freshness.known_since.max(time);
-        self.freshness.refreshed = None;
+        self.freshness.refreshed_at = None;
         self.freshness.doubt_until(time);
     }
 }

@@ -29,7 +29,7 @@ impl HandleCounts {
 }
 
 impl InodeState {
-    /// Counts a new handle. The first write of a writer asks for the free space again.
+    /// Counts a new handle. A new writer's first write checks the free space again.
     pub fn handle_opened(&mut self, is_writer: bool) {
         self.handles.total += 1;
         if is_writer {
@@ -38,7 +38,7 @@ impl InodeState {
         }
     }
 
-    /// Handles the end of a handle, and frees the state that only open files need.
+    /// Counts a released handle, and frees the state that only open files need.
     pub fn handle_released(&mut self, is_writer: bool, now: Instant) {
         self.handles.total -= 1;
         self.handles.writers -= u32::from(is_writer);

@@ -1,4 +1,4 @@
-//! What the kernel may have cached of an inode.
+//! Tracks which of an inode's attributes and pages the kernel may have cached.
 
 use super::InodeState;
 use crate::job::JobFlag;
@@ -9,11 +9,13 @@ use tokio::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct KernelView {
-    /// Increases when the content changes, and the kernel's cache does not.
+    /// Increases whenever the content changes without the kernel's knowledge.
     content_generation: u64,
     /// The kernel has cached nothing from before this generation.
     cached_generation: u64,
-    /// True if the kernel may have pages from before the inode entered the mount's cache, so that `open` must drop them.
+    /// True if the kernel may have pages from before the inode entered the mount's cache.
+    ///
+    /// `open` must then drop them.
     may_have_older_pages: bool,
     /// True if the kernel has read bytes, and may still have them.
     has_read: bool,
@@ -59,8 +61,9 @@ impl KernelView {
         self.may_have_older_pages = true;
     }
 
-    /// Returns true if the kernel neither uses attributes nor waits for them. It ignores a reply if its cache is dropped meanwhile,
-    /// and then reads up to an outdated size.
+    /// Returns true if the kernel has no valid attributes, and is not waiting for any.
+    ///
+    /// Only then is it safe to drop its cache. Otherwise the kernel could ignore a reply in flight, and read up to a stale size.
     fn is_idle(&self, now: Instant) -> bool {
         self.attributes_valid_until < Some(now) && Arc::strong_count(&self.requests) == 1
     }
@@ -80,7 +83,9 @@ impl InodeState {
         self.kernel.may_have_older_pages = false;
     }
 
-    /// Forgets that the kernel has attributes. Returns true if it may still use them, so the caller must drop them.
+    /// Marks the kernel's attributes as expired.
+    ///
+    /// Returns true if they were still valid. The caller must then make the kernel drop them.
     pub fn revoke_kernel_attributes(&mut self, now: Instant) -> bool {
         self.kernel.attributes_valid_until.take() > Some(now)
     }
@@ -95,14 +100,16 @@ impl InodeState {
         self.kernel.cached_generation = self.kernel.cached_generation.max(generation);
     }
 
-    /// Returns the flag for a job that drops the kernel's outdated pages, if such a job should start now.
+    /// Returns the job's flag if a job should start now to drop the kernel's outdated pages.
     pub fn poll_drop_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
         let is_due = self.has_outdated_pages() && self.kernel.is_idle(now) && !self.kernel.drop_job.is_set();
         is_due.then_some(&mut self.kernel.drop_job)
     }
 
-    /// Marks the kernel's pages as outdated, because the file cannot be checked. The next read reports the error.
-    pub fn give_up_pages(&mut self) {
+    /// Marks the kernel's pages as outdated after a failed refresh.
+    ///
+    /// The next read then reaches the mount, and reports the error.
+    pub fn distrust_pages(&mut self) {
         self.outdate_pages();
         self.kernel.has_read = false;
     }
@@ -112,11 +119,12 @@ impl InodeState {
         self.kernel.missed_generation().is_some()
     }
 
-    /// Returns true if the attributes of an open file would not make the kernel drop outdated pages. Programs can change bytes
-    /// and keep the size and the time.
+    /// Returns true if an open file has outdated pages that the kernel cannot detect.
+    ///
+    /// The kernel compares only the size and the mtime, and a program can change bytes but preserve both.
     pub fn hides_outdated_pages(&self) -> bool {
         let is_same =
-            |shown: ShownAttributes| (shown.size, shown.modified) == (self.size(), self.shown_attributes().modified);
+            |shown: ShownAttributes| shown.size == self.size() && shown.modified == self.shown_attributes().modified;
         self.handles.is_open() && self.has_outdated_pages() && self.kernel.shown.is_some_and(is_same)
     }
 }

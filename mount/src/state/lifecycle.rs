@@ -1,4 +1,4 @@
-//! The [`Lifecycle`] of a file in a mount: its states, and every step from one to another.
+//! The [`Lifecycle`] of a file in a mount: its states and their transitions.
 //!
 //! | from | event | to |
 //! |---|---|---|
@@ -10,7 +10,7 @@
 //! | `Draft`, `Published` | it loses its name | `Abandoned` |
 //! | `Published`, `Abandoned` | the last writer closes it | `Stored`, or `Nameless` if it was never stored |
 //!
-//! No match in this file has a wildcard, so a new state does not compile until it has an answer to each question.
+//! No `match` in this file has a wildcard, so the compiler finds every place that a new state affects.
 
 use dfs_client::{FilePath, FileRevision};
 use libc::{O_ACCMODE, O_EXCL, O_WRONLY};
@@ -19,15 +19,15 @@ use std::sync::Arc;
 /// Whether and how an inode is stored in the cluster. This decides where its next commit goes.
 #[derive(Debug)]
 pub enum Lifecycle {
-    /// A directory. The cluster has it from its creation on.
+    /// A directory. Directories are stored as soon as they are created.
     Directory,
-    /// A file that was created here. Its first commit gives it its name.
+    /// A file that was created in this mount. Its first commit creates the name in the cluster.
     New(NewFile),
     /// A file that is not stored and has no name. It is stored only to free memory, or to be linked.
     Nameless,
-    /// A file of the cluster. Commits change it in place.
+    /// A file that is stored in the cluster. Commits change it in place.
     Stored(Arc<FileRevision>),
-    /// The next version of a file in a bucket with versioning. Only this mount has it under its name.
+    /// The next version of a file in a versioned bucket. Only this mount sees it so far.
     Draft(Draft),
     /// A version that programs have open for writing. Their next change begins a draft for this name.
     Published(FilePath, Arc<FileRevision>),
@@ -51,16 +51,16 @@ pub struct Draft {
     pub base: DraftBase,
 }
 
-/// How a draft has begun.
+/// How a draft was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DraftOrigin {
-    /// A program has created the file. If another machine creates the name first, this becomes `Changed`.
+    /// A program created the file. Becomes `Changed` if another machine takes the name first.
     Created,
-    /// A program has created the file, and set its mode or owner while the name was free. The draft keeps both.
+    /// Like `Created`, but the program then set a mode or an owner, which the draft keeps.
     CreatedAndAdjusted,
-    /// A program has created the file with `O_EXCL`, so the name must be free.
+    /// A program created the file with `O_EXCL`, so the name must be free.
     CreatedExclusively,
-    /// A program has changed a version that had the name in the cluster.
+    /// A program changed an existing version.
     Changed,
 }
 
@@ -74,14 +74,14 @@ pub enum DraftBase {
     Staged(Arc<FileRevision>),
 }
 
-/// Who knows the name of an inode.
+/// Where an inode's name is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Naming<'a> {
-    /// The cluster has its names, if there are any.
+    /// The cluster stores the inode's names, if it has any.
     Cluster,
-    /// Only this mount has it under this name, until a commit.
+    /// The name exists only in this mount, until a commit stores it.
     Pending(&'a FilePath),
-    /// It has no name, and no commit gives it one.
+    /// The inode has no name, and will not get one from a commit.
     Absent,
 }
 
@@ -102,7 +102,9 @@ impl DraftBase {
 }
 
 impl Lifecycle {
-    /// Returns the first state of a file that open(2) creates with `flags`. A sealed file begins as a draft.
+    /// Returns the initial state of a file that open(2) creates with `flags`.
+    ///
+    /// A sealed file begins as a draft.
     pub fn created(path: FilePath, flags: i32, is_sealed: bool) -> Lifecycle {
         let is_exclusive = flags & O_EXCL != 0;
         if is_sealed {
@@ -138,12 +140,12 @@ impl Lifecycle {
         matches!(self, Lifecycle::Draft(_))
     }
 
-    /// Returns true if nobody can open the file again: it has no name, and no commit gives it one.
+    /// Returns true if the file cannot be opened again, because it has no name.
     pub fn is_unreachable(&self) -> bool {
         self.naming() == Naming::Absent
     }
 
-    /// Returns true if the cluster cannot describe the file yet, so that no request about it is needed.
+    /// Returns true if the file exists only in this mount so far.
     pub fn is_local(&self) -> bool {
         match self {
             Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Draft(_) => true,
@@ -161,7 +163,7 @@ impl Lifecycle {
         }
     }
 
-    /// Returns true if changes go to a draft. Such a file can become another inode with each commit.
+    /// Returns true if changes go to a draft. Each commit may then create a new inode.
     pub fn is_versioned(&self) -> bool {
         match self {
             Lifecycle::Draft(_) | Lifecycle::Published(..) | Lifecycle::Abandoned(_) => true,
@@ -182,7 +184,7 @@ impl Lifecycle {
         }
     }
 
-    /// Changes what a draft expects of its name.
+    /// Sets a draft's origin, which decides whether its commit may replace a version.
     pub(super) fn set_draft_origin(&mut self, origin: DraftOrigin) {
         if let Lifecycle::Draft(draft) = self {
             draft.origin = origin;
@@ -200,7 +202,9 @@ impl Lifecycle {
         });
     }
 
-    /// Handles a commit of this mount, with its result. For a draft, `has_published` is false if the commit only staged it.
+    /// Adopts the content that this mount has just committed.
+    ///
+    /// For a draft, `has_published` is false if the commit only staged it.
     pub(super) fn handle_commit(&mut self, content: Arc<FileRevision>, has_published: bool) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::Directory => lifecycle,
@@ -213,7 +217,7 @@ impl Lifecycle {
         });
     }
 
-    /// Handles a change of the bytes by a program.
+    /// Records that a program changed the file's bytes. A published version becomes a draft.
     pub(super) fn handle_change(&mut self) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::Published(path, version) => {
@@ -228,7 +232,7 @@ impl Lifecycle {
         });
     }
 
-    /// Handles the loss of the name under which this mount writes the file.
+    /// Records that the file lost the name under which this mount writes it.
     pub(super) fn handle_unlinked(&mut self) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::New(_) => Lifecycle::Nameless,
@@ -238,7 +242,7 @@ impl Lifecycle {
         });
     }
 
-    /// Handles the opening of a version for writing. `path` is its name.
+    /// Records that a program opened the version named `path` for writing.
     pub(super) fn handle_version_opened(&mut self, path: FilePath) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::Stored(content)
@@ -254,7 +258,9 @@ impl Lifecycle {
         });
     }
 
-    /// Handles the end of all writers and of all pending changes. A draft stays until it is published.
+    /// Records that the file has no more writers or pending changes.
+    ///
+    /// A draft remains a draft until it is published.
     pub(super) fn handle_closed(&mut self) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::Published(_, version) => Lifecycle::Stored(version),
@@ -267,6 +273,7 @@ impl Lifecycle {
         });
     }
 
+    /// Replaces the state with `next(state)`.
     fn step(&mut self, next: impl FnOnce(Lifecycle) -> Lifecycle) {
         *self = next(std::mem::replace(self, Lifecycle::Nameless));
     }

@@ -52,7 +52,7 @@ impl Links {
         self.implied_name.clone()
     }
 
-    /// Returns how often this mount has removed the directory. See [`crate::Attributes::generation`].
+    /// Returns how often this mount has removed the directory: its inode generation.
     pub fn removals(&self) -> u64 {
         self.removals
     }
@@ -63,10 +63,12 @@ impl Links {
     }
 
     pub(super) fn adopt_directory(&mut self, info: &DirectoryInfo) {
+        // A directory is linked by its name, by `.`, and by each subdirectory's `..`.
         self.count = u32::try_from(info.subdirectories + 2).unwrap_or(u32::MAX);
         self.is_gone = false;
         self.parent = info.parent;
         self.past_parent = info.parent_in_snapshot();
+
         if info.is_kept {
             self.implied_name = None;
         }
@@ -82,12 +84,14 @@ impl InodeState {
         self.is_directory() && self.links.is_nameless()
     }
 
-    /// Returns true if the inode has no name, and the mount learned that after the time `asked`.
-    pub fn is_unlinked_since(&self, asked: Instant) -> bool {
-        self.links.is_nameless() && self.freshness.is_newer_than(asked)
+    /// Returns true if the inode has no name, and the mount learned that after the time `asked_at`.
+    pub fn is_unlinked_since(&self, asked_at: Instant) -> bool {
+        self.links.is_nameless() && self.freshness.is_newer_than(asked_at)
     }
 
-    /// Returns true if this implied directory disappeared with its last file. The next file in it brings it back.
+    /// Returns true if this implied directory disappeared with its last file.
+    ///
+    /// It reappears when a file is created under its path.
     pub fn awaits_return(&self) -> bool {
         self.links.is_gone && self.links.implied_name.is_some()
     }
@@ -98,49 +102,55 @@ impl InodeState {
     }
 
     /// Handles a lookup or a listing that found this inode under `name`.
-    pub fn handle_named(&mut self, name: &EntryName, entry: &ListEntry, directory: Access, asked: Instant) {
-        self.handle_found(Some(entry), asked);
+    pub fn handle_named(&mut self, name: &EntryName, entry: &ListEntry, directory: Access, asked_at: Instant) {
+        self.handle_found(Some(entry), asked_at);
 
         let is_implied = matches!(entry, ListEntry::Directory(info) if !info.is_kept && info.snapshot.is_none());
         self.links.implied_name = is_implied.then(|| name.clone());
 
-        // A listing does not report the rights of its entries.
+        // Use the directory's rights, because a listing does not report rights for each entry.
         self.access.inherit_rights(directory);
     }
 
     /// Handles a reply that the cluster no longer has the inode.
-    pub(super) fn handle_gone(&mut self, asked: Instant) {
+    pub(super) fn handle_gone(&mut self, asked_at: Instant) {
         if !self.links.is_gone {
             self.outdate_pages();
         }
         self.links.is_gone = true;
-        self.expire(asked);
+        self.expire(asked_at);
     }
 
     /// Handles a reply that this directory does not exist. Returns [`InodeState::awaits_return`].
-    pub fn handle_missing(&mut self, asked: Instant) -> bool {
+    pub fn handle_missing(&mut self, asked_at: Instant) -> bool {
         if self.links.implied_name.is_some() {
-            self.handle_found(None, asked);
+            self.handle_found(None, asked_at);
         }
         self.awaits_return()
     }
 
-    /// Handles the removal of a name by this mount, whose reply does not describe the inode.
+    /// Records that this mount removed one of the inode's names, without learning its new state.
     pub fn handle_unlinked(&mut self, now: Instant) {
         self.lifecycle.handle_unlinked();
-        self.links.removals += u64::from(self.is_directory());
+
         self.links.implied_name = None;
-        self.links.count = if self.is_directory() { 0 } else { self.links.count.saturating_sub(1) };
+        if self.is_directory() {
+            self.links.removals += 1;
+            self.links.count = 0;
+        } else {
+            self.links.count = self.links.count.saturating_sub(1);
+        }
+
         self.expire(now);
     }
 
-    /// Handles the move of this directory by this mount.
+    /// Records that this mount moved the directory into `parent`.
     pub fn handle_moved(&mut self, parent: InodeId, now: Instant) {
         self.links.parent = parent;
         self.expire(now);
     }
 
-    /// Handles the reply to this mount's deletion of a file's name. Returns the time of the change.
+    /// Applies the reply to this mount's deletion of a file's name. Returns the new ctime.
     pub fn handle_deleted(&mut self, file: FileInfo, now: Instant) -> FileTime {
         let time = self.handle_changed(&ListEntry::File(file), now);
         self.lifecycle.handle_unlinked();

@@ -5,11 +5,11 @@ use crate::error::StoreError;
 use rustix::io::Errno;
 use tokio::time::Instant;
 
-/// The changes of a file that were dropped.
+/// Records how often, and why, a file's changes were dropped.
 #[derive(Clone, Copy, Debug)]
 pub struct Losses {
     count: u32,
-    /// The cause of the last one.
+    /// The cause of the latest loss.
     error: Errno,
     /// True if a new file has lost its name with its changes.
     includes_name: bool,
@@ -47,11 +47,13 @@ impl InodeState {
         self.expire(now);
     }
 
-    /// Fails if changes were lost more than `known` times. Also fails if a new file has lost its name that way, because
-    /// no later write can reach that name.
-    pub fn check_losses(&self, known: u32) -> Result<(), Errno> {
-        let is_lost = self.losses.count != known || self.losses.includes_name && self.lifecycle.is_unreachable();
-        if is_lost { Err(self.losses.error) } else { Ok(()) }
+    /// Fails if changes were lost since the loss count was `known_count`.
+    ///
+    /// Also fails if any loss has unlinked a new file, because later writes would never appear under its name.
+    pub fn check_losses(&self, known_count: u32) -> Result<(), Errno> {
+        let has_new_loss = self.losses.count != known_count;
+        let has_lost_name = self.losses.includes_name && self.lifecycle.is_unreachable();
+        if has_new_loss || has_lost_name { Err(self.losses.error) } else { Ok(()) }
     }
 
     /// Returns how often changes were lost, for a later [`InodeState::check_losses`].

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// A file with fewer dirty ranges is not stored early because all files together have too many.
+/// When the mount has too many dirty ranges, it stores the files with at least this many.
 const DIRTY_RANGES_MIN: usize = 64;
 
 /// The kernel splits writes at multiples of this size, in bytes.
@@ -50,7 +50,9 @@ pub struct Author {
     pub clears_set_id: bool,
 }
 
-/// Changes that are not stored yet. In a [shared](super::Lifecycle::is_shared) file, only writes stay pending after their call returns.
+/// A file's changes that are not stored yet.
+///
+/// In a [shared](super::Lifecycle::is_shared) file, only writes stay pending after their call returns.
 #[derive(Debug, Default)]
 pub struct PendingChanges {
     dirty: DirtyRanges,
@@ -60,7 +62,7 @@ pub struct PendingChanges {
     spilled_bytes: u64,
     pub(super) store: StoreStatus,
     pub(super) reservation: Option<SpaceReservation>,
-    /// True if the cluster has other bytes than those to which the changes apply. A commit combines them.
+    /// True if another client has changed the base. The next commit combines both changes.
     is_behind: bool,
     replaces: bool,
     has_offsets: bool,
@@ -82,7 +84,9 @@ impl PendingChanges {
         self.spill.clone()
     }
 
-    /// Returns the session on whose locks the changes depend. They are refused once it has ended.
+    /// Returns the session whose locks protect the changes.
+    ///
+    /// The cluster refuses the changes once that session has ended.
     pub fn session(&self) -> Option<SessionId> {
         self.session
     }
@@ -92,7 +96,7 @@ impl PendingChanges {
         self.replaces
     }
 
-    /// Returns false as long as all changes are writes with `O_APPEND`.
+    /// Returns true if any change is at a fixed offset, rather than an `O_APPEND` write.
     pub(super) fn has_offsets(&self) -> bool {
         self.has_offsets
     }
@@ -108,7 +112,7 @@ impl PendingChanges {
         has_too_many_ranges || self.spilled_bytes >= SPILLED_BYTES_MAX || self.dirty.fills_commit()
     }
 
-    /// Records that the cluster has other bytes than those to which the changes apply.
+    /// Records that another client has changed the content on which the changes are based.
     pub(super) fn fall_behind(&mut self) {
         self.is_behind = true;
     }
@@ -148,35 +152,44 @@ impl InodeState {
         self.attributes.touch(now);
     }
 
+    /// Records that the file's bytes changed, and sets its modification time.
     fn modify(&mut self, now: FileTime) {
         self.lifecycle.handle_change();
         self.handle_attributes(AttributeChange { modified: Some(now), ..AttributeChange::default() }, now);
     }
 
-    /// Moves the pending modification time of a shared file up to `now`. An older time could overwrite that of another machine's change.
+    /// Advances a shared file's pending modification time to `now`.
+    ///
+    /// Otherwise the commit could overwrite another machine's mtime with an older one.
     pub fn postdate_writes(&mut self, now: FileTime) {
         if self.lifecycle.is_shared() {
-            self.pending.attributes.modified = self.pending.attributes.modified.map(|written| written.max(now));
+            self.pending.attributes.modified = self.pending.attributes.modified.map(|write_time| write_time.max(now));
         }
     }
 
-    /// Returns true if the pending changes must be stored before a change of this kind. Appends go to the end that the file
-    /// has at their commit, so they cannot share a commit with changes at offsets.
+    /// Returns true if the pending changes must be stored before the next change.
+    ///
+    /// In a shared file, appends cannot share a commit with changes at fixed offsets, because the cluster chooses an append's offset at commit time.
     pub fn conflicts_with(&self, is_append: bool) -> bool {
-        self.is_frozen() || self.lifecycle.is_shared() && self.has_new_bytes() && self.pending.has_offsets == is_append
+        let mixes_appends_and_offsets = self.has_new_bytes() && self.pending.has_offsets == is_append;
+        self.is_frozen() || (self.lifecycle.is_shared() && mixes_appends_and_offsets)
     }
 
-    /// Returns true if both this mount and another client have changed the file, and a store should combine that now.
+    /// Returns true if a store should now combine the pending changes with another client's.
     pub fn needs_combining(&self) -> bool {
         self.pending.is_behind && self.lifecycle.is_shared() && self.store_error().is_none()
     }
 
-    /// Returns true if the changes must be stored before a lock is released. Only `close` and `fsync` publish a draft.
+    /// Returns true if the changes must be stored before a lock is released.
+    ///
+    /// An open draft is exempt, because only `close` and `fsync` publish it.
     pub fn is_guarded_by_lock(&self) -> bool {
         self.pending.session.is_some() && !self.is_open_draft()
     }
 
-    /// Returns the changed ranges with their offsets in the file. Those of a commit differ if it is an append.
+    /// Returns the changed ranges, with their offsets in the file.
+    ///
+    /// The commit of an append uses different offsets.
     pub fn edited_ranges(&self) -> Vec<EditedRange> {
         self.pending.dirty.edited(self.base_size())
     }
@@ -212,8 +225,7 @@ impl InodeState {
     pub fn add_write(&mut self, write: AcceptedWrite, time: FileTime, now: Instant) {
         let AcceptedWrite { range, bytes, kernel_offset, base, is_append, is_direct, author } = write;
 
-        // Return to the earlier content if a lookup found appends of others while the write waited. The commit puts
-        // these bytes after theirs.
+        // A lookup may have found other clients' appends while this one waited. Restore the content for which its offset was chosen. The commit still puts these bytes after theirs.
         let has_end_moved = is_append && !self.has_changes() && self.size() != range.start;
         if has_end_moved && let Some(base) = base {
             self.set_content(base);
@@ -224,8 +236,9 @@ impl InodeState {
             self.outdate_pages();
         }
 
+        // The kernel splits a write at the maximum request size, and a cached write also at page boundaries.
         let fills_request = range.end - range.start + PAGE_BYTES > REQUEST_BYTES_MAX as u64;
-        let may_be_split = fills_request || !is_direct && range.end % PAGE_BYTES == 0;
+        let may_be_split = fills_request || (!is_direct && range.end % PAGE_BYTES == 0);
         self.pending.store.expect_rest_of_append(is_append && may_be_split);
 
         self.handle_write(range, bytes, is_append, time);
@@ -245,7 +258,7 @@ impl InodeState {
         self.handle_author(author);
     }
 
-    /// Like [`InodeState::reshape`], for a call that waits for the commit. The change is never retried.
+    /// Like [`InodeState::reshape`], but the caller awaits the commit, and a failure is final.
     pub fn reshape_once(&mut self, change: Reshaping, author: Author, now: FileTime) {
         let on_failure = if self.has_changes() { OnFailure::Lose } else { OnFailure::Undo };
         self.reshape(change, author, now);
@@ -272,6 +285,7 @@ impl InodeState {
     }
 
     pub(super) fn handle_truncate(&mut self, size: u64, now: FileTime) {
+        // Emptying the file makes all earlier writes obsolete.
         if size == 0 {
             self.pending = PendingChanges {
                 attributes: self.pending.attributes,
@@ -280,6 +294,7 @@ impl InodeState {
                 ..PendingChanges::default()
             };
         }
+
         self.pending.dirty.truncate(size);
         self.pending.has_offsets = true;
         self.modify(now);

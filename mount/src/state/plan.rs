@@ -11,10 +11,17 @@ use rustix::io::Errno;
 use std::ops::Range;
 use tokio::time::Instant;
 
+/// The permission bits of one class in a mode: the owner, the group or others.
+const READ_BIT: u32 = 0o4;
+const WRITE_BIT: u32 = 0o2;
+
 impl InodeState {
-    /// Returns true if a store has something to commit. A staged draft has nothing until it changes or is published.
+    /// Returns true if a store has something to commit.
+    ///
+    /// A staged draft needs no commit until it changes again or is published.
     pub fn needs_commit(&self) -> bool {
-        self.lifecycle.is_local() && self.file().is_none() || self.has_new_bytes() || self.published_draft().is_some()
+        let was_never_stored = self.lifecycle.is_local() && self.file().is_none();
+        was_never_stored || self.has_new_bytes() || self.published_draft().is_some()
     }
 
     /// Returns the name that the next commit gives to the file.
@@ -31,26 +38,34 @@ impl InodeState {
         let size = self.size();
         let ranges = self.edited_ranges();
         let base = self.base().map(|base| base.info.revision());
-        let whole = Commit { base, ranges, ..Commit::whole(CommitTarget::Inode(self.id), Expect::Any, size) };
+        let template = Commit { base, ranges, ..Commit::whole(CommitTarget::Inode(self.id), Expect::Any, size) };
+
         let id = (self.is_id_reserved && self.file().is_none()).then_some(self.id);
-        let new = NewInode { id, ..self.shown_attributes().into() };
-        let created = match &self.lifecycle {
-            Lifecycle::New(NewFile { path, .. }) => {
-                Some(Commit { target: CommitTarget::Path(path.clone(), new), expect: Expect::Absent, ..whole.clone() })
-            }
+        let new_inode = NewInode { id, ..self.shown_attributes().into() };
+
+        let creation = match &self.lifecycle {
+            Lifecycle::New(NewFile { path, .. }) => Some(Commit {
+                target: CommitTarget::Path(path.clone(), new_inode),
+                expect: Expect::Absent,
+                ..template.clone()
+            }),
             Lifecycle::Nameless => {
-                Some(Commit { target: CommitTarget::Nameless(self.links.parent(), new), ..whole.clone() })
+                Some(Commit { target: CommitTarget::Nameless(self.links.parent(), new_inode), ..template.clone() })
             }
-            Lifecycle::Draft(Draft { base, .. }) | Lifecycle::Abandoned(base) => self.plan_draft(base, new, &whole),
+            Lifecycle::Draft(Draft { base, .. }) | Lifecycle::Abandoned(base) => {
+                self.plan_draft(base, new_inode, &template)
+            }
             Lifecycle::Directory | Lifecycle::Stored(_) | Lifecycle::Published(..) => None,
         };
-        created.unwrap_or_else(|| self.plan_edit(whole))
+
+        creation.unwrap_or_else(|| self.plan_edit(template))
     }
 
-    /// Returns the commit that gives the content of `whole` to the stored file.
-    fn plan_edit(&self, whole: Commit<()>) -> Commit<()> {
-        let edit = Commit { attributes: self.pending.attributes(), ..whole };
+    /// Turns `template` into a commit that replaces, appends to or edits the stored file.
+    fn plan_edit(&self, template: Commit<()>) -> Commit<()> {
+        let edit = Commit { attributes: self.pending.attributes(), ..template };
         let expect = self.file().map_or(Expect::Any, |file| Expect::Revision(file.info.revision()));
+
         if self.pending.replaces() {
             edit
         } else if !self.pending.has_offsets() {
@@ -63,16 +78,21 @@ impl InodeState {
         }
     }
 
-    /// Returns the written bytes if their upload should start now, with a write at `offset`. Streamed bytes are lost if their
-    /// upload fails, so this is only for bytes that extend the file or continue a stream.
+    /// Returns the range with which to start a streaming upload, if a write at `offset` should.
+    ///
+    /// Streamed bytes are lost if their upload fails. So only bytes that extend the file or continue a stream qualify.
     pub fn plan_stream(&self, offset: u64) -> Option<Range<u64>> {
-        let run =
-            self.pending.dirty().run().filter(|run| run.end == offset && offset - run.start >= STREAM_BYTES_MIN)?;
+        let run = self.pending.dirty().run()?;
+        if run.end != offset || offset - run.start < STREAM_BYTES_MIN {
+            return None;
+        }
+
         let is_new_data = run.start >= self.base_size() || self.write_back.continues_stream(run.start);
-        (is_new_data && !self.lifecycle.is_unreachable() && self.store_error().is_none()).then_some(run)
+        let can_stream = is_new_data && !self.lifecycle.is_unreachable() && self.store_error().is_none();
+        can_stream.then_some(run)
     }
 
-    /// Returns what uploads for this file are meant for.
+    /// Returns the target to name when uploading this file's bytes.
     pub fn upload_target(&self) -> UploadTarget {
         match &self.lifecycle {
             Lifecycle::New(NewFile { path, .. })
@@ -85,8 +105,8 @@ impl InodeState {
 
     /// Handles the commit of the pending changes.
     pub fn handle_stored(&mut self, Committed { file, previous, .. }: Committed, now: Instant) {
-        // An append succeeds whatever others have done to the file.
-        let is_expected = previous == self.file().map(|known| known.info.revision()) && file.size == self.size();
+        // Outdate the kernel's pages if another client changed the file first. An append succeeds even then.
+        let is_expected = previous == self.file().map(|base| base.info.revision()) && file.size == self.size();
         if !is_expected {
             self.outdate_pages();
         }
@@ -94,7 +114,7 @@ impl InodeState {
 
         let session = self.pending.session();
         self.id = file.inode;
-        self.take_attributes(&file);
+        self.adopt_attributes(&file);
         self.lifecycle.handle_commit(FileRevision::new(file), self.pending.publishes());
         self.clear_pending();
 
@@ -107,7 +127,7 @@ impl InodeState {
 
     /// Like [`InodeState::handle_stored`], for a store that began at `start`.
     ///
-    /// The new state expires at once if the reply may be that of an earlier, undecided try, or older than a lock.
+    /// The new state expires at once if it may be stale: the reply may belong to an earlier try whose outcome was unknown, or may predate a lock grant.
     pub fn finish_store(&mut self, committed: Committed, start: Instant, was_undecided: bool, now: Instant) {
         self.handle_stored(committed, now);
         if was_undecided || self.freshness.is_doubted_since(start) {
@@ -115,9 +135,9 @@ impl InodeState {
         }
     }
 
-    /// Handles a commit that met an unexpected file. Fails with `EEXIST` after an exclusive creation.
+    /// Handles a commit that was refused because the cluster had an unexpected file.
     ///
-    /// Returns true if the caller must fetch that file for [`InodeState::handle_conflict`].
+    /// Returns true if the caller must fetch that file for [`InodeState::handle_conflict`]. Fails with `EEXIST` after an exclusive creation.
     pub fn handle_unexpected_file(&mut self) -> Result<bool, Errno> {
         if matches!(self.lifecycle, Lifecycle::New(NewFile { is_exclusive: true, .. })) {
             return Err(Errno::EXIST);
@@ -134,22 +154,23 @@ impl InodeState {
         }
     }
 
-    /// Handles the file that a commit has met instead of the expected one. The pending changes then apply to it.
+    /// Rebases the pending changes onto `current_file`, with which their commit conflicted.
     ///
-    /// If another client has created the name of a new file first, this redirects the inode to the file of that client. It fails
-    /// where `open` would have failed. Files without an owner belong to `default_owner`.
-    pub fn handle_conflict(&mut self, found: FileInfo, default_owner: FileOwner) -> Result<(), Errno> {
-        if let Lifecycle::New(new) = &self.lifecycle {
-            if new.is_exclusive || found.attributes.file_type != FileType::Regular {
+    /// If another client created a new file's name first, the inode now refers to that client's file. This fails if opening that file would have failed. Files without an owner belong to `default_owner`.
+    pub fn handle_conflict(&mut self, current_file: FileInfo, default_owner: FileOwner) -> Result<(), Errno> {
+        if let Lifecycle::New(new_file) = &self.lifecycle {
+            if new_file.is_exclusive || current_file.attributes.file_type != FileType::Regular {
                 return Err(Errno::EXIST);
             }
 
+            // Check the permissions here, because the kernel never saw the other client's file.
             let opener = self.attributes.owner().unwrap_or(default_owner);
-            let owner = found.attributes.owner.unwrap_or(default_owner);
+            let owner = current_file.attributes.owner.unwrap_or(default_owner);
             if opener.user != 0 && opener.user != owner.user {
-                let mode = found.attributes.mode.map_or(0o644, u32::from);
-                let needed = if new.is_readable { 0o6 } else { 0o2 };
-                if (if opener.group == owner.group { mode >> 3 } else { mode }) & needed != needed {
+                let mode = current_file.attributes.mode.map_or(0o644, u32::from);
+                let granted_bits = if opener.group == owner.group { mode >> 3 } else { mode };
+                let needed_bits = if new_file.is_readable { READ_BIT | WRITE_BIT } else { WRITE_BIT };
+                if granted_bits & needed_bits != needed_bits {
                     return Err(Errno::ACCESS);
                 }
                 self.pending.clear_set_id();
@@ -157,11 +178,11 @@ impl InodeState {
         }
 
         self.pending.catch_up();
-        self.rebase(found);
+        self.rebase(current_file);
         Ok(())
     }
 
-    /// Handles a refusal of the id of a new file. The cluster then chooses one.
+    /// Records that the cluster refused a new file's id. The next commit lets it choose one.
     pub fn handle_not_reserved(&mut self) {
         self.is_id_reserved = false;
     }

@@ -1,7 +1,6 @@
-//! Decides whether a write may wait in the mount, or could exceed a quota.
+//! Decides whether a write may be buffered, or could exceed a quota.
 //!
-//! The mount never refuses a write for a quota by itself. If the free space that it knows may be too little, it stores
-//! the write before the call returns, and the cluster decides.
+//! The mount does not enforce quotas itself. If a write may not fit, the mount stores it before the call returns, so that the program gets the cluster's error.
 
 use super::InodeState;
 use crate::limit::{CACHE_TIME, SCARCE_SPACE};
@@ -12,51 +11,52 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Sums of the bytes and files that have waited in this mount while their quota was nearly full. Both only rise.
+/// Running totals of the bytes and files that were buffered under nearly full quotas.
 ///
 /// The mount does not know which files share a quota, so it counts them together. That can only make it store a write
 /// sooner.
 #[derive(Debug, Default)]
 pub struct SpaceLedger {
-    taken: Mutex<QuotaAmount>,
-    /// The part of `taken` that has been stored or dropped.
+    /// All space that was ever reserved. It never decreases.
+    reserved: Mutex<QuotaAmount>,
+    /// The part of `reserved` that has been stored or dropped.
     settled: Mutex<QuotaAmount>,
 }
 
-/// The share of one file's pending changes in the [`SpaceLedger`]. Dropping it settles it.
+/// The space reserved for one file's pending changes. Dropping it marks it as settled.
 #[derive(Debug)]
 pub struct SpaceReservation {
     ledger: Arc<SpaceLedger>,
     amount: QuotaAmount,
 }
 
-/// The free space that the quotas above an inode had.
+/// The last known free space in the quotas above an inode.
 #[derive(Clone, Copy, Debug)]
 pub struct SpaceEstimate {
     free: QuotaAmount,
-    /// [`SpaceLedger::settled`] before the request. Whatever was taken beyond this may not be deducted from `free` yet.
+    /// The value of [`SpaceLedger::settled`] before the request.
+    ///
+    /// `free` may not yet account for the reservations beyond this amount.
     settled: QuotaAmount,
-    /// From this time on, the next write asks again.
+    /// After this time, a write must request a new estimate.
     expires: Instant,
 }
 
-/// Tracks files that are created one after the other in a directory. Their lookups also ask for the free space, which
-/// saves a round trip.
+/// Detects a series of file creations in a directory.
 ///
-/// The kernel locks a directory from the lookup of a new name until its creation. So that free space is no older than
-/// the `open`.
+/// During a series, each lookup also requests the free space, which saves the first write a round trip. The kernel locks the directory from the lookup of a new name until its creation, so the estimate is no older than the `open`.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum CreationRun {
     #[default]
     None,
     /// A file was created at this time, and no name was looked up since.
     Created(Instant),
-    /// The last lookup has found plenty of free space.
+    /// The last lookup found plenty of free space.
     Asked(SpaceEstimate),
 }
 
-fn add(sum: &mut QuotaAmount, more: QuotaAmount) {
-    *sum = QuotaAmount { bytes: sum.bytes + more.bytes, files: sum.files + more.files };
+fn add(sum: &mut QuotaAmount, amount: QuotaAmount) {
+    *sum = QuotaAmount { bytes: sum.bytes + amount.bytes, files: sum.files + amount.files };
 }
 
 /// Returns true if a quota with this free space is nearly full.
@@ -84,7 +84,7 @@ impl SpaceEstimate {
     }
 }
 
-/// The free space that an inode's writes and new files rely on.
+/// An inode's cached estimate of the free space.
 #[derive(Debug, Default)]
 pub struct InodeSpace {
     /// Absent until the first write after each `open`.
@@ -109,26 +109,30 @@ impl InodeState {
     /// Returns true if the known free space is enough for the pending changes and `bytes` more.
     pub fn has_space(&self, bytes: u64, ledger: &SpaceLedger) -> bool {
         let Some(SpaceEstimate { free, settled, .. }) = self.space.estimate else { return true };
-        let needed = self.needed_space(bytes);
-        let missing = self.missing_space(bytes);
-        let taken = *ledger.taken.lock();
-        QuotaKind::ALL.into_iter().filter(|kind| needed.of(*kind) > 0).all(|kind| {
-            let all = taken.of(kind) - settled.of(kind) + missing.of(kind);
-            (if is_scarce(free) { all } else { needed.of(kind) }) <= free.of(kind)
+        let needed_space = self.needed_space(bytes);
+        let unreserved_space = self.missing_space(bytes);
+        let reserved_space = *ledger.reserved.lock();
+
+        // Under a nearly full quota, count the pending changes of all files. Otherwise count only this file's.
+        QuotaKind::ALL.into_iter().filter(|kind| needed_space.of(*kind) > 0).all(|kind| {
+            let total_demand = reserved_space.of(kind) - settled.of(kind) + unreserved_space.of(kind);
+            let demand = if is_scarce(free) { total_demand } else { needed_space.of(kind) };
+            demand <= free.of(kind)
         })
     }
 
-    /// Records that the pending changes rely on the known free space.
+    /// Reserves space for the pending changes in the ledger, if the quota is nearly full.
     pub fn reserve_space(&mut self, ledger: &Arc<SpaceLedger>) {
         if self.space.estimate.is_some_and(|estimate| is_scarce(estimate.free)) {
-            let missing = self.missing_space(0);
-            let none = || SpaceReservation { ledger: Arc::clone(ledger), amount: QuotaAmount::default() };
-            add(&mut self.pending.reservation.get_or_insert_with(none).amount, missing);
-            add(&mut ledger.taken.lock(), missing);
+            let amount = self.missing_space(0);
+            let empty_reservation = || SpaceReservation { ledger: Arc::clone(ledger), amount: QuotaAmount::default() };
+
+            add(&mut self.pending.reservation.get_or_insert_with(empty_reservation).amount, amount);
+            add(&mut ledger.reserved.lock(), amount);
         }
     }
 
-    /// Reserves space for a new file, by its directory's estimate. Returns false if the file may not fit.
+    /// Reserves space for a new file, using its directory's estimate. Returns true if it fits.
     pub fn reserve_creation(&mut self, estimate: Option<SpaceEstimate>, ledger: &Arc<SpaceLedger>) -> bool {
         let own_estimate = std::mem::replace(&mut self.space.estimate, estimate);
         let has_space = self.has_space(0, ledger);
@@ -137,7 +141,7 @@ impl InodeState {
         has_space
     }
 
-    /// Returns true if the cached state allows a write of `bytes` bytes, so that it needs no request.
+    /// Returns true if a write of `bytes` bytes can be accepted without asking the cluster.
     pub fn admits_write(&self, bytes: u64, ledger: &SpaceLedger, now: Instant) -> bool {
         self.knows_space(now) && self.has_space(bytes, ledger) && self.write_refusal().is_none()
     }
@@ -150,7 +154,7 @@ impl InodeState {
         can_store && self.store_error().is_none() && (self.pending.reservation.is_some() || is_target)
     }
 
-    /// Returns the inode whose quotas apply to this one. The cluster does not know a new file yet.
+    /// Returns the inode whose quotas apply: the file itself, or a new file's directory.
     pub fn charged_inode(&self) -> InodeId {
         match self.upload_target() {
             UploadTarget::Inode(inode) | UploadTarget::Nameless(inode) => inode,
@@ -181,7 +185,7 @@ impl InodeState {
         };
     }
 
-    /// Handles the creation of a file in this directory. Returns the estimate that its lookup saved for it.
+    /// Records a file creation in this directory. Returns the estimate from the file's lookup.
     pub fn handle_file_created(&mut self, time: FileTime, now: Instant) -> Option<SpaceEstimate> {
         self.handle_local_entry(time, now);
 
@@ -191,7 +195,9 @@ impl InodeState {
         }
     }
 
-    /// Makes the next write ask again if the quota is nearly full. Other machines may use up the rest at any time.
+    /// Expires the estimate if the quota is nearly full.
+    ///
+    /// Other machines may use up the remaining space at any time.
     pub(super) fn doubt_space(&mut self, now: Instant) {
         if let Some(estimate) = &mut self.space.estimate
             && is_scarce(estimate.free)
@@ -202,18 +208,23 @@ impl InodeState {
 
     /// Returns the most that the pending changes and `bytes` more can add to a quota.
     fn needed_space(&self, bytes: u64) -> QuotaAmount {
-        // Each version counts with its whole size, and so does a file without a name when it grows.
+        // A new version is charged with its whole size, and so is a nameless file that grows.
         let counts_whole = self.lifecycle.is_versioned() || self.links.is_nameless();
-        let kept = self.base().filter(|_| counts_whole).map_or(0, |base| base.info.stored_bytes);
+        let base_bytes = if counts_whole { self.base().map_or(0, |base| base.info.stored_bytes) } else { 0 };
+
         let files = u64::from(counts_whole || self.lifecycle.is_local());
-        QuotaAmount { bytes: kept + self.pending.dirty().data_bytes() + bytes, files }
+        QuotaAmount { bytes: base_bytes + self.pending.dirty().data_bytes() + bytes, files }
     }
 
-    /// Returns the part of the needed space that the ledger does not have yet.
+    /// Returns the part of the needed space that is not reserved yet.
     fn missing_space(&self, bytes: u64) -> QuotaAmount {
-        let needed = self.needed_space(bytes);
-        let taken = self.pending.reservation.as_ref().map(|reservation| reservation.amount).unwrap_or_default();
-        QuotaAmount { bytes: needed.bytes.saturating_sub(taken.bytes), files: needed.files.saturating_sub(taken.files) }
+        let needed_space = self.needed_space(bytes);
+        let reserved_space =
+            self.pending.reservation.as_ref().map(|reservation| reservation.amount).unwrap_or_default();
+        QuotaAmount {
+            bytes: needed_space.bytes.saturating_sub(reserved_space.bytes),
+            files: needed_space.files.saturating_sub(reserved_space.files),
+        }
     }
 }
 
@@ -223,6 +234,7 @@ mod tests {
     use crate::dirty::DirtyBytes;
     use crate::state::tests::{created, known};
 
+    /// Gives a file an estimate with this much free space.
     fn within(mut state: InodeState, bytes: u64, files: u64, ledger: &SpaceLedger) -> InodeState {
         state.space.estimate = Some(SpaceEstimate::new(QuotaAmount { bytes, files }, ledger.settled(), Instant::now()));
         state
@@ -231,12 +243,15 @@ mod tests {
     #[test]
     fn files_share_scarce_space_also_after_one_of_them_is_stored() {
         let ledger = Arc::new(SpaceLedger::default());
-        let [mut first, second] = [known().0, known().0].map(|state| within(state, 100, 0, &ledger));
+        let mut first = within(known().0, 100, 0, &ledger);
+        let second = within(known().0, 100, 0, &ledger);
         first.handle_write(0..60, DirtyBytes::Spilled, false, FileTime(2));
         first.reserve_space(&ledger);
+
         let fits = |state: &InodeState| [40, 41].map(|bytes| state.has_space(bytes, &ledger));
         assert_eq!([fits(&first), fits(&second)], [[true, false]; 2]);
         assert!(within(known().0, SCARCE_SPACE.bytes, u64::MAX, &ledger).has_space(SCARCE_SPACE.bytes, &ledger));
+
         drop(first);
         assert_eq!(fits(&second), [true, false]);
         assert_eq!(fits(&within(second, 40, 0, &ledger)), [true, false]);

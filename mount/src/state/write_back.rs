@@ -1,4 +1,4 @@
-//! Decides when pending changes are stored although no program asks for it, and what becomes of them if a store fails.
+//! Schedules background stores, and decides what happens to the pending changes if a store fails.
 
 use super::InodeState;
 use crate::dirty::DirtyRanges;
@@ -24,24 +24,26 @@ enum StoreSchedule {
 /// What becomes of the pending changes of a file if their store fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFailure {
-    /// They are kept if a retry can succeed, and are lost otherwise.
+    /// The changes are kept if a retry can succeed, and are lost otherwise.
     #[default]
     Retry,
-    /// They come from a single call, which waits for the result. That call fails and has no effect.
+    /// The changes are undone. They belong to one waiting call, which gets the error.
     Undo,
-    /// They are lost. They mix the change of a waiting call, which must not take effect later, with changes whose calls have succeeded.
+    /// The changes are dropped and reported as lost.
+    ///
+    /// A retry would apply the change of a call that has failed, and an undo would silently drop the changes of earlier calls.
     Lose,
 }
 
-/// What all tries to store the same changes share.
+/// The state that a store keeps across its retries.
 #[derive(Debug)]
 pub struct StoreProgress {
     pub tries: CommitTries,
-    /// An upload of exactly the written bytes. It can be used whatever other clients have done to the file.
+    /// The finished upload of the written bytes. It stays valid if others change the file.
     pub written: Option<StagedUpload>,
 }
 
-/// When the pending changes are stored, and what earlier tries have left. It ends with these changes.
+/// The schedule and the retry state of the pending changes. It is reset with them.
 #[derive(Debug, Default)]
 pub struct StoreStatus {
     schedule: StoreSchedule,
@@ -94,10 +96,12 @@ impl WriteBack {
 impl InodeState {
     /// Returns true if the pending changes must be stored now. Must be called regularly.
     pub fn poll_due(&mut self, now: Instant) -> bool {
-        // Nobody else can see a nameless file.
+        // Skip a nameless file, which no other client can see.
         if !self.has_reachable_changes() {
             return false;
         }
+
+        // An open draft waits for `close` or `fsync`, unless a failed store needs a retry.
         if self.is_open_draft() && self.store_error().is_none() {
             return false;
         }
@@ -111,30 +115,32 @@ impl InodeState {
             }
             StoreSchedule::Waiting { due, .. } | StoreSchedule::Retrying { due, .. } if now < *due => false,
             StoreSchedule::Waiting { since, due } => {
+                // Postpone the store of a fast sequential writer, so as not to interrupt its stream.
                 let is_fast = std::mem::take(&mut status.written_bytes) >= FAST_BYTES_MIN;
                 if is_fast && is_sequential && now < *since + FAST_STEP_MAX {
                     *due = now + STORE_POSTPONEMENT;
                     return false;
                 }
-                // An append of another client could come between two parts of one record.
+
+                // Wait briefly for the rest of a split append. Otherwise another client's append could land between its parts.
                 !status.is_within_append || now >= *due + STORE_POSTPONEMENT
             }
             StoreSchedule::Retrying { .. } => true,
         }
     }
 
-    /// Returns the flag for a job that stores the pending changes, if such a job should start now.
+    /// Returns the job's flag if a job should start now to store the pending changes.
     pub fn poll_store_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
         let is_due = !self.write_back.job.is_set() && self.poll_due(now);
         is_due.then_some(&mut self.write_back.job)
     }
 
-    /// Returns true if a commit that no program waits for may still take effect.
+    /// Returns true if a background commit may still take effect.
     pub fn is_storing(&self) -> bool {
         self.write_back.job.is_set() || self.is_frozen()
     }
 
-    /// Records that a call waits for the next store, and what a failure then does to the pending changes.
+    /// Records that a call waits for the next store, and how to handle a failure.
     pub fn await_store(&mut self, on_failure: OnFailure) {
         self.pending.store.on_failure = on_failure;
     }
@@ -149,10 +155,12 @@ impl InodeState {
         self.is_frozen() && self.lifecycle.is_local()
     }
 
-    /// Returns true if anybody could read the changes after a retry. `is_kept` is true if they outlast the handles.
+    /// Returns true if a program could still read the changes after a retry.
+    ///
+    /// `is_kept` is true if the mount keeps the file after its last handle is closed.
     pub fn is_worth_retrying(&self, is_kept: bool) -> bool {
         let has_name = !self.links.is_nameless() || self.lifecycle.is_draft();
-        self.handles.is_open() || is_kept && has_name
+        self.handles.is_open() || (is_kept && has_name)
     }
 
     /// Returns the error of the last store if its changes wait for a retry.
@@ -160,36 +168,47 @@ impl InodeState {
         if let StoreSchedule::Retrying { error, .. } = self.pending.store.schedule { Some(error) } else { None }
     }
 
-    /// Returns true if the pending changes must be stored as they are. Their commit may have taken effect, or an upload has the
-    /// only copy of their bytes.
+    /// Returns true if a failed store must be repeated unchanged before any new change.
+    ///
+    /// That is the case if its commit may have taken effect, or if its upload has the only copy of the bytes.
     pub fn is_frozen(&self) -> bool {
         self.pending.store.unfinished.is_some()
     }
 
-    /// Handles a failed store. Returns true if the changes are kept for a retry. Otherwise the caller must drop them.
+    /// Schedules the retry of a failed store.
+    ///
+    /// Returns false if no retry is possible. The caller must then drop the changes.
     pub fn handle_failed(&mut self, cause: StoreError, progress: StoreProgress, now: Instant, random: u64) -> bool {
         let (since, failures) = match self.pending.store.schedule {
             StoreSchedule::Retrying { since, failures, .. } => (since, failures + 1),
             StoreSchedule::Unplanned | StoreSchedule::Waiting { .. } => (now, 1),
         };
-        let (StoreError::Temporary(error), OnFailure::Retry) = (cause, self.pending.store.on_failure) else {
-            return false;
-        };
-        let is_streamed = self.pending.dirty().is_streamed();
-        if is_streamed && progress.written.is_none() || now >= since + KEPT_TIME_MAX {
+
+        let StoreError::Temporary(error) = cause else { return false };
+        if self.pending.store.on_failure != OnFailure::Retry {
             return false;
         }
+
+        // Streamed bytes exist only in their upload, so they are gone if it did not finish.
+        let is_streamed = self.pending.dirty().is_streamed();
+        let has_lost_bytes = is_streamed && progress.written.is_none();
+        if has_lost_bytes || now >= since + KEPT_TIME_MAX {
+            return false;
+        }
+
         let due = now + STORE_BACKOFF.after(failures, random);
         self.pending.store.schedule = StoreSchedule::Retrying { since, due, failures, error };
-        self.pending.store.unfinished = (is_streamed || progress.tries.is_undecided()).then(|| Box::new(progress));
+
+        let must_resume = is_streamed || progress.tries.is_undecided();
+        self.pending.store.unfinished = if must_resume { Some(Box::new(progress)) } else { None };
         true
     }
 
-    /// Returns true if a store that has failed with this error concerns only the call that waits for it.
+    /// Returns true if a failed store can be undone, so that only the waiting call fails.
     pub fn can_undo(&self, error: Errno) -> bool {
         // After `EIO` the bytes may be stored, and a program that repeats the write would append them twice.
-        self.pending.store.on_failure == OnFailure::Undo
-            && (error != Errno::IO || self.pending.dirty().data_bytes() == 0)
+        let may_have_stored_bytes = error == Errno::IO && self.pending.dirty().data_bytes() > 0;
+        self.pending.store.on_failure == OnFailure::Undo && !may_have_stored_bytes
     }
 }
 

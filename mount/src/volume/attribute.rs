@@ -28,6 +28,7 @@ impl Volume {
         file: Option<&OpenFile>,
         session: Option<SessionId>,
     ) -> Result<(), Errno> {
+        // truncate(2) has no handle, so make the checks that `open` would have made.
         if size.is_some() && file.is_none() {
             self.confirm(inode).await?;
             self.require(inode, Right::Write.into()).await?;
@@ -35,13 +36,18 @@ impl Volume {
                 return Err(Errno::PERM);
             }
         }
+
         let mut lock = self.lock_inode(inode).await;
-        file.map_or(Ok(()), OpenFile::check)?;
+        if let Some(file) = file {
+            file.check()?;
+        }
+
         if let Some(size) = size {
-            // The kernel changes no owner together with the size.
+            // The cached owner is good enough here, because the kernel never changes the owner and the size together.
             let change = inode.state.lock().complete_update(update, self.ownership.stored());
             return self.truncate(inode, lock, size, change, Author { session, clears_set_id: false }).await;
-        } else if update == AttributeUpdate::default() {
+        }
+        if update == AttributeUpdate::default() {
             return Ok(());
         }
 
@@ -52,18 +58,21 @@ impl Volume {
             return self.store_attributes(inode, &lock, update, None, session).await;
         }
 
-        let owner = self.change_replaced_version(inode, update, session).await?;
+        // No other machine can change this file, so add the update to its pending changes.
+        let inherited_owner = self.change_replaced_version(inode, update, session).await?;
         self.session.check(session)?;
+
         let mut state = inode.state.lock();
         let change = state.complete_update(update, self.ownership.stored());
-        state.handle_attributes(
-            AttributeChange { owner: change.owner.map(|own| owner.unwrap_or(own)), ..change },
-            self.now(),
-        );
+        let owner = change.owner.map(|owner| inherited_owner.unwrap_or(owner));
+        state.handle_attributes(AttributeChange { owner, ..change }, self.now());
         state.depend_on(session);
         Ok(())
     }
 
+    /// Sends an update to the cluster.
+    ///
+    /// If it sets only the user or only the group, the cluster completes the owner.
     async fn send_update(
         &self,
         target: FileTarget,
@@ -73,16 +82,17 @@ impl Volume {
     ) -> Result<ListEntry, ClientError> {
         let tree = self.tree_in(session);
         match update.owner_change(target.clone(), self.ownership.stored()) {
-            Some(whole) if update.user.and(update.group).is_some() => {
-                tree.set_attributes(target, whole.completed(None), None).await
+            Some(request) if update.user.is_some() && update.group.is_some() => {
+                tree.set_attributes(target, request.completed(None), None).await
             }
-            Some(partial) => tree.change_owner(partial).await,
+            Some(request) => tree.change_owner(request).await,
             None => tree.set_attributes(target, update.change, extended).await,
         }
     }
 
-    /// Gives a new mode or owner also to the version that a draft will replace, and returns the owner of that version. The draft
-    /// takes both from there.
+    /// Applies a new mode or owner to the version that a draft will replace.
+    ///
+    /// The draft inherits both from that version when it is published. Returns the version's owner.
     async fn change_replaced_version(
         &self,
         inode: &Inode,
@@ -93,18 +103,23 @@ impl Volume {
             Lifecycle::Draft(Draft { path, origin, .. }) => (FileTarget::Path(path.clone()), *origin),
             _ => return Ok(None),
         };
+
         let AttributeChange { mode, clears_set_id, .. } = update.change;
-        if origin == DraftOrigin::CreatedExclusively || mode.is_none() && update.user.or(update.group).is_none() {
+        let changes_mode_or_owner = mode.is_some() || update.user.is_some() || update.group.is_some();
+        if origin == DraftOrigin::CreatedExclusively || !changes_mode_or_owner {
             return Ok(None);
-        } else if origin != DraftOrigin::Changed {
-            // Another machine may have created the name meanwhile.
-            let found = self.client.tree().find(path.clone()).await.map_err(stale_errno)?;
-            let is_name_taken = matches!(found, Some(ListEntry::File(_)));
+        }
+
+        if origin != DraftOrigin::Changed {
+            // The name was free when the draft was created, but another machine may have taken it since.
+            let entry = self.client.tree().find(path.clone()).await.map_err(stale_errno)?;
+            let is_name_taken = matches!(entry, Some(ListEntry::File(_)));
             inode.state.lock().handle_draft_adjusted(is_name_taken);
             if !is_name_taken {
                 return Ok(None);
             }
         }
+
         let change = AttributeChange { mode, clears_set_id, ..AttributeChange::default() };
         match self.send_update(path, AttributeUpdate { change, ..update }, None, session).await {
             Ok(entry) => Ok(entry.attributes().owner),
@@ -113,7 +128,9 @@ impl Volume {
         }
     }
 
-    /// Sets or removes an extended attribute. `must_exist` says whether it must exist before, or must not.
+    /// Sets or removes an extended attribute.
+    ///
+    /// `must_exist` is `Some(true)` if the attribute must already exist, and `Some(false)` if it must not.
     pub async fn set_extended(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -130,17 +147,23 @@ impl Volume {
                 AttributeUpdate { change: AttributeChange { mode, ..Default::default() }, ..Default::default() };
             return self.set_attributes(inode, update, None, None, session).await;
         }
+
         let mut lock = self.lock_inode(inode).await;
         if inode.is_local() {
             lock = self.store_early(inode, lock).await?;
         }
+
         let exists = inode.state.lock().attributes().has_extended(&change.name);
-        if must_exist == Some(!exists) {
-            return Err(if exists { Errno::EXIST } else { Errno::NODATA });
+        match must_exist {
+            Some(true) if !exists => return Err(Errno::NODATA),
+            Some(false) if exists => return Err(Errno::EXIST),
+            _ => {}
         }
+
         self.store_attributes(inode, &lock, AttributeUpdate::default(), Some(change), session).await
     }
 
+    /// Commits an update at once, and caches the resulting attributes.
     async fn store_attributes(
         &self,
         inode: &Inode,

@@ -1,4 +1,4 @@
-//! Presents the pending changes of a file to the client's [`FileWriter`](dfs_client::FileWriter).
+//! Commits a file's pending changes through the client's [`FileWriter`](dfs_client::FileWriter).
 
 use super::Volume;
 use crate::error::StoreError;
@@ -14,7 +14,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use tokio::time::Instant;
 
-/// The pending changes of a file while they are stored. The caller holds the lock of the inode.
+/// A commit of a file's pending changes. The caller holds the inode's write lock.
 struct PendingCommit<'a> {
     volume: &'a Volume,
     inode: &'a Inode,
@@ -38,21 +38,26 @@ impl Volume {
     /// Commits the pending changes.
     pub(super) async fn commit(&self, inode: &Inode, progress: &mut StoreProgress) -> Result<(), StoreError> {
         let path = inode.state.lock().committed_path().cloned();
-        let touched = inode.state.lock().attributes().touched();
+        let change_time = inode.state.lock().attributes().touched();
         let session = inode.pending_session();
         let writer = self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
-        // The ctime stays what `fstat` has shown, unless it is so old that an incremental backup could miss the change.
-        let recent = touched.filter(|time| self.now().0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64);
-        let writer = recent.map_or(writer, |time| writer.changed_at(time));
+
+        // Store the ctime that `fstat` has shown, unless it is so old that an incremental backup could miss the change.
+        let recent_change_time =
+            change_time.filter(|time| self.now().0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64);
+        let writer = recent_change_time.map_or(writer, |time| writer.changed_at(time));
+
         let StoreProgress { tries, written } = progress;
         let was_undecided = tries.is_undecided();
-        let began = Instant::now();
-        if recent.is_none() && !was_undecided {
+        let start = Instant::now();
+        if recent_change_time.is_none() && !was_undecided {
             inode.state.lock().postdate_writes(self.now());
         }
+
         let mut change = PendingCommit { volume: self, inode, written };
         let mut outcome = Box::pin(writer.resume(&mut change, tries)).await;
         if matches!(outcome, Err(CommitError::NotReserved)) {
+            // Retry once, and let the cluster choose the new file's id.
             self.reserved_ids.discard().await;
             inode.state.lock().handle_not_reserved();
             outcome = Box::pin(writer.resume(&mut change, tries)).await;
@@ -61,45 +66,52 @@ impl Volume {
             CommitError::NotReserved => StoreError::Final(Errno::IO),
             CommitError::Failed(error) => error,
         })?;
+
         if !inode.is_sealed() {
             self.plan_merge(&committed);
         }
-        let created = committed.previous.is_none().then_some(committed.file.changed);
-        inode.state.lock().finish_store(committed, began, was_undecided, Instant::now());
+
+        let creation_time = committed.previous.is_none().then_some(committed.file.changed);
+        inode.state.lock().finish_store(committed, start, was_undecided, Instant::now());
         if let Some(path) = path {
             let name = EntryName::new(path.start, OsStr::from_bytes(path.name.as_bytes()));
-            self.live.record_name(name, Some(inode), created);
+            self.live.record_name(name, Some(inode), creation_time);
         }
         Ok(())
     }
 }
 
 impl PendingCommit<'_> {
-    /// Applies the pending changes to the file that the commit would meet now.
+    /// Fetches the file's current state, and rebases the pending changes onto it.
     async fn catch_up(&self) -> Result<(), StoreError> {
         let path = self.inode.state.lock().committed_path().cloned();
         let is_new = path.is_some();
         let target = path.map_or(FileTarget::Inode(self.inode.cluster_id()), FileTarget::Path);
-        let applied = match self.volume.client.tree().find(target).await? {
-            Some(ListEntry::File(found)) => {
-                self.inode.state.lock().handle_conflict(found, self.volume.ownership.stored())
+
+        let outcome = match self.volume.client.tree().find(target).await? {
+            Some(ListEntry::File(file)) => {
+                self.inode.state.lock().handle_conflict(file, self.volume.ownership.stored())
             }
             Some(ListEntry::Directory(_)) => Err(Errno::ISDIR),
-            // The name is free again.
+            // The conflicting file was removed again, so the creation can be retried as it is.
             None if is_new => Ok(()),
             None => Err(Errno::STALE),
         };
+
         self.inode.state.lock().postdate_writes(self.volume.now());
-        applied.map_err(StoreError::Final)
+        outcome.map_err(StoreError::Final)
     }
 
-    /// Lets a draft keep the mode and the owner of the version that it replaces. Another machine may have changed them.
+    /// Makes a draft inherit the mode and the owner of the version that it replaces.
+    ///
+    /// Fetches that version again, because another machine may have changed them.
     async fn inherit(&self, commit: &mut Commit<()>) -> Result<(), StoreError> {
         let path = self.inode.state.lock().lifecycle().replaced_path().cloned();
-        if let Some(path) = path.filter(|_| matches!(commit.target, CommitTarget::Path(..)))
-            && let Some(ListEntry::File(replaced)) = self.volume.client.tree().find(FileTarget::Path(path)).await?
+        if let Some(path) = path
+            && matches!(commit.target, CommitTarget::Path(..))
+            && let Some(ListEntry::File(old_version)) = self.volume.client.tree().find(FileTarget::Path(path)).await?
         {
-            self.inode.state.lock().plan_inheritance(commit, &replaced);
+            self.inode.state.lock().plan_inheritance(commit, &old_version);
         }
         Ok(())
     }
@@ -120,13 +132,14 @@ impl FileChange for PendingCommit<'_> {
     }
 
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, CommitError> {
-        let staged = match self.written.take() {
-            Some(staged) => staged,
+        let upload = match self.written.take() {
+            Some(upload) => upload,
             None => self.volume.upload(self.inode).await?,
         };
-        *self.written = Some(staged.clone());
+        *self.written = Some(upload.clone());
+
         self.inherit(commit).await?;
-        Ok(staged)
+        Ok(upload)
     }
 
     fn discard_upload(&mut self, _: ClientError) -> Result<(), CommitError> {
@@ -143,8 +156,8 @@ impl FileChange for PendingCommit<'_> {
     }
 
     async fn make_space(&mut self, merging: Merging<'_>) -> Result<(), CommitError> {
-        if let Some(merged) = self.volume.unless_full(self.inode, merging).await? {
-            self.inode.state.lock().handle_merged(merged);
+        if let Some(merged_file) = self.volume.unless_full(self.inode, merging).await? {
+            self.inode.state.lock().handle_merged(merged_file);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Copies ranges of files without moving their bytes: the target refers to the blobs of the source.
 //!
-//! A copy is a commit of its own, so it is durable when it returns. Pending changes that are in its way are stored before it.
+//! Each copy has its own commit, so it is durable when it returns. Conflicting pending changes are stored first.
 //! Where sharing is not possible or not worth a commit, the result is `EOPNOTSUPP`, and the kernel reads and writes the bytes.
 
 use super::write::check_size;
@@ -17,11 +17,13 @@ use rustix::io::Errno;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Makes the kernel copy the bytes.
+/// The error that makes the kernel fall back to reading and writing the bytes.
 const CANNOT_SHARE: Errno = Errno::OPNOTSUPP;
 
 impl Volume {
-    /// Copies a range of `source` to `offset` in `target`. Returns the number of copied bytes, which can be lower.
+    /// Copies a range of `source` to `offset` in `target`.
+    ///
+    /// Returns the number of bytes copied, which may be less than requested.
     pub async fn copy_range(
         self: &Arc<Self>,
         source: &OpenFile,
@@ -30,26 +32,31 @@ impl Volume {
         offset: u64,
         session: Option<SessionId>,
     ) -> Result<u32, Errno> {
-        let available = source.inode.size().saturating_sub(span.offset);
-        let length = span.length.min(available).min(COPIED_BYTES_MAX.into());
-        // A copy is an edit of its target, and a draft must become one version.
+        let available_bytes = source.inode.size().saturating_sub(span.offset);
+        let length = span.length.min(available_bytes).min(COPIED_BYTES_MAX.into());
+
+        // A small copy is not worth a commit. A draft cannot take one, because it must be published in a single commit.
         if length < SHARED_BYTES_MIN || target.inode.is_versioned() {
             return Err(CANNOT_SHARE);
         }
-        let to = FileSpan { offset, length };
-        check_size(to.end())?;
+
+        let target_span = FileSpan { offset, length };
+        check_size(target_span.end())?;
         let revision = self.stored_revision(source, FileSpan { length, ..span }).await?;
         let inode = &target.inode;
-        let range = CopiedRange { source: revision, offset: span.offset, to };
+        let range = CopiedRange { source: revision, offset: span.offset, to: target_span };
+
         let mut lock = self.lock_inode(inode).await;
         target.check()?;
         if self.is_stopping() {
             return Err(self.stopping_error());
         }
+
         if inode.state.lock().plan_copy(range, self.now()).is_none() {
             lock = self.store(inode, lock).await?;
         }
-        // The task goes on if the caller is interrupted, so that the mount learns the result.
+
+        // Commit in a separate task, so that the mount learns the result even if the caller is interrupted.
         let volume = Arc::clone(self);
         let inode = Arc::clone(inode);
         let task = self.world.scope.spawn_request(async move {
@@ -59,38 +66,43 @@ impl Volume {
         task.await.map_err(errno)?.map(|()| length as u32)
     }
 
-    /// Returns a revision that has the present bytes of a range. Stores them if necessary.
+    /// Returns a stored revision with a range's current bytes. Stores the file if necessary.
     async fn stored_revision(self: &Arc<Self>, file: &OpenFile, span: FileSpan) -> Result<Revision, Errno> {
-        let known = || file.check_readable().map(|()| file.inode.state.lock().revision_with(span));
-        if let Some(revision) = known()? {
+        let find_revision = || file.check_readable().map(|()| file.inode.state.lock().revision_with(span));
+        if let Some(revision) = find_revision()? {
             return Ok(revision);
         }
+
         let _lock = self.store_early(&file.inode, self.lock_inode(&file.inode).await).await?;
-        known()?.ok_or(CANNOT_SHARE)
+        find_revision()?.ok_or(CANNOT_SHARE)
     }
 
+    /// Commits a copy, and updates the target's state. The caller holds its write lock.
     async fn commit_copy(&self, inode: &Inode, range: CopiedRange, session: Option<SessionId>) -> Result<(), Errno> {
-        // The commit includes the pending changes.
+        // Prefer the session of the pending changes, because the commit includes them.
         let session = inode.pending_session().or(session);
         let mut change = RangeCopy { volume: self, inode, range };
         let writer = self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
         let outcome = Box::pin(writer.write(&mut change)).await;
+
         let mut state = inode.state.lock();
         let now = Instant::now();
-        // The commit may have taken effect although it is reported as failed.
+        // Expire the cached state after an error, because the commit may still have taken effect.
         let committed = outcome.inspect_err(|_| state.expire(now))?;
-        // A copy in steps uses little of its blobs at first. A merge would move the bytes that the next steps share.
+
+        // Merge only if the copy added no data. A growing file may be a copy in several steps, and a merge would rewrite the blobs that the next steps share.
         if state.base().is_some_and(|base| committed.file.data_bytes <= base.info.data_bytes) {
             self.plan_merge(&committed);
         }
+
         state.handle_stored(committed, now);
-        // The kernel keeps its pages of the range if the caller was interrupted.
+        // Outdate the kernel's pages, because it does not drop them itself if the caller was interrupted.
         state.outdate_pages();
         Ok(())
     }
 }
 
-/// A copy while it is committed. The caller holds the lock of the target.
+/// A commit that copies a range. The caller holds the target's write lock.
 struct RangeCopy<'a> {
     volume: &'a Volume,
     inode: &'a Inode,
@@ -102,7 +114,7 @@ impl FileChange for RangeCopy<'_> {
 
     fn error(error: ClientError) -> Errno {
         match error {
-            // The source was displaced long ago, or has too many extents or chunks for one commit, or has other grants.
+            // Fall back to a plain copy if the source revision is gone, is too large for one commit, or is under different grants.
             ClientError::NotFound { .. }
             | ClientError::Refused(
                 Refusal::NotFound | Refusal::CrossesMark | Refusal::TooLarge | Refusal::TooManyExtents { .. },
@@ -125,8 +137,8 @@ impl FileChange for RangeCopy<'_> {
 
     async fn rebase(&mut self, _: ClientError) -> Result<(), Errno> {
         let target = FileTarget::Inode(self.inode.cluster_id());
-        let found = self.volume.client.tree().stat(target).await.map_err(stale_errno)?;
-        self.inode.state.lock().handle_conflict(found, self.volume.owner())
+        let file = self.volume.client.tree().stat(target).await.map_err(stale_errno)?;
+        self.inode.state.lock().handle_conflict(file, self.volume.owner())
     }
 
     async fn make_space(&mut self, merging: Merging<'_>) -> Result<(), Errno> {

@@ -13,13 +13,16 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Volume {
-    /// Lets a program open a sealed file for writing if it empties the file, or if the file is still being written here.
-    /// Returns the lock of the inode if the caller must empty the file.
+    /// Prepares a sealed file for an `open` that writes to it.
+    ///
+    /// The `open` must truncate the file, unless the file already is a draft. Returns the inode's write lock if the caller must truncate it.
     pub(super) async fn prepare_draft(&self, inode: &Inode, flags: i32) -> Result<Option<WriteLock>, Errno> {
         let truncates = flags & O_TRUNC != 0;
-        if !inode.is_sealed() || flags & O_ACCMODE == O_RDONLY && !truncates {
+        let is_read_only = flags & O_ACCMODE == O_RDONLY && !truncates;
+        if !inode.is_sealed() || is_read_only {
             return Ok(None);
         }
+
         let lock = self.lock_inode(inode).await;
         let name = self.live.first_name(inode.id);
         let is_locked = self.claims.has_lockers(inode.cluster_id());
@@ -27,23 +30,24 @@ impl Volume {
         Ok(truncates.then_some(lock))
     }
 
-    /// Returns true if this is a draft, and the process that has opened it can still write to it. A shell closes a duplicate
-    /// before the first write of `>`, and each of its children closes one too.
+    /// Returns true if the file is a draft, and its opener still has a writable descriptor.
+    ///
+    /// A `close` must not publish such a draft. For `>`, a shell closes a duplicate before the first write, and each of its children closes one too.
     pub(super) async fn has_further_descriptor(&self, file: &OpenFile) -> bool {
-        let name = if let Lifecycle::Draft(draft) = file.inode.state.lock().lifecycle() {
-            Some(draft.path.name.clone())
-        } else {
-            None
+        let name = match file.inode.state.lock().lifecycle() {
+            Lifecycle::Draft(draft) => draft.path.name.clone(),
+            _ => return false,
         };
-        let (Some(name), Some(processes)) = (name, self.processes.get().cloned()) else { return false };
+        let Some(processes) = self.processes.get().cloned() else { return false };
         let opener = file.opener;
         let number = file.inode.number();
-        // `/proc` can wait for a process that itself waits for this request.
+
+        // Use a timeout, because reading `/proc` can block on a process that is waiting for this request.
         let check = self.world.scope.blocking(move || processes.can_write(opener, number, name.as_bytes()));
         matches!(self.world.scope.timeout(CACHE_TIME, check).await, Ok(Ok(true)))
     }
 
-    /// Removes the name of a draft that is not published, and the version that has this name in the cluster.
+    /// Unlinks an unpublished draft, and deletes the version that it would have replaced.
     pub(super) async fn remove_draft(
         self: &Arc<Self>,
         inode: &Inode,
@@ -56,6 +60,7 @@ impl Volume {
                 Err(error) => return Err(stale_errno(error)),
             }
         }
+
         inode.state.lock().handle_unlinked(Instant::now());
         self.live.record_name(name, None, None);
         Ok(())

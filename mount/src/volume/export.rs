@@ -1,4 +1,6 @@
-//! Finds the inodes of file handles, for NFS servers and open_by_handle_at(2). A handle has the id of its inode in the cluster.
+//! Resolves file handles to inodes, for NFS servers and open_by_handle_at(2).
+//!
+//! A handle contains its inode's id in the cluster.
 
 use super::Volume;
 use crate::error::errno;
@@ -19,31 +21,34 @@ impl Volume {
         if let Some(inode) = self.live.get(id).filter(is_in_use) {
             return Ok(inode);
         }
-        // For a directory that lists snapshots, check that their root is below the mounted directory. The id does not prove
-        // that, because these directories share a series of ids.
+
+        // For a directory that lists snapshots, check that the snapshotted directory is inside the mount. A valid id does not prove that, because all such listings share one id series.
         if let Some(Revision { inode: root, commit: CommitNumber::NOW }) = self.live.in_snapshot(id)? {
             Box::pin(self.find_by_handle(self.live.number(root.original()))).await?;
         }
+
         let tree = self.client.tree();
-        let asked = Instant::now();
-        let found = self.request_inode(id).await?;
-        let name = match &found.entry {
+        let asked_at = Instant::now();
+        let reply = self.request_inode(id).await?;
+        let name = match &reply.entry {
             Some(ListEntry::File(file)) if file.links > 0 => &file.name,
             Some(ListEntry::Directory(directory)) if id != InodeId::ROOT => &directory.name,
             _ => return Err(Errno::STALE),
         };
-        // Skip the check of the path if the mount has found the inode by name: the cluster reports only one of a file's hard links.
-        // Inodes in a snapshot have ids only after a lookup below the mounted directory.
-        let is_known = self.live.name_count(id) > 0 || id.is_in_snapshots() && !self.live.root().is_in_snapshots();
-        if self.live.root() != InodeId::ROOT && !is_known {
+
+        // Check that the inode's path is inside the mount, unless a lookup has already proved that. The check could wrongly fail for a hard link, because the cluster reports only one path. An inode in a snapshot gets its id only from a lookup.
+        let was_looked_up =
+            self.live.name_count(id) > 0 || (id.is_in_snapshots() && !self.live.root().is_in_snapshots());
+        if self.live.root() != InodeId::ROOT && !was_looked_up {
             match tree.find(FileTarget::Inode(self.live.root())).await.map_err(errno)? {
                 Some(ListEntry::Directory(root)) if name.as_bytes().starts_with(&root.name.prefix()) => {}
                 _ => return Err(Errno::STALE),
             }
         }
-        let inode = self.live.get_or_create(found.entry.as_ref().ok_or(Errno::STALE)?, asked);
-        inode.state.lock().handle_found(found.entry.as_ref(), asked);
-        inode.state.lock().handle_rules(&found);
+
+        let inode = self.live.get_or_create(reply.entry.as_ref().ok_or(Errno::STALE)?, asked_at);
+        inode.state.lock().handle_found(reply.entry.as_ref(), asked_at);
+        inode.state.lock().handle_rules(&reply);
         Ok(inode)
     }
 

@@ -1,7 +1,6 @@
 //! Brings open files up to date with the changes of other machines, in the mount and in the kernel.
 //!
-//! The kernel asks for attributes that have expired before each read, and drops its pages if they show a change. So a reader is
-//! never behind what `stat` has shown. A lock lets the attributes of all open files expire.
+//! Before each read, the kernel refreshes expired attributes, and drops its pages if they show a change. So a read never returns older data than `stat` has shown. Taking a lock expires the attributes of all open files.
 //!
 //! Mappings and `sendfile` use pages without asking, and the kernel does not say which files are mapped. So the mount checks all
 //! open files that were read: at each lock, and once a second.
@@ -19,25 +18,30 @@ use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
 impl Volume {
-    /// Asks the cluster for the attributes if they are too old. The mount point keeps its attributes if its directory is gone.
+    /// Refreshes an inode's attributes if they have expired.
+    ///
+    /// The mount point keeps its cached attributes even if its directory was removed.
     pub async fn update_attributes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         let is_old = inode.state.lock().needs_refresh(Instant::now());
         if is_old && inode.is_local() {
             self.check_new_name(inode).await;
         } else if is_old {
             let mut validity = self.refresh(inode).await?;
+
             // Ask again: a commit of this mount has made the reply obsolete, and the commit's result may be older than a lock.
             if validity == Validity::Undecided && inode.state.lock().is_expired() {
                 validity = self.refresh(inode).await?;
             }
+
             if validity == Validity::Gone && inode.id != self.live.root() && !inode.awaits_return() {
                 return Err(Errno::STALE);
             }
         }
+
         self.combine_changes(inode).await
     }
 
-    /// Brings an inode up to date that a lookup has returned.
+    /// Brings an inode up to date before a lookup returns it to the kernel.
     pub async fn update_found(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         self.check_new_name(inode).await;
         self.combine_changes(inode).await?;
@@ -45,34 +49,39 @@ impl Volume {
         Ok(())
     }
 
-    /// Asks whether another machine has created the name of a new file. Returns true if this is such a file, and its name is
-    /// free. Errors are left to its commit.
+    /// Checks whether another machine has taken a new file's name.
+    ///
+    /// Returns true only if the file is new and its name is still free. Errors are ignored, because the commit checks the name again.
     pub(super) async fn check_new_name(&self, inode: &Inode) -> bool {
         let path = match inode.state.lock().lifecycle() {
             Lifecycle::New(new) if !new.is_exclusive => new.path.clone(),
             _ => return false,
         };
-        let asked = Instant::now();
-        let is_taken = self.client.tree().open(FileTarget::Path(path)).await.ok().map(|found| found.entry.is_some());
-        inode.state.lock().handle_name_checked(is_taken == Some(true), asked);
+
+        let asked_at = Instant::now();
+        let is_taken = self.client.tree().open(FileTarget::Path(path)).await.ok().map(|reply| reply.entry.is_some());
+        inode.state.lock().handle_name_checked(is_taken == Some(true), asked_at);
         is_taken == Some(false)
     }
 
-    /// Stores a file that both this mount and another client have changed, so that it shows both changes.
+    /// Stores a file that another client has changed too, so that it shows both changes.
     async fn combine_changes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         let is_behind = || inode.state.lock().needs_combining();
-        if is_behind() {
-            let lock = self.lock_inode(inode).await;
-            if is_behind() {
-                // Ignore the error here. The writers of the file get it.
-                drop(self.store(inode, lock).await);
-            }
-            self.refresh(inode).await?;
+        if !is_behind() {
+            return Ok(());
         }
+
+        let lock = self.lock_inode(inode).await;
+        if is_behind() {
+            // Ignore the error here. It is reported to the file's writers.
+            drop(self.store(inode, lock).await);
+        }
+
+        self.refresh(inode).await?;
         Ok(())
     }
 
-    /// Drops the outdated pages that the next attributes would not make the kernel drop.
+    /// Drops outdated pages if the kernel cannot detect the change from the attributes.
     ///
     /// In all other cases, dropping pages is harmful: the kernel would ignore the reply that it is waiting for, and miss a new size.
     pub async fn drop_hidden_pages(&self, inode: &Inode) {
@@ -81,8 +90,9 @@ impl Volume {
         }
     }
 
-    /// Makes the kernel drop its cache of a file if the content has changed. This waits for reads and writes of the file, so
-    /// the caller must not hold its lock.
+    /// Makes the kernel drop its cache of a file if the content has changed.
+    ///
+    /// This waits for the file's reads and writes, so the caller must not hold its write lock.
     pub async fn drop_outdated_cache(&self, inode: &Inode) {
         let Some(generation) = inode.state.lock().kernel().missed_generation() else { return };
         let Some(kernel) = self.kernel.get().cloned() else { return };
@@ -92,7 +102,7 @@ impl Volume {
         inode.state.lock().handle_pages_dropped(generation);
     }
 
-    /// Makes the kernel write the changed pages of a handle's mappings, which it does before it drops them.
+    /// Makes the kernel write back a file's dirty mapped pages, by invalidating them.
     pub(super) async fn flush_mapping(&self, file: &OpenFile) {
         if file.is_writer && !file.is_direct {
             file.inode.state.lock().outdate_pages();
@@ -100,72 +110,94 @@ impl Volume {
         }
     }
 
-    /// Lets all other open files show what was stored before the grant of a lock on `locked`. The lock may protect any of them.
-    pub(super) async fn expire_open_files(self: &Arc<Self>, locked: &Inode) {
-        let mut open = self.shared_open_files();
+    /// Brings all other open files up to date after a lock on `locked_file` was granted.
+    ///
+    /// A program may use that lock to protect any of them.
+    pub(super) async fn expire_open_files(self: &Arc<Self>, locked_file: &Inode) {
+        let mut files = self.shared_open_files();
         let now = Instant::now();
-        let mut shown = Vec::new();
-        open.retain(|inode| inode.id != locked.id);
-        for inode in &open {
+        files.retain(|inode| inode.id != locked_file.id);
+
+        // Expire the attributes in the mount, and then in the kernel.
+        let mut cached_numbers = Vec::new();
+        for inode in &files {
             let mut state = inode.state.lock();
             state.handle_lock_granted(now);
             if state.revoke_kernel_attributes(now) {
-                shown.push(inode.number());
+                cached_numbers.push(inode.number());
             }
         }
-        if let Some(kernel) = self.kernel.get().filter(|_| !shown.is_empty()).cloned() {
-            let drop_attributes = move || shown.into_iter().for_each(|number| kernel.drop_attributes(number));
+
+        if !cached_numbers.is_empty()
+            && let Some(kernel) = self.kernel.get().cloned()
+        {
+            let drop_attributes = move || {
+                for number in cached_numbers {
+                    kernel.drop_attributes(number);
+                }
+            };
             let _ = self.world.scope.blocking(drop_attributes).await;
         }
-        open.retain(|inode| inode.state.lock().kernel().has_read());
-        let unchanged = self.find_unchanged(&open).await.unwrap_or_default();
-        open.retain(|inode| {
+
+        // Mappings never check attributes, so also drop the cached pages of the files that have changed.
+        files.retain(|inode| inode.state.lock().kernel().has_read());
+        let unchanged_ids = self.find_unchanged(&files).await.unwrap_or_default();
+        files.retain(|inode| {
             let state = inode.state.lock();
-            !unchanged.contains(&state.id()) || state.has_outdated_pages()
+            !unchanged_ids.contains(&state.id()) || state.has_outdated_pages()
         });
-        for inodes in open.chunks(UPDATED_FILES_MAX) {
+
+        for inodes in files.chunks(UPDATED_FILES_MAX) {
             join_all(inodes.iter().map(|inode| self.update_pages(inode))).await;
         }
     }
 
-    /// Keeps mappings and `sendfile` up to date. [`Volume::invalidate_pages`] drops the outdated pages.
+    /// Periodically refreshes the open files that were read, for mappings and `sendfile`.
+    ///
+    /// [`Volume::invalidate_pages`] then drops their outdated pages.
     pub(super) async fn watch_read_files(self: Arc<Self>) -> Infallible {
         loop {
             sleep(CACHE_TIME).await;
-            let mut read = self.shared_open_files();
-            read.retain(|inode| {
+
+            let mut files = self.shared_open_files();
+            files.retain(|inode| {
                 let state = inode.state.lock();
                 state.kernel().has_read() && state.file().is_some()
             });
-            let Some(unchanged) = self.find_unchanged(&read).await else { continue };
-            read.retain(|inode| !unchanged.contains(&inode.cluster_id()));
+
+            let Some(unchanged_ids) = self.find_unchanged(&files).await else { continue };
+            files.retain(|inode| !unchanged_ids.contains(&inode.cluster_id()));
+
             let refresh = async |inode: &Arc<Inode>| {
                 if matches!(self.refresh(inode).await, Ok(Validity::Gone) | Err(Errno::ACCESS)) {
-                    inode.state.lock().give_up_pages();
+                    inode.state.lock().distrust_pages();
                 }
             };
-            for inodes in read.chunks(UPDATED_FILES_MAX) {
-                join_all(Vec::from_iter(inodes.iter().map(refresh))).await;
+            for inodes in files.chunks(UPDATED_FILES_MAX) {
+                let refreshes: Vec<_> = inodes.iter().map(refresh).collect();
+                join_all(refreshes).await;
             }
         }
     }
 
     /// Returns the open files that other machines can change.
     fn shared_open_files(&self) -> Vec<Arc<Inode>> {
-        let open: BTreeMap<_, _> =
+        let inodes: BTreeMap<_, _> =
             self.files.all().iter().map(|file| (file.inode.id, Arc::clone(&file.inode))).collect();
-        open.into_values().filter(|inode| inode.is_shared()).collect()
+        inodes.into_values().filter(|inode| inode.is_shared()).collect()
     }
 
-    /// Returns the ids of those stored files that have the same bytes in the cluster, or `None` if the cluster does not say.
+    /// Returns the ids of the files whose cached revision is current, or `None` after an error.
     async fn find_unchanged(&self, files: &[Arc<Inode>]) -> Option<BTreeSet<InodeId>> {
-        let known = files.iter().filter_map(|inode| Some(inode.state.lock().file()?.info.revision()));
-        self.client.sessions().find_unchanged(&Vec::from_iter(known)).await.ok().map(BTreeSet::from_iter)
+        let revisions: Vec<_> =
+            files.iter().filter_map(|inode| Some(inode.state.lock().file()?.info.revision())).collect();
+        self.client.sessions().find_unchanged(&revisions).await.ok().map(BTreeSet::from_iter)
     }
 
+    /// Refreshes a file, and drops the kernel's pages if it has changed or the refresh fails.
     async fn update_pages(self: &Arc<Self>, inode: &Arc<Inode>) {
         if self.update_attributes(inode).await.is_err() {
-            inode.state.lock().give_up_pages();
+            inode.state.lock().distrust_pages();
         }
         self.drop_outdated_cache(inode).await;
     }

@@ -16,20 +16,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::Instant;
 
-/// One result of `open`.
+/// The state of one file handle.
 pub struct OpenFile {
     pub inode: Arc<Inode>,
     /// True if the handle can change the file, or has created or truncated it.
     pub is_writer: bool,
-    /// True if writes bypass the kernel's cache. That saves a copy, and the kernel does not split an append at a page.
+    /// True if writes bypass the kernel's cache.
+    ///
+    /// That saves a memory copy, and keeps the kernel from splitting an append at a page boundary.
     pub is_direct: bool,
     /// True if the kernel has written pages of a mapping through this handle.
     pub is_mapped: AtomicBool,
-    /// The process that has opened it.
+    /// The process that opened the file.
     pub opener: u32,
-    /// The number of losses of the file before this handle was opened.
+    /// The file's loss count when this handle was opened.
     losses: u32,
-    /// The history of the metadata in which this handle was opened.
+    /// The metadata history when this handle was opened. A cluster recovery starts a new one.
     pub(super) history: Option<History>,
     /// True once a recovery of the cluster has lost the bytes that this handle was reading.
     pub(super) has_lost_revision: AtomicBool,
@@ -37,11 +39,12 @@ pub struct OpenFile {
 }
 
 impl OpenFile {
-    /// `flags` are those of open(2).
+    /// Creates a handle with these flags of open(2).
     fn new(inode: &Arc<Inode>, flags: i32, history: Option<History>) -> OpenFile {
         let mut state = inode.state.lock();
         let is_writer = flags & O_ACCMODE != O_RDONLY || flags & (O_CREAT | O_TRUNC) != 0;
-        let is_direct = flags & O_ACCMODE == O_WRONLY && (flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0);
+        let starts_at_end = flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0;
+        let is_direct = flags & O_ACCMODE == O_WRONLY && starts_at_end;
         state.handle_opened(is_writer);
 
         OpenFile {
@@ -57,8 +60,9 @@ impl OpenFile {
         }
     }
 
-    /// Fails if changes of the file were lost while this handle was open. One report would not be enough: the kernel turns an
-    /// error in a later part of a large write into a short count, and shells ignore the errors of `close`.
+    /// Fails if changes to the file were lost while this handle was open.
+    ///
+    /// The error is permanent, because a program could miss a single report. The kernel turns an error in the middle of a large write into a short count, and shells ignore errors from `close`.
     pub fn check(&self) -> Result<(), Errno> {
         self.inode.state.lock().check_losses(self.losses)
     }
@@ -80,7 +84,9 @@ impl Drop for OpenFile {
 }
 
 impl Volume {
-    /// Creates a file. The cluster gets it with its first content. `O_TRUNC` does nothing: the lookup has found no file.
+    /// Creates a file in the mount. It reaches the cluster with its first commit.
+    ///
+    /// `O_TRUNC` is ignored, because the preceding lookup found no file.
     pub async fn create(
         &self,
         parent: &Inode,
@@ -92,12 +98,14 @@ impl Volume {
         if parent.awaits_return() {
             return Err(Errno::NOENT);
         }
-        let is_key = name.to_str().is_some();
+
+        let is_utf8 = name.to_str().is_some();
         let name = EntryName::new(parent.id, name);
         let path = name.path()?;
         let is_sealed = parent.is_sealed();
+
         // A bucket with versioning has only regular files, and their names are UTF-8.
-        if is_sealed && !(is_key && attributes.file_type == FileType::Regular) {
+        if is_sealed && !(is_utf8 && attributes.file_type == FileType::Regular) {
             return Err(Errno::PERM);
         }
 
@@ -111,7 +119,9 @@ impl Volume {
         Ok(self.open_created(&inode, flags | O_CREAT, space))
     }
 
-    /// Creates a file without a name: `O_TMPFILE`. The cluster gets it when it is linked, or when memory runs short.
+    /// Creates a file without a name: `O_TMPFILE`.
+    ///
+    /// The file is stored when it is linked, or when memory runs short.
     pub async fn create_nameless(
         &self,
         parent: &Inode,
@@ -120,7 +130,7 @@ impl Volume {
     ) -> Result<OpenFile, Errno> {
         self.require(parent, Right::Write.into()).await?;
         if parent.is_sealed() {
-            // The file could not be linked. After this error, programs use a file with a name.
+            // A versioned bucket would refuse to link the file. This error makes programs fall back to a named file.
             return Err(Errno::OPNOTSUPP);
         }
 
@@ -128,7 +138,7 @@ impl Volume {
         let mut state = InodeState::new(id, Lifecycle::Nameless, attributes, Instant::now());
         state.handle_created_in(parent.id, &parent.state.lock());
 
-        // Reuse the directory's estimate, so that writes need not ask. If they are lost, the file cannot be linked.
+        // Reuse the directory's space estimate, which saves the writes a request. If the writes are then lost, linking the file fails.
         let space = self.space_in(parent).await?;
         Ok(self.open_created(&self.live.create(state), flags, space))
     }
@@ -152,17 +162,19 @@ impl Volume {
         self.files.get(handle)
     }
 
-    /// Opens a file with everything that any client has stored in it until now.
+    /// Opens a file. The handle sees every change that any client stored before this call.
     pub async fn open(self: &Arc<Self>, inode: &Arc<Inode>, flags: i32, author: Author) -> Result<OpenFile, Errno> {
         self.confirm(inode).await?;
         self.require(inode, needed_rights(flags)).await?;
+
         let draft_lock = self.prepare_draft(inode, flags).await?;
         let file = OpenFile::new(inode, flags, self.client.history());
         if let Some(lock) = draft_lock {
-            // The kernel drops its pages of a file that `open` empties.
+            // No invalidation is needed, because the kernel drops its pages itself after `O_TRUNC`.
             self.truncate(inode, lock, 0, AttributeChange::default(), author).await?;
             return Ok(file);
         }
+
         self.drop_outdated_cache(inode).await;
         if flags & O_TRUNC != 0 {
             self.truncate(inode, self.lock_inode(inode).await, 0, AttributeChange::default(), author).await?;
@@ -170,11 +182,14 @@ impl Volume {
         Ok(file)
     }
 
-    /// Brings a file up to date, unless a request of the same system call has done so. Fails with `ESTALE` if it is gone.
+    /// Brings a file up to date, unless the same system call's lookup has done so.
+    ///
+    /// Fails with `ESTALE` if the file is gone.
     pub(super) async fn confirm(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         if inode.state.lock().is_confirmed(Instant::now()) {
             return Ok(());
         }
+
         let lock = self.lock_inode(inode).await;
         let mut validity = self.refresh(inode).await?;
         if validity == Validity::Undecided {
@@ -182,10 +197,11 @@ impl Volume {
             let _lock = self.store(inode, lock).await?;
             validity = self.refresh(inode).await?;
         }
+
         if validity == Validity::Gone { Err(Errno::STALE) } else { Ok(()) }
     }
 
-    /// Like [`Volume::drop_outdated_cache`] after a change through `file`, if any handle uses the cache.
+    /// Drops outdated pages after a change through `file`, if any handle may use the cache.
     pub async fn update_cache(&self, file: &OpenFile) {
         if !file.is_direct || file.inode.state.lock().handles().has_several() {
             self.drop_outdated_cache(&file.inode).await;
@@ -197,7 +213,9 @@ impl Volume {
         self.store_open(file).await.and(self.take_loss(file))
     }
 
-    /// Stores the files of a directory that the cluster does not know yet, for `fsync` of the directory. Drafts wait for their own `fsync`.
+    /// Stores a directory's new files, for `fsync` on the directory.
+    ///
+    /// Drafts are skipped: only their own `fsync` or `close` publishes them.
     pub async fn synchronise_directory(self: &Arc<Self>, directory: &Inode) -> Result<(), Errno> {
         for name in self.live.new_files(directory.id) {
             let Some(inode) = self.live.named(&EntryName::new(directory.id, name)) else { continue };
@@ -206,38 +224,51 @@ impl Volume {
                 drop(self.store_early(&inode, lock).await?);
             }
         }
+
         Ok(())
     }
 
-    /// Makes all changes of a file durable and visible, for `close`. The next `fsync` still reports a loss.
+    /// Makes all changes to a file durable and visible, for `close`.
+    ///
+    /// A loss that this reports is reported again by the next `fsync`.
     pub async fn flush(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
         if self.has_further_descriptor(file).await { file.check() } else { self.store_open(file).await }
     }
 
+    /// Stores an open file, and fails if any of its changes were lost while it was open.
     async fn store_open(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
-        let began = Instant::now();
+        let start = Instant::now();
         let lock = self.lock_inode(&file.inode).await;
-        // Each program that has waited for a failing store would otherwise add its own timeout.
-        let failed = file.inode.store_error().filter(|_| began.elapsed() >= self.settings.timeout);
-        let store = async move { self.store(&file.inode, failed.map_or(Ok(lock), Err)?).await.map(drop) };
-        let stored = store.await;
+
+        // After waiting a whole timeout behind a failing store, report its error instead of trying again. Otherwise each queued program would add another timeout.
+        let outcome = match file.inode.store_error() {
+            Some(error) if start.elapsed() >= self.settings.timeout => {
+                drop(lock);
+                Err(error)
+            }
+            _ => self.store(&file.inode, lock).await.map(drop),
+        };
+
         self.update_cache(file).await;
-        stored.and(file.check())
+        outcome.and(file.check())
     }
 
-    /// Drops a handle. Stores what a mapping has written after `close`, or what an interrupted `close` has left. Only the log
-    /// gets errors.
+    /// Drops a handle, and stores the changes that remain after its `close`.
+    ///
+    /// These come from a mapping, or from an interrupted `close`. Store errors are only logged.
     pub async fn release(self: &Arc<Self>, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.files.get(handle)?;
         if file.is_writer {
             let lock = self.lock_inode(&file.inode).await;
-            // The kernel sends this request late. Pending changes may be those of the next program that has opened the file.
-            let is_last = file.inode.state.lock().handles().has_single_writer();
-            let is_retried = file.inode.store_error().is_some();
-            if !is_retried && (is_last || file.is_mapped.load(Ordering::Relaxed)) {
+
+            // Store only for the last writer or a mapping. This request arrives late, so the pending changes may belong to the next program that opened the file.
+            let is_last_writer = file.inode.state.lock().handles().has_single_writer();
+            let awaits_retry = file.inode.store_error().is_some();
+            if !awaits_retry && (is_last_writer || file.is_mapped.load(Ordering::Relaxed)) {
                 drop(self.store(&file.inode, lock).await);
             }
         }
+
         self.files.remove(handle);
         self.failed.lock().keep_if_changed(&file.inode);
         Ok(())

@@ -11,45 +11,63 @@ use rustix::io::Errno;
 use std::sync::Arc;
 
 impl Volume {
-    /// Returns the offset of the first byte of this kind from `offset` on. The end of the file counts as a hole.
+    /// Returns the offset of the next hole or data at or after `offset`.
+    ///
+    /// The end of the file counts as a hole.
     pub async fn find_next(self: &Arc<Self>, file: &OpenFile, offset: u64, kind: SpanKind) -> Result<u64, Errno> {
         let size = file.inode.size();
         if offset >= size {
             return Err(Errno::NXIO);
         }
-        let find = || self.with_current_revision(file, move || self.find_known(file, (offset..size).into(), kind));
-        let found = find().await?;
-        if kind == SpanKind::Hole {
-            return Ok(found.unwrap_or(size));
-        }
-        let skipped = FileSpan::from(offset..found.unwrap_or(size));
-        let may_be_mapped = skipped.length > 0 && file.inode.state.lock().handles().has_writers();
-        let Some(kernel) = self.kernel.get().filter(|_| may_be_mapped).cloned() else {
-            return found.ok_or(Errno::NXIO);
+
+        let find = || {
+            self.with_current_revision(file, move || self.find_in_cached_revision(file, (offset..size).into(), kind))
         };
-        // A mapping may have changed pages in the hole. The kernel writes them before it drops them.
+        let next_offset = find().await?;
+        if kind == SpanKind::Hole {
+            return Ok(next_offset.unwrap_or(size));
+        }
+
+        // The skipped hole may contain dirty mapped pages that the mount has not received yet.
+        let hole = FileSpan::from(offset..next_offset.unwrap_or(size));
+        let may_be_mapped = hole.length > 0 && file.inode.state.lock().handles().has_writers();
+        let kernel = match self.kernel.get() {
+            Some(kernel) if may_be_mapped => Arc::clone(kernel),
+            _ => return next_offset.ok_or(Errno::NXIO),
+        };
+
+        // Invalidate the hole, which makes the kernel write such pages back, and search again.
         let number = file.inode.number();
-        let _ = self.world.scope.blocking(move || kernel.drop_pages(number, skipped)).await;
+        let _ = self.world.scope.blocking(move || kernel.drop_pages(number, hole)).await;
         find().await?.ok_or(Errno::NXIO)
     }
 
-    async fn find_known(&self, file: &OpenFile, mut rest: FileSpan, kind: SpanKind) -> Result<Option<u64>, Errno> {
+    /// Searches the pending changes and the cached revision for a hole or for data.
+    async fn find_in_cached_revision(
+        &self,
+        file: &OpenFile,
+        mut rest: FileSpan,
+        kind: SpanKind,
+    ) -> Result<Option<u64>, Errno> {
         while rest.length > 0 {
             file.check_readable()?;
             let ((part, bytes), base) = {
                 let state = file.inode.state.lock();
                 (state.pending().dirty().first_part(rest), state.base().cloned())
             };
-            let found = match (bytes, base) {
+
+            let next_offset = match (bytes, base) {
                 (None, Some(base)) => self.client.find_in_revision(&base, part, kind).await.map_err(stale_errno)?,
                 (None | Some(DirtyBytes::Zero), _) => (kind == SpanKind::Hole).then_some(part.offset),
                 (Some(_), _) => (kind == SpanKind::Data).then_some(part.offset),
             };
-            if found.is_some() {
-                return Ok(found);
+
+            if next_offset.is_some() {
+                return Ok(next_offset);
             }
             rest = (part.end()..rest.end()).into();
         }
+
         Ok(None)
     }
 }

@@ -1,13 +1,13 @@
 //! Lists directories with attributes. An open directory has one page of entries in memory.
 //!
-//! After `.` and `..`, the files that the cluster does not know yet are sorted among those of the cluster. See [`crate::position`].
+//! A listing starts with `.` and `..`. It then merges the cluster's entries with this mount's new files, in sorted order. See [`crate::position`].
 
 use super::Volume;
 use crate::inode::Inode;
 use crate::interface::{Entry, FileKind, HandleNumber};
 use crate::limit::{CACHE_TIME, LISTED_ENTRIES_MAX};
 use crate::names::EntryName;
-use crate::position;
+use crate::position::{self, AFTER_DOT, AFTER_DOT_DOT};
 use crate::walk::Walk;
 use dfs_client::NameBytes;
 use dfs_core::limit::LIST_PAGE_MAX;
@@ -19,37 +19,82 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The state of one directory handle.
 pub struct OpenDirectory {
     inode: Arc<Inode>,
     walk: Option<Arc<Walk>>,
     /// The new files when the listing began, sorted. The cluster may have them by now.
     new_files: Vec<OsString>,
     page: Vec<ListedName>,
-    /// The position before the page. Absent until there is one.
+    /// The position before the page's first entry, or `None` before the first read.
     start: Option<u64>,
-    /// The index of the first entry of the current reply.
+    /// The index in `page` at which the current reply starts.
     next: usize,
     /// When the page was requested.
-    asked: Instant,
+    asked_at: Instant,
     /// The text after which the next page begins. Absent at the end.
     after: Option<NameBytes>,
 }
 
 struct ListedName {
-    /// The position after it.
+    /// The position after this entry.
     position: u64,
     name: OsString,
-    /// What the cluster has listed.
+    /// The cluster's entry. It is `None` for `.`, `..` and new files.
     entry: Option<ListEntry>,
 }
 
+/// One page of a directory's entries in the cluster.
+struct StoredPage {
+    entries: Vec<ListEntry>,
+    /// The text after which the next page begins, or `None` if this is the last page.
+    next_after: Option<NameBytes>,
+}
+
 impl OpenDirectory {
-    /// Continues at a position, and returns false if the page does not have it.
+    /// Moves to a position in the current page. Returns false if it is not in the page.
     fn move_to(&mut self, position: u64) -> bool {
         // Search from the current entry onwards first, so that equal hashes cannot make a listing repeat itself.
         let mut indexes = (self.next..self.page.len()).chain(0..self.next);
-        let found = indexes.find(|index| self.page[*index].position == position).map(|index| index + 1);
-        found.or((self.start == Some(position)).then_some(0)).inspect(|next| self.next = *next).is_some()
+
+        if let Some(index) = indexes.find(|index| self.page[*index].position == position) {
+            self.next = index + 1;
+        } else if self.start == Some(position) {
+            self.next = 0;
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Merges the page that follows `after` with the new files in the same range.
+    ///
+    /// Returns each entry with its text, sorted by text.
+    fn merge_new_files(&self, page: StoredPage, after: &NameBytes) -> Vec<(NameBytes, ListedName)> {
+        let mut names = Vec::new();
+        let mut add = |text: NameBytes, name: OsString, entry: Option<ListEntry>| {
+            let position = position::after(&text);
+            names.push((text, ListedName { position, name, entry }));
+        };
+
+        // Skip the new files that were stored since the listing began, so that they do not appear twice.
+        for entry in page.entries {
+            let name = EntryName::listed(self.inode.id, &entry).name;
+            if self.new_files.binary_search(&name).is_err() {
+                add(entry.text(), name, Some(entry));
+            }
+        }
+
+        for name in &self.new_files {
+            let text = NameBytes::from(name.as_os_str());
+            let is_in_page = text > *after && page.next_after.as_ref().is_none_or(|last| text <= *last);
+            if is_in_page {
+                add(text, name.clone(), None);
+            }
+        }
+
+        names.sort_by(|(first, _), (second, _)| first.cmp(second));
+        names
     }
 }
 
@@ -62,7 +107,7 @@ impl Volume {
             page: Vec::new(),
             start: None,
             next: 0,
-            asked: Instant::now(),
+            asked_at: Instant::now(),
             after: None,
         };
         self.directories.insert(directory.into())
@@ -77,110 +122,140 @@ impl Volume {
         self.directories.remove(handle);
     }
 
-    /// Gets the page with the entry after a position, or an empty one if there are no more.
+    /// Moves to a position, and loads the next entries unless the directory ends there.
     pub async fn seek(&self, directory: &mut OpenDirectory, position: u64) -> Result<(), Errno> {
         if position == 0 || !directory.move_to(position) {
-            directory.inode = self.follow(Arc::clone(&directory.inode)).await?;
-            let after = if position <= 2 { NameBytes::default() } else { self.find_text(directory, position).await? };
-            let dots = [(1, "."), (2, "..")].into_iter().filter(|(after, _)| *after > position);
-            directory.page =
-                dots.map(|(position, name)| ListedName { position, name: name.into(), entry: None }).collect();
-            directory.new_files = self.live.new_files(directory.inode.id);
-            (directory.start, directory.next, directory.after) = (Some(position), 0, Some(after));
+            self.restart_listing(directory, position).await?;
         }
-        // An empty reply would end the listing.
+
+        // Load pages until one has an entry, because the kernel takes an empty reply for the end of the directory.
         while self.entries(directory).next().is_none() {
             let Some(after) = directory.after.clone() else { break };
-            let asked = Instant::now();
-            let (entries, last) = self.list_after(&directory.inode, &after).await?;
-            let is_within = |text: &NameBytes| *text > after && last.as_ref().is_none_or(|last| text <= last);
-            let new = directory.new_files.iter().map(|name| (NameBytes::from(name.as_os_str()), name.clone(), None));
-            let stored =
-                entries.into_iter().map(|it| (it.text(), EntryName::listed(directory.inode.id, &it).name, Some(it)));
-            let mut all =
-                Vec::from_iter(stored.filter(|(_, name, _)| directory.new_files.binary_search(name).is_err()));
-            all.extend(new.filter(|(text, ..)| is_within(text)));
-            all.sort_by(|first, second| first.0.cmp(&second.0));
-            let listed = |(text, name, entry): (NameBytes, _, _)| {
-                let position = position::after(&text);
-                ((position, text), ListedName { position, name, entry })
-            };
-            let (texts, page) = all.into_iter().map(listed).unzip();
+            let asked_at = Instant::now();
+            let stored_page = self.list_after(&directory.inode, &after).await?;
+            let next_after = stored_page.next_after.clone();
+
+            let mut texts = Vec::new();
+            let mut page = Vec::new();
+            for (text, name) in directory.merge_new_files(stored_page, &after) {
+                texts.push((name.position, text));
+                page.push(name);
+            }
             self.positions.lock().insert(directory.inode.id, texts);
-            (directory.page, directory.next, directory.start) = (page, 0, Some(position));
-            (directory.after, directory.asked) = (last, asked);
+
+            directory.page = page;
+            directory.next = 0;
+            directory.start = Some(position);
+            directory.after = next_after;
+            directory.asked_at = asked_at;
         }
+
         Ok(())
     }
 
-    /// Returns the next entries of the cluster, and the text of the last one if there are more.
-    async fn list_after(
-        &self,
-        directory: &Inode,
-        after: &NameBytes,
-    ) -> Result<(Vec<ListEntry>, Option<NameBytes>), Errno> {
-        let after = Some(after.clone()).filter(|after| !after.is_empty());
+    /// Discards the current page, and starts a new listing at a position.
+    async fn restart_listing(&self, directory: &mut OpenDirectory, position: u64) -> Result<(), Errno> {
+        directory.inode = self.follow(Arc::clone(&directory.inode)).await?;
+        let after =
+            if position <= AFTER_DOT_DOT { NameBytes::default() } else { self.find_text(directory, position).await? };
+
+        directory.page = Vec::new();
+        for (dot_position, name) in [(AFTER_DOT, "."), (AFTER_DOT_DOT, "..")] {
+            if dot_position > position {
+                directory.page.push(ListedName { position: dot_position, name: name.into(), entry: None });
+            }
+        }
+
+        directory.new_files = self.live.new_files(directory.inode.id);
+        directory.start = Some(position);
+        directory.next = 0;
+        directory.after = Some(after);
+        Ok(())
+    }
+
+    /// Requests the page of entries that follows the text `after`.
+    async fn list_after(&self, directory: &Inode, after: &NameBytes) -> Result<StoredPage, Errno> {
+        let after = if after.is_empty() { None } else { Some(after.clone()) };
         let limit = (LISTED_ENTRIES_MAX / self.directories.count().max(1)).clamp(1, LIST_PAGE_MAX) as u32;
+
         let page = match self.request_entries(directory.id, after, limit).await {
+            // An implied directory that disappeared with its last file is listed as empty.
             Err(Errno::STALE | Errno::NOENT) if directory.state.lock().handle_missing(Instant::now()) => {
-                return Ok((Vec::new(), None));
+                return Ok(StoredPage { entries: Vec::new(), next_after: None });
             }
             page => page?,
         };
-        let last = page.entries.last().filter(|_| page.more).map(ListEntry::text);
-        Ok((page.entries, last))
+
+        let next_after = if page.more { page.entries.last().map(ListEntry::text) } else { None };
+        Ok(StoredPage { entries: page.entries, next_after })
     }
 
-    /// Returns the text of the entry before a position. If that entry is gone, returns an earlier text: the listing then
-    /// repeats entries, but misses none.
+    /// Returns the text of the entry before a position.
+    ///
+    /// If that entry is gone, returns an earlier text. The listing then repeats entries, but misses none.
     async fn find_text(&self, directory: &OpenDirectory, position: u64) -> Result<NameBytes, Errno> {
         if let Some(text) = self.positions.lock().text(directory.inode.id, position) {
             return Ok(text);
         }
-        let beginning = position::beginning(position);
-        let mut after = Some(beginning.clone()).filter(|text| position::after(text) != position);
-        while let Some(text) = after.filter(|text| text.starts_with(&beginning)) {
-            let (entries, last) = self.list_after(&directory.inode, &text).await?;
-            if let Some(text) = entries.iter().map(ListEntry::text).find(|text| position::after(text) == position) {
+
+        // The position contains a prefix of the text, which for a short name is the whole text.
+        let prefix = position::prefix(position);
+        if position::after(&prefix) == position {
+            return Ok(prefix);
+        }
+
+        // Search the entries with that prefix for the one with the right hash.
+        let mut cursor = prefix.clone();
+        loop {
+            let page = self.list_after(&directory.inode, &cursor).await?;
+            if let Some(text) = page.entries.iter().map(ListEntry::text).find(|text| position::after(text) == position)
+            {
                 return Ok(text);
             }
-            after = last;
+
+            match page.next_after {
+                Some(text) if text.starts_with(&prefix) => cursor = text,
+                _ => return Ok(prefix),
+            }
         }
-        Ok(beginning)
     }
 
-    /// Gives entries of the page to the kernel, until `add` returns true because it had no room. `add` gets the
-    /// position after the entry, the name and the entry.
+    /// Passes the page's entries to `add`, until it returns true because its buffer is full.
+    ///
+    /// `add` receives the position after the entry, the name and the entry.
     pub fn list(&self, directory: &OpenDirectory, mut add: impl FnMut(u64, &OsStr, &Entry) -> bool) {
         let parent = &directory.inode;
         let now = Instant::now();
-        let is_outdated = parent.state.lock().is_listing_outdated(directory.asked);
+        let is_outdated = parent.state.lock().is_listing_outdated(directory.asked_at);
+
         for ListedName { position, name, entry } in self.entries(directory) {
             let entry = entry.as_ref();
-            let named = EntryName::new(parent.id, name);
+            let entry_name = EntryName::new(parent.id, name);
             let inode = match (name.as_bytes(), entry) {
                 (b"." | b"..", _) => Some(Arc::clone(parent)),
-                (_, None) => self.live.named(&named),
-                (_, entry) => self.live.enter(&named, entry, directory.asked),
+                (_, None) => self.live.named(&entry_name),
+                (_, entry) => self.live.enter(&entry_name, entry, directory.asked_at),
             };
             let Some(inode) = inode else { continue };
+
             let mut attributes = self.attributes(&inode);
-            // The kernel uses only the number of this entry.
+            // For `..`, correct only the inode number. The kernel ignores its other attributes.
             if name == ".." && parent.id != self.live.root() {
                 attributes.number = self.live.number(self.live.parent_of(parent));
             }
+
             let is_cached = !is_outdated && entry.is_some() && attributes.kind == FileKind::Directory;
-            let left = (directory.asked + CACHE_TIME).saturating_duration_since(now);
-            let name_valid = if is_cached { left } else { Duration::ZERO };
-            if add(
-                *position,
-                name,
-                &Entry { attributes, attributes_valid: name_valid.min(attributes.valid), name_valid },
-            ) {
+            let remaining_time = (directory.asked_at + CACHE_TIME).saturating_duration_since(now);
+            let name_valid = if is_cached { remaining_time } else { Duration::ZERO };
+
+            let kernel_entry = Entry { attributes, attributes_valid: name_valid.min(attributes.valid), name_valid };
+            let is_full = add(*position, name, &kernel_entry);
+            if is_full {
                 return;
             }
+
             if let Some(walk) = &directory.walk {
-                self.live.handle_listed(&named, walk);
+                self.live.handle_listed(&entry_name, walk);
             }
             if !matches!(name.as_bytes(), b"." | b"..") {
                 self.inodes.lock().remember(&inode, 1);
@@ -188,12 +263,16 @@ impl Volume {
         }
     }
 
-    /// Returns the next entries of the page. Leaves out those that are known to have gone since.
+    /// Returns the page's remaining entries, except names that were removed since the request.
     fn entries<'d>(&self, directory: &'d OpenDirectory) -> impl Iterator<Item = &'d ListedName> {
-        let OpenDirectory { inode, page, next, asked, .. } = directory;
-        page[*next..].iter().filter(|listed| match (EntryName::new(inode.id, &listed.name), &listed.entry) {
-            (name, Some(entry)) => !self.live.is_obsolete(&name, entry, *asked),
-            (name, None) => listed.position <= 2 || self.live.named(&name).is_some(),
+        let OpenDirectory { inode, page, next, asked_at, .. } = directory;
+
+        page[*next..].iter().filter(|item| {
+            let name = EntryName::new(inode.id, &item.name);
+            match &item.entry {
+                Some(entry) => !self.live.is_obsolete(&name, entry, *asked_at),
+                None => item.position <= AFTER_DOT_DOT || self.live.named(&name).is_some(),
+            }
         })
     }
 }

@@ -1,7 +1,6 @@
-//! Merges the extents of files in the background, when their commits call for it.
+//! Merges a file's extents in the background when a commit has left it fragmented.
 //!
-//! A merge takes no lock of the inode and changes no revision, so reads and writes go on. It outlasts the handles of its file.
-//! A merge that is given up loses nothing: a later commit calls for it again.
+//! A merge does not lock the inode or change its revision, so reads and writes continue. It keeps running after the file is closed. Abandoning a merge is harmless, because a later commit requests it again.
 
 use super::Volume;
 use crate::job::run_jobs_during;
@@ -14,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How often the end of a mount checks whether merges are left.
+/// How often a stopping mount checks whether its merges have finished.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Volume {
-    /// Queues the merge that a commit calls for.
+    /// Queues a merge if the committed file needs one.
     pub(super) fn plan_merge(&self, committed: &Committed) {
         if let Some(merge) = FileMerge::after(committed) {
             self.merges.lock().add(committed.file.inode, merge);
@@ -40,14 +39,17 @@ impl Volume {
         }
     }
 
-    /// Gives the merges some time before the mount ends. No later commit may come that calls for them again.
+    /// Waits a limited time for the remaining merges before the mount stops.
+    ///
+    /// Their files may never get another commit that would request them again.
     pub(super) async fn finish_merges(&self) {
-        let idle = async {
+        let wait_until_idle = async {
             while !self.merges.lock().is_empty() {
                 sleep(IDLE_CHECK_INTERVAL).await;
             }
         };
-        if timeout(MERGES_WAIT_MAX, idle).await.is_err() {
+
+        if timeout(MERGES_WAIT_MAX, wait_until_idle).await.is_err() {
             tracing::info!("some files are not merged yet; their next writer continues");
         }
     }
@@ -56,7 +58,7 @@ impl Volume {
         self.merges.lock().start()
     }
 
-    /// Runs a merge, and then those that wait.
+    /// Runs a merge with retries, and then the queued merges until none can start.
     async fn merge(&self, id: InodeId, merge: FileMerge) {
         let mut next = Some((id, merge));
         while let Some((id, mut merge)) = next {
@@ -69,6 +71,7 @@ impl Volume {
                     Err(_) => sleep(MERGE_BACKOFF.after(failures, self.world.entropy.number())).await,
                 }
             }
+
             self.merges.lock().finish(id);
             next = self.next_merge();
         }

@@ -21,8 +21,8 @@ impl Volume {
         tree: &Tree,
     ) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
-        let made = tree.make_new_directory(name.path()?, attributes).await.map_err(errno)?;
-        let inode = self.live.get_or_create(&ListEntry::Directory(made), Instant::now());
+        let directory = tree.make_new_directory(name.path()?, attributes).await.map_err(errno)?;
+        let inode = self.live.get_or_create(&ListEntry::Directory(directory), Instant::now());
 
         let access = parent.access();
         inode.state.lock().inherit_access(access, access.is_sealed());
@@ -30,7 +30,7 @@ impl Volume {
         Ok(inode)
     }
 
-    /// Gives a file another name, or its first one.
+    /// Adds a hard link to a file, which may be nameless so far.
     pub async fn link(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -41,32 +41,36 @@ impl Volume {
         let name = EntryName::new(parent.id, name);
         let _lock = self.store_whole(inode).await?;
         let id = inode.cluster_id();
-        let is_first = inode.state.lock().links().is_nameless();
-        if is_first {
-            // Other clients expect the whole content.
+
+        let is_first_name = inode.state.lock().links().is_nameless();
+        if is_first_name {
+            // Refuse to link a file that has ever lost changes, because other clients would see it incomplete.
             inode.state.lock().check_losses(0)?;
         }
+
         let entry = tree.link(id, name.path()?, false).await.map_err(stale_errno)?;
         let time = inode.state.lock().handle_changed(&entry, Instant::now());
         self.live.record_name(name, Some(inode), Some(time));
-        if is_first && let Err(error) = self.inherit_replication(&entry, parent).await {
+
+        if is_first_name && let Err(error) = self.inherit_replication(&entry, parent).await {
             tracing::warn!(file = inode.describe(), %error, "could not give a file the copies of its directory");
         }
         Ok(Arc::clone(inode))
     }
 
-    /// Gives a file that was stored without a name the number of copies of its first directory.
-    async fn inherit_replication(&self, linked: &ListEntry, parent: &Inode) -> Result<(), ClientError> {
+    /// Gives a formerly nameless file the replication factor of its new directory.
+    async fn inherit_replication(&self, entry: &ListEntry, parent: &Inode) -> Result<(), ClientError> {
         let tree = self.client.tree();
-        let copies = tree.replication(FileTarget::Inode(parent.id)).await?.copies;
-        if matches!(linked, ListEntry::File(file) if file.replication != copies) {
-            tree.set_replication(FileTarget::Inode(linked.inode()), None).await?;
+        let replication = tree.replication(FileTarget::Inode(parent.id)).await?.copies;
+        if matches!(entry, ListEntry::File(file) if file.replication != replication) {
+            tree.set_replication(FileTarget::Inode(entry.inode()), None).await?;
         }
         Ok(())
     }
 
-    /// Removes a name of a file, or an empty directory. The kernel has checked its permissions and its type, so no other
-    /// inode is removed instead.
+    /// Unlinks a file, or removes an empty directory.
+    ///
+    /// The request names the expected inode, because the kernel checked the permissions and the type of only that inode.
     pub async fn remove(
         self: &Arc<Self>,
         parent: &Inode,
@@ -78,6 +82,7 @@ impl Volume {
         let inode = self.live.named(&name).ok_or(Errno::STALE)?;
         let _lock = self.lock_decided(&inode).await?;
         let id = inode.cluster_id();
+
         if inode.is_draft() {
             self.remove_draft(&inode, name, tree).await?;
         } else if inode.is_local() {
@@ -93,10 +98,13 @@ impl Volume {
         } else {
             return Err(Errno::NOTEMPTY);
         }
+
         Ok(())
     }
 
-    /// Renames a file or directory. A file is stored first, so that it never replaces another one without its content.
+    /// Renames a file or directory.
+    ///
+    /// A file is stored first, so that it never replaces another one without its content.
     pub async fn rename(
         self: &Arc<Self>,
         old_parent: &Inode,
@@ -109,63 +117,80 @@ impl Volume {
         let old = EntryName::new(old_parent.id, old_name);
         let new = EntryName::new(new_parent.id, new_name);
         let inode = self.live.named(&old).ok_or(Errno::STALE)?;
-        // After this error, `mv` copies the file and deletes it.
+
+        // A draft cannot be renamed. `EXDEV` makes `mv` copy and delete it instead.
         if inode.is_versioned() {
             return Err(Errno::XDEV);
         }
         drop(self.store_whole(&inode).await?);
-        let replaced = self.live.named(&new).filter(|replaced| replaced.id != inode.id);
-        // A new file must not be committed to the name while it loses it.
-        let _lock = match &replaced {
-            Some(replaced) if !self.live.new_files(replaced.id).is_empty() => return Err(Errno::NOTEMPTY),
-            Some(replaced) => Some(self.lock_decided(replaced).await?),
+
+        // Lock the replaced file, so that its first commit cannot race with this rename.
+        let replaced_inode = self.live.named(&new).filter(|other| other.id != inode.id);
+        let _lock = match &replaced_inode {
+            Some(other) if !self.live.new_files(other.id).is_empty() => return Err(Errno::NOTEMPTY),
+            Some(other) => Some(self.lock_decided(other).await?),
             None => None,
         };
+
         let expected = Some(inode.cluster_id());
         let request = MoveName { from: old.path()?, to: new.path()?, replaces, expected };
-        let moved = tree.rename(request).await.map_err(|error| match error {
+        let reply = tree.rename(request).await.map_err(|error| match error {
             ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed)) => Errno::XDEV,
             error => stale_errno(error),
         })?;
+
         let now = Instant::now();
-        if let Some(replaced) = &replaced {
-            replaced.state.lock().handle_unlinked(now);
+        if let Some(replaced_inode) = &replaced_inode {
+            replaced_inode.state.lock().handle_unlinked(now);
         }
+
         let mut state = inode.state.lock();
-        match moved {
+        match reply {
             MovedName::File(file) => _ = state.handle_changed(&ListEntry::File(file), now),
             MovedName::Directory => state.handle_moved(new.directory, now),
         }
         drop(state);
+
         self.live.record_name(old, None, None);
         self.live.record_name(new, Some(&inode), None);
         Ok(())
     }
 
     /// Swaps two names. Files are stored first, as for a rename.
-    pub async fn exchange(self: &Arc<Self>, names: [EntryName; 2], tree: &Tree) -> Result<(), Errno> {
-        let [first, second] = names.each_ref().map(|name| self.live.named(name).ok_or(Errno::STALE));
-        let first = first?;
-        let second = second?;
+    pub async fn exchange(
+        self: &Arc<Self>,
+        first_name: EntryName,
+        second_name: EntryName,
+        tree: &Tree,
+    ) -> Result<(), Errno> {
+        let first = self.live.named(&first_name).ok_or(Errno::STALE)?;
+        let second = self.live.named(&second_name).ok_or(Errno::STALE)?;
         drop(self.store_whole(&first).await?);
         drop(self.store_whole(&second).await?);
-        let expected = Some([&first, &second].map(|inode| inode.cluster_id()));
-        let request = ExchangeNames { paths: [names[0].path()?, names[1].path()?], expected };
+
+        let expected = Some([first.cluster_id(), second.cluster_id()]);
+        let request = ExchangeNames { paths: [first_name.path()?, second_name.path()?], expected };
         let entries = tree.exchange(request).await.map_err(stale_errno)?;
-        for ((name, inode), entry) in names.into_iter().zip([second, first]).zip(entries) {
+
+        let new_names = [(first_name, second), (second_name, first)];
+        for ((name, inode), entry) in new_names.into_iter().zip(entries) {
             inode.state.lock().handle_changed(&entry, Instant::now());
             self.live.record_name(name, Some(&inode), None);
         }
         Ok(())
     }
 
-    /// Stores the pending changes, and fails if any were lost during the wait. A draft can get no other name.
+    /// Stores a file before it gets a new name.
+    ///
+    /// Fails if changes were lost during the wait, and for a draft, whose name cannot change.
     async fn store_whole(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
         if inode.is_versioned() {
             return Err(Errno::PERM);
         }
+
         let losses = inode.loss_count();
         let lock = self.store_early(inode, self.lock_inode(inode).await).await?;
-        inode.state.lock().check_losses(losses).map(|()| lock)
+        inode.state.lock().check_losses(losses)?;
+        Ok(lock)
     }
 }

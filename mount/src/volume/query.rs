@@ -1,4 +1,4 @@
-//! Asks the cluster about inodes and names. Those in snapshots have requests of their own.
+//! Requests inodes, names and listings from the cluster, either from the live tree or from a snapshot.
 
 use super::Volume;
 use crate::error::errno;
@@ -13,6 +13,7 @@ impl Volume {
         let Some(start) = self.live.in_snapshot(id)? else {
             return self.client.tree().find_with_rights(FileTarget::Inode(id)).await.map_err(errno);
         };
+
         let OpenedEntry { entry, rights, is_sealed, is_read_only, .. } =
             self.client.tree().open_in_snapshot(&OpenInSnapshot { start, name: None }).await.map_err(errno)?;
         Ok(FoundEntry { entry, rights, is_sealed, is_read_only })
@@ -22,6 +23,7 @@ impl Volume {
     pub(super) async fn request_name(&self, name: &EntryName) -> Result<OpenedEntry, Errno> {
         let tree = self.client.tree();
         let path = name.path()?;
+
         match self.live.in_snapshot(name.directory)? {
             Some(start) => tree.open_in_snapshot(&OpenInSnapshot { start, name: Some(path.name) }).await,
             None => tree.open(FileTarget::Path(path)).await,

@@ -1,4 +1,4 @@
-//! Keeps the session of the mount: renews it, holds open files that have no name, and sends claims that are unsettled.
+//! Maintains the mount's session: renews it, holds open files that have no name, and resends unsettled claims.
 //!
 //! The mount opens a session with its first claim. The client resumes it if it has expired and that is safe. When it has ended for good,
 //! the next claim opens another one.
@@ -24,6 +24,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+/// How often per [`CACHE_TIME`] the mount looks for unsettled claims.
+const SETTLE_ROUNDS: u32 = 5;
+
 impl Volume {
     /// Asks the cluster whether the session still exists, and fails with `EIO` otherwise.
     pub(super) async fn confirm_session(self: &Arc<Self>) -> Result<(), Errno> {
@@ -31,8 +34,9 @@ impl Volume {
         self.unless_ended(&session, session.renew().await)?.map(drop).ok_or(Errno::IO)
     }
 
-    /// Records a failed call or dropped bytes that depended on the locks of `session`. These locks are then not restored
-    /// if the session has expired.
+    /// Records that a call failed, or that bytes were dropped, under the locks of `session`.
+    ///
+    /// The client then does not restore these locks if the session has expired.
     pub fn record_failure(&self, session: Option<SessionId>) {
         self.session.record_failure(session);
     }
@@ -42,7 +46,9 @@ impl Volume {
         self.claims.await_change(ended)
     }
 
-    /// Returns the reply to a request of a session, or `None` if the session has ended.
+    /// Unwraps the reply to a session's request, or returns `None` if the session has ended.
+    ///
+    /// The first such reply marks all of the session's locks as lost.
     pub(super) fn unless_ended<T>(
         self: &Arc<Self>,
         session: &Session,
@@ -51,6 +57,7 @@ impl Volume {
         if !matches!(reply, Err(ClientError::Refused(Refusal::SessionEnded))) {
             return reply.map(Some).map_err(errno);
         }
+
         if self.session.is_current(session) {
             // Mark the locks as lost first. If that panics, their changes still name the ended session, and are refused.
             let locked_files = self.claims.handle_session_end();
@@ -61,17 +68,19 @@ impl Volume {
                 file.wake_waiters();
             }
 
-            // Settle the changes that were made under the lost locks now, so that other programs do not add to them.
+            // Store or drop the changes that were made under the lost locks now, so that other programs do not add to them.
             for inode in self.files_of_lost_locks() {
                 let volume = Arc::clone(self);
                 self.world.scope.spawn_transient(TaskName::FileStore, async move { volume.store_locked(&inode).await });
             }
         }
+
         Ok(None)
     }
 
-    /// Returns the files with changes that depend on a session that has ended. The cluster refuses them, unless an earlier try
-    /// has succeeded.
+    /// Returns the files whose pending changes depend on a session that has ended.
+    ///
+    /// The cluster refuses these changes, unless an earlier try has already committed them.
     pub(super) fn files_of_lost_locks(&self) -> Vec<Arc<Inode>> {
         let mut files = self.changed_files();
         files.retain(|inode| self.session.check(inode.pending_session()).is_err());
@@ -83,13 +92,15 @@ impl Volume {
         if !inode.has_changes() {
             return Ok(());
         }
-        let stored = self.store(inode, self.lock_inode(inode).await).await.map(drop);
-        // The handles of the file report dropped changes.
-        if inode.has_changes() { stored } else { Ok(()) }
+
+        let outcome = self.store(inode, self.lock_inode(inode).await).await.map(drop);
+        // Ignore the error if the changes were dropped, because the file's handles report that loss.
+        if inode.has_changes() { outcome } else { Ok(()) }
     }
 
-    /// Stores changes before the cluster releases the locks of a file: its own changes, and those of other files that
-    /// were made under some lock. Also waits for interrupted changes of names.
+    /// Stores all changes that must be visible before the cluster releases a file's locks.
+    ///
+    /// These are the file's own changes, other files' changes that were made under any lock, and interrupted name changes.
     pub(super) async fn store_before_release(self: &Arc<Self>, file: &ClaimedFile) -> Result<(), Errno> {
         if self.claims.state(file.id()) != ClaimState::Released {
             return Ok(());
@@ -99,7 +110,7 @@ impl Volume {
         self.store_locked(file.inode()).await?;
 
         for inode in self.changed_files() {
-            // A locked file that cannot be stored holds up only its own locks.
+            // Skip another locked file whose store is failing. It should delay only the release of its own locks.
             let is_exempt = inode.store_error().is_some() && self.claims.knows(inode.cluster_id());
             if inode.state.lock().is_guarded_by_lock() && !is_exempt {
                 self.store_locked(&inode).await?;
@@ -108,16 +119,19 @@ impl Volume {
         Ok(())
     }
 
-    /// Sends the claim that the table has for a file, until the cluster has it. The caller has the file's turn.
+    /// Sends a file's claim to the cluster if it is unsettled.
+    ///
+    /// The caller must hold the guard from [`ClaimedFile::take_turn`].
     pub(super) async fn settle(self: &Arc<Self>, file: &ClaimedFile) -> Result<(), Errno> {
         self.store_before_release(file).await?;
         if self.claims.state(file.id()) == ClaimState::Settled {
             return Ok(());
         }
+
         let session = self.session.get_or_open(&self.client, &self.settings).await?;
         let claim = self.claims.claim(file.id());
         match self.unless_ended(&session, session.claim(file.id(), claim.clone()).await)? {
-            // The table has no more than the cluster had granted.
+            // A conflict is unexpected, because the claim contains only locks that the cluster has granted.
             Some(ClaimOutcome::Conflict) => return Err(Errno::IO),
             Some(_) if self.session.is_current(&session) => {
                 self.claims.handle_claimed(file.id(), claim.as_deref());
@@ -132,23 +146,24 @@ impl Volume {
         let mut interval = CACHE_TIME;
         loop {
             sleep(interval).await;
+
             let Some(session) = self.session.current() else { continue };
             let lease = self.unless_ended(&session, session.renew().await).ok().flatten();
-            // An operator may shorten the lease at any time.
+            // Cap the interval, because an operator may shorten the lease at any time.
             interval = lease.map_or(CACHE_TIME, |lease| (lease / RENEWALS_PER_LEASE).min(2 * CACHE_TIME));
         }
     }
 
-    /// Sends the claims that are unsettled.
+    /// Periodically resends the unsettled claims, and prunes the table.
     pub(super) async fn settle_regularly(self: Arc<Self>) -> Infallible {
         let mut jobs = FuturesUnordered::new();
 
         loop {
-            for _ in 0..5 {
-                run_jobs_during(&mut jobs, sleep(CACHE_TIME / 5)).await;
+            for _ in 0..SETTLE_ROUNDS {
+                run_jobs_during(&mut jobs, sleep(CACHE_TIME / SETTLE_ROUNDS)).await;
 
-                let unsettled = self.claims.unsettled();
-                jobs.extend(unsettled.into_iter().map(|id| self.settle_with_retries(id)));
+                let unsettled_ids = self.claims.unsettled();
+                jobs.extend(unsettled_ids.into_iter().map(|id| self.settle_with_retries(id)));
             }
             self.claims.prune();
         }
@@ -169,7 +184,9 @@ impl Volume {
         }
     }
 
-    /// Holds the open files that have lost their last name, and refreshes all of them after a recovery of the cluster.
+    /// Periodically asks the cluster to keep the open files that were unlinked.
+    ///
+    /// Also refreshes all open files after a cluster recovery.
     pub(super) async fn check_open_files(self: Arc<Self>) -> Infallible {
         // Start with a full check and no pause, because a panic may have interrupted the last check.
         let mut history = None;
@@ -179,23 +196,37 @@ impl Volume {
             sleep(pause).await;
             pause = OPEN_FILES_CHECK_INTERVAL;
 
-            let stored = |inode: &Arc<Inode>| {
-                let state = inode.state.lock();
-                state.file().map(|_| (state.id(), Arc::clone(inode)))
-            };
-            let open: BTreeMap<_, _> = self.files.all().iter().filter_map(|file| stored(&file.inode)).collect();
-            let ids: Vec<InodeId> = open.keys().copied().collect();
-            let Ok(unlinked) = self.client.sessions().find_unlinked(&ids).await else { continue };
-            for inode in unlinked.iter().filter_map(|id| open.get(id)) {
+            let files = self.stored_open_files();
+            let ids: Vec<InodeId> = files.keys().copied().collect();
+
+            let Ok(unlinked_ids) = self.client.sessions().find_unlinked(&ids).await else { continue };
+            for inode in unlinked_ids.iter().filter_map(|id| files.get(id)) {
                 self.claims.hold(inode);
             }
-            if std::mem::replace(&mut history, self.client.history()) != history {
-                open.values().for_each(|inode| inode.state.lock().expire(Instant::now()));
-                for inode in open.values() {
-                    // After a failure, the next `stat` or `open` asks again.
+
+            // A new history means that the cluster was recovered, so files may have been rolled back.
+            let previous_history = std::mem::replace(&mut history, self.client.history());
+            if previous_history != history {
+                for inode in files.values() {
+                    inode.state.lock().expire(Instant::now());
+                }
+                for inode in files.values() {
+                    // Ignore errors: the file stays expired, so the next `stat` or `open` asks again.
                     let _ = self.refresh(inode).await;
                 }
             }
         }
+    }
+
+    /// Returns the open files that exist in the cluster, by their ids there.
+    fn stored_open_files(&self) -> BTreeMap<InodeId, Arc<Inode>> {
+        let mut inodes = BTreeMap::new();
+        for file in &self.files.all() {
+            let state = file.inode.state.lock();
+            if state.file().is_some() {
+                inodes.insert(state.id(), Arc::clone(&file.inode));
+            }
+        }
+        inodes
     }
 }

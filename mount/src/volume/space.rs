@@ -1,4 +1,4 @@
-//! Finds out whether the cluster can store a write, so that the write fails, and not only a later `close`.
+//! Checks space and rights before a write, so that the write itself fails rather than a later `close`.
 
 use super::Volume;
 use crate::error::{StoreError, errno};
@@ -23,31 +23,35 @@ impl Volume {
         Ok(SpaceUse { total_bytes, free_bytes, files, free_files })
     }
 
-    /// Finds out whether `bytes` more bytes of a file can wait. Fails if the cluster would refuse any write to it. The caller must
-    /// not hold its lock.
+    /// Refreshes a file's rights and free space, if necessary, before a write of `bytes` bytes.
+    ///
+    /// Fails if the cluster would refuse every write to the file. The caller must not hold the file's write lock.
     pub(super) async fn check_write(self: &Arc<Self>, inode: &Arc<Inode>, bytes: u64) -> Result<(), Errno> {
         if inode.state.lock().admits_write(bytes, &self.ledger, Instant::now()) {
             return Ok(());
         }
+
         tokio::try_join!(biased; self.check_writable(inode), self.update_space(inode))?;
         if inode.state.lock().has_space(bytes, &self.ledger) {
             return Ok(());
         }
+
         // Store earlier writes first, so that they get the rest of the quota. Errors go to the handles of their files.
-        let mut earlier = self.changed_files();
-        earlier.retain(|other| other.state.lock().competes_for_space(other.id == inode.id));
-        for other in &earlier {
+        let mut competing_files = self.changed_files();
+        competing_files.retain(|other| other.state.lock().competes_for_space(other.id == inode.id));
+        for other in &competing_files {
             drop(self.store_early(other, self.lock_inode(other).await).await);
         }
-        if earlier.is_empty() { Ok(()) } else { self.update_space(inode).await }
+
+        if competing_files.is_empty() { Ok(()) } else { self.update_space(inode).await }
     }
 
-    /// Asks for the free space in a directory if the lookup that runs now is probably that of the next new file.
-    pub(super) async fn prepare_creation(&self, directory: &Inode, last: CreationRun) {
-        let asked = Instant::now();
-        if matches!(last, CreationRun::Created(time) if asked < time + CACHE_TIME)
-            && Box::pin(self.update_space(directory)).await.is_ok()
-        {
+    /// Prefetches a directory's free space if the current lookup probably precedes a creation.
+    pub(super) async fn prepare_creation(&self, directory: &Inode, run: CreationRun) {
+        let now = Instant::now();
+        let follows_creation = matches!(run, CreationRun::Created(time) if now < time + CACHE_TIME);
+
+        if follows_creation && Box::pin(self.update_space(directory)).await.is_ok() {
             directory.state.lock().expect_creation();
         }
     }
@@ -68,20 +72,25 @@ impl Volume {
         Ok(directory.state.lock().space_estimate())
     }
 
-    /// Fails if the cluster reports that the file cannot be written. Asks only if the cached state is old or forbids the write.
+    /// Fails if the cluster reports that the file cannot be written.
+    ///
+    /// Sends a request only if the cached state is stale or forbids the write.
     async fn check_writable(&self, inode: &Inode) -> Result<(), Errno> {
         if !inode.state.lock().needs_write_check(Instant::now()) {
             return Ok(());
         }
+
         match self.world.scope.timeout(SPACE_WAIT_MAX, Box::pin(self.refresh(inode))).await {
             Ok(Ok(_)) => inode.state.lock().write_refusal().map_or(Ok(()), Err),
             Ok(Err(Errno::ACCESS)) => Err(Errno::ACCESS),
+            // Accept the write if the cluster is unavailable. Its store is retried later.
             Ok(Err(_)) | Err(_) => Ok(()),
         }
     }
 
-    /// Asks for the free space in the quotas above an inode. Without a reply it counts as unlimited, so that writes
-    /// outlast an outage.
+    /// Refreshes the estimate of the free space in the quotas above an inode.
+    ///
+    /// Without a reply, the space counts as unlimited, so that writes continue during an outage.
     async fn update_space(&self, inode: &Inode) -> Result<(), Errno> {
         let settled = self.ledger.settled();
         let free = match self.world.scope.timeout(SPACE_WAIT_MAX, Box::pin(self.request_free_quota(inode))).await {
@@ -89,6 +98,7 @@ impl Volume {
             Ok(Err(error)) if error.kind() == ErrorKind::Denied => return Err(Errno::ACCESS),
             Ok(Err(_)) | Err(_) => SpaceEstimate::UNLIMITED,
         };
+
         inode.state.lock().adopt_space(SpaceEstimate::new(free, settled, Instant::now()));
         Ok(())
     }
@@ -97,21 +107,25 @@ impl Volume {
     async fn request_free_quota(&self, inode: &Inode) -> Result<QuotaAmount, ClientError> {
         let space = self.request_space(inode).await?;
         self.known_space.lock().handle_nodes_checked(space.are_nodes_full);
+
         let free = QuotaAmount { bytes: space.free_bytes, files: space.free_files.unwrap_or(u64::MAX) };
         if !is_scarce(free) {
             return Ok(free);
         }
-        // Ask for the quotas themselves, because the free space also falls while storage nodes are away. This needs the right `list`.
+
+        // Ask for the quotas themselves, because the free space also drops while storage nodes are offline. This needs the right `list`.
         let target = FileTarget::Inode(inode.state.lock().charged_inode());
         let Ok(usage) = self.client.tree().usage(target).await else {
             return Ok(free);
         };
-        let room = |kind| usage.quotas.iter().filter_map(|quota| quota.room(kind)).min().unwrap_or(u64::MAX);
-        Ok(QuotaAmount { bytes: room(QuotaKind::Bytes), files: room(QuotaKind::Files) })
+
+        let free_amount = |kind| usage.quotas.iter().filter_map(|quota| quota.room(kind)).min().unwrap_or(u64::MAX);
+        Ok(QuotaAmount { bytes: free_amount(QuotaKind::Bytes), files: free_amount(QuotaKind::Files) })
     }
 
-    /// Returns true if the mount has seen the cluster full, and it still has no space for a file. Usually needs no
-    /// request.
+    /// Returns true if the cluster was full at the last check, and still is.
+    ///
+    /// This sends no request unless the storage nodes were full.
     pub(super) async fn lacks_space(&self, inode: &Inode) -> bool {
         let is_metadata_full = self.known_space.lock().is_metadata_full(Instant::now());
         is_metadata_full || self.is_still_full(inode).await
@@ -122,7 +136,9 @@ impl Volume {
         was_full && self.is_full(inode).await
     }
 
-    /// Waits for an upload for a file. It waits for missing storage nodes, but fails with `ENOSPC` if they are full.
+    /// Runs an upload, but fails with `ENOSPC` if the storage nodes are full.
+    ///
+    /// An upload keeps waiting for storage nodes that are merely offline.
     pub(super) async fn unless_full<T>(
         &self,
         inode: &Inode,
@@ -132,38 +148,43 @@ impl Volume {
         if self.is_still_full(inode).await {
             return Err(FULL);
         }
-        let full = async {
+
+        let wait_until_full = async {
             sleep(SPACE_CHECK_INTERVAL).await;
             while !self.is_full(inode).await {
                 sleep(SPACE_CHECK_INTERVAL).await;
             }
         };
-        let uploaded = tokio::select! {
+        let outcome = tokio::select! {
             biased;
-            uploaded = upload => uploaded,
-            () = full => return Err(FULL),
+            outcome = upload => outcome,
+            () = wait_until_full => return Err(FULL),
         };
-        self.known_space.lock().handle_upload(&uploaded, Instant::now());
+        self.known_space.lock().handle_upload(&outcome, Instant::now());
 
         let lacks_nodes = matches!(
-            uploaded,
+            outcome,
             Err(ClientError::TooFewNodes { .. }
                 | ClientError::TooFewDomains(_)
                 | ClientError::Refused(Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. })
                 | ClientError::ChunkUnwritable { .. })
         );
-        if lacks_nodes && self.is_full(inode).await { Err(FULL) } else { Ok(uploaded?) }
+        if lacks_nodes && self.is_full(inode).await { Err(FULL) } else { Ok(outcome?) }
     }
 
-    /// Asks whether the storage nodes are full, and remembers the result. Without a reply, they count as not full.
+    /// Asks whether the storage nodes are full, and caches the result. An error counts as no.
     async fn is_full(&self, inode: &Inode) -> bool {
         let is_full = Box::pin(self.request_space(inode)).await.is_ok_and(|space| space.are_nodes_full);
         self.known_space.lock().handle_nodes_checked(is_full);
         is_full
     }
 
+    /// Requests the space that is available to an inode.
+    ///
+    /// For an inode in a snapshot, falls back to the mounted directory, and then to the cluster's root.
     async fn request_space(&self, inode: &Inode) -> Result<Space, ClientError> {
-        let ids = [inode.state.lock().charged_inode(), self.live.root()];
-        self.client.tree().space(ids.into_iter().find(|id| !id.is_in_snapshots()).unwrap_or(InodeId::ROOT)).await
+        let candidates = [inode.state.lock().charged_inode(), self.live.root()];
+        let id = candidates.into_iter().find(|id| !id.is_in_snapshots()).unwrap_or(InodeId::ROOT);
+        self.client.tree().space(id).await
     }
 }

@@ -21,9 +21,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 
-/// The upload of a file that is being written in order.
+/// The number of writes that can be queued for a streaming upload.
+const QUEUED_WRITES_MAX: usize = 4;
+
+/// An upload that runs while a program writes a file sequentially.
 pub struct UploadStream {
-    /// Closed if the upload has failed.
+    /// Passes written bytes to the upload. The channel closes if the upload fails.
     pub(super) writes: mpsc::Sender<Bytes>,
     task: OwnedTask<Result<StagedUpload, StoreError>>,
     /// True once the upload has chosen small chunks.
@@ -38,24 +41,30 @@ impl UploadStream {
 }
 
 impl Volume {
-    /// Stores the pending changes, so that all clients see them. After an error, they are kept for a retry or dropped.
+    /// Stores the pending changes, so that all clients see them.
+    ///
+    /// After an error, the changes are either kept for a retry or dropped.
     pub(super) async fn store(self: &Arc<Self>, inode: &Arc<Inode>, mut lock: WriteLock) -> Result<WriteLock, Errno> {
         if inode.is_versioned() {
-            // An unfinished commit must be repeated as it was.
+            // Finish a failed commit before publishing, because its retry must be identical.
             if inode.is_frozen() {
                 lock = self.store_early(inode, lock).await?;
             }
             inode.state.lock().request_publication();
         }
-        // Nobody can open a nameless file again. But the space of an unfinished upload would be freed only after days.
-        if inode.is_unreachable() && lock.is_none() && !inode.is_frozen() {
+
+        // Skip a nameless file, which cannot be opened again. But finish an upload that has started, because its space would otherwise stay allocated for days.
+        let has_stream = lock.is_some();
+        if inode.is_unreachable() && !has_stream && !inode.is_frozen() {
             return Ok(lock);
         }
+
         self.store_early(inode, lock).await
     }
 
-    /// Like [`Volume::store`], also for a nameless file: to free memory, to read what was streamed, or to link it. A draft is
-    /// only staged. Works in a task of its own, which continues if the caller is interrupted.
+    /// Like [`Volume::store`], but also stores a nameless file, and only stages a draft.
+    ///
+    /// Used to free memory, to read streamed bytes, and to link a file. The store runs in its own task, which continues if the caller is interrupted.
     pub(super) async fn store_early(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -64,32 +73,39 @@ impl Volume {
         if !inode.state.lock().needs_commit() {
             return Ok(lock);
         }
+
         let volume = Arc::clone(self);
         let inode = Arc::clone(inode);
         let task = self.world.scope.spawn_transient(TaskName::FileStore, async move {
-            let unfinished = inode.state.lock().resume_store();
-            let new = || CommitTries::new(RequestId(volume.world.entropy.wide_number()));
-            let mut progress = unfinished.unwrap_or_else(|| StoreProgress { tries: new(), written: None });
+            let earlier_progress = inode.state.lock().resume_store();
+            let new_tries = || CommitTries::new(RequestId(volume.world.entropy.wide_number()));
+            let mut progress = earlier_progress.unwrap_or_else(|| StoreProgress { tries: new_tries(), written: None });
+
             let Err(error) = volume.upload_and_commit(&inode, lock.take(), &mut progress).await else {
                 return Ok(lock);
             };
-            let written = progress.written.clone();
+
+            let upload = progress.written.clone();
             volume.handle_failed_store(&inode, &mut lock, error, progress);
-            if let (StoreError::Final(_), Some(written)) = (error, written) {
-                volume.client.abort(written).await;
+            if let (StoreError::Final(_), Some(upload)) = (error, upload) {
+                volume.client.abort(upload).await;
             }
             Err(error.into())
         });
+
         task.await.map_err(errno)?
     }
 
-    /// Locks an inode. If the first commit of a new file is undecided, finds out whether the cluster has its name.
+    /// Locks an inode, and makes sure that the mount knows whether it exists in the cluster.
+    ///
+    /// If the outcome of a new file's first commit is unknown, this repeats that commit.
     pub(super) async fn lock_decided(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
         let lock = self.lock_inode(inode).await;
         let is_undecided = inode.state.lock().is_creation_undecided();
         if is_undecided { self.store_early(inode, lock).await } else { Ok(lock) }
     }
 
+    /// Finishes the streaming upload, if there is one, and commits the pending changes.
     async fn upload_and_commit(
         &self,
         inode: &Inode,
@@ -97,9 +113,11 @@ impl Volume {
         progress: &mut StoreProgress,
     ) -> Result<(), StoreError> {
         if let Some(UploadStream { writes, task, .. }) = stream {
+            // Closing the channel tells the upload that it has all bytes.
             drop(writes);
             progress.written = Some(task.await.map_err(ClientError::from)??);
         }
+
         self.commit(inode, progress).await
     }
 
@@ -117,32 +135,40 @@ impl Volume {
         self.stage(inode, source, memory.parallel, None).await
     }
 
-    /// Starts the upload of bytes that were written in order up to `offset`, if they are enough and not too many are running.
+    /// Starts a streaming upload of the sequential writes that end at `offset`.
+    ///
+    /// Returns `None` if the writes do not qualify, or if there is no memory for another stream.
     pub(super) fn start_stream(self: &Arc<Self>, inode: &Arc<Inode>, offset: u64) -> Option<UploadStream> {
         let mut state = inode.state.lock();
         let run = state.plan_stream(offset)?;
         let UploadMemory { parallel, permit } = self.memory.try_reserve_stream()?;
 
-        let (writes, received) = mpsc::channel(4);
+        let (writes, receiver) = mpsc::channel(QUEUED_WRITES_MAX);
         let is_near_start = run.start < SHORT_STREAM_BYTES / 2;
         let has_small_chunks = Arc::<AtomicBool>::default();
-        let source = PartSource { writes: Some(received), ..self.buffer.source(&self.client, &state, &[run.into()]) };
+        let source = PartSource { writes: Some(receiver), ..self.buffer.source(&self.client, &state, &[run.into()]) };
         state.handle_stream_started();
+
         let volume = Arc::clone(self);
         let inode = Arc::clone(inode);
-        let is_small = Arc::clone(&has_small_chunks);
+        let small_chunks_flag = Arc::clone(&has_small_chunks);
         let task = self.world.scope.spawn_transient(TaskName::StreamUpload, async move {
             let _permit = permit;
             if !is_near_start || !Box::pin(volume.client.is_coding()).await? {
                 return volume.stage(&inode, source, parallel, None).await;
             }
-            is_small.store(true, Ordering::Relaxed);
-            let size = fitting_chunk_size(None);
-            volume.stage(&inode, source, parallel * (CHUNK_BYTES_DEFAULT / size.bytes()) as usize, Some(size)).await
+
+            // With erasure coding, start a file of unknown size with small chunks. More of them fit in the same memory.
+            small_chunks_flag.store(true, Ordering::Relaxed);
+            let chunk_size = fitting_chunk_size(None);
+            let parallel = parallel * (CHUNK_BYTES_DEFAULT / chunk_size.bytes()) as usize;
+            volume.stage(&inode, source, parallel, Some(chunk_size)).await
         });
+
         Some(UploadStream { writes, task: task.owned(), has_small_chunks })
     }
 
+    /// Uploads the bytes of `source` without committing them.
     async fn stage(
         &self,
         inode: &Inode,

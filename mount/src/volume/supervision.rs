@@ -1,4 +1,4 @@
-//! Starts the mount's background loops, and ends the mount: in order, or after a task has failed.
+//! Starts the mount's background loops, and stops the mount, either cleanly or after a task has failed.
 //!
 //! | a panic in | has this effect | because |
 //! |---|---|---|
@@ -50,7 +50,7 @@ impl Volume {
         self.world.scope.spawn_restartable(task, move || run(Arc::clone(&volume)))
     }
 
-    /// Waits until earlier changes of an inode have ended. Drops the pending changes if one of them panicked.
+    /// Takes an inode's write lock. Drops the pending changes if the last holder panicked.
     pub(super) async fn lock_inode(&self, inode: &Inode) -> WriteLock {
         let mut lock = inode.lock_unchecked().await;
         if !lock.clear_poison() {
@@ -91,6 +91,7 @@ impl Volume {
         }
     }
 
+    /// Stores as much as possible after a task has failed, and returns the mount's error.
     async fn stop_after(self: &Arc<Self>, failure: TaskFailure) -> MountError {
         tracing::error!(reason = %failure, "the mount failed; it stores what it can, and exits");
 
@@ -99,7 +100,7 @@ impl Volume {
         MountError::Failed(failure)
     }
 
-    /// Stores the changes of all files. Returns for how many files that has failed.
+    /// Stores the changes of all files. Returns the number of files that failed.
     async fn store_all(self: Arc<Self>) -> usize {
         self.flush_mappings().await;
         self.is_stopping.store(true, Ordering::Relaxed);
@@ -116,13 +117,15 @@ impl Volume {
         outcomes.into_iter().filter(|is_stored| !is_stored).count()
     }
 
-    /// Like [`Volume::store_all`] after a failure. Each step has a time limit, because it may need the failed task.
+    /// Like [`Volume::store_all`], after a task has failed.
+    ///
+    /// Each step has a timeout, because it may depend on the failed task.
     async fn store_intact_files(self: Arc<Self>) {
         let _ = timeout(MAPPINGS_WAIT_MAX, self.flush_mappings()).await;
         self.is_stopping.store(true, Ordering::Relaxed);
 
         // Include the open files without changes, because their first write may be running.
-        let mut files = BTreeMap::from_iter(self.changed_files().into_iter().map(|inode| (inode.id, inode)));
+        let mut files: BTreeMap<_, _> = self.changed_files().into_iter().map(|inode| (inode.id, inode)).collect();
         for file in self.files.all() {
             files.insert(file.inode.id, Arc::clone(&file.inode));
         }

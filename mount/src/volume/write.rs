@@ -1,6 +1,6 @@
-//! Takes writes, truncations and holes. Written bytes go into a running upload, into memory or into a temporary file.
+//! Handles writes, truncations and holes. Written bytes go into a running upload, into memory or into a temporary file.
 //!
-//! Only written bytes wait for a later commit. Truncations and holes wait only in files that no other machine can change.
+//! Writes are buffered until a later commit. Truncations and holes are committed at once, unless no other machine can change the file.
 
 use super::{OpenFile, Volume};
 use crate::dirty::DirtyBytes;
@@ -30,12 +30,14 @@ impl Volume {
         let length = bytes.len() as u64;
         let is_append = matches!(origin, WriteOrigin::Call(flags) if flags & libc::O_APPEND != 0);
         let start = || if is_append { inode.size() } else { offset };
-        // Never refuse the pages of a mapping: their program may be gone, and miss the error. A symbolic link is stored by its own call.
+
+        // Never refuse a mapping's pages, because their program may have exited and would miss the error. A symbolic link needs no check, because it is stored before its call returns.
         let can_refuse = origin != WriteOrigin::Mapping && inode.state.lock().attributes().is_regular();
         if can_refuse {
             file.check()?;
             self.check_write(inode, length).await?;
         }
+
         let mut lock = self.lock_inode(inode).await;
         file.check()?;
         if can_refuse && self.lacks_space(inode).await {
@@ -45,40 +47,40 @@ impl Volume {
             }
             return Err(Errno::NOSPC);
         }
-        let can_wait = !can_refuse || inode.state.lock().has_space(length, &self.ledger);
+
+        // A write that may exceed a quota gets its own commit, so store the earlier changes first. Also store them if the running stream must end here.
+        let can_buffer = !can_refuse || inode.state.lock().has_space(length, &self.ledger);
         let is_versioned = inode.is_versioned();
-        if (!can_wait || lock.as_ref().is_some_and(|stream| stream.ends_before(start()))) && !is_versioned {
+        let needs_new_commit = !can_buffer || lock.as_ref().is_some_and(|stream| stream.ends_before(start()));
+        if needs_new_commit && !is_versioned {
             lock = self.store_early(inode, lock).await?;
         }
+
         let is_in_order = {
             let start = start();
             inode.state.lock().pending().dirty().continues_at(start)
         };
         let mut lock = self.prepare_change(inode, lock, is_append, is_in_order).await?;
         self.session.check(author.session)?;
+
         let range = start()..start() + length;
         check_size(range.end)?;
         let base = inode.state.lock().file().cloned();
-        if lock.is_none() && can_wait {
+        if lock.is_none() && can_buffer {
             *lock = self.start_stream(inode, range.start);
         }
-        let place = match &*lock {
-            None => self.buffer.keep(inode, range.start, bytes).await.map(Some),
-            Some(stream) => match stream.writes.reserve().await.ok() {
-                Some(slot) => self.buffer.load(bytes).await.map(|bytes| {
-                    slot.send(bytes.into());
-                    Some(DirtyBytes::Streamed)
-                }),
-                None => Ok(None),
-            },
-        };
-        let place = place.inspect_err(|error| self.handle_unkept_write(inode, &mut lock, *error))?;
-        let Some(place) = place else {
+
+        let location = self.buffer_or_stream(inode, &lock, range.start, bytes).await;
+        let location = location.inspect_err(|error| self.handle_unkept_write(inode, &mut lock, *error))?;
+        let Some(location) = location else {
+            // The streaming upload has failed. A store collects and handles its error.
             return self.store_early(inode, lock).await.and(Err(Errno::IO));
         };
+
+        // Check the session again, because it may have ended during the wait.
         if let Err(error) = self.session.check(author.session) {
             // Drop all pending changes if the refused bytes are already in the upload or the temporary file.
-            if !matches!(place, DirtyBytes::Memory(..)) {
+            if !matches!(location, DirtyBytes::Memory(..)) {
                 self.drop_changes(inode, &mut lock, StoreError::Final(error));
             }
             return Err(error);
@@ -86,7 +88,7 @@ impl Volume {
 
         let write = AcceptedWrite {
             range,
-            bytes: place,
+            bytes: location,
             kernel_offset: offset,
             base,
             is_append,
@@ -97,7 +99,7 @@ impl Volume {
             let mut state = inode.state.lock();
             state.add_write(write, self.now(), Instant::now());
             state.reserve_space(&self.ledger);
-            if can_wait {
+            if can_buffer {
                 return Ok(());
             }
             state.await_store(if is_versioned { OnFailure::Lose } else { OnFailure::Undo });
@@ -105,7 +107,27 @@ impl Volume {
         self.store_early(inode, lock).await.map(drop)
     }
 
-    /// Handles written bytes for which the temporary directory has no room.
+    /// Passes written bytes to the streaming upload, or buffers them if there is none.
+    ///
+    /// Returns their location, or `None` if the upload has failed.
+    async fn buffer_or_stream(
+        &self,
+        inode: &Inode,
+        lock: &WriteLock,
+        offset: u64,
+        bytes: WrittenBytes,
+    ) -> Result<Option<DirtyBytes>, Errno> {
+        let Some(stream) = &**lock else {
+            return self.buffer.keep(inode, offset, bytes).await.map(Some);
+        };
+
+        let Ok(slot) = stream.writes.reserve().await else { return Ok(None) };
+        let bytes = self.buffer.load(bytes).await?;
+        slot.send(bytes.into());
+        Ok(Some(DirtyBytes::Streamed))
+    }
+
+    /// Handles a write that failed because the temporary directory is full or unusable.
     fn handle_unkept_write(&self, inode: &Inode, lock: &mut WriteLock, error: Errno) {
         if inode.is_draft() {
             // Drop the draft. Otherwise it would become a version that lacks these bytes.
@@ -117,7 +139,9 @@ impl Volume {
         }
     }
 
-    /// Stores the pending changes if the next one cannot be added to them. `is_in_order` is true if a running upload can go on.
+    /// Stores the pending changes if the next change cannot be added to them.
+    ///
+    /// `is_in_order` is true if a streaming upload can continue after that change.
     async fn prepare_change(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -126,17 +150,20 @@ impl Volume {
         is_in_order: bool,
     ) -> Result<WriteLock, Errno> {
         let is_full = inode.state.lock().pending().is_full(self.buffer.has_too_many_ranges());
+
+        let breaks_stream = lock.is_some() && !is_in_order;
         if self.is_stopping() {
             Err(self.stopping_error())
         } else if inode.state.lock().conflicts_with(is_append) {
             self.store_early(inode, lock).await
-        } else if is_full || lock.is_some() && !is_in_order {
+        } else if is_full || breaks_stream {
             self.store_early(inode, lock).await.inspect(|_| self.count_dirty_ranges())
         } else {
             Ok(lock)
         }
     }
 
+    /// Sets a file's size, and applies `attributes` in the same commit.
     pub(super) async fn truncate(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -146,11 +173,13 @@ impl Volume {
         author: Author,
     ) -> Result<(), Errno> {
         check_size(size)?;
-        // Many programs empty the file that they have just created. That needs no commit while no other machine has the name.
+
+        // Many programs truncate a file that they have just created. Skip the commit, unless another machine has created the same name.
         let changes_nothing = size == 0 && attributes.mode.is_none() && inode.size() == 0;
         if changes_nothing && self.check_new_name(inode).await {
             return Ok(());
         }
+
         self.reshape(inode, lock, Reshaping::Truncate(size, attributes), author).await
     }
 
@@ -168,7 +197,9 @@ impl Volume {
         if range.is_empty() { Ok(()) } else { self.reshape(&file.inode, lock, Reshaping::Hole(range), author).await }
     }
 
-    /// Makes a change that writes no bytes. If other machines can change the file, it is committed now or never.
+    /// Truncates or extends a file, or punches a hole.
+    ///
+    /// If other machines can change the file, the change is committed at once, and is not retried later.
     async fn reshape(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -179,30 +210,36 @@ impl Volume {
         if self.is_stopping() {
             return Err(self.stopping_error());
         }
+
         if !inode.is_shared() {
-            let keeps_all = match change {
+            let keeps_all_bytes = match change {
                 Reshaping::Truncate(size, _) => size >= inode.size(),
                 Reshaping::Extend(_) => true,
                 Reshaping::Hole(_) => false,
             };
-            lock = self.prepare_change(inode, lock, false, keeps_all).await?;
+            lock = self.prepare_change(inode, lock, false, keeps_all_bytes).await?;
         }
+
+        // Check again, because `prepare_change` may have stored the file, which can make it shared.
         if !inode.is_shared() {
             self.session.check(author.session)?;
             inode.state.lock().reshape(change, author, self.now());
             return Ok(());
         }
-        // Emptying a file also works if its written bytes cannot be stored.
+
+        // Store earlier writes first, unless the change empties the file. Emptying then works even if those writes cannot be stored.
         let drops_writes = matches!(change, Reshaping::Truncate(0, _)) && lock.is_none() && !inode.is_frozen();
         if !drops_writes {
             lock = self.store_early(inode, lock).await?;
         }
+
         self.session.check(author.session)?;
         inode.state.lock().reshape_once(change, author, self.now());
         self.store_early(inode, lock).await.map(drop)
     }
 }
 
+/// Fails with `EFBIG` if a file would become too large.
 pub(super) fn check_size(size: u64) -> Result<(), Errno> {
     if size <= EDITED_FILE_BYTES_MAX { Ok(()) } else { Err(Errno::FBIG) }
 }

@@ -1,4 +1,4 @@
-//! Stores changes in the background, keeps those whose store has failed, and reports those that are lost.
+//! Stores changes in the background, retries failed stores, and reports lost changes.
 
 use super::{OpenFile, Volume};
 use crate::error::StoreError;
@@ -14,13 +14,14 @@ use tokio::time::Instant;
 impl Volume {
     /// Returns the files with changes that are not stored yet.
     pub(super) fn changed_files(&self) -> Vec<Arc<Inode>> {
-        let kept = self.failed.lock().kept_files();
-        let open = self.files.all();
-        let files = kept.iter().chain(open.iter().map(|file| &file.inode));
-        let mut changed: Vec<Arc<Inode>> = files.filter(|inode| inode.has_changes()).cloned().collect();
-        changed.sort_by_key(|inode| inode.id);
-        changed.dedup_by_key(|inode| inode.id);
-        changed
+        let kept_files = self.failed.lock().kept_files();
+        let open_files = self.files.all();
+        let files = kept_files.iter().chain(open_files.iter().map(|file| &file.inode));
+
+        let mut changed_files: Vec<Arc<Inode>> = files.filter(|inode| inode.has_changes()).cloned().collect();
+        changed_files.sort_by_key(|inode| inode.id);
+        changed_files.dedup_by_key(|inode| inode.id);
+        changed_files
     }
 
     /// Starts the stores that are due, for as long as the mount exists.
@@ -41,18 +42,25 @@ impl Volume {
 
     async fn store_if_due(self: &Arc<Self>, inode: Arc<Inode>) {
         let lock = self.lock_inode(&inode).await;
-        if inode.state.lock().poll_due(Instant::now()) {
-            // The retry of an open draft publishes it only if the failed store would have.
-            let is_open_draft = inode.state.lock().is_open_draft();
-            drop(if is_open_draft { self.store_early(&inode, lock).await } else { self.store(&inode, lock).await });
+        if !inode.state.lock().poll_due(Instant::now()) {
+            return;
+        }
+
+        // For an open draft, only repeat the failed store. `store` would also publish the draft.
+        let is_open_draft = inode.state.lock().is_open_draft();
+        if is_open_draft {
+            drop(self.store_early(&inode, lock).await);
+        } else {
+            drop(self.store(&inode, lock).await);
         }
     }
 
-    /// Returns true if a commit that no program waits for may still take effect.
+    /// Returns true if a background commit may still take effect.
     pub fn is_storing(&self) -> bool {
         self.changed_files().iter().any(|inode| inode.state.lock().is_storing())
     }
 
+    /// Returns how often any file has lost changes.
     pub fn losses(&self) -> u64 {
         self.failed.lock().loss_count()
     }
@@ -67,7 +75,8 @@ impl Volume {
     ) {
         if inode.state.lock().can_undo(cause.into()) {
             self.record_failure(inode.pending_session());
-            return inode.state.lock().discard_changes(Instant::now());
+            inode.state.lock().discard_changes(Instant::now());
+            return;
         }
 
         let can_retry_closed = self.failed.lock().can_retry(inode);
@@ -86,16 +95,22 @@ impl Volume {
         }
     }
 
-    /// Drops the pending changes of a file. Its handles fail until they are closed, and so does its next `fsync`.
+    /// Drops a file's pending changes, and records the loss.
+    ///
+    /// The file's handles fail until they are closed, and so does its next `fsync`.
     pub(super) fn drop_changes(&self, inode: &Inode, lock: &mut WriteLock, cause: StoreError) {
         let error = Errno::from(cause);
-        // Nothing is lost if another machine was the first to create a lock file, or if a quota has no room for an empty file.
-        if !matches!(error, Errno::EXIST | Errno::DQUOT) || inode.size() > 0 {
+
+        // Do not log a loss for an empty file that another machine created first, such as a lock file, or that a quota refused.
+        let is_harmless = matches!(error, Errno::EXIST | Errno::DQUOT) && inode.size() == 0;
+        if !is_harmless {
             tracing::error!(file = inode.describe(), cause = %std::io::Error::from(error), "the changes of a file are lost");
         }
+
         lock.take();
         self.record_failure(inode.pending_session());
         inode.state.lock().handle_lost(cause, Instant::now());
+
         if inode.is_unreachable() {
             self.live.remove_names(inode.id);
         }

@@ -18,16 +18,17 @@ use std::sync::Arc;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::watch;
 
-/// The number of connections that can wait for each thread.
+/// The length of each thread's queue of connections that are not accepted yet.
 const BACKLOG: u32 = 1024;
 
+/// The actor that serves S3 on a thread of its own.
 pub(super) struct ServerActor {
     pub(super) world: World,
-    /// The number of the thread, from 1.
+    /// The thread's number, starting at 1.
     pub(super) number: usize,
 }
 
-/// What all servers of a gateway share.
+/// The arguments that all servers of a gateway share.
 #[derive(Clone)]
 pub(super) struct ServerArguments {
     pub(super) gateway: Arc<Gateway>,
@@ -53,6 +54,7 @@ impl Actor for ServerActor {
     }
 }
 
+/// Opens a listener and a cluster client, and spawns the task that serves S3 with them.
 fn start_server(world: &World, arguments: ServerArguments) -> Result<(), ActorProcessingErr> {
     let ServerArguments { gateway, tls, settings, address, stopping } = arguments;
     let listener = listen(address).map_err(|cause| GatewayError::Listen { address, cause })?;
@@ -76,6 +78,7 @@ fn start_server(world: &World, arguments: ServerArguments) -> Result<(), ActorPr
     Ok(())
 }
 
+/// Opens a TCP listener that shares `address` with the listeners of the other threads.
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;

@@ -18,10 +18,10 @@ use tracing_subscriber::layer::Context;
 
 /// A `tracing` layer that appends the events with the target [`AUDIT_TARGET`] to a file.
 ///
-/// It opens the file for each line, so the log is rotated by renaming it. A full disk loses lines, and does not stop the node.
+/// The file is reopened for each line, so renaming it rotates the log. If the disk is full, lines are lost but the node keeps running.
 pub struct AuditLog {
     path: PathBuf,
-    /// True if the last line was lost. It is locked while a line is written.
+    /// True if the last write failed. The lock also serializes the writes.
     is_failing: Mutex<bool>,
 }
 
@@ -33,7 +33,7 @@ impl AuditLog {
     }
 }
 
-/// The log has the names of all users' files, so only its owner may read it.
+/// Opens the log for appending. Only its owner may read it, because it names all users' files.
 fn append_to(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o600).open(path)
 }
@@ -43,16 +43,22 @@ impl<S: Subscriber> Layer<S> for AuditLog {
         if event.metadata().target() != AUDIT_TARGET {
             return;
         }
+
         let mut time = String::new();
         // Writing to a string cannot fail.
         let _ = SystemTime.format_time(&mut Writer::new(&mut time));
+
         let mut line = AuditLine(Map::from_iter([("time".to_owned(), time.into())]));
         event.record(&mut line);
         let text = format!("{}\n", Value::Object(line.0));
+
         let mut is_failing = self.is_failing.lock();
-        let written = append_to(&self.path).and_then(|mut file| file.write_all(text.as_bytes()));
-        if let (Err(cause), false) = (&written, *is_failing) {
-            // A layer must not emit events itself.
+        let outcome = append_to(&self.path).and_then(|mut file| file.write_all(text.as_bytes()));
+
+        // Report only the first of consecutive failures. Write to standard error directly, because a layer must not emit events itself.
+        if let Err(cause) = &outcome
+            && !*is_failing
+        {
             let _ = writeln!(
                 std::io::stderr(),
                 "cannot write {}: {}; the audit log loses lines",
@@ -60,10 +66,11 @@ impl<S: Subscriber> Layer<S> for AuditLog {
                 plain(cause)
             );
         }
-        *is_failing = written.is_err();
+        *is_failing = outcome.is_err();
     }
 }
 
+/// Collects the fields of one audit event into a JSON object.
 struct AuditLine(Map<String, Value>);
 
 impl Visit for AuditLine {

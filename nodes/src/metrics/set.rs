@@ -1,6 +1,6 @@
-//! The values of all metrics at one moment, as a collector of `prometheus-client`.
+//! A snapshot of all metric values, which serves as a `prometheus-client` collector.
 //!
-//! A collector cannot wait, but some values come from actors or from the disk. So they are read first.
+//! A collector is synchronous, but some values must be awaited from actors or from the disk. So the node gathers all values here first, and encodes them afterwards.
 
 use dfs_engine::histogram::{BUCKETS_US, Distribution};
 use prometheus_client::collector::Collector;
@@ -18,13 +18,21 @@ pub struct MetricSet(Vec<MetricFamily>);
 #[derive(Debug)]
 pub struct MetricFamily {
     kind: MetricType,
-    /// The name as queries use it. That of a counter ends with `_total`.
+    /// The name as it appears in queries. A counter's name ends with `_total`.
     name: &'static str,
     help: &'static str,
-    samples: Vec<(Vec<(&'static str, String)>, MetricValue)>,
+    samples: Vec<Sample>,
 }
 
-/// One value of a metric. Times are in seconds.
+/// A metric's value for one set of labels.
+#[derive(Debug)]
+struct Sample {
+    /// The name and the value of each label.
+    labels: Vec<(&'static str, String)>,
+    value: MetricValue,
+}
+
+/// One value of a metric. Durations are exported in seconds.
 #[derive(Debug)]
 pub enum MetricValue {
     Number(u64),
@@ -33,7 +41,7 @@ pub enum MetricValue {
 }
 
 impl MetricSet {
-    /// Adds a metric without values.
+    /// Adds an empty metric, and returns it so that the caller can add values.
     pub fn family(&mut self, kind: MetricType, name: &'static str, help: &'static str) -> &mut MetricFamily {
         let index = self.0.len();
         self.0.push(MetricFamily { kind, name, help, samples: Vec::new() });
@@ -59,10 +67,12 @@ impl MetricSet {
         value: Option<impl Into<MetricValue>>,
     ) {
         let family = self.family(kind, name, help);
-        value.into_iter().for_each(|value| family.add(&[], value));
+        if let Some(value) = value {
+            family.add(&[], value);
+        }
     }
 
-    /// Adds a metric with one label. `samples` has the values of the label, each with the value of the metric.
+    /// Adds a metric with one label. Each sample is a pair of a label value and a metric value.
     pub fn labelled(
         &mut self,
         kind: MetricType,
@@ -72,13 +82,17 @@ impl MetricSet {
         samples: impl IntoIterator<Item = (impl AsRef<str>, impl Into<MetricValue>)>,
     ) {
         let family = self.family(kind, name, help);
-        samples.into_iter().for_each(|(text, value)| family.add(&[(label, text.as_ref())], value));
+        for (label_value, value) in samples {
+            family.add(&[(label, label_value.as_ref())], value);
+        }
     }
 
     /// Returns the metrics in Prometheus' text format, version 0.0.4.
     pub fn into_text(self) -> String {
-        let (mut registry, mut text) = (Registry::default(), String::new());
+        let mut registry = Registry::default();
         registry.register_collector(Box::new(self));
+
+        let mut text = String::new();
         prometheus_text::encode(&mut text, &registry).expect("writing to a string does not fail");
         text
     }
@@ -87,19 +101,21 @@ impl MetricSet {
 impl MetricFamily {
     /// Adds the value for a set of labels.
     pub fn add(&mut self, labels: &[(&'static str, &str)], value: impl Into<MetricValue>) {
-        self.samples.push((labels.iter().map(|(name, text)| (*name, (*text).to_owned())).collect(), value.into()));
+        let labels = labels.iter().map(|(name, text)| (*name, (*text).to_owned())).collect();
+        self.samples.push(Sample { labels, value: value.into() });
     }
 }
 
 impl Collector for MetricSet {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         for MetricFamily { kind, name, help, samples } in &self.0 {
-            // The encoder adds the suffix of a counter.
+            // Strip `_total`, because the encoder appends it to counters itself.
             let mut family = encoder.encode_descriptor(name.trim_end_matches("_total"), help, None, *kind)?;
-            for (labels, value) in samples {
+            for Sample { labels, value } in samples {
                 value.encode(*kind, family.encode_family(labels)?)?;
             }
         }
+
         Ok(())
     }
 }
@@ -110,7 +126,7 @@ impl MetricValue {
             (MetricValue::Number(number), MetricType::Counter) => {
                 encoder.encode_counter::<NoLabelSet, _, u64>(number, None)
             }
-            // The encoder refuses larger gauges, and users choose some of the numbers.
+            // Clamp to `i64::MAX`. The encoder rejects larger gauges, and users choose some values, such as quota limits.
             (MetricValue::Number(number), _) => encoder.encode_gauge(&i64::try_from(*number).unwrap_or(i64::MAX)),
             (MetricValue::Time(time), MetricType::Counter) => {
                 encoder.encode_counter::<NoLabelSet, _, u64>(&time.as_secs_f64(), None)
@@ -118,7 +134,7 @@ impl MetricValue {
             (MetricValue::Time(time), _) => encoder.encode_gauge(&time.as_secs_f64()),
             (MetricValue::Times(times), _) => {
                 let bounds =
-                    BUCKETS_US.iter().map(|us| Duration::from_micros(*us).as_secs_f64()).chain([f64::INFINITY]);
+                    BUCKETS_US.iter().map(|micros| Duration::from_micros(*micros).as_secs_f64()).chain([f64::INFINITY]);
                 let buckets: Vec<(f64, u64)> = bounds.zip(times.counts).collect();
                 encoder.encode_histogram::<NoLabelSet>(times.sum.as_secs_f64(), times.count(), &buckets, None)
             }
@@ -172,11 +188,13 @@ mod tests {
         let mut metrics = MetricSet::default();
         metrics.gauge("dfs_ready", "Ready.", true);
         metrics.labelled(MetricType::Counter, "dfs_odd_total", "Odd.", "a", [("x", 7_u64)]);
+
         let histogram = Histogram::default();
         for took_us in [90, 240, 20_000_000] {
             histogram.record(Duration::from_micros(took_us));
         }
         metrics.optional(MetricType::Histogram, "dfs_took_seconds", "Took.", Some(histogram.distribution()));
+
         let text = metrics.into_text();
         for line in [
             "# TYPE dfs_ready gauge",
@@ -189,7 +207,7 @@ mod tests {
             "dfs_took_seconds_sum 20.00033",
             "dfs_took_seconds_count 3",
         ] {
-            assert!(text.lines().any(|found| found == line), "no {line} in:\n{text}");
+            assert!(text.lines().any(|actual| actual == line), "no {line} in:\n{text}");
         }
     }
 }

@@ -9,14 +9,28 @@ use std::sync::Arc;
 
 /// Returns a function that lists the scrape targets that this metadata node knows.
 pub fn of(namespace: NamespaceServer) -> RenderTargets {
-    Arc::new(move || Some(namespace.raft.storage_nodes().described()).filter(|nodes| !nodes.0.is_empty()).map(list))
+    Arc::new(move || {
+        let storage_nodes = namespace.raft.storage_nodes();
+        let nodes = storage_nodes.described();
+        if nodes.0.is_empty() { None } else { Some(render_json(nodes)) }
+    })
 }
 
-fn list(nodes: &DescribedNodes) -> String {
-    let targets = nodes.0.iter().filter_map(|(name, described)| {
-        let disk = nodes.disk(name.id).filter(|_| name.role == Role::Storage);
-        let instance = disk.map_or_else(|| name.to_string(), |disk| disk.to_string());
-        Some(json!({ "targets": [described.node.metrics?.to_string()], "labels": { "instance": instance, "machine": described.host } }))
-    });
-    Value::Array(targets.collect()).to_string()
+/// Renders the nodes that serve metrics in the JSON format of Prometheus' service discovery.
+fn render_json(nodes: &DescribedNodes) -> String {
+    let mut targets = Vec::new();
+
+    for (name, description) in &nodes.0 {
+        let Some(address) = description.node.metrics else { continue };
+
+        // Name a storage node after its disk, if the disk is known.
+        let instance = match nodes.disk(name.id) {
+            Some(disk) if name.role == Role::Storage => disk.to_string(),
+            _ => name.to_string(),
+        };
+        let labels = json!({ "instance": instance, "machine": description.host });
+        targets.push(json!({ "targets": [address.to_string()], "labels": labels }));
+    }
+
+    Value::Array(targets).to_string()
 }

@@ -87,7 +87,7 @@ pub enum SettingsError {
         /// The value of the setting `listen`.
         listen: SocketAddr,
     },
-    /// The setting `advertise` is a wildcard address or has port 0, so nobody can connect to it.
+    /// The setting `advertise` is a wildcard address or has port 0, so peers cannot connect to it.
     #[error("advertise = {advertise} cannot be reached; set it to a real IP address and port")]
     AdvertiseUnreachable {
         /// The value of the setting `advertise`.
@@ -99,7 +99,7 @@ pub enum SettingsError {
         /// The address of this storage node.
         seed: SocketAddr,
     },
-    /// A gateway would serve HTTP to other machines, and nothing says that this is wanted.
+    /// A gateway would serve plain HTTP to other machines, but `allow_http` is not set.
     #[error(
         "listen = {listen} is not a loopback address; set \"tls_certificate\" and \"tls_key\", \
          or allow_http = true to serve without encryption"
@@ -128,6 +128,7 @@ pub enum SettingsError {
     },
 }
 
+/// Returns the advice for an unknown key. `near` is a valid key with a similar spelling.
 fn unknown_fix(near: Option<&'static str>) -> String {
     match near {
         Some(key) => format!("did you mean {key:?}?"),

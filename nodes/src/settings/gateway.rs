@@ -11,8 +11,11 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+/// The valid values of the setting `threads`.
 const THREADS: RangeInclusive<usize> = 1..=64;
+/// The valid values of the setting `memory_bytes`: 32 MiB to 1 TiB.
 const MEMORY: RangeInclusive<ByteCount> = ByteCount(32 << 20)..=ByteCount(1 << 40);
+/// The valid values of the setting `max_connections`.
 const CONNECTIONS: RangeInclusive<u32> = 4..=1_000_000;
 
 /// The validated settings of one gateway process.
@@ -20,7 +23,7 @@ const CONNECTIONS: RangeInclusive<u32> = 4..=1_000_000;
 pub struct GatewaySettings {
     /// The number of the gateway, such as 2 for `gateway-2`.
     pub node: NodeId,
-    /// The TCP address on which it serves S3.
+    /// The TCP address on which the gateway serves S3.
     pub listen: SocketAddr,
     /// The path of the certificate authority's certificate (PEM).
     pub ca: PathBuf,
@@ -34,13 +37,13 @@ pub struct GatewaySettings {
     pub tls: Option<TlsFiles>,
     /// The number of threads that serve connections. If absent, it depends on the machine.
     pub threads: Option<usize>,
-    /// The region, the domains and the limits.
+    /// The S3 region, the domains for buckets, and the limits on memory and connections.
     pub options: GatewayOptions,
     /// The maximum UDP payload to try, in bytes.
     pub max_udp_payload: u16,
-    /// True if chunks travel in large packets.
+    /// True if the gateway sends and accepts chunks in large QUIC packets.
     pub large_packets: bool,
-    /// Where Prometheus can read the metrics, if anywhere.
+    /// The TCP address of the Prometheus endpoint. `None` turns it off.
     pub metrics_listen: Option<SocketAddr>,
     /// Which events are logged, such as `info`.
     pub log_level: LogFilter,
@@ -55,12 +58,13 @@ impl GatewaySettings {
         NodeName { role: Role::Gateway, id: self.node }
     }
 
-    /// Reads the settings of a gateway from a file, environment variables and flags, and validates them.
+    /// Reads and validates a gateway's settings from a file, environment variables and flags.
     ///
     /// # Errors
     /// [`SettingsError`] for the first problem that is found.
     pub fn load(sources: &Sources<'_>) -> Result<GatewaySettings, SettingsError> {
         let layers = Layers::read(Role::Gateway, sources)?;
+
         let settings = GatewaySettings {
             node: layers.node()?,
             listen: layers.required("listen", Value::parse)?,
@@ -68,28 +72,25 @@ impl GatewaySettings {
             certificate: layers.required_path("certificate")?,
             key: layers.required_path("key")?,
             metadata: layers.required("metadata", Value::addresses)?,
-            tls: match (layers.optional_path("tls_certificate")?, layers.optional_path("tls_key")?) {
-                (Some(certificate), Some(key)) => Some(TlsFiles { certificate, key }),
-                (Some(_), None) => return Err(SettingsError::Missing { key: "tls_key" }),
-                (None, Some(_)) => return Err(SettingsError::Missing { key: "tls_certificate" }),
-                (None, None) => None,
-            },
+            tls: read_tls_files(&layers)?,
             threads: layers.optional("threads", |value| value.parse().filter(|threads| THREADS.contains(threads)))?,
-            options: options(&layers)?,
+            options: read_options(&layers)?,
             max_udp_payload: layers.max_udp_payload()?,
             large_packets: layers.large_packets()?,
             metrics_listen: match layers.metrics_listen()? {
                 MetricsListen::At(address) => Some(address),
-                // S3 has the TCP port that other nodes use by default.
+                // There is no default endpoint: it would use the port of `listen`, where the gateway serves S3.
                 MetricsListen::Loopback | MetricsListen::Off => None,
             },
             log_level: layers.log_level()?,
             log_format: layers.log_format()?,
         };
+
         let allows_http = layers.optional("allow_http", Value::parse)?.unwrap_or(false);
         if settings.tls.is_none() && !settings.listen.ip().is_loopback() && !allows_http {
             return Err(SettingsError::HttpNotAllowed { listen: settings.listen });
         }
+
         Ok(settings)
     }
 
@@ -102,22 +103,38 @@ impl GatewaySettings {
     }
 }
 
-fn options(layers: &Layers) -> Result<GatewayOptions, SettingsError> {
-    let domain = |text: &str| Some(text.to_ascii_lowercase()).filter(|name| name.split('.').all(is_label));
+/// Reads the paths of the HTTPS certificate and key. Either both or neither must be set.
+fn read_tls_files(layers: &Layers) -> Result<Option<TlsFiles>, SettingsError> {
+    match (layers.optional_path("tls_certificate")?, layers.optional_path("tls_key")?) {
+        (Some(certificate), Some(key)) => Ok(Some(TlsFiles { certificate, key })),
+        (Some(_), None) => Err(SettingsError::Missing { key: "tls_key" }),
+        (None, Some(_)) => Err(SettingsError::Missing { key: "tls_certificate" }),
+        (None, None) => Ok(None),
+    }
+}
+
+/// Reads the region, the domains and the limits, with defaults for missing settings.
+fn read_options(layers: &Layers) -> Result<GatewayOptions, SettingsError> {
+    let parse_domain = |text: &str| {
+        let name = text.to_ascii_lowercase();
+        if name.split('.').all(is_label) { Some(name) } else { None }
+    };
+
     let region = layers.optional("region", |value| value.parse().filter(|region: &String| is_label(region)))?;
     let memory = layers.optional("memory_bytes", |value| value.parse().filter(|bytes| MEMORY.contains(bytes)))?;
     let connections =
         layers.optional("max_connections", |value| value.parse().filter(|max| CONNECTIONS.contains(max)))?;
-    let usual = GatewayOptions::default();
+
+    let defaults = GatewayOptions::default();
     Ok(GatewayOptions {
-        region: region.unwrap_or(usual.region),
-        domains: layers.optional("domains", |value| value.items(domain))?.unwrap_or(usual.domains),
-        memory_bytes: memory.map_or(usual.memory_bytes, |bytes| bytes.0),
-        connections_max: connections.unwrap_or(usual.connections_max),
+        region: region.unwrap_or(defaults.region),
+        domains: layers.optional("domains", |value| value.items(parse_domain))?.unwrap_or(defaults.domains),
+        memory_bytes: memory.map_or(defaults.memory_bytes, |bytes| bytes.0),
+        connections_max: connections.unwrap_or(defaults.connections_max),
     })
 }
 
-/// Returns true for a part of a host name in lower case (RFC 1035, section 2.3.1).
+/// Returns true if `text` is a lower-case DNS label (RFC 1035, section 2.3.1).
 fn is_label(text: &str) -> bool {
     (1..=63).contains(&text.len()) && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
@@ -147,8 +164,10 @@ mod tests {
         let plain = EXAMPLE.replace("\ntls_", "\n# tls_");
         assert!(matches!(load(&plain), Err(SettingsError::HttpNotAllowed { .. })));
         assert!(matches!(load(&format!("{plain}allow_http = false")), Err(SettingsError::HttpNotAllowed { .. })));
+
         assert!(load(&format!("{plain}allow_http = true")).is_ok());
         assert!(load(&plain.replace("0.0.0.0", "127.0.0.1")).is_ok());
+
         assert_eq!(load(&EXAMPLE.replace("\ntls_key", "\n# ")), Err(SettingsError::Missing { key: "tls_key" }));
     }
 
@@ -157,6 +176,7 @@ mod tests {
         for line in ["threads = 0", "memory_bytes = \"1MiB\"", "max_connections = 1", "region = \"A B\""] {
             assert!(matches!(load(&format!("{EXAMPLE}{line}")), Err(SettingsError::Invalid { .. })), "{line}");
         }
+
         assert!(matches!(load(&format!("{EXAMPLE}data = \"d\"")), Err(SettingsError::OtherRole { .. })));
     }
 }

@@ -9,8 +9,11 @@ use std::path::{Path, PathBuf};
 /// The prefix of all environment variables that contain settings.
 pub const VARIABLE_PREFIX: &str = "DFS_";
 
-/// The environment variables of other commands. They have the same prefix as the settings of nodes but are none of them.
+/// Environment variables that have the same prefix, but configure other commands.
 const OTHER_VARIABLES: [&str; 2] = ["DFS_CLUSTER", "DFS_MACHINE"];
+
+/// An unknown key counts as a typo if at most this many edits turn it into a valid key.
+const TYPO_EDITS_MAX: usize = 2;
 
 /// The path and content of a settings file.
 #[derive(Clone, Copy, Debug)]
@@ -32,31 +35,38 @@ pub struct Sources<'a> {
     pub flags: Vec<(&'static str, String)>,
 }
 
-/// The given value of each setting, and the source of that value. If several sources contain a setting, flags override
-/// environment variables, which override the file.
+/// The value of each setting that was given, together with its origin.
+///
+/// If several sources contain a setting, flags override environment variables, which override the file.
 pub struct Layers(BTreeMap<&'static str, (Value, Origin)>);
 
 impl Layers {
-    /// Combines the settings of all sources. Fails if a setting is unknown or belongs to another role.
+    /// Merges all sources. Fails if a setting is unknown or belongs to another role.
     pub fn read(role: Role, sources: &Sources<'_>) -> Result<Layers, SettingsError> {
         let mut layers = Layers(BTreeMap::new());
+
+        // Apply the sources in order of rising precedence, so that later ones overwrite earlier ones.
         if let Some(file) = &sources.file {
             for (key, value) in parse(file)? {
                 layers.set(role, &key, Value::from_toml(value), Origin::File(file.path.to_owned()))?;
             }
         }
+
         for (name, text) in sources.environment.iter().filter(|(name, _)| !OTHER_VARIABLES.contains(&name.as_str())) {
             let Some(key) = name.strip_prefix(VARIABLE_PREFIX) else { continue };
             let origin = Origin::Variable(name.clone());
             layers.set(role, &key.to_ascii_lowercase(), Value::Text(text.clone()), origin)?;
         }
+
         for (key, text) in &sources.flags {
             let flag = Setting::find(key).map(Setting::flag).unwrap_or_default();
             layers.set(role, key, Value::Text(text.clone()), Origin::Flag(flag))?;
         }
+
         Ok(layers)
     }
 
+    /// Records a value, replacing any earlier one. Fails unless `role` has a setting `key`.
     fn set(&mut self, role: Role, key: &str, value: Value, origin: Origin) -> Result<(), SettingsError> {
         let Some(setting) = Setting::find(key) else {
             return Err(SettingsError::Unknown { key: key.to_owned(), origin, near: nearest(key) });
@@ -64,20 +74,25 @@ impl Layers {
         if !setting.roles.contains(&role) {
             return Err(SettingsError::OtherRole { key: setting.key, origin, role });
         }
+
         self.0.insert(setting.key, (value, origin));
         Ok(())
     }
 
-    /// Returns the value of a setting, or `None` if the setting is not given. `parse` must return `None` for an invalid
-    /// value.
+    /// Parses a setting, or returns `None` if it is not given.
+    ///
+    /// `parse` must return `None` for an invalid value, which becomes [`SettingsError::Invalid`].
     pub fn optional<T>(
         &self,
         key: &'static str,
         parse: impl FnOnce(&Value) -> Option<T>,
     ) -> Result<Option<T>, SettingsError> {
         let Some((value, origin)) = self.0.get(key) else { return Ok(None) };
-        let invalid = || SettingsError::Invalid { key, value: value.shown(), origin: origin.clone() };
-        parse(value).ok_or_else(invalid).map(Some)
+
+        match parse(value) {
+            Some(setting) => Ok(Some(setting)),
+            None => Err(SettingsError::Invalid { key, value: value.to_line(), origin: origin.clone() }),
+        }
     }
 
     /// Returns the value of a setting, or an error if the setting is not given.
@@ -85,33 +100,43 @@ impl Layers {
         self.optional(key, parse)?.ok_or(SettingsError::Missing { key })
     }
 
-    /// Returns the path in a setting, or an error if the setting is not given. A relative path in a settings file
-    /// starts from the file's directory.
+    /// Returns the path in a setting, or an error if the setting is not given.
+    ///
+    /// A relative path in a settings file is resolved against the file's directory.
     pub fn required_path(&self, key: &'static str) -> Result<PathBuf, SettingsError> {
         let path = self.required(key, |value| value.text().filter(|text| !text.is_empty()).map(PathBuf::from))?;
-        Ok(match self.0.get(key) {
-            Some((_, Origin::File(file))) => file.parent().map_or(path.clone(), |directory| directory.join(&path)),
-            _ => path,
-        })
+
+        if let Some((_, Origin::File(file))) = self.0.get(key)
+            && let Some(directory) = file.parent()
+        {
+            return Ok(directory.join(path));
+        }
+        Ok(path)
     }
 
     /// Like [`Layers::required_path`], for a setting that need not be given.
     pub fn optional_path(&self, key: &'static str) -> Result<Option<PathBuf>, SettingsError> {
-        self.0.contains_key(key).then(|| self.required_path(key)).transpose()
+        if self.0.contains_key(key) { self.required_path(key).map(Some) } else { Ok(None) }
     }
 }
 
+/// Parses a settings file. A syntax error becomes a one-line message with the line number.
 fn parse(file: &SettingsFile<'_>) -> Result<toml::Table, SettingsError> {
     toml::from_str(file.text).map_err(|error| {
-        let before = error.span().and_then(|span| file.text.get(..span.start)).unwrap_or_default();
-        let (line, message) = (before.matches('\n').count() + 1, error.message().replace('\n', " "));
+        let text_before_error = error.span().and_then(|span| file.text.get(..span.start)).unwrap_or_default();
+        let line = text_before_error.matches('\n').count() + 1;
+        let message = error.message().replace('\n', " ");
         SettingsError::Syntax { path: file.path.to_owned(), reason: format!("line {line}: {message}") }
     })
 }
 
-/// Suggests the correct key for a misspelled one: the most similar key, if at most two letters differ.
+/// Returns the valid key that `key` is probably a misspelling of, if there is one.
 fn nearest(key: &str) -> Option<&'static str> {
     let key = key.replace('-', "_");
     let distances = SETTINGS.iter().map(|setting| (strsim::levenshtein(&key, setting.key), setting.key));
-    distances.min().filter(|(edits, candidate)| *edits <= 2 && *edits < candidate.len()).map(|(_, key)| key)
+    let (edits, candidate) = distances.min()?;
+
+    // Do not suggest a short key such as `ca` if all of its letters would have to change.
+    let is_typo = edits <= TYPO_EDITS_MAX && edits < candidate.len();
+    is_typo.then_some(candidate)
 }

@@ -4,24 +4,26 @@ use std::fmt;
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-/// Selects what is logged: a level such as `info`, or a list with other levels for single modules, such as
-/// `info,dfs_actors=debug`. The syntax is a subset of that of `EnvFilter` in `tracing-subscriber`.
+/// Selects which events are logged.
+///
+/// It is a level such as `info`, or a list with per-module levels such as `info,dfs_actors=debug`. The syntax is a subset of `tracing-subscriber`'s `EnvFilter`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFilter(String);
 
 impl LogFilter {
-    /// Parses a log level such as `info`, or a list such as `info,dfs_actors=debug`. Returns `None` if the text is
-    /// invalid.
+    /// Parses a filter such as `info` or `info,dfs_actors=debug`. Returns `None` if it is invalid.
     #[must_use]
     pub fn parse(text: &str) -> Option<LogFilter> {
         let is_target = |target: &str| {
             !target.is_empty() && target.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b':'))
         };
+
         let is_valid = text.split(',').map(str::trim).all(|directive| match directive.split_once('=') {
             Some((target, level)) => is_target(target) && LEVELS.contains(&level),
             None => LEVELS.contains(&directive),
         });
-        is_valid.then(|| LogFilter(text.replace(' ', "")))
+
+        if is_valid { Some(LogFilter(text.replace(' ', ""))) } else { None }
     }
 
     /// Returns the log levels as text, such as `info,dfs_actors=debug`.

@@ -12,7 +12,7 @@ use std::str::FromStr;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members(pub BTreeMap<NodeId, SocketAddr>);
 
-/// Why a text is no list of members.
+/// Why a list of members cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMembers {
     /// This item of the list is not a valid id and address.
@@ -27,30 +27,38 @@ impl FromStr for Members {
     type Err = InvalidMembers;
 
     fn from_str(text: &str) -> Result<Self, InvalidMembers> {
-        let (mut members, mut addresses) = (BTreeMap::new(), BTreeSet::new());
+        let mut members = BTreeMap::new();
+        let mut addresses = BTreeSet::new();
+
         for part in text.split(',').map(str::trim) {
-            let read = || {
-                let (node, address) = part.split_once('=')?;
-                let (node, address): (NodeId, SocketAddr) = (node.parse().ok()?, address.parse().ok()?);
-                (node.0 > 0 && address.port() > 0 && !address.ip().is_unspecified()).then_some((node, address))
-            };
-            let (node, address) = read().ok_or_else(|| InvalidMembers::Member(part.to_owned()))?;
+            let (node, address) = parse_member(part).ok_or_else(|| InvalidMembers::Member(part.to_owned()))?;
             if members.insert(node, address).is_some() || !addresses.insert(address) {
                 return Err(InvalidMembers::Duplicate(part.to_owned()));
             }
         }
+
         Ok(Members(members))
     }
+}
+
+/// Parses `ID=ADDRESS`. The id must be positive, and peers must be able to reach the address.
+fn parse_member(text: &str) -> Option<(NodeId, SocketAddr)> {
+    let (node, address) = text.split_once('=')?;
+    let node: NodeId = node.parse().ok()?;
+    let address: SocketAddr = address.parse().ok()?;
+
+    if node.0 > 0 && super::is_reachable(&address) { Some((node, address)) } else { None }
 }
 
 impl Members {
     /// Fails unless the list of members contains this node with its own address.
     pub fn check(&self, settings: &NodeSettings) -> Result<(), Failure> {
-        let own = settings.advertise.unwrap_or(settings.listen);
+        let own_address = settings.advertise.unwrap_or(settings.listen);
         match self.0.get(&settings.node) {
-            Some(address) if *address == own || own.port() == 0 => Ok(()),
+            // With port 0, the node's real address is not known yet, so accept any.
+            Some(address) if *address == own_address || own_address.port() == 0 => Ok(()),
             _ => Err(Failure::new(FailureKind::Usage, "--members lacks this node, or has another address for it")
-                .hint(format_args!("add {}={own} to --members", settings.node))),
+                .hint(format_args!("add {}={own_address} to --members", settings.node))),
         }
     }
 }
@@ -64,9 +72,11 @@ mod tests {
         let members: Members = "2=10.0.0.2:7001, 1=[::1]:7001".parse().unwrap();
         assert_eq!(members.0.len(), 2);
         assert_eq!(members.0[&NodeId(1)], "[::1]:7001".parse().unwrap());
+
         for text in ["", "1", "1=", "1=10.0.0.1", "0=10.0.0.1:7001", "1=10.0.0.1:0", "1=0.0.0.0:7001", "1=a:1,"] {
             assert!(matches!(text.parse::<Members>(), Err(InvalidMembers::Member(_))), "{text}");
         }
+
         for text in ["1=10.0.0.1:1,1=10.0.0.2:1", "1=10.0.0.1:1,2=10.0.0.1:1"] {
             assert!(matches!(text.parse::<Members>(), Err(InvalidMembers::Duplicate(_))), "{text}");
         }

@@ -1,4 +1,4 @@
-//! The values of settings as read from a file, a variable or a flag, and their conversion to other types.
+//! Raw setting values from a file, a variable or a flag, and their conversion to other types.
 
 use dfs_transport::address::HostAddress;
 use std::str::FromStr;
@@ -22,26 +22,29 @@ impl Value {
             toml::Value::Boolean(flag) => Value::Text(flag.to_string()),
             toml::Value::Array(items) => {
                 let texts = items.iter().map(|item| item.as_str().map(str::to_owned)).collect::<Option<Vec<_>>>();
-                texts.map_or_else(|| Value::Other(toml::Value::Array(items).to_string()), Value::List)
+                match texts {
+                    Some(texts) => Value::List(texts),
+                    None => Value::Other(toml::Value::Array(items).to_string()),
+                }
             }
             other => Value::Other(other.to_string()),
         }
     }
 
     /// Returns the value on one line, for error messages.
-    pub fn shown(&self) -> String {
+    pub fn to_line(&self) -> String {
         match self {
             Value::Text(text) | Value::Other(text) => text.replace('\n', " "),
             Value::List(items) => items.join(", "),
         }
     }
 
-    /// Returns the string or integer as text, or `None` for other kinds of values.
+    /// Returns a string, integer or boolean as text, or `None` for other kinds of values.
     pub fn text(&self) -> Option<&str> {
         if let Value::Text(text) = self { Some(text) } else { None }
     }
 
-    /// Converts the text to type `T`, ignoring spaces around the text. Returns `None` if the value is invalid.
+    /// Parses the text as a `T`, ignoring surrounding spaces. Returns `None` if it is invalid.
     pub fn parse<T: FromStr>(&self) -> Option<T> {
         self.text()?.trim().parse().ok()
     }
@@ -54,10 +57,16 @@ impl Value {
         }
     }
 
-    /// Parses addresses from a list or from a comma-separated string. Returns `None` if there is no address, or if one
-    /// is invalid, a wildcard address or has port 0.
+    /// Parses addresses from a list or from a comma-separated string.
+    ///
+    /// Returns `None` if the list is empty, or if any address is invalid, is a wildcard or has port 0.
     pub fn addresses(&self) -> Option<Vec<HostAddress>> {
-        let is_usable = |address: &HostAddress| !matches!(address, HostAddress::Ip(ip) if !super::is_reachable(ip));
-        self.items(|item| item.parse().ok().filter(is_usable)).filter(|addresses| !addresses.is_empty())
+        let is_usable = |address: &HostAddress| match address {
+            HostAddress::Ip(ip) => super::is_reachable(ip),
+            _ => true,
+        };
+
+        let addresses = self.items(|item| item.parse().ok().filter(is_usable))?;
+        if addresses.is_empty() { None } else { Some(addresses) }
     }
 }

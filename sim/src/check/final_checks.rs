@@ -32,16 +32,16 @@ use dfs_client::ClientError;
 use dfs_core::id::{ChunkId, GroupIndex};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::GroupLocations;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The names and descriptions of all guarantees that are checked in addition to the invariants. Invariants concern the
-/// state of the machines at every moment, guarantees the behaviour that users and operators see.
+/// The name and description of each guarantee that a run checks besides the invariants.
+///
+/// An invariant covers the machines' state at every moment. A guarantee covers behaviour that users and operators see.
 pub const GUARANTEES: &[(&str, &str)] = &[
     (FILES_ARE_READABLE, "Every acknowledged file that no user has removed exists and can be read."),
     (LINEARIZABLE, "Users see each name as if there were a single copy of the data."),
-    (TREE_ACTS_LIKE_A_FILE_SYSTEM, "A model of a file system explains every call of two mounts and the plain client."),
+    (TREE_ACTS_LIKE_A_FILE_SYSTEM, "Every call by two mounts and the plain client agrees with a file system model."),
     (ONE_HOLDER_COMMITS, "Two holders of one lock never both commit, and no increment under a lock is lost."),
     (LOCKS_END, "After the faults each mount can take every lock."),
     (OPEN_FILES_STAY, "An open file keeps its bytes after its last name was removed."),
@@ -54,7 +54,7 @@ pub const GUARANTEES: &[(&str, &str)] = &[
     (NAMES_STAY_SECRET, "No reply and no refusal shows a name that its user may not see, or whether it exists."),
     (BYTES_STAY_SECRET, "Without `read`, a user gets no bytes, tokens, extents or copies of a file."),
     (CHANGES_NEED_RIGHTS, "A change succeeds only if its user has the rights for it."),
-    (STOLEN_IDS_ARE_USELESS, "Nobody can use the uploads, sessions, kept results or tokens of another user."),
+    (STOLEN_IDS_ARE_USELESS, "No user can use another user's uploads, sessions, stored replies or tokens."),
     (GRANTS_WORK, "Access is not denied to a user who has the rights."),
     (REVOKED_USERS_STAY_OUT, "No node serves a removed user or a revoked key."),
     (QUOTAS_HOLD, "No directory grows beyond its quota, not even with a hundred uploads at once."),
@@ -63,31 +63,31 @@ pub const GUARANTEES: &[(&str, &str)] = &[
     (VERSIONS_ARE_KEPT, "Each acknowledged version of an object keeps its bytes until a user deletes it."),
     (LOCKED_VERSIONS_STAY, "No request destroys, changes or weakens a version with a retention or a legal hold."),
     (REVOKED_KEYS_STAY_OUT, "No request with a revoked access key succeeds."),
-    (PARTS_ARE_FREED, "No row of a multipart upload stays after it was completed or aborted."),
-    (SNAPSHOTS_STAY, "A snapshot keeps its names, attributes and bytes for life, and a restore brings them back."),
-    (DIFFERENCES_ARE_COMPLETE, "The difference between two states of a directory explains each name that has changed."),
+    (PARTS_ARE_FREED, "A completed or aborted multipart upload leaves no rows behind."),
+    (SNAPSHOTS_STAY, "A snapshot's names, attributes and bytes never change, and a restore brings them back."),
+    (DIFFERENCES_ARE_COMPLETE, "The difference between two states of a directory covers every changed name."),
     (SNAPSHOTS_NEED_GRANTS, "A user who has lost a grant reads nothing in the snapshots of that directory."),
-    (SNAPSHOTS_LEAVE_NOTHING, "No row and no byte stays after the last snapshot was deleted."),
-    (TOOLS_COVER_REFERENCES, "`verify` and `replication` reach each older version and each part that the tables have."),
-    (OPERATIONS_END, "Every operation of a user ends in time, with success or failure."),
-    (RECOVERS, "After the faults the cluster becomes healthy without help, and no copies stay pending."),
-    (REPLICATION_IS_RESTORED, "After the faults every chunk gets enough copies again without help."),
-    (SPACE_RETURNS, "The space of deleted files and unfinished uploads becomes free."),
-    (OLD_METADATA_IS_STOPPED, "Metadata that was put back from an old copy serves nothing, and status says why."),
+    (SNAPSHOTS_LEAVE_NOTHING, "Deleting the last snapshot frees all rows and bytes that snapshots used."),
+    (TOOLS_COVER_REFERENCES, "`verify` and `replication` cover every older version and every multipart upload part."),
+    (OPERATIONS_END, "Every user operation succeeds or fails in time."),
+    (RECOVERS, "After the faults the cluster becomes healthy without help, and no replication stays pending."),
+    (REPLICATION_IS_RESTORED, "After the faults every chunk gets enough replicas again without help."),
+    (SPACE_RETURNS, "The space of deleted files and unfinished uploads is freed."),
+    (OLD_METADATA_IS_STOPPED, "Metadata nodes restored from an old copy refuse requests, and `status` says why."),
     (METADATA_IS_RECOVERED, "A recovery from older metadata brings back exactly the files that it had."),
-    (DRAINS_END, "All chunks of a draining storage node get all their copies on other nodes."),
-    (UPLOADS_OUTLIVE_NODES, "An open upload succeeds although storage nodes with its chunks have left."),
+    (DRAINS_END, "Every chunk on a draining storage node gets all its replicas on other nodes."),
+    (UPLOADS_OUTLIVE_NODES, "An open upload succeeds even if storage nodes with its chunks are removed."),
     (LATE_RETRIES_CHANGE_NOTHING, "A request is not executed again, however late its client retries."),
-    (MOVES_END, "Rebalancing stops, and then all copies are spread over the failure domains."),
+    (MOVES_END, "Rebalancing finishes, and leaves all replicas spread over the failure domains."),
     (WORKS_AFTER_FAULTS, "After the faults a file can be written and read."),
-    (STATUS_IS_HONEST, "`status` is not healthy if all copies of a chunk are known to be bad, or a Raft log is stuck."),
-    (NODES_STAY, "A node ends by itself only if its disk or its store has failed."),
+    (STATUS_IS_HONEST, "`status` is unhealthy if a chunk's replicas are all known to be bad, or a Raft log is stuck."),
+    (NODES_STAY, "A node exits by itself only if its disk or its store has failed."),
     (ACTORS_STAY, "An actor fails only because of a fault."),
-    (NO_TASK_IS_LEFT, "No tasks remain after all nodes and users have ended."),
-    (ONE_PROCESS_PER_LOG, "One of two metadata processes with the same log gives it up."),
-    (RELEASED_DISKS_ARE_SPARE, "A disk that was called safe to wipe has no copy that is needed, and gets none later."),
+    (NO_TASK_IS_LEFT, "No tasks remain after all nodes and users have exited."),
+    (ONE_PROCESS_PER_LOG, "If two metadata processes have the same log, one of them abandons it."),
+    (RELEASED_DISKS_ARE_SPARE, "A disk that was reported as safe to wipe has no needed replica, and gets none later."),
     (CLONES_CHANGE_NOTHING, "The clone of a machine cannot remove the nodes of the original."),
-    (COMMANDS_CAN_BE_REPEATED, "A command of a machine that a power cut has interrupted can be repeated."),
+    (COMMANDS_CAN_BE_REPEATED, "A machine command can be repeated after a power cut interrupts it."),
     (STOPS, "A node stops within a minute of the request."),
 ];
 
@@ -97,13 +97,14 @@ const LINEARIZABLE: &str = "linearizable";
 
 const REPLICATION_IS_RESTORED: &str = "replication-is-restored";
 
-/// Maximum time until all chunks have enough copies. A new leader waits 30 s for heartbeats, gives the primary replica
-/// another 30 s to make the copies, and retries a failed copy after 60 s.
+/// Maximum time until all chunks have enough replicas.
+///
+/// A new leader waits 30 s for heartbeats, gives the primary another 30 s to replicate, and retries a failure after 60 s.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(240);
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Waits until all chunks of all files have enough copies. Copies that faults have destroyed must be replaced.
+/// Waits until every chunk has enough replicas, so that all destroyed ones are replaced.
 pub async fn wait_until_replicated(cluster: &TestCluster, judge: CheckedUser<'_>) -> Verdict {
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
     for name in judge.shared.oracle.names() {
@@ -118,44 +119,54 @@ pub async fn until_replicated(judge: CheckedUser<'_>, name: &FileName) -> Verdic
     replicated_by(judge, name, Instant::now() + REPLICATION_TIMEOUT).await
 }
 
+/// Waits until every chunk of a file has enough replicas. Fails after `deadline`.
 async fn replicated_by(judge: CheckedUser<'_>, name: &FileName, deadline: Instant) -> Verdict {
-    let lack = loop {
-        match find_missing_copies(judge, name).await {
+    let problem = loop {
+        match find_under_replicated_chunk(judge, name).await {
             Ok(None) => break None,
-            Ok(Some(lack)) if Instant::now() > deadline => {
-                break Some(format!("after {REPLICATION_TIMEOUT:?}: {lack}"));
+            Ok(Some(problem)) if Instant::now() > deadline => {
+                break Some(format!("after {REPLICATION_TIMEOUT:?}: {problem}"));
             }
             Ok(Some(_)) => sleep(POLL_INTERVAL).await,
             Err(error) => break Some(format!("{name}: {error}")),
         }
     };
+
     judge.shared.tally.checked(REPLICATION_IS_RESTORED, 1);
-    lack.map_or(Ok(()), |lack| Err(Failure::liveness(REPLICATION_IS_RESTORED, lack).into()))
+    match problem {
+        Some(problem) => Err(Failure::liveness(REPLICATION_IS_RESTORED, problem).into()),
+        None => Ok(()),
+    }
 }
 
-/// Describes a chunk of the file that has too few copies. Returns `None` if there is no such chunk.
-async fn find_missing_copies(judge: CheckedUser<'_>, name: &FileName) -> Result<Option<String>, ClientError> {
+/// Describes the file's first chunk with too few replicas, if there is one.
+async fn find_under_replicated_chunk(judge: CheckedUser<'_>, name: &FileName) -> Result<Option<String>, ClientError> {
     let client = judge.user.client();
     let info = match client.tree().stat(name.clone()).await {
         Err(ClientError::NotFound { .. }) => return Ok(None),
         info => info?,
     };
+
     // An uploaded file is one blob, unless it is empty.
     let Some(blob) = info.blob else { return Ok(None) };
-    let groups = info.chunk_size.chunk_count(info.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
-    let mut next = 0;
-    while u64::from(next) < groups {
-        let page = client.tree().locate_page(info.inode, blob, GroupIndex(next)).await?.groups;
-        let slots = |group: &GroupLocations| 0..u32::try_from(group.chunks.len()).unwrap_or(0);
-        for (slot, group) in page.iter().flat_map(|group| slots(group).map(move |slot| (slot, group))) {
-            let id = ChunkId { blob: group.blob, index: group.group.chunk(slot) };
-            let copies = group.holders.iter().filter(|holder| holder.held.has(slot)).count();
-            if copies < usize::from(info.replication) {
-                return Ok(Some(format!("chunk {id} of {name} has {copies} copies")));
+    let group_count = info.chunk_size.chunk_count(info.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
+
+    let mut next_group = 0;
+    while u64::from(next_group) < group_count {
+        let page = client.tree().locate_page(info.inode, blob, GroupIndex(next_group)).await?.groups;
+        for group in &page {
+            for slot in 0..u32::try_from(group.chunks.len()).unwrap_or(0) {
+                let id = ChunkId { blob: group.blob, index: group.group.chunk(slot) };
+                let replicas = group.holders.iter().filter(|holder| holder.held.has(slot)).count();
+                if replicas < usize::from(info.replication) {
+                    return Ok(Some(format!("chunk {id} of {name} has {replicas} replicas")));
+                }
             }
         }
-        next += u32::try_from(page.len().max(1)).unwrap_or(1);
+
+        next_group += u32::try_from(page.len().max(1)).unwrap_or(1);
     }
+
     Ok(None)
 }
 
@@ -164,17 +175,19 @@ pub async fn check_every_file(judge: CheckedUser<'_>) -> Verdict {
     let oracle = &judge.shared.oracle;
     for name in oracle.names() {
         let outcome = judge.read(&name, true).await?.outcome;
-        if let Some(kept) = oracle.acknowledged_file(&name) {
+        if let Some(file) = oracle.acknowledged_file(&name) {
             judge.shared.tally.checked(FILES_ARE_READABLE, 1);
-            if outcome != Outcome::Found(kept.content) {
-                let detail = format!("{name} has content {}, but reading it gave {outcome:?}", kept.content);
+            if outcome != Outcome::Found(file.content) {
+                let detail = format!("{name} has content {}, but reading it gave {outcome:?}", file.content);
                 return Err(Failure::correctness(FILES_ARE_READABLE, detail).into());
             }
         }
     }
+
     judge.check_composed().await?;
+
     match linearizability::check(&judge.shared.history) {
-        Ok(checked) => judge.shared.tally.checked(LINEARIZABLE, checked.operations),
+        Ok(statistics) => judge.shared.tally.checked(LINEARIZABLE, statistics.operations),
         Err(error) => return Err(Failure::correctness(LINEARIZABLE, error).into()),
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The history of a run: what clients did with files, and what they observed. The consistency check reads this history.
+//! The history of a run: the clients' file operations and their outcomes, for the linearizability check.
 //!
 //! Each client records its calls: once before it sends the request, and again when it knows the outcome. If a client
 //! disappears, the outcome of its call stays *unknown*.
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// An operation of a client on a file name. Each upload has its own content number.
+/// A client's operation on a file name. Each upload has a unique content number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Uploads a new file.
@@ -59,6 +59,7 @@ pub struct Moment {
     pub at: Duration,
 }
 
+/// One operation by one client, with its timing and outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
     pub client: u64,
@@ -71,12 +72,15 @@ pub struct Call {
     pub responded: Option<Moment>,
 }
 
-/// Identifies a call without a response. Pass it to [`History::respond`], or drop it to leave the outcome unknown.
+/// Identifies a call that has no response yet.
+///
+/// Pass it to [`History::respond`], or drop it to leave the outcome unknown.
 #[derive(Debug)]
 #[must_use = "a call without a response is unknown"]
 pub struct CallId {
     name: FileName,
-    place: usize,
+    /// The call's index among the calls on `name`.
+    index: usize,
 }
 
 /// Records the calls of all clients. Clones share the record.
@@ -85,7 +89,8 @@ pub struct History(Arc<Mutex<RecordedCalls>>);
 
 #[derive(Debug)]
 struct RecordedCalls {
-    began: Instant,
+    start: Instant,
+    /// Number of moments recorded so far.
     moments: u64,
     calls: BTreeMap<FileName, Vec<Call>>,
 }
@@ -99,7 +104,7 @@ impl Default for History {
 impl History {
     /// Creates an empty history that begins now, when no file exists.
     pub fn new() -> History {
-        History(Arc::new(Mutex::new(RecordedCalls { began: Instant::now(), moments: 0, calls: BTreeMap::new() })))
+        History(Arc::new(Mutex::new(RecordedCalls { start: Instant::now(), moments: 0, calls: BTreeMap::new() })))
     }
 
     /// Records that a client begins an operation.
@@ -119,7 +124,9 @@ impl History {
         record.respond(&call, outcome, responded);
     }
 
-    /// Returns the current moment. Use it for operations whose file names are only known afterwards, such as listings.
+    /// Returns the current moment, to pass to [`History::observe`] later.
+    ///
+    /// This is for operations whose file names are only known afterwards, such as listings.
     pub fn moment(&self) -> Moment {
         self.lock().moment()
     }
@@ -128,6 +135,7 @@ impl History {
     pub fn observe(&self, client: u64, name: &FileName, since: Moment, operation: Operation, outcome: Outcome) {
         let mut record = self.lock();
         let responded = record.moment();
+
         let call = Call { client, operation, outcome: Outcome::Unknown, invoked: since, responded: None };
         let call = record.add(name, call);
         record.respond(&call, outcome, responded);
@@ -146,19 +154,20 @@ impl History {
 impl RecordedCalls {
     fn moment(&mut self) -> Moment {
         self.moments += 1;
-        Moment { order: self.moments, at: self.began.elapsed() }
+        Moment { order: self.moments, at: self.start.elapsed() }
     }
 
     fn add(&mut self, name: &FileName, call: Call) -> CallId {
         let calls = self.calls.entry(name.clone()).or_default();
         calls.push(call);
-        CallId { name: name.clone(), place: calls.len() - 1 }
+        CallId { name: name.clone(), index: calls.len() - 1 }
     }
 
     fn respond(&mut self, id: &CallId, outcome: Outcome, responded: Moment) {
-        let call = self.calls.get_mut(&id.name).and_then(|calls| calls.get_mut(id.place));
+        let call = self.calls.get_mut(&id.name).and_then(|calls| calls.get_mut(id.index));
         let call = call.expect("the history has recorded the call");
         assert!(call.operation.can_have(outcome), "{:?} cannot have the outcome {outcome:?}", call.operation);
+
         call.outcome = outcome;
         call.responded = Some(responded);
     }
@@ -226,13 +235,16 @@ mod tests {
         let recorder = history.clone();
         let create = recorder.invoke(1, &name(), Operation::Create { content: 7 });
         let since = history.moment();
+
         tokio::time::advance(Duration::from_secs(1)).await;
         let _vanished = history.invoke(2, &name(), Operation::Delete);
         recorder.respond(create, Outcome::Done);
         history.observe(3, &name(), since, Operation::List, Outcome::Present);
+
         let calls = history.calls().remove(&name()).unwrap();
-        let seen: Vec<_> = calls.iter().map(|call| (call.client, call.outcome)).collect();
-        assert_eq!(seen, [(1, Outcome::Done), (2, Outcome::Unknown), (3, Outcome::Present)]);
+        let outcomes: Vec<_> = calls.iter().map(|call| (call.client, call.outcome)).collect();
+        assert_eq!(outcomes, [(1, Outcome::Done), (2, Outcome::Unknown), (3, Outcome::Present)]);
+
         let orders: Vec<_> =
             calls.iter().map(|call| (call.invoked.order, call.responded.map(|moment| moment.order))).collect();
         assert_eq!(orders, [(1, Some(4)), (3, None), (2, Some(5))]);

@@ -1,11 +1,10 @@
 //! Invariants: rules that hold at every moment of every run, whatever faults are injected.
 //!
-//! Each invariant has its own file, which states its reason or source. Invariants check the data on the machines
-//! ([`crate::cluster::inspect`]), not what nodes report. They remember earlier data, to find changes that must not happen. Each
-//! invariant counts the facts that it has compared, which reveals a check that never had any data.
+//! Each invariant has its own file, which gives its reason or source. Invariants check the data on the machines
+//! ([`crate::cluster::inspect`]) instead of trusting the nodes' reports. They remember earlier data to detect forbidden changes. Each
+//! invariant also counts its comparisons, called *facts*, so that a report reveals a check that never saw any data.
 //!
-//! Not checked here: what only users can observe (wrong bytes, inconsistent histories, timeouts), and whether the
-//! cluster makes progress.
+//! Invariants do not cover progress, or failures that only users can observe: wrong bytes, inconsistent histories and timeouts.
 
 mod acknowledged_data_is_kept;
 mod acknowledged_data_spans_hosts;
@@ -52,8 +51,10 @@ trait Invariant {
     /// The invariant in one sentence.
     const STATEMENT: &'static str;
 
-    /// Checks the invariant at one moment. Returns the number of facts that were compared, or a description of the
-    /// violation.
+    /// Checks the invariant at one moment, and returns the number of compared facts.
+    ///
+    /// # Errors
+    /// A description of the violation.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String>;
 }
 
@@ -74,6 +75,7 @@ pub struct GroundTruth<'t> {
 
 type Check = Box<dyn FnMut(&Evidence<'_>) -> Result<u64, String>>;
 
+/// A type-erased [`Invariant`], together with its state.
 struct Rule {
     name: &'static str,
     statement: &'static str,
@@ -126,16 +128,16 @@ impl Invariants {
         Invariants { inspector: Inspector::default(), rules: rules() }
     }
 
-    /// Returns the data that the last check has read.
+    /// Returns the data that the last check read.
     pub fn view(&self) -> &ClusterView {
         self.inspector.view()
     }
 
-    /// Lets the check of votes start over, because a fault has restored an older log.
+    /// Resets the `votes-are-kept` invariant, after a fault has restored an older Raft log.
     pub fn forget_votes(&mut self) {
-        let fresh = rule::<votes_are_kept::VotesAreKept>();
-        if let Some(rule) = self.rules.iter_mut().find(|rule| rule.name == fresh.name) {
-            *rule = fresh;
+        let new_rule = rule::<votes_are_kept::VotesAreKept>();
+        if let Some(rule) = self.rules.iter_mut().find(|rule| rule.name == new_rule.name) {
+            *rule = new_rule;
         }
     }
 
@@ -144,9 +146,10 @@ impl Invariants {
         rules().into_iter().map(|rule| (rule.name, rule.statement)).collect()
     }
 
-    /// Reads the data of all nodes, and describes each stored chunk that no file uses, and each surplus copy. Copies that a
-    /// fault has damaged are left out, because a store that loses its index does not know them any more. So are deleted
-    /// records, and abandoned ones on a disk that keeps holes: these stay until their segment is compacted.
+    /// Reads all nodes, and describes each stored replica that is unused or surplus.
+    ///
+    /// Ignores replicas that a fault damaged, because a store forgets them when it loses its index. Also ignores deleted
+    /// records, and abandoned records on a disk that keeps holes: both stay until their segment is compacted.
     pub fn find_garbage(
         &mut self,
         nodes: &[InspectedNode],
@@ -154,24 +157,31 @@ impl Invariants {
     ) -> Result<Vec<String>, Failure> {
         let view = self.inspector.inspect(nodes, InspectionDepth::Changes)?;
         let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
+
         let is_used = |node: &NodeId, key: &RecordKey| {
-            let known = state.chunks.get(&key.chunk).filter(|known| known.epoch == key.epoch);
-            let copies = state.copies_wanted(key.chunk).unwrap_or(0);
-            known.is_some_and(|known| known.holders.contains(node) && known.holders.len() <= copies)
+            let chunk = state.chunks.get(&key.chunk).filter(|chunk| chunk.epoch == key.epoch);
+            let target_replicas = state.copies_wanted(key.chunk).unwrap_or(0);
+            chunk.is_some_and(|chunk| chunk.holders.contains(node) && chunk.holders.len() <= target_replicas)
         };
+
         let mut garbage = Vec::new();
         for (id, node) in &view.storage {
-            let keeps_holes = nodes.iter().any(|site| site.name == NodeName::storage(*id) && site.disk.keeps_holes());
+            let keeps_holes =
+                nodes.iter().any(|other| other.name == NodeName::storage(*id) && other.disk.keeps_holes());
             let is_hole =
                 |condition| condition == RecordCondition::Dead || keeps_holes && condition == RecordCondition::Unsealed;
-            let records = node.records.values().filter(|record| !is_hole(record.condition));
-            let useless = records.filter(|record| {
-                !is_used(id, &record.key) && !state.tables.is_quarantined(record.key.chunk.blob.number)
-            });
-            for record in useless.filter(|record| !destroyed.contains(*id, &record.key)) {
-                garbage.push(format!("{} on {} ({:?})", record.key, node.name, record.condition));
+
+            for record in node.records.values() {
+                let is_garbage = !is_hole(record.condition)
+                    && !is_used(id, &record.key)
+                    && !state.tables.is_quarantined(record.key.chunk.blob.number)
+                    && !destroyed.contains(*id, &record.key);
+                if is_garbage {
+                    garbage.push(format!("{} on {} ({:?})", record.key, node.name, record.condition));
+                }
             }
         }
+
         Ok(garbage)
     }
 
@@ -184,6 +194,7 @@ impl Invariants {
         tally: &Tally,
     ) -> Result<(), Failure> {
         let evidence = Evidence { view: self.inspector.inspect(nodes, depth)?, truth };
+
         for rule in &mut self.rules {
             let facts = (rule.check)(&evidence).map_err(|detail| Failure::correctness(rule.name, detail))?;
             tally.checked(rule.name, facts);

@@ -1,19 +1,19 @@
-//! Checks that a history is linearizable: for each call there is a moment between its start and its response at which
-//! it can have happened, so that all outcomes are those of a single copy of the data.
+//! Checks that a history is linearizable.
+//!
+//! Each call must appear to take effect at one moment between its start and its response, as if there were a single copy of the data.
 //!
 //! At each moment, a file name either does not exist or has one content. Names are checked one by one, which is
 //! equivalent to checking them together (locality: Herlihy and Wing, *Linearizability*, 1990). The error shows the
 //! calls of the name that contradict each other.
 //!
 //! An overwrite counts as one write, although it looks up its name at the beginning and at the end of the upload.
-//! Scripted tests ([`crate::scenario::scripted`]) show that no version is lost in between.
+//! Scripted scenarios ([`crate::scenario::scripted`]) show that no version is lost in between.
 //!
 //! A move counts as two calls: the deletion of the old name and the creation of the new one. That is weaker than one
-//! atomic step, but a call with two names would make it impossible to check names one by one. Scripted tests show with
+//! atomic step, but a call with two names would make it impossible to check names one by one. Scripted scenarios show with
 //! listings that moves are atomic.
 //!
-//! The system guarantees nothing about several names together, such as that a long listing shows a single moment. So
-//! nothing of this kind is checked.
+//! Consistency across names is not checked, because the system does not guarantee it. For example, a long listing need not show a single moment.
 
 mod bits;
 mod excerpt;
@@ -26,22 +26,22 @@ use dfs_core::name::FileName;
 use search::{Obstacle, OrderProblem, SearchResult};
 use std::fmt;
 
-/// Maximum number of configurations that the search tries for one name before it gives up. A configuration is a set of
-/// calls that have happened and the resulting content.
+/// Maximum number of configurations that the search tries for one name.
+///
+/// A configuration is a set of calls that have taken effect, together with the resulting content.
 pub const CONFIGURATIONS_MAX: u64 = 1_000_000;
 
-/// Maximum number of calls that the report of a violation shows.
+/// Maximum number of calls that a violation report shows.
 const SHOWN_MAX: usize = 16;
 
-/// Counts from a successful check that a history is linearizable.
+/// Statistics of a successful linearizability check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckStatistics {
     pub names: u64,
     pub operations: u64,
     /// Number of writes with an unknown outcome.
     pub unknown: u64,
-    /// Number of configurations that the search has tried: sets of calls that have happened, with the resulting
-    /// content.
+    /// Number of configurations that the search tried. See [`CONFIGURATIONS_MAX`].
     pub configurations: u64,
 }
 
@@ -50,8 +50,9 @@ pub enum CheckError {
     /// No order of the calls explains their outcomes: the history is not linearizable.
     #[error("{0}")]
     Violation(Box<Violation>),
-    /// The search reached its limit without a result. That says nothing about the system. Fewer clients should share a
-    /// name.
+    /// The search reached its limit without a result.
+    ///
+    /// This does not indicate a bug in the system. The workload should let fewer clients share a name.
     #[error(
         "{name} has {operations} operations, {unknown} of them unknown: no order was found within {limit} configurations"
     )]
@@ -70,7 +71,7 @@ pub struct Violation {
     pub name: FileName,
     /// The first call, in the order of the responses, whose outcome is impossible.
     pub call: Call,
-    /// Describes what the name can have contained at the time of the impossible call.
+    /// Describes the contents that the name could have had during the impossible call.
     pub held: String,
     /// The calls that prove the contradiction, including `call`, in the order in which they started.
     pub excerpt: Vec<Call>,
@@ -78,19 +79,21 @@ pub struct Violation {
     pub left_out: usize,
 }
 
-/// Checks that a history is linearizable: for every file name, a single copy of the data could have given the same
-/// outcomes.
+/// Checks that the calls on each file name are linearizable.
 pub fn check(history: &History) -> Result<CheckStatistics, CheckError> {
-    let mut checked = CheckStatistics::default();
+    let mut statistics = CheckStatistics::default();
     for (name, calls) in history.calls() {
         let problem = OrderProblem::new(&calls);
-        let (operations, unknown) = (calls.len() as u64, problem.unknown() as u64);
-        let (answer, configurations) = problem.search(None, CONFIGURATIONS_MAX);
-        checked.names += 1;
-        checked.operations += operations;
-        checked.unknown += unknown;
-        checked.configurations += configurations;
-        match answer {
+        let operations = calls.len() as u64;
+        let unknown = problem.unknown() as u64;
+        let (result, configurations) = problem.search(None, CONFIGURATIONS_MAX);
+
+        statistics.names += 1;
+        statistics.operations += operations;
+        statistics.unknown += unknown;
+        statistics.configurations += configurations;
+
+        match result {
             SearchResult::Ordered => {}
             SearchResult::TooHard => {
                 return Err(CheckError::TooHard { name, operations, unknown, limit: CONFIGURATIONS_MAX });
@@ -100,29 +103,33 @@ pub fn check(history: &History) -> Result<CheckStatistics, CheckError> {
             }
         }
     }
-    Ok(checked)
+
+    Ok(statistics)
 }
 
 impl Violation {
     fn new(name: FileName, calls: &[Call], obstacle: &Obstacle) -> Violation {
-        let mut chosen = excerpt::choose(calls, obstacle);
-        let surplus = chosen.len().saturating_sub(SHOWN_MAX);
-        let mut place = 0;
-        chosen.retain(|call| {
-            place += 1;
-            place > surplus || *call == obstacle.call
+        let mut selection = excerpt::choose(calls, obstacle);
+
+        // If there are too many calls to show, drop the earliest, but never the impossible call.
+        let surplus = selection.len().saturating_sub(SHOWN_MAX);
+        let mut position = 0;
+        selection.retain(|call| {
+            position += 1;
+            position > surplus || *call == obstacle.call
         });
+
         Violation {
             name,
             call: calls[obstacle.call],
             held: excerpt::describe_contents(&obstacle.states),
-            excerpt: chosen.iter().map(|place| calls[*place]).collect(),
-            left_out: calls.len() - chosen.len(),
+            excerpt: selection.iter().map(|index| calls[*index]).collect(),
+            left_out: calls.len() - selection.len(),
         }
     }
 }
 
-/// Writes the reason and a table of the operations around it. In the table, `>` marks the impossible call.
+/// Writes the contradiction and a table of calls, in which `>` marks the impossible one.
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Violation { name, call, held, left_out, .. } = self;
@@ -132,14 +139,18 @@ impl fmt::Display for Violation {
             call.operation, call.outcome
         )?;
         write!(f, ", but the name can only have contained {held}")?;
+
         write!(f, "\n    {:>12} {:>12} {:>6}  {:<16} outcome", "invoked", "responded", "client", "operation")?;
-        for shown in &self.excerpt {
-            let mark = if shown == call { '>' } else { ' ' };
-            let invoked = seconds(shown.invoked.at);
-            let responded = shown.responded.map_or_else(|| "never".to_owned(), |moment| seconds(moment.at));
-            let (client, operation, outcome) = (shown.client, shown.operation.to_string(), shown.outcome);
-            write!(f, "\n  {mark} {invoked:>12} {responded:>12} {client:>6}  {operation:<16} {outcome}")?;
+        for row in &self.excerpt {
+            let mark = if row == call { '>' } else { ' ' };
+            let start = seconds(row.invoked.at);
+            let end = row.responded.map_or_else(|| "never".to_owned(), |moment| seconds(moment.at));
+            let client = row.client;
+            let operation = row.operation.to_string();
+            let outcome = row.outcome;
+            write!(f, "\n  {mark} {start:>12} {end:>12} {client:>6}  {operation:<16} {outcome}")?;
         }
+
         if *left_out > 0 {
             write!(f, "\n    {left_out} more calls are not shown")?;
         }

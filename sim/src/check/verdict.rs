@@ -8,7 +8,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The result of a run or a part of it. The error is a [`Failure`], or any other error that stopped the run.
+/// The result of a run, or of a part of it.
+///
+/// The error is a [`Failure`], or any other error that stopped the run.
 pub type Verdict = Result<(), AnyError>;
 
 pub type AnyError = Box<dyn std::error::Error + Send + Sync>;
@@ -43,7 +45,7 @@ impl FailureKind {
     }
 }
 
-/// Reports that the system broke a guarantee (a property that the run checks), such as an invariant.
+/// A violation of a guarantee or an invariant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {guarantee}: {detail}", kind.word())]
 pub struct Failure {
@@ -65,7 +67,7 @@ impl Failure {
         Failure { kind: FailureKind::Liveness, guarantee, detail: detail.to_string() }
     }
 
-    /// Converts an error that ended a run. An error that is not a [`Failure`] counts as a crash.
+    /// Classifies the error that ended a run. An unexpected error counts as a crash.
     pub fn of(error: &AnyError) -> Failure {
         if let Some(ClusterError::NotInTime { .. }) = error.downcast_ref::<ClusterError>() {
             return Failure::liveness(RECOVERS, error);
@@ -104,8 +106,8 @@ impl Tally {
         *self.lock().faults.entry(kind).or_default() += 1;
     }
 
-    pub fn recovery(&self, from: &'static str, took: Duration) {
-        self.lock().recoveries.entry(from).or_default().push(took);
+    pub fn recovery(&self, cause: &'static str, duration: Duration) {
+        self.lock().recoveries.entry(cause).or_default().push(duration);
     }
 
     /// Adds `times` checks of an invariant to the counts.

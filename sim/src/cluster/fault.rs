@@ -1,12 +1,12 @@
 //! The faults that the simulator injects into a cluster.
 //!
-//! Scenarios, which are scripted tests, name each fault. The `random_run` scenario chooses faults at random.
+//! A scripted scenario names each of its faults, and a random run chooses them at random.
 //! [`TestCluster`](crate::cluster::test_cluster::TestCluster) injects and undoes them.
 
 use dfs_core::id::NodeName;
 use std::fmt;
 
-/// A kind of fault that the simulator can inject. [`FaultKind::sentence`] describes the effect of each kind.
+/// A kind of fault that the simulator can inject. [`FaultKind::sentence`] describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
     Crash,
@@ -47,39 +47,35 @@ pub enum FaultKind {
     TaskPanic,
 }
 
-/// All kinds of faults in the order of the enum, each with its name in reports and its effect.
+/// Each kind of fault with its name and description, in the order of the enum.
 const TABLE: [(FaultKind, &str, &str); FaultKind::TaskPanic as usize + 1] = [
-    (FaultKind::Crash, "crash", "A node is killed, as by SIGKILL. Everything that it wrote stays."),
-    (FaultKind::PowerCut, "power-cut", "A machine loses its power. Unsynced data is lost, torn or kept."),
-    (FaultKind::CutSync, "cut-sync", "A machine loses its power in the middle of its next fsync."),
-    (FaultKind::Blackout, "blackout", "All machines lose their power at the same moment."),
+    (FaultKind::Crash, "crash", "A node is killed, as by SIGKILL. All its writes survive."),
+    (FaultKind::PowerCut, "power-cut", "A machine loses power. Unsynced data is lost, torn or kept."),
+    (FaultKind::CutSync, "cut-sync", "A machine loses power in the middle of its next fsync."),
+    (FaultKind::Blackout, "blackout", "All machines lose power at the same moment."),
     (FaultKind::Stop, "stop", "A node is stopped, as by SIGTERM, and started again later."),
     (FaultKind::Pause, "pause", "A node or a user is suspended, as by SIGSTOP, and resumed later."),
     (FaultKind::Isolate, "isolate", "A node is cut off from all other nodes, but not from users."),
     (FaultKind::CutOff, "cut-off", "A node is cut off from the other nodes of its role only."),
     (FaultKind::Unplug, "unplug", "A node is cut off from all nodes and users."),
-    (FaultKind::Mute, "mute", "Packets from one node to another are lost, but not those in the other direction."),
+    (FaultKind::Mute, "mute", "Packets from one node to another are lost, in one direction only."),
     (FaultKind::LostReplies, "lost-replies", "Packets from a node to users are lost, but their requests arrive."),
-    (FaultKind::SlowLink, "slow-link", "The links of a node have a high delay and a low bandwidth."),
-    (FaultKind::BadLink, "bad-link", "The links of a node lose, duplicate and reorder many packets."),
+    (FaultKind::SlowLink, "slow-link", "A node's links have high latency and low bandwidth."),
+    (FaultKind::BadLink, "bad-link", "A node's links lose, duplicate and reorder many packets."),
     (FaultKind::NarrowLink, "narrow-link", "A node or a user has a link of 1 to 10 Mbit/s with a long queue."),
-    (FaultKind::Starved, "starved", "A node or a user gets a tenth of a CPU, in turns of 10 to 50 ms."),
+    (FaultKind::Starved, "starved", "A node or a user gets a tenth of a CPU, in slices of 10 to 50 ms."),
     (FaultKind::SlowDisk, "slow-disk", "Each operation of a node's disk takes tens of milliseconds."),
     (FaultKind::StallingDisk, "stalling-disk", "Some operations of a node's disk take seconds."),
     (FaultKind::SlowSync, "slow-sync", "Each fsync of a metadata node takes 0.25 to 1 s."),
-    (FaultKind::HungSync, "hung-sync", "No fsync of a node returns until the fault ends."),
-    (
-        FaultKind::FullDisk,
-        "full-disk",
-        "The disk of a storage node has no free space, or that of a metadata node is nearly full.",
-    ),
-    (FaultKind::FilledDisk, "filled-disk", "Another program takes all free space on the disk of a storage node."),
-    (FaultKind::FailingSync, "failing-sync", "The disk of a node reports errors instead of syncing data."),
+    (FaultKind::HungSync, "hung-sync", "Every fsync on a node hangs until the fault ends."),
+    (FaultKind::FullDisk, "full-disk", "A storage node's disk is full, or a metadata node's disk is nearly full."),
+    (FaultKind::FilledDisk, "filled-disk", "Another program takes all free space on a storage node's disk."),
+    (FaultKind::FailingSync, "failing-sync", "A node's disk reports errors instead of syncing data."),
     (FaultKind::FailingReads, "failing-reads", "Some reads of a node's disk fail."),
     (FaultKind::ShortReads, "short-reads", "Some reads of a node's disk return too few bytes."),
     (FaultKind::Rot, "rot", "Bits of chunks flip on a storage node's disk."),
-    (FaultKind::LostSegment, "lost-segment", "A storage node loses its power, and a segment file or the end of one."),
-    (FaultKind::ClockJump, "clock-jump", "The wall clock of a node jumps by up to six hours, forward or back."),
+    (FaultKind::LostSegment, "lost-segment", "A storage node loses power, and a segment file is lost or truncated."),
+    (FaultKind::ClockJump, "clock-jump", "A node's wall clock jumps forward or back by up to six hours."),
     (FaultKind::NewAddress, "new-address", "A metadata node is stopped, and returns at another address."),
     (FaultKind::OlderDisk, "older-disk", "A node returns with an old state of its disk."),
     (FaultKind::OlderLog, "older-log", "A metadata node returns with an old disk, if the others have its entries."),
@@ -98,15 +94,17 @@ impl FaultKind {
 
     /// Returns the name of this kind of fault in reports and traces.
     pub fn name(self) -> &'static str {
-        TABLE[self as usize].1
+        let (_, name, _) = TABLE[self as usize];
+        name
     }
 
     /// Describes the effect of this kind of fault in one sentence.
     pub fn sentence(self) -> &'static str {
-        TABLE[self as usize].2
+        let (_, _, sentence) = TABLE[self as usize];
+        sentence
     }
 
-    /// True if this kind of fault can also affect the client of a user.
+    /// True if this kind of fault can also affect a user's client.
     pub fn affects_users(self) -> bool {
         matches!(self, FaultKind::Pause | FaultKind::NarrowLink | FaultKind::Starved)
     }
@@ -143,8 +141,9 @@ impl FaultKind {
         )
     }
 
-    /// True if this kind of fault destroys data permanently. The system tolerates that on W − 1 of the nodes that store
-    /// a chunk, where W is the write quorum, and on a minority of the metadata nodes.
+    /// True if this kind of fault destroys data permanently.
+    ///
+    /// The system tolerates that on W − 1 of a chunk's holders, where W is the write quorum, and on a minority of the metadata nodes.
     pub fn destroys_data(self) -> bool {
         matches!(
             self,
@@ -157,10 +156,13 @@ impl FaultKind {
     }
 }
 
+/// A fault and its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub kind: FaultKind,
-    /// The affected node, or a user, which has the role of a client. Ignored for [`FaultKind::Blackout`], which affects all machines.
+    /// The affected node, or a user if the role is `Client`.
+    ///
+    /// Ignored for [`FaultKind::Blackout`], which affects all machines.
     pub node: NodeName,
     /// The receiver of the lost packets. Only used for [`FaultKind::Mute`].
     pub other: NodeName,

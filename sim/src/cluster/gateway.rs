@@ -1,6 +1,7 @@
-//! The client of an S3 gateway, on a machine of its own. It has no state, so it can be killed and started at any time.
+//! A simulated S3 gateway: the client library with a gateway's certificate, on its own machine.
 //!
-//! Deliberately absent: HTTP and signatures. The simulator names the signer of each request itself.
+//! A gateway is stateless, so it can be killed and restarted at any time. HTTP and signatures are not simulated: the caller
+//! names the signer of each request directly.
 
 use crate::check::verdict::{AnyError, Verdict};
 use crate::world::Machine;
@@ -13,22 +14,22 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The program that has sent a request to a gateway.
+/// An S3 client that waits for a gateway's response.
 #[derive(Debug, Default)]
 pub struct S3Client {
-    has_gone: AtomicBool,
+    is_disconnected: AtomicBool,
 }
 
 impl S3Client {
-    /// Marks the client as gone, as if it had closed its connection.
+    /// Simulates the client closing its connection.
     pub fn give_up(&self) {
-        self.has_gone.store(true, Ordering::Relaxed);
+        self.is_disconnected.store(true, Ordering::Relaxed);
     }
 }
 
 impl Waiter for S3Client {
     fn is_waiting(&self) -> bool {
-        !self.has_gone.load(Ordering::Relaxed)
+        !self.is_disconnected.load(Ordering::Relaxed)
     }
 }
 
@@ -36,7 +37,7 @@ pub struct Gateway {
     machine: RefCell<Machine>,
     identity: Identity,
     seeds: Vec<SocketAddr>,
-    /// Absent while the gateway is down.
+    /// The gateway's client for the cluster. `None` while the gateway is down.
     client: RefCell<Option<Client>>,
 }
 
@@ -47,7 +48,7 @@ impl Gateway {
         Ok(gateway)
     }
 
-    /// Returns the client for the requests of one access key.
+    /// Returns a client that sends requests on behalf of `signer`.
     ///
     /// # Panics
     /// If the gateway is down.
@@ -55,7 +56,7 @@ impl Gateway {
         self.signed_for(signer, Arc::default())
     }
 
-    /// Like [`Gateway::signed_by`], for an S3 client that may give up.
+    /// Like [`Gateway::signed_by`], for an S3 client that may disconnect.
     pub fn signed_for(&self, signer: &Signer, waiter: Arc<S3Client>) -> Client {
         self.client.borrow().as_ref().expect("the gateway runs").signed_for(signer.clone(), waiter)
     }

@@ -5,8 +5,7 @@
 //! which the invariants check.
 //!
 //! For chunks, only synced data is read, without injected bit flips, because an acknowledgement guarantees durable
-//! copies. For metadata, unsynced data is read too: an applied log entry is committed, even if this node has not synced
-//! its copy yet.
+//! replicas. For metadata, unsynced data is read too: an applied log entry is committed, even if this node has not synced it yet.
 
 mod metadata_node;
 mod object_tables;
@@ -35,6 +34,12 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use store_reader::StoreReader;
 
+/// The index of a blob's first parity group. All data groups have lower indexes.
+pub const FIRST_PARITY_GROUP: u32 = 1 << 27;
+
+/// The index of a blob's first parity chunk. All data chunks have lower indexes.
+pub const FIRST_PARITY_CHUNK: u32 = 1 << 31;
+
 /// Name of the key-value store that contains the chunk index of a storage node.
 const INDEX_STORE: &str = "chunks";
 
@@ -42,11 +47,13 @@ const INDEX_STORE: &str = "chunks";
 const READABLE: &str = "data-is-readable";
 
 thread_local! {
-    /// The chunks of this run that were hashed. Hashing every replica at every inspection took a quarter of the time.
+    /// Caches the checksums of the chunks that this run has verified.
+    ///
+    /// Without it, hashing every replica at every inspection takes a quarter of the run time.
     static VERIFIED: RefCell<VerifiedSums> = RefCell::default();
 }
 
-/// A node and the data of its machine.
+/// A node, with handles to its disk and its key-value stores.
 #[derive(Clone, Debug)]
 pub struct InspectedNode {
     pub name: NodeName,
@@ -87,11 +94,11 @@ pub struct ClusterView {
     pub storage: BTreeMap<NodeId, StorageNodeView>,
     /// The metadata state that has applied the most log entries.
     ///
-    /// `None` if an earlier inspection found a state that was newer than all present ones, as can happen after a power
-    /// cut.
+    /// `None` if every node is behind a state that an earlier inspection saw, which can happen after a power cut.
     pub newest_state: Option<NewestState>,
 }
 
+/// A metadata node's Raft log, and a summary of its state.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataNodeView {
     pub name: String,
@@ -112,19 +119,24 @@ pub struct MetadataNodeView {
     pub state_store: String,
 }
 
+/// The chunk records on a storage node's disk.
 #[derive(Clone, Debug, Default)]
 pub struct StorageNodeView {
     pub name: String,
     pub store: Option<StoreId>,
-    /// The latest durable record (a stored copy with its header) of each chunk and epoch. Undamaged records take
-    /// precedence over damaged ones.
+    /// The latest durable record (a replica with its header) for each chunk and epoch.
+    ///
+    /// Intact records take precedence over damaged ones.
     pub records: BTreeMap<RecordKey, StoredRecord>,
     /// Durable chunk records that earlier inspections have not read.
     pub new_records: Vec<StoredRecord>,
-    /// The keys in the node's chunk index. Only read from running nodes, and with [`InspectionDepth::Everything`].
+    /// The keys in the node's chunk index.
+    ///
+    /// `None` unless the node is running and the depth is [`InspectionDepth::Everything`].
     pub indexed: Option<BTreeSet<RecordKey>>,
 }
 
+/// The decoded state of the metadata node that has applied the most log entries.
 #[derive(Clone, Debug)]
 pub struct NewestState {
     /// The last log entry that this metadata state has applied.
@@ -132,83 +144,99 @@ pub struct NewestState {
     /// All chunks, as the metadata service reports them.
     pub chunks: BTreeMap<ChunkId, KnownChunk>,
     pub tables: Arc<StateTables>,
-    /// True if this state contains every acknowledged change. That is certain for the running leader of the highest
-    /// term once it has applied its whole log.
+    /// True if this state is known to contain every acknowledged change.
+    ///
+    /// That is the case once the running leader of the highest term has applied its whole log.
     pub is_complete: bool,
 }
 
 impl NewestState {
-    /// Returns the coding stage of a chunk's group, if the group has parity or consists of parity.
+    /// Returns the erasure coding stage of a chunk's group, or `None` if it is only replicated.
     pub fn stage(&self, chunk: ChunkId) -> Option<CodingStage> {
-        Some(self.tables.groups.get(&(chunk.blob.number, chunk.index.group()))?.coding.0?.stage)
+        let group = self.tables.groups.get(&(chunk.blob.number, chunk.index.group()))?;
+        Some(group.coding.0?.stage)
     }
 
-    /// Returns the number of copies that a chunk should have, if its blob exists.
+    /// Returns the number of replicas that a chunk should have, if its blob exists.
     pub fn copies_wanted(&self, chunk: ChunkId) -> Option<usize> {
-        let copies = self.tables.blobs.get(&chunk.blob.number)?.copies().into();
-        Some(match (self.stage(chunk), chunk.index.0 >= 1 << 31) {
-            (Some(CodingStage::Leaving), true) => 0,
-            (Some(CodingStage::Coded), _) | (_, true) => 1,
-            (_, false) => copies,
+        let replication = self.tables.blobs.get(&chunk.blob.number)?.copies();
+        let is_parity = chunk.index.0 >= FIRST_PARITY_CHUNK;
+
+        Some(match self.stage(chunk) {
+            Some(CodingStage::Leaving) if is_parity => 0,
+            Some(CodingStage::Coded) => 1,
+            _ if is_parity => 1,
+            _ => usize::from(replication),
         })
     }
 
-    /// Returns true if a chunk relies on its stripe, and may have a single copy.
+    /// Returns true if a chunk relies on its stripe for redundancy, so one replica may be enough.
     pub fn is_coded(&self, chunk: ChunkId) -> bool {
         matches!(self.stage(chunk), Some(CodingStage::Coded | CodingStage::Leaving))
     }
 
     /// Returns the chunk `index` of a blob, as the metadata service reports it.
     pub fn chunk(&self, blob: BlobNumber, index: ChunkIndex) -> Option<&KnownChunk> {
-        let first = ChunkId { blob: BlobId { number: blob, random: 0 }, index: ChunkIndex(0) };
-        let (known, _) = self.chunks.range(first..).next().filter(|(known, _)| known.blob.number == blob)?;
-        self.chunks.get(&ChunkId { index, ..*known })
+        // The blob's full id includes a random part. Take it from the blob's first chunk.
+        let lower_bound = ChunkId { blob: BlobId { number: blob, random: 0 }, index: ChunkIndex(0) };
+        let (id, _) = self.chunks.range(lower_bound..).next().filter(|(id, _)| id.blob.number == blob)?;
+        self.chunks.get(&ChunkId { index, ..*id })
     }
 }
 
 impl MetadataNodeView {
     /// Returns the entry with this index from the Raft log.
     pub fn entry(&self, index: u64) -> Option<&StoredEntry> {
-        let first = self.entries.first()?.place.index;
-        self.entries.get(usize::try_from(index.checked_sub(first)?).ok()?).filter(|entry| entry.place.index == index)
+        let first_index = self.entries.first()?.place.index;
+        let position = usize::try_from(index.checked_sub(first_index)?).ok()?;
+        self.entries.get(position).filter(|entry| entry.place.index == index)
     }
 
-    /// Returns the position of the last log entry, even if that entry was already removed from the log.
+    /// Returns the term and index of the last log entry, even if it was purged.
     pub fn last(&self) -> Option<LogPlace> {
         self.entries.last().map(|entry| entry.place).or(self.purged)
     }
 
-    /// True if the stored vote (a term, its candidate, and whether the candidate won) says that `node` was elected
-    /// leader.
+    /// True if the stored vote says that `node` won the election.
     pub fn was_elected(&self, node: NodeId) -> bool {
         self.vote.is_some_and(|vote| vote.won && vote.node == node)
     }
 }
 
-/// The undamaged chunk records on the disk of a storage node, each with the checksum of its chunk.
+/// The intact records on a storage node's disk, each with its chunk's checksum.
 pub type WholeRecords = BTreeMap<RecordKey, Digest>;
 
-/// Reads the undamaged chunk records on the disk of a storage node. Returns an empty map if the file `STORE`, which
-/// identifies the chunk store, is damaged.
+/// Reads the intact chunk records on a storage node's disk.
+///
+/// Returns an empty map if the `STORE` file, which identifies the chunk store, is damaged.
 pub fn whole_records(disk: &dyn Disk) -> Result<WholeRecords, Failure> {
-    let found = match records(disk) {
+    let records = match read_records(disk) {
+        Ok(records) => records,
         Err(error) if error.kind() == ErrorKind::InvalidData => Vec::new(),
-        found => found.map_err(|error| unreadable("a disk", error))?,
+        Err(error) => return Err(unreadable("a disk", error)),
     };
-    Ok(found.iter().filter_map(|record| Some((record.key, record.whole()?))).collect())
+
+    Ok(records.iter().filter_map(|record| Some((record.key, record.whole()?))).collect())
 }
 
-/// Finds an undamaged copy of the chunk `index` of a blob on a disk, so that a fault can damage it. Returns the path of
-/// the file that contains the copy, and the offset in that file of a byte in the middle of the chunk. `None` if there
-/// is no copy.
-pub fn payload_place(disk: &SimDisk, blob: BlobNumber, index: ChunkIndex) -> Result<Option<(String, u64)>, Failure> {
-    let found = records(&*disk.durable_copy().mount()).map_err(|error| unreadable("a disk", error))?;
-    let is_wanted = |chunk: ChunkId| (chunk.blob.number, chunk.index) == (blob, index);
-    let whole = found.iter().filter(|record| is_wanted(record.key.chunk) && record.whole().is_some());
-    Ok(whole.max_by_key(|record| record.key.epoch).map(|record| {
-        let payload = record.position.offset + u64::from(Layout::of(record.length).payload_offset);
-        (segment_path(record.position.segment), payload + u64::from(record.length / 2))
-    }))
+/// The location of one byte on a disk.
+pub struct ByteLocation {
+    pub path: String,
+    pub offset: u64,
+}
+
+/// Locates the middle byte of a chunk's replica, so that a fault can damage it.
+///
+/// Returns `None` if the disk has no intact replica of the chunk.
+pub fn locate_payload(disk: &SimDisk, blob: BlobNumber, index: ChunkIndex) -> Result<Option<ByteLocation>, Failure> {
+    let records = read_records(&*disk.durable_copy().mount()).map_err(|error| unreadable("a disk", error))?;
+    let is_target = |chunk: ChunkId| chunk.blob.number == blob && chunk.index == index;
+    let replicas = records.iter().filter(|record| is_target(record.key.chunk) && record.whole().is_some());
+    let Some(record) = replicas.max_by_key(|record| record.key.epoch) else { return Ok(None) };
+
+    let payload_start = record.position.offset + u64::from(Layout::of(record.length).payload_offset);
+    let offset = payload_start + u64::from(record.length / 2);
+    Ok(Some(ByteLocation { path: segment_path(record.position.segment), offset }))
 }
 
 /// Reads the data of all nodes repeatedly during a run.
@@ -232,24 +260,33 @@ impl Inspector {
         if depth == InspectionDepth::Everything {
             *self = Inspector { newest_applied: self.newest_applied, ..Inspector::default() };
         }
+
         for node in nodes {
             match node.name.role {
                 Role::Metadata => metadata_node::read(node, self.view.metadata.entry(node.name.id).or_default())?,
-                _ => {
-                    let view = self.view.storage.entry(node.name.id).or_default();
-                    self.stores.entry(node.name.id).or_default().read(node, view)?;
-                    let reads_index = node.runs && depth == InspectionDepth::Everything;
-                    let index = node.stores.peek(INDEX_STORE).filter(|_| reads_index);
-                    let keys = index.map(|index| indexed(&*index)).transpose();
-                    view.indexed = keys.map_err(|error| node.unreadable(error))?;
-                }
+                _ => self.read_storage_node(node, depth)?,
             }
         }
+
         self.read_newest_state(nodes)?;
         Ok(&self.view)
     }
 
-    /// Reads only the newest metadata state. The invariant `state-agreement` checks that the others are equal.
+    fn read_storage_node(&mut self, node: &InspectedNode, depth: InspectionDepth) -> Result<(), Failure> {
+        let view = self.view.storage.entry(node.name.id).or_default();
+        self.stores.entry(node.name.id).or_default().read(node, view)?;
+
+        let reads_index = node.runs && depth == InspectionDepth::Everything;
+        view.indexed = match node.stores.peek(INDEX_STORE) {
+            Some(index) if reads_index => Some(indexed(&*index).map_err(|error| node.unreadable(error))?),
+            _ => None,
+        };
+        Ok(())
+    }
+
+    /// Decodes the newest metadata state.
+    ///
+    /// The other states need no decoding, because the `state-agreement` invariant compares their hashes.
     fn read_newest_state(&mut self, nodes: &[InspectedNode]) -> Result<(), Failure> {
         let metadata = &self.view.metadata;
         let newest = metadata.iter().filter_map(|(node, view)| Some((view.applied?, *node))).max();
@@ -258,21 +295,25 @@ impl Inspector {
             return Ok(());
         };
         self.newest_applied = Some(applied);
-        let term = metadata.values().filter_map(|view| Some(view.vote?.term)).max();
+
+        let highest_term = metadata.values().filter_map(|view| Some(view.vote?.term)).max();
         let is_complete = metadata.iter().any(|(node, view)| {
-            let leads = view.runs && view.was_elected(*node) && view.vote.map(|vote| vote.term) == term;
-            // The first entry of a new leader has the leader's own term. Once that entry is applied, so is everything
-            // before it.
-            let applied_all = view.applied == view.last() && view.applied.map(|applied| applied.term) == term;
-            leads && applied_all && view.applied == Some(applied)
+            let is_leader = view.runs && view.was_elected(*node) && view.vote.map(|vote| vote.term) == highest_term;
+            // Require an applied entry from the leader's own term, which shows that all earlier terms' entries are applied too.
+            let has_applied_all =
+                view.applied == view.last() && view.applied.map(|applied| applied.term) == highest_term;
+            is_leader && has_applied_all && view.applied == Some(applied)
         });
+
+        // Reuse the decoded state if no entry was applied since the last inspection.
         if let Some(state) = self.view.newest_state.as_mut().filter(|state| state.applied == applied) {
             state.is_complete = is_complete;
             return Ok(());
         }
-        // Dropping the old state first lets the reader change its tables in place.
+
+        // Drop the old state first, so that the reader can update its tables without cloning them.
         self.view.newest_state = None;
-        if let Some(node) = nodes.iter().find(|inspected| inspected.name == NodeName::metadata(node)) {
+        if let Some(node) = nodes.iter().find(|candidate| candidate.name == NodeName::metadata(node)) {
             let (chunks, tables) = metadata_node::read_state(node, &mut self.tables)?;
             self.view.newest_state = Some(NewestState { applied, chunks, tables, is_complete });
         }
@@ -286,7 +327,7 @@ impl fmt::Debug for Inspector {
     }
 }
 
-fn records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
+fn read_records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
     VERIFIED.with_borrow_mut(|verified| inspect::records(disk, verified))
 }
 

@@ -17,7 +17,7 @@ use dfs_transport::world::Scope;
 use futures_util::FutureExt;
 use std::collections::BTreeSet;
 
-/// A simulated machine with the certificate and settings of its node. The node may be running or not.
+/// A node with its simulated machine, certificate and settings. It may be stopped.
 pub struct Member {
     machine: Machine,
     identity: Identity,
@@ -25,7 +25,7 @@ pub struct Member {
     pub(super) node: Option<Node>,
     /// The number of panics that were injected since the node last started.
     injected_panics: u64,
-    /// The program of the next start.
+    /// The build that the node runs at its next start.
     pub build: Build,
 }
 
@@ -36,13 +36,15 @@ impl Member {
 
     /// Returns the same node on an empty machine with another address. See [`Machine::duplicate`].
     pub fn duplicate(&self, number: u64) -> Member {
-        let (machine, mut settings) = (self.machine.duplicate(number), self.settings.clone());
+        let machine = self.machine.duplicate(number);
+        let mut settings = self.settings.clone();
         settings.listen.set_ip(machine.address());
         Member { build: self.build, ..Member::new(machine, self.identity.clone(), settings) }
     }
 
-    /// Boots the machine and starts the node with the data on its disk. If the node does not start, the machine is
-    /// switched off again.
+    /// Boots the machine and starts the node with the data on its disk.
+    ///
+    /// If the node fails to start, the machine is switched off again.
     pub async fn start(&mut self) -> Result<(), dfs_nodes::StartError> {
         let environment = self.boot();
         match dfs_nodes::start(self.settings.clone(), environment).await {
@@ -58,32 +60,36 @@ impl Member {
         }
     }
 
-    /// Starts a node that must not run, and returns why it does not start or ends by itself.
+    /// Starts a node that is expected to fail, and returns why it refused to start or exited.
     pub async fn run_until_it_ends(&mut self) -> Result<String, AnyError> {
         if let Err(error) = self.start().await {
             return Ok(error.to_string());
         }
+
         let node = self.node.as_ref().ok_or("the node was started")?;
-        let ended = tokio::time::timeout(SETTLE_TIMEOUT, node.ended()).await;
+        let exit_reason = tokio::time::timeout(SETTLE_TIMEOUT, node.ended()).await;
         self.crash(Crash::Process);
-        Ok(ended.map_err(|_| format!("{} keeps running", self.name()))?.to_string())
+
+        Ok(exit_reason.map_err(|_| format!("{} keeps running", self.name()))?.to_string())
     }
 
-    /// Recovers the metadata cluster on this node, which must not be running. `lost` are the nodes without their disks.
+    /// Recovers the metadata cluster on this node, which must not be running.
+    ///
+    /// `lost_nodes` are the metadata nodes that have lost their disks.
     pub async fn recover_metadata(
         &mut self,
         source: RecoverySource,
-        lost: BTreeSet<NodeId>,
+        lost_nodes: BTreeSet<NodeId>,
         admin: Option<RecoveryAdmin>,
     ) -> Result<(), AnyError> {
         let environment = self.boot();
-        let recovered = dfs_nodes::recover(&self.settings, environment, source, lost, None, admin).await;
+        let result = dfs_nodes::recover(&self.settings, environment, source, lost_nodes, None, admin).await;
         self.machine.crash(Crash::Process, || {});
-        recovered??;
+        result??;
         Ok(())
     }
 
-    /// Returns the metrics of the node, or nothing if it does not run.
+    /// Returns the node's metrics, or an empty string if it is not running.
     pub async fn metrics(&self) -> String {
         match &self.node {
             Some(node) => node.metrics().await,
@@ -92,13 +98,13 @@ impl Member {
     }
 
     fn boot(&mut self) -> Environment {
-        let random_run = self.machine.boot();
+        let incarnation = self.machine.boot();
         let identity = self.identity.clone();
         Environment {
-            world: random_run.world,
+            world: incarnation.world,
             identity,
-            disk: random_run.disk,
-            stores: random_run.stores,
+            disk: incarnation.disk,
+            stores: incarnation.stores,
             build: self.build,
             machine: None,
         }
@@ -180,7 +186,7 @@ impl Member {
         }
     }
 
-    /// Returns the number of panics that were injected since the node last started. Each explains one restart.
+    /// Returns the number of injected panics since the last start. Each excuses one restart.
     pub fn injected_panics(&self) -> u64 {
         self.injected_panics
     }
@@ -190,7 +196,7 @@ impl Member {
         self.injected_panics > 0 && self.scope().and_then(Scope::failure).is_some()
     }
 
-    /// Fails if the node has stopped unexpectedly.
+    /// Fails if the node has exited unexpectedly.
     pub fn check(&self) -> Result<(), ClusterError> {
         match self.node.as_ref().and_then(|node| node.ended().now_or_never()) {
             None => Ok(()),
@@ -198,17 +204,17 @@ impl Member {
         }
     }
 
-    /// Returns the name of the host that a storage node shares with others. It is empty if the node has its own.
+    /// Returns the name of a storage node's shared host, or "" if it has a host to itself.
     pub fn host(&self) -> &str {
         &self.settings.location.host
     }
 
-    /// Puts a storage node on a host, from its next start on.
+    /// Moves a storage node to a host. Takes effect at its next start.
     pub fn set_host(&mut self, host: usize) {
         self.settings.location.host = host.to_string();
     }
 
-    /// Puts a storage node into a zone, from its next start on.
+    /// Moves a storage node to a zone. Takes effect at its next start.
     pub fn set_zone(&mut self, zone: u64) {
         self.settings.location.zone = zone.to_string();
     }

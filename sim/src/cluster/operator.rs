@@ -1,4 +1,4 @@
-//! What an operator does to a simulated cluster: recovers its metadata, and retires storage nodes.
+//! Operator tasks on a simulated cluster, such as recovering the metadata and retiring storage nodes.
 
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
@@ -28,16 +28,18 @@ pub const MOVES_END: &str = "moves-end";
 
 /// Maximum time for a drain.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
-/// Number of log entries that old metadata writes before it meets the storage nodes.
+/// Number of log entries that rolled-back metadata nodes write before storage nodes start.
 const FORKED_ENTRIES: u64 = 30;
-/// Maximum time from the start of the storage nodes until old metadata has stopped.
+/// Maximum time for rolled-back metadata nodes to stop serving once storage nodes start.
 const NOTICED_WITHIN: Duration = Duration::from_secs(15);
 /// Maximum number of attempts to read a backup.
 const BACKUP_TRIES_MAX: u32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Loses the metadata cluster after some changes, and recovers it on `survivor` as it was before them: from a backup, or from the
-/// disk of this node, which was down meanwhile. Other users must be idle. `number` must differ between calls.
+/// Destroys the metadata cluster, and checks a recovery of an older state on `survivor`.
+///
+/// The older state comes from a backup, or from the disk of `survivor`, which is offline during the last changes.
+/// Other users must be idle. `number` must be unique for each call.
 pub async fn recover_older_metadata(
     cluster: &mut TestCluster,
     judge: CheckedUser<'_>,
@@ -46,32 +48,42 @@ pub async fn recover_older_metadata(
     number: u64,
 ) -> Verdict {
     let client = judge.user.client();
-    let (deleted, lost) = (format!("recovery/{number}/deleted"), format!("recovery/{number}/lost"));
+    let deleted_name = format!("recovery/{number}/deleted");
+    let lost_name = format!("recovery/{number}/lost");
     let content = small_content(number);
-    let file = client.put(&deleted, &content[..]).await?;
+
+    // Write a file, and preserve this state in a backup or on the stopped survivor.
+    let file = client.put(&deleted_name, &content[..]).await?;
     cluster.until_whole(judge.user).await?;
-    let stored = cluster.stored_chunks()?;
+    let stored_chunks = cluster.stored_chunks()?;
     let backup = if from_backup { Some(read_backup(client).await?) } else { None };
     if !from_backup {
         cluster.inject(Fault::new(FaultKind::Stop, survivor)).await?;
     }
-    client.put(&lost, &content[..]).await?;
+
+    // Make two changes that the recovery will undo.
+    client.put(&lost_name, &content[..]).await?;
     client.tree().delete(file.name, None).await?;
 
-    replace_metadata(cluster, judge, survivor, backup.as_deref(), &stored).await?;
+    replace_metadata(cluster, judge, survivor, backup.as_deref(), &stored_chunks).await?;
 
     judge.shared.tally.checked(METADATA_IS_RECOVERED, 1);
-    match (client.get(&deleted).await.map(|read| read == content), client.get(&lost).await.map(drop)) {
-        (Ok(true), Err(ClientError::NotFound { .. })) => {
-            Ok(client.tree().make_directory(FileName::new(lost)?, file.attributes).await.map(drop)?)
-        }
-        read => Err(Failure::correctness(METADATA_IS_RECOVERED, format!("{deleted} and {lost}: {read:?}")).into()),
+    let deleted_result = client.get(&deleted_name).await.map(|bytes| bytes == content);
+    let lost_result = client.get(&lost_name).await.map(drop);
+    if !matches!(deleted_result, Ok(true)) || !matches!(lost_result, Err(ClientError::NotFound { .. })) {
+        let detail = format!("{deleted_name}: {deleted_result:?}; {lost_name}: {lost_result:?}");
+        return Err(Failure::correctness(METADATA_IS_RECOVERED, detail).into());
     }
+
+    // The lost file's name must be free again.
+    client.tree().make_directory(FileName::new(lost_name)?, file.attributes).await?;
+    Ok(())
 }
 
-/// Puts all metadata nodes back from copies that lack a file, as from snapshots of their machines. They run alone until their
-/// log is longer than before, and then for `time` with the storage nodes. Then a backup that has the file is recovered on
-/// `survivor`. Other users must be idle. `number` must differ between calls.
+/// Rolls all metadata machines back to old disk images, and checks that they stop serving.
+///
+/// The images lack a newer file. The nodes first run alone until their log is longer than before, and then for `time` with the storage nodes.
+/// Finally, `survivor` recovers a backup that has the file. Other users must be idle. `number` must be unique for each call.
 pub async fn restore_old_metadata(
     cluster: &mut TestCluster,
     judge: CheckedUser<'_>,
@@ -83,39 +95,56 @@ pub async fn restore_old_metadata(
     let metadata: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
     let storage: Vec<NodeName> = cluster.cluster.storage.iter().map(Member::name).collect();
     let content = small_content(number);
-    // The old copy has then reserved the id of the newer file, and takes its chunk for that of a failed upload.
-    let older = client.put(&format!("restored/{number}/older"), &content[..]).await?;
-    let copies: Vec<_> = cluster.cluster.metadata.iter().map(|node| node.machine().snapshot()).collect();
-    let newer = format!("restored/{number}/newer");
-    client.put(&newer, &content[..]).await?;
+
+    // Write a file before taking the images. The old metadata then has the newer file's id reserved, and mistakes its chunk for a failed upload's.
+    let older_file = client.put(&format!("restored/{number}/older"), &content[..]).await?;
+    let images: Vec<_> = cluster.cluster.metadata.iter().map(|node| node.machine().snapshot()).collect();
+
+    let newer_name = format!("restored/{number}/newer");
+    client.put(&newer_name, &content[..]).await?;
     sleep(2 * client.admin().settings().await?.heartbeat_interval()).await;
     cluster.until_whole(judge.user).await?;
-    let stored = cluster.stored_chunks()?;
+    let stored_chunks = cluster.stored_chunks()?;
     let backup = read_backup(client).await?;
 
+    // Restart only the metadata nodes, from the images, and let their history diverge.
     for node in metadata.iter().chain(&storage) {
         cluster.inject(Fault::new(FaultKind::PowerCut, *node)).await?;
     }
-    for (node, copy) in metadata.iter().zip(&copies) {
-        cluster.machine(*node)?.restore(copy);
+    for (node, image) in metadata.iter().zip(&images) {
+        cluster.machine(*node)?.restore(image);
         cluster.recover(*node).await?;
     }
     for directory in 0..FORKED_ENTRIES {
-        client.tree().make_directory(FileName::new(format!("forked/{number}/{directory}"))?, older.attributes).await?;
+        client
+            .tree()
+            .make_directory(FileName::new(format!("forked/{number}/{directory}"))?, older_file.attributes)
+            .await?;
     }
+
+    // Once the storage nodes are back, the metadata nodes must notice that they are outdated.
     cluster.recover_all().await?;
     sleep(NOTICED_WITHIN + time).await;
     judge.shared.tally.checked(OLD_METADATA_IS_STOPPED, 1);
-    let (problems, read) = (client.admin().status().await?.problems, client.get(&newer).await.map(drop));
-    let is_refused = matches!(read, Err(ClientError::Refused(Refusal::RecoveryNeeded)));
-    if !is_refused || !matches!(problems.first(), Some(Problem::MetadataOutdated(_))) {
-        return Err(Failure::correctness(OLD_METADATA_IS_STOPPED, format!("{problems:?}; {newer}: {read:?}")).into());
+
+    let problems = client.admin().status().await?.problems;
+    let read_result = client.get(&newer_name).await.map(drop);
+    let is_refused = matches!(read_result, Err(ClientError::Refused(Refusal::RecoveryNeeded)));
+    let is_reported = matches!(problems.first(), Some(Problem::MetadataOutdated(_)));
+    if !is_refused || !is_reported {
+        return Err(Failure::correctness(
+            OLD_METADATA_IS_STOPPED,
+            format!("{problems:?}; {newer_name}: {read_result:?}"),
+        )
+        .into());
     }
 
-    replace_metadata(cluster, judge, survivor, Some(&backup), &stored).await?;
-    match client.get(&newer).await.map(|read| read == content) {
+    replace_metadata(cluster, judge, survivor, Some(&backup), &stored_chunks).await?;
+    match client.get(&newer_name).await.map(|bytes| bytes == content) {
         Ok(true) => Ok(()),
-        read => Err(Failure::correctness(METADATA_IS_RECOVERED, format!("{newer}: {read:?}")).into()),
+        read_result => {
+            Err(Failure::correctness(METADATA_IS_RECOVERED, format!("{newer_name}: {read_result:?}")).into())
+        }
     }
 }
 
@@ -125,28 +154,34 @@ fn small_content(number: u64) -> Vec<u8> {
     content
 }
 
-/// Recovers the metadata on `survivor`, from a backup or else from its own disk. All other metadata is lost. `stored` is what
-/// the storage nodes had before.
+/// Wipes the metadata nodes, and recovers the cluster on `survivor`.
+///
+/// Without a `backup`, the survivor keeps its disk and recovers from that. `stored_chunks` lists the storage nodes' chunks at the time of the recovered state.
 pub async fn replace_metadata(
     cluster: &mut TestCluster,
     judge: CheckedUser<'_>,
     survivor: NodeName,
     backup: Option<&[u8]>,
-    stored: &[WholeRecords],
+    stored_chunks: &[WholeRecords],
 ) -> Verdict {
     let nodes: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
     for node in nodes.into_iter().filter(|node| backup.is_some() || *node != survivor) {
         cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
     }
-    let source = backup.map_or(Ok(RecoverySource::Own), |backup| backup_file(cluster, survivor, backup))?;
+
+    let source = match backup {
+        Some(backup) => backup_file(cluster, survivor, backup)?,
+        None => RecoverySource::Own,
+    };
     cluster.recover_metadata(survivor, source, judge.user).await?;
+
     cluster.recover_all().await?;
     cluster.until_whole(judge.user).await?;
     cluster.admit_clients(judge.user).await?;
-    cluster.forget_history(stored)
+    cluster.forget_history(stored_chunks)
 }
 
-/// Gives up the chunks of files that recoveries have lost.
+/// Discards the chunks of the files that were lost in metadata recoveries.
 pub async fn discard_unknown_chunks(judge: CheckedUser<'_>) -> Verdict {
     let client = judge.user.client();
     Ok(client.admin().discard_unknown_chunks(client.admin().status().await?.history).await?)
@@ -159,7 +194,7 @@ pub fn backup_file(cluster: &TestCluster, node: NodeName, backup: &[u8]) -> Resu
     Ok(RecoverySource::Backup(file))
 }
 
-/// Reads a backup. Like `dfs-cli`, starts again if the leader or its snapshot changes meanwhile.
+/// Reads a backup. Like `dfs-cli`, starts over if the leader or its snapshot changes.
 pub async fn read_backup(client: &Client) -> Result<Vec<u8>, ClientError> {
     for _ in 1..BACKUP_TRIES_MAX {
         match read_backup_pages(client).await {
@@ -171,10 +206,12 @@ pub async fn read_backup(client: &Client) -> Result<Vec<u8>, ClientError> {
 }
 
 async fn read_backup_pages(client: &Client) -> Result<Vec<u8>, ClientError> {
-    let (mut backup, mut position) = (Vec::new(), None);
+    let mut backup = Vec::new();
+    let mut position = None;
     loop {
         let page = client.admin().read_backup(position).await?;
         backup.extend(page.bytes);
+
         position = page.next;
         if position.is_none() {
             return Ok(backup);
@@ -184,56 +221,66 @@ async fn read_backup_pages(client: &Client) -> Result<Vec<u8>, ClientError> {
 
 /// Waits until no chunk needs a draining storage node any more.
 pub async fn until_drained(judge: CheckedUser<'_>, node: NodeName) -> Verdict {
-    let began = Instant::now();
+    let start = Instant::now();
     loop {
-        let left = judge.user.client().admin().drain_progress(node.id, began).await?;
-        if left.is_done() {
+        let progress = judge.user.client().admin().drain_progress(node.id, start).await?;
+        if progress.is_done() {
             judge.shared.tally.checked(DRAINS_END, 1);
             return Ok(());
         }
-        if began.elapsed() > DRAIN_TIMEOUT {
-            return Err(Failure::liveness(DRAINS_END, format!("{node} still has {left:?}")).into());
+
+        if start.elapsed() > DRAIN_TIMEOUT {
+            return Err(Failure::liveness(DRAINS_END, format!("{node} still has {progress:?}")).into());
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Removes a draining storage node when it is drained, and activates its number for a new machine.
+/// Waits for a storage node to drain, and replaces it with an empty node of the same id.
 pub async fn replace_drained(cluster: &mut TestCluster, judge: CheckedUser<'_>, node: NodeName) -> Verdict {
     until_drained(judge, node).await?;
+
     cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
     judge.user.client().admin().set_node_mode(node.id, NodeMode::Removed).await?;
     judge.user.client().admin().set_node_mode(node.id, NodeMode::Active).await?;
+
     cluster.recover(node).await?;
     cluster.until_whole(judge.user).await.map(drop)
 }
 
-/// Drains and replaces these storage nodes one after the other, while an upload is open. `number` must differ between calls.
+/// Drains and replaces these storage nodes one by one while an upload is open.
+///
+/// `number` must be unique for each call.
 pub async fn replace_during_upload(
     cluster: &mut TestCluster,
     judge: CheckedUser<'_>,
     nodes: &[NodeName],
     number: u64,
 ) -> Verdict {
-    let chunk = u64::from(CHUNK_BYTES);
-    let upload = HeldUpload::begin(judge, FileName::new(format!("held/{number}"))?, 7 * chunk / 2, 5 * chunk).await?;
+    let chunk_bytes = u64::from(CHUNK_BYTES);
+    let upload =
+        HeldUpload::begin(judge, FileName::new(format!("held/{number}"))?, 7 * chunk_bytes / 2, 5 * chunk_bytes)
+            .await?;
+
     for node in nodes {
         match judge.user.client().admin().set_node_mode(node.id, NodeMode::Draining).await {
             Err(ClientError::Refused(Refusal::DomainNeeded(_))) => continue,
-            set => set?,
+            result => result?,
         }
         replace_drained(cluster, judge, *node).await?;
     }
+
     upload.finish().await
 }
 
-/// Restarts a storage node and the others on its host in another zone.
+/// Moves a storage node's host to another zone, which restarts all nodes on that host.
 pub async fn move_to_zone(cluster: &mut TestCluster, judge: CheckedUser<'_>, node: NodeName, zone: u64) -> Verdict {
     let nodes = cluster.cluster.neighbours(node)?;
     for node in &nodes {
         cluster.inject(Fault::new(FaultKind::Stop, *node)).await?;
         cluster.cluster.member_mut(*node)?.set_zone(zone);
     }
+
     for node in nodes {
         cluster.recover(node).await?;
     }
@@ -242,29 +289,35 @@ pub async fn move_to_zone(cluster: &mut TestCluster, judge: CheckedUser<'_>, nod
 
 /// Waits until rebalancing has stopped, and no chunk is misplaced.
 pub async fn until_balanced(judge: CheckedUser<'_>) -> Verdict {
-    let (client, began) = (judge.user.client(), Instant::now());
+    let client = judge.user.client();
+    let start = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
-        let (balance, totals) =
-            (client.admin().status().await?.repair.balance, client.admin().count_copies(None, drop).await?);
+        let balance = client.admin().status().await?.repair.balance;
+        let totals = client.admin().count_copies(None, drop).await?;
+
         if balance.state == BalanceState::Balanced && totals.misplaced == 0 {
             judge.shared.tally.checked(MOVES_END, 1);
             return Ok(());
         }
-        if began.elapsed() > DRAIN_TIMEOUT {
+        if start.elapsed() > DRAIN_TIMEOUT {
             return Err(Failure::liveness(MOVES_END, format!("{balance:?}, {totals:?}")).into());
         }
     }
 }
 
-/// Replaces the issuer of the cluster after a `pause`, if one is given. Faults may interrupt that at any step.
+/// Rotates the cluster's certificate issuer after `pause`. Does nothing if that is `None`.
+///
+/// Faults may interrupt the rotation at any step.
 pub async fn rotate_issuer(judge: CheckedUser<'_>, root: Rc<Authority>, pause: Option<Duration>) -> Verdict {
     let Some(pause) = pause else { return Ok(()) };
     sleep(pause).await;
-    // Lives with a root have no recovery.
+
+    // The default history is correct here: random runs with a root authority never recover their metadata.
     let issuer = root.new_issuer(judge.user.world(), Default::default())?;
-    let rotated = judge.user.process().run(Box::pin(judge.user.client().joining().rotate(&issuer))).await;
-    judge.shared.trace.record("operator", format_args!("rotated the issuer: {rotated:?}"));
+    let result = judge.user.process().run(Box::pin(judge.user.client().joining().rotate(&issuer))).await;
+
+    judge.shared.trace.record("operator", format_args!("rotated the issuer: {result:?}"));
     judge.shared.tally.fault("rotate-issuer");
     Ok(())
 }

@@ -10,7 +10,7 @@ pub struct ClusterShape {
     pub storage: u64,
     /// Number of users who know the addresses of all metadata nodes.
     pub users: u64,
-    /// The names of further users, who are no administrators. They come after all others.
+    /// The names of additional users without admin rights. They come last in the user list.
     pub tenants: &'static [&'static str],
     /// Number of S3 gateways.
     pub gateways: u64,

@@ -1,4 +1,4 @@
-//! The fault "a background task panics": which tasks a node has, and what the panic of each must lead to.
+//! The `task-panic` fault: each node's background tasks, and the expected reaction when one panics.
 
 use dfs_core::id::Role;
 use dfs_core::task::TaskName;
@@ -10,7 +10,7 @@ pub enum Reaction {
     RestartsActor(&'static str),
     /// Only the task restarts.
     RestartsTask,
-    /// The process exits with the reason.
+    /// The process exits and reports the panic.
     Exits,
 }
 
@@ -66,7 +66,7 @@ const NODE_TASKS: &[TaskGroup] = {
 
 /// Returns the background tasks of a simulated node with this role.
 pub fn tasks_of(role: Role) -> Vec<TaskName> {
-    let groups = NODE_TASKS.iter().filter(|group| group.role.is_none_or(|own| own == role));
+    let groups = NODE_TASKS.iter().filter(|group| group.role.is_none_or(|group_role| group_role == role));
     groups.flat_map(|group| group.tasks).copied().collect()
 }
 
@@ -90,8 +90,9 @@ mod tests {
     /// The scenario `panics-in-a-client` covers these tasks.
     const CLIENT_TASKS: &[TaskName] = &[ClientUpkeep];
 
-    /// The simulator does not run these tasks, because they need TCP, signals, threads or a kernel. The tests in the
-    /// named file make them panic.
+    /// Tasks that the simulator cannot run, because they need TCP, signals, threads or a kernel.
+    ///
+    /// The comment above each group names the file whose tests make them panic.
     const UNSIMULATED_TASKS: &[&[TaskName]] = &[
         // nodes/src/node/tests/panics.rs
         &[S3Listener, HttpsReload, MetricsListener, CertificateReload, NameLookup, RuntimeThread],
@@ -109,12 +110,12 @@ mod tests {
 
     #[test]
     fn every_named_task_is_made_to_panic() {
-        let mut covered = [MOUNT_TASKS, SERVICE_TASKS, MIRROR_TASKS, CLIENT_TASKS].concat();
-        covered.extend(NODE_TASKS.iter().flat_map(|group| group.tasks));
-        covered.extend(UNSIMULATED_TASKS.concat());
+        let mut covered_tasks = [MOUNT_TASKS, SERVICE_TASKS, MIRROR_TASKS, CLIENT_TASKS].concat();
+        covered_tasks.extend(NODE_TASKS.iter().flat_map(|group| group.tasks));
+        covered_tasks.extend(UNSIMULATED_TASKS.concat());
 
         for task in TaskName::ALL {
-            assert!(covered.contains(task), "nothing injects a panic into {task}");
+            assert!(covered_tasks.contains(task), "nothing injects a panic into {task}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A simulated cluster with fault injection.
 //!
-//! A failure is excused if an injected fault explains it: for example, a node may end because its disk failed. Any
+//! A failure is excused if an injected fault explains it: for example, a node may exit because its disk failed. Any
 //! other failure ends the run.
 
 mod damage;
@@ -19,7 +19,7 @@ use crate::check::invariant::{GroundTruth, Invariants, NodeLoad};
 use crate::check::oracle::Oracle;
 use crate::check::verdict::{AnyError, Failure, Tally, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
-use crate::cluster::inspect::{InspectedNode, InspectionDepth, whole_records};
+use crate::cluster::inspect::{ByteLocation, InspectedNode, InspectionDepth, whole_records};
 use crate::cluster::task_panic::tasks_of;
 use crate::cluster::{Cluster, Member, NodeName, SETTLE_TIMEOUT, Shutdown, User};
 use crate::scenario::NO_TASK_IS_LEFT;
@@ -41,7 +41,7 @@ use tokio::time::{Instant, timeout};
 /// How long [`FaultKind::CutSync`] waits for an fsync.
 const SYNC_WITHIN: Duration = Duration::from_secs(2);
 
-/// Name of the guarantee that a node stops by itself only if its disk or its store failed.
+/// Name of the guarantee that a node exits by itself only if its disk or its store failed.
 pub const NODES_STAY: &str = "nodes-stay";
 
 /// Name of the guarantee that actors fail only because of an injected fault.
@@ -55,10 +55,19 @@ pub const STOPS: &str = "stops-in-order";
 
 const STOP_WITHIN: Duration = Duration::from_secs(60);
 
+/// Time between two checks while waiting for the cluster to settle.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A probability of one half, in parts per million.
+const HALF_PPM: u32 = 500_000;
+
+/// The probability that a bad sector is in the `STORE` file, in parts per million.
+const BAD_STORE_FILE_PPM: u32 = 250_000;
+
 /// The largest jump of a wall clock, in milliseconds: six hours.
 const CLOCK_JUMP_MS_MAX: u64 = 6 * 3600 * 1000;
 
-/// Free space on the disk of a metadata node with [`FaultKind::FullDisk`], in bytes.
+/// Free space on a metadata node's disk during [`FaultKind::FullDisk`], in bytes.
 const NEARLY_FULL_BYTES: u64 = 48 * 1024 * 1024;
 
 /// How many reads fail on a disk with [`FaultKind::FailingReads`], in parts per million.
@@ -73,7 +82,7 @@ const ROTTEN_BITS_MAX: u64 = 12;
 /// Maximum number of steps that a task takes before a [`FaultKind::TaskPanic`].
 const STEPS_BEFORE_PANIC_MAX: u64 = 6;
 
-/// A running cluster, the faults that are injected into it, and the invariants that it must keep.
+/// A running cluster with its injected faults and its invariant checks.
 pub struct TestCluster {
     /// The nodes and their machines.
     pub cluster: Cluster,
@@ -84,21 +93,22 @@ pub struct TestCluster {
     random: Random,
     /// Faults that were injected and not yet undone.
     faults: Vec<Fault>,
-    /// Nodes that may stop by themselves, because a fault explains it. This ends when the node is started again.
+    /// Nodes that a fault allows to exit by themselves, until their next start.
     excused: BTreeSet<NodeName>,
-    /// Earlier data of nodes, which [`FaultKind::OlderDisk`] restores.
+    /// Saved disk images, which [`FaultKind::OlderDisk`] restores.
     snapshots: BTreeMap<NodeName, MachineSnapshot>,
-    /// Second processes of metadata nodes, on machines of their own.
+    /// Running clones of metadata nodes, each on its own machine.
     clones: BTreeMap<NodeName, Member>,
+    /// The addresses of the users, followed by those of the gateways.
     users: Vec<IpAddr>,
     user_processes: Vec<Process>,
     /// Owns the tasks that belong to no machine.
     scope: Scope,
     invariants: Invariants,
-    /// Chunk copies that faults have destroyed.
+    /// The replicas that faults have destroyed.
     losses: DestroyedCopies,
-    /// The bits that [`TestCluster::flip_bit`] has flipped: node, path and offset.
-    flipped: Vec<(NodeName, String, u64)>,
+    /// The bytes that [`TestCluster::flip_bit`] has damaged.
+    flipped: Vec<(NodeName, ByteLocation)>,
     defects: KnownDefects,
 }
 
@@ -108,6 +118,7 @@ impl TestCluster {
     pub fn new(world: &SimWorld, cluster: Cluster, users: &[User]) -> TestCluster {
         let gateways = cluster.gateways.iter().map(|gateway| gateway.address());
         let addresses = users.iter().map(User::address).chain(gateways).collect();
+
         TestCluster {
             cluster,
             network: world.network().clone(),
@@ -131,20 +142,22 @@ impl TestCluster {
     /// Checks all invariants on the data of every machine.
     ///
     /// # Errors
-    /// An invariant does not hold, or a node has stopped and no injected fault explains it.
+    /// An invariant does not hold, or a node has exited and no injected fault explains it.
     pub fn check_invariants(&mut self, oracle: &Oracle, depth: InspectionDepth) -> Verdict {
         self.check()?;
-        let acknowledged = [oracle.acknowledged_files(), oracle.retained_files()].concat();
-        let sites: Vec<InspectedNode> = self.cluster.members().map(InspectedNode::of).collect();
-        let peers = (sites.len() + self.users.len()) as u64;
-        let running = self.cluster.members().filter(|member| member.runs());
-        let loads: Vec<NodeLoad> = running.map(|member| load(member, peers)).collect();
-        let truth = GroundTruth { acknowledged: &acknowledged, destroyed: &self.losses, loads: &loads };
-        self.invariants.check(&sites, depth, truth, &self.tally)?;
+
+        let files = [oracle.acknowledged_files(), oracle.retained_files()].concat();
+        let nodes: Vec<InspectedNode> = self.cluster.members().map(InspectedNode::of).collect();
+        let peers = (nodes.len() + self.users.len()) as u64;
+        let running_nodes = self.cluster.members().filter(|member| member.runs());
+        let loads: Vec<NodeLoad> = running_nodes.map(|member| load(member, peers)).collect();
+
+        let truth = GroundTruth { acknowledged: &files, destroyed: &self.losses, loads: &loads };
+        self.invariants.check(&nodes, depth, truth, &self.tally)?;
         self.find_defects()
     }
 
-    /// Returns the data that the last check of the invariants has read.
+    /// Returns the data that the last invariant check read.
     #[must_use]
     pub fn view(&self) -> &crate::cluster::inspect::ClusterView {
         self.invariants.view()
@@ -155,14 +168,14 @@ impl TestCluster {
     /// # Errors
     /// The data of a node cannot be read.
     pub fn find_garbage(&mut self) -> Result<Vec<String>, Failure> {
-        let sites: Vec<InspectedNode> = self.cluster.members().map(InspectedNode::of).collect();
-        self.invariants.find_garbage(&sites, &self.losses)
+        let nodes: Vec<InspectedNode> = self.cluster.members().map(InspectedNode::of).collect();
+        self.invariants.find_garbage(&nodes, &self.losses)
     }
 
-    /// Saves the data of a node, which a later [`FaultKind::OlderDisk`] restores.
+    /// Saves an image of a node's disk, for a later [`FaultKind::OlderDisk`] to restore.
     pub fn snapshot(&mut self, node: NodeName) -> Verdict {
-        let data = self.machine(node)?.snapshot();
-        self.snapshots.insert(node, data);
+        let image = self.machine(node)?.snapshot();
+        self.snapshots.insert(node, image);
         Ok(())
     }
 
@@ -175,6 +188,7 @@ impl TestCluster {
         self.trace.record("fault", format_args!("{fault}"));
         self.tally.fault(kind.name());
         self.faults.push(fault);
+
         match kind {
             FaultKind::Crash => self.cluster.member_mut(node)?.crash(Crash::Process),
             FaultKind::PowerCut => self.cluster.member_mut(node)?.crash(Crash::Power),
@@ -183,7 +197,11 @@ impl TestCluster {
                 self.cluster.member_mut(node)?.crash(Crash::Process);
                 self.machine(node)?.stores().damage();
             }
-            FaultKind::Blackout => self.cluster.members_mut().for_each(|member| member.crash(Crash::Power)),
+            FaultKind::Blackout => {
+                for member in self.cluster.members_mut() {
+                    member.crash(Crash::Power);
+                }
+            }
             FaultKind::Stop => self.stop(node).await?,
             FaultKind::Pause | FaultKind::NarrowLink | FaultKind::Starved => self.slow_down(fault)?,
             FaultKind::Isolate | FaultKind::CutOff | FaultKind::Unplug | FaultKind::Mute | FaultKind::LostReplies => {
@@ -198,7 +216,7 @@ impl TestCluster {
                 self.machine(node)?.disk().set_sync_time(time);
             }
             FaultKind::HungSync => self.machine(node)?.disk().hang_syncs(true),
-            // A metadata node ends when its disk is completely full.
+            // Leave a metadata node a little free space, because it exits when its disk is completely full.
             FaultKind::FullDisk if node.role == Role::Metadata => {
                 self.machine(node)?.disk().leave_free(NEARLY_FULL_BYTES)
             }
@@ -215,26 +233,8 @@ impl TestCluster {
                 self.machine(node)?.disk().fail_reads(FAILING_READS_PPM);
             }
             FaultKind::ShortReads => self.machine(node)?.disk().set_short_reads(SHORT_READS_PPM),
-            FaultKind::Rot => {
-                let bits = u32::try_from(self.random.within(1..=ROTTEN_BITS_MAX))?;
-                let disk = self.machine(node)?.disk().clone();
-                let before = whole_records(&disk.durable())?;
-                for place in disk.flip_random_bits("segments/", &mut self.random, bits) {
-                    self.trace.record("rot", format_args!("{node} {} byte {}", place.path, place.offset));
-                }
-                self.losses.record(node.id, &before, &whole_records(&*disk.durable_copy().mount())?);
-            }
-            FaultKind::BadSector => {
-                let crash = if self.random.chance(500_000) { Crash::Power } else { Crash::Process };
-                self.cluster.member_mut(node)?.crash(crash);
-                let disk = self.machine(node)?.disk().clone();
-                let before = whole_records(&disk.durable())?;
-                let prefix = if self.random.chance(250_000) { "STORE" } else { "segments/" };
-                if let Some((path, offset)) = disk.break_random_page(prefix, &mut self.random) {
-                    self.trace.record("unreadable", format_args!("{node} {path} byte {offset}"));
-                }
-                self.losses.record(node.id, &before, &whole_records(&*disk.durable_copy().mount())?);
-            }
+            FaultKind::Rot => self.flip_random_bits(node)?,
+            FaultKind::BadSector => self.break_random_sector(node)?,
             FaultKind::ClockJump => {
                 let jump = i64::try_from(self.random.within(0..=2 * CLOCK_JUMP_MS_MAX))?;
                 self.machine(node)?.jump_clock(jump - i64::try_from(CLOCK_JUMP_MS_MAX)?);
@@ -247,33 +247,21 @@ impl TestCluster {
             FaultKind::TaskPanic => self.inject_random_panic(node)?,
             FaultKind::Cloned => self.clone_running(node).await?,
             FaultKind::RottenSnapshot => self.rot_snapshot(node)?,
-            FaultKind::OlderDisk | FaultKind::EmptyDisk => {
-                self.cluster.member_mut(node)?.crash(Crash::Power);
-                let machine = self.machine(node)?;
-                let before = whole_records(&machine.disk().durable())?;
-                match self.snapshots.get(&node).filter(|_| kind == FaultKind::OlderDisk) {
-                    Some(data) => machine.restore(data),
-                    None => machine.wipe(),
-                }
-                let after = whole_records(&machine.disk().durable())?;
-                let lost = self.losses.record(node.id, &before, &after);
-                self.trace.record("destroyed", format_args!("{node} loses {lost} chunks"));
-                if (kind, node.role) == (FaultKind::OlderDisk, Role::Metadata) {
-                    self.invariants.forget_votes();
-                }
-            }
+            FaultKind::OlderDisk | FaultKind::EmptyDisk => self.replace_disk(kind, node)?,
         }
+
         Ok(())
     }
 
-    /// Undoes a fault. Effects that another fault also causes remain.
+    /// Undoes a fault, except for effects that another active fault also causes.
     ///
     /// # Errors
     /// A node does not start again.
     pub async fn undo(&mut self, fault: Fault) -> Verdict {
-        let Some(place) = self.faults.iter().position(|present| *present == fault) else { return Ok(()) };
-        self.faults.remove(place);
+        let Some(index) = self.faults.iter().position(|active_fault| *active_fault == fault) else { return Ok(()) };
+        self.faults.remove(index);
         self.trace.record("mend", format_args!("{fault}"));
+
         if fault.kind.affects_users() {
             return self.speed_up(fault);
         }
@@ -281,6 +269,7 @@ impl TestCluster {
         if node.role == Role::Client {
             return self.reconnect();
         }
+
         let machine = self.machine(node)?;
         match fault.kind {
             kind if kind.stops_node() => self.start(node).await?,
@@ -317,9 +306,10 @@ impl TestCluster {
                 self.cluster.member(node)?.cancel_panic();
                 self.start(node).await?;
             }
-            // The others leave nothing to undo.
+            // The other faults leave nothing to undo.
             _ => {}
         }
+
         Ok(())
     }
 
@@ -343,17 +333,20 @@ impl TestCluster {
         let faults = std::mem::take(&mut self.faults);
         self.network.heal();
         self.run_all_processes();
+
         for name in self.cluster.names() {
             self.remove_clone(name);
             self.cluster.member(name)?.cancel_panic();
+
             let machine = self.machine(name)?;
-            let slows = |kind| matches!(kind, FaultKind::SlowDisk | FaultKind::StallingDisk);
-            if faults.iter().any(|fault| fault.node == name && slows(fault.kind)) {
+            let slows_disk = |kind| matches!(kind, FaultKind::SlowDisk | FaultKind::StallingDisk);
+            if faults.iter().any(|fault| fault.node == name && slows_disk(fault.kind)) {
                 machine.set_work_delays(WorkDelays::default());
             }
             if machine.wall_clock().skew_ms() != 0 {
                 machine.jump_clock(-machine.wall_clock().skew_ms());
             }
+
             let disk = machine.disk();
             disk.set_capacity(CAPACITY_BYTES_DEFAULT);
             disk.set_sync_time(Duration::ZERO);
@@ -361,14 +354,16 @@ impl TestCluster {
             disk.fail_syncs(0);
             disk.fail_reads(0);
             disk.set_short_reads(0);
+
             self.restart_if_failed(name).await?;
             self.start(name).await?;
         }
+
         self.excused.clear();
         Ok(())
     }
 
-    /// Allows a node to stop by itself until it is started again.
+    /// Allows a node to exit by itself, until its next start.
     pub fn excuse(&mut self, node: NodeName) {
         self.excused.insert(node);
     }
@@ -377,23 +372,24 @@ impl TestCluster {
     ///
     /// # Errors
     /// An actor has failed, or tasks are left.
-    pub async fn end(self, users: Vec<User>, tasks_before: usize, ending: Shutdown) -> Verdict {
+    pub async fn end(self, users: Vec<User>, tasks_before: usize, shutdown: Shutdown) -> Verdict {
         self.tally.checked(ACTORS_STAY, 1);
         self.tally.checked(NO_TASK_IS_LEFT, 1);
-        self.cluster.shut_down(users, tasks_before, ending).await
+        self.cluster.shut_down(users, tasks_before, shutdown).await
     }
 
-    /// Returns a new generator of random numbers that depends on the seed of the run.
+    /// Returns a new random number generator that is derived from the run's seed.
     pub fn fork_random(&mut self) -> Random {
         self.random.fork()
     }
 
-    /// Checks that no node has stopped without an injected fault that explains it.
+    /// Checks that no node has exited unexpectedly.
     ///
     /// # Errors
-    /// A node has stopped, and no injected fault explains it.
+    /// A node has exited, and no injected fault explains it.
     pub fn check(&self) -> Verdict {
         self.tally.checked(NODES_STAY, 1);
+
         let is_excused = |member: &Member| self.excused.contains(&member.name()) || member.has_exited_after_panic();
         for member in self.cluster.members().filter(|member| !is_excused(member)) {
             member.check().map_err(|error| Failure::crash(NODES_STAY, error))?;
@@ -401,24 +397,25 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Waits until every node is running and up to date, and every chunk has all its copies. Returns how long that
-    /// took.
+    /// Waits until the cluster is healthy, and returns how long that took.
+    ///
+    /// Every node must be running and up to date, and every chunk must have all its replicas.
     ///
     /// # Errors
-    /// The wait takes longer than [`SETTLE_TIMEOUT`], or a node stops and no injected fault explains it.
+    /// The wait takes longer than [`SETTLE_TIMEOUT`], or a node exits and no injected fault explains it.
     pub async fn until_whole(&self, user: &User) -> Result<Duration, AnyError> {
-        let began = Instant::now();
+        let start = Instant::now();
         loop {
             self.check()?;
             match self.cluster.find_problem(user).await {
                 None => {
                     self.tally.checked(RECOVERS, 1);
-                    return Ok(began.elapsed());
+                    return Ok(start.elapsed());
                 }
-                Some(lack) if began.elapsed() > SETTLE_TIMEOUT => {
-                    return Err(Failure::liveness(RECOVERS, format!("after {SETTLE_TIMEOUT:?}: {lack}")).into());
+                Some(problem) if start.elapsed() > SETTLE_TIMEOUT => {
+                    return Err(Failure::liveness(RECOVERS, format!("after {SETTLE_TIMEOUT:?}: {problem}")).into());
                 }
-                Some(_) => tokio::time::sleep(Duration::from_millis(250)).await,
+                Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -435,13 +432,66 @@ impl TestCluster {
         self.faults.iter().any(|fault| fault.kind == kind && fault.node == node)
     }
 
+    /// Flips random bits in a storage node's segment files.
+    fn flip_random_bits(&mut self, node: NodeName) -> Verdict {
+        let bits = u32::try_from(self.random.within(1..=ROTTEN_BITS_MAX))?;
+        let disk = self.machine(node)?.disk().clone();
+        let old_records = whole_records(&disk.durable())?;
+
+        for place in disk.flip_random_bits("segments/", &mut self.random, bits) {
+            self.trace.record("rot", format_args!("{node} {} byte {}", place.path, place.offset));
+        }
+
+        self.losses.record(node.id, &old_records, &whole_records(&*disk.durable_copy().mount())?);
+        Ok(())
+    }
+
+    /// Crashes a storage node, and makes a page of a segment or of its `STORE` file unreadable.
+    fn break_random_sector(&mut self, node: NodeName) -> Verdict {
+        let crash = if self.random.chance(HALF_PPM) { Crash::Power } else { Crash::Process };
+        self.cluster.member_mut(node)?.crash(crash);
+        let disk = self.machine(node)?.disk().clone();
+        let old_records = whole_records(&disk.durable())?;
+
+        let prefix = if self.random.chance(BAD_STORE_FILE_PPM) { "STORE" } else { "segments/" };
+        if let Some((path, offset)) = disk.break_random_page(prefix, &mut self.random) {
+            self.trace.record("unreadable", format_args!("{node} {path} byte {offset}"));
+        }
+
+        self.losses.record(node.id, &old_records, &whole_records(&*disk.durable_copy().mount())?);
+        Ok(())
+    }
+
+    /// Cuts a node's power and wipes its disk.
+    ///
+    /// For [`FaultKind::OlderDisk`], restores the saved image instead if there is one.
+    fn replace_disk(&mut self, kind: FaultKind, node: NodeName) -> Verdict {
+        self.cluster.member_mut(node)?.crash(Crash::Power);
+        let machine = self.machine(node)?;
+        let old_records = whole_records(&machine.disk().durable())?;
+
+        match self.snapshots.get(&node) {
+            Some(image) if kind == FaultKind::OlderDisk => machine.restore(image),
+            _ => machine.wipe(),
+        }
+
+        let new_records = whole_records(&machine.disk().durable())?;
+        let lost_count = self.losses.record(node.id, &old_records, &new_records);
+        self.trace.record("destroyed", format_args!("{node} loses {lost_count} chunks"));
+
+        if kind == FaultKind::OlderDisk && node.role == Role::Metadata {
+            self.invariants.forget_votes();
+        }
+        Ok(())
+    }
+
     /// Makes a random task of a node panic, at once or in the middle of its work.
     fn inject_random_panic(&mut self, node: NodeName) -> Verdict {
         let tasks = tasks_of(node.role);
         let task = tasks[self.random.within(0..=tasks.len() as u64 - 1) as usize];
-        let steps = if self.random.chance(500_000) { 0 } else { self.random.within(1..=STEPS_BEFORE_PANIC_MAX) };
+        let steps = if self.random.chance(HALF_PPM) { 0 } else { self.random.within(1..=STEPS_BEFORE_PANIC_MAX) };
 
-        // Stay within the supervisor's budget, so that a node that gives up fails the run.
+        // Stay within the supervisor's restart budget, so that a node that exhausts it always indicates a bug.
         let member = self.cluster.member_mut(node)?;
         if member.injected_panics() < Intensity::DEFAULT.restarts as u64 {
             self.trace.record("panic", format_args!("{node} {task} after {steps} steps"));
@@ -450,7 +500,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Cuts the power of a machine in its next fsync, or after [`SYNC_WITHIN`] without one.
+    /// Cuts a machine's power during its next fsync, or after [`SYNC_WITHIN`] if none happens.
     async fn cut_sync(&mut self, node: NodeName) -> Verdict {
         let member = self.cluster.member_mut(node)?;
         let _ = timeout(SYNC_WITHIN, member.machine().disk().stop_in_next_sync()).await;
@@ -458,6 +508,7 @@ impl TestCluster {
         Ok(())
     }
 
+    /// Stops a node gracefully if possible. Fails if that takes longer than [`STOP_WITHIN`].
     async fn stop(&mut self, node: NodeName) -> Verdict {
         let is_stuck = self.has_fault(FaultKind::Pause, node) || self.has_fault(FaultKind::HungSync, node);
         let member = self.cluster.member_mut(node)?;
@@ -466,9 +517,10 @@ impl TestCluster {
             member.crash(Crash::Process);
             return Ok(());
         }
+
         self.tally.checked(STOPS, 1);
-        let stopped = timeout(STOP_WITHIN, member.stop()).await;
-        Ok(stopped.map_err(|_| Failure::liveness(STOPS, format!("{node} did not stop within {STOP_WITHIN:?}")))?)
+        let result = timeout(STOP_WITHIN, member.stop()).await;
+        Ok(result.map_err(|_| Failure::liveness(STOPS, format!("{node} did not stop within {STOP_WITHIN:?}")))?)
     }
 
     /// Starts a node, unless it is already running or another fault keeps it down.
@@ -478,43 +530,51 @@ impl TestCluster {
             FaultKind::HungSync | FaultKind::FailingSync | FaultKind::FailingReads => fault.node == node,
             kind => kind.stops_node() && fault.node == node,
         };
-        let full = self.has_fault(FaultKind::FullDisk, node) || self.has_fault(FaultKind::FilledDisk, node);
+        let is_disk_full = self.has_fault(FaultKind::FullDisk, node) || self.has_fault(FaultKind::FilledDisk, node);
         // A storage node cannot create its store on a full disk.
-        let storeless = node.role == Role::Storage && matches!(owner(&self.machine(node)?.disk().durable()), Ok(None));
-        if self.faults.iter().any(keeps_down) || (full && storeless) {
+        let lacks_store =
+            node.role == Role::Storage && matches!(owner(&self.machine(node)?.disk().durable()), Ok(None));
+        if self.faults.iter().any(keeps_down) || (is_disk_full && lacks_store) {
             return Ok(());
         }
+
         let member = self.cluster.member_mut(node)?;
         if member.has_exited_after_panic() {
             member.crash(Crash::Process);
         }
+
         if !member.runs() {
             self.trace.record("start", format_args!("{node}"));
             self.excused.remove(&node);
-            let started = member.start().await;
-            started.map_err(|error| Failure::crash(NODES_STAY, format!("{node} does not start: {error}")))?;
+            let result = member.start().await;
+            result.map_err(|error| Failure::crash(NODES_STAY, format!("{node} does not start: {error}")))?;
         }
         Ok(())
     }
 
-    /// Restarts a node that has stopped because its disk failed. In half of the cases, its machine loses power first.
+    /// Restarts a node that exited because its disk failed.
+    ///
+    /// In half of the cases, its machine loses power first.
     async fn restart_if_failed(&mut self, node: NodeName) -> Verdict {
         if !self.excused.contains(&node) {
             return Ok(());
         }
-        let power = self.random.chance(500_000);
+
+        let loses_power = self.random.chance(HALF_PPM);
         let member = self.cluster.member_mut(node)?;
-        if let Err(ended) = member.check() {
-            self.trace.record("ended", format_args!("{ended}"));
-            member.crash(if power { Crash::Power } else { Crash::Process });
+        if let Err(error) = member.check() {
+            self.trace.record("ended", format_args!("{error}"));
+            member.crash(if loses_power { Crash::Power } else { Crash::Process });
         } else if member.runs() && node.role == Role::Metadata {
-            // The store of this node has failed, even if the node has not noticed yet.
+            // Restart the node anyway: its store has failed, even if it has not noticed yet.
             member.crash(Crash::Process);
         }
+
         self.start(node).await
     }
 }
 
+/// Returns a running node's load, for the `bounded-queues` invariant.
 fn load(member: &Member, peers: u64) -> NodeLoad {
     let machine = member.machine();
     NodeLoad {

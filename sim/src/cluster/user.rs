@@ -29,15 +29,16 @@ const RETRY_TIME: Duration = Duration::from_secs(10);
 const PATIENCE: Patience =
     Patience { silence: Duration::from_millis(METADATA_ATTEMPT_MS), total: Duration::from_millis(METADATA_WORK_MS) };
 
-/// Why a request to the metadata leader has failed.
+/// A failed request to the metadata leader.
 #[derive(Debug)]
 pub struct Rejection {
-    /// The failure of the last try.
+    /// The error of the last attempt.
     pub error: CallError,
-    /// True if no try was executed, and none can still be.
+    /// True if no attempt took effect, and none can take effect later.
     pub has_no_effect: bool,
 }
 
+/// A user's machine and client.
 pub struct User {
     machine: Machine,
     world: World,
@@ -46,7 +47,7 @@ pub struct User {
     seeds: Vec<SocketAddr>,
     /// Connections for calls to a specific node. The normal client would choose the node itself.
     peers: Peers,
-    /// Sends requests to the metadata leader as they are, without the checks of the normal client.
+    /// Sends raw requests to the metadata leader, bypassing the normal client's checks.
     leader: MetadataLeader,
 }
 
@@ -54,11 +55,13 @@ impl User {
     pub(super) fn start(mut machine: Machine, identity: Identity, seeds: Vec<SocketAddr>) -> Result<User, AnyError> {
         let world = machine.boot().world;
         let client = Client::new(&world, identity.clone(), seeds.clone(), ClientSettings::default())?;
+
         let listen = machine.socket_address(0);
         let endpoint =
             Endpoint::bind(&world, identity.clone(), EndpointSettings { listen, ..EndpointSettings::default() })?;
         let peers = endpoint.peers();
         let leader = MetadataLeader::new(endpoint, seeds.iter().copied().map(Into::into).collect(), PATIENCE);
+
         Ok(User { machine, world, client, identity, seeds, peers, leader })
     }
 
@@ -93,14 +96,15 @@ impl User {
 
     /// Sends any request to the metadata leader, and retries it for [`RETRY_TIME`].
     pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Reply, Rejection> {
-        // The patience is asked for at each failure from the second on. An earlier try can then still be on its way.
+        // `call` invokes this callback from the second failure on. In that case, an earlier attempt may still be in flight.
         let was_retried = AtomicBool::new(false);
         let patience = |_: &CallError| {
             was_retried.store(true, Ordering::Relaxed);
             RETRY_TIME
         };
+
         self.process().run(Box::pin(self.leader.call(request, patience))).await.map_err(|error| {
-            // These come from the state machine. Other refusals say nothing about a try at an earlier leader.
+            // Only trust refusals from the state machine. With any other refusal, an earlier leader may have executed an attempt.
             let is_refused = matches!(
                 error,
                 CallError::Refused(
@@ -114,11 +118,13 @@ impl User {
         })
     }
 
-    /// Returns the key for a new request that takes effect once.
+    /// Returns a new request key, which makes a request's retries idempotent.
     pub async fn new_key(&self) -> Result<RequestKey, CallError> {
         let first_tried = self.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
+
         let World { entropy, wall_clock, .. } = &self.world;
-        let (id, operation) = (RequestId(entropy.wide_number()), OperationId(entropy.number()));
+        let id = RequestId(entropy.wide_number());
+        let operation = OperationId(entropy.number());
         Ok(RequestKey { id, first_tried, time: wall_clock.now().into(), operation, session: None })
     }
 
@@ -128,26 +134,29 @@ impl User {
     }
 
     /// Sends a request to the node at an address, with a timeout of one second.
-    pub async fn call_at<R: Request>(&self, to: &Destination, request: &R) -> Result<R::Reply, CallError> {
+    pub async fn call_at<R: Request>(&self, destination: &Destination, request: &R) -> Result<R::Reply, CallError> {
         let deadline = Instant::now() + Duration::from_secs(1);
-        self.peers.call(to, ConnectionClass::Control, request, deadline).await
+        self.peers.call(destination, ConnectionClass::Control, request, deadline).await
     }
 
-    /// Sends a request to one specific node, and returns its first message. The timeout is one second.
+    /// Sends a request to one node, and waits up to one second for the first response message.
     pub async fn first_answer<R: Request, A: DeserializeOwned>(
         &self,
-        to: &Destination,
+        destination: &Destination,
         request: &R,
     ) -> Result<A, CallError> {
         let deadline = Instant::now() + Duration::from_secs(1);
         let answer = async {
-            let mut exchange = self.peers.open(to, ConnectionClass::Control, request, deadline).await?;
+            let mut exchange = self.peers.open(destination, ConnectionClass::Control, request, deadline).await?;
             exchange.receive_message().await
         };
+
         tokio::time::timeout_at(deadline, answer).await.unwrap_or(Err(CallError::TimedOut))
     }
 
-    /// Suspends the user's client as SIGSTOP does, or resumes it. The caller must not poll its operations meanwhile.
+    /// Suspends the user's client as SIGSTOP does, or resumes it.
+    ///
+    /// The caller must not poll the client's operations while it is suspended.
     pub fn set_suspended(&self, is_suspended: bool) {
         if is_suspended { self.machine.pause() } else { self.machine.resume() }
     }

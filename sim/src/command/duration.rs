@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// The largest value of `--hours`.
+const HOURS_MAX: f64 = 10_000.0;
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a duration; examples are 90, 90s, 2m and 1.5h")]
 pub(super) struct InvalidDuration(String);
@@ -19,13 +22,17 @@ pub(super) fn parse(text: &str) -> Result<Duration, InvalidDuration> {
         Some(b'h') => (&text[..text.len() - 1], 3600.0),
         _ => (text, 1.0),
     };
+
     let number: f64 = number.parse().map_err(|_| invalid())?;
     Duration::try_from_secs_f64(number * unit_s).map_err(|_| invalid())
 }
 
+/// Parses the value of `--hours`.
 pub(super) fn parse_hours(text: &str) -> Result<f64, InvalidHours> {
-    let hours = text.parse().ok().filter(|hours| *hours > 0.0 && *hours <= 10_000.0);
-    hours.ok_or_else(|| InvalidHours(text.to_owned()))
+    match text.parse::<f64>() {
+        Ok(hours) if hours > 0.0 && hours <= HOURS_MAX => Ok(hours),
+        _ => Err(InvalidHours(text.to_owned())),
+    }
 }
 
 #[cfg(test)]
@@ -42,6 +49,7 @@ mod tests {
         for wrong in ["", "s", "-1", "soon", "1d", "nan", "1e99", "inf"] {
             assert_eq!(seconds(wrong), Err(InvalidDuration(wrong.to_owned())));
         }
+
         assert_eq!(parse_hours("0.5"), Ok(0.5));
         for wrong in ["0", "-1", "nan", "inf", "x", "10001"] {
             assert!(parse_hours(wrong).is_err(), "{wrong}");

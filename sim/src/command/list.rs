@@ -35,6 +35,7 @@ fn invariants() -> Vec<Entry> {
     [Invariants::list(), GUARANTEES.to_vec()].concat()
 }
 
+/// The output of `--json`. Each map leads from a name to its description.
 #[derive(Serialize)]
 struct Listing {
     scenarios: BTreeMap<&'static str, &'static str>,
@@ -46,6 +47,7 @@ impl ListArgs {
     pub(super) fn run(self) -> ExitCode {
         let scenarios = Scenario::all().into_iter().map(|scenario| (scenario.name(), scenario.description()));
         let scenarios: Vec<Entry> = scenarios.collect();
+
         if self.json {
             let sorted = |entries: &[Entry]| entries.iter().copied().collect();
             let listing =
@@ -53,17 +55,20 @@ impl ListArgs {
             let line = serde_json::to_string(&listing).expect("a listing is made of text");
             print(format_args!("{line}\n"));
         } else {
-            let parts = [("scenarios", scenarios), ("faults", faults()), ("invariants", invariants())];
-            let shown = parts.into_iter().filter(|(_, entries)| !entries.is_empty());
-            print(format_args!(
-                "{}",
-                shown.map(|(heading, entries)| table(heading, &entries)).collect::<Vec<_>>().join("\n")
-            ));
+            let sections = [("scenarios", scenarios), ("faults", faults()), ("invariants", invariants())];
+            let tables: Vec<String> = sections
+                .into_iter()
+                .filter(|(_, entries)| !entries.is_empty())
+                .map(|(heading, entries)| table(heading, &entries))
+                .collect();
+            print(format_args!("{}", tables.join("\n")));
         }
+
         ExitCode::SUCCESS
     }
 }
 
+/// Formats the entries as two aligned columns under a heading.
 fn table(heading: &str, entries: &[Entry]) -> String {
     let width = entries.iter().map(|(name, _)| name.chars().count()).max().unwrap_or_default();
     let lines = entries.iter().map(|(name, sentence)| format!("  {name:<width$}  {sentence}\n"));

@@ -21,8 +21,9 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
-/// Virtual time after which a run that has not ended fails. No scenario of fixed length needs this much. Runs with a
-/// long `--hours` have a higher limit.
+/// Virtual time after which an unfinished run fails.
+///
+/// No scenario of fixed length needs this much. A large `--hours` raises the limit.
 const VIRTUAL_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Number of trace lines that are shown after a failure.
@@ -31,7 +32,7 @@ const LAST_LINES: usize = 20;
 /// Options of the commands `run` and `replay`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RunOptions {
-    /// Virtual hours that the run lasts (only for the scenarios life and idle)
+    /// Virtual hours that the run lasts (only for the scenarios random and idle)
     #[arg(long, value_name = "H", value_parser = duration::parse_hours)]
     pub(super) hours: Option<f64>,
     /// Real time after which the run is aborted
@@ -47,10 +48,13 @@ pub(super) struct PreparedRun {
     pub(super) scenario: Scenario,
     pub(super) seed: u64,
     pub(super) options: RunOptions,
+    /// Virtual time at which the run stops early.
     pub(super) until: Option<Duration>,
+    /// Receives the trace while it is written.
     pub(super) reader: Option<TraceReader>,
     /// The lowest level of log lines that the trace includes.
     pub(super) level: LevelFilter,
+    /// True if a progress line is shown on the terminal.
     pub(super) progress: bool,
 }
 
@@ -58,6 +62,7 @@ impl PreparedRun {
     pub(super) fn run(self, seed_thread: fn(u64)) -> (RunSummary, RunReport<Verdict>) {
         let PreparedRun { scenario, seed, options, until, reader, level, progress } = self;
         start_logging(options.log.as_deref(), level);
+
         let length = options.hours.map(|hours| Duration::from_secs_f64(hours * 3600.0));
         let settings = RunSettings {
             seed,
@@ -69,32 +74,37 @@ impl PreparedRun {
             progress: progress.then_some(print_progress as fn(&Progress)),
             seed_thread,
         };
+
         let report = runner::run(settings, async move |world| scenario.play(world).await);
         if progress {
             clear_line();
         }
+
         let spec = RunSpec { scenario: scenario.name().to_owned(), seed, hours: options.hours };
         (RunSummary::new(spec, &report), report)
     }
 }
 
+/// Returns the exit code for a run's result. An unknown kind of failure counts as a crash.
 pub(super) fn exit_code(summary: &RunSummary) -> ExitCode {
+    let Some(failure) = &summary.failure else { return ExitCode::SUCCESS };
+
     let kinds = [FailureKind::Correctness, FailureKind::Liveness, FailureKind::Crash];
-    let kind = summary.failure.as_ref().map(|failure| {
-        kinds.into_iter().find(|kind| kind.word() == failure.kind).unwrap_or(FailureKind::Crash).exit_code()
-    });
-    ExitCode::from(kind.unwrap_or_default())
+    let kind = kinds.into_iter().find(|kind| kind.word() == failure.kind).unwrap_or(FailureKind::Crash);
+    ExitCode::from(kind.exit_code())
 }
 
 /// Prints what failed, and the last lines of the trace, to standard error.
 pub(super) fn print_failure(summary: &RunSummary, report: &RunReport<Verdict>) {
     let Some(failure) = &summary.failure else { return };
+
     let lines = report.trace.as_ref().map(|trace| trace.last_lines(LAST_LINES).concat()).unwrap_or_default();
     if !lines.is_empty() {
         print_error(format_args!("\nlast lines of the trace:\n{lines}"));
     }
+
     print_error(format_args!(
-        "\n{} failure of seed {} of {}, build {}\n  promise  {}\n  detail   {}\n  replay   {}\n",
+        "\n{} failure of seed {} of {}, build {}\n  broken   {}\n  detail   {}\n  replay   {}\n",
         failure.kind,
         summary.spec.seed,
         summary.spec.scenario,
@@ -107,10 +117,15 @@ pub(super) fn print_failure(summary: &RunSummary, report: &RunReport<Verdict>) {
 
 /// Creates a file for the trace if `path` is set. Prints an error if that fails.
 pub(super) fn create_trace_file(path: Option<&Path>) -> Result<Option<BufWriter<File>>, ExitCode> {
-    path.map(|path| File::create(path).map(BufWriter::new)).transpose().map_err(|error| {
-        print_error(format_args!("error: the trace cannot be written: {error}\n"));
-        ExitCode::from(USAGE)
-    })
+    let Some(path) = path else { return Ok(None) };
+
+    match File::create(path) {
+        Ok(file) => Ok(Some(BufWriter::new(file))),
+        Err(error) => {
+            print_error(format_args!("error: the trace cannot be written: {error}\n"));
+            Err(ExitCode::from(USAGE))
+        }
+    }
 }
 
 /// True if standard error is a terminal, which can show progress.
@@ -137,12 +152,13 @@ pub(super) fn clear_line() {
 
 /// Starts writing log lines to the trace and, if there is a filter, to standard error.
 fn start_logging(filter: Option<&str>, level: LevelFilter) {
-    let lines = filter.map(|filter| {
+    let stderr_layer = filter.map(|filter| {
         let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_timer(VirtualTime);
         layer.with_filter(EnvFilter::new(filter))
     });
-    // This fails if the process is already logging, which does no harm.
-    let _ = tracing_subscriber::registry().with(LogLayer::layer(level)).with(lines).try_init();
+
+    // Ignore the error, which only means that the process is already logging.
+    let _ = tracing_subscriber::registry().with(LogLayer::layer(level)).with(stderr_layer).try_init();
 }
 
 /// Adds the virtual time to log lines.

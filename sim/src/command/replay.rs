@@ -61,18 +61,22 @@ impl ReplayArgs {
     }
 
     pub(super) fn run(self, seed_thread: fn(u64)) -> ExitCode {
-        if let Some(build) = self.build.filter(|build| build != build::version()) {
+        if let Some(build) = self.build
+            && build != build::version()
+        {
             print_error(format_args!(
                 "warning: the seed failed on build {build}, and this is {}; it may behave differently\n",
                 build::version()
             ));
         }
-        let in_file = self.trace.is_some();
+
+        let writes_to_file = self.trace.is_some();
         let sink: Box<dyn Write + Send> = match create_trace_file(self.trace.as_deref()) {
             Ok(Some(file)) => Box::new(file),
             Ok(None) => Box::new(BufWriter::new(io::stdout())),
             Err(code) => return code,
         };
+
         let run = PreparedRun {
             scenario: self.scenario,
             seed: self.seed,
@@ -80,11 +84,12 @@ impl ReplayArgs {
             until: self.until,
             reader: Some(TraceReader { sink, packets: self.packets, filter: LineFilter::new(&self.only) }),
             level: LevelFilter::DEBUG,
-            progress: in_file && on_terminal(),
+            progress: writes_to_file && on_terminal(),
         };
         let (summary, report) = run.run(seed_thread);
+
         print_error(format_args!("\n{summary}"));
-        if in_file {
+        if writes_to_file {
             print_failure(&summary, &report);
         }
         exit_code(&summary)

@@ -13,10 +13,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// Name of the guarantee that a run ends within its real-time limit. A slow computer alone can break only this guarantee.
+/// Name of the guarantee that a run ends within its real-time limit.
+///
+/// This is the only guarantee that can fail just because the computer is slow.
 pub const ENDS_IN_REAL_TIME: &str = "run-ends-in-real-time";
 
-/// What was run: everything that is needed to repeat the run.
+/// The parameters that are needed to repeat a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunSpec {
     pub scenario: String,
@@ -47,23 +49,24 @@ pub struct RunSummary {
     /// The number of packets that were pieces of large packets.
     #[serde(default)]
     pub pieces: u64,
-    /// The pieces that were lost, repeated or reordered.
+    /// The number of pieces that were lost, duplicated or reordered.
     #[serde(default)]
     pub disturbed_pieces: u64,
-    /// Hash of the trace, which contains all events of the run. Runs with the same hash had the same events.
+    /// Hash of the trace. Runs with the same hash had the same events.
     pub trace: String,
     pub panics: u64,
     /// Number of user operations, by operation and outcome.
     pub operations: BTreeMap<String, BTreeMap<String, u64>>,
     /// Number of injected faults, by kind of fault.
     pub faults: BTreeMap<String, u64>,
-    /// Recovery times, by what the system recovered from.
+    /// Recovery times, by kind of disruption.
     pub recoveries: BTreeMap<String, RecoveryTimes>,
     /// Number of checks, by invariant.
     pub invariants: BTreeMap<String, u64>,
     pub failure: Option<FailureSummary>,
 }
 
+/// Statistics of how long the cluster took to recover from one kind of disruption.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryTimes {
     pub count: u64,
@@ -71,6 +74,7 @@ pub struct RecoveryTimes {
     pub max_ms: u64,
 }
 
+/// The failure of a run, as it appears in reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureSummary {
     pub kind: String,
@@ -83,16 +87,17 @@ pub struct FailureSummary {
 
 /// Returns the failure of a run, or `None` if the run succeeded.
 pub fn failure(report: &RunReport<Verdict>) -> Option<Failure> {
-    let panicked = |panics: &crate::command::runner::PanicCounts| {
+    let panic_failure = |panics: &crate::command::runner::PanicCounts| {
         let first = panics.first.as_deref().unwrap_or("of unknown cause");
         Failure::crash("no-panics", format_args!("{} panics; the first: {first}", panics.count))
     };
+
     match &report.outcome {
-        Err(RunError::Panicked) => Some(panicked(&report.panics)),
+        Err(RunError::Panicked) => Some(panic_failure(&report.panics)),
         Err(error @ RunError::VirtualTimeOver(_)) => Some(Failure::liveness("run-ends", error)),
         Err(error @ RunError::WallTimeOver(_)) => Some(Failure::crash(ENDS_IN_REAL_TIME, error)),
         Ok(Err(error)) => Some(Failure::of(error)),
-        Ok(Ok(())) | Err(RunError::Ended(_)) if report.panics.count > 0 => Some(panicked(&report.panics)),
+        Ok(Ok(())) | Err(RunError::Ended(_)) if report.panics.count > 0 => Some(panic_failure(&report.panics)),
         Ok(Ok(())) | Err(RunError::Ended(_)) => None,
     }
 }
@@ -114,14 +119,17 @@ impl RunSummary {
 
     pub fn new(spec: RunSpec, report: &RunReport<Verdict>) -> RunSummary {
         let Counts { operations, faults, recoveries, invariants } = &report.counts;
-        let mut by_kind: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
-        for ((what, outcome), count) in operations {
-            by_kind.entry((*what).to_owned()).or_default().insert((*outcome).to_owned(), *count);
+
+        let mut outcomes_by_operation: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
+        for ((operation, outcome), count) in operations {
+            outcomes_by_operation.entry((*operation).to_owned()).or_default().insert((*outcome).to_owned(), *count);
         }
-        let owned = |counts: &BTreeMap<&'static str, u64>| {
+
+        let with_owned_keys = |counts: &BTreeMap<&'static str, u64>| {
             counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()
         };
         let failure = failure(report).map(|failure| FailureSummary::new(&failure, &spec, build::version()));
+
         RunSummary {
             build: build::version().to_owned(),
             held: failure.is_none(),
@@ -135,13 +143,13 @@ impl RunSummary {
             disturbed_pieces: report.network.disturbed_pieces,
             trace: report.summary.to_string(),
             panics: report.panics.count,
-            operations: by_kind,
-            faults: owned(faults),
+            operations: outcomes_by_operation,
+            faults: with_owned_keys(faults),
             recoveries: recoveries
                 .iter()
-                .map(|(from, times)| ((*from).to_owned(), RecoveryTimes::new(times)))
+                .map(|(disruption, times)| ((*disruption).to_owned(), RecoveryTimes::new(times)))
                 .collect(),
-            invariants: owned(invariants),
+            invariants: with_owned_keys(invariants),
             failure,
             spec,
         }
@@ -164,9 +172,12 @@ impl RecoveryTimes {
     fn new(times: &[Duration]) -> RecoveryTimes {
         let mut times = times.to_vec();
         times.sort_unstable();
-        let at = |place: usize| times.get(place).copied().map(whole_milliseconds).unwrap_or_default();
-        // The median is the smallest time that at least half of the times do not exceed.
-        let (median_ms, max_ms) = (at(times.len().saturating_sub(1) / 2), at(times.len().saturating_sub(1)));
+
+        let millis_at = |index: usize| times.get(index).copied().map(whole_milliseconds).unwrap_or_default();
+        // For an even count, take the lower of the two middle values.
+        let median_ms = millis_at(times.len().saturating_sub(1) / 2);
+        let max_ms = millis_at(times.len().saturating_sub(1));
+
         RecoveryTimes { count: times.len() as u64, median_ms, max_ms }
     }
 }
@@ -174,7 +185,8 @@ impl RecoveryTimes {
 impl FailureSummary {
     pub fn new(failure: &Failure, spec: &RunSpec, build: &str) -> FailureSummary {
         let Failure { kind, guarantee, detail } = failure;
-        let (kind, guarantee) = (kind.word().to_owned(), (*guarantee).to_owned());
+        let kind = kind.word().to_owned();
+        let guarantee = (*guarantee).to_owned();
         FailureSummary { kind, guarantee, detail: detail.clone(), replay: spec.replay(build) }
     }
 }
@@ -193,6 +205,7 @@ mod tests {
     fn the_replay_command_has_all_arguments() {
         let spec = RunSpec { scenario: "random".to_owned(), seed: 7, hours: None };
         assert_eq!(spec.replay("0.1.0+ab"), "dfs-sim replay --scenario random --seed 7 --build 0.1.0+ab");
+
         let spec = RunSpec { hours: Some(2.5), ..spec };
         assert_eq!(spec.replay("0.1.0"), "dfs-sim replay --scenario random --seed 7 --hours 2.5 --build 0.1.0");
     }

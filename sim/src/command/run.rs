@@ -62,6 +62,7 @@ impl RunArgs {
             }
             Err(code) => return code,
         };
+
         let run = PreparedRun {
             scenario: self.scenario(),
             seed: self.seed,
@@ -72,12 +73,14 @@ impl RunArgs {
             progress: on_terminal(),
         };
         let (summary, report) = run.run(seed_thread);
+
         if self.json {
             print(format_args!("{}\n", summary.json()));
         } else {
             print(format_args!("{summary}"));
         }
         print_failure(&summary, &report);
+
         if !summary.held {
             let path = self.trace.unwrap_or_else(|| default_trace_path(&summary));
             match write_trace(&report, &path) {
@@ -87,6 +90,7 @@ impl RunArgs {
                 }
             }
         }
+
         exit_code(&summary)
     }
 }

@@ -1,4 +1,4 @@
-//! Runs a scenario in a new thread with virtual time, in a simulated world that is made from a seed.
+//! Runs a scenario on a new thread, with virtual time and a world generated from a seed.
 //!
 //! A run repeats exactly only in a process of its own with seeded randomness, because libraries keep process-wide
 //! counters and read the operating system's randomness. The executable provides both.
@@ -21,17 +21,20 @@ const STACK_BYTES: usize = 16 * 1024 * 1024;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 thread_local! {
+    /// The panic counter of the simulation on this thread.
     static PANICS: RefCell<Option<Arc<Mutex<PanicCounts>>>> = const { RefCell::new(None) };
+    /// The virtual instant at which the simulation on this thread started.
     static START: std::cell::Cell<Option<Instant>> = const { std::cell::Cell::new(None) };
 }
 
+/// The inputs and time limits of a run.
 pub struct RunSettings {
-    /// The number from which all random numbers of the run follow.
+    /// The seed of all random numbers in the run.
     pub seed: u64,
     pub world: WorldSettings,
     /// Virtual time after which the run fails.
     pub virtual_time_max: Duration,
-    /// Real time after which the run fails. This limit is needed because virtual time may stop advancing.
+    /// Real time after which the run fails, even if virtual time has stopped advancing.
     pub wall_time_max: Duration,
     /// Virtual time at which the run ends early, without a verdict.
     pub until: Option<Duration>,
@@ -39,11 +42,11 @@ pub struct RunSettings {
     pub reader: Option<TraceReader>,
     /// Called regularly while the scenario runs.
     pub progress: Option<fn(&Progress)>,
-    /// Function that makes libraries on the calling thread use seeded random bytes instead of the operating system's.
+    /// Seeds the random bytes that libraries on the calling thread request from the OS.
     pub seed_thread: fn(u64),
 }
 
-/// How far a running simulation has come.
+/// The progress of a running simulation.
 #[derive(Clone, Debug)]
 pub struct Progress {
     pub virtual_time: Duration,
@@ -81,7 +84,9 @@ pub enum RunError {
     Ended(Duration),
 }
 
-/// Panics on the simulation's thread. The runtime catches panics of tasks, so nothing else reports them.
+/// The panics on the simulation's thread.
+///
+/// The runtime catches panics of tasks, so nothing else would report them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PanicCounts {
     pub count: u64,
@@ -89,7 +94,7 @@ pub struct PanicCounts {
     pub first: Option<String>,
 }
 
-/// The progress of a simulation, which runs on a thread of its own. The caller of [`run`] reads it meanwhile.
+/// Handles through which the caller of [`run`] observes the simulation's thread.
 #[derive(Clone)]
 struct RunningWorld {
     trace: Trace,
@@ -102,22 +107,25 @@ pub fn virtual_time() -> Option<Duration> {
     START.get().map(|start| start.elapsed())
 }
 
+/// Installs a panic hook, once per process, that counts panics on simulation threads.
 fn count_panics() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let previous = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            // This access fails while the thread ends.
+            // Ignore the error: thread-local values are unavailable while the thread exits.
             let _ = PANICS.try_with(|panics| {
                 if let Some(panics) = panics.borrow().as_ref() {
                     let mut panics = panics.lock();
                     panics.count += 1;
-                    let place = panic.location().map(|place| format!(", at {place}")).unwrap_or_default();
+
+                    let location = panic.location().map(|location| format!(", at {location}")).unwrap_or_default();
                     let cause = panic.payload_as_str().unwrap_or("unknown cause");
-                    panics.first.get_or_insert_with(|| format!("{cause}{place}"));
+                    panics.first.get_or_insert_with(|| format!("{cause}{location}"));
                 }
             });
-            previous(panic);
+
+            previous_hook(panic);
         }));
     });
 }
@@ -136,17 +144,22 @@ where
 {
     count_panics();
     let RunSettings { seed, world, virtual_time_max, wall_time_max, until, reader, progress, seed_thread } = settings;
-    let began = std::time::Instant::now();
+
+    let started_at = std::time::Instant::now();
     let (sender, receiver) = mpsc::channel();
+
     let panics = Arc::new(Mutex::new(PanicCounts::default()));
-    let watched: Arc<OnceLock<RunningWorld>> = Arc::default();
-    let (panics_there, watched_there) = (panics.clone(), watched.clone());
+    let running_world: Arc<OnceLock<RunningWorld>> = Arc::default();
+    let thread_panics = panics.clone();
+    let thread_world = running_world.clone();
+
     std::thread::Builder::new()
         .name("simulation".to_owned())
         .stack_size(STACK_BYTES)
         .spawn(move || {
-            PANICS.set(Some(panics_there));
+            PANICS.set(Some(thread_panics));
             seed_thread(seed);
+
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
             let runtime = runtime.expect("a runtime without sockets needs nothing that could fail");
             let outcome = runtime.block_on(async {
@@ -154,45 +167,55 @@ where
                 START.set(Some(trace.start()));
                 trace.capture_log_lines();
                 let mut world = SimWorld::new(seed, world, trace.clone());
-                let (tally, network) = (world.tally().clone(), world.network().clone());
-                let _ = watched_there.set(RunningWorld { trace: trace.clone(), tally, network });
-                let (limit, over) = match until {
+
+                let tally = world.tally().clone();
+                let network = world.network().clone();
+                let _ = thread_world.set(RunningWorld { trace: trace.clone(), tally, network });
+
+                let (limit, timeout_error) = match until {
                     Some(until) if until < virtual_time_max => (until, RunError::Ended(until)),
                     _ => (virtual_time_max, RunError::VirtualTimeOver(virtual_time_max)),
                 };
-                let outcome = tokio::time::timeout(limit, scenario(&mut world)).await.map_err(|_| over);
+                let outcome = tokio::time::timeout(limit, scenario(&mut world)).await.map_err(|_| timeout_error);
                 (outcome, trace.start().elapsed())
             });
+
             // If the scenario panics, the sender is dropped, which the receiver notices.
             let _ = sender.send(outcome);
         })
         .expect("the operating system can start a thread");
-    let (outcome, took) = loop {
-        let left = wall_time_max.saturating_sub(began.elapsed());
-        match receiver.recv_timeout(left.min(PROGRESS_INTERVAL)) {
-            Ok((outcome, took)) => break (outcome, Some(took)),
+
+    // Wait for the outcome, and report progress meanwhile.
+    let (outcome, virtual_duration) = loop {
+        let time_left = wall_time_max.saturating_sub(started_at.elapsed());
+        match receiver.recv_timeout(time_left.min(PROGRESS_INTERVAL)) {
+            Ok((outcome, virtual_duration)) => break (outcome, Some(virtual_duration)),
             Err(mpsc::RecvTimeoutError::Disconnected) => break (Err(RunError::Panicked), None),
-            Err(mpsc::RecvTimeoutError::Timeout) if left.is_zero() => {
+            Err(mpsc::RecvTimeoutError::Timeout) if time_left.is_zero() => {
                 break (Err(RunError::WallTimeOver(wall_time_max)), None);
             }
             Err(mpsc::RecvTimeoutError::Timeout) => {
-                if let (Some(progress), Some(watched)) = (progress, watched.get()) {
-                    let (virtual_time, counts) = (watched.trace.virtual_time(), watched.tally.counts());
-                    progress(&Progress { virtual_time, wall_time: began.elapsed(), counts });
+                if let (Some(progress), Some(running_world)) = (progress, running_world.get()) {
+                    let virtual_time = running_world.trace.virtual_time();
+                    let counts = running_world.tally.counts();
+                    progress(&Progress { virtual_time, wall_time: started_at.elapsed(), counts });
                 }
             }
         }
     };
-    let watched = watched.get();
+
+    let running_world = running_world.get();
     let panics = panics.lock().clone();
     RunReport {
         outcome,
-        virtual_time: took.or_else(|| watched.map(|watched| watched.trace.virtual_time())).unwrap_or_default(),
-        wall_time: began.elapsed(),
-        summary: watched.map(|watched| watched.trace.summary()).unwrap_or_default(),
-        trace: watched.map(|watched| watched.trace.clone()),
-        network: watched.map(|watched| watched.network.statistics()).unwrap_or_default(),
-        counts: watched.map(|watched| watched.tally.counts()).unwrap_or_default(),
+        virtual_time: virtual_duration
+            .or_else(|| running_world.map(|running_world| running_world.trace.virtual_time()))
+            .unwrap_or_default(),
+        wall_time: started_at.elapsed(),
+        summary: running_world.map(|running_world| running_world.trace.summary()).unwrap_or_default(),
+        trace: running_world.map(|running_world| running_world.trace.clone()),
+        network: running_world.map(|running_world| running_world.network.statistics()).unwrap_or_default(),
+        counts: running_world.map(|running_world| running_world.tally.counts()).unwrap_or_default(),
         panics,
     }
 }
@@ -217,6 +240,7 @@ mod tests {
     #[test]
     fn virtual_time_passes_without_waiting() {
         let report = run(settings(), async |_| tokio::time::sleep(Duration::from_secs(3599)).await);
+
         assert_eq!((report.outcome, report.virtual_time), (Ok(()), Duration::from_secs(3599)));
         assert!(report.wall_time < Duration::from_secs(60));
         assert_eq!(report.panics, PanicCounts::default());
@@ -228,6 +252,7 @@ mod tests {
             let task = world.scope().spawn_request(async { panic!("a task that fails") });
             assert!(task.await.is_err());
         });
+
         assert_eq!((report.outcome, report.panics.count), (Ok(()), 1));
         assert!(report.panics.first.unwrap().starts_with("a task that fails, at "));
     }
@@ -238,8 +263,10 @@ mod tests {
             world.tally().fault("test");
             std::future::pending::<()>().await
         });
+
         assert_eq!(report.outcome, Err(RunError::VirtualTimeOver(Duration::from_secs(3600))));
         assert_eq!(report.counts.faults["test"], 1);
+
         let report = run(settings(), async |world| {
             world.tally().fault("test");
             world.trace().record("test", format_args!("last words"));
@@ -247,9 +274,10 @@ mod tests {
         });
         assert_eq!((report.outcome, report.panics.count), (Err::<(), _>(RunError::Panicked), 1));
         assert_eq!((report.counts.faults["test"], report.summary.events), (1, 1));
-        let brief = RunSettings { wall_time_max: Duration::from_millis(50), ..settings() };
+
+        let short_limit = RunSettings { wall_time_max: Duration::from_millis(50), ..settings() };
         #[allow(clippy::disallowed_methods, reason = "a scenario that blocks its thread")]
-        let report = run(brief, async |_| std::thread::sleep(Duration::from_secs(2)));
+        let report = run(short_limit, async |_| std::thread::sleep(Duration::from_secs(2)));
         assert_eq!(report.outcome, Err(RunError::WallTimeOver(Duration::from_millis(50))));
     }
 
@@ -258,6 +286,7 @@ mod tests {
         let until = Duration::from_secs(90);
         let report =
             run(RunSettings { until: Some(until), ..settings() }, async |_| std::future::pending::<()>().await);
+
         assert_eq!((report.outcome, report.virtual_time), (Err(RunError::Ended(until)), until));
     }
 }

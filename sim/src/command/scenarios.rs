@@ -13,7 +13,7 @@ Examples:
   dfs-sim scenarios --seed 7
   dfs-sim scenarios --skip scrubbed quarantine
 
-Each story runs in its own process. `dfs-sim list` describes them.";
+Each scenario runs in its own process. `dfs-sim list` describes them.";
 
 /// Run every scenario once
 #[derive(Args, Debug)]
@@ -34,45 +34,48 @@ pub(super) struct ScenariosArgs {
 }
 
 fn scenario_name(text: &str) -> Result<&'static str, &'static str> {
-    ScriptedScenario::named(text).map(|scripted| scripted.name()).ok_or("there is no such story; see `dfs-sim list`")
+    ScriptedScenario::named(text).map(|scripted| scripted.name()).ok_or("there is no such scenario; see `dfs-sim list`")
 }
 
 impl ScenariosArgs {
     pub(super) fn run(self) -> ExitCode {
-        let names: Mutex<Vec<&str>> = Mutex::new(
-            ScriptedScenario::all()
-                .iter()
-                .map(ScriptedScenario::name)
-                .filter(|name| !self.skip.contains(name))
-                .collect(),
-        );
-        let (all, failed) = (names.lock().len(), Mutex::new(0));
-        let work = || {
+        let mut names: Vec<&str> = ScriptedScenario::all().iter().map(ScriptedScenario::name).collect();
+        names.retain(|name| !self.skip.contains(name));
+        let total = names.len();
+
+        let queue = Mutex::new(names);
+        let failures = Mutex::new(0);
+        let worker = || {
             loop {
-                let Some(name) = names.lock().pop() else { return };
+                let Some(name) = queue.lock().pop() else { return };
                 if let Err(output) = self.run_scenario(name) {
-                    *failed.lock() += 1;
+                    *failures.lock() += 1;
                     print_error(format_args!("{output}\n"));
                 }
             }
         };
+
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         std::thread::scope(|scope| {
             for _ in 0..self.jobs.map_or(cores, usize::from) {
-                scope.spawn(work);
+                scope.spawn(worker);
             }
         });
-        let failed = failed.into_inner();
-        print(format_args!("{} of {all} stories succeeded\n", all - failed));
-        ExitCode::from(u8::from(failed > 0))
+
+        let failures = failures.into_inner();
+        print(format_args!("{} of {total} scenarios succeeded\n", total - failures));
+        ExitCode::from(u8::from(failures > 0))
     }
 
     /// Runs a scenario in its own process. Returns the output if it fails.
     fn run_scenario(&self, name: &str) -> Result<(), String> {
-        let (seed, limit) = (self.seed.to_string(), format!("{}s", self.wall_limit.as_secs()));
+        let seed = self.seed.to_string();
+        let limit = format!("{}s", self.wall_limit.as_secs());
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
+
         let output = Command::new(program).args(["run", name, "--seed", &seed, "--wall-limit", &limit]).output();
         let output = output.map_err(|error| format!("{name}: {error}"))?;
+
         let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
         if output.status.success() { Ok(()) } else { Err(text) }
     }

@@ -40,7 +40,7 @@ pub(super) struct SweepArgs {
     /// Scenario to run
     #[arg(long, value_name = "S", value_parser = Scenario::named, default_value = Scenario::DEFAULT.name())]
     scenario: Scenario,
-    /// Virtual hours that each run lasts (only for the scenarios life and idle)
+    /// Virtual hours that each run lasts (only for the scenarios random and idle)
     #[arg(long, value_name = "H", value_parser = duration::parse_hours)]
     hours: Option<f64>,
     /// Number of parallel processes [default: one per core]
@@ -79,6 +79,7 @@ impl SweepArgs {
             print_error(format_args!("error: an open range of seeds needs --minutes\n"));
             return ExitCode::from(USAGE);
         }
+
         let log = self.log.as_deref().map(SweepLog::open).transpose();
         let mut log = match log {
             Ok(log) => log.unwrap_or_default(),
@@ -87,6 +88,7 @@ impl SweepArgs {
                 return ExitCode::from(USAGE);
             }
         };
+
         match self.sweep(seeds, &mut log) {
             Ok(total) => {
                 if self.json {
@@ -97,12 +99,13 @@ impl SweepArgs {
                 ExitCode::from(total.exit_code())
             }
             Err(error) => {
-                print_error(format_args!("error: the sweep has failed: {error}\n"));
+                print_error(format_args!("error: the sweep failed: {error}\n"));
                 ExitCode::from(USAGE)
             }
         }
     }
 
+    /// Runs the seeds until they are done, or until SIGINT or SIGTERM arrives.
     fn sweep(&self, seeds: SeedRange, log: &mut SweepLog) -> io::Result<SweepTotal> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let settings = SweepSettings {
@@ -118,18 +121,21 @@ impl SweepArgs {
             jobs: self.jobs.map_or(cores, usize::from),
             twice_percent: self.twice,
         };
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
-            let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-            let interrupted = async {
+            let mut interrupt = signal(SignalKind::interrupt())?;
+            let mut terminate = signal(SignalKind::terminate())?;
+            let stop_signal = async {
                 tokio::select! {
                     _ = interrupt.recv() => {}
                     _ = terminate.recv() => {}
                 }
             };
+
             let mut printer =
-                ProgressPrinter { expected: seeds.count(), terminal: on_terminal(), printed_at: Duration::ZERO };
-            let total = sweeper::run(&settings, log, &mut printer, interrupted).await;
+                ProgressPrinter { seed_count: seeds.count(), is_terminal: on_terminal(), printed_at: Duration::ZERO };
+            let total = sweeper::run(&settings, log, &mut printer, stop_signal).await;
             printer.clear();
             total
         })
@@ -138,16 +144,17 @@ impl SweepArgs {
 
 /// Prints the progress of a sweep to standard error.
 struct ProgressPrinter {
-    expected: Option<u64>,
-    terminal: bool,
-    /// Real time from the start of the sweep until progress was last printed. If standard error is not a terminal,
-    /// progress is printed only every [`LINE_INTERVAL`].
+    /// The number of seeds to run, or `None` for an open range.
+    seed_count: Option<u64>,
+    /// True if standard error is a terminal. If not, progress is printed every [`LINE_INTERVAL`].
+    is_terminal: bool,
+    /// When progress was last printed, in real time since the sweep started.
     printed_at: Duration,
 }
 
 impl ProgressPrinter {
     fn clear(&self) {
-        if self.terminal {
+        if self.is_terminal {
             clear_line();
         }
     }
@@ -163,15 +170,17 @@ impl SweepObserver for ProgressPrinter {
     }
 
     fn tick(&mut self, total: &SweepTotal) {
-        let due = self.terminal || total.wall_time >= self.printed_at + LINE_INTERVAL;
-        if !due {
+        let is_due = self.is_terminal || total.wall_time >= self.printed_at + LINE_INTERVAL;
+        if !is_due {
             return;
         }
         self.printed_at = total.wall_time;
-        let of = self.expected.map(|expected| format!(" of {}", GroupedNumber(expected))).unwrap_or_default();
-        let (begin, end) = if self.terminal { ("\r\x1b[K", "") } else { ("", "\n") };
+
+        // On a terminal, overwrite the previous progress line.
+        let (prefix, suffix) = if self.is_terminal { ("\r\x1b[K", "") } else { ("", "\n") };
+        let of_total = self.seed_count.map(|count| format!(" of {}", GroupedNumber(count))).unwrap_or_default();
         print_error(format_args!(
-            "{begin}{}{of} seeds, {} failed, {} virtual, {} real{end}",
+            "{prefix}{}{of_total} seeds, {} failed, {} virtual, {} real{suffix}",
             GroupedNumber(total.seeds),
             GroupedNumber(total.failed.values().sum()),
             ReadableMillis(total.virtual_ms),

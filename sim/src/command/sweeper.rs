@@ -1,8 +1,7 @@
 //! Runs many seeds in parallel, each in its own process.
 //!
 //! Results are appended to a log, so that an interrupted sweep can resume. Some seeds run twice: the same seed must
-//! give the same trace. If it does not, [`divergence`] finds the first line that differs. The processes end with the
-//! sweep.
+//! give the same trace. If it does not, [`divergence`] finds the first line that differs. Remaining processes are killed when the sweep ends.
 
 pub mod divergence;
 mod log;
@@ -48,21 +47,25 @@ pub struct SweepSettings {
 
 /// Receives the progress of a sweep.
 pub trait SweepObserver {
-    /// Called when a seed has ended.
+    /// Called when a seed has finished.
     fn ended(&mut self, entry: &SweepEntry, total: &SweepTotal);
     /// Called at regular intervals during the sweep.
     fn tick(&mut self, total: &SweepTotal);
 }
 
-/// Runs the sweep until all seeds are done or `interrupted` resolves. Appends the results to `log`.
+/// Runs the sweep until all seeds are done or `stop_signal` resolves.
+///
+/// Appends the results to `log`, and skips the seeds that it already contains.
 pub async fn run(
     settings: &SweepSettings,
     log: &mut SweepLog,
-    watch: &mut impl SweepObserver,
-    interrupted: impl Future<Output = ()>,
+    observer: &mut impl SweepObserver,
+    stop_signal: impl Future<Output = ()>,
 ) -> io::Result<SweepTotal> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut total = SweepTotal::default();
+
+    // Count the seeds that an earlier sweep already finished.
     for entry in log.entries() {
         let spec = &entry.summary.spec;
         if settings.seeds.contains(spec.seed) && *spec == settings.launch.spec(spec.seed) {
@@ -70,54 +73,65 @@ pub async fn run(
             total.resumed += 1;
         }
     }
+
     let mut seeds = settings.seeds.iter();
-    let (mut running, mut interrupted) = (FuturesUnordered::new(), pin!(interrupted));
-    let mut clock = tokio::time::interval(PROGRESS_INTERVAL);
+    let mut in_flight = FuturesUnordered::new();
+    let mut stop_signal = pin!(stop_signal);
+    let mut progress_timer = tokio::time::interval(PROGRESS_INTERVAL);
+
     loop {
-        let is_open = settings.duration.is_none_or(|duration| began.elapsed() < duration);
-        while is_open && running.len() < settings.jobs {
+        let has_time_left = settings.duration.is_none_or(|duration| started_at.elapsed() < duration);
+        while has_time_left && in_flight.len() < settings.jobs {
             let Some(seed) = seeds.find(|seed| !log.has(&settings.launch.spec(*seed))) else { break };
-            running.push(run_seed(settings, seed));
+            in_flight.push(run_seed(settings, seed));
         }
-        total.wall_time = began.elapsed();
-        // Dropping the futures ends the remaining processes.
-        if running.is_empty() || total.interrupted {
+        total.wall_time = started_at.elapsed();
+
+        // Returning drops the futures, which kills the remaining processes.
+        if in_flight.is_empty() || total.interrupted {
             return Ok(total);
         }
+
         tokio::select! {
-            Some(ended) = running.next() => match ended? {
+            Some(outcome) = in_flight.next() => match outcome? {
                 Some(entry) => {
                     log.append(&entry)?;
                     total.add(&entry);
-                    watch.ended(&entry, &total);
+                    observer.ended(&entry, &total);
                 }
                 None => total.interrupted = true,
             },
-            () = &mut interrupted => total.interrupted = true,
-            _ = clock.tick() => watch.tick(&total),
+            () = &mut stop_signal => total.interrupted = true,
+            _ = progress_timer.tick() => observer.tick(&total),
         }
     }
 }
 
-/// Runs one seed. Some seeds are run twice, to check that both runs have the same events. Returns `None` if the process
-/// was interrupted.
+/// Runs one seed. Returns `None` if its process was interrupted.
+///
+/// Some seeds run twice, to check that both runs have the same trace.
 async fn run_seed(settings: &SweepSettings, seed: u64) -> io::Result<Option<SweepEntry>> {
-    let launch = &settings.launch;
-    let Some(mut summary) = launch.run(seed).await? else { return Ok(None) };
-    let out_of_time = |guarantee: &str| guarantee == ENDS_IN_REAL_TIME;
-    // A run that has reached the real-time limit may end at another point the next time.
-    let comparable = !summary.failure.as_ref().is_some_and(|failure| out_of_time(&failure.guarantee));
-    if !comparable || !is_repeated(seed, settings.twice_percent) {
+    let launcher = &settings.launch;
+    let Some(mut summary) = launcher.run(seed).await? else { return Ok(None) };
+
+    // Do not compare a run that hit the real-time limit: it may stop at another point next time.
+    let is_timeout = |guarantee: &str| guarantee == ENDS_IN_REAL_TIME;
+    let has_timed_out = summary.failure.as_ref().is_some_and(|failure| is_timeout(&failure.guarantee));
+    if has_timed_out || !is_repeated(seed, settings.twice_percent) {
         return Ok(Some(SweepEntry { summary, repetition: None }));
     }
-    let Some(again) = launch.run(seed).await? else { return Ok(None) };
-    if again.trace == summary.trace || again.failure.is_some_and(|failure| out_of_time(&failure.guarantee)) {
+
+    let Some(second_run) = launcher.run(seed).await? else { return Ok(None) };
+    if second_run.trace == summary.trace || second_run.failure.is_some_and(|failure| is_timeout(&failure.guarantee)) {
         return Ok(Some(SweepEntry { summary, repetition: Some(SecondRun::Same) }));
     }
-    let detail = match divergence::find(launch, seed).await? {
+
+    // The hashes differ. Run the seed again with full traces to find out where.
+    let detail = match divergence::find(launcher, seed).await? {
         Some(divergence) => divergence.to_string(),
         None => "two runs had different traces, but further runs did not".to_owned(),
     };
+
     let replay = summary.spec.replay(&summary.build);
     summary.held = false;
     summary.failure =

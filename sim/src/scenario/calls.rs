@@ -1,5 +1,6 @@
-//! A scenario that tests network calls. Nodes call each other over a network that loses, repeats and reorders packets
-//! and is partitioned, while some of the nodes crash and restart.
+//! A scenario that tests network calls.
+//!
+//! Nodes call each other while some of them crash and restart. The network loses, duplicates and reorders packets, and is sometimes partitioned.
 //!
 //! A call must return the right reply or an error, all nodes must reach each other once the network is healthy, and a
 //! crashed node must leave no task behind.
@@ -30,12 +31,13 @@ use tokio::time::Instant;
 const NODES: u64 = 5;
 const PORT: u16 = 4433;
 const ROUNDS: u64 = 8;
-const CALL_WAIT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
 const PAYLOAD_BYTES_MAX: u64 = 300_000;
 
+/// A guarantee of the transport that was broken.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
+enum Violation {
     #[error("the reply of {0} is not the digest of what it was sent")]
     WrongReply(Destination),
     #[error("the network is healthy, but {from} cannot call {to}: {error}")]
@@ -65,46 +67,54 @@ struct Node {
 
 pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     let mut random = world.random("faults");
-    let before = alive_tasks();
+    let tasks_before = alive_tasks();
     let (mut nodes, destinations) = start_all(world)?;
     let addresses: Vec<IpAddr> = nodes.iter().map(|node| node.machine.address()).collect();
+
     for _ in 0..ROUNDS {
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let unlucky = usize::try_from(random.within(0..=NODES - 1))?;
+        let victim = usize::try_from(random.within(0..=NODES - 1))?;
         match random.within(0..=2) {
-            0 => world.network().partition(&addresses[..unlucky], &addresses[unlucky..]),
-            1 => world.network().cut(addresses[unlucky], addresses[(unlucky + 1) % addresses.len()]),
+            0 => world.network().partition(&addresses[..victim], &addresses[victim..]),
+            1 => world.network().cut(addresses[victim], addresses[(victim + 1) % addresses.len()]),
             _ => {
-                let node = &mut nodes[unlucky];
+                let node = &mut nodes[victim];
                 node.machine.crash(Crash::Power, || {});
                 tokio::time::sleep(Duration::from_millis(random.within(0..=3000))).await;
                 node.peers = start(node.number, &mut node.machine, &node.identity, &destinations, world.trace())?;
             }
         }
+
         tokio::time::sleep(Duration::from_secs(5)).await;
         world.network().heal();
     }
-    // Some nodes still wait before they retry, even after the last fault.
+
+    // Fix the network, and wait for the nodes that are still backing off.
     world.network().set_default_link(Link::default());
     tokio::time::sleep(Duration::from_secs(15)).await;
+
+    // Every node must now reach every node.
     for node in &nodes {
         for to in destinations.iter().copied() {
-            let called = call(&node.peers, &to, ConnectionClass::Control, vec![7; 100]).await?;
-            called.map_err(|error| Broken::Unreachable { from: node.number, to, error })?;
+            let outcome = call(&node.peers, &to, ConnectionClass::Control, vec![7; 100]).await?;
+            outcome.map_err(|error| Violation::Unreachable { from: node.number, to, error })?;
         }
     }
+
     for node in &mut nodes {
         node.machine.crash(Crash::Power, || {});
     }
     drop(nodes);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    check_tasks(before)
+    check_tasks(tasks_before)
 }
 
+/// Issues a certificate for each node and starts it. Returns the nodes and their addresses.
 fn start_all(world: &mut SimWorld) -> Result<(Vec<Node>, Arc<[Destination]>), AnyError> {
-    let mut office = world.add_machine("authority");
-    let random_run = office.boot();
-    let authority = Authority::create(&random_run.world)?;
+    let mut authority_machine = world.add_machine("authority");
+    let authority_process = authority_machine.boot();
+    let authority = Authority::create(&authority_process.world)?;
+
     let machines: Vec<Machine> = (1..=NODES).map(|number| world.add_machine(&format!("n{number}"))).collect();
     let destinations: Arc<[Destination]> = (1..=NODES)
         .zip(&machines)
@@ -114,15 +124,18 @@ fn start_all(world: &mut SimWorld) -> Result<(Vec<Node>, Arc<[Destination]>), An
             node: Some(NodeId(number)),
         })
         .collect();
+
     let mut nodes = Vec::new();
     for (number, mut machine) in (1..=NODES).zip(machines) {
-        let now = random_run.world.wall_clock.now();
-        let issued = authority.issue(Role::Storage, &number.to_string(), CERTIFICATE_VALIDITY, now)?;
-        let identity = Identity::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)?;
+        let now = authority_process.world.wall_clock.now();
+        let credentials = authority.issue(Role::Storage, &number.to_string(), CERTIFICATE_VALIDITY, now)?;
+        let identity =
+            Identity::from_pem(authority.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem)?;
         let peers = start(number, &mut machine, &identity, &destinations, world.trace())?;
         nodes.push(Node { number, machine, identity, peers });
     }
-    office.crash(Crash::Process, || {});
+
+    authority_machine.crash(Crash::Process, || {});
     Ok((nodes, destinations))
 }
 
@@ -131,58 +144,70 @@ fn start(
     number: u64,
     machine: &mut Machine,
     identity: &Identity,
-    to: &Arc<[Destination]>,
+    destinations: &Arc<[Destination]>,
     trace: &Trace,
 ) -> Result<Peers, AnyError> {
     let world = machine.boot().world;
     let settings = EndpointSettings { listen: machine.socket_address(PORT), ..EndpointSettings::default() };
     let endpoint = Endpoint::bind(&world, identity.clone(), settings)?;
+
     world.scope.spawn_transient(TaskName::Listener, endpoint.serve(Arc::new(Hasher(world.scope.clone()))));
-    world.scope.spawn_request(chat(world.clone(), endpoint.peers(), number, to.clone(), trace.clone()));
+    world.scope.spawn_request(call_forever(
+        world.clone(),
+        endpoint.peers(),
+        number,
+        destinations.clone(),
+        trace.clone(),
+    ));
     Ok(endpoint.peers())
 }
 
 /// Calls random nodes with random payload until the machine stops.
-async fn chat(world: World, peers: Peers, number: u64, to: Arc<[Destination]>, trace: Trace) {
+async fn call_forever(world: World, peers: Peers, number: u64, destinations: Arc<[Destination]>, trace: Trace) {
     loop {
+        // Derive the destination, the class and the payload from one random number.
         let draw = world.entropy.number();
-        let destination = to[usize::try_from(draw % NODES).unwrap_or_default()];
+        let destination = destinations[usize::try_from(draw % NODES).unwrap_or_default()];
         let (class, bytes_max) = if draw & 1024 == 0 {
             (ConnectionClass::Control, 2000)
         } else {
             (ConnectionClass::Bulk, PAYLOAD_BYTES_MAX)
         };
-        let payload = vec![draw.to_le_bytes()[7]; usize::try_from((draw >> 16) % bytes_max).unwrap_or_default()];
-        let length = payload.len();
+        let length = usize::try_from((draw >> 16) % bytes_max).unwrap_or_default();
+        let payload = vec![draw.to_le_bytes()[7]; length];
+
         let outcome = match call(&peers, &destination, class, payload).await {
             Ok(Ok(())) => "replied".to_owned(),
             Ok(Err(error)) => error.to_string(),
-            Err(broken) => panic!("{broken}"),
+            Err(violation) => panic!("{violation}"),
         };
         trace.record("call", format_args!("{number} > {destination}: {length} bytes, {outcome}"));
+
         tokio::time::sleep(world.entropy.jitter(Duration::from_millis(200))).await;
     }
 }
 
-/// Sends payload to a node and checks the reply. The outer error means that the reply was wrong, the inner error that
-/// there was no reply.
+/// Sends a payload to a node and checks the reply.
+///
+/// The outer error means a wrong reply, and the inner error means no reply.
 async fn call(
     peers: &Peers,
     to: &Destination,
     class: ConnectionClass,
     payload: Vec<u8>,
-) -> Result<Result<(), CallError>, Broken> {
-    let expected = Digest::of(&payload);
+) -> Result<Result<(), CallError>, Violation> {
+    let expected_digest = Digest::of(&payload);
     let attempt = async {
         let request = Hash { length: payload.len() as u64 };
-        let mut exchange = peers.open(to, class, &request, Instant::now() + CALL_WAIT).await?;
+        let mut exchange = peers.open(to, class, &request, Instant::now() + CALL_TIMEOUT).await?;
         exchange.send_payload(payload.into()).await?;
         exchange.finish().await?;
         exchange.receive_message::<Digest>().await
     };
+
     match attempt.await {
-        Ok(reply) if reply == expected => Ok(Ok(())),
-        Ok(_) => Err(Broken::WrongReply(*to)),
+        Ok(reply) if reply == expected_digest => Ok(Ok(())),
+        Ok(_) => Err(Violation::WrongReply(*to)),
         Err(error) => Ok(Err(error)),
     }
 }
@@ -193,22 +218,25 @@ struct Hasher(Scope);
 impl Dispatch for Hasher {
     fn dispatch(&self, inbound: InboundRequest) {
         self.0.spawn_request(async move {
-            // After a failure the stream is reset, which the caller notices.
+            // Ignore errors: they reset the stream, so the caller sees them.
             let _ = serve(inbound).await;
         });
     }
 }
 
+/// Receives the payload of one [`Hash`] request, and replies with its digest.
 async fn serve(inbound: InboundRequest) -> Result<(), CallError> {
     let request = match inbound.decode::<Hash>() {
         Ok(request) => request,
         Err(refusal) => return inbound.into_exchange().refuse(refusal).await,
     };
+
     let mut exchange = inbound.into_exchange();
     exchange.expect_payload(request.length);
     let mut payload: Vec<Bytes> = Vec::new();
     while let Some(piece) = exchange.receive_payload(64 * 1024).await? {
         payload.push(piece);
     }
+
     exchange.reply(&Digest::of(&payload.concat())).await
 }

@@ -19,7 +19,7 @@ pub enum Failing {
     TaskPanic,
     /// The scenario never ends.
     Endless,
-    /// The scenario never ends, and virtual time stands still.
+    /// The scenario never ends, and virtual time stops advancing.
     Stuck,
 }
 
@@ -47,7 +47,8 @@ impl Failing {
     }
 }
 
-pub(super) async fn play(how: Failing, world: &mut SimWorld) -> Verdict {
+pub(super) async fn play(mode: Failing, world: &mut SimWorld) -> Verdict {
+    // Fill the trace and the counters, so that the failure report has something to show.
     let mut random = world.random("failing");
     for number in 1..=30 {
         tokio::time::sleep(Duration::from_millis(random.within(1..=100))).await;
@@ -55,7 +56,8 @@ pub(super) async fn play(how: Failing, world: &mut SimWorld) -> Verdict {
         world.tally().operation("count", "done");
     }
     world.tally().fault("proof");
-    match how {
+
+    match mode {
         Failing::Correctness => Err(Failure::correctness("the proof is right", "it says \"no\"").into()),
         Failing::Liveness => Err(Failure::liveness("the proof is quick", "it is slow").into()),
         Failing::Error => Err("an error of no known kind".into()),

@@ -19,49 +19,57 @@ const STORAGE_NODES: u64 = 5;
 /// Virtual time without user operations, unless `--hours` specifies it.
 const IDLE: Duration = Duration::from_secs(60 * 60);
 
-/// Maximum number of packets per second in an idle cluster: three for each of the 20 heartbeats that a leader sends to
-/// other metadata nodes, and the keep-alives of one connection per storage node.
+/// Maximum number of packets per second in an idle cluster.
+///
+/// This allows three packets for each of the 20 heartbeats that the leader sends to its followers, and the keep-alives of one connection per storage node.
 const PACKETS_PER_SECOND_MAX: u64 = 85;
 
 pub(super) async fn play(world: &mut SimWorld) -> Verdict {
-    let before = alive_tasks();
+    let tasks_before = alive_tasks();
     let (mut cluster, users) = Cluster::prepare(world, ClusterShape::of(METADATA_NODES, STORAGE_NODES, 1))?;
     cluster.start().await?;
     cluster.initialise(0, ClusterSettings::default()).await?;
-    let first = whole(&cluster, &users[0]).await?;
-    world.trace().record("whole", format_args!("{}", leader(&first)));
-    let sent_before = world.network().statistics().sent;
-    let idle = world.length().unwrap_or(IDLE);
-    sleep(idle).await;
+
+    let first_status = wait_until_whole(&cluster, &users[0]).await?;
+    world.trace().record("whole", format_args!("{}", describe_leader(&first_status)));
+
+    let packets_before = world.network().statistics().sent;
+    let idle_time = world.length().unwrap_or(IDLE);
+    sleep(idle_time).await;
     cluster.check()?;
-    let sent = world.network().statistics().sent - sent_before;
-    if sent > PACKETS_PER_SECOND_MAX * idle.as_secs().max(1) {
-        return Err(Failure::liveness("an idle cluster is quiet", format!("{sent} packets in {idle:?}")).into());
+
+    let packets = world.network().statistics().sent - packets_before;
+    if packets > PACKETS_PER_SECOND_MAX * idle_time.as_secs().max(1) {
+        return Err(Failure::liveness("an idle cluster is quiet", format!("{packets} packets in {idle_time:?}")).into());
     }
-    let last = users[0].client().admin().status().await?;
-    world.trace().record("status", format_args!("{}", leader(&last)));
-    if (last.leader, last.term) != (first.leader, first.term) {
-        let change = format!("{} at first, {} at the end", leader(&first), leader(&last));
+
+    let last_status = users[0].client().admin().status().await?;
+    world.trace().record("status", format_args!("{}", describe_leader(&last_status)));
+    if (last_status.leader, last_status.term) != (first_status.leader, first_status.term) {
+        let change =
+            format!("{} at first, {} at the end", describe_leader(&first_status), describe_leader(&last_status));
         return Err(Failure::liveness("an idle cluster keeps its leader", change).into());
     }
-    if !is_whole(&last) {
-        let responding = format!(
+
+    if !is_whole(&last_status) {
+        let detail = format!(
             "{} metadata nodes respond, {} storage nodes are alive",
-            last.metadata_responding, last.storage_alive
+            last_status.metadata_responding, last_status.storage_alive
         );
-        return Err(Failure::liveness("an idle cluster stays whole", responding).into());
+        return Err(Failure::liveness("an idle cluster stays whole", detail).into());
     }
-    cluster.shut_down(users, before, Shutdown::PowerCut).await
+
+    cluster.shut_down(users, tasks_before, Shutdown::PowerCut).await
 }
 
-fn leader(status: &ClusterSummary) -> String {
+fn describe_leader(status: &ClusterSummary) -> String {
     format!("{} leads in term {}", NodeName::metadata(status.leader.node), status.term)
 }
 
 /// Waits until all metadata nodes respond to the leader and all storage nodes are alive.
-async fn whole(cluster: &Cluster, user: &User) -> Result<ClusterSummary, ClusterError> {
-    let ask = async || user.client().admin().status().await.ok().filter(is_whole);
-    cluster.wait_for("a cluster that is whole", ask).await
+async fn wait_until_whole(cluster: &Cluster, user: &User) -> Result<ClusterSummary, ClusterError> {
+    let healthy_status = async || user.client().admin().status().await.ok().filter(is_whole);
+    cluster.wait_for("a cluster that is whole", healthy_status).await
 }
 
 fn is_whole(status: &ClusterSummary) -> bool {

@@ -1,7 +1,6 @@
-//! Scenarios that break determinism on purpose, to test that this is detected. Each makes one call that the lints
-//! forbid.
+//! Scenarios that break determinism on purpose, to test that this is detected.
 //!
-//! Each scenario writes the result of the call to the trace, which then differs between two processes. A task without
+//! Each scenario makes one call that the lints forbid. It writes the result to the trace, which then differs between two processes. A task without
 //! an owner does not change the trace. It is detected because it is still alive at the end.
 
 #![allow(clippy::disallowed_methods, reason = "these scenarios are leaks")]
@@ -22,7 +21,7 @@ pub enum Leak {
     WallClock,
     /// `std::time::Instant::now`: the result depends on the speed of the computer.
     MonotonicClock,
-    /// `std::thread::spawn`: the result depends on when the thread ends.
+    /// `std::thread::spawn`: the result depends on when the thread exits.
     Thread,
     /// `std::thread::sleep`: the result depends on the progress of another thread in that time.
     Sleep,
@@ -67,28 +66,32 @@ impl Leak {
 }
 
 pub(super) async fn play(leak: Leak, world: &mut SimWorld) -> Verdict {
-    let before = alive_tasks();
+    let tasks_before = alive_tasks();
     let trace = world.trace().clone();
     let mut random = world.random("leak");
+
     trace.record("before", format_args!("{}", random.number()));
     tokio::time::sleep(Duration::from_millis(random.within(1..=100))).await;
-    trace.record(leak.name(), format_args!("{}", draw(leak).await?));
+    trace.record(leak.name(), format_args!("{}", make_forbidden_call(leak).await?));
     tokio::time::sleep(Duration::from_millis(random.within(1..=100))).await;
     trace.record("after", format_args!("{}", random.number()));
-    check_tasks(before)
+
+    check_tasks(tasks_before)
 }
 
-/// Makes the forbidden call so often that two processes never get the same results by chance.
-async fn draw(leak: Leak) -> Result<String, AnyError> {
+/// Makes the forbidden call, and returns its results as text.
+///
+/// The call is repeated often enough that two processes never get the same results by chance.
+async fn make_forbidden_call(leak: Leak) -> Result<String, AnyError> {
     Ok(match leak {
         Leak::WallClock => SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos().to_string(),
         Leak::MonotonicClock => {
-            let spans = (0..20).map(|_| {
-                let began = Instant::now();
+            let durations = (0..20).map(|_| {
+                let started_at = Instant::now();
                 work();
-                began.elapsed().as_nanos()
+                started_at.elapsed().as_nanos()
             });
-            format!("{:?}", spans.collect::<Vec<_>>())
+            format!("{:?}", durations.collect::<Vec<_>>())
         }
         Leak::Thread => {
             let mut turns = Vec::new();
@@ -99,18 +102,21 @@ async fn draw(leak: Leak) -> Result<String, AnyError> {
             format!("{turns:?}")
         }
         Leak::Sleep => {
-            let (over, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-            let (over_there, count_there) = (over.clone(), count.clone());
+            let stop_flag = Arc::new(AtomicBool::new(false));
+            let counter = Arc::new(AtomicU64::new(0));
+            let thread_stop_flag = stop_flag.clone();
+            let thread_counter = counter.clone();
             let thread = std::thread::spawn(move || {
-                while !over_there.load(Ordering::Relaxed) {
-                    count_there.fetch_add(1, Ordering::Relaxed);
+                while !thread_stop_flag.load(Ordering::Relaxed) {
+                    thread_counter.fetch_add(1, Ordering::Relaxed);
                 }
             });
+
             std::thread::sleep(Duration::from_millis(20));
-            let counted = count.load(Ordering::Relaxed);
-            over.store(true, Ordering::Relaxed);
+            let iterations = counter.load(Ordering::Relaxed);
+            stop_flag.store(true, Ordering::Relaxed);
             thread.join().map_err(|_| "the thread panicked")?;
-            counted.to_string()
+            iterations.to_string()
         }
         Leak::Blocking => {
             let mut turns = Vec::new();
@@ -120,18 +126,18 @@ async fn draw(leak: Leak) -> Result<String, AnyError> {
             }
             format!("{turns:?}")
         }
-        Leak::Entropy => elsewhere(|| {
+        Leak::Entropy => on_unseeded_thread(|| {
             let key = rustls::crypto::ring::kx_group::X25519.start();
             format!("{:02x?}", key.map(|key| key.pub_key().to_vec()))
         })?,
-        Leak::HashOrder => elsewhere(|| {
+        Leak::HashOrder => on_unseeded_thread(|| {
             let map: HashMap<u32, u32> = (0..100).map(|number| (number, number)).collect();
             let set: HashSet<u32> = (0..100).collect();
             format!("{:?} {:?}", map.keys().collect::<Vec<_>>(), set.iter().collect::<Vec<_>>())
         })?,
         Leak::Socket => {
-            let bound = (0..8).map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<Vec<_>, _>>()?;
-            let ports = bound.iter().map(|socket| Ok(socket.local_addr()?.port()));
+            let sockets = (0..8).map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<Vec<_>, _>>()?;
+            let ports = sockets.iter().map(|socket| Ok(socket.local_addr()?.port()));
             format!("{:?}", ports.collect::<Result<Vec<_>, std::io::Error>>()?)
         }
         Leak::Task => {
@@ -143,9 +149,9 @@ async fn draw(leak: Leak) -> Result<String, AnyError> {
 
 /// Does some work that takes a little real time.
 fn work() {
-    (0..20_000).for_each(|number: u64| {
+    for number in 0..20_000_u64 {
         std::hint::black_box(number);
-    });
+    }
 }
 
 /// Returns how often the runtime polls other tasks before `is_done` returns true.
@@ -158,7 +164,7 @@ async fn turns_until(is_done: impl Fn() -> bool) -> u64 {
     turns
 }
 
-/// Runs `say` on a new thread outside the simulation.
-fn elsewhere(say: impl FnOnce() -> String + Send + 'static) -> Result<String, AnyError> {
-    Ok(std::thread::spawn(say).join().map_err(|_| "the thread panicked")?)
+/// Runs `job` on a new thread outside the simulation.
+fn on_unseeded_thread(job: impl FnOnce() -> String + Send + 'static) -> Result<String, AnyError> {
+    Ok(std::thread::spawn(job).join().map_err(|_| "the thread panicked")?)
 }

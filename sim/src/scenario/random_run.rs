@@ -1,7 +1,9 @@
-//! The `random_run` scenario: users, tenants, S3 users and mounts work on a random cluster while random faults come and go.
+//! The `random` scenario: random work on a random cluster, with random faults.
+//!
+//! The work comes from plain users, tenants, S3 users and mounts.
 //!
 //! A run consists of rounds. After each round all faults are undone, and the cluster must become healthy within a limit
-//! of virtual time: all operations end, and all missing copies are made. At the end every file is read, and the history
+//! of virtual time: all operations finish, and all missing replicas are made. At the end every file is read, and the history
 //! of all operations must be linearizable.
 
 mod user;
@@ -19,7 +21,7 @@ use crate::cluster::upgrade::Upgrade;
 use crate::cluster::{Cluster, Member, Shutdown};
 use crate::scenario::alive_tasks;
 use crate::scenario::scripted::space;
-use crate::scenario::swarm::{ROUND, RunPlan};
+use crate::scenario::swarm::{ROUND, RunPlan, ScheduledFault};
 use crate::workload::checked_user::{
     CHUNK_BYTES, CheckedUser, DetectionWindows, OPERATION_TIMEOUT, SharedRecords, UploadMode,
 };
@@ -37,7 +39,7 @@ use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::wire::metadata::NodeMode;
-use futures_util::future::{OptionFuture, try_join_all};
+use futures_util::future::try_join_all;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use user::run_user;
@@ -45,8 +47,10 @@ use user::run_user;
 /// Default duration of a run, in virtual time.
 pub const DURATION_DEFAULT: Duration = Duration::from_secs(600);
 
+/// Name of the guarantee that operations succeed once all faults are undone.
 pub const WORKS_AFTER_FAULTS: &str = "works-after-faults";
 
+/// Name of the guarantee that the space of deleted data is eventually freed.
 pub const SPACE_RETURNS: &str = "space-returns";
 
 /// An upload has large chunks (`LARGE_CHUNK_BYTES`) if its number is a multiple of this.
@@ -55,27 +59,32 @@ const LARGE_CHUNKS_EVERY: u64 = 6;
 /// Probability that a storage node uses large packets, in parts per million.
 const LARGE_PACKETS_PPM: u32 = 750_000;
 
-/// Probability of a recovery or of a changed mode in a round, if the plan has them, in parts per million.
+/// Probability per round of each operator action that the plan allows, in parts per million.
 const OPERATOR_PPM: u32 = 250_000;
 
-/// Probability that the cluster signs its certificates, and gets a new issuer in each round, in parts per million.
+/// Probability that a run rotates the certificate issuer in each round, in parts per million.
 const ROTATES_PPM: u32 = 400_000;
 /// Probability that a run upgrades the cluster to another build, in parts per million.
 const UPGRADE_PPM: u32 = 400_000;
 
-/// Probability that a run has snapshots, and that such a run also has some of the whole tree, in parts per million.
+/// Probability that a run takes snapshots, in parts per million.
+///
+/// Such a run also takes snapshots of the whole tree with the same probability.
 const SNAPSHOTS_PPM: u32 = 800_000;
-/// Probability of a step with snapshots after a call on the shared tree, in parts per million.
+/// Probability of a snapshot operation after a call on the shared tree, in parts per million.
 const SNAPSHOT_STEP_PPM: u32 = 200_000;
 
 /// Probability that the space of deleted files is freed at the end of a run, in parts per million.
 const FREES_SPACE_PPM: u32 = 300_000;
 
-/// Maximum time until the space of all deleted files and surplus copies is free: their grace, a backup, the end of repair
-/// orders, and some inventories of each node.
+/// Maximum time until the space of all deleted files and surplus replicas is free.
+///
+/// It covers their grace period, a backup, the end of repair orders, and several inventories of each node.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 
-/// Tenants work slowly, so that they add little to the cost of a run. Most runs have a crowd of uploads and a lock-out.
+/// Tenants work slowly, so that they add little to the cost of a run.
+///
+/// Most runs still include a burst of concurrent uploads and a lock-out.
 const TENANT_PACE: Pace = Pace { pause: Duration::from_secs(8), rare_ppm: 15_000 };
 
 /// Maximum pause of an S3 user between two steps.
@@ -85,84 +94,113 @@ const OBJECT_PAUSE: Duration = Duration::from_secs(8);
 const CHECK_INTERVAL: Duration = Duration::from_secs(8);
 
 pub async fn play(world: &mut SimWorld) -> Verdict {
-    let before = alive_tasks();
+    let tasks_before = alive_tasks();
     let mut random = world.random("life");
     let mut plan = RunPlan::draw(&mut random);
-    // A recovery can lose the record of a key, which then needs the root key.
+    // Do not combine issuer rotation with recoveries: a recovery can lose a key's record, and fixing that needs the root key.
     plan.shape.has_root = !plan.recovers_metadata && world.random("root").chance(ROTATES_PPM);
     let trace = world.trace().clone();
     trace.record("plan", format_args!("{plan}"));
     world.network().set_default_link(plan.link);
+
     let (mut cluster, users) = Cluster::prepare(world, plan.shape)?;
     cluster.share_hosts(plan.nodes_per_host);
-    let mut draws = world.random("packets");
-    cluster.choose_large_packets(|| draws.chance(LARGE_PACKETS_PPM));
+    let mut packet_random = world.random("packets");
+    cluster.choose_large_packets(|| packet_random.chance(LARGE_PACKETS_PPM));
     cluster.start().await?;
-    let usual = ClusterSettings::default();
-    let rebalance_min_mib = if plan.moves_copies { 0 } else { usual.rebalance_min_mib };
-    // An automatic drain could leave too few nodes for what the operator does.
-    let drain_after_errors = if plan.changes_modes || plan.moves_copies { 0 } else { usual.drain_after_errors };
-    let session_lease_ms = plan.session_lease.map_or(usual.session_lease_ms, |lease| lease.as_millis() as u64);
-    cluster.initialise(0, ClusterSettings { rebalance_min_mib, drain_after_errors, session_lease_ms, ..usual }).await?;
+
+    let defaults = ClusterSettings::default();
+    let rebalance_min_mib = if plan.moves_copies { 0 } else { defaults.rebalance_min_mib };
+    // Disable automatic drains if the operator needs spare nodes, because they could leave too few.
+    let drain_after_errors = if plan.changes_modes || plan.moves_copies { 0 } else { defaults.drain_after_errors };
+    let session_lease_ms = plan.session_lease.map_or(defaults.session_lease_ms, |lease| lease.as_millis() as u64);
+    cluster
+        .initialise(0, ClusterSettings { rebalance_min_mib, drain_after_errors, session_lease_ms, ..defaults })
+        .await?;
+
     let shared = SharedRecords {
         large_chunks_every: Some(LARGE_CHUNKS_EVERY),
         replaces_any: true,
         ..SharedRecords::new(world.tally().clone(), trace)
     };
     let mut cluster = TestCluster::new(world, cluster, &users);
-    for id in (1..=plan.shape.storage).filter(|_| plan.keeps_holes) {
-        cluster.machine(NodeName { role: Role::Storage, id: NodeId(id) })?.disk().keep_holes();
+    if plan.keeps_holes {
+        for id in 1..=plan.shape.storage {
+            cluster.machine(NodeName { role: Role::Storage, id: NodeId(id) })?.disk().keep_holes();
+        }
     }
     cluster.until_whole(&users[0]).await?;
+
+    // Prepare the workloads. They run together below, and the gate pauses them between rounds.
     let deadline = Instant::now() + world.length().unwrap_or(DURATION_DEFAULT);
     let gate = WorkGate::default();
-    let work = users.iter().zip(1..=plan.shape.users).map(|(user, number)| {
+    let user_work = users.iter().zip(1..=plan.shape.users).map(|(user, number)| {
         let random = world.random(&format!("user {number}"));
         run_user(CheckedUser { number, user, shared: &shared }, random, &gate, &plan)
     });
+
+    // The judge is the user that acts as the operator and runs the checks.
     let judge = CheckedUser { number: 0, user: &users[0], shared: &shared };
     if plan.changes_settings {
         switch_windows(judge, DetectionWindows::DEFAULT).await?;
     }
+
     let machines: Vec<_> =
         users.iter().zip(1..=plan.shape.users).map(|(user, number)| CheckedUser { number, user, ..judge }).collect();
     let mut tree = SharedTree::start(&machines, true).await?;
-    let mut draws = world.random("snapshots");
-    let snapshot_steps = draws.chance(SNAPSHOTS_PPM).then(|| draws.fork());
-    let tenant = (&users[users.len() - 1], TENANTS[TENANTS.len() - 1]);
-    let has_whole = snapshot_steps.is_some() && draws.chance(SNAPSHOTS_PPM);
-    let mut snapshotter = has_whole.then(|| SnapshotOperator::new(judge, tenant, draws));
+
+    let mut snapshot_random = world.random("snapshots");
+    let snapshot_steps = if snapshot_random.chance(SNAPSHOTS_PPM) { Some(snapshot_random.fork()) } else { None };
+    let tenant = &users[users.len() - 1];
+    let tenant_name = TENANTS[TENANTS.len() - 1];
+    let snapshots_whole_tree = snapshot_steps.is_some() && snapshot_random.chance(SNAPSHOTS_PPM);
+    let mut snapshotter =
+        snapshots_whole_tree.then(|| SnapshotOperator::new(judge, tenant, tenant_name, snapshot_random));
     let programs = run_programs(&mut tree, world.random("tree"), snapshot_steps, &gate);
-    let counters = OptionFuture::from(plan.session_lease.map(|_| LockedCounters::start(&machines, true)));
-    let counters = counters.await.transpose()?;
+
+    let counters =
+        if plan.session_lease.is_some() { Some(LockedCounters::start(&machines, true).await?) } else { None };
     let lockers = try_join_all(counters.iter().map(|counters| counters.run(world.random("locks"), &gate)));
+
     let tenants = Tenants::start(judge, &users.iter().collect::<Vec<_>>(), &mut world.random("first tenants")).await?;
     let tenant_work = tenants.run(world.random("tenants"), &gate, TENANT_PACE);
+
     let objects = ObjectUsers::start(judge, &cluster.cluster.gateways).await?;
     let object_work = objects.run(world.random("objects"), &gate, OBJECT_PAUSE, true);
-    let mut draws = world.random("upgrade");
-    let mixed_rounds = draws.chance(UPGRADE_PPM).then(|| draws.within(2..=4));
-    let upgrade =
-        OptionFuture::from(mixed_rounds.map(|rounds| Upgrade::start(judge, draws, rounds))).await.transpose()?;
+
+    let mut upgrade_random = world.random("upgrade");
+    let upgrade = if upgrade_random.chance(UPGRADE_PPM) {
+        let mixed_rounds = upgrade_random.within(2..=4);
+        Some(Upgrade::start(judge, upgrade_random, mixed_rounds).await?)
+    } else {
+        None
+    };
+
     let faults = async {
-        let outcome =
-            rounds(&mut cluster, judge, &mut random, &plan, (upgrade, &mut snapshotter), &gate, deadline).await;
+        let mut driver = RoundDriver { cluster: &mut cluster, judge, random: &mut random, plan: &plan, gate: &gate };
+        let outcome = driver.run(upgrade, &mut snapshotter, deadline).await;
         gate.is_over.set(true);
         outcome
     };
-    tokio::try_join!(try_join_all(work), programs, lockers, tenant_work, object_work, faults)?;
+    tokio::try_join!(try_join_all(user_work), programs, lockers, tenant_work, object_work, faults)?;
+
+    // The faults are over. Run the final checks of each workload.
     wait_until_replicated(&cluster, judge).await?;
     tree.finish().await?;
     tenants.finish().await?;
     references::check_verify(&mut cluster, judge, "versioned").await?;
-    for copies in [4, 3].into_iter().filter(|_| plan.moves_copies && plan.shape.storage > 4) {
-        references::check_replication(&mut cluster, judge, "versioned", copies).await?;
+    if plan.moves_copies && plan.shape.storage > 4 {
+        for replicas in [4, 3] {
+            references::check_replication(&mut cluster, judge, "versioned", replicas).await?;
+        }
     }
+
     objects.finish(&mut world.random("last objects")).await?;
     cluster.until_parts_are_freed(&shared.oracle).await?;
     if let Some(counters) = counters {
         counters.finish(world.random("last locks")).await?;
     }
+
     if plan.moves_copies {
         operator::until_balanced(judge).await?;
     }
@@ -170,6 +208,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         snapshotter.finish().await?;
     }
     snapshots::delete_all(&mut cluster, judge).await?;
+
     if random.chance(FREES_SPACE_PPM) {
         let sleeper =
             if plan.has_sleeper { Some(Sleeper::fall_asleep(&mut cluster, &users[1], judge).await?) } else { None };
@@ -178,143 +217,219 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
             sleeper.wake().await?;
         }
     }
+
     check_every_file(judge).await?;
     cluster.check_invariants(&shared.oracle, InspectionDepth::Everything)?;
-    let ending = if random.chance(500_000) { Shutdown::Graceful } else { Shutdown::PowerCut };
-    cluster.end(users, before, ending).await
+    let shutdown = if random.chance(500_000) { Shutdown::Graceful } else { Shutdown::PowerCut };
+    cluster.end(users, tasks_before, shutdown).await
 }
 
-/// Waits until the space of all deleted files and unfinished uploads is free. Then the other files are checked.
+/// Waits until the space of all deleted files and unfinished uploads is free.
 async fn free_space(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdict {
     let client = judge.user.client();
-    client
-        .admin()
-        .change_settings(space::SOON.iter().map(|(key, value)| SettingChange { key: *key, value: *value }).collect())
-        .await?;
-    // A storage node compares its disk with the metadata soon after its start, and then only daily.
+    let changes = space::SOON.iter().map(|(key, value)| SettingChange { key: *key, value: *value }).collect();
+    client.admin().change_settings(changes).await?;
+
+    // Restart each storage node to trigger an inventory, which otherwise runs only daily.
     let nodes: Vec<NodeName> = cluster.cluster.storage.iter().map(Member::name).collect();
     for node in nodes {
         cluster.inject(Fault::new(FaultKind::Stop, node)).await?;
         cluster.recover(node).await?;
         cluster.until_whole(judge.user).await?;
     }
-    let began = Instant::now();
+
+    let started_at = Instant::now();
     loop {
         sleep(Duration::from_secs(60)).await;
         cluster.check()?;
+
         let status = client.admin().status().await?;
-        let listed = status.restorable_bytes + status.pending_deletion_bytes;
-        let garbage = if listed == 0 { cluster.find_garbage()? } else { Vec::new() };
-        if listed == 0 && garbage.is_empty() {
+        let pending_bytes = status.restorable_bytes + status.pending_deletion_bytes;
+        let garbage = if pending_bytes == 0 { cluster.find_garbage()? } else { Vec::new() };
+        if pending_bytes == 0 && garbage.is_empty() {
             judge.shared.tally.checked(SPACE_RETURNS, 1);
             return Ok(());
         }
-        if began.elapsed() > SPACE_TIMEOUT {
-            let left = format!("{listed} bytes and {garbage:?} are not free after {SPACE_TIMEOUT:?}");
-            return Err(Failure::liveness(SPACE_RETURNS, left).into());
+
+        if started_at.elapsed() > SPACE_TIMEOUT {
+            let detail = format!("{pending_bytes} bytes and {garbage:?} are not free after {SPACE_TIMEOUT:?}");
+            return Err(Failure::liveness(SPACE_RETURNS, detail).into());
         }
     }
 }
 
-async fn rounds(
-    cluster: &mut TestCluster,
-    judge: CheckedUser<'_>,
-    random: &mut Random,
-    plan: &RunPlan,
-    (mut upgrade, snapshotter): (Option<Upgrade<'_>>, &mut Option<SnapshotOperator<'_>>),
-    gate: &WorkGate,
-    deadline: Instant,
-) -> Verdict {
-    // The fault `OlderDisk` restores the latest snapshot. This one has the data from before the first fault.
-    cluster.snapshot(plan.victim)?;
-    let mut number = 0;
-    while Instant::now() < deadline {
-        number += 1;
-        if random.chance(500_000) {
-            cluster.snapshot(plan.victim)?;
+/// Runs the rounds of faults, and the operator's actions between them.
+struct RoundDriver<'r> {
+    cluster: &'r mut TestCluster,
+    judge: CheckedUser<'r>,
+    random: &'r mut Random,
+    plan: &'r RunPlan,
+    gate: &'r WorkGate,
+}
+
+impl RoundDriver<'_> {
+    /// Starts new rounds until `deadline`.
+    async fn run(
+        &mut self,
+        mut upgrade: Option<Upgrade<'_>>,
+        snapshotter: &mut Option<SnapshotOperator<'_>>,
+        deadline: Instant,
+    ) -> Verdict {
+        // Save the victim's disk before the first fault, so that `OlderDisk` always has a state to restore.
+        self.cluster.snapshot(self.plan.victim)?;
+
+        let mut round = 0;
+        while Instant::now() < deadline {
+            round += 1;
+            self.save_victim_disks(round)?;
+            if let Some(upgrade) = &mut upgrade {
+                upgrade.replace_builds(self.cluster).await?;
+            }
+            let mode_change = change_mode(self.judge, self.plan, self.random).await?;
+
+            self.run_faults(&mut upgrade).await?;
+            self.heal().await?;
+
+            // The workloads stay paused for the rest of the round.
+            if let Some(upgrade) = &mut upgrade {
+                upgrade.check(self.cluster).await?;
+            }
+            if let Some(snapshotter) = snapshotter {
+                snapshotter.step(round).await?;
+            }
+            if let Some((node, mode)) = mode_change {
+                self.finish_mode_change(node, mode).await?;
+            }
+            if self.plan.holds_uploads && self.random.chance(OPERATOR_PPM) {
+                let count = self.random.within(1..=3);
+                let nodes: Vec<NodeName> = (0..count).map(|_| self.plan.storage_node(self.random)).collect();
+                operator::replace_during_upload(self.cluster, self.judge, &nodes, round).await?;
+            }
+            if self.plan.recovers_metadata && self.random.chance(OPERATOR_PPM) {
+                self.recover_metadata(round).await?;
+            }
+
+            self.probe(round).await?;
+            if self.plan.moves_copies {
+                self.move_replicas(round).await?;
+            }
+            if self.plan.changes_settings && self.random.chance(500_000) {
+                switch_windows(self.judge, DetectionWindows::draw(self.random)).await?;
+            }
+
+            self.cluster.check_invariants(&self.judge.shared.oracle, InspectionDepth::Changes)?;
+            self.gate.is_closed.set(false);
         }
-        if let Some(victim) = plan.metadata_victim.filter(|_| number % 2 == 1) {
-            cluster.snapshot(victim)?;
+        Ok(())
+    }
+
+    /// In about half of the rounds, saves the disk contents that an `OlderDisk` fault restores.
+    fn save_victim_disks(&mut self, round: u64) -> Verdict {
+        if self.random.chance(500_000) {
+            self.cluster.snapshot(self.plan.victim)?;
         }
-        if let Some(upgrade) = &mut upgrade {
-            upgrade.replace_builds(cluster).await?;
+        if let Some(victim) = self.plan.metadata_victim
+            && round % 2 == 1
+        {
+            self.cluster.snapshot(victim)?;
         }
-        let changed = change_mode(judge, plan, random).await?;
-        let pause = plan.shape.has_root.then(|| random.within(0..=ROUND.as_millis() as u64)).map(Duration::from_millis);
-        let rotation = rotate_issuer(judge, cluster.cluster.authority.clone(), pause);
+        Ok(())
+    }
+
+    /// Injects the faults of one round, concurrently with any issuer rotation and upgrade step.
+    async fn run_faults(&mut self, upgrade: &mut Option<Upgrade<'_>>) -> Verdict {
+        let rotation_delay = if self.plan.shape.has_root {
+            Some(Duration::from_millis(self.random.within(0..=ROUND.as_millis() as u64)))
+        } else {
+            None
+        };
+        let rotation = rotate_issuer(self.judge, self.cluster.cluster.authority.clone(), rotation_delay);
+
         tokio::try_join!(
-            inject_faults(cluster, judge, plan.round(random)),
+            inject_faults(self.cluster, self.judge, self.plan.round(self.random)),
             rotation,
             try_join_all(upgrade.iter_mut().map(Upgrade::try_level))
         )?;
-        let healed = Instant::now();
-        cluster.recover_all().await?;
-        gate.is_closed.set(true);
-        while gate.busy.get() > 0 {
-            cluster.check()?;
-            if healed.elapsed() > OPERATION_TIMEOUT {
+        Ok(())
+    }
+
+    /// Undoes all faults, pauses the workloads, and waits until the cluster is healthy.
+    async fn heal(&mut self) -> Verdict {
+        let started_at = Instant::now();
+        self.cluster.recover_all().await?;
+
+        self.gate.is_closed.set(true);
+        while self.gate.busy.get() > 0 {
+            self.cluster.check()?;
+            if started_at.elapsed() > OPERATION_TIMEOUT {
                 return Err(Failure::liveness(RECOVERS, "an operation does not end after the faults").into());
             }
             sleep(Duration::from_millis(100)).await;
         }
-        cluster.until_whole(judge.user).await?;
-        judge.shared.tally.recovery("round", healed.elapsed());
-        if let Some(upgrade) = &mut upgrade {
-            upgrade.check(cluster).await?;
+
+        self.cluster.until_whole(self.judge.user).await?;
+        self.judge.shared.tally.recovery("round", started_at.elapsed());
+        Ok(())
+    }
+
+    /// Makes a node active again after [`change_mode`]. A draining node may be replaced instead.
+    async fn finish_mode_change(&mut self, node: NodeName, mode: NodeMode) -> Verdict {
+        if mode == NodeMode::Draining && self.random.chance(500_000) {
+            operator::replace_drained(self.cluster, self.judge, node).await?;
+        } else {
+            self.judge.user.client().admin().set_node_mode(node.id, NodeMode::Active).await?;
         }
-        if let Some(snapshotter) = snapshotter {
-            snapshotter.step(number).await?;
+        Ok(())
+    }
+
+    /// Recovers an older state of the metadata, in a randomly chosen way.
+    async fn recover_metadata(&mut self, round: u64) -> Verdict {
+        self.cluster.check_invariants(&self.judge.shared.oracle, InspectionDepth::Changes)?;
+
+        let from_backup = self.plan.shape.metadata == 1 || self.random.chance(500_000);
+        let survivor = self.plan.metadata_node(self.random);
+        if self.random.chance(300_000) {
+            operator::restore_old_metadata(self.cluster, self.judge, survivor, Duration::ZERO, round).await?;
+        } else {
+            operator::recover_older_metadata(self.cluster, self.judge, survivor, from_backup, round).await?;
         }
-        match changed {
-            Some((node, NodeMode::Draining)) if random.chance(500_000) => {
-                operator::replace_drained(cluster, judge, node).await?
-            }
-            Some((node, _)) => judge.user.client().admin().set_node_mode(node.id, NodeMode::Active).await?,
-            None => {}
+
+        if self.random.chance(300_000) {
+            operator::discard_unknown_chunks(self.judge).await?;
         }
-        if plan.holds_uploads && random.chance(OPERATOR_PPM) {
-            let nodes: Vec<NodeName> = (0..random.within(1..=3)).map(|_| plan.storage_node(random)).collect();
-            operator::replace_during_upload(cluster, judge, &nodes, number).await?;
-        }
-        if plan.recovers_metadata && random.chance(OPERATOR_PPM) {
-            cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;
-            let from_backup = plan.shape.metadata == 1 || random.chance(500_000);
-            let survivor = plan.metadata_node(random);
-            if random.chance(300_000) {
-                operator::restore_old_metadata(cluster, judge, survivor, Duration::ZERO, number).await?;
-            } else {
-                operator::recover_older_metadata(cluster, judge, survivor, from_backup, number).await?;
-            }
-            if random.chance(300_000) {
-                operator::discard_unknown_chunks(judge).await?;
-            }
-        }
-        let name = FileName::new(format!("probe/{number}"))?;
-        if judge.upload(&name, random.within(0..=2 * u64::from(CHUNK_BYTES)), UploadMode::Plain).await?.outcome
-            != Outcome::Done
-        {
+        Ok(())
+    }
+
+    /// Writes a probe file and reads it back. Both must succeed, because no fault is active.
+    async fn probe(&mut self, round: u64) -> Verdict {
+        let name = FileName::new(format!("probe/{round}"))?;
+        let size = self.random.within(0..=2 * u64::from(CHUNK_BYTES));
+
+        if self.judge.upload(&name, size, UploadMode::Plain).await?.outcome != Outcome::Done {
             return Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{name} cannot be written")).into());
         }
-        if !matches!(judge.read(&name, false).await?.outcome, Outcome::Found(_)) {
+        if !matches!(self.judge.read(&name, false).await?.outcome, Outcome::Found(_)) {
             return Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{name} cannot be read")).into());
         }
-        judge.shared.tally.checked(WORKS_AFTER_FAULTS, 1);
-        if plan.moves_copies {
-            let earlier = FileName::new(format!("probe/{}", random.within(1..=number)))?;
-            let copies = u8::try_from(random.within(3..=(plan.shape.storage - 1).max(3)))?;
-            judge.user.client().tree().set_replication(earlier, Some(copies)).await?;
-            operator::move_to_zone(cluster, judge, plan.storage_node(random), random.within(1..=2)).await?;
-        }
-        if plan.changes_settings && random.chance(500_000) {
-            switch_windows(judge, DetectionWindows::draw(random)).await?;
-        }
-        cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;
-        gate.is_closed.set(false);
+
+        self.judge.shared.tally.checked(WORKS_AFTER_FAULTS, 1);
+        Ok(())
     }
-    Ok(())
+
+    /// Changes a probe file's replication and a node's zone, so that replicas have to move.
+    async fn move_replicas(&mut self, round: u64) -> Verdict {
+        let name = FileName::new(format!("probe/{}", self.random.within(1..=round)))?;
+        let replicas = u8::try_from(self.random.within(3..=(self.plan.shape.storage - 1).max(3)))?;
+        self.judge.user.client().tree().set_replication(name, Some(replicas)).await?;
+
+        let node = self.plan.storage_node(self.random);
+        let zone = self.random.within(1..=2);
+        operator::move_to_zone(self.cluster, self.judge, node, zone).await?;
+        Ok(())
+    }
 }
 
-/// Sometimes begins the drain or the maintenance of a storage node. Returns the node and its new mode.
+/// Sometimes drains a storage node or puts it in maintenance. Returns the node and its mode.
 async fn change_mode(
     judge: CheckedUser<'_>,
     plan: &RunPlan,
@@ -323,50 +438,69 @@ async fn change_mode(
     if !plan.changes_modes || !random.chance(OPERATOR_PPM) {
         return Ok(None);
     }
-    let (client, node) = (judge.user.client(), plan.storage_node(random));
+
+    let client = judge.user.client();
+    let node = plan.storage_node(random);
     let status = client.admin().status().await?;
     let until = status.cluster_time.plus(Duration::from_secs(random.within(1..=120)));
     let drains = plan.shape.storage > u64::from(status.replication) && random.chance(600_000);
     let mode = if drains { NodeMode::Draining } else { NodeMode::Maintenance { until } };
+
     match client.admin().set_node_mode(node.id, mode).await {
         Err(ClientError::Refused(Refusal::DomainNeeded(_))) if plan.nodes_per_host > 1 => Ok(None),
-        set => Ok(set.map(|()| Some((node, mode)))?),
+        Err(error) => Err(error.into()),
+        Ok(()) => Ok(Some((node, mode))),
     }
 }
 
-/// Changes how soon a silent storage node counts as suspect or dead, and reads the settings back. Both must succeed,
-/// because this is only called while no fault is active.
+/// Changes how soon a silent storage node is suspect or dead, and reads the settings back.
+///
+/// Both must succeed, because this is called only while no fault is active.
 async fn switch_windows(judge: CheckedUser<'_>, windows: DetectionWindows) -> Verdict {
-    let (set, read) = (judge.set_windows(windows).await?, judge.read_windows().await?);
-    if set != Outcome::Done || read == Outcome::Unknown {
+    let write_outcome = judge.set_windows(windows).await?;
+    let read_outcome = judge.read_windows().await?;
+
+    if write_outcome != Outcome::Done || read_outcome == Outcome::Unknown {
         return Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{windows:?} cannot be set")).into());
     }
     Ok(())
 }
 
-/// Injects and undoes the faults of a round at their planned times. `drawn` contains the begin and the end of each
-/// fault, counted from now.
-async fn inject_faults(
-    cluster: &mut TestCluster,
-    judge: CheckedUser<'_>,
-    drawn: Vec<(Duration, Duration, crate::cluster::fault::Fault)>,
-) -> Verdict {
-    let began = Instant::now();
-    let mut acts: Vec<_> =
-        drawn.iter().flat_map(|(begins, ends, fault)| [(*begins, true, *fault), (*ends, false, *fault)]).collect();
-    acts.sort_by_key(|(at, ..)| *at);
-    for (at, begins, fault) in acts {
-        while began.elapsed() < at {
-            sleep_until((began + at).min(Instant::now() + CHECK_INTERVAL)).await;
+/// The start or the end of a fault.
+struct FaultEvent {
+    /// The time since the start of the round.
+    offset: Duration,
+    is_start: bool,
+    fault: Fault,
+}
+
+/// Injects and undoes the faults of a round at their planned times, which count from now.
+///
+/// Checks the invariants at regular intervals meanwhile.
+async fn inject_faults(cluster: &mut TestCluster, judge: CheckedUser<'_>, schedule: Vec<ScheduledFault>) -> Verdict {
+    let started_at = Instant::now();
+    let mut events = Vec::new();
+    for ScheduledFault { begins, ends, fault } in schedule {
+        events.push(FaultEvent { offset: begins, is_start: true, fault });
+        events.push(FaultEvent { offset: ends, is_start: false, fault });
+    }
+    events.sort_by_key(|event| event.offset);
+
+    for FaultEvent { offset, is_start, fault } in events {
+        while started_at.elapsed() < offset {
+            sleep_until((started_at + offset).min(Instant::now() + CHECK_INTERVAL)).await;
             cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;
             cluster.defects().check_status(judge.user.client()).await?;
         }
-        if begins { cluster.inject(fault).await? } else { cluster.undo(fault).await? }
+
+        if is_start { cluster.inject(fault).await? } else { cluster.undo(fault).await? }
     }
     Ok(())
 }
 
-/// Makes calls on the shared tree until `gate` ends the work. No file stays open while it is closed.
+/// Makes random calls on the shared tree until `gate` ends the work.
+///
+/// Closes all files whenever the gate pauses the work.
 async fn run_programs(
     tree: &mut SharedTree<'_>,
     mut random: Random,
@@ -374,21 +508,26 @@ async fn run_programs(
     gate: &WorkGate,
 ) -> Verdict {
     let is_open = || !gate.is_closed.get() && !gate.is_over.get();
+
     while !gate.is_over.get() {
         gate.busy.set(gate.busy.get() + 1);
+
         while is_open() {
             tree.step(&mut random).await?;
-            if let Some(draws) = &mut snapshot_steps
-                && draws.chance(SNAPSHOT_STEP_PPM)
+            if let Some(snapshot_random) = &mut snapshot_steps
+                && snapshot_random.chance(SNAPSHOT_STEP_PPM)
             {
-                tree.snapshot_step(draws).await?;
+                tree.snapshot_step(snapshot_random).await?;
             }
-            // Most calls follow each other within the time for which a kernel caches.
+
+            // Usually pause only briefly, so that the next call finds the kernel's cache still valid.
             let pause_ms = if random.chance(800_000) { 20 } else { 8_000 };
             sleep(Duration::from_millis(random.within(0..=pause_ms))).await;
         }
+
         tree.close_all().await?;
         gate.busy.set(gate.busy.get() - 1);
+
         while gate.is_closed.get() && !gate.is_over.get() {
             sleep(Duration::from_secs(1)).await;
         }

@@ -1,8 +1,8 @@
-//! A scenario with a client that claims copies of chunks that cannot exist. The metadata service must refuse each such
-//! report as a whole, without any change of state.
+//! A scenario in which a client reports replicas that cannot exist.
 //!
-//! The client library reports only copies that a storage node has acknowledged. So no other scenario reports too few
-//! copies, a copy on a node that was not chosen for the chunk, or an old epoch (number of that choice).
+//! The metadata service must refuse each such report as a whole, without changing its state.
+//!
+//! The client library reports only replicas that a storage node has acknowledged. So no other scenario reports too few replicas, a replica outside the chunk's placement, or the epoch of an old placement.
 
 use super::alive_tasks;
 use crate::check::verdict::{AnyError, Failure, Verdict};
@@ -23,7 +23,7 @@ use dfs_core::wire::metadata::{
 };
 use dfs_transport::exchange::CallError;
 
-/// Name of the guarantee that reports of copies that cannot exist are refused.
+/// Name of the guarantee that reports of impossible replicas are refused.
 const REPORTS_ARE_CHECKED: &str = "reports-are-checked";
 
 const STORAGE_NODES: u64 = 4;
@@ -31,7 +31,7 @@ const NONCE: UploadNonce = UploadNonce(7);
 const LENGTH: u32 = 1000;
 
 pub(super) async fn play(world: &mut SimWorld) -> Verdict {
-    let before = alive_tasks();
+    let tasks_before = alive_tasks();
     let (mut cluster, users) = Cluster::prepare(world, ClusterShape::of(1, STORAGE_NODES, 1))?;
     let user = &users[0];
     cluster.start().await?;
@@ -42,32 +42,38 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
             (u64::from(status.storage_alive) == STORAGE_NODES).then_some(())
         })
         .await?;
-    let client = FalseClient { user, metadata: &cluster.metadata[0], path: FileName::new("a")?.into() };
-    let (blob, placed) = client.open().await?;
-    let nodes: Vec<NodeId> = placed.nodes.iter().map(|node| node.node).collect();
-    let outside = (1..=STORAGE_NODES).map(NodeId).find(|node| !nodes.contains(node)).ok_or("every node is placed")?;
-    client.refused("copies that their nodes have not confirmed", blob, Epoch::FIRST, &nodes).await?;
-    client.refused("one holder", blob, Epoch::FIRST, &nodes[..1]).await?;
-    client.refused("one holder twice", blob, Epoch::FIRST, &[nodes[0], nodes[0]]).await?;
-    client.refused("a node outside the placement", blob, Epoch::FIRST, &[nodes[0], outside]).await?;
-    client.refused("a future epoch", blob, Epoch(2), &nodes).await?;
-    let again = client.place_again(blob).await?;
-    // These nodes were chosen both times, so only the epoch is wrong.
-    let both: Vec<NodeId> = again.nodes.iter().map(|node| node.node).filter(|node| nodes.contains(node)).collect();
-    client.refused("an old epoch", blob, Epoch::FIRST, &both).await?;
-    cluster.shut_down(users, before, Shutdown::PowerCut).await
+
+    let client = LyingClient { user, metadata: &cluster.metadata[0], path: FileName::new("a")?.into() };
+    let (blob, placement) = client.open().await?;
+    let nodes: Vec<NodeId> = placement.nodes.iter().map(|node| node.node).collect();
+    let outsider = (1..=STORAGE_NODES).map(NodeId).find(|node| !nodes.contains(node)).ok_or("every node is placed")?;
+
+    client.expect_refusal("replicas that their nodes have not confirmed", blob, Epoch::FIRST, &nodes).await?;
+    client.expect_refusal("one holder", blob, Epoch::FIRST, &nodes[..1]).await?;
+    client.expect_refusal("one holder twice", blob, Epoch::FIRST, &[nodes[0], nodes[0]]).await?;
+    client.expect_refusal("a node outside the placement", blob, Epoch::FIRST, &[nodes[0], outsider]).await?;
+    client.expect_refusal("a future epoch", blob, Epoch(2), &nodes).await?;
+
+    // Report only nodes that are in both placements, so that the epoch is the only error.
+    let new_placement = client.place_again(blob).await?;
+    let common_nodes: Vec<NodeId> =
+        new_placement.nodes.iter().map(|node| node.node).filter(|node| nodes.contains(node)).collect();
+    client.expect_refusal("an old epoch", blob, Epoch::FIRST, &common_nodes).await?;
+
+    cluster.shut_down(users, tasks_before, Shutdown::PowerCut).await
 }
 
-/// A client that reports copies that cannot exist.
-struct FalseClient<'l> {
+/// A client that reports replicas that cannot exist.
+struct LyingClient<'l> {
     user: &'l User,
     metadata: &'l Member,
     path: FilePath,
 }
 
-impl FalseClient<'_> {
+impl LyingClient<'_> {
+    /// Opens an upload. Returns its blob and the placement of its first group.
     async fn open(&self) -> Result<(BlobNumber, GroupPlacement), AnyError> {
-        let create = CreateBlob {
+        let request = CreateBlob {
             nonce: NONCE,
             target: UploadTarget::Create(self.path.clone()),
             chunk_size: ChunkSize::default(),
@@ -75,39 +81,49 @@ impl FalseClient<'_> {
             size_hint: Some(LENGTH.into()),
             source_time: None,
         };
-        let created = self.user.call(self.metadata, &create).await?;
-        Ok((created.blob, created.first_group.ok_or("the upload has no placement")?))
+
+        let reply = self.user.call(self.metadata, &request).await?;
+        Ok((reply.blob, reply.first_group.ok_or("the upload has no placement")?))
     }
 
+    /// Requests a new placement for the first group, which makes the first epoch stale.
     async fn place_again(&self, blob: BlobNumber) -> Result<GroupPlacement, AnyError> {
-        let (group, epoch) = (GroupIndex(0), Epoch(2));
+        let group = GroupIndex(0);
+        let epoch = Epoch(2);
         let allocate = AllocateGroup { blob, nonce: NONCE, group, epoch, excluded: Vec::new(), reports: Vec::new() };
         Ok(self.user.call(self.metadata, &allocate).await?)
     }
 
+    /// Tries to commit the upload, with forged proofs that `holders` store its only chunk.
     async fn commit(&self, blob: BlobNumber, epoch: Epoch, holders: &[NodeId]) -> Result<Committed, CallError> {
         let checksum = Digest::of(b"nothing is stored anywhere");
-        let (holders, proofs) = (holders.to_vec(), vec![CopyProof::default(); holders.len()]);
+        let proofs = vec![CopyProof::default(); holders.len()];
+        let holders = holders.to_vec();
         let chunk = ChunkReport { index: ChunkIndex(0), length: LENGTH, checksum, holders, proofs };
         let reports = vec![GroupReport { group: GroupIndex(0), epoch, chunks: vec![chunk] }];
-        let (size, time) = (LENGTH.into(), FileTime(0));
+
+        let size = LENGTH.into();
+        let time = FileTime(0);
         let upload = Some(UploadedBytes::Open(FinishedUpload { blob, nonce: NONCE, size, reports }));
         let target = CommitTarget::Path(self.path.clone(), FileAttributes::from(time).into());
+
         let first_tried = self.user.call(self.metadata, &ShowTime {}).await?;
         let key = RequestKey { id: RequestId(1), first_tried, time, operation: OperationId(1), session: None };
         self.user.call(self.metadata, &key.of(Commit { upload, ..Commit::whole(target, Expect::Absent, size) })).await
     }
 
-    /// Reports copies on the nodes `holders`. Requires that the report is refused and changes nothing.
-    async fn refused(&self, what: &str, blob: BlobNumber, epoch: Epoch, holders: &[NodeId]) -> Verdict {
-        let wrong = |detail: String| Err(Failure::correctness(REPORTS_ARE_CHECKED, detail).into());
+    /// Reports replicas on `holders`, and checks that this is refused and creates no file.
+    async fn expect_refusal(&self, description: &str, blob: BlobNumber, epoch: Epoch, holders: &[NodeId]) -> Verdict {
+        let fail = |detail: String| Err(Failure::correctness(REPORTS_ARE_CHECKED, detail).into());
+
         match self.commit(blob, epoch, holders).await {
             Err(CallError::Refused(Refusal::BadReport | Refusal::StaleEpoch { .. })) => {}
-            other => return wrong(format!("the reply to a report of {what} was {other:?}")),
+            other => return fail(format!("the reply to a report of {description} was {other:?}")),
         }
+
         match self.user.call(self.metadata, &StatFile { target: FileTarget::Path(self.path.clone()) }).await {
             Err(CallError::Refused(Refusal::NotFound)) => Ok(()),
-            other => wrong(format!("after a report of {what} the file is {other:?}")),
+            other => fail(format!("after a report of {description} the file is {other:?}")),
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Scenarios: short scripted tests. Each scenario shows one guarantee, or tests one safeguard that random faults seldom
-//! trigger.
+//! Scripted scenarios: short tests with fixed steps.
+//!
+//! Each shows one guarantee, or tests one safeguard that random faults seldom trigger.
 //!
 //! A scenario is an async function of a `Stage`. At the end of a scenario all faults are undone, the cluster must become
-//! healthy, and every file and invariant is checked. The number in a scenario's sentence is that of the guarantee in
+//! healthy, and every file and invariant is checked. The numbers in a scenario's description refer to the guarantees in
 //! `docs/GUARANTEES.md`.
 
 mod certificates;
@@ -60,11 +61,13 @@ use futures_util::future::{FutureExt, LocalBoxFuture};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
+/// The steps of a scenario.
 type Script = dyn for<'a> Fn(&'a Stage<'_>) -> LocalBoxFuture<'a, ()>;
 
 /// A short scripted test, and the cluster that it needs.
 pub struct ScriptedScenario {
     name: &'static str,
+    /// The description that `dfs-sim list` shows.
     sentence: &'static str,
     shape: ClusterShape,
     beginning: Beginning,
@@ -72,6 +75,7 @@ pub struct ScriptedScenario {
     /// The format level that the cluster is created with.
     level: FormatLevel,
     nodes_per_host: u64,
+    /// For each additional user, the metadata nodes whose addresses it knows.
     known_metadata: &'static [&'static [u64]],
     script: Box<Script>,
 }
@@ -79,8 +83,11 @@ pub struct ScriptedScenario {
 /// The state of the cluster at the first step of a scenario.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Beginning {
+    /// All nodes have joined, and the cluster is healthy.
     Whole,
+    /// All nodes have started, but may not have joined yet.
     AtOnce,
+    /// No storage node has started.
     WithoutStorage,
 }
 
@@ -121,7 +128,7 @@ const fn seconds(count: u64) -> Duration {
 }
 
 impl ScriptedScenario {
-    /// Returns all scenarios (scripted tests).
+    /// Returns all scripted scenarios.
     #[must_use]
     pub fn all() -> Vec<ScriptedScenario> {
         [
@@ -167,13 +174,13 @@ impl ScriptedScenario {
         .collect()
     }
 
-    /// Finds the scenario (scripted test) with this name.
+    /// Finds the scripted scenario with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<ScriptedScenario> {
         ScriptedScenario::all().into_iter().find(|scripted| scripted.name == name)
     }
 
-    /// Sets the sentence that says what the scenario shows.
+    /// Sets the scenario's one-sentence description.
     fn shows(self, sentence: &'static str) -> ScriptedScenario {
         ScriptedScenario { sentence, ..self }
     }
@@ -209,13 +216,13 @@ impl ScriptedScenario {
         self
     }
 
-    /// Adds machines for the users who are no administrators.
+    /// Adds machines for tenants, which are users without administrator rights.
     fn with_tenants(mut self) -> ScriptedScenario {
         self.shape.tenants = &TENANTS;
         self
     }
 
-    /// Makes the authority a root, from which the scenario gives the cluster an issuer.
+    /// Uses a root certificate authority, so that the scenario can give the cluster an issuer.
     fn with_root(mut self) -> ScriptedScenario {
         self.shape.has_root = true;
         self
@@ -227,13 +234,14 @@ impl ScriptedScenario {
         self
     }
 
-    /// Adds one user for each list. The user knows only the metadata nodes in that list. Numbers of these users start
-    /// at 3.
+    /// Adds one user for each list, who knows only the metadata nodes in that list.
+    ///
+    /// These users are numbered from 3.
     fn users_who_know(self, known_metadata: &'static [&'static [u64]]) -> ScriptedScenario {
         ScriptedScenario { known_metadata, ..self }
     }
 
-    /// Returns the name that selects this scenario (a scenario with fixed steps) on the command line.
+    /// Returns the name that selects this scenario on the command line.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.name
@@ -245,12 +253,12 @@ impl ScriptedScenario {
         self.sentence
     }
 
-    /// Runs the scenario, which is a scenario with fixed steps.
+    /// Starts the cluster, runs the script, and then checks every file and invariant.
     ///
     /// # Errors
     /// A step fails, or an invariant or guarantee does not hold.
     pub async fn play(&self, world: &mut SimWorld) -> Verdict {
-        let before = alive_tasks();
+        let tasks_before = alive_tasks();
         let (mut cluster, users) = Cluster::prepare_knowing(world, self.shape, self.known_metadata)?;
         cluster.share_hosts(self.nodes_per_host);
         for member in cluster.members_mut() {
@@ -259,25 +267,29 @@ impl ScriptedScenario {
                 member.start().await?;
             }
         }
+
         let replication = u8::try_from(self.shape.storage.min(3))?;
         cluster.initialise(0, ClusterSettings { replication, ..ClusterSettings::default() }).await?;
+
         let shared = SharedRecords::new(world.tally().clone(), world.trace().clone());
         let shared = SharedRecords { large_chunks_every: self.large_chunks.then_some(1), ..shared };
-        let works: Vec<CheckedUser<'_>> =
+        let checked_users: Vec<CheckedUser<'_>> =
             users.iter().zip(1..).map(|(user, number)| CheckedUser { number, user, shared: &shared }).collect();
         let cluster = TestCluster::new(world, cluster, &users);
         if self.beginning == Beginning::Whole {
             cluster.until_whole(&users[1]).await?;
         }
+
         let cluster = Mutex::new(cluster);
-        let stage = Stage::new(&cluster, &works);
+        let stage = Stage::new(&cluster, &checked_users);
         stage.run((self.script)(&stage)).await?;
         drop(stage);
+
         let mut cluster = cluster.into_inner();
         cluster.recover_all().await?;
         cluster.until_whole(&users[1]).await?;
-        check_every_file(works[1]).await?;
+        check_every_file(checked_users[1]).await?;
         cluster.check_invariants(&shared.oracle, InspectionDepth::Everything)?;
-        cluster.end(users, before, Shutdown::PowerCut).await
+        cluster.end(users, tasks_before, Shutdown::PowerCut).await
     }
 }

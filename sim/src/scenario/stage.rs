@@ -1,4 +1,4 @@
-//! The steps of scenarios, which are scripted tests.
+//! The steps from which scripted scenarios are built.
 //!
 //! Each step is a method of [`Stage`] that changes the cluster or checks a requirement. A step that fails ends the
 //! scenario: it records the failure and never returns.
@@ -46,60 +46,67 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Name of the guarantee that every step of a scenario (a scripted test) succeeds.
+/// Name of the guarantee that every step of a scripted scenario succeeds.
 const STEPS_SUCCEED: &str = "every-step-succeeds";
 
 /// Time between two checks of a condition that a step waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The cluster and the users of a scenario (a scripted test). Clones share them.
+/// Runs the steps of a scripted scenario. Clones share the cluster and the users.
 #[derive(Clone)]
 pub struct Stage<'s> {
     cluster: &'s Mutex<TestCluster>,
     users: &'s [CheckedUser<'s>],
     /// The user who performs operations.
     user: CheckedUser<'s>,
+    /// The maximum duration of each step. See [`Stage::within`].
     time_limit: Option<Duration>,
+    /// Spawned operations, which [`Stage::run`] polls together with the script.
     background: Rc<RefCell<FuturesUnordered<PendingResult<'s>>>>,
+    /// A failed step leaves its failure here for [`Stage::run`] to return.
     failure: Rc<RefCell<Option<Failure>>>,
 }
 
 impl<'s> Stage<'s> {
-    /// Creates a stage, which runs the steps of a scenario (a scenario with fixed steps). User 1 performs the operations.
-    /// User 2 checks the state of the cluster for the steps, so faults must not affect the replies to user 2.
+    /// Creates a stage on which user 1 performs the operations.
+    ///
+    /// User 2 observes the cluster for the checks, so faults must not affect the replies to user 2.
     pub fn new(cluster: &'s Mutex<TestCluster>, users: &'s [CheckedUser<'s>]) -> Stage<'s> {
         Stage { cluster, users, user: users[0], time_limit: None, background: Rc::default(), failure: Rc::default() }
     }
 
-    /// Runs a scenario to its end, including the operations that it has started in the background.
+    /// Runs a script until it and all its background operations have finished.
     ///
     /// # Errors
     /// Returns the first failure of a step.
-    pub async fn run(&self, scripted: impl Future<Output = ()>) -> Verdict {
-        let mut scripted = pin!(scripted.fuse());
+    pub async fn run(&self, script: impl Future<Output = ()>) -> Verdict {
+        let mut script = pin!(script.fuse());
+
         poll_fn(|context| {
-            let _ = scripted.as_mut().poll(context);
+            let _ = script.as_mut().poll(context);
+
             let mut background = self.background.borrow_mut();
-            while let Poll::Ready(Some(ended)) = background.poll_next_unpin(context) {
-                if let Err(failure) = ended {
+            while let Poll::Ready(Some(result)) = background.poll_next_unpin(context) {
+                if let Err(failure) = result {
                     self.failure.replace(Some(failure));
                 }
             }
+
             match self.failure.take() {
                 Some(failure) => Poll::Ready(Err(failure.into())),
-                None if scripted.is_terminated() && background.is_empty() => Poll::Ready(Ok(())),
+                None if script.is_terminated() && background.is_empty() => Poll::Ready(Ok(())),
                 None => Poll::Pending,
             }
         })
         .await
     }
 
-    /// Returns the same stage with a time limit: each step that takes longer than `limit` fails.
+    /// Returns a clone of the stage on which each step fails if it takes longer than `limit`.
     pub fn within(&self, limit: Duration) -> Stage<'s> {
         Stage { time_limit: Some(limit), ..self.clone() }
     }
 
-    /// Returns the same stage where another user performs the operations. Users are numbered from 1.
+    /// Returns a clone of the stage that acts as another user. Users are numbered from 1.
     pub fn by_user(&self, number: usize) -> Stage<'s> {
         Stage { user: self.users[number - 1], ..self.clone() }
     }
@@ -109,15 +116,16 @@ impl<'s> Stage<'s> {
         self.step(format_args!("wait {time:?}"), sleep(time).map(Ok)).await;
     }
 
-    /// Waits until all nodes are alive, all metadata nodes have applied the same log entries, and no chunk lacks
-    /// copies.
+    /// Waits until the cluster has fully recovered.
+    ///
+    /// All nodes must be alive, all metadata nodes must have applied the same log entries, and no chunk may lack replicas.
     pub async fn until_whole(&self) {
         let user = self.users[1].user;
-        let took = self.step("the cluster is whole", async { self.cluster().until_whole(user).await }).await;
-        self.user.shared.tally.recovery("whole", took);
+        let recovery_time = self.step("the cluster is whole", async { self.cluster().until_whole(user).await }).await;
+        self.user.shared.tally.recovery("whole", recovery_time);
     }
 
-    /// Checks the invariants on all data, also on the indexes of the storage nodes.
+    /// Checks the invariants on all data, including the storage nodes' indexes.
     pub async fn inspect_everything(&self) {
         let inspect = async {
             self.cluster().check_invariants(&self.user.shared.oracle, InspectionDepth::Everything)?;
@@ -126,8 +134,9 @@ impl<'s> Stage<'s> {
         self.step("inspect all data", inspect).await;
     }
 
-    /// Runs one step, then checks its time limit and all invariants. `sentence` describes the step in the trace and in
-    /// failures.
+    /// Runs one step, then checks its time limit and all invariants.
+    ///
+    /// `sentence` describes the step in the trace and in failures.
     fn step<'a, T: 'a>(
         &'a self,
         sentence: impl Display,
@@ -136,28 +145,37 @@ impl<'s> Stage<'s> {
         Box::pin(self.run_step(sentence.to_string(), Box::pin(step)))
     }
 
-    /// Takes a boxed step, so that this function is compiled once per result type, not once per step.
+    /// Implements [`Stage::step`].
+    ///
+    /// The step is boxed, so that this function is compiled once per result type, not once per step.
     async fn run_step<T>(&self, sentence: String, step: LocalBoxFuture<'_, Result<T, AnyError>>) -> T {
         let shared = self.user.shared;
         shared.trace.record("step", format_args!("{sentence}"));
-        let began = Instant::now();
-        let checked = async {
+        let start = Instant::now();
+
+        let checked_step = async {
             let value = step.await?;
-            let took = began.elapsed();
-            if let Some(limit) = self.time_limit.filter(|limit| took > *limit) {
-                return Err(Failure::liveness(STEPS_SUCCEED, format!("took {took:?}, not {limit:?}")).into());
+            let elapsed = start.elapsed();
+            if let Some(limit) = self.time_limit
+                && elapsed > limit
+            {
+                return Err(Failure::liveness(STEPS_SUCCEED, format!("took {elapsed:?}, not {limit:?}")).into());
             }
+
             self.cluster().check_invariants(&shared.oracle, InspectionDepth::Changes)?;
             let defects = self.cluster().defects();
             defects.check_status(self.observer()).await?;
             Ok::<_, AnyError>(value)
         };
-        match checked.await {
+
+        match checked_step.await {
             Ok(value) => value,
             Err(error) => {
                 let failure = Failure::of(&error);
                 let detail = format!("{sentence}: {}", failure.detail);
                 self.failure.replace(Some(Failure { detail, ..failure }));
+
+                // Never resume the script. `run` picks up the failure and ends the scenario.
                 pending().await
             }
         }
@@ -165,33 +183,34 @@ impl<'s> Stage<'s> {
 
     /// Locks the cluster. Only one step can use the cluster at a time.
     fn cluster(&self) -> MutexGuard<'s, TestCluster> {
-        self.cluster.try_lock().expect("a story runs one step at a time")
+        self.cluster.try_lock().expect("a scenario runs one step at a time")
     }
 
-    /// Returns the client that checks what steps require.
+    /// Returns the client of user 2, through which steps inspect the cluster.
     fn observer(&self) -> &'s Client {
         self.users[1].user.client()
     }
 }
 
-/// Calls `ask` repeatedly until it returns a value.
+/// Calls `probe` repeatedly until it returns a value.
 ///
 /// # Errors
-/// `ask` returns no value within [`SETTLE_TIMEOUT`].
-async fn eventually<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> Result<T, AnyError> {
-    let asking = async {
+/// `probe` returns no value within [`SETTLE_TIMEOUT`].
+async fn eventually<T>(mut probe: impl AsyncFnMut() -> Option<T>) -> Result<T, AnyError> {
+    let polling = async {
         loop {
-            if let Some(answer) = ask().await {
-                return answer;
+            if let Some(value) = probe().await {
+                return value;
             }
             sleep(POLL_INTERVAL).await;
         }
     };
-    let late = |_| Failure::liveness(STEPS_SUCCEED, format!("not within {SETTLE_TIMEOUT:?}")).into();
-    timeout(SETTLE_TIMEOUT, asking).await.map_err(late)
+
+    let timeout_error = |_| Failure::liveness(STEPS_SUCCEED, format!("not within {SETTLE_TIMEOUT:?}")).into();
+    timeout(SETTLE_TIMEOUT, polling).await.map_err(timeout_error)
 }
 
-/// Returns a failure with `detail` if `holds` is false.
-fn require(holds: bool, detail: impl FnOnce() -> String) -> Verdict {
-    if holds { Ok(()) } else { Err(Failure::correctness(STEPS_SUCCEED, detail()).into()) }
+/// Returns a failure with `detail` if `condition` is false.
+fn require(condition: bool, detail: impl FnOnce() -> String) -> Verdict {
+    if condition { Ok(()) } else { Err(Failure::correctness(STEPS_SUCCEED, detail()).into()) }
 }

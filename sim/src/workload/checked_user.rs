@@ -1,5 +1,6 @@
-//! Operations of simulated users. Each operation is recorded in the history and must end within a time limit. Its
-//! result is compared with the oracle, which records what the system has promised.
+//! Operations of simulated users.
+//!
+//! Each operation is recorded in the history and must finish within a time limit. Its result is compared with the oracle, which tracks the writes that the cluster has acknowledged.
 
 mod attack;
 mod composed;
@@ -11,7 +12,6 @@ mod version;
 
 pub use attack::TOKENS_ARE_CHECKED;
 pub use listing::LISTINGS_ARE_ORDERED;
-use parking_lot::Mutex;
 pub use settings::{DetectionWindows, SETTINGS_ARE_ATOMIC};
 pub use version::VERSIONS_ARE_NOT_MIXED;
 
@@ -29,39 +29,46 @@ use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{DeleteFile, FileInfo, FileTarget};
+use parking_lot::Mutex;
 use std::future::Future;
 use std::io::Cursor;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Chunk size of most uploads. It is small, so that small files have many chunks. Each 16 consecutive chunks (1 MiB)
-/// are assigned to the same storage nodes.
+/// Chunk size of most uploads.
+///
+/// It is small, so that even small files have many chunks. A group of 16 chunks, which are placed together, is then 1 MiB.
 pub const CHUNK_BYTES: u32 = 64 * 1024;
 
-/// Chunk size of some uploads. Nodes write such chunks in several pieces, so a crash can leave them half written.
+/// Chunk size of uploads with large chunks.
+///
+/// Nodes write such chunks in several pieces, so a crash can leave them half written.
 pub const LARGE_CHUNK_BYTES: u32 = 1024 * 1024;
 const _: () = assert!(LARGE_CHUNK_BYTES as usize > DISK_PIECE_BYTES);
 
 /// Time limit of each user operation. It is longer than all timeouts of a client together.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Time for which a pipe with [`UploadMode::Idle`] is idle.
+/// How long the source of an upload with [`UploadMode::Idle`] stalls.
 pub const PIPE_IDLE: Duration = Duration::from_secs(2);
 
+/// Name of the guarantee that every operation finishes within its time limit.
 pub const OPERATIONS_END: &str = "operations-end";
+/// Name of the guarantee that reads return the bytes that were written.
 pub const BYTES_ARE_CORRECT: &str = "bytes-are-correct";
+/// Name of the guarantee that users see only files that some user wrote.
 pub const ONLY_WRITTEN_DATA_IS_SEEN: &str = "only-written-data-is-seen";
 
-/// What all simulated users of a run share: the records of their operations and of the files that must exist.
+/// The records that all users of a run share: their operations, and the files that must exist.
 #[derive(Debug)]
 pub struct SharedRecords {
     pub oracle: Oracle,
     pub history: History,
     pub tally: Tally,
     pub trace: Trace,
-    /// If set, one of this many uploads has large chunks.
+    /// If set, one in this many uploads uses large chunks.
     pub large_chunks_every: Option<u64>,
-    /// True if half of the overwrites replace any file, not only the one that they have seen.
+    /// True if half of the overwrites are unconditional, instead of requiring an unchanged file.
     pub replaces_any: bool,
     /// The files that users append to, edit and copy.
     pub(crate) composed: ComposedFiles,
@@ -99,6 +106,7 @@ pub enum UploadMode {
     Vanishing(Duration),
 }
 
+/// The result of a user's operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperationResult {
     pub outcome: Outcome,
@@ -116,47 +124,52 @@ pub struct CheckedUser<'w> {
 
 impl CheckedUser<'_> {
     /// Waits for an operation. Fails if the operation does not end within the time limit.
-    async fn finish<T>(
+    async fn run_with_timeout<T>(
         &self,
-        what: &'static str,
+        verb: &'static str,
         name: &FileName,
         operation: impl Future<Output = T>,
     ) -> Result<T, AnyError> {
         self.shared.tally.checked(OPERATIONS_END, 1);
+
         timeout(OPERATION_TIMEOUT, self.user.process().run(operation)).await.map_err(|_| {
-            let detail = format!("user {}: {what} of {name} did not end within {OPERATION_TIMEOUT:?}", self.number);
+            let detail = format!("user {}: {verb} of {name} did not end within {OPERATION_TIMEOUT:?}", self.number);
             Failure::liveness(OPERATIONS_END, detail).into()
         })
     }
 
-    /// Runs an operation and records it in the history. The operation returns its outcome and a message.
+    /// Runs `execution`, and records its start and its outcome in the history as `operation`.
     async fn record(
         &self,
-        what: &'static str,
+        verb: &'static str,
         name: &FileName,
         operation: Operation,
-        running: impl Future<Output = Result<(Outcome, String), AnyError>>,
+        execution: impl Future<Output = Result<(Outcome, String), AnyError>>,
     ) -> Result<OperationResult, AnyError> {
         let call = self.shared.history.invoke(self.number, name, operation);
-        let began = Instant::now();
-        let (outcome, message) = running.await?;
+        let start = Instant::now();
+        let (outcome, message) = execution.await?;
+
         self.shared.history.respond(call, outcome);
-        Ok(self.log(what, name, began, outcome, message))
+        Ok(self.log(verb, name, start, outcome, message))
     }
 
-    /// Adds an operation to the counts and the trace of the run.
+    /// Counts a finished operation, and writes it to the trace.
     fn log(
         &self,
-        what: &'static str,
+        verb: &'static str,
         name: &FileName,
-        began: Instant,
+        start: Instant,
         outcome: Outcome,
         message: String,
     ) -> OperationResult {
-        self.shared.tally.operation(what, outcome_name(outcome));
+        self.shared.tally.operation(verb, outcome_name(outcome));
+
         let message = message.replace('\n', "; ");
-        let (user, took) = (self.number, began.elapsed());
-        self.shared.trace.record(what, format_args!("user-{user} {name}: {message} ({} ms)", took.as_millis()));
+        let user = self.number;
+        let elapsed = start.elapsed();
+        self.shared.trace.record(verb, format_args!("user-{user} {name}: {message} ({} ms)", elapsed.as_millis()));
+
         OperationResult { outcome, message }
     }
 
@@ -172,9 +185,10 @@ impl CheckedUser<'_> {
         self.send("overwrite", attempt, name, mode, &()).await
     }
 
+    /// Runs an upload attempt, and reports its outcome to the history and the oracle.
     async fn send(
         &self,
-        what: &'static str,
+        verb: &'static str,
         attempt: UploadAttempt,
         name: &FileName,
         mode: UploadMode,
@@ -183,13 +197,15 @@ impl CheckedUser<'_> {
         let content = attempt.id;
         let operation =
             if attempt.overwrites { Operation::Overwrite { content } } else { Operation::Create { content } };
-        self.record(what, name, operation, async {
-            let sending = self.user.client().upload(source(&attempt, mode), self.request(&attempt, name, progress));
+
+        self.record(verb, name, operation, async {
+            let upload = self.user.client().upload(source(&attempt, mode), self.request(&attempt, name, progress));
             let result = match mode {
-                UploadMode::Vanishing(after) => timeout(after, self.user.process().run(sending)).await.ok(),
-                UploadMode::Idle(_) => Some(self.user.process().run(sending).await),
-                _ => Some(self.finish(what, name, sending).await?),
+                UploadMode::Vanishing(after) => timeout(after, self.user.process().run(upload)).await.ok(),
+                UploadMode::Idle(_) => Some(self.user.process().run(upload).await),
+                _ => Some(self.run_with_timeout(verb, name, upload).await?),
             };
+
             let (outcome, message) = match result {
                 None => (Outcome::Unknown, "its client vanished".to_owned()),
                 Some(Ok(info)) => {
@@ -198,10 +214,11 @@ impl CheckedUser<'_> {
                 }
                 Some(Err(ClientError::NameExists { .. })) => (Outcome::Exists, "exists".to_owned()),
                 Some(Err(error @ ClientError::Replaced { .. })) => (Outcome::Exists, error.to_string()),
-                // The client commits only after it has read the whole source.
+                // This failure is definite, because the client commits only after it has read the whole source.
                 Some(Err(error @ ClientError::Source(_))) => (Outcome::Failed, error.to_string()),
                 Some(Err(error)) => (Outcome::Unknown, error.to_string()),
             };
+
             if matches!(outcome, Outcome::Exists | Outcome::Failed) {
                 self.shared.oracle.upload_refused(&attempt);
             }
@@ -210,18 +227,25 @@ impl CheckedUser<'_> {
         .await
     }
 
+    /// Builds the client's request for an upload attempt.
     fn request<'a>(&self, attempt: &UploadAttempt, name: &FileName, progress: &'a dyn Progress) -> UploadRequest<'a> {
         let mut request = UploadRequest::new(name.clone(), attempt.attributes());
-        request.replace = match attempt.overwrites {
-            true if self.shared.replaces_any && attempt.id.is_multiple_of(2) => Replace::Any,
-            true => Replace::Unchanged,
-            false => Replace::Never,
+        request.replace = if !attempt.overwrites {
+            Replace::Never
+        } else if self.shared.replaces_any && attempt.id.is_multiple_of(2) {
+            Replace::Any
+        } else {
+            Replace::Unchanged
         };
-        // An upload resumes an earlier one only if the modification time is the same. Each content has its own.
+
+        // Each content has a unique modification time, so this resumes only uploads of the same content.
         request.resume = Resume::SameTime;
-        let large = self.shared.large_chunks_every.is_some_and(|every| attempt.id.is_multiple_of(every));
-        let chunk_bytes = if large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES };
+
+        let has_large_chunks =
+            self.shared.large_chunks_every.is_some_and(|interval| attempt.id.is_multiple_of(interval));
+        let chunk_bytes = if has_large_chunks { LARGE_CHUNK_BYTES } else { CHUNK_BYTES };
         request.chunk_size = Some(ChunkSize::try_from(chunk_bytes).expect("the chunk size is valid"));
+
         request.progress = progress;
         request
     }
@@ -232,39 +256,47 @@ impl CheckedUser<'_> {
         self.record_deletion(name, async { deletion.await.map(|info| Some(info.inode)) }).await
     }
 
-    /// Looks up the id of the file with this name, and deletes the name if that file still has it. Fails if the file does not exist.
+    /// Looks up a file's id, and deletes the name only if it still refers to that id.
+    ///
+    /// Fails if the file does not exist.
     pub async fn delete_by_id(&self, name: &FileName) -> Result<OperationResult, AnyError> {
-        let info = self.finish("stat", name, self.user.client().tree().stat(name.clone())).await??;
+        let info = self.run_with_timeout("stat", name, self.user.client().tree().stat(name.clone())).await??;
         let deletion = self.user.client().tree().delete(name.clone(), Some(info.inode));
         self.record_deletion(name, async { deletion.await.map(|info| Some(info.inode)) }).await
     }
 
-    /// Looks up the id of the file with this name, and deletes the file with a request that can delete many files.
+    /// Looks up a file's id, and deletes the file with a bulk delete request.
     pub async fn delete_listed(&self, name: &FileName) -> Result<OperationResult, AnyError> {
         let client = self.user.client();
         let deletion = async {
             let info = client.tree().stat(name.clone()).await?;
-            let listed = vec![DeleteFile { path: name.clone().into(), expected: Some(info.inode) }];
-            Ok((client.tree().delete_listed(listed).await? == [true]).then_some(info.inode))
+            let files = vec![DeleteFile { path: name.clone().into(), expected: Some(info.inode) }];
+            let was_deleted = client.tree().delete_listed(files).await? == [true];
+            Ok(was_deleted.then_some(info.inode))
         };
+
         self.record_deletion(name, deletion).await
     }
 
-    /// Runs a deletion and records it in the history. It returns the id of the deleted file, or `None` if the file was
-    /// replaced after its id was looked up.
+    /// Runs a deletion and records it in the history.
+    ///
+    /// `deletion` returns the id of the deleted file, or `None` if the file was replaced after its id was looked up.
     async fn record_deletion(
         &self,
         name: &FileName,
         deletion: impl Future<Output = Result<Option<InodeId>, ClientError>>,
     ) -> Result<OperationResult, AnyError> {
         self.shared.oracle.begin_removal(name);
+
         self.record("delete", name, Operation::Delete, async {
-            let (outcome, message) = match self.finish("delete", name, deletion).await? {
+            let (outcome, message) = match self.run_with_timeout("delete", name, deletion).await? {
                 Ok(Some(file)) => (Outcome::Done, format!("file {file}")),
                 Ok(None) => (Outcome::Unknown, "replaced".to_owned()),
                 Err(ClientError::NotFound { .. }) => (Outcome::NotFound, "not found".to_owned()),
                 Err(error) => (Outcome::Unknown, error.to_string()),
             };
+
+            // A deletion with an unknown outcome stays pending, because it may still take effect.
             if outcome != Outcome::Unknown {
                 self.shared.oracle.end_removal(name);
             }
@@ -276,47 +308,57 @@ impl CheckedUser<'_> {
     /// Reads the metadata of a file.
     pub async fn stat(&self, name: &FileName) -> Result<OperationResult, AnyError> {
         let stat = self.user.client().tree().stat(name.clone());
-        self.record("stat", name, Operation::Stat, async { self.found(self.finish("stat", name, stat).await?) }).await
-    }
-
-    /// Reads a whole file and checks every byte. With `by_id`, looks up the file's id first and reads the file by its
-    /// id.
-    pub async fn read(&self, name: &FileName, by_id: bool) -> Result<OperationResult, AnyError> {
-        self.record("read", name, Operation::Read, async {
-            self.found(self.finish("read", name, self.read_whole(name, by_id)).await??)
+        self.record("stat", name, Operation::Stat, async {
+            self.lookup_outcome(self.run_with_timeout("stat", name, stat).await?)
         })
         .await
     }
 
+    /// Reads a whole file and checks every byte.
+    ///
+    /// With `by_id`, looks up the file's id first and opens the file by that id.
+    pub async fn read(&self, name: &FileName, by_id: bool) -> Result<OperationResult, AnyError> {
+        self.record("read", name, Operation::Read, async {
+            self.lookup_outcome(self.run_with_timeout("read", name, self.read_whole(name, by_id)).await??)
+        })
+        .await
+    }
+
+    /// Downloads and checks a whole file.
+    ///
+    /// The outer error is a violated guarantee. The inner error is a failed read, which a fault can cause.
     async fn read_whole(&self, name: &FileName, by_id: bool) -> Result<Result<FileInfo, ClientError>, AnyError> {
         let client = self.user.client();
-        let opened = async {
-            let named = FileTarget::from(name.clone());
-            let target = if by_id { FileTarget::Inode(client.tree().stat(named).await?.inode) } else { named };
+        let open = async {
+            let path = FileTarget::from(name.clone());
+            let target = if by_id { FileTarget::Inode(client.tree().stat(path).await?.inode) } else { path };
             client.open(target, &DownloadRequest::default()).await
         };
-        let reader = match opened.await {
+        let reader = match open.await {
             Ok(reader) => reader,
             Err(error) => return Ok(Err(error)),
         };
+
         let info = reader.file().clone();
         let mut checker = self.content(&info)?.1.checker();
         let outcome = checker.read(reader).await;
         self.check_bytes(&info, &checker, outcome.is_ok().then_some(info.size))?;
+
         Ok(outcome.map(|()| info))
     }
 
     /// Reads a range of a file and checks every byte.
     pub async fn read_range(&self, name: &FileName, range: ByteRange) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
-            let read = self.finish("read", name, self.download_range(name, range)).await?;
+            let read = self.run_with_timeout("read", name, self.download_range(name, range)).await?;
             if let Ok((info, bytes)) = &read {
                 let span = range.resolve(info.size)?;
                 let mut checker = self.content(info)?.1.checker_from(span.offset);
                 checker.check(bytes);
                 self.check_bytes(info, &checker, Some(span.offset + span.length))?;
             }
-            self.found(read.map(|(info, _)| info))
+
+            self.lookup_outcome(read.map(|(info, _)| info))
         })
         .await
     }
@@ -324,9 +366,10 @@ impl CheckedUser<'_> {
     /// Reads the first `bytes` bytes of a file, like a download that is interrupted.
     pub async fn read_prefix(&self, name: &FileName, bytes: u64) -> Result<Vec<u8>, AnyError> {
         let range = ByteRange::From { first: 0, last: Some(bytes.saturating_sub(1)) };
-        Ok(self.finish("read", name, self.download_range(name, range)).await??.1)
+        Ok(self.run_with_timeout("read", name, self.download_range(name, range)).await??.1)
     }
 
+    /// Downloads a range of a file without checking it.
     async fn download_range(&self, name: &FileName, range: ByteRange) -> Result<(FileInfo, Vec<u8>), ClientError> {
         let client = self.user.client();
         let info = client.tree().stat(name.clone()).await?;
@@ -335,30 +378,33 @@ impl CheckedUser<'_> {
         Ok((info, bytes))
     }
 
-    /// Resumes an interrupted download: keeps the correct part of `copy` and reads the rest of the file.
-    pub async fn resume_read(&self, name: &FileName, mut copy: Vec<u8>) -> Result<(), AnyError> {
+    /// Resumes an interrupted download: keeps the valid prefix of `local_bytes`, and reads the rest.
+    pub async fn resume_read(&self, name: &FileName, mut local_bytes: Vec<u8>) -> Result<(), AnyError> {
         let client = self.user.client();
-        let reading = async {
+        let download = async {
             let info = client.tree().stat(name.clone()).await?;
-            let first = client.verified_prefix(&info, Cursor::new(copy.clone())).await?;
-            copy.truncate(usize::try_from(first).unwrap_or(copy.len()));
-            if first < info.size {
-                let range = Some(ByteRange::From { first, last: None });
+            let resume_offset = client.verified_prefix(&info, Cursor::new(local_bytes.clone())).await?;
+            local_bytes.truncate(usize::try_from(resume_offset).unwrap_or(local_bytes.len()));
+
+            if resume_offset < info.size {
+                let range = Some(ByteRange::From { first: resume_offset, last: None });
                 let request = DownloadRequest { range, ..DownloadRequest::default() };
-                copy.extend(client.download(&info, &request)?.read_all().await?);
+                local_bytes.extend(client.download(&info, &request)?.read_all().await?);
             }
-            Ok::<_, ClientError>((info, first))
+            Ok::<_, ClientError>((info, resume_offset))
         };
-        let (info, first) = self.finish("read", name, reading).await??;
-        self.shared.trace.record("read", format_args!("{name}: resumed at {first} of {} bytes", info.size));
+
+        let (info, resume_offset) = self.run_with_timeout("read", name, download).await??;
+        self.shared.trace.record("read", format_args!("{name}: resumed at {resume_offset} of {} bytes", info.size));
+
         let mut checker = self.content(&info)?.1.checker();
-        checker.check(&copy);
+        checker.check(&local_bytes);
         Ok(self.check_bytes(&info, &checker, Some(info.size))?)
     }
 
     /// Converts the result of looking up a file into an outcome and a message.
-    fn found(&self, found: Result<FileInfo, ClientError>) -> Result<(Outcome, String), AnyError> {
-        Ok(match found {
+    fn lookup_outcome(&self, result: Result<FileInfo, ClientError>) -> Result<(Outcome, String), AnyError> {
+        Ok(match result {
             Ok(info) => (Outcome::Found(self.content(&info)?.0), format!("file {}, {} bytes", info.inode, info.size)),
             Err(ClientError::NotFound { .. }) => (Outcome::Absent, "not found".to_owned()),
             Err(error) => (Outcome::Unknown, error.to_string()),
@@ -369,30 +415,37 @@ impl CheckedUser<'_> {
     fn content(&self, info: &FileInfo) -> Result<(ContentId, Content), Failure> {
         self.shared.tally.checked(ONLY_WRITTEN_DATA_IS_SEEN, 1);
         let content = self.shared.oracle.content_of(info);
-        content.map_err(|wrong| Failure::correctness(ONLY_WRITTEN_DATA_IS_SEEN, wrong))
+        content.map_err(|detail| Failure::correctness(ONLY_WRITTEN_DATA_IS_SEEN, detail))
     }
 
-    /// Checks the bytes that were read from a file. `end` is the offset that a successful read must have reached.
+    /// Checks the bytes that were read from a file.
+    ///
+    /// `end` is the offset that the read must have reached, or `None` if the read failed.
     fn check_bytes(&self, info: &FileInfo, checker: &ContentChecker, end: Option<u64>) -> Result<(), Failure> {
         self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
-        let wrong = match checker.verdict() {
-            Err(wrong) => wrong.to_string(),
-            Ok(position) => match end.filter(|end| *end != position) {
-                Some(end) => format!("the read succeeded, but ended at byte {position} instead of {end}"),
-                None => return Ok(()),
+
+        let detail = match checker.verdict() {
+            Err(wrong_byte) => wrong_byte.to_string(),
+            Ok(position) => match end {
+                Some(end) if end != position => {
+                    format!("the read succeeded, but ended at byte {position} instead of {end}")
+                }
+                _ => return Ok(()),
             },
         };
-        Err(Failure::correctness(BYTES_ARE_CORRECT, format!("{}: {wrong}", info.name)))
+
+        Err(Failure::correctness(BYTES_ARE_CORRECT, format!("{}: {detail}", info.name)))
     }
 }
 
+/// Returns a source with the attempt's content that behaves as `mode` describes.
 fn source(attempt: &UploadAttempt, mode: UploadMode) -> crate::workload::content::ContentSource {
     let source = attempt.content.source();
     match mode {
         UploadMode::Plain | UploadMode::Vanishing(_) => source,
         UploadMode::Piped => source.of_unknown_size(),
-        UploadMode::Idle(at) => source.of_unknown_size().idle_at(at, PIPE_IDLE),
-        UploadMode::Failing(at) => source.failing_at(at),
+        UploadMode::Idle(offset) => source.of_unknown_size().idle_at(offset, PIPE_IDLE),
+        UploadMode::Failing(offset) => source.failing_at(offset),
     }
 }
 

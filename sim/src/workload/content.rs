@@ -19,8 +19,9 @@ const READ_BYTES: usize = 1024 * 1024;
 /// Number of bytes that are generated and compared at a time.
 const COMPARED_BYTES: usize = 16 * 1024;
 
-/// The content of a test file, generated from a seed. Contents with different seeds differ everywhere. With the same
-/// seed, a shorter content is the beginning of a longer one.
+/// The content of a test file, generated from a seed.
+///
+/// Contents with different seeds differ everywhere. With the same seed, a shorter content is a prefix of a longer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Content {
     pub seed: u64,
@@ -40,20 +41,24 @@ impl Content {
     pub fn fill(&self, offset: u64, bytes: &mut [u8]) {
         let end = offset.checked_add(bytes.len() as u64);
         assert!(end.is_some_and(|end| end <= self.length), "{} bytes at {offset} of {self:?}", bytes.len());
+
         let mut stream = ChaCha8Rng::seed_from_u64(self.seed);
         stream.set_word_pos(u128::from(offset / WORD_BYTES));
-        let skipped = (offset % WORD_BYTES) as usize;
-        let begun = if skipped == 0 { 0 } else { bytes.len().min(WORD_BYTES as usize - skipped) };
-        let (first, rest) = bytes.split_at_mut(begun);
-        if begun > 0 {
-            first.copy_from_slice(&stream.next_u32().to_le_bytes()[skipped..skipped + begun]);
+
+        // The generator can only seek to whole words, so copy a partial first word separately.
+        let offset_in_word = (offset % WORD_BYTES) as usize;
+        let head_length = if offset_in_word == 0 { 0 } else { bytes.len().min(WORD_BYTES as usize - offset_in_word) };
+        let (head, rest) = bytes.split_at_mut(head_length);
+        if head_length > 0 {
+            head.copy_from_slice(&stream.next_u32().to_le_bytes()[offset_in_word..offset_in_word + head_length]);
         }
+
         stream.fill_bytes(rest);
     }
 
     /// Returns a source that uploads this content and knows its size.
     pub fn source(&self) -> ContentSource {
-        ContentSource { content: *self, position: 0, has_size: true, fails_at: None, idle: None }
+        ContentSource { content: *self, position: 0, has_size: true, fails_at: None, stall: None }
     }
 
     /// Returns a checker that compares a download with this content.
@@ -73,9 +78,16 @@ pub struct ContentSource {
     content: Content,
     position: u64,
     has_size: bool,
+    /// The offset at which reading fails.
     fails_at: Option<u64>,
-    /// The offset at which the source is idle, and for how long.
-    idle: Option<(u64, Duration)>,
+    stall: Option<Stall>,
+}
+
+/// A pause that a source makes when it has delivered `offset` bytes.
+#[derive(Clone, Copy, Debug)]
+struct Stall {
+    offset: u64,
+    time: Duration,
 }
 
 impl ContentSource {
@@ -84,13 +96,14 @@ impl ContentSource {
         ContentSource { has_size: false, ..self }
     }
 
-    /// Returns the same source, but it is idle for `time` when it has delivered `offset` bytes.
+    /// Makes the source stall for `time` when it has delivered `offset` bytes.
     pub fn idle_at(self, offset: u64, time: Duration) -> ContentSource {
-        ContentSource { idle: Some((offset, time)), ..self }
+        ContentSource { stall: Some(Stall { offset, time }), ..self }
     }
 
-    /// Returns the same source, but reading fails at byte `offset`. If that is the end of the content, the read that
-    /// would detect the end fails.
+    /// Makes reading fail at byte `offset`.
+    ///
+    /// If that is the end of the content, the read that would detect the end fails.
     pub fn failing_at(self, offset: u64) -> ContentSource {
         ContentSource { fails_at: Some(offset), ..self }
     }
@@ -105,12 +118,15 @@ impl Source for ContentSource {
         if self.fails_at == Some(self.position) {
             return Err(io::Error::other(format!("the source fails at byte {}", self.position)));
         }
-        if let Some((_, time)) = self.idle.take_if(|(offset, _)| *offset == self.position) {
-            tokio::time::sleep(time).await;
+        if let Some(stall) = self.stall.take_if(|stall| stall.offset == self.position) {
+            tokio::time::sleep(stall.time).await;
         }
-        let stops = self.fails_at.into_iter().chain(self.idle.map(|(offset, _)| offset));
+
+        // Do not read past the offset of a planned failure or stall.
+        let stops = self.fails_at.into_iter().chain(self.stall.map(|stall| stall.offset));
         let end = stops.fold(self.content.length, u64::min);
         let length = usize::try_from(end - self.position).unwrap_or(usize::MAX).min(max).min(READ_BYTES);
+
         let mut bytes = vec![0; length];
         self.content.fill(self.position, &mut bytes);
         self.position += length as u64;
@@ -118,8 +134,9 @@ impl Source for ContentSource {
     }
 }
 
-/// Compares a download with the expected [`Content`]. The checker continues after a wrong byte and remembers the first
-/// one.
+/// Compares a download with the expected [`Content`].
+///
+/// The checker continues after a wrong byte, and remembers the first one.
 #[derive(Clone, Debug)]
 pub struct ContentChecker {
     content: Content,
@@ -127,6 +144,7 @@ pub struct ContentChecker {
     wrong: Option<WrongByte>,
 }
 
+/// A downloaded byte that differs from the expected content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("byte {offset} is {found:#04x}; it should be {}", expected_text(*expected))]
 pub struct WrongByte {
@@ -157,23 +175,25 @@ impl ContentChecker {
     /// Compares `bytes` with the next part of the expected content.
     pub fn check(&mut self, bytes: &[u8]) {
         let mut expected = [0; COMPARED_BYTES];
-        let within = usize::try_from(self.content.length.saturating_sub(self.position)).unwrap_or(usize::MAX);
-        let (known, beyond) = bytes.split_at(within.min(bytes.len()));
-        for found in known.chunks(COMPARED_BYTES) {
-            let expected = &mut expected[..found.len()];
+        let remaining_length = usize::try_from(self.content.length.saturating_sub(self.position)).unwrap_or(usize::MAX);
+        let (comparable_bytes, excess_bytes) = bytes.split_at(remaining_length.min(bytes.len()));
+
+        for actual in comparable_bytes.chunks(COMPARED_BYTES) {
+            let expected = &mut expected[..actual.len()];
             self.content.fill(self.position, expected);
-            if expected != found {
-                let place = expected.iter().zip(found).position(|(expected, found)| expected != found);
-                let place = place.expect("slices of one length that differ do so somewhere");
-                let offset = self.position + place as u64;
-                let wrong = WrongByte { offset, expected: Some(expected[place]), found: found[place] };
-                self.wrong.get_or_insert(wrong);
+            if expected != actual {
+                let index = expected.iter().zip(actual).position(|(expected, actual)| expected != actual);
+                let index = index.expect("slices of one length that differ do so somewhere");
+                let offset = self.position + index as u64;
+                let wrong_byte = WrongByte { offset, expected: Some(expected[index]), found: actual[index] };
+                self.wrong.get_or_insert(wrong_byte);
             }
-            self.position += found.len() as u64;
+            self.position += actual.len() as u64;
         }
-        if let Some(found) = beyond.first() {
-            self.wrong.get_or_insert(WrongByte { offset: self.position, expected: None, found: *found });
-            self.position += beyond.len() as u64;
+
+        if let Some(actual) = excess_bytes.first() {
+            self.wrong.get_or_insert(WrongByte { offset: self.position, expected: None, found: *actual });
+            self.position += excess_bytes.len() as u64;
         }
     }
 }
@@ -182,19 +202,21 @@ impl ContentChecker {
 mod tests {
     use super::*;
 
+    /// Generates all bytes of a content.
     fn whole(content: Content) -> Vec<u8> {
         let mut bytes = vec![0; content.length as usize];
         content.fill(0, &mut bytes);
         bytes
     }
 
+    /// Reads a source until it ends or fails, and returns the bytes and the final result.
     async fn drain(mut source: ContentSource, max: usize) -> (Vec<u8>, io::Result<()>) {
-        let mut all = Vec::new();
+        let mut content = Vec::new();
         loop {
             match source.read(max).await {
-                Ok(bytes) if bytes.is_empty() => return (all, Ok(())),
-                Ok(bytes) => all.extend_from_slice(&bytes),
-                Err(error) => return (all, Err(error)),
+                Ok(bytes) if bytes.is_empty() => return (content, Ok(())),
+                Ok(bytes) => content.extend_from_slice(&bytes),
+                Err(error) => return (content, Err(error)),
             }
         }
     }
@@ -203,6 +225,7 @@ mod tests {
     fn a_content_is_the_same_from_every_offset() {
         let content = Content::new(7, 5000);
         let bytes = whole(content);
+
         for offset in (0..300).chain([1023, 1024, 4093, 4999, 5000]) {
             for length in [0, 1, 2, 3, 4, 5, 63, 64, 65, 257, 5000 - offset] {
                 let length = length.min(5000 - offset);
@@ -215,9 +238,11 @@ mod tests {
 
     #[test]
     fn contents_differ_between_seeds_and_offsets() {
-        let (one, other) = (whole(Content::new(1, 4096)), whole(Content::new(2, 4096)));
+        let one = whole(Content::new(1, 4096));
+        let other = whole(Content::new(2, 4096));
         assert!(one.chunks(16).zip(other.chunks(16)).all(|(one, other)| one != other));
         assert!(one.chunks(16).skip(1).all(|part| part != &one[..16]));
+
         let mut far = [0; 16];
         Content::new(1, u64::MAX).fill(u64::MAX - 16, &mut far);
         assert_ne!(far, one[..16]);
@@ -227,9 +252,10 @@ mod tests {
     async fn a_source_returns_its_content_in_pieces_of_any_size() {
         for (length, max) in [(0, 10), (1, 10), (1000, 7), (1000, 1000), (3_000_000, usize::MAX)] {
             let content = Content::new(3, length);
-            let (bytes, ended) = drain(content.source(), max).await;
-            assert!(bytes == whole(content) && ended.is_ok(), "{length} bytes by {max}");
+            let (bytes, result) = drain(content.source(), max).await;
+            assert!(bytes == whole(content) && result.is_ok(), "{length} bytes by {max}");
         }
+
         assert_eq!(Content::new(3, 9).source().size(), Some(9));
         assert_eq!(Content::new(3, 9).source().of_unknown_size().size(), None);
     }
@@ -238,10 +264,11 @@ mod tests {
     async fn a_failing_source_returns_everything_before_the_failure() {
         let content = Content::new(3, 100);
         for offset in [0, 37, 100] {
-            let (bytes, ended) = drain(content.source().failing_at(offset), 10).await;
+            let (bytes, result) = drain(content.source().failing_at(offset), 10).await;
             assert_eq!(bytes, whole(content)[..offset as usize]);
-            assert!(ended.is_err(), "at {offset}");
+            assert!(result.is_err(), "at {offset}");
         }
+
         assert!(drain(content.source().failing_at(101), 10).await.1.is_ok());
     }
 
@@ -250,13 +277,16 @@ mod tests {
         let content = Content::new(3, 100_000);
         for offset in [0, 1, COMPARED_BYTES - 1, COMPARED_BYTES, 40_000, 99_999] {
             let mut bytes = whole(content);
-            let (expected, found) = (bytes[offset], !bytes[offset]);
+            let expected = bytes[offset];
+            let found = !bytes[offset];
             bytes[offset] = found;
             bytes[99_999] = !whole(content)[99_999];
+
             let mut checker = content.checker();
             for part in bytes.chunks(30_001) {
                 checker.check(part);
             }
+
             let wrong = WrongByte { offset: offset as u64, expected: Some(expected), found };
             assert_eq!(checker.verdict(), Err(wrong));
         }
@@ -267,10 +297,12 @@ mod tests {
         let content = Content::new(3, 50_000);
         let mut checker = content.checker();
         assert_eq!(checker.verdict(), Ok(0));
+
         for part in whole(content).chunks(7_777) {
             checker.check(part);
         }
         assert_eq!(checker.verdict(), Ok(50_000));
+
         checker.check(b"x");
         assert_eq!(checker.verdict(), Err(WrongByte { offset: 50_000, expected: None, found: b'x' }));
     }

@@ -1,4 +1,4 @@
-//! An upload from a pipe that is held in the middle: its source is idle, and its client does not run.
+//! An upload from a pipe that is suspended midway: its source stalls, and its future is not polled.
 
 use crate::check::history::Outcome;
 use crate::check::verdict::{AnyError, Failure, Verdict};
@@ -7,6 +7,7 @@ use dfs_core::name::FileName;
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use tokio::time::timeout;
 
+/// Name of the guarantee that an open upload survives the replacement of its storage nodes.
 pub const UPLOADS_OUTLIVE_NODES: &str = "uploads-outlive-nodes";
 
 /// An open upload that makes no progress until [`HeldUpload::finish`].
@@ -18,12 +19,20 @@ pub struct HeldUpload<'w> {
 }
 
 impl<'w> HeldUpload<'w> {
-    /// Uploads the first `first` of `length` bytes. They must fill at least one chunk.
-    pub async fn begin(user: CheckedUser<'w>, name: FileName, first: u64, length: u64) -> Result<Self, AnyError> {
-        let own = name.clone();
-        let mut upload = async move { user.upload(&own, length, UploadMode::Idle(first)).await }.boxed_local();
+    /// Uploads the first `initial_bytes` of `length` bytes, which must fill at least one chunk.
+    pub async fn begin(
+        user: CheckedUser<'w>,
+        name: FileName,
+        initial_bytes: u64,
+        length: u64,
+    ) -> Result<Self, AnyError> {
+        let upload_name = name.clone();
+        let mut upload =
+            async move { user.upload(&upload_name, length, UploadMode::Idle(initial_bytes)).await }.boxed_local();
+
+        // Stop polling the upload while its source stalls. It must not have finished by then.
         match timeout(PIPE_IDLE / 2, &mut upload).await {
-            Ok(ended) => Err(Failure::liveness(UPLOADS_OUTLIVE_NODES, format!("{name}: {}", ended?.message)).into()),
+            Ok(result) => Err(Failure::liveness(UPLOADS_OUTLIVE_NODES, format!("{name}: {}", result?.message)).into()),
             Err(_) => Ok(HeldUpload { user, name, upload }),
         }
     }
@@ -32,9 +41,13 @@ impl<'w> HeldUpload<'w> {
     pub async fn finish(self) -> Verdict {
         let HeldUpload { user, name, upload } = self;
         let fail = |detail: &str| Failure::liveness(UPLOADS_OUTLIVE_NODES, format!("{name}: {detail}"));
-        let ended = timeout(OPERATION_TIMEOUT, upload).await.map_err(|_| fail("the upload does not end"))??;
-        let ended = if ended.outcome == Outcome::Done { user.read(&name, false).await? } else { ended };
+
+        let mut result = timeout(OPERATION_TIMEOUT, upload).await.map_err(|_| fail("the upload hangs"))??;
+        if result.outcome == Outcome::Done {
+            result = user.read(&name, false).await?;
+        }
+
         user.shared.tally.checked(UPLOADS_OUTLIVE_NODES, 1);
-        if matches!(ended.outcome, Outcome::Found(_)) { Ok(()) } else { Err(fail(&ended.message).into()) }
+        if matches!(result.outcome, Outcome::Found(_)) { Ok(()) } else { Err(fail(&result.message).into()) }
     }
 }

@@ -1,4 +1,6 @@
-//! The matrix: random operations through the client, a mount and the operations of a gateway, in each kind of place.
+//! Checks that the client, a mount and S3 agree on the effect of every operation.
+//!
+//! The matrix combines each operation of each interface with each kind of directory, called a [`Place`]. This module connects its model to a simulated cluster.
 
 mod model;
 
@@ -19,44 +21,51 @@ use dfs_core::wire::metadata::{
     ObjectProperties, OpenObject, Quota, RetentionMode, RetentionPeriod, UploadTarget, Versioning, posix_mode,
 };
 use dfs_mount::{AttributeRequest, Errno, InodeNumber};
-use model::{ACL, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA, Operation};
+use model::{ACL, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA, Operation, Usage};
 
-/// The simulated interfaces (client, mount and S3) to one place.
+/// The simulated client, mount and S3 gateway for one test directory.
 pub struct SimulatedInterfaces<'w> {
     admin: &'w User,
     name: FileName,
     directory: InodeId,
     kernel: Kernel,
+    /// A gateway's client that acts with the access key of the directory's owner.
     signed: Client,
-    /// The interfaces to the target of its mirror.
+    /// The interfaces to the mirror's target, if the directory is mirrored.
     target: Option<Box<SimulatedInterfaces<'w>>>,
 }
 
 impl<'w> SimulatedInterfaces<'w> {
-    /// Creates a place, and its owner. Must run in the process of `admin`.
+    /// Creates the directory for `place`, and its owner. Must run in the process of `admin`.
     pub async fn new(admin: &'w User, gateway: &Gateway, place: Place) -> Result<SimulatedInterfaces<'w>, AnyError> {
         let mut interfaces = SimulatedInterfaces::named(admin, gateway, place, place.directory()).await?;
+
         if place == Place::Mirrored {
             let target =
                 SimulatedInterfaces::named(admin, gateway, place, format!("{}-target", place.directory())).await?;
-            let [source_role, target_role] =
-                [&interfaces, &target].map(|it| admin.client().mirrors(Some(it.name.clone())));
+            let source_role = admin.client().mirrors(Some(interfaces.name.clone()));
+            let target_role = admin.client().mirrors(Some(target.name.clone()));
+
             let user = &admin.client().identity().name;
             admin.client().users().add(user, None).await?;
             source_role.change(dfs_core::wire::metadata::MirrorChange::Allow(user.clone())).await?;
             target_role.add(&source_role, &Default::default()).await?;
+
             interfaces.target = Some(Box::new(target));
         }
+
         Ok(interfaces)
     }
 
+    /// Creates a user and a directory that are both named `owner`, and sets it up for `place`.
     async fn named(
         admin: &'w User,
         gateway: &Gateway,
         place: Place,
         owner: String,
     ) -> Result<SimulatedInterfaces<'w>, AnyError> {
-        let (client, (user, group)) = (admin.client(), DIRECTORY_OWNER);
+        let client = admin.client();
+        let (user, group) = DIRECTORY_OWNER;
         let name = FileName::new(&owner)?;
         let attributes = FileAttributes {
             mode: Some(DIRECTORY_MODE.into()),
@@ -64,17 +73,21 @@ impl<'w> SimulatedInterfaces<'w> {
             ..FileTime(0).into()
         };
         let directory = client.tree().make_directory(name.clone(), attributes).await?.inode;
+
         client.users().add(&owner, None).await?;
         let signed = gateway.signed_by(&client.access_keys().create(Some(&owner)).await?.info.signer());
+
         if place == Place::Quota {
             client.tree().set_quota(name.clone(), Quota { bytes: Some(1 << 20), files: Some(1000) }).await?;
         } else if place >= Place::Bucket {
-            let (name, acl) = (owner.parse()?, Default::default());
+            let name = owner.parse()?;
+            let acl = Default::default();
             client
                 .buckets()
                 .create(&CreateBucket { name, owner: Some(owner), adopts: true, has_locking: false, acl })
                 .await?;
         }
+
         if place >= Place::Versioned {
             client.buckets().change(directory, BucketChange::Versioning(Versioning::Enabled)).await?;
         }
@@ -82,12 +95,17 @@ impl<'w> SimulatedInterfaces<'w> {
             let default = Some((RetentionMode::Compliance, RetentionPeriod::Days(1)));
             client.buckets().change(directory, BucketChange::Locking(Locking { default })).await?;
         }
+
         Ok(SimulatedInterfaces { admin, kernel: mount(admin, &name).await?, name, directory, signed, target: None })
     }
 
+    /// Performs an operation through the client library.
     async fn use_client(&self, operation: &Operation) -> Result<(), AnyError> {
-        let (client, tree) = (self.admin.client(), self.admin.client().tree());
-        let (name, other) = (self.name.join(operation.name.as_bytes())?, self.name.join(operation.other.as_bytes())?);
+        let client = self.admin.client();
+        let tree = self.admin.client().tree();
+        let name = self.name.join(operation.name.as_bytes())?;
+        let other = self.name.join(operation.other.as_bytes())?;
+
         match operation.kind {
             Kind::Store => {
                 let request = UploadRequest {
@@ -105,14 +123,18 @@ impl<'w> SimulatedInterfaces<'w> {
             Kind::Undelete => drop(Box::pin(tree.restore(&name, name.clone(), Replace::Any)).await?),
             Kind::Chmod | Kind::Chown | Kind::SetAcl => panic!("the client has no cell for {operation:?}"),
         }
+
         Ok(())
     }
 
+    /// Performs an operation through the mount.
     async fn use_mount(&mut self, operation: &Operation) -> Result<(), Errno> {
         let &Operation { kind, name, other, ref bytes, mode, owner: (user, group), .. } = operation;
-        let (files, path) = (self.kernel.files().clone(), name.to_owned());
+        let files = self.kernel.files().clone();
+        let path = name.to_owned();
         let inode = async || Ok::<_, Errno>(files.look_up(InodeNumber::ROOT, name.as_ref()).await?.attributes.number);
         let change = async |request| files.set_attributes(inode().await?, request).await.map(drop);
+
         let call = match kind {
             Kind::Store => Call::WriteFile(path, bytes.clone().into()),
             Kind::Append => Call::AppendFile(path, bytes.clone().into()),
@@ -128,81 +150,94 @@ impl<'w> SimulatedInterfaces<'w> {
             }
             Kind::Copy | Kind::Undelete => panic!("a mount has no cell for {operation:?}"),
         };
+
         self.kernel.execute(&call).await.map(drop)
     }
 
+    /// Performs a PUT or DELETE with the requests that a gateway would send.
     async fn use_gateway(&self, operation: &Operation) -> Result<(), AnyError> {
-        let (key, objects) = (ObjectKey::new(self.directory, operation.name)?, self.signed.objects());
+        let key = ObjectKey::new(self.directory, operation.name)?;
+        let objects = self.signed.objects();
+
         if operation.kind == Kind::Delete {
             let deletion = DeleteObject { key, version: None, condition: Default::default() };
             return Ok(objects.delete(&[deletion], false).await?.remove(0).map(drop)?);
         }
+
         let extended =
             ExtendedAttributes(METADATA.map(|name| (format!("{METADATA_ATTRIBUTE}{name}"), b"1".to_vec())).into());
-        let (request, properties) =
-            (StageRequest::new(UploadTarget::Replace(key.path())), ObjectProperties { extended, ..Default::default() });
+        let request = StageRequest::new(UploadTarget::Replace(key.path()));
+        let properties = ObjectProperties { extended, ..Default::default() };
         let target =
             CommitTarget::Object(NewObject { key, condition: Default::default(), digests: None, properties }.into());
+
         let put =
             objects.put(Bytes::from(operation.bytes.clone()), request, |_| async { Ok::<_, ClientError>(target) });
         Ok(Box::pin(put).await.map(drop)?)
     }
 
-    async fn find(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, AnyError> {
-        let metadata = |has: &dyn Fn(&String) -> bool| {
-            METADATA.into_iter().filter(|it| has(&format!("{METADATA_ATTRIBUTE}{it}"))).collect()
-        };
-        Ok(Some(match interface {
-            Interface::Client => {
-                let (client, name) = (self.admin.client(), self.name.join(name.as_bytes())?);
-                let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? else { return Ok(None) };
-                let mode = posix_mode(&file.attributes, &file.extended).map_or(0, u32::from);
-                Facts { bytes: Box::pin(client.get(&name.to_string())).await?, mode, ..Facts::default() }
-            }
-            Interface::Mount => {
-                let bytes = match self.kernel.execute(&Call::ReadFile(name.to_owned())).await {
-                    Ok(Reply::Bytes(bytes)) => bytes.into(),
-                    Ok(_) | Err(Errno::NOENT) => return Ok(None),
-                    Err(error) => return Err(error.into()),
-                };
-                let mut shown = self.kernel.files().attributes(InodeNumber::ROOT).await?;
-                for component in name.split('/') {
-                    shown = self.kernel.files().look_up(shown.number, component.as_ref()).await?.attributes;
-                }
-                let names = self.kernel.files().extended_names(shown.number).await?;
-                let (owner, has_acl) =
-                    ((shown.owner.user, shown.owner.group), names.iter().any(|name| name == ACCESS_ACL));
-                Facts {
-                    bytes,
-                    mode: shown.mode.into(),
-                    owner,
-                    has_acl,
-                    metadata: metadata(&|name| names.contains(name)),
-                }
-            }
-            Interface::S3 => {
-                let open = OpenObject {
-                    key: ObjectKey::new(self.directory, name)?,
-                    version: None,
-                    parts: Default::default(),
-                    locates: true,
-                };
-                let object = match self.signed.objects().open(&open).await {
-                    Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-                    object => object?,
-                };
-                let (span, mut bytes) = ((0..object.summary.size).into(), Vec::new());
-                // A delete marker has no bytes.
-                let Some(mut reader) = self.signed.objects().read(&object, span, &DownloadRequest::default()) else {
-                    return Ok(None);
-                };
-                while let Some(piece) = reader.next().await? {
-                    bytes.extend(piece);
-                }
-                Facts { bytes, metadata: metadata(&|name| object.extended.0.contains_key(name)), ..Facts::default() }
-            }
-        }))
+    /// Reads a file through the client library. Returns `None` if it does not exist.
+    async fn read_through_client(&self, name: &str) -> Result<Option<Facts>, AnyError> {
+        let client = self.admin.client();
+        let name = self.name.join(name.as_bytes())?;
+        let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? else { return Ok(None) };
+
+        let mode = posix_mode(&file.attributes, &file.extended).map_or(0, u32::from);
+        let bytes = Box::pin(client.get(&name.to_string())).await?;
+        Ok(Some(Facts { bytes, mode, ..Facts::default() }))
     }
+
+    /// Reads a file through the mount. Returns `None` if it does not exist.
+    async fn read_through_mount(&mut self, name: &str) -> Result<Option<Facts>, AnyError> {
+        let bytes = match self.kernel.execute(&Call::ReadFile(name.to_owned())).await {
+            Ok(Reply::Bytes(bytes)) => bytes.into(),
+            Ok(_) | Err(Errno::NOENT) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+
+        let mut attributes = self.kernel.files().attributes(InodeNumber::ROOT).await?;
+        for component in name.split('/') {
+            attributes = self.kernel.files().look_up(attributes.number, component.as_ref()).await?.attributes;
+        }
+
+        let names = self.kernel.files().extended_names(attributes.number).await?;
+        let owner = (attributes.owner.user, attributes.owner.group);
+        let has_acl = names.iter().any(|name| name == ACCESS_ACL);
+        let metadata = metadata_keys(|name| names.contains(name));
+        Ok(Some(Facts { bytes, mode: attributes.mode.into(), owner, has_acl, metadata }))
+    }
+
+    /// Reads an object as a gateway would. Returns `None` if it does not exist.
+    async fn read_through_gateway(&self, name: &str) -> Result<Option<Facts>, AnyError> {
+        let open = OpenObject {
+            key: ObjectKey::new(self.directory, name)?,
+            version: None,
+            parts: Default::default(),
+            locates: true,
+        };
+        let object = match self.signed.objects().open(&open).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            object => object?,
+        };
+
+        let span = (0..object.summary.size).into();
+        let mut bytes = Vec::new();
+        // There is no reader if the current version is a delete marker.
+        let Some(mut reader) = self.signed.objects().read(&object, span, &DownloadRequest::default()) else {
+            return Ok(None);
+        };
+        while let Some(piece) = reader.next().await? {
+            bytes.extend(piece);
+        }
+
+        let metadata = metadata_keys(|name| object.extended.0.contains_key(name));
+        Ok(Some(Facts { bytes, metadata, ..Facts::default() }))
+    }
+}
+
+/// Returns the keys in [`METADATA`] for which a file has an extended attribute.
+fn metadata_keys(has_attribute: impl Fn(&String) -> bool) -> Vec<&'static str> {
+    METADATA.into_iter().filter(|key| has_attribute(&format!("{METADATA_ATTRIBUTE}{key}"))).collect()
 }
 
 impl Interfaces for SimulatedInterfaces<'_> {
@@ -215,7 +250,12 @@ impl Interfaces for SimulatedInterfaces<'_> {
     }
 
     async fn look(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, String> {
-        Box::pin(self.find(interface, name)).await.map_err(|error| error.to_string())
+        let result = match interface {
+            Interface::Client => Box::pin(self.read_through_client(name)).await,
+            Interface::Mount => Box::pin(self.read_through_mount(name)).await,
+            Interface::S3 => Box::pin(self.read_through_gateway(name)).await,
+        };
+        result.map_err(|error| error.to_string())
     }
 
     async fn take_snapshot(&mut self, name: &str) -> Result<(), String> {
@@ -226,19 +266,26 @@ impl Interfaces for SimulatedInterfaces<'_> {
     async fn restore_snapshot(&mut self, name: &str) -> Result<(), String> {
         let snapshots = self.admin.client().snapshots(Some(self.name.clone()));
         let request = RollbackRequest { snapshot: name.to_owned(), part: None, to: None };
-        let done = Box::pin(snapshots.roll_back(&request, &|| ())).await.map_err(|error| error.to_string())?;
-        done.check().map_err(|error| error.to_string())
+
+        let report = Box::pin(snapshots.roll_back(&request, &|| ())).await.map_err(|error| error.to_string())?;
+        report.check().map_err(|error| error.to_string())
     }
 
     async fn mirror(&mut self) -> Result<&mut Self, String> {
-        let (client, target) = (self.admin.client(), self.target.as_mut().ok_or("the place has no mirror")?);
-        let (mirrors, progress) = (client.mirrors(Some(target.name.clone())), Default::default());
+        let client = self.admin.client();
+        let target = self.target.as_mut().ok_or("the place has no mirror")?;
+
+        let mirrors = client.mirrors(Some(target.name.clone()));
+        let progress = Default::default();
         Box::pin(mirrors.run_round(client, Default::default(), &progress)).await.map_err(|error| error.to_string())?;
         Ok(target)
     }
 
-    async fn usage(&mut self) -> Result<(u64, u64), String> {
+    async fn usage(&mut self) -> Result<Usage, String> {
         let usage = self.admin.client().tree().usage(self.name.clone()).await.map_err(|error| error.to_string())?.usage;
-        Ok((usage.bytes, usage.unnamed.map_or(0, |unnamed| unnamed.kept_bytes)))
+        Ok(Usage {
+            file_bytes: usage.bytes,
+            older_version_bytes: usage.unnamed.map_or(0, |unnamed| unnamed.kept_bytes),
+        })
     }
 }

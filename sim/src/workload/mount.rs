@@ -1,11 +1,8 @@
 //! Two mounts and the plain client on one tree, checked against a model of a file system.
 //!
-//! The mounts run the production [`FileSystem`](dfs_mount::FileSystem) under a simulated kernel. Programs make one call at a
-//! time, so the model knows the result of each. Their open files and working directories stay while others change the tree.
-//! Only races make calls at the same time.
+//! The mounts run the production [`FileSystem`](dfs_mount::FileSystem) under a simulated kernel. Except in deliberate races, programs make one call at a time, so the model can predict each result. A program keeps its open files and its working directory while other programs change the tree.
 //!
-//! If a fault lets a call fail or a mount drop changes, the outcome is unknown. The programs then continue in a new tree. The files of the old one
-//! that the call did not concern are still checked at the end.
+//! If a fault makes a call fail or a mount drop changes, the tree's state is unknown. The programs then abandon the tree and continue in a new one. Files in the old tree that the call did not touch are still checked at the end.
 
 mod cache;
 mod call;
@@ -36,42 +33,44 @@ use snapshot::TakenSnapshot;
 use std::fmt::Display;
 use tokio::time::{sleep, timeout};
 
-/// Name of the guarantee that the model explains the result of every call.
+/// Name of the guarantee that the result of every call matches the model.
 pub const TREE_ACTS_LIKE_A_FILE_SYSTEM: &str = "tree-acts-like-a-file-system";
 
 /// One directory of the cluster, with the programs that use it.
 pub struct SharedTree<'w> {
-    /// The machines of the interfaces. The first also writes the trace.
+    /// The user behind each interface, in the order of [`Interface::ALL`].
     users: [CheckedUser<'w>; 3],
     interfaces: Interfaces<'w>,
     model: Model,
-    /// True if faults may let calls fail.
+    /// True if calls may fail because of injected faults.
     expects_faults: bool,
-    /// The number of trees that were given up.
+    /// The number of abandoned trees, which is also the number of the current tree.
     abandoned: u64,
-    /// The files of these trees whose content is known, by their names in the cluster.
+    /// The full name and expected content of each file that is still checked in abandoned trees.
     kept: Vec<(String, Bytes)>,
-    /// The number of contents that were made.
+    /// A counter that makes generated contents and snapshot names unique.
     contents: u64,
-    /// The oldest is first.
+    /// The snapshots that were taken, oldest first.
     snapshots: Vec<TakenSnapshot>,
 }
 
 /// Why a call has no result that the model can use.
 enum Interruption {
-    /// A fault has let it fail.
+    /// A fault made the call fail, so its effect is unknown.
     Unknown,
+    /// The call violated a guarantee.
     Failed(AnyError),
 }
 
 impl<'w> SharedTree<'w> {
-    /// Mounts a new directory on the machines of the first two users. The last one has the plain client.
+    /// Mounts a new directory for the first two users. The last user runs the plain client.
     ///
     /// # Errors
     /// The cluster does not respond.
     pub async fn start(users: &[CheckedUser<'w>], expects_faults: bool) -> Result<SharedTree<'w>, AnyError> {
         let users = [users[0], users[1], users[users.len() - 1]];
         let interfaces = Interfaces::start(users.map(|user| user.user), root(0)?).await?;
+
         Ok(SharedTree {
             users,
             interfaces,
@@ -84,7 +83,7 @@ impl<'w> SharedTree<'w> {
         })
     }
 
-    /// Returns bytes that no other write has.
+    /// Generates unique content for a write.
     pub fn new_content(&mut self, length: u64) -> Bytes {
         self.contents += 1;
         let mut bytes = vec![0; length as usize];
@@ -95,96 +94,112 @@ impl<'w> SharedTree<'w> {
     /// Makes a call, and compares its result with the model.
     ///
     /// # Errors
-    /// The model does not explain the result.
+    /// The result does not match the model.
     pub async fn call(&mut self, interface: Interface, call: Call) -> Verdict {
-        let checked = self.call_and_check(interface, &call).await;
-        self.settle(checked, interface, &call).await
+        let verdict = self.call_and_check(interface, &call).await;
+        self.settle(verdict, interface, &call).await
     }
 
-    /// Makes a call that the model does not see, because it fails or its change will be lost.
+    /// Makes a call without updating the model, for calls that fail or whose change will be lost.
     ///
     /// # Errors
-    /// The call has another result than `expected`.
+    /// The result differs from `expected`.
     pub async fn call_aside(&mut self, interface: Interface, call: Call, expected: Result<Reply, Errno>) -> Verdict {
-        let checked = self.execute(interface, &call).await.and_then(|result| match result == expected {
-            true => Ok(()),
-            false => Err(mismatch(format_args!("{interface:?}: {call}: {result:?} instead of {expected:?}"))),
-        });
-        self.settle(checked, interface, &call).await
+        let verdict = match self.execute(interface, &call).await {
+            Ok(result) if result == expected => Ok(()),
+            Ok(result) => Err(mismatch(format_args!("{interface:?}: {call}: {result:?} instead of {expected:?}"))),
+            Err(interruption) => Err(interruption),
+        };
+
+        self.settle(verdict, interface, &call).await
     }
 
+    /// Makes a call, checks its result, and updates the model.
     async fn call_and_check(&mut self, interface: Interface, call: &Call) -> Result<(), Interruption> {
         let result = self.execute(interface, call).await?;
         self.model
             .check(interface, call, &result)
-            .map_err(|wrong| mismatch(format_args!("{interface:?}: {call}: {wrong}")))?;
+            .map_err(|detail| mismatch(format_args!("{interface:?}: {call}: {detail}")))?;
+
+        // A killed mount may or may not have stored its dirty data. Read these files to find out.
         if let Call::Kill = call {
             for path in self.model.unsettled() {
                 let read = Call::ReadFile(path.clone());
-                let found = self.execute(Interface::Client, &read).await?;
-                self.model.settle(&path, &found).map_err(|wrong| mismatch(format_args!("{read}: {wrong}")))?;
+                let content = self.execute(Interface::Client, &read).await?;
+                self.model.settle(&path, &content).map_err(|detail| mismatch(format_args!("{read}: {detail}")))?;
             }
         }
+
         if result.is_ok() && call.moves_directory() {
-            // Other mounts may use the old name for this long.
+            // Wait until the old name has expired from the other mount's cache.
             sleep(2 * CACHE_TIME).await;
         }
+
         Ok(())
     }
 
-    /// Lets all interfaces append a record of their own to a file at the same time. Each must be there once, and whole.
+    /// Appends a different record to a file through each interface concurrently.
+    ///
+    /// Each record must end up in the file exactly once, and in one piece.
     ///
     /// # Errors
-    /// An append fails, or the file has another content.
+    /// An append fails, or the file's content is wrong.
     pub async fn race_appends(&mut self, path: &str, length: u64) -> Verdict {
         let mut records = Interface::ALL.map(|_| self.new_content(length));
         let calls = records.clone().map(|record| Call::AppendFile(path.to_owned(), record));
-        let checked = async {
+
+        let check = async {
             let results = self.race(&calls).await?;
-            let Ok(Reply::Bytes(found)) = self.execute(Interface::Client, &Call::ReadFile(path.to_owned())).await?
+            let Ok(Reply::Bytes(content)) = self.execute(Interface::Client, &Call::ReadFile(path.to_owned())).await?
             else {
                 return Err(mismatch(format_args!("{path} is missing after {results:?}")));
             };
-            // The model gets the appends in the order that the file shows.
-            let tail = found.slice(found.len().saturating_sub(records.len() * length as usize)..);
-            records.sort_by_key(|record| tail.chunks(length as usize).position(|stored| stored == record));
+
+            // Replay the appends on the model, in the order in which they appear in the file.
+            let tail = content.slice(content.len().saturating_sub(records.len() * length as usize)..);
+            records
+                .sort_by_key(|record| tail.chunks(length as usize).position(|stored_record| stored_record == record));
             for (record, result) in records.into_iter().zip(&results) {
                 let call = Call::AppendFile(path.to_owned(), record);
                 self.model.check(Interface::Client, &call, result).map_err(mismatch)?;
             }
+
             let read = Call::ReadFile(path.to_owned());
-            self.model.check(Interface::Client, &read, &Ok(Reply::Bytes(found))).map_err(mismatch)
+            self.model.check(Interface::Client, &read, &Ok(Reply::Bytes(content))).map_err(mismatch)
         };
-        let checked = checked.await;
-        self.settle(checked, Interface::Client, &calls[0]).await
+
+        let verdict = check.await;
+        self.settle(verdict, Interface::Client, &calls[0]).await
     }
 
-    /// Lets all interfaces create a directory at the same time. At most one may succeed.
+    /// Creates the same directory through all interfaces concurrently. At most one may succeed.
     ///
     /// # Errors
     /// No order of the calls explains their results.
     pub async fn race_directories(&mut self, path: &str) -> Verdict {
         let calls = Interface::ALL.map(|_| Call::MakeDirectory(path.to_owned()));
-        let checked = self.race(&calls).await.and_then(|mut results| {
+        let verdict = self.race(&calls).await.and_then(|mut results| {
+            // Replay the successful call first, so that the model expects the others to fail.
             results.sort_by_key(Result::is_err);
-            results
-                .iter()
-                .try_for_each(|result| self.model.check(Interface::Client, &calls[0], result).map_err(mismatch))
+            for result in &results {
+                self.model.check(Interface::Client, &calls[0], result).map_err(mismatch)?;
+            }
+            Ok(())
         });
-        self.settle(checked, Interface::Client, &calls[0]).await
+
+        self.settle(verdict, Interface::Client, &calls[0]).await
     }
 
+    /// Makes one call through each interface concurrently, and returns their results.
     async fn race(&self, calls: &[Call; 3]) -> Result<Vec<Result<Reply, Errno>>, Interruption> {
-        join_all(Interface::ALL.into_iter().zip(calls).map(|(interface, call)| self.execute(interface, call)))
-            .await
-            .into_iter()
-            .collect()
+        let executions = Interface::ALL.into_iter().zip(calls).map(|(interface, call)| self.execute(interface, call));
+        join_all(executions).await.into_iter().collect()
     }
 
     /// Closes all open files.
     ///
     /// # Errors
-    /// The model does not explain a result.
+    /// A result does not match the model.
     pub async fn close_all(&mut self) -> Verdict {
         while let Some(&(interface, descriptor)) = self.model.descriptors().first() {
             self.call(interface, Call::Close(descriptor)).await?;
@@ -199,68 +214,88 @@ impl<'w> SharedTree<'w> {
     pub async fn finish(mut self) -> Verdict {
         self.expects_faults = false;
         self.close_all().await?;
+
         for interface in Interface::ALL {
             self.call(interface, Call::ChangeDirectory("/".to_owned())).await?;
             for (path, content) in self.model.everything() {
                 if content.is_some() {
                     self.call(interface, Call::Identify(path.clone())).await?;
+                    self.call(interface, Call::ReadFile(path)).await?;
+                } else {
+                    self.call(interface, Call::List(path)).await?;
                 }
-                self.call(interface, if content.is_some() { Call::ReadFile(path) } else { Call::List(path) }).await?;
             }
         }
+
         for (name, content) in &self.kept {
             if self.users[2].user.client().get(name).await? != *content {
                 return Err(Failure::correctness(TREE_ACTS_LIKE_A_FILE_SYSTEM, format!("{name} has changed")).into());
             }
         }
+
         self.check_snapshots().await
     }
 
+    /// Makes a call with a time limit, and traces and counts it. Does not consult the model.
     async fn execute(&self, interface: Interface, call: &Call) -> Result<Result<Reply, Errno>, Interruption> {
         let shared = self.users[0].shared;
-        // A call can consist of several operations of the client.
+
+        // Allow extra time, because one call can consist of several client operations.
         let Ok(result) = timeout(4 * OPERATION_TIMEOUT, self.interfaces.execute(interface, call)).await else {
-            let detail = format!("{interface:?}: {call} does not end");
+            let detail = format!("{interface:?}: {call} hangs");
             return Err(Interruption::Failed(Failure::liveness(OPERATIONS_END, detail).into()));
         };
         shared.trace.record("tree", format_args!("{interface:?}: {call}: {result:?}"));
+
         let has_failed = matches!(result, Err(Errno::IO | Errno::NOSPC)) || self.interfaces.has_lost_changes();
         let is_unknown = self.expects_faults && has_failed;
-        let outcome = if is_unknown { "unknown" } else { result.as_ref().map_or("refused", |_| "done") };
+        let outcome = match &result {
+            _ if is_unknown => "unknown",
+            Ok(_) => "done",
+            Err(_) => "refused",
+        };
         shared.tally.operation(if interface == Interface::Client { "tree-client" } else { "tree-mount" }, outcome);
         shared.tally.checked(TREE_ACTS_LIKE_A_FILE_SYSTEM, u64::from(!is_unknown));
+
         if is_unknown { Err(Interruption::Unknown) } else { Ok(result) }
     }
 
-    /// Continues in a new tree if the outcome of `call` is unknown.
-    async fn settle(&mut self, checked: Result<(), Interruption>, interface: Interface, call: &Call) -> Verdict {
-        match checked {
+    /// Handles the verdict on a call. If its outcome is unknown, abandons the tree and mounts a new one.
+    async fn settle(&mut self, verdict: Result<(), Interruption>, interface: Interface, call: &Call) -> Verdict {
+        match verdict {
             Ok(()) => return Ok(()),
             Err(Interruption::Failed(error)) => return Err(error),
             Err(Interruption::Unknown) => {}
         }
-        let old = root(self.abandoned)?;
-        self.kept.extend(
-            self.model.untouched_by(interface, call).into_iter().map(|(path, bytes)| (format!("{old}{path}"), bytes)),
-        );
-        (self.model, self.abandoned) = (Model::new(), self.abandoned + 1);
+
+        // Remember the files that the call cannot have changed, for the final check.
+        let old_root = root(self.abandoned)?;
+        for (path, bytes) in self.model.untouched_by(interface, call) {
+            self.kept.push((format!("{old_root}{path}"), bytes));
+        }
+
+        self.model = Model::new();
+        self.abandoned += 1;
+
+        // Retry until the mounts succeed, because the fault may still be active.
         loop {
             match Interfaces::start(self.users.map(|user| user.user), root(self.abandoned)?).await {
-                Ok(interfaces) => self.interfaces = interfaces,
-                Err(_) => {
-                    sleep(CACHE_TIME).await;
-                    continue;
+                Ok(interfaces) => {
+                    self.interfaces = interfaces;
+                    return Ok(());
                 }
+                Err(_) => sleep(CACHE_TIME).await,
             }
-            return Ok(());
         }
     }
 }
 
+/// Returns the root directory of the tree with this number.
 fn root(number: u64) -> Result<FileName, AnyError> {
     Ok(FileName::new(format!("mounted/{number}"))?)
 }
 
+/// Returns the failure for a result that does not match the model.
 fn mismatch(detail: impl Display) -> Interruption {
     Interruption::Failed(Failure::correctness(TREE_ACTS_LIKE_A_FILE_SYSTEM, detail).into())
 }

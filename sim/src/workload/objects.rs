@@ -1,10 +1,10 @@
-//! S3 users: they work through gateways that get killed, on the same keys as a mount and a plain client.
+//! S3 users, who share keys with a mount and a plain client while their gateways get killed.
 //!
 //! There are three buckets. The keys of the *plain* one and of the *versioned* one are checked for linearizability. The *vault*
 //! has object lock, and a thief with a valid key and an administrator try to destroy its versions.
 //!
-//! While faults are expected, an error proves nothing: the request may still take effect. Only replies are judged then. The last
-//! checks run without faults, and each kind of request must succeed in them.
+//! While faults are expected, only successful replies are checked, because a failed request may still take effect. The final
+//! checks run without faults, and every kind of request must succeed then.
 
 mod contents;
 mod key;
@@ -53,7 +53,7 @@ pub const GATEWAYS: u64 = 2;
 /// The user who owns the buckets. It has no certificate.
 const OWNER: &str = "sam";
 
-/// The keys that all interfaces share. The directory of the last one comes and goes.
+/// The keys that all interfaces share. The last key's directory is created and removed along with it.
 const KEYS: [&str; 3] = ["a", "b", "d/c"];
 
 /// Probability that a gateway is killed in a step, in parts per million.
@@ -62,21 +62,22 @@ const KILL_PPM: u32 = 100_000;
 /// Maximum time of a step, which can consist of several operations.
 const STEP_TIMEOUT: Duration = OPERATION_TIMEOUT.saturating_mul(6);
 
-/// The buckets of a run, and what their users were promised.
+/// A run's buckets, and the records needed to check the guarantees to their users.
 pub struct ObjectUsers<'w> {
     /// The machine of the plain client and of the mount.
     admin: &'w User,
     shared: &'w SharedRecords,
     gateways: Vec<Rc<Gateway>>,
+    /// The owner's access key.
     signer: Signer,
-    /// The keys whose revocation was acknowledged.
+    /// The access keys whose revocation was acknowledged.
     revoked: RefCell<Vec<Signer>>,
     plain: BucketInfo,
     versioned: BucketInfo,
     vault: BucketInfo,
-    /// The mount of the versioned bucket; absent after a failure.
+    /// The mount of the versioned bucket. `None` before its first use and after a failure.
     mount: Mutex<Option<Kernel>>,
-    /// True if faults may let requests fail.
+    /// True if injected faults may cause requests to fail.
     expects_faults: Cell<bool>,
     history: History,
     contents: RefCell<Contents>,
@@ -85,34 +86,40 @@ pub struct ObjectUsers<'w> {
 }
 
 impl<'w> ObjectUsers<'w> {
-    /// Adds the owner with its key and its buckets, and locks a version. No fault may be active.
+    /// Creates the owner, its access key and its buckets, and locks one version.
+    ///
+    /// No fault may be active.
     pub async fn start(admin: CheckedUser<'w>, gateways: &[Rc<Gateway>]) -> Result<ObjectUsers<'w>, AnyError> {
         let client = admin.user.client();
         client.users().add(OWNER, None).await?;
         client.buckets().set_limit(OWNER, 3).await?;
-        let locks =
+
+        let allow_locking =
             ChangeUser { name: OWNER.to_owned(), lock_days: Some(RETENTION_DAYS_MAX as u32), ..ChangeUser::default() };
-        match client.users().change(&locks).await {
+        match client.users().change(&allow_locking).await {
             Err(error) if !error.needs_upgrade() => return Err(error.into()),
-            // At format level 1, every user may lock.
+            // Ignore the refusal at format level 1, where every user may lock objects anyway.
             _ => {}
         }
+
         let signer = client.access_keys().create(Some(OWNER)).await?.info.signer();
-        let signed = gateways[0].signed_by(&signer);
-        let create = async |name: &str, has_locking| {
-            let (name, acl) = (name.parse()?, Default::default());
+        let owner_client = gateways[0].signed_by(&signer);
+        let create_bucket = async |name: &str, has_locking| {
+            let name = name.parse()?;
+            let acl = Default::default();
             let request = CreateBucket { name, owner: None, adopts: false, has_locking, acl };
-            Ok::<_, AnyError>(signed.buckets().create(&request).await?)
+            Ok::<_, AnyError>(owner_client.buckets().create(&request).await?)
         };
+
         let users = ObjectUsers {
             admin: admin.user,
             shared: admin.shared,
             gateways: gateways.to_vec(),
             signer,
             revoked: RefCell::default(),
-            plain: create("plain", false).await?,
-            versioned: create("versioned", false).await?,
-            vault: create("vault", true).await?,
+            plain: create_bucket("plain", false).await?,
+            versioned: create_bucket("versioned", false).await?,
+            vault: create_bucket("vault", true).await?,
             mount: Mutex::default(),
             expects_faults: Cell::new(false),
             history: History::new(),
@@ -120,16 +127,23 @@ impl<'w> ObjectUsers<'w> {
             versions: RefCell::default(),
             locked: RefCell::default(),
         };
-        signed.buckets().change(users.versioned.directory, BucketChange::Versioning(Versioning::Enabled)).await?;
-        users.keys()?.iter().for_each(|key| users.begin_history(key));
+
+        owner_client.buckets().change(users.versioned.directory, BucketChange::Versioning(Versioning::Enabled)).await?;
+        for key in &users.keys()? {
+            users.begin_history(key);
+        }
         users.set_up_vault().await?;
         Ok(users)
     }
 
-    /// Lets all users work until `gate` ends that. No request is running while it is closed, so a recovery of the metadata loses no
+    /// Runs all users until `gate` stops the work.
+    ///
+    /// No request is in flight while the gate is closed, so a metadata recovery loses no
     /// acknowledged change. `pause` is the maximum time between two steps of a user.
     pub async fn run(&self, mut random: Random, gate: &WorkGate, pause: Duration, expects_faults: bool) -> Verdict {
         self.expects_faults.set(expects_faults);
+
+        // Start one user per gateway, and the administrator (`None`).
         let users = self.gateways.iter().map(Some).chain([None]).map(|gateway| {
             let mut random = random.fork();
             gate.work(async move {
@@ -138,28 +152,35 @@ impl<'w> ObjectUsers<'w> {
                     if gate.is_over.get() {
                         return Verdict::Ok(());
                     }
+
                     let step = async {
                         match gateway {
                             Some(gateway) => self.serve(gateway, &mut random).await,
                             None => self.admin.process().run(Box::pin(self.administer(&mut random))).await,
                         }
                     };
-                    let late = |_| Failure::liveness(OPERATIONS_END, "a step of an S3 user does not end");
-                    timeout(STEP_TIMEOUT, step).await.map_err(late)??;
+                    let hang = |_| Failure::liveness(OPERATIONS_END, "a step of an S3 user hangs");
+                    timeout(STEP_TIMEOUT, step).await.map_err(hang)??;
                 }
             })
         });
+
         let outcome = try_join_all(users).await.map(drop);
         self.expects_faults.set(false);
         outcome
     }
 
-    /// Makes each kind of request, reads everything, and aborts all multipart uploads. No fault may be active.
+    /// Makes each kind of request, reads everything, and aborts all multipart uploads.
+    ///
+    /// No fault may be active.
     pub async fn finish(&self, random: &mut Random) -> Verdict {
-        let (client, keys) = (self.client(), self.keys()?);
+        let client = self.client();
+        let keys = self.keys()?;
         for key in &keys {
             self.get(&client, key).await?;
         }
+
+        // Use one key of the plain bucket and one of the versioned bucket.
         for key in [&keys[0], &keys[KEYS.len()]] {
             self.put_conditionally(&client, key, random).await?;
             self.upload_parts(&client, key, Ending::Complete, random).await?;
@@ -167,38 +188,49 @@ impl<'w> ObjectUsers<'w> {
             self.delete(&client, key).await?;
             self.get(&client, key).await?;
         }
+
         self.check_versions(&client).await?;
         self.check_vault().await?;
         self.use_revoked_key(&self.gateways[0], random).await?;
         self.abort_uploads(&client).await?;
         self.mount.lock().await.take();
-        let checked = linearizability::check(&self.history);
-        let checked = checked.map_err(|error| Failure::correctness(OBJECTS_ARE_LINEARIZABLE, error))?;
-        self.shared.tally.checked(OBJECTS_ARE_LINEARIZABLE, checked.operations);
+
+        let summary = linearizability::check(&self.history)
+            .map_err(|error| Failure::correctness(OBJECTS_ARE_LINEARIZABLE, error))?;
+        self.shared.tally.checked(OBJECTS_ARE_LINEARIZABLE, summary.operations);
         Ok(())
     }
 
-    /// Makes one step through a gateway, which may be killed meanwhile.
+    /// Runs one step through a gateway, and sometimes kills and restarts the gateway midway.
     async fn serve(&self, gateway: &Gateway, random: &mut Random) -> Verdict {
-        let killed_after = random.chance(KILL_PPM).then(|| Duration::from_millis(random.within(1..=60)));
+        if !random.chance(KILL_PPM) {
+            return Box::pin(self.step(gateway, random)).await;
+        }
+
+        let kill_delay = Duration::from_millis(random.within(1..=60));
         let mut step = Box::pin(self.step(gateway, random));
-        let Some(time) = killed_after else { return step.await };
-        let outcome = timeout(time, &mut step).await.unwrap_or(Ok(()));
-        // The step must not abort its upload when it is dropped.
+        let outcome = timeout(kill_delay, &mut step).await.unwrap_or(Ok(()));
+
+        // Kill the gateway before dropping the step, so that the drop cannot abort the step's upload.
         gateway.kill();
         drop(step);
         self.shared.tally.fault("gateway-killed");
+
         gateway.boot().and(outcome)
     }
 
+    /// Runs one random S3 operation as the owner.
     async fn step(&self, gateway: &Gateway, random: &mut Random) -> Verdict {
-        let (client, keys) = (&gateway.signed_by(&self.signer), self.keys()?);
-        let (key, other) = (&keys[random.index(keys.len())], &keys[random.index(keys.len())]);
+        let client = &gateway.signed_by(&self.signer);
+        let keys = self.keys()?;
+        let key = &keys[random.index(keys.len())];
+        let copy_source = &keys[random.index(keys.len())];
+
         match random.within(0..=99) {
             0..=14 => self.put(client, key, random).await,
             15..=29 => self.put_conditionally(client, key, random).await,
             30..=49 => self.get(client, key).await.map(drop),
-            50..=57 => self.copy(client, other, key).await,
+            50..=57 => self.copy(client, copy_source, key).await,
             58..=67 => self.delete(client, key).await,
             68..=79 => self.upload_parts(client, key, Ending::ALL[random.index(Ending::ALL.len())], random).await,
             80..=84 => self.check_some_version(client, random).await,
@@ -209,70 +241,79 @@ impl<'w> ObjectUsers<'w> {
         }
     }
 
-    /// Makes one step with the plain client or the mount.
+    /// Runs one random operation as the administrator, with the plain client or the mount.
     async fn administer(&self, random: &mut Random) -> Verdict {
         let keys = self.keys()?;
         let key = &keys[random.index(keys.len())];
+
         match random.within(0..=99) {
             0..=14 => self.upload(key, random).await,
             15..=29 => self.download(key).await,
             30..=39 => self.unlink(key).await,
-            // The mount does not create directories.
+            // Pick any key of the versioned bucket except the last, because the mount does not create missing directories.
             40..=69 => self.use_mount(&keys[KEYS.len() + random.index(KEYS.len() - 1)], random).await,
             70..=94 => self.attack_some_version(self.admin.client(), &Attack::OF_ADMIN, random).await,
             _ => self.revoke_key().await,
         }
     }
 
-    /// Creates another key of the owner, and revokes it.
+    /// Creates another access key for the owner, and revokes it.
     pub async fn revoke_key(&self) -> Verdict {
         let keys = self.admin.client().access_keys();
-        let revoked = async { keys.revoke(&keys.create(Some(OWNER)).await?.info.id).await };
-        let revoked = self.settle("s3-revoke", OWNER, revoked.await)?;
-        self.revoked.borrow_mut().extend(revoked.map(|key| key.signer()));
+        let revocation = async { keys.revoke(&keys.create(Some(OWNER)).await?.info.id).await };
+        if let Some(key) = self.record_result("s3-revoke", OWNER, revocation.await)? {
+            self.revoked.borrow_mut().push(key.signer());
+        }
         Ok(())
     }
 
-    /// Lists and writes with a revoked key. Neither may succeed.
+    /// Checks that a revoked access key can neither list nor delete objects.
     async fn use_revoked_key(&self, gateway: &Gateway, random: &mut Random) -> Verdict {
         let Some(signer) = random.pick(&self.revoked.borrow()).cloned() else { return Ok(()) };
-        let (client, key) = (gateway.signed_by(&signer), Key::new(&self.plain, "stolen")?);
+        let client = gateway.signed_by(&signer);
+        let key = Key::new(&self.plain, "stolen")?;
         self.shared.tally.checked(REVOKED_KEYS_STAY_OUT, 1);
-        let lists = client.objects().list(key::all_keys(&self.plain)).await.is_ok();
-        if lists || client.objects().delete(&[key.deletion(None)], false).await.is_ok() {
+
+        let can_list = client.objects().list(key::all_keys(&self.plain)).await.is_ok();
+        if can_list || client.objects().delete(&[key.deletion(None)], false).await.is_ok() {
             return Err(Failure::correctness(REVOKED_KEYS_STAY_OUT, format!("{signer} still works")).into());
         }
         Ok(())
     }
 
-    /// Returns the client of the owner at the first gateway.
+    /// Returns a client that acts as the owner through the first gateway.
     fn client(&self) -> Client {
         self.gateways[0].signed_by(&self.signer)
     }
 
-    /// Returns the keys of the plain bucket, and then those of the versioned one.
+    /// Returns the plain bucket's keys, followed by the versioned bucket's keys.
     fn keys(&self) -> Result<Vec<Key>, AnyError> {
         [&self.plain, &self.versioned].into_iter().flat_map(|bucket| KEYS.map(|key| Key::new(bucket, key))).collect()
     }
 
     /// Counts and traces the result of a request. Returns `None` if a fault can explain its error.
-    fn settle<T>(
+    fn record_result<T>(
         &self,
-        what: &'static str,
+        operation: &'static str,
         subject: impl Display,
         result: Result<T, impl Display>,
     ) -> Result<Option<T>, AnyError> {
-        self.shared.tally.operation(what, if result.is_ok() { "done" } else { "unknown" });
+        self.shared.tally.operation(operation, if result.is_ok() { "done" } else { "unknown" });
+
         match result {
             Ok(value) => {
-                self.shared.trace.record(what, format_args!("{subject}: done"));
+                self.shared.trace.record(operation, format_args!("{subject}: done"));
                 Ok(Some(value))
             }
             Err(error) if self.expects_faults.get() => {
-                self.shared.trace.record(what, format_args!("{subject}: {}", error.to_string().replace('\n', "; ")));
+                self.shared
+                    .trace
+                    .record(operation, format_args!("{subject}: {}", error.to_string().replace('\n', "; ")));
                 Ok(None)
             }
-            Err(error) => Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{what} of {subject}: {error}")).into()),
+            Err(error) => {
+                Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{operation} of {subject}: {error}")).into())
+            }
         }
     }
 }

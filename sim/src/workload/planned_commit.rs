@@ -1,16 +1,16 @@
-//! A commit that a simulated user has planned itself, as a mount does.
+//! A commit that a simulated user builds by hand, as a mount does.
 
 use dfs_client::{Client, ClientError, FileChange, FileInfo, StagedUpload};
 use dfs_core::wire::metadata::Commit;
 
-/// A commit with its uploaded bytes. It gives up after a conflict, or if the upload is lost.
+/// A commit with its uploaded bytes. It is not retried after a conflict or a lost upload.
 pub struct PlannedCommit {
     pub commit: Commit<()>,
     pub staged: StagedUpload,
 }
 
 impl PlannedCommit {
-    /// Sends the commit, and returns the file afterwards.
+    /// Sends the commit, and returns the file's new state.
     pub async fn send(mut self, client: &Client) -> Result<FileInfo, ClientError> {
         Ok(client.writer().write(&mut self).await?.file)
     }

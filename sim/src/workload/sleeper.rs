@@ -1,7 +1,7 @@
-//! A client that stands still between a request and its reply, for longer than any record of the request is kept.
+//! A client that is suspended mid-request until the cluster has forgotten its requests.
 //!
-//! The client sends requests of every kind, and their replies are lost. Another client then changes again whatever they have
-//! changed. When the first one wakes up and retries, these later changes must stay. The oracle does not know the files.
+//! The client sends requests of every kind, and their replies are lost. Another client then overwrites each of their
+//! changes. When the first client wakes up and retries, the later changes must survive. The oracle does not track these files.
 
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
@@ -22,15 +22,16 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 pub const LATE_RETRIES_CHANGE_NOTHING: &str = "late-retries-change-nothing";
 
-/// How long before the replies are lost the uploads of each kind start, in milliseconds. So some lose the reply to their commit.
-/// The values are less than a round trip apart.
-const LEADS_MS: [u64; 16] = [3, 6, 9, 12, 15, 18, 22, 26, 30, 35, 40, 45, 50, 56, 63, 70];
+/// Head starts of the uploads before replies begin to be lost, in milliseconds.
+///
+/// The values are less than a round trip apart, so some uploads of each kind lose exactly the reply to their commit.
+const HEAD_STARTS_MS: [u64; 16] = [3, 6, 9, 12, 15, 18, 22, 26, 30, 35, 40, 45, 50, 56, 63, 70];
 /// Time to prepare all requests.
 const PREPARATION: Duration = Duration::from_secs(5);
-/// Time for which the client still runs without replies. It has not given up its first tries by then.
-const UNANSWERED: Duration = Duration::from_millis(300);
-/// Time after which the connections of the client have ended, so that no reply is sent again.
-const DISCONNECTED: Duration = Duration::from_secs(20);
+/// How long the client keeps running without replies. Its first tries do not time out this soon.
+const UNANSWERED_TIME: Duration = Duration::from_millis(300);
+/// Enough time for the client's connections to close, so that no reply is retransmitted.
+const DISCONNECT_TIME: Duration = Duration::from_secs(20);
 
 const SMALL_BYTES: u64 = 100;
 const LARGE_BYTES: u64 = CHUNK_BYTES as u64 + 1;
@@ -48,23 +49,33 @@ enum RequestKind {
     Settings,
 }
 
-/// What a request changes.
+/// The state of a request's target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Observation {
-    /// The revision that has the name, and its size.
+    /// The file's revision and size, or `None` if the name does not exist.
     File(Option<(Revision, u64)>),
     Setting(u64),
 }
 
+/// A request whose target exists, and that has not been sent yet.
+struct PreparedRequest {
+    kind: RequestKind,
+    name: FileName,
+    /// How long the request runs before replies begin to be lost.
+    head_start: Duration,
+    initial_state: Observation,
+}
+
+/// A request that may still be waiting for its reply.
 struct SleepingRequest<'w> {
     kind: RequestKind,
     name: FileName,
     running: MaybeDone<LocalBoxFuture<'w, Result<(), ClientError>>>,
-    /// What the other client has made of the target, if the request was executed.
-    later: Option<Observation>,
+    /// The target's state after the other client overwrote it. Set only if the request was executed and its reply was lost.
+    expected_state: Option<Observation>,
 }
 
-/// The requests of a client that stands still.
+/// A suspended client and its outstanding requests.
 #[must_use]
 pub struct Sleeper<'w> {
     user: &'w User,
@@ -73,68 +84,63 @@ pub struct Sleeper<'w> {
 }
 
 impl<'w> Sleeper<'w> {
-    /// Lets `user` send the requests, and suspends it. `judge` is another user. All others must be idle.
+    /// Sends the requests as `user`, drops their replies, and suspends that user.
+    ///
+    /// `judge` is a different user, who overwrites the changes. All other users must be idle.
     pub async fn fall_asleep(
         cluster: &mut TestCluster,
         user: &'w User,
         judge: CheckedUser<'w>,
     ) -> Result<Sleeper<'w>, AnyError> {
-        use RequestKind::{Copy, Delete, Edit, Move, Settings, Undelete, Upload};
         let client = judge.user.client();
-        let uploads =
-            [SMALL_BYTES, LARGE_BYTES].map(|bytes| [Upload(bytes, Replace::Any), Upload(bytes, Replace::Append)]);
-        let uploads = uploads.into_iter().flatten().flat_map(|kind| LEADS_MS.map(|lead_ms| (kind, lead_ms)));
-        let others =
-            [Edit(SMALL_BYTES), Edit(LARGE_BYTES), Copy, Delete, Move, Undelete, Settings].map(|kind| (kind, 0));
-        let (source, mut prepared) = (FileName::new("sleeper/source")?, Vec::new());
+        let source = FileName::new("sleeper/source")?;
         write(client, &source, SMALL_BYTES, Replace::Any).await?;
-        for (number, (kind, lead_ms)) in uploads.chain(others).enumerate() {
-            let name = FileName::new(format!("sleeper/{number}"))?;
-            // `Undelete` restores the first of these files.
-            for _ in 0..=u8::from(kind == Undelete) {
-                write(client, &name, SMALL_BYTES, Replace::Any).await?;
-            }
-            prepared.push((kind, lead_ms, observe(client, kind, &name).await?, name));
-        }
-        // The client connects and learns the cluster time now, so that each request is the next thing that it sends.
-        user.client().tree().copy(source.clone(), FileName::new("sleeper/first")?, Replace::Any).await?;
-        let before: Vec<Observation> = prepared.iter().map(|(_, _, before, _)| *before).collect();
-        let lost = Instant::now() + PREPARATION;
-        let start = |(kind, lead_ms, _, name): (RequestKind, u64, _, FileName)| {
-            let running =
-                send(user.client(), kind, (source.clone(), name.clone()), lost - Duration::from_millis(lead_ms));
-            SleepingRequest { kind, name, running: maybe_done(running.boxed_local()), later: None }
-        };
-        let mut sleeper = Sleeper { user, judge, requests: prepared.into_iter().map(start).collect() };
+        let prepared_requests = prepare_requests(client).await?;
 
+        // Let the client connect and learn the cluster time now, so that the requests need no extra round trips.
+        user.client().tree().copy(source.clone(), FileName::new("sleeper/first")?, Replace::Any).await?;
+
+        let initial_states: Vec<Observation> = prepared_requests.iter().map(|request| request.initial_state).collect();
+        let loss_start = Instant::now() + PREPARATION;
+        let start = |PreparedRequest { kind, name, head_start, .. }| {
+            let running = send(user.client(), kind, source.clone(), name.clone(), loss_start - head_start);
+            SleepingRequest { kind, name, running: maybe_done(running.boxed_local()), expected_state: None }
+        };
+        let mut sleeper = Sleeper { user, judge, requests: prepared_requests.into_iter().map(start).collect() };
+
+        // Run the requests, and drop all replies from the metadata nodes after `loss_start`.
         let nodes: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
-        let _ = timeout_at(lost, sleeper.run()).await;
+        let _ = timeout_at(loss_start, sleeper.run()).await;
         for node in &nodes {
             cluster.inject(Fault::new(FaultKind::LostReplies, *node)).await?;
         }
-        let _ = timeout_at(lost + UNANSWERED, sleeper.run()).await;
+        let _ = timeout_at(loss_start + UNANSWERED_TIME, sleeper.run()).await;
+
         user.set_suspended(true);
-        sleep(DISCONNECTED).await;
+        sleep(DISCONNECT_TIME).await;
         for node in &nodes {
             cluster.undo(Fault::new(FaultKind::LostReplies, *node)).await?;
         }
 
-        for (request, before) in sleeper.requests.iter_mut().zip(before) {
-            let SleepingRequest { kind, name, running, later } = request;
-            if matches!(running, MaybeDone::Future(_)) && observe(client, *kind, name).await? != before {
-                match before {
+        // Overwrite the effect of each request that was executed but still waits for its reply.
+        for (request, initial_state) in sleeper.requests.iter_mut().zip(initial_states) {
+            let SleepingRequest { kind, name, running, expected_state } = request;
+            let is_waiting = matches!(running, MaybeDone::Future(_));
+            if is_waiting && observe(client, *kind, name).await? != initial_state {
+                match initial_state {
                     Observation::File(_) => write(client, name, SMALL_BYTES, Replace::Any).await?,
-                    Observation::Setting(value) => set(client, value).await?,
+                    Observation::Setting(value) => change_setting(client, value).await?,
                 }
-                *later = Some(observe(client, *kind, name).await?);
+                *expected_state = Some(observe(client, *kind, name).await?);
             }
         }
+
         Ok(sleeper)
     }
 
-    /// Describes the kinds of requests of which none was executed without its reply arriving.
+    /// Names the request kinds that went untested: no such request was executed and lost its reply.
     pub fn untested(&self) -> Vec<String> {
-        let is_tested = |kind| self.requests.iter().any(|other| other.kind == kind && other.later.is_some());
+        let is_tested = |kind| self.requests.iter().any(|other| other.kind == kind && other.expected_state.is_some());
         self.requests
             .iter()
             .filter(|request| !is_tested(request.kind))
@@ -142,28 +148,37 @@ impl<'w> Sleeper<'w> {
             .collect()
     }
 
-    /// Runs the requests to their end. Those that were executed must change nothing, and must not look as if they had failed.
+    /// Resumes the client, and runs its requests to completion.
+    ///
+    /// A request that was already executed must not change anything again, and must not report a definite failure.
     pub async fn wake(mut self) -> Verdict {
         self.user.set_suspended(false);
         self.run().await;
-        let mut wrong = Vec::new();
-        for SleepingRequest { kind, name, running, later } in self.requests {
-            let (Some(later), MaybeDone::Done(ended)) = (later, running) else { continue };
+
+        let mut violations = Vec::new();
+        for SleepingRequest { kind, name, running, expected_state } in self.requests {
+            let Some(expected_state) = expected_state else { continue };
+            let MaybeDone::Done(result) = running else { continue };
+
             self.judge.shared.tally.checked(LATE_RETRIES_CHANGE_NOTHING, 1);
-            let is_honest = match &ended {
+            let admits_success = match &result {
                 Ok(()) | Err(ClientError::Refused(Refusal::OutcomeUnknown)) => true,
                 Err(error) => error.kind() == ErrorKind::Unavailable,
             };
-            self.judge.shared.trace.record("retry", format_args!("{kind:?} {name}: {ended:?}"));
-            let now = observe(self.judge.user.client(), kind, &name).await?;
-            if now != later || !is_honest {
-                wrong.push(format!("{kind:?} was executed, ended with {ended:?}, and left {now:?} of {later:?}"));
+
+            self.judge.shared.trace.record("retry", format_args!("{kind:?} {name}: {result:?}"));
+            let state = observe(self.judge.user.client(), kind, &name).await?;
+            if state != expected_state || !admits_success {
+                violations.push(format!(
+                    "{kind:?} was executed, returned {result:?}, and left {state:?}; expected {expected_state:?}"
+                ));
             }
         }
-        if wrong.is_empty() {
+
+        if violations.is_empty() {
             Ok(())
         } else {
-            Err(Failure::correctness(LATE_RETRIES_CHANGE_NOTHING, wrong.join("; ")).into())
+            Err(Failure::correctness(LATE_RETRIES_CHANGE_NOTHING, violations.join("; ")).into())
         }
     }
 
@@ -172,57 +187,85 @@ impl<'w> Sleeper<'w> {
     }
 }
 
-/// Changes `name` with one request, which begins at the time `at`.
+/// Creates a target file for each request, and records the target's initial state.
+async fn prepare_requests(client: &Client) -> Result<Vec<PreparedRequest>, AnyError> {
+    use RequestKind::{Copy, Delete, Edit, Move, Settings, Undelete, Upload};
+
+    let upload_kinds =
+        [SMALL_BYTES, LARGE_BYTES].map(|bytes| [Upload(bytes, Replace::Any), Upload(bytes, Replace::Append)]);
+    let uploads =
+        upload_kinds.into_iter().flatten().flat_map(|kind| HEAD_STARTS_MS.map(|head_start_ms| (kind, head_start_ms)));
+    let others = [Edit(SMALL_BYTES), Edit(LARGE_BYTES), Copy, Delete, Move, Undelete, Settings].map(|kind| (kind, 0));
+
+    let mut requests = Vec::new();
+    for (number, (kind, head_start_ms)) in uploads.chain(others).enumerate() {
+        let name = FileName::new(format!("sleeper/{number}"))?;
+        write(client, &name, SMALL_BYTES, Replace::Any).await?;
+        if kind == Undelete {
+            // Replace the file, so that the trash has a file to restore.
+            write(client, &name, SMALL_BYTES, Replace::Any).await?;
+        }
+
+        let initial_state = observe(client, kind, &name).await?;
+        requests.push(PreparedRequest { kind, name, head_start: Duration::from_millis(head_start_ms), initial_state });
+    }
+    Ok(requests)
+}
+
+/// Prepares a request that changes `name`, and sends it at `send_time`. Only a copy uses `source`.
 async fn send(
     client: &Client,
     kind: RequestKind,
-    (source, name): (FileName, FileName),
-    at: Instant,
+    source: FileName,
+    name: FileName,
+    send_time: Instant,
 ) -> Result<(), ClientError> {
-    let is_due = sleep_until(at);
+    let timer = sleep_until(send_time);
     match kind {
-        RequestKind::Upload(bytes, replace) => is_due.then(|()| write(client, &name, bytes, replace)).await,
+        RequestKind::Upload(bytes, replace) => timer.then(|()| write(client, &name, bytes, replace)).await,
         RequestKind::Edit(size) => {
             let request = upload_request(&name, Replace::Append);
             let staged = client.stage(Content::new(0, size).source(), StageRequest::from(&request)).await?;
             let target = CommitTarget::Path(name.into(), request.attributes.into());
             let commit = Commit { mode: CommitMode::Append, ..Commit::whole(target, Expect::Any, size) };
-            is_due.then(|()| PlannedCommit { commit, staged }.send(client)).await.map(drop)
+            timer.then(|()| PlannedCommit { commit, staged }.send(client)).await.map(drop)
         }
         RequestKind::Copy => {
             let source = client.tree().stat(source).await?;
-            is_due.then(|()| client.tree().copy_revision(&source, name, Replace::Any)).await.map(drop)
+            timer.then(|()| client.tree().copy_revision(&source, name, Replace::Any)).await.map(drop)
         }
-        RequestKind::Delete => is_due.then(|()| client.tree().delete(name, None)).await.map(drop),
+        RequestKind::Delete => timer.then(|()| client.tree().delete(name, None)).await.map(drop),
         RequestKind::Move => {
             let to = FileName::new(format!("{name}-moved"))?.into();
             let request = MoveName { from: name.into(), to, replaces: true, expected: None };
-            is_due.then(|()| client.tree().rename(request)).await.map(drop)
+            timer.then(|()| client.tree().rename(request)).await.map(drop)
         }
         RequestKind::Undelete => {
             let request = ListDeleted { prefix: name.to_string().into(), whole_name: true, after: None, limit: 1 };
-            let removed = client.tree().list_deleted_page(&request).await?.files.pop();
-            let removed = removed.ok_or(ClientError::Refused(Refusal::NotFound))?.entry.inode();
-            is_due.then(|()| client.tree().link(removed, name, true)).await.map(drop)
+            let deleted_file = client.tree().list_deleted_page(&request).await?.files.pop();
+            let inode = deleted_file.ok_or(ClientError::Refused(Refusal::NotFound))?.entry.inode();
+            timer.then(|()| client.tree().link(inode, name, true)).await.map(drop)
         }
         RequestKind::Settings => {
-            let other = client.admin().settings().await?.get(SETTING) % 100 + 1;
-            is_due.then(|()| set(client, other)).await
+            let new_value = client.admin().settings().await?.get(SETTING) % 100 + 1;
+            timer.then(|()| change_setting(client, new_value)).await
         }
     }
 }
 
+/// Reads the current state of a request's target.
 async fn observe(client: &Client, kind: RequestKind, name: &FileName) -> Result<Observation, ClientError> {
     if kind == RequestKind::Settings {
         return Ok(Observation::Setting(client.admin().settings().await?.get(SETTING)));
     }
+
     match client.tree().stat(name.clone()).await {
         Err(ClientError::NotFound { .. }) => Ok(Observation::File(None)),
-        found => found.map(|info| Observation::File(Some((info.revision(), info.size)))),
+        result => result.map(|info| Observation::File(Some((info.revision(), info.size)))),
     }
 }
 
-async fn set(client: &Client, value: u64) -> Result<(), ClientError> {
+async fn change_setting(client: &Client, value: u64) -> Result<(), ClientError> {
     client.admin().change_settings(vec![SettingChange { key: SETTING, value }]).await.map(drop)
 }
 

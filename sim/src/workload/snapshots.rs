@@ -1,4 +1,6 @@
-//! Snapshots of the whole tree, which an operator takes between the rounds of a life. They thus cover the operations of all users.
+//! Snapshots of the whole tree, which an operator takes between the rounds of a random run.
+//!
+//! These snapshots cover the operations of all users.
 //!
 //! [`SharedTree::snapshot_step`](crate::workload::mount::SharedTree::snapshot_step) uses snapshots during the faults.
 
@@ -23,141 +25,195 @@ pub const SNAPSHOTS_NEED_GRANTS: &str = "snapshots-need-grants";
 pub const SNAPSHOTS_LEAVE_NOTHING: &str = "snapshots-leave-nothing";
 
 const SNAPSHOTS_MAX: usize = 3;
-/// Number of files of a snapshot that are read in one check.
+/// Maximum number of files that one check reads from a snapshot.
 const FILES_READ_MAX: usize = 6;
 /// Maximum time until the rows of deleted snapshots are gone.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// A directory that a tenant may read for a moment, and its file.
-const LENT: (&str, &str) = ("lent", "lent/file");
+/// A directory that a tenant may read only while a snapshot is being taken.
+const LENT_DIRECTORY: &str = "lent";
 
-/// The names below a directory, each with its attributes, its size and its number of links.
-pub type Described = BTreeMap<String, (FileAttributes, ExtendedAttributes, u64, u32)>;
+/// Everything below a directory, by relative name.
+pub type DirectoryListing = BTreeMap<String, EntrySummary>;
 
-/// Lists all that is below a directory.
-pub async fn describe(client: &Client, directory: &FileName) -> Result<Described, ClientError> {
-    let (mut listing, mut all) = (client.tree().list(directory.prefix()), Described::new());
+/// The properties of a file or directory that a snapshot must preserve.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EntrySummary {
+    pub attributes: FileAttributes,
+    extended: ExtendedAttributes,
+    /// The size in bytes. Zero for a directory.
+    size: u64,
+    /// The number of hard links. Zero for a directory.
+    links: u32,
+}
+
+/// Lists a directory recursively.
+pub async fn list_recursively(client: &Client, directory: &FileName) -> Result<DirectoryListing, ClientError> {
+    let mut listing = client.tree().list(directory.prefix());
+    let mut entries = DirectoryListing::new();
+
     while let Some(entry) = listing.next_entry().await? {
         let (size, links) = if let ListEntry::File(file) = &entry { (file.size, file.links) } else { (0, 0) };
         let name = entry.text().to_string()[directory.prefix().to_string().len()..].to_owned();
-        all.insert(name, (entry.attributes(), entry.extended().clone(), size, links));
+        entries.insert(
+            name,
+            EntrySummary { attributes: entry.attributes(), extended: entry.extended().clone(), size, links },
+        );
     }
-    Ok(all)
+
+    Ok(entries)
 }
 
-/// Fails with the first name that differs in two descriptions of a directory.
-pub fn require_equal(directory: &FileName, found: &Described, expected: &Described) -> Verdict {
-    let Some(name) = found.keys().chain(expected.keys()).find(|name| found.get(*name) != expected.get(*name)) else {
+/// Compares two listings of a directory, and fails at the first name that differs.
+pub fn require_equal(directory: &FileName, actual: &DirectoryListing, expected: &DirectoryListing) -> Verdict {
+    let Some(name) = actual.keys().chain(expected.keys()).find(|name| actual.get(*name) != expected.get(*name)) else {
         return Ok(());
     };
-    let detail = format!("{directory}/{name} is {:?} instead of {:?}", found.get(name), expected.get(name));
+
+    let detail = format!("{directory}/{name} is {:?} instead of {:?}", actual.get(name), expected.get(name));
     Err(Failure::correctness(SNAPSHOTS_STAY, detail).into())
 }
 
+/// A snapshot of the whole tree, and its expected contents.
 struct WholeSnapshot {
     name: String,
-    /// The entries of its first listing.
-    entries: Described,
-    /// The files that it must have.
+    /// The snapshot's listing right after its creation.
+    entries: DirectoryListing,
+    /// The files that were acknowledged before the snapshot.
     files: Vec<AcknowledgedFile>,
-    /// The file that the tenant has read in it.
+    /// A file in the snapshot that the tenant read before its grant was revoked.
     lent: FileInfo,
 }
 
-/// The operator who takes snapshots of the whole tree. No fault may be active during its steps.
+/// The operator who takes snapshots of the whole tree.
+///
+/// No fault may be active during its steps.
 pub struct SnapshotOperator<'w> {
     judge: CheckedUser<'w>,
-    /// A user who is no administrator, and its name.
-    tenant: (&'w User, &'static str),
+    /// A user without administrator rights.
+    tenant: &'w User,
+    tenant_name: &'static str,
     random: Random,
-    taken: Vec<WholeSnapshot>,
+    snapshots: Vec<WholeSnapshot>,
 }
 
 impl<'w> SnapshotOperator<'w> {
-    pub fn new(judge: CheckedUser<'w>, tenant: (&'w User, &'static str), random: Random) -> SnapshotOperator<'w> {
-        SnapshotOperator { judge, tenant, random, taken: Vec::new() }
+    pub fn new(
+        judge: CheckedUser<'w>,
+        tenant: &'w User,
+        tenant_name: &'static str,
+        random: Random,
+    ) -> SnapshotOperator<'w> {
+        SnapshotOperator { judge, tenant, tenant_name, random, snapshots: Vec::new() }
     }
 
-    /// Checks a snapshot, and may delete it or take another. Other users must be idle. `number` must differ between calls.
+    /// Checks a random snapshot, deletes it if there are too many, and sometimes takes a new one.
+    ///
+    /// Other users must be idle. `number` names the new snapshot, and must be unique.
     pub async fn step(&mut self, number: u64) -> Verdict {
-        if !self.taken.is_empty() {
-            let at = self.random.index(self.taken.len());
-            self.check(at).await?;
-            if self.taken.len() == SNAPSHOTS_MAX {
-                self.judge
-                    .user
-                    .client()
-                    .snapshots(None)
-                    .change(&self.taken.remove(at).name, SnapshotAction::Delete)
-                    .await?;
+        if !self.snapshots.is_empty() {
+            let index = self.random.index(self.snapshots.len());
+            self.check(index).await?;
+
+            if self.snapshots.len() == SNAPSHOTS_MAX {
+                let snapshot = self.snapshots.remove(index);
+                self.judge.user.client().snapshots(None).change(&snapshot.name, SnapshotAction::Delete).await?;
             }
         }
+
         if self.random.chance(500_000) { self.take(format!("round-{number}")).await } else { Ok(()) }
     }
 
     /// Checks all snapshots.
     pub async fn finish(mut self) -> Verdict {
-        for at in 0..self.taken.len() {
-            for name in self.check(at).await? {
+        for index in 0..self.snapshots.len() {
+            for name in self.check(index).await? {
                 until_replicated(self.judge, &name).await?;
             }
         }
         Ok(())
     }
 
+    /// Takes a snapshot while the tenant has a temporary grant.
     async fn take(&mut self, name: String) -> Verdict {
-        let (client, (tenant, user)) = (self.judge.user.client(), self.tenant);
-        let (directory, principal) = (FileName::new(LENT.0)?, Principal::User(user.to_owned()));
-        let file = client.put(&format!("{}-{name}", LENT.1), name.as_bytes()).await?;
+        let client = self.judge.user.client();
+        let directory = FileName::new(LENT_DIRECTORY)?;
+        let principal = Principal::User(self.tenant_name.to_owned());
+
+        let file = client.put(&format!("{LENT_DIRECTORY}/file-{name}"), name.as_bytes()).await?;
         client.grants().grant(directory.clone(), principal.clone(), Rights::ALL).await?;
+
         let files = self.judge.shared.oracle.acknowledged_files();
         self.judge.shared.snapshot_times.lock().push(tokio::time::Instant::now());
         client.snapshots(None).create(&name).await.map_err(|error| error.to_string())?;
-        let lent = tenant.client().tree().stat(inside(&name, &file.name)?).await?;
-        tenant.client().download(&lent, &DownloadRequest::default())?.read_all().await?;
+
+        // The tenant can read the file in the snapshot now. `check` verifies that the revocation ends this access.
+        let lent = self.tenant.client().tree().stat(path_in_snapshot(&name, &file.name)?).await?;
+        self.tenant.client().download(&lent, &DownloadRequest::default())?.read_all().await?;
         client.grants().revoke(directory, principal, Rights::ALL).await?;
-        let entries = describe(client, &FileName::new(format!(".snapshots/{name}"))?).await?;
-        self.taken.push(WholeSnapshot { name, entries, files, lent });
+
+        let entries = list_recursively(client, &FileName::new(format!(".snapshots/{name}"))?).await?;
+        self.snapshots.push(WholeSnapshot { name, entries, files, lent });
         Ok(())
     }
 
-    /// Compares a snapshot with its first listing, and reads files of it. Returns their names.
-    async fn check(&mut self, at: usize) -> Result<Vec<FileName>, AnyError> {
-        let (WholeSnapshot { name, entries, files, lent }, shared) = (&self.taken[at], self.judge.shared);
-        let (client, tenant) = (self.judge.user.client(), self.tenant.0.client().tree());
+    /// Checks a snapshot's listing, some of its files, and that the tenant cannot read it.
+    ///
+    /// Returns the names of the files that were read.
+    async fn check(&mut self, index: usize) -> Result<Vec<FileName>, AnyError> {
+        let WholeSnapshot { name, entries, files, lent } = &self.snapshots[index];
+        let shared = self.judge.shared;
+
         let directory = FileName::new(format!(".snapshots/{name}"))?;
-        let found = describe(client, &directory).await?;
-        require_equal(&directory, &found, entries)?;
-        // Read files that were deleted or replaced since, because the snapshot may be all that keeps them.
-        let mut gone =
-            Vec::from_iter(files.iter().filter(|it| shared.oracle.acknowledged_file(&it.name).as_ref() != Some(it)));
-        let mut read = Vec::new();
-        while !gone.is_empty() && read.len() < FILES_READ_MAX {
-            let file = gone.swap_remove(self.random.index(gone.len()));
-            let past = inside(name, &file.name)?;
-            let reader = client.open(past.clone(), &DownloadRequest::default()).await?;
-            let info = FileInfo { name: file.name.clone(), ..reader.file().clone() };
-            let (id, content) =
-                shared.oracle.content_of(&info).map_err(|it| Failure::correctness(SNAPSHOTS_STAY, it))?;
-            let mut checker = content.checker();
-            checker.read(reader).await?;
-            if id != file.content || checker.verdict().ok() != Some(info.size) {
-                return Err(
-                    Failure::correctness(SNAPSHOTS_STAY, format!("{past} is not content {}", file.content)).into()
-                );
-            }
-            read.push(past);
+        let listing = list_recursively(self.judge.user.client(), &directory).await?;
+        require_equal(&directory, &listing, entries)?;
+
+        // Read files that were deleted or replaced since, because the snapshot may hold the last reference to their blobs.
+        let mut old_files: Vec<_> =
+            files.iter().filter(|file| shared.oracle.acknowledged_file(&file.name).as_ref() != Some(file)).collect();
+        let mut checked_names = Vec::new();
+        while !old_files.is_empty() && checked_names.len() < FILES_READ_MAX {
+            let file = old_files.swap_remove(self.random.index(old_files.len()));
+            let path = path_in_snapshot(name, &file.name)?;
+            self.check_content(&path, file).await?;
+            checked_names.push(path);
         }
-        shared.tally.checked(SNAPSHOTS_STAY, (found.len() + read.len()) as u64);
-        let blob = lent.blob.ok_or("the file has no blob")?;
-        let is_served = tenant.stat(lent.name.clone()).await.is_ok()
-            || tenant.stat(FileTarget::Revision(lent.revision())).await.is_ok()
-            || tenant.locate_page(lent.inode, blob, GroupIndex(0)).await.is_ok();
-        shared.tally.checked(SNAPSHOTS_NEED_GRANTS, 1);
-        if is_served { Err(Failure::correctness(SNAPSHOTS_NEED_GRANTS, &lent.name).into()) } else { Ok(read) }
+        shared.tally.checked(SNAPSHOTS_STAY, (listing.len() + checked_names.len()) as u64);
+
+        self.check_access_denied(lent).await?;
+        Ok(checked_names)
+    }
+
+    /// Checks that `path`, which is inside a snapshot, has the content of `file`.
+    async fn check_content(&self, path: &FileName, file: &AcknowledgedFile) -> Verdict {
+        let reader = self.judge.user.client().open(path.clone(), &DownloadRequest::default()).await?;
+        let info = FileInfo { name: file.name.clone(), ..reader.file().clone() };
+        let (id, content) =
+            self.judge.shared.oracle.content_of(&info).map_err(|error| Failure::correctness(SNAPSHOTS_STAY, error))?;
+
+        let mut checker = content.checker();
+        checker.read(reader).await?;
+        if id != file.content || checker.verdict().ok() != Some(info.size) {
+            let detail = format!("{path} is not content {}", file.content);
+            return Err(Failure::correctness(SNAPSHOTS_STAY, detail).into());
+        }
+        Ok(())
+    }
+
+    /// Checks that the tenant cannot reach `file` by its name, its revision or its blob.
+    async fn check_access_denied(&self, file: &FileInfo) -> Verdict {
+        let tree = self.tenant.client().tree();
+        let blob = file.blob.ok_or("the file has no blob")?;
+        let is_served = tree.stat(file.name.clone()).await.is_ok()
+            || tree.stat(FileTarget::Revision(file.revision())).await.is_ok()
+            || tree.locate_page(file.inode, blob, GroupIndex(0)).await.is_ok();
+
+        self.judge.shared.tally.checked(SNAPSHOTS_NEED_GRANTS, 1);
+        if is_served { Err(Failure::correctness(SNAPSHOTS_NEED_GRANTS, &file.name).into()) } else { Ok(()) }
     }
 }
 
-fn inside(snapshot: &str, name: &FileName) -> Result<FileName, dfs_core::name::InvalidName> {
+/// Returns the path of `name` inside a snapshot of the whole tree.
+fn path_in_snapshot(snapshot: &str, name: &FileName) -> Result<FileName, dfs_core::name::InvalidName> {
     FileName::new(format!(".snapshots/{snapshot}/{name}"))
 }
 
@@ -172,22 +228,28 @@ pub async fn delete_each(client: &Client) -> Verdict {
     Ok(())
 }
 
-/// Like [`delete_each`], and waits until their rows are gone from the tables. No fault may be active.
+/// Deletes all snapshots, and waits until their rows are gone from the metadata tables.
+///
+/// No fault may be active.
 pub async fn delete_all(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdict {
     delete_each(judge.user.client()).await?;
-    let began = Instant::now();
+
+    let start = Instant::now();
     loop {
         cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;
-        let left = cluster.newest_state().map(|state| {
+        let leftovers = cluster.newest_state().map(|state| {
             (state.tables.past_rows.len(), state.tables.past_uses.len(), *state.tables.counters.snapshot_bytes)
         });
-        if left == Some((0, 0, 0)) {
+
+        if leftovers == Some((0, 0, 0)) {
             judge.shared.tally.checked(SNAPSHOTS_LEAVE_NOTHING, 1);
             return Ok(());
-        } else if began.elapsed() > DELETION_TIMEOUT {
-            let detail = format!("these rows, uses of blobs and bytes are left: {left:?}");
+        }
+        if start.elapsed() > DELETION_TIMEOUT {
+            let detail = format!("these numbers of rows, blob references and bytes remain: {leftovers:?}");
             return Err(Failure::liveness(SNAPSHOTS_LEAVE_NOTHING, detail).into());
         }
+
         sleep(Duration::from_secs(5)).await;
     }
 }

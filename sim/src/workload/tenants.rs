@@ -1,12 +1,13 @@
-//! Tenants: users who are no administrators. They work in a few directories, whose grants, quotas and places an administrator
-//! keeps changing.
+//! Tenants: users without administrator rights, who test access control and quotas.
 //!
-//! There are two *areas*, each with two *rooms*. Rooms have quotas and files. Their names are *slots*: the administrator swaps
-//! rooms, also between areas, so that a name gets other grants and a directory gets another parent.
+//! They work in a few directories, whose grants, quotas and locations an administrator keeps changing.
 //!
-//! The owner has all rights on both areas. The guest and the intruder try everything, whatever rights they have at the moment,
-//! with raw requests. They know all names and ids, and get the secrets of the owner. The guest is locked out at some time.
-//! [`model`] judges every reply.
+//! There are two top-level directories, the *areas*. Each has two subdirectories, the *rooms*, which have quotas and contain the files. A *slot* is a path at which a room can be. The administrator swaps
+//! rooms between slots, even across areas, so that a path gets different grants and a directory gets a different parent.
+//!
+//! The owner has all rights on both areas. The guest and the intruder send raw requests of every kind, regardless of their current rights.
+//! They know all names and ids, and steal the owner's secrets. At some point the guest is locked out.
+//! [`model`] checks every reply.
 
 mod administration;
 mod crowd;
@@ -49,15 +50,15 @@ const OWNER: &str = "alice";
 const GUEST: &str = "bob";
 const INTRUDER: &str = "mallory";
 
-/// The names in the certificates of the tenants.
+/// The user names in the tenants' certificates.
 pub const TENANTS: [&str; 3] = [OWNER, GUEST, INTRUDER];
 
 /// How fast the tenants and their administrator work.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// Maximum pause of each between two steps.
+    /// Maximum pause between two steps of a tenant or of the administrator.
     pub pause: Duration,
-    /// Probability of a crowd of uploads in a step of the administrator, and that of a lock-out, in parts per million.
+    /// Probability of each rare event (a crowd of uploads, a lock-out) per administrator step, in parts per million.
     pub rare_ppm: u32,
 }
 
@@ -72,15 +73,18 @@ pub struct Tenants<'w> {
     model: RefCell<RightsModel>,
     /// The files whose creation was acknowledged.
     files: RefCell<Vec<StoredFile>>,
-    /// What each room may use at most: its quota, or what it used when that was set.
+    /// Each room's maximum usage: its quota, or its usage when the quota was set if that was higher.
     ceilings: RefCell<[QuotaAmount; ROOMS]>,
-    /// What the guest has prepared before it was locked out.
+    /// The tokens and the request that the guest prepared before it was locked out.
     leftovers: OnceCell<Leftovers>,
+    /// Number of upload crowds so far. Each gets its own directory.
     crowds: Cell<u64>,
 }
 
 impl<'w> Tenants<'w> {
-    /// Adds the users, and creates their directories with some grants and files. The last of `users` are the [`TENANTS`].
+    /// Adds the users, and creates their directories with some grants and files.
+    ///
+    /// The last entries of `users` must be the [`TENANTS`].
     pub async fn start(admin: CheckedUser<'w>, users: &[&'w User], random: &mut Random) -> Result<Self, AnyError> {
         let mut tenants = Tenants {
             admin: admin.user,
@@ -94,6 +98,7 @@ impl<'w> Tenants<'w> {
             leftovers: OnceCell::new(),
             crowds: Cell::new(0),
         };
+
         tenants.set_up(random).await?;
         for _ in 0..ROOMS {
             tenants.tenant(OWNER).upload(random).await?;
@@ -101,37 +106,44 @@ impl<'w> Tenants<'w> {
         Ok(tenants)
     }
 
-    /// Lets the tenants and the administrator work until `gate` ends that. No request is running while it is closed, so a recovery
-    /// of the metadata loses none of their changes.
+    /// Runs the tenants and the administrator until `gate` stops the work.
+    ///
+    /// No request is in flight while the gate is closed, so a metadata recovery loses none of their changes.
     pub async fn run(&self, mut random: Random, gate: &WorkGate, pace: Pace) -> Verdict {
+        // `None` stands for the administrator.
         let actors = TENANTS.map(Some).into_iter().chain([None]).map(|name| {
             let mut random = random.fork();
             gate.work(async move {
                 loop {
                     gate.rest(Duration::from_millis(random.within(0..=pace.pause.as_millis() as u64))).await;
+                    if gate.is_over.get() {
+                        return Verdict::Ok(());
+                    }
+
                     match name {
-                        _ if gate.is_over.get() => return Verdict::Ok(()),
                         Some(name) => self.tenant(name).step(&mut random).await?,
                         None => self.administer(&mut random, pace.rare_ppm).await?,
                     }
                 }
             })
         });
+
         try_join_all(actors).await.map(drop)
     }
 
-    /// Checks the quotas, the sums and the lock-out. No fault may be active.
+    /// Checks the quotas, the usage totals and the lock-out. No fault may be active.
     pub async fn finish(self) -> Verdict {
         for room in 0..ROOMS {
             self.check_ceiling(room).await?;
         }
+
         self.check_usage().await?;
         self.check_lock_out().await
     }
 
     fn tenant(&self, name: &'static str) -> Tenant<'_> {
-        let place = TENANTS.iter().position(|tenant| *tenant == name).expect("this is the name of a tenant");
-        Tenant { name, user: self.users[place], all: self }
+        let index = TENANTS.iter().position(|tenant| *tenant == name).expect("this is the name of a tenant");
+        Tenant { name, user: self.users[index], all: self }
     }
 
     fn id_of(&self, directory: Directory) -> InodeId {

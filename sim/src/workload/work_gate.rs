@@ -1,13 +1,15 @@
-//! Lets the users and programs of a life rest while the operator works, and ends their work.
+//! Pauses a random run's users while the operator works, and stops them at the end.
 
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Pauses and ends the work of the users.
+/// A gate at which users wait between their operations.
 #[derive(Default)]
 pub struct WorkGate {
+    /// True once the users must stop for good.
     pub is_over: Cell<bool>,
+    /// True while the users must wait.
     pub is_closed: Cell<bool>,
     /// Number of users that are in the middle of an operation.
     pub busy: Cell<u64>,
@@ -22,7 +24,7 @@ impl WorkGate {
         result
     }
 
-    /// Interrupts [`WorkGate::work`] for this time, and then for as long as the gate is closed.
+    /// Sleeps for `time` and then until the gate is open, without counting as busy.
     pub async fn rest(&self, time: Duration) {
         self.busy.update(|busy| busy - 1);
         sleep(time).await;

@@ -14,7 +14,7 @@ pub const EPOCH: WallTime = WallTime(1_767_225_600_000);
 pub struct SimWallClock {
     start: Instant,
     skew_ms: Arc<AtomicI64>,
-    /// Time that has passed without being simulated. It is no error, so nothing corrects it.
+    /// Time that was skipped instead of simulated. Unlike the skew it counts as correct time, so resetting the skew keeps it.
     skipped_ms: Arc<AtomicU64>,
 }
 
@@ -24,7 +24,7 @@ impl SimWallClock {
         SimWallClock { start, skew_ms: Arc::default(), skipped_ms: Arc::default() }
     }
 
-    /// Lets this many milliseconds pass at once. The skew stays.
+    /// Advances the correct time by `ms` milliseconds at once, without changing the skew.
     pub fn skip_ms(&self, ms: u64) {
         self.skipped_ms.fetch_add(ms, Ordering::Relaxed);
     }
@@ -47,8 +47,9 @@ impl SimWallClock {
 
 impl WallClock for SimWallClock {
     fn now(&self) -> WallTime {
-        let right = EPOCH.0.saturating_add(whole_milliseconds(self.start.elapsed()));
-        WallTime((right + self.skipped_ms.load(Ordering::Relaxed)).saturating_add_signed(self.skew_ms()))
+        let virtual_ms = EPOCH.0.saturating_add(whole_milliseconds(self.start.elapsed()));
+        let correct_ms = virtual_ms + self.skipped_ms.load(Ordering::Relaxed);
+        WallTime(correct_ms.saturating_add_signed(self.skew_ms()))
     }
 }
 
@@ -61,10 +62,13 @@ mod tests {
     async fn the_clock_follows_virtual_time_and_its_skew() {
         let clock = SimWallClock::new(Instant::now());
         assert_eq!(clock.now(), EPOCH);
+
         tokio::time::sleep(Duration::from_secs(3600)).await;
         assert_eq!(clock.now(), WallTime(EPOCH.0 + 3_600_000));
+
         clock.set_skew_ms(-5_000);
         assert_eq!(clock.now(), WallTime(EPOCH.0 + 3_595_000));
+
         clock.jump_ms(-1_000);
         clock.jump_ms(3_000);
         assert_eq!(clock.now(), WallTime(EPOCH.0 + 3_597_000));

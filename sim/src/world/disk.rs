@@ -2,8 +2,8 @@
 //!
 //! The disk stores two versions of each file, as written and as last synced, divided into pages. File names also have a
 //! written and a synced version. A power cut keeps, loses or tears each unsynced page, and keeps only the first few
-//! unsynced name changes of each directory. If only the process ends, nothing is lost. In both cases, all operations on
-//! handles that were opened before fail.
+//! unsynced name changes of each directory. A process crash loses nothing. After either kind of crash, all operations on
+//! older handles fail.
 //!
 //! Tests can also make operations fail or return too little data (`fault`), flip stored bits (`rot`), and make pages
 //! unreadable (`defect`).
@@ -51,9 +51,10 @@ pub struct SimDisk(Arc<Mutex<DiskState>>);
 struct DiskState {
     /// Increases with each crash. Operations on handles from before the last crash fail.
     incarnation: u64,
+    /// True while a process holds the data directory's lock.
     locked: bool,
     capacity_bytes: u64,
-    /// True if the file system cannot free parts of a file.
+    /// True if the file system cannot punch holes, so deallocated ranges keep their space.
     keeps_holes: bool,
     faults: FaultInjector,
     names: Names,
@@ -67,8 +68,7 @@ impl SimDisk {
 
     fn with_names(capacity_bytes: u64, seed: Seed, names: Names) -> SimDisk {
         let faults = FaultInjector::new(seed);
-        let keeps_holes = false;
-        let state = DiskState { incarnation: 0, locked: false, capacity_bytes, keeps_holes, faults, names };
+        let state = DiskState { incarnation: 0, locked: false, capacity_bytes, keeps_holes: false, faults, names };
         SimDisk(Arc::new(Mutex::new(state)))
     }
 
@@ -82,9 +82,12 @@ impl SimDisk {
         let mut state = self.state();
         state.incarnation += 1;
         state.locked = false;
+
         if crash == Crash::Power {
             state.names.lose_power(random);
-            state.names.files().for_each(|(_, content)| content.lock().lose_power(random));
+            for (_, content) in state.names.files() {
+                content.lock().lose_power(random);
+            }
         }
     }
 
@@ -93,12 +96,12 @@ impl SimDisk {
         self.state().capacity_bytes = bytes;
     }
 
-    /// From now on, parts of files cannot be freed, as on some network file systems.
+    /// Disables hole punching, which some network file systems do not support.
     pub fn keep_holes(&self) {
         self.state().keeps_holes = true;
     }
 
-    /// Returns true if parts of files cannot be freed.
+    /// Returns true if hole punching is disabled.
     #[must_use]
     pub fn keeps_holes(&self) -> bool {
         self.state().keeps_holes
@@ -114,22 +117,23 @@ impl SimDisk {
         self.0.lock()
     }
 
-    /// Locks the disk for a handle that was opened during `incarnation`. Fails if the disk has crashed since then.
+    /// Locks the disk's state. Fails if the disk has crashed since `incarnation`.
     fn alive(&self, incarnation: u64) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.state();
         if state.incarnation == incarnation { Ok(state) } else { Err(stopped()) }
     }
 }
 
-/// Returns the error of a handle from before a crash.
+/// Returns the error for using a handle that was opened before a crash.
 fn stopped() -> io::Error {
     io::Error::other("the machine of this disk has stopped")
 }
 
 impl DiskState {
     fn available_bytes(&self) -> u64 {
-        let used: u64 = self.names.files().map(|(_, content)| content.lock().allocated_pages() * PAGE_BYTES).sum();
-        self.capacity_bytes.saturating_sub(used)
+        let used_bytes: u64 =
+            self.names.files().map(|(_, content)| content.lock().allocated_pages() * PAGE_BYTES).sum();
+        self.capacity_bytes.saturating_sub(used_bytes)
     }
 }
 
@@ -153,6 +157,7 @@ impl Disk for Mount {
             Err(error) if create && error.kind() == io::ErrorKind::NotFound => state.names.create_file(path)?,
             other => other?,
         };
+
         Ok(Arc::new(SimFile { disk: self.disk.clone(), incarnation: self.incarnation, content }))
     }
 
@@ -182,7 +187,8 @@ impl Disk for Mount {
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
-        if std::mem::replace(&mut self.alive()?.locked, true) {
+        let was_locked = std::mem::replace(&mut self.alive()?.locked, true);
+        if was_locked {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         Ok(DiskLock::new(DirectoryLock(self.clone())))

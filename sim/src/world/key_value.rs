@@ -1,8 +1,8 @@
-//! Simulated key-value stores. They replace the library fjall, which runs its own threads and needs real files.
+//! Simulated key-value stores, which replace fjall because it needs threads and real files.
 //!
 //! A store consists of its durable content and the batches that were committed later. A power cut keeps only the first
-//! few of those batches, as a journal does. If only the process ends, all batches are kept. In both cases, all
-//! operations on handles that were opened before fail. Creating and removing a store is durable at once.
+//! few of those batches, as a journal does. A process crash keeps all of them. After either kind of crash, all
+//! operations on older handles fail. Creating or removing a store is durable at once.
 
 mod table;
 
@@ -32,7 +32,7 @@ struct StoresState {
 struct StoreEntry {
     table: Arc<Mutex<VersionedTable>>,
     is_open: bool,
-    /// True if the store does not open.
+    /// True if opening the store fails.
     is_damaged: bool,
 }
 
@@ -43,25 +43,26 @@ impl StoreEntry {
 }
 
 impl ModelStores {
-    /// Returns access to the stores, which ends with the next crash.
+    /// Returns a handle to the stores that works until the next crash.
     pub fn mount(&self) -> Arc<dyn KeyValueStores> {
         Arc::new(Mount { stores: self.clone(), incarnation: self.state().incarnation })
     }
 
-    /// Makes all open handles fail. A power cut also loses some of the last batches that are not yet durable.
+    /// Invalidates all open handles. A power cut can also lose the latest unsynced batches.
     pub fn crash(&self, crash: Crash, random: &mut Random) {
         let mut state = self.state();
         state.incarnation += 1;
+
         for store in state.stores.values_mut() {
-            // Handles from before the crash keep the old table.
+            // Move the surviving data to a new table. Older handles keep the old table, which fails from now on.
             let survivor = {
-                let mut old = store.table.lock();
-                let pending = old.pending_batches();
-                let kept = match crash {
-                    Crash::Process => pending,
-                    Crash::Power => random.within(0..=pending as u64) as usize,
+                let mut old_table = store.table.lock();
+                let pending_batches = old_table.pending_batches();
+                let kept_batches = match crash {
+                    Crash::Process => pending_batches,
+                    Crash::Power => random.within(0..=pending_batches as u64) as usize,
                 };
-                old.crash(kept)
+                old_table.crash(kept_batches)
             };
             *store = StoreEntry { is_damaged: store.is_damaged, ..StoreEntry::closed(survivor) };
         }
@@ -74,14 +75,19 @@ impl ModelStores {
         }
     }
 
-    /// Damages all stores. Open stores keep working, but a damaged store cannot be opened again until it is removed.
+    /// Marks all stores as damaged.
+    ///
+    /// Open stores keep working, but a damaged store cannot be opened again until it is removed.
     pub fn damage(&self) {
-        self.state().stores.values_mut().for_each(|store| store.is_damaged = true);
+        for store in self.state().stores.values_mut() {
+            store.is_damaged = true;
+        }
     }
 
-    /// Replaces all stores with the durable content of `from`. Handles that are already open fail from now on.
+    /// Replaces all stores with the durable content of `from`, and invalidates all open handles.
     pub fn restore(&self, from: &ModelStores) {
         let copies = from.durable_copies();
+
         let mut state = self.state();
         state.incarnation += 1;
         for store in std::mem::replace(&mut state.stores, copies).into_values() {
@@ -99,7 +105,7 @@ impl ModelStores {
         self.state().stores.iter().map(|(name, store)| (name.clone(), copy(store))).collect()
     }
 
-    /// Returns the current content of a store, even if the store is open or has failed, or if its machine is off.
+    /// Returns a store's current content, even if it is open, has failed, or its machine is off.
     pub fn peek(&self, name: &str) -> Option<Arc<dyn KeyValueView>> {
         Some(Snapshot::take(&self.state().stores.get(name)?.table, true))
     }
@@ -116,6 +122,7 @@ struct Mount {
 }
 
 impl Mount {
+    /// Locks the stores' state. Fails if the machine has crashed since this handle was created.
     fn alive(&self) -> Result<MutexGuard<'_, StoresState>, KeyValueError> {
         let state = self.stores.state();
         if state.incarnation == self.incarnation {
@@ -133,11 +140,17 @@ impl KeyValueStores for Mount {
         if store.is_damaged {
             return Err(KeyValueError::Damaged("the simulated store is damaged".into()));
         }
-        if std::mem::replace(&mut store.is_open, true) {
+        if store.is_open {
             return Err(io::Error::from(io::ErrorKind::ResourceBusy).into());
         }
-        let (stores, incarnation, table) = (self.stores.clone(), self.incarnation, store.table.clone());
-        Ok(Arc::new(OpenStore { stores, incarnation, name: name.to_owned(), table }))
+
+        store.is_open = true;
+        Ok(Arc::new(OpenStore {
+            stores: self.stores.clone(),
+            incarnation: self.incarnation,
+            name: name.to_owned(),
+            table: store.table.clone(),
+        }))
     }
 
     fn remove(&self, name: &str) -> Result<(), KeyValueError> {
@@ -145,11 +158,12 @@ impl KeyValueStores for Mount {
         if state.stores.get(name).is_some_and(|store| store.is_open) {
             return Err(io::Error::from(io::ErrorKind::ResourceBusy).into());
         }
+
         state.stores.remove(name);
         Ok(())
     }
 
-    /// Removes the store. Production keeps its files for an investigation, which a simulation does not need.
+    /// Removes the store. Only production needs to keep its files for an investigation.
     fn set_aside(&self, name: &str) -> Result<(), KeyValueError> {
         self.remove(name)
     }

@@ -9,7 +9,6 @@ mod link;
 mod socket;
 
 pub use link::Link;
-use std::sync::Weak;
 
 use crate::world::random::{Random, Seed};
 use crate::world::trace::Trace;
@@ -23,8 +22,8 @@ use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -42,12 +41,14 @@ pub struct SimNetwork(Arc<NetworkShared>);
 struct NetworkShared {
     trace: Trace,
     start: Instant,
+    /// Wakes the pump when the earliest arrival time changes.
     arrivals: Notify,
     state: Mutex<NetworkState>,
 }
 
 struct NetworkState {
     random: Random,
+    /// Number of packets that were scheduled so far. It orders packets with the same arrival time.
     packets: u64,
     /// Packets that have not arrived yet, sorted by arrival time and then by the order of sending.
     in_flight: BTreeMap<(Duration, u64), Packet>,
@@ -56,7 +57,7 @@ struct NetworkState {
     default_link: Link,
     /// Link settings for single directions. They take precedence over `links_of`.
     links: BTreeMap<Direction, Link>,
-    /// Link settings for all links of a machine. Between two such machines, the setting of the sender applies.
+    /// Link settings for all links of a machine. If both ends have one, the sender's setting applies.
     links_of: BTreeMap<IpAddr, Link>,
     wires: BTreeMap<Direction, Wire>,
     cuts: BTreeSet<Direction>,
@@ -83,9 +84,9 @@ pub struct NetworkStatistics {
     pub sent: u64,
     /// Payload bytes of all packets, without headers.
     pub sent_bytes: u64,
-    /// The number of packets that were pieces of large packets.
+    /// Number of datagrams that carried a fragment of a large packet.
     pub pieces: u64,
-    /// The pieces that were lost, repeated or reordered.
+    /// Number of those fragments that were lost, duplicated or reordered.
     pub disturbed_pieces: u64,
 }
 
@@ -107,9 +108,11 @@ impl SimNetwork {
             statistics: NetworkStatistics::default(),
             delivered_bytes: BTreeMap::new(),
         };
+
         let start = trace.start();
         let network =
             SimNetwork(Arc::new(NetworkShared { trace, start, arrivals: Notify::new(), state: Mutex::new(state) }));
+
         scope.spawn_request(network.clone().pump());
         network
     }
@@ -124,21 +127,23 @@ impl SimNetwork {
         self.state().default_link = link;
     }
 
-    /// Changes the link from one machine to another, but not the way back. `None` restores the link from
-    /// [`SimNetwork::set_links_of`], or else the default.
+    /// Changes the link from one machine to another, in that direction only.
+    ///
+    /// `None` restores the link from [`SimNetwork::set_links_of`], or else the default.
     pub fn set_link(&self, from: IpAddr, to: IpAddr, link: Option<Link>) {
         self.0.trace.record("link", format_args!("{from} > {to} {}", LinkText(link)));
         set(&mut self.state().links, (from, to), link);
     }
 
-    /// Gives a machine one link that all its peers share, except in directions with a setting of their own. `None` restores
-    /// the default.
+    /// Gives a machine a single link, whose bandwidth all its peers share.
+    ///
+    /// Directions with their own setting are not affected. `None` restores the default.
     pub fn set_links_of(&self, machine: IpAddr, link: Option<Link>) {
         self.0.trace.record("link", format_args!("{machine} <> all {}", LinkText(link)));
         set(&mut self.state().links_of, machine, link);
     }
 
-    /// Drops all packets from one machine to another, including those on their way.
+    /// Drops all packets from one machine to another, including packets in flight.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.0.trace.record("cut", format_args!("{from} > {to}"));
         self.state().cuts.insert((from, to));
@@ -202,57 +207,63 @@ impl SimNetwork {
 
     /// Sends the packets in `transmit`. All have the same size, but the last may be smaller.
     fn send(&self, port: &Arc<Port>, transmit: &Transmit<'_>) {
-        let segment = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
+        let segment_bytes = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
         let now = self.now();
         let mut state = self.state();
-        if !state.ports.get(&port.address).is_some_and(|bound| Arc::ptr_eq(bound, port)) {
+        if !state.is_bound(port) {
+            // The socket's host has been fenced.
             return;
         }
-        let earliest = state.earliest();
-        for payload in transmit.contents.chunks(segment) {
+
+        let earliest_arrival = state.earliest_arrival();
+        for payload in transmit.contents.chunks(segment_bytes) {
             let packet =
                 Packet { from: port.address, to: transmit.destination, ecn: transmit.ecn, payload: payload.into() };
             let fate = state.send(packet, now);
             self.0.trace.packet(fate, port.address, transmit.destination, payload.len(), payload);
         }
-        if state.earliest() != earliest {
+
+        // Wake the pump if a new packet arrives before the one that it is waiting for.
+        if state.earliest_arrival() != earliest_arrival {
             self.0.arrivals.notify_one();
         }
     }
 
     /// Delivers each packet at its arrival time. Never returns.
     async fn pump(self) {
-        let mut arrival = pin!(sleep_until(self.0.start));
+        let mut timer = pin!(sleep_until(self.0.start));
         loop {
-            let due = self.deliver(self.now());
-            let arrivals = self.0.arrivals.notified();
-            match due {
-                None => arrivals.await,
-                Some(due) => {
-                    arrival.as_mut().reset(self.0.start + due);
-                    // `biased`, because the order must not depend on the random choice of `select!`.
+            let next_arrival = self.deliver(self.now());
+            let schedule_changed = self.0.arrivals.notified();
+            match next_arrival {
+                None => schedule_changed.await,
+                Some(next_arrival) => {
+                    timer.as_mut().reset(self.0.start + next_arrival);
+                    // Use `biased`, so that the run does not depend on the random choice of `select!`.
                     tokio::select! {
                         biased;
-                        () = arrivals => {}
-                        () = arrival.as_mut() => {}
+                        () = schedule_changed => {}
+                        () = timer.as_mut() => {}
                     }
                 }
             }
         }
     }
 
-    /// Delivers all packets that have arrived by `now`. Returns when the next packet arrives, or `None` if none is on
-    /// its way.
+    /// Delivers all packets that are due by `now`. Returns the next packet's arrival time, if any.
     fn deliver(&self, now: Duration) -> Option<Duration> {
         let mut state = self.state();
         while let Some(entry) = state.in_flight.first_entry()
             && entry.key().0 <= now
         {
             let packet = entry.remove();
-            let (from, to, bytes) = (packet.from, packet.to, packet.payload.len());
-            let cut = state.is_cut((from.ip(), to.ip()));
+            let from = packet.from;
+            let to = packet.to;
+            let bytes = packet.payload.len();
+
+            let is_cut = state.is_cut((from.ip(), to.ip()));
             let outcome = match state.ports.get(&to) {
-                _ if cut => "cut-off",
+                _ if is_cut => "cut-off",
                 None => "unbound",
                 Some(port) if port.receive(packet) => {
                     *state.delivered_bytes.entry((from.ip(), to.ip())).or_default() += bytes as u64;
@@ -262,25 +273,49 @@ impl SimNetwork {
             };
             self.0.trace.packet(outcome, from, to, bytes, &[]);
         }
-        state.earliest()
+
+        state.earliest_arrival()
     }
 
     /// Unbinds a socket, unless another socket already has its address.
     fn unbind(&self, port: &Arc<Port>) {
         let mut state = self.state();
-        if state.ports.get(&port.address).is_some_and(|bound| Arc::ptr_eq(bound, port)) {
+        if state.is_bound(port) {
             state.ports.remove(&port.address);
         }
     }
 }
 
 impl NetworkState {
+    /// Returns true if `port` still owns its address.
+    fn is_bound(&self, port: &Arc<Port>) -> bool {
+        self.ports.get(&port.address).is_some_and(|owner| Arc::ptr_eq(owner, port))
+    }
+
     fn is_cut(&self, (from, to): Direction) -> bool {
         self.cuts.contains(&(from, to)) || self.unplugged.contains(&from) || self.unplugged.contains(&to)
     }
 
-    fn earliest(&self) -> Option<Duration> {
-        self.in_flight.first_key_value().map(|((at, _), _)| *at)
+    /// Returns the earliest arrival time of any packet in flight.
+    fn earliest_arrival(&self) -> Option<Duration> {
+        self.in_flight.first_key_value().map(|((arrival, _), _)| *arrival)
+    }
+
+    /// Returns the key of the wire that carries packets in `direction`, and its link settings.
+    fn route(&self, direction: Direction) -> (Direction, Link) {
+        let (from, to) = direction;
+        // All peers share a machine's link, so its wires have a wildcard in place of the peer.
+        let any_peer = IpAddr::from([0; 4]);
+
+        if let Some(link) = self.links.get(&direction) {
+            (direction, *link)
+        } else if let Some(link) = self.links_of.get(&from) {
+            ((from, any_peer), *link)
+        } else if let Some(link) = self.links_of.get(&to) {
+            ((any_peer, to), *link)
+        } else {
+            (direction, self.default_link)
+        }
     }
 
     /// Sends a packet. Returns a word for the trace that says what happened to the packet.
@@ -288,46 +323,48 @@ impl NetworkState {
         let direction = (packet.from.ip(), packet.to.ip());
         self.statistics.sent += 1;
         self.statistics.sent_bytes += packet.payload.len() as u64;
-        // All peers of a machine share its link.
-        let ((from, to), any) = (direction, IpAddr::from([0; 4]));
-        let (wire, link) = (self.links.get(&direction).map(|link| (direction, link)))
-            .or_else(|| self.links_of.get(&from).map(|link| ((from, any), link)))
-            .or_else(|| self.links_of.get(&to).map(|link| ((any, to), link)))
-            .unwrap_or((direction, &self.default_link));
-        let fate = self.wires.entry(wire).or_default().carry(link, now, packet.payload.len(), &mut self.random);
-        // A QUIC packet has one of its two highest bits set (RFC 9000, section 17).
+
+        let (wire, link) = self.route(direction);
+        let fate = self.wires.entry(wire).or_default().carry(&link, now, packet.payload.len(), &mut self.random);
+
+        // A QUIC packet sets at least one of its first two bits (RFC 9000, section 17). Any other datagram is a fragment of a large packet.
         let is_piece = packet.payload.first().is_some_and(|first| *first < 0x40);
         self.statistics.pieces += u64::from(is_piece);
         self.statistics.disturbed_pieces += u64::from(is_piece && !matches!(fate, Fate::Arrives { again: None, .. }));
-        if is_piece && link.passes_only_quic || self.is_cut(direction) {
+
+        let is_blocked_by_firewall = is_piece && link.passes_only_quic;
+        if is_blocked_by_firewall || self.is_cut(direction) {
             return "cut-off";
         }
+
         match fate {
             Fate::Lost => "lose",
             Fate::TooLarge => "too-large",
             Fate::QueueFull => "queue-full",
             Fate::Overtaken { at } => {
-                self.launch(at, packet);
+                self.schedule(at, packet);
                 "send-late"
             }
             Fate::Arrives { at, again: None } => {
-                self.launch(at, packet);
+                self.schedule(at, packet);
                 "send"
             }
-            Fate::Arrives { at, again: Some(again) } => {
+            Fate::Arrives { at, again: Some(second_arrival) } => {
                 let copy = Packet { payload: packet.payload.clone(), ..packet };
-                self.launch(again, copy);
-                self.launch(at, packet);
+                self.schedule(second_arrival, copy);
+                self.schedule(at, packet);
                 "send-twice"
             }
         }
     }
 
-    fn launch(&mut self, at: Duration, packet: Packet) {
+    /// Schedules a packet for delivery.
+    fn schedule(&mut self, arrival: Duration, packet: Packet) {
         self.packets += 1;
-        self.in_flight.insert((at, self.packets), packet);
+        self.in_flight.insert((arrival, self.packets), packet);
     }
 
+    /// Returns the next free ephemeral port at `address`.
     fn any_port(&mut self, address: IpAddr) -> u16 {
         loop {
             let next = self.next_port.entry(address).or_insert(FIRST_EPHEMERAL_PORT);
@@ -340,6 +377,7 @@ impl NetworkState {
     }
 }
 
+/// Sets the link for `key`, or removes it if `link` is `None`.
 fn set<K: Ord>(links: &mut BTreeMap<K, Link>, key: K, link: Option<Link>) {
     match link {
         Some(link) => links.insert(key, link),
@@ -368,32 +406,41 @@ pub struct Host {
     network: SimNetwork,
     address: IpAddr,
     fenced: Arc<AtomicBool>,
-    /// The ports of this boot. Other processes may have more at the same address.
+    /// The ports that this boot has bound. Other processes may bind other ports at the same address.
     bound: Arc<Mutex<Vec<Weak<Port>>>>,
 }
 
 impl Host {
-    /// Removes all sockets that the machine has bound since it booted, and refuses new ones. The next boot uses a new
-    /// [`Host`].
+    /// Unbinds all sockets of this boot, and refuses new ones.
+    ///
+    /// The next boot uses a new [`Host`].
     pub fn fence(&self) {
-        if !self.fenced.swap(true, Ordering::Relaxed) {
-            let bound = std::mem::take(&mut *self.bound.lock());
-            bound.iter().filter_map(Weak::upgrade).for_each(|port| self.network.unbind(&port));
+        let was_fenced = self.fenced.swap(true, Ordering::Relaxed);
+        if was_fenced {
+            return;
+        }
+
+        let ports = std::mem::take(&mut *self.bound.lock());
+        for port in ports.iter().filter_map(Weak::upgrade) {
+            self.network.unbind(&port);
         }
     }
 }
 
 impl Network for Host {
     fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
-        if self.fenced.load(Ordering::Relaxed) || !(address.ip().is_unspecified() || address.ip() == self.address) {
+        let is_local_address = address.ip().is_unspecified() || address.ip() == self.address;
+        if self.fenced.load(Ordering::Relaxed) || !is_local_address {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
+
         let mut state = self.network.state();
         let number = if address.port() == 0 { state.any_port(self.address) } else { address.port() };
         let address = SocketAddr::new(self.address, number);
         if state.ports.contains_key(&address) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
+
         let port = Arc::new(Port::new(address));
         state.ports.insert(address, port.clone());
         self.bound.lock().push(Arc::downgrade(&port));

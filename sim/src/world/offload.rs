@@ -48,8 +48,9 @@ impl WorkDelays {
     }
 }
 
-/// Runs blocking work, such as disk access, with simulated delays in virtual time. Clones share the delays and the
-/// random numbers.
+/// Runs blocking work, such as disk access, with simulated delays in virtual time.
+///
+/// Clones share the delays and the random stream.
 #[derive(Clone, Debug)]
 pub struct SimOffload(Arc<Mutex<OffloadState>>);
 
@@ -68,7 +69,7 @@ impl SimOffload {
         SimOffload(Arc::new(Mutex::new(OffloadState { random: seed.random(), delays, disk: None, most_queued: 0 })))
     }
 
-    /// Sets the disk that the jobs use. The duration of its fsyncs is added to the random delays of a job.
+    /// Sets the disk that the jobs use. Its fsync times are added to each job's random delays.
     pub fn with_disk(self, disk: SimDisk) -> SimOffload {
         self.state().disk = Some(disk);
         self
@@ -79,8 +80,7 @@ impl SimOffload {
         self.state().delays = delays;
     }
 
-    /// Returns the maximum number of jobs that any worker has had at once, including the running one. A worker is a worker
-    /// that runs its jobs one after the other.
+    /// Returns the longest queue that any worker has had, including its running job.
     pub fn most_queued(&self) -> u64 {
         self.state().most_queued
     }
@@ -89,6 +89,7 @@ impl SimOffload {
         self.0.lock()
     }
 
+    /// Sleeps for a random time in the range that `range_ms` selects, or occasionally stalls.
     async fn wait(&self, range_ms: impl Fn(&WorkDelays) -> RangeInclusive<u64>) {
         let wait_ms = {
             let mut state = self.state();
@@ -96,6 +97,7 @@ impl SimOffload {
             let stalls = state.random.chance(delays.stall_ppm);
             state.random.within(if stalls { 0..=delays.stall_ms_max } else { range_ms(&delays) })
         };
+
         match wait_ms {
             0 => tokio::task::yield_now().await,
             wait_ms => tokio::time::sleep(Duration::from_millis(wait_ms)).await,
@@ -107,14 +109,16 @@ impl SimOffload {
         self.wait(|delays| delays.before_ms_min..=delays.before_ms_max).await;
         let deliver = job();
 
+        // Add the time of the job's slow or hanging fsyncs.
         let disk = self.state().disk.clone();
         if let Some(disk) = disk {
-            let syncing = disk.take_syncing();
+            let sync_time = disk.take_syncing();
             disk.until_syncs_return().await;
-            if !syncing.is_zero() {
-                tokio::time::sleep(syncing).await;
+            if !sync_time.is_zero() {
+                tokio::time::sleep(sync_time).await;
             }
         }
+
         self.wait(|delays| 0..=delays.after_ms_max).await;
         deliver();
     }
@@ -126,6 +130,7 @@ impl Offload for SimOffload {
         let offload = self.clone();
         let queued = Arc::<AtomicU64>::default();
         let queue = QueuedJobs { jobs: sender, queued: queued.clone(), offload: self.clone() };
+
         scope.spawn_request(async move {
             while let Some(job) = receiver.recv().await {
                 offload.perform(job).await;
@@ -149,20 +154,21 @@ impl Offload for SimOffload {
     }
 }
 
+/// The sending side of a simulated worker's queue.
 struct QueuedJobs {
     jobs: mpsc::UnboundedSender<Job>,
-    /// Number of jobs in this worker whose result has not been delivered yet.
+    /// Number of this worker's jobs whose results have not been delivered yet.
     queued: Arc<AtomicU64>,
     offload: SimOffload,
 }
 
 impl WorkerQueue for QueuedJobs {
     fn post(&self, job: Job) {
-        // Sending fails if the node was killed. Dropping the job reports that to its sender.
+        // Sending fails if the node was killed. The job is then dropped, which its submitter sees as an error.
         if self.jobs.send(job).is_ok() {
-            let queued = self.queued.fetch_add(1, Ordering::Relaxed) + 1;
+            let queue_length = self.queued.fetch_add(1, Ordering::Relaxed) + 1;
             let mut state = self.offload.state();
-            state.most_queued = state.most_queued.max(queued);
+            state.most_queued = state.most_queued.max(queue_length);
         }
     }
 }
@@ -183,13 +189,13 @@ mod tests {
     async fn a_worker_delivers_in_order_and_stops_after_a_panic() {
         let scope = scope();
         let worker = scope.worker(TaskName::ChunkWrites);
-        let delivered: Arc<Mutex<Vec<u32>>> = Arc::default();
+        let results: Arc<Mutex<Vec<u32>>> = Arc::default();
         for number in 0..20 {
-            let delivered = delivered.clone();
-            worker.post(move || number, move |number| delivered.lock().push(number));
+            let results = results.clone();
+            worker.post(move || number, move |number| results.lock().push(number));
         }
         assert_eq!(worker.run(|| 7).await.unwrap(), 7);
-        assert_eq!(*delivered.lock(), (0..20).collect::<Vec<_>>());
+        assert_eq!(*results.lock(), (0..20).collect::<Vec<_>>());
 
         assert!(worker.run(|| panic!("a job that fails")).await.is_err());
         assert!(worker.run(|| 7).await.is_err());
@@ -202,41 +208,46 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_kill_between_work_and_delivery_loses_the_result() {
-        let done = Arc::new(AtomicU32::new(0));
-        let mut lost = 0;
+        let finished_jobs = Arc::new(AtomicU32::new(0));
+        let mut lost_results = 0;
+
         for _ in 0..50 {
             let scope = scope();
-            let counter = done.clone();
-            let before = done.load(Ordering::Relaxed);
+            let counter = finished_jobs.clone();
+            let jobs_before = finished_jobs.load(Ordering::Relaxed);
             let work = scope.blocking(move || counter.fetch_add(1, Ordering::Relaxed));
             let killer = async {
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 scope.kill();
             };
+
             let (result, ()) = tokio::join!(work, killer);
-            if result.is_err() && done.load(Ordering::Relaxed) > before {
-                lost += 1;
+            if result.is_err() && finished_jobs.load(Ordering::Relaxed) > jobs_before {
+                lost_results += 1;
             }
         }
-        assert!(lost > 0, "some kills come between the work and its delivery");
+
+        assert!(lost_results > 0, "some kills come between the work and its delivery");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_disk_delays_every_job_and_a_stalling_one_a_few() {
         let offload = SimOffload::new(Seed::new(1), WorkDelays { stall_ppm: 0, ..WorkDelays::slow() });
         let scope = Scope::new("test", Arc::new(offload.clone()));
-        let time = async || {
-            let begin = Instant::now();
+        let time_one_job = async || {
+            let start = Instant::now();
             scope.blocking(|| ()).await.unwrap();
-            begin.elapsed().as_millis()
+            start.elapsed().as_millis()
         };
+
         for _ in 0..100 {
-            assert!((20..=80).contains(&time().await));
+            assert!((20..=80).contains(&time_one_job().await));
         }
+
         offload.set_delays(WorkDelays::stalling());
         let mut times = Vec::new();
         for _ in 0..1000 {
-            times.push(time().await);
+            times.push(time_one_job().await);
         }
         times.sort_unstable();
         assert!(times[900] < 10 && times[999] > 1_000, "{:?}", &times[990..]);
@@ -249,10 +260,17 @@ mod tests {
         let delays = WorkDelays { stall_ppm: 0, ..WorkDelays::default() };
         let scope = Scope::new("test", Arc::new(SimOffload::new(Seed::new(1), delays).with_disk(disk.clone())));
         disk.set_sync_time(Duration::from_millis(600));
-        for (syncs, takes) in [(0, 0..=3), (1, 600..=603), (2, 1200..=1203)] {
-            let (begin, file) = (Instant::now(), file.clone());
-            scope.blocking(move || (0..syncs).for_each(|_| file.sync_data().unwrap())).await.unwrap();
-            assert!(takes.contains(&begin.elapsed().as_millis()), "{syncs} take {:?}", begin.elapsed());
+
+        for (syncs, expected_ms) in [(0, 0..=3), (1, 600..=603), (2, 1200..=1203)] {
+            let start = Instant::now();
+            let file = file.clone();
+            let job = move || {
+                for _ in 0..syncs {
+                    file.sync_data().unwrap();
+                }
+            };
+            scope.blocking(job).await.unwrap();
+            assert!(expected_ms.contains(&start.elapsed().as_millis()), "{syncs} take {:?}", start.elapsed());
         }
     }
 
@@ -260,7 +278,9 @@ mod tests {
     async fn the_longest_queue_of_any_worker_is_recorded() {
         let offload = SimOffload::new(Seed::new(1), WorkDelays::default());
         let scope = Scope::new("test", Arc::new(offload.clone()));
-        let (one, other) = (scope.worker(TaskName::ChunkWrites), scope.worker(TaskName::ChunkWrites));
+        let one = scope.worker(TaskName::ChunkWrites);
+        let other = scope.worker(TaskName::ChunkWrites);
+
         for _ in 0..3 {
             one.post(|| (), |()| {});
             other.post(|| panic!("a job that fails"), |()| {});
@@ -268,20 +288,23 @@ mod tests {
         one.run(|| ()).await.unwrap();
         assert!(other.run(|| ()).await.is_err(), "no job runs after a panic");
         assert_eq!(offload.most_queued(), 4);
+
         one.run(|| ()).await.unwrap();
         assert_eq!(offload.most_queued(), 4, "finished jobs are not queued");
+
         scope.kill();
         tokio::task::yield_now().await;
         for _ in 0..9 {
             one.post(|| (), |()| {});
         }
-        assert_eq!(offload.most_queued(), 4, "a killed lane queues nothing");
+        assert_eq!(offload.most_queued(), 4, "a killed worker queues nothing");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_killed_scope_runs_no_jobs() {
         let scope = scope();
         let worker = scope.worker(TaskName::ChunkWrites);
+
         scope.kill();
         assert!(worker.run(|| ()).await.is_err());
         assert!(scope.blocking(|| ()).await.is_err());

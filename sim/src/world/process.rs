@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Decides when the tasks of one boot run. Clones refer to the same process.
+/// Controls when a booted machine's tasks may run. Clones refer to the same process.
 #[derive(Clone, Debug)]
 pub struct Process {
     scope: Scope,
@@ -19,9 +19,9 @@ pub struct Process {
 #[derive(Debug, Default)]
 struct Scheduling {
     is_suspended: bool,
-    /// True while a starved process waits for its next turn.
+    /// True while a starved process waits for its next time slice.
     is_preempted: bool,
-    /// The task that gives a starved process its turns.
+    /// The task that gives a starved process its time slices.
     scheduler: Option<OwnedTask<()>>,
 }
 
@@ -44,7 +44,9 @@ impl Process {
         self.state.lock().is_suspended
     }
 
-    /// Lets the process run only for the last tenth of each `period`. The scheduler is a task of `simulation`.
+    /// Lets the process run only for the last tenth of each `period`.
+    ///
+    /// The scheduler runs as a task in the `simulation` scope.
     pub fn starve(&self, simulation: &Scope, period: Duration) {
         let process = self.clone();
         let scheduler = simulation.spawn_request(async move {
@@ -55,8 +57,10 @@ impl Process {
                 sleep(period / 10).await;
             }
         });
-        let earlier = self.state.lock().scheduler.replace(scheduler.owned());
-        drop(earlier);
+
+        // Stop any previous scheduler, after releasing the lock.
+        let old_scheduler = self.state.lock().scheduler.replace(scheduler.owned());
+        drop(old_scheduler);
     }
 
     /// Undoes [`Process::starve`].
@@ -66,28 +70,31 @@ impl Process {
         self.change(|state| state.is_preempted = false);
     }
 
-    /// Runs `work` in the current task, but only while the process runs.
+    /// Runs `work` in the current task, but does not poll it while the process is paused.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
-            let step = poll_fn(|context| match self.scope.is_paused() && !self.scope.is_killed() {
-                true => Poll::Ready(None),
-                false => work.as_mut().poll(context).map(Some),
+            let step = poll_fn(|context| {
+                let is_paused = self.scope.is_paused() && !self.scope.is_killed();
+                if is_paused { Poll::Ready(None) } else { work.as_mut().poll(context).map(Some) }
             });
+
             match step.await {
-                Some(done) => return done,
-                // A task of the process ends when the process runs again.
+                Some(output) => return output,
+                // Wait for the process to resume: an empty task in its scope completes only then.
                 None => drop(self.scope.spawn_request(async {}).await),
             }
         }
     }
 
+    /// Updates the scheduling state, and pauses or resumes the process's tasks to match.
     fn change(&self, change: impl FnOnce(&mut Scheduling)) {
-        let stands_still = {
+        let must_pause = {
             let mut state = self.state.lock();
             change(&mut state);
             state.is_suspended || state.is_preempted
         };
-        if stands_still { self.scope.pause() } else { self.scope.resume() }
+
+        if must_pause { self.scope.pause() } else { self.scope.resume() }
     }
 }

@@ -49,14 +49,15 @@ impl Random {
     /// # Panics
     /// If the range is empty.
     pub fn within(&mut self, range: RangeInclusive<u64>) -> u64 {
-        assert!(!range.is_empty(), "a number is drawn from at least one");
+        assert!(!range.is_empty(), "cannot draw a number from an empty range");
         match (range.end() - range.start()).checked_add(1) {
             Some(size) => range.start() + self.number() % size,
+            // The range covers all of `u64`.
             None => self.number(),
         }
     }
 
-    /// Returns true with a probability of `ppm` parts per million.
+    /// Returns true with a probability of `ppm` parts per million. Draws no number if `ppm` is zero.
     pub fn chance(&mut self, ppm: u32) -> bool {
         ppm > 0 && self.number() % PARTS < u64::from(ppm)
     }
@@ -68,10 +69,10 @@ impl Random {
 
     /// Returns a random item, if there is one.
     pub fn pick<'i, T>(&mut self, items: &'i [T]) -> Option<&'i T> {
-        (!items.is_empty()).then(|| &items[self.index(items.len())])
+        if items.is_empty() { None } else { Some(&items[self.index(items.len())]) }
     }
 
-    /// Returns a new stream that depends on this one.
+    /// Returns a new stream, seeded with the next number from this one.
     pub fn fork(&mut self) -> Random {
         Seed::new(self.number()).random()
     }
@@ -114,8 +115,8 @@ mod tests {
     #[test]
     fn draws_stay_within_their_range() {
         let mut random = Seed::new(1).random();
-        let drawn: Vec<u64> = (0..1000).map(|_| random.within(3..=5)).collect();
-        assert!(drawn.iter().all(|number| (3..=5).contains(number)) && drawn.contains(&3) && drawn.contains(&5));
+        let numbers: Vec<u64> = (0..1000).map(|_| random.within(3..=5)).collect();
+        assert!(numbers.iter().all(|number| (3..=5).contains(number)) && numbers.contains(&3) && numbers.contains(&5));
         assert!(!(0..1000).any(|_| random.chance(0)));
         assert!((0..1000).all(|_| random.chance(1_000_000)));
         random.within(0..=u64::MAX);

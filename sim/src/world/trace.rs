@@ -1,7 +1,7 @@
 //! The trace: a log of all events of a run, and a hash over it.
 //!
 //! Two runs are equal if their hashes are equal. The hash covers the time, kind and text of every event and the bytes
-//! of every packet, so even different ciphertext is noticed. Log lines of the nodes are part of the trace, but not of
+//! of every packet, so even different ciphertext is noticed. The nodes' log lines are part of the trace, but not of
 //! the hash, so the log level does not matter.
 //!
 //! The latest lines stay in memory, to show what preceded a failure. Packets, by far the most frequent events, are
@@ -31,7 +31,7 @@ use tokio::time::Instant;
 /// Maximum number of lines kept in memory: some minutes of a busy cluster.
 const LINES_MAX: usize = 100_000;
 
-/// Tag that precedes the fields of an event in the hash. Packets have another tag.
+// Tags that distinguish events from packets in the hash.
 const EVENT: u8 = 0;
 const PACKET: u8 = 1;
 
@@ -49,6 +49,7 @@ struct TraceShared {
 struct TraceLog {
     hash: Sha256,
     events: u64,
+    /// The most recent lines, oldest first.
     latest: VecDeque<String>,
     reader: Option<TraceReader>,
 }
@@ -62,6 +63,7 @@ pub struct TraceReader {
     pub filter: LineFilter,
 }
 
+/// The fingerprint of a run. Equal runs have equal summaries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TraceSummary {
     /// Number of recorded events, including packets.
@@ -78,16 +80,21 @@ impl Trace {
 
     /// Records an event. The event is attributed to the node whose task is running.
     pub fn record(&self, kind: &str, detail: fmt::Arguments<'_>) {
-        let (time, text) = (self.tick(), detail.to_string());
+        let time = self.tick();
+        let text = detail.to_string();
+
         let mut log = self.lock();
         log.count(EVENT, time, kind);
         log.hash.update((text.len() as u64).to_le_bytes());
         log.hash.update(text.as_bytes());
+
         let scope = Scope::current();
         log.add_line(&TraceLine { time, node: node_name(scope.as_ref()), kind, text: &text });
     }
 
-    /// Records what happened to a packet of `bytes` bytes. `payload` is empty if the same bytes were recorded before.
+    /// Records what happened to a packet whose length is `bytes`.
+    ///
+    /// `payload` is empty if it was already recorded when the packet was sent.
     pub fn packet(&self, fate: &str, from: SocketAddr, to: SocketAddr, bytes: usize, payload: &[u8]) {
         let time = self.tick();
         let mut log = self.lock();
@@ -95,9 +102,11 @@ impl Trace {
         log.hash_address(from);
         log.hash_address(to);
         log.hash.update((bytes as u64).to_le_bytes());
-        // A checksum is enough to notice differences, and ten times as fast as the hash.
+
+        // Hash only the payload's CRC, which is enough to detect differences and ten times as fast as SHA-256.
         let checksum = crc32c(payload);
         log.hash.update(checksum.to_le_bytes());
+
         if let Some(reader) = &mut log.reader
             && reader.packets
         {
@@ -110,7 +119,7 @@ impl Trace {
         }
     }
 
-    /// Adds a log line of a node. Log lines are not part of the hash.
+    /// Adds a node's log line. Log lines are not part of the hash.
     pub fn add_log_line(&self, node: &str, kind: &str, text: &str) {
         let time = self.0.start.elapsed();
         self.lock().add_line(&TraceLine { time, node, kind, text });
@@ -132,8 +141,11 @@ impl Trace {
     }
 
     /// Writes all lines that are in memory. Packets are not included.
-    pub fn write_lines(&self, to: &mut impl Write) -> io::Result<()> {
-        self.lock().latest.iter().try_for_each(|line| to.write_all(line.as_bytes()))
+    pub fn write_lines(&self, writer: &mut impl Write) -> io::Result<()> {
+        for line in &self.lock().latest {
+            writer.write_all(line.as_bytes())?;
+        }
+        Ok(())
     }
 
     /// Returns the moment when virtual time started.
@@ -146,6 +158,7 @@ impl Trace {
         Duration::from_micros(self.0.virtual_us.load(Ordering::Relaxed))
     }
 
+    /// Returns the current virtual time, and publishes it for [`Trace::virtual_time`].
     fn tick(&self) -> Duration {
         let time = self.0.start.elapsed();
         self.0.virtual_us.store(micros(time), Ordering::Relaxed);
@@ -158,11 +171,12 @@ impl Trace {
 }
 
 impl TraceLog {
-    /// Counts an event and adds its common fields to the hash. Each field has a fixed length or is preceded by its
-    /// length.
-    fn count(&mut self, family: u8, time: Duration, kind: &str) {
+    /// Counts an event, and adds its common fields to the hash.
+    ///
+    /// Each field has a fixed length or a length prefix, so the encoding is unambiguous.
+    fn count(&mut self, tag: u8, time: Duration, kind: &str) {
         self.events += 1;
-        self.hash.update([family]);
+        self.hash.update([tag]);
         self.hash.update(micros(time).to_le_bytes());
         self.hash.update((kind.len() as u64).to_le_bytes());
         self.hash.update(kind.as_bytes());
@@ -180,6 +194,7 @@ impl TraceLog {
         if let Some(reader) = &mut self.reader {
             reader.read(line);
         }
+
         if self.latest.len() == LINES_MAX {
             self.latest.pop_front();
         }
@@ -188,8 +203,9 @@ impl TraceLog {
 }
 
 impl TraceReader {
-    /// Writes a line of the trace to `sink` if it matches the filter. After an error, later lines are dropped, because
-    /// a reader must not affect the run.
+    /// Writes a line to `sink` if it matches the filter.
+    ///
+    /// After a write error, all later lines are silently dropped, because a reader must not affect the run.
     fn read(&mut self, line: &TraceLine<'_>) {
         if self.filter.matches(line) && self.sink.write_all(line.to_string().as_bytes()).is_err() {
             self.sink = Box::new(io::sink());
@@ -214,8 +230,11 @@ impl fmt::Debug for Trace {
 
 impl fmt::Display for TraceSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Half of the hash is enough for comparisons.
-        self.hash[..16].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        // Print only half of the hash, which is enough for comparisons.
+        for byte in &self.hash[..16] {
+            write!(f, "{byte:02x}")?;
+        }
+        Ok(())
     }
 }
 

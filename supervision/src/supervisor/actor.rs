@@ -1,6 +1,6 @@
-//! The actor of a supervisor. It owns the children, and decides what follows the failure of one.
+//! The supervisor's actor. It owns the children, and decides what happens when one fails.
 //!
-//! The pause of a back-off is a task of the tree's scope. So it delays no other child, and ends with that scope.
+//! Each back-off timer is a task in the tree's scope, so it delays no other child, and ends with that scope.
 
 use super::{Child, GaveUp, Intensity, STOP_WITHIN, Strategy, Tree, TreeStatus, reason};
 use crate::slot::ActorSlot;
@@ -14,11 +14,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 pub(super) enum SupervisorMessage {
-    /// Starts a further child.
+    /// Adds a child and starts it.
     Add(Child),
     /// Stops and removes the child with this name.
     Remove(String),
-    /// The pause of a child's back-off is over.
+    /// A child's back-off has elapsed.
     RestartDue,
     /// Stops the children, and then the supervisor.
     Stop,
@@ -37,6 +37,7 @@ pub(super) struct SupervisorState {
     budget: RestartBudget,
     /// The scope in which the tree was started.
     scope: Scope,
+    /// Publishes the reason if the supervisor gives up.
     report: watch::Sender<Option<GaveUp>>,
     status: Arc<TreeStatus>,
     /// The children in the order in which they start. `status` uses the same indices.
@@ -72,7 +73,7 @@ impl Actor for SupervisorActor {
         me: SupervisorRef,
         mut state: SupervisorState,
     ) -> Result<SupervisorState, ActorProcessingErr> {
-        self.slot.take(me.clone());
+        self.slot.fill(me.clone());
         state.start_due_children(&me).await?;
         Ok(state)
     }
@@ -96,6 +97,7 @@ impl Actor for SupervisorActor {
                 me.stop(None);
             }
         }
+
         Ok(())
     }
 
@@ -108,7 +110,7 @@ impl Actor for SupervisorActor {
         let (cell, reason) = match event {
             SupervisionEvent::ActorFailed(cell, error) => (cell, error.to_string()),
             SupervisionEvent::ActorTerminated(cell, last_state, reason) => {
-                // The state of a killed actor still owns its tasks.
+                // Drop a killed actor's state now, because it still owns the actor's tasks.
                 drop(last_state);
                 (cell, reason.unwrap_or_else(|| "stopped".into()))
             }
@@ -151,7 +153,7 @@ impl SupervisorState {
         self.status.removed(index);
     }
 
-    /// Starts all children that neither run nor wait for the end of a pause.
+    /// Starts each child that is stopped, or whose back-off has elapsed.
     async fn start_due_children(&mut self, me: &SupervisorRef) -> Result<(), GaveUp> {
         for index in 0..self.entries.len() {
             match self.entries[index].state {
@@ -165,6 +167,7 @@ impl SupervisorState {
         Ok(())
     }
 
+    /// Starts one child. If that fails, schedules a retry, or gives up if the child has no back-off.
     async fn start_child(&mut self, index: usize, me: &SupervisorRef) -> Result<(), GaveUp> {
         let entry = &mut self.entries[index];
         let scope = self.scope.with_new_owner();
@@ -183,21 +186,25 @@ impl SupervisorState {
         if self.back_off(index, Duration::ZERO, &reason, me) {
             return Ok(());
         }
+
         Err(self.give_up(GaveUp::StartFailed { child, reason }).await)
     }
 
+    /// Restarts a child that exited unexpectedly, either at once or after its back-off.
     async fn handle_exit(&mut self, cell: &ActorCell, reason: String, me: &SupervisorRef) -> Result<(), GaveUp> {
-        // A child that this supervisor stopped itself is not found.
-        let Some((index, running)) = self.find_running(cell) else { return Ok(()) };
-        let uptime = running.started_at.elapsed();
-        // Prefer a task's failure, because the actor's exit is then only its consequence.
-        let reason = running.scope.failure().map_or(reason, |failure| failure.to_string());
+        // Ignore a child that this supervisor stopped itself: it is no longer listed as running.
+        let Some((index, child)) = self.find_running(cell) else { return Ok(()) };
+        let uptime = child.started_at.elapsed();
+
+        // If one of the actor's tasks failed, report that failure, because it caused the exit.
+        let reason = child.scope.failure().map_or(reason, |failure| failure.to_string());
 
         self.entries[index].vacate();
         self.status.failed(index, &reason, Instant::now());
         if self.back_off(index, uptime, &reason, me) {
             return Ok(());
         }
+
         self.restart_at_once(index, reason, me).await
     }
 
@@ -228,6 +235,7 @@ impl SupervisorState {
         true
     }
 
+    /// Restarts a failed child according to the strategy, or gives up if the budget is used up.
     async fn restart_at_once(&mut self, index: usize, reason: String, me: &SupervisorRef) -> Result<(), GaveUp> {
         let child = self.entries[index].child.name.clone();
         if !self.budget.try_restart(Instant::now()) {
@@ -260,6 +268,7 @@ impl SupervisorState {
         }
     }
 
+    /// Stops all children, and reports `reason` to the tree's owner.
     async fn give_up(&mut self, reason: GaveUp) -> GaveUp {
         tracing::error!(tree = self.tree_name, %reason, "stopping: restarts do not help");
         self.stop_from(0).await;
@@ -277,7 +286,7 @@ impl ChildEntry {
 }
 
 impl RunningChild {
-    /// Links an actor to the background tasks of its `scope`.
+    /// Spawns a task that stops the actor when a background task in its `scope` fails.
     fn link(cell: ActorCell, scope: Scope, tree_scope: &Scope) -> RunningChild {
         let actor = cell.clone();
         let actor_scope = scope.clone();
@@ -290,7 +299,9 @@ impl RunningChild {
     }
 }
 
-/// Stops an actor. Kills it if that takes too long: its handler may be waiting for a task that has failed.
+/// Stops an actor, and kills it if that takes too long.
+///
+/// Its handler may be stuck waiting for a task that has failed.
 async fn stop_or_kill(actor: &ActorCell) {
     actor.stop(None);
     if actor.wait(Some(STOP_WITHIN)).await.is_err() {

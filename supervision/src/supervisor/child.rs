@@ -12,11 +12,12 @@ use ractor::{Actor, ActorCell, ActorProcessingErr};
 use std::fmt::Display;
 use std::time::Duration;
 
-/// After a child has run for this long, its back-off starts over.
+/// A child's back-off resets after the child has run for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
-/// A function that starts an actor as a child of the given supervisor. It is called again for each restart. The tasks
-/// of the actor belong to the given scope.
+/// A function that starts an actor as a child of the given supervisor.
+///
+/// It is called again for each restart. The actor's tasks belong to the given scope.
 type StartChild =
     Box<dyn Fn(ActorCell, Scope) -> BoxFuture<'static, Result<ActorCell, ActorProcessingErr>> + Send + Sync>;
 
@@ -24,8 +25,9 @@ type StartChild =
 pub struct Child {
     pub(super) name: String,
     pub(super) start: StartChild,
+    /// Empties the actor's slot.
     pub(super) vacate: Box<dyn Fn() + Send + Sync>,
-    /// `None` if the child restarts at once.
+    /// The child's back-off. `None` if it restarts at once.
     pub(super) pauses: Option<RestartPauses>,
 }
 
@@ -51,12 +53,12 @@ impl Child {
             Box::pin(async move {
                 #[allow(clippy::disallowed_methods, reason = "only the supervisor spawns actors")]
                 let (actor, _) = Actor::spawn_linked(None, actor, arguments, supervisor).await?;
-                slot.take(actor.clone());
+                slot.fill(actor.clone());
                 Ok(actor.get_cell())
             })
         });
 
-        Child { name: name.to_owned(), start, vacate: Box::new(move || vacated_slot.leave()), pauses: None }
+        Child { name: name.to_owned(), start, vacate: Box::new(move || vacated_slot.vacate()), pauses: None }
     }
 
     /// Describes an actor that receives no messages, and only runs one [permanent](Scope::spawn_permanent) task.
@@ -72,10 +74,11 @@ impl Child {
         })
     }
 
-    /// Restarts this child after a growing pause, however often it fails, and also if it fails to start.
+    /// Makes the supervisor restart this child indefinitely, with a growing back-off.
     ///
-    /// Its failures do not count against the tree's intensity, and restart no other child. Use this if the cause can be
-    /// outside the process, or if the process must not exit. The pauses start over once the child has run for a minute.
+    /// This also applies if the child fails to start. Its failures do not count against the tree's intensity, and restart no other child. The back-off resets once the child has run for a minute.
+    ///
+    /// Use this if the cause of a failure can be outside the process, or if the process must not exit.
     #[must_use]
     pub fn with_backoff(self, backoff: Backoff, entropy: &Entropy) -> Child {
         Child { pauses: Some(RestartPauses { backoff, entropy: entropy.clone(), failures: 0 }), ..self }

@@ -19,7 +19,13 @@ struct ActorStatus {
     running: bool,
     /// The number of restarts because this actor failed. Restarts because of other actors do not count.
     restarts: u64,
-    last_failure: Option<(Instant, String)>,
+    last_failure: Option<RecordedFailure>,
+}
+
+#[derive(Debug)]
+struct RecordedFailure {
+    at: Instant,
+    reason: String,
 }
 
 impl TreeStatus {
@@ -42,7 +48,7 @@ impl TreeStatus {
     /// Returns the status of each actor, in the order in which the actors start.
     #[must_use]
     pub fn actors(&self) -> Vec<ActorInfo> {
-        let failure = |(at, reason): &(Instant, String)| ActorFailure {
+        let failure = |RecordedFailure { at, reason }: &RecordedFailure| ActorFailure {
             ago_ms: whole_milliseconds(at.elapsed()),
             reason: reason.clone(),
         };
@@ -52,11 +58,13 @@ impl TreeStatus {
             restarts: actor.restarts,
             last_failure: actor.last_failure.as_ref().map(failure),
         };
+
         self.0.lock().iter().map(info).collect()
     }
 
-    /// Returns the total number of restarts in the tree. Actors that only restarted because another one failed do not
-    /// count.
+    /// Returns the total number of restarts in the tree.
+    ///
+    /// Restarts that only follow from another actor's failure do not count.
     #[must_use]
     pub fn restarts(&self) -> u64 {
         self.0.lock().iter().map(|actor| actor.restarts).sum()
@@ -85,7 +93,8 @@ impl TreeStatus {
     pub(super) fn failed(&self, index: usize, reason: &str, at: Instant) {
         let reason = shortened(reason);
         let actor = &mut self.0.lock()[index];
-        (actor.running, actor.last_failure) = (false, Some((at, reason)));
+        actor.running = false;
+        actor.last_failure = Some(RecordedFailure { at, reason });
     }
 
     pub(super) fn restarted(&self, index: usize) {

@@ -14,7 +14,11 @@ use tokio::time::{Instant, sleep, timeout};
 /// The names of children that started (`+a`) and stopped (`-a`), in order.
 type EventLog = Arc<Mutex<Vec<String>>>;
 
-struct TestChild(&'static str, EventLog);
+/// An actor that logs when it starts and stops.
+struct TestChild {
+    name: &'static str,
+    events: EventLog,
+}
 
 enum ChildMessage {
     Panic,
@@ -29,12 +33,12 @@ impl Actor for TestChild {
     type Arguments = ();
 
     async fn pre_start(&self, _: ActorRef<ChildMessage>, (): ()) -> Result<(), ActorProcessingErr> {
-        self.1.lock().push(format!("+{}", self.0));
+        self.events.lock().push(format!("+{}", self.name));
         Ok(())
     }
 
     async fn post_stop(&self, _: ActorRef<ChildMessage>, (): &mut ()) -> Result<(), ActorProcessingErr> {
-        self.1.lock().push(format!("-{}", self.0));
+        self.events.lock().push(format!("-{}", self.name));
         Ok(())
     }
 
@@ -48,7 +52,7 @@ impl Actor for TestChild {
             ChildMessage::Panic => panic!("on purpose"),
             ChildMessage::Hang => pending().await,
             ChildMessage::Ping(port) => {
-                let _ = port.send(self.0);
+                let _ = port.send(self.name);
                 Ok(())
             }
             ChildMessage::GetScope(port) => {
@@ -59,33 +63,38 @@ impl Actor for TestChild {
     }
 }
 
-async fn start(
-    strategy: Strategy,
-    restarts: usize,
-) -> (Supervisor, [ActorSlot<ChildMessage>; 3], EventLog, Arc<TreeStatus>) {
+/// A running tree with the children `a`, `b` and `c`.
+struct LoggedTree {
+    supervisor: Supervisor,
+    slots: [ActorSlot<ChildMessage>; 3],
+    events: EventLog,
+    status: Arc<TreeStatus>,
+}
+
+/// Starts a tree that allows `restarts` restarts within ten seconds.
+async fn start(strategy: Strategy, restarts: usize) -> LoggedTree {
     let events = EventLog::default();
     let slots = [ActorSlot::new(), ActorSlot::new(), ActorSlot::new()];
-    let children = ["a", "b", "c"]
-        .into_iter()
-        .zip(&slots)
-        .map(|(name, slot)| {
-            let events = events.clone();
-            Child::new(name, slot, move |_| (TestChild(name, events.clone()), ()))
-        })
-        .collect();
+    let children =
+        ["a", "b", "c"].into_iter().zip(&slots).map(|(name, slot)| logged_child(name, slot, &events)).collect();
+
     let intensity = Intensity { restarts, within: Duration::from_secs(10) };
     let tree = Tree { name: "test", strategy, intensity, children };
     let status = Arc::new(TreeStatus::default());
-    (Supervisor::start(&World::production("node").scope, tree, status.clone()).await.unwrap(), slots, events, status)
+    let supervisor = Supervisor::start(&World::production("node").scope, tree, status.clone()).await.unwrap();
+
+    LoggedTree { supervisor, slots, events, status }
 }
 
+/// Waits until the log has enough events, and asserts that they are the expected ones.
 async fn wait_for(events: &EventLog, expected: &[&str]) {
-    let reached = async {
+    let enough_events = async {
         while events.lock().len() < expected.len() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    let _ = timeout(Duration::from_secs(5), reached).await;
+
+    let _ = timeout(Duration::from_secs(5), enough_events).await;
     assert_eq!(*events.lock(), expected);
 }
 
@@ -95,11 +104,12 @@ async fn ping(slot: &ActorSlot<ChildMessage>) -> Result<&'static str, crate::slo
 
 #[tokio::test(start_paused = true)]
 async fn children_run_in_the_scope_of_the_tree_also_after_restarts() {
-    let (supervisor, slots, events, _) = start(Strategy::OneForOne, 3).await;
+    let LoggedTree { supervisor, slots, events, .. } = start(Strategy::OneForOne, 3).await;
     let scope_of = async |slot: &ActorSlot<ChildMessage>| {
         slot.ask(ChildMessage::GetScope, Instant::now() + Duration::from_secs(5)).await
     };
     assert_eq!(scope_of(&slots[1]).await.unwrap().as_deref(), Some("node"));
+
     assert!(slots[1].cast(ChildMessage::Panic).is_ok());
     wait_for(&events, &["+a", "+b", "+c", "+b"]).await;
     assert_eq!(scope_of(&slots[1]).await.unwrap().as_deref(), Some("node"));
@@ -108,23 +118,27 @@ async fn children_run_in_the_scope_of_the_tree_also_after_restarts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_restarts_the_actor_in_its_slot_and_is_counted() {
-    let (supervisor, slots, events, status) = start(Strategy::OneForOne, 3).await;
+    let LoggedTree { supervisor, slots, events, status } = start(Strategy::OneForOne, 3).await;
+
     slots[1].cast(ChildMessage::Panic).ok().unwrap();
     wait_for(&events, &["+a", "+b", "+c", "+b"]).await;
     assert_eq!(ping(&slots[1]).await, Ok("b"));
+
     assert_eq!(status.restarts(), 1);
     let actors = status.actors();
     let summary: Vec<_> = actors.iter().map(|actor| (actor.name.as_str(), actor.running, actor.restarts)).collect();
     assert_eq!(summary, [("a", true, 0), ("b", true, 1), ("c", true, 0)]);
     let failure = actors[1].last_failure.as_ref().unwrap();
     assert!(failure.reason.contains("on purpose"), "{failure:?}");
+
     supervisor.stop().await;
     assert!(status.actors().iter().all(|actor| !actor.running));
 }
 
 #[tokio::test(start_paused = true)]
 async fn children_started_after_a_failed_one_restart_with_it() {
-    let (supervisor, slots, events, _) = start(Strategy::RestForOne, 3).await;
+    let LoggedTree { supervisor, slots, events, .. } = start(Strategy::RestForOne, 3).await;
+
     slots[1].cast(ChildMessage::Panic).ok().unwrap();
     wait_for(&events, &["+a", "+b", "+c", "-c", "+b", "+c"]).await;
     assert_eq!(ping(&slots[2]).await, Ok("c"));
@@ -133,7 +147,7 @@ async fn children_started_after_a_failed_one_restart_with_it() {
 
 #[tokio::test(start_paused = true)]
 async fn children_stop_in_reverse_order_and_leave_their_slots() {
-    let (supervisor, slots, events, _) = start(Strategy::OneForOne, 3).await;
+    let LoggedTree { supervisor, slots, events, .. } = start(Strategy::OneForOne, 3).await;
     supervisor.stop().await;
     wait_for(&events, &["+a", "+b", "+c", "-c", "-b", "-a"]).await;
     assert_eq!(ping(&slots[0]).await, Err(crate::slot::AskError::Vacant));
@@ -141,7 +155,8 @@ async fn children_stop_in_reverse_order_and_leave_their_slots() {
 
 #[tokio::test(start_paused = true)]
 async fn too_many_panics_end_the_tree_with_the_reason() {
-    let (supervisor, slots, _, _) = start(Strategy::OneForOne, 2).await;
+    let LoggedTree { supervisor, slots, .. } = start(Strategy::OneForOne, 2).await;
+
     for round in 0..3 {
         timeout(Duration::from_secs(5), async {
             while ping(&slots[0]).await.is_err() {
@@ -152,6 +167,7 @@ async fn too_many_panics_end_the_tree_with_the_reason() {
         .unwrap_or_else(|_| panic!("the actor is restarted before round {round}"));
         slots[0].cast(ChildMessage::Panic).ok().unwrap();
     }
+
     let reason = timeout(Duration::from_secs(5), supervisor.gave_up()).await.unwrap();
     assert!(
         matches!(&reason, GaveUp::TooManyRestarts { child, restarts: 3, reason, .. } if child == "a" && reason.contains("on purpose")),
@@ -159,9 +175,9 @@ async fn too_many_panics_end_the_tree_with_the_reason() {
     );
 }
 
-/// Any name of a task.
+/// An arbitrary task name.
 const TASK: TaskName = TaskName::Scrub;
-/// The clock is paused, so all work that is ready completes during this time.
+/// A short sleep in which all ready work completes, because the clock is paused.
 const MOMENT: Duration = Duration::from_millis(10);
 
 /// A running tree that allows one restart without a back-off.
@@ -198,7 +214,9 @@ impl TestTree {
     }
 }
 
-/// An actor that starts only if it gets a permit. A task of its task then holds the permit.
+/// An actor that can start only if it gets a permit.
+///
+/// A nested task holds the permit, so a restart succeeds only after all old tasks are gone.
 struct PermitHolder(Scope);
 
 impl PermitHolder {
@@ -232,11 +250,12 @@ impl Actor for PermitHolder {
     }
 }
 
+/// Keeps a value alive until the future is dropped.
 async fn hold<T>(_value: T) -> Infallible {
     pending().await
 }
 
-/// Returns only the number with which a back-off has no jitter.
+/// An entropy source that always returns the number for which a back-off adds no jitter.
 struct NoJitter;
 
 impl EntropySource for NoJitter {
@@ -245,14 +264,14 @@ impl EntropySource for NoJitter {
     }
 }
 
-/// Gives a child pauses of one, two and then four seconds.
+/// Makes a child wait one, two and then four seconds before its restarts.
 fn with_backoff(child: Child) -> Child {
     child.with_backoff(Backoff::new(1_000, 4_000), &Entropy::new(NoJitter))
 }
 
 fn logged_child(name: &'static str, slot: &ActorSlot<ChildMessage>, events: &EventLog) -> Child {
     let events = events.clone();
-    Child::new(name, slot, move |_| (TestChild(name, events.clone()), ()))
+    Child::new(name, slot, move |_| (TestChild { name, events: events.clone() }, ()))
 }
 
 #[tokio::test(start_paused = true)]
@@ -316,7 +335,7 @@ async fn a_failure_of_a_shared_task_ends_the_tree() {
 async fn a_panic_of_the_supervisor_is_reported_and_ends_its_children() {
     let tree = TestTree::start(vec![Child::task("a", TASK, hold)]).await;
 
-    // The supervisor itself calls the function that creates an actor.
+    // Make the supervisor panic: it calls this constructor in its own task.
     tree.dynamic.add(Child::new::<TestChild>("b", &ActorSlot::new(), |_| panic!("on purpose")));
     sleep(MOMENT).await;
 

@@ -10,24 +10,29 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-/// A browser with one tab. Its processes end when it is dropped.
+/// A browser with one tab. Dropping it kills the browser's processes.
 pub struct Browser {
     process: Child,
     pipe: BufReader<UnixStream>,
+    /// The id of the last request.
     last_id: u64,
-    /// The session of the tab.
+    /// The tab's DevTools session, once the tab is open.
     session: Option<Value>,
     _profile: TempDir,
 }
 
 impl Browser {
-    /// Returns `None` if there is no `chromium` on `PATH`.
+    /// Starts Chromium. Returns `None` if there is no `chromium` on `PATH`.
     pub fn start() -> Option<Browser> {
         let path = std::env::var_os("PATH")?;
-        let program =
-            std::env::split_paths(&path).map(|directory| directory.join("chromium")).find(|it| it.is_file())?;
-        let (profile, (ours, theirs)) = (TempDir::new().unwrap(), UnixStream::pair().unwrap());
-        ours.set_read_timeout(Some(3 * TIMEOUT)).unwrap();
+        let program = std::env::split_paths(&path)
+            .map(|directory| directory.join("chromium"))
+            .find(|candidate| candidate.is_file())?;
+
+        let profile = TempDir::new().unwrap();
+        let (test_socket, browser_socket) = UnixStream::pair().unwrap();
+        test_socket.set_read_timeout(Some(3 * TIMEOUT)).unwrap();
+
         // Chromium reads the protocol from descriptor 3, and writes it to descriptor 4.
         let process = Command::new("sh")
             .args(["-c", "exec \"$@\" 3<&0 4<&0 </dev/null", "sh"])
@@ -37,13 +42,14 @@ impl Browser {
             .args(geteuid().is_root().then_some("--no-sandbox"))
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .envs(["HOME", "TMPDIR"].map(|name| (name, profile.path())))
-            .stdin(OwnedFd::from(theirs))
+            .stdin(OwnedFd::from(browser_socket))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()
             .unwrap();
-        Some(Browser { process, pipe: BufReader::new(ours), last_id: 0, session: None, _profile: profile })
+
+        Some(Browser { process, pipe: BufReader::new(test_socket), last_id: 0, session: None, _profile: profile })
     }
 
     /// Opens the tab.
@@ -61,14 +67,19 @@ impl Browser {
         });
     }
 
-    /// Returns the result of a command, or null if it has failed, as it can while a page is loading.
+    /// Sends a command and returns its result.
+    ///
+    /// Returns null if the command fails, which can happen while a page is loading.
     fn call(&mut self, method: &str, parameters: Value) -> Value {
         self.last_id += 1;
         let mut request = json!({ "id": self.last_id, "method": method, "params": parameters });
         if let Some(session) = &self.session {
             request["sessionId"] = session.clone();
         }
+
         self.pipe.get_mut().write_all(format!("{request}\0").as_bytes()).expect("Chromium runs");
+
+        // Skip events until the response arrives.
         loop {
             let message = (&mut self.pipe).split(0).next().expect("Chromium runs").expect("Chromium responds");
             let mut message: Value = serde_json::from_slice(&message).unwrap();

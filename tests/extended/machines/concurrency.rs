@@ -6,23 +6,36 @@ use rustix::process::Signal;
 use std::fs::{self, File};
 use std::net::UdpSocket;
 
-/// Lets a command on machine 1 wait for the lock, and go on only after `meanwhile`. Returns its exit code and its messages.
-fn overtake(site: &Site, line: &str, meanwhile: impl FnOnce()) -> (Option<i32>, String) {
+/// The result of a command that had to wait for the machine's lock.
+struct DelayedResult {
+    code: Option<i32>,
+    /// The command's standard error.
+    output: String,
+}
+
+/// Runs a command on machine 1, and calls `meanwhile` while it waits for the lock.
+fn overtake(site: &Site, line: &str, meanwhile: impl FnOnce()) -> DelayedResult {
     let lock = File::open(site.path("m1/lock")).unwrap();
     lock.lock().unwrap();
     let read = |name| fs::read_to_string(site.path(name)).unwrap();
-    let before = read("m1/machine.toml");
+    let settings_before = read("m1/machine.toml");
+
     let command = site.command(1, line).stderr(File::create(site.path("output")).unwrap()).spawn().unwrap();
     wait_until("the command has found the lock", || read("output").contains("waiting for another command"));
-    assert_eq!(read("m1/machine.toml"), before);
+    assert_eq!(read("m1/machine.toml"), settings_before);
+
+    // Suspend the command, so that it cannot take the lock until `meanwhile` is done.
     suspend(pid(&command));
     lock.unlock().unwrap();
     meanwhile();
     signal(&command, Signal::CONT);
-    (finish(command, TIMEOUT).status.code(), read("output"))
+
+    DelayedResult { code: finish(command, TIMEOUT).status.code(), output: read("output") }
 }
 
-/// Returns a cluster of machine 2, and an invitation. Machine 1 has joined with the disk `b`, but has never started.
+/// Returns a cluster that machine 2 has founded, and an invitation for storage nodes.
+///
+/// Machine 1 has joined with the disk `b`, but has never started.
 fn joined() -> (Site, String) {
     let site = Site::new();
     site.run(2, &format!("init --data a {}", site.host(2))).succeeds();
@@ -30,12 +43,14 @@ fn joined() -> (Site, String) {
     site.until_whole(1, 1);
     site.admin("settings set replication=1").succeeds();
     let invitation = site.invite("storage --uses 3");
+
     site.join(1, &invitation, "--data b").succeeds();
     (site, invitation)
 }
 
 #[track_caller]
-fn assert_refused((code, output): (Option<i32>, String), text: &str) {
+fn assert_refused(result: DelayedResult, text: &str) {
+    let DelayedResult { code, output } = result;
     assert!(code == Some(6) && output.contains(text), "{code:?}: {output}");
 }
 
@@ -43,6 +58,7 @@ fn assert_refused((code, output): (Option<i32>, String), text: &str) {
 fn commands_wait_while_the_service_or_another_command_changes_the_machine() {
     let site = Site::founded("a b c d");
     site.until_whole(1, 4);
+
     for line in [
         "disks remove d",
         "disks add e --same-disk",
@@ -51,7 +67,7 @@ fn commands_wait_while_the_service_or_another_command_changes_the_machine() {
         "certs renew --recovery-key recovery.key",
         "leave --yes --force",
     ] {
-        let (code, output) = overtake(&site, line, || {});
+        let DelayedResult { code, output } = overtake(&site, line, || {});
         assert_eq!(code, Some(0), "{output}");
     }
 }
@@ -60,6 +76,7 @@ fn commands_wait_while_the_service_or_another_command_changes_the_machine() {
 fn a_replacement_that_has_waited_checks_again() {
     let site = Site::founded("a b c d");
     site.until_whole(1, 4);
+
     let remove = || drop(site.run(1, "disks remove d").succeeds());
     assert_refused(overtake(&site, "disks replace d new --same-disk --force", remove), "removed storage-4");
 
@@ -67,10 +84,12 @@ fn a_replacement_that_has_waited_checks_again() {
     fs::rename(site.path("c"), site.path("unmounted")).unwrap();
     site.start(1);
     site.until_state("storage-3", "dead");
+
     let mount = || {
         fs::rename(site.path("unmounted"), site.path("c")).unwrap();
         site.until_state("storage-3", "alive");
     };
+
     assert_refused(overtake(&site, "disks replace storage-3 new --same-disk", mount), "still works");
     assert!(!site.path("new").exists());
 }
@@ -93,6 +112,7 @@ fn a_command_that_has_waited_leaves_a_newer_membership_alone() {
 fn the_port_of_a_node_is_free_when_its_removal_returns() {
     let site = Site::founded("a b c d");
     site.until_whole(1, 4);
+
     site.run(1, "disks remove d").succeeds();
     let _other = UdpSocket::bind((site.address(1), 7005)).unwrap();
     site.run(1, "disks add e --same-disk").fails(1, "`port` in machine.toml");
@@ -107,7 +127,7 @@ fn the_port_of_a_node_is_free_when_its_removal_returns() {
 #[test]
 fn a_node_that_is_removed_before_it_has_registered_gets_no_data() {
     let (site, _) = joined();
-    // The test has the lock in place of a node that hangs at its start.
+    // Hold the node's lock, as a node does that hangs while it starts.
     let lock = File::create(site.path("m1/storage-2.lock")).unwrap();
     lock.lock().unwrap();
     site.run(1, "disks remove b").fails(5, "has not registered");
@@ -120,7 +140,8 @@ fn a_node_that_is_removed_before_it_has_registered_gets_no_data() {
             site.log(1).contains("is being removed") || site.states().len() > 1
         });
     };
-    let (code, output) = overtake(&site, "disks remove b", start);
+
+    let DelayedResult { code, output } = overtake(&site, "disks remove b", start);
     assert_eq!((code, site.states().len()), (Some(0), 1), "{output}");
 }
 
@@ -129,13 +150,15 @@ fn leave_also_drains_a_disk_that_was_added_meanwhile() {
     let (site, _) = joined();
     site.start(1);
     site.until_whole(1, 2);
+
     let add = || {
         assert!(!site.states().contains_key("storage-2"), "the drain needs no lock");
         site.run(1, "disks add c --same-disk").succeeds();
         site.until_state("storage-3", "alive");
         site.put(1);
     };
-    let (code, output) = overtake(&site, "leave --yes", add);
+
+    let DelayedResult { code, output } = overtake(&site, "leave --yes", add);
     assert!(code == Some(0) && output.contains("storage-3 is draining"), "{output}");
     site.check(1);
 }
@@ -145,9 +168,11 @@ fn a_service_that_has_missed_a_leave_ends() {
     let (site, invitation) = joined();
     site.start(1);
     site.until_whole(1, 2);
+
     suspend(pid(&site.services.lock()[&1]));
     assert!(site.run(1, "leave --yes").succeeds().stderr.contains("has not stopped storage-2"));
     site.join(1, &invitation, "--data c --port 7101").succeeds();
+
     signal(&site.services.lock()[&1], Signal::CONT);
     wait_until("the service ends", || site.log(1).contains("start the service again"));
     assert_eq!(site.stop(1), Some(1));
@@ -157,30 +182,36 @@ fn a_service_that_has_missed_a_leave_ends() {
 fn a_key_that_an_interrupted_command_has_left_does_not_outlive_its_node() {
     let (site, _) = joined();
     site.start(1);
-    let pending = site.path("m1/joining-storage-1.key");
+    let pending_key = site.path("m1/joining-storage-1.key");
+
     for (disk, node) in [("c", "storage-3"), ("d", "storage-4")] {
         site.run(1, &format!("disks add {disk} --same-disk")).succeeds();
         site.until_state(node, "alive");
         // The command leaves this copy if it is killed just after it has written machine.toml.
-        fs::copy(site.path(&format!("m1/{node}.key")), &pending).unwrap();
+        fs::copy(site.path(&format!("m1/{node}.key")), &pending_key).unwrap();
         site.run(1, &format!("disks remove {node}")).succeeds();
     }
+
     site.run(1, "leave --yes").succeeds();
-    assert!(!pending.exists(), "the next `join` would send the key of another host");
+    assert!(!pending_key.exists(), "the next `join` would send the key of another host");
 }
 
 #[test]
 fn a_key_of_an_earlier_host_or_a_revoked_key_is_not_sent_again() {
     let (site, invitation) = joined();
-    let (pending, key) = (site.path("m1/joining-storage-1.key"), fs::read(site.path("m1/storage-2.key")).unwrap());
+    let pending_key = site.path("m1/joining-storage-1.key");
+    let key = fs::read(site.path("m1/storage-2.key")).unwrap();
     fs::copy(site.path("m1/storage-2.pem"), site.path("earlier.pem")).unwrap();
     site.run(1, "leave --force --yes").succeeds();
-    // The `leave` of 0.1.0 keeps this copy.
-    fs::write(&pending, &key).unwrap();
+
+    // Recreate the copy of the key that `leave` left behind in release 0.1.0.
+    fs::write(&pending_key, &key).unwrap();
     site.run(1, &format!("join {invitation} --data c --address {} --name new", site.address(1))).succeeds();
+
     site.admin("certs revoke earlier.pem").succeeds();
-    fs::write(&pending, &key).unwrap();
+    fs::write(&pending_key, &key).unwrap();
     site.run(1, "disks add d --same-disk").succeeds();
+
     site.start(1);
     site.until_state("storage-4", "alive");
 }

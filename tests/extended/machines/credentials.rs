@@ -1,40 +1,48 @@
-//! Tests that nobody gains or keeps access with a key that the operator has revoked or cannot see.
+//! Tests that a revoked or unlisted key neither gives nor keeps access.
 
 use dfs_tests::cluster::wait_until;
 use dfs_tests::site::Site;
 use serde_json::Value;
 use std::fs;
 
-/// Tests promise 168 (`docs/GUARANTEES.md`).
+/// Tests guarantee 168 (`docs/GUARANTEES.md`).
 #[test]
 fn what_a_stolen_key_has_made_is_listed_and_ends() {
     let site = Site::founded("a1");
     site.admin("users add alice").succeeds();
     site.add_admin("carol", None);
     site.add_admin("ghost", Some("carol"));
-    let (direct, indirect) = (site.access_key("carol"), site.access_key("ghost"));
-    let open = site.as_user("carol", "invite admin later").succeeds().stdout;
+    let direct_key = site.access_key("carol");
+    let indirect_key = site.access_key("ghost");
+    let open_invitation = site.as_user("carol", "invite admin later").succeeds().stdout;
     site.as_user("ghost", "grant home --group everyone --allow read").succeeds();
     let has_key = |id: &str| site.admin("s3 key list").succeeds().stdout.contains(id);
 
-    assert!(site.admin("certs revoke carol.toml --dry-run").succeeds().stderr.contains(&direct) && has_key(&direct));
-    let told = site.admin("certs revoke carol.toml").succeeds().stderr;
-    for line in
-        [format!("has ended: access key {direct}"), format!("stays: access key {indirect}"), "of admin ghost".into()]
-    {
-        assert!(told.contains(&line), "{line}: {told}");
+    // Revoking carol's key ends her access key and her invitation. The administrator that she added stays.
+    assert!(
+        site.admin("certs revoke carol.toml --dry-run").succeeds().stderr.contains(&direct_key) && has_key(&direct_key)
+    );
+
+    let report = site.admin("certs revoke carol.toml").succeeds().stderr;
+    for line in [
+        format!("has ended: access key {direct_key}"),
+        format!("stays: access key {indirect_key}"),
+        "of admin ghost".into(),
+    ] {
+        assert!(report.contains(&line), "{line}: {report}");
     }
-    assert!(!has_key(&direct) && has_key(&indirect));
-    site.admin(&format!("join {open} --client-file later.toml")).fails(11, "revoked");
+    assert!(!has_key(&direct_key) && has_key(&indirect_key));
+    site.admin(&format!("join {open_invitation} --client-file later.toml")).fails(11, "revoked");
     site.as_user("ghost", "ls").succeeds();
 
+    // With `--made-since`, the revocation also covers that administrator, with its access key and its grant.
     site.admin("certs revoke carol.toml --made-since 2999-01-01").fails(2, "in the future");
     site.admin("certs revoke carol.toml --made-since 1h").succeeds();
     site.as_user("ghost", "ls").fails(11, "revoked");
-    assert!(!has_key(&indirect) && !site.admin("grants home").succeeds().stdout.contains("everyone"));
+    assert!(!has_key(&indirect_key) && !site.admin("grants home").succeeds().stdout.contains("everyone"));
 }
 
-/// Tests promises 120 and 167.
+/// Tests guarantees 120 and 167.
 #[test]
 fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
     let site = Site::founded("a1");
@@ -44,28 +52,32 @@ fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
     site.admin("users add alice").succeeds();
     site.add_admin("mallory", None);
     site.add_admin("carol", None);
-    let revoked = site.access_key("carol");
+    let revoked_key = site.access_key("carol");
     site.admin("grant home --group everyone --allow read").succeeds();
     site.admin("meta backup saved").succeeds();
     site.stop(2);
 
+    // The backup lacks these changes, and so does storage-2, which is offline.
     site.add_admin("ghost", Some("mallory"));
-    site.admin(&format!("s3 key revoke {revoked}")).succeeds();
+    site.admin(&format!("s3 key revoke {revoked_key}")).succeeds();
     site.admin("revoke home --group everyone").succeeds();
     site.admin("users remove mallory --yes --force").succeeds();
     site.until_saved("a1", "mallory");
+
     site.recover();
     site.start(1);
     site.until_reachable(1);
-    let waits_for_one = || site.as_user("rescuer", "certs admit").stderr.contains("lists of storage-2\n");
-    wait_until("only the second node is missing", waits_for_one);
+    let awaits_second_node = || site.as_user("rescuer", "certs admit").stderr.contains("lists of storage-2\n");
+    wait_until("only the second node is missing", awaits_second_node);
     wait_until("others wait", || site.as_user("carol", "ls --timeout 2s").stderr.contains("missing: storage-2"));
     assert!(site.as_user("rescuer", "status --json").stdout.contains("revocations_awaited"));
     site.as_user("rescuer", "certs admit --without storage-2").succeeds();
 
     site.as_user("mallory", "s3 key create --user alice").fails(11, "revoked");
-    assert!(!site.as_user("carol", "s3 key list").succeeds().stdout.contains(&revoked));
+    assert!(!site.as_user("carol", "s3 key list").succeeds().stdout.contains(&revoked_key));
     assert!(!site.admin("grants home").succeeds().stdout.contains("everyone"));
+
+    // The recovered metadata does not know ghost's key, so an administrator must admit it.
     for line in ["ls", "events", "invite admin ghost2"] {
         site.as_user("ghost", line).fails(11, "certs admit");
     }
@@ -75,7 +87,7 @@ fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
     site.as_user("ghost", "ls").succeeds();
 }
 
-/// Tests promise 168.
+/// Tests guarantee 168.
 #[test]
 fn the_key_that_init_has_made_ends_with_its_machine() {
     let site = Site::founded("a1");
@@ -83,9 +95,12 @@ fn the_key_that_init_has_made_ends_with_its_machine() {
     site.start(2);
     site.until_whole(2, 2);
     site.admin("users add alice").succeeds();
+
     fs::copy(site.path("home/.config/dfs/client.toml"), site.path("stolen.toml")).unwrap();
     site.run(1, &format!("join {} --client-file alice.toml", site.invite("user alice"))).succeeds();
-    let made = site.access_key("stolen");
+    let access_key_id = site.access_key("stolen");
+
+    // Take machine 1 out of service.
     site.admin("settings set replication=1").succeeds();
     wait_until("the member is removed", || site.admin("meta remove metadata-1").code == 0);
     site.stop(1);
@@ -94,16 +109,19 @@ fn the_key_that_init_has_made_ends_with_its_machine() {
     wait_until("the node is dead", || state().contains(r#""state": "dead""#));
 
     site.admin("nodes remove --host m1").fails(6, "certs admin");
-    let told = site.as_user("bob", "nodes remove --host m1").succeeds().stderr;
-    for owner in ["of admin admin", "of client alice", &made] {
-        assert!(told.lines().any(|line| line.contains("has ended") && line.contains(owner)), "{owner}: {told}");
+    let report = site.as_user("bob", "nodes remove --host m1").succeeds().stderr;
+    for owner in ["of admin admin", "of client alice", &access_key_id] {
+        assert!(report.lines().any(|line| line.contains("has ended") && line.contains(owner)), "{owner}: {report}");
     }
+
     site.admin("ls").fails(11, "revoked");
-    assert!(!site.as_user("bob", "s3 key list").succeeds().stdout.contains(&made));
+    assert!(!site.as_user("bob", "s3 key list").succeeds().stdout.contains(&access_key_id));
     site.as_user("bob", "certs rotate").succeeds();
 }
 
-/// Tests promises 162 and 167. The system disk is lost with the metadata, so the storage node's revocation list has the old signature.
+/// Tests guarantees 162 and 167.
+///
+/// The system disk is lost together with the metadata, so the storage node's revocation list is signed with the lost key.
 #[test]
 fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_signed_return() {
     let site = Site::founded("a1");
@@ -112,26 +130,29 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_si
     site.admin("meta backup saved").succeeds();
     site.admin("users remove mallory --yes --force").succeeds();
     site.until_saved("a1", "mallory");
+
     for kind in ["key", "pem"] {
         fs::rename(site.path(&format!("m1/metadata-1.{kind}")), site.path(&format!("lost.{kind}"))).unwrap();
     }
-    let thief = format!(
+    let thief_client_file = format!(
         "addresses = ['{}:7001']\nca = 'm1/ca.pem'\ncertificate = 'lost.pem'\nkey = 'lost.key'",
         site.address(1)
     );
-    fs::write(site.path("thief.toml"), thief).unwrap();
+    fs::write(site.path("thief.toml"), thief_client_file).unwrap();
     site.recover();
 
     // Hide the storage node's disk, so that the node returns its revocation list only after the old key is revoked.
     fs::rename(site.path("a1"), site.path("unmounted")).unwrap();
     site.start(1);
     site.until_reachable(1);
-    let is_revoked = |it: &Value| it["owner"] == "metadata-1" && it["state"] == "revoked";
+    let is_revoked = |credential: &Value| credential["owner"] == "metadata-1" && credential["state"] == "revoked";
     wait_until("the old key is revoked", || site.credentials("rescuer").iter().any(is_revoked));
+
     site.stop(1);
     fs::rename(site.path("unmounted"), site.path("a1")).unwrap();
     site.start(1);
     site.until_whole(1, 1);
+
     site.as_user("mallory", "ls").fails(11, "revoked");
     site.as_user("thief", "users list").fails(11, "revoked");
 }

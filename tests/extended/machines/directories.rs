@@ -5,7 +5,7 @@ use dfs_tests::site::Site;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
-/// Changes `machine.toml` of machine 1.
+/// Replaces `old` with `new` in machine 1's `machine.toml`.
 fn edit(site: &Site, old: &str, new: &str) {
     let path = site.path("m1/machine.toml");
     let text = fs::read_to_string(&path).unwrap();
@@ -18,6 +18,7 @@ fn an_existing_directory_is_closed_to_other_users() {
     let site = Site::new();
     fs::create_dir(site.path("a")).unwrap();
     fs::set_permissions(site.path("a"), Permissions::from_mode(0o755)).unwrap();
+
     site.run(1, &format!("init --data a {}", site.host(1))).succeeds();
     assert_eq!(site.path("a").metadata().unwrap().mode() & 0o777, 0o700);
 }
@@ -26,12 +27,15 @@ fn an_existing_directory_is_closed_to_other_users() {
 fn a_disk_that_is_smaller_than_the_reserve_is_refused() {
     let site = Site::new();
     let init = |reserve| site.run(1, &format!("init --data a --reserve-bytes {reserve} {}", site.host(1)));
+
     init("1000000GiB").fails(6, "is too small");
     assert!(!site.path("a").exists() && !site.path("recovery.key").exists());
+
     init("4KiB").succeeds();
     edit(&site, "\"4096\"", "\"1000000GiB\"");
     site.run(1, "disks add b --same-disk").fails(6, "is too small");
     site.run(1, "disks replace a b").fails(6, "is too small");
+
     fs::create_dir(site.path("b")).unwrap();
     let doctor = site.run(1, "doctor --data b").fails(1, "problems").stdout;
     assert_eq!(doctor.matches("is too small").count(), 2, "{doctor}");
@@ -39,6 +43,7 @@ fn a_disk_that_is_smaller_than_the_reserve_is_refused() {
 
 #[test]
 fn root_gives_the_service_only_a_directory_that_root_has_named() {
+    /// The user and group id of the service.
     const SERVICE: u32 = 65_534;
     let site = Site::new();
     fs::create_dir(site.path("m1")).unwrap();
@@ -46,12 +51,13 @@ fn root_gives_the_service_only_a_directory_that_root_has_named() {
         dfs_tests::cluster::skip("it needs root");
         return;
     }
+
     fs::set_permissions(site.path(""), Permissions::from_mode(0o755)).unwrap();
     site.run(1, &format!("init --data a {}", site.host(1))).succeeds();
-    let owner = |name| site.path(name).metadata().ok().map(|found| found.uid());
+    let owner = |name| site.path(name).metadata().ok().map(|metadata| metadata.uid());
     assert_eq!([owner("a"), owner("m1/metadata-1"), owner("recovery.key")], [SERVICE, SERVICE, 0].map(Some));
 
-    // The user of the service can make each of these changes.
+    // The service's user can edit machine.toml, so root must not trust the paths in it.
     edit(&site, "/a\"", "/storage-1\"");
     site.run(1, "disks replace storage-1 --force").fails(8, "cannot write to");
     fs::create_dir(site.path("storage-1")).unwrap();
@@ -60,6 +66,7 @@ fn root_gives_the_service_only_a_directory_that_root_has_named() {
     site.run(1, "disks replace storage-1 --force").fails(3, "is no disk of this machine");
     assert_eq!(owner("storage-1"), Some(0));
 
+    // Root hands the directory over if the command line names it.
     site.run(1, "disks replace ./storage-1 --force").succeeds();
     assert_eq!(owner("storage-1"), Some(SERVICE));
 }
@@ -71,7 +78,9 @@ fn the_data_disks_and_the_recovery_key_are_enough_after_the_system_disk_is_lost(
     site.until_whole(1, 2);
     site.put(1);
     site.admin("meta backup saved").succeeds();
-    let (file, copy) = (site.path("m1/machine.toml"), site.path("a/machine.toml"));
+
+    let file = site.path("m1/machine.toml");
+    let copy = site.path("a/machine.toml");
     wait_until("the copy has the new disk", || fs::read(&copy).ok() == fs::read(&file).ok());
     site.stop(1);
     fs::remove_dir_all(site.path("m1")).unwrap();
@@ -81,6 +90,7 @@ fn the_data_disks_and_the_recovery_key_are_enough_after_the_system_disk_is_lost(
     fs::create_dir(site.path("m1")).unwrap();
     fs::copy(copy, file).unwrap();
     site.run(1, recover).succeeds();
+
     site.start(1);
     site.until_whole(1, 2);
     site.check(1);
@@ -89,12 +99,14 @@ fn the_data_disks_and_the_recovery_key_are_enough_after_the_system_disk_is_lost(
 #[test]
 fn a_disk_returns_to_a_machine_that_has_forgotten_it() {
     let site = Site::founded("a");
-    let (file, copy) = (site.path("m1/machine.toml"), site.path("b/machine.toml"));
-    let old = fs::read(&file).unwrap();
+    let file = site.path("m1/machine.toml");
+    let copy = site.path("b/machine.toml");
+    let old_settings = fs::read(&file).unwrap();
     site.run(1, "disks add b --same-disk").succeeds();
     wait_until("the disk has a copy", || copy.exists());
+
     site.stop(1);
-    fs::write(&file, old).unwrap();
+    fs::write(&file, old_settings).unwrap();
     fs::remove_file(site.path("m1/storage-2.key")).unwrap();
 
     site.run(1, "disks add b --same-disk").fails(4, "restore machine.toml from there");

@@ -9,18 +9,19 @@ use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 
-/// Tests promise 164 (`docs/GUARANTEES.md`).
+/// Tests guarantee 164 (`docs/GUARANTEES.md`).
 #[test]
 fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     let site = Site::founded("a b c d");
     site.until_whole(1, 4);
     site.put(1);
     site.until_repaired();
-    let others = || [1, 2].map(|node| process(&site, 1, node));
-    let before = others();
+    let other_processes = || [1, 2].map(|node| process(&site, 1, node));
+    let processes_before = other_processes();
 
-    let killed = process(&site, 1, 3);
-    kill_process(killed, Signal::KILL).unwrap();
+    // One node crashes, and another one hangs.
+    let victim = process(&site, 1, 3);
+    kill_process(victim, Signal::KILL).unwrap();
     wait_until("the node was restarted", || site.log(1).contains("storage-3 has ended"));
     suspend(process(&site, 1, 4));
     site.until_state("storage-4", "dead");
@@ -28,14 +29,16 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     site.put(2);
     kill_process(process(&site, 1, 4), Signal::CONT).unwrap();
     site.until_whole(1, 4);
-    assert_eq!(others(), before);
+    assert_eq!(other_processes(), processes_before);
 
+    // The disk `d` is not mounted when the service starts.
     assert_eq!(site.stop(1), Some(0));
     fs::rename(site.path("d"), site.path("unmounted")).unwrap();
     fs::create_dir(site.path("d")).unwrap();
     site.start(1);
     site.until_state("storage-4", "dead");
     site.check(1);
+
     let advice = format!("is mounted; if it was replaced, run `dfs-cli disks replace {}`", site.path("d").display());
     assert!(site.log(1).contains(&advice));
     assert_eq!(fs::read_dir(site.path("d")).unwrap().count(), 0, "nothing is written to the mount point");
@@ -45,6 +48,7 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
         doctor.contains("/d does not have the data of its node") && doctor.contains("the leader reaches all UDP ports"),
         "{doctor}"
     );
+
     fs::rename(site.path("unmounted"), site.path("d")).unwrap();
     site.until_whole(1, 4);
     wait_until("doctor finds no problem", || site.run(1, "doctor").code == 0);
@@ -62,20 +66,25 @@ fn swapped_disks_are_named_and_no_advice_gives_one_up() {
         }
         site.start(1);
     };
+
     swap();
     wait_until("both nodes have ended", || {
         [1, 2].iter().all(|node| site.log(1).contains(&format!("storage-{node} has ended")))
     });
-    let (log, doctor) = (site.log(1), site.run(1, "doctor").fails(1, "problems").stdout);
+
+    let log = site.log(1);
+    let doctor = site.run(1, "doctor").fails(1, "problems").stdout;
     assert!(
         log.contains("/a: this is the disk of storage-2") && doctor.contains("/b has the disk of storage-1"),
         "{doctor}"
     );
     assert!([log, doctor].iter().all(|text| !text.contains("disks replace") && !text.contains("--join")));
     assert!(site.run(1, "disks list").succeeds().stdout.contains("of storage-2"));
+
     for option in ["--force", "--keep-data"] {
         site.run(1, &format!("disks replace a --same-disk {option}")).fails(4, "wipe and replace none");
     }
+
     swap();
     site.until_whole(1, 2);
     site.check(1);
@@ -87,11 +96,13 @@ fn a_disk_that_hangs_delays_no_command_for_long() {
     site.until_whole(1, 2);
     let label = site.path("b/NODE");
     wait_until("the disk is no longer new", || label.exists());
-    // Reading a pipe blocks like a disk that hangs, and needs no privileges.
+
+    // Replace the label with a pipe. Reading it blocks like a hanging disk, and this needs no privileges.
     fs::remove_file(&label).unwrap();
     mkfifoat(CWD, &label, Mode::RUSR).unwrap();
-    let listed = site.run(1, "disks list").succeeds().stdout;
-    assert!(listed.lines().any(|line| line.starts_with("storage-2") && line.contains("no response")), "{listed}");
+
+    let listing = site.run(1, "disks list").succeeds().stdout;
+    assert!(listing.lines().any(|line| line.starts_with("storage-2") && line.contains("no response")), "{listing}");
     assert!(site.run(1, "doctor").fails(1, "problem").stdout.contains("/b has not responded"));
 
     suspend(process(&site, 1, 2));
@@ -108,17 +119,19 @@ fn a_node_takes_its_earlier_disk_back_with_its_data() {
         site.stop(1);
         fs::rename(site.path("a"), site.path(place)).unwrap();
     };
+
     take_out("first");
     site.run(1, "disks replace a --keep-data").fails(2, "has no chunks of storage-1");
     site.run(1, "disks replace a --force").succeeds();
     site.start(1);
     take_out("second");
+
     fs::rename(site.path("first"), site.path("a")).unwrap();
     site.start(1);
     wait_until("the disk is refused", || site.log(1).contains("had another disk before"));
     site.run(1, "disks replace storage-1 --keep-data --force").succeeds();
     site.until_whole(1, 1);
-    // The copies count again only after the node has compared its disk with the metadata, which takes minutes.
+    // Check only the disk's usage. Its replicas count again after the next inventory, which takes minutes.
     assert!(site.run(1, "disks list").succeeds().stdout.contains("1.4 MiB"));
 }
 
@@ -130,21 +143,20 @@ fn hosts_are_drained_and_removed_as_a_whole() {
     site.until_whole(3, 5);
     site.put(1);
     site.until_repaired();
-    assert!(
-        site.admin("nodes")
-            .succeeds()
-            .stdout
-            .lines()
-            .any(|line| line.starts_with("west/m4") && line.contains("2 of 2"))
-    );
+
+    let nodes = site.admin("nodes").succeeds().stdout;
+    assert!(nodes.lines().any(|line| line.starts_with("west/m4") && line.contains("2 of 2")));
+
     assert_eq!(site.admin("maintenance --zone west").succeeds().stderr.lines().count(), 2);
     site.admin("maintenance --host m4 --cancel").succeeds();
+
     site.admin("drain --host m5").fails(3, "no storage node on this host");
     site.admin("nodes remove --host m4").fails(6, "neither dead nor drained");
     site.admin("drain --host m4").succeeds();
     site.admin("nodes remove --host m4").succeeds();
     site.until_whole(3, 3);
     site.check(1);
+
     site.run(4, "disks add c4 --same-disk").fails(11, "revoked");
     site.run(4, "leave --yes --force").succeeds();
 }
@@ -153,19 +165,25 @@ fn hosts_are_drained_and_removed_as_a_whole() {
 fn the_service_reports_to_its_manager_and_runs_once() {
     let site = Site::new();
     site.run(1, &format!("init --data a {}", site.host(1))).succeeds();
-    let (manager, mut serve) = (UnixDatagram::bind(site.path("notify")).unwrap(), site.command(1, "serve"));
+    let manager = UnixDatagram::bind(site.path("notify")).unwrap();
+    let mut serve = site.command(1, "serve");
     manager.set_read_timeout(Some(TIMEOUT)).unwrap();
     serve.env("NOTIFY_SOCKET", site.path("notify")).env("WATCHDOG_USEC", "900000");
     site.start_as(1, serve);
+
     let receive = || {
         let mut message = [0; 256];
         manager.recv(&mut message).map(|length| String::from_utf8_lossy(&message[..length]).into_owned()).unwrap()
     };
+
     assert_eq!(receive(), "READY=1");
     assert_eq!([receive(), receive()], ["WATCHDOG=1\nSTATUS=running: metadata-1, storage-1"; 2]);
     site.run(1, "serve").fails(4, "running already");
+
     kill_process(process_of(&site, 1, "storage", 1), Signal::KILL).unwrap();
     wait_until("the status shows the restart", || receive().contains("; restarts: storage-1 ("));
+
+    // Discard the queued notifications before stopping the service.
     manager.set_nonblocking(true).unwrap();
     while manager.recv(&mut []).is_ok() {}
     assert_eq!(site.stop(1), Some(0));
@@ -177,46 +195,54 @@ fn doctor_passes_only_a_gateway_that_works() {
     let site = Site::founded("a");
     let address = format!("{}:9000", site.address(2));
     site.join(2, &site.invite("gateway"), &format!("--s3-listen {address}")).succeeds();
-    let other = TcpListener::bind(&address).unwrap();
+
+    // Another program occupies the gateway's port.
+    let other_listener = TcpListener::bind(&address).unwrap();
     site.start(2);
     wait_until("the gateway has failed", || site.log(2).contains("gateway-1 has ended"));
     let doctor = site.run(2, "doctor").fails(1, "problem").stdout;
     assert!(doctor.contains("gateway-1 does not serve"), "{doctor}");
-    drop(other);
+
+    drop(other_listener);
     wait_until("doctor finds the gateway", || site.run(2, "doctor").stdout.contains("gateway-1 responds"));
 
-    let finds = |text: &str| wait_until(text, || site.run(2, "doctor").stdout.contains(text));
+    let until_doctor_reports = |text: &str| wait_until(text, || site.run(2, "doctor").stdout.contains(text));
     let gateway = process_of(&site, 2, "gateway", 1);
     suspend(gateway);
-    finds(&format!("gateway-1 at {address}: no response"));
+    until_doctor_reports(&format!("gateway-1 at {address}: no response"));
     kill_process(gateway, Signal::CONT).unwrap();
+
     for name in ["gateway-1", "host"] {
         site.admin(&format!("certs revoke m2/{name}.pem")).succeeds();
-        finds(&format!("has revoked {name}.key"));
+        until_doctor_reports(&format!("has revoked {name}.key"));
     }
 
-    // This is the fix that `doctor` names.
+    // Apply the fix that `doctor` suggests.
     site.stop(2);
     for name in ["m2/gateway-1.key", "m2/host.key"] {
         fs::remove_file(site.path(name)).unwrap();
     }
     site.run(2, "certs renew --recovery-key recovery.key").succeeds();
     site.start(2);
-    finds("gateway-1 responds");
+    until_doctor_reports("gateway-1 responds");
+
     site.stop(1);
-    finds("it reaches no metadata leader");
+    until_doctor_reports("it reaches no metadata leader");
     assert!(site.run(2, "leave --yes --force").succeeds().stderr.contains("warning: gateway-1 ends with this machine"));
 }
 
 #[test]
 fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
     let site = Site::founded("a");
-    let (disk, record) = (site.path("a"), site.path("m1/storage-1.mount"));
+    let disk = site.path("a");
+    let record = site.path("m1/storage-1.mount");
     wait_until("the node has recorded its mount point", || record.exists());
     assert!(disk.starts_with(fs::read_to_string(&record).unwrap()));
     assert!(site.run(1, "doctor").stdout.contains("/a is on the disk of the system"));
-    let added = site.run(1, "disks add b --same-disk --no-port-check").succeeds();
-    assert!(!added.stderr.contains("disk of the system"), "{added:?}");
+
+    let result = site.run(1, "disks add b --same-disk --no-port-check").succeeds();
+    assert!(!result.stderr.contains("disk of the system"), "{result:?}");
+
     site.stop(1);
     // Simulate `umount` of disks that were mounted at both directories: only empty directories remain.
     fs::write(record, disk.to_str().unwrap()).unwrap();
@@ -224,10 +250,12 @@ fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
         fs::remove_dir_all(site.path(name)).unwrap();
         fs::create_dir(site.path(name)).unwrap();
     }
+
     for line in ["disks replace a", "disks replace storage-1 --force", "disks replace storage-1 a/below"] {
         site.run(1, line).fails(6, "nothing is mounted at");
     }
     assert_eq!(fs::read_dir(&disk).unwrap().count(), 0);
+
     assert!(site.run(1, "disks replace b --force").succeeds().stderr.contains("/b is on the disk of the system"));
     site.run(1, "disks replace a --force --same-disk").succeeds();
 }
@@ -241,9 +269,13 @@ fn a_user_without_a_cluster_sees_that_of_the_machine() {
         command.env("HOME", site.path("other"));
         CommandResult::run(command)
     };
+
     // These commands wait only five seconds for a leader, which a busy machine can miss.
     for (line, text) in [("status", "metadata-1"), ("nodes", "storage-1")] {
-        wait_until(line, || matches!(run(1, line), shown if shown.code == 0 && shown.stdout.contains(text)));
+        wait_until(line, || {
+            let result = run(1, line);
+            result.code == 0 && result.stdout.contains(text)
+        });
     }
     run(1, "status --cluster ./none").fails(3, "none");
     run(2, "status").fails(3, "cluster");
@@ -254,10 +286,14 @@ fn the_journal_gets_the_priority_of_each_line() {
     let site = Site::founded("a");
     site.stop(1);
     assert!(!site.log(1).contains("\n<"));
+
     fs::remove_dir_all(site.path("a")).unwrap();
-    let (log, mut serve) = (site.path("m1.log").metadata().unwrap(), site.command(1, "serve"));
+    // systemd identifies the journal's stream by its device and inode numbers.
+    let log = site.path("m1.log").metadata().unwrap();
+    let mut serve = site.command(1, "serve");
     serve.env("JOURNAL_STREAM", format!("{}:{}", log.dev(), log.ino()));
     site.start_as(1, serve);
+
     for line in ["\n<6>metadata-1 ", "\n<3>error: storage-1 in ", "\n<4>service "] {
         wait_until(line, || site.log(1).contains(line));
     }

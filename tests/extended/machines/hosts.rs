@@ -1,4 +1,4 @@
-//! Operators see hosts and disks: their names, their failures, their reboots and their addresses.
+//! Tests how operators see hosts and disks: names, failures, reboots and addresses.
 
 use dfs_tests::cluster::{Cluster, pid, signal, suspend, wait_until};
 use dfs_tests::site::Site;
@@ -14,6 +14,7 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
     let site = Site::of_three();
     site.put(1);
     site.until_repaired();
+
     let disk = site.disk(2, "a2");
     assert!(site.admin(&format!("why {disk}")).succeeds().stdout.contains("storage-2 in"));
     assert!(site.admin(&format!("nodes {disk}/")).succeeds().stdout.contains("storage-2 at"));
@@ -22,11 +23,13 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
     fs::rename(site.path("a2"), site.path("gone")).unwrap();
     fs::create_dir(site.path("a2")).unwrap();
     kill_process(dfs_tests::site::process(&site, 2, 2), Signal::KILL).unwrap();
+
     let problem = site.problem("disk_failed");
     assert!(problem["message"].as_str().unwrap().starts_with(&format!("{disk} has failed")), "{problem}");
     assert_eq!(problem["command"], format!("dfs-cli disks replace {}", site.path("a2").display()));
     site.until_state("storage-2", "dead");
     assert!(!site.problems().contains(&"storage_nodes_degraded".to_owned()));
+
     let why = site.admin("why storage-2").succeeds().stdout;
     assert!(why.contains("has failed") && why.contains("disks replace") && !why.contains("0 errors"), "{why}");
     assert!(!why.contains("nodes remove"), "{why}");
@@ -43,23 +46,26 @@ fn a_host_that_reboots_is_one_problem_and_nothing_is_copied() {
     site.start(4);
     site.until_whole(3, 4);
     site.admin("settings set rebalance_mib_per_s=0").succeeds();
-    (1..=3).for_each(|seed| site.put(seed));
+    for seed in 1..=3 {
+        site.put(seed);
+    }
     site.until_healthy();
     site.disk(3, "a3");
-    let made = || site.json("status")["repair"]["copies_made"].as_u64();
-    wait_until("the leader knows about repair", || made().is_some());
+    let copies_made = || site.json("status")["repair"]["copies_made"].as_u64();
+    wait_until("the leader knows about repair", || copies_made().is_some());
 
-    // The host has one disk, so only the announcement of its service says that it returns.
+    // The host has only one disk, so the leader expects it back only because its service announced the stop.
     site.stop(3);
     wait_until("repair waits", || site.admin("status").stdout.contains("waiting: a host with a copy is expected back"));
     let message = site.problem("host_down")["message"].as_str().unwrap().to_owned();
     assert!(message.starts_with("the host m3 is down, with 1 disk and metadata-3; repair waits"), "{message}");
     assert!(site.problems().iter().all(|kind| !kind.ends_with("nodes_degraded")), "{:?}", site.problems());
-    let before = made();
+
+    let copies_before = copies_made();
     site.start(3);
     site.until_healthy();
-    wait_until("the leader knows about repair", || made().is_some());
-    assert!(made().unwrap() <= before.unwrap_or(0));
+    wait_until("the leader knows about repair", || copies_made().is_some());
+    assert!(copies_made().unwrap() <= copies_before.unwrap_or(0));
 
     site.admin("maintenance --host m3").succeeds();
     site.stop(3);
@@ -81,19 +87,23 @@ fn one_command_changes_the_address_of_a_machine() {
 
     site.run(2, &format!("set-address {}", site.address(12))).succeeds();
     wait_until("the storage node has moved", || site.admin("nodes").stdout.contains(&site.address(12)));
-    // The only metadata node moves too. The client file follows, and the other machine is told.
+
+    // Move the only metadata node too. The command updates the client file, and prints a command for the other machine.
     let advice = site.run(1, &format!("set-address {}", site.address(11))).succeeds().stderr;
     site.run(2, advice.rsplit("dfs-cli ").next().unwrap()).succeeds();
     wait_until("the metadata node has moved", || {
         site.json("nodes")["metadata"][0]["address"] == format!("{}:7001", site.address(11))
     });
+
     site.until_whole(1, 2);
     site.put(2);
     site.check(1);
 
+    // `doctor` notices if the machine no longer has its configured address.
     let settings = site.path("m2/machine.toml");
     site.stop(2);
     fs::write(&settings, fs::read_to_string(&settings).unwrap().replace(&site.address(12), "203.0.113.7")).unwrap();
+
     let report = site.run(2, "doctor").stdout;
     assert!(
         report.contains("no longer has 203.0.113.7") && report.contains("set-address") && !report.contains("firewall"),
@@ -108,10 +118,13 @@ fn the_cluster_does_not_hear_the_clone_of_a_machine() {
     site.start(2);
     site.until_whole(1, 2);
     let disk = site.disk(2, "a2");
+
+    // Clone machine 2 as machine 3, with another address and a disk that does not exist.
     assert!(Command::new("cp").arg("-a").args([site.path("m2"), site.path("m3")]).status().unwrap().success());
     let settings = site.path("m3/machine.toml");
     let text = fs::read_to_string(&settings).unwrap().replace("/a2", "/a3").replace(&site.address(2), &site.address(3));
     fs::write(settings, text).unwrap();
+
     // Pause the original service, so that it does not report again. Its node keeps running.
     suspend(pid(&site.services.lock()[&2]));
     site.start(3);
@@ -120,6 +133,7 @@ fn the_cluster_does_not_hear_the_clone_of_a_machine() {
     site.stop(3);
     let nodes = site.admin("nodes").stdout;
     signal(&site.services.lock()[&2], Signal::CONT);
+
     assert!(nodes.contains(&disk), "{nodes}");
 }
 
@@ -127,16 +141,22 @@ fn the_cluster_does_not_hear_the_clone_of_a_machine() {
 fn a_first_start_that_was_killed_early_can_be_repeated() {
     let cluster = Cluster::start(1, 1);
     cluster.launcher(&["down"]).succeeds();
+
     fs::remove_file(cluster.path().join("certs/ca.pem")).unwrap();
     cluster.launcher(&["up", "-d"]).fails(3, "the certificates of this cluster are gone");
-    ["hosts", "nodes"].iter().for_each(|later| fs::remove_dir_all(cluster.path().join(later)).unwrap());
-    ["pem", "key"]
-        .iter()
-        .for_each(|kind| fs::remove_file(cluster.path().join(format!("certs/client.{kind}"))).unwrap());
+
+    // Remove everything that a first start creates in its later steps.
+    for directory in ["hosts", "nodes"] {
+        fs::remove_dir_all(cluster.path().join(directory)).unwrap();
+    }
+    for extension in ["pem", "key"] {
+        fs::remove_file(cluster.path().join(format!("certs/client.{extension}"))).unwrap();
+    }
     let record = cluster.path().join("cluster.toml");
     let lines = fs::read_to_string(&record).unwrap();
     fs::write(record, lines.split_inclusive('\n').filter(|line| !line.starts_with("cluster =")).collect::<String>())
         .unwrap();
+
     cluster.launcher(&["up", "-d"]).succeeds();
 }
 
@@ -148,7 +168,9 @@ fn join_says_if_the_invitation_has_an_address_that_cannot_be_right() {
     site.join(2, &invitation, "--data a2").fails(5, "is an address of this machine itself");
 }
 
-/// Loses the only machine with a metadata node, and recovers on `machine` with these options.
+/// Destroys the only machine with a metadata node, and recovers a backup on `machine`.
+///
+/// The cluster has the machines 1 to 4, so a higher number is a new machine. `options` returns extra options for `meta recover`.
 fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
     let site = Site::founded("a1");
     let invitation = site.invite("storage --uses 3");
@@ -159,16 +181,22 @@ fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
     site.until_whole(1, 4);
     site.put(1);
     site.until_repaired();
+
     site.admin("meta backup saved").succeeds();
     site.stop(1);
-    ["m1", "a1"].iter().for_each(|lost| fs::remove_dir_all(site.path(lost)).unwrap());
-    if machine <= 4 {
+    for directory in ["m1", "a1"] {
+        fs::remove_dir_all(site.path(directory)).unwrap();
+    }
+
+    let is_new_machine = machine > 4;
+    if !is_new_machine {
         site.stop(machine);
         site.run(machine, "meta recover --lost metadata-1").fails(2, "restore a backup here");
     }
 
     let line = "meta recover --from saved --recovery-key recovery.key --lost metadata-1 --client-file new.toml";
-    if machine > 4 {
+    if is_new_machine {
+        // Create another cluster, to get a wrong recovery key.
         site.run(
             8,
             &format!(
@@ -177,26 +205,36 @@ fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
             ),
         )
         .succeeds();
+
         let line = format!("{line} {}", options(&site));
         site.run(machine, &line.replace("recovery.key", "other.key")).fails(2, "the recovery key of another cluster");
         site.run(machine, &format!("{line} --name m2")).fails(4, "the cluster has a host m2");
-        let left =
+
+        // The failed attempts leave only lock files behind.
+        let file_names =
             fs::read_dir(site.path("m9")).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        assert_eq!(left.filter(|name| !name.ends_with("lock")).collect::<Vec<_>>(), [""; 0]);
+        assert_eq!(file_names.filter(|name| !name.ends_with("lock")).collect::<Vec<_>>(), [""; 0]);
     }
+
+    // Recover, and give the other machines the new address with the command that the recovery prints.
     let advice = site.run(machine, &format!("{line} {}", options(&site))).succeeds().stderr;
-    let command = advice.lines().find_map(|line| line.split_once("run: dfs-cli set-address")).unwrap().1;
-    (2..=4)
-        .filter(|other| *other != machine)
-        .for_each(|other| drop(site.run(other, &format!("set-address{command}")).succeeds()));
+    let arguments = advice.lines().find_map(|line| line.split_once("run: dfs-cli set-address")).unwrap().1;
+    for other in (2..=4).filter(|other| *other != machine) {
+        site.run(other, &format!("set-address{arguments}")).succeeds();
+    }
+
     site.start(machine);
     fs::rename(site.path("new.toml"), site.path("home/.config/dfs/client.toml")).unwrap();
     wait_until("the cluster responds", || site.admin("nodes").code == 0);
     site.admin("certs admit --without storage-1").succeeds();
     site.admin("meta remove metadata-1").succeeds();
     site.until_state("storage-1", "dead");
-    (2..=4).for_each(|node| site.until_state(&format!("storage-{node}"), "alive"));
+    for node in 2..=4 {
+        site.until_state(&format!("storage-{node}"), "alive");
+    }
     site.check(1);
+
+    // The recovered cluster can be administered as usual.
     site.admin("nodes remove --host m1").succeeds();
     site.admin("certs rotate --recovery-key recovery.key").succeeds();
     site.put(2);
@@ -222,6 +260,8 @@ fn a_disk_is_not_removed_if_the_others_have_no_space() {
     site.until_whole(3, 4);
     site.put(1);
     site.until_repaired();
+
+    // Make machine 3's disks look full.
     site.stop(3);
     let settings = site.path("m3/machine.toml");
     let text =
@@ -229,8 +269,9 @@ fn a_disk_is_not_removed_if_the_others_have_no_space() {
     fs::write(settings, text).unwrap();
     site.start_unchanged(3);
     site.problem("storage_disks_full");
+
     let nodes = site.json("nodes");
-    let fullest = (2..4).max_by_key(|place| nodes["storage"][place]["used_bytes"].as_u64()).unwrap() + 1;
+    let fullest = (2..4).max_by_key(|index| nodes["storage"][index]["used_bytes"].as_u64()).unwrap() + 1;
     site.run(3, &format!("disks remove storage-{fullest}")).fails(6, "the other disks lack about");
     assert!(!site.problems().contains(&"storage_nodes_draining".to_owned()));
 }
@@ -240,9 +281,11 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
     let cluster = Cluster::empty();
     cluster.launcher(&["up", "-d", "--hosts", "4", "-s", "3"]).fails(2, "cannot be on 4 hosts");
     cluster.launcher(&["up", "-d", "--hosts", "3", "-s", "6"]).succeeds();
+
     let gateway = || cluster.json(&["status"])["gateways"][0]["state"].clone();
     wait_until("the gateway is reported", || gateway() == "running");
     assert!(cluster.run(&["status"]).stdout.contains("gateway-1 on h1 is running"));
+
     let hosts = |role: &str| {
         Value::from_iter(cluster.json(&["nodes"])[role].as_array().unwrap().iter().map(|node| node["host"].clone()))
     };
@@ -250,14 +293,16 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
     wait_until("all hosts have reported", || hosts("metadata") == serde_json::json!(["h1", "h2", "h3"]));
 
     let get = |address: &str, path: &str| {
-        let (mut stream, mut reply) = (TcpStream::connect(address).unwrap(), String::new());
+        let mut stream = TcpStream::connect(address).unwrap();
+        let mut reply = String::new();
         write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\n\r\n")
             .and_then(|()| stream.read_to_string(&mut reply))
             .unwrap();
         reply.split_once("\r\n\r\n").unwrap().1.to_owned()
     };
-    let first = cluster.address("metadata-1");
-    let targets = || serde_json::from_str::<Vec<Value>>(&get(&first, "/targets")).unwrap_or_default();
+
+    let metadata_address = cluster.address("metadata-1");
+    let targets = || serde_json::from_str::<Vec<Value>>(&get(&metadata_address, "/targets")).unwrap_or_default();
     wait_until("all nodes are targets", || targets().len() == 9);
     for target in targets() {
         let (role, number) = target["labels"]["instance"].as_str().unwrap().split_once('-').unwrap();
@@ -269,11 +314,13 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
     cluster.launcher(&["kill", "gateway-1"]).succeeds();
     wait_until("the gateway is down", || gateway() == "down");
     assert!(cluster.run(&["status"]).stdout.contains("no S3 requests are served by gateway-1 on h1"));
+
     cluster.run(&["maintenance", "--host", "h1"]).succeeds();
     assert_eq!(gateway(), "in maintenance");
     assert!(!cluster.run(&["status"]).stdout.contains("no S3 requests"));
     cluster.run(&["maintenance", "--host", "h1", "--cancel"]).succeeds();
     assert_eq!(gateway(), "down");
+
     cluster.launcher(&["restart", "gateway-1"]).succeeds();
     wait_until("the gateway is back", || gateway() == "running");
 }
@@ -283,6 +330,7 @@ fn a_local_node_that_ends_while_it_starts_is_named_with_its_last_message() {
     let cluster = Cluster::start(1, 1);
     cluster.launcher(&["down"]).succeeds();
     fs::write(cluster.settings_file("storage-1"), "node = 1\n").unwrap();
+
     cluster.launcher(&["up", "-d"]).fails(1, "storage-1 ended while it was starting; last log message: ");
     let status: Value = serde_json::from_str(&cluster.launcher(&["status", "--json"]).succeeds().stdout).unwrap();
     assert!(status["nodes"].as_array().unwrap().iter().all(|node| node["pid"].is_null()), "{status}");

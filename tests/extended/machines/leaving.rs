@@ -1,4 +1,4 @@
-//! Tests when `leave` and `disks` refuse to give up a node.
+//! Tests when `leave` and `disks` refuse to remove a node.
 
 use dfs_tests::cluster::wait_until;
 use dfs_tests::site::Site;
@@ -16,6 +16,7 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
     }
     let file = site.path("m4/machine.toml");
     fs::write(&file, fs::read_to_string(&file).unwrap().replace(&site.address(3), &site.address(4))).unwrap();
+
     site.run(4, "leave --yes").fails(6, "if this machine is a clone");
     site.run(4, "disks remove storage-3").fails(6, "if this machine is a clone");
     assert!(site.run(4, "doctor").stdout.contains("the cluster knows storage-3 at"));
@@ -24,7 +25,7 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
     site.stop(2);
     wait_until("the member is silent", || site.problems().iter().any(|kind| kind == "host_down"));
     site.run(3, "leave --yes").fails(6, "no majority without metadata-3");
-    // Promise A90. One copy is enough for uploads here, so only the majority is at stake.
+    // Guarantee A90. Uploads need only one replica here, so the refusal can only be about the metadata majority.
     site.admin("maintenance --host m3").fails(6, "metadata-3 is needed: without it, the cluster would stop");
 
     site.admin("certs revoke m3/host.pem").succeeds();
@@ -41,6 +42,7 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
     site.run(2, "disks add c --same-disk").succeeds();
     site.start(2);
     wait_until("the nodes have registered", || ["b/NODE", "c/NODE"].iter().all(|name| site.path(name).exists()));
+
     site.stop(2);
     site.stop(1);
     fs::remove_dir_all(site.path("m1/metadata-1")).unwrap();
@@ -52,8 +54,9 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
     for line in ["disks remove b", "disks remove c", "disks replace b new --same-disk", "leave --yes"] {
         site.run(2, line).fails(6, "its disk may have chunks");
     }
+
     fs::rename(site.path("c"), site.path("unmounted")).unwrap();
-    // A link to itself fails every read, like a broken disk.
+    // Simulate a broken disk with a symbolic link to itself, which fails every read.
     std::os::unix::fs::symlink("c", site.path("c")).unwrap();
     site.run(2, "disks remove storage-3").fails(6, "its disk may have chunks");
     fs::remove_file(site.path("c")).unwrap();
@@ -65,17 +68,20 @@ fn only_a_drained_disk_can_be_wiped() {
     let site = Site::founded("a");
     site.until_whole(1, 1);
     site.put(1);
+
     site.stop(1);
     fs::rename(site.path("a"), site.path("unmounted")).unwrap();
     site.start(1);
     site.until_state("storage-1", "dead");
+
     site.run(1, "disks add b c --same-disk").succeeds();
-    ["storage-2", "storage-3"].iter().for_each(|node| site.until_state(node, "alive"));
+    site.until_state("storage-2", "alive");
+    site.until_state("storage-3", "alive");
     site.admin("settings set replication=1").succeeds();
     site.admin("nodes remove storage-1 --force").succeeds();
 
-    let forced = site.run(1, "disks remove storage-1").succeeds().stderr;
-    assert!(forced.contains("keep its disk") && !forced.contains("wiped"), "{forced}");
+    let advice = site.run(1, "disks remove storage-1").succeeds().stderr;
+    assert!(advice.contains("keep its disk") && !advice.contains("wiped"), "{advice}");
     assert_ne!(site.admin("fsck").code, 0);
     assert!(site.run(1, "disks remove c").succeeds().stderr.contains("can be wiped"));
 }

@@ -1,4 +1,4 @@
-//! A mount in a bucket with versioning.
+//! Tests a mount of a bucket with versioning.
 
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
@@ -11,11 +11,14 @@ fn mounted(name: &str) -> (S3, Mounted) {
     let bucket = s3.bucket(name).to_string();
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     s3.put(&format!("/{bucket}?versioning")).body(enabled).send().succeeds();
+
     let mounted = Mounted::start(Arc::clone(&s3.cluster), bucket, &[]);
     (s3, mounted)
 }
 
-/// Returns the contents of all versions of the keys with this prefix, which must be one key. The latest comes first.
+/// Returns the contents of all versions of `key`, newest first.
+///
+/// `key` must not be the prefix of another key.
 fn versions(s3: &S3, mounted: &Mounted, key: &str) -> Vec<Vec<u8>> {
     let bucket = &mounted.prefix;
     let ids = s3.get(&format!("/{bucket}?versions&prefix={key}")).send().succeeds().values("VersionId");
@@ -26,6 +29,7 @@ fn versions(s3: &S3, mounted: &Mounted, key: &str) -> Vec<Vec<u8>> {
 fn each_file_that_a_program_writes_is_one_version() {
     needs!();
     let (s3, mounted) = mounted("mount-versions");
+
     mounted.run(
         r#"echo one > shell; first=$(stat -c %i shell)
         { /bin/echo two; /bin/echo three; } > shell; [[ $(stat -c %i shell) != "$first" ]]
@@ -35,16 +39,20 @@ fn each_file_that_a_program_writes_is_one_version() {
         exec 3> gone; echo never >&3; rm gone; exec 3>&-; [[ ! -e gone ]]
         fails 'not permitted' bash -c 'echo lost > "$0"' $'caf\xe9'"#,
     );
+
     assert_eq!(versions(&s3, &mounted, "shell"), [&b""[..], b"two\nthree\n", b"one\n"]);
     assert_eq!(versions(&s3, &mounted, "sub/moved"), [b"copied\n"]);
     assert!(versions(&s3, &mounted, "gone").is_empty());
 }
 
-/// The many descriptors make it likely that the mount is stopped while it looks for the one that is still open.
+/// At each `close`, the mount searches the program's descriptors for one that is still open.
+///
+/// The program opens many descriptors, so that SIGSTOP is likely to arrive during that search.
 #[test]
 fn a_mount_that_stands_still_publishes_no_unfinished_version() {
     needs!("perl");
     let (s3, mounted) = mounted("mount-standstill");
+
     mounted.run(&format!(
         r#"perl -e 'open $others[$_], "<", "/dev/null" or die for 0..900;
         open F, ">", "f" or die; syswrite F, "one"; mkdir "$ENV{{LOCAL}}/busy";
@@ -55,6 +63,7 @@ fn a_mount_that_stands_still_publishes_no_unfinished_version() {
         rmdir busy; wait $!"#,
         mount = mounted.process.id()
     ));
+
     assert_eq!(versions(&s3, &mounted, "f"), [b"onetwo"]);
 }
 
@@ -62,7 +71,8 @@ fn a_mount_that_stands_still_publishes_no_unfinished_version() {
 fn only_close_and_fsync_store_a_version() {
     needs!("perl");
     let (s3, mounted) = mounted("mount-drafts");
-    // The write at the start ends the running upload, so the mount has to store the bytes before it.
+
+    // Writing at offset 0 ends the streaming upload. The mount must store the earlier bytes then, but not publish them.
     mounted.run(
         r#"echo old > large; perl -MIO::Handle -e '
         sub stored { length `$ENV{DFS} cat $ENV{PREFIX}/$_[0]` }
@@ -71,6 +81,7 @@ fn only_close_and_fsync_store_a_version() {
         open F, ">", "synced" or die; syswrite F, "one"; F->sync or die $!; stored("synced") == 3 or die "not synced";
         syswrite F, "two"; close F or die $!'"#,
     );
+
     let large = [&b"b"[..], &vec![b'a'; (6 << 20) - 1]].concat();
     assert!(versions(&s3, &mounted, "large") == [&large[..], b"old\n"]);
     assert_eq!(versions(&s3, &mounted, "synced"), [&b"onetwo"[..], b"one"]);
@@ -80,6 +91,7 @@ fn only_close_and_fsync_store_a_version() {
 fn what_a_version_cannot_do_fails_at_once() {
     needs!("perl");
     let (s3, mounted) = mounted("mount-refusals");
+
     mounted.run(
         r#"echo kept > file; denied='Operation not permitted'
         fails "$denied" eval ': >> file'; fails "$denied" eval ': <> file'
@@ -93,6 +105,7 @@ fn what_a_version_cannot_do_fails_at_once() {
         fails 'Disk quota exceeded' bash -c 'printf %02000000d 0 >file'
         is kept cat file; is 'file new' eval 'ls | xargs'"#,
     );
+
     assert_eq!(versions(&s3, &mounted, "file"), [b"kept\n"]);
 }
 
@@ -100,13 +113,5 @@ fn what_a_version_cannot_do_fails_at_once() {
 fn the_draft_of_a_new_name_keeps_a_later_mode_from_another_mount() {
     needs!("python3");
     let (_s3, first) = mounted("mount-two-drafts");
-    first.run_python(
-        &first.again(&[]),
-        r#"
-for name, last in ("theirs", B), ("ours", A):
-    draft = os.open(A / name, O_WRONLY | O_CREAT, 0o644); os.write(draft, b"first")
-    (B / name).write_bytes(b"other"); os.chmod(B / name, 0o640); os.chmod(last / name, 0o600)
-    os.close(draft)
-    same(((B / name).read_bytes(), os.stat(B / name).st_mode & 0o777), (b"first", 0o600))"#,
-    );
+    first.run_python(&first.again(&[]), "extended/mount/buckets/keep_later_mode.py");
 }

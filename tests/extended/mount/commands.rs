@@ -1,4 +1,4 @@
-//! `mount`, `umount` and `mount.dfs`.
+//! Tests `mount`, `umount` and `mount.dfs`.
 
 use dfs_tests::cluster::signal;
 use dfs_tests::mount::{Mounted, ended, is_mounted};
@@ -10,7 +10,9 @@ fn ctrl_c_stores_open_files_and_unmounts() {
     needs!();
     let mut mount = Mounted::shared();
     let writer = mount.writer("f", b"content");
+
     signal(&mount.process, Signal::INT);
+
     assert!(mount.process.wait().unwrap().success() && !is_mounted(&mount.root));
     assert_eq!(mount.stored("f"), b"content");
     ended(writer);

@@ -1,4 +1,4 @@
-//! Copies within a mount move no bytes, and programs find the holes of files.
+//! Tests that copies within a mount move no bytes, and that programs can find holes.
 
 use super::model::{copy, map, open};
 use dfs_tests::cluster::{Cluster, bytes};
@@ -9,11 +9,13 @@ use rustix::io::Errno;
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
+/// One MiB, as a file offset.
 const M: u64 = MIB as u64;
 
-/// Returns the number of bytes that the kernel has passed to a mount, or has got from it. Sockets do not count.
+/// Returns the bytes that a mount has exchanged with the kernel, not counting its sockets.
 fn moved_bytes(mount: &Mounted) -> u64 {
     let counts = fs::read_to_string(format!("/proc/{}/io", mount.process.id())).unwrap();
+    // Add up the lines `rchar` and `wchar`.
     counts.lines().filter_map(|line| line.split_once("char: ")).map(|(_, count)| count.parse::<u64>().unwrap()).sum()
 }
 
@@ -21,25 +23,32 @@ fn moved_bytes(mount: &Mounted) -> u64 {
 fn a_copy_moves_no_bytes() {
     needs!();
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
-    let (content, other) = (bytes(3 * MIB, 1), mount.again(&[]));
+    let content = bytes(3 * MIB, 1);
+    let other = mount.again(&[]);
     fs::write(other.path("source"), &content).unwrap();
     fs::write(other.path("old"), b"replaced").unwrap();
+
     let before = moved_bytes(&mount);
     for name in ["new", "old"] {
         fs::copy(mount.path("source"), mount.path(name)).unwrap();
     }
-    let (source, file) = (open(&mount.path("source")).unwrap(), open(&mount.path("parts")).unwrap());
+
+    // Copy ranges while the files have unstored writes.
+    let source = open(&mount.path("source")).unwrap();
+    let file = open(&mount.path("parts")).unwrap();
     file.write_all_at(b"unstored", 0).unwrap();
     copy(&source, 7, &file, 2, M).unwrap();
     copy(&file, 1, &file, 2 * M, M).unwrap();
     source.write_all_at(b"unstored", 3 * M - 8).unwrap();
-    // The commit meets a revision that this mount does not know.
+    // Write through the other mount, so that the next commit finds a revision that this mount does not know.
     open(&other.path("parts")).unwrap().write_all_at(b"end", 5 * M).unwrap();
     copy(&source, 2 * M, &file, 3 * M, 9 * M).unwrap();
     assert!(moved_bytes(&mount) - before < M / 8);
 
+    // The copies outlive their source.
     other.run(r#"rm source; "$DFS" purge --yes --name "$PREFIX/source""#);
     assert!(mount.stored("new") == content && mount.stored("old") == content);
+
     let mut parts = [b"un", &content[7..][..MIB]].concat();
     parts.resize(2 * MIB, 0);
     parts.extend_from_within(1..=MIB);
@@ -53,18 +62,25 @@ fn holes_are_found_before_and_after_changes_are_stored() {
     let mount = Mounted::shared();
     let file = open(&mount.path("f")).unwrap();
     file.write_all_at(&bytes(MIB, 1), M).and_then(|()| file.set_len(10 * M)).and_then(|()| file.sync_all()).unwrap();
+
     fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, M + 10, 20).unwrap();
     file.write_all_at(b"more", 2 * M).and_then(|()| file.write_all_at(b"far", 4 * M)).unwrap();
     let mut mapping = map(&file, 6 * M, 4096).unwrap();
     mapping.fill(1);
+
+    // Check once while the changes are unstored, and again after `fsync`.
     for _ in 0..2 {
-        let (mut found, mut next) = (Vec::new(), 0);
-        while let Ok(start) = seek(&file, SeekFrom::Data(next)) {
-            next = seek(&file, SeekFrom::Hole(start)).unwrap();
-            found.push(start..next);
+        let mut data_ranges = Vec::new();
+        let mut offset = 0;
+        while let Ok(start) = seek(&file, SeekFrom::Data(offset)) {
+            offset = seek(&file, SeekFrom::Hole(start)).unwrap();
+            data_ranges.push(start..offset);
         }
-        assert_eq!(found, [M..M + 10, M + 30..2 * M + 4, 4 * M..4 * M + 3, 6 * M..6 * M + 4096]);
-        assert_eq!([9 * M, 10 * M].map(|at| seek(&file, SeekFrom::Hole(at))), [Ok(9 * M), Err(Errno::NXIO)]);
+        assert_eq!(data_ranges, [M..M + 10, M + 30..2 * M + 4, 4 * M..4 * M + 3, 6 * M..6 * M + 4096]);
+        assert_eq!(
+            [9 * M, 10 * M].map(|position| seek(&file, SeekFrom::Hole(position))),
+            [Ok(9 * M), Err(Errno::NXIO)]
+        );
         assert!((M..2 * M).contains(&(file.metadata().unwrap().blocks() * 512)));
         file.sync_all().unwrap();
     }
@@ -75,8 +91,10 @@ fn cp_skips_the_holes_of_a_large_file() {
     needs!();
     let mount = Mounted::shared();
     mount.run("printf first >f; truncate -s 2G f; printf middle >>f; truncate -s 4G f");
+
     let before = moved_bytes(&mount);
     mount.run(r#"cp f g; cp g "$LOCAL/g"; is 4294967296 stat -c %s g; is first head -c 5 "$LOCAL/g""#);
     assert!(moved_bytes(&mount) - before < 8 * M);
+
     mount.run(r#"is middle dd if="$LOCAL/g" bs=1 skip=2G count=6 status=none; rm f g"#);
 }

@@ -1,4 +1,4 @@
-//! Promise 104: what work in a mount costs in requests, log entries and memory.
+//! Guarantee 104: what work in a mount costs in requests, log entries and memory.
 
 use dfs_tests::cluster::{Cluster, wait_until};
 use dfs_tests::metrics::{metrics, value};
@@ -7,33 +7,53 @@ use dfs_tests::needs;
 use std::fs;
 use std::time::Instant;
 
-/// What a cluster of one metadata node and one storage node has done for its clients.
+/// The load that some work caused on a cluster with one metadata node and one storage node.
 #[derive(Debug)]
 struct Cost {
     requests: u64,
     /// The requests for the attributes of a known inode.
     refreshes: u64,
+    /// The new entries in the Raft log.
     entries: u64,
     /// The duration, rounded up. Cached attributes and listings expire once per second.
     seconds: u64,
 }
 
+/// A reading of the cluster's counters. A [`Cost`] is the difference between two of them.
+struct Counters {
+    requests: u64,
+    refreshes: u64,
+    entries: u64,
+}
+
+/// Runs `work`, and measures its cost with the nodes' metrics.
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 fn cost(mount: &Mounted, work: impl FnOnce()) -> Cost {
     let addresses = ["metadata-1", "storage-1"].map(|node| mount.cluster.address(node));
-    let totals = || {
+    let read_counters = || {
         let pages = addresses.each_ref().map(|address| metrics(address)).concat();
         let count = |label: &str| -> u64 {
             let lines = pages.lines().filter(|line| line.starts_with("dfs_requests_total") && line.contains(label));
             lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
         };
-        [count("\"namespace") + count("\"chunks"), count("\"find_entry"), value(&pages, "dfs_raft_last_index") as u64]
+        Counters {
+            requests: count("\"namespace") + count("\"chunks"),
+            refreshes: count("\"find_entry"),
+            entries: value(&pages, "dfs_raft_last_index") as u64,
+        }
     };
-    let (began, before) = (Instant::now(), totals());
+
+    let start = Instant::now();
+    let before = read_counters();
     work();
-    let after = totals();
-    let [requests, refreshes, entries] = [0, 1, 2].map(|index| after[index] - before[index]);
-    Cost { requests, refreshes, entries, seconds: began.elapsed().as_secs() + 1 }
+    let after = read_counters();
+
+    Cost {
+        requests: after.requests - before.requests,
+        refreshes: after.refreshes - before.refreshes,
+        entries: after.entries - before.entries,
+        seconds: start.elapsed().as_secs() + 1,
+    }
 }
 
 #[test]
@@ -41,7 +61,8 @@ fn the_second_read_needs_one_request() {
     needs!();
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
     mount.run("head -c 3M /dev/urandom >f; cat f >/dev/null");
-    // Once per second, the directory is checked too.
+
+    // Retry, because once per second a read also revalidates the directory.
     wait_until("a read needs one request", || {
         cost(&mount, || assert_eq!(fs::read(mount.path("f")).unwrap().len(), 3 * MIB)).requests == 1
     });
@@ -53,23 +74,32 @@ fn small_files_are_created_read_listed_and_removed_with_few_requests() {
     needs!();
     let first = Mounted::new(Cluster::start(1, 1), &[]);
     let second = first.again(&[]);
+
     let create = "for writer in {1..8}; do head -c 80K /dev/urandom | split -b 4K - $writer & done; wait";
-    let created = cost(&first, || first.run(create));
-    assert!(created.entries <= FILES + 5 + 2 * created.seconds, "{created:?}");
-    assert!(created.refreshes <= 8 * (1 + created.seconds), "the directory stays cached: {created:?}");
+    let create_cost = cost(&first, || first.run(create));
+    assert!(create_cost.entries <= FILES + 5 + 2 * create_cost.seconds, "{create_cost:?}");
+    assert!(create_cost.refreshes <= 8 * (1 + create_cost.seconds), "the directory stays cached: {create_cost:?}");
 
     let names: Vec<_> = fs::read_dir(&first.root).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names.len() as u64, FILES);
-    let read = cost(&second, || names.iter().for_each(|name| drop(fs::read(second.root.join(name)).unwrap())));
+    let read_cost = cost(&second, || {
+        for name in &names {
+            fs::read(second.root.join(name)).unwrap();
+        }
+    });
     // On a busy machine, caches that expire cost about two requests per second.
-    assert!(read.requests <= 2 * FILES + 4 * read.seconds, "{read:?}");
+    assert!(read_cost.requests <= 2 * FILES + 4 * read_cost.seconds, "{read_cost:?}");
 
     wait_until("`ls -l` needs no request for each file", || cost(&second, || second.run("ls -l")).requests < 10);
 
-    let removed = cost(&second, || names.iter().for_each(|name| fs::remove_file(second.root.join(name)).unwrap()));
+    let remove_cost = cost(&second, || {
+        for name in &names {
+            fs::remove_file(second.root.join(name)).unwrap();
+        }
+    });
     // The first 32 names are looked up one by one.
-    assert!(removed.requests <= FILES + 35 + 4 * removed.seconds, "{removed:?}");
-    assert!(removed.entries <= FILES + 2 * removed.seconds, "{removed:?}");
+    assert!(remove_cost.requests <= FILES + 35 + 4 * remove_cost.seconds, "{remove_cost:?}");
+    assert!(remove_cost.entries <= FILES + 2 * remove_cost.seconds, "{remove_cost:?}");
 }
 
 /// Most of the files have no name, so that they cost no requests.
@@ -78,20 +108,14 @@ fn memory_is_bounded_with_10000_open_files() {
     needs!("python3");
     let mount = Mounted::shared();
     mount.run(&format!(
-        r#"ulimit -n 10100 || exit 0; head -c 1M /dev/urandom | split -b 16K; python3 -c '
-import os
-names = os.listdir()
-for number in range(10000):
-    if number % 40 == 0:
-        os.read(os.open(names[number // 40 % len(names)], os.O_RDONLY), 100)
-    else:
-        os.write(os.open(".", os.O_TMPFILE | os.O_WRONLY), bytes(2000))'
+        r#"ulimit -n 10100 || exit 0; head -c 1M /dev/urandom | split -b 16K
+        python3 "$TESTS/extended/mount/costs/open_many_files.py"
         read -r _ peak _ < <(grep VmHWM /proc/{}/status); is 1 expr $peak '<' 262144"#,
         mount.process.id()
     ));
 }
 
-/// The cache holds about thirty directories.
+/// An inode cache of 64 KiB holds about thirty directories.
 #[test]
 fn nothing_in_use_is_dropped_when_more_directories_are_listed_than_fit_in_memory() {
     needs!();

@@ -1,9 +1,9 @@
-//! Promises 230 to 233: volumes for Kubernetes.
+//! Guarantees 230 to 233: volumes for Kubernetes.
 
 use dfs_csi::grpc::Code;
 use dfs_csi::message::*;
 use dfs_tests::cluster::{Cluster, bytes, suspend, wait_until};
-use dfs_tests::csi::{deletion_of, live, start};
+use dfs_tests::csi::{deletion_of, exercise_volume, start};
 use dfs_tests::kubelet::{Manner, PARTS, capability, size};
 use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
@@ -11,44 +11,50 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 
-/// Tests promise A230 (`docs/GUARANTEES.md`).
+/// Tests guarantee A230 (`docs/GUARANTEES.md`).
 #[test]
 fn each_call_completes_what_a_killed_one_has_begun() {
     let Some(kubelet) = start(Cluster::shared, "csi-killed") else { return };
     kubelet.manner.set(Manner::Interrupted);
-    live(&kubelet);
+    exercise_volume(&kubelet);
 }
 
-/// Tests promise A231 (`docs/GUARANTEES.md`).
+/// Tests guarantee A231 (`docs/GUARANTEES.md`).
 #[test]
 fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     let Some(kubelet) = start(Cluster::shared, "csi-restarts") else { return };
     let volume = kubelet.create("v", None);
-    let (writer, reader) = (kubelet.start_pod(&volume, "writer"), kubelet.path("kubelet/reader"));
+    let writer = kubelet.start_pod(&volume, "writer");
+    let reader = kubelet.path("kubelet/reader");
     kubelet.call(&NodePublishVolume { readonly: true, ..kubelet.publishing_of(&volume, "reader") });
+
     let mut file = File::create(writer.join("file")).unwrap();
     for part in PARTS {
         kubelet.kill(part);
         file.write_all(b"x").and_then(|()| file.sync_all()).unwrap();
     }
     drop(file);
+
     // The first mount process dies while no mounter runs. The later ones die while a mounter runs.
     for (round, signal) in [(1, Signal::KILL), (2, Signal::KILL), (3, Signal::TERM)] {
         kubelet.end_mount(&volume, signal);
         kubelet.start_parts();
         wait_until("both pods have the volume", || {
-            [&writer, &reader].iter().all(|pod| fs::read(pod.join("file")).is_ok_and(|it| it == b"xxx"))
+            [&writer, &reader].iter().all(|pod| fs::read(pod.join("file")).is_ok_and(|content| content == b"xxx"))
         });
         fs::write(writer.join("new"), "").unwrap();
         assert_eq!(fs::write(reader.join("new"), "").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
         assert_eq!(kubelet.mounts().len(), 3 + 2 * round, "each target gets one further mount");
     }
-    let stuck = kubelet.mount_process(&volume);
-    suspend(stuck);
+
+    // A new pod cannot start while the mount hangs.
+    let mount_process = kubelet.mount_process(&volume);
+    suspend(mount_process);
     kubelet.fails(&kubelet.publishing_of(&volume, "waiting"), Code::UNAVAILABLE, "does not respond");
     kubelet.unpublish(&volume, "waiting");
-    kill_process(stuck, Signal::CONT).unwrap();
-    // Pods also end without a mounter and with a dead mount.
+    kill_process(mount_process, Signal::CONT).unwrap();
+
+    // Pods can still be removed when both the mounter and the mount are dead.
     kubelet.kill("mounter");
     kubelet.end_mount(&volume, Signal::KILL);
     kubelet.fails(
@@ -58,26 +64,32 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     );
     kubelet.unpublish(&volume, "reader");
     kubelet.end_pod(&volume, "writer");
+
     kubelet.start_parts();
     assert_eq!(kubelet.mounts(), [""; 0]);
     assert_eq!(fs::read_dir(kubelet.path("volumes")).unwrap().count(), 0);
 }
 
-/// Tests promise A231 (`docs/GUARANTEES.md`).
+/// Tests guarantee A231 (`docs/GUARANTEES.md`).
 #[test]
 fn a_pod_with_a_sub_path_ends_after_its_mount_has_come_back() {
     let Some(kubelet) = start(Cluster::shared, "csi-sub-path") else { return };
-    let (volume, sub_path) = (kubelet.create("v", None), kubelet.path("kubelet/sub-path"));
+    let volume = kubelet.create("v", None);
+    let sub_path = kubelet.path("kubelet/sub-path");
     let part = kubelet.start_pod(&volume, "pod").join("part");
-    [&part, &sub_path].iter().for_each(|path| fs::create_dir(path).unwrap());
+    fs::create_dir(&part).unwrap();
+    fs::create_dir(&sub_path).unwrap();
     rustix::mount::mount_bind(&part, &sub_path).unwrap();
+
     for round in 0..3 {
         kubelet.end_mount(&volume, Signal::KILL);
         wait_until("the pod has its part of the volume", || fs::write(sub_path.join(round.to_string()), "").is_ok());
     }
-    // The kubelet unmounts once with each try, and its pauses grow.
+
+    // One unmount must be enough, because the kubelet unmounts only once per attempt, and backs off between attempts.
     rustix::mount::unmount(&sub_path, rustix::mount::UnmountFlags::DETACH).unwrap();
     wait_until("the directory can be removed", || fs::remove_dir(&sub_path).is_ok());
+
     kubelet.end_pod(&volume, "pod");
     assert_eq!(kubelet.mounts(), [""; 0]);
 }
@@ -86,40 +98,47 @@ fn a_pod_with_a_sub_path_ends_after_its_mount_has_come_back() {
 fn the_dead_mount_of_a_sub_path_that_was_replaced_or_removed_is_detached() {
     let Some(kubelet) = start(Cluster::shared, "csi-replaced") else { return };
     let volume = kubelet.create("v", None);
-    let (pod, [file, directory]) =
-        (kubelet.start_pod(&volume, "pod"), ["file", "directory"].map(|name| kubelet.path("kubelet").join(name)));
+    let pod = kubelet.start_pod(&volume, "pod");
+    let file = kubelet.path("kubelet/file");
+    let directory = kubelet.path("kubelet/directory");
     for root in [&pod, &kubelet.path("kubelet")] {
         fs::write(root.join("file"), "old").and_then(|()| fs::create_dir(root.join("directory"))).unwrap();
     }
     rustix::mount::mount_bind(pod.join("file"), &file).unwrap();
     rustix::mount::mount_bind(pod.join("directory"), &directory).unwrap();
+
     fs::write(pod.join("new"), "new").and_then(|()| fs::rename(pod.join("new"), pod.join("file"))).unwrap();
     fs::remove_dir(pod.join("directory")).unwrap();
     kubelet.end_mount(&volume, Signal::KILL);
+
     wait_until("the file is no mount point", || fs::remove_file(&file).is_ok());
     wait_until("the directory is no mount point", || fs::remove_dir(&directory).is_ok());
-    wait_until("the pod has the new file", || fs::read(pod.join("file")).is_ok_and(|read| read == b"new"));
+    wait_until("the pod has the new file", || fs::read(pod.join("file")).is_ok_and(|content| content == b"new"));
 }
 
-/// Tests promise A232 (`docs/GUARANTEES.md`).
+/// Tests guarantee A232 (`docs/GUARANTEES.md`).
 #[test]
 fn a_stale_id_and_a_static_volume_delete_nothing() {
     let Some(kubelet) = start(Cluster::shared, "csi-ids") else { return };
-    let (stale, cluster) = (kubelet.create("v", None), &kubelet.cluster);
-    kubelet.call(&deletion_of(&stale));
+    let stale_id = kubelet.create("v", None);
+    let cluster = &kubelet.cluster;
+    kubelet.call(&deletion_of(&stale_id));
     let volume = kubelet.create("v", None);
     cluster.put("csi-ids/v/file", b"new");
-    kubelet.call(&deletion_of(&stale));
-    kubelet.fails(&kubelet.staging_of(&stale), Code::NOT_FOUND, "was deleted or moved");
+
+    kubelet.call(&deletion_of(&stale_id));
+    kubelet.fails(&kubelet.staging_of(&stale_id), Code::NOT_FOUND, "was deleted or moved");
     kubelet.fails(
-        &ControllerExpandVolume { volume_id: stale.clone(), capacity_range: size(1 << 30) },
+        &ControllerExpandVolume { volume_id: stale_id.clone(), capacity_range: size(1 << 30) },
         Code::NOT_FOUND,
         "was deleted",
     );
-    kubelet.fails(&CreateSnapshot { source_volume_id: stale, name: "s".to_owned() }, Code::NOT_FOUND, "was deleted");
-    let (own, rest) = volume.split_once(':').unwrap();
+    kubelet.fails(&CreateSnapshot { source_volume_id: stale_id, name: "s".to_owned() }, Code::NOT_FOUND, "was deleted");
+
+    // The driver refuses a volume id of another cluster.
+    let (cluster_id, rest) = volume.split_once(':').unwrap();
     kubelet.fails(
-        &deletion_of(&format!("{}:{rest}", "1".repeat(own.len()))),
+        &deletion_of(&format!("{}:{rest}", "1".repeat(cluster_id.len()))),
         Code::FAILED_PRECONDITION,
         "but the Secret is for",
     );
@@ -130,6 +149,7 @@ fn a_stale_id_and_a_static_volume_delete_nothing() {
     cluster.run(&["undelete", "-r", "csi-ids/v"]).succeeds();
     assert_eq!(fs::read(kubelet.start_pod(&volume, "undeleted").join("file")).unwrap(), b"new");
 
+    // The driver neither claims nor deletes an existing directory that serves as a static volume.
     cluster.put("csi-ids/shared/file", b"old");
     kubelet.fails(&kubelet.claim("shared", None), Code::ALREADY_EXISTS, "is not this volume");
     kubelet.call(&NodePublishVolume {
@@ -148,6 +168,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     let mut claim = CreateVolume { capacity_range: size(1 << 20), ..kubelet.claim("v", None) };
     claim.parameters.extend([("copies", "2"), ("files", "10")].map(|(key, value)| (key.to_owned(), value.to_owned())));
     let volume_id = kubelet.call(&claim).volume.volume_id;
+
     for (pod, group) in [("first", "2000"), ("second", "3000")] {
         kubelet.call(&NodePublishVolume {
             volume_capability: capability(group),
@@ -158,6 +179,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     fs::write(pod.join("file"), bytes(1 << 20, 1)).unwrap();
     assert_eq!(pod.join("file").metadata().unwrap().gid(), 2000);
     assert_eq!(kubelet.cluster.json(&["stat", "csi-limits/v/file"])["replication"], 2);
+
     let write_more =
         || File::create(pod.join("more")).and_then(|mut file| file.write_all(b"x").and_then(|()| file.sync_all()));
     assert_eq!(write_more().unwrap_err().kind(), ErrorKind::QuotaExceeded);
@@ -165,13 +187,16 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     wait_until("the volume is reported as full", || {
         kubelet.call(&request).volume_condition.message.contains("is full")
     });
-    assert_eq!(Vec::from_iter(kubelet.call(&request).usage.iter().map(|usage| usage.total)), [1 << 20, 10]);
+    let totals: Vec<_> = kubelet.call(&request).usage.iter().map(|usage| usage.total).collect();
+    assert_eq!(totals, [1 << 20, 10]);
+
     let source = ContentSource { snapshot: None, volume: Some(SourceId { id: volume_id.clone() }) };
     kubelet.fails(
         &CreateVolume { capacity_range: size(1000), ..kubelet.claim("small", Some(source)) },
         Code::OUT_OF_RANGE,
         "at least that size",
     );
+
     kubelet.call(&ControllerExpandVolume { volume_id, capacity_range: size(2 << 20) });
     wait_until("the pod has more room", || write_more().is_ok());
 
@@ -185,46 +210,59 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
         Code::INVALID_ARGUMENT,
         "the parameters are",
     );
-    let (single, mut only) = (kubelet.create("single", None), capability(""));
-    only.as_mut().unwrap().access_mode = Some(EnumValue { value: 6 });
-    let [one, other] = ["one", "other"]
-        .map(|pod| NodePublishVolume { volume_capability: only.clone(), ..kubelet.publishing_of(&single, pod) });
-    kubelet.call(&one);
-    kubelet.fails(&other, Code::FAILED_PRECONDITION, "ReadWriteOncePod");
+
+    // Access mode 6 is SINGLE_NODE_SINGLE_WRITER, which Kubernetes calls ReadWriteOncePod.
+    let exclusive_volume = kubelet.create("single", None);
+    let mut exclusive_capability = capability("");
+    exclusive_capability.as_mut().unwrap().access_mode = Some(EnumValue { value: 6 });
+    let exclusive_publishing = |pod| NodePublishVolume {
+        volume_capability: exclusive_capability.clone(),
+        ..kubelet.publishing_of(&exclusive_volume, pod)
+    };
+    kubelet.call(&exclusive_publishing("one"));
+    kubelet.fails(&exclusive_publishing("other"), Code::FAILED_PRECONDITION, "ReadWriteOncePod");
+
     claim.volume_capabilities[0].block = Some(());
     kubelet.fails(&claim, Code::INVALID_ARGUMENT, "block volumes");
+
     fs::write(kubelet.path("dfs-csi-controller"), "wrong").unwrap();
     kubelet.fails(&kubelet.claim("w", None), Code::FAILED_PRECONDITION, "the Secret of the driver is wrong");
     kubelet.apply_secrets();
     kubelet.create("w", None);
 }
 
-/// Tests promise A233 (`docs/GUARANTEES.md`).
+/// Tests guarantee A233 (`docs/GUARANTEES.md`).
 #[test]
 fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     let Some(kubelet) = start(|| Cluster::start(1, 3).into(), "csi") else { return };
-    let [busy, idle] = ["busy", "idle"].map(|name| kubelet.create(name, None));
-    kubelet.start_pod(&idle, "idle");
-    let path = kubelet.start_pod(&busy, "busy").join("report");
-    // Write through `tee`. The children of other tests would inherit a file of this process, and wait for the cluster when they close it.
+    let busy_volume = kubelet.create("busy", None);
+    let idle_volume = kubelet.create("idle", None);
+    kubelet.start_pod(&idle_volume, "idle");
+    let path = kubelet.start_pod(&busy_volume, "busy").join("report");
+
+    // Write through `tee`. If this process opened the file, other tests' child processes would inherit it, and block when they close it.
     let mut writer = Command::new("tee").arg(&path).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
-    let (mut input, leader) = (writer.stdin.take().unwrap(), kubelet.cluster.process("metadata-1"));
+    let mut input = writer.stdin.take().unwrap();
+    let leader = kubelet.cluster.process("metadata-1");
     input.write_all(b"o").unwrap();
     wait_until("the file is open", || path.metadata().is_ok_and(|file| file.len() == 1));
+
     suspend(leader);
     input.write_all(b"ne").unwrap();
-    // The mount knows the attributes of its root for a second.
+    // Retry, because the mount caches its root's attributes for a second.
     wait_until("a further pod is told why it cannot start", || {
-        let started = kubelet.try_call(&kubelet.publishing_of(&idle, "further"));
-        kubelet.unpublish(&idle, "further");
-        started.is_err_and(|status| status.to_string().contains("the storage cluster is unavailable"))
+        let outcome = kubelet.try_call(&kubelet.publishing_of(&idle_volume, "further"));
+        kubelet.unpublish(&idle_volume, "further");
+        outcome.is_err_and(|status| status.to_string().contains("the storage cluster is unavailable"))
     });
-    kubelet.end_pod(&idle, "idle");
-    kubelet.unpublish(&busy, "busy");
-    kubelet.fails(&kubelet.unstaging_of(&busy), Code::UNAVAILABLE, "report is not stored");
+
+    kubelet.end_pod(&idle_volume, "idle");
+    kubelet.unpublish(&busy_volume, "busy");
+    kubelet.fails(&kubelet.unstaging_of(&busy_volume), Code::UNAVAILABLE, "report is not stored");
+
     kill_process(leader, Signal::CONT).unwrap();
     drop(input);
     assert!(writer.wait().unwrap().success());
-    wait_until("the volume is unstaged", || kubelet.try_call(&kubelet.unstaging_of(&busy)).is_ok());
+    wait_until("the volume is unstaged", || kubelet.try_call(&kubelet.unstaging_of(&busy_volume)).is_ok());
     assert_eq!((kubelet.cluster.get("csi/busy/report"), kubelet.mounts()), (b"one".to_vec(), Vec::new()));
 }

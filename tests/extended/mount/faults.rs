@@ -1,4 +1,4 @@
-//! Promise 105: what programs notice of faults.
+//! Guarantee 105: how faults affect programs that use a mount.
 
 use super::{locks, model, programs, sharing};
 use dfs_tests::cluster::{Cluster, CommandResult, bytes, signal};
@@ -11,13 +11,18 @@ use std::io::Write;
 fn the_death_of_a_storage_node_and_of_the_leader_is_only_a_pause() {
     needs!("sqlite3");
     let mount = Mounted::new(Cluster::start(3, 3), &[]);
-    let (content, leader) = (bytes(9 * MIB, 1), mount.cluster.leader());
+    let content = bytes(9 * MIB, 1);
+    let leader = mount.cluster.leader();
     let mut writer = mount.writer("large", &content);
+
+    // SQLite itself kills the nodes, between its transactions.
     let kill = |node| format!(r#"echo ".system $DFS cluster kill {node} --dir $DFS_CLUSTER &""#);
-    let (first, second) = (kill("storage-2"), kill(&leader));
-    mount.run(&format!("{{ {INSERTS}; {first}; {INSERTS}; {second}; {INSERTS}; }} | sqlite3 -bail db"));
+    let kill_storage = kill("storage-2");
+    let kill_leader = kill(&leader);
+    mount.run(&format!("{{ {INSERTS}; {kill_storage}; {INSERTS}; {kill_leader}; {INSERTS}; }} | sqlite3 -bail db"));
     writer.stdin.as_mut().unwrap().write_all(&content).unwrap();
     ended(writer).succeeds();
+
     assert_ne!(mount.cluster.leader(), leader);
     assert!(mount.stored("large") == content.repeat(2));
     mount.again(&[]).run("is $'ok\\n120' sqlite3 db 'pragma integrity_check; select count(*) from t'");
@@ -26,20 +31,25 @@ fn the_death_of_a_storage_node_and_of_the_leader_is_only_a_pause() {
 #[test]
 fn without_a_quorum_programs_wait_and_can_be_interrupted() {
     needs!();
-    let patient = Mounted::new(Cluster::start(3, 1), &["--timeout", "10m"]);
-    let hasty = patient.again(&["--timeout", "15s"]);
-    let (mut kept, mut late) = (patient.writer("kept", b"con"), hasty.writer("late", b"con"));
-    let control = |verb| ["metadata-1", "metadata-2"].map(|node| patient.cluster.launcher(&[verb, node]));
+    let patient_mount = Mounted::new(Cluster::start(3, 1), &["--timeout", "10m"]);
+    let hasty_mount = patient_mount.again(&["--timeout", "15s"]);
+    let mut patient_writer = patient_mount.writer("kept", b"con");
+    let mut hasty_writer = hasty_mount.writer("late", b"con");
+    let control = |verb| ["metadata-1", "metadata-2"].map(|node| patient_mount.cluster.launcher(&[verb, node]));
+
     control("kill");
-    [&mut kept, &mut late].into_iter().for_each(|writer| writer.stdin.take().unwrap().write_all(b"tent").unwrap());
-    let waiting = patient.shell("exec cat missing").spawn().unwrap();
-    ended(late).fails(1, "Input/output error");
-    signal(&waiting, Signal::TERM);
-    assert_eq!((CommandResult::wait(waiting).code, kept.try_wait().unwrap()), (-1, None));
+    for writer in [&mut patient_writer, &mut hasty_writer] {
+        writer.stdin.take().unwrap().write_all(b"tent").unwrap();
+    }
+    let blocked_reader = patient_mount.shell("exec cat missing").spawn().unwrap();
+    ended(hasty_writer).fails(1, "Input/output error");
+    signal(&blocked_reader, Signal::TERM);
+    assert_eq!((CommandResult::wait(blocked_reader).code, patient_writer.try_wait().unwrap()), (-1, None));
+
     control("restart");
-    ended(kept).succeeds();
-    assert_eq!(patient.stored("kept"), b"content");
-    patient.run("soon grep -qs content late");
+    ended(patient_writer).succeeds();
+    assert_eq!(patient_mount.stored("kept"), b"content");
+    patient_mount.run("soon grep -qs content late");
 }
 
 #[test]
@@ -48,8 +58,10 @@ fn a_killed_mount_loses_nothing_that_was_synced_and_can_be_started_again() {
     let mut mount = Mounted::shared();
     let writer = mount.writer("f", b"synced");
     mount.run("sync f");
+
     mount.process.kill().and_then(|()| mount.process.wait()).unwrap();
     ended(writer).fails(1, "not connected");
+
     let mut command = mount.cluster.command(&["mount", "-d", "--log", "/dev/null", "--prefix", &mount.prefix]);
     command.arg(&mount.root);
     CommandResult::run(command).succeeds();
@@ -72,7 +84,9 @@ fn everything_works_during_a_chaos_tour() {
     ];
 
     repeat_during_a_chaos_tour(|seed| {
-        tests.iter().for_each(|test| test());
+        for test in tests {
+            test();
+        }
         model::compare(seed, 10_000);
     });
 }
@@ -82,6 +96,7 @@ fn df_never_shows_a_full_cluster_during_an_election() {
     needs!();
     let mount = Mounted::new(Cluster::start(3, 3), &[]);
     let leader = mount.cluster.leader();
+
     mount.run(&format!(
         r#"has_room() {{ local free; free=$(stat -f -c %a .); ((free > 0)); }}
         soon has_room; $DFS cluster kill {leader}; for _ in {{1..150}}; do has_room; sleep 0.02; done"#

@@ -1,4 +1,4 @@
-//! Promise 111: files and directories keep their identity, in every mount and under every name.
+//! Guarantee 111: files and directories keep their identity, in every mount and under every name.
 
 use dfs_tests::cluster::Cluster;
 use dfs_tests::mount::{Mounted, ended};
@@ -30,16 +30,18 @@ fn a_directory_that_another_machine_has_removed_does_not_come_back() {
     let second = first.again(&[]);
     first.run("mkdir d");
     let writer = first.writer("d/open", b"content");
+
     first.run_with(
         &second,
         r#"cd d; rm -r $OTHER/d
         is_gone() { ! "$@" 2>$LOCAL/error && grep -E 'No such file|Stale file' $LOCAL/error; }
         is_gone mkdir below; is_gone dd if=/dev/zero of=new count=1"#,
     );
+
     // If the file was stored before the removal, it is in the trash, and can still be written.
     let result = ended(writer);
     assert!(
-        result.code == 0 || ["No such file", "Stale file"].iter().any(|it| result.stderr.contains(it)),
+        result.code == 0 || ["No such file", "Stale file"].iter().any(|message| result.stderr.contains(message)),
         "{result:?}"
     );
     assert_eq!(first.cluster.names(&format!("{}/", first.prefix)), [format!("{}/", first.prefix)]);
@@ -144,7 +146,9 @@ fn special_files_and_mode_bits_are_stored() {
     );
 }
 
-/// The database deletes its journal to commit, as SQLite does. If the journal came back, it would undo the commit.
+/// The script commits by deleting a journal, as SQLite does.
+///
+/// If `undelete` restored that journal too, the database would roll the commit back.
 #[test]
 fn undelete_undoes_only_the_last_removal() {
     needs!();
@@ -157,7 +161,7 @@ fn undelete_undoes_only_the_last_removal() {
     );
 }
 
-/// The log gets its old size again, with other bytes.
+/// After the recovery, the file `log` grows to its old size again, but with different bytes.
 #[test]
 fn a_mount_never_serves_bytes_that_a_recovery_has_lost() {
     needs!();

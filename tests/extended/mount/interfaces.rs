@@ -8,6 +8,7 @@ use dfs_tests::s3::gateway::GatewayProcess;
 use std::sync::Arc;
 use tokio::time::Instant;
 
+/// Creates a bucket, and mounts it.
 fn bucket(name: &str) -> (S3, Mounted) {
     let s3 = S3::shared();
     let mounted = Mounted::start(Arc::clone(&s3.cluster), s3.bucket(name), &[]);
@@ -19,8 +20,10 @@ fn s3_guesses_types_and_names_the_link_that_keeps_a_bucket() {
     needs!();
     let (s3, mounted) = bucket("doors-types");
     mounted.run("echo '<p>' > index.html; echo x > plain; mkdir d; ln -s nowhere d/link");
+
     let type_of = |key: &str| s3.head(&format!("/doors-types/{key}")).send().header("content-type").map(str::to_owned);
     assert_eq!([type_of("index.html").unwrap(), type_of("plain").unwrap()], ["text/html", "application/octet-stream"]);
+
     mounted.run(r#"rm index.html plain; mv d/link .; rmdir d; fails 'still has link' $DFS s3 bucket remove $PREFIX"#);
     assert!(s3.delete("/doors-types").send().fails(409, "BucketNotEmpty").text().contains("still has link"));
     assert!(s3.get("/doors-none").send().fails(404, "NoSuchBucket").text().contains("s3 bucket adopt"));
@@ -31,6 +34,7 @@ fn a_key_is_as_old_as_its_name() {
     needs!();
     let (s3, mounted) = bucket("doors-times");
     mounted.run("mkdir old; echo x > a; echo x > old/b; sleep 1.1; echo x > mark; mv a moved; mv old new");
+
     let time = |key: &str| s3.get("/doors-times").query("prefix", key).send().value("LastModified");
     assert!(time("moved") >= time("mark") && time("new/b") >= time("mark"));
 }
@@ -40,12 +44,17 @@ fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
     needs!();
     let (s3, mounted) = bucket("doors-inbox");
     s3.put("/doors-inbox/in/box/first").body("1").send().succeeds();
+
+    // The test and the program take turns, through marker files in `$LOCAL`.
     let script = r#"cd in/box; is first ls; touch $LOCAL/inside; soon test -e $LOCAL/emptied
         sleep 1.1; is '' ls; [[ ! -e second ]]; touch $LOCAL/looked; soon test -e second; is second ls; is 2 cat second; rm second"#;
-    let (program, local) = (mounted.shell(script).spawn().unwrap(), mounted.local.path());
+    let program = mounted.shell(script).spawn().unwrap();
+    let local = mounted.local.path();
+
     wait_until("the program is inside", || local.join("inside").exists());
     s3.delete("/doors-inbox/in/box/first").send().succeeds();
     std::fs::write(local.join("emptied"), "").unwrap();
+
     wait_until("the program has looked", || local.join("looked").exists());
     s3.put("/doors-inbox/in/box/second").body("2").send().succeeds();
     dfs_tests::mount::ended(program).succeeds();
@@ -71,16 +80,19 @@ fn undelete_restores_a_tree_in_a_bucket_with_versioning() {
     let (s3, mounted) = bucket("doors-undelete");
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     s3.put("/doors-undelete?versioning").body(enabled).send().succeeds();
+
     mounted.run(
         r#"mkdir d; echo 1 > d/a; echo 2 > d/b; $DFS rm -r --yes $PREFIX/d; $DFS undelete -r $PREFIX/d; soon test -e d/a; is '1 2' echo $(cat d/*)
         rm d/a; $DFS purge $PREFIX/d/a --yes; $DFS undelete $PREFIX/d/a; is 1 cat d/a"#,
     );
+
     let versions = s3.get("/doors-undelete?versions").send();
     assert!(
         versions.values("Key") == ["d/", "d/a", "d/b"] && !versions.text().contains("<DeleteMarker>"),
         "{}",
         versions.text()
     );
+
     let id = s3.head("/doors-undelete/d/b").send().header("x-amz-version-id").unwrap().to_owned();
     s3.delete("/doors-undelete/d/b").query("versionId", &id).send().succeeds();
     mounted.run("$DFS undelete $PREFIX/d/b; is 2 cat d/b");
@@ -91,19 +103,7 @@ fn writes_in_place_fit_a_quota_that_their_file_fits() {
     needs!("python3");
     let mounted = Mounted::shared();
     mounted.run("$DFS quota $PREFIX --bytes 1MiB; head -c 700000 /dev/zero > db");
-    mounted.run_python(
-        &mounted,
-        r#"
-file, content = os.open(A / "db", O_RDWR), bytearray(700_000)
-for round in range(1, 9):
-    for at in range(round * 1000, 600_000, 100_000):
-        content[at:at + 60_000] = bytes([round]) * 60_000
-        os.pwrite(file, content[at:at + 60_000], at)
-    os.fsync(file)
-assert (A / "db").read_bytes() == content
-with open(A / "more", "wb", 0) as more: fails(errno.EDQUOT, more.write, bytes(400_000))
-"#,
-    );
+    mounted.run_python(&mounted, "extended/mount/interfaces/overwrite_within_quota.py");
 }
 
 #[test]
@@ -120,16 +120,7 @@ fn the_trash_counts_stored_bytes_and_a_pipe_must_have_its_size() {
 fn fsync_of_a_directory_stores_its_new_names() {
     needs!("python3");
     let mounted = Mounted::shared();
-    mounted.run_python(
-        &mounted.again(&[]),
-        r#"
-(A / "d").mkdir()
-file = os.open(A / "d/new", O_CREAT | O_WRONLY); os.write(file, b"bytes")
-os.fsync(os.open(A / "d", O_RDONLY))
-fails(errno.ENOTEMPTY, os.rmdir, B / "d")
-os.setxattr(A / "d/new", "user.large", b"x" * 65536); same(os.getxattr(B / "d/new", "user.large"), b"x" * 65536)
-"#,
-    );
+    mounted.run_python(&mounted.again(&[]), "extended/mount/interfaces/sync_directory.py");
 }
 
 #[test]
@@ -141,41 +132,7 @@ fn file_handles_and_positions_last_across_mounts() {
     let mounted = Mounted::shared();
     mounted
         .run("mkdir -p list a/b; echo bytes > a/b/f; touch list/name-{10..69}; echo x | $DFS put -q - $PREFIX-outside");
-    mounted.run_python(
-        &mounted.again(&[]),
-        r#"
-import ctypes as C, json, struct
-libc = C.CDLL(None, use_errno=True)
-def handle_of(path):
-    handle = C.create_string_buffer(struct.pack("Ii", 128, 0), 136)
-    same(libc.name_to_handle_at(-100, bytes(path), handle, C.byref(C.c_int()), 0), 0)
-    return handle
-def opened(handle):
-    file = libc.open_by_handle_at(os.open(B, O_RDONLY), handle, O_RDONLY)
-    if file < 0: raise OSError(C.get_errno(), "")
-    return file
-handle = handle_of(A / "a/b/f")
-same(os.read(opened(handle), 9), b"bytes\n")
-same(os.readlink(f"/proc/self/fd/{opened(handle_of(A / 'a/b'))}"), str(B / "a/b"))
-outside = json.loads(subprocess.check_output([os.environ["DFS"], "stat", "--json", PREFIX + "-outside"]))["id"]
-struct.pack_into("II", handle, 8, outside >> 32, outside & 0xffffffff)
-fails(errno.ESTALE, opened, handle)
-
-libc.opendir.restype = libc.readdir.restype = C.c_void_p; libc.telldir.restype = C.c_long
-def next_name(stream): return C.string_at(libc.readdir(stream) + 19).decode()
-def name_at(root, position):
-    stream = C.c_void_p(libc.opendir(bytes(root / "list"))); libc.seekdir(stream, C.c_long(position))
-    return next_name(stream)
-stream = C.c_void_p(libc.opendir(bytes(A / "list")))
-while next_name(stream) != "name-40": pass
-position = libc.telldir(stream)
-for number in range(10, 20): (A / f"list/name-{number}").unlink()
-(A / "list/early").touch()
-same(name_at(B, position), "name-41")
-(A / "list/name-40").unlink()
-same(name_at(A, position), "name-41")
-"#,
-    );
+    mounted.run_python(&mounted.again(&[]), "extended/mount/interfaces/handles_and_positions.py");
 }
 
 #[test]
@@ -211,7 +168,8 @@ fn the_helper_waits_for_a_late_cluster_and_repairs_a_dead_mount() {
 fn status_names_the_files_whose_unused_bytes_fill_a_quota() {
     needs!();
     let mounted = Mounted::new(Cluster::start(1, 1), &[]);
-    // The quota is lowered afterwards, because a mount would merge the files before it fails a write.
+
+    // Set the quota last. Otherwise the mount would rewrite the file to free its unused bytes.
     mounted.run(
         r#"mkdir d; head -c 900000 /dev/urandom | $DFS put - $PREFIX/d/cut; truncate -s 600000 d/cut; $DFS quota $PREFIX --bytes 150000
         soon eval '[[ $($DFS status || true) == *"the worst: $PREFIX/d/cut"* ]]'"#,
@@ -228,10 +186,7 @@ fn a_full_temporary_directory_fails_the_write_and_the_old_content_can_be_restore
     mounted.run(
         r#"echo old > f; cd $LOCAL; mkdir small m; mount -t tmpfs -o size=1m none small; trap 'cd /; $DFS umount $LOCAL/m; umount -l $LOCAL/small' EXIT
         $DFS mount -d m --prefix $PREFIX --temp-dir small --log small.log
-        # Bytes that are written backwards cannot be uploaded meanwhile.
-        fails 'No space left' python3 -c 'import os
-file = os.open("m/f", os.O_WRONLY | os.O_TRUNC)
-for at in range(200, 0, -1): os.pwrite(file, bytes(1 << 20), at << 20)'
+        fails 'No space left' python3 "$TESTS/extended/mount/interfaces/write_backwards.py"
         grep -q 'undelete --overwrite' small.log; $DFS undelete --overwrite $PREFIX/f; is old $DFS cat $PREFIX/f"#,
     );
 }
@@ -242,7 +197,8 @@ fn mount_all_repairs_a_killed_mount_of_a_named_cluster() {
     if lacks_root() {
         return;
     }
-    // mount(8) looks for its helpers only in /sbin, so the test has a private one.
+
+    // mount(8) looks for its helpers only in /sbin, so bind a directory over it in a private mount namespace.
     Mounted::shared().run(
         r#"echo content > f; cd $LOCAL; mkdir m sbin; ln -s $DFS sbin/mount.dfs; export XDG_CONFIG_HOME=$LOCAL; $DFS cluster add named $DFS_CLUSTER
         echo "named:$PREFIX $LOCAL/m dfs _netdev,noatime,log=$LOCAL/fstab.log 0 0" > fstab; export -f is fails soon
@@ -259,17 +215,23 @@ fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
     let (s3, mounted) = bucket("doors-endless");
     mounted.run("truncate -s 15T holes");
     let gateway = GatewayProcess::start(&s3, &[]);
-    let (mut connection, idle) = (gateway.s3.connect(), gateway.cpu_ticks());
+    let mut connection = gateway.s3.connect();
+
+    let idle_ticks = gateway.cpu_ticks();
     let copy = gateway.s3.put("/doors-endless/copy").header("x-amz-copy-source", "doors-endless/holes");
     connection.write(&copy.header("x-amz-checksum-algorithm", "SHA256").bytes());
-    wait_until("the gateway hashes", || gateway.cpu_ticks() > idle + 50);
+    wait_until("the gateway hashes", || gateway.cpu_ticks() > idle_ticks + 50);
+
     drop(connection);
-    let mut last = (Instant::now(), gateway.cpu_ticks());
+    let mut idle_since = Instant::now();
+    let mut last_ticks = gateway.cpu_ticks();
     wait_until("the gateway has been idle for two seconds", || {
-        if gateway.cpu_ticks() > last.1 + 3 {
-            last = (Instant::now(), gateway.cpu_ticks());
+        if gateway.cpu_ticks() > last_ticks + 3 {
+            idle_since = Instant::now();
+            last_ticks = gateway.cpu_ticks();
         }
-        last.0.elapsed().as_secs() >= 2
+        idle_since.elapsed().as_secs() >= 2
     });
+
     s3.get("/doors-endless/copy").send().fails(404, "NoSuchKey");
 }

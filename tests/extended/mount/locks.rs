@@ -1,13 +1,19 @@
-//! Promise 114: locks and lock files exclude all machines, and a program that has lost a lock changes nothing.
+//! Guarantee 114: locks and lock files work across machines.
+//!
+//! A program that has lost a lock can no longer change files.
 
 use dfs_tests::cluster::Cluster;
 use dfs_tests::mount::{Mounted, ended};
 use dfs_tests::needs;
 
-/// Runs a script in two mounts at once. It knows which one it is as `$ME`.
-fn run_in_both(mounts: [&Mounted; 2], script: &str) {
-    let running = [0, 1].map(|me| mounts[me].shell(&format!("ME={me}; {script}")).spawn().unwrap());
-    running.into_iter().for_each(|child| drop(ended(child).succeeds()));
+/// Runs a script in two mounts at once. `$ME` is 0 in the first mount, and 1 in the second.
+fn run_in_both(first: &Mounted, second: &Mounted, script: &str) {
+    let spawn = |mount: &Mounted, number: u8| mount.shell(&format!("ME={number}; {script}")).spawn().unwrap();
+    let children = [spawn(first, 0), spawn(second, 1)];
+
+    for child in children {
+        ended(child).succeeds();
+    }
 }
 
 #[test]
@@ -16,11 +22,13 @@ pub fn a_counter_is_exact_under_a_lock_file_and_under_flock() {
     let first = Mounted::shared();
     let second = first.again(&[]);
     first.run("echo 0 | tee a >b");
+
     let script = r#"for _ in {1..25}; do
             until (set -C; : >lock) 2>/dev/null; do :; done; n=$(<a); echo $((n + 1)) >a; rm lock
             flock l sh -c 'n=$(cat b); echo $((n + 1)) >b'
         done"#;
-    run_in_both([&first, &second], script);
+    run_in_both(&first, &second, script);
+
     assert_eq!([first.stored("a"), first.stored("b")], [b"50\n"; 2]);
 }
 
@@ -30,9 +38,11 @@ pub fn two_sqlite_writers_keep_every_row() {
     let first = Mounted::shared();
     let second = first.again(&[]);
     first.run("sqlite3 db 'create table t(who, n, b); create index i on t(b)'");
+
     let script = r#"for n in {1..15}; do echo "insert into t values ($ME, $n, randomblob(2000));"; done |
         sqlite3 -bail -cmd '.timeout 300000' db"#;
-    run_in_both([&first, &second], script);
+    run_in_both(&first, &second, script);
+
     second
         .run("is $'ok\\n30' sqlite3 db 'pragma integrity_check; select count(*) from (select distinct who, n from t)'");
 }
@@ -43,13 +53,14 @@ pub fn two_mounts_commit_to_one_git_repository() {
     let first = Mounted::shared();
     let second = first.again(&[]);
     first.run("git init -q --template= -b main; git config user.name test; git config user.email test@example.org");
-    // Git fails if the other one has its lock file, or has moved the branch. `git commit` is not used: it reads the index before it
-    // locks it, and so can undo a concurrent `git add` on any file system.
+
+    // Retry each step, because git fails if the other process holds its lock file or has moved the branch. Avoid `git commit`: it reads the index before locking it, so it can undo a concurrent `git add` on any file system.
     let script = r#"retry() { for _ in {1..500}; do "$@" && return; sleep 0.0$RANDOM; done; false; }
         commit() { old=$(git rev-parse -q --verify HEAD) || old=; tree=$(git write-tree) &&
             git update-ref HEAD $(git commit-tree -m $1 ${old:+-p $old} $tree) "$old"; }
         for name in $ME-{1..3}; do echo $name >$name; retry git add $name; retry commit $name; done"#;
-    run_in_both([&first, &second], script);
+    run_in_both(&first, &second, script);
+
     second.run("git fsck --full --strict; is '' git status --short; is 6 eval 'git ls-tree HEAD | wc -l'");
 }
 
@@ -57,7 +68,10 @@ pub fn two_mounts_commit_to_one_git_repository() {
 fn a_mount_that_is_paused_or_killed_loses_its_locks() {
     needs!("flock");
     let first = Mounted::new(Cluster::start(1, 1), &[]);
-    let (second, process) = (first.again(&[]), first.process.id());
+    let second = first.again(&[]);
+    let process = first.process.id();
+
+    // The first mount loses a lock in three ways: it is paused beyond its lease, an operator ends its session, and it is killed.
     let script = format!(
         r#""$DFS" settings set session_lease_ms=5s; echo old | tee data journal; mkfifo $LOCAL/go
         trap 'kill -CONT {process}' EXIT
@@ -79,7 +93,10 @@ fn a_mount_that_is_paused_or_killed_loses_its_locks() {
 fn locks_return_after_their_lease_if_nobody_has_used_the_files() {
     needs!("flock");
     let first = Mounted::new(Cluster::start(1, 1), &[]);
-    let (second, process) = (first.again(&[]), first.process.id());
+    let second = first.again(&[]);
+    let process = first.process.id();
+
+    // The lease expires twice. The lock returns the first time, but not after an operator has ended the session.
     let script = format!(
         r#""$DFS" settings set session_lease_ms=5s; trap 'kill -CONT {process}' EXIT; cd $LOCAL
         expire() {{ kill -STOP {process}; soon eval '[[ $("$DFS" locks) != *exclusive* ]]'; }}
@@ -97,23 +114,7 @@ fn locks_return_after_their_lease_if_nobody_has_used_the_files() {
 #[test]
 fn a_lock_is_lost_also_if_its_program_locks_again_or_unlocks_before_the_mount_knows() {
     needs!("python3");
-    let script = r#"echo old >f; python3 - <<'END'
-import errno, json, os, subprocess
-from fcntl import *
-def dfs(*arguments): return subprocess.check_output([os.environ['DFS'], *arguments])
-def fails(call, *arguments):
-    try: call(*arguments)
-    except OSError as error: return error.errno == errno.EIO
-for lock in [flock, lockf]:
-    for unlocks in [True, False]:
-        if not os.fork():
-            file = os.open('f', os.O_RDWR); lock(file, LOCK_EX)
-            dfs('locks', '--yes', '--end', str(json.loads(dfs('locks', '--json').splitlines()[-1])['session']))
-            assert lock(file, LOCK_UN) is None if unlocks else fails(lock, file, LOCK_EX)
-            os._exit(not (fails(os.write, file, b'new') and fails(os.unlink, 'f')))
-        assert os.wait()[1] == 0, (lock, unlocks)
-END
-        is old cat f"#;
+    let script = r#"echo old >f; python3 "$TESTS/extended/mount/locks/lost_lock.py"; is old cat f"#;
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }
 

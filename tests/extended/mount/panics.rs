@@ -1,4 +1,6 @@
-//! What the process of a mount does when a background task panics. The simulator covers each task of the file system.
+//! Tests what the mount process does when a background task panics.
+//!
+//! The simulator covers each task of the file system.
 
 use dfs_tests::cluster::{Cluster, wait_until};
 use dfs_tests::mount::{Mounted, ended};
@@ -6,6 +8,7 @@ use dfs_tests::needs;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 
+/// Starts a mount in which [`inject_panic`] makes `task` panic.
 fn mount_with_faulty(task: &str) -> Mounted {
     Mounted::new(Cluster::shared(), &["--panic-on-signal", task])
 }
@@ -15,7 +18,7 @@ fn inject_panic(mount: &Mounted) {
     wait_until("the panic is injected", || mount.log().contains("injected a panic"));
 }
 
-/// Requires that the mount exits because of `task`, and that programs cannot write to the directory below it.
+/// Asserts that the mount exits because of `task`, and that writes to the mount point then fail.
 fn expect_failure(mount: &mut Mounted, task: &str) {
     wait_until("the mount exits", || mount.process.try_wait().unwrap().is_some());
 

@@ -1,30 +1,33 @@
-//! Many people on one machine: users with uids, personal and shared mounts, and access control lists.
+//! Tests several users on one machine: uids, personal and shared mounts, and ACLs.
 
 use dfs_tests::cluster::{Cluster, add_user};
 use dfs_tests::mount::{Mounted, lacks_root};
 use dfs_tests::needs;
 
-/// `as_user UID COMMAND...` runs a command as a user whose only group has the same number.
+/// Defines `as_user UID COMMAND...`, which runs a command with `UID` as its user and only group.
 const AS_USER: &str = r#"chmod 755 $LOCAL; as_user() { setpriv --reuid $1 --regid $1 --clear-groups "${@:2}"; }"#;
 
 #[test]
 fn a_personal_mount_shows_all_files_as_its_own_and_only_grants_decide() {
     needs!();
     let cluster = Cluster::shared();
-    let file = add_user(&cluster, "person");
+    let client_file = add_user(&cluster, "person");
     cluster.run(&["users", "set", "person", "--uid", "4001", "--gid", "4002", "--quota", "10MiB"]).succeeds();
-    let shared = Mounted::start(cluster.clone(), "home/person".into(), &[]);
-    shared.run("echo theirs > theirs; chmod 4400 theirs; mkdir closed; chmod 0 closed");
-    let personal = Mounted::start(cluster, "home/person".into(), &["--personal", "--cluster", file.to_str().unwrap()]);
-    personal.run_with(
-        &shared,
+
+    let shared_mount = Mounted::start(cluster.clone(), "home/person".into(), &[]);
+    shared_mount.run("echo theirs > theirs; chmod 4400 theirs; mkdir closed; chmod 0 closed");
+
+    let personal_mount =
+        Mounted::start(cluster, "home/person".into(), &["--personal", "--cluster", client_file.to_str().unwrap()]);
+    personal_mount.run_with(
+        &shared_mount,
         &format!(
             r#"is "400 $(id -u)" stat -c '%a %u' theirs; echo more >> theirs; echo mine > closed/mine; test -w theirs
             chown $(id -u) theirs; fails 'not permitted' chown 12345 theirs; chmod 700 closed
             echo also | $DFS put -q - home/person/also --cluster {0}; soon test -e $OTHER/closed/mine
             is '4001:4002 4001:4002' echo $(stat -c %u:%g $OTHER/closed/mine $OTHER/also); is $(id -u) stat -c %u also
             $DFS df --cluster {0} | grep -q 'home/person/ *10 MiB'; df -k . | grep -q ' 10240 '"#,
-            file.display()
+            client_file.display()
         ),
     );
 }
@@ -35,6 +38,7 @@ fn a_shared_mount_enforces_homes_and_access_control_lists() {
     if lacks_root() {
         return;
     }
+
     let mounted = Mounted::new(Cluster::start(1, 1), &["--allow-other"]);
     mounted.run_with(
         &mounted.again(&["--allow-other"]),
@@ -60,14 +64,14 @@ fn a_shared_mount_enforces_homes_and_access_control_lists() {
 #[test]
 fn a_mount_in_a_container_fences_only_the_descriptor_of_a_lost_lock() {
     needs!("unshare", "flock");
-    if lacks_root()
-        || !std::process::Command::new("unshare")
-            .args(["--pid", "--fork", "true"])
-            .status()
-            .is_ok_and(|it| it.success())
-    {
+    let can_unshare = || {
+        let status = std::process::Command::new("unshare").args(["--pid", "--fork", "true"]).status();
+        status.is_ok_and(|status| status.success())
+    };
+    if lacks_root() || !can_unshare() {
         return dfs_tests::cluster::skip("this needs a PID namespace");
     }
+
     Mounted::new(Cluster::start(1, 1), &[]).run(
         r#"cd; mkdir inner; unshare --pid --fork --kill-child $DFS mount inner 2> inner.log & trap 'exec 3>&-; umount -l inner' EXIT
         soon mountpoint -q inner; exec 3> inner/lock; flock 3

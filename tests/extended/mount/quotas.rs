@@ -1,4 +1,4 @@
-//! Quotas in a mount.
+//! Tests quotas in a mount.
 
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
@@ -41,17 +41,7 @@ fn a_write_fails_itself_if_it_exceeds_a_quota() {
 fn a_large_write_stops_at_a_quota_and_its_count_is_true() {
     needs!("python3");
     let mount = Mounted::shared();
-    mount.run_python(
-        &mount,
-        r#"
-content = os.urandom(12 << 20)
-(A / "f").write_bytes(b"old"); dfs("quota", PREFIX, "--bytes", "6MiB")
-file = os.open(A / "f", O_WRONLY | O_TRUNC)
-count = os.write(file, content)
-assert 4 << 20 < count <= 6 << 20, count
-fails(errno.EDQUOT, os.write, file, content[count:]); os.close(file)
-assert (A / "f").read_bytes() == content[:count]"#,
-    );
+    mount.run_python(&mount, "extended/mount/quotas/short_write.py");
 }
 
 /// A second mount uses up the quota after the first has buffered a write.
@@ -59,19 +49,5 @@ assert (A / "f").read_bytes() == content[:count]"#,
 fn a_handle_that_has_lost_bytes_fails_until_it_is_closed() {
     needs!("python3");
     let first = Mounted::shared();
-    first.run_python(
-        &first.again(&[]),
-        r#"
-(A / "f").touch(); dfs("quota", PREFIX, "--bytes", "10")
-while True:
-    file = os.open(A / "f", O_WRONLY | O_TRUNC); os.write(file, b"accepted")
-    try:
-        (B / "rival").write_bytes(b"faster"); break
-    except OSError:
-        os.close(file)
-fails(errno.EDQUOT, os.fsync, file); (B / "rival").unlink()
-for call, *arguments in (os.write, b"a"), (os.write, b"a"), (os.ftruncate, 0), (os.fsync,), (os.close,):
-    fails(errno.EDQUOT, call, file, *arguments)
-(A / "f").write_bytes(b"again"); same((B / "f").read_bytes(), b"again")"#,
-    );
+    first.run_python(&first.again(&[]), "extended/mount/quotas/lost_write.py");
 }

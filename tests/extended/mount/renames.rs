@@ -1,4 +1,4 @@
-//! Promises 102 and 103: renames, exchanges and late links, within a mount and between mounts.
+//! Guarantees 102 and 103: renames, exchanges and late links, within a mount and between mounts.
 
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
@@ -14,6 +14,7 @@ fn stat_and_open_agree_about_a_file_that_was_replaced_after_a_listing() {
     needs!();
     let first = Mounted::shared();
     let second = first.again(&[]);
+
     first.run_with(
         &second,
         r#"mkdir d; echo 0 >d/v
@@ -24,6 +25,8 @@ fn stat_and_open_agree_about_a_file_that_was_replaced_after_a_listing() {
         : >new; mv new d/v; echo closed >new; number=$(stat -c %i new); : $OTHER/d/*; mv new d/v
         is $number stat -c %i $OTHER/d/v; is closed cat $OTHER/d/v"#,
     );
+
+    // Replace the file again, while the second mount still has the directory open.
     fs::write(first.path("new"), "open").unwrap();
     let mut listing = fs::read_dir(second.path("d")).unwrap();
     assert_eq!(listing.by_ref().count(), 1);
@@ -31,20 +34,23 @@ fn stat_and_open_agree_about_a_file_that_was_replaced_after_a_listing() {
     assert_eq!(fs::read_to_string(second.path("d/v")).unwrap(), "open");
 }
 
-/// Workers claim a job by renaming it. Both have just listed it.
+/// Two workers race to claim a job by renaming it, right after both have seen it.
 #[test]
 fn only_one_of_two_mounts_makes_the_same_rename() {
     needs!();
     let first = Mounted::shared();
     let second = first.again(&[]);
     first.run("touch closed open replacing replacing-claimed; mkdir directory another");
+
     for job in ["closed", "open", "replacing", "directory", "another"] {
         let mut listing = fs::read_dir(&second.root).unwrap();
         assert!(listing.by_ref().count() >= 5);
+        // Keep the directory open during the renames, except for the job `closed`.
         let _listing = (job != "closed").then_some(listing);
         if job == "replacing" {
             fs::metadata(second.path("replacing-claimed")).unwrap();
         }
+
         let claim = |mount: &Mounted| {
             fs::rename(mount.path(job), mount.path(&format!("{job}-claimed"))).map_err(|error| error.kind())
         };
@@ -59,6 +65,7 @@ fn files_and_directories_are_exchanged() {
     let second = first.again(&[]);
     let exchange = |mount: &Mounted, a, b| renameat_with(CWD, mount.path(a), CWD, mount.path(b), RenameFlags::EXCHANGE);
     first.run("mkdir -p a/d b; echo below >a/d/g; echo file >b/f; stat -c %i b/f a/d >$LOCAL/numbers");
+
     assert_eq!(exchange(&first, "a/d", "b/f"), Ok(()));
     first.run_with(
         &second,
@@ -67,6 +74,7 @@ fn files_and_directories_are_exchanged() {
             is $'2\n3' stat -c %h $root/{a,b}
         done"#,
     );
+
     assert_eq!([exchange(&first, "b", "b/f/g"), exchange(&first, "a", "c")], [Err(Errno::INVAL), Err(Errno::NOENT)]);
 
     let writer = first.writer("new", b"not stored yet");
@@ -80,21 +88,26 @@ fn a_temporary_file_gets_its_name_whole_and_survives_a_refused_link() {
     needs!();
     let first = Mounted::shared();
     first.run("mkdir d; touch d/taken; $DFS replication -n $PREFIX/d --copies 2");
+
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     for name in ["d/plain", "d/labelled"] {
         let mut file = File::from(rustix::fs::open(first.path("d"), flags, Mode::RUSR).unwrap());
-        let (own, number) = (format!("/proc/self/fd/{}", file.as_raw_fd()), file.metadata().unwrap().ino());
-        let link = |name| linkat(CWD, &own, CWD, first.path(name), AtFlags::SYMLINK_FOLLOW);
+        let descriptor_path = format!("/proc/self/fd/{}", file.as_raw_fd());
+        let inode_number = file.metadata().unwrap().ino();
+        let link = |name| linkat(CWD, &descriptor_path, CWD, first.path(name), AtFlags::SYMLINK_FOLLOW);
         file.write_all(b"content").unwrap();
         if name == "d/labelled" {
             fsetxattr(&file, "user.a", b"1", XattrFlags::empty()).unwrap();
         }
+
         assert_eq!((file.metadata().unwrap().nlink(), link("d/taken"), link(name)), (0, Err(Errno::EXIST), Ok(())));
         assert_eq!(first.stored(name), b"content");
         assert_eq!(first.cluster.json(&["stat", "--name", &format!("{}/{name}", first.prefix)])["replication"], 2);
+
         file.write_all(b" and more").and_then(|()| file.sync_all()).unwrap();
-        first.again(&[]).run(&format!("is '{number} 1 400 16' stat -c '%i %h %a %s' {name}"));
+        first.again(&[]).run(&format!("is '{inode_number} 1 400 16' stat -c '%i %h %a %s' {name}"));
     }
+
     first.run("is $'labelled\\nplain\\ntaken' ls d");
     assert_eq!(getxattr(first.path("d/labelled"), "user.a", &mut [0_u8; 1]), Ok(1));
 }

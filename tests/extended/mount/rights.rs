@@ -1,4 +1,4 @@
-//! A mount has the rights of the user in its certificate.
+//! Tests that a mount has the rights of the user in its certificate.
 
 use dfs_tests::cluster::{Cluster, add_user};
 use dfs_tests::mount::Mounted;
@@ -8,13 +8,14 @@ use dfs_tests::needs;
 fn a_missing_right_fails_the_open_and_not_the_close() {
     needs!();
     let cluster = Cluster::shared();
-    let file = add_user(&cluster, "mounter");
+    let client_file = add_user(&cluster, "mounter");
     for name in ["shown/file", "hidden/file", "inbox/file"] {
         cluster.put(&format!("mounter/{name}"), b"bytes");
     }
     cluster.run(&["grant", "mounter/shown", "--user", "mounter", "--allow", "list,read"]).succeeds();
     cluster.run(&["grant", "mounter/inbox", "--user", "mounter", "--allow", "write"]).succeeds();
-    Mounted::start(cluster, String::new(), &["--cluster", file.to_str().unwrap()]).run(
+
+    Mounted::start(cluster, String::new(), &["--cluster", client_file.to_str().unwrap()]).run(
         r#"
         denied() { fails "Permission denied" "$@"; }
         opens() { bash -c "exec 3$1"; }
@@ -45,10 +46,11 @@ fn a_missing_right_fails_the_open_and_not_the_close() {
 fn a_lock_ends_with_the_grant_and_the_other_locks_of_the_mount_stay() {
     needs!("flock");
     let cluster = Cluster::shared();
-    let file = add_user(&cluster, "locker");
+    let client_file = add_user(&cluster, "locker");
     cluster.put("locker/file", b"old");
     cluster.run(&["grant", "locker", "--user", "locker", "--allow", "read,write"]).succeeds();
-    Mounted::start(cluster, String::new(), &["--cluster", file.to_str().unwrap()]).run(
+
+    Mounted::start(cluster, String::new(), &["--cluster", client_file.to_str().unwrap()]).run(
         r#"
         mkdir "$LOCAL/admin"; "$DFS" mount -d "$LOCAL/admin" --log "$LOCAL/admin.log"
         trap '"$DFS" umount "$LOCAL/admin"' EXIT

@@ -1,4 +1,4 @@
-//! Promise 103: what programs do with files.
+//! Guarantee 103: files and directories behave as programs expect.
 
 use dfs_tests::cluster::Cluster;
 use dfs_tests::mount::Mounted;
@@ -12,6 +12,7 @@ fn the_root_of_the_cluster_keeps_its_attributes() {
     let owner = r#"owner=$([[ $UID = 0 ]] && echo 12:34 || echo $UID:$(id -g))"#;
     first.run(&format!("{owner}; mkdir d; chown $owner .; chmod 1777 .; touch -d @1000 ."));
     setxattr(&first.root, "user.a", b"1", XattrFlags::empty()).unwrap();
+
     let second = first.again(&[]);
     second.run(&format!(r#"{owner}; is "1777 $owner 1000 3" stat -c '%a %u:%g %Y %h' ."#));
     assert_eq!(getxattr(&second.root, "user.a", &mut [0_u8; 1]), Ok(1));
@@ -23,6 +24,7 @@ fn a_directory_of_several_pages_is_listed_and_removed() {
     let mount = Mounted::shared();
     mount.run("mkdir d; cd d; seq 1200 | xargs -P 8 -n 150 touch");
     let writer = mount.writer("d/1201", b"not stored yet");
+
     mount.run("diff <(seq 1201) <(ls d | sort -n); rm -r d");
     dfs_tests::mount::ended(writer).succeeds();
     mount.run("is '' ls");

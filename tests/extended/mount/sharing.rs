@@ -1,4 +1,4 @@
-//! Promises 102 and 104: what other clients see and when, and what that costs.
+//! Guarantees 102 and 104: when other clients see a mount's writes, and what the writes cost.
 
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::mount::{MIB, Mounted, ended};
@@ -11,18 +11,25 @@ use std::os::unix::fs::FileExt;
 pub fn others_see_a_new_content_grow_in_place() {
     needs!();
     let first = Mounted::shared();
-    let (second, old, new) = (first.again(&[]), bytes(3 * MIB, 1), bytes(9 * MIB, 2));
+    let second = first.again(&[]);
+    let old = bytes(3 * MIB, 1);
+    let new = bytes(9 * MIB, 2);
     fs::write(first.path("f"), &old).unwrap();
-    let mut early = File::open(second.path("f")).unwrap();
+    let mut early_reader = File::open(second.path("f")).unwrap();
+
     first.run("printf changed | dd of=f conv=notrunc status=none");
     let writer = first.writer("f", &new);
     assert!(fs::read(first.path("f")).unwrap() == new, "a mount sees its own writes at once");
-    let seen = first.stored("f");
-    assert!(seen == [b"changed", &old[7..]].concat() || new.starts_with(&seen));
+    let stored_bytes = first.stored("f");
+    assert!(stored_bytes == [b"changed", &old[7..]].concat() || new.starts_with(&stored_bytes));
+
     ended(writer).succeeds();
     assert!(fs::read(second.path("f")).unwrap() == new);
-    let mut read = Vec::new();
-    assert!(early.read_to_end(&mut read).is_ok() && read == new, "an open reader has the same inode");
+    let mut bytes_read = Vec::new();
+    assert!(
+        early_reader.read_to_end(&mut bytes_read).is_ok() && bytes_read == new,
+        "an open reader has the same inode"
+    );
 }
 
 #[test]
@@ -30,11 +37,17 @@ pub fn two_mounts_that_append_lose_nothing() {
     needs!();
     let first = Mounted::shared();
     let second = first.again(&[]);
+
     let appenders = [(&first, 0), (&second, 1), (&first, 2), (&second, 3)].map(|(mount, start)| {
         mount.shell(&format!("for n in $(seq {start} 4 199); do printf '%0300d\\n' $n >>log; done")).spawn().unwrap()
     });
-    appenders.into_iter().for_each(|appender| drop(ended(appender).succeeds()));
-    [first, second].iter().for_each(|mount| mount.run("cmp <(sort log) <(printf '%0300d\\n' {0..199})"));
+    for appender in appenders {
+        ended(appender).succeeds();
+    }
+
+    for mount in &[first, second] {
+        mount.run("cmp <(sort log) <(printf '%0300d\\n' {0..199})");
+    }
 }
 
 #[test]
@@ -42,11 +55,17 @@ fn a_new_file_is_uploaded_while_it_is_written_and_memory_is_bounded() {
     needs!();
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
     let content = bytes(50 * MIB, 1);
+
     let writers: Vec<_> = (0..7).map(|number| mount.writer(&number.to_string(), &content)).collect();
     wait_until("chunks arrive", || mount.cluster.json(&["nodes"])["storage"][0]["chunks"].as_u64() >= Some(12));
-    writers.into_iter().for_each(|writer| drop(ended(writer).succeeds()));
+    for writer in writers {
+        ended(writer).succeeds();
+    }
+
     mount.run("ls | xargs -P 7 -n 1 cmp 0");
     assert!(mount.stored("6") == content);
+
+    // The mount's peak memory is below 256 MiB.
     mount.run(&format!(
         "read -r _ peak _ < <(grep VmHWM /proc/{}/status); is 1 expr $peak '<' 262144",
         mount.process.id()
@@ -58,12 +77,14 @@ fn two_mounts_can_create_the_same_file_unless_it_is_a_lock_file() {
     needs!();
     let first = Mounted::shared();
     let second = first.again(&[]);
+
     let create =
         |mount: &Mounted| File::options().write(true).create(true).truncate(false).open(mount.path("f")).unwrap();
     for (offset, file) in (0..).zip([create(&first), create(&second)]) {
         file.write_all_at(b"x", offset).and_then(|()| file.sync_all()).unwrap();
     }
     assert_eq!(first.stored("f"), b"xx");
-    let _held = File::create_new(first.path("lock")).unwrap();
+
+    let _lock_file = File::create_new(first.path("lock")).unwrap();
     assert_eq!(File::create_new(second.path("lock")).unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
 }

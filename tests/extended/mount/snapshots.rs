@@ -1,4 +1,4 @@
-//! Promises 200 to 202: taking and restoring snapshots of files that programs write through a mount.
+//! Guarantees 200 to 202: taking and restoring snapshots of files that programs write through a mount.
 
 use dfs_tests::cluster::Cluster;
 use dfs_tests::mount::{DESCRIBE, Mounted};
@@ -54,22 +54,19 @@ fn a_schedule_takes_its_first_snapshot_soon_and_a_versioned_bucket_gets_new_vers
         .body("<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
         .send()
         .succeeds();
-    let etag = s3
-        .put("/kept/a")
-        .header("x-amz-meta-colour", "red")
-        .body("old")
-        .send()
-        .succeeds()
-        .header("etag")
-        .map(str::to_owned);
+
+    let response = s3.put("/kept/a").header("x-amz-meta-colour", "red").body("old").send().succeeds();
+    let etag = response.header("etag").map(str::to_owned);
+
     mounted.run(
         r#"$DFS snapshot schedule kept --daily 2; has_one() { [[ $($DFS ls kept/.snapshots) == 2* ]]; }; (soon has_one) || soon has_one
         name=$($DFS ls kept/.snapshots); [[ $($DFS snapshot list kept/a) == *'schedule: 2 daily'* ]]
         echo new > a; echo more > b; $DFS snapshot restore kept ${name%/} --yes"#,
     );
-    let restored = s3.get("/kept/a").send();
+
+    let restored_object = s3.get("/kept/a").send();
     assert_eq!(
-        (restored.text().as_str(), restored.header("etag"), restored.header("x-amz-meta-colour")),
+        (restored_object.text().as_str(), restored_object.header("etag"), restored_object.header("x-amz-meta-colour")),
         ("old", etag.as_deref(), Some("red"))
     );
     assert_eq!(s3.get("/kept?versions").send().values("Key"), ["a", "a", "a", "b", "b"]);
@@ -106,15 +103,18 @@ fn postgresql_starts_from_the_restored_snapshot_of_a_running_database() {
 fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
     let manual = include_str!("../../../docs/MOUNT.md");
     let share = manual[manual.find("[dfs]").unwrap()..].split("```").next().unwrap().replace("/mnt/dfs", "$ROOT");
+
     let script = r#"mkdir -p home/alice; echo old > home/alice/thesis; $DFS snapshot schedule $PREFIX/home --daily 7
         has_one() { [[ $(ls home/.snapshots) == 2* ]]; }; (soon has_one) || soon has_one; echo new > home/alice/thesis
         token=@GMT-$(ls home/.snapshots | tr -- -_ .-); smb() { smbclient -s $LOCAL/smb.conf -N -p $PORT //127.0.0.1/dfs -c "$1"; }
         setsid smbd -F --no-process-group -s $LOCAL/smb.conf -p $PORT </dev/null >/dev/null & trap "kill -- -$!" EXIT; soon smb ls
         [[ $(smb 'allinfo home\alice\thesis') == *$token* ]]; smb "get $token\\home\\alice\\thesis $LOCAL/got"; is old cat $LOCAL/got"#;
+
     let directories =
         ["private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir"];
-    let global = String::from_iter(directories.map(|setting| format!("{setting} = $LOCAL/samba\n")));
+    let global: String = directories.iter().map(|setting| format!("{setting} = $LOCAL/samba\n")).collect();
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+
     Mounted::new(Cluster::start(1, 1), &["--allow-other"]).run(&format!(
         "PORT={port}; mkdir $LOCAL/samba; cat > $LOCAL/smb.conf <<END\n[global]\n{global}log file = $LOCAL/samba/log\nmap to guest = bad user\n\
          guest account = root\ninterfaces = 127.0.0.1\nbind interfaces only = yes\n{share}guest ok = yes\nEND\n{script}"

@@ -1,4 +1,4 @@
-//! Promises 102 and 105: when written bytes are stored, and what programs notice if that is not possible.
+//! Guarantees 102 and 105: when a mount stores writes, and what programs see if it cannot.
 
 use dfs_nodes::fault::NodeFault;
 use dfs_tests::cluster::{Cluster, wait_until};
@@ -12,20 +12,26 @@ use std::io::{Read, Write};
 fn others_can_follow_an_open_log_and_it_survives_its_mount() {
     needs!();
     let mut first = Mounted::shared();
-    let (second, third) = (first.again(&[]), first.again(&[]));
+    let second = first.again(&[]);
+    let third = first.again(&[]);
     first.run(": >log");
+
     let mut tail = second.shell("exec tail -s 0.1 -f log >$LOCAL/tailed").spawn().unwrap();
-    let (mut file, mut read) = (File::open(third.path("log")).unwrap(), String::new());
+    let mut file = File::open(third.path("log")).unwrap();
+    let mut text_read = String::new();
     let mut writer = first.writer("log", b"1\n");
     let mut is_seen = |text: &str| {
-        file.read_to_string(&mut read).unwrap();
-        read == text && fs::read_to_string(second.local.path().join("tailed")).is_ok_and(|tailed| tailed == text)
+        file.read_to_string(&mut text_read).unwrap();
+        text_read == text
+            && fs::read_to_string(second.local.path().join("tailed")).is_ok_and(|tail_output| tail_output == text)
     };
+
     wait_until("both readers have the first line", || is_seen("1\n"));
     writer.stdin.as_mut().unwrap().write_all(b"2\n").unwrap();
     wait_until("both readers have the second line", || is_seen("1\n2\n"));
     assert_eq!(file.metadata().unwrap().len(), 4);
     tail.kill().and_then(|()| tail.wait()).unwrap();
+
     first.process.kill().and_then(|()| first.process.wait()).unwrap();
     ended(writer).fails(1, "not connected");
     assert_eq!(first.stored("log"), b"1\n2\n");
@@ -35,22 +41,27 @@ fn others_can_follow_an_open_log_and_it_survives_its_mount() {
 fn a_full_cluster_is_reported_and_writes_work_again_when_there_is_space() {
     needs!();
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
-    let (unaware, cluster) = (mount.again(&[]), &mount.cluster);
+    // Only the first mount is asked for its free space, so the second one finds out when it writes.
+    let unaware_mount = mount.again(&[]);
+    let cluster = &mount.cluster;
     mount.run("for name in conf late emptied; do echo old >$name; done");
+
     let set_full = |is_full: bool| {
         let fault = if is_full { NodeFault::FullDisk as u8 } else { 0 };
         fs::write(cluster.data("storage-1").with_file_name("fault"), [fault]).unwrap();
         kill_process(cluster.process("storage-1"), Signal::USR1).unwrap();
         wait_until("the space has changed", || (rustix::fs::statvfs(&mount.root).unwrap().f_bavail == 0) == is_full);
     };
+
     set_full(true);
-    unaware.run(
+    unaware_mount.run(
         "fails 'No space left' bash -c 'echo new >>conf'; fails 'No space left' bash -c 'echo new >late'
         $DFS undelete --name $PREFIX/late --overwrite",
     );
     mount.run("fails 'No space left' cp /dev/urandom new; : >emptied; is $'old\\nold' cat conf late emptied");
+
     set_full(false);
-    unaware.run("echo new | dd of=conf conv=fsync; echo more >>late");
+    unaware_mount.run("echo new | dd of=conf conv=fsync; echo more >>late");
     mount.run("is $'new\\nold\\nmore' cat conf late emptied");
 }
 
@@ -59,15 +70,19 @@ fn stalled_writes_do_not_hold_up_other_files() {
     needs!("perl");
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
     mount.cluster.launcher(&["kill", "storage-1"]);
-    // The end of the child starts a store, and the large write waits for that.
+
+    // When the forked child exits, it closes the file, and the mount starts to store it. The large write then waits for that.
     let stall = r#"perl -e 'open F, ">", $ARGV[0]; syswrite F, "a"; fork or exit; sleep 1; syswrite F, "b" x 1e6; close F or die'"#;
-    let stalled = mount.shell(&format!("seq 12 | xargs -P 12 -n 1 {stall}")).spawn().unwrap();
+    let stalled_writers = mount.shell(&format!("seq 12 | xargs -P 12 -n 1 {stall}")).spawn().unwrap();
+
     let descriptors = format!("/proc/{}/fd", mount.process.id());
     mount.run(&format!(
         "is_parked() {{ [[ $(ls -l {descriptors}) == *deleted* ]]; }}; soon is_parked; mkdir d; touch d/f; is f ls d"
     ));
-    let other = mount.writer("other", b"content");
+    let other_writer = mount.writer("other", b"content");
+
     mount.cluster.launcher(&["restart", "storage-1"]);
-    [stalled, other].into_iter().for_each(|writer| drop(ended(writer).succeeds()));
+    ended(stalled_writers).succeeds();
+    ended(other_writer).succeeds();
     mount.again(&[]).run("for name in {1..12}; do cmp $name <(printf a; head -c 1000000 /dev/zero | tr '\\0' b); done");
 }

@@ -1,4 +1,6 @@
-//! Tests promise A150 (`docs/GUARANTEES.md`) with real S3 clients. A test says so if it is skipped because its client is missing.
+//! Tests guarantee A150 (`docs/GUARANTEES.md`) with real S3 clients.
+//!
+//! If a client is not installed, its test is skipped with a message.
 
 use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, this_build};
 use dfs_tests::s3::is_skipped;
@@ -18,7 +20,7 @@ const FILES: [(&str, usize); 6] = [
     ("large", 11 * MIB),
 ];
 
-/// A user of a cluster with one gateway. Its home directory has the directory `source`.
+/// A user of a cluster with one gateway. The user's home contains [`FILES`] in `source`.
 struct User {
     home: TempDir,
     cluster: Cluster,
@@ -28,24 +30,30 @@ impl User {
     fn new() -> User {
         let cluster = Cluster::with_gateways(1, 1, 1);
         let home = cluster.scratch();
+
         fs::create_dir_all(home.path().join("source/deep/er")).unwrap();
         for (name, size) in FILES {
             fs::write(home.path().join("source").join(name), bytes(size, size as u64)).unwrap();
         }
+
         fs::create_dir(home.path().join("bin")).unwrap();
         std::os::unix::fs::symlink(this_build(), home.path().join("bin/dfs-cli")).unwrap();
         User { home, cluster }
     }
 
-    /// Runs a script with the variables that `cluster env` prints. It sees no settings or proxies of the real user.
+    /// Runs a script with the variables that `cluster env` prints.
+    ///
+    /// The rest of the environment is cleared, so that the developer's settings and proxies have no effect.
     #[track_caller]
     fn run(&self, script: &str) {
         let home = self.home.path();
         let mut shell = build("bash");
         shell.env_clear().env("HOME", home).env("LANG", "C.UTF-8").env("DFS_CLUSTER", self.cluster.path());
         shell.env("PATH", format!("{}/bin:{}", home.display(), std::env::var("PATH").unwrap()));
-        let start = r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >&2' ERR; eval "$(dfs-cli cluster env)""#;
-        shell.current_dir(home).args(["-c", &format!("{start}\n{script}")]);
+
+        let prelude =
+            r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >&2' ERR; eval "$(dfs-cli cluster env)""#;
+        shell.current_dir(home).args(["-c", &format!("{prelude}\n{script}")]);
         CommandResult::from(finish(shell.spawn().unwrap(), 6 * TIMEOUT)).succeeds();
     }
 
@@ -72,10 +80,12 @@ fn boto3_works_over_https() {
     if is_skipped(&["python3 -c 'import boto3'", "command -v openssl"]) {
         return;
     }
+
     let user = User::new();
     let mut settings = OpenOptions::new().append(true).open(user.cluster.settings_file("gateway-1")).unwrap();
     let home = user.home.path().display();
     writeln!(settings, "tls_certificate = \"{home}/tls.pem\"\ntls_key = \"{home}/tls.key\"").unwrap();
+
     user.run_boto3(
         r#"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout tls.key -out tls.pem \
             -subj /CN=gateway -addext subjectAltName=IP:127.0.0.1
@@ -109,22 +119,26 @@ fn aws_syncs_a_tree_in_both_directions() {
     );
 }
 
-/// aws sends such a request for an empty file. It gets no `100 Continue`, and would hang in its next request on that connection.
+/// `aws` sends such a request for an empty file, and gets no `100 Continue`.
+///
+/// If the connection stayed open, its next request on it would hang.
 #[test]
 fn the_connection_ends_after_an_empty_body_that_expects_a_continue() {
     let s3 = dfs_tests::s3::S3::shared();
     s3.cluster.run(&["s3", "bucket", "create", "expects-continue", "--owner", "dev"]).succeeds();
     let url = s3.cluster.run(&["s3", "presign", "expects-continue/empty", "--put"]).succeeds().stdout;
+
     let (host, target) = url.trim().strip_prefix("http://").unwrap().split_once('/').unwrap();
     let mut stream = TcpStream::connect(host).unwrap();
     write!(stream, "PUT /{target} HTTP/1.1\r\nhost: {host}\r\nexpect: 100-continue\r\ncontent-length: 0\r\n\r\n")
         .unwrap();
+
     let head: Vec<String> =
-        BufReader::new(stream).lines().map(Result::unwrap).take_while(|it| !it.is_empty()).collect();
+        BufReader::new(stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
     assert!(head[0] == "HTTP/1.1 200 OK" && head.iter().any(|line| line == "connection: close"), "{head:?}");
 }
 
-/// The configuration is the one that `s3 key create` prints.
+/// rclone uses the configuration that `s3 key create` prints.
 #[test]
 fn rclone_syncs_and_checks_a_tree() {
     if is_skipped(&["command -v rclone"]) {

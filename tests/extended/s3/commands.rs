@@ -13,11 +13,17 @@ fn send(method: &str, url: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(host).unwrap();
     let headers = format!("host: {host}\r\nconnection: close\r\ncontent-length: {}", body.len());
     stream.write_all(format!("{method} /{target} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).unwrap();
+
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
-    (response[9..12].parse().unwrap(), response.split_once("\r\n\r\n").unwrap().1.to_owned())
+
+    // The status code follows `HTTP/1.1 `.
+    let status = response[9..12].parse().unwrap();
+    let (_, body) = response.split_once("\r\n\r\n").unwrap();
+    (status, body.to_owned())
 }
 
+/// Runs a command whose arguments are separated by spaces.
 fn run(cluster: &Cluster, line: &str) -> CommandResult {
     cluster.run(&line.split(' ').collect::<Vec<_>>())
 }
@@ -28,7 +34,7 @@ fn run_with_input(cluster: &Cluster, line: &str, input: &str) -> CommandResult {
     CommandResult::wait(child)
 }
 
-/// Reads an object with the key of `dev`.
+/// Reads an object with the user `dev`'s key. Returns the status and the body.
 fn get(cluster: &Cluster, object: &str) -> (u16, String) {
     send("GET", &cluster.run(&["s3", "presign", object]).succeeds().stdout, "")
 }
@@ -47,7 +53,7 @@ fn fields(cluster: &Cluster, line: &str, field: &str) -> Vec<Value> {
     output.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()[field].clone()).collect()
 }
 
-/// Tests promises A63 and A151 (`docs/GUARANTEES.md`).
+/// Tests guarantees A63 and A151 (`docs/GUARANTEES.md`).
 #[test]
 fn a_local_cluster_has_a_gateway_and_can_get_more() {
     let cluster = Cluster::empty();
@@ -55,15 +61,17 @@ fn a_local_cluster_has_a_gateway_and_can_get_more() {
     assert!(exports.starts_with(&format!("export AWS_ENDPOINT_URL=http://{}\n", cluster.address("gateway-1"))));
     assert_eq!(cluster.launcher(&["env"]).succeeds().stdout, exports);
     assert_eq!(cluster.path().join("s3.toml").metadata().unwrap().permissions().mode() & 0o777, 0o600);
+
     run(&cluster, "s3 bucket create notes --owner dev").succeeds();
     let url = cluster.run(&["s3", "presign", "notes/a b+ä", "--put"]).succeeds().stdout;
     assert_eq!(send("PUT", &url, "text").0, 200);
     assert_eq!(send("GET", &url, "").0, 403);
     assert_eq!(cluster.get("notes/a b+ä"), b"text");
 
-    // The key and the first gateway stay as they are.
+    // Adding a second gateway changes neither the key nor the first gateway's address.
     assert_eq!(cluster.launcher(&["up", "-d", "-g", "2"]).succeeds().stdout, exports);
     cluster.launcher(&["up", "-d", "-g", "1"]).fails(2, "-g 2");
+
     let chaos = cluster.json(&["chaos", "kill", "gateway-2", "--for", "1ms"]);
     assert_eq!(chaos["faults"][0]["node"], "gateway-2");
     run(&cluster, "chaos wipe gateway-2").fails(2, "can only be killed");
@@ -71,14 +79,16 @@ fn a_local_cluster_has_a_gateway_and_can_get_more() {
     cluster.launcher(&["kill", "gateway-1"]).succeeds();
     assert_eq!(get(&cluster, "notes/a b+ä"), (200, "text".to_owned()));
 
+    // Another program takes the first gateway's port.
     let address = cluster.address("gateway-1");
     cluster.launcher(&["down"]).succeeds();
-    let taken = TcpListener::bind(address).unwrap();
+    let other_listener = TcpListener::bind(address).unwrap();
     let result = cluster.launcher(&["up", "-d"]);
     assert!(result.code == 10 && result.stderr.contains("gateway-1 did not start"), "{result:?}");
-    // No other node has to start now, so the launcher looks at the port before the gateway has failed.
+    // With no other node to wait for, the launcher probes the port before the gateway has failed. It must not mistake the other program for the gateway.
     cluster.launcher(&["restart", "gateway-1"]).fails(1, "gateway-1 ended while it was starting");
-    drop(taken);
+    drop(other_listener);
+
     cluster.launcher(&["down", "--purge"]).succeeds();
     assert!(!cluster.path().exists());
 }
@@ -90,7 +100,7 @@ fn a_cluster_without_a_gateway_says_how_to_get_one() {
     run(&cluster, "bench s3").fails(3, "has no S3 gateway");
 }
 
-/// Tests promise A153 (`docs/GUARANTEES.md`).
+/// Tests guarantee A153 (`docs/GUARANTEES.md`).
 #[test]
 fn access_keys_are_created_imported_and_revoked() {
     let cluster = Cluster::with_gateways(1, 1, 1);
@@ -102,7 +112,8 @@ fn access_keys_are_created_imported_and_revoked() {
     run(&cluster, "s3 key create --user nobody").fails(3, "nobody");
     let key = cluster.json(&["s3", "key", "create", "--user", "alice"]);
     assert_eq!(key["endpoint"], cluster.s3_env()["endpoint"]);
-    let [id, secret] = ["access_key_id", "secret_access_key"].map(|field| key[field].as_str().unwrap());
+    let id = key["access_key_id"].as_str().unwrap();
+    let secret = key["secret_access_key"].as_str().unwrap();
     assert_eq!(status_with(&cluster, "private/a", id, secret), 200);
     assert!(!run(&cluster, "s3 key list --json").succeeds().stdout.contains(secret));
 
@@ -126,6 +137,7 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     let file = scratch.path().join("alice.toml").display().to_string();
     run(&cluster, &format!("users add alice --buckets 1 --output {file}")).succeeds();
     let alice = |line: &str| run(&cluster, &format!("{line} --cluster {file}"));
+
     alice("s3 bucket create first").succeeds();
     alice("s3 bucket create second").fails(12, "dfs-cli users set alice --buckets N");
     alice("users set alice --buckets 2").fails(11, "admin");
@@ -139,6 +151,7 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     alice("s3 bucket adopt photos").fails(11, "manage");
     run(&cluster, "s3 bucket adopt photos --owner dev").succeeds();
     assert_eq!(get(&cluster, "photos/cat"), (200, "purr".to_owned()));
+
     alice("s3 bucket create vault --object-lock").fails(11, "users set --object-lock");
     run(&cluster, "users set alice --object-lock 1d").succeeds();
     alice("s3 bucket create vault --object-lock").succeeds();
@@ -148,11 +161,12 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     run(&cluster, "s3 bucket remove photos").fails(6, "--keep-files");
     run(&cluster, "s3 bucket remove photos --keep-files").succeeds();
     assert_eq!((get(&cluster, "photos/cat").0, cluster.get("photos/cat")), (404, b"purr".to_vec()));
+
     alice("s3 bucket remove first").succeeds();
     run(&cluster, "s3 bucket remove first").fails(3, "no such bucket");
 }
 
-/// Tests promise 168 (`docs/GUARANTEES.md`).
+/// Tests guarantee 168 (`docs/GUARANTEES.md`).
 #[test]
 fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
     let cluster = Cluster::with_gateways(1, 1, 1);
@@ -161,11 +175,13 @@ fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
     run(&cluster, &format!("users add alice --output {file}")).succeeds();
     run(&cluster, "s3 bucket create payroll --owner alice").succeeds();
     cluster.put("payroll/a", b"text");
-    let key: Value =
-        serde_json::from_str(&run(&cluster, &format!("s3 key create --json --cluster {file}")).succeeds().stdout)
-            .unwrap();
-    let [id, secret] = ["access_key_id", "secret_access_key"].map(|field| key[field].as_str().unwrap());
+
+    let output = run(&cluster, &format!("s3 key create --json --cluster {file}")).succeeds().stdout;
+    let key: Value = serde_json::from_str(&output).unwrap();
+    let id = key["access_key_id"].as_str().unwrap();
+    let secret = key["secret_access_key"].as_str().unwrap();
     assert_eq!(status_with(&cluster, "payroll/a", id, secret), 200);
+
     let owners = fields(&cluster, "certs list", "owner");
     assert!(
         ["admin local", "client alice", "gateway-1", "storage-1"].iter().all(|owner| owners.contains(&(*owner).into())),
@@ -174,34 +190,39 @@ fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
     wait_until("the key of the metadata node is listed", || {
         fields(&cluster, "certs list", "owner").contains(&"metadata-1".into())
     });
+
     assert!(run(&cluster, &format!("certs revoke {file}")).succeeds().stderr.contains(id));
     assert_eq!(status_with(&cluster, "payroll/a", id, secret), 403);
 }
 
-/// Tests promise A155 (`docs/GUARANTEES.md`).
+/// Tests guarantee A155 (`docs/GUARANTEES.md`).
 #[test]
 fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     let cluster = Cluster::with_gateways(1, 1, 1);
     let scratch = cluster.scratch();
-    let [secret, backup] = ["secret", "backup"].map(|name| scratch.path().join(name).display().to_string());
+    let secret = scratch.path().join("secret").display().to_string();
+    let backup = scratch.path().join("backup").display().to_string();
     run(&cluster, "s3 bucket create notes --owner dev").succeeds();
     cluster.put("notes/a", b"text");
+
     run(&cluster, &format!("s3 secret export {secret}")).succeeds();
     run(&cluster, &format!("s3 secret export {secret}")).fails(4, "already exists");
     assert_eq!(std::fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);
-    // From this request on, the cluster knows the key of the gateway.
+
+    // Use the gateway once, so that the cluster records its key before the backup.
     assert_eq!(get(&cluster, "notes/a").0, 200);
     run(&cluster, &format!("meta backup {backup}")).succeeds();
 
     cluster.launcher(&["kill", "metadata-1"]).succeeds();
     std::fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
     let config = cluster.settings_file("metadata-1");
-    let recovered = run(&cluster, &format!("meta recover --config {} --from {backup}", config.display())).succeeds();
-    assert!(recovered.stderr.contains("s3 secret import"), "{}", recovered.stderr);
+    let recovery = run(&cluster, &format!("meta recover --config {} --from {backup}", config.display())).succeeds();
+    assert!(recovery.stderr.contains("s3 secret import"), "{}", recovery.stderr);
     for node in ["metadata-1", "gateway-1"] {
         cluster.launcher(&["restart", node]).succeeds();
     }
     wait_until("the gateway is served, and the key is refused", || get(&cluster, "notes/a").0 == 403);
+
     run_with_input(&cluster, "s3 secret import -", &"0".repeat(64)).fails(6, "not made with this secret");
     run(&cluster, &format!("s3 secret import {secret}")).succeeds();
     wait_until("the key works again", || get(&cluster, "notes/a") == (200, "text".to_owned()));
@@ -210,11 +231,14 @@ fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
 #[test]
 fn the_benchmark_measures_a_gateway_and_leaves_nothing() {
     let cluster = Cluster::with_gateways(1, 1, 1);
+
     let line = "bench s3 --size 6MiB --duration 100ms --keys 30 --parts 20 --transfers 4";
     let report = cluster.json(&line.split(' ').collect::<Vec<_>>());
+
     let work = report["work"].as_array().unwrap();
-    assert!(work.len() == 7 && work.iter().all(|it| it["operations"].as_u64() > Some(0)), "{report}");
+    assert!(work.len() == 7 && work.iter().all(|phase| phase["operations"].as_u64() > Some(0)), "{report}");
     assert!(work[0]["gateway_cpu_ms"].as_u64() > Some(0) && report["gateway_memory_peak_bytes"].is_u64(), "{report}");
+
     assert_eq!(run(&cluster, "s3 bucket list").succeeds().stdout, "");
     assert_eq!(cluster.names(""), [""; 0]);
 }

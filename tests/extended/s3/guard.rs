@@ -1,4 +1,4 @@
-//! A156: requests that the S3 library alone would wrongly accept, and signatures in all their forms.
+//! Guarantee A156: all forms of signatures, and requests that the S3 library would wrongly accept.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use dfs_tests::cluster::{CommandResult, bytes, wait_until};
@@ -8,13 +8,15 @@ use dfs_tests::s3::{Request, S3};
 use std::io::Write;
 use std::process::Stdio;
 
+/// One day, in seconds.
 const DAY: i64 = 24 * 3600;
 
-pub(super) fn signer(s3: &S3, seconds: i64) -> Signer {
-    Signer::new(s3.key.as_ref().unwrap(), seconds)
+/// Returns a signer whose clock is ahead by `offset_seconds`, or behind if it is negative.
+pub(super) fn signer(s3: &S3, offset_seconds: i64) -> Signer {
+    Signer::new(s3.key.as_ref().unwrap(), offset_seconds)
 }
 
-/// Returns the bytes of a request after somebody has replaced a text in them.
+/// Returns a request's bytes with the first `from` replaced by `to`, after it was signed.
 fn altered(request: Request, from: &str, to: &str) -> Vec<u8> {
     let bytes = request.bytes();
     let start = bytes.windows(from.len()).position(|window| window == from.as_bytes()).expect("the text");
@@ -26,15 +28,20 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
     let s3 = S3::shared();
     s3.bucket("unsigned");
     s3.put("/unsigned/secret").body("secret").send().succeeds();
-    let (put, source) = (|| s3.put("/unsigned/target"), "x-amz-copy-source");
+
+    let put = || s3.put("/unsigned/target");
+    let source = "x-amz-copy-source";
     put().presigned(60).unsigned_header(source, "unsigned/secret").send().fails(403, "AccessDenied");
     put().unsigned_header(source, "unsigned/secret").send().fails(403, "AccessDenied");
 
-    // The library leaves a value that is not UTF-8 out of the signature, although the request lists it.
-    let hidden = put().unsigned_header("x-amz-meta-a", b"\xff");
-    s3.connect().finish(&altered(hidden, ";x-amz-date,", ";x-amz-date;x-amz-meta-a,")).fails(400, "InvalidArgument");
+    // The S3 library leaves a non-UTF-8 header out of the signature, even if the request lists it as signed.
+    let binary_header_request = put().unsigned_header("x-amz-meta-a", b"\xff");
+    s3.connect()
+        .finish(&altered(binary_header_request, ";x-amz-date,", ";x-amz-date;x-amz-meta-a,"))
+        .fails(400, "InvalidArgument");
     s3.connect().finish(&altered(put(), "=host;", "=host;host;")).fails(403, "AccessDenied");
     s3.connect().finish(&altered(put(), "=host;", "=")).fails(403, "AccessDenied");
+
     s3.head("/unsigned/target").send().fails(404, "");
     put().presigned(60).unsigned_header("x-amz-content-sha256", "UNSIGNED-PAYLOAD").send().succeeds();
 }
@@ -42,21 +49,26 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
 #[test]
 fn a_request_has_one_signature_that_expires() {
     let s3 = S3::shared();
-    let (id, anonymous) = (&s3.key.as_ref().unwrap().id, s3.anonymous());
+    let id = &s3.key.as_ref().unwrap().id;
+    let anonymous = s3.anonymous();
+
     s3.get("/").unsigned_header("authorization", "AWS4-HMAC-SHA256 x").send().fails(400, "InvalidArgument");
     s3.get("/").presigned(60).unsigned_header("authorization", "x").send().fails(400, "InvalidArgument");
     anonymous.get("/").unsigned_header("authorization", b"\xff").send().fails(400, "InvalidArgument");
-    let old = anonymous.get("/").header("date", "Tue, 27 Mar 2007 19:36:42 +0000");
-    old.header("authorization", format!("AWS {id}:c2lnbmF0dXJl")).send().fails(400, "InvalidRequest");
-    let old = format!("/?AWSAccessKeyId={id}&Expires=4000000000&Signature=c2lnbmF0dXJl");
-    anonymous.get(&old).send().fails(403, "AccessDenied");
-    s3.connect().finish(&altered(anonymous.get(&old), "Signature", "%53ignature")).fails(403, "AccessDenied");
 
-    let mut for_sts = signer(&s3, 0);
-    for_sts.service = "sts";
-    s3.get("/").signed_by(for_sts).send().fails(400, "AuthorizationHeaderMalformed");
-    let wrong = Key { id: id.clone(), secret: "another secret".to_owned() };
-    s3.get("/").signed_by(Signer::new(&wrong, 0)).send().fails(403, "SignatureDoesNotMatch");
+    // These requests use Signature Version 2.
+    let v2_request = anonymous.get("/").header("date", "Tue, 27 Mar 2007 19:36:42 +0000");
+    v2_request.header("authorization", format!("AWS {id}:c2lnbmF0dXJl")).send().fails(400, "InvalidRequest");
+    let v2_url = format!("/?AWSAccessKeyId={id}&Expires=4000000000&Signature=c2lnbmF0dXJl");
+    anonymous.get(&v2_url).send().fails(403, "AccessDenied");
+    s3.connect().finish(&altered(anonymous.get(&v2_url), "Signature", "%53ignature")).fails(403, "AccessDenied");
+
+    let mut sts_signer = signer(&s3, 0);
+    sts_signer.service = "sts";
+    s3.get("/").signed_by(sts_signer).send().fails(400, "AuthorizationHeaderMalformed");
+    let wrong_key = Key { id: id.clone(), secret: "another secret".to_owned() };
+    s3.get("/").signed_by(Signer::new(&wrong_key, 0)).send().fails(403, "SignatureDoesNotMatch");
+
     for seconds in [-1000, 1000] {
         s3.get("/").signed_by(signer(&s3, seconds)).send().fails(403, "RequestTimeTooSkewed");
     }
@@ -68,12 +80,15 @@ fn a_presigned_url_allows_one_request_for_at_most_seven_days() {
     let s3 = S3::shared();
     s3.bucket("presigned");
     s3.put("/presigned/a b+c?x-amz-meta-color=red").presigned(60).body("text").send().succeeds();
+
     let get =
         |age: i64, seconds: i64| s3.get("/presigned/a b+c").signed_by(signer(&s3, -age)).presigned(seconds as u64);
     let object = get(6 * DAY, 7 * DAY).send().succeeds();
     assert_eq!((object.text().as_str(), object.header("x-amz-meta-color")), ("text", Some("red")));
+
     get(0, 7 * DAY + 1).send().fails(403, "AccessDenied");
     get(120, 60).send().fails(403, "AccessDenied");
+
     s3.connect().finish(&altered(get(0, 60), "GET", "DELETE")).fails(403, "SignatureDoesNotMatch");
     s3.connect().finish(&altered(get(120, 60), "Expires=60", "Expires=600")).fails(403, "SignatureDoesNotMatch");
     s3.put("/presigned/b?x-amz-server-side-encryption=AES256").presigned(60).send().fails(501, "NotImplemented");
@@ -84,8 +99,10 @@ fn a_bucket_must_have_the_owner_that_a_request_expects() {
     let s3 = S3::shared();
     s3.bucket("owned");
     let put = |name: &str, owner: &str| s3.put("/owned/copy").header(name, owner);
+
     s3.put("/owned/a").header("x-amz-expected-bucket-owner", "dev").send().succeeds();
     put("x-amz-expected-bucket-owner", "eve").send().fails(403, "AccessDenied");
+
     let copy = |owner| put("x-amz-source-expected-bucket-owner", owner).header("x-amz-copy-source", "owned/a").send();
     copy("eve").fails(403, "AccessDenied");
     copy("dev").succeeds();
@@ -98,9 +115,12 @@ fn an_xml_body_is_bounded_and_matches_its_digests() {
     s3.put("/documents/a").send().succeeds();
     let document = "<Delete><Object><Key>a</Key></Object></Delete>";
     let delete = |s3: &S3| s3.post("/documents?delete").body(document);
+
     delete(&s3).header("content-md5", BASE64_STANDARD.encode([0; 16])).send().fails(400, "BadDigest");
     delete(&s3).header("x-amz-checksum-crc32", "AAAAAA==").send().fails(400, "BadDigest");
     delete(&s3).header("x-amz-content-sha256", "0".repeat(64)).send().fails(400, "XAmzContentSHA256Mismatch");
+
+    // The body's limit is 2 MiB.
     for s3 in [&s3, &s3.anonymous()] {
         delete(s3).header("content-length", "2097153").send().fails(400, "MaxMessageLengthExceeded");
     }
@@ -109,41 +129,52 @@ fn an_xml_body_is_bounded_and_matches_its_digests() {
         .send()
         .fails(400, "XAmzContentSHA256Mismatch");
     s3.head("/documents/a").send().succeeds();
+
     delete(&s3).body(format!("{document}{}", " ".repeat(2_097_152 - document.len()))).send().succeeds();
     s3.head("/documents/a").send().fails(404, "");
 }
 
+/// A text field of an HTML form.
+#[derive(Clone, Copy)]
+struct Field<'a> {
+    name: &'a str,
+    value: &'a str,
+}
+
+const PRIVATE_ACL: Field<'static> = Field { name: "acl", value: "private" };
+
+/// Returns a browser's POST upload of `cat.jpg`, with these names and values as its fields.
 fn form(s3: &S3, bucket: &str, fields: &[(&str, &str)], file: &[u8]) -> Request {
-    let part = |(name, value): &(&str, &str)| {
-        format!("--edge\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
-    };
-    let fields: String = fields.iter().map(part).collect();
+    let fields: String = fields
+        .iter()
+        .map(|(name, value)| format!("--edge\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n"))
+        .collect();
     let head = "--edge\r\nContent-Disposition: form-data; name=\"file\"; filename=\"cat.jpg\"\r\n\r\n";
+
     let request =
         s3.anonymous().post(&format!("/{bucket}")).header("content-type", "multipart/form-data; boundary=edge");
     request.body([fields.as_bytes(), head.as_bytes(), file, b"\r\n--edge--\r\n"].concat())
 }
 
-/// Returns a form that was signed an hour ago. Its policy allows keys below `in/`, and the one further field.
-fn signed_form(s3: &S3, bucket: &str, key: &str, field: (&str, &str), file: &[u8]) -> Request {
+/// Returns a form that was signed an hour ago.
+///
+/// Its policy allows keys below `in/`, and any value in the extra `field`.
+fn signed_form(s3: &S3, bucket: &str, key: &str, field: Field<'_>, file: &[u8]) -> Request {
     form_with_prefix(s3, bucket, key, field, "", file)
 }
 
-/// The same, but the further field must begin with `prefix`.
-fn form_with_prefix(
-    s3: &S3,
-    bucket: &str,
-    key: &str,
-    (name, value): (&str, &str),
-    prefix: &str,
-    file: &[u8],
-) -> Request {
-    let (signer, algorithm) = (signer(s3, -3600), "AWS4-HMAC-SHA256");
+/// Like [`signed_form`], but the policy requires the field's value to start with `prefix`.
+fn form_with_prefix(s3: &S3, bucket: &str, key: &str, field: Field<'_>, prefix: &str, file: &[u8]) -> Request {
+    let Field { name, value } = field;
+    let signer = signer(s3, -3600);
+    let algorithm = "AWS4-HMAC-SHA256";
     let policy = serde_json::json!({"expiration": "2200-01-01T00:00:00Z", "conditions": [
         {"bucket": bucket}, ["starts-with", "$key", "in/"], ["starts-with", format!("${name}"), prefix],
         {"x-amz-algorithm": algorithm}, {"x-amz-credential": signer.credential()}, {"x-amz-date": signer.date},
     ]});
-    let (policy, credential) = (BASE64_STANDARD.encode(policy.to_string()), signer.credential());
+
+    let policy = BASE64_STANDARD.encode(policy.to_string());
+    let credential = signer.credential();
     let fields = [
         ("key", key),
         (name, value),
@@ -160,24 +191,27 @@ fn form_with_prefix(
 fn a_form_stores_its_file_if_its_policy_allows_that() {
     let s3 = S3::shared();
     s3.bucket("forms");
-    let (private, file) = (("acl", "private"), [bytes(3_000_000, 1), b"\r\n--edg".repeat(30_000)].concat());
-    signed_form(&s3, "forms", "in/${filename}", private, &file).send().succeeds();
+
+    // The file ends with many near misses of the form's boundary.
+    let file = [bytes(3_000_000, 1), b"\r\n--edg".repeat(30_000)].concat();
+    signed_form(&s3, "forms", "in/${filename}", PRIVATE_ACL, &file).send().succeeds();
     assert!(s3.get("/forms/in/cat.jpg").send().succeeds().body == file);
+
     let tags = "<Tagging><TagSet><Tag><Key>a b</Key><Value>c<![CDATA[=d]]></Value></Tag></TagSet></Tagging>";
-    signed_form(&s3, "forms", "in/tagged", ("tagging", tags), b"").send().succeeds();
+    signed_form(&s3, "forms", "in/tagged", Field { name: "tagging", value: tags }, b"").send().succeeds();
     assert_eq!(s3.get("/forms/in/tagged?tagging").send().succeeds().value("Value"), "c=d");
 
-    signed_form(&s3, "forms", "out/a", private, b"text").send().fails(403, "AccessDenied");
-    signed_form(&s3, "forms", "in/a", ("acl", "public-read"), b"text")
-        .send()
-        .fails(400, "AccessControlListNotSupported");
-    signed_form(&s3, "forms", "in/a", ("x-amz-checksum-crc32", "AAAAAA=="), b"text").send().fails(400, "BadDigest");
-    for field in ["x-amz-server-side-encryption", "x-amz-object-lock-event-hold"] {
-        signed_form(&s3, "forms", "in/a", (field, "ON"), b"text").send().fails(501, "NotImplemented");
+    signed_form(&s3, "forms", "out/a", PRIVATE_ACL, b"text").send().fails(403, "AccessDenied");
+    let send_with = |name: &str, value: &str| signed_form(&s3, "forms", "in/a", Field { name, value }, b"text").send();
+    send_with("acl", "public-read").fails(400, "AccessControlListNotSupported");
+    send_with("x-amz-checksum-crc32", "AAAAAA==").fails(400, "BadDigest");
+    for name in ["x-amz-server-side-encryption", "x-amz-object-lock-event-hold"] {
+        send_with(name, "ON").fails(501, "NotImplemented");
     }
+
     form(&s3, "forms", &[("key", "in/a")], b"text").send().fails(403, "AccessDenied");
-    let cut = signed_form(&s3, "forms", "in/a", private, b"text");
-    s3.connect().finish(&altered(cut, "--edge--", "no edge!")).fails(400, "MalformedPOSTRequest");
+    let request = signed_form(&s3, "forms", "in/a", PRIVATE_ACL, b"text");
+    s3.connect().finish(&altered(request, "--edge--", "no edge!")).fails(400, "MalformedPOSTRequest");
     assert_eq!(s3.get("/forms").send().values("Key"), ["in/cat.jpg", "in/tagged"]);
 }
 
@@ -188,23 +222,30 @@ fn a_form_cannot_hide_a_field_or_a_content_type_from_its_policy() {
     let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
     let ignored = "Content-Disposition: form-data; name=\"x-ignore-a\"";
     let tagging = "Content-Disposition: form-data; name=\"tagging\"";
+
+    // Send a valid form with one more part in front, which has these headers and contains the tags.
     let send = |head: &str| {
-        let request = signed_form(&s3, "hidden-fields", "in/a", ("acl", "private"), b"").bytes();
+        let request = signed_form(&s3, "hidden-fields", "in/a", PRIVATE_ACL, b"").bytes();
         let body = String::from_utf8(request).unwrap().split_once("\r\n\r\n").unwrap().1.to_owned();
         form(&s3, "hidden-fields", &[], b"").body(format!("--edge\r\n{head}\r\n\r\n{tags}\r\n{body}")).send()
     };
+
     send(tagging).fails(403, "AccessDenied");
     for head in
         [format!("{tagging}\r\n{ignored}"), format!("{ignored}\n\n\r\n{tagging}"), format!("{tagging}\n{ignored}")]
     {
         send(&head).fails(400, "MalformedPOSTRequest");
     }
+
     send(&format!("X: y name=\"tagging\"\r\n{ignored}")).succeeds();
     assert!(s3.get("/hidden-fields/in/a?tagging").send().succeeds().values("Key").is_empty());
 
-    let typed = |types| form_with_prefix(&s3, "hidden-fields", "in/b", ("Content-Type", types), "image/", b"").send();
-    typed("image/png,text/html").fails(403, "AccessDenied");
-    typed("image/png, image/gif").succeeds();
+    let send_with_types = |types: &str| {
+        let field = Field { name: "Content-Type", value: types };
+        form_with_prefix(&s3, "hidden-fields", "in/b", field, "image/", b"").send()
+    };
+    send_with_types("image/png,text/html").fails(403, "AccessDenied");
+    send_with_types("image/png, image/gif").succeeds();
 }
 
 #[test]
@@ -222,7 +263,7 @@ fn an_upload_that_would_wait_long_for_the_trash_of_its_quota_is_told_to_slow_dow
     responses.find(|response| response.status != 200).expect("a refusal").fails(503, "SlowDown");
 }
 
-/// Imports a key for `dev`, and returns a sender that uses it.
+/// Imports a key for `dev`, and returns an S3 client that signs with it.
 fn import(s3: &S3, id: &str, secret: &str) -> S3 {
     let mut command = s3.cluster.command(&["s3", "key", "import", id, "--user", "dev"]);
     let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
@@ -235,17 +276,20 @@ fn import(s3: &S3, id: &str, secret: &str) -> S3 {
 fn a_form_with_signature_version_2_must_expire_within_a_week() {
     let s3 = import(&S3::shared(), "old-forms", "a-fixed-secret");
     s3.bucket("old-forms");
+
     let policy = BASE64_STANDARD.encode(r#"{"expiration":"2200-01-01T00:00:00Z","conditions":[{"key":"a"}]}"#);
-    // The HMAC-SHA1 of the policy with that secret.
     let fields = [
         ("key", "a"),
         ("AWSAccessKeyId", "old-forms"),
         ("policy", &policy),
+        // The signature is the policy's HMAC-SHA1 under the imported secret.
         ("signature", "a/idf0N5kTRtf4EDmEsJFCyjFVs="),
     ];
     assert!(form(&s3, "old-forms", &fields, b"text").send().fails(403, "AccessDenied").text().contains("seven days"));
-    let spaced = BASE64_STANDARD.encode(r#"{"expiration":"2200-01-01 00:00:00+00:00","conditions":[{"key":"a"}]}"#);
-    form(&s3, "old-forms", &[fields[0], fields[1], ("policy", &spaced), fields[3]], b"text")
+
+    let policy_with_space =
+        BASE64_STANDARD.encode(r#"{"expiration":"2200-01-01 00:00:00+00:00","conditions":[{"key":"a"}]}"#);
+    form(&s3, "old-forms", &[fields[0], fields[1], ("policy", &policy_with_space), fields[3]], b"text")
         .send()
         .fails(400, "InvalidPolicyDocument");
     s3.head("/old-forms/a").send().fails(404, "");
@@ -254,12 +298,15 @@ fn a_form_with_signature_version_2_must_expire_within_a_week() {
 #[test]
 fn forms_are_streamed_within_the_sizes_of_their_policy() {
     let gateway = GatewayProcess::start(&S3::shared(), &[]);
-    let (s3, file) = (&gateway.s3, bytes(17 << 20, 1));
+    let s3 = &gateway.s3;
+    let file = bytes(17 << 20, 1);
     s3.bucket("large-forms");
-    signed_form(s3, "large-forms", "in/a", ("acl", "private"), &file).send().succeeds();
+    signed_form(s3, "large-forms", "in/a", PRIVATE_ACL, &file).send().succeeds();
     assert!(s3.get("/large-forms/in/a").send().succeeds().body == file);
-    let stated = form(s3, "large-forms", &[("key", "a")], b"").header("content-length", (6_u64 << 30).to_string());
-    stated.send().fails(400, "EntityTooLarge");
+
+    let oversized_form =
+        form(s3, "large-forms", &[("key", "a")], b"").header("content-length", (6_u64 << 30).to_string());
+    oversized_form.send().fails(400, "EntityTooLarge");
     form(s3, "any", &[("key", &"k".repeat(70_000))], b"").send().fails(400, "MalformedPOSTRequest");
 
     s3.put("/large-forms?acl").header("x-amz-acl", "public-read-write").send().succeeds();
@@ -268,33 +315,39 @@ fn forms_are_streamed_within_the_sizes_of_their_policy() {
     let send = |size: usize| {
         form(s3, "large-forms", &[("key", "b"), ("policy", &BASE64_STANDARD.encode(policy))], &file[..size]).send()
     };
+
     send(199_999).fails(400, "EntityTooSmall");
     send(300_001).fails(400, "EntityTooLarge");
     s3.head("/large-forms/b").send().fails(404, "");
+
     for size in [200_000, 300_000] {
         send(size).succeeds();
         assert!(s3.get("/large-forms/b").send().body == file[..size]);
     }
 }
 
-/// A153
+/// Tests guarantee A153 (`docs/GUARANTEES.md`).
 #[test]
 fn a_gateway_notices_at_once_that_a_key_it_remembers_was_revoked_or_replaced() {
     let s3 = S3::shared();
     s3.bucket("replaced-keys");
     let revoke = || s3.cluster.run(&["s3", "key", "revoke", "replaced"]).succeeds();
     let put = |s3: &S3| s3.put("/replaced-keys/a").body("text").send();
+
     let first = import(&s3, "replaced", "first-secret");
     put(&first).succeeds();
+
     revoke();
     let second = import(&s3, "replaced", "second-secret");
     put(&second).succeeds();
     put(&first).fails(403, "SignatureDoesNotMatch");
+
     revoke();
     import(&s3, "replaced", "third-secret");
     second.get("/replaced-keys/a").send().fails(403, "SignatureDoesNotMatch");
     let third = S3 { key: Some(Key { id: "replaced".to_owned(), secret: "third-secret".to_owned() }), ..s3.clone() };
     put(&third).succeeds();
+
     revoke();
     put(&third).fails(403, "InvalidAccessKeyId");
 }
@@ -303,6 +356,7 @@ fn a_gateway_notices_at_once_that_a_key_it_remembers_was_revoked_or_replaced() {
 fn a_revoked_key_soon_takes_no_memory_even_if_its_requests_never_reach_the_leader() {
     let s3 = import(&S3::shared(), "stolen", "a-stolen-secret");
     s3.get("/").send().succeeds();
+
     s3.cluster.run(&["s3", "key", "revoke", "stolen"]).succeeds();
     wait_until("the gateway refuses the key", || {
         let upload = s3.put("/any/a").header("content-length", "1000000").header("expect", "100-continue");
@@ -315,19 +369,24 @@ fn a_revoked_key_soon_takes_no_memory_even_if_its_requests_never_reach_the_leade
 fn unknown_keys_reach_the_leader_at_a_bounded_rate_and_known_ones_seldom() {
     let gateway = GatewayProcess::start(&S3::shared(), &[]);
     let s3 = &gateway.s3;
+
     for _ in 0..10 {
         s3.get("/").send().succeeds();
     }
     assert!(gateway.metric("key_fetches_total") <= 2.0);
-    let began = std::time::Instant::now();
-    let unknown = |number| Signer::new(&Key { id: format!("unknown-{number}"), secret: String::new() }, 0);
-    let mut flood: Vec<_> = (0..200).map(|number| (s3.connect(), s3.get("/").signed_by(unknown(number)))).collect();
-    let sent = flood.drain(..).map(|(mut connection, request)| {
+
+    // Send all requests before reading any response.
+    let start = std::time::Instant::now();
+    let unknown_signer = |number| Signer::new(&Key { id: format!("unknown-{number}"), secret: String::new() }, 0);
+    let flood: Vec<_> = (0..200).map(|number| (s3.connect(), s3.get("/").signed_by(unknown_signer(number)))).collect();
+    let mut connections = Vec::new();
+    for (mut connection, request) in flood {
         connection.write(&request.bytes());
-        connection
-    });
-    for mut connection in sent.collect::<Vec<_>>() {
+        connections.push(connection);
+    }
+
+    for mut connection in connections {
         connection.response().fails(403, "InvalidAccessKeyId");
     }
-    assert!(began.elapsed().as_millis() >= 1000, "200 keys were fetched in {:?}", began.elapsed());
+    assert!(start.elapsed().as_millis() >= 1000, "200 keys were fetched in {:?}", start.elapsed());
 }

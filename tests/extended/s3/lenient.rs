@@ -1,4 +1,4 @@
-//! Requests that clients make with their defaults, and that the library of the gateway would refuse.
+//! Tests requests that common clients send by default, but that the S3 library would refuse.
 
 use dfs_tests::s3::S3;
 use dfs_tests::s3::signature::Signer;
@@ -12,34 +12,38 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
         let put = s3.put("/odd-headers/a").header("content-disposition", disposition).header("expires", "0");
         put.header("x-amz-storage-class", "REDUCED_REDUNDANCY").body("0123456789")
     };
+
     put(&s3.anonymous()).send().fails(403, "AccessDenied");
     let mut forger = s3.clone();
     forger.key.as_mut().unwrap().secret.push('x');
     assert!(put(&forger).send().fails(403, "SignatureDoesNotMatch").value("Message").contains("secret"));
-    let altered = String::from_utf8(put(&s3).bytes()).unwrap().replace("0123456789", "9876543210");
-    s3.connect().finish(altered.as_bytes()).fails(400, "XAmzContentSHA256Mismatch");
+    let altered_request = String::from_utf8(put(&s3).bytes()).unwrap().replace("0123456789", "9876543210");
+    s3.connect().finish(altered_request.as_bytes()).fails(400, "XAmzContentSHA256Mismatch");
     put(&s3).send().succeeds();
 
     let get = |name, value| s3.get("/odd-headers/a").header(name, value);
-    for whole in [
+    for response in [
         get("range", "bytes=0-1,4-5").send(),
         get("range", "lines=1").presigned(60).send(),
         get("if-modified-since", "never").send(),
     ] {
         assert_eq!(
-            (whole.status, whole.header("content-disposition"), whole.header("expires")),
+            (response.status, response.header("content-disposition"), response.header("expires")),
             (200, Some(disposition), Some("0"))
         );
     }
-    let named = |s3: &S3| s3.get("/odd-headers/a").query("response-content-disposition", "attachment; filename=ö");
+
+    let get_with_filename =
+        |s3: &S3| s3.get("/odd-headers/a").query("response-content-disposition", "attachment; filename=ö");
     assert_eq!(
-        named(&s3).presigned(60).send().succeeds().header("content-disposition"),
+        get_with_filename(&s3).presigned(60).send().succeeds().header("content-disposition"),
         Some("attachment; filename=ö")
     );
-    named(&s3.anonymous()).send().fails(400, "InvalidRequest");
+    get_with_filename(&s3.anonymous()).send().fails(400, "InvalidRequest");
+
     for date in ["Tuesday, 01-Jan-19 00:00:00 GMT", "Tue Jan  1 00:00:00 2019", "2019-01-01T00:00:00Z"] {
-        let refused = get("if-unmodified-since", date).send().fails(412, "PreconditionFailed");
-        assert_eq!(refused.value("Condition"), "If-Unmodified-Since");
+        let refusal = get("if-unmodified-since", date).send().fails(412, "PreconditionFailed");
+        assert_eq!(refusal.value("Condition"), "If-Unmodified-Since");
     }
 }
 
@@ -47,14 +51,16 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
 fn the_region_of_s3cmd_passes_and_still_needs_a_right_signature_and_body() {
     let s3 = S3::shared();
     s3.bucket("odd-region");
-    let put = |extra: &str| {
+    let put = |secret_suffix: &str| {
         let mut signer = Signer { region: "US", ..super::guard::signer(&s3, 0) };
-        signer.key.secret += extra;
+        signer.key.secret += secret_suffix;
         s3.put("/odd-region/a").body("signed-bytes").signed_by(signer)
     };
+
     put("x").send().fails(403, "SignatureDoesNotMatch");
-    let altered = String::from_utf8(put("").bytes()).unwrap().replace("signed-bytes", "forged-bytes");
-    s3.connect().finish(altered.as_bytes()).fails(400, "XAmzContentSHA256Mismatch");
+    let altered_request = String::from_utf8(put("").bytes()).unwrap().replace("signed-bytes", "forged-bytes");
+    s3.connect().finish(altered_request.as_bytes()).fails(400, "XAmzContentSHA256Mismatch");
+
     put("").send().succeeds();
     assert_eq!(s3.get("/odd-region/a").send().text(), "signed-bytes");
 }
@@ -69,14 +75,16 @@ fn a_prefix_is_public_as_mc_writes_it() {
             "Condition":{"StringEquals":{"s3:prefix":["pub"]}}},
         {"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::public-prefix/pub*"]}]}"#;
     s3.put("/public-prefix?policy").body(policy).send().succeeds();
+
     let put = |key: &str, acl| s3.put(&format!("/public-prefix/{key}")).header("x-amz-acl", acl).body("text").send();
     put("pub/new/a", "public-read").succeeds();
     put("secret", "private").succeeds();
     put("pub/b", "private").fails(400, "AccessControlListNotSupported");
     put("other", "public-read").fails(400, "AccessControlListNotSupported");
-    let anybody = s3.anonymous();
-    anybody.get("/public-prefix/pub/new/a").send().succeeds();
-    assert_eq!(anybody.get("/public-prefix").query("prefix", "pub/").send().values("Key"), ["pub/", "pub/new/a"]);
-    anybody.get("/public-prefix/secret").send().fails(403, "AccessDenied");
-    anybody.get("/public-prefix").send().fails(403, "AccessDenied");
+
+    let anonymous = s3.anonymous();
+    anonymous.get("/public-prefix/pub/new/a").send().succeeds();
+    assert_eq!(anonymous.get("/public-prefix").query("prefix", "pub/").send().values("Key"), ["pub/", "pub/new/a"]);
+    anonymous.get("/public-prefix/secret").send().fails(403, "AccessDenied");
+    anonymous.get("/public-prefix").send().fails(403, "AccessDenied");
 }

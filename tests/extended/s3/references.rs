@@ -1,4 +1,4 @@
-//! The operator's commands cover older versions, parts and the trash, and not only files with a name.
+//! Tests that the operator's commands cover older versions, parts and the trash too.
 
 use dfs_tests::cluster::{bytes, wait_until};
 use dfs_tests::fault::flip_bits;
@@ -23,12 +23,13 @@ fn put_part(s3: &S3, object: &str, content: &[u8]) -> String {
     upload
 }
 
+/// Runs a command with `--json`, and parses its output even if the command fails.
 fn json(s3: &S3, arguments: &[&str]) -> Value {
     let result = s3.cluster.run(&[arguments, &["--json"]].concat());
     serde_json::from_str(&result.stdout).unwrap_or_else(|error| panic!("{error}: {}", result.stderr))
 }
 
-/// Tests promises A87 and A171 (`docs/GUARANTEES.md`).
+/// Tests guarantees A87 and A171 (`docs/GUARANTEES.md`).
 #[test]
 fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     let s3 = S3::start(1, 2, 1);
@@ -40,31 +41,36 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     let upload = put_part(&s3, "/vault/big", &contents[1]);
     s3.cluster.put("deleted", &contents[2]);
     run("delete deleted").succeeds();
-    let verified = run("verify --all").succeeds().stdout;
-    assert!(verified.contains("in 1 file, 1 older version, 1 part, 1 file in the trash"), "{verified}");
+
+    let verification = run("verify --all").succeeds().stdout;
+    assert!(verification.contains("in 1 file, 1 older version, 1 part, 1 file in the trash"), "{verification}");
     run("give-up vault --yes").fails(3, "nothing to give up");
+
     let usage = run("du vault --keepers --json").succeeds().stdout;
     assert!(usage.contains(r#""keeper":"older_version","count":1,"stored_bytes":50000,"quota":"used""#), "{usage}");
     assert_eq!(json(&s3, &["du", "vault"])["kept_bytes"], 100_000);
     assert_eq!(json(&s3, &["df", "--keepers"])["keepers"][4]["stored_bytes"], 50_000);
 
+    // Damage both replicas of the older version, the part and the deleted file.
     for content in &contents {
-        let flipped = ["storage-1", "storage-2"].map(|node| flip_bits(&s3.cluster, node, &content[1000..1032]));
-        assert_eq!(flipped, [1, 1]);
+        let flip_counts = ["storage-1", "storage-2"].map(|node| flip_bits(&s3.cluster, node, &content[1000..1032]));
+        assert_eq!(flip_counts, [1, 1]);
     }
+
     let names = [
         format!("vault/db (version {version})"),
         format!("vault/big (part 1 of upload {upload})"),
         "deleted (deleted or replaced)".to_owned(),
     ];
     let has_all = |text: &str| names.iter().all(|name| text.contains(name));
-    let verified = run("verify --all").fails(7, "3 chunks have no intact copy").stdout;
-    assert!(has_all(&verified), "{verified}");
+    let verification = run("verify --all").fails(7, "3 chunks have no intact copy").stdout;
+    assert!(has_all(&verification), "{verification}");
     run("verify vault/db").fails(7, &names[0]);
     wait_until("fsck names all three", || has_all(&run("fsck --unavailable").stdout));
-    let lost = json(&s3, &["fsck", "--unavailable"]);
+
+    let fsck_report = json(&s3, &["fsck", "--unavailable"]);
     assert_eq!(
-        (&lost["files"][1]["name"], &lost["files"][1]["version_id"]),
+        (&fsck_report["files"][1]["name"], &fsck_report["files"][1]["version_id"]),
         (&"vault/db".into(), &version.as_str().into())
     );
     assert!(run("why vault/db").succeeds().stdout.contains(&names[0]));
@@ -72,49 +78,57 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
 
     assert!(has_all(&run("give-up --all --dry-run").succeeds().stdout));
     run("fsck").fails(7, "2 chunks have no live copy");
-    let given_up = run(&format!("give-up vault/db --version-id {version} --yes")).succeeds().stdout;
-    assert!(given_up.contains("it is locked, so it stays"), "{given_up}");
+
+    let give_up_output = run(&format!("give-up vault/db --version-id {version} --yes")).succeeds().stdout;
+    assert!(give_up_output.contains("it is locked, so it stays"), "{give_up_output}");
     run("give-up --all --yes").succeeds();
+
     assert!(run("fsck").succeeds().stdout.contains(&format!("{}, given up", names[0])));
     assert!(run("verify --all").succeeds().stdout.contains("2 lost chunks are given up"));
     assert!(run("events").succeeds().stdout.contains(&format!("has given up {}", names[0])));
     wait_until("the alarm ends", || run("status --check").code == 0);
+
     s3.delete(&format!("/vault/db?versionId={version}")).send().fails(403, "AccessDenied");
     assert_eq!(s3.cluster.get("vault/db"), b"a later version");
 }
 
-/// Tests promises A88 and A96 (`docs/GUARANTEES.md`).
+/// Tests guarantees A88 and A96 (`docs/GUARANTEES.md`).
 #[test]
 fn older_versions_and_parts_follow_replication() {
     let s3 = S3::start(1, 4, 1);
     let run = |line: &str| s3.cluster.run(&line.split(' ').collect::<Vec<_>>());
     let has_copies = |chunks: u64, copies: u64| {
-        let counted = json(&s3, &["fsck"]);
-        counted["chunks"] == chunks && counted["copies"] == copies && counted["under_replicated_chunks"] == 0
+        let report = json(&s3, &["fsck"]);
+        report["chunks"] == chunks && report["copies"] == copies && report["under_replicated_chunks"] == 0
     };
+
     vault(&s3, "vault");
     run("replication vault --copies 1").succeeds();
-    let locked = put(&s3, "/vault/locked", b"one", true);
+    let locked_version = put(&s3, "/vault/locked", b"one", true);
     for (object, content) in [("/vault/locked", "two"), ("/vault/gone", "three")] {
         put(&s3, object, content.as_bytes(), false);
     }
     s3.delete("/vault/gone").send().succeeds();
     put_part(&s3, "/vault/big", b"four");
-    let raised = run("replication vault --copies 4").succeeds().stderr;
-    assert!(raised.contains("applied to 1 file, 2 older versions, 1 part"), "{raised}");
+
+    let raise_output = run("replication vault --copies 4").succeeds().stderr;
+    assert!(raise_output.contains("applied to 1 file, 2 older versions, 1 part"), "{raise_output}");
     wait_until("each chunk has four copies", || has_copies(4, 16));
 
+    // The locked version keeps its four replicas, which blocks a drain until the legal hold is released.
     run("replication vault/gone --copies 3").succeeds();
-    let lowered = run("replication vault --copies 3");
-    let is_named = lowered.stderr.contains("not applied to 1 older version: a locked version never gets fewer");
-    assert!(lowered.code == 6 && is_named, "{}", lowered.stderr);
+    let lower_result = run("replication vault --copies 3");
+    let is_named = lower_result.stderr.contains("not applied to 1 older version: a locked version never gets fewer");
+    assert!(lower_result.code == 6 && is_named, "{}", lower_result.stderr);
+
     let drain = run("drain storage-4");
-    let refused = drain.stderr;
-    assert!(drain.code == 6 && refused.contains("cannot end"), "{refused}");
-    assert!(refused.contains(&format!("vault/locked (version {locked}) needs 4 copies")), "{refused}");
-    assert_eq!(refused.matches(" needs ").count(), 1, "{refused}");
+    let refusal = drain.stderr;
+    assert!(drain.code == 6 && refusal.contains("cannot end"), "{refusal}");
+    assert!(refusal.contains(&format!("vault/locked (version {locked_version}) needs 4 copies")), "{refusal}");
+    assert_eq!(refusal.matches(" needs ").count(), 1, "{refusal}");
+
     let release = "<LegalHold><Status>OFF</Status></LegalHold>";
-    s3.put(&format!("/vault/locked?legal-hold&versionId={locked}")).body(release).send().succeeds();
+    s3.put(&format!("/vault/locked?legal-hold&versionId={locked_version}")).body(release).send().succeeds();
     run("replication vault --copies 3").succeeds();
     run("drain storage-4").succeeds();
 }

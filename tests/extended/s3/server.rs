@@ -1,4 +1,4 @@
-//! The gateway as a server: HTTPS, hosts, limits, slow clients, health, its log, and stopping.
+//! Tests the gateway as a server: HTTPS, host names, limits, slow clients, health, logging and shutdown.
 
 use dfs_core::id::Role;
 use dfs_tests::cluster::{CommandResult, build, bytes, executable, wait_until};
@@ -14,13 +14,13 @@ use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, Signa
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Larger than the buffers of a connection on loopback.
+/// An object size, in bytes, that exceeds the buffers of a loopback connection.
 const LARGE: usize = 32 << 20;
 
-/// Number of connections that send requests without a key. Far more than the gateway serves at once.
+/// Number of connections that send anonymous requests. The gateway serves far fewer at once.
 const FLOODERS: usize = 400;
 
-/// Lets a test see which certificate a server has.
+/// Accepts any server certificate, so that a test can inspect it.
 #[derive(Debug)]
 struct AcceptAny(WebPkiSupportedAlgorithms);
 
@@ -38,12 +38,22 @@ impl ServerCertVerifier for AcceptAny {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, text: &[u8], of: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Verdict {
-        rustls::crypto::verify_tls12_signature(text, of, signed, &self.0)
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Verdict {
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, &self.0)
     }
 
-    fn verify_tls13_signature(&self, text: &[u8], of: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Verdict {
-        rustls::crypto::verify_tls13_signature(text, of, signed, &self.0)
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Verdict {
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.0)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -56,44 +66,55 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Opens an HTTPS connection, and returns it with the certificate of the server.
+/// Opens an HTTPS connection, and returns it with the server's certificate.
 fn connect_securely(s3: &S3) -> (Connection, CertificateDer<'static>) {
     let verifier = AcceptAny(provider().signature_verification_algorithms);
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.unwrap().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let mut session =
         ClientConnection::new(Arc::new(config.with_no_client_auth()), "localhost".try_into().unwrap()).unwrap();
-    let mut shown = None;
+
+    let mut certificate = None;
     let connection = Connection::wrapped(&s3.address, |mut socket| {
         session.complete_io(&mut socket).expect("a handshake");
-        shown = session.peer_certificates().map(|chain| chain[0].clone());
+        certificate = session.peer_certificates().map(|chain| chain[0].clone());
         Box::new(StreamOwned::new(session, socket))
     });
-    (connection, shown.expect("a certificate"))
+
+    (connection, certificate.expect("a certificate"))
 }
 
 #[tokio::test]
 async fn https_uses_a_new_certificate_without_a_restart() {
-    let (s3, world) = (S3::shared(), World::production("test"));
-    let (authority, scratch) = (Authority::create(&world).unwrap(), s3.cluster.scratch());
+    let s3 = S3::shared();
+    let world = World::production("test");
+    let authority = Authority::create(&world).unwrap();
+    let scratch = s3.cluster.scratch();
     let issue = |name| authority.issue(Role::Storage, name, Duration::from_secs(3600), world.wall_clock.now()).unwrap();
-    let (old, new) = (issue("1"), issue("2"));
+    let old = issue("1");
+    let new = issue("2");
+
     let [certificate, key] = ["tls.pem", "tls.key"].map(|name| scratch.path().join(name).display().to_string());
     std::fs::write(&certificate, &old.certificate_pem).and(std::fs::write(&key, &old.key_pem)).unwrap();
     let gateway = GatewayProcess::start(&s3, &["--tls-certificate", &certificate, "--tls-key", &key]);
     let s3 = &gateway.s3;
-    let shows = |pem: &str| connect_securely(s3).1 == CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
-    let (mut connection, content) = (connect_securely(s3).0, bytes(1_500_000, 1));
+    let presents = |pem: &str| connect_securely(s3).1 == CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+
+    let mut connection = connect_securely(s3).0;
+    let content = bytes(1_500_000, 1);
     s3.put("/secure").send_on(&mut connection).succeeds();
     s3.put("/secure/a").body(&content).send_on(&mut connection).succeeds();
 
+    // The new certificate does not match the old key, so the gateway keeps the old pair.
     std::fs::write(&certificate, &new.certificate_pem).unwrap();
     wait_until("the gateway notices the wrong key", || gateway.log().contains("keeping the old TLS certificate"));
-    assert!(shows(&old.certificate_pem));
+    assert!(presents(&old.certificate_pem));
+
     std::fs::write(&key, &new.key_pem).unwrap();
-    wait_until("the gateway shows the new certificate", || shows(&new.certificate_pem));
+    wait_until("the gateway shows the new certificate", || presents(&new.certificate_pem));
     assert!(s3.get("/secure/a").send_on(&mut connection).succeeds().body == content);
 
+    // The gateway does not respond to plain HTTP.
     let mut plain = s3.connect();
     plain.write(&s3.get("/secure/a").bytes());
     assert!(!plain.rest().starts_with(b"HTTP"));
@@ -107,6 +128,7 @@ fn a_gateway_does_not_start_on_a_used_address_or_with_http_for_other_machines() 
         command.args(["node", "gateway", "--listen", address, "--config"]).arg(s3.cluster.settings_file("gateway-1"));
         CommandResult::run(command)
     };
+
     start(&s3.address).fails(1, "cannot listen on");
     start("0.0.0.0:0").fails(2, "allow_http");
 }
@@ -118,12 +140,14 @@ fn a_host_below_a_domain_names_the_bucket() {
     s3.put("/").header("host", "hosted.s3.example.com:9000").send().succeeds();
     s3.put("/_health").header("host", "hosted.s3.example.com").body("an object").send().succeeds();
     assert_eq!(s3.get("/_health").header("host", "hosted.s3.example.com").send().text(), "an object");
+
     for host in ["s3.example.com", "[::1]:9000", &s3.address] {
         assert_eq!(s3.get("/hosted/_health").header("host", host).send().text(), "an object");
     }
+
     for host in ["gateway.elsewhere.org:9000", "other.s3.example.org"] {
-        let refused = s3.delete("/hosted/_health").header("host", host).send().fails(400, "InvalidRequest");
-        assert!(refused.text().contains("`domains`"));
+        let response = s3.delete("/hosted/_health").header("host", host).send().fails(400, "InvalidRequest");
+        assert!(response.text().contains("`domains`"));
         s3.anonymous().get("/_health/live").header("host", host).send().succeeds();
     }
 }
@@ -134,14 +158,18 @@ fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_k
     let put = |host: &str| s3.put("/misled/dump").header("host", host).body(host).send();
     s3.bucket("misled");
     s3.new_user("squatter").bucket("squatted");
+
+    // These hosts name a bucket that does not exist yet, and another user's bucket.
     put("in-front.s3.example.test").succeeds();
     put("squatted.example.test").succeeds();
+
     for bucket in ["in-front", "with.dots"] {
         let host = format!("{}.S3.example.test:9000", s3.bucket(bucket));
         assert!(put(&host).fails(400, "InvalidRequest").text().contains("`domains`"));
         s3.delete("/misled/dump").header("host", &host).presigned(60).send().fails(400, "InvalidRequest");
         s3.get("/misled/dump").header("host", &host).send().fails(400, "InvalidRequest");
     }
+
     assert_eq!(s3.get("/misled/dump").send().text(), "squatted.example.test");
 }
 
@@ -150,17 +178,21 @@ fn a_gateway_with_domains_also_serves_the_names_in_its_certificate() {
     if dfs_tests::s3::is_skipped(&["command -v openssl"]) {
         return;
     }
+
     let s3 = S3::shared();
     let scratch = s3.cluster.scratch();
     let [certificate, key] = ["tls.pem", "tls.key"].map(|name| scratch.path().join(name).display().to_string());
+
     let mut openssl = build("openssl");
     openssl.args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway".split(' '));
     openssl.args(["-addext", "subjectAltName=DNS:named.example.org,DNS:*.wild.example.org"]);
     openssl.args(["-keyout", &key, "-out", &certificate]);
     CommandResult::run(openssl).succeeds();
+
     s3.bucket("named");
     let options = ["--domains", "s3.example.com", "--tls-certificate", &certificate, "--tls-key", &key];
     let gateway = GatewayProcess::start(&s3, &options);
+
     let status =
         |host| gateway.s3.get("/named").header("host", host).send_on(&mut connect_securely(&gateway.s3).0).status;
     let hosts = ["named.example.org", "any.wild.example.org", "named.wild.example.org", "other.example.org"];
@@ -171,15 +203,17 @@ fn a_gateway_with_domains_also_serves_the_names_in_its_certificate() {
 fn each_request_is_logged_with_its_id_and_without_its_signature() {
     let gateway = GatewayProcess::start(&S3::shared(), &["--log-level", "debug"]);
     let s3 = &gateway.s3;
-    let (signature, head) = s3.get("/logged/a").presigned(60).open_head();
-    let response = s3.connect().finish(&[&head[..], b"\r\n"].concat()).fails(404, "NoSuchBucket");
+
+    let head = s3.get("/logged/a").presigned(60).open_head();
+    let response = s3.connect().finish(&[&head.bytes[..], b"\r\n"].concat()).fails(404, "NoSuchBucket");
     let id = response.header("x-amz-request-id").unwrap();
     assert_eq!(response.value("RequestId"), id);
+
     wait_until("the request is logged", || gateway.log().contains(id));
     let log = gateway.log();
     let line = log.lines().find(|line| line.contains(id)).unwrap();
     assert!(["dev", "/logged/a", "GetObject", "404", "NoSuchBucket"].iter().all(|fact| line.contains(fact)), "{line}");
-    assert!(!log.contains(&signature) && !log.contains(&s3.key.as_ref().unwrap().secret), "{log}");
+    assert!(!log.contains(&head.signature) && !log.contains(&s3.key.as_ref().unwrap().secret), "{log}");
     assert_eq!(gateway.metric(r#"requests_total{operation="GetObject",status="404"}"#), 1.0);
 }
 
@@ -187,18 +221,21 @@ fn each_request_is_logged_with_its_id_and_without_its_signature() {
 fn a_read_that_fails_halfway_breaks_the_connection_and_health_follows_the_cluster() {
     let s3 = S3::start(1, 1, 1);
     let gateway = GatewayProcess::start(&s3, &["--memory-bytes", "32MiB"]);
-    let (s3, content) = (&gateway.s3, bytes(LARGE, 1));
+    let s3 = &gateway.s3;
+    let content = bytes(LARGE, 1);
     s3.bucket("broken");
     s3.cluster.put("broken/a", &content);
+
     let mut download = s3.connect();
     download.write(&s3.get("/broken/a").bytes());
     assert_eq!(download.response_head().succeeds().header("content-length"), Some(LARGE.to_string().as_str()));
     s3.cluster.launcher(&["kill", "storage-1"]).succeeds();
-    let received = download.rest();
-    assert!(received.len() < LARGE && content.starts_with(&received));
+    let body = download.rest();
+    assert!(body.len() < LARGE && content.starts_with(&body));
 
     let status = |path| s3.anonymous().get(path).send().status;
     assert_eq!(status("/_health"), 200);
+
     s3.cluster.launcher(&["kill", "metadata-1"]).succeeds();
     wait_until("the gateway reports the missing leader", || status("/_health") == 503);
     assert_eq!(status("/_health/live"), 200);
@@ -216,12 +253,16 @@ fn begin_upload(s3: &S3, target: &str, size: usize) -> Connection {
 fn a_stopping_gateway_finishes_running_requests_and_closes_idle_connections() {
     let shared = S3::shared();
     let gateway = GatewayProcess::start(&shared, &[]);
-    let (s3, content) = (&gateway.s3, bytes(5_000_000, 2));
-    let (silent, mut used) = (s3.connect(), s3.connect());
-    s3.put("/stopping").send_on(&mut used).succeeds();
+    let s3 = &gateway.s3;
+    let content = bytes(5_000_000, 2);
+
+    let unused_connection = s3.connect();
+    let mut idle_connection = s3.connect();
+    s3.put("/stopping").send_on(&mut idle_connection).succeeds();
     let upload = begin_upload(s3, "/stopping/a", content.len());
+
     gateway.terminate();
-    assert!(silent.rest().is_empty() && used.rest().is_empty());
+    assert!(unused_connection.rest().is_empty() && idle_connection.rest().is_empty());
     upload.complete(&content).succeeds();
     assert_eq!(gateway.wait(), Some(0));
     assert!(shared.get("/stopping/a").send().body == content);
@@ -230,15 +271,19 @@ fn a_stopping_gateway_finishes_running_requests_and_closes_idle_connections() {
 #[test]
 fn a_user_that_has_used_up_its_memory_is_slowed_down_and_others_are_not() {
     let gateway = GatewayProcess::start(&S3::shared(), &["--memory-bytes", "32MiB"]);
-    let (greedy, other) = (&gateway.s3, gateway.s3.new_user("modest"));
+    let greedy = &gateway.s3;
+    let other = gateway.s3.new_user("modest");
     let content = bytes(100_000, 3);
     greedy.bucket("greedy");
     other.bucket("modest");
+
+    // One user can reserve half of the gateway's memory.
     let uploads = [(); 4].map(|()| begin_upload(greedy, "/greedy/a", LARGE));
     assert_eq!(gateway.metric("reserved_memory_bytes"), f64::from(16 << 20));
     other.put("/modest/a").body(&content).send().succeeds();
     greedy.put("/greedy/tiny").body("needs no memory").send().succeeds();
     greedy.put("/greedy/b").body(&content).send().fails(503, "SlowDown");
+
     drop(uploads);
     greedy.put("/greedy/b").body(&content).send().succeeds();
 }
@@ -246,27 +291,37 @@ fn a_user_that_has_used_up_its_memory_is_slowed_down_and_others_are_not() {
 #[test]
 fn neither_idle_connections_nor_one_user_keep_others_out() {
     let gateway = GatewayProcess::start(&S3::shared(), &["--max-connections", "6"]);
-    let (greedy, other) = (&gateway.s3, gateway.s3.new_user("patient"));
+    let greedy = &gateway.s3;
+    let other = gateway.s3.new_user("patient");
     greedy.bucket("crowded");
+
     let uploads = [(); 3].map(|()| begin_upload(greedy, "/crowded/a", 4));
     greedy.get("/").send().fails(503, "SlowDown");
+
     let idle = [(); 6].map(|()| greedy.connect());
     other.get("/").send().succeeds();
     assert!(gateway.metric("connections") <= 6.0);
-    // The uploads would have stalled by now if the idle connections had stayed until their timeout.
-    uploads.into_iter().for_each(|upload| drop(upload.complete(b"text").succeeds()));
+
+    // The uploads would have timed out by now if the gateway had waited for the idle connections to expire.
+    for upload in uploads {
+        upload.complete(b"text").succeeds();
+    }
     drop(idle);
 }
 
 #[test]
 fn neither_busy_connections_nor_slow_forms_without_a_key_keep_others_out() {
     let gateway = GatewayProcess::start(&S3::shared(), &["--max-connections", "4"]);
-    let (s3, anonymous) = (&gateway.s3, gateway.s3.anonymous());
+    let s3 = &gateway.s3;
+    let anonymous = gateway.s3.anonymous();
+
     let mut busy = [(); 4].map(|()| s3.connect());
     wait_until("a full gateway ends a connection with its response", || {
         anonymous.get("/_health/live").send_on(&mut busy[0]).header("connection") == Some("close")
     });
     drop(busy);
+
+    // Fill the gateway with forms whose bodies never arrive.
     let forms = [(); 4].map(|()| {
         let form = anonymous.post("/any").header("content-type", "multipart/form-data; boundary=edge");
         let mut connection = s3.connect();
@@ -274,8 +329,9 @@ fn neither_busy_connections_nor_slow_forms_without_a_key_keep_others_out() {
         assert_eq!(form.send_on(&mut connection).status, 100);
         connection
     });
+
     s3.get("/").send().succeeds();
-    // A form that had stayed until it stalled would have got a response.
+    // The gateway closed a form's connection early: a form that times out gets a response.
     assert!(forms.into_iter().any(|form| form.rest().is_empty()));
 }
 
@@ -285,15 +341,19 @@ fn oversized_and_stalled_requests_end() {
     let s3 = &gateway.s3;
     s3.bucket("stalled");
     s3.cluster.put("stalled/large", &vec![1; LARGE]);
+
     s3.get("/").unsigned_header("cookie", "c".repeat(200_000)).send().fails(431, "");
     s3.connect().finish(b"no HTTP at all\r\n\r\n").fails(400, "");
 
-    let (mut reader, mut head) = (s3.connect(), s3.connect());
+    // Stall three requests: in the response, in the request head, and in the request body.
+    let mut reader = s3.connect();
+    let mut head = s3.connect();
     reader.write(&s3.get("/stalled/large").bytes());
     reader.response_head().succeeds();
     head.write(b"GET / HTTP/1.1\r\nhost: ");
     let mut writer = begin_upload(s3, "/stalled/a", 5_000_000);
     writer.write(&vec![1; 4_500_000]);
+
     writer.response().fails(400, "RequestTimeout");
     drop((writer, head.rest()));
     wait_until("all connections have ended", || gateway.metric("connections") == 0.0);
@@ -307,16 +367,22 @@ fn a_signed_request_overtakes_a_flood_of_requests_without_a_key() {
     let gateway = GatewayProcess::start(&S3::start(1, 1, 1), &[]);
     let s3 = &gateway.s3;
     s3.put(&format!("/{}/f", s3.bucket("flooded"))).body("content").send().succeeds();
-    let refused = || gateway.log().matches("AccessDenied").count();
+    let refusals = || gateway.log().matches("AccessDenied").count();
+
     let flood = s3.anonymous().get("/flooded/f").bytes().repeat(100);
     let mut connections: Vec<Connection> = (0..FLOODERS).map(|_| s3.connect()).collect();
-    connections.iter_mut().for_each(|connection| connection.write(&flood));
-    wait_until("each connection has had a turn", || refused() > FLOODERS);
-    // Measure the delay in refused requests, not seconds. Without turns, each request to the leader would wait behind one per connection.
-    let (before, mut connection) = (refused(), s3.connect());
+    for connection in &mut connections {
+        connection.write(&flood);
+    }
+    wait_until("each connection has had a turn", || refusals() > FLOODERS);
+
+    // Measure the delay in refused requests, not seconds. Without fair scheduling, each request to the leader would wait behind one anonymous request per connection.
+    let refusals_before = refusals();
+    let mut connection = s3.connect();
     for _ in 0..10 {
         s3.head("/flooded/f").send_on(&mut connection).succeeds();
     }
-    let overtaking = refused() - before;
-    assert!(overtaking < 10 * FLOODERS / 2, "{overtaking}");
+
+    let refusals_meanwhile = refusals() - refusals_before;
+    assert!(refusals_meanwhile < 10 * FLOODERS / 2, "{refusals_meanwhile}");
 }

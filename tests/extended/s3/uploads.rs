@@ -1,4 +1,4 @@
-//! A152: a body that is cut off, or that does not match its digests, stores nothing.
+//! Tests guarantee A152: a body that is truncated, or that does not match its digests, stores nothing.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use dfs_tests::cluster::{TIMEOUT, bytes, wait_within};
@@ -7,7 +7,7 @@ use dfs_tests::s3::signature::{Signer, sha256};
 use dfs_tests::s3::{Response, S3};
 use sha2::{Digest, Sha256};
 
-/// One size for each way through the gateway: empty, hashed at once, read whole, and streamed in two chunks.
+/// One size for each code path of the gateway: empty, hashed inline, buffered, and streamed in two chunks.
 const SIZES: [usize; 4] = [0, 100, 200_000, 5_000_000];
 const CHECKSUM: &str = "x-amz-checksum-sha256";
 
@@ -19,7 +19,8 @@ fn checksum(content: &[u8]) -> String {
 #[track_caller]
 fn assert_empty(s3: &S3, bucket: &str) {
     assert_eq!(s3.get(&format!("/{bucket}")).send().succeeds().values("Key"), [""; 0]);
-    // The gateway does not delay its response for an abort that takes long.
+
+    // Poll, because the gateway responds without waiting for a slow abort.
     wait_within(TIMEOUT, "no upload is open", || {
         s3.cluster.json(&["list", "--all", "--prefix", &format!("{bucket}/")])["open_uploads"] == serde_json::json!([])
     });
@@ -29,6 +30,7 @@ fn assert_empty(s3: &S3, bucket: &str) {
 fn a_body_with_a_wrong_digest_stores_nothing() {
     let s3 = S3::shared();
     s3.put("/digests").header("x-amz-acl", "public-read-write").send().succeeds();
+
     for content in SIZES.map(|size| bytes(size, 1)) {
         let put = |s3: &S3, name: &str, value: &str| s3.put("/digests/a").header(name, value).body(&content).send();
         put(&s3, "content-md5", &BASE64_STANDARD.encode([1; 16])).fails(400, "BadDigest");
@@ -37,13 +39,14 @@ fn a_body_with_a_wrong_digest_stores_nothing() {
             put(s3, "x-amz-content-sha256", &sha256("other")).fails(400, "XAmzContentSHA256Mismatch");
         }
     }
+
     let put = |name: &str, value: &str| s3.put("/digests/a").header(name, value).body("123456789");
     put("content-md5", "short").send().fails(400, "InvalidDigest");
     put("x-amz-checksum-sha512", "AAAA").send().fails(501, "NotImplemented");
     put("x-amz-checksum-crc32", "y/Q5Jg==").header(CHECKSUM, "AAAA").send().fails(400, "InvalidRequest");
     assert_empty(&s3, "digests");
 
-    for (name, right) in [
+    for (name, digest) in [
         ("content-md5", "JfnnlDI7RTiF9RgfG2JNCw=="),
         ("x-amz-checksum-crc32", "y/Q5Jg=="),
         ("x-amz-checksum-crc32c", "4waSgw=="),
@@ -51,8 +54,8 @@ fn a_body_with_a_wrong_digest_stores_nothing() {
         ("x-amz-checksum-sha1", "98O8HYCOBHMq32eZZczDTKeuNEE="),
         (CHECKSUM, &checksum(b"123456789")),
     ] {
-        put(name, right).send().succeeds();
-        put(name, right).body("123456780").send().fails(400, "BadDigest");
+        put(name, digest).send().succeeds();
+        put(name, digest).body("123456780").send().fails(400, "BadDigest");
     }
     assert_eq!(s3.get("/digests/a").send().text(), "123456789");
 }
@@ -61,51 +64,73 @@ fn a_body_with_a_wrong_digest_stores_nothing() {
 fn a_body_that_is_cut_off_stores_nothing() {
     let s3 = S3::shared();
     s3.bucket("cut-off");
+
     for size in &SIZES[1..] {
         let put = || s3.put("/cut-off/a").body(bytes(*size, 2));
         for request in [put(), put().header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"), put().presigned(60)] {
-            let sent = request.bytes();
-            s3.connect().finish(&sent[..sent.len() - 1]).fails(400, "IncompleteBody");
+            let whole_request = request.bytes();
+            s3.connect().finish(&whole_request[..whole_request.len() - 1]).fails(400, "IncompleteBody");
         }
     }
+
     assert_empty(&s3, "cut-off");
+}
+
+/// The state for signing chunks. Each signature covers the previous one.
+struct SignatureChain {
+    signer: Signer,
+    last_signature: String,
 }
 
 /// An upload in `aws-chunked` encoding, with a checksum as its trailer.
 struct ChunkedUpload<'a> {
     s3: &'a S3,
     head: Vec<u8>,
-    /// The signer and the last signature, if chunks are signed.
-    chain: Option<(Signer, String)>,
+    /// Absent if the chunks are not signed.
+    chain: Option<SignatureChain>,
     body: Vec<u8>,
 }
 
 impl<'a> ChunkedUpload<'a> {
     fn new(s3: &'a S3, target: &str, length: usize, is_signed: bool) -> ChunkedUpload<'a> {
         let kind = if is_signed { "AWS4-HMAC-SHA256" } else { "UNSIGNED" };
-        let request = s3
+        let mut request = s3
             .put(target)
             .header("content-encoding", "aws-chunked")
             .header("x-amz-content-sha256", format!("STREAMING-{kind}-PAYLOAD-TRAILER"))
             .header("x-amz-decoded-content-length", length.to_string())
             .header("x-amz-trailer", CHECKSUM);
+
+        // Sign the head and the chunks with the same signer, so that they have the same date.
         let signer = s3.key.as_ref().map(|key| Signer::new(key, 0));
-        let (seed, head) = signer.clone().into_iter().fold(request, |request, it| request.signed_by(it)).open_head();
-        ChunkedUpload { s3, head, chain: signer.filter(|_| is_signed).map(|signer| (signer, seed)), body: Vec::new() }
+        if let Some(signer) = &signer {
+            request = request.signed_by(signer.clone());
+        }
+        let head = request.open_head();
+
+        let chain = match signer {
+            Some(signer) if is_signed => Some(SignatureChain { signer, last_signature: head.signature }),
+            _ => None,
+        };
+        ChunkedUpload { s3, head: head.bytes, chain, body: Vec::new() }
     }
 
+    /// Returns `label` followed by the next signature, or nothing if the chunks are not signed.
     fn sign(&mut self, kind: &str, label: &str, digests: &str) -> String {
-        let Some((signer, last)) = &mut self.chain else { return String::new() };
-        *last = signer.sign(kind, &format!("{last}\n{digests}"));
-        format!("{label}{last}")
+        let Some(SignatureChain { signer, last_signature }) = &mut self.chain else { return String::new() };
+
+        *last_signature = signer.sign(kind, &format!("{last_signature}\n{digests}"));
+        format!("{label}{last_signature}")
     }
 
+    /// Adds a chunk with its length and signature. An empty chunk marks the end of the content.
     fn chunk(mut self, chunk: &[u8]) -> Self {
         let signature = self.sign("-PAYLOAD", ";chunk-signature=", &format!("{}\n{}", sha256(""), sha256(chunk)));
         self.body.extend(format!("{:x}{signature}\r\n", chunk.len()).bytes());
         self.raw(chunk).raw(if chunk.is_empty() { b"" } else { b"\r\n" })
     }
 
+    /// Adds bytes to the body without encoding them.
     fn raw(mut self, bytes: &[u8]) -> Self {
         self.body.extend_from_slice(bytes);
         self
@@ -113,12 +138,13 @@ impl<'a> ChunkedUpload<'a> {
 
     /// Adds the last chunk, and the checksum of `content`.
     fn trailer(self, content: &[u8]) -> Self {
-        let (mut upload, trailer) = (self.chunk(b""), format!("{CHECKSUM}:{}", checksum(content)));
+        let mut upload = self.chunk(b"");
+        let trailer = format!("{CHECKSUM}:{}", checksum(content));
         let signature = upload.sign("-TRAILER", "\r\nx-amz-trailer-signature:", &sha256(format!("{trailer}\n")));
         upload.raw(format!("{trailer}{signature}\r\n\r\n").as_bytes())
     }
 
-    /// Sends what was added as a complete HTTP request.
+    /// Sends the head and the body so far as a complete HTTP request.
     fn send(self) -> Response {
         let length = format!("content-length: {}\r\n\r\n", self.body.len());
         self.s3.connect().complete(&[&self.head, length.as_bytes(), &self.body].concat())
@@ -131,20 +157,24 @@ fn a_chunked_body_needs_all_its_bytes_its_last_chunk_and_a_right_trailer() {
     s3.put("/chunked").header("x-amz-acl", "public-read-write").send().succeeds();
     let cases =
         || [false, true].into_iter().flat_map(|is_signed| [100, 5_000_000].map(|size| (is_signed, bytes(size, 3))));
+
     for (is_signed, content) in cases() {
         let (first, second) = content.split_at(content.len() - 60);
-        let begun = || ChunkedUpload::new(&s3, "/chunked/a", content.len(), is_signed).chunk(first);
-        begun().send().fails(400, "IncompleteBody");
-        begun().trailer(first).send().fails(400, "IncompleteBody");
-        begun().chunk(second).send().fails(400, "IncompleteBody");
-        begun().chunk(second).chunk(b"").raw(b"\r\n").send().fails(400, "IncompleteBody");
-        begun().chunk(second).chunk(b"more").trailer(&content).send().fails(400, "IncompleteBody");
-        begun().chunk(second).trailer(first).send().fails(400, "BadDigest");
+        let partial_upload = || ChunkedUpload::new(&s3, "/chunked/a", content.len(), is_signed).chunk(first);
+        partial_upload().send().fails(400, "IncompleteBody");
+        partial_upload().trailer(first).send().fails(400, "IncompleteBody");
+        partial_upload().chunk(second).send().fails(400, "IncompleteBody");
+        partial_upload().chunk(second).chunk(b"").raw(b"\r\n").send().fails(400, "IncompleteBody");
+        partial_upload().chunk(second).chunk(b"more").trailer(&content).send().fails(400, "IncompleteBody");
+        partial_upload().chunk(second).trailer(first).send().fails(400, "BadDigest");
     }
-    let mut forged = ChunkedUpload::new(&s3, "/chunked/a", 4, true).chunk(b"text");
-    let last_letter = forged.body.len() - 3;
-    forged.body[last_letter] = b'!';
-    forged.trailer(b"tex!").send().fails(403, "SignatureDoesNotMatch");
+
+    // Change a byte after its chunk was signed.
+    let mut forgery = ChunkedUpload::new(&s3, "/chunked/a", 4, true).chunk(b"text");
+    let last_letter = forgery.body.len() - 3;
+    forgery.body[last_letter] = b'!';
+    forgery.trailer(b"tex!").send().fails(403, "SignatureDoesNotMatch");
+
     let anonymous = s3.anonymous();
     ChunkedUpload::new(&anonymous, "/chunked/a", 1, false)
         .chunk(b"a")
@@ -155,8 +185,8 @@ fn a_chunked_body_needs_all_its_bytes_its_last_chunk_and_a_right_trailer() {
 
     for (is_signed, content) in cases().chain([(false, Vec::new()), (true, Vec::new())]) {
         let upload = ChunkedUpload::new(&s3, "/chunked/a", content.len(), is_signed);
-        let stored = content.chunks(3_000_000).fold(upload, ChunkedUpload::chunk).trailer(&content).send().succeeds();
-        assert_eq!(stored.header(CHECKSUM), Some(checksum(&content).as_str()));
+        let response = content.chunks(3_000_000).fold(upload, ChunkedUpload::chunk).trailer(&content).send().succeeds();
+        assert_eq!(response.header(CHECKSUM), Some(checksum(&content).as_str()));
         assert!(s3.get("/chunked/a").send().succeeds().body == content);
     }
 }
@@ -164,18 +194,23 @@ fn a_chunked_body_needs_all_its_bytes_its_last_chunk_and_a_right_trailer() {
 #[test]
 fn no_huge_chunk_is_held_in_memory() {
     let gateway = GatewayProcess::start(&S3::shared(), &["--memory-bytes", "32MiB"]);
-    let (s3, content) = (&gateway.s3, vec![7; 96 << 20]);
+    let s3 = &gateway.s3;
+    let content = vec![7; 96 << 20];
     s3.bucket("huge-chunks");
     let upload = |is_signed| ChunkedUpload::new(s3, "/huge-chunks/a", content.len(), is_signed);
+
+    // The gateway refuses a signed chunk of more than 16 MiB, and an endless chunk header.
     upload(true)
         .raw(format!("1000001;chunk-signature={}\r\n", sha256("")).as_bytes())
         .send()
         .fails(400, "EntityTooLarge");
     upload(false).raw(&[b'0'; 10_000]).send().fails(400, "IncompleteBody");
-    let before = gateway.peak_memory_mib();
+
+    // The gateway streams an unsigned chunk.
+    let peak_before_mib = gateway.peak_memory_mib();
     upload(false).chunk(&content).trailer(&content).send().succeeds();
-    let grown = gateway.peak_memory_mib() - before;
-    assert!(grown < 64, "the gateway has grown by {grown} MiB");
+    let growth_mib = gateway.peak_memory_mib() - peak_before_mib;
+    assert!(growth_mib < 64, "the gateway has grown by {growth_mib} MiB");
 }
 
 #[test]
@@ -183,6 +218,7 @@ fn an_upload_reaches_a_bucket_that_another_gateway_has_created_again() {
     let s3 = S3::shared();
     let other = s3.through("gateway-2");
     other.bucket("created-again");
+
     for size in SIZES {
         s3.get("/created-again/a").send().fails(404, "NoSuchKey");
         other.delete("/created-again").send().succeeds();

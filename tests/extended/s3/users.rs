@@ -1,10 +1,11 @@
-//! What one user can and cannot do to the others: quotas, object lock, purges and owners of buckets.
+//! Tests how users are isolated from each other: quotas, object lock, purges and bucket owners.
 
 use dfs_tests::cluster::{CommandResult, bytes};
 use dfs_tests::s3::{S3, key_in};
 
+/// Runs a command line as the administrator. Its arguments must not contain spaces.
 fn run(s3: &S3, line: &str) -> CommandResult {
-    s3.cluster.run(&Vec::from_iter(line.split(' ')))
+    s3.cluster.run(&line.split(' ').collect::<Vec<_>>())
 }
 
 #[test]
@@ -12,12 +13,14 @@ fn the_quota_of_a_user_covers_its_home_and_all_its_buckets() {
     let s3 = S3::shared().new_user("bounded");
     run(&s3, "users set bounded --quota 1MiB").succeeds();
     s3.cluster.put("home/bounded/a", &bytes(400_000, 1));
+
     let put = |bucket: &str| s3.put(&format!("/{bucket}/a")).body(bytes(400_000, 2)).send();
     put(&s3.bucket("bounded-one")).succeeds();
     put(&s3.bucket("bounded-two")).fails(403, "QuotaExceeded");
     put("bounded-one").succeeds();
     assert_eq!(s3.cluster.json(&["quota", "bounded-two"])["used_bytes"], 800_000);
     assert_eq!(run(&s3, "quota").succeeds().stdout.matches("all else of bounded").count(), 1);
+
     run(&s3, "s3 bucket set bounded-one --owner dev").succeeds();
     put("bounded-one").fails(403, "AccessDenied");
     put("bounded-two").succeeds();
@@ -29,11 +32,13 @@ fn object_lock_needs_a_permission_with_a_longest_retention() {
     run(&s3, "users set locker --object-lock none").succeeds();
     let create = || s3.put("/locker-vault").header("x-amz-bucket-object-lock-enabled", "true").send();
     assert!(create().fails(403, "AccessDenied").text().contains("--object-lock"));
+
     run(&s3, "users set locker --object-lock 30d").succeeds();
     create().succeeds();
     let put = s3.put("/locker-vault/a").header("x-amz-object-lock-mode", "COMPLIANCE");
-    let refused = put.header("x-amz-object-lock-retain-until-date", "2099-01-01T00:00:00Z").body("text").send();
-    assert!(refused.fails(403, "AccessDenied").text().contains("30 days"));
+    let response = put.header("x-amz-object-lock-retain-until-date", "2099-01-01T00:00:00Z").body("text").send();
+    assert!(response.fails(403, "AccessDenied").text().contains("30 days"));
+
     let set_default = |days: u32| {
         let rule =
             format!("<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>{days}</Days></DefaultRetention></Rule>");
@@ -44,9 +49,12 @@ fn object_lock_needs_a_permission_with_a_longest_retention() {
     };
     set_default(31).fails(403, "AccessDenied");
     set_default(30).succeeds();
+
     run(&s3, "users set locker --object-lock 36525d").succeeds();
     let put = s3.put("/locker-vault/a").header("x-amz-object-lock-mode", "COMPLIANCE");
     put.header("x-amz-object-lock-retain-until-date", "2200-01-01T00:00:00Z").body("text").send().succeeds();
+
+    // Without the permission, the bucket's default retention no longer applies.
     run(&s3, "users set locker --object-lock none").succeeds();
     s3.put("/locker-vault/b").body("text").send().succeeds();
     assert_eq!(s3.head("/locker-vault/b").send().header("x-amz-object-lock-mode"), None);
@@ -54,9 +62,11 @@ fn object_lock_needs_a_permission_with_a_longest_retention() {
 
 #[test]
 fn a_disabled_user_returns_and_a_bucket_outlasts_its_owner() {
-    let (owner, guest) = (S3::shared().new_user("leaver"), S3::shared().new_user("stayer"));
+    let owner = S3::shared().new_user("leaver");
+    let guest = S3::shared().new_user("stayer");
     owner.bucket("left-behind");
     owner.put("/left-behind/repo/config").body("text").send().succeeds();
+
     guest.head("/left-behind").send().fails(403, "");
     run(&owner, "grant left-behind/repo --user stayer --allow all").succeeds();
     guest.head("/left-behind").send().succeeds();
@@ -77,13 +87,15 @@ fn a_disabled_user_returns_and_a_bucket_outlasts_its_owner() {
 #[test]
 fn only_an_administrator_purges_what_is_young() {
     let s3 = S3::start(1, 1, 1);
-    let file = dfs_tests::cluster::add_user(&s3.cluster, "ann");
+    let client_file = dfs_tests::cluster::add_user(&s3.cluster, "ann");
     run(&s3, "settings set purge_after_ms=1h").succeeds();
     s3.cluster.put("home/ann/a", b"bytes");
     run(&s3, "rm home/ann/a").succeeds();
-    let refused = run(&s3, &format!("purge home/ann/a --yes --cluster {}", file.display()));
-    assert!(refused.code != 0 && refused.stderr.contains("only an administrator can purge"), "{}", refused.stderr);
+
+    let refusal = run(&s3, &format!("purge home/ann/a --yes --cluster {}", client_file.display()));
+    assert!(refusal.code != 0 && refusal.stderr.contains("only an administrator can purge"), "{}", refusal.stderr);
     run(&s3, "undelete home/ann/a").succeeds();
+
     run(&s3, "rm home/ann/a").succeeds();
     run(&s3, "purge home/ann/a --yes").succeeds();
 }
@@ -91,34 +103,40 @@ fn only_an_administrator_purges_what_is_young() {
 #[test]
 fn a_user_cannot_leave_its_quota_and_it_ends_with_the_user() {
     let s3 = S3::shared();
-    let file = dfs_tests::cluster::add_user(&s3.cluster, "escaper");
+    let client_file = dfs_tests::cluster::add_user(&s3.cluster, "escaper");
     run(&s3, "users set escaper --quota 1MiB --buckets 1").succeeds();
-    let (scratch, own) = (s3.cluster.scratch(), |line: &str| run(&s3, &format!("{line} --cluster {}", file.display())));
-    let local = scratch.path().join("bytes");
-    std::fs::write(&local, bytes(600_000, 1)).unwrap();
-    let put = |name: &str| own(&format!("put {} {name}", local.display()));
+    let scratch = s3.cluster.scratch();
+    let run_as_user = |line: &str| run(&s3, &format!("{line} --cluster {}", client_file.display()));
+    let source = scratch.path().join("bytes");
+    std::fs::write(&source, bytes(600_000, 1)).unwrap();
+    let put = |name: &str| run_as_user(&format!("put {} {name}", source.display()));
+
+    // Fill the trash with the files of removed buckets.
     for round in 1..=2 {
-        own(&format!("s3 bucket create escape-{round}")).succeeds();
+        run_as_user(&format!("s3 bucket create escape-{round}")).succeeds();
         put(&format!("escape-{round}/a")).succeeds();
-        assert_eq!(own(&format!("s3 bucket remove escape-{round} --keep-files")).code, 11);
-        own(&format!("rm escape-{round}/a")).succeeds();
-        own(&format!("s3 bucket remove escape-{round}")).succeeds();
+        assert_eq!(run_as_user(&format!("s3 bucket remove escape-{round} --keep-files")).code, 11);
+        run_as_user(&format!("rm escape-{round}/a")).succeeds();
+        run_as_user(&format!("s3 bucket remove escape-{round}")).succeeds();
     }
+
     let mut create = s3.cluster.command(&["s3", "bucket", "create", "escape-3", "--cluster"]);
-    // This allows less time than a client that waits for the trash needs.
-    CommandResult::wait(create.arg(&file).spawn().unwrap()).fails(12, "dfs-cli purge -r BUCKET");
+    // `wait` has a shorter timeout than `run`. It fails the test if the client waits for the trash to expire.
+    CommandResult::wait(create.arg(&client_file).spawn().unwrap()).fails(12, "dfs-cli purge -r BUCKET");
     let key = key_in(&s3.cluster.json(&["s3", "key", "create", "--user", "escaper"]));
     S3 { key, ..s3.clone() }.put("/escape-3").send().fails(403, "QuotaExceeded");
 
+    // The quota still applies after the user moves its grant to a subdirectory.
     for line in [
         "mkdir home/escaper/x",
         "grant home/escaper/x --user escaper --allow all",
         "revoke home/escaper --user escaper",
     ] {
-        own(line).succeeds();
+        run_as_user(line).succeeds();
     }
     put("home/escaper/x/a").succeeds();
     put("home/escaper/x/b").fails(12, "quota");
+
     run(&s3, "users remove escaper --yes").succeeds();
     s3.cluster.put("home/escaper/x/b", &bytes(600_000, 1));
 }

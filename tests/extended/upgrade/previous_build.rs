@@ -1,4 +1,4 @@
-//! Tests promise A101 (`docs/GUARANTEES.md`) with a real earlier build. `scripts/upgrade` runs this.
+//! Tests guarantee A101 (`docs/GUARANTEES.md`) with a real earlier build. `scripts/upgrade` runs this.
 
 use dfs_core::format::FormatLevel;
 use dfs_tests::cluster::{Cluster, CommandResult, build, bytes, this_build, wait_until, wait_within};
@@ -20,10 +20,12 @@ const LARGE_BYTES: usize = 16 << 20;
 /// A hard link that the previous build makes.
 const LINK: &str = "plain/link";
 
-/// One way to the files, of one build.
+/// A way to read and write files. Each belongs to one of the two builds.
 #[derive(Debug)]
 enum Interface {
+    /// The path of the executable.
     CommandLine(String),
+    /// The mount point.
     Mount(PathBuf),
     /// The address of a gateway.
     Gateway(String),
@@ -33,12 +35,13 @@ fn previous_build() -> String {
     std::env::var("PREVIOUS_BUILD").expect("the path of another build")
 }
 
-/// A cluster that the previous build has created with `init` and `join`, with each interface of both builds.
+/// A cluster created by the previous build, with the interfaces of both builds.
 struct MixedCluster {
+    /// The path of the previous build's executable.
     previous: String,
     /// Whether the previous build is 0.1.0, which has no snapshots, mirrors or erasure coding.
     is_from_level_1: bool,
-    /// Those of the previous build come first.
+    /// The first half belongs to the previous build, and the second half to this build.
     interfaces: Vec<Interface>,
     /// The access key of the user `dev`.
     key: Value,
@@ -54,47 +57,63 @@ impl MixedCluster {
             key: Value::Null,
             site: Site::new(),
         };
-        let (previous, site) = (mixed.previous.clone(), &mixed.site);
-        let add = |program: &str, machine: u8, line: String| {
+
+        let previous = mixed.previous.clone();
+        let site = &mixed.site;
+        let add_machine = |program: &str, machine: u8, line: String| {
             mixed.attempt(program, machine, &format!("{line} {}", site.host(machine))).succeeds();
             site.start_as(machine, site.command_of(build(program), machine, "serve"));
         };
-        let join = |role: &str| format!("join {}", mixed.run(&previous, &format!("invite {role}")));
-        add(&previous, 1, "init --data a1 b1 --same-disk".to_owned());
+        let join_command = |role: &str| format!("join {}", mixed.run(&previous, &format!("invite {role}")));
+
+        // Set up the servers with the previous build.
+        add_machine(&previous, 1, "init --data a1 b1 --same-disk".to_owned());
         site.until_reachable(1);
         for machine in &SERVERS[1..] {
-            add(&previous, *machine, format!("{} --data a{machine} b{machine} --same-disk", join("metadata")));
+            add_machine(
+                &previous,
+                *machine,
+                format!("{} --data a{machine} b{machine} --same-disk", join_command("metadata")),
+            );
         }
         site.until_whole(3, 6);
+
         mixed.run(&previous, "users add dev --no-file");
         mixed.run(&previous, "users set dev --buckets 5");
         let key = serde_json::from_str(&mixed.run(&previous, "s3 key create --user dev --json")).unwrap();
+
+        // Give each build a gateway on its own machine, a mount, and a command line.
         let mut interfaces = Vec::new();
         for (program, machine) in [(previous.as_str(), 4), (this_build(), 5)] {
             let address = format!("{}:7900", site.address(machine));
-            add(program, machine, format!("{} --s3-listen {address}", join("gateway")));
+            add_machine(program, machine, format!("{} --s3-listen {address}", join_command("gateway")));
             wait_until("the gateway serves", || site.log(machine).contains("serving S3"));
+
             if !dfs_tests::mount::is_skipped(&[]) {
                 let path = site.path(&format!("mount-{machine}"));
                 fs::create_dir(&path).unwrap();
                 mixed.run(program, &format!("mount {} -d", path.display()));
                 interfaces.push(Interface::Mount(path));
             }
+
             interfaces.extend([Interface::CommandLine(program.to_owned()), Interface::Gateway(address)]);
         }
+
         let gateway = format!("{}:7900", site.address(4));
         mixed.is_from_level_1 = site.json("upgrade status")["level"] == FormatLevel::FIRST.0;
-        (mixed.key, mixed.interfaces) = (key, interfaces);
+        mixed.key = key;
+        mixed.interfaces = interfaces;
+
         for bucket in BUCKETS.iter().chain(&["large"]) {
             mixed.s3(&gateway, "PUT", bucket).send().succeeds();
         }
-        let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-        mixed.s3(&gateway, "PUT", "versioned?versioning").body(enabled).send().succeeds();
-        mixed
-            .old_interfaces()
-            .iter()
-            .zip(mixed.large_files())
-            .for_each(|(interface, (name, content))| mixed.write(interface, &name, &content));
+        let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+        mixed.s3(&gateway, "PUT", "versioned?versioning").body(versioning).send().succeeds();
+
+        for (interface, (name, content)) in mixed.old_interfaces().iter().zip(mixed.large_files()) {
+            mixed.write(interface, &name, &content);
+        }
+
         mixed
     }
 
@@ -106,11 +125,13 @@ impl MixedCluster {
         &self.interfaces[self.interfaces.len() / 2..]
     }
 
+    /// Returns the name and the content of the large file that each old interface writes.
     fn large_files(&self) -> impl Iterator<Item = (String, Vec<u8>)> {
         (0..self.old_interfaces().len())
             .map(|interface| (format!("large/{interface}"), bytes(LARGE_BYTES, interface as u64)))
     }
 
+    /// Runs a command on a machine. The command may fail.
     fn attempt(&self, program: &str, machine: u8, line: &str) -> CommandResult {
         CommandResult::run(self.site.command_of(build(program), machine, line))
     }
@@ -125,14 +146,16 @@ impl MixedCluster {
         self.run(program, &format!("maintenance --host m{machine}"));
         assert_eq!(self.site.stop(machine), Some(0));
         self.site.start_as(machine, self.site.command_of(build(program), machine, "serve"));
+
         let version = self.run(program, "--version");
         let version = version.split([' ', '+', '\n']).nth(1).unwrap();
         wait_until("the nodes of the machine run the program", || {
             let nodes = self.site.json("nodes");
-            let all = nodes["storage"].as_array().into_iter().flatten();
-            let own = all.filter(|node| node["host"] == format!("m{machine}"));
-            own.filter(|node| node["version"] == version).count() == 2
+            let storage_nodes = nodes["storage"].as_array().into_iter().flatten();
+            let machine_nodes = storage_nodes.filter(|node| node["host"] == format!("m{machine}"));
+            machine_nodes.filter(|node| node["version"] == version).count() == 2
         });
+
         self.run(program, &format!("maintenance --host m{machine} --cancel"));
         self.site.until_whole(3, 6);
     }
@@ -175,16 +198,31 @@ impl MixedCluster {
         })
     }
 
-    /// Writes and replaces a file through each interface, and reads it through another. Also makes the changes of an administrator.
+    /// Runs one round of the workload.
     fn work(&self, round: usize) {
-        for (place, (name, content)) in self.files(round).enumerate() {
-            self.write(&self.interfaces[place], &name, b"replaced");
-            self.write(&self.interfaces[place], &name, &content);
-            let reader =
-                &self.interfaces[(place + 1 + round / 2 % (self.interfaces.len() - 1)) % self.interfaces.len()];
+        self.write_and_read_files(round);
+        self.run_admin_commands(round);
+    }
+
+    /// Writes and replaces a file through each interface, and reads it through another.
+    fn write_and_read_files(&self, round: usize) {
+        // Pair each writer with a different reader every two rounds.
+        let reader_offset = 1 + round / 2 % (self.interfaces.len() - 1);
+
+        for (index, (name, content)) in self.files(round).enumerate() {
+            let writer = &self.interfaces[index];
+            self.write(writer, &name, b"replaced");
+            self.write(writer, &name, &content);
+
+            let reader = &self.interfaces[(index + reader_offset) % self.interfaces.len()];
             assert!(self.read(reader, &name) == content, "{reader:?} reads other bytes of {name}");
         }
+    }
+
+    /// Makes an administrator's typical changes. Switches between the builds every two rounds.
+    fn run_admin_commands(&self, round: usize) {
         let program = [&self.previous, this_build()][round / 2 % 2];
+
         for line in [
             format!("users add user{round} --no-file"),
             format!("mkdir top{round}"),
@@ -203,68 +241,83 @@ impl MixedCluster {
         }
     }
 
-    /// Gives the buckets snapshots while the interfaces of the previous build change them, and restores them.
+    /// Takes snapshots of the buckets, changes them through the old interfaces, and restores them.
     fn use_snapshots(&self, round: usize) {
-        let names = Vec::from_iter((0..2).flat_map(|round| self.files(round)));
+        let files: Vec<_> = (0..2).flat_map(|round| self.files(round)).collect();
         // The first interface is the mount of the previous build, if this machine can mount.
-        let (old, new) = (&self.old_interfaces()[0], &self.new_interfaces()[0]);
-        let is_over = AtomicBool::new(false);
+        let old_interface = &self.old_interfaces()[0];
+        let new_interface = &self.new_interfaces()[0];
+
+        // Take the snapshots while an old interface keeps writing.
+        let should_stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
-                    self.write(old, "plain/busy", b"written");
+                while !should_stop.load(Ordering::Relaxed) {
+                    self.write(old_interface, "plain/busy", b"written");
                 }
             });
-            let taken = BUCKETS.map(|bucket| self.site.admin(&format!("snapshot create {bucket} upgraded")));
-            is_over.store(true, Ordering::Relaxed);
-            taken.into_iter().for_each(|result| drop(result.succeeds()));
+
+            let results = BUCKETS.map(|bucket| self.site.admin(&format!("snapshot create {bucket} upgraded")));
+            should_stop.store(true, Ordering::Relaxed);
+            for result in results {
+                result.succeeds();
+            }
         });
+
         self.work(round);
-        for (place, (name, content)) in names.iter().enumerate() {
-            self.write(&self.old_interfaces()[place % self.old_interfaces().len()], name, b"overwritten");
-            assert!(self.read(new, &name.replace('/', "/.snapshots/upgraded/")) == *content, "{name}");
+        for (index, (name, content)) in files.iter().enumerate() {
+            self.write(&self.old_interfaces()[index % self.old_interfaces().len()], name, b"overwritten");
+            assert!(self.read(new_interface, &name.replace('/', "/.snapshots/upgraded/")) == *content, "{name}");
         }
-        BUCKETS
-            .iter()
-            .for_each(|bucket| drop(self.run(this_build(), &format!("snapshot restore {bucket} upgraded --yes"))));
-        if let Interface::Mount(root) = old {
+
+        for bucket in BUCKETS {
+            self.run(this_build(), &format!("snapshot restore {bucket} upgraded --yes"));
+        }
+
+        // Check that the restore kept the hard link.
+        if let Interface::Mount(root) = old_interface {
             let [first, link] = ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
             assert_eq!(first, link);
             assert_eq!(root.join("plain/.snapshots").exists(), !self.is_from_level_1, "only 0.1.0 sees no snapshots");
         }
     }
 
-    /// Mirrors the bucket `plain` to a new cluster, and a directory of that one back. All interfaces read the copy.
+    /// Mirrors the bucket `plain` to a new cluster, and that cluster's `incoming` to this one.
     fn use_mirrors(&self) {
-        let other = Site::founded("a1");
-        other.follow(1, &self.site, "plain");
-        for (place, interface) in self.old_interfaces().iter().enumerate() {
-            self.write(interface, "plain/mirrored", format!("door {place}").as_bytes());
-            other.until_mirrored("plain", "mirrored", &format!("door {place}"));
+        let other_site = Site::founded("a1");
+        other_site.follow(1, &self.site, "plain");
+        for (index, interface) in self.old_interfaces().iter().enumerate() {
+            self.write(interface, "plain/mirrored", format!("door {index}").as_bytes());
+            other_site.until_mirrored("plain", "mirrored", &format!("door {index}"));
         }
-        other.run(1, "mirror verify plain --all").succeeds();
-        fs::write(other.path("source"), "from afar").unwrap();
-        other.admin("put source incoming/file").succeeds();
-        self.site.follow(1, &other, "incoming");
+        other_site.run(1, "mirror verify plain --all").succeeds();
+
+        fs::write(other_site.path("source"), "from afar").unwrap();
+        other_site.admin("put source incoming/file").succeeds();
+        self.site.follow(1, &other_site, "incoming");
         self.site.until_mirrored("incoming", "file", "from afar");
         self.site.admin("s3 bucket adopt incoming --owner dev").succeeds();
-        self.interfaces
-            .iter()
-            .for_each(|interface| assert_eq!(self.read(interface, "incoming/file"), b"from afar", "{interface:?}"));
+
+        // All interfaces can read the mirrored file, but the previous build cannot delete it.
+        for interface in &self.interfaces {
+            assert_eq!(self.read(interface, "incoming/file"), b"from afar", "{interface:?}");
+        }
         assert_ne!(self.attempt(&self.previous, 0, "delete incoming/file").code, 0);
-        // The other site is about to end.
+
+        // Remove the mirrors, because the other site stops when this function returns.
         for directory in ["plain", "incoming"] {
             self.site.admin(&format!("mirror remove {directory} --yes")).succeeds();
         }
     }
 
-    /// Codes the large files of the previous build, whose interfaces still read them.
+    /// Erasure-codes the large files, and checks that the old interfaces can still read them.
     fn use_erasure_coding(&self) {
         let site = &self.site;
-        let used = || {
+        let used_bytes = || {
             let nodes = site.json("nodes");
             nodes["storage"].as_array().unwrap().iter().filter_map(|node| node["used_bytes"].as_u64()).sum::<u64>()
         };
+
         if self.is_from_level_1 {
             wait_until("the old client is recorded", || {
                 self.run(&self.previous, "ls");
@@ -272,30 +325,35 @@ impl MixedCluster {
             });
             site.admin("erasure on --yes").fails(6, "clients of 0.1.0");
         }
-        let (before, size) = (used(), (self.old_interfaces().len() * LARGE_BYTES) as u64);
+
+        let bytes_before = used_bytes();
+        let size = (self.old_interfaces().len() * LARGE_BYTES) as u64;
         site.admin("settings set erasure_after_ms=0s backup_interval_ms=3s").succeeds();
         site.admin("erasure on --yes --force").succeeds();
         wait_within(Duration::from_secs(600), "the files take half the space", || {
-            used() + size * 14 / 10 < before && site.json("erasure status")["coded_bytes"] == size
+            // Going from three replicas to stripes frees about 1.5 times the size of the files.
+            used_bytes() + size * 14 / 10 < bytes_before && site.json("erasure status")["coded_bytes"] == size
         });
+
         self.read_large_files(self.old_interfaces());
     }
 
     fn read_large_files(&self, interfaces: &[Interface]) {
         for (name, content) in self.large_files() {
-            interfaces.iter().for_each(|interface| {
-                assert!(self.read(interface, &name) == content, "{interface:?} reads other bytes of {name}")
-            });
+            for interface in interfaces {
+                assert!(self.read(interface, &name) == content, "{interface:?} reads other bytes of {name}");
+            }
         }
     }
 
     /// Waits until the nodes have compared their states, and checks that none has found a difference.
     fn assert_states_agree(&self) {
-        // The leader asks for the digests once in ten seconds, and 0.1.0 has one only after each 64 entries.
+        // Keep adding log entries: the leader asks for the digests every ten seconds, and 0.1.0 computes one only every 64 entries.
         let start = tokio::time::Instant::now();
         while start.elapsed() < Duration::from_secs(12) {
             self.run(&self.previous, "mkdir --parents plain/directory");
         }
+
         for machine in SERVERS {
             let log = self.site.log(machine);
             assert!(!log.contains("diverged"), "machine {machine}: {log}");
@@ -319,6 +377,8 @@ impl Drop for MixedCluster {
 #[ignore = "needs another build; run scripts/upgrade"]
 fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_each_new_feature() {
     let mixed = MixedCluster::start();
+
+    // Upgrade the servers one by one, downgrade them, and upgrade them again.
     let forward = SERVERS.map(|machine| (this_build(), machine));
     let back = SERVERS.into_iter().rev().map(|machine| (mixed.previous.as_str(), machine));
     let steps: Vec<_> = forward.into_iter().chain(back).chain(forward).collect();
@@ -328,13 +388,17 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
             mixed.work(2 * step);
         });
         mixed.work(2 * step + 1);
+
         if let (0, Interface::Mount(root)) = (step, &mixed.interfaces[0]) {
             fs::hard_link(root.join("plain/0-0"), root.join(LINK)).unwrap();
         }
+        // After the middle machine's restart, the servers run different builds.
         if *machine == 2 {
             mixed.assert_states_agree();
         }
     }
+
+    // New features are refused until the upgrade is finalized.
     if mixed.is_from_level_1 {
         for line in ["erasure on --yes", "snapshot create plain early", "mirror allow plain early", "csi setup k8s"] {
             mixed.site.admin(line).fails(6, "level 2");
@@ -346,13 +410,17 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
 
     // The interfaces of the previous build keep working.
     let rounds = 2 * steps.len() + 4;
-    (2 * steps.len()..rounds).for_each(|round| mixed.work(round));
+    for round in 2 * steps.len()..rounds {
+        mixed.work(round);
+    }
+
     mixed.use_snapshots(rounds);
     mixed.use_mirrors();
     mixed.use_erasure_coding();
     assert!(mixed.run(this_build(), "csi setup k8s").contains("dfs-csi-mounter"));
     mixed.work(rounds + 1);
     mixed.assert_states_agree();
+
     let reader = Interface::CommandLine(this_build().to_owned());
     assert!(
         (0..rounds).flat_map(|round| mixed.files(round)).all(|(name, content)| mixed.read(&reader, &name) == content)
@@ -361,6 +429,8 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
         mixed.run(program, "verify --all");
         wait_until("the cluster is healthy", || mixed.attempt(program, 0, "status --check").code == 0);
     }
+
+    // This build reads the coded files while a machine is offline.
     assert_eq!(mixed.site.stop(1), Some(0));
     mixed.read_large_files(mixed.new_interfaces());
 }
@@ -373,12 +443,14 @@ fn a_local_cluster_is_upgraded_node_by_node() {
     start.args(["cluster", "up", "-d", "-m", "1", "-s", "1", "-g", "1", "--dir"]).arg(cluster.path());
     CommandResult::run(start).succeeds();
     cluster.put("a", b"content");
+
     for node in ["metadata-1", "storage-1", "gateway-1"] {
         cluster.launcher(&["restart", node]).succeeds();
-        let running = fs::read_link(format!("/proc/{}/exe", cluster.process(node).as_raw_nonzero()));
-        assert_eq!(running.unwrap(), fs::canonicalize(this_build()).unwrap());
+        let executable = fs::read_link(format!("/proc/{}/exe", cluster.process(node).as_raw_nonzero()));
+        assert_eq!(executable.unwrap(), fs::canonicalize(this_build()).unwrap());
         assert_eq!(cluster.get("a"), b"content");
     }
+
     cluster.run(&["upgrade", "finalize", "--backup", cluster.path().join("backup").to_str().unwrap()]).succeeds();
     assert_eq!(cluster.get("a"), b"content");
 }

@@ -7,25 +7,29 @@ use std::path::{Path, PathBuf};
 /// The documents whose paths in backticks must exist. Decision records may name files that have moved since.
 const GUIDES: [&str; 4] = ["README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/ARCHITECTURE.md"];
 
-/// Returns the Markdown files below `directory`, without hidden directories and those of builds.
+/// Returns the Markdown files below `directory`. Skips hidden and build directories.
 fn documents(directory: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
+
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
-        let (path, name) = (entry.path(), entry.file_name());
-        let is_ours =
-            !name.as_encoded_bytes().starts_with(b".") && name != "target" && !path.join("CACHEDIR.TAG").exists();
-        if entry.file_type().unwrap().is_dir() && is_ours {
-            found.extend(documents(&path));
+        let path = entry.path();
+        let name = entry.file_name();
+        let is_hidden = name.as_encoded_bytes().starts_with(b".");
+        let is_source = !is_hidden && name != "target" && !path.join("CACHEDIR.TAG").exists();
+
+        if entry.file_type().unwrap().is_dir() && is_source {
+            paths.extend(documents(&path));
         } else if path.extension().is_some_and(|extension| extension == "md") {
-            found.push(path);
+            paths.push(path);
         }
     }
-    found
+
+    paths
 }
 
 /// Returns the lines outside of code blocks.
 fn prose(markdown: &str) -> impl Iterator<Item = &str> {
-    lines(markdown).filter_map(|(language, line)| language.is_none().then_some(line))
+    lines(markdown).filter(|(language, _)| language.is_none()).map(|(_, line)| line)
 }
 
 /// Returns the targets of the links and images.
@@ -41,27 +45,30 @@ fn anchors(markdown: &str) -> impl Iterator<Item = String> {
     })
 }
 
+/// Returns true if a link in `document` leads to an existing file, and to its heading if it names one.
 fn resolves(document: &Path, target: &str) -> bool {
     let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
     let path = if file.is_empty() { document.to_owned() } else { document.parent().unwrap().join(file) };
+
     match anchor {
         "" => path.exists(),
-        _ => fs::read_to_string(path).is_ok_and(|text| anchors(&text).any(|found| found == anchor)),
+        _ => fs::read_to_string(path).is_ok_and(|text| anchors(&text).any(|heading| heading == anchor)),
     }
 }
 
 #[test]
 fn the_links_between_documents_resolve() {
-    let (mut checked, mut broken) = (0, Vec::new());
+    let mut link_count = 0;
+    let mut broken_links = Vec::new();
     for document in documents(&root()) {
         for target in targets(&fs::read_to_string(&document).unwrap()).filter(|target| !target.contains("://")) {
-            checked += 1;
+            link_count += 1;
             if !resolves(&document, target) {
-                broken.push(format!("{}: {target}", document.display()));
+                broken_links.push(format!("{}: {target}", document.display()));
             }
         }
     }
-    assert!(checked > 0 && broken.is_empty(), "{broken:#?}");
+    assert!(link_count > 0 && broken_links.is_empty(), "{broken_links:#?}");
 
     let readme = root().join("README.md");
     assert!(!resolves(&readme, "docs/absent.md") && !resolves(&readme, "docs/REFERENCE.md#absent"));
@@ -69,13 +76,16 @@ fn the_links_between_documents_resolve() {
 
 #[test]
 fn the_source_files_that_the_guides_name_exist() {
-    let mut missing = Vec::new();
+    let mut missing_paths = Vec::new();
     for guide in GUIDES {
         let text = fs::read_to_string(root().join(guide)).unwrap();
-        let quoted = prose(&text).flat_map(|line| line.split('`').skip(1).step_by(2));
-        let paths = quoted.filter(|code| !code.contains(' ') && code.contains('/'));
-        let ours = paths.filter(|path| path.contains("/src/") || path.starts_with("scripts/") || path.ends_with(".rs"));
-        missing.extend(ours.filter(|path| !root().join(path).exists()).map(|path| format!("{guide}: {path}")));
+        let code_spans = prose(&text).flat_map(|line| line.split('`').skip(1).step_by(2));
+        let paths = code_spans.filter(|code| !code.contains(' ') && code.contains('/'));
+        let source_paths =
+            paths.filter(|path| path.contains("/src/") || path.starts_with("scripts/") || path.ends_with(".rs"));
+        missing_paths
+            .extend(source_paths.filter(|path| !root().join(path).exists()).map(|path| format!("{guide}: {path}")));
     }
-    assert!(missing.is_empty(), "{missing:#?}");
+
+    assert!(missing_paths.is_empty(), "{missing_paths:#?}");
 }

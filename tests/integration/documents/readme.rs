@@ -1,4 +1,6 @@
-//! Runs the commands of the README and of its longer tour: each line of their `sh` blocks, in order, as a new user with an empty home directory.
+//! Runs the commands of the README and of its longer tour.
+//!
+//! The lines of their `sh` blocks run in order, as a new user with an empty home directory.
 //!
 //! Tests cannot run `cargo` inside `cargo test`. So the program under test replaces `cargo build`, `sim/tests/command.rs`
 //! runs the simulator's commands, and `.ci/run` must contain the other `cargo` commands.
@@ -14,7 +16,9 @@ use tempfile::TempDir;
 
 /// Commands that run until Ctrl-C, each with a text that it prints when it is ready.
 const ENDLESS: [(&str, &str); 1] = [("dfs-cli dashboard", "http://")];
-/// Commands that fail while a node or a copy is missing. A user types them seconds after a restart; the test waits instead.
+/// Commands that fail while a node or a replica is missing.
+///
+/// A user types them seconds after a restart. The test is faster, so it waits for the cluster first.
 const NEED_WHOLE_CLUSTER: [&str; 4] = ["dfs-cli chaos", "dfs-cli maintenance", "dfs-cli verify", "dfs-cli status"];
 /// The local directory on which the README mounts the cluster.
 const MOUNT_POINT: &str = "dfs";
@@ -22,6 +26,7 @@ const MOUNT_POINT: &str = "dfs";
 /// Returns the commands of a document without their comments.
 fn commands(document: &str) -> Vec<String> {
     let text = fs::read_to_string(root().join(document)).unwrap();
+
     let mut commands = Vec::new();
     for (language, line) in lines(&text) {
         assert_ne!(language, Some(""), "mark this block as `sh`, or as `text` if it has no commands: {line}");
@@ -30,6 +35,7 @@ fn commands(document: &str) -> Vec<String> {
             commands.push(command.to_owned());
         }
     }
+
     commands
 }
 
@@ -45,15 +51,19 @@ impl User {
         for (name, length) in [("big.iso", 5_000_000), ("photos/cat.jpg", 70_000), ("photos/2026/dog.jpg", 900)] {
             fs::write(path.join(name), bytes(length, 34)).unwrap();
         }
+
         fs::create_dir(path.join("bin")).unwrap();
         std::os::unix::fs::symlink(this_build(), path.join("bin/dfs-cli")).unwrap();
         User { home }
     }
 
+    /// Returns a command that runs `line` in the home directory, with `dfs-cli` in its `PATH`.
     fn shell(&self, line: &str) -> Command {
         let home = self.home.path();
-        let others: Vec<PathBuf> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
-        let path = std::env::join_paths([home.join("bin")].into_iter().chain(others)).unwrap();
+        let inherited_paths: Vec<PathBuf> =
+            std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
+        let path = std::env::join_paths([home.join("bin")].into_iter().chain(inherited_paths)).unwrap();
+
         let mut shell = build("bash");
         shell.args(["-euo", "pipefail", "-c", line]).current_dir(home).env("HOME", home).env("PATH", path);
         shell.env_remove("XDG_STATE_HOME").env_remove("XDG_CONFIG_HOME");
@@ -64,25 +74,29 @@ impl User {
         finish(self.shell(line).spawn().unwrap(), 6 * TIMEOUT).into()
     }
 
-    /// Starts a command, waits until it has printed `ready`, and interrupts it.
-    fn run_until(&self, line: &str, ready: &str) {
+    /// Starts a command, waits until it has printed `ready_text`, and interrupts it.
+    fn run_until(&self, line: &str, ready_text: &str) {
         let path = self.home.path().join("output");
         let output = File::create(&path).unwrap();
         let mut shell = self.shell(&format!("exec {}", line.trim_end_matches('&')));
         let mut process = shell.stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap();
+
         wait_until(line, || {
-            let printed = fs::read_to_string(&path).unwrap();
-            assert_eq!(process.try_wait().unwrap(), None, "{line}: {printed}");
-            printed.contains(ready)
+            let text = fs::read_to_string(&path).unwrap();
+            assert_eq!(process.try_wait().unwrap(), None, "{line}: {text}");
+            text.contains(ready_text)
         });
+
         signal(&process, Signal::INT);
         finish(process, TIMEOUT);
     }
 
+    /// Returns true if all storage nodes are alive and `fsck` finds no problem.
     fn is_cluster_whole(&self) -> bool {
         let Ok(nodes) = serde_json::from_str::<serde_json::Value>(&self.run("dfs-cli nodes --json").stdout) else {
             return false;
         };
+
         let is_alive = |node: &serde_json::Value| node["state"] == "alive";
         nodes["storage"].as_array().is_some_and(|storage| storage.iter().all(is_alive))
             && self.run("dfs-cli fsck").code == 0
@@ -105,24 +119,29 @@ fn the_commands_of_the_longer_tour_succeed() {
     follow("docs/COMMANDS.md");
 }
 
+/// Runs the commands of a document, and checks that each succeeds.
 fn follow(document: &str) {
-    // This only reserves a place among the clusters that run at once.
-    let place = Cluster::empty();
-    let user = User::new(place.scratch());
+    // The document starts its own cluster. This empty one only counts towards the limit on running clusters.
+    let placeholder = Cluster::empty();
+    let user = User::new(placeholder.scratch());
     let can_mount = !is_skipped(&[]);
     let uses_mount = |line: &str| line.split([' ', '/']).any(|word| word == MOUNT_POINT);
+
     let commands = commands(document);
     assert!(commands.iter().any(|line| line.starts_with("dfs-cli ")), "{commands:?}");
+
     for line in commands.iter().filter(|line| !line.starts_with("cargo ") && (can_mount || !uses_mount(line))) {
         if line.contains("aws ") && user.run("command -v aws").code != 0 {
             dfs_tests::cluster::skip_for_program(format_args!("`{line}` needs aws"));
             continue;
         }
+
         if NEED_WHOLE_CLUSTER.iter().any(|start| line.starts_with(start)) {
             wait_until("all nodes and copies are there", || user.is_cluster_whole());
         }
-        if let Some((_, ready)) = ENDLESS.iter().find(|(start, _)| line.starts_with(start)) {
-            user.run_until(line, ready);
+
+        if let Some((_, ready_text)) = ENDLESS.iter().find(|(start, _)| line.starts_with(start)) {
+            user.run_until(line, ready_text);
         } else {
             let result = user.run(line);
             assert_eq!(result.code, 0, "{line}\n{}\n{}", result.stdout, result.stderr);
@@ -134,12 +153,13 @@ fn follow(document: &str) {
 fn ci_runs_the_cargo_commands_of_the_readme() {
     let script = fs::read_to_string(root().join(".ci/run")).unwrap();
     let is_run_by_tests = |line: &str| line.starts_with("cargo build") || line.contains("-p dfs-sim");
+
     for command in commands("README.md").iter().filter(|line| line.starts_with("cargo ") && !is_run_by_tests(line)) {
-        // CI can add options, such as `--locked`.
-        let runs_it = |line: &str| {
+        // Look for the command's words in order, because CI can add options such as `--locked`.
+        let runs_command = |line: &str| {
             let mut words = line.split_whitespace();
-            command.split_whitespace().all(|wanted| words.any(|word| word == wanted))
+            command.split_whitespace().all(|expected_word| words.any(|word| word == expected_word))
         };
-        assert!(script.lines().filter(|line| !line.starts_with('#')).any(runs_it), ".ci/run lacks `{command}`");
+        assert!(script.lines().filter(|line| !line.starts_with('#')).any(runs_command), ".ci/run lacks `{command}`");
     }
 }

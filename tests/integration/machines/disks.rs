@@ -10,6 +10,7 @@ fn disks_are_added_replaced_and_removed_while_the_service_runs() {
     let site = Site::founded("a b c");
     site.until_whole(1, 3);
     site.put(1);
+
     site.run(1, "disks remove a").fails(6, "3 copies need 3 storage nodes");
     site.run(1, "disks add d").fails(2, "on the same disk");
     assert!(site.run(1, "disks add d --same-disk").succeeds().stderr.contains("storage-4"));
@@ -18,11 +19,14 @@ fn disks_are_added_replaced_and_removed_while_the_service_runs() {
     site.run(1, "disks replace b --same-disk").fails(4, "it has the data of storage-2");
     site.run(1, "disks replace b e --same-disk").fails(6, "still works");
     site.until_repaired();
-    let failed = process(&site, 1, 2);
-    suspend(failed);
+
+    // Destroy disk `b` while its node is paused, and then kill the node.
+    let failing_node = process(&site, 1, 2);
+    suspend(failing_node);
     fs::remove_dir_all(site.path("b")).unwrap();
-    kill_process(failed, Signal::KILL).unwrap();
+    kill_process(failing_node, Signal::KILL).unwrap();
     site.until_state("storage-2", "dead");
+
     site.run(1, "disks replace storage-2 e --same-disk").succeeds();
     site.until_whole(1, 4);
     wait_until("the disk is no longer new", || site.path("e/NODE").exists() && !site.path("e/NEW").exists());
@@ -31,6 +35,6 @@ fn disks_are_added_replaced_and_removed_while_the_service_runs() {
     site.until_whole(1, 3);
     site.until_repaired();
     site.check(1);
-    let listed = site.run(1, "disks list").succeeds().stdout;
-    assert!(!listed.contains("storage-1") && listed.contains(site.path("e").to_str().unwrap()), "{listed}");
+    let listing = site.run(1, "disks list").succeeds().stdout;
+    assert!(!listing.contains("storage-1") && listing.contains(site.path("e").to_str().unwrap()), "{listing}");
 }

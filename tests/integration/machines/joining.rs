@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{CommandResult, wait_until};
 use dfs_tests::site::Site;
 
-/// Tests promise 160 (`docs/GUARANTEES.md`).
+/// Tests guarantee 160 (`docs/GUARANTEES.md`).
 #[test]
 fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     let site = Site::new();
@@ -20,10 +20,10 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
 
     let invitation = site.invite("metadata --uses 3");
     for machine in [2, 3, 4] {
-        let joined = site.join(machine, &invitation, &format!("--data a{machine}")).succeeds();
+        let result = site.join(machine, &invitation, &format!("--data a{machine}")).succeeds();
         assert!(
-            joined.stderr.contains(&format!("storage-{machine} ")) && joined.stderr.contains("UDP 7001-7002"),
-            "{joined:?}"
+            result.stderr.contains(&format!("storage-{machine} ")) && result.stderr.contains("UDP 7001-7002"),
+            "{result:?}"
         );
         site.start(machine);
         site.put(machine.into());
@@ -37,9 +37,12 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     wait_until("the service has ended", || site.log(1).contains("this machine has left"));
     assert_eq!(site.stop(1), Some(0));
     assert!(site.path("a1/segments").exists() && !site.path("m1/host.key").exists());
-    // The client file was written when only that machine existed.
+
+    // The client still finds the cluster, although its file was written when only machine 1 existed.
     site.until_whole(3, 3);
-    (1..=4).for_each(|seed| site.check(seed));
+    for seed in 1..=4 {
+        site.check(seed);
+    }
     site.run(2, "leave --yes").fails(6, "3 copies need 3 storage nodes");
     assert!(site.json("nodes")["storage"].as_array().unwrap().iter().all(|node| node["mode"] == "active"));
 
@@ -47,6 +50,8 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     site.admin("certs rotate").succeeds();
     assert!(!site.problems().contains(&"issuer_exposed".to_owned()));
     site.put(5);
+
+    // No log contains the invitation or a private key.
     assert!(
         (1..=4)
             .all(|machine| !site.log(machine).contains(&invitation[5..40]) && !site.log(machine).contains("PRIVATE"))
@@ -56,31 +61,34 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
 #[test]
 fn a_user_joins_with_one_line_and_can_be_locked_out() {
     let site = Site::founded("a1");
-    let added = site.admin("users add alice --quota 1GiB").succeeds();
+    let invitation = site.admin("users add alice --quota 1GiB").succeeds();
     let alice = |line: &str| {
         let mut command = site.command(0, line);
         command.env("HOME", site.path("laptop"));
         CommandResult::run(command)
     };
-    let join = format!("join {}", added.stdout);
+
+    let join = format!("join {}", invitation.stdout);
     alice(&join).succeeds();
     alice(&join).succeeds();
     alice("mkdir home/alice/photos").succeeds();
     assert!(alice("ls home/alice").succeeds().stdout.contains("photos"));
     alice("invite admin alice").fails(11, "role admin");
+
     let doctor = alice("doctor").succeeds().stdout;
     assert!(!doctor.contains("problem") && doctor.contains("the storage nodes were not checked"), "{doctor}");
 
-    let listed = site.admin("certs list").succeeds().stdout;
-    let key = listed.lines().find(|line| line.starts_with("client alice")).unwrap().split_whitespace().nth(3).unwrap();
+    let listing = site.admin("certs list").succeeds().stdout;
+    let key = listing.lines().find(|line| line.starts_with("client alice")).unwrap().split_whitespace().nth(3).unwrap();
     assert!(site.admin(&format!("certs revoke {key}")).succeeds().stderr.contains("client alice"));
     alice("ls home/alice").fails(11, "revoked");
     alice(&join).fails(11, "used up");
+
     alice(&format!("join {}", site.invite("user alice"))).succeeds();
     alice("ls home/alice").succeeds();
 
-    let spare = site.invite("user alice");
+    let unused_invitation = site.invite("user alice");
     site.admin("users remove alice --yes").succeeds();
     alice("ls home/alice").fails(11, "revoked");
-    alice(&format!("join {spare}")).fails(6, "was removed");
+    alice(&format!("join {unused_invitation}")).fails(6, "was removed");
 }

@@ -4,10 +4,12 @@ use dfs_tests::cluster::{Cluster, CommandResult, bytes, two_clusters, wait_until
 use serde_json::Value;
 use std::time::Duration;
 
+/// Runs a command line whose arguments have no spaces.
 fn run(cluster: &Cluster, line: &str) -> CommandResult {
-    cluster.run(&Vec::from_iter(line.split(' ')))
+    cluster.run(&line.split(' ').collect::<Vec<_>>())
 }
 
+/// Allows another site to mirror `projects`, and returns the invitation.
 fn allow(cluster: &Cluster, site: &str) -> String {
     run(cluster, &format!("mirror allow projects {site}")).succeeds().stdout.trim().to_owned()
 }
@@ -16,11 +18,12 @@ fn status(cluster: &Cluster) -> Value {
     cluster.json(&["mirror", "status"])
 }
 
+/// Waits until the mirror's latest snapshot contains a file.
 fn wait_for_file(cluster: &Cluster, name: &str) {
     wait_until(name, || run(cluster, &format!("stat projects/.snapshots/latest/{name}")).code == 0);
 }
 
-/// Waits until `status` has the problem of a failing mirror, with these words in its advice.
+/// Waits until `status` reports a failing mirror, with advice that contains this text.
 fn wait_for_failure(cluster: &Cluster, advice: &str) {
     wait_until(advice, || {
         let problems = cluster.json(&["status"])["problems"].as_array().unwrap().clone();
@@ -34,28 +37,34 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     first.put("projects/a", &bytes(1000, 1));
     let invitation = allow(&first, "site-b");
     run(&first, &format!("mirror add copy --from {invitation}")).fails(2, "would be the target");
+
+    // A target that already has files needs `--keep`, which saves them in a snapshot.
     second.put("projects/own", b"own");
     let add = format!("mirror add projects --from {invitation} --every 1s");
     run(&second, &add).fails(6, "--keep NAME");
     assert!(!run(&second, "users list").succeeds().stdout.contains("mirror-"));
     assert!(run(&second, &format!("{add} --keep own")).succeeds().stderr.contains("not copied: users"));
     wait_for_file(&second, "a");
+
     assert_eq!(second.get("projects/.snapshots/own/own"), b"own");
     assert_eq!(second.json(&["stat", "projects/.snapshots/own"])["entries"], 1);
     let roots = second.json(&["snapshot", "list"]);
     assert_eq!((&roots["hourly"], &roots["daily"]), (&24.into(), &7.into()));
+
     run(&second, "rm projects/a").fails(6, "read-only");
     run(&second, "mirror verify projects --all").succeeds();
     run(&second, &format!("mirror add twin --from {invitation}"))
         .fails(6, "projects is a mirror of that source already");
     run(&second, "stat twin").fails(3, "no such");
 
+    // The mirror catches up after the target was offline.
     second.launcher(&["down"]).succeeds();
     first.put("projects/b", &bytes(1000, 2));
     second.launcher(&["up", "-d"]).succeeds();
     wait_for_file(&second, "b");
     assert!(run(&second, "status").stdout.contains("projects: target") && status(&first)["users"][0] == "site-b");
 
+    // Switch over to the second site.
     run(&second, "mirror promote projects").fails(6, "not demoted");
     run(&second, "mirror pause projects").succeeds();
     first.put("projects/c", &bytes(1000, 3));
@@ -63,19 +72,24 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     run(&second, "mirror resync projects").fails(6, "paused");
     run(&second, "mirror resume projects").succeeds();
     assert!(run(&second, "mirror promote projects").succeeds().stderr.contains("nothing is missing"));
+
+    // Mirror in the other direction.
     second.put("projects/d", &second.get("projects/c"));
     run(&first, &format!("mirror add projects --from {} --every 1s", allow(&second, "site-a"))).succeeds();
     wait_for_file(&first, "d");
     assert!(!run(&first, "grants projects").succeeds().stdout.contains("site-b"));
 
+    // Force a switch back, so that the sites diverge.
     run(&first, "mirror promote projects --force").succeeds();
     second.put("projects/only-second", b"2");
-    let refused =
+    let refusal =
         run(&second, &format!("mirror add projects --from {}", allow(&first, "site-b"))).fails(6, "was changed");
-    assert!(refused.stdout.contains("+\tonly-second"), "{}", refused.stdout);
+    assert!(refusal.stdout.contains("+\tonly-second"), "{}", refusal.stdout);
+
     for cluster in [&first, &second] {
         run(cluster, "mirror remove projects --yes").succeeds();
         run(cluster, "mirror status projects").fails(3, "no role");
+
         let machine = std::fs::read_dir(cluster.path().join("hosts")).unwrap().next().unwrap().unwrap().path();
         let is_key = |name: String| name.ends_with(".source.toml") || name.ends_with(".target.toml");
         wait_until("the keys are deleted", || {
@@ -93,6 +107,7 @@ fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     add("site-b");
     wait_for_file(&target, "a");
 
+    // The target exceeds its quota.
     run(&target, "quota projects --bytes 1KiB").succeeds();
     source.put("projects/b", &bytes(1000, 2));
     wait_for_failure(&target, "dfs-cli quota");
@@ -104,12 +119,14 @@ fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     });
     run(&target, "quota projects --bytes none").succeeds();
 
+    // The source removes the mirror's user.
     run(&source, "users remove site-b --yes").succeeds();
     wait_for_failure(&target, "dfs-cli mirror allow");
     source.put("projects/c", &bytes(1000, 3));
     add("site-c");
     wait_for_file(&target, "c");
 
+    // The source removes the mirror, and allows it again.
     run(&source, "mirror remove projects --yes").succeeds();
     allow(&source, "site-c");
     wait_for_failure(&target, "dfs-cli mirror resync");
@@ -118,6 +135,7 @@ fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     assert_eq!(target.get("projects/.snapshots/latest/d"), bytes(1000, 4));
     wait_until("the mirror works", || status(&target)["error"].is_null() && status(&target)["host"].is_string());
 
+    // The source goes offline.
     source.launcher(&["down"]).succeeds();
     wait_for_failure(&target, "mirror promote");
 }
@@ -130,12 +148,14 @@ fn the_key_of_the_other_site_can_only_read_its_directory() {
     }
     run(&cluster, "grant / --group everyone --allow all").succeeds();
     dfs_tests::cluster::add_user(&cluster, "alice");
-    for taken in ["alice", "local", "mirror-2-1"] {
-        run(&cluster, &format!("mirror allow projects {taken}")).fails(6, "ordinary user");
+
+    for user in ["alice", "local", "mirror-2-1"] {
+        run(&cluster, &format!("mirror allow projects {user}")).fails(6, "ordinary user");
     }
-    let file = cluster.path().join("site.toml").display().to_string();
-    run(&cluster, &format!("join {} --client-file {file}", allow(&cluster, "site-b"))).succeeds();
-    let as_site = |line: &str| run(&cluster, &format!("{line} --cluster {file}"));
+
+    let client_file = cluster.path().join("site.toml").display().to_string();
+    run(&cluster, &format!("join {} --client-file {client_file}", allow(&cluster, "site-b"))).succeeds();
+    let as_site = |line: &str| run(&cluster, &format!("{line} --cluster {client_file}"));
     assert_eq!(as_site("cat projects/a").succeeds().stdout, "1");
     for line in [
         "rm projects/a",

@@ -1,13 +1,13 @@
-//! Promises 230 to 233: volumes for Kubernetes.
+//! Tests guarantees 230 to 233: volumes for Kubernetes.
 
 use dfs_tests::cluster::Cluster;
-use dfs_tests::csi::{live, start};
+use dfs_tests::csi::{exercise_volume, start};
 use dfs_tests::kubelet::Manner;
 
-/// Tests promise A230 (`docs/GUARANTEES.md`).
+/// Tests guarantee A230 (`docs/GUARANTEES.md`).
 #[test]
 fn each_call_can_be_made_twice_and_two_at_once() {
     let Some(kubelet) = start(Cluster::shared, "csi-twice") else { return };
     kubelet.manner.set(Manner::Repeated);
-    live(&kubelet);
+    exercise_volume(&kubelet);
 }

@@ -1,21 +1,30 @@
-//! Erasure coding on three hosts with two disks each, through the command line, a mount and S3.
+//! Tests erasure coding on three hosts with two disks each, through the command line, a mount and S3.
 
 use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until, wait_within};
 use dfs_tests::mount::{Mounted, is_skipped};
 use dfs_tests::s3::S3;
 use std::fs::{self, File};
 use std::io::Write;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
 const BUCKET: &str = "coded";
+/// The storage nodes of the first host.
 const FIRST_HOST: [u64; 2] = [1, 2];
+/// The disk space of replicated files, as a multiple of their size.
+const REPLICATED_FACTOR: Range<f64> = 2.95..3.1;
+/// The disk space of erasure-coded files, as a multiple of their size.
+const CODED_FACTOR: Range<f64> = 1.4..1.6;
 
+/// A cluster with one bucket of erasure-coded files.
 struct CodedCluster {
     s3: S3,
+    /// The name and the content of each file.
     files: Vec<(&'static str, Vec<u8>)>,
+    /// Whether this machine can mount.
     has_mounts: bool,
 }
 
@@ -23,7 +32,7 @@ struct CodedCluster {
 fn disk_bytes(path: &Path) -> u64 {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| disk_bytes(&entry.path())).sum(),
-        Err(_) => fs::metadata(path).map_or(0, |it| it.blocks() * 512),
+        Err(_) => fs::metadata(path).map_or(0, |metadata| metadata.blocks() * 512),
     }
 }
 
@@ -35,6 +44,7 @@ impl CodedCluster {
         let settings = ["heartbeat_interval_ms=500ms", "backup_interval_ms=3s"];
         cluster.run(&[&["settings", "set"][..], &settings].concat()).succeeds();
         assert!(cluster.run(&["erasure", "on", "--yes"]).succeeds().stdout.contains("any two disks, or of one host"));
+
         let files = vec![
             ("put", bytes(5 << 20, 1)),
             ("uploaded", bytes(3_000_001, 2)),
@@ -42,26 +52,43 @@ impl CodedCluster {
             ("piped", bytes(5_000_000, 4)),
         ];
         let coded = CodedCluster { s3: S3::of(Arc::new(cluster)), files, has_mounts: !is_skipped(&[]) };
-        coded.s3.bucket(BUCKET);
-        coded.s3.put(&format!("/{BUCKET}/put")).body(&coded.files[0].1).send().succeeds();
-        coded.cluster().put(&format!("{BUCKET}/uploaded"), &coded.files[1].1);
-        let mut upload = coded.cluster().command(&["upload", "-f", "-", "-n", &format!("{BUCKET}/piped")]);
-        let mut upload = upload.stdin(Stdio::piped()).spawn().unwrap();
-        upload.stdin.take().unwrap().write_all(&coded.files[3].1).unwrap();
-        CommandResult::wait(upload).succeeds();
-        match coded.mount() {
-            Some(mounted) => fs::write(mounted.path("written"), &coded.files[2].1).unwrap(),
-            None => coded.cluster().put(&format!("{BUCKET}/written"), &coded.files[2].1),
-        }
-        coded.wait_for_space(2.95..3.1);
-        let before = coded.segment_bytes();
-        coded.cluster().run(&["settings", "set", "erasure_after_ms=0s"]).succeeds();
-        coded.wait_for_space(1.4..1.6);
-        // Count only the disks that have shrunk, because a disk that gets its first chunk preallocates space.
-        let freed =
-            || before.iter().zip(coded.segment_bytes()).map(|(before, now)| before.saturating_sub(now)).sum::<u64>();
-        wait_until("the disks have the space back", || freed() >= coded.size() / 10 * 14);
+
+        coded.write_files();
+        coded.wait_for_space(REPLICATED_FACTOR);
+        coded.code_files();
         coded
+    }
+
+    /// Creates the bucket, and writes one file each through S3, `upload`, a pipe and a mount.
+    fn write_files(&self) {
+        self.s3.bucket(BUCKET);
+        self.s3.put(&format!("/{BUCKET}/put")).body(&self.files[0].1).send().succeeds();
+
+        self.cluster().put(&format!("{BUCKET}/uploaded"), &self.files[1].1);
+
+        let mut command = self.cluster().command(&["upload", "-f", "-", "-n", &format!("{BUCKET}/piped")]);
+        let mut upload = command.stdin(Stdio::piped()).spawn().unwrap();
+        upload.stdin.take().unwrap().write_all(&self.files[3].1).unwrap();
+        CommandResult::wait(upload).succeeds();
+
+        match self.mount() {
+            Some(mounted) => fs::write(mounted.path("written"), &self.files[2].1).unwrap(),
+            None => self.cluster().put(&format!("{BUCKET}/written"), &self.files[2].1),
+        }
+    }
+
+    /// Lets the cluster code the files now, and waits until the disks have freed the space.
+    fn code_files(&self) {
+        let bytes_before = self.segment_bytes();
+        self.cluster().run(&["settings", "set", "erasure_after_ms=0s"]).succeeds();
+        self.wait_for_space(CODED_FACTOR);
+
+        wait_until("the disks have the space back", || {
+            // Count only the disks that have shrunk, because a disk that gets its first chunk preallocates space.
+            let disks = bytes_before.iter().zip(self.segment_bytes());
+            let freed_bytes: u64 = disks.map(|(before, now)| before.saturating_sub(now)).sum();
+            freed_bytes >= self.size() / 10 * 14
+        });
     }
 
     fn cluster(&self) -> &Cluster {
@@ -76,52 +103,64 @@ impl CodedCluster {
         self.files.iter().map(|(_, content)| content.len() as u64).sum()
     }
 
-    /// Returns what `du` says about the chunks of each disk. It includes space that is allocated ahead.
+    /// Returns the size of each disk's segments, as `du` would. It includes preallocated space.
     fn segment_bytes(&self) -> Vec<u64> {
         (1..=6).map(|node| disk_bytes(&self.cluster().data(&format!("storage-{node}")).join("segments"))).collect()
     }
 
-    /// Waits until no group is changing, and the chunks on the disks take so many times the size of the files.
-    fn wait_for_space(&self, factor: std::ops::Range<f64>) {
+    /// Waits until the chunks take `factor` times the size of the files, and no group is being converted.
+    fn wait_for_space(&self, factor: Range<f64>) {
         wait_within(6 * TIMEOUT, &format!("the files take {factor:?} times their size"), || {
             let nodes = self.cluster().json(&["nodes"]);
-            let used = nodes["storage"].as_array().unwrap().iter().filter_map(|node| node["used_bytes"].as_f64());
-            factor.contains(&(used.sum::<f64>() / self.size() as f64)) && {
-                let report = self.cluster().json(&["erasure", "status"]);
-                report["building_bytes"] == 0 && report["leaving_bytes"] == 0
+            let storage_nodes = nodes["storage"].as_array().unwrap();
+            let used_bytes: f64 = storage_nodes.iter().filter_map(|node| node["used_bytes"].as_f64()).sum();
+            if !factor.contains(&(used_bytes / self.size() as f64)) {
+                return false;
             }
+
+            let report = self.cluster().json(&["erasure", "status"]);
+            report["building_bytes"] == 0 && report["leaving_bytes"] == 0
         });
     }
 
     /// Reads each file through each interface, whole and in a range that spans two chunks.
     fn read_all(&self) {
-        let (mounted, scratch) = (self.mount(), self.cluster().scratch());
+        let mounted = self.mount();
+        let scratch = self.cluster().scratch();
         for (name, content) in &self.files {
-            let (path, (first, last)) = (format!("{BUCKET}/{name}"), (700_001, 1_400_000));
-            let (range, part) = (format!("{first}-{last}"), &content[first..=last]);
+            let path = format!("{BUCKET}/{name}");
+            let first = 700_001;
+            let last = 1_400_000;
+            let range = format!("{first}-{last}");
+            let part = &content[first..=last];
+
             assert!(self.cluster().get(&path) == *content, "download of {name}");
             let out = scratch.path().join(name);
             self.cluster()
                 .run(&["download", "-n", &path, "--range", &range, "--out", out.to_str().unwrap()])
                 .succeeds();
             assert!(fs::read(out).unwrap() == part, "download of a range of {name}");
+
             let get = || self.s3.get(&format!("/{path}"));
             assert!(get().send().body == *content, "GET of {name}");
             assert!(get().header("range", format!("bytes={range}")).send().body == part, "GET of a range of {name}");
+
             if let Some(mounted) = &mounted {
-                let mut read = vec![0; part.len()];
-                File::open(mounted.path(name)).unwrap().read_exact_at(&mut read, first as u64).unwrap();
-                assert!(read == part && fs::read(mounted.path(name)).unwrap() == *content, "{name} in a mount");
+                let mut buffer = vec![0; part.len()];
+                File::open(mounted.path(name)).unwrap().read_exact_at(&mut buffer, first as u64).unwrap();
+                assert!(buffer == part && fs::read(mounted.path(name)).unwrap() == *content, "{name} in a mount");
             }
         }
     }
 
+    /// Runs a launcher command, such as `kill`, on the storage node of each disk.
     fn on_each(&self, verb: &str, disks: [u64; 2]) {
         for disk in disks {
             self.cluster().launcher(&[verb, &format!("storage-{disk}")]).succeeds();
         }
     }
 
+    /// Reads all files while two disks are offline.
     fn read_without(&self, disks: [u64; 2]) {
         self.on_each("kill", disks);
         self.read_all();
@@ -129,23 +168,29 @@ impl CodedCluster {
     }
 }
 
-/// Tests promises A220 and A221 (`docs/GUARANTEES.md`).
+/// Tests guarantees A220 and A221 (`docs/GUARANTEES.md`).
 #[test]
 fn coded_files_take_half_the_space_and_survive_a_host_or_two_disks() {
     let coded = CodedCluster::start();
     coded.cluster().run(&["drain", "storage-1"]).fails(6, "the coded data would not fit");
     assert!(coded.cluster().run(&["df"]).succeeds().stdout.contains("are erasure coded"));
+
     coded.read_without(FIRST_HOST);
     // The gateway still has connections to the nodes that have just restarted.
     coded.read_without([3, 5]);
-    let destroyed = [3, 6];
-    coded.on_each("kill", destroyed);
-    destroyed.iter().for_each(|disk| fs::remove_dir_all(coded.cluster().data(&format!("storage-{disk}"))).unwrap());
-    coded.on_each("restart", destroyed);
+
+    // Wipe two disks, so that repair must rebuild their shards.
+    let wiped_disks = [3, 6];
+    coded.on_each("kill", wiped_disks);
+    for disk in wiped_disks {
+        fs::remove_dir_all(coded.cluster().data(&format!("storage-{disk}"))).unwrap();
+    }
+    coded.on_each("restart", wiped_disks);
     wait_within(6 * TIMEOUT, "all members are intact", || coded.cluster().run(&["verify", "--all"]).code == 0);
-    coded.wait_for_space(1.4..1.6);
+    coded.wait_for_space(CODED_FACTOR);
+
     coded.cluster().run(&["erasure", "off"]).succeeds();
-    coded.wait_for_space(2.95..3.1);
+    coded.wait_for_space(REPLICATED_FACTOR);
     coded.read_all();
 }
 
@@ -153,9 +198,12 @@ fn coded_files_take_half_the_space_and_survive_a_host_or_two_disks() {
 #[ignore = "takes minutes; .ci/nightly runs it"]
 fn coded_files_are_read_without_each_pair_of_disks() {
     let coded = CodedCluster::start();
-    (1..=6)
-        .flat_map(|first| (first + 1..=6).map(move |second| [first, second]))
-        .for_each(|pair| coded.read_without(pair));
+
+    for first in 1..=6 {
+        for second in first + 1..=6 {
+            coded.read_without([first, second]);
+        }
+    }
 }
 
 #[test]

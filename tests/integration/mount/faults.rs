@@ -20,5 +20,9 @@ fn the_basics_work_during_a_chaos_tour() {
         sharing::writes_of_two_mounts_to_one_file_are_combined,
     ];
 
-    repeat_during_a_chaos_tour(|_| tests.iter().for_each(|test| test()));
+    repeat_during_a_chaos_tour(|_| {
+        for test in tests {
+            test();
+        }
+    });
 }

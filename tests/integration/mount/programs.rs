@@ -1,4 +1,4 @@
-//! Promise 106: real programs work. A second mount checks their results, so that no cache can hide an error.
+//! Tests guarantee 106: real programs work. A second mount checks their results, so that no cache can hide an error.
 
 use dfs_tests::mount::{INSERTS, Mounted};
 use dfs_tests::needs;
@@ -15,10 +15,12 @@ pub fn sqlite_keeps_a_database() {
 pub fn a_program_is_edited_built_and_run() {
     needs!("gcc");
     let mount = Mounted::shared();
+
     // `sed -i` saves as editors do: it writes another file, and renames it.
     mount.run(
         r#"echo 'int puts(const char *); int main(void) { puts("old"); }' >main.c; chmod 640 main.c
         gcc main.c -o main; is old ./main; sed -i s/old/new/ main.c; gcc -c main.c; ar rcs main.a main.o; gcc main.a -o main"#,
     );
+
     mount.again(&[]).run("is new ./main; is 640 stat -c %a main.c");
 }

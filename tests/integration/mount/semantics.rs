@@ -1,4 +1,4 @@
-//! Promise 103: what programs do with files.
+//! Tests guarantee 103: file operations behave as programs expect.
 
 use dfs_tests::cluster::bytes;
 use dfs_tests::mount::{MIB, Mounted};
@@ -14,6 +14,7 @@ pub fn names_behave_as_in_a_local_directory() {
     needs!();
     let mount = Mounted::shared();
     mount.cluster.put(&format!("{}/implicit/file", mount.prefix), b"uploaded");
+
     mount.run(
         r#"is uploaded cat implicit/file; rm implicit/file
         mkdir -p a/b empty; echo one >a/b/f; echo two >g; number=$(stat -c %i g)
@@ -22,6 +23,7 @@ pub fn names_behave_as_in_a_local_directory() {
         exec 3>a/b/open; mv -T a empty; echo moved >&3; exec 3>&-
         ln -s empty/b/f link; is 255 stat -f -c %l .; (($(stat -f -c %a .) > 0))"#,
     );
+
     mount.again(&[]).run(
         r#"is $'empty\nimplicit\nlink' ls; is $'two\nmore' cat link; is moved cat empty/b/open; rm -r *; is '' ls -A"#,
     );
@@ -35,6 +37,7 @@ pub fn attributes_are_stored() {
     mount.run(&format!(
         "{owner}; echo x >f; mkdir d; chown $owner f d; chmod 4750 f d; touch -d @1000.000000123 f d; cp -p f copy"
     ));
+
     for path in [mount.path("f"), mount.path("d")] {
         let set = |name, value: &[u8], flags| setxattr(&path, name, value, flags);
         assert_eq!([set("user.a", b"1", XattrFlags::CREATE), set("user.b", b"2", XattrFlags::empty())], [Ok(()); 2]);
@@ -46,10 +49,12 @@ pub fn attributes_are_stored() {
         );
         assert_eq!([removexattr(&path, "user.b"), removexattr(&path, "user.b")], [Ok(()), Err(Errno::NODATA)]);
     }
+
     let other = mount.again(&[]);
     other.run(&format!(r#"{owner}; for name in f d copy; do is "4750 $owner 1000.000000123" stat -c '%a %u:%g %.9Y' $name; done; echo y >f"#));
     for path in [other.path("f"), other.path("d")] {
-        let (mut names, mut value) = ([0_u8; 7], [0_u8; 1]);
+        let mut names = [0_u8; 7];
+        let mut value = [0_u8; 1];
         assert_eq!((listxattr(&path, &mut names), getxattr(&path, "user.a", &mut value)), (Ok(7), Ok(1)));
         assert_eq!((&names, &value), (b"user.a\0", b"1"));
     }
@@ -59,22 +64,27 @@ pub fn attributes_are_stored() {
 pub fn an_open_file_survives_the_loss_of_its_name() {
     needs!();
     let mount = Mounted::shared();
+
     for (length, is_synced) in [(100, false), (100, true), (7 * MIB, false)] {
-        let (mut content, path) = (bytes(length, 1), mount.path("f"));
+        let mut content = bytes(length, 1);
+        let path = mount.path("f");
         let mut writer = File::create(&path).unwrap();
         let reader = File::open(&path).unwrap();
         writer.write_all(&content).unwrap();
         if is_synced {
             writer.sync_all().unwrap();
         }
+
+        // Give the name to another file, and keep writing to the first one.
         fs::remove_file(&path).unwrap();
         fs::write(&path, "another").unwrap();
         writer.write_all_at(b"changed", 5).and_then(|()| writer.sync_all()).unwrap();
         content[5..12].copy_from_slice(b"changed");
         drop(writer);
-        let mut read = vec![0; length];
-        reader.read_exact_at(&mut read, 0).unwrap();
-        assert!(read == content && reader.metadata().unwrap().nlink() == 0);
+
+        let mut buffer = vec![0; length];
+        reader.read_exact_at(&mut buffer, 0).unwrap();
+        assert!(buffer == content && reader.metadata().unwrap().nlink() == 0);
         assert_eq!(mount.stored("f"), b"another");
         fs::remove_file(&path).unwrap();
     }
@@ -84,6 +94,7 @@ pub fn an_open_file_survives_the_loss_of_its_name() {
 pub fn holes_take_no_space() {
     needs!();
     let mount = Mounted::shared();
+
     mount.run("truncate -s 1T f; printf end >>f; printf x | dd of=small bs=1 seek=200000 status=none");
     mount
         .again(&[])
@@ -99,6 +110,7 @@ pub fn what_is_not_supported_is_refused() {
         r#"touch f g; fails 'too long' touch $(printf %0256d 0)
         fails supported fallocate -z -l 100 f; fails 'too large' truncate -s 1P f; is $'f\ng' ls"#,
     );
+
     assert_eq!(renameat_with(CWD, mount.path("f"), CWD, mount.path("g"), RenameFlags::WHITEOUT), Err(Errno::INVAL));
     assert_eq!(setxattr(mount.path("f"), "other.a", b"", XattrFlags::empty()), Err(Errno::NOTSUP));
     mount.again(&["--read-only"]).run("cat f; fails Read-only touch f; fails Read-only rm f");

@@ -1,4 +1,4 @@
-//! Promises 102 and 104: what other clients see and when, and what that costs.
+//! Tests guarantees 102 and 104: when other clients see a change, and what that costs.
 
 use dfs_tests::cluster::bytes;
 use dfs_tests::mount::Mounted;
@@ -11,28 +11,39 @@ use std::os::unix::fs::FileExt;
 pub fn every_open_sees_what_was_closed_before() {
     needs!();
     let first = Mounted::shared();
-    let (second, mut expected) = (first.again(&[]), Vec::new());
+    let second = first.again(&[]);
+    let mut expected = Vec::new();
+
     for round in 0..60 {
         let (writer, reader) = if round % 7 < 4 { (&first, &second) } else { (&second, &first) };
-        let (path, new) = (writer.path("f"), bytes(5000 + round, round as u64));
+        let path = writer.path("f");
+        let content = bytes(5000 + round, round as u64);
         if round > 20 {
             // A listing must not leave names in the cache.
             fs::read_dir(&reader.root).unwrap().for_each(drop);
         }
+
+        // Change the file in a different way each round: rewrite, append, edit in place, or rename over it.
         match round % 4 {
-            0 => fs::write(&path, &new).map(|()| expected = new),
-            1 => File::options().append(true).open(&path).unwrap().write_all(&new).map(|()| expected.extend(new)),
-            2 => File::options()
-                .write(true)
-                .open(&path)
-                .unwrap()
-                .write_all(&new)
-                .map(|()| expected[..new.len()].copy_from_slice(&new)),
-            _ => fs::write(writer.path("g"), &new)
-                .and_then(|()| fs::rename(writer.path("g"), &path))
-                .map(|()| expected = new),
+            0 => {
+                fs::write(&path, &content).unwrap();
+                expected = content;
+            }
+            1 => {
+                File::options().append(true).open(&path).unwrap().write_all(&content).unwrap();
+                expected.extend(content);
+            }
+            2 => {
+                File::options().write(true).open(&path).unwrap().write_all(&content).unwrap();
+                expected[..content.len()].copy_from_slice(&content);
+            }
+            _ => {
+                fs::write(writer.path("g"), &content).unwrap();
+                fs::rename(writer.path("g"), &path).unwrap();
+                expected = content;
+            }
         }
-        .unwrap();
+
         assert!(
             fs::read(reader.path("f")).unwrap() == expected && fs::read(path).unwrap() == expected,
             "round {round}"
@@ -47,9 +58,12 @@ pub fn writes_of_two_mounts_to_one_file_are_combined() {
     let second = first.again(&[]);
     fs::write(first.path("f"), "....").unwrap();
     let file = File::options().read(true).write(true).open(first.path("f")).unwrap();
+
     second.run("printf b | dd of=f conv=notrunc status=none; printf c >>f; mv f g");
     file.write_all_at(b"a", 2).and_then(|()| file.sync_all()).unwrap();
     assert_eq!(first.stored("g"), b"b.a.c");
+
+    // After the other mount replaces the file, writes still go to the open one.
     second.run("printf other >h; mv h g");
     file.write_all_at(b"a", 0).and_then(|()| file.sync_all()).unwrap();
     assert_eq!(std::io::read_to_string(file).unwrap(), "a.a.c");

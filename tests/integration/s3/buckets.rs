@@ -1,4 +1,4 @@
-//! Buckets and their settings: tags, lifecycle rules, CORS, and the settings that do not exist.
+//! Tests buckets and their settings: tags, lifecycle rules, CORS, and unsupported settings.
 
 use dfs_tests::s3::S3;
 
@@ -6,12 +6,13 @@ use dfs_tests::s3::S3;
 fn a_bucket_is_a_directory_from_its_creation_to_its_deletion() {
     let s3 = S3::shared();
     let stranger = s3.new_user("bucket-stranger");
+
     s3.head("/whole-life").send().fails(404, "");
     s3.anonymous().put("/whole-life").send().fails(403, "AccessDenied");
     s3.put("/Whole_Life").send().fails(400, "InvalidBucketName");
-    let elsewhere =
+    let other_region =
         "<CreateBucketConfiguration><LocationConstraint>eu-west-1</LocationConstraint></CreateBucketConfiguration>";
-    s3.put("/whole-life").body(elsewhere).send().fails(400, "IllegalLocationConstraintException");
+    s3.put("/whole-life").body(other_region).send().fails(400, "IllegalLocationConstraintException");
 
     s3.put("/whole-life").send().succeeds();
     s3.put("/whole-life/a/b").body("text").send().succeeds();
@@ -34,7 +35,7 @@ fn a_bucket_is_a_directory_from_its_creation_to_its_deletion() {
     s3.delete("/whole-life").send().fails(404, "NoSuchBucket");
     s3.put("/whole-life/late").body("text").send().fails(404, "NoSuchBucket");
 
-    // A directory that is no bucket keeps its name.
+    // A bucket cannot take the name of an ordinary directory.
     s3.cluster.put("whole-life/file", b"text");
     s3.put("/whole-life").send().fails(409, "BucketAlreadyExists");
     s3.get("/whole-life/file").send().fails(404, "NoSuchBucket");
@@ -47,10 +48,12 @@ fn a_user_lists_its_own_buckets_in_pages() {
     for name in ["paged-b", "paged-a", "unpaged"] {
         user.put(&format!("/{name}")).send().succeeds();
     }
+
     let first = user.get("/?max-buckets=2").send().succeeds();
     assert_eq!(first.values("Name"), ["paged-a", "paged-b"]);
     let second = user.get(&format!("/?max-buckets=2&continuation-token={}", first.value("ContinuationToken"))).send();
     assert_eq!((second.values("Name"), second.values("ContinuationToken")), (vec!["unpaged".to_owned()], vec![]));
+
     assert_eq!(user.get("/?prefix=un").send().values("Name"), ["unpaged"]);
     assert!(s3.get("/?prefix=paged").send().succeeds().values("Name").is_empty());
     assert!(s3.anonymous().get("/").send().succeeds().values("Name").is_empty());
@@ -62,11 +65,13 @@ fn the_tags_of_a_bucket_are_set_and_deleted() {
     let s3 = S3::shared();
     let target = &format!("/{}?tagging", s3.bucket("with-tags"));
     let tag = "<Tag><Key>team</Key><Value>a &amp; b</Value></Tag>";
+
     s3.get(target).send().fails(404, "NoSuchTagSet");
     s3.put(target).body(format!("<Tagging><TagSet>{tag}{tag}</TagSet></Tagging>")).send().fails(400, "InvalidTag");
     s3.put(target).body(format!("<Tagging><TagSet>{tag}</TagSet></Tagging>")).send().succeeds();
     assert!(s3.get(target).send().succeeds().text().contains(tag));
     s3.anonymous().get(target).send().fails(403, "AccessDenied");
+
     s3.delete(target).send().succeeds();
     s3.get(target).send().fails(404, "NoSuchTagSet");
 }
@@ -79,6 +84,7 @@ fn lifecycle_rules_come_back_as_they_were_set_and_invalid_ones_are_refused() {
         let rules: String = rules.iter().map(|rule| format!("<Rule>{rule}<Status>Enabled</Status></Rule>")).collect();
         s3.put(target).body(format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>")).send()
     };
+
     let rules = [
         "<Expiration><Days>30</Days></Expiration><ID>bare</ID><Prefix>logs/</Prefix>",
         "<Expiration><Date>2100-01-01T00:00:00.000Z</Date></Expiration><Filter><And><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan>\
@@ -88,14 +94,16 @@ fn lifecycle_rules_come_back_as_they_were_set_and_invalid_ones_are_refused() {
          <NoncurrentVersionExpiration><NewerNoncurrentVersions>3</NewerNoncurrentVersions><NoncurrentDays>7</NoncurrentDays>\
          </NoncurrentVersionExpiration>",
     ];
+
     s3.get(target).send().fails(404, "NoSuchLifecycleConfiguration");
     set(&rules).succeeds();
+
     set(&[rules[0], rules[0]]).fails(400, "InvalidArgument");
     for (rule, status, code) in [
         ("<Filter/><Expiration><Days>0</Days></Expiration>", 400, "InvalidArgument"),
         ("<Filter/><Expiration><Date>2100-01-01T12:00:00Z</Date></Expiration>", 400, "InvalidArgument"),
         ("<Expiration><Days>1</Days></Expiration>", 400, "MalformedXML"),
-        // To skip a misspelt condition would let all objects expire.
+        // Ignoring a misspelt condition would make all objects expire.
         ("<Filter><Prefx>a</Prefx></Filter><Expiration><Days>1</Days></Expiration>", 400, "MalformedXML"),
         ("<Filter/>", 400, "InvalidRequest"),
         (
@@ -106,9 +114,11 @@ fn lifecycle_rules_come_back_as_they_were_set_and_invalid_ones_are_refused() {
     ] {
         set(&[rule]).fails(status, code);
     }
-    let shown = s3.get(target).send().succeeds();
-    assert!(rules.iter().all(|rule| shown.text().contains(rule)), "{}", shown.text());
 
+    let response = s3.get(target).send().succeeds();
+    assert!(rules.iter().all(|rule| response.text().contains(rule)), "{}", response.text());
+
+    // A rule without an id gets one that is still free.
     set(&["<Filter/><Expiration><Days>1</Days></Expiration>", &rules[0].replace("bare", "rule-1")]).succeeds();
     assert_eq!(s3.get(target).send().values("ID"), ["rule-2", "rule-1"]);
     s3.delete(target).send().succeeds();
@@ -118,32 +128,37 @@ fn lifecycle_rules_come_back_as_they_were_set_and_invalid_ones_are_refused() {
 #[test]
 fn cors_rules_tell_browsers_what_a_page_may_do_and_give_no_right() {
     let s3 = S3::shared();
-    let (bucket, browser) = (s3.bucket("with-cors"), s3.anonymous());
-    let (target, object) = (&format!("/{bucket}?cors"), &format!("/{bucket}/key"));
+    let bucket = s3.bucket("with-cors");
+    let browser = s3.anonymous();
+    let target = &format!("/{bucket}?cors");
+    let object = &format!("/{bucket}/key");
     let preflight = |origin: &str, method: &str, headers: &str| {
         let request = browser.request("OPTIONS", object).header("origin", origin);
         request.header("access-control-request-method", method).header("access-control-request-headers", headers).send()
     };
-    let (page, allowed_origin) = ("https://app.example.com", "access-control-allow-origin");
+
+    let page = "https://app.example.com";
+    let allowed_origin = "access-control-allow-origin";
     let rules = "<CORSConfiguration><CORSRule><AllowedHeader>x-amz-*</AllowedHeader><AllowedMethod>PUT</AllowedMethod>\
         <AllowedOrigin>https://*.example.com</AllowedOrigin><ExposeHeader>ETag</ExposeHeader><MaxAgeSeconds>60</MaxAgeSeconds>\
         </CORSRule></CORSConfiguration>";
+
     s3.put(target).body(rules.replace("PUT", "PATCH")).send().fails(400, "InvalidRequest");
     s3.put(target).body(rules).send().succeeds();
     assert_eq!(s3.get(target).send().values("AllowedOrigin"), ["https://*.example.com"]);
 
-    let allowed = preflight(page, "PUT", "X-Amz-Date,x-amz-acl").succeeds();
-    assert_eq!(allowed.header(allowed_origin), Some(page));
-    assert_eq!(allowed.header("access-control-allow-headers"), Some("X-Amz-Date, x-amz-acl"));
-    assert_eq!(allowed.header("access-control-max-age"), Some("60"));
+    let permission = preflight(page, "PUT", "X-Amz-Date,x-amz-acl").succeeds();
+    assert_eq!(permission.header(allowed_origin), Some(page));
+    assert_eq!(permission.header("access-control-allow-headers"), Some("X-Amz-Date, x-amz-acl"));
+    assert_eq!(permission.header("access-control-max-age"), Some("60"));
     preflight("https://example.org", "PUT", "x-amz-date").fails(403, "AccessDenied");
     preflight(page, "DELETE", "x-amz-date").fails(403, "AccessDenied");
     preflight(page, "PUT", "x-amz-date, range").fails(403, "AccessDenied");
 
-    let stored = s3.put(object).header("origin", page).send().succeeds();
-    assert_eq!(stored.header("access-control-expose-headers"), Some("ETag"));
-    let refused = browser.put(object).header("origin", page).send().fails(403, "AccessDenied");
-    assert_eq!(refused.header(allowed_origin), Some(page));
+    let upload = s3.put(object).header("origin", page).send().succeeds();
+    assert_eq!(upload.header("access-control-expose-headers"), Some("ETag"));
+    let refusal = browser.put(object).header("origin", page).send().fails(403, "AccessDenied");
+    assert_eq!(refusal.header(allowed_origin), Some(page));
     assert_eq!(s3.get(object).header("origin", page).send().succeeds().header(allowed_origin), None);
 
     s3.delete(target).send().succeeds();
@@ -155,6 +170,7 @@ fn cors_rules_tell_browsers_what_a_page_may_do_and_give_no_right() {
 fn a_protection_that_does_not_exist_is_reported_as_absent_and_cannot_be_set() {
     let s3 = S3::shared();
     let bucket = s3.bucket("without-settings");
+
     for (setting, code) in [
         ("encryption", "ServerSideEncryptionConfigurationNotFoundError"),
         ("publicAccessBlock", "NoSuchPublicAccessBlockConfiguration"),
@@ -166,10 +182,12 @@ fn a_protection_that_does_not_exist_is_reported_as_absent_and_cannot_be_set() {
         s3.delete(&format!("/{bucket}?{setting}")).send().succeeds();
         s3.get(&format!("/never-created?{setting}")).send().fails(404, "NoSuchBucket");
     }
+
     for setting in ["accelerate", "logging", "notification", "requestPayment"] {
         s3.get(&format!("/{bucket}?{setting}")).send().succeeds();
         s3.anonymous().get(&format!("/{bucket}?{setting}")).send().fails(403, "AccessDenied");
     }
+
     for (setting, root, content) in [
         ("publicAccessBlock", "PublicAccessBlockConfiguration", "<BlockPublicAcls>true</BlockPublicAcls>"),
         ("encryption", "ServerSideEncryptionConfiguration", "<Rule><BucketKeyEnabled>true</BucketKeyEnabled></Rule>"),
@@ -178,6 +196,7 @@ fn a_protection_that_does_not_exist_is_reported_as_absent_and_cannot_be_set() {
         let body = format!("<{root}>{content}</{root}>");
         s3.put(&format!("/{bucket}?{setting}")).body(body).send().fails(501, "NotImplemented");
     }
+
     s3.put("/owner-enforced")
         .header("x-amz-object-ownership", "BucketOwnerEnforced")
         .send()

@@ -1,9 +1,11 @@
-//! Promises 153 and 156: ACLs and bucket policies, which are grants on directories.
+//! Tests guarantees 153 and 156: ACLs and bucket policies, which are grants on directories.
 
 use dfs_tests::s3::S3;
 use serde_json::{Value, json};
 
-/// Returns what a caller may do with a directory that has the object `key`.
+/// Tries each right on a directory, and returns the caller's rights, such as `list,read`.
+///
+/// The directory must contain the object `key`.
 fn rights(caller: &S3, bucket: &str, directory: &str) -> String {
     let attempts = [
         ("list", caller.get(&format!("/{bucket}?list-type=2&prefix={directory}")).send()),
@@ -12,17 +14,21 @@ fn rights(caller: &S3, bucket: &str, directory: &str) -> String {
         ("manage", caller.get(&format!("/{bucket}?acl")).send()),
     ];
     assert!(attempts.iter().all(|(_, response)| [200, 403].contains(&response.status)));
-    let allowed = attempts.iter().filter(|(_, response)| response.status == 200);
-    allowed.map(|(right, _)| *right).collect::<Vec<_>>().join(",")
+
+    let successes = attempts.iter().filter(|(_, response)| response.status == 200);
+    successes.map(|(right, _)| *right).collect::<Vec<_>>().join(",")
 }
 
 #[test]
 fn the_acl_of_a_bucket_gives_exactly_the_rights_that_it_names() {
     let s3 = S3::shared();
-    let (bucket, guest, nobody) = (&s3.bucket("with-acl"), s3.new_user("acl-guest"), s3.anonymous());
+    let bucket = &s3.bucket("with-acl");
+    let guest = s3.new_user("acl-guest");
+    let anonymous = s3.anonymous();
     let target = &format!("/{bucket}?acl");
     s3.put(&format!("/{bucket}/key")).send().succeeds();
-    for (header, value, of_guest, of_nobody) in [
+
+    for (header, value, guest_rights, anonymous_rights) in [
         ("x-amz-acl", "public-read-write", "list,read,write", "list,read,write"),
         ("x-amz-acl", "public-read", "list,read", "list,read"),
         ("x-amz-acl", "authenticated-read", "list,read", ""),
@@ -31,14 +37,19 @@ fn the_acl_of_a_bucket_gives_exactly_the_rights_that_it_names() {
         ("x-amz-acl", "private", "", ""),
     ] {
         s3.put(target).header(header, value).send().succeeds();
-        assert_eq!([rights(&guest, bucket, ""), rights(&nobody, bucket, "")], [of_guest, of_nobody], "{value}");
+        assert_eq!(
+            [rights(&guest, bucket, ""), rights(&anonymous, bucket, "")],
+            [guest_rights, anonymous_rights],
+            "{value}"
+        );
     }
+
     guest.put(target).header("x-amz-acl", "public-read").send().fails(403, "AccessDenied");
     s3.put(target).header("x-amz-grant-read-acp", "id=acl-guest").send().fails(501, "NotImplemented");
     s3.put(target).header("x-amz-grant-read", "id=never-added").send().fails(400, "InvalidArgument");
     s3.put(target).send().fails(400, "MissingSecurityHeader");
 
-    // A grant of the command line is in the ACL, and writing the ACL back does not widen it.
+    // The ACL shows a grant made on the command line, and writing the ACL back does not widen that grant.
     s3.cluster.run(&["grant", bucket, "--user", "acl-guest", "--allow", "list"]).succeeds();
     let acl = s3.get(target).send().succeeds();
     assert_eq!(acl.values("Permission"), ["DFS_LIST", "FULL_CONTROL"]);
@@ -49,39 +60,47 @@ fn the_acl_of_a_bucket_gives_exactly_the_rights_that_it_names() {
 #[test]
 fn the_acl_of_an_object_is_accepted_only_if_it_changes_nothing() {
     let s3 = S3::shared();
-    let (bucket, writer) = (&s3.bucket("object-acl"), s3.new_user("acl-writer"));
-    let (object, acl) = (&format!("/{bucket}/key"), &format!("/{bucket}/key?acl"));
-    let refused = "AccessControlListNotSupported";
-    s3.put(object).header("x-amz-acl", "public-read").send().fails(400, refused);
-    s3.put(object).header("x-amz-grant-read", "id=acl-writer").send().fails(400, refused);
-    s3.get(acl).send().fails(404, "NoSuchKey");
-    s3.put(object).header("x-amz-acl", "private").send().succeeds();
-    let private = s3.get(acl).send().succeeds();
-    assert_eq!(private.values("Permission"), ["FULL_CONTROL"]);
-    s3.put(acl).body(private.body.clone()).send().succeeds();
+    let bucket = &s3.bucket("object-acl");
+    let writer = s3.new_user("acl-writer");
+    let object = &format!("/{bucket}/key");
+    let acl = &format!("/{bucket}/key?acl");
+    let refusal_code = "AccessControlListNotSupported";
 
-    for public in ["authenticated-read", "public-read"] {
-        s3.put(&format!("/{bucket}?acl")).header("x-amz-acl", public).send().succeeds();
+    s3.put(object).header("x-amz-acl", "public-read").send().fails(400, refusal_code);
+    s3.put(object).header("x-amz-grant-read", "id=acl-writer").send().fails(400, refusal_code);
+    s3.get(acl).send().fails(404, "NoSuchKey");
+
+    s3.put(object).header("x-amz-acl", "private").send().succeeds();
+    let private_acl = s3.get(acl).send().succeeds();
+    assert_eq!(private_acl.values("Permission"), ["FULL_CONTROL"]);
+    s3.put(acl).body(private_acl.body.clone()).send().succeeds();
+
+    for public_acl in ["authenticated-read", "public-read"] {
+        s3.put(&format!("/{bucket}?acl")).header("x-amz-acl", public_acl).send().succeeds();
         s3.cluster.run(&["grant", bucket, "--user", "acl-writer", "--allow", "write"]).succeeds();
-        writer.put(object).header("x-amz-acl", "private").send().fails(400, refused);
-        writer.post(&format!("{object}?uploads")).header("x-amz-acl", "private").send().fails(400, refused);
-        writer.put(object).header("x-amz-acl", public).send().succeeds();
-        s3.put(acl).body(private.body.clone()).send().fails(400, refused);
-        s3.put(acl).header("x-amz-acl", public).send().succeeds();
+        writer.put(object).header("x-amz-acl", "private").send().fails(400, refusal_code);
+        writer.post(&format!("{object}?uploads")).header("x-amz-acl", "private").send().fails(400, refusal_code);
+        writer.put(object).header("x-amz-acl", public_acl).send().succeeds();
+        s3.put(acl).body(private_acl.body.clone()).send().fails(400, refusal_code);
+        s3.put(acl).header("x-amz-acl", public_acl).send().succeeds();
     }
 }
 
 #[test]
 fn a_policy_gives_its_grants_until_it_is_replaced_and_leaves_other_grants_alone() {
     let s3 = S3::shared();
-    let (bucket, guest, nobody) = (&s3.bucket("with-policy"), s3.new_user("policy-guest"), s3.anonymous());
+    let bucket = &s3.bucket("with-policy");
+    let guest = s3.new_user("policy-guest");
+    let anonymous = s3.anonymous();
     let target = &format!("/{bucket}?policy");
+
     let allow = |principal: &str, actions: &[&str], keys: &str| {
         let resource = format!("arn:aws:s3:::{bucket}{keys}");
         json!({ "Effect": "Allow", "Principal": { "AWS": principal }, "Action": actions, "Resource": resource })
     };
     let set = |statements: Value| s3.put(target).body(json!({ "Statement": statements }).to_string()).send();
     let is_public = || s3.get(&format!("/{bucket}?policyStatus")).send().succeeds().value("IsPublic");
+
     for directory in ["", "web/", "web-2/"] {
         s3.put(&format!("/{bucket}/{directory}key")).send().succeeds();
     }
@@ -96,7 +115,7 @@ fn a_policy_gives_its_grants_until_it_is_replaced_and_leaves_other_grants_alone(
         allow(user, &["s3:PutObject", "s3:DeleteObject"], "/*"),
     ]);
     set(statements.clone()).succeeds();
-    assert_eq!(["", "web/", "web-2/"].map(|directory| rights(&nobody, bucket, directory)), ["", "read", ""]);
+    assert_eq!(["", "web/", "web-2/"].map(|directory| rights(&anonymous, bucket, directory)), ["", "read", ""]);
     assert_eq!((rights(&guest, bucket, ""), is_public()), ("list,write".to_owned(), "true".to_owned()));
     guest.delete(target).send().fails(403, "AccessDenied");
 
@@ -108,10 +127,14 @@ fn a_policy_gives_its_grants_until_it_is_replaced_and_leaves_other_grants_alone(
     );
     assert!(set(allow(user, &["s3:PutObject"], "/*")).fails(501, "NotImplemented").text().contains("s3:DeleteObject"));
     assert_eq!(s3.get(target).send().text(), json!({ "Statement": statements }).to_string());
-    assert_eq!(rights(&nobody, bucket, ""), "");
+    assert_eq!(rights(&anonymous, bucket, ""), "");
 
     set(allow(user, &["s3:GetObject"], "/*")).succeeds();
-    assert_eq!([rights(&guest, bucket, ""), rights(&nobody, bucket, "web/"), is_public()], ["list,read", "", "false"]);
+    assert_eq!(
+        [rights(&guest, bucket, ""), rights(&anonymous, bucket, "web/"), is_public()],
+        ["list,read", "", "false"]
+    );
+
     s3.delete(target).send().succeeds();
     assert_eq!(rights(&guest, bucket, ""), "list");
     s3.get(target).send().fails(404, "NoSuchBucketPolicy");

@@ -1,10 +1,10 @@
-//! Multipart uploads.
+//! Tests multipart uploads.
 
 use dfs_core::limit::PART_BYTES_MIN;
 use dfs_tests::cluster::bytes;
 use dfs_tests::s3::{Response, S3, etag};
 
-/// The ETag of an object of [`first_part`] and [`LAST_PART`].
+/// The ETag of an object that consists of [`first_part`] and [`LAST_PART`].
 const ETAG: &str = "\"dc2bc882b07e1e67a48bed8997ce6caf-2\"";
 const LAST_PART: &str = "the end";
 
@@ -12,10 +12,9 @@ fn first_part() -> Vec<u8> {
     vec![b'a'; PART_BYTES_MIN as usize]
 }
 
-/// Starts an upload, and returns the target of the requests about it.
+/// Starts an upload, and returns the object's path with the upload id as its query.
 fn start(s3: &S3, object: &str, headers: &[(&str, &str)]) -> String {
-    let post =
-        headers.iter().fold(s3.post(&format!("{object}?uploads")), |post, (name, value)| post.header(name, value));
+    let post = s3.post(&format!("{object}?uploads")).headers(headers);
     format!("{object}?uploadId={}", post.send().succeeds().value("UploadId"))
 }
 
@@ -23,12 +22,14 @@ fn put_part(s3: &S3, upload: &str, number: u16, body: impl AsRef<[u8]>) -> Respo
     s3.put(&format!("{upload}&partNumber={number}")).body(body).send()
 }
 
+/// Completes an upload. `parts` has the number and the ETag of each part.
 fn complete(s3: &S3, upload: &str, parts: &[(u16, &str)], headers: &[(&str, &str)]) -> Response {
     let part =
         |(number, etag): &(u16, &str)| format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
     let body =
         format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", parts.iter().map(part).collect::<String>());
-    headers.iter().fold(s3.post(upload), |post, (name, value)| post.header(name, value)).body(body).send()
+
+    s3.post(upload).headers(headers).body(body).send()
 }
 
 #[test]
@@ -37,10 +38,13 @@ fn the_listed_parts_become_one_file_and_a_repetition_gets_the_same_result() {
     let bucket = s3.bucket("of-parts");
     let object = &format!("/{bucket}/key");
     let upload = &start(&s3, object, &[("x-amz-meta-color", "red")]);
+
     let replaced = &etag(put_part(&s3, upload, 7, "replaced"));
-    let (last, first) = (&etag(put_part(&s3, upload, 7, LAST_PART)), &etag(put_part(&s3, upload, 3, first_part())));
+    let last = &etag(put_part(&s3, upload, 7, LAST_PART));
+    let first = &etag(put_part(&s3, upload, 3, first_part()));
     let unused = &etag(put_part(&s3, upload, 10_000, "unused"));
     put_part(&s3, upload, 10_001, "").fails(400, "InvalidArgument");
+
     s3.get(object).send().fails(404, "NoSuchKey");
     let page = s3.get(&format!("{upload}&part-number-marker=3&max-parts=1")).send().succeeds();
     assert_eq!(["PartNumber", "Size", "IsTruncated"].map(|name| page.value(name)), ["7", "7", "true"]);
@@ -52,6 +56,7 @@ fn the_listed_parts_become_one_file_and_a_repetition_gets_the_same_result() {
     complete(&s3, upload, &[(7, last), (10_000, unused)], &[]).fails(400, "EntityTooSmall");
     complete(&s3, upload, parts, &[("x-amz-mp-object-size", "1")]).fails(400, "InvalidRequest");
     complete(&s3, upload, parts, &[("if-match", "*")]).fails(404, "NoSuchKey");
+
     for _ in 0..2 {
         assert_eq!(complete(&s3, upload, parts, &[("if-none-match", "*")]).succeeds().value("ETag"), ETAG);
     }
@@ -71,16 +76,20 @@ fn the_listed_parts_become_one_file_and_a_repetition_gets_the_same_result() {
 fn the_checksum_of_an_object_follows_from_those_of_its_parts() {
     let s3 = S3::shared();
     let object = &format!("/{}/key", s3.bucket("checksums-of-parts"));
+
     for (kind, checksum) in [("COMPOSITE", "i3wNww==-2"), ("FULL_OBJECT", "UDdeww==")] {
         let upload = &start(&s3, object, &[("x-amz-checksum-algorithm", "CRC32"), ("x-amz-checksum-type", kind)]);
-        let (first, last) = (etag(put_part(&s3, upload, 1, first_part())), etag(put_part(&s3, upload, 2, LAST_PART)));
+        let first = etag(put_part(&s3, upload, 1, first_part()));
+        let last = etag(put_part(&s3, upload, 2, LAST_PART));
         let parts = &[(1, first.as_str()), (2, &last)];
+
         complete(&s3, upload, parts, &[("x-amz-checksum-crc32", "AAAAAA==")]).fails(400, "BadDigest");
         s3.get(upload).send().succeeds();
         for _ in 0..2 {
             let completed = complete(&s3, upload, parts, &[("x-amz-checksum-crc32", checksum)]).succeeds();
             assert_eq!(["ChecksumType", "ChecksumCRC32"].map(|name| completed.value(name)), [kind, checksum]);
         }
+
         for (target, checksum) in [(object, checksum), (&format!("{object}?partNumber=2"), "b7Eb0Q==")] {
             let head = s3.head(target).header("x-amz-checksum-mode", "ENABLED").send();
             assert_eq!(head.header("x-amz-checksum-crc32"), Some(checksum));
@@ -91,24 +100,31 @@ fn the_checksum_of_an_object_follows_from_those_of_its_parts() {
 #[test]
 fn parts_are_copied_within_a_bucket_and_into_another() {
     let s3 = S3::shared();
-    let (near, far) = (s3.bucket("parts-from"), s3.bucket("parts-to"));
-    let (large, small, content) = (&format!("/{near}/large"), &format!("/{near}/small"), bytes(6_000_000, 36));
+    let source_bucket = s3.bucket("parts-from");
+    let other_bucket = s3.bucket("parts-to");
+    let large = &format!("/{source_bucket}/large");
+    let small = &format!("/{source_bucket}/small");
+    let content = bytes(6_000_000, 36);
     s3.put(large).body(&content).send().succeeds();
     s3.put(small).body("123456789").send().succeeds();
+
     let copy = |upload: &str, number: u16, source: &str| {
         s3.put(&format!("{upload}&partNumber={number}")).header("x-amz-copy-source", source)
     };
-    for object in [format!("/{near}/joined"), format!("/{far}/joined")] {
+
+    for object in [format!("/{source_bucket}/joined"), format!("/{other_bucket}/joined")] {
         let upload = &start(&s3, &object, &[]);
         let range = |range| copy(upload, 1, large).header("x-amz-copy-source-range", range).send();
         range("bytes=1-6000000").fails(416, "InvalidRange");
         range("bytes=1-").fails(400, "InvalidArgument");
-        let [first, last] =
-            [range("bytes=100-5500099"), copy(upload, 2, small).send()].map(|it| it.succeeds().value("ETag"));
+
+        let first = range("bytes=100-5500099").succeeds().value("ETag");
+        let last = copy(upload, 2, small).send().succeeds().value("ETag");
         complete(&s3, upload, &[(1, &first), (2, &last)], &[]).succeeds();
         assert!(s3.get(&object).send().succeeds().body == [&content[100..5_500_100], b"123456789"].concat());
     }
-    let upload = &start(&s3, &format!("/{near}/checked"), &[("x-amz-checksum-algorithm", "CRC32")]);
+
+    let upload = &start(&s3, &format!("/{source_bucket}/checked"), &[("x-amz-checksum-algorithm", "CRC32")]);
     let part = copy(upload, 1, small).header("x-amz-copy-source-range", "bytes=2-4").send().succeeds();
     assert_eq!(part.value("ChecksumCRC32"), "NPW1Dw==");
 }
@@ -117,14 +133,18 @@ fn parts_are_copied_within_a_bucket_and_into_another() {
 fn a_copied_range_needs_only_its_own_size_of_a_quota() {
     let s3 = S3::shared();
     let bucket = &s3.bucket("parts-in-quota");
-    let (source, object, content) = (&format!("/{bucket}/source"), &format!("/{bucket}/key"), bytes(600_000, 37));
+    let source = &format!("/{bucket}/source");
+    let object = &format!("/{bucket}/key");
+    let content = bytes(600_000, 37);
     s3.cluster.run(&["quota", bucket, "--bytes", "1000000"]).succeeds();
     s3.put(source).body(&content).send().succeeds();
+
     let upload = &start(&s3, object, &[]);
     let copy = s3.put(&format!("{upload}&partNumber=1")).header("x-amz-copy-source", source);
     let part = copy.header("x-amz-copy-source-range", "bytes=10-19").send().succeeds().value("ETag");
     complete(&s3, upload, &[(1, &part)], &[]).succeeds();
     assert_eq!(s3.get(object).send().succeeds().body, content[10..20]);
+
     s3.put(object).header("x-amz-copy-source", source).send().fails(403, "QuotaExceeded");
 }
 
@@ -134,6 +154,7 @@ fn open_uploads_are_listed_in_pages_until_they_are_aborted() {
     let bucket = &s3.bucket("open-uploads");
     let uploads = ["a", "a", "b/c"].map(|key| start(&s3, &format!("/{bucket}/{key}"), &[]));
     let ids = uploads.each_ref().map(|upload| upload.rsplit('=').next().unwrap());
+
     let list = |query: &str| s3.get(&format!("/{bucket}?uploads{query}")).send().succeeds();
     assert_eq!(list("").values("UploadId"), ids);
     let first = list("&max-uploads=1");

@@ -1,4 +1,4 @@
-//! Storing, reading, tagging and deleting objects.
+//! Tests storing, reading, tagging and deleting objects.
 
 use dfs_tests::cluster::bytes;
 use dfs_tests::s3::{S3, etag};
@@ -8,12 +8,14 @@ const ETAG_OF_DIGITS: &str = "\"25f9e794323b453885f5181f1b624d0b\"";
 const CRC32_OF_DIGITS: &str = "y/Q5Jg==";
 const LONG_AGO: &str = "Sat, 01 Jan 2000 00:00:00 GMT";
 
-/// A151.
+/// Tests guarantee A151 (`docs/GUARANTEES.md`).
 #[test]
 fn an_object_is_a_file_and_an_edit_by_another_interface_changes_its_etag() {
     let s3 = S3::shared();
     let bucket = s3.bucket("same-files");
-    let (name, object) = (&format!("{bucket}/a/log"), &format!("/{bucket}/a/log"));
+    let name = &format!("{bucket}/a/log");
+    let object = &format!("/{bucket}/a/log");
+
     let put = s3.put(object).header("x-amz-checksum-crc32", CRC32_OF_DIGITS).header("x-amz-meta-color", "red");
     assert_eq!(etag(put.body(DIGITS).send()), ETAG_OF_DIGITS);
     assert_eq!(s3.cluster.get(name), DIGITS.as_bytes());
@@ -21,18 +23,19 @@ fn an_object_is_a_file_and_an_edit_by_another_interface_changes_its_etag() {
     assert_eq!(get().header("x-amz-checksum-crc32"), Some(CRC32_OF_DIGITS));
 
     let scratch = s3.cluster.scratch();
-    let more = scratch.path().join("more");
-    std::fs::write(&more, "0").unwrap();
-    let append = || s3.cluster.run(&["append", "-n", name, "-f", more.to_str().unwrap()]).succeeds();
+    let suffix_file = scratch.path().join("more");
+    std::fs::write(&suffix_file, "0").unwrap();
+    let append = || s3.cluster.run(&["append", "-n", name, "-f", suffix_file.to_str().unwrap()]).succeeds();
     append();
-    let edited = get();
-    assert_eq!(edited.body, b"1234567890");
-    assert_eq!((edited.header("x-amz-checksum-crc32"), edited.header("x-amz-meta-color")), (None, Some("red")));
-    let edited = etag(edited);
-    assert!(edited.ends_with("-0\""), "{edited}");
+    let response = get();
+    assert_eq!(response.body, b"1234567890");
+    assert_eq!((response.header("x-amz-checksum-crc32"), response.header("x-amz-meta-color")), (None, Some("red")));
+
+    let edited_etag = etag(response);
+    assert!(edited_etag.ends_with("-0\""), "{edited_etag}");
     s3.put(object).header("if-match", ETAG_OF_DIGITS).send().fails(412, "PreconditionFailed");
     append();
-    assert_ne!(etag(get()), edited);
+    assert_ne!(etag(get()), edited_etag);
 
     let large = bytes(9_000_000, 151);
     s3.cluster.put(&format!("{bucket}/in"), &large);
@@ -56,20 +59,23 @@ fn an_object_keeps_its_headers_and_metadata_until_it_is_replaced() {
         ("expires", LONG_AGO),
         ("x-amz-meta-color", "red"),
     ];
-    headers.iter().fold(s3.put(object), |put, (name, value)| put.header(name, value)).body(DIGITS).send().succeeds();
+
+    s3.put(object).headers(&headers).body(DIGITS).send().succeeds();
     for response in [s3.get(object), s3.head(object)].map(|request| request.send().succeeds()) {
         assert_eq!(headers.map(|(name, _)| response.header(name)), headers.map(|(_, value)| Some(value)));
         assert_eq!(response.header("content-length"), Some("9"));
     }
-    let overridden = &format!("{object}?response-content-type=text/html");
-    assert_eq!(s3.head(overridden).send().succeeds().header("content-type"), Some("text/html"));
-    s3.anonymous().get(overridden).send().fails(400, "InvalidRequest");
+
+    let override_target = &format!("{object}?response-content-type=text/html");
+    assert_eq!(s3.head(override_target).send().succeeds().header("content-type"), Some("text/html"));
+    s3.anonymous().get(override_target).send().fails(400, "InvalidRequest");
     s3.put(object).header("x-amz-meta-long", "x".repeat(2048)).send().fails(400, "MetadataTooLarge");
 
     s3.put(object).header("x-amz-checksum-crc32", CRC32_OF_DIGITS).body(DIGITS).send().succeeds();
-    let replaced = s3.head(object).send().succeeds();
-    let present = headers.iter().filter_map(|(name, _)| replaced.header(name));
-    assert_eq!(present.collect::<Vec<_>>(), ["application/octet-stream"]);
+    let response = s3.head(object).send().succeeds();
+    let remaining_headers = headers.iter().filter_map(|(name, _)| response.header(name));
+    assert_eq!(remaining_headers.collect::<Vec<_>>(), ["application/octet-stream"]);
+
     let attributes =
         s3.get(&format!("{object}?attributes")).header("x-amz-object-attributes", "ETag,Checksum,ObjectSize");
     let attributes = attributes.send().succeeds();
@@ -82,24 +88,26 @@ fn a_read_follows_its_range_and_its_conditions() {
     let s3 = S3::shared();
     let object = &format!("/{}/key", s3.bucket("ranged-reads"));
     s3.put(object).header("x-amz-checksum-crc32", CRC32_OF_DIGITS).body(DIGITS).send().succeeds();
-    let ranged = |range| s3.get(object).header("range", range).header("x-amz-checksum-mode", "ENABLED");
+
+    let get_range = |range| s3.get(object).header("range", range).header("x-amz-checksum-mode", "ENABLED");
     for (range, text, span) in [("bytes=2-4", "345", "2-4"), ("bytes=7-99", "89", "7-8"), ("bytes=-1", "9", "8-8")] {
-        let response = ranged(range).send();
+        let response = get_range(range).send();
         assert_eq!((response.status, &*response.body), (206, text.as_bytes()));
         assert_eq!(response.header("content-range"), Some(&*format!("bytes {span}/9")));
         assert_eq!(response.header("x-amz-checksum-crc32"), None, "it is not the checksum of these bytes");
     }
-    assert_eq!(ranged("bytes=9-").send().fails(416, "InvalidRange").header("content-range"), Some("bytes */9"));
-    let resumed = |etag| ranged("bytes=1-").header("if-range", etag).send().status;
-    assert_eq!([ETAG_OF_DIGITS, "\"other\""].map(resumed), [206, 200]);
+    assert_eq!(get_range("bytes=9-").send().fails(416, "InvalidRange").header("content-range"), Some("bytes */9"));
+
+    let resume_status = |etag| get_range("bytes=1-").header("if-range", etag).send().status;
+    assert_eq!([ETAG_OF_DIGITS, "\"other\""].map(resume_status), [206, 200]);
     assert_eq!(s3.head(object).header("range", "bytes=1-").send().status, 206);
 
     let modified = s3.head(object).send().header("last-modified").unwrap().to_owned();
-    let list = format!("\"other\", {ETAG_OF_DIGITS}");
+    let etags = format!("\"other\", {ETAG_OF_DIGITS}");
     let cases: [(&[(&str, &str)], u16); 10] = [
-        (&[("if-match", &list)], 200),
+        (&[("if-match", &etags)], 200),
         (&[("if-match", "\"other\"")], 412),
-        (&[("if-none-match", &list)], 304),
+        (&[("if-none-match", &etags)], 304),
         (&[("if-none-match", "\"other\"")], 200),
         (&[("if-modified-since", LONG_AGO)], 200),
         (&[("if-modified-since", &modified)], 304),
@@ -109,7 +117,7 @@ fn a_read_follows_its_range_and_its_conditions() {
         (&[("if-none-match", "\"other\""), ("if-modified-since", &modified)], 200),
     ];
     for (headers, status) in cases {
-        let get = headers.iter().fold(s3.get(object), |get, (name, value)| get.header(name, value));
+        let get = s3.get(object).headers(headers);
         assert_eq!(get.send().status, status, "{headers:?}");
     }
 }
@@ -118,10 +126,12 @@ fn a_read_follows_its_range_and_its_conditions() {
 fn a_write_or_a_deletion_whose_condition_fails_changes_nothing() {
     let s3 = S3::shared();
     let object = &format!("/{}/key", s3.bucket("conditional-writes"));
+
     s3.put(object).header("if-match", "*").send().fails(404, "NoSuchKey");
     s3.put(object).header("if-none-match", "*").body(DIGITS).send().succeeds();
     s3.put(object).header("if-none-match", "*").send().fails(412, "PreconditionFailed");
     s3.put(object).header("if-match", "\"other\"").send().fails(412, "PreconditionFailed");
+
     for (name, value) in [
         ("if-match", "\"other\""),
         ("if-none-match", "*"),
@@ -130,8 +140,9 @@ fn a_write_or_a_deletion_whose_condition_fails_changes_nothing() {
     ] {
         s3.delete(object).header(name, value).send().fails(412, "PreconditionFailed");
     }
-    let replaced = etag(s3.put(object).header("if-match", ETAG_OF_DIGITS).body("new").send());
-    s3.delete(object).header("if-match", &replaced).header("x-amz-if-match-size", "3").send().succeeds();
+
+    let new_etag = etag(s3.put(object).header("if-match", ETAG_OF_DIGITS).body("new").send());
+    s3.delete(object).header("if-match", &new_etag).header("x-amz-if-match-size", "3").send().succeeds();
     s3.get(object).send().fails(404, "NoSuchKey");
 }
 
@@ -140,15 +151,18 @@ fn a_key_must_be_a_name_that_a_file_can_have() {
     let s3 = S3::shared();
     let bucket = &s3.bucket("valid-keys");
     let put = |key: &str, body: &str| s3.put(&format!("/{bucket}/{key}")).body(body).send();
+
     for key in ["a//b", "/a", "a/../b", "./a"] {
         put(key, "x").fails(400, "InvalidArgument");
     }
     put(&"x".repeat(256), "x").fails(400, "KeyTooLongError");
+
     put("a/b", "x").succeeds();
     put("a", "x").fails(409, "KeyConflict");
     put("a/b/c", "x").fails(409, "KeyConflict");
     s3.get(&format!("/{bucket}/a")).send().fails(404, "NoSuchKey");
 
+    // A key that ends with a slash is a directory, which stays when it becomes empty.
     put("empty/", "x").fails(400, "InvalidArgument");
     put("empty/", "").succeeds();
     put("empty/file", "x").succeeds();
@@ -160,13 +174,15 @@ fn a_key_must_be_a_name_that_a_file_can_have() {
     assert_eq!(keys(), ["a/b"]);
 }
 
-/// A156.
+/// Tests guarantee A156 (`docs/GUARANTEES.md`).
 #[test]
 fn a_protection_that_is_not_built_is_refused_and_stores_nothing() {
     let s3 = S3::shared();
     let bucket = &s3.bucket("no-protection");
-    let (source, object) = (&format!("/{bucket}/source"), &format!("/{bucket}/key"));
+    let source = &format!("/{bucket}/source");
+    let object = &format!("/{bucket}/key");
     s3.put(source).header("x-amz-storage-class", "STANDARD").send().succeeds();
+
     for (name, value, status, code) in [
         ("x-amz-server-side-encryption", "AES256", 501, "NotImplemented"),
         ("x-amz-server-side-encryption-aws-kms-key-id", "key", 501, "NotImplemented"),
@@ -183,6 +199,7 @@ fn a_protection_that_is_not_built_is_refused_and_stores_nothing() {
             request.header(name, value).send().fails(status, code);
         }
     }
+
     s3.post(&format!("{object}?uploads")).header("if-none-match", "*").send().fails(501, "NotImplemented");
     s3.get(source).header("x-amz-server-side-encryption-customer-key", "key").send().fails(501, "NotImplemented");
     assert_eq!(s3.get(&format!("/{bucket}")).send().succeeds().values("Key"), ["source"]);
@@ -199,17 +216,20 @@ fn tags_change_without_changing_the_object() {
         s3.put(tagging).body(format!("<Tagging><TagSet>{tags}</TagSet></Tagging>")).send()
     };
     let tags = || ["Key", "Value"].map(|name| s3.get(tagging).send().succeeds().values(name));
+
     set(&[]).fails(404, "NoSuchKey");
     s3.put(object).header("x-amz-tagging", "a+b=c%3Dd&e=f").body(DIGITS).send().succeeds();
     assert_eq!(tags(), [["a b", "e"], ["c=d", "f"]]);
     assert_eq!(s3.head(object).send().header("x-amz-tagging-count"), Some("2"));
 
-    let eleven: Vec<String> = (0..11).map(|number| number.to_string()).collect();
-    for invalid in [eleven, vec!["twice".to_owned(); 2], vec!["x".repeat(129)]] {
-        set(&invalid).fails(400, "InvalidTag");
+    let too_many_keys: Vec<String> = (0..11).map(|number| number.to_string()).collect();
+    for invalid_keys in [too_many_keys, vec!["twice".to_owned(); 2], vec!["x".repeat(129)]] {
+        set(&invalid_keys).fails(400, "InvalidTag");
     }
+
     set(&["new".to_owned()]).succeeds();
     assert_eq!(tags(), [["new"], ["v"]]);
+
     s3.delete(tagging).send().succeeds();
     assert!(tags()[0].is_empty());
     assert_eq!(etag(s3.head(object).send()), ETAG_OF_DIGITS);
@@ -222,16 +242,19 @@ fn a_deletion_of_many_keys_has_a_result_for_each() {
     for key in ["a", "kept", "z"] {
         s3.put(&format!("/{bucket}/{key}")).send().succeeds();
     }
+
     let delete =
         |objects: &str| s3.post(&format!("/{bucket}?delete")).body(format!("<Delete>{objects}</Delete>")).send();
-    let absent = |count| "<Object><Key>absent</Key></Object>".repeat(count);
-    delete(&absent(1001)).fails(400, "MalformedXML");
-    let failing = "<Object><Key>a//b</Key></Object><Object><Key>kept</Key><Size>1</Size></Object>";
-    // The last key is in another log entry than the first.
-    let listed = format!("<Object><Key>a</Key></Object>{failing}{}<Object><Key>z</Key></Object>", absent(996));
-    let result = delete(&listed).succeeds();
+    let absent_objects = |count| "<Object><Key>absent</Key></Object>".repeat(count);
+    delete(&absent_objects(1001)).fails(400, "MalformedXML");
+
+    let failing_objects = "<Object><Key>a//b</Key></Object><Object><Key>kept</Key><Size>1</Size></Object>";
+    // The list is so long that the first and the last key are deleted in different log entries.
+    let objects =
+        format!("<Object><Key>a</Key></Object>{failing_objects}{}<Object><Key>z</Key></Object>", absent_objects(996));
+    let result = delete(&objects).succeeds();
     assert_eq!(result.values("Key").len(), 1000);
     assert_eq!(result.values("Code"), ["InvalidArgument", "PreconditionFailed"]);
-    assert_eq!(delete(&format!("{listed}<Quiet>true</Quiet>")).succeeds().values("Key"), ["a//b", "kept"]);
+    assert_eq!(delete(&format!("{objects}<Quiet>true</Quiet>")).succeeds().values("Key"), ["a//b", "kept"]);
     assert_eq!(s3.get(&format!("/{bucket}")).send().succeeds().values("Key"), ["kept"]);
 }

@@ -1,4 +1,4 @@
-//! Promise 154: versioning and object lock, through the gateway and through the command line.
+//! Tests guarantee 154: versioning and object lock, through the gateway and the command line.
 
 use dfs_tests::s3::{Response, S3};
 
@@ -23,17 +23,19 @@ fn retention(mode: &str, until: &str) -> String {
     format!("<Retention><Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate></Retention>")
 }
 
-/// Returns the target of the version that a request to `object` has created or read.
+/// Returns the path and query of the version that a request to `object` created or read.
 fn version(object: &str, response: Response) -> String {
     format!("{object}?versionId={}", response.succeeds().header("x-amz-version-id").expect("a version id"))
 }
 
-/// Returns the contents of all versions of the only key of a bucket, latest first. A delete marker has none.
+/// Returns the content of each version of a bucket's only key, latest first.
 fn history(s3: &S3, bucket: &str) -> Vec<String> {
     let listing = s3.get(&format!("/{bucket}?versions")).send().succeeds();
     let versions = listing.values("Key").into_iter().zip(listing.values("VersionId"));
-    let contents = versions.map(|(key, id)| s3.get(&format!("/{bucket}/{key}?versionId={id}")).send());
-    contents.filter(|response| response.status != 405).map(|response| response.succeeds().text()).collect()
+    let responses = versions.map(|(key, id)| s3.get(&format!("/{bucket}/{key}?versionId={id}")).send());
+
+    // Skip the delete markers, for which a GET returns 405.
+    responses.filter(|response| response.status != 405).map(|response| response.succeeds().text()).collect()
 }
 
 #[test]
@@ -53,6 +55,7 @@ fn versioning_keeps_what_is_replaced_or_deleted() {
     s3.get(object).send().fails(404, "NoSuchKey");
     assert_eq!(history(&s3, bucket), ["second", "first", "before"]);
     s3.delete(&format!("/{bucket}")).send().fails(409, "BucketNotEmpty");
+
     s3.delete(&marker).send().succeeds();
     s3.delete(&second).send().succeeds();
     assert_eq!(s3.cluster.get(&format!("{bucket}/a/key")), b"first");
@@ -62,6 +65,7 @@ fn versioning_keeps_what_is_replaced_or_deleted() {
     s3.put(object).body("third").send().succeeds();
     s3.put(object).body("fourth").send().succeeds();
     assert_eq!(history(&s3, bucket), ["fourth", "first"]);
+
     s3.delete(&first).send().succeeds();
     s3.delete(&format!("{object}?versionId=null")).send().succeeds();
     s3.delete(&format!("/{bucket}")).send().succeeds();
@@ -73,14 +77,17 @@ fn the_command_line_keeps_versions_too() {
     let bucket = &s3.bucket("two-doors-versions");
     let name = &format!("{bucket}/a/key");
     set_versioning(&s3, bucket, "Enabled").succeeds();
+
     s3.cluster.put(name, b"first");
     s3.cluster.put("two-doors-source", b"second");
     s3.cluster.run(&["copy", "--from", "two-doors-source", "--to", name, "--overwrite"]).succeeds();
     s3.cluster.run(&["delete", name]).succeeds();
     s3.cluster.put(name, b"third");
     s3.cluster.run(&["delete", "--prefix", name, "--yes"]).succeeds();
+
     s3.get(&format!("/{name}")).send().fails(404, "NoSuchKey");
     assert_eq!(history(&s3, bucket), ["third", "second", "first"]);
+    // The listing has three versions and two delete markers.
     assert_eq!(s3.get(&format!("/{bucket}?versions")).send().values("VersionId").len(), 5);
 }
 
@@ -88,10 +95,13 @@ fn the_command_line_keeps_versions_too() {
 fn object_lock_needs_versioning_and_its_default_applies_to_every_interface() {
     let s3 = S3::shared();
     let bucket = &s3.bucket("default-lock");
-    let (object, one_day) = (&format!("/{bucket}/key"), "<Days>1</Days><Mode>GOVERNANCE</Mode>");
+    let object = &format!("/{bucket}/key");
+    let one_day = "<Days>1</Days><Mode>GOVERNANCE</Mode>";
+
     s3.get(&format!("/{bucket}?object-lock")).send().fails(404, "ObjectLockConfigurationNotFoundError");
     s3.put(object).header("x-amz-object-lock-legal-hold", "ON").send().fails(400, "InvalidRequest");
     set_default_retention(&s3, bucket, one_day).fails(409, "InvalidBucketState");
+
     set_versioning(&s3, bucket, "Enabled").succeeds();
     set_default_retention(&s3, bucket, "<Days>0</Days><Mode>GOVERNANCE</Mode>").fails(400, "InvalidRetentionPeriod");
     set_default_retention(&s3, bucket, one_day).succeeds();
@@ -106,59 +116,81 @@ fn object_lock_needs_versioning_and_its_default_applies_to_every_interface() {
 #[test]
 fn only_a_manager_ends_a_governance_retention_or_a_legal_hold() {
     let s3 = S3::shared();
-    let (writer, object) = (s3.new_user("lock-writer"), "/governed/key");
+    let writer = s3.new_user("lock-writer");
+    let object = "/governed/key";
     s3.put("/governed").header("x-amz-bucket-object-lock-enabled", "true").send().succeeds();
     s3.cluster.run(&["grant", "governed", "--user", "lock-writer", "--allow", "list,read,write"]).succeeds();
-    let stored = &version(object, writer.put(object).body("text").send());
-    let (retained, held) = (&format!("{stored}&retention"), &format!("{stored}&legal-hold"));
-    s3.get(retained).send().fails(404, "NoSuchObjectLockConfiguration");
-    writer.put(retained).body(retention("GOVERNANCE", "2001-01-01T00:00:00Z")).send().fails(400, "InvalidArgument");
-    writer.put(retained).body(retention("GOVERNANCE", FAR)).send().succeeds();
-    writer.put(retained).body(retention("GOVERNANCE", FARTHER)).send().succeeds();
+    let version_target = &version(object, writer.put(object).body("text").send());
+    let retention_target = &format!("{version_target}&retention");
+    let hold_target = &format!("{version_target}&legal-hold");
 
-    writer.delete(stored).header(BYPASS, "true").send().fails(403, "AccessDenied");
-    writer.put(retained).header(BYPASS, "true").body(retention("GOVERNANCE", FAR)).send().fails(403, "AccessDenied");
-    s3.delete(stored).send().fails(403, "AccessDenied");
-    s3.put(retained).body(retention("GOVERNANCE", FAR)).send().fails(403, "AccessDenied");
-    s3.put(retained).header(BYPASS, "true").body(retention("GOVERNANCE", FAR)).send().succeeds();
-    assert_eq!(s3.get(retained).send().value("RetainUntilDate"), FAR);
+    s3.get(retention_target).send().fails(404, "NoSuchObjectLockConfiguration");
+    writer
+        .put(retention_target)
+        .body(retention("GOVERNANCE", "2001-01-01T00:00:00Z"))
+        .send()
+        .fails(400, "InvalidArgument");
+    writer.put(retention_target).body(retention("GOVERNANCE", FAR)).send().succeeds();
+    writer.put(retention_target).body(retention("GOVERNANCE", FARTHER)).send().succeeds();
+
+    writer.delete(version_target).header(BYPASS, "true").send().fails(403, "AccessDenied");
+    writer
+        .put(retention_target)
+        .header(BYPASS, "true")
+        .body(retention("GOVERNANCE", FAR))
+        .send()
+        .fails(403, "AccessDenied");
+    s3.delete(version_target).send().fails(403, "AccessDenied");
+    s3.put(retention_target).body(retention("GOVERNANCE", FAR)).send().fails(403, "AccessDenied");
+    s3.put(retention_target).header(BYPASS, "true").body(retention("GOVERNANCE", FAR)).send().succeeds();
+    assert_eq!(s3.get(retention_target).send().value("RetainUntilDate"), FAR);
 
     let hold = |status: &str| format!("<LegalHold><Status>{status}</Status></LegalHold>");
-    writer.put(held).body(hold("ON")).send().succeeds();
-    assert_eq!(s3.get(held).send().value("Status"), "ON");
-    s3.delete(stored).header(BYPASS, "true").send().fails(403, "AccessDenied");
-    writer.put(held).body(hold("OFF")).send().fails(403, "AccessDenied");
-    s3.put(held).body(hold("OFF")).send().succeeds();
-    s3.delete(stored).header(BYPASS, "true").send().succeeds();
+    writer.put(hold_target).body(hold("ON")).send().succeeds();
+    assert_eq!(s3.get(hold_target).send().value("Status"), "ON");
+    s3.delete(version_target).header(BYPASS, "true").send().fails(403, "AccessDenied");
+    writer.put(hold_target).body(hold("OFF")).send().fails(403, "AccessDenied");
+    s3.put(hold_target).body(hold("OFF")).send().succeeds();
+    s3.delete(version_target).header(BYPASS, "true").send().succeeds();
     s3.delete("/governed").send().succeeds();
 }
 
 #[test]
 fn neither_the_owner_nor_an_administrator_gets_around_a_compliance_retention() {
     let s3 = S3::shared();
-    let (object, name) = ("/compliant/a/key", "compliant/a/key");
+    let object = "/compliant/a/key";
+    let name = "compliant/a/key";
     s3.put("/compliant").header("x-amz-bucket-object-lock-enabled", "true").send().succeeds();
-    let locked = s3.put(object).header("x-amz-object-lock-mode", "COMPLIANCE");
-    let stored = &version(object, locked.header("x-amz-object-lock-retain-until-date", FARTHER).body("backup").send());
-    s3.delete(stored).header(BYPASS, "true").send().fails(403, "AccessDenied");
+    let put = s3.put(object).header("x-amz-object-lock-mode", "COMPLIANCE");
+    let version_target =
+        &version(object, put.header("x-amz-object-lock-retain-until-date", FARTHER).body("backup").send());
+
+    s3.delete(version_target).header(BYPASS, "true").send().fails(403, "AccessDenied");
     for weaker in [retention("COMPLIANCE", FAR), retention("GOVERNANCE", FARTHER), "<Retention/>".to_owned()] {
-        s3.put(&format!("{stored}&retention")).header(BYPASS, "true").body(weaker).send().fails(403, "AccessDenied");
+        s3.put(&format!("{version_target}&retention"))
+            .header(BYPASS, "true")
+            .body(weaker)
+            .send()
+            .fails(403, "AccessDenied");
     }
 
-    // The client of the cluster is an administrator. Some of these commands succeed, and none may harm the version.
+    // Run commands as the administrator. Some of them succeed, but none may harm the locked version.
     let copies = || s3.cluster.json(&["stat", "--name", name])["replication"].as_u64();
-    let (before, scratch) = (copies(), s3.cluster.scratch());
-    assert!(before > Some(1));
-    let more = scratch.path().join("more");
-    std::fs::write(&more, "more").unwrap();
+    let copies_before = copies();
+    let scratch = s3.cluster.scratch();
+    assert!(copies_before > Some(1));
+    let suffix_file = scratch.path().join("more");
+    std::fs::write(&suffix_file, "more").unwrap();
+
     let attempt = |line: &str| {
         let result = s3.cluster.run(&line.split(' ').collect::<Vec<_>>());
         assert!(!result.stderr.contains("Usage:"), "{}", result.stderr);
-        assert_eq!(s3.get(stored).send().succeeds().text(), "backup", "{line}");
+        assert_eq!(s3.get(version_target).send().succeeds().text(), "backup", "{line}");
         result.code
     };
+
     for line in [
-        &format!("append {} {name}", more.display()),
+        &format!("append {} {name}", suffix_file.display()),
         "move --from compliant/a/key --to escaped",
         "move --from compliant/a --to escaped",
         "move --from compliant --to escaped",
@@ -166,13 +198,15 @@ fn neither_the_owner_nor_an_administrator_gets_around_a_compliance_retention() {
     ] {
         assert_ne!(attempt(line), 0, "{line}");
     }
+
     for line in ["replication compliant/a/key --copies 1", "replication compliant --copies 1"] {
         attempt(line);
-        assert_eq!(copies(), before, "{line}");
+        assert_eq!(copies(), copies_before, "{line}");
     }
+
     assert_eq!(attempt("delete compliant/a/key"), 0);
     for line in ["purge compliant/a/key --yes", "delete -r compliant --yes", "purge -r compliant --yes"] {
         attempt(line);
     }
-    s3.delete(stored).header(BYPASS, "true").send().fails(403, "AccessDenied");
+    s3.delete(version_target).header(BYPASS, "true").send().fails(403, "AccessDenied");
 }

@@ -1,4 +1,4 @@
-//! Runs a further gateway with settings of its own, as a child of the test.
+//! Runs an extra gateway with its own settings, as a child process of the test.
 
 use super::S3;
 use crate::cluster::{TIMEOUT, executable, finish, pid, signal, suspend, wait_within};
@@ -19,13 +19,17 @@ pub struct GatewayProcess {
 }
 
 impl GatewayProcess {
-    /// Starts a gateway with the settings of `gateway-1` and these further options.
+    /// Starts a gateway with the settings of `gateway-1` and these extra options.
     pub fn start(s3: &S3, options: &[&str]) -> GatewayProcess {
-        let [address, metrics_address] = [(); 2].map(|()| s3.cluster.free_address());
-        let (mut command, directory) = (executable(), s3.cluster.scratch());
+        let address = s3.cluster.free_address();
+        let metrics_address = s3.cluster.free_address();
+        let directory = s3.cluster.scratch();
+
+        let mut command = executable();
         command.args(["node", "gateway", "--config"]).arg(s3.cluster.settings_file("gateway-1"));
         command.args(["--listen", &address, "--metrics-listen", &metrics_address]).args(options);
         let child = command.stderr(File::create(directory.path().join("log")).unwrap()).spawn().ok();
+
         let gateway = GatewayProcess { s3: S3 { address, ..s3.clone() }, metrics_address, child, directory };
         wait_within(TIMEOUT, "the gateway serves", || gateway.log().contains("serving S3"));
         gateway
@@ -40,7 +44,7 @@ impl GatewayProcess {
         value(&metrics(&self.metrics_address), &format!("dfs_s3_{name}"))
     }
 
-    /// Returns the most memory that the process has had, in MiB.
+    /// Returns the peak resident memory of the process, in MiB.
     pub fn peak_memory_mib(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.as_ref().unwrap().id())).unwrap();
         let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
@@ -50,15 +54,18 @@ impl GatewayProcess {
     /// Returns the CPU time that the process has used, in ticks of 10 ms.
     pub fn cpu_ticks(&self) -> u64 {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.as_ref().unwrap().id())).unwrap();
-        stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+
+        // Add `utime` and `stime`, the 12th and 13th fields after the program's name. See proc_pid_stat(5).
+        let fields = stat.rsplit(") ").next().unwrap().split(' ');
+        fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
     }
 
     /// Sends a signal to the process.
-    pub fn signal(&self, sent: Signal) {
-        signal(self.child.as_ref().unwrap(), sent);
+    pub fn signal(&self, kind: Signal) {
+        signal(self.child.as_ref().unwrap(), kind);
     }
 
-    /// Stops the process, and waits until all its threads stand still.
+    /// Sends SIGSTOP, and waits until all threads of the process have stopped.
     pub fn pause(&self) {
         suspend(pid(self.child.as_ref().unwrap()));
     }
@@ -69,7 +76,7 @@ impl GatewayProcess {
         wait_within(TIMEOUT, "the gateway stops listening", || TcpStream::connect(&self.s3.address).is_err());
     }
 
-    /// Waits until the process ends, and returns its exit code.
+    /// Waits until the process exits, and returns its exit code.
     pub fn wait(mut self) -> Option<i32> {
         finish(self.child.take().unwrap(), TIMEOUT / 2).status.code()
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 const PAYLOAD: &str = "x-amz-content-sha256";
 
-/// A request that was not sent yet.
+/// A builder for an S3 request.
 #[must_use]
 pub struct Request {
     address: String,
@@ -15,7 +15,7 @@ pub struct Request {
     path: String,
     /// Names and values, percent-encoded.
     query: Vec<(String, String)>,
-    /// All of these are signed.
+    /// The headers that the signature covers.
     headers: BTreeMap<String, String>,
     /// Header lines that the signature does not cover.
     unsigned: Vec<u8>,
@@ -24,15 +24,23 @@ pub struct Request {
     expires: Option<u64>,
 }
 
-fn encode(text: &str, kept: &[u8]) -> String {
-    let is_kept = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.contains(&byte);
+/// The request line and the headers of a request, to which more headers can be appended.
+pub struct SignedHead {
+    pub bytes: Vec<u8>,
+    /// The request's signature, which also seeds the signatures of chunks. Empty if it is anonymous.
+    pub signature: String,
+}
+
+/// Percent-encodes all bytes except unreserved characters and `exceptions`.
+fn encode(text: &str, exceptions: &[u8]) -> String {
+    let is_kept = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || exceptions.contains(&byte);
     text.bytes().map(|byte| if is_kept(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }).collect()
 }
 
 impl Request {
     pub fn new(address: &str, key: Option<&Key>, method: &str, target: &str) -> Request {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let request = Request {
+        let mut request = Request {
             address: address.to_owned(),
             signer: key.map(|key| Signer::new(key, 0)),
             method: method.to_owned(),
@@ -43,8 +51,12 @@ impl Request {
             body: Vec::new(),
             expires: None,
         };
-        let pairs = query.split_terminator('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        pairs.fold(request, |request, (name, value)| request.query(name, value))
+
+        for parameter in query.split_terminator('&') {
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+            request = request.query(name, value);
+        }
+        request
     }
 
     /// Adds a parameter whose value may contain any character.
@@ -53,13 +65,21 @@ impl Request {
         self
     }
 
-    /// Sets a signed header. That can also replace `host`, `content-length` and `x-amz-content-sha256`.
+    /// Sets a signed header. It can override `host`, `content-length` and `x-amz-content-sha256`.
     pub fn header(mut self, name: &str, value: impl AsRef<str>) -> Request {
         self.headers.insert(name.to_ascii_lowercase(), value.as_ref().to_owned());
         self
     }
 
-    /// Adds a header as somebody without the key could.
+    /// Sets several signed headers.
+    pub fn headers(mut self, headers: &[(&str, &str)]) -> Request {
+        for (name, value) in headers {
+            self = self.header(name, value);
+        }
+        self
+    }
+
+    /// Adds a header that the signature does not cover, as an attacker could.
     pub fn unsigned_header(mut self, name: &str, value: impl AsRef<[u8]>) -> Request {
         self.unsigned.extend([name.as_bytes(), b": ", value.as_ref(), b"\r\n"].concat());
         self
@@ -88,16 +108,20 @@ impl Request {
         self.headers.keys().cloned().collect::<Vec<_>>().join(";")
     }
 
-    fn signature(&self, signer: &Signer, payload: &str) -> String {
-        let trimmed = |value: &str| value.split_whitespace().collect::<Vec<_>>().join(" ");
-        let headers: String = self.headers.iter().map(|(name, value)| format!("{name}:{}\n", trimmed(value))).collect();
-        let lines = [&self.method, &self.path, &self.query_text(), &headers, &self.signed_names(), payload];
+    /// Builds the canonical request of Signature Version 4, and signs it.
+    fn signature(&self, signer: &Signer, payload_hash: &str) -> String {
+        let collapse_spaces = |value: &str| value.split_whitespace().collect::<Vec<_>>().join(" ");
+        let headers: String =
+            self.headers.iter().map(|(name, value)| format!("{name}:{}\n", collapse_spaces(value))).collect();
+
+        let lines = [&self.method, &self.path, &self.query_text(), &headers, &self.signed_names(), payload_hash];
         signer.sign("", &sha256(lines.join("\n")))
     }
 
-    /// Adds the signature, and returns it too.
+    /// Signs the request in its URL or in a header. Returns the request and the signature.
     fn signed(mut self) -> (Request, String) {
         let Some(signer) = self.signer.take() else { return (self, String::new()) };
+
         if let Some(seconds) = self.expires {
             let names = self.signed_names();
             let request = self
@@ -109,27 +133,33 @@ impl Request {
             let signature = request.signature(&signer, "UNSIGNED-PAYLOAD");
             return (request.query("X-Amz-Signature", &signature), signature);
         }
+
         let payload = self.headers.get(PAYLOAD).cloned().unwrap_or_else(|| sha256(&self.body));
         let request = self.header(PAYLOAD, &payload).header("x-amz-date", &signer.date);
-        let (names, signature) = (request.signed_names(), request.signature(&signer, &payload));
+        let names = request.signed_names();
+        let signature = request.signature(&signer, &payload);
         let fields = format!("Credential={}, SignedHeaders={names}, Signature={signature}", signer.credential());
         (request.header("authorization", format!("AWS4-HMAC-SHA256 {fields}")), signature)
     }
 
-    /// Returns the signature, with which those of chunks begin, and the head. `Content-Length` is still to be added.
-    pub fn open_head(self) -> (String, Vec<u8>) {
+    /// Signs the request and returns its head. The caller adds `Content-Length` and the empty line.
+    pub fn open_head(self) -> SignedHead {
         let (request, signature) = self.signed();
-        let query = Some(request.query_text()).filter(|query| !query.is_empty()).map(|query| format!("?{query}"));
-        let line = format!("{} {}{} HTTP/1.1\r\n", request.method, request.path, query.unwrap_or_default());
+
+        let query = request.query_text();
+        let separator = if query.is_empty() { "" } else { "?" };
+        let line = format!("{} {}{separator}{query} HTTP/1.1\r\n", request.method, request.path);
         let headers: String = request.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-        (signature, [line.as_bytes(), headers.as_bytes(), &request.unsigned].concat())
+
+        SignedHead { bytes: [line.as_bytes(), headers.as_bytes(), &request.unsigned].concat(), signature }
     }
 
     /// Returns the whole request as it is sent.
     pub fn bytes(self) -> Vec<u8> {
-        let (body, has_length) = (self.body.clone(), self.headers.contains_key("content-length"));
+        let body = self.body.clone();
+        let has_length = self.headers.contains_key("content-length");
         let length = if has_length { String::new() } else { format!("content-length: {}\r\n", body.len()) };
-        [&self.open_head().1, length.as_bytes(), b"\r\n", &body].concat()
+        [&self.open_head().bytes, length.as_bytes(), b"\r\n", &body].concat()
     }
 
     /// Sends the request on a new connection, and waits for the response.

@@ -20,7 +20,7 @@ impl Connection {
         Connection::wrapped(address, |socket| Box::new(socket))
     }
 
-    /// Opens a connection whose bytes pass through another layer.
+    /// Opens a connection, and wraps its socket in another layer such as TLS.
     pub fn wrapped(address: &str, wrap: impl FnOnce(TcpStream) -> Box<dyn Transport>) -> Connection {
         let socket = TcpStream::connect(address).expect("the gateway listens");
         socket.set_read_timeout(Some(2 * TIMEOUT)).and(socket.set_write_timeout(Some(2 * TIMEOUT))).unwrap();
@@ -33,14 +33,14 @@ impl Connection {
         let _ = stream.write_all(bytes).and_then(|()| stream.flush());
     }
 
-    /// Sends bytes and the end of the stream, and waits for the response.
+    /// Sends bytes, closes the sending side, and waits for the response.
     pub fn finish(mut self, bytes: &[u8]) -> Response {
         self.write(bytes);
         let _ = self.socket.shutdown(Shutdown::Write);
         self.response()
     }
 
-    /// Sends the rest of a request, and waits for the response. Unlike [`Connection::finish`], it keeps the stream open.
+    /// Like [`Connection::finish`], but keeps the sending side open.
     pub fn complete(mut self, bytes: &[u8]) -> Response {
         self.write(bytes);
         self.response()
@@ -55,18 +55,33 @@ impl Connection {
     /// Reads the status and the headers of the next response.
     pub fn response_head(&mut self) -> Response {
         let status = self.line().split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-        let lines = std::iter::repeat_with(|| self.line()).take_while(|line| !line.is_empty());
-        let split =
-            |line: &str| line.split_once(':').map(|(name, value)| (name.to_lowercase(), value.trim().to_owned()));
-        Response { status, headers: lines.map(|line| split(&line).expect("a header")).collect(), body: Vec::new() }
+
+        let mut headers = Vec::new();
+        loop {
+            let line = self.line();
+            if line.is_empty() {
+                break;
+            }
+
+            let (name, value) = line.split_once(':').expect("a header");
+            headers.push((name.to_lowercase(), value.trim().to_owned()));
+        }
+
+        Response { status, headers, body: Vec::new() }
     }
 
     /// Reads the next response, which must be complete.
     pub fn response(&mut self) -> Response {
         let mut response = self.response_head();
         assert_eq!(response.header("transfer-encoding"), None, "each response states its length");
-        let length = response.header("content-length").filter(|_| response.status != 304);
-        response.body = vec![0; length.map_or(0, |length| length.parse().expect("a length"))];
+
+        // "304 Not Modified" has no body, even if it states a length.
+        let length = match response.header("content-length") {
+            Some(length) if response.status != 304 => length.parse().expect("a length"),
+            _ => 0,
+        };
+
+        response.body = vec![0; length];
         self.stream.read_exact(&mut response.body).expect("the whole body");
         response
     }
@@ -95,8 +110,8 @@ impl Response {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    pub fn header(&self, wanted: &str) -> Option<&str> {
-        self.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.as_str())
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
     }
 
     /// Panics unless the status is a success.
@@ -106,21 +121,27 @@ impl Response {
         self
     }
 
-    /// Panics unless the response is this error. The response to a HEAD has no code.
+    /// Panics unless the response has this status and S3 error code. For a HEAD, the code is empty.
     #[track_caller]
     pub fn fails(self, status: u16, code: &str) -> Response {
-        let found = self.values("Code").pop().unwrap_or_default();
-        assert_eq!((self.status, found.as_str()), (status, code), "{:.1000}", self.text());
+        let actual_code = self.values("Code").pop().unwrap_or_default();
+        assert_eq!((self.status, actual_code.as_str()), (status, code), "{:.1000}", self.text());
         self
     }
 
     /// Returns the text of each XML element with this name.
     pub fn values(&self, name: &str) -> Vec<String> {
-        let (text, end) = (self.text(), format!("</{name}>"));
-        let entities = [("&quot;", "\""), ("&apos;", "'"), ("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
-        let unescape =
-            |value: &str| entities.iter().fold(value.to_owned(), |value, (from, to)| value.replace(from, to));
-        text.split(&format!("<{name}>")).skip(1).filter_map(|rest| Some(unescape(rest.split_once(&end)?.0))).collect()
+        let text = self.text();
+        let start_tag = format!("<{name}>");
+        let end_tag = format!("</{name}>");
+
+        let mut values = Vec::new();
+        for rest in text.split(&start_tag).skip(1) {
+            if let Some((value, _)) = rest.split_once(&end_tag) {
+                values.push(unescape_xml(value));
+            }
+        }
+        values
     }
 
     /// Returns the text of the first XML element with this name.
@@ -129,4 +150,8 @@ impl Response {
         let Some(value) = self.values(name).into_iter().next() else { panic!("no {name} in {}", self.text()) };
         value
     }
+}
+
+fn unescape_xml(text: &str) -> String {
+    text.replace("&quot;", "\"").replace("&apos;", "'").replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&")
 }

@@ -11,12 +11,12 @@ pub struct Key {
     pub secret: String,
 }
 
-/// A key at one time.
+/// Signs requests with one access key and a fixed timestamp.
 #[derive(Clone)]
 pub struct Signer {
     pub key: Key,
     pub region: &'static str,
-    /// As in `x-amz-date`.
+    /// The timestamp, in the format of `x-amz-date`.
     pub date: String,
     pub service: &'static str,
 }
@@ -38,7 +38,8 @@ impl Signer {
     #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
     pub fn new(key: &Key, seconds: i64) -> Signer {
         let now = OffsetDateTime::from(std::time::SystemTime::now()) + Duration::seconds(seconds);
-        let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.to_hms());
+        let (year, month, day) = now.to_calendar_date();
+        let (hour, minute, second) = now.to_hms();
         let date = format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month));
         Signer { key: key.clone(), date, region: "us-east-1", service: "s3" }
     }
@@ -54,7 +55,8 @@ impl Signer {
     /// Signs a text as it is, such as the policy of a form.
     pub fn sign_text(&self, text: &str) -> String {
         let secret = format!("AWS4{}", self.key.secret).into_bytes();
-        hex(&hmac(&self.scope().split('/').fold(secret, |key, part| hmac(&key, part)), text))
+        let signing_key = self.scope().split('/').fold(secret, |key, part| hmac(&key, part));
+        hex(&hmac(&signing_key, text))
     }
 
     /// Signs the digests of a request (`kind` is empty), of a chunk (`-PAYLOAD`) or of trailers (`-TRAILER`).

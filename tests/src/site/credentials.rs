@@ -11,23 +11,28 @@ impl Site {
         self.admin(&format!("{line} --cluster {name}.toml"))
     }
 
-    /// Adds the administrator `name`. The invitation comes from the client file `by`, or else from the first administrator.
-    pub fn add_admin(&self, name: &str, by: Option<&str>) {
+    /// Adds the administrator `name`, invited by `inviter` or else by the first administrator.
+    pub fn add_admin(&self, name: &str, inviter: Option<&str>) {
         let invite = format!("invite admin {name}");
-        let invitation = by.map_or_else(|| self.admin(&invite), |by| self.as_user(by, &invite)).succeeds().stdout;
+        let result = match inviter {
+            Some(inviter) => self.as_user(inviter, &invite),
+            None => self.admin(&invite),
+        };
+
+        let invitation = result.succeeds().stdout;
         self.admin(&format!("join {invitation} --client-file {name}.toml")).succeeds();
     }
 
     /// Creates an access key for `alice`, and returns its id.
-    pub fn access_key(&self, by: &str) -> String {
-        let created = self.as_user(by, "s3 key create --user alice --json").succeeds().stdout;
-        serde_json::from_str::<Value>(&created).unwrap()["access_key_id"].as_str().unwrap().to_owned()
+    pub fn access_key(&self, caller: &str) -> String {
+        let output = self.as_user(caller, "s3 key create --user alice --json").succeeds().stdout;
+        serde_json::from_str::<Value>(&output).unwrap()["access_key_id"].as_str().unwrap().to_owned()
     }
 
     /// Returns the lines of `certs list --json`.
-    pub fn credentials(&self, by: &str) -> Vec<Value> {
-        let listed = self.as_user(by, "certs list --json").succeeds().stdout;
-        listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    pub fn credentials(&self, caller: &str) -> Vec<Value> {
+        let output = self.as_user(caller, "certs list --json").succeeds().stdout;
+        output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
     /// Waits until the storage node in the directory `disk` has saved a revocation list with this text.
@@ -36,7 +41,9 @@ impl Site {
         wait_until("the list is saved", || fs::read(self.path(disk).join("revocations")).is_ok_and(has_text));
     }
 
-    /// Loses the metadata of machine 1, and recovers the backup `saved`. The new administrator has the client file `rescuer.toml`.
+    /// Deletes the metadata of machine 1, and recovers it from the backup `saved`.
+    ///
+    /// The new administrator has the client file `rescuer.toml`.
     pub fn recover(&self) {
         self.stop(1);
         fs::remove_dir_all(self.path("m1/metadata-1")).unwrap();

@@ -1,4 +1,4 @@
-//! Extracts and uses the stored cluster of a release.
+//! Extracts and runs the archived cluster that an earlier release wrote.
 
 use super::Site;
 use crate::cluster::{CommandResult, wait_until};
@@ -8,10 +8,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// The addresses in the stored data begin with this. No other site has them.
+/// The network of the addresses in the archives. No other site uses it.
 pub const RECORDED_NETWORK: &str = "127.251.0";
 
-/// The only machine of that cluster.
+/// The only machine of the second archived cluster, which is the first one's mirror partner.
 pub const OTHER_MACHINE: u8 = 5;
 
 pub fn read_json(path: &Path) -> Value {
@@ -25,7 +25,7 @@ impl Site {
         CommandResult::run(command).succeeds();
     }
 
-    /// Returns those of these machines that the site has.
+    /// Filters `machines` down to the ones that exist in this site.
     pub fn present(&self, machines: impl IntoIterator<Item = u8>) -> Vec<u8> {
         machines.into_iter().filter(|machine| self.path(&format!("m{machine}")).exists()).collect()
     }
@@ -42,13 +42,16 @@ impl Site {
         let site = Site::new();
         site.tar(archive, "--extract --gzip --touch --no-same-owner");
         site.replace_in_machine_files(RECORDED_NETWORK, &site.network);
+
         for machine in site.present(1..=OTHER_MACHINE) {
             site.run(machine, "certs renew --recovery-key recovery.key").succeeds();
         }
         site
     }
 
-    /// Replaces the administrator, whose certificate may have expired. `machine` has a metadata node.
+    /// Adds a new administrator, because the archived one's certificate may have expired.
+    ///
+    /// `machine` must have a metadata node.
     pub fn add_successor(&self, machine: u8) {
         let admin = format!("certs admin successor --metadata {}:7001", self.address(machine));
         wait_until("the cluster has a new administrator", || self.admin(&admin).code == 0);
@@ -75,6 +78,7 @@ impl Site {
         serde_json::Deserializer::from_str(&output).into_iter::<Value>().map(Result::unwrap).collect()
     }
 
+    /// Writes `bytes` to the file `name` with a command such as `put`.
     pub fn store(&self, command: &str, name: &str, bytes: &[u8]) {
         fs::write(self.path("source"), bytes).unwrap();
         self.admin(&format!("{command} source {name}")).succeeds();

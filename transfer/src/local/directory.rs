@@ -1,4 +1,4 @@
-//! Opens and creates directories below a chosen one, without following the symbolic links in it.
+//! Opens and creates directories below a root, without following symbolic links below it.
 
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{directory_of, sync_directory};
@@ -8,41 +8,48 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-/// Opens the directory `below` in the directory `into`. Follows no symbolic link below `into`.
-pub fn open_below(into: &Path, below: &Path) -> io::Result<File> {
-    let mut directory = File::open(into)?;
-    for component in below.components() {
+/// The permissions of a new directory for which none are stored, before the umask applies.
+pub const NEW_DIRECTORY_MODE: u32 = 0o777;
+
+/// Opens the directory `relative` in `root`. Follows no symbolic link below `root`.
+pub fn open_below(root: &Path, relative: &Path) -> io::Result<File> {
+    let mut directory = File::open(root)?;
+    for component in relative.components() {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         directory = openat(&directory, component.as_os_str(), flags, Mode::empty())?.into();
     }
     Ok(directory)
 }
 
-/// Durably creates the directory `into` with its parents, and the relative path `below` in it. The last directory gets
-/// the permissions `mode`, as far as the umask permits. Symbolic links below `into` are not followed.
-/// Blocks the thread.
-pub fn create_directories(into: &Path, below: &Path, mode: u32) -> Result<(), Failure> {
-    // Removes a `.` at the end of the path, which cannot be created.
-    let into: PathBuf = into.components().collect();
+/// Durably creates the directory `root` with its parents, and the path `relative` in it.
+///
+/// The last directory gets the permissions `mode`, as far as the umask permits. Symbolic links below `root` are not followed. Blocks the thread.
+pub fn create_directories(root: &Path, relative: &Path, mode: u32) -> Result<(), Failure> {
+    // Drop a trailing `.`, which cannot be created.
+    let root: PathBuf = root.components().collect();
+
+    // Create the root. This part of the path may contain symbolic links.
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
-    let missing: Vec<&Path> = into.ancestors().take_while(is_missing).collect();
+    let missing: Vec<&Path> = root.ancestors().take_while(is_missing).collect();
     for path in missing.into_iter().rev() {
-        let is_last = path == into && below.as_os_str().is_empty();
-        create_directory(path, if is_last { mode } else { 0o777 }, Path::is_dir)?;
+        let is_last = path == root && relative.as_os_str().is_empty();
+        create_directory(path, if is_last { mode } else { NEW_DIRECTORY_MODE }, Path::is_dir)?;
     }
-    let last = into.join(below);
-    let mut path = into;
-    for component in below.components() {
+
+    // Below the root, accept only real directories.
+    let last_directory = root.join(relative);
+    let mut path = root;
+    for component in relative.components() {
         path.push(component);
-        let mode = if path == last { mode } else { 0o777 };
-        create_directory(&path, mode, |path| path.symlink_metadata().is_ok_and(|found| found.is_dir()))?;
+        let mode = if path == last_directory { mode } else { NEW_DIRECTORY_MODE };
+        create_directory(&path, mode, |path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()))?;
     }
     Ok(())
 }
 
-/// Creates a directory durably. If the path exists, calls `is_acceptable` and fails if that returns false.
+/// Creates a directory durably. An existing path is an error unless it `is_acceptable`.
 fn create_directory(path: &Path, mode: u32, is_acceptable: fn(&Path) -> bool) -> Result<(), Failure> {
-    let made = match DirBuilder::new().mode(mode).create(path) {
+    let result = match DirBuilder::new().mode(mode).create(path) {
         Ok(()) => sync_directory(directory_of(path)),
         Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists => {
             if is_acceptable(path) {
@@ -53,7 +60,7 @@ fn create_directory(path: &Path, mode: u32, is_acceptable: fn(&Path) -> bool) ->
         }
         Err(cause) => Err(cause),
     };
-    made.map_err(|cause| Failure::local_file("create directory", path, &cause))
+    result.map_err(|cause| Failure::local_file("create directory", path, &cause))
 }
 
 #[cfg(test)]
@@ -66,11 +73,13 @@ mod tests {
         let deep = directory.path().join("a/../a/b/.");
         create_directories(&deep, Path::new("c"), 0o777).unwrap();
         assert!(directory.path().join("a/b/c").is_dir());
+
         let link = directory.path().join("link");
         std::os::unix::fs::symlink("a", &link).unwrap();
         create_directories(&link, Path::new("d"), 0o777).unwrap();
         create_directories(&link.join("e/f"), Path::new(""), 0o777).unwrap();
         assert!(directory.path().join("a/d").is_dir() && directory.path().join("a/e/f").is_dir());
+
         std::fs::write(directory.path().join("file"), "x").unwrap();
         for wrong in ["file", "file/a"] {
             let failure = create_directories(&directory.path().join(wrong), Path::new(""), 0o777).unwrap_err();
@@ -81,10 +90,12 @@ mod tests {
     #[test]
     fn links_and_files_in_the_way_are_not_followed() {
         let directory = tempfile::tempdir().unwrap();
-        let (into, outside) = (directory.path().join("into"), directory.path().join("outside"));
+        let into = directory.path().join("into");
+        let outside = directory.path().join("outside");
         create_directories(&into, Path::new("a/b"), 0o777).unwrap();
         create_directories(&into, Path::new("a/b"), 0o777).unwrap();
         assert!(into.join("a/b").is_dir());
+
         std::fs::create_dir(&outside).unwrap();
         std::os::unix::fs::symlink(&outside, into.join("link")).unwrap();
         std::fs::write(into.join("file"), "x").unwrap();

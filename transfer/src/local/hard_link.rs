@@ -1,5 +1,6 @@
-//! Hard links in directories that are uploaded or downloaded. The first name of a file is transferred, and the others
-//! are linked to it.
+//! Preserves hard links in uploads and downloads.
+//!
+//! A file is transferred under its first name, and its other names are linked to that.
 
 use crate::local::special_file::{check_replaceable, file_type};
 use dfs_client::local_file::rename_durably;
@@ -16,44 +17,56 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 /// Maximum number of files that [`HardLinks`] remembers. Each takes a few hundred bytes.
 const FILES_MAX: usize = 1_000_000;
 
-/// Identifies a local file. The size and the time tell it from a later file with the same inode number.
+/// Identifies a local file.
+///
+/// The size and the modification time distinguish it from a later file that reuses the inode number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LocalInode {
     device: u64,
     number: u64,
     size: u64,
-    modified: (i64, i64),
+    modified_seconds: i64,
+    modified_nanoseconds: i64,
 }
 
 impl LocalInode {
     pub fn of(metadata: &Metadata) -> LocalInode {
-        let modified = (metadata.mtime(), metadata.mtime_nsec());
-        LocalInode { device: metadata.dev(), number: metadata.ino(), size: metadata.len(), modified }
+        LocalInode {
+            device: metadata.dev(),
+            number: metadata.ino(),
+            size: metadata.len(),
+            modified_seconds: metadata.mtime(),
+            modified_nanoseconds: metadata.mtime_nsec(),
+        }
     }
 
     /// True if `path` is a name of this file. Blocks the thread.
     pub fn is_at(self, path: &Path) -> bool {
-        path.symlink_metadata().is_ok_and(|found| LocalInode::of(&found) == self)
+        path.symlink_metadata().is_ok_and(|metadata| LocalInode::of(&metadata) == self)
     }
 }
 
-/// The files of which some names were seen, but not all. `K` identifies a source file, and `V` is where it was put.
+/// Tracks files with several names until the transfer has seen all of their names.
 ///
-/// A file is forgotten with its last name. Files that have names outside of the directory stay until the end.
+/// `K` identifies a source file, and `V` is the location of its copy. A file that also has names outside the tree stays here until the transfer ends.
 #[derive(Debug)]
 pub struct HardLinks<K, V> {
     files: RefCell<BTreeMap<K, SharedFile<V>>>,
     files_max: usize,
+    /// True if a file could not be tracked because `files` was full.
     is_exceeded: Cell<bool>,
 }
 
 #[derive(Debug)]
 struct SharedFile<V> {
     unseen_names: u64,
+    /// The location of the file's copy. Locked while one of its names is transferred.
     first: Arc<Mutex<Option<V>>>,
 }
 
-/// Where a file was put for an earlier name. While this exists, the transfers of its other names wait.
+/// A guard for the location to which an earlier name of a file was copied.
+///
+/// The transfers of the file's other names wait until this guard is dropped.
 #[derive(Debug)]
 pub struct FirstName<V>(Option<OwnedMutexGuard<Option<V>>>);
 
@@ -64,7 +77,7 @@ impl<K, V> Default for HardLinks<K, V> {
 }
 
 impl<K: Ord, V> HardLinks<K, V> {
-    /// Counts one of the `links` names of a file, and waits until the transfers of its earlier names have ended.
+    /// Counts one of a file's `links` names, and waits for its earlier names' transfers.
     pub async fn first_name(&self, file: K, links: u64) -> FirstName<V> {
         match self.count(file, links) {
             Some(first) => FirstName(Some(first.lock_owned().await)),
@@ -74,51 +87,58 @@ impl<K: Ord, V> HardLinks<K, V> {
 
     /// Returns the limit on remembered files, if it was exceeded.
     pub fn exceeded_limit(&self) -> Option<usize> {
-        self.is_exceeded.get().then_some(self.files_max)
+        if self.is_exceeded.get() { Some(self.files_max) } else { None }
     }
 
+    /// Counts one name of a file, and returns the location slot that all its names share.
+    ///
+    /// Returns `None` if the file has only one name, or if too many files are tracked.
     fn count(&self, file: K, links: u64) -> Option<Arc<Mutex<Option<V>>>> {
         let mut files = self.files.borrow_mut();
         let is_full = files.len() >= self.files_max;
         match files.entry(file) {
-            Entry::Occupied(known) if known.get().unseen_names == 1 => Some(known.remove().first),
-            Entry::Occupied(mut known) => {
-                known.get_mut().unseen_names -= 1;
-                Some(Arc::clone(&known.get().first))
+            // This is the file's last name, so stop tracking the file.
+            Entry::Occupied(entry) if entry.get().unseen_names == 1 => Some(entry.remove().first),
+            Entry::Occupied(mut entry) => {
+                entry.get_mut().unseen_names -= 1;
+                Some(Arc::clone(&entry.get().first))
             }
             Entry::Vacant(_) if links < 2 => None,
             Entry::Vacant(_) if is_full => {
                 self.is_exceeded.set(true);
                 None
             }
-            Entry::Vacant(new) => {
-                Some(Arc::clone(&new.insert(SharedFile { unseen_names: links - 1, first: Arc::default() }).first))
+            Entry::Vacant(entry) => {
+                let file = entry.insert(SharedFile { unseen_names: links - 1, first: Arc::default() });
+                Some(Arc::clone(&file.first))
             }
         }
     }
 }
 
 impl<V> FirstName<V> {
-    /// Returns where the file was put, unless this is its first name or all earlier ones have failed.
+    /// Returns the location of the file's copy, if an earlier name was transferred.
     pub fn get(&self) -> Option<&V> {
         self.0.as_ref()?.as_ref()
     }
 
-    /// Records where the file was put, for its further names.
-    pub fn set(&mut self, place: V) {
+    /// Records the location of the file's copy, so that later names can link to it.
+    pub fn set(&mut self, location: V) {
         if let Some(first) = &mut self.0 {
-            **first = Some(place);
+            **first = Some(location);
         }
     }
 }
 
-/// Makes `path` another name of the file `first`, atomically and durably. `temporary` is a name in the same directory
-/// that is not in use. Returns false if it is such a name already. Blocks the thread.
+/// Makes `path` a hard link to the file `first`, atomically and durably.
+///
+/// `temporary` is an unused name in the same directory. Returns false if `path` already is such a link. Blocks the thread.
 pub fn replace(path: &Path, temporary: &Path, first: &Path) -> io::Result<bool> {
     let metadata = first.symlink_metadata()?;
     if LocalInode::of(&metadata).is_at(path) {
         return Ok(false);
     }
+
     check_replaceable(path, file_type(&metadata))?;
     std::fs::hard_link(first, temporary)?;
     rename_durably(temporary, path)?;
@@ -139,10 +159,12 @@ mod tests {
         assert_eq!(first.get(), None);
         let mut second = pin!(links.first_name(7, 3));
         assert!(second.as_mut().now_or_never().is_none());
+
         first.set("a");
         drop(first);
         assert_eq!(second.await.get(), Some(&"a"));
         assert_eq!(links.first_name(7, 3).await.get(), Some(&"a"));
+
         links.first_name(8, 1).await.set("b");
         assert!(links.files.borrow().is_empty());
     }
@@ -159,6 +181,7 @@ mod tests {
         let links = HardLinks { files_max: 1, ..HardLinks::default() };
         links.first_name(7, 2).await.set("a");
         links.first_name(8, 2).await.set("b");
+
         assert_eq!(links.first_name(8, 2).await.get(), None);
         assert_eq!(links.first_name(7, 2).await.get(), Some(&"a"));
     }
@@ -166,10 +189,14 @@ mod tests {
     #[test]
     fn a_hard_link_replaces_a_file_but_no_directory() {
         let directory = tempfile::tempdir().unwrap();
-        let [first, path, other, temporary] = ["a", "b", "c", "temporary"].map(|name| directory.path().join(name));
+        let first = directory.path().join("a");
+        let path = directory.path().join("b");
+        let other = directory.path().join("c");
+        let temporary = directory.path().join("temporary");
         std::fs::write(&first, "new").unwrap();
         std::fs::write(&path, "old").unwrap();
         std::fs::create_dir(&other).unwrap();
+
         assert!(replace(&path, &temporary, &first).unwrap());
         assert!(!replace(&path, &temporary, &first).unwrap());
         replace(&other, &temporary, &first).unwrap_err();

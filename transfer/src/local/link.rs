@@ -10,29 +10,31 @@ use std::path::{Component, Path, PathBuf};
 /// Maximum length of a link's target in bytes (`PATH_MAX` of Linux).
 pub const TARGET_BYTES_MAX: u64 = 4096;
 
-/// True if the target of a symbolic link is in the directory tree that contains the link. `link` is the path of the link
-/// in that tree. `..` is allowed only at the beginning of the target: after a name, which may be another link, it could
-/// lead anywhere.
+/// Returns true if a symbolic link's target is inside the tree that contains the link.
+///
+/// `link` is the link's path in that tree. `..` is allowed only at the start of the target: after a name, which may be another link, it could lead anywhere.
 pub fn stays_inside(link: &Path, target: &Path) -> bool {
     let depth = link.components().count().saturating_sub(1);
-    let mut rest = target.components().filter(|component| *component != Component::CurDir).peekable();
-    let ups = std::iter::from_fn(|| rest.next_if(|component| *component == Component::ParentDir)).count();
-    ups <= depth && rest.all(|component| matches!(component, Component::Normal(_)))
+    let mut components = target.components().filter(|component| *component != Component::CurDir).peekable();
+    let levels_up = std::iter::from_fn(|| components.next_if(|component| *component == Component::ParentDir)).count();
+    levels_up <= depth && components.all(|component| matches!(component, Component::Normal(_)))
 }
 
-/// Creates a symbolic link, or replaces a file or link with it, atomically and durably. `temporary` is a name in the
-/// same directory that is not in use. Returns false if the same link exists already. Blocks the thread.
+/// Creates a symbolic link at `path`, atomically and durably. Replaces a file or link.
+///
+/// `temporary` is an unused name in the same directory. Returns false if the same link already exists. Blocks the thread.
 pub fn replace(path: &Path, temporary: &Path, target: &Path, modified: Option<FileTime>) -> io::Result<bool> {
-    let is_same = path.read_link().is_ok_and(|found| found == target);
-    let written = if is_same { path } else { temporary };
-    if !is_same {
-        std::os::unix::fs::symlink(target, temporary)?;
-    }
-    if let Some(modified) = modified {
-        set_modified_at(written, modified);
-    }
-    if is_same {
+    let already_exists = path.read_link().is_ok_and(|old_target| old_target == target);
+    if already_exists {
+        if let Some(modified) = modified {
+            set_modified_at(path, modified);
+        }
         return Ok(false);
+    }
+
+    std::os::unix::fs::symlink(target, temporary)?;
+    if let Some(modified) = modified {
+        set_modified_at(temporary, modified);
     }
     rename_durably(temporary, path)?;
     Ok(true)
@@ -68,9 +70,11 @@ mod tests {
     #[test]
     fn a_link_replaces_files_and_keeps_its_time() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, temporary) = (directory.path().join("link"), directory.path().join("temporary"));
+        let path = directory.path().join("link");
+        let temporary = directory.path().join("temporary");
         std::fs::write(&path, "old").unwrap();
         let modified = FileTime(-1_500_000_000);
+
         for (target, is_new) in [("nowhere", true), ("nowhere", false), ("elsewhere", true)] {
             assert_eq!(replace(&path, &temporary, Path::new(target), Some(modified)).unwrap(), is_new);
             assert_eq!(path.read_link().unwrap(), Path::new(target));

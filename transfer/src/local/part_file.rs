@@ -29,66 +29,88 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const SUFFIX: &str = ".part";
-/// Length of the digest of the target's name in the names of hidden files, in hexadecimal characters.
+/// Number of hexadecimal digits of the target name's digest in a hidden file's name.
 const DIGEST_CHARACTERS: usize = 12;
-/// Mode of hidden files. The file that a download replaces, or its source, may be secret.
+/// Maximum number of characters of the target's name in a hidden file's name.
+const NAME_CHARACTERS_MAX: usize = 40;
+const SET_USER_ID: u32 = 0o4000;
+const SET_GROUP_ID: u32 = 0o2000;
+const GROUP_PERMISSIONS: u32 = 0o070;
+const OTHER_PERMISSIONS: u32 = 0o007;
+/// Mode of hidden files. They are private, because the finished file may be private too.
 const HIDDEN_MODE: u32 = 0o600;
 /// Mode of new files for which no permissions are stored.
 const NEW_FILE_MODE: u32 = 0o666;
-/// Maximum number of directories whose hidden files [`Leftovers`] remembers. It drops the oldest directory, and reads
-/// it again when it is needed.
+/// Maximum number of directories that [`Leftovers`] caches.
+///
+/// The least recently used directory is evicted, and read again when it is needed.
 const DIRECTORIES_MAX: usize = 64;
-/// Maximum number of hidden files of interrupted downloads that [`Leftovers`] remembers per directory. Further ones are
-/// not deleted.
+/// Maximum number of hidden files that [`Leftovers`] caches per directory.
+///
+/// Files beyond this limit are not cleaned up.
 const LEFTOVERS_MAX: usize = 4096;
 
-/// An unfinished download in a hidden file. If the download is interrupted, the hidden file is deleted or kept for the
-/// next run.
+/// An unfinished download in a hidden file.
+///
+/// Dropping it deletes the hidden file, unless the next run can resume from it.
 #[derive(Debug)]
 pub struct PartFile {
+    /// The path of the hidden file.
     temporary: PathBuf,
     target: PathBuf,
     file: File,
     /// The modification time that the complete file gets.
     modified: Option<FileTime>,
-    /// The permissions that the complete file gets, unless it replaces another file. The default is that of new files.
+    /// The permissions that the complete file gets, unless it replaces another file.
+    ///
+    /// Defaults to [`new_file_mode`].
     mode: Option<FileMode>,
     /// True if the complete file may have the set-user-ID and set-group-ID bits.
     allows_set_id: bool,
-    /// Counter of kept bytes, and the minimum size in bytes to keep an interrupted download. Absent if it is never
-    /// kept.
-    keep: Option<(Kept, u64)>,
+    /// When to keep the hidden file after an interruption. Absent if it is never kept.
+    keep: Option<KeepPolicy>,
+}
+
+/// Decides whether an interrupted download is kept for the next run.
+#[derive(Debug)]
+struct KeepPolicy {
+    /// A shorter hidden file is deleted.
+    bytes_min: u64,
+    /// Counts the hidden file's bytes if it is kept.
+    counter: Kept,
 }
 
 /// Number of downloaded bytes that are kept for the next run. All clones share one counter.
 #[derive(Clone, Debug, Default)]
 pub struct Kept(Arc<AtomicU64>);
 
-/// Names of hidden files that earlier runs left in recently used directories, oldest directory first. Avoids reading a
-/// directory again for each downloaded file.
+/// A cache of the hidden files that earlier runs left in each directory.
+///
+/// It avoids reading a directory again for each downloaded file. The least recently used directory comes first.
 #[derive(Debug, Default)]
 pub struct Leftovers(Mutex<VecDeque<(PathBuf, Vec<OsString>)>>);
 
 impl Kept {
-    /// Adds advice on how to resume the download to a failure, if any downloaded bytes were kept.
+    /// Adds a hint about resuming to a failure, if any downloaded bytes were kept.
     pub fn explain(&self, failure: Failure) -> Failure {
-        match self.0.load(Ordering::Relaxed) {
-            0 => failure,
-            bytes => {
-                let advice = format!("{} are kept; run the same command again to resume", ByteCount(bytes));
-                let advice = match &failure.hint {
-                    Some(hint) => format!("{hint}; {advice}"),
-                    None => advice,
-                };
-                failure.hint(advice)
-            }
+        let bytes = self.0.load(Ordering::Relaxed);
+        if bytes == 0 {
+            return failure;
         }
+
+        let advice = format!("{} are kept; run the same command again to resume", ByteCount(bytes));
+        let advice = match &failure.hint {
+            Some(hint) => format!("{hint}; {advice}"),
+            None => advice,
+        };
+        failure.hint(advice)
     }
 }
 
 impl PartFile {
-    /// Creates an empty hidden file that will become `target`. If the download is interrupted, the hidden file is
-    /// deleted. Blocks the thread.
+    /// Creates an empty hidden file that will become `target`.
+    ///
+    /// If the download is interrupted, the hidden file is deleted. Blocks the thread.
     pub fn create(target: &Path, entropy: &Entropy) -> Result<PartFile, Failure> {
         let temporary = check_target(target)?.temporary(&format!("{:016x}", entropy.number()));
         let file = OpenOptions::new()
@@ -100,9 +122,9 @@ impl PartFile {
         Ok(PartFile::new(temporary, target, file, None))
     }
 
-    /// Opens the hidden file that an interrupted download of this revision of `source` has left, or creates one. If another process
-    /// uses the hidden file, creates one with another name, which is not kept after an interruption. Deletes the hidden
-    /// files that interrupted downloads of other files or revisions to the same target have left. Blocks the thread.
+    /// Opens or creates the hidden file for a resumable download of this revision of `source`.
+    ///
+    /// If another process uses that file, falls back to [`PartFile::create`]. Also deletes the target's hidden files for other sources or revisions. Blocks the thread.
     pub fn resume(
         target: &Path,
         source: &FileInfo,
@@ -110,19 +132,20 @@ impl PartFile {
         kept: &Kept,
         entropy: &Entropy,
     ) -> Result<PartFile, Failure> {
-        let place = check_target(target)?;
-        let temporary = place.temporary(&source.revision().to_string());
-        leftovers.remove_others(&place, &temporary);
+        let hidden_names = check_target(target)?;
+        let temporary = hidden_names.temporary(&source.revision().to_string());
+        leftovers.remove_others(&hidden_names, &temporary);
+
         match claim(&temporary) {
             Some(file) => {
-                let keep = Some((kept.clone(), u64::from(source.chunk_size.bytes())));
+                let keep = Some(KeepPolicy { bytes_min: u64::from(source.chunk_size.bytes()), counter: kept.clone() });
                 Ok(PartFile::new(temporary, target, file, keep))
             }
             None => PartFile::create(target, entropy),
         }
     }
 
-    fn new(temporary: PathBuf, target: &Path, file: File, keep: Option<(Kept, u64)>) -> PartFile {
+    fn new(temporary: PathBuf, target: &Path, file: File, keep: Option<KeepPolicy>) -> PartFile {
         PartFile { temporary, target: target.to_owned(), file, modified: None, mode: None, allows_set_id: false, keep }
     }
 
@@ -137,22 +160,23 @@ impl PartFile {
         self.mode = mode;
     }
 
-    /// Lets the complete file have the set-user-ID and set-group-ID bits of its source, or of the file that it replaces.
+    /// Lets the complete file keep its set-user-ID and set-group-ID bits.
     pub fn allow_set_id(&mut self) {
         self.allows_set_id = true;
     }
 
-    /// Returns the bytes that an earlier run has downloaded, if there are any. They may be damaged.
+    /// Returns the bytes that an earlier run downloaded, if any. They may be damaged.
     pub fn written(&self) -> io::Result<Option<File>> {
         if self.keep.is_none() || self.file.metadata()?.len() == 0 {
             return Ok(None);
         }
+
         let mut file = self.file.try_clone()?;
         file.seek(SeekFrom::Start(0))?;
         Ok(Some(file))
     }
 
-    /// Truncates the hidden file to `offset` bytes. Returns the file, ready for writing at its end.
+    /// Truncates the hidden file to `offset` bytes, and returns a handle for appending.
     pub fn writer_from(&self, offset: u64) -> io::Result<File> {
         self.file.set_len(offset)?;
         let mut file = self.file.try_clone()?;
@@ -162,29 +186,32 @@ impl PartFile {
 
     /// Makes the downloaded file durable and renames it to its target. Blocks the thread.
     ///
-    /// If the disk fails, the download is not kept. The next run could still read the lost bytes from the page cache
-    /// and take them for correct.
+    /// If the fsync fails, the hidden file is deleted. Otherwise the next run could read the lost bytes from the page cache and mistake them for durable.
     pub fn finish(mut self) -> io::Result<()> {
         if let Err(cause) = self.file.sync_all() {
             self.keep = None;
             return Err(cause);
         }
-        // After the slow part: if this process is killed before the rename, the next one must be able to open the file.
+
+        // Set the owner and the mode only after the slow fsync. They could lock out the next run if this process is killed before the rename.
         let mode = match self.target.symlink_metadata() {
             Ok(replaced) if replaced.is_file() => take_owner(&self.file, &replaced)?,
             _ => self.mode.unwrap_or_else(new_file_mode),
         };
         let mode = if self.allows_set_id { mode } else { mode.without_set_id() };
-        // Some file systems have fixed permissions.
+        // Ignore a failure: some file systems have fixed permissions.
         let _ = self.file.set_permissions(Permissions::from_mode(mode.into()));
         if let Some(modified) = self.modified {
             set_modified(&self.file, modified);
         }
+
+        // Rename only if the hidden name still refers to our file.
         let is_own = is_named(&self.file, &self.temporary);
         if is_own {
             std::fs::rename(&self.temporary, &self.target)?;
         }
-        // From now on, another program may use the hidden name.
+
+        // Keep `drop` from deleting the hidden name, which another program may use from now on.
         self.keep = None;
         self.temporary = PathBuf::new();
         if !is_own {
@@ -196,44 +223,49 @@ impl PartFile {
 
 impl Drop for PartFile {
     fn drop(&mut self) {
-        if let Some((kept, least)) = &self.keep {
+        if let Some(KeepPolicy { bytes_min, counter }) = &self.keep {
             let length = self.file.metadata().map_or(0, |metadata| metadata.len());
-            if length >= *least {
-                kept.0.fetch_add(length, Ordering::Relaxed);
+            if length >= *bytes_min {
+                counter.0.fetch_add(length, Ordering::Relaxed);
                 return;
             }
         }
+
         let _ = std::fs::remove_file(&self.temporary);
     }
 }
 
 impl Leftovers {
-    /// Deletes all hidden files of interrupted downloads to the same target except `own`, unless another process uses
-    /// them.
-    fn remove_others(&self, place: &HiddenNames<'_>, own: &Path) {
-        let mut seen = self.0.lock();
-        let known = seen.iter().position(|(directory, _)| directory == place.directory);
-        let known = known.and_then(|position| seen.remove(position));
-        let (directory, mut names) =
-            known.unwrap_or_else(|| (place.directory.to_owned(), parts_in(place.directory, LEFTOVERS_MAX)));
+    /// Deletes a target's hidden files, except `own` and files that another process uses.
+    fn remove_others(&self, hidden_names: &HiddenNames<'_>, own: &Path) {
+        let mut cache = self.0.lock();
+        let position = cache.iter().position(|(directory, _)| directory == hidden_names.directory);
+        let (directory, mut names) = match position.and_then(|position| cache.remove(position)) {
+            Some(entry) => entry,
+            None => (hidden_names.directory.to_owned(), parts_in(hidden_names.directory, LEFTOVERS_MAX)),
+        };
+
         names.retain(|name| {
-            let path = place.directory.join(name);
-            let other = name.to_str().is_some_and(|name| place.is_leftover(name)) && path != own;
-            if other && let Some(_locked) = claim(&path) {
+            let path = hidden_names.directory.join(name);
+            let is_obsolete = name.to_str().is_some_and(|name| hidden_names.is_leftover(name)) && path != own;
+            if is_obsolete && let Some(_lock) = claim(&path) {
                 let _ = std::fs::remove_file(&path);
             }
-            !other
+            !is_obsolete
         });
-        if seen.len() == DIRECTORIES_MAX {
-            seen.pop_front();
+
+        // Put the directory back as the most recently used one.
+        if cache.len() == DIRECTORIES_MAX {
+            cache.pop_front();
         }
-        seen.push_back((directory, names));
+        cache.push_back((directory, names));
     }
 }
 
-/// Returns true if this is the name of an unfinished download, in any directory.
+/// Returns true if `name` looks like a hidden download file: `.NAME.DIGEST.ID.part`.
 pub fn is_unfinished(name: &str) -> bool {
     let Some(name) = name.strip_prefix('.').and_then(|name| name.strip_suffix(SUFFIX)) else { return false };
+
     let mut parts = name.rsplit('.');
     let is_hex = |part: &str| part.bytes().all(|byte| byte.is_ascii_hexdigit());
     // A download that cannot be resumed has a random number instead of a revision.
@@ -248,26 +280,29 @@ fn parts_in(directory: &Path, max: usize) -> Vec<OsString> {
     names.filter(|name| name.as_bytes().ends_with(SUFFIX.as_bytes())).take(max).collect()
 }
 
-/// The directory of a download's target, and the beginning of the names of its hidden files.
+/// Builds and recognises the names of the hidden files for one download target.
 struct HiddenNames<'a> {
     directory: &'a Path,
-    /// Beginning of each hidden name: up to 40 characters of the target's name, and a digest of the whole name.
+    /// The start of each hidden name: the shortened target name, and its full name's digest.
     prefix: String,
 }
 
 impl HiddenNames<'_> {
-    fn temporary(&self, which: &str) -> PathBuf {
-        self.directory.join(format!("{}{which}{SUFFIX}", self.prefix))
+    /// Returns the path of the hidden file with this `id`: a revision or a random number.
+    fn temporary(&self, id: &str) -> PathBuf {
+        self.directory.join(format!("{}{id}{SUFFIX}", self.prefix))
     }
 
-    /// True if `name` is the hidden file of a resumable download to this target, whichever file is downloaded.
+    /// Returns true if `name` is the hidden file of any resumable download to this target.
     fn is_leftover(&self, name: &str) -> bool {
         let revision = name.strip_prefix(&self.prefix).and_then(|rest| rest.strip_suffix(SUFFIX));
         revision.is_some_and(|text| text.parse::<Revision>().is_ok_and(|revision| revision.to_string() == text))
     }
 }
 
-/// Returns the hidden names for a download target. Fails if the target cannot be a regular file, such as a directory.
+/// Returns the hidden names for a download target.
+///
+/// Fails if a regular file cannot be put there, for example because it is a directory.
 fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
     let Some(name) = target.file_name() else {
         return Err(Failure::new(FailureKind::LocalFile, format_args!("{} does not name a file", target.display())));
@@ -277,25 +312,28 @@ fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
         let message = format!("{} can only be a directory", target.display());
         return Err(Failure::new(FailureKind::LocalFile, message).hint("name a file in it"));
     }
+
     if let Ok(metadata) = target.symlink_metadata() {
         if metadata.is_dir() || target.is_dir() {
             let message = format!("{} is a directory", target.display());
             return Err(Failure::new(FailureKind::LocalFile, message).hint("name a file in it"));
         }
+
         // A symbolic link is replaced, unless it points to a special file such as a pipe or a terminal.
-        let special = |metadata: &Metadata| !metadata.is_file() && !metadata.is_symlink();
-        if special(&metadata) || target.metadata().is_ok_and(|found| special(&found)) {
+        let is_special = |metadata: &Metadata| !metadata.is_file() && !metadata.is_symlink();
+        if is_special(&metadata) || target.metadata().is_ok_and(|destination| is_special(&destination)) {
             let message = format!("{} is not a regular file", target.display());
             return Err(Failure::new(FailureKind::LocalFile, message).hint("write to standard output with --out -"));
         }
     }
-    // The hidden name contains only part of the target's name, to stay within the length limit of the file system.
-    let shown: String = name.to_string_lossy().chars().take(40).collect();
+
+    // Shorten the target's name, so that the hidden name fits the file system's length limit.
+    let short_name: String = name.to_string_lossy().chars().take(NAME_CHARACTERS_MAX).collect();
     let digest: String = Digest::of(name.as_bytes()).to_string().chars().take(DIGEST_CHARACTERS).collect();
-    Ok(HiddenNames { directory: directory_of(target), prefix: format!(".{shown}.{digest}.") })
+    Ok(HiddenNames { directory: directory_of(target), prefix: format!(".{short_name}.{digest}.") })
 }
 
-/// Sets the modification time of a file, if this user may and the file system can record it.
+/// Sets a file's modification time. Ignores errors, such as a lack of permission.
 pub fn set_modified(file: &File, modified: FileTime) {
     let _ = file.set_times(FileTimes::new().set_modified(modified.into()));
 }
@@ -305,37 +343,43 @@ pub fn new_file_mode() -> FileMode {
     (NEW_FILE_MODE & !umask()).into()
 }
 
-/// Gives a complete download the owner and the group of the file that it replaces, as far as this user may. Returns the
-/// mode of that file, without the rights that would pass to another user or group.
+/// Tries to give a download the owner and the group of the file that it replaces.
+///
+/// Returns the replaced file's mode, without the rights that would pass to another user or group.
 fn take_owner(file: &File, replaced: &Metadata) -> io::Result<FileMode> {
     let _ = fchown(file, None, Some(replaced.gid()));
     let _ = fchown(file, Some(replaced.uid()), None);
-    let own = file.metadata()?;
+
+    let metadata = file.metadata()?;
     let mut mode = replaced.mode() & 0o7777;
-    if own.uid() != replaced.uid() {
-        mode &= !0o4000;
+    if metadata.uid() != replaced.uid() {
+        mode &= !SET_USER_ID;
     }
-    if own.gid() != replaced.gid() {
-        // Another group gets no more than everybody.
-        mode &= !0o2070 | (mode & 0o7) << 3;
+    if metadata.gid() != replaced.gid() {
+        // Give the new group no more rights than all other users have.
+        let allowed_group_permissions = (mode & OTHER_PERMISSIONS) << 3;
+        mode &= !(SET_GROUP_ID | GROUP_PERMISSIONS) | allowed_group_permissions;
     }
     Ok(mode.into())
 }
 
-/// Opens or creates a hidden file and locks it. Returns `None` if another process uses the file, or if the file may
-/// belong to another user.
+/// Opens or creates a hidden file, and locks it.
+///
+/// Returns `None` if another process uses the file, or if it may belong to another user.
 fn claim(path: &Path) -> Option<File> {
     let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).ok()?;
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(HIDDEN_MODE).custom_flags(flags);
     let file = options.open(path).ok()?;
-    let opened = file.metadata().ok()?;
-    let own = opened.is_file() && opened.uid() == geteuid().as_raw() && opened.nlink() == 1;
-    if !own || file.try_lock().is_err() {
+
+    let metadata = file.metadata().ok()?;
+    let is_own = metadata.is_file() && metadata.uid() == geteuid().as_raw() && metadata.nlink() == 1;
+    if !is_own || file.try_lock().is_err() {
         return None;
     }
-    // Between opening and locking, another process may have renamed the file to its target.
-    is_named(&file, path).then_some(file)
+
+    // Check the name again: another process may have renamed the file before we locked it.
+    if is_named(&file, path) { Some(file) } else { None }
 }
 
 #[cfg(test)]

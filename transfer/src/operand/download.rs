@@ -16,59 +16,70 @@ pub struct Operands<'a> {
     /// The files and directories in the cluster.
     pub sources: Vec<RemotePath>,
     target: Option<&'a Path>,
-    /// True if the target is a positional argument. It may then be a directory, and with `-r` sources may be files.
+    /// True if the target is a positional argument, rather than `--out`.
+    ///
+    /// The target may then be a directory, and the sources may be files even with `-r`.
     pub is_positional: bool,
 }
 
 /// Where a file or directory is downloaded to.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LocalTarget {
-    /// Its path.
+    /// The local path.
     pub path: PathBuf,
-    /// True if the last component comes from the source. The directory above it is created if necessary.
+    /// True if the path's last component is the source's name.
+    ///
+    /// The parent directory is then created if necessary.
     pub has_source_name: bool,
 }
 
 impl<'a> Operands<'a> {
-    /// Splits `paths` into sources and a target. The last path is the target, unless `out` is given or `is_written` is false.
+    /// Splits `paths` into sources and a target.
+    ///
+    /// The last path is the target, unless `out` is given or the command writes no files.
     pub fn of(
         paths: &'a [OsString],
         name: Option<&FileName>,
         out: Option<&'a Path>,
-        is_written: bool,
+        writes_files: bool,
     ) -> Result<Operands<'a>, Failure> {
-        let (sources, last) = if out.is_some() || !is_written { (paths, None) } else { split_target(paths) };
+        let (sources, last) = if out.is_some() || !writes_files { (paths, None) } else { split_target(paths) };
         let sources = sources.iter().map(|source| RemotePath::from_argument(source));
         let sources = RemotePath::all(&sources.collect::<Result<Vec<_>, _>>()?, name);
         let target = last.map(Path::new).or(out);
         let operands = Operands { sources, target, is_positional: last.is_some() };
+
         let Some(target) = target else { return Ok(operands) };
-        check_target(operands.sources.len(), target.display(), operands.is_into(false))?;
+        check_target(operands.sources.len(), target.display(), operands.goes_into_target(false))?;
         let paths = operands.sources.iter().map(|source| operands.target_of(source, false).path);
         check_distinct(paths, |path| path.display().to_string())?;
         Ok(operands)
     }
 
-    /// Returns the local path of one source, which `is_tree` or a file.
+    /// Returns the local path for one source. `is_tree` is true if the source is a directory.
     pub fn target_of(&self, source: &RemotePath, is_tree: bool) -> LocalTarget {
         // The last component of a valid name has no slash and is not `..`, so the file stays in the directory.
         let base = source.name.as_ref().map_or(OsStr::new("."), |name| OsStr::from_bytes(name.base()));
         match self.target {
             None => LocalTarget { path: base.into(), has_source_name: true },
-            Some(target) if self.is_into(is_tree) => LocalTarget { path: target.join(base), has_source_name: true },
+            Some(target) if self.goes_into_target(is_tree) => {
+                LocalTarget { path: target.join(base), has_source_name: true }
+            }
             Some(target) => LocalTarget { path: target.to_owned(), has_source_name: false },
         }
     }
 
-    /// True if the sources go into the target. One directory does so only if the target is written as a directory: the
-    /// same command must resume it, although the first run has created the target.
-    fn is_into(&self, is_tree: bool) -> bool {
+    /// Returns true if the sources go into the target directory under their own names.
+    ///
+    /// A single source directory does so only if the target ends with `/`, `.` or `..`. Whether the target exists must not matter: the first run creates it, and the same command must resume that run.
+    fn goes_into_target(&self, is_tree: bool) -> bool {
         let Some(target) = self.target else { return true };
-        let last = target.as_os_str().as_bytes().rsplit(|byte| *byte == b'/').next();
-        let is_written_so = !target.as_os_str().is_empty() && matches!(last, Some(b"" | b"." | b".."));
+        let last_component = target.as_os_str().as_bytes().rsplit(|byte| *byte == b'/').next();
+        let has_directory_syntax = !target.as_os_str().is_empty() && matches!(last_component, Some(b"" | b"." | b".."));
+
         match self.sources.len() {
-            1 => self.is_positional && (is_written_so || !is_tree && target.is_dir()),
-            _ => is_written_so || target.is_dir(),
+            1 => self.is_positional && (has_directory_syntax || !is_tree && target.is_dir()),
+            _ => has_directory_syntax || target.is_dir(),
         }
     }
 
@@ -92,6 +103,7 @@ fn is_standard_output(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
     fn path(text: &str) -> RemotePath {
         RemotePath::parse(text.as_bytes(), |_| false).unwrap()
     }
@@ -103,6 +115,7 @@ mod tests {
                 Operands { sources: vec![path("a/b")], target: Some(Path::new(target)), is_positional: true };
             operands.target_of(&path("a/b"), is_tree).path.display().to_string()
         };
+
         for is_tree in [false, true] {
             assert_eq!(["new", "new/", "."].map(|new| target(new, is_tree)), ["new", "new/b", "./b"]);
         }

@@ -12,7 +12,9 @@ pub struct Operands<'a> {
     sources: &'a [PathBuf],
     /// Without a target on the command line, this is the root.
     pub target: RemotePath,
-    /// True if the target is a positional argument. It may then be an existing directory, and with `-r` sources may be files.
+    /// True if the target is a positional argument, rather than `--name`.
+    ///
+    /// The target may then be an existing directory, and the sources may be files even with `-r`.
     is_positional: bool,
     is_recursive: bool,
 }
@@ -24,14 +26,16 @@ pub struct PlannedUpload<'a> {
     pub source: &'a Path,
     /// The name in the cluster.
     pub name: FileName,
-    /// The name for messages. It has the cluster if the target has.
+    /// The name to show in messages. It includes the cluster if the target names one.
     pub shown: String,
-    /// True if it is a directory, with everything below it.
+    /// True if the source is a directory that is uploaded recursively.
     pub is_tree: bool,
 }
 
 impl<'a> Operands<'a> {
-    /// The last of several `paths` is the target. Fails if they cannot be uploaded there, as far as that is known without the cluster.
+    /// Splits `paths` into sources and a target. The last of several paths is the target.
+    ///
+    /// Runs all checks that do not need the cluster.
     pub fn of(paths: &'a [PathBuf], name: Option<&FileName>, is_recursive: bool) -> Result<Operands<'a>, Failure> {
         let (sources, last) = split_target(paths);
         let target = match (last, name) {
@@ -43,6 +47,7 @@ impl<'a> Operands<'a> {
             (None, name) => name.cloned().map(RemotePath::from).unwrap_or_default(),
         };
         target.check_new()?;
+
         let operands = Operands { sources, target, is_positional: last.is_some(), is_recursive };
         if operands.target.is_directory() {
             operands.plan_with(true)?;
@@ -61,24 +66,35 @@ impl<'a> Operands<'a> {
         files.find_map(|path| path.metadata().err().map(|cause| Failure::local_file("read", path, &cause)))
     }
 
-    /// Returns the uploads. One directory never goes into an existing target without a slash: the same command must
-    /// resume it, although the first run has created the target.
+    /// Decides the name of each source in the cluster.
+    ///
+    /// A single source directory goes into the target only if the target ends with a slash. Whether the target exists must not matter: the first run creates it, and the same command must resume that run.
     pub async fn plan(&self, client: &Client) -> Result<Vec<PlannedUpload<'a>>, Failure> {
-        let is_exact = !self.is_positional || matches!(self.sources, [only] if self.is_tree(only));
-        self.plan_with(if is_exact { self.target.is_directory() } else { self.target.means_directory(client).await? })
+        let is_single_tree = || matches!(self.sources, [source] if self.is_tree(source));
+        let is_directory = if !self.is_positional || is_single_tree() {
+            self.target.is_directory()
+        } else {
+            self.target.means_directory(client).await?
+        };
+        self.plan_with(is_directory)
     }
 
+    /// Names the uploads. If `is_directory`, each source goes into the target under its name.
     fn plan_with(&self, is_directory: bool) -> Result<Vec<PlannedUpload<'a>>, Failure> {
         check_target(self.sources.len(), &self.target, is_directory)?;
+
         let plan = |source: &'a PathBuf| -> Result<_, Failure> {
             let name = match self.target.file() {
                 Some(name) if !is_directory => name.clone(),
                 _ => self.target.join(base_name(source)?.as_bytes())?,
             };
-            let shown =
-                self.target.cluster.as_ref().map_or_else(|| name.to_string(), |cluster| format!("{cluster}:{name}"));
+            let shown = match &self.target.cluster {
+                Some(cluster) => format!("{cluster}:{name}"),
+                None => name.to_string(),
+            };
             Ok(PlannedUpload { source, name, shown, is_tree: self.is_tree(source) })
         };
+
         let uploads = self.sources.iter().map(plan).collect::<Result<Vec<_>, _>>()?;
         check_distinct(uploads.iter().map(|upload| &upload.name), ToString::to_string)?;
         Ok(uploads)
@@ -94,14 +110,15 @@ pub fn is_piped(source: &Path) -> bool {
     source.as_os_str() == "-"
 }
 
-/// Returns the last component of a local path. Fails if that is not a valid name in the cluster.
+/// Returns the last component of a local path. Fails if it is not a valid file name.
 pub fn base_name(path: &Path) -> Result<FileName, Failure> {
     const HINT: &str = "give the whole name in the cluster as the last argument, or with --name";
     if is_piped(path) {
         return Err(Failure::new(FailureKind::Usage, "standard input has no name").hint(HINT));
     }
-    let unusable = |why: &str| {
-        Failure::new(FailureKind::Usage, format_args!("cannot use the local name of {}: {why}", path.display()))
+
+    let unusable = |reason: &str| {
+        Failure::new(FailureKind::Usage, format_args!("cannot use the local name of {}: {reason}", path.display()))
             .hint(HINT)
     };
     let base = path.file_name().ok_or_else(|| unusable("it has no name"))?;

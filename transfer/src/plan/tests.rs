@@ -6,17 +6,20 @@ use dfs_core::wire::metadata::FileAttributes;
 const KEEP: Rules = Rules { deletes: false, keeps_newer: false, compares_contents: false, ignores_set_id: false };
 const DELETE: Rules = Rules { deletes: true, ..KEEP };
 
-/// Returns a tree from words such as `a/`, `a/b` and `a/c=newer`.
+/// Builds a sorted tree from words such as `a/`, `a/b` and `a/c=newer,larger`.
+///
+/// A trailing slash marks a directory. Flags after `=` change the entry's type or attributes.
 fn tree(words: &str) -> VecDeque<Entry> {
     let entry = |word: &str| {
-        let (path, quality) = word.split_once('=').unwrap_or((word, ""));
-        let has = |word| quality.split(',').any(|given| given == word);
+        let (path, flags) = word.split_once('=').unwrap_or((word, ""));
+        let has = |word| flags.split(',').any(|flag| flag == word);
         let attributes = FileAttributes {
             file_type: if has("symlink") { FileType::Symlink } else { FileType::Regular },
             mode: Some(if has("setuid") { 0o4755 } else { 0o755 }.into()),
             ..FileTime(has("newer").into()).into()
         };
-        let node = match quality {
+
+        let node = match flags {
             "excluded" => Node::Excluded,
             "unreadable" => Node::Unreadable(Failure::new(FailureKind::LocalFile, "unreadable")),
             "vanished" => Node::Vanished(Failure::new(FailureKind::LocalFile, "gone")),
@@ -29,21 +32,27 @@ fn tree(words: &str) -> VecDeque<Entry> {
         };
         Entry { path: path.into(), node }
     };
+
     let mut entries: Vec<Entry> = std::iter::once("").chain(words.split_whitespace()).map(entry).collect();
     entries.sort_by(|one, other| one.path.cmp(&other.path));
     entries.into()
 }
 
+/// Plans a sync between two trees, given in the notation of [`tree`].
 fn plan(rules: Rules, source: &str, target: &str) -> Plan {
-    let (mut planner, mut source, mut target) = (Planner::new(rules), tree(source), tree(target));
+    let mut planner = Planner::new(rules);
+    let mut source = tree(source);
+    let mut target = tree(target);
+
     while planner.advance(&mut source, &mut target) {}
     planner.plan
 }
 
-/// Checks the steps, except those for directories whose attributes are equal.
+/// Asserts that the plan has the `expected` steps. Omits directories that need no change.
 #[track_caller]
 fn check(rules: Rules, source: &str, target: &str, expected: &str) {
     let plan = plan(rules, source, target);
+
     let mut steps: Vec<String> = plan.failures.iter().map(|(path, _)| format!("fail {path}")).collect();
     steps.extend(plan.obstacles.iter().map(|entry| format!("clear {}", entry.path)));
     steps.extend(plan.new_directories.iter().map(|(path, _)| format!("mkdir {path}")));
@@ -54,6 +63,7 @@ fn check(rules: Rules, source: &str, target: &str, expected: &str) {
     steps.extend(plan.surplus.iter().map(|entry| format!("delete {}", entry.path)));
     let differing = plan.finished_directories.iter().filter(|step| step.differs);
     steps.extend(differing.map(|step| format!("stamp {}", step.path)));
+
     assert_eq!(steps.join(", "), expected);
 }
 
@@ -123,6 +133,7 @@ fn a_link_is_removed_before_a_file_takes_its_name() {
 #[test]
 fn directories_get_their_attributes_after_changes_in_them() {
     check(KEEP, "a/=newer b/=implicit c/", "a/ b/=newer c/=implicit", "mkdir c/, stamp a/");
+
     let plan = plan(KEEP, "p/ p/a p/a.d/ p/a.d/x q/", "p/ p/a.d/ p/a.d/x q/");
     assert_eq!(plan.finished_directories.iter().map(|step| step.path.to_string()).collect::<Vec<_>>(), ["p/"]);
 }

@@ -1,4 +1,6 @@
-//! The root of a cluster that signs certificates, and its intermediate authority, the issuer. See ADR 0048.
+//! The two authorities of a cluster that signs its own certificates.
+//!
+//! The *root* signs an intermediate authority, the *issuer*, which signs the certificates of nodes and clients. See ADR 0048.
 
 use super::{Authority, AuthorityError, authority_params, certificate_der, peer_params, set_validity};
 use crate::identity::{HISTORY_PREFIX, PeerIdentity, TrustDomain, authority_domain, is_recovery_root};
@@ -15,11 +17,16 @@ use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ED25519, PublicKeyData, Ser
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
 
-/// How long a root and its issuers are valid: 50 years. Every machine trusts the root, so nothing can replace it.
+/// How long a root and its issuers are valid: 50 years.
+///
+/// The root cannot be replaced, because every machine trusts it.
 const ROOT_VALIDITY: Duration = Duration::from_secs(50 * 365 * 24 * 3600);
-/// How long before its creation a certificate is valid: since 1970. A clock that is far ahead causes a renewal, and that certificate
-/// must still work when the clock is right again.
+/// Backdates each new certificate to 1970.
+///
+/// A clock that jumps far ahead triggers a renewal, and the renewed certificate must stay valid after the clock is corrected.
 const BACKDATING: Duration = Duration::MAX;
+/// The length of a certificate's serial number.
+const SERIAL_NUMBER_BYTES: usize = 16;
 
 impl Authority {
     /// Creates the root of a new cluster.
@@ -36,13 +43,17 @@ impl Authority {
         self.key_pem() + self.certificate_pem()
     }
 
-    /// Reads what [`Authority::recovery_pem`] returns.
+    /// Reads a root authority from the output of [`Authority::recovery_pem`].
     ///
     /// # Errors
-    /// [`AuthorityError::NotARoot`].
+    /// [`AuthorityError::NotARoot`] unless the text contains a root's certificate and key.
     pub fn from_recovery_pem(text: &str) -> Result<Authority, AuthorityError> {
         let is_root = certificate_der(text).is_ok_and(|der| is_recovery_root(&der));
-        Authority::from_pem(text, text).ok().filter(|_| is_root).ok_or(AuthorityError::NotARoot)
+        if !is_root {
+            return Err(AuthorityError::NotARoot);
+        }
+
+        Authority::from_pem(text, text).map_err(|_| AuthorityError::NotARoot)
     }
 
     /// Creates an issuer with a new key, for a cluster whose metadata has this `history`.
@@ -52,15 +63,19 @@ impl Authority {
     pub fn new_issuer(&self, world: &World, history: History) -> Result<SetIssuer, AuthorityError> {
         let key = OwnKey::generate(world);
         let id = key.public().id();
+
         let mut params = authority_params(self.domain, &format!("dfs issuer {id}"), 0)?;
         params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{HISTORY_PREFIX}{}", history.0));
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, world.wall_clock.now(), ROOT_VALIDITY, BACKDATING)?;
+
         let certificate = params.signed_by(&key.pair(), &self.issuer).map_err(AuthorityError::Creating)?;
         Ok(SetIssuer { certificate: certificate.der().to_vec(), id, key: key.0 })
     }
 
-    /// Certifies a key without an issuer, for a year. Its holder exchanges the certificate for one of the cluster.
+    /// Signs a one-year certificate for `key` directly with the root key.
+    ///
+    /// The holder later exchanges it for a certificate from the cluster's issuer.
     ///
     /// # Errors
     /// The name is invalid.
@@ -74,11 +89,13 @@ impl Authority {
         if let Some(host) = &holder.host {
             params.distinguished_name.push(DnType::OrganizationalUnitName, host.as_str());
         }
-        Ok(vec![sign(&self.issuer, params, key, now, Duration::from_millis(CERTIFICATE_VALIDITY_MS))?])
+
+        let certificate = sign(&self.issuer, params, key, now, Duration::from_millis(CERTIFICATE_VALIDITY_MS))?;
+        Ok(vec![certificate])
     }
 }
 
-/// The intermediate authority with which a cluster signs.
+/// The intermediate authority that a cluster uses to sign certificates.
 pub struct Issuer {
     domain: TrustDomain,
     certificate: Vec<u8>,
@@ -89,18 +106,20 @@ impl Issuer {
     /// Prepares an issuer for signing.
     ///
     /// # Errors
-    /// The certificate is not that of an authority, or the id is not that of the key.
+    /// The certificate does not belong to an authority, or `id` does not match the key.
     pub fn new(SetIssuer { certificate, id, key }: SetIssuer) -> Result<Issuer, AuthorityError> {
-        let (der, key) = (CertificateDer::from(certificate.as_slice()), OwnKey(key));
+        let der = CertificateDer::from(certificate.as_slice());
+        let key = OwnKey(key);
         let domain = authority_domain(&der).ok_or(AuthorityError::NotAnAuthority)?;
         if key.public().id() != id {
             return Err(AuthorityError::NotItsKey);
         }
+
         let signer = rcgen::Issuer::from_ca_cert_der(&der, key.pair()).map_err(AuthorityError::Creating)?;
         Ok(Issuer { domain, certificate, signer })
     }
 
-    /// Certifies a key for a year from `now`.
+    /// Signs a certificate for `key` that expires a year after `now`.
     ///
     /// # Errors
     /// The name is invalid.
@@ -114,7 +133,7 @@ impl Issuer {
         self.certify_for(role, name, key, now, Duration::from_millis(CERTIFICATE_VALIDITY_MS))
     }
 
-    /// Like [`Issuer::certify`], for another time than a year.
+    /// Like [`Issuer::certify`], but the certificate expires `validity` after `now`.
     ///
     /// # Errors
     /// The name or the validity is invalid.
@@ -127,10 +146,12 @@ impl Issuer {
         validity: Duration,
     ) -> Result<CertificateChain, AuthorityError> {
         let peer = PeerIdentity::new(self.domain, role, name)?;
-        Ok(vec![sign(&self.signer, peer_params(&peer)?, key, now, validity)?, self.certificate.clone()])
+        let certificate = sign(&self.signer, peer_params(&peer)?, key, now, validity)?;
+        Ok(vec![certificate, self.certificate.clone()])
     }
 }
 
+/// Signs a certificate for `key`, and returns it in DER.
 fn sign(
     signer: &rcgen::Issuer<'static, KeyPair>,
     mut params: CertificateParams,
@@ -139,11 +160,16 @@ fn sign(
     validity: Duration,
 ) -> Result<Vec<u8>, AuthorityError> {
     set_validity(&mut params, now, validity, BACKDATING)?;
-    // The default depends only on the key, which a renewal keeps.
-    params.serial_number = Some(SerialNumber::from_slice(&Digest::of(&encoding::encode(&(key, now))).0[..16]));
-    Ok(params.signed_by(&SubjectKey(key), signer).map_err(AuthorityError::Creating)?.der().to_vec())
+
+    // Derive the serial number from the key and the time. The default depends only on the key, so a renewal would repeat it.
+    let digest = Digest::of(&encoding::encode(&(key, now)));
+    params.serial_number = Some(SerialNumber::from_slice(&digest.0[..SERIAL_NUMBER_BYTES]));
+
+    let certificate = params.signed_by(&SubjectKey(key), signer).map_err(AuthorityError::Creating)?;
+    Ok(certificate.der().to_vec())
 }
 
+/// Adapts an Ed25519 public key to the interface of `rcgen`.
 struct SubjectKey(PublicKey);
 
 impl PublicKeyData for SubjectKey {

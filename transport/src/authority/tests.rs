@@ -12,15 +12,20 @@ fn authority() -> Authority {
 #[tokio::test]
 async fn a_certificate_contains_identity_and_validity() {
     let authority = authority();
-    let issued = authority.issue(Role::Storage, "7", DAY, NOW).unwrap();
-    let summary = describe(&issued.certificate_pem).unwrap();
+    let credentials = authority.issue(Role::Storage, "7", DAY, NOW).unwrap();
+
+    let summary = describe(&credentials.certificate_pem).unwrap();
     assert_eq!((summary.domain, summary.role, summary.name.as_str()), (authority.domain(), Some(Role::Storage), "7"));
     assert_eq!(summary.not_before, WallTime(1_800_000_000_000 - 3_600_000));
     assert_eq!(summary.not_after, WallTime(1_800_000_000_000 + 86_400_000));
     assert!(!summary.is_authority);
-    let own = describe(authority.certificate_pem()).unwrap();
-    assert_eq!((own.domain, own.role, own.is_authority), (authority.domain(), None, true));
-    assert_ne!(own.fingerprint, summary.fingerprint);
+
+    let authority_summary = describe(authority.certificate_pem()).unwrap();
+    assert_eq!(
+        (authority_summary.domain, authority_summary.role, authority_summary.is_authority),
+        (authority.domain(), None, true)
+    );
+    assert_ne!(authority_summary.fingerprint, summary.fingerprint);
 }
 
 #[tokio::test]
@@ -28,27 +33,32 @@ async fn an_authority_read_from_pem_issues_for_the_same_domain() {
     let first = authority();
     let second = Authority::from_pem(first.certificate_pem(), &first.key_pem()).unwrap();
     assert_eq!(second.domain(), first.domain());
-    let issued = second.issue(Role::Client, "alice", DAY, NOW).unwrap();
-    let identity = Identity::from_pem(first.certificate_pem(), &issued.certificate_pem, &issued.key_pem).unwrap();
+
+    let credentials = second.issue(Role::Client, "alice", DAY, NOW).unwrap();
+    let identity =
+        Identity::from_pem(first.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem).unwrap();
     assert_eq!(identity.peer().to_string(), "client alice");
 }
 
 #[tokio::test]
 async fn certificates_and_keys_that_do_not_match_are_refused() {
-    let (first, second) = (authority(), authority());
-    let issued = first.issue(Role::Client, "alice", DAY, NOW).unwrap();
-    let other = second.issue(Role::Client, "alice", DAY, NOW).unwrap();
+    let first = authority();
+    let second = authority();
+    let credentials = first.issue(Role::Client, "alice", DAY, NOW).unwrap();
+    let other_credentials = second.issue(Role::Client, "alice", DAY, NOW).unwrap();
+
     assert!(matches!(Authority::from_pem(first.certificate_pem(), &second.key_pem()), Err(AuthorityError::NotItsKey)));
     assert!(matches!(
-        Authority::from_pem(&issued.certificate_pem, &issued.key_pem),
+        Authority::from_pem(&credentials.certificate_pem, &credentials.key_pem),
         Err(AuthorityError::NotAnAuthority)
     ));
+
     assert!(matches!(
-        Identity::from_pem(first.certificate_pem(), &issued.certificate_pem, &other.key_pem),
+        Identity::from_pem(first.certificate_pem(), &credentials.certificate_pem, &other_credentials.key_pem),
         Err(IdentityError::KeyMismatch)
     ));
     assert!(matches!(
-        Identity::from_pem(second.certificate_pem(), &issued.certificate_pem, &issued.key_pem),
+        Identity::from_pem(second.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem),
         Err(IdentityError::OtherAuthority { .. })
     ));
     assert!(matches!(
@@ -61,6 +71,7 @@ async fn certificates_and_keys_that_do_not_match_are_refused() {
 async fn impossible_names_and_validities_are_refused() {
     let authority = authority();
     let issue = |role, name, validity| authority.issue(role, name, validity, NOW).map(drop).unwrap_err();
+
     assert!(matches!(issue(Role::Storage, "x", DAY), AuthorityError::Name(InvalidName::Node)));
     assert!(matches!(issue(Role::Client, "", DAY), AuthorityError::Name(InvalidName::Client)));
     assert!(matches!(issue(Role::Client, "a", Duration::ZERO), AuthorityError::Validity));

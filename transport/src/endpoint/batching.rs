@@ -1,8 +1,8 @@
-//! A UDP socket that joins consecutive sends to one peer.
+//! A UDP socket that batches consecutive sends to the same peer.
 //!
-//! The QUIC library quinn passes at most ten packets to one send. At an MTU of 1,500 bytes, that is a quarter of what the
-//! kernel takes at once, and both sides pay for each system call. A send of ten full packets is held back, because more
-//! probably follows. It leaves with the next ones, or as soon as the other ready tasks have had a turn without adding to it.
+//! The QUIC library quinn passes at most ten packets to one send. At an MTU of 1,500 bytes, the kernel accepts four times as many, and each system call costs CPU time on both sides.
+//!
+//! This socket therefore delays a send of ten full packets, because more probably follow. It sends the batch when it is full, or when all other ready tasks have run without adding to it.
 
 use super::socket::SEND_BYTES_MAX;
 use crate::lock::Mutex;
@@ -18,10 +18,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// The number of packets that quinn passes to one send if it has more.
+/// The maximum number of packets that quinn passes to one send.
 const QUINN_PACKETS_MAX: usize = 10;
 
-/// A UDP socket that joins consecutive sends to one peer.
+/// A UDP socket that batches consecutive sends to the same peer.
 #[derive(Debug)]
 pub(super) struct BatchingSocket {
     shared: Arc<Shared>,
@@ -31,8 +31,8 @@ pub(super) struct BatchingSocket {
 #[derive(Debug)]
 struct Shared {
     socket: Arc<dyn AsyncUdpSocket>,
-    /// At most one batch for each peer. Each has a task that sends it at the latest.
-    held: Mutex<BTreeMap<SocketAddr, Batch>>,
+    /// The unsent batch of each peer. A flush task sends it unless a later send does so first.
+    batches: Mutex<BTreeMap<SocketAddr, Batch>>,
 }
 
 /// Packets of equal size for one peer that are not sent yet.
@@ -46,49 +46,74 @@ struct Batch {
 
 impl BatchingSocket {
     pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>, scope: Scope) -> BatchingSocket {
-        BatchingSocket { shared: Arc::new(Shared { socket, held: Mutex::default() }), scope }
+        BatchingSocket { shared: Arc::new(Shared { socket, batches: Mutex::default() }), scope }
     }
 
-    /// Returns the number of bytes that one send can have with packets of this size.
+    /// Returns the maximum size of one send, in bytes, for packets of `packet_bytes` each.
     fn capacity(&self, packet_bytes: usize) -> usize {
         SEND_BYTES_MAX.min(self.shared.socket.max_transmit_segments() * packet_bytes)
     }
 
-    /// Returns the size of the packets if more will probably follow them, and there is room for these after `held` bytes.
-    fn worth_holding(&self, transmit: &Transmit<'_>, held: usize) -> Option<usize> {
-        let bytes = transmit.contents.len();
-        transmit
-            .segment_size
-            .filter(|size| bytes == QUINN_PACKETS_MAX * size && held + 2 * bytes <= self.capacity(*size))
+    /// Returns true if the kernel accepts `batch` followed by `transmit` in one send.
+    fn can_append(&self, batch: &Batch, transmit: &Transmit<'_>) -> bool {
+        let has_matching_size = match transmit.segment_size {
+            Some(packet_bytes) => packet_bytes == batch.packet_bytes,
+            // A single packet may be shorter, because it becomes the last one of the send.
+            None => transmit.contents.len() <= batch.packet_bytes,
+        };
+        let has_same_headers = transmit.ecn == batch.ecn && transmit.src_ip == batch.src_ip;
+        let total_bytes = batch.contents.len() + transmit.contents.len();
+
+        has_matching_size && has_same_headers && total_bytes <= self.capacity(batch.packet_bytes)
+    }
+
+    /// Returns true if `transmit` should wait for further packets.
+    ///
+    /// This requires a full send, which suggests that another follows, and space for both after the `batched_bytes` that already wait.
+    fn should_delay(&self, transmit: &Transmit<'_>, batched_bytes: usize) -> bool {
+        let Some(packet_bytes) = transmit.segment_size else { return false };
+        let send_bytes = transmit.contents.len();
+        let is_full_send = send_bytes == QUINN_PACKETS_MAX * packet_bytes;
+
+        is_full_send && batched_bytes + 2 * send_bytes <= self.capacity(packet_bytes)
     }
 }
 
 impl Shared {
-    /// Sends a batch. If the socket is busy, its first `kept` bytes are held again.
-    fn send(&self, destination: SocketAddr, mut batch: Batch, kept: usize) -> io::Result<()> {
+    /// Sends a batch to `destination`.
+    ///
+    /// If the socket is busy, queues the first `accepted_bytes` again, because quinn regards them as sent. quinn retries the rest itself.
+    fn send(&self, destination: SocketAddr, mut batch: Batch, accepted_bytes: usize) -> io::Result<()> {
         let Batch { ecn, src_ip, packet_bytes, ref contents } = batch;
-        let sent =
-            self.socket.try_send(&Transmit { destination, ecn, contents, segment_size: Some(packet_bytes), src_ip });
-        if sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
-            batch.contents.truncate(kept);
-            self.held.lock().insert(destination, batch);
+        let transmit = Transmit { destination, ecn, contents, segment_size: Some(packet_bytes), src_ip };
+        let outcome = self.socket.try_send(&transmit);
+
+        if would_block(&outcome) {
+            batch.contents.truncate(accepted_bytes);
+            self.batches.lock().insert(destination, batch);
         }
-        sent
+        outcome
     }
 
     /// Sends the batch for a peer once it has stopped growing.
     async fn flush(self: Arc<Self>, destination: SocketAddr) {
-        let mut seen = 0;
+        let mut previous_bytes = 0;
+
         loop {
-            let Some(bytes) = self.held.lock().get(&destination).map(|batch| batch.contents.len()) else { return };
-            if bytes > std::mem::replace(&mut seen, bytes) {
+            let Some(bytes) = self.batches.lock().get(&destination).map(|batch| batch.contents.len()) else { return };
+            let has_grown = bytes > previous_bytes;
+            previous_bytes = bytes;
+            if has_grown {
                 yield_to_ready_tasks().await;
                 continue;
             }
-            let Some(batch) = self.held.lock().remove(&destination) else { return };
-            if !self.send(destination, batch, bytes).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+
+            let Some(batch) = self.batches.lock().remove(&destination) else { return };
+            if !would_block(&self.send(destination, batch, bytes)) {
                 return;
             }
+
+            // The socket is busy. Retry when it becomes writable.
             let mut poller = self.socket.clone().create_io_poller();
             if poll_fn(|cx| poller.as_mut().poll_writable(cx)).await.is_err() {
                 return;
@@ -97,13 +122,21 @@ impl Shared {
     }
 }
 
-/// Lets the tasks run that are ready. `tokio::task::yield_now` would also ask the kernel for new events.
+fn would_block(outcome: &io::Result<()>) -> bool {
+    outcome.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+}
+
+/// Yields once to the tasks that are ready to run.
+///
+/// Unlike `tokio::task::yield_now`, this does not poll the kernel for new events.
 async fn yield_to_ready_tasks() {
     let mut has_yielded = false;
     poll_fn(|cx| {
-        if std::mem::replace(&mut has_yielded, true) {
+        if has_yielded {
             return Poll::Ready(());
         }
+
+        has_yielded = true;
         cx.waker().wake_by_ref();
         Poll::Pending
     })
@@ -117,29 +150,33 @@ impl AsyncUdpSocket for BatchingSocket {
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let Transmit { destination, ecn, contents, segment_size, src_ip } = *transmit;
-        let held = self.shared.held.lock().remove(&destination);
-        if let Some(mut batch) = held {
-            let (kept, size) = (batch.contents.len(), batch.packet_bytes);
-            // Only the last packet of a send may be shorter than the others.
-            let fits = segment_size.map_or(contents.len() <= size, |own| own == size)
-                && (ecn, src_ip) == (batch.ecn, batch.src_ip)
-                && kept + contents.len() <= self.capacity(size);
-            if fits {
+
+        let pending_batch = self.shared.batches.lock().remove(&destination);
+        if let Some(mut batch) = pending_batch {
+            let batched_bytes = batch.contents.len();
+            if self.can_append(&batch, transmit) {
                 batch.contents.extend_from_slice(contents);
-                if self.worth_holding(transmit, kept).is_none() {
-                    return self.shared.send(destination, batch, kept);
+                if !self.should_delay(transmit, batched_bytes) {
+                    return self.shared.send(destination, batch, batched_bytes);
                 }
-                self.shared.held.lock().insert(destination, batch);
+
+                self.shared.batches.lock().insert(destination, batch);
                 return Ok(());
             }
-            self.shared.send(destination, batch, kept)?;
+
+            // Send the old batch first, to keep the packets in order.
+            self.shared.send(destination, batch, batched_bytes)?;
         }
-        let Some(packet_bytes) = self.worth_holding(transmit, 0) else {
-            return self.shared.socket.try_send(transmit);
+
+        let packet_bytes = match segment_size {
+            Some(packet_bytes) if self.should_delay(transmit, 0) => packet_bytes,
+            _ => return self.shared.socket.try_send(transmit),
         };
+
+        // Start a new batch, and a task that sends it if no further packets arrive.
         let mut batch = Batch { ecn, src_ip, packet_bytes, contents: Vec::with_capacity(SEND_BYTES_MAX) };
         batch.contents.extend_from_slice(contents);
-        self.shared.held.lock().insert(destination, batch);
+        self.shared.batches.lock().insert(destination, batch);
         self.scope.spawn_transient(TaskName::PacketFlush, self.shared.clone().flush(destination));
         Ok(())
     }
@@ -176,23 +213,31 @@ mod tests {
     use super::*;
     use crate::world::World;
 
-    /// Passes sends with these bytes and packet sizes to the socket, and returns the sends that reach the kernel.
+    /// Passes `transmits` to a batching socket, and returns the sends that reach the kernel.
+    ///
+    /// Each send is described by its total size and its packet size.
     async fn sends(transmits: &[(usize, Option<usize>)]) -> Vec<(usize, Option<usize>)> {
-        let (recorder, scope) = (Arc::new(Recorder::default()), World::production("test").scope);
+        let recorder = Arc::new(Recorder::default());
+        let scope = World::production("test").scope;
         let socket = BatchingSocket::new(recorder.clone(), scope.clone());
+
         for &(bytes, segment_size) in transmits {
-            let (destination, contents) = (([127, 0, 0, 1], 2).into(), &vec![0; bytes]);
+            let destination = ([127, 0, 0, 1], 2).into();
+            let contents = &vec![0; bytes];
             socket.try_send(&Transmit { destination, ecn: None, contents, segment_size, src_ip: None }).unwrap();
         }
+
         while scope.task_count() > 0 {
             tokio::task::yield_now().await;
         }
-        recorder.0.lock().clone()
+        recorder.sends.lock().clone()
     }
 
     #[tokio::test]
     async fn full_sends_are_joined_and_nothing_stays_behind() {
-        let (size, full) = (Some(1400), (14_000, Some(1400)));
+        let size = Some(1400);
+        let full = (14_000, Some(1400));
+
         assert_eq!(sends(&[full; 5]).await, [(56_000, size), full]);
         assert_eq!(sends(&[full, (50, None), (50, None)]).await, [(14_050, size), (50, None)]);
         assert_eq!(sends(&[full, (1500, size), full]).await, [(15_500, size), full]);

@@ -1,15 +1,12 @@
-//! Congestion control that keeps the queue of a slow link short, and that judges a path for large packets.
+//! Congestion control that keeps queues short, and decides whether a path suits large packets.
 //!
 //! CUBIC sends until packets are lost, so it fills every queue. On a slow link that takes seconds, and requests and
 //! keep-alives wait behind the data. Here, a delay above [`QUEUE_DELAY_MAX_MS`] stops the growth of the window. If it
 //! lasts for a whole round trip, it counts as congestion, as in CoDel (RFC 8289, section 3.1).
 //!
-//! CUBIC counts in packets. For a connection with large packets it is told of datagrams instead, so that the window grows and
-//! shrinks like that of any other connection. A window of a few large packets cannot shrink further, so the path is then given up.
+//! CUBIC counts packets. A large packet is reported to it as several datagrams, so that the window grows and shrinks as on any other connection. The window cannot shrink below a few large packets. If it needs to, large packets are abandoned on that path.
 //!
-//! A connection that is being closed gets an unlimited window. quinn holds the closing packet back while the window is full and data waits,
-//! and it no longer reads the acknowledgements that would make room. The peer would never learn of the end
-//! (<https://github.com/quinn-rs/quinn/issues/2785>).
+//! A closing connection gets an unlimited window. Otherwise the peer might never receive the close frame: quinn delays it while the window is full and data is waiting, but no longer processes the acknowledgements that would free the window (<https://github.com/quinn-rs/quinn/issues/2785>).
 
 use super::pieces::DatagramSize;
 use crate::world::Scope;
@@ -22,77 +19,91 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Delay alone does not shrink a window below this many packets, because the queue may be that of other senders.
+/// Queueing delay shrinks only a window of more than this many packets.
+///
+/// With a smaller window, other senders may be causing the delay.
 const WINDOW_PACKETS_MIN: u64 = 6;
-/// The smallest window with large packets, in bytes: three of them. With fewer, acknowledgements would wait for their timer.
+/// The minimum window of a large-packet connection, which holds three packets.
+///
+/// With fewer packets in flight, the peer would delay its acknowledgements.
 const LARGE_WINDOW_BYTES_MIN: u64 = 48 * 1024;
-/// The largest first window with large packets, in bytes. The window of a connection without losses is only an upper bound.
+/// The maximum initial window of a large-packet connection.
+///
+/// It is derived from the ordinary connection's window, which overestimates the path until the first loss.
 const FIRST_WINDOW_BYTES_MAX: u64 = 1024 * 1024;
-/// A window that is at least this large after a loss shows a clean path, in bytes.
+/// A path counts as lossy if a loss shrinks the window below this size.
 const CLEAN_WINDOW_BYTES: u64 = 2 * LARGE_WINDOW_BYTES_MIN;
-/// For how long a smaller window keeps a path from getting large packets.
-const UNCLEAN_TIME: Duration = Duration::from_secs(5);
-/// Large packets end after this many losses in a row at the smallest window, or without a large packet that has arrived.
+/// How long a lossy path stays ineligible for large packets.
+const LOSSY_TIME: Duration = Duration::from_secs(5);
+/// Large packets are abandoned after this many setbacks. See [`PathHistory::setbacks`].
 const SETBACKS_MAX: u32 = 4;
-/// They also end if none is acknowledged for this long. QUIC probes with large packets too, so it may never learn of a loss.
+/// Large packets are abandoned if none is acknowledged for this long.
+///
+/// QUIC's loss probes are large packets too, so QUIC alone may never detect that the path drops them.
 const UNDELIVERED_TIME: Duration = Duration::from_millis(400);
-/// With a window above `u32::MAX`, quinn does not pace packets either.
+/// The window of a closing connection. It exceeds `u32::MAX`, which also disables quinn's pacing.
 const UNLIMITED_WINDOW_BYTES: u64 = 1 << 32;
-/// Large packets begin only on a path with at most this round trip.
+/// A path is eligible for large packets only if its minimum round-trip time is at most this.
 const SHORT_ROUND_TRIP: Duration = Duration::from_millis(10);
-/// They end if every round trip is longer than this for [`LONG_TIME`]. Short paths reach it too while a receiver is busy.
+/// Large packets are abandoned if every round trip exceeds this for [`LONG_TIME`].
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(50);
+/// How long slow round trips are tolerated. A busy receiver causes them even on a short path.
 const LONG_TIME: Duration = Duration::from_secs(2);
 
-/// The packets of a connection that sends them in pieces.
+/// The parameters of a connection that sends large packets, each cut into several datagrams.
 #[derive(Clone, Debug)]
 pub(crate) struct LargePackets {
     pub(crate) datagrams: DatagramSize,
-    /// The first congestion window, in bytes.
+    /// The initial congestion window, in bytes.
     first_window: u64,
-    /// The bytes that the ordinary connection has on their way.
+    /// The bytes in flight on the ordinary connection to the same peer.
     ordinary_bytes: Arc<AtomicU64>,
-    /// Notified when the path turns out to be slow, long or lossy. The owner of the connection then closes it.
+    /// Signals the connection's owner to close it, because the path proved slow, long or lossy.
     pub(crate) unfit: Arc<Notify>,
 }
 
 impl LargePackets {
-    /// Describes a connection that takes over from `ordinary`. It begins with half of its window. From the usual first window, it
-    /// would meet the queue that the other has filled, and leave slow start at once.
+    /// Returns the parameters for a large-packet connection that takes over from `ordinary`.
     pub(crate) fn beside(ordinary: &quinn::Connection, datagrams: DatagramSize) -> LargePackets {
+        // Start with half of the ordinary connection's window. With the default window, the new connection would run into the queue that the ordinary one has filled, and leave slow start at once.
         let first_window = (ordinary.stats().path.cwnd / 2).clamp(LARGE_WINDOW_BYTES_MIN, FIRST_WINDOW_BYTES_MAX);
         LargePackets { datagrams, first_window, ordinary_bytes: controller(ordinary).in_flight, unfit: Arc::default() }
     }
 }
 
-/// Returns a copy of the controller of a connection.
+/// Returns a copy of a connection's congestion controller. The copy shares its atomic fields.
 fn controller(connection: &quinn::Connection) -> ShortQueueCubic {
     *connection.congestion_state().into_any().downcast().expect("all connections have this controller")
 }
 
-/// Closes a connection, and tells the peer even if the congestion window is full.
+/// Closes a connection, and notifies the peer even if the congestion window is full.
 pub(crate) fn close_connection(connection: &quinn::Connection, code: quinn::VarInt, reason: &[u8]) {
     controller(connection).closing.connection.store(true, Ordering::Relaxed);
     connection.close(code, reason);
 }
 
-/// Returns CUBIC in slow start, with the usual first window unless one is given.
+/// Creates a CUBIC controller in slow start. `first_window` overrides the initial window.
 fn cubic(now: Instant, mtu: u16, first_window: Option<u64>) -> Box<dyn Controller> {
     let mut config = CubicConfig::default();
-    first_window.inspect(|bytes| _ = config.initial_window(*bytes));
+    if let Some(bytes) = first_window {
+        config.initial_window(bytes);
+    }
     Arc::new(config).build(now, mtu)
 }
 
-/// Returns true if the path of a connection is short, and has lately lost few of the packets that this side has sent.
+/// Returns true if a connection's path has low latency and little recent outgoing loss.
 pub(crate) fn suits_large_packets(connection: &quinn::Connection) -> bool {
-    let (unclean, now) = (controller(connection).path.unclean_at, tokio::time::Instant::now().into_std());
-    // The shortest round trip may be that of an earlier route.
-    connection.min_rtt() <= SHORT_ROUND_TRIP
-        && connection.rtt() <= LONG_ROUND_TRIP
-        && unclean.is_none_or(|time| now >= time + UNCLEAN_TIME)
+    let lossy_at = controller(connection).path.lossy_at;
+    let now = tokio::time::Instant::now().into_std();
+    let is_clean = lossy_at.is_none_or(|time| now >= time + LOSSY_TIME);
+
+    // Check the current round-trip time too, because the minimum may stem from an earlier route.
+    let is_short = connection.min_rtt() <= SHORT_ROUND_TRIP && connection.rtt() <= LONG_ROUND_TRIP;
+
+    is_short && is_clean
 }
 
-/// Says whether a connection is being closed, alone or with all others of its endpoint.
+/// Flags that are set when a connection, or its whole endpoint, starts to close.
 #[derive(Clone, Debug)]
 struct Closing {
     connection: Arc<AtomicBool>,
@@ -106,16 +117,17 @@ impl Closing {
 }
 
 /// Creates the congestion controllers of one connection.
-pub(super) struct ShortQueues {
+pub(super) struct ShortQueueFactory {
     pub(super) scope: Scope,
     pub(super) large: Option<LargePackets>,
     /// Set when the endpoint is closed.
     pub(super) is_endpoint_closed: Arc<AtomicBool>,
 }
 
-impl ControllerFactory for ShortQueues {
+impl ControllerFactory for ShortQueueFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         let mtu = self.large.as_ref().map_or(mtu, |large| large.datagrams.bytes());
+
         Box::new(ShortQueueCubic {
             cubic: cubic(now, mtu, self.large.as_ref().map(|large| large.first_window)),
             scope: self.scope.clone(),
@@ -130,6 +142,7 @@ impl ControllerFactory for ShortQueues {
     }
 }
 
+/// A CUBIC controller that also treats lasting queueing delay as congestion.
 struct ShortQueueCubic {
     cubic: Box<dyn Controller>,
     scope: Scope,
@@ -137,57 +150,72 @@ struct ShortQueueCubic {
     closing: Closing,
     /// The size of a datagram in bytes.
     mtu: u16,
-    /// Since when all acknowledgements have come late.
+    /// When the current series of late acknowledgements began.
     delayed_since: Option<Instant>,
     path: PathHistory,
     /// The bytes that were not acknowledged yet, as of the last acknowledgement.
     in_flight: Arc<AtomicU64>,
-    /// True if the window was reduced while the last transfers of the ordinary connection used the path too.
+    /// True if congestion reduced the window while the ordinary connection was still sending.
     has_yielded: bool,
 }
 
-/// What the losses and the round trips of a connection say about its path.
+/// A connection's recent losses and delays, which decide whether its path suits large packets.
 #[derive(Clone, Copy, Debug, Default)]
 struct PathHistory {
-    /// When the window was last reduced. Packets that were sent before do not reduce it again.
+    /// When the window was last reduced. Losing a packet sent before then does not reduce it again.
     reduced_at: Option<Instant>,
-    /// When that last left it below [`CLEAN_WINDOW_BYTES`].
-    unclean_at: Option<Instant>,
-    /// True if a packet of several datagrams was acknowledged since `reduced_at`.
+    /// When a loss last shrank the window below [`CLEAN_WINDOW_BYTES`].
+    lossy_at: Option<Instant>,
+    /// True if a large packet was acknowledged since `reduced_at`.
     has_delivered: bool,
+    /// The number of setbacks since the window last stayed large after a loss.
+    ///
+    /// A setback is a loss that shrinks the window below its minimum, or that follows the previous loss without any large packet arriving in between.
     setbacks: u32,
-    /// When the first such packet after the last acknowledged one was sent.
+    /// When this side began to wait for the next acknowledgement of a large packet.
     undelivered_since: Option<Instant>,
-    /// Since when all round trips have been long.
+    /// When the current series of round trips above [`LONG_ROUND_TRIP`] began.
     long_since: Option<Instant>,
 }
 
 impl PathHistory {
-    /// Handles the loss of a packet, after which the window has this many bytes. Returns true if large packets must end.
-    fn handle_loss(&mut self, now: Instant, sent: Instant, window: u64) -> bool {
-        if Some(sent) > self.reduced_at {
-            let is_setback = !std::mem::take(&mut self.has_delivered) || window < LARGE_WINDOW_BYTES_MIN;
+    /// Records a packet loss that left a congestion window of `window` bytes.
+    ///
+    /// Returns true if large packets must be abandoned.
+    fn handle_loss(&mut self, now: Instant, sent_at: Instant, window: u64) -> bool {
+        let is_new_congestion = self.reduced_at.is_none_or(|reduced_at| sent_at > reduced_at);
+        if is_new_congestion {
+            let is_setback = !self.has_delivered || window < LARGE_WINDOW_BYTES_MIN;
             if is_setback {
                 self.setbacks += 1;
             } else if window >= CLEAN_WINDOW_BYTES {
                 self.setbacks = 0;
             }
+
+            self.has_delivered = false;
             self.reduced_at = Some(now);
-            self.unclean_at = if window < CLEAN_WINDOW_BYTES { Some(now) } else { self.unclean_at };
+            if window < CLEAN_WINDOW_BYTES {
+                self.lossy_at = Some(now);
+            }
         }
+
         self.setbacks >= SETBACKS_MAX
     }
 
-    /// Handles an acknowledgement. Returns true if large packets must end.
-    fn handle_round_trip(&mut self, now: Instant, sent: Instant) -> bool {
-        let is_long = now.saturating_duration_since(sent) > LONG_ROUND_TRIP;
-        self.long_since = is_long.then(|| self.long_since.unwrap_or(now));
-        self.long_since.is_some_and(|since| sent >= since + LONG_TIME)
+    /// Records a packet's round trip. Returns true if large packets must be abandoned.
+    fn handle_round_trip(&mut self, now: Instant, sent_at: Instant) -> bool {
+        if now.saturating_duration_since(sent_at) <= LONG_ROUND_TRIP {
+            self.long_since = None;
+            return false;
+        }
+
+        let long_since = *self.long_since.get_or_insert(now);
+        sent_at >= long_since + LONG_TIME
     }
 }
 
 impl ShortQueueCubic {
-    /// Returns true if this connection has large packets, and the ordinary one beside it is sending too.
+    /// Returns true if this large-packet connection competes with a busy ordinary connection.
     fn shares_path(&self) -> bool {
         self.large.as_ref().is_some_and(|large| large.ordinary_bytes.load(Ordering::Relaxed) >= LARGE_WINDOW_BYTES_MIN)
     }
@@ -195,50 +223,74 @@ impl ShortQueueCubic {
 
 impl Controller for ShortQueueCubic {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
-        let (Some(large), since) = (&self.large, &mut self.path.undelivered_since) else { return };
-        if let Some(since) = since.take_if(|since| now >= *since + UNDELIVERED_TIME)
+        let Some(large) = &self.large else { return };
+
+        // Abandon large packets if none was acknowledged in time, unless this process was suspended meanwhile.
+        if let Some(since) = self.path.undelivered_since.take_if(|since| now >= *since + UNDELIVERED_TIME)
             && !self.scope.stood_still_after(since.into())
         {
             large.unfit.notify_one();
         }
-        *since = since.or((bytes > self.mtu.into()).then_some(now));
+
+        let is_large_packet = bytes > u64::from(self.mtu);
+        if is_large_packet {
+            self.path.undelivered_since.get_or_insert(now);
+        }
     }
 
-    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
+    fn on_ack(&mut self, now: Instant, sent_at: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
         let mtu = u64::from(self.mtu);
+
         if let Some(large) = &self.large {
             if bytes > mtu {
-                (self.path.has_delivered, self.path.undelivered_since) = (true, None);
+                self.path.has_delivered = true;
+                self.path.undelivered_since = None;
             }
-            if self.path.handle_round_trip(now, sent) {
+            if self.path.handle_round_trip(now, sent_at) {
                 large.unfit.notify_one();
             }
         }
-        let is_late = now.saturating_duration_since(sent) > rtt.min() + Duration::from_millis(QUEUE_DELAY_MAX_MS);
-        if !is_late || self.scope.stood_still_after(sent.into()) {
+
+        // Grow the window if the acknowledgement is on time, or if a suspension of this process explains the delay.
+        let is_late = now.saturating_duration_since(sent_at) > rtt.min() + Duration::from_millis(QUEUE_DELAY_MAX_MS);
+        if !is_late || self.scope.stood_still_after(sent_at.into()) {
             self.delayed_since = None;
+
+            // Report a large packet to CUBIC as one acknowledgement per datagram.
             let datagrams = bytes.div_ceil(mtu).max(1);
-            return (0..datagrams).for_each(|_| self.cubic.on_ack(now, sent, bytes / datagrams, app_limited, rtt));
+            for _ in 0..datagrams {
+                self.cubic.on_ack(now, sent_at, bytes / datagrams, app_limited, rtt);
+            }
+            return;
         }
-        if sent >= *self.delayed_since.get_or_insert(now) && self.cubic.window() > WINDOW_PACKETS_MIN * mtu {
-            self.on_congestion_event(now, sent, false, 0);
+
+        // Treat the delay as congestion once it has lasted for a whole round trip.
+        let delayed_since = *self.delayed_since.get_or_insert(now);
+        if sent_at >= delayed_since && self.cubic.window() > WINDOW_PACKETS_MIN * mtu {
+            self.on_congestion_event(now, sent_at, false, 0);
         }
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, _: bool, _: Option<u64>) {
         self.in_flight.store(in_flight, Ordering::Relaxed);
-        // The last packets of the handshake are never acknowledged.
-        self.path.undelivered_since.take_if(|_| in_flight <= self.mtu.into());
-        // Slow start takes over the share of the ordinary connection. Congestion avoidance would need seconds for that.
+
+        // Stop waiting once no large packet is in flight. The last packets of the handshake are never acknowledged.
+        if in_flight <= u64::from(self.mtu) {
+            self.path.undelivered_since = None;
+        }
+
+        // Re-enter slow start when the ordinary connection falls idle, to claim its bandwidth. Congestion avoidance would take seconds.
         if self.has_yielded && !self.shares_path() {
-            (self.cubic, self.has_yielded) = (cubic(now, self.mtu, Some(self.cubic.window())), false);
+            self.cubic = cubic(now, self.mtu, Some(self.cubic.window()));
+            self.has_yielded = false;
         }
     }
 
-    fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
+    fn on_congestion_event(&mut self, now: Instant, sent_at: Instant, is_persistent: bool, lost_bytes: u64) {
         self.has_yielded |= self.shares_path();
-        self.cubic.on_congestion_event(now, sent, is_persistent, lost_bytes);
-        if self.path.handle_loss(now, sent, self.cubic.window())
+        self.cubic.on_congestion_event(now, sent_at, is_persistent, lost_bytes);
+
+        if self.path.handle_loss(now, sent_at, self.cubic.window())
             && let Some(large) = &self.large
         {
             large.unfit.notify_one();
@@ -256,7 +308,9 @@ impl Controller for ShortQueueCubic {
         if self.closing.has_begun() {
             return UNLIMITED_WINDOW_BYTES;
         }
-        self.cubic.window().max(if self.large.is_some() { LARGE_WINDOW_BYTES_MIN } else { 0 })
+
+        let window = self.cubic.window();
+        if self.large.is_some() { window.max(LARGE_WINDOW_BYTES_MIN) } else { window }
     }
 
     fn initial_window(&self) -> u64 {
@@ -264,11 +318,10 @@ impl Controller for ShortQueueCubic {
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        let (cubic, scope, large) = (self.cubic.clone_box(), self.scope.clone(), self.large.clone());
         Box::new(ShortQueueCubic {
-            cubic,
-            scope,
-            large,
+            cubic: self.cubic.clone_box(),
+            scope: self.scope.clone(),
+            large: self.large.clone(),
             closing: self.closing.clone(),
             in_flight: self.in_flight.clone(),
             ..*self
@@ -286,20 +339,38 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Returns after how many of these losses large packets end. Each has the window in KiB, and whether a packet arrived before.
-    fn ends_after(losses: &[(u64, bool)]) -> Option<usize> {
-        let (mut path, mut now) = (PathHistory::default(), tokio::time::Instant::now().into_std());
-        let ends = |&(window, has_delivered): &(u64, bool)| {
-            (path.has_delivered, now) = (has_delivered, now + 2 * MS);
-            // The second packet is lost in the same round trip.
-            path.handle_loss(now, now - MS, window << 10) | path.handle_loss(now, now - MS, window << 10)
+    #[derive(Clone, Copy)]
+    struct Loss {
+        /// The congestion window after the loss.
+        window_kib: u64,
+        /// True if a large packet arrived since the previous loss.
+        has_delivered: bool,
+    }
+
+    /// Returns the number of `losses` after which large packets are abandoned.
+    fn ends_after(losses: &[Loss]) -> Option<usize> {
+        let mut path = PathHistory::default();
+        let mut now = tokio::time::Instant::now().into_std();
+
+        let ends = |loss: &Loss| {
+            let window = loss.window_kib << 10;
+            path.has_delivered = loss.has_delivered;
+            now += 2 * MS;
+
+            // Lose two packets in the same round trip, which must count as one loss.
+            path.handle_loss(now, now - MS, window) | path.handle_loss(now, now - MS, window)
         };
+
         losses.iter().position(ends).map(|index| index + 1)
     }
 
     #[test]
     fn large_packets_end_if_the_window_stays_small_or_none_arrives() {
-        let [wide, narrow, small, dropped] = [(200, true), (60, true), (40, true), (900, false)];
+        let wide = Loss { window_kib: 200, has_delivered: true };
+        let narrow = Loss { window_kib: 60, has_delivered: true };
+        let small = Loss { window_kib: 40, has_delivered: true };
+        let dropped = Loss { window_kib: 900, has_delivered: false };
+
         assert_eq!(ends_after(&[wide, narrow].repeat(50)), None);
         assert_eq!(ends_after(&[small, small, small, wide].repeat(50)), None);
         assert_eq!(ends_after(&[small, narrow].repeat(50)), Some(7));
@@ -308,8 +379,12 @@ mod tests {
 
     #[test]
     fn large_packets_end_if_all_round_trips_are_long_but_not_after_one_pause() {
-        let (mut path, start) = (PathHistory::default(), tokio::time::Instant::now().into_std());
-        let mut ends = |sent: u32, took: u32| path.handle_round_trip(start + (sent + took) * MS, start + sent * MS);
+        let mut path = PathHistory::default();
+        let start = tokio::time::Instant::now().into_std();
+        let mut ends = |sent_ms: u32, round_trip_ms: u32| {
+            path.handle_round_trip(start + (sent_ms + round_trip_ms) * MS, start + sent_ms * MS)
+        };
+
         assert!(!ends(0, 60) && !ends(10, 9000) && !ends(9010, 1));
         assert!(!ends(10_000, 80) && !ends(12_000, 80) && ends(12_080, 80));
     }

@@ -17,8 +17,9 @@ use tokio::time::Instant;
 
 /// Handles the requests that peers send to this node.
 pub trait Dispatch: Send + Sync + 'static {
-    /// Handles one request. Must not block: longer work belongs in a task. If the request's exchange is dropped without
-    /// a response, the request fails at the peer.
+    /// Handles one request. Must not block: longer work belongs in a task.
+    ///
+    /// If the request's exchange is dropped without a response, the request fails at the peer.
     fn dispatch(&self, inbound: InboundRequest);
 }
 
@@ -27,13 +28,19 @@ pub trait Dispatch: Send + Sync + 'static {
 pub struct InboundRequest {
     /// The role and name of the sender, from its certificate.
     pub peer: PeerIdentity,
-    /// The key in that certificate.
+    /// The id of the key in the sender's certificate.
     pub key: KeyId,
-    /// See [`PeerCertificate::signed_after`](crate::identity::PeerCertificate::signed_after). Absent for a forwarded request.
+    /// The start of the validity of the sender's certificate. Absent for a forwarded request.
+    ///
+    /// See [`PeerCertificate::signed_after`](crate::identity::PeerCertificate::signed_after).
     pub signed_after: Option<WallTime>,
-    /// For whom a gateway has sent the request. The [`Dispatch`] sets it when it unwraps the request.
+    /// The S3 signer on whose behalf a gateway sent the request.
+    ///
+    /// The [`Dispatch`] sets it when it unwraps the request.
     pub signer: Option<Signer>,
-    /// When the gateway last saw the client of a change. The [`Dispatch`] sets it in the same way.
+    /// When the gateway last saw the S3 client that requested this change.
+    ///
+    /// The [`Dispatch`] sets it when it unwraps the request.
     pub seen: Option<LeaderTime>,
     /// The user of the signer's access key, once the server has looked it up.
     pub key_user: Option<String>,
@@ -41,12 +48,13 @@ pub struct InboundRequest {
     pub address: SocketAddr,
     /// The cluster that the sender belongs to. Absent if the sender did not know it when it connected.
     pub cluster: Option<ClusterIdentity>,
-    /// The sender's incarnation (number of its process start) as a storage node. Absent if it had not registered when
-    /// it connected.
+    /// The sender's incarnation, if it is a storage node that had registered when it connected.
     pub incarnation: Option<Incarnation>,
     /// What the connection is used for: small messages or bulk data.
     pub class: ConnectionClass,
-    /// The program of the sender. The reply must contain no variant of a higher format level than it supports.
+    /// The sender's software version.
+    ///
+    /// The reply must not contain enum variants from a format level that the sender does not support.
     pub build: Build,
     /// The service that the request is for.
     pub service: Service,
@@ -74,6 +82,7 @@ impl InboundRequest {
         if (self.service, self.method, self.version) != (R::SERVICE, R::METHOD, R::VERSION) {
             return Err(Refusal::UnknownMethod);
         }
+
         wire::decode(&self.message).map_err(|_| Refusal::Malformed)
     }
 

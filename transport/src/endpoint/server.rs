@@ -19,6 +19,7 @@ use crate::lock::Mutex;
 use crate::peers::{CertificateFault, HELLO_WAIT, UnreachableReason, identify, receive_hello};
 use crate::share::ClientShares;
 use crate::validator::Direction;
+use bytes::Bytes;
 use dfs_core::id::{KeyId, Role};
 use dfs_core::limit::MESSAGE_BYTES_MAX;
 use dfs_core::refusal::Refusal;
@@ -44,23 +45,50 @@ struct ServerLimits {
     handshakes: Arc<Semaphore>,
     connections: Arc<Semaphore>,
     clients: Arc<Semaphore>,
-    /// One client can have three quarters of `clients`.
+    /// Limits each client to three quarters of the permits in `clients`.
     client_shares: ClientShares,
-    /// The address from which each node has connected last. The last quarter of `handshakes` is kept for these addresses.
+    /// The address from which each node last connected.
+    ///
+    /// The last quarter of the permits in `handshakes` is reserved for these addresses.
     nodes: Mutex<BTreeMap<PeerIdentity, IpAddr>>,
     request_bytes: Arc<Semaphore>,
-    /// The ordinary connections beside which the peer at this address may open one with large packets.
+    /// The ordinary connections whose peers may also open a large-packet connection, by address.
     announced: Mutex<BTreeMap<SocketAddr, WeakConnection>>,
 }
 
 impl ServerLimits {
-    /// Returns the ordinary connection of a peer that has announced large packets, if the path suits them. Large packets only save
-    /// CPU time, so they are refused once half of the allowed connections are in use.
+    fn new(settings: &EndpointSettings) -> ServerLimits {
+        let semaphore = |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
+
+        ServerLimits {
+            handshakes: semaphore(settings.handshakes_max),
+            connections: semaphore(settings.connections_max),
+            clients: semaphore(settings.client_connections_max),
+            client_shares: ClientShares::new(settings.client_connections_max - settings.client_connections_max / 4),
+            nodes: Mutex::default(),
+            request_bytes: semaphore(settings.request_bytes_max),
+            announced: Mutex::default(),
+        }
+    }
+
+    /// Returns the peer's ordinary connection if the peer may also open a large-packet one.
     fn admit_large_packets(&self, address: SocketAddr, settings: &EndpointSettings) -> Option<PeerConnection> {
-        let has_space = self.connections.available_permits() > settings.connections_max / 2
+        // Large packets only save CPU time, so refuse them once half of the allowed connections are in use.
+        let has_capacity = self.connections.available_permits() > settings.connections_max / 2
             && self.clients.available_permits() > settings.client_connections_max / 2;
-        let ordinary = self.announced.lock().get(&address).and_then(WeakConnection::upgrade);
-        ordinary.filter(|ordinary| has_space && suits_large_packets(ordinary.quic()))
+        let ordinary = self.announced.lock().get(&address).and_then(WeakConnection::upgrade)?;
+
+        if has_capacity && suits_large_packets(ordinary.quic()) { Some(ordinary) } else { None }
+    }
+
+    /// Takes a handshake permit. Only known nodes may take the reserved permits.
+    fn admit_handshake(&self, ip: IpAddr, has_unreserved_permits: bool) -> Option<OwnedSemaphorePermit> {
+        let is_eligible = has_unreserved_permits || self.nodes.lock().values().any(|node_ip| *node_ip == ip);
+        if !is_eligible {
+            return None;
+        }
+
+        self.handshakes.clone().try_acquire_owned().ok()
     }
 }
 
@@ -76,167 +104,229 @@ struct Session {
     hello: Hello,
 }
 
+/// A request that has arrived completely.
+struct ReceivedRequest {
+    header: RequestHeader,
+    service: Service,
+    message: Bytes,
+    /// Reserves the memory for `message`.
+    permit: OwnedSemaphorePermit,
+}
+
+/// Why a request was not passed to the [`Dispatch`].
+struct RejectedRequest {
+    /// The reason to count in the metrics.
+    rejection: Rejection,
+    /// The response for the peer. Absent if the stream no longer works.
+    refusal: Option<Refusal>,
+}
+
+impl RejectedRequest {
+    fn refused(rejection: Rejection, refusal: Refusal) -> RejectedRequest {
+        RejectedRequest { rejection, refusal: Some(refusal) }
+    }
+}
+
+impl From<CallError> for RejectedRequest {
+    fn from(error: CallError) -> RejectedRequest {
+        let rejection = if error == CallError::TimedOut { Rejection::Timeout } else { Rejection::Malformed };
+        RejectedRequest { rejection, refusal: None }
+    }
+}
+
 /// Accepts connections until the endpoint is closed.
 pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
     let settings = &shared.settings;
-    let semaphore = |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
-    let limits = Arc::new(ServerLimits {
-        handshakes: semaphore(settings.handshakes_max),
-        connections: semaphore(settings.connections_max),
-        clients: semaphore(settings.client_connections_max),
-        client_shares: ClientShares::new(settings.client_connections_max - settings.client_connections_max / 4),
-        nodes: Mutex::default(),
-        request_bytes: semaphore(settings.request_bytes_max),
-        announced: Mutex::default(),
-    });
+    let limits = Arc::new(ServerLimits::new(settings));
+    let quarter_of_handshakes = settings.handshakes_max / 4;
+
     while let Some(incoming) = shared.quinn.accept().await {
-        let (free, quarter) = (limits.handshakes.available_permits(), settings.handshakes_max / 4);
-        let (address, is_busy) =
-            (shared.socket.peer_address(incoming.remote_address()), free + quarter <= settings.handshakes_max);
+        let address = shared.socket.peer_address(incoming.remote_address());
+        let free_handshakes = limits.handshakes.available_permits();
+        // The endpoint is busy once a quarter of the handshake permits are in use.
+        let is_busy = free_handshakes + quarter_of_handshakes <= settings.handshakes_max;
+
+        // A handshake that arrives in pieces asks for a large-packet connection.
         let large = match pieces_of(incoming.remote_address()) {
             None => None,
-            Some(datagrams) => match limits.admit_large_packets(address, settings).filter(|_| !is_busy) {
-                Some(ordinary) => Some(LargePackets::beside(ordinary.quic(), datagrams)),
-                None => {
+            Some(datagrams) => match limits.admit_large_packets(address, settings) {
+                Some(ordinary) if !is_busy => Some(LargePackets::beside(ordinary.quic(), datagrams)),
+                _ => {
                     incoming.refuse();
                     continue;
                 }
             },
         };
+
         if is_busy && !incoming.remote_address_validated() {
-            // The peer has to show first that it receives packets (RFC 9000, section 8.1.2). This needs no memory here.
+            // Make the peer prove its address first, with a stateless retry (RFC 9000, section 8.1.2).
             let _ = incoming.retry();
             continue;
         }
-        let is_welcome = free > quarter || limits.nodes.lock().values().any(|ip| *ip == address.ip());
-        let handshake = limits.handshakes.clone().try_acquire_owned().ok().filter(|_| is_welcome);
-        let connection = limits.connections.clone().try_acquire_owned();
-        let (Some(handshake), Ok(connection)) = (handshake, connection) else {
+
+        let handshake = limits.admit_handshake(address.ip(), free_handshakes > quarter_of_handshakes);
+        let connection_permit = limits.connections.clone().try_acquire_owned();
+        let (Some(handshake), Ok(connection_permit)) = (handshake, connection_permit) else {
             shared.rejections.add(Rejection::Connection);
             tracing::debug!(peer = %address, "refused a connection: too many connections");
             incoming.refuse();
             continue;
         };
-        let (shared, limits, dispatch) = (shared.clone(), limits.clone(), dispatch.clone());
+
+        let shared = shared.clone();
+        let limits = limits.clone();
+        let dispatch = dispatch.clone();
         shared.world.scope.clone().spawn_request(async move {
-            let _connection = connection;
-            serve_connection(shared, limits, dispatch, (incoming, large), handshake).await;
+            let _connection_permit = connection_permit;
+            serve_connection(shared, limits, dispatch, incoming, large, handshake).await;
         });
     }
 }
 
+/// Completes the handshake of an incoming connection, and serves its requests until it closes.
 async fn serve_connection(
     shared: Arc<Shared>,
     limits: Arc<ServerLimits>,
     dispatch: Arc<dyn Dispatch>,
-    (incoming, large): (Incoming, Option<LargePackets>),
+    incoming: Incoming,
+    large: Option<LargePackets>,
     handshake: OwnedSemaphorePermit,
 ) {
     let address = shared.socket.peer_address(incoming.remote_address());
     let config = shared.configs.server_for(address, large.clone());
     let scope = shared.world.scope.clone();
+
+    // The TLS handshake and the exchange of hellos share one timeout.
     let stopwatch = scope.stopwatch();
-    let accepted = scope.timeout(HELLO_WAIT, async { incoming.accept_with(config)?.await }).await;
-    let connection = match accepted.unwrap_or(Err(ConnectionError::TimedOut)) {
-        Ok(connection) => connection,
+    let tls_outcome = scope.timeout(HELLO_WAIT, async { incoming.accept_with(config)?.await }).await;
+    let quic = match tls_outcome.unwrap_or(Err(ConnectionError::TimedOut)) {
+        Ok(quic) => quic,
         Err(error) => {
             shared.rejections.add(Rejection::Handshake);
             return log_end(address, None, &UnreachableReason::from(&error));
         }
     };
-    let opened = PeerConnection::new(connection.clone(), scope.clone());
-    let greeting = scope.timeout(HELLO_WAIT.saturating_sub(stopwatch.elapsed()), greet(&shared, &opened)).await;
+
+    let connection = PeerConnection::new(quic.clone(), scope.clone());
+    let greeting = scope.timeout(HELLO_WAIT.saturating_sub(stopwatch.elapsed()), greet(&shared, &connection)).await;
     drop(stopwatch);
     let (PeerCertificate { peer, key, signed_after, .. }, hello) =
         match greeting.unwrap_or(Err(UnreachableReason::Hello(Refusal::DeadlineExceeded))) {
-            Ok(greeted) => greeted,
+            Ok(introduction) => introduction,
             Err(reason) => {
                 shared.rejections.add(Rejection::Hello);
                 log_end(address, None, &reason);
-                return reason.close(&connection);
+                return reason.close(&quic);
             }
         };
-    let client = peer.role.is_client().then(|| limits.clients.clone().try_acquire_owned()).transpose();
-    let share = limits.client_shares.of(&peer).map(Semaphore::try_acquire_owned).transpose();
-    let (Ok(_client), Ok(_share)) = (client, share) else {
+
+    // A client needs two permits: one from the pool for all clients, and one from its own share.
+    let client_permit =
+        if peer.role.is_client() { limits.clients.clone().try_acquire_owned().map(Some) } else { Ok(None) };
+    let share_permit = limits.client_shares.of(&peer).map(Semaphore::try_acquire_owned).transpose();
+    let (Ok(_client_permit), Ok(_share_permit)) = (client_permit, share_permit) else {
         shared.rejections.add(Rejection::Connection);
-        return UnreachableReason::Hello(Refusal::Overloaded).close(&connection);
+        return UnreachableReason::Hello(Refusal::Overloaded).close(&quic);
     };
     drop(handshake);
+
     if !peer.role.is_client() {
         limits.nodes.lock().insert(peer.clone(), address.ip());
     }
-    connection.set_max_concurrent_bi_streams(streams_max(hello.class));
+    quic.set_max_concurrent_bi_streams(streams_max(hello.class));
     tracing::debug!(%peer, %address, build = %hello.build, "accepted a connection");
-    let _counted = shared.connections[peer.role as usize].enter();
-    if large.is_none() && opened.allows_large_packets() {
-        limits.announced.lock().insert(address, opened.downgrade());
+    let _gauge_guard = shared.connections[peer.role as usize].enter();
+
+    // From now on, the peer may open a large-packet connection in addition to this one.
+    if large.is_none() && connection.allows_large_packets() {
+        limits.announced.lock().insert(address, connection.downgrade());
     }
-    let _closing = large.map(|large| {
-        let connection = connection.clone();
-        let closing = async move {
+
+    // Close a large-packet connection as soon as its path proves unsuitable.
+    let _close_task = large.map(|large| {
+        let quic = quic.clone();
+        let close_when_unfit = async move {
             large.unfit.notified().await;
-            UnreachableReason::Lost.close(&connection);
+            UnreachableReason::Lost.close(&quic);
         };
-        scope.spawn_request(closing).owned()
+        scope.spawn_request(close_when_unfit).owned()
     });
+
     let session = Arc::new(Session { shared, limits, dispatch, peer, key, signed_after, address, hello });
-    let end = loop {
-        match connection.accept_bi().await {
-            Ok(streams) => {
-                let exchange =
-                    Exchange::new(&opened, streams, (Instant::now() + HEADER_WAIT).into(), MESSAGE_BYTES_MAX);
-                scope.spawn_request(serve_stream(
-                    session.clone(),
-                    exchange.for_level(session.hello.build.levels.newest),
-                ));
-            }
-            Err(error) => break error,
-        }
-    };
+    let close_reason = accept_streams(&session, &connection).await;
+
+    // Forget this connection, unless a newer one from the same address has replaced it.
     if let Entry::Occupied(entry) = session.limits.announced.lock().entry(address)
-        && entry.get().is(&opened)
+        && entry.get().is(&connection)
     {
         entry.remove();
     }
-    log_end(address, Some(&session.peer), &UnreachableReason::from(&end));
+    log_end(address, Some(&session.peer), &UnreachableReason::from(&close_reason));
+}
+
+/// Spawns a task for each stream that the peer opens. Returns why the connection closed.
+async fn accept_streams(session: &Arc<Session>, connection: &PeerConnection) -> ConnectionError {
+    loop {
+        let streams = match connection.quic().accept_bi().await {
+            Ok(streams) => streams,
+            Err(error) => return error,
+        };
+
+        let deadline = Instant::now() + HEADER_WAIT;
+        let exchange = Exchange::new(connection, streams, deadline.into(), MESSAGE_BYTES_MAX)
+            .for_level(session.hello.build.levels.newest);
+        connection.scope().spawn_request(serve_stream(session.clone(), exchange));
+    }
 }
 
 /// Checks the peer's certificate and hello (the first message), and replies with the local hello.
-async fn greet(shared: &Shared, opened: &PeerConnection) -> Result<(PeerCertificate, Hello), UnreachableReason> {
-    let connection = opened.quic();
-    let mut certificate = identify(shared, opened)?;
-    let watch = |certificate| shared.validator.watch(opened, certificate, Direction::Incoming);
+async fn greet(shared: &Shared, connection: &PeerConnection) -> Result<(PeerCertificate, Hello), UnreachableReason> {
+    let quic = connection.quic();
+    let mut certificate = identify(shared, connection)?;
+
+    // Do not refuse a certificate from a revoked issuer yet: the hello may ask only for a renewal.
+    let watch = |certificate| shared.validator.watch(connection, certificate, Direction::Incoming);
     let is_superseded = match watch(certificate.clone()) {
+        Ok(()) => false,
         Err(CertificateFault::Superseded) => true,
-        watched => watched.map(|()| false).map_err(UnreachableReason::PeerCertificate)?,
+        Err(fault) => return Err(UnreachableReason::PeerCertificate(fault)),
     };
-    let lost = || UnreachableReason::of_lost(connection);
-    let streams = connection.accept_bi().await.map_err(|_| lost())?;
-    let mut exchange = Exchange::new(opened, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
-    let mut theirs = receive_hello(&mut exchange, connection).await?;
-    if theirs.only_renews {
-        // The certificate may be forged with the key of a revoked issuer. Only the peer's own key is believed.
+
+    let loss_reason = || UnreachableReason::of_lost(quic);
+    let streams = quic.accept_bi().await.map_err(|_| loss_reason())?;
+    let mut exchange = Exchange::new(connection, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
+    let mut peer_hello = receive_hello(&mut exchange, quic).await?;
+
+    if peer_hello.only_renews {
+        // Identify the peer only by its key. The role and name could have been forged with a revoked issuer's key.
         certificate.peer = PeerIdentity { role: Role::Joiner, name: certificate.key.to_string(), ..certificate.peer };
-        (theirs.role, theirs.node, theirs.incarnation) = (Role::Joiner, None, None);
+        peer_hello.role = Role::Joiner;
+        peer_hello.node = None;
+        peer_hello.incarnation = None;
     }
+
+    // Check a certificate from a revoked issuer again. For a renewal, the check ignores the issuer.
     if is_superseded {
-        if theirs.only_renews {
-            (certificate.issuers, certificate.history) = (Vec::new(), None);
+        if peer_hello.only_renews {
+            certificate.issuers = Vec::new();
+            certificate.history = None;
         }
         watch(certificate.clone()).map_err(UnreachableReason::PeerCertificate)?;
     }
-    let ours = shared.hello(theirs.class);
-    shared.check_hello(&theirs, &ours, &certificate.peer).map_err(UnreachableReason::Hello)?;
-    opened.handle_hellos(shared, &ours, &theirs);
-    exchange.reply(&ours).await.map_err(|_| lost())?;
-    Ok((certificate, theirs))
+
+    let local_hello = shared.hello(peer_hello.class);
+    shared.check_hello(&peer_hello, &local_hello, &certificate.peer).map_err(UnreachableReason::Hello)?;
+    connection.handle_hellos(shared, &local_hello, &peer_hello);
+
+    exchange.reply(&local_hello).await.map_err(|_| loss_reason())?;
+    Ok((certificate, peer_hello))
 }
 
 /// Logs the end of a connection, as a warning if an operator has to change something.
 fn log_end(address: SocketAddr, peer: Option<&PeerIdentity>, reason: &UnreachableReason) {
     let peer = peer.map(tracing::field::display);
-    // Warnings do not contain the port, which differs each time a peer tries again.
+
+    // Omit the port from warnings, because it changes each time that the peer retries.
     match reason {
         UnreachableReason::PeerCertificate(_)
         | UnreachableReason::OwnCertificate(_)
@@ -250,61 +340,69 @@ fn log_end(address: SocketAddr, peer: Option<&PeerIdentity>, reason: &Unreachabl
 
 /// Receives one request and passes it to the [`Dispatch`], or refuses the request.
 async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
-    let (rejection, refusal) = match receive_request(&session, &mut exchange).await {
-        Ok((header, service, message, permit)) => {
-            let wait = Duration::from_millis(u64::from(header.deadline_ms)).min(DEADLINE_MAX);
-            let deadline = Instant::now() + wait;
-            exchange.set_deadline(deadline);
-            return session.dispatch.dispatch(InboundRequest {
-                peer: session.peer.clone(),
-                key: session.key,
-                signed_after: session.signed_after,
-                signer: None,
-                seen: None,
-                key_user: None,
-                address: session.address,
-                cluster: session.hello.cluster,
-                incarnation: session.hello.incarnation,
-                class: session.hello.class,
-                build: session.hello.build,
-                service,
-                method: header.method,
-                version: header.version,
-                deadline,
-                message,
-                exchange,
-                permit,
-            });
-        }
-        Err(rejected) => rejected,
+    let ReceivedRequest { header, service, message, permit } = match receive_request(&session, &mut exchange).await {
+        Ok(request) => request,
+        Err(error) => return reject_request(&session, exchange, error).await,
     };
-    session.shared.rejections.add(rejection);
-    if let Some(refusal) = refusal {
+
+    let timeout = Duration::from_millis(u64::from(header.deadline_ms)).min(DEADLINE_MAX);
+    let deadline = Instant::now() + timeout;
+    exchange.set_deadline(deadline);
+
+    session.dispatch.dispatch(InboundRequest {
+        peer: session.peer.clone(),
+        key: session.key,
+        signed_after: session.signed_after,
+        signer: None,
+        seen: None,
+        key_user: None,
+        address: session.address,
+        cluster: session.hello.cluster,
+        incarnation: session.hello.incarnation,
+        class: session.hello.class,
+        build: session.hello.build,
+        service,
+        method: header.method,
+        version: header.version,
+        deadline,
+        message,
+        exchange,
+        permit,
+    });
+}
+
+/// Counts a rejected request, and sends the refusal if the stream still works.
+async fn reject_request(session: &Session, exchange: Exchange, request: RejectedRequest) {
+    session.shared.rejections.add(request.rejection);
+
+    if let Some(refusal) = request.refusal {
         tracing::debug!(peer = %session.peer, address = %session.address, "refused a request: {refusal}");
-        // The error is ignored: the peer may be gone.
+        // Ignore a failure to send: the peer may have disconnected.
         let _ = exchange.refuse(refusal).await;
     }
 }
 
-/// Receives a request. On failure, returns the reason for the metrics, and the refusal to send to the peer if the
-/// stream still works.
-async fn receive_request(
-    session: &Session,
-    exchange: &mut Exchange,
-) -> Result<(RequestHeader, Service, bytes::Bytes, OwnedSemaphorePermit), (Rejection, Option<Refusal>)> {
-    let broken = |error| (if error == CallError::TimedOut { Rejection::Timeout } else { Rejection::Malformed }, None);
-    let header = exchange.receive.receive_array().await.map_err(broken)?.ok_or((Rejection::Malformed, None))?;
-    let header = RequestHeader::decode(header).map_err(|refusal| (Rejection::Malformed, Some(refusal)))?;
-    let service = Service::from_number(header.service);
-    let service = service.ok_or((Rejection::UnknownService, Some(Refusal::UnknownMethod)))?;
+/// Receives a request's header and message, within the limits for size, memory and time.
+async fn receive_request(session: &Session, exchange: &mut Exchange) -> Result<ReceivedRequest, RejectedRequest> {
+    let header = exchange.receive.receive_array().await?.ok_or(CallError::Broken)?;
+    let header =
+        RequestHeader::decode(header).map_err(|refusal| RejectedRequest::refused(Rejection::Malformed, refusal))?;
+    let Some(service) = Service::from_number(header.service) else {
+        return Err(RejectedRequest::refused(Rejection::UnknownService, Refusal::UnknownMethod));
+    };
+
     let message_max = message_bytes_max(service);
     if header.length as usize > message_max {
-        return Err((Rejection::TooLarge, Some(Refusal::TooLarge)));
+        return Err(RejectedRequest::refused(Rejection::TooLarge, Refusal::TooLarge));
     }
     exchange.set_message_max(message_max);
-    let permit = session.limits.request_bytes.clone().try_acquire_many_owned(header.length);
-    let permit = permit.map_err(|_| (Rejection::Memory, Some(Refusal::Overloaded)))?;
+
+    // Reserve memory for the message before reading it.
+    let Ok(permit) = session.limits.request_bytes.clone().try_acquire_many_owned(header.length) else {
+        return Err(RejectedRequest::refused(Rejection::Memory, Refusal::Overloaded));
+    };
+
     exchange.set_deadline(Instant::now() + MESSAGE_WAIT);
-    let message = exchange.receive.receive_bytes(header.length as usize).await.map_err(broken)?;
-    Ok((header, service, message, permit))
+    let message = exchange.receive.receive_bytes(header.length as usize).await?;
+    Ok(ReceivedRequest { header, service, message, permit })
 }

@@ -1,8 +1,8 @@
-//! The UDP socket as the QUIC library quinn sees it. It cuts and joins large packets, splits sends that are too large for the
-//! kernel, and counts the bytes.
+//! The UDP socket that the QUIC library quinn uses.
 //!
-//! quinn tells a socket nothing about a connection but the address of its peer. So this socket claims to use IPv6, and the flow
-//! label of each address says whether the connection sends [pieces](super::pieces), and of which size. No label is ever sent.
+//! It cuts and reassembles large packets, splits sends that are too large for the kernel, and counts the bytes.
+//!
+//! The socket must know whether a connection sends [pieces](super::pieces), but quinn passes it only the peer's address. So the socket presents all addresses as IPv6, and stores the datagram size for pieces in the flow label. The label never reaches the network.
 //!
 //! quinn puts up to ten packets into one send. With packets above 6553 bytes, that exceeds the kernel's limit of 64 KiB. quinn
 //! would ignore the error, lose the packets and send only small packets for a minute.
@@ -23,20 +23,24 @@ use std::task::{Context, Poll, ready};
 
 /// The maximum number of bytes that the kernel accepts in one send: 64 KiB − 1, minus the headers of IPv4 and UDP.
 pub(super) const SEND_BYTES_MAX: usize = 65_507;
-/// The maximum number of interrupted sends that are remembered. Others are repeated from their start, which is harmless.
+/// The maximum number of interrupted sends to remember.
+///
+/// A forgotten send restarts from its beginning, which only duplicates datagrams.
 const INTERRUPTED_MAX: usize = 64;
 
-/// Returns the address that quinn uses for a peer. With `pieces`, it is that of a connection with large packets.
+/// Returns the IPv6 address under which quinn knows `peer`.
+///
+/// For a large-packet connection, the flow label holds the datagram size `pieces`.
 pub(crate) fn quic_address(peer: SocketAddr, pieces: Option<DatagramSize>) -> SocketAddr {
-    let label = pieces.map_or(0, |size| size.bytes().into());
+    let flow_label = pieces.map_or(0, |size| size.bytes().into());
     match peer {
-        SocketAddr::V4(peer) => SocketAddrV6::new(peer.ip().to_ipv6_mapped(), peer.port(), label, 0),
-        SocketAddr::V6(peer) => SocketAddrV6::new(*peer.ip(), peer.port(), label, peer.scope_id()),
+        SocketAddr::V4(peer) => SocketAddrV6::new(peer.ip().to_ipv6_mapped(), peer.port(), flow_label, 0),
+        SocketAddr::V6(peer) => SocketAddrV6::new(*peer.ip(), peer.port(), flow_label, peer.scope_id()),
     }
     .into()
 }
 
-/// Returns the size of the pieces of the connection with this [`quic_address`], or `None` if it has ordinary packets.
+/// Extracts the datagram size from a [`quic_address`]. An ordinary connection has none.
 pub(crate) fn pieces_of(address: SocketAddr) -> Option<DatagramSize> {
     let SocketAddr::V6(address) = address else { return None };
     DatagramSize::new(address.flowinfo().try_into().ok()?)
@@ -53,29 +57,41 @@ pub(crate) struct PacketSocket {
     pub(super) traffic: Traffic,
     /// The bytes of the packets that were sent or received in pieces.
     pub(super) large_traffic: Traffic,
-    /// Absent if large packets are off.
+    /// Reassembles large packets. Absent if they are disabled.
     joiner: Option<Mutex<Joiner>>,
-    sending: Mutex<Sending>,
+    sending: Mutex<SendState>,
 }
 
 #[derive(Debug, Default)]
-struct Sending {
-    /// The pieces for the next call of the kernel.
+struct SendState {
+    /// A reusable buffer that collects the pieces for one system call.
     buffer: Vec<u8>,
-    /// The sends that a full socket has interrupted, each with the number of its datagrams that were sent. quinn repeats them,
-    /// and they are known by the authentication tag at their end.
-    interrupted: VecDeque<([u8; 16], usize)>,
+    /// The partly completed sends, newest first.
+    interrupted: VecDeque<InterruptedSend>,
+}
+
+/// A send that stopped halfway because the socket was full. quinn will retry it as a whole.
+#[derive(Debug)]
+struct InterruptedSend {
+    /// The last packet's authentication tag, which identifies the retry.
+    tag: [u8; 16],
+    datagrams_sent: usize,
 }
 
 impl PacketSocket {
     pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>, settings: &EndpointSettings) -> io::Result<PacketSocket> {
-        let (traffic, large_traffic, sending) = Default::default();
-        let (address, joiner) = (socket.local_addr()?, settings.uses_large_packets().then(Mutex::default));
-        let packet_bytes_max = settings.max_udp_payload;
-        Ok(PacketSocket { socket, address, packet_bytes_max, traffic, large_traffic, joiner, sending })
+        Ok(PacketSocket {
+            address: socket.local_addr()?,
+            socket,
+            packet_bytes_max: settings.max_udp_payload,
+            traffic: Traffic::default(),
+            large_traffic: Traffic::default(),
+            joiner: if settings.uses_large_packets() { Some(Mutex::default()) } else { None },
+            sending: Mutex::default(),
+        })
     }
 
-    /// Returns the address of the peer that has this [`quic_address`].
+    /// Converts a [`quic_address`] back to the peer's real address.
     pub(crate) fn peer_address(&self, address: SocketAddr) -> SocketAddr {
         match self.address {
             SocketAddr::V4(_) => SocketAddr::new(address.ip().to_canonical(), address.port()),
@@ -83,50 +99,64 @@ impl PacketSocket {
         }
     }
 
-    /// Passes datagrams of this size to the kernel, with one call.
+    /// Sends `contents` as datagrams of `datagram_bytes` each, in one system call.
     fn send(&self, transmit: &Transmit<'_>, contents: &[u8], datagram_bytes: usize) -> io::Result<()> {
         let destination = self.peer_address(transmit.destination);
-        let segment_size = (contents.len() > datagram_bytes).then_some(datagram_bytes);
+        let segment_size = if contents.len() > datagram_bytes { Some(datagram_bytes) } else { None };
+
         self.socket.try_send(&Transmit { destination, contents, segment_size, ..*transmit })?;
         self.traffic.sent.fetch_add(contents.len() as u64, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Sends each packet as one datagram, and skips the first `sent`. Increases `sent` by the number that it sends.
-    fn send_whole(&self, transmit: &Transmit<'_>, packet_bytes: usize, sent: &mut usize) -> io::Result<()> {
-        let at_once = (SEND_BYTES_MAX / packet_bytes).max(1);
-        let rest = transmit.contents.get(*sent * packet_bytes..).unwrap_or_default();
-        rest.chunks(at_once * packet_bytes)
-            .try_for_each(|contents| self.send(transmit, contents, packet_bytes).map(|()| *sent += at_once))
+    /// Sends each packet as one datagram.
+    ///
+    /// Resumes after the first `datagrams_sent` datagrams, and advances that counter.
+    fn send_whole(&self, transmit: &Transmit<'_>, packet_bytes: usize, datagrams_sent: &mut usize) -> io::Result<()> {
+        let packets_per_call = (SEND_BYTES_MAX / packet_bytes).max(1);
+        let rest = transmit.contents.get(*datagrams_sent * packet_bytes..).unwrap_or_default();
+
+        for contents in rest.chunks(packets_per_call * packet_bytes) {
+            self.send(transmit, contents, packet_bytes)?;
+            *datagrams_sent += packets_per_call;
+        }
+        Ok(())
     }
 
-    /// Sends all packets in pieces, and skips the first `sent` pieces. Increases `sent` by the number that it sends.
+    /// Cuts each packet into pieces, and sends each piece as one datagram.
+    ///
+    /// Resumes after the first `datagrams_sent` datagrams, and advances that counter.
     fn send_pieces(
         &self,
-        (transmit, packet_bytes): (&Transmit<'_>, usize),
+        transmit: &Transmit<'_>,
+        packet_bytes: usize,
         size: DatagramSize,
         buffer: &mut Vec<u8>,
-        sent: &mut usize,
+        datagrams_sent: &mut usize,
     ) -> io::Result<()> {
         let datagram_bytes = usize::from(size.bytes());
-        let at_once = (SEND_BYTES_MAX / datagram_bytes).min(self.socket.max_transmit_segments());
-        let mut pieces = transmit.contents.chunks(packet_bytes).flat_map(|packet| size.cut(packet)).skip(*sent);
+        let pieces_per_call = (SEND_BYTES_MAX / datagram_bytes).min(self.socket.max_transmit_segments());
+        let mut pieces =
+            transmit.contents.chunks(packet_bytes).flat_map(|packet| size.cut(packet)).skip(*datagrams_sent);
+
         loop {
             buffer.clear();
-            for (header, content) in pieces.by_ref().take(at_once) {
+            for (header, content) in pieces.by_ref().take(pieces_per_call) {
                 buffer.extend_from_slice(&header);
                 buffer.extend_from_slice(content);
-                // Only the last datagram of a call may be shorter than the others.
+                // End the batch after a short piece: the kernel allows only the last datagram to be shorter.
                 if header.len() + content.len() < datagram_bytes {
                     break;
                 }
             }
+
             if buffer.is_empty() {
                 self.large_traffic.sent.fetch_add(transmit.contents.len() as u64, Ordering::Relaxed);
                 return Ok(());
             }
+
             self.send(transmit, buffer, datagram_bytes)?;
-            *sent += buffer.len().div_ceil(datagram_bytes);
+            *datagrams_sent += buffer.len().div_ceil(datagram_bytes);
         }
     }
 }
@@ -137,18 +167,23 @@ impl AsyncUdpSocket for PacketSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let Sending { buffer, interrupted } = &mut *self.sending.lock();
+        let SendState { buffer, interrupted } = &mut *self.sending.lock();
+
+        // If quinn is retrying an interrupted send, resume where that stopped.
         let tag = transmit.contents.last_chunk().copied().unwrap_or_default();
-        let earlier = interrupted.iter().position(|(known, _)| *known == tag).and_then(|at| interrupted.remove(at));
-        let mut sent = earlier.map_or(0, |(_, sent)| sent);
+        let index = interrupted.iter().position(|send| send.tag == tag);
+        let earlier_attempt = index.and_then(|index| interrupted.remove(index));
+        let mut datagrams_sent = earlier_attempt.map_or(0, |send| send.datagrams_sent);
+
         let packet_bytes = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
         let outcome = match pieces_of(transmit.destination) {
-            Some(size) => self.send_pieces((transmit, packet_bytes), size, buffer, &mut sent),
-            None => self.send_whole(transmit, packet_bytes, &mut sent),
+            Some(size) => self.send_pieces(transmit, packet_bytes, size, buffer, &mut datagrams_sent),
+            None => self.send_whole(transmit, packet_bytes, &mut datagrams_sent),
         };
-        if outcome.is_err() && sent > 0 {
+
+        if outcome.is_err() && datagrams_sent > 0 {
             interrupted.truncate(INTERRUPTED_MAX - 1);
-            interrupted.push_front((tag, sent));
+            interrupted.push_front(InterruptedSend { tag, datagrams_sent });
         }
         outcome
     }
@@ -159,10 +194,15 @@ impl AsyncUdpSocket for PacketSocket {
         buffers: &mut [IoSliceMut<'_>],
         arrivals: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let (mut joiner, mut count) = (self.joiner.as_ref().map(Mutex::lock), 0);
+        let mut joiner = self.joiner.as_ref().map(Mutex::lock);
+
+        // Read from the kernel only after all reassembled packets were delivered.
+        let mut count = 0;
         if joiner.as_ref().is_none_or(|joiner| joiner.complete.is_empty()) {
             count = ready!(self.socket.poll_recv(cx, buffers, arrivals))?;
         }
+
+        // Move the pieces into the joiner. Ordinary datagrams stay in their buffers.
         for (buffer, arrival) in buffers.iter_mut().zip(&mut arrivals[..count]) {
             self.traffic.received.fetch_add(arrival.len as u64, Ordering::Relaxed);
             if let Some(joiner) = &mut joiner {
@@ -170,18 +210,25 @@ impl AsyncUdpSocket for PacketSocket {
             }
             arrival.addr = quic_address(arrival.addr, None);
         }
+
         let Some(joiner) = &mut joiner else { return Poll::Ready(Ok(count)) };
-        // Complete packets go into the buffers that had only pieces, and into unused ones. quinn skips the empty ones.
+
+        // Deliver reassembled packets in the buffers that are unused or held only pieces. quinn skips buffers that stay empty.
         for (index, (buffer, arrival)) in buffers.iter_mut().zip(arrivals).enumerate() {
-            if index < count && arrival.len > 0 {
+            let is_occupied = index < count && arrival.len > 0;
+            if is_occupied {
                 continue;
             }
             let Some(packet) = joiner.complete.pop_front() else { break };
-            let (len, addr) = (packet.bytes.len(), quic_address(packet.arrival.addr, Some(packet.datagrams())));
+
+            let len = packet.bytes.len();
+            let addr = quic_address(packet.arrival.addr, Some(packet.datagrams()));
             buffer[..len].copy_from_slice(&packet.bytes);
-            (*arrival, count) = (RecvMeta { addr, len, stride: len, ..packet.arrival }, count.max(index + 1));
+            *arrival = RecvMeta { addr, len, stride: len, ..packet.arrival };
+            count = count.max(index + 1);
             self.large_traffic.received.fetch_add(len as u64, Ordering::Relaxed);
         }
+
         Poll::Ready(Ok(count))
     }
 
@@ -194,7 +241,7 @@ impl AsyncUdpSocket for PacketSocket {
     }
 
     fn max_receive_segments(&self) -> usize {
-        // quinn allocates this many of the largest packets for each receive, but the kernel never joins more than 64 KiB.
+        // Cap the receive buffers at the 64 KiB that the kernel can coalesce. quinn sizes each for this many maximum-size packets.
         self.socket.max_receive_segments().min(usize::from(u16::MAX.div_ceil(self.packet_bytes_max)))
     }
 
@@ -209,9 +256,14 @@ pub(super) mod tests {
     use std::net::Ipv4Addr;
     use std::sync::atomic::AtomicUsize;
 
-    /// A socket that only records the size of each send. If the number is not zero, it is full when it has that many sends.
+    /// A socket that only records the size of each send.
     #[derive(Debug, Default)]
-    pub(crate) struct Recorder(pub(crate) Mutex<Vec<(usize, Option<usize>)>>, AtomicUsize);
+    pub(crate) struct Recorder {
+        /// The total size and the datagram size of each send.
+        pub(crate) sends: Mutex<Vec<(usize, Option<usize>)>>,
+        /// The number of sends after which the socket is full. Zero means no limit.
+        capacity: AtomicUsize,
+    }
 
     impl AsyncUdpSocket for Recorder {
         fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
@@ -219,10 +271,11 @@ pub(super) mod tests {
         }
 
         fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-            let mut sends = self.0.lock();
-            if !sends.is_empty() && sends.len() == self.1.load(Ordering::Relaxed) {
+            let mut sends = self.sends.lock();
+            if !sends.is_empty() && sends.len() == self.capacity.load(Ordering::Relaxed) {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
+
             sends.push((transmit.contents.len(), transmit.segment_size));
             Ok(())
         }
@@ -245,23 +298,30 @@ pub(super) mod tests {
         }
     }
 
-    /// Returns the calls of the kernel for one send. They must be the same if the socket is full after any of them.
+    /// Returns the system calls that one send causes.
+    ///
+    /// Also checks that they are the same wherever a full socket interrupts the send.
     fn sends(bytes: usize, segment_size: Option<usize>, pieces: Option<u16>) -> Vec<(usize, Option<usize>)> {
         let destination = quic_address((Ipv4Addr::LOCALHOST, 2).into(), pieces.and_then(DatagramSize::new));
         let transmit = Transmit { destination, ecn: None, contents: &vec![0; bytes], segment_size, src_ip: None };
+
         let interrupted_after = |calls| {
-            let recorder = Arc::new(Recorder(Mutex::default(), AtomicUsize::new(calls)));
+            let recorder = Arc::new(Recorder { sends: Mutex::default(), capacity: AtomicUsize::new(calls) });
             let socket = PacketSocket::new(recorder.clone(), &EndpointSettings::default()).unwrap();
             if socket.try_send(&transmit).is_err() {
-                recorder.1.store(0, Ordering::Relaxed);
+                recorder.capacity.store(0, Ordering::Relaxed);
                 socket.try_send(&transmit).unwrap();
             }
-            let sends = recorder.0.lock().clone();
+
+            let sends = recorder.sends.lock().clone();
             assert_eq!(socket.traffic.bytes(), (sends.iter().map(|(bytes, _)| *bytes as u64).sum(), 0));
             sends
         };
+
         let sends = interrupted_after(0);
-        (1..sends.len()).for_each(|calls| assert_eq!(interrupted_after(calls), sends));
+        for calls in 1..sends.len() {
+            assert_eq!(interrupted_after(calls), sends);
+        }
         sends
     }
 
@@ -279,7 +339,9 @@ pub(super) mod tests {
 
     #[test]
     fn pieces_leave_in_few_calls_of_which_only_the_last_datagram_is_short() {
-        let (size, full) = (Some(1472), (44 * 1472, Some(1472)));
+        let size = Some(1472);
+        let full = (44 * 1472, Some(1472));
+
         assert_eq!(sends(9 * 14_620 + 30, Some(14_620), Some(1472)), [full, full, (2 * 1472 + 40, size)]);
         assert_eq!(sends(2 * 2000, Some(2000), Some(1472)), [(2020, size); 2]);
         assert_eq!(sends(30, None, Some(1472)), [(40, None)]);

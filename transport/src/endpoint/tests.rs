@@ -12,10 +12,11 @@ use dfs_core::wire::{Request, Service};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Opens a connection and exchanges hellos, the first messages.
+/// Opens a bare QUIC connection and exchanges hellos, so that a test can send any bytes.
 async fn raw_connection(from: &Endpoint, to: &Destination) -> quinn::Connection {
     let config = from.shared.configs.client(ConnectionClass::Control, to.address, None);
     let connection = from.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
+
     let hello = encode_frame(FrameKind::Message, &from.shared.hello(ConnectionClass::Control), 4096).unwrap();
     assert!(!ask(&connection, &hello, true).await.unwrap().is_empty());
     connection
@@ -24,18 +25,22 @@ async fn raw_connection(from: &Endpoint, to: &Destination) -> quinn::Connection 
 /// Sends `bytes` on a new stream, and returns the bytes of the response.
 async fn ask(connection: &quinn::Connection, bytes: &[u8], finish: bool) -> Result<Vec<u8>, quinn::ReadToEndError> {
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
+
     // The write fails if the server has already refused the request.
     let _ = send.write_all(bytes).await;
     if finish {
         let _ = send.finish();
     }
+
     receive.read_to_end(1 << 20).await
 }
 
+/// Returns a valid header for an [`Echo`] request.
 fn header() -> RequestHeader {
     RequestHeader { service: Service::Node as u8, method: Echo::METHOD, version: 1, deadline_ms: 5000, length: 0 }
 }
 
+/// Returns the frame in which a server sends `refusal`.
 fn refusal(refusal: &Refusal) -> Vec<u8> {
     encode_frame(FrameKind::Refusal, &refusal.for_peer(), 1000).unwrap().to_vec()
 }
@@ -45,11 +50,13 @@ async fn a_call_returns_the_reply() {
     let fixture = Fixture::new();
     let server = fixture.echo_server(1);
     let client = fixture.endpoint(Role::Client, "alice");
+
     for size in [0, 1, 1000, 100_000, MESSAGE_BYTES_MAX - 3] {
         let request = Echo(vec![7; size]);
         let reply = client.peers().call(&storage(1, &server), ConnectionClass::Control, &request, within(10)).await;
         assert!(reply == Ok(request), "{size} bytes");
     }
+
     assert!(Rejection::ALL.iter().all(|(rejection, _)| server.rejected(*rejection) == 0));
 }
 
@@ -57,34 +64,40 @@ async fn a_call_returns_the_reply() {
 async fn a_call_returns_the_refusal() {
     let fixture = Fixture::new();
     let refusal = Refusal::TooFewNodes { needed: 2, available: 1 };
-    let refused = refusal.clone();
+    let server_refusal = refusal.clone();
     let server = fixture.server(1, move |_, exchange| {
-        let refusal = refused.clone();
+        let refusal = server_refusal.clone();
         async move { exchange.refuse(refusal).await.unwrap() }
     });
     let client = fixture.endpoint(Role::Client, "alice");
+
     let outcome = client.peers().call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5)).await;
     assert_eq!(outcome, Err(CallError::Refused(refusal)));
 }
 
 #[tokio::test]
 async fn the_dispatch_receives_the_identity_of_the_sender() {
+    /// Keeps the last request for the test to inspect.
     struct Witness(Mutex<Option<InboundRequest>>);
     impl Dispatch for Witness {
         fn dispatch(&self, inbound: InboundRequest) {
             *self.0.lock() = Some(inbound);
         }
     }
+
     let fixture = Fixture::new();
     let server = fixture.endpoint(Role::Metadata, "1");
     let witness = Arc::new(Witness(Mutex::new(None)));
     server.world().scope.spawn_transient(TaskName::Listener, server.serve(witness.clone()));
+
     let client = fixture.endpoint(Role::Storage, "42");
     client.set_cluster(ClusterId(5).into());
     client.set_incarnation(Incarnation(9));
+
     let to = Destination { address: server.local_address().unwrap(), role: Role::Metadata, node: None };
     let _exchange = client.peers().open(&to, ConnectionClass::Bulk, &Echo(vec![1]), within(5)).await.unwrap();
     eventually("the request arrives", || witness.0.lock().is_some()).await;
+
     let inbound = witness.0.lock().take().unwrap();
     assert_eq!(inbound.peer.to_string(), "storage 42");
     assert_eq!((inbound.cluster, inbound.incarnation), (Some(ClusterId(5).into()), Some(Incarnation(9))));
@@ -110,15 +123,19 @@ async fn a_thousand_concurrent_calls_succeed_on_one_connection() {
     let fixture = Fixture::new();
     let server = fixture.echo_server(1);
     let client = fixture.endpoint(Role::Client, "alice");
-    let (peers, to) = (client.peers(), storage(1, &server));
+    let peers = client.peers();
+    let to = storage(1, &server);
+
     let calls = (0..1000u32).map(|number| {
-        let (peers, to) = (peers.clone(), &to);
+        let peers = peers.clone();
+        let to = &to;
         async move {
             let request = Echo(number.to_le_bytes().repeat(100));
             peers.call(to, ConnectionClass::Control, &request, within(20)).await == Ok(request)
         }
     });
     assert!(futures_util::future::join_all(calls).await.into_iter().all(|echoed| echoed));
+
     assert_eq!(client.shared.quinn.stats().outgoing_handshakes, 1);
 }
 
@@ -140,8 +157,10 @@ async fn malformed_requests_are_refused_and_counted() {
     let wrong_message = encode_request(header(), &(1u8, 2u8, 3u8), 100).unwrap();
     assert_eq!(ask(&connection, &wrong_message, true).await.unwrap(), refusal(&Refusal::Malformed));
 
-    let counted = [Rejection::Malformed, Rejection::UnknownService, Rejection::TooLarge];
-    assert_eq!(counted.map(|rejection| server.rejected(rejection)), [3, 1, 1]);
+    let rejections = [Rejection::Malformed, Rejection::UnknownService, Rejection::TooLarge];
+    assert_eq!(rejections.map(|rejection| server.rejected(rejection)), [3, 1, 1]);
+
+    // The connection still serves valid requests.
     let good = encode_request(header(), &Echo(vec![1]), 100).unwrap();
     assert!(!ask(&connection, &good, true).await.unwrap().is_empty());
 }
@@ -153,6 +172,8 @@ async fn the_server_survives_any_bytes() {
     let client = fixture.endpoint(Role::Client, "mallory");
     let to = storage(1, &server);
     let connection = raw_connection(&client, &to).await;
+
+    // Alternate between random bytes, a truncated request and a request with one wrong byte.
     for round in 0..300usize {
         let noise: Vec<u8> = (0..4).flat_map(|_| fixture.world.entropy.bytes::<32>()).collect();
         let mut bytes = encode_request(header(), &Echo(noise.clone()), 1000).unwrap().to_vec();
@@ -166,6 +187,7 @@ async fn the_server_survives_any_bytes() {
         }
         let _ = tokio::time::timeout(Duration::from_millis(100), ask(&connection, &bytes, true)).await;
     }
+
     let request = Echo(vec![1]);
     assert_eq!(client.peers().call(&to, ConnectionClass::Control, &request, within(5)).await, Ok(request));
     assert!(server.rejected(Rejection::Malformed) > 50);
@@ -178,11 +200,13 @@ async fn an_invalid_hello_ends_the_connection() {
     let client = fixture.endpoint(Role::Client, "mallory");
     let to = storage(1, &server);
     let other = crate::identity::PeerIdentity::new(TrustDomain(0), Role::Storage, "3").unwrap();
+    // An oversized frame, a message that is not a hello, and the hello of another peer.
     let hellos = [
         Bytes::from_static(&[1, 255, 255, 255, 255]),
         Bytes::from_static(b"\x01\x04\x00\x00\x00none"),
         encode_frame(FrameKind::Message, &Hello::new(&other), 4096).unwrap(),
     ];
+
     for (index, hello) in hellos.into_iter().enumerate() {
         let config = client.shared.configs.client(ConnectionClass::Control, to.address, None);
         let connection = client.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
@@ -204,13 +228,17 @@ async fn connections_and_messages_beyond_the_bounds_are_refused() {
         let peers = from.peers();
         async move { peers.call(&to, ConnectionClass::Control, &Echo(vec![0; size]), within(5)).await }
     };
+
     assert!(call(&first, 1000).await.is_ok());
     assert_eq!(call(&first, 3000).await, Err(CallError::Refused(Refusal::Overloaded)));
+
     let second = fixture.endpoint(Role::Client, "bob");
     let outcome = call(&second, 10).await;
     assert_eq!(outcome, Err(CallError::Unreachable(UnreachableReason::Hello(Refusal::Overloaded))));
+
     let node = fixture.endpoint(Role::Storage, "2");
     assert!(call(&node, 10).await.is_ok(), "clients do not use up the connections of nodes");
+
     assert_eq!([Rejection::Connection, Rejection::Memory].map(|rejection| server.rejected(rejection)), [1, 1]);
 }
 
@@ -224,6 +252,7 @@ async fn packets_grow_to_the_mtu_of_the_path() {
     });
     let client = fixture.endpoint(Role::Client, "alice");
     let connection = client.peers().connection(&storage(1, &server), ConnectionClass::Bulk).await.unwrap();
+
     let mut exchange =
         client.peers().open(&storage(1, &server), ConnectionClass::Bulk, &Echo(vec![]), within(60)).await.unwrap();
     let part = Bytes::from(vec![0; 1 << 20]);
@@ -231,6 +260,7 @@ async fn packets_grow_to_the_mtu_of_the_path() {
         exchange.send_payload(part.clone()).await.unwrap();
     }
     assert_eq!(exchange.receive_message::<Echo>().await, Ok(Echo(vec![])));
+
     let stats = connection.stats();
     assert!(stats.path.current_mtu > 6400, "{:?}", stats.path);
     assert_eq!(stats.path.black_holes_detected, 0);
@@ -241,6 +271,7 @@ async fn an_endpoint_that_does_not_serve_does_not_respond() {
     let fixture = Fixture::new();
     let idle = bind(&fixture.world, fixture.identity(Role::Storage, "1"));
     let client = fixture.endpoint(Role::Client, "alice");
+
     let deadline = Instant::now() + Duration::from_millis(300);
     let outcome = client.peers().call(&storage(1, &idle), ConnectionClass::Control, &Echo(vec![]), deadline).await;
     assert_eq!(outcome, Err(CallError::Unreachable(UnreachableReason::Silent)));
@@ -249,12 +280,13 @@ async fn an_endpoint_that_does_not_serve_does_not_respond() {
 #[tokio::test]
 async fn impossible_settings_are_refused() {
     let fixture = Fixture::new();
-    let taken = fixture.echo_server(1);
+    let other_server = fixture.echo_server(1);
     let bind = |settings| {
         Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap_err().to_string()
     };
+
     assert!(bind(EndpointSettings { max_udp_payload: 100, ..loopback() }).contains("between 1200 and 65527"));
-    let listen = taken.local_address().unwrap();
+    let listen = other_server.local_address().unwrap();
     assert!(bind(EndpointSettings { listen, ..loopback() }).starts_with(&format!("cannot listen on {listen}: ")));
 }
 
@@ -265,12 +297,14 @@ async fn one_client_cannot_take_all_connections() {
     let server = Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
     serve(&fixture.world, &server, echo);
     let clients = ["alice", "alice", "alice", "alice", "bob"].map(|name| fixture.endpoint(Role::Client, name));
+
     let mut served = Vec::new();
     for client in &clients {
         served.push(
             client.peers().call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5)).await.is_ok(),
         );
     }
+
     assert_eq!(served, [true, true, true, false, true]);
 }
 
@@ -286,9 +320,10 @@ async fn handshakes_that_never_continue_do_not_lock_out_clients() {
         let client = fixture.endpoint(Role::Client, "alice");
         client.peers().call(&to, ConnectionClass::Control, &Echo(vec![]), within(5)).await
     };
+
     let mut packet = [0; 2000];
     for _ in 0..16 {
-        // Passes on the first packet of a handshake, and waits until the server has responded.
+        // Relay only the first packet of a handshake, and wait for the server's response.
         let relay = tokio::net::UdpSocket::bind(loopback().listen).await.unwrap();
         let length = tokio::select! {
             received = relay.recv(&mut packet) => received.unwrap(),
@@ -297,6 +332,7 @@ async fn handshakes_that_never_continue_do_not_lock_out_clients() {
         relay.send_to(&packet[..length], to.address).await.unwrap();
         while relay.recv_from(&mut packet).await.unwrap().1 != to.address {}
     }
+
     call(to).await.unwrap();
 }
 
@@ -304,25 +340,27 @@ async fn handshakes_that_never_continue_do_not_lock_out_clients() {
 async fn a_renewed_certificate_is_used_without_a_restart() {
     let fixture = Fixture::new();
     let now = fixture.world.wall_clock.now();
-    let issued = |years: i64| {
-        fixture.identity_at(
-            Role::Storage,
-            "1",
-            dfs_core::time::WallTime(now.0.saturating_add_signed(years * 366 * 86_400_000)),
-        )
+    let identity_in_years = |years: i64| {
+        let issue_time = dfs_core::time::WallTime(now.0.saturating_add_signed(years * 366 * 86_400_000));
+        fixture.identity_at(Role::Storage, "1", issue_time)
     };
-    let identity = issued(-1);
+
+    // The server starts with an expired certificate.
+    let identity = identity_in_years(-1);
     let server = Endpoint::bind(&fixture.world, identity.clone(), loopback()).unwrap();
     serve(&fixture.world, &server, echo);
     let call = async || {
         let client = fixture.endpoint(Role::Client, "alice");
         client.peers().call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5)).await
     };
-    for wrong in [issued(-2), issued(1), fixture.identity(Role::Storage, "2")] {
+
+    // A renewal must not be expired, start in the future or name another node.
+    for wrong in [identity_in_years(-2), identity_in_years(1), fixture.identity(Role::Storage, "2")] {
         identity.renew(&wrong, now).unwrap_err();
     }
     call().await.unwrap_err();
-    assert!(identity.renew(&issued(0), now).unwrap());
+
+    assert!(identity.renew(&identity_in_years(0), now).unwrap());
     call().await.unwrap();
 }
 

@@ -46,8 +46,9 @@ impl Traffic {
     }
 }
 
-/// Reports how an exchange (one request with all its data) ended, even after the exchange was dropped. Clones refer to
-/// the same exchange.
+/// Reports how an exchange ended, even after the exchange was dropped.
+///
+/// Clones refer to the same exchange.
 #[derive(Clone, Debug, Default)]
 pub struct Probe(Arc<AtomicU8>);
 

@@ -22,19 +22,23 @@ use tokio::time::Instant;
 
 /// The maximum number of buffers to take from QUIC in one read.
 const CHUNKS_AT_ONCE: usize = 48;
-/// Payload that arrives in buffers smaller than this is copied together, because each piece has a cost for the caller.
+/// Payload buffers are merged if their average size is below this.
+///
+/// Copying is worthwhile, because the caller has a fixed cost per buffer.
 const JOINED_BELOW_BYTES: usize = 4096;
-/// Maximum memory that is allocated for a message before its data arrives, in bytes. So a peer cannot reserve much
-/// memory with a header that claims a long message.
+/// The maximum memory to allocate for a message before its data arrives.
+///
+/// This keeps a peer from reserving much memory with a header that claims a long message.
 const MESSAGE_BYTES_AHEAD: usize = 64 * 1024;
 
-/// The receiving direction of an exchange, which is one request's QUIC stream. Dropping this half early asks the peer
-/// to stop sending.
+/// The receiving direction of an exchange, which is one request's QUIC stream.
+///
+/// Dropping this half early asks the peer to stop sending.
 #[derive(Debug)]
 pub struct ReceiveHalf {
     stream: quinn::RecvStream,
     pub(super) timer: WaitTimer,
-    /// Another connection that makes progress whenever the peer reports progress on this stream.
+    /// Another connection that is also credited with the progress reported on this stream.
     dependent: Option<PeerConnection>,
     pub(super) message_max: usize,
     /// Data that was read from the stream but not yet returned to the caller.
@@ -44,7 +48,9 @@ pub struct ReceiveHalf {
     pending: Option<FrameHeader>,
     /// The bytes received so far of a message that spans several buffers.
     partial: BytesMut,
+    /// The number of expected payload bytes that were not returned to the caller yet.
     payload_left: u64,
+    /// True once the end of the stream was read.
     ended: bool,
     pub(super) traffic: Arc<Traffic>,
 }
@@ -90,6 +96,7 @@ impl ReceiveHalf {
         self.receive_encoded().map(|message| message?.map(ReceivedMessage::decode).transpose())
     }
 
+    /// Receives the next message without decoding it, and skips keep-alives.
     pub(crate) fn receive_encoded(&mut self) -> BoxFuture<'_, Result<Option<ReceivedMessage>, CallError>> {
         Box::pin(async move {
             loop {
@@ -100,6 +107,7 @@ impl ReceiveHalf {
                     Some((FrameKind::Refusal, bytes)) => return Err(CallError::Refused(decode_refusal(&bytes))),
                     Some((FrameKind::KeepAlive | FrameKind::Progress, _)) => continue,
                 };
+
                 return Ok(Some(ReceivedMessage { level, bytes }));
             }
         })
@@ -110,7 +118,9 @@ impl ReceiveHalf {
         self.payload_left = length;
     }
 
-    /// Returns true if more data has arrived with the last message, so that the peer has not waited for a response.
+    /// Returns true if more data arrived with the last message.
+    ///
+    /// This shows that the peer continued to send without waiting for a response.
     #[must_use]
     pub fn has_more(&self) -> bool {
         self.buffered_bytes > 0
@@ -133,8 +143,9 @@ impl ReceiveHalf {
         if self.buffered_bytes == 0 && !self.fill().await? {
             return Err(CallError::Broken);
         }
-        let left = usize::try_from(self.payload_left).unwrap_or(usize::MAX);
-        let payload = self.take_joined(max.min(left));
+
+        let remaining_bytes = usize::try_from(self.payload_left).unwrap_or(usize::MAX);
+        let payload = self.take_joined(max.min(remaining_bytes));
         self.payload_left -= payload.len() as u64;
         self.timer.connection.record_progress();
         Ok(Some(payload))
@@ -161,6 +172,8 @@ impl ReceiveHalf {
         if self.payload_left > 0 {
             return Err(CallError::Broken);
         }
+
+        // A cancelled call may have received the header already.
         let header = match self.pending {
             Some(header) => header,
             None => {
@@ -169,15 +182,20 @@ impl ReceiveHalf {
                 if header.length as usize > self.message_max {
                     return Err(CallError::Broken);
                 }
+
                 self.timer.allow_for(header.length as usize);
                 *self.pending.insert(header)
             }
         };
+
         let bytes = self.receive_bytes(header.length as usize).await?;
         self.pending = None;
+
         if header.kind == FrameKind::Progress {
             self.timer.connection.record_progress();
-            self.dependent.iter().for_each(PeerConnection::record_progress);
+            if let Some(dependent) = &self.dependent {
+                dependent.record_progress();
+            }
         }
         Ok(Some((header.kind, bytes)))
     }
@@ -189,12 +207,13 @@ impl ReceiveHalf {
                 return if self.buffered_bytes == 0 { Ok(None) } else { Err(CallError::Broken) };
             }
         }
+
         let mut bytes = [0; N];
-        let mut filled = 0;
-        while filled < N {
-            let part = self.take_at_most(N - filled);
-            bytes[filled..filled + part.len()].copy_from_slice(&part);
-            filled += part.len();
+        let mut offset = 0;
+        while offset < N {
+            let part = self.take_at_most(N - offset);
+            bytes[offset..offset + part.len()].copy_from_slice(&part);
+            offset += part.len();
         }
         Ok(Some(bytes))
     }
@@ -204,19 +223,23 @@ impl ReceiveHalf {
         if length == 0 {
             return Ok(Bytes::new());
         }
+
         while self.partial.len() < length {
             if self.buffered_bytes == 0 && !self.fill().await? {
                 return Err(CallError::Broken);
             }
+
             let part = self.take_at_most(length - self.partial.len());
             if part.len() == length {
                 return Ok(part);
             }
+
             if self.partial.is_empty() {
                 self.partial.reserve(length.min(MESSAGE_BYTES_AHEAD));
             }
             self.partial.extend_from_slice(&part);
         }
+
         Ok(std::mem::take(&mut self.partial).freeze())
     }
 
@@ -225,6 +248,7 @@ impl ReceiveHalf {
         if self.ended {
             return Ok(false);
         }
+
         let mut chunks = [const { Bytes::new() }; CHUNKS_AT_ONCE];
         match self.timer.bound(self.stream.read_chunks(&mut chunks)).await {
             Err(_) => Err(CallError::TimedOut),
@@ -246,28 +270,31 @@ impl ReceiveHalf {
 
     /// Removes up to `max` buffered bytes and returns them. Small buffers are joined.
     fn take_joined(&mut self, max: usize) -> Bytes {
-        let length = max.min(self.buffered_bytes);
-        if self.buffers.len() < 2 || self.buffered_bytes >= self.buffers.len() * JOINED_BELOW_BYTES {
+        let is_fragmented = self.buffers.len() >= 2 && self.buffered_bytes < self.buffers.len() * JOINED_BELOW_BYTES;
+        if !is_fragmented {
             return self.take_at_most(max);
         }
-        let mut joined = Vec::with_capacity(length);
-        while joined.len() < length {
-            joined.extend_from_slice(&self.take_at_most(length - joined.len()));
+
+        let length = max.min(self.buffered_bytes);
+        let mut bytes = Vec::with_capacity(length);
+        while bytes.len() < length {
+            bytes.extend_from_slice(&self.take_at_most(length - bytes.len()));
         }
-        joined.into()
+        bytes.into()
     }
 
     /// Removes up to `max` bytes from the front of the first buffer and returns them.
     fn take_at_most(&mut self, max: usize) -> Bytes {
         let Some(first) = self.buffers.front_mut() else { return Bytes::new() };
-        let taken =
+        let bytes =
             if first.remaining() <= max { self.buffers.pop_front().unwrap_or_default() } else { first.split_to(max) };
-        self.buffered_bytes -= taken.len();
-        taken
+
+        self.buffered_bytes -= bytes.len();
+        bytes
     }
 }
 
-/// Decodes a refusal. Returns [`Refusal::Internal`] if the bytes are none.
+/// Decodes a refusal. Returns [`Refusal::Internal`] if the bytes are malformed.
 pub(super) fn decode_refusal(bytes: &[u8]) -> Refusal {
     Refusal::from_peer(bytes).unwrap_or(Refusal::Internal)
 }

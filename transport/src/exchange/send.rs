@@ -23,21 +23,23 @@ use tokio::time::{Instant, sleep};
 /// The QUIC error code that the peer receives if a stream is dropped before its end.
 const RESET: VarInt = VarInt::from_u32(1);
 
-/// The sending direction of an exchange, which is one request's QUIC stream. Dropping this half before
-/// [`SendHalf::finish`] resets the stream.
+/// The sending direction of an exchange, which is one request's QUIC stream.
+///
+/// Dropping this half before [`SendHalf::finish`] resets the stream.
 #[derive(Debug)]
 pub struct SendHalf {
     stream: quinn::SendStream,
     pub(super) timer: WaitTimer,
-    /// The progress of the connection that the peer has learned of.
-    reported: u64,
+    /// The connection's progress counter when progress was last reported to the peer.
+    reported_progress: u64,
     pub(super) message_max: usize,
-    /// Messages have their fields up to this level.
+    /// Fields that were added after this format level are omitted from messages.
     pub(super) level: FormatLevel,
-    /// True during a write, and after a cancelled or failed write. The stream may then end within a message, so nothing
-    /// more can be sent.
+    /// True during a write, and after a cancelled or failed one.
+    ///
+    /// The stream may then end in the middle of a message, so nothing more can be sent.
     torn: bool,
-    /// The rest of a keep-alive that was interrupted while it waited for flow control. The next write begins with it.
+    /// The unsent part of an interrupted keep-alive. The next write sends it first.
     unsent: Bytes,
     /// True if a write failed because the peer stopped reading. A peer does that when it refuses a request.
     pub(super) stopped: bool,
@@ -55,7 +57,7 @@ impl SendHalf {
     ) -> SendHalf {
         SendHalf {
             stream,
-            reported: timer.connection.progress(),
+            reported_progress: timer.connection.progress(),
             timer,
             message_max,
             level: FormatLevel::FIRST,
@@ -87,7 +89,7 @@ impl SendHalf {
         self.send_payload(message).await
     }
 
-    /// Sends raw bytes without a header. The peer must know their number from an earlier message.
+    /// Sends raw bytes without a header. An earlier message must have announced their length.
     ///
     /// # Errors
     /// [`CallError::Broken`] if the stream failed or the peer refused the request. The receiving half then returns the
@@ -96,14 +98,18 @@ impl SendHalf {
         if self.torn {
             return Err(CallError::Broken);
         }
+
+        // The flag stays set if this write fails or is cancelled.
         self.torn = true;
         self.send_unsent().await?;
+
         let length = payload.len() as u64;
         let mut rest = [payload];
         loop {
-            let written = self.timer.bound(self.stream.write_chunks(&mut rest)).await;
-            let is_complete = self.check(written)?.chunks > 0;
-            // An empty send buffer takes bytes even if the peer takes none.
+            let outcome = self.timer.bound(self.stream.write_chunks(&mut rest)).await;
+            let is_complete = self.check(outcome)?.chunks > 0;
+
+            // Only a write that had to wait counts as progress: an empty send buffer accepts bytes even if the peer hangs.
             if self.timer.has_waited {
                 self.timer.connection.record_progress();
             }
@@ -111,27 +117,33 @@ impl SendHalf {
                 break;
             }
         }
+
         self.torn = false;
         self.traffic.sent.fetch_add(length, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Sends the rest of a keep-alive. Can be cancelled.
+    /// Sends the rest of a keep-alive. This method is cancel safe.
     async fn send_unsent(&mut self) -> Result<(), CallError> {
         while !self.unsent.is_empty() {
-            let written = self.timer.bound(self.stream.write(&self.unsent)).await;
-            let length = self.check(written)?;
+            let outcome = self.timer.bound(self.stream.write(&self.unsent)).await;
+            let length = self.check(outcome)?;
             self.unsent.advance(length);
             self.traffic.sent.fetch_add(length as u64, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    fn check<T>(&mut self, written: Result<Result<T, WriteError>, Expired>) -> Result<T, CallError> {
-        written.map_err(|_| CallError::TimedOut)?.map_err(|error| {
-            self.stopped = matches!(error, WriteError::Stopped(_));
-            self.timer.connection.broken()
-        })
+    /// Converts a write's error to a [`CallError`], and records whether the peer stopped reading.
+    fn check<T>(&mut self, outcome: Result<Result<T, WriteError>, Expired>) -> Result<T, CallError> {
+        match outcome {
+            Ok(Ok(value)) => Ok(value),
+            Ok(Err(error)) => {
+                self.stopped = matches!(error, WriteError::Stopped(_));
+                Err(self.timer.connection.broken())
+            }
+            Err(Expired) => Err(CallError::TimedOut),
+        }
     }
 
     /// Sends a frame whose content is already encoded.
@@ -139,45 +151,55 @@ impl SendHalf {
         self.send_payload(frame_of(kind, content)?).await
     }
 
-    /// Sends `message` every [`STILL_WORKING_INTERVAL_MS`] as a keep-alive, until that fails, as when the peer disconnects.
-    /// Unlike other sends, this can be cancelled, and the stream stays usable.
+    /// Repeats `message` as a keep-alive until sending fails, as when the peer disconnects.
+    ///
+    /// The interval is [`STILL_WORKING_INTERVAL_MS`]. Unlike other sends, this one leaves the stream usable if it is cancelled.
     pub async fn send_until_gone(&mut self, message: &impl Serialize) {
         let _ = self.repeat(FrameKind::Message, &wire::encode(message)).await;
     }
 
-    /// Waits for `work`, and meanwhile sends `message` every [`STILL_WORKING_INTERVAL_MS`] as a keep-alive. The work
-    /// continues if the peer disconnects.
+    /// Runs `work` while repeating `message` as a keep-alive.
+    ///
+    /// The interval is [`STILL_WORKING_INTERVAL_MS`]. The work continues if the peer disconnects.
     pub async fn send_while<T>(&mut self, message: &impl Serialize, work: impl Future<Output = T>) -> T {
         self.repeat_while(FrameKind::Message, wire::encode(message), work).await
     }
 
-    /// Waits for `work`, and meanwhile sends keep-alives that are not part of the request's protocol. The peer ignores
-    /// them, or waits longer if it sent the request with [`Peers::open_patiently`](crate::peers::Peers::open_patiently).
+    /// Runs `work` while sending empty keep-alive frames, which the peer's caller never sees.
+    ///
+    /// They extend the peer's wait if it sent the request with [`Peers::open_patiently`](crate::peers::Peers::open_patiently).
     pub async fn keep_alive_while<T>(&mut self, work: impl Future<Output = T>) -> T {
         self.repeat_while(FrameKind::KeepAlive, Vec::new(), work).await
     }
 
+    /// Runs `work` while repeating a frame. The work continues if sending fails.
     async fn repeat_while<T>(&mut self, kind: FrameKind, content: Vec<u8>, work: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;
-            done = work => done,
+            output = work => output,
             Ok(never) = self.repeat(kind, &content) => match never {},
         }
     }
 
+    /// Sends a frame every [`STILL_WORKING_INTERVAL_MS`] until sending fails.
     async fn repeat(&mut self, kind: FrameKind, content: &[u8]) -> Result<Infallible, CallError> {
         let interval = Duration::from_millis(STILL_WORKING_INTERVAL_MS);
+
         while !self.torn {
             self.send_unsent().await?;
+
             let stopwatch = self.timer.connection.scope().stopwatch();
             sleep(interval).await;
+
+            // Also report progress if a transfer has advanced, or if this process was waiting for a CPU: it is then slow, but does not hang.
             let progress = self.timer.connection.progress();
-            // A process that waits for a CPU is slow, not stuck.
-            let has_advanced =
-                std::mem::replace(&mut self.reported, progress) != progress || stopwatch.standstill() >= interval / 2;
+            let has_advanced = progress != self.reported_progress || stopwatch.standstill() >= interval / 2;
+            self.reported_progress = progress;
+
             let report = if has_advanced { frame_of(FrameKind::Progress, &[])? } else { Bytes::new() };
             self.unsent = [report, frame_of(kind, content)?].concat().into();
         }
+
         Err(CallError::Broken)
     }
 
@@ -187,10 +209,12 @@ impl SendHalf {
     /// [`CallError`] if the refusal could not be sent. The peer then sees a broken stream.
     pub async fn refuse(mut self, refusal: Refusal) -> Result<(), CallError> {
         self.probe.set_refused(&refusal);
-        // A passed deadline may be the reason for the refusal, so sending gets extra time.
+
+        // Allow extra time for sending, because an expired deadline may be the reason for the refusal.
         let limits = self.timer.limits();
         let deadline = limits.deadline.map(|deadline| deadline.max(Instant::now() + REFUSAL_WAIT));
         self.timer.set_limits(WaitLimits { deadline, ..limits });
+
         self.send_payload(frame::encode_frame(FrameKind::Refusal, &refusal.for_peer(), self.message_max)?).await?;
         self.finish()
     }
@@ -203,14 +227,16 @@ impl SendHalf {
         if self.torn || !self.unsent.is_empty() {
             return Err(CallError::Broken);
         }
+
         self.stream.finish().map_err(|_| CallError::Broken)?;
         self.finished = true;
         self.probe.set(ExchangeOutcome::Done);
         Ok(())
     }
 
-    /// Waits until the peer has received everything, after [`SendHalf::finish`]. If the peer stops reading first, discards the
-    /// rest, which QUIC would otherwise still send.
+    /// Waits until the peer has received everything. Call this after [`SendHalf::finish`].
+    ///
+    /// If the peer stops reading first, resets the stream, because QUIC would otherwise still send the rest.
     pub async fn discard_if_unwanted(mut self) {
         if let Ok(Ok(Some(_))) = self.timer.bound(self.stream.stopped()).await {
             let _ = self.stream.reset(RESET);
@@ -229,11 +255,12 @@ impl SendHalf {
     }
 
     pub(super) fn set_priority(&mut self, priority: i32) {
-        // Setting the priority fails only on a closed stream, which needs none.
+        // Ignore the error: it means that the stream is closed, and its priority no longer matters.
         let _ = self.stream.set_priority(priority);
     }
 }
 
+/// Prefixes `content` with a frame header.
 fn frame_of(kind: FrameKind, content: &[u8]) -> Result<Bytes, Refusal> {
     let length = u32::try_from(content.len()).map_err(|_| Refusal::TooLarge)?;
     Ok([&FrameHeader { kind, length }.encode(), content].concat().into())

@@ -21,7 +21,7 @@ where
     pair_at(fixture, 1, handler)
 }
 
-/// Does the same as [`pair`], with this id for the server.
+/// Like [`pair`], but gives the server the node id `id`.
 fn pair_at<F>(
     fixture: &Fixture,
     id: u64,
@@ -38,14 +38,16 @@ fn request() -> Echo {
     Echo(vec![1, 2, 3])
 }
 
-/// Receives all of the payload.
+/// Receives a whole payload of `length` bytes.
 async fn receive_all(exchange: &mut Exchange, length: u64) -> Result<Vec<u8>, CallError> {
     exchange.expect_payload(length);
+
     let mut bytes = Vec::new();
     while let Some(part) = exchange.receive_payload(100_000).await? {
         assert!(part.len() <= 100_000);
         bytes.extend_from_slice(&part);
     }
+
     Ok(bytes)
 }
 
@@ -56,12 +58,15 @@ async fn a_reply_has_the_fields_that_the_build_of_its_receiver_knows() {
         exchange.limit_level(FormatLevel(limit[0].into()));
         exchange.reply(&[(1_u8, Added::<2, u8>(2), Added::<3, u8>(3)); 2]).await.unwrap();
     });
+
+    // The client knows format levels up to `newest`, and the server replies with levels up to `limit`.
     let ask = async |newest, limit| {
         let mut settings = loopback();
         settings.build.levels.newest = FormatLevel(newest);
         let client = Endpoint::bind(&fixture.world, fixture.identity(Role::Client, "alice"), settings).unwrap();
         (client.peers().open(&to, ConnectionClass::Control, &Echo(vec![limit]), within(10)).await.unwrap(), client)
     };
+
     assert_eq!(ask(1, 3).await.0.receive_message().await, Ok([(1_u8,); 2]));
     assert_eq!(ask(3, 1).await.0.receive_message().await, Ok([(1_u8,); 2]));
     assert_eq!(ask(2, 3).await.0.receive_message().await, Ok([(1_u8, Added::<2, u8>(2)); 2]));
@@ -80,8 +85,10 @@ async fn payload_arrives_between_messages_in_order() {
         let sum: u64 = payload.iter().map(|byte| u64::from(*byte)).sum();
         exchange.reply(&(payload.len() as u64, sum == trailer)).await.unwrap();
     });
+
     let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     assert_eq!(exchange.receive_message::<String>().await.unwrap(), "send");
+
     let payload: Vec<u8> = (0..5 * MIB + 17).map(|index| (index % 251) as u8).collect();
     let sum: u64 = payload.iter().map(|byte| u64::from(*byte)).sum();
     for part in Bytes::from(payload).chunks(123_457) {
@@ -89,13 +96,14 @@ async fn payload_arrives_between_messages_in_order() {
     }
     exchange.send_message(&sum).await.unwrap();
     exchange.finish().await.unwrap();
+
     assert_eq!(exchange.receive_message::<(u64, bool)>().await.unwrap(), (5 * MIB + 17, true));
 }
 
 #[tokio::test]
 async fn bytes_are_counted_including_those_before_counting_began() {
     let fixture = Fixture::new();
-    let (sender, mut counted) = mpsc::unbounded_channel();
+    let (sender, mut receiver) = mpsc::unbounded_channel();
     let (peers, to) = pair(&fixture, move |_, mut exchange| {
         let sender = sender.clone();
         async move {
@@ -107,13 +115,16 @@ async fn bytes_are_counted_including_those_before_counting_began() {
             sender.send(traffic).unwrap();
         }
     });
+
     let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     assert_eq!(exchange.receive_message::<String>().await.unwrap(), "send");
     exchange.send_payload(Bytes::from(vec![7; MIB as usize])).await.unwrap();
     exchange.finish().await.unwrap();
     assert_eq!(exchange.receive_message::<u8>().await.unwrap(), 1);
-    let traffic = counted.recv().await.unwrap();
-    let (received, sent) = (traffic.received.load(Ordering::Relaxed), traffic.sent.load(Ordering::Relaxed));
+
+    let traffic = receiver.recv().await.unwrap();
+    let received = traffic.received.load(Ordering::Relaxed);
+    let sent = traffic.sent.load(Ordering::Relaxed);
     assert!((MIB..MIB + 64).contains(&received), "a small request and a MiB, not {received}");
     let frames = 2 * crate::frame::FRAME_HEADER_BYTES as u64;
     assert_eq!(sent, frames + 5 + 1, "four letters with their length, and one byte");
@@ -122,7 +133,7 @@ async fn bytes_are_counted_including_those_before_counting_began() {
 #[tokio::test]
 async fn a_dropped_sender_is_seen_as_broken_and_never_as_complete() {
     let fixture = Fixture::new();
-    let (results, mut seen) = mpsc::channel(1);
+    let (results, mut server_results) = mpsc::channel(1);
     let (peers, to) = pair(&fixture, move |_, mut exchange| {
         let results = results.clone();
         async move {
@@ -131,24 +142,25 @@ async fn a_dropped_sender_is_seen_as_broken_and_never_as_complete() {
             results.send(result.map(|bytes| bytes.len())).await.unwrap();
         }
     });
+
     let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     exchange.receive_message::<()>().await.unwrap();
     exchange.send_payload(vec![0; 1000].into()).await.unwrap();
     drop(exchange);
-    assert_eq!(seen.recv().await.unwrap(), Err(CallError::Broken));
+    assert_eq!(server_results.recv().await.unwrap(), Err(CallError::Broken));
 
     // The receiver also fails if the sender ends the stream normally, but too early.
     let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     exchange.receive_message::<()>().await.unwrap();
     exchange.send_payload(vec![0; 1000].into()).await.unwrap();
     exchange.finish().await.unwrap();
-    assert_eq!(seen.recv().await.unwrap(), Err(CallError::Broken));
+    assert_eq!(server_results.recv().await.unwrap(), Err(CallError::Broken));
 }
 
 #[tokio::test]
 async fn a_stream_that_is_dropped_between_messages_does_not_end_cleanly() {
     let fixture = Fixture::new();
-    let (results, mut seen) = mpsc::channel(1);
+    let (results, mut server_results) = mpsc::channel(1);
     let (peers, to) = pair(&fixture, move |_, mut exchange| {
         let results = results.clone();
         async move {
@@ -156,10 +168,11 @@ async fn a_stream_that_is_dropped_between_messages_does_not_end_cleanly() {
             results.send(exchange.receive_message_or_end::<u64>().await).await.unwrap();
         }
     });
+
     let mut exchange = peers.open(&to, ConnectionClass::Control, &request(), within(10)).await.unwrap();
     exchange.receive_message::<()>().await.unwrap();
     drop(exchange);
-    assert_eq!(seen.recv().await.unwrap(), Err(CallError::Broken));
+    assert_eq!(server_results.recv().await.unwrap(), Err(CallError::Broken));
 }
 
 #[tokio::test]
@@ -168,6 +181,7 @@ async fn a_dropped_handler_is_seen_as_broken() {
     let (peers, to) = pair(&fixture, |_, mut exchange| async move {
         exchange.send_payload(vec![1; 10].into()).await.unwrap();
     });
+
     assert_eq!(peers.call(&to, ConnectionClass::Control, &request(), within(10)).await, Err(CallError::Broken));
 }
 
@@ -179,8 +193,10 @@ async fn a_cancelled_write_cannot_be_finished() {
         drop(exchange);
     });
     let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap();
+
     let large = Bytes::from(vec![0; 32 * 1024 * 1024]);
     assert!(tokio::time::timeout(Duration::from_millis(100), exchange.send_payload(large)).await.is_err());
+
     assert_eq!(exchange.finish().await, Err(CallError::Broken));
     assert_eq!(exchange.send_message(&1u8).await, Err(CallError::Broken));
 }
@@ -193,6 +209,7 @@ async fn a_refusal_reaches_the_sender_of_payload() {
         exchange.receive_payload(1000).await.unwrap();
         exchange.refuse(Refusal::StoreFull).await.unwrap();
     });
+
     let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     let payload = Bytes::from(vec![0; 64 * 1024 * 1024]);
     assert_eq!(exchange.send_payload(payload).await, Err(CallError::Refused(Refusal::StoreFull)));
@@ -205,6 +222,7 @@ async fn a_refusal_can_replace_any_message() {
         exchange.send_message(&1u8).await.unwrap();
         exchange.refuse(Refusal::ChunkDamaged).await.unwrap();
     });
+
     let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     assert_eq!(exchange.receive_message::<u8>().await, Ok(1));
     assert_eq!(exchange.receive_message::<u8>().await, Err(CallError::Refused(Refusal::ChunkDamaged)));
@@ -217,11 +235,13 @@ async fn a_message_cannot_be_received_in_the_middle_of_payload() {
         exchange.send_payload(vec![7; 10].into()).await.unwrap();
         exchange.reply(&1u8).await.unwrap();
     });
+
     let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     exchange.expect_payload(10);
     assert_eq!(exchange.receive_payload(4).await.unwrap().unwrap().len(), 4);
     assert_eq!(exchange.receive_message::<u8>().await, Err(CallError::Broken));
     assert_eq!(exchange.payload_left(), 6);
+
     assert_eq!(exchange.receive_payload(100).await.unwrap().unwrap().len(), 6);
     assert_eq!(exchange.receive_payload(100).await, Ok(None));
     assert_eq!(exchange.receive_message::<u8>().await, Ok(1));
@@ -231,7 +251,7 @@ async fn a_message_cannot_be_received_in_the_middle_of_payload() {
 async fn a_cancelled_receive_loses_nothing() {
     let fixture = Fixture::new();
     let (peers, to) = pair(&fixture, |request, mut exchange| async move {
-        // The message comes in pieces, with pauses.
+        // Send the reply byte by byte, with pauses in which the client's receive times out.
         let frame = crate::frame::encode_frame(crate::frame::FrameKind::Message, &request, 1000).unwrap();
         for byte in frame {
             exchange.send_payload(vec![byte].into()).await.unwrap();
@@ -239,16 +259,18 @@ async fn a_cancelled_receive_loses_nothing() {
         }
         exchange.finish().await.unwrap();
     });
+
     let mut exchange = peers.open(&to, ConnectionClass::Control, &request(), within(10)).await.unwrap();
-    let mut cancelled = 0;
-    let received = loop {
+    let mut cancellations = 0;
+    let reply = loop {
         match tokio::time::timeout(Duration::from_millis(1), exchange.receive_message::<Echo>()).await {
-            Err(_) => cancelled += 1,
-            Ok(received) => break received,
+            Err(_) => cancellations += 1,
+            Ok(reply) => break reply,
         }
     };
-    assert_eq!(received, Ok(request()));
-    assert!(cancelled > 0);
+
+    assert_eq!(reply, Ok(request()));
+    assert!(cancellations > 0);
 }
 
 #[tokio::test]
@@ -263,6 +285,7 @@ async fn the_halves_work_independently() {
     });
     let exchange = peers.open(&to, ConnectionClass::Control, &request(), within(10)).await.unwrap();
     let (mut send, mut receive) = exchange.into_split();
+
     let sending = async {
         for number in 0..1000u32 {
             send.send_message(&number).await.unwrap();
@@ -275,6 +298,7 @@ async fn the_halves_work_independently() {
         }
         assert_eq!(receive.receive_message_or_end::<u32>().await, Ok(None));
     };
+
     tokio::join!(sending, receiving);
 }
 
@@ -286,10 +310,11 @@ async fn every_wait_ends_at_the_deadline() {
         drop(exchange);
     });
     peers.open(&to, ConnectionClass::Control, &request(), within(10)).await.unwrap();
-    let begun = Instant::now();
-    let deadline = begun + Duration::from_millis(150);
+
+    let start = Instant::now();
+    let deadline = start + Duration::from_millis(150);
     assert_eq!(peers.call(&to, ConnectionClass::Control, &request(), deadline).await, Err(CallError::TimedOut));
-    assert!(begun.elapsed() < Duration::from_secs(2));
+    assert!(start.elapsed() < Duration::from_secs(2));
 
     let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap();
     exchange.set_deadline(Instant::now() + Duration::from_millis(100));
@@ -302,13 +327,14 @@ async fn every_wait_ends_at_the_deadline() {
 async fn the_server_receives_the_deadline() {
     let fixture = Fixture::new();
     let (peers, to) = pair(&fixture, |_, exchange| async move {
-        let left = exchange.deadline().unwrap().saturating_duration_since(Instant::now());
-        let left = u64::try_from(left.as_millis()).unwrap();
-        exchange.reply(&Echo(left.to_le_bytes().to_vec())).await.unwrap();
+        let remaining = exchange.deadline().unwrap().saturating_duration_since(Instant::now());
+        let remaining = u64::try_from(remaining.as_millis()).unwrap();
+        exchange.reply(&Echo(remaining.to_le_bytes().to_vec())).await.unwrap();
     });
-    let Echo(left) = peers.call(&to, ConnectionClass::Control, &request(), within(7)).await.unwrap();
-    let left = u64::from_le_bytes(left.try_into().unwrap());
-    assert!((5000..=7000).contains(&left), "{left} ms are left");
+
+    let Echo(remaining) = peers.call(&to, ConnectionClass::Control, &request(), within(7)).await.unwrap();
+    let remaining = u64::from_le_bytes(remaining.try_into().unwrap());
+    assert!((5000..=7000).contains(&remaining), "{remaining} ms are left");
 }
 
 #[tokio::test]
@@ -329,10 +355,12 @@ async fn a_peer_that_sends_keep_alives_has_more_time() {
         let _ = exchange.reply(&request).await;
     });
     let call = async |silence_ms, total_ms| {
-        let (silence, deadline) = (Duration::from_millis(silence_ms), Instant::now() + Duration::from_millis(total_ms));
+        let silence = Duration::from_millis(silence_ms);
+        let deadline = Instant::now() + Duration::from_millis(total_ms);
         let exchange = peers.open_patiently(&to, ConnectionClass::Control, &request(), silence, deadline).await;
         exchange.unwrap().receive_message::<Echo>().await
     };
+
     assert_eq!(call(1000, 10_000).await, Ok(request()));
     assert_eq!(call(100, 10_000).await, Err(CallError::TimedOut), "the first keep-alive is too late");
     assert_eq!(call(1000, 1200).await, Err(CallError::TimedOut), "keep-alives do not extend the deadline for ever");
@@ -341,7 +369,7 @@ async fn a_peer_that_sends_keep_alives_has_more_time() {
 #[tokio::test]
 async fn a_reply_arrives_although_its_work_ended_while_a_keep_alive_waited_for_flow_control() {
     let fixture = Fixture::new();
-    let (events, mut happened) = mpsc::unbounded_channel();
+    let (events, mut finished_work) = mpsc::unbounded_channel();
     let (peers, to) = pair(&fixture, move |request, mut exchange| {
         let events = events.clone();
         async move {
@@ -357,17 +385,20 @@ async fn a_reply_arrives_although_its_work_ended_while_a_keep_alive_waited_for_f
             let _ = exchange.reply(&request).await;
         }
     });
+
     // Together, these unread streams use up the window of the connection.
-    let mut unread = Vec::new();
+    let mut unread_exchanges = Vec::new();
     for _ in 0..8 {
-        unread.push(peers.open(&to, ConnectionClass::Bulk, &Echo(Vec::new()), within(60)).await.unwrap());
+        unread_exchanges.push(peers.open(&to, ConnectionClass::Bulk, &Echo(Vec::new()), within(60)).await.unwrap());
     }
+
     let mut exchanges = Vec::new();
     for _ in 0..3 {
         exchanges.push(peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap());
-        happened.recv().await.unwrap();
+        finished_work.recv().await.unwrap();
     }
-    drop(unread);
+
+    drop(unread_exchanges);
     for mut exchange in exchanges {
         assert_eq!(exchange.receive_message::<Echo>().await, Ok(request()));
     }
@@ -384,19 +415,24 @@ async fn a_forwarded_reply_arrives_like_a_direct_one() {
             _ => return,
         };
     });
-    let (forwarding, to_leader) = (fixture.endpoint(Role::Storage, "3").peers(), storage(1, &leader));
+
+    let forwarder = fixture.endpoint(Role::Storage, "3").peers();
+    let to_leader = storage(1, &leader);
     let (peers, to) = pair_at(&fixture, 2, move |request, exchange| {
-        let forwarding = forwarding.clone();
+        let forwarder = forwarder.clone();
         async move {
-            let opened = forwarding.open(&to_leader, ConnectionClass::Bulk, &request, within(10)).await;
-            let _ = exchange.reply_from(opened.unwrap()).await;
+            let upstream = forwarder.open(&to_leader, ConnectionClass::Bulk, &request, within(10)).await;
+            let _ = exchange.reply_from(upstream.unwrap()).await;
         }
     });
-    let call = async |first| {
-        let (request, silence) = (Echo(vec![first, 7]), Duration::from_millis(500));
+
+    let call = async |first_byte| {
+        let request = Echo(vec![first_byte, 7]);
+        let silence = Duration::from_millis(500);
         let exchange = peers.open_patiently(&to, ConnectionClass::Control, &request, silence, within(10)).await;
         exchange.unwrap().receive_message::<Echo>().await
     };
+
     assert_eq!(call(1).await, Ok(Echo(vec![1, 7])));
     assert_eq!(call(2).await, Err(CallError::Refused(Refusal::NotFound)));
     assert_eq!(call(3).await, Err(CallError::Refused(Refusal::Unavailable)), "the leader failed");

@@ -1,6 +1,8 @@
-//! The limits for all waits on one direction of a stream. They are measured in running time.
+//! The timeouts for one direction of a stream.
+//!
+//! They are measured in running time, which excludes periods when this process is suspended.
 
-use crate::connection::{CHECKS_PER_LIMIT, PeerConnection, Unchanged};
+use crate::connection::{CHECKS_PER_LIMIT, CounterWatch, PeerConnection};
 use crate::world::{Expired, Stopwatch};
 use dfs_core::limit::LINK_BYTES_PER_SECOND_MIN;
 use std::future::{Future, poll_fn};
@@ -9,7 +11,7 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// The limits of a transfer. It has no deadline: it may take any time while bytes move.
+/// The timeouts of a transfer. It has no deadline, and continues as long as data flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransferLimits {
     /// How long a wait may last while no packet arrives from the peer.
@@ -18,7 +20,7 @@ pub struct TransferLimits {
     pub stall: Duration,
 }
 
-/// When the waits of an exchange fail. At least one limit is set.
+/// The timeouts of an exchange: a deadline, [`TransferLimits`], or a mix. At least one is set.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaitLimits {
     pub(crate) deadline: Option<Instant>,
@@ -38,8 +40,9 @@ impl From<TransferLimits> for WaitLimits {
     }
 }
 
-/// Applies limits to many waits. The timer registers with tokio's clock once per check instead of once per wait, because a
-/// transfer waits every few packets.
+/// Applies [`WaitLimits`] to a series of reads or writes.
+///
+/// They share one tokio timer, because a transfer waits every few packets.
 #[derive(Debug)]
 pub(super) struct WaitTimer {
     pub(super) connection: PeerConnection,
@@ -56,21 +59,23 @@ impl WaitTimer {
         WaitTimer { stopwatch: connection.scope().stopwatch(), connection, limits, next_check: None, has_waited: false }
     }
 
-    /// Returns the limits. The deadline is later by the time for which this process has stood still.
+    /// Returns the limits, with the deadline extended by the time this process was suspended.
     pub(super) fn limits(&self) -> WaitLimits {
         let deadline = self.limits.deadline.map(|deadline| deadline + self.stopwatch.standstill());
         WaitLimits { deadline, ..self.limits }
     }
 
     pub(super) fn set_limits(&mut self, limits: WaitLimits) {
-        (self.limits, self.stopwatch) = (limits, self.connection.scope().stopwatch());
-        let time = self.until_check();
+        self.limits = limits;
+        self.stopwatch = self.connection.scope().stopwatch();
+
+        let delay = self.until_check();
         if let Some(next_check) = &mut self.next_check {
-            next_check.as_mut().reset(Instant::now() + time);
+            next_check.as_mut().reset(Instant::now() + delay);
         }
     }
 
-    /// Moves the deadline by the whole seconds that a message of this length needs on the slowest link.
+    /// Extends the deadline by the whole seconds that `bytes` take on the slowest supported link.
     pub(super) fn allow_for(&mut self, bytes: usize) {
         if let Some(deadline) = &mut self.limits.deadline {
             *deadline += Duration::from_secs((bytes / LINK_BYTES_PER_SECOND_MIN) as u64);
@@ -80,17 +85,21 @@ impl WaitTimer {
     /// Waits for `future`. Fails with [`Expired`] once a limit is reached.
     pub(super) async fn bound<F: Future>(&mut self, future: F) -> Result<F::Output, Expired> {
         let mut future = pin!(future);
-        let (mut packets, mut progress) = (Unchanged::default(), Unchanged::default());
+        let mut packets = CounterWatch::default();
+        let mut progress = CounterWatch::default();
         self.has_waited = false;
+
         poll_fn(|cx| {
             if let Poll::Ready(output) = future.as_mut().poll(cx) {
                 return Poll::Ready(Ok(output));
             }
             self.has_waited = true;
+
+            // Check the limits whenever the timer fires. The loop polls each new timer, so that it can wake this task.
             loop {
                 if let Some(next_check) = &mut self.next_check {
                     ready!(next_check.as_mut().poll(cx));
-                    if self.is_over(&mut packets, &mut progress) {
+                    if self.has_expired(&mut packets, &mut progress) {
                         return Poll::Ready(Err(Expired));
                     }
                 }
@@ -100,10 +109,14 @@ impl WaitTimer {
         .await
     }
 
-    fn is_over(&self, packets: &mut Unchanged, progress: &mut Unchanged) -> bool {
-        let (WaitLimits { deadline, silence, stall }, connection) = (self.limits, &self.connection);
-        // A plain deadline is exact.
-        let allowance = silence.map_or(Duration::ZERO, |_| connection.allowance());
+    /// Returns true if the deadline has passed, or the connection was silent or stalled for too long.
+    fn has_expired(&self, packets: &mut CounterWatch, progress: &mut CounterWatch) -> bool {
+        let WaitLimits { deadline, silence, stall } = self.limits;
+        let connection = &self.connection;
+
+        // Allow for network delay only if there is a silence timeout. A deadline on its own is exact.
+        let allowance = if silence.is_some() { connection.allowance() } else { Duration::ZERO };
+
         deadline.is_some_and(|deadline| self.stopwatch.now() >= deadline + allowance)
             || silence.is_some_and(|limit| packets.observe(connection.packets(), &self.stopwatch) >= limit + allowance)
             || stall.is_some_and(|limit| progress.observe(connection.progress(), &self.stopwatch) >= limit + allowance)
@@ -112,11 +125,14 @@ impl WaitTimer {
     /// Returns the time until the limits have to be checked again.
     fn until_check(&self) -> Duration {
         let WaitLimits { deadline, silence, stall } = self.limits;
-        match silence.into_iter().chain(stall).min() {
-            Some(limit) => (limit / CHECKS_PER_LIMIT).max(Duration::from_millis(1)),
-            None => {
-                deadline.map_or(Duration::ZERO, |deadline| deadline.saturating_duration_since(self.stopwatch.now()))
-            }
+        let shortest_timeout = silence.into_iter().chain(stall).min();
+
+        if let Some(timeout) = shortest_timeout {
+            (timeout / CHECKS_PER_LIMIT).max(Duration::from_millis(1))
+        } else if let Some(deadline) = deadline {
+            deadline.saturating_duration_since(self.stopwatch.now())
+        } else {
+            Duration::ZERO
         }
     }
 }

@@ -15,6 +15,7 @@ fn the_layout_of_a_request_is_stable() {
 fn the_layout_of_a_frame_is_stable() {
     let frame = encode_frame(FrameKind::Refusal, &Refusal::Unavailable, 100).unwrap();
     assert_eq!(&frame[..], [2, 1, 0, 0, 0, 1]);
+
     let frame = encode_frame(FrameKind::Message, &300u16, 100).unwrap();
     assert_eq!(&frame[..], [1, 2, 0, 0, 0, 0xAC, 2]);
 }
@@ -27,6 +28,7 @@ fn unknown_headers_are_refused() {
         bad[index] ^= 1;
         assert_eq!(RequestHeader::decode(bad), Err(Refusal::Malformed), "byte {index}");
     }
+
     assert_eq!(FrameHeader::decode([5, 0, 0, 0, 0]), Err(Refusal::Malformed));
 }
 
@@ -48,11 +50,13 @@ proptest! {
             request[0] = MAGIC;
             request[12..].fill(0);
         }
+
         if let Ok(header) = RequestHeader::decode(request) {
             prop_assert_eq!(header.encode(), request);
         } else {
             prop_assert!(!magic);
         }
+
         if let Ok(header) = FrameHeader::decode(frame) {
             prop_assert_eq!(header.encode(), frame);
         }

@@ -10,11 +10,13 @@ use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::CertificateChain;
 use rustls::pki_types::CertificateDer;
 
-/// The organizational unit of an issuer is this text, and the history in which the issuer was made.
+/// The prefix of the organizational unit in an issuer's certificate.
+///
+/// It is followed by the number of the metadata history in which the issuer was created.
 pub(crate) const HISTORY_PREFIX: &str = "dfs history ";
 
 impl Identity {
-    /// Creates an identity from the certificate of the root in DER, and a key with its certificate.
+    /// Creates an identity from the root certificate in DER, a certificate chain and its key.
     ///
     /// # Errors
     /// [`IdentityError`] says which part cannot be used.
@@ -22,7 +24,7 @@ impl Identity {
         Identity::from_der(vec![root.to_vec().into()], chain.into_iter().map(Into::into).collect(), key.der())
     }
 
-    /// Returns the same key with another certificate.
+    /// Returns an identity with the same key and authority, but another certificate chain.
     ///
     /// # Errors
     /// The certificate is for another key.
@@ -37,7 +39,9 @@ impl Identity {
         self.0.authorities.iter().any(is_recovery_root)
     }
 
-    /// Returns true if the certificate is old enough for a renewal, if the root has signed it, or if its issuer is revoked.
+    /// Returns true if the certificate should be renewed now.
+    ///
+    /// That is the case if its issuer is revoked, if the root signed it directly, or if it has reached the renewal age.
     #[must_use]
     pub fn is_due(&self, now: WallTime) -> bool {
         self.is_superseded()
@@ -45,35 +49,37 @@ impl Identity {
             || self.expires().0.saturating_sub(now.0) <= CERTIFICATE_VALIDITY_MS - RENEWAL_AGE_MS
     }
 
-    /// Returns true if a peer has refused the present certificate because of its issuer.
+    /// Returns true if a peer refused the current certificate because its issuer is revoked.
     #[must_use]
     pub fn is_superseded(&self) -> bool {
         *self.0.is_superseded.borrow()
     }
 
-    /// Notes that a peer has refused a certificate of this `issuer`, unless that was renewed meanwhile.
+    /// Records that a peer refused the local certificate because `issuer` is revoked.
+    ///
+    /// Does nothing if another issuer has renewed the certificate in the meantime.
     pub(crate) fn note_superseded(&self, issuer: Option<KeyId>) {
         if issuer == self.issuer() {
             self.0.is_superseded.send_replace(true);
         }
     }
 
-    /// Waits until a peer has refused the present certificate because of its issuer.
+    /// Waits until a peer refuses the current certificate because its issuer is revoked.
     pub(crate) async fn superseded(&self) {
-        // The sender lives as long as the identity.
+        // The wait cannot fail, because the identity owns the channel's sender.
         let _ = self.0.is_superseded.subscribe().wait_for(|is_superseded| *is_superseded).await;
     }
 
-    /// Returns the key of the intermediate authority that has signed the local certificate, if there is one.
+    /// Returns the key id of the intermediate authority that signed the local certificate.
     #[must_use]
     pub fn issuer(&self) -> Option<KeyId> {
-        self.0.certified.lock().1.issuers.first().copied()
+        self.0.current.lock().fields.issuers.first().copied()
     }
 
-    /// Returns the history in which that authority was made.
+    /// Returns the metadata history in which the local certificate's issuer was created.
     #[must_use]
     pub fn issuer_history(&self) -> Option<History> {
-        self.0.certified.lock().1.history
+        self.0.current.lock().fields.history
     }
 
     /// Returns the certificate of the authority in DER.
@@ -82,53 +88,61 @@ impl Identity {
         &self.0.authorities[0]
     }
 
-    /// Returns the local certificate and its intermediate ones.
+    /// Returns the local certificate, followed by the intermediate certificates.
     #[must_use]
     pub fn chain(&self) -> CertificateChain {
         self.certified().cert.iter().map(|der| der.to_vec()).collect()
     }
 
-    /// Returns the same as PEM.
+    /// Returns the local certificate chain as PEM.
     #[must_use]
     pub fn certificate_pem(&self) -> String {
         certificates_pem(self.chain())
     }
 
-    /// Returns what a certificate says, if this identity's authority has signed it and it is valid at the time `now`.
+    /// Verifies a certificate chain against this identity's authority, and parses it.
+    ///
+    /// Returns `None` if the chain is not trusted, or not valid at `now`.
     #[must_use]
     pub fn verify(&self, chain: &[Vec<u8>], now: WallTime) -> Option<PeerCertificate> {
         let chain: Vec<_> = chain.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
-        let found = PeerCertificate::of_chain(&chain).filter(|found| found.peer.domain == self.peer().domain)?;
-        tls::is_trusted(&chain, found.peer.role, &self.0.roots, now).then_some(found)
+        let certificate = PeerCertificate::of_chain(&chain)?;
+
+        let is_trusted = certificate.peer.domain == self.peer().domain
+            && tls::is_trusted(&chain, certificate.peer.role, &self.0.roots, now);
+        if is_trusted { Some(certificate) } else { None }
     }
 }
 
-/// Returns the key in a certificate in DER, if it is an Ed25519 key.
+/// Returns the public key of a DER certificate, if it is an Ed25519 key.
 #[must_use]
 pub fn public_key(certificate: &[u8]) -> Option<PublicKey> {
-    PublicKey::from_der(
-        &webpki::EndEntityCert::try_from(&CertificateDer::from(certificate)).ok()?.subject_public_key_info(),
-    )
+    let der = CertificateDer::from(certificate);
+    let certificate = webpki::EndEntityCert::try_from(&der).ok()?;
+    PublicKey::from_der(&certificate.subject_public_key_info())
 }
 
-/// Returns the name of the host for which the root key has signed a certificate in DER, if it names one.
+/// Returns the host name, if any, in a DER certificate that the root signed directly.
 #[must_use]
 pub fn certified_host(certificate: &[u8]) -> Option<String> {
     organizational_unit(certificate)
 }
 
+/// Reads from an issuer's certificate in which metadata history it was created.
 pub(super) fn issuer_history(certificate: &[u8]) -> Option<History> {
     organizational_unit(certificate)?.strip_prefix(HISTORY_PREFIX)?.parse().ok().map(History)
 }
 
 fn organizational_unit(certificate: &[u8]) -> Option<String> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    parsed.subject().iter_organizational_unit().next()?.as_str().ok().map(str::to_owned)
+    let (_, x509) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    x509.subject().iter_organizational_unit().next()?.as_str().ok().map(str::to_owned)
 }
 
-/// Returns true for the certificate of an authority of this program that may sign an issuer.
+/// Returns true for a root certificate: a `dfs://` authority that may sign an issuer.
 pub(crate) fn is_recovery_root(certificate: &CertificateDer<'_>) -> bool {
-    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
-    let intermediates = parsed.basic_constraints().ok().flatten().and_then(|found| found.value.path_len_constraint);
-    intermediates == Some(1) && authority_domain(certificate).is_some()
+    let Ok((_, x509)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+    let Ok(Some(constraints)) = x509.basic_constraints() else { return false };
+
+    let allows_one_intermediate = constraints.value.path_len_constraint == Some(1);
+    allows_one_intermediate && authority_domain(certificate).is_some()
 }

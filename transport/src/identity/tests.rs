@@ -22,10 +22,12 @@ fn ambiguous_names_are_refused() {
     for name in ["", "07", "+7", "-1", "7 ", "x", "18446744073709551616"] {
         assert_eq!(PeerIdentity::new(DOMAIN, Role::Metadata, name), Err(InvalidName::Node), "{name:?}");
     }
+
     for name in ["", "a/b", "a b", "ä", &"x".repeat(CLIENT_NAME_MAX + 1)] {
         assert_eq!(PeerIdentity::new(DOMAIN, Role::Client, name), Err(InvalidName::Client), "{name:?}");
     }
-    let refused = [
+
+    let invalid_uris = [
         ("https://00000000000000ab/storage/1", InvalidName::Form),
         ("dfs://00000000000000ab/storage", InvalidName::Form),
         ("dfs://00000000000000ab/storage/1/2", InvalidName::Form),
@@ -33,7 +35,7 @@ fn ambiguous_names_are_refused() {
         ("dfs://ab/storage/1", InvalidName::Domain),
         ("dfs://00000000000000ab/proxy/1", InvalidName::Role),
     ];
-    for (uri, reason) in refused {
+    for (uri, reason) in invalid_uris {
         assert_eq!(PeerIdentity::from_uri(uri), Err(reason), "{uri}");
     }
 }
@@ -42,6 +44,7 @@ fn ambiguous_names_are_refused() {
 fn errors_name_the_file_that_is_not_pem() {
     let error = Identity::from_pem("no", "no", "no").unwrap_err();
     assert_eq!(error.to_string(), "the authority's certificate is not valid PEM");
+
     let error = Identity::load(Path::new("/does/not/exist"), Path::new("/"), Path::new("/")).unwrap_err();
     assert!(error.to_string().starts_with("cannot read the authority's certificate from /does/not/exist:"));
 }

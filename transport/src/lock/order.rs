@@ -7,7 +7,9 @@ use std::panic::Location;
 /// The name of the type that a lock protects.
 type LockName = &'static str;
 
-/// For each lock, the locks that were taken under it, and where that happened first. It has no cycle.
+/// The acyclic graph of the lock order.
+///
+/// Maps each lock to the locks that were taken while it was held, each with the code location where that first happened.
 type Nestings = BTreeMap<LockName, BTreeMap<LockName, &'static Location<'static>>>;
 
 static NESTINGS: parking_lot::Mutex<Nestings> = parking_lot::Mutex::new(Nestings::new());
@@ -16,25 +18,26 @@ thread_local! {
     static HELD: RefCell<Vec<LockName>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Lists a lock as held by this thread, until it is dropped.
+/// Marks a lock as held by this thread, until this value is dropped.
 pub(super) struct HeldLock(LockName);
 
 impl HeldLock {
-    /// Checks that this thread can wait for a lock, and lists the lock as held.
+    /// Marks a lock as held. In a debug build, panics if waiting for it could deadlock.
     #[inline]
     #[track_caller]
     pub fn before_wait(name: LockName) -> HeldLock {
         if cfg!(debug_assertions) && HELD.try_with(|held| !held.borrow().is_empty()) == Ok(true) {
             for outer in HELD.with_borrow(Vec::clone) {
-                if let Err(earlier) = add_nesting(outer, name, Location::caller()) {
-                    panic!("taking the lock of {name} under that of {outer} can deadlock; see {earlier}");
+                if let Err(conflict) = add_nesting(outer, name, Location::caller()) {
+                    panic!("taking the lock of {name} under that of {outer} can deadlock; see {conflict}");
                 }
             }
         }
+
         HeldLock::without_wait(name)
     }
 
-    /// Lists a lock as held.
+    /// Marks a lock as held without checking the order, for callers that do not block.
     #[inline]
     pub fn without_wait(name: LockName) -> HeldLock {
         if cfg!(debug_assertions) {
@@ -50,34 +53,45 @@ impl Drop for HeldLock {
         if cfg!(debug_assertions) {
             let _ = HELD.try_with(|held| {
                 let mut held = held.borrow_mut();
-                // This is the usual case, and a search is slow without optimisation.
+                // Skip the search in the usual case of a single lock, because it is slow in a debug build.
                 if held.len() == 1 { held.clear() } else { held.retain(|name| *name != self.0) }
             });
         }
     }
 }
 
-/// Records that `inner` is taken under `outer`. If that closes a cycle, returns where `outer` was taken in the other order.
+/// Records that `inner` is taken while `outer` is held.
+///
+/// If that creates a cycle, returns the code location that took `outer` in the opposite order.
 fn add_nesting(
     outer: LockName,
     inner: LockName,
-    place: &'static Location<'static>,
+    location: &'static Location<'static>,
 ) -> Result<(), &'static Location<'static>> {
     if outer == inner {
-        return Err(place);
+        return Err(location);
     }
+
     let mut nestings = NESTINGS.lock();
-    if nestings.get(outer).is_some_and(|under| under.contains_key(inner)) {
+    if nestings.get(outer).is_some_and(|inner_locks| inner_locks.contains_key(inner)) {
         return Ok(());
     }
-    let (mut next, mut seen) = (vec![inner], BTreeSet::new());
-    while let Some(name) = next.pop() {
-        let Some(under) = nestings.get(name).filter(|_| seen.insert(name)) else { continue };
-        if let Some(earlier) = under.get(outer) {
-            return Err(earlier);
+
+    // Search for a path from `inner` back to `outer`, which the new edge would turn into a cycle.
+    let mut stack = vec![inner];
+    let mut visited_locks = BTreeSet::new();
+    while let Some(name) = stack.pop() {
+        let Some(inner_locks) = nestings.get(name) else { continue };
+        if !visited_locks.insert(name) {
+            continue;
         }
-        next.extend(under.keys());
+
+        if let Some(conflict) = inner_locks.get(outer) {
+            return Err(conflict);
+        }
+        stack.extend(inner_locks.keys());
     }
-    nestings.entry(outer).or_default().insert(inner, place);
+
+    nestings.entry(outer).or_default().insert(inner, location);
     Ok(())
 }

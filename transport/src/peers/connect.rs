@@ -1,5 +1,6 @@
-//! Opens a connection to a peer. After the TLS handshake, both sides check each other's certificate and first message,
-//! the hello.
+//! Opens a connection to a peer.
+//!
+//! After the TLS handshake, both sides check each other's certificate and first message, the hello.
 
 use super::unreachable::{CertificateFault, PeerKind, UnreachableReason};
 use super::{ConnectionClass, Destination};
@@ -21,15 +22,14 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time for the handshake and the hellos.
+/// The timeout for the TLS handshake and the exchange of hellos together.
 pub(crate) const HELLO_WAIT: Duration = Duration::from_millis(HELLO_MS);
-/// How often connecting starts again after a standstill.
+/// How many times a connection attempt restarts because this process was suspended.
 const RESTARTS_MAX: u32 = 2;
 
-/// Opens a connection and exchanges hellos (the first messages) with the peer. The TLS handshake alone is not enough:
-/// the peer checks the local certificate only afterwards.
+/// Opens a connection and exchanges hellos (the first messages) with the peer.
 ///
-/// Starts again if this process stands still for so long that the peer has given up the attempt.
+/// The TLS handshake alone is not enough, because the peer checks the local certificate only afterwards. The attempt restarts if this process is suspended for so long that the peer has timed out.
 pub(super) async fn connect(
     shared: &Shared,
     to: &Destination,
@@ -37,40 +37,51 @@ pub(super) async fn connect(
 ) -> Result<PeerConnection, UnreachableReason> {
     for _ in 0..RESTARTS_MAX {
         let stopwatch = shared.world.scope.stopwatch();
-        let mut connecting = pin!(connect_once(shared, to, class, None));
-        // The timeout of the attempt wakes this task after such a standstill.
-        let outcome = poll_fn(|cx| match stopwatch.standstill() >= HELLO_WAIT {
-            true => Poll::Ready(None),
-            false => connecting.as_mut().poll(cx).map(Some),
+        let mut attempt = pin!(connect_once(shared, to, class, None));
+
+        // Abandon the attempt after a long suspension. This needs no timer: the attempt's own timeout wakes this task.
+        let outcome = poll_fn(|cx| {
+            if stopwatch.standstill() >= HELLO_WAIT { Poll::Ready(None) } else { attempt.as_mut().poll(cx).map(Some) }
         });
         if let Some(outcome) = outcome.await {
             return outcome;
         }
     }
+
     connect_once(shared, to, class, None).await
 }
 
-/// Makes one attempt of [`connect`], possibly with large packets.
+/// Makes one attempt to connect. If `large` is set, the connection uses large packets.
 pub(super) async fn connect_once(
     shared: &Shared,
     to: &Destination,
     class: ConnectionClass,
     large: Option<LargePackets>,
 ) -> Result<PeerConnection, UnreachableReason> {
-    if to.address.is_ipv6() && shared.socket.address.is_ipv4() || to.address.ip().is_unspecified() {
+    let is_wrong_family = to.address.is_ipv6() && shared.socket.address.is_ipv4();
+    if is_wrong_family || to.address.ip().is_unspecified() {
         return Err(UnreachableReason::BadAddress);
     }
+
     let address = quic_address(to.address, large.as_ref().map(|large| large.datagrams));
-    let (scope, issuer) = (&shared.world.scope, shared.identity.issuer());
+    let scope = &shared.world.scope;
+    let issuer = shared.identity.issuer();
+
     let attempt = async {
-        let connecting =
+        let handshake =
             shared.quinn.connect_with(shared.configs.client(class, to.address, large), address, SERVER_NAME)?;
-        let connection = connecting.await.map_err(|error| UnreachableReason::from(&error))?;
+        let connection = handshake.await.map_err(|error| UnreachableReason::from(&error))?;
         let connection = PeerConnection::new(connection, scope.clone());
-        let introduced = introduce(shared, &connection, to, class).await;
-        introduced.inspect_err(|reason| reason.close(connection.quic())).map(|()| connection)
+
+        let outcome = introduce(shared, &connection, to, class).await;
+        if let Err(reason) = &outcome {
+            reason.close(connection.quic());
+        }
+        outcome.map(|()| connection)
     };
     let outcome = scope.timeout(HELLO_WAIT, attempt).await.unwrap_or(Err(UnreachableReason::Silent));
+
+    // Trigger a renewal if the peer reports that the local certificate's issuer is revoked.
     if let Err(UnreachableReason::OwnCertificate(CertificateFault::Superseded)) = outcome {
         shared.identity.note_superseded(issuer);
     }
@@ -80,52 +91,61 @@ pub(super) async fn connect_once(
 /// Checks the peer's certificate, and exchanges hellos (the first messages on a connection).
 async fn introduce(
     shared: &Shared,
-    opened: &PeerConnection,
+    connection: &PeerConnection,
     to: &Destination,
     class: ConnectionClass,
 ) -> Result<(), UnreachableReason> {
-    let connection = opened.quic();
-    let certificate = identify(shared, opened)?;
+    let quic = connection.quic();
+    let certificate = identify(shared, connection)?;
     let peer = certificate.peer.clone();
-    shared.validator.watch(opened, certificate, Direction::Outgoing).map_err(UnreachableReason::PeerCertificate)?;
-    if peer.role != to.role || (to.node.is_some() && peer.node() != to.node) {
+    shared.validator.watch(connection, certificate, Direction::Outgoing).map_err(UnreachableReason::PeerCertificate)?;
+
+    let is_expected_peer = peer.role == to.role && (to.node.is_none() || peer.node() == to.node);
+    if !is_expected_peer {
         let found = PeerKind { role: peer.role, node: peer.node() };
         return Err(UnreachableReason::WrongPeer { expected: to.kind(), found });
     }
-    // A metadata node learns from the refusals of others that it has metadata from before a recovery.
-    let learn = |reason: &UnreachableReason| {
+
+    // The refusal `OldHistory` means that this metadata node missed a recovery.
+    let note_if_outdated = |reason: &UnreachableReason| {
         if *reason == UnreachableReason::Hello(Refusal::OldHistory) {
             shared.set_outdated(&peer);
         }
     };
-    let lost = |_| {
-        let reason = UnreachableReason::of_lost(connection);
-        learn(&reason);
+    let loss_reason = |_| {
+        let reason = UnreachableReason::of_lost(quic);
+        note_if_outdated(&reason);
         reason
     };
-    let ours = shared.hello(class);
-    let streams = connection.open_bi().await.map_err(|_| UnreachableReason::of_lost(connection))?;
-    let mut exchange = Exchange::new(opened, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
-    exchange.send_message(&ours).await.map_err(lost)?;
-    let theirs = receive_hello(&mut exchange, connection).await.inspect_err(learn)?;
-    shared.check_hello(&theirs, &ours, &peer).map_err(UnreachableReason::Hello)?;
-    opened.handle_hellos(shared, &ours, &theirs);
-    exchange.finish().await.map_err(lost)
+
+    let local_hello = shared.hello(class);
+    let streams = quic.open_bi().await.map_err(|_| UnreachableReason::of_lost(quic))?;
+    let mut exchange = Exchange::new(connection, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
+    exchange.send_message(&local_hello).await.map_err(loss_reason)?;
+    let peer_hello = receive_hello(&mut exchange, quic).await.inspect_err(note_if_outdated)?;
+
+    shared.check_hello(&peer_hello, &local_hello, &peer).map_err(UnreachableReason::Hello)?;
+    connection.handle_hellos(shared, &local_hello, &peer_hello);
+    exchange.finish().await.map_err(loss_reason)
 }
 
-/// Returns the peer's certificate, unless it belongs to another trust domain. The caller passes it to the validator.
+/// Parses the peer's certificate, and checks that it belongs to the local trust domain.
+///
+/// The caller must still pass it to the validator, which checks for revocation.
 pub(crate) fn identify(shared: &Shared, connection: &PeerConnection) -> Result<PeerCertificate, UnreachableReason> {
-    let check = || {
-        let chain =
-            connection.quic().peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-        let chain = chain.filter(|chain| !chain.is_empty()).ok_or(CertificateFault::Missing)?;
-        let certificate = PeerCertificate::of_chain(&chain).ok_or(CertificateFault::Unnamed)?;
-        if certificate.peer.domain != shared.identity.peer().domain {
-            return Err(CertificateFault::OtherDomain);
-        }
-        Ok(certificate)
+    let chain = connection.quic().peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
+    let Some(chain) = chain.filter(|chain| !chain.is_empty()) else {
+        return Err(UnreachableReason::PeerCertificate(CertificateFault::Missing));
     };
-    check().map_err(UnreachableReason::PeerCertificate)
+
+    let Some(certificate) = PeerCertificate::of_chain(&chain) else {
+        return Err(UnreachableReason::PeerCertificate(CertificateFault::Unnamed));
+    };
+    if certificate.peer.domain != shared.identity.peer().domain {
+        return Err(UnreachableReason::PeerCertificate(CertificateFault::OtherDomain));
+    }
+
+    Ok(certificate)
 }
 
 /// Receives the peer's hello, the first message on a connection.

@@ -1,14 +1,12 @@
-//! The second connection for bulk data to a peer, whose large packets need far less CPU time. [ADR 0062] has the reasons.
+//! A second bulk connection to a peer, which saves CPU time with large packets. See [ADR 0062].
 //!
-//! It is opened once the ordinary connection has shown that the path is fast, short and clean, and how large a datagram can be.
-//! Either side closes it when that no longer holds. Its open transfers then fail with
-//! [`CallError::Rerouted`](crate::exchange::CallError::Rerouted), and their callers repeat them.
+//! It opens once the ordinary connection has found the path's MTU, and has measured high throughput, low latency and little loss. Either side closes it if the path gets worse. Its open transfers then fail with [`CallError::Rerouted`](crate::exchange::CallError::Rerouted), and their callers retry them.
 //!
 //! [ADR 0062]: ../../../docs/adr/0062-large-packets.md
 
 use super::connect::connect_once;
 use super::{ConnectionClass, Destination, UnreachableReason};
-use crate::connection::{PeerConnection, Unchanged};
+use crate::connection::{CounterWatch, PeerConnection};
 use crate::endpoint::{DatagramSize, LargePackets, Shared, suits_large_packets};
 use crate::lock::Mutex;
 use crate::world::OwnedTask;
@@ -20,91 +18,125 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// The ordinary connection must have carried this many bytes, so that a lossy path has lost some.
+/// How much the ordinary connection must carry first, so that a lossy path shows losses.
 const PROVEN_BYTES: u64 = 1024 * 1024;
-/// It must also move this many bytes per second for [`SAMPLE_TIME`]: 40 Mbit/s.
+/// The throughput that the ordinary connection must reach for [`SAMPLE_TIME`]: 40 Mbit/s.
 const FAST_BYTES_PER_SECOND: f64 = 5e6;
+/// The interval between two readings of a connection's statistics.
 const SAMPLE_TIME: Duration = Duration::from_millis(20);
-/// A connection with open transfers gets no new ones while it has been silent for this long. Its peer may still get ordinary
-/// packets. This is shorter than the timeout of any transfer.
+/// New transfers avoid a busy large-packet connection that has been silent for this long.
+///
+/// The path may still deliver ordinary packets. This time is shorter than any transfer's timeout.
 const SILENCE_MAX: Duration = Duration::from_millis(400);
-/// The waits after the connection has failed or ended: 5 s at first, 10 minutes at most.
+/// The back-off before reopening a large-packet connection: from 5 s up to 10 minutes.
 const BACKOFF: Backoff = Backoff::new(5_000, 600_000);
-/// The waits start from the beginning after a connection has lasted this long.
+/// The back-off resets after a connection has lasted this long.
 const LASTING_TIME: Duration = Duration::from_secs(60);
 
-/// Opens and watches the connection with large packets that belongs to an ordinary one. Dropping it ends that connection with its
-/// last transfer.
+/// Opens and monitors the large-packet connection that accompanies an ordinary one.
+///
+/// After this value is dropped, the connection closes when its last transfer ends.
 #[derive(Debug)]
 pub(super) struct LargeConnection {
     offer: Arc<Offer>,
     _task: OwnedTask<()>,
 }
 
+/// The state through which the background task offers its connection to transfers.
 #[derive(Debug, Default)]
 struct Offer {
     /// The connection, while new transfers may use it.
     connection: Mutex<Option<PeerConnection>>,
-    /// Notified for each new transfer, so that an idle connection needs no timer.
-    wanted: Notify,
+    /// Wakes the background task for each new transfer, so that it needs no timer while idle.
+    new_transfer: Notify,
+}
+
+/// A reading of the ordinary connection's statistics.
+struct PathSample {
+    time: Instant,
+    /// The total number of bytes sent and received.
+    bytes: u64,
+    datagrams: DatagramSize,
+}
+
+impl PathSample {
+    /// Samples the connection. Returns `None` if its path does not suit large packets.
+    fn take(ordinary: &quinn::Connection) -> Option<PathSample> {
+        let stats = ordinary.stats();
+        let datagrams = DatagramSize::new(stats.path.current_mtu)?;
+        if !suits_large_packets(ordinary) {
+            return None;
+        }
+
+        Some(PathSample { time: Instant::now(), bytes: stats.udp_tx.bytes + stats.udp_rx.bytes, datagrams })
+    }
 }
 
 impl LargeConnection {
-    /// Returns `None` unless both sides of `ordinary` have announced large packets.
+    /// Starts the background task. Returns `None` unless both sides support large packets.
     pub(super) fn beside(ordinary: &PeerConnection, shared: &Arc<Shared>, to: Destination) -> Option<LargeConnection> {
-        ordinary.allows_large_packets().then(|| {
-            let offer = Arc::<Offer>::default();
-            let keep = {
-                let offer = offer.clone();
-                let ordinary = ordinary.clone();
-                let shared = shared.clone();
-                move || offer.clone().keep(ordinary.clone(), shared.clone(), to)
-            };
+        if !ordinary.allows_large_packets() {
+            return None;
+        }
 
-            LargeConnection { offer, _task: shared.world.scope.spawn_restartable(TaskName::LargePackets, keep) }
-        })
+        let offer = Arc::<Offer>::default();
+        let maintain = {
+            let offer = offer.clone();
+            let ordinary = ordinary.clone();
+            let shared = shared.clone();
+            move || offer.clone().maintain(ordinary.clone(), shared.clone(), to)
+        };
+
+        Some(LargeConnection { offer, _task: shared.world.scope.spawn_restartable(TaskName::LargePackets, maintain) })
     }
 
-    /// Returns the connection for a new transfer, or `None` if that must use the ordinary one.
+    /// Returns the large-packet connection, or `None` if a new transfer must use the ordinary one.
     pub(super) fn for_transfer(&self) -> Option<PeerConnection> {
-        self.offer.wanted.notify_one();
+        self.offer.new_transfer.notify_one();
         self.offer.connection.lock().clone()
     }
 }
 
 impl Offer {
-    async fn keep(self: Arc<Self>, ordinary: PeerConnection, shared: Arc<Shared>, to: Destination) -> Infallible {
-        // After a restart, stop offering the old connection, which nobody watches any more.
+    /// Opens a large-packet connection whenever the path suits it, with a back-off in between.
+    async fn maintain(self: Arc<Self>, ordinary: PeerConnection, shared: Arc<Shared>, to: Destination) -> Infallible {
+        // If this task was restarted, withdraw the old connection, which is no longer monitored.
         *self.connection.lock() = None;
 
         let mut failures = 0;
         loop {
-            let packets = LargePackets::beside(ordinary.quic(), self.until_suitable(ordinary.quic()).await);
-            let began = Instant::now();
+            let datagrams = self.until_suitable(ordinary.quic()).await;
+            let packets = LargePackets::beside(ordinary.quic(), datagrams);
+
+            let started_at = Instant::now();
             match Box::pin(connect_once(&shared, &to, ConnectionClass::Bulk, Some(packets.clone()))).await {
                 Ok(large) => self.use_while_fit(&large, &packets, &to).await,
                 Err(reason) => tracing::debug!("no large packets for {to}: {reason}"),
             }
-            failures = if began.elapsed() < LASTING_TIME { failures + 1 } else { 1 };
+
+            failures = if started_at.elapsed() < LASTING_TIME { failures + 1 } else { 1 };
             sleep(BACKOFF.after(failures, shared.world.entropy.number())).await;
         }
     }
 
-    /// Waits until the transfers on the ordinary connection show a path for large packets. Returns the size of its datagrams.
+    /// Waits until traffic shows that the path suits large packets, and returns its datagram size.
     async fn until_suitable(&self, ordinary: &quinn::Connection) -> DatagramSize {
-        let sample = || {
-            let stats = ordinary.stats();
-            let datagrams = DatagramSize::new(stats.path.current_mtu).filter(|_| suits_large_packets(ordinary))?;
-            Some((Instant::now(), stats.udp_tx.bytes + stats.udp_rx.bytes, datagrams))
-        };
         loop {
-            self.wanted.notified().await;
-            while let Some((began, before, searched)) = sample() {
+            self.new_transfer.notified().await;
+
+            // Measure the throughput for as long as data flows.
+            while let Some(start) = PathSample::take(ordinary) {
                 sleep(SAMPLE_TIME).await;
-                let Some((now, bytes, datagrams)) = sample().filter(|(_, bytes, _)| *bytes > before) else { break };
-                let is_fast = (bytes - before) as f64 >= FAST_BYTES_PER_SECOND * (now - began).as_secs_f64();
-                if is_fast && bytes >= PROVEN_BYTES && datagrams == searched {
-                    return datagrams;
+                let Some(end) = PathSample::take(ordinary) else { break };
+                if end.bytes <= start.bytes {
+                    break;
+                }
+
+                let seconds = (end.time - start.time).as_secs_f64();
+                let is_fast = (end.bytes - start.bytes) as f64 >= FAST_BYTES_PER_SECOND * seconds;
+                let is_mtu_stable = end.datagrams == start.datagrams;
+                if is_fast && end.bytes >= PROVEN_BYTES && is_mtu_stable {
+                    return end.datagrams;
                 }
             }
         }
@@ -114,6 +146,7 @@ impl Offer {
     async fn use_while_fit(&self, large: &PeerConnection, packets: &LargePackets, to: &Destination) {
         tracing::debug!(datagram_bytes = packets.datagrams.bytes(), "large packets for {to} begin");
         *self.connection.lock() = Some(large.clone());
+
         tokio::select! {
             biased;
             _ = large.quic().closed() => {}
@@ -121,23 +154,31 @@ impl Offer {
             never = self.withdraw_while_silent(large) => match never {},
         }
         *self.connection.lock() = None;
+
         // Wait for a packet from the peer before closing. If the peer is dead, the open transfers must time out as usual instead.
-        let packets = large.packets();
-        while large.packets() == packets && large.quic().close_reason().is_none() {
+        let packet_count = large.packets();
+        while large.packets() == packet_count && large.quic().close_reason().is_none() {
             sleep(SAMPLE_TIME).await;
         }
+
         tracing::debug!("large packets for {to} end");
         UnreachableReason::Lost.close(large.quic());
     }
 
+    /// Withholds `large` from new transfers whenever it is silent despite open transfers.
     async fn withdraw_while_silent(&self, large: &PeerConnection) -> Infallible {
+        // Each open transfer holds handles to the connection, so a higher count means that it is busy.
         let idle_clones = large.clones();
+
         loop {
-            self.wanted.notified().await;
-            let (stopwatch, mut packets, mut is_silent) = (large.scope().stopwatch(), Unchanged::default(), false);
+            self.new_transfer.notified().await;
+
+            let stopwatch = large.scope().stopwatch();
+            let mut packets = CounterWatch::default();
+            let mut is_silent = false;
             while is_silent || large.clones() > idle_clones {
                 is_silent = packets.observe(large.packets(), &stopwatch) >= SILENCE_MAX;
-                *self.connection.lock() = (!is_silent).then(|| large.clone());
+                *self.connection.lock() = if is_silent { None } else { Some(large.clone()) };
                 sleep(SILENCE_MAX / 4).await;
             }
         }

@@ -1,7 +1,7 @@
 //! A slot manages the connection to one peer, which is idle, connecting, connected, or backing off (waiting after a
 //! failure).
 //!
-//! A separate task opens the connection, and all waiting callers get the outcome. A caller that gives up does not stop
+//! A separate task opens the connection, and all waiting callers get the outcome. A caller that times out does not stop
 //! the task. After a failure, callers get the same error at once until the back-off is over.
 //!
 //! A connection that is unused for a while is dropped and closes when its last stream ends, so an idle node keeps only
@@ -27,16 +27,34 @@ use tokio::time::{Instant, sleep_until};
 
 /// How long a connection is kept after its last use.
 const UNUSED_MAX: Duration = Duration::from_millis(CONNECTION_UNUSED_MS);
+/// A connection is replaced if this process was suspended for this long since its last use.
+///
+/// The peer may have closed it meanwhile, although buffered packets make it look alive.
+const STANDSTILL_MAX: Duration = Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
 
 type ConnectOutcome = Result<PeerConnection, UnreachableReason>;
 
-/// Tells a renewed certificate from the one before.
+/// The result of asking a slot for its connection without waiting.
+pub(super) enum ConnectionStatus {
+    Open(PeerConnection),
+    /// The last attempt failed for this reason, and it is too early for another.
+    Failed(UnreachableReason),
+    /// An attempt is in progress. The channel will receive its outcome.
+    Pending(watch::Receiver<Option<ConnectOutcome>>),
+}
+
+/// The fields of the local certificate that reveal a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct LocalCertificate(KeyId, WallTime, Option<KeyId>);
+struct LocalCertificate {
+    key: KeyId,
+    expires: WallTime,
+    issuer: Option<KeyId>,
+}
 
 impl LocalCertificate {
     fn of(shared: &Shared) -> LocalCertificate {
-        LocalCertificate(shared.identity.key_id(), shared.identity.expires(), shared.identity.issuer())
+        let identity = &shared.identity;
+        LocalCertificate { key: identity.key_id(), expires: identity.expires(), issuer: identity.issuer() }
     }
 }
 
@@ -49,11 +67,12 @@ enum SlotState {
         large: Option<LargeConnection>,
         /// The local certificate. After a renewal, new requests need a new connection.
         certificate: LocalCertificate,
-        used: Instant,
-        /// How long the process had stood still in all at the last use.
+        used_at: Instant,
+        /// The total time for which this process had been suspended as of `used_at`.
         standstill: Duration,
+        /// Drops the connection once it has been unused for [`UNUSED_MAX`].
         #[allow(dead_code, reason = "held: it ends with the state")]
-        dropping_unused: OwnedTask<()>,
+        idle_task: OwnedTask<()>,
     },
     BackingOff {
         until: Instant,
@@ -61,20 +80,28 @@ enum SlotState {
     },
 }
 
+/// The mutable part of a [`ConnectionSlot`].
+#[derive(Debug)]
+struct SlotInner {
+    state: SlotState,
+    /// The number of consecutive failed connection attempts.
+    failures: u32,
+}
+
 /// Manages the connection to one peer, which is opened when needed and dropped when unused.
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
     to: Destination,
     class: ConnectionClass,
-    /// The state of the connection, and the number of failed attempts in a row.
-    state: Mutex<(SlotState, u32)>,
+    inner: Mutex<SlotInner>,
     /// When this slot was last used, as a value of the counter `Slots::uses`. A higher value is more recent.
     pub(super) used: AtomicU64,
 }
 
 impl ConnectionSlot {
     pub(super) fn new(to: Destination, class: ConnectionClass) -> ConnectionSlot {
-        ConnectionSlot { to, class, state: Mutex::new((SlotState::Idle, 0)), used: AtomicU64::new(0) }
+        let inner = Mutex::new(SlotInner { state: SlotState::Idle, failures: 0 });
+        ConnectionSlot { to, class, inner, used: AtomicU64::new(0) }
     }
 
     /// Returns the round-trip time of the connection, or `None` if there is no connection.
@@ -82,9 +109,9 @@ impl ConnectionSlot {
         self.open_connection().map(|connection| connection.quic().rtt())
     }
 
-    /// Returns the connection if there is one. This does not count as a use.
+    /// Returns the connection if there is one, without resetting its idle timer.
     pub(super) fn open_connection(&self) -> Option<PeerConnection> {
-        match &self.state.lock().0 {
+        match &self.inner.lock().state {
             SlotState::Connected { connection, .. } => Some(connection.clone()),
             _ => None,
         }
@@ -92,89 +119,98 @@ impl ConnectionSlot {
 
     /// Returns the connection with large packets if a new transfer may use it.
     pub(super) fn large_connection(&self) -> Option<PeerConnection> {
-        match &self.state.lock().0 {
+        match &self.inner.lock().state {
             SlotState::Connected { large, .. } => large.as_ref()?.for_transfer(),
             _ => None,
         }
     }
 
-    /// Returns the connection to the peer, and opens it first if needed. That ends in bounded time.
+    /// Returns the connection to the peer, opening it first if needed. The attempt has a timeout.
     pub(super) async fn connection(self: &Arc<Self>, shared: &Arc<Shared>) -> ConnectOutcome {
-        let mut connecting = match self.current(shared) {
-            Ok(outcome) => return outcome,
-            Err(connecting) => connecting,
+        let mut attempt = match self.connect_if_needed(shared) {
+            ConnectionStatus::Open(connection) => return Ok(connection),
+            ConnectionStatus::Failed(reason) => return Err(reason),
+            ConnectionStatus::Pending(attempt) => attempt,
         };
+
         // The connecting task ends without an outcome only if the node is being killed.
-        let outcome = connecting.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
+        let outcome = attempt.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
         outcome.unwrap_or(Err(UnreachableReason::LocallyStopping))
     }
 
-    /// Returns the open connection, or the last failure if it is too early for another attempt. Otherwise returns the
-    /// channel that will receive the outcome of connecting, which is started if needed.
-    pub(super) fn current(
-        self: &Arc<Self>,
-        shared: &Arc<Shared>,
-    ) -> Result<ConnectOutcome, watch::Receiver<Option<ConnectOutcome>>> {
-        // After a long standstill, the packets that have waited make a connection look alive that the peer has closed.
-        let total = shared.world.scope.standstill();
-        let is_stale = |earlier: Duration| total >= earlier + Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
-        let present = LocalCertificate::of(shared);
-        let (state, _) = &mut *self.state.lock();
+    /// Returns the connection's status without waiting, and starts to connect if needed.
+    pub(super) fn connect_if_needed(self: &Arc<Self>, shared: &Arc<Shared>) -> ConnectionStatus {
+        let total_standstill = shared.world.scope.standstill();
+        let current_certificate = LocalCertificate::of(shared);
+
+        let SlotInner { state, .. } = &mut *self.inner.lock();
         match state {
-            SlotState::Connected { connection, certificate, used, standstill, .. }
-                if connection.quic().close_reason().is_none() && !is_stale(*standstill) && *certificate == present =>
-            {
-                (*used, *standstill) = (Instant::now(), total);
-                return Ok(Ok(connection.clone()));
+            SlotState::Connected { connection, certificate, used_at, standstill, .. } => {
+                let is_open = connection.quic().close_reason().is_none();
+                let is_stale = total_standstill >= *standstill + STANDSTILL_MAX;
+                if is_open && !is_stale && *certificate == current_certificate {
+                    *used_at = Instant::now();
+                    *standstill = total_standstill;
+                    return ConnectionStatus::Open(connection.clone());
+                }
             }
-            SlotState::BackingOff { until, reason } if Instant::now() < *until => return Ok(Err(reason.clone())),
-            SlotState::Connecting(outcome) if outcome.has_changed().is_ok() => return Err(outcome.clone()),
+            SlotState::BackingOff { until, reason } if Instant::now() < *until => {
+                return ConnectionStatus::Failed(reason.clone());
+            }
+            // `has_changed` fails if the connecting task no longer exists.
+            SlotState::Connecting(outcome) if outcome.has_changed().is_ok() => {
+                return ConnectionStatus::Pending(outcome.clone());
+            }
             _ => {}
         }
+
         let (sender, outcome) = watch::channel(None);
         *state = SlotState::Connecting(outcome.clone());
         shared.world.scope.spawn_request(open(self.clone(), shared.clone(), sender));
-        Err(outcome)
+        ConnectionStatus::Pending(outcome)
     }
 
     /// Drops the connection `lost`, unless a new connection has already replaced it.
     pub(super) fn forget(&self, lost: &PeerConnection) {
-        let (state, _) = &mut *self.state.lock();
+        let SlotInner { state, .. } = &mut *self.inner.lock();
         if matches!(state, SlotState::Connected { connection, .. } if connection.is_same(lost)) {
             *state = SlotState::Idle;
         }
     }
 
-    /// True if the slot can be removed without interrupting callers, because it is not connecting. An open connection
-    /// then stays open until its last stream ends.
+    /// Returns true if the slot can be removed, because no connection attempt is in progress.
+    ///
+    /// An open connection outlives its slot until its last stream ends.
     pub(super) fn is_evictable(&self) -> bool {
-        !matches!(self.state.lock().0, SlotState::Connecting(_))
+        !matches!(self.inner.lock().state, SlotState::Connecting(_))
     }
 
-    fn settle(self: &Arc<Self>, shared: &Arc<Shared>, certificate: LocalCertificate, outcome: &ConnectOutcome) {
-        let standstill = shared.world.scope.standstill();
-        let (state, failures) = &mut *self.state.lock();
+    /// Stores the new connection after a successful attempt, or starts the back-off after a failure.
+    fn record_outcome(self: &Arc<Self>, shared: &Arc<Shared>, certificate: LocalCertificate, outcome: &ConnectOutcome) {
+        let scope = &shared.world.scope;
+        let standstill = scope.standstill();
+
+        let SlotInner { state, failures } = &mut *self.inner.lock();
         match outcome {
             Ok(connection) => {
                 *failures = 0;
-                let dropping_unused = shared
-                    .world
-                    .scope
-                    .spawn_transient(TaskName::IdleConnection, drop_unused(Arc::downgrade(self)))
-                    .owned();
+                let idle_task =
+                    scope.spawn_transient(TaskName::IdleConnection, drop_unused(Arc::downgrade(self))).owned();
                 *state = SlotState::Connected {
                     connection: connection.clone(),
                     large: LargeConnection::beside(connection, shared, self.to),
                     certificate,
-                    used: Instant::now(),
+                    used_at: Instant::now(),
                     standstill,
-                    dropping_unused,
+                    idle_task,
                 };
             }
             Err(reason) => {
                 *failures += 1;
                 let until = Instant::now() + PEER_BACKOFF.after(*failures, shared.world.entropy.number());
                 *state = SlotState::BackingOff { until, reason: reason.clone() };
+
+                // Warn only about failures that may need an operator.
                 if reason.is_lasting() || matches!(reason, UnreachableReason::WrongPeer { .. }) {
                     tracing::warn!("cannot connect to {}: {reason}", self.to);
                 } else {
@@ -186,12 +222,14 @@ impl ConnectionSlot {
 
     /// Drops the connection if it was unused for [`UNUSED_MAX`]. Otherwise returns when to check again.
     fn drop_unused(&self) -> Option<Instant> {
-        let (state, _) = &mut *self.state.lock();
-        let SlotState::Connected { used, .. } = state else { return None };
-        let until = *used + UNUSED_MAX;
+        let SlotInner { state, .. } = &mut *self.inner.lock();
+        let SlotState::Connected { used_at, .. } = state else { return None };
+
+        let until = *used_at + UNUSED_MAX;
         if Instant::now() < until {
             return Some(until);
         }
+
         *state = SlotState::Idle;
         None
     }
@@ -201,16 +239,18 @@ impl ConnectionSlot {
 async fn open(slot: Arc<ConnectionSlot>, shared: Arc<Shared>, sender: watch::Sender<Option<ConnectOutcome>>) {
     let certificate = LocalCertificate::of(&shared);
     let outcome = connect(&shared, &slot.to, slot.class).await;
-    slot.settle(&shared, certificate, &outcome);
+
+    slot.record_outcome(&shared, certificate, &outcome);
     sender.send_replace(Some(outcome));
 }
 
-/// Waits until the slot's connection was unused for [`UNUSED_MAX`], and then drops the connection. This task is aborted
-/// if the slot drops the connection earlier.
+/// Drops the slot's connection once it has been unused for [`UNUSED_MAX`].
+///
+/// This task is aborted if the slot drops the connection earlier.
 async fn drop_unused(slot: Weak<ConnectionSlot>) {
-    let mut until = Some(Instant::now() + UNUSED_MAX);
-    while let Some(next) = until {
-        sleep_until(next).await;
-        until = slot.upgrade().and_then(|slot| slot.drop_unused());
+    let mut next_check = Some(Instant::now() + UNUSED_MAX);
+    while let Some(time) = next_check {
+        sleep_until(time).await;
+        next_check = slot.upgrade().and_then(|slot| slot.drop_unused());
     }
 }

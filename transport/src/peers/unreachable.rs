@@ -25,10 +25,10 @@ pub enum CertificateFault {
     /// The certificate was revoked.
     #[error("it was revoked")]
     Revoked,
-    /// The issuer of the certificate was revoked. Its holder can renew it.
+    /// The certificate's issuer was revoked. The certificate can still be renewed.
     #[error("its issuer was replaced, and it was not renewed; `dfs-cli certs renew` says why")]
     Superseded,
-    /// The certificate is that of a metadata node which was removed from the cluster.
+    /// The certificate belongs to a metadata node that was removed from the cluster.
     #[error("its node was removed from the cluster; `dfs-cli meta add` takes it back")]
     Removed,
     /// The role in the certificate does not allow this use: a client's certificate cannot be used by a server.
@@ -109,12 +109,14 @@ pub enum UnreachableReason {
     /// The peer connected to the local address, but expected another node there.
     #[error("the peer expected another node here")]
     NotExpected,
-    /// One side refused the hello of the other, which is the first message on a connection. The two may belong to
-    /// different clusters or have incompatible versions.
+    /// One side refused the other's hello, the first message on a connection.
+    ///
+    /// The two may belong to different clusters or have incompatible versions.
     #[error("connection refused: {0}")]
     Hello(Refusal),
 }
 
+// The application error codes with which one side closes a connection.
 const DONE: u32 = 0;
 const HELLO: u32 = 1;
 const UNNAMED: u32 = 2;
@@ -125,11 +127,25 @@ const REVOKED: u32 = 6;
 const REMOVED: u32 = 7;
 const SUPERSEDED: u32 = 8;
 
+/// QUIC reports a TLS alert as this value plus the alert's number (RFC 9001, section 4.8).
+const TLS_ALERT_BASE: u64 = 0x100;
+
+// The TLS alerts that concern certificates (RFC 8446, section 6.2).
+const BAD_CERTIFICATE: u64 = 42;
+const UNSUPPORTED_CERTIFICATE: u64 = 43;
+const CERTIFICATE_REVOKED: u64 = 44;
+const CERTIFICATE_EXPIRED: u64 = 45;
+const CERTIFICATE_UNKNOWN: u64 = 46;
+const UNKNOWN_CA: u64 = 48;
+const DECRYPT_ERROR: u64 = 51;
+const CERTIFICATE_REQUIRED: u64 = 116;
+
 impl UnreachableReason {
     /// True if every retry will fail until an operator changes a certificate, a setting or the installed version.
     #[must_use]
     pub fn is_lasting(&self) -> bool {
         match self {
+            // A certificate from a revoked issuer is renewed automatically.
             UnreachableReason::PeerCertificate(CertificateFault::Superseded)
             | UnreachableReason::OwnCertificate(CertificateFault::Superseded) => false,
             UnreachableReason::BadAddress
@@ -141,7 +157,7 @@ impl UnreachableReason {
         }
     }
 
-    /// Returns why a connection ended that this side did not close.
+    /// Returns why a connection was lost, or closed by the peer.
     pub(crate) fn of_lost(connection: &Connection) -> UnreachableReason {
         connection.close_reason().map_or(UnreachableReason::Lost, |error| UnreachableReason::from(&error))
     }
@@ -159,6 +175,7 @@ impl UnreachableReason {
             UnreachableReason::WrongPeer { .. } => (WRONG_PEER, Vec::new()),
             _ => (DONE, Vec::new()),
         };
+
         close_connection(connection, VarInt::from_u32(code), &reason);
     }
 
@@ -211,16 +228,15 @@ impl From<ConnectError> for UnreachableReason {
     }
 }
 
-/// Converts a QUIC error code to the certificate fault that the code reports. Codes from 0x100 are TLS alerts (RFC
-/// 9001, section 4.8; RFC 8446, section 6.2).
+/// Returns the certificate fault that a QUIC error code reports, if any.
 fn certificate_fault(code: u64) -> Option<CertificateFault> {
-    match code.checked_sub(0x100)? {
-        42 | 46 | 51 => Some(CertificateFault::Invalid),
-        43 => Some(CertificateFault::WrongUse),
-        44 => Some(CertificateFault::Revoked),
-        45 => Some(CertificateFault::Expired),
-        48 => Some(CertificateFault::UnknownAuthority),
-        116 => Some(CertificateFault::Missing),
+    match code.checked_sub(TLS_ALERT_BASE)? {
+        BAD_CERTIFICATE | CERTIFICATE_UNKNOWN | DECRYPT_ERROR => Some(CertificateFault::Invalid),
+        UNSUPPORTED_CERTIFICATE => Some(CertificateFault::WrongUse),
+        CERTIFICATE_REVOKED => Some(CertificateFault::Revoked),
+        CERTIFICATE_EXPIRED => Some(CertificateFault::Expired),
+        UNKNOWN_CA => Some(CertificateFault::UnknownAuthority),
+        CERTIFICATE_REQUIRED => Some(CertificateFault::Missing),
         _ => None,
     }
 }

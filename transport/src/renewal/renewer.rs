@@ -1,7 +1,8 @@
-//! Renews the certificate of an endpoint with the help of the metadata leader.
+//! Requests a new certificate for an endpoint from the metadata leader.
 //!
 //! A renewal is due after four months, or when a peer says that the issuer was revoked. It keeps the key, so a revoked key stays revoked.
-//! The request uses connections of its own, which metadata nodes accept also from a revoked issuer, and for nothing else.
+//!
+//! The request uses separate connections that allow nothing but a renewal. Metadata nodes accept these even if the certificate's issuer is revoked.
 
 use crate::address::HostAddress;
 use crate::endpoint::{BindError, Endpoint};
@@ -22,7 +23,9 @@ use tokio::time::{Instant, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long one renewal searches for the leader.
 const CALL_WITHIN: Duration = Duration::from_secs(3);
-/// The pause after each renewal, which grows while they fail. It stays short, because a node whose issuer is revoked cannot work.
+/// The back-off between renewal attempts.
+///
+/// It stays short, because a node cannot work while its issuer is revoked.
 const BACKOFF: Backoff = Backoff::new(500, 4_000);
 
 /// Why a certificate was not renewed.
@@ -44,16 +47,28 @@ pub enum RenewalError {
 pub struct Renewer {
     endpoint: Endpoint,
     seeds: Vec<HostAddress>,
-    /// The number of failures in a row, and when the next renewal may begin. Held during a renewal.
-    tries: Mutex<(u32, Instant)>,
+    /// Stays locked during a renewal, so that attempts do not overlap.
+    schedule: Mutex<RenewalSchedule>,
+}
+
+#[derive(Debug)]
+struct RenewalSchedule {
+    /// The number of consecutive failed attempts.
+    failures: u32,
+    /// The earliest time for the next attempt.
+    next_attempt: Instant,
 }
 
 impl Renewer {
-    /// Returns `None` if the certificates of this endpoint come from an authority outside the cluster.
+    /// Creates a renewer. Returns `None` if an external authority issues the certificates.
     #[must_use]
     pub fn new(endpoint: &Endpoint, seeds: Vec<HostAddress>) -> Option<Renewer> {
-        let renewer = || Renewer { endpoint: endpoint.clone(), seeds, tries: Mutex::new((0, Instant::now())) };
-        endpoint.credentials().is_renewable().then(renewer)
+        if !endpoint.credentials().is_renewable() {
+            return None;
+        }
+
+        let schedule = Mutex::new(RenewalSchedule { failures: 0, next_attempt: Instant::now() });
+        Some(Renewer { endpoint: endpoint.clone(), seeds, schedule })
     }
 
     /// Renews the certificate whenever that is due. Never returns.
@@ -64,20 +79,24 @@ impl Renewer {
         }
     }
 
-    /// Waits for `time`, or until a renewal is urgent and may begin.
+    /// Waits for `time`, or until a peer reports that the certificate's issuer is revoked.
+    ///
+    /// Then waits for the rest of the back-off, again for at most `time`.
     pub async fn wait(&self, time: Duration) {
         let _ = tokio::time::timeout(time, self.endpoint.credentials().superseded()).await;
-        let next = self.tries.lock().await.1;
-        sleep(next.saturating_duration_since(Instant::now()).min(time)).await;
+
+        let next_attempt = self.schedule.lock().await.next_attempt;
+        sleep(next_attempt.saturating_duration_since(Instant::now()).min(time)).await;
     }
 
-    /// Renews the certificate if that is due, and if the last try was not just now. Logs a failure.
+    /// Renews the certificate if it is due and the back-off is over. Failures are only logged.
     pub async fn renew_if_due(&self) {
-        let (failures, next) = &mut *self.tries.lock().await;
+        let RenewalSchedule { failures, next_attempt } = &mut *self.schedule.lock().await;
         let world = self.endpoint.world();
-        if !self.endpoint.credentials().is_due(world.wall_clock.now()) || Instant::now() < *next {
+        if !self.endpoint.credentials().is_due(world.wall_clock.now()) || Instant::now() < *next_attempt {
             return;
         }
+
         match Box::pin(self.renew()).await {
             Ok(()) => *failures = 0,
             Err(error) => {
@@ -85,56 +104,70 @@ impl Renewer {
                 tracing::warn!("cannot renew the certificate yet: {error}");
             }
         }
-        *next = Instant::now() + BACKOFF.after(*failures + 1, world.entropy.number());
+
+        *next_attempt = Instant::now() + BACKOFF.after(*failures + 1, world.entropy.number());
     }
 
     /// Renews the certificate now.
     ///
     /// # Errors
-    /// See [`RenewalError`]. The present certificate stays in use.
+    /// See [`RenewalError`]. The current certificate stays in use.
     pub async fn renew(&self) -> Result<(), RenewalError> {
-        let own = self.endpoint.for_renewal()?;
+        let renewal_endpoint = self.endpoint.for_renewal()?;
         let members = self.endpoint.members().into_iter().map(|member| member.address.into());
-        let leader =
-            MetadataLeader::new(own.clone(), members.chain(self.seeds.clone()).collect(), Patience::only(CALL_WITHIN));
+        let seeds = members.chain(self.seeds.clone()).collect();
+        let leader = MetadataLeader::new(renewal_endpoint.clone(), seeds, Patience::only(CALL_WITHIN));
+
         let request = RenewCertificate { chain: self.endpoint.credentials().chain() };
-        let renewed = match self.ask_members(&own, &request).await {
+        let reply = match self.ask_members(&renewal_endpoint, &request).await {
             Some(chain) => Ok(chain),
             None => leader.call(&request, |_| CALL_WITHIN).await,
         };
         drop(leader);
-        let installed = async { Ok(self.install(renewed?).await?) }.await;
-        own.close().await;
-        installed
+
+        let outcome = match reply {
+            Ok(chain) => self.install(chain).await.map_err(RenewalError::from),
+            Err(error) => Err(error.into()),
+        };
+        renewal_endpoint.close().await;
+        outcome
     }
 
-    /// For a metadata node that has missed a rotation: asks all other members at once. They may have no leader without its vote.
-    async fn ask_members(&self, own: &Endpoint, request: &RenewCertificate) -> Option<CertificateChain> {
+    /// Sends the request to all other metadata nodes at once, and returns the first certificate.
+    ///
+    /// Only a metadata node whose issuer is revoked does this. It cannot rely on a leader, because the others may need its vote to elect one.
+    async fn ask_members(&self, renewal_endpoint: &Endpoint, request: &RenewCertificate) -> Option<CertificateChain> {
         let identity = self.endpoint.credentials();
         if identity.peer().role != Role::Metadata || !identity.is_superseded() {
             return None;
         }
-        let (peers, deadline) = (&own.peers(), Instant::now() + CALL_WITHIN);
+
+        let peers = &renewal_endpoint.peers();
+        let deadline = Instant::now() + CALL_WITHIN;
         let mut calls = FuturesUnordered::new();
-        for other in self.endpoint.members().into_iter().filter(|member| Some(member.node) != identity.peer().node()) {
-            let to = Destination { address: other.address, role: Role::Metadata, node: Some(other.node) };
+        for member in self.endpoint.members().into_iter().filter(|member| Some(member.node) != identity.peer().node()) {
+            let to = Destination { address: member.address, role: Role::Metadata, node: Some(member.node) };
             calls.push(async move { peers.call(&to, ConnectionClass::Control, request, deadline).await });
         }
-        loop {
-            if let Ok(chain) = calls.next().await? {
+
+        while let Some(reply) = calls.next().await {
+            if let Ok(chain) = reply {
                 return Some(chain);
             }
         }
+        None
     }
 
     /// Uses this certificate for all new connections, and saves it.
     ///
     /// # Errors
-    /// It has another key, name or authority, or is not valid now.
+    /// The certificate has a different key, name or authority, or is not valid now.
     pub async fn install(&self, chain: CertificateChain) -> Result<(), IdentityError> {
-        let (identity, world) = (self.endpoint.credentials(), self.endpoint.world());
+        let identity = self.endpoint.credentials();
+        let world = self.endpoint.world();
         identity.renew(&identity.with_certificate(chain)?, world.wall_clock.now())?;
         tracing::info!("renewed the certificate");
+
         if let Some(store) = identity.store() {
             let pem = identity.certificate_pem();
             if let Ok(Err(error)) = world.scope.blocking(move || store.save(&pem)).await {

@@ -37,7 +37,7 @@ impl TaskFailure {
     }
 }
 
-/// The failures that a process has survived without a supervisor.
+/// The task failures that the process handled without involving a supervisor.
 #[derive(Clone, Debug, Default)]
 pub struct TaskStatistics {
     /// The number of panics that failed a request.
@@ -53,7 +53,7 @@ pub struct TaskRestarts {
     pub count: u64,
     /// The cause of the last restart.
     pub last_failure: TaskFailure,
-    /// When that failure happened.
+    /// When the last failure happened.
     pub failed_at: Instant,
 }
 
@@ -74,8 +74,9 @@ pub struct Intensity {
 }
 
 impl Intensity {
-    /// Five restarts within a minute. After more, the process exits, so that it can start again with clean memory or
-    /// wait for an operator.
+    /// Five restarts within a minute.
+    ///
+    /// After more, the process exits, so that it can start again with clean memory or wait for an operator.
     pub const DEFAULT: Intensity = Intensity { restarts: 5, within: Duration::from_secs(60) };
 }
 

@@ -15,13 +15,17 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Once, mpsc};
 use std::time::SystemTime;
 
-/// The requested size of the kernel's send buffer and receive buffer for each socket, in bytes. Each must hold a whole
-/// congestion window: with the kernel's default of 208 KiB, packets are lost on loopback.
+/// The requested size of each socket's send buffer and receive buffer in the kernel.
+///
+/// Each must hold a whole congestion window: with the default of 208 KiB, packets are lost even on loopback.
 pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+/// The maximum length of a thread's name on Linux.
+const THREAD_NAME_MAX: usize = 15;
 
 impl World {
-    /// Creates the interfaces through which the node `name` uses the real machine. Must be called inside a tokio
-    /// runtime.
+    /// Creates the interfaces through which the node `name` uses the real machine.
+    ///
+    /// Must be called inside a tokio runtime.
     #[must_use]
     pub fn production(name: &str) -> World {
         World {
@@ -62,24 +66,28 @@ impl Network for UdpNetwork {
         let socket = std::net::UdpSocket::bind(address)?;
         let options = quinn::udp::UdpSockRef::from(&socket);
         let state = quinn::udp::UdpSocketState::new(options)?;
-        // Smaller buffers only cost speed.
+
+        // Ignore errors: the socket also works with smaller buffers, only more slowly.
         let _ = state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
         let _ = state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
-        if let (Ok(receive), Ok(send)) =
-            (state.recv_buffer_size((&socket).into()), state.send_buffer_size((&socket).into()))
-            && let Some(warning) = buffer_warning(receive, send)
+
+        if let Ok(receive_bytes) = state.recv_buffer_size((&socket).into())
+            && let Ok(send_bytes) = state.send_buffer_size((&socket).into())
+            && let Some(warning) = buffer_warning(receive_bytes, send_bytes)
         {
             static WARNED: Once = Once::new();
             WARNED.call_once(|| tracing::warn!("{warning}"));
         }
+
         quinn::Runtime::wrap_udp_socket(&quinn::TokioRuntime, socket)
     }
 
     #[allow(clippy::disallowed_methods, reason = "the one owner of UDP sockets")]
     fn route_mtu(&self, address: SocketAddr) -> Option<usize> {
-        let any = if address.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
-        // Connecting only looks up the route. Linux has this option for IPv6 sockets too.
-        let socket = std::net::UdpSocket::bind((any, 0)).ok()?;
+        let wildcard = if address.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+        let socket = std::net::UdpSocket::bind((wildcard, 0)).ok()?;
+
+        // Connecting a UDP socket sends nothing, but selects the route. On Linux, `IP_MTU` works for IPv6 sockets too.
         socket.connect(address).ok()?;
         getsockopt(&socket, sockopt::IpMtu).ok()?.try_into().ok()
     }
@@ -89,17 +97,21 @@ impl Network for UdpNetwork {
     }
 }
 
-/// Returns a warning if the system has capped the buffers of a socket. Linux reports twice the size that it has granted.
+/// Returns a warning if the system granted smaller socket buffers than requested.
 fn buffer_warning(receive_bytes: usize, send_bytes: usize) -> Option<String> {
-    let granted = receive_bytes.min(send_bytes) / 2;
-    (granted < SOCKET_BUFFER_BYTES).then(|| {
-        format!(
-            "the system limits socket buffers to {granted} bytes, which slows down transfers; \
-             set net.core.rmem_max and net.core.wmem_max to at least {SOCKET_BUFFER_BYTES}"
-        )
-    })
+    // Linux reports twice the size that it granted.
+    let granted_bytes = receive_bytes.min(send_bytes) / 2;
+    if granted_bytes >= SOCKET_BUFFER_BYTES {
+        return None;
+    }
+
+    Some(format!(
+        "the system limits socket buffers to {granted_bytes} bytes, which slows down transfers; \
+         set net.core.rmem_max and net.core.wmem_max to at least {SOCKET_BUFFER_BYTES}"
+    ))
 }
 
+/// Runs blocking work on operating system threads.
 #[derive(Default)]
 struct Threads(Arc<JobBatches>);
 
@@ -108,10 +120,19 @@ impl Offload for Threads {
     fn worker(&self, scope: &Scope, name: &str) -> Arc<dyn WorkerQueue> {
         let (sender, receiver) = mpsc::channel();
         let scope = scope.clone();
+        let run_jobs = move || {
+            for job in receiver {
+                if let Some(deliver) = perform(&scope, job) {
+                    deliver();
+                }
+            }
+        };
+
         std::thread::Builder::new()
-            .name(name.chars().take(15).collect())
-            .spawn(move || receiver.into_iter().filter_map(|job| perform(&scope, job)).for_each(|deliver| deliver()))
+            .name(name.chars().take(THREAD_NAME_MAX).collect())
+            .spawn(run_jobs)
             .expect("the operating system can start a thread");
+
         Arc::new(ThreadQueue(sender))
     }
 
@@ -121,15 +142,18 @@ impl Offload for Threads {
 
     #[allow(clippy::disallowed_methods, reason = "the one owner of threads")]
     fn thread(&self, scope: &Scope, name: &str) -> io::Result<TaskThread> {
-        let ((running, dropped), (started, start)) = (tokio::sync::oneshot::channel(), mpsc::channel());
+        // The thread runs until `stop_sender` is dropped.
+        let (stop_sender, stop_receiver) = tokio::sync::oneshot::channel();
+        let (handle_sender, handle_receiver) = mpsc::channel();
+
         // A runtime must not be dropped inside another one, so the thread builds its own.
         let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => {
-                let _ = started.send(Ok(runtime.handle().clone()));
-                let _ = runtime.block_on(dropped);
+                let _ = handle_sender.send(Ok(runtime.handle().clone()));
+                let _ = runtime.block_on(stop_receiver);
                 runtime.shutdown_background();
             }
-            Err(error) => drop(started.send(Err(error))),
+            Err(error) => drop(handle_sender.send(Err(error))),
         };
 
         let owner = scope.clone();
@@ -137,9 +161,10 @@ impl Offload for Threads {
             .name(name.to_owned())
             .spawn(move || owner.run_linked(TaskName::RuntimeThread, run))?;
 
-        // Standstills and batches of blocking jobs belong to one thread, so it has a scope of its own.
+        // Give the thread its own scope, because suspensions are measured, and blocking jobs batched, per thread.
         let scope = scope.for_thread(Arc::new(Threads::default()));
-        Ok(TaskThread { scope, runtime: start.recv().map_err(io::Error::other)??, _running: Some(running) })
+        let runtime = handle_receiver.recv().map_err(io::Error::other)??;
+        Ok(TaskThread { scope, runtime, _running: Some(stop_sender) })
     }
 
     fn cores(&self) -> usize {
@@ -195,8 +220,10 @@ mod tests {
             let scope = Scope::current().expect("a scope spawned this task");
             scope.spawn_request(std::future::pending::<()>()).await
         });
+
         tokio::task::yield_now().await;
         assert_eq!(world.scope.task_count(), 3);
+
         world.scope.kill();
         assert!(task.await.is_err());
         assert!(nested.await.is_err());
@@ -209,7 +236,8 @@ mod tests {
         let world = World::production("test");
         let scope = world.scope.clone();
         let steps = Arc::new(AtomicU32::new(0));
-        let counting = |steps: &Arc<AtomicU32>| {
+
+        let count_steps = |steps: &Arc<AtomicU32>| {
             let steps = steps.clone();
             async move {
                 loop {
@@ -218,32 +246,38 @@ mod tests {
                 }
             }
         };
-        let turns = async || {
+
+        let steps_after_yielding = async || {
             for _ in 0..10 {
                 tokio::task::yield_now().await;
             }
             steps.load(Ordering::Relaxed)
         };
-        world.scope.spawn_request(counting(&steps));
-        assert!(turns().await > 0);
+
+        world.scope.spawn_request(count_steps(&steps));
+        assert!(steps_after_yielding().await > 0);
+
         scope.pause();
         assert!(world.scope.is_paused(), "clones are the same scope");
-        let before = turns().await;
-        let late = world.scope.spawn_request(async { 7 });
-        assert_eq!(turns().await, before);
-        assert!(!late.is_finished());
+        let steps_at_pause = steps_after_yielding().await;
+        let late_task = world.scope.spawn_request(async { 7 });
+        assert_eq!(steps_after_yielding().await, steps_at_pause);
+        assert!(!late_task.is_finished());
+
         scope.resume();
-        assert!(turns().await > before);
-        assert_eq!(late.await, Ok(7));
+        assert!(steps_after_yielding().await > steps_at_pause);
+        assert_eq!(late_task.await, Ok(7));
     }
 
     #[tokio::test]
     async fn a_paused_scope_can_be_killed() {
         let world = World::production("test");
         let waiting = world.scope.spawn_request(std::future::pending::<()>());
+
         world.scope.pause();
         let unstarted = world.scope.spawn_request(async {});
         tokio::task::yield_now().await;
+
         world.scope.kill();
         assert_eq!((waiting.await, unstarted.await), (Err(Killed), Err(Killed)));
         assert_eq!(world.scope.task_count(), 0);
@@ -254,6 +288,7 @@ mod tests {
     async fn a_worker_works_in_order() {
         let world = World::production("test");
         let worker = world.scope.worker(TaskName::ChunkWrites);
+
         let (sender, receiver) = mpsc::channel();
         for number in 0..10 {
             let sender = sender.clone();
@@ -262,19 +297,25 @@ mod tests {
         assert_eq!(worker.run(|| 7).await.unwrap(), 7);
         assert_eq!(receiver.try_iter().collect::<Vec<_>>(), (0..10).collect::<Vec<_>>());
         assert_eq!(worker.waiting(), 0);
-        let (release, held) = mpsc::channel::<()>();
-        let (began, begun) = mpsc::channel();
+
+        // Block the worker, so that further jobs queue up.
+        let (release_sender, release_receiver) = mpsc::channel::<()>();
+        let (start_sender, start_receiver) = mpsc::channel();
         worker.post(
             move || {
-                began.send(()).unwrap();
-                let _ = held.recv();
+                start_sender.send(()).unwrap();
+                let _ = release_receiver.recv();
             },
             |()| {},
         );
-        begun.recv().unwrap();
-        (0..3).for_each(|_| worker.post(|| {}, |()| {}));
+        start_receiver.recv().unwrap();
+
+        for _ in 0..3 {
+            worker.post(|| {}, |()| {});
+        }
         assert_eq!(worker.waiting(), 3, "the running job does not wait");
-        drop(release);
+
+        drop(release_sender);
         worker.run(|| {}).await.unwrap();
         assert_eq!(worker.waiting(), 0);
     }
@@ -284,6 +325,7 @@ mod tests {
         let world = World::production("test");
         let task = world.scope.spawn_request(std::future::pending::<()>()).owned();
         drop(task);
+
         tokio::time::timeout(Duration::from_secs(5), async {
             while world.scope.task_count() > 0 {
                 tokio::task::yield_now().await;

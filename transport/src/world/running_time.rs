@@ -1,10 +1,10 @@
-//! Running time: the time in which the own process could run. Deadlines for peers are measured in it.
+//! Running time: the time during which this process could run. Timeouts for peers use it.
 //!
-//! A process can be suspended, swapped out, or wait for a CPU. It then receives nothing, and its peers are not to blame.
+//! A process can be suspended, swapped out, or starved of CPU. It then receives nothing, which must not count against its peers.
 //! While a [`Stopwatch`] exists, a task of the scope wakes up every [`TICK`]. The time by which this task is late is a
-//! *standstill*. Stopwatches leave it out, so a standstill costs a deadline at most one tick.
+//! *standstill*. Stopwatches exclude it, so a standstill uses up at most one tick of a timeout.
 //!
-//! Running time is not for leases, caches or anything else that other machines time too.
+//! Do not use running time for leases, caches or other periods that another machine also measures.
 
 use super::scope::Scope;
 use crate::lock::Mutex;
@@ -16,45 +16,54 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// How often the process checks that it runs.
+/// How often the process checks whether it was suspended.
 const TICK: Duration = Duration::from_millis(100);
-/// A timer that is late by at most this time is not a sign of a standstill.
+/// A tick may be this late without counting as a standstill.
 const LATENESS_MAX: Duration = Duration::from_millis(10);
 
-/// The standstills of the process of one scope.
+/// Tracks a scope's standstills: the periods during which its tasks could not run.
 #[derive(Debug, Default)]
 pub(super) struct Standstills(Mutex<Observations>);
 
 #[derive(Debug, Default)]
 struct Observations {
+    /// The number of existing stopwatches. The ticker stops when it reaches zero.
     stopwatches: usize,
     /// When the next tick is due. `None` while no task ticks.
     due: Option<Instant>,
+    /// The total duration of all standstills.
     total: Duration,
+    /// When the latest standstill ended.
     last_end: Option<Instant>,
 }
 
 impl Observations {
-    /// Returns the length of all standstills until `now`. The caller may run before the late tick does.
-    fn total(&mut self, now: Instant) -> Duration {
-        if let Some(due) = self.due.filter(|due| now > *due + LATENESS_MAX) {
+    /// Records a standstill if the tick is overdue, and returns the total duration of all.
+    ///
+    /// Every reader does this, because after a standstill it may run before the ticker does.
+    fn update(&mut self, now: Instant) -> Duration {
+        if let Some(due) = self.due
+            && now > due + LATENESS_MAX
+        {
             self.total += now - due;
-            (self.due, self.last_end) = (Some(now), Some(now));
+            self.due = Some(now);
+            self.last_end = Some(now);
         }
+
         self.total
     }
 }
 
-/// Measures the time since its start in which the own process could run.
+/// Measures elapsed time, excluding periods during which this process was suspended.
 #[derive(Debug)]
 pub struct Stopwatch {
     scope: Scope,
-    began: Instant,
-    /// The length of all standstills before `began`.
-    earlier: Duration,
+    started_at: Instant,
+    /// The total duration of all standstills before `started_at`.
+    earlier_standstill: Duration,
 }
 
-/// The error of work that did not end in time.
+/// The error of work that timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the time is over")]
 pub struct Expired;
@@ -63,18 +72,22 @@ impl Scope {
     /// Starts a stopwatch. Must be called inside a tokio runtime.
     #[must_use]
     pub fn stopwatch(&self) -> Stopwatch {
-        let began = Instant::now();
-        let (earlier, is_ticking) = {
-            let mut seen = self.standstills().0.lock();
-            let started = (seen.total(began), seen.due.is_some());
-            seen.stopwatches += 1;
-            seen.due.get_or_insert(began + TICK);
-            started
-        };
+        let started_at = Instant::now();
+        let first_tick = started_at + TICK;
+
+        let mut observations = self.standstills().0.lock();
+        let earlier_standstill = observations.update(started_at);
+        let is_ticking = observations.due.is_some();
+        observations.stopwatches += 1;
+        observations.due.get_or_insert(first_tick);
+        drop(observations);
+
         if !is_ticking {
-            self.spawn_transient(TaskName::StallDetector, Ticker(Some(self.standstills().clone())).run(began + TICK));
+            let ticker = Ticker(Some(self.standstills().clone()));
+            self.spawn_transient(TaskName::StallDetector, ticker.run(first_tick));
         }
-        Stopwatch { scope: self.clone(), began, earlier }
+
+        Stopwatch { scope: self.clone(), started_at, earlier_standstill }
     }
 
     /// Waits for `work` for at most `limit` of running time.
@@ -82,28 +95,30 @@ impl Scope {
     /// # Errors
     /// [`Expired`] if the work has not ended by then.
     pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Result<T, Expired> {
+        // Avoid starting a stopwatch if the work is ready at once.
         let mut work = pin!(work);
-        if let Some(done) = work.as_mut().now_or_never() {
-            return Ok(done);
+        if let Some(output) = work.as_mut().now_or_never() {
+            return Ok(output);
         }
+
         let stopwatch = self.stopwatch();
         tokio::select! {
             biased;
-            done = work => Ok(done),
+            output = work => Ok(output),
             () = stopwatch.reach(limit) => Err(Expired),
         }
     }
 
-    /// Returns the length of all standstills that stopwatches have seen.
+    /// Returns the total time for which this process was suspended while a stopwatch ran.
     pub(crate) fn standstill(&self) -> Duration {
-        self.standstills().0.lock().total(Instant::now())
+        self.standstills().0.lock().update(Instant::now())
     }
 
-    /// Returns true if a stopwatch has seen a standstill that ended after `since`.
+    /// Returns true if this process was found to be suspended at any time after `since`.
     pub(crate) fn stood_still_after(&self, since: Instant) -> bool {
-        let mut seen = self.standstills().0.lock();
-        seen.total(Instant::now());
-        seen.last_end.is_some_and(|end| end > since)
+        let mut observations = self.standstills().0.lock();
+        observations.update(Instant::now());
+        observations.last_end.is_some_and(|end| end > since)
     }
 }
 
@@ -111,36 +126,39 @@ impl Stopwatch {
     /// Returns the running time since the start.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
-        self.now().saturating_duration_since(self.began)
+        self.now().saturating_duration_since(self.started_at)
     }
 
-    /// Returns the time of the start plus the running time since then.
+    /// Returns the current time on a clock that stops while this process is suspended.
     #[must_use]
     pub fn now(&self) -> Instant {
         let now = Instant::now();
         now - self.standstill_until(now)
     }
 
-    /// Returns how long the process has stood still since the start.
+    /// Returns how long this process was suspended since the stopwatch started.
     #[must_use]
     pub fn standstill(&self) -> Duration {
         self.standstill_until(Instant::now())
     }
 
-    /// Waits until the running time since the start is `time`.
+    /// Waits until [`Stopwatch::elapsed`] reaches `time`.
     pub async fn reach(&self, time: Duration) {
-        self.sleep_until(self.began + time).await;
+        self.sleep_until(self.started_at + time).await;
     }
 
-    /// Waits until [`Stopwatch::now`] is `end`.
+    /// Waits until [`Stopwatch::now`] reaches `end`.
     pub async fn sleep_until(&self, end: Instant) {
-        while let Some(left) = end.checked_duration_since(self.now()).filter(|left| !left.is_zero()) {
-            sleep(left).await;
+        // Sleep again if the process was suspended during the last sleep.
+        while let Some(time_left) = end.checked_duration_since(self.now())
+            && !time_left.is_zero()
+        {
+            sleep(time_left).await;
         }
     }
 
     fn standstill_until(&self, now: Instant) -> Duration {
-        self.scope.standstills().0.lock().total(now) - self.earlier
+        self.scope.standstills().0.lock().update(now) - self.earlier_standstill
     }
 }
 
@@ -157,25 +175,31 @@ impl Drop for Stopwatch {
     }
 }
 
-/// The task that ticks while there are stopwatches. `None` once it has ended.
+/// The task that detects standstills by waking up every [`TICK`] while stopwatches exist.
+///
+/// It holds `None` once it has finished normally.
 struct Ticker(Option<Arc<Standstills>>);
 
 impl Ticker {
-    async fn run(mut self, first: Instant) {
-        let mut due = Some(first);
-        while let (Some(next), Some(standstills)) = (due, &self.0) {
-            sleep_until(next).await;
-            let (now, mut seen) = (Instant::now(), standstills.0.lock());
-            seen.total(now);
-            due = (seen.stopwatches > 0).then_some(now + TICK);
-            seen.due = due;
+    async fn run(mut self, first_tick: Instant) {
+        let mut due = Some(first_tick);
+        while let (Some(tick), Some(standstills)) = (due, &self.0) {
+            sleep_until(tick).await;
+
+            let now = Instant::now();
+            let mut observations = standstills.0.lock();
+            observations.update(now);
+            due = if observations.stopwatches > 0 { Some(now + TICK) } else { None };
+            observations.due = due;
         }
+
+        // Disarm the destructor, because a new ticker may have started already.
         self.0 = None;
     }
 }
 
 impl Drop for Ticker {
-    /// If the scope is killed, the missing ticks are no standstill.
+    /// Cancels the next tick of a killed ticker, so that it is not mistaken for a standstill.
     fn drop(&mut self) {
         if let Some(standstills) = &self.0 {
             standstills.0.lock().due = None;
@@ -193,17 +217,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_standstill_costs_a_deadline_one_tick_at_most() {
-        let (scope, began) = (World::production("test").scope, Instant::now());
-        let waiting = scope.spawn_request({
+        let scope = World::production("test").scope;
+        let started_at = Instant::now();
+        let task = scope.spawn_request({
             let scope = scope.clone();
             async move { scope.timeout(5 * SECOND, pending::<()>()).await }
         });
+
         sleep(SECOND).await;
         scope.pause();
         sleep(3600 * SECOND).await;
         scope.resume();
-        assert_eq!(waiting.await, Ok(Err(Expired)));
-        assert!((3605 * SECOND - TICK..=3605 * SECOND).contains(&began.elapsed()), "{:?}", began.elapsed());
+
+        assert_eq!(task.await, Ok(Err(Expired)));
+        assert!((3605 * SECOND - TICK..=3605 * SECOND).contains(&started_at.elapsed()), "{:?}", started_at.elapsed());
+
         sleep(2 * TICK).await;
         assert_eq!(scope.task_count(), 0, "an idle process does not tick");
     }
@@ -212,6 +240,7 @@ mod tests {
     async fn time_goes_on_in_a_killed_scope() {
         let scope = World::production("test").scope;
         let stopwatch = scope.stopwatch();
+
         scope.kill();
         sleep(SECOND).await;
         assert_eq!(stopwatch.elapsed(), SECOND);

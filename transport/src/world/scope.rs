@@ -1,7 +1,7 @@
 //! Scopes: each owns all tasks of one node, and can pause or end them together.
 //!
 //! Each handle of a scope also has an *owner*, such as an actor. The owner fails when a background task that was spawned
-//! through its handle fails. `spawn.rs` has the kinds of tasks.
+//! through its handle fails. `spawn.rs` describes the kinds of tasks.
 //!
 //! Inside a task, [`Scope::current`] returns the scope that spawned the task. Libraries that spawn tasks through a
 //! static function, such as the Raft library, need this.
@@ -56,7 +56,9 @@ tokio::task_local! {
     static CURRENT: Scope;
 }
 
-/// Owns all tasks of one node, and can pause or end them together. Clones have the same tasks and the same owner.
+/// Owns all tasks of one node, and can pause or end them together.
+///
+/// Clones have the same tasks and the same owner.
 #[derive(Clone)]
 pub struct Scope {
     inner: Arc<Inner>,
@@ -64,7 +66,7 @@ pub struct Scope {
     owner: Arc<watch::Sender<Option<TaskFailure>>>,
 }
 
-/// What the scopes of all threads of a process share.
+/// The state that all scopes of a process share, across threads.
 #[derive(Default)]
 struct ProcessState {
     statistics: Mutex<TaskStatistics>,
@@ -75,12 +77,13 @@ struct Inner {
     name: String,
     offload: Arc<dyn Offload>,
     process: Arc<ProcessState>,
-    /// True while the scope is paused. Read without a lock before every poll of every task, but changed only while
-    /// `tasks` is locked.
+    /// True while the scope is paused.
+    ///
+    /// It is read without a lock before every poll, but changed only while `tasks` is locked.
     paused: AtomicBool,
     tasks: Mutex<Tasks>,
     standstills: Arc<Standstills>,
-    /// Set if another thread may run tasks too.
+    /// The lock that keeps tasks from running in parallel. Set only if another thread starts tasks.
     turns: OnceLock<Arc<Turns>>,
 }
 
@@ -101,8 +104,8 @@ impl Inner {
 #[derive(Default)]
 struct Tasks {
     killed: bool,
-    next: u64,
-    /// A task has no handle while it is being spawned.
+    next_id: u64,
+    /// The abort handle of each live task, by task id. `None` while the task is being spawned.
     alive: BTreeMap<u64, Option<AbortHandle>>,
     /// The wakers of tasks that must run again when the scope is resumed, by task id.
     woken: BTreeMap<u64, Waker>,
@@ -147,14 +150,18 @@ impl Scope {
         self.statistics().lock().clone()
     }
 
-    /// Fails the owner. Later failures are ignored, because they are usually consequences of the first.
+    /// Reports a task's failure to the scope's owner.
+    ///
+    /// Only the first failure is kept, because later ones are usually its consequences.
     pub(super) fn fail(&self, failure: TaskFailure) {
         self.owner.send_modify(|first| {
             first.get_or_insert(failure);
         });
     }
 
-    /// Fails the owner of the background task `task`. Without a name, only counts the panic of a request.
+    /// Reports the panic of the background task `task` to the scope's owner.
+    ///
+    /// If `task` is `None`, a request panicked, which is only counted.
     pub(super) fn report_panic(&self, task: Option<TaskName>, payload: &(dyn Any + Send)) -> Killed {
         match task {
             Some(task) => self.fail(TaskFailure::from_panic(task, payload)),
@@ -201,8 +208,9 @@ impl Scope {
         CURRENT.scope(self.clone(), future).await
     }
 
-    /// Spawns a task that ends when this scope is killed, at the latest. On a killed scope, the task never runs.
-    /// `name` is `None` for a task that serves a request.
+    /// Spawns a task that is aborted when this scope is killed.
+    ///
+    /// On a killed scope, the task never runs. `name` is `None` for a task that serves a request.
     #[allow(clippy::disallowed_methods, reason = "the scope is the one place that spawns")]
     pub(super) fn spawn_task<T: Send + 'static>(
         &self,
@@ -211,15 +219,16 @@ impl Scope {
     ) -> Task<T> {
         let id = {
             let mut tasks = self.inner.tasks.lock();
-            let id = tasks.next;
-            tasks.next += 1;
+            let id = tasks.next_id;
+            tasks.next_id += 1;
             tasks.alive.insert(id, None);
             id
         };
 
         // Spawn without the lock. A runtime that shuts down drops the future at once, and that takes the lock too.
-        let ended = Ended { scope: self.clone(), id };
-        let handle = tokio::spawn(CURRENT.scope(self.clone(), ScopedFuture { name, future: Some(future), ended }));
+        let registration = TaskRegistration { scope: self.clone(), id };
+        let future = ScopedFuture { name, future: Some(future), registration };
+        let handle = tokio::spawn(CURRENT.scope(self.clone(), future));
 
         let is_killed = {
             let mut tasks = self.inner.tasks.lock();
@@ -231,6 +240,7 @@ impl Scope {
         if is_killed {
             handle.abort();
         }
+
         Task(handle)
     }
 
@@ -268,35 +278,42 @@ impl Scope {
         self.run_blocking(Box::new(work))
     }
 
-    /// Takes boxed work, so that this function is compiled once per result type, not once per caller.
+    /// Implements [`Scope::blocking`].
+    ///
+    /// The work is boxed, so that this function is compiled once per result type, not once per caller.
     async fn run_blocking<T: Send + 'static>(&self, work: Box<dyn FnOnce() -> T + Send>) -> Result<T, Killed> {
-        let (result, done) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.inner.offload.blocking(
             self,
             Box::new(move || {
                 let outcome = catch_unwind(AssertUnwindSafe(work));
                 let delivery: Delivery = Box::new(move || {
-                    let _ = result.send(outcome);
+                    let _ = sender.send(outcome);
                 });
                 delivery
             }),
         );
 
-        let outcome = done.await.map_err(|_| Killed)?;
+        let outcome = receiver.await.map_err(|_| Killed)?;
         Ok(outcome.unwrap_or_else(|payload| resume_unwind(payload)))
     }
 
     /// Ends all tasks of this scope. Tasks spawned later never run, and results of blocking work are dropped.
     pub fn kill(&self) {
-        let alive = {
+        let abort_handles: Vec<_> = {
             let mut tasks = self.inner.tasks.lock();
             tasks.killed = true;
-            Vec::from_iter(tasks.alive.values().flatten().cloned())
+            tasks.alive.values().flatten().cloned().collect()
         };
-        alive.iter().for_each(AbortHandle::abort);
+
+        for handle in &abort_handles {
+            handle.abort();
+        }
     }
 
-    /// Waits until this scope has no task. Killed tasks keep their sockets and files until the runtime has dropped them.
+    /// Waits until this scope has no tasks left.
+    ///
+    /// Killed tasks keep their sockets and files open until the runtime drops them.
     pub async fn wait_until_idle(&self) {
         while self.task_count() > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -315,8 +332,9 @@ impl Scope {
         self.inner.tasks.lock().alive.len()
     }
 
-    /// Pauses all tasks, including tasks spawned later, until [`Scope::resume`]. Paused tasks can still be killed.
-    /// Blocking jobs on threads and futures run by [`Scope::enter`] continue.
+    /// Pauses all tasks, including tasks spawned later, until [`Scope::resume`].
+    ///
+    /// Paused tasks can still be killed. Blocking jobs on threads and futures run by [`Scope::enter`] continue.
     pub fn pause(&self) {
         let _tasks = self.inner.tasks.lock();
         self.inner.paused.store(true, Ordering::Relaxed);
@@ -324,12 +342,15 @@ impl Scope {
 
     /// Resumes all tasks after [`Scope::pause`].
     pub fn resume(&self) {
-        let woken = {
+        let wakers = {
             let mut tasks = self.inner.tasks.lock();
             self.inner.paused.store(false, Ordering::Relaxed);
             std::mem::take(&mut tasks.woken)
         };
-        woken.into_values().for_each(Waker::wake);
+
+        for waker in wakers.into_values() {
+            waker.wake();
+        }
     }
 
     /// True between [`Scope::pause`] and [`Scope::resume`].
@@ -343,13 +364,14 @@ impl Scope {
         if !self.is_paused() {
             return false;
         }
+
         let mut tasks = self.inner.tasks.lock();
-        // The scope may have been resumed before the lock was taken.
-        let paused = self.is_paused();
-        if paused {
+        // Check again, because the scope may have been resumed before the lock was taken.
+        let is_paused = self.is_paused();
+        if is_paused {
             tasks.woken.insert(task, cx.waker().clone());
         }
-        paused
+        is_paused
     }
 }
 
@@ -359,45 +381,46 @@ impl fmt::Debug for Scope {
     }
 }
 
-/// Removes a task from its scope when dropped, so also after an abort or a panic.
-struct Ended {
+/// Removes a task from its scope when dropped, which also covers aborts and panics.
+struct TaskRegistration {
     scope: Scope,
     id: u64,
 }
 
-impl Drop for Ended {
+impl Drop for TaskRegistration {
     fn drop(&mut self) {
-        let woken = {
+        let waker = {
             let mut tasks = self.scope.inner.tasks.lock();
             tasks.alive.remove(&self.id);
             tasks.woken.remove(&self.id)
         };
-        // Dropped after the lock was released: the waker may be the last owner of its task, whose destructor takes the
-        // lock again.
-        drop(woken);
+
+        // Drop the waker outside the lock. It may be the last owner of its task, whose destructor takes the lock again.
+        drop(waker);
     }
 }
 
-/// The future of a task. It is not polled while the scope is paused, and reports its panic to the scope. The future is
-/// dropped before the task is removed from the scope.
+/// Wraps a task's future, so that the scope can pause it and learns of its panic.
+///
+/// The future is dropped before the task is removed from the scope.
 struct ScopedFuture<T> {
     name: Option<TaskName>,
-    /// Absent only while it is dropped.
+    /// `None` only inside the destructor.
     future: Option<BoxFuture<'static, T>>,
-    ended: Ended,
+    registration: TaskRegistration,
 }
 
 impl<T> Future for ScopedFuture<T> {
     type Output = Result<T, Killed>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let ScopedFuture { name, future, ended: Ended { scope, id } } = &mut *self;
+        let ScopedFuture { name, future, registration: TaskRegistration { scope, id } } = &mut *self;
         let Some(future) = future else { return Poll::Pending };
         if scope.must_wait(*id, cx) {
             return Poll::Pending;
         }
 
-        // Report a panic within the same turn, so that no other task runs before the owner has failed.
+        // Report a panic while still holding the turn lock, so that no other task runs before the owner has failed.
         scope.in_turn(|| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
             Ok(poll) => poll.map(Ok),
             Err(payload) => Poll::Ready(Err(scope.report_panic(*name, &*payload))),
@@ -407,7 +430,7 @@ impl<T> Future for ScopedFuture<T> {
 
 impl<T> Drop for ScopedFuture<T> {
     fn drop(&mut self) {
-        self.ended.scope.in_turn(|| self.future = None);
+        self.registration.scope.in_turn(|| self.future = None);
     }
 }
 

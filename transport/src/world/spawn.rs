@@ -95,10 +95,12 @@ impl Scope {
         catch_unwind(AssertUnwindSafe(work)).map_err(|payload| self.report_panic(None, &*payload))
     }
 
+    /// Spawns a background task whose panic fails the scope's owner.
     fn spawn_linked<T: Send + 'static>(&self, task: TaskName, future: BoxFuture<'static, T>) -> Task<T> {
         self.spawn_task(Some(task), Box::pin(self.clone().with_injected_panics(task, future)))
     }
 
+    /// Runs the future from `start`, and restarts it after each panic until the budget is used up.
     async fn restart_after_panics(
         &self,
         task: TaskName,
@@ -123,12 +125,12 @@ impl Scope {
     /// Runs `future`, unless [`Scope::inject_panic`] makes it panic.
     async fn with_injected_panics<T>(self, task: TaskName, mut future: BoxFuture<'static, T>) -> T {
         let injector = self.injector();
-        let mut armed = pin!(injector.armed());
+        let mut next_injection = pin!(injector.armed());
 
         poll_fn(|cx| {
             // Ask to be woken by the next injection, because the future may wait for a long time.
-            while armed.as_mut().poll(cx) == Poll::Ready(()) {
-                armed.set(injector.armed());
+            while next_injection.as_mut().poll(cx) == Poll::Ready(()) {
+                next_injection.set(injector.armed());
             }
 
             injector.step(task);

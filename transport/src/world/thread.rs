@@ -1,4 +1,6 @@
-//! Further threads for async tasks. In production each has a runtime of its own. A simulation runs their tasks with all others.
+//! Additional threads for async tasks.
+//!
+//! In production, each thread has its own runtime. In a simulation, their tasks run on the same runtime as all others.
 
 use super::scope::Scope;
 use tokio::runtime::Handle;
@@ -9,19 +11,22 @@ use tokio::sync::oneshot;
 pub struct TaskThread {
     pub(super) scope: Scope,
     pub(super) runtime: Handle,
+    /// Dropping this sender stops the thread. `None` if there is no separate thread.
     pub(super) _running: Option<oneshot::Sender<()>>,
 }
 
 impl TaskThread {
-    /// Returns a stand-in whose tasks run in `scope` on the current thread.
+    /// Returns a `TaskThread` that runs its tasks in `scope` on the current thread.
     #[must_use]
     pub fn current(scope: &Scope) -> TaskThread {
         TaskThread { scope: scope.clone(), runtime: Handle::current(), _running: None }
     }
 
-    /// Calls `start` on the current thread. The tasks that it spawns in the given scope, and its sockets, belong to this `TaskThread`.
+    /// Calls `start` on the calling thread, but in the context of this thread's runtime.
+    ///
+    /// The tasks that `start` spawns in the given scope, and the sockets that it opens, belong to this `TaskThread`.
     pub fn enter<T>(&self, start: impl FnOnce(&Scope) -> T) -> T {
-        let _entered = self.runtime.enter();
+        let _runtime_guard = self.runtime.enter();
         start(&self.scope)
     }
 }

@@ -1,34 +1,37 @@
-//! Lets a thread outside of a single-threaded runtime start tasks, without running them in parallel with the runtime's tasks.
+//! Lets another thread start tasks, taking turns with a single-threaded runtime.
 //!
-//! Waking the runtime costs more than most requests of a kernel do. So the thread that receives such a request polls its task once,
+//! Waking the runtime costs more than handling a typical FUSE request. So the thread that receives the request polls its task once,
 //! if no other task of the scope is running. Tasks still never run at the same time, and begin in the order of their requests.
 
 use super::scope::Scope;
 use crate::gauge::Gauge;
 use futures_util::future::BoxFuture;
-use parking_lot::ReentrantMutex;
+use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::runtime::Handle;
 
-/// Held while a task of the scope runs. The lock is reentrant, because a task can drop another task.
+/// The lock that a thread holds while it runs one of the scope's tasks.
+///
+/// It is reentrant, because a task can drop another task.
 #[derive(Debug, Default)]
 pub(super) struct Turns(ReentrantMutex<()>);
 
-/// Starts tasks of a scope from one other thread.
+/// Starts a scope's tasks from one thread outside its runtime.
 #[derive(Debug)]
 pub struct TaskStarter {
     scope: Scope,
     runtime: Handle,
     turns: Arc<Turns>,
-    /// The tasks that were passed to the runtime, and have not begun.
+    /// Counts the tasks that were spawned on the runtime, but not polled yet.
     unstarted: Gauge,
 }
 
 impl Scope {
-    /// Returns a starter for another thread. The current runtime must have one thread. From now on, code outside of tasks must
-    /// use [`Scope::in_turn`] for state that it shares with them.
+    /// Returns a handle through which another thread can start tasks.
+    ///
+    /// The current runtime must be single-threaded. From now on, code outside of tasks must use [`Scope::in_turn`] to access state that it shares with tasks.
     #[must_use]
     pub fn starter(&self) -> TaskStarter {
         let turns = self.turns().get_or_init(Arc::default).clone();
@@ -46,16 +49,17 @@ impl TaskStarter {
     /// Starts a task that serves a request. It may run on the calling thread until it first waits.
     pub fn start(&self, mut task: BoxFuture<'static, ()>) {
         let _runtime = self.runtime.enter();
-        let Some(_turn) = self.turns.0.try_lock().filter(|_| self.unstarted.value() == 0 && !self.scope.is_killed())
-        else {
-            let unstarted = self.unstarted.enter();
+
+        let Some(_turn) = self.try_take_turn() else {
+            let queue_guard = self.unstarted.enter();
             self.scope.spawn_request(async move {
-                drop(unstarted);
+                drop(queue_guard);
                 task.await;
             });
             return;
         };
-        // A task that waits is polled again with its own waker. A panic ends only the task, as in the runtime.
+
+        // Poll the task once. A no-op waker is enough, because the runtime polls a pending task again with a real one. A panic fails only this task.
         let poll = || self.scope.as_current(|| task.as_mut().poll(&mut Context::from_waker(Waker::noop())));
         match catch_unwind(AssertUnwindSafe(poll)) {
             Ok(Poll::Pending) => drop(self.scope.spawn_request(task)),
@@ -65,6 +69,14 @@ impl TaskStarter {
                 drop(task);
             }
         }
+    }
+
+    /// Takes the turn lock if a new task may run on the calling thread now.
+    fn try_take_turn(&self) -> Option<ReentrantMutexGuard<'_, ()>> {
+        let turn = self.turns.0.try_lock()?;
+
+        // A new task must not overtake tasks that are still waiting for the runtime.
+        if self.unstarted.value() == 0 && !self.scope.is_killed() { Some(turn) } else { None }
     }
 }
 
@@ -77,26 +89,32 @@ mod tests {
     #[tokio::test]
     async fn tasks_from_another_thread_begin_in_order_and_never_run_beside_others() {
         const TASKS: usize = 20_000;
-        let (scope, begun) = (World::production("test").scope, Arc::new(Mutex::new(Vec::new())));
-        let (starter, (ended, mut all_ended)) = (scope.starter(), tokio::sync::mpsc::unbounded_channel());
-        let shared = begun.clone();
+
+        let scope = World::production("test").scope;
+        let start_order = Arc::new(Mutex::new(Vec::new()));
+        let starter = scope.starter();
+        let (end_sender, mut end_receiver) = tokio::sync::mpsc::unbounded_channel();
+
+        let shared_order = start_order.clone();
         let start_all = move || {
             for number in 0..TASKS {
-                let (begun, ended) = (shared.clone(), ended.clone());
+                let start_order = shared_order.clone();
+                let end_sender = end_sender.clone();
                 starter.start(Box::pin(async move {
-                    begun.try_lock().expect("no other task runs").push(number);
+                    start_order.try_lock().expect("no other task runs").push(number);
                     tokio::task::yield_now().await;
-                    let held = begun.try_lock().expect("no other task runs");
+                    let guard = start_order.try_lock().expect("no other task runs");
                     std::thread::yield_now();
-                    ended.send(held.len()).unwrap();
+                    end_sender.send(guard.len()).unwrap();
                 }));
             }
         };
         scope.blocking(start_all).await.unwrap();
+
         let mut count = 0;
-        while all_ended.recv().await.is_some() {
+        while end_receiver.recv().await.is_some() {
             count += 1;
         }
-        assert!(count == TASKS && begun.lock().is_sorted());
+        assert!(count == TASKS && start_order.lock().is_sorted());
     }
 }

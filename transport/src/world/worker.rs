@@ -1,4 +1,4 @@
-//! Workers: workers that each run blocking jobs one after another.
+//! Workers, each of which runs blocking jobs one after another.
 //!
 //! In production a worker is a thread. In simulation a worker is a task that waits a random time before and after each job.
 //! Jobs therefore queue up as they do at a real disk, and a simulated crash can happen between a write and its
@@ -29,8 +29,9 @@ pub trait WorkerQueue: Send + Sync + 'static {
     fn post(&self, job: Job);
 }
 
-/// A handle to a worker that runs blocking jobs one after another. The worker ends once all handles are dropped and all
-/// queued jobs are done.
+/// A handle to a worker that runs blocking jobs one after another.
+///
+/// The worker exits once all handles are dropped and all queued jobs are done.
 #[derive(Clone)]
 pub struct Worker {
     link: Arc<WorkerLink>,
@@ -39,7 +40,7 @@ pub struct Worker {
     unfinished: Gauge,
 }
 
-/// Links a worker to its owner.
+/// Reports a worker's panic to its owner, and keeps further jobs from running.
 struct WorkerLink {
     scope: Scope,
     task: TaskName,
@@ -58,7 +59,7 @@ impl WorkerLink {
         outcome.ok()
     }
 
-    /// Returns a job that runs `job` and its delivery under this link.
+    /// Wraps `job`, so that a panic in the job or in its delivery fails the worker's owner.
     fn guard(self: Arc<Self>, job: Job) -> Job {
         Box::new(move || {
             let delivery = self.run(job);
@@ -95,26 +96,30 @@ impl Worker {
     /// # Errors
     /// [`Killed`] if the node was killed, or this job or an earlier one panicked.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Killed> {
-        let (result, done) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.post(work, |outcome| {
-            let _ = result.send(outcome);
+            let _ = sender.send(outcome);
         });
-        done.await.map_err(|_| Killed)
+
+        receiver.await.map_err(|_| Killed)
     }
 
-    /// Queues blocking `work` and returns at once. The result is later passed to `deliver`. If a job panics or the
-    /// node is killed, `deliver` is never called.
+    /// Queues blocking `work` without waiting. Its result is later passed to `deliver`.
+    ///
+    /// If a job panics or the node is killed, `deliver` is never called.
     pub fn post<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
         deliver: impl FnOnce(T) + Send + 'static,
     ) {
-        let (waiting, unfinished) = (self.waiting.enter(), self.unfinished.enter());
+        let waiting_guard = self.waiting.enter();
+        let unfinished_guard = self.unfinished.enter();
+
         let job: Job = Box::new(move || {
-            drop(waiting);
+            drop(waiting_guard);
             let outcome = work();
             Box::new(move || {
-                drop(unfinished);
+                drop(unfinished_guard);
                 deliver(outcome);
             })
         });

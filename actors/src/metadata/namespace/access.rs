@@ -1,4 +1,4 @@
-//! Runs queries for their callers, and writes the commands that cause events.
+//! Runs queries with the caller's rights, and writes commands that produce events.
 //!
 //! The state machine decides what is allowed, and which events a command causes.
 
@@ -12,7 +12,7 @@ use dfs_core::wire::request::NAMESPACE;
 use futures_util::FutureExt;
 
 impl NamespaceServer {
-    /// Like [`RaftHandle::look_up`](dfs_engine::raft::RaftHandle::look_up), for a query of `caller`.
+    /// Runs [`RaftHandle::look_up`](dfs_engine::raft::RaftHandle::look_up) with `caller`'s rights.
     pub(super) fn look_up<T: Send + 'static>(
         &self,
         caller: &Caller,
@@ -22,7 +22,7 @@ impl NamespaceServer {
         self.raft.look_up(move |view: &dyn StateReader| query(&Access::of(view, &caller)?))
     }
 
-    /// Like [`RaftHandle::read`](dfs_engine::raft::RaftHandle::read), for a query of `caller`.
+    /// Runs [`RaftHandle::read`](dfs_engine::raft::RaftHandle::read) with `caller`'s rights.
     pub(super) fn read<T: Send + 'static>(
         &self,
         caller: &Caller,
@@ -32,7 +32,9 @@ impl NamespaceServer {
         self.raft.read(move |view| query(&Access::of(view, &caller)?))
     }
 
-    /// Refuses a request that only observers may send. Most of their replies come from actors, and not from the state.
+    /// Checks that the caller is an observer, if `method` requires that.
+    ///
+    /// The check is here because actors answer most of these requests without asking the state machine.
     pub(super) async fn check_observer(&self, method: u8, caller: &Caller) -> Result<(), Refusal> {
         if caller.is_privileged() || NAMESPACE.requirement(method) != Some(Requirement::Observer) {
             return Ok(());
@@ -41,31 +43,36 @@ impl NamespaceServer {
     }
 
     pub(super) async fn add_user(&self, request: Once<AddUser>, client: &Caller) -> Result<(), Refusal> {
-        let checked = request.request.clone();
-        self.look_up(client, move |access| access.check_home(&checked)).await?;
+        let new_user = request.request.clone();
+        self.look_up(client, move |access| access.check_home(&new_user)).await?;
         self.record(client, request).await.map(drop)
     }
 
     pub(super) async fn set_up_user(&self, request: Once<SetUpUser>, client: &Caller) -> Result<(), Refusal> {
-        let checked = request.request.user.clone();
-        self.look_up(client, move |access| access.check_home(&checked)).await?;
+        let new_user = request.request.user.clone();
+        self.look_up(client, move |access| access.check_home(&new_user)).await?;
         self.record(client, request).await.map(drop)
     }
 
-    /// Sets attributes. Refuses an access control list at a format level that would store it without enforcing it.
+    /// Sets the attributes of a file or directory.
+    ///
+    /// Refuses an access control list if the format level would store it without enforcing it.
     pub(super) async fn set_attributes(
         &self,
         request: Once<SetAttributes>,
         client: &Caller,
     ) -> Result<ListEntry, Refusal> {
-        let (level, needed) = (self.raft.state().level, Behaviour::CommonFacts.level());
-        if level < needed && request.request.extended.as_ref().is_some_and(|change| is_acl(&change.name)) {
+        let level = self.raft.state().level;
+        let needed = Behaviour::CommonFacts.level();
+        let changes_acl = request.request.extended.as_ref().is_some_and(|change| is_acl(&change.name));
+        if changes_acl && level < needed {
             return Err(Refusal::LevelTooLow { needed, level });
         }
+
         self.raft.write_for(client, request).await
     }
 
-    /// Writes a command that causes events.
+    /// Writes a command to the Raft log, and records the events that it produces.
     pub(super) fn record<C: LogCommand>(
         &self,
         client: &Caller,
@@ -74,27 +81,34 @@ impl NamespaceServer {
         self.record_proposal(client, command.into()).map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
     }
 
+    /// The non-generic part of [`Self::record`].
     async fn record_proposal(&self, client: &Caller, proposal: Proposal) -> Result<Outcome, Refusal> {
         if self.raft.state().level.has(Behaviour::EventsInApply) {
             return self.raft.write_proposal(client, proposal).await;
         }
-        // Write in a separate task. Otherwise a caller could avoid the events with a short deadline.
-        let (raft, events, client) = (self.raft.clone(), self.events.clone(), client.clone());
+
+        // At older format levels, the leader adds the events after the write. Do both in a separate task, so that a caller cannot suppress the events by setting a short deadline.
+        let raft = self.raft.clone();
+        let events = self.events.clone();
+        let client = client.clone();
         let task = self.scope.spawn_request(async move {
-            let (asked, caller) = (proposal.clone(), client.clone());
-            let pending = raft.read(move |view| asked.pending_events(view, &caller)).await?;
+            let preview = proposal.clone();
+            let caller = client.clone();
+            let pending = raft.read(move |view| preview.pending_events(view, &caller)).await?;
+
             let outcome = raft.write_proposal(&client, proposal).await?;
-            let decisions = pending.into_iter().flat_map(|pending| pending.decisions(&outcome));
-            decisions.for_each(|decision| events.add(decision));
+            for decision in pending.into_iter().flat_map(|pending| pending.decisions(&outcome)) {
+                events.add(decision);
+            }
             Ok(outcome)
         });
+
         task.await.unwrap_or(Err(Refusal::Stopping))
     }
 
-    /// Writes the event of a decision that is no command, and waits until it is committed.
+    /// Writes an event that does not belong to a command, and waits until it is committed.
     pub(super) async fn record_event(&self, decision: Decision) -> Result<(), Refusal> {
-        self.raft
-            .write(RecordEvents { events: vec![Event { at: self.endpoint.world().wall_clock.now(), decision }] })
-            .await
+        let event = Event { at: self.endpoint.world().wall_clock.now(), decision };
+        self.raft.write(RecordEvents { events: vec![event] }).await
     }
 }

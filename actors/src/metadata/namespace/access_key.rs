@@ -1,4 +1,4 @@
-//! Serves the requests about access keys. Their secrets are in replies, and never in the log or in events.
+//! Serves requests about access keys. Secrets appear only in replies, never in the log or events.
 
 use super::NamespaceServer;
 use dfs_core::meta::{self, Caller};
@@ -11,18 +11,22 @@ use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
 
 impl NamespaceServer {
+    /// Creates an access key, and returns it with its secret.
     pub(super) async fn create_access_key(
         &self,
         request: Once<CreateAccessKey>,
         client: &Caller,
     ) -> Result<AccessKey, Refusal> {
-        let (Once { key, request }, salt) = (request, self.entropy.number());
+        let Once { key, request } = request;
+        let salt = self.entropy.number();
         self.check_space_for(key).await?;
+
         let command = self.read(client, move |access| access.seal_access_key(request, salt)).await?;
         let AccessKeyInfo { id, salt, .. } = self.record(client, key.of(command)).await?;
-        let found = self.raft.look_up(move |view| meta::access_key(view, &id)).await?;
-        // A retry gets the kept result. By then, the id may belong to the key of another user.
-        if found.info.salt == salt { Ok(found) } else { Err(BucketRefusal::NoSuchAccessKey.into()) }
+
+        let access_key = self.raft.look_up(move |view| meta::access_key(view, &id)).await?;
+        // Compare the salts before returning the secret. A retry gets the first attempt's result, and by then the id may belong to another user's key.
+        if access_key.info.salt == salt { Ok(access_key) } else { Err(BucketRefusal::NoSuchAccessKey.into()) }
     }
 
     pub(super) async fn export_secret(&self, client: &Caller) -> Result<KeySecret, Refusal> {

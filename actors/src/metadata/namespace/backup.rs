@@ -1,4 +1,6 @@
-//! Serves backups of the metadata. A backup has every name, so only admins and the chosen storage nodes get one.
+//! Serves metadata backups.
+//!
+//! A backup contains all file names, so only admins and the chosen backup nodes may read it.
 
 use super::NamespaceServer;
 use dfs_core::id::Role;
@@ -8,14 +10,16 @@ use dfs_transport::identity::PeerIdentity;
 
 impl NamespaceServer {
     pub(super) async fn read_backup(&self, request: ReadBackup, sender: PeerIdentity) -> Result<BackupPage, Refusal> {
-        // Only the leader knows its choice.
+        // Only the leader knows which storage nodes it chose to keep backups.
         self.raft.check_leadership()?;
+
         if let (Role::Storage, Some(node)) = (sender.role, sender.node()) {
             let is_registered = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode != NodeMode::Removed);
             if !is_registered || !self.backups.is_chosen(node) {
                 return Err(Refusal::NotPermitted);
             }
         }
+
         self.raft.read_backup(request.position).await
     }
 }

@@ -1,4 +1,6 @@
-//! Serves commits. The leader checks the proofs of the uploaded copies, and the Raft state machine decides all the rest.
+//! Serves commits.
+//!
+//! The leader checks the proofs for the uploaded replicas. The state machine does all other checks.
 
 use super::NamespaceServer;
 use dfs_core::meta::{self, Caller, CheckedUpload, PlaceGroup};
@@ -8,56 +10,66 @@ use dfs_core::wire::metadata::{
 };
 
 impl NamespaceServer {
-    /// Gives bytes to a file, with one log entry.
+    /// Commits uploaded data to a file in a single log entry.
     pub(super) async fn commit(&self, request: Once<Commit>, client: &Caller) -> Result<Committed, Refusal> {
         let Once { key, request: mut commit } = request;
-        let (mut finished, mut prepared) = (None, None);
-        let is_ahead = commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead);
+        let mut finished_upload = None;
+        let mut small_blob = None;
+        let is_prepared_ahead = commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead);
+
+        // Check that storage nodes have confirmed the upload's replicas.
         let upload = match commit.upload.take() {
             Some(UploadedBytes::Small(small) | UploadedBytes::Ahead(small)) => {
-                prepared = Some(small.prepared.placement.blob.number);
+                small_blob = Some(small.prepared.placement.blob.number);
                 let blob = self.confirm(*small, client).await?;
-                if is_ahead {
+                if is_prepared_ahead {
                     self.check_prepared(key.of(commit.clone().with_upload(None)), blob.replication, client).await?;
                 }
                 Some(CheckedUpload::Small(Box::new(blob)))
             }
             Some(UploadedBytes::Open(mut open)) => {
                 open.reports = self.check_reports(open.blob, open.reports).await?;
-                finished = Some(open.clone());
+                finished_upload = Some(open.clone());
                 Some(CheckedUpload::Open(open))
             }
             None if matches!(commit.target, CommitTarget::Inode(_)) => None,
-            // With an upload, the space was checked before the bytes were sent.
+            // Check the metadata's free space. For a commit with an upload, this happened before the data was sent.
             None => {
                 self.check_space_for(key).await?;
                 None
             }
         };
-        let committed = self.raft.write_for(client, key.of(commit.with_upload(upload))).await;
-        if let (Err(Refusal::CopiesPending { .. }), Some(finished)) = (&committed, finished) {
-            self.record_reports(finished, client).await?;
+
+        let result = self.raft.write_for(client, key.of(commit.with_upload(upload))).await;
+
+        if let (Err(Refusal::CopiesPending { .. }), Some(finished_upload)) = (&result, finished_upload) {
+            self.record_reports(finished_upload, client).await?;
         }
-        if let (Ok(_), Some(blob)) = (&committed, prepared) {
+
+        if let (Ok(_), Some(blob)) = (&result, small_blob) {
             self.ids.handle_stored(client, blob);
         }
-        committed
+
+        result
     }
 
-    /// Checks that the metadata has room for new records. A retry of an executed request needs none.
+    /// Checks that the metadata has space for new records, unless the request was already executed.
     pub(super) async fn check_space_for(&self, key: RequestKey) -> Result<(), Refusal> {
         let Err(refusal) = self.raft.check_space().await else { return Ok(()) };
         let was_executed = self.raft.look_up(move |view| meta::was_executed(view, key)).await?;
         if was_executed { Ok(()) } else { Err(refusal) }
     }
 
-    /// Records the chunks that a refused commit has reported, because repair copies only recorded chunks.
+    /// Records the chunks of an upload whose commit was refused for lack of replicas.
+    ///
+    /// Repair can only replicate chunks that are in the metadata.
     async fn record_reports(&self, upload: FinishedUpload, client: &Caller) -> Result<(), Refusal> {
         let FinishedUpload { blob, nonce, reports, .. } = upload;
         let Some(&GroupReport { group, epoch, .. }) = reports.first() else { return Ok(()) };
         let command = PlaceGroup { blob, nonce, group, epoch, reports, nodes: Vec::new() };
+
         match self.raft.write_for(client, command).await {
-            // Another try may have committed the upload meanwhile. The next one finds out.
+            // Another attempt may have committed the upload meanwhile. The client learns that when it retries.
             Ok(_) | Err(Refusal::UploadGone) => Ok(()),
             Err(refusal) => Err(refusal),
         }

@@ -1,4 +1,4 @@
-//! Maps each request to its handler. A request without an arm does not compile.
+//! Maps each request to its handler. A missing handler is a compile error.
 
 use super::NamespaceServer;
 use super::joining::Sender;
@@ -12,7 +12,7 @@ use dfs_transport::endpoint::InboundRequest;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use std::future::ready;
 
-/// Computes the reply to one request.
+/// A future that produces the encoded reply to one request.
 type PendingReply<'a> = BoxFuture<'a, Result<EncodedMessage, Refusal>>;
 
 /// Chooses the arm for the type of `$inbound`. In each arm, `$request` is the decoded request.
@@ -28,23 +28,28 @@ macro_rules! dispatch {
     }};
 }
 
-fn start<'a, R: Request, F>(inbound: &InboundRequest, reply: impl FnOnce(R) -> F) -> Result<PendingReply<'a>, Refusal>
+/// Decodes a request, passes it to `handler`, and returns a future for the encoded reply.
+fn start<'a, R: Request, F>(inbound: &InboundRequest, handler: impl FnOnce(R) -> F) -> Result<PendingReply<'a>, Refusal>
 where
     F: Future<Output = Result<R::Reply, Refusal>> + Send + 'a,
 {
     let encoder = inbound.exchange.encoder();
-    Ok(Box::pin(reply(inbound.decode()?).map(move |reply| encoder.encode(&reply?))))
+    let request = inbound.decode()?;
+    Ok(Box::pin(handler(request).map(move |reply| encoder.encode(&reply?))))
 }
 
 impl NamespaceServer {
-    /// Decodes a request of `client`, and returns the work for it.
+    /// Decodes a request from `client`, and returns the future that serves it.
     pub(super) fn start_reply<'a>(
         &'a self,
         inbound: &InboundRequest,
         client: &'a Caller,
     ) -> Result<PendingReply<'a>, Refusal> {
-        let (raft, deadline, level) = (&self.raft, inbound.deadline, inbound.build.levels.newest);
+        let raft = &self.raft;
+        let deadline = inbound.deadline;
+        let level = inbound.build.levels.newest;
         let sender = Sender { role: inbound.peer.role, key: inbound.key };
+
         dispatch! { inbound as request:
             // Files and directories.
             CreateBlob => self.create(request, client, deadline),
@@ -75,6 +80,7 @@ impl NamespaceServer {
             Once<SetAttributes> => self.set_attributes(request, client),
             Once<ChangeOwner> => raft.write_for(client, request),
             Once<Purge> => self.record(client, request),
+
             // Snapshots.
             PrepareSnapshots => raft.write_for(client, request),
             Once<CreateSnapshot> => async move {
@@ -82,7 +88,7 @@ impl NamespaceServer {
                 raft.write_for(client, request).await
             },
             Once<ChangeSnapshot> => async move {
-                // Comparisons wait for the rows of a deleted snapshot.
+                // Start the cleanup now: snapshot comparisons wait until a deleted snapshot's rows are gone.
                 raft.write_for(client, request).await.inspect(|()| self.freed.wake())
             },
             Once<SetSnapshotSchedule> => raft.write_for(client, request),
@@ -91,6 +97,7 @@ impl NamespaceServer {
             DiffSnapshots => self.read(client, move |access| access.diff_snapshots(&request)),
             OpenInSnapshot => self.open(client, move |access| access.open_in_snapshot(&request)),
             ListInSnapshot => self.read(client, move |access| access.list_in_snapshot(&request)),
+
             // Mirrors.
             Once<ChangeMirror> => raft.write_for(client, request),
             ShowMirror => self.show_mirror(request, client),
@@ -102,6 +109,7 @@ impl NamespaceServer {
             Once<AdvanceMirror> => async move { raft.write_for(client, request).await.inspect(|()| self.freed.wake()) },
             Once<SetMirroredFacts> => raft.write_for(client, request),
             TraceInode => self.read(client, move |access| access.trace_inode(request)),
+
             // Sessions and locks.
             Once<OpenSession> => raft.write_for(client, request),
             RenewSession => self.renew(request, client),
@@ -113,6 +121,7 @@ impl NamespaceServer {
             FindUnchanged => self.read(client, move |access| access.find_unchanged(&request)),
             ListSessions => self.read(client, move |access| access.list_sessions(&request)),
             ListClaims => self.read(client, move |access| access.list_claims(&request)),
+
             // Redundancy, references and space.
             Once<SetReplication> => self.record(client, request).map_ok(|changed| changed.after),
             Once<SetReferenceCopies> => self.record(client, request).map_ok(|changed| changed.after),
@@ -128,6 +137,7 @@ impl NamespaceServer {
             ListQuotas => self.read(client, move |access| access.list_quotas(&request)),
             CheckUsage => self.read(client, move |access| access.check_usage(&request)),
             ShowSpace => self.space(request, client, deadline),
+
             // The cluster.
             WhoLeads => ready(Ok(raft.leadership())),
             ListNodes => self.nodes(request, deadline),
@@ -150,6 +160,7 @@ impl NamespaceServer {
             ExcuseMembers => raft.write_for(client, request),
             Once<AddMetadataNode> => self.add_metadata_node(request, sender, client),
             Once<RemoveMetadataNode> => self.remove_metadata_node(request, sender, client),
+
             // Users and grants.
             Once<AddUser> => self.add_user(request, client),
             Once<SetUpUser> => self.set_up_user(request, client),
@@ -164,7 +175,8 @@ impl NamespaceServer {
             ListUsers => self.read(client, move |access| access.list_users(&request)),
             ListGrants => self.read(client, move |access| access.list_grants(&request)),
             ShowGrants => self.read(client, move |access| access.show_grants(&request)),
-            // Buckets and objects. Objects and parts get their bytes with a usual commit.
+
+            // Buckets and objects. The data of objects and parts arrives through an ordinary `Commit`.
             Once<CreateBucket> => self.create_bucket(request, client),
             Once<RemoveBucket> => self.record(client, request),
             Once<SetBucketOwner> => self.record(client, request),
@@ -183,6 +195,7 @@ impl NamespaceServer {
             Once<ChangeObject> => raft.write_for(client, request),
             Once<CompleteMultipart> => raft.write_for(client, request),
             Once<AbortMultipart> => raft.write_for(client, request),
+
             // Access keys.
             Once<CreateAccessKey> => self.create_access_key(request, client),
             Once<RevokeAccessKey> => self.record(client, request),
@@ -190,6 +203,7 @@ impl NamespaceServer {
             FetchAccessKey => raft.look_up(move |view| meta::access_key(view, &request.id)),
             ExportKeySecret => self.export_secret(client),
             Once<ImportKeySecret> => self.record(client, request),
+
             // Machines, certificates and revocations.
             Invite => self.invite(request, sender, client),
             ListInvitations => self.invitations(),
@@ -210,7 +224,8 @@ impl NamespaceServer {
             Once<AdmitKey> => raft.write_for(client, request),
             SkipRevocationLists => raft.write_for(client, request),
             SetKeyHost => raft.write_for(client, request),
-            // These enclose another request, and never get here.
+
+            // These requests wrap another one, and are unwrapped or forwarded before they get here.
             ForwardRequest => ready(Err(Refusal::Malformed)),
             ServeForwarded => ready(Err(Refusal::Malformed)),
             ServeSigned => ready(Err(Refusal::Malformed)),

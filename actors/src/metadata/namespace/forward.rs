@@ -1,4 +1,4 @@
-//! Forwards requests of clients that cannot reach the leader.
+//! Forwards requests for clients that cannot reach the leader.
 
 use super::NamespaceServer;
 use dfs_core::id::Role;
@@ -12,32 +12,38 @@ use dfs_transport::peers::{ConnectionClass, Destination};
 use std::time::Duration;
 
 impl NamespaceServer {
-    /// Sends a client's request to the leader, and the reply to the client. The leader serves the request itself, so it
-    /// is never forwarded twice.
+    /// Relays a client's request to the leader, and the reply back to the client.
+    ///
+    /// A request is never forwarded twice.
     pub(super) async fn forward(&self, inbound: InboundRequest) {
-        // If the client has disconnected, it repeats the request when it still needs the reply.
+        // Ignore a failed send. A disconnected client retries if it still needs the reply.
         let _ = match self.open_at_leader(&inbound).await {
             Ok(leader) => inbound.exchange.reply_from(leader).await,
             Err(refusal) => inbound.exchange.refuse(refusal).await,
         };
     }
 
-    /// Sends the request to the leader in the name of the client.
+    /// Sends the request to the leader on the client's behalf, and returns the open exchange.
     async fn open_at_leader(&self, inbound: &InboundRequest) -> Result<Exchange, Refusal> {
         let request: ForwardRequest = inbound.decode()?;
         let leader = self.raft.leadership().leader;
-        // If this node has become the leader, the client can reach the leader itself.
-        let Some(NodeAddress { node, address }) = leader.filter(|_| !self.raft.is_leader()) else {
-            return Err(Refusal::NotLeader { leader });
+        let NodeAddress { node, address } = match leader {
+            Some(leader) if !self.raft.is_leader() => leader,
+            // Either there is no leader, or it is this node, which the client can reach directly.
+            _ => return Err(Refusal::NotLeader { leader }),
         };
-        let to = Destination { address, role: Role::Metadata, node: Some(node) };
-        let (client, role) = (inbound.peer.name.clone(), inbound.peer.role);
+
+        let destination = Destination { address, role: Role::Metadata, node: Some(node) };
+        let client = inbound.peer.name.clone();
+        let role = inbound.peer.role;
         let forwarded = ServeForwarded { client, role, key: inbound.key, build: inbound.build, request };
-        let silence = Duration::from_millis(METADATA_ATTEMPT_MS);
-        // The Raft protocol uses the other connection, so clients cannot delay it.
+        let silence_max = Duration::from_millis(METADATA_ATTEMPT_MS);
+
+        // Use the bulk connection, so that client requests cannot delay Raft messages.
         let class = ConnectionClass::Bulk;
-        let opened = self.endpoint.peers().open_patiently(&to, class, &forwarded, silence, inbound.deadline).await;
-        let mut exchange = opened.map_err(|_| Refusal::Unavailable)?;
+        let result =
+            self.endpoint.peers().open_patiently(&destination, class, &forwarded, silence_max, inbound.deadline).await;
+        let mut exchange = result.map_err(|_| Refusal::Unavailable)?;
         exchange.finish().await.map_err(|_| Refusal::Unavailable)?;
         Ok(exchange)
     }

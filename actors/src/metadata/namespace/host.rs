@@ -1,4 +1,4 @@
-//! Receives the reports of each machine's service, and derives the state of hosts and gateways from them.
+//! Tracks the state of hosts and gateways, using the reports from each host's service.
 
 use super::NamespaceServer;
 use super::joining::Sender;
@@ -19,31 +19,46 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// A host's report expires after this time.
 const SILENCE: Duration = Duration::from_millis(HOST_SILENCE_MS);
 
-/// The last report of each service to this leader. It is in memory only, and clones share it.
+/// The latest report from each host's service. Kept only in memory, and shared by clones.
 #[derive(Clone, Debug, Default)]
 pub struct HostContacts(Arc<Mutex<Contacts>>);
 
 #[derive(Debug, Default)]
 struct Contacts {
-    /// The Raft term of these reports, and when this leader first looked at them.
+    /// The current Raft term, and when this node first accessed the reports in that term.
     term: Option<(u64, Instant)>,
-    /// For each host whose service runs: the time of its last report, and its running gateways.
-    hosts: BTreeMap<String, (Instant, Vec<NodeId>)>,
+    /// The hosts whose service is running, by name.
+    hosts: BTreeMap<String, HostContact>,
+}
+
+/// The latest report from one host.
+#[derive(Debug)]
+struct HostContact {
+    received_at: Instant,
+    running_gateways: Vec<NodeId>,
 }
 
 impl NamespaceServer {
-    /// Runs `work` on the recent reports. Its second argument is true if every running service has had the time to report.
+    /// Drops expired reports, and runs `work` on the rest.
+    ///
+    /// The second argument of `work` is true once every running service has had time to report to this leader.
     fn with_contacts<T>(&self, work: impl FnOnce(&mut Contacts, bool) -> T) -> T {
         let term = self.raft.leadership().term;
         let mut contacts = self.contacts.0.lock();
-        contacts.term.take_if(|(known, _)| *known != term);
-        let has_listened = contacts.term.get_or_insert((term, Instant::now())).1.elapsed() > SILENCE;
-        contacts.hosts.retain(|_, (at, _)| at.elapsed() < SILENCE);
-        work(&mut contacts, has_listened)
+
+        // Restart the waiting period whenever the term changes.
+        contacts.term.take_if(|(known_term, _)| *known_term != term);
+        let (_, listening_since) = *contacts.term.get_or_insert((term, Instant::now()));
+        let is_complete = listening_since.elapsed() > SILENCE;
+
+        contacts.hosts.retain(|_, contact| contact.received_at.elapsed() < SILENCE);
+        work(&mut contacts, is_complete)
     }
 
+    /// Records a host's report, and returns its storage nodes that are silent or refuse chunks.
     pub(super) async fn report_host(
         &self,
         report: ReportHost,
@@ -54,37 +69,48 @@ impl NamespaceServer {
         if !description.is_valid() || gateways.len() > DESCRIBED_NODES_MAX {
             return Err(Refusal::TooLarge);
         }
+
+        // Identify the host by its key, and ignore nodes that do not belong to it.
         let read = move |view: &StateView| {
             let (name, host) = meta::host_of(view, sender.key)?;
             Ok::<_, MetadataError>((meta::host_description(view, &name)?, name, host))
         };
-        let (stored, name, host) = self.raft.read(read).await?;
+        let (stored_description, name, host) = self.raft.read(read).await?;
         description.nodes.retain(|node| host.nodes.contains_key(&node.name));
-        let storage = description.nodes.iter().filter(|node| node.name.role == Role::Storage);
-        let addresses: BTreeMap<NodeId, _> = storage.map(|node| (node.name.id, node.address.ip())).collect();
+
+        let storage_nodes = description.nodes.iter().filter(|node| node.name.role == Role::Storage);
+        let addresses: BTreeMap<NodeId, _> = storage_nodes.map(|node| (node.name.id, node.address.ip())).collect();
         let status = self.watcher.status(addresses.keys().copied().collect(), deadline).await?;
         let status: BTreeMap<NodeId, _> = addresses.keys().copied().zip(status).collect();
-        let registered = self.raft.storage_nodes();
-        let runs_elsewhere = |(node, own): (&NodeId, &IpAddr)| {
-            registered.get(*node).is_some_and(|record| *own != record.address.ip())
+
+        // Ignore the report if one of the nodes is alive at another address: the sender is a clone of the machine. A machine that has moved is accepted once its nodes register again.
+        let registered_nodes = self.raft.storage_nodes();
+        let runs_elsewhere = |(node, reported_ip): (&NodeId, &IpAddr)| {
+            registered_nodes.get(*node).is_some_and(|record| *reported_ip != record.address.ip())
                 && status[node].health == Health::Alive
         };
-        // Ignore a report from a clone of the machine. A machine that has moved is accepted once its nodes have registered again.
         if addresses.iter().any(runs_elsewhere) {
             return Ok(Vec::new());
         }
-        self.with_contacts(|contacts, _| match description.is_stopping {
-            true => contacts.hosts.remove(&name),
-            false => contacts.hosts.insert(name.clone(), (Instant::now(), gateways)),
+
+        self.with_contacts(|contacts, _| {
+            if description.is_stopping {
+                contacts.hosts.remove(&name);
+            } else {
+                let contact = HostContact { received_at: Instant::now(), running_gateways: gateways };
+                contacts.hosts.insert(name.clone(), contact);
+            }
         });
-        if stored.as_ref() != Some(&description) && self.raft.state().level >= FormatLevel::SECOND {
+
+        if stored_description.as_ref() != Some(&description) && self.raft.state().level >= FormatLevel::SECOND {
             self.raft.write(DescribeHost { name, description }).await?;
         }
-        let troubled = status.iter().filter(|(_, status)| {
+
+        let unhealthy_nodes = status.iter().filter(|(_, status)| {
             matches!(status.health, Health::Suspect | Health::Dead)
                 || status.load.is_some_and(|load| load.refuses_chunks)
         });
-        Ok(troubled.map(|(node, _)| *node).collect())
+        Ok(unhealthy_nodes.map(|(node, _)| *node).collect())
     }
 
     /// Returns the hosts whose service is running and has reported recently.
@@ -92,18 +118,28 @@ impl NamespaceServer {
         self.with_contacts(|contacts, _| contacts.hosts.keys().cloned().collect())
     }
 
+    /// Returns the state of each gateway that the hosts have described.
     pub(super) async fn gateways(&self, described: &DescribedNodes) -> Result<Vec<GatewayInfo>, Refusal> {
         let now = self.raft.cluster_time();
         let excused = self.raft.read_local(move |view| meta::excused_members(view, Role::Gateway, now)).await?;
-        let gateways = described.0.values().filter(|it| it.node.name.role == Role::Gateway).take(DESCRIBED_NODES_MAX);
-        self.with_contacts(|contacts, has_listened| {
-            let describe = |it: &DescribedNode| {
-                let running = contacts.hosts.get(&it.host).map(|(_, running)| running.contains(&it.node.name.id));
+        let gateways =
+            described.0.values().filter(|entry| entry.node.name.role == Role::Gateway).take(DESCRIBED_NODES_MAX);
+
+        self.with_contacts(|contacts, is_complete| {
+            let describe = |gateway: &DescribedNode| {
+                let id = gateway.node.name.id;
+                let is_running = match contacts.hosts.get(&gateway.host) {
+                    Some(contact) => Some(contact.running_gateways.contains(&id)),
+                    None if is_complete || gateway.is_stopping => Some(false),
+                    // The host has not had time to report to this leader.
+                    None => None,
+                };
+
                 GatewayInfo {
-                    address: NodeAddress { node: it.node.name.id, address: it.node.address },
-                    host: it.host.clone(),
-                    is_running: running.or((has_listened || it.is_stopping).then_some(false)),
-                    is_excused: excused.contains(&it.node.name.id),
+                    address: NodeAddress { node: id, address: gateway.node.address },
+                    host: gateway.host.clone(),
+                    is_running,
+                    is_excused: excused.contains(&id),
                 }
             };
             Ok(gateways.map(describe).collect())

@@ -1,4 +1,4 @@
-//! Serves the requests with which machines and users join, renew their certificates and leave. See ADR 0048.
+//! Lets machines and users join, renew their certificates and leave. See ADR 0048.
 
 use super::NamespaceServer;
 use dfs_core::format::Behaviour;
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 /// How long the leader tries to connect to a port that it probes.
 const PROBE_WITHIN: Duration = Duration::from_secs(1);
 
-/// The role and the key with which a request was sent.
+/// The role and key of a request's sender.
 #[derive(Clone, Copy)]
 pub(super) struct Sender {
     pub role: Role,
@@ -41,9 +41,11 @@ impl NamespaceServer {
         client: &Caller,
     ) -> Result<(), Refusal> {
         let SetNodeMode { node, mode } = request.request;
-        // A host cannot undo what an operator has decided.
-        let retires = matches!(mode, NodeMode::Draining | NodeMode::Removed);
-        self.record(&self.owner(sender, client, NodeName::storage(node), retires).await?, request).await
+
+        // A host may only retire its nodes, so that it cannot undo an operator's decision.
+        let is_retirement = matches!(mode, NodeMode::Draining | NodeMode::Removed);
+        let caller = self.caller_for_node(sender, client, NodeName::storage(node), is_retirement).await?;
+        self.record(&caller, request).await
     }
 
     pub(super) async fn add_metadata_node(
@@ -54,7 +56,10 @@ impl NamespaceServer {
     ) -> Result<(), Refusal> {
         let node = request.request.node.node;
         let was_removed = self.raft.read(move |view| meta::is_revoked(view, &Revoked::Member(node))).await?;
-        self.add_member(request, &self.owner(sender, client, NodeName::metadata(node), !was_removed).await?).await
+
+        // A host may not add a node back after its removal.
+        let caller = self.caller_for_node(sender, client, NodeName::metadata(node), !was_removed).await?;
+        self.add_member(request, &caller).await
     }
 
     pub(super) async fn remove_metadata_node(
@@ -63,80 +68,115 @@ impl NamespaceServer {
         sender: Sender,
         client: &Caller,
     ) -> Result<(), Refusal> {
-        let owner = self.owner(sender, client, NodeName::metadata(request.request.node), true).await?;
-        self.remove_member(request, &owner).await
+        let caller = self.caller_for_node(sender, client, NodeName::metadata(request.request.node), true).await?;
+        self.remove_member(request, &caller).await
     }
 
-    /// Returns the caller of a change of `node`. A host has the rights of an admin for its own nodes, if hosts `may` make this change.
-    async fn owner(&self, sender: Sender, client: &Caller, node: NodeName, may: bool) -> Result<Caller, Refusal> {
+    /// Returns the caller whose rights apply to a change of `node`.
+    ///
+    /// If the change is allowed for hosts, a host acts as an admin for its own nodes.
+    async fn caller_for_node(
+        &self,
+        sender: Sender,
+        client: &Caller,
+        node: NodeName,
+        is_allowed_for_hosts: bool,
+    ) -> Result<Caller, Refusal> {
         if sender.role != Role::Host {
             return Ok(client.clone());
         }
+
         let (name, host) = self.raft.read(move |view| meta::host_of(view, sender.key)).await?;
-        if may && host.nodes.contains_key(&node) { Ok(host_caller(&name)) } else { Err(Refusal::NotPermitted) }
+        if is_allowed_for_hosts && host.nodes.contains_key(&node) {
+            Ok(host_caller(&name))
+        } else {
+            Err(Refusal::NotPermitted)
+        }
     }
 
     pub(super) fn now(&self) -> WallTime {
         self.endpoint.world().wall_clock.now()
     }
 
+    /// Returns the issuer that currently signs the cluster's certificates.
     async fn issuer(&self) -> Result<Issuer, Refusal> {
         Issuer::new(self.raft.read(|view| meta::signing_issuer(view)).await?).map_err(|_| Refusal::Internal)
     }
 
+    /// Records an invitation, and returns the certificate for its key.
     pub(super) async fn invite(
         &self,
         request: Invite,
         sender: Sender,
         client: &Caller,
     ) -> Result<CertificateChain, Refusal> {
-        let (Invite { key, role, uses, validity }, now) = (request, self.now());
+        let Invite { key, role, uses, validity } = request;
+        let now = self.now();
         if uses == 0 || whole_milliseconds(validity) > INVITATION_VALIDITY_MAX_MS {
             return Err(Refusal::Malformed);
         }
-        let signed = self.issuer().await?.certify_for(Role::Joiner, &key.id().to_string(), key, now, validity);
-        let chain = signed.map_err(|_| Refusal::Malformed)?;
-        let (invitation, expires) = (key.id(), WallTime(now.0 + whole_milliseconds(validity)));
+
+        let certificate = self.issuer().await?.certify_for(Role::Joiner, &key.id().to_string(), key, now, validity);
+        let chain = certificate.map_err(|_| Refusal::Malformed)?;
+
+        let invitation = key.id();
+        let expires = WallTime(now.0 + whole_milliseconds(validity));
         let by = client.to_string();
         let info =
             InvitationInfo { key: invitation, role, uses, used: 0, expires, by, by_key: sender.key, is_revoked: false };
         self.record(client, AddInvitation { info, now }).await.map(|_| chain)
     }
 
+    /// Returns the invitations that have not expired.
     pub(super) async fn invitations(&self) -> Result<Vec<InvitationInfo>, Refusal> {
         let mut invitations = self.raft.read(|view| meta::invitations(view)).await?;
         invitations.retain(|invitation| invitation.expires > self.now());
         Ok(invitations)
     }
 
+    /// Enrols a machine or user and its nodes, and returns a certificate for each key.
     pub(super) async fn join(&self, request: Join, sender: Sender) -> Result<Joined, Refusal> {
-        let (Join { holder, name, nodes, time }, now) = (request, self.now());
+        let Join { holder, name, nodes, time } = request;
+        let now = self.now();
         let keys = || std::iter::once(&holder).chain(nodes.iter().map(|(_, key)| key));
-        // The certificate of a joiner may be forged, so only a host itself can use its key in place of an invitation.
-        if nodes.len() > JOINED_NODES_MAX || (sender.role == Role::Host) != (holder.key.id() == sender.key) {
+
+        // Only a host may send this with the holder's own key instead of an invitation, because a joiner's certificate may be forged.
+        let is_host = sender.role == Role::Host;
+        let uses_own_key = holder.key.id() == sender.key;
+        if nodes.len() > JOINED_NODES_MAX || is_host != uses_own_key {
             return Err(Refusal::Malformed);
         }
+
         self.check_sender(sender).await?;
         if !keys().all(|key| is_proven(key, sender.key)) {
             return Err(Refusal::Malformed);
-        } else if time.0.abs_diff(now.0) > JOIN_CLOCK_DIFFERENCE_MAX_MS {
-            return Err(JoinRefusal::ClockDiffers(Duration::from_millis(time.0.abs_diff(now.0))).into());
         }
-        let (issuer, key) = (self.issuer().await?, holder.key.id());
-        let ids = nodes.iter().map(|(role, key)| (*role, key.key.id())).collect();
-        let command = Enrol { sender: sender.key, holder: key, name, nodes: ids, now };
+
+        let clock_difference_ms = time.0.abs_diff(now.0);
+        if clock_difference_ms > JOIN_CLOCK_DIFFERENCE_MAX_MS {
+            return Err(JoinRefusal::ClockDiffers(Duration::from_millis(clock_difference_ms)).into());
+        }
+
+        let issuer = self.issuer().await?;
+        let key = holder.key.id();
+        let node_keys = nodes.iter().map(|(role, key)| (*role, key.key.id())).collect();
+        let command = Enrol { sender: sender.key, holder: key, name, nodes: node_keys, now };
         let holders = self.record(&Caller::Cluster, command).await?.holders;
+
         let mut certificates = Vec::new();
         for (holder, key) in holders.into_iter().zip(keys()) {
             let chain = issuer.certify(holder.role, &holder.name, key.key, now).map_err(|_| Refusal::Internal)?;
             certificates.push((holder, chain));
         }
+
         let leadership = self.raft.leadership();
         let cluster = leadership.cluster.ok_or(Refusal::Unavailable)?.id;
         Ok(Joined { cluster, members: leadership.members, certificates })
     }
 
-    /// Checks that a joiner has a valid invitation. Others cannot make the leader write or send anything.
+    /// Checks that a joiner has a valid invitation. For other roles, only confirms the leadership.
+    ///
+    /// An uninvited joiner must not be able to make the leader write or send anything.
     async fn check_sender(&self, sender: Sender) -> Result<(), Refusal> {
         let now = self.now();
         match sender.role {
@@ -145,58 +185,74 @@ impl NamespaceServer {
         }
     }
 
+    /// Connects to each target, and reports which ones responded.
     pub(super) async fn probe(
         &self,
         ProbePorts { targets }: ProbePorts,
         sender: Sender,
     ) -> Result<ProbedPorts, Refusal> {
-        // A user only learns the time.
-        if targets.len() > if sender.role == Role::Client { 0 } else { JOINED_NODES_MAX } {
+        // Users may not probe ports. They send this request only to learn the leader's time.
+        let targets_max = if sender.role == Role::Client { 0 } else { JOINED_NODES_MAX };
+        if targets.len() > targets_max {
             return Err(Refusal::TooLarge);
         }
         self.check_sender(sender).await?;
-        let (peers, deadline) = (self.endpoint.peers(), Instant::now() + PROBE_WITHIN);
+
+        let peers = self.endpoint.peers();
+        let deadline = Instant::now() + PROBE_WITHIN;
         let targets: Vec<_> =
             targets.into_iter().map(|(role, address)| Destination { address, role, node: None }).collect();
-        let calls: Vec<_> =
-            targets.iter().map(|to| peers.call(to, ConnectionClass::Control, &DescribeNode {}, deadline)).collect();
+        let calls: Vec<_> = targets
+            .iter()
+            .map(|target| peers.call(target, ConnectionClass::Control, &DescribeNode {}, deadline))
+            .collect();
         let responded = join_all(calls).await.iter().map(Result::is_ok).collect();
+
         Ok(ProbedPorts { responded, time: self.now(), level: self.raft.state().level })
     }
 
+    /// Signs a new certificate for the sender's key.
     pub(super) async fn renew_certificate(
         &self,
         request: RenewCertificate,
         sender: Sender,
     ) -> Result<CertificateChain, Refusal> {
-        let (RenewCertificate { chain }, now) = (request, self.now());
-        let shown = self.endpoint.credentials().verify(&chain, now).filter(|shown| shown.key == sender.key);
-        let shown = shown.ok_or(Refusal::Malformed)?;
+        let RenewCertificate { chain } = request;
+        let now = self.now();
+        let certificate =
+            self.endpoint.credentials().verify(&chain, now).filter(|certificate| certificate.key == sender.key);
+        let certificate = certificate.ok_or(Refusal::Malformed)?;
         let key = public_key(&chain[0]).ok_or(Refusal::Malformed)?;
-        let find = move |view: &StateView| {
+
+        let read_issuer_and_holder = move |view: &StateView| {
             Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::renewable_holder(view, sender.key)?))
         };
-        let is_superseded = self.endpoint.validator().check_certificate(&shown) == Err(CertificateFault::Superseded);
-        let local = if is_superseded { self.raft.read_local(find).await.ok() } else { None };
-        let (issuer, holder) = match local {
-            // There may be no leader without the vote of a member that has missed a rotation. A member that was removed before the
-            // rotation gains nothing: this state has both changes.
+
+        let is_superseded =
+            self.endpoint.validator().check_certificate(&certificate) == Err(CertificateFault::Superseded);
+        let local_result = if is_superseded { self.raft.read_local(read_issuer_and_holder).await.ok() } else { None };
+        let (issuer, holder) = match local_result {
+            // Renew a metadata node that missed an issuer rotation from the local state, because electing a leader may need its vote. A node that was removed before the rotation cannot exploit this: a state that contains the rotation also contains the removal.
             Some((issuer, holder)) if holder.role == Role::Metadata => (issuer, holder),
-            _ => match self.raft.read(find).await {
-                Err(Refusal::Join(JoinRefusal::UnknownKey)) if shown.issuers.is_empty() => {
-                    let PeerIdentity { role, name, .. } = shown.peer.clone();
+            _ => match self.raft.read(read_issuer_and_holder).await {
+                // The root key signed this certificate directly. Record the new key, and read again.
+                Err(Refusal::Join(JoinRefusal::UnknownKey)) if certificate.issuers.is_empty() => {
+                    let PeerIdentity { role, name, .. } = certificate.peer.clone();
                     let holder = KeyHolder { role, name, host: certified_host(&chain[0]) };
-                    // A certificate of the root is valid for a fixed time, and its end is rounded down to a second.
-                    let signed_after = Some(WallTime((shown.expires.0 + 1000).saturating_sub(CERTIFICATE_VALIDITY_MS)));
+                    // Derive the signing time from the expiry. These certificates have a fixed lifetime, and their expiry is rounded down to a second.
+                    let signed_after =
+                        Some(WallTime((certificate.expires.0 + 1000).saturating_sub(CERTIFICATE_VALIDITY_MS)));
                     self.record_root_key(self.keys.presented(holder, sender.key, signed_after)).await?;
-                    self.raft.read(find).await?
+                    self.raft.read(read_issuer_and_holder).await?
                 }
-                found => found?,
+                result => result?,
             },
         };
-        // A removed metadata node can forge a certificate with another name for its key.
-        let peer = PeerIdentity { role: holder.role, name: holder.name, ..shown.peer };
+
+        // Use the recorded role and name. A removed metadata node could have forged a certificate with a different name for its key.
+        let peer = PeerIdentity { role: holder.role, name: holder.name, ..certificate.peer };
         self.revocations.check(&peer, sender.key).await?;
+
         let chain = Issuer::new(issuer).and_then(|issuer| issuer.certify(peer.role, &peer.name, key, now));
         chain.map_err(|_| Refusal::Internal)
     }
@@ -207,56 +263,70 @@ impl NamespaceServer {
         if !self.raft.state().level.has(Behaviour::KeyAdmission) {
             return self.record(&Caller::Cluster, RecordHolder { key, holder: presented.holder }).await;
         }
+
         if self.raft.write(RecordRootKey { presented }).await? {
             return Ok(());
         }
+
         let is_revoked = self.raft.read_local(move |view| meta::is_revoked(view, &Revoked::Key(key))).await?;
         Err(if is_revoked { Refusal::Revoked } else { Refusal::KeyNotAdmitted { key } })
     }
 
     pub(super) async fn revoke_issuers(&self, request: RevokeIssuers, client: &Caller) -> Result<Vec<KeyId>, Refusal> {
-        // The pages that storage nodes return after a recovery have signatures with certificates of the earlier issuers.
+        // After a recovery, refuse until the storage nodes have returned their revocation lists. Verifying those lists needs the earlier issuers.
         self.raft.read(|view| meta::check_lists_returned(view, None)).await?;
         self.record(client, request).await
     }
 
+    /// Installs a new issuer, after checking that it belongs to this cluster.
     pub(super) async fn set_issuer(&self, request: Once<SetIssuer>, client: &Caller) -> Result<(), Refusal> {
-        // Metadata nodes will sign their own certificates with it, so it is tried first.
-        let (key, now) = (request.request.id, self.now());
+        let key = request.request.id;
+        let now = self.now();
+
+        // Sign and verify a trial certificate first, because metadata nodes will renew their own certificates with this issuer.
         let trial = Issuer::new(request.request.clone()).and_then(|issuer| {
             issuer.certify(Role::Metadata, "1", OwnKey::generate(self.endpoint.world()).public(), now)
         });
         let trial = trial.ok().and_then(|chain| self.endpoint.credentials().verify(&chain, now));
+
         let history = self.raft.look_up(|view| meta::cluster(view)).await?.map(|(cluster, _)| cluster.history);
         if trial.is_none_or(|trial| trial.issuers != [key] || trial.history != history) {
             return Err(JoinRefusal::ForeignIssuer.into());
         }
+
         self.record(client, request).await
     }
 
+    /// Removes a host, unless one of its metadata nodes is still a Raft member.
     pub(super) async fn remove_host(
         &self,
         request: Once<RemoveHost>,
         sender: Sender,
         client: &Caller,
     ) -> Result<(), Refusal> {
-        let (host, name) = (request.request.name.clone(), request.request.name.clone());
+        let host = request.request.name.clone();
+        let name = request.request.name.clone();
+
         let nodes = self.raft.read(move |view| {
+            // A host may only remove itself.
             if sender.role == Role::Host && meta::host_of(view, sender.key)?.0 != name {
                 return Err(Refusal::NotPermitted.into());
             }
             Ok::<_, MetadataError>(meta::nodes_of_host(view, &name)?)
         });
         let nodes = nodes.await?;
+
         let mut members = self.raft.state().members.into_iter().map(|member| NodeName::metadata(member.node));
         if let Some(member) = members.find(|member| nodes.contains(member)) {
             return Err(JoinRefusal::HostHasNode(member).into());
         }
+
         let caller = if sender.role == Role::Host { host_caller(&host) } else { client.clone() };
         self.record(&caller, request).await
     }
 }
 
+/// Returns the admin identity under which a host changes itself and its own nodes.
 fn host_caller(name: &str) -> Caller {
     Caller::Admin(format!("{}/{name}", Role::Host))
 }

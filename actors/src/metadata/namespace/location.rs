@@ -1,23 +1,21 @@
-//! Serves requests for the storage nodes that hold the chunks of a file.
+//! Tells clients which storage nodes hold a file's chunks.
 
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::NodeId;
-use dfs_core::meta::Access;
-use dfs_core::meta::Caller;
-use dfs_core::meta::MetadataError;
+use dfs_core::meta::{Access, Caller, MetadataError};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{FoundEntry, GroupLocations, GroupPage, LocateGroups, OpenedEntry};
 use std::collections::BTreeSet;
 
 impl NamespaceServer {
-    /// Returns the storage nodes with the chunks of a blob, and tokens with which `client` can read them.
+    /// Returns the locations of a blob's chunks, with read tokens for `client`.
     pub(super) async fn locate(&self, request: LocateGroups, client: &Caller) -> Result<GroupPage, Refusal> {
         let groups = self.look_up(client, move |access| access.locate(&request)).await?;
         self.with_tokens(groups, client)
     }
 
-    /// Looks up a file or directory, and also locates the chunks of a file if they are a single group.
+    /// Looks up a file or directory. If a file has only one chunk group, also locates its chunks.
     pub(super) async fn open(
         &self,
         client: &Caller,
@@ -27,9 +25,11 @@ impl NamespaceServer {
         Ok(OpenedEntry { entry, rights, is_sealed, is_read_only, locations: self.with_tokens(groups, client)? })
     }
 
+    /// Builds a page from `groups`, adding each holder's address and a read token for `client`.
     pub(super) fn with_tokens(&self, groups: Vec<GroupLocations>, client: &Caller) -> Result<GroupPage, Refusal> {
         // All groups of a page belong to the same blob.
         let Some(blob) = groups.first().map(|group| group.blob) else { return Ok(GroupPage::default()) };
+
         let holders: BTreeSet<NodeId> =
             groups.iter().flat_map(GroupLocations::all_holders).map(|holder| holder.node).collect();
         let (addresses, tokens) = TokenIssuer::new(&self.raft)?.readable(blob, holders, client.name());

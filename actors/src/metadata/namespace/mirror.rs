@@ -1,4 +1,4 @@
-//! Takes the reports of the processes that run mirrors, and chooses one process for each target.
+//! Tracks the processes that run mirrors, and allows only one runner per target.
 
 use super::NamespaceServer;
 use dfs_core::id::InodeId;
@@ -14,26 +14,34 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// A runner loses its target if it sends no report for this long.
 const SILENCE: Duration = Duration::from_millis(MIRROR_SILENCE_MS);
 
-/// The last report for each target, and its time. They are in memory only, and clones share them.
+/// The latest report per target, with its arrival time. Kept in memory, and shared by clones.
 #[derive(Clone, Debug, Default)]
 pub struct MirrorReports(Arc<Mutex<BTreeMap<InodeId, (Instant, MirrorActivity)>>>);
 
 impl MirrorReports {
-    /// Adds the reported activity and the current time. The state machine's time stands still while no log entry is written.
+    /// Adds the runner's activity and the current time to `status`.
+    ///
+    /// The time in `status` may be old, because the state machine's clock only advances with log entries.
     fn add_to(&self, status: MirrorStatus, now: ClusterTime) -> MirrorStatus {
         let mut reports = self.0.lock();
-        reports.retain(|_, (at, _)| at.elapsed() < SILENCE);
+        reports.retain(|_, (received_at, _)| received_at.elapsed() < SILENCE);
+
         let activity = status.target().and(reports.get(&status.place.root)).map(|(_, activity)| activity.clone());
         MirrorStatus { activity, now: now.max(status.now), ..status }
     }
 
+    /// Stores a report, unless another runner holds the target and the sender does not take over.
     fn record(&self, ReportMirror { root, mut activity, claim }: ReportMirror) {
         activity.clean();
+
         let mut reports = self.0.lock();
-        let is_free =
-            reports.get(&root).is_none_or(|(at, last)| last.runner == activity.runner || at.elapsed() >= SILENCE);
+        let is_free = reports.get(&root).is_none_or(|(received_at, previous)| {
+            previous.runner == activity.runner || received_at.elapsed() >= SILENCE
+        });
+
         match claim {
             RunnerClaim::IfFree | RunnerClaim::Release if !is_free => {}
             RunnerClaim::IfFree | RunnerClaim::TakeOver => drop(reports.insert(root, (Instant::now(), activity))),
@@ -44,25 +52,27 @@ impl MirrorReports {
 
 impl NamespaceServer {
     pub(super) async fn show_mirror(&self, request: ShowMirror, client: &Caller) -> Result<MirrorStatus, Refusal> {
-        Ok(self
-            .mirrors
-            .add_to(self.read(client, move |access| access.show_mirror(&request)).await?, self.raft.cluster_time()))
+        let status = self.read(client, move |access| access.show_mirror(&request)).await?;
+        Ok(self.mirrors.add_to(status, self.raft.cluster_time()))
     }
 
     pub(super) async fn report_mirror(&self, report: ReportMirror, client: &Caller) -> Result<MirrorStatus, Refusal> {
-        let (root, claim) = (report.root, report.claim);
+        let root = report.root;
+        let claim = report.claim;
         let status = self.read(client, move |access| access.accept_mirror_report(root, claim)).await?;
+
         self.mirrors.record(report);
         Ok(self.mirrors.add_to(status, self.raft.cluster_time()))
     }
 
-    /// Returns the mirrors for the summary of the cluster.
+    /// Returns the mirrors for the cluster summary, faulty ones first.
     pub(super) async fn worst_mirrors(&self) -> Result<Vec<MirrorStatus>, Refusal> {
-        let all = self.raft.read_local(|view| meta::all_mirrors(view)).await?;
-        let mut all =
-            Vec::from_iter(all.into_iter().map(|status| self.mirrors.add_to(status, self.raft.cluster_time())));
-        all.sort_by_key(|status| Reverse((status.fault(), status.target().is_some())));
-        all.truncate(LISTED_MIRRORS_MAX);
-        Ok(all)
+        let mirrors = self.raft.read_local(|view| meta::all_mirrors(view)).await?;
+        let mut mirrors: Vec<_> =
+            mirrors.into_iter().map(|status| self.mirrors.add_to(status, self.raft.cluster_time())).collect();
+
+        mirrors.sort_by_key(|status| Reverse((status.fault(), status.target().is_some())));
+        mirrors.truncate(LISTED_MIRRORS_MAX);
+        Ok(mirrors)
     }
 }

@@ -1,4 +1,4 @@
-//! Serves the requests about buckets and objects. Objects and parts get their bytes with a usual commit.
+//! Serves requests about buckets and objects. Their data arrives through ordinary commits.
 
 use super::NamespaceServer;
 use dfs_core::meta::{Caller, LogCommand};
@@ -6,7 +6,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BucketInfo, CreateBucket, Once, OpenObject, OpenedObject};
 
 impl NamespaceServer {
-    /// Writes a request that makes the metadata larger.
+    /// Writes a request that adds records, if the metadata has free space for them.
     pub(super) async fn write_if_space<R>(
         &self,
         request: Once<R>,
@@ -20,6 +20,7 @@ impl NamespaceServer {
     }
 
     pub(super) async fn open_object(&self, request: OpenObject, client: &Caller) -> Result<OpenedObject, Refusal> {
+        // `look_up` is cheaper than `read`, but only suits queries of a few records.
         let (object, groups) = match request.parts.limit {
             0 | 1 => self.look_up(client, move |access| access.open_object(&request)).await?,
             _ => self.read(client, move |access| access.open_object(&request)).await?,
@@ -33,8 +34,9 @@ impl NamespaceServer {
         client: &Caller,
     ) -> Result<BucketInfo, Refusal> {
         self.check_space_for(request.key).await?;
-        let checked = request.clone();
-        self.look_up(client, move |access| access.check_bucket_name(&checked)).await?;
+        let new_bucket = request.clone();
+        self.look_up(client, move |access| access.check_bucket_name(&new_bucket)).await?;
+
         self.record(client, request).await
     }
 }

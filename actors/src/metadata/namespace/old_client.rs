@@ -1,4 +1,4 @@
-//! Records the clients that cannot decode stripes. Erasure coding waits for them.
+//! Records clients that are too old to decode stripes, because they hold back erasure coding.
 
 use super::NamespaceServer;
 use dfs_core::format::FormatLevel;
@@ -15,30 +15,34 @@ use tokio::time::Instant;
 /// An old client that keeps sending requests is recorded again after this time.
 const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// When this node has last recorded each old client. Clones share that.
+/// When this node last recorded each old client, by name. Clones share the map.
 #[derive(Clone, Debug, Default)]
 pub struct OldClientTimes(Arc<Mutex<BTreeMap<String, Instant>>>);
 
 impl NamespaceServer {
-    /// Records the sender of a request in the background, if it reads chunks and its release has no erasure coding.
+    /// Records the sender in the background, if it reads chunks but cannot decode stripes.
     pub(super) fn note_old_client(&self, inbound: &InboundRequest) {
         let reads_chunks = inbound.peer.role.is_client() || inbound.peer.role == Role::Gateway;
-        if inbound.build.levels.newest > FormatLevel::FIRST
-            || !reads_chunks
-            || self.raft.state().level == FormatLevel::FIRST
-        {
+        let decodes_stripes = inbound.build.levels.newest > FormatLevel::FIRST;
+        if decodes_stripes || !reads_chunks || self.raft.state().level == FormatLevel::FIRST {
             return;
         }
-        let (name, mut recorded) = (inbound.peer.client_name().into_owned(), self.old_clients.0.lock());
-        recorded.retain(|_, at| at.elapsed() < RECORD_INTERVAL);
-        if recorded.len() >= OLD_CLIENTS_MAX || recorded.contains_key(&name) {
+
+        // Record each client at most once per interval.
+        let name = inbound.peer.client_name().into_owned();
+        let mut recent_clients = self.old_clients.0.lock();
+        recent_clients.retain(|_, recorded_at| recorded_at.elapsed() < RECORD_INTERVAL);
+        if recent_clients.len() >= OLD_CLIENTS_MAX || recent_clients.contains_key(&name) {
             return;
         }
-        recorded.insert(name.clone(), Instant::now());
-        drop(recorded);
-        let (raft, times) = (self.raft.clone(), self.old_clients.clone());
+        recent_clients.insert(name.clone(), Instant::now());
+        drop(recent_clients);
+
+        let raft = self.raft.clone();
+        let times = self.old_clients.clone();
         self.scope.spawn_request(async move {
             if raft.write(RecordOldClient { name: name.clone() }).await.is_err() {
+                // Let the client's next request try again.
                 times.0.lock().remove(&name);
             }
         });

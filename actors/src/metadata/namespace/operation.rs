@@ -1,9 +1,11 @@
-//! Serves the requests of operators. Each change adds an event with the name of the client.
+//! Serves operator requests. Each change adds an event with the client's name.
 
 use super::NamespaceServer;
 use crate::metadata::repair_scheduler::RepairMessage;
+use dfs_core::format::FormatLevel;
 use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
 use dfs_core::refusal::Refusal;
+use dfs_core::repair::ChunkExplanation;
 use dfs_core::wire::metadata::{
     AddMetadataNode, Decision, DiscardUnknown, ExplainChunks, ExplainedChunks, Once, RemoveMetadataNode, RequestKey,
 };
@@ -13,6 +15,7 @@ impl NamespaceServer {
     pub(super) async fn add_member(&self, request: Once<AddMetadataNode>, client: &Caller) -> Result<(), Refusal> {
         let node = request.request.node;
         let decision = Decision::MetadataNodeAdded { by: client.to_string(), member: node };
+
         let add = async {
             self.raft.check_leadership()?;
             self.check_member(node, self.raft.state().level).await?;
@@ -28,10 +31,10 @@ impl NamespaceServer {
     ) -> Result<(), Refusal> {
         let node = request.request.node;
         let decision = Decision::MetadataNodeRemoved { by: client.to_string(), member: node };
-        self.change_members(request.key, client, self.bar_and_remove(node), decision).await
+        self.change_members(request.key, client, self.revoke_and_remove(node), decision).await
     }
 
-    /// Changes the members of the metadata cluster, unless an earlier try of the request has done so.
+    /// Changes the Raft membership, unless an earlier attempt of the request already did.
     async fn change_members(
         &self,
         key: RequestKey,
@@ -42,27 +45,33 @@ impl NamespaceServer {
         if self.raft.read(move |view| meta::was_executed(view, key)).await? {
             return Ok(());
         }
+
         change.await?;
         self.record_event(decision).await?;
         self.raft.write_for(client, key.of(RecordRequest)).await
     }
 
+    /// Lets storage nodes delete the chunks that the metadata lost track of in a recovery.
     pub(super) async fn discard_unknown(&self, request: DiscardUnknown, client: &Caller) -> Result<(), Refusal> {
+        // Each log entry handles one batch. Repeat until no work is left.
         while self.raft.write_for(client, DiscardChunks { history: request.history }).await? {}
         self.record_event(Decision::UnknownChunksDiscarded { by: client.to_string() }).await
     }
 
+    /// Explains the state of the least healthy chunk in the requested page.
     pub(super) async fn explain(
         &self,
         request: ExplainChunks,
-        level: dfs_core::format::FormatLevel,
+        level: FormatLevel,
         deadline: Instant,
     ) -> Result<ExplainedChunks, Refusal> {
         let (groups, next) = self.raft.read(move |view| meta::chunk_facts(view, &request)).await?;
         let worst = self.repair.slot.ask(|port| RepairMessage::Explain(groups, port), deadline).await?;
-        let worst = worst.map(|told| dfs_core::repair::ChunkExplanation {
-            waits: told.waits.map(|why| why.limited_to(level)),
-            ..told
+
+        // Use only wait reasons that the client's format level can decode.
+        let worst = worst.map(|explanation| ChunkExplanation {
+            waits: explanation.waits.map(|reason| reason.limited_to(level)),
+            ..explanation
         });
         Ok(ExplainedChunks { worst, next })
     }

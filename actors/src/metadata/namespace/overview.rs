@@ -2,15 +2,12 @@
 
 use super::NamespaceServer;
 use super::problem::ClusterNodes;
-use crate::metadata::repair_scheduler::RepairMessage;
+use crate::metadata::repair_scheduler::{RepairMessage, RepairStatus};
 use dfs_core::capacity::{self, NodeSpace, UsableSpace};
 use dfs_core::erasure::CodingTotals;
-use dfs_core::health;
-use dfs_core::health::{HostProblems, ObservedHosts, Problem};
+use dfs_core::health::{self, HostProblems, ObservedHosts, Problem};
 use dfs_core::host::DescribedNodes;
-use dfs_core::id::NodeId;
-use dfs_core::id::NodeName;
-use dfs_core::id::Role;
+use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
@@ -29,11 +26,13 @@ use std::collections::BTreeSet;
 use tokio::time::Instant;
 
 impl NamespaceServer {
+    /// Describes each Raft member, including its replication progress.
     fn metadata_nodes(&self, described: &DescribedNodes) -> Vec<MetadataNodeInfo> {
         let leadership = self.raft.leadership();
         let progress = self.raft.member_progress();
         let leader = leadership.leader.map(|leader| leader.node);
-        let differing = self.raft.differing_members();
+        let differing_members = self.raft.differing_members();
+
         let describe = |address: NodeAddress| {
             let progress = progress.get(&address.node);
             MetadataNodeInfo {
@@ -43,14 +42,16 @@ impl NamespaceServer {
                 matched: progress.and_then(|progress| progress.matched),
                 silent_ms: progress.and_then(|progress| progress.silent_ms),
                 votes: progress.is_none_or(|progress| progress.votes),
-                differs: differing.contains(&address.node),
+                differs: differing_members.contains(&address.node),
                 fault: progress.and_then(|progress| progress.fault),
-                host: described.0.get(&NodeName::metadata(address.node)).map(|it| it.host.clone()).into(),
+                host: described.0.get(&NodeName::metadata(address.node)).map(|node| node.host.clone()).into(),
             }
         };
+
         leadership.members.iter().copied().map(describe).collect()
     }
 
+    /// Describes storage nodes. `status` must be in the same order as `nodes`.
     fn storage_nodes(
         &self,
         nodes: &[NodeRecord],
@@ -72,9 +73,11 @@ impl NamespaceServer {
             slow: status.slow,
             unreachable: status.unreachable.clone(),
         };
+
         nodes.iter().zip(status).map(describe).collect()
     }
 
+    /// Asks the `NodeWatcher` for the status of `nodes`, in the same order.
     pub(super) async fn node_status(
         &self,
         nodes: &[NodeRecord],
@@ -83,23 +86,29 @@ impl NamespaceServer {
         Ok(self.watcher.status(nodes.iter().map(|node| node.node).collect(), deadline).await?)
     }
 
+    /// Returns a page of storage nodes. The first page also lists metadata nodes and gateways.
     pub(super) async fn nodes(&self, request: ListNodes, deadline: Instant) -> Result<NodePage, Refusal> {
         let after = request.after;
         self.raft.read_index().await?;
+
         let nodes = self.raft.storage_nodes();
         let records: Vec<_> =
             nodes.iter().filter(|record| Some(record.node) > after).take(NODES_PAGE_MAX).cloned().collect();
         let more = records.len() == NODES_PAGE_MAX;
+
         let described = nodes.described();
         let storage = self.storage_nodes(&records, &self.node_status(&records, deadline).await?, described);
         let (metadata, gateways) = match after {
             None => (self.metadata_nodes(described), self.gateways(described).await?.into()),
             Some(_) => Default::default(),
         };
+
         Ok(NodePage { metadata, storage, more, gateways })
     }
 
-    /// Counts the copies on storage nodes that are alive. Refuses while a new leader has not heard of all nodes.
+    /// Counts the replicas on live storage nodes.
+    ///
+    /// A new leader refuses until it knows the health of every node.
     pub(super) async fn count_copies(
         &self,
         request: CountCopies,
@@ -112,19 +121,25 @@ impl NamespaceServer {
         if status.iter().any(|node| node.health == Health::Unknown) {
             return Err(Refusal::Unavailable);
         }
-        let alive = nodes.iter().zip(status).filter(|(_, status)| status.health == Health::Alive);
-        let (known, time) = (self.raft.storage_nodes(), self.raft.cluster_time());
-        let alive =
-            alive.map(|(record, _)| (record.node, (record.mode.at(time), known.domains(record.node)))).collect();
+
+        let live_nodes = nodes.iter().zip(status).filter(|(_, status)| status.health == Health::Alive);
+        let registry = self.raft.storage_nodes();
+        let time = self.raft.cluster_time();
+        let live_nodes = live_nodes
+            .map(|(record, _)| (record.node, (record.mode.at(time), registry.domains(record.node))))
+            .collect();
+
         let caller = client.clone();
-        self.raft.read_local(move |view| Access::of(view, &caller)?.count_copies(request, &alive)).await
+        self.raft.read_local(move |view| Access::of(view, &caller)?.count_copies(request, &live_nodes)).await
     }
 
+    /// Returns the files that lack the most replicas.
     pub(super) async fn degraded_files(&self, client: &Caller, deadline: Instant) -> Result<DegradedFiles, Refusal> {
         let blobs = self.repair.slot.ask(RepairMessage::Degraded, deadline).await?;
         self.read(client, move |access| access.degraded_files(&blobs)).await
     }
 
+    /// Returns a storage node's recent health changes.
     pub(super) async fn history(&self, request: NodeHistory, deadline: Instant) -> Result<NodeHealthHistory, Refusal> {
         self.raft.read_index().await?;
         let status = self.watcher.status(vec![request.node], deadline).await?;
@@ -133,10 +148,11 @@ impl NamespaceServer {
     }
 
     pub(super) async fn settings(&self) -> Result<ClusterSettings, Refusal> {
-        self.raft.look_up(|view| meta::cluster(view)).await?.map(|(_, settings)| settings).ok_or(Refusal::Unavailable)
+        let (_, settings) = self.raft.look_up(|view| meta::cluster(view)).await?.ok_or(Refusal::Unavailable)?;
+        Ok(settings)
     }
 
-    /// Returns a summary of the cluster's health, size and repair. Only the leader can create the summary.
+    /// Returns a summary of the cluster's health, size and repair progress.
     ///
     /// # Errors
     /// Returns a refusal if this node is not the leader, or cannot confirm that it still leads.
@@ -148,49 +164,63 @@ impl NamespaceServer {
         let (cluster, settings) = cluster.ok_or(Refusal::Unavailable)?;
         let leadership = self.raft.leadership();
         let leader = leadership.leader.ok_or(Refusal::Unavailable)?;
+
+        // Collect the state of all nodes.
         let now = self.raft.cluster_time();
         let excused_members =
             self.raft.read_local(move |view| meta::excused_members(view, Role::Metadata, now)).await?.into();
-        let known = self.raft.storage_nodes();
-        let described = known.described();
-        let (metadata, gateways) = (self.metadata_nodes(described), self.gateways(described).await?);
-        let registered: Vec<NodeRecord> = known.iter().cloned().collect();
-        let storage = self.node_status(&registered, deadline).await?;
-        let awaited =
-            registered.iter().zip(&storage).filter_map(|(record, status)| Some((record.node, status.awaited_for?)));
-        let observed = ObservedHosts {
+        let registry = self.raft.storage_nodes();
+        let described = registry.described();
+        let metadata = self.metadata_nodes(described);
+        let gateways = self.gateways(described).await?;
+        let records: Vec<NodeRecord> = registry.iter().cloned().collect();
+        let storage = self.node_status(&records, deadline).await?;
+
+        // Find the problems that affect whole hosts.
+        let awaited_nodes =
+            records.iter().zip(&storage).filter_map(|(record, status)| Some((record.node, status.awaited_for?)));
+        let observed_hosts = ObservedHosts {
             metadata: &metadata,
-            storage: &self.storage_nodes(&registered, &storage, described),
+            storage: &self.storage_nodes(&records, &storage, described),
             gateways: &gateways,
             described,
             responding: &self.responding_hosts(),
-            awaited: &awaited.collect(),
+            awaited: &awaited_nodes.collect(),
         };
-        // Report no problems of hosts while the metadata is outdated. It refuses all storage nodes, so they only seem dead.
-        let of_hosts = if totals.history.outdated_by.is_none() { observed.problems() } else { HostProblems::default() };
-        let troubled = troubled(&registered, &storage, &of_hosts.explained, now);
-        let in_state = |health| count(storage.iter().filter(|node| node.health == health).count());
-        let beating = || storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| node.load);
-        let backup_ages = || beating().filter_map(|load| load.backup_age_ms);
+        // Skip host problems while the metadata is outdated. The leader then refuses all storage nodes, so they only appear dead.
+        let host_problems =
+            if totals.history.outdated_by.is_none() { observed_hosts.problems() } else { HostProblems::default() };
+        let troubled = unhealthy_nodes(&records, &storage, &host_problems.explained, now);
+
+        let count_with_health = |health| count(storage.iter().filter(|node| node.health == health).count());
+        let live_loads = || storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| node.load);
+        let backup_ages = || live_loads().filter_map(|load| load.backup_age_ms);
         let domains: Vec<Domains> = self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
-        let known = self.raft.storage_nodes();
-        let hosts = registered.iter().map(|record| (record.node, known.domains(record.node), record.mode.stays()));
-        let (repair, spread, of_coding) =
+
+        // Add the problems of repair, of the cluster as a whole, and of mirrors.
+        let registry = self.raft.storage_nodes();
+        let hosts = records.iter().map(|record| (record.node, registry.domains(record.node), record.mode.stays()));
+        let RepairStatus { summary: repair, spread, coding_problems } =
             self.repair.summary(HostLayout::new(hosts, settings.write_domains_max), deadline).await?;
-        let nodes = ClusterNodes { metadata: &metadata, registered: &registered, status: &storage };
-        let mut problems = [of_hosts.problems, self.problems(nodes, spread, deadline).await?, of_coding].concat();
+        let nodes = ClusterNodes { metadata: &metadata, registered: &records, status: &storage };
+        let mut problems =
+            [host_problems.problems, self.problems(nodes, spread, deadline).await?, coding_problems].concat();
         let mirrors = self.worst_mirrors().await?;
-        problems.extend(mirrors.iter().filter_map(|it| Some(Problem::MirrorFaulty(it.place.root, it.fault()?))));
-        let (capacity_bytes, available_bytes, usable) =
-            space(&known, registered.iter().zip(&storage), &settings, *totals.coding);
+        problems.extend(
+            mirrors.iter().filter_map(|mirror| Some(Problem::MirrorFaulty(mirror.place.root, mirror.fault()?))),
+        );
+
+        let ClusterSpace { capacity_bytes, available_bytes, usable } =
+            space(&registry, records.iter().zip(&storage), &settings, *totals.coding);
+
         let summary = ClusterSummary {
             problems,
             domains: Domains::count(&domains),
             cluster: cluster.id,
             history: cluster.history,
             level,
-            unknown_chunks: beating().map(|load| load.unknown_chunks).sum(),
-            unknown_bytes: beating().map(|load| load.unknown_bytes).sum(),
+            unknown_chunks: live_loads().map(|load| load.unknown_chunks).sum(),
+            unknown_bytes: live_loads().map(|load| load.unknown_bytes).sum(),
             leader,
             term: leadership.term,
             applied: leadership.applied,
@@ -208,11 +238,15 @@ impl NamespaceServer {
             snapshot_bytes: totals.snapshot_bytes,
             delete_grace_ms: settings.delete_grace_ms,
             pending_deletion_bytes: totals.freed_bytes,
-            freeing_waits: self.freed.wait(registered.iter().map(|node| node.node)).filter(|_| totals.freed_bytes > 0),
+            freeing_waits: if totals.freed_bytes > 0 {
+                self.freed.wait(records.iter().map(|node| node.node))
+            } else {
+                None
+            },
             storage_nodes: count(storage.len()),
-            storage_alive: in_state(Health::Alive),
-            storage_suspect: in_state(Health::Suspect),
-            storage_dead: in_state(Health::Dead),
+            storage_alive: count_with_health(Health::Alive),
+            storage_suspect: count_with_health(Health::Suspect),
+            storage_dead: count_with_health(Health::Dead),
             storage_troubled_more: count(troubled.len().saturating_sub(TROUBLED_NODES_MAX)),
             storage_troubled: troubled.into_iter().take(TROUBLED_NODES_MAX).collect(),
             files: totals.files,
@@ -222,7 +256,7 @@ impl NamespaceServer {
             available_bytes,
             usable,
             replication: settings.replication,
-            pending_copies: beating().map(|load| load.pending_copies).sum(),
+            pending_copies: live_loads().map(|load| load.pending_copies).sum(),
             chunks: totals.chunks,
             traffic: self.watcher.traffic(deadline).await?,
             repair,
@@ -232,36 +266,58 @@ impl NamespaceServer {
             mirrors: mirrors.into(),
             coding: (settings.is_coding() || totals.coding.has_parity()).then_some(*totals.coding).into(),
         };
+
         let mut summary = summary.diagnosed();
-        let named = summary.problems.iter().flat_map(Problem::storage_nodes).chain(&summary.usable.limited_by).copied();
-        let named = named.chain(summary.storage_troubled.iter().map(|node| node.address.node));
-        summary.disks.0 = named.filter_map(|node| Some((node, described.disk(node)?))).collect();
+
+        // Add the disk of each storage node that the summary mentions.
+        let mentioned_nodes =
+            summary.problems.iter().flat_map(Problem::storage_nodes).chain(&summary.usable.limited_by).copied();
+        let mentioned_nodes = mentioned_nodes.chain(summary.storage_troubled.iter().map(|node| node.address.node));
+        summary.disks.0 = mentioned_nodes.filter_map(|node| Some((node, described.disk(node)?))).collect();
         Ok(summary)
     }
 }
 
-/// Returns the size and the free space of the file systems of all live storage nodes, and the space that files can use.
+/// The disk space of all live storage nodes.
+pub(super) struct ClusterSpace {
+    /// The total size of their file systems.
+    pub capacity_bytes: u64,
+    /// The free space in their file systems.
+    pub available_bytes: u64,
+    /// The space for file data, after allowing for redundancy.
+    pub usable: UsableSpace,
+}
+
+/// Adds up the disk space of all live storage nodes.
 pub(super) fn space<'n>(
-    known: &StorageNodes,
+    registry: &StorageNodes,
     nodes: impl Iterator<Item = (&'n NodeRecord, &'n NodeStatus)>,
     settings: &ClusterSettings,
     coding: CodingTotals,
-) -> (u64, u64, UsableSpace) {
-    let alive = nodes.filter(|(_, status)| status.health == Health::Alive);
+) -> ClusterSpace {
+    let live_nodes = nodes.filter(|(_, status)| status.health == Health::Alive);
     let describe = |(&NodeRecord { node, .. }, status): (&NodeRecord, &NodeStatus)| {
-        Some(NodeSpace { node, domains: known.domains(node), load: status.load? })
+        Some(NodeSpace { node, domains: registry.domains(node), load: status.load? })
     };
-    let mut nodes: Vec<NodeSpace> = alive.filter_map(describe).collect();
+    let mut nodes: Vec<NodeSpace> = live_nodes.filter_map(describe).collect();
+
+    // Count a file system only once if several nodes share it.
     capacity::divide_shared(&mut nodes);
     let capacity_bytes = nodes.iter().map(|node| node.load.capacity_bytes).sum();
     let available_bytes = nodes.iter().map(|node| node.load.available_bytes).sum();
-    nodes.retain(|space| known.get(space.node).is_some_and(|record| record.mode.stays()));
-    let as_copies = capacity::usable(&nodes, settings.replication);
-    (capacity_bytes, available_bytes, as_copies.with_coding(coding, settings.replication, settings.is_coding()))
+
+    // Draining nodes get no new chunks, so their space is not usable.
+    nodes.retain(|space| registry.get(space.node).is_some_and(|record| record.mode.stays()));
+    let replicated_space = capacity::usable(&nodes, settings.replication);
+    let usable = replicated_space.with_coding(coding, settings.replication, settings.is_coding());
+
+    ClusterSpace { capacity_bytes, available_bytes, usable }
 }
 
-/// Returns the storage nodes that are silent, slow, not active, or refuse chunks. Dead nodes come first, and `explained` ones last.
-fn troubled(
+/// Returns the storage nodes that are silent, slow, unreachable, inactive or refusing chunks.
+///
+/// Dead nodes come first. Nodes in `explained` come last, because a host problem already accounts for them.
+fn unhealthy_nodes(
     nodes: &[NodeRecord],
     status: &[NodeStatus],
     explained: &BTreeSet<NodeId>,
@@ -278,23 +334,26 @@ fn troubled(
         unreachable: status.unreachable.clone(),
         is_explained: explained.contains(&record.node).into(),
     };
-    let is_well = |node: &UnhealthyNode| {
+
+    let is_healthy = |node: &UnhealthyNode| {
         (node.health, node.mode) == (Health::Alive, NodeMode::Active)
             && !node.refuses_chunks
             && !node.slow
             && node.unreachable.is_none()
     };
-    let mut troubled: Vec<_> = nodes.iter().zip(status).map(describe).filter(|node| !is_well(node)).collect();
+    let mut unhealthy: Vec<_> = nodes.iter().zip(status).map(describe).filter(|node| !is_healthy(node)).collect();
+
     let rank = |node: &UnhealthyNode| match node.health {
         Health::Dead => 0,
         Health::Suspect => 1,
         Health::Alive => 2,
         Health::Unknown => 3,
     };
-    troubled.sort_by_key(|node| (*node.is_explained, rank(node), node.address.node));
-    troubled
+    unhealthy.sort_by_key(|node| (*node.is_explained, rank(node), node.address.node));
+    unhealthy
 }
 
+/// Converts a count to `u32`, saturating on overflow.
 fn count(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

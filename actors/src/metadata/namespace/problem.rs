@@ -1,6 +1,6 @@
-//! Collects what the leader knows, so that `dfs_core::health` can find the problems of the cluster.
+//! Gathers the facts from which `dfs_core::health` derives the cluster's problems.
 //!
-//! `ClusterSummary::diagnosed` adds those that follow from the figures of the summary.
+//! `ClusterSummary::diagnosed` later adds the problems that follow from the summary's own fields.
 
 use super::NamespaceServer;
 use dfs_core::health::{self, Problem};
@@ -18,18 +18,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Time for which a count of the quotas is used again. A count reads all of them, and dashboards ask every few seconds.
+/// How long a quota scan is cached. It reads every quota, and dashboards poll every few seconds.
 const QUOTA_COUNT_KEPT: Duration = Duration::from_secs(10);
-/// Maximum time for a count of the quotas. After that, the result has only the quotas that were read so far.
+/// Timeout for a quota scan. After a timeout, the result covers only the quotas read so far.
 const QUOTA_COUNT_WITHIN: Duration = Duration::from_millis(300);
 
-/// The problems that the last count of the quotas has found, and its time. Clones share it.
+/// The cached result of the last quota scan. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct QuotaCount(Arc<Mutex<Option<TimedProblems>>>);
+pub struct QuotaCount(Arc<Mutex<Option<QuotaScan>>>);
 
-type TimedProblems = (Instant, Vec<Problem>);
+#[derive(Clone, Debug)]
+struct QuotaScan {
+    finished_at: Instant,
+    problems: Vec<Problem>,
+}
 
-/// All nodes of the cluster, as the leader knows them.
+/// The leader's view of all nodes in the cluster.
 #[derive(Clone, Copy)]
 pub(super) struct ClusterNodes<'n> {
     pub metadata: &'n [MetadataNodeInfo],
@@ -39,6 +43,7 @@ pub(super) struct ClusterNodes<'n> {
 }
 
 impl<'n> ClusterNodes<'n> {
+    /// Returns the live storage nodes, each with its last reported load.
     fn alive(self) -> impl Iterator<Item = (&'n NodeRecord, StorageLoad)> {
         let alive = self.registered.iter().zip(self.status).filter(|(_, status)| status.health == Health::Alive);
         alive.filter_map(|(record, status)| Some((record, status.load?)))
@@ -46,7 +51,7 @@ impl<'n> ClusterNodes<'n> {
 }
 
 impl NamespaceServer {
-    /// Returns the problems that the figures of a summary do not show.
+    /// Returns the problems that cannot be derived from the cluster summary's fields.
     pub(super) async fn problems(
         &self,
         nodes: ClusterNodes<'_>,
@@ -59,21 +64,26 @@ impl NamespaceServer {
         let (cluster, totals, level) = self.raft.read_local(read).await?;
         let (cluster, settings) = cluster.ok_or(Refusal::Unavailable)?;
         let quorum = WriteQuorum::new(settings.replication, totals.topology, &settings);
-        let newer = self.endpoint.newer_storage_nodes();
-        let refusing = nodes.registered.iter().filter(|record| newer.contains(&record.node)).count() as u64;
-        let newest = self.endpoint.build().levels.newest;
-        let late = self.raft.read_local(|view| meta::late_schedules(view)).await?;
-        let found = [
-            (late > 0).then_some(Problem::SnapshotsLate(late)),
+
+        // Storage nodes that know a newer metadata history refuse this leader.
+        let newer_nodes = self.endpoint.newer_storage_nodes();
+        let refusing_nodes = nodes.registered.iter().filter(|record| newer_nodes.contains(&record.node)).count() as u64;
+
+        let newest_level = self.endpoint.build().levels.newest;
+        let late_schedules = self.raft.read_local(|view| meta::late_schedules(view)).await?;
+
+        let checks = [
+            (late_schedules > 0).then_some(Problem::SnapshotsLate(late_schedules)),
             totals.history.outdated_by.map(Problem::MetadataOutdated),
-            (refusing > 0).then_some(Problem::HistoryRefused(refusing)),
+            (refusing_nodes > 0).then_some(Problem::HistoryRefused(refusing_nodes)),
             self.upload_refusal(quorum, deadline).await?.map(Problem::UploadsRefused),
             (spread.confined > 0).then_some(Problem::ChunksOnOneHost(spread.confined)),
             (spread.confined == 0 && !spread.is_checked).then_some(Problem::CopiesUnchecked),
             (spread.has_single_copies || settings.replication == 1).then_some(Problem::SingleCopies),
-            (level < newest).then_some(Problem::UpgradeNotFinalized(newest)),
+            (level < newest_level).then_some(Problem::UpgradeNotFinalized(newest_level)),
         ];
-        let mut problems: Vec<Problem> = found.into_iter().flatten().collect();
+        let mut problems: Vec<Problem> = checks.into_iter().flatten().collect();
+
         problems.extend(self.quota_problems().await);
         problems.extend(health::write_problems(&settings, quorum, totals.topology.hosts()));
         problems.extend(health::limit_problems(totals.revocations, totals.sessions));
@@ -82,73 +92,109 @@ impl NamespaceServer {
         Ok(problems)
     }
 
-    /// Returns the refusal that an upload which needs `quorum` would get now, if any.
+    /// Returns why an upload that needs `quorum` would be refused now, if it would be.
     async fn upload_refusal(&self, quorum: WriteQuorum, deadline: Instant) -> Result<Option<Refusal>, Refusal> {
         if !self.raft.has_space() {
             return Ok(Some(Refusal::MetadataFull));
         }
+
         let root = self.raft.read_local(|view| meta::root_quota(view)).await?;
         if let Some(excess) = root.and_then(|quota| quota.exhausted()) {
             return Ok(Some(Refusal::QuotaExceeded(Box::new(excess))));
         }
+
         let candidates = self.watcher.candidates(self.raft.storage_nodes().staying().collect(), deadline).await?;
         let Err(refusal) = placement::check(&candidates, quorum) else { return Ok(None) };
         Ok(Some(self.explain_shortage(refusal, quorum, deadline).await))
     }
 
+    /// Returns the problems of Raft members and of the storage nodes' disks.
     fn node_problems(&self, nodes: ClusterNodes<'_>) -> Vec<Problem> {
         let hosts: Vec<_> =
             nodes.registered.iter().map(|node| (node.address.ip(), node.location.host.as_str())).collect();
-        let (full, applied) = (self.raft.full_members(), self.raft.state().applied);
+        let full = self.raft.full_members();
+        let applied = self.raft.state().applied;
         let mut problems = health::member_problems(nodes.metadata, &full, applied, &hosts);
-        let loads: Vec<_> = nodes.alive().map(|(record, load)| (record.node, record.mode, load)).collect();
+        let loads: Vec<_> = nodes
+            .alive()
+            .map(|(record, load)| health::LiveDisk { node: record.node, mode: record.mode, load })
+            .collect();
         problems.extend(health::disk_problems(&loads));
         problems
     }
 
+    /// Returns the problems with issuers, keys and certificates.
     async fn key_problems(&self, nodes: ClusterNodes<'_>, is_recovered: bool) -> Result<Vec<Problem>, Refusal> {
-        let issuers =
-            self.raft.read_local(|view| meta::issuers(view).map(|all| (all, meta::signing_issuer(view).is_ok())));
-        let ((issuers, can_sign), hosts) = (issuers.await?, self.raft.storage_nodes().staying_hosts());
+        let (issuers, can_sign) = self
+            .raft
+            .read_local(|view| meta::issuers(view).map(|issuers| (issuers, meta::signing_issuer(view).is_ok())))
+            .await?;
+        let hosts = self.raft.storage_nodes().staying_hosts();
         let mut problems = health::joining_problems(&issuers, can_sign, nodes.metadata.len() as u64, hosts as u64);
+
+        // A recovery from a backup can lose keys and secrets.
         if is_recovered {
-            let lost = self.raft.read_local(|view| meta::nodes_without_host(view, view.storage_nodes())).await?;
-            problems.extend((!lost.is_empty()).then_some(Problem::KeysUnknown(lost)));
-            problems
-                .extend(health::admission_problems(self.raft.read_local(|view| meta::admission_waits(view)).await?));
-            let lacks_secret = self.raft.read_local(|view| meta::lacks_key_secret(view)).await?;
-            problems.extend(lacks_secret.then_some(Problem::AccessSecretLost));
+            let hostless_nodes =
+                self.raft.read_local(|view| meta::nodes_without_host(view, view.storage_nodes())).await?;
+            if !hostless_nodes.is_empty() {
+                problems.push(Problem::KeysUnknown(hostless_nodes));
+            }
+
+            let admission_waits = self.raft.read_local(|view| meta::admission_waits(view)).await?;
+            problems.extend(health::admission_problems(admission_waits));
+
+            if self.raft.read_local(|view| meta::lacks_key_secret(view)).await? {
+                problems.push(Problem::AccessSecretLost);
+            }
         }
+
+        // Look for certificates that expire soon.
         let leader = nodes.metadata.iter().filter(|member| member.leads);
-        let own = leader.map(|member| (NodeName::metadata(member.address.node), self.endpoint.certificate_expires()));
-        let storage =
+        let own_expiry =
+            leader.map(|member| (NodeName::metadata(member.address.node), self.endpoint.certificate_expires()));
+        let storage_expiries =
             nodes.alive().filter_map(|(node, load)| Some((NodeName::storage(node.node), load.certificate_expires?)));
-        let (authority, now) = (self.endpoint.authority_expires(), self.endpoint.world().wall_clock.now());
-        problems.extend(health::certificate_problems(authority, own.chain(storage), now));
+        let authority_expiry = self.endpoint.authority_expires();
+        let now = self.endpoint.world().wall_clock.now();
+        problems.extend(health::certificate_problems(authority_expiry, own_expiry.chain(storage_expiries), now));
+
         Ok(problems)
     }
 
+    /// Reports quotas that are nearly full or that waste space. The result is cached.
     async fn quota_problems(&self) -> Vec<Problem> {
-        let kept = self.full_quotas.0.lock().clone().filter(|(counted, _)| counted.elapsed() < QUOTA_COUNT_KEPT);
-        if let Some((_, problems)) = kept {
-            return problems;
+        let last_scan = self.full_quotas.0.lock().clone();
+        if let Some(scan) = last_scan
+            && scan.finished_at.elapsed() < QUOTA_COUNT_KEPT
+        {
+            return scan.problems;
         }
-        let (mut full, mut wasteful, mut worst) = (0, 0, None::<QuotaInfo>);
-        let count = self.for_each_quota(|quota| {
-            full += u64::from(quota.is_nearly_full());
+
+        let mut full_count = 0;
+        let mut wasteful_count = 0;
+        let mut most_wasteful: Option<QuotaInfo> = None;
+        let scan = self.for_each_quota(|quota| {
+            full_count += u64::from(quota.is_nearly_full());
             if quota.is_wasteful() {
-                wasteful += 1;
-                worst = worst.take().filter(|worst| *worst.unused_bytes >= *quota.unused_bytes).or(Some(quota));
+                wasteful_count += 1;
+                if most_wasteful.as_ref().is_none_or(|worst| *quota.unused_bytes > *worst.unused_bytes) {
+                    most_wasteful = Some(quota);
+                }
             }
         });
-        let _ = timeout(QUOTA_COUNT_WITHIN, count).await;
-        let mut problems = Vec::from_iter((full > 0).then_some(Problem::QuotasNearlyFull(full)));
-        if let Some(quota) = worst {
-            let files =
-                timeout(QUOTA_COUNT_WITHIN, self.raft.read_local(move |view| meta::wasteful_files(view, &quota)));
-            problems.push(Problem::WastefulFiles(wasteful, files.await.ok().and_then(Result::ok).unwrap_or_default()));
+        let _ = timeout(QUOTA_COUNT_WITHIN, scan).await;
+
+        let mut problems = Vec::new();
+        if full_count > 0 {
+            problems.push(Problem::QuotasNearlyFull(full_count));
         }
-        *self.full_quotas.0.lock() = Some((Instant::now(), problems.clone()));
+        if let Some(quota) = most_wasteful {
+            let read = self.raft.read_local(move |view| meta::wasteful_files(view, &quota));
+            let files = timeout(QUOTA_COUNT_WITHIN, read).await.ok().and_then(Result::ok).unwrap_or_default();
+            problems.push(Problem::WastefulFiles(wasteful_count, files));
+        }
+
+        *self.full_quotas.0.lock() = Some(QuotaScan { finished_at: Instant::now(), problems: problems.clone() });
         problems
     }
 }

@@ -1,4 +1,4 @@
-//! Serves the requests about the references of bytes.
+//! Serves requests about references to blobs.
 
 use super::NamespaceServer;
 use dfs_core::meta::{AbandonReference, Caller, NodeRecord};
@@ -8,12 +8,13 @@ use tokio::time::Instant;
 
 impl NamespaceServer {
     pub(super) async fn locate_open(&self, request: LocateOpenBlob, client: &Caller) -> Result<GroupPage, Refusal> {
-        self.with_tokens(self.read(client, move |access| access.locate_open_blob(&request)).await?, client)
+        let groups = self.read(client, move |access| access.locate_open_blob(&request)).await?;
+        self.with_tokens(groups, client)
     }
 
-    /// Gives up a reference. The command lists the nodes that are not dead or are in maintenance: their replicas may still be read.
+    /// Abandons a reference to lost data.
     ///
-    /// A new leader also lists the nodes that have not reported to it yet.
+    /// The command lists the nodes whose replicas may still be readable: every node that is in maintenance or not known to be dead. This includes nodes that have not yet reported to a new leader.
     pub(super) async fn give_up(
         &self,
         once: Once<GiveUp>,
@@ -22,11 +23,15 @@ impl NamespaceServer {
     ) -> Result<ReferenceFate, Refusal> {
         self.raft.read_index().await?;
         let nodes: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
-        let (status, time) = (self.node_status(&nodes, deadline).await?, self.raft.cluster_time());
-        let is_expected = |node: &NodeRecord| matches!(node.mode.at(time), NodeMode::Maintenance { .. });
-        let present =
-            nodes.iter().zip(status).filter(|(node, status)| status.health != Health::Dead || is_expected(node));
-        let command = AbandonReference { request: once.request, present: present.map(|(node, _)| node.node).collect() };
+        let status = self.node_status(&nodes, deadline).await?;
+
+        let time = self.raft.cluster_time();
+        let is_in_maintenance = |node: &NodeRecord| matches!(node.mode.at(time), NodeMode::Maintenance { .. });
+        let present_nodes =
+            nodes.iter().zip(status).filter(|(node, status)| status.health != Health::Dead || is_in_maintenance(node));
+
+        let command =
+            AbandonReference { request: once.request, present: present_nodes.map(|(node, _)| node.node).collect() };
         Ok(self.record(client, once.key.of(command)).await?.fate)
     }
 }

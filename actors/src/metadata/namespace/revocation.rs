@@ -7,7 +7,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Once, RevokeKey, Revoked};
 
 impl NamespaceServer {
-    /// Revokes a key. `sender` is the key of the client.
+    /// Revokes a key. `sender` is the client's own key, which it may not revoke.
     pub(super) async fn revoke_key(
         &self,
         request: Once<RevokeKey>,
@@ -18,10 +18,12 @@ impl NamespaceServer {
         self.record(client, request.key.of(CheckedRevokeKey { key, sender })).await
     }
 
-    /// Removes a metadata node, and bars its number. The entry comes first: it has no effect while the node is a member,
-    /// and a failure between the two steps must not leave a removed node with its rights.
-    pub(super) async fn bar_and_remove(&self, node: NodeId) -> Result<(), Refusal> {
-        let bar = async { self.raft.write(RecordRevocations { entries: vec![Revoked::Member(node)] }).await.map(drop) };
-        self.raft.remove_member(node, bar).await
+    /// Revokes a metadata node's id, and removes the node from the Raft cluster.
+    ///
+    /// The revocation comes first, so that a crash between the two steps cannot leave a removed node with its rights. It has no effect while the node is still a member.
+    pub(super) async fn revoke_and_remove(&self, node: NodeId) -> Result<(), Refusal> {
+        let revoke =
+            async { self.raft.write(RecordRevocations { entries: vec![Revoked::Member(node)] }).await.map(drop) };
+        self.raft.remove_member(node, revoke).await
     }
 }

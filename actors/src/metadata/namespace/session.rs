@@ -1,4 +1,6 @@
-//! Serves requests about sessions and locks. The leader never calls a client: waiters ask again.
+//! Serves requests about sessions and locks.
+//!
+//! The leader never calls a client. A client that waits for a lock polls for it.
 
 use super::NamespaceServer;
 use dfs_core::limit::LOCK_WAIT_MS;
@@ -9,6 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 impl NamespaceServer {
+    /// Renews a session, and returns the length of its lease.
     pub(super) async fn renew(&self, request: RenewSession, client: &Caller) -> Result<Duration, Refusal> {
         let lease = self.look_up(client, move |access| access.session_lease(request.session)).await?;
         self.sessions.renew(request.session).map(|()| lease)
@@ -19,6 +22,7 @@ impl NamespaceServer {
         self.sessions.renew(request.session)
     }
 
+    /// Changes a session's claim on a file, and wakes the requests that wait for the file's locks.
     pub(super) async fn set_claim(&self, request: SetClaim, client: &Caller) -> Result<ClaimOutcome, Refusal> {
         let inode = request.inode;
         let outcome = self.raft.write_for(client, request).await?;
@@ -28,9 +32,14 @@ impl NamespaceServer {
         Ok(outcome)
     }
 
+    /// Returns a lock that conflicts with the requested one, if there is any.
+    ///
+    /// With `request.waits`, it first waits up to [`LOCK_WAIT_MS`] for the conflict to go away.
     pub(super) async fn find_conflict(&self, request: FindConflict, client: &Caller) -> Result<Option<Lock>, Refusal> {
-        let mut waiter = request.waits.then(|| self.sessions.watch(request.inode)).flatten();
+        // Subscribe before the first test, so that no unlock is missed.
+        let mut waiter = if request.waits { self.sessions.watch(request.inode) } else { None };
         let deadline = Instant::now() + Duration::from_millis(LOCK_WAIT_MS);
+
         loop {
             let request = request.clone();
             let (conflict, expired) = self.look_up(client, move |access| access.test_lock(&request)).await?;
@@ -39,9 +48,11 @@ impl NamespaceServer {
                 self.raft.write(expired).await?;
                 continue;
             }
-            let Some(waiter) = waiter.as_mut().filter(|_| conflict.is_some() && Instant::now() < deadline) else {
+
+            if conflict.is_none() || Instant::now() >= deadline {
                 return Ok(conflict);
-            };
+            }
+            let Some(waiter) = &mut waiter else { return Ok(conflict) };
             if timeout_at(deadline, waiter.changed()).await.is_err() {
                 return Ok(conflict);
             }

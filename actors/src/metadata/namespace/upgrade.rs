@@ -12,21 +12,25 @@ use futures_util::future::try_join_all;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum time for a metadata node to say which build it runs.
+/// Timeout for asking a metadata node which build it runs.
 const DESCRIBE_WITHIN: Duration = Duration::from_secs(1);
 
 impl NamespaceServer {
+    /// Returns true if the Raft snapshot includes the requested entry. Otherwise starts a new one.
     pub(super) async fn take_snapshot(&self, request: TakeSnapshot) -> Result<bool, Refusal> {
         self.raft.check_leadership()?;
         Ok(self.raft.request_snapshot(request.index))
     }
 
-    /// The log entry checks the storage nodes. A metadata node that gets an older build after this check ends at that entry.
+    /// Raises the format level, after checking that all metadata nodes support it.
+    ///
+    /// The state machine checks the storage nodes. If a metadata node is downgraded after this check, it exits when it reaches the log entry.
     pub(super) async fn raise_level(&self, request: Once<RaiseLevel>, client: &Caller) -> Result<bool, Refusal> {
         let level = request.request.level;
         if level > self.raft.look_up(|view| meta::format_level(view)).await? {
             try_join_all(self.raft.state().members.into_iter().map(|member| self.check_member(member, level))).await?;
         }
+
         self.record(client, request).await
     }
 
@@ -36,11 +40,13 @@ impl NamespaceServer {
         let build = if self.endpoint.identity().node() == Some(node) {
             self.endpoint.build()
         } else {
-            let (to, deadline) =
-                (Destination { address, role: Role::Metadata, node: Some(node) }, Instant::now() + DESCRIBE_WITHIN);
-            let described = self.endpoint.peers().call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await;
-            described.map_err(|_| Refusal::NodeSilent)?.build
+            let destination = Destination { address, role: Role::Metadata, node: Some(node) };
+            let deadline = Instant::now() + DESCRIBE_WITHIN;
+            let reply =
+                self.endpoint.peers().call(&destination, ConnectionClass::Control, &DescribeNode {}, deadline).await;
+            reply.map_err(|_| Refusal::NodeSilent)?.build
         };
+
         meta::check_build(NodeName::metadata(node), build, level)
     }
 }

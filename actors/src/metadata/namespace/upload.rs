@@ -1,9 +1,11 @@
-//! Serves requests about uploads. The leader chooses the storage nodes, and the Raft state machine checks the choice.
+//! Serves requests about uploads.
+//!
+//! The leader chooses the storage nodes, and the Raft state machine checks the choice.
 
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{BlobNumber, NodeId};
-use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
+use dfs_core::limit::{EAGER_CHUNK_BYTES_MAX, EXCLUDED_NODES_MAX, REPORT_GROUPS_MAX};
 use dfs_core::meta::{
     self, Access, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
     StateReader, StorageNodes, TakeOverUpload,
@@ -19,7 +21,7 @@ use dfs_engine::raft::StateView;
 use tokio::time::Instant;
 
 impl NamespaceServer {
-    /// Chooses the storage nodes for a group of chunks. `size` is that of the blob in bytes, if it is known.
+    /// Chooses the storage nodes for a group of chunks. `size` is the blob's size in bytes.
     pub(super) async fn choose(
         &self,
         replication: u8,
@@ -31,66 +33,74 @@ impl NamespaceServer {
         if size == Some(0) {
             return Ok(Vec::new());
         }
-        let registered = self.raft.storage_nodes();
-        let candidates = self.watcher.candidates(registered.staying().collect(), deadline).await?;
-        let goal = PlacementGoal { replication, quorum, hosts: registered.staying_hosts() };
+
+        let registry = self.raft.storage_nodes();
+        let candidates = self.watcher.candidates(registry.staying().collect(), deadline).await?;
+        let goal = PlacementGoal { replication, quorum, hosts: registry.staying_hosts() };
         let mut nodes = match placement::choose(&candidates, goal, excluded, self.entropy.number()) {
             Ok(nodes) => nodes,
             Err(refusal) => {
-                // A leader without a quorum receives no heartbeats, so it cannot know which storage nodes are available.
+                // Rule out a lost quorum first. Such a leader receives no heartbeats, so the nodes only appear to be missing.
                 self.raft.check_leadership()?;
                 return Err(self.explain_shortage(refusal, quorum, deadline).await);
             }
         };
+
+        // Send concurrent small chunks to the same primary, so that they share packets and fsyncs.
         if size.is_some_and(|size| size <= EAGER_CHUNK_BYTES_MAX.into()) {
             placement::share_primary(&mut nodes, &candidates, self.raft.cluster_time());
         }
         Ok(nodes)
     }
 
-    /// Returns the result of `read`, which finds out whether the leader has to choose storage nodes for a request.
-    /// Fails if this node is not the leader.
+    /// Runs `read` on the leader's local state. Fails if this node is not the leader.
     ///
-    /// If `read` fails on the local metadata, it is repeated after confirming the leadership, because a new leader may
-    /// not yet have applied the latest log entries.
-    pub(super) async fn placing<T: Send + 'static>(
+    /// A failed read is retried as a linearizable read, because a new leader may not have applied the latest log entries yet.
+    pub(super) async fn read_on_leader<T: Send + 'static>(
         &self,
         read: impl Fn(&StateView) -> Result<T, MetadataError> + Clone + Send + 'static,
     ) -> Result<T, Refusal> {
         if !self.raft.is_leader() {
             return Err(Refusal::NotLeader { leader: self.raft.leadership().leader });
         }
+
         match self.raft.read_local(read.clone()).await {
-            Ok(placing) => Ok(placing),
+            Ok(value) => Ok(value),
             Err(_) => self.raft.read(read).await,
         }
     }
 
+    /// Adds node addresses and write tokens for `client` to an allocation.
     fn placement(&self, allocation: Allocation, client: &Caller) -> Result<GroupPlacement, Refusal> {
         Ok(TokenIssuer::new(&self.raft)?.placement(allocation, client.name()))
     }
 
+    /// Opens an upload, and places its first group of chunks.
     pub(super) async fn create(
         &self,
         request: CreateBlob,
         client: &Caller,
         deadline: Instant,
     ) -> Result<CreatedBlob, Refusal> {
-        let (asked, caller) = (request.clone(), client.clone());
-        let placing = self.placing(move |view| Access::of(view, &caller)?.creation_state(&asked)).await?;
-        let created = match placing {
-            PlacementNeed::Done(created) => created,
+        let query = request.clone();
+        let caller = client.clone();
+        let need = self.read_on_leader(move |view| Access::of(view, &caller)?.creation_state(&query)).await?;
+
+        let upload = match need {
+            PlacementNeed::Done(upload) => upload,
             PlacementNeed::Needed { replication, write_quorum } => {
                 self.raft.check_space().await?;
                 let nodes = self.choose(replication, write_quorum, &[], request.size_hint, deadline).await?;
                 self.raft.write_for(client, CreateUpload::new(request, nodes, self.entropy.number())).await?
             }
         };
-        let CreatedUpload { blob, replication, first_group } = created;
+
+        let CreatedUpload { blob, replication, first_group } = upload;
         let first_group = first_group.map(|allocation| self.placement(allocation, client)).transpose()?;
         Ok(CreatedBlob { blob, replication, first_group })
     }
 
+    /// Places a group of an open upload, and records the chunks that the client reports.
     pub(super) async fn allocate(
         &self,
         request: AllocateGroup,
@@ -98,9 +108,12 @@ impl NamespaceServer {
         deadline: Instant,
     ) -> Result<GroupPlacement, Refusal> {
         check_bounds(&request)?;
-        let (asked, caller) = (request.clone(), client.clone());
-        let placing = self.placing(move |view| Access::of(view, &caller)?.allocation_state(&asked)).await?;
-        let allocation = match placing {
+
+        let query = request.clone();
+        let caller = client.clone();
+        let need = self.read_on_leader(move |view| Access::of(view, &caller)?.allocation_state(&query)).await?;
+
+        let allocation = match need {
             PlacementNeed::Done(allocation) => allocation,
             PlacementNeed::Needed { replication, write_quorum } => {
                 let reports = self.check_reports(request.blob, request.reports).await?;
@@ -108,10 +121,11 @@ impl NamespaceServer {
                 self.raft.write_for(client, PlaceGroup::new(AllocateGroup { reports, ..request }, nodes)).await?
             }
         };
+
         self.placement(allocation, client)
     }
 
-    /// Checks that the storage nodes have confirmed the copies that a client reports.
+    /// Checks that the storage nodes have confirmed the replicas that a client reports.
     pub(super) async fn check_reports(
         &self,
         blob: BlobNumber,
@@ -120,51 +134,57 @@ impl NamespaceServer {
         if reports.is_empty() {
             return Ok(reports);
         }
+
         let check = move |view: &StateView| checked_reports(view, view.storage_nodes(), blob, reports.clone());
-        self.placing(check).await
+        self.read_on_leader(check).await
     }
 
-    /// Finds an interrupted upload that the client can resume, and assigns it to the client. If there is none, which is
-    /// the usual case, nothing is written to the Raft log.
+    /// Finds an interrupted upload that the client can resume, and assigns it to the client.
+    ///
+    /// Usually there is none, and then nothing is written to the Raft log.
     pub(super) async fn resume(&self, request: ResumeUpload, client: &Caller) -> Result<FoundUpload, Refusal> {
         let command = TakeOverUpload::from(request);
-        let asked = command.clone();
-        match self.read(client, move |access| access.resumption_state(&asked)).await? {
-            Some(found) => Ok(found),
+        let query = command.clone();
+        match self.read(client, move |access| access.resumption_state(&query)).await? {
+            Some(reply) => Ok(reply),
             None => self.raft.write_for(client, command).await,
         }
     }
 
+    /// Returns a page of an open upload's groups, with new write tokens.
     pub(super) async fn locate_upload(&self, request: LocateUpload, client: &Caller) -> Result<UploadPage, Refusal> {
         let groups = self.read(client, move |access| access.locate_upload(&request)).await?;
+
         let issuer = TokenIssuer::new(&self.raft)?;
-        let group = |OpenGroup { allocation, chunks }| UploadGroup {
+        let with_tokens = |OpenGroup { allocation, chunks }| UploadGroup {
             placement: issuer.placement(allocation, client.name()),
             chunks,
         };
-        Ok(UploadPage { groups: groups.into_iter().map(group).collect() })
+        Ok(UploadPage { groups: groups.into_iter().map(with_tokens).collect() })
     }
 }
 
-/// Checks the proofs of the reports, and removes them. Refuses a blob number that this state has not given out yet.
+/// Verifies the proofs in `reports`, and returns the reports without their proofs.
 fn checked_reports(
     view: &dyn StateReader,
     nodes: &StorageNodes,
     blob: BlobNumber,
     reports: Vec<GroupReport>,
 ) -> Result<Vec<GroupReport>, MetadataError> {
-    // The proofs for an unknown blob cannot be checked, and its upload could be opened before the reports are applied.
+    // Refuse a blob number that is not assigned yet. Its proofs cannot be checked now, but its upload could be opened before the reports are applied.
     if blob >= meta::counters(view)?.next_blob {
         return Err(Refusal::UploadGone.into());
     }
+
     meta::check_reports(view, nodes, blob, reports)
 }
 
 /// Refuses requests with longer lists than the protocol allows.
 fn check_bounds(request: &AllocateGroup) -> Result<(), Refusal> {
-    let within = request.excluded.len() <= dfs_core::limit::EXCLUDED_NODES_MAX
-        && request.reports.len() <= dfs_core::limit::REPORT_GROUPS_MAX;
-    if within { Ok(()) } else { Err(Refusal::Malformed) }
+    if request.excluded.len() > EXCLUDED_NODES_MAX || request.reports.len() > REPORT_GROUPS_MAX {
+        return Err(Refusal::Malformed);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -200,11 +220,13 @@ mod tests {
         state.add(applied).unwrap();
     }
 
-    /// Returns why a report of copies without proofs is refused, or `None` if it would be written to the log.
+    /// Reports replicas without proofs. Returns the refusal, or `None` if the report is accepted.
     fn refusal_of_invented_copies(state: &StateOverlay<'_>, blob: BlobNumber) -> Option<Refusal> {
-        let (checksum, holders) = (Digest::of(b"a"), vec![NodeId(1), NodeId(2)]);
+        let checksum = Digest::of(b"a");
+        let holders = vec![NodeId(1), NodeId(2)];
         let chunk = ChunkReport { index: ChunkIndex(0), length: 1, checksum, holders, proofs: Vec::new() };
         let report = GroupReport { group: GroupIndex(0), epoch: Epoch::FIRST, chunks: vec![chunk] };
+
         match checked_reports(state, &StorageNodes::read(state).unwrap(), blob, vec![report]).err()? {
             MetadataError::Refused(refusal) => Some(refusal),
             MetadataError::State(error) => panic!("{error}"),
@@ -214,8 +236,10 @@ mod tests {
     #[test]
     fn reports_cannot_avoid_their_check_by_arriving_before_the_upload() {
         let mut state = StateOverlay::new(&EmptyState);
-        let (settings, secret) = (ClusterSettings::default(), TokenSecret([1; 32]));
+        let settings = ClusterSettings::default();
+        let secret = TokenSecret([1; 32]);
         apply(&mut state, Initialise { level: Default::default(), cluster: ClusterId(1), settings, secret });
+
         let blob = meta::counters(&state).unwrap().next_blob;
         assert_eq!(refusal_of_invented_copies(&state, blob), Some(Refusal::UploadGone));
 
@@ -228,6 +252,7 @@ mod tests {
             source_time: None,
         };
         apply(&mut state, CreateUpload::new(request, Vec::new(), 0));
+
         assert_eq!(refusal_of_invented_copies(&state, blob), Some(Refusal::BadReport), "now the report is checked");
         assert_eq!(refusal_of_invented_copies(&state, BlobNumber(blob.0 + 1)), Some(Refusal::UploadGone));
     }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time without a heartbeat after which another storage node keeps backups.
+/// A backup node is replaced after this long without a heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(10 * 60);
-/// Time after which the choice is made again although no node has reported a change. Nodes may have fallen silent.
+/// How long a choice is reused. It must expire, because nodes may have gone silent.
 const CHOICE_KEPT: Duration = Duration::from_secs(1);
 
-/// The storage nodes that have sent heartbeats, and those of them that keep backups. Clones share the same data.
+/// Tracks the candidates for keeping backups, and the chosen nodes. Clones share the data.
 #[derive(Clone, Debug, Default)]
 pub struct BackupNodes(Arc<Mutex<BackupChoice>>);
 
@@ -32,25 +32,41 @@ struct BackupCandidate {
     domains: Domains,
 }
 
+impl BackupChoice {
+    /// Drops the silent candidates, and chooses the backup nodes from the rest.
+    fn refresh(&mut self, now: Instant) {
+        self.nodes.retain(|_, node| now.duration_since(node.last_heartbeat) < SILENCE_MAX);
+
+        // Use full nodes only if too few nodes have free space.
+        let mut chosen = Vec::new();
+        let mut used_domains = Vec::new();
+        for has_space in [true, false] {
+            let nodes = self.nodes.iter().filter(|(_, node)| node.has_space == has_space);
+            let nodes = nodes.map(|(id, node)| (*id, node.domains)).collect();
+            chosen.extend(location::spread(nodes, BACKUP_NODES - chosen.len(), &mut used_domains));
+        }
+
+        self.chosen = chosen;
+        self.chosen_at = Some(now);
+    }
+}
+
 impl BackupNodes {
-    /// Records a heartbeat of a storage node, and returns true if this node should keep backups. `has_space` is true if
-    /// the node accepts chunks. Nodes with room are preferred, then those in other failure domains, then those with the
-    /// lowest ids, so that the choice seldom changes.
+    /// Records a storage node's heartbeat, and returns true if the node should keep backups.
+    ///
+    /// `has_space` is true if the node accepts chunks. The choice prefers nodes with free space, and then different failure domains. Ties go to the lowest id, so that the choice rarely changes.
     pub fn choose(&self, node: NodeId, domains: Domains, has_space: bool) -> bool {
         let now = Instant::now();
         let mut choice = self.0.lock();
-        let known = choice.nodes.insert(node, BackupCandidate { last_heartbeat: now, has_space, domains });
-        let has_changed = known.is_none_or(|known| (known.has_space, known.domains) != (has_space, domains));
-        if has_changed || choice.chosen_at.is_none_or(|at| now.duration_since(at) >= CHOICE_KEPT) {
-            choice.nodes.retain(|_, node| now.duration_since(node.last_heartbeat) < SILENCE_MAX);
-            let (mut chosen, mut taken) = (Vec::new(), Vec::new());
-            for has_space in [true, false] {
-                let nodes = choice.nodes.iter().filter(|(_, node)| node.has_space == has_space);
-                let nodes = nodes.map(|(id, node)| (*id, node.domains)).collect();
-                chosen.extend(location::spread(nodes, BACKUP_NODES - chosen.len(), &mut taken));
-            }
-            (choice.chosen, choice.chosen_at) = (chosen, Some(now));
+        let previous = choice.nodes.insert(node, BackupCandidate { last_heartbeat: now, has_space, domains });
+
+        let has_changed =
+            previous.is_none_or(|previous| (previous.has_space, previous.domains) != (has_space, domains));
+        let is_stale = choice.chosen_at.is_none_or(|chosen_at| now.duration_since(chosen_at) >= CHOICE_KEPT);
+        if has_changed || is_stale {
+            choice.refresh(now);
         }
+
         choice.chosen.contains(&node)
     }
 
@@ -74,6 +90,7 @@ mod tests {
                 |(node, (zone, host))| nodes.choose(NodeId(node), Domains([zone, zone, host]), true).then_some(node);
             (1..).zip(places).filter_map(keeps).collect()
         };
+
         round();
         assert_eq!(round(), [1, 3, 4]);
     }
@@ -81,17 +98,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn others_take_over_from_nodes_that_are_silent_or_full() {
         let nodes = BackupNodes::default();
-        let chosen = |has_space: fn(u64) -> bool, silent: u64| -> Vec<u64> {
-            let beating = || (1..=5).filter(|node| *node != silent);
-            // The second round knows all nodes of the first.
-            for node in beating() {
+        let chosen = |has_space: fn(u64) -> bool, silent_node: u64| -> Vec<u64> {
+            let live_nodes = || (1..=5).filter(|node| *node != silent_node);
+            // Send two rounds of heartbeats, so that the second choice considers all nodes.
+            for node in live_nodes() {
                 nodes.choose(NodeId(node), Domains::default(), has_space(node));
             }
-            beating().filter(|node| nodes.choose(NodeId(*node), Domains::default(), has_space(*node))).collect()
+            live_nodes().filter(|node| nodes.choose(NodeId(*node), Domains::default(), has_space(*node))).collect()
         };
+
         assert_eq!(chosen(|_| true, 0), [1, 2, 3]);
         assert_eq!(chosen(|node| node != 2, 0), [1, 3, 4]);
         assert_eq!(chosen(|_| false, 0), [1, 2, 3], "the metadata changes even if all disks are full");
+
         tokio::time::advance(SILENCE_MAX).await;
         assert_eq!(chosen(|_| true, 1), [2, 3, 4]);
     }

@@ -1,9 +1,10 @@
-//! Serves the registrations, heartbeats and inventories of storage nodes. Each is served in its own task, so that slow writes to the
-//! Raft log do not delay the `NodeWatcher`.
+//! Serves the registrations, heartbeats and inventories of storage nodes.
+//!
+//! Each request runs in its own task, so that slow writes to the Raft log do not delay the `NodeWatcher`.
 
 use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::metadata::key_gate::Sender;
-use crate::metadata::repair_scheduler::{OtherNodes, RepairMessage};
+use crate::metadata::repair_scheduler::{NodeOrders, OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{Incarnation, NodeId};
 use dfs_core::limit::{
@@ -30,16 +31,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// In a large cluster, heartbeats without reports are answered together, this often in each interval. The next ones then arrive
-/// together, and the leader wakes up once for all of them.
+/// The number of time slots per heartbeat interval in which the leader answers heartbeats.
 const SLOTS: u64 = 30;
 /// Maximum time for which a heartbeat waits for its slot, in milliseconds.
 const SLOT_MS_MAX: u64 = 100;
-/// With up to this many storage nodes, heartbeats cost too little to wait for each other.
+/// Clusters with up to this many storage nodes answer heartbeats at once, without time slots.
 const FEW_NODES_MAX: usize = 150;
 
 impl WatcherArguments {
-    /// Serves one registration or heartbeat.
+    /// Checks the sender of a storage node's request, and serves the request.
     pub(super) async fn serve(&self, inbound: InboundRequest, watcher: &ActorRef<WatcherMessage>) {
         let Some(node) = inbound.peer.node() else {
             return drop(inbound.exchange.refuse(Refusal::NotPermitted).await);
@@ -47,29 +47,31 @@ impl WatcherArguments {
         if let Err(refusal) = self.check_not_removed(node).await {
             return drop(inbound.exchange.refuse(refusal).await);
         }
-        // The request itself finds out whether this node leads, and whether its metadata is an old copy.
+
+        // Accept a new key even if it cannot be recorded now. The handlers check the leadership and the metadata's history themselves.
         if let Err(refusal) = self.keys.check(&Sender::of(&inbound), true).await {
             return drop(inbound.exchange.refuse(refusal).await);
         }
+
         match inbound.method {
             Register::METHOD => match self.register(node, &inbound, watcher).await {
-                Ok(registered) => drop(inbound.exchange.reply(&registered).await),
+                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
             Heartbeat::METHOD => match self.heartbeat(node, &inbound, watcher).await {
-                Ok(answer) => drop(inbound.exchange.reply(&answer).await),
+                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
             CheckInventory::METHOD => match self.check_inventory(node, &inbound).await {
-                Ok(checked) => drop(inbound.exchange.reply(&checked).await),
+                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
             CheckWrites::METHOD => match self.check_writes(node, &inbound).await {
-                Ok(checked) => drop(inbound.exchange.reply(&checked).await),
+                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
             DropCopies::METHOD => match self.drop_copies(node, &inbound).await {
-                Ok(dropped) => drop(inbound.exchange.reply(&dropped).await),
+                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
             FetchRevocations::METHOD => match self.sign_revocations(&inbound).await {
@@ -88,64 +90,76 @@ impl WatcherArguments {
         }
     }
 
+    /// Compares a page of a storage node's chunk records with the metadata.
     async fn check_inventory(&self, node: NodeId, inbound: &InboundRequest) -> Result<CheckedInventory, Refusal> {
         let request: CheckInventory = inbound.decode()?;
         if request.records.len() > INVENTORY_PAGE_MAX {
             return Err(Refusal::TooLarge);
         }
+
         let is_newest = self.is_proven_newest(node, inbound.deadline).await?;
         let OtherNodes { alive, has_six_hosts } = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
-        let checked = self.raft.read(move |view| {
-            meta::check_inventory(
-                view,
-                node,
-                meta::OtherCopies { alive: &alive, is_one_per_host: has_six_hosts },
-                &request,
-            )
+
+        let read = self.raft.read(move |view| {
+            let other_replicas = meta::OtherCopies { alive: &alive, is_one_per_host: has_six_hosts };
+            meta::check_inventory(view, node, other_replicas, &request)
         });
-        let checked = checked.await?;
+        let reply = read.await?;
         self.raft.check_history()?;
-        Ok(if is_newest { checked } else { CheckedInventory { garbage: Vec::new(), is_partial: true, ..checked } })
+
+        // Declare no chunks garbage while the metadata could be outdated.
+        Ok(if is_newest { reply } else { CheckedInventory { garbage: Vec::new(), is_partial: true, ..reply } })
     }
 
+    /// Tells a storage node which of its recent writes are leftovers that it can delete.
     async fn check_writes(&self, node: NodeId, inbound: &InboundRequest) -> Result<CheckedWrites, Refusal> {
         let request: CheckWrites = inbound.decode()?;
         if request.records.len() > INVENTORY_PAGE_MAX {
             return Err(Refusal::TooLarge);
         }
-        let mut checked = self.raft.read(move |view| meta::check_writes(view, node, &request)).await?;
-        if !checked.left_over.is_empty() && !self.is_proven_newest(node, inbound.deadline).await? {
-            checked.undecided.append(&mut checked.left_over);
-            checked.undecided.sort_unstable();
+
+        let mut reply = self.raft.read(move |view| meta::check_writes(view, node, &request)).await?;
+        if !reply.left_over.is_empty() && !self.is_proven_newest(node, inbound.deadline).await? {
+            // Postpone the deletions while the metadata could be outdated.
+            reply.undecided.append(&mut reply.left_over);
+            reply.undecided.sort_unstable();
         }
-        self.raft.check_history().map(|()| checked)
+
+        self.raft.check_history().map(|()| reply)
     }
 
-    /// Returns true if `node` and all other storage nodes that are running have shown their positions to this leader. Until then,
-    /// what the metadata does not know may belong to a newer state.
+    /// Returns true if no running storage node can know newer metadata than this leader.
+    ///
+    /// This holds once `node` and all other nodes that are not dead have reported their positions. Until then, an unknown chunk may belong to a newer state.
     async fn is_proven_newest(&self, node: NodeId, deadline: Instant) -> Result<bool, Refusal> {
         let nodes: Vec<NodeId> = self.raft.storage_nodes().iter().map(|record| record.node).collect();
         let status = self.handle.status(nodes.clone(), deadline).await?;
+
         let is_settled = |(other, status): (&NodeId, &NodeStatus)| {
-            status.silent.is_some() || (*other != node && status.health == Health::Dead)
+            let has_reported = status.silent.is_some();
+            has_reported || (*other != node && status.health == Health::Dead)
         };
         Ok(nodes.iter().zip(&status).all(is_settled))
     }
 
+    /// Removes a node's surplus replicas from the metadata, so that the node can delete them.
     async fn drop_copies(&self, node: NodeId, inbound: &InboundRequest) -> Result<DroppedCopies, Refusal> {
         let DropCopies { incarnation, records } = inbound.decode()?;
         if records.len() > DROPPED_COPIES_MAX {
             return Err(Refusal::TooLarge);
         }
+
         let OtherNodes { alive, has_six_hosts } = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
         if alive.is_empty() {
             let drops = self.raft.look_up(move |view| meta::node(view, node)).await?.map_or(0, |node| node.drops);
             return Ok(DroppedCopies { dropped: Vec::new(), drops });
         }
+
         let command = UncountCopies { node, incarnation, records, alive };
         if has_six_hosts { self.raft.write(UncountSpreadCopies(command)).await } else { self.raft.write(command).await }
     }
 
+    /// Registers a storage process, and returns its incarnation and the cluster's configuration.
     async fn register(
         &self,
         node: NodeId,
@@ -159,63 +173,106 @@ impl WatcherArguments {
             return Err(Refusal::WrongCluster);
         }
         self.check_position(node, request.position).await?;
+
         let Register { boot, store, address, load, .. } = request;
         // If the same process registers again, nothing is written to the log.
-        let known = self
-            .raft
-            .storage_nodes()
-            .get(node)
-            .filter(|known| known.boot == boot && known.mode != NodeMode::Removed)
-            .map(|known| known.incarnation);
-        let incarnation = match known {
+        let existing_incarnation = match self.raft.storage_nodes().get(node) {
+            Some(record) if record.boot == boot && record.mode != NodeMode::Removed => Some(record.incarnation),
+            _ => None,
+        };
+        let incarnation = match existing_incarnation {
             Some(incarnation) => incarnation,
-            None => {
-                self.check_takeover(node, &request, inbound).await?;
-                let start = match self.raft.storage_nodes().get(node) {
-                    None => StartKind::Joined,
-                    Some(known) if known.store == store => StartKind::Restarted,
-                    Some(_) => StartKind::NewStore,
-                };
-                let location = request.location;
-                let decision = Decision::StorageNodeStarted { node, start, address, location: location.clone() };
-                let command = RegisterNode { node, boot, store, address, location, build: inbound.build };
-                let incarnation = self.raft.write(command).await?;
-                self.events.add(decision);
-                incarnation
-            }
+            None => self.register_new_process(node, request, inbound).await?,
         };
         tracing::info!(%node, %incarnation, %store, %address, "a storage node has registered");
-        let received =
+
+        // The registration counts as the node's first heartbeat.
+        let heartbeat =
             ReceivedHeartbeat { node, incarnation, load, leaving: false, slow: Vec::new(), unreached: Vec::new() };
-        let _ = watcher.send_message(WatcherMessage::Heartbeat(received));
+        let _ = watcher.send_message(WatcherMessage::Heartbeat(heartbeat));
+
         let secret = self.raft.read_local(|view| meta::token_secret(view)).await?.ok_or(Refusal::Unavailable)?;
-        let (members, key) = (self.raft.leadership().members, secret.key(node, store));
+        let members = self.raft.leadership().members;
+        let key = secret.key(node, store);
         Ok(Registered { cluster, incarnation, members, settings, key, level: self.raft.state().level })
     }
 
-    /// Checks that a process with another data directory or address may take the number of a storage node. It may be a clone of
-    /// the node's machine, or have a wrong disk.
+    /// Writes a new storage process to the Raft log, and returns its incarnation.
+    async fn register_new_process(
+        &self,
+        node: NodeId,
+        request: Register,
+        inbound: &InboundRequest,
+    ) -> Result<Incarnation, Refusal> {
+        self.check_takeover(node, &request, inbound).await?;
+
+        let Register { boot, store, address, location, .. } = request;
+        let start = match self.raft.storage_nodes().get(node) {
+            None => StartKind::Joined,
+            Some(record) if record.store == store => StartKind::Restarted,
+            Some(_) => StartKind::NewStore,
+        };
+        let decision = Decision::StorageNodeStarted { node, start, address, location: location.clone() };
+
+        let command = RegisterNode { node, boot, store, address, location, build: inbound.build };
+        let incarnation = self.raft.write(command).await?;
+        self.events.add(decision);
+        Ok(incarnation)
+    }
+
+    /// Checks that a process with a different store or address may take over a node's id.
+    ///
+    /// The process could be running on a clone of the node's machine, or with the wrong disk.
     async fn check_takeover(&self, node: NodeId, request: &Register, inbound: &InboundRequest) -> Result<(), Refusal> {
         let nodes = self.raft.storage_nodes();
-        let known = nodes.get(node).filter(|known| known.mode != NodeMode::Removed);
-        let Some(known) = known.filter(|known| (known.store, known.address) != (request.store, request.address)) else {
+        let Some(record) = nodes.get(node) else { return Ok(()) };
+        let is_unchanged = record.store == request.store && record.address == request.address;
+        if is_unchanged || record.mode == NodeMode::Removed {
             return Ok(());
-        };
+        }
+
         let status = self.handle.status(vec![node], inbound.deadline).await?.pop().unwrap_or_default();
-        // If the request comes from the port of the old process, that one has ended. Its lost copies must not count any longer.
-        let health = if inbound.address == known.address { Health::Dead } else { status.health };
+        // A request from the old process's port proves that it has exited. Treat it as dead at once, so that its lost replicas stop counting.
+        let health = if inbound.address == record.address { Health::Dead } else { status.health };
+
         match health {
             Health::Unknown => Err(Refusal::Unavailable),
             Health::Alive => {
-                let (first, second) = (known.address, request.address);
+                let first = record.address;
+                let second = request.address;
                 tracing::warn!(%node, %first, %second, "a second process wants the number of a live storage node");
                 Err(Refusal::NodeInUse { address: first, silent: status.silent.unwrap_or_default() })
             }
-            _ if known.store != request.store && !request.may_replace => Err(Refusal::OtherStore),
+            _ if record.store != request.store && !request.may_replace => Err(Refusal::OtherStore),
             Health::Suspect | Health::Dead => Ok(()),
         }
     }
 
+    /// In a large cluster, delays a heartbeat until the next time slot.
+    ///
+    /// Nodes that get their replies together also send their next heartbeats together, so the leader wakes up once for all of them.
+    async fn wait_for_slot(&self) {
+        let is_large_cluster = self.raft.storage_nodes().iter().nth(FEW_NODES_MAX).is_some();
+        if is_large_cluster && let Some(settings) = self.raft.state().settings {
+            let slot_ms = (settings.heartbeat_interval_ms / SLOTS).clamp(1, SLOT_MS_MAX);
+            sleep(Duration::from_millis(slot_ms - self.raft.cluster_time().0 % slot_ms)).await;
+        }
+    }
+
+    /// Checks that `incarnation` is the node's latest registration.
+    fn check_incarnation(&self, node: NodeId, incarnation: Incarnation) -> Result<(), Refusal> {
+        match self.raft.storage_nodes().get(node) {
+            Some(record) if record.incarnation > incarnation => {
+                let is_removed = record.mode == NodeMode::Removed;
+                Err(if is_removed { Refusal::NodeRemoved } else { Refusal::StaleIncarnation })
+            }
+            Some(record) if record.incarnation == incarnation => Ok(()),
+            // Let the node retry: a new leader may not have applied its registration yet.
+            _ => Err(Refusal::Unavailable),
+        }
+    }
+
+    /// Records a storage node's health and reports, and replies with its next work.
     async fn heartbeat(
         &self,
         node: NodeId,
@@ -223,29 +280,18 @@ impl WatcherArguments {
         watcher: &ActorRef<WatcherMessage>,
     ) -> Result<HeartbeatReply, Refusal> {
         let heartbeat: Heartbeat = inbound.decode()?;
-        if heartbeat.reports.is_empty()
-            && self.raft.storage_nodes().iter().nth(FEW_NODES_MAX).is_some()
-            && let Some(settings) = self.raft.state().settings
-        {
-            let slot_ms = (settings.heartbeat_interval_ms / SLOTS).clamp(1, SLOT_MS_MAX);
-            sleep(Duration::from_millis(slot_ms - self.raft.cluster_time().0 % slot_ms)).await;
+        if heartbeat.reports.is_empty() {
+            self.wait_for_slot().await;
         }
+
         // A leader without a majority refuses heartbeats, so that storage nodes look for the new leader.
         self.raft.check_leadership()?;
         if heartbeat.reports.len() > REPORTS_PER_HEARTBEAT_MAX {
             return Err(Refusal::TooLarge);
         }
         self.check_position(node, heartbeat.position).await?;
-        // A new leader may not know the latest registration yet. So a heartbeat is only refused for good if a newer
-        // process has registered.
-        match self.raft.storage_nodes().get(node) {
-            Some(registered) if registered.incarnation > heartbeat.incarnation => {
-                let is_removed = registered.mode == NodeMode::Removed;
-                return Err(if is_removed { Refusal::NodeRemoved } else { Refusal::StaleIncarnation });
-            }
-            Some(registered) if registered.incarnation == heartbeat.incarnation => {}
-            _ => return Err(Refusal::Unavailable),
-        }
+        self.check_incarnation(node, heartbeat.incarnation)?;
+
         let Heartbeat {
             incarnation,
             load,
@@ -259,29 +305,41 @@ impl WatcherArguments {
             mut copying,
             ..
         } = heartbeat;
+
+        // Record the node's health, space and reports.
         let stays = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
         let keeps_backups =
             self.backups.choose(node, self.raft.storage_nodes().domains(node), stays && !load.refuses_chunks);
-        let received = ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached };
-        let _ = watcher.send_message(WatcherMessage::Heartbeat(received));
+        let health_report = ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached };
+        let _ = watcher.send_message(WatcherMessage::Heartbeat(health_report));
         self.freed.record_space(node, &load);
         let position = self.position().await?;
         let reports_taken = self.record(node, incarnation, reports, inbound.deadline).await?;
+
+        // Collect the node's work: repair orders, and blobs to delete.
         copying.truncate(COPIES_AT_ONCE_MAX);
-        let (orders, surplus) = self.repair.orders(node, copying, inbound.deadline).await?;
-        let orders = self.permit((node, &inbound.peer), orders)?;
-        let released = self.freed.record(node, deleted_before, backup, self.repair.no_copies_at());
-        let freed = match released > deleted_before && !is_deleting {
-            true => self.raft.read_local(move |view| meta::freed_blobs(view, deleted_before, released)).await?,
-            false => FreedBlobs::default(),
+        let NodeOrders { orders, surplus } = self.repair.orders(node, copying, inbound.deadline).await?;
+        let orders = self.add_tokens(node, &inbound.peer, orders)?;
+        let released_before = self.freed.record(node, deleted_before, backup, self.repair.no_copies_at());
+        let freed = if released_before > deleted_before && !is_deleting {
+            self.raft.read_local(move |view| meta::freed_blobs(view, deleted_before, released_before)).await?
+        } else {
+            FreedBlobs::default()
         };
+
         let state = self.raft.state();
         let settings = state.settings.ok_or(Refusal::Unavailable)?;
-        let (cluster_time, members) = (state.cluster_time, state.members);
-        let for_coding = if self.repair.awaits_backup() { CODING_BACKUP_AGE_MS } else { u64::MAX };
-        let backup_age_max_ms = keeps_backups.then(|| self.freed.backup_age_max_ms(&settings, backup).min(for_coding));
+        let cluster_time = state.cluster_time;
+        let members = state.members;
+
+        // Ask for a backup sooner while erasure coding is waiting for one.
+        let coding_limit_ms = if self.repair.awaits_backup() { CODING_BACKUP_AGE_MS } else { u64::MAX };
+        let backup_age_max_ms =
+            keeps_backups.then(|| self.freed.backup_age_max_ms(&settings, backup).min(coding_limit_ms));
+
         let probed = self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;
         let probed = TokenIssuer::new(&self.raft)?.addresses(probed);
+
         Ok(HeartbeatReply {
             cluster_time,
             position,
@@ -301,16 +359,20 @@ impl WatcherArguments {
         })
     }
 
-    /// Adds the tokens with which the storage nodes that receive copies accept them from `source`, and those with which it can
-    /// read the members of a stripe.
-    fn permit(&self, (source, peer): (NodeId, &PeerIdentity), mut orders: Vec<Order>) -> Result<Vec<Order>, Refusal> {
-        let (issuer, reader) = (TokenIssuer::new(&self.raft)?, peer.client_name());
+    /// Adds the tokens that `source` needs to carry out its orders.
+    ///
+    /// They let it write a replica to the target node, and read the shards of a stripe.
+    fn add_tokens(&self, source: NodeId, peer: &PeerIdentity, mut orders: Vec<Order>) -> Result<Vec<Order>, Refusal> {
+        let issuer = TokenIssuer::new(&self.raft)?;
+        let reader = peer.client_name();
+
         for order in &mut orders {
             if let OrderTask::Copy { chunk, epoch, checksum, copy, .. }
             | OrderTask::Rebuild { chunk, epoch, checksum, copy, .. } = order.task
             {
                 order.token = issuer.issue(copy.target, &Permission::Copy { source, chunk, epoch, checksum });
             }
+
             let (blob, stripes) = match &mut order.task {
                 OrderTask::Rebuild { chunk, sources, .. } => (chunk.blob, std::slice::from_mut(sources)),
                 OrderTask::Encode { chunk, stripes } => (chunk.blob, &mut stripes[..]),
@@ -322,11 +384,13 @@ impl WatcherArguments {
                 stripe.tokens = holders.into_iter().map(|holder| holder.node).zip(tokens).collect();
             }
         }
+
         Ok(orders)
     }
 
-    /// Writes the reports of a storage node, such as new or damaged copies of chunks, to the Raft log. Returns the
-    /// number of reports. The reply to the heartbeat contains this number, so that the node does not send them again.
+    /// Writes a storage node's reports, such as new or damaged replicas, to the Raft log.
+    ///
+    /// Returns the number of reports. The heartbeat reply acknowledges that many, so that the node does not resend them.
     async fn record(
         &self,
         reporter: NodeId,
@@ -334,14 +398,17 @@ impl WatcherArguments {
         reports: Vec<Report>,
         deadline: Instant,
     ) -> Result<u32, Refusal> {
-        let taken = u32::try_from(reports.len()).unwrap_or(u32::MAX);
-        let (mut written, mut copies, mut receipts) = (Vec::new(), Vec::new(), Vec::new());
+        let report_count = u32::try_from(reports.len()).unwrap_or(u32::MAX);
+
+        let mut writes = Vec::new();
+        let mut copies = Vec::new();
+        let mut receipts = Vec::new();
         for report in reports {
             match report {
                 Report::Copies { report, proofs } => copies.push((report, proofs)),
-                Report::Written { report, proofs } => written.push((report, proofs)),
+                Report::Written { report, proofs } => writes.push((report, proofs)),
                 Report::Receipt { receipt, proof } => receipts.push((receipt, proof)),
-                // If this message is lost, the order is given again.
+                // If this message is lost, the scheduler repeats the order.
                 Report::Encoded { group, checksums } => {
                     let _ = self.repair.slot.cast(RepairMessage::Encoded(reporter, group, checksums));
                 }
@@ -350,13 +417,17 @@ impl WatcherArguments {
                 }
             }
         }
-        if !written.is_empty() {
-            copies.splice(..0, self.raft.read_local(move |view| meta::unrecorded_chunks(view, written)).await?);
+
+        // A written chunk needs a log entry only if it is not in the metadata yet.
+        if !writes.is_empty() {
+            let unrecorded_writes = self.raft.read_local(move |view| meta::unrecorded_chunks(view, writes)).await?;
+            copies.splice(..0, unrecorded_writes);
         }
-        let (copies, receipts) = match (copies.is_empty(), receipts.is_empty()) {
-            (true, true) => return Ok(taken),
-            _ => self.raft.read_local(move |view| confirm(view, reporter, copies, receipts)).await?,
-        };
+        if copies.is_empty() && receipts.is_empty() {
+            return Ok(report_count);
+        }
+
+        let (copies, receipts) = self.raft.read_local(move |view| confirm(view, reporter, copies, receipts)).await?;
         if !copies.is_empty() {
             self.raft.write(RecordCopies { reporter, incarnation, reports: copies }).await?;
         }
@@ -365,11 +436,12 @@ impl WatcherArguments {
             self.raft.write(RecordReceipts { reporter, incarnation, receipts: receipts.clone() }).await?;
             self.repair.recorded(reporter, receipts);
         }
-        Ok(taken)
+
+        Ok(report_count)
     }
 }
 
-/// Returns the reports that the storage nodes with the copies have confirmed.
+/// Returns the reports and receipts that have valid proofs from the replicas' holders.
 fn confirm(
     view: &StateView,
     reporter: NodeId,

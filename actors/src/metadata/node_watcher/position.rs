@@ -1,4 +1,6 @@
-//! Compares the position that a storage node shows with the history of this leader, and gives the node the next one.
+//! Detects outdated metadata by exchanging positions with storage nodes.
+//!
+//! The leader gives each node a signed position in the metadata's history. If a node later shows a position that the leader lacks, the leader's metadata is an old copy.
 
 use super::WatcherArguments;
 use dfs_core::id::{NodeId, NodeName};
@@ -7,25 +9,36 @@ use dfs_core::refusal::Refusal;
 use dfs_core::token::SignedPosition;
 
 impl WatcherArguments {
-    /// Checks that this leader has everything that was committed when `node` received `known`.
+    /// Checks that this leader's history includes the position that `node` reports.
     ///
     /// # Errors
     /// [`Refusal::RecoveryNeeded`] if this or another storage node has proved that the metadata is an old copy.
-    pub(super) async fn check_position(&self, node: NodeId, known: Option<SignedPosition>) -> Result<(), Refusal> {
+    pub(super) async fn check_position(
+        &self,
+        node: NodeId,
+        node_position: Option<SignedPosition>,
+    ) -> Result<(), Refusal> {
         self.raft.check_history()?;
-        let own = self.raft.history().position;
-        let Some(known) = known.filter(|known| !own.covers(known.position)) else { return Ok(()) };
+
+        let own_position = self.raft.history().position;
+        let Some(node_position) = node_position else { return Ok(()) };
+        if own_position.covers(node_position.position) {
+            return Ok(());
+        }
+
         let key = self.raft.storage_nodes().leader_key().ok_or(Refusal::Unavailable)?;
-        // Positions from before a recovery have another signature, and so have forged ones.
-        let Some(position) = key.verify_position(&known) else { return Ok(()) };
+        // Ignore a position with an invalid signature: it is forged, or from before a recovery.
+        let Some(position) = key.verify_position(&node_position) else { return Ok(()) };
         self.raft.confirm_position(NodeName::storage(node), position).await
     }
 
-    /// Returns the committed position of this leadership. No copy from before the election has it.
+    /// Returns the leader's committed position, signed for a storage node to keep.
     pub(super) async fn position(&self) -> Result<SignedPosition, Refusal> {
+        // Commit an entry in this leadership first, so that no copy of the metadata from before the election contains the position.
         if self.raft.history().position.leadership != self.raft.leadership_id() {
             self.raft.write(Tick).await?;
         }
+
         let key = self.raft.storage_nodes().leader_key().ok_or(Refusal::Unavailable)?;
         Ok(key.sign_position(self.raft.history().position))
     }

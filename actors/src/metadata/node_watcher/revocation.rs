@@ -1,4 +1,6 @@
-//! Refuses removed storage nodes, gives the revocation list to the others, and takes it back after a recovery.
+//! Distributes the revocation list to storage nodes, and restores it from them after a recovery.
+//!
+//! This module also refuses storage nodes that were removed.
 
 use super::WatcherArguments;
 use dfs_core::id::{ClusterId, NodeId, Role};
@@ -12,7 +14,9 @@ use dfs_core::wire::metadata::{Decision, NodeMode};
 use dfs_transport::endpoint::InboundRequest;
 
 impl WatcherArguments {
-    /// Refuses a removed storage node. That ends its process, so a majority confirms it first.
+    /// Refuses a storage node that was removed.
+    ///
+    /// The refusal makes the node exit, so a linearizable read confirms the removal first.
     pub(super) async fn check_not_removed(&self, node: NodeId) -> Result<(), Refusal> {
         let is_removed = |record: Option<&NodeRecord>| record.is_some_and(|record| record.mode == NodeMode::Removed);
         if is_removed(self.raft.storage_nodes().get(node))
@@ -23,15 +27,19 @@ impl WatcherArguments {
         Ok(())
     }
 
+    /// Returns a signed page of the revocation list, for a storage node to keep.
     pub(super) async fn sign_revocations(&self, inbound: &InboundRequest) -> Result<SignedRevocations, Refusal> {
         let FetchRevocations { first } = inbound.decode()?;
         self.raft.check_history()?;
+
         let entries = self.raft.read(move |view| meta::revocations(view, first)).await?;
         let signature = self.endpoint.sign(&SignedRevocations::message(self.cluster()?, &entries));
         Ok(SignedRevocations { entries, signature: signature.ok_or(Refusal::Internal)? })
     }
 
-    /// Adds the entries of a page that the list lacks, if a metadata node has signed it.
+    /// Restores missing revocations from a page that a storage node sends back.
+    ///
+    /// The page must have a metadata node's signature.
     pub(super) async fn take_revocations(&self, node: NodeId, inbound: &InboundRequest) -> Result<(), Refusal> {
         let ReturnRevocations(SignedRevocations { entries, signature }) = inbound.decode()?;
         if entries.len() > REVOCATIONS_PAGE_MAX {
@@ -39,42 +47,52 @@ impl WatcherArguments {
         }
         self.raft.check_leadership()?;
         self.check_signature(&SignedRevocations::message(self.cluster()?, &entries), &signature).await?;
-        let lacking = self.raft.read(move |view| {
+
+        let read = self.raft.read(move |view| {
             // Skip entries above the format level: the restored state may be from before an upgrade. The node keeps returning
             // them until the upgrade is finalised again.
-            let (mut lacking, level) = (Vec::new(), meta::format_level(view)?);
+            let mut missing_entries = Vec::new();
+            let level = meta::format_level(view)?;
             for entry in entries {
                 if entry.level() <= level && !meta::is_revoked(view, &entry)? {
-                    lacking.push(entry);
+                    missing_entries.push(entry);
                 }
             }
-            Ok::<_, StateError>(lacking)
+            Ok::<_, StateError>(missing_entries)
         });
-        let entries = lacking.await?;
-        if !entries.is_empty()
-            && let entries @ 1.. = self.raft.write(RecordRevocations { entries }).await?
-        {
-            self.events.add(Decision::RevocationsReturned { node, entries });
+        let missing_entries = read.await?;
+        if missing_entries.is_empty() {
+            return Ok(());
+        }
+
+        let added_count = self.raft.write(RecordRevocations { entries: missing_entries }).await?;
+        if added_count > 0 {
+            self.events.add(Decision::RevocationsReturned { node, entries: added_count });
         }
         Ok(())
     }
 
-    /// Checks that a metadata node has signed a page. Its certificate must still be valid, except that its key may be lost and replaced.
+    /// Checks that a metadata node signed a page of the revocation list.
+    ///
+    /// The signer's certificate must still be valid. The one exception is a key that was revoked because it was lost and replaced.
     async fn check_signature(&self, message: &[u8], signature: &CertifiedSignature) -> Result<(), Refusal> {
         let signer = self.endpoint.credentials().signer(message, signature, self.endpoint.world().wall_clock.now());
         let mut signer = signer.filter(|signer| signer.peer.role == Role::Metadata).ok_or(Refusal::NotPermitted)?;
+
         // Ask the endpoint before the state machine, because the endpoint learns of a revocation later.
-        let (key, validator) = (signer.key, self.endpoint.validator());
-        let mut checked = validator.check_certificate(&signer);
-        if checked.is_err() && self.raft.read(move |view| meta::is_replaced_signer(view, key)).await? {
+        let key = signer.key;
+        let validator = self.endpoint.validator();
+        let mut result = validator.check_certificate(&signer);
+        if result.is_err() && self.raft.read(move |view| meta::is_replaced_signer(view, key)).await? {
             // Repeat the check with this node's own key in place of the revoked one, so that all other conditions still apply.
             signer.key = self.endpoint.key_id();
-            checked = validator.check_certificate(&signer);
+            result = validator.check_certificate(&signer);
         }
-        checked.map_err(|_| Refusal::NotPermitted)
+
+        result.map_err(|_| Refusal::NotPermitted)
     }
 
-    /// Records that a storage node has returned its list, if the cluster waits for that.
+    /// Records that a storage node has sent back its whole list, if the cluster is waiting for it.
     pub(super) async fn take_report(&self, node: NodeId, inbound: &InboundRequest) -> Result<(), Refusal> {
         let ReportRevocations { incarnation, saved } = inbound.decode()?;
         let report = RecordListReport { node, incarnation, saved };

@@ -6,27 +6,43 @@ use dfs_core::wire::metadata::Decision;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Remembers what was announced.
+/// Turns changes in the repair summary into events, and reports each change only once.
 #[derive(Default)]
 pub struct Announcer {
+    /// The summary from the previous observation.
     last: RepairSummary,
-    /// When the present repair began, and how many copies were made before.
-    repair: Option<(Duration, u64)>,
+    repair: Option<RunningRepair>,
+    /// The reasons for being stuck that were already reported for the current repair.
     stuck: BTreeSet<WaitReason>,
-    /// The moves before the present rebalancing.
+    /// The balancer's totals when the current rebalancing began.
     rebalancing: Option<BalanceSummary>,
 }
 
+/// A repair whose start was announced.
+struct RunningRepair {
+    started_at: Duration,
+    /// The value of [`RepairSummary::copies_made`] at the start.
+    replicas_before: u64,
+}
+
 impl Announcer {
+    /// Returns true if a repair's start was announced, but not yet its end.
     pub fn knows_of_repair(&self) -> bool {
         self.repair.is_some()
     }
 
+    /// Adds events for the changes since the previous summary.
     pub fn observe(&mut self, summary: RepairSummary, now: Duration, events: &EventLog) {
         if !summary.listened {
             return;
         }
+
         self.announce_repair(&summary, now, events);
+        self.announce_rebalancing(&summary, events);
+        self.last = summary;
+    }
+
+    fn announce_rebalancing(&mut self, summary: &RepairSummary, events: &EventLog) {
         let BalanceSummary { state, moves, bytes } = summary.balance;
         match (state, self.rebalancing) {
             (BalanceState::Moving, None) => {
@@ -40,26 +56,32 @@ impl Announcer {
             }
             _ => {}
         }
-        self.last = summary;
     }
 
     fn announce_repair(&mut self, summary: &RepairSummary, now: Duration, events: &EventLog) {
         let RepairSummary { copies_missing, copies_made, .. } = *summary;
         if copies_missing == 0 {
             self.stuck.clear();
-            if let Some((began, before)) = self.repair.take() {
-                events.add(Decision::RepairEnded { replicas: copies_made - before, took: now.saturating_sub(began) });
+            if let Some(repair) = self.repair.take() {
+                let replicas = copies_made - repair.replicas_before;
+                events.add(Decision::RepairEnded { replicas, took: now.saturating_sub(repair.started_at) });
             }
             return;
         }
+
         // Chunks that wait for a host do not count as stuck, because that wait ends by itself.
-        let stuck = || summary.held_back.iter().filter(|(why, _)| why.is_stuck() && **why != WaitReason::HostAway);
-        if self.repair.is_none() && (summary.copies_under_way > 0 || stuck().next().is_some()) {
-            self.repair = Some((now, self.last.copies_made));
+        let stuck_waits =
+            || summary.held_back.iter().filter(|(reason, _)| reason.is_stuck() && **reason != WaitReason::HostAway);
+        if self.repair.is_none() && (summary.copies_under_way > 0 || stuck_waits().next().is_some()) {
+            self.repair = Some(RunningRepair { started_at: now, replicas_before: self.last.copies_made });
             events.add(Decision::RepairBegan { replicas: copies_missing, bytes: summary.bytes_missing });
         }
-        for (why, chunks) in stuck().filter(|(why, _)| self.stuck.insert(**why)) {
-            events.add(Decision::RepairStuck { reason: *why, chunks: *chunks });
+
+        for (reason, chunks) in stuck_waits() {
+            let is_new = self.stuck.insert(*reason);
+            if is_new {
+                events.add(Decision::RepairStuck { reason: *reason, chunks: *chunks });
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads groups of chunks from the metadata, so that the `RepairScheduler` can find missing copies.
+//! Reads groups of chunks from the metadata, so that repair can find missing replicas.
 //!
 //! Each round reads the groups that are known to need repair, and the next page of a scan.
 
@@ -11,14 +11,15 @@ use dfs_engine::raft::StateView;
 
 /// Groups of chunks that were read from the metadata together, to plan their repair.
 pub struct RepairRound {
-    /// The leader's Raft term and the last log entry that the data includes. Orders that are based on this data contain
-    /// both, so that storage nodes can refuse outdated orders.
+    /// The Raft term and log index at the time of the read.
+    ///
+    /// The round's orders carry this mark, so that storage nodes can refuse outdated orders.
     pub mark: OrderMark,
     /// The groups that were read because they are already known to need repair.
     pub due: Vec<GroupId>,
     /// The page of a scan that was read. `None` if no page was due.
     pub page: Option<GroupScan>,
-    /// What was read, or `None` if the metadata could not be read.
+    /// The result of the read, or `None` if it failed.
     pub found: Option<FoundGroups>,
 }
 
@@ -28,61 +29,104 @@ pub struct FoundGroups {
     pub groups: Vec<GroupFacts>,
     /// Where the scan continues. `None` if it is finished, or if no page was due.
     pub next: Option<ScanCursor>,
-    /// Groups that are missing in an index. Only the scan of all groups looks for them.
+    /// Groups that are missing from an index. Only a full scan detects them.
     pub unindexed: Vec<GroupId>,
-    /// The groups that were read for rebalancing, and where that search continues.
-    pub movable: Option<(Vec<GroupFacts>, Option<ScanCursor>)>,
-    /// The groups that were read for erasure coding, and where that search continues.
-    pub convertible: Option<(Vec<GroupFacts>, Option<ScanCursor>)>,
+    /// The page that was read for rebalancing.
+    pub movable: Option<ScannedPage>,
+    /// The page that was read for erasure coding.
+    pub convertible: Option<ScannedPage>,
     /// The state of erasure coding.
     pub coding: CodingProgress,
 }
 
+/// The pages to read for work that has lower priority than repair.
+#[derive(Default)]
+pub struct BackgroundScans {
+    /// The page to search for replicas to move.
+    pub rebalancing: Option<GroupScan>,
+    /// The page to search for groups to convert between replicas and stripes.
+    pub coding: Option<GroupScan>,
+}
+
+impl BackgroundScans {
+    /// Returns true if no page is due.
+    pub fn is_empty(&self) -> bool {
+        self.rebalancing.is_none() && self.coding.is_none()
+    }
+}
+
+/// One page of a background scan.
+pub struct ScannedPage {
+    /// The groups in the page.
+    pub groups: Vec<GroupFacts>,
+    /// Where the scan continues. `None` if it is finished.
+    pub next: Option<ScanCursor>,
+}
+
 impl RepairRound {
-    /// Reads the groups in `due` from the metadata, and the groups of the pages for repair, for rebalancing and for erasure coding.
+    /// Reads the groups in `due`, the repair scan's `page`, and the background scans' pages.
     pub async fn read(
         arguments: &RepairArguments,
         due: Vec<GroupId>,
         page: Option<GroupScan>,
-        searches: [Option<GroupScan>; 2],
+        background: BackgroundScans,
     ) -> RepairRound {
         let leadership = arguments.raft.leadership();
         let mark = OrderMark { term: leadership.term, index: leadership.applied };
-        let (places, scan) = (due.clone(), page.clone());
-        // If the read fails, the Raft engine ends, and the `RaftActor` reports it.
-        let found = arguments.raft.read_local(move |view| read(view, places, scan, searches)).await.ok();
+
+        let group_ids = due.clone();
+        let scan = page.clone();
+        // Ignore the error: a failed read stops the Raft engine, and the `RaftActor` reports that.
+        let found = arguments.raft.read_local(move |view| read(view, group_ids, scan, background)).await.ok();
         RepairRound { mark, due, page, found }
     }
 }
 
+/// Reads all groups of a round from one consistent view of the metadata.
 fn read(
     view: &StateView,
-    mut places: Vec<GroupId>,
+    mut group_ids: Vec<GroupId>,
     page: Option<GroupScan>,
-    [moves, conversions]: [Option<GroupScan>; 2],
+    background: BackgroundScans,
 ) -> Result<FoundGroups, StateError> {
-    let (mut next, mut unindexed) = (None, Vec::new());
+    let mut next = None;
+    let mut unindexed = Vec::new();
     if let Some(scan) = page {
         let (groups, cursor) = meta::scan_groups(view, &scan, REPAIR_PAGE_MAX)?;
         if scan.range == ScanRange::All {
             unindexed = meta::unindexed_groups(view, &groups)?;
         }
         next = cursor;
-        places.extend(groups);
+        group_ids.extend(groups);
     }
-    let search = |scan: GroupScan| {
-        let (groups, next) = meta::scan_groups(view, &scan, REPAIR_PAGE_MAX)?;
-        Ok::<_, StateError>((meta::group_facts(view, &groups)?, next))
-    };
-    let (movable, convertible) = (moves.map(search).transpose()?, conversions.map(search).transpose()?);
+
+    let movable = background.rebalancing.map(|scan| read_page(view, &scan)).transpose()?;
+    let convertible = background.coding.map(|scan| read_page(view, &scan)).transpose()?;
+    let coding = read_coding_progress(view)?;
+
+    // Replace each parity group with its data group, because the two are repaired together.
+    for (_, group) in &mut group_ids {
+        *group = group.data();
+    }
+    group_ids.sort_unstable();
+    group_ids.dedup();
+
+    Ok(FoundGroups { groups: meta::group_facts(view, &group_ids)?, next, unindexed, movable, convertible, coding })
+}
+
+fn read_page(view: &StateView, scan: &GroupScan) -> Result<ScannedPage, StateError> {
+    let (group_ids, next) = meta::scan_groups(view, scan, REPAIR_PAGE_MAX)?;
+    Ok(ScannedPage { groups: meta::group_facts(view, &group_ids)?, next })
+}
+
+fn read_coding_progress(view: &StateView) -> Result<CodingProgress, StateError> {
     let counters = meta::counters(view)?;
-    let (time, next_blob, totals) = (counters.time, counters.next_blob, counters.coding);
-    let (applied, may_code) = (view.applied()?, meta::may_code(view, time)?);
-    let is_coding = meta::cluster(view)?.is_some_and(|(_, settings)| settings.is_coding());
-    let coding = CodingProgress { time, applied, next_blob, totals: *totals, is_coding, may_code };
-    // Parity is repaired together with its data.
-    places.iter_mut().for_each(|(_, group)| *group = group.data());
-    places.sort_unstable();
-    places.dedup();
-    Ok(FoundGroups { groups: meta::group_facts(view, &places)?, next, unindexed, movable, convertible, coding })
+    Ok(CodingProgress {
+        time: counters.time,
+        next_blob: counters.next_blob,
+        totals: *counters.coding,
+        applied: view.applied()?,
+        may_code: meta::may_code(view, counters.time)?,
+        is_coding: meta::cluster(view)?.is_some_and(|(_, settings)| settings.is_coding()),
+    })
 }

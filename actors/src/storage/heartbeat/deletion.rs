@@ -2,25 +2,28 @@
 
 use dfs_core::backoff::Backoff;
 use dfs_core::wire::membership::FreedBlobs;
-use dfs_engine::chunk_store::{ChunkStore, StoreError};
+use dfs_engine::chunk_store::{ChunkStore, DeletionCounts, StoreError};
 use dfs_transport::world::Entropy;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
-/// Waits between attempts, for example while a chunk to delete is still being written.
+/// The pauses between attempts. An attempt fails, for example, while one of the chunks is still being written.
 const BACKOFF: Backoff = Backoff::new(500, 60_000);
 
-/// Deletes chunks in the background. The leader lists the next ones after the node has reported that these are deleted.
+/// Deletes the chunks of freed blobs in the background, one batch at a time.
+///
+/// The leader sends the next batch once the node reports that the current one is deleted.
 pub struct Deletion {
     store: ChunkStore,
     entropy: Entropy,
     deleted_before: u64,
+    /// The batch in progress. It yields the next value of `deleted_before`.
     running: Option<BoxFuture<'static, u64>>,
 }
 
 impl Deletion {
-    /// Continues where an earlier process has stopped.
+    /// Resumes from the position that the previous process saved.
     ///
     /// # Errors
     /// The chunk store is stopping or has failed.
@@ -28,7 +31,7 @@ impl Deletion {
         Ok(Deletion { deleted_before: store.freed().await?, store, entropy, running: None })
     }
 
-    /// Returns the number in the metadata's list before which the node has deleted all blobs.
+    /// Returns this node's position in the list of freed blobs. All earlier blobs are deleted.
     #[must_use]
     pub fn deleted_before(&self) -> u64 {
         self.deleted_before
@@ -40,14 +43,14 @@ impl Deletion {
         self.running.is_some()
     }
 
-    /// Starts to delete the chunks of these blobs, unless others are still being deleted.
+    /// Starts to delete a batch, unless it is already deleted or another batch is in progress.
     pub fn begin(&mut self, freed: FreedBlobs) {
         if self.running.is_none() && freed.next > self.deleted_before {
             self.running = Some(delete(self.store.clone(), self.entropy.clone(), freed).boxed());
         }
     }
 
-    /// Waits until the listed chunks are deleted. Never returns if there are none.
+    /// Waits until the current batch is deleted. Never returns if there is none.
     pub async fn done(&mut self) {
         match &mut self.running {
             Some(running) => {
@@ -59,17 +62,20 @@ impl Deletion {
     }
 }
 
-/// Deletes the chunks of these blobs, and returns the number of the next blob in the list.
+/// Deletes the chunks of a batch of blobs, and retries until that succeeds.
+///
+/// Returns the new position in the list of freed blobs.
 async fn delete(store: ChunkStore, entropy: Entropy, freed: FreedBlobs) -> u64 {
     let mut attempt = 0;
+
     loop {
-        let deleted = async {
-            let deleted = store.delete(freed.blobs.clone()).await?;
+        let deletion = async {
+            let totals = store.delete(freed.blobs.clone()).await?;
             store.save_freed(freed.next).await?;
-            Ok::<_, StoreError>(deleted)
+            Ok::<_, StoreError>(totals)
         };
-        match deleted.await {
-            Ok((chunks, bytes)) => {
+        match deletion.await {
+            Ok(DeletionCounts { chunks, bytes }) => {
                 if chunks > 0 {
                     tracing::info!(chunks, bytes, "deleted chunks that no file uses any more");
                 }
@@ -77,6 +83,7 @@ async fn delete(store: ChunkStore, entropy: Entropy, freed: FreedBlobs) -> u64 {
             }
             Err(error) => tracing::debug!(%error, "cannot delete chunks now; trying again"),
         }
+
         sleep(BACKOFF.after(attempt, entropy.number())).await;
         attempt += 1;
     }

@@ -1,4 +1,4 @@
-//! Keeps the newest position of the metadata that a leader has given to this node, and saves it in the background.
+//! Remembers the newest metadata position that a leader sent, and saves it in the background.
 
 use dfs_core::task::TaskName;
 use dfs_core::token::SignedPosition;
@@ -6,23 +6,23 @@ use dfs_engine::chunk_store::{ChunkStore, StoreError};
 use dfs_transport::world::{OwnedTask, Scope};
 use tokio::sync::watch;
 
-/// The position that this node shows to the metadata leader. A leader that lacks it has an old copy of the metadata.
+/// The newest metadata position that this node knows.
+///
+/// The node sends it to the metadata leader. If the leader's history does not include this position, the leader is running on an old copy of the metadata.
 pub struct KnownPosition {
     newest: watch::Sender<Option<SignedPosition>>,
     _saving: OwnedTask<()>,
 }
 
 impl KnownPosition {
-    /// Continues with the position that an earlier process has saved.
+    /// Resumes from the position that the previous process saved.
     ///
     /// # Errors
     /// The chunk store is stopping or has failed.
     pub async fn resume(scope: &Scope, store: ChunkStore) -> Result<KnownPosition, StoreError> {
         let (newest, changes) = watch::channel(store.log_position().await?);
-        Ok(KnownPosition {
-            newest,
-            _saving: scope.spawn_transient(TaskName::LogPosition, save(store, changes)).owned(),
-        })
+        let saving = scope.spawn_transient(TaskName::LogPosition, save(store, changes)).owned();
+        Ok(KnownPosition { newest, _saving: saving })
     }
 
     /// Returns the newest position, or `None` if no leader has given one to this node.
@@ -31,13 +31,15 @@ impl KnownPosition {
         *self.newest.borrow()
     }
 
-    /// Takes the position of a leader that has confirmed the previous one.
+    /// Records a leader's position. That leader must have confirmed the previous position.
     pub fn advance(&self, position: SignedPosition) {
         self.newest.send_if_modified(|known| known.replace(position) != Some(position));
     }
 }
 
-/// Saves each new position. Heartbeats do not wait for this, because they must continue while the disk is slow or full.
+/// Saves each new position to disk.
+///
+/// This runs as a separate task, because heartbeats must continue while the disk is slow or full.
 async fn save(store: ChunkStore, mut changes: watch::Receiver<Option<SignedPosition>>) {
     while changes.changed().await.is_ok() {
         let Some(position) = *changes.borrow_and_update() else { continue };

@@ -1,5 +1,6 @@
-//! Finds out whether this storage node can reach the ones that the leader names. Heartbeats alone do not show a node whose port is
-//! closed, because the node itself opens their connection.
+//! Probes whether this storage node can reach the peers that the leader assigns to it.
+//!
+//! Heartbeats cannot reveal that a node's port is blocked, because the node sends them over an outgoing connection.
 
 use crate::storage::storage_node::{StorageNode, destination};
 use dfs_core::id::NodeId;
@@ -16,26 +17,29 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time between two tries, and how long each waits for a response.
+/// The pause between two probes of a peer, and also the timeout of each probe.
 const INTERVAL: Duration = Duration::from_secs(3);
 
-/// Number of failures in a row after which a node is reported.
+/// A peer is reported as unreachable after this many consecutive failures.
 const FAILURES_MIN: u32 = 2;
 
-/// Tries to reach some storage nodes again and again, until it is dropped.
+/// Probes a set of storage nodes periodically, until it is dropped.
 #[derive(Default)]
 pub(super) struct Probes(BTreeMap<NodeId, Probe>);
 
+/// The task that probes one peer, and its result.
 struct Probe {
     peer: NodeAddress,
+    /// The number of consecutive failures. The task updates it.
     failures: Arc<Mutex<u32>>,
     _task: OwnedTask<()>,
 }
 
 impl Probes {
-    /// Tries to reach exactly these nodes from now on.
+    /// Starts probing the new nodes in `peers`, and stops probing nodes that are not in it.
     pub fn follow(&mut self, node: &StorageNode, peers: &[NodeAddress]) {
         self.0.retain(|_, probe| peers.contains(&probe.peer));
+
         for peer in peers {
             self.0.entry(peer.node).or_insert_with(|| {
                 let failures = Arc::default();
@@ -52,14 +56,19 @@ impl Probes {
     }
 }
 
+/// Calls `peer` periodically, and counts consecutive failures in `failures`.
 async fn probe(node: StorageNode, peer: NodeAddress, failures: Arc<Mutex<u32>>) -> Infallible {
     loop {
         sleep(node.entropy.jitter(INTERVAL)).await;
+
         let reply = node
             .peers
             .call(&destination(peer), ConnectionClass::Bulk, &DescribeNode {}, Instant::now() + INTERVAL)
             .await;
+
+        // A refusal also proves that the peer is reachable.
+        let has_responded = matches!(reply, Ok(_) | Err(CallError::Refused(_)));
         let mut failures = failures.lock();
-        *failures = if matches!(reply, Ok(_) | Err(CallError::Refused(_))) { 0 } else { failures.saturating_add(1) };
+        *failures = if has_responded { 0 } else { failures.saturating_add(1) };
     }
 }

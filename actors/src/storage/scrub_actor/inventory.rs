@@ -1,10 +1,10 @@
-//! The inventory: compares all chunks on the disk of a storage node with the copies that the metadata counts there.
+//! The inventory: compares the chunks on a node's disk with the replicas in the metadata.
 //!
 //! - Chunks that no file can use are deleted.
-//! - Surplus copies are deleted if the leader permits it. Nobody can write these chunks between the request and the deletion,
-//!   so that no new copy is confirmed and then deleted.
-//! - Copies that do not count are read back and reported.
-//! - Missing copies are reported.
+//! - Surplus replicas are deleted if the leader permits it. Writes of these chunks are blocked from the request until the deletion,
+//!   so that the node never confirms a new replica and then deletes it.
+//! - Replicas that the metadata does not count are read back and reported.
+//! - Missing replicas are reported.
 
 use super::{ScrubArguments, UnknownChunks};
 use crate::storage::transfer::read_back::read_from_disk;
@@ -13,14 +13,16 @@ use dfs_core::limit::{DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, LEADER_ATTEMPT_MS,
 use dfs_core::wire::membership::{
     CheckInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord, OrderMark, OrderOutcome, Receipt, Report,
 };
-use dfs_engine::chunk_store::{DeletedRecords, RecordKey, StoreError, StoredChunk};
+use dfs_engine::chunk_store::{ClaimedRecords, RecordKey, StoreError, StoredChunk};
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Time from the start of the node to its first inventory. Most writes that an earlier process has left are over by then.
+/// The delay from the start of the node to its first inventory.
+///
+/// By then, most writes that the previous process left unfinished are over.
 const FIRST_INVENTORY: Duration = Duration::from_secs(10 * 60);
 /// Time between two inventories.
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -30,11 +32,13 @@ const INVENTORY_PAUSE: Duration = Duration::from_secs(1);
 pub(super) const REQUEST_WITHIN: Duration = Duration::from_secs(30);
 /// How long to wait for a reply of one metadata node.
 const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
-/// Pause after an error of the disk, before the same chunk is read again.
+/// The pause after a disk error, before the same chunk is read again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Maximum number of chunks that one inventory reads back. The next one reads others.
+/// The maximum number of chunks that one inventory reads back. Later ones read the rest.
 const READ_BACK_MAX: usize = 16_384;
-/// Pause before the next inventory if there are more chunks to read back. By then the metadata counts those that were read.
+/// The pause before the next inventory if more chunks must be read back.
+///
+/// It gives the metadata time to record the replicas that were just verified.
 const READ_BACK_PAUSE: Duration = Duration::from_secs(60);
 
 /// Why an inventory was not completed.
@@ -48,14 +52,15 @@ pub(super) enum InventoryError {
     NotRegistered,
 }
 
-/// What an inventory has left to do.
+/// The work that remains after an inventory. It decides when the next one runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Left {
+enum RemainingWork {
+    /// The disk matches the metadata.
     Nothing,
-    /// More chunks to read back than one inventory reads.
+    /// The inventory reached its limit of chunks to read back.
     ReadBacks,
-    /// Something that the next inventory may find, such as surplus copies.
-    Something,
+    /// Some differences are not settled, so the next inventory may find surplus replicas.
+    Recheck,
 }
 
 /// An inventory in progress.
@@ -65,30 +70,34 @@ struct Inventory<'a> {
     incarnation: Incarnation,
     /// The value for [`CopyOrder::drops`], from the latest reply of the leader.
     drops: u32,
-    /// The chunks whose ids the metadata has not given out.
+    /// The chunks whose ids the current metadata never allocated.
     unknown: UnknownChunks,
     /// Number of deleted chunks.
     deleted: u64,
     /// True if the leader could not decide about some chunks yet.
     is_partial: bool,
-    /// Number of surplus copies that the leader wants to keep for now.
+    /// Number of surplus replicas that the leader wants to keep for now.
     kept: usize,
-    /// Number of copies that the metadata counts, but that are not on the disk.
+    /// Number of replicas that the metadata counts, but that are not on the disk.
     missing: usize,
+    /// The replicas to read back after the comparison.
     unverified: Vec<StoredChunk>,
 }
 
 impl ScrubArguments {
-    /// Takes an inventory after the start of the node, and then daily. If there was something to report, the next one follows
-    /// sooner, because the leader may then find surplus copies.
+    /// Takes an inventory shortly after the node starts, and then daily.
+    ///
+    /// If an inventory reported differences, the next one runs sooner, because the reports may make some replicas surplus.
     pub(super) async fn take_inventories(self) -> Infallible {
         let mut pause = FIRST_INVENTORY;
+
         loop {
             self.delete_surplus_until(Instant::now() + self.node.entropy.jitter(pause)).await;
+
             pause = match self.take_inventory().await {
-                Ok(Left::Nothing) => INVENTORY_INTERVAL,
-                Ok(Left::ReadBacks) => READ_BACK_PAUSE,
-                Ok(Left::Something) => (2 * pause).clamp(FIRST_INVENTORY, INVENTORY_INTERVAL),
+                Ok(RemainingWork::Nothing) => INVENTORY_INTERVAL,
+                Ok(RemainingWork::ReadBacks) => READ_BACK_PAUSE,
+                Ok(RemainingWork::Recheck) => (2 * pause).clamp(FIRST_INVENTORY, INVENTORY_INTERVAL),
                 Err(error) => {
                     tracing::debug!(%error, "the inventory was not completed; trying again later");
                     FIRST_INVENTORY
@@ -97,36 +106,46 @@ impl ScrubArguments {
         }
     }
 
-    /// Deletes the copies that the leader names as surplus, until the next inventory is `due`. This must not run beside an
-    /// inventory, which could read such a copy back and have it counted again.
+    /// Deletes the replicas that the leader lists as surplus, until the next inventory is `due`.
+    ///
+    /// This must not run during an inventory, which could verify such a replica and make the metadata count it again.
     async fn delete_surplus_until(&self, mut due: Instant) {
-        let (mut named, mut known) = (self.handle.surplus.subscribe(), None);
+        let mut surplus_lists = self.handle.surplus.subscribe();
+        let mut cached_inventory = None;
+
         loop {
             tokio::select! {
                 biased;
                 () = sleep_until(due) => return,
                 () = self.handle.hurry.notified() => return,
-                _ = named.changed() => {}
+                _ = surplus_lists.changed() => {}
             }
-            let keys: Vec<RecordKey> = named.borrow_and_update().iter().map(key).collect();
-            known = known.or_else(|| self.inventory().ok());
-            let Some(inventory) = &mut known else { continue };
-            for keys in keys.chunks(DROPPED_COPIES_MAX) {
-                if let Err(error) = inventory.drop_copies(keys.to_vec()).await {
+
+            let keys: Vec<RecordKey> = surplus_lists.borrow_and_update().iter().map(to_store_key).collect();
+            if cached_inventory.is_none() {
+                cached_inventory = self.new_inventory().ok();
+            }
+            let Some(inventory) = &mut cached_inventory else { continue };
+
+            for batch in keys.chunks(DROPPED_COPIES_MAX) {
+                if let Err(error) = inventory.drop_copies(batch.to_vec()).await {
                     tracing::debug!(%error, "surplus copies were not deleted");
-                    // They may no longer count, so that only an inventory finds them.
-                    (due, known) = (due.min(Instant::now() + FIRST_INVENTORY), None);
+                    // Bring the next inventory forward. If the metadata already dropped these replicas, nothing else will find them.
+                    due = due.min(Instant::now() + FIRST_INVENTORY);
+                    cached_inventory = None;
                     break;
                 }
             }
         }
     }
 
+    /// Creates a client for requests to the metadata leader.
     pub(super) fn leader(&self) -> MetadataLeader {
         MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT))
     }
 
-    fn inventory(&self) -> Result<Inventory<'_>, InventoryError> {
+    /// Prepares an inventory. Fails if the node has not registered yet.
+    fn new_inventory(&self) -> Result<Inventory<'_>, InventoryError> {
         Ok(Inventory {
             arguments: self,
             leader: self.leader(),
@@ -141,11 +160,12 @@ impl ScrubArguments {
         })
     }
 
-    /// Compares all chunks with the metadata.
-    async fn take_inventory(&self) -> Result<Left, InventoryError> {
-        let mut inventory = self.inventory()?;
+    /// Runs one inventory: compares all chunks with the metadata, and reads back unverified ones.
+    async fn take_inventory(&self) -> Result<RemainingWork, InventoryError> {
+        let mut inventory = self.new_inventory()?;
         inventory.compare().await?;
         self.handle.set_checked();
+
         let Inventory { unknown, deleted, kept, missing, .. } = inventory;
         if deleted > 0 {
             tracing::info!(chunks = deleted, "deleted chunks that were left over");
@@ -160,14 +180,18 @@ impl ScrubArguments {
             tracing::warn!(chunks = unknown.chunks, "kept chunks of an earlier history of the metadata");
         }
         *self.handle.unknown.lock() = unknown;
+
         let is_done = kept == 0 && missing == 0 && !inventory.is_partial && inventory.unverified.is_empty();
-        let left = match inventory.unverified.len() {
-            _ if is_done => Left::Nothing,
-            READ_BACK_MAX => Left::ReadBacks,
-            _ => Left::Something,
+        let remaining_work = if is_done {
+            RemainingWork::Nothing
+        } else if inventory.unverified.len() == READ_BACK_MAX {
+            RemainingWork::ReadBacks
+        } else {
+            RemainingWork::Recheck
         };
+
         inventory.read_back().await;
-        Ok(left)
+        Ok(remaining_work)
     }
 }
 
@@ -176,34 +200,44 @@ impl Inventory<'_> {
     async fn compare(&mut self) -> Result<(), InventoryError> {
         let store = &self.arguments.node.store;
         let mut after = None;
+
         loop {
             let chunks = store.list(after, INVENTORY_PAGE_MAX).await?;
-            // Report before the next wait, during which repair may replace a lost copy.
+            // Report before the next `await`. Repair could replace a lost replica meanwhile, which would make the report wrong.
             self.report_damaged(&chunks);
+
             let is_last = chunks.len() < INVENTORY_PAGE_MAX;
-            let records = chunks.iter().map(|chunk| record(&chunk.key)).collect();
-            let request = CheckInventory { after: after.as_ref().map(record), records, is_last };
-            let checked = self.leader.call(&request, |_| REQUEST_WITHIN).await?;
-            self.drops = checked.drops;
-            self.is_partial |= checked.is_partial;
-            let select = |places: &[u32]| -> Vec<StoredChunk> {
-                places.iter().filter_map(|place| chunks.get(*place as usize).copied()).collect()
+            let records = chunks.iter().map(|chunk| to_inventory_record(&chunk.key)).collect();
+            let request = CheckInventory { after: after.as_ref().map(to_inventory_record), records, is_last };
+            let reply = self.leader.call(&request, |_| REQUEST_WITHIN).await?;
+            self.drops = reply.drops;
+            self.is_partial |= reply.is_partial;
+
+            // The reply refers to chunks by their index in the request.
+            let chunks_at = |indexes: &[u32]| -> Vec<StoredChunk> {
+                indexes.iter().filter_map(|index| chunks.get(*index as usize).copied()).collect()
             };
-            for chunk in select(&checked.unknown) {
+
+            for chunk in chunks_at(&reply.unknown) {
                 self.unknown.chunks += 1;
                 self.unknown.bytes += chunk.bytes;
             }
-            let room = READ_BACK_MAX - self.unverified.len();
-            self.unverified.extend(select(&checked.unverified).into_iter().filter(|chunk| !chunk.is_lost).take(room));
-            let garbage: Vec<RecordKey> = select(&checked.garbage).iter().map(|chunk| chunk.key).collect();
+
+            let free_slots = READ_BACK_MAX - self.unverified.len();
+            let unverified_chunks = chunks_at(&reply.unverified).into_iter().filter(|chunk| !chunk.is_lost);
+            self.unverified.extend(unverified_chunks.take(free_slots));
+
+            let garbage: Vec<RecordKey> = chunks_at(&reply.garbage).iter().map(|chunk| chunk.key).collect();
             if !garbage.is_empty() {
-                self.deleted += store.delete_records(garbage).await?.0;
+                self.deleted += store.delete_records(garbage).await?.chunks;
             }
-            for surplus in select(&checked.surplus).chunks(DROPPED_COPIES_MAX) {
+            for surplus in chunks_at(&reply.surplus).chunks(DROPPED_COPIES_MAX) {
                 self.drop_copies(surplus.iter().map(|chunk| chunk.key).collect()).await?;
             }
-            self.report_all_missing(request, checked.missing).await?;
+
+            self.report_all_missing(request, reply.missing).await?;
             self.until_reports_fit().await;
+
             if is_last {
                 return Ok(());
             }
@@ -212,32 +246,40 @@ impl Inventory<'_> {
         }
     }
 
-    /// Deletes those of these surplus copies that the leader permits.
+    /// Asks the leader to drop these surplus replicas, and deletes the ones that it drops.
     async fn drop_copies(&mut self, keys: Vec<RecordKey>) -> Result<(), InventoryError> {
-        // Report lost copies as missing first. They cannot be deleted, so the leader would list them as surplus until the next inventory.
-        self.report_missing(&Vec::from_iter(keys.iter().map(record))).await?;
+        // Report lost replicas as missing first. They cannot be deleted, so the leader would otherwise keep listing them as surplus until the next inventory.
+        let candidates: Vec<InventoryRecord> = keys.iter().map(to_inventory_record).collect();
+        self.report_missing(&candidates).await?;
+
+        // Claim the replicas before asking, so that no write can confirm one that is about to be deleted.
         let store = &self.arguments.node.store;
-        let mut found: DeletedRecords = store.claim(keys).await?;
-        let records: Vec<InventoryRecord> = found.keys().map(record).collect();
+        let mut claim: ClaimedRecords = store.claim(keys).await?;
+        let records: Vec<InventoryRecord> = claim.keys().map(to_inventory_record).collect();
         let count = records.len();
         let request = DropCopies { incarnation: self.incarnation, records };
         let reply = self.leader.call(&request, |_| REQUEST_WITHIN).await?;
-        found.keep_only(&reply.dropped);
-        let (deleted, _) = store.delete_claimed(found).await?;
-        self.deleted += deleted;
+
+        claim.keep_only(&reply.dropped);
+        let counts = store.delete_claimed(claim).await?;
+        self.deleted += counts.chunks;
         self.drops = reply.drops;
         self.kept += count - reply.dropped.len().min(count);
         Ok(())
     }
 
-    /// Waits until one heartbeat can take all reports. Otherwise a disk that has lost much could overflow the queue.
+    /// Waits until the queued reports fit into one heartbeat.
+    ///
+    /// Without this wait, a disk that lost many chunks could overflow the report queue.
     async fn until_reports_fit(&self) {
         while self.arguments.node.reports.len() > REPORTS_PER_HEARTBEAT_MAX {
             sleep(INVENTORY_PAUSE).await;
         }
     }
 
-    /// Reports lost copies, and damaged copies again. When they were reported first, the metadata may not have counted them yet.
+    /// Reports the lost and the damaged replicas among `chunks`.
+    ///
+    /// Damage is reported again here, because the metadata may not have known the replica at the time of the first report.
     fn report_damaged(&mut self, chunks: &[StoredChunk]) {
         let node = &self.arguments.node;
         for &StoredChunk { key: RecordKey { chunk, epoch }, is_lost, .. } in chunks {
@@ -250,8 +292,9 @@ impl Inventory<'_> {
         }
     }
 
-    /// Reports the missing copies in the reply to a request. A reply does not have all if there are many, so this requests the
-    /// others.
+    /// Reports all replicas that are missing from the key range of `request`.
+    ///
+    /// `missing` comes from the leader's first reply. A reply holds at most one page, so this fetches any further pages.
     async fn report_all_missing(
         &mut self,
         mut request: CheckInventory,
@@ -259,34 +302,38 @@ impl Inventory<'_> {
     ) -> Result<(), InventoryError> {
         loop {
             self.report_missing(&missing).await?;
+
+            // Narrow the request to the range after the last missing replica.
             request.after = missing.last().copied();
             request.records.retain(|record| Some(*record) > request.after);
             let has_more = request.is_last || !request.records.is_empty();
             if missing.len() < INVENTORY_PAGE_MAX || !has_more {
                 return Ok(());
             }
+
             self.until_reports_fit().await;
             missing = self.leader.call(&request, |_| REQUEST_WITHIN).await?.missing;
         }
     }
 
-    /// Reports copies that are not on the disk, so that repair replaces them.
+    /// Reports the `records` that are not on the disk, so that repair replaces them.
     async fn report_missing(&mut self, records: &[InventoryRecord]) -> Result<(), InventoryError> {
         if records.is_empty() {
             return Ok(());
         }
+
         let node = &self.arguments.node;
-        let keys = records.iter().map(key);
-        // A chunk may have been stored since the list was made.
+        let keys = records.iter().map(to_store_key);
+        // Check the store again, because a chunk may have arrived since the list was made.
         for RecordKey { chunk, epoch } in node.store.absent(keys.collect()).await? {
             node.reports.add(Receipt::of_missing(chunk, epoch).into());
             self.missing += 1;
         }
+
         Ok(())
     }
 
-    /// Reads copies back and reports them, so that they count as verified. Pauses as long as each read takes, so that users
-    /// and repair have most of the disk's time.
+    /// Reads the unverified replicas from disk and reports them, so that they count as verified.
     async fn read_back(self) {
         let node = &self.arguments.node;
         let copy = CopyOrder {
@@ -296,23 +343,26 @@ impl Inventory<'_> {
             replaces: None,
             reason: CopyReason::Found,
         };
-        for stored in &self.unverified {
-            let began = Instant::now();
-            if let Ok(read_back) = read_from_disk(node, stored.key, None, RETRY_PAUSE).await {
-                let RecordKey { chunk, epoch } = stored.key;
+
+        for replica in &self.unverified {
+            let start = Instant::now();
+            if let Ok(read_back) = read_from_disk(node, replica.key, None, RETRY_PAUSE).await {
+                let RecordKey { chunk, epoch } = replica.key;
                 let outcome = OrderOutcome::Done { read_back };
                 let receipt = Receipt { mark: OrderMark::NONE, chunk, epoch, copy: Some(copy), outcome };
                 node.reports.add(receipt.into());
             }
-            sleep(began.elapsed()).await;
+
+            // Pause for as long as the read took, to leave disk time for clients and repair.
+            sleep(start.elapsed()).await;
         }
     }
 }
 
-fn record(key: &RecordKey) -> InventoryRecord {
+fn to_inventory_record(key: &RecordKey) -> InventoryRecord {
     InventoryRecord { chunk: key.chunk, epoch: key.epoch }
 }
 
-pub(super) fn key(record: &InventoryRecord) -> RecordKey {
+pub(super) fn to_store_key(record: &InventoryRecord) -> RecordKey {
     RecordKey { chunk: record.chunk, epoch: record.epoch }
 }

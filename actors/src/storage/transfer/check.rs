@@ -1,6 +1,6 @@
-//! Checks copies on the disk of this node when a client asks for it. No chunk data is sent.
+//! Verifies local replicas at a client's request. No chunk data is sent.
 //!
-//! Damaged and missing copies are reported to the metadata leader, which replaces them.
+//! Damaged and missing replicas are reported to the metadata leader, which replaces them.
 
 use super::read_back::read_from_disk;
 use crate::storage::storage_node::StorageNode;
@@ -15,59 +15,70 @@ use dfs_transport::endpoint::InboundRequest;
 use std::time::Duration;
 use tokio::time::timeout_at;
 
-/// Pause after an error of the disk, before the same chunk is read again.
+/// The pause after a disk error, before the same chunk is read again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Serves one [`CheckCopies`] request. Waits for `permit` first, and holds it until the copies are checked.
+/// Serves one [`CheckCopies`] request.
+///
+/// Waits for `permit` first, and holds it until the replicas are checked.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
-    let allowed = inbound.decode::<CheckCopies>().and_then(|request| {
+    let authorized_request = inbound.decode::<CheckCopies>().and_then(|request| {
         let permission = Permission::Read { client: &inbound.peer.client_name(), blob: request.blob };
         node.check_token(&permission, Some(&request.token))?;
         if request.copies.len() > CHUNKS_PER_GROUP as usize { Err(Refusal::TooLarge) } else { Ok(request) }
     });
-    let (deadline, mut exchange) = (inbound.deadline, inbound.exchange);
+
+    let deadline = inbound.deadline;
+    let mut exchange = inbound.exchange;
     let work = async {
-        let request = allowed?;
-        let checked = timeout_at(deadline, async {
+        let request = authorized_request?;
+        let timed_check = timeout_at(deadline, async {
             let _permit = permit.await;
             check(&node, &request).await
         });
-        checked.await.unwrap_or(Err(Refusal::Overloaded))
+        timed_check.await.unwrap_or(Err(Refusal::Overloaded))
     };
+
     let _ = match exchange.keep_alive_while(work).await {
         Ok(states) => exchange.reply(&CheckedCopies { states }).await,
         Err(refusal) => exchange.refuse(refusal).await,
     };
 }
 
-/// Reads the requested copies one after the other. Fails if the chunk store is stopping or has failed.
+/// Reads the requested replicas one by one, and returns the state of each.
+///
+/// Fails if the chunk store is stopping or has failed.
 async fn check(node: &StorageNode, request: &CheckCopies) -> Result<Vec<CopyState>, Refusal> {
-    let (mut states, mut readable) = (Vec::new(), None);
+    let mut states = Vec::new();
+    let mut last_readable = None;
+
     for RecordedCopy { index, epoch } in &request.copies {
         let key = RecordKey { chunk: ChunkId { blob: request.blob, index: *index }, epoch: *epoch };
-        states.push(match read_from_disk(node, key, readable, RETRY_PAUSE).await {
+        let state = match read_from_disk(node, key, last_readable, RETRY_PAUSE).await {
             Ok(checksum) => {
-                readable = Some(key);
+                last_readable = Some(key);
                 CopyState::Intact { checksum }
             }
             Err(Refusal::ChunkDamaged) => CopyState::Damaged,
             Err(Refusal::ChunkUnreadable) => CopyState::Unreadable,
-            // The index does not contain a copy that the last start of the node found damaged.
+            // A replica that was found damaged at startup is not in the index, so it only looks missing.
             Err(Refusal::ChunkMissing) if node.store.is_damaged(key.chunk, key.epoch) => CopyState::Damaged,
             Err(Refusal::ChunkMissing) => {
                 report_missing(node, key);
                 CopyState::Missing
             }
             Err(refusal) => return Err(refusal),
-        });
+        };
+        states.push(state);
     }
+
     Ok(states)
 }
 
-/// Reports a copy that this node does not have. The leader ignores the report if the metadata does not list the copy.
+/// Reports a missing replica. The leader ignores the report if it does not list the replica.
 fn report_missing(node: &StorageNode, key: RecordKey) {
     let RecordKey { chunk, epoch } = key;
-    // A client can ask for chunks that never existed. This must not take the room of other reports.
+    // Report only while the queue is short. A client could ask about chunks that never existed, and crowd out other reports.
     if node.reports.len() < REPORTS_PER_HEARTBEAT_MAX {
         tracing::warn!(%chunk, %epoch, "this node does not have a copy that it should have");
         node.reports.add(Receipt::of_missing(chunk, epoch).into());

@@ -1,4 +1,4 @@
-//! Copies a stored chunk to another storage node, for repair or after an upload that did not wait for all copies.
+//! Copies a stored chunk to another node, for repair or to complete an upload's replication.
 //!
 //! This node checks the CRC of every block that it reads, and the target checks every block that it receives. For
 //! repair, both nodes also compare the checksum of the whole chunk with the one in the cluster's metadata, even if the
@@ -20,10 +20,12 @@ use dfs_transport::exchange::{CallError, SendHalf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The time for a target to give up a copy whose connection was closed. Until then, it would refuse the same chunk.
+/// The pause before a retry after the connection was rerouted.
+///
+/// The target needs this time to abandon the interrupted write. Until then, it would refuse the same chunk.
 const REROUTE_WAIT: Duration = Duration::from_millis(100);
 
-/// A chunk of this node to copy to another storage node.
+/// A local chunk to copy to another storage node.
 #[derive(Clone, Debug)]
 pub struct CopyJob {
     /// The chunk to copy.
@@ -32,8 +34,9 @@ pub struct CopyJob {
     pub epoch: Epoch,
     /// The storage node that receives the copy.
     pub target: NodeAddress,
-    /// Shows the target that it should store the copy. For repair, it contains the checksum of the chunk in the cluster's
-    /// metadata, and both nodes verify their whole copies.
+    /// Authorizes the write on the target.
+    ///
+    /// For repair, it contains the chunk's checksum from the metadata, and both nodes verify their whole replicas against it.
     pub permit: CopyPermit,
 }
 
@@ -49,55 +52,61 @@ pub enum CopyError {
     /// The target node has different data for the same chunk.
     #[error("the target holds other bytes for this chunk and epoch")]
     Conflict,
-    /// This node has computed the chunk from its stripe, and has got another checksum.
+    /// The chunk that this node rebuilt from its stripe does not have the expected checksum.
     #[error("the chunk that was computed from its stripe has another checksum")]
     Disagrees,
 }
 
 /// Copies a chunk from this node to another one.
 ///
-/// Returns the target's confirmation once the target has stored the chunk safely on disk. The progress of the copy counts as
-/// progress of the connection `waiting`, whose client waits for it.
+/// Returns the target's confirmation once the chunk is durable there. If a client waits for the copy, pass its connection as `waiting_client`: the copy's progress then counts as progress on that connection.
 pub async fn copy_to(
     node: &StorageNode,
     job: CopyJob,
-    waiting: Option<&PeerConnection>,
+    waiting_client: Option<&PeerConnection>,
 ) -> Result<ReplicaWritten, CopyError> {
-    let mut may_repeat = true;
+    let mut may_retry = true;
     loop {
-        match copy_once(node, job.clone(), waiting).await {
-            Err(CopyError::Target(CallError::Rerouted)) if std::mem::take(&mut may_repeat) => sleep(REROUTE_WAIT).await,
+        match copy_once(node, job.clone(), waiting_client).await {
+            Err(CopyError::Target(CallError::Rerouted)) if may_retry => {
+                may_retry = false;
+                sleep(REROUTE_WAIT).await;
+            }
             outcome => return outcome,
         }
     }
 }
 
+/// Makes one attempt of [`copy_to`].
 async fn copy_once(
     node: &StorageNode,
     job: CopyJob,
-    waiting: Option<&PeerConnection>,
+    waiting_client: Option<&PeerConnection>,
 ) -> Result<ReplicaWritten, CopyError> {
     let CopyJob { chunk, epoch, target, permit } = job;
-    let (expected, began) = (permit.expected(), Instant::now());
+    let expected_checksum = permit.expected();
+    let start = Instant::now();
+
     let reader = on_disk(node, node.store.read(chunk, epoch)).await.map_err(CopyError::Source)?;
     let sums = reader.sums().clone();
     let checksum = sums.checksum();
-    if expected.is_some_and(|expected| expected != checksum) {
-        tracing::error!(%chunk, %epoch, %checksum, ?expected, "a stored copy has a wrong checksum");
+    if expected_checksum.is_some_and(|expected_checksum| expected_checksum != checksum) {
+        tracing::error!(%chunk, %epoch, %checksum, expected = ?expected_checksum, "a stored copy has a wrong checksum");
         return Err(CopyError::Source(Refusal::ChunkDamaged));
     }
+
     let request = WriteReplica { chunk, epoch, length: sums.length, permit };
     let (mut send, mut receive) =
         node.peers.open_transfer(&destination(target), &request, LIMITS, STALL).await?.into_split();
-    if let Some(waiting) = waiting {
-        receive.share_progress_with(waiting.clone());
+    if let Some(waiting_client) = waiting_client {
+        receive.share_progress_with(waiting_client.clone());
     }
-    let written: ReplicaWritten = match already_held(&mut receive).await? {
-        // The chunk was not read, because the target already has it. The leader needs proof that both copies are
-        // intact, so this node verifies its own.
-        Some(held) if held == checksum => {
-            if let Some(expected) = expected {
-                on_disk(node, read_back(node, chunk, epoch, expected)).await.map_err(CopyError::Source)?;
+
+    let confirmation: ReplicaWritten = match already_held(&mut receive).await? {
+        // The target already has the chunk, so nothing is sent. For repair, still verify the local replica, because the leader needs to know that both are intact.
+        Some(target_checksum) if target_checksum == checksum => {
+            if let Some(expected_checksum) = expected_checksum {
+                on_disk(node, read_back(node, chunk, epoch, expected_checksum)).await.map_err(CopyError::Source)?;
             }
             receive.receive_message().await?
         }
@@ -105,29 +114,33 @@ async fn copy_once(
         None => {
             let is_broken = |error: &CopyError| matches!(error, CopyError::Target(CallError::Broken));
             let sending = send_chunk(node, &request, &reader, &mut send);
-            let written = send_and_listen(sending, is_broken, receive.receive_message()).await?;
+            let confirmation = send_and_listen(sending, is_broken, receive.receive_message()).await?;
             if matches!(request.permit, CopyPermit::Order { .. }) {
-                node.traffic.lock().repairs.record(sums.length, began.elapsed());
+                node.traffic.lock().repairs.record(sums.length, start.elapsed());
             }
-            written
+            confirmation
         }
     };
+
     send.finish()?;
-    if written.checksum == checksum { Ok(written) } else { Err(CopyError::Conflict) }
+    if confirmation.checksum == checksum { Ok(confirmation) } else { Err(CopyError::Conflict) }
 }
 
 /// Like [`copy_to`], for a chunk that this node has computed and checked.
 pub async fn send_computed(
     node: &StorageNode,
     job: CopyJob,
-    computed: &ComputedChunk,
+    computed_chunk: &ComputedChunk,
 ) -> Result<ReplicaWritten, CopyError> {
-    let (CopyJob { chunk, epoch, target, permit }, ComputedChunk { bytes, sums }, began) =
-        (job, computed, Instant::now());
+    let CopyJob { chunk, epoch, target, permit } = job;
+    let ComputedChunk { bytes, sums } = computed_chunk;
+    let start = Instant::now();
+
     let request = WriteReplica { chunk, epoch, length: sums.length, permit };
     let (mut send, mut receive) =
         node.peers.open_transfer(&destination(target), &request, LIMITS, STALL).await?.into_split();
-    let written: ReplicaWritten = match already_held(&mut receive).await? {
+
+    let confirmation: ReplicaWritten = match already_held(&mut receive).await? {
         Some(_) => receive.receive_message().await?,
         None => {
             let sending = async {
@@ -136,38 +149,46 @@ pub async fn send_computed(
                 }
                 send.send_message(&WriteTrailer { sums: sums.clone() }).await
             };
-            let written =
+            let confirmation =
                 send_and_listen(sending, |error| matches!(error, CallError::Broken), receive.receive_message()).await?;
-            node.traffic.lock().repairs.record(sums.length, began.elapsed());
-            written
+            node.traffic.lock().repairs.record(sums.length, start.elapsed());
+            confirmation
         }
     };
+
     send.finish()?;
-    if written.checksum == sums.checksum() { Ok(written) } else { Err(CopyError::Conflict) }
+    if confirmation.checksum == sums.checksum() { Ok(confirmation) } else { Err(CopyError::Conflict) }
 }
 
-/// Sends the bytes of a chunk, and its checksums if the bytes match them.
+/// Sends the bytes of a chunk, followed by its checksums.
+///
+/// For repair, it also hashes the bytes. If they are damaged, it withholds the checksums, so the target does not store the chunk.
 async fn send_chunk(
     node: &StorageNode,
     request: &WriteReplica,
     reader: &ChunkReader,
     send: &mut SendHalf,
 ) -> Result<(), CopyError> {
-    let (WriteReplica { chunk, epoch, .. }, sums) = (request, reader.sums().clone());
-    let mut hasher = request.permit.expected().map(|_| ChunkHasher::new());
-    let mut sent = 0;
-    while sent < sums.length {
-        let payload = on_disk(node, reader.read(sent, sums.length)).await.map_err(CopyError::Source)?;
-        sent += payload.len() as u32;
+    let WriteReplica { chunk, epoch, .. } = request;
+    let sums = reader.sums().clone();
+    let is_repair = request.permit.expected().is_some();
+    let mut hasher = if is_repair { Some(ChunkHasher::new()) } else { None };
+
+    let mut offset = 0;
+    while offset < sums.length {
+        let payload = on_disk(node, reader.read(offset, sums.length)).await.map_err(CopyError::Source)?;
+        offset += payload.len() as u32;
         if let Some(hasher) = &mut hasher {
             hasher.update(&payload);
         }
         send.send_payload(payload).await?;
     }
+
     if hasher.is_some_and(|hasher| hasher.finish() != sums) {
         reader.found_damaged().await;
         tracing::error!(%chunk, %epoch, "a stored copy is damaged and is not sent");
         return Err(CopyError::Source(Refusal::ChunkDamaged));
     }
+
     Ok(send.send_message(&WriteTrailer { sums }).await?)
 }

@@ -4,7 +4,7 @@
 //! data on. The primary puts the data into a buffer of [`FORWARD_BUFFER_BYTES`], so it does not wait for the network.
 //! Dropping a [`Forward`] resets the stream to the replica, so a replica never stores an incomplete chunk.
 //!
-//! The task fails if the replica is silent. It passes the replica's reports of progress on to the client.
+//! The task fails if the replica is silent. It relays the replica's progress reports to the client.
 
 use super::{STALL, already_held, send_and_listen};
 use crate::storage::storage_node::{StorageNode, destination};
@@ -33,11 +33,12 @@ pub enum ForwardEvent {
     Failed(CallError),
 }
 
-/// The channel on which the tasks that send a chunk to the replicas report their progress to the primary. The number is
-/// the replica's index in the client's request.
+/// The channel on which forwarding tasks report their progress to the primary.
+///
+/// Each event comes with the replica's index in the client's request.
 pub type Events = mpsc::UnboundedSender<(usize, ForwardEvent)>;
 
-/// What the primary passes to the task that sends a chunk to a replica: the data, and the checksums at the end.
+/// An item in a forwarding task's buffer: chunk data, or the checksums that follow it.
 enum Piece {
     Payload(Bytes),
     /// The checksums of the chunk, and the time from which the latency of the replica is measured.
@@ -52,60 +53,67 @@ pub struct Forward {
     pub accepted: bool,
     pieces: mpsc::UnboundedSender<Piece>,
     /// The free space in the buffer, as one permit per byte. It limits the data in `pieces`.
-    room: Arc<Semaphore>,
+    buffer_space: Arc<Semaphore>,
     #[allow(dead_code, reason = "held: the task ends, and its stream is reset, with the forward")]
     task: OwnedTask<()>,
 }
 
-/// A chunk that a client sends, as its replicas get it.
+/// Describes how to forward a client's chunk. It is the same for all replicas.
 #[derive(Clone)]
 pub struct ForwardedChunk {
     /// The request to each replica.
     pub request: WriteReplica,
-    /// If true, the chunk must fit into the buffer, and is sent with the request.
+    /// Send the data without waiting for the replica to accept. The chunk must fit in the buffer.
     pub is_eager: bool,
     /// How long a replica may be silent.
     pub patience: Duration,
-    /// The connection of the client.
+    /// The client's connection.
     pub client: PeerConnection,
 }
 
 impl Forward {
-    /// Starts to send a chunk to `replica`. Its progress is sent to `events`, together with `place`, the index of the
-    /// replica in the client's request.
+    /// Starts a task that sends a chunk to `replica`.
+    ///
+    /// The task reports its progress to `events`, tagged with `index`, the replica's index in the client's request.
     #[must_use]
     pub fn open(
         node: &StorageNode,
         replica: NodeAddress,
         chunk: ForwardedChunk,
-        place: usize,
+        index: usize,
         events: Events,
     ) -> Forward {
         let (sender, pieces) = mpsc::unbounded_channel();
-        let room = Arc::new(Semaphore::new(FORWARD_BUFFER_BYTES));
-        let (sending_node, space_of_task) = (node.clone(), room.clone());
+        let buffer_space = Arc::new(Semaphore::new(FORWARD_BUFFER_BYTES));
+
+        let sending_node = node.clone();
+        let task_buffer_space = buffer_space.clone();
         let task = node.scope.spawn_request(async move {
-            let sent = if chunk.is_eager {
+            let outcome = if chunk.is_eager {
                 send_eagerly(&sending_node, replica, &chunk, pieces).await
             } else {
-                let accepted = || drop(events.send((place, ForwardEvent::Accepted)));
-                send(&sending_node, replica, &chunk, accepted, pieces, &space_of_task).await
+                let on_accept = || drop(events.send((index, ForwardEvent::Accepted)));
+                send_streaming(&sending_node, replica, &chunk, on_accept, pieces, &task_buffer_space).await
             };
-            let event = match sent {
+
+            let event = match outcome {
                 Ok(written) => ForwardEvent::Durable(written),
                 Err(error) => ForwardEvent::Failed(error),
             };
-            let _ = events.send((place, event));
-            space_of_task.close();
+            let _ = events.send((index, event));
+
+            // Wake the primary if it is waiting for buffer space.
+            task_buffer_space.close();
         });
-        Forward { node: replica.node, accepted: false, pieces: sender, room, task: task.owned() }
+
+        Forward { node: replica.node, accepted: false, pieces: sender, buffer_space, task: task.owned() }
     }
 
     /// Adds data to the buffer. Waits while the buffer is full.
     pub async fn push(&self, payload: Bytes) {
         let bytes = u32::try_from(payload.len().min(FORWARD_BUFFER_BYTES)).unwrap_or(u32::MAX);
-        // If the task has ended, the primary will receive the reason from `events`.
-        if let Ok(permit) = self.room.acquire_many(bytes).await {
+        // This fails if the task has ended. The primary then learns the reason from `events`.
+        if let Ok(permit) = self.buffer_space.acquire_many(bytes).await {
             permit.forget();
             let _ = self.pieces.send(Piece::Payload(payload));
         }
@@ -117,7 +125,7 @@ impl Forward {
     }
 }
 
-/// Sends the request to a replica.
+/// Opens a stream to a replica, and sends the write request on it.
 async fn offer(
     node: &StorageNode,
     replica: NodeAddress,
@@ -130,13 +138,14 @@ async fn offer(
     Ok((send, receive))
 }
 
-/// Sends the request and the whole chunk, and only then reads what the replica has answered.
+/// Sends the request and the whole chunk, and only then reads the replica's answer.
 async fn send_eagerly(
     node: &StorageNode,
     replica: NodeAddress,
     chunk: &ForwardedChunk,
     mut pieces: mpsc::UnboundedReceiver<Piece>,
 ) -> Result<ReplicaWritten, CallError> {
+    // Collect the whole chunk first.
     let mut payload = Vec::new();
     let sums = loop {
         match pieces.recv().await.ok_or(CallError::Broken)? {
@@ -144,8 +153,9 @@ async fn send_eagerly(
             Piece::Trailer(sums, _) => break sums,
         }
     };
+
     let (mut send, mut receive) = offer(node, replica, chunk).await?;
-    let due = Instant::now();
+    let start = Instant::now();
     let sending = async {
         for piece in payload {
             send.send_payload(piece).await?;
@@ -153,51 +163,58 @@ async fn send_eagerly(
         send.send_message(&WriteTrailer { sums }).await?;
         send.finish()
     };
-    // If the replica does not want the bytes, its answer says why.
+    // Ignore send errors: if the replica stopped the stream, its answer gives the reason.
     let _ = sending.await;
+
     while let WriteAnswer::Waiting = receive.receive_message().await? {}
-    let written = receive.receive_message().await?;
-    node.record_latency(replica, due.elapsed());
-    Ok(written)
+    let confirmation = receive.receive_message().await?;
+    node.record_latency(replica, start.elapsed());
+    Ok(confirmation)
 }
 
-/// Sends the request, calls `accepted` when the replica has answered, and then sends the pieces as they come.
-async fn send(
+/// Sends the request, waits for the replica to accept, and then streams pieces as they arrive.
+async fn send_streaming(
     node: &StorageNode,
     replica: NodeAddress,
     chunk: &ForwardedChunk,
-    accepted: impl FnOnce(),
+    on_accept: impl FnOnce(),
     mut pieces: mpsc::UnboundedReceiver<Piece>,
-    room: &Semaphore,
+    buffer_space: &Semaphore,
 ) -> Result<ReplicaWritten, CallError> {
     let (mut send, mut receive) = offer(node, replica, chunk).await?;
-    let held = already_held(&mut receive).await?;
-    accepted();
-    let mut due = None;
+    let existing_checksum = already_held(&mut receive).await?;
+    on_accept();
+
+    let mut latency_start = None;
     let sending = async {
         loop {
-            // Without a next piece, the primary has given up and dropped the `Forward`.
+            // The channel closes if the primary abandons the write and drops the `Forward`.
             match pieces.recv().await.ok_or(CallError::Broken)? {
                 Piece::Payload(payload) => {
                     let bytes = payload.len();
                     send.send_payload(payload).await?;
-                    room.add_permits(bytes);
+                    buffer_space.add_permits(bytes);
                 }
-                Piece::Trailer(sums, since) => {
-                    due = Some(since);
+                Piece::Trailer(sums, completion_time) => {
+                    latency_start = Some(completion_time);
                     return send.send_message(&WriteTrailer { sums }).await;
                 }
             }
         }
     };
-    let written = match held {
+
+    let confirmation = match existing_checksum {
+        // The replica already has the chunk, so only wait for its confirmation.
         Some(_) => {
             drop(sending);
             receive.receive_message().await?
         }
         None => send_and_listen(sending, |error| *error == CallError::Broken, receive.receive_message()).await?,
     };
-    due.inspect(|due| node.record_latency(replica, due.elapsed()));
+
+    if let Some(start) = latency_start {
+        node.record_latency(replica, start.elapsed());
+    }
     send.finish()?;
-    Ok(written)
+    Ok(confirmation)
 }

@@ -13,34 +13,47 @@ use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange};
 use tokio::time::{Instant, timeout_at};
 
-/// Serves one [`ReadChunk`] request. Waits for `permit` first, and holds it until the transfer ends.
+/// Serves one [`ReadChunk`] request.
 ///
-/// Stops waiting at the deadline of the request, or when the reader disconnects.
+/// Waits for `permit` first, and holds it until the transfer ends. Stops waiting at the request's deadline, or when the reader disconnects.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
-    let began = Instant::now();
-    let allowed = inbound.decode::<ReadChunk>().and_then(|request| {
+    let start = Instant::now();
+    let authorized_request = inbound.decode::<ReadChunk>().and_then(|request| {
         let permission = Permission::Read { client: &inbound.peer.client_name(), blob: request.chunk.blob };
         node.check_token(&permission, Some(&request.token)).map(|()| request)
     });
-    let request = match allowed {
+    let request = match authorized_request {
         Ok(request) => request,
-        Err(refusal) => return drop(inbound.exchange.refuse(refusal).await),
+        Err(refusal) => {
+            let _ = inbound.exchange.refuse(refusal).await;
+            return;
+        }
     };
-    let (deadline, mut exchange) = (inbound.deadline, inbound.exchange);
+
+    let deadline = inbound.deadline;
+    let mut exchange = inbound.exchange;
     exchange.limit_transfer(LIMITS);
+
     let permit = tokio::select! {
         biased;
         permit = timeout_at(deadline, permit) => permit,
         () = exchange.send_until_gone(&ReadAnswer::Waiting) => return,
     };
-    let Ok(permit) = permit else { return drop(exchange.refuse(Refusal::Overloaded).await) };
+    let Ok(permit) = permit else {
+        let _ = exchange.refuse(Refusal::Overloaded).await;
+        return;
+    };
+
     match read(&node, &request, &mut exchange).await {
         Ok(trailer) => {
             drop(permit);
-            node.traffic.lock().reads.record(trailer.length, began.elapsed());
+            node.traffic.lock().reads.record(trailer.length, start.elapsed());
+
             let (mut send, _) = exchange.into_split();
-            // Megabytes can still wait for a slow link when the reader turns to another replica.
-            if send.send_message(&trailer).await.and_then(|()| send.finish()).is_ok() && trailer.length > BLOCK_BYTES {
+            let is_finished = send.send_message(&trailer).await.and_then(|()| send.finish()).is_ok();
+
+            // On a slow link, megabytes may still be buffered. Discard them if the reader switches to another replica.
+            if is_finished && trailer.length > BLOCK_BYTES {
                 send.discard_if_unwanted().await;
             }
         }
@@ -56,32 +69,38 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     }
 }
 
+/// Sends the requested range of a chunk, and returns the trailer that ends the reply.
 async fn read(node: &StorageNode, request: &ReadChunk, exchange: &mut Exchange) -> Result<ReadTrailer, TransferError> {
     let reader = on_disk(node, node.store.read(request.chunk, request.epoch)).await?;
     let chunk_length = reader.sums().length;
     if request.length == 0 || request.offset >= chunk_length {
         return Err(Refusal::Malformed.into());
     }
+
+    // Widen the range to whole blocks, because each checksum covers one block.
     let offset = request.offset / BLOCK_BYTES * BLOCK_BYTES;
     let end = request.offset.saturating_add(request.length).min(chunk_length);
     let end = end.next_multiple_of(BLOCK_BYTES).min(chunk_length);
     let length = end - offset;
 
-    // The first part is read before the reply begins. So if that part is damaged, the reader receives this reason.
+    // Read the first part before starting the reply, so that damage there can still be reported as a refusal.
     let mut payload = on_disk(node, reader.read(offset, end)).await?;
     exchange.send_message(&ReadAnswer::Found(FoundBytes { sums: reader.sums().clone(), offset, length })).await?;
-    let mut at = offset + payload.len() as u32;
-    while at < end {
-        // The next part is read while this one is sent.
-        let (sent, next) = tokio::join!(exchange.send_payload(payload), on_disk(node, reader.read(at, end)));
-        sent?;
-        payload = next.map_err(|error| {
+
+    let mut next_offset = offset + payload.len() as u32;
+    while next_offset < end {
+        // Read the next part while sending this one.
+        let (send_result, next_payload) =
+            tokio::join!(exchange.send_payload(payload), on_disk(node, reader.read(next_offset, end)));
+        send_result?;
+        payload = next_payload.map_err(|error| {
             tracing::error!(chunk = %request.chunk, epoch = %request.epoch, %error, "a stored copy is damaged and is not sent whole");
             TransferError::Lost(CallError::Broken)
         })?;
-        at += payload.len() as u32;
+        next_offset += payload.len() as u32;
     }
     exchange.send_payload(payload).await?;
+
     tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, offset, length, "a chunk was read");
     Ok(ReadTrailer { length })
 }

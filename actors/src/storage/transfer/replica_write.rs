@@ -5,7 +5,7 @@
 //! chunk, and reads the stored chunk back to verify it. If the chunk was already stored here but is damaged, it is
 //! replaced.
 //!
-//! The sender receives keep-alives all the time. They tell it whether bytes arrive here.
+//! This node sends keep-alives throughout the transfer. They show the sender whether its data is arriving.
 
 use super::read_back::{read_back, read_back_from_disk};
 use super::{LIMITS, TransferError, on_disk};
@@ -23,36 +23,48 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::time::timeout_at;
 
-/// How long a sender that responds may send nothing. A primary can wait for minutes while other chunks use the slow link of its
-/// client, and gives up by itself.
+/// How long a live sender may send no data.
+///
+/// This is long because a primary can wait for minutes while other chunks occupy its client's slow link. The primary has its own timeout.
 const SENDER_STALL: Duration = Duration::from_secs(600);
 
-/// Serves one [`WriteReplica`] request, with which another storage node sends a copy of a chunk. Waits for `permit`
-/// first, and holds it until the transfer ends.
+/// Serves one [`WriteReplica`] request, with which another storage node sends a chunk.
+///
+/// Waits for `permit` first, and holds it until the transfer ends.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let source = inbound.peer.node().ok_or(Refusal::NotPermitted);
-    let allowed = source.and_then(|source| {
+    let authorized_request = source.and_then(|source| {
         let request = inbound.decode::<WriteReplica>()?;
-        check(&node, source, &request).map(|()| request)
+        authorize(&node, source, &request).map(|()| request)
     });
-    let request = match allowed {
+    let request = match authorized_request {
         Ok(request) => request,
-        Err(refusal) => return drop(inbound.exchange.refuse(refusal).await),
+        Err(refusal) => {
+            let _ = inbound.exchange.refuse(refusal).await;
+            return;
+        }
     };
+
     let mut exchange = inbound.exchange;
     exchange.limit_transfer(TransferLimits { stall: SENDER_STALL, ..LIMITS });
     let (mut send, mut receive) = exchange.into_split();
+
     let Ok(_permit) = send.keep_alive_while(timeout_at(inbound.deadline, permit)).await else {
-        return drop(send.refuse(Refusal::Overloaded).await);
+        let _ = send.refuse(Refusal::Overloaded).await;
+        return;
     };
+
     let outcome = write(&node, &request, &mut send, &mut receive).await;
     if matches!(request.permit, CopyPermit::Upload { .. }) {
         node.record_write(request.chunk, request.epoch);
     }
+
     match outcome {
         // If this reply is lost, the sender offers the chunk again, and this node replies that it already has the
         // chunk.
-        Ok(written) => drop(send.send_message(&written).await.and_then(|()| send.finish())),
+        Ok(confirmation) => {
+            let _ = send.send_message(&confirmation).await.and_then(|()| send.finish());
+        }
         Err(TransferError::Refused(refusal)) => {
             tracing::info!(chunk = %request.chunk, epoch = %request.epoch, %refusal, "refused a replica write");
             let _ = send.refuse(refusal).await;
@@ -63,17 +75,20 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     }
 }
 
-/// Checks that the storage node `source` can send this chunk to this node.
-fn check(node: &StorageNode, source: NodeId, request: &WriteReplica) -> Result<(), Refusal> {
+/// Checks that the storage node `source` is allowed to write this chunk here.
+fn authorize(node: &StorageNode, source: NodeId, request: &WriteReplica) -> Result<(), Refusal> {
     let WriteReplica { chunk, epoch, length, ref permit } = *request;
-    let is_sound = match permit {
+
+    let is_valid = match permit {
         CopyPermit::Upload { client, placement } => {
             node.check_token(&placement.permission(client), placement.token(node.id))?;
-            // Others could store wrong bytes before the primary stores the right ones.
+
+            // Accept the chunk only from its primary. Any other node could store wrong bytes before the primary sends the right ones.
             let primary = placement.primary_and_replicas(chunk.index).map(|(primary, _)| primary.node);
-            primary == Some(source)
-                && (chunk.blob, chunk.index.group(), epoch) == (placement.blob, placement.group, placement.epoch)
-                && (1..=placement.chunk_size.bytes()).contains(&length)
+            let is_in_placement =
+                chunk.blob == placement.blob && chunk.index.group() == placement.group && epoch == placement.epoch;
+            let is_length_valid = (1..=placement.chunk_size.bytes()).contains(&length);
+            primary == Some(source) && is_in_placement && is_length_valid
         }
         CopyPermit::Order { checksum, token } => {
             let permission = Permission::Copy { source, chunk, epoch, checksum: *checksum };
@@ -81,9 +96,11 @@ fn check(node: &StorageNode, source: NodeId, request: &WriteReplica) -> Result<(
             (1..=CHUNK_BYTES_MAX).contains(&length)
         }
     };
-    if is_sound { Ok(()) } else { Err(Refusal::Malformed) }
+
+    if is_valid { Ok(()) } else { Err(Refusal::Malformed) }
 }
 
+/// Answers the offer of a chunk, and stores the chunk unless this node already has it.
 async fn write(
     node: &StorageNode,
     request: &WriteReplica,
@@ -97,13 +114,16 @@ async fn write(
         }
         BeginWrite::Write(writer) => writer,
     };
-    // A sender that has not waited for the answer gets it in one packet with the reply.
+
+    // An eager sender has already sent the data. Delay the answer in that case, so that it shares a packet with the final reply.
     let is_eager = receive.has_more();
     if !is_eager {
         send.send_message(&WriteAnswer::Send).await?;
     }
+
     let checksum = send.keep_alive_while(pin!(store(node, request, receive, writer))).await?;
     node.reports.withdraw_missing(request.chunk, request.epoch);
+
     if is_eager {
         send.send_message(&WriteAnswer::Send).await?;
     }
@@ -117,38 +137,44 @@ async fn store(
     exchange: &mut ReceiveHalf,
     mut writer: ChunkWriter,
 ) -> Result<Digest, TransferError> {
-    let mut received = ReceivedSums::new(request.permit.expected());
+    let mut received_sums = ReceivedSums::new(request.permit.expected());
     exchange.expect_payload(u64::from(request.length));
     while let Some(payload) = exchange.receive_payload(DISK_PIECE_BYTES).await? {
-        on_disk(node, writer.write_and_inspect(&payload, |blocks| received.update(blocks))).await?;
+        on_disk(node, writer.write_and_inspect(&payload, |blocks| received_sums.update(blocks))).await?;
     }
+
     let WriteTrailer { sums } = exchange.receive_message().await?;
     sums.check_shape().map_err(|_| Refusal::Malformed)?;
-    if !received.matches(&sums) {
+    if !received_sums.matches(&sums) {
         return Err(Refusal::ChecksumMismatch.into());
     }
+
     on_disk(node, writer.seal(&sums)).await?;
     tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, length = request.length, "a replica is durable");
+
+    // For repair, also verify the stored replica.
     if let Some(expected) = request.permit.expected() {
         on_disk(node, read_back(node, request.chunk, request.epoch, expected)).await?;
     }
     Ok(sums.checksum())
 }
 
-/// Starts to write the chunk, unless it is already stored. For repair, a chunk that is already stored is verified
-/// first.
+/// Starts to write the chunk, unless it is already stored.
+///
+/// For repair, an existing replica is verified first, and replaced if it is damaged.
 async fn begin(node: &StorageNode, request: &WriteReplica) -> Result<BeginWrite, Refusal> {
     let begin = || node.store.begin_write(request.chunk, request.epoch, request.length);
-    let begun = begin().await?;
-    let BeginWrite::Held { .. } = begun else { return Ok(begun) };
-    let Some(expected) = request.permit.expected() else { return Ok(begun) };
+    let outcome = begin().await?;
+    let BeginWrite::Held { .. } = outcome else { return Ok(outcome) };
+    let Some(expected) = request.permit.expected() else { return Ok(outcome) };
+
     let key = RecordKey { chunk: request.chunk, epoch: request.epoch };
     match read_back_from_disk(node, key, expected).await {
-        Ok(_) => Ok(begun),
-        // The store now knows that the chunk is damaged, and accepts a new copy.
+        Ok(_) => Ok(outcome),
+        // Try again: if the read marked the replica as damaged, the store now accepts a replacement.
         Err(Refusal::ChunkDamaged) => match begin().await? {
             BeginWrite::Held { .. } => Err(Refusal::ChunkDamaged),
-            writing @ BeginWrite::Write(_) => Ok(writing),
+            new_write @ BeginWrite::Write(_) => Ok(new_write),
         },
         Err(refusal) => Err(refusal),
     }
@@ -158,7 +184,7 @@ async fn begin(node: &StorageNode, request: &WriteReplica) -> Result<BeginWrite,
 enum ReceivedSums {
     /// Only the CRC of every block, during an upload.
     Crcs(BlockCrcs),
-    /// The CRC and the SHA-256 of every block, and the checksum that the chunk should have, for repair.
+    /// For repair: the CRC and SHA-256 of every block, and the chunk's expected checksum.
     Tree(ChunkHasher, Digest),
 }
 
@@ -177,6 +203,7 @@ impl ReceivedSums {
         }
     }
 
+    /// Returns true if the data matches the sender's `sums` and, for repair, the expected checksum.
     fn matches(self, sums: &ChunkSums) -> bool {
         match self {
             ReceivedSums::Crcs(crcs) => crcs.finish() == (sums.length, sums.crcs.clone()),

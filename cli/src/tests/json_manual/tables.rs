@@ -1,4 +1,4 @@
-//! Turns the JSON schema of a type into Markdown tables of its fields.
+//! Turns a type's JSON schema into Markdown tables of its fields.
 
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -7,7 +7,7 @@ use serde_json::Value;
 /// The description of all fields of a type, including those of nested objects.
 #[derive(Default)]
 pub struct Tables {
-    /// One table, and another one for each form of an object that has several forms.
+    /// The main table, followed by one table for each form (an enum variant that is an object).
     pub markdown: String,
     /// The paths of the fields, forms and values that have no doc comment.
     pub undescribed: Vec<String>,
@@ -21,13 +21,15 @@ impl Tables {
         tables
     }
 
-    /// Adds the table of an object, followed by those of its forms and of the forms of nested objects.
+    /// Adds an object's table, then a table for each form of the object or of a nested object.
     fn add_table(&mut self, object: Schema<'_>, path: &str) {
-        let (mut rows, mut forms) = (String::new(), Vec::new());
+        let mut rows = String::new();
+        let mut forms = Vec::new();
         self.add_rows(object, path, &mut rows, &mut forms);
         if !rows.is_empty() {
             self.markdown += &format!("\n| field | type | meaning |\n|---|---|---|\n{rows}");
         }
+
         for (path, form) in forms {
             let tag = form.fields().find_map(|(name, field)| Some((child(&path, name), field.constant()?)));
             let title = match tag {
@@ -35,12 +37,16 @@ impl Tables {
                 None if path.is_empty() => "One form of the object:".to_owned(),
                 None => format!("One form of `{path}`:"),
             };
+
             let meaning = self.description(form, &title);
             self.markdown += &format!("\n**{title}** {meaning}\n");
             self.add_table(form, &path);
         }
     }
 
+    /// Appends a row for each field of `object`, including nested fields.
+    ///
+    /// Collects enum variants that need their own table in `forms`, each with its path.
     fn add_rows<'a>(
         &mut self,
         object: Schema<'a>,
@@ -48,7 +54,7 @@ impl Tables {
         rows: &mut String,
         forms: &mut Vec<(String, Schema<'a>)>,
     ) {
-        // The title of a form shows its tag.
+        // Skip constant fields. They are enum tags, which the table's title already shows.
         for (name, field) in object.fields().filter(|(_, field)| field.constant().is_none()) {
             let mut path = child(path, name);
             let mut meaning = self.description(field, &path);
@@ -58,17 +64,20 @@ impl Tables {
                 }
             }
             *rows += &format!("| `{path}` | {} | {} |\n", field.type_name(), meaning.replace('|', r"\|"));
-            let mut inner = field;
-            while let Some(item) = inner.item() {
-                inner = item;
+
+            // Descend through arrays to the element type, and add its fields.
+            let mut element = field;
+            while let Some(item) = element.item() {
+                element = item;
                 path += "[]";
             }
-            self.add_rows(inner, &path, rows, forms);
+            self.add_rows(element, &path, rows, forms);
         }
+
         forms.extend(object.variants().filter(|form| form.constant().is_none()).map(|form| (path.to_owned(), form)));
     }
 
-    /// Returns a doc comment on one line. Records `place` if there is none.
+    /// Returns the schema's doc comment on one line. If it has none, adds `place` to `undescribed`.
     fn description(&mut self, schema: Schema<'_>, place: &str) -> String {
         let words: Vec<&str> = schema.value["description"].as_str().unwrap_or_default().split_whitespace().collect();
         if words.is_empty() {
@@ -78,6 +87,7 @@ impl Tables {
     }
 }
 
+/// Returns the path of the field `name` in the object at `path`.
 fn child(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
@@ -102,7 +112,7 @@ impl<'a> Schema<'a> {
         }
     }
 
-    /// Returns the definition of the type, behind references and options.
+    /// Returns the type's definition, following references and unwrapping options.
     fn definition(self) -> &'a Value {
         match self.value["$ref"].as_str() {
             Some(reference) => self.root.pointer(reference.trim_start_matches('#')).expect("a definition"),
@@ -121,6 +131,7 @@ impl<'a> Schema<'a> {
         lists.into_iter().flatten().flatten().map(move |variant| self.part(variant))
     }
 
+    /// Returns the element schema if this is an array.
     fn item(self) -> Option<Schema<'a>> {
         self.definition().get("items").map(|item| self.part(item))
     }
@@ -131,13 +142,16 @@ impl<'a> Schema<'a> {
 
     /// Returns the type in words, such as `array of strings or null`.
     fn type_name(self) -> String {
-        let declared = &self.definition()["type"];
-        let name = match (self.item(), declared.as_str().or(declared[0].as_str())) {
+        // The type is either a name or, if it is nullable, the array `[name, "null"]`.
+        let declared_type = &self.definition()["type"];
+        let name = match (self.item(), declared_type.as_str().or(declared_type[0].as_str())) {
             (Some(item), _) => format!("array of {}s", item.type_name()),
             (None, Some(name)) => name.to_owned(),
             (None, None) => self.variants().next().expect("a type or variants").type_name(),
         };
-        if self.optional().is_some() || declared[1] == "null" { name + " or null" } else { name }
+
+        let is_nullable = self.optional().is_some() || declared_type[1] == "null";
+        if is_nullable { name + " or null" } else { name }
     }
 }
 
@@ -150,12 +164,14 @@ fn nested_fields_have_paths_and_missing_descriptions_are_found() {
         /// lines.
         list: Option<Vec<Inner>>,
     }
+
     /// The comment of a type does not describe a field.
     #[derive(JsonSchema)]
     #[allow(dead_code, reason = "only the schema is used")]
     struct Inner {
         bare: u8,
     }
+
     let Tables { markdown, undescribed } = Tables::of::<Outer>();
     let rows = "| `list` | array of objects or null | Two lines. |\n| `list[].bare` | integer |  |\n";
     assert!(markdown.ends_with(rows), "{markdown}");

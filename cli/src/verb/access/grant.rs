@@ -50,8 +50,10 @@ struct PrincipalArgs {
 
 impl PrincipalArgs {
     fn principal(&self) -> Principal {
-        let group = || Principal::Group(self.group.clone().unwrap_or_default());
-        self.user.clone().map_or_else(group, Principal::User)
+        match &self.user {
+            Some(user) => Principal::User(user.clone()),
+            None => Principal::Group(self.group.clone().unwrap_or_default()),
+        }
     }
 }
 
@@ -76,9 +78,10 @@ impl GrantArgs {
             |world| self.cluster.of([&self.path])?.client(world),
             async |_, client| {
                 let principal = self.to.principal();
-                let changed = client.grants().grant(self.path.target(), principal.clone(), self.allow).await;
-                let ChangedGrant { after, .. } = changed.map_err(|error| explain(error, &self.path))?;
+                let outcome = client.grants().grant(self.path.target(), principal.clone(), self.allow).await;
+                let ChangedGrant { after, .. } = outcome.map_err(|error| explain(error, &self.path))?;
                 note(format_args!("{principal} has {after} on {}", self.path));
+
                 if let Principal::User(name) = &principal
                     && let Err(ClientError::Refused(Refusal::UnknownUser { .. })) = client.users().show(name).await
                 {
@@ -86,6 +89,7 @@ impl GrantArgs {
                         "note: no user {name} was added; the grant applies to any certificate of that name"
                     ));
                 }
+
                 Ok(())
             },
         )
@@ -116,10 +120,12 @@ impl RevokeArgs {
     }
 
     async fn revoke(&self, client: &Client) -> Result<(), Failure> {
-        let (principal, path) = (self.from.principal(), &self.path);
-        let changed = client.grants().revoke(path.target(), principal.clone(), self.rights).await;
-        let ChangedGrant { place, before, after } = changed.map_err(|error| explain(error, path))?;
-        // A typing error must not look like a success.
+        let principal = self.from.principal();
+        let path = &self.path;
+        let outcome = client.grants().revoke(path.target(), principal.clone(), self.rights).await;
+        let ChangedGrant { place, before, after } = outcome.map_err(|error| explain(error, path))?;
+
+        // Fail if there was no grant, so that a mistyped name does not look like a success.
         if before.is_empty() {
             return Err(Failure::new(FailureKind::NotFound, format_args!("{principal} has no grant on {path}"))
                 .hint(format_args!("`dfs-cli grants {path}` shows where each right comes from")));
@@ -128,13 +134,19 @@ impl RevokeArgs {
         } else {
             note(format_args!("{principal} has {after} on {path}"));
         }
-        // A user who has revoked its own rights cannot look any more.
+
+        // Warn about rights that the principal still inherits from a parent directory. Ignore errors: a user who just revoked their own rights can no longer list the grants.
         for grant in client.grants().on(path.target()).await.unwrap_or_default() {
-            let kept = grant.rights & self.rights;
-            if grant.principal == principal && grant.directory != place.inode && !kept.is_empty() {
-                note(format_args!("note: it keeps {kept} there through its grant on {}", grant.name.or_root()));
+            let inherited_rights = grant.rights & self.rights;
+            let is_inherited = grant.principal == principal && grant.directory != place.inode;
+            if is_inherited && !inherited_rights.is_empty() {
+                note(format_args!(
+                    "note: it keeps {inherited_rights} there through its grant on {}",
+                    grant.name.or_root()
+                ));
             }
         }
+
         Ok(())
     }
 }
@@ -161,10 +173,12 @@ impl GrantsArgs {
                 grants => Ok(grants?),
             },
         )?;
+
         let reports: Vec<GrantReport> = grants.into_iter().rev().map(GrantReport::from).collect();
         if self.json {
             return print_lines(&reports);
-        } else if reports.is_empty() {
+        }
+        if reports.is_empty() {
             note(format_args!("no grant applies to {}; administrators need none", self.path));
             return Ok(());
         }
@@ -172,11 +186,14 @@ impl GrantsArgs {
     }
 }
 
-/// Parses the directory of a grant. An unset variable must not mean the root.
+/// Parses the directory of a grant.
+///
+/// It rejects an empty argument, so that an unset shell variable does not select the root.
 fn directory() -> impl TypedValueParser<Value = RemotePath> {
     remote_path().try_map(|path| if path == RemotePath::default() { Err("write / for the root") } else { Ok(path) })
 }
 
+/// Converts an error of `grant` or `revoke` into a failure with a hint for the user.
 fn explain(error: ClientError, path: &RemotePath) -> Failure {
     match error {
         ClientError::NotFound { .. } => Failure::new(FailureKind::NotFound, format_args!("no such directory: {path}"))

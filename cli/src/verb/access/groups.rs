@@ -84,17 +84,18 @@ impl GroupsArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (GroupsVerb::Add { cluster, .. } | GroupsVerb::List { cluster, .. } | GroupsVerb::Remove { cluster, .. }) =
             &self.verb;
+
         run_with_client(
             |world| cluster.client(world),
             async |world, client| match &self.verb {
                 GroupsVerb::Add { group, users, .. } => {
-                    let added = client.users().set_membership(group, users, true).await?;
-                    note(format_args!("added {} to {group}", count(added.len() as u64, "user", "users")));
+                    let new_members = client.users().set_membership(group, users, true).await?;
+                    note(format_args!("added {} to {group}", count(new_members.len() as u64, "user", "users")));
                     Ok(())
                 }
                 GroupsVerb::List { json, .. } => list(client, *json).await,
                 GroupsVerb::Remove { group, users, yes, .. } if users.is_empty() => {
-                    remove_whole(world, client, group, *yes).await
+                    remove_group(world, client, group, *yes).await
                 }
                 GroupsVerb::Remove { group, users, .. } => remove_members(client, group, users).await,
             },
@@ -106,44 +107,57 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let groups = GroupMembersReport::all(client.users().list().await?);
     if as_json {
         return print_lines(&groups);
-    } else if groups.is_empty() {
+    }
+    if groups.is_empty() {
         note("no group has members; see `dfs-cli groups add --help`");
         return Ok(());
     }
+
     let mut table = Table::new(["GROUP", "MEMBERS"]);
-    groups.iter().for_each(|group| table.row([&group.name, &names(&group.members)]));
+    for group in &groups {
+        table.row([&group.name, &names(&group.members)]);
+    }
     print(table)
 }
 
+/// Removes `users` from `group`. Fails afterwards if one of them was not a member.
 async fn remove_members(client: &Client, group: &str, users: &[String]) -> Result<(), Failure> {
-    let removed = client.users().set_membership(group, users, false).await?;
-    note(format_args!("removed {} from {group}", count(removed.len() as u64, "user", "users")));
-    match users.iter().find(|user| !removed.contains(user)) {
+    let removed_users = client.users().set_membership(group, users, false).await?;
+    note(format_args!("removed {} from {group}", count(removed_users.len() as u64, "user", "users")));
+
+    match users.iter().find(|user| !removed_users.contains(user)) {
         Some(user) => Err(Failure::new(FailureKind::NotFound, format_args!("{user} was not a member of {group}"))
             .hint("see `dfs-cli groups list`")),
         None => Ok(()),
     }
 }
 
-/// The grants go too, or a later group of the same name would have them.
-async fn remove_whole(world: &World, client: &Client, group: &str, is_confirmed: bool) -> Result<(), Failure> {
+/// Removes all members and grants of a group.
+///
+/// A later group with the same name would inherit any grants that were left.
+async fn remove_group(world: &World, client: &Client, group: &str, is_confirmed: bool) -> Result<(), Failure> {
     check_can_confirm(is_confirmed)?;
-    let found = GroupMembersReport::all(client.users().list().await?).into_iter().find(|found| found.name == group);
-    let (members, principal) = (found.map(|found| found.members).unwrap_or_default(), Principal::Group(group.into()));
-    let grants = client.grants().of(&principal).await?.len();
-    if members.is_empty() && grants == 0 {
+
+    let groups = GroupMembersReport::all(client.users().list().await?);
+    let members =
+        groups.into_iter().find(|report| report.name == group).map(|report| report.members).unwrap_or_default();
+    let principal = Principal::Group(group.into());
+    let grant_count = client.grants().of(&principal).await?.len();
+    if members.is_empty() && grant_count == 0 {
         return Err(Failure::new(
             FailureKind::NotFound,
             format_args!("the group {group} has no members and no grants"),
         )
         .hint("see `dfs-cli groups list`"));
     }
-    let (users, grants) = (count(members.len() as u64, "member", "members"), count(grants as u64, "grant", "grants"));
-    if !is_confirmed
-        && !confirmed(world, format!("remove the group {group}, with {users} and {grants}? [y/N] ")).await?
-    {
+
+    let users = count(members.len() as u64, "member", "members");
+    let grants = count(grant_count as u64, "grant", "grants");
+    let question = format!("remove the group {group}, with {users} and {grants}? [y/N] ");
+    if !is_confirmed && !confirmed(world, question).await? {
         return Err(Failure::new(FailureKind::Other, "the group was not removed"));
     }
+
     client.grants().revoke_all(&principal).await?;
     client.users().set_membership(group, &members, false).await?;
     note(format_args!("removed the group {group}, with {users} and {grants}"));

@@ -202,6 +202,7 @@ impl UsersArgs {
         | UsersVerb::List { cluster, .. }
         | UsersVerb::Show { cluster, .. }
         | UsersVerb::Remove { cluster, .. }) = &self.verb;
+
         run_with_client(
             |world| cluster.client(world),
             async |world, client| match &self.verb {
@@ -210,19 +211,8 @@ impl UsersArgs {
                 UsersVerb::Set { user, settings, no_uid, home } => {
                     settings.set(client, &user.name, *no_uid, home.as_ref()).await
                 }
-                UsersVerb::Disable(user) | UsersVerb::Enable(user) => {
-                    let is_disabled = matches!(self.verb, UsersVerb::Disable(_));
-                    client
-                        .users()
-                        .change(&ChangeUser {
-                            name: user.name.clone(),
-                            is_disabled: Some(is_disabled),
-                            ..ChangeUser::default()
-                        })
-                        .await?;
-                    note(format_args!("{} is {}", user.name, if is_disabled { "disabled" } else { "enabled" }));
-                    Ok(())
-                }
+                UsersVerb::Disable(user) => set_disabled(client, &user.name, true).await,
+                UsersVerb::Enable(user) => set_disabled(client, &user.name, false).await,
                 UsersVerb::List { json, .. } => list(client, *json).await,
                 UsersVerb::Show { name, json, .. } => describe(client, name, *json).await,
                 UsersVerb::Remove { name, yes, force, descent, .. } => {
@@ -241,57 +231,70 @@ impl AddArgs {
             Some(home) => Some(home.clone()),
             None => Some(FileName::new(format!("{HOMES}/{name}")).map_err(ClientError::from)?),
         };
-        // These reasons come before any about local files.
+
+        // Check the name first, so that a conflict is reported before any problem with local files.
         match client.users().show(name).await {
             Err(ClientError::Refused(Refusal::UnknownUser { .. })) => {}
             Err(error) => return Err(error.into()),
             Ok(_) => return Err(ClientError::Refused(Refusal::UserExists { user: name.clone() }).into()),
         }
-        let invites = !self.no_file && needs_invitations(&self.issue.cluster.choice, client);
-        if invites {
+
+        // Validate the options and prepare the client file before changing the cluster.
+        let needs_invitation = !self.no_file && needs_invitations(&self.issue.cluster.choice, client);
+        if needs_invitation {
             self.issue.check_invitation()?;
         }
-        let prepared = if self.no_file || invites {
+        let client_file = if self.no_file || needs_invitation {
             None
         } else {
             Some(file.prepare(world, cluster, client, Role::Client, name).await?)
         };
+
         let settings = self.settings.of_new_user();
         client.users().set_up(name, home.clone(), settings).await?;
+
         let quota =
             if settings.quota == Quota::default() { String::new() } else { format!(", and {}", settings.quota) };
         match home {
             Some(home) => note(format_args!("added {name}, with all rights on {home}{quota}")),
             None => note(format_args!("added {name}; `dfs-cli grant` gives it rights")),
         }
-        if let Some(prepared) = prepared {
-            let advise =
+
+        if let Some(client_file) = client_file {
+            let add_hint =
                 |failure: Failure| failure.hint(format_args!("make the file with `dfs-cli users issue {name}`"));
-            self.issue.report(&prepared.issue(client).await.map_err(advise)?)?;
+            self.issue.report(&client_file.issue(client).await.map_err(add_hint)?)?;
         }
-        if invites {
+        if needs_invitation {
             self.issue.invite(client).await?;
         }
+
         if let Some(buckets @ 1..) = self.settings.buckets {
             let hint = format!("finish with `dfs-cli users set {name} --buckets {buckets}`");
             allow_buckets(client, name, buckets).await.map_err(|failure| failure.hint(hint))?;
         }
+
         Ok(())
     }
 }
 
 impl IssueArgs {
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
+        // Check that the user exists.
         client.users().show(&self.name).await?;
+
         if needs_invitations(&self.cluster.choice, client) {
             self.check_invitation()?;
             return self.invite(client).await;
         }
-        let prepared = self.file.prepare(world, &self.cluster, client, Role::Client, &self.name).await?;
-        self.report(&prepared.issue(client).await?)
+
+        let client_file = self.file.prepare(world, &self.cluster, client, Role::Client, &self.name).await?;
+        self.report(&client_file.issue(client).await?)
     }
 
-    /// Fails if an option asks for a client file. In a cluster that signs certificates, users make their own keys.
+    /// Fails if an option only applies to a client file, and not to an invitation.
+    ///
+    /// In a cluster that signs certificates itself, users create their own keys.
     fn check_invitation(&self) -> Result<(), Failure> {
         if self.json || self.file.names_a_file() {
             return Err(Failure::new(
@@ -303,37 +306,49 @@ impl IssueArgs {
         Ok(())
     }
 
+    /// Creates and prints a single-use invitation for the user.
     async fn invite(&self, client: &Client) -> Result<(), Failure> {
         invite(client, InvitedRole::User(self.name.clone()), 1, VALIDITY_DEFAULT).await
     }
 
-    fn report(&self, issued: &IssuedClientFile) -> Result<(), Failure> {
-        show(self.json, || issued, || format!("{}\n", issued.to_string().trim_end()))
+    fn report(&self, client_file: &IssuedClientFile) -> Result<(), Failure> {
+        show(self.json, || client_file, || format!("{}\n", client_file.to_string().trim_end()))
     }
+}
+
+/// Disables or enables the user `name`.
+async fn set_disabled(client: &Client, name: &str, is_disabled: bool) -> Result<(), Failure> {
+    let change = ChangeUser { name: name.to_owned(), is_disabled: Some(is_disabled), ..ChangeUser::default() };
+    client.users().change(&change).await?;
+
+    note(format_args!("{} is {}", name, if is_disabled { "disabled" } else { "enabled" }));
+    Ok(())
 }
 
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let users: Vec<UserReport> = client.users().list().await?.into_iter().map(UserReport::from).collect();
     if as_json {
         return print_lines(&users);
-    } else if users.is_empty() {
+    }
+    if users.is_empty() {
         note("no user was added; see `dfs-cli users add --help`");
         return Ok(());
     }
+
     let mut table = Table::new(["USER", "GROUPS"]);
     for user in &users {
-        table.row([
-            &format!("{}{}", user.name, if user.settings.disabled { " (disabled)" } else { "" }),
-            &names(&user.groups),
-        ]);
+        let suffix = if user.settings.disabled { " (disabled)" } else { "" };
+        table.row([&format!("{}{suffix}", user.name), &names(&user.groups)]);
     }
     print(table)
 }
 
+/// Prints the groups, settings and rights of the user `name`.
 async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Failure> {
     let user = client.users().show(name).await?;
     let grants = client.grants().usable_by(&user).await?;
     let report = UserRightsReport::new(user, grants);
+
     let text = || {
         let facts = [("user", report.user.name.clone()), ("groups", names(&report.user.groups))];
         let facts = labelled(facts.into_iter().chain(report.user.settings.facts()).chain(bucket_limit(&report.user)));
@@ -344,9 +359,11 @@ async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Fail
         };
         format!("{facts}\n{grants}")
     };
+
     show(as_json, || &report, text)
 }
 
+/// Removes the user `name` permanently, and handles the credentials that the user created.
 async fn remove(
     world: &World,
     client: &Client,
@@ -356,24 +373,27 @@ async fn remove(
     descent: DescentArgs,
 ) -> Result<(), Failure> {
     check_can_confirm(is_confirmed)?;
+
     match client.users().show(name).await {
-        // A typing error would bar a name for good, and leave the real user in.
+        // Reject an unknown name: a typo would ban that name permanently, and the intended user would keep access.
         Err(error @ ClientError::Refused(Refusal::UnknownUser { .. })) if !force => {
             return Err(Failure::from(error).hint("see `dfs-cli users list`; --force bars a name that was never added"));
         }
-        // An earlier run may have ended before it had revoked the grants.
+        // Accept an already removed user, because an earlier run may have exited before it revoked the grants.
         Ok(_) | Err(ClientError::Refused(Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. })) => {}
         Err(error) => return Err(error.into()),
     }
-    let prepared = descent.prepare(client, Ancestor::User(name.to_owned())).await?;
+
+    let descendants = descent.prepare(client, Ancestor::User(name.to_owned())).await?;
     if !is_confirmed {
-        descent::report(&prepared.plan(), "would end");
+        descent::report(&descendants.plan(), "would end");
     }
     let question = format!("remove {name}? Its certificates stop working, and the name cannot be used again. [y/N] ");
     if !is_confirmed && !confirmed(world, question).await? {
         return Err(Failure::new(FailureKind::Other, "the user was not removed"));
     }
+
     client.users().remove(name).await?;
     note(format_args!("removed {name}; its files stay"));
-    descent::finish(client, prepared).await
+    descent::finish(client, descendants).await
 }

@@ -1,4 +1,4 @@
-//! `whoami`: shows the user of a client file, and what it may use.
+//! `whoami`: shows the user of a client file, and that user's rights.
 
 use super::{bucket_limit, grant_table, names};
 use crate::command::connect::ClusterArgs;
@@ -30,14 +30,18 @@ impl WhoamiArgs {
         let (report, expires) = run_with_client(
             |world| self.cluster.client(world),
             async |_, client| {
-                let (caller, expires) = (client.users().who_am_i().await?, client.certificate_expires());
+                let caller = client.users().who_am_i().await?;
+                let expires = client.certificate_expires();
                 let grants = client.grants().usable_by(&caller.user).await?;
-                let (rights, key) = (UserRightsReport::new(caller.user, grants), client.key_id().to_string());
+
+                let rights = UserRightsReport::new(caller.user, grants);
+                let key = client.key_id().to_string();
                 let report =
                     WhoamiReport { rights, admin: caller.is_admin, key, certificate_expires: rfc3339(expires) };
                 Ok((report, expires))
             },
         )?;
+
         show(self.json, || &report, || text(&report, utc(expires)))
     }
 }
@@ -47,9 +51,12 @@ fn text(WhoamiReport { rights, admin, key, .. }: &WhoamiReport, expires: String)
     let user = if *admin { format!("{name} (administrator)") } else { name.clone() };
     let facts = [("user", user), ("groups", names(groups)), ("key", key.clone()), ("expires", expires + " UTC")];
     let facts = labelled(facts.into_iter().chain(bucket_limit(&rights.user)));
-    match (admin, grants.is_empty()) {
-        (true, _) => format!("{facts}\nAn administrator has all rights everywhere.\n"),
-        (false, true) => format!("{facts}\nYou have no rights yet. Ask an administrator for a grant.\n"),
-        (false, false) => format!("{facts}\n{}", grant_table(grants)),
+
+    if *admin {
+        format!("{facts}\nAn administrator has all rights everywhere.\n")
+    } else if grants.is_empty() {
+        format!("{facts}\nYou have no rights yet. Ask an administrator for a grant.\n")
+    } else {
+        format!("{facts}\n{}", grant_table(grants))
     }
 }

@@ -10,8 +10,8 @@ use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use tokio::net::TcpListener;
 
-/// The port that is tried first.
-const USUAL_PORT: u16 = 7480;
+/// The port to try first if `--port` is not given.
+const DEFAULT_PORT: u16 = 7480;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,28 +33,32 @@ pub struct DashboardArgs {
 impl DashboardArgs {
     pub fn run(self) -> Result<(), Failure> {
         run_with_client(
-            |world| self.cluster.looking_client(world),
+            |world| self.cluster.status_client(world),
             async |world, client| {
                 let (listener, port) = listen(self.port).await.map_err(|cause| {
-                    let port = self.port.unwrap_or(USUAL_PORT);
+                    let port = self.port.unwrap_or(DEFAULT_PORT);
                     Failure::new(FailureKind::Other, format_args!("cannot listen on port {port}: {}", plain(&cause)))
                         .hint("choose another one with --port")
                 })?;
+
                 let dashboard = Dashboard::connect(world, client).await?;
                 let mut tokens = dashboard.tokens();
+
                 let announce = async {
                     let link = |token: &str| format!("http://127.0.0.1:{port}/?token={token}\n");
                     note("open the dashboard with this link, which works once:");
                     print(link(&tokens.borrow_and_update()))?;
                     note(format_args!("from another machine, first run: ssh -L {port}:127.0.0.1:{port} {}", host()));
                     note("press Ctrl-C to stop it");
+
                     while tokens.changed().await.is_ok() {
                         note("a browser has used the link; for another one:");
-                        // Open pages keep working if nobody reads the output any more.
+                        // Ignore a closed standard output, so that the open pages keep working.
                         let _ = print(link(&tokens.borrow_and_update()));
                     }
                     Ok(())
                 };
+
                 let serve = async { Ok(dashboard.serve(&world.scope, listener).await) };
                 tokio::try_join!(announce, serve).map(drop)
             },
@@ -62,13 +66,16 @@ impl DashboardArgs {
     }
 }
 
-/// Listens on the loopback interface, and returns the port too.
+/// Listens on the loopback interface. Returns the listener and its port.
+///
+/// Without `port`, it falls back to any free port if the default port is in use.
 async fn listen(port: Option<u16>) -> std::io::Result<(TcpListener, u16)> {
     let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    let listener = match bind(port.unwrap_or(USUAL_PORT)).await {
+    let listener = match bind(port.unwrap_or(DEFAULT_PORT)).await {
         Err(cause) if port.is_none() && cause.kind() == ErrorKind::AddrInUse => bind(0).await?,
         listener => listener?,
     };
+
     let port = listener.local_addr()?.port();
     Ok((listener, port))
 }

@@ -10,8 +10,8 @@ use dfs_client::Client;
 use dfs_client::ClientError;
 use dfs_client::failure::Failure;
 use dfs_client::failure::FailureKind;
-use dfs_client::report::own_spaces;
 use dfs_client::report::{SpaceFigures, SpaceReport};
+use dfs_client::report::{own_spaces, reference_usage};
 use dfs_core::id::InodeId;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
@@ -39,7 +39,7 @@ pub struct DfArgs {
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Accepted out of habit: sizes always have units
+    /// Ignored, for compatibility with df: sizes always have units
     #[arg(short = 'h', hide = true)]
     _human: bool,
     /// Print help
@@ -58,25 +58,26 @@ impl DfArgs {
                     }
                     summary => SpaceReport::from(summary?),
                 };
+
                 if self.references {
-                    let files = client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
-                    report.references = Some(
-                        dfs_client::report::reference_usage(client.tree(), ReferenceNames::default(), &files).await?,
-                    );
+                    let root_usage = client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
+                    report.references =
+                        Some(reference_usage(client.tree(), ReferenceNames::default(), &root_usage).await?);
                 }
+
                 show(self.json, || &report, || text(&report))
             },
         )
     }
 
-    /// Shows what a mount of each directory of the user would show.
+    /// Shows the space of each of the user's directories, as a mount of it would report it.
     async fn show_own(&self, client: &Client) -> Result<(), Failure> {
         let rows = own_spaces(client).await?;
-        let none = || {
-            Failure::new(FailureKind::Denied, "you have no grant on any directory")
-                .hint("an administrator gives one with `dfs-cli grant`")
+        let Some((_, first)) = rows.first() else {
+            return Err(Failure::new(FailureKind::Denied, "you have no grant on any directory")
+                .hint("an administrator gives one with `dfs-cli grant`"));
         };
-        let (_, first) = rows.first().ok_or_else(none)?;
+
         show(
             self.json,
             || BTreeMap::from([("usable", first)]),
@@ -87,20 +88,21 @@ impl DfArgs {
 
 fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a SpaceFigures)>) -> Table<5> {
     let mut table = Table::new(["SPACE", ">SIZE", ">USED", ">FREE", ">FULL"]);
-    for (what, &SpaceFigures { total_bytes, used_bytes, free_bytes }) in rows {
+    for (label, &SpaceFigures { total_bytes, used_bytes, free_bytes }) in rows {
         let percent = (u128::from(used_bytes) * 100).checked_div(total_bytes.into());
-        let full = percent.map_or("-".to_owned(), |percent| format!("{percent} %"));
-        table.row([&what, &ByteCount(total_bytes), &ByteCount(used_bytes), &ByteCount(free_bytes), &full]);
+        let fullness = percent.map_or("-".to_owned(), |percent| format!("{percent} %"));
+        table.row([&label, &ByteCount(total_bytes), &ByteCount(used_bytes), &ByteCount(free_bytes), &fullness]);
     }
     table
 }
 
 fn text(report: &SpaceReport) -> String {
     let stripes = if report.coded_bytes > 0 { ", or 4+2" } else { "" };
-    let for_files = format!("for files ({}{stripes})", count(report.replication.into(), "copy", "copies"));
-    let table = table([(for_files.as_str(), &report.usable), ("on disks", &report.disks)]);
+    let files_label = format!("for files ({}{stripes})", count(report.replication.into(), "copy", "copies"));
+    let table = table([(files_label.as_str(), &report.usable), ("on disks", &report.disks)]);
     let references =
         report.references.as_ref().map(|sums| format!("\n{}", references::table(sums))).unwrap_or_default();
+
     format!("{table}\n{}\n{references}", report.contents())
 }
 
@@ -111,7 +113,8 @@ mod tests {
 
     #[test]
     fn the_space_for_files_comes_first() {
-        let (usable, disks) = (SpaceFigures::new(4 << 30, 3 << 30), SpaceFigures::new(0, 0));
+        let usable = SpaceFigures::new(4 << 30, 3 << 30);
+        let disks = SpaceFigures::new(0, 0);
         let report = SpaceReport {
             usable,
             disks,
@@ -123,6 +126,7 @@ mod tests {
             coded_bytes: 0,
             references: None,
         };
+
         assert_eq!(
             text(&report).lines().collect::<Vec<_>>(),
             [

@@ -53,7 +53,7 @@ struct OnArgs {
     /// Do not ask
     #[arg(short, long)]
     yes: bool,
-    /// Also if clients of 0.1.0 were seen in the last week; they cannot read a coded file while one of its disks is away
+    /// Also if clients of 0.1.0 were seen in the last week; they cannot read a coded file while one of its disks is offline
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -70,12 +70,12 @@ struct StatusArgs {
 }
 
 /// The state of the cluster that the `erasure` commands need.
-struct Findings {
+struct ErasureState {
     report: ErasureReport,
     nodes: Vec<StorageNodeInfo>,
-    /// True if chunks lack replicas, or stripes lack members.
+    /// True if chunks lack replicas, or stripes lack shards.
     is_degraded: bool,
-    /// The age from which data is coded.
+    /// Data is erasure-coded once it is this old.
     age: Duration,
 }
 
@@ -84,30 +84,34 @@ impl ErasureArgs {
         let (ErasureVerb::On(OnArgs { cluster, .. })
         | ErasureVerb::Status(StatusArgs { cluster, .. })
         | ErasureVerb::Off(cluster)) = &self.verb;
+
         run_with_client(
             |world| cluster.client(world),
             async |world, client| {
-                let found = Findings::of(client).await?;
+                let state = ErasureState::fetch(client).await?;
                 match &self.verb {
-                    ErasureVerb::On(arguments) => arguments.turn_on(world, client, &found).await,
-                    ErasureVerb::Status(arguments) => show(arguments.json, || found.report.clone(), || found.text()),
-                    ErasureVerb::Off(_) => turn_off(client, &found).await,
+                    ErasureVerb::On(arguments) => arguments.turn_on(world, client, &state).await,
+                    ErasureVerb::Status(arguments) => show(arguments.json, || state.report.clone(), || state.text()),
+                    ErasureVerb::Off(_) => turn_off(client, &state).await,
                 }
             },
         )
     }
 }
 
-impl Findings {
-    async fn of(client: &Client) -> Result<Findings, Failure> {
-        let (settings, nodes) = (client.admin().settings().await?, client.admin().nodes().await?.storage);
+impl ErasureState {
+    async fn fetch(client: &Client) -> Result<ErasureState, Failure> {
+        let settings = client.admin().settings().await?;
+        let nodes = client.admin().nodes().await?.storage;
         let status = client.admin().status().await?;
+
         let obstacle = status.problems.into_iter().find_map(|problem| match problem {
             Problem::CodingHeldBack(obstacle) => Some(obstacle),
             _ => None,
         });
         let report = ErasureReport::new(&client.admin().survey_coding().await?, &settings, &nodes, obstacle);
-        Ok(Findings {
+
+        Ok(ErasureState {
             report,
             nodes,
             is_degraded: status.repair.chunks_below > 0,
@@ -115,98 +119,112 @@ impl Findings {
         })
     }
 
+    /// Formats the output of `erasure status`. Lines without a value are left out.
     fn text(&self) -> String {
         let report = &self.report;
-        let some =
-            |bytes: u64, text: &str| if bytes > 0 { format!("{}{text}", ByteCount(bytes)) } else { String::new() };
-        let waits = match &report.held_back {
-            _ if !report.on => "; `dfs-cli erasure on` would code it".to_owned(),
-            Some(_) => String::new(),
-            None => format!("; this takes {}", self.duration()),
-        };
-        let uncoded =
-            Vec::from_iter(report.not_worth_it.iter().map(|it| format!("{}: {}", ByteCount(it.bytes), it.reason)));
         let state = match (report.on, self.is_degraded) {
             (true, false) => format!("on; coded data survives {}", report.survival()),
             (true, true) => "on; some data is degraded, see `dfs-cli status`".to_owned(),
             (false, _) => "off".to_owned(),
         };
+        let obstacle = match &report.held_back {
+            Some(obstacle) if report.on || report.coded_bytes > 0 => obstacle.clone(),
+            _ => String::new(),
+        };
+
+        let savings =
+            format!("{}, which saves {} of disk space", ByteCount(report.coded_bytes), ByteCount(report.saved_bytes));
+        let waiting_remark = if !report.on {
+            "; `dfs-cli erasure on` would code it".to_owned()
+        } else if report.held_back.is_some() {
+            String::new()
+        } else {
+            format!("; this takes {}", self.duration())
+        };
+        let exclusions: Vec<String> =
+            report.not_worth_it.iter().map(|data| format!("{}: {}", ByteCount(data.bytes), data.reason)).collect();
+        let disagreements = match report.disagreements {
+            0 => String::new(),
+            times => format!("{times} times a node computed other bytes; `dfs-cli status` names it for a day"),
+        };
+
+        let size_if_any =
+            |bytes: u64, remark: &str| if bytes > 0 { format!("{}{remark}", ByteCount(bytes)) } else { String::new() };
         let lines = [
             ("erasure", state),
-            ("held back", report.held_back.clone().filter(|_| report.on || report.coded_bytes > 0).unwrap_or_default()),
+            ("held back", obstacle),
+            ("coded", savings),
             (
-                "coded",
-                format!(
-                    "{}, which saves {} of disk space",
-                    ByteCount(report.coded_bytes),
-                    ByteCount(report.saved_bytes)
-                ),
+                "building",
+                size_if_any(report.building_bytes, "; its copies go when a backup of the metadata has its parity"),
             ),
-            ("building", some(report.building_bytes, "; its copies go when a backup of the metadata has its parity")),
-            ("leaving", some(report.leaving_bytes, "; it is getting its copies back")),
-            ("waiting", some(report.waiting_bytes, &waits)),
-            ("not worth it", uncoded.join("\n")),
-            (
-                "disagreed",
-                match report.disagreements {
-                    0 => String::new(),
-                    times => format!("{times} times a node computed other bytes; `dfs-cli status` names it for a day"),
-                },
-            ),
+            ("leaving", size_if_any(report.leaving_bytes, "; it is getting its copies back")),
+            ("waiting", size_if_any(report.waiting_bytes, &waiting_remark)),
+            ("not worth it", exclusions.join("\n")),
+            ("disagreed", disagreements),
         ];
         labelled(lines.into_iter().filter(|(_, text)| !text.is_empty()))
     }
 
+    /// Estimates how long coding the waiting data takes, as text for the user.
     fn duration(&self) -> String {
         self.report.duration(self.age)
     }
 }
 
 impl OnArgs {
-    async fn turn_on(&self, world: &World, client: &Client, found: &Findings) -> Result<(), Failure> {
-        let report = &found.report;
-        if let Some(shortage) = coding_shortage(&found.nodes) {
+    /// Prints the expected effect of erasure coding, asks for confirmation, and turns it on.
+    async fn turn_on(&self, world: &World, client: &Client, state: &ErasureState) -> Result<(), Failure> {
+        let report = &state.report;
+        if let Some(shortage) = coding_shortage(&state.nodes) {
             return Err(Failure::new(FailureKind::Refused, shortage)
                 .hint("add disks or hosts; `dfs-cli nodes` shows the present ones"));
         }
+
         let data = ByteCount(report.waiting_bytes + report.building_bytes);
         print(labelled([
             ("saves", format!("{} of disk space, by coding {data}", ByteCount(report.saving_bytes))),
             ("survives", report.survival()),
-            ("takes", found.duration()),
+            ("takes", state.duration()),
         ]))?;
         if report.leaving_bytes > 0 {
             note(format_args!("further {} are getting their copies back first", ByteCount(report.leaving_bytes)));
         }
+
         if !report.old_clients.is_empty() && !self.force {
             let message = format!("clients of 0.1.0 were seen in the last week: {}", report.old_clients.join(", "));
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("they cannot read a coded file while one of its disks is away; upgrade them, and use --force"));
-        } else if self.dry_run {
+        }
+        if self.dry_run {
             return Ok(());
         }
+
         check_can_confirm(self.yes)?;
         if !self.yes && !confirmed(world, "Replace further copies by parity? [y/N] ".to_owned()).await? {
             return Err(Failure::new(FailureKind::Other, "nothing was changed"));
         }
-        change(client, true, self.force).await?;
+
+        set_erasure(client, true, self.force).await?;
         note("erasure coding is on; `dfs-cli erasure status` shows its progress");
         Ok(())
     }
 }
 
-async fn turn_off(client: &Client, Findings { report, .. }: &Findings) -> Result<(), Failure> {
+/// Turns erasure coding off, unless there is too little free space for full replicas.
+async fn turn_off(client: &Client, ErasureState { report, .. }: &ErasureState) -> Result<(), Failure> {
     let status = client.admin().status().await?;
-    let room = status.available_bytes.saturating_sub(status.usable.stranded_bytes);
-    if report.saved_bytes > room {
+    let free_bytes = status.available_bytes.saturating_sub(status.usable.stranded_bytes);
+    if report.saved_bytes > free_bytes {
         let message = format!(
             "the copies need {} more disk space, and {} can be used",
             ByteCount(report.saved_bytes),
-            ByteCount(room)
+            ByteCount(free_bytes)
         );
         return Err(Failure::new(FailureKind::Refused, message).hint("add disks, or delete files"));
     }
-    change(client, false, false).await?;
+
+    set_erasure(client, false, false).await?;
     note(format_args!(
         "erasure coding is off; {} get their copies back in the background",
         ByteCount(report.coded_bytes)
@@ -214,8 +232,10 @@ async fn turn_off(client: &Client, Findings { report, .. }: &Findings) -> Result
     Ok(())
 }
 
-async fn change(client: &Client, is_on: bool, is_forced: bool) -> Result<(), Failure> {
+/// Changes the cluster's erasure settings. `is_forced` allows coding despite old clients.
+async fn set_erasure(client: &Client, is_on: bool, is_forced: bool) -> Result<(), Failure> {
     let changes = [(SettingKey::Erasure, is_on), (SettingKey::ErasureDespiteOldClients, is_forced)];
     let changes = changes.map(|(key, value)| SettingChange { key, value: value.into() });
-    Ok(client.admin().change_settings(changes.into()).await.map(drop)?)
+    client.admin().change_settings(changes.into()).await?;
+    Ok(())
 }

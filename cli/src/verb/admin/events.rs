@@ -1,4 +1,4 @@
-//! `events`: lists the decisions of the cluster.
+//! `events`: lists the cluster's event log, which records its decisions.
 
 use super::nodes::mode::parse_storage_node;
 use crate::command::connect::ClusterArgs;
@@ -11,6 +11,9 @@ use dfs_client::failure::Failure;
 use dfs_client::report::EventReport;
 use std::time::Duration;
 use tokio::time::sleep;
+
+/// How often `--follow` polls for new events.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -47,28 +50,33 @@ impl EventsArgs {
                     Some(node) => Some(client.admin().resolve(node).await?),
                     None => None,
                 };
-                let (mut first, mut limit) = (0, self.last);
+
+                let mut next_number = 0;
+                let mut limit = self.last;
                 loop {
-                    let mut events = match client.admin().events(first).await {
-                        Err(error) if first > 0 && error.kind() == ErrorKind::Unavailable => Vec::new(),
+                    let mut events = match client.admin().events(next_number).await {
+                        // Once events have arrived, `--follow` keeps polling through an outage.
+                        Err(error) if next_number > 0 && error.kind() == ErrorKind::Unavailable => Vec::new(),
                         events => events?,
                     };
-                    first = events.last().map_or(first, |(last, _)| last + 1);
+                    next_number = events.last().map_or(next_number, |(last, _)| last + 1);
+
                     events.retain(|(_, event)| node.is_none_or(|node| event.decision.storage_node() == Some(node.id)));
                     for (number, event) in &events[events.len().saturating_sub(limit)..] {
-                        print(
-                            if self.json {
-                                json::line(&EventReport::new(*number, event))
-                            } else {
-                                dfs_client::report::event_line(*number, event)
-                            } + "\n",
-                        )?;
+                        let line = if self.json {
+                            json::line(&EventReport::new(*number, event))
+                        } else {
+                            dfs_client::report::event_line(*number, event)
+                        };
+                        print(line + "\n")?;
                     }
+
                     if !self.follow {
                         return Ok(());
                     }
+                    // `--last` only limits the first batch.
                     limit = usize::MAX;
-                    sleep(Duration::from_secs(1)).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             },
         )

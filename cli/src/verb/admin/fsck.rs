@@ -1,4 +1,6 @@
-//! `fsck`: lists the files and other references that lack live copies, from the metadata alone. It also recomputes the sums of usage.
+//! `fsck`: lists the files and other references that lack live replicas.
+//!
+//! It reads only the metadata. It also recomputes the usage totals of directories.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
@@ -16,7 +18,7 @@ Examples:
 
 A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain although they need not, and move by themselves. `verify` also reads the bytes.
 
-Older versions, parts and held files count like files. The trash, displaced bytes, open uploads and what was given up are listed apart, and do not change the exit code.
+Older versions, parts and held files count like files. The trash, displaced bytes, open uploads and data abandoned with `give-up` are listed separately, and do not change the exit code.
 
 For an administrator, it also recomputes the usage of all directories, and exits with code 7 if a recorded sum differs.";
 
@@ -39,11 +41,13 @@ impl FsckArgs {
             |world| self.cluster.client(world),
             async |_, client| Ok(client.admin().check_metadata(self.unavailable).await?),
         )?;
+
         show(self.json, || check.report(), || text(&check))?;
         check.verdict()
     }
 }
 
+/// Formats a table of `files`, with `heading` above their names. Empty if there are none.
 fn table(heading: &'static str, files: &ReferencesAtRisk) -> String {
     let mut table = Table::new([">UNAVAILABLE", ">UNDER-REPLICATED", ">MISPLACED", heading]);
     for (name, FileAtRisk { totals, .. }) in files {
@@ -54,15 +58,17 @@ fn table(heading: &'static str, files: &ReferencesAtRisk) -> String {
 
 fn text(check: &MetadataCheck) -> String {
     let table = table("FILE", &check.files) + &table("NOT COUNTED", &check.others);
-    let more = if check.is_cut() { "more files are not listed\n" } else { "" };
+    let truncation_note = if check.is_cut() { "more files are not listed\n" } else { "" };
+
     let ChunkTotals { chunks, under_replicated, unavailable, misplaced, copies, .. } = check.totals;
     let copies = count(copies, "live copy", "live copies");
-    let unchecked = match &check.unchecked_nodes[..] {
+    let unchecked_note = match &check.unchecked_nodes[..] {
         [] => String::new(),
         nodes => format!("not checked since their start, so copies may be missing: {}\n", nodes.join(", ")),
     };
     let chunks = count(chunks, "chunk", "chunks");
+
     format!(
-        "{table}{more}checked {chunks} with {copies}: {under_replicated} under-replicated, {unavailable} unavailable, {misplaced} misplaced\n{unchecked}"
+        "{table}{truncation_note}checked {chunks} with {copies}: {under_replicated} under-replicated, {unavailable} unavailable, {misplaced} misplaced\n{unchecked_note}"
     )
 }

@@ -1,4 +1,4 @@
-//! `give-up`: ends the alarm for files, versions and other references whose bytes are lost.
+//! `give-up`: abandons files, versions and other references whose bytes are lost, which clears their alarm.
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
@@ -16,10 +16,10 @@ use dfs_core::wire::metadata::{BlobReference, ObjectVersion, ReferenceFate, Refe
 use dfs_transport::world::World;
 use std::collections::BTreeSet;
 
-/// Maximum number of references that one search finds. The command searches again when it has given them up.
-const ROUND_MAX: usize = 100_000;
-/// Maximum number of references that the question lists.
-const ASKED_MAX: usize = 20;
+/// Maximum number of references per search. The command abandons them and searches again.
+const SEARCH_RESULTS_MAX: usize = 100_000;
+/// Maximum number of references that the confirmation prompt lists.
+const PROMPT_LINES_MAX: usize = 20;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,7 +39,7 @@ pub struct GiveUpArgs {
     /// Only this older version of an object
     #[arg(long, value_name = "ID", conflicts_with = "all")]
     version_id: Option<ObjectVersion>,
-    /// Only list what would be given up
+    /// Only list what would be abandoned
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation
@@ -73,75 +73,95 @@ impl GiveUpArgs {
             path.below_root().map_err(|failure| failure.hint("use --all for the whole cluster"))?;
         }
         check_can_confirm(self.yes || self.dry_run)?;
+
         run_with_client(
             |world| self.cluster.of(&path)?.client(world),
             async |world, client| self.give_up(world, client, &path.clone().unwrap_or_default()).await,
         )
     }
 
-    /// Searches until nothing new is found, because a search finds only some of the references that share a blob.
+    /// Abandons the lost references at or below `path`.
+    ///
+    /// It repeats the search until nothing new turns up, because one search finds only some of the references that share a blob.
     async fn give_up(&self, world: &World, client: &Client, path: &RemotePath) -> Result<(), Failure> {
-        let (mut tried, mut refused, prefix) = (BTreeSet::new(), 0, path.prefix());
+        let mut handled_references = BTreeSet::new();
+        let mut refusals = 0;
+        let prefix = path.prefix();
+
         loop {
-            let is_wanted = |reference: &BlobReference| {
-                (path.file() == Some(&reference.name) || reference.name.as_bytes().starts_with(&prefix))
-                    && self.version_id.is_none_or(|version| reference.role == ReferenceRole::OlderVersion(version))
-                    && !tried.contains(reference)
+            let is_selected = |reference: &BlobReference| {
+                let matches_path =
+                    path.file() == Some(&reference.name) || reference.name.as_bytes().starts_with(&prefix);
+                let matches_version =
+                    self.version_id.is_none_or(|version| reference.role == ReferenceRole::OlderVersion(version));
+                matches_path && matches_version && !handled_references.contains(reference)
             };
-            let lost = client.admin().lost_references(ROUND_MAX, is_wanted).await?.ok_or_else(|| {
+            let losses = client.admin().lost_references(SEARCH_RESULTS_MAX, is_selected).await?.ok_or_else(|| {
                 Failure::new(FailureKind::Refused, "this command needs format level 2").hint("see `dfs-cli upgrade`")
             })?;
-            if lost.is_empty() {
+
+            if losses.is_empty() {
                 break;
             }
             if self.dry_run {
-                return lost.iter().try_for_each(|lost| self.show(lost, None));
+                return losses.iter().try_for_each(|loss| self.show(loss, None));
             }
-            if !self.yes && !confirmed(world, question(&lost)).await? {
+
+            if !self.yes && !confirmed(world, question(&losses)).await? {
                 return Err(Failure::new(FailureKind::Other, "these were not given up"));
             }
-            for lost in lost {
-                if let Some(fate) = client.admin().give_up(&lost).await? {
-                    refused += u64::from(fate == ReferenceFate::NotLost);
-                    self.show(&lost, Some(fate))?;
+
+            for loss in losses {
+                if let Some(fate) = client.admin().give_up(&loss).await? {
+                    refusals += u64::from(fate == ReferenceFate::NotLost);
+                    self.show(&loss, Some(fate))?;
                 }
-                tried.insert(lost.reference);
+                handled_references.insert(loss.reference);
             }
         }
-        if refused > 0 {
-            let message = format!("{} not given up, because a copy may return", count(refused, "was", "were"));
+
+        if refusals > 0 {
+            let message = format!("{} not given up, because a copy may return", count(refusals, "was", "were"));
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("start its node; or wait until that is dead, and not in maintenance"));
         }
-        match (tried.is_empty(), self.target.all) {
-            (true, false) => Err(Failure::new(FailureKind::NotFound, format_args!("nothing to give up at {path}"))
-                .hint("`dfs-cli fsck --unavailable` lists what is lost; `dfs-cli verify` finds damage")),
-            (true, true) => {
-                note("nothing to give up");
-                Ok(())
+
+        if handled_references.is_empty() {
+            if !self.target.all {
+                return Err(Failure::new(FailureKind::NotFound, format_args!("nothing to give up at {path}"))
+                    .hint("`dfs-cli fsck --unavailable` lists what is lost; `dfs-cli verify` finds damage"));
             }
-            (false, _) => Ok(()),
+            note("nothing to give up");
         }
+        Ok(())
     }
 
-    fn show(&self, lost: &LostReference, fate: Option<ReferenceFate>) -> Result<(), Failure> {
-        let (result, words) = fate.map(describe).unzip();
+    /// Prints what happened to a lost reference. `fate` is `None` in a dry run.
+    fn show(&self, loss: &LostReference, fate: Option<ReferenceFate>) -> Result<(), Failure> {
+        let (result, description) = fate.map(describe).unzip();
         if self.json {
-            let (name, reference) = (lost.reference.name.to_string(), lost.reference.role.into());
-            return print_lines(&[GiveUpReport { name, reference, unavailable_chunks: lost.chunks, result }]);
+            let name = loss.reference.name.to_string();
+            let reference = loss.reference.role.into();
+            return print_lines(&[GiveUpReport { name, reference, unavailable_chunks: loss.chunks, result }]);
         }
-        print(format_args!("{}; {}\n", line(lost), words.unwrap_or("would be given up")))
+
+        print(format_args!("{}; {}\n", line(loss), description.unwrap_or("would be given up")))
     }
 }
 
-fn line(lost: &LostReference) -> String {
-    format!("{}: {} without a live copy", lost.reference, count(lost.chunks, "chunk", "chunks"))
+fn line(loss: &LostReference) -> String {
+    format!("{}: {} without a live copy", loss.reference, count(loss.chunks, "chunk", "chunks"))
 }
 
-fn question(lost: &[LostReference]) -> String {
-    let listed: String = lost.iter().take(ASKED_MAX).map(|lost| line(lost) + "\n").collect();
-    let more = if lost.len() > ASKED_MAX { format!("and {} more\n", lost.len() - ASKED_MAX) } else { String::new() };
-    format!("{listed}{more}give these up, and delete those that are not locked? [y/N] ")
+/// Formats the confirmation prompt, which lists the first of the lost references.
+fn question(losses: &[LostReference]) -> String {
+    let lines: String = losses.iter().take(PROMPT_LINES_MAX).map(|loss| line(loss) + "\n").collect();
+    let remainder = if losses.len() > PROMPT_LINES_MAX {
+        format!("and {} more\n", losses.len() - PROMPT_LINES_MAX)
+    } else {
+        String::new()
+    };
+    format!("{lines}{remainder}give these up, and delete those that are not locked? [y/N] ")
 }
 
 /// Returns the name of a fate in JSON, and its description for the user.

@@ -38,6 +38,7 @@ pub struct LocksArgs {
 impl LocksArgs {
     pub fn run(self) -> Result<(), Failure> {
         check_can_confirm(self.yes || self.end.is_none())?;
+
         run_with_client(
             |world| self.cluster.client(world),
             async |world, client| match self.end {
@@ -53,33 +54,41 @@ impl LocksArgs {
             let claims = if session.files > 0 { client.sessions().claims(session.id).await? } else { Vec::new() };
             reports.push(SessionReport::new(session, claims));
         }
+
         if self.json {
             return print_lines(&reports);
-        } else if reports.is_empty() {
+        }
+        if reports.is_empty() {
             note("there are no sessions and no locks");
             return Ok(());
         }
         print(table(&reports))
     }
 
+    /// Ends the session `id` after a confirmation, which releases its locks.
     async fn end(&self, world: &World, client: &Client, id: SessionId) -> Result<(), Failure> {
         let Some(session) = client.sessions().list().await?.into_iter().find(|session| session.id == id) else {
+            // The session may have expired. End it anyway, so that its mount cannot reclaim the locks.
             client.sessions().end(id).await?;
             return Err(Failure::new(FailureKind::NotFound, format_args!("there is no session {id}"))
                 .hint("see `dfs-cli locks`; if it has expired, its locks can no longer return"));
         };
-        let (label, files) = (session.label.escape_debug(), count(session.files.into(), "file", "files"));
+
+        let label = session.label.escape_debug();
+        let files = count(session.files.into(), "file", "files");
         let question =
             format!("end session {id} of {label}, which locks or holds {files}? Its programs get I/O errors. [y/N] ");
         if !self.yes && !confirmed(world, question).await? {
             return Err(Failure::new(FailureKind::Other, "the session was not ended"));
         }
+
         client.sessions().end(id).await?;
         note(format_args!("ended session {id} of {label}"));
         Ok(())
     }
 }
 
+/// Builds a table with one row per lock. A session or file without locks gets one row too.
 fn table(sessions: &[SessionReport]) -> Table<7> {
     let mut table = Table::new([">SESSION", "USER", "MOUNT", ">PID", "LOCK", "BYTES", "FILE"]);
     for SessionReport { session, user, label, files, .. } in sessions {
@@ -87,28 +96,23 @@ fn table(sessions: &[SessionReport]) -> Table<7> {
         if files.is_empty() {
             table.row([session, user, &label, &"-", &"-", &"-", &"-"]);
         }
+
         for file in files {
             let name = format!("{}{}", file.name, if file.deleted { " (deleted)" } else { "" });
             if file.locks.is_empty() {
                 table.row([session, user, &label, &"-", &"open", &"-", &name]);
             }
             for lock in &file.locks {
-                table.row([
-                    session,
-                    user,
-                    &label,
-                    &lock.process,
-                    &format!("{} {}", lock.mode, lock.kind),
-                    &bytes(lock),
-                    &name,
-                ]);
+                let lock_type = format!("{} {}", lock.mode, lock.kind);
+                table.row([session, user, &label, &lock.process, &lock_type, &byte_range(lock), &name]);
             }
         }
     }
     table
 }
 
-fn bytes(lock: &LockReport) -> String {
+/// Formats the byte range of a lock, with an inclusive end.
+fn byte_range(lock: &LockReport) -> String {
     match (lock.offset, lock.length) {
         (0, None) => "all".to_owned(),
         (offset, None) => format!("{offset}-"),
@@ -125,13 +129,15 @@ mod tests {
 
     #[test]
     fn each_lock_and_each_held_file_has_a_line() {
-        let (user, label) = ("alice".to_owned(), "web\n:/mnt".to_owned());
+        let user = "alice".to_owned();
+        let label = "web\n:/mnt".to_owned();
         let session = SessionInfo { id: SessionId(7), user, label, opened: FileTime(0), files: 2 };
         let lock = Lock { kind: LockKind::Record, mode: LockMode::Shared, range: 5..8, process: 41 };
         let locks = vec![lock.clone(), Lock { kind: LockKind::Flock, range: Lock::WHOLE_FILE, ..lock }];
-        let locked = ClaimInfo { inode: InodeId(2), name: FileName::new("db").unwrap(), is_linked: true, locks };
-        let held = ClaimInfo { is_linked: false, locks: Vec::new(), ..locked.clone() };
-        let report = SessionReport::new(session, vec![locked, held]);
+        let locked_file = ClaimInfo { inode: InodeId(2), name: FileName::new("db").unwrap(), is_linked: true, locks };
+        let held_file = ClaimInfo { is_linked: false, locks: Vec::new(), ..locked_file.clone() };
+
+        let report = SessionReport::new(session, vec![locked_file, held_file]);
         let expected = "\
 SESSION  USER   MOUNT       PID  LOCK          BYTES  FILE
       7  alice  web\\n:/mnt   41  shared fcntl  5-7    db

@@ -75,36 +75,44 @@ impl MetaArgs {
             MetaVerb::Backup(arguments) => arguments.run(),
             MetaVerb::Recover(arguments) => arguments.run(),
             MetaVerb::DiscardUnknown(arguments) => arguments.run(),
-            MetaVerb::Add { node, address, cluster } => {
-                check_role(node)?;
-                run_with_client(
-                    |world| cluster.client(world),
-                    async |_, client| {
-                        client.admin().add_metadata_node(NodeAddress { node: node.id, address }).await?;
-                        note(format_args!("{node} is joining; `dfs-cli status` shows when it has caught up"));
-                        Ok(())
-                    },
-                )
-            }
-            MetaVerb::Remove { node, cluster } => {
-                check_role(node)?;
-                run_with_client(
-                    |world| cluster.client(world),
-                    async |_, client| {
-                        let nodes = client.admin().nodes().await?;
-                        if !nodes.metadata.iter().any(|known| known.address.node == node.id) {
-                            return Err(dfs_client::failure::no_such_node(node));
-                        }
-                        client.admin().remove_metadata_node(node.id).await?;
-                        note(format_args!("removed {node}; stop its process"));
-                        Ok(())
-                    },
-                )
-            }
+            MetaVerb::Add { node, address, cluster } => add_node(&cluster, node, address),
+            MetaVerb::Remove { node, cluster } => remove_node(&cluster, node),
         }
     }
 }
 
+fn add_node(cluster: &ClusterArgs, node: NodeName, address: SocketAddr) -> Result<(), Failure> {
+    check_role(node)?;
+
+    run_with_client(
+        |world| cluster.client(world),
+        async |_, client| {
+            client.admin().add_metadata_node(NodeAddress { node: node.id, address }).await?;
+            note(format_args!("{node} is joining; `dfs-cli status` shows when it has caught up"));
+            Ok(())
+        },
+    )
+}
+
+fn remove_node(cluster: &ClusterArgs, node: NodeName) -> Result<(), Failure> {
+    check_role(node)?;
+
+    run_with_client(
+        |world| cluster.client(world),
+        async |_, client| {
+            let nodes = client.admin().nodes().await?;
+            if !nodes.metadata.iter().any(|member| member.address.node == node.id) {
+                return Err(dfs_client::failure::no_such_node(node));
+            }
+
+            client.admin().remove_metadata_node(node.id).await?;
+            note(format_args!("removed {node}; stop its process"));
+            Ok(())
+        },
+    )
+}
+
+/// Fails unless `node` names a metadata node.
 fn check_role(node: NodeName) -> Result<(), Failure> {
     if node.role == Role::Metadata {
         return Ok(());

@@ -137,50 +137,65 @@ struct ConfirmedArgs {
 
 impl MirrorArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let change = |place: &DirectoryArgs, change: MirrorChange| {
-            place.run(async |_, _, mirrors| {
-                mirrors.change(change.clone()).await?;
-                note(format_args!("{change} of {}", place.directory));
-                Ok(())
-            })
-        };
         match self.verb {
-            MirrorVerb::Allow(it) => it.place.run(async |_, client, mirrors| it.allow(client, mirrors).await),
-            MirrorVerb::Add(it) => it.run(),
-            MirrorVerb::Status(it) => it.run(),
-            MirrorVerb::Set(it) => it.place.run(async |_, _, mirrors| it.pace.apply(mirrors).await),
-            MirrorVerb::Pause(it) => change(&it, MirrorChange::Pause),
-            MirrorVerb::Resume(it) => change(&it, MirrorChange::Resume),
-            MirrorVerb::Confirm(it) => change(&it, MirrorChange::Confirm),
-            MirrorVerb::Verify(it) => it.run(),
-            MirrorVerb::Resync(it) => it.run(),
-            MirrorVerb::Demote(it) => {
-                it.place.run(async |world, client, mirrors| it.demote(world, client, mirrors).await)
+            MirrorVerb::Allow(arguments) => {
+                arguments.place.run(async |_, client, mirrors| arguments.allow(client, mirrors).await)
             }
-            MirrorVerb::Promote(it) => it.run(),
-            MirrorVerb::Remove(it) => it.place.run(async |world, _, mirrors| it.remove(world, mirrors).await),
+            MirrorVerb::Add(arguments) => arguments.run(),
+            MirrorVerb::Status(arguments) => arguments.run(),
+            MirrorVerb::Set(arguments) => {
+                arguments.place.run(async |_, _, mirrors| arguments.pace.apply(mirrors).await)
+            }
+            MirrorVerb::Pause(arguments) => arguments.apply(MirrorChange::Pause),
+            MirrorVerb::Resume(arguments) => arguments.apply(MirrorChange::Resume),
+            MirrorVerb::Confirm(arguments) => arguments.apply(MirrorChange::Confirm),
+            MirrorVerb::Verify(arguments) => arguments.run(),
+            MirrorVerb::Resync(arguments) => arguments.run(),
+            MirrorVerb::Demote(arguments) => {
+                arguments.place.run(async |world, client, mirrors| arguments.demote(world, client, mirrors).await)
+            }
+            MirrorVerb::Promote(arguments) => arguments.run(),
+            MirrorVerb::Remove(arguments) => {
+                arguments.place.run(async |world, _, mirrors| arguments.remove(world, mirrors).await)
+            }
         }
     }
 }
 
 impl DirectoryArgs {
+    /// Connects to the directory's cluster, and runs `command` on the directory's mirror.
     fn run<T>(&self, command: impl AsyncFnOnce(&World, &Client, &Mirrors) -> Result<T, Failure>) -> Result<T, Failure> {
         run_with_client(
             |world| self.cluster.of([&self.directory])?.client(world),
             async |world, client| command(world, client, &client.mirrors(self.directory.name.clone())).await,
         )
     }
+
+    /// Applies `change` to the directory's mirror, and reports it.
+    fn apply(&self, change: MirrorChange) -> Result<(), Failure> {
+        self.run(async |_, _, mirrors| {
+            mirrors.change(change.clone()).await?;
+            note(format_args!("{change} of {}", self.directory));
+            Ok(())
+        })
+    }
 }
 
 impl AllowArgs {
+    /// Lets the other site read the directory, and prints an invitation for that site.
     async fn allow(&self, client: &Client, mirrors: &Mirrors) -> Result<(), Failure> {
+        // Invitations only work in a cluster that signs certificates itself.
         if !client.joining().credentials().is_renewable() {
             return Err(ClientError::Refused(JoinRefusal::NoIssuer.into()).into());
         }
+
         mirrors.allow(&self.site).await?;
         let invitation = client.joining().invite(InvitedRole::User(self.site.clone()), self.uses, self.time).await?;
         print(invitation.reveal() + "\n")?;
-        let (site, directory, time) = (&self.site, &self.place.directory, span(self.time));
+
+        let site = &self.site;
+        let directory = &self.place.directory;
+        let time = span(self.time);
         note(format_args!("{site} can read {directory}, and nothing else; hand the invitation over in private"));
         note(format_args!("within {time}, run on a machine there: dfs-cli mirror add DIRECTORY --from INVITATION"));
         Ok(())
@@ -189,41 +204,51 @@ impl AllowArgs {
 
 impl StatusArgs {
     fn run(&self) -> Result<(), Failure> {
-        let ask = async |_: &World, client: &Client| match &self.directory {
+        let fetch = async |_: &World, client: &Client| match &self.directory {
             Some(path) => Ok(vec![client.mirrors(path.name.clone()).show().await?]),
             None => Ok(client.tree().mirrors().await?),
         };
-        let mut all = run_with_client(|world| self.cluster.of(&self.directory)?.client(world), ask)?;
-        all.retain(|status| status.mirror.is_some());
-        match (&self.directory, &all[..]) {
+        let mut statuses = run_with_client(|world| self.cluster.of(&self.directory)?.client(world), fetch)?;
+        statuses.retain(|status| status.mirror.is_some());
+
+        match (&self.directory, &statuses[..]) {
             (Some(path), []) => Err(no_role(path)),
-            _ if self.json => print_lines(all.iter().map(MirrorReport::from)),
+            _ if self.json => print_lines(statuses.iter().map(MirrorReport::from)),
             (None, []) => {
                 note("there is no mirror; see `dfs-cli mirror --help`");
                 Ok(())
             }
-            _ => print(Vec::from_iter(all.iter().map(|status| labelled(mirror_details(status)))).join("\n")),
+            _ => {
+                let sections: Vec<String> = statuses.iter().map(|status| labelled(mirror_details(status))).collect();
+                print(sections.join("\n"))
+            }
         }
     }
 }
 
+/// Returns the failure for a directory that is neither a mirror's source nor its target.
 fn no_role(directory: &RemotePath) -> Failure {
     Failure::new(FailureKind::NotFound, format_args!("{directory} has no role in a mirror"))
         .hint("see `dfs-cli mirror status`")
 }
 
 impl ConfirmedArgs {
+    /// Asks `question` unless `--yes` was given. Fails if the user declines.
     async fn confirm(&self, world: &World, question: &str) -> Result<(), Failure> {
         check_can_confirm(self.yes)?;
         let is_confirmed = self.yes || confirmed(world, format!("{question}? [y/N] ")).await?;
         if is_confirmed { Ok(()) } else { Err(Failure::new(FailureKind::Other, "nothing was changed")) }
     }
 
+    /// Makes the source directory read-only, as the first step of a planned switch.
     async fn demote(&self, world: &World, client: &Client, mirrors: &Mirrors) -> Result<(), Failure> {
-        let (directory, status) = (&self.place.directory, mirrors.show().await?);
+        let directory = &self.place.directory;
+        let status = mirrors.show().await?;
         if status.mirror.is_none() || status.target().is_some() {
             return Err(MirrorError::from(MirrorRefusal::NotSource).into());
         }
+
+        // Ask for confirmation only if a mount locks or holds a file in the directory.
         let mut is_used = false;
         for session in client.sessions().list().await? {
             let claims = client.sessions().claims(session.id).await?;
@@ -237,20 +262,27 @@ impl ConfirmedArgs {
             self.confirm(world, "its programs will get EROFS, also for writes that they have not synced; demote")
                 .await?;
         }
+
         mirrors.change(MirrorChange::Demote).await?;
         note(format_args!("{directory} is read-only; now run at the other site: dfs-cli mirror promote DIRECTORY"));
         Ok(())
     }
 
+    /// Ends the mirror at this site, after a confirmation. The files stay.
     async fn remove(&self, world: &World, mirrors: &Mirrors) -> Result<(), Failure> {
-        let (directory, status) = (&self.place.directory, mirrors.show().await?);
-        status.mirror.as_ref().ok_or_else(|| no_role(directory))?;
+        let directory = &self.place.directory;
+        let status = mirrors.show().await?;
+        if status.mirror.is_none() {
+            return Err(no_role(directory));
+        }
+
         let effect = match status.target() {
             Some(target) if target.checkpoint.is_none() => "leave an incomplete copy",
             Some(_) => "make the copy writable",
             None => "delete the snapshots that the other sites need to go on",
         };
         self.confirm(world, &format!("end the mirror of {directory}, and {effect}")).await?;
+
         mirrors.remove().await?;
         note(format_args!("{directory} is an ordinary directory; run the same command at the other site"));
         Ok(())

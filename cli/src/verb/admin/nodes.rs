@@ -59,19 +59,21 @@ impl NodesArgs {
 
     fn show(self) -> Result<(), Failure> {
         run_with_client(
-            |world| self.cluster.looking_client(world),
+            |world| self.cluster.status_client(world),
             async |_, client| {
                 let nodes = match client.admin().nodes().await {
                     Ok(nodes) => nodes,
                     Err(error) => {
-                        let show = |known: &Leaderless| show(self.json, || known.report(), || leaderless::table(known));
+                        let show = |state: &Leaderless| show(self.json, || state.report(), || leaderless::table(state));
                         return Err(leaderless::explain(client, error, show).await);
                     }
                 };
+
                 if let Some(choice) = &self.node {
                     let detail = NodeDetail::fetch(client, &nodes, client.admin().resolve(choice).await?).await?;
                     return show(self.json, || detail.report(), || crate::view::table::labelled(detail.lines()));
                 }
+
                 let members = client.admin().describe_members(&nodes.metadata).await;
                 show(self.json, || NodesReport::new(&nodes, &members), || tables(&nodes, &members))
             },
@@ -79,13 +81,25 @@ impl NodesArgs {
     }
 }
 
+/// Formats the overview of all nodes. The table of gateways is left out if there are none.
 fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
-    let mut metadata = Table::new(["METADATA", "ADDRESS", "ROLE", ">TERM", ">LOG INDEX", "LAST CONTACT", "HOST"]);
+    let mut by_host: Vec<&StorageNodeInfo> = nodes.storage.iter().collect();
+    by_host.sort_by(|one, other| one.location.names().cmp(&other.location.names()));
+
+    let metadata = metadata_table(nodes);
+    let storage = storage_table(&by_host);
+    let gateways = if nodes.gateways.is_empty() { String::new() } else { format!("{}\n", gateway_table(nodes)) };
+    format!("{metadata}\n{storage}\n{gateways}{}{}", hosts(&by_host), versions(nodes, members))
+}
+
+fn metadata_table(nodes: &ClusterNodes) -> Table<7> {
+    let mut table = Table::new(["METADATA", "ADDRESS", "ROLE", ">TERM", ">LOG INDEX", "LAST CONTACT", "HOST"]);
     for node in &nodes.metadata {
         let MetadataNodeInfo { address, leads, term, matched, silent_ms, .. } = node;
         let role = words::member_role(node);
         let contact = if *leads { "-".to_owned() } else { ago(*silent_ms) };
-        metadata.row([
+
+        table.row([
             &NodeName::metadata(address.node),
             &address.address,
             &role,
@@ -95,12 +109,14 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
             &node.host.as_deref().unwrap_or("-"),
         ]);
     }
-    let mut storage =
+    table
+}
+
+fn storage_table(nodes: &[&StorageNodeInfo]) -> Table<8> {
+    let mut table =
         Table::new(["STORAGE", "ADDRESS", "STATE", ">INCARNATION", ">USED", ">FREE", ">PENDING", "LOCATION"]);
-    let mut by_host: Vec<&StorageNodeInfo> = nodes.storage.iter().collect();
-    by_host.sort_by(|one, other| one.location.names().cmp(&other.location.names()));
-    for node in &by_host {
-        storage.row([
+    for node in nodes {
+        table.row([
             &NodeName::storage(node.address.node),
             &node.address.address,
             &words::storage_state(node),
@@ -111,30 +127,37 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
             &words::place(node),
         ]);
     }
-    let mut gateways = Table::new(["GATEWAY", "ADDRESS", "STATE", "HOST"]);
+    table
+}
+
+fn gateway_table(nodes: &ClusterNodes) -> Table<4> {
+    let mut table = Table::new(["GATEWAY", "ADDRESS", "STATE", "HOST"]);
     for node in &nodes.gateways {
-        gateways.row([
+        table.row([
             &format_args!("gateway-{}", node.address.node),
             &node.address.address,
             &words::gateway_state(node),
             &node.host,
         ]);
     }
-    let gateways = if nodes.gateways.is_empty() { String::new() } else { format!("{gateways}\n") };
-    format!("{metadata}\n{storage}\n{gateways}{}{}", hosts(&by_host), versions(nodes, members))
+    table
 }
 
-/// Formats the sums of each host, if there are several hosts and one has several disks. `nodes` are sorted by location.
+/// Formats a table with the totals of each host. `nodes` must be sorted by location.
+///
+/// The result is empty unless there are several hosts, and at least one has several disks.
 fn hosts(nodes: &[&StorageNodeInfo]) -> String {
     let hosts: Vec<_> = nodes.chunk_by(|one, other| one.location == other.location).collect();
     let mut table = Table::new(["HOST", "DISKS ALIVE", ">USED", ">FREE"]);
     for disks in &hosts {
-        let alive = || disks.iter().filter(|disk| disk.health == Health::Alive);
-        let sum = |bytes: fn(StorageLoad) -> u64| ByteCount(alive().filter_map(|disk| disk.load).map(bytes).sum());
-        let state = format!("{} of {}", alive().count(), disks.len());
+        let live_disks = || disks.iter().filter(|disk| disk.health == Health::Alive);
+        let sum = |bytes: fn(StorageLoad) -> u64| ByteCount(live_disks().filter_map(|disk| disk.load).map(bytes).sum());
+        let state = format!("{} of {}", live_disks().count(), disks.len());
         table.row([&disks[0].location, &state, &sum(|load| load.chunk_bytes), &sum(|load| load.available_bytes)]);
     }
-    if (2..nodes.len()).contains(&hosts.len()) { format!("{table}\n") } else { String::new() }
+
+    let is_informative = hosts.len() > 1 && hosts.len() < nodes.len();
+    if is_informative { format!("{table}\n") } else { String::new() }
 }
 
 /// Formats a table of the versions that the nodes run. It has one row, except during an upgrade.
@@ -142,8 +165,12 @@ fn versions(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
     let metadata = nodes.metadata.iter().map(|node| node.address.node);
     let metadata = metadata.map(|node| (members.get(&node).map(|member| member.build), NodeName::metadata(node)));
     let storage = nodes.storage.iter().map(|node| (Some(node.build), NodeName::storage(node.address.node)));
+
     let mut builds = BTreeMap::<_, Vec<NodeName>>::new();
-    metadata.chain(storage).for_each(|(build, name)| builds.entry(build).or_default().push(name));
+    for (build, name) in metadata.chain(storage) {
+        builds.entry(build).or_default().push(name);
+    }
+
     let mut table = Table::new(["VERSION", "NODES"]);
     for (build, names) in builds.iter().rev() {
         let names = if builds.len() == 1 { "all".to_owned() } else { words::names(names) };
@@ -168,10 +195,12 @@ pub mod tests {
             refuses_chunks: true,
             ..StorageLoad::default()
         };
-        let full =
+        let read_only_node =
             StorageNodeInfo { health: Health::Alive, silent_ms: Some(1200), load: Some(load), ..storage_node(3) };
         let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, Some(1200))];
-        let nodes = ClusterNodes { gateways: Default::default(), metadata, storage: vec![storage_node(2), full] };
+        let nodes =
+            ClusterNodes { gateways: Default::default(), metadata, storage: vec![storage_node(2), read_only_node] };
+
         assert_eq!(
             tables(&nodes, &MemberDescriptions::new()),
             "METADATA    ADDRESS         ROLE      TERM  LOG INDEX  LAST CONTACT  HOST\n\

@@ -14,7 +14,7 @@ use dfs_core::unit::ByteCount;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Time between two looks. The leader has noticed a new node by then.
+/// Time before each poll. It is long enough for the leader to notice a new node.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\
@@ -42,10 +42,12 @@ impl RebalanceArgs {
                 if !self.no_wait {
                     follow(client).await?;
                 }
+
                 let mut table = Table::new(["NODE", "LOCATION", "STATE", ">USED", ">FULL"]);
                 for node in client.admin().nodes().await?.storage {
                     let Some(load) = node.load else { continue };
-                    let (name, state) = (NodeName::storage(node.address.node), words::storage_state(&node));
+                    let name = NodeName::storage(node.address.node);
+                    let state = words::storage_state(&node);
                     table.row([&name, &words::place(&node), &state, &ByteCount(load.chunk_bytes), &words::fill(&load)]);
                 }
                 print(table)
@@ -54,8 +56,12 @@ impl RebalanceArgs {
     }
 }
 
+/// Prints the progress until the cluster is balanced.
+///
+/// Fails if rebalancing is off, or if misplaced chunks remain.
 async fn follow(client: &Client) -> Result<(), Failure> {
-    let mut printed = None;
+    let mut last_balance = None;
+
     loop {
         sleep(INTERVAL).await;
         let repair = client.admin().status().await?.repair;
@@ -64,9 +70,12 @@ async fn follow(client: &Client) -> Result<(), Failure> {
             return Err(Failure::new(FailureKind::Refused, "rebalancing is off")
                 .hint("run `dfs-cli settings set rebalance_mib_per_s=32`"));
         }
-        if printed.replace(balance) != Some(balance) {
+
+        if last_balance != Some(balance) {
+            last_balance = Some(balance);
             note(words::balance_progress(&repair));
         }
+
         if balance.state == BalanceState::Balanced {
             return match client.admin().count_copies(None, drop).await?.misplaced {
                 0 => Ok(()),

@@ -75,17 +75,20 @@ impl SettingsArgs {
             ),
             SettingsVerb::Set { changes, quiet, force, cluster } => {
                 check_unique(&changes)?;
+
                 run_with_client(
                     |world| cluster.client(world),
                     async |_, client| {
-                        if let Some(copies) =
-                            changes.iter().find(|change| change.key == SettingKey::Replication && !force)
-                        {
-                            client.admin().check_zones(copies.value).await?;
+                        let replication = changes.iter().find(|change| change.key == SettingKey::Replication);
+                        if !force && let Some(replication) = replication {
+                            client.admin().check_zones(replication.value).await?;
                         }
+
                         let settings = client.admin().change_settings(changes.clone()).await?;
-                        for SettingChange { key, .. } in changes.iter().filter(|_| !quiet) {
-                            note(format_args!("{key} = {}", key.setting().shown(settings.get(*key))));
+                        if !quiet {
+                            for SettingChange { key, .. } in &changes {
+                                note(format_args!("{key} = {}", key.setting().shown(settings.get(*key))));
+                            }
                         }
                         Ok(())
                     },
@@ -95,6 +98,7 @@ impl SettingsArgs {
     }
 }
 
+/// Fails if the same setting is given twice.
 fn check_unique(changes: &[SettingChange]) -> Result<(), Failure> {
     let mut keys = BTreeSet::new();
     match changes.iter().find(|change| !keys.insert(change.key)) {
@@ -103,15 +107,19 @@ fn check_unique(changes: &[SettingChange]) -> Result<(), Failure> {
     }
 }
 
+/// Formats each setting with its value, default, description and bounds.
 fn screen(settings: &ClusterSettings) -> String {
     let mut text = String::new();
     for setting in CLUSTER_SETTINGS {
-        let (value, default) = (setting.shown(settings.get(setting.key)), setting.shown(setting.default()));
+        let value = setting.shown(settings.get(setting.key));
+        let default = setting.shown(setting.default());
         text += &format!("{} = {value} (default: {default})\n", setting.name);
         text += &format!("    {}\n    {}\n", setting.about, setting.bounds());
     }
-    let (copies, quorum) = (settings.replication, write_quorum(settings.replication));
-    text + &format!("\nAn upload succeeds once {quorum} of {copies} copies of every chunk are durable.\n")
+
+    let replicas = settings.replication;
+    let quorum = write_quorum(settings.replication);
+    text + &format!("\nAn upload succeeds once {quorum} of {replicas} copies of every chunk are durable.\n")
 }
 
 #[cfg(test)]
@@ -123,7 +131,9 @@ mod tests {
     fn the_operators_manual_has_every_setting_of_the_cluster() {
         let manual = include_str!("../../../../docs/REFERENCE.md");
         for setting in CLUSTER_SETTINGS {
-            let (name, about, bounds) = (setting.name, setting.about, setting.bounds());
+            let name = setting.name;
+            let about = setting.about;
+            let bounds = setting.bounds();
             let row = format!("| `{name}` | {} | {bounds} | {about} |", setting.shown(setting.default()));
             assert!(manual.contains(&row), "docs/REFERENCE.md lacks: {row}");
         }
@@ -135,6 +145,7 @@ mod tests {
         let screen = screen(&settings);
         assert!(screen.contains("dead_after_ms = 90 s (default: 30 s)\n"), "{screen}");
         assert!(screen.contains("2 of 2 copies"), "{screen}");
+
         let json = value(&SettingsReport::from(&settings));
         let setting = &json["settings"][3];
         assert_eq!((&setting["key"], &setting["value"]), (&"dead_after_ms".into(), &90_000.into()));
@@ -145,6 +156,7 @@ mod tests {
     fn a_setting_is_named_once() {
         let changes = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>();
         assert!(check_unique(&changes(&["replication=1", "dead_after_ms=1min"])).is_ok());
+
         let failure = check_unique(&changes(&["replication=1", "replication=2"])).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Usage);
         assert!(failure.message.contains("replication"), "{failure}");

@@ -1,4 +1,4 @@
-//! `status`: shows the verdict on the cluster, its problems with what to do, and its figures.
+//! `status`: shows the cluster's health, its problems with their remedies, and its statistics.
 
 mod check;
 mod verdict;
@@ -52,85 +52,101 @@ pub struct StatusArgs {
 
 impl StatusArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let connect = |world: &World| self.cluster.looking_client(world);
+        let connect = |world: &World| self.cluster.status_client(world);
         if self.actors {
             return run_with_client(connect, async |_, client| self.show_actors(client).await);
         }
+
         let status = run_with_client(connect, Status::fetch);
         if self.check {
             return check::conclude(status, self.json);
         }
+
         let status = status?;
-        let printed = print(if self.json { status.json() } else { status.screen() });
-        match status.known {
-            ClusterState::Led { .. } => printed,
+        let print_result = print(if self.json { status.json() } else { status.screen() });
+        match status.state {
+            ClusterState::Led { .. } => print_result,
             ClusterState::Leaderless(_, failure) | ClusterState::Unreachable(failure) => Err(failure),
         }
     }
 
+    /// Prints the actors of all nodes, or only of the metadata nodes if there is no leader.
     async fn show_actors(&self, client: &Client) -> Result<(), Failure> {
         let show = |nodes: &[NodeReport]| {
             show(self.json, || node_report::processes(nodes), || node_report::actors_table(nodes))
         };
+
         match client.admin().nodes().await {
             Ok(nodes) => show(&client.admin().node_reports(&nodes).await),
-            Err(error) => Err(leaderless::explain(client, error, |known| show(&known.members)).await),
+            Err(error) => Err(leaderless::explain(client, error, |state| show(&state.members)).await),
         }
     }
 }
 
-/// The verdict on a cluster, and what else is known about it.
+/// The diagnosis of a cluster, and the state that it is based on.
 struct Status {
     diagnosis: Diagnosis,
-    known: ClusterState,
+    state: ClusterState,
 }
 
-/// What a cluster has replied. Without a leader, `status` ends with the failure.
+/// The cluster's state, as far as it could be queried.
+///
+/// The variants without a leader hold the failure with which `status` exits.
 enum ClusterState {
+    /// The metadata leader responded.
     Led {
         summary: Box<ClusterSummary>,
         /// How long a new leader waits for reports before it declares storage nodes dead.
         listen_ms: u64,
     },
+    /// Some metadata nodes responded, but there is no leader.
     Leaderless(Box<Leaderless>, Failure),
+    /// No metadata node reported its state.
     Unreachable(Failure),
 }
 
 impl Status {
-    /// Asks the cluster. Fails only if the request says nothing about the state of the cluster.
+    /// Queries the cluster. An unavailable or unreachable cluster is a status, not an error.
     async fn fetch(world: &World, client: &Client) -> Result<Status, Failure> {
         let error = match Status::ask_leader(world, client).await {
             Ok(status) => return Ok(status),
             Err(error @ (ClientError::Unavailable { .. } | ClientError::Unreachable { .. })) => error,
             Err(error) => return Err(error.into()),
         };
+
+        // Without a leader, ask the metadata nodes directly.
         if matches!(error, ClientError::Unavailable { .. })
             && let Some(members) = client.admin().leaderless().await
         {
             let failure = Failure::from(error).hint(members.hint());
             return Ok(Status {
                 diagnosis: members.diagnosis(),
-                known: ClusterState::Leaderless(members.into(), failure),
+                state: ClusterState::Leaderless(members.into(), failure),
             });
         }
-        Ok(Status { diagnosis: Diagnosis::unreachable(&error), known: ClusterState::Unreachable(error.into()) })
+
+        Ok(Status { diagnosis: Diagnosis::unreachable(&error), state: ClusterState::Unreachable(error.into()) })
     }
 
     async fn ask_leader(world: &World, client: &Client) -> Result<Status, ClientError> {
         let admin = client.admin();
         let (summary, nodes, settings) = tokio::try_join!(admin.status(), admin.nodes(), admin.settings())?;
         let members = admin.describe_members(&nodes.metadata).await;
-        let (authority, now) = (admin.authority_expires(), world.wall_clock.now());
-        let diagnosis = Diagnosis::with_certificates(&summary, authority, nodes.certificates(&members), now);
+
+        let authority_expiry = admin.authority_expires();
+        let now = world.wall_clock.now();
+        let diagnosis = Diagnosis::with_certificates(&summary, authority_expiry, nodes.certificates(&members), now);
+
         Ok(Status {
             diagnosis,
-            known: ClusterState::Led { summary: summary.into(), listen_ms: settings.dead_after_ms },
+            state: ClusterState::Led { summary: summary.into(), listen_ms: settings.dead_after_ms },
         })
     }
 
+    /// Formats the status as text: the verdict first, and then the details.
     fn screen(&self) -> String {
         let verdict = verdict::screen(&self.diagnosis);
-        match &self.known {
+        match &self.state {
             ClusterState::Led { summary, listen_ms } => verdict + "\n" + &labelled(figures::all(summary, *listen_ms)),
             ClusterState::Leaderless(members, _) => verdict + "\n" + &leaderless::screen(members),
             ClusterState::Unreachable(_) => verdict,
@@ -138,7 +154,7 @@ impl Status {
     }
 
     fn json(&self) -> String {
-        let text = match &self.known {
+        let text = match &self.state {
             ClusterState::Led { summary, .. } => json::indented(&StatusReport::new(summary, &self.diagnosis)),
             ClusterState::Leaderless(members, _) => json::indented(&members.report()),
             ClusterState::Unreachable(_) => json::indented(&DiagnosisReport::from(&self.diagnosis)),

@@ -11,11 +11,11 @@ use crate::view::terminal::{Stream, TerminalSize};
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::{parse_span, utc};
-use dfs_client::report::words;
+use dfs_client::report::{coding_line, figures, words};
 use dfs_client::{Client, ClientError, World};
 use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{NodeDescription, RequestCount};
+use dfs_core::wire::metadata::{ClusterSummary, NodeDescription, RequestCount};
 use screen::{NodeActivity, NodeRow, Reading, Screen};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ Examples:
   dfs-cli top
   dfs-cli top --count 1 > now.txt
 
-q ends it, p pauses, and j and k scroll. c, m, i, o and r sort by CPU, memory, input, output and requests, and n by name. Requests that take more than a second count as slow.";
+q quits, p pauses, and j and k scroll. c, m, i, o and r sort by CPU, memory, input, output and requests, and n by name. Requests that take more than a second count as slow.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -36,31 +36,33 @@ pub struct TopArgs {
     /// Time between two screens
     #[arg(long, value_name = "TIME", value_parser = parse_span, default_value = "2s")]
     interval: Duration,
-    /// End after this many screens
+    /// Exit after this many screens
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// What each node has last said about itself.
+/// The previous counters of each node, from which rates are computed.
 type Samples = BTreeMap<NodeName, NodeDescription>;
 
 impl TopArgs {
     pub fn run(self) -> Result<(), Failure> {
         run_with_client(
-            |world| self.cluster.looking_client(world),
+            |world| self.cluster.status_client(world),
             async |world, client| {
-                let keyboard = std::io::stdout().is_terminal().then(Keyboard::open).flatten();
+                let keyboard = if std::io::stdout().is_terminal() { Keyboard::open() } else { None };
                 let screen = RefCell::new(Screen::default());
+
                 tokio::select! {
-                    ended = self.watch(world, client, &screen, keyboard.is_some()) => ended,
-                    ended = follow_keys(world, keyboard.as_ref(), &screen) => ended,
+                    outcome = self.watch(world, client, &screen, keyboard.is_some()) => outcome,
+                    outcome = follow_keys(world, keyboard.as_ref(), &screen) => outcome,
                 }
             },
         )
     }
 
+    /// Measures the cluster and redraws the screen at each interval, up to `--count` times.
     async fn watch(
         &self,
         world: &World,
@@ -68,14 +70,18 @@ impl TopArgs {
         screen: &RefCell<Screen>,
         takes_keys: bool,
     ) -> Result<(), Failure> {
+        // Take a baseline, because a rate needs two samples.
         let mut samples = Samples::new();
         measure(client, &mut samples).await?;
+
         for number in 0..self.count.unwrap_or(u64::MAX) {
             sleep(if number == 0 { self.interval / 4 } else { self.interval }).await;
             let Reading { head, nodes } = match measure(client, &mut samples).await {
+                // Without `--count`, show the error and keep running.
                 Err(error) if self.count.is_none() => Reading { head: format!("{error}\n"), nodes: Vec::new() },
                 reading => reading?,
             };
+
             let head = format!("{} UTC\n{head}", utc(world.wall_clock.now()));
             screen.borrow_mut().update(Reading { head, nodes });
             draw(&screen.borrow(), takes_keys)?;
@@ -84,7 +90,7 @@ impl TopArgs {
     }
 }
 
-/// Changes the screen as keys are pressed. Returns after `q`.
+/// Handles key presses and redraws the screen. Returns when the user presses `q`.
 async fn follow_keys(world: &World, keyboard: Option<&Keyboard>, screen: &RefCell<Screen>) -> Result<(), Failure> {
     while let Some(keyboard) = keyboard
         && let Some(key) = keyboard.key(world).await
@@ -92,71 +98,91 @@ async fn follow_keys(world: &World, keyboard: Option<&Keyboard>, screen: &RefCel
         if key.eq_ignore_ascii_case(&b'q') {
             return Ok(());
         }
+
         screen.borrow_mut().handle_key(key);
         draw(&screen.borrow(), true)?;
     }
+
+    // Without keyboard input, never return: that would end the command.
     std::future::pending().await
 }
 
+/// Returns the terminal's size, or `None` if there is no terminal or it is too small.
 fn terminal_size() -> Option<TerminalSize> {
     Stream::Output.size().filter(|size| size.rows > 2)
 }
 
-/// Replaces the content of the terminal by as much of the screen as fits. Without a terminal, prints all.
+/// Redraws the terminal with as much of `screen` as fits. Without a terminal, prints it all.
 fn draw(screen: &Screen, takes_keys: bool) -> Result<(), Failure> {
-    print(terminal_size().map_or_else(|| screen.text() + "\n", |size| screen.frame(size, takes_keys)))
+    match terminal_size() {
+        Some(size) => print(screen.frame(size, takes_keys)),
+        None => print(screen.text() + "\n"),
+    }
 }
 
+/// Queries all nodes, computes their rates since `samples`, and updates `samples`.
 async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, ClientError> {
-    let (summary, known, settings) =
+    let (summary, nodes, settings) =
         tokio::try_join!(client.admin().status(), client.admin().nodes(), client.admin().settings())?;
-    let roles = known.metadata.iter().map(|node| words::member_role(node).to_owned());
-    let states = roles.chain(known.storage.iter().map(words::storage_state));
-    let (mut rows, mut slow) = (Vec::new(), Vec::new());
-    for (report, state) in client.admin().node_reports(&known).await.into_iter().zip(states) {
+
+    // List the states in the order of `node_reports`: metadata nodes first.
+    let roles = nodes.metadata.iter().map(|node| words::member_role(node).to_owned());
+    let states = roles.chain(nodes.storage.iter().map(words::storage_state));
+
+    let mut rows = Vec::new();
+    let mut slow_requests = Vec::new();
+    for (report, state) in client.admin().node_reports(&nodes).await.into_iter().zip(states) {
         let name = report.name;
-        let Ok(now) = report.description else {
+        let Ok(sample) = report.description else {
             rows.push(NodeRow { name, state, activity: None });
             continue;
         };
-        // The counters of a node that has restarted began at zero.
-        let before = samples.remove(&name).filter(|before| before.uptime_ms < now.uptime_ms);
-        let growth = |of: &dyn Fn(&NodeDescription) -> u64| of(&now).saturating_sub(before.as_ref().map_or(0, of));
-        let rate =
-            |of: fn(&NodeDescription) -> u64| growth(&of).saturating_mul(1000) / growth(&|node| node.uptime_ms).max(1);
+
+        // Discard the previous sample if the node restarted, because its counters began at zero again.
+        let previous = samples.remove(&name).filter(|previous| previous.uptime_ms < sample.uptime_ms);
+        let growth = |counter: &dyn Fn(&NodeDescription) -> u64| {
+            counter(&sample).saturating_sub(previous.as_ref().map_or(0, counter))
+        };
+        let rate = |counter: fn(&NodeDescription) -> u64| {
+            growth(&counter).saturating_mul(1000) / growth(&|node| node.uptime_ms).max(1)
+        };
+
         let activity = NodeActivity {
             cpu_ms: rate(|node| node.process.unwrap_or_default().cpu_ms),
-            memory_bytes: now.process.unwrap_or_default().resident_bytes,
+            memory_bytes: sample.process.unwrap_or_default().resident_bytes,
             received_bytes: rate(|node| node.work.received_bytes),
             sent_bytes: rate(|node| node.work.sent_bytes),
             requests: rate(|node| node.requests.iter().map(|requests| requests.finished).sum()),
             syncs: rate(|node| node.work.syncs),
         };
         rows.push(NodeRow { name, state, activity: Some(activity) });
-        for RequestCount { method, .. } in &now.requests {
-            let number = growth(&|node| node.requests.iter().find(|it| it.method == *method).map_or(0, |it| it.slow));
-            slow.extend((number > 0).then(|| format!("{number} {method} on {name}")));
+
+        for RequestCount { method, .. } in &sample.requests {
+            let slow_count = growth(&|node| {
+                node.requests.iter().find(|requests| requests.method == *method).map_or(0, |requests| requests.slow)
+            });
+            if slow_count > 0 {
+                slow_requests.push(format!("{slow_count} {method} on {name}"));
+            }
         }
-        samples.insert(name, now);
+
+        samples.insert(name, sample);
     }
+
+    Ok(Reading { head: header(&summary, settings.dead_after_ms, &slow_requests), nodes: rows })
+}
+
+/// Formats the cluster-wide lines above the table of nodes.
+fn header(summary: &ClusterSummary, dead_after_ms: u64, slow_requests: &[String]) -> String {
+    let files =
+        format!("{}, {}; {} free", summary.files, ByteCount(summary.file_bytes), ByteCount(summary.available_bytes));
     let lines = [
-        (
-            "files",
-            format!(
-                "{}, {}; {} free",
-                summary.files,
-                ByteCount(summary.file_bytes),
-                ByteCount(summary.available_bytes)
-            ),
-        ),
-        (
-            "repair",
-            dfs_client::report::figures::repair(&summary.repair, summary.pending_copies, settings.dead_after_ms),
-        ),
+        ("files", files),
+        ("repair", figures::repair(&summary.repair, summary.pending_copies, dead_after_ms)),
         ("balance", words::balance_progress(&summary.repair)),
-        ("slow", if slow.is_empty() { "none".to_owned() } else { slow.join(", ") }),
+        ("slow", if slow_requests.is_empty() { "none".to_owned() } else { slow_requests.join(", ") }),
     ];
-    let head =
-        labelled(lines.into_iter().chain(summary.coding.map(|it| ("erasure", dfs_client::report::coding_line(it)))));
-    Ok(Reading { head, nodes: rows })
+
+    let erasure_line = summary.coding.map(|totals| ("erasure", coding_line(totals)));
+    labelled(lines.into_iter().chain(erasure_line))
 }

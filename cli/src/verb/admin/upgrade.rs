@@ -81,44 +81,54 @@ impl UpgradeArgs {
     }
 }
 
+/// Backs up the metadata and raises the format level, if all nodes support the next one.
 async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Result<(), Failure> {
     let status = client.admin().upgrade_status().await?;
-    let Some(next) = status.next_level() else {
+    let Some(next_level) = status.next_level() else {
         note(format_args!(
             "nothing to do: the cluster has format level {}, and no node supports a higher one",
             status.level
         ));
         return Ok(());
     };
-    let lacking = status.lacking();
-    if !lacking.is_empty() {
-        let message = format!("format level {next} is not known to be supported by {}", names(&lacking));
+
+    let outdated_nodes = status.lacking();
+    if !outdated_nodes.is_empty() {
+        let message = format!("format level {next_level} is not known to be supported by {}", names(&outdated_nodes));
         return Err(Failure::new(FailureKind::Refused, message)
             .hint("start them with the new release, or remove them from the cluster"));
     }
+
     note("taking a Raft snapshot of the metadata");
     client.admin().take_raft_snapshot().await?;
-    back_up(world, client, &backup.unwrap_or_else(|| format!("before-level-{next}.backup").into())).await?;
-    client.admin().raise_level(next).await?;
-    note(format_args!("the cluster has format level {next}"));
+    back_up(world, client, &backup.unwrap_or_else(|| format!("before-level-{next_level}.backup").into())).await?;
+
+    client.admin().raise_level(next_level).await?;
+    note(format_args!("the cluster has format level {next_level}"));
     Ok(())
 }
 
+/// Formats the nodes grouped by build, and the next step of the upgrade.
 fn screen(status: &UpgradeStatus) -> String {
     let mut builds = BTreeMap::<_, Vec<NodeName>>::new();
-    status.nodes.iter().for_each(|(node, build)| builds.entry(*build).or_default().push(*node));
+    for (node, build) in &status.nodes {
+        builds.entry(*build).or_default().push(*node);
+    }
+
     let mut table = Table::new(["VERSION", "SUPPORTS", "NODES"]);
     for (build, nodes) in builds.iter().rev() {
-        let unknown = || ("no response".to_owned(), "-".to_owned());
-        let (version, levels) = build.map_or_else(unknown, |build| (build.to_string(), build.levels.to_string()));
-        table.row([&version, &levels, &names(nodes)]);
+        match build {
+            Some(build) => table.row([build, &build.levels, &names(nodes)]),
+            None => table.row([&"no response", &"-", &names(nodes)]),
+        }
     }
+
     let advice = match (status.next_level(), status.lacking()) {
         (None, _) => "No node supports a higher one.".to_owned(),
-        (Some(next), lacking) if lacking.is_empty() => {
+        (Some(next), outdated_nodes) if outdated_nodes.is_empty() => {
             format!("All nodes support level {next}. You can go back until you run: dfs-cli upgrade finalize")
         }
-        (Some(next), lacking) => format!("Level {next} needs the new release on {}.", names(&lacking)),
+        (Some(next), outdated_nodes) => format!("Level {next} needs the new release on {}.", names(&outdated_nodes)),
     };
     format!("{table}\nThe cluster has format level {}.\n{advice}\n", status.level)
 }

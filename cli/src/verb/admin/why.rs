@@ -42,27 +42,30 @@ impl WhyArgs {
         show(self.json, || &answer, || labelled(answer.lines()))
     }
 
+    /// Explains the subject. It is parsed as a node, else as a chunk, else as a file name.
     async fn answer(&self, client: &Client) -> Result<WhyReport, Failure> {
         let subject = self.subject.as_deref().unwrap_or_default();
+
         if subject.parse::<NodeChoice>().is_ok() {
             let choice =
-                nodes::mode::parse_storage_node(subject).map_err(|why| Failure::new(FailureKind::Usage, why))?;
+                nodes::mode::parse_storage_node(subject).map_err(|cause| Failure::new(FailureKind::Usage, cause))?;
             return node(client, client.admin().resolve(&choice).await?).await;
         }
+
         if let Some((blob, index)) = subject.split_once(':')
             && let (Ok(blob), Ok(index)) = (blob.parse(), index.parse())
         {
             let range = ExplainChunks { blob: BlobNumber(blob), first: ChunkIndex(index), last: ChunkIndex(index) };
-            let found = client.admin().explain(vec![range]).await?;
-            return chunk(
-                client,
-                &found
-                    .ok_or_else(|| Failure::new(FailureKind::NotFound, format_args!("there is no chunk {subject}")))?,
-            )
-            .await
-            .map(WhyReport::Chunk);
+            let Some(explanation) = client.admin().explain(vec![range]).await? else {
+                return Err(Failure::new(FailureKind::NotFound, format_args!("there is no chunk {subject}")));
+            };
+            return chunk(client, &explanation).await.map(WhyReport::Chunk);
         }
-        let name = self.name.clone().map_or_else(|| FileName::new(subject), Ok);
-        file(client, name.map_err(|why| Failure::new(FailureKind::Usage, why))?).await
+
+        let name = match &self.name {
+            Some(name) => name.clone(),
+            None => FileName::new(subject).map_err(|cause| Failure::new(FailureKind::Usage, cause))?,
+        };
+        file(client, name).await
     }
 }

@@ -1,6 +1,6 @@
-//! Finds the names with which a shell completes an argument: local paths, names in a cluster, and names of clusters and nodes.
+//! Finds the candidates with which a shell completes an argument.
 //!
-//! If the cluster does not respond, there are no candidates and no error.
+//! They are local paths, names in a cluster, and names of clusters and nodes. If the cluster does not respond, there are no candidates and no error.
 
 use crate::command::connect::{ClusterArgs, ClusterChoice};
 use crate::command::runtime::run_with_client;
@@ -21,14 +21,14 @@ use std::time::Duration;
 /// How long a shell waits for the cluster.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What an argument names.
+/// The kind of value that an argument takes, which decides how it is completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Subject {
     /// A file or directory in the cluster.
     Remote,
-    /// Local sources. Each but the first may be the target in the cluster.
+    /// An argument of `upload`: a local source or, after the first, the target in the cluster.
     Upload,
-    /// Sources in the cluster. Each but the first may be the local target.
+    /// An argument of `download`: a source in the cluster or, after the first, the local target.
     Download,
     /// A local path, or one in a cluster after `dfs:` or `CLUSTER:`.
     Anywhere,
@@ -48,89 +48,100 @@ pub fn with_completers(command: Command) -> Command {
 }
 
 impl Subject {
+    /// Classifies an argument of the command `verb`. Returns `None` if it needs no completer.
     fn of(verb: &str, argument: &Arg) -> Option<Subject> {
-        let value = argument.get_value_parser().type_id();
-        let remote = [TypeId::of::<RemotePath>(), TypeId::of::<FileName>(), TypeId::of::<NameBytes>()];
+        let value_type = argument.get_value_parser().type_id();
+        let remote_types = [TypeId::of::<RemotePath>(), TypeId::of::<FileName>(), TypeId::of::<NameBytes>()];
+
         match (verb, argument.is_positional()) {
             ("upload", true) => Some(Subject::Upload),
             ("download", true) => Some(Subject::Download),
             ("copy" | "sync", true) => Some(Subject::Anywhere),
             ("why", true) => Some(Subject::Remote),
             _ if argument.get_long() == Some("cluster") => Some(Subject::Cluster),
-            _ if value == TypeId::of::<ClusterName>() => Some(Subject::ClusterName),
-            _ if value == TypeId::of::<NodeName>() || value == TypeId::of::<dfs_client::NodeChoice>() => {
+            _ if value_type == TypeId::of::<ClusterName>() => Some(Subject::ClusterName),
+            _ if value_type == TypeId::of::<NodeName>() || value_type == TypeId::of::<dfs_client::NodeChoice>() => {
                 Some(Subject::Node)
             }
-            _ => remote.iter().any(|remote| value == *remote).then_some(Subject::Remote),
+            _ if remote_types.iter().any(|remote_type| value_type == *remote_type) => Some(Subject::Remote),
+            _ => None,
         }
     }
 }
 
 impl ValueCompleter for Subject {
-    fn complete(&self, typed: &OsStr) -> Vec<CompletionCandidate> {
-        // The words are the program, `--`, the program again, the verb and the arguments. The library's own count of
-        // arguments is the same for the first two.
-        let is_first = std::env::args_os().filter(|word| !word.as_bytes().starts_with(b"-")).count() <= 4;
-        let local = || PathCompleter::any().complete(typed);
-        let has_cluster = split_cluster(typed.as_bytes(), |name| name.path().is_ok()).is_some();
+    fn complete(&self, input: &OsStr) -> Vec<CompletionCandidate> {
+        // Count the words ourselves, because `clap_complete` reports the same index for the first two arguments. Without `--` and options, the first argument follows the program, the program again, and the verb.
+        const WORDS_UP_TO_FIRST_ARGUMENT: usize = 4;
+        let word_count = std::env::args_os().filter(|word| !word.as_bytes().starts_with(b"-")).count();
+        let is_first = word_count <= WORDS_UP_TO_FIRST_ARGUMENT;
+
+        let local_paths = || PathCompleter::any().complete(input);
+        let has_cluster = split_cluster(input.as_bytes(), |name| name.path().is_ok()).is_some();
+
         match self {
-            Subject::Remote => remote_names(typed),
-            Subject::Upload if is_first => local(),
-            Subject::Download if is_first => remote_names(typed),
-            Subject::Upload | Subject::Download => remote_names(typed).into_iter().chain(local()).collect(),
-            Subject::Anywhere if has_cluster => remote_names(typed),
+            Subject::Remote => remote_names(input),
+            Subject::Upload if is_first => local_paths(),
+            Subject::Download if is_first => remote_names(input),
+            Subject::Upload | Subject::Download => remote_names(input).into_iter().chain(local_paths()).collect(),
+            Subject::Anywhere if has_cluster => remote_names(input),
             Subject::Anywhere => {
                 let clusters = cluster_names().chain([CURRENT_CLUSTER.to_owned()]).map(|name| name + ":");
-                beginning_with(typed, clusters).chain(local()).collect()
+                beginning_with(input, clusters).chain(local_paths()).collect()
             }
-            Subject::Cluster => beginning_with(typed, cluster_names()).chain(local()).collect(),
-            Subject::ClusterName => beginning_with(typed, cluster_names()).collect(),
-            Subject::Node => beginning_with(typed, node_names()).collect(),
+            Subject::Cluster => beginning_with(input, cluster_names()).chain(local_paths()).collect(),
+            Subject::ClusterName => beginning_with(input, cluster_names()).collect(),
+            Subject::Node => beginning_with(input, node_names()).collect(),
         }
     }
 }
 
-fn beginning_with(typed: &OsStr, words: impl Iterator<Item = String>) -> impl Iterator<Item = CompletionCandidate> {
-    words.filter(move |word| word.as_bytes().starts_with(typed.as_bytes())).map(CompletionCandidate::new)
+fn beginning_with(prefix: &OsStr, words: impl Iterator<Item = String>) -> impl Iterator<Item = CompletionCandidate> {
+    words.filter(move |word| word.as_bytes().starts_with(prefix.as_bytes())).map(CompletionCandidate::new)
 }
 
 fn cluster_names() -> impl Iterator<Item = String> {
     ClusterNames::of_user().into_iter().flat_map(|names| names.all()).map(|(name, _)| name.to_string())
 }
 
-/// Returns the cluster with this name, or else that of the command line.
-fn asked_cluster(name: Option<ClusterName>) -> ClusterArgs {
+/// Returns the options for the cluster `name`, or else for the cluster in the command line.
+fn cluster_to_query(name: Option<ClusterName>) -> ClusterArgs {
     let cluster = name.map(|name| PathBuf::from(name.to_string())).or_else(|| typed_cluster(std::env::args_os()));
     ClusterArgs { choice: ClusterChoice { cluster }, timeout: Some(TIMEOUT) }
 }
 
 fn node_names() -> impl Iterator<Item = String> {
-    let cluster = asked_cluster(None);
+    let cluster = cluster_to_query(None);
     let nodes = run_with_client(|world| cluster.client(world), async |_, client| Ok(client.admin().nodes().await?));
+
     let names = nodes.into_iter().flat_map(|nodes| {
-        let metadata = nodes.metadata.into_iter().map(|it| NodeName { role: Role::Metadata, id: it.address.node });
-        metadata.chain(nodes.storage.into_iter().map(|it| NodeName { role: Role::Storage, id: it.address.node }))
+        let metadata = nodes.metadata.into_iter().map(|node| NodeName { role: Role::Metadata, id: node.address.node });
+        metadata.chain(nodes.storage.into_iter().map(|node| NodeName { role: Role::Storage, id: node.address.node }))
     });
     names.map(|name| name.to_string())
 }
 
-/// Returns the entries of one directory that begin like `typed`, up to one page of them.
-fn remote_names(typed: &OsStr) -> Vec<CompletionCandidate> {
-    let typed = typed.as_bytes();
-    let (cluster, prefix) = split_cluster(typed, |name| name.path().is_ok()).unwrap_or((None, typed));
-    let before = &typed[..typed.len() - prefix.len()];
-    let cluster = asked_cluster(cluster);
+/// Returns up to one page of the directory entries whose names start with `input`.
+fn remote_names(input: &OsStr) -> Vec<CompletionCandidate> {
+    let input = input.as_bytes();
+    let (cluster, prefix) = split_cluster(input, |name| name.path().is_ok()).unwrap_or((None, input));
+    let cluster_prefix = &input[..input.len() - prefix.len()];
+
+    let cluster = cluster_to_query(cluster);
     let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
     let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit };
     let page = run_with_client(
         |world| cluster.client(world),
         async |_, client| Ok(client.tree().list_level_page(&request).await?),
     );
-    let names = page.into_iter().flat_map(|page| page.entries).map(|entry| [before, &entry.text()[..]].concat());
-    // Shells read the candidates as lines of text, and show them on the terminal.
-    let printable =
+
+    let names =
+        page.into_iter().flat_map(|page| page.entries).map(|entry| [cluster_prefix, &entry.text()[..]].concat());
+
+    // Skip names that are not printable, because shells read candidates as lines of text and display them.
+    let printable_names =
         names.filter_map(|name| String::from_utf8(name).ok()).filter(|name| !name.contains(char::is_control));
-    printable.map(CompletionCandidate::new).collect()
+    printable_names.map(CompletionCandidate::new).collect()
 }
 
 /// Returns the value of `--cluster` in a command line that is not complete yet.

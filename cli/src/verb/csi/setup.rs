@@ -1,4 +1,4 @@
-//! `csi setup`: adds the two users of the driver, and prints what Kubernetes needs to know about the cluster.
+//! `csi setup`: adds the driver's two users, and prints its Secrets and a StorageClass.
 
 use crate::command::client_file::needs_invitations;
 use crate::command::connect::ClusterArgs;
@@ -29,7 +29,7 @@ Only administrators can use it. The output has private keys. Run it again for ne
 
 /// How long the invitations are valid. They are used at once.
 const INVITATION_VALIDITY: Duration = Duration::from_secs(600);
-/// How long a certificate from an authority of one's own is valid.
+/// Validity of a certificate that is issued with the operator's own CA.
 const VALID_DAYS: u32 = 365;
 
 #[derive(Args, Debug)]
@@ -53,62 +53,69 @@ pub struct SetupArgs {
 
 impl SetupArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let usual = format!("csi-{}", self.directory).replace('/', "-");
-        let [controller, mounter] = ["controller", "mounter"].map(|part| {
-            let name = format!("{}-{part}", self.users.as_ref().unwrap_or(&usual));
-            principal_name(&name).map_err(|cause| {
-                Failure::new(FailureKind::Usage, format_args!("{name} cannot name a user: {cause}"))
-                    .hint("choose a name with --users")
-            })
-        });
-        let (controller, mounter) = (controller?, mounter?);
+        let controller = self.user_name("controller")?;
+        let mounter = self.user_name("mounter")?;
+
         run_with_client(
             |world| self.cluster.client(world),
             async |world, client| {
-                let (needed, level) = (FormatLevel::SECOND, client.admin().status().await?.level);
+                let needed = FormatLevel::SECOND;
+                let level = client.admin().status().await?.level;
                 if level < needed {
                     return Err(ClientError::Refused(Refusal::LevelTooLow { needed, level }).into());
                 }
-                self.add_users(world, client, [&controller, &mounter]).await?;
-                let keys = tempfile::tempdir()
+
+                self.add_users(world, client, &controller, &mounter).await?;
+
+                let key_directory = tempfile::tempdir()
                     .map_err(|cause| Failure::local_file("write to", &std::env::temp_dir(), &cause))?;
                 let mut items = Vec::new();
                 for (secret, user) in [("dfs-csi-controller", &controller), ("dfs-csi-mounter", &mounter)] {
-                    let file = self.issue(world, client, user, &keys.path().join(secret)).await?;
+                    let file = self.issue(world, client, user, &key_directory.path().join(secret)).await?;
                     items.push(json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": secret}, "stringData": {"client.toml": file}}));
                 }
                 items.push(self.storage_class());
                 print(format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": items})))?;
+
                 note(format_args!(
                     "{controller} and {mounter} can use {}; next, run `helm install dfs packaging/helm --set image=IMAGE`",
                     self.directory
                 ));
-                self.check_addresses()
+                self.warn_if_only_loopback()
             },
         )
     }
 
-    async fn add_users(
-        &self,
-        world: &World,
-        client: &Client,
-        [controller, mounter]: [&String; 2],
-    ) -> Result<(), Failure> {
-        let usual = Right::List | Right::Read | Right::Write.into();
+    /// Returns the name of the user for one component of the driver.
+    fn user_name(&self, component: &str) -> Result<String, Failure> {
+        let default_prefix = format!("csi-{}", self.directory).replace('/', "-");
+        let name = format!("{}-{component}", self.users.as_ref().unwrap_or(&default_prefix));
+
+        principal_name(&name).map_err(|cause| {
+            Failure::new(FailureKind::Usage, format_args!("{name} cannot name a user: {cause}"))
+                .hint("choose a name with --users")
+        })
+    }
+
+    /// Adds both users unless they exist, creates the volumes' directory, and grants them access.
+    async fn add_users(&self, world: &World, client: &Client, controller: &str, mounter: &str) -> Result<(), Failure> {
         for user in [controller, mounter] {
             match client.users().add(user, None).await {
                 Err(ClientError::Refused(Refusal::UserExists { .. })) => {}
                 Err(error @ ClientError::Refused(Refusal::UserRemoved { .. })) => {
                     return Err(Failure::from(error).hint("choose other names with --users"));
                 }
-                added => added?,
+                outcome => outcome?,
             }
         }
+
         client.tree().make_directory(self.directory.clone(), world.wall_clock.now()).await?;
-        for (user, rights) in [(controller, usual | Right::Manage.into()), (mounter, usual)] {
-            client.grants().grant(self.directory.clone(), Principal::User(user.clone()), rights).await?;
+        let read_write = Right::List | Right::Read | Right::Write.into();
+        for (user, rights) in [(controller, read_write | Right::Manage.into()), (mounter, read_write)] {
+            client.grants().grant(self.directory.clone(), Principal::User(user.to_owned()), rights).await?;
         }
-        client.users().set_membership(SNAPSHOTTERS, std::slice::from_ref(controller), true).await?;
+
+        client.users().set_membership(SNAPSHOTTERS, &[controller.to_owned()], true).await?;
         Ok(())
     }
 
@@ -117,7 +124,7 @@ impl SetupArgs {
         if self.ca_dir.is_none() && needs_invitations(&self.cluster.choice, client) {
             let invitation =
                 client.joining().invite(InvitedRole::User(user.to_owned()), 1, INVITATION_VALIDITY).await?;
-            // Pass a machine directory that does not exist: the key is for Kubernetes, and must not end when this machine leaves the cluster.
+            // Pass a machine directory that does not exist: the key is for Kubernetes, and must stay valid when this machine leaves the cluster.
             dfs_machine::join::join_user(world, &invitation, path, &path.with_extension("no-machine"), NOTES).await?;
         } else {
             let request = ClientFileRequest {
@@ -126,12 +133,14 @@ impl SetupArgs {
                 ca_dir: self.ca_dir.clone(),
                 notes: NOTES,
             };
-            let id = client.admin().cluster_id().await?;
-            request.prepare(world, self.own_file()?, id, Role::Client, user)?.issue(client).await?;
+            let cluster_id = client.admin().cluster_id().await?;
+            request.prepare(world, self.own_file()?, cluster_id, Role::Client, user)?.issue(client).await?;
         }
+
         std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))
     }
 
+    /// Reads the cluster file of the administrator who runs this command.
     fn own_file(&self) -> Result<ClusterFile, Failure> {
         Ok(ClusterFile::find(&self.cluster.path()?).map_err(ClientError::from)?)
     }
@@ -147,13 +156,11 @@ impl SetupArgs {
         })
     }
 
-    fn check_addresses(&self) -> Result<(), Failure> {
-        if self
-            .own_file()?
-            .addresses
-            .iter()
-            .all(|address| matches!(address, HostAddress::Ip(ip) if ip.ip().is_loopback()))
-        {
+    /// Warns if the cluster has only loopback addresses, which ordinary pods cannot reach.
+    fn warn_if_only_loopback(&self) -> Result<(), Failure> {
+        let is_loopback =
+            |address: &HostAddress| matches!(address, HostAddress::Ip(socket) if socket.ip().is_loopback());
+        if self.own_file()?.addresses.iter().all(is_loopback) {
             note(
                 "warning: this cluster has only loopback addresses; install the chart with --set controller.hostNetwork=true, on this machine",
             );

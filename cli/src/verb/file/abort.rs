@@ -1,4 +1,4 @@
-//! `abort`: gives up unfinished uploads, so that they no longer take space.
+//! `abort`: abandons unfinished uploads, so that they no longer take space.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::operands::for_each;
@@ -25,7 +25,7 @@ An aborted upload cannot be resumed, and fails if it still runs. Its reservation
 pub struct AbortArgs {
     #[command(flatten)]
     names: NameArgs,
-    /// Also give up all uploads below a directory with this name
+    /// Also abandon all uploads below a directory with this name
     #[arg(short, long)]
     recursive: bool,
     /// Print errors only
@@ -44,43 +44,50 @@ impl AbortArgs {
         )
     }
 
+    /// Aborts the uploads of `path`. Fails if there are none.
     async fn abort(&self, tree: &Tree, path: &RemotePath) -> Result<(), Failure> {
         let selections = match path.file() {
             _ if self.recursive => path.selections(),
             Some(name) => vec![Selection::File(name.clone())],
             None => return Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("use -r")),
         };
-        let mut aborted = 0;
+
+        let mut upload_count = 0;
         for selection in &selections {
-            aborted += abort_selected(tree, selection).await?;
+            upload_count += abort_selected(tree, selection).await?;
         }
-        if aborted == 0 {
+
+        if upload_count == 0 {
             return Err(Failure::new(FailureKind::NotFound, format_args!("there is no unfinished upload of {path}"))
                 .hint("see `dfs-cli list --all`, and use -r for a directory"));
         }
         if !self.quiet {
-            note(format_args!("aborted {} of {path}", count(aborted, "upload", "uploads")));
+            note(format_args!("aborted {} of {path}", count(upload_count, "upload", "uploads")));
         }
         Ok(())
     }
 }
 
-/// Returns the number of uploads that were given up.
+/// Aborts all uploads in `selection`, and returns their number.
 async fn abort_selected(tree: &Tree, selection: &Selection) -> Result<u64, ClientError> {
-    let (mut request, mut aborted) = (ListUploads { prefix: selection.text(), after: None, limit: u32::MAX }, 0);
+    let mut request = ListUploads { prefix: selection.text(), after: None, limit: u32::MAX };
+    let mut upload_count = 0;
+
     loop {
         let mut page = tree.list_uploads_page(&request).await?;
         if let Selection::File(name) = selection {
             page.uploads.retain(|upload| upload.name == *name);
         }
+
         for upload in &page.uploads {
-            // False is also the reply to a retry, so each listed upload counts.
+            // Count the upload even if this returns false, which it also does when a successful request is retried.
             tree.abort_upload(upload.blob).await?;
-            aborted += 1;
+            upload_count += 1;
         }
+
         request.after = page.next_after();
         if request.after.is_none() {
-            return Ok(aborted);
+            return Ok(upload_count);
         }
     }
 }

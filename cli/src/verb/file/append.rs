@@ -57,10 +57,13 @@ pub struct AppendArgs {
 
 impl AppendArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (file, target) = (self.source.clone().or(self.file.clone()).unwrap_or_default(), self.target());
+        let file = self.source.clone().or(self.file.clone()).unwrap_or_default();
+        let target = self.target();
         target.check_new()?;
-        let not_a_file = || Failure::new(FailureKind::Usage, format_args!("cannot append to {target}: name a file"));
-        let name = target.file().ok_or_else(not_a_file)?;
+        let Some(name) = target.file() else {
+            return Err(Failure::new(FailureKind::Usage, format_args!("cannot append to {target}: name a file")));
+        };
+
         run_interruptible(async |world| {
             let progress = ProgressDisplay::new("appending to", &name.to_string(), self.quiet || self.json);
             let request = UploadRequest {
@@ -68,27 +71,30 @@ impl AppendArgs {
                 progress: &progress,
                 ..UploadRequest::new(name.clone(), world.wall_clock.now())
             };
-            let grown = if file.as_os_str() == "-" {
+
+            let file_info = if file.as_os_str() == "-" {
                 self.append(&world, upload::open_input(&world)?, request).await?
             } else {
                 let source = upload::open(&world, &file).await?;
                 self.append(&world, source, request).await?
             };
+
             progress.finish("appended to");
-            if self.json { print(format_args!("{}\n", json::line(&FileReport::from(&grown)))) } else { Ok(()) }
+            if self.json { print(format_args!("{}\n", json::line(&FileReport::from(&file_info)))) } else { Ok(()) }
         })
         .map_err(|failure| match failure.kind {
-            FailureKind::Interrupted => self.with_doubt(failure),
+            FailureKind::Interrupted => self.with_unknown_outcome_hint(failure),
             _ => failure,
         })
     }
 
+    /// Returns the file to append to, from `--name` or the positional argument.
     fn target(&self) -> RemotePath {
         self.name.clone().map(RemotePath::from).or(self.target.clone()).unwrap_or_default()
     }
 
-    /// Adds advice for a failure after which nobody knows whether the bytes were appended.
-    fn with_doubt(&self, failure: Failure) -> Failure {
+    /// Adds a hint to a failure that leaves it unknown whether the bytes were appended.
+    fn with_unknown_outcome_hint(&self, failure: Failure) -> Failure {
         let advice = "the bytes may have been appended; before you repeat this, check the size of the file";
         failure.hint(format_args!("{advice} with `dfs-cli stat {}`", self.target()))
     }
@@ -100,18 +106,19 @@ impl AppendArgs {
         request: UploadRequest<'_>,
     ) -> Result<FileInfo, Failure> {
         let client = self.cluster.of(&self.target)?.client(world)?;
-        let appended = client.upload(source, request).await;
+        let outcome = client.upload(source, request).await;
         client.close().await;
-        appended.map_err(|error| match error {
+
+        outcome.map_err(|error| match error {
             ClientError::Refused(Refusal::NameConflict) => {
-                let why = "it is a directory, or it is below a file";
-                Failure::new(FailureKind::AlreadyExists, format_args!("cannot append to {}: {why}", self.target()))
+                let reason = "it is a directory, or it is below a file";
+                Failure::new(FailureKind::AlreadyExists, format_args!("cannot append to {}: {reason}", self.target()))
             }
             ClientError::Refused(Refusal::NotRegularFile) => Failure::new(
                 FailureKind::AlreadyExists,
                 format_args!("cannot append to {}: it is not a regular file", self.target()),
             ),
-            error @ ClientError::Unavailable { .. } => self.with_doubt(error.into()),
+            error @ ClientError::Unavailable { .. } => self.with_unknown_outcome_hint(error.into()),
             other => other.into(),
         })
     }

@@ -32,6 +32,7 @@ impl CatArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = self.names.paths();
         let request = DownloadRequest { range: self.range, starts_early: true, ..DownloadRequest::default() };
+
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {

@@ -1,6 +1,6 @@
 //! `copy`: copies files and directories within a cluster, between two clusters, or from and to this machine.
 //!
-//! A copy from or to this machine is an upload or a download. A directory goes to another cluster as in `sync`.
+//! A copy from or to this machine is an upload or a download. A directory is copied to another cluster with the code of `sync`.
 
 use super::download::DownloadArgs;
 use super::sync::{SyncOptions, synchronise};
@@ -62,6 +62,13 @@ pub struct CopyArgs {
     cluster: TransferArgs,
 }
 
+/// The clients at both ends of a copy. Within one cluster, they are the same.
+#[derive(Clone, Copy)]
+struct CopyClients<'a> {
+    source: &'a Client,
+    target: &'a Client,
+}
+
 impl CopyArgs {
     pub fn run(self) -> Result<(), Failure> {
         let locations = self.paths.iter().map(|path| Location::parse(path)).collect::<Result<Vec<_>, _>>()?;
@@ -70,6 +77,8 @@ impl CopyArgs {
                 return Err(Failure::new(FailureKind::Usage, "the sources are not in the same place")
                     .hint("copy local files and those of a cluster in separate commands"));
             }
+
+            // If exactly one side is local, the copy is an upload or a download.
             let CopyArgs { recursive, overwrite, quiet, .. } = self;
             match (sources.iter().all(Location::is_local), target.is_local()) {
                 (true, false) => {
@@ -80,14 +89,21 @@ impl CopyArgs {
                 _ => {}
             }
         }
-        let paths = self.paths.iter().map(|path| RemotePath::from_argument(path));
-        let paths = paths.chain([&self.from, &self.to].into_iter().flatten().map(|name| Ok(name.clone().into())));
-        let copied = self.copy_stored(&paths.collect::<Result<Vec<_>, _>>().map_err(|failure| self.advise(failure))?);
-        copied.map_err(|failure| if failure.kind == FailureKind::NotFound { self.advise(failure) } else { failure })
+
+        // Otherwise all paths are in clusters, even if none has a cluster prefix.
+        let positional_paths = self.paths.iter().map(|path| RemotePath::from_argument(path));
+        let literal_paths = [&self.from, &self.to].into_iter().flatten().map(|name| Ok(RemotePath::from(name.clone())));
+        let paths: Result<Vec<_>, _> = positional_paths.chain(literal_paths).collect();
+        let paths = paths.map_err(|failure| self.with_local_path_hint(failure))?;
+
+        match self.copy_remote(&paths) {
+            Err(failure) if failure.kind == FailureKind::NotFound => Err(self.with_local_path_hint(failure)),
+            outcome => outcome,
+        }
     }
 
     /// Adds advice for users who may have meant a local path.
-    fn advise(&self, failure: Failure) -> Failure {
+    fn with_local_path_hint(&self, failure: Failure) -> Failure {
         match self.paths.first().map(|path| Location::parse(path)) {
             Some(Ok(Location::Local(_))) => {
                 failure.hint("to copy from or to this machine, write the path in the cluster as dfs:PATH")
@@ -96,65 +112,78 @@ impl CopyArgs {
         }
     }
 
-    /// Copies files and directories that are in a cluster to the last path.
-    fn copy_stored(&self, paths: &[RemotePath]) -> Result<(), Failure> {
+    /// Copies within or between clusters. The last of `paths` is the target.
+    fn copy_remote(&self, paths: &[RemotePath]) -> Result<(), Failure> {
         let Some((target, sources)) = paths.split_last() else { return Ok(()) };
         if target.is_current_directory() {
-            return Err(
-                self.advise(Failure::new(FailureKind::Usage, "the target is local, but no source is in a cluster"))
-            );
+            return Err(self.with_local_path_hint(Failure::new(
+                FailureKind::Usage,
+                "the target is local, but no source is in a cluster",
+            )));
         }
-        let (from, to) = (self.cluster.of(sources)?, self.cluster.of([target])?);
+
+        let source_cluster = self.cluster.of(sources)?;
+        let target_cluster = self.cluster.of([target])?;
         run_with_client(
-            |world| from.client(world),
+            |world| source_cluster.client(world),
             async |world, client| {
                 if sources.iter().all(|source| source.cluster == target.cluster) {
-                    return self.copy_all(world, [client, client], sources, target).await;
+                    let clients = CopyClients { source: client, target: client };
+                    return self.copy_all(world, clients, sources, target).await;
                 }
-                let other = to.client(world)?;
-                let copied = self.copy_all(world, [client, &other], sources, target).await;
-                other.close().await;
-                copied
+
+                let target_client = target_cluster.client(world)?;
+                let clients = CopyClients { source: client, target: &target_client };
+                let outcome = self.copy_all(world, clients, sources, target).await;
+                target_client.close().await;
+                outcome
             },
         )
     }
 
+    /// Copies each of `sources` to `target`, or into it if it is a directory.
     async fn copy_all(
         &self,
         world: &World,
-        clients: [&Client; 2],
+        clients: CopyClients<'_>,
         sources: &[RemotePath],
         target: &RemotePath,
     ) -> Result<(), Failure> {
-        // As in an upload, one directory goes into the target only if that ends with a slash.
+        // As in an upload, a single directory is copied into the target only if the target ends with a slash. Otherwise the target is the copy's exact name.
         let is_exact = match sources {
-            [only] => self.to.is_some() || only.means_directory(clients[0]).await?,
+            [source] => self.to.is_some() || source.means_directory(clients.source).await?,
             _ => false,
         };
-        let is_directory = if is_exact { target.is_directory() } else { target.means_directory(clients[1]).await? };
+        let is_directory =
+            if is_exact { target.is_directory() } else { target.means_directory(clients.target).await? };
         check_target(sources.len(), target, is_directory)?;
+
+        // Choose all new names first, to detect collisions before anything is copied.
         let mut copies = Vec::new();
         for source in sources {
             let base = source.below_root()?.base();
             copies.push((source, if is_directory { target.join(base)? } else { target.below_root()?.clone() }));
         }
         check_distinct(copies.iter().map(|(_, name)| name), ToString::to_string)?;
+
         for_each(&copies, async |(source, name)| {
             let from = source.below_root()?;
-            let file = match clients[0].tree().find(from.clone()).await? {
+            let file = match clients.source.tree().find(from.clone()).await? {
                 Some(ListEntry::File(file)) if !source.is_directory() => Some(file),
                 Some(ListEntry::Directory(_)) => None,
                 _ => return Err(source.not_found()),
             };
+
             if source.cluster == target.cluster {
-                return self.share(clients[0], (from, file), name).await.map_err(|error| explain(error, from, name));
+                let outcome = self.copy_within_cluster(clients.source, from, file, name).await;
+                return outcome.map_err(|error| explain(error, from, name));
             }
             match file {
                 Some(file) => self.send_file(clients, &file, name).await,
                 None => {
                     let mut copy = RemotePath::from(name.clone());
                     copy.cluster.clone_from(&target.cluster);
-                    self.send_directory(world, clients[1], [(*source).clone(), copy]).await
+                    self.send_directory(world, clients.target, (*source).clone(), copy).await
                 }
             }
         })
@@ -165,53 +194,64 @@ impl CopyArgs {
         if self.overwrite { Replace::Any } else { Replace::Never }
     }
 
-    /// Copies a file within a cluster, or the directory `from` if there is no file.
-    async fn share(
+    /// Copies `from` to `to` within one cluster. `file` is `None` if `from` is a directory.
+    async fn copy_within_cluster(
         &self,
         client: &Client,
-        (from, file): (&FileName, Option<FileInfo>),
+        from: &FileName,
+        file: Option<FileInfo>,
         to: &FileName,
     ) -> Result<(), ClientError> {
-        let done = match file {
+        let message = match file {
             Some(file) => {
                 let copy = client.tree().copy_revision(&file, to.clone(), self.replace()).await?;
                 format!("copied {from} to {to} within the cluster: {}", ByteCount(copy.size))
             }
             None => {
-                let copied = client.tree().copy_directory(from, to, self.replace()).await?;
+                let totals = client.tree().copy_directory(from, to, self.replace()).await?;
                 format!(
                     "copied {from}/ to {to}/ within the cluster: {}, {}",
-                    count(copied.files, "file", "files"),
-                    ByteCount(copied.bytes)
+                    count(totals.files, "file", "files"),
+                    ByteCount(totals.bytes)
                 )
             }
         };
+
         if !self.quiet {
-            note(done);
+            note(message);
         }
         Ok(())
     }
 
     /// Copies a file to another cluster.
-    async fn send_file(&self, [from, to]: [&Client; 2], file: &FileInfo, name: &FileName) -> Result<(), Failure> {
+    async fn send_file(&self, clients: CopyClients<'_>, file: &FileInfo, name: &FileName) -> Result<(), Failure> {
         let progress = ProgressDisplay::new("copying", &file.name.to_string(), self.quiet);
         let request = UploadRequest::new(name.clone(), file.attributes);
-        Relay::new(from, to)
+        Relay::new(clients.source, clients.target)
             .copy(file, UploadRequest { replace: self.replace(), progress: &progress, ..request })
             .await?;
+
         progress.finish("copied");
         Ok(())
     }
 
-    /// Copies a directory to the other cluster `to`.
-    async fn send_directory(&self, world: &World, to: &Client, paths: [RemotePath; 2]) -> Result<(), Failure> {
-        let is_refused = !self.overwrite && to.tree().find(paths[1].below_root()?.clone()).await?.is_some();
-        let [source, target] = paths.map(Location::Cluster);
+    /// Copies a directory to another cluster.
+    async fn send_directory(
+        &self,
+        world: &World,
+        target_client: &Client,
+        source: RemotePath,
+        target: RemotePath,
+    ) -> Result<(), Failure> {
+        let is_refused = !self.overwrite && target_client.tree().find(target.below_root()?.clone()).await?.is_some();
+        let source = Location::Cluster(source);
+        let target = Location::Cluster(target);
         if is_refused {
             return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{target} already exists"))
                 .hint("add files to it and replace those that differ with --overwrite, or use `dfs-cli sync`"));
         }
-        synchronise(world, [&source, &target], &SyncOptions::of_copy(self.quiet), &self.cluster, &Kept::default()).await
+
+        synchronise(world, &source, &target, &SyncOptions::of_copy(self.quiet), &self.cluster, &Kept::default()).await
     }
 }
 
@@ -240,7 +280,9 @@ mod tests {
 
     #[test]
     fn every_refusal_of_a_copy_says_what_is_wrong_and_what_to_do() {
-        let (from, to) = (FileName::new("a").unwrap(), FileName::new("b/c").unwrap());
+        let from = FileName::new("a").unwrap();
+        let to = FileName::new("b/c").unwrap();
+
         for (error, word) in [
             (ClientError::NameExists { name: to.clone() }, "b/c already exists"),
             (ClientError::Refused(Refusal::NameConflict), "below a file"),

@@ -27,6 +27,7 @@ Examples:
 
 Deleted files can be restored for a day: see `dfs-cli undelete --help`. Their space is freed after that, or after `dfs-cli purge`. A file with hard links keeps its other names. A file that is created or replaced while -r runs may stay.";
 
+/// The hint for a name that turns out to be a directory.
 const HINT: &str = "delete it with -r";
 
 #[derive(Args, Debug)]
@@ -70,27 +71,39 @@ struct Target {
 impl DeleteArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = RemotePath::all(&self.target.paths, self.target.name.as_ref());
-        paths.iter().try_for_each(|path| path.below_root().map(drop))?;
+
+        // Refuse to delete the root.
+        for path in &paths {
+            path.below_root()?;
+        }
+
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
-                // So `undelete -r` undoes the whole command.
+                // Record all deletions as one operation, so that `undelete -r` undoes the whole command.
                 let tree = &client.tree().in_operation(OperationId(world.entropy.number()));
+
                 if let Some(id) = self.target.id {
                     let file = tree.stat(FileTarget::Inode(id)).await?;
-                    self.report(deleted(&tree.delete(only_name(&file)?, Some(file.inode)).await?));
+                    let deleted_file = tree.delete(only_name(&file)?, Some(file.inode)).await?;
+                    self.report(deletion_note(&deleted_file));
                     return Ok(());
                 }
+
                 if let Some(prefix) = &self.target.prefix {
                     self.confirm(world, tree, std::slice::from_ref(prefix)).await?;
                     return self.delete_all(tree, prefix).await;
                 }
-                // What is a directory is decided once, so that nothing is deleted with -r that the question has left out.
+
+                // Decide only once which paths are directories, so that -r deletes no directory that the confirmation left out.
                 let mut directories = Vec::new();
-                for path in paths.iter().filter(|_| self.recursive) {
-                    directories.extend(path.means_directory(client).await?.then(|| path.prefix()));
+                for path in &paths {
+                    if self.recursive && path.means_directory(client).await? {
+                        directories.push(path.prefix());
+                    }
                 }
                 self.confirm(world, tree, &directories).await?;
+
                 for_each(&paths, async |path| {
                     if directories.contains(&path.prefix()) {
                         return self.delete_all(tree, &path.prefix()).await;
@@ -99,8 +112,9 @@ impl DeleteArgs {
                         let file = path.with_file(client, HINT, async |name: FileName| tree.stat(name).await).await?;
                         return print(format_args!("would delete {}\n", file.name));
                     }
+
                     let delete = async |name: FileName| tree.delete(name, None).await;
-                    self.report(deleted(&path.with_file(client, HINT, delete).await?));
+                    self.report(deletion_note(&path.with_file(client, HINT, delete).await?));
                     Ok(())
                 })
                 .await
@@ -108,31 +122,35 @@ impl DeleteArgs {
         )
     }
 
-    /// Asks whether to delete all names that begin with one of the prefixes. Fails unless the user agrees.
+    /// Asks whether to delete all names that start with one of `prefixes`. Fails on a no.
     async fn confirm(&self, world: &World, tree: &Tree, prefixes: &[NameBytes]) -> Result<(), Failure> {
         if self.yes || self.dry_run || prefixes.is_empty() {
             return Ok(());
         }
+
         check_can_confirm(false)?;
-        let found = tree.count_all(prefixes).await?;
-        if found.files + found.directories > 0 && !confirmed(world, found.question(prefixes)).await? {
+        let totals = tree.count_all(prefixes).await?;
+        if totals.files + totals.directories > 0 && !confirmed(world, totals.question(prefixes)).await? {
             return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
         }
         Ok(())
     }
 
+    /// Deletes all names that start with `prefix`, or only lists them in a dry run.
     async fn delete_all(&self, tree: &Tree, prefix: &NameBytes) -> Result<(), Failure> {
         if self.dry_run {
-            let (mut listing, mut found) = (tree.list(prefix), Removal::default());
+            let mut listing = tree.list(prefix);
+            let mut totals = Removal::default();
             while let Some(entry) = listing.next_entry().await? {
-                found.add(&entry);
+                totals.add(&entry);
                 print(format_args!("would delete {}\n", entry.text()))?;
             }
-            return found.summary(prefix).map(|deleted| note(format_args!("dry run; would have {deleted}")));
+            return totals.summary(prefix).map(|summary| note(format_args!("dry run; would have {summary}")));
         }
-        let mut failed = failure_notes("not deleted");
-        let removal = tree.delete_all(prefix, |entry, error| failed(&entry.text().to_string(), error)).await;
-        removal.summary(prefix).map(|deleted| self.report(deleted))
+
+        let mut report_failure = failure_notes("not deleted");
+        let removal = tree.delete_all(prefix, |entry, error| report_failure(&entry.text().to_string(), error)).await;
+        removal.summary(prefix).map(|summary| self.report(summary))
     }
 
     fn report(&self, text: String) {
@@ -142,7 +160,7 @@ impl DeleteArgs {
     }
 }
 
-fn deleted(file: &FileInfo) -> String {
+fn deletion_note(file: &FileInfo) -> String {
     format!("deleted {} (id {})", file.name, file.inode)
 }
 

@@ -7,7 +7,6 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, of_directory};
-use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, ClientError, World};
 use dfs_core::name::FileName;
 
@@ -26,7 +25,7 @@ To delete a directory with everything in it, use delete -r.";
 #[derive(Args, Debug)]
 #[command(after_help = MAKE_EXAMPLES)]
 pub struct MakeDirectoryArgs {
-    /// Accepted out of habit: missing parent directories are always created
+    /// Ignored, for compatibility with mkdir: missing parent directories are always created
     #[arg(short = 'p', long = "parents", hide = true)]
     _parents: bool,
     #[command(flatten)]
@@ -53,7 +52,10 @@ struct CommonArgs {
 
 impl MakeDirectoryArgs {
     pub fn run(self) -> Result<(), Failure> {
-        self.common.names.paths().iter().try_for_each(RemotePath::check_new)?;
+        for path in self.common.names.paths() {
+            path.check_new()?;
+        }
+
         self.common.change_each("created", async |world, client, name| {
             client.tree().make_directory(name, world.wall_clock.now()).await.map(drop)
         })
@@ -68,20 +70,23 @@ impl RemoveDirectoryArgs {
 }
 
 impl CommonArgs {
+    /// Applies `change` to each directory, and reports it with `verb`, such as `created`.
     fn change_each(
         &self,
-        done: &str,
+        verb: &str,
         change: impl AsyncFn(&World, &Client, FileName) -> Result<(), ClientError>,
     ) -> Result<(), Failure> {
         let paths = self.names.paths();
+
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
                 for_each(&paths, async |path| {
                     let name = path.below_root()?;
                     change(world, client, name.clone()).await.map_err(|error| of_directory(error, name))?;
+
                     if !self.quiet {
-                        note(format_args!("{done} {name}/"));
+                        note(format_args!("{verb} {name}/"));
                     }
                     Ok(())
                 })

@@ -109,7 +109,7 @@ impl SaveObserver for DownloadArgs {
     }
 }
 
-/// What all downloads of one command share.
+/// The state that all downloads of one command share.
 struct Download<'a> {
     world: &'a World,
     client: &'a Client,
@@ -119,11 +119,21 @@ struct Download<'a> {
 }
 
 impl DownloadArgs {
-    /// Returns the download that `copy` does: `paths` are the positional arguments.
+    /// Returns the arguments for a download by `copy`. `paths` are its positional arguments.
     pub fn of_copy(paths: Vec<OsString>, recursive: bool, quiet: bool, cluster: TransferArgs) -> DownloadArgs {
-        let (name, out, range, verify_only, saving, json) = Default::default();
-        let parallel = None;
-        DownloadArgs { paths, recursive, name, out, range, verify_only, saving, parallel, quiet, json, cluster }
+        DownloadArgs {
+            paths,
+            recursive,
+            name: None,
+            out: None,
+            range: None,
+            verify_only: false,
+            saving: SaveArgs::default(),
+            parallel: None,
+            quiet,
+            json: false,
+            cluster,
+        }
     }
 
     pub fn run(self) -> Result<(), Failure> {
@@ -132,15 +142,17 @@ impl DownloadArgs {
             let flag = if self.json { "--json" } else { "--recursive" };
             return Err(Failure::new(FailureKind::Usage, format_args!("{flag} cannot be used with --out -")));
         }
+
         let kept = Kept::default();
         let outcome = run_with_client(
             |world| self.cluster.of(&operands.sources)?.client(world),
             async |world, client| {
                 let saver = Saver::new(world, client, self.saving.into(), &kept, &self);
                 let download = Download { world, client, arguments: &self, saver, kept: &kept };
-                for_each(&operands.sources, async |source| download.any(&operands, source).await).await
+                for_each(&operands.sources, async |source| download.run(&operands, source).await).await
             },
         );
+
         outcome.map_err(|failure| kept.explain(failure))
     }
 
@@ -148,11 +160,12 @@ impl DownloadArgs {
         DownloadRequest { parallel: self.parallel.map(usize::from), range: self.range, ..DownloadRequest::default() }
     }
 
-    /// Returns the word that reports a successful file.
+    /// Returns the word with which a finished file is reported.
     fn goal(&self) -> &'static str {
         if self.verify_only { "verified" } else { "downloaded" }
     }
 
+    /// Returns the word that the progress display shows.
     fn verb(&self) -> &'static str {
         if self.verify_only { "verifying" } else { "downloading" }
     }
@@ -163,55 +176,75 @@ impl DownloadArgs {
 }
 
 impl Download<'_> {
-    async fn any(&self, operands: &Operands<'_>, source: &RemotePath) -> Result<(), Failure> {
-        let is_tree = self.arguments.recursive
-            && (!operands.is_positional && operands.sources.len() == 1 || !source.select(self.client).await?.is_file());
+    /// Downloads one source, which may be a file or a directory.
+    async fn run(&self, operands: &Operands<'_>, source: &RemotePath) -> Result<(), Failure> {
+        // With -r, a single source without a positional target always means a directory. Otherwise ask the cluster.
+        let implies_directory = !operands.is_positional && operands.sources.len() == 1;
+        let is_tree = self.arguments.recursive && (implies_directory || !source.select(self.client).await?.is_file());
+
         let target = operands.target_of(source, is_tree);
-        if is_tree { self.tree(source, &target).await } else { self.one(source, &target).await }
+        if is_tree { self.download_tree(source, &target).await } else { self.download_file(source, &target).await }
     }
 
-    async fn tree(&self, path: &RemotePath, target: &LocalTarget) -> Result<(), Failure> {
-        let (&Download { world, client, arguments, kept, .. }, prefix) = (self, path.prefix());
-        let shown = if prefix.is_empty() { "/".to_owned() } else { prefix.to_string() };
-        let progress = SharedProgress::new(arguments.verb(), &shown, arguments.is_quiet());
+    /// Downloads everything below the directory `path`, and prints the totals.
+    async fn download_tree(&self, path: &RemotePath, target: &LocalTarget) -> Result<(), Failure> {
+        let &Download { world, client, arguments, kept, .. } = self;
+        let prefix = path.prefix();
+        let display_name = if prefix.is_empty() { "/".to_owned() } else { prefix.to_string() };
+        let progress = SharedProgress::new(arguments.verb(), &display_name, arguments.is_quiet());
         let totals = TransferTotals::new(arguments.goal(), arguments.json);
-        let first = client.tree().list(&prefix).next_entry().await.map_err(Failure::from);
-        let empty = || Failure::new(FailureKind::NotFound, format_args!("there is no file below {shown}"));
-        if let Err(failure) =
-            first.and_then(|first| first.ok_or_else(|| empty().hint("download a single file without -r")))
-        {
-            return totals.conclude(&progress, Some(failure));
+
+        // Fail early if there is nothing below the directory.
+        match client.tree().list(&prefix).next_entry().await {
+            Ok(Some(_)) => {}
+            Ok(None) => {
+                let failure =
+                    Failure::new(FailureKind::NotFound, format_args!("there is no file below {display_name}"))
+                        .hint("download a single file without -r");
+                return totals.conclude(&progress, Some(failure));
+            }
+            Err(error) => return totals.conclude(&progress, Some(Failure::from(error))),
         }
-        let root = (!arguments.verify_only).then_some(target.path.as_path());
-        let goal = root.map_or(Goal::Verify, |_| Goal::Add { sets_root: target.has_source_name });
+
+        let root = if arguments.verify_only { None } else { Some(target.path.as_path()) };
+        let goal = if arguments.verify_only { Goal::Verify } else { Goal::Add { sets_root: target.has_source_name } };
         let options = &Options {
             parallel: arguments.parallel.map(usize::from),
             saving: arguments.saving.into(),
             ..Options::new(goal)
         };
+
         let view = TreeView { progress, totals: totals.into(), root, prefix, is_upload: false };
-        let source = &Side::cluster(world, client.clone(), path.name.clone(), shown);
+        let source = &Side::cluster(world, client.clone(), path.name.clone(), display_name);
         let transfer = Transfer { world, source, target: &Side::local(&target.path), options, observer: &view, kept };
-        let stopped = view.progress.counting(transfer.measure(), transfer.run()).await.err();
-        view.totals.into_inner().conclude(&view.progress, stopped)
+        let failure = view.progress.counting(transfer.measure(), transfer.run()).await.err();
+        view.totals.into_inner().conclude(&view.progress, failure)
     }
 
-    async fn one(&self, source: &RemotePath, target: &LocalTarget) -> Result<(), Failure> {
-        let (arguments, name) = (self.arguments, source.below_root()?);
+    /// Downloads a single file, and reports the result as text or JSON.
+    async fn download_file(&self, source: &RemotePath, target: &LocalTarget) -> Result<(), Failure> {
+        let arguments = self.arguments;
+        let name = source.below_root()?;
         let progress = ProgressDisplay::new(arguments.verb(), &name.to_string(), arguments.is_quiet());
-        let out = (!arguments.verify_only && !target.is_standard_output()).then_some(target.path.as_path());
+        let out = if arguments.verify_only || target.is_standard_output() { None } else { Some(target.path.as_path()) };
+
         let stat = async |name: FileName| self.client.tree().stat(name).await;
-        let found = source.with_file(self.client, "download it with -r", stat).await;
-        let result = async {
-            let file = found.as_ref().map_err(Failure::clone)?;
-            if let Some(out) = out.filter(|_| target.has_source_name) {
+        let lookup = source.with_file(self.client, "download it with -r", stat).await;
+
+        // Collect any failure instead of returning it, because the JSON line reports it too.
+        let download = async {
+            let file = lookup.as_ref().map_err(Failure::clone)?;
+            if target.has_source_name
+                && let Some(out) = out
+            {
                 let parent = directory_of(out).to_owned();
                 blocking(self.world, move || create_directories(&parent, Path::new(""), 0o777)).await??;
             }
             self.fetch(file, out, &progress).await
         };
-        let result = result.await;
-        let result = match result {
+
+        // A directory download skips these files, but here the user asked for exactly this one.
+        let result = match download.await {
             Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => {
                 let message = format!("{name} is a symbolic link that points outside of the directory");
                 Err(Failure::new(FailureKind::Refused, message).hint("use --all-links to restore it"))
@@ -222,11 +255,13 @@ impl Download<'_> {
             }
             result => result,
         };
+
         if arguments.json {
             let mut lines = JsonLines::default();
-            lines.print(&self.file_result(name, found.as_ref().ok(), out, &result).report(arguments.goal()));
+            lines.print(&self.file_result(name, lookup.as_ref().ok(), out, &result).report(arguments.goal()));
             return lines.conclude(result.map(drop));
         }
+
         match (result?.outcome, out) {
             (Outcome::Unchanged, Some(out)) => {
                 drop(progress);
@@ -239,7 +274,9 @@ impl Download<'_> {
         Ok(())
     }
 
-    /// Downloads a file to the local path `out`. Without `out`, writes the file to standard output or only verifies it.
+    /// Downloads a file to the local path `out`.
+    ///
+    /// Without `out`, it writes the file to standard output, or only verifies it.
     async fn fetch(
         &self,
         file: &FileInfo,
@@ -247,24 +284,30 @@ impl Download<'_> {
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
         let request = self.arguments.request();
-        if let Some(out) = out.filter(|out| !is_stream(out) || is_special_file(out, file.attributes.file_type)) {
+        if let Some(out) = out
+            && (!is_stream(out) || is_special_file(out, file.attributes.file_type))
+        {
             return self.saver.save(file, out, Path::new(OsStr::from_bytes(file.name.base())), request, progress).await;
         }
-        // A program may wait for the first bytes.
+
+        // The output is a stream. Deliver the first bytes early, because a program may be waiting for them.
         let request = DownloadRequest { starts_early: !self.arguments.verify_only, ..request };
         let reader = self.client.download(file, &request)?;
+
         if let Some(out) = out {
-            let failed = |cause: &io::Error| Failure::local_file("write", out, cause);
+            let write_failure = |cause: &io::Error| Failure::local_file("write", out, cause);
             let path = out.to_owned();
-            let opening = blocking(self.world, move || {
+            let open_job = blocking(self.world, move || {
                 let stream = open_stream(&path)?;
                 Ok((stream.try_clone()?, stream))
             });
-            let (writer, stream) = opening.await?.map_err(|cause| failed(&cause))?;
-            write_all(self.world, reader, writer, progress, failed).await?;
-            blocking(self.world, move || sync(&stream)).await?.map_err(|cause| failed(&cause))?;
+            let (writer, stream) = open_job.await?.map_err(|cause| write_failure(&cause))?;
+
+            write_all(self.world, reader, writer, progress, write_failure).await?;
+            blocking(self.world, move || sync(&stream)).await?.map_err(|cause| write_failure(&cause))?;
             return Ok(Outcome::Copied.into());
         }
+
         if self.arguments.verify_only {
             write_all(self.world, reader, io::sink(), progress, Failure::output).await?;
         } else {
@@ -273,6 +316,7 @@ impl Download<'_> {
         Ok(Outcome::Copied.into())
     }
 
+    /// Collects the fields of a file's JSON line. `file` is `None` if its lookup failed.
     fn file_result<'b>(
         &self,
         name: &'b FileName,
@@ -284,6 +328,7 @@ impl Download<'_> {
             Some(range) => range.resolve(file.size).ok().map(|span| span.length),
             None => Some(file.size),
         });
+
         FileResult { name: Some(name), path, id: file.map(|file| file.inode), bytes, result }
     }
 }

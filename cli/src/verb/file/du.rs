@@ -1,4 +1,6 @@
-//! `du`: shows how much space directories use. The cluster has the sums, so the time does not depend on the number of files.
+//! `du`: shows how much space directories use.
+//!
+//! The cluster maintains the totals, so the time does not depend on the number of files.
 
 pub mod references;
 
@@ -50,10 +52,10 @@ pub struct DuArgs {
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Accepted out of habit: only totals is the default
+    /// Ignored, for compatibility with du: only totals are shown by default
     #[arg(short = 's', hide = true, conflicts_with = "depth")]
     _summarise: bool,
-    /// Accepted out of habit: sizes always have units
+    /// Ignored, for compatibility with du: sizes always have units
     #[arg(short = 'h', hide = true)]
     _human: bool,
     /// Print help
@@ -61,24 +63,30 @@ pub struct DuArgs {
     _help: Option<bool>,
 }
 
-/// The lines that are not printed yet.
+/// Buffers the lines of output, and prints them one page at a time.
 struct UsageLines {
     as_json: bool,
+    /// True once the table's heading has been printed.
     has_heading: bool,
-    waiting: Vec<UsageReport>,
+    buffer: Vec<UsageReport>,
 }
 
 impl DuArgs {
     pub fn run(self) -> Result<(), Failure> {
         let mut paths = RemotePath::all(&self.paths, self.name.as_ref());
-        paths.extend(paths.is_empty().then(RemotePath::default));
-        let mut lines = UsageLines { as_json: self.json, has_heading: false, waiting: Vec::new() };
+        if paths.is_empty() {
+            paths.push(RemotePath::default());
+        }
+
+        let mut lines = UsageLines { as_json: self.json, has_heading: false, buffer: Vec::new() };
         let outcome = run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
             async |_, client| {
                 for_each(&paths, async |path| {
-                    let (selection, tree) = (path.select(client).await?, client.tree());
+                    let selection = path.select(client).await?;
+                    let tree = client.tree();
                     let usage = tree.usage(path.target()).await?.usage;
+
                     if self.references {
                         let names = ReferenceNames { prefix: selection.text(), is_whole: selection.is_file() };
                         let sums = dfs_client::report::reference_usage(tree, names, &usage).await?;
@@ -89,38 +97,49 @@ impl DuArgs {
                 .await
             },
         );
+
+        // Print the buffered lines even after a failure.
         outcome.and(lines.flush())
     }
 }
 
-/// Adds the directories down to `depth` levels below one, in the order of their names, and then that one.
+/// Adds lines for the directory `prefix` and its subdirectories, down to `depth` levels.
+///
+/// As in du(1), a directory follows its subdirectories. Those are sorted by name.
 async fn walk(tree: &Tree, prefix: NameBytes, usage: Usage, depth: u16, lines: &mut UsageLines) -> Result<(), Failure> {
-    let (mut below, mut more) = (Vec::<(NameBytes, Usage)>::new(), depth > 0 && usage.directories > 0);
-    while more {
-        let page = match tree.usage_page(usage.inode, below.last().map(|(_, last)| last.inode)).await {
-            // It was removed meanwhile.
+    let mut children = Vec::<(NameBytes, Usage)>::new();
+    let mut has_more = depth > 0 && usage.directories > 0;
+    while has_more {
+        let page = match tree.usage_page(usage.inode, children.last().map(|(_, last)| last.inode)).await {
+            // The directory was removed during the walk.
             Err(ClientError::Refused(Refusal::DirectoryGone | Refusal::NotFound)) => break,
             page => page?,
         };
-        more = page.more;
-        below.extend(page.directories);
+        has_more = page.more;
+        children.extend(page.directories);
     }
-    below.sort_by(|(first, _), (second, _)| first.cmp(second));
-    for (name, inner) in below {
-        Box::pin(walk(tree, NameBytes::concat(&[&prefix, &name, b"/"]), inner, depth - 1, lines)).await?;
+
+    children.sort_by(|(first, _), (second, _)| first.cmp(second));
+    for (name, child_usage) in children {
+        Box::pin(walk(tree, NameBytes::concat(&[&prefix, &name, b"/"]), child_usage, depth - 1, lines)).await?;
     }
-    lines.waiting.push(UsageReport::new(&prefix, &usage));
-    if lines.waiting.len() == PAGE_LINES { lines.flush() } else { Ok(()) }
+
+    lines.buffer.push(UsageReport::new(&prefix, &usage));
+    if lines.buffer.len() == PAGE_LINES { lines.flush() } else { Ok(()) }
 }
 
 impl UsageLines {
+    /// Prints the buffered lines. Only the first page gets a heading.
     fn flush(&mut self) -> Result<(), Failure> {
-        let reports = std::mem::take(&mut self.waiting);
+        let reports = std::mem::take(&mut self.buffer);
         if self.as_json || reports.is_empty() {
             return print_lines(&reports);
         }
-        let table = table(&reports);
-        print(if std::mem::replace(&mut self.has_heading, true) { table.without_heading() } else { table })?;
+
+        let page = if self.has_heading { table(&reports).without_heading() } else { table(&reports) };
+        self.has_heading = true;
+        print(page)?;
+
         for report in reports {
             if let Some(bytes) = report.kept_bytes.filter(|bytes| *bytes > 0).map(ByteCount) {
                 note(format_args!("{} also has {bytes} in older versions, parts and held files", report.name));
@@ -135,7 +154,8 @@ fn table(reports: &[UsageReport]) -> Table<6> {
     for report in reports {
         let quota = Quota { bytes: report.limit_bytes, files: report.limit_files };
         let quota = if quota == Quota::default() { "-".to_owned() } else { quota.to_string() };
-        let (stored, size) = (ByteCount(report.stored_bytes), ByteCount(report.size_bytes));
+        let stored = ByteCount(report.stored_bytes);
+        let size = ByteCount(report.size_bytes);
         table.row([&stored, &size, &report.files, &report.directories, &quota, &report.name]);
     }
     table

@@ -1,4 +1,6 @@
-//! `list` and `ls`: print files, directories and open (unfinished) uploads. Prints each page as it arrives.
+//! `list` and `ls`: print files, directories and open (unfinished) uploads.
+//!
+//! Each page is printed as it arrives.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::remote_path::remote_path;
@@ -57,7 +59,7 @@ pub struct ListArgs {
 pub struct LsArgs {
     #[command(flatten)]
     common: CommonArgs,
-    /// Accepted out of habit: sizes always have units, and no name is hidden
+    /// Ignored, for compatibility with ls: sizes always have units, and no name is hidden
     #[arg(short = 'h', short_alias = 'a', action = ArgAction::Count, hide = true)]
     _habits: u8,
     /// Print help
@@ -99,9 +101,11 @@ struct CommonArgs {
 struct Format<'a, R> {
     /// Returns the JSON object without any rows. The flag is true if the limit left out rows.
     empty_json: fn(bool) -> String,
+    /// Formats one row as JSON.
     json: fn(&R) -> String,
-    /// Formats a page. The flag is true for the first one.
+    /// Formats a page as text. The flag is true for the first page.
     text: &'a dyn Fn(&[R], bool) -> String,
+    /// The text to print if there are no rows.
     if_none: &'static str,
 }
 
@@ -122,22 +126,24 @@ impl ListArgs {
 
 impl LsArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let directory = if let [only] = &self.common.paths[..] { only.prefix() } else { NameBytes::default() };
+        let directory = if let [path] = &self.common.paths[..] { path.prefix() } else { NameBytes::default() };
         self.common.run(&directory)
     }
 }
 
 impl CommonArgs {
-    /// Lists the names. Those of existing files are shown without `directory`.
+    /// Prints the listing. Names of existing files are shown relative to `directory`.
     fn run(&self, directory: &NameBytes) -> Result<(), Failure> {
         if self.prefix.as_ref().is_some_and(|prefix| prefix.len() > NAME_BYTES_MAX) {
             let message = format!("the prefix is longer than {NAME_BYTES_MAX} bytes, the limit for names");
             return Err(Failure::new(FailureKind::Usage, message));
         }
+
         let selections: Vec<Selection> = match &self.paths[..] {
             [] => vec![Selection::Prefix(self.prefix.clone().unwrap_or_default())],
             paths => paths.iter().flat_map(RemotePath::selections).collect(),
         };
+
         run_with_client(
             |world| self.cluster.of(&self.paths)?.client(world),
             async |_, client| {
@@ -149,25 +155,29 @@ impl CommonArgs {
                 if self.all {
                     self.list_uploads(client, &selections).await?;
                 }
+
+                // Close the JSON object that the first listing opened.
                 if self.json { print("}\n") } else { Ok(()) }
             },
         )
     }
 
     async fn list_deleted(&self, client: &Client, selections: &[Selection]) -> Result<(), Failure> {
-        let files = async |selection: &Selection, after: Option<&Vec<u8>>, limit| {
-            let (prefix, after) = (selection.text(), after.cloned());
+        let fetch_page = async |selection: &Selection, after: Option<&Vec<u8>>, limit| {
+            let prefix = selection.text();
+            let after = after.cloned();
             let request = ListDeleted { prefix, whole_name: selection.is_file(), after, limit };
             let DeletedPage { files, next } = client.tree().list_deleted_page(&request).await?;
             Ok((files, next))
         };
+
         let format = Format {
             empty_json: |more| json::line(&DeletedListReport { deleted_files: Vec::new(), more }),
             json: |file: &DeletedFile| json::line(&DeletedFileReport::from(file)),
             text: &|files: &[DeletedFile], is_first| page_text(deleted_table(files), is_first),
             if_none: "no deleted files\n",
         };
-        self.print_pages(&format, selections, files, if self.json { "{" } else { "" }).await
+        self.print_pages(&format, selections, fetch_page, if self.json { "{" } else { "" }).await
     }
 
     async fn list_existing(
@@ -176,31 +186,38 @@ impl CommonArgs {
         selections: &[Selection],
         directory: &NameBytes,
     ) -> Result<(), Failure> {
-        // A name that does not exist is an error, unless it may be that of an open upload.
-        let mut existing = Vec::new();
-        for path in self.paths.iter().filter(|_| !self.all) {
-            existing.push(path.select(client).await?);
+        // Fail if a name does not exist. Skip this check with `--all`, where it may name an open upload.
+        let mut checked_selections = Vec::new();
+        if !self.all {
+            for path in &self.paths {
+                checked_selections.push(path.select(client).await?);
+            }
         }
-        let selections = if existing.is_empty() { selections } else { &existing[..] };
-        let entries = async |selection: &Selection, after: Option<&NameBytes>, limit| {
-            let (prefix, after) = (selection.text(), after.cloned());
+        let selections = if checked_selections.is_empty() { selections } else { &checked_selections[..] };
+
+        let fetch_page = async |selection: &Selection, after: Option<&NameBytes>, limit| {
+            let prefix = selection.text();
+            let after = after.cloned();
             let EntryPage { mut entries, more, .. } = match selection {
                 Selection::File(name) => {
                     let file =
                         client.tree().find(name.clone()).await?.filter(|entry| matches!(entry, ListEntry::File(_)));
-                    EntryPage { entries: Vec::from_iter(file), ..EntryPage::default() }
+                    EntryPage { entries: file.into_iter().collect(), ..EntryPage::default() }
                 }
                 _ if self.recursive => client.tree().list_page(&ListFiles { prefix, after, limit }).await?,
                 _ => client.tree().list_level_page(&ListLevel { start: InodeId::ROOT, prefix, after, limit }).await?,
             };
-            let next = entries.last().filter(|_| more).map(ListEntry::text);
+
+            // Take the position of the next page before any entries are filtered out.
+            let next = if more { entries.last().map(ListEntry::text) } else { None };
             if self.recursive {
-                // The files in the other directories show that these exist.
+                // Show only empty directories. The others appear in the names of their files.
                 entries.retain(|entry| !matches!(entry, ListEntry::Directory(info) if info.entries > 0));
             }
             entries.retain(|entry| entry.text() != *directory);
             Ok((entries, next))
         };
+
         let format = Format {
             empty_json: |more| json::line(&ListReport { entries: Vec::new(), more }),
             json: |entry: &ListEntry| json::line(&EntryReport::from(entry)),
@@ -209,11 +226,11 @@ impl CommonArgs {
             },
             if_none: if self.long { "no files\n" } else { "" },
         };
-        self.print_pages(&format, selections, entries, if self.json { "{" } else { "" }).await
+        self.print_pages(&format, selections, fetch_page, if self.json { "{" } else { "" }).await
     }
 
     async fn list_uploads(&self, client: &Client, selections: &[Selection]) -> Result<(), Failure> {
-        let uploads = async |selection: &Selection, after: Option<&(FileName, BlobNumber)>, limit| {
+        let fetch_page = async |selection: &Selection, after: Option<&(FileName, BlobNumber)>, limit| {
             let request = ListUploads { prefix: selection.text(), after: after.cloned(), limit };
             let mut page = client.tree().list_uploads_page(&request).await?;
             if let Selection::File(name) = selection {
@@ -222,17 +239,19 @@ impl CommonArgs {
             let next = page.next_after();
             Ok((page.uploads, next))
         };
+
         let format = Format {
             empty_json: |more| json::line(&UploadListReport { open_uploads: Vec::new(), more_open_uploads: more }),
             json: |upload: &OpenUpload| json::line(&OpenUploadReport::from(upload)),
             text: &|uploads: &[OpenUpload], is_first| page_text(upload_table(uploads), is_first),
             if_none: "no open uploads\n",
         };
-        self.print_pages(&format, selections, uploads, if self.json { ",\n" } else { "\n" }).await
+        self.print_pages(&format, selections, fetch_page, if self.json { ",\n" } else { "\n" }).await
     }
 
-    /// Prints all pages of all selections as text, or as two fields of a JSON object. `fetch` returns the rows of the page
-    /// after a position, and the position at its end if there are more. Prints nothing until there are rows to print.
+    /// Prints all pages of all selections, as text or as two fields of a JSON object.
+    ///
+    /// `fetch` takes a selection, a position and a limit. It returns the rows after that position, and the next position if there are more rows. `opening` is printed along with the first rows.
     async fn print_pages<R, P: PartialEq>(
         &self,
         format: &Format<'_, R>,
@@ -240,34 +259,59 @@ impl CommonArgs {
         mut fetch: impl AsyncFnMut(&Selection, Option<&P>, u32) -> Result<(Vec<R>, Option<P>), ClientError>,
         opening: &str,
     ) -> Result<(), Failure> {
-        let mut left = self.limit.unwrap_or(u64::MAX);
-        let (mut position, mut is_first) = (None, true);
-        let more = loop {
-            let limit = u32::try_from(left.min(LIST_PAGE_MAX as u64)).unwrap_or(u32::MAX);
+        let mut rows_left = self.limit.unwrap_or(u64::MAX);
+        let mut position = None;
+        let mut is_first = true;
+
+        let is_truncated = loop {
+            let limit = u32::try_from(rows_left.min(LIST_PAGE_MAX as u64)).unwrap_or(u32::MAX);
             let (page, next) = fetch(&selections[0], position.as_ref(), limit).await?;
-            left = left.saturating_sub(page.len() as u64);
-            // A page that ends where it begins would cause an endless loop.
+            rows_left = rows_left.saturating_sub(page.len() as u64);
+
+            // Move to the next selection after its last page. Do the same if the position did not advance, which would otherwise loop forever.
             position = next.filter(|next| Some(next) != position.as_ref());
             if position.is_none() {
                 selections = &selections[1..];
             }
-            let is_last = left == 0 || selections.is_empty();
-            if !page.is_empty() || is_first && is_last {
-                let rows = || page.iter().map(format.json).collect::<Vec<_>>().join(",\n");
-                print(match (is_first, self.json) {
-                    (true, true) => format!("{opening}{}[\n{}", format.around_rows(false).0, rows()),
-                    (true, false) if page.is_empty() => format!("{opening}{}", format.if_none),
-                    (true, false) => format!("{opening}{}", (format.text)(&page, true)),
-                    (false, true) => format!(",\n{}", rows()),
-                    (false, false) => (format.text)(&page, false),
-                })?;
+
+            let is_last = rows_left == 0 || selections.is_empty();
+            let is_empty_listing = page.is_empty() && is_first && is_last;
+            if !page.is_empty() || is_empty_listing {
+                print(self.format_page(format, &page, is_first, opening))?;
                 is_first = false;
             }
+
             if is_last {
                 break !selections.is_empty();
             }
         };
-        if self.json { print(format_args!("\n]{}", format.around_rows(more).1)) } else { Ok(()) }
+
+        if self.json {
+            let (_, after_rows) = format.around_rows(is_truncated);
+            print(format_args!("\n]{after_rows}"))?;
+        }
+        Ok(())
+    }
+
+    /// Formats one page of a listing. The first page starts with `opening`.
+    fn format_page<R>(&self, format: &Format<'_, R>, page: &[R], is_first: bool, opening: &str) -> String {
+        if self.json {
+            let rows = page.iter().map(format.json).collect::<Vec<_>>().join(",\n");
+            if !is_first {
+                return format!(",\n{rows}");
+            }
+
+            let (before_rows, _) = format.around_rows(false);
+            return format!("{opening}{before_rows}[\n{rows}");
+        }
+
+        if !is_first {
+            (format.text)(page, false)
+        } else if page.is_empty() {
+            format!("{opening}{}", format.if_none)
+        } else {
+            format!("{opening}{}", (format.text)(page, true))
+        }
     }
 }
 
@@ -275,12 +319,13 @@ fn page_text<const N: usize>(table: Table<N>, is_first: bool) -> String {
     if is_first { table.to_string() } else { table.without_heading().to_string() }
 }
 
-/// Returns the name of an entry without `directory`, if it is below that.
+/// Returns an entry's name relative to `directory`, or its full name if it is outside.
 fn relative_name(entry: &ListEntry, directory: &NameBytes) -> NameBytes {
     let name = entry.text();
     name.strip_prefix(&**directory).unwrap_or(&name[..]).into()
 }
 
+/// Formats one name per line, with directories in colour.
 fn names(entries: &[ListEntry], directory: &NameBytes) -> String {
     let line = |entry: &ListEntry| match entry {
         ListEntry::Directory(_) => Stream::Output.paint(Tone::Directory, relative_name(entry, directory)) + "\n",
@@ -313,14 +358,15 @@ fn deleted_table(files: &[DeletedFile]) -> Table<5> {
     for DeletedFile { entry, reason, removed_ms, left_ms, .. } in files {
         let (id, size) = match (entry, reason) {
             (ListEntry::Directory(_), _) => ("-".to_owned(), "-".to_owned()),
-            // The inode has other bytes now, so only the revision identifies this version.
+            // Show the revision: the inode number now refers to the newer contents.
             (ListEntry::File(file), RemovalReason::Overwritten) => {
                 (file.revision().to_string(), ByteCount(file.size).to_string())
             }
             (ListEntry::File(file), _) => (file.inode.to_string(), ByteCount(file.size).to_string()),
         };
-        let happened = format!("{reason} {} ago", span_ms(*removed_ms));
-        table.row([&id, &size, &happened, &span_ms(*left_ms), &entry.text()]);
+
+        let event = format!("{reason} {} ago", span_ms(*removed_ms));
+        table.row([&id, &size, &event, &span_ms(*left_ms), &entry.text()]);
     }
     table
 }
@@ -330,11 +376,12 @@ fn upload_table(uploads: &[OpenUpload]) -> Table<5> {
     for upload in uploads {
         let (size, chunks) = match upload.size_hint {
             Some(size) => {
-                let all = upload.chunk_size.chunk_count(size);
-                (ByteCount(size).to_string(), format!("{} of {all}", upload.chunks))
+                let total = upload.chunk_size.chunk_count(size);
+                (ByteCount(size).to_string(), format!("{} of {total}", upload.chunks))
             }
             None => ("unknown".to_owned(), upload.chunks.to_string()),
         };
+
         table.row([&upload.blob, &size, &chunks, &span_ms(upload.idle_ms), &upload.name]);
     }
     table
@@ -361,6 +408,7 @@ mod tests {
               -        -       -       -  -                    photos/2026/\n \
               7  4.0 MiB       2       3  2026-11-22 08:36:05  photos/cat.jpg\n"
         );
+
         let json = entries.each_ref().map(|entry| value(&EntryReport::from(entry)));
         assert_eq!(json[0], json!({ "type": "directory", "name": "photos/2026/", "entries": 3 }));
         assert_eq!((&json[1]["type"], &json[1]["modified"]), (&"file".into(), &"2026-11-22T08:36:05Z".into()));
@@ -372,6 +420,7 @@ mod tests {
         let directory = trash_item(ListEntry::Directory(directory_info("photos", 0)), RemovalReason::Deleted);
         let files =
             [directory, file(RemovalReason::Deleted), file(RemovalReason::Replaced), file(RemovalReason::Overwritten)];
+
         assert_eq!(
             deleted_table(&files).to_string().lines().collect::<Vec<_>>(),
             [
@@ -382,6 +431,7 @@ mod tests {
                 "7@230  2 KiB  overwritten 4 min 10 s ago  1 h 0 min       photos/cat.jpg",
             ]
         );
+
         let json = files.each_ref().map(|file| value(&DeletedFileReport::from(file)));
         assert_eq!(json.each_ref().map(|item| &item["reason"]), ["deleted", "deleted", "replaced", "overwritten"]);
         assert_eq!((&json[0]["type"], &json[3]["revision"]), (&"directory".into(), &"7@230".into()));
@@ -389,7 +439,7 @@ mod tests {
 
     #[test]
     fn an_open_upload_shows_how_far_it_is_and_since_when_nothing_happens() {
-        let sized = OpenUpload {
+        let with_size = OpenUpload {
             blob: BlobNumber(9),
             name: FileName::new("a").unwrap(),
             chunk_size: ChunkSize::default(),
@@ -397,16 +447,17 @@ mod tests {
             size_hint: Some(40 << 20),
             idle_ms: 250_000,
         };
-        let unsized_ = OpenUpload { size_hint: None, ..sized.clone() };
+        let without_size = OpenUpload { size_hint: None, ..with_size.clone() };
+
         assert_eq!(
-            upload_table(&[sized, unsized_.clone()]).to_string().lines().collect::<Vec<_>>(),
+            upload_table(&[with_size, without_size.clone()]).to_string().lines().collect::<Vec<_>>(),
             [
                 "BLOB     SIZE  UPLOADED CHUNKS        IDLE  OPEN UPLOAD",
                 "   9   40 MiB          3 of 10  4 min 10 s  a",
                 "   9  unknown                3  4 min 10 s  a",
             ]
         );
-        assert!(value(&OpenUploadReport::from(&unsized_))["size_bytes"].is_null());
+        assert!(value(&OpenUploadReport::from(&without_size))["size_bytes"].is_null());
     }
 
     #[test]

@@ -34,7 +34,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use tracing_subscriber::prelude::*;
 
-/// The pause before the next try to reach a cluster that does not respond. A try takes some seconds itself.
+/// Pause between attempts to reach a cluster at startup. An attempt itself takes a few seconds.
 const START_PAUSE: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\
@@ -108,7 +108,7 @@ pub struct MountArgs {
     /// The source in the kernel's table of mounts
     #[arg(long, hide = true)]
     source_name: Option<String>,
-    /// This is the process in the background. It prints a line when the mount is ready
+    /// Marks the background process, which prints a line when the mount is ready
     #[arg(long, hide = true)]
     detached: bool,
     /// For tests: make this background task panic at each SIGUSR1
@@ -122,30 +122,40 @@ fn parse_task(text: &str) -> Result<TaskName, &'static str> {
 
 fn parse_cache_size(text: &str) -> Result<usize, String> {
     let ByteCount(bytes) = text.parse().map_err(|error: InvalidByteCount| error.to_string())?;
-    let (min, max) = (ByteCount(*INODE_CACHE_BYTES.start() as u64), ByteCount(*INODE_CACHE_BYTES.end() as u64));
-    let bytes = usize::try_from(bytes).ok().filter(|bytes| INODE_CACHE_BYTES.contains(bytes));
-    bytes.ok_or_else(|| format!("the size must be between {min} and {max}"))
+    let min = ByteCount(*INODE_CACHE_BYTES.start() as u64);
+    let max = ByteCount(*INODE_CACHE_BYTES.end() as u64);
+
+    match usize::try_from(bytes) {
+        Ok(bytes) if INODE_CACHE_BYTES.contains(&bytes) => Ok(bytes),
+        _ => Err(format!("the size must be between {min} and {max}")),
+    }
 }
 
 impl MountArgs {
     pub fn run(mut self) -> Result<(), Failure> {
-        let running = MountPoint::find(&self.directory).filter(|mount| !matches!(mount.status(), Ok(None)));
+        // Ignore an existing mount whose process has died.
+        let live_mount = MountPoint::find(&self.directory).filter(|mount| !matches!(mount.status(), Ok(None)));
         if self.remount {
-            let absent = || {
-                Failure::new(
+            let Some(mount) = live_mount else {
+                return Err(Failure::new(
                     FailureKind::NotFound,
                     format_args!("no cluster is mounted on {}", self.directory.display()),
-                )
+                ));
             };
-            let changed = running.ok_or_else(absent)?.remount(self.read_only, self.noexec);
-            return changed.map_err(|cause| Failure::local_file("remount", &self.directory, &cause));
-        } else if self.if_absent && running.is_some() {
+            let outcome = mount.remount(self.read_only, self.noexec);
+            return outcome.map_err(|cause| Failure::local_file("remount", &self.directory, &cause));
+        }
+        if self.if_absent && live_mount.is_some() {
             return Ok(());
         }
+
+        // A source such as `prod:photos` is short for `--cluster` and `--prefix`.
         match self.source.as_deref().map(Location::parse).transpose()? {
             Some(Location::Cluster(source)) => {
                 self.prefix = source.name;
-                self.cluster.cluster = source.cluster.map(|name| name.path()).transpose()?.or(self.cluster.cluster);
+                if let Some(name) = source.cluster {
+                    self.cluster.cluster = Some(name.path()?);
+                }
             }
             Some(local) => {
                 return Err(Failure::new(FailureKind::Usage, format_args!("{local} is not in a cluster"))
@@ -153,69 +163,65 @@ impl MountArgs {
             }
             None => {}
         }
+
         if self.detach && !self.detached {
             return start_in_background();
         }
+
         runtime::avoid_huge_pages();
-        // Each open file may need a temporary one.
+
+        // Raise the limit of file descriptors, because each open file may need a temporary file.
         let limit = rustix::process::getrlimit(Resource::Nofile);
         let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+
         let log = tracing_subscriber::fmt()
             .with_env_filter("dfs_mount=info,dfs_transport::renewal=info,dfs_transport::world=warn")
             .with_ansi(false)
             .with_writer(io::stderr);
         let _ = log.finish().with(Repeats::default()).try_init();
 
-        // The mount owns its tasks and those of its client, so that it can store its files after one of them has failed.
+        // Make the mount the owner of its own and its client's tasks, so that it can still store its files after a task fails.
         runtime::run(async |world| self.serve(&world.with_scope(world.scope.with_new_owner())).await)
     }
 
+    /// Mounts the cluster, and serves it until it is unmounted or a signal arrives.
     async fn serve(&self, world: &World) -> Result<(), Failure> {
-        let (timeout, mut interrupt) = (self.timeout, Interrupt::listen()?);
+        let timeout = self.timeout;
+        let mut interrupt = Interrupt::listen()?;
+
         let cluster = absolute(&self.cluster.path()?)?;
-        let patient = ClientSettings {
+        let client_settings = ClientSettings {
             operation_timeout: timeout,
             too_few_nodes_timeout: timeout,
             repair_timeout: timeout,
             read_timeout: timeout,
             ..ClientSettings::default()
         };
-        let client = connect::open(world, &cluster, self.bandwidth.limit(patient))?;
-        let mut log = self.detached.then(|| self.open_log()).transpose()?;
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let settings = MountSettings {
-            // Use a source other than the one in fstab: `mount -a` skips a line whose source is mounted, even if its process has died.
-            source: self.source_name.clone().unwrap_or_else(|| {
-                format!("{}:/{}", cluster.display(), self.prefix.as_ref().map(ToString::to_string).unwrap_or_default())
-            }),
-            prefix: self.prefix.clone(),
-            is_read_only: self.read_only,
-            allows_others: self.allow_other,
-            is_personal: self.personal || !(self.shared || self.allow_other || rustix::process::geteuid().is_root()),
-            label: format!("{}:{}", host.trim(), absolute(&self.directory)?.display()),
-            defers_exclusive_creates: self.local_excl,
-            refuses_programs: self.noexec,
-            temporary_directory: absolute(&self.temp_dir)?,
-            inode_cache_bytes: self.inode_cache,
-            timeout,
-        };
+        let client = connect::open(world, &cluster, self.bandwidth.limit(client_settings))?;
+
+        let mut log = if self.detached { Some(self.open_log()?) } else { None };
+        let settings = self.mount_settings(&cluster)?;
         let hides_files = self.directory.read_dir().is_ok_and(|mut entries| entries.next().is_some());
-        let (directory, began) = (absolute(&self.directory)?, Instant::now());
+        let directory = absolute(&self.directory)?;
+
+        let start_time = Instant::now();
         let start = async {
             loop {
-                match Mount::start(world, client.clone(), &directory, settings.clone())
-                    .await
-                    .map_err(|error| self.explain(error))
+                let failure = match Mount::start(world, client.clone(), &directory, settings.clone()).await {
+                    Ok(mount) => return Ok(mount),
+                    Err(error) => self.explain(error),
+                };
+
+                let may_wait = self.wait_in_background || (self.wait && start_time.elapsed() < timeout);
+                if failure.kind != FailureKind::Unavailable || !may_wait {
+                    return Err(failure);
+                }
+
+                if self.wait_in_background
+                    && let Some(log) = log.take()
                 {
-                    Err(failure) if failure.kind == FailureKind::Unavailable && self.wait_in_background => {
-                        if let Some(log) = log.take() {
-                            note("the cluster does not respond; it will be mounted when it does");
-                            leave_terminal(log);
-                        }
-                    }
-                    Err(failure)
-                        if failure.kind == FailureKind::Unavailable && self.wait && began.elapsed() < timeout => {}
-                    started => return started,
+                    note("the cluster does not respond; it will be mounted when it does");
+                    leave_terminal(log);
                 }
                 sleep(START_PAUSE).await;
             }
@@ -225,6 +231,7 @@ impl MountArgs {
             failure = world.scope.failed() => return Err(self.explain(MountError::Failed(failure))),
             () = interrupt.received() => return Err(Failure::interrupted()),
         };
+
         let panics = inject_panics(world, self.panic_on_signal);
         if hides_files {
             note(format_args!("the files in {} are hidden until it is unmounted", self.directory.display()));
@@ -234,32 +241,70 @@ impl MountArgs {
             None if self.detached => note(format_args!("mounted on {}", directory.display())),
             None => note(format_args!("mounted on {}; Ctrl-C unmounts", self.directory.display())),
         }
+
         tokio::select! {
             () = mount.ended() => {}
             never = panics => match never {},
             () = interrupt.received() => {}
         }
-        waiting_for(&mount.status()).inspect(|waiting| note(format_args!("{waiting}; Ctrl-C gives up")));
+
+        // Store the remaining changes, unless another signal arrives first.
+        if let Some(pending_work) = waiting_for(&mount.status()) {
+            note(format_args!("{pending_work}; Ctrl-C gives up"));
+        }
         tokio::select! {
-            stopped = mount.stop() => stopped.map_err(|error| self.explain(error))?,
+            outcome = mount.stop() => outcome.map_err(|error| self.explain(error))?,
             () = interrupt.received() => return Err(Failure::interrupted()),
         }
+
         client.close().await;
         Ok(())
     }
 
-    fn open_log(&self) -> Result<File, Failure> {
-        // At boot, there is no home directory.
-        let usual =
-            || BaseDirectory::State.path().map_or("/var/log/dfs-mount.log".into(), |state| state.join("mount.log"));
-        let path = self.log.clone().unwrap_or_else(usual);
-        let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        let file = directory.and_then(|()| File::options().append(true).create(true).mode(0o600).open(&path));
-        file.map_err(|cause| Failure::local_file("write", &path, &cause).hint("choose another file with --log"))
+    /// Converts the options into the mount's settings. `cluster` is the cluster's absolute path.
+    fn mount_settings(&self, cluster: &Path) -> Result<MountSettings, Failure> {
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let is_personal = self.personal || !(self.shared || self.allow_other || rustix::process::geteuid().is_root());
+
+        // Use a source other than the one in fstab: `mount -a` skips a line whose source is mounted, even if its process has died.
+        let source = self.source_name.clone().unwrap_or_else(|| {
+            format!("{}:/{}", cluster.display(), self.prefix.as_ref().map(ToString::to_string).unwrap_or_default())
+        });
+
+        Ok(MountSettings {
+            source,
+            prefix: self.prefix.clone(),
+            is_read_only: self.read_only,
+            allows_others: self.allow_other,
+            is_personal,
+            label: format!("{}:{}", host.trim(), absolute(&self.directory)?.display()),
+            defers_exclusive_creates: self.local_excl,
+            refuses_programs: self.noexec,
+            temporary_directory: absolute(&self.temp_dir)?,
+            inode_cache_bytes: self.inode_cache,
+            timeout: self.timeout,
+        })
     }
 
+    /// Opens the log file of a background mount for appending, and creates its directory.
+    fn open_log(&self) -> Result<File, Failure> {
+        // Fall back to /var/log, because a mount at boot has no home directory.
+        let default_path =
+            || BaseDirectory::State.path().map_or("/var/log/dfs-mount.log".into(), |state| state.join("mount.log"));
+        let path = self.log.clone().unwrap_or_else(default_path);
+
+        let write_failure =
+            |cause: io::Error| Failure::local_file("write", &path, &cause).hint("choose another file with --log");
+        if let Some(directory) = path.parent() {
+            std::fs::create_dir_all(directory).map_err(write_failure)?;
+        }
+        File::options().append(true).create(true).mode(0o600).open(&path).map_err(write_failure)
+    }
+
+    /// Converts a mount error into a failure with a hint for the user.
     fn explain(&self, error: MountError) -> Failure {
         const OTHER_DIRECTORY: &str = "choose another directory with --temp-dir";
+
         match error {
             MountError::Client(error) => error.into(),
             MountError::NoPrefix(ref name) => {
@@ -283,9 +328,11 @@ impl MountArgs {
     }
 }
 
-/// Listens for SIGUSR1 if there is a `task`. The returned future makes the task panic at each signal.
+/// Returns a future that makes `task` panic at each SIGUSR1, for tests.
+///
+/// The signal handler is installed at once, and only if there is a `task`.
 fn inject_panics(world: &World, task: Option<TaskName>) -> impl Future<Output = Infallible> {
-    let signals = task.and_then(|_| signal(SignalKind::user_defined1()).ok());
+    let signals = if task.is_some() { signal(SignalKind::user_defined1()).ok() } else { None };
 
     async move {
         if let Some((task, mut signals)) = task.zip(signals) {
@@ -298,9 +345,13 @@ fn inject_panics(world: &World, task: Option<TaskName>) -> impl Future<Output = 
     }
 }
 
-/// Writes to the log from now on, and lets the process that has started this one return.
+/// Detaches from the terminal, redirects standard error to `log`, and lets the parent exit.
 fn leave_terminal(log: File) {
-    let _ = (rustix::process::setsid(), std::env::set_current_dir("/"), rustix::stdio::dup2_stderr(log));
+    let _ = rustix::process::setsid();
+    let _ = std::env::set_current_dir("/");
+    let _ = rustix::stdio::dup2_stderr(log);
+
+    // The parent waits for this output in `start_in_background`.
     let _ = output::print("mounted\n");
 }
 
@@ -308,20 +359,25 @@ fn absolute(path: &Path) -> Result<PathBuf, Failure> {
     std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))
 }
 
-/// Runs the same command in another process, and waits until it has mounted the cluster or printed an error.
+/// Runs the same command in a child process, and waits until it is ready or has failed.
 fn start_in_background() -> Result<(), Failure> {
     let start = || -> io::Result<Option<i32>> {
         let arguments = fstab::arguments().map_err(io::Error::other)?;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg0("dfs-cli").args(["mount", "--detached"]).args(&arguments[2..]);
+
+        // The child writes to standard output when it is ready. If the pipe closes first, the child has exited.
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
         let is_ready = child.stdout.take().is_some_and(|mut output| output.read_exact(&mut [0]).is_ok());
         Ok(if is_ready { Some(0) } else { child.wait()?.code() })
     };
+
     let code = start()
         .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start a process: {}", plain(&cause))))?;
+
     match code.and_then(crate::command::exit::kind_of) {
         _ if code == Some(0) => Ok(()),
+        // The child has already printed its error.
         Some(kind) => Err(Failure::new(kind, "")),
         None => Err(Failure::new(FailureKind::Other, "the process of the mount was killed")),
     }

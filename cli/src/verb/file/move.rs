@@ -43,11 +43,16 @@ pub struct MoveArgs {
 
 impl MoveArgs {
     pub fn run(self) -> Result<(), Failure> {
-        if self.paths.iter().any(|path| path.is_bare() != self.paths[0].is_bare() || path.is_current_directory()) {
+        // A mix of paths with and without a cluster prefix, or `.`, means that the user named a local path.
+        let looks_local = |path: &RemotePath| path.is_bare() != self.paths[0].is_bare() || path.is_current_directory();
+        if self.paths.iter().any(looks_local) {
             return Err(Failure::new(FailureKind::Usage, "files cannot be moved from or to this machine")
                 .hint("use `dfs-cli cp` and delete the source; within a cluster, begin all names alike, and write the root as /"));
         }
-        self.paths.last().map_or(Ok(()), RemotePath::check_new)?;
+        if let Some(target) = self.paths.last() {
+            target.check_new()?;
+        }
+
         run_with_client(
             |world| self.cluster.of(&self.paths)?.client(world),
             async |_, client| {
@@ -59,15 +64,21 @@ impl MoveArgs {
     /// Returns each source with its new name.
     async fn plan(&self, client: &Client) -> Result<Vec<(RemotePath, FileName)>, Failure> {
         let Some((target, sources)) = self.paths.split_last() else {
-            return Ok(Vec::from_iter(self.from.clone().map(RemotePath::from).zip(self.to.clone())));
+            // Without positional arguments, `--from` and `--to` describe a single move.
+            let single_move = self.from.clone().map(RemotePath::from).zip(self.to.clone());
+            return Ok(single_move.into_iter().collect());
         };
+
         let is_directory = target.means_directory(client).await?;
         check_target(sources.len(), target, is_directory)?;
-        let plan = |source: &RemotePath| -> Result<_, Failure> {
+
+        let mut moves = Vec::new();
+        for source in sources {
             let base = source.below_root()?.base();
-            Ok((source.clone(), if is_directory { target.join(base)? } else { target.below_root()?.clone() }))
-        };
-        let moves = sources.iter().map(plan).collect::<Result<Vec<_>, _>>()?;
+            let new_name = if is_directory { target.join(base)? } else { target.below_root()?.clone() };
+            moves.push((source.clone(), new_name));
+        }
+
         check_distinct(moves.iter().map(|(_, to)| to), ToString::to_string)?;
         Ok(moves)
     }
@@ -75,11 +86,14 @@ impl MoveArgs {
     async fn rename(&self, client: &Client, source: &RemotePath, to: &FileName) -> Result<(), Failure> {
         let from = source.below_root()?;
         if source.is_directory() {
+            // The name ends with a slash, so fail unless it is a directory.
             source.select(client).await?;
         }
-        let moved = client.tree().move_name(from.clone(), to.clone()).await;
-        let moved = moved.map_err(|error| explain(error, from, to))?;
-        let slash = if matches!(moved, MovedName::Directory) { "/" } else { "" };
+
+        let outcome = client.tree().move_name(from.clone(), to.clone()).await;
+        let moved_name = outcome.map_err(|error| explain(error, from, to))?;
+
+        let slash = if matches!(moved_name, MovedName::Directory) { "/" } else { "" };
         if !self.quiet {
             note(format_args!("moved {from}{slash} to {to}{slash}"));
         }
@@ -117,7 +131,9 @@ mod tests {
 
     #[test]
     fn every_refusal_of_a_move_says_what_is_wrong_and_what_to_do() {
-        let (from, to) = (FileName::new("a").unwrap(), FileName::new("b/c").unwrap());
+        let from = FileName::new("a").unwrap();
+        let to = FileName::new("b/c").unwrap();
+
         for (error, kind, word) in [
             (ClientError::NameExists { name: to.clone() }, FailureKind::AlreadyExists, "b/c already exists"),
             (ClientError::Refused(Refusal::NameConflict), FailureKind::AlreadyExists, "below a file"),

@@ -1,4 +1,4 @@
-//! `purge`: ends the grace period of deleted and replaced files, so that their space is freed.
+//! `purge`: removes deleted and replaced files from the trash early, to free their space.
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
@@ -66,25 +66,29 @@ impl PurgeArgs {
     pub fn run(self) -> Result<(), Failure> {
         let selections = self.target.selections(self.recursive)?;
         check_can_confirm(self.yes)?;
-        let purged = run_with_client(
+
+        let totals = run_with_client(
             |world| self.cluster.of(&self.target.path)?.client(world),
             async |world, client| self.purge(world, client, selections).await,
         )?;
+
         if self.json {
-            return print(format_args!("{}\n", json::line(&PurgeReport::from(purged))));
+            return print(format_args!("{}\n", json::line(&PurgeReport::from(totals))));
         }
         if !self.quiet {
-            note(PurgeReport::from(purged));
+            note(PurgeReport::from(totals));
         }
         Ok(())
     }
 
+    /// Counts the selected files in the trash, asks for confirmation, and purges them.
     async fn purge(&self, world: &World, client: &Client, selections: Vec<Selection>) -> Result<Purged, Failure> {
-        let found = client.tree().count_deleted(&selections).await?;
-        if found.files + found.directories == 0 {
+        let totals = client.tree().count_deleted(&selections).await?;
+        if totals.files + totals.directories == 0 {
             return self.target.nothing_found(&selections);
         }
-        if !self.yes && !confirmed(world, found.purge_question(&selections)).await? {
+
+        if !self.yes && !confirmed(world, totals.purge_question(&selections)).await? {
             return Err(Failure::new(FailureKind::Other, "nothing was purged"));
         }
         Ok(client.tree().purge_all(&selections).await?)
@@ -92,11 +96,13 @@ impl PurgeArgs {
 }
 
 impl Target {
+    /// Returns the names to purge. Without a name, which means `--all`, it selects everything.
     fn selections(&self, is_recursive: bool) -> Result<Vec<Selection>, Failure> {
         let Some(path) = self.name.clone().map(RemotePath::from).or(self.path.clone()) else {
             return Ok(vec![Selection::Prefix(NameBytes::default())]);
         };
         path.below_root().map_err(|failure| failure.hint("name a file or directory, or use --all"))?;
+
         match path.file() {
             _ if is_recursive => Ok(path.selections()),
             Some(name) => Ok(vec![Selection::File(name.clone())]),
@@ -106,11 +112,12 @@ impl Target {
         }
     }
 
-    /// Returns the result if there is nothing to purge. That is an error only if the user has named something.
+    /// Returns the result when there is nothing to purge: an error, except with `--all`.
     fn nothing_found(&self, selections: &[Selection]) -> Result<Purged, Failure> {
         if self.all {
             return Ok(Purged::default());
         }
+
         Err(Failure::new(
             FailureKind::NotFound,
             format_args!("there is no deleted file {}", Selection::describe(selections)),
@@ -131,13 +138,15 @@ mod tests {
 
     #[test]
     fn the_question_says_what_would_be_purged() {
-        let found = Removal { files: 3, bytes: 2048, ..Removal::default() };
-        let asked = found.purge_question(&selections("a", false).unwrap());
-        assert_eq!(asked, "purge 3 deleted files (2 KiB) named a? This cannot be undone. [y/N] ");
+        let totals = Removal { files: 3, bytes: 2048, ..Removal::default() };
+        let question = totals.purge_question(&selections("a", false).unwrap());
+        assert_eq!(question, "purge 3 deleted files (2 KiB) named a? This cannot be undone. [y/N] ");
+
         let all = Target { all: true, ..Target::default() }.selections(false).unwrap();
-        assert!(found.purge_question(&all).contains("(2 KiB) in the whole cluster?"));
-        let asked = Removal { directories: 1, ..found }.purge_question(&selections("a", true).unwrap());
-        assert!(asked.contains("and 1 directory named a or below a/?"), "{asked}");
+        assert!(totals.purge_question(&all).contains("(2 KiB) in the whole cluster?"));
+
+        let question = Removal { directories: 1, ..totals }.purge_question(&selections("a", true).unwrap());
+        assert!(question.contains("and 1 directory named a or below a/?"), "{question}");
     }
 
     #[test]

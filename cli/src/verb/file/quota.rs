@@ -56,24 +56,10 @@ impl QuotaArgs {
         let path = self.name.clone().map(RemotePath::from).or(self.path.clone());
         let quotas = run_with_client(
             |world| self.cluster.of(&path)?.client(world),
-            async |_, client| {
-                let tree = client.tree();
-                let Some(path) = &path else { return Ok(Some(all(tree).await?)) };
-                let mut changed = None;
-                if let Some(change) = self.change() {
-                    changed = Some(tree.set_quota(path.target(), change).await.map_err(|error| explain(error, path))?);
-                }
-                match (tree.usage(path.target()).await, changed) {
-                    // A manager need not have the right to list.
-                    (Err(error), Some(quota)) if error.kind() == ErrorKind::Denied => {
-                        note(format_args!("the quota of {path} is now: {quota}"));
-                        Ok(None)
-                    }
-                    (shown, _) => Ok(Some(shown.map_err(|error| explain(error, path))?.quotas)),
-                }
-            },
+            async |_, client| self.change_and_fetch(client.tree(), path.as_ref()).await,
         )?;
         let Some(quotas) = quotas else { return Ok(()) };
+
         if self.json {
             return print_lines(quotas.iter().map(QuotaReport::from));
         }
@@ -85,19 +71,56 @@ impl QuotaArgs {
         Ok(())
     }
 
+    /// Applies the change, if there is one, and returns the quotas that apply to `path`.
+    ///
+    /// Without a path, it returns all quotas. If the user may change the quota but not read the usage, it prints the new quota and returns `None`.
+    async fn change_and_fetch(
+        &self,
+        tree: &Tree,
+        path: Option<&RemotePath>,
+    ) -> Result<Option<Vec<QuotaInfo>>, Failure> {
+        let Some(path) = path else { return Ok(Some(all_quotas(tree).await?)) };
+
+        let new_quota = match self.change() {
+            Some(change) => Some(tree.set_quota(path.target(), change).await.map_err(|error| explain(error, path))?),
+            None => None,
+        };
+
+        match (tree.usage(path.target()).await, new_quota) {
+            (Ok(usage), _) => Ok(Some(usage.quotas)),
+            // The change succeeded, but the right `manage` does not include `list`.
+            (Err(error), Some(quota)) if error.kind() == ErrorKind::Denied => {
+                note(format_args!("the quota of {path} is now: {quota}"));
+                Ok(None)
+            }
+            (Err(error), _) => Err(explain(error, path)),
+        }
+    }
+
+    /// Returns the change that the options request, or `None` if they only ask to show quotas.
     fn change(&self) -> Option<QuotaChange> {
-        let [bytes, files] = [self.bytes, self.files].map(|limit| limit.unwrap_or(LimitChange::Keep));
-        let change = self.bytes.or(self.files).map(|_| QuotaChange { bytes, files });
-        change.or(self.none.then(|| Quota::default().into()))
+        if self.bytes.is_some() || self.files.is_some() {
+            Some(QuotaChange {
+                bytes: self.bytes.unwrap_or(LimitChange::Keep),
+                files: self.files.unwrap_or(LimitChange::Keep),
+            })
+        } else if self.none {
+            Some(Quota::default().into())
+        } else {
+            None
+        }
     }
 }
 
-/// Returns all quotas, in the order of their names.
-async fn all(tree: &Tree) -> Result<Vec<QuotaInfo>, ClientError> {
-    let (mut quotas, mut after) = (Vec::new(), None);
+/// Returns all quotas, sorted by directory name.
+async fn all_quotas(tree: &Tree) -> Result<Vec<QuotaInfo>, ClientError> {
+    let mut quotas = Vec::new();
+    let mut after = None;
+
     loop {
         let page = tree.quota_page(after).await?;
         quotas.extend(page.quotas);
+
         after = page.next;
         if after.is_none() {
             quotas.sort_by(|first, second| first.directory.cmp(&second.directory));
@@ -106,6 +129,7 @@ async fn all(tree: &Tree) -> Result<Vec<QuotaInfo>, ClientError> {
     }
 }
 
+/// Converts the error of a quota request into a failure with a hint for the user.
 fn explain(error: ClientError, path: &RemotePath) -> Failure {
     match error {
         ClientError::NotFound { .. } => path.not_found().hint("`dfs-cli mkdir` creates a directory"),
@@ -120,38 +144,51 @@ fn explain(error: ClientError, path: &RemotePath) -> Failure {
 fn table(quotas: &[QuotaInfo]) -> Table<7> {
     let mut table = Table::new([">FULL", ">STORED", ">RESERVED", ">FILES", ">TRASH", ">ID", "DIRECTORY"]);
     for info in quotas {
-        let of_limit = |kind, show: fn(u64) -> String| {
-            let used = show(info.used.of(kind));
-            info.quota.limit(kind).map_or(used.clone(), |limit| format!("{used} of {}", show(limit)))
+        let usage_text = |kind, show: fn(u64) -> String| {
+            let usage = show(info.used.of(kind));
+            match info.quota.limit(kind) {
+                Some(limit) => format!("{usage} of {}", show(limit)),
+                None => usage,
+            }
         };
+        let scope = match info.user.as_ref() {
+            Some(user) => format!("{}/ and all else of {user}", info.directory),
+            None => format!("{}/", info.directory),
+        };
+
         table.row([
             &format!("{} %", info.percent()),
-            &of_limit(QuotaKind::Bytes, |bytes| ByteCount(bytes).to_string()),
+            &usage_text(QuotaKind::Bytes, |bytes| ByteCount(bytes).to_string()),
             &ByteCount(info.reserved.bytes),
-            &of_limit(QuotaKind::Files, |files| files.to_string()),
+            &usage_text(QuotaKind::Files, |files| files.to_string()),
             &ByteCount(info.trash.bytes),
             &info.inode,
-            &info.user.as_ref().map_or_else(
-                || format!("{}/", info.directory),
-                |user| format!("{}/ and all else of {user}", info.directory),
-            ),
+            &scope,
         ]);
     }
     table
 }
 
+/// Parses a limit of bytes, such as `100GiB`, or `none`.
 pub fn byte_limit(text: &str) -> Result<LimitChange, String> {
-    let bytes = (text != "none").then(|| text.parse::<ByteCount>()).transpose().map_err(|error| error.to_string())?;
-    Ok(LimitChange::Set(bytes.map(|bytes| bytes.0)))
+    if text == "none" {
+        return Ok(LimitChange::Set(None));
+    }
+
+    let ByteCount(bytes) = text.parse::<ByteCount>().map_err(|error| error.to_string())?;
+    Ok(LimitChange::Set(Some(bytes)))
 }
 
+/// Parses a limit of files, such as `5000` or `20k`, or `none`.
 pub fn file_limit(text: &str) -> Result<LimitChange, &'static str> {
     if text == "none" {
         return Ok(LimitChange::Set(None));
     }
+
     let units = [("k", 1_000), ("K", 1_000), ("M", 1_000_000), ("G", 1_000_000_000), ("", 1)];
-    let files =
-        units.into_iter().find_map(|(unit, size)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(size));
+    let files = units
+        .into_iter()
+        .find_map(|(suffix, factor)| text.strip_suffix(suffix)?.parse::<u64>().ok()?.checked_mul(factor));
     files.map(|files| LimitChange::Set(Some(files))).ok_or("write a whole number such as 5000, 20k or 1M, or none")
 }
 
@@ -162,6 +199,7 @@ mod tests {
     use crate::verb::command_line::CommandLine;
     use clap::Parser;
 
+    /// Parses the arguments of `quota`, and returns the change that they request.
     fn change(arguments: &str) -> Result<Option<QuotaChange>, clap::Error> {
         let line = CommandLine::try_parse_from(format!("dfs-cli quota {arguments}").split_whitespace())?;
         let Verb::Quota(arguments) = line.verb else { panic!("another verb") };
@@ -179,6 +217,7 @@ mod tests {
         ] {
             assert_eq!(old.changed(change(arguments).unwrap().unwrap()), Quota { bytes, files }, "{arguments}");
         }
+
         assert_eq!([change("").unwrap(), change("a").unwrap()], [None, None]);
         for wrong in ["--bytes 1KiB", "--none", "a --none --files 1", "a --files 1.5M", "a --bytes 1GB", "a -n b"] {
             assert!(change(wrong).is_err(), "{wrong}");

@@ -1,4 +1,4 @@
-//! `replication`: shows or changes the number of copies of a file or directory.
+//! `replication`: shows or changes the number of replicas of a file or directory.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
@@ -14,7 +14,7 @@ use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::wire::metadata::ReferenceKind;
 use std::cell::Cell;
 
-/// Number of files between two lines of progress.
+/// A line of progress is printed after this many files.
 const PROGRESS_FILES: u64 = 10_000;
 
 const EXAMPLES: &str = "\
@@ -56,67 +56,88 @@ impl ReplicationArgs {
     pub fn run(self) -> Result<(), Failure> {
         let path = self.name.clone().map(RemotePath::from).or(self.path.clone()).unwrap_or_default();
         let name = path.below_root().map_err(|failure| failure.hint("the setting replication is that of the root"))?;
+
         run_with_client(
             |world| self.cluster.of([&path])?.client(world),
             async |_, client| {
                 if self.copies.is_none() && !self.inherit {
                     return print(format_args!("{}\n", client.tree().replication(name.clone()).await?.copies));
                 }
-                if let Some(copies) = self.copies.filter(|_| !self.force) {
-                    client.admin().check_zones(copies.into()).await?;
-                }
-                let set = match client.tree().set_replication(name.clone(), self.copies).await {
-                    // A deleted S3 key can still have older versions, so apply the change to those.
-                    Err(missing @ ClientError::NotFound { .. }) if !self.new_only => {
-                        let applied = client.tree().apply_replication(name, self.copies, self.copies).await?;
-                        let has_none = applied.changed.is_empty() && applied.unchanged.is_empty();
-                        return if has_none { Err(missing.into()) } else { report(&applied) };
-                    }
-                    set => set?,
-                };
-                let copies = count(set.copies.into(), "copy", "copies");
-                if !set.is_directory {
-                    note(format_args!("{name} gets {copies}"));
-                    if self.new_only {
-                        return Ok(());
-                    }
-                    return report(&client.tree().apply_replication(name, self.copies, Some(set.copies)).await?);
-                }
-                note(format_args!("new files below {name} get {copies}"));
-                if self.new_only { Ok(()) } else { change_files(client, name, set.copies).await }
+                self.change(client, name).await
             },
         )
     }
+
+    /// Sets the replication factor of `name`, and applies it to existing data unless `--new-only`.
+    async fn change(&self, client: &Client, name: &FileName) -> Result<(), Failure> {
+        if !self.force
+            && let Some(copies) = self.copies
+        {
+            client.admin().check_zones(copies.into()).await?;
+        }
+
+        let replication = match client.tree().set_replication(name.clone(), self.copies).await {
+            // A deleted S3 key can still have older versions, so apply the change to those.
+            Err(error @ ClientError::NotFound { .. }) if !self.new_only => {
+                let outcome = client.tree().apply_replication(name, self.copies, self.copies).await?;
+                let has_no_references = outcome.changed.is_empty() && outcome.unchanged.is_empty();
+                return if has_no_references { Err(error.into()) } else { report(&outcome) };
+            }
+            result => result?,
+        };
+
+        let copies = count(replication.copies.into(), "copy", "copies");
+        if replication.is_directory {
+            note(format_args!("new files below {name} get {copies}"));
+        } else {
+            note(format_args!("{name} gets {copies}"));
+        }
+
+        if self.new_only {
+            Ok(())
+        } else if replication.is_directory {
+            change_files(client, name, replication.copies).await
+        } else {
+            report(&client.tree().apply_replication(name, self.copies, Some(replication.copies)).await?)
+        }
+    }
 }
 
+/// Applies a directory's new replication factor to the files that are already below it.
 async fn change_files(client: &Client, directory: &FileName, copies: u8) -> Result<(), Failure> {
     let files = Cell::new(0_u64);
-    let done = || {
+    let count_file = || {
         files.set(files.get() + 1);
         if files.get().is_multiple_of(PROGRESS_FILES) {
             note(format_args!("{} files so far", files.get()));
         }
     };
-    let applied = client.tree().inherit_replication(directory, copies, done).await;
-    let mut applied =
-        applied.map_err(|error| Failure::from(error).hint("run the same command again to change the other files"))?;
-    applied.changed.entry(ReferenceKind::File).or_default();
-    report(&applied)
+
+    let outcome = client.tree().inherit_replication(directory, copies, count_file).await;
+    let mut outcome =
+        outcome.map_err(|error| Failure::from(error).hint("run the same command again to change the other files"))?;
+
+    // Report the number of changed files even if it is zero.
+    outcome.changed.entry(ReferenceKind::File).or_default();
+    report(&outcome)
 }
 
-/// Reports to what the new number of copies was applied. Fails if a file or an older version keeps its old number.
-fn report(applied: &AppliedReplication) -> Result<(), Failure> {
-    if !applied.changed.is_empty() {
-        let changed = Vec::from_iter(applied.changed.iter().map(|(kind, number)| counted(*kind, *number))).join(", ");
-        note(format_args!("applied to {changed}; `dfs-cli status` shows the progress of their copies"));
+/// Prints how many references of each kind got the new replication factor.
+///
+/// Fails if a file or an older version keeps its old factor. Other kinds only cause a note.
+fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
+    if !outcome.changed.is_empty() {
+        let counts: Vec<_> = outcome.changed.iter().map(|(kind, number)| counted(*kind, *number)).collect();
+        note(format_args!("applied to {}; `dfs-cli status` shows the progress of their copies", counts.join(", ")));
     }
-    if applied.is_partial {
+    if outcome.is_partial {
         note("not applied to older versions, parts and the trash: the metadata leader runs an earlier release");
     }
+
     let mut failure = None;
-    for (&(kind, reason), &number) in &applied.unchanged {
-        let (why, hint) = reason.words();
-        let message = format!("not applied to {}: {why}", counted(kind, number));
+    for (&(kind, reason), &number) in &outcome.unchanged {
+        let (explanation, hint) = reason.words();
+        let message = format!("not applied to {}: {explanation}", counted(kind, number));
         let is_lasting = match kind {
             ReferenceKind::File | ReferenceKind::OlderVersion => true,
             ReferenceKind::Part
@@ -126,6 +147,7 @@ fn report(applied: &AppliedReplication) -> Result<(), Failure> {
             | ReferenceKind::Upload
             | ReferenceKind::Snapshot => false,
         };
+
         if is_lasting && failure.is_none() {
             failure = Some(Failure::new(FailureKind::Refused, message).hint(hint));
         } else if kind == ReferenceKind::Upload {
@@ -134,5 +156,6 @@ fn report(applied: &AppliedReplication) -> Result<(), Failure> {
             note(message);
         }
     }
+
     failure.map_or(Ok(()), Err)
 }

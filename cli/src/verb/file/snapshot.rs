@@ -12,7 +12,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::utc;
 use dfs_client::report::{DifferenceReport, SnapshotReport, SnapshotRootReport};
-use dfs_client::{Client, FileName, Rollback, RollbackRequest, World};
+use dfs_client::{Client, FileName, RollbackRequest, World};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{Difference, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule};
 use std::cell::Cell;
@@ -146,16 +146,18 @@ struct RestoreArgs {
 impl SnapshotArgs {
     pub fn run(self) -> Result<(), Failure> {
         use SnapshotVerb::{Create, Delete, Diff, Hold, List, Release, Restore, Schedule};
+
         let (directory, cluster) = match &self.verb {
-            Create(it)
-            | Delete(it)
-            | Hold(it)
-            | Release(it)
-            | Diff(DiffArgs { from: it, .. })
-            | Restore(RestoreArgs { from: it, .. }) => (Some(&it.directory), &it.cluster),
-            Schedule(it) => (Some(&it.directory), &it.cluster),
-            List(it) => (it.directory.as_ref(), &it.cluster),
+            Create(arguments)
+            | Delete(arguments)
+            | Hold(arguments)
+            | Release(arguments)
+            | Diff(DiffArgs { from: arguments, .. })
+            | Restore(RestoreArgs { from: arguments, .. }) => (Some(&arguments.directory), &arguments.cluster),
+            Schedule(arguments) => (Some(&arguments.directory), &arguments.cluster),
+            List(arguments) => (arguments.directory.as_ref(), &arguments.cluster),
         };
+
         run_with_client(
             |world| cluster.of(directory)?.client(world),
             async |world, client| {
@@ -163,22 +165,27 @@ impl SnapshotArgs {
                 let change = async |name: &str, action| {
                     snapshots.change(name, action).await.map(|()| SnapshotEvent::Changed(name.to_owned(), action))
                 };
-                let done = match &self.verb {
-                    Create(it) => SnapshotEvent::Created(snapshots.create(&it.name).await?.name),
-                    Delete(it) => change(&it.name, SnapshotAction::Delete).await?,
-                    Hold(it) => change(&it.name, SnapshotAction::Hold).await?,
-                    Release(it) => change(&it.name, SnapshotAction::Release).await?,
+
+                let event = match &self.verb {
+                    Create(arguments) => SnapshotEvent::Created(snapshots.create(&arguments.name).await?.name),
+                    Delete(arguments) => change(&arguments.name, SnapshotAction::Delete).await?,
+                    Hold(arguments) => change(&arguments.name, SnapshotAction::Hold).await?,
+                    Release(arguments) => change(&arguments.name, SnapshotAction::Release).await?,
                     &Schedule(ScheduleArgs { hourly, daily, weekly, monthly, .. }) => {
                         let schedule = SnapshotSchedule { hourly, daily, weekly, monthly };
                         snapshots.set_schedule(schedule).await.map(|()| SnapshotEvent::Scheduled(schedule))?
                     }
-                    List(it) => return it.run(client).await,
-                    Diff(it) => {
-                        return print_differences(snapshots.diff(&it.from.name, it.later.as_deref()).await?, it.json);
+                    List(arguments) => return arguments.run(client).await,
+                    Diff(arguments) => {
+                        return print_differences(
+                            snapshots.diff(&arguments.from.name, arguments.later.as_deref()).await?,
+                            arguments.json,
+                        );
                     }
-                    Restore(it) => return it.run(world, client).await,
+                    Restore(arguments) => return arguments.run(world, client).await,
                 };
-                note(done);
+
+                note(event);
                 Ok(())
             },
         )
@@ -189,24 +196,36 @@ impl ListArgs {
     async fn run(&self, client: &Client) -> Result<(), Failure> {
         let mut roots = client.tree().snapshot_roots().await?;
         if let Some(path) = &self.directory {
+            // Check that the directory exists, and keep only the snapshot roots at or above it.
             path.select(client).await?;
             roots.retain(|root| {
                 root.directory.is_empty() || path.prefix().starts_with(&[&root.directory[..], b"/"].concat())
             });
         }
+
         if roots.is_empty() && !self.json {
             note("there are no snapshots; see `dfs-cli snapshot --help`");
         }
+
         for root in roots {
-            let all = client.snapshots(FileName::new(root.directory.clone()).ok()).list().await?;
+            let snapshots = client.snapshots(FileName::new(root.directory.clone()).ok()).list().await?;
             let mut table = Table::new(["SNAPSHOT", "TAKEN (UTC)", "BY", ">FILES", ">SIZE", "HELD"]);
-            for info @ SnapshotInfo { name, time, files, bytes, is_held, .. } in &all {
-                let by = SnapshotReport::from(info.clone()).by.unwrap_or("schedule".to_owned());
-                table.row([name, &utc(*time), &by, files, &ByteCount(*bytes), &if *is_held { "yes" } else { "-" }]);
+            for info @ SnapshotInfo { name, time, files, bytes, is_held, .. } in &snapshots {
+                let creator = SnapshotReport::from(info.clone()).by.unwrap_or("schedule".to_owned());
+                table.row([
+                    name,
+                    &utc(*time),
+                    &creator,
+                    files,
+                    &ByteCount(*bytes),
+                    &if *is_held { "yes" } else { "-" },
+                ]);
             }
-            let (name, kept) = (root.directory.or_root(), ByteCount(root.kept_bytes));
-            let text = || format!("{name}: only snapshots keep {kept}; schedule: {}\n{table}\n", root.schedule);
-            show(self.json, || SnapshotRootReport::new(&root, &all), text)?;
+
+            let name = root.directory.or_root();
+            let kept_bytes = ByteCount(root.kept_bytes);
+            let text = || format!("{name}: only snapshots keep {kept_bytes}; schedule: {}\n{table}\n", root.schedule);
+            show(self.json, || SnapshotRootReport::new(&root, &snapshots), text)?;
         }
         Ok(())
     }
@@ -217,38 +236,57 @@ impl RestoreArgs {
         let NamedArgs { directory, name, .. } = &self.from;
         let snapshots = client.snapshots(directory.name.clone());
         let request = RollbackRequest { snapshot: name.clone(), part: self.path.clone(), to: self.to.clone() };
+
+        // A restore in place changes existing files, so ask first, and take a snapshot that can undo it.
         if self.to.is_none() {
             let differences = snapshots.plan_rollback(&request).await?;
             if self.dry_run || differences.is_empty() {
-                differences.is_empty().then(|| note("nothing has changed since that snapshot"));
+                if differences.is_empty() {
+                    note("nothing has changed since that snapshot");
+                }
                 return print_differences(differences, false);
             }
+
             check_can_confirm(self.yes)?;
             let question =
                 format!("undo {} in {directory}? [y/N] ", count(differences.len() as u64, "change", "changes"));
             if !self.yes && !confirmed(world, question).await? {
                 return Err(Failure::new(FailureKind::Other, "nothing was restored"));
             }
-            let undo = snapshots.create_before_rollback().await?.name;
-            note(format_args!("to undo this, restore the snapshot {undo}"));
+
+            let undo_snapshot = snapshots.create_before_rollback().await?.name;
+            note(format_args!("to undo this, restore the snapshot {undo_snapshot}"));
         }
+
         let names = Cell::new(0_u64);
         let progress = || {
             names.update(|names| names + 1);
-            names.get().is_multiple_of(NAMES_PER_NOTE).then(|| note(format_args!("{} names are done", names.get())));
+            if names.get().is_multiple_of(NAMES_PER_NOTE) {
+                note(format_args!("{} names are done", names.get()));
+            }
         };
-        let done @ Rollback { files, removed, .. } = snapshots.roll_back(&request, &progress).await?;
-        done.failed.iter().for_each(|(name, error)| note(format_args!("not restored: {name}: {error}")));
+        let rollback = snapshots.roll_back(&request, &progress).await?;
+
+        for (name, error) in &rollback.failed {
+            note(format_args!("not restored: {name}: {error}"));
+        }
         note(format_args!(
             "restored {}, and moved {} to the trash",
-            count(files, "file", "files"),
-            count(removed, "name", "names")
+            count(rollback.files, "file", "files"),
+            count(rollback.removed, "name", "names")
         ));
-        Ok(done.check()?)
+        Ok(rollback.check()?)
     }
 }
 
 fn print_differences(differences: Vec<Difference>, as_json: bool) -> Result<(), Failure> {
-    let mut reports = differences.into_iter().map(DifferenceReport::from);
-    if as_json { print_lines(reports) } else { reports.try_for_each(|report| print(format_args!("{report}\n"))) }
+    let reports = differences.into_iter().map(DifferenceReport::from);
+    if as_json {
+        return print_lines(reports);
+    }
+
+    for report in reports {
+        print(format_args!("{report}\n"))?;
+    }
+    Ok(())
 }

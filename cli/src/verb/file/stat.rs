@@ -1,4 +1,4 @@
-//! `stat`: shows a file or a directory, and on request the chunks of a file and the storage nodes that hold them.
+//! `stat`: shows a file or directory, and optionally a file's chunks with their storage nodes.
 //!
 //! Chunks are shown in groups. A group is up to 16 consecutive chunks that are placed on the same storage nodes.
 
@@ -70,9 +70,10 @@ impl StatArgs {
             print(heading(file))?;
             return for_each_group(client, file, &blobs, |blob, group, _| print(group_text(blob, group))).await;
         }
-        // Groups are printed as they arrive, because those of a large file may not fit in memory.
-        let whole = json::line(&StatReport { file: FileReport::from(file), groups: Vec::new() });
-        print(whole.trim_end_matches("]}"))?;
+
+        // Print the groups as they arrive, because a large file's groups may not fit in memory. So print the report without its closing brackets first.
+        let empty_report = json::line(&StatReport { file: FileReport::from(file), groups: Vec::new() });
+        print(empty_report.trim_end_matches("]}"))?;
         for_each_group(client, file, &blobs, |blob, group, is_first| {
             let group = json::line(&GroupReport::new(group, blob.size, blob.chunk_size));
             print(format_args!("{}{group}", if is_first { "\n" } else { ",\n" }))
@@ -82,13 +83,15 @@ impl StatArgs {
     }
 }
 
+/// Formats a file's attributes, which come before its chunks.
 fn heading(file: &FileInfo) -> String {
     let chunk_size = ByteCount(u64::from(file.chunk_size.bytes()));
     let acl = if file.extended.0.contains_key(ACCESS_ACL) { ", with an ACL" } else { "" };
-    let parts = match chunk_count(file) {
+    let layout_line = match chunk_count(file) {
         Some(chunks) => ("chunks", format!("{chunks} of {chunk_size}")),
         None => ("extents", file.extents.to_string()),
     };
+
     labelled([
         ("name", file.name.to_string()),
         ("type", words::type_text(file.attributes.file_type)),
@@ -96,7 +99,7 @@ fn heading(file: &FileInfo) -> String {
         ("revision", file.revision().to_string()),
         ("links", file.links.to_string()),
         ("size", format!("{} ({} bytes)", ByteCount(file.size), file.size)),
-        parts,
+        layout_line,
         ("copies", file.replication.to_string()),
         ("modified", format!("{} UTC", utc(file.attributes.modified))),
         ("changed", format!("{} UTC", utc(file.changed))),
@@ -122,6 +125,7 @@ mod tests {
     fn the_heading_shows_the_inode_and_its_revision() {
         let mut file = FileInfo { links: 2, blob: None, ..file_info("a", 0) };
         file.attributes.file_type = FileType::CharacterDevice(rustix::fs::makedev(1, 3));
+
         let heading = heading(&file);
         let lines: Vec<&str> = heading.lines().collect();
         assert_eq!(
@@ -151,15 +155,18 @@ mod tests {
             holders: vec![holder(1, 1, 1), holder(2, 0, 0), holder(3, 1, 0)],
         };
         let blob = FileBlob { number: BlobNumber(12), size: file.size, chunk_size };
+
         assert_eq!(
             group_text(&blob, &group),
             "group 1 of blob 12 (epoch 2)\n  12:16         64 KiB  abababababab…  storage-1, storage-3\n"
         );
+
         let report = GroupReport::new(&group, blob.size, blob.chunk_size);
         let json = value(&report);
         let chunk = &json["chunks"][0];
         assert_eq!((&json["group"], &chunk["chunk"], &chunk["epoch"]), (&1.into(), &16.into(), &2.into()));
         assert_eq!((&chunk["holders"], &chunk["verified"]), (&json!([1, 3]), &json!([1])));
+
         let opening = json::line(&StatReport { file: FileReport::from(&file), groups: Vec::new() });
         assert!(opening.ends_with(r#","extents":0,"groups":[]}"#), "{opening}");
     }

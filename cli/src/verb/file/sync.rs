@@ -38,13 +38,13 @@ pub struct SyncArgs {
     cluster: TransferArgs,
 }
 
-/// What a synchronisation changes and prints.
+/// The options that control what `sync` changes and prints.
 #[derive(Args, Clone, Debug, Default)]
 pub struct SyncOptions {
     /// Delete from the target what the source does not have
     #[arg(long)]
     delete: bool,
-    /// With --delete, go on even if the source has no files
+    /// With --delete, continue even if the source has no files
     #[arg(long, requires = "delete")]
     allow_empty: bool,
     /// List the changes without making them
@@ -77,7 +77,7 @@ pub struct SyncOptions {
 }
 
 impl SyncOptions {
-    /// Returns the options that copy a directory: nothing is left out or deleted, and all contents are compared.
+    /// Returns the options for `copy`: exclude and delete nothing, and compare all contents.
     pub fn of_copy(quiet: bool) -> SyncOptions {
         SyncOptions { checksum: true, quiet, ..SyncOptions::default() }
     }
@@ -85,26 +85,32 @@ impl SyncOptions {
 
 impl SyncArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (source, target) = (Location::parse(&self.source)?, Location::parse(&self.target)?);
+        let source = Location::parse(&self.source)?;
+        let target = Location::parse(&self.target)?;
         if source.is_local() && target.is_local() {
             return Err(Failure::new(FailureKind::Usage, "both directories are local")
                 .hint("write the one in the cluster as dfs:PATH, such as: dfs-cli sync photos dfs:photos"));
         }
+
         let kept = Kept::default();
-        let synced = run_interruptible(async |world| {
-            synchronise(&world, [&source, &target], &self.options, &self.cluster, &kept).await
+        let outcome = run_interruptible(async |world| {
+            synchronise(&world, &source, &target, &self.options, &self.cluster, &kept).await
         });
-        synced.map_err(|failure| match failure.kind {
+
+        outcome.map_err(|failure| match failure.kind {
             FailureKind::Interrupted => failure.hint("run the same command again to resume"),
             _ => kept.explain(failure),
         })
     }
 }
 
-/// Makes the directory `target` equal to `source`, and prints the result. `kept` counts unfinished downloads.
+/// Makes the directory `target` equal to `source`, and prints the result.
+///
+/// `kept` counts the unfinished downloads that stay on disk.
 pub async fn synchronise(
     world: &World,
-    [source, target]: [&Location; 2],
+    source: &Location,
+    target: &Location,
     options: &SyncOptions,
     cluster: &TransferArgs,
     kept: &Kept,
@@ -115,24 +121,30 @@ pub async fn synchronise(
             Ok(Side::cluster(world, cluster.of([root])?.client(world)?, root.name.clone(), location.to_string()))
         }
     };
-    let (source, target, view) = (open(source)?, open(target)?, SyncView::new(options, target.to_string()));
-    let outcome = Transfer { world, source: &source, target: &target, options: &options.into(), observer: &view, kept }
-        .run()
-        .await;
+    let view_title = target.to_string();
+    let source = open(source)?;
+    let target = open(target)?;
+
+    let view = SyncView::new(options, view_title);
+    let transfer =
+        Transfer { world, source: &source, target: &target, options: &options.into(), observer: &view, kept };
+    let outcome = transfer.run().await;
+
     tokio::join!(source.close(), target.close());
     view.conclude(outcome.err())
 }
 
 impl From<&SyncOptions> for Options {
-    fn from(given: &SyncOptions) -> Options {
+    fn from(flags: &SyncOptions) -> Options {
         let comparison = Comparison {
-            deletes: given.delete,
-            allows_empty: given.allow_empty,
-            keeps_newer: given.update,
-            compares_contents: given.checksum,
-            is_dry_run: given.dry_run,
+            deletes: flags.delete,
+            allows_empty: flags.allow_empty,
+            keeps_newer: flags.update,
+            compares_contents: flags.checksum,
+            is_dry_run: flags.dry_run,
         };
-        let saving = SaveOptions { all_links: given.all_links, privileged: given.privileged, ..SaveOptions::default() };
-        Options { exclude: given.exclude.clone(), saving, ..Options::new(Goal::Mirror(comparison)) }
+        let saving = SaveOptions { all_links: flags.all_links, privileged: flags.privileged, ..SaveOptions::default() };
+
+        Options { exclude: flags.exclude.clone(), saving, ..Options::new(Goal::Mirror(comparison)) }
     }
 }

@@ -1,4 +1,4 @@
-//! `dfs-cli umount`: unmounts a cluster when everything is stored.
+//! `dfs-cli umount`: waits until a mount has stored all changes, then unmounts it.
 
 use crate::command::runtime;
 use crate::view::output::note;
@@ -17,11 +17,14 @@ Examples:
 
 Waits until all changes are stored. Also removes a mount whose process has died.";
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long to wait for programs to leave the mount.
+/// Interval between checks whether the mount's process has exited.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between status requests, and between attempts to unmount.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long to wait for programs to stop using the mount.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait for the process of the mount to end.
-const END_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the mount's process to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -32,28 +35,33 @@ pub struct UmountArgs {
 
 impl UmountArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let shown = self.directory.display();
-        let missing = || Failure::new(FailureKind::NotFound, format_args!("no cluster is mounted on {shown}"));
-        let mount = MountPoint::find(&self.directory).ok_or_else(missing)?;
-        let failed = |cause: std::io::Error| match cause.kind() {
-            ErrorKind::ResourceBusy => Failure::new(FailureKind::Refused, format_args!("programs still use {shown}"))
-                .hint(format_args!("end them, or leave the directory; `fuser -vm {shown}` lists them")),
+        let directory = self.directory.display();
+        let not_mounted = || Failure::new(FailureKind::NotFound, format_args!("no cluster is mounted on {directory}"));
+        let mount = MountPoint::find(&self.directory).ok_or_else(not_mounted)?;
+        let unmount_failure = |cause: std::io::Error| match cause.kind() {
+            ErrorKind::ResourceBusy => {
+                Failure::new(FailureKind::Refused, format_args!("programs still use {directory}"))
+                    .hint(format_args!("end them, or leave the directory; `fuser -vm {directory}` lists them"))
+            }
             _ => Failure::local_file("unmount", &self.directory, &cause),
         };
+
         runtime::run_interruptible(async |_| {
-            let mut said = String::new();
+            // Wait until the mount has stored all changes, and find its process.
+            let mut last_message = String::new();
             let process = loop {
-                let waiting = match mount.status() {
+                let message = match mount.status() {
                     Ok(Some(status)) => match waiting_for(&status) {
-                        Some(waiting) => waiting,
+                        Some(message) => message,
                         None => break Process::with_pid(status.process),
                     },
-                    Ok(None) if said.is_empty() => {
+                    // The process was already dead at the first request, so only remove the mount point.
+                    Ok(None) if last_message.is_empty() => {
                         note("the mount's process had died; changes that it had not stored are lost");
-                        return mount.unmount(true).map_err(failed);
+                        return mount.unmount(true).map_err(unmount_failure);
                     }
                     Ok(None) => {
-                        mount.unmount(true).map_err(failed)?;
+                        mount.unmount(true).map_err(unmount_failure)?;
                         return Err(Failure::new(
                             FailureKind::Other,
                             "the mount's process died, and changes may be lost",
@@ -63,28 +71,25 @@ impl UmountArgs {
                     Err(error) if MountPoint::is_failing(&error) => {
                         "the mount failed; waiting until it exits".to_owned()
                     }
-                    // Root cannot look into the mount of another user, but can unmount it.
+                    // Root cannot read the status of another user's mount, but can still unmount it.
                     Err(_) => break None,
                 };
-                if waiting != said {
-                    note(&waiting);
-                    said = waiting;
+
+                if message != last_message {
+                    note(&message);
+                    last_message = message;
                 }
-                sleep(10 * POLL_INTERVAL).await;
+                sleep(RETRY_INTERVAL).await;
             };
-            // A program that has just closed its file may need a moment to end.
-            let (mut unmounted, end) = (mount.unmount(false), Instant::now() + BUSY_TIMEOUT);
-            while unmounted.is_err() && Instant::now() < end {
-                sleep(10 * POLL_INTERVAL).await;
-                unmounted = mount.unmount(false);
-            }
-            unmounted.map_err(failed)?;
-            let ended = async {
+
+            unmount_with_retries(&mount).await.map_err(unmount_failure)?;
+
+            let exit = async {
                 while process.as_ref().is_some_and(Process::is_running) {
-                    sleep(POLL_INTERVAL).await;
+                    sleep(EXIT_POLL_INTERVAL).await;
                 }
             };
-            if timeout(END_TIMEOUT, ended).await.is_err() {
+            if timeout(EXIT_TIMEOUT, exit).await.is_err() {
                 note("unmounted; its process still runs, for example for a bind mount");
             }
             Ok(())
@@ -92,7 +97,21 @@ impl UmountArgs {
     }
 }
 
-/// Says which files are not stored yet, if any.
+/// Unmounts, and retries for up to [`BUSY_TIMEOUT`].
+///
+/// A program that has just closed its file may keep the mount busy until it exits.
+async fn unmount_with_retries(mount: &MountPoint) -> std::io::Result<()> {
+    let mut result = mount.unmount(false);
+    let deadline = Instant::now() + BUSY_TIMEOUT;
+
+    while result.is_err() && Instant::now() < deadline {
+        sleep(RETRY_INTERVAL).await;
+        result = mount.unmount(false);
+    }
+    result
+}
+
+/// Returns a message about the files that the mount has yet to store, if there are any.
 pub fn waiting_for(status: &MountStatus) -> Option<String> {
     let first = &status.first_unstored;
     match status.unstored_files {

@@ -94,6 +94,7 @@ impl UndeleteArgs {
         if self.to.is_some() && paths.len() > 1 {
             return Err(Failure::new(FailureKind::Usage, "--to takes one file").hint("restore them one by one"));
         }
+
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
@@ -101,6 +102,7 @@ impl UndeleteArgs {
                     (Some(moment), _) => RestoreScope::AsOf(moment.age(world.wall_clock.now(), "--as-of")?),
                     (None, since) => since.map_or(RestoreScope::LastOperation, RestoreScope::Since),
                 };
+
                 match &self.target {
                     Target { prefix: Some(prefix), .. } => self.restore_all(client, prefix, scope).await,
                     Target { id: Some(id), .. } => self.restore_id(client, id.clone()).await,
@@ -110,48 +112,59 @@ impl UndeleteArgs {
         )
     }
 
+    /// Restores one operand, which names a file or, with `-r`, a directory.
     async fn restore_path(&self, client: &Client, path: &RemotePath, scope: RestoreScope) -> Result<(), Failure> {
-        match path.file() {
-            Some(name)
-                if !self.recursive
-                    || self.as_of.is_none() && client.tree().was_file_deleted_last(name, self.since).await? =>
-            {
-                self.restore_name(client, name).await
-            }
-            _ if self.recursive => self.restore_all(client, &path.prefix(), scope).await,
-            _ => {
-                Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("restore it with -r"))
+        if let Some(name) = path.file() {
+            // With `-r`, the name may have belonged to a file or to a directory. Restore whichever was deleted last.
+            let is_file = !self.recursive
+                || (self.as_of.is_none() && client.tree().was_file_deleted_last(name, self.since).await?);
+            if is_file {
+                return self.restore_name(client, name).await;
             }
         }
+
+        if !self.recursive {
+            return Err(
+                Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("restore it with -r")
+            );
+        }
+        self.restore_all(client, &path.prefix(), scope).await
     }
 
+    /// Restores the most recently deleted or replaced file with this name.
     async fn restore_name(&self, client: &Client, name: &FileName) -> Result<(), Failure> {
-        let to = self.to.clone().unwrap_or_else(|| name.clone());
-        let file = client.tree().restore(name, to, self.replace()).await.map_err(explain)?;
-        self.report(&restored(&ListEntry::File(file)));
+        let new_name = self.to.clone().unwrap_or_else(|| name.clone());
+        let file = client.tree().restore(name, new_name, self.replace()).await.map_err(explain)?;
+
+        self.report(&restored_message(&ListEntry::File(file)));
         Ok(())
     }
 
-    /// Gives an inode a name again, or copies a revision.
+    /// Restores an inode by linking it again, or a revision by copying it.
     async fn restore_id(&self, client: &Client, id: FileTarget) -> Result<(), Failure> {
         let tree = client.tree();
-        let to = match &self.to {
-            Some(to) => to.clone(),
+        let new_name = match &self.to {
+            Some(new_name) => new_name.clone(),
             None => last_name(&id, tree.stat(id.clone()).await.map_err(explain)?)?,
         };
-        let entry = tree.restore_id(id, to, self.replace()).await;
-        self.report(&restored(&entry.map_err(explain)?));
+
+        let entry = tree.restore_id(id, new_name, self.replace()).await.map_err(explain)?;
+        self.report(&restored_message(&entry));
         Ok(())
     }
 
+    /// Restores the names that begin with `prefix`, and lists the earlier removals.
     async fn restore_all(&self, client: &Client, prefix: &NameBytes, scope: RestoreScope) -> Result<(), Failure> {
-        let mut failed = failure_notes("not restored");
-        let restoration =
-            client.tree().restore_all(prefix, scope, |entry, error| failed(&entry.text().to_string(), error)).await;
-        let earlier = restoration.earlier_operations();
-        let outcome = restoration.summary(prefix).map(|restored| self.report(&restored));
-        if let Some(earlier) = earlier {
-            self.report(&earlier);
+        let mut note_failure = failure_notes("not restored");
+        let restoration = client
+            .tree()
+            .restore_all(prefix, scope, |entry, error| note_failure(&entry.text().to_string(), error))
+            .await;
+
+        let earlier_operations = restoration.earlier_operations();
+        let outcome = restoration.summary(prefix).map(|summary| self.report(&summary));
+        if let Some(earlier_operations) = earlier_operations {
+            self.report(&earlier_operations);
         }
         outcome
     }
@@ -167,7 +180,9 @@ impl UndeleteArgs {
     }
 }
 
-/// Returns the name under which `id` is restored without `--to`. Fails for an inode that still has a name.
+/// Returns the name under which `id` is restored if there is no `--to`.
+///
+/// Fails for an inode that still has a name.
 fn last_name(id: &FileTarget, file: FileInfo) -> Result<FileName, Failure> {
     if matches!(id, FileTarget::Inode(_)) && file.links > 0 {
         return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{id} already exists as {}", file.name))
@@ -176,17 +191,18 @@ fn last_name(id: &FileTarget, file: FileInfo) -> Result<FileName, Failure> {
     Ok(file.name)
 }
 
-fn restored(entry: &ListEntry) -> String {
+fn restored_message(entry: &ListEntry) -> String {
     match entry {
         ListEntry::File(file) => format!("restored {} ({})", file.name, ByteCount(file.size)),
         ListEntry::Directory(_) => format!("restored {}", entry.text()),
     }
 }
 
-/// Adds what the user can do to the error of a single file.
+/// Converts the error from restoring one file, and adds a hint for the user.
 fn explain(error: ClientError) -> Failure {
     let is_conflict = matches!(error, ClientError::Refused(Refusal::NameConflict));
     let failure = Failure::from(error);
+
     let hint = match failure.kind {
         _ if is_conflict => "restore it under another name with --to",
         FailureKind::NotFound => {
@@ -210,6 +226,7 @@ mod tests {
     fn an_id_is_an_inode_number_or_a_revision() {
         assert_eq!(parse_id("7"), Ok(FileTarget::Inode(InodeId(7))));
         assert_eq!(parse_id("7@230"), Ok(FileTarget::Revision(file_info("a", 1).revision())));
+
         for wrong in ["", "a", "7@", "@230", "7:3"] {
             assert!(parse_id(wrong).is_err(), "{wrong}");
         }

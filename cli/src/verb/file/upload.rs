@@ -35,7 +35,7 @@ The file appears once it is durable, and not before. To resume an interrupted up
 
 --overwrite gives the name to a new file, so other hard links keep the old bytes. With -r, it also replaces a file with a directory, and a directory with a file. Standard input gets the owner and the permissions of the file that it replaces.
 
-A pipe does not tell whether the program before it has failed. Half of its output is then stored like a whole one, unless you give --size.";
+A pipe does not report whether the program that writes to it failed. Its partial output is then stored as a complete file, unless you give --size.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -95,55 +95,53 @@ fn chunk_size(text: &str) -> Result<ChunkSize, String> {
 }
 
 impl UploadArgs {
-    /// Returns the upload that `copy` does: `paths` are the positional arguments.
+    /// Returns the arguments with which `copy` uploads. `paths` are its positional arguments.
     pub fn of_copy(paths: Vec<PathBuf>, recursive: bool, overwrite: bool, quiet: bool, cluster: TransferArgs) -> Self {
-        let (file, name, follow, replication, chunk_size, checksum, no_resume, allow_empty, size, json) =
-            Default::default();
-        let parallel = None;
         UploadArgs {
             paths,
             recursive,
-            file,
-            name,
-            follow,
-            replication,
-            chunk_size,
-            parallel,
-            checksum,
-            no_resume,
+            file: None,
+            name: None,
+            follow: false,
+            replication: None,
+            chunk_size: None,
+            parallel: None,
+            checksum: false,
+            no_resume: false,
             overwrite,
-            allow_empty,
-            size,
-            json,
+            allow_empty: false,
+            size: None,
+            json: false,
             quiet,
             cluster,
         }
     }
 
     pub fn run(self) -> Result<(), Failure> {
-        let operands = Operands::of(
-            if self.file.is_some() { self.file.as_slice() } else { &self.paths[..] },
-            self.name.as_ref(),
-            self.recursive,
-        )?;
+        let paths = if self.file.is_some() { self.file.as_slice() } else { &self.paths[..] };
+        let operands = Operands::of(paths, self.name.as_ref(), self.recursive)?;
         if self.size.is_some() && !operands.reads_input() {
             return Err(
                 Failure::new(FailureKind::Usage, "--size is for standard input").hint("a file tells its size itself")
             );
         }
+
         let cluster = self.cluster.of([&operands.target])?;
         let outcome = runtime::run_with_client(
+            // If the cluster cannot be used and a source is missing too, report the missing source.
             |world| cluster.client(world).map_err(|failure| operands.missing_source().unwrap_or(failure)),
             async |world, client| {
                 for_each(&operands.plan(client).await?, async |upload| self.upload(world, client, upload).await).await
             },
         );
+
         outcome.map_err(|failure| match failure.kind {
             FailureKind::Interrupted if !operands.reads_input() => failure.hint(self.retry_hint()),
             _ => failure,
         })
     }
 
+    /// Returns the advice to print after an interrupted upload.
     fn retry_hint(&self) -> &'static str {
         match (self.no_resume, self.recursive) {
             (false, _) => "run the same command again to resume",
@@ -160,8 +158,10 @@ impl UploadArgs {
         }
     }
 
+    /// Uploads one operand, and prints its progress and result.
     async fn upload(&self, world: &World, client: &Client, upload: &PlannedUpload<'_>) -> Result<(), Failure> {
-        let (path, name, shown) = (upload.source, &upload.name, upload.shown.as_str());
+        let path = upload.source;
+        let name = &upload.name;
         let request = UploadRequest {
             replication: self.replication,
             chunk_size: self.chunk_size,
@@ -173,22 +173,31 @@ impl UploadArgs {
         if upload.is_tree {
             return self.upload_tree(world, client, upload, &request).await;
         }
-        let progress = ProgressDisplay::new("uploading", shown, self.quiet || self.json);
-        let uploaded = self.upload_one(world, client, path, request, &progress).await;
-        if uploaded.is_ok() {
+
+        let progress = ProgressDisplay::new("uploading", upload.shown.as_str(), self.quiet || self.json);
+        let outcome = if is_piped(path) {
+            self.upload_input(world, client, request, &progress).await
+        } else {
+            self.upload_file(world, client, path, request, &progress).await
+        };
+        if outcome.is_ok() {
             progress.finish("uploaded");
         }
-        let (id, bytes) = uploaded.as_ref().map_or((None, None), |file| (Some(file.inode), Some(file.size)));
+
+        let id = outcome.as_ref().ok().map(|file| file.inode);
+        let bytes = outcome.as_ref().ok().map(|file| file.size);
         let resumed_bytes = progress.resumed_bytes();
-        let result = uploaded.map(|_| Transferred { outcome: Outcome::Copied, resumed_bytes });
+        let result = outcome.map(|_| Transferred { outcome: Outcome::Copied, resumed_bytes });
+
         let mut lines = JsonLines::default();
         if self.json {
-            let path = (!is_piped(path)).then_some(path);
+            let path = if is_piped(path) { None } else { Some(path) };
             lines.print(&FileResult { name: Some(name), path, id, bytes, result: &result }.report("uploaded"));
         }
         lines.conclude(result.map(drop))
     }
 
+    /// Uploads a directory with everything below it, using the settings in `request`.
     async fn upload_tree(
         &self,
         world: &World,
@@ -196,28 +205,63 @@ impl UploadArgs {
         upload: &PlannedUpload<'_>,
         request: &UploadRequest<'_>,
     ) -> Result<(), Failure> {
-        let (root, UploadRequest { chunk_size, replication, replace, resume, parallel, .. }) =
-            (upload.source, request.clone());
+        let root = upload.source;
         if root.is_file() {
             let message = format!("{} is a file", root.display());
             return Err(Failure::new(FailureKind::LocalFile, message).hint("upload it without -r"));
         }
         root.read_dir().map_err(|cause| Failure::local_file("read", root, &cause))?;
+
+        let UploadRequest { chunk_size, replication, replace, resume, parallel, .. } = request.clone();
         let links = if self.follow { Links::Followed } else { Links::Refused };
         let uploading = UploadOptions { chunk_size, replication, replace, resume };
         let options = &Options { links, parallel, uploading, ..Options::new(Goal::Add { sets_root: true }) };
+
         let progress = SharedProgress::new("uploading", &upload.shown, self.quiet || self.json);
         let totals = TransferTotals::new("uploaded", self.json).into();
         let view = TreeView { progress, totals, root: Some(root), prefix: upload.name.prefix(), is_upload: true };
+
         let target = &Side::cluster(world, client.clone(), Some(upload.name.clone()), upload.shown.clone());
         let transfer =
             Transfer { world, source: &Side::local(root), target, options, observer: &view, kept: &Kept::default() };
-        let stopped = view.progress.counting(transfer.measure(), transfer.run()).await.err();
-        view.totals.into_inner().conclude(&view.progress, stopped.map(|failure| failure.hint(self.retry_hint())))
+
+        let fatal_error = view.progress.counting(transfer.measure(), transfer.run()).await.err();
+        view.totals.into_inner().conclude(&view.progress, fatal_error.map(|failure| failure.hint(self.retry_hint())))
     }
 
-    /// Uploads one local file, or standard input.
-    async fn upload_one(
+    /// Uploads standard input.
+    async fn upload_input(
+        &self,
+        world: &World,
+        client: &Client,
+        request: UploadRequest<'_>,
+        progress: &ProgressDisplay,
+    ) -> Result<FileInfo, Failure> {
+        let name = request.name.clone();
+        let mut source = open_input(world)?.with_size(self.size.map(|size| size.0));
+
+        // Refuse to replace a file with empty input, which often means that the writing command failed.
+        let refuses_empty_input = self.overwrite && !self.allow_empty && self.size.is_none();
+        if refuses_empty_input && source.is_empty().await.map_err(|cause| input_failure(&cause))? {
+            let message = format!("standard input is empty; {name} is not replaced");
+            return Err(Failure::new(FailureKind::LocalFile, message).hint(
+                "check the command before the pipe (`set -o pipefail` makes scripts stop when it fails), or add \
+                 --allow-empty",
+            ));
+        }
+
+        // The request sets no mode or owner, so the new file inherits them from the file that it replaces.
+        let outcome = client.upload(source, UploadRequest { progress, ..request }).await;
+        outcome.map_err(|error| match error {
+            ClientError::SourceSize { .. } => {
+                of_upload(error, &name).hint("nothing was stored; check the command before the pipe")
+            }
+            error => of_upload(error, &name),
+        })
+    }
+
+    /// Uploads one local file.
+    async fn upload_file(
         &self,
         world: &World,
         client: &Client,
@@ -226,56 +270,36 @@ impl UploadArgs {
         progress: &ProgressDisplay,
     ) -> Result<FileInfo, Failure> {
         let name = request.name.clone();
-        if is_piped(path) {
-            let mut source = open_input(world)?.with_size(self.size.map(|size| size.0));
-            if self.overwrite
-                && !self.allow_empty
-                && self.size.is_none()
-                && source.is_empty().await.map_err(|cause| input_failure(&cause))?
-            {
-                let message = format!("standard input is empty; {name} is not replaced");
-                return Err(Failure::new(FailureKind::LocalFile, message).hint(
-                    "check the command before the pipe (`set -o pipefail` makes scripts stop when it fails), or add \
-                     --allow-empty",
-                ));
-            }
-            // The request has no mode and no owner, so the cluster keeps those of a replaced file.
-            let uploaded = client.upload(source, UploadRequest { progress, ..request }).await;
-            return uploaded.map_err(|error| match error {
-                ClientError::SourceSize { .. } => {
-                    of_upload(error, &name).hint("nothing was stored; check the command before the pipe")
-                }
-                error => of_upload(error, &name),
-            });
-        }
         let source = open(world, path).await?;
         let size = source.size();
         let request = with_attributes(&source, request);
-        let uploaded = client.upload(source, UploadRequest { progress, ..request.clone() }).await;
-        let outcome = match uploaded {
-            Err(error @ ClientError::NameExists { .. }) => {
-                // An earlier run may have succeeded although its last response was lost.
-                let local = LocalFile { request: &request, size, path, links: Links::Followed };
-                let same = local.find_same(world, client).await;
-                let failure = of_upload(error, &name);
-                Err(match same {
-                    Ok(Some(file)) => {
-                        let what = if self.checksum { "bytes" } else { "size and modification time" };
-                        failure.hint(format_args!("it is already uploaded: inode {} has the same {what}", file.inode))
-                    }
-                    _ => failure,
-                })
+
+        let outcome = client.upload(source, UploadRequest { progress, ..request.clone() }).await;
+        match outcome {
+            Ok(file) => {
+                self.note_growth(path, &file);
+                Ok(file)
             }
-            uploaded => uploaded.map_err(|error| of_upload(error, &name)),
-        };
-        outcome.inspect(|file| self.note_growth(path, file))
+            Err(error @ ClientError::NameExists { .. }) => {
+                // Check whether the existing file is this one: an earlier run may have succeeded but lost its last response.
+                let local_file = LocalFile { request: &request, size, path, links: Links::Followed };
+                let same_file = local_file.find_same(world, client).await;
+                let failure = of_upload(error, &name);
+                let Ok(Some(file)) = same_file else { return Err(failure) };
+
+                let criterion = if self.checksum { "bytes" } else { "size and modification time" };
+                Err(failure.hint(format_args!("it is already uploaded: inode {} has the same {criterion}", file.inode)))
+            }
+            Err(error) => Err(of_upload(error, &name)),
+        }
     }
 
-    /// Says so if the local file has grown since it was opened.
+    /// Tells the user if the local file grew during the upload.
     fn note_growth(&self, path: &Path, file: &FileInfo) {
-        let has_grown = || path.metadata().is_ok_and(|now| now.is_file() && now.len() > file.size);
+        let has_grown = || path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > file.size);
         if !self.quiet && !self.json && has_grown() {
-            let (path, size) = (path.display(), ByteCount(file.size));
+            let path = path.display();
+            let size = ByteCount(file.size);
             note(format_args!("{path} has grown in the meantime; its first {size} are stored"));
         }
     }
@@ -290,27 +314,25 @@ fn input_failure(cause: &std::io::Error) -> Failure {
     Failure::new(FailureKind::LocalFile, format_args!("cannot read standard input: {}", plain(cause)))
 }
 
+/// Copies the local file's attributes into the request, if the source has any.
 fn with_attributes<'a>(source: &FileSource, request: UploadRequest<'a>) -> UploadRequest<'a> {
     UploadRequest { attributes: source.attributes().unwrap_or(request.attributes), ..request }
 }
 
 /// Opens a local file for an upload. Fails if the path is not a regular file.
 pub async fn open(world: &World, path: &Path) -> Result<FileSource, Failure> {
-    match path.metadata() {
-        Err(cause) => Err(Failure::local_file("read", path, &cause)),
-        Ok(metadata) if metadata.is_dir() => {
-            Err(Failure::new(FailureKind::LocalFile, format_args!("{} is a directory", path.display()))
-                .hint("upload it with -r, or as an archive: tar c DIR | dfs-cli put - NAME"))
-        }
-        Ok(metadata) if !metadata.is_file() => {
-            Err(Failure::new(FailureKind::LocalFile, format_args!("{} is not a regular file", path.display()))
-                .hint("pipe its contents into dfs-cli put - NAME"))
-        }
-        Ok(_) => {
-            let opened = FileSource::open_with(&world.scope, path, to_read(Links::Followed)).await;
-            opened.map_err(|cause| Failure::local_file("read", path, &cause))
-        }
+    let metadata = path.metadata().map_err(|cause| Failure::local_file("read", path, &cause))?;
+    if metadata.is_dir() {
+        return Err(Failure::new(FailureKind::LocalFile, format_args!("{} is a directory", path.display()))
+            .hint("upload it with -r, or as an archive: tar c DIR | dfs-cli put - NAME"));
     }
+    if !metadata.is_file() {
+        return Err(Failure::new(FailureKind::LocalFile, format_args!("{} is not a regular file", path.display()))
+            .hint("pipe its contents into dfs-cli put - NAME"));
+    }
+
+    let source = FileSource::open_with(&world.scope, path, to_read(Links::Followed)).await;
+    source.map_err(|cause| Failure::local_file("read", path, &cause))
 }
 
 #[cfg(test)]
@@ -323,6 +345,7 @@ mod tests {
     fn a_file_is_stored_under_its_base_name() {
         assert_eq!(base_name(Path::new("/a/b c.txt")).unwrap().to_string().as_str(), "b c.txt");
         assert_eq!(base_name(Path::new(OsStr::from_bytes(b"a/\xff\n"))).unwrap().as_bytes(), b"\xff\n");
+
         for path in [OsStr::new("/"), OsStr::new("..")] {
             let failure = base_name(Path::new(path)).unwrap_err();
             assert_eq!(failure.kind, FailureKind::Usage);
@@ -343,6 +366,7 @@ mod tests {
             let line = <Line as clap::Parser>::try_parse_from([&["upload"], flags].concat()).unwrap();
             line.arguments.retry_hint()
         };
+
         for flags in [&["-f", "a"][..], &["-f", "a", "--checksum"], &["-r", "a"], &["-r", "a", "--overwrite"]] {
             assert!(advice(flags).ends_with("to resume"), "{flags:?}");
         }
@@ -355,6 +379,7 @@ mod tests {
         let world = World::production("test");
         let directory = tempfile::tempdir().unwrap();
         let refused = async |path: &Path| open(&world, path).await.unwrap_err();
+
         assert_eq!(refused(&directory.path().join("none")).await.kind, FailureKind::LocalFile);
         assert!(refused(directory.path()).await.hint.unwrap().contains("tar"));
         assert!(refused(Path::new("/dev/null")).await.hint.unwrap().contains("put -"));

@@ -1,4 +1,4 @@
-//! `verify`: lets storage nodes check every copy of files, and reports what they find.
+//! `verify`: asks storage nodes to check every replica of the selected files, and prints the results.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::{file_name, name_prefix};
@@ -26,7 +26,7 @@ Examples:
   dfs-cli verify photos
   dfs-cli verify --all --json | jq '.affected_files[].name'
 
-A directory is checked with its older versions, parts, trash, held files and open uploads; a file with its older versions. Each storage node reads its copies from its disk; no file data is transferred. Damaged and missing copies are replaced from intact ones within minutes. Exit code 7 means that some copies were damaged or missing, and 5 that some could not be checked. Ctrl-C ends the command with the results so far. To check only whether a file can be read, `dfs-cli download --verify-only` is enough.";
+A directory is checked with its older versions, parts, trash, held files and open uploads; a file with its older versions. Each storage node reads its copies from its disk; no file data is transferred. Damaged and missing copies are replaced from intact ones within minutes. Exit code 7 means that some copies were damaged or missing, and 5 that some could not be checked. On Ctrl-C, the command prints the results so far and exits. To check only whether a file can be read, `dfs-cli download --verify-only` is enough.";
 
 /// Maximum number of files in the printed table. The JSON output lists more.
 const FILES_SHOWN_MAX: usize = 20;
@@ -67,43 +67,53 @@ struct Target {
 
 impl VerifyArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (results, began) = (Verification::default(), Instant::now());
+        let results = Verification::default();
+        let start_time = Instant::now();
         let outcome = run_with_client(
             |world| self.cluster.of(&self.target.path)?.client(world),
             async |_, client| self.verify(client, &results).await,
         );
+
         let report = results.report();
         let has_results = report != VerificationReport { is_partial: report.is_partial, ..Default::default() };
-        if let Some(prefix) = self.target.prefix.filter(|_| outcome.is_ok() && !has_results) {
+        if outcome.is_ok()
+            && !has_results
+            && let Some(prefix) = self.target.prefix
+        {
             return Err(Failure::new(FailureKind::NotFound, format_args!("no file name begins with {prefix:?}")));
         }
+
+        // Print partial results too, also after an interruption.
         let error = outcome.as_ref().err();
-        let mut printed = Ok(());
-        // The results so far are shown after an interruption too.
-        if (self.json || !self.quiet)
-            && (has_results || error.is_none_or(|error| error.kind == FailureKind::Interrupted))
-        {
+        let wants_report = self.json || !self.quiet;
+        let has_failed = error.is_some_and(|error| error.kind != FailureKind::Interrupted);
+        let mut print_result = Ok(());
+        if wants_report && (has_results || !has_failed) {
             let json = || VerifyReport::new(&report, error.map(|failure| failure.message.as_str()));
-            printed = show(self.json, json, || report_text(&report, began.elapsed()));
+            print_result = show(self.json, json, || report_text(&report, start_time.elapsed()));
         }
+
         outcome?;
-        report.verdict().and(printed)
+        report.verdict().and(print_result)
     }
 
+    /// Verifies the selected files while showing progress, and adds the findings to `results`.
     async fn verify(&self, client: &Client, results: &Verification) -> Result<(), Failure> {
         let selection = match &self.target {
             Target { path: Some(path), .. } => match path.select(client).await {
-                // A deleted S3 key can still have older versions, so verify those.
-                Err(missing) if missing.kind == FailureKind::NotFound => path.kept(client).await?.ok_or(missing)?,
+                // A deleted S3 key can still have older versions. Verify them if it does.
+                Err(failure) if failure.kind == FailureKind::NotFound => path.kept(client).await?.ok_or(failure)?,
                 selection => selection?,
             },
             Target { name: Some(name), .. } => Selection::File(name.clone()),
             Target { prefix, .. } => Selection::Prefix(prefix.clone().unwrap_or_default()),
         };
+
         let prefix = &selection.text();
-        let shown = &prefix.to_string();
-        let shown = if shown.is_empty() { "all files" } else { shown };
-        let progress = ProgressDisplay::new("verifying", shown, self.quiet || self.json);
+        let title = &prefix.to_string();
+        let title = if title.is_empty() { "all files" } else { title };
+        let progress = ProgressDisplay::new("verifying", title, self.quiet || self.json);
+
         let mut work = pin!(async {
             let Selection::File(name) = &selection else { return client.verify_all(prefix, results).await };
             if let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? {
@@ -111,41 +121,48 @@ impl VerifyArgs {
             }
             client.verify_name(name, results).await
         });
+
+        // The progress display needs a directory's total size. Count it while the verification runs.
         let mut total = pin!(async { client.tree().count_all(std::slice::from_ref(prefix)).await.ok() });
-        let (mut is_counting, mut shown) = (!selection.is_file(), 0);
+        let mut is_counting = !selection.is_file();
+        let mut reported_bytes = 0;
         if is_counting {
             progress.started(None);
         }
+
         loop {
             tokio::select! {
                 biased;
-                done = &mut work => return Ok(done?),
+                result = &mut work => return Ok(result?),
                 total = &mut total, if is_counting => {
                     progress.started(total.map(|size| size.bytes));
                     is_counting = false;
                 }
                 () = sleep(PROGRESS_INTERVAL) => {
                     let bytes = results.bytes();
-                    progress.advanced(bytes - shown);
-                    shown = bytes;
+                    progress.advanced(bytes - reported_bytes);
+                    reported_bytes = bytes;
                 }
             }
         }
     }
 }
 
-fn report_text(report: &VerificationReport, took: Duration) -> String {
+/// Formats a table of nodes, a table of affected files, and a summary line.
+fn report_text(report: &VerificationReport, elapsed: Duration) -> String {
     let VerificationReport { nodes, affected, affected_files, .. } = report;
     let mut text = String::new();
+
     if !nodes.is_empty() {
         let mut table = Table::new(["NODE", ">COPIES", ">SIZE", ">DAMAGED", ">MISSING", ">NOT CHECKED"]);
-        for (node, copies) in nodes {
-            let CopyCounts { intact_bytes, damaged, missing, unchecked, .. } = copies;
+        for (node, replicas) in nodes {
+            let CopyCounts { intact_bytes, damaged, missing, unchecked, .. } = replicas;
             let name = NodeName::storage(*node);
-            table.row([&name, &copies.checked(), &ByteCount(*intact_bytes), damaged, missing, unchecked]);
+            table.row([&name, &replicas.checked(), &ByteCount(*intact_bytes), damaged, missing, unchecked]);
         }
         text += &format!("{table}\n");
     }
+
     if !affected.is_empty() {
         let mut table = Table::new(["FILE", ">DAMAGED", ">MISSING", ">NOT CHECKED", ">LOST CHUNKS"]);
         for file @ AffectedFile { problems, .. } in affected.iter().take(FILES_SHOWN_MAX) {
@@ -158,11 +175,15 @@ fn report_text(report: &VerificationReport, took: Duration) -> String {
             ]);
         }
         text += &table.to_string();
-        let more = affected_files.saturating_sub(FILES_SHOWN_MAX as u64);
-        text +=
-            &if more > 0 { format!("and {}\n\n", count(more, "other file", "other files")) } else { "\n".to_owned() };
+
+        let omitted_files = affected_files.saturating_sub(FILES_SHOWN_MAX as u64);
+        if omitted_files > 0 {
+            text += &format!("and {}\n", count(omitted_files, "other file", "other files"));
+        }
+        text.push('\n');
     }
-    text + &report.summary(took)
+
+    text + &report.summary(elapsed)
 }
 
 #[cfg(test)]
@@ -182,6 +203,7 @@ mod tests {
         let intact = CopyCounts { intact: 3, ..CopyCounts::default() };
         let outcome = |copies, lost| report(copies, lost).verdict().map_err(|failure| (failure.kind, failure.message));
         assert_eq!(outcome(intact, 0), Ok(()));
+
         let unchecked = CopyCounts { unchecked: 1, ..intact };
         assert_eq!(outcome(unchecked, 0), Err((FailureKind::Unavailable, "1 copy was not checked".to_owned())));
         let damaged = CopyCounts { damaged: 1, missing: 1, ..unchecked };
@@ -204,8 +226,10 @@ mod tests {
             affected,
             ..report(copies, 0)
         };
+
         let text = report_text(&report, Duration::from_secs(2));
         let lines: Vec<&str> = text.lines().collect();
+
         assert_eq!(lines[1], "storage-1       3  2 KiB        1        0            0");
         assert_eq!(lines[4], "a/b         1        0            0            0");
         assert_eq!(lines[24], "and 1 other file");

@@ -38,7 +38,7 @@ pub struct BenchArgs {
     /// What to measure: large uploads or downloads, small files (4 KiB), metadata operations, or snapshots [default: all but snapshots]
     #[arg(value_parser = kinds())]
     kinds: Vec<Kind>,
-    /// Number of rounds, after one that does not count
+    /// Number of rounds, after one warm-up round
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=1000))]
     rounds: u16,
     /// Duration of each measurement in a round
@@ -59,7 +59,7 @@ pub struct BenchArgs {
     /// Also measure encryption, checksums, QUIC and the disk of DIR on their own [default: .]
     #[arg(long, value_name = "DIR", num_args = 0..=1, require_equals = true, default_missing_value = ".")]
     floor: Option<PathBuf>,
-    /// Compare the results in two files, which `--json` has written, instead of measuring
+    /// Compare two files of `--json` results, instead of measuring
     #[arg(long, value_names = ["FIRST", "SECOND"], num_args = 2, action = ArgAction::Set)]
     #[arg(conflicts_with_all = ["kinds", "rounds", "duration", "size", "total", "files", "parallel", "floor", "cluster"])]
     compare: Option<Vec<PathBuf>>,
@@ -112,23 +112,29 @@ struct S3BenchArgs {
     directory: DirectoryArgs,
 }
 
+/// Returns the parser for the names of benchmarks.
 fn kinds() -> impl TypedValueParser<Value = Kind> {
     const NAMES: [&str; Kind::ALL.len()] = ["upload", "download", "small", "metadata", "snapshots"];
-    PossibleValuesParser::new(NAMES)
-        .try_map(|given| NAMES.iter().position(|name| *name == given).map(|at| Kind::ALL[at]).ok_or("no such kind"))
+    PossibleValuesParser::new(NAMES).try_map(|argument| {
+        let index = NAMES.iter().position(|name| *name == argument);
+        index.map(|index| Kind::ALL[index]).ok_or("no such kind")
+    })
 }
 
 impl BenchArgs {
     pub fn run(self) -> Result<(), Failure> {
         let BenchArgs { verb, kinds, rounds, duration, size, total, files, parallel, floor, compare, json, cluster } =
             self;
+
         if let Some(BenchVerb::S3(arguments)) = verb {
             return arguments.run();
         }
+
         if let Some([first, second]) = compare.as_deref() {
             let comparison = Comparison::new(&Runs::read(first)?, &Runs::read(second)?)?;
             return show(json, || comparison.json(), || comparison.text(lay_out));
         }
+
         let benchmark = Benchmark { kinds, rounds, duration, size, total, files, parallel, floor };
         let report = runtime::run(async |world| benchmark.run(&world, || cluster.client(&world), NOTES).await)?;
         show(json, || report.json(), || report.text(lay_out))
@@ -140,6 +146,7 @@ impl S3BenchArgs {
         let S3BenchArgs { size, duration, parallel, keys, parts, transfers, json, directory } = self;
         let benchmark = S3Benchmark { size, duration, parallel, keys, parts, transfers };
         benchmark.check()?;
+
         let report = runtime::run(async |world| benchmark.run(&world, &directory.launcher(&world)?).await)?;
         show(json, || &report, || report.text(lay_out))
     }

@@ -1,4 +1,4 @@
-//! `chaos`: injects faults into a local cluster beside a workload, and measures how the cluster recovers.
+//! `chaos`: injects faults into a local cluster under load, and measures how it recovers.
 
 use super::cluster::DirectoryArgs;
 use crate::command::runtime::run;
@@ -42,29 +42,38 @@ pub struct ChaosArgs {
     directory: DirectoryArgs,
 }
 
+/// Returns the parser for the names of faults, with a help text for each.
 fn faults() -> impl TypedValueParser<Value = Fault> {
     let help = |fault| match fault {
         Fault::Kill => "Kill the process",
         Fault::Pause => "Suspend the process",
-        Fault::Restart => "Stop the node in order, and start it again",
+        Fault::Restart => "Stop the node gracefully, and start it again",
         Fault::Corrupt => "Flip a bit in a new chunk on the disk of a storage node",
-        Fault::Fill => "Let the disk of a storage node be full",
+        Fault::Fill => "Simulate a full disk on a storage node",
         Fault::Wipe => "Start the node again with an empty disk",
         Fault::SlowDisk => "Delay each read and fsync by 400 ms",
         Fault::Partition => "Drop all packets from and to the node",
         Fault::Tour => "All of these, one after the other, sometimes two at once; each step also kills a gateway",
     };
-    PossibleValuesParser::new(Fault::ALL.map(|(fault, name)| PossibleValue::new(name).help(help(fault)))).try_map(
-        |given| Fault::ALL.iter().find(|(_, name)| *name == given).map(|(fault, _)| *fault).ok_or("no such fault"),
-    )
+
+    let values = Fault::ALL.map(|(fault, name)| PossibleValue::new(name).help(help(fault)));
+    PossibleValuesParser::new(values).try_map(|argument| {
+        let entry = Fault::ALL.iter().find(|(_, name)| *name == argument);
+        entry.map(|(fault, _)| *fault).ok_or("no such fault")
+    })
 }
 
 impl ChaosArgs {
     pub fn run(self) -> Result<(), Failure> {
         let chaos = Chaos { fault: self.fault, node: self.node, time: self.time, seed: self.seed };
         chaos.check()?;
+
         let (verdict, outcome) = run(async |world| chaos.inject(&world, &self.directory.launcher(&world)?).await)?;
         show(self.json, || verdict.json(), || verdict.text(lay_out))?;
-        verdict.check().and(outcome).and(verdict.totals.unchecked.map_or(Ok(()), Err))
+
+        // A failed check takes precedence over an error that cut the run short.
+        verdict.check()?;
+        outcome?;
+        verdict.totals.unchecked.map_or(Ok(()), Err)
     }
 }

@@ -1,4 +1,4 @@
-//! `cluster`: runs a local cluster of real processes, and names clusters.
+//! `cluster`: runs a local cluster of real processes, and manages the user's cluster names.
 
 pub mod env;
 pub mod name;
@@ -147,41 +147,53 @@ pub struct DirectoryArgs {
 }
 
 impl DirectoryArgs {
-    /// Selects the cluster that a client with these options uses.
+    /// Selects the same cluster as the client options in `cluster`.
     pub fn of(cluster: &ClusterArgs) -> DirectoryArgs {
         DirectoryArgs { choice: cluster.choice.clone(), dir: None }
     }
 
+    /// Returns the launcher of the selected local cluster.
     pub fn launcher(&self, world: &World) -> Result<Launcher, Failure> {
-        let path = self.dir.clone().map_or_else(|| self.choice.local_path(), Ok)?;
+        let path = match &self.dir {
+            Some(path) => path.clone(),
+            None => self.choice.local_path()?,
+        };
         Launcher::find(world, &path, build::program())
     }
 
-    /// Returns true if the command line itself selects the cluster.
+    /// Returns true if the user gave `--dir` or `--cluster`.
     pub fn has_option(&self) -> bool {
         self.dir.is_some() || self.choice.cluster.is_some()
     }
 
     /// Returns the name by which the cluster is selected, if any.
     fn name(&self) -> Option<ClusterName> {
-        self.choice.name().filter(|_| self.dir.is_none())
+        if self.dir.is_some() { None } else { self.choice.name() }
     }
 
-    /// If no cluster has the selected name yet, gives it to a directory for a new one.
+    /// Points the selected name at the directory for a new cluster, unless the name is in use.
     fn reserve_name(&self) -> Result<(), Failure> {
-        let Some(name) = self.name().filter(|name| name.path().is_err()) else { return Ok(()) };
-        ClusterNames::of_user()?.add(&name, &directory_for(&name)?)
+        if let Some(name) = self.name()
+            && name.path().is_err()
+        {
+            ClusterNames::of_user()?.add(&name, &directory_for(&name)?)?;
+        }
+        Ok(())
     }
 
     /// Undoes [`reserve_name`](Self::reserve_name) if the directory was never created, or is deleted.
     fn release_name(&self) -> Result<(), Failure> {
-        let is_unused =
-            |name: &ClusterName| name.path().is_ok_and(|path| !path.exists() && Ok(path) == directory_for(name));
-        self.name().filter(is_unused).map_or(Ok(()), |name| ClusterNames::of_user()?.forget(&name).map(drop))
+        let Some(name) = self.name() else { return Ok(()) };
+
+        let is_unused = name.path().is_ok_and(|path| !path.exists() && Ok(path) == directory_for(&name));
+        if is_unused {
+            ClusterNames::of_user()?.forget(&name)?;
+        }
+        Ok(())
     }
 }
 
-/// Returns the directory of a local cluster that is created by its name.
+/// Returns the directory in which `cluster up` creates a cluster with a new name.
 fn directory_for(name: &ClusterName) -> Result<PathBuf, Failure> {
     Ok(BaseDirectory::State.path()?.join("clusters").join(name.to_string()))
 }
@@ -203,13 +215,15 @@ impl ClusterVerbArgs {
 impl ClusterVerb {
     async fn run(self, world: &World) -> Result<(), Failure> {
         match self {
+            // `ClusterVerbArgs::run` handles `up`.
             ClusterVerb::Up { .. } => {}
             ClusterVerb::Add { name, path } => return name::add(&name, &path),
             ClusterVerb::List { json } => return name::list(json),
             ClusterVerb::Forget { name } => return name::forget(&name),
             ClusterVerb::Status { json, directory } => {
                 let launcher = directory.launcher(world)?;
-                let (nodes, root) = (launcher.nodes()?, launcher.layout().root().display());
+                let nodes = launcher.nodes()?;
+                let root = launcher.layout().root().display();
                 return show(
                     json,
                     || LocalClusterReport::new(&root.to_string(), &nodes),
@@ -230,24 +244,31 @@ impl ClusterVerb {
                 directory.launcher(world)?.restart(node).await?;
                 note(format_args!("{node} is ready"));
             }
-            ClusterVerb::Down { purge, yes, directory } => {
-                let launcher = directory.launcher(world)?;
-                let (root, has_data) = (launcher.layout().root().display(), launcher.layout().record().exists());
-                let asks = purge && has_data && !yes && std::io::stdin().is_terminal();
-                if asks && !confirmed(world, format!("Delete the cluster in {root} with all its files? [y/N] ")).await?
-                {
-                    return Err(Failure::new(FailureKind::Other, "nothing was stopped or deleted"));
-                }
-                let stopped = if purge { launcher.purge().await? } else { launcher.down().await? };
-                let nodes = count(stopped.len() as u64, "node", "nodes");
-                note(format_args!("stopped {nodes}; {}", what_is_left(launcher.layout().root(), purge)));
-                directory.release_name()?;
-            }
+            ClusterVerb::Down { purge, yes, directory } => return down(world, &directory, purge, yes).await,
         }
         Ok(())
     }
 }
 
+/// Stops a local cluster. With `purge`, also deletes its data, and asks first on a terminal.
+async fn down(world: &World, directory: &DirectoryArgs, purge: bool, is_confirmed: bool) -> Result<(), Failure> {
+    let launcher = directory.launcher(world)?;
+    let root = launcher.layout().root().display();
+
+    let has_data = launcher.layout().record().exists();
+    let must_ask = purge && has_data && !is_confirmed && std::io::stdin().is_terminal();
+    if must_ask && !confirmed(world, format!("Delete the cluster in {root} with all its files? [y/N] ")).await? {
+        return Err(Failure::new(FailureKind::Other, "nothing was stopped or deleted"));
+    }
+
+    let stopped_nodes = if purge { launcher.purge().await? } else { launcher.down().await? };
+    let nodes = count(stopped_nodes.len() as u64, "node", "nodes");
+    note(format_args!("stopped {nodes}; {}", what_is_left(launcher.layout().root(), purge)));
+
+    directory.release_name()
+}
+
+/// Describes the state of the cluster directory after `cluster down`.
 fn what_is_left(root: &Path, purge: bool) -> String {
     let directory = root.display();
     match (purge, root.exists()) {
@@ -267,11 +288,13 @@ fn table(nodes: &[LocalNode]) -> Table<4> {
     table
 }
 
+/// Prints the last `lines` lines of one node's log, or of every node's log.
 fn logs(launcher: &Launcher, node: Option<NodeName>, lines: usize) -> Result<(), Failure> {
     let names = match node {
         Some(name) => vec![name],
         None => launcher.nodes()?.into_iter().map(|node| node.name).collect(),
     };
+
     for name in names {
         let lines = launcher.log_tail(name, lines)?.join("\n");
         let heading = if node.is_none() { format!("==> {name} <==\n") } else { String::new() };
@@ -280,7 +303,7 @@ fn logs(launcher: &Launcher, node: Option<NodeName>, lines: usize) -> Result<(),
     Ok(())
 }
 
-/// The numbers of nodes that a user has asked for. An absent number stays as it is, or gets its default.
+/// The requested numbers of nodes. An omitted number keeps its current or default value.
 #[derive(Args, Clone, Copy, Debug, Default)]
 struct ShapeArgs {
     /// Number of metadata nodes: 1, 3, 5 or 7 [default: 3]
@@ -311,7 +334,9 @@ mod tests {
     #[test]
     fn a_directory_that_stays_is_not_said_to_be_deleted() {
         let directory = tempfile::tempdir().unwrap();
-        let (stays, gone) = (directory.path(), directory.path().join("gone"));
+        let stays = directory.path();
+        let gone = directory.path().join("gone");
+
         assert!(what_is_left(stays, false).starts_with("the data stays in"));
         assert!(what_is_left(&gone, true).starts_with("deleted /"));
         assert!(what_is_left(stays, true).ends_with("contains other files"));
@@ -322,8 +347,10 @@ mod tests {
         let log = PathBuf::from("/c/nodes/storage-2/log");
         let node =
             LocalNode { name: "storage-2".parse().unwrap(), address: ([127, 0, 0, 1], 20_001).into(), pid: None, log };
-        let shown = table(std::slice::from_ref(&node)).to_string();
-        assert_eq!(shown.lines().nth(1), Some("storage-2  stopped    -  127.0.0.1:20001"));
+
+        let text = table(std::slice::from_ref(&node)).to_string();
+        assert_eq!(text.lines().nth(1), Some("storage-2  stopped    -  127.0.0.1:20001"));
+
         let json = value(&LocalClusterReport::new("/c", &[node]));
         assert!(json["nodes"][0]["pid"].is_null(), "{json}");
     }

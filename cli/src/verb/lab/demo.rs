@@ -36,23 +36,32 @@ impl DemoArgs {
     }
 
     async fn demo(&self, world: &World) -> Result<(), Failure> {
-        let own = || std::env::current_exe().map_err(|cause| Failure::local_file("find", Path::new("dfs-cli"), &cause));
-        let file = self.file.clone().map_or_else(own, Ok)?;
-        // An unusable file is reported before the cluster starts.
+        let file = match &self.file {
+            Some(file) => file.clone(),
+            None => {
+                std::env::current_exe().map_err(|cause| Failure::local_file("find", Path::new("dfs-cli"), &cause))?
+            }
+        };
+
+        // Open the file now, to report an unusable one before the cluster starts.
         open(world, &file).await?;
-        let fallback = || FileName::new("file").map_err(|error| Failure::new(FailureKind::Other, error));
+
         // The name is also used as an S3 key, so it must be text.
         let is_text = |name: &FileName| name.to_string().as_bytes() == name.as_bytes();
-        let name = base_name(&file).ok().filter(is_text).map_or_else(fallback, Ok)?;
+        let name = match base_name(&file) {
+            Ok(name) if is_text(&name) => name,
+            _ => FileName::new("file").map_err(|error| Failure::new(FailureKind::Other, error))?,
+        };
 
         let mut journal = Journal::start(NOTES, |verb, name| Box::new(ProgressDisplay::new(verb, name, false)));
-        let outcome = demo::run(world, crate::command::build::current(), (&file, &name), self.keep, &mut journal).await;
+        let outcome = demo::run(world, crate::command::build::current(), &file, &name, self.keep, &mut journal).await;
         print(format_args!("\n{}", journal.table(lay_out)))?;
-        let kept = outcome?;
+        let kept_directory = outcome?;
+
         if cfg!(debug_assertions) {
             note(format_args!("this build is not optimised; for real speeds: cargo run --release -- demo"));
         }
-        if let Some(root) = kept.as_deref().map(Path::display) {
+        if let Some(root) = kept_directory.as_deref().map(Path::display) {
             note(format_args!("to use the cluster: export DFS_CLUSTER={root}"));
             note("for S3 clients: eval \"$(dfs-cli cluster env)\"");
             note("to see it in a browser: dfs-cli dashboard");

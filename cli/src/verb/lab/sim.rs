@@ -1,4 +1,6 @@
-//! `sim`: runs the simulator. The simulator is a separate program because it replaces functions of the C library.
+//! `sim`: runs the simulator.
+//!
+//! The simulator is a separate program because it replaces functions of the C library.
 
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, plain};
@@ -27,21 +29,23 @@ pub struct SimArgs {
 
 impl SimArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let own = env::current_exe().ok();
-        let directory = own.as_deref().and_then(Path::parent);
+        let own_path = env::current_exe().ok();
+        let directory = own_path.as_deref().and_then(Path::parent);
         let Some(program) = find(directory, env::var_os("PATH").as_deref()) else {
             let message = format!("found no {PROGRAM} next to this program or in the PATH");
             return Err(Failure::new(FailureKind::NotFound, message).hint("build it: cargo build --release -p dfs-sim"));
         };
+
         // `exec` replaces this process, and returns only if it fails.
         let cause = Command::new(&program).args(self.arguments).exec();
         Err(Failure::new(FailureKind::Other, format_args!("cannot run {}: {}", program.display(), plain(&cause))))
     }
 }
 
-/// Searches for the simulator in `directory`, then in the directories of `path`, which has the format of `$PATH`.
+/// Searches for the simulator in `directory`, then in the `$PATH`-style list `path`.
 fn find(directory: Option<&Path>, path: Option<&OsStr>) -> Option<PathBuf> {
-    let directories = directory.map(Path::to_owned).into_iter().chain(path.into_iter().flat_map(env::split_paths));
+    let path_directories = path.into_iter().flat_map(env::split_paths);
+    let directories = directory.map(Path::to_owned).into_iter().chain(path_directories);
     directories.map(|directory| directory.join(PROGRAM)).find(|file| is_executable(file))
 }
 
@@ -64,8 +68,12 @@ mod tests {
             fs::set_permissions(directory.join(PROGRAM), fs::Permissions::from_mode(mode)).unwrap();
             directory
         };
-        let (beside, plain, listed) = (make("beside", 0o755), make("plain", 0o644), make("listed", 0o755));
+
+        let beside = make("beside", 0o755);
+        let plain = make("plain", 0o644);
+        let listed = make("listed", 0o755);
         let path = env::join_paths([&plain, &listed]).unwrap();
+
         assert_eq!(find(Some(&beside), Some(&path)), Some(beside.join(PROGRAM)));
         assert_eq!(find(Some(&plain), Some(&path)), Some(listed.join(PROGRAM)), "a file that cannot be run is none");
         assert_eq!(find(Some(&plain), None), None);

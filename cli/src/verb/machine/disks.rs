@@ -1,4 +1,6 @@
-//! `disks`: lists, adds, replaces and removes the disks of this machine, with the identity of the host.
+//! `disks`: lists, adds, replaces and removes this machine's disks.
+//!
+//! The commands authenticate to the cluster as the host.
 
 use crate::command::machine_options::{CheckArgs, DiskArgs, MachineArgs};
 use crate::command::runtime::run_with_client;
@@ -104,11 +106,12 @@ impl DisksArgs {
         | DisksVerb::Remove { machine, .. }) = &self.verb;
         let directory = machine.open()?;
         let file = directory.read()?;
-        let removed = match &self.verb {
+        let node_to_remove = match &self.verb {
             DisksVerb::Remove { disk, .. } => Some(disk.find(&directory, &file)?.name),
             _ => None,
         };
-        run_with_client(
+
+        let outcome = run_with_client(
             |world| directory.client(world, &file),
             async |world, client| match self.verb {
                 DisksVerb::List { json, .. } => {
@@ -118,11 +121,12 @@ impl DisksArgs {
                 DisksVerb::Add { data, checks, .. } => {
                     let (file, has_changed) =
                         disks::add(world, &directory, &file, client, &data, checks.into()).await?;
-                    match has_changed {
-                        true => note(format_args!("{} now has:", file.name)),
-                        false => note(
+                    if has_changed {
+                        note(format_args!("{} now has:", file.name));
+                    } else {
+                        note(
                             "nothing to add; for a new disk in the place of an old one, use `dfs-cli disks replace`. This machine has:",
-                        ),
+                        );
                     }
                     super::report(&directory, &file)
                 }
@@ -143,11 +147,16 @@ impl DisksArgs {
                     Ok(())
                 }
             },
-        )
-        .map_err(|failure| removed.iter().fold(failure, |failure, node| super::explain_interruption(failure, &node.to_string())))
+        );
+
+        match node_to_remove {
+            Some(node) => outcome.map_err(|failure| super::explain_interruption(failure, &node.to_string())),
+            None => outcome,
+        }
     }
 }
 
+/// Describes how a node was removed, and whether its disk can be wiped.
 fn removal_text(node: NodeName, removal: Removal) -> String {
     match removal {
         // Identify the disk by its label, not by its directory: another node's disk may be mounted there.
@@ -161,22 +170,21 @@ fn removal_text(node: NodeName, removal: Removal) -> String {
 
 fn show(reports: Vec<DiskReport>, as_json: bool) -> Result<(), Failure> {
     if as_json {
-        print_lines(reports)
-    } else {
-        let mut table = Table::new(["NODE", ">PORT", "STATE", "DISK", ">USED", ">FREE", "DIRECTORY"]);
-        for DiskReport { node, directory, port, state, disk, used_bytes, free_bytes } in reports {
-            let [used, free] = [used_bytes, free_bytes]
-                .map(|bytes| bytes.map_or("-".to_owned(), |bytes| ByteCount(bytes).to_string()));
-            table.row([
-                &node,
-                &port,
-                &state.as_deref().unwrap_or("-"),
-                &disk.as_deref().unwrap_or("-"),
-                &used,
-                &free,
-                &directory.unwrap_or_default().display(),
-            ]);
-        }
-        print(table)
+        return print_lines(reports);
     }
+
+    let size_text = |bytes: Option<u64>| bytes.map_or("-".to_owned(), |bytes| ByteCount(bytes).to_string());
+    let mut table = Table::new(["NODE", ">PORT", "STATE", "DISK", ">USED", ">FREE", "DIRECTORY"]);
+    for DiskReport { node, directory, port, state, disk, used_bytes, free_bytes } in reports {
+        table.row([
+            &node,
+            &port,
+            &state.as_deref().unwrap_or("-"),
+            &disk.as_deref().unwrap_or("-"),
+            &size_text(used_bytes),
+            &size_text(free_bytes),
+            &directory.unwrap_or_default().display(),
+        ]);
+    }
+    print(table)
 }

@@ -1,4 +1,4 @@
-//! `doctor`: checks this machine and its way to the cluster.
+//! `doctor`: checks this machine and its connection to the cluster.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::machine_options::MachineArgs;
@@ -19,7 +19,7 @@ Examples:
   dfs-cli doctor --data /mnt/disk1 /mnt/disk2      before `init` or `join`
   dfs-cli doctor --json | jq 'select(.result != \"ok\")'
 
-On a machine of a cluster, run it as root. Elsewhere it checks the way to the cluster as a client. It exits with code 1 if it finds a problem; warnings do not count.";
+On a machine of a cluster, run it as root. Elsewhere it checks the connection to the cluster as a client. It exits with code 1 if it finds a problem; warnings do not count.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -44,27 +44,33 @@ impl DoctorArgs {
         if let Some(request) = &self.probe {
             return print_lines([probe::respond(request)]);
         }
+
         let is_machine =
-            self.machine.dir.is_some() || self.cluster.choice.cluster.is_none() && self.machine.has_joined();
+            self.machine.dir.is_some() || (self.cluster.choice.cluster.is_none() && self.machine.has_joined());
         let mut findings = Vec::from(check_system());
-        let machine = is_machine.then(|| self.machine.open()).transpose()?;
+        let machine = if is_machine { Some(self.machine.open()?) } else { None };
+
         let reserve = machine.as_ref().and_then(|directory| directory.read().ok()?.reserve());
         let root = machine.as_ref().map(|directory| directory.root());
-        let check_new = || {
+        let check_new_disks = || {
             runtime::block_on(async {
                 Ok(join_all(self.data.iter().map(|path| check_disk(path, None, reserve, root))).await)
             })
         };
-        // These directories do not belong to the user of the service yet.
-        findings
-            .extend(machine.as_ref().map_or_else(check_new, |directory| directory.privileges.as_caller(check_new))?);
+        let disk_findings = match &machine {
+            // Check the `--data` directories as the calling user, because the service's user does not own them yet.
+            Some(directory) => directory.privileges.as_caller(check_new_disks)?,
+            None => check_new_disks()?,
+        };
+        findings.extend(disk_findings);
+
         runtime::run_interruptible(async |world| {
             match &machine {
                 Some(directory) => check_machine(&world, directory, &mut findings).await,
                 None => {
                     check_client(
                         &world,
-                        self.cluster.looking_client(&world),
+                        self.cluster.status_client(&world),
                         self.cluster.choice.given().is_some(),
                         &mut findings,
                     )
@@ -73,11 +79,13 @@ impl DoctorArgs {
             }
             Ok(())
         })?;
+
         if self.json {
             print_lines(&findings)?
         } else {
-            print(findings.iter().map(lines).collect::<String>())?
+            print(findings.iter().map(finding_text).collect::<String>())?
         }
+
         match findings.iter().filter(|finding| finding.result == CheckResult::Problem).count() {
             0 => Ok(()),
             problems => Err(Failure::new(
@@ -88,12 +96,14 @@ impl DoctorArgs {
     }
 }
 
-fn lines(finding: &Finding) -> String {
+/// Formats a finding as one line, followed by a line with its fix if it has one.
+fn finding_text(finding: &Finding) -> String {
     let word = match finding.result {
         CheckResult::Ok => Stream::Output.paint(Tone::Good, "ok     "),
         CheckResult::Warning => Stream::Output.paint(Tone::Warning, "warning"),
         CheckResult::Problem => Stream::Output.paint(Tone::Bad, "problem"),
     };
+
     let fix = finding.fix.as_ref().map(|fix| format!("{:22}fix: {fix}\n", "")).unwrap_or_default();
     format!("{word}  {:<11}  {}\n{fix}", finding.check, finding.text)
 }

@@ -44,18 +44,21 @@ impl InitArgs {
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.create()?;
         let InitArgs { data, disks: DiskArgs { same_disk }, host, recovery_key, admin, file, .. } = self;
-        let has_chosen = host.address.is_none() && dfs_machine::network::has_choice();
+        let is_address_guessed = host.address.is_none() && dfs_machine::network::has_choice();
+
         let founding = Founding { data, same_disk, host: host.into(), recovery_key, admin, client_file: file.path()? };
         let (file, admin) = runtime::run_interruptible(async |world| founding.run(&world, &directory).await)?;
+
         note(format_args!("created the cluster {} on {}:", file.cluster, file.name));
         super::report(&directory, &file)?;
-        if has_chosen {
-            let all = dfs_machine::network::own_addresses();
+        if is_address_guessed {
+            let addresses = dfs_machine::network::own_addresses();
             note(format_args!(
-                "this machine has {all}; if others cannot reach {}, run: dfs-cli set-address IP",
+                "this machine has {addresses}; if others cannot reach {}, run: dfs-cli set-address IP",
                 file.address
             ));
         }
+
         directory.privileges.as_caller(|| {
             own_client_file::report(&founding.client_file, &admin);
             Ok(())

@@ -1,4 +1,4 @@
-//! `invite`: makes, lists and revokes invitations.
+//! `invite`: creates, lists and revokes invitations.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
@@ -26,7 +26,7 @@ It prints one line, which `dfs-cli join` takes. Whoever has the line can join: h
 
 /// How long an invitation is valid by default.
 pub const VALIDITY_DEFAULT: Duration = Duration::from_secs(3600);
-/// The number of digits of an id that `list` shows.
+/// Number of leading digits of an invitation's id that are printed.
 const ID_DIGITS: usize = 8;
 
 #[derive(Args, Debug)]
@@ -78,7 +78,7 @@ enum InviteVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Revoke an invitation; those who have joined with it stay
+    /// Revoke an invitation; machines and users that joined with it keep their access
     #[command(after_help = "Example:\n  dfs-cli invite revoke 3f9c0d1e")]
     Revoke {
         /// Id of the invitation, or its beginning
@@ -100,6 +100,7 @@ struct Terms {
     cluster: ClusterArgs,
 }
 
+/// Parses how long an invitation is valid, and checks the allowed range.
 pub fn validity(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_millis(INVITATION_VALIDITY_MAX_MS);
     let time = parse_span(text).map_err(|error| error.to_string())?;
@@ -121,23 +122,30 @@ impl InviteArgs {
                 return run_with_client(|world| cluster.client(world), async |_, client| revoke(client, &id).await);
             }
         };
+
         run_with_client(
             |world| terms.cluster.client(world),
             async |_, client| {
                 if !client.joining().credentials().is_renewable() {
                     return Err(ClientError::Refused(JoinRefusal::NoIssuer.into()).into());
-                } else if let InvitedRole::User(name) = &role {
+                }
+
+                if let InvitedRole::User(name) = &role {
                     add_if_new(client, name).await?;
                 }
+
                 invite(client, role, terms.uses, terms.time.unwrap_or(VALIDITY_DEFAULT)).await
             },
         )
     }
 }
 
+/// Adds a user with the home directory `home/NAME`, unless the user exists.
 async fn add_if_new(client: &Client, name: &str) -> Result<(), Failure> {
     let directory = FileName::new(format!("home/{name}")).map_err(ClientError::from)?;
-    match client.users().add(name, Some(Home { directory: directory.clone(), quota: Quota::default() })).await {
+    let home = Home { directory: directory.clone(), quota: Quota::default() };
+
+    match client.users().add(name, Some(home)).await {
         Ok(()) => note(format_args!("added {name}, with all rights on {directory}")),
         Err(ClientError::Refused(Refusal::UserExists { .. })) => {}
         Err(error) => return Err(error.into()),
@@ -145,7 +153,7 @@ async fn add_if_new(client: &Client, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes an invitation and prints it.
+/// Creates an invitation, and prints it with instructions for its use.
 pub async fn invite(client: &Client, role: InvitedRole, uses: u32, time: Duration) -> Result<(), Failure> {
     let invitation = client.joining().invite(role, uses, time).await?;
     if let InvitedRole::User(name) = &invitation.role
@@ -156,12 +164,15 @@ pub async fn invite(client: &Client, role: InvitedRole, uses: u32, time: Duratio
         ));
         note("this invitation is for an ordinary user; `dfs-cli invite admin NAME` invites an administrator");
     }
+
     print(invitation.reveal() + "\n")?;
-    let data =
+
+    let data_option =
         if matches!(invitation.role, InvitedRole::Storage | InvitedRole::Metadata) { " --data DIR…" } else { "" };
-    let (id, uses) = (invitation.id().to_string(), count(uses.into(), "machine", "machines"));
+    let id = invitation.id().to_string();
+    let uses = count(uses.into(), "machine", "machines");
     note(format_args!(
-        "invitation {} lets {uses} join within {}: dfs-cli join INVITATION{data}",
+        "invitation {} lets {uses} join within {}: dfs-cli join INVITATION{data_option}",
         &id[..ID_DIGITS],
         span(time)
     ));
@@ -171,12 +182,15 @@ pub async fn invite(client: &Client, role: InvitedRole, uses: u32, time: Duratio
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let mut invitations = client.joining().invitations().await?;
     invitations.sort_by_key(|invitation| invitation.expires);
+
     if as_json {
         return print_lines(invitations.iter().map(InvitationReport::from));
-    } else if invitations.is_empty() {
+    }
+    if invitations.is_empty() {
         note("there is no invitation");
         return Ok(());
     }
+
     let mut table = Table::new(["ID", "FOR", "STATE", "USED", "EXPIRES (UTC)", "BY"]);
     for info in &invitations {
         let InvitationReport { id, role, state, used, uses, by, .. } = info.into();
@@ -185,19 +199,24 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     print(table)
 }
 
+/// Revokes the invitation whose id begins with `id`. Fails unless exactly one matches.
 async fn revoke(client: &Client, id: &str) -> Result<(), Failure> {
-    // The line itself is accepted, but never repeated.
-    let id =
-        id.parse::<dfs_client::Invitation>().map_or_else(|_| id.to_owned(), |invitation| invitation.id().to_string());
+    // Accept a whole invitation too, but never print it: it is a secret.
+    let id = match id.parse::<dfs_client::Invitation>() {
+        Ok(invitation) => invitation.id().to_string(),
+        Err(_) => id.to_owned(),
+    };
+
     let mut invitations = client.joining().invitations().await?;
     invitations.retain(|invitation| !id.is_empty() && invitation.key.to_string().starts_with(&id));
     let [InvitationInfo { key, role, used, .. }] = &invitations[..] else {
-        let (kind, found) =
+        let (kind, quantity) =
             if invitations.is_empty() { (FailureKind::NotFound, "no") } else { (FailureKind::Usage, "more than one") };
         return Err(
-            Failure::new(kind, format_args!("{found} invitation has such an id")).hint("see `dfs-cli invite list`")
+            Failure::new(kind, format_args!("{quantity} invitation has such an id")).hint("see `dfs-cli invite list`")
         );
     };
+
     client.joining().revoke_invitation(*key).await?;
     note(format_args!("revoked the invitation for {role}; it was used {}", count((*used).into(), "time", "times")));
     Ok(())

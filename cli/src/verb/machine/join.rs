@@ -28,7 +28,7 @@ const INPUT_BYTES_MAX: u64 = 64 * 1024;
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct JoinArgs {
-    /// The line that `dfs-cli invite` has printed, or - to read it from standard input
+    /// The line that `dfs-cli invite` printed, or - to read it from standard input
     #[arg(default_value = "-", hide_default_value = true)]
     invitation: String,
     /// One empty directory on each disk for file data
@@ -66,14 +66,18 @@ impl JoinArgs {
     pub fn run(self) -> Result<(), Failure> {
         let invitation = self.read_invitation()?;
         self.check_role(&invitation.role)?;
+
         if matches!(invitation.role, InvitedRole::User(_) | InvitedRole::Admin(_)) {
-            let (path, machine) = (self.file.path()?, self.machine.path());
+            let path = self.file.path()?;
+            let machine = self.machine.path();
             let identity =
                 runtime::run_interruptible(async |world| join_user(&world, &invitation, &path, &machine, NOTES).await)?;
+
             note(format_args!("joined the cluster {} as {}", invitation.cluster, invitation.role));
             own_client_file::report(&path, &identity);
             return Ok(());
         }
+
         let directory = self.machine.create()?;
         let GatewayArgs { s3_listen, tls_certificate, tls_key, allow_http } = self.gateway;
         let gateway = GatewayOptions { s3_listen, tls_certificate, tls_key, allow_http };
@@ -86,25 +90,32 @@ impl JoinArgs {
         };
         let (file, has_changed) =
             runtime::run_interruptible(async |world| joining.run(&world, &directory, &invitation).await)?;
-        match has_changed {
-            true => note(format_args!("joined the cluster {} as {}:", file.cluster, file.name)),
-            false => note(format_args!("this machine has joined already, as {}:", file.name)),
+
+        if has_changed {
+            note(format_args!("joined the cluster {} as {}:", file.cluster, file.name));
+        } else {
+            note(format_args!("this machine has joined already, as {}:", file.name));
         }
         super::report(&directory, &file)
     }
 
     fn read_invitation(&self) -> Result<Invitation, Failure> {
-        if self.data.iter().any(|named| named.path().to_str().is_some_and(|text| text.parse::<Invitation>().is_ok())) {
+        // `--data` takes any number of values, so it also consumes an invitation that follows it.
+        let is_invitation = |text: &str| text.parse::<Invitation>().is_ok();
+        if self.data.iter().any(|directory| directory.path().to_str().is_some_and(is_invitation)) {
             return Err(Failure::new(FailureKind::Usage, "the invitation is among the directories")
                 .hint("put it before --data"));
         }
+
         read_invitation(&self.invitation, "invite")
     }
 
+    /// Fails if the options do not fit the invitation's role.
     fn check_role(&self, role: &InvitedRole) -> Result<(), Failure> {
         let GatewayArgs { s3_listen, tls_certificate, allow_http, .. } = &self.gateway;
-        let is_for_gateway = s3_listen.is_some() || tls_certificate.is_some() || *allow_http;
+        let has_gateway_options = s3_listen.is_some() || tls_certificate.is_some() || *allow_http;
         let is_user = matches!(role, InvitedRole::User(_) | InvitedRole::Admin(_));
+
         let (cause, fix) = match role {
             InvitedRole::Storage if self.data.is_empty() => {
                 ("a machine with disks", "name them with --data DIR…, or use one from `dfs-cli invite user`")
@@ -112,7 +123,7 @@ impl JoinArgs {
             _ if (is_user || *role == InvitedRole::Gateway) && !self.data.is_empty() => {
                 ("no disks", "leave out --data, or use one from `dfs-cli invite storage`")
             }
-            _ if is_for_gateway && *role != InvitedRole::Gateway => {
+            _ if has_gateway_options && *role != InvitedRole::Gateway => {
                 ("no gateway", "use one from `dfs-cli invite gateway`")
             }
             _ if !is_user && self.file.client_file.is_some() => {
@@ -120,25 +131,29 @@ impl JoinArgs {
             }
             _ => return Ok(()),
         };
+
         Err(Failure::new(FailureKind::Usage, format_args!("this invitation is for {role}, which means {cause}"))
             .hint(fix))
     }
 }
 
-/// Parses the line that `command` has printed. For `-`, reads it from standard input.
+/// Parses an invitation, or reads it from standard input if `argument` is `-`.
+///
+/// `command` names the command that prints such invitations, for the hint in an error.
 pub fn read_invitation(argument: &str, command: &str) -> Result<Invitation, Failure> {
     let mut text = argument.to_owned();
     if text == "-" {
         text.clear();
         let mut input = io::stdin().lock().take(INPUT_BYTES_MAX);
-        let read = if io::stdin().is_terminal() {
+        let result = if io::stdin().is_terminal() {
             note("paste the invitation:");
             input.read_line(&mut text)
         } else {
             input.read_to_string(&mut text)
         };
-        read.map_err(|cause| Failure::local_file("read", Path::new("standard input"), &cause))?;
+        result.map_err(|cause| Failure::local_file("read", Path::new("standard input"), &cause))?;
     }
+
     let hint = format!("copy the whole line that `dfs-cli {command}` has printed");
     text.parse().map_err(|error| Failure::new(FailureKind::Usage, error).hint(hint))
 }

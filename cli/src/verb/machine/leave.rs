@@ -1,4 +1,4 @@
-//! `leave`: takes this machine out of its cluster.
+//! `leave`: removes this machine from its cluster.
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::machine_options::MachineArgs;
@@ -33,25 +33,29 @@ impl LeaveArgs {
         let directory = self.machine.open()?;
         let file = directory.read()?;
         check_can_confirm(self.yes)?;
+
         run_interruptible(async |world| {
             for gateway in last_gateways(&world, &directory, &file).await {
                 note(format_args!(
                     "warning: {gateway} ends with this machine, and no other gateway runs; S3 clients need one, which `dfs-cli invite gateway` adds"
                 ));
             }
+
             let action = if self.force { "delete the keys of" } else { "move all data off" };
             if !self.yes && !confirmed(&world, format!("{action} {}, and leave the cluster? [y/N] ", file.name)).await?
             {
                 return Err(Failure::new(FailureKind::Other, "this machine stays in the cluster"));
             }
-            let left = leave(&world, &directory, file.clone(), self.force).await?;
-            let done =
+
+            let remaining_data = leave(&world, &directory, file.clone(), self.force).await?;
+            let outcome =
                 if self.force { "has forgotten the cluster without moving any data" } else { "has left the cluster" };
-            note(format_args!("{} {done}, and its service ends; disable it: systemctl disable dfs", file.name));
-            for LeftData { node, directory, removal } in left {
-                let keep = "; it had already left the cluster, so keep it until `dfs-cli fsck` succeeds";
-                let keep = if removal == Some(Removal::Earlier) { keep } else { "" };
-                note(format_args!("the data of {node} is still in {}{keep}", directory.display()));
+            note(format_args!("{} {outcome}, and its service ends; disable it: systemctl disable dfs", file.name));
+
+            for LeftData { node, directory, removal } in remaining_data {
+                let advice = "; it had already left the cluster, so keep it until `dfs-cli fsck` succeeds";
+                let advice = if removal == Some(Removal::Earlier) { advice } else { "" };
+                note(format_args!("the data of {node} is still in {}{advice}", directory.display()));
             }
             Ok(())
         })

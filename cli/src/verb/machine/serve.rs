@@ -1,4 +1,4 @@
-//! `serve`: the service of a machine.
+//! `serve`: runs a machine's service, which starts and supervises its nodes.
 
 use crate::command::machine_options::MachineArgs;
 use crate::command::runtime;
@@ -16,12 +16,12 @@ Examples:
   systemctl enable --now dfs
   dfs-cli serve --dir /srv/dfs
 
-It runs what `dfs-cli init` or `dfs-cli join` has set up: one process for each disk, and for a metadata node, a gateway and each mirror. A disk that fails, hangs or is not mounted stops only its own. All log to standard error.";
+It runs what `dfs-cli init` or `dfs-cli join` set up: one process for each disk, and for a metadata node, a gateway and each mirror. A disk that fails, hangs or is not mounted stops only its own process. All processes log to standard error.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct ServeArgs {
-    /// End the service when the parent process with this id ends
+    /// Exit when the parent process with this id exits
     #[arg(long, value_name = "PID", hide = true)]
     end_with_parent: Option<i32>,
     /// Run only the mirror of the directory with this id, as the service does
@@ -35,21 +35,26 @@ impl ServeArgs {
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.open()?;
         let file = prepare(&directory)?;
-        self.end_with_parent.map(dfs_machine::node::end_with).transpose()?;
+        if let Some(parent) = self.end_with_parent {
+            dfs_machine::node::end_with(parent)?;
+        }
+
         if let Some(root) = self.mirror {
-            // The service has started this process as `/proc/self/exe`, so `ps` would call it `exe`.
+            // Set the process name. The service starts it as `/proc/self/exe`, so `ps` would show `exe`.
             let _ = rustix::thread::set_name(c"dfs-cli");
             runtime::avoid_huge_pages();
+
             return runtime::run(async |world| {
                 let repeats = logging::start(format!("mirror-{root}"), &LogFilter::default(), LogFormat::Text, None)?;
                 let _reporting = report_repeats(&world.scope, repeats);
                 let mut interrupt = Interrupt::listen()?;
                 tokio::select! {
-                    ended = dfs_machine::mirror::run(&world, &directory, dfs_client::InodeId(root)) => ended,
+                    result = dfs_machine::mirror::run(&world, &directory, dfs_client::InodeId(root)) => result,
                     () = interrupt.received() => Ok(()),
                 }
             });
         }
+
         runtime::run(async |world| {
             let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
             let _reporting = report_repeats(&world.scope, repeats);

@@ -36,20 +36,23 @@ pub struct SetAddressArgs {
 
 impl SetAddressArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (directory, client) = (self.machine.open()?, default_path().ok());
+        let directory = self.machine.open()?;
+        let client_file = default_path().ok();
         let change = AddressChange { own: self.address, is_translated: self.nat, metadata: self.metadata };
-        let (file, has_client) =
-            run_interruptible(async |world| change.run(&world, &directory, client.as_deref()).await)?;
-        note(format_args!(
-            "{} now has{}:",
-            file.name,
-            if has_client { " these addresses, and your client file too" } else { "" }
-        ));
+        let (file, has_client_file) =
+            run_interruptible(async |world| change.run(&world, &directory, client_file.as_deref()).await)?;
+
+        let suffix = if has_client_file { " these addresses, and your client file too" } else { "" };
+        note(format_args!("{} now has{suffix}:", file.name));
         super::report(&directory, &file)?;
-        for member in file.nodes_of(Role::Metadata).filter(|_| change.own.is_some()).map(|node| file.address_of(node)) {
-            note(format_args!(
-                "if no other metadata node has kept its address, run on the other machines: dfs-cli set-address --metadata {member}"
-            ));
+
+        if change.own.is_some() {
+            for node in file.nodes_of(Role::Metadata) {
+                let address = file.address_of(node);
+                note(format_args!(
+                    "if no other metadata node has kept its address, run on the other machines: dfs-cli set-address --metadata {address}"
+                ));
+            }
         }
         Ok(())
     }

@@ -90,11 +90,11 @@ enum CertsVerb {
         /// Certificate file (PEM), or client file
         file: PathBuf,
     },
-    /// List all that lets somebody in: keys, invitations, access keys and grants
+    /// List all credentials: keys, invitations, access keys and grants
     List(list::ListArgs),
     /// After a recovery, list and admit the keys that the cluster does not know
     Admit(admit::AdmitArgs),
-    /// Revoke one key for good, such as that of a stolen laptop
+    /// Revoke one key permanently, such as a stolen laptop's
     Revoke(revoke::RevokeArgs),
     /// List the keys, access keys, users and metadata nodes that the cluster refuses
     Revoked(revoke::RevokedArgs),
@@ -103,6 +103,7 @@ enum CertsVerb {
 impl CertsArgs {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
+            // `renew` may switch to another user, so it must run before the runtime starts threads.
             CertsVerb::Renew(arguments) => arguments.run(),
             verb => verb.run(),
         }
@@ -111,24 +112,26 @@ impl CertsArgs {
 
 impl CertsVerb {
     fn run(self) -> Result<(), Failure> {
-        let created = |path: &Path| format!("created {}\n", path.display());
+        let created_line = |path: &Path| format!("created {}\n", path.display());
+
         runtime::run(async |world| match self {
             CertsVerb::Dev { dir, metadata, storage, gateways } => {
                 let shape = Shape::new(metadata, storage)?.with_gateways(gateways)?;
                 let nodes = shape.names().map(|name| (name.role, name.id.to_string()));
                 let paths = CertificateDirectory::new(&dir, NOTES).complete(&world, nodes)?;
+
                 if paths.is_empty() {
                     return print(format_args!("all certificates exist in {}\n", dir.display()));
                 }
-                print(paths.iter().map(|path| created(path)).collect::<String>())
+                print(paths.iter().map(|path| created_line(path)).collect::<String>())
             }
             CertsVerb::Ca { dir } => {
                 let files = CertificateDirectory::new(&dir, NOTES).create_authority(&world)?;
-                print(created(&files.certificate) + &created(&files.key))
+                print(created_line(&files.certificate) + &created_line(&files.key))
             }
             CertsVerb::Issue { role, name, days, dir } => {
                 let files = CertificateDirectory::new(&dir, NOTES).issue(&world, role, &name, days)?;
-                print(created(&files.certificate) + &created(&files.key))
+                print(created_line(&files.certificate) + &created_line(&files.key))
             }
             CertsVerb::Renew(_) => unreachable!("it may change the user, so it runs before any thread"),
             CertsVerb::Rotate(arguments) => arguments.run(&world).await,
@@ -142,6 +145,7 @@ impl CertsVerb {
     }
 }
 
+/// Describes a certificate's owner, such as `storage 4`.
 fn owner(certificate: &CertificateSummary) -> String {
     match certificate.role {
         Some(role) => format!("{role} {}", certificate.name),
@@ -149,17 +153,21 @@ fn owner(certificate: &CertificateSummary) -> String {
     }
 }
 
+/// Describes whether a certificate is valid at `now`, and for how much longer.
 fn state(certificate: &CertificateSummary, now: WallTime) -> String {
-    match dfs_client::report::moment::remaining(certificate.not_after, now) {
-        _ if now < certificate.not_before => "not valid yet".to_owned(),
-        left if left.is_zero() => "expired".to_owned(),
-        left => format!("{} left", span(left)),
+    if now < certificate.not_before {
+        return "not valid yet".to_owned();
     }
+
+    let time_left = dfs_client::report::moment::remaining(certificate.not_after, now);
+    if time_left.is_zero() { "expired".to_owned() } else { format!("{} left", span(time_left)) }
 }
 
 fn show(file: &Path, now: WallTime) -> Result<(), Failure> {
     let certificate = certificate::inspect(file)?;
-    let (owner, state) = (owner(&certificate), state(&certificate, now));
+    let owner = owner(&certificate);
+    let state = state(&certificate, now);
+
     print(labelled([
         ("owner", owner),
         ("domain", certificate.domain.to_string()),

@@ -52,7 +52,7 @@ pub struct NodeArgs {
     /// With --init: a cluster-wide setting, as in `dfs-cli settings set`
     #[arg(long = "set", requires = "init", value_name = "KEY=VALUE")]
     changes: Vec<SettingChange>,
-    /// End this node when the parent process with this id ends
+    /// Exit when the parent process with this id exits
     #[arg(long, value_name = "PID", hide = true)]
     end_with_parent: Option<i32>,
     #[command(flatten, next_help_heading = "Settings")]
@@ -67,27 +67,22 @@ impl NodeArgs {
         if let Some(parent) = self.end_with_parent {
             daemon::end_with(parent)?;
         }
+
         let machine = self.machine()?;
         let mut settings = self.settings(machine.as_ref(), |sources| NodeSettings::load(self.role, sources))?;
         settings.may_be_empty = self.join || self.init;
-        let initialisation = match &self.members {
-            Some(_) if self.role != Role::Metadata => {
-                return Err(Failure::new(FailureKind::Usage, "only a metadata node can initialise a cluster"));
-            }
-            Some(members) => {
-                members.check(&settings)?;
-                Some(InitialiseCluster { members: members.0.clone(), settings: self.cluster_settings()? })
-            }
-            None => None,
-        };
+        let initialisation = self.initialisation(&settings)?;
+
         if self.role == Role::Metadata {
             runtime::avoid_huge_pages();
         }
         let repeats =
             logging::start(settings.name(), &settings.log_level, settings.log_format, settings.audit_log.as_deref())?;
+
         let disk = machine.map(|machine| ServiceDisk::new(machine, &settings)).transpose()?;
         let threads = if self.role == Role::Metadata { METADATA_THREADS_MAX } else { runtime::THREADS_MAX };
         let work = daemon::run(settings, disk.as_ref(), initialisation, build::current(), repeats);
+
         runtime::block_on_with(threads, work).map_err(|failure| match &disk {
             // Name the node in the error: the nodes of a service share one log, except in a local cluster.
             Some(ServiceDisk { label, path, home: None, .. }) => {
@@ -97,12 +92,25 @@ impl NodeArgs {
         })
     }
 
-    /// Returns the directory of the machine, if the service has started this process.
+    /// Returns the request to initialise a new cluster, if `--init` is given.
+    fn initialisation(&self, settings: &NodeSettings) -> Result<Option<InitialiseCluster>, Failure> {
+        let Some(members) = &self.members else { return Ok(None) };
+        if self.role != Role::Metadata {
+            return Err(Failure::new(FailureKind::Usage, "only a metadata node can initialise a cluster"));
+        }
+
+        members.check(settings)?;
+        Ok(Some(InitialiseCluster { members: members.0.clone(), settings: self.cluster_settings()? }))
+    }
+
+    /// Opens the machine's directory, if the service started this process.
     fn machine(&self) -> Result<Option<MachineDirectory>, Failure> {
         self.machine.clone().map(|dir| MachineArgs { dir: Some(dir) }.open()).transpose()
     }
 
-    /// Reads the settings from the directory of the machine, or else from the file, the environment and the options.
+    /// Reads the node's settings.
+    ///
+    /// They come from the machine's directory if there is one, and otherwise from the configuration file, the environment and the options.
     fn settings<T>(
         &self,
         machine: Option<&MachineDirectory>,
@@ -111,14 +119,14 @@ impl NodeArgs {
         let Some(directory) = machine else {
             return load_settings(self.config.as_deref(), self.flags.0.clone(), parse);
         };
-        // The service has started this process as `/proc/self/exe`, so `ps` would call it `exe`.
+
+        // Set the process name. The service starts it as `/proc/self/exe`, so `ps` would show `exe`.
         let _ = rustix::thread::set_name(c"dfs-cli");
+
         let file = directory.read()?;
         let node = file.nodes_of(self.role).find(|node| self.flags.0.contains(&("node", node.name.id.to_string())));
-        directory.settings(
-            (&file, node.ok_or_else(|| Failure::new(FailureKind::NotFound, "this machine has no such node"))?),
-            parse,
-        )
+        let node = node.ok_or_else(|| Failure::new(FailureKind::NotFound, "this machine has no such node"))?;
+        directory.settings(&file, node, parse)
     }
 
     fn run_gateway(self) -> Result<(), Failure> {
@@ -127,20 +135,24 @@ impl NodeArgs {
                 Failure::new(FailureKind::Usage, "a gateway has no data directory").hint("leave out --join and --init")
             );
         }
+
         let machine = self.machine()?;
         let settings = self.settings(machine.as_ref(), GatewaySettings::load)?;
+
         if let Some(parent) = self.end_with_parent {
             daemon::end_with(parent)?;
         }
         runtime::avoid_huge_pages();
         let lock = machine.map(|machine| machine.node_lock(settings.name()));
         let repeats = logging::start(settings.name(), &settings.log_level, settings.log_format, None)?;
+
         runtime::run(async |world| {
             let _reporting = report_repeats(&world.scope, repeats);
             gateway::run(&world, &settings, lock).await
         })
     }
 
+    /// Returns the default cluster settings with the `--set` options applied.
     fn cluster_settings(&self) -> Result<ClusterSettings, Failure> {
         let settings = ClusterSettings::default().changed(&self.changes);
         settings.map_err(|error| Failure::new(FailureKind::Usage, error).hint(error.fix()))
@@ -171,12 +183,17 @@ mod tests {
     fn the_operators_manual_has_every_setting() {
         let manual = include_str!("../../../../docs/REFERENCE.md");
         for setting in SETTINGS {
-            let only = match setting.roles {
+            let role_note = match setting.roles {
                 [role] => format!(" ({role} nodes only)"),
                 _ => String::new(),
             };
-            let (key, default, bounds, about) = (setting.key, setting.default, setting.bounds, setting.about);
-            let row = format!("| `{key}` | {default} | {bounds} | {about}{only} |");
+
+            let key = setting.key;
+            let default = setting.default;
+            let bounds = setting.bounds;
+            let about = setting.about;
+
+            let row = format!("| `{key}` | {default} | {bounds} | {about}{role_note} |");
             assert!(manual.contains(&row), "docs/REFERENCE.md lacks: {row}");
         }
     }
@@ -187,8 +204,10 @@ mod tests {
             let init = ["dfs-cli", "metadata", "--init", "--members", "1=10.0.0.1:7001"];
             CommandLine::try_parse_from(init.iter().chain(arguments)).unwrap().node.cluster_settings()
         };
+
         assert_eq!(settings(&[]).unwrap(), ClusterSettings::default());
         assert_eq!(settings(&["--set", "replication=1"]).unwrap().replication, 1);
+
         let failure = settings(&["--set", "suspect_after_ms=100ms"]).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Usage);
         assert!(failure.message.contains("suspect_after_ms"), "{failure}");

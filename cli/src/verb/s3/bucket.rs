@@ -117,6 +117,7 @@ impl BucketArgs {
         | BucketVerb::Set { cluster, .. }
         | BucketVerb::List { cluster, .. }
         | BucketVerb::Remove { cluster, .. }) = &self.verb;
+
         run_with_client(
             |world| cluster.client(world),
             async |_, client| match &self.verb {
@@ -125,7 +126,8 @@ impl BucketArgs {
                 }
                 BucketVerb::Adopt(bucket) => create(client, CreateBucket { adopts: true, ..bucket.request() }).await,
                 BucketVerb::Set { name, owner, .. } => {
-                    client.buckets().set_owner(client.buckets().find(name).await?.info.directory, owner).await?;
+                    let directory = client.buckets().find(name).await?.info.directory;
+                    client.buckets().set_owner(directory, owner).await?;
                     note(format_args!("{name} is now a bucket of {owner}"));
                     Ok(())
                 }
@@ -137,8 +139,10 @@ impl BucketArgs {
 }
 
 impl NewBucketArgs {
+    /// Returns the request for a bucket with a new directory and without object lock.
     fn request(&self) -> CreateBucket {
-        let (name, owner) = (self.name.clone(), self.owner.clone());
+        let name = self.name.clone();
+        let owner = self.owner.clone();
         CreateBucket { name, owner, adopts: false, has_locking: false, acl: BucketAcl::new() }
     }
 }
@@ -153,18 +157,22 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let buckets = client.buckets().list().await?;
     if as_json {
         return print_lines(buckets.iter().map(BucketReport::from));
-    } else if buckets.is_empty() {
+    }
+    if buckets.is_empty() {
         note("there is no bucket; see `dfs-cli s3 bucket --help`");
         return Ok(());
     }
+
     let mut table = Table::new(["BUCKET", "OWNER", "SINCE (UTC)", "VERSIONING", "OBJECT LOCK"]);
     for bucket in &buckets {
         let BucketReport { name, owner, versioning, object_lock, .. } = bucket.into();
-        table.row([&name, &owner, &utc(bucket.created), &versioning, &if object_lock { "on" } else { "off" }]);
+        let object_lock = if object_lock { "on" } else { "off" };
+        table.row([&name, &owner, &utc(bucket.created), &versioning, &object_lock]);
     }
     print(table)
 }
 
+/// Removes a bucket. With `keeps_files`, its directory stays as an ordinary one.
 async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result<(), Failure> {
     let bucket = client.buckets().find(name).await?.info;
     if keeps_files && bucket.versioning != Versioning::Off {
@@ -174,10 +182,12 @@ async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result
         )
         .hint("copy them with `dfs-cli cp -r`, and delete all versions with an S3 client"));
     }
+
     if let Err(error) = client.buckets().remove(bucket.directory, keeps_files).await {
         let explanation = client.buckets().explain_not_empty(bucket.directory, &error).await;
         return Err(explanation.map_or(error.into(), |text| Failure::new(FailureKind::Refused, text)));
     }
+
     note(format_args!("removed the bucket {name}{}", if keeps_files { "; its directory stays" } else { "" }));
     Ok(())
 }

@@ -20,7 +20,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;
 
-/// Stands for the URL of a gateway in the settings for clients, if none is known.
+/// Placeholder for the gateway's URL in the printed settings, if the URL is unknown.
 const UNKNOWN_ENDPOINT: &str = "https://GATEWAY";
 
 const EXAMPLES: &str = "\
@@ -30,7 +30,7 @@ Examples:
 
 An access key has the grants of its user, and never the rights of an administrator.";
 
-/// The number of buckets that an administrator may own as a user.
+/// The bucket limit of the user that `s3 key create` adds for an administrator.
 const FIRST_BUCKETS: u32 = 100;
 
 const CREATE_EXAMPLES: &str = "\
@@ -136,7 +136,8 @@ pub struct NewAccessKeyReport {
 
 impl From<&AccessKeyInfo> for AccessKeyReport {
     fn from(key: &AccessKeyInfo) -> AccessKeyReport {
-        let (access_key_id, user) = (key.id.to_string(), key.user.clone());
+        let access_key_id = key.id.to_string();
+        let user = key.user.clone();
         AccessKeyReport { access_key_id, user, created: rfc3339(key.created), imported: key.is_imported }
     }
 }
@@ -147,6 +148,7 @@ impl KeyArgs {
         | KeyVerb::List { cluster, .. }
         | KeyVerb::Revoke { cluster, .. }
         | KeyVerb::Import { cluster, .. }) = &self.verb;
+
         run_with_client(
             |world| cluster.client(world),
             async |world, client| match &self.verb {
@@ -175,14 +177,17 @@ impl CreateArgs {
             Err(ClientError::Refused(Refusal::UnknownUser { user })) if self.user.is_none() => {
                 create_with_user(client, &user).await?
             }
-            created => created?,
+            result => result?,
         };
-        let local = || Some(DirectoryArgs::of(&self.cluster).launcher(world).ok()?.s3().ok()?.endpoint());
-        let endpoint = self.endpoint.clone().or_else(local).map(|endpoint| endpoint.to_string());
+
+        let local_endpoint = || Some(DirectoryArgs::of(&self.cluster).launcher(world).ok()?.s3().ok()?.endpoint());
+        let endpoint = self.endpoint.clone().or_else(local_endpoint).map(|endpoint| endpoint.to_string());
+
         note(format_args!("created access key {} for {}; its secret is shown only now", key.info.id, key.info.user));
         if endpoint.is_none() && !self.json {
             note(format_args!("replace {UNKNOWN_ENDPOINT} by the URL of a gateway"));
         }
+
         let report = || NewAccessKeyReport {
             key: (&key.info).into(),
             secret_access_key: key.secret.reveal().to_owned(),
@@ -192,7 +197,9 @@ impl CreateArgs {
     }
 }
 
-/// Adds a user with the name of the administrator who runs this, and creates a key for it. A key belongs to a user.
+/// Adds a user named after the calling administrator, and creates a key for that user.
+///
+/// Only users can have access keys. Fails if the caller is not an administrator.
 async fn create_with_user(client: &Client, user: &str) -> Result<AccessKey, Failure> {
     if client.identity().role != Role::Admin {
         let failure = Failure::from(ClientError::Refused(Refusal::UnknownUser { user: user.to_owned() }));
@@ -200,16 +207,18 @@ async fn create_with_user(client: &Client, user: &str) -> Result<AccessKey, Fail
             "a key belongs to a user that was added; an administrator runs `dfs-cli users add {user}`"
         )));
     }
+
     client.users().add(user, None).await?;
     let hint = format!("finish with `dfs-cli users set {user} --buckets {FIRST_BUCKETS}`");
     client.buckets().set_limit(user, FIRST_BUCKETS).await.map_err(|error| Failure::from(error).hint(hint))?;
     note(format_args!(
         "added the user {user}, who may own {FIRST_BUCKETS} buckets; an access key never has the rights of an administrator"
     ));
+
     Ok(client.access_keys().create(None).await?)
 }
 
-/// Returns the settings for common clients. A shell can run the whole text.
+/// Formats the settings for common S3 clients as a valid shell script.
 fn settings(credentials: &Credentials, endpoint: &str) -> String {
     let exports = credentials.exports(endpoint);
     format!(
@@ -224,13 +233,16 @@ async fn list(client: &Client, user: Option<&str>, as_json: bool) -> Result<(), 
     let keys = client.access_keys().list(user).await?;
     if as_json {
         return print_lines(keys.iter().map(AccessKeyReport::from));
-    } else if keys.is_empty() {
+    }
+    if keys.is_empty() {
         note("there is no access key; see `dfs-cli s3 key create --help`");
         return Ok(());
     }
+
     let mut table = Table::new(["ACCESS KEY", "USER", "SINCE (UTC)", "ORIGIN"]);
     for key in &keys {
-        table.row([&key.id, &key.user, &utc(key.created), &if key.is_imported { "imported" } else { "created" }]);
+        let origin = if key.is_imported { "imported" } else { "created" };
+        table.row([&key.id, &key.user, &utc(key.created), &origin]);
     }
     print(table)
 }

@@ -45,23 +45,27 @@ impl PresignArgs {
         run(async |world| {
             let (endpoint, credentials) = self.gateway(&world)?;
             let request = Request::new(if self.put { "PUT" } else { "GET" }, &self.object);
-            let url = presign(request, (&endpoint, &self.region), &credentials, world.wall_clock.now(), self.expires);
+            let url = presign(request, &endpoint, &self.region, &credentials, world.wall_clock.now(), self.expires);
             print(url + "\n")
         })
     }
 
-    /// Returns the URL and the key. Both come from one source, so that a key of another service is not used by accident.
+    /// Returns the gateway's URL and the access key to sign with.
+    ///
+    /// Either the user supplies both or the local cluster does, so another service's key is not used by accident.
     fn gateway(&self, world: &World) -> Result<(Endpoint, Credentials), Failure> {
         let endpoint = match &self.endpoint {
             None if !self.directory.has_option() => variable("AWS_ENDPOINT_URL")?,
-            given => given.clone(),
+            option => option.clone(),
         };
+
         let Some(endpoint) = endpoint else {
             let s3 = self.directory.launcher(world).and_then(|launcher| launcher.s3());
             let s3 =
                 s3.map_err(|failure| failure.hint("name a gateway with --endpoint; see `dfs-cli s3 presign --help`"))?;
             return Ok((s3.endpoint(), s3.credentials));
         };
+
         match (variable("AWS_ACCESS_KEY_ID")?, variable("AWS_SECRET_ACCESS_KEY")?) {
             (Some(id), Some(secret)) => Ok((endpoint, Credentials { id, secret })),
             _ => Err(Failure::new(FailureKind::Usage, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set")
@@ -73,6 +77,6 @@ impl PresignArgs {
 /// Parses an environment variable, unless it is absent or empty.
 fn variable<T: FromStr<Err: Display>>(name: &str) -> Result<Option<T>, Failure> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
-    let parsed = value.map(|value| value.to_string_lossy().parse()).transpose();
-    parsed.map_err(|error| Failure::new(FailureKind::Usage, format_args!("{name} is not valid: {error}")))
+    let result = value.map(|value| value.to_string_lossy().parse()).transpose();
+    result.map_err(|error| Failure::new(FailureKind::Usage, format_args!("{name} is not valid: {error}")))
 }

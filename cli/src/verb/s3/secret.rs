@@ -1,4 +1,4 @@
-//! `s3 secret`: exports and imports the secret from which the cluster derives those of access keys.
+//! `s3 secret`: exports and imports the master secret, from which the access keys' secrets are derived.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
@@ -13,7 +13,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-/// At most this much of a file with a secret is read.
+/// Maximum number of bytes to read from a secret's file.
 const FILE_BYTES_MAX: u64 = 4096;
 
 const EXAMPLES: &str = "\
@@ -58,6 +58,7 @@ impl SecretArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (SecretVerb::Export(FileArgs { file, cluster }) | SecretVerb::Import(FileArgs { file, cluster })) =
             &self.verb;
+
         run_with_client(
             |world| cluster.client(world),
             async |world, client| match self.verb {
@@ -69,16 +70,18 @@ impl SecretArgs {
 }
 
 async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
-    let is_output = path == Path::new("-");
-    // The file may have the only copy of an earlier secret.
-    if !is_output && path.symlink_metadata().is_ok() {
+    let is_stdout = path == Path::new("-");
+    // Never overwrite a file: it may hold the only copy of an earlier secret.
+    if !is_stdout && path.symlink_metadata().is_ok() {
         let message = format!("{} already exists", path.display());
         return Err(Failure::new(FailureKind::AlreadyExists, message).hint("choose another file"));
     }
+
     let secret = client.access_keys().export_secret().await?;
-    if is_output {
+    if is_stdout {
         return print(encode(&secret));
     }
+
     local_file::replace(path, encode(&secret).as_bytes(), 0o600)?;
     note(format_args!("wrote the secret to {}; keep it apart from the backups of the metadata", path.display()));
     Ok(())
@@ -89,6 +92,7 @@ async fn import(world: &World, client: &Client, path: &Path) -> Result<(), Failu
         Failure::new(FailureKind::Usage, "the secret must have 64 hexadecimal digits")
             .hint("use the file that `dfs-cli s3 secret export` has written")
     })?;
+
     client.access_keys().import_secret(secret).await.map_err(|error| match error {
         ClientError::Refused(Refusal::NotFound) => {
             Failure::new(FailureKind::Refused, "the access keys of this cluster were not made with this secret")
@@ -96,21 +100,27 @@ async fn import(world: &World, client: &Client, path: &Path) -> Result<(), Failu
         }
         _ => error.into(),
     })?;
+
     note("imported the secret; the access keys that were made with it work");
     Ok(())
 }
 
-/// Reads a secret from a file, or from standard input for `-`. A terminal does not show it. Space around it is removed.
+/// Reads a secret from a file, or from standard input for `-`, and trims whitespace.
+///
+/// A terminal does not echo the input.
 pub(super) async fn read_secret(world: &World, path: &Path) -> Result<String, Failure> {
-    let owned = path.to_owned();
-    let read = move || match owned == Path::new("-") {
-        true if io::stdin().is_terminal() => {
+    let owned_path = path.to_owned();
+    let read = move || {
+        if owned_path != Path::new("-") {
+            io::read_to_string(File::open(owned_path)?.take(FILE_BYTES_MAX))
+        } else if io::stdin().is_terminal() {
             let terminal = console::Term::stderr();
             terminal.write_str("secret: ").and_then(|()| terminal.read_secure_line())
+        } else {
+            io::read_to_string(io::stdin().take(FILE_BYTES_MAX))
         }
-        true => io::read_to_string(io::stdin().take(FILE_BYTES_MAX)),
-        false => io::read_to_string(File::open(owned)?.take(FILE_BYTES_MAX)),
     };
+
     let text = blocking(world, read).await?.map_err(|cause| Failure::local_file("read", path, &cause))?;
     Ok(text.trim().to_owned())
 }

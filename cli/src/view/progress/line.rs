@@ -1,4 +1,4 @@
-//! Formats how far a transfer is: as plain text, or as a line with a bar that fits the terminal.
+//! Formats a transfer's progress as plain text, or as a line with a bar that fits the terminal.
 
 use crate::view::table::count;
 use crate::view::terminal::{shorten, width};
@@ -6,12 +6,12 @@ use dfs_client::report::moment::span;
 use dfs_core::unit::ByteCount;
 use std::time::Duration;
 
-/// The title is not shortened below this many columns to make room for the bar, the rate or the time.
+/// Columns reserved for the title before the bar, the rate and the remaining time get any.
 const TITLE_COLUMNS_MIN: usize = 20;
 const BAR_COLUMNS_MIN: usize = 8;
 const BAR_COLUMNS_MAX: usize = 30;
 
-/// How much is done, of a total that may be unknown.
+/// The amount done so far, and the total if it is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Share {
     pub done: u64,
@@ -19,18 +19,21 @@ pub struct Share {
 }
 
 impl Share {
-    /// Returns the part of `whole` that is done. Files can grow after they were counted, so it is at most `whole`.
-    fn of(self, whole: usize) -> Option<usize> {
+    /// Scales the progress to `0..=scale`. Returns `None` if the total is unknown or zero.
+    fn scaled_to(self, scale: usize) -> Option<usize> {
         let total = self.total?;
-        usize::try_from((u128::from(self.done.min(total)) * whole as u128).checked_div(total.into())?).ok()
+
+        // `done` exceeds the total if files grew after they were counted.
+        let numerator = u128::from(self.done.min(total)) * scale as u128;
+        usize::try_from(numerator.checked_div(total.into())?).ok()
     }
 }
 
-/// How far a transfer is.
+/// A transfer's progress at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Position {
     pub bytes: Share,
-    /// Absent for a single file.
+    /// The numbers of finished and expected files. `None` for a single file.
     pub files: Option<Share>,
     pub bytes_per_second: u64,
 }
@@ -38,9 +41,10 @@ pub struct Position {
 impl Position {
     /// Returns text such as `3 of 7 files, 512 MiB of 1 GiB (50 %)`.
     pub fn plain(&self) -> String {
-        self.figures() + &self.bytes.of(100).map(|percent| format!(" ({percent} %)")).unwrap_or_default()
+        self.figures() + &self.bytes.scaled_to(100).map(|percent| format!(" ({percent} %)")).unwrap_or_default()
     }
 
+    /// Returns text such as `3 of 7 files, 512 MiB of 1 GiB`.
     fn figures(&self) -> String {
         let files = match self.files {
             Some(Share { done, total: Some(total) }) => {
@@ -49,6 +53,7 @@ impl Position {
             Some(Share { done, total: None }) => format!("{}, ", count(done, "file", "files")),
             None => String::new(),
         };
+
         match self.bytes {
             Share { done, total: Some(total @ 1..) } => {
                 format!("{files}{} of {}", ByteCount(done), ByteCount(total.max(done)))
@@ -57,29 +62,52 @@ impl Position {
         }
     }
 
-    /// Returns a line of at most `columns`. Without enough room it leaves out the time, the bar and the rate, in this order.
+    /// Estimates the remaining time. Returns `None` if the total is unknown or the rate is zero.
+    fn time_left(&self) -> Option<Duration> {
+        let bytes_left = self.bytes.total?.saturating_sub(self.bytes.done);
+        let seconds = bytes_left.checked_div(self.bytes_per_second)?;
+        Some(Duration::from_secs(seconds.max(1)))
+    }
+
+    /// Formats a line with a progress bar that is at most `columns` wide.
+    ///
+    /// A narrow terminal loses first the remaining time, then the bar, then the rate.
     pub fn with_bar(&self, title: &str, columns: usize) -> String {
         let mut figures = self.figures();
-        let mut room = columns.saturating_sub(width(title).min(TITLE_COLUMNS_MIN) + 1 + figures.len());
-        let mut reserve = |needed: usize| room.checked_sub(needed).map(|left| room = left).is_some();
+        let mut free_columns = columns.saturating_sub(width(title).min(TITLE_COLUMNS_MIN) + 1 + figures.len());
+        let mut reserve = |part_width: usize| {
+            let fits = part_width <= free_columns;
+            if fits {
+                free_columns -= part_width;
+            }
+            fits
+        };
+
+        // Add each optional part that fits, the most important one first.
         let rate = format!(", {}/s", ByteCount(self.bytes_per_second));
         if reserve(rate.len()) {
             figures += &rate;
         }
-        let has_bar = self.bytes.of(1).is_some() && reserve(BAR_COLUMNS_MIN + "[] ".len());
-        let left =
-            self.bytes.total.and_then(|total| total.saturating_sub(self.bytes.done).checked_div(self.bytes_per_second));
-        if let Some(left) = left.map(|seconds| format!(", {} left", span(Duration::from_secs(seconds.max(1)))))
-            && reserve(left.len())
+        let has_bar = self.bytes.scaled_to(1).is_some() && reserve(BAR_COLUMNS_MIN + "[] ".len());
+        if let Some(time_left) = self.time_left().map(|time| format!(", {} left", span(time)))
+            && reserve(time_left.len())
         {
-            figures += &left;
+            figures += &time_left;
         }
-        let shown = shorten(title, TITLE_COLUMNS_MIN.saturating_add(room));
-        let room = room.saturating_sub(width(&shown).saturating_sub(TITLE_COLUMNS_MIN));
-        // A bar that took all the room would change its length with the figures.
-        let length = (columns / 8).clamp(BAR_COLUMNS_MIN, BAR_COLUMNS_MAX).min(BAR_COLUMNS_MIN.saturating_add(room));
-        let bar = self.bytes.of(length).filter(|_| has_bar).map(|done| format!("[{:<length$}] ", "=".repeat(done)));
-        shorten(&format!("{shown} {}{figures}", bar.unwrap_or_default()), columns)
+
+        // Give the remaining columns to the title first.
+        let title = shorten(title, TITLE_COLUMNS_MIN.saturating_add(free_columns));
+        let free_columns = free_columns.saturating_sub(width(&title).saturating_sub(TITLE_COLUMNS_MIN));
+
+        // Size the bar by the terminal's width. If it took all free columns, its length would change with the figures.
+        let preferred_length = (columns / 8).clamp(BAR_COLUMNS_MIN, BAR_COLUMNS_MAX);
+        let length = preferred_length.min(BAR_COLUMNS_MIN.saturating_add(free_columns));
+        let bar = match self.bytes.scaled_to(length) {
+            Some(filled_columns) if has_bar => format!("[{:<length$}] ", "=".repeat(filled_columns)),
+            _ => String::new(),
+        };
+
+        shorten(&format!("{title} {bar}{figures}"), columns)
     }
 }
 
@@ -96,6 +124,7 @@ mod tests {
         let of = |done, total| Position { bytes: Share { done, total }, ..half() }.plain();
         assert_eq!(half().plain(), "512 MiB of 1 GiB (50 %)");
         assert_eq!((of(3 << 20, None).as_str(), of(0, Some(0)).as_str()), ("3 MiB", "0 B"));
+
         let files = Some(Share { done: 3, total: Some(7) });
         assert_eq!(Position { files, ..half() }.plain(), "3 of 7 files, 512 MiB of 1 GiB (50 %)");
     }
@@ -104,6 +133,7 @@ mod tests {
     fn the_bar_fits_every_terminal() {
         let line = half().with_bar("uploading a", 62);
         assert_eq!(line, "uploading a [====    ] 512 MiB of 1 GiB, 128 MiB/s, 4.0 s left");
+
         let tree = Position { files: Some(Share { done: 3, total: Some(7) }), ..half() };
         for columns in 0..200 {
             let line = tree.with_bar(&"写真/".repeat(30), columns);

@@ -1,4 +1,6 @@
-//! Operations on credentials: those created with a given key (its descendants), and those that wait after a recovery.
+//! Lists credentials, revokes them along with their ancestor, and admits keys after a recovery.
+//!
+//! A credential *descends* from the key that created it.
 
 use super::Admin;
 use crate::admin::access::Grants;
@@ -30,7 +32,8 @@ impl PreparedDescent {
     /// Returns the descendants, with what will happen to them.
     #[must_use]
     pub fn plan(&self) -> Vec<Descendant> {
-        self.descent.plan(&Vec::from_iter(self.credentials.values().cloned()))
+        let credentials: Vec<_> = self.credentials.values().cloned().collect();
+        self.descent.plan(&credentials)
     }
 
     /// Returns all credentials.
@@ -42,74 +45,93 @@ impl PreparedDescent {
 impl Admin<'_> {
     /// Lists all credentials. A leader of release 0.1.0 lists only the keys that it has certified.
     pub async fn credentials(self) -> Result<Vec<CredentialInfo>, ClientError> {
-        let next = |all: &[CredentialInfo]| ListCredentials { after: all.last().map(|last| last.credential.id()) };
-        match all_pages(self.0, Subject::Cluster, next).await {
+        let next_request =
+            |all: &[CredentialInfo]| ListCredentials { after: all.last().map(|last| last.credential.id()) };
+        match all_pages(self.0, Subject::Cluster, next_request).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => self.certified_keys().await,
-            listed => listed,
+            result => result,
         }
     }
 
+    /// Builds the credential list from the key holders, for a leader of release 0.1.0.
     async fn certified_keys(self) -> Result<Vec<CredentialInfo>, ClientError> {
-        let revoked = self.revocations().await?;
+        let revocations = self.revocations().await?;
         let describe = |(key, holder): (KeyId, KeyHolder)| {
-            let is_revoked = revoked.contains(&Revoked::Key(key))
-                || holder.host.is_none() && revoked.contains(&Revoked::User(holder.name.clone()));
+            let is_revoked = revocations.contains(&Revoked::Key(key))
+                || (holder.host.is_none() && revocations.contains(&Revoked::User(holder.name.clone())));
             let state = if is_revoked { CredentialState::Revoked } else { CredentialState::Valid };
-            let (host, credential) = (holder.host.clone(), Credential::of_key(key, holder));
+
+            let host = holder.host.clone();
+            let credential = Credential::of_key(key, holder);
             CredentialInfo { credential, state, maker: Maker::Unknown, made: None, host }
         };
+
         Ok(Joining(self.0).holders().await?.into_iter().map(describe).collect())
     }
 
-    /// Finds the credentials that descend from a key, user or host. Call this before the ancestor is revoked or removed.
+    /// Finds the credentials that descend from a key, user or host.
+    ///
+    /// Call this before the ancestor is revoked or removed.
     pub async fn prepare_descent(
         self,
         ancestor: Ancestor,
         made_since: Option<WallTime>,
     ) -> Result<PreparedDescent, ClientError> {
         let credentials = self.credentials().await?.into_iter().map(|info| (info.credential.id(), info)).collect();
-        let (nodes, mut running) = (self.nodes().await?, BTreeSet::new());
+
+        let nodes = self.nodes().await?;
+        let mut running = BTreeSet::new();
         running.extend(nodes.metadata.iter().map(|member| NodeName::metadata(member.address.node)));
         let storage = nodes.storage.iter().filter(|node| node.health != Health::Dead);
         running.extend(storage.map(|node| NodeName::storage(node.address.node)));
+
         let descent = Descent { ancestor, made_since, caller: self.0.endpoint.key_id(), running };
         Ok(PreparedDescent { descent, credentials })
     }
 
-    /// Ends the descendants that have to end, and returns all. Call this after the ancestor has ended. Can be repeated after an error.
+    /// Revokes the descendants that the plan selects, and returns all descendants.
+    ///
+    /// Call this after the ancestor is revoked or removed. It can be repeated after an error.
     ///
     /// # Errors
-    /// [`Refusal::Overloaded`] if descendants keep making new ones.
+    /// [`Refusal::Overloaded`] if new descendants keep appearing.
     pub async fn end_descendants(self, mut prepared: PreparedDescent) -> Result<Vec<Descendant>, ClientError> {
-        // For each credential that was tried, whether it has ended.
-        let mut tried = BTreeMap::new();
+        // Records whether each attempted revocation succeeded.
+        let mut outcomes = BTreeMap::new();
+
         for _ in 0..ROUNDS_MAX {
             // List the credentials again: a thief may have created more before its key was revoked.
             for info in self.credentials().await? {
                 prepared.credentials.entry(info.credential.id()).or_insert(info);
             }
-            let (mut descendants, mut is_done) = (prepared.plan(), true);
+
+            let mut descendants = prepared.plan();
+            let mut is_done = true;
             for Descendant { info, fate } in &mut descendants {
                 let id = info.credential.id();
-                let needs_request = *fate == Fate::EndsByTime || fate.ends() && info.credential.held_key().is_none();
-                if needs_request && !tried.contains_key(&id) {
-                    tried.insert(id.clone(), self.end(&info.credential).await?);
+                let needs_request = *fate == Fate::EndsByTime || (fate.ends() && info.credential.held_key().is_none());
+                if needs_request && !outcomes.contains_key(&id) {
+                    outcomes.insert(id.clone(), self.revoke_credential(&info.credential).await?);
                     is_done = false;
                 }
-                if tried.get(&id) == Some(&false) {
+                if outcomes.get(&id) == Some(&false) {
                     *fate = Fate::Stays;
                 }
             }
+
             if is_done {
                 return Ok(descendants);
             }
         }
+
         Err(ClientError::Refused(Refusal::Overloaded))
     }
 
-    /// Ends one credential. Returns false for a grant on a directory in the trash, which cannot be changed.
-    async fn end(self, credential: &Credential) -> Result<bool, ClientError> {
-        let ended = match credential {
+    /// Revokes one credential.
+    ///
+    /// Returns false for a grant on a directory in the trash, which cannot be changed.
+    async fn revoke_credential(self, credential: &Credential) -> Result<bool, ClientError> {
+        let result = match credential {
             Credential::UserKey(key, _)
             | Credential::NodeKey(key, _)
             | Credential::HostKey(key, _)
@@ -121,7 +143,9 @@ impl Admin<'_> {
                 Grants(self.0).revoke(directory, grant.principal.clone(), grant.rights).await.map(drop)
             }
         };
-        match ended {
+
+        match result {
+            // An access key or invitation that no longer exists counts as revoked.
             Ok(())
             | Err(ClientError::Refused(
                 Refusal::Bucket(BucketRefusal::NoSuchAccessKey) | Refusal::Join(JoinRefusal::UnknownInvitation),
@@ -139,31 +163,33 @@ impl Admin<'_> {
         }
     }
 
-    /// Makes the cluster accept a key that it does not know. `holder` is needed unless the key waits for admission. Returns false if
-    /// the cluster accepts the key already. Before format level 2, it accepts every key.
+    /// Makes the cluster accept an unknown key.
+    ///
+    /// `holder` is required unless the key is waiting for admission. Returns false if the cluster already accepts the key. Before format level 2, it accepts every key.
     ///
     /// # Errors
-    /// The key is revoked, or it does not wait and no holder is given.
+    /// The key is revoked, or `holder` is required but missing.
     pub async fn admit_key(self, key: KeyId, holder: Option<KeyHolder>) -> Result<bool, ClientError> {
         match self.0.ask_once(&AdmitKey { key, holder }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(false),
-            admitted => admitted,
+            result => result,
         }
     }
 
     /// After a recovery, stops waiting for the revocation lists of these storage nodes.
     ///
-    /// A key whose revocation only these nodes know is valid again until they return.
+    /// If only these nodes know that a key was revoked, that key is valid again until they return.
     pub async fn skip_revocation_lists(self, nodes: Vec<NodeId>) -> Result<(), ClientError> {
         self.0.leader.ask(&SkipRevocationLists { nodes }, Subject::Cluster).await
     }
 
-    /// Tells the cluster on which host the key of this client was made, so that it ends when that host is removed. Any user can
-    /// do this, once. Does nothing before format level 2.
+    /// Binds this client's key to a host, so that removing the host revokes the key.
+    ///
+    /// Any user can do this, once. Does nothing before format level 2.
     pub async fn set_key_host(self, host: &str) -> Result<(), ClientError> {
         match self.0.leader.ask(&SetKeyHost { host: host.to_owned() }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(()),
-            set => set,
+            result => result,
         }
     }
 }

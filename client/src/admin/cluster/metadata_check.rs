@@ -1,4 +1,6 @@
-//! Finds the files and other references that lack live copies, from the metadata alone, and recomputes the sums of usage.
+//! Checks a cluster without reading any file contents.
+//!
+//! The check finds the files and other references that lack live replicas, and recomputes the usage of each directory.
 
 use super::Admin;
 use crate::files::error::ClientError;
@@ -10,42 +12,49 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of references in each list.
 const FILES_MAX: usize = 1_000_000;
 
-/// The sums over each reference's blobs, keyed by the reference's display text.
+/// References with their chunk totals, keyed by each reference's display text.
 pub type ReferencesAtRisk = BTreeMap<String, FileAtRisk>;
 
 /// The result of [`Admin::check_metadata`].
 #[derive(Debug)]
 pub struct MetadataCheck {
-    /// The sums over all chunks that raise an alarm.
+    /// The chunk totals, without the references in `others`.
     pub totals: ChunkTotals,
     /// The references at risk that count in `totals`.
     pub files: ReferencesAtRisk,
     /// The other references at risk, such as the trash.
     pub others: ReferencesAtRisk,
-    /// The storage nodes whose copies count although they may be missing.
+    /// The storage nodes whose replicas were counted, but have not been confirmed to exist.
     pub unchecked_nodes: Vec<String>,
     /// The directories whose recorded usage is wrong. Absent unless the caller is an administrator.
     pub wrong_usage: Option<BTreeSet<InodeId>>,
 }
 
 impl Admin<'_> {
-    /// Checks the whole cluster. With `only_unavailable`, the lists have only what cannot be read now.
+    /// Checks the metadata of the whole cluster.
+    ///
+    /// With `only_unavailable`, the lists contain only references that cannot be read now.
     pub async fn check_metadata(self, only_unavailable: bool) -> Result<MetadataCheck, ClientError> {
-        let (mut files, mut others) = (ReferencesAtRisk::new(), ReferencesAtRisk::new());
+        let mut files = ReferencesAtRisk::new();
+        let mut others = ReferencesAtRisk::new();
         let add = |file: FileAtRisk, is_counted: bool| {
             let list = if is_counted { &mut files } else { &mut others };
-            if list.len() < FILES_MAX && (file.totals.unavailable > 0 || !only_unavailable) {
+            let is_selected = !only_unavailable || file.totals.unavailable > 0;
+            if is_selected && list.len() < FILES_MAX {
                 let text = format!("{file}{}", if file.is_given_up() { ", given up" } else { "" });
-                list.entry(text).and_modify(|known| known.totals += file.totals).or_insert(file);
+                list.entry(text).and_modify(|entry| entry.totals += file.totals).or_insert(file);
             }
         };
+
         // List the unchecked nodes before counting, so that a node that finishes its check during the count is still named.
         let unchecked_nodes = unchecked_nodes(&self.nodes().await?.storage);
         let totals = self.count_all_copies(None, add).await?;
+
         let wrong_usage = match self.check_usage().await {
             Err(ClientError::Refused(Refusal::NotPermitted)) => None,
-            checked => Some(checked?),
+            result => Some(result?),
         };
+
         Ok(MetadataCheck { totals, files, others, unchecked_nodes, wrong_usage })
     }
 }
@@ -58,9 +67,12 @@ impl MetadataCheck {
     }
 }
 
-/// Returns the names of the storage nodes whose replicas may count although they are missing.
+/// Returns the storage nodes whose replicas may be counted, but are not confirmed to exist.
 fn unchecked_nodes(nodes: &[StorageNodeInfo]) -> Vec<String> {
-    let may_count = nodes.iter().filter(|node| matches!(node.health, Health::Alive | Health::Unknown));
-    let unchecked = may_count.filter(|node| node.load.is_none_or(|load| load.is_unchecked));
-    unchecked.map(|node| NodeName::storage(node.address.node).to_string()).collect()
+    nodes
+        .iter()
+        .filter(|node| matches!(node.health, Health::Alive | Health::Unknown))
+        .filter(|node| node.load.is_none_or(|load| load.is_unchecked))
+        .map(|node| NodeName::storage(node.address.node).to_string())
+        .collect()
 }

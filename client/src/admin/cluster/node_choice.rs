@@ -8,10 +8,10 @@ use dfs_core::wire::metadata::StorageNodeInfo;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// A node, by its name or by its disk.
+/// A node, identified by its name or by its disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeChoice {
-    /// Its role and number.
+    /// The node's role and number.
     Name(NodeName),
     /// The name of a machine, and the directory of a storage node on it.
     Disk(String, PathBuf),
@@ -61,7 +61,7 @@ impl FromStr for NodeChoice {
 }
 
 impl Admin<'_> {
-    /// Returns the name of a chosen node. Only a disk is looked up.
+    /// Returns the name of the chosen node. Asks the cluster only if the choice is a disk.
     ///
     /// # Errors
     /// No storage node has that disk.
@@ -70,40 +70,41 @@ impl Admin<'_> {
             NodeChoice::Name(name) => return Ok(*name),
             NodeChoice::Disk(host, directory) => (host, directory),
         };
-        let mut nodes = self.nodes().await?.storage.into_iter();
-        let found = nodes.find(|node| {
-            node.disk.as_ref().is_some_and(|it| it.host == *host && Path::new(&it.disk.directory) == directory)
-        });
-        found
-            .map(|node| NodeName::storage(node.address.node))
-            .ok_or_else(|| NodeLookupError::NoSuchDisk { host: host.clone(), directory: directory.clone() })
+
+        for node in self.nodes().await?.storage {
+            if let Some(report) = node.disk.as_ref()
+                && report.host == *host
+                && Path::new(&report.disk.directory) == directory
+            {
+                return Ok(NodeName::storage(node.address.node));
+            }
+        }
+
+        Err(NodeLookupError::NoSuchDisk { host: host.clone(), directory: directory.clone() })
     }
 
     /// Returns the storage nodes on a host, in a zone, or both.
     ///
     /// # Errors
-    /// There is none.
+    /// No storage node matches.
     pub async fn storage_nodes_at(
         self,
         host: Option<&str>,
         zone: Option<&str>,
     ) -> Result<Vec<StorageNodeInfo>, NodeLookupError> {
-        let fits = |wanted: Option<&str>, name: &String| wanted.is_none_or(|wanted| wanted == name);
+        let matches = |filter: Option<&str>, name: &String| filter.is_none_or(|filter| filter == name);
         let mut nodes = self.nodes().await?.storage;
-        nodes.retain(|info| fits(host, &info.location.host) && fits(zone, &info.location.zone));
+        nodes.retain(|info| matches(host, &info.location.host) && matches(zone, &info.location.zone));
+
         if nodes.is_empty() {
             return Err(if host.is_some() { NodeLookupError::EmptyHost } else { NodeLookupError::EmptyZone });
         }
         Ok(nodes)
     }
 
-    /// Returns what the leader knows about a storage node. Fails if there is none with this name.
+    /// Returns the leader's view of a storage node, or fails if no node has this name.
     pub async fn storage_node(self, node: NodeName) -> Result<StorageNodeInfo, NodeLookupError> {
-        self.nodes()
-            .await?
-            .storage
-            .into_iter()
-            .find(|info| info.address.node == node.id)
-            .ok_or(NodeLookupError::NoSuchNode(node))
+        let nodes = self.nodes().await?.storage;
+        nodes.into_iter().find(|info| info.address.node == node.id).ok_or(NodeLookupError::NoSuchNode(node))
     }
 }

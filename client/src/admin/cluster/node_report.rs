@@ -15,22 +15,22 @@ const REQUESTS_MAX: usize = 16;
 pub struct NodeReport {
     /// The node.
     pub name: NodeName,
-    /// Where it was asked.
+    /// The address that the request was sent to.
     pub address: SocketAddr,
-    /// Its reply, or the error.
+    /// The node's reply, or the error message.
     pub description: Result<NodeDescription, String>,
 }
 
 /// What the metadata nodes report while the cluster has no leader.
 pub struct Leaderless {
-    /// What the first metadata node that responded knows about the last leader.
+    /// The last leader and the members, according to the first metadata node that responded.
     pub leadership: Leadership,
     /// The report of each member.
     pub members: Vec<NodeReport>,
 }
 
 impl Leaderless {
-    /// Returns what the members that respond say about themselves.
+    /// Returns the self-descriptions of the members that responded.
     pub fn descriptions(&self) -> Vec<&NodeDescription> {
         self.members.iter().filter_map(|member| member.description.as_ref().ok()).collect()
     }
@@ -43,19 +43,24 @@ impl Admin<'_> {
         NodeReport { name, address, description }
     }
 
-    /// Requests the reports of all nodes in a cluster. Returns metadata nodes first, then storage nodes.
+    /// Requests the reports of all nodes, and returns the metadata nodes' reports first.
     pub async fn node_reports(self, nodes: &ClusterNodes) -> Vec<NodeReport> {
         let metadata = nodes.metadata.iter().map(|node| (NodeName::metadata(node.address.node), node.address.address));
         let storage = nodes.storage.iter().map(|node| (NodeName::storage(node.address.node), node.address.address));
+
         let requests = metadata.chain(storage).map(|(name, address)| self.node_report(name, address));
         futures_util::stream::iter(requests).buffered(REQUESTS_MAX).collect().await
     }
 
-    /// Asks each metadata node about itself. Returns `None` if no node names the members.
+    /// Asks each metadata node about itself. Returns `None` if the members are unknown.
     pub async fn leaderless(self) -> Option<Leaderless> {
         let leadership = self.who_leads().await.ok()?;
-        let members = leadership.members.iter();
-        let requests = members.map(|member| self.node_report(NodeName::metadata(member.node), member.address));
-        Some(Leaderless { members: join_all(Vec::from_iter(requests)).await, leadership })
+        let requests: Vec<_> = leadership
+            .members
+            .iter()
+            .map(|member| self.node_report(NodeName::metadata(member.node), member.address))
+            .collect();
+
+        Some(Leaderless { members: join_all(requests).await, leadership })
     }
 }

@@ -31,10 +31,10 @@ pub enum PrecautionError {
         /// The chunks that would be lost.
         copies: LastCopies,
     },
-    /// Some copies of each chunk would share a zone.
+    /// Some replicas of each chunk would share a zone.
     #[error("{copies} copies cannot be in different zones: there are {zones}")]
     TooFewZones {
-        /// The requested number of copies.
+        /// The requested number of replicas.
         copies: u64,
         /// Number of zones in the cluster.
         zones: u64,
@@ -50,7 +50,7 @@ pub enum PrecautionError {
     TooLittleSpace(ByteCount),
 }
 
-/// The chunks of a node that have no live copy elsewhere.
+/// The chunks of a node that have no live replica elsewhere.
 #[derive(Clone, Debug)]
 pub struct LastCopies {
     /// Number of these chunks.
@@ -70,51 +70,68 @@ impl fmt::Display for LastCopies {
 }
 
 impl Admin<'_> {
-    /// Fails unless a node may be removed. Returns the chunks that are lost with it, if any.
+    /// Checks that a node may be removed, and returns the chunks that would be lost, if any.
+    ///
+    /// The node must be dead or drained. Losing chunks is an error unless `force` is true.
     pub async fn check_removal(self, node: NodeName, force: bool) -> Result<Option<LastCopies>, PrecautionError> {
         let mut example = None;
-        let remember = |file: FileAtRisk| {
+        let remember_example = |file: FileAtRisk| {
             if file.totals.unavailable > 0 {
                 example = Some(Box::new(file));
             }
         };
-        let left = self.count_copies(Some(node.id), remember).await?;
+        let totals = self.count_copies(Some(node.id), remember_example).await?;
+
         let info = self.storage_node(node).await?;
-        let is_drained = info.mode == NodeMode::Draining && left.under_replicated == 0;
+        let is_drained = info.mode == NodeMode::Draining && totals.under_replicated == 0;
         if info.health != Health::Dead && !is_drained {
             return Err(PrecautionError::NotDrained(node));
         }
-        let copies = LastCopies { chunks: left.unavailable, example };
-        if left.unavailable > 0 && !force {
-            return Err(PrecautionError::HasLastCopies { node, copies });
+
+        if totals.unavailable == 0 {
+            return Ok(None);
         }
-        Ok((left.unavailable > 0).then_some(copies))
+
+        let copies = LastCopies { chunks: totals.unavailable, example };
+        if force { Ok(Some(copies)) } else { Err(PrecautionError::HasLastCopies { node, copies }) }
     }
 
-    /// Refuses more copies than zones, if the cluster has several zones. The leader refuses more copies than nodes.
+    /// Fails if the cluster has several zones, but fewer than `copies`.
     pub async fn check_zones(self, copies: u64) -> Result<(), PrecautionError> {
         let status = match self.status().await {
-            // Only observers know the zones.
+            // Skip the check, because only observers may see the zones.
             Err(ClientError::Refused(Refusal::NotObserver { .. })) => return Ok(()),
             status => status?,
         };
-        let zones = status.domains[0] as u64;
-        if !(2..copies).contains(&zones) || copies > status.storage_nodes.into() {
-            return Ok(());
+
+        let [zones, _racks, _hosts] = status.domains;
+        let zones = zones as u64;
+        let has_too_few_zones = (2..copies).contains(&zones);
+        let has_too_few_nodes = copies > status.storage_nodes.into();
+
+        // If there are also too few nodes, leave the refusal to the leader.
+        if has_too_few_zones && !has_too_few_nodes {
+            return Err(PrecautionError::TooFewZones { copies, zones });
         }
-        Err(PrecautionError::TooFewZones { copies, zones })
+        Ok(())
     }
 
-    /// Fails if a node could not renew its certificate after a rotation, such as one that has joined after a restored backup.
+    /// Checks that every node could renew its certificate after an issuer rotation.
+    ///
+    /// The cluster must know the node's key. It may not if it was recovered from a backup that is older than the node.
     pub async fn check_renewable(self) -> Result<(), PrecautionError> {
-        let (nodes, holders) = (self.nodes().await?, Joining(self.0).holders().await?);
-        let known: BTreeSet<NodeName> = holders.iter().filter_map(|(_, holder)| holder.node()).collect();
+        let nodes = self.nodes().await?;
+        let holders = Joining(self.0).holders().await?;
+        let certified_nodes: BTreeSet<NodeName> = holders.iter().filter_map(|(_, holder)| holder.node()).collect();
+
         let members = nodes.metadata.iter().map(|info| NodeName::metadata(info.address.node));
         let storage = nodes.storage.iter().map(|info| NodeName::storage(info.address.node));
-        let unknown: Vec<NodeName> = members.chain(storage).filter(|node| !known.contains(node)).collect();
-        if unknown.is_empty() {
+        let unknown_nodes: Vec<NodeName> =
+            members.chain(storage).filter(|node| !certified_nodes.contains(node)).collect();
+
+        if unknown_nodes.is_empty() {
             return Ok(());
         }
-        Err(PrecautionError::UnknownKeys(unknown))
+        Err(PrecautionError::UnknownKeys(unknown_nodes))
     }
 }

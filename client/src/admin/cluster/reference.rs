@@ -1,4 +1,6 @@
-//! Finds the references (files, older versions, trash items and so on) whose bytes are lost, and gives them up.
+//! Finds and abandons the references whose bytes are lost.
+//!
+//! A reference is anything that uses a blob, such as a file, an older version or a trash item.
 
 use super::Admin;
 use crate::files::error::{ClientError, Subject};
@@ -8,13 +10,14 @@ use dfs_core::repair::GroupId;
 use dfs_core::wire::metadata::{BlobReference, FileAtRisk, FindReferences, GiveUp, ReferenceAtRisk, ReferenceFate};
 use std::collections::BTreeMap;
 
-/// A reference with chunks that have no live copy.
+/// A reference with chunks that have no live replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostReference {
     /// The reference.
     pub reference: BlobReference,
-    /// Number of its chunks without a live copy.
+    /// Number of its chunks without a live replica.
     pub chunks: u64,
+    /// A group that contains one of the lost chunks.
     group: GroupId,
 }
 
@@ -27,30 +30,38 @@ impl Admin<'_> {
         }
     }
 
-    /// Returns up to `limit` references that have a chunk without a live copy, are not given up, and for which `is_wanted` returns
-    /// true. Among references that share a blob, only the most important are found. Returns `None` if there are lost chunks, but the
-    /// cluster is at format level 1 and cannot say whose they are.
+    /// Returns up to `limit` references that have a chunk without a live replica.
+    ///
+    /// Skips references that are already abandoned or that `is_wanted` rejects. If several references share a blob, only the most important ones are found.
+    ///
+    /// Returns `None` if chunks are lost, but the cluster is at format level 1 and cannot identify their references.
     pub async fn lost_references(
         self,
         limit: usize,
         is_wanted: impl Fn(&BlobReference) -> bool,
     ) -> Result<Option<Vec<LostReference>>, ClientError> {
-        let (mut lost, mut is_known) = (BTreeMap::<BlobReference, LostReference>::new(), true);
+        let mut references = BTreeMap::<BlobReference, LostReference>::new();
+        let mut are_all_identified = true;
+
         let add = |FileAtRisk { found, totals, .. }, _| match found.0 {
-            None => is_known &= totals.unavailable == 0,
+            None => are_all_identified &= totals.unavailable == 0,
             Some(ReferenceAtRisk { reference, lost: Some(group), is_given_up: false }) if is_wanted(&reference) => {
-                if lost.len() < limit || lost.contains_key(&reference) {
-                    let known = lost.entry(reference.clone()).or_insert(LostReference { reference, chunks: 0, group });
-                    known.chunks += totals.unavailable;
+                if references.len() < limit || references.contains_key(&reference) {
+                    let entry =
+                        references.entry(reference.clone()).or_insert(LostReference { reference, chunks: 0, group });
+                    entry.chunks += totals.unavailable;
                 }
             }
             Some(_) => {}
         };
         self.count_all_copies(None, add).await?;
-        Ok(is_known.then(|| lost.into_values().collect()))
+
+        if are_all_identified { Ok(Some(references.into_values().collect())) } else { Ok(None) }
     }
 
-    /// Gives up a reference, unless its chunk has a copy again. Returns `None` if it is gone.
+    /// Abandons a lost reference, unless its chunk has a live replica again.
+    ///
+    /// Returns `None` if the reference no longer exists.
     pub async fn give_up(self, lost: &LostReference) -> Result<Option<ReferenceFate>, ClientError> {
         match self.0.ask_once(&GiveUp { reference: lost.reference.id, lost: lost.group }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::NotFound)) => Ok(None),

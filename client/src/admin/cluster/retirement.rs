@@ -1,4 +1,4 @@
-//! Takes storage nodes out of service: checks a maintenance before it begins, and follows a drain.
+//! Takes nodes out of service: temporarily for maintenance, or permanently by draining them.
 
 use super::{Admin, ClusterNodes, PrecautionError};
 use crate::admin::joining::Joining;
@@ -21,22 +21,27 @@ use tokio::time::{Instant, sleep};
 
 /// The pause between two checks whether the metadata nodes respond.
 const MEMBER_POLL: Duration = Duration::from_millis(100);
+/// An end time in the past, which ends a maintenance at once.
+const MAINTENANCE_ENDED: ClusterTime = ClusterTime(0);
 
 /// What a drain still waits for.
 #[derive(Clone, Debug)]
 pub struct DrainProgress {
     /// The draining node.
     pub node: StorageNodeInfo,
-    /// The chunks on the node, with the copies that they have elsewhere.
+    /// The totals for the node's chunks, counting only their replicas on other nodes.
     pub left: ChunkTotals,
     /// Some of the references with chunks to move.
     pub files: Vec<FileAtRisk>,
-    /// Some of the references that need more copies than `staying` nodes can have. The drain cannot end while there is one.
+    /// Some of the references that need more replicas than there are remaining nodes.
+    ///
+    /// The drain cannot finish while any exists.
     pub oversized: Vec<FileAtRisk>,
     /// Number of storage nodes that are not draining.
     pub staying: usize,
-    /// True while the node may have chunks of open uploads that it reports with its next heartbeat. Also true while it is
-    /// suspect, and has the only copies of references that are given up: these are lost only if it is dead.
+    /// True if the drain must wait for the node's next heartbeat, or for its death.
+    ///
+    /// The node may have chunks of open uploads that it has not reported yet. Or it is suspect and has the only replicas of abandoned references, which are lost only if it is dead.
     pub awaits_heartbeat: bool,
 }
 
@@ -49,7 +54,7 @@ impl DrainProgress {
 }
 
 impl Admin<'_> {
-    /// Begins to drain these storage nodes, unless the cluster needs one of them when the others are gone.
+    /// Begins to drain these storage nodes, if the cluster can do without all of them.
     ///
     /// # Errors
     /// The same as for [`Admin::set_node_mode`].
@@ -61,33 +66,47 @@ impl Admin<'_> {
         Ok(())
     }
 
-    /// Checks that all these storage nodes could get the `mode` draining or removed. The cluster checks only one at a time.
+    /// Checks that all these storage nodes together can be drained or removed.
+    ///
+    /// The cluster itself checks only one node at a time.
     ///
     /// # Errors
     /// The refusal that the last of them would get.
     pub async fn check_retirement(self, nodes: &[NodeId], mode: NodeMode) -> Result<(), ClientError> {
-        let (all, settings) = (self.nodes().await?.storage, self.settings().await?);
-        let (leaving, others): (Vec<_>, Vec<_>) =
-            all.iter().filter(|info| info.mode.stays()).partition(|info| nodes.contains(&info.address.node));
-        if leaving.is_empty() {
+        let storage = self.nodes().await?.storage;
+        let settings = self.settings().await?;
+
+        let (leaving_nodes, remaining_nodes): (Vec<_>, Vec<_>) =
+            storage.iter().filter(|info| info.mode.stays()).partition(|info| nodes.contains(&info.address.node));
+        if leaving_nodes.is_empty() {
             return Ok(());
         }
+
         let domains =
             |nodes: Vec<&StorageNodeInfo>| nodes.iter().map(|info| info.location.domains()).collect::<Vec<_>>();
-        let quorum = WriteQuorum::new(settings.replication, Topology::of(&domains(all.iter().collect())), &settings);
-        check_left(settings.replication, quorum, &domains(others), mode).map_err(ClientError::Refused)
+        let quorum =
+            WriteQuorum::new(settings.replication, Topology::of(&domains(storage.iter().collect())), &settings);
+        check_left(settings.replication, quorum, &domains(remaining_nodes), mode).map_err(ClientError::Refused)
     }
 
-    /// Checks that the other storage nodes can have whole stripes, if there are any. Otherwise a drain of `nodes` would never end.
+    /// Checks that the cluster's stripes, if any, fit on the storage nodes other than `nodes`.
+    ///
+    /// Otherwise the drain would never finish.
     ///
     /// # Errors
-    /// They cannot, or the cluster cannot be asked.
+    /// The stripes do not fit, or a request fails.
     pub async fn check_stripes_fit(self, nodes: &[NodeId]) -> Result<(), PrecautionError> {
-        let all = self.nodes().await?.storage;
-        let others = all.iter().filter(|info| info.mode.stays() && !nodes.contains(&info.address.node));
-        let others = Vec::from_iter(others.map(|info| info.location.domains()));
-        if SpreadLimit::of(others.iter().copied()).shards_on(others.iter().copied()) < SHARDS
-            && let Some(shortage) = SpreadShortage::of(&others)
+        let storage = self.nodes().await?.storage;
+        let remaining_domains: Vec<_> = storage
+            .iter()
+            .filter(|info| info.mode.stays() && !nodes.contains(&info.address.node))
+            .map(|info| info.location.domains())
+            .collect();
+        let shards_max =
+            SpreadLimit::of(remaining_domains.iter().copied()).shards_on(remaining_domains.iter().copied());
+
+        if shards_max < SHARDS
+            && let Some(shortage) = SpreadShortage::of(&remaining_domains)
             && self.status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0)
         {
             return Err(PrecautionError::StripesDoNotFit(shortage));
@@ -95,77 +114,102 @@ impl Admin<'_> {
         Ok(())
     }
 
-    /// Checks that the other storage nodes have room for the chunks of those of `nodes` that are not draining yet.
+    /// Checks that the other storage nodes have enough free space for the chunks on `nodes`.
+    ///
+    /// Nodes that are already draining are ignored.
     ///
     /// # Errors
-    /// They have not, or the cluster cannot be asked.
+    /// The chunks do not fit, or a request fails.
     pub async fn check_space(self, nodes: &[NodeId]) -> Result<(), PrecautionError> {
         self.check_stripes_fit(nodes).await?;
-        let (all, replication) = (self.nodes().await?.storage, self.settings().await?.replication);
-        let space = |info: &StorageNodeInfo| {
+        let storage = self.nodes().await?.storage;
+        let replication = self.settings().await?.replication;
+
+        let space_of = |info: &StorageNodeInfo| {
             Some(NodeSpace { node: info.address.node, domains: info.location.domains(), load: info.load? })
         };
-        let staying = all.iter().filter(|info| info.mode.stays());
-        let before = staying.filter(|info| info.health == Health::Alive || nodes.contains(&info.address.node));
-        let Some(lacking) = capacity::lacking_space(before.filter_map(space).collect(), nodes, replication) else {
-            return Ok(());
-        };
-        Err(PrecautionError::TooLittleSpace(lacking))
+        let spaces = storage
+            .iter()
+            .filter(|info| info.mode.stays())
+            .filter(|info| info.health == Health::Alive || nodes.contains(&info.address.node))
+            .filter_map(space_of)
+            .collect();
+
+        match capacity::lacking_space(spaces, nodes, replication) {
+            Some(shortfall) => Err(PrecautionError::TooLittleSpace(shortfall)),
+            None => Ok(()),
+        }
     }
 
-    /// Finds out what the drain of a node waits for. The node was already draining at the time `began`.
+    /// Returns the progress of a node's drain, which must have begun by the time `began`.
     ///
     /// # Errors
     /// The node does not exist.
     pub async fn drain_progress(self, node: NodeId, began: Instant) -> Result<DrainProgress, ClientError> {
-        let (has_uploads, draining_for) = (self.status().await?.open_uploads > 0, began.elapsed());
+        let has_uploads = self.status().await?.open_uploads > 0;
+        let draining_for = began.elapsed();
         let nodes = self.nodes().await?.storage;
-        let (info, staying) = (find(&nodes, node)?.clone(), nodes.iter().filter(|info| info.mode.stays()).count());
+        let info = find(&nodes, node)?.clone();
+        let remaining_nodes = nodes.iter().filter(|info| info.mode.stays()).count();
+
+        // The leader learns about the node's chunks of open uploads from its next heartbeat.
         let has_reported = info.silent_ms.is_some_and(|silent_ms| Duration::from_millis(silent_ms) < draining_for);
-        let awaits_heartbeat = has_uploads && !has_reported && matches!(info.health, Health::Alive | Health::Unknown);
-        let (mut files, mut oversized, mut skips_chunks) = (Vec::new(), Vec::new(), false);
-        let remember = |file: FileAtRisk, is_counted: bool| {
-            skips_chunks |= !is_counted;
-            for (list, belongs) in [(&mut oversized, usize::from(file.copies) > staying), (&mut files, true)] {
-                let is_known =
-                    list.iter().any(|known: &FileAtRisk| (known.kind, &known.name) == (file.kind, &file.name));
-                if is_counted && belongs && !is_known && list.len() < DRAIN_FILES_NAMED_MAX {
-                    list.push(file.clone());
-                }
+        let may_have_unreported_chunks =
+            has_uploads && !has_reported && matches!(info.health, Health::Alive | Health::Unknown);
+
+        let mut files = Vec::new();
+        let mut oversized = Vec::new();
+        let mut skips_chunks = false;
+        let collect_examples = |file: FileAtRisk, is_counted: bool| {
+            if !is_counted {
+                skips_chunks = true;
+                return;
             }
+            if usize::from(file.copies) > remaining_nodes {
+                add_example(&mut oversized, &file);
+            }
+            add_example(&mut files, &file);
         };
-        let left = self.count_all_copies(Some(node), remember).await?;
+        let totals = self.count_all_copies(Some(node), collect_examples).await?;
+
+        // The drain may leave the chunks of abandoned references behind only if the node is dead.
         let is_suspect = skips_chunks && find(&self.nodes().await?.storage, node)?.health != Health::Dead;
-        let awaits_heartbeat = awaits_heartbeat || is_suspect;
-        Ok(DrainProgress { node: info, left, files, oversized, staying, awaits_heartbeat })
+        let awaits_heartbeat = may_have_unreported_chunks || is_suspect;
+
+        Ok(DrainProgress { node: info, left: totals, files, oversized, staying: remaining_nodes, awaits_heartbeat })
     }
 
-    /// Puts a storage node into maintenance for `time`, unless chunks or writes would be unavailable without it.
-    /// [`Admin::set_node_mode`] does not check this.
+    /// Puts a storage node into maintenance for `time`, if that is safe.
+    ///
+    /// Unlike [`Admin::set_node_mode`], this checks that chunks and writes stay available without the node.
     ///
     /// # Errors
     /// [`ClientError::NodeIndispensable`], or the node does not exist.
     pub async fn begin_maintenance(self, node: NodeId, time: Duration) -> Result<(), ClientError> {
-        let before = self.nodes().await?.storage;
-        let mode = find(&before, node)?.mode;
+        let old_nodes = self.nodes().await?.storage;
+        let old_mode = find(&old_nodes, node)?.mode;
         self.check_maintenance(node).await?;
+
         let until = self.status().await?.cluster_time.plus(time);
         self.set_node_mode(node, NodeMode::Maintenance { until }).await?;
-        // Of two operators who do this at once, at least one sees the other's node now.
-        let is_same = |info: &StorageNodeInfo| {
-            info.address.node == node || find(&before, info.address.node).is_ok_and(|known| known.mode == info.mode)
+
+        // Check again if another node's mode changed meanwhile. If two operators do this at once, at least one now sees the other's node.
+        let is_unchanged = |info: &StorageNodeInfo| {
+            info.address.node == node
+                || find(&old_nodes, info.address.node).is_ok_and(|old_info| old_info.mode == info.mode)
         };
-        if self.nodes().await?.storage.iter().all(is_same) {
+        if self.nodes().await?.storage.iter().all(is_unchanged) {
             return Ok(());
         }
-        let checked = self.check_maintenance(node).await;
-        if checked.is_err() {
-            self.set_node_mode(node, mode).await?;
+
+        let result = self.check_maintenance(node).await;
+        if result.is_err() {
+            self.set_node_mode(node, old_mode).await?;
         }
-        checked
+        result
     }
 
-    /// Begins the maintenance of storage nodes and metadata nodes, even if chunks or writes become unavailable.
+    /// Puts storage and metadata nodes into maintenance without checking availability.
     pub async fn force_maintenance(
         self,
         nodes: &[NodeId],
@@ -176,36 +220,44 @@ impl Admin<'_> {
         for node in nodes {
             self.set_node_mode(*node, NodeMode::Maintenance { until }).await?;
         }
+
         if !members.is_empty() {
             self.excuse_members(members.iter().copied(), until).await?;
         }
         Ok(())
     }
 
-    /// Returns the metadata nodes on the host with the name `host`, and on the hosts of which `storage` has all storage nodes.
+    /// Returns the metadata nodes that go offline together with `host` or with `storage`.
+    ///
+    /// A metadata node goes offline with `storage` if that list includes all storage nodes of its host.
     pub async fn members_beside(self, host: Option<&str>, storage: &[NodeId]) -> Result<BTreeSet<NodeId>, ClientError> {
         let nodes = self.nodes().await?;
-        let mut found =
+        let mut members =
             members_on_hosts(&nodes.metadata, &nodes.storage, host, |node| storage.contains(&node.address.node));
+
         // Search the key holders too: a host without storage nodes is named only there.
         if host.is_some() {
             let holders = match Joining(self.0).holders().await {
                 Err(ClientError::Refused(Refusal::NotPermitted)) => Vec::new(),
                 holders => holders?,
             };
-            let named = holders.iter().filter(|(_, holder)| holder.host.as_deref() == host);
-            found.extend(
-                named
-                    .filter_map(|(_, holder)| holder.node())
-                    .filter(|node| node.role == Role::Metadata)
-                    .map(|node| node.id),
-            );
+            for (_, holder) in &holders {
+                if holder.host.as_deref() == host
+                    && let Some(node) = holder.node()
+                    && node.role == Role::Metadata
+                {
+                    members.insert(node.id);
+                }
+            }
         }
-        found.retain(|node| nodes.metadata.iter().any(|member| member.address.node == *node));
-        Ok(found)
+
+        members.retain(|node| nodes.metadata.iter().any(|member| member.address.node == *node));
+        Ok(members)
     }
 
-    /// Puts all these `storage` nodes into maintenance for `time`, or none. The metadata nodes in `members` will be away with them.
+    /// Puts the `storage` nodes and the metadata `members` into maintenance for `time`.
+    ///
+    /// If one of them is refused, the changes to the others are undone.
     ///
     /// # Errors
     /// [`ClientError::NodeIndispensable`] if chunks, writes or the majority would be unavailable, or a node does not exist.
@@ -216,13 +268,15 @@ impl Admin<'_> {
         time: Duration,
     ) -> Result<(), ClientError> {
         let until = self.status().await?.cluster_time.plus(time);
-        let (before, mut begun) = (self.nodes().await?.storage, Vec::new());
+        let old_nodes = self.nodes().await?.storage;
+        let mut changed_nodes = Vec::new();
         let excused_before = if members.is_empty() { Vec::new() } else { self.excuse_members([], until).await? };
         self.check_members(members, &excused_before).await?;
+
         let begin = async {
             for node in storage {
                 self.begin_maintenance(*node, time).await?;
-                begun.push(*node);
+                changed_nodes.push(*node);
             }
             if members.is_empty() {
                 return Ok(());
@@ -231,20 +285,26 @@ impl Admin<'_> {
             self.check_members(members, &self.excuse_members(members.iter().copied(), until).await?).await
         };
         let outcome = begin.await;
+
+        // Undo a partial change.
         if outcome.is_err() {
-            for node in begun {
-                self.set_node_mode(node, find(&before, node)?.mode).await?;
+            for node in changed_nodes {
+                self.set_node_mode(node, find(&old_nodes, node)?.mode).await?;
             }
-            let added = Vec::from_iter(members.iter().copied().filter(|member| !excused_before.contains(member)));
-            if !added.is_empty() {
-                self.excuse_members(added, ClusterTime(0)).await?;
+
+            let new_members: Vec<_> =
+                members.iter().copied().filter(|member| !excused_before.contains(member)).collect();
+            if !new_members.is_empty() {
+                self.excuse_members(new_members, MAINTENANCE_ENDED).await?;
             }
         }
+
         outcome
     }
 
-    /// Records that metadata nodes are in maintenance `until` then, without any check. Returns all that are in maintenance. Before
-    /// format level 2, the cluster records none.
+    /// Puts metadata nodes into maintenance until the given time, without any check.
+    ///
+    /// Returns all metadata nodes in maintenance. Before format level 2, the cluster records none.
     pub async fn excuse_members(
         self,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -253,51 +313,65 @@ impl Admin<'_> {
         self.excuse(nodes.into_iter().map(NodeName::metadata).collect(), until).await
     }
 
-    /// Puts the gateways of a host into maintenance for `time`, or ends it if that is zero. Returns them.
+    /// Puts a host's gateways into maintenance for `time`, and returns their names.
+    ///
+    /// A `time` of zero ends the maintenance.
     pub async fn excuse_gateways(self, host: &str, time: Duration) -> Result<Vec<NodeName>, ClientError> {
         let status = self.status().await?;
-        let own = status.gateways.iter().filter(|gateway| gateway.host == host);
-        let own: Vec<_> = own.map(|gateway| NodeName { role: Role::Gateway, id: gateway.address.node }).collect();
-        if !own.is_empty() {
-            let until = if time.is_zero() { ClusterTime(0) } else { status.cluster_time.plus(time) };
-            self.excuse(own.clone(), until).await?;
+        let gateways: Vec<_> = status
+            .gateways
+            .iter()
+            .filter(|gateway| gateway.host == host)
+            .map(|gateway| NodeName { role: Role::Gateway, id: gateway.address.node })
+            .collect();
+
+        if !gateways.is_empty() {
+            let until = if time.is_zero() { MAINTENANCE_ENDED } else { status.cluster_time.plus(time) };
+            self.excuse(gateways.clone(), until).await?;
         }
-        Ok(own)
+        Ok(gateways)
     }
 
+    /// Records a maintenance of metadata nodes or gateways. Does nothing before format level 2.
     async fn excuse(self, nodes: Vec<NodeName>, until: ClusterTime) -> Result<Vec<NodeId>, ClientError> {
         match self.0.leader.ask(&ExcuseMembers { nodes, until }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(Vec::new()),
-            excused => excused,
+            result => result,
         }
     }
 
+    /// Checks that the `leaving` metadata nodes can go offline in addition to the `excused` ones.
     async fn check_members(self, leaving: &BTreeSet<NodeId>, excused: &[NodeId]) -> Result<(), ClientError> {
         if leaving.is_empty() {
             return Ok(());
         }
-        let (nodes, mut full) = (self.confirmed_nodes().await?, Vec::new());
+
+        let nodes = self.confirmed_nodes().await?;
+        let mut full_members = Vec::new();
         for problem in self.status().await?.problems {
             if let Problem::MetadataDisksFull(members) = problem {
-                full = members;
+                full_members = members;
             }
         }
-        match find_member_risk(leaving, excused, &nodes.metadata, &nodes.storage, &full) {
+
+        match find_member_risk(leaving, excused, &nodes.metadata, &nodes.storage, &full_members) {
             Some((node, risk)) => Err(ClientError::NodeIndispensable { node: NodeName::metadata(node), risk }),
             None => Ok(()),
         }
     }
 
-    /// Returns the nodes once each metadata node has responded to the leader again or counts as silent.
+    /// Waits until each metadata node responds again or times out, and returns all nodes.
     ///
     /// Without this wait, a node that has just stopped would still count as working.
     async fn confirmed_nodes(self) -> Result<ClusterNodes, ClientError> {
-        let began = Instant::now();
+        let start = Instant::now();
         loop {
             sleep(MEMBER_POLL).await;
-            let (waited, nodes) = (began.elapsed(), self.nodes().await?);
+            let elapsed = start.elapsed();
+            let nodes = self.nodes().await?;
+
             let is_decided = |member: &MetadataNodeInfo| {
-                member.leads || !member.responds() || member.silent_ms < Some(whole_milliseconds(waited))
+                member.leads || !member.responds() || member.silent_ms < Some(whole_milliseconds(elapsed))
             };
             if nodes.metadata.iter().all(is_decided) {
                 return Ok(nodes);
@@ -305,12 +379,21 @@ impl Admin<'_> {
         }
     }
 
+    /// Checks that chunks and writes stay available while a storage node is offline.
     async fn check_maintenance(self, node: NodeId) -> Result<(), ClientError> {
-        let on_node = self.count_copies(Some(node), drop).await?;
-        match find_risk(node, &self.nodes().await?.storage, on_node, &self.settings().await?) {
+        let totals = self.count_copies(Some(node), drop).await?;
+        match find_risk(node, &self.nodes().await?.storage, totals, &self.settings().await?) {
             Some(risk) => Err(ClientError::NodeIndispensable { node: NodeName::storage(node), risk }),
             None => Ok(()),
         }
+    }
+}
+
+/// Adds a reference to a list of examples, unless the list already has it or is full.
+fn add_example(examples: &mut Vec<FileAtRisk>, file: &FileAtRisk) {
+    let is_listed = examples.iter().any(|example| example.kind == file.kind && example.name == file.name);
+    if !is_listed && examples.len() < DRAIN_FILES_NAMED_MAX {
+        examples.push(file.clone());
     }
 }
 

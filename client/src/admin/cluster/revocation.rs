@@ -7,11 +7,12 @@ use dfs_core::limit::REVOCATIONS_PAGE_MAX;
 use dfs_core::wire::metadata::{ListRevocations, RevokeKey, Revoked};
 
 impl Admin<'_> {
-    /// Revokes a key for good. The metadata leader refuses it at once, and storage nodes after their next heartbeat. Returns
-    /// false if it was revoked before.
+    /// Revokes a key permanently. Returns false if it was already revoked.
+    ///
+    /// The metadata leader refuses the key at once, and storage nodes after their next heartbeat.
     ///
     /// # Errors
-    /// It is the key of this client.
+    /// A client cannot revoke its own key.
     pub async fn revoke_key(self, key: KeyId) -> Result<bool, ClientError> {
         self.0.ask_once(&RevokeKey { key }, Subject::Cluster).await
     }

@@ -17,8 +17,9 @@ const SNAPSHOT_POLL: Duration = Duration::from_millis(250);
 pub struct UpgradeStatus {
     /// The formats that the cluster uses.
     pub level: FormatLevel,
-    /// All nodes that are not removed, metadata nodes first. A storage node has the build of its last start. That of a metadata node
-    /// is absent if it does not respond.
+    /// All nodes that are not removed, with their builds. Metadata nodes come first.
+    ///
+    /// A storage node shows the build that it last started with. A metadata node that does not respond shows none.
     pub nodes: Vec<(NodeName, Option<Build>)>,
 }
 
@@ -34,25 +35,30 @@ impl UpgradeStatus {
     #[must_use]
     pub fn lacking(&self) -> Vec<NodeName> {
         let Some(next) = self.next_level() else { return Vec::new() };
-        let lacking =
-            self.nodes.iter().filter(|(_, build)| build.is_none_or(|build| build.levels.check(next).is_err()));
-        lacking.map(|(node, _)| *node).collect()
+        self.nodes
+            .iter()
+            .filter(|(_, build)| build.is_none_or(|build| build.levels.check(next).is_err()))
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
 impl Admin<'_> {
     /// Returns the format level of the cluster, and the builds of its nodes.
     pub async fn upgrade_status(self) -> Result<UpgradeStatus, ClientError> {
-        let (level, nodes) = (self.status().await?.level, self.nodes().await?);
+        let level = self.status().await?.level;
+        let nodes = self.nodes().await?;
         let members = self.describe_members(&nodes.metadata).await;
+
         let metadata = nodes.metadata.iter().map(|member| member.address.node);
         let metadata = metadata.map(|node| (NodeName::metadata(node), members.get(&node).map(|member| member.build)));
         let storage = nodes.storage.iter().filter(|node| node.mode != NodeMode::Removed);
         let storage = storage.map(|node| (NodeName::storage(node.address.node), Some(node.build)));
+
         Ok(UpgradeStatus { level, nodes: metadata.chain(storage).collect() })
     }
 
-    /// Lets the metadata leader write a Raft snapshot with all changes so far, and waits for it.
+    /// Makes the metadata leader write an up-to-date Raft snapshot, and waits for it.
     pub async fn take_raft_snapshot(self) -> Result<(), ClientError> {
         let request = TakeSnapshot { index: self.status().await?.applied };
         while !self.0.leader.ask(&request, Subject::Cluster).await? {
@@ -61,8 +67,9 @@ impl Admin<'_> {
         Ok(())
     }
 
-    /// Raises the format level of the cluster. Builds without it can never run in the cluster again. Returns false if the cluster
-    /// already has this level or a higher one.
+    /// Raises the cluster's format level.
+    ///
+    /// Builds that do not support the level can never run in the cluster again. Returns false if the cluster already has this level or a higher one.
     ///
     /// # Errors
     /// A node that is not removed lacks support for the level, or a metadata node does not respond.

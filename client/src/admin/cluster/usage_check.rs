@@ -1,4 +1,4 @@
-//! Checks the sums of usage that the cluster keeps for each directory.
+//! Checks the usage totals that the cluster keeps for each directory.
 
 use super::Admin;
 use crate::files::error::{ClientError, Subject};
@@ -6,29 +6,38 @@ use dfs_core::id::InodeId;
 use dfs_core::wire::metadata::CheckUsage;
 use std::collections::BTreeSet;
 
-/// Maximum number of directories that a check of the sums returns.
+/// Maximum number of directories that a check returns.
 const WRONG_SUMS_MAX: usize = 1000;
 
 impl Admin<'_> {
-    /// Recomputes the sums of all directories, and returns those whose recorded sums differ.
+    /// Recomputes the usage of all directories, and returns the ones with a wrong record.
     pub async fn check_usage(self) -> Result<BTreeSet<InodeId>, ClientError> {
         let suspects = self.find_wrong_sums().await?;
-        // Writes that cancel each other can make a large directory look wrong once.
-        Ok(if suspects.is_empty() { suspects } else { &suspects & &self.find_wrong_sums().await? })
+        if suspects.is_empty() {
+            return Ok(suspects);
+        }
+
+        // Report only directories that also fail a second pass. Concurrent writes that cancel each other out can make a large directory look wrong once.
+        let second_pass = self.find_wrong_sums().await?;
+        Ok(suspects.intersection(&second_pass).copied().collect())
     }
 
+    /// Makes one pass over all directories, and returns the ones whose usage looks wrong.
     async fn find_wrong_sums(self) -> Result<BTreeSet<InodeId>, ClientError> {
-        let (mut wrong, mut request) = (BTreeSet::new(), CheckUsage { from: None });
+        let mut directories = BTreeSet::new();
+        let mut request = CheckUsage { from: None };
+
         loop {
-            let checked = self.0.leader.ask(&request, Subject::Cluster).await?;
-            wrong.extend(checked.wrong.into_iter().take(WRONG_SUMS_MAX - wrong.len()));
-            if checked.next.is_none() || wrong.len() == WRONG_SUMS_MAX {
-                return Ok(wrong);
+            let page = self.0.leader.ask(&request, Subject::Cluster).await?;
+            directories.extend(page.wrong.into_iter().take(WRONG_SUMS_MAX - directories.len()));
+            if page.next.is_none() || directories.len() == WRONG_SUMS_MAX {
+                return Ok(directories);
             }
-            if checked.next == request.from {
+
+            if page.next == request.from {
                 return Err(ClientError::InvalidReply("the check of usage does not advance"));
             }
-            request.from = checked.next;
+            request.from = page.next;
         }
     }
 }

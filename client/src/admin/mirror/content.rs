@@ -1,11 +1,13 @@
 //! Copies the bytes and the attributes of one file, and gives it its name.
 //!
-//! Only the ranges whose extents differ between the base and the goal are sent. The attributes come last, so they show that a file is done.
-//! A new file that needs several commits or several names is built in the work directory.
+//! Only the ranges whose extents differ between the base and the goal are sent. The attributes are written last, so matching attributes tell a resumed run that the file is complete.
+//!
+//! A new file that needs several commits or has hard links is built in the work directory, and then linked into place.
 
 use super::MirrorError;
 use super::equality::FilePair;
-use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk, WantedFile};
+use super::sides::Sides;
+use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk};
 use crate::files::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::error::ClientError;
 use crate::files::source::ReaderSource;
@@ -19,185 +21,272 @@ use dfs_core::range::FileSpan;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
     Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes, FileInfo, FilePath, FileTarget, GroupPage,
-    SetMirroredFacts, UploadTarget,
+    SetMirroredFacts, TracedInode, UploadTarget,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The ranges of one commit, and the offset at which the next one begins.
+/// A file in the goal, the source snapshot that the round copies.
+#[derive(Clone, Copy)]
+pub(super) struct GoalFile<'f> {
+    pub info: &'f FileInfo,
+    /// The file's last commit and its digests.
+    pub trace: Option<&'f TracedInode>,
+}
+
+/// The part of a file that one commit copies.
 struct Piece {
     ranges: Vec<EditedRange>,
+    /// The file offset at which the next piece begins.
     end: u64,
 }
 
+/// A complete copy of a file at the target.
+struct CopiedFile {
+    inode: InodeId,
+    /// False if the file must still be linked to its path.
+    has_name: bool,
+}
+
 impl Walk<'_> {
-    /// Gives `path` the file `wanted` of the goal. `live` is the file with that name, if it is the right one.
+    /// Makes `path` at the target a copy of `goal`.
+    ///
+    /// `live_file` is the file at `path`, if any. The caller has already moved a wrong file aside.
     pub(super) async fn place_file(
         &self,
         path: &FilePath,
-        wanted: WantedFile<'_>,
-        known: Option<KnownFile>,
-        live: Option<FileInfo>,
+        goal: GoalFile<'_>,
+        known_file: Option<KnownFile>,
+        live_file: Option<FileInfo>,
     ) -> Result<(), MirrorError> {
-        let lock = &self.linked[wanted.info.inode.0 as usize % self.linked.len()];
-        let _linked = if wanted.info.links > 1 { Some(lock.lock().await) } else { None };
-        let (file, has_name) = match (known, live) {
-            (Some(known), live) => (self.update(wanted, &known).await?, live.is_some()),
-            (None, Some(live)) => return self.set_facts(&live, wanted).await,
-            (None, None) => self.create(path, wanted).await?,
+        // Handle the names of a hard-linked file one at a time, because they share one copy.
+        let lock = &self.link_locks[goal.info.inode.0 as usize % self.link_locks.len()];
+        let _guard = if goal.info.links > 1 { Some(lock.lock().await) } else { None };
+
+        let copy = if let Some(known_file) = known_file {
+            let inode = self.update_file(goal, &known_file).await?;
+            CopiedFile { inode, has_name: live_file.is_some() }
+        } else if let Some(live_file) = live_file {
+            // The file was adopted, or created by an earlier run, so it has the right bytes.
+            if !has_equal_attributes(&live_file, goal.info) {
+                self.write_attributes(live_file.inode, goal).await?;
+            }
+            CopiedFile { inode: live_file.inode, has_name: true }
+        } else {
+            self.create_file(path, goal).await?
         };
-        if !has_name {
-            self.target.link(file, path.clone(), false).await?;
+
+        if !copy.has_name {
+            self.target.link(copy.inode, path.clone(), false).await?;
         }
         Ok(())
     }
 
-    /// Reuses a file from before the round as the copy of `wanted`. Returns false if its bytes differ, or either file has hard links.
-    pub(super) async fn adopt(&self, live: &FileInfo, wanted: WantedFile<'_>) -> Result<bool, MirrorError> {
-        let shape = |file: &FileInfo| (file.links, file.size, file.attributes.file_type);
-        if shape(live) != shape(wanted.info) || live.links > 1 {
+    /// Tries to reuse a file from before the round as the copy of `goal`.
+    ///
+    /// Returns false if the files differ in type or contents, or if either has hard links.
+    pub(super) async fn adopt(&self, live_file: &FileInfo, goal: GoalFile<'_>) -> Result<bool, MirrorError> {
+        let may_be_equal = live_file.links == goal.info.links
+            && live_file.size == goal.info.size
+            && live_file.attributes.file_type == goal.info.attributes.file_type;
+        if !may_be_equal || live_file.links > 1 {
             return Ok(false);
         }
-        let pair = FilePair { trees: [&self.source, &self.target], files: [wanted.info, live], memory: &self.memory };
-        let is_equal = pair.has_equal_content().await?;
-        if is_equal {
-            self.write_facts(live.inode, wanted).await?;
+
+        let trees = Sides { source: &self.source, target: &self.target };
+        let files = Sides { source: goal.info, target: live_file };
+        let pair = FilePair { trees, files, memory: &self.memory };
+        if !pair.has_equal_content().await? {
+            return Ok(false);
         }
-        Ok(is_equal)
+
+        self.write_attributes(live_file.inode, goal).await?;
+        Ok(true)
     }
 
-    /// Changes the copy of a known file in place, so that all its names show the change.
-    async fn update(&self, wanted: WantedFile<'_>, known: &KnownFile) -> Result<InodeId, MirrorError> {
-        let live = self.target.stat(FileTarget::Inode(known.copy.inode.original())).await?;
-        let has_bytes = wanted.traced.and_then(|traced| traced.commit) == known.commit;
-        // Equal attributes prove that the copy is done only if the bytes are unchanged or the mtime has changed. A program can write to a
-        // file and then restore its mtime.
-        let shows_end = has_bytes || wanted.info.attributes.modified != known.copy.attributes.modified;
-        if !shows_end || !has_facts(&live, wanted.info) {
-            if !has_bytes {
-                self.write_rest(live.inode, wanted.info, Some(known), 0).await?;
-            }
-            self.write_facts(live.inode, wanted).await?;
+    /// Updates the copy of a known file in place, so that all its hard links see the change.
+    async fn update_file(&self, goal: GoalFile<'_>, known_file: &KnownFile) -> Result<InodeId, MirrorError> {
+        let live_file = self.target.stat(FileTarget::Inode(known_file.copy.inode.original())).await?;
+        let has_new_bytes = goal.trace.and_then(|trace| trace.commit) != known_file.commit;
+        let has_new_mtime = goal.info.attributes.modified != known_file.copy.attributes.modified;
+
+        // Equal attributes normally prove that the copy is up to date. They prove nothing if a program wrote to the file and then restored its mtime.
+        let has_hidden_change = has_new_bytes && !has_new_mtime;
+        if !has_hidden_change && has_equal_attributes(&live_file, goal.info) {
+            return Ok(live_file.inode);
         }
-        Ok(live.inode)
+
+        if has_new_bytes {
+            self.write_pieces(live_file.inode, goal.info, Some(known_file), 0).await?;
+        }
+        self.write_attributes(live_file.inode, goal).await?;
+        Ok(live_file.inode)
     }
 
-    /// Creates a file, or finishes the one that an earlier run began. Returns its inode, and true if it already has the name `path`.
-    async fn create(&self, path: &FilePath, wanted: WantedFile<'_>) -> Result<(InodeId, bool), MirrorError> {
-        let (first, name) = (self.piece(wanted.info, None, 0).await?, format!("new-{}", wanted.info.inode.0));
-        let is_direct = wanted.info.links == 1 && first.end == wanted.info.size;
-        let begun = if is_direct { None } else { self.find_in_work(&name).await? };
-        let file = match begun {
+    /// Copies a new file, or finishes the copy that an earlier run began.
+    async fn create_file(&self, path: &FilePath, goal: GoalFile<'_>) -> Result<CopiedFile, MirrorError> {
+        let first_piece = self.next_piece(goal.info, None, 0).await?;
+
+        // A file with one piece and one name goes directly to `path`. Other files start in the work directory, where a later run or another hard link can find them.
+        let is_direct = goal.info.links == 1 && first_piece.end == goal.info.size;
+        let work_name = format!("new-{}", goal.info.inode.0);
+        let earlier_copy = if is_direct { None } else { self.find_work_file(&work_name).await? };
+
+        let file = match earlier_copy {
             Some(file) => file,
             None => {
-                let path = if is_direct { path.clone() } else { self.in_work(name).await? };
-                let modified = FileTime(wanted.info.attributes.modified.0 ^ 1);
-                let target = CommitTarget::Path(path, FileAttributes { modified, ..wanted.info.attributes }.into());
-                let whole = Commit::whole(target, Expect::Absent, wanted.info.size);
-                self.commit(wanted.info, Commit { ranges: first.ranges, ..whole }).await?
+                let path = if is_direct { path.clone() } else { self.make_work_path(work_name).await? };
+
+                // Flip one bit of the mtime, so that the file does not look complete yet.
+                let modified = FileTime(goal.info.attributes.modified.0 ^ 1);
+                let target = CommitTarget::Path(path, FileAttributes { modified, ..goal.info.attributes }.into());
+                let commit =
+                    Commit { ranges: first_piece.ranges, ..Commit::whole(target, Expect::Absent, goal.info.size) };
+                self.commit(goal.info, commit).await?
             }
         };
-        if !has_facts(&file, wanted.info) {
-            if first.end < wanted.info.size {
-                self.write_rest(file.inode, wanted.info, None, first.end).await?;
+
+        if !has_equal_attributes(&file, goal.info) {
+            if first_piece.end < goal.info.size {
+                self.write_pieces(file.inode, goal.info, None, first_piece.end).await?;
             }
-            self.write_facts(file.inode, wanted).await?;
+            self.write_attributes(file.inode, goal).await?;
         }
-        Ok((file.inode, is_direct))
+
+        Ok(CopiedFile { inode: file.inode, has_name: is_direct })
     }
 
-    /// Writes the changed ranges from `offset` on, and sets the size.
+    /// Copies the changed ranges from offset `start` on into `copy`, and sets its size.
     ///
     /// The size of a marker file in the work directory records the offset at which an interrupted run resumes.
-    async fn write_rest(
+    async fn write_pieces(
         &self,
-        file: InodeId,
-        wanted: &FileInfo,
-        known: Option<&KnownFile>,
-        offset: u64,
+        copy: InodeId,
+        original: &FileInfo,
+        known_file: Option<&KnownFile>,
+        start: u64,
     ) -> Result<(), MirrorError> {
-        let marker = format!("done-{}", wanted.inode.0);
-        let mut offset = self.find_in_work(&marker).await?.map_or(offset, |marker| marker.size);
+        let marker_name = format!("done-{}", original.inode.0);
+        let mut offset = self.find_work_file(&marker_name).await?.map_or(start, |marker| marker.size);
+
         loop {
-            let Piece { ranges, end } = self.piece(wanted, known, offset).await?;
-            let (is_last, whole) =
-                (end == wanted.size, Commit::whole(CommitTarget::Inode(file), Expect::Any, wanted.size));
-            if is_last {
-                return self.commit(wanted, Commit { ranges, mode: CommitMode::InPlace, ..whole }).await.map(drop);
-            } else if !ranges.is_empty() {
-                self.commit(wanted, Commit { ranges, mode: CommitMode::InPlace, ..whole }).await?;
-                let attributes = FileAttributes::from(FileTime::default());
-                let target = CommitTarget::Path(self.in_work(marker.clone()).await?, attributes.into());
-                self.commit(wanted, Commit { ranges: Vec::new(), ..Commit::whole(target, Expect::Any, end) }).await?;
+            let Piece { ranges, end } = self.next_piece(original, known_file, offset).await?;
+            let commit = Commit {
+                ranges,
+                mode: CommitMode::InPlace,
+                ..Commit::whole(CommitTarget::Inode(copy), Expect::Any, original.size)
+            };
+
+            // Commit the last piece even if it has no ranges, because the size may have changed.
+            if end == original.size {
+                self.commit(original, commit).await?;
+                return Ok(());
+            }
+
+            if !commit.ranges.is_empty() {
+                self.commit(original, commit).await?;
+
+                // Record the progress. The marker is one large hole, so no bytes are uploaded.
+                let path = self.make_work_path(marker_name.clone()).await?;
+                let target = CommitTarget::Path(path, FileAttributes::from(FileTime::default()).into());
+                let marker = Commit { ranges: Vec::new(), ..Commit::whole(target, Expect::Any, end) };
+                self.commit(original, marker).await?;
             }
             offset = end;
         }
     }
 
-    /// Returns the next changed ranges from `offset` on.
-    async fn piece(&self, wanted: &FileInfo, known: Option<&KnownFile>, offset: u64) -> Result<Piece, MirrorError> {
-        let (rest, mut end) = (FileSpan::from(offset..wanted.size), wanted.size);
-        let mut ranges = match known {
-            _ if rest.length == 0 => Vec::new(),
-            None if wanted.blob.is_some() => vec![EditedRange::uploaded(rest)],
-            _ => {
-                let earlier = async {
-                    let Some(known) = known else { return Ok(None) };
-                    self.source.extents_page(known.in_base, rest).await.map(Some)
-                };
-                let (earlier, later) =
-                    tokio::try_join!(biased; earlier, self.source.extents_page(wanted.revision(), rest))
-                        .map_err(MirrorError::Source)?;
-                end = earlier.iter().chain([&later]).map(|page| page.end).fold(end, u64::min);
-                changed_ranges(
-                    &earlier.map(|page| page.extents).unwrap_or_default(),
-                    &later.extents,
-                    (offset..end).into(),
-                )
-            }
+    /// Returns the changed ranges from `offset` on, as far as they fit into one commit.
+    async fn next_piece(
+        &self,
+        original: &FileInfo,
+        known_file: Option<&KnownFile>,
+        offset: u64,
+    ) -> Result<Piece, MirrorError> {
+        let rest = FileSpan::from(offset..original.size);
+        let mut piece = if rest.length == 0 {
+            Piece { ranges: Vec::new(), end: original.size }
+        } else if known_file.is_none() && original.blob.is_some() {
+            // A new file that is one whole blob has no holes, so there is no need to list its extents.
+            Piece { ranges: vec![EditedRange::uploaded(rest)], end: original.size }
+        } else {
+            self.diff_extents(original, known_file, rest).await.map_err(MirrorError::Source)?
         };
-        let end = cut_ranges(&mut ranges, self.limits.piece_bytes).unwrap_or(end);
+
+        if let Some(cut) = cut_ranges(&mut piece.ranges, self.limits.piece_bytes) {
+            piece.end = cut;
+        }
+        Ok(piece)
+    }
+
+    /// Compares a file's first page of extents in `span` between the base and the goal.
+    async fn diff_extents(
+        &self,
+        original: &FileInfo,
+        known_file: Option<&KnownFile>,
+        span: FileSpan,
+    ) -> Result<Piece, ClientError> {
+        let list_base = async {
+            let Some(known_file) = known_file else { return Ok(None) };
+            self.source.extents_page(known_file.in_base, span).await.map(Some)
+        };
+        let list_goal = self.source.extents_page(original.revision(), span);
+        let (base_page, goal_page) = tokio::try_join!(biased; list_base, list_goal)?;
+
+        // Stop at the end of the shorter page. A new file has no extents in the base.
+        let mut end = original.size.min(goal_page.end);
+        let mut base_extents = Vec::new();
+        if let Some(page) = base_page {
+            end = end.min(page.end);
+            base_extents = page.extents;
+        }
+
+        let ranges = changed_ranges(&base_extents, &goal_page.extents, FileSpan::from(span.offset..end));
         Ok(Piece { ranges, end })
     }
 
-    /// Makes a commit whose uploaded ranges get the bytes that `wanted` has there.
-    async fn commit(&self, wanted: &FileInfo, commit: Commit<()>) -> Result<FileInfo, MirrorError> {
-        let (bytes, client) = (uploaded_bytes(&commit.ranges), &self.target.client);
-        let memory = (2 * bytes.min(CLIENT_IN_FLIGHT_BYTES as u64)).min(TRANSFERS_BYTES_MAX as u64);
-        let _memory = self.memory.acquire_many(memory as u32).await;
+    /// Copies the ranges of `commit` from `original` to the target, and commits them.
+    async fn commit(&self, original: &FileInfo, commit: Commit<()>) -> Result<FileInfo, MirrorError> {
+        // Reserve memory for both the download and the upload.
+        let bytes = uploaded_bytes(&commit.ranges);
+        let buffer_bytes = (2 * bytes.min(CLIENT_IN_FLIGHT_BYTES as u64)).min(TRANSFERS_BYTES_MAX as u64);
+        let _permit = self.memory.acquire_many(buffer_bytes as u32).await;
+
+        let client = &self.target.client;
         let writer = FileWriter::new(client).in_operation(self.target.operation()).in_session(self.target.session);
-        let committed = Box::pin(writer.write(&mut RemoteCopy { walk: self, wanted, commit })).await?;
+        let outcome = Box::pin(writer.write(&mut RemoteCopy { walk: self, original, commit })).await?;
         self.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
-        if let Some(mut merge) = FileMerge::after(&committed)
+
+        if let Some(mut merge) = FileMerge::after(&outcome)
             && let Err(error) = Box::pin(merge.run(client, false)).await
         {
-            tracing::warn!(name = %committed.file.name, %error, "the bytes are mirrored, but the file could not be merged");
+            tracing::warn!(name = %outcome.file.name, %error, "the bytes are mirrored, but the file could not be merged");
         }
-        Ok(committed.file)
+        Ok(outcome.file)
     }
 
-    async fn set_facts(&self, live: &FileInfo, wanted: WantedFile<'_>) -> Result<(), MirrorError> {
-        if has_facts(live, wanted.info) { Ok(()) } else { self.write_facts(live.inode, wanted).await }
-    }
-
-    async fn write_facts(&self, inode: InodeId, wanted: WantedFile<'_>) -> Result<(), MirrorError> {
-        let digests = wanted.traced.and_then(|traced| traced.digests.clone());
-        let (attributes, extended) = (wanted.info.attributes, wanted.info.extended.clone());
-        Ok(self
-            .target
-            .set_mirrored_facts(SetMirroredFacts { inode, attributes, extended, digests, is_kept: true })
-            .await?)
+    /// Gives a copy the attributes and digests of `goal`, which marks it as complete.
+    async fn write_attributes(&self, inode: InodeId, goal: GoalFile<'_>) -> Result<(), MirrorError> {
+        let request = SetMirroredFacts {
+            inode,
+            attributes: goal.info.attributes,
+            extended: goal.info.extended.clone(),
+            digests: goal.trace.and_then(|trace| trace.digests.clone()),
+            is_kept: true,
+        };
+        Ok(self.target.set_mirrored_facts(request).await?)
     }
 }
 
-fn has_facts(live: &FileInfo, wanted: &FileInfo) -> bool {
-    (live.attributes, &live.extended) == (wanted.attributes, &wanted.extended)
+fn has_equal_attributes(copy: &FileInfo, original: &FileInfo) -> bool {
+    copy.attributes == original.attributes && copy.extended == original.extended
 }
 
 /// A commit at the target with bytes from the source.
 struct RemoteCopy<'w> {
     walk: &'w Walk<'w>,
-    wanted: &'w FileInfo,
+    /// The source file that supplies the bytes.
+    original: &'w FileInfo,
     commit: Commit<()>,
 }
 
@@ -213,17 +302,22 @@ impl FileChange for RemoteCopy<'_> {
     }
 
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, MirrorError> {
-        let spans = Vec::from_iter(commit.ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span));
+        let spans: Vec<_> = commit.ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
         let target = match &commit.target {
             CommitTarget::Path(path, _) if !spans.is_empty() => UploadTarget::Create(path.clone()),
             CommitTarget::Inode(inode) if !spans.is_empty() => UploadTarget::Inode(*inode),
             _ => return Ok(StagedUpload::default()),
         };
-        let (source, file) = (Arc::clone(&self.walk.source.client), FileRevision::new(self.wanted.clone()));
+
+        let source = Arc::clone(&self.walk.source.client);
+        let file = FileRevision::new(self.original.clone());
         let reader = FileReader::new(source, file, GroupPage::default(), spans, &DownloadRequest::default());
-        let (size_hint, chunk_size) = (Some(reader.remaining()), Some(self.wanted.chunk_size));
+
+        let size_hint = Some(reader.remaining());
+        let chunk_size = Some(self.original.chunk_size);
         let request = StageRequest { size_hint, chunk_size, progress: self.walk.progress, ..StageRequest::new(target) };
         upload::stage(&self.walk.target.client, ReaderSource(reader), request).await.map_err(|error| match error {
+            // The upload wraps a failed download in an I/O error. Unwrap it, and attribute it to the source cluster.
             ClientError::Source(error) => MirrorError::Source(error.downcast().unwrap_or_else(ClientError::Source)),
             error => error.into(),
         })

@@ -1,6 +1,7 @@
-//! Compares the bytes of a file at the source with those of one at the target.
+//! Compares the contents of a source file and a target file.
 
 use super::MirrorError;
+use super::sides::{Sides, at_both};
 use crate::files::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
@@ -9,17 +10,17 @@ use dfs_core::checksum::Digest;
 use dfs_core::id::GroupIndex;
 use dfs_core::limit::{CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES};
 use dfs_core::range::FileSpan;
-use dfs_core::wire::metadata::{Extent, FileInfo, GroupPage};
+use dfs_core::wire::metadata::{Extent, ExtentList, FileInfo, GroupPage};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// The number of bytes whose checksums are compared at once. It is a multiple of each size of chunks.
+/// The number of bytes whose checksums are compared at once; a multiple of every chunk size.
 const WINDOW_BYTES: u64 = 256 << 20;
 
-/// Two files of the same size: that of the source, and then that of the target.
+/// A source file and a target file of the same size.
 pub(super) struct FilePair<'p> {
-    pub trees: [&'p Tree; 2],
-    pub files: [&'p FileInfo; 2],
+    pub trees: Sides<&'p Tree>,
+    pub files: Sides<&'p FileInfo>,
     /// Has a permit for each byte that reads may keep in memory.
     pub memory: &'p Semaphore,
 }
@@ -27,95 +28,72 @@ pub(super) struct FilePair<'p> {
 /// The chunks of a part of a file.
 #[derive(Default, PartialEq)]
 struct ChunkList {
-    /// The place in the file and the checksum of each.
+    /// Each chunk's span in the file, and its checksum.
     chunks: Vec<(FileSpan, Digest)>,
-    /// True if the part also has bytes that are not listed.
+    /// True if the list stops early, at an extent that uses only a part of a chunk.
     is_partial: bool,
 }
 
-/// A reader, with the zeros or bytes that it has returned and that are not compared yet.
+/// A file reader with a buffer, which holds either a hole or bytes.
 struct Cursor {
     reader: FileReader,
+    /// The remaining length of the current hole.
     zeros: u64,
+    /// The bytes that were read, but not yet compared.
     bytes: Bytes,
 }
 
-/// Runs a request at the source and one at the target concurrently. An error says which side failed.
-pub(super) async fn at_both<T>(
-    source: impl Future<Output = Result<T, ClientError>>,
-    target: impl Future<Output = Result<T, ClientError>>,
-) -> Result<(T, T), MirrorError> {
-    let (source, target) = tokio::join!(biased; source, target);
-    Ok((source.map_err(MirrorError::Source)?, target?))
-}
-
 impl FilePair<'_> {
-    /// Compares the checksums of the chunks. Reads the bytes only where these are not equal, since the chunks may begin at other offsets.
+    /// Returns true if the files have equal contents, judging by chunk checksums where possible.
     pub async fn has_equal_content(&self) -> Result<bool, MirrorError> {
-        let (mut offset, size) = (0, self.files[0].size);
+        let FilePair { trees, files, .. } = self;
+        let size = files.source.size;
+        let mut offset = 0;
+
         while offset < size {
-            let (rest, extents) = (FileSpan::from(offset..size), |side: usize, span| {
-                self.trees[side].extents_page(self.files[side].revision(), span)
-            });
-            let pages = at_both(extents(0, rest), extents(1, rest)).await?;
-            // The window begins at the first data, because a sparse file can have very many windows.
-            let listed_end = pages.0.end.min(pages.1.end);
-            let first = [&pages.0, &pages.1].into_iter().filter_map(|page| Some(page.extents.first()?.offset)).min();
-            let start = first.unwrap_or(listed_end).min(listed_end);
-            let end = listed_end.min((start - start % WINDOW_BYTES).saturating_add(WINDOW_BYTES));
-            let window = FileSpan::from(start..end);
-            let (source, target) =
-                at_both(self.chunks(0, &pages.0.extents, window), self.chunks(1, &pages.1.extents, window)).await?;
-            if (source.is_partial || source != target) && !self.has_equal_bytes(window).await? {
+            let rest = FileSpan::from(offset..size);
+            let pages = at_both(
+                trees.source.extents_page(files.source.revision(), rest),
+                trees.target.extents_page(files.target.revision(), rest),
+            )
+            .await?;
+
+            let window = next_window(&pages);
+            let chunks = at_both(
+                list_chunks(trees.source, files.source, &pages.source.extents, window),
+                list_chunks(trees.target, files.target, &pages.target.extents, window),
+            )
+            .await?;
+
+            // Read the bytes if the checksums differ, because equal bytes may be cut into different chunks.
+            let has_equal_checksums = !chunks.source.is_partial && chunks.source == chunks.target;
+            if !has_equal_checksums && !self.has_equal_bytes(window).await? {
                 return Ok(false);
             }
-            offset = end;
+            offset = window.end();
         }
-        Ok(true)
-    }
 
-    /// Lists the chunks of those extents that begin in the window.
-    async fn chunks(&self, side: usize, extents: &[Extent], window: FileSpan) -> Result<ChunkList, ClientError> {
-        let (mut list, window_end) = (ChunkList::default(), window.offset + window.length);
-        for extent in extents.iter().take_while(|extent| extent.offset < window_end) {
-            let (size, length) = (u64::from(extent.chunk_size.bytes()), extent.length.min(window_end - extent.offset));
-            let (mut from, end) = (extent.from, extent.from + length);
-            if !from.is_multiple_of(size) || !end.is_multiple_of(size) && end != extent.blob_size {
-                return Ok(ChunkList { is_partial: true, ..list });
-            }
-            while from < end {
-                let (index, per_group) = ((from / size) as u32, CHUNKS_PER_GROUP);
-                let located =
-                    self.trees[side].locate_page(self.files[side].inode, extent.blob, GroupIndex(index / per_group));
-                let (page, before) = (located.await?, from);
-                for chunk in page.groups.iter().flat_map(|group| &group.chunks).skip((index % per_group) as usize) {
-                    let span = FileSpan { offset: extent.offset + from - extent.from, length: size.min(end - from) };
-                    list.chunks.extend((span.length > 0).then_some((span, chunk.checksum)));
-                    from += span.length;
-                }
-                if from == before {
-                    return Err(ClientError::InvalidReply("a page of locations lacks a chunk"));
-                }
-            }
-        }
-        Ok(list)
+        Ok(true)
     }
 
     /// Reads a span of both files, and compares it. A hole equals zeros.
     pub async fn has_equal_bytes(&self, span: FileSpan) -> Result<bool, MirrorError> {
-        let _memory = self.memory.acquire_many(2 * span.length.min(CLIENT_IN_FLIGHT_BYTES as u64) as u32).await;
-        let [mut source, mut target] = [0, 1].map(|side| {
-            let (client, file) = (Arc::clone(&self.trees[side].client), FileRevision::new(self.files[side].clone()));
-            let reader = FileReader::new(client, file, GroupPage::default(), vec![span], &DownloadRequest::default());
-            Cursor { reader, zeros: 0, bytes: Bytes::new() }
-        });
+        let bytes_per_reader = span.length.min(CLIENT_IN_FLIGHT_BYTES as u64) as u32;
+        let _permit = self.memory.acquire_many(2 * bytes_per_reader).await;
+        let mut source = Cursor::new(self.trees.source, self.files.source, span);
+        let mut target = Cursor::new(self.trees.target, self.files.target, span);
+
         loop {
             let lengths = at_both(source.fill(), target.fill()).await?;
-            let length = lengths.0.min(lengths.1);
+            let length = lengths.source.min(lengths.target);
+            if length == 0 {
+                return Ok(lengths.source == lengths.target);
+            }
+
             let is_equal = match (source.take(length), target.take(length)) {
-                _ if length == 0 => return Ok(lengths.0 == lengths.1),
+                (Some(source_bytes), Some(target_bytes)) => source_bytes == target_bytes,
                 (Some(bytes), None) | (None, Some(bytes)) => bytes.iter().all(|byte| *byte == 0),
-                (source, target) => source == target,
+                (None, None) => true,
             };
             if !is_equal {
                 return Ok(false);
@@ -124,8 +102,73 @@ impl FilePair<'_> {
     }
 }
 
+/// Chooses the span to compare next, within the part of the files that both pages cover.
+fn next_window(pages: &Sides<ExtentList>) -> FileSpan {
+    // Skip to the first data in either file, because a sparse file can have very many empty windows.
+    let pages_end = pages.source.end.min(pages.target.end);
+    let data_start = |page: &ExtentList| page.extents.first().map_or(pages_end, |extent| extent.offset);
+    let start = data_start(&pages.source).min(data_start(&pages.target)).min(pages_end);
+
+    let next_boundary = (start - start % WINDOW_BYTES).saturating_add(WINDOW_BYTES);
+    FileSpan::from(start..pages_end.min(next_boundary))
+}
+
+/// Lists the chunks that a file's `extents` have in `window`.
+async fn list_chunks(
+    tree: &Tree,
+    file: &FileInfo,
+    extents: &[Extent],
+    window: FileSpan,
+) -> Result<ChunkList, ClientError> {
+    let mut list = ChunkList::default();
+    let window_end = window.end();
+
+    for extent in extents.iter().take_while(|extent| extent.offset < window_end) {
+        let chunk_bytes = u64::from(extent.chunk_size.bytes());
+        let mut blob_offset = extent.from;
+        let blob_end = extent.from + extent.length.min(window_end - extent.offset);
+
+        // A chunk's checksum is useful only if the file uses the whole chunk.
+        let starts_at_boundary = blob_offset.is_multiple_of(chunk_bytes);
+        let ends_at_boundary = blob_end.is_multiple_of(chunk_bytes) || blob_end == extent.blob_size;
+        if !starts_at_boundary || !ends_at_boundary {
+            return Ok(ChunkList { is_partial: true, ..list });
+        }
+
+        while blob_offset < blob_end {
+            let page_start = blob_offset;
+            let chunk_index = (blob_offset / chunk_bytes) as u32;
+            let page = tree.locate_page(file.inode, extent.blob, GroupIndex(chunk_index / CHUNKS_PER_GROUP)).await?;
+
+            let index_in_group = (chunk_index % CHUNKS_PER_GROUP) as usize;
+            for chunk in page.groups.iter().flat_map(|group| &group.chunks).skip(index_in_group) {
+                if blob_offset == blob_end {
+                    break;
+                }
+                let offset = extent.offset + blob_offset - extent.from;
+                let length = chunk_bytes.min(blob_end - blob_offset);
+                list.chunks.push((FileSpan { offset, length }, chunk.checksum));
+                blob_offset += length;
+            }
+
+            if blob_offset == page_start {
+                return Err(ClientError::InvalidReply("a page of locations lacks a chunk"));
+            }
+        }
+    }
+
+    Ok(list)
+}
+
 impl Cursor {
-    /// Returns how many zeros or bytes can be taken, which is 0 only at the end.
+    fn new(tree: &Tree, file: &FileInfo, span: FileSpan) -> Cursor {
+        let client = Arc::clone(&tree.client);
+        let file = FileRevision::new(file.clone());
+        let reader = FileReader::new(client, file, GroupPage::default(), vec![span], &DownloadRequest::default());
+        Cursor { reader, zeros: 0, bytes: Bytes::new() }
+    }
+
+    /// Refills the buffer if it is empty. Returns its length, which is 0 only at the end.
     async fn fill(&mut self) -> Result<u64, ClientError> {
         if self.zeros == 0 && !self.bytes.has_remaining() {
             self.zeros = self.reader.skip_hole().await?;
@@ -133,13 +176,17 @@ impl Cursor {
                 self.bytes = self.reader.next().await?.unwrap_or_default();
             }
         }
+
         Ok(self.zeros.max(self.bytes.len() as u64))
     }
 
-    /// Returns the next bytes, or `None` for zeros.
+    /// Takes `length` bytes from the buffer. Returns `None` if they are in a hole.
     fn take(&mut self, length: u64) -> Option<Bytes> {
-        let is_hole = self.zeros > 0;
-        self.zeros = self.zeros.saturating_sub(length);
-        (!is_hole).then(|| self.bytes.split_to(length as usize))
+        if self.zeros > 0 {
+            self.zeros = self.zeros.saturating_sub(length);
+            None
+        } else {
+            Some(self.bytes.split_to(length as usize))
+        }
     }
 }

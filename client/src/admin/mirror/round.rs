@@ -1,6 +1,8 @@
-//! Runs one round: chooses its goal (the source snapshot to copy), keeps its session alive, and releases the snapshots that no round needs any more.
+//! Runs one round of a mirror.
+//!
+//! This module chooses the goal (the source snapshot to copy), keeps the round's session alive, and deletes obsolete source snapshots. [`Walk`] does the copying.
 
-use super::walk::Walk;
+use super::walk::{CommonSnapshots, RoundPlan, Walk};
 use super::{MirrorError, Mirrors};
 use crate::admin::rollback::RollbackRequest;
 use crate::files::client::Client;
@@ -9,7 +11,7 @@ use crate::files::progress::Progress;
 use crate::files::session::Sessions;
 use crate::files::snapshot::Snapshots;
 use crate::files::tree::Tree;
-use dfs_core::id::{CommitNumber, SessionId, SnapshotId};
+use dfs_core::id::{CommitNumber, Revision, SessionId, SnapshotId};
 use dfs_core::limit::{LIST_PAGE_MAX, MIRROR_SNAPSHOTS_MAX};
 use dfs_core::mirror::ChangedNames;
 use dfs_core::name::NameBytes;
@@ -24,13 +26,17 @@ use tokio::time::sleep;
 
 /// The pause after a renewal of the session got no reply.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
+/// How many times the session is renewed within the duration of one lease.
+const RENEWALS_PER_LEASE: u32 = 4;
 
 /// Limits on a round's memory, and on the work that an interruption loses.
 #[derive(Clone, Copy, Debug)]
 pub struct RoundLimits {
-    /// A large file is committed after this many bytes, and resumes from there. Not zero.
+    /// A large file is committed in pieces of this size, which must not be zero.
+    ///
+    /// An interrupted run resumes after the last committed piece.
     pub piece_bytes: u64,
-    /// If the differences between two snapshots need more bytes of memory, the round compares all names instead.
+    /// The memory limit for a snapshot diff. Beyond it, the round compares all names instead.
     pub differences_bytes: usize,
 }
 
@@ -45,13 +51,13 @@ impl Default for RoundLimits {
 pub struct RoundProgress {
     /// The number of names that were compared.
     pub names: AtomicU64,
-    /// The number of those that are files.
+    /// How many of the compared names are files.
     pub files: AtomicU64,
     /// The bytes of files that were copied or compared.
     pub bytes: AtomicU64,
-    /// The bytes that are stored at the target. Unlike `bytes`, it includes those that no commit has yet.
+    /// The bytes uploaded to the target. Unlike `bytes`, this includes uncommitted data.
     pub staged_bytes: AtomicU64,
-    /// The number of names of files in the goal, if all are compared. Otherwise zero.
+    /// The final value of `files`, if all names are compared. Otherwise zero.
     pub total_files: AtomicU64,
 }
 
@@ -63,7 +69,7 @@ impl Progress for RoundProgress {
     }
 }
 
-/// The directory at the source.
+/// The mirrored directory in the source cluster.
 struct SourceRoot<'c> {
     tree: &'c Tree,
     directory: FileTarget,
@@ -81,20 +87,22 @@ impl<'c> SourceRoot<'c> {
         self.tree.snapshots_of(&self.directory).await.map_err(MirrorError::Source)
     }
 
-    /// Deletes this mirror's snapshots that are older than `checkpoint` and not held, and returns its remaining ones.
+    /// Deletes this mirror's snapshots from before `checkpoint`, and returns the rest of them.
     ///
-    /// A newer snapshot may be the goal of another run.
+    /// Held snapshots stay. So do newer ones, because another run may be copying one.
     async fn release_before(
         &self,
-        mut all: Vec<SnapshotInfo>,
+        mut snapshots: Vec<SnapshotInfo>,
         checkpoint: CommitNumber,
     ) -> Result<Vec<SnapshotInfo>, MirrorError> {
-        all.retain(|info| info.author == self.author);
-        let old = Vec::from_iter(all.extract_if(.., |info| info.number < checkpoint && !info.is_held));
-        for snapshot in &old {
+        snapshots.retain(|info| info.author == self.author);
+        let obsolete_snapshots: Vec<_> =
+            snapshots.extract_if(.., |info| info.number < checkpoint && !info.is_held).collect();
+
+        for snapshot in &obsolete_snapshots {
             self.delete(snapshot).await?;
         }
-        Ok(all)
+        Ok(snapshots)
     }
 
     /// Deletes one of this mirror's snapshots, unless another run has deleted it.
@@ -112,17 +120,36 @@ impl<'c> SourceRoot<'c> {
         if is_gone { Ok(()) } else { Err(MirrorError::Source(error)) }
     }
 
-    /// Takes a snapshot. If earlier runs have taken too many that they never recorded, returns the newest one of those.
-    async fn next_goal(&self, own: &[SnapshotInfo], base: CommitNumber) -> Result<MirrorGoal, MirrorError> {
-        if let Some(newest) = own.last().filter(|newest| own.len() >= MIRROR_SNAPSHOTS_MAX && newest.number > base) {
+    /// Returns the names that differ between two snapshots, or `None` if they exceed `bytes_max`.
+    async fn changed_names(
+        &self,
+        base: &SnapshotInfo,
+        goal: &SnapshotInfo,
+        bytes_max: usize,
+    ) -> Result<Option<ChangedNames>, MirrorError> {
+        let differences = self
+            .tree
+            .differences(&self.directory, &base.name, Some(&goal.name), bytes_max)
+            .await
+            .map_err(MirrorError::Source)?;
+        Ok(differences.map(|differences| ChangedNames::new(&differences)))
+    }
+
+    /// Returns the goal for a new round, which is normally a new snapshot.
+    async fn next_goal(&self, own_snapshots: &[SnapshotInfo], base: CommitNumber) -> Result<MirrorGoal, MirrorError> {
+        // Earlier runs may have taken snapshots without recording them as goals. At the limit, reuse the newest.
+        let is_at_limit = own_snapshots.len() >= MIRROR_SNAPSHOTS_MAX;
+        if is_at_limit
+            && let Some(newest) = own_snapshots.last()
+            && newest.number > base
+        {
             return Ok(MirrorGoal { id: newest.id, time: newest.time, is_last: false });
         }
+
         let request = TakeMirrorSnapshot { directory: self.directory.clone() };
         match self.tree.ask_once(request, Subject::Cluster).await {
-            // Another run has taken a snapshot since `own` was listed.
-            Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)))
-                if own.len() < MIRROR_SNAPSHOTS_MAX =>
-            {
+            // Another run has taken a snapshot since `own_snapshots` was listed.
+            Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots))) if !is_at_limit => {
                 Err(MirrorRefusal::Superseded.into())
             }
             goal => goal.map_err(MirrorError::Source),
@@ -130,22 +157,26 @@ impl<'c> SourceRoot<'c> {
     }
 }
 
-pub(super) fn with_id(all: &[SnapshotInfo], id: SnapshotId) -> Option<SnapshotInfo> {
-    all.iter().rfind(|info| info.id == id).cloned()
+/// Returns the newest snapshot with this id.
+pub(super) fn find_snapshot(snapshots: &[SnapshotInfo], id: SnapshotId) -> Option<SnapshotInfo> {
+    snapshots.iter().rfind(|snapshot| snapshot.id == id).cloned()
 }
 
-/// Returns the snapshots of the source of a target, after checking that `source` is a client of the right cluster.
+/// Lists the source's snapshots, and checks that `source` connects to the right cluster.
 pub(super) async fn source_snapshots(source: &Client, role: &TargetRole) -> Result<Vec<SnapshotInfo>, MirrorError> {
-    let all = source.tree().snapshots_of(&FileTarget::Inode(role.source.root)).await;
+    let result = source.tree().snapshots_of(&FileTarget::Inode(role.source.root)).await;
+
+    // Check after the request, because a client learns its cluster's id when it connects.
     if source.cluster_id().is_some_and(|cluster| cluster != role.source.cluster) {
         return Err(MirrorError::OtherSource);
     }
-    all.map_err(MirrorError::Source)
+    result.map_err(MirrorError::Source)
 }
 
 impl Mirrors {
-    /// Finishes the open round, or else copies the present state of the source. Returns the snapshot of the source that
-    /// [`LATEST_SNAPSHOT`] then equals. The future can be dropped at any time; the next call resumes.
+    /// Finishes the open round, or else copies the source's current state.
+    ///
+    /// Returns the source snapshot that [`LATEST_SNAPSHOT`] then equals. The future can be dropped at any time; the next call resumes the round.
     ///
     /// # Errors
     /// Any name that cannot be copied fails the round.
@@ -157,59 +188,100 @@ impl Mirrors {
     ) -> Result<MirrorGoal, MirrorError> {
         let status = self.show().await?;
         let role = status.mirror.as_ref().ok_or(MirrorRefusal::NotTarget)?.runnable_target()?;
-        let root = SourceRoot::new(source, role);
-        let all = source_snapshots(source, role).await?;
+        let source_root = SourceRoot::new(source, role);
 
-        // Another run may have completed a round since the role was read, and released the old base.
-        let lacks_base = role.base().is_some_and(|base| with_id(&all, base.goal.id).is_none());
-        if lacks_base && self.role().await?.base() != role.base() {
-            return Err(MirrorRefusal::Superseded.into());
-        }
+        let snapshots = source_snapshots(source, role).await?;
+        let base = self.find_base(role, &snapshots).await?;
+        let goal = self.choose_goal(&source_root, role, snapshots).await?;
 
-        let base = role.base().map(|it| with_id(&all, it.goal.id).ok_or(MirrorError::NoCommonSnapshot)).transpose()?;
-        let open = match role.next_start(|id| with_id(&all, id).is_some()) {
-            RoundStart::Resume(goal) => Some(goal),
-            RoundStart::Restore => self.restore().await.map(|()| None)?,
-            RoundStart::Fresh => None,
-        };
-        // Without a checkpoint, release nothing: another run can make any of the snapshots the first checkpoint.
-        // After a resync, the old checkpoint still counts here: a round with that goal would only restore it.
-        let checkpoint = role.checkpoint.and_then(|checkpoint| with_id(&all, checkpoint.goal.id));
-        let first = checkpoint.map_or(CommitNumber(0), |info| info.number);
-        let own = root.release_before(all, first).await?;
-        let goal = match open {
-            Some(goal) => goal,
-            None => root.next_goal(&own, first).await?,
-        };
-        let all = root.snapshots().await?;
-        let wanted = with_id(&all, goal.id).ok_or(MirrorRefusal::Superseded)?;
-        let begin = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
-        let copy = async |own: Snapshots| {
+        // List the snapshots again, because the goal may be a new one.
+        let snapshots = source_root.snapshots().await?;
+        let goal_snapshot = find_snapshot(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
+
+        let copy = async |target: Snapshots| {
             // Read the role again, because a restore may have replaced the checkpoint. It cannot change while this session owns the round.
             let TargetRole { checkpoint, round, .. } = self.role().await?;
             let round = round.filter(|round| round.goal.id == goal.id).ok_or(MirrorRefusal::Superseded)?;
-            let differences = match &base {
-                Some(base) => (root.tree)
-                    .differences(&root.directory, (&base.name, Some(&wanted.name)), limits.differences_bytes)
-                    .await
-                    .map_err(MirrorError::Source)?,
-                None => None,
+
+            let mut plan = RoundPlan {
+                goal: round.goal,
+                goal_root: Revision { inode: goal_snapshot.root.in_snapshots(), commit: goal_snapshot.number },
+                target_root: status.place.root,
+                first_commit: round.first_commit,
+                common: None,
+                changed_names: None,
             };
-            let changed = differences.map(|differences| ChangedNames::new(&differences));
-            progress.total_files.store(if changed.is_none() { wanted.files } else { 0 }, Ordering::Relaxed);
-            let base = base.as_ref().zip(checkpoint).map(|(base, checkpoint)| [base.number, checkpoint.number]);
-            let trees = [root.tree.clone(), own.tree];
-            Walk::new(trees, (status.place.root, &round, &wanted), base, changed, (limits, progress)).run().await
+            if let Some(base) = &base {
+                plan.common =
+                    checkpoint.map(|checkpoint| CommonSnapshots { base: base.number, checkpoint: checkpoint.number });
+                plan.changed_names = source_root.changed_names(base, &goal_snapshot, limits.differences_bytes).await?;
+            }
+
+            let total_files = if plan.changed_names.is_none() { goal_snapshot.files } else { 0 };
+            progress.total_files.store(total_files, Ordering::Relaxed);
+
+            Walk::new(source_root.tree.clone(), target.tree, plan, limits, progress).run().await
         };
-        self.in_round(begin, copy).await?;
-        root.release_before(all, wanted.number).await?;
+        let first_step = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
+        self.in_round(first_step, copy).await?;
+
+        source_root.release_before(snapshots, goal_snapshot.number).await?;
         Ok(goal)
+    }
+
+    /// Finds the base among the source's snapshots.
+    ///
+    /// Returns `None` in the first round and after a resync, which have no base.
+    async fn find_base(
+        &self,
+        role: &TargetRole,
+        snapshots: &[SnapshotInfo],
+    ) -> Result<Option<SnapshotInfo>, MirrorError> {
+        let Some(base) = role.base() else { return Ok(None) };
+        if let Some(snapshot) = find_snapshot(snapshots, base.goal.id) {
+            return Ok(Some(snapshot));
+        }
+
+        // Another run may have completed a round since the role was read, and released the old base.
+        if self.role().await?.base() != role.base() {
+            return Err(MirrorRefusal::Superseded.into());
+        }
+        Err(MirrorError::NoCommonSnapshot)
+    }
+
+    /// Returns the open round's goal if that round can be resumed, or else a new goal.
+    ///
+    /// Also rolls back an open round if necessary, and deletes obsolete source snapshots.
+    async fn choose_goal(
+        &self,
+        source_root: &SourceRoot<'_>,
+        role: &TargetRole,
+        snapshots: Vec<SnapshotInfo>,
+    ) -> Result<MirrorGoal, MirrorError> {
+        let open_goal = match role.next_start(|id| find_snapshot(&snapshots, id).is_some()) {
+            RoundStart::Resume(goal) => Some(goal),
+            RoundStart::Restore => {
+                self.restore().await?;
+                None
+            }
+            RoundStart::Fresh => None,
+        };
+
+        // Without a checkpoint, release nothing: another run can make any of the snapshots the first checkpoint. Use the checkpoint even after a resync, so that it never becomes the goal again: such a round would only roll back.
+        let last_goal = role.checkpoint.and_then(|checkpoint| find_snapshot(&snapshots, checkpoint.goal.id));
+        let last_goal_number = last_goal.map_or(CommitNumber(0), |snapshot| snapshot.number);
+        let own_snapshots = source_root.release_before(snapshots, last_goal_number).await?;
+
+        match open_goal {
+            Some(goal) => Ok(goal),
+            None => source_root.next_goal(&own_snapshots, last_goal_number).await,
+        }
     }
 
     /// Copies the last state of a demoted source.
     ///
     /// # Errors
-    /// Those of [`Mirrors::run_round`], or [`MirrorError::NotDemoted`].
+    /// [`MirrorError::NotDemoted`], or any error of [`Mirrors::run_round`].
     pub async fn run_last_round(
         &self,
         source: &Client,
@@ -218,28 +290,37 @@ impl Mirrors {
     ) -> Result<(), MirrorError> {
         // Run rounds until one copies a snapshot taken during this call. The goal of an open round, or a snapshot that no round has
         // recorded, may predate the demotion. The source may also have been writable again since an earlier demotion.
-        let earlier = source_snapshots(source, &self.role().await?).await?;
+        let old_snapshots = source_snapshots(source, &self.role().await?).await?;
         loop {
             let goal = self.run_round(source, limits, progress).await?;
-            if with_id(&earlier, goal.id).is_none() {
+            if find_snapshot(&old_snapshots, goal.id).is_none() {
                 return if goal.is_last { Ok(()) } else { Err(MirrorError::NotDemoted) };
             }
         }
     }
 
-    /// Gives up the goal of the open round, if the source has changed since. The next round then copies its present state.
-    pub(super) async fn give_up_goal(&self, source: &Client) -> Result<(), MirrorError> {
+    /// Abandons the open round's goal, if the source has changed since that snapshot.
+    ///
+    /// The next round then copies the source's current state.
+    pub(super) async fn abandon_goal(&self, source: &Client) -> Result<(), MirrorError> {
         let role = self.role().await?;
-        let (all, directory) = (source_snapshots(source, &role).await?, FileTarget::Inode(role.source.root));
-        let RoundStart::Resume(goal) = role.next_start(|id| with_id(&all, id).is_some()) else { return Ok(()) };
-        let goal = with_id(&all, goal.id).ok_or(MirrorRefusal::Superseded)?;
-        let changes =
-            source.tree().differences(&directory, (&goal.name, None), 0).await.map_err(MirrorError::Source)?;
+        let snapshots = source_snapshots(source, &role).await?;
+        let RoundStart::Resume(goal) = role.next_start(|id| find_snapshot(&snapshots, id).is_some()) else {
+            return Ok(());
+        };
+        let goal = find_snapshot(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
+
+        // Allow the diff no memory, because it only has to show whether anything changed.
+        let directory = FileTarget::Inode(role.source.root);
+        let changes = source.tree().differences(&directory, &goal.name, None, 0).await.map_err(MirrorError::Source)?;
         if changes.is_some_and(|changes| changes.is_empty()) {
             return Ok(());
-        } else if role.base().is_some() {
+        }
+
+        if role.base().is_some() {
             self.restore().await?;
         }
+
         // Another run may have completed the round since the role was read.
         if self.role().await?.base().is_some_and(|base| base.goal.id == goal.id) {
             return Ok(());
@@ -247,33 +328,38 @@ impl Mirrors {
         SourceRoot::new(source, &role).delete(&goal).await
     }
 
-    /// Undoes the open round.
+    /// Undoes the open round by rolling the target back to its checkpoint.
     pub(super) async fn restore(&self) -> Result<(), MirrorError> {
         let request = RollbackRequest { snapshot: LATEST_SNAPSHOT.to_owned(), part: None, to: None };
-        let restore = async |own: Snapshots| {
-            let done = own.roll_back(&request, &|| ()).await?;
-            if done.failed.values().any(|error| matches!(error, ClientError::Refused(Refusal::Mirror(_)))) {
+        let restore = async |target: Snapshots| {
+            let report = target.roll_back(&request, &|| ()).await?;
+            if report.failed.values().any(|error| matches!(error, ClientError::Refused(Refusal::Mirror(_)))) {
                 return Err(MirrorRefusal::Superseded.into());
             }
-            done.check().map_err(MirrorError::Rollback)
+            report.check().map_err(MirrorError::Rollback)
         };
+
         self.in_round(RoundStep::Restore, restore).await
     }
 
-    /// Aborts the open uploads in a target, which failed or killed runs have left. Until then they use space and quota.
+    /// Aborts the uploads that failed runs left in the target, to free their space and quota.
     pub(super) async fn abort_uploads(&self) -> Result<(), ClientError> {
-        let (tree, Some(name)) = (&self.0.tree, self.show().await?.directory) else { return Ok(()) };
+        let tree = &self.0.tree;
+        let Some(name) = self.show().await?.directory else { return Ok(()) };
         let prefix = if name.is_empty() { name } else { NameBytes::concat(&[&name, b"/"]) };
         let mut request = ListUploads { prefix, after: None, limit: LIST_PAGE_MAX as u32 };
+
         loop {
             let page = tree.list_uploads_page(&request).await?;
             for upload in &page.uploads {
                 match tree.abort_upload(upload.blob).await {
-                    // Another user has opened this upload before the directory became a target.
+                    Ok(_) => {}
+                    // Skip an upload that another user opened before the directory became a target.
                     Err(error) if error.kind() == ErrorKind::Denied => {}
-                    aborted => _ = aborted?,
+                    Err(error) => return Err(error),
                 }
             }
+
             request.after = page.next_after();
             if request.after.is_none() {
                 return Ok(());
@@ -287,10 +373,29 @@ impl Mirrors {
         role.round.is_none_or(|round| round.session != Some(session))
     }
 
-    /// Opens a session, gives the round to it, and completes the round if `work` succeeds.
+    /// Aborts a failed run's uploads if that is safe, and returns the error to report.
+    async fn clean_up_after(&self, error: MirrorError, session: SessionId) -> MirrorError {
+        // After a mirror refusal, the uploads may belong to another run. Leave them for the next run to abort, and do the same if the target is unavailable.
+        let is_target_unavailable = error.local().is_some_and(|cause| cause.kind() == ErrorKind::Unavailable);
+        if error.refusal().is_some() || is_target_unavailable {
+            return error;
+        }
+
+        // A run that takes over deletes snapshots, files and uploads, which can cause any error here.
+        if self.has_lost_round(session).await {
+            return MirrorRefusal::Superseded.into();
+        }
+
+        let _ = self.abort_uploads().await;
+        error
+    }
+
+    /// Runs `work` in a new session that owns the round, and completes the round on success.
+    ///
+    /// `work` receives the target directory in that session. No other session can change the target.
     async fn in_round(
         &self,
-        first: RoundStep,
+        first_step: RoundStep,
         work: impl AsyncFnOnce(Snapshots) -> Result<(), MirrorError>,
     ) -> Result<(), MirrorError> {
         let sessions = Sessions(&self.0.tree.client);
@@ -299,37 +404,36 @@ impl Mirrors {
         let directory = self.0.target();
         let advance =
             |step| tree.ask_once(AdvanceMirror { directory: directory.clone(), step }, Subject::File(&directory));
+
         let round = async {
-            advance(first).await?;
+            advance(first_step).await?;
             self.abort_uploads().await?;
-            if let Err(error) = Box::pin(work(Snapshots { tree: tree.clone(), ..self.0.clone() })).await {
-                // After a refusal of the mirror, the uploads may be those of another run. The next run aborts what is left here.
-                if error.refusal().is_none() && error.local().is_none_or(|it| it.kind() != ErrorKind::Unavailable) {
-                    // A run that takes over deletes snapshots, files and uploads, which can cause any error here.
-                    if self.has_lost_round(session.id()).await {
-                        return Err(MirrorRefusal::Superseded.into());
-                    }
-                    let _ = self.abort_uploads().await;
-                }
-                return Err(error);
+
+            let target = Snapshots { tree: tree.clone(), ..self.0.clone() };
+            if let Err(error) = Box::pin(work(target)).await {
+                return Err(self.clean_up_after(error, session.id()).await);
             }
+
             Ok(advance(RoundStep::Complete).await?)
         };
+
         let renewals = async {
             loop {
                 match session.renew().await {
-                    Ok(lease) => sleep(lease / 4).await,
+                    Ok(lease) => sleep(lease / RENEWALS_PER_LEASE).await,
                     Err(error) if error.kind() == ErrorKind::Unavailable => sleep(RENEWAL_PAUSE).await,
                     Err(error) => break error,
                 }
             }
         };
+
         let outcome: Result<(), MirrorError> = tokio::select! {
             biased;
             outcome = round => outcome,
             error = renewals => Err(error.into()),
         };
-        // If this fails, the session expires.
+
+        // Ignore a failure to end the session, because it expires by itself.
         let _ = sessions.end(session.id()).await;
         outcome
     }

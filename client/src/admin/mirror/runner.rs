@@ -1,6 +1,6 @@
-//! Runs the rounds and the verifications of a target when they are due, and reports them to its leader.
+//! Runs a target's rounds and verifications when they are due, and reports their progress.
 //!
-//! Several machines can have the keys of a target. The leader names the one that runs it, and a command of an administrator takes over.
+//! Several hosts can have the keys of a target. The target's leader chooses one of them as the *runner*. An administrator's command can take over from it.
 
 use super::round::{RoundLimits, RoundProgress};
 use super::verification::ComparedBytes;
@@ -21,18 +21,23 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// The time between two reports to the leader.
 const REPORT_INTERVAL: Duration = Duration::from_millis(MIRROR_REPORT_INTERVAL_MS);
+/// The shortest sleep while the runner waits for the next round.
+const SLEEP_MIN: Duration = Duration::from_micros(MIRROR_REPORT_INTERVAL_MS * 1000 / 20);
 /// The pause after a failed round or verification.
 const RETRY_BACKOFF: Backoff = Backoff::new(1000, 60_000);
 /// The usual time between two verifications.
 const VERIFICATION_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The time between a failed verification and the next try. Rounds go on meanwhile.
+/// The time between a failed verification and its retry. Rounds continue meanwhile.
 const VERIFICATION_RETRY: Duration = Duration::from_secs(3600);
-/// The last failure is no longer reported when a new try has worked for this long.
+/// A retry that runs this long and makes progress clears the reported failure.
 const RECOVERED_AFTER: Duration = Duration::from_secs(120);
-/// The minimum and maximum number of failed tries before a goal that the target refuses is given up for a newer snapshot.
-const GIVE_UP_TRIES: (u32, u32) = (4, 64);
-/// If more tries in a row end with a conflict, the mirror reports that as a failure.
+/// The first try after which the runner may abandon a goal that the target refuses.
+const ABANDON_TRIES_MIN: u32 = 4;
+/// Maximum number of tries between two chances to abandon a goal.
+const ABANDON_TRIES_MAX: u32 = 64;
+/// After this many failed tries in a row, even a conflict is reported as a failure.
 const CONFLICTS_MAX: u32 = 5;
 /// Limit on a command's retries after a conflict with the service, which may not have stopped its own work yet.
 const TAKE_OVER_TRIES: u32 = 3;
@@ -40,137 +45,189 @@ const TAKE_OVER_TRIES: u32 = 3;
 /// Converts an error into the message and advice that the runner reports to the leader.
 pub type DescribeMirrorError = fn(MirrorError) -> MirrorFailure;
 
-/// The process that runs one target.
+/// Keeps one mirror target up to date.
 pub struct MirrorRunner<'r, C> {
     target: &'r Client,
+    /// The target directory.
     root: InodeId,
     /// Creates a client of the source. Its key can change while the process runs.
     connect: &'r C,
-    /// What a round may keep in memory.
+    /// The limits for each round.
     pub limits: RoundLimits,
     /// The time between two verifications.
     pub verification_interval: Duration,
+    /// The runner's id, host and last failure, as reported to the leader.
     activity: MirrorActivity,
-    /// The client of the source, and its settings.
+    /// The cached client of the source, with the settings that it was created with.
     source: Option<(Client, ClientSettings)>,
 }
 
-/// When the next try is due after failures.
+/// The retry schedule for rounds and verifications.
 struct Retry {
+    /// The number of consecutive failed rounds.
     failures: u32,
+    /// The earliest time to retry a round.
     round_due: Instant,
+    /// The earliest time for the next verification.
     verification_due: Instant,
+    /// Why the last verification failed. It is still reported while rounds succeed.
     verification_failure: Option<MirrorFailure>,
 }
 
+impl Retry {
+    /// Returns true if the next try may abandon a goal that the target refuses.
+    ///
+    /// That happens only at growing intervals, because it discards the work done on the goal.
+    fn may_abandon_goal(&self) -> bool {
+        let tries = self.failures + 1;
+        tries >= ABANDON_TRIES_MIN && (tries.is_power_of_two() || tries.is_multiple_of(ABANDON_TRIES_MAX))
+    }
+}
+
 impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, C> {
-    /// Creates a runner for the directory `root` in the cluster of `target`. `host` is the name of this machine.
+    /// Creates a runner for the directory `root` in the cluster of `target`.
+    ///
+    /// `host` is the name of this machine.
     pub fn new(target: &'r Client, root: InodeId, host: &str, connect: &'r C) -> Self {
         let runner = target.context.world.entropy.number();
         let activity = MirrorActivity { runner, host: host.to_owned(), work: None, failure: None };
-        let (limits, verification_interval) = (RoundLimits::default(), VERIFICATION_INTERVAL);
-        MirrorRunner { target, root, connect, limits, verification_interval, activity, source: None }
+
+        MirrorRunner {
+            target,
+            root,
+            connect,
+            limits: RoundLimits::default(),
+            verification_interval: VERIFICATION_INTERVAL,
+            activity,
+            source: None,
+        }
     }
 
-    /// Reports under this id. A runner that replaces a failed one with the same id need not wait for the leader to
-    /// notice the silence.
+    /// Sets the id under which the runner reports.
+    ///
+    /// A restarted runner that reuses its old id need not wait for the leader to time that id out.
     pub fn set_id(&mut self, id: u64) {
         self.activity.runner = id;
     }
 
-    /// Reports `failure` as that of the last try, until the mirror works again.
+    /// Reports `failure` as the latest failure, until the mirror works again.
     pub fn set_failure(&mut self, failure: MirrorFailure) {
         self.activity.failure = Some(failure);
     }
 
-    /// Follows the source, whenever no other process does. Returns only when the key for the target is revoked. The future can be dropped
-    /// at any time.
+    /// Runs rounds and verifications whenever the leader chooses this runner.
+    ///
+    /// Returns only when the key for the target is revoked. The future can be dropped at any time.
     pub async fn run(mut self, describe: DescribeMirrorError) {
         let now = Instant::now();
         let mut retry = Retry { failures: 0, round_due: now, verification_due: now, verification_failure: None };
-        // `has_run` makes the first round start at once, because after a failback the checkpoint is older than its lag says.
-        let (mut has_run, mut last_refusal) = (false, None);
+        let mut has_run = false;
+        let mut last_warning = None;
+
         loop {
             let status = match self.report(RunnerClaim::IfFree, None).await {
+                Ok(status) => status,
                 Err(ClientError::Refused(Refusal::Revoked)) => return,
                 Err(error) => {
-                    let text = error.to_string();
-                    if last_refusal.replace(text.clone()) != Some(text) {
+                    // Log a repeated error only once.
+                    let warning = Some(error.to_string());
+                    if warning != last_warning {
                         tracing::warn!(%error, "the mirror waits for its own cluster");
+                        last_warning = warning;
                     }
-                    None
+                    sleep(REPORT_INTERVAL).await;
+                    continue;
                 }
-                Ok(status) => Some(status),
             };
-            let Some((status, target)) = status.as_ref().and_then(|it| Some((it, self.runnable(it)?))) else {
+            let Some(target) = self.runnable(&status) else {
                 sleep(REPORT_INTERVAL).await;
                 continue;
             };
-            last_refusal = None;
-            let is_current = has_run && retry.failures == 0 && target.round.is_none() && target.base().is_some();
-            let wait = match is_current {
-                true => target.pace.interval.saturating_sub(target.lag(status.now)),
-                false => retry.round_due.saturating_duration_since(Instant::now()),
+            last_warning = None;
+
+            // Start the first round at once, because after a failback the checkpoint is older than its lag suggests.
+            let is_caught_up = has_run && retry.failures == 0 && target.round.is_none() && target.base().is_some();
+            let wait = if is_caught_up {
+                target.pace.interval.saturating_sub(target.lag(status.now))
+            } else {
+                retry.round_due.saturating_duration_since(Instant::now())
             };
             if !wait.is_zero() {
-                sleep(wait.clamp(REPORT_INTERVAL / 20, REPORT_INTERVAL)).await;
+                sleep(wait.clamp(SLEEP_MIN, REPORT_INTERVAL)).await;
                 continue;
             }
+
             has_run = true;
-            self.take_turn(status, target, &mut retry, describe).await;
+            if self.try_round(&status, &mut retry, describe).await {
+                self.verify_if_due(&status, target, &mut retry, describe).await;
+            }
         }
     }
 
-    /// Runs a round, and then a verification if that is due.
-    async fn take_turn(
+    /// Runs a round, and returns true if it completes. Otherwise schedules a retry.
+    async fn try_round(&mut self, status: &MirrorStatus, retry: &mut Retry, describe: DescribeMirrorError) -> bool {
+        let limits = self.limits;
+        let may_abandon_goal = retry.may_abandon_goal();
+        let round = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
+            let outcome = mirrors.run_round(source, limits, progress).await;
+            if may_abandon_goal && outcome.as_ref().is_err_and(MirrorError::is_caused_by_goal) {
+                mirrors.abandon_goal(source).await?;
+            }
+            outcome
+        };
+
+        let Err(error) = self.perform(status, RunnerClaim::IfFree, false, |_| (), round).await else {
+            retry.failures = 0;
+            return true;
+        };
+
+        retry.failures += 1;
+        let pause = RETRY_BACKOFF.after(retry.failures, self.target.context.world.entropy.number());
+        retry.round_due = Instant::now() + pause;
+
+        if let Some(failure) = failure_of(error, retry.failures, describe) {
+            self.activity.failure = Some(failure);
+        }
+        false
+    }
+
+    /// Runs a verification if one is due, and updates the reported failure.
+    async fn verify_if_due(
         &mut self,
         status: &MirrorStatus,
         target: &TargetRole,
         retry: &mut Retry,
         describe: DescribeMirrorError,
     ) {
-        let limits = self.limits;
-        // Give up a goal that the target refuses only at growing intervals, because giving up loses the work done on it.
-        let tries = retry.failures + 1;
-        let may_give_up =
-            tries >= GIVE_UP_TRIES.0 && (tries.is_power_of_two() || tries.is_multiple_of(GIVE_UP_TRIES.1));
-        let round = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
-            let outcome = mirrors.run_round(source, limits, progress).await;
-            if may_give_up && outcome.as_ref().is_err_and(MirrorError::is_about_goal) {
-                mirrors.give_up_goal(source).await?;
-            }
-            outcome
-        };
-        if let Err(error) = self.perform(status, (RunnerClaim::IfFree, false), |_| (), round).await {
-            retry.failures += 1;
-            let pause = RETRY_BACKOFF.after(retry.failures, self.target.context.world.entropy.number());
-            retry.round_due = Instant::now() + pause;
-            self.activity.failure = failure_of(error, retry.failures, describe).or(self.activity.failure.take());
-            return;
-        }
-        retry.failures = 0;
-        let verified = target.verified.map_or(target.added, |verdict| verdict.time);
-        if status.now.since(verified) < self.verification_interval {
+        let last_verification = target.verified.map_or(target.added, |verdict| verdict.time);
+
+        if status.now.since(last_verification) < self.verification_interval {
             retry.verification_failure = None;
         } else if retry.verification_due <= Instant::now() {
             let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                 mirrors.verify(source, ComparedBytes::Sample, progress).await
             };
-            let outcome = self.perform(status, (RunnerClaim::IfFree, true), |_| (), verify).await;
-            for (name, difference) in outcome.iter().flat_map(|found| &found.named) {
-                tracing::error!(%name, %difference, "the mirror differs from its source");
+            let outcome = self.perform(status, RunnerClaim::IfFree, true, |_| (), verify).await;
+
+            if let Ok(verification) = &outcome {
+                for (name, difference) in &verification.named {
+                    tracing::error!(%name, %difference, "the mirror differs from its source");
+                }
             }
+
             retry.verification_due = Instant::now() + VERIFICATION_RETRY.min(self.verification_interval);
             retry.verification_failure = outcome.err().and_then(|error| failure_of(error, 1, describe));
         }
+
         self.activity.failure.clone_from(&retry.verification_failure);
     }
 
-    /// Stops the process that runs the target, and does `work` in its place. `show` gets the progress every few seconds. The client of the
-    /// target must be that of an administrator.
+    /// Stops the target's current runner, and runs `work` in its place.
+    ///
+    /// `show` receives the progress every few seconds. The target's client must belong to an administrator.
     ///
     /// # Errors
-    /// Those of `work`, or the directory is no target.
+    /// `work` fails, or the directory is not a target.
     pub async fn take_over<T>(
         mut self,
         is_verification: bool,
@@ -180,17 +237,19 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let mut tries = 1;
         let outcome = loop {
             let status = self.report(RunnerClaim::TakeOver, None).await?;
-            match self.perform(&status, (RunnerClaim::TakeOver, is_verification), show, &work).await {
+            match self.perform(&status, RunnerClaim::TakeOver, is_verification, show, &work).await {
                 Err(error) if tries < TAKE_OVER_TRIES && is_conflict(&error) => sleep(REPORT_INTERVAL).await,
                 outcome => break outcome,
             }
             tries += 1;
         };
+
         // If the release fails, the service takes over once this runner's reports have stopped for a while.
         let _ = self.report(RunnerClaim::Release, None).await;
         if let Some((source, _)) = self.source {
             source.close().await;
         }
+
         outcome
     }
 
@@ -200,34 +259,46 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
     async fn perform<T>(
         &mut self,
         status: &MirrorStatus,
-        (claim, is_verification): (RunnerClaim, bool),
+        claim: RunnerClaim,
+        is_verification: bool,
         show: impl Fn(MirrorWork),
         work: impl AsyncFnOnce(&Mirrors, &Client, &RoundProgress) -> Result<T, MirrorError>,
     ) -> Result<T, MirrorError> {
-        let (target, progress) = (status.target().ok_or(MirrorRefusal::NotTarget)?, RoundProgress::default());
-        let source = self.source_of(target).map_err(MirrorError::Source)?;
+        let target = status.target().ok_or(MirrorRefusal::NotTarget)?;
+        let progress = RoundProgress::default();
+        let source = self.source_client(target).map_err(MirrorError::Source)?;
         let mirrors = self.target.mirrors(status.directory.as_ref().and_then(|name| FileName::new(name).ok()));
+
         let reports = async {
-            let began = Instant::now();
+            let start = Instant::now();
             loop {
                 sleep(REPORT_INTERVAL).await;
-                let done = progress.work(is_verification);
-                self.activity.failure.take_if(|_| began.elapsed() > RECOVERED_AFTER && done.files + done.bytes > 0);
-                show(done);
-                let is_same = |now: &TargetRole| (now.pace, now.source) == (target.pace, target.source);
-                match self.report(claim, Some(done)).await {
-                    _ if claim == RunnerClaim::TakeOver => {}
-                    Ok(now) if self.runnable(&now).is_some_and(is_same) => {}
-                    Err(error) if error.kind() == ErrorKind::Unavailable => {}
-                    _ => return MirrorRefusal::Superseded.into(),
+
+                let counts = progress.work(is_verification);
+                let has_recovered = start.elapsed() > RECOVERED_AFTER && counts.files + counts.bytes > 0;
+                if has_recovered {
+                    self.activity.failure = None;
+                }
+                show(counts);
+
+                let is_unchanged = |role: &TargetRole| role.pace == target.pace && role.source == target.source;
+                let may_continue = match self.report(claim, Some(counts)).await {
+                    Ok(new_status) => self.runnable(&new_status).is_some_and(is_unchanged),
+                    Err(error) => error.kind() == ErrorKind::Unavailable,
+                };
+                if !may_continue && claim != RunnerClaim::TakeOver {
+                    return MirrorError::from(MirrorRefusal::Superseded);
                 }
             }
         };
+
         let outcome = tokio::select! {
             biased;
             outcome = Box::pin(work(&mirrors, &source, &progress)) => outcome,
             error = reports => Err(error),
         };
+
+        // Use a new client after a failure, because the key for the source may have changed.
         if outcome.is_err() {
             self.source = None;
             source.close().await;
@@ -235,51 +306,69 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         outcome
     }
 
-    fn source_of(&mut self, target: &TargetRole) -> Result<Client, ClientError> {
+    /// Returns the cached client of the source, or a new one if the bandwidth limit changed.
+    fn source_client(&mut self, target: &TargetRole) -> Result<Client, ClientError> {
         let settings = ClientSettings { bytes_per_second_max: target.pace.bytes_per_second_max, ..Default::default() };
-        let source = match self.source.take().filter(|(_, old)| *old == settings) {
+        let source = match self.source.take().filter(|(_, old_settings)| *old_settings == settings) {
             Some((source, _)) => source,
             None => (self.connect)(settings.clone())?,
         };
+
         self.source = Some((source.clone(), settings));
         Ok(source)
     }
 
     /// Returns the state of the target if this process should run it now.
     fn runnable<'s>(&self, status: &'s MirrorStatus) -> Option<&'s TargetRole> {
-        let is_own = status.activity.as_ref()?.runner == self.activity.runner;
-        status.mirror.as_ref()?.runnable_target().ok().filter(|_| is_own)
+        if status.activity.as_ref()?.runner != self.activity.runner {
+            return None;
+        }
+        status.mirror.as_ref()?.runnable_target().ok()
     }
 
+    /// Sends this runner's activity to the leader, and returns the target's status.
     async fn report(&self, claim: RunnerClaim, work: Option<MirrorWork>) -> Result<MirrorStatus, ClientError> {
-        let report =
-            ReportMirror { root: self.root, activity: MirrorActivity { work, ..self.activity.clone() }, claim };
+        let activity = MirrorActivity { work, ..self.activity.clone() };
+        let report = ReportMirror { root: self.root, activity, claim };
         self.target.context.leader.ask(&report, Subject::File(&FileTarget::Inode(self.root))).await
     }
 }
 
 impl RoundProgress {
-    /// Returns the figures for a report.
+    /// Returns the current values of the counters, for a report.
     #[must_use]
     pub fn work(&self, is_verification: bool) -> MirrorWork {
-        let [files, bytes, total] = [&self.files, &self.bytes, &self.total_files].map(|it| it.load(Ordering::Relaxed));
-        let bytes = bytes.max(self.staged_bytes.load(Ordering::Relaxed));
-        MirrorWork { is_verification, files, bytes, total_files: (total > 0).then_some(total) }
+        let files = self.files.load(Ordering::Relaxed);
+        let committed_bytes = self.bytes.load(Ordering::Relaxed);
+        let total_files = self.total_files.load(Ordering::Relaxed);
+        let staged_bytes = self.staged_bytes.load(Ordering::Relaxed);
+
+        MirrorWork {
+            is_verification,
+            files,
+            bytes: committed_bytes.max(staged_bytes),
+            total_files: if total_files > 0 { Some(total_files) } else { None },
+        }
     }
 }
 
-/// Returns true if another process, or a change of the role, has ended the work.
+/// Returns true if another process or a role change interrupted the work.
 fn is_conflict(error: &MirrorError) -> bool {
     use MirrorRefusal::{ReadOnly, RoundOpen, Superseded};
     matches!(error.refusal(), Some(Superseded | ReadOnly | RoundOpen))
 }
 
-/// Logs `error` after `tries` failed tries in a row, and returns the failure to report. Returns `None` for a pause or a few conflicts.
+/// Logs `error`, and returns the failure to report after `tries` consecutive failed tries.
+///
+/// Returns `None` for an expected interruption: a pause, or one of the first few conflicts.
 fn failure_of(error: MirrorError, tries: u32, describe: DescribeMirrorError) -> Option<MirrorFailure> {
-    if is_conflict(&error) && tries <= CONFLICTS_MAX || error.refusal() == Some(&MirrorRefusal::Paused) {
+    let is_brief_conflict = is_conflict(&error) && tries <= CONFLICTS_MAX;
+    let is_paused = error.refusal() == Some(&MirrorRefusal::Paused);
+    if is_brief_conflict || is_paused {
         tracing::info!(%error, "the work was stopped");
         return None;
     }
+
     let failure = describe(error);
     tracing::warn!("{}", failure.message);
     Some(failure)

@@ -1,11 +1,14 @@
-//! Compares the checkpoint of a target with its snapshot at the source. It lists both in full, so it also detects bugs in snapshot diffs.
+//! Compares a target's checkpoint with the source snapshot that it was copied from.
+//!
+//! Both snapshots are listed in full, so a verification also detects bugs in snapshot diffs.
 
-use super::equality::{FilePair, at_both};
-use super::round::{RoundProgress, source_snapshots, with_id};
+use super::equality::FilePair;
+use super::round::{RoundProgress, find_snapshot, source_snapshots};
+use super::sides::{Sides, at_both};
 use super::walk::TRANSFERS_BYTES_MAX;
 use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::Subject;
 use crate::files::tree::Tree;
 use dfs_core::id::{InodeId, Revision};
 use dfs_core::limit::LIST_PAGE_MAX;
@@ -43,10 +46,20 @@ pub enum ComparedBytes {
 pub struct MirrorVerification {
     /// When the snapshot was taken at the source.
     pub time: WallTime,
-    /// The number of names that differ. Those below a missing or surplus directory are not counted.
+    /// The number of names that differ. A missing or surplus directory counts as one.
     pub differences: u64,
-    /// The first thousand of them that were found, sorted.
+    /// The first thousand differences found, sorted by name.
     pub named: Vec<(NameBytes, MirrorDifference)>,
+}
+
+impl MirrorVerification {
+    /// Counts a difference, and lists it unless the list is full.
+    fn record(&mut self, path: NameBytes, difference: MirrorDifference) {
+        self.differences += 1;
+        if self.named.len() < NAMED_MAX {
+            self.named.push((path, difference));
+        }
+    }
 }
 
 /// How a name at the target differs from the source.
@@ -65,26 +78,42 @@ pub enum MirrorDifference {
     Bytes,
 }
 
-/// What remains to be compared. Pairs have the source first.
-enum Step {
-    /// The names in a directory after this one. The path is empty, or ends with a slash.
-    Page { directories: [Revision; 2], path: NameBytes, after: Option<NameBytes> },
-    /// The bytes and the digests of a file.
-    Content { files: Box<[FileInfo; 2]>, path: NameBytes },
+/// A unit of work in a verification.
+enum ComparisonStep {
+    /// Lists the next page of a directory. `path` is empty or ends with a slash.
+    Page { directories: Sides<Revision>, path: NameBytes, after: Option<NameBytes> },
+    /// Compares the bytes and the digests of a file.
+    Content { files: Box<Sides<FileInfo>>, path: NameBytes },
 }
 
-/// The result of a step.
+/// The entries that one name has at the source and at the target.
+type EntryPair = Sides<Option<ListEntry>>;
+
+/// The result of a [`ComparisonStep`].
 enum Finding {
-    /// The entries with the same names from two directories, and the step for their next page.
-    Entries { directories: [Revision; 2], path: NameBytes, pairs: Vec<[Option<ListEntry>; 2]>, next: Option<Step> },
-    /// A file with other content, if any.
-    Content(Option<(NameBytes, MirrorDifference)>),
+    /// A page of a directory's entries by name, and the step that lists the next page.
+    Entries {
+        directories: Sides<Revision>,
+        path: NameBytes,
+        pairs: BTreeMap<NameBytes, EntryPair>,
+        next_page: Option<ComparisonStep>,
+    },
+    /// Whether and how the contents of a file differ.
+    Content { path: NameBytes, difference: Option<MirrorDifference> },
 }
 
-/// The requests of a verification.
+/// The result of comparing the metadata of one name.
+struct EntryVerdict {
+    difference: Option<MirrorDifference>,
+    /// The step that compares the contents of the file or directory, if one is needed.
+    next_step: Option<ComparisonStep>,
+}
+
+/// A verification in progress.
 struct Comparison<'c> {
-    trees: [&'c Tree; 2],
+    trees: Sides<&'c Tree>,
     bytes: ComparedBytes,
+    /// Has a permit for each byte that reads may keep in memory.
     memory: Semaphore,
     progress: &'c RoundProgress,
 }
@@ -97,11 +126,12 @@ struct LinkedFiles {
 }
 
 impl Mirrors {
-    /// Compares the names, attributes and hard links of the checkpoint with its source, and records the result in the cluster. No round
-    /// may be completed meanwhile; see [`MirrorRunner`](super::MirrorRunner). It keeps two ids in memory for each file with hard links.
+    /// Compares the checkpoint with its source, and records the result in the cluster.
+    ///
+    /// Checks all names, attributes and hard links, and the contents that `bytes` selects. No round may complete meanwhile; see [`MirrorRunner`](super::MirrorRunner). Keeps two ids in memory for each file with hard links.
     ///
     /// # Errors
-    /// The target has no checkpoint, or the source no longer has its snapshot. Differences are no error.
+    /// The target has no checkpoint, or the source no longer has its snapshot. Differences are not an error.
     pub async fn verify(
         &self,
         source: &Client,
@@ -111,160 +141,239 @@ impl Mirrors {
         let status = self.show().await?;
         let role = status.target().ok_or(MirrorRefusal::NotTarget)?;
         let checkpoint = role.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
+
         let compare = async {
-            let all = source_snapshots(source, role).await?;
-            let original = with_id(&all, checkpoint.goal.id).ok_or(MirrorError::NoCommonSnapshot)?;
+            let snapshots = source_snapshots(source, role).await?;
+            let original = find_snapshot(&snapshots, checkpoint.goal.id).ok_or(MirrorError::NoCommonSnapshot)?;
             progress.total_files.store(original.files, Ordering::Relaxed);
-            let tops = [(original.root, original.number), (status.place.root, checkpoint.number)];
-            let (trees, memory) = ([source.tree(), &self.0.tree], Semaphore::new(TRANSFERS_BYTES_MAX));
-            let directories = tops.map(|(root, commit)| Revision { inode: root.in_snapshots(), commit });
-            Comparison { trees, bytes, memory, progress }.run(directories, original.time).await
+
+            let roots = Sides {
+                source: Revision { inode: original.root.in_snapshots(), commit: original.number },
+                target: Revision { inode: status.place.root.in_snapshots(), commit: checkpoint.number },
+            };
+            let trees = Sides { source: source.tree(), target: &self.0.tree };
+            let memory = Semaphore::new(TRANSFERS_BYTES_MAX);
+            Comparison { trees, bytes, memory, progress }.run(roots, original.time).await
         };
-        let found = Box::pin(compare).await;
+        let outcome = Box::pin(compare).await;
+
+        // Discard the outcome if a round completed meanwhile, because that deletes the compared snapshots.
         if self.role().await?.checkpoint != Some(checkpoint) {
             return Err(MirrorRefusal::Superseded.into());
         }
-        let found = found?;
-        let request = AdvanceMirror { directory: self.0.target(), step: RoundStep::Verified(found.differences) };
+
+        let verification = outcome?;
+        let request = AdvanceMirror { directory: self.0.target(), step: RoundStep::Verified(verification.differences) };
         self.0.tree.ask_once(request, Subject::Cluster).await?;
-        Ok(found)
+        Ok(verification)
     }
 }
 
 impl Comparison<'_> {
-    async fn run(&self, directories: [Revision; 2], time: WallTime) -> Result<MirrorVerification, MirrorError> {
-        let mut found = MirrorVerification { time, differences: 0, named: Vec::new() };
-        let mut add = |difference: (NameBytes, MirrorDifference)| {
-            found.differences += 1;
-            found.named.extend((found.named.len() < NAMED_MAX).then_some(difference));
-        };
-        let [source, target] = directories.map(|start| OpenInSnapshot { start, name: None });
-        let tops = at_both(self.trees[0].open_in_snapshot(&source), self.trees[1].open_in_snapshot(&target)).await?;
-        if !tops.0.entry.zip(tops.1.entry).is_some_and(|(source, target)| has_equal_facts(&source, &target)) {
-            add((b"./"[..].into(), MirrorDifference::Attributes));
+    /// Compares both trees depth-first. `time` is when the source snapshot was taken.
+    async fn run(&self, roots: Sides<Revision>, time: WallTime) -> Result<MirrorVerification, MirrorError> {
+        let mut verification = MirrorVerification { time, differences: 0, named: Vec::new() };
+        if !self.has_equal_roots(roots).await? {
+            verification.record(b"./"[..].into(), MirrorDifference::Attributes);
         }
-        let mut waiting = vec![Step::Page { directories, path: NameBytes::default(), after: None }];
-        let (mut running, mut linked) = (FuturesUnordered::new(), LinkedFiles::default());
+
+        let mut pending = vec![ComparisonStep::Page { directories: roots, path: NameBytes::default(), after: None }];
+        let mut in_flight = FuturesUnordered::new();
+        let mut links = LinkedFiles::default();
+
         loop {
-            while running.len() < STEPS_IN_FLIGHT
-                && let Some(step) = waiting.pop()
+            while in_flight.len() < STEPS_IN_FLIGHT
+                && let Some(step) = pending.pop()
             {
-                running.push(self.take(step));
+                in_flight.push(self.run_step(step));
             }
-            match running.next().await.transpose()? {
-                None => break,
-                Some(Finding::Content(difference)) => difference.into_iter().for_each(&mut add),
-                Some(Finding::Entries { directories, path, pairs, next }) => {
-                    waiting.extend(next);
-                    for pair in pairs {
-                        let name = pair.iter().flatten().next().map(ListEntry::text).unwrap_or_default();
+
+            let Some(finding) = in_flight.next().await else { break };
+            match finding? {
+                Finding::Content { difference: None, .. } => {}
+                Finding::Content { path, difference: Some(difference) } => verification.record(path, difference),
+                Finding::Entries { directories, path, pairs, next_page } => {
+                    pending.extend(next_page);
+                    for (name, pair) in pairs {
                         let path = NameBytes::concat(&[&path, &name]);
-                        let (difference, step) = self.judge(directories, path.clone(), pair, &mut linked);
-                        difference.into_iter().for_each(|difference| add((path.clone(), difference)));
-                        waiting.extend(step);
+                        let verdict = self.compare_entries(directories, path.clone(), pair, &mut links);
+                        if let Some(difference) = verdict.difference {
+                            verification.record(path, difference);
+                        }
+                        pending.extend(verdict.next_step);
                     }
                 }
             }
         }
-        found.named.sort();
-        Ok(found)
+
+        verification.named.sort();
+        Ok(verification)
     }
 
-    /// Compares the two entries of one name. Returns their difference, if any, and the step that compares their contents.
-    fn judge(
+    /// Compares the attributes of the root directories, which appear in no listing.
+    async fn has_equal_roots(&self, roots: Sides<Revision>) -> Result<bool, MirrorError> {
+        let source = OpenInSnapshot { start: roots.source, name: None };
+        let target = OpenInSnapshot { start: roots.target, name: None };
+        let replies =
+            at_both(self.trees.source.open_in_snapshot(&source), self.trees.target.open_in_snapshot(&target)).await?;
+
+        match (&replies.source.entry, &replies.target.entry) {
+            (Some(source), Some(target)) => Ok(has_equal_attributes(source, target)),
+            _ => Ok(false),
+        }
+    }
+
+    /// Compares the metadata of one name in the directories `parents`.
+    fn compare_entries(
         &self,
-        directories: [Revision; 2],
+        parents: Sides<Revision>,
         path: NameBytes,
-        pair: [Option<ListEntry>; 2],
-        linked: &mut LinkedFiles,
-    ) -> (Option<MirrorDifference>, Option<Step>) {
+        pair: EntryPair,
+        links: &mut LinkedFiles,
+    ) -> EntryVerdict {
         self.progress.names.fetch_add(1, Ordering::Relaxed);
-        let [Some(source), Some(target)] = pair else {
-            return (Some(if pair[0].is_some() { MirrorDifference::Missing } else { MirrorDifference::Surplus }), None);
+
+        let Some(source) = pair.source else {
+            return EntryVerdict { difference: Some(MirrorDifference::Surplus), next_step: None };
         };
-        let difference = (!has_equal_facts(&source, &target)).then_some(MirrorDifference::Attributes);
-        let inodes = [source.inode(), target.inode()];
-        let (ListEntry::File(source), ListEntry::File(target)) = (source, target) else {
-            let directories = [0, 1].map(|side| Revision { inode: inodes[side], ..directories[side] });
-            return (difference, Some(Step::Page { directories, path, after: None }));
+        let Some(target) = pair.target else {
+            return EntryVerdict { difference: Some(MirrorDifference::Missing), next_step: None };
         };
-        let difference = difference.or((source.size != target.size).then_some(MirrorDifference::Bytes)).or((source
-            .links
-            != target.links
-            || source.links > 1 && !linked.add(inodes))
-        .then_some(MirrorDifference::Links));
-        let files = self.progress.total_files.load(Ordering::Relaxed).max(1);
-        let is_read = difference.is_none() && (self.bytes == ComparedBytes::All || self.random(files) < SAMPLED_FILES);
-        self.progress.files.fetch_add(u64::from(!is_read), Ordering::Relaxed);
-        (difference, is_read.then(|| Step::Content { files: Box::new([source, target]), path }))
+        let difference = if has_equal_attributes(&source, &target) { None } else { Some(MirrorDifference::Attributes) };
+
+        match (source, target) {
+            (ListEntry::File(source), ListEntry::File(target)) => {
+                // Check the links even if the attributes differ, because that also records them.
+                let shape_difference = compare_size_and_links(&source, &target, links);
+                let difference = difference.or(shape_difference);
+
+                if difference.is_none() && self.should_read_file() {
+                    let files = Box::new(Sides { source, target });
+                    return EntryVerdict { difference, next_step: Some(ComparisonStep::Content { files, path }) };
+                }
+
+                self.progress.files.fetch_add(1, Ordering::Relaxed);
+                EntryVerdict { difference, next_step: None }
+            }
+            // Both are directories. Their names end with a slash, so they never pair with a file.
+            (source, target) => {
+                let directories = Sides {
+                    source: Revision { inode: source.inode(), ..parents.source },
+                    target: Revision { inode: target.inode(), ..parents.target },
+                };
+                EntryVerdict { difference, next_step: Some(ComparisonStep::Page { directories, path, after: None }) }
+            }
+        }
     }
 
-    async fn take(&self, step: Step) -> Result<Finding, MirrorError> {
+    /// Decides whether to compare the bytes of the next file. A sample is drawn at random.
+    fn should_read_file(&self) -> bool {
+        let total_files = self.progress.total_files.load(Ordering::Relaxed).max(1);
+        self.bytes == ComparedBytes::All || self.random_below(total_files) < SAMPLED_FILES
+    }
+
+    async fn run_step(&self, step: ComparisonStep) -> Result<Finding, MirrorError> {
         match step {
-            Step::Page { directories, path, after } => self.list(directories, path, after).await,
-            Step::Content { files, path } => match Box::pin(self.compare_content(&files)).await {
-                Ok(difference) => Ok(Finding::Content(difference.map(|difference| (path, difference)))),
+            ComparisonStep::Page { directories, path, after } => self.list(directories, path, after).await,
+            ComparisonStep::Content { files, path } => match Box::pin(self.compare_content(&files)).await {
+                Ok(difference) => Ok(Finding::Content { path, difference }),
                 Err(cause) => Err(MirrorError::Name { name: path, cause: Box::new(cause) }),
             },
         }
     }
 
-    /// Lists a page of both directories. Names after the end of the shorter page are left to the next one.
+    /// Lists a page of both directories, and pairs their entries by name.
     async fn list(
         &self,
-        directories: [Revision; 2],
+        directories: Sides<Revision>,
         path: NameBytes,
         after: Option<NameBytes>,
     ) -> Result<Finding, MirrorError> {
-        let page = |side: usize| {
-            let (directory, limit) = (directories[side], LIST_PAGE_MAX as u32);
-            self.trees[side].list_in_snapshot(ListInSnapshot { directory, after: after.clone(), limit })
-        };
-        let pages: [_; 2] = at_both(page(0), page(1)).await?.into();
-        let end =
-            pages.iter().filter(|page| page.more).filter_map(|page| page.entries.last().map(ListEntry::text)).min();
-        let mut pairs = BTreeMap::<NameBytes, [Option<ListEntry>; 2]>::new();
-        for (side, page) in pages.into_iter().enumerate() {
-            for entry in page.entries.into_iter().filter(|entry| end.as_ref().is_none_or(|end| entry.text() <= *end)) {
-                let pair = pairs.entry(entry.text()).or_default();
-                pair[side] = Some(entry);
-            }
+        let request = |directory| ListInSnapshot { directory, after: after.clone(), limit: LIST_PAGE_MAX as u32 };
+        let pages = at_both(
+            self.trees.source.list_in_snapshot(request(directories.source)),
+            self.trees.target.list_in_snapshot(request(directories.target)),
+        )
+        .await?;
+
+        // The pages may end at different names. Stop at the earlier one, and leave the rest to the next step.
+        let last_name = [&pages.source, &pages.target]
+            .into_iter()
+            .filter(|page| page.more)
+            .filter_map(|page| page.entries.last().map(ListEntry::text))
+            .min();
+
+        let mut pairs = BTreeMap::<NameBytes, EntryPair>::new();
+        for entry in pages.source.entries {
+            let pair = pairs.entry(entry.text()).or_default();
+            pair.source = Some(entry);
         }
-        let next = end.map(|end| Step::Page { directories, path: path.clone(), after: Some(end) });
-        Ok(Finding::Entries { directories, path, pairs: pairs.into_values().collect(), next })
+        for entry in pages.target.entries {
+            let pair = pairs.entry(entry.text()).or_default();
+            pair.target = Some(entry);
+        }
+        if let Some(last_name) = &last_name {
+            pairs.retain(|name, _| name <= last_name);
+        }
+
+        let next_page =
+            last_name.map(|name| ComparisonStep::Page { directories, path: path.clone(), after: Some(name) });
+        Ok(Finding::Entries { directories, path, pairs, next_page })
     }
 
-    async fn compare_content(&self, files: &[FileInfo; 2]) -> Result<Option<MirrorDifference>, MirrorError> {
-        let digests = async |side: usize| {
-            Ok::<_, ClientError>(self.trees[side].trace(files[side].revision()).await?.and_then(|it| it.digests))
-        };
-        let (digests, size) = (at_both(digests(0), digests(1)).await?, files[0].size);
-        let length = if self.bytes == ComparedBytes::All { size } else { size.min(SAMPLED_BYTES) };
-        let span = FileSpan { offset: self.random(size - length + 1), length };
-        let pair = FilePair { trees: self.trees, files: files.each_ref(), memory: &self.memory };
-        let is_equal = length == 0 || pair.has_equal_bytes(span).await?;
+    /// Compares the digests of two files, and either all their bytes or a random span.
+    async fn compare_content(&self, files: &Sides<FileInfo>) -> Result<Option<MirrorDifference>, MirrorError> {
+        let Sides { source, target } = files;
+        let traces =
+            at_both(self.trees.source.trace(source.revision()), self.trees.target.trace(target.revision())).await?;
+        let source_digests = traces.source.and_then(|trace| trace.digests);
+        let target_digests = traces.target.and_then(|trace| trace.digests);
+
+        let length = if self.bytes == ComparedBytes::All { source.size } else { source.size.min(SAMPLED_BYTES) };
+        let span = FileSpan { offset: self.random_below(source.size - length + 1), length };
+        let pair = FilePair { trees: self.trees, files: Sides { source, target }, memory: &self.memory };
+        let has_equal_bytes = length == 0 || pair.has_equal_bytes(span).await?;
+
         self.progress.bytes.fetch_add(length, Ordering::Relaxed);
         self.progress.files.fetch_add(1, Ordering::Relaxed);
-        Ok((!is_equal)
-            .then_some(MirrorDifference::Bytes)
-            .or((digests.0 != digests.1).then_some(MirrorDifference::Attributes)))
+
+        if !has_equal_bytes {
+            Ok(Some(MirrorDifference::Bytes))
+        } else if source_digests != target_digests {
+            Ok(Some(MirrorDifference::Attributes))
+        } else {
+            Ok(None)
+        }
     }
 
-    fn random(&self, end: u64) -> u64 {
-        self.trees[1].client.world.entropy.number() % end
+    fn random_below(&self, end: u64) -> u64 {
+        self.trees.target.client.world.entropy.number() % end
     }
 }
 
 impl LinkedFiles {
-    /// Records that a file has this copy. Returns false if either belongs to another file already.
-    fn add(&mut self, [original, copy]: [InodeId; 2]) -> bool {
+    /// Pairs a source inode with its copy. Returns false if either had a different partner.
+    fn add(&mut self, original: InodeId, copy: InodeId) -> bool {
         match self.copy_of.insert(original, copy) {
-            Some(known) => known == copy,
+            Some(earlier_copy) => earlier_copy == copy,
             None => self.copies.insert(copy),
         }
     }
 }
 
-fn has_equal_facts(source: &ListEntry, target: &ListEntry) -> bool {
-    (source.attributes(), source.extended()) == (target.attributes(), target.extended())
+/// Compares the sizes and hard links of two files, and records their links in `links`.
+fn compare_size_and_links(source: &FileInfo, target: &FileInfo, links: &mut LinkedFiles) -> Option<MirrorDifference> {
+    let has_other_links = source.links != target.links || (source.links > 1 && !links.add(source.inode, target.inode));
+
+    if source.size != target.size {
+        Some(MirrorDifference::Bytes)
+    } else if has_other_links {
+        Some(MirrorDifference::Links)
+    } else {
+        None
+    }
+}
+
+fn has_equal_attributes(source: &ListEntry, target: &ListEntry) -> bool {
+    source.attributes() == target.attributes() && source.extended() == target.extended()
 }

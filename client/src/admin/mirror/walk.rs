@@ -1,12 +1,15 @@
-//! Makes the tree of a target equal to a snapshot of its source, parents first. Every step can be repeated.
+//! Makes the target's live tree equal to the goal, a snapshot of the source.
 //!
-//! An inode of the source is *known* if the base has it: the snapshot of the last round. Its inode at the target is then the one with
-//! the same path in the checkpoint, whatever an interrupted run has done to the tree. An entry in the way moves to the *work directory*,
-//! which is deleted last. So a known file or directory can always get its new name.
+//! The walk handles parents before their children. Every step can be repeated, so a later run can resume an interrupted round.
 //!
-//! Without a base, a file that was there before the round stays only if it has the right bytes.
+//! The two clusters use different inode ids. A source inode is *known* if it exists in the base, the snapshot that the last round copied. To find its copy, the walk takes its path in the base and looks that up in the target's checkpoint. This works whatever an interrupted run did to the live tree.
+//!
+//! An entry that is in the way moves to the *work directory*, which is deleted at the end. So a renamed file or directory still exists when the walk reaches its new name.
+//!
+//! Without a base, a file from before the round is kept only if it has the right bytes.
 
 use super::MirrorError;
+use super::content::GoalFile;
 use super::round::{RoundLimits, RoundProgress};
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
@@ -17,7 +20,7 @@ use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     DeleteFile, DirectoryInfo, FileAttributes, FileInfo, FilePath, FileTarget, ListEntry, ListInSnapshot, ListLevel,
-    MirrorGoal, MirrorRound, MoveName, OpenInSnapshot, SetMirroredFacts, SnapshotInfo, TraceInode, TracedInode,
+    MirrorGoal, MoveName, OpenInSnapshot, SetMirroredFacts, TraceInode, TracedInode,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::Arc;
@@ -26,386 +29,562 @@ use tokio::sync::{Mutex, OnceCell, Semaphore};
 
 /// The number of names that are compared at once. Each needs a few round trips to the source.
 const NAMES_IN_FLIGHT: usize = 256;
-/// The memory of all transfers, in bytes.
+/// The memory limit for all transfers together, in bytes.
 pub(super) const TRANSFERS_BYTES_MAX: usize = 256 << 20;
-/// The number of names that one request deletes. That many fit into a log entry, whatever their lengths.
+/// The number of names that one request deletes. Even the longest names fit one log entry.
 const DELETED_AT_ONCE: u32 = 64;
+/// The number of locks that the hard-linked files share.
+const LINK_LOCKS: usize = 64;
 
-/// One run of a round.
+/// Describes what a round copies, and the state that it starts from.
+pub(super) struct RoundPlan {
+    /// The source snapshot to copy.
+    pub goal: MirrorGoal,
+    /// The source directory in that snapshot.
+    pub goal_root: Revision,
+    /// The directory that receives the copy.
+    pub target_root: InodeId,
+    /// Target files with this commit number or a higher one were written for this goal.
+    pub first_commit: CommitNumber,
+    /// The last round's snapshots. `None` in the first round and after a resync.
+    pub common: Option<CommonSnapshots>,
+    /// The names that may differ between the base and the goal. `None` compares all names.
+    pub changed_names: Option<ChangedNames>,
+}
+
+/// The two snapshots, one in each cluster, that the last round left with equal contents.
+#[derive(Clone, Copy)]
+pub(super) struct CommonSnapshots {
+    /// The snapshot's number at the source.
+    pub base: CommitNumber,
+    /// The snapshot's number at the target.
+    pub checkpoint: CommitNumber,
+}
+
+/// One attempt to carry out a [`RoundPlan`].
 pub(super) struct Walk<'p> {
     pub source: Tree,
-    /// The tree of the target, in the session of the round.
+    /// The target's tree, in the session that owns the round.
     pub target: Tree,
-    root: InodeId,
-    goal: MirrorGoal,
-    /// See [`MirrorRound::first_commit`].
-    first_commit: CommitNumber,
-    /// The root in the goal.
-    top: Revision,
-    /// The numbers of the base at the source, and of the checkpoint.
-    base: Option<[CommitNumber; 2]>,
-    /// Absent if all names are compared.
-    changed: Option<ChangedNames>,
+    plan: RoundPlan,
     pub limits: RoundLimits,
     pub progress: &'p RoundProgress,
-    work: OnceCell<InodeId>,
-    /// Held while something is moved, so that the name of a directory stays valid from its lookup until its move.
-    moving: Mutex<()>,
-    /// One of these is held while a file with hard links is copied, so that its other names wait.
-    pub linked: [Mutex<()>; 64],
+    /// The work directory, which is created on first use.
+    work_directory: OnceCell<InodeId>,
+    /// Serializes moves, so that a directory keeps its name between its lookup and its move.
+    move_lock: Mutex<()>,
+    /// Make the other names of a hard-linked file wait while it is copied. Chosen by inode id.
+    pub link_locks: [Mutex<()>; LINK_LOCKS],
+    /// Has a permit for each byte that transfers may keep in memory.
     pub memory: Semaphore,
 }
 
-/// A directory that is in its place. It gets its attributes when the last of its steps has ended.
+/// A target directory that is at its final path, but whose entries may still differ.
 struct PlacedDirectory {
-    wanted: DirectoryInfo,
-    /// Its id in the goal.
+    /// The source directory's metadata in the goal.
+    original: DirectoryInfo,
+    /// The source directory's revision in the goal.
     in_goal: Revision,
-    /// Its path below the root: empty, or with a slash at the end.
+    /// The path below the root, which is empty or ends with a slash.
     path: NameBytes,
-    live: InodeId,
-    /// True if this run has created it.
+    /// The directory's inode at the target.
+    live_inode: InodeId,
+    /// True if this run created the directory, so it has no old entries.
     is_new: bool,
 }
 
-/// What remains to be done in one directory.
-enum Step {
-    /// Lists its next names in the goal.
-    ListWanted(Option<NameBytes>),
-    /// Lists its next names in the tree, to find those that the goal lacks.
-    ListLive(Option<NameBytes>),
-    /// Makes a name match the goal, or moves it aside if the goal lacks it.
-    Changed(NameBytes),
-    /// Like `Changed`, for an entry that a listing of the goal has returned.
-    Listed(Box<ListEntry>),
-    /// Moves a name aside if the goal lacks it.
-    Surplus(FileName),
+/// A unit of work in one directory.
+struct WalkStep {
+    /// Shared by all steps in the directory. The last one to finish sets its attributes.
+    directory: Arc<PlacedDirectory>,
+    action: StepAction,
 }
 
-type Steps = Vec<(Arc<PlacedDirectory>, Step)>;
-
-/// A file of the goal, the source snapshot that the round copies.
-#[derive(Clone, Copy)]
-pub(super) struct WantedFile<'f> {
-    pub info: &'f FileInfo,
-    /// Its last commit and its digests.
-    pub traced: Option<&'f TracedInode>,
+/// What a [`WalkStep`] does.
+enum StepAction {
+    /// Lists the next page of the directory in the goal.
+    ListGoal { after: Option<NameBytes> },
+    /// Lists the next page of the live directory, to find names that the goal lacks.
+    ListLive { after: Option<NameBytes> },
+    /// Looks a name up in the goal, and makes the target match.
+    SyncName(NameBytes),
+    /// Makes the target match an entry from a listing of the goal.
+    SyncEntry(Box<ListEntry>),
+    /// Moves a live name aside if the goal lacks it.
+    RemoveIfSurplus(FileName),
 }
 
-/// A file of the base, the source snapshot of the last round.
-pub(super) struct KnownFile {
-    /// Its revision there.
+/// A source file or directory that exists in the base, so the target has a copy of it.
+pub(super) struct Known<T> {
+    /// The source inode's revision in the base.
     pub in_base: Revision,
-    /// The last commit that has changed its bytes at the source, as of the base.
+    /// The last source commit that changed a file's bytes, as of the base.
     pub commit: Option<CommitNumber>,
-    /// The file in the checkpoint.
-    pub copy: FileInfo,
+    /// The copy, as the target's checkpoint shows it.
+    pub copy: T,
+}
+
+type KnownEntry = Known<ListEntry>;
+pub(super) type KnownFile = Known<FileInfo>;
+
+impl KnownEntry {
+    /// Returns the copy's inode in the live tree.
+    fn live_inode(&self) -> InodeId {
+        self.copy.inode().original()
+    }
+
+    fn into_file(self) -> Option<KnownFile> {
+        Some(KnownFile { in_base: self.in_base, commit: self.commit, copy: file_of(self.copy)? })
+    }
 }
 
 impl<'p> Walk<'p> {
-    pub fn new(
-        [source, target]: [Tree; 2],
-        (root, &MirrorRound { goal, first_commit, .. }, snapshot): (InodeId, &MirrorRound, &SnapshotInfo),
-        base: Option<[CommitNumber; 2]>,
-        changed: Option<ChangedNames>,
-        (limits, progress): (RoundLimits, &'p RoundProgress),
-    ) -> Walk<'p> {
-        let (work, moving) = Default::default();
-        let (linked, memory) = (std::array::from_fn(|_| Mutex::default()), Semaphore::new(TRANSFERS_BYTES_MAX));
-        let top = Revision { inode: snapshot.root.in_snapshots(), commit: snapshot.number };
+    pub fn new(source: Tree, target: Tree, plan: RoundPlan, limits: RoundLimits, progress: &'p RoundProgress) -> Self {
         Walk {
             source,
             target,
-            root,
-            goal,
-            first_commit,
-            top,
-            base,
-            changed,
+            plan,
             limits,
             progress,
-            work,
-            moving,
-            linked,
-            memory,
+            work_directory: OnceCell::new(),
+            move_lock: Mutex::default(),
+            link_locks: std::array::from_fn(|_| Mutex::default()),
+            memory: Semaphore::new(TRANSFERS_BYTES_MAX),
         }
     }
 
-    /// Changes the tree until it equals the goal, or one name fails.
+    /// Changes the target until it equals the goal. Stops at the first error.
     pub async fn run(self) -> Result<(), MirrorError> {
-        let in_goal = self.top;
-        let Some(ListEntry::Directory(wanted)) = self.wanted(in_goal, None).await? else {
+        let Some(ListEntry::Directory(original)) = self.find_at_source(self.plan.goal_root, None).await? else {
             return Err(MirrorError::NoCommonSnapshot);
         };
-        let root =
-            Arc::new(PlacedDirectory { wanted, in_goal, path: NameBytes::default(), live: self.root, is_new: false });
-        // `waiting` is a stack, so the walk is depth-first and at most a few pages wait for each level.
-        let (mut waiting, mut running) = (self.first_steps(&root), FuturesUnordered::new());
+        let root = Arc::new(PlacedDirectory {
+            original,
+            in_goal: self.plan.goal_root,
+            path: NameBytes::default(),
+            live_inode: self.plan.target_root,
+            is_new: false,
+        });
+
+        // Use a stack, so that the walk is depth-first and only a few pages wait at each level.
+        let mut pending = self.first_steps(&root);
+        let mut in_flight = FuturesUnordered::new();
+
         loop {
-            while running.len() < NAMES_IN_FLIGHT
-                && let Some((directory, step)) = waiting.pop()
+            while in_flight.len() < NAMES_IN_FLIGHT
+                && let Some(step) = pending.pop()
             {
-                running.push(self.take(directory, step));
+                in_flight.push(self.run_step(step));
             }
-            let Some(further) = running.next().await else { break };
-            waiting.extend(further?);
+
+            let Some(next_steps) = in_flight.next().await else { break };
+            pending.extend(next_steps?);
         }
-        if let Some(work) = self.target.find(FileTarget::Path(self.work_path()?)).await? {
-            self.remove_directory(self.work_path()?, work.inode()).await?;
-        }
-        self.finish(&root).await
+
+        self.remove_work_directory().await?;
+        self.finish_directory(&root).await
     }
 
-    fn first_steps(&self, directory: &Arc<PlacedDirectory>) -> Steps {
-        let steps = match &self.changed {
-            Some(changed) => changed.within(&directory.path).cloned().map(Step::Changed).collect(),
-            None if directory.is_new => vec![Step::ListWanted(None)],
-            None => vec![Step::ListWanted(None), Step::ListLive(None)],
+    /// Returns a step for each changed name in a directory, or else the steps that list it.
+    fn first_steps(&self, directory: &Arc<PlacedDirectory>) -> Vec<WalkStep> {
+        let actions = match &self.plan.changed_names {
+            Some(names) => names.within(&directory.path).cloned().map(StepAction::SyncName).collect(),
+            None if directory.is_new => vec![StepAction::ListGoal { after: None }],
+            None => vec![StepAction::ListGoal { after: None }, StepAction::ListLive { after: None }],
         };
-        steps.into_iter().map(|step| (Arc::clone(directory), step)).collect()
+        steps_in(directory, actions)
     }
 
-    /// Takes a step, and returns those that follow from it.
-    async fn take(&self, directory: Arc<PlacedDirectory>, step: Step) -> Result<Steps, MirrorError> {
-        let base = match &step {
-            Step::ListWanted(_) | Step::ListLive(_) => NameBytes::default(),
-            Step::Changed(name) => name.clone(),
-            Step::Listed(entry) => entry.text(),
-            Step::Surplus(name) => name.into(),
+    /// Runs a step, and returns the steps that follow from it. An error names the step's path.
+    async fn run_step(&self, step: WalkStep) -> Result<Vec<WalkStep>, MirrorError> {
+        let WalkStep { directory, action } = step;
+        let name = match &action {
+            StepAction::ListGoal { .. } | StepAction::ListLive { .. } => NameBytes::default(),
+            StepAction::SyncName(name) => name.clone(),
+            StepAction::SyncEntry(entry) => entry.text(),
+            StepAction::RemoveIfSurplus(name) => name.into(),
         };
-        let name = NameBytes::concat(&[&directory.path, &base]);
-        let taken = async {
-            let further = Box::pin(self.compare(&directory, step)).await?;
+        let path = NameBytes::concat(&[&directory.path, &name]);
+
+        let work = async {
+            let next_steps = Box::pin(self.perform(&directory, action)).await?;
+
+            // Finish the directory if no other step refers to it.
             if let Some(directory) = Arc::into_inner(directory) {
-                self.finish(&directory).await?;
+                self.finish_directory(&directory).await?;
             }
-            Ok(further)
+            Ok(next_steps)
         };
-        taken.await.map_err(|cause| MirrorError::Name { name, cause: Box::new(cause) })
+        work.await.map_err(|cause| MirrorError::Name { name: path, cause: Box::new(cause) })
     }
 
-    async fn compare(&self, directory: &Arc<PlacedDirectory>, step: Step) -> Result<Steps, MirrorError> {
-        let (limit, here) = (LIST_PAGE_MAX as u32, |step| (Arc::clone(directory), step));
-        let (name, wanted) = match step {
-            Step::ListWanted(after) => {
-                let request = ListInSnapshot { directory: directory.in_goal, after, limit };
-                let page = self.source.list_in_snapshot(request).await.map_err(MirrorError::Source)?;
-                let next = page.entries.last().filter(|_| page.more).map(|last| Step::ListWanted(Some(last.text())));
-                let listed = page.entries.into_iter().map(|entry| Step::Listed(Box::new(entry)));
-                return Ok(next.into_iter().chain(listed).map(here).collect());
-            }
-            Step::ListLive(after) => {
-                let request = ListLevel { start: directory.live, prefix: NameBytes::default(), after, limit };
-                let (page, work) = (self.target.list_level_page(&request).await?, self.work_path()?);
-                let next = page.entries.last().filter(|_| page.more).map(|last| Step::ListLive(Some(last.text())));
-                let names =
-                    page.entries.iter().map(name_of).filter(|name| (directory.live, name) != (work.start, &work.name));
-                return Ok(next.into_iter().chain(names.map(Step::Surplus)).map(here).collect());
-            }
-            Step::Surplus(name) => match self.wanted(directory.in_goal, Some(name.clone())).await? {
-                Some(_) => return Ok(Vec::new()),
-                None => (name, None),
-            },
-            Step::Changed(name) => {
+    /// Performs a step's action, and updates the progress counters.
+    async fn perform(
+        &self,
+        directory: &Arc<PlacedDirectory>,
+        action: StepAction,
+    ) -> Result<Vec<WalkStep>, MirrorError> {
+        let (name, goal_entry) = match action {
+            StepAction::ListGoal { after } => return self.list_goal(directory, after).await,
+            StepAction::ListLive { after } => return self.list_live(directory, after).await,
+            StepAction::SyncName(name) => {
                 let name = FileName::new(&name).map_err(ClientError::from)?;
-                (name.clone(), self.wanted(directory.in_goal, Some(name)).await?)
+                let entry = self.find_at_source(directory.in_goal, Some(name.clone())).await?;
+                (name, entry)
             }
-            Step::Listed(entry) => (name_of(&entry), Some(*entry)),
+            StepAction::SyncEntry(entry) => (name_of(&entry), Some(*entry)),
+            StepAction::RemoveIfSurplus(name) => {
+                if self.find_at_source(directory.in_goal, Some(name.clone())).await?.is_some() {
+                    return Ok(Vec::new());
+                }
+                (name, None)
+            }
         };
-        let is_file = matches!(wanted, Some(ListEntry::File(_)));
-        let further = self.place(directory, name, wanted).await?;
+
+        let is_file = matches!(goal_entry, Some(ListEntry::File(_)));
+        let next_steps = self.sync_name(directory, name, goal_entry).await?;
+
         self.progress.files.fetch_add(is_file.into(), Ordering::Relaxed);
         self.progress.names.fetch_add(1, Ordering::Relaxed);
-        Ok(further)
+        Ok(next_steps)
     }
 
-    /// Makes a name at the target match `wanted`, its entry in the goal.
-    async fn place(
+    /// Lists a page of a directory in the goal, and returns a step for each entry.
+    async fn list_goal(
         &self,
-        directory: &PlacedDirectory,
+        directory: &Arc<PlacedDirectory>,
+        after: Option<NameBytes>,
+    ) -> Result<Vec<WalkStep>, MirrorError> {
+        let request = ListInSnapshot { directory: directory.in_goal, after, limit: LIST_PAGE_MAX as u32 };
+        let page = self.source.list_in_snapshot(request).await.map_err(MirrorError::Source)?;
+
+        // Push the next page first, so that it leaves the stack after this page's entries.
+        let mut actions = Vec::new();
+        if page.more
+            && let Some(last) = page.entries.last()
+        {
+            actions.push(StepAction::ListGoal { after: Some(last.text()) });
+        }
+        for entry in page.entries {
+            actions.push(StepAction::SyncEntry(Box::new(entry)));
+        }
+
+        Ok(steps_in(directory, actions))
+    }
+
+    /// Lists a page of a live directory, and returns a step for each name that may be surplus.
+    async fn list_live(
+        &self,
+        directory: &Arc<PlacedDirectory>,
+        after: Option<NameBytes>,
+    ) -> Result<Vec<WalkStep>, MirrorError> {
+        let request =
+            ListLevel { start: directory.live_inode, prefix: NameBytes::default(), after, limit: LIST_PAGE_MAX as u32 };
+        let page = self.target.list_level_page(&request).await?;
+        let work_path = self.work_directory_path()?;
+
+        let mut actions = Vec::new();
+        if page.more
+            && let Some(last) = page.entries.last()
+        {
+            actions.push(StepAction::ListLive { after: Some(last.text()) });
+        }
+        for name in page.entries.iter().map(name_of) {
+            let is_work_directory = directory.live_inode == work_path.start && name == work_path.name;
+            if !is_work_directory {
+                actions.push(StepAction::RemoveIfSurplus(name));
+            }
+        }
+
+        Ok(steps_in(directory, actions))
+    }
+
+    /// Makes a name at the target match `goal_entry`, or moves it aside if that is `None`.
+    ///
+    /// For a directory, returns the steps that compare its entries.
+    async fn sync_name(
+        &self,
+        parent: &PlacedDirectory,
         name: FileName,
-        wanted: Option<ListEntry>,
-    ) -> Result<Steps, MirrorError> {
-        let (below, path) =
-            (NameBytes::concat(&[&directory.path, &name.prefix()]), FilePath::in_directory(directory.live, name));
-        let live = if directory.is_new { None } else { self.target.find(FileTarget::Path(path.clone())).await? };
-        let (known, traced) = match &wanted {
-            Some(wanted) => tokio::try_join!(biased; self.known(wanted), self.traced(wanted))?,
-            None => (None, None),
-        };
-        let is_right = match (&live, &wanted, &known) {
-            (None, ..) | (_, None, _) => false,
-            (Some(live), _, Some((copy, _))) => live.inode() == copy.inode().original(),
-            (Some(ListEntry::File(live)), Some(ListEntry::File(wanted)), None) if self.base.is_none() => {
-                live.commit >= self.first_commit
-                    || self.adopt(live, WantedFile { info: wanted, traced: traced.as_ref() }).await?
+        goal_entry: Option<ListEntry>,
+    ) -> Result<Vec<WalkStep>, MirrorError> {
+        let path = FilePath::in_directory(parent.live_inode, name);
+        let mut live_entry =
+            if parent.is_new { None } else { self.target.find(FileTarget::Path(path.clone())).await? };
+
+        let Some(goal_entry) = goal_entry else {
+            if let Some(entry) = live_entry {
+                self.move_aside(&path, entry.inode()).await?;
             }
-            // Keep an entry of the right type that the checkpoint lacks: an earlier run of this round has created it.
-            (Some(live), Some(wanted), None) => {
-                is_directory(live) == is_directory(wanted) && !self.is_in_checkpoint(live).await?
-            }
+            return Ok(Vec::new());
         };
-        if let Some(other) = live.as_ref().filter(|_| !is_right) {
-            self.move_aside(&path, other.inode()).await?;
+        let (known_entry, trace) =
+            tokio::try_join!(biased; self.find_known(&goal_entry), self.trace_file(&goal_entry))?;
+
+        // Free the name if the wrong inode has it.
+        if let Some(entry) = &live_entry {
+            let is_copy = match &known_entry {
+                Some(known_entry) => entry.inode() == known_entry.live_inode(),
+                None => self.try_reuse(entry, &goal_entry, trace.as_ref()).await?,
+            };
+            if !is_copy {
+                self.move_aside(&path, entry.inode()).await?;
+                live_entry = None;
+            }
         }
-        let live = live.filter(|_| is_right);
-        match wanted {
-            None => Ok(Vec::new()),
-            Some(ListEntry::File(wanted)) => {
-                let in_base =
-                    Revision { inode: wanted.inode, commit: self.base.map_or(wanted.commit, |[base, _]| base) };
-                let known = known.and_then(|(copy, commit)| Some(KnownFile { in_base, commit, copy: file_of(copy)? }));
-                let wanted = WantedFile { info: &wanted, traced: traced.as_ref() };
-                self.place_file(&path, wanted, known, live.and_then(file_of)).await.map(|()| Vec::new())
+
+        match goal_entry {
+            ListEntry::File(info) => {
+                let goal = GoalFile { info: &info, trace: trace.as_ref() };
+                let known_file = known_entry.and_then(KnownEntry::into_file);
+                self.place_file(&path, goal, known_file, live_entry.and_then(file_of)).await?;
+                Ok(Vec::new())
             }
-            Some(ListEntry::Directory(wanted)) => {
-                let (live, is_new) = match (live, known) {
-                    (Some(live), _) => (live.inode(), false),
-                    (None, Some((copy, _))) => (self.move_directory(copy.inode().original(), path).await?, false),
-                    (None, None) => (self.target.make_new_directory(path, wanted.attributes).await?.inode, true),
-                };
-                let in_goal = Revision { inode: wanted.inode, ..directory.in_goal };
-                let placed = Arc::new(PlacedDirectory { wanted, in_goal, path: below, live, is_new });
-                let steps = self.first_steps(&placed);
-                if steps.is_empty() {
-                    self.finish(&placed).await?;
-                }
-                Ok(steps)
+            ListEntry::Directory(original) => {
+                self.place_directory(parent, path, original, known_entry, live_entry).await
             }
         }
     }
 
-    /// Returns what the goal has under a name in a directory, or that directory itself.
-    async fn wanted(&self, start: Revision, name: Option<FileName>) -> Result<Option<ListEntry>, MirrorError> {
-        Ok(self.source.open_in_snapshot(&OpenInSnapshot { start, name }).await.map_err(MirrorError::Source)?.entry)
+    /// Returns true if a live entry can serve as the copy of a source inode that is not known.
+    async fn try_reuse(
+        &self,
+        live_entry: &ListEntry,
+        goal_entry: &ListEntry,
+        trace: Option<&TracedInode>,
+    ) -> Result<bool, MirrorError> {
+        // Without a base, keep a file if this round wrote it, or if it has the right bytes.
+        if self.plan.common.is_none()
+            && let ListEntry::File(live_file) = live_entry
+            && let ListEntry::File(info) = goal_entry
+        {
+            let is_from_this_round = live_file.commit >= self.plan.first_commit;
+            return Ok(is_from_this_round || self.adopt(live_file, GoalFile { info, trace }).await?);
+        }
+
+        // Keep an entry of the right type that the checkpoint lacks: an earlier run of this round created it.
+        let has_same_type = is_directory(live_entry) == is_directory(goal_entry);
+        Ok(has_same_type && !self.is_in_checkpoint(live_entry).await?)
     }
 
-    /// Returns the last commit and the digests of a file in the goal, which its entry lacks.
-    async fn traced(&self, wanted: &ListEntry) -> Result<Option<TracedInode>, MirrorError> {
-        let ListEntry::File(file) = wanted else { return Ok(None) };
+    /// Puts the copy of a directory at `path`, and returns the steps that compare its entries.
+    ///
+    /// `live_entry` is the directory at `path`, if any. The caller has already moved a wrong entry aside.
+    async fn place_directory(
+        &self,
+        parent: &PlacedDirectory,
+        path: FilePath,
+        original: DirectoryInfo,
+        known_entry: Option<KnownEntry>,
+        live_entry: Option<ListEntry>,
+    ) -> Result<Vec<WalkStep>, MirrorError> {
+        let path_below_root = NameBytes::concat(&[&parent.path, &path.name.prefix()]);
+        let is_new = live_entry.is_none() && known_entry.is_none();
+
+        let live_inode = if let Some(entry) = live_entry {
+            entry.inode()
+        } else if let Some(known_entry) = known_entry {
+            self.move_directory(known_entry.live_inode(), path).await?;
+            known_entry.live_inode()
+        } else {
+            self.target.make_new_directory(path, original.attributes).await?.inode
+        };
+
+        let in_goal = Revision { inode: original.inode, ..parent.in_goal };
+        let directory = Arc::new(PlacedDirectory { original, in_goal, path: path_below_root, live_inode, is_new });
+        let steps = self.first_steps(&directory);
+        if steps.is_empty() {
+            self.finish_directory(&directory).await?;
+        }
+        Ok(steps)
+    }
+
+    /// Looks up `name` below `start` in a source snapshot. `None` looks up `start` itself.
+    async fn find_at_source(&self, start: Revision, name: Option<FileName>) -> Result<Option<ListEntry>, MirrorError> {
+        let request = OpenInSnapshot { start, name };
+        let reply = self.source.open_in_snapshot(&request).await.map_err(MirrorError::Source)?;
+        Ok(reply.entry)
+    }
+
+    /// Fetches the last commit and the digests of a file in the goal, which its entry lacks.
+    async fn trace_file(&self, goal_entry: &ListEntry) -> Result<Option<TracedInode>, MirrorError> {
+        let ListEntry::File(file) = goal_entry else { return Ok(None) };
         self.source.trace(file.revision()).await.map_err(MirrorError::Source)
     }
 
-    /// Returns the copy of a known inode in the checkpoint, and its last commit in the base.
-    async fn known(&self, wanted: &ListEntry) -> Result<Option<(ListEntry, Option<CommitNumber>)>, MirrorError> {
-        let Some([base, checkpoint]) = self.base else { return Ok(None) };
-        let traced = self.source.trace(Revision { inode: wanted.inode(), commit: base }).await;
-        let Some(traced) = traced.map_err(MirrorError::Source)? else { return Ok(None) };
-        let start = Revision { inode: self.root.in_snapshots(), commit: checkpoint };
-        let name = Some(FileName::new(traced.name.without_slash()).map_err(ClientError::from)?);
-        let copy = self.target.open_in_snapshot(&OpenInSnapshot { start, name }).await?.entry;
-        let copy = copy.filter(|copy| is_directory(copy) == is_directory(wanted)).ok_or(MirrorError::Differs)?;
-        Ok(Some((copy, traced.commit)))
+    /// Finds the target's copy of a source inode. Returns `None` if the base lacks the inode.
+    async fn find_known(&self, goal_entry: &ListEntry) -> Result<Option<KnownEntry>, MirrorError> {
+        let Some(common) = self.plan.common else { return Ok(None) };
+
+        // Ask the source for the inode's path in the base.
+        let in_base = Revision { inode: goal_entry.inode(), commit: common.base };
+        let Some(trace) = self.source.trace(in_base).await.map_err(MirrorError::Source)? else { return Ok(None) };
+        let name = FileName::new(trace.name.without_slash()).map_err(ClientError::from)?;
+
+        // The checkpoint must have the copy at the same path.
+        let start = Revision { inode: self.plan.target_root.in_snapshots(), commit: common.checkpoint };
+        let request = OpenInSnapshot { start, name: Some(name) };
+        match self.target.open_in_snapshot(&request).await?.entry {
+            Some(copy) if is_directory(&copy) == is_directory(goal_entry) => {
+                Ok(Some(KnownEntry { in_base, commit: trace.commit, copy }))
+            }
+            _ => Err(MirrorError::Differs),
+        }
     }
 
-    async fn is_in_checkpoint(&self, live: &ListEntry) -> Result<bool, ClientError> {
-        let Some([_, commit]) = self.base else { return Ok(false) };
-        Ok(self.target.trace(Revision { inode: live.inode(), commit }).await?.is_some())
+    async fn is_in_checkpoint(&self, live_entry: &ListEntry) -> Result<bool, ClientError> {
+        let Some(common) = self.plan.common else { return Ok(false) };
+
+        let revision = Revision { inode: live_entry.inode(), commit: common.checkpoint };
+        Ok(self.target.trace(revision).await?.is_some())
     }
 
-    /// Moves a name to the work directory, unless another step has just moved its directory to the right place.
+    /// Moves `inode` from the path `from` to the work directory.
     async fn move_aside(&self, from: &FilePath, inode: InodeId) -> Result<(), MirrorError> {
-        let to = self.in_work(format!("old-{:032x}", self.target.client.world.entropy.wide_number())).await?;
-        let moving = self.moving.lock().await;
-        if self.target.find(FileTarget::Path(from.clone())).await?.is_none_or(|present| present.inode() != inode) {
+        let work_name = format!("old-{:032x}", self.target.client.world.entropy.wide_number());
+        let to = self.make_work_path(work_name).await?;
+
+        // Look the name up again under the lock: another step may have just moved this directory to its final path.
+        let guard = self.move_lock.lock().await;
+        let current_inode = self.target.find(FileTarget::Path(from.clone())).await?.map(|entry| entry.inode());
+        if current_inode != Some(inode) {
             return Ok(());
         }
-        let moved =
+        let result =
             self.target.rename(MoveName { from: from.clone(), to, replaces: false, expected: Some(inode) }).await;
-        drop(moving);
-        let is_too_long = matches!(moved, Err(ClientError::Refused(Refusal::TooDeep | Refusal::NameTooLong)));
-        if !is_too_long || self.stays(inode).await? {
-            return Ok(moved.map(drop)?);
+        drop(guard);
+
+        // The paths below a directory can become too long in the work directory. If the goal lacks that directory, only its entries need to be saved.
+        let Err(error) = result else { return Ok(()) };
+        let is_too_long = matches!(error, ClientError::Refused(Refusal::TooDeep | Refusal::NameTooLong));
+        if is_too_long && self.is_deleted_at_source(inode).await? {
+            return self.dismantle_directory(from, inode).await;
         }
-        // The directory's names would be too long in the work directory. The goal lacks it, so move its entries one by one and remove it.
+        Err(error.into())
+    }
+
+    /// Moves a directory's entries aside one by one, and then removes the directory.
+    async fn dismantle_directory(&self, path: &FilePath, inode: InodeId) -> Result<(), MirrorError> {
         let request = ListLevel { start: inode, prefix: NameBytes::default(), after: None, limit: DELETED_AT_ONCE };
+
         loop {
             let entries = self.target.list_level_page(&request).await?.entries;
             if entries.is_empty() {
-                return Ok(self.target.remove_directory(from.clone(), false, Some(inode)).await?);
+                return Ok(self.target.remove_directory(path.clone(), false, Some(inode)).await?);
             }
+
             for entry in entries {
-                Box::pin(self.move_aside(&FilePath::in_directory(inode, name_of(&entry)), entry.inode())).await?;
+                let entry_path = FilePath::in_directory(inode, name_of(&entry));
+                Box::pin(self.move_aside(&entry_path, entry.inode())).await?;
             }
         }
     }
 
-    /// Returns true if an inode of the tree is the copy of one that the goal has too.
-    async fn stays(&self, inode: InodeId) -> Result<bool, MirrorError> {
-        let Some([base, checkpoint]) = self.base else { return Ok(true) };
-        let Some(traced) = self.target.trace(Revision { inode, commit: checkpoint }).await? else { return Ok(true) };
-        let name = FileName::new(traced.name.without_slash()).map_err(ClientError::from)?;
-        let original = self.wanted(Revision { commit: base, ..self.top }, Some(name)).await?;
-        let Some(original) = original else { return Ok(false) };
-        let in_goal = self.source.trace(Revision { inode: original.inode(), ..self.top }).await;
-        Ok(in_goal.map_err(MirrorError::Source)?.is_some())
+    /// Returns true if a target inode is in the checkpoint, but the goal lacks its original.
+    async fn is_deleted_at_source(&self, inode: InodeId) -> Result<bool, MirrorError> {
+        let Some(common) = self.plan.common else { return Ok(false) };
+
+        // The original has the same path in the base as the copy has in the checkpoint.
+        let in_checkpoint = Revision { inode, commit: common.checkpoint };
+        let Some(trace) = self.target.trace(in_checkpoint).await? else { return Ok(false) };
+        let name = FileName::new(trace.name.without_slash()).map_err(ClientError::from)?;
+        let base_root = Revision { commit: common.base, ..self.plan.goal_root };
+        let Some(original) = self.find_at_source(base_root, Some(name)).await? else { return Ok(true) };
+
+        let in_goal = Revision { inode: original.inode(), ..self.plan.goal_root };
+        Ok(self.source.trace(in_goal).await.map_err(MirrorError::Source)?.is_none())
     }
 
-    /// Moves a directory to `to`. This cannot form a cycle, because all directories above `to` are already in their final places.
-    async fn move_directory(&self, inode: InodeId, to: FilePath) -> Result<InodeId, MirrorError> {
-        let _moving = self.moving.lock().await;
-        let Some(ListEntry::Directory(now)) = self.target.find(FileTarget::Inode(inode)).await? else {
+    /// Moves a directory from wherever it is now to `to`.
+    ///
+    /// This cannot form a cycle, because all directories above `to` are already at their final paths.
+    async fn move_directory(&self, inode: InodeId, to: FilePath) -> Result<(), MirrorError> {
+        let _guard = self.move_lock.lock().await;
+        let Some(ListEntry::Directory(directory)) = self.target.find(FileTarget::Inode(inode)).await? else {
             return Err(MirrorError::Differs);
         };
-        let from = FilePath::in_directory(now.parent, FileName::new(now.name.base()).map_err(ClientError::from)?);
+
+        let name = FileName::new(directory.name.base()).map_err(ClientError::from)?;
+        let from = FilePath::in_directory(directory.parent, name);
         self.target.rename(MoveName { from, to, replaces: false, expected: Some(inode) }).await?;
-        Ok(inode)
+        Ok(())
     }
 
-    /// Sets the attributes of a directory. Runs after its last step, because a change to its entries would change its mtime.
-    async fn finish(&self, directory: &PlacedDirectory) -> Result<(), MirrorError> {
-        let DirectoryInfo { attributes, ref extended, is_kept, .. } = directory.wanted;
-        let is_equal =
-            |live: &DirectoryInfo| (live.attributes, &live.extended, live.is_kept) == (attributes, extended, is_kept);
-        if !matches!(self.target.find(FileTarget::Inode(directory.live)).await?, Some(ListEntry::Directory(live)) if is_equal(&live))
+    /// Gives a directory the attributes of its original, unless it already has them.
+    ///
+    /// This runs after the directory's last step, because changing an entry changes the directory's mtime.
+    async fn finish_directory(&self, directory: &PlacedDirectory) -> Result<(), MirrorError> {
+        let original = &directory.original;
+        if let Some(ListEntry::Directory(copy)) = self.target.find(FileTarget::Inode(directory.live_inode)).await?
+            && copy.attributes == original.attributes
+            && copy.extended == original.extended
+            && copy.is_kept == original.is_kept
         {
-            let facts = SetMirroredFacts {
-                inode: directory.live,
-                attributes,
-                extended: extended.clone(),
-                digests: None,
-                is_kept,
-            };
-            self.target.set_mirrored_facts(facts).await?;
+            return Ok(());
+        }
+
+        let request = SetMirroredFacts {
+            inode: directory.live_inode,
+            attributes: original.attributes,
+            extended: original.extended.clone(),
+            digests: None,
+            is_kept: original.is_kept,
+        };
+        Ok(self.target.set_mirrored_facts(request).await?)
+    }
+
+    fn work_directory_path(&self) -> Result<FilePath, ClientError> {
+        let name = FileName::new(self.plan.goal.work_directory())?;
+        Ok(FilePath::in_directory(self.plan.target_root, name))
+    }
+
+    /// Creates the work directory if necessary, and returns the path of `name` in it.
+    pub async fn make_work_path(&self, name: String) -> Result<FilePath, ClientError> {
+        let create = async || {
+            let attributes = FileAttributes { mode: Some(0o700.into()), ..self.plan.goal.time.into() };
+            self.target.make_directory(self.work_directory_path()?, attributes).await.map(|directory| directory.inode)
+        };
+        let directory = *self.work_directory.get_or_try_init(create).await?;
+
+        Ok(FilePath::in_directory(directory, FileName::new(name)?))
+    }
+
+    /// Looks up a file in the work directory, without creating that directory.
+    pub async fn find_work_file(&self, name: &str) -> Result<Option<FileInfo>, ClientError> {
+        let name = FileName::new(format!("{}/{name}", self.plan.goal.work_directory()))?;
+        let path = FilePath::in_directory(self.plan.target_root, name);
+        Ok(self.target.find(FileTarget::Path(path)).await?.and_then(file_of))
+    }
+
+    /// Removes the work directory, if this run or an earlier one created it.
+    async fn remove_work_directory(&self) -> Result<(), ClientError> {
+        let path = self.work_directory_path()?;
+        if let Some(directory) = self.target.find(FileTarget::Path(path.clone())).await? {
+            self.remove_recursively(path, directory.inode()).await?;
         }
         Ok(())
     }
 
-    fn work_path(&self) -> Result<FilePath, ClientError> {
-        Ok(FilePath::in_directory(self.root, FileName::new(self.goal.work_directory())?))
-    }
+    /// Moves a directory and everything below it to the trash.
+    async fn remove_recursively(&self, path: FilePath, inode: InodeId) -> Result<(), ClientError> {
+        let request = ListLevel { start: inode, prefix: NameBytes::default(), after: None, limit: DELETED_AT_ONCE };
 
-    /// Returns the path of a name in the work directory, and creates that if necessary.
-    pub async fn in_work(&self, name: String) -> Result<FilePath, ClientError> {
-        let make = async || {
-            let attributes = FileAttributes { mode: Some(0o700.into()), ..self.goal.time.into() };
-            self.target.make_directory(self.work_path()?, attributes).await.map(|work| work.inode)
-        };
-        Ok(FilePath::in_directory(*self.work.get_or_try_init(make).await?, FileName::new(name)?))
-    }
-
-    /// Returns the file with a name in the work directory, if there is one.
-    pub async fn find_in_work(&self, name: &str) -> Result<Option<FileInfo>, ClientError> {
-        let path = FilePath::in_directory(self.root, FileName::new(format!("{}/{name}", self.goal.work_directory()))?);
-        Ok(self.target.find(FileTarget::Path(path)).await?.and_then(file_of))
-    }
-
-    /// Moves a directory to the trash, with all that is below it.
-    async fn remove_directory(&self, path: FilePath, start: InodeId) -> Result<(), ClientError> {
-        let request = ListLevel { start, prefix: NameBytes::default(), after: None, limit: DELETED_AT_ONCE };
         loop {
-            let (entries, mut files) = (self.target.list_level_page(&request).await?.entries, Vec::new());
+            let entries = self.target.list_level_page(&request).await?.entries;
             if entries.is_empty() {
-                return self.target.remove_directory(path, false, Some(start)).await;
+                return self.target.remove_directory(path, false, Some(inode)).await;
             }
+
+            let mut files = Vec::new();
             for entry in entries {
-                let (path, inode) = (FilePath::in_directory(start, name_of(&entry)), entry.inode());
+                let entry_path = FilePath::in_directory(inode, name_of(&entry));
                 if is_directory(&entry) {
-                    Box::pin(self.remove_directory(path, inode)).await?;
+                    Box::pin(self.remove_recursively(entry_path, entry.inode())).await?;
                 } else {
-                    files.push(DeleteFile { path, expected: Some(inode) });
+                    files.push(DeleteFile { path: entry_path, expected: Some(entry.inode()) });
                 }
             }
+
             if !files.is_empty() {
                 self.target.delete_listed(files).await?;
             }
@@ -414,16 +593,23 @@ impl<'p> Walk<'p> {
 }
 
 impl Tree {
-    /// Returns the name, last commit and digests of an inode in a snapshot, or `None` if the snapshot lacks the inode.
+    /// Returns an inode's path, last commit and digests in a snapshot, if it exists there.
     pub(crate) async fn trace(&self, revision: Revision) -> Result<Option<TracedInode>, ClientError> {
         self.client.leader.ask(&TraceInode { revision }, Subject::File(&FileTarget::Revision(revision))).await
     }
 
-    /// Sets the attributes and digests of an inode in a target. This tree must have the session of its round.
+    /// Sets the attributes and digests of an inode in a mirror target.
+    ///
+    /// This tree must use the session that owns the round.
     pub(crate) async fn set_mirrored_facts(&self, facts: SetMirroredFacts) -> Result<(), ClientError> {
         let target = FileTarget::Inode(facts.inode);
         self.ask_once(facts, Subject::File(&target)).await
     }
+}
+
+/// Makes a step in `directory` from each action.
+fn steps_in(directory: &Arc<PlacedDirectory>, actions: Vec<StepAction>) -> Vec<WalkStep> {
+    actions.into_iter().map(|action| WalkStep { directory: Arc::clone(directory), action }).collect()
 }
 
 fn is_directory(entry: &ListEntry) -> bool {

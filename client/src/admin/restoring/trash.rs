@@ -12,42 +12,54 @@ use std::time::Duration;
 impl Tree {
     /// Counts what [`Tree::purge_all`] would purge.
     pub async fn count_deleted(&self, selections: &[Selection]) -> Result<Removal, ClientError> {
-        let mut found = Removal::default();
+        let mut totals = Removal::default();
         for selection in selections {
             let mut trash = TrashListing::new(self, selection.text(), selection.is_file());
             while let Some(item) = trash.next().await? {
-                found.add(&item.entry);
+                totals.add(&item.entry);
             }
         }
-        Ok(found)
+
+        Ok(totals)
     }
 
     /// Calls [`Tree::purge`] for each selection, and returns the sums.
     pub async fn purge_all(&self, selections: &[Selection]) -> Result<Purged, ClientError> {
-        let mut all = Purged::default();
+        let mut totals = Purged::default();
         for selection in selections {
             // Skip a name without trash items. Purging it needs rights on its parent, which the owner of a directory of that name may lack.
             if selection.is_file() && TrashListing::new(self, selection.text(), true).next().await?.is_none() {
                 continue;
             }
+
             let Purged { files, bytes, more } = self.purge(selection.text(), selection.is_file()).await?;
-            all = Purged { files: all.files + files, bytes: all.bytes.saturating_add(bytes), more };
+            totals = Purged { files: totals.files + files, bytes: totals.bytes.saturating_add(bytes), more };
         }
-        Ok(all)
+
+        Ok(totals)
     }
 
-    /// True if a file with this name was deleted later than anything in a directory with this name. Deletions that are older than
-    /// `since` are ignored.
+    /// Returns true if the last deletion at `name` was of a file, not inside a directory.
+    ///
+    /// Deletions that are older than `since` are ignored.
     pub async fn was_file_deleted_last(&self, name: &FileName, since: Option<Duration>) -> Result<bool, ClientError> {
         let last_deletion = async |mut trash: TrashListing<'_>| {
-            let mut last = None;
+            let mut last_number = None;
             while let Some(DeletedFile { reason, removed_ms, number, .. }) = trash.next().await? {
                 let is_recent = since.is_none_or(|since| Duration::from_millis(removed_ms) <= since);
-                last = last.max((reason == RemovalReason::Deleted && is_recent).then_some(number));
+                if reason == RemovalReason::Deleted && is_recent {
+                    last_number = last_number.max(Some(number));
+                }
             }
-            Ok::<_, ClientError>(last)
+            Ok::<_, ClientError>(last_number)
         };
-        let file = last_deletion(TrashListing::new(self, name.into(), true)).await?;
-        Ok(file.is_some() && file > last_deletion(TrashListing::new(self, name.prefix(), false)).await?)
+
+        let file_deletion = last_deletion(TrashListing::new(self, name.into(), true)).await?;
+        if file_deletion.is_none() {
+            return Ok(false);
+        }
+
+        let directory_deletion = last_deletion(TrashListing::new(self, name.prefix(), false)).await?;
+        Ok(file_deletion > directory_deletion)
     }
 }

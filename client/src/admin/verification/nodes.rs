@@ -1,7 +1,6 @@
-//! Asks storage nodes to check their copies: a few requests at a time for each node.
+//! Asks storage nodes to check their replicas, a few requests per node at a time.
 //!
-//! A node that does not respond is asked again for a while. After that, its other copies are skipped, so that it does
-//! not delay the checks of other nodes. From time to time, one request finds out whether it responds again.
+//! Requests to an unresponsive node are retried for a while. After that, the node is skipped, so that it does not delay the checks of other nodes. From time to time, one request probes whether it is back.
 
 use crate::files::context::ClientContext;
 use dfs_core::id::{NodeId, Role};
@@ -17,9 +16,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-/// Time for which a node that does not respond is not asked again.
+/// How long an unresponsive node is skipped before the next probe.
 const SKIP_FOR: Duration = Duration::from_secs(30);
-/// The lowest speed at which a working disk is expected to read copies.
+/// The lowest speed at which a working disk is expected to read replicas.
 const DISK_BYTES_PER_SECOND_MIN: u32 = 256 * 1024;
 
 /// The storage nodes that a verification asks.
@@ -28,13 +27,14 @@ pub(super) struct CheckingNodes(Mutex<BTreeMap<NodeId, Arc<CheckingNode>>>);
 
 #[derive(Debug)]
 struct CheckingNode {
+    /// Limits the concurrent requests to the node.
     permits: Semaphore,
-    /// When the client last gave up waiting for the node. Absent if the node has responded since.
-    given_up: Mutex<Option<Instant>>,
+    /// When the node last timed out or was probed. `None` if it has responded since.
+    skipped_since: Mutex<Option<Instant>>,
 }
 
 impl CheckingNodes {
-    /// Asks a node to check copies with a total size of `bytes` bytes. Returns their states in the same order.
+    /// Asks a node to check replicas of `bytes` bytes in total. Returns their states in order.
     ///
     /// # Errors
     /// The node did not respond for [`read_timeout`](crate::ClientSettings::read_timeout), or refused the request.
@@ -47,50 +47,61 @@ impl CheckingNodes {
     ) -> Result<Vec<CopyState>, CallError> {
         let node = Arc::clone(self.0.lock().entry(address.node).or_insert_with(|| {
             let permits = Semaphore::new(COPY_CHECKS_PER_CLIENT_MAX);
-            Arc::new(CheckingNode { permits, given_up: Mutex::default() })
+            Arc::new(CheckingNode { permits, skipped_since: Mutex::default() })
         }));
         let _permit = node.permits.acquire().await.expect("the semaphore is never closed");
-        let (began, mut failures) = (client.world.scope.stopwatch(), 0);
+
+        let stopwatch = client.world.scope.stopwatch();
+        let mut failures = 0;
         loop {
-            let given_up = *node.given_up.lock();
-            if given_up.is_some_and(|given_up| given_up.elapsed() < SKIP_FOR) {
+            let skipped_since = *node.skipped_since.lock();
+            if skipped_since.is_some_and(|start| start.elapsed() < SKIP_FOR) {
                 return Err(CallError::TimedOut);
             }
-            if given_up.is_some() {
-                // Only this request finds out whether the node responds again. The others skip the node meanwhile.
-                *node.given_up.lock() = Some(Instant::now());
+
+            // Restart the timer during a probe, so that the other requests keep skipping the node.
+            let is_probe = skipped_since.is_some();
+            if is_probe {
+                *node.skipped_since.lock() = Some(Instant::now());
             }
+
             let error = match ask(client, address, request, bytes).await {
                 Ok(states) => {
-                    node.given_up.lock().take();
+                    node.skipped_since.lock().take();
                     return Ok(states);
                 }
                 Err(error) if !error.is_retryable() => return Err(error),
                 Err(error) => error,
             };
+
             tracing::debug!(node = %address.node, %error, "a storage node did not check its copies");
-            if given_up.is_some() || began.elapsed() >= client.settings.read_timeout {
-                *node.given_up.lock() = Some(Instant::now());
+            if is_probe || stopwatch.elapsed() >= client.settings.read_timeout {
+                *node.skipped_since.lock() = Some(Instant::now());
                 return Err(error);
             }
+
             failures += 1;
             sleep(PEER_BACKOFF.after(failures, client.world.entropy.number())).await;
         }
     }
 }
 
+/// Sends one request, with a deadline that leaves the disk time to read `bytes` bytes.
 async fn ask(
     client: &ClientContext,
     address: NodeAddress,
     request: &CheckCopies,
     bytes: u32,
 ) -> Result<Vec<CopyState>, CallError> {
-    let to = Destination { address: address.address, role: Role::Storage, node: Some(address.node) };
-    let reading = Duration::from_secs((bytes / DISK_BYTES_PER_SECOND_MIN).into());
-    let (silence, deadline) =
-        (client.settings.stall_timeout, Instant::now() + client.settings.operation_timeout + reading);
-    let mut exchange = client.peers.open_patiently(&to, ConnectionClass::Control, request, silence, deadline).await?;
+    let destination = Destination { address: address.address, role: Role::Storage, node: Some(address.node) };
+    let read_time = Duration::from_secs((bytes / DISK_BYTES_PER_SECOND_MIN).into());
+    let stall_timeout = client.settings.stall_timeout;
+    let deadline = Instant::now() + client.settings.operation_timeout + read_time;
+
+    let mut exchange =
+        client.peers.open_patiently(&destination, ConnectionClass::Control, request, stall_timeout, deadline).await?;
     exchange.finish().await?;
     let CheckedCopies { states } = exchange.receive_message().await?;
+
     if states.len() == request.copies.len() { Ok(states) } else { Err(CallError::Broken) }
 }

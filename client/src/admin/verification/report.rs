@@ -11,7 +11,7 @@ use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximum number of files with damaged or missing copies that a report lists. Others are only counted.
+/// Maximum number of affected files that a report lists. The rest are only counted.
 const AFFECTED_FILES_MAX: usize = 1000;
 
 /// Collects the results of a verification while it runs. Clones share them.
@@ -25,74 +25,75 @@ pub struct VerificationReport {
     pub files: u64,
     /// Number of other references that were verified, by their kind.
     pub others: BTreeMap<ReferenceKind, u64>,
-    /// True if the metadata leader runs a release that cannot list these.
+    /// True if the leader's release cannot list references other than files.
     pub is_partial: bool,
-    /// Number of them that the caller may not read.
+    /// Number of references that the caller may not read.
     pub denied: u64,
-    /// Number of files that others deleted for good meanwhile.
+    /// Number of files that were permanently deleted during the verification.
     pub gone: u64,
-    /// Number of chunks of these files. Chunks that several files use are counted once.
+    /// Number of verified chunks. A chunk that several files share counts once.
     pub chunks: u64,
-    /// Number of chunks of which no copy is intact. Without repair from another source, their files are damaged.
+    /// Number of chunks without an intact replica. Their files are damaged.
     pub lost_chunks: u64,
-    /// Number of further such chunks, whose references are given up.
+    /// Number of lost chunks of abandoned references. They do not count in `lost_chunks`.
     pub given_up_chunks: u64,
-    /// Number of copies that uploads or repair have yet to make. Copies of files with several extents are not
-    /// counted.
+    /// Number of replicas that uploads or repair have yet to make.
+    ///
+    /// Files with several extents are not counted.
     pub copies_to_make: u64,
-    /// Total size of the files' contents whose copies were checked, in bytes.
+    /// Total size of the checked file contents, in bytes.
     pub bytes: u64,
-    /// The copies on each storage node.
+    /// The replica counts of each storage node.
     pub nodes: BTreeMap<NodeId, CopyCounts>,
-    /// The first files with damaged or missing copies, at most 1000.
+    /// The first files with damaged or missing replicas, at most 1000.
     pub affected: Vec<AffectedFile>,
-    /// Number of all files with such copies.
+    /// Total number of files with damaged or missing replicas.
     pub affected_files: u64,
 }
 
-/// How many copies of chunks are in which state.
+/// The number of replicas in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CopyCounts {
-    /// Number of intact copies.
+    /// Number of intact replicas.
     pub intact: u64,
-    /// Total size of the intact copies in bytes.
+    /// Total size of the intact replicas in bytes.
     pub intact_bytes: u64,
-    /// Number of copies that do not match their checksum, or that their disk cannot read.
+    /// Number of replicas that do not match their checksum, or that their disk cannot read.
     pub damaged: u64,
-    /// Number of copies that their node does not have.
+    /// Number of replicas that their node does not have.
     pub missing: u64,
-    /// Number of copies whose node did not respond, or could not use its disk.
+    /// Number of replicas whose node did not respond, or could not use its disk.
     pub unchecked: u64,
 }
 
-/// A file or other reference with damaged or missing copies.
+/// A file or other reference with damaged or missing replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AffectedFile {
     /// The name of the file.
     pub name: FileName,
-    /// What it is.
+    /// The kind of reference, such as a file or an older version.
     pub role: ReferenceRole,
-    /// Its file; absent for an open upload.
+    /// The reference's inode. An open upload has none.
     pub inode: Option<InodeId>,
-    /// What is wrong with its copies.
+    /// The problems with its replicas.
     pub problems: CopyProblems,
 }
 
-/// The copies of a file that are not intact or were not checked.
+/// The numbers of a file's replicas that are not intact or were not checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CopyProblems {
-    /// Number of damaged copies.
+    /// Number of damaged replicas.
     pub damaged: u64,
-    /// Number of copies that their node does not have.
+    /// Number of replicas that their node does not have.
     pub missing: u64,
-    /// Number of copies that were not checked.
+    /// Number of replicas that were not checked.
     pub unchecked: u64,
-    /// Number of chunks of which no copy is intact.
+    /// Number of chunks without an intact replica.
     pub lost_chunks: u64,
 }
 
 impl CopyCounts {
-    /// Returns the number of copies that were checked.
+    /// Returns the number of replicas that were checked.
     #[must_use]
     pub fn checked(&self) -> u64 {
         self.intact + self.damaged + self.missing
@@ -108,11 +109,13 @@ impl CopyCounts {
 }
 
 impl VerificationReport {
-    /// Returns the sum of the copies on all nodes.
+    /// Returns the replica counts of all nodes together.
     #[must_use]
     pub fn copies(&self) -> CopyCounts {
         let mut sum = CopyCounts::default();
-        self.nodes.values().for_each(|copies| sum.add(copies));
+        for counts in self.nodes.values() {
+            sum.add(counts);
+        }
         sum
     }
 }
@@ -137,12 +140,13 @@ impl Verification {
         report.given_up_chunks += group.given_up_chunks;
         report.copies_to_make += group.copies_to_make;
         report.bytes += group.bytes;
+
         for (node, copies) in &group.nodes {
             report.nodes.entry(*node).or_default().add(copies);
         }
     }
 
-    /// Counts bytes whose copies were already checked for another file.
+    /// Counts bytes whose replicas were already checked for another file.
     pub(super) fn add_known(&self, bytes: u64) {
         self.0.lock().bytes += bytes;
     }
@@ -159,6 +163,7 @@ impl Verification {
         self.0.lock().is_partial = true;
     }
 
+    /// Counts a verified reference, and lists it if it has damaged or missing replicas.
     pub(super) fn add_reference(
         &self,
         name: &FileName,
@@ -172,9 +177,11 @@ impl Verification {
         } else {
             *report.others.entry(role.kind()).or_default() += 1;
         }
+
         if problems.damaged + problems.missing + problems.lost_chunks == 0 {
             return;
         }
+
         report.affected_files += 1;
         if report.affected.len() < AFFECTED_FILES_MAX {
             report.affected.push(AffectedFile { name: name.clone(), role, inode, problems });
@@ -191,15 +198,76 @@ impl CopyProblems {
     }
 }
 
-/// The copies of a group's chunks on one node.
+/// One node's reply about its replicas of a group's chunks.
 #[derive(Clone, Debug)]
 pub(super) struct CheckedHolder {
     pub(super) node: NodeId,
-    /// The state of each copy by the chunk's position in the group. `None` if the node did not check the copy.
+    /// Each chunk's slot in the group, and its replica's state. `None` means unchecked.
     pub(super) states: Vec<(u32, Option<CopyState>)>,
 }
 
-/// The copies of up to 16 consecutive chunks.
+impl CheckedHolder {
+    fn missing_slots(&self) -> impl Iterator<Item = u32> {
+        self.states.iter().filter(|(_, state)| *state == Some(CopyState::Missing)).map(|(slot, _)| *slot)
+    }
+
+    pub(super) fn has_missing(&self) -> bool {
+        self.missing_slots().next().is_some()
+    }
+
+    /// Returns true if the only problems are missing replicas that have moved elsewhere.
+    ///
+    /// A replica has moved if `new_group` lists enough holders of its chunk, but not this node.
+    pub(super) fn is_explained_by_moves(&self, new_group: &GroupLocations, replication: u8) -> bool {
+        let has_moved = |slot: u32| {
+            let mut holders = new_group.holders.iter().filter(|holder| holder.held.has(slot));
+            holders.clone().count() >= usize::from(replication) && holders.all(|holder| holder.node != self.node)
+        };
+
+        self.states.iter().all(|(slot, state)| match state {
+            Some(CopyState::Intact { .. }) | None => true,
+            Some(CopyState::Missing) => has_moved(*slot),
+            Some(CopyState::Damaged | CopyState::Unreadable) => false,
+        })
+    }
+}
+
+/// The data or the parity of an erasure-coded group, with the replies of its holders.
+pub(super) struct GroupReplies<'g> {
+    pub(super) locations: &'g GroupLocations,
+    pub(super) holders: Vec<CheckedHolder>,
+}
+
+impl GroupReplies<'_> {
+    /// Returns true if `new_group` still lists a replica that its node reported as missing.
+    pub(super) fn lacks_replica_listed_in(&self, new_group: &GroupLocations) -> bool {
+        let is_listed = |node: NodeId, slot: u32| {
+            let chunk = self.locations.group.chunk(slot);
+            if new_group.parity.is_none() && chunk.group().is_parity() {
+                return false;
+            }
+            let holders = new_group.holders_beside(chunk);
+            holders.iter().any(|holder| holder.node == node && holder.worth_trying().has(chunk.slot()))
+        };
+
+        self.holders.iter().any(|holder| holder.missing_slots().any(|slot| is_listed(holder.node, slot)))
+    }
+
+    /// Returns true if `node` has a replica of `chunk` that is intact or was not checked.
+    fn may_be_intact(&self, chunk: ChunkIndex, node: NodeId) -> bool {
+        let mut states = self.holders.iter().filter(|holder| holder.node == node).flat_map(|holder| &holder.states);
+        let Some((_, state)) = states.find(|(slot, _)| *slot == chunk.slot()) else { return false };
+
+        let expected_checksum = self.locations.chunks.get(chunk.slot() as usize).map(|chunk| chunk.checksum);
+        match state {
+            Some(CopyState::Intact { checksum }) => Some(*checksum) == expected_checksum,
+            Some(CopyState::Damaged | CopyState::Missing) => false,
+            Some(CopyState::Unreadable) | None => true,
+        }
+    }
+}
+
+/// The verification totals for one group of up to 16 consecutive chunks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct CheckedGroup {
     chunks: u64,
@@ -211,8 +279,9 @@ pub(super) struct CheckedGroup {
 }
 
 impl CheckedGroup {
-    /// Compares what the nodes have found with the metadata. Each chunk should have `replication` copies. `length`
-    /// returns the length of the chunk at a position in the group.
+    /// Compares the nodes' replies with the metadata.
+    ///
+    /// Each chunk should have `replication` replicas. `length` returns the length of the chunk in a slot of the group.
     pub(super) fn new(
         group: &GroupLocations,
         replication: u8,
@@ -220,91 +289,105 @@ impl CheckedGroup {
         length: impl Fn(u32) -> u32,
     ) -> CheckedGroup {
         let slots = 0..u32::try_from(group.chunks.len()).unwrap_or(u32::MAX);
-        // Chunks with a copy that is intact, or that may be.
-        let mut kept = ChunkMask::EMPTY;
+
+        // A chunk survives if one of its replicas is intact or unchecked.
+        let mut survivors = ChunkMask::EMPTY;
         let mut nodes = Vec::new();
         for CheckedHolder { node, states, .. } in holders {
-            let mut copies = CopyCounts::default();
+            let mut counts = CopyCounts::default();
             for (slot, state) in states {
-                let expected = group.chunks.get(*slot as usize).map(|chunk| chunk.checksum);
+                let expected_checksum = group.chunks.get(*slot as usize).map(|chunk| chunk.checksum);
                 match state {
-                    Some(CopyState::Intact { checksum }) if Some(*checksum) == expected => {
-                        copies.intact += 1;
-                        copies.intact_bytes += u64::from(length(*slot));
-                        kept = kept.union(ChunkMask::of(*slot));
+                    Some(CopyState::Intact { checksum }) if Some(*checksum) == expected_checksum => {
+                        counts.intact += 1;
+                        counts.intact_bytes += u64::from(length(*slot));
+                        survivors = survivors.union(ChunkMask::of(*slot));
                     }
-                    Some(CopyState::Intact { .. } | CopyState::Damaged) => copies.damaged += 1,
-                    Some(CopyState::Missing) => copies.missing += 1,
+                    Some(CopyState::Intact { .. } | CopyState::Damaged) => counts.damaged += 1,
+                    Some(CopyState::Missing) => counts.missing += 1,
                     Some(CopyState::Unreadable) | None => {
-                        copies.unchecked += 1;
-                        kept = kept.union(ChunkMask::of(*slot));
+                        counts.unchecked += 1;
+                        survivors = survivors.union(ChunkMask::of(*slot));
                     }
                 }
             }
-            nodes.push((*node, copies));
+            nodes.push((*node, counts));
         }
-        let recorded = |slot: u32| group.holders.iter().filter(|holder| holder.held.has(slot)).count();
-        let to_make = slots.clone().map(|slot| usize::from(replication).saturating_sub(recorded(slot)) as u64);
+
+        let recorded_replicas = |slot: u32| group.holders.iter().filter(|holder| holder.held.has(slot)).count();
+        let shortfalls =
+            slots.clone().map(|slot| usize::from(replication).saturating_sub(recorded_replicas(slot)) as u64);
+
         CheckedGroup {
             chunks: group.chunks.len() as u64,
-            copies_to_make: to_make.sum(),
-            lost_chunks: slots.clone().filter(|slot| !kept.has(*slot)).count() as u64,
+            copies_to_make: shortfalls.sum(),
+            lost_chunks: slots.clone().filter(|slot| !survivors.has(*slot)).count() as u64,
             given_up_chunks: 0,
             bytes: slots.map(|slot| u64::from(length(slot))).sum(),
             nodes,
         }
     }
 
-    /// Like [`CheckedGroup::new`] for a group and its parity. A chunk without an intact copy is lost only if it cannot be decoded.
+    /// Like [`CheckedGroup::new`], for an erasure-coded group and its parity.
+    ///
+    /// A chunk without an intact replica is lost only if it cannot be decoded.
     pub(super) fn of_stripes(
-        groups: [&GroupLocations; 2],
+        data: &GroupReplies<'_>,
+        parity: &GroupReplies<'_>,
         replication: u8,
-        holders: &[Vec<CheckedHolder>; 2],
         is_given_up: bool,
     ) -> CheckedGroup {
-        let Some(&ParityLocations { stage, shape, .. }) = groups[0].parity.as_ref() else {
+        let Some(&ParityLocations { stage, shape, .. }) = data.locations.parity.as_ref() else {
             return CheckedGroup::default();
         };
-        let wanted =
-            [if stage == CodingStage::Coded { 1 } else { replication }, (stage != CodingStage::Leaving).into()];
-        let [data, parity] = [0, 1].map(|at| {
-            CheckedGroup::new(groups[at], wanted[at], &holders[at], |slot| {
-                shape.chunk_length(groups[at].group.chunk(slot))
-            })
-        });
-        let may_be_intact = |chunk: ChunkIndex, node: NodeId| {
-            let at = usize::from(chunk.group().is_parity());
-            let expected = groups[at].chunks.get(chunk.slot() as usize).map(|chunk| chunk.checksum);
-            let mut states = holders[at].iter().filter(|holder| holder.node == node).flat_map(|holder| &holder.states);
-            states.find(|(slot, _)| *slot == chunk.slot()).is_some_and(|(_, state)| match state {
-                Some(CopyState::Intact { checksum }) => Some(*checksum) == expected,
-                Some(CopyState::Damaged | CopyState::Missing) => false,
-                Some(CopyState::Unreadable) | None => true,
-            })
+
+        // Coded data needs one replica of each chunk. Parity that is being dropped needs none.
+        let summarize = |replies: &GroupReplies<'_>, replication: u8| {
+            let length = |slot| shape.chunk_length(replies.locations.group.chunk(slot));
+            CheckedGroup::new(replies.locations, replication, &replies.holders, length)
         };
-        let chunks = (0..shape.data_chunks()).map(|slot| groups[0].group.chunk(slot));
-        let lost = chunks.filter(|chunk| groups[0].worth_in_copies(*chunk, may_be_intact) == 0).count() as u64;
+        let data_summary = summarize(data, if stage == CodingStage::Coded { 1 } else { replication });
+        let parity_summary = summarize(parity, if stage == CodingStage::Leaving { 0 } else { 1 });
+
+        let may_be_intact = |chunk: ChunkIndex, node: NodeId| {
+            if chunk.group().is_parity() { parity.may_be_intact(chunk, node) } else { data.may_be_intact(chunk, node) }
+        };
+        let lost_chunks = (0..shape.data_chunks())
+            .map(|slot| data.locations.group.chunk(slot))
+            .filter(|chunk| data.locations.worth_in_copies(*chunk, may_be_intact) == 0)
+            .count() as u64;
+
+        let is_loss_accepted = is_given_up && lost_chunks > 0;
         CheckedGroup {
-            lost_chunks: if is_given_up { 0 } else { lost },
-            given_up_chunks: if is_given_up { lost } else { 0 },
-            copies_to_make: data.copies_to_make + parity.copies_to_make,
-            nodes: if is_given_up && lost > 0 { Vec::new() } else { [data.nodes, parity.nodes].concat() },
-            ..data
+            lost_chunks: if is_given_up { 0 } else { lost_chunks },
+            given_up_chunks: if is_given_up { lost_chunks } else { 0 },
+            copies_to_make: data_summary.copies_to_make + parity_summary.copies_to_make,
+            nodes: if is_loss_accepted { Vec::new() } else { [data_summary.nodes, parity_summary.nodes].concat() },
+            ..data_summary
         }
     }
 
-    /// Like [`CheckedGroup::new`] for a reference that is given up. Chunks without an intact copy are only counted.
+    /// Like [`CheckedGroup::new`], for an abandoned reference.
+    ///
+    /// Chunks without an intact replica are counted, but not reported as problems.
     pub(super) fn without_lost(
         group: &GroupLocations,
         mut holders: Vec<CheckedHolder>,
         length: impl Fn(u32) -> u32,
     ) -> CheckedGroup {
-        let states = holders.iter().flat_map(|holder| &holder.states);
-        let intact = states.filter(|(_, state)| matches!(state, Some(CopyState::Intact { .. })));
-        let intact = intact.fold(ChunkMask::EMPTY, |all, (slot, _)| all.union(ChunkMask::of(*slot)));
-        holders.iter_mut().for_each(|holder| holder.states.retain(|(slot, _)| intact.has(*slot)));
-        let checked = CheckedGroup::new(group, 0, &holders, length);
-        CheckedGroup { lost_chunks: 0, given_up_chunks: checked.lost_chunks, ..checked }
+        let mut intact_chunks = ChunkMask::EMPTY;
+        for (slot, state) in holders.iter().flat_map(|holder| &holder.states) {
+            if matches!(state, Some(CopyState::Intact { .. })) {
+                intact_chunks = intact_chunks.union(ChunkMask::of(*slot));
+            }
+        }
+
+        for holder in &mut holders {
+            holder.states.retain(|(slot, _)| intact_chunks.has(*slot));
+        }
+
+        let summary = CheckedGroup::new(group, 0, &holders, length);
+        CheckedGroup { lost_chunks: 0, given_up_chunks: summary.lost_chunks, ..summary }
     }
 
     pub(super) fn problems(&self) -> CopyProblems {
@@ -325,10 +408,11 @@ mod tests {
 
     const GOOD: Option<CopyState> = Some(CopyState::Intact { checksum: Digest([1; 32]) });
 
-    /// Checks a group of chunks with 100 bytes each, which should have two copies. There is a row for each node and a
-    /// column for each chunk. The metadata lists only the copies of the first chunk.
+    /// Checks a group of 100-byte chunks, which should have two replicas each.
+    ///
+    /// `nodes` has a row for each node and a column for each chunk. The metadata lists only the replicas of the first chunk.
     fn checked<const N: usize>(nodes: &[[Option<CopyState>; N]]) -> CheckedGroup {
-        let recorded = |(node, _)| GroupHolder {
+        let recorded_holder = |(node, _)| GroupHolder {
             node: NodeId(node),
             held: ChunkMask(1),
             bad: ChunkMask(0),
@@ -340,8 +424,9 @@ mod tests {
             group: GroupIndex(0),
             epoch: Epoch::FIRST,
             chunks: vec![ChunkLocation { epoch: Epoch::FIRST, checksum: Digest([1; 32]) }; N],
-            holders: (1..).zip(nodes).map(recorded).collect(),
+            holders: (1..).zip(nodes).map(recorded_holder).collect(),
         };
+
         let holder = |(node, states): (u64, &[Option<CopyState>; N])| CheckedHolder {
             node: NodeId(node),
             states: (0..).zip(states.iter().copied()).collect(),
@@ -353,6 +438,7 @@ mod tests {
     fn copies_are_counted_by_their_state_and_node() {
         let other = Some(CopyState::Intact { checksum: Digest([2; 32]) });
         let group = checked(&[[GOOD, GOOD, Some(CopyState::Damaged)], [other, Some(CopyState::Missing), GOOD]]);
+
         let first = CopyCounts { intact: 2, intact_bytes: 200, damaged: 1, ..CopyCounts::default() };
         let second = CopyCounts { intact: 1, intact_bytes: 100, damaged: 1, missing: 1, unchecked: 0 };
         assert_eq!(group.nodes, [(NodeId(1), first), (NodeId(2), second)]);
@@ -362,9 +448,11 @@ mod tests {
 
     #[test]
     fn a_chunk_is_lost_only_if_every_copy_was_checked_and_none_is_intact() {
-        let (damaged, missing) = (Some(CopyState::Damaged), Some(CopyState::Missing));
+        let damaged = Some(CopyState::Damaged);
+        let missing = Some(CopyState::Missing);
         let group =
             checked(&[[damaged, damaged, missing, GOOD], [missing, None, Some(CopyState::Unreadable), damaged]]);
+
         assert_eq!(group.lost_chunks, 1);
         assert_eq!(group.nodes[1].1.unchecked, 2);
         assert_eq!(checked::<2>(&[]).lost_chunks, 2, "no node has a copy");
@@ -376,9 +464,11 @@ mod tests {
         let verification = Verification::default();
         for state in [GOOD, None, Some(CopyState::Damaged)] {
             let problems = checked(&[[state]]).problems();
-            (0..AFFECTED_FILES_MAX)
-                .for_each(|_| verification.add_reference(&name, ReferenceRole::File, None, problems));
+            for _ in 0..AFFECTED_FILES_MAX {
+                verification.add_reference(&name, ReferenceRole::File, None, problems);
+            }
         }
+
         let report = verification.report();
         assert_eq!((report.files, report.affected_files, report.affected.len()), (3000, 1000, 1000));
         let problems = CopyProblems { damaged: 1, lost_chunks: 1, ..CopyProblems::default() };

@@ -1,4 +1,4 @@
-//! What a mount needs: writes of many ranges at once, and reads of one revision.
+//! Low-level operations for mounts: writing many ranges at once, and reading one revision.
 
 use super::Client;
 use crate::files::download::{DownloadRequest, FileReader, FileRevision, SpanKind};
@@ -11,8 +11,9 @@ use dfs_core::wire::metadata::GroupPage;
 use std::sync::Arc;
 
 impl Client {
-    /// Makes the bytes of `source` durable, for [`FileChange::stage`](crate::FileChange::stage). No file changes yet. An empty
-    /// source needs no request.
+    /// Makes the bytes of `source` durable, without changing any file yet.
+    ///
+    /// Use it to implement [`FileChange::stage`](crate::FileChange::stage). An empty source needs no request.
     ///
     /// # Errors
     /// The source cannot be read, too few storage nodes are available, or a commit for the target is certain to fail.
@@ -20,8 +21,9 @@ impl Client {
         upload::stage(&self.context, source, request).await
     }
 
-    /// Gives up staged bytes that no commit will use, so that they no longer count against quotas. Waits only briefly for the
-    /// metadata leader. Without a reply, the upload expires later.
+    /// Abandons staged bytes, so that they no longer count against quotas.
+    ///
+    /// Waits only briefly for the metadata leader. Without a reply, the upload expires later.
     pub async fn abort(&self, upload: StagedUpload) {
         upload.abort(&self.context).await;
     }
@@ -32,7 +34,9 @@ impl Client {
         FileWriter::new(&self.context)
     }
 
-    /// Reads ranges of a file, one after the other. Bytes beyond its end are zero. The request's `range` is ignored.
+    /// Reads ranges of a file, one after the other.
+    ///
+    /// Bytes beyond the end of the file read as zeros. The request's `range` is ignored.
     #[must_use]
     pub fn read_revision(
         &self,
@@ -43,8 +47,9 @@ impl Client {
         self.read_located(file, GroupPage::default(), spans, request)
     }
 
-    /// Like [`Client::read_revision`], with the locations that [`Tree::open`](crate::Tree::open) has returned for this file. That
-    /// saves a request. Locations that are empty or outdated are requested again.
+    /// Like [`Client::read_revision`], but saves a request by reusing known chunk locations.
+    ///
+    /// Pass the locations from [`Tree::open`](crate::Tree::open). If they are empty or outdated, they are requested again.
     #[must_use]
     pub fn read_located(
         &self,
@@ -56,7 +61,9 @@ impl Client {
         FileReader::new(Arc::clone(&self.context), file, locations, spans, request)
     }
 
-    /// Returns the offset of the first hole or the first data in a range of a revision. Bytes beyond its end are a hole.
+    /// Returns the offset of the first hole or the first data in a range of a revision.
+    ///
+    /// Bytes beyond the end of the file count as a hole.
     ///
     /// # Errors
     /// The revision no longer exists.
@@ -69,8 +76,9 @@ impl Client {
         file.find(&self.context, span, kind).await
     }
 
-    /// Merges the extents of a file, so that it is faster to read and keeps less stored. Its bytes, its revision and its times stay.
-    /// While the file is written, the merge works only a part of the time. It ends early if the file is replaced or deleted.
+    /// Merges a file's extents, so that it reads faster and uses less space.
+    ///
+    /// The file's bytes, revision and times do not change. While the file is being written, the merge throttles itself. It ends early if the file is replaced or deleted.
     ///
     /// # Errors
     /// Bytes cannot be read or stored. Another call continues the merge.

@@ -1,7 +1,7 @@
 //! Compares reads of the same bytes from several replicas: a pure state machine.
 //!
 //! If the client's own link is slow, all reads are late, and each one slows down the others. So when reads have run side by
-//! side for a while, only the one that will end first goes on.
+//! side for a while, only the one that will finish first continues.
 
 use dfs_core::id::NodeId;
 use std::collections::BTreeMap;
@@ -10,32 +10,46 @@ use tokio::time::Instant;
 
 /// How long reads run side by side before they are compared.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The number of fractional bits in the fixed-point estimate of a read's remaining time.
+const FRACTION_BITS: u32 = 16;
 
 /// The number of bytes that each running read has received.
 pub(super) type ReceivedBytes = BTreeMap<NodeId, u32>;
 
-/// What the reads of one chunk had received when the current comparison began.
+/// Measures the speeds of the competing reads of one chunk.
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
+    /// The progress of each read at the start of the current interval.
     before: ReceivedBytes,
+    /// When the current interval ends. `None` while there are fewer than two reads.
     ends: Option<Instant>,
 }
 
 impl Comparison {
-    /// Returns the node whose read of `length` bytes should go on alone, if that is known now.
+    /// Returns the node whose read of `length` bytes should continue alone, once that is known.
     pub(super) fn winner(&mut self, now: Instant, length: u32, received: ReceivedBytes) -> Option<NodeId> {
         let are_same_reads = received.keys().eq(self.before.keys());
         if are_same_reads && self.ends.is_none_or(|ends| now < ends) {
             return None;
         }
-        let intervals_left = |(node, bytes): (&NodeId, &u32)| {
-            let speed = bytes.checked_sub(*self.before.get(node).filter(|_| are_same_reads)?)?;
-            Some(((u64::from(length.saturating_sub(*bytes)) << 16).checked_div(speed.into())?, *node))
-        };
-        let winner = received.iter().filter_map(intervals_left).min().map(|(_, node)| node);
-        self.ends = (received.len() > 1).then_some(now + INTERVAL);
+
+        // Start a new interval. If the set of reads has changed, the old interval has no winner.
+        let winner = if are_same_reads { self.first_to_finish(length, &received) } else { None };
+        self.ends = if received.len() > 1 { Some(now + INTERVAL) } else { None };
         self.before = received;
         winner
+    }
+
+    /// Returns the node that will finish first at its current speed. Stalled reads are ignored.
+    fn first_to_finish(&self, length: u32, received: &ReceivedBytes) -> Option<NodeId> {
+        let estimates = received.iter().filter_map(|(node, bytes)| {
+            let bytes_per_interval = bytes.checked_sub(*self.before.get(node)?)?;
+            let remaining_bytes = u64::from(length.saturating_sub(*bytes));
+            let remaining_intervals = (remaining_bytes << FRACTION_BITS).checked_div(bytes_per_interval.into())?;
+            Some((remaining_intervals, *node))
+        });
+
+        estimates.min().map(|(_, node)| node)
     }
 
     /// Returns when [`Comparison::winner`] has to be called again.
@@ -48,10 +62,12 @@ impl Comparison {
 mod tests {
     use super::*;
 
-    /// Returns the winner of two reads of 1000 bytes, which have received these bytes at the begin and the end of an interval.
+    /// Returns the winner of two 1000-byte reads, given their progress around one interval.
     fn winner(before: [u32; 2], after: [u32; 2]) -> Option<u64> {
-        let (mut comparison, now) = (Comparison::default(), Instant::now());
+        let mut comparison = Comparison::default();
+        let now = Instant::now();
         let received = |bytes: [u32; 2]| [NodeId(1), NodeId(2)].into_iter().zip(bytes).collect();
+
         assert_eq!(comparison.winner(now, 1000, received(before)), None);
         assert_eq!(comparison.winner(now + INTERVAL / 2, 1000, received(after)), None);
         comparison.winner(now + INTERVAL, 1000, received(after)).map(|node| node.0)

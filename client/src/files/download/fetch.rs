@@ -2,20 +2,20 @@
 //!
 //! [`Race`] decides which replicas are read. If a read fails, another replica is tried. If a read is late, the next
 //! replica is read too; the first one to deliver wins, and the other reads are cancelled. If all replicas fail, the
-//! client asks the metadata leader again where the chunk is, because a repair may have moved it. Reads that all make
-//! progress are [compared](super::comparison). A chunk with parity has one more way to be read: it can be [decoded](super::stripe).
+//! client asks the metadata leader again where the chunk is, because a repair may have moved it. If several reads make
+//! progress, a [comparison](super::comparison) keeps the best one. An erasure-coded chunk can also be [decoded](super::stripe) from its stripe.
 //!
 //! Each additional read needs memory from the budget of the transfer. If none is free, the read that has made no
 //! progress for the longest time is aborted, and the new read uses its memory.
 
 use super::comparison::Comparison;
 use super::locations::{Location, Locations, STRIPE};
-use super::race::{ExtraRead, Race, RaceStep};
+use super::race::{ExtraRead, Race, RaceStep, Replica};
 use super::replica::{ReadProgress, read_replica};
 use super::stripe::decode_part;
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, TransferFailure};
-use crate::files::hedging::ReadPatience;
+use crate::files::hedging::{ReadPatience, ReadTiming};
 use crate::files::memory::{MemoryBudget, MemoryPermit};
 use crate::files::peer_health::PeerRank;
 use bytes::Bytes;
@@ -33,7 +33,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Minimum number of times that a read tries all replicas. The chunk may have moved to other storage nodes meanwhile.
+/// Minimum number of times that a read tries all replicas.
+///
+/// One round is not enough, because the chunk may have moved since it was located.
 const ROUNDS_MIN: u32 = 2;
 
 /// The part of one chunk that a download needs.
@@ -41,7 +43,7 @@ const ROUNDS_MIN: u32 = 2;
 pub(super) struct ReadTarget {
     /// The file that is read.
     pub(super) inode: InodeId,
-    /// The blob that has the chunk.
+    /// The blob that contains the chunk.
     pub(super) blob: BlobNumber,
     /// The position of the chunk in its blob.
     pub(super) index: ChunkIndex,
@@ -52,55 +54,72 @@ pub(super) struct ReadTarget {
 }
 
 impl ReadTarget {
-    /// Returns the range of whole 64 KiB blocks that contains the part. Only whole blocks can be checked.
+    /// Returns the range of whole 64 KiB blocks that contains the part.
+    ///
+    /// Checksums cover whole blocks, so a read must fetch this range.
     pub(super) fn blocks(&self) -> ChunkSpan {
         self.part.blocks(self.chunk_length)
     }
 }
 
-/// The running reads by storage node, each with its progress and a handle to abort it.
-type Running = BTreeMap<NodeId, (Arc<ReadProgress>, AbortHandle)>;
+/// Lets the race observe and abort a running read.
+struct ReadHandle {
+    progress: Arc<ReadProgress>,
+    abort_handle: AbortHandle,
+}
+
+/// The running reads of one chunk, by storage node.
+type ReadHandles = BTreeMap<NodeId, ReadHandle>;
 
 /// The last failure of each storage node that was tried.
 type Failures = BTreeMap<NodeId, TransferFailure>;
 
-/// Reads a part of a chunk from any replica. The caller has reserved memory for one read; additional reads reserve
-/// theirs in `budget`.
+/// Reads a part of a chunk from any replica.
+///
+/// The caller must have reserved memory for one read. Additional reads reserve their memory in `budget`.
 pub(super) async fn fetch_part(
     client: &ClientContext,
     target: ReadTarget,
     locations: &Locations,
     budget: &MemoryBudget,
 ) -> Result<Bytes, ClientError> {
-    const UNKNOWN: ClientError = ClientError::InvalidReply("a chunk of the file is missing");
+    const CHUNK_MISSING: ClientError = ClientError::InvalidReply("a chunk of the file is missing");
+
     let admission = client.receiving.admit(target.blocks().length).await;
     if let Some(pacer) = &client.receiving.pacer {
         pacer.pace(target.blocks().length.into()).await;
     }
-    let begun = client.world.scope.stopwatch();
+
+    let stopwatch = client.world.scope.stopwatch();
     let ReadTarget { inode, blob, index, .. } = target;
     let mut failures = Failures::new();
-    let mut location = locations.find(index, &client.peer_health.ranks()).ok_or(UNKNOWN)?;
+    let mut location = locations.find(index, &client.peer_health.ranks()).ok_or(CHUNK_MISSING)?;
+
     for round in 1.. {
         if let Some(bytes) = race_once(client, target, &location, budget, &mut failures).await {
             if let Some(admission) = admission {
-                admission.succeed(begun.elapsed());
+                admission.succeed(stopwatch.elapsed());
             }
             return Ok(bytes);
         }
-        let is_hopeless = failures.values().all(is_lasting) || begun.elapsed() >= client.settings.read_timeout;
+
+        let is_hopeless = failures.values().all(is_permanent) || stopwatch.elapsed() >= client.settings.read_timeout;
         if round >= ROUNDS_MIN && is_hopeless {
             break;
         }
+
+        // Locate the chunk again before the next round, because a repair may have moved it.
         sleep(PEER_BACKOFF.after(round, client.world.entropy.number())).await;
-        let again = Box::pin(Locations::of(client, (inode, blob), index.group(), 1)).await?;
-        location = again.find(index, &client.peer_health.ranks()).ok_or(UNKNOWN)?;
+        let new_locations = Box::pin(Locations::of(client, inode, blob, index.group(), 1)).await?;
+        location = new_locations.find(index, &client.peer_health.ranks()).ok_or(CHUNK_MISSING)?;
     }
+
+    // List only real storage nodes in the error.
     failures.remove(&STRIPE);
     Err(ClientError::ChunkUnreadable { chunk: location.chunk, attempts: failures.into_iter().collect() })
 }
 
-/// Reads from the replicas of a chunk until one delivers the bytes. Returns `None` if all replicas have failed.
+/// Races the replicas of a chunk. Returns the winner's bytes, or `None` if all fail.
 async fn race_once(
     client: &ClientContext,
     target: ReadTarget,
@@ -109,92 +128,96 @@ async fn race_once(
     failures: &mut Failures,
 ) -> Option<Bytes> {
     let length = target.blocks().length;
-    let (usual, delay) = (client.hedging.begin_read(length), delay_of_link(client, location));
-    let patience = ReadPatience { stall: usual.stall + delay, total: usual.total + delay, ..usual };
+    let base_patience = client.hedging.begin_read(length);
+    let delay = link_delay(client, location);
+    let patience =
+        ReadPatience { stall: base_patience.stall + delay, total: base_patience.total + delay, ..base_patience };
+
     let mut race = Race::new(&location.replicas, patience, client.settings.read_patience + delay);
-    let (stopwatch, mut comparison) = (client.world.scope.stopwatch(), Comparison::default());
+    let stopwatch = client.world.scope.stopwatch();
+    let mut comparison = Comparison::default();
     let mut reads = FuturesUnordered::new();
-    let mut running = Running::new();
-    // Memory of all running reads but one. The caller holds the memory for that one.
-    let mut further: Vec<MemoryPermit> = Vec::new();
-    let mut turn = None;
+    let mut running = ReadHandles::new();
+    // The caller holds the memory for one read. These permits cover the other running reads.
+    let mut extra_memory: Vec<MemoryPermit> = Vec::new();
+    let mut rescue_turn = None;
+
     loop {
         let now = stopwatch.now();
-        watch(&mut race, &running);
-        let received = running.iter().map(|(node, (progress, _))| (*node, progress.received())).collect();
+        report_progress(&mut race, &running);
+
+        // Once the comparison has found the best read, abort the others.
+        let received = running.iter().map(|(node, read)| (*node, read.progress.received())).collect();
         if let Some(winner) = comparison.winner(now, length, received) {
-            running.extract_if(.., |node, _| *node != winner).for_each(|(_, (_, stop))| stop.abort());
-            further.clear();
+            for (_, loser) in running.extract_if(.., |node, _| *node != winner) {
+                loser.abort_handle.abort();
+            }
+            extra_memory.clear();
             race.keep_only(winner);
             continue;
         }
-        let may_add = |reason, late: &[NodeId], next: NodeId| match reason {
+
+        let may_add = |reason, late_nodes: &[NodeId], next_node: NodeId| match reason {
             ExtraRead::Hedge => {
-                has_space(running.len(), &mut further, budget, length)
-                    && (is_better(&client.peer_health.ranks(), late, next) || client.hedging.spend())
+                reserve_memory(running.len(), &mut extra_memory, budget, length)
+                    && (is_healthier(&client.peer_health.ranks(), late_nodes, next_node) || client.hedging.spend())
             }
-            ExtraRead::Rescue if client.peer_health.others_serve_within(late, client.settings.read_patience) => true,
+            // Other nodes respond quickly, so the client's link is not congested and rescues need not take turns.
+            ExtraRead::Rescue if client.peer_health.others_serve_within(late_nodes, client.settings.read_patience) => {
+                true
+            }
             ExtraRead::Rescue => {
-                turn = turn.take().or_else(|| client.hedging.rescue_turn());
-                turn.is_some()
+                rescue_turn = rescue_turn.take().or_else(|| client.hedging.rescue_turn());
+                rescue_turn.is_some()
             }
         };
+
         let step = race.next_step(now, may_add);
-        let until = match step {
+        let wake_at = match step {
             RaceStep::AllFailed => return None,
-            RaceStep::Wait(until) => until.into_iter().chain(comparison.ends()).min(),
+            RaceStep::Wait(wake_at) => wake_at.into_iter().chain(comparison.ends()).min(),
             RaceStep::Start(replica) => {
-                if !has_space(running.len(), &mut further, budget, length)
-                    && let Some((node, (_, stop))) = race.least_active().and_then(|node| running.remove_entry(&node))
+                // If no memory is free, abort the least active read and use its memory.
+                if !reserve_memory(running.len(), &mut extra_memory, budget, length)
+                    && let Some((node, read)) = race.least_active().and_then(|node| running.remove_entry(&node))
                 {
-                    stop.abort();
-                    race.give_up(node);
+                    read.abort_handle.abort();
+                    race.handle_aborted(node);
                     record_overtaken(client, node, false);
                 }
+
                 let progress = Arc::new(ReadProgress::new(stopwatch.clone()));
-                let (stop, registration) = AbortHandle::new_pair();
-                running.insert(replica.0, (Arc::clone(&progress), stop));
+                let (abort_handle, registration) = AbortHandle::new_pair();
+                running.insert(replica.node, ReadHandle { progress: Arc::clone(&progress), abort_handle });
+
                 let reading = async move {
-                    let begun = client.world.scope.stopwatch();
-                    let read = match location.stripe.as_ref().filter(|_| replica.0 == STRIPE) {
-                        Some(stripe) => Box::pin(decode_part(
-                            client,
-                            (target, location.checksum),
-                            stripe,
-                            (&progress, patience.stall),
-                        ))
-                        .await
-                        .map(|bytes| (bytes, None)),
-                        None => read_replica(client, target, location, replica, progress)
-                            .await
-                            .map(|(bytes, it)| (bytes, Some(it))),
-                    };
-                    (replica.0, read.map_err(|failure| failure.explained(&begun)))
+                    let outcome = read_or_decode(client, target, location, replica, progress, patience.stall).await;
+                    (replica.node, outcome)
                 };
                 reads.push(Abortable::new(Box::pin(reading), registration));
                 continue;
             }
         };
-        let ended = tokio::select! {
+
+        let completion = tokio::select! {
             biased;
-            Some(ended) = reads.next() => ended,
-            () = stopwatch.sleep_until(until.unwrap_or(now)), if until.is_some() => continue,
+            Some(completion) = reads.next() => completion,
+            () = stopwatch.sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => continue,
         };
         // Aborted reads have no result.
-        let Ok((node, outcome)) = ended else { continue };
+        let Ok((node, outcome)) = completion else { continue };
+
         let now = stopwatch.now();
         running.remove(&node);
         match outcome {
             Ok((bytes, timing)) => {
-                watch(&mut race, &running);
-                for slow in race.overtaken_by(node, now) {
-                    tracing::debug!(chunk = %location.chunk, node = %slow, by = %node, "another replica was faster");
-                    record_overtaken(
-                        client,
-                        slow,
-                        node == STRIPE && running.get(&slow).is_some_and(|(it, _)| it.received() == 0),
-                    );
+                report_progress(&mut race, &running);
+                for slow_node in race.overtaken_by(node, now) {
+                    tracing::debug!(chunk = %location.chunk, node = %slow_node, by = %node, "another replica was faster");
+                    let has_sent_nothing = running.get(&slow_node).is_some_and(|read| read.progress.received() == 0);
+                    record_overtaken(client, slow_node, node == STRIPE && has_sent_nothing);
                 }
+
                 if let Some(timing) = timing {
                     client.peer_health.record_read(node, &timing);
                     client.hedging.record_read(&timing);
@@ -213,9 +236,34 @@ async fn race_once(
     }
 }
 
+/// Reads `target` from a replica, or decodes it if the replica is [`STRIPE`].
+///
+/// Only a read from a real replica returns a timing.
+async fn read_or_decode(
+    client: &ClientContext,
+    target: ReadTarget,
+    location: &Location,
+    replica: Replica,
+    progress: Arc<ReadProgress>,
+    patience: Duration,
+) -> Result<(Bytes, Option<ReadTiming>), TransferFailure> {
+    let stopwatch = client.world.scope.stopwatch();
+
+    let outcome = if replica.node == STRIPE
+        && let Some(stripe) = &location.stripe
+    {
+        let decoding = Box::pin(decode_part(client, target, location.checksum, stripe, &progress, patience));
+        decoding.await.map(|bytes| (bytes, None))
+    } else {
+        read_replica(client, target, location, replica, progress).await.map(|(bytes, timing)| (bytes, Some(timing)))
+    };
+
+    outcome.map_err(|failure| failure.explained(&stopwatch))
+}
+
 /// Records that another read was faster than the read from `node`.
 ///
-/// A node that `is_silent` for a whole decoding counts as failed, so that reads of its other chunks start decoding immediately.
+/// `is_silent` means that the node sent nothing while the client decoded the whole part. The node then counts as failed, so that reads of its other chunks start decoding immediately.
 fn record_overtaken(client: &ClientContext, node: NodeId, is_silent: bool) {
     match node {
         STRIPE => {}
@@ -224,42 +272,49 @@ fn record_overtaken(client: &ClientContext, node: NodeId, is_silent: bool) {
     }
 }
 
-/// Returns how much longer a read may take because even the nearest replica is far away, or the client's link is busy.
-fn delay_of_link(client: &ClientContext, location: &Location) -> Duration {
-    let round_trips = location.replicas.iter().filter_map(|(node, readable)| {
-        client.peers.round_trip(&Destination {
-            address: readable.as_ref()?.address,
-            role: Role::Storage,
-            node: Some(*node),
-        })
+/// Returns the extra time that a read gets on a long or congested network path.
+///
+/// The time depends on the round trip to the nearest replica.
+fn link_delay(client: &ClientContext, location: &Location) -> Duration {
+    let round_trips = location.replicas.iter().filter_map(|replica| {
+        let address = replica.readable?.address;
+        client.peers.round_trip(&Destination { address, role: Role::Storage, node: Some(replica.node) })
     });
+
     allowance(round_trips.min().unwrap_or_default())
 }
 
-/// Reports the progress of the running reads to `race`, which decides when to read from another replica.
-fn watch(race: &mut Race, running: &Running) {
-    for (node, (progress, _)) in running {
-        race.handle_progress(*node, progress.last(), progress.has_arrived());
+/// Reports the progress of the running reads to `race`.
+fn report_progress(race: &mut Race, running: &ReadHandles) {
+    for (node, ReadHandle { progress, .. }) in running {
+        race.handle_progress(*node, progress.last_progress(), progress.has_arrived());
     }
 }
 
-/// Makes sure that memory is reserved for one more read of `length` bytes, in addition to the `running` ones. Returns
-/// false if too little is free. `further` holds the memory of all reads but the first.
-fn has_space(running: usize, further: &mut Vec<MemoryPermit>, budget: &MemoryBudget, length: u32) -> bool {
-    if running > further.len() {
-        further.extend(budget.try_take(length as usize));
+/// Reserves memory for one more read of `length` bytes. Returns false if too little is free.
+///
+/// `extra_memory` holds the memory of all reads but the first. A spare permit in it is reused.
+fn reserve_memory(
+    running_reads: usize,
+    extra_memory: &mut Vec<MemoryPermit>,
+    budget: &MemoryBudget,
+    length: u32,
+) -> bool {
+    if running_reads > extra_memory.len() {
+        extra_memory.extend(budget.try_take(length as usize));
     }
-    running <= further.len()
+    running_reads <= extra_memory.len()
 }
 
-/// True if all late nodes were slow or failed recently, and the next node was not. Reading from the next node then does
-/// not count as extra load.
-fn is_better(ranks: &BTreeMap<NodeId, PeerRank>, late: &[NodeId], next: NodeId) -> bool {
+/// Returns true if the `next` node is healthy and all `late` nodes were slow or failed recently.
+///
+/// Reading from the next node then does not count against the budget for hedged reads.
+fn is_healthier(ranks: &BTreeMap<NodeId, PeerRank>, late: &[NodeId], next: NodeId) -> bool {
     let rank = |node: &NodeId| ranks.get(node).copied().unwrap_or_default();
     rank(&next) == PeerRank::Good && late.iter().all(|node| rank(node) != PeerRank::Good)
 }
 
-/// True if the failure concerns the whole storage node, not only this chunk.
+/// Returns true if the failure concerns the whole storage node, not only this chunk.
 pub(super) fn is_fault_of_node(failure: &TransferFailure) -> bool {
     match failure {
         TransferFailure::Call(CallError::Refused(refusal)) => {
@@ -271,10 +326,10 @@ pub(super) fn is_fault_of_node(failure: &TransferFailure) -> bool {
     }
 }
 
-/// True if a retry would fail in the same way.
-pub(super) fn is_lasting(failure: &TransferFailure) -> bool {
+/// Returns true if a retry would fail in the same way.
+pub(super) fn is_permanent(failure: &TransferFailure) -> bool {
     match failure {
-        // The next location has a new token.
+        // A retry locates the chunk again, and so gets a new token.
         TransferFailure::Call(error) if error.needs_new_token() => false,
         TransferFailure::Call(error) => !error.is_retryable(),
         TransferFailure::WrongBytes | TransferFailure::NoAddress => true,

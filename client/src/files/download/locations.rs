@@ -18,37 +18,47 @@ use std::net::SocketAddr;
 pub(super) struct Location {
     /// The id of the chunk.
     pub(super) chunk: ChunkId,
-    /// The epoch under which the chunk was written: the number of the upload's choice of storage nodes.
+    /// The epoch (placement number) under which the chunk was written.
     pub(super) epoch: Epoch,
     /// Checksum of the whole chunk.
     pub(super) checksum: Digest,
     /// The storage nodes that hold the chunk, in the order in which to try them.
     pub(super) replicas: Vec<Replica>,
-    /// Present if the chunk can be decoded. `replicas` then also has [`STRIPE`].
+    /// The chunk's stripe, if the chunk can be decoded. `replicas` then includes [`STRIPE`].
     pub(super) stripe: Option<Box<StripeLocation>>,
 }
 
-/// A pseudo node in a chunk's list of replicas. Reading from it decodes the chunk, so decoding races against the real replicas.
+/// A pseudo node in a chunk's list of replicas.
+///
+/// Reading from it decodes the chunk, so decoding races against the real replicas.
 pub(super) const STRIPE: NodeId = NodeId(u64::MAX);
 
-/// Where the other shards of the stripe of a chunk are.
+/// The locations of the shards from which a chunk can be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StripeLocation {
     pub(super) stripe: Stripe,
-    /// The shard number of the wanted chunk.
+    /// The shard number of the chunk to decode.
     pub(super) shard: usize,
-    /// The other shards that have a copy, with their numbers, in the order in which to try them.
-    pub(super) others: Vec<(usize, Location)>,
+    /// The other shards that have a replica, in the order in which to try them.
+    pub(super) others: Vec<ShardLocation>,
 }
 
-/// How to read from a storage node.
+/// One shard of a stripe, and the storage nodes that hold it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ShardLocation {
+    /// The shard's position in its stripe.
+    pub(super) number: usize,
+    pub(super) location: Location,
+}
+
+/// A storage node's address, and the token that permits reads from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReadableNode {
     pub(super) address: SocketAddr,
     pub(super) token: Token,
 }
 
-/// The locations of the chunks in consecutive groups of one blob. A group is up to 16 consecutive chunks.
+/// The locations of the chunks in consecutive groups of one blob.
 #[derive(Debug, Default)]
 pub(super) struct Locations {
     groups: BTreeMap<GroupIndex, GroupLocations>,
@@ -65,81 +75,110 @@ impl Locations {
         if page.groups.is_empty() {
             return Ok(None);
         }
-        let mut found = Locations::default();
-        found.add(&LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 }, page)?;
-        Ok(Some(found))
+
+        let mut locations = Locations::default();
+        locations.add(&LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 }, page)?;
+        Ok(Some(locations))
     }
 
-    /// Asks the metadata leader for the locations of `count` groups of chunks, beginning with the group `first`. Fails
-    /// with [`ClientError::NotFound`] if the file no longer uses the blob.
+    /// Asks the leader for the locations of `count` groups, beginning with the group `first`.
+    ///
+    /// # Errors
+    /// [`ClientError::NotFound`] if the file no longer uses the blob.
     pub(super) async fn of(
         client: &ClientContext,
-        (inode, blob): (InodeId, BlobNumber),
+        inode: InodeId,
+        blob: BlobNumber,
         first: GroupIndex,
         count: u32,
     ) -> Result<Locations, ClientError> {
-        let mut found = Locations::default();
-        let mut known = 0;
-        while known < count {
-            let request = LocateGroups { inode, blob, first: GroupIndex(first.0 + known), limit: count - known };
+        let mut locations = Locations::default();
+        let mut groups_located = 0;
+
+        while groups_located < count {
+            let request = LocateGroups {
+                inode,
+                blob,
+                first: GroupIndex(first.0 + groups_located),
+                limit: count - groups_located,
+            };
             let page: GroupPage = client.leader.ask(&request, Subject::File(&FileTarget::Inode(inode))).await?;
-            known += u32::try_from(page.groups.len()).unwrap_or(u32::MAX);
-            found.add(&request, page)?;
+            groups_located += u32::try_from(page.groups.len()).unwrap_or(u32::MAX);
+            locations.add(&request, page)?;
         }
-        Ok(found)
+
+        Ok(locations)
     }
 
+    /// Adds a page of locations. Fails if the page does not match `request`.
     fn add(&mut self, request: &LocateGroups, page: GroupPage) -> Result<(), ClientError> {
         if page.groups.is_empty() || page.groups.len() > request.limit as usize {
             return Err(ClientError::InvalidReply("a page of locations has too few or too many groups"));
         }
+
         for (group, expected) in page.groups.into_iter().zip(request.first.0..) {
             if group.group != GroupIndex(expected) {
                 return Err(ClientError::InvalidReply("a page of locations has other groups than requested"));
             }
             self.groups.insert(group.group, group);
         }
+
         let nodes = page.addresses.into_iter().zip(page.tokens);
         self.nodes.extend(nodes.map(|(node, token)| (node.node, ReadableNode { address: node.address, token })));
         Ok(())
     }
 
-    /// Returns the location of a chunk, or `None` if the metadata leader has not sent it. Storage nodes that `ranks`
-    /// lists as slow or failed come last.
+    /// Returns a chunk's location, or `None` if the leader has not sent it.
+    ///
+    /// Storage nodes that `ranks` lists as slow or failed come last.
     pub(super) fn find(&self, index: ChunkIndex, ranks: &BTreeMap<NodeId, PeerRank>) -> Option<Location> {
         let group = self.groups.get(&index.group())?;
-        let mut location = self.find_copies(group, index, ranks)?;
+        let mut location = self.find_replicas(group, index, ranks)?;
         let Some(parity) = group.parity.as_ref().filter(|parity| parity.shape.is_sound()) else {
             return Some(location);
         };
+
+        // The chunk is erasure coded. Find the other shards of its stripe, and prefer shards on healthy nodes.
         let (stripe, shard) = parity.shape.stripe_of(index);
-        let other =
-            |it| Some((it, self.find_copies(group, stripe.chunk(it), ranks).filter(|it| !it.replicas.is_empty())?));
-        let mut others = Vec::from_iter(stripe.shards().filter(|it| *it != shard).filter_map(other));
-        let rank = |(node, _): &Replica| ranks.get(node).copied().unwrap_or_default();
-        others.sort_by_key(|(_, location)| location.replicas.first().map(rank));
+        let mut others = Vec::new();
+        for number in stripe.shards().filter(|number| *number != shard) {
+            if let Some(other) = self.find_replicas(group, stripe.chunk(number), ranks)
+                && !other.replicas.is_empty()
+            {
+                others.push(ShardLocation { number, location: other });
+            }
+        }
+        let rank = |replica: &Replica| ranks.get(&replica.node).copied().unwrap_or_default();
+        others.sort_by_key(|other| other.location.replicas.first().map(rank));
+
         if others.len() >= stripe.shards_needed() {
             // Rank decoding after slow nodes and before failed ones: its four reads cost more than one slow read, but less than a timeout.
-            let place = location.replicas.partition_point(|replica| rank(replica) < PeerRank::Failed);
-            location.replicas.insert(place, (STRIPE, None));
+            let position = location.replicas.partition_point(|replica| rank(replica) < PeerRank::Failed);
+            location.replicas.insert(position, Replica { node: STRIPE, readable: None });
             location.stripe = Some(Box::new(StripeLocation { stripe, shard, others }));
         }
+
         Some(location)
     }
 
     /// Returns the location of a data or parity chunk of a group, without its stripe.
-    fn find_copies(
+    fn find_replicas(
         &self,
         group: &GroupLocations,
         index: ChunkIndex,
         ranks: &BTreeMap<NodeId, PeerRank>,
     ) -> Option<Location> {
-        let chunks = group.parity.as_ref().filter(|_| index.group().is_parity()).map_or(&group.chunks, |it| &it.chunks);
-        let known = chunks.get(index.slot() as usize)?;
+        let chunks = match group.parity.as_ref() {
+            Some(parity) if index.group().is_parity() => &parity.chunks,
+            _ => &group.chunks,
+        };
+        let record = chunks.get(index.slot() as usize)?;
+
         let nodes = order_replicas(group.blob.number, index, group.holders_beside(index), ranks);
-        let replicas = nodes.into_iter().map(|node| (node, self.nodes.get(&node).copied())).collect();
+        let replicas =
+            nodes.into_iter().map(|node| Replica { node, readable: self.nodes.get(&node).copied() }).collect();
         let chunk = ChunkId { blob: group.blob, index };
-        Some(Location { chunk, epoch: known.epoch, checksum: known.checksum, replicas, stripe: None })
+        Some(Location { chunk, epoch: record.epoch, checksum: record.checksum, replicas, stripe: None })
     }
 }
 
@@ -152,6 +191,7 @@ mod tests {
     use dfs_core::wire::NodeAddress;
     use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
 
+    /// Returns a page whose groups each have one chunk on nodes 1 and 2. Only node 1 has an address.
     fn page(groups: &[u32]) -> GroupPage {
         let address = ([127, 0, 0, 1], 7001).into();
         let locations = |group: &u32| GroupLocations {
@@ -170,6 +210,7 @@ mod tests {
                 .collect(),
             parity: None.into(),
         };
+
         GroupPage {
             groups: groups.iter().map(locations).collect(),
             addresses: vec![NodeAddress { node: NodeId(1), address }],
@@ -177,20 +218,23 @@ mod tests {
         }
     }
 
+    /// Treats a page of `groups` as the reply to a request for two groups from `first` on.
     fn add(first: u32, groups: &[u32]) -> Result<Locations, ClientError> {
-        let mut found = Locations { groups: BTreeMap::new(), nodes: BTreeMap::new() };
+        let mut locations = Locations { groups: BTreeMap::new(), nodes: BTreeMap::new() };
         let request = LocateGroups { inode: InodeId(2), blob: BlobNumber(1), first: GroupIndex(first), limit: 2 };
-        found.add(&request, page(groups)).map(|()| found)
+        locations.add(&request, page(groups)).map(|()| locations)
     }
 
     #[test]
     fn a_chunk_is_found_with_the_addresses_of_its_holders() {
-        let found = add(3, &[3, 4]).unwrap();
-        let location = found.find(GroupIndex(4).chunk(0), &BTreeMap::new()).unwrap();
+        let locations = add(3, &[3, 4]).unwrap();
+
+        let location = locations.find(GroupIndex(4).chunk(0), &BTreeMap::new()).unwrap();
         assert_eq!(location.replicas.len(), 2);
-        assert!(location.replicas.iter().all(|(node, readable)| readable.is_some() == (*node == NodeId(1))));
-        assert_eq!(found.find(GroupIndex(4).chunk(1), &BTreeMap::new()), None);
-        assert_eq!(found.find(GroupIndex(5).chunk(0), &BTreeMap::new()), None);
+        assert!(location.replicas.iter().all(|replica| replica.readable.is_some() == (replica.node == NodeId(1))));
+
+        assert_eq!(locations.find(GroupIndex(4).chunk(1), &BTreeMap::new()), None);
+        assert_eq!(locations.find(GroupIndex(5).chunk(0), &BTreeMap::new()), None);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::files::context::ClientContext;
 use crate::files::error::ClientError;
 use crate::files::sparse::{LocalCopy, has_zeros};
 use dfs_core::checksum::ChunkHasher;
-use dfs_core::id::BlobNumber;
+use dfs_core::id::{BlobNumber, GroupIndex};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::FileInfo;
@@ -21,91 +21,130 @@ use std::io::{self, Read};
 /// Number of bytes to read at once from the local copy.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// A chunk whose first bytes were read from the copy. The upload of a sparse file has holes within its chunks.
-struct BegunChunk {
+/// A chunk whose first bytes have been read from the local copy and hashed.
+///
+/// A chunk of a sparse file can continue after a hole, in the next segment.
+struct PartialChunk {
     blob: BlobNumber,
     index: u64,
     hasher: ChunkHasher,
 }
 
-/// Returns how many bytes at the beginning of `copy` are correct, in whole chunks and holes. Implements
-/// [`Client::verified_prefix`](crate::Client::verified_prefix).
+/// The chunk locations that were requested last. They include the chunks' checksums.
+struct CachedPage {
+    blob: BlobNumber,
+    /// The page's position in the blob, in units of [`CHUNKS_PER_PAGE`] chunks.
+    number: u32,
+    locations: Locations,
+}
+
+/// Returns how many bytes at the start of `copy` are correct, in whole chunks and holes.
+///
+/// Implements [`Client::verified_prefix`](crate::Client::verified_prefix).
 pub(crate) async fn verified_prefix(
     client: &ClientContext,
     file: &FileInfo,
     mut copy: impl LocalCopy,
 ) -> Result<u64, ClientError> {
-    let (mut verified, mut position, mut begun) = (0, 0, None::<BegunChunk>);
+    let mut verified_bytes = 0;
+    let mut position = 0;
+    let mut partial_chunk = None::<PartialChunk>;
     let extents = FileRevision::new(file.clone()).all_extents(client).await?;
-    let mut page: Option<((BlobNumber, u32), Locations)> = None;
+    let mut cached_page: Option<CachedPage> = None;
+
     for segment in segments(&extents, FileSpan { offset: 0, length: file.size }) {
         let (blob, blob_size, chunk_size, span) = match segment {
             Segment::Uploaded { blob, blob_size, chunk_size, span } => (blob, blob_size, chunk_size, span),
             Segment::Hole(length) => {
-                let read = client.world.scope.blocking(move || (has_zeros(&mut copy, length), copy)).await?;
-                let (Ok(true), rest) = read else { return Ok(verified) };
-                (copy, position) = (rest, position + length);
-                verified = if begun.is_none() { position } else { verified };
+                let outcome = client.world.scope.blocking(move || (has_zeros(&mut copy, length), copy)).await?;
+                let (Ok(true), rest) = outcome else { return Ok(verified_bytes) };
+                copy = rest;
+
+                position += length;
+                // A hole inside a chunk counts only once the whole chunk is verified.
+                if partial_chunk.is_none() {
+                    verified_bytes = position;
+                }
                 continue;
             }
         };
+
         for part in span.parts(chunk_size) {
-            let chunk =
-                begun.take().unwrap_or_else(|| BegunChunk { blob, index: part.index, hasher: ChunkHasher::new() });
+            let chunk = partial_chunk.take().unwrap_or_else(|| PartialChunk {
+                blob,
+                index: part.index,
+                hasher: ChunkHasher::new(),
+            });
             if (chunk.blob, chunk.index, chunk.hasher.length()) != (blob, part.index, part.offset) {
-                // The file has only a part of this chunk, and the checksum is that of the whole chunk.
-                return Ok(verified);
+                // Stop here: the file uses only a part of this chunk, but the checksum covers the whole chunk.
+                return Ok(verified_bytes);
             }
-            let read = client.world.scope.blocking(move || (hash(&mut copy, chunk.hasher, part.length), copy)).await?;
-            let (Some(hasher), rest) = read else { return Ok(verified) };
-            (copy, position) = (rest, position + u64::from(part.length));
+
+            let outcome =
+                client.world.scope.blocking(move || (hash(&mut copy, chunk.hasher, part.length), copy)).await?;
+            let (Some(hasher), rest) = outcome else { return Ok(verified_bytes) };
+            copy = rest;
+            position += u64::from(part.length);
             if hasher.length() < chunk_size.chunk_length(blob_size, part.index) {
-                begun = Some(BegunChunk { blob, index: part.index, hasher });
+                partial_chunk = Some(PartialChunk { blob, index: part.index, hasher });
                 continue;
             }
+
+            // The chunk is complete. Look up the leader's checksum for it.
             let checksum = hasher.finish().checksum();
             let index = chunk_index(part.index)?;
-            let number = (blob, index.0 / CHUNKS_PER_PAGE);
-            let locations = match page.take() {
-                Some((known, locations)) if known == number && locations.find(index, &BTreeMap::new()).is_some() => {
-                    locations
-                }
+            let number = index.0 / CHUNKS_PER_PAGE;
+            let has_chunk = |page: &CachedPage| {
+                page.blob == blob && page.number == number && page.locations.find(index, &BTreeMap::new()).is_some()
+            };
+            let locations = match cached_page.take() {
+                Some(page) if has_chunk(&page) => page.locations,
                 _ => {
-                    let groups = chunk_size.chunk_count(blob_size).div_ceil(u64::from(CHUNKS_PER_GROUP));
-                    let groups = groups - u64::from(index.group().0);
-                    let count = u32::try_from(groups).unwrap_or(u32::MAX).min(CHUNKS_PER_PAGE / CHUNKS_PER_GROUP);
-                    match Locations::of(client, (file.inode, blob), index.group(), count).await {
-                        // Unless the revision is gone, a merge has replaced the blob. Whoever reads the rest finds the new one.
+                    let count = groups_in_page(chunk_size.chunk_count(blob_size), index.group());
+                    match Locations::of(client, file.inode, blob, index.group(), count).await {
+                        // Either the revision is gone, and listing it fails, or a merge replaced the blob. After a merge, the download of the remaining bytes finds the new blob.
                         Err(ClientError::NotFound { .. }) => {
-                            return list_page(client, file.revision(), (0..1).into()).await.map(|_| verified);
+                            list_page(client, file.revision(), (0..1).into()).await?;
+                            return Ok(verified_bytes);
                         }
-                        located => located?,
+                        reply => reply?,
                     }
                 }
             };
-            let known = locations.find(index, &BTreeMap::new());
-            page = Some((number, locations));
-            if known.is_none_or(|known| known.checksum != checksum) {
-                return Ok(verified);
+
+            let location = locations.find(index, &BTreeMap::new());
+            cached_page = Some(CachedPage { blob, number, locations });
+            if location.is_none_or(|location| location.checksum != checksum) {
+                return Ok(verified_bytes);
             }
-            verified = position;
+            verified_bytes = position;
         }
     }
-    Ok(verified)
+
+    Ok(verified_bytes)
+}
+
+/// Returns how many groups to locate from `first` on, in a blob of `chunk_count` chunks.
+fn groups_in_page(chunk_count: u64, first: GroupIndex) -> u32 {
+    let remaining_groups = chunk_count.div_ceil(u64::from(CHUNKS_PER_GROUP)) - u64::from(first.0);
+    u32::try_from(remaining_groups).unwrap_or(u32::MAX).min(CHUNKS_PER_PAGE / CHUNKS_PER_GROUP)
 }
 
 /// Adds the next `length` bytes of `copy` to `hasher`. Returns `None` if they cannot be read.
 fn hash(copy: &mut impl Read, mut hasher: ChunkHasher, length: u32) -> Option<ChunkHasher> {
-    let (mut piece, end) = (vec![0; PIECE_BYTES.min(length as usize)], hasher.length() + length);
+    let mut piece = vec![0; PIECE_BYTES.min(length as usize)];
+    let end = hasher.length() + length;
+
     while hasher.length() < end {
-        let wanted = piece.len().min((end - hasher.length()) as usize);
-        let read = match copy.read(&mut piece[..wanted]) {
+        let piece_length = piece.len().min((end - hasher.length()) as usize);
+        let bytes_read = match copy.read(&mut piece[..piece_length]) {
             Ok(0) => return None,
-            Ok(read) => read,
+            Ok(bytes_read) => bytes_read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(_) => return None,
         };
-        hasher.update(&piece[..read]);
+        hasher.update(&piece[..bytes_read]);
     }
+
     Some(hasher)
 }

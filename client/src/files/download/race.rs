@@ -1,4 +1,4 @@
-//! Decides from which replicas a chunk is read, and when to start another read: a pure state machine.
+//! A pure state machine that decides which replicas of a chunk to read, and when.
 //!
 //! The race starts with one replica. If all running reads are late (they make no progress, or take far longer than
 //! recent reads), the next replica is read too, if the caller permits the extra load. If all reads make no progress for
@@ -15,10 +15,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A storage node that holds the chunk, and how to read from it, if known.
-pub(super) type Replica = (NodeId, Option<ReadableNode>);
+/// A storage node that holds the chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Replica {
+    pub(super) node: NodeId,
+    /// The node's address and token, or `None` if the leader did not send them.
+    pub(super) readable: Option<ReadableNode>,
+}
 
-/// How often a read that must be replaced asks again whether it may.
+/// How long the race waits before it asks again for a rescue that the caller refused.
 const RETRY_INTERVAL: Duration = Duration::from_millis(READ_STILL_MIN_MS);
 
 /// Why a race wants to read from one more replica.
@@ -34,25 +39,25 @@ pub(super) enum ExtraRead {
 #[derive(Debug)]
 pub(super) struct Race {
     patience: ReadPatience,
-    /// If all running reads make no progress for this time, another replica is read even if the caller has refused an
-    /// extra read.
-    still_max: Duration,
+    /// If no running read makes progress for this long, the race asks for an [`ExtraRead::Rescue`].
+    stall_max: Duration,
     running: BTreeMap<NodeId, RunningRead>,
+    /// The replicas that have not been tried yet, in the order in which to try them.
     waiting: VecDeque<Replica>,
     /// True if a read has failed and no other read has started since then.
-    replacing: bool,
-    /// True once the caller has refused an extra read. The caller is not asked again until a read fails.
-    refused: bool,
+    needs_replacement: bool,
+    /// True once the caller has refused a hedge. The race does not ask again until a read fails.
+    is_hedge_refused: bool,
     /// True once the best of several reads was chosen. From then on, a read is late only if it makes no progress.
     is_decided: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct RunningRead {
-    begun: Instant,
-    moved: Instant,
+    started_at: Instant,
+    last_progress: Instant,
     /// True once all bytes have arrived and are being verified.
-    arrived: bool,
+    has_arrived: bool,
 }
 
 /// What the owner of a [`Race`] must do next.
@@ -67,22 +72,23 @@ pub(super) enum RaceStep {
 }
 
 impl Race {
-    /// Creates a race in which no read is running yet. The replicas are tried in the given order.
-    pub(super) fn new(replicas: &[Replica], patience: ReadPatience, still_max: Duration) -> Race {
-        let stall = patience.stall.min(still_max);
+    /// Creates a race that tries `replicas` in order. No read is running yet.
+    pub(super) fn new(replicas: &[Replica], patience: ReadPatience, stall_max: Duration) -> Race {
+        let stall = patience.stall.min(stall_max);
         Race {
             patience: ReadPatience { stall, ..patience },
-            still_max,
+            stall_max,
             running: BTreeMap::new(),
             waiting: replicas.iter().copied().collect(),
-            replacing: false,
-            refused: false,
+            needs_replacement: false,
+            is_hedge_refused: false,
             is_decided: false,
         }
     }
 
-    /// Returns what to do next. If all running reads are late, calls `may_add` with the reason, their nodes and the next node. The
-    /// result decides whether the next node may be read although the running reads may still succeed.
+    /// Returns what to do next.
+    ///
+    /// If all running reads are late, the race asks `may_add` for permission to start another read. It passes the reason, the nodes of the late reads, and the next node.
     pub(super) fn next_step(
         &mut self,
         now: Instant,
@@ -94,95 +100,115 @@ impl Race {
         if self.running.is_empty() {
             return self.begin(now);
         }
-        // A read whose bytes have all arrived is not late. It ends soon.
-        let Some(late) = self.latest(|race, read| race.late_at(read)) else { return RaceStep::Wait(None) };
-        if now < late {
-            return RaceStep::Wait(Some(late));
+
+        // Wait until all reads are late. A read whose bytes have all arrived never becomes late.
+        let Some(late_at) = self.latest(Race::late_at) else { return RaceStep::Wait(None) };
+        if now < late_at {
+            return RaceStep::Wait(Some(late_at));
         }
-        if self.replacing {
+
+        // Replacing a failed read adds no load, so it needs no permission.
+        if self.needs_replacement {
             return self.begin(now);
         }
-        let running: Vec<NodeId> = self.running.keys().copied().collect();
-        if !self.refused {
-            if may_add(ExtraRead::Hedge, &running, next.0) {
+
+        let late_nodes: Vec<NodeId> = self.running.keys().copied().collect();
+        if !self.is_hedge_refused {
+            if may_add(ExtraRead::Hedge, &late_nodes, next.node) {
                 return self.begin(now);
             }
-            self.refused = true;
+            self.is_hedge_refused = true;
         }
-        match self.latest(|race, read| race.replaced_at(read)) {
-            Some(stuck) if now >= stuck && may_add(ExtraRead::Rescue, &running, next.0) => self.begin(now),
-            Some(stuck) if now >= stuck => RaceStep::Wait(Some(now + RETRY_INTERVAL)),
-            stuck => RaceStep::Wait(stuck),
+
+        // Without a hedge, wait until all reads seem to be stuck, and then ask for a rescue.
+        let Some(stuck_at) = self.latest(Race::stuck_at) else { return RaceStep::Wait(None) };
+        if now < stuck_at {
+            RaceStep::Wait(Some(stuck_at))
+        } else if may_add(ExtraRead::Rescue, &late_nodes, next.node) {
+            self.begin(now)
+        } else {
+            RaceStep::Wait(Some(now + RETRY_INTERVAL))
         }
     }
 
-    /// Records that the read from `node` last made progress at `moved`. `arrived` is true once all bytes have arrived.
-    pub(super) fn handle_progress(&mut self, node: NodeId, moved: Instant, arrived: bool) {
+    /// Records when the read from `node` last made progress, and whether all its bytes arrived.
+    pub(super) fn handle_progress(&mut self, node: NodeId, last_progress: Instant, has_arrived: bool) {
         if let Some(read) = self.running.get_mut(&node) {
-            read.moved = moved;
-            read.arrived = arrived;
+            read.last_progress = last_progress;
+            read.has_arrived = has_arrived;
         }
     }
 
     /// Records that the read from `node` has failed.
     pub(super) fn handle_failed(&mut self, node: NodeId) {
-        self.replacing |= self.running.remove(&node).is_some();
-        self.refused = false;
+        self.needs_replacement |= self.running.remove(&node).is_some();
+        self.is_hedge_refused = false;
     }
 
     /// Records that the read from `node` was aborted to free its memory.
-    pub(super) fn give_up(&mut self, node: NodeId) {
+    pub(super) fn handle_aborted(&mut self, node: NodeId) {
         self.running.remove(&node);
     }
 
-    /// Records that all reads but the one from `winner` were aborted, because it is the best.
+    /// Records that `winner` won the comparison, and that all other reads were aborted.
     pub(super) fn keep_only(&mut self, winner: NodeId) {
         self.running.retain(|node, _| *node == winner);
-        (self.is_decided, self.refused, self.replacing) = (true, true, false);
+        self.is_decided = true;
+        self.is_hedge_refused = true;
+        self.needs_replacement = false;
     }
 
     /// Returns the nodes whose reads are late and started before the read from `winner`.
     pub(super) fn overtaken_by(&self, winner: NodeId, now: Instant) -> Vec<NodeId> {
-        let Some(won) = self.running.get(&winner) else { return Vec::new() };
-        let others = self.running.iter().filter(|(node, read)| **node != winner && read.begun < won.begun);
-        others.filter(|(_, read)| !read.arrived && now >= self.late_at(read)).map(|(node, _)| *node).collect()
+        let Some(winning_read) = self.running.get(&winner) else { return Vec::new() };
+
+        let earlier_reads =
+            self.running.iter().filter(|(node, read)| **node != winner && read.started_at < winning_read.started_at);
+        earlier_reads
+            .filter(|(_, read)| !read.has_arrived && now >= self.late_at(read))
+            .map(|(node, _)| *node)
+            .collect()
     }
 
-    /// Returns the node whose read has made no progress for the longest time, or `None` if every running read has
-    /// received all its bytes.
+    /// Returns the node whose read has made no progress for the longest time.
+    ///
+    /// Returns `None` if every running read has received all its bytes.
     pub(super) fn least_active(&self) -> Option<NodeId> {
-        let running = self.running.iter().filter(|(_, read)| !read.arrived);
-        running.min_by_key(|(_, read)| read.moved).map(|(node, _)| *node)
+        let running = self.running.iter().filter(|(_, read)| !read.has_arrived);
+        running.min_by_key(|(_, read)| read.last_progress).map(|(node, _)| *node)
     }
 
+    /// Starts a read from the next untried replica.
     fn begin(&mut self, now: Instant) -> RaceStep {
         let Some(next) = self.waiting.pop_front() else { return RaceStep::AllFailed };
-        self.running.insert(next.0, RunningRead { begun: now, moved: now, arrived: false });
-        self.replacing = false;
+        self.running.insert(next.node, RunningRead { started_at: now, last_progress: now, has_arrived: false });
+        self.needs_replacement = false;
         RaceStep::Start(next)
     }
 
+    /// Returns when `read` becomes late enough to be hedged.
     fn late_at(&self, read: &RunningRead) -> Instant {
-        let still = read.moved + self.patience.stall;
-        if self.is_decided { still } else { still.min(read.begun + self.patience.total) }
+        let stall_deadline = read.last_progress + self.patience.stall;
+        if self.is_decided { stall_deadline } else { stall_deadline.min(read.started_at + self.patience.total) }
     }
 
-    /// Returns when `read` is so late that another replica must be read, even if the limit for second reads of late
-    /// chunks is reached: when it has made no progress for `still_max`, or, if the usual duration of reads is known,
-    /// has taken too long in total.
-    fn replaced_at(&self, read: &RunningRead) -> Instant {
-        let still = read.moved + self.still_max;
-        let whole = read.begun + self.patience.total.max(self.still_max);
-        if self.patience.is_measured && !self.is_decided { still.min(whole) } else { still }
+    /// Returns when `read` counts as stuck and should be rescued.
+    ///
+    /// A read is stuck after `stall_max` without progress. If the usual duration of reads is known, a read is also stuck when it has taken too long in total.
+    fn stuck_at(&self, read: &RunningRead) -> Instant {
+        let stall_deadline = read.last_progress + self.stall_max;
+        let total_deadline = read.started_at + self.patience.total.max(self.stall_max);
+        if self.patience.is_measured && !self.is_decided { stall_deadline.min(total_deadline) } else { stall_deadline }
     }
 
-    /// Calls `when` for each running read and returns the latest result. Returns `None` if no read is running, or if
-    /// one has received all its bytes and so ends soon.
-    fn latest(&self, when: impl Fn(&Race, &RunningRead) -> Instant) -> Option<Instant> {
-        if self.running.values().any(|read| read.arrived) {
+    /// Returns the latest `deadline` of all running reads.
+    ///
+    /// Returns `None` if no read is running, or if one has received all its bytes and will finish soon.
+    fn latest(&self, deadline: impl Fn(&Race, &RunningRead) -> Instant) -> Option<Instant> {
+        if self.running.values().any(|read| read.has_arrived) {
             return None;
         }
-        self.running.values().map(|read| when(self, read)).max()
+        self.running.values().map(|read| deadline(self, read)).max()
     }
 }
 
@@ -192,61 +218,72 @@ mod tests {
 
     const PATIENCE: ReadPatience =
         ReadPatience { stall: milliseconds(100), total: milliseconds(300), is_measured: false };
-    const STILL_MAX: Duration = milliseconds(600);
+    const STALL_MAX: Duration = milliseconds(600);
 
     const fn milliseconds(count: u64) -> Duration {
         Duration::from_millis(count)
     }
 
     fn replica(node: u64) -> Replica {
-        (NodeId(node), None)
+        Replica { node: NodeId(node), readable: None }
     }
 
     fn race(nodes: u64) -> Race {
         let replicas: Vec<Replica> = (1..=nodes).map(replica).collect();
-        Race::new(&replicas, PATIENCE, STILL_MAX)
+        Race::new(&replicas, PATIENCE, STALL_MAX)
     }
 
-    fn never(reason: ExtraRead, _: &[NodeId], _: NodeId) -> bool {
+    /// Permits rescues, and fails the test if the race asks for a hedge.
+    fn no_hedge_expected(reason: ExtraRead, _: &[NodeId], _: NodeId) -> bool {
         assert_eq!(reason, ExtraRead::Rescue, "a hedge is asked for once, and only when all are late");
         true
     }
 
-    fn refused(reason: ExtraRead, _: &[NodeId], _: NodeId) -> bool {
+    /// Refuses hedges, and permits rescues.
+    fn rescue_only(reason: ExtraRead, _: &[NodeId], _: NodeId) -> bool {
         reason == ExtraRead::Rescue
     }
 
-    fn granted(_: ExtraRead, _: &[NodeId], _: NodeId) -> bool {
+    /// Permits every extra read.
+    fn permit_all(_: ExtraRead, _: &[NodeId], _: NodeId) -> bool {
         true
     }
 
     #[tokio::test(start_paused = true)]
     async fn while_the_first_moves_nobody_else_is_asked() {
-        let (mut race, start) = (race(3), Instant::now());
-        assert_eq!(race.next_step(start, never), RaceStep::Start(replica(1)));
-        assert_eq!(race.next_step(start, never), RaceStep::Wait(Some(start + milliseconds(100))));
+        let mut race = race(3);
+        let start = Instant::now();
+
+        assert_eq!(race.next_step(start, no_hedge_expected), RaceStep::Start(replica(1)));
+        assert_eq!(race.next_step(start, no_hedge_expected), RaceStep::Wait(Some(start + milliseconds(100))));
+
         race.handle_progress(NodeId(1), start + milliseconds(90), false);
         let now = start + milliseconds(100);
-        assert_eq!(race.next_step(now, never), RaceStep::Wait(Some(start + milliseconds(190))));
+        assert_eq!(race.next_step(now, no_hedge_expected), RaceStep::Wait(Some(start + milliseconds(190))));
+
         // A read that makes progress but takes far too long is also late.
         race.handle_progress(NodeId(1), start + milliseconds(290), false);
         let now = start + milliseconds(299);
-        assert_eq!(race.next_step(now, never), RaceStep::Wait(Some(start + milliseconds(300))));
-        assert_eq!(race.next_step(start + milliseconds(300), granted), RaceStep::Start(replica(2)));
+        assert_eq!(race.next_step(now, no_hedge_expected), RaceStep::Wait(Some(start + milliseconds(300))));
+        assert_eq!(race.next_step(start + milliseconds(300), permit_all), RaceStep::Start(replica(2)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_that_stands_still_is_joined_by_the_next_with_leave() {
-        let (mut race, start) = (race(3), Instant::now());
-        race.next_step(start, never);
+        let mut race = race(3);
+        let start = Instant::now();
+        race.next_step(start, no_hedge_expected);
+
         let late = start + milliseconds(100);
-        let asked = race.next_step(late, |_, running, next| {
+        let step = race.next_step(late, |_, running, next| {
             assert_eq!((running, next), (&[NodeId(1)][..], NodeId(2)));
             true
         });
-        assert_eq!(asked, RaceStep::Start(replica(2)));
+        assert_eq!(step, RaceStep::Start(replica(2)));
+
         // The second read has a time limit of its own.
-        assert_eq!(race.next_step(late, never), RaceStep::Wait(Some(late + milliseconds(100))));
+        assert_eq!(race.next_step(late, no_hedge_expected), RaceStep::Wait(Some(late + milliseconds(100))));
+
         let now = late + milliseconds(50);
         race.handle_progress(NodeId(2), now, true);
         assert_eq!(race.overtaken_by(NodeId(2), now), [NodeId(1)]);
@@ -255,54 +292,67 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_leave_the_next_is_begun_when_all_have_stood_still_for_too_long() {
-        let (mut race, start) = (race(2), Instant::now());
-        race.next_step(start, never);
+        let mut race = race(2);
+        let start = Instant::now();
+        race.next_step(start, no_hedge_expected);
+
         let late = start + milliseconds(100);
-        assert_eq!(race.next_step(late, refused), RaceStep::Wait(Some(start + STILL_MAX)));
+        assert_eq!(race.next_step(late, rescue_only), RaceStep::Wait(Some(start + STALL_MAX)));
+
         // The caller is not asked again.
-        assert_eq!(race.next_step(late + milliseconds(9), never), RaceStep::Wait(Some(start + STILL_MAX)));
+        assert_eq!(race.next_step(late + milliseconds(9), no_hedge_expected), RaceStep::Wait(Some(start + STALL_MAX)));
         assert_eq!(race.least_active(), Some(NodeId(1)));
-        let again = start + STILL_MAX + RETRY_INTERVAL;
-        assert_eq!(race.next_step(start + STILL_MAX, |_, _, _| false), RaceStep::Wait(Some(again)));
-        assert_eq!(race.next_step(start + STILL_MAX, never), RaceStep::Start(replica(2)));
-        assert_eq!(race.next_step(start + STILL_MAX, never), RaceStep::Wait(None));
+
+        let retry_at = start + STALL_MAX + RETRY_INTERVAL;
+        assert_eq!(race.next_step(start + STALL_MAX, |_, _, _| false), RaceStep::Wait(Some(retry_at)));
+        assert_eq!(race.next_step(start + STALL_MAX, no_hedge_expected), RaceStep::Start(replica(2)));
+        assert_eq!(race.next_step(start + STALL_MAX, no_hedge_expected), RaceStep::Wait(None));
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_that_moves_is_replaced_without_leave_only_if_it_is_known_how_long_reads_take() {
         let step = |is_measured| {
             let patience = ReadPatience { is_measured, ..PATIENCE };
-            let (mut race, start) = (Race::new(&[replica(1), replica(2)], patience, STILL_MAX), Instant::now());
-            race.next_step(start, never);
+            let mut race = Race::new(&[replica(1), replica(2)], patience, STALL_MAX);
+            let start = Instant::now();
+            race.next_step(start, no_hedge_expected);
+
             let now = start + milliseconds(590);
             race.handle_progress(NodeId(1), now, false);
-            assert!(matches!(race.next_step(now, refused), RaceStep::Wait(_)));
-            race.next_step(start + STILL_MAX, never)
+            assert!(matches!(race.next_step(now, rescue_only), RaceStep::Wait(_)));
+            race.next_step(start + STALL_MAX, no_hedge_expected)
         };
-        assert_eq!(step(false), RaceStep::Wait(Some(Instant::now() + milliseconds(590) + STILL_MAX)));
+
+        assert_eq!(step(false), RaceStep::Wait(Some(Instant::now() + milliseconds(590) + STALL_MAX)));
         assert_eq!(step(true), RaceStep::Start(replica(2)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_that_fails_is_replaced_at_once_and_without_leave() {
-        let (mut race, start) = (race(3), Instant::now());
-        race.next_step(start, never);
+        let mut race = race(3);
+        let start = Instant::now();
+        race.next_step(start, no_hedge_expected);
+
         race.handle_failed(NodeId(1));
-        assert_eq!(race.next_step(start, never), RaceStep::Start(replica(2)));
+        assert_eq!(race.next_step(start, no_hedge_expected), RaceStep::Start(replica(2)));
+
         // The third replica is read once the second is late and the caller permits it.
         let late = start + milliseconds(100);
-        assert_eq!(race.next_step(late, granted), RaceStep::Start(replica(3)));
+        assert_eq!(race.next_step(late, permit_all), RaceStep::Start(replica(3)));
+
         race.handle_failed(NodeId(2));
         race.handle_failed(NodeId(3));
-        assert_eq!(race.next_step(late, never), RaceStep::AllFailed);
+        assert_eq!(race.next_step(late, no_hedge_expected), RaceStep::AllFailed);
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_whose_bytes_are_being_checked_is_not_late() {
-        let (mut race, start) = (race(2), Instant::now());
-        race.next_step(start, never);
+        let mut race = race(2);
+        let start = Instant::now();
+        race.next_step(start, no_hedge_expected);
+
         race.handle_progress(NodeId(1), start, true);
-        assert_eq!(race.next_step(start + milliseconds(9000), never), RaceStep::Wait(None));
+        assert_eq!(race.next_step(start + milliseconds(9000), no_hedge_expected), RaceStep::Wait(None));
         assert_eq!(race.least_active(), None);
     }
 }

@@ -1,4 +1,6 @@
-//! Lets small extents that are in the same block share one read. Storage nodes send only whole blocks.
+//! Lets small extents in the same block share one read.
+//!
+//! Storage nodes send only whole blocks, so each extent would otherwise fetch the block again.
 
 use super::fetch::ReadTarget;
 use bytes::Bytes;
@@ -15,19 +17,24 @@ const BLOCKS_MAX: usize = 4;
 /// The bytes of a block, once one of its readers has fetched them.
 pub(super) type SharedBlock = Arc<OnceCell<Bytes>>;
 
-/// The blocks that a download has needed last, the latest at the back.
+/// The blocks that a download used most recently, the newest at the back.
 #[derive(Default)]
 pub(super) struct RecentBlocks(VecDeque<((BlobNumber, ChunkSpan), SharedBlock)>);
 
 impl RecentBlocks {
-    /// Returns the block that has `target`, if that is only a part of one block.
+    /// Returns the shared block that contains `target`, and marks it as the newest.
+    ///
+    /// Returns `None` if `target` covers a whole block or spans several.
     pub(super) fn share(&mut self, target: &ReadTarget) -> Option<SharedBlock> {
-        let key = (target.blob, target.blocks());
-        if key.1.length > BLOCK_BYTES || key.1 == target.part {
+        let blocks = target.blocks();
+        if blocks.length > BLOCK_BYTES || blocks == target.part {
             return None;
         }
-        let known = self.0.iter().position(|(other, _)| *other == key).and_then(|index| self.0.remove(index));
-        let block = known.map(|(_, block)| block).unwrap_or_default();
+
+        let key = (target.blob, blocks);
+        let entry = self.0.iter().position(|(other, _)| *other == key).and_then(|index| self.0.remove(index));
+        let block = entry.map(|(_, block)| block).unwrap_or_default();
+
         if self.0.len() == BLOCKS_MAX {
             self.0.pop_front();
         }
@@ -36,15 +43,18 @@ impl RecentBlocks {
     }
 }
 
-/// Returns the bytes of `target`. `fetch` reads them, or the whole `block` unless another reader has done so.
+/// Reads `target` with `fetch`, through the shared `block` if there is one.
+///
+/// The first reader of a shared block fetches all of it, and the others reuse these bytes.
 pub(super) async fn read<E, F: Future<Output = Result<Bytes, E>>>(
     target: ReadTarget,
     block: Option<SharedBlock>,
     fetch: impl FnOnce(ReadTarget) -> F,
 ) -> Result<Bytes, E> {
     let Some(block) = block else { return fetch(target).await };
-    let whole = target.blocks();
-    let bytes = block.get_or_try_init(|| Box::pin(fetch(ReadTarget { part: whole, ..target }))).await?;
-    let start = (target.part.offset - whole.offset) as usize;
+
+    let block_span = target.blocks();
+    let bytes = block.get_or_try_init(|| Box::pin(fetch(ReadTarget { part: block_span, ..target }))).await?;
+    let start = (target.part.offset - block_span.offset) as usize;
     Ok(bytes.slice(start..start + target.part.length as usize))
 }

@@ -5,12 +5,14 @@ use dfs_core::id::{BlobNumber, ChunkIndex, NodeId};
 use dfs_core::wire::metadata::GroupHolder;
 use std::collections::BTreeMap;
 
-/// This many blobs with consecutive numbers begin at the same replica. Small files that were written together are often read
-/// together, and requests to one node share packets.
+/// Number of consecutive blobs whose reads start at the same replica.
+///
+/// Small files that were written together are often read together, and requests to one node share packets.
 const BLOBS_PER_TURN: u64 = 256;
 
-/// Returns the storage nodes that hold a chunk, in the order in which to try them: good nodes first, then slow nodes,
-/// then nodes that failed recently. The first node depends on the blob and the chunk, which spreads the load.
+/// Returns the storage nodes that hold a chunk, in the order in which to try them.
+///
+/// Good nodes come first, then slow nodes, then nodes that failed recently.
 pub(super) fn order_replicas(
     blob: BlobNumber,
     index: ChunkIndex,
@@ -22,6 +24,8 @@ pub(super) fn order_replicas(
         holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| holder.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
+
+    // Spread the load by starting at a node that depends on the blob and the chunk. The stable sort keeps this order within each rank.
     let first = (blob.0 / BLOBS_PER_TURN + u64::from(index.0)).checked_rem(nodes.len() as u64).unwrap_or(0);
     nodes.rotate_left(first as usize);
     nodes.sort_by_key(|node| ranks.get(node).copied().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! One revision of a file, and the pages of its extents that readers have listed.
+//! One revision of a file, with a cache of its extents.
 
 use super::segment::{SpanKind, find, segments};
 use crate::files::context::ClientContext;
@@ -11,38 +11,43 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// A file with at most this many extents is listed as a whole.
+/// A file with at most this many extents has all of them listed at its first read.
 const FEW_EXTENTS: u32 = EXTENTS_PAGE_MAX as u32 / 4;
-/// Otherwise a listing is extended to multiples of this many bytes, so that it also serves reads nearby.
-const LISTED_BYTES: u64 = 1024 * 1024;
+/// For files with more extents, listings are aligned to this size, so they also serve nearby reads.
+const LISTING_ALIGNMENT_BYTES: u64 = 1024 * 1024;
 
-/// One revision of a file: the bytes that it had when it was looked up. Later changes of the file do not show. All reads share
-/// the extents that were listed.
+/// One revision of a file: the bytes that the file had when it was looked up.
+///
+/// Later changes to the file are not visible. All reads of the revision share one cache of extents.
 #[derive(Debug)]
 pub struct FileRevision {
     /// The metadata of the file.
     pub info: FileInfo,
-    /// Readers wait here for the one that requests a page.
-    listed: Mutex<ListedPages>,
+    /// The cached extents. A reader holds the lock while it requests a page, so other readers wait for that page.
+    cache: Mutex<PageCache>,
 }
 
 /// Pages of extents, which may overlap.
 #[derive(Debug, Default)]
-struct ListedPages {
+struct PageCache {
     by_start: BTreeMap<u64, Arc<ExtentList>>,
-    /// The number of their extents, and one more for each page.
+    /// The cache's size: the number of extents plus the number of pages.
     size: usize,
 }
 
-impl ListedPages {
+impl PageCache {
+    /// Returns the cached page that covers `offset`.
     fn get(&self, offset: u64) -> Option<Arc<ExtentList>> {
-        self.by_start.range(..=offset).next_back().map(|(_, page)| Arc::clone(page)).filter(|page| offset < page.end)
+        let (_, page) = self.by_start.range(..=offset).next_back()?;
+        if offset < page.end { Some(Arc::clone(page)) } else { None }
     }
 
+    /// Caches a page that begins at the offset `start`. Empties the cache first if it is full.
     fn add(&mut self, start: u64, page: ExtentList) -> Arc<ExtentList> {
         if self.size >= REVISION_EXTENTS_MAX {
-            *self = ListedPages::default();
+            *self = PageCache::default();
         }
+
         self.size += page.extents.len() + 1;
         let page = Arc::new(page);
         self.by_start.insert(start, Arc::clone(&page));
@@ -54,33 +59,44 @@ impl FileRevision {
     /// Creates the revision that `info` describes.
     #[must_use]
     pub fn new(info: FileInfo) -> Arc<FileRevision> {
-        Arc::new(FileRevision { info, listed: Mutex::default() })
+        Arc::new(FileRevision { info, cache: Mutex::default() })
     }
 
-    /// Returns about how many extents the revision has in memory.
+    /// Returns the approximate number of cached extents.
     #[must_use]
     pub fn listed_extents(&self) -> usize {
-        self.listed.try_lock().map_or(0, |listed| listed.size)
+        self.cache.try_lock().map_or(0, |cache| cache.size)
     }
 
-    /// Returns a page that has the extents from the start of `span` on. It may end before `span` does, or after it.
+    /// Returns a page of extents that covers the start of `span`.
+    ///
+    /// The page may end before or after `span` does.
     pub(crate) async fn page(&self, client: &ClientContext, span: FileSpan) -> Result<Arc<ExtentList>, ClientError> {
-        let mut listed = self.listed.lock().await;
-        if let Some(known) = listed.get(span.offset).or_else(|| self.only_page().map(Arc::new)) {
-            return Ok(known);
+        let mut cache = self.cache.lock().await;
+        if let Some(page) = cache.get(span.offset).or_else(|| self.implicit_page().map(Arc::new)) {
+            return Ok(page);
         }
-        let end = span.end().checked_next_multiple_of(LISTED_BYTES).unwrap_or(u64::MAX);
-        let around =
-            if self.info.extents <= FEW_EXTENTS { 0..u64::MAX } else { span.offset / LISTED_BYTES * LISTED_BYTES..end };
-        let page = list_page(client, self.info.revision(), around.clone().into()).await?;
+
+        // Request more than `span`, so that the page also serves later reads.
+        let end = span.end().checked_next_multiple_of(LISTING_ALIGNMENT_BYTES).unwrap_or(u64::MAX);
+        let wider_range = if self.info.extents <= FEW_EXTENTS {
+            0..u64::MAX
+        } else {
+            span.offset / LISTING_ALIGNMENT_BYTES * LISTING_ALIGNMENT_BYTES..end
+        };
+        let page = list_page(client, self.info.revision(), wider_range.clone().into()).await?;
         if span.offset < page.end {
-            return Ok(listed.add(around.start, page));
+            return Ok(cache.add(wider_range.start, page));
         }
-        Ok(listed.add(span.offset, list_page(client, self.info.revision(), (span.offset..end).into()).await?))
+
+        // The page filled up before it reached `span`. Request one that starts exactly there.
+        let page = list_page(client, self.info.revision(), (span.offset..end).into()).await?;
+        Ok(cache.add(span.offset, page))
     }
 
-    /// Lists the extents again after a blob of the page `outdated` was not found, because a merge may have replaced it. The reader
-    /// is at `offset`.
+    /// Lists the extents again from `offset` on, and replaces the cache.
+    ///
+    /// A reader calls this when a blob of the page `outdated` was not found, because a merge may have replaced the blob.
     ///
     /// # Errors
     /// [`ClientError::NotFound`] if the revision is gone.
@@ -90,14 +106,18 @@ impl FileRevision {
         outdated: &ExtentList,
         offset: u64,
     ) -> Result<(), ClientError> {
-        let (revision, span) = (self.info.revision(), FileSpan::from(offset..outdated.end));
+        let revision = self.info.revision();
+        let span = FileSpan::from(offset..outdated.end);
         let page = list_page(client, revision, span).await?;
+
+        // If the extents are unchanged, no merge explains the missing blob.
         if segments(&page.extents, span) == segments(&outdated.extents, span) {
             return Err(ClientError::NotFound { target: FileTarget::Revision(revision) });
         }
-        let mut listed = self.listed.lock().await;
-        *listed = ListedPages::default();
-        listed.add(offset, page);
+
+        let mut cache = self.cache.lock().await;
+        *cache = PageCache::default();
+        cache.add(offset, page);
         Ok(())
     }
 
@@ -108,41 +128,49 @@ impl FileRevision {
         span: FileSpan,
         kind: SpanKind,
     ) -> Result<Option<u64>, ClientError> {
-        let mut next = span.offset;
-        while next < span.end() {
-            let page = self.page(client, (next..span.end()).into()).await?;
-            if let Some(found) = find(&page.extents, (next..page.end.min(span.end())).into(), kind) {
-                return Ok(Some(found));
+        let mut position = span.offset;
+        while position < span.end() {
+            let page = self.page(client, (position..span.end()).into()).await?;
+            if let Some(offset) = find(&page.extents, (position..page.end.min(span.end())).into(), kind) {
+                return Ok(Some(offset));
             }
-            next = page.end;
+            position = page.end;
         }
+
         Ok(None)
     }
 
-    /// Returns all extents in file order, without keeping them.
+    /// Returns all extents in file order, without caching them.
     pub(crate) async fn all_extents(&self, client: &ClientContext) -> Result<Vec<Extent>, ClientError> {
-        match self.only_page() {
+        match self.implicit_page() {
             Some(page) => Ok(page.extents),
             None => list_all(client, self.info.revision()).await,
         }
     }
 
-    /// Returns the extents if the metadata of the file shows them.
-    fn only_page(&self) -> Option<ExtentList> {
+    /// Returns the extents without a request, if the file is one whole blob or has no extents.
+    fn implicit_page(&self) -> Option<ExtentList> {
         let FileInfo { blob, extents, size, chunk_size, .. } = self.info;
-        let whole = blob.map(|blob| Extent { offset: 0, blob, blob_size: size, chunk_size, from: 0, length: size });
-        (whole.is_some() || extents == 0).then(|| ExtentList { extents: Vec::from_iter(whole), end: u64::MAX })
+
+        let extents = match blob {
+            Some(blob) => vec![Extent { offset: 0, blob, blob_size: size, chunk_size, from: 0, length: size }],
+            None if extents == 0 => Vec::new(),
+            None => return None,
+        };
+        Some(ExtentList { extents, end: u64::MAX })
     }
 }
 
-/// Requests the first extents that a revision has in a span, which must not be empty.
+/// Requests the first page of a revision's extents in `span`, which must not be empty.
 pub(crate) async fn list_page(
     client: &ClientContext,
     revision: Revision,
     span: FileSpan,
 ) -> Result<ExtentList, ClientError> {
-    let (request, target) = (ListExtents { revision, span }, FileTarget::Revision(revision));
+    let request = ListExtents { revision, span };
+    let target = FileTarget::Revision(revision);
     let page = Box::pin(client.leader.ask(&request, Subject::File(&target))).await?;
+
     if page.end <= span.offset || !page.extents.is_sorted_by(|a, b| a.span().end() <= b.offset) {
         return Err(ClientError::InvalidReply("a page of extents covers no bytes, or its extents overlap"));
     }
@@ -151,11 +179,14 @@ pub(crate) async fn list_page(
 
 /// Requests all extents of a revision.
 pub(crate) async fn list_all(client: &ClientContext, revision: Revision) -> Result<Vec<Extent>, ClientError> {
-    let (mut all, mut next) = (Vec::new(), 0);
-    while next < u64::MAX {
-        let page = list_page(client, revision, (next..u64::MAX).into()).await?;
-        all.extend(page.extents);
-        next = page.end;
+    let mut extents = Vec::new();
+    let mut position = 0;
+
+    while position < u64::MAX {
+        let page = list_page(client, revision, (position..u64::MAX).into()).await?;
+        extents.extend(page.extents);
+        position = page.end;
     }
-    Ok(all)
+
+    Ok(extents)
 }

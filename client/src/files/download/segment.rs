@@ -1,4 +1,4 @@
-//! Splits ranges of a file into parts that were uploaded at once, and holes.
+//! Splits ranges of a file into segments: ranges of blobs, and holes.
 
 use dfs_core::id::BlobNumber;
 use dfs_core::range::FileSpan;
@@ -10,36 +10,40 @@ use dfs_core::wire::metadata::Extent;
 pub(super) enum Segment {
     /// Bytes that were uploaded together, in chunks of the same size.
     Uploaded {
-        /// The blob that has the bytes.
+        /// The blob that contains the bytes.
         blob: BlobNumber,
         /// The size of the blob in bytes.
         blob_size: u64,
         /// The size of each chunk except the last one.
         chunk_size: ChunkSize,
-        /// The bytes of the segment in the blob.
+        /// The segment's range within the blob.
         span: FileSpan,
     },
-    /// This many zeros.
+    /// A hole of this many bytes, which read as zeros.
     Hole(u64),
 }
 
-/// Returns the segments that contain the range `span` of a file with these extents, in file order.
+/// Splits the range `span` of a file with these extents into segments, in file order.
 pub(super) fn segments(extents: &[Extent], span: FileSpan) -> Vec<Segment> {
-    let (mut next, mut segments) = (span.offset, Vec::new());
+    let mut position = span.offset;
+    let mut segments = Vec::new();
+
+    // Put a hole before each extent and after the last one. Empty holes are removed at the end.
     let first = extents.partition_point(|extent| extent.offset.saturating_add(extent.length) <= span.offset);
     for &Extent { offset, blob, blob_size, chunk_size, from, length } in &extents[first..] {
         let Some(part) = span.overlap(FileSpan { offset, length }) else { break };
-        segments.push(Segment::Hole(part.offset - next));
+        segments.push(Segment::Hole(part.offset - position));
         let span = FileSpan { offset: from + (part.offset - offset), ..part };
         segments.push(Segment::Uploaded { blob, blob_size, chunk_size, span });
-        next = part.end();
+        position = part.end();
     }
-    segments.push(Segment::Hole(span.end() - next));
+
+    segments.push(Segment::Hole(span.end() - position));
     segments.retain(|segment| *segment != Segment::Hole(0));
     segments
 }
 
-/// What consecutive bytes of a file are.
+/// Whether a range of a file is data or a hole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpanKind {
     /// Bytes that were written, zero or not.
@@ -48,22 +52,30 @@ pub enum SpanKind {
     Hole,
 }
 
-/// Returns the offset of the first byte of this kind in the range `span` of a file with these extents.
+/// Returns the offset of the first byte in `span` that is of this kind.
 pub(super) fn find(extents: &[Extent], span: FileSpan, kind: SpanKind) -> Option<u64> {
     let first = extents.partition_point(|extent| extent.offset.saturating_add(extent.length) <= span.offset);
-    let mut later = extents[first..].iter().map(|&Extent { offset, length, .. }| FileSpan { offset, length });
-    let found = match kind {
-        SpanKind::Data => later.next()?.offset.max(span.offset),
+    let mut data_spans = extents[first..].iter().map(|&Extent { offset, length, .. }| FileSpan { offset, length });
+
+    let offset = match kind {
+        SpanKind::Data => data_spans.next()?.offset.max(span.offset),
         SpanKind::Hole => {
-            let (Ok(end) | Err(end)) =
-                later.try_fold(span.offset, |end, next| if next.offset <= end { Ok(next.end()) } else { Err(end) });
+            // Skip adjacent extents until there is a gap.
+            let mut end = span.offset;
+            for data in data_spans {
+                if data.offset > end {
+                    break;
+                }
+                end = data.end();
+            }
             end
         }
     };
-    (found < span.end()).then_some(found)
+
+    (offset < span.end()).then_some(offset)
 }
 
-/// Returns what is left of the ranges `spans` after their first `bytes` bytes.
+/// Returns `spans` without their first `bytes` bytes. Fully skipped spans become empty.
 pub(super) fn skip(spans: &[FileSpan], mut bytes: u64) -> impl Iterator<Item = FileSpan> {
     spans.iter().map(move |span| {
         let skipped = bytes.min(span.length);
@@ -72,15 +84,20 @@ pub(super) fn skip(spans: &[FileSpan], mut bytes: u64) -> impl Iterator<Item = F
     })
 }
 
-/// Returns the beginning of the ranges `spans`, as long as they ascend and stay before the offset `end`.
+/// Returns the longest prefix of `spans` that is in ascending order, cut off at offset `end`.
 pub(super) fn leading(spans: &[FileSpan], end: u64) -> Vec<FileSpan> {
-    let mut next = 0;
-    let before_end = |span: &FileSpan| {
-        let part = span.overlap((0..end).into()).filter(|_| span.offset >= next);
-        next = span.end();
-        part
-    };
-    spans.iter().map_while(before_end).collect()
+    let mut prefix = Vec::new();
+    let mut previous_end = 0;
+
+    for span in spans {
+        match span.overlap((0..end).into()) {
+            Some(part) if span.offset >= previous_end => prefix.push(part),
+            _ => break,
+        }
+        previous_end = span.end();
+    }
+
+    prefix
 }
 
 #[cfg(test)]
@@ -89,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_range_is_split_at_extents_and_holes() {
-        let (blob_size, chunk_size) = (1000, ChunkSize::default());
+        let blob_size = 1000;
+        let chunk_size = ChunkSize::default();
         let extent =
             |offset, id, from, length| Extent { offset, blob: BlobNumber(id), blob_size, chunk_size, from, length };
         let part = |id, offset, length| Segment::Uploaded {
@@ -99,12 +117,14 @@ mod tests {
             span: FileSpan { offset, length },
         };
         let extents = [extent(0, 1, 0, 100), extent(100, 2, 50, 10), extent(115, 1, 100, 100)];
-        let found = |offset, length| segments(&extents, FileSpan { offset, length });
-        assert_eq!(found(99, 17), [part(1, 99, 1), part(2, 50, 10), Segment::Hole(5), part(1, 100, 1)]);
-        assert_eq!(found(105, 2), [part(2, 55, 2)]);
-        assert_eq!(found(111, 2), [Segment::Hole(2)]);
-        assert_eq!(found(205, 11), [part(1, 190, 10), Segment::Hole(1)]);
-        assert_eq!(found(0, 0), []);
+
+        let split = |offset, length| segments(&extents, FileSpan { offset, length });
+        assert_eq!(split(99, 17), [part(1, 99, 1), part(2, 50, 10), Segment::Hole(5), part(1, 100, 1)]);
+        assert_eq!(split(105, 2), [part(2, 55, 2)]);
+        assert_eq!(split(111, 2), [Segment::Hole(2)]);
+        assert_eq!(split(205, 11), [part(1, 190, 10), Segment::Hole(1)]);
+        assert_eq!(split(0, 0), []);
+
         let first = |range: std::ops::Range<u64>| {
             [SpanKind::Data, SpanKind::Hole].map(|kind| find(&extents, range.clone().into(), kind))
         };

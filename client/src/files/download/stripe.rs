@@ -1,12 +1,12 @@
-//! Computes a part of a chunk from the other shards of its stripe, when its own copies do not respond.
+//! Decodes a part of a chunk from the other shards of its stripe, when its replicas do not respond.
 //!
-//! The bytes are checked like those of a replica: against the block digests of the chunk. The parity stores these digests, which must match
-//! the checksum of the chunk in the metadata. The part is decoded in quarters, so that its inputs take no more memory than it does.
+//! Decoded bytes are checked against the chunk's block digests, like the bytes of a replica. The parity shards store these digests, which must match
+//! the chunk's checksum in the metadata. The part is decoded in quarters, so that the inputs take no more memory than the result.
 //!
 //! With one chunk missing, a stripe still has a spare shard. The spare is read too if another shard fails or is silent.
 
-use super::fetch::{ReadTarget, is_fault_of_node, is_lasting};
-use super::locations::{Location, StripeLocation};
+use super::fetch::{ReadTarget, is_fault_of_node, is_permanent};
+use super::locations::{ShardLocation, StripeLocation};
 use super::replica::{ReadProgress, read_replica};
 use crate::files::context::ClientContext;
 use crate::files::error::TransferFailure;
@@ -22,101 +22,128 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Maximum number of tries for one span of a shard. The connection to a node that has just restarted fails once or twice.
+/// Maximum number of tries to read one span of a shard.
+///
+/// The connection to a node that has just restarted fails once or twice.
 const TRIES_MAX: u32 = 4;
 
-/// A shard of the stripe, with its number.
-type Shard<'l> = &'l (usize, Location);
-
-/// One attempt to decode.
+/// One attempt to decode a part of a chunk.
 struct Decoding<'d> {
     client: &'d ClientContext,
     target: ReadTarget,
     stripe: Stripe,
     progress: &'d Arc<ReadProgress>,
-    /// The time without progress after which a further shard is read.
+    /// If a read makes no progress for this long, another shard is read too.
     patience: Duration,
 }
 
-/// Decodes the part of `target`, whose chunk has this `checksum`. A shard that is silent for the time `patience` is late.
+/// Decodes `target` from its stripe, and verifies the bytes against the chunk's `checksum`.
+///
+/// If a shard's read makes no progress for `patience`, a spare shard is read too.
 pub(super) async fn decode_part(
     client: &ClientContext,
-    (target, checksum): (ReadTarget, Digest),
+    target: ReadTarget,
+    checksum: Digest,
     location: &StripeLocation,
-    (progress, patience): (&Arc<ReadProgress>, Duration),
+    progress: &Arc<ReadProgress>,
+    patience: Duration,
 ) -> Result<Bytes, TransferFailure> {
-    let (&StripeLocation { stripe, shard: wanted, .. }, blocks) = (location, target.blocks());
+    let &StripeLocation { stripe, shard: target_shard, .. } = location;
+    let blocks = target.blocks();
     let decoding = Decoding { client, target, stripe, progress, patience };
-    let (mut shards, end) = (Vec::from_iter(&location.others), blocks.offset + blocks.length);
-    let step = blocks.length.div_ceil(DATA_SHARDS as u32).next_multiple_of(BLOCK_BYTES);
-    let (mut decoded, mut sums) = (BytesMut::with_capacity(blocks.length as usize), None);
-    for start in (blocks.offset..end).step_by(step as usize) {
-        let span = start..end.min(start + step);
+    let mut shards: Vec<_> = location.others.iter().collect();
+
+    let end = blocks.offset + blocks.length;
+    let step_bytes = blocks.length.div_ceil(DATA_SHARDS as u32).next_multiple_of(BLOCK_BYTES);
+    let mut output = BytesMut::with_capacity(blocks.length as usize);
+    let mut cached_sums = None;
+
+    for start in (blocks.offset..end).step_by(step_bytes as usize) {
+        // Read this span of the other shards. The first step also reads the block digests.
+        let span = start..end.min(start + step_bytes);
         let read_sums = async {
-            match sums.take() {
-                Some(known) => Ok(known),
+            match cached_sums.take() {
+                Some(sums) => Ok(sums),
                 None => decoding.read_sums(location, checksum).await,
             }
         };
-        let (inputs, known) = tokio::try_join!(biased; decoding.read_inputs(&mut shards, span.clone()), read_sums)?;
-        let work = move || {
-            let bytes = erasure::decode(stripe, inputs.each_ref().map(Option::as_deref), wanted, span.len())?;
-            known.are_blocks_at(start, &bytes).then_some((bytes, known))
+        let (inputs, sums) = tokio::try_join!(biased; decoding.read_inputs(&mut shards, span.clone()), read_sums)?;
+
+        let decode_and_verify = move || {
+            let bytes = erasure::decode(stripe, inputs.each_ref().map(Option::as_deref), target_shard, span.len())?;
+            sums.are_blocks_at(start, &bytes).then_some((bytes, sums))
         };
-        let (bytes, known) =
-            client.world.scope.blocking(work).await.ok().flatten().ok_or(TransferFailure::WrongBytes)?;
-        decoded.extend_from_slice(&bytes);
-        progress.set_received(decoded.len() as u32);
-        sums = Some(known);
+        let (bytes, sums) =
+            client.world.scope.blocking(decode_and_verify).await.ok().flatten().ok_or(TransferFailure::WrongBytes)?;
+
+        output.extend_from_slice(&bytes);
+        progress.set_received(output.len() as u32);
+        cached_sums = Some(sums);
     }
-    let from = (target.part.offset - blocks.offset) as usize;
-    Ok(decoded.freeze().slice(from..from + target.part.length as usize))
+
+    // Cut the requested part out of the whole blocks.
+    let part_start = (target.part.offset - blocks.offset) as usize;
+    Ok(output.freeze().slice(part_start..part_start + target.part.length as usize))
 }
 
 impl Decoding<'_> {
-    /// Reads a span from as many shards as decoding needs. Moves the shards that delivered it to the front of `shards`.
+    /// Reads a span from as many shards as decoding needs.
+    ///
+    /// Moves the shards that delivered it to the front of `shards`, so that the next span tries them first.
     async fn read_inputs(
         &self,
-        shards: &mut [Shard<'_>],
+        shards: &mut [&ShardLocation],
         span: Range<u32>,
     ) -> Result<[Option<Bytes>; SHARDS], TransferFailure> {
-        let of_shard = |shard| span.start..span.end.min(self.stripe.coded_length(shard));
-        let inputs = self.read_some(shards, self.stripe.shards_needed(), of_shard).await?;
-        shards.sort_by_key(|(shard, _)| inputs[*shard].is_none());
+        let span_of_shard = |shard| span.start..span.end.min(self.stripe.coded_length(shard));
+        let inputs = self.read_some(shards, self.stripe.shards_needed(), span_of_shard).await?;
+        shards.sort_by_key(|shard| inputs[shard.number].is_none());
         Ok(inputs)
     }
 
-    /// Reads the block digests of the wanted chunk from the end of a parity chunk.
+    /// Reads the target chunk's block digests from the end of a parity shard, and verifies them.
     async fn read_sums(&self, location: &StripeLocation, checksum: Digest) -> Result<ChunkSums, TransferFailure> {
-        let parity = Vec::from_iter(location.others.iter().filter(|(shard, _)| *shard >= DATA_SHARDS));
-        let found = self.read_some(&parity, 1, |_| self.stripe.digests_of(location.shard)).await?;
-        let digests = found.iter().flatten().flat_map(|bytes| bytes.as_chunks().0).copied().map(Digest).collect();
+        let parity: Vec<_> = location.others.iter().filter(|shard| shard.number >= DATA_SHARDS).collect();
+        let replies = self.read_some(&parity, 1, |_| self.stripe.digests_of(location.shard)).await?;
+
+        let digests = replies.iter().flatten().flat_map(|bytes| bytes.as_chunks().0).copied().map(Digest).collect();
         let sums = ChunkSums { length: self.target.chunk_length, crcs: Vec::new(), digests };
         if sums.checksum() == checksum { Ok(sums) } else { Err(TransferFailure::WrongBytes) }
     }
 
-    /// Reads the spans of `needed` of these shards, and prefers the first ones. Returns the bytes by the numbers of the shards.
+    /// Reads from `shards`, in order of preference, until `needed` of them have delivered.
+    ///
+    /// `span` returns the range to read for a shard number. The result is indexed by shard number.
     async fn read_some(
         &self,
-        shards: &[Shard<'_>],
+        shards: &[&ShardLocation],
         needed: usize,
         span: impl Fn(usize) -> Range<u32>,
     ) -> Result<[Option<Bytes>; SHARDS], TransferFailure> {
-        let mut waiting = VecDeque::from_iter(shards.iter().map(|shard| (*shard, 0)));
-        let (mut reads, mut running) = (FuturesUnordered::new(), BTreeMap::<usize, Arc<ReadProgress>>::new());
-        let (mut found, mut missing) = (<[Option<Bytes>; SHARDS]>::default(), needed);
-        let (stopwatch, mut failure) = (self.progress.stopwatch(), TransferFailure::NoAddress);
-        while missing > 0 {
-            if running.len() + waiting.len() < missing {
-                return Err(failure);
+        // The shards that are not being read, each with its number of tries so far.
+        let mut waiting: VecDeque<_> = shards.iter().map(|shard| (*shard, 0)).collect();
+        let mut reads = FuturesUnordered::new();
+        let mut running = BTreeMap::<usize, Arc<ReadProgress>>::new();
+        let mut inputs = <[Option<Bytes>; SHARDS]>::default();
+        let mut shards_missing = needed;
+        let stopwatch = self.progress.stopwatch();
+        let mut last_failure = TransferFailure::NoAddress;
+
+        while shards_missing > 0 {
+            if running.len() + waiting.len() < shards_missing {
+                return Err(last_failure);
             }
-            let (now, late_at) = (stopwatch.now(), running.values().map(|read| read.last() + self.patience));
-            let in_time = Vec::from_iter(late_at.filter(|late_at| *late_at > now));
-            if in_time.len() < missing
+
+            // Start another read if too few of the running reads are on time.
+            let now = stopwatch.now();
+            let deadlines = running.values().map(|read| read.last_progress() + self.patience);
+            let future_deadlines: Vec<_> = deadlines.filter(|deadline| *deadline > now).collect();
+            if future_deadlines.len() < shards_missing
                 && let Some((shard, tries)) = waiting.pop_front()
             {
-                let (progress, span) = (Arc::new(ReadProgress::part_of(self.progress)), span(shard.0));
-                running.insert(shard.0, Arc::clone(&progress));
+                let progress = Arc::new(ReadProgress::part_of(self.progress));
+                let span = span(shard.number);
+                running.insert(shard.number, Arc::clone(&progress));
                 reads.push(async move {
                     if tries > 0 {
                         sleep(PEER_BACKOFF.after(tries, self.client.world.entropy.number())).await;
@@ -125,50 +152,65 @@ impl Decoding<'_> {
                 });
                 continue;
             }
-            let next_check = in_time.into_iter().min().filter(|_| !waiting.is_empty());
+
+            // Wait until a read finishes. If there is a spare shard, also wake up when a read becomes late.
+            let next_check = if waiting.is_empty() { None } else { future_deadlines.into_iter().min() };
             let (shard, tries, outcome) = tokio::select! {
                 biased;
-                Some(ended) = reads.next() => ended,
+                Some(completion) = reads.next() => completion,
                 () = stopwatch.sleep_until(next_check.unwrap_or(now)), if next_check.is_some() => continue,
             };
-            running.remove(&shard.0);
+
+            running.remove(&shard.number);
             match outcome {
-                Ok(bytes) => (found[shard.0], missing) = (Some(bytes), missing - 1),
+                Ok(bytes) => {
+                    inputs[shard.number] = Some(bytes);
+                    shards_missing -= 1;
+                }
                 Err(error) => {
-                    waiting.extend((tries < TRIES_MAX && !is_lasting(&error)).then_some((shard, tries)));
-                    failure = error;
+                    if tries < TRIES_MAX && !is_permanent(&error) {
+                        waiting.push_back((shard, tries));
+                    }
+                    last_failure = error;
                 }
             }
         }
-        Ok(found)
+
+        Ok(inputs)
     }
 
-    /// Reads a span of one shard from the first of its holders that delivers it. The span is empty past the end of the shard.
+    /// Reads a span of one shard, trying its replicas in turn.
+    ///
+    /// The span is empty if it lies past the shard's end.
     async fn read(
         &self,
-        (shard, location): Shard<'_>,
+        shard: &ShardLocation,
         span: Range<u32>,
         progress: Arc<ReadProgress>,
     ) -> Result<Bytes, TransferFailure> {
         if span.is_empty() {
             return Ok(Bytes::new());
         }
+
+        let location = &shard.location;
         let index = location.chunk.index;
         let part = ChunkSpan { index: index.0.into(), offset: span.start, length: span.end - span.start };
-        let target = ReadTarget { index, chunk_length: self.stripe.length(*shard), part, ..self.target };
+        let target = ReadTarget { index, chunk_length: self.stripe.length(shard.number), part, ..self.target };
+
         let mut failure = TransferFailure::NoAddress;
         for replica in &location.replicas {
             match Box::pin(read_replica(self.client, target, location, *replica, Arc::clone(&progress))).await {
                 Ok((bytes, _)) => {
-                    self.client.peer_health.record_response(replica.0);
+                    self.client.peer_health.record_response(replica.node);
                     return Ok(bytes);
                 }
                 Err(error) => failure = error,
             }
             if is_fault_of_node(&failure) {
-                self.client.peer_health.record_failure(replica.0);
+                self.client.peer_health.record_failure(replica.node);
             }
         }
+
         Err(failure)
     }
 }

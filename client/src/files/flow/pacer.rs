@@ -1,7 +1,6 @@
 //! Spreads the bytes of one direction evenly over time, so that they stay below a rate.
 //!
-//! A peer never waits long for a paced transfer, so no limit for silence or stalls is reached. Writes send small slices
-//! in turn. Reads wait before their request, and ask for little at a time.
+//! Pacing never makes a peer wait long enough to time out. Writes take turns to send small slices. Reads wait before they send their request, and request only a few blocks at a time.
 
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use dfs_transport::lock::Mutex;
@@ -9,22 +8,26 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How much unused time is made up for. It covers late timers and the pauses between chunks.
+/// Maximum idle time that transfers may catch up on with a burst.
+///
+/// This compensates for late timers and the pauses between chunks.
 const BURST: Duration = Duration::from_millis(100);
-/// The time that one slice of a write takes.
+/// A write's slices are sized to take this long at the permitted rate.
 const SLICE_TIME: Duration = Duration::from_millis(10);
 /// Minimum size of a slice. Smaller ones would cost more in packet headers than they carry.
 const SLICE_BYTES_MIN: u64 = 256;
-/// The time that one read takes, unless a single block needs longer.
+/// A read is sized to take this long at the permitted rate, but is at least one block.
 const READ_TIME: Duration = Duration::from_millis(100);
-/// The time that all running transfers take together. It is below the default patience of a write.
+/// The transfer window holds as many bytes as the permitted rate delivers in this time.
+///
+/// The time is shorter than the default `write_patience`.
 const WINDOW_TIME: Duration = Duration::from_millis(500);
 
-/// A token bucket that all transfers of one direction share. They get their turns in the order in which they ask.
+/// A token bucket that all transfers of one direction share, first come, first served.
 #[derive(Debug)]
 pub(crate) struct Pacer {
     bytes_per_second: NonZeroU64,
-    /// When the bytes that were granted so far are paid for.
+    /// The time by which the permitted rate covers all bytes that were granted so far.
     paid_until: Mutex<Instant>,
 }
 
@@ -36,17 +39,19 @@ impl Pacer {
     /// Waits until `bytes` more bytes may be transferred.
     pub(crate) async fn pace(&self, bytes: u64) {
         let now = Instant::now();
-        let due = {
+        let ready_at = {
             let mut paid_until = self.paid_until.lock();
-            *paid_until = (*paid_until).max(now.checked_sub(BURST).unwrap_or(now)) + self.time_for(bytes);
+            let earliest_start = now.checked_sub(BURST).unwrap_or(now);
+            *paid_until = (*paid_until).max(earliest_start) + self.time_for(bytes);
             *paid_until
         };
-        if due > now {
-            sleep_until(due).await;
+
+        if ready_at > now {
+            sleep_until(ready_at).await;
         }
     }
 
-    /// Returns how long this many bytes take.
+    /// Returns how long `bytes` bytes take at the permitted rate.
     pub(crate) fn time_for(&self, bytes: u64) -> Duration {
         Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.get() as f64)
     }
@@ -62,7 +67,7 @@ impl Pacer {
         bytes - bytes % BLOCK_BYTES
     }
 
-    /// Returns how many bytes may be in transfer at once.
+    /// Returns how many bytes may be in flight at once.
     pub(crate) fn window_bytes(&self) -> u64 {
         self.bytes_in(WINDOW_TIME)
     }
@@ -85,7 +90,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn parallel_transfers_share_the_rate_and_none_waits_long() {
         for rate in [4 << 10, 1 << 20, 1 << 30] {
-            let (pacer, began) = (pacer(rate), Instant::now());
+            let pacer = pacer(rate);
+            let began = Instant::now();
             let slice = pacer.slice_bytes() as u64;
             let transfer = async || {
                 for _ in 0..rate / slice {
@@ -94,6 +100,7 @@ mod tests {
                     assert!(asked.elapsed() < WINDOW_TIME, "{rate}");
                 }
             };
+
             join_all([transfer(), transfer(), transfer()]).await;
             assert!((2.95..3.05).contains(&began.elapsed().as_secs_f64()), "{rate}: {:?}", began.elapsed());
         }
@@ -103,6 +110,7 @@ mod tests {
     async fn a_long_pause_allows_only_a_short_burst() {
         let pacer = pacer(1000);
         sleep(Duration::from_secs(60)).await;
+
         let began = Instant::now();
         pacer.pace(1000).await;
         assert_eq!(began.elapsed(), Duration::from_secs(1) - BURST);

@@ -1,7 +1,9 @@
-//! Copies an object, or a range of it, to an object or a part. Bytes move only if the cluster does not share their blobs.
+//! Copies an object, or a range of it, to an object or a part.
+//!
+//! The copy shares the source's blobs if the cluster allows that. Otherwise the client downloads and uploads the bytes.
 
 use super::Objects;
-use super::put::stored;
+use super::put::stored_object;
 use crate::files::download::DownloadRequest;
 use crate::files::error::ClientError;
 use crate::files::upload::{StageRequest, StagedUpload};
@@ -13,12 +15,13 @@ use dfs_core::wire::metadata::{
     BucketRefusal, Commit, CommitTarget, EditedRange, Expect, OpenedObject, RangeSource, StoredObject, UploadTarget,
 };
 
-/// Chunks that a copy reads at once, and sends at once, if it has to move bytes.
+/// Number of chunks in flight in each direction, when a copy has to transfer bytes.
 const PARALLEL: usize = 1;
 
 impl Objects<'_> {
-    /// Copies an object that this client has opened, or the range `span` of it, to a [`CommitTarget::Object`] or
-    /// [`CommitTarget::Part`]. If the target has no digests, a copy of all bytes gets those of the source.
+    /// Copies an object that this client has opened, or the range `span` of it.
+    ///
+    /// `target` is a [`CommitTarget::Object`] or [`CommitTarget::Part`]. If it has no digests, a copy of the whole object inherits the source's digests.
     ///
     /// # Errors
     /// [`Refusal::InconsistentCommit`] if the range is not within the object. [`ClientError::NotFound`] if the source is no longer
@@ -29,17 +32,18 @@ impl Objects<'_> {
         span: Option<FileSpan>,
         target: CommitTarget,
     ) -> Result<StoredObject, ClientError> {
-        match self.copy_shared(source, span, target.clone()).await? {
-            Some(stored) => Ok(stored),
-            None => {
-                let download = DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() };
-                let upload = |target| StageRequest { parallel: Some(PARALLEL), ..StageRequest::new(target) };
-                Box::pin(self.copy_bytes(source, span, target, &download, upload)).await
-            }
+        if let Some(object) = self.copy_shared(source, span, target.clone()).await? {
+            return Ok(object);
         }
+
+        let download = DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() };
+        let upload = |target| StageRequest { parallel: Some(PARALLEL), ..StageRequest::new(target) };
+        Box::pin(self.copy_bytes(source, span, target, &download, upload)).await
     }
 
-    /// Like [`Objects::copy`], but never moves bytes. Returns `None` if that is necessary, and has changed nothing then.
+    /// Like [`Objects::copy`], but only shares the source's blobs and never transfers bytes.
+    ///
+    /// Returns `None`, and changes nothing, if the blobs cannot be shared.
     pub async fn copy_shared(
         self,
         source: &OpenedObject,
@@ -50,15 +54,16 @@ impl Objects<'_> {
         let is_partial = span.length > 0 && span.length < source.summary.size;
         let range = EditedRange { span: (0..span.length).into(), source: RangeSource::Base(span.offset) };
         let commit = Commit {
-            base: source.file.as_ref().filter(|_| span.length > 0).map(|file| file.revision()),
-            ranges: Vec::from_iter(is_partial.then_some(range)),
+            base: if span.length > 0 { source.file.as_ref().map(|file| file.revision()) } else { None },
+            ranges: if is_partial { vec![range] } else { Vec::new() },
             ..Commit::whole(with_digests(source, span, target), Expect::Any, span.length)
         };
+
         match Box::pin(FileWriter::new(self.0).write(&mut SharedCopy(commit))).await {
             Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooManyExtents { .. })) => Ok(None),
-            // A range counts against quotas with all bytes of its blobs.
+            // A shared range is charged for its whole blobs, so transferring only its bytes may still fit the quota.
             Err(ClientError::QuotaExceeded(_)) if is_partial => Ok(None),
-            committed => stored(committed?).map(Some),
+            outcome => stored_object(outcome?).map(Some),
         }
     }
 
@@ -77,44 +82,49 @@ impl Objects<'_> {
             CommitTarget::Part(part) => part.upload.key.clone(),
             _ => return Err(ClientError::Refused(Refusal::InconsistentCommit)),
         };
+
         let request = upload(UploadTarget::Replace(key.path()));
         let target = async { Ok::<_, ClientError>(with_digests(source, span, target)) };
-        let copied = match self.read(source, span, download) {
+        let outcome = match self.read(source, span, download) {
             Some(reader) => Box::pin(self.put(reader, request, |_| target)).await,
             None => Box::pin(self.put(Bytes::new(), request, |_| target)).await,
         };
-        copied.map_err(|error| match error {
-            // The source is the cluster itself.
+
+        outcome.map_err(|error| match error {
+            // The upload's source is a download, so unwrap the download's own error.
             ClientError::Source(error) => error.downcast().unwrap_or_else(ClientError::Source),
             error => error,
         })
     }
 }
 
-/// Returns the bytes of `source` that a copy takes.
+/// Returns the range of `source` to copy. Fails for a delete marker or an invalid range.
 fn copied_span(source: &OpenedObject, span: Option<FileSpan>) -> Result<FileSpan, ClientError> {
-    let size = source.summary.size;
-    match span.unwrap_or((0..size).into()) {
-        _ if source.summary.digests.is_none() => Err(ClientError::Refused(BucketRefusal::IsMarker.into())),
-        span if span.offset.checked_add(span.length).is_some_and(|end| end <= size) => Ok(span),
-        _ => Err(ClientError::Refused(Refusal::InconsistentCommit)),
+    if source.summary.digests.is_none() {
+        return Err(ClientError::Refused(BucketRefusal::IsMarker.into()));
     }
+
+    let size = source.summary.size;
+    let span = span.unwrap_or((0..size).into());
+    let is_within_object = span.offset.checked_add(span.length).is_some_and(|end| end <= size);
+    if is_within_object { Ok(span) } else { Err(ClientError::Refused(Refusal::InconsistentCommit)) }
 }
 
-/// Gives a target without digests those of the source, if the copy has all its bytes.
+/// Fills in the source's digests, if `target` has none and `span` is the whole object.
 fn with_digests(source: &OpenedObject, span: FileSpan, mut target: CommitTarget) -> CommitTarget {
     let digests = match &mut target {
         CommitTarget::Object(object) => &mut object.digests,
         CommitTarget::Part(part) => &mut part.digests,
         _ => return target,
     };
+
     if digests.is_none() && span.length == source.summary.size {
         digests.clone_from(&source.summary.digests);
     }
     target
 }
 
-/// A commit without an upload.
+/// A copy that shares the source's blobs, so that its commit needs no upload.
 struct SharedCopy(Commit<()>);
 
 impl FileChange for SharedCopy {

@@ -10,66 +10,101 @@ use dfs_core::wire::metadata::{
 };
 
 impl Objects<'_> {
-    /// Lists current objects. The page has `keys.limit` items unless it is the last one, and never has [`KeyPage::passed`].
+    /// Lists current objects.
+    ///
+    /// The page has `keys.limit` items unless it is the last one. [`KeyPage::passed`] is never set.
     pub async fn list(self, keys: KeySelection) -> Result<KeyPage<ObjectSummary>, ClientError> {
-        self.fill(keys, None, |keys, _| ListObjects { keys }, |object| (object.key.clone(), ())).await
+        self.join_pages(keys, None, |keys, _| ListObjects { keys }, |object| (object.key.clone(), ())).await
     }
 
-    /// Lists versions and delete markers, like [`Objects::list`]. With `after`, it begins with the older versions of `keys.after`.
+    /// Lists versions and delete markers, like [`Objects::list`].
+    ///
+    /// If `after` is given, the page begins with the versions of the key `keys.after` that are older than `after`.
     pub async fn list_versions(
         self,
         keys: KeySelection,
         after: Option<ObjectVersion>,
     ) -> Result<KeyPage<ObjectSummary>, ClientError> {
-        self.fill(keys, after, |keys, after| ListVersions { keys, after }, |it| (it.key.clone(), it.version)).await
+        self.join_pages(
+            keys,
+            after,
+            |keys, after| ListVersions { keys, after },
+            |object| (object.key.clone(), object.version),
+        )
+        .await
     }
 
-    /// Lists open multipart uploads, like [`Objects::list`]. With `after`, it begins with the newer uploads of `keys.after`.
+    /// Lists open multipart uploads, like [`Objects::list`].
+    ///
+    /// If `after` is given, the page begins with the uploads of the key `keys.after` that are newer than `after`.
     pub async fn list_multiparts(
         self,
         keys: KeySelection,
         after: Option<MultipartId>,
     ) -> Result<KeyPage<MultipartInfo>, ClientError> {
-        self.fill(keys, after, |keys, after| ListMultiparts { keys, after }, |it| (it.key.clone(), it.id)).await
+        self.join_pages(
+            keys,
+            after,
+            |keys, after| ListMultiparts { keys, after },
+            |upload| (upload.key.clone(), upload.id),
+        )
+        .await
     }
 
-    /// Describes a multipart upload, with `parts.limit` parts unless fewer follow. The limit can be any number.
+    /// Describes a multipart upload, and lists up to `parts.limit` of its parts.
+    ///
+    /// The limit may exceed the leader's page size.
     ///
     /// # Errors
     /// The upload does not exist.
     pub async fn list_parts(self, upload: &Multipart, parts: PartRange) -> Result<PartPage, ClientError> {
-        let (mut listed, mut rest) = (Vec::new(), parts);
+        let mut all_parts = Vec::new();
+        let mut rest = parts;
+
         loop {
             let parts = PartRange { limit: rest.limit.min(LIST_PAGE_MAX as u16), ..rest };
             let page = self.0.leader.ask(&ListParts { upload: upload.clone(), parts }, Subject::Cluster).await?;
+
             let count = u16::try_from(page.parts.len()).unwrap_or(u16::MAX);
-            let last = page.parts.last().map(|part| part.number);
-            listed.extend(page.parts);
-            match last {
+            let last_number = page.parts.last().map(|part| part.number);
+            all_parts.extend(page.parts);
+
+            match last_number {
                 Some(after) if page.more && count < rest.limit => rest = PartRange { after, limit: rest.limit - count },
-                _ => return Ok(PartPage { parts: listed, ..page }),
+                _ => return Ok(PartPage { parts: all_parts, ..page }),
             }
         }
     }
 
-    /// Requests pages until their items reach the limit. `position` returns the key of an item, and its id among those of the key.
-    async fn fill<T, I, R: Request<Reply = KeyPage<T>>>(
+    /// Requests pages and joins them, until there are `keys.limit` items or the listing ends.
+    ///
+    /// `position` returns an item's key, and the id that distinguishes it from other items with that key.
+    async fn join_pages<T, I, R: Request<Reply = KeyPage<T>>>(
         self,
         mut keys: KeySelection,
         mut after: Option<I>,
         request: impl Fn(KeySelection, Option<I>) -> R,
         position: impl Fn(&T) -> (String, I),
     ) -> Result<KeyPage<T>, ClientError> {
-        let (limit, mut items, mut hidden) = (LIST_PAGE_MAX.min(keys.limit as usize), Vec::new(), None);
+        let limit = LIST_PAGE_MAX.min(keys.limit as usize);
+        let mut items = Vec::new();
+        let mut hidden = None;
+
         loop {
             keys.limit = (limit - items.len()).max(1) as u32;
             let page = self.0.leader.ask(&request(keys.clone(), after), Subject::Cluster).await?;
-            let next = match (page.passed, page.items.last()) {
-                (Some(passed), _) => Some((passed, None)),
+
+            // Find the key and the id after which the next page begins.
+            let cursor = match (page.passed, page.items.last()) {
+                (Some(skipped_key), _) => Some((skipped_key, None)),
                 (None, Some(KeyItem::Prefix(prefix))) => Some((prefix.clone(), None)),
-                (None, Some(KeyItem::One(item))) => Some(position(item)).map(|(key, id)| (key, Some(id))),
+                (None, Some(KeyItem::One(item))) => {
+                    let (key, id) = position(item);
+                    Some((key, Some(id)))
+                }
                 (None, None) => None,
             };
+
             items.extend(page.items);
             hidden = hidden.or(page.hidden.0);
             if !page.more || items.len() >= limit {
@@ -77,7 +112,10 @@ impl Objects<'_> {
                 items.truncate(limit);
                 return Ok(KeyPage { owner: page.owner, items, more, passed: None, hidden: hidden.into() });
             }
-            (keys.after, after) = next.ok_or(ClientError::InvalidReply("a page of keys makes no progress"))?;
+
+            let (last_key, last_id) = cursor.ok_or(ClientError::InvalidReply("a page of keys makes no progress"))?;
+            keys.after = last_key;
+            after = last_id;
         }
     }
 }

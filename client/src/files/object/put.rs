@@ -1,4 +1,6 @@
-//! Stores a body that can be read only once as an object or a part. Its digests are known only after its last byte.
+//! Stores a request body as an object or a part.
+//!
+//! The body can be read only once, and its digests are known only after its last byte.
 
 use super::Objects;
 use crate::files::context::ClientContext;
@@ -13,39 +15,45 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, oneshot};
 
 impl Objects<'_> {
-    /// Stores `body` as an object or as a part. When the body has reported its end, `finish` gets it back, and returns a
-    /// [`CommitTarget::Object`] or [`CommitTarget::Part`] with its digests. The target of `request` is `Replace` with the path of the key.
+    /// Stores `body` as an object or as a part.
+    ///
+    /// After the last byte, the body is passed to `finish`, which returns a [`CommitTarget::Object`] or [`CommitTarget::Part`] with the body's digests.
+    /// The target of `request` must be `Replace` with the key's path.
     ///
     /// If this fails or the future is dropped, the upload is aborted, so that its bytes no longer count against quotas.
     ///
     /// # Errors
-    /// The error of `finish`; nothing is stored then. [`ClientError::Source`] with the error of the body. The other errors are
-    /// those of [`Client::upload`](crate::Client::upload), and the rules of buckets.
+    /// If `finish` fails, its error is returned and nothing is stored. If the body fails, the error is [`ClientError::Source`].
+    /// The call also fails like [`Client::upload`](crate::Client::upload), or if it breaks a bucket rule.
     pub async fn put<S: Source, E: From<ClientError>, F: Future<Output = Result<CommitTarget, E>>>(
         self,
         body: S,
         request: StageRequest<'_>,
         finish: impl FnOnce(S) -> F,
     ) -> Result<StoredObject, E> {
-        let (size, body) = (body.size(), Mutex::new(Some(body)));
+        let size = body.size();
+        let body = Mutex::new(Some(body));
         let mut upload = BodyUpload::new(self.0, LentBody { size, body: &body }, request);
         let staged = match Box::pin(upload.stager.stage()).await {
             Ok(staged) => staged,
             Err(error) => return Err(upload.fail(error).await.into()),
         };
-        let read = body.lock().await.take().expect("only this function takes the body");
-        let commit = match finish(read).await {
+
+        // Take the body back from the upload, so that the caller can compute its digests.
+        let consumed_body = body.lock().await.take().expect("only this function takes the body");
+        let commit = match finish(consumed_body).await {
             Ok(target) => Commit::whole(target, Expect::Any, staged.size()),
             Err(error) => {
                 upload.abort().await;
                 return Err(error);
             }
         };
+
         let mut change = BodyCommit { stager: &mut upload.stager, commit, staged: Some(staged) };
         match Box::pin(FileWriter::new(self.0).write(&mut change)).await {
             Ok(committed) => {
-                upload.abandoned = None;
-                Ok(stored(committed)?)
+                upload.abort_sender = None;
+                Ok(stored_object(committed)?)
             }
             Err(error) => Err(upload.fail(error).await.into()),
         }
@@ -53,11 +61,13 @@ impl Objects<'_> {
 }
 
 /// Returns the object or part that a commit has stored.
-pub(super) fn stored(committed: Committed) -> Result<StoredObject, ClientError> {
+pub(super) fn stored_object(committed: Committed) -> Result<StoredObject, ClientError> {
     committed.object.ok_or(ClientError::InvalidReply("a commit has stored no object"))
 }
 
-/// Reads a body until its owner takes it back. The stager may look for the end again afterwards.
+/// A body that the upload borrows until its owner takes it back.
+///
+/// Later reads return no bytes, because the stager may check for the end again.
 struct LentBody<'a, S> {
     size: Option<u64>,
     body: &'a Mutex<Option<S>>,
@@ -80,30 +90,35 @@ impl<S: Source> Source for LentBody<'_, S> {
 struct BodyUpload<'a, S: Source> {
     client: &'a ClientContext,
     stager: Stager<'a, S>,
-    /// Sends to the task that aborts the upload. Absent once that is no longer needed.
-    abandoned: Option<oneshot::Sender<AbortUpload>>,
+    /// Triggers the background abort. `None` once the upload is committed or aborted.
+    abort_sender: Option<oneshot::Sender<AbortUpload>>,
 }
 
 impl<'a, S: Source> BodyUpload<'a, S> {
     fn new(client: &'a Arc<ClientContext>, body: S, request: StageRequest<'a>) -> BodyUpload<'a, S> {
-        let ((abandoned, receiver), aborting) = (oneshot::channel(), Arc::clone(client));
-        // `drop` cannot start this task, because it also runs while the runtime shuts down.
+        let (abort_sender, receiver) = oneshot::channel();
+        let task_client = Arc::clone(client);
+
+        // Spawn the abort task now. `drop` cannot spawn it, because `drop` also runs while the runtime shuts down.
         client.world.scope.spawn_request(async move {
             if let Ok(upload) = receiver.await {
-                aborting.abort(upload).await;
+                task_client.abort(upload).await;
             }
         });
-        BodyUpload { client, stager: Stager::new(client, body, request), abandoned: Some(abandoned) }
+
+        BodyUpload { client, stager: Stager::new(client, body, request), abort_sender: Some(abort_sender) }
     }
 
     async fn abort(&mut self) {
         if let Some(upload) = self.stager.opened() {
             self.client.abort(upload).await;
         }
-        self.abandoned = None;
+        self.abort_sender = None;
     }
 
-    /// Aborts the upload after an error. The caller does not wait for a leader that is unavailable.
+    /// Aborts the upload after `error`, and returns the error.
+    ///
+    /// If the leader is unavailable, the abort is left to the background task, so that the caller need not wait.
     async fn fail(&mut self, error: ClientError) -> ClientError {
         if error.kind() != ErrorKind::Unavailable {
             self.abort().await;
@@ -114,14 +129,16 @@ impl<'a, S: Source> BodyUpload<'a, S> {
 
 impl<S: Source> Drop for BodyUpload<'_, S> {
     fn drop(&mut self) {
-        if let Some((abandoned, upload)) = self.abandoned.take().zip(self.stager.opened()) {
-            // If the task has ended with its scope, the upload expires.
-            let _ = abandoned.send(upload);
+        if let Some(abort_sender) = self.abort_sender.take()
+            && let Some(upload) = self.stager.opened()
+        {
+            // Sending fails if the client has shut down. The upload then expires on its own.
+            let _ = abort_sender.send(upload);
         }
     }
 }
 
-/// Commits a staged body. A small one is uploaded again if its copies are lost.
+/// Commits a staged body. A small body is uploaded again if its replicas are lost.
 struct BodyCommit<'s, 'a, S> {
     stager: &'s mut Stager<'a, S>,
     commit: Commit<()>,
@@ -140,10 +157,13 @@ impl<S: Source> FileChange for BodyCommit<'_, '_, S> {
     }
 
     async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
-        match self.staged.clone() {
-            Some(staged) => Ok(staged),
-            None => Ok(self.staged.insert(self.stager.stage().await?).clone()),
+        if let Some(upload) = &self.staged {
+            return Ok(upload.clone());
         }
+
+        let upload = self.stager.stage().await?;
+        self.staged = Some(upload.clone());
+        Ok(upload)
     }
 
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {

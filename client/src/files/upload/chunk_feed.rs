@@ -17,8 +17,7 @@ pub(super) enum NextChunk {
     Missing(Chunk),
     /// The chunk is already stored with the same bytes. The number is its length in bytes.
     Stored(ChunkIndex, u32),
-    /// The chunk is stored with other bytes and must be sent again. The epoch is that of the interrupted upload: the
-    /// number of its choice of storage nodes.
+    /// The chunk is stored with different bytes, under this epoch, and must be sent again.
     Differs(Chunk, Epoch),
 }
 
@@ -28,13 +27,12 @@ pub(super) struct ChunkFeed<'a, S> {
     resume_state: Arc<ResumeState>,
     /// The first chunk of the file, which was read before the upload was created.
     first: Option<Chunk>,
-    /// The checksums of what an interrupted upload has stored. `None` if this upload resumes none.
+    /// The checksums of the interrupted upload's chunks, if this upload resumes one.
     stored: Option<StoredChecksums<'a>>,
 }
 
 impl<'a, S: Source> ChunkFeed<'a, S> {
-    /// Creates a feed. `first` is the first chunk, which `chunker` has already delivered. `stored` has the checksums of
-    /// the interrupted upload that this one resumes.
+    /// Creates a feed that delivers `first`, and then the remaining chunks of `chunker`.
     pub(super) fn new(
         chunker: Chunker<S>,
         resume_state: Arc<ResumeState>,
@@ -45,32 +43,36 @@ impl<'a, S: Source> ChunkFeed<'a, S> {
     }
 
     /// Returns the number of bytes read from the source so far. At the end, this is the size of the file.
-    pub(super) fn given(&self) -> u64 {
-        self.chunker.given()
+    pub(super) fn bytes_read(&self) -> u64 {
+        self.chunker.bytes_read()
     }
 
-    /// Waits until there is memory for the next chunk, and returns the chunk. Returns `None` at the end of the source.
+    /// Returns the next chunk once there is memory for it, or `None` at the end of the source.
     pub(super) async fn next(&mut self) -> Result<Option<NextChunk>, ClientError> {
         let next = match self.first.take() {
             Some(first) => Some(first),
             None => self.chunker.next().await?,
         };
         let Some(chunk) = next else { return Ok(None) };
-        let Some(stored) = self.stored.as_mut().filter(|_| self.resume_state.has(chunk.index)) else {
-            return Ok(Some(NextChunk::Missing(chunk)));
+
+        let group = match &mut self.stored {
+            Some(checksums) if self.resume_state.has(chunk.index) => checksums.group(chunk.index.group()).await?,
+            _ => return Ok(Some(NextChunk::Missing(chunk))),
         };
-        let group = stored.group(chunk.index.group()).await?;
-        let same =
-            group.chunks.iter().any(|known| known.index == chunk.index && known.checksum == chunk.sums.checksum());
-        Ok(Some(match same {
-            true => NextChunk::Stored(chunk.index, chunk.sums.length),
-            false => NextChunk::Differs(chunk, group.placement.epoch),
-        }))
+
+        let is_unchanged =
+            group.chunks.iter().any(|record| record.index == chunk.index && record.checksum == chunk.sums.checksum());
+        if is_unchanged {
+            Ok(Some(NextChunk::Stored(chunk.index, chunk.sums.length)))
+        } else {
+            Ok(Some(NextChunk::Differs(chunk, group.placement.epoch)))
+        }
     }
 }
 
-/// Requests the checksums of the chunks that an interrupted upload has stored, one page at a time. Each page is
-/// requested before any chunk in the page is sent.
+/// Requests the checksums of an interrupted upload's chunks, one page at a time.
+///
+/// Each page is requested before any of its chunks is sent.
 pub(super) struct StoredChecksums<'a> {
     client: &'a ClientContext,
     interrupted: InterruptedUpload<'a>,
@@ -79,8 +81,7 @@ pub(super) struct StoredChecksums<'a> {
 }
 
 impl<'a> StoredChecksums<'a> {
-    /// Prepares to request the checksums of the first `groups` groups of chunks. A group is up to 16 consecutive
-    /// chunks. Sends no request yet.
+    /// Prepares to request the checksums of the first `groups` groups. Sends no request yet.
     pub(super) fn new(
         client: &'a ClientContext,
         interrupted: InterruptedUpload<'a>,
@@ -89,16 +90,18 @@ impl<'a> StoredChecksums<'a> {
         StoredChecksums { client, interrupted, groups, page: VecDeque::new() }
     }
 
-    /// Returns the stored chunks of one group of chunks. Callers must request the groups in ascending order.
-    async fn group(&mut self, wanted: GroupIndex) -> Result<&UploadGroup, ClientError> {
-        while self.page.front().is_some_and(|group| group.placement.group < wanted) {
+    /// Returns the stored chunks of one group. Groups must be requested in ascending order.
+    async fn group(&mut self, index: GroupIndex) -> Result<&UploadGroup, ClientError> {
+        while self.page.front().is_some_and(|group| group.placement.group < index) {
             self.page.pop_front();
         }
+
         if self.page.is_empty() {
-            let left = self.groups.saturating_sub(wanted.0).max(1);
-            self.page = resume_state::locate(self.client, &self.interrupted, wanted, left).await?.into();
+            let remaining_groups = self.groups.saturating_sub(index.0).max(1);
+            self.page = resume_state::locate(self.client, &self.interrupted, index, remaining_groups).await?.into();
         }
-        let group = self.page.front().filter(|group| group.placement.group == wanted);
+
+        let group = self.page.front().filter(|group| group.placement.group == index);
         group.ok_or(ClientError::InvalidReply("a page of an upload has other groups than requested"))
     }
 }

@@ -15,7 +15,9 @@ use std::sync::Arc;
 /// Maximum number of bytes that are hashed on the current thread, because a thread switch would take longer.
 const HASH_INLINE_BYTES: usize = BLOCK_BYTES as usize;
 
-/// One chunk of the source of an upload. Clones share the bytes. Dropping the last one frees their memory reservation.
+/// One chunk of an upload's source.
+///
+/// Clones share the bytes. Dropping the last clone frees the reserved memory.
 #[derive(Clone, Debug)]
 pub(super) struct Chunk {
     /// Index of the chunk in the file.
@@ -31,90 +33,108 @@ pub(super) struct Chunk {
 #[derive(Debug)]
 pub(super) struct Chunker<S> {
     source: S,
-    /// What [`Chunker::find_size`] has read. An empty piece is the end of the source.
+    /// The pieces that [`Chunker::find_size`] has read ahead. An empty piece marks the source's end.
     ahead: VecDeque<Bytes>,
     scope: Scope,
-    /// It can change until the first chunk is read.
+    /// The chunk size, which may be changed until the first chunk is read.
     pub(super) chunk_size: ChunkSize,
     pub(super) budget: MemoryBudget,
-    next: u64,
-    given: u64,
-    said: Option<u64>,
+    chunks_read: u64,
+    bytes_read: u64,
+    /// The size that the source reported at the start, if any.
+    declared_size: Option<u64>,
 }
 
 impl<S: Source> Chunker<S> {
     /// Creates a chunker that reads `source` as far ahead as the memory in `budget` allows.
     pub(super) fn new(source: S, scope: Scope, chunk_size: ChunkSize, budget: MemoryBudget) -> Chunker<S> {
-        Chunker { said: source.size(), source, ahead: VecDeque::new(), scope, chunk_size, budget, next: 0, given: 0 }
+        Chunker {
+            declared_size: source.size(),
+            source,
+            ahead: VecDeque::new(),
+            scope,
+            chunk_size,
+            budget,
+            chunks_read: 0,
+            bytes_read: 0,
+        }
     }
 
     /// Returns the number of bytes read from the source so far. At the end, this is the size of the file.
-    pub(super) fn given(&self) -> u64 {
-        self.given
+    pub(super) fn bytes_read(&self) -> u64 {
+        self.bytes_read
     }
 
-    /// Returns the size of the source, unless it has more than `most` bytes.
+    /// Reads ahead to find the source's size. Returns `None` if it exceeds `size_max`.
     ///
-    /// The bytes that it reads stay in memory, outside of the budget. Call this before the first chunk is read.
-    pub(super) async fn find_size(&mut self, most: u64) -> Result<Option<u64>, ClientError> {
+    /// The bytes stay in memory, outside of the budget. Call this before the first chunk is read.
+    pub(super) async fn find_size(&mut self, size_max: u64) -> Result<Option<u64>, ClientError> {
         let mut size: u64 = self.ahead.iter().map(|piece| piece.len() as u64).sum();
-        while size <= most && !self.ahead.back().is_some_and(Bytes::is_empty) {
-            let wanted = (most + 1 - size).min(self.chunk_size.bytes().into());
-            let piece = self.source.read(wanted as usize).await.map_err(ClientError::of_source)?;
+        while size <= size_max && !self.ahead.back().is_some_and(Bytes::is_empty) {
+            let limit = (size_max + 1 - size).min(self.chunk_size.bytes().into());
+            let piece = self.source.read(limit as usize).await.map_err(ClientError::of_source)?;
             size += piece.len() as u64;
             self.ahead.push_back(piece);
         }
-        Ok((size <= most).then_some(size))
+
+        Ok((size <= size_max).then_some(size))
     }
 
     /// Returns the index of the next chunk. Fails if the file has too many chunks.
     fn next_index(&self) -> Result<ChunkIndex, ClientError> {
-        u32::try_from(self.next).map(ChunkIndex).map_err(|_| ClientError::TooManyChunks)
+        u32::try_from(self.chunks_read).map(ChunkIndex).map_err(|_| ClientError::TooManyChunks)
     }
 
-    /// Waits until there is memory for the next chunk, and returns the chunk. Returns `None` at the end of the source.
+    /// Returns the next chunk once there is memory for it, or `None` at the end of the source.
     pub(super) async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
-        let wanted = match self.said {
-            Some(said) => self.chunk_size.chunk_length(said, self.next) as usize,
+        let expected_length = match self.declared_size {
+            Some(size) => self.chunk_size.chunk_length(size, self.chunks_read) as usize,
             None => self.chunk_size.bytes() as usize,
         };
-        let memory = self.budget.take(wanted).await?;
-        let pieces = self.read(wanted).await?;
+        let memory = self.budget.take(expected_length).await?;
+        let pieces = self.read(expected_length).await?;
         let length: usize = pieces.iter().map(Bytes::len).sum();
-        self.given += length as u64;
-        // A source of known size must deliver exactly that many bytes.
-        if let Some(said) = self.said {
-            let whole = length == wanted && (wanted > 0 || self.read(1).await?.is_empty());
-            if !whole {
-                return Err(ClientError::SourceSize { said, given: self.given });
+        self.bytes_read += length as u64;
+
+        // A source of known size must deliver exactly that many bytes. After the last chunk, probe for one more byte.
+        if let Some(size) = self.declared_size {
+            let matches_size = length == expected_length && (expected_length > 0 || self.read(1).await?.is_empty());
+            if !matches_size {
+                return Err(ClientError::SourceSize { said: size, given: self.bytes_read });
             }
         }
         if length == 0 {
             return Ok(None);
         }
+
         let index = self.next_index()?;
-        self.next += 1;
+        self.chunks_read += 1;
         let (pieces, sums) =
             if length <= HASH_INLINE_BYTES { hash(pieces) } else { self.scope.blocking(move || hash(pieces)).await? };
         Ok(Some(Chunk { index, pieces, sums, _memory: Arc::new(memory) }))
     }
 
-    /// Reads `wanted` bytes from the source, or fewer at the end of the source.
-    async fn read(&mut self, wanted: usize) -> Result<Vec<Bytes>, ClientError> {
+    /// Reads `length` bytes from the source, or fewer at the end of the source.
+    async fn read(&mut self, length: usize) -> Result<Vec<Bytes>, ClientError> {
         let mut pieces = Vec::new();
-        let mut missing = wanted;
-        while missing > 0 {
+        let mut bytes_missing = length;
+
+        while bytes_missing > 0 {
+            // Use the pieces that were read ahead first. The empty piece that marks the end stays in the queue.
             let piece = match self.ahead.front_mut() {
-                None => self.source.read(missing).await.map_err(ClientError::of_source)?,
-                Some(piece) if piece.is_empty() || piece.len() > missing => piece.split_to(missing.min(piece.len())),
+                None => self.source.read(bytes_missing).await.map_err(ClientError::of_source)?,
+                Some(piece) if piece.is_empty() || piece.len() > bytes_missing => {
+                    piece.split_to(bytes_missing.min(piece.len()))
+                }
                 Some(_) => self.ahead.pop_front().unwrap_or_default(),
             };
             if piece.is_empty() {
                 break;
             }
-            missing = missing.saturating_sub(piece.len());
+            bytes_missing = bytes_missing.saturating_sub(piece.len());
             pieces.push(piece);
         }
+
         Ok(pieces)
     }
 }
@@ -150,6 +170,7 @@ mod tests {
             let mut chunker =
                 Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 4));
             assert_eq!(chunker.find_size(CHUNK as u64).await.unwrap(), (length <= CHUNK).then_some(length as u64));
+
             let mut all = Vec::new();
             while let Some(chunk) = chunker.next().await.unwrap() {
                 let bytes = chunk.pieces.concat();
@@ -157,8 +178,9 @@ mod tests {
                 assert_eq!(chunk.sums, ChunkSums::of(&bytes));
                 all.extend(bytes);
             }
+
             assert_eq!(all, content);
-            assert_eq!(chunker.given(), length as u64);
+            assert_eq!(chunker.bytes_read(), length as u64);
         }
     }
 
@@ -167,9 +189,11 @@ mod tests {
         let world = World::production("test");
         let source = Bytes::from(vec![1; 10 * CHUNK]);
         let mut chunker = Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 2));
+
         let first = chunker.next().await.unwrap();
         let _second = chunker.next().await.unwrap();
         assert!(tokio::time::timeout(Duration::from_secs(60), chunker.next()).await.is_err());
+
         drop(first);
         assert!(chunker.next().await.unwrap().is_some());
     }
@@ -185,16 +209,18 @@ mod tests {
                 self.1.read(max).await
             }
         }
+
         let world = World::production("test");
-        for said in [0, 99, 101] {
-            let source = Liar(said, Bytes::from(vec![1; 100]));
+        for declared_size in [0, 99, 101] {
+            let source = Liar(declared_size, Bytes::from(vec![1; 100]));
             let mut chunker =
                 Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 4));
+
             let mut outcome = chunker.next().await;
             while matches!(outcome, Ok(Some(_))) {
                 outcome = chunker.next().await;
             }
-            assert!(matches!(outcome, Err(ClientError::SourceSize { .. })), "{said}");
+            assert!(matches!(outcome, Err(ClientError::SourceSize { .. })), "{declared_size}");
         }
     }
 }

@@ -33,7 +33,9 @@ use tokio::time::Instant;
 
 /// Number of times that a chunk is sent again to a busy storage node before the client asks for other nodes.
 const BUSY_TRIES: u32 = 5;
-/// Number of new placements that a group gets before the upload can fail. On a slow link, one attempt can take minutes.
+/// Minimum number of new placements that a group tries before the upload can fail.
+///
+/// A timeout alone is not enough, because one attempt can take minutes on a slow link.
 const CHANGES_MIN: u32 = 2;
 
 /// What the owner of an [`UploadPlan`] must do next.
@@ -65,15 +67,13 @@ pub(super) struct UploadTimeouts {
     pub(super) group: Duration,
     /// How long a storage node may be silent at first before the client replaces it.
     pub(super) node_first: Duration,
-    /// Upper limit for the silence of a storage node. The allowed silence doubles up to this limit with each
-    /// replacement.
+    /// Upper limit for the allowed silence, which doubles each time a group's nodes are replaced.
     pub(super) node_max: Duration,
 }
 
 impl UploadTimeouts {
-    /// Returns how long a storage node may be silent after the client has replaced the nodes of a group of chunks
-    /// `changes` times.
-    fn with_node(&self, changes: u32) -> Duration {
+    /// Returns how long a node may be silent after its group has changed placement `changes` times.
+    fn node_patience(&self, changes: u32) -> Duration {
         self.node_first.saturating_mul(1 << changes.min(10)).min(self.node_max)
     }
 }
@@ -90,12 +90,14 @@ pub(super) struct UploadPlan {
     reports: PendingReports,
     /// The chunks that were already stored when the upload began, because it resumes an interrupted one.
     resume_state: Arc<ResumeState>,
-    /// The group of chunks that is being read, and how many of its chunks so far were already stored. Used until a
-    /// chunk of the group must be sent, for which the group gets an entry in `groups`.
-    passed: Option<(GroupIndex, u32)>,
+    /// The group that is being read, and how many of its chunks were skipped as already stored.
+    ///
+    /// The count moves to `groups` once the group has a chunk to send.
+    skipped: Option<(GroupIndex, u32)>,
+    /// The group whose placement request is in flight.
     placing: Option<GroupIndex>,
-    sending: usize,
-    ended: bool,
+    writes_in_flight: usize,
+    has_source_ended: bool,
 }
 
 /// A group of up to 16 consecutive chunks, of which some are not durable yet or have not been read yet.
@@ -105,11 +107,13 @@ struct OpenGroup {
     /// Number of times that the storage nodes were replaced since a chunk of the group last became durable.
     changes: u32,
     /// Epoch (number) of the placement to request, or `None` if the current placement can be used.
-    wanted: Option<Epoch>,
+    epoch_to_request: Option<Epoch>,
+    /// The end of the backoff before the next placement request.
     not_before: Option<Instant>,
+    /// When the first write failed since a chunk of the group last became durable.
     failing_since: Option<Instant>,
     /// Number of chunks of the group that have been read from the source or were already stored.
-    read: u32,
+    chunks_read: u32,
     /// Chunks of the group that have been read but are not durable yet.
     pending: BTreeMap<ChunkIndex, PendingChunk>,
 }
@@ -119,35 +123,46 @@ struct OpenGroup {
 struct PendingChunk {
     length: u32,
     sending: bool,
-    busy: u32,
+    /// Number of consecutive retries with the same primary.
+    retries: u32,
+    /// The end of the backoff before the next retry.
     not_before: Option<Instant>,
 }
 
 impl OpenGroup {
-    fn new(wanted: Epoch, read: u32) -> OpenGroup {
+    fn new(epoch_to_request: Epoch, chunks_read: u32) -> OpenGroup {
         OpenGroup {
             placement: None,
             changes: 0,
-            wanted: Some(wanted),
+            epoch_to_request: Some(epoch_to_request),
             not_before: None,
             failing_since: None,
-            read,
+            chunks_read,
             pending: BTreeMap::new(),
         }
     }
 
+    /// Returns the chunk's primary in the current placement.
     fn primary(&self, index: ChunkIndex) -> Option<NodeId> {
-        Some(self.placement.as_ref()?.primary_and_replicas(index)?.0.node)
+        let (primary, _) = self.placement.as_ref()?.primary_and_replicas(index)?;
+        Some(primary.node)
     }
 
-    /// Plans to request other storage nodes if remaining chunks of the group would be sent to a node in `blamed`, the
-    /// nodes that just failed. So these chunks do not have to fail first.
+    fn has_primary_in(&self, index: ChunkIndex, nodes: &[NodeId]) -> bool {
+        self.primary(index).is_some_and(|node| nodes.contains(&node))
+    }
+
+    /// Plans a new placement if the group's remaining chunks would go to a node in `blamed`.
+    ///
+    /// These nodes have just failed, so there is no need to wait until this group's writes fail too.
     fn avoid(&mut self, blamed: &[NodeId]) {
         let Some(placement) = &self.placement else { return };
-        let named = placement.nodes.iter().any(|node| blamed.contains(&node.node));
-        let hit = |index: &ChunkIndex| self.primary(*index).is_some_and(|node| blamed.contains(&node));
-        if self.wanted.is_none() && named && (self.pending.is_empty() || self.pending.keys().any(hit)) {
-            self.wanted = Some(placement.epoch.next());
+
+        let uses_blamed_node = placement.nodes.iter().any(|node| blamed.contains(&node.node));
+        let may_send_to_it =
+            self.pending.is_empty() || self.pending.keys().any(|index| self.has_primary_in(*index, blamed));
+        if self.epoch_to_request.is_none() && uses_blamed_node && may_send_to_it {
+            self.epoch_to_request = Some(placement.epoch.next());
             self.not_before = None;
         }
     }
@@ -180,10 +195,10 @@ impl UploadPlan {
             groups: BTreeMap::new(),
             reports: PendingReports::default(),
             resume_state,
-            passed: None,
+            skipped: None,
             placing: None,
-            sending: 0,
-            ended: false,
+            writes_in_flight: 0,
+            has_source_ended: false,
         }
     }
 
@@ -192,27 +207,34 @@ impl UploadPlan {
         if let Some(request) = self.next_placement(now, blamed) {
             return UploadStep::Place(request);
         }
-        if let Some(send) = self.next_send(now) {
-            return UploadStep::Write(send);
+        if let Some(write) = self.next_write(now) {
+            return UploadStep::Write(write);
         }
-        let groups = self.groups.values().filter(|group| group.wanted.is_some()).filter_map(|group| group.not_before);
-        let chunks = self.groups.values().flat_map(|group| group.pending.values()).filter_map(|chunk| chunk.not_before);
-        UploadStep::Wait(groups.chain(chunks).filter(|at| *at > now).min())
+
+        // Nothing can start now. Wait until the earliest backoff ends.
+        let group_backoffs =
+            self.groups.values().filter(|group| group.epoch_to_request.is_some()).filter_map(|group| group.not_before);
+        let chunk_backoffs =
+            self.groups.values().flat_map(|group| group.pending.values()).filter_map(|chunk| chunk.not_before);
+        UploadStep::Wait(group_backoffs.chain(chunk_backoffs).filter(|at| *at > now).min())
     }
 
+    /// Returns the next placement request that can be sent now, and marks it as in flight.
     fn next_placement(&mut self, now: Instant, blamed: &[NodeId]) -> Option<AllocateGroup> {
         if self.placing.is_some() {
             return None;
         }
-        // Each placement request carries all reports. They fit because the number of groups with a placement is at most
-        // the number of groups that one request may report on.
-        let placed = self.groups.values().filter(|group| group.placement.is_some()).count();
-        let due = |group: &OpenGroup| {
-            let room = group.placement.is_some() || placed < REPORT_GROUPS_MAX;
-            group.wanted.is_some() && is_due(group.not_before, now) && !group.is_sending() && room
+
+        // Limit the number of placed groups, so that the reports of all of them fit into one request.
+        let placed_groups = self.groups.values().filter(|group| group.placement.is_some()).count();
+        let is_ready = |group: &OpenGroup| {
+            let is_within_limit = group.placement.is_some() || placed_groups < REPORT_GROUPS_MAX;
+            group.epoch_to_request.is_some() && is_due(group.not_before, now) && !group.is_sending() && is_within_limit
         };
-        let (index, group) = self.groups.iter().find(|(_, group)| due(group))?;
-        let (index, epoch) = (*index, group.wanted?);
+        let (index, group) = self.groups.iter().find(|(_, group)| is_ready(group))?;
+        let index = *index;
+        let epoch = group.epoch_to_request?;
+
         self.placing = Some(index);
         Some(AllocateGroup {
             blob: self.blob,
@@ -224,39 +246,46 @@ impl UploadPlan {
         })
     }
 
-    fn next_send(&mut self, now: Instant) -> Option<ChunkWrite> {
-        if self.sending >= self.parallel {
+    /// Returns the next chunk write that can start now, and marks it as in flight.
+    fn next_write(&mut self, now: Instant) -> Option<ChunkWrite> {
+        if self.writes_in_flight >= self.parallel {
             return None;
         }
-        for group in self.groups.values_mut().filter(|group| group.wanted.is_none()) {
+
+        for group in self.groups.values_mut().filter(|group| group.epoch_to_request.is_none()) {
             let Some(placement) = &group.placement else { continue };
-            let ready = |chunk: &PendingChunk| !chunk.sending && is_due(chunk.not_before, now);
-            let Some((index, chunk)) = group.pending.iter_mut().find(|(_, chunk)| ready(chunk)) else { continue };
+            let is_ready = |chunk: &PendingChunk| !chunk.sending && is_due(chunk.not_before, now);
+            let Some((index, chunk)) = group.pending.iter_mut().find(|(_, chunk)| is_ready(chunk)) else { continue };
             let (primary, _) = placement.primary_and_replicas(*index)?;
+
             chunk.sending = true;
-            self.sending += 1;
-            let patience = self.patience.with_node(group.changes);
+            self.writes_in_flight += 1;
+
+            let patience = self.patience.node_patience(group.changes);
             let patience_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
             let request = WriteChunk { placement: placement.clone(), index: *index, length: chunk.length, patience_ms };
             return Some(ChunkWrite { primary, request, patience });
         }
+
         None
     }
 
     /// Records that the next chunk has been read and must be sent. `length` is in bytes.
     pub(super) fn handle_missing(&mut self, index: ChunkIndex, length: u32) {
-        let wanted = self.resume_state.epoch_wanted(index.group());
-        let group = self.open_group(index.group(), wanted);
-        group.read += 1;
-        let pending = PendingChunk { length, sending: false, busy: 0, not_before: None };
+        let epoch_to_request = self.resume_state.epoch_wanted(index.group());
+        let group = self.open_group(index.group(), epoch_to_request);
+        group.chunks_read += 1;
+        let pending = PendingChunk { length, sending: false, retries: 0, not_before: None };
         group.pending.insert(index, pending);
-        let following = u64::from(index.group().0) + 1;
-        let exists = self.chunks_total.is_some_and(|total| following * u64::from(CHUNKS_PER_GROUP) < total);
-        if let (true, Ok(following)) = (exists, u32::try_from(following)) {
-            let following = GroupIndex(following);
-            if !self.resume_state.is_placed(following) {
-                self.open_group(following, Epoch::FIRST);
-            }
+
+        // If the file is known to have another group, open it now, so that its placement is ready in time.
+        let next_group = u64::from(index.group().0) + 1;
+        let has_next_group = self.chunks_total.is_some_and(|total| next_group * u64::from(CHUNKS_PER_GROUP) < total);
+        if has_next_group
+            && let Ok(next_group) = u32::try_from(next_group).map(GroupIndex)
+            && !self.resume_state.is_placed(next_group)
+        {
+            self.open_group(next_group, Epoch::FIRST);
         }
     }
 
@@ -264,142 +293,186 @@ impl UploadPlan {
     pub(super) fn handle_stored(&mut self, index: ChunkIndex) {
         match self.groups.get_mut(&index.group()) {
             Some(group) => {
-                group.read += 1;
+                group.chunks_read += 1;
                 self.close_if_done(index.group());
             }
-            None => {
-                let before = self.passed.filter(|(group, _)| *group == index.group()).map_or(0, |(_, count)| count);
-                self.passed = Some((index.group(), before + 1));
-            }
+            None => self.skipped = Some((index.group(), self.skipped_chunks(index.group()) + 1)),
         }
     }
 
-    /// Records that the next chunk is stored with other bytes. `epoch` is the current epoch of its group. The caller
-    /// then calls `handle_missing` for the same chunk.
+    /// Records that the next chunk is stored with different bytes.
+    ///
+    /// `epoch` is the current epoch of its group. The caller then calls `handle_missing` for the same chunk.
     pub(super) fn handle_differs(&mut self, index: ChunkIndex, epoch: Epoch) {
         self.open_group(index.group(), epoch.next());
     }
 
-    fn open_group(&mut self, index: GroupIndex, wanted: Epoch) -> &mut OpenGroup {
-        let passed = self.passed.filter(|(group, _)| *group == index).map_or(0, |(_, count)| count);
-        self.groups.entry(index).or_insert_with(|| OpenGroup::new(wanted, passed))
+    /// Returns how many stored chunks of a group were skipped before the group was opened.
+    fn skipped_chunks(&self, index: GroupIndex) -> u32 {
+        match self.skipped {
+            Some((group, count)) if group == index => count,
+            _ => 0,
+        }
+    }
+
+    /// Returns a group, and adds it if necessary. A new group requests a placement with `epoch`.
+    fn open_group(&mut self, index: GroupIndex, epoch: Epoch) -> &mut OpenGroup {
+        let chunks_read = self.skipped_chunks(index);
+        self.groups.entry(index).or_insert_with(|| OpenGroup::new(epoch, chunks_read))
     }
 
     /// Removes a group of chunks from the plan once all its chunks are durable.
     fn close_if_done(&mut self, index: GroupIndex) {
-        if self.groups.get(&index).is_some_and(|group| group.pending.is_empty() && group.read == CHUNKS_PER_GROUP) {
+        if self
+            .groups
+            .get(&index)
+            .is_some_and(|group| group.pending.is_empty() && group.chunks_read == CHUNKS_PER_GROUP)
+        {
             self.groups.remove(&index);
         }
     }
 
     /// Records that the source has no more chunks.
     pub(super) fn handle_end(&mut self) {
-        self.ended = true;
+        self.has_source_ended = true;
     }
 
-    /// Records which storage nodes the metadata leader has chosen for a group of chunks: the requested group, or the
-    /// first one when the file was created. Fails if the choice was not requested or has too few nodes.
+    /// Records a placement from the leader.
+    ///
+    /// It is either the requested one, or the first group's placement that came with the new upload.
+    ///
+    /// # Errors
+    /// The placement was not requested, or has too few nodes.
     pub(super) fn handle_placed(&mut self, placement: GroupPlacement) -> Result<(), ClientError> {
         if self.placing.take().is_some_and(|placing| placing != placement.group) {
             return Err(ClientError::InvalidReply("a placement that was not requested"));
         }
+
         let group = self.open_group(placement.group, Epoch::FIRST);
-        let (nodes, needed) = (placement.nodes.len(), placement.write_quorum.copies);
-        if needed == 0 || nodes < usize::from(needed) {
+        let node_count = placement.nodes.len();
+        let quorum = placement.write_quorum.copies;
+        if quorum == 0 || node_count < usize::from(quorum) {
             return Err(ClientError::InvalidReply("a placement has fewer nodes than a write needs"));
         }
-        if group.wanted.is_none_or(|wanted| placement.epoch < wanted) {
+        if group.epoch_to_request.is_none_or(|epoch| placement.epoch < epoch) {
             return Err(ClientError::InvalidReply("a placement that was not requested"));
         }
-        group.wanted = None;
+
+        group.epoch_to_request = None;
         group.placement = Some(placement);
         Ok(())
     }
 
-    /// Plans to request other storage nodes for groups of chunks that would use these nodes.
+    /// Plans new placements for the groups that would send chunks to these nodes.
     pub(super) fn avoid(&mut self, nodes: &[NodeId]) {
-        self.groups.values_mut().for_each(|group| group.avoid(nodes));
+        for group in self.groups.values_mut() {
+            group.avoid(nodes);
+        }
     }
 
     /// Records that a chunk is durable. The caller has checked the acknowledgement `written`.
-    pub(super) fn handle_written(&mut self, send: &ChunkWrite, written: ChunkWritten) {
-        let index = send.request.index;
-        self.sending -= 1;
+    pub(super) fn handle_written(&mut self, write: &ChunkWrite, written: ChunkWritten) {
+        let index = write.request.index;
+        self.writes_in_flight -= 1;
         if let Some(group) = self.groups.get_mut(&index.group()) {
             group.pending.remove(&index);
             group.failing_since = None;
             group.changes = 0;
             self.close_if_done(index.group());
         }
+
         let ChunkWritten { checksum, holders, proofs } = written;
-        let report = ChunkReport { index, length: send.request.length, checksum, holders, proofs };
-        self.reports.add(send.request.placement.epoch, report);
+        let report = ChunkReport { index, length: write.request.length, checksum, holders, proofs };
+        self.reports.add(write.request.placement.epoch, report);
     }
 
-    /// Records that a chunk could not be written. Returns other chunks whose transfers the caller must abort. The plan
-    /// sends these chunks again. Fails if writes of the same group of chunks have failed for too long.
+    /// Records that a chunk could not be written.
+    ///
+    /// Returns the other chunks whose transfers the caller must abort. The plan sends these chunks again.
+    ///
+    /// # Errors
+    /// Writes of the chunk's group have kept failing for too long.
     pub(super) fn handle_failed(
         &mut self,
-        send: &ChunkWrite,
+        write: &ChunkWrite,
         failure: TransferFailure,
         reaction: &Reaction,
         now: Instant,
         entropy: &Entropy,
     ) -> Result<Vec<ChunkIndex>, ClientError> {
-        let index = send.request.index;
-        self.sending -= 1;
+        let index = write.request.index;
+        self.writes_in_flight -= 1;
         let Some(group) = self.groups.get_mut(&index.group()) else { return Ok(Vec::new()) };
-        let first = group.failing_since.is_none();
-        let since = *group.failing_since.get_or_insert(now);
-        let waited = now.saturating_duration_since(since);
+
+        let is_first_failure = group.failing_since.is_none();
+        let failing_since = *group.failing_since.get_or_insert(now);
+        let waited = now.saturating_duration_since(failing_since);
         if waited >= self.patience.group && group.changes >= CHANGES_MIN {
-            return Err(ClientError::ChunkUnwritable { chunk: send.request.chunk(), waited, cause: failure });
+            return Err(ClientError::ChunkUnwritable { chunk: write.request.chunk(), waited, cause: failure });
         }
+
+        // Retry a busy primary a few times before replacing it.
         if let Some(chunk) = group.pending.get_mut(&index) {
             chunk.sending = false;
-            if *reaction == Reaction::Retry && chunk.busy < BUSY_TRIES {
-                chunk.busy += 1;
-                chunk.not_before = Some(now + PEER_BACKOFF.after(chunk.busy, entropy.number()));
+            if *reaction == Reaction::Retry && chunk.retries < BUSY_TRIES {
+                chunk.retries += 1;
+                chunk.not_before = Some(now + PEER_BACKOFF.after(chunk.retries, entropy.number()));
                 return Ok(Vec::new());
             }
-            chunk.busy = 0;
+            chunk.retries = 0;
         }
-        if group.wanted.is_none() {
-            group.wanted = Some(send.request.placement.epoch.next());
+
+        if group.epoch_to_request.is_none() {
+            group.epoch_to_request = Some(write.request.placement.epoch.next());
             group.changes += 1;
-            // The first new placement is requested at once, further ones after a wait.
-            group.not_before = (!first).then(|| now + PEER_BACKOFF.after(group.changes - 1, entropy.number()));
+            // Request the first new placement at once, and later ones after a backoff.
+            group.not_before = if is_first_failure {
+                None
+            } else {
+                Some(now + PEER_BACKOFF.after(group.changes - 1, entropy.number()))
+            };
         }
+
         let Reaction::Replace { blamed } = reaction else { return Ok(Vec::new()) };
-        let mut stopped = Vec::new();
-        for (other, group) in &mut self.groups {
-            if *other != index.group() {
-                group.avoid(blamed);
+        for (other_index, other_group) in &mut self.groups {
+            if *other_index != index.group() {
+                other_group.avoid(blamed);
             }
-            let hit = |index: ChunkIndex| group.primary(index).is_some_and(|node| blamed.contains(&node));
-            let sending = group.pending.iter().filter(|(_, chunk)| chunk.sending).map(|(index, _)| *index);
-            stopped.extend(sending.filter(|index| hit(*index)));
         }
-        for index in &stopped {
+        Ok(self.cancel_writes_to(blamed))
+    }
+
+    /// Marks the chunks that are in flight to these primaries as unsent, and returns them.
+    fn cancel_writes_to(&mut self, primaries: &[NodeId]) -> Vec<ChunkIndex> {
+        let mut cancelled_chunks = Vec::new();
+        for group in self.groups.values() {
+            for (index, chunk) in &group.pending {
+                if chunk.sending && group.has_primary_in(*index, primaries) {
+                    cancelled_chunks.push(*index);
+                }
+            }
+        }
+
+        for index in &cancelled_chunks {
             if let Some(chunk) = self.groups.get_mut(&index.group()).and_then(|group| group.pending.get_mut(index)) {
                 chunk.sending = false;
-                self.sending -= 1;
+                self.writes_in_flight -= 1;
             }
         }
-        Ok(stopped)
+
+        cancelled_chunks
     }
 
-    /// True if the source has ended and every chunk is durable.
+    /// Returns true if the source has ended and every chunk is durable.
     pub(super) fn is_complete(&self) -> bool {
-        self.ended && self.placing.is_none() && self.groups.values().all(|group| group.pending.is_empty())
+        self.has_source_ended && self.placing.is_none() && self.groups.values().all(|group| group.pending.is_empty())
     }
 
-    /// Returns the reports of durable chunks that have not been sent yet. The request that commits the file carries
-    /// them.
+    /// Returns the remaining reports of durable chunks, which the commit carries to the leader.
     pub(super) fn take_last_reports(&mut self) -> Vec<GroupReport> {
-        let last = self.reports.take(None);
+        let reports = self.reports.take(None);
         assert!(self.reports.take(None).is_empty(), "the reports of all open groups fit one request");
-        last
+        reports
     }
 }
 

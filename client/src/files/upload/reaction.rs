@@ -12,13 +12,13 @@ pub(super) enum Reaction {
     Retry,
     /// Ask the metadata leader for other storage nodes.
     Replace {
-        /// The storage nodes that failed. The new choice excludes them.
+        /// The storage nodes that failed. The new placement excludes them.
         blamed: Vec<NodeId>,
     },
 }
 
 impl Reaction {
-    /// Chooses the reaction to a failed write. `primary` is the storage node to which the client sent the chunk.
+    /// Chooses the reaction to a failed write that was sent to `primary`.
     pub(super) fn to(failure: &TransferFailure, primary: NodeId) -> Reaction {
         match failure {
             TransferFailure::Call(CallError::Refused(refusal)) => match refusal {
@@ -27,7 +27,7 @@ impl Reaction {
                 Refusal::TooFewCopies { failed, .. } | Refusal::CopiesNotSpread { failed, .. } => {
                     Reaction::Replace { blamed: failed.clone() }
                 }
-                // The node works; only the epoch or the token cannot be used any more.
+                // Blame no node. The upload only needs the new epoch and token of a new placement.
                 Refusal::ConflictingContent
                 | Refusal::StaleEpoch { .. }
                 | Refusal::TokenExpired
@@ -58,18 +58,20 @@ mod tests {
         assert_eq!(to_refusal(Refusal::Overloaded), Reaction::Retry);
         assert_eq!(to_refusal(Refusal::WriteInProgress), Reaction::Retry);
         assert_eq!(Reaction::to(&TransferFailure::Call(CallError::Rerouted), NodeId(1)), Reaction::Retry);
-        let elsewhere = Reaction::Replace { blamed: vec![NodeId(1)] };
+
+        let replace_primary = Reaction::Replace { blamed: vec![NodeId(1)] };
         for refusal in [Refusal::StoreFull, Refusal::StoreFailed, Refusal::Stopping, Refusal::Internal] {
-            assert_eq!(to_refusal(refusal), elsewhere);
+            assert_eq!(to_refusal(refusal), replace_primary);
         }
-        assert_eq!(Reaction::to(&TransferFailure::Call(CallError::TimedOut), NodeId(1)), elsewhere);
-        assert_eq!(Reaction::to(&TransferFailure::Stalled, NodeId(1)), elsewhere);
+        assert_eq!(Reaction::to(&TransferFailure::Call(CallError::TimedOut), NodeId(1)), replace_primary);
+        assert_eq!(Reaction::to(&TransferFailure::Stalled, NodeId(1)), replace_primary);
     }
 
     #[test]
     fn a_primary_is_not_blamed_for_its_replicas() {
         let refusal = Refusal::TooFewCopies { needed: 2, durable: 1, failed: vec![NodeId(2), NodeId(3)] };
         assert_eq!(to_refusal(refusal), Reaction::Replace { blamed: vec![NodeId(2), NodeId(3)] });
+
         for refusal in [Refusal::ConflictingContent, Refusal::TokenExpired, Refusal::TokenInvalid] {
             assert_eq!(to_refusal(refusal), Reaction::Replace { blamed: vec![] });
         }

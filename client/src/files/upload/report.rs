@@ -10,22 +10,23 @@ use std::collections::BTreeMap;
 pub(super) struct PendingReports(BTreeMap<(GroupIndex, Epoch), Vec<ChunkReport>>);
 
 impl PendingReports {
-    /// Adds a chunk that became durable. `epoch` is the number of the choice of storage nodes under which the chunk was
-    /// written.
+    /// Adds a chunk that became durable under the placement with this `epoch`.
     pub(super) fn add(&mut self, epoch: Epoch, chunk: ChunkReport) {
         self.0.entry((chunk.index.group(), epoch)).or_default().push(chunk);
     }
 
-    /// Removes and returns as many reports as fit into one request. Reports about the group of chunks `urgent` come
-    /// first, because the metadata leader refuses them once that group has a new epoch.
+    /// Removes and returns as many reports as fit into one request.
+    ///
+    /// Reports about the group `urgent` come first, because the leader refuses them once that group has a new epoch.
     pub(super) fn take(&mut self, urgent: Option<GroupIndex>) -> Vec<GroupReport> {
         let mut keys: Vec<_> = self.0.keys().copied().collect();
         keys.sort_by_key(|(group, _)| Some(*group) != urgent);
         keys.truncate(REPORT_GROUPS_MAX);
+
         keys.into_iter()
-            .filter_map(|key| {
-                let chunks = self.0.remove(&key)?;
-                Some(GroupReport { group: key.0, epoch: key.1, chunks })
+            .filter_map(|(group, epoch)| {
+                let chunks = self.0.remove(&(group, epoch))?;
+                Some(GroupReport { group, epoch, chunks })
             })
             .collect()
     }
@@ -53,18 +54,22 @@ mod tests {
         reports.add(Epoch(1), report(0));
         reports.add(Epoch(1), report(17));
         reports.add(Epoch(1), report(1));
-        let taken = reports.take(None);
-        assert_eq!(taken.iter().map(|group| (group.group.0, group.chunks.len())).collect::<Vec<_>>(), [(0, 2), (1, 1)]);
+
+        let batch = reports.take(None);
+        assert_eq!(batch.iter().map(|group| (group.group.0, group.chunks.len())).collect::<Vec<_>>(), [(0, 2), (1, 1)]);
         assert!(reports.take(None).is_empty());
     }
 
     #[test]
     fn an_urgent_group_is_in_the_first_request() {
         let mut reports = PendingReports::default();
-        (0..20).for_each(|group| reports.add(Epoch(1), report(group * 16)));
-        let taken = reports.take(Some(GroupIndex(15)));
-        assert_eq!(taken.len(), REPORT_GROUPS_MAX);
-        assert_eq!(taken[0].group, GroupIndex(15));
+        for group in 0..20 {
+            reports.add(Epoch(1), report(group * 16));
+        }
+
+        let batch = reports.take(Some(GroupIndex(15)));
+        assert_eq!(batch.len(), REPORT_GROUPS_MAX);
+        assert_eq!(batch[0].group, GroupIndex(15));
         assert_eq!(reports.take(None).len(), REPORT_GROUPS_MAX);
         assert_eq!(reports.take(None).len(), 20 - 2 * REPORT_GROUPS_MAX);
     }

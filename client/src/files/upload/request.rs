@@ -15,17 +15,19 @@ pub struct UploadRequest<'a> {
     pub name: FileName,
     /// Expected size in bytes, for a source of unknown size. This is only a hint.
     pub size_hint: Option<u64>,
-    /// Size of the chunks into which the file is split. The last chunk may be smaller. The default is 4 MiB, or
-    /// less while erasure coding is on, so that the chunks fill their stripes.
+    /// Size of the chunks into which the file is split. The last chunk may be smaller.
+    ///
+    /// The default is 4 MiB. With erasure coding it can be less, so that the chunks fill their stripes.
     pub chunk_size: Option<ChunkSize>,
-    /// Number of copies of each chunk. `None` uses that of the directory, or of the cluster.
+    /// Number of replicas of each chunk. `None` uses the directory's or the cluster's setting.
     pub replication: Option<u8>,
     /// The modification time and permissions of the new file, usually those of the source.
     pub attributes: FileAttributes,
     /// Whether to replace an existing file that has this name.
     pub replace: Replace,
-    /// Number of chunks to send at the same time, at most [`PARALLEL_MAX`](crate::files::settings::PARALLEL_MAX). If the chunks
-    /// are large, fewer are sent, so that they use at most 64 MiB of memory. The default is
+    /// Number of chunks to send at once, at most [`PARALLEL_MAX`](crate::files::settings::PARALLEL_MAX).
+    ///
+    /// If the chunks are large, fewer are sent, so that they use at most 64 MiB of memory. The default is
     /// [`Client::parallel_chunks`](crate::Client::parallel_chunks).
     pub parallel: Option<usize>,
     /// Whether to resume an interrupted upload of the same file.
@@ -34,38 +36,41 @@ pub struct UploadRequest<'a> {
     pub progress: &'a dyn Progress,
 }
 
-/// Whether a new upload resumes an interrupted one. The source must have a known size and be larger than one chunk.
-/// Resuming makes the other upload fail if that one is in fact still running.
+/// Whether a new upload resumes an interrupted one.
+///
+/// The source must have a known size and be larger than one chunk. If the other upload is in fact still running, resuming makes it fail.
 ///
 /// The source is always compared with the checksums of all stored chunks. Chunks that differ are sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Resume {
     /// Always starts from the beginning.
     Never,
-    /// Resumes an upload of the same name, size, modification time, chunk size and number of copies. Starts from the
-    /// beginning if the first chunk differs.
+    /// Resumes an upload with the same name, size, modification time, chunk size and replication.
+    ///
+    /// Starts from the beginning if the first chunk differs.
     SameTime,
-    /// Resumes an upload of the same name, size, chunk size and number of copies, whatever its modification time.
+    /// Resumes an upload with the same name, size, chunk size and replication, whatever its modification time.
     AnyTime,
 }
 
-/// What bytes are uploaded for, and the options of their upload. See [`Client::stage`](crate::Client::stage).
+/// The target and the options of a staged upload. See [`Client::stage`](crate::Client::stage).
 #[derive(Clone, Debug)]
 pub struct StageRequest<'a> {
-    /// What the bytes are meant for. It selects the number of copies. Only the commit decides where they go.
+    /// The file that the bytes are intended for, which determines the number of replicas.
+    ///
+    /// Only the commit decides which file actually gets the bytes.
     pub target: UploadTarget,
     /// Expected size in bytes, for a source of unknown size. This is only a hint.
     pub size_hint: Option<u64>,
-    /// Size of the chunks into which the bytes are split. The last chunk may be smaller. The default is 4 MiB, or
-    /// less while erasure coding is on, so that the chunks fill their stripes.
+    /// Size of the chunks into which the bytes are split, as in [`UploadRequest::chunk_size`].
     pub chunk_size: Option<ChunkSize>,
-    /// Number of copies of each chunk. `None` uses that of the target.
+    /// Number of replicas of each chunk. `None` uses the target's setting.
     pub replication: Option<u8>,
     /// Number of chunks to send at the same time, as in [`UploadRequest::parallel`].
     pub parallel: Option<usize>,
-    /// A further limit on the memory for chunks, which other transfers can share.
+    /// An additional limit on the memory for chunks, which other transfers can share.
     pub memory: Option<TransferMemory>,
-    /// The modification time of the source file. Without it, the upload resumes no other one, and cannot be resumed.
+    /// The source file's modification time. Without it, the upload can neither resume nor be resumed.
     pub source_time: Option<FileTime>,
     /// Whether to resume an interrupted upload of the same source file.
     pub resume: Resume,
@@ -99,16 +104,19 @@ impl<'a> From<&UploadRequest<'a>> for StageRequest<'a> {
     fn from(request: &UploadRequest<'a>) -> StageRequest<'a> {
         let UploadRequest { size_hint, chunk_size, replication, parallel, resume, progress, .. } = *request;
         let target = request.replace.upload_target(request.name.clone().into());
-        // Nobody may take over an append, because another client may be appending the same source.
-        let source_time = (request.replace != Replace::Append).then_some(request.attributes.modified);
+
+        // Make appends non-resumable. Otherwise a client that appends the same source could take over this upload.
+        let source_time = if request.replace == Replace::Append { None } else { Some(request.attributes.modified) };
+
         let memory = None;
         StageRequest { target, size_hint, chunk_size, replication, parallel, memory, source_time, resume, progress }
     }
 }
 
 impl UploadRequest<'_> {
-    /// Creates a request with default options. The upload does not resume an interrupted one. `attributes` is the current
-    /// time if there is no source file.
+    /// Creates a request with default options, which does not resume an interrupted upload.
+    ///
+    /// If there is no source file, pass the current time as `attributes`.
     #[must_use]
     pub fn new(name: FileName, attributes: impl Into<FileAttributes>) -> Self {
         UploadRequest {

@@ -18,7 +18,7 @@ use dfs_core::unit::ChunkSize;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{HeldChunkList, HeldChunks};
 use dfs_core::wire::metadata::{
-    AllocateGroup, GroupPlacement, GroupReport, LocateUpload, ResumedUpload, UploadGroup, UploadPage, UploadTarget,
+    AllocateGroup, ChunkReport, GroupReport, LocateUpload, ResumedUpload, UploadGroup, UploadPage, UploadTarget,
 };
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -32,12 +32,15 @@ const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The chunks that an interrupted upload has already stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ResumeState {
+    /// The number of groups that have a placement.
     groups: u32,
     incomplete: BTreeMap<GroupIndex, IncompleteGroup>,
+    /// The number of stored chunks.
     chunks: u64,
+    /// The total size of the stored chunks.
     bytes: u64,
     /// Checksum of the first chunk of the file, if that chunk is stored.
-    first: Option<Digest>,
+    first_checksum: Option<Digest>,
 }
 
 /// A group of consecutive chunks of which some are not stored yet.
@@ -65,30 +68,37 @@ impl ResumeState {
         resumed: &ResumedUpload,
     ) -> Result<ResumeState, ClientError> {
         let mut resume_state = ResumeState { groups: resumed.groups, ..ResumeState::default() };
-        let mut reports: Vec<(GroupPlacement, GroupReport)> = Vec::new();
-        let mut next = 0;
-        while next < resumed.groups {
-            let page = locate(client, interrupted, GroupIndex(next), resumed.groups - next).await?;
-            next += u32::try_from(page.len()).unwrap_or(u32::MAX);
-            let held = ask_nodes(client, interrupted, &page).await;
+        let mut reports: Vec<GroupReport> = Vec::new();
+        let mut next_group = 0;
+
+        while next_group < resumed.groups {
+            let page = locate(client, interrupted, GroupIndex(next_group), resumed.groups - next_group).await?;
+            next_group += u32::try_from(page.len()).unwrap_or(u32::MAX);
+            let node_lists = ask_nodes(client, interrupted, &page).await;
+
             for group in page {
-                let none = Vec::new();
-                let on_nodes = held.get(&group.placement.group).unwrap_or(&none);
-                let found = resume::group_progress(&group, on_nodes, interrupted.chunk_size, interrupted.size);
-                resume_state.add(interrupted, &group, found.there);
-                let recorded = group.chunks.iter().map(|chunk| (chunk.index, chunk.checksum));
-                let reported = found.reports.iter().map(|chunk| (chunk.index, chunk.checksum));
-                let mut known = recorded.chain(reported).filter(|(index, _)| *index == ChunkIndex(0));
-                resume_state.first = resume_state.first.or(known.next().map(|(_, checksum)| checksum));
-                if !found.reports.is_empty() {
-                    let (index, epoch) = (group.placement.group, group.placement.epoch);
-                    reports.push((group.placement, GroupReport { group: index, epoch, chunks: found.reports }));
+                let no_lists = Vec::new();
+                let lists = node_lists.get(&group.placement.group).unwrap_or(&no_lists);
+                let progress = resume::group_progress(&group, lists, interrupted.chunk_size, interrupted.size);
+                resume_state.add(interrupted, &group, progress.there);
+                resume_state.first_checksum =
+                    resume_state.first_checksum.or(first_chunk_checksum(&group, &progress.reports));
+
+                if !progress.reports.is_empty() {
+                    let placement = &group.placement;
+                    reports.push(GroupReport {
+                        group: placement.group,
+                        epoch: placement.epoch,
+                        chunks: progress.reports,
+                    });
                 }
             }
+
             while reports.len() >= REPORT_GROUPS_MAX {
                 report(client, interrupted, reports.drain(..REPORT_GROUPS_MAX).collect()).await?;
             }
         }
+
         report(client, interrupted, reports).await?;
         Ok(resume_state)
     }
@@ -98,39 +108,41 @@ impl ResumeState {
         (self.chunks, self.bytes)
     }
 
-    /// False if the first chunk of the file is stored with a checksum other than `first`.
-    pub(super) fn may_start_with(&self, first: Option<Digest>) -> bool {
-        !self.has(ChunkIndex(0)) || first.is_none() || self.first.is_none() || self.first == first
+    /// Returns false if the file's first chunk is stored with a different checksum.
+    pub(super) fn may_start_with(&self, checksum: Digest) -> bool {
+        !self.has(ChunkIndex(0)) || self.first_checksum.is_none_or(|stored| stored == checksum)
     }
 
-    /// Returns the number of groups of chunks for which the interrupted upload had chosen storage nodes. These are the
-    /// first groups of the file.
+    /// Returns how many groups, from the start of the file, the interrupted upload has placed.
     pub(super) fn groups(&self) -> u32 {
         self.groups
     }
 
-    /// True if the interrupted upload has stored the chunk.
+    /// Returns true if the interrupted upload has stored the chunk.
     pub(super) fn has(&self, index: ChunkIndex) -> bool {
         self.is_placed(index.group())
             && self.incomplete.get(&index.group()).is_none_or(|group| group.stored.has(index.slot()))
     }
 
-    /// True if the interrupted upload had chosen storage nodes for this group of chunks.
+    /// Returns true if the interrupted upload has a placement for this group.
     pub(super) fn is_placed(&self, group: GroupIndex) -> bool {
         group.0 < self.groups
     }
 
-    /// Returns the epoch under which to write the missing chunks of a group: one higher than in the interrupted upload.
-    /// The epoch is the number of the group's choice of storage nodes.
+    /// Returns the epoch under which to write a group's missing chunks.
+    ///
+    /// It is one higher than the group's epoch in the interrupted upload.
     pub(super) fn epoch_wanted(&self, group: GroupIndex) -> Epoch {
         self.incomplete.get(&group).map_or(Epoch::FIRST, |group| group.epoch.next())
     }
 
+    /// Counts the `stored` chunks of a group, and remembers the group if it is incomplete.
     fn add(&mut self, interrupted: &InterruptedUpload<'_>, group: &UploadGroup, stored: ChunkMask) {
-        let all = resume::chunks_of(group, interrupted.chunk_size, interrupted.size);
-        if !all.without(stored).is_empty() {
+        let all_chunks = resume::chunks_of(group, interrupted.chunk_size, interrupted.size);
+        if !all_chunks.without(stored).is_empty() {
             self.incomplete.insert(group.placement.group, IncompleteGroup { epoch: group.placement.epoch, stored });
         }
+
         for slot in stored.slots() {
             let index = group.placement.group.chunk(slot);
             self.chunks += 1;
@@ -138,19 +150,29 @@ impl ResumeState {
         }
     }
 
-    /// Creates a state for tests in which the first `groups` groups of chunks have storage nodes. `incomplete` lists
-    /// the groups with missing chunks: group, epoch and stored chunks.
+    /// Creates a state for tests in which the first `groups` groups have a placement.
+    ///
+    /// `incomplete` lists the groups with missing chunks, each as its index, epoch and stored chunks.
     #[cfg(test)]
     pub(super) fn of(groups: u32, incomplete: &[(u32, u32, ChunkMask)]) -> ResumeState {
-        let lacking = |(group, epoch, stored): &(u32, u32, ChunkMask)| {
+        let to_entry = |(group, epoch, stored): &(u32, u32, ChunkMask)| {
             (GroupIndex(*group), IncompleteGroup { epoch: Epoch(*epoch), stored: *stored })
         };
-        ResumeState { groups, incomplete: incomplete.iter().map(lacking).collect(), ..ResumeState::default() }
+        ResumeState { groups, incomplete: incomplete.iter().map(to_entry).collect(), ..ResumeState::default() }
     }
 }
 
-/// Requests one page of the groups of chunks in an interrupted upload, beginning with `first`. Returns at least one
-/// group and at most `count`.
+/// Returns the checksum of the file's first chunk, if the leader's record or `reports` has it.
+fn first_chunk_checksum(group: &UploadGroup, reports: &[ChunkReport]) -> Option<Digest> {
+    if let Some(chunk) = group.chunks.iter().find(|chunk| chunk.index == ChunkIndex(0)) {
+        return Some(chunk.checksum);
+    }
+    reports.iter().find(|chunk| chunk.index == ChunkIndex(0)).map(|chunk| chunk.checksum)
+}
+
+/// Requests one page of an interrupted upload's groups, beginning with `first`.
+///
+/// Returns at least one group and at most `count`.
 pub(super) async fn locate(
     client: &ClientContext,
     interrupted: &InterruptedUpload<'_>,
@@ -160,6 +182,7 @@ pub(super) async fn locate(
     let limit = count.min(u32::try_from(LOCATE_PAGE_MAX).unwrap_or(u32::MAX));
     let request = LocateUpload { blob: interrupted.blob, nonce: interrupted.nonce, first, limit };
     let page: UploadPage = client.leader.ask(&request, Subject::Upload(interrupted.target)).await?;
+
     let in_order = page.groups.iter().zip(first.0..).all(|(group, index)| group.placement.group == GroupIndex(index));
     if page.groups.is_empty() || page.groups.len() > limit as usize || !in_order {
         return Err(ClientError::InvalidReply("a page of an upload has other groups than requested"));
@@ -175,41 +198,51 @@ async fn ask_nodes(
 ) -> BTreeMap<GroupIndex, Vec<(NodeId, HeldChunkList)>> {
     let mut requests: BTreeMap<NodeAddress, Vec<HeldChunks>> = BTreeMap::new();
     for group in page {
-        let all = resume::chunks_of(group, interrupted.chunk_size, interrupted.size);
-        if all.without(resume::recorded(group, interrupted.chunk_size, interrupted.size)).is_empty() {
+        let all_chunks = resume::chunks_of(group, interrupted.chunk_size, interrupted.size);
+        let recorded_chunks = resume::recorded(group, interrupted.chunk_size, interrupted.size);
+        if all_chunks.without(recorded_chunks).is_empty() {
             continue;
         }
+
         let request = HeldChunks { placement: group.placement.clone() };
         for node in &group.placement.nodes {
             requests.entry(*node).or_default().push(request.clone());
         }
     }
+
     let mut calls: FuturesUnordered<_> =
         requests.into_iter().map(|(node, requests)| ask_node(client, node, requests)).collect();
-    let mut held: BTreeMap<GroupIndex, Vec<(NodeId, HeldChunkList)>> = BTreeMap::new();
+    let mut lists_by_group: BTreeMap<GroupIndex, Vec<(NodeId, HeldChunkList)>> = BTreeMap::new();
     while let Some(lists) = calls.next().await {
-        for (node, group, chunks) in lists {
-            held.entry(group).or_default().push((node, chunks));
+        for NodeChunks { node, group, chunks } in lists {
+            lists_by_group.entry(group).or_default().push((node, chunks));
         }
     }
-    held
+
+    lists_by_group
 }
 
-/// Asks one storage node which chunks it holds. Stops after the first failure; chunks that the node did not list are
-/// sent again.
-async fn ask_node(
-    client: &ClientContext,
-    node: NodeAddress,
-    requests: Vec<HeldChunks>,
-) -> Vec<(NodeId, GroupIndex, HeldChunkList)> {
+/// The chunks of one group that one storage node holds.
+struct NodeChunks {
+    node: NodeId,
+    group: GroupIndex,
+    chunks: HeldChunkList,
+}
+
+/// Asks one storage node which chunks it holds.
+///
+/// Stops after the first failure. Chunks that the node did not list are sent again.
+async fn ask_node(client: &ClientContext, node: NodeAddress, requests: Vec<HeldChunks>) -> Vec<NodeChunks> {
     let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
     let mut lists = Vec::new();
+
     for request in requests {
         let deadline = Instant::now() + LIST_TIMEOUT;
         match client.peers.call(&to, ConnectionClass::Bulk, &request, deadline).await {
-            Ok(list) => lists.push((node.node, request.placement.group, list)),
+            Ok(chunks) => lists.push(NodeChunks { node: node.node, group: request.placement.group, chunks }),
             failed => {
                 tracing::info!(node = %node.node, ?failed, "a storage node did not list its chunks of the upload");
+                // An outdated token is not the node's fault.
                 if !matches!(&failed, Err(error) if error.needs_new_token()) {
                     client.peer_health.record_failure(node.node);
                 }
@@ -217,6 +250,7 @@ async fn ask_node(
             }
         }
     }
+
     lists
 }
 
@@ -224,16 +258,12 @@ async fn ask_node(
 async fn report(
     client: &ClientContext,
     interrupted: &InterruptedUpload<'_>,
-    reports: Vec<(GroupPlacement, GroupReport)>,
+    reports: Vec<GroupReport>,
 ) -> Result<(), ClientError> {
-    let Some((placement, _)) = reports.first() else { return Ok(()) };
-    let request = AllocateGroup {
-        blob: interrupted.blob,
-        nonce: interrupted.nonce,
-        group: placement.group,
-        epoch: placement.epoch,
-        excluded: Vec::new(),
-        reports: reports.into_iter().map(|(_, report)| report).collect(),
-    };
+    let Some(&GroupReport { group, epoch, .. }) = reports.first() else { return Ok(()) };
+
+    // Reports travel with placement requests, so request a placement that already exists.
+    let request =
+        AllocateGroup { blob: interrupted.blob, nonce: interrupted.nonce, group, epoch, excluded: Vec::new(), reports };
     client.leader.ask(&request, Subject::Upload(interrupted.target)).await.map(drop)
 }

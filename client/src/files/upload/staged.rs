@@ -1,9 +1,11 @@
-//! An upload between its last chunk and its commit.
+//! An upload whose chunks are all durable, but which is not committed yet.
 
 use crate::files::context::ClientContext;
 use dfs_core::wire::metadata::{AbortUpload, UploadedBytes};
 
-/// Uploaded bytes that are durable, and not yet part of a file. At most one commit can use them. The default has no bytes.
+/// Uploaded bytes that are durable, but not yet part of a file.
+///
+/// At most one commit can use them. The default value is an empty upload.
 #[derive(Clone, Debug, Default)]
 pub struct StagedUpload(pub(super) Option<UploadedBytes>);
 
@@ -25,7 +27,7 @@ impl StagedUpload {
         }
     }
 
-    /// Returns the upload of a commit; `None` if there are no bytes.
+    /// Converts the upload into the form that a commit carries. Returns `None` if it is empty.
     #[must_use]
     pub fn into_bytes(self) -> Option<UploadedBytes> {
         self.0

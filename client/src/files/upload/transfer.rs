@@ -4,8 +4,8 @@
 //! were chosen for the chunk: a write quorum, which is a majority in enough failure domains.
 //!
 //! While a primary works on a chunk, it sends a keep-alive every 250 ms, which also says whether bytes have arrived at the
-//! primary or its replicas. So the client soon gives up on a silent primary. It gives up on one that makes no progress if
-//! other nodes are faster, or after a long time. It never gives up while bytes move.
+//! primary or its replicas. So a silent primary times out quickly. A primary that responds but makes no progress times out if
+//! other nodes are faster, or else after a long time. A transfer never times out while it makes progress.
 
 use super::chunker::Chunk;
 use super::plan::ChunkWrite;
@@ -25,30 +25,40 @@ use std::time::Duration;
 /// How long to wait for the reason after a storage node has stopped a transfer.
 const REASON_WAIT: Duration = Duration::from_millis(500);
 
-/// Sends a chunk and waits until a majority of its copies is durable.
+/// Sends a chunk and waits until a majority of its replicas are durable.
 pub(super) async fn write_chunk(
     client: &ClientContext,
-    send: &ChunkWrite,
+    write: &ChunkWrite,
     chunk: &Chunk,
     admission: Option<Admission<'_>>,
 ) -> Result<ChunkWritten, TransferFailure> {
-    // The client does not see the keep-alives of the primary while it sends such a chunk, so it must not pause then.
-    if let Some(pacer) = client.sending.pacer.as_ref().filter(|_| is_eager(chunk)) {
+    // Pace an eager chunk before sending it. The client does not read the primary's keep-alives while it sends such a chunk, so it must not pause then.
+    if is_eager(chunk)
+        && let Some(pacer) = &client.sending.pacer
+    {
         for slice in chunk.pieces.iter().flat_map(|piece| piece.chunks(pacer.slice_bytes())) {
             pacer.pace(slice.len() as u64).await;
         }
     }
-    let (stopwatch, health, primary) = (client.world.scope.stopwatch(), &client.peer_health, send.primary.node);
-    let nodes = send.request.placement.nodes.iter().map(|assigned| assigned.node);
-    let patience = send.patience.max(health.patience_with(nodes).min(client.settings.stall_timeout));
-    let (sent, bytes) = (send.clone(), chunk.clone());
-    let written = client
+
+    let stopwatch = client.world.scope.stopwatch();
+    let health = &client.peer_health;
+    let primary = write.primary.node;
+    let nodes = write.request.placement.nodes.iter().map(|assigned| assigned.node);
+    let patience = write.patience.max(health.patience_with(nodes).min(client.settings.stall_timeout));
+
+    // The transfer may run on another thread, so it needs its own clones.
+    let owned_write = write.clone();
+    let owned_chunk = chunk.clone();
+    let outcome = client
         .spread(chunk.sums.length, move |client| {
-            Box::pin(async move { attempt(client, &sent, &bytes, patience).await })
+            Box::pin(async move { attempt(client, &owned_write, &owned_chunk, patience).await })
         })
-        .await;
-    let written = written.map_err(|failure| failure.explained(&stopwatch));
-    match &written {
+        .await
+        .map_err(|failure| failure.explained(&stopwatch));
+
+    // Give the nodes that did not respond in time a longer timeout for the next write.
+    match &outcome {
         Err(TransferFailure::Stalled) => health.record_impatience(&[primary], patience),
         Err(TransferFailure::Call(CallError::Refused(
             Refusal::TooFewCopies { failed, .. } | Refusal::CopiesNotSpread { failed, .. },
@@ -57,8 +67,9 @@ pub(super) async fn write_chunk(
         }
         _ => {}
     }
-    let written = written?;
-    check_written(&send.request.placement, chunk, &written)?;
+
+    let written = outcome?;
+    check_written(&write.request.placement, chunk, &written)?;
     health.record_write(primary, stopwatch.elapsed());
     if let Some(admission) = admission {
         admission.succeed(stopwatch.elapsed());
@@ -66,42 +77,49 @@ pub(super) async fn write_chunk(
     Ok(written)
 }
 
-/// Sends a chunk, unless the primary or a replica that it needs is silent for `patience`, or nothing moves.
+/// Makes one attempt to write a chunk.
+///
+/// Fails if the primary or a required replica is silent for `patience`, or if the transfer stalls.
 async fn attempt(
     client: &ClientContext,
-    send: &ChunkWrite,
+    write: &ChunkWrite,
     chunk: &Chunk,
     patience: Duration,
 ) -> Result<ChunkWritten, TransferFailure> {
-    let (primary, stall) = (send.primary, STALLS_PER_SILENCE * client.settings.stall_timeout);
+    let primary = write.primary;
+    let stall = STALLS_PER_SILENCE * client.settings.stall_timeout;
     let to = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
     let patience_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
-    let request = WriteChunk { patience_ms, ..send.request.clone() };
+    let request = WriteChunk { patience_ms, ..write.request.clone() };
     let exchange =
         client.peers.open_transfer(&to, &request, TransferLimits { silence: patience, stall }, stall).await?;
     let connection = exchange.connection().clone();
-    // So the client soon gives up on a node whose disk hangs, but not when all nodes are slow.
-    let is_enough = |still| still >= stall || client.peer_health.others_are_quicker(primary.node, still);
+
+    // Abandon a stalled transfer early only if other nodes are faster. That detects a hanging disk, but tolerates a cluster that is slow as a whole.
+    let should_abandon =
+        |stalled_for| stalled_for >= stall || client.peer_health.others_are_quicker(primary.node, stalled_for);
     tokio::select! {
         biased;
-        written = deliver(client, exchange, chunk) => written,
-        () = connection.stalled_and(patience, is_enough) => Err(TransferFailure::Stalled),
+        outcome = deliver(client, exchange, chunk) => outcome,
+        () = connection.stalled_and(patience, should_abandon) => Err(TransferFailure::Stalled),
     }
 }
 
-/// True if a chunk is sent with its request.
+/// Returns true if a chunk is small enough to be sent without waiting for the primary's answer.
 fn is_eager(chunk: &Chunk) -> bool {
     chunk.sums.length <= EAGER_CHUNK_BYTES_MAX
 }
 
+/// Sends the chunk's bytes if the primary needs them, and waits for its acknowledgement.
 async fn deliver(client: &ClientContext, exchange: Exchange, chunk: &Chunk) -> Result<ChunkWritten, TransferFailure> {
     let (mut to_primary, mut from_primary) = exchange.into_split();
     let is_eager = is_eager(chunk);
     if is_eager {
-        // If the primary does not want the bytes, its answer says why.
+        // Ignore errors here. If the primary rejects the bytes, its answer gives the reason.
         let _ = send_bytes(&mut to_primary, chunk, None).await;
     }
-    let is_wanted = loop {
+
+    let must_send = loop {
         match from_primary.receive_message().await? {
             WriteAnswer::Waiting => {}
             WriteAnswer::Held { checksum } if checksum != chunk.sums.checksum() => {
@@ -111,8 +129,10 @@ async fn deliver(client: &ClientContext, exchange: Exchange, chunk: &Chunk) -> R
             WriteAnswer::Send => break !is_eager,
         }
     };
+
+    // Receive keep-alives and the reply while the bytes are being sent.
     let sending = async {
-        if is_wanted {
+        if must_send {
             send_bytes(&mut to_primary, chunk, client.sending.pacer.as_ref()).await?;
         }
         Ok::<(), CallError>(())
@@ -126,22 +146,25 @@ async fn deliver(client: &ClientContext, exchange: Exchange, chunk: &Chunk) -> R
         }
     };
     tokio::pin!(sending, listening);
+
     tokio::select! {
         biased;
         written = &mut listening => return Ok(written?),
-        sent = &mut sending => {
-            if let Err(broken) = sent {
+        send_outcome = &mut sending => {
+            if let Err(send_error) = send_outcome {
                 // A primary that refuses a chunk stops the transfer first, and then sends the reason.
                 return match client.world.scope.timeout(REASON_WAIT, listening).await {
                     Ok(Err(reason @ CallError::Refused(_))) => Err(reason.into()),
-                    _ => Err(broken.into()),
+                    _ => Err(send_error.into()),
                 };
             }
         }
     }
+
     Ok(listening.await?)
 }
 
+/// Sends the chunk's bytes and checksums, and finishes the stream.
 async fn send_bytes(to_primary: &mut SendHalf, chunk: &Chunk, pacer: Option<&Pacer>) -> Result<(), CallError> {
     for piece in &chunk.pieces {
         let Some(pacer) = pacer else {
@@ -153,22 +176,29 @@ async fn send_bytes(to_primary: &mut SendHalf, chunk: &Chunk, pacer: Option<&Pac
             to_primary.send_payload(piece.slice_ref(slice)).await?;
         }
     }
+
     to_primary.send_message(&WriteTrailer { sums: chunk.sums.clone() }).await?;
     to_primary.finish()
 }
 
-/// Fails if the acknowledgement of a write has a wrong checksum, names no write quorum of storage nodes, or
-/// names a node that was not chosen for the chunk.
+/// Validates the acknowledgement of a write.
+///
+/// # Errors
+/// It has a wrong checksum, lacks a write quorum, or names a node outside the placement.
 fn check_written(placement: &GroupPlacement, chunk: &Chunk, written: &ChunkWritten) -> Result<(), TransferFailure> {
     if written.checksum != chunk.sums.checksum() {
         return Err(TransferFailure::WrongBytes);
     }
-    let placed: BTreeSet<NodeId> = placement.nodes.iter().map(|assigned| assigned.node).collect();
+
+    let placed_nodes: BTreeSet<NodeId> = placement.nodes.iter().map(|assigned| assigned.node).collect();
     let holders: BTreeSet<NodeId> = written.holders.iter().copied().collect();
-    let fits = [holders.len(), written.proofs.len()] == [written.holders.len(); 2] && holders.is_subset(&placed);
-    if !fits || !placement.has_quorum(|node| holders.contains(&node)) {
+    let are_holders_distinct = holders.len() == written.holders.len();
+    let has_all_proofs = written.proofs.len() == written.holders.len();
+    let is_well_formed = are_holders_distinct && has_all_proofs && holders.is_subset(&placed_nodes);
+
+    if !is_well_formed || !placement.has_quorum(|node| holders.contains(&node)) {
         return Err(TransferFailure::TooFewCopies {
-            acknowledged: holders.intersection(&placed).count(),
+            acknowledged: holders.intersection(&placed_nodes).count(),
             needed: placement.write_quorum.copies,
         });
     }

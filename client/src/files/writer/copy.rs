@@ -1,4 +1,6 @@
-//! Copies a file: a commit with a base. It has an upload only if the cluster does not share the blobs of the base.
+//! Copies a file by committing a new file that has the source as its base.
+//!
+//! The copy normally shares the source's blobs. It uploads bytes only if the cluster does not share them.
 
 use super::FileChange;
 use super::merge::stage_from_file;
@@ -13,14 +15,15 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Commit, EditedRange, FileInfo, FilePath};
 use std::sync::Arc;
 
-/// Gives the bytes and attributes of one revision to a new file.
+/// A change that copies the bytes and attributes of one revision to a new file.
 #[derive(Debug)]
 pub(crate) struct FileCopy<'a> {
     client: &'a Arc<ClientContext>,
     source: &'a FileInfo,
     to: ExpectedName<'a>,
-    /// Empty if the copy shares the blobs of the source. Otherwise its data and its holes.
+    /// The copy's data ranges and holes. Empty if the copy shares the source's blobs.
     ranges: Vec<EditedRange>,
+    /// The finished upload, which later rounds reuse.
     staged: Option<StagedUpload>,
 }
 
@@ -35,20 +38,29 @@ impl<'a> FileCopy<'a> {
         FileCopy { client, source, to: ExpectedName::new(tree, to, replace), ranges: Vec::new(), staged: None }
     }
 
-    /// Makes the next commit upload the bytes of the source. The copy keeps the holes, unless there are too many.
+    /// Makes the next commit upload the source's bytes instead of sharing its blobs.
+    ///
+    /// The copy keeps the source's holes, unless they need more ranges than one commit allows.
     pub(crate) async fn transfer_bytes(&mut self) -> Result<(), ClientError> {
-        let (mut ranges, mut end) = (Vec::<EditedRange>::new(), 0);
+        // Join adjacent extents into one range, and turn the gaps between them into holes.
+        let mut ranges = Vec::<EditedRange>::new();
+        let mut end = 0;
         for extent in list_all(self.client, self.source.revision()).await? {
             match ranges.last_mut() {
                 Some(last) if extent.offset == end => last.span.length += extent.length,
                 _ => {
-                    ranges.extend((end < extent.offset).then(|| EditedRange::hole((end..extent.offset).into())));
+                    if end < extent.offset {
+                        ranges.push(EditedRange::hole((end..extent.offset).into()));
+                    }
                     ranges.push(EditedRange::uploaded(extent.span()));
                 }
             }
             end = extent.span().end();
         }
-        ranges.extend((end < self.source.size).then(|| EditedRange::hole((end..self.source.size).into())));
+        if end < self.source.size {
+            ranges.push(EditedRange::hole((end..self.source.size).into()));
+        }
+
         self.ranges = if ranges.len() <= COMMIT_RANGES_MAX { ranges } else { EditedRange::all(self.source.size) };
         self.staged = None;
         Ok(())
@@ -66,6 +78,7 @@ impl FileChange for FileCopy<'_> {
         if self.to.replace == Replace::Append {
             return Err(ClientError::Refused(Refusal::InconsistentCommit));
         }
+
         let copy = Commit::copy(self.source, self.to.path.clone(), self.to.expect().await?);
         Ok(Commit { ranges: self.ranges.clone(), ..copy })
     }
@@ -74,8 +87,9 @@ impl FileChange for FileCopy<'_> {
         if let Some(staged) = &self.staged {
             return Ok(staged.clone());
         }
-        let (source, target) =
-            (FileRevision::new(self.source.clone()), self.to.replace.upload_target(self.to.path.clone()));
+
+        let source = FileRevision::new(self.source.clone());
+        let target = self.to.replace.upload_target(self.to.path.clone());
         let staged = Box::pin(stage_from_file(self.client, source, &self.ranges, target)).await?;
         Ok(self.staged.insert(staged).clone())
     }

@@ -1,6 +1,6 @@
-//! Merges the extents of a file: uploads bytes that it has again, and commits them in the place of their extents.
+//! Merges a file's extents by uploading their bytes again and committing the upload in their place.
 //!
-//! A merge works in steps, each on the revision that is current when it begins. It needs no lock, and can stop after any step.
+//! A merge works in steps, and each step starts from the file's current revision. A merge needs no lock, and can stop after any step.
 //! [`dfs_core::merge`] decides which bytes a step uploads.
 
 use super::{FileChange, FileWriter, Merging};
@@ -23,26 +23,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Chunks that a merge reads at once, and sends at once.
+/// Number of chunks that a merge downloads in parallel, and that it uploads in parallel.
 const PARALLEL: usize = 2;
 
-/// What commits have left to merge in one file. See [`Client::merge`](crate::Client::merge).
+/// The pending merge work for one file. See [`Client::merge`](crate::Client::merge).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileMerge {
     inode: InodeId,
-    /// The ranges that were reported as crowded, by their offsets.
+    /// The ranges that commits reported as having too many extents, keyed by offset.
     crowded: BTreeMap<u64, FileSpan>,
 }
 
 impl FileMerge {
-    /// Returns the merge that a commit calls for, if there is one.
+    /// Returns the merge that the file needs after a commit, if any.
     #[must_use]
     pub fn after(Committed { file, crowded, .. }: &Committed) -> Option<FileMerge> {
         let crowded: BTreeMap<_, _> = crowded.iter().map(|span| (span.offset, *span)).collect();
-        (is_wasteful(file) || !crowded.is_empty()).then_some(FileMerge { inode: file.inode, crowded })
+        let needs_merge = is_wasteful(file) || !crowded.is_empty();
+        needs_merge.then_some(FileMerge { inode: file.inode, crowded })
     }
 
-    /// Adds what a later commit of the same file calls for.
+    /// Adds the merge work from a later commit of the same file.
     pub fn add(&mut self, later: FileMerge) {
         self.crowded.extend(later.crowded);
     }
@@ -52,54 +53,66 @@ impl FileMerge {
         let merge = async {
             let file = Tree::new(Arc::clone(client)).stat(FileTarget::Inode(self.inode)).await?;
             let mut merger = Merger { client, file, is_background, is_written: false };
+
+            // Remove each range only after it is merged, so that an interrupted merge can resume.
             while let Some((offset, span)) = self.crowded.first_key_value().map(|(offset, span)| (*offset, *span)) {
                 merger.join_if_crowded(span).await?;
                 self.crowded.remove(&offset);
             }
+
             merger.rewrite_if_wasteful().await
         };
+
         unless_gone(merge.await).map(drop)
     }
 }
 
-/// Makes room for a commit that was refused because of the extents in `span`.
+/// Reduces the number of extents in `span`, after a commit was refused for having too many.
 pub(super) fn make_space<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: FileSpan) -> Merging<'a> {
     let client = writer.client;
     let merge = async move {
-        let Some(target) = edited(&commit.target) else { return Ok(None) };
+        let Some(target) = edited_file(&commit.target) else { return Ok(None) };
         let file = Tree::new(Arc::clone(client)).stat(target).await?;
-        if !removes(commit, span) {
+
+        if !removes_span(commit, span) {
             let mut merger = Merger { client, file, is_background: false, is_written: false };
             merger.join_if_crowded(span).await?;
             return Ok(Some(merger.file));
         }
-        // Bytes that are to be removed need no merge. They go in parts, as on a local disk.
-        if [Expect::Any, Expect::Revision(file.revision())].contains(&commit.expect) {
+
+        // The commit would remove these bytes anyway, so punch a hole instead of merging them. A large removal thus proceeds in parts, as on a local disk.
+        let is_expected_revision = commit.expect == Expect::Any || commit.expect == Expect::Revision(file.revision());
+        if is_expected_revision {
             let whole = Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), file.size);
             let ranges = Vec::from_iter(span.overlap((0..file.size).into()).map(EditedRange::hole));
             let commit = Commit { ranges, mode: CommitMode::InPlace, ..whole };
-            writer
-                .write(&mut Rewrite { client, file: FileRevision::new(file), commit, staged: StagedUpload::default() })
-                .await?;
+
+            let mut punch_hole =
+                Rewrite { client, file: FileRevision::new(file), commit, staged: StagedUpload::default() };
+            writer.write(&mut punch_hole).await?;
         }
         Ok(None)
     };
+
     Box::pin(async move { unless_gone(merge.await).map(Option::flatten) })
 }
 
-/// Rewrites the used parts of a file's blobs if they hold many unused bytes, so that the blobs can be freed.
+/// Frees a file's mostly unused blobs by rewriting the parts that are still in use.
 pub(super) fn free_unused<'a>(client: &'a Arc<ClientContext>, target: &'a CommitTarget) -> Merging<'a> {
     let merge = async move {
-        let Some(target) = edited(target) else { return Ok(None) };
+        let Some(target) = edited_file(target) else { return Ok(None) };
         let file = Tree::new(Arc::clone(client)).stat(target).await?;
+
         let mut merger = Merger { client, file, is_background: false, is_written: false };
-        merger.rewrite_if_wasteful().await.map(|()| Some(merger.file))
+        merger.rewrite_if_wasteful().await?;
+        Ok(Some(merger.file))
     };
+
     Box::pin(async move { unless_gone(merge.await).map(Option::flatten) })
 }
 
-/// Returns the existing file that a commit can edit.
-fn edited(target: &CommitTarget) -> Option<FileTarget> {
+/// Returns the file that a commit edits, or `None` if its target is always a new file.
+fn edited_file(target: &CommitTarget) -> Option<FileTarget> {
     match target {
         CommitTarget::Path(path, _) => Some(FileTarget::Path(path.clone())),
         CommitTarget::Inode(inode) => Some(FileTarget::Inode(*inode)),
@@ -107,17 +120,17 @@ fn edited(target: &CommitTarget) -> Option<FileTarget> {
     }
 }
 
-/// Returns true if a commit cuts off all bytes of `span`, or makes them a hole.
-fn removes(commit: &Commit, span: FileSpan) -> bool {
+/// Returns true if a commit removes all of `span`, by truncating or by punching a hole.
+fn removes_span(commit: &Commit, span: FileSpan) -> bool {
     let in_hole = commit.ranges.iter().any(|range| range.is_hole() && range.span.overlap(span) == Some(span));
     commit.mode == CommitMode::InPlace && (in_hole || span.offset >= commit.size)
 }
 
-/// Returns `None` if another client has replaced or removed the file.
-fn unless_gone<T>(merged: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match merged {
+/// Converts the error for a file that another client replaced or removed into `Ok(None)`.
+fn unless_gone<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
         Err(ClientError::Replaced { .. } | ClientError::NotFound { .. }) => Ok(None),
-        merged => merged.map(Some),
+        result => result.map(Some),
     }
 }
 
@@ -126,70 +139,87 @@ struct Merger<'a> {
     client: &'a Arc<ClientContext>,
     /// The file after the last step.
     file: FileInfo,
-    /// If true, nobody waits for the merge.
+    /// True if no write is waiting for the merge, so that it may pause.
     is_background: bool,
-    /// True if the file was written during the last step.
+    /// True if another write changed the file during the last step.
     is_written: bool,
 }
 
 impl Merger<'_> {
-    /// Joins the small extents in `span`, unless another merge has done so since they were reported.
+    /// Joins the small extents in `span`, unless another merge has already done so.
     async fn join_if_crowded(&mut self, span: FileSpan) -> Result<(), ClientError> {
-        let mut count = 0;
-        self.list(span, |page| count += page.extents.len() as u64).await?;
-        if count >= RANGE_EXTENTS_CROWDED / 2 { self.merge(span, plan_join).await } else { Ok(()) }
+        let mut extent_count = 0;
+        self.visit_extents(span, |page| extent_count += page.extents.len() as u64).await?;
+
+        let is_still_crowded = extent_count >= RANGE_EXTENTS_CROWDED / 2;
+        if is_still_crowded { self.merge(span, plan_join).await } else { Ok(()) }
     }
 
-    /// Uploads again what the file has of sparse blobs, if it keeps too much stored.
+    /// Rewrites the used parts of mostly unused blobs, if the file wastes too much space.
     async fn rewrite_if_wasteful(&mut self) -> Result<(), ClientError> {
         if !is_wasteful(&self.file) {
             return Ok(());
         }
-        let (all, mut usage) = (FileSpan::from(0..self.file.size), BlobUsage::default());
-        self.list(all, |page| usage.add(page)).await?;
-        self.merge(all, |page| usage.plan_rewrite(page)).await
+
+        let whole_file = FileSpan::from(0..self.file.size);
+        let mut usage = BlobUsage::default();
+        self.visit_extents(whole_file, |page| usage.add(page)).await?;
+
+        self.merge(whole_file, |page| usage.plan_rewrite(page)).await
     }
 
-    async fn list(&self, span: FileSpan, mut visit: impl FnMut(&ExtentList) + Send) -> Result<(), ClientError> {
-        let mut next = span.offset;
-        while next < span.end() {
-            let page = list_page(self.client, self.file.revision(), (next..span.end()).into()).await?;
+    /// Calls `visit` with each page of the extents in `span`.
+    async fn visit_extents(
+        &self,
+        span: FileSpan,
+        mut visit: impl FnMut(&ExtentList) + Send,
+    ) -> Result<(), ClientError> {
+        let mut offset = span.offset;
+        while offset < span.end() {
+            let page = list_page(self.client, self.file.revision(), (offset..span.end()).into()).await?;
             visit(&page);
-            next = page.end;
+            offset = page.end;
         }
         Ok(())
     }
 
-    /// Runs the steps that `plan` makes for the pages of `span`.
+    /// Merges `span` one page of extents at a time. `plan` chooses the bytes to rewrite.
     async fn merge(
         &mut self,
         span: FileSpan,
         plan: impl Fn(&ExtentList) -> MergeStep + Send,
     ) -> Result<(), ClientError> {
-        let mut next = span.offset;
-        while next < span.end() {
-            let began = Instant::now();
-            let page = list_page(self.client, self.file.revision(), (next..span.end()).into()).await?;
+        let mut offset = span.offset;
+        while offset < span.end() {
+            let step_start = Instant::now();
+            let page = list_page(self.client, self.file.revision(), (offset..span.end()).into()).await?;
             let MergeStep { spans, end } = plan(&page);
-            next = end;
+            offset = end;
             if spans.is_empty() {
                 continue;
             }
+
             self.commit(spans).await?;
+
             if self.is_background && self.is_written {
-                sleep((began.elapsed() * MERGE_PAUSE_FACTOR).min(Duration::from_millis(MERGE_PAUSE_MAX_MS))).await;
+                // Another writer is active, so pause to leave it most of the bandwidth.
+                let pause = step_start.elapsed() * MERGE_PAUSE_FACTOR;
+                sleep(pause.min(Duration::from_millis(MERGE_PAUSE_MAX_MS))).await;
                 self.file = Tree::new(Arc::clone(self.client)).stat(FileTarget::Inode(self.file.inode)).await?;
             } else if self.is_background && self.file.links == 0 {
-                // The file is deleted, and no program seems to use it.
+                // Stop merging: the file is deleted, and no program seems to use it.
                 return Err(ClientError::NotFound { target: FileTarget::Inode(self.file.inode) });
             }
         }
+
         Ok(())
     }
 
+    /// Runs one step: uploads `spans` again, and commits them in place of their extents.
     async fn commit(&mut self, spans: Vec<FileSpan>) -> Result<(), ClientError> {
         let whole = Commit::whole(CommitTarget::Inode(self.file.inode), Expect::Any, self.file.size);
-        let (base, ranges) = (Some(self.file.revision()), spans.into_iter().map(EditedRange::uploaded).collect());
+        let base = Some(self.file.revision());
+        let ranges = spans.into_iter().map(EditedRange::uploaded).collect();
         let commit = Commit { base, ranges, mode: CommitMode::Merge, ..whole };
         let mut step = Rewrite {
             client: self.client,
@@ -197,17 +227,21 @@ impl Merger<'_> {
             commit,
             staged: StagedUpload::default(),
         };
-        let merged = FileWriter::new(self.client).write(&mut step).await;
-        if merged.as_ref().is_err_and(|error| error.kind() != ErrorKind::Unavailable) {
+
+        let result = FileWriter::new(self.client).write(&mut step).await;
+        // Abort the upload only after a definite failure. An unanswered commit may still take effect.
+        if result.as_ref().is_err_and(|error| error.kind() != ErrorKind::Unavailable) {
             step.staged.abort(self.client).await;
         }
-        let merged = merged?.file;
-        (self.is_written, self.file) = (merged.commit != self.file.commit, merged);
+
+        let merged_file = result?.file;
+        self.is_written = merged_file.commit != self.file.commit;
+        self.file = merged_file;
         Ok(())
     }
 }
 
-/// A commit that uploads ranges of a file again, with the bytes of a given revision.
+/// A change that reads ranges from one revision of a file, and uploads them again.
 struct Rewrite<'a> {
     client: &'a Arc<ClientContext>,
     file: Arc<FileRevision>,
@@ -238,7 +272,7 @@ impl FileChange for Rewrite<'_> {
     }
 }
 
-/// Uploads the bytes that a file has in the uploaded ones of these ranges.
+/// Reads from `file` the ranges that are marked as uploaded, and stages them as an upload.
 pub(super) async fn stage_from_file(
     client: &Arc<ClientContext>,
     file: Arc<FileRevision>,
@@ -249,9 +283,11 @@ pub(super) async fn stage_from_file(
     if spans.is_empty() {
         return Ok(StagedUpload::default());
     }
-    let (reading, chunk_size) =
-        (DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() }, Some(file.info.chunk_size));
-    let reader = FileReader::new(Arc::clone(client), file, GroupPage::default(), spans, &reading);
+
+    let download = DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() };
+    let chunk_size = Some(file.info.chunk_size);
+    let reader = FileReader::new(Arc::clone(client), file, GroupPage::default(), spans, &download);
+
     let request = StageRequest {
         size_hint: Some(reader.remaining()),
         chunk_size,
@@ -259,7 +295,7 @@ pub(super) async fn stage_from_file(
         ..StageRequest::new(target)
     };
     upload::stage(client, ReaderSource(reader), request).await.map_err(|error| match error {
-        // The source is the cluster itself.
+        // The source is a download from the cluster, so unwrap the download's own error.
         ClientError::Source(error) => error.downcast().unwrap_or_else(ClientError::Source),
         error => error,
     })

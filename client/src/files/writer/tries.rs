@@ -1,12 +1,12 @@
 //! Makes all commits of one write a single request, which takes effect at most once.
 //!
-//! A refusal is not recorded, so a delayed duplicate of a refused commit can still be executed. All commits of a write
-//! therefore have the same request id. Their `first_tried` must not be later than such an execution, but as late as
+//! The leader does not record refusals, so it can still execute a delayed duplicate of a refused commit. All commits of a write
+//! therefore share one request id. Their `first_tried` must not be later than such an execution. It should still be as late as
 //! possible, because a busy cluster keeps results for less than a minute:
 //!
-//! - A refusal shows that nothing was executed until then. So the time before the refused commit is early enough.
-//! - If no refused commit can ever succeed, the present time is early enough.
-//! - A commit without a reply shows nothing. So the next one keeps its time.
+//! - A refusal proves that no commit was executed before it, so the next commit uses the time just before the refused one.
+//! - If none of the refused commits can ever succeed, the next commit uses the current time.
+//! - A commit without a reply proves nothing, so the next commit keeps the same `first_tried`.
 
 use crate::files::error::{ClientError, ErrorKind};
 use dfs_core::id::{BlobNumber, RequestId};
@@ -49,7 +49,9 @@ impl CommitTries {
         if self.undecided.is_empty() { now } else { self.refused_at }
     }
 
-    /// Returns the commit to send. Repeated reports would count copies again that were found damaged since.
+    /// Returns `commit` without the chunk reports that the leader has already recorded.
+    ///
+    /// Repeating them would make the leader count replicas that have since been found damaged.
     pub(super) fn without_recorded_reports(&self, commit: &Commit) -> Commit {
         let mut commit = commit.clone();
         if let Some(UploadedBytes::Open(upload)) = &mut commit.upload
@@ -66,15 +68,25 @@ impl CommitTries {
             UploadedBytes::Open(upload) => upload.blob,
             UploadedBytes::Small(upload) | UploadedBytes::Ahead(upload) => upload.prepared.placement.blob.number,
         });
+
         self.refused_at = if error.kind() == ErrorKind::Unavailable { self.first_tried(before) } else { before };
+
         match error {
-            // The commit stays undecided: a delayed try can succeed if the target gets its old number of copies back.
-            ClientError::Refused(Refusal::PreparedForOtherTarget) => drop(self.undecided.insert(blob)),
-            _ if error.needs_new_upload() && blob.is_some() => drop(self.undecided.remove(&blob)),
-            // A file can get a name back, but never a revision.
+            // The commit stays undecided: a delayed duplicate can succeed if the target's replication is changed back.
+            ClientError::Refused(Refusal::PreparedForOtherTarget) => {
+                self.undecided.insert(blob);
+            }
+            // The upload is lost, so no commit that uses it can succeed.
+            _ if error.needs_new_upload() && blob.is_some() => {
+                self.undecided.remove(&blob);
+            }
+            // This commit can never succeed. A file can return to an old name, but not to an old revision.
             ClientError::Replaced { .. } if matches!(commit.target, CommitTarget::Inode(_)) => {}
-            _ => drop(self.undecided.insert(blob)),
+            _ => {
+                self.undecided.insert(blob);
+            }
         }
+
         if matches!(error, ClientError::Refused(Refusal::CopiesPending { .. })) {
             self.reported = blob;
         }
@@ -90,6 +102,7 @@ mod tests {
 
     const NOW: ClusterTime = ClusterTime(1000);
 
+    /// Returns a commit of an open upload that has one group report.
     fn commit(blob: u64) -> Commit {
         let reports = vec![GroupReport { group: GroupIndex(0), epoch: Epoch::FIRST, chunks: Vec::new() }];
         let upload = FinishedUpload { blob: BlobNumber(blob), nonce: UploadNonce(1), size: 1, reports };
@@ -99,7 +112,7 @@ mod tests {
         }
     }
 
-    /// Returns the state after refusals of commits with these blobs, at the times 1, 2 and so on.
+    /// Records one refused commit for each blob and refusal, at the times 1, 2 and so on.
     fn after(refusals: &[(u64, Refusal)]) -> CommitTries {
         let mut tries = CommitTries::new(RequestId(1));
         for ((blob, refusal), time) in refusals.iter().zip(1..) {
@@ -116,6 +129,7 @@ mod tests {
     fn a_commit_is_dated_before_the_last_refusal_while_an_earlier_one_can_succeed() {
         let first_tried = |refusals: &[(u64, Refusal)]| after(refusals).first_tried(NOW).0;
         let pending = Refusal::CopiesPending { chunks: 1 };
+
         assert_eq!(first_tried(&[]), NOW.0);
         assert_eq!(first_tried(&[(7, pending.clone()), (7, pending.clone())]), 2);
         assert_eq!(first_tried(&[(7, pending), (7, Refusal::CopiesLost)]), NOW.0);

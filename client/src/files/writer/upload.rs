@@ -14,17 +14,18 @@ use dfs_core::wire::metadata::{
     FileTarget, NewInode, NewObject, UploadTarget,
 };
 
-/// What happens if a file has the name that a new file should get.
+/// What a write does if a file with the same name already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replace {
     /// The write succeeds only if the name is free.
     Never,
-    /// Replaces the file that has the name when the write begins, unless another client changes or replaces it meanwhile
-    /// (compare-and-swap). Also succeeds if the name is free at the end.
+    /// Replaces the existing file only if it stays unchanged during the write.
+    ///
+    /// This is a compare-and-swap. The write also succeeds if the name is free at the commit.
     Unchanged,
     /// Replaces any file, so the last commit wins.
     Any,
-    /// Appends to the file that has the name at the commit. Creates the file if there is none.
+    /// Appends to whichever file has the name at commit time, or creates the file.
     Append,
 }
 
@@ -39,47 +40,48 @@ impl Replace {
     }
 }
 
-/// A name for a new file, and what must have this name at the commit.
+/// The name of a new file, with the commit's precondition for that name.
 #[derive(Debug)]
 pub(super) struct ExpectedName<'a> {
     tree: &'a Tree,
     pub(super) path: FilePath,
     pub(super) replace: Replace,
-    /// For [`Replace::Unchanged`]: what was found when the write began.
-    found: Option<Expect>,
+    /// For [`Replace::Unchanged`]: the revision (or absence) observed when the write began.
+    precondition: Option<Expect>,
 }
 
 impl<'a> ExpectedName<'a> {
     pub(super) fn new(tree: &'a Tree, path: FilePath, replace: Replace) -> ExpectedName<'a> {
-        ExpectedName { tree, path, replace, found: None }
+        ExpectedName { tree, path, replace, precondition: None }
     }
 
-    /// Returns what the commit expects.
+    /// Returns the commit's precondition. The first call may have to look up the name.
     pub(super) async fn expect(&mut self) -> Result<Expect, ClientError> {
-        Ok(match (self.replace, self.found) {
+        Ok(match (self.replace, self.precondition) {
             (Replace::Never, _) => Expect::Absent,
             (Replace::Any | Replace::Append, _) => Expect::Any,
-            (Replace::Unchanged, Some(found)) => found,
-            (Replace::Unchanged, None) => *self.found.insert(self.look_up().await?),
+            (Replace::Unchanged, Some(precondition)) => precondition,
+            (Replace::Unchanged, None) => *self.precondition.insert(self.look_up().await?),
         })
     }
 
-    /// Handles a conflict. The write goes on only if the expected file has lost the name, and no other one has it.
+    /// Handles a conflict. The write continues only if the name has become free.
     pub(super) async fn rebase(&mut self, conflict: ClientError) -> Result<(), ClientError> {
-        match self.found {
+        match self.precondition {
             None => Err(conflict),
             Some(Expect::Revision(_)) if self.look_up().await? == Expect::Absent => {
-                self.found = Some(Expect::Absent);
+                self.precondition = Some(Expect::Absent);
                 Ok(())
             }
             Some(_) => Err(ClientError::Replaced { name: self.path.name.clone() }),
         }
     }
 
+    /// Returns the precondition that matches the name's current state.
     async fn look_up(&self) -> Result<Expect, ClientError> {
         match self.tree.stat(FileTarget::Path(self.path.clone())).await {
             Err(ClientError::NotFound { .. }) => Ok(Expect::Absent),
-            found => Ok(Expect::Revision(found?.revision())),
+            result => Ok(Expect::Revision(result?.revision())),
         }
     }
 }
@@ -88,6 +90,7 @@ impl<'a> ExpectedName<'a> {
 #[derive(Debug)]
 pub(crate) struct Destination<'a>(Place<'a>);
 
+/// The kinds of [`Destination`]. Its constructors describe them.
 #[derive(Debug)]
 enum Place<'a> {
     Name(ExpectedName<'a>, NewInode),
@@ -106,23 +109,24 @@ impl<'a> Destination<'a> {
         Destination(Place::Object(Box::new(object), attributes))
     }
 
-    /// The bytes of this revision of a file from `offset` on.
+    /// A range that starts at `offset` in this revision of an existing file.
     pub(crate) fn range(file: &'a FileInfo, offset: u64, modified: FileTime) -> Destination<'a> {
         Destination(Place::Range { file, offset, modified })
     }
 
-    /// Returns true if the bytes cover some that the file has.
+    /// Returns true if the destination is a range of an existing file.
     pub(crate) fn overwrites(&self) -> bool {
         matches!(self.0, Place::Range { .. })
     }
 }
 
-/// Writes a source, which can be read only once.
+/// A change that uploads a source. The source can be read only once.
 pub(crate) struct SourceUpload<'a, S> {
     stager: Stager<'a, S>,
-    /// Where the bytes belong, if the source leaves out its holes.
+    /// The file offsets of the source's bytes, if the source skips its holes.
     layout: Option<SparseLayout>,
     destination: Place<'a>,
+    /// The finished upload, which later rounds reuse.
     staged: Option<StagedUpload>,
 }
 
@@ -135,7 +139,7 @@ impl<'a, S: Source> SourceUpload<'a, S> {
         SourceUpload { stager, layout, destination, staged: None }
     }
 
-    /// Reports the last progress after the commit, or aborts the upload if the `error` of the write ends it for good.
+    /// Reports the final progress, or aborts the upload if `error` rules out resuming it.
     pub(crate) async fn finish(self, error: Option<&ClientError>) {
         self.stager.finish(error).await;
     }
@@ -148,7 +152,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
         error
     }
 
-    /// Plans the commit of an empty source. The size is known only after the upload.
+    /// Plans the commit as if the source were empty. `stage` adds the size once it is known.
     async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
         Ok(match &mut self.destination {
             Place::Name(name, new) => {
@@ -180,19 +184,23 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
             Some(staged) => staged,
             None => self.staged.insert(self.stager.stage().await?).clone(),
         };
+
+        // Complete the commit with the ranges and the size of the upload.
         let (offset, modified) = match self.destination {
             Place::Name(_, new) => (0, new.attributes.modified),
             Place::Object(_, attributes) => (0, attributes.modified),
             Place::Range { offset, modified, .. } => (offset, modified),
         };
         if let Some(SparseLayout { size, data }) = &self.layout {
-            (commit.ranges, commit.size) = (data.iter().copied().map(EditedRange::uploaded).collect(), *size);
+            commit.ranges = data.iter().copied().map(EditedRange::uploaded).collect();
+            commit.size = *size;
         } else if staged.size() > 0 {
             let end = offset.checked_add(staged.size()).ok_or(ClientError::Refused(Refusal::TooLarge))?;
             commit.ranges = vec![EditedRange::uploaded(FileSpan::from(offset..end))];
             commit.size = commit.size.max(end);
             commit.attributes.modified = Some(modified);
         }
+
         Ok(staged)
     }
 

@@ -16,8 +16,11 @@ use dfs_core::wire::metadata::{ClusterSummary, Health, MemberFault, MetadataNode
 
 /// A message names at most this many nodes.
 const NAMED_NODES_MAX: usize = 4;
+/// The advice for a cluster in which no metadata node responds.
 pub(super) const START_MEMBERS: &str = "start the metadata nodes; if they run, check their addresses and the network";
+/// The `dfs-cli` arguments that show how to recover the metadata.
 const RECOVER: &str = "meta recover --help";
+/// The `dfs-cli` arguments that replace the cluster's signing key.
 const ROTATE: &str = "certs rotate --recovery-key recovery.key";
 
 /// What to do about a problem.
@@ -26,29 +29,37 @@ struct Remedy {
     command: Option<String>,
 }
 
+/// Creates a remedy without a command.
 fn advise(advice: impl Into<String>) -> Remedy {
     Remedy { advice: advice.into(), command: None }
 }
 
 impl Remedy {
-    /// Adds a command with these arguments of `dfs-cli`.
+    /// Adds a `dfs-cli` command for the operator to run.
     fn run(self, arguments: impl AsRef<str>) -> Remedy {
         Remedy { command: Some(format!("dfs-cli {}", arguments.as_ref())), ..self }
     }
 }
 
+/// Adds a message and a remedy to a problem that the leader reported.
 pub(super) fn explain(problem: &Reported, summary: &ClusterSummary) -> Problem {
-    let (message, Remedy { advice, command }) = words(problem, summary);
+    let (message, Remedy { advice, command }) = describe(problem, summary);
     Problem { cause: problem.clone(), message, advice, command }
 }
 
+/// Describes a mirror's fault. `status` is `None` if the summary omits the mirror.
 fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, Remedy) {
     let name = status.map_or("a directory".to_owned(), mirror_name);
-    let directory =
-        status.and_then(|it| it.directory.as_ref()).map_or("--help".to_owned(), |it| argument(format!("dfs:/{it}")));
-    let (target, activity) = (status.and_then(MirrorStatus::target), status.and_then(|it| it.activity.as_ref()));
+    let directory = match status.and_then(|status| status.directory.as_ref()) {
+        Some(directory) => argument(format!("dfs:/{directory}")),
+        None => "--help".to_owned(),
+    };
+    let target = status.and_then(MirrorStatus::target);
+    let activity = status.and_then(|status| status.activity.as_ref());
+    let failure = activity.and_then(|activity| activity.failure.as_ref());
     let run = |advice: &str, verb: &str| advise(advice).run(format!("mirror {verb} {directory}"));
-    match (fault, activity.and_then(|it| it.failure.as_ref())) {
+
+    match (fault, failure) {
         (MirrorFault::Unconfirmed, _) => (
             format!(
                 "{name} is read-only since a recovery, because the sites of its mirror may have switched after the backup"
@@ -62,23 +73,30 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
         (MirrorFault::Fails, Some(failure)) => {
             (format!("the mirror of {name} fails: {}", failure.message), advise(&failure.advice))
         }
-        (MirrorFault::Fails | MirrorFault::Late, _) => (
-            format!("the mirror of {name} is {} behind", span(status.and_then(MirrorStatus::lag).unwrap_or_default())),
-            match activity {
-                _ if target.is_some_and(|target| target.is_paused) => run("it is paused; resume it", "resume"),
-                None => run(
+        (MirrorFault::Fails | MirrorFault::Late, _) => {
+            let remedy = if target.is_some_and(|target| target.is_paused) {
+                run("it is paused; resume it", "resume")
+            } else if activity.is_none() {
+                run(
                     "no machine runs it; start the service on one that `dfs-cli mirror add` has given the keys",
                     "status",
-                ),
-                Some(_) => run("check its limit and the link to the source; see its progress", "status"),
-            },
-        ),
+                )
+            } else {
+                run("check its limit and the link to the source; see its progress", "status")
+            };
+
+            let lag = status.and_then(MirrorStatus::lag).unwrap_or_default();
+            (format!("the mirror of {name} is {} behind", span(lag)), remedy)
+        }
     }
 }
 
-fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
+/// Returns the message and the remedy for a problem.
+fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
+    // The counts are lower bounds if more chunks need repair than the leader tracks.
     let at_least = if summary.repair.more { "at least " } else { "" };
     let chunks_have = |chunks: &u64| format!("{at_least}{}", count(*chunks, "chunk has", "chunks have"));
+
     match problem {
         Reported::MetadataOutdated(node) => (
             format!(
@@ -114,11 +132,14 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             (format!("{} too few copies", chunks_have(chunks)), missing_copies(summary))
         }
         Reported::StorageDisksHang(nodes) => {
-            let remedy = about_first(nodes, summary, "check the disk, or drain the node", "drain");
+            let remedy = advise_on_first(nodes, summary, "check the disk, or drain the node", "drain");
             (format!("the disk of {} does not respond", storage_names(nodes, summary)), remedy)
         }
         Reported::NoSpaceForBackup(nodes) => (
-            format!("a backup of the metadata does not fit on {}, and freeing space needs one", storage_names(nodes, summary)),
+            format!(
+                "a backup of the metadata does not fit on {}, and freeing space needs one",
+                storage_names(nodes, summary)
+            ),
             advise("make room on these disks"),
         ),
         Reported::MetadataNodesDegraded(nodes) => degraded_members(*nodes, summary),
@@ -133,17 +154,11 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::MetadataNodeFaulty(node, fault) => faulty_member(NodeName::metadata(*node), *fault),
         Reported::StorageNodesDegraded(_) => degraded_storage(summary),
         Reported::HostDown(outage) => host_down(outage),
-        Reported::DiskFailed(node) => match summary.disks.get(node) {
-            Some(disk) => (disk_failure(disk), advise(format!("mount a new disk there, or the old one if it works; then, on {}", disk.host))
-                .run(format!("disks replace {}", argument(disk.disk.directory.clone())))),
-            None => (format!("the disk of {} has failed", NodeName::storage(*node)), advise("replace it").run("disks replace --help")),
-        },
-        Reported::GatewaysDown(nodes) => {
-            let down = summary.gateways.iter().filter(|gateway| nodes.contains(&gateway.address.node));
-            let names = list(down.map(|gateway| format!("gateway-{} on {}", gateway.address.node, gateway.host)).collect());
-            (format!("no S3 requests are served by {names}"), advise("start the service on that machine; check it there").run("doctor"))
+        Reported::DiskFailed(node) => failed_disk(*node, summary),
+        Reported::GatewaysDown(nodes) => gateways_down(nodes, summary),
+        Reported::UploadsRefused(reason) => {
+            (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary))
         }
-        Reported::UploadsRefused(reason) => (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary)),
         Reported::FewHosts(1) => (
             "all storage nodes are on one host: files survive the loss of a disk, but not of the host".to_owned(),
             advise("for production, add storage nodes on other hosts"),
@@ -204,26 +219,26 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("the cluster stops without the host {host}, because the metadata nodes elsewhere are no majority"),
             advise("add a metadata node on another host, and then remove one of this host").run("meta --help"),
         ),
-        Reported::NoRecentBackup => (
-            match summary.backup_age_ms {
-                Some(age_ms) => format!("the latest backup of the metadata is {} old, and freeing space needs a newer one", rough_time(age_ms)),
-                None => "no storage node reports a backup of the metadata, and freeing space needs one".to_owned(),
-            },
-            advise("if this lasts, read the logs of the storage nodes, and check `backups` in their data directories; save one yourself")
-                .run("meta backup metadata.backup"),
-        ),
+        Reported::NoRecentBackup => no_recent_backup(summary),
         Reported::MetadataDisksFull(nodes) => (
             format!("the disk of {} is nearly full", metadata_names(nodes)),
-            advise("make room there: uploads need a majority of metadata nodes with room, and a node ends when its disk is full"),
+            advise(
+                "make room there: uploads need a majority of metadata nodes with room, and a node ends when its disk is full",
+            ),
         ),
-        Reported::StorageDisksFull(nodes) => (format!("the disk of {} is full", storage_names(nodes, summary)), free_space(summary)),
+        Reported::StorageDisksFull(nodes) => {
+            (format!("the disk of {} is full", storage_names(nodes, summary)), free_space(summary))
+        }
         Reported::MetadataNodesBehind(nodes) => (
             format!("the log of {} is far behind that of the leader", metadata_names(nodes)),
             advise("check its disk and its network; see the progress").run("nodes"),
         ),
         Reported::DrainStuck(reason) => (format!("a drain cannot continue: {reason}"), stuck_drain(summary)),
         Reported::RepairIndexIncomplete(groups) => (
-            format!("an index of the metadata lacks {}, so missing copies are found late", count(*groups, "group of chunks", "groups of chunks")),
+            format!(
+                "an index of the metadata lacks {}, so missing copies are found late",
+                count(*groups, "group of chunks", "groups of chunks")
+            ),
             advise("this is a bug: keep the log of the metadata leader, and report it"),
         ),
         Reported::RevocationsFull => (
@@ -236,54 +251,81 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::AccessSecretLost => (
             "a recovery has lost the secret behind S3 access keys, so they are refused".to_owned(),
-            advise("revoke the keys and create new ones, or import the exported secret").run("s3 secret import s3.secret"),
+            advise("revoke the keys and create new ones, or import the exported secret")
+                .run("s3 secret import s3.secret"),
         ),
         Reported::FewMetadataNodes(nodes) => (
-            format!("the cluster has only {}, and stops without any of them", count(*nodes, "metadata node", "metadata nodes")),
+            format!(
+                "the cluster has only {}, and stops without any of them",
+                count(*nodes, "metadata node", "metadata nodes")
+            ),
             advise(format!("for production, run {MACHINES_MIN} metadata nodes on different hosts")),
         ),
         Reported::SingleCopies => (
             "files with a single copy are lost with its disk".to_owned(),
             advise("if that is not intended, give them more copies").run("replication --help"),
         ),
-        Reported::SpaceLow => (format!("less than {SPACE_LOW_PERCENT} % of the space for files is free"), free_space(summary)),
+        Reported::SpaceLow => {
+            (format!("less than {SPACE_LOW_PERCENT} % of the space for files is free"), free_space(summary))
+        }
         Reported::QuotasNearlyFull(quotas) => (
             format!("{} full or nearly full", count(*quotas, "quota is", "quotas are")),
             advise("raise the limits, or have the users delete files; list the quotas").run("quota"),
         ),
         Reported::SnapshotsLate(roots) => (
             format!("{} missed a snapshot", count(*roots, "schedule has", "schedules have")),
-            advise("check the clock of the leader, and release held snapshots if there are too many; list them").run("snapshot list"),
+            advise("check the clock of the leader, and release held snapshots if there are too many; list them")
+                .run("snapshot list"),
         ),
-        Reported::MirrorFaulty(root, fault) => mirror_fault(summary.mirrors.iter().find(|it| it.place.root == *root), *fault),
+        Reported::MirrorFaulty(root, fault) => {
+            let status = summary.mirrors.iter().find(|mirror| mirror.place.root == *root);
+            mirror_fault(status, *fault)
+        }
         Reported::WastefulFiles(quotas, files) => {
-            let names = Vec::from_iter(files.iter().map(ToString::to_string)).join(", ");
-            let worst = if names.is_empty() { names } else { format!("; the worst: {names}") };
+            let names = files.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let worst = if names.is_empty() { String::new() } else { format!("; the worst: {names}") };
+            let quotas = count(*quotas, "quota", "quotas");
             (
-                format!("edited files keep so many unused bytes that writes below {} may fail{worst}", count(*quotas, "quota", "quotas")),
-                advise("write to these files again, which merges them, or raise the limit; list the quotas").run("quota"),
+                format!("edited files keep so many unused bytes that writes below {quotas} may fail{worst}"),
+                advise("write to these files again, which merges them, or raise the limit; list the quotas")
+                    .run("quota"),
             )
         }
         Reported::StorageNodesDraining(nodes) => (
-            format!("the drain of {} is in progress, or the removal after it is missing", storage_names(nodes, summary)),
-            about_first(nodes, summary, "remove a drained node, so that freeing space does not wait for it; see what is left", "why"),
+            format!(
+                "the drain of {} is in progress, or the removal after it is missing",
+                storage_names(nodes, summary)
+            ),
+            advise_on_first(
+                nodes,
+                summary,
+                "remove a drained node, so that freeing space does not wait for it; see what is left",
+                "why",
+            ),
         ),
         Reported::StorageNodesSlow(nodes) => (
             format!("other nodes report {} as slow", storage_names(nodes, summary)),
-            about_first(nodes, summary, "check the disk and the network; see the reports", "nodes"),
+            advise_on_first(nodes, summary, "check the disk and the network; see the reports", "nodes"),
         ),
         Reported::StorageDiskErrors(nodes) => (
             format!("the disk of {} has returned errors or wrong bytes", storage_names(nodes, summary)),
-            about_first(nodes, summary, "repair replaces the copies; replace the disk if it happens again; see the details", "why"),
+            advise_on_first(
+                nodes,
+                summary,
+                "repair replaces the copies; replace the disk if it happens again; see the details",
+                "why",
+            ),
         ),
         Reported::ParityDisputed(nodes) => (
-            format!("{} computed different bytes for the same stripe in the last day; none of them were stored", storage_names(nodes, summary)),
+            format!(
+                "{} computed different bytes for the same stripe in the last day; none of them were stored",
+                storage_names(nodes, summary)
+            ),
             advise("test the memory of these hosts; if one is named again and again, drain it").run("drain --help"),
         ),
-        Reported::CodingHeldBack(obstacle) => (
-            format!("erasure coding converts no data: {obstacle}"),
-            advise("see what waits").run("erasure status"),
-        ),
+        Reported::CodingHeldBack(obstacle) => {
+            (format!("erasure coding converts no data: {obstacle}"), advise("see what waits").run("erasure status"))
+        }
         Reported::UpgradeNotFinalized(level) => (
             format!("the cluster has format level {}, and the build of its leader supports {level}", summary.level),
             advise("finalize the upgrade when all nodes have the new release; see which do").run("upgrade status"),
@@ -291,19 +333,53 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
     }
 }
 
-/// Returns advice whose command is `verb` with the first of these storage nodes.
-fn about_first(nodes: &[NodeId], summary: &ClusterSummary, advice: &str, verb: &str) -> Remedy {
+/// Returns a remedy whose command is `dfs-cli VERB NODE`, for the first of `nodes`.
+fn advise_on_first(nodes: &[NodeId], summary: &ClusterSummary, advice: &str, verb: &str) -> Remedy {
     match nodes.first() {
         Some(node) => advise(advice).run(format!("{verb} {}", argument(summary.label(*node)))),
         None => advise(advice),
     }
 }
 
+fn failed_disk(node: NodeId, summary: &ClusterSummary) -> (String, Remedy) {
+    let Some(disk) = summary.disks.get(&node) else {
+        let message = format!("the disk of {} has failed", NodeName::storage(node));
+        return (message, advise("replace it").run("disks replace --help"));
+    };
+
+    let advice = format!("mount a new disk there, or the old one if it works; then, on {}", disk.host);
+    let command = format!("disks replace {}", argument(disk.disk.directory.clone()));
+    (disk_failure(disk), advise(advice).run(command))
+}
+
+fn gateways_down(nodes: &[NodeId], summary: &ClusterSummary) -> (String, Remedy) {
+    let gateways = summary.gateways.iter().filter(|gateway| nodes.contains(&gateway.address.node));
+    let names = list(gateways.map(|gateway| format!("gateway-{} on {}", gateway.address.node, gateway.host)).collect());
+
+    let remedy = advise("start the service on that machine; check it there").run("doctor");
+    (format!("no S3 requests are served by {names}"), remedy)
+}
+
+fn no_recent_backup(summary: &ClusterSummary) -> (String, Remedy) {
+    let message = match summary.backup_age_ms {
+        Some(age_ms) => format!(
+            "the latest backup of the metadata is {} old, and freeing space needs a newer one",
+            rough_time(age_ms)
+        ),
+        None => "no storage node reports a backup of the metadata, and freeing space needs one".to_owned(),
+    };
+
+    let advice = "if this lasts, read the logs of the storage nodes, and check `backups` in their data directories; save one yourself";
+    (message, advise(advice).run("meta backup metadata.backup"))
+}
+
 fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (String, Remedy) {
     let members = if members.is_empty() { String::new() } else { format!(" and {}", metadata_names(members)) };
-    let repair = repair_in.map_or("repair replaces its copies where there is room".to_owned(), |time| {
-        format!("repair waits for it for another {}", span(time))
-    });
+    let repair = match repair_in {
+        Some(delay) => format!("repair waits for it for another {}", span(*delay)),
+        None => "repair replaces its copies where there is room".to_owned(),
+    };
+
     (
         format!("the host {host} is down, with {}{members}; {repair}", count(*disks, "disk", "disks")),
         advise("start it or its service, and stop no other host; if it will not return, see how to remove it")
@@ -311,46 +387,46 @@ fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (St
     )
 }
 
+/// Formats a duration in whole minutes, or in whole hours from two hours on.
 fn rough_time(time_ms: u64) -> String {
-    match time_ms / 60_000 {
-        minutes @ ..120 => count(minutes, "minute", "minutes"),
-        minutes => count(minutes / 60, "hour", "hours"),
-    }
+    let minutes = time_ms / 60_000;
+    if minutes < 120 { count(minutes, "minute", "minutes") } else { count(minutes / 60, "hour", "hours") }
 }
 
-/// Returns advice on freeing space on storage nodes. Its command only lists, because advice never destroys data.
+/// Returns advice on freeing space on storage nodes.
+///
+/// The command only lists candidates, because a suggested command must never destroy data.
 fn free_space(summary: &ClusterSummary) -> Remedy {
-    let add = "add a disk with `dfs-cli disks add`";
+    let add_disk = "add a disk with `dfs-cli disks add`";
     let pending = match (summary.pending_deletion_bytes, summary.freeing_waits) {
         (bytes @ 1.., Some(wait)) => format!("freeing {} waits for {wait}; for more, ", ByteCount(bytes)),
         (0, _) | (_, None) => String::new(),
     };
-    match summary.restorable_bytes {
-        bytes if *summary.snapshot_bytes > bytes => {
-            let kept = ByteCount(*summary.snapshot_bytes);
-            advise(format!("{pending}{add}, or delete snapshots, which keep {kept}; list them")).run("snapshot list")
-        }
-        0 => advise(format!("{pending}{add}, or delete files and `dfs-cli purge` them; see what uses the space"))
-            .run("du"),
-        bytes => {
-            let deleted = ByteCount(bytes);
-            advise(format!("{pending}{add}, or `dfs-cli purge` deleted files, which take {deleted}; list them"))
-                .run("list --deleted")
-        }
+
+    // Point to the snapshots or the trash, whichever uses more space.
+    if *summary.snapshot_bytes > summary.restorable_bytes {
+        let size = ByteCount(*summary.snapshot_bytes);
+        advise(format!("{pending}{add_disk}, or delete snapshots, which keep {size}; list them")).run("snapshot list")
+    } else if summary.restorable_bytes > 0 {
+        let size = ByteCount(summary.restorable_bytes);
+        advise(format!("{pending}{add_disk}, or `dfs-cli purge` deleted files, which take {size}; list them"))
+            .run("list --deleted")
+    } else {
+        advise(format!("{pending}{add_disk}, or delete files and `dfs-cli purge` them; see what uses the space"))
+            .run("du")
     }
 }
 
 fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
-    if *reason == Refusal::MetadataFull {
-        advise(
+    match reason {
+        Refusal::MetadataFull => advise(
             "make room on the disks of the metadata nodes, and start those that are down; reads and deletes still work",
-        )
-    } else if matches!(reason, Refusal::QuotaExceeded(_)) {
-        advise("raise the quota of the root, or delete files; list the quotas").run("quota")
-    } else if matches!(reason, Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. }) {
-        free_space(summary)
-    } else {
-        advise("start the storage nodes that are down, or add nodes; see their state").run("nodes")
+        ),
+        Refusal::QuotaExceeded(_) => {
+            advise("raise the quota of the root, or delete files; list the quotas").run("quota")
+        }
+        Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. } => free_space(summary),
+        _ => advise("start the storage nodes that are down, or add nodes; see their state").run("nodes"),
     }
 }
 
@@ -361,32 +437,44 @@ fn stuck_drain(summary: &ClusterSummary) -> Remedy {
     advise("start the storage nodes that are down, add one, or cancel the drain; see their state").run("nodes")
 }
 
+/// Describes a cluster that has too few machines to survive the loss of one.
 fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
-    let [metadata, storage] = [metadata_nodes, storage_hosts].map(|present| MACHINES_MIN.saturating_sub(present));
-    let lacking = [
-        (metadata > 0).then(|| count(metadata, "more metadata node", "more metadata nodes")),
-        (storage > 0).then(|| count(storage, "more machine with disks", "more machines with disks")),
-    ];
-    let lacking = lacking.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-    let (role, uses) = if metadata > 0 { ("metadata", metadata) } else { ("storage", storage) };
+    let missing_nodes = MACHINES_MIN.saturating_sub(metadata_nodes);
+    let missing_hosts = MACHINES_MIN.saturating_sub(storage_hosts);
+
+    let mut needs = Vec::new();
+    if missing_nodes > 0 {
+        needs.push(count(missing_nodes, "more metadata node", "more metadata nodes"));
+    }
+    if missing_hosts > 0 {
+        needs.push(count(missing_hosts, "more machine with disks", "more machines with disks"));
+    }
+
+    let (role, uses) = if missing_nodes > 0 { ("metadata", missing_nodes) } else { ("storage", missing_hosts) };
     (
-        format!("to work without any one machine, the cluster needs {lacking}"),
+        format!("to work without any one machine, the cluster needs {}", needs.join(" and ")),
         advise("run `dfs-cli join INVITATION --data DIR` on each new machine; make the invitation")
             .run(format!("invite {role} --uses {uses}")),
     )
 }
 
-/// Returns what helps the chunks with too few copies. The reason for which most of them are stuck decides.
+/// Returns the remedy for under-replicated chunks.
 fn missing_copies(summary: &ClusterSummary) -> Remedy {
+    // Find the reason that blocks the most chunks, ignoring chunks that are already lost.
     let is_lost = |reason| matches!(reason, WaitReason::NoCopyLeft | WaitReason::LastCopyBad);
-    let stuck = summary.repair.held_back.iter().filter(|(reason, _)| reason.is_stuck() && !is_lost(**reason));
-    let reason = stuck.max_by_key(|(_, chunks)| **chunks).map(|(reason, _)| *reason);
-    let is_all_up = summary.storage_alive == summary.storage_nodes;
-    let needs_space = reason.map_or(summary.repair.copies_under_way == 0, |reason| reason != WaitReason::NoSource);
-    if summary.has(ProblemKind::StorageDisksFull) && is_all_up && needs_space {
+    let obstacles = summary.repair.held_back.iter().filter(|(reason, _)| reason.is_stuck() && !is_lost(**reason));
+    let reason = obstacles.max_by_key(|(_, chunks)| **chunks).map(|(reason, _)| *reason);
+
+    let all_nodes_alive = summary.storage_alive == summary.storage_nodes;
+    let needs_space = match reason {
+        Some(reason) => reason != WaitReason::NoSource,
+        None => summary.repair.copies_under_way == 0,
+    };
+    if summary.has(ProblemKind::StorageDisksFull) && all_nodes_alive && needs_space {
         let remedy = free_space(summary);
         return Remedy { advice: format!("disks are full, and repair needs room: {}", remedy.advice), ..remedy };
     }
+
     let advice = match reason {
         None => "wait for repair, and stop no other node".to_owned(),
         Some(WaitReason::Maintenance) => "start the node that is in maintenance, or end its maintenance".to_owned(),
@@ -397,10 +485,12 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
     advise(advice + "; list the files").run("fsck")
 }
 
+/// Describes the metadata nodes that do not replicate or do not vote.
 fn degraded_members(nodes: u64, summary: &ClusterSummary) -> (String, Remedy) {
     let names = metadata_names(&summary.degraded_members().map(|node| node.address.node).collect::<Vec<_>>());
     let message =
         format!("{} not replicating or not voting: {names}", count(nodes, "metadata node is", "metadata nodes are"));
+
     let remedy = match summary.degraded_members().find(|node| !node.responds()) {
         Some(node) => {
             advise(format!("start {}, and stop no other metadata node", NodeName::metadata(node.address.node)))
@@ -410,6 +500,7 @@ fn degraded_members(nodes: u64, summary: &ClusterSummary) -> (String, Remedy) {
     (message, remedy)
 }
 
+/// Describes the fault of one metadata node.
 fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
     match fault {
         MemberFault::DiskHangs => (
@@ -427,24 +518,40 @@ fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
     }
 }
 
-/// Names the degraded storage nodes. The advice is for the first, which is the worst.
+/// Describes the degraded storage nodes. The remedy is for the worst one, which is first.
 fn degraded_storage(summary: &ClusterSummary) -> (String, Remedy) {
     let nodes: Vec<&UnhealthyNode> = summary.degraded_storage().collect();
     let name = |node: &UnhealthyNode| summary.label(node.address.node);
-    let state = |node: &UnhealthyNode| match node.health {
-        Health::Dead => ("is dead", "start it again, or remove it if it will not return"),
-        Health::Suspect => ("is silent", "start it if it is down; otherwise check its network"),
-        _ if node.unreachable.is_some() => ("is unreachable for other nodes", "check its network and firewall"),
-        _ => ("is read-only", "its disk has failed or hangs: check or replace it"),
-    };
-    let message = list(nodes.iter().map(|node| format!("{} {}", name(node), state(node).0)).collect());
+
+    let message = list(nodes.iter().map(|node| format!("{} {}", name(node), StorageFault::of(node).state)).collect());
     let more = if summary.storage_troubled_more > 0 { "; other nodes have problems too" } else { "" };
+
+    let advice = |node: &UnhealthyNode| StorageFault::of(node).advice;
     let remedy = match nodes[..] {
         [] => advise("see the state of all nodes").run("nodes"),
-        [node] => advise(format!("{}; see the details", state(node).1)).run(format!("why {}", argument(name(node)))),
-        [node, ..] => advise(format!("begin with {}: {}; see all nodes", name(node), state(node).1)).run("nodes"),
+        [node] => advise(format!("{}; see the details", advice(node))).run(format!("why {}", argument(name(node)))),
+        [node, ..] => advise(format!("begin with {}: {}; see all nodes", name(node), advice(node))).run("nodes"),
     };
     (message + more, remedy)
+}
+
+/// The phrases that describe a degraded storage node.
+struct StorageFault {
+    /// The words after the node's name, such as `is dead`.
+    state: &'static str,
+    advice: &'static str,
+}
+
+impl StorageFault {
+    fn of(node: &UnhealthyNode) -> StorageFault {
+        let (state, advice) = match node.health {
+            Health::Dead => ("is dead", "start it again, or remove it if it will not return"),
+            Health::Suspect => ("is silent", "start it if it is down; otherwise check its network"),
+            _ if node.unreachable.is_some() => ("is unreachable for other nodes", "check its network and firewall"),
+            _ => ("is read-only", "its disk has failed or hangs: check or replace it"),
+        };
+        StorageFault { state, advice }
+    }
 }
 
 fn storage_names(nodes: &[NodeId], summary: &ClusterSummary) -> String {
@@ -455,11 +562,13 @@ fn metadata_names(nodes: &[NodeId]) -> String {
     list(nodes.iter().map(|node| NodeName::metadata(*node).to_string()).collect())
 }
 
+/// Lists the unhealthy metadata nodes that match `is_listed`.
 fn member_names(summary: &ClusterSummary, is_listed: fn(&MetadataNodeInfo) -> bool) -> String {
     let nodes = summary.metadata_troubled.iter().filter(|node| is_listed(node));
     list(nodes.map(|node| NodeName::metadata(node.address.node).to_string()).collect())
 }
 
+/// Joins the first few items with commas, and summarises the rest as `and N more`.
 fn list(mut items: Vec<String>) -> String {
     if items.len() > NAMED_NODES_MAX {
         let more = items.split_off(NAMED_NODES_MAX).len();

@@ -15,7 +15,7 @@ use dfs_transport::peers::UnreachableReason::{OwnCertificate, PeerCertificate};
 
 /// The advice for an invitation that does not work.
 pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli invite --help";
-/// The advice for clocks that differ.
+/// The advice for clock skew between machines.
 pub const SET_CLOCK: &str = "set the clock that is wrong, and keep it right: timedatectl set-ntp true";
 
 impl From<ClientError> for Failure {
@@ -36,6 +36,7 @@ impl From<ClientError> for Failure {
                 ErrorKind::Changed => FailureKind::SourceChanged,
             },
         };
+
         Failure { hint: hint(&error), ..Failure::new(kind, error) }
     }
 }
@@ -51,7 +52,7 @@ pub fn where_to_look(name: &[u8]) -> &'static str {
 
 /// Returns one line of advice for an error, such as an option to use.
 fn hint(error: &ClientError) -> Option<String> {
-    let hint = match error {
+    let advice = match error {
         ClientError::Settings(cause) => return Some(cause.fix()),
         ClientError::Refused(Refusal::AccessDenied { user, right, .. }) => {
             return Some(format!(
@@ -64,61 +65,12 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::Snapshot(
             SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::IsRoot | SnapshotRefusal::TooDeep,
         )) => "see `dfs-cli snapshot list`",
-        ClientError::Refused(Refusal::Mirror(refusal)) => match refusal {
-            MirrorRefusal::ReadOnly => {
-                "write at the other site; an administrator sees which with `dfs-cli mirror status`"
-            }
-            MirrorRefusal::NotSource | MirrorRefusal::NotTarget | MirrorRefusal::IsTarget => {
-                "see `dfs-cli mirror status`"
-            }
-            MirrorRefusal::Paused => "run `dfs-cli mirror resume`",
-            MirrorRefusal::Unconfirmed => "see `dfs-cli mirror confirm --help`",
-            MirrorRefusal::RoundOpen | MirrorRefusal::NoCheckpoint => {
-                "wait for it; `dfs-cli mirror status` shows the progress"
-            }
-            MirrorRefusal::NeedsForce => "see `dfs-cli mirror promote --help`",
-            MirrorRefusal::NotEmpty | MirrorRefusal::Diverged => {
-                "--keep NAME saves its present state as a held snapshot, and goes on"
-            }
-            MirrorRefusal::TooManyUsers => "remove the user of a site that is gone: dfs-cli users remove NAME",
-            MirrorRefusal::TooManySnapshots => "release those that are held; see `dfs-cli snapshot list`",
-            MirrorRefusal::NestedRoot => "see `dfs-cli snapshot list`",
-            MirrorRefusal::Superseded => "run the same command again",
-            MirrorRefusal::OtherUser | MirrorRefusal::Versioning | MirrorRefusal::IsCheckpoint => return None,
-        },
+        ClientError::Refused(Refusal::Mirror(refusal)) => mirror_hint(refusal)?,
         ClientError::Refused(Refusal::HomeShared(_)) => {
             "choose another --home; to share the directory, use --no-home and then `dfs-cli grant`"
         }
-        ClientError::Refused(Refusal::Bucket(refusal)) => match refusal {
-            BucketRefusal::TooManyBuckets { user, .. } => {
-                return Some(format!("an administrator can run: dfs-cli users set {user} --buckets N"));
-            }
-            BucketRefusal::RemovedBucketsFull => "an administrator can run: dfs-cli purge -r BUCKET",
-            BucketRefusal::NoSuchBucket => "see `dfs-cli s3 bucket list`",
-            BucketRefusal::NameTaken => "choose another name; `dfs-cli s3 bucket adopt` makes a directory a bucket",
-            BucketRefusal::NotEmpty => "delete its objects and versions first, or keep its files with --keep-files",
-            BucketRefusal::IsBucket => "`dfs-cli s3 bucket remove --keep-files` makes it an ordinary directory",
-            BucketRefusal::NoSuchAccessKey | BucketRefusal::AccessKeyExists | BucketRefusal::TooManyAccessKeys => {
-                "see `dfs-cli s3 key list`"
-            }
-            _ => return None,
-        },
-        ClientError::Refused(Refusal::Join(refusal)) => match refusal {
-            JoinRefusal::UnknownInvitation | JoinRefusal::Expired | JoinRefusal::UsedUp | JoinRefusal::Revoked => {
-                NEW_INVITATION
-            }
-            JoinRefusal::OtherRole => "disks need an invitation for storage or metadata",
-            JoinRefusal::ClockDiffers(_) => SET_CLOCK,
-            JoinRefusal::NoIssuer => {
-                "use `dfs-cli certs issue` and `dfs-cli users add`; `dfs-cli init` creates a cluster with invitations"
-            }
-            JoinRefusal::TooManyInvitations => "wait until some expire, and give one several --uses",
-            JoinRefusal::UnknownHost => {
-                "`dfs-cli certs list` shows the hosts; after a recovery, run `dfs-cli certs renew --recovery-key FILE` on the machine"
-            }
-            JoinRefusal::HostHasNode(_) => "remove it first, with `dfs-cli nodes remove` or `dfs-cli meta remove`",
-            _ => return None,
-        },
+        ClientError::Refused(Refusal::Bucket(refusal)) => return bucket_hint(refusal),
+        ClientError::Refused(Refusal::Join(refusal)) => join_hint(refusal)?,
         ClientError::Refused(Refusal::UnknownUser { .. }) => {
             "see `dfs-cli users list`, or add it with `dfs-cli users add`"
         }
@@ -217,10 +169,69 @@ fn hint(error: &ClientError) -> Option<String> {
         }
         _ => return None,
     };
-    Some(hint.to_owned())
+
+    Some(advice.to_owned())
 }
 
-/// Converts the error of a request about a directory into a message that contains its name.
+fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
+    Some(match refusal {
+        MirrorRefusal::ReadOnly => "write at the other site; an administrator sees which with `dfs-cli mirror status`",
+        MirrorRefusal::NotSource | MirrorRefusal::NotTarget | MirrorRefusal::IsTarget => "see `dfs-cli mirror status`",
+        MirrorRefusal::Paused => "run `dfs-cli mirror resume`",
+        MirrorRefusal::Unconfirmed => "see `dfs-cli mirror confirm --help`",
+        MirrorRefusal::RoundOpen | MirrorRefusal::NoCheckpoint => {
+            "wait for it; `dfs-cli mirror status` shows the progress"
+        }
+        MirrorRefusal::NeedsForce => "see `dfs-cli mirror promote --help`",
+        MirrorRefusal::NotEmpty | MirrorRefusal::Diverged => {
+            "--keep NAME saves its present state as a held snapshot, and goes on"
+        }
+        MirrorRefusal::TooManyUsers => "remove the user of a site that is gone: dfs-cli users remove NAME",
+        MirrorRefusal::TooManySnapshots => "release those that are held; see `dfs-cli snapshot list`",
+        MirrorRefusal::NestedRoot => "see `dfs-cli snapshot list`",
+        MirrorRefusal::Superseded => "run the same command again",
+        MirrorRefusal::OtherUser | MirrorRefusal::Versioning | MirrorRefusal::IsCheckpoint => return None,
+    })
+}
+
+fn bucket_hint(refusal: &BucketRefusal) -> Option<String> {
+    let advice = match refusal {
+        BucketRefusal::TooManyBuckets { user, .. } => {
+            return Some(format!("an administrator can run: dfs-cli users set {user} --buckets N"));
+        }
+        BucketRefusal::RemovedBucketsFull => "an administrator can run: dfs-cli purge -r BUCKET",
+        BucketRefusal::NoSuchBucket => "see `dfs-cli s3 bucket list`",
+        BucketRefusal::NameTaken => "choose another name; `dfs-cli s3 bucket adopt` makes a directory a bucket",
+        BucketRefusal::NotEmpty => "delete its objects and versions first, or keep its files with --keep-files",
+        BucketRefusal::IsBucket => "`dfs-cli s3 bucket remove --keep-files` makes it an ordinary directory",
+        BucketRefusal::NoSuchAccessKey | BucketRefusal::AccessKeyExists | BucketRefusal::TooManyAccessKeys => {
+            "see `dfs-cli s3 key list`"
+        }
+        _ => return None,
+    };
+    Some(advice.to_owned())
+}
+
+fn join_hint(refusal: &JoinRefusal) -> Option<&'static str> {
+    Some(match refusal {
+        JoinRefusal::UnknownInvitation | JoinRefusal::Expired | JoinRefusal::UsedUp | JoinRefusal::Revoked => {
+            NEW_INVITATION
+        }
+        JoinRefusal::OtherRole => "disks need an invitation for storage or metadata",
+        JoinRefusal::ClockDiffers(_) => SET_CLOCK,
+        JoinRefusal::NoIssuer => {
+            "use `dfs-cli certs issue` and `dfs-cli users add`; `dfs-cli init` creates a cluster with invitations"
+        }
+        JoinRefusal::TooManyInvitations => "wait until some expire, and give one several --uses",
+        JoinRefusal::UnknownHost => {
+            "`dfs-cli certs list` shows the hosts; after a recovery, run `dfs-cli certs renew --recovery-key FILE` on the machine"
+        }
+        JoinRefusal::HostHasNode(_) => "remove it first, with `dfs-cli nodes remove` or `dfs-cli meta remove`",
+        _ => return None,
+    })
+}
+
+/// Converts the error of a directory request into a failure that names the directory.
 pub fn of_directory(error: ClientError, name: &FileName) -> Failure {
     match error {
         ClientError::NotFound { .. } => Failure::new(FailureKind::NotFound, format_args!("no such directory: {name}")),
@@ -239,7 +250,7 @@ pub fn of_directory(error: ClientError, name: &FileName) -> Failure {
     }
 }
 
-/// Converts the error of an upload into a message that contains the file's name in the cluster.
+/// Converts an upload error into a failure that names the file in the cluster.
 pub fn of_upload(error: ClientError, name: &FileName) -> Failure {
     match error {
         ClientError::Refused(Refusal::NameConflict) => {

@@ -5,7 +5,7 @@ use crate::files::error::ClientError;
 use dfs_core::id::InodeId;
 
 impl Buckets<'_> {
-    /// Returns what to do if the removal of a bucket failed because of a file that no listing of objects shows.
+    /// Returns advice if a bucket's removal failed because of a file that S3 cannot list.
     pub async fn explain_not_empty(self, bucket: InodeId, error: &ClientError) -> Option<String> {
         let name = self.find_hidden_file(bucket, error).await?;
 

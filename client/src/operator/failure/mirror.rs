@@ -13,6 +13,7 @@ impl From<MirrorError> for Failure {
     fn from(error: MirrorError) -> Failure {
         let message = error.to_string();
         let refused = |hint: &str| Failure::new(FailureKind::Refused, &message).hint(hint);
+
         match error {
             MirrorError::Local(error) if error.kind() == ErrorKind::Quota => {
                 Failure::from(error).hint("raise the limit with `dfs-cli quota`, or delete files at the source")
@@ -30,20 +31,7 @@ impl From<MirrorError> for Failure {
             },
             MirrorError::Name { cause, .. } => Failure { kind: FailureKind::Other, message, ..Failure::from(*cause) },
             MirrorError::Source(error) => {
-                let hint = match (&error, error.kind()) {
-                    (ClientError::Refused(Refusal::Mirror(MirrorRefusal::Unconfirmed)), _) => {
-                        "run `dfs-cli mirror confirm` at the source, if the sites have not switched"
-                    }
-                    (ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)), _) => {
-                        "release the held snapshots of the mirror at the source; see `dfs-cli snapshot list` there"
-                    }
-                    (ClientError::Refused(Refusal::Mirror(_)), _)
-                    | (_, ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Local) => NEW_KEY,
-                    (_, ErrorKind::Unavailable) => {
-                        "check the source, and that UDP reaches all its nodes; if it is lost for good, see `dfs-cli mirror promote --help`"
-                    }
-                    _ => "see `dfs-cli status` at the source",
-                };
+                let hint = source_hint(&error);
                 Failure { message, ..Failure::from(error).hint(hint) }
             }
             MirrorError::NoCommonSnapshot | MirrorError::Differs => refused(RESYNC),
@@ -60,7 +48,25 @@ impl From<MirrorError> for Failure {
     }
 }
 
-/// Converts the error of a round or a verification into the message and advice that `status` shows.
+/// Returns the advice for a failed request to the mirror's source cluster.
+fn source_hint(error: &ClientError) -> &'static str {
+    match (error, error.kind()) {
+        (ClientError::Refused(Refusal::Mirror(MirrorRefusal::Unconfirmed)), _) => {
+            "run `dfs-cli mirror confirm` at the source, if the sites have not switched"
+        }
+        (ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)), _) => {
+            "release the held snapshots of the mirror at the source; see `dfs-cli snapshot list` there"
+        }
+        (ClientError::Refused(Refusal::Mirror(_)), _)
+        | (_, ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Local) => NEW_KEY,
+        (_, ErrorKind::Unavailable) => {
+            "check the source, and that UDP reaches all its nodes; if it is lost for good, see `dfs-cli mirror promote --help`"
+        }
+        _ => "see `dfs-cli status` at the source",
+    }
+}
+
+/// Converts a mirror's error into the message and advice that `status` shows.
 pub fn of_mirror(error: MirrorError) -> MirrorFailure {
     let Failure { message, hint, .. } = error.into();
     MirrorFailure { message, advice: hint.unwrap_or_else(|| "the mirror tries again by itself".to_owned()) }

@@ -19,27 +19,34 @@ impl BaseDirectory {
     /// # Errors
     /// There is no home directory.
     pub fn path(self) -> Result<PathBuf, Failure> {
-        // Programs that run at boot, such as mount(8), have no `HOME`.
-        let home = |name: &str| std::env::home_dir().filter(|_| name == "HOME").map(OsString::from);
-        self.path_in(|name| std::env::var_os(name).or_else(|| home(name)))
+        self.path_in(|name| match std::env::var_os(name) {
+            // Fall back to the user database, because programs that run at boot, such as mount(8), have no `HOME`.
+            None if name == "HOME" => std::env::home_dir().map(OsString::from),
+            value => value,
+        })
     }
 
+    /// Like [`BaseDirectory::path`], but reads the environment through `variable`.
     fn path_in(self, variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, Failure> {
-        let (own, below_home) = match self {
+        let (xdg_variable, below_home) = match self {
             BaseDirectory::Configuration => ("XDG_CONFIG_HOME", ".config"),
             BaseDirectory::State => ("XDG_STATE_HOME", ".local/state"),
         };
+
         // Relative paths are ignored, as the specification requires.
-        let absolute = |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
-        let base = absolute(own).or_else(|| absolute("HOME").map(|home| home.join(below_home)));
+        let absolute_path = |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let base = absolute_path(xdg_variable).or_else(|| absolute_path("HOME").map(|home| home.join(below_home)));
+
         base.map(|base| base.join("dfs")).ok_or_else(|| {
-            Failure::new(FailureKind::Usage, format_args!("neither HOME nor {own} is set"))
+            Failure::new(FailureKind::Usage, format_args!("neither HOME nor {xdg_variable} is set"))
                 .hint("set one of them, or give the path of the cluster with --cluster")
         })
     }
 }
 
-/// Returns the default directory of the local cluster: `$XDG_STATE_HOME/dfs/cluster`, or `~/.local/state/dfs/cluster`.
+/// Returns the local cluster's default directory.
+///
+/// This is `$XDG_STATE_HOME/dfs/cluster`, or `~/.local/state/dfs/cluster`.
 pub fn local_cluster() -> Result<PathBuf, Failure> {
     Ok(BaseDirectory::State.path()?.join("cluster"))
 }
@@ -59,10 +66,12 @@ mod tests {
             })
         };
         let state = |state, home| directory(BaseDirectory::State, state, home);
+
         assert_eq!(state(Some("/state"), Some("/home/a")).unwrap(), Path::new("/state/dfs"));
         assert_eq!(state(None, Some("/home/a")).unwrap(), Path::new("/home/a/.local/state/dfs"));
         assert_eq!(state(Some("state"), Some("/h")).unwrap(), Path::new("/h/.local/state/dfs"));
         assert_eq!(state(None, None).unwrap_err().kind, FailureKind::Usage);
+
         let configuration = directory(BaseDirectory::Configuration, Some("/state"), Some("/h"));
         assert_eq!(configuration.unwrap(), Path::new("/h/.config/dfs"));
     }

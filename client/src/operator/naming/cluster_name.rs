@@ -1,7 +1,7 @@
 //! The names that a user has given to clusters, such as `prod` in `--cluster prod` and `prod:photos`.
 //!
 //! Each name is an entry of `~/.config/dfs/clusters/`: a symbolic link to a cluster directory or a cluster file, or a
-//! cluster directory itself. So there is no file that two commands could change at once.
+//! cluster directory itself. With one entry per name, concurrent commands never edit the same file.
 
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::naming::base_directory::BaseDirectory;
@@ -9,21 +9,21 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::{fmt, fs, io};
 
-/// Stands for the cluster that a command uses anyway, as in `dfs:photos`. No cluster can have this name.
+/// The reserved name for the command's current cluster, as in `dfs:photos`.
 pub const CURRENT_CLUSTER: &str = "dfs";
 const NAME_BYTES_MAX: usize = 64;
 
-/// A well-formed name for a cluster. No cluster may have it yet.
+/// A well-formed cluster name. It does not have to refer to a known cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterName(String);
 
 /// Why a text cannot be the name of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidClusterName {
-    /// It has other characters, or too many.
+    /// The name is empty, is too long, or has an invalid character.
     #[error("a name has up to {NAME_BYTES_MAX} letters, digits, '-' and '_', and begins with a letter or a digit")]
     Malformed,
-    /// It is [`CURRENT_CLUSTER`].
+    /// The name is [`CURRENT_CLUSTER`].
     #[error("{CURRENT_CLUSTER} always means the current cluster, as in {CURRENT_CLUSTER}:photos")]
     Reserved,
 }
@@ -35,10 +35,13 @@ impl FromStr for ClusterName {
         let is_well_formed = text.len() <= NAME_BYTES_MAX
             && text.starts_with(|first: char| first.is_ascii_alphanumeric())
             && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
-        match text {
-            CURRENT_CLUSTER => Err(InvalidClusterName::Reserved),
-            _ if is_well_formed => Ok(ClusterName(text.to_owned())),
-            _ => Err(InvalidClusterName::Malformed),
+
+        if text == CURRENT_CLUSTER {
+            Err(InvalidClusterName::Reserved)
+        } else if is_well_formed {
+            Ok(ClusterName(text.to_owned()))
+        } else {
+            Err(InvalidClusterName::Malformed)
         }
     }
 }
@@ -53,7 +56,7 @@ impl ClusterName {
     /// Returns the absolute path of the cluster directory or cluster file with this name.
     ///
     /// # Errors
-    /// The user has given this name to no cluster.
+    /// No cluster has this name.
     pub fn path(&self) -> Result<PathBuf, Failure> {
         let names = ClusterNames::of_user()?;
         names.find(self).ok_or_else(|| names.unknown(self))
@@ -65,16 +68,18 @@ impl ClusterName {
 pub struct ClusterNames(PathBuf);
 
 impl ClusterNames {
+    /// Returns the current user's directory of cluster names.
+    ///
     /// # Errors
     /// There is no home directory.
     pub fn of_user() -> Result<ClusterNames, Failure> {
         Ok(ClusterNames(BaseDirectory::Configuration.path()?.join("clusters")))
     }
 
-    /// Returns the path that a name stands for. There may be no cluster at this path any more.
+    /// Returns the path that a name refers to. The cluster there may no longer exist.
     pub fn find(&self, name: &ClusterName) -> Option<PathBuf> {
         let entry = self.0.join(&name.0);
-        // The link is resolved, because relative paths in a cluster file start at the directory of that file.
+        // Resolve the link, because paths in a cluster file are relative to that file's real directory.
         match entry.read_link() {
             Ok(target) => Some(self.0.join(target)),
             Err(_) => entry.exists().then_some(entry),
@@ -85,42 +90,51 @@ impl ClusterNames {
     pub fn all(&self) -> Vec<(ClusterName, PathBuf)> {
         let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let mut all: Vec<_> = names.filter_map(|name| self.find(&name).map(|path| (name, path))).collect();
-        all.sort();
-        all
+
+        let mut clusters: Vec<_> = names.filter_map(|name| self.find(&name).map(|path| (name, path))).collect();
+        clusters.sort();
+        clusters
     }
 
     /// Gives a name to the cluster at an absolute path. Fails if another cluster has the name.
     pub fn add(&self, name: &ClusterName, path: &Path) -> Result<(), Failure> {
         fs::create_dir_all(&self.0).map_err(|cause| Failure::local_file("create directory", &self.0, &cause))?;
+
         let entry = self.0.join(&name.0);
         let Err(cause) = std::os::unix::fs::symlink(path, &entry) else { return Ok(()) };
+
+        // Creating the link failed. That is fine if the name already refers to the same path.
         match self.find(name) {
-            Some(present) if present == path => Ok(()),
-            Some(present) => Err(Failure::new(
+            Some(existing_path) if existing_path == path => Ok(()),
+            Some(existing_path) => Err(Failure::new(
                 FailureKind::AlreadyExists,
-                format_args!("{name} is the name of {}", present.display()),
+                format_args!("{name} is the name of {}", existing_path.display()),
             )
             .hint(format_args!("choose another name, or run `dfs-cli cluster forget {name}` first"))),
             None => Err(Failure::local_file("create", &entry, &cause)),
         }
     }
 
-    /// Removes a name, and returns the path that it stood for. Removes only links: other entries may hold keys.
+    /// Removes a name, and returns the path that it referred to.
+    ///
+    /// Removes only symbolic links, because other entries may hold keys.
     pub fn forget(&self, name: &ClusterName) -> Result<PathBuf, Failure> {
-        let (entry, path) = (self.0.join(&name.0), self.find(name).ok_or_else(|| self.unknown(name))?);
-        let removed = if entry.is_symlink() { fs::remove_file(&entry) } else { Err(io::Error::other("it is no link")) };
-        removed.map(|()| path).map_err(|cause| Failure::local_file("remove", &entry, &cause))
+        let entry = self.0.join(&name.0);
+        let path = self.find(name).ok_or_else(|| self.unknown(name))?;
+
+        let result = if entry.is_symlink() { fs::remove_file(&entry) } else { Err(io::Error::other("it is no link")) };
+        result.map(|()| path).map_err(|cause| Failure::local_file("remove", &entry, &cause))
     }
 
     /// Returns the failure for a name that no cluster has.
     pub fn unknown(&self, name: &ClusterName) -> Failure {
-        let known: Vec<String> = self.all().into_iter().map(|(name, _)| name.0).collect();
+        let known_names: Vec<String> = self.all().into_iter().map(|(name, _)| name.0).collect();
         let failure = Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {name}"));
-        if known.is_empty() {
+
+        if known_names.is_empty() {
             return failure.hint(format_args!("give it to one with `dfs-cli cluster add {name} DIR|FILE`"));
         }
-        failure.hint(format_args!("the names are {}; `dfs-cli cluster add` adds one", known.join(", ")))
+        failure.hint(format_args!("the names are {}; `dfs-cli cluster add` adds one", known_names.join(", ")))
     }
 }
 
@@ -133,6 +147,7 @@ mod tests {
         for name in ["prod", "eu-west_2", "7"] {
             assert_eq!(name.parse::<ClusterName>().unwrap().to_string(), name);
         }
+
         for wrong in ["", ".", "..", "a/b", "-a", "a:b", "client.toml", "dfs", "ü", &"a".repeat(65)] {
             assert!(wrong.parse::<ClusterName>().is_err(), "{wrong}");
         }
@@ -141,13 +156,16 @@ mod tests {
     #[test]
     fn a_name_stands_for_one_path_until_it_is_forgotten() {
         let directory = tempfile::tempdir().unwrap();
-        let (names, prod) = (ClusterNames(directory.path().join("dfs/clusters")), "prod".parse().unwrap());
+        let names = ClusterNames(directory.path().join("dfs/clusters"));
+        let prod = "prod".parse().unwrap();
         assert_eq!((names.find(&prod), names.all()), (None, Vec::new()));
+
         names.add(&prod, Path::new("/a")).unwrap();
         names.add(&prod, Path::new("/a")).unwrap();
         assert_eq!(names.add(&prod, Path::new("/b")).unwrap_err().kind, FailureKind::AlreadyExists);
         assert_eq!(names.all(), [(prod.clone(), PathBuf::from("/a"))]);
         assert!(names.unknown(&"test".parse().unwrap()).hint.unwrap().contains("prod"));
+
         assert_eq!(names.forget(&prod).unwrap(), Path::new("/a"));
         assert_eq!(names.forget(&prod).unwrap_err().kind, FailureKind::NotFound);
     }
@@ -155,8 +173,10 @@ mod tests {
     #[test]
     fn a_cluster_file_in_the_directory_is_found_but_never_removed() {
         let directory = tempfile::tempdir().unwrap();
-        let (names, prod) = (ClusterNames(directory.path().to_owned()), "prod".parse().unwrap());
+        let names = ClusterNames(directory.path().to_owned());
+        let prod = "prod".parse().unwrap();
         fs::write(directory.path().join("prod"), "").unwrap();
+
         assert_eq!(names.forget(&prod).unwrap_err().kind, FailureKind::LocalFile);
         assert_eq!(names.find(&prod), Some(directory.path().join("prod")));
     }

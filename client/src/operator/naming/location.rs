@@ -1,6 +1,6 @@
 //! Arguments of `sync` and `copy` that are local or in a cluster: `PATH`, `dfs:PATH` and `CLUSTER:PATH`.
 //!
-//! As in scp and rclone, `./a:b` is the local file `a:b`. So a mistyped name of a cluster never becomes a local directory.
+//! As in scp and rclone, the local file `a:b` must be written `./a:b`. This keeps a mistyped cluster name from becoming a local directory.
 
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::naming::cluster_name::CURRENT_CLUSTER;
@@ -21,20 +21,26 @@ pub enum Location {
 }
 
 impl Location {
-    /// Fails if the argument is empty, or begins with a name that no cluster has.
+    /// Parses an argument. Fails if it is empty, or starts with an unknown cluster's name.
     pub fn parse(text: &OsStr) -> Result<Location, Failure> {
         let Some((cluster, _)) = split_cluster(text.as_bytes(), |_| true) else {
-            let empty = || Failure::new(FailureKind::Usage, "a path must not be empty");
-            return if text.is_empty() { Err(empty()) } else { Ok(Location::Local(text.into())) };
+            if text.is_empty() {
+                return Err(Failure::new(FailureKind::Usage, "a path must not be empty"));
+            }
+            return Ok(Location::Local(text.into()));
         };
-        if let Some(Err(failure)) = cluster.map(|name| name.path()) {
+
+        if let Some(name) = cluster
+            && let Err(failure) = name.path()
+        {
             let advice = failure.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
             return Err(failure.hint(format_args!("{advice}begin other names with ./ or {CURRENT_CLUSTER}:")));
         }
+
         RemotePath::from_argument(text).map(Location::Cluster)
     }
 
-    /// Returns true if it is on this machine.
+    /// Returns true if the location is on this machine.
     pub fn is_local(&self) -> bool {
         matches!(self, Location::Local(_))
     }
@@ -62,9 +68,11 @@ mod tests {
         for local in ["photos", "./a:b", "/tmp/a:b", "a.txt:b", ":a", "-"] {
             assert_eq!(parse(local), Ok(Location::Local(local.into())));
         }
+
         for (text, shown) in [("dfs:a/b", "dfs:a/b"), ("dfs:/a/", "dfs:a"), ("dfs:a:b", "dfs:a:b"), ("dfs:", "dfs:")] {
             assert!(parse(text).is_ok_and(|location| !location.is_local() && location.to_string() == shown), "{text}");
         }
+
         assert!(["", "dfs:../a", "no-such-cluster:a"].map(parse).iter().all(Result::is_err));
     }
 }

@@ -1,8 +1,8 @@
 //! Files and directories in a cluster, as users write them.
 //!
 //! `photos` is a file or a directory, `photos/` is a directory, and `/` is the root. As in `sync`, an argument may begin
-//! with `dfs:`, or with the name of a cluster and a colon. Any other colon is part of the name, but a new name
-//! must not begin like that of a cluster.
+//! with `dfs:`, or with a cluster name and a colon. Any other colon is part of the file name, but a new file's name
+//! must not look like `CLUSTER:PATH`.
 
 use crate::admin::selection::Selection;
 use crate::files::client::Client;
@@ -10,11 +10,8 @@ use crate::files::error::ClientError;
 use crate::operator::failure::{Failure, FailureKind, where_to_look};
 use crate::operator::naming::cluster_name::{CURRENT_CLUSTER, ClusterName};
 use dfs_core::id::InodeId;
-use dfs_core::name::InvalidName;
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::wire::metadata::FileTarget;
-use dfs_core::wire::metadata::ListEntry;
-use dfs_core::wire::metadata::ReferenceNames;
+use dfs_core::name::{FileName, InvalidName, NameBytes};
+use dfs_core::wire::metadata::{FileTarget, ListEntry, ReferenceNames};
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
@@ -22,21 +19,28 @@ use std::os::unix::ffi::OsStrExt;
 /// A file or directory in a cluster, as the user has written it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RemotePath {
-    /// Absent for the cluster that the command uses anyway.
+    /// The cluster that the path names, or `None` for the command's current cluster.
     pub cluster: Option<ClusterName>,
-    /// Absent for the root.
+    /// The name within the cluster, or `None` for the root.
     pub name: Option<FileName>,
+    /// True if the path ends with a slash, which marks it as a directory.
     has_slash: bool,
-    /// True if neither `dfs:` nor `CLUSTER:` nor an option says that this is a name in a cluster.
+    /// True if the path has no `dfs:` or `CLUSTER:` prefix, and did not come from an option.
     is_bare: bool,
 }
 
-/// Splits `dfs:` or `CLUSTER:` off an argument that begins with one of them. The cluster is absent for `dfs:`.
+/// Splits an argument into its cluster and its path, if it starts with `dfs:` or `CLUSTER:`.
+///
+/// The cluster is `None` for `dfs:`. Any other prefix counts only if `exists` accepts it.
 pub fn split_cluster(text: &[u8], exists: impl Fn(&ClusterName) -> bool) -> Option<(Option<ClusterName>, &[u8])> {
     let colon = text.iter().position(|byte| *byte == b':')?;
-    let (cluster, rest) = (str::from_utf8(&text[..colon]).ok()?, &text[colon + 1..]);
-    let cluster = if cluster == CURRENT_CLUSTER { None } else { Some(cluster.parse().ok().filter(exists)?) };
-    Some((cluster, rest.strip_prefix(b"//").or(rest.strip_prefix(b"/")).unwrap_or(rest)))
+    let prefix = str::from_utf8(&text[..colon]).ok()?;
+    let cluster = if prefix == CURRENT_CLUSTER { None } else { Some(prefix.parse().ok().filter(exists)?) };
+
+    // `dfs:a`, `dfs:/a` and `dfs://a` all mean the same path.
+    let rest = &text[colon + 1..];
+    let path = rest.strip_prefix(b"//").or(rest.strip_prefix(b"/")).unwrap_or(rest);
+    Some((cluster, path))
 }
 
 impl RemotePath {
@@ -45,14 +49,16 @@ impl RemotePath {
         let split = split_cluster(text, exists);
         let is_bare = split.is_none();
         let (cluster, text) = split.unwrap_or((None, text));
+
         let name = match NameBytes::from(text).without_slash() {
             b"" | b"." => None,
             name => Some(FileName::new(name)?),
         };
-        Ok(RemotePath { cluster, name, has_slash: text.ends_with(b"/") && text != b"./", is_bare })
+        let has_slash = text.ends_with(b"/") && text != b"./";
+        Ok(RemotePath { cluster, name, has_slash, is_bare })
     }
 
-    /// Parses an argument whose position decides whether it is local or in the cluster.
+    /// Parses a command-line argument that is known to be a path in a cluster.
     pub fn from_argument(text: &OsStr) -> Result<RemotePath, Failure> {
         RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()).map_err(|error| {
             let text = NameBytes::from(text);
@@ -70,32 +76,36 @@ impl RemotePath {
         self.is_bare
     }
 
-    /// True for `.`, which is the root here, but looks like a local path.
+    /// Returns true for `.`, which means the cluster's root but looks like a local path.
     pub fn is_current_directory(&self) -> bool {
         self.is_bare && self.name.is_none() && !self.has_slash
     }
 
-    /// Checks a name that a command may create. Fails if it begins like that of a cluster: `prdo:x` is a typing error.
+    /// Checks a name that a command may create.
+    ///
+    /// Fails if the name looks like `CLUSTER:PATH` with an unknown cluster. For example, `prdo:x` is probably a typo.
     pub fn check_new(&self) -> Result<(), Failure> {
-        let bare = self.name.as_ref().filter(|_| self.is_bare);
-        match bare.and_then(|name| split_cluster(name.as_bytes(), |_| true)) {
-            Some((Some(cluster), _)) => {
-                Err(Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {cluster}")).hint(
-                    format_args!("see `dfs-cli cluster list`; for a name with a colon, write {CURRENT_CLUSTER}:{self}"),
-                ))
-            }
-            _ => Ok(()),
+        if self.is_bare
+            && let Some(name) = &self.name
+            && let Some((Some(cluster), _)) = split_cluster(name.as_bytes(), |_| true)
+        {
+            let hint = format!("see `dfs-cli cluster list`; for a name with a colon, write {CURRENT_CLUSTER}:{self}");
+            return Err(
+                Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {cluster}")).hint(hint)
+            );
         }
+
+        Ok(())
     }
 
-    /// True if only a directory can be meant.
+    /// Returns true if the path must be a directory: it is the root, or ends with a slash.
     pub fn is_directory(&self) -> bool {
         self.has_slash || self.name.is_none()
     }
 
-    /// Returns the name, unless only a directory can be meant.
+    /// Returns the name, unless the path must be a directory.
     pub fn file(&self) -> Option<&FileName> {
-        self.name.as_ref().filter(|_| !self.has_slash)
+        if self.has_slash { None } else { self.name.as_ref() }
     }
 
     /// Returns the name. Fails for the root.
@@ -106,12 +116,12 @@ impl RemotePath {
         })
     }
 
-    /// Returns the file or directory for a request. It can be the root.
+    /// Returns the path as the target of a request. The target can be the root.
     pub fn target(&self) -> FileTarget {
         self.name.clone().map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from)
     }
 
-    /// Returns the text with which all names below this directory begin.
+    /// Returns the common prefix of all names below this directory.
     pub fn prefix(&self) -> NameBytes {
         self.name.as_ref().map(FileName::prefix).unwrap_or_default()
     }
@@ -123,12 +133,16 @@ impl RemotePath {
             .map_err(|error| Failure::new(FailureKind::Usage, format_args!("{name:?} is not a valid name: {error}")))
     }
 
-    /// Returns the file with this name, if a file can be meant, and then the directory.
+    /// Returns the path's possible meanings: first as a file, then as a directory.
     pub fn selections(&self) -> Vec<Selection> {
-        self.file().cloned().map(Selection::File).into_iter().chain([Selection::Prefix(self.prefix())]).collect()
+        let directory = Selection::Prefix(self.prefix());
+        match self.file() {
+            Some(name) => vec![Selection::File(name.clone()), directory],
+            None => vec![directory],
+        }
     }
 
-    /// Looks up whether this is a file or a directory now. Fails if it is neither.
+    /// Asks the cluster whether the path is a file or a directory. Fails if it is neither.
     pub async fn select(&self, client: &Client) -> Result<Selection, Failure> {
         let Some(name) = &self.name else { return Ok(Selection::Prefix(self.prefix())) };
         match client.tree().find(name.clone()).await? {
@@ -138,7 +152,7 @@ impl RemotePath {
         }
     }
 
-    /// True if this is written as a directory, or is one now.
+    /// Returns true if the path is written as a directory, or names an existing directory.
     pub async fn means_directory(&self, client: &Client) -> Result<bool, ClientError> {
         let Some(name) = self.file() else { return Ok(true) };
         Ok(matches!(client.tree().find(name.clone()).await?, Some(ListEntry::Directory(_))))
@@ -146,29 +160,33 @@ impl RemotePath {
 
     /// Returns the failure for this path if it does not exist.
     pub fn not_found(&self) -> Failure {
-        let what = if self.has_slash { "directory" } else { "file or directory" };
-        Failure::new(FailureKind::NotFound, format_args!("no such {what}: {self}")).hint(where_to_look(&self.prefix()))
+        let kind = if self.has_slash { "directory" } else { "file or directory" };
+        Failure::new(FailureKind::NotFound, format_args!("no such {kind}: {self}")).hint(where_to_look(&self.prefix()))
     }
 
-    /// Does something with a file. If this is a directory instead, the failure says so and has the advice `hint`.
+    /// Runs `action` on the file at this path.
+    ///
+    /// If the path is a directory, the failure says so and has the advice `hint`.
     pub async fn with_file<T>(
         &self,
         client: &Client,
         hint: &str,
         action: impl AsyncFnOnce(FileName) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
-        let missing = match self.file() {
+        let failure = match self.file() {
             Some(name) => match action(name.clone()).await {
                 Err(error @ ClientError::NotFound { .. }) => Failure::from(error),
                 outcome => return Ok(outcome?),
             },
             None => self.not_found(),
         };
+
+        // There is no such file. Give a better message if the path is a directory.
         match self.select(client).await {
             Ok(Selection::Prefix(_)) => {
                 Err(Failure::new(FailureKind::NotFound, format_args!("{self} is a directory, not a file")).hint(hint))
             }
-            _ => Err(missing),
+            _ => Err(failure),
         }
     }
 }
@@ -181,7 +199,9 @@ impl From<FileName> for RemotePath {
 
 impl fmt::Display for RemotePath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.name.iter().try_for_each(|name| write!(f, "{name}"))?;
+        if let Some(name) = &self.name {
+            write!(f, "{name}")?;
+        }
         f.write_str(if self.is_directory() { "/" } else { "" })
     }
 }
@@ -200,7 +220,9 @@ impl Selection {
 }
 
 impl RemotePath {
-    /// Returns the file or directory that this path names, if it has only references other than files.
+    /// Like [`RemotePath::select`], for a path that no longer exists but still has references.
+    ///
+    /// Examples of such references are older versions and the trash. Returns `None` if there are none.
     pub async fn kept(&self, client: &Client) -> Result<Option<Selection>, Failure> {
         for selection in self.selections() {
             let names = ReferenceNames { prefix: selection.text(), is_whole: selection.is_file() };
@@ -237,6 +259,7 @@ mod tests {
         ] {
             assert_eq!((path(text).cluster.is_some(), path(text).to_string().as_str()), (has_cluster, shown), "{text}");
         }
+
         for wrong in ["/etc", "..", "a/../b", "a//b", "dfs:.."] {
             assert!(RemotePath::parse(wrong.as_bytes(), |_| false).is_err(), "{wrong}");
         }
@@ -250,7 +273,8 @@ mod tests {
 
     #[test]
     fn a_name_does_not_select_names_that_only_begin_like_it() {
-        let (file, directory) = (Selection::File("a".parse().unwrap()), Selection::Prefix("a/".into()));
+        let file = Selection::File("a".parse().unwrap());
+        let directory = Selection::Prefix("a/".into());
         assert_eq!(path("a").selections(), [file, directory.clone()]);
         assert_eq!(path("a/").selections(), [directory]);
     }

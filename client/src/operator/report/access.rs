@@ -2,8 +2,7 @@
 
 use dfs_core::name::NameBytes;
 use dfs_core::unit::count;
-use dfs_core::wire::metadata::{Grant, Right, Rights, UserInfo};
-use dfs_core::wire::metadata::{Quota, UserSettings};
+use dfs_core::wire::metadata::{Grant, Quota, Right, Rights, UserInfo, UserSettings};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -11,13 +10,13 @@ use std::collections::BTreeMap;
 /// A user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct UserReport {
-    /// The name in the certificates of the user.
+    /// The name in the user's certificates.
     pub name: String,
-    /// The groups of the user, without `everyone`.
+    /// The user's groups, excluding `everyone`.
     pub groups: Vec<String>,
     /// The number of buckets that the user may own.
     pub buckets_max: u32,
-    /// What else an administrator has set.
+    /// The user's other settings.
     #[serde(flatten)]
     pub settings: UserSettingsReport,
 }
@@ -27,13 +26,15 @@ pub struct UserReport {
 pub struct UserSettingsReport {
     /// The uid of the files that the user creates with the command line, S3 or a personal mount.
     pub uid: Option<u32>,
-    /// Their gid.
+    /// The gid of the files that the user creates.
     pub gid: Option<u32>,
-    /// The limit for the bytes of the home and all buckets of the user.
+    /// The combined byte quota for the user's home directory and buckets.
     pub limit_bytes: Option<u64>,
-    /// The limit for their files and directories.
+    /// The combined quota of files and directories for the user's home directory and buckets.
     pub limit_files: Option<u64>,
-    /// The longest retention in a bucket for which the user enables object lock, in days. With 0, the user cannot enable it.
+    /// The longest retention, in days, in buckets where the user enables object lock.
+    ///
+    /// 0 means that the user cannot enable object lock.
     pub object_lock_days: u32,
     /// True if all requests of the user are refused.
     pub disabled: bool,
@@ -41,10 +42,9 @@ pub struct UserSettingsReport {
 
 impl From<UserSettings> for UserSettingsReport {
     fn from(UserSettings { owner, quota, lock_days, is_disabled, .. }: UserSettings) -> UserSettingsReport {
-        let (uid, gid) = owner.map(|owner| (owner.user, owner.group)).unzip();
         UserSettingsReport {
-            uid,
-            gid,
+            uid: owner.map(|owner| owner.user),
+            gid: owner.map(|owner| owner.group),
             limit_bytes: quota.bytes,
             limit_files: quota.files,
             object_lock_days: lock_days,
@@ -54,28 +54,37 @@ impl From<UserSettings> for UserSettingsReport {
 }
 
 impl UserSettingsReport {
-    /// Returns a label and a text for each setting that the user has.
+    /// Returns a label and a text for each setting that differs from the default.
     #[must_use]
     pub fn facts(self) -> Vec<(&'static str, String)> {
-        let (quota, days) = (Quota { bytes: self.limit_bytes, files: self.limit_files }, self.object_lock_days);
-        let facts = [
-            self.disabled.then(|| ("state", "disabled".to_owned())),
-            self.uid.zip(self.gid).map(|(uid, gid)| ("uid:gid", format!("{uid}:{gid}"))),
-            (quota != Quota::default()).then(|| ("limits", format!("{quota} for the home and all buckets"))),
-            (days > 0).then(|| ("object lock", format!("for up to {}", count(days.into(), "day", "days")))),
-        ];
-        facts.into_iter().flatten().collect()
+        let quota = Quota { bytes: self.limit_bytes, files: self.limit_files };
+        let days = self.object_lock_days;
+
+        let mut facts = Vec::new();
+        if self.disabled {
+            facts.push(("state", "disabled".to_owned()));
+        }
+        if let (Some(uid), Some(gid)) = (self.uid, self.gid) {
+            facts.push(("uid:gid", format!("{uid}:{gid}")));
+        }
+        if quota != Quota::default() {
+            facts.push(("limits", format!("{quota} for the home and all buckets")));
+        }
+        if days > 0 {
+            facts.push(("object lock", format!("for up to {}", count(days.into(), "day", "days"))));
+        }
+        facts
     }
 
-    /// Returns the same as one phrase.
+    /// Describes the settings in one phrase.
     #[must_use]
     pub fn phrase(self) -> String {
-        let facts = Vec::from_iter(self.facts().into_iter().map(|(label, text)| format!("{label} {text}")));
+        let facts: Vec<String> = self.facts().into_iter().map(|(label, text)| format!("{label} {text}")).collect();
         if facts.is_empty() { "enabled, without a uid, a quota or object lock".to_owned() } else { facts.join("; ") }
     }
 }
 
-/// A user, and what it may use.
+/// A user, with the grants that apply to that user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct UserRightsReport {
     /// The name and the groups.
@@ -104,7 +113,7 @@ pub struct GrantReport {
     pub kind: &'static str,
     /// The name of the user or group.
     pub name: String,
-    /// Some of `list`, `read`, `write` and `manage`.
+    /// A subset of `list`, `read`, `write` and `manage`.
     pub rights: Vec<&'static str>,
 }
 
@@ -128,25 +137,29 @@ impl UserRightsReport {
 }
 
 impl GroupMembersReport {
-    /// Returns the groups of these users, by name.
+    /// Returns the groups that these users belong to, sorted by name.
     #[must_use]
     pub fn all(users: Vec<UserInfo>) -> Vec<GroupMembersReport> {
         let mut groups = BTreeMap::<String, Vec<String>>::new();
         for user in users {
-            user.groups.into_iter().for_each(|group| groups.entry(group).or_default().push(user.name.clone()));
+            for group in user.groups {
+                groups.entry(group).or_default().push(user.name.clone());
+            }
         }
+
         groups.into_iter().map(|(name, members)| GroupMembersReport { name, members }).collect()
     }
 }
 
 impl From<Grant> for GrantReport {
     fn from(Grant { name, principal, rights, .. }: Grant) -> GrantReport {
-        let (kind, rights) = (principal.kind(), right_words(rights));
+        let kind = principal.kind();
+        let rights = right_words(rights);
         GrantReport { directory: name.or_root(), kind, name: principal.name().to_owned(), rights }
     }
 }
 
-/// The user of a client file.
+/// The user that the client authenticates as.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct WhoamiReport {
     /// The name, the groups and the grants.

@@ -1,4 +1,4 @@
-//! Buckets.
+//! The report about a bucket.
 
 use crate::operator::report::rfc3339;
 use dfs_core::wire::metadata::{BucketInfo, Versioning};
@@ -10,9 +10,9 @@ use serde::Serialize;
 pub struct BucketReport {
     /// The name of the bucket and of its directory.
     pub name: String,
-    /// The user who owns it.
+    /// The user who owns the bucket.
     pub owner: String,
-    /// When it was created or adopted, as in RFC 3339.
+    /// When the bucket was created or adopted, as in RFC 3339.
     pub created: String,
     /// `off`, `enabled` or `suspended`.
     pub versioning: &'static str,

@@ -1,17 +1,16 @@
 //! The report about a credential.
 
 use super::timestamp::rfc3339;
-use dfs_core::wire::metadata::InvitationInfo;
-use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
+use dfs_core::wire::metadata::{Credential, CredentialInfo, InvitationInfo, Maker};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// Something that lets somebody in.
+/// A key, invitation or grant that gives access to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct CredentialReport {
     /// `user_key`, `node_key`, `host_key`, `issuer`, `invitation`, `access_key` or `grant`.
     pub kind: &'static str,
-    /// Who gets in with it, such as `admin alice`, `storage-3` or `group staff`.
+    /// The credential's holder, such as `admin alice`, `storage-3` or `group staff`.
     pub owner: String,
     /// The id of the key, invitation or access key. For a grant, its directory.
     pub id: String,
@@ -19,13 +18,13 @@ pub struct CredentialReport {
     pub rights: Option<String>,
     /// `valid`, `waiting` (for `certs admit`), `replaced` (and valid until it is revoked), `revoked` or `used` (an invitation).
     pub state: &'static str,
-    /// The name of who has made it, or `recovery key`.
+    /// The name of the credential's creator, or `recovery key` or `signing key`.
     pub maker: Option<String>,
-    /// The id of the key that has made it.
+    /// The id of the creator's key.
     pub maker_key: Option<String>,
-    /// When it was made or first used, as in RFC 3339.
+    /// When the credential was created or first used, as in RFC 3339.
     pub made: Option<String>,
-    /// The host on which it was made.
+    /// The host on which the credential was created.
     pub host: Option<String>,
 }
 
@@ -46,13 +45,14 @@ impl From<&CredentialInfo> for CredentialReport {
                 ("grant", grant.principal.to_string(), grant.name.or_root().to_string())
             }
         };
+
         let maker = match &info.maker {
             Maker::Unknown => None,
             Maker::RecoveryKey => Some("recovery key".to_owned()),
             Maker::Issuer(_) => Some("signing key".to_owned()),
             Maker::Key { name, .. } => Some(name.clone()),
         };
-        let (maker_key, made) = (info.maker.key().map(|key| key.to_string()), info.made.map(rfc3339));
+
         CredentialReport {
             kind,
             owner,
@@ -60,8 +60,8 @@ impl From<&CredentialInfo> for CredentialReport {
             rights,
             state: info.state.word(),
             maker,
-            maker_key,
-            made,
+            maker_key: info.maker.key().map(|key| key.to_string()),
+            made: info.made.map(rfc3339),
             host: info.host.clone(),
         }
     }
@@ -70,30 +70,33 @@ impl From<&CredentialInfo> for CredentialReport {
 /// An invitation, without its secret.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct InvitationReport {
-    /// Its id, for `invite revoke`.
+    /// The invitation's id, for `invite revoke`.
     pub id: String,
-    /// What it is for, such as `storage` or `user alice`.
+    /// The role that the invitation grants, such as `storage` or `user alice`.
     pub role: String,
     /// `open`, `used up` or `revoked`.
     pub state: &'static str,
-    /// How often it was used.
+    /// Number of times that the invitation was used.
     pub used: u32,
-    /// How often it can be used.
+    /// Total number of times that the invitation can be used.
     pub uses: u32,
-    /// When it expires, as in RFC 3339.
+    /// When the invitation expires, as in RFC 3339.
     pub expires: String,
-    /// The administrator who has made it.
+    /// The administrator who created the invitation.
     pub by: String,
 }
 
 impl From<&InvitationInfo> for InvitationReport {
     fn from(info: &InvitationInfo) -> InvitationReport {
         let InvitationInfo { key, role, uses, used, expires, by, is_revoked, .. } = info.clone();
-        let state = match (is_revoked, used < uses) {
-            (true, _) => "revoked",
-            (false, true) => "open",
-            (false, false) => "used up",
+        let state = if is_revoked {
+            "revoked"
+        } else if used < uses {
+            "open"
+        } else {
+            "used up"
         };
+
         InvitationReport {
             id: key.to_string(),
             role: role.to_string(),

@@ -3,7 +3,7 @@
 use super::words::{ago, or_unknown};
 use crate::admin::cluster::{ClusterNodes, NodeReport};
 use crate::files::client::Client;
-use crate::operator::failure::Failure;
+use crate::operator::failure::{Failure, no_such_node};
 use crate::operator::report::moment::{span, span_ms};
 use crate::operator::report::{NodeDetailReport, words};
 use dfs_core::id::{NodeId, NodeName, Role};
@@ -11,14 +11,14 @@ use dfs_core::slowness::SlowPeer;
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo};
 
-/// What the leader knows about a node, and what the node says itself.
+/// The leader's view of a node, together with the node's own report.
 pub struct NodeDetail {
-    known: Known,
+    leader_view: LeaderView,
     report: NodeReport,
 }
 
 /// What the metadata leader knows about a node.
-enum Known {
+enum LeaderView {
     Metadata(MetadataNodeInfo),
     Storage(Box<StorageNodeInfo>, NodeHealthHistory),
 }
@@ -26,100 +26,126 @@ enum Known {
 impl NodeDetail {
     /// Requests the details of a node from the metadata leader and from the node itself.
     pub async fn fetch(client: &Client, nodes: &ClusterNodes, name: NodeName) -> Result<NodeDetail, Failure> {
-        let unknown = || crate::operator::failure::no_such_node(name);
+        let unknown = || no_such_node(name);
         if name.role == Role::Gateway {
             return Err(unknown().hint("a gateway has no details; `dfs-cli nodes` lists those that machines run"));
         }
-        let (known, address) = if name.role == Role::Metadata {
+
+        let (leader_view, address) = if name.role == Role::Metadata {
             let node = nodes.metadata.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
-            (Known::Metadata(node.clone()), node.address.address)
+            (LeaderView::Metadata(node.clone()), node.address.address)
         } else {
             let node = nodes.storage.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
-            (Known::Storage(Box::new(node.clone()), client.admin().node_history(name.id).await?), node.address.address)
+            let history = client.admin().node_history(name.id).await?;
+            (LeaderView::Storage(Box::new(node.clone()), history), node.address.address)
         };
-        Ok(NodeDetail { known, report: client.admin().node_report(name, address).await })
+
+        Ok(NodeDetail { leader_view, report: client.admin().node_report(name, address).await })
     }
 
-    /// Returns the details for people, each with its label.
+    /// Returns the details as labelled lines of text.
     pub fn lines(&self) -> Vec<(&'static str, String)> {
         let mut values = vec![("node", format!("{} at {}", self.report.name, self.report.address))];
-        match &self.known {
-            Known::Metadata(node) => {
+        match &self.leader_view {
+            LeaderView::Metadata(node) => {
                 values.push(("state", format!("{} in term {}", words::member_role(node), node.term)));
                 values.push(("log index", or_unknown(node.matched)));
                 if !node.leads {
                     values.push(("contact", ago(node.silent_ms)));
                 }
             }
-            Known::Storage(node, past) => values.extend(storage_values(node, past)),
+            LeaderView::Storage(node, history) => values.extend(storage_values(node, history)),
         }
+
         values.extend(process_values(&self.report));
         values
     }
 
-    /// Returns the form for programs.
+    /// Returns the report for JSON.
     pub fn report(&self) -> NodeDetailReport {
-        match &self.known {
-            Known::Metadata(node) => {
+        match &self.leader_view {
+            LeaderView::Metadata(node) => {
                 let build = self.report.description.as_ref().ok().map(|description| description.build);
                 NodeDetailReport::metadata(node, build, self.report.process())
             }
-            Known::Storage(node, past) => NodeDetailReport::storage(node, past, self.report.process()),
+            LeaderView::Storage(node, history) => NodeDetailReport::storage(node, history, self.report.process()),
         }
     }
 }
 
-fn storage_values(node: &StorageNodeInfo, past: &NodeHealthHistory) -> Vec<(&'static str, String)> {
+/// Returns labelled lines with the leader's view of a storage node.
+fn storage_values(node: &StorageNodeInfo, history: &NodeHealthHistory) -> Vec<(&'static str, String)> {
     let mut values = vec![
         ("state", format!("{}; last heartbeat {}", words::storage_state(node), ago(node.silent_ms))),
         ("store", format!("{}, incarnation {}", node.store, node.incarnation)),
     ];
-    values.extend(node.disk.iter().map(|it| ("disk", format!("{it} {}", it.disk.device).trim_end().to_owned())));
+    if let Some(host_disk) = node.disk.as_ref() {
+        let text = format!("{host_disk} {}", host_disk.disk.device);
+        values.push(("disk", text.trim_end().to_owned()));
+    }
+
     match node.load {
         None => values.push(("space", "unknown: no heartbeat since the leader was elected".to_owned())),
         Some(load) => {
-            let (free, capacity) = (ByteCount(load.available_bytes), ByteCount(load.capacity_bytes));
-            let (used, chunks) = (ByteCount(load.chunk_bytes), count(load.chunk_count, "chunk", "chunks"));
+            let free = ByteCount(load.available_bytes);
+            let capacity = ByteCount(load.capacity_bytes);
+            let used = ByteCount(load.chunk_bytes);
+            let chunks = count(load.chunk_count, "chunk", "chunks");
             values.push(("space", format!("{free} free of {capacity}; {used} used by {chunks}")));
+
             if load.unknown_chunks > 0 {
                 let unknown = count(load.unknown_chunks, "chunk", "chunks");
                 values.push(("unknown", format!("{unknown} from before a recovery of the metadata; kept")));
             }
+
             let pending = count(load.pending_copies, "copy", "copies");
             values.push(("transfers", format!("{} writes, {} reads, {pending} pending", load.writes, load.reads)));
         }
     }
-    let slow = node.slow_for.iter().map(|(by, SlowPeer { times, usual, .. }): &(NodeId, SlowPeer)| {
-        let copy = format!("{} ms per copy (usual: {} ms)", times.copy_ms, usual.copy_ms);
-        let trip = format!("{} ms round trip (usual: {} ms)", times.round_trip_ms, usual.round_trip_ms);
-        format!("for {}: {copy}, {trip}", NodeName::storage(*by))
-    });
-    let history = past.changes.iter().rev().map(|change| {
-        format!("{} ago: {} to {}: {}", span(past.now.since(change.at)), change.from, change.to, change.cause)
-    });
-    for (label, lines) in [("slow", slow.collect::<Vec<_>>()), ("history", history.collect())] {
-        if !lines.is_empty() {
-            values.push((label, lines.join("\n")));
-        }
+
+    if !node.slow_for.is_empty() {
+        let lines: Vec<String> = node.slow_for.iter().map(|(observer, peer)| slowness_line(*observer, peer)).collect();
+        values.push(("slow", lines.join("\n")));
     }
+
+    if !history.changes.is_empty() {
+        let lines = history.changes.iter().rev().map(|change| {
+            format!("{} ago: {} to {}: {}", span(history.now.since(change.at)), change.from, change.to, change.cause)
+        });
+        values.push(("history", lines.collect::<Vec<_>>().join("\n")));
+    }
+
     values
 }
 
+/// Describes the times that the storage node `observer` measured for a slow peer.
+fn slowness_line(observer: NodeId, peer: &SlowPeer) -> String {
+    let SlowPeer { times, usual, .. } = peer;
+    let copy = format!("{} ms per copy (usual: {} ms)", times.copy_ms, usual.copy_ms);
+    let round_trip = format!("{} ms round trip (usual: {} ms)", times.round_trip_ms, usual.round_trip_ms);
+    format!("for {}: {copy}, {round_trip}", NodeName::storage(observer))
+}
+
+/// Returns labelled lines with a node's report about its own process.
 fn process_values(report: &NodeReport) -> Vec<(&'static str, String)> {
     let process = match &report.description {
         Ok(process) => process,
         Err(cause) => return vec![("process", cause.clone())],
     };
+
     let ready = if process.ready { "ready" } else { "not ready" };
     let usage = process.process.map_or("?".to_owned(), |usage| {
-        let (memory, peak) = (ByteCount(usage.resident_bytes), ByteCount(usage.resident_peak_bytes));
+        let memory = ByteCount(usage.resident_bytes);
+        let peak = ByteCount(usage.resident_peak_bytes);
         format!("{} CPU time, {memory} memory (peak: {peak})", span_ms(usage.cpu_ms))
     });
+
     let actors = process.actors.iter().map(|actor| {
         let restarts = count(actor.restarts, "restart", "restarts");
         let failure = words::last_failure(actor).map_or_else(String::new, |failure| format!("; last {failure}"));
         format!("{} {}, {restarts}{failure}", actor.name, words::actor_state(actor))
     });
+
     vec![
         ("process", format!("{ready}, up for {}, version {}", span_ms(process.uptime_ms), process.build)),
         ("usage", usage),
@@ -138,6 +164,7 @@ mod tests {
     use dfs_core::time::ClusterTime;
     use dfs_core::wire::metadata::Health;
 
+    /// Renders the details in two columns.
     fn text(detail: &NodeDetail) -> String {
         detail
             .lines()
@@ -157,8 +184,9 @@ mod tests {
         let usual = PeerTimes { copy_ms: 9, round_trip_ms: 1 };
         let slow_for = vec![(NodeId(5), SlowPeer { node: NodeId(2), times, usual })];
         let node = StorageNodeInfo { health: Health::Dead, silent_ms: Some(61_000), slow_for, ..storage_node(2) };
-        let known = Known::Storage(Box::new(node), NodeHealthHistory { now: ClusterTime(91_000), changes });
-        let detail = NodeDetail { known, report: no_report("storage-2") };
+        let leader_view = LeaderView::Storage(Box::new(node), NodeHealthHistory { now: ClusterTime(91_000), changes });
+        let detail = NodeDetail { leader_view, report: no_report("storage-2") };
+
         let screen = text(&detail);
         for lines in [
             "state      dead; last heartbeat 1 min 1 s ago\n",
@@ -169,10 +197,12 @@ mod tests {
         ] {
             assert!(screen.contains(lines), "{lines} is not in\n{screen}");
         }
+
         let NodeDetailReport::Storage(json) = detail.report() else { panic!("it is a storage node") };
         assert!(json.node.state == "dead" && !json.process.responding, "{json:?}");
-        let known = Known::Metadata(metadata_node(1, true, None));
-        let leader = NodeDetail { known, report: report("metadata-1") };
+
+        let leader_view = LeaderView::Metadata(metadata_node(1, true, None));
+        let leader = NodeDetail { leader_view, report: report("metadata-1") };
         assert!(text(&leader).contains("state      leader in term 1\nlog index  ?\nprocess    ready, up for 5.0 s"));
     }
 }

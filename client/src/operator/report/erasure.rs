@@ -1,7 +1,7 @@
 //! The report about erasure coding.
 
 use super::moment::span;
-use dfs_core::erasure::{CodingObstacle, CodingTotals, Margin, SHARDS, SpreadLimit, SpreadShortage, Unsuitable};
+use dfs_core::erasure::{CodingObstacle, CodingTotals, Margin, SHARDS, SpreadLimit, SpreadShortage};
 use dfs_core::location::Domains;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::whole_milliseconds;
@@ -11,61 +11,67 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;
 
-/// What erasure coding has done and will do. Sizes are those of the data, unless they say otherwise.
+/// The progress of erasure coding. Sizes exclude redundancy unless stated otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ErasureReport {
-    /// True if it is on.
+    /// True if erasure coding is enabled.
     pub on: bool,
-    /// The number of hosts whose loss coded data survives. It also survives that of any two disks.
+    /// Number of host failures that coded data survives. It also survives any two disk failures.
     pub survives_hosts: u8,
-    /// The data that is coded.
+    /// The size of the data that is erasure coded.
     pub coded_bytes: u64,
-    /// The data whose parity is being built. It keeps its copies until a backup of the metadata has that parity.
+    /// The size of the data whose parity is being built.
+    ///
+    /// This data keeps its replicas until a metadata backup records the parity.
     pub building_bytes: u64,
-    /// The data that is getting its copies back.
+    /// The size of the data that is being converted back to replicas.
     pub leaving_bytes: u64,
-    /// The data that is still to be coded.
+    /// The size of the data that is waiting to be coded.
     pub waiting_bytes: u64,
-    /// Why nothing further is coded now; null if nothing is in the way.
+    /// Why coding is blocked; null if it is not.
     pub held_back: Option<String>,
-    /// The data that keeps its copies.
+    /// The data that will stay replicated, grouped by reason.
     pub not_worth_it: Vec<UncodedData>,
     /// The disk space that coding has freed.
     pub saved_bytes: u64,
-    /// The disk space that it will still free.
+    /// The additional disk space that coding is expected to free.
     pub saving_bytes: u64,
-    /// About how long that takes; null if rebalancing is off.
+    /// The estimated time to code the waiting data; null if rebalancing is off.
     pub eta_ms: Option<u64>,
-    /// The clients of 0.1.0 that were seen in the last week.
+    /// The clients running release 0.1.0 that were seen in the last week.
     pub old_clients: Vec<String>,
-    /// How often two hosts have computed different bytes for a stripe. `status` names the nodes for a day.
+    /// Number of times that two hosts computed different bytes for the same stripe.
+    ///
+    /// `status` names the nodes for a day afterwards.
     pub disagreements: u64,
 }
 
-/// Data that keeps its copies.
+/// Data that stays replicated instead of being erasure coded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct UncodedData {
-    /// Why.
+    /// Why the data is not coded.
     pub reason: String,
-    /// Its size.
+    /// The size of the data.
     pub bytes: u64,
 }
 
-fn staying(nodes: &[StorageNodeInfo]) -> Vec<Domains> {
+/// Returns the failure domains of each node that is neither draining nor removed.
+fn usable_domains(nodes: &[StorageNodeInfo]) -> Vec<Domains> {
     nodes.iter().filter(|node| node.mode.stays()).map(|node| node.location.domains()).collect()
 }
 
-/// Returns what the storage nodes lack for a stripe, if anything.
+/// Returns why these storage nodes cannot hold a stripe, or `None` if they can.
 #[must_use]
 pub fn coding_shortage(nodes: &[StorageNodeInfo]) -> Option<SpreadShortage> {
-    SpreadShortage::of(&staying(nodes))
+    SpreadShortage::of(&usable_domains(nodes))
 }
 
-/// Returns the number of hosts whose loss a stripe on these nodes survives.
+/// Returns how many host failures a stripe on these nodes survives.
 #[must_use]
 pub fn survived_hosts(nodes: &[StorageNodeInfo]) -> u8 {
-    let limit = SpreadLimit::of(staying(nodes).into_iter()).one_per_host();
-    if limit.shards_on(staying(nodes).into_iter()) == SHARDS { 2 } else { 1 }
+    let limit = SpreadLimit::of(usable_domains(nodes).into_iter()).one_per_host();
+    let fits_one_shard_per_host = limit.shards_on(usable_domains(nodes).into_iter()) == SHARDS;
+    if fits_one_shard_per_host { 2 } else { 1 }
 }
 
 /// Describes how many more disks or hosts a chunk can lose.
@@ -82,20 +88,22 @@ pub fn margin_text(Margin { disks, hosts }: Margin) -> String {
     }
 }
 
-/// Describes the groups with parity in one line.
+/// Describes in one line how much data is coded or being converted.
 #[must_use]
 pub fn coding_line(totals: CodingTotals) -> String {
-    let changing = [(totals.building_bytes, "getting parity"), (totals.leaving_bytes, "getting copies back")];
-    let changing = changing
-        .into_iter()
-        .filter(|(bytes, _)| *bytes > 0)
-        .map(|(bytes, what)| format!("; {} {what}", ByteCount(bytes)));
-    let on_disks = ByteCount(totals.coded_bytes + totals.parity_bytes);
-    format!("{} coded as 4+2, in {on_disks} on disks{}", ByteCount(totals.coded_bytes), String::from_iter(changing))
+    let mut conversions = String::new();
+    for (bytes, stage) in [(totals.building_bytes, "getting parity"), (totals.leaving_bytes, "getting copies back")] {
+        if bytes > 0 {
+            conversions += &format!("; {} {stage}", ByteCount(bytes));
+        }
+    }
+
+    let disk_space = ByteCount(totals.coded_bytes + totals.parity_bytes);
+    format!("{} coded as 4+2, in {disk_space} on disks{conversions}", ByteCount(totals.coded_bytes))
 }
 
 impl ErasureReport {
-    /// Describes a cluster with these settings and storage nodes. `obstacle` is what its leader reports.
+    /// Builds the report. `obstacle` is the leader's reason why coding is blocked, if any.
     #[must_use]
     pub fn new(
         survey: &CodingSurvey,
@@ -103,21 +111,28 @@ impl ErasureReport {
         nodes: &[StorageNodeInfo],
         obstacle: Option<CodingObstacle>,
     ) -> ErasureReport {
-        let old_clients = Vec::from_iter(survey.old_clients.iter().map(|(name, _)| name.clone()));
+        let old_clients: Vec<String> = survey.old_clients.iter().map(|(name, _)| name.clone()).collect();
+        let waits_for_old_clients = !old_clients.is_empty() && settings.erasure_despite_old_clients == 0;
         let held_back = match coding_shortage(nodes) {
             Some(shortage) => Some(shortage.to_string()),
-            None if !old_clients.is_empty() && settings.erasure_despite_old_clients == 0 => Some(format!(
+            None if waits_for_old_clients => Some(format!(
                 "clients of 0.1.0 cannot decode, and these were seen in the last week: {}",
                 old_clients.join(", ")
             )),
             None => obstacle.map(|obstacle| obstacle.to_string()),
         };
-        let unsuitable =
-            survey.unsuitable_bytes.iter().map(|(reason, bytes): (&Unsuitable, _)| (reason.to_string(), *bytes));
-        let uncoded =
-            unsuitable.chain([("is deleted".to_owned(), survey.deleted_bytes)]).filter(|(_, bytes)| *bytes > 0);
-        // Each disk has its own rebalancing budget. Coding sends the parity and a quarter of the data, so 3/4 of the waiting bytes.
-        let bytes_per_ms = (settings.rebalance_mib_per_s << 20) * staying(nodes).len() as u64 / 1000;
+
+        let mut uncoded_data = Vec::new();
+        for (reason, bytes) in survey.unsuitable_bytes.iter() {
+            uncoded_data.push(UncodedData { reason: reason.to_string(), bytes: *bytes });
+        }
+        uncoded_data.push(UncodedData { reason: "is deleted".to_owned(), bytes: survey.deleted_bytes });
+        uncoded_data.retain(|data| data.bytes > 0);
+
+        // Coding sends the parity (half the data's size) and a quarter of the data. Each disk has its own rebalancing budget.
+        let bytes_to_send = survey.waiting_bytes / 4 * 3;
+        let bytes_per_ms = (settings.rebalance_mib_per_s << 20) * usable_domains(nodes).len() as u64 / 1000;
+
         ErasureReport {
             on: settings.is_coding(),
             survives_hosts: survived_hosts(nodes),
@@ -126,31 +141,34 @@ impl ErasureReport {
             leaving_bytes: survey.totals.leaving_bytes,
             waiting_bytes: survey.waiting_bytes,
             held_back,
-            not_worth_it: uncoded.map(|(reason, bytes)| UncodedData { reason, bytes }).collect(),
+            not_worth_it: uncoded_data,
             saved_bytes: survey.saved_bytes,
             saving_bytes: survey.saving_bytes,
-            eta_ms: (survey.waiting_bytes / 4 * 3).checked_div(bytes_per_ms),
+            eta_ms: bytes_to_send.checked_div(bytes_per_ms),
             old_clients,
             disagreements: survey.totals.disagreements,
         }
     }
 
-    /// Says what coded data survives.
+    /// Describes the failures that coded data survives.
     #[must_use]
     pub fn survival(&self) -> String {
-        format!(
-            "the loss of any two disks, or of {}",
-            if self.survives_hosts > 1 { "any two hosts" } else { "one host" }
-        )
+        let hosts = if self.survives_hosts > 1 { "any two hosts" } else { "one host" };
+        format!("the loss of any two disks, or of {hosts}")
     }
 
-    /// Says how long the waiting data needs, besides the time until it has the age `after`.
+    /// Describes how long coding will take, and the age that data must reach first.
     #[must_use]
-    pub fn duration(&self, after: Duration) -> String {
-        let time = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000).max(1)));
-        let work = self.eta_ms.map_or("for ever".to_owned(), |ms| format!("at least {}", time(ms)));
-        let age =
-            (!after.is_zero()).then(|| format!("; data is coded when it is {} old", time(whole_milliseconds(after))));
-        work + &age.unwrap_or_default()
+    pub fn duration(&self, age_min: Duration) -> String {
+        let whole_seconds = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000).max(1)));
+
+        let mut text = match self.eta_ms {
+            Some(eta_ms) => format!("at least {}", whole_seconds(eta_ms)),
+            None => "for ever".to_owned(),
+        };
+        if !age_min.is_zero() {
+            text += &format!("; data is coded when it is {} old", whole_seconds(whole_milliseconds(age_min)));
+        }
+        text
     }
 }

@@ -1,4 +1,4 @@
-//! The report about an event. The cluster stores events as values, and this module makes their sentences.
+//! The report about an event. The cluster stores typed events, which this module formats.
 
 mod details;
 
@@ -15,18 +15,18 @@ use serde::Serialize;
 /// A decision of the metadata leader or of an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct EventReport {
-    /// The position in the log of events.
+    /// The event's position in the event log.
     pub number: u64,
     /// When the decision was made, as in RFC 3339.
     pub time: String,
     /// What the event is about: `leader`, `node`, `health`, `mode`, `settings`, `repair`, `rebalance`, `recovery`,
-    /// `session`, `access`, `bucket`, `quota`, `purge` or `redundancy`.
+    /// `session`, `snapshot`, `access`, `bucket`, `quota`, `purge` or `redundancy`.
     pub kind: &'static str,
     /// The storage node that the event is about.
     pub node: Option<String>,
-    /// The decision and its evidence in one line, for people. Its words may change.
+    /// The decision and its evidence as one line of text. The wording may change.
     pub text: String,
-    /// The decision and its evidence, for programs.
+    /// The decision and its evidence as machine-readable fields.
     #[serde(flatten)]
     pub details: EventDetails,
 }
@@ -47,6 +47,7 @@ impl EventReport {
     }
 }
 
+/// Returns the category of an event, for [`EventReport::kind`].
 fn kind(decision: &Decision) -> &'static str {
     match decision {
         Decision::LeaderElected { .. } => "leader",
@@ -87,8 +88,11 @@ fn kind(decision: &Decision) -> &'static str {
     }
 }
 
+/// Describes an event in one sentence.
 fn sentence(decision: &Decision) -> String {
-    let (metadata, storage) = (NodeName::metadata, NodeName::storage);
+    let metadata = NodeName::metadata;
+    let storage = NodeName::storage;
+
     match decision {
         Decision::LeaderElected { leader, term } => format!("{} is the leader in term {term}", metadata(*leader)),
         Decision::MetadataNodeAdded { by, member } => {
@@ -96,12 +100,12 @@ fn sentence(decision: &Decision) -> String {
         }
         Decision::MetadataNodeRemoved { by, member } => format!("{by} has removed {}", metadata(*member)),
         Decision::StorageNodeStarted { node, start, address, location } => {
-            let how = match start {
+            let action = match start {
                 StartKind::Joined => "has joined",
                 StartKind::Restarted => "has started",
                 StartKind::NewStore => "has started with another data directory",
             };
-            format!("{} {how} at {address}, in {location}", storage(*node))
+            format!("{} {action} at {address}, in {location}", storage(*node))
         }
         Decision::HealthChanged { node, change } => format!("{} is {}: {}", storage(*node), change.to, change.cause),
         Decision::ModeSet { by, node, mode } => format!("{by} has set {} to {mode}", storage(*node)),
@@ -109,8 +113,9 @@ fn sentence(decision: &Decision) -> String {
             format!("{} is draining: its disk had {errors} errors within a day", storage(*node))
         }
         Decision::SettingsChanged { by, changes } => {
-            let shown = |SettingChange { key, value }: &SettingChange| format!("{key}={}", key.setting().shown(*value));
-            format!("{by} has set {}", changes.iter().map(shown).collect::<Vec<_>>().join(" "))
+            let assignment =
+                |SettingChange { key, value }: &SettingChange| format!("{key}={}", key.setting().shown(*value));
+            format!("{by} has set {}", changes.iter().map(assignment).collect::<Vec<_>>().join(" "))
         }
         Decision::KeyAdmitted { by, key, holder } => format!("{by} has admitted key {key} of {holder}"),
         Decision::RevocationListSkipped { by, node } => {
@@ -131,7 +136,8 @@ fn sentence(decision: &Decision) -> String {
             format!("{} after {} moves ({})", balance.state.word(), balance.moves, ByteCount(balance.bytes))
         }
         Decision::MetadataRecovered { files, history } => {
-            let (files, history) = (count(*files, "file", "files"), history.number());
+            let files = count(*files, "file", "files");
+            let history = history.number();
             format!("the metadata was recovered with {files}, as history {history}; later changes are lost")
         }
         Decision::SessionEnded { session, label, by } => match by {
@@ -172,12 +178,12 @@ fn sentence(decision: &Decision) -> String {
             format!("{by} has given up {place}{}{others}, whose bytes are lost", role.suffix())
         }
         Decision::Purged { by, place, is_prefix, files, bytes } => {
-            let purged = format!("{by} has purged {} ({})", count(*files, "file", "files"), ByteCount(*bytes));
+            let summary = format!("{by} has purged {} ({})", count(*files, "file", "files"), ByteCount(*bytes));
             match &place.name {
-                None => purged,
-                Some(name) if name.is_empty() => format!("{purged} of the whole cluster"),
-                Some(name) if *is_prefix => format!("{purged} whose names start with {name}"),
-                Some(name) => format!("{purged} with the name {name}"),
+                None => summary,
+                Some(name) if name.is_empty() => format!("{summary} of the whole cluster"),
+                Some(name) if *is_prefix => format!("{summary} whose names start with {name}"),
+                Some(name) => format!("{summary} with the name {name}"),
             }
         }
         Decision::KeySecretExported { by } => format!("{by} has exported the secret of all access keys"),
@@ -199,13 +205,12 @@ fn sentence(decision: &Decision) -> String {
         }
         Decision::InvitationRevoked { by, invitation } => format!("{by} has revoked the invitation {invitation}"),
         Decision::Joined { holder, key, nodes, invitation } => {
-            match (invitation, count((*nodes).into(), "node", "nodes")) {
-                (None, _) if *nodes == 0 => format!("{holder} has joined by the recovery key, with key {key}"),
-                (None, nodes) => format!("{holder} has added {nodes}"),
-                (Some(invitation), _) if *nodes == 0 => {
-                    format!("{holder} has joined by invitation {invitation}, with key {key}")
-                }
-                (Some(invitation), nodes) => format!("{holder} has joined by invitation {invitation}, with {nodes}"),
+            let node_count = count((*nodes).into(), "node", "nodes");
+            match (invitation, *nodes) {
+                (None, 0) => format!("{holder} has joined by the recovery key, with key {key}"),
+                (None, _) => format!("{holder} has added {node_count}"),
+                (Some(invitation), 0) => format!("{holder} has joined by invitation {invitation}, with key {key}"),
+                (Some(invitation), _) => format!("{holder} has joined by invitation {invitation}, with {node_count}"),
             }
         }
         Decision::HostRemoved { by, host } => format!("{by} has removed the host {host}, and revoked its keys"),
@@ -217,7 +222,7 @@ fn sentence(decision: &Decision) -> String {
     }
 }
 
-/// Returns the line of an event for people.
+/// Formats an event as one line with its time, kind and description.
 pub fn event_line(number: u64, event: &Event) -> String {
     let EventReport { kind, text, .. } = EventReport::new(number, event);
     format!("{}  {kind:<9}  {text}", super::moment::utc(event.at))

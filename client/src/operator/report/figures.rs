@@ -1,4 +1,4 @@
-//! The figures of `status`: nodes, files, space and repair.
+//! The lines that `status` prints about nodes, files, space and repair.
 
 use crate::operator::report::moment::{span, span_ms};
 use crate::operator::report::words;
@@ -11,22 +11,29 @@ use dfs_core::time::ClusterTime;
 use dfs_core::unit::{ByteCount, Milliseconds, count};
 use dfs_core::wire::metadata::{ClusterSummary, Health, NodeMode, UnhealthyNode};
 
-/// Returns the figures of a cluster, each with its label. `listen_ms` is how long a new leader waits for reports before it
-/// declares storage nodes dead.
+/// Returns the labelled status lines of a cluster, omitting the empty ones.
+///
+/// `listen_ms` is how long a new leader waits for reports before it declares storage nodes dead.
 pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, String)> {
     let leader = NodeName::metadata(summary.leader.node);
-    let (address, term, applied) = (summary.leader.address, summary.term, summary.applied);
-    let (files, bytes) = (count(summary.files, "file", "files"), ByteCount(summary.file_bytes));
+    let address = summary.leader.address;
+    let term = summary.term;
+    let applied_index = summary.applied;
+
+    let files = count(summary.files, "file", "files");
+    let bytes = ByteCount(summary.file_bytes);
     let uploads = count(summary.open_uploads, "open upload", "open uploads");
     let copies = count(summary.pending_copies, "copy", "copies");
-    let gateways = summary
-        .gateways
-        .iter()
-        .map(|it| format!("gateway-{} on {} is {}", it.address.node, it.host, words::gateway_state(it)));
-    let mirrors = summary.mirrors.iter().map(|it| format!("{}: {}", super::mirror_name(it), super::mirror_line(it)));
+
+    let gateways = summary.gateways.iter().map(|gateway| {
+        format!("gateway-{} on {} is {}", gateway.address.node, gateway.host, words::gateway_state(gateway))
+    });
+    let mirrors =
+        summary.mirrors.iter().map(|mirror| format!("{}: {}", super::mirror_name(mirror), super::mirror_line(mirror)));
+
     let lines = [
         ("cluster", summary.cluster.to_string()),
-        ("leader", format!("{leader} at {address} (term {term}, log index {applied})")),
+        ("leader", format!("{leader} at {address} (term {term}, log index {applied_index})")),
         ("metadata", metadata(summary)),
         ("storage", storage(summary)),
         ("gateways", gateways.collect::<Vec<_>>().join("\n")),
@@ -44,51 +51,58 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
     lines.into_iter().filter(|(_, text)| !text.is_empty()).collect()
 }
 
-/// Describes the space for files, what limits it, and the space of the disks.
+/// Describes the usable space for files, the nodes that limit it, and the raw disk space.
 fn space(summary: &ClusterSummary) -> String {
     if summary.storage_alive == 0 {
         return "unknown: no storage node is alive".to_owned();
     }
+
     let usable = &summary.usable;
     let mut text = format!("{} free of {} for files", ByteCount(usable.free_bytes), ByteCount(usable.total_bytes));
     text += &format!("; disks: {} free of {}", ByteCount(summary.available_bytes), ByteCount(summary.capacity_bytes));
+
     if !usable.limited_by.is_empty() {
-        let (nodes, stranded) = (
-            usable.limited_by.iter().map(|node| summary.label(*node)).collect::<Vec<_>>().join(", "),
-            ByteCount(usable.stranded_bytes),
-        );
+        let nodes = usable.limited_by.iter().map(|node| summary.label(*node)).collect::<Vec<_>>().join(", ");
+        let stranded = ByteCount(usable.stranded_bytes);
         text += &format!(
             "\nlimited by {nodes}; {stranded} on other nodes cannot be used for {} copies",
             summary.replication
         );
     }
+
     text
 }
 
-/// Returns the numbers of failure domains, and the smallest kind of which there are too few for all copies.
+/// Describes the failure domains, and warns if there are fewer of them than replicas.
 fn domains(summary: &ClusterSummary) -> String {
+    // Always show the hosts, but show zones and racks only if there are several.
     let levels = LEVELS.into_iter().zip(summary.domains).filter(|(level, number)| *number > 1 || *level == "host");
     let text = levels.clone().map(|(level, number)| count(number as u64, level, &format!("{level}s")));
     let text = text.collect::<Vec<_>>().join(", ");
-    match levels.rev().find(|(_, number)| (1..summary.replication.into()).contains(number)) {
+
+    // Warn about the smallest kind of domain that replicas have to share.
+    let is_too_few = |number: usize| number > 0 && number < usize::from(summary.replication);
+    match levels.rev().find(|(_, number)| is_too_few(*number)) {
         Some((level, _)) => format!("{text}; copies of a chunk have to share a {level}"),
         None => text,
     }
 }
 
-/// Describes the space of deleted files that is not free yet.
+/// Describes the space that deleted files still occupy.
 fn deleted(summary: &ClusterSummary) -> String {
-    let grace = SettingKey::DeleteGraceMs.setting().shown(summary.delete_grace_ms);
-    let restorable = format!("{} can be restored, for up to {grace}", ByteCount(summary.restorable_bytes));
-    let waits = summary.freeing_waits.map(|wait| format!(", waiting for {wait}")).unwrap_or_default();
-    let freed = format!("{} to be freed by the storage nodes{waits}", ByteCount(summary.pending_deletion_bytes));
-    let kept = format!("{} in snapshots", ByteCount(*summary.snapshot_bytes));
-    let parts = [
-        (summary.restorable_bytes, restorable),
-        (*summary.snapshot_bytes, kept),
-        (summary.pending_deletion_bytes, freed),
-    ];
-    let parts = Vec::from_iter(parts.into_iter().filter(|(bytes, _)| *bytes > 0).map(|(_, text)| text));
+    let mut parts = Vec::new();
+    if summary.restorable_bytes > 0 {
+        let grace = SettingKey::DeleteGraceMs.setting().shown(summary.delete_grace_ms);
+        parts.push(format!("{} can be restored, for up to {grace}", ByteCount(summary.restorable_bytes)));
+    }
+    if *summary.snapshot_bytes > 0 {
+        parts.push(format!("{} in snapshots", ByteCount(*summary.snapshot_bytes)));
+    }
+    if summary.pending_deletion_bytes > 0 {
+        let obstacle = summary.freeing_waits.map(|wait| format!(", waiting for {wait}")).unwrap_or_default();
+        parts.push(format!("{} to be freed by the storage nodes{obstacle}", ByteCount(summary.pending_deletion_bytes)));
+    }
+
     if parts.is_empty() { "nothing".to_owned() } else { parts.join("; ") }
 }
 
@@ -103,8 +117,10 @@ fn backups(summary: &ClusterSummary) -> String {
     }
 }
 
+/// Counts the responding metadata nodes, and adds a line for each unhealthy one.
 fn metadata(summary: &ClusterSummary) -> String {
     let mut text = format!("{} of {} responding", summary.metadata_responding, summary.metadata_nodes);
+
     for node in &summary.metadata_troubled {
         let name = NodeName::metadata(node.address.node);
         if node.differs {
@@ -119,90 +135,109 @@ fn metadata(summary: &ClusterSummary) -> String {
             text += &format!("\n{name} has not responded{silence}");
         }
     }
+
     text
 }
 
+/// Counts the storage nodes in each state, and adds a line for each unhealthy one.
 fn storage(summary: &ClusterSummary) -> String {
     let mut text = format!("{} of {} alive", summary.storage_alive, summary.storage_nodes);
-    let known = summary.storage_alive + summary.storage_suspect + summary.storage_dead;
+    let known_nodes = summary.storage_alive + summary.storage_suspect + summary.storage_dead;
     for (nodes, state) in [
         (summary.storage_suspect, "suspect"),
         (summary.storage_dead, "dead"),
-        (summary.storage_nodes.saturating_sub(known), "unknown"),
+        (summary.storage_nodes.saturating_sub(known_nodes), "unknown"),
     ] {
         if nodes > 0 {
             text += &format!(", {nodes} {state}");
         }
     }
+
     for node in &summary.storage_troubled {
-        let (name, state) = (NodeName::storage(node.address.node), condition(node, summary.cluster_time));
-        text += &summary
-            .disks
-            .get(&name.id)
-            .map_or(format!("\n{name} is {state}"), |disk| format!("\n{disk}: {name} is {state}"));
+        let name = NodeName::storage(node.address.node);
+        let state = condition(node, summary.cluster_time);
+        text += &match summary.disks.get(&name.id) {
+            Some(disk) => format!("\n{disk}: {name} is {state}"),
+            None => format!("\n{name} is {state}"),
+        };
     }
+
     match summary.storage_troubled_more {
         0 => text,
         more => text + &format!("\nand {more} more: see `dfs-cli nodes`"),
     }
 }
 
-/// Describes what is wrong with a storage node, and how the leader knows.
+/// Describes what is wrong with a storage node, with the leader's evidence.
 pub fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
     let mut text = node.health.to_string();
-    if let (Health::Suspect | Health::Dead, Some(change)) = (node.health, node.changed)
-        // The time of the last heartbeat says the same.
-        && !(matches!(change.cause, HealthCause::Silence { .. }) && node.silent_ms.is_some())
-    {
-        text += &format!(": {}", change.cause);
+
+    if matches!(node.health, Health::Suspect | Health::Dead) {
+        if let Some(change) = node.changed {
+            // Omit silence as the cause if the time of the last heartbeat already shows it.
+            let is_redundant = matches!(change.cause, HealthCause::Silence { .. }) && node.silent_ms.is_some();
+            if !is_redundant {
+                text += &format!(": {}", change.cause);
+            }
+        }
+        if let Some(silent_ms) = node.silent_ms {
+            text += &format!("; last heartbeat {} ago", span_ms(silent_ms));
+        }
     }
-    if let (Health::Suspect | Health::Dead, Some(silent_ms)) = (node.health, node.silent_ms) {
-        text += &format!("; last heartbeat {} ago", span_ms(silent_ms));
-    }
+
     match node.mode {
         NodeMode::Active => {}
         NodeMode::Maintenance { until } => text += &format!("; in maintenance for another {}", span(until.since(now))),
         mode => text += &format!("; {mode}"),
     }
+
     if node.refuses_chunks {
         text += "; read-only because its disk is full or failed";
     }
+
     if let Some(unreachable) = &node.unreachable {
-        let by: Vec<String> = unreachable.by.iter().map(|by| NodeName::storage(*by).to_string()).collect();
+        let peers: Vec<String> = unreachable.by.iter().map(|peer| NodeName::storage(*peer).to_string()).collect();
         text += &format!(
             "; unreachable from {} for {}: check its network and firewall",
-            by.join(", "),
+            peers.join(", "),
             span(unreachable.time)
         );
     } else if node.slow {
         text += "; slow, so it gets less work";
     }
+
     text
 }
 
-/// Describes the progress of repair. Does not report a healthy cluster before the leader has searched all chunks for
-/// missing copies. `listen_ms` is how long a new leader waits for reports from storage nodes.
+/// Describes the progress of repair.
+///
+/// Never reports a healthy cluster before the leader has scanned all chunks for missing replicas. `listen_ms` is how long a new leader waits for reports from storage nodes.
 pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> String {
     if !repair.listened && repair.swept.is_none() {
         let limit = Milliseconds(listen_ms);
         return format!("unknown: the new leader is waiting for storage nodes to report (up to {limit})");
     }
+
     let scan = match repair.swept {
-        Some(ago) => format!("last scan {} ago", span(ago)),
+        Some(age) => format!("last scan {} ago", span(age)),
         None => "the first scan is not finished".to_owned(),
     };
-    let left =
-        repair.eta.filter(|eta| !eta.is_zero()).map(|eta| format!(", about {} left", span(eta))).unwrap_or_default();
+    let time_left = match repair.eta {
+        Some(eta) if !eta.is_zero() => format!(", about {} left", span(eta)),
+        _ => String::new(),
+    };
+
     if repair.chunks_below == 0 {
         return match repair.swept {
             Some(_) if repair.copies_under_way > 0 => {
-                format!("moving {}{left}; {scan}", count(repair.copies_under_way, "copy", "copies"))
+                format!("moving {}{time_left}; {scan}", count(repair.copies_under_way, "copy", "copies"))
             }
             Some(_) if pending_copies > 0 => format!("waiting for the pending copies; {scan}"),
             Some(_) => format!("nothing to do; {scan}"),
             None => format!("unknown: {scan}"),
         };
     }
+
     let chunks = |number| count(number, "chunk", "chunks");
     let files = |number| count(number, "file", "files");
     let mut text = if repair.more { "more than ".to_owned() } else { String::new() };
@@ -210,10 +245,13 @@ pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> St
     if repair.chunks_unavailable > 0 {
         text += &format!(", {} of {} unavailable", chunks(repair.chunks_unavailable), files(repair.files_unavailable));
     }
-    let (copies, bytes) = (count(repair.copies_missing, "copy", "copies"), ByteCount(repair.bytes_missing));
-    text += &format!("\n{copies} to make ({bytes}), {} in progress{left}", repair.copies_under_way);
+
+    let copies = count(repair.copies_missing, "copy", "copies");
+    let bytes = ByteCount(repair.bytes_missing);
+    text += &format!("\n{copies} to make ({bytes}), {} in progress{time_left}", repair.copies_under_way);
     for (reason, number) in &repair.held_back {
         text += &format!("\n{} waiting: {reason}", chunks(*number));
     }
+
     text + "\n" + &scan
 }

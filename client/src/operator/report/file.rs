@@ -15,13 +15,14 @@ pub struct FileReport {
     /// `file`, `link` (a symbolic link), `fifo`, `socket`, `character_device` or `block_device`.
     #[serde(rename = "type")]
     pub file_type: &'static str,
-    /// The inode number. It stays when the file is moved, edited or appended to, and is never used again. Hard links
-    /// have the same one.
+    /// The inode number, which all hard links of the file share.
+    ///
+    /// It stays the same when the file is moved, edited or appended to, and is never reused.
     #[schemars(with = "u64")]
     pub id: InodeId,
-    /// Identifies the present bytes of the file, such as `7@230`. It changes whenever they do.
+    /// Identifies the file's current contents, such as `7@230`. It changes whenever they do.
     pub revision: String,
-    /// Number of names of the file.
+    /// Number of hard links to the file.
     pub links: u32,
     /// The name under which the file was found.
     #[schemars(with = "String")]
@@ -40,7 +41,7 @@ pub struct FileReport {
     pub changed: String,
     /// The permissions in octal, such as `0644`, if they are stored.
     pub mode: Option<String>,
-    /// Number of parts of a file that was appended to or edited; 0 for other files.
+    /// Number of extents of a file that was appended to or edited; 0 for other files.
     pub extents: u32,
 }
 
@@ -75,12 +76,15 @@ fn type_word(file_type: FileType) -> &'static str {
     }
 }
 
-/// Returns the number of chunks of a file. Returns `None` if the file has extents, which can be parts of chunks.
+/// Returns the number of chunks in a file.
+///
+/// Returns `None` if the file has extents, because they can cover parts of chunks.
 #[must_use]
 pub fn chunk_count(file: &FileInfo) -> Option<u64> {
     match file.blob {
         Some(_) => Some(file.chunk_size.chunk_count(file.size)),
-        None => (file.extents == 0).then_some(0),
+        None if file.extents == 0 => Some(0),
+        None => None,
     }
 }
 
@@ -162,7 +166,7 @@ pub struct OpenUploadReport {
     pub chunk_size_bytes: u32,
     /// Number of chunks that are stored.
     pub uploaded_chunks: u64,
-    /// Time without progress.
+    /// Time since the upload last made progress.
     pub idle_ms: u64,
 }
 
@@ -188,12 +192,13 @@ pub struct DeletedFileReport {
     /// `deleted`, `replaced` (another file has taken the name) or `overwritten` (a program has replaced all bytes of
     /// the file). `undelete --id` takes the `revision` of an overwritten file, and the `id` of the others.
     pub reason: String,
-    /// The same for everything that one command has removed, or one process in a mount. This number is a string,
-    /// because many JSON parsers round numbers of 64 bits.
+    /// The id of the command, or of the process in a mount, that removed the item.
+    ///
+    /// The id is a string, because many JSON parsers round 64-bit numbers.
     pub operation: String,
     /// Time since the removal.
     pub removed_ms: u64,
-    /// For how much longer it can be restored.
+    /// The time left to restore the item.
     pub restorable_ms: u64,
 }
 
@@ -209,12 +214,12 @@ impl From<&DeletedFile> for DeletedFileReport {
     }
 }
 
-/// What a purge has removed from the trash.
+/// The totals that a purge removed from the trash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct PurgeReport {
     /// Number of purged files and versions.
     pub files: u64,
-    /// Their total size. Bytes that other files use too are not freed.
+    /// The total size of the purged files. Bytes that other files share are not freed.
     pub file_bytes: u64,
 }
 

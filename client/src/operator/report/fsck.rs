@@ -15,7 +15,7 @@ pub struct FsckReport {
     /// The chunks at risk in the whole cluster.
     #[serde(flatten)]
     pub at_risk: ChunksAtRisk,
-    /// Number of all chunks.
+    /// The total number of chunks.
     pub chunks: u64,
     /// Number of replicas on storage nodes that are alive. Each is confirmed by its node, and not known to be damaged
     /// or missing.
@@ -25,22 +25,27 @@ pub struct FsckReport {
     /// The storage nodes that have not compared their chunks with the metadata since their start. Some of their
     /// replicas may be missing.
     pub unchecked_nodes: Vec<String>,
-    /// The ids of the directories whose recorded usage differs from their entries, at most 1,000. Null unless an administrator
-    /// runs the command.
+    /// The ids of up to 1,000 directories whose recorded usage does not match their entries.
+    ///
+    /// Null unless an administrator runs the command.
     pub wrong_usage: Option<Vec<u64>>,
-    /// The files, older versions, parts and held files with chunks at risk, ordered by name. Of copies of the same file, at
-    /// most eight are listed.
+    /// The files, older versions, parts and held files with chunks at risk, ordered by name.
+    ///
+    /// At most eight copies of the same file are listed.
     pub files: Vec<FileAtRiskReport>,
-    /// The same for what raises no alarm, and is not in the totals: the trash, displaced bytes, open uploads, and what is given up.
+    /// The references with chunks at risk that raise no alarm and are not in the totals.
+    ///
+    /// These are the trash, displaced bytes, open uploads and abandoned references.
     pub others: Vec<FileAtRiskReport>,
 }
 
 impl FsckReport {
-    /// Combines the totals of the cluster with those of each file.
+    /// Combines the cluster's totals with the lists of references at risk.
     #[must_use]
     pub fn new(
         totals: ChunkTotals,
-        [files, others]: [&ReferencesAtRisk; 2],
+        files: &ReferencesAtRisk,
+        others: &ReferencesAtRisk,
         truncated: bool,
         unchecked_nodes: &[String],
         wrong_usage: Option<&BTreeSet<InodeId>>,
@@ -51,7 +56,7 @@ impl FsckReport {
             copies: totals.copies,
             truncated,
             unchecked_nodes: unchecked_nodes.to_vec(),
-            wrong_usage: wrong_usage.map(|wrong| wrong.iter().map(|directory| directory.0).collect()),
+            wrong_usage: wrong_usage.map(|directories| directories.iter().map(|directory| directory.0).collect()),
             files: files.values().map(FileAtRiskReport::from).collect(),
             others: others.values().map(FileAtRiskReport::from).collect(),
         }
@@ -64,12 +69,12 @@ pub struct FileAtRiskReport {
     /// The name of the file.
     #[schemars(with = "String")]
     pub name: FileName,
-    /// What it is. All its fields are null at format level 1.
+    /// The kind of reference. All its fields are null at format level 1.
     #[serde(flatten)]
     pub reference: ReferenceReport,
-    /// True if an administrator has given it up.
+    /// True if an administrator abandoned the file with `give-up`.
     pub given_up: bool,
-    /// Its chunks at risk.
+    /// The file's chunks at risk.
     #[serde(flatten)]
     pub at_risk: ChunksAtRisk,
 }
@@ -92,7 +97,7 @@ pub struct ChunksAtRisk {
     pub under_replicated_chunks: u64,
     /// Chunks without a live replica.
     pub unavailable_chunks: u64,
-    /// Chunks whose replicas share a failure domain although they need not.
+    /// Chunks whose replicas share a failure domain unnecessarily.
     pub misplaced_chunks: u64,
 }
 

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 /// A file with the groups of its blobs.
 ///
-/// `groups` is the last field, so that those of a large file can be printed as they arrive.
+/// `groups` is the last field, so that a large file's groups can be printed as they arrive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct StatReport {
     /// The file.
@@ -22,8 +22,9 @@ pub struct StatReport {
 /// Up to 16 consecutive chunks that are placed on the same storage nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct GroupReport {
-    /// The blob that has the chunks. A blob is the bytes of one upload. Copies of a file share blobs, and appends and
-    /// edits add some.
+    /// The blob that contains the chunks.
+    ///
+    /// A blob is the bytes of one upload. Copies of a file share blobs, and appends and edits add new ones.
     #[schemars(with = "u64")]
     pub blob: BlobNumber,
     /// The index of the group in the blob.
@@ -34,7 +35,7 @@ pub struct GroupReport {
     pub epoch: Epoch,
     /// The chunks, in their order.
     pub chunks: Vec<ChunkReport>,
-    /// With parity `building`, `coded` or `leaving`, and otherwise `copies`.
+    /// `building`, `coded` or `leaving` if the group has parity; otherwise `copies`.
     pub stage: &'static str,
     /// The parity chunks: two for every four chunks.
     pub parity: Vec<ChunkReport>,
@@ -45,23 +46,29 @@ impl GroupReport {
     #[must_use]
     pub fn new(group: &GroupLocations, blob_size: u64, chunk_size: ChunkSize) -> GroupReport {
         let chunks = chunk_reports(group, |index| chunk_size.chunk_length(blob_size, index.0.into()));
-        let parity = group.parity.as_ref().zip(group.parity_group());
+        let parity_chunks = match (group.parity.as_ref(), group.parity_group()) {
+            (Some(parity), Some(parity_group)) => {
+                chunk_reports(&parity_group, |index| parity.shape.chunk_length(index))
+            }
+            _ => Vec::new(),
+        };
+
         GroupReport {
             blob: group.blob.number,
             group: group.group,
             epoch: group.epoch,
             chunks,
             stage: group.parity.as_ref().map_or("copies", |parity| parity.stage.word()),
-            parity: parity
-                .map(|(it, group)| chunk_reports(&group, |index| it.shape.chunk_length(index)))
-                .unwrap_or_default(),
+            parity: parity_chunks,
         }
     }
 }
 
+/// Describes each chunk of a group. `length` returns a chunk's length in bytes.
 fn chunk_reports(group: &GroupLocations, length: impl Fn(ChunkIndex) -> u32) -> Vec<ChunkReport> {
     let chunks = (0_u32..).zip(&group.chunks).map(|(slot, chunk)| {
-        let (index, holders) = (group.group.chunk(slot), group.holders.iter());
+        let index = group.group.chunk(slot);
+        let holders = group.holders.iter();
         ChunkReport {
             chunk: index,
             epoch: chunk.epoch,
@@ -80,7 +87,7 @@ pub struct ChunkReport {
     /// The index of the chunk in its blob. A chunk is named `BLOB:CHUNK`, such as `12:0`.
     #[schemars(with = "u64")]
     pub chunk: ChunkIndex,
-    /// The epoch of the group in which the chunk was written.
+    /// The group's epoch at the time when the chunk was written.
     #[schemars(with = "u64")]
     pub epoch: Epoch,
     /// The size of the chunk.

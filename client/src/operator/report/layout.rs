@@ -1,18 +1,19 @@
-//! The further output of `stat`: the details of a directory, and the locations of a file's chunks.
+//! The output of `stat` for a directory, and for the locations of a file's chunks.
 
 use crate::files::client::Client;
 use crate::operator::failure::Failure;
 use crate::operator::naming::remote_path::RemotePath;
 use crate::operator::report::rfc3339;
-use dfs_core::id::ChunkIndex;
-use dfs_core::id::{BlobNumber, GroupIndex, NodeName};
+use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, NodeName};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::unit::{ByteCount, ChunkSize};
-use dfs_core::wire::metadata::posix_mode;
-use dfs_core::wire::metadata::{DirectoryInfo, Extent, FileInfo, GroupLocations};
+use dfs_core::wire::metadata::{DirectoryInfo, Extent, FileInfo, GroupLocations, posix_mode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeSet;
+
+/// Number of hexadecimal digits of a checksum that the text output shows.
+const CHECKSUM_DIGITS_SHOWN: usize = 12;
 
 /// The output of `stat` for a directory.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -28,7 +29,7 @@ pub struct DirectoryStatReport {
     pub entries: u64,
     /// Number of directories among the entries.
     pub subdirectories: u64,
-    /// Number of copies that new files get.
+    /// Number of replicas that new files get.
     pub replication: u8,
     /// The modification time (mtime), as in RFC 3339.
     pub modified: String,
@@ -38,7 +39,7 @@ pub struct DirectoryStatReport {
     pub mode: Option<String>,
 }
 
-/// Describes a directory whose new files get `replication` copies.
+/// Describes a directory whose new files get `replication` replicas.
 pub fn directory_report(path: &RemotePath, info: &DirectoryInfo, replication: u8) -> DirectoryStatReport {
     DirectoryStatReport {
         file_type: "directory",
@@ -56,31 +57,38 @@ pub fn directory_report(path: &RemotePath, info: &DirectoryInfo, replication: u8
 /// Bytes that were uploaded together. A file that was appended to or edited uses several blobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileBlob {
-    /// Its number.
+    /// The blob's number.
     pub number: BlobNumber,
-    /// Its length in bytes.
+    /// The blob's length in bytes.
     pub size: u64,
     /// The size of its chunks.
     pub chunk_size: ChunkSize,
 }
 
 impl FileBlob {
-    /// Returns the blobs that a file uses, without repetition.
+    /// Returns the distinct blobs that a file uses.
     pub async fn of(client: &Client, file: &FileInfo) -> Result<Vec<FileBlob>, Failure> {
-        let whole = file.blob.map(|number| FileBlob { number, size: file.size, chunk_size: file.chunk_size });
-        let (mut blobs, mut known) = (Vec::from_iter(whole), BTreeSet::new());
+        let mut blobs = Vec::new();
+        if let Some(number) = file.blob {
+            blobs.push(FileBlob { number, size: file.size, chunk_size: file.chunk_size });
+        }
         if file.extents == 0 {
             return Ok(blobs);
         }
+
+        let mut seen_numbers = BTreeSet::new();
         for Extent { blob: number, blob_size: size, chunk_size, .. } in client.tree().extents(file.revision()).await? {
-            blobs.extend(known.insert(number).then_some(FileBlob { number, size, chunk_size }));
+            if seen_numbers.insert(number) {
+                blobs.push(FileBlob { number, size, chunk_size });
+            }
         }
         Ok(blobs)
     }
 }
 
-/// Calls `show` with each group of these blobs: up to 16 consecutive chunks that are assigned to the same storage
-/// nodes. The flag is true for the first group.
+/// Calls `show` with the locations of each chunk group in these blobs.
+///
+/// The last argument of `show` is true for the very first group.
 pub async fn for_each_group(
     client: &Client,
     file: &FileInfo,
@@ -89,50 +97,56 @@ pub async fn for_each_group(
 ) -> Result<(), Failure> {
     let mut is_first = true;
     for blob in blobs {
-        let groups = blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
-        let mut next = 0;
-        while u64::from(next) < groups {
-            let page = client.tree().locate_page(file.inode, blob.number, GroupIndex(next)).await?;
+        let group_count = blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
+        let mut next_group = 0;
+
+        while u64::from(next_group) < group_count {
+            let page = client.tree().locate_page(file.inode, blob.number, GroupIndex(next_group)).await?;
             if page.groups.is_empty() {
                 break;
             }
+
             for group in &page.groups {
                 show(blob, group, is_first)?;
                 is_first = false;
-                next += 1;
+                next_group += 1;
             }
         }
     }
+
     Ok(())
 }
 
-/// Formats a group (up to 16 consecutive chunks on the same storage nodes): one line for the group, and one for each
-/// chunk.
+/// Formats a chunk group as a heading, followed by one line for each chunk.
 pub fn group_text(blob: &FileBlob, group: &GroupLocations) -> String {
     let stage = group.parity.as_ref().map(|parity| format!("; 4+2, {}", parity.stage.word())).unwrap_or_default();
     let mut text = format!("group {} of blob {} (epoch {}{stage})\n", group.group, blob.number, group.epoch);
+
     text += &chunk_lines(group, |index| {
         (format!("{}:{index}", blob.number), blob.chunk_size.chunk_length(blob.size, index.0.into()))
     });
     if let Some((parity, group)) = group.parity.as_ref().zip(group.parity_group()) {
         text += &chunk_lines(&group, |index| (format!("parity {}", index.slot()), parity.shape.chunk_length(index)));
     }
+
     text
 }
 
-/// Returns one line for each chunk of a group. `describe` returns its name and its length.
+/// Returns one line for each chunk of a group. `describe` gives a chunk's name and length.
 fn chunk_lines(group: &GroupLocations, describe: impl Fn(ChunkIndex) -> (String, u32)) -> String {
     let mut text = String::new();
     for (slot, chunk) in (0_u32..).zip(&group.chunks) {
         let (name, length) = describe(group.group.chunk(slot));
         let size = ByteCount(length.into()).to_string();
+
         let holders = group.holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| {
             let remark = if holder.bad.has(slot) { " (damaged or missing)" } else { "" };
             format!("{}{remark}", NodeName::storage(holder.node))
         });
         let holders: Vec<String> = holders.collect();
         let holders = if holders.is_empty() { "no node".to_owned() } else { holders.join(", ") };
-        let checksum: String = chunk.checksum.to_string().chars().take(12).collect();
+
+        let checksum: String = chunk.checksum.to_string().chars().take(CHECKSUM_DIGITS_SHOWN).collect();
         text += &format!("  {name:<10} {size:>9}  {checksum}…  {holders}\n");
     }
     text

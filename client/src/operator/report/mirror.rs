@@ -9,96 +9,102 @@ use dfs_core::wire::metadata::{MirrorRole, MirrorStatus, MirrorWork};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// A directory with a role in a mirror.
+/// A directory that is the source or the target of a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct MirrorReport {
-    /// Its whole name, or `/`; null if only administrators may see it.
+    /// The directory's full path, or `/`; null if only administrators may see it.
     pub directory: Option<String>,
-    /// Its inode id, which labels its metrics.
+    /// The directory's inode id, which labels the mirror's metrics.
     pub inode: u64,
     /// `source` or `target`.
     pub role: &'static str,
     /// For a source `writable` or `demoted`; for a target `waiting`, `copying`, `verifying`, `failing`, `paused` or `not running`.
     /// After a recovery of the metadata, `unconfirmed`.
     pub state: &'static str,
-    /// The users of the other sites, at a source.
+    /// For a source: the users that the other sites connect as.
     pub users: Vec<String>,
     /// The id of the cluster that a target copies from.
     pub source_cluster: Option<String>,
-    /// The age of the last complete snapshot of a target, or of the target itself if it has none.
+    /// The age of the target's last complete snapshot, or the target's own age if it has none.
     pub lag_ms: Option<u64>,
-    /// When the source has taken that snapshot, in RFC 3339.
+    /// When the source took the last completely copied snapshot, as in RFC 3339.
     pub snapshot_time: Option<String>,
-    /// The time from the start of one round to that of the next.
+    /// The time between the starts of two rounds.
     pub interval_ms: Option<u64>,
-    /// The limit for the bytes that it reads from the source in a second.
+    /// The bandwidth limit for reading from the source, in bytes per second.
     pub limit_bytes: Option<u64>,
-    /// The machine that runs it.
+    /// The machine that runs the mirror.
     pub host: Option<String>,
     /// Number of files that the running round or verification has finished.
     pub done_files: Option<u64>,
-    /// Number of all files, if it looks at all.
+    /// The total number of files to process; known only if the whole snapshot is compared.
     pub total_files: Option<u64>,
-    /// The bytes that it has copied or compared.
+    /// Number of bytes that the running round or verification has copied or compared.
     pub done_bytes: Option<u64>,
-    /// Why the last try has failed.
+    /// Why the last attempt failed.
     pub error: Option<String>,
-    /// What to do about that.
+    /// How to fix the error.
     pub advice: Option<String>,
     /// Time since the last verification.
     pub verified_ago_ms: Option<u64>,
-    /// Number of differences that it has found.
+    /// Number of differences that the last verification found.
     pub differences: Option<u64>,
 }
 
 /// The result of comparing a target with its source.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct MirrorVerifyReport {
-    /// When the source has taken the snapshot, in RFC 3339.
+    /// When the source took the compared snapshot, as in RFC 3339.
     pub snapshot_time: String,
-    /// Number of names of files that were compared.
+    /// Number of files that were compared. Each hard link counts separately.
     pub files: u64,
     /// The bytes that were read at both sites.
     pub compared_bytes: u64,
     /// Number of names that differ.
     pub differences: u64,
-    /// Up to a thousand of them.
+    /// Up to 1,000 of the names that differ.
     pub named: Vec<DifferingName>,
 }
 
 /// A name that differs between a target and its source.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct DifferingName {
-    /// The name below the directory.
+    /// The path relative to the mirrored directory.
     pub name: String,
     /// `missing`, `not at the source`, `other attributes`, `other hard links` or `other bytes`.
     pub difference: String,
 }
 
 impl MirrorVerifyReport {
-    /// Combines the result of a verification with its figures.
+    /// Combines the result of a verification with its file and byte counts.
     #[must_use]
-    pub fn new(found: &MirrorVerification, work: MirrorWork) -> MirrorVerifyReport {
-        let named =
-            found.named.iter().map(|(name, how)| DifferingName { name: name.to_string(), difference: how.to_string() });
+    pub fn new(verification: &MirrorVerification, work: MirrorWork) -> MirrorVerifyReport {
+        let names = verification
+            .named
+            .iter()
+            .map(|(name, difference)| DifferingName { name: name.to_string(), difference: difference.to_string() });
         MirrorVerifyReport {
-            snapshot_time: rfc3339(found.time),
+            snapshot_time: rfc3339(verification.time),
             files: work.files,
             compared_bytes: work.bytes,
-            differences: found.differences,
-            named: named.collect(),
+            differences: verification.differences,
+            named: names.collect(),
         }
     }
 }
 
 impl From<&MirrorStatus> for MirrorReport {
     fn from(status: &MirrorStatus) -> MirrorReport {
-        let (target, activity) = (status.target(), status.activity.as_ref());
-        let (work, failure) = (activity.and_then(|it| it.work), activity.and_then(|it| it.failure.as_ref()));
+        let target = status.target();
+        let activity = status.activity.as_ref();
+        let work = activity.and_then(|activity| activity.work);
+        let failure = activity.and_then(|activity| activity.failure.as_ref());
         let (users, is_demoted) = match status.mirror.as_ref().map(|mirror| &mirror.role) {
             Some(MirrorRole::Source(source)) => (source.users.iter().cloned().collect(), source.is_demoted),
             _ => (Vec::new(), false),
         };
+
+        // Several states can apply at once, so the arms are in order of priority.
         let state = match (target, work) {
             _ if status.mirror.as_ref().is_some_and(|mirror| mirror.is_unconfirmed) => "unconfirmed",
             (None, _) if is_demoted => "demoted",
@@ -110,7 +116,8 @@ impl From<&MirrorStatus> for MirrorReport {
             (_, Some(work)) if work.is_verification => "verifying",
             (_, Some(_)) => "copying",
         };
-        let verified = target.and_then(|target| target.verified);
+
+        let last_verification = target.and_then(|target| target.verified);
         MirrorReport {
             directory: status.directory.as_ref().map(|name| name.or_root().to_string()),
             inode: status.place.root.0,
@@ -128,8 +135,8 @@ impl From<&MirrorStatus> for MirrorReport {
             done_bytes: work.map(|work| work.bytes),
             error: failure.map(|failure| failure.message.clone()),
             advice: failure.map(|failure| failure.advice.clone()),
-            verified_ago_ms: verified.map(|verdict| whole_milliseconds(status.now.since(verdict.time))),
-            differences: verified.map(|verdict| verdict.differences),
+            verified_ago_ms: last_verification.map(|verdict| whole_milliseconds(status.now.since(verdict.time))),
+            differences: last_verification.map(|verdict| verdict.differences),
         }
     }
 }
@@ -137,9 +144,12 @@ impl From<&MirrorStatus> for MirrorReport {
 /// Describes the progress of a round or a verification.
 #[must_use]
 pub fn mirror_progress(MirrorWork { is_verification, files, bytes, total_files }: MirrorWork) -> String {
-    let files = total_files
-        .map_or(count(files, "file", "files"), |total| format!("{files} of {}", count(total, "file", "files")));
-    format!("{files}, {} {}", ByteCount(bytes), if is_verification { "compared" } else { "copied" })
+    let files = match total_files {
+        Some(total) => format!("{files} of {}", count(total, "file", "files")),
+        None => count(files, "file", "files"),
+    };
+    let verb = if is_verification { "compared" } else { "copied" };
+    format!("{files}, {} {verb}", ByteCount(bytes))
 }
 
 /// Describes the role and the state of a directory in one line.
@@ -147,37 +157,44 @@ pub fn mirror_progress(MirrorWork { is_verification, files, bytes, total_files }
 pub fn mirror_line(status: &MirrorStatus) -> String {
     let MirrorReport { state, users, .. } = status.into();
     let Some(target) = status.target() else { return format!("source for {}, {state}", users.join(", ")) };
-    let lag = target
-        .checkpoint
-        .map_or("no complete round yet".to_owned(), |_| format!("lag {}", span(target.lag(status.now))));
+
+    let lag = if target.checkpoint.is_some() {
+        format!("lag {}", span(target.lag(status.now)))
+    } else {
+        "no complete round yet".to_owned()
+    };
     let work = status.activity.as_ref().and_then(|activity| activity.work);
-    format!("target, {state}, {lag}{}", work.map(|work| format!("; {}", mirror_progress(work))).unwrap_or_default())
+    let progress = work.map(|work| format!("; {}", mirror_progress(work))).unwrap_or_default();
+    format!("target, {state}, {lag}{progress}")
 }
 
-/// Returns all that is known about a mirror, each value with its label.
+/// Returns the details of a mirror as labelled lines of text.
 #[must_use]
 pub fn mirror_details(status: &MirrorStatus) -> Vec<(&'static str, String)> {
     let mut lines = vec![("directory", Some(mirror_name(status))), ("state", Some(mirror_line(status)))];
+
     if let Some(target) = status.target() {
         let MirrorReport { host, error, advice, .. } = status.into();
         let limit = target.pace.bytes_per_second_max.map(|limit| format!(", at most {}/s", ByteCount(limit.get())));
-        let verified = target.verified.map(|verdict| {
+        let last_verification = target.verified.map(|verdict| {
             format!(
                 "{} ago, {}",
                 span(status.now.since(verdict.time)),
                 count(verdict.differences, "difference", "differences")
             )
         });
-        let nowhere = || "no machine; start the service on one that `dfs-cli mirror add` has given the keys".to_owned();
+
+        let no_host = || "no machine; start the service on one that `dfs-cli mirror add` has given the keys".to_owned();
         lines.extend([
             ("source", Some(format!("the cluster {}", target.source.cluster))),
             ("snapshot", target.checkpoint.map(|checkpoint| format!("{} UTC", utc(checkpoint.goal.time)))),
             ("rounds", Some(format!("every {}{}", span(target.pace.interval), limit.unwrap_or_default()))),
-            ("runs on", Some(host.unwrap_or_else(nowhere))),
-            ("verified", verified),
+            ("runs on", Some(host.unwrap_or_else(no_host))),
+            ("verified", last_verification),
             ("last error", error),
             ("what to do", advice),
         ]);
     }
+
     lines.into_iter().filter_map(|(label, text)| Some((label, text?))).collect()
 }

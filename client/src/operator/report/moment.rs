@@ -8,8 +8,10 @@ use std::time::Duration;
 
 /// Formats a time in UTC for people, such as `2026-11-22 08:36:05`.
 pub fn utc(time: impl Into<FileTime>) -> String {
-    let text = rfc3339(time);
-    text.split_at_checked(19).map_or_else(String::new, |(seconds, _)| seconds.replace('T', " "))
+    /// Length of an RFC 3339 time up to its whole seconds.
+    const DATE_TIME_LENGTH: usize = 19;
+
+    rfc3339(time).get(..DATE_TIME_LENGTH).unwrap_or_default().replace('T', " ")
 }
 
 /// Formats a duration in a suitable unit: `850 ms`, `12.3 s`, `4 min 10 s`, `2 h 5 min`, `3 d 4 h`.
@@ -40,10 +42,10 @@ pub fn parse_span(text: &str) -> Result<Duration, InvalidSpan> {
 /// Why a text is not a valid duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSpan {
-    /// It is no duration.
+    /// The text cannot be parsed as a duration.
     #[error(transparent)]
     Time(#[from] InvalidTime),
-    /// It is zero.
+    /// The duration is zero.
     #[error("it must be at least 1ms")]
     Zero,
 }
@@ -53,7 +55,7 @@ pub fn remaining(not_after: WallTime, now: WallTime) -> Duration {
     Duration::from_millis(not_after.0.saturating_sub(now.0))
 }
 
-/// A time that an operator gives.
+/// An absolute or relative time from the command line.
 #[derive(Clone, Copy, Debug)]
 pub enum Moment {
     /// A point in time.
@@ -65,17 +67,17 @@ pub enum Moment {
 /// Parses a time in UTC or an age.
 ///
 /// # Errors
-/// The text is neither.
+/// The text is neither a time nor an age.
 pub fn parse_moment(text: &str) -> Result<Moment, &'static str> {
     let moment = parse_utc(text).map(Moment::At).or_else(|| parse_span(text).ok().map(Moment::Ago));
     moment.ok_or("give a time in UTC, such as 2026-11-22 or \"2026-11-22 08:30\", or an age, such as 12h")
 }
 
 impl Moment {
-    /// Returns how long before `now` this is.
+    /// Returns the time from this moment until `now`.
     ///
     /// # Errors
-    /// It is later. The hint names `option`, which has given it.
+    /// The moment is in the future. The hint names `option`, the argument that it came from.
     pub fn age(self, now: WallTime, option: &str) -> Result<Duration, Failure> {
         match self {
             Moment::Ago(age) => Ok(age),
@@ -113,6 +115,7 @@ mod tests {
         assert_eq!(parse_span("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse_span("30 s"), Ok(Duration::from_secs(30)));
         assert_eq!(parse_span("2min"), Ok(Duration::from_secs(120)));
+
         for text in ["", "3", "s", "0s", "-1s", "1.5s", "3 sec", "99999999999999999999s"] {
             assert!(parse_span(text).is_err(), "{text}");
         }

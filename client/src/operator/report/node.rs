@@ -6,8 +6,7 @@ use dfs_core::build::Build;
 use dfs_core::id::{Incarnation, NodeId, NodeName};
 use dfs_core::liveness::HealthChange;
 use dfs_core::slowness::SlowPeer;
-use dfs_core::wire::metadata::GatewayInfo;
-use dfs_core::wire::metadata::{MemberFault, MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo};
+use dfs_core::wire::metadata::{GatewayInfo, MemberFault, MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -19,39 +18,42 @@ pub struct NodesReport {
     pub metadata: Vec<MetadataNodeReport>,
     /// The storage nodes. The values from heartbeats are null until the leader has received one.
     pub storage: Vec<StorageNodeReport>,
-    /// The S3 gateways that machines run.
+    /// The S3 gateways that run as part of a machine's service.
     pub gateways: Vec<GatewayReport>,
 }
 
 /// An S3 gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct GatewayReport {
-    /// Its name, such as `gateway-1`.
+    /// The gateway's name, such as `gateway-1`.
     pub name: String,
-    /// The name of its machine.
+    /// The machine that runs the gateway.
     pub host: String,
-    /// Its TCP address.
+    /// The gateway's TCP address.
     pub address: SocketAddr,
-    /// `running`, `down`, or `unknown` shortly after an election.
+    /// `running`, `down`, `in maintenance`, or `unknown` shortly after an election.
     pub state: &'static str,
 }
 
 impl From<&GatewayInfo> for GatewayReport {
     fn from(gateway: &GatewayInfo) -> GatewayReport {
-        let (name, state) = (format!("gateway-{}", gateway.address.node), super::words::gateway_state(gateway));
+        let name = format!("gateway-{}", gateway.address.node);
+        let state = super::words::gateway_state(gateway);
         GatewayReport { name, host: gateway.host.clone(), address: gateway.address.address, state }
     }
 }
 
 impl NodesReport {
-    /// Combines what the leader knows about all nodes with the reports of the metadata nodes.
+    /// Combines the leader's view of all nodes with the metadata nodes' own reports.
     #[must_use]
     pub fn new(nodes: &ClusterNodes, members: &MemberDescriptions) -> NodesReport {
-        let member = |node: &MetadataNodeInfo| {
-            MetadataNodeReport::new(node, members.get(&node.address.node).map(|member| member.build))
+        let metadata_report = |node: &MetadataNodeInfo| {
+            let build = members.get(&node.address.node).map(|member| member.build);
+            MetadataNodeReport::new(node, build)
         };
+
         NodesReport {
-            metadata: nodes.metadata.iter().map(member).collect(),
+            metadata: nodes.metadata.iter().map(metadata_report).collect(),
             storage: nodes.storage.iter().map(StorageNodeReport::from).collect(),
             gateways: nodes.gateways.iter().map(GatewayReport::from).collect(),
         }
@@ -63,7 +65,7 @@ impl NodesReport {
 pub struct MetadataNodeReport {
     /// The name, such as `metadata-1`.
     pub name: String,
-    /// The number in the name.
+    /// The node's id, which is the number in its name.
     #[schemars(with = "u64")]
     pub id: NodeId,
     /// Where the node listens.
@@ -80,7 +82,7 @@ pub struct MetadataNodeReport {
     pub votes: bool,
     /// What is wrong with the node: `disk hangs`, `stalled`, `has lost entries` or `runs twice`. `status` explains it.
     pub fault: Option<&'static str>,
-    /// The name of its machine, if it runs in the service of one.
+    /// The node's machine, if the node runs as part of a machine's service.
     pub host: Option<String>,
     /// The version of the node's program.
     pub version: Option<String>,
@@ -114,7 +116,7 @@ impl MetadataNodeReport {
 pub struct StorageNodeReport {
     /// The name, such as `storage-1`.
     pub name: String,
-    /// The number in the name.
+    /// The node's id, which is the number in its name.
     #[schemars(with = "u64")]
     pub id: NodeId,
     /// Where the node listens.
@@ -138,7 +140,7 @@ pub struct StorageNodeReport {
     pub chunks: Option<u64>,
     /// Number of replicas that the node still has to send to others.
     pub pending_copies: Option<u64>,
-    /// Number of chunks from before a recovery of the metadata, which does not know them. They are kept.
+    /// Number of chunks that the metadata no longer knows after a recovery. The node keeps them.
     pub unknown_chunks: Option<u64>,
     /// The name of the zone, or empty.
     pub zone: String,
@@ -146,13 +148,13 @@ pub struct StorageNodeReport {
     pub rack: String,
     /// The name of the host.
     pub host: String,
-    /// Number of errors of the disk since the node started.
+    /// Number of disk errors since the node started.
     pub disk_errors: Option<u64>,
-    /// Its disk, such as `h4:/mnt/disk1`, if it runs in the service of a machine.
+    /// The node's disk, such as `h4:/mnt/disk1`, if the node runs as part of a machine's service.
     pub disk: Option<String>,
-    /// The devices of that disk with their serial numbers, if they are known.
+    /// The disk's block devices with their serial numbers, if they are known.
     pub device: Option<String>,
-    /// How that disk has failed, if it has.
+    /// The disk's fault, if it has failed.
     pub disk_fault: Option<String>,
     /// `active`, `maintenance`, `draining` or `removed`.
     pub mode: String,
@@ -170,7 +172,8 @@ pub struct StorageNodeReport {
 
 impl From<&StorageNodeInfo> for StorageNodeReport {
     fn from(node: &StorageNodeInfo) -> StorageNodeReport {
-        let build = Some(node.build);
+        let device = node.disk.as_ref().map(|host_disk| host_disk.disk.device.clone());
+
         StorageNodeReport {
             name: NodeName::storage(node.address.node).to_string(),
             id: node.address.node,
@@ -190,14 +193,14 @@ impl From<&StorageNodeInfo> for StorageNodeReport {
             host: node.location.host.clone(),
             disk_errors: node.load.map(|load| load.disk_errors),
             disk: node.disk.as_ref().map(ToString::to_string),
-            device: node.disk.as_ref().map(|it| it.disk.device.clone()).filter(|device| !device.is_empty()),
+            device: device.filter(|device| !device.is_empty()),
             disk_fault: node.disk_fault().map(ToString::to_string),
             mode: node.mode.to_string(),
             read_only: node.load.map(|load| load.refuses_chunks),
             slow: node.slow,
             unreachable: node.unreachable.is_some(),
-            version: build.map(|build| build.version.to_string()),
-            commit: build.and_then(|build| build.commit).map(|commit| commit.to_string()),
+            version: Some(node.build.version.to_string()),
+            commit: node.build.commit.map(|commit| commit.to_string()),
         }
     }
 }
@@ -229,7 +232,11 @@ impl NodeDetailReport {
             node: node.into(),
             active_writes: node.load.map(|load| load.writes),
             active_reads: node.load.map(|load| load.reads),
-            reported_slow_by: node.slow_for.iter().map(|(by, peer)| SlownessReport::new(*by, peer)).collect(),
+            reported_slow_by: node
+                .slow_for
+                .iter()
+                .map(|(observer, peer)| SlownessReport::new(*observer, peer))
+                .collect(),
             history: history.changes.iter().map(HealthChangeReport::from).collect(),
             process,
         }))
@@ -258,33 +265,33 @@ pub struct StorageDetailReport {
     pub active_reads: Option<u32>,
     /// The storage nodes that report this one as slow, with what they measured.
     pub reported_slow_by: Vec<SlownessReport>,
-    /// The changes of its state since the leader was elected.
+    /// The node's state changes since the leader was elected.
     pub history: Vec<HealthChangeReport>,
     /// What the node reports about itself.
     pub process: ProcessReport,
 }
 
-/// What a storage node has measured of a slow peer.
+/// A storage node's measurements of a slow peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct SlownessReport {
-    /// The node that has measured.
+    /// The node that took the measurements.
     pub name: String,
     /// Time from sending the last byte of a replica to the confirmation that it is durable.
     pub copy_ms: u32,
-    /// The same for the other peers.
+    /// The usual `copy_ms` of the measuring node's other peers.
     pub usual_copy_ms: u32,
     /// The round-trip time of the network.
     pub round_trip_ms: u32,
-    /// The same for the other peers.
+    /// The usual `round_trip_ms` of the measuring node's other peers.
     pub usual_round_trip_ms: u32,
 }
 
 impl SlownessReport {
-    /// Describes the measurements of the storage node `by`.
+    /// Describes the measurements of the storage node `observer`.
     #[must_use]
-    pub fn new(by: NodeId, peer: &SlowPeer) -> SlownessReport {
+    pub fn new(observer: NodeId, peer: &SlowPeer) -> SlownessReport {
         SlownessReport {
-            name: NodeName::storage(by).to_string(),
+            name: NodeName::storage(observer).to_string(),
             copy_ms: peer.times.copy_ms,
             usual_copy_ms: peer.usual.copy_ms,
             round_trip_ms: peer.times.round_trip_ms,
@@ -296,7 +303,7 @@ impl SlownessReport {
 /// A change of a storage node's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct HealthChangeReport {
-    /// When the state changed, by the clock of the cluster.
+    /// When the state changed, in cluster time.
     pub cluster_time_ms: u64,
     /// The old state.
     pub from: String,

@@ -40,7 +40,7 @@ pub struct ProcessReport {
     pub cpu_ms: Option<u64>,
     /// The resident memory of the process.
     pub memory_bytes: Option<u64>,
-    /// The most resident memory that the process has had.
+    /// The peak resident memory of the process.
     pub memory_peak_bytes: Option<u64>,
     /// The address of the Prometheus endpoint.
     pub metrics: Option<SocketAddr>,
@@ -49,11 +49,12 @@ pub struct ProcessReport {
 }
 
 impl ProcessReport {
-    /// Describes a node from its reply, or from the reason why there is none.
+    /// Describes a node's process from its reply, or from the request's error message.
     #[must_use]
     pub fn new(name: NodeName, address: SocketAddr, reply: Result<&NodeDescription, &str>) -> ProcessReport {
         let description = reply.ok();
         let usage = description.and_then(|description| description.process);
+
         ProcessReport {
             name: name.to_string(),
             address,
@@ -108,7 +109,7 @@ pub struct LeaderlessReport {
     pub diagnosis: DiagnosisReport,
     /// The id of the cluster.
     pub cluster: Option<String>,
-    /// Always null, which distinguishes this report from that of a cluster with a leader.
+    /// Always null. Scripts can test this field to detect a cluster without a leader.
     pub leader: (),
     /// The Raft term.
     pub term: u64,
@@ -123,7 +124,7 @@ pub struct LeaderlessReport {
 }
 
 impl LeaderlessReport {
-    /// Combines what one metadata node knows about the cluster with the reports of all metadata nodes.
+    /// Combines one metadata node's view of the cluster with all metadata nodes' reports.
     #[must_use]
     pub fn new(leadership: &Leadership, diagnosis: &Diagnosis, metadata: Vec<ProcessReport>) -> LeaderlessReport {
         LeaderlessReport {

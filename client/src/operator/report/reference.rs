@@ -4,10 +4,10 @@ use dfs_core::wire::metadata::ReferenceRole;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The kind of a reference, and what tells it apart from others of the same name.
+/// The kind of a reference, and the ids that distinguish it from others with the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ReferenceReport {
-    /// What it is: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or `snapshot`.
+    /// The kind of reference: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or `snapshot`.
     #[serde(rename = "keeper")]
     pub reference: Option<&'static str>,
     /// The S3 version id of an older version.
@@ -16,7 +16,7 @@ pub struct ReferenceReport {
     pub upload_id: Option<String>,
     /// The number of a part.
     pub part: Option<u16>,
-    /// A session that keeps a held file.
+    /// For a held file: the id of a session that holds it open.
     pub session: Option<u64>,
 }
 
@@ -41,13 +41,13 @@ impl From<ReferenceRole> for ReferenceReport {
 /// One line of the output of `give-up`.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct GiveUpReport {
-    /// The whole name.
+    /// The reference's full path.
     pub name: String,
     /// The reference.
     #[serde(flatten)]
     pub reference: ReferenceReport,
-    /// Number of its chunks without a live replica.
+    /// Number of the reference's chunks that have no live replica.
     pub unavailable_chunks: u64,
-    /// What has become of it: `deleted`, `discarded`, `locked`, `expires` or `not_lost`. Null with `--dry-run`.
+    /// The outcome: `deleted`, `discarded`, `locked`, `expires` or `not_lost`. Null with `--dry-run`.
     pub result: Option<&'static str>,
 }

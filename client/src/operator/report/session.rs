@@ -11,25 +11,25 @@ use serde::Serialize;
 pub struct SessionReport {
     /// The id of the session.
     pub session: u64,
-    /// The name in the certificate of its client.
+    /// The name in the client's certificate.
     pub user: String,
-    /// The host and the mount point, as the mount has reported them.
+    /// The host and the mount point, as reported by the mount.
     pub label: String,
-    /// When it was opened, as in RFC 3339.
+    /// When the session was opened, as in RFC 3339.
     pub opened: String,
-    /// The files that it locks or holds.
+    /// The files that the session locks or holds open.
     pub files: Vec<ClaimReport>,
 }
 
 /// A file that a session locks or holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ClaimReport {
-    /// The id of its inode.
+    /// The file's inode id.
     pub id: u64,
-    /// A name that it has or had.
+    /// A current or former name of the file.
     #[schemars(with = "String")]
     pub name: FileName,
-    /// True if it has no name any more.
+    /// True if all names of the file were deleted.
     pub deleted: bool,
     /// The locks; empty for a deleted file that is only open.
     pub locks: Vec<LockReport>,
@@ -44,29 +44,30 @@ pub struct LockReport {
     pub mode: &'static str,
     /// The offset of the first locked byte.
     pub offset: u64,
-    /// The number of locked bytes; null for all that follow.
+    /// The number of locked bytes; null if the lock extends to the end of the file.
     pub length: Option<u64>,
-    /// The id of the process that has taken the lock, on its machine.
+    /// The id of the process that took the lock, on the mount's machine.
     pub process: u32,
 }
 
 impl SessionReport {
-    /// Describes a session with its claims.
+    /// Describes a session with the files that it locks or holds open.
     #[must_use]
     pub fn new(session: SessionInfo, claims: Vec<ClaimInfo>) -> SessionReport {
-        let file = |ClaimInfo { inode, name, is_linked, locks }| ClaimReport {
+        let claim_report = |ClaimInfo { inode, name, is_linked, locks }| ClaimReport {
             id: inode.0,
             name,
             deleted: !is_linked,
             locks: locks.into_iter().map(LockReport::from).collect(),
         };
+
         let SessionInfo { id, user, label, opened, .. } = session;
         SessionReport {
             session: id.0,
             user,
             label,
             opened: rfc3339(opened),
-            files: claims.into_iter().map(file).collect(),
+            files: claims.into_iter().map(claim_report).collect(),
         }
     }
 }

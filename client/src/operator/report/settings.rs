@@ -9,7 +9,7 @@ use serde::Serialize;
 pub struct SettingsReport {
     /// The settings.
     pub settings: Vec<SettingReport>,
-    /// Number of durable replicas that a successful upload has of each chunk.
+    /// Number of durable replicas that each chunk needs before an upload succeeds.
     pub write_quorum: u8,
 }
 
@@ -28,7 +28,7 @@ impl From<&ClusterSettings> for SettingsReport {
 pub struct SettingReport {
     /// The name of the setting.
     pub key: &'static str,
-    /// The present value.
+    /// The current value.
     pub value: u64,
     /// The default value.
     pub default: u64,

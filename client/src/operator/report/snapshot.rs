@@ -9,47 +9,49 @@ use std::fmt;
 /// A directory with snapshots or a schedule.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct SnapshotRootReport {
-    /// Its whole name, or `/`.
+    /// The directory's full path, or `/`.
     pub directory: String,
-    /// The number of hours of which its schedule keeps a snapshot.
+    /// Number of hourly snapshots that the schedule keeps.
     pub hourly: u16,
-    /// The same for days.
+    /// Number of daily snapshots that the schedule keeps.
     pub daily: u16,
-    /// The same for weeks.
+    /// Number of weekly snapshots that the schedule keeps.
     pub weekly: u16,
-    /// The same for months.
+    /// Number of monthly snapshots that the schedule keeps.
     pub monthly: u16,
-    /// The stored bytes that nothing but snapshots keeps, without replicas. Quotas do not count them.
+    /// The bytes that only snapshots still use, before replication. Quotas do not count them.
     pub kept_bytes: u64,
-    /// Its snapshots, the oldest first.
+    /// The directory's snapshots, oldest first.
     pub snapshots: Vec<SnapshotReport>,
 }
 
 /// A snapshot.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct SnapshotReport {
-    /// Its name.
+    /// The snapshot's name.
     pub name: String,
-    /// A decimal number that no other snapshot has, also none that had this name before.
+    /// A unique decimal id. A later snapshot with the same name gets a different one.
     pub id: String,
-    /// When it was taken, in RFC 3339.
+    /// When the snapshot was taken, as in RFC 3339.
     pub time: String,
-    /// Who has taken it; null for the schedule.
+    /// The user who took the snapshot; null for a scheduled snapshot.
     pub by: Option<String>,
-    /// True if it cannot be deleted until an administrator releases it.
+    /// True if the snapshot cannot be deleted until an administrator releases it.
     pub held: bool,
-    /// Number of names of files in it.
+    /// Number of files in the snapshot. Each hard link counts separately.
     pub files: u64,
-    /// The size of these files.
+    /// The total size of the snapshot's files.
     pub size_bytes: u64,
 }
 
 /// One difference between two states of a directory.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct DifferenceReport {
-    /// `+` for an added name, `-` for a removed one, `M` for other bytes or attributes, and `R` for a move.
+    /// `+` for an added name, `-` for a removed one, `M` for modified bytes or attributes, and `R` for a move.
     pub change: &'static str,
-    /// The name below the directory. That of a directory ends with a slash, and the directory itself is `./`.
+    /// The path relative to the compared directory, which itself is `./`.
+    ///
+    /// The path of a directory ends with a slash.
     pub name: String,
     /// The name before a move; otherwise null.
     pub from: Option<String>,
@@ -94,7 +96,9 @@ impl From<Difference> for DifferenceReport {
             DifferenceKind::Modified => ("M", None),
             DifferenceKind::Renamed(from) => ("R", Some(from.to_string())),
         };
-        DifferenceReport { change, name: if name.is_empty() { "./".to_owned() } else { name.to_string() }, from }
+
+        let name = if name.is_empty() { "./".to_owned() } else { name.to_string() };
+        DifferenceReport { change, name, from }
     }
 }
 

@@ -25,15 +25,15 @@ pub struct StatusReport {
     pub metadata: MetadataStatus,
     /// The storage nodes.
     pub storage: StorageStatus,
-    /// The S3 gateways that machines run.
+    /// The S3 gateways that run as part of a machine's service.
     pub gateways: Vec<super::node::GatewayReport>,
-    /// The directories with a role in a mirror; the 64 worst ones if there are more.
+    /// The sources and targets of mirrors. Only the 64 in the worst state are listed.
     pub mirrors: Vec<super::MirrorReport>,
     /// The backups of the metadata.
     pub backups: BackupStatus,
     /// Number of files.
     pub files: u64,
-    /// Their total size.
+    /// The total size of the files.
     pub file_bytes: u64,
     /// Number of chunks, including those of open uploads and of the trash.
     pub chunks: u64,
@@ -41,11 +41,11 @@ pub struct StatusReport {
     pub open_uploads: u64,
     /// The size of the deleted and replaced files that can still be restored.
     pub restorable_bytes: u64,
-    /// The size of what nothing but snapshots keeps.
+    /// The size of the data that only snapshots still use.
     pub snapshot_bytes: u64,
     /// The size of the blobs that no file uses any more, and that storage nodes have not deleted yet.
     pub pending_deletion_bytes: u64,
-    /// The space on the storage nodes of files that a recovery of the metadata has lost.
+    /// The space that storage nodes still use for files lost in a metadata recovery.
     pub unknown_bytes: u64,
     /// What the deletion of unused blobs waits for, in words: a backup, repair or a storage node; null if nothing is
     /// known.
@@ -62,7 +62,7 @@ pub struct StatusReport {
     pub domains: DomainCounts,
     /// The progress of rebalancing.
     pub balance: BalanceStatus,
-    /// Number of replicas that uploads have left to the storage nodes to make.
+    /// Number of replicas of uploaded chunks that storage nodes still have to make.
     pub pending_copies: u64,
     /// The progress of repair; null while a new leader waits for storage nodes to report.
     pub repair: Option<RepairStatus>,
@@ -71,11 +71,12 @@ pub struct StatusReport {
 }
 
 impl StatusReport {
-    /// Combines the summary of the leader with the verdict on it.
+    /// Combines the leader's summary with its diagnosis.
     #[must_use]
     pub fn new(summary: &ClusterSummary, diagnosis: &Diagnosis) -> StatusReport {
         let has_storage = summary.storage_alive > 0;
         let [zones, racks, hosts] = summary.domains;
+
         StatusReport {
             cluster: summary.cluster.to_string(),
             diagnosis: diagnosis.into(),
@@ -100,8 +101,8 @@ impl StatusReport {
             replication: summary.replication,
             domains: DomainCounts { zones, racks, hosts },
             balance: BalanceStatus {
-                left_bytes: summary.repair.balance_left.map(|left| left.bytes),
-                eta_ms: summary.repair.balance_left.map(|left| dfs_core::time::whole_milliseconds(left.time)),
+                left_bytes: summary.repair.balance_left.map(|backlog| backlog.bytes),
+                eta_ms: summary.repair.balance_left.map(|backlog| whole_milliseconds(backlog.time)),
                 ..summary.repair.balance.into()
             },
             pending_copies: summary.pending_copies,
@@ -138,15 +139,15 @@ impl From<&ClusterSummary> for LeaderStatus {
 /// The state of the metadata nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct MetadataStatus {
-    /// Number of all metadata nodes.
+    /// The total number of metadata nodes.
     pub nodes: u32,
     /// Number of nodes that respond to the leader.
     pub responding: u32,
-    /// The names of the other nodes.
+    /// The names of the nodes that do not respond to the leader.
     pub not_responding: Vec<String>,
     /// The nodes that have no vote yet, because they lost their disk.
     pub catching_up: Vec<String>,
-    /// The nodes whose metadata differs from that of the rest, because of a bug or a defective machine.
+    /// The nodes whose metadata has diverged, because of a bug or a defective machine.
     pub differing: Vec<String>,
 }
 
@@ -156,6 +157,7 @@ impl From<&ClusterSummary> for MetadataStatus {
             let nodes = summary.metadata_troubled.iter().filter(|node| is_listed(node));
             nodes.map(|node| NodeName::metadata(node.address.node).to_string()).collect()
         };
+
         MetadataStatus {
             nodes: summary.metadata_nodes,
             responding: summary.metadata_responding,
@@ -169,17 +171,17 @@ impl From<&ClusterSummary> for MetadataStatus {
 /// The state of the storage nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct StorageStatus {
-    /// Number of all storage nodes.
+    /// The total number of storage nodes.
     pub nodes: u32,
     /// Number of nodes that send heartbeats.
     pub alive: u32,
-    /// Number of nodes that get no new work.
+    /// Number of nodes that missed recent heartbeats, and get no new work.
     pub suspect: u32,
-    /// Number of nodes whose replicas do not count.
+    /// Number of nodes that were declared dead. Their replicas no longer count.
     pub dead: u32,
-    /// The first nodes that have a problem.
+    /// The nodes that have a problem. The list may be truncated.
     pub unhealthy: Vec<UnhealthyNodeReport>,
-    /// Number of other nodes that have a problem.
+    /// Number of nodes with a problem that `unhealthy` omits.
     pub unhealthy_omitted: u32,
 }
 
@@ -187,6 +189,7 @@ impl From<&ClusterSummary> for StorageStatus {
     fn from(summary: &ClusterSummary) -> StorageStatus {
         let unhealthy =
             summary.storage_troubled.iter().map(|node| UnhealthyNodeReport::new(node, summary.cluster_time));
+
         StorageStatus {
             nodes: summary.storage_nodes,
             alive: summary.storage_alive,
@@ -258,9 +261,9 @@ pub struct SpaceStatus {
     pub total_bytes: u64,
     /// The free space.
     pub free_bytes: u64,
-    /// The space of the disks that cannot be used, because the nodes in `limited_by` are full first.
+    /// The disk space that cannot be used, because the nodes in `limited_by` fill up first.
     pub stranded_bytes: u64,
-    /// The storage nodes that are full first.
+    /// The storage nodes that will fill up first.
     pub limited_by: Vec<String>,
 }
 
@@ -293,11 +296,11 @@ pub struct BalanceStatus {
     pub state: &'static str,
     /// Number of replicas that were moved.
     pub moves: u64,
-    /// Their total size.
+    /// The total size of the moved replicas.
     pub bytes: u64,
     /// An estimate of the bytes that still have to move.
     pub left_bytes: Option<u64>,
-    /// An estimate of the time that this takes.
+    /// The estimated time until rebalancing finishes.
     pub eta_ms: Option<u64>,
 }
 
@@ -328,15 +331,15 @@ pub struct RepairStatus {
     pub unavailable_files: u64,
     /// Number of replicas to make.
     pub missing_copies: u64,
-    /// Their total size.
+    /// The total size of the missing replicas.
     pub missing_bytes: u64,
-    /// True if more is missing than the leader tracks, so that the numbers are too low.
+    /// True if more replicas are missing than the leader tracks. The counts are then too low.
     pub truncated: bool,
     /// Number of replicas that are being made.
     pub copies_in_progress: u64,
     /// Number of replicas that were made since the leader was elected.
     pub copies_made: u64,
-    /// Number of orders that have failed since the leader was elected.
+    /// Number of attempts to make a replica that failed since the leader was elected.
     pub copies_failed: u64,
     /// The estimated time until no replica is missing.
     pub eta_ms: Option<u64>,
@@ -348,6 +351,7 @@ impl From<&RepairSummary> for RepairStatus {
     fn from(repair: &RepairSummary) -> RepairStatus {
         let waiting = repair.held_back.iter();
         let waiting = waiting.map(|(reason, chunks)| WaitingChunks { reason: reason.to_string(), chunks: *chunks });
+
         RepairStatus {
             last_scan_ms: repair.swept.map(whole_milliseconds),
             under_replicated_chunks: repair.chunks_below,

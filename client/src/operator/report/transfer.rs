@@ -42,6 +42,6 @@ pub struct TransferTotalsReport {
     pub bytes: u64,
     /// Number of bytes that interrupted runs had already transferred.
     pub resumed_bytes: u64,
-    /// Why not all files were tried.
+    /// The error that stopped the command before it had tried all files.
     pub error: Option<String>,
 }

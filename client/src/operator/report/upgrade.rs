@@ -13,7 +13,7 @@ pub struct UpgradeReport {
     pub level: u16,
     /// The level that `upgrade finalize` would set. Null if no node supports a higher one.
     pub next_level: Option<u16>,
-    /// The names of the nodes that are not known to support that level.
+    /// The names of the nodes that are not known to support `next_level`.
     pub lacking: Vec<String>,
     /// All nodes that are not removed.
     pub nodes: Vec<NodeBuildReport>,
@@ -24,13 +24,13 @@ pub struct UpgradeReport {
 pub struct NodeBuildReport {
     /// The name of the node.
     pub name: String,
-    /// The version of its program.
+    /// The version of the node's program.
     pub version: Option<String>,
-    /// The git commit of its program.
+    /// The git commit of the node's program.
     pub commit: Option<String>,
-    /// The lowest format level that it supports.
+    /// The lowest format level that the node supports.
     pub oldest_level: Option<u16>,
-    /// The highest format level that it supports.
+    /// The highest format level that the node supports.
     pub newest_level: Option<u16>,
 }
 
@@ -43,6 +43,7 @@ impl From<&UpgradeStatus> for UpgradeReport {
             oldest_level: build.map(|build| build.levels.oldest.0),
             newest_level: build.map(|build| build.levels.newest.0),
         };
+
         UpgradeReport {
             level: status.level.0,
             next_level: status.next_level().map(|level| level.0),

@@ -8,55 +8,60 @@ use serde::Serialize;
 /// The usage of a directory with everything below it, or of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct UsageReport {
-    /// The whole name. That of a directory ends with a slash, and that of the root is `/`.
+    /// The full path. A directory's path ends with a slash, and the root is `/`.
     pub name: String,
-    /// The size of the blobs that the files use, without replicas. Quotas limit this number.
+    /// The size of the blobs that the files use, before replication. Quotas limit this number.
     pub stored_bytes: u64,
-    /// The size of the files, with their holes.
+    /// The size of the files, including their holes.
     pub size_bytes: u64,
-    /// Number of names of files.
+    /// Number of files. Each hard link counts separately.
     pub files: u64,
-    /// Number of directories below it.
+    /// Number of subdirectories at any depth.
     pub directories: u64,
-    /// The stored bytes of its older versions, parts and held files. Quotas count them too. Null unless it is a bucket, or has a
-    /// quota or grants; `du --keepers` works for every directory.
+    /// The stored bytes of older versions, parts and held files. Quotas count them too.
+    ///
+    /// Null unless the directory is a bucket, or has a quota or grants. `du --keepers` works for every directory.
     pub kept_bytes: Option<u64>,
-    /// The bytes that its open uploads have reserved. Null in the same cases.
+    /// The bytes that open uploads have reserved. Null if `kept_bytes` is null.
     pub reserved_bytes: Option<u64>,
-    /// The stored bytes of its trash. Null in the same cases.
+    /// The stored bytes in the directory's trash. Null if `kept_bytes` is null.
     pub trash_bytes: Option<u64>,
-    /// Its own quota of stored bytes.
+    /// The directory's own quota of stored bytes.
     pub limit_bytes: Option<u64>,
-    /// Its own quota of files and directories.
+    /// The directory's own quota of files and directories.
     pub limit_files: Option<u64>,
 }
 
 /// A quota, and what counts against it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct QuotaReport {
-    /// The whole name of the directory, with a slash at the end.
+    /// The directory's full path, with a slash at the end.
     pub directory: String,
-    /// The id of its inode.
+    /// The directory's inode id.
     pub id: u64,
-    /// Present for the quota of a user. The limits and the sums then are those of the home and all buckets of this user.
+    /// The user, if this is a user's quota.
+    ///
+    /// The limits and totals then cover the user's home directory and all of the user's buckets.
     pub user: Option<String>,
-    /// The limit for the data of files, without replicas.
+    /// The limit for file data, before replication.
     pub limit_bytes: Option<u64>,
-    /// The bytes that edited files keep stored without using them. They may reach twice the limit.
+    /// The stored bytes that edited files no longer use. They may reach twice the limit.
     pub unused_bytes: u64,
-    /// The data of its files, including older versions, parts, and deleted files that mounts hold.
+    /// The size of the file data, including older versions, parts, and deleted files that mounts hold open.
     pub used_bytes: u64,
     /// The bytes that unfinished uploads have reserved.
     pub reserved_bytes: u64,
     /// The limit for files and directories.
     pub limit_files: Option<u64>,
-    /// Number of its files and directories.
+    /// Number of files and directories that count against the limit.
     pub used_files: u64,
     /// Number of unfinished uploads. Each reserves one file.
     pub reserved_files: u64,
-    /// The stored bytes of its deleted and replaced files. They do not count against the limit.
+    /// The stored bytes of deleted and replaced files. They do not count against the limit.
     pub trash_bytes: u64,
-    /// How much of the fuller limit is used or reserved. It can be above 100.
+    /// The used or reserved percentage of the byte or file limit, whichever is higher.
+    ///
+    /// It can exceed 100.
     pub percent: u64,
 }
 
@@ -65,19 +70,18 @@ impl UsageReport {
     #[must_use]
     pub fn new(name: &NameBytes, usage: &Usage) -> UsageReport {
         let Usage { files, directories, bytes, stored_bytes, quota, unnamed, .. } = *usage;
-        let name = name.or_root().to_string();
-        let (limit_bytes, limit_files) = (quota.bytes, quota.files);
+
         UsageReport {
-            name,
+            name: name.or_root().to_string(),
             stored_bytes,
             size_bytes: bytes,
             files,
             directories,
-            kept_bytes: unnamed.map(|it| it.kept_bytes),
-            reserved_bytes: unnamed.map(|it| it.reserved_bytes),
-            trash_bytes: unnamed.map(|it| it.trash_bytes),
-            limit_bytes,
-            limit_files,
+            kept_bytes: unnamed.map(|totals| totals.kept_bytes),
+            reserved_bytes: unnamed.map(|totals| totals.reserved_bytes),
+            trash_bytes: unnamed.map(|totals| totals.trash_bytes),
+            limit_bytes: quota.bytes,
+            limit_files: quota.files,
         }
     }
 }

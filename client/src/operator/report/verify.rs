@@ -7,30 +7,32 @@ use dfs_core::name::FileName;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// What a verification has found, in total and for each node and file.
+/// The results of a verification, in total and for each node and file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct VerifyReport {
     /// Number of files that were verified.
     pub files: u64,
-    /// Number of older versions, parts, held files, files in the trash or with displaced bytes, and open uploads that were
-    /// verified. Null if the metadata leader runs release 0.1.0, which cannot list them.
+    /// Number of other references that were verified.
+    ///
+    /// These are older versions, parts, held files, the trash, displaced bytes and open uploads. Null if the metadata leader runs release 0.1.0, which cannot list them.
     #[serde(rename = "other_keepers")]
     pub other_references: Option<u64>,
-    /// Number of those that were skipped, because the caller may not read them.
+    /// Number of references that were skipped, because the caller may not read them.
     #[serde(rename = "denied_keepers")]
     pub denied_references: u64,
-    /// Number of files that others deleted meanwhile, and that can no longer be restored.
+    /// Number of files that other clients permanently deleted during the verification.
     pub deleted_files: u64,
     /// The total size of the files whose replicas were checked.
     pub file_bytes: u64,
-    /// Number of chunks of these files.
+    /// Number of chunks in the checked files.
     pub chunks: u64,
     /// Number of chunks without an intact replica.
     pub lost_chunks: u64,
-    /// Number of further such chunks, whose references are given up.
+    /// Number of lost chunks whose references were abandoned. `lost_chunks` excludes them.
     pub given_up_chunks: u64,
-    /// Number of replicas that uploads or repair have yet to make, also in place of those that an earlier `verify` has
-    /// reported.
+    /// Number of replicas that uploads or repair still have to make.
+    ///
+    /// This includes replacements for the bad replicas that an earlier `verify` reported.
     pub copies_to_make: u64,
     /// The replicas on all nodes.
     #[serde(flatten)]
@@ -48,31 +50,32 @@ pub struct VerifyReport {
 impl VerifyReport {
     /// Describes the results so far. `error` is the reason if the verification ended early.
     #[must_use]
-    pub fn new(found: &VerificationReport, error: Option<&str>) -> VerifyReport {
-        let nodes = found.nodes.iter().map(|(node, counts)| CheckedNode {
+    pub fn new(results: &VerificationReport, error: Option<&str>) -> VerifyReport {
+        let nodes = results.nodes.iter().map(|(node, counts)| CheckedNode {
             name: NodeName::storage(*node).to_string(),
             replicas: (*counts).into(),
         });
+
         VerifyReport {
-            files: found.files,
-            other_references: (!found.is_partial).then(|| found.others.values().sum()),
-            denied_references: found.denied,
-            given_up_chunks: found.given_up_chunks,
-            deleted_files: found.gone,
-            file_bytes: found.bytes,
-            chunks: found.chunks,
-            lost_chunks: found.lost_chunks,
-            copies_to_make: found.copies_to_make,
-            replicas: found.copies().into(),
+            files: results.files,
+            other_references: if results.is_partial { None } else { Some(results.others.values().sum()) },
+            denied_references: results.denied,
+            given_up_chunks: results.given_up_chunks,
+            deleted_files: results.gone,
+            file_bytes: results.bytes,
+            chunks: results.chunks,
+            lost_chunks: results.lost_chunks,
+            copies_to_make: results.copies_to_make,
+            replicas: results.copies().into(),
             nodes: nodes.collect(),
-            affected_files: found.affected.iter().map(AffectedFileReport::from).collect(),
-            affected_files_omitted: found.affected_files - found.affected.len() as u64,
+            affected_files: results.affected.iter().map(AffectedFileReport::from).collect(),
+            affected_files_omitted: results.affected_files - results.affected.len() as u64,
             error: error.map(str::to_owned),
         }
     }
 }
 
-/// How many replicas are in which state.
+/// The number of replicas in each state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct CheckedReplicas {
     /// Number of replicas that were checked, including the damaged and missing ones.
@@ -104,7 +107,7 @@ impl From<CopyCounts> for CheckedReplicas {
 pub struct CheckedNode {
     /// The name of the node.
     pub name: String,
-    /// Its replicas.
+    /// The state of the node's replicas.
     #[serde(flatten)]
     pub replicas: CheckedReplicas,
 }
@@ -118,7 +121,7 @@ pub struct AffectedFileReport {
     /// The inode number; null for an open upload.
     #[schemars(with = "Option<u64>")]
     pub id: Option<InodeId>,
-    /// What it is.
+    /// The kind of reference.
     #[serde(flatten)]
     pub reference: ReferenceReport,
     /// Number of damaged replicas.

@@ -1,4 +1,4 @@
-//! The answers of `why`. The names of their fields are the labels of the text.
+//! The reports of the `why` command. The text output uses the field names as labels.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -9,36 +9,36 @@ use serde::Serialize;
 pub enum WhyReport {
     /// A chunk.
     Chunk(ChunkAnswer),
-    /// A file, with its chunk that is in the worst state.
+    /// A file, with its least healthy chunk.
     File {
         /// The name and the size of the file.
         file: Vec<String>,
-        /// That chunk.
+        /// The file's least healthy chunk.
         #[serde(flatten)]
         worst: ChunkAnswer,
-        /// The older versions, parts, files in the trash and open uploads of its name that lack replicas.
+        /// The older versions, parts, deleted files and open uploads that have this name and lack replicas.
         others: Vec<String>,
     },
-    /// A file that is empty or one hole.
+    /// A file that is empty, or consists of a single hole.
     FileWithoutChunks {
         /// The name of the file, and why it needs no storage node.
         file: Vec<String>,
-        /// The other references of its name that lack replicas.
+        /// The other references that have this name and lack replicas.
         others: Vec<String>,
     },
     /// A storage node.
     Node {
         /// The location and the state of the node.
         node: Vec<String>,
-        /// How full its disk is, and its errors; empty if the leader has no heartbeat.
+        /// The disk's usage and errors; empty if the leader has received no heartbeat.
         disk: Vec<String>,
         /// How many chunks depend on the node.
         chunks: Vec<String>,
-        /// What to do.
+        /// The recommended next step.
         next: Vec<String>,
         /// The latest events about the node.
         events: Vec<String>,
-        /// The latest changes of replicas that concern the node.
+        /// The latest replica changes that involve the node.
         receipts: Vec<String>,
     },
 }
@@ -48,20 +48,21 @@ pub enum WhyReport {
 pub struct ChunkAnswer {
     /// The name of the chunk, and how many live replicas it has.
     pub chunk: Vec<String>,
-    /// The first files, older versions and other references that need its blob.
+    /// The first few files, older versions and other references that use the chunk's blob.
     #[serde(rename = "keepers")]
     pub references: Vec<String>,
-    /// What its repair waits for; empty if it does not wait.
+    /// What the chunk's repair is waiting for; empty if it is not waiting.
     pub waits: Vec<String>,
-    /// What to do.
+    /// The recommended next step.
     pub next: Vec<String>,
-    /// The storage nodes, each with whether it has a replica or why not.
+    /// One line for each storage node, saying that it has a replica or why it has none.
     pub nodes: Vec<String>,
-    /// The latest changes of its replicas.
+    /// The latest changes to the chunk's replicas.
     pub receipts: Vec<String>,
 }
 
 impl ChunkAnswer {
+    /// Returns the lines of each field, with the field's label.
     fn parts(&self) -> Vec<(&'static str, &Vec<String>)> {
         let ChunkAnswer { chunk, references, waits, next, nodes, receipts } = self;
         vec![
@@ -76,7 +77,7 @@ impl ChunkAnswer {
 }
 
 impl WhyReport {
-    /// Returns the parts that are not empty, each with its label.
+    /// Returns the label and the text of each non-empty field.
     pub fn lines(&self) -> Vec<(&'static str, String)> {
         let parts = match self {
             WhyReport::Chunk(chunk) => chunk.parts(),
@@ -93,6 +94,7 @@ impl WhyReport {
                 ("receipts", receipts),
             ],
         };
+
         parts
             .into_iter()
             .filter(|(_, lines)| !lines.is_empty())

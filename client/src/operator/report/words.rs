@@ -4,34 +4,34 @@ use super::moment::{span, span_ms};
 use crate::admin::cluster::NodeReport;
 use dfs_core::host::HostDisk;
 use dfs_core::id::{ChunkIndex, NodeName};
-use dfs_core::repair::RepairSummary;
-use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, WaitReason};
+use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, RepairSummary, WaitReason};
 use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::GatewayInfo;
-use dfs_core::wire::metadata::StorageLoad;
 use dfs_core::wire::metadata::{
-    ActorInfo, ExplainChunks, Extent, FileType, MetadataNodeInfo, NodeMode, StorageNodeInfo,
+    ActorInfo, ExplainChunks, Extent, FileType, GatewayInfo, MetadataNodeInfo, NodeMode, StorageLoad, StorageNodeInfo,
 };
 use rustix::fs::{major, minor};
 use std::time::Duration;
 
 /// Returns the chunks that an extent uses.
 pub fn chunk_range(extent: &Extent) -> ExplainChunks {
-    let index = |byte: u64| ChunkIndex(u32::try_from(byte / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX));
-    ExplainChunks { blob: extent.blob, first: index(extent.from), last: index(extent.from + extent.length - 1) }
+    let chunk_at =
+        |offset: u64| ChunkIndex(u32::try_from(offset / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX));
+    ExplainChunks { blob: extent.blob, first: chunk_at(extent.from), last: chunk_at(extent.from + extent.length - 1) }
 }
 
-/// Returns what to do about a chunk.
-pub fn next_for_chunk(told: &ChunkExplanation) -> &'static str {
-    match told.waits {
-        Some(why) => way_out(why),
-        None if told.is_misplaced => "a copy should move to another failure domain; see `dfs-cli rebalance`",
-        None if told.live > told.replication.into() => "surplus copies are deleted when all were read back",
+/// Returns the recommended next step for a chunk.
+pub fn next_for_chunk(explanation: &ChunkExplanation) -> &'static str {
+    match explanation.waits {
+        Some(reason) => repair_advice(reason),
+        None if explanation.is_misplaced => "a copy should move to another failure domain; see `dfs-cli rebalance`",
+        None if explanation.live > explanation.replication.into() => {
+            "surplus copies are deleted when all were read back"
+        }
         None => "nothing to do",
     }
 }
 
-/// Says why a node has a copy of a chunk, or does not get one.
+/// Describes a node's replica of a chunk, or says why the node has none.
 pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
     match verdict {
         NodeVerdict::Verified => "has a copy, and has read it back",
@@ -48,8 +48,8 @@ pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
 }
 
 /// Returns advice for a repair that waits for this reason.
-pub fn way_out(why: WaitReason) -> &'static str {
-    match why {
+pub fn repair_advice(reason: WaitReason) -> &'static str {
+    match reason {
         WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
         WaitReason::LastCopyBad => "upload the file again; or repair the disk, and restart its node",
         WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
@@ -71,27 +71,30 @@ pub fn way_out(why: WaitReason) -> &'static str {
 /// Describes the state of rebalancing.
 pub fn balance_progress(repair: &RepairSummary) -> String {
     let BalanceSummary { state, moves, bytes } = repair.balance;
-    let left =
-        repair.balance_left.map(|left| format!("; about {} and {} left", ByteCount(left.bytes), span(left.time)));
-    let done = match moves {
+    let mut text = match moves {
         0 => state.word().to_owned(),
         _ => format!("{}; {} ({}) under this leader", state.word(), count(moves, "move", "moves"), ByteCount(bytes)),
     };
-    done + &left.unwrap_or_default()
+
+    if let Some(backlog) = *repair.balance_left {
+        text += &format!("; about {} and {} left", ByteCount(backlog.bytes), span(backlog.time));
+    }
+    text
 }
 
 /// Says where a storage node is, such as `east/h4:/mnt/disk1`.
 pub fn place(node: &StorageNodeInfo) -> String {
-    node.disk
-        .as_ref()
-        .map_or_else(|| node.location.to_string(), |it| format!("{}:{}", node.location, it.disk.directory))
+    match node.disk.as_ref() {
+        Some(host_disk) => format!("{}:{}", node.location, host_disk.disk.directory),
+        None => node.location.to_string(),
+    }
 }
 
-/// Says that a disk has failed, how, and which device it is.
-pub fn disk_failure(named: &HostDisk) -> String {
-    let fault = named.disk.fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
-    let device = if named.disk.device.is_empty() { String::new() } else { format!(" ({})", named.disk.device) };
-    format!("{named} has failed{fault}{device}")
+/// Describes a failed disk, with its fault and its device if they are known.
+pub fn disk_failure(host_disk: &HostDisk) -> String {
+    let fault = host_disk.disk.fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
+    let device = if host_disk.disk.device.is_empty() { String::new() } else { format!(" ({})", host_disk.disk.device) };
+    format!("{host_disk} has failed{fault}{device}")
 }
 
 /// Says whether a gateway runs.
@@ -104,7 +107,7 @@ pub fn gateway_state(gateway: &GatewayInfo) -> &'static str {
     }
 }
 
-/// Quotes a text for the shell, if it needs that.
+/// Quotes a shell argument if it contains special characters.
 pub fn argument(text: String) -> String {
     let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/".contains(letter));
     if is_plain { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
@@ -122,21 +125,23 @@ pub fn member_role(node: &MetadataNodeInfo) -> &'static str {
 
 /// Describes the health and the mode of a storage node.
 pub fn storage_state(node: &StorageNodeInfo) -> String {
-    let read_only = match node.load {
+    let disk_state = match node.load {
         _ if node.disk_fault().is_some() => ", disk failed",
         Some(load) if load.disk_hangs => ", disk hangs",
         Some(load) if load.refuses_chunks => ", read-only",
         _ => "",
     };
-    let slow = if node.unreachable.is_some() {
+
+    let network_state = if node.unreachable.is_some() {
         ", unreachable"
     } else if node.slow {
         ", slow"
     } else {
         ""
     };
+
     let mode = if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
-    format!("{}{mode}{read_only}{slow}", node.health)
+    format!("{}{mode}{disk_state}{network_state}", node.health)
 }
 
 /// Names a type of file.
@@ -156,14 +161,13 @@ pub fn actor_state(actor: &ActorInfo) -> &'static str {
     if actor.running { "running" } else { "stopped" }
 }
 
-/// Describes when and why an actor (a restartable component of a node) last failed, such as `12.3 s ago: disk full`.
-/// Returns `None` if it has not failed.
+/// Describes an actor's last failure, if any, such as `12.3 s ago: disk full`.
 pub fn last_failure(actor: &ActorInfo) -> Option<String> {
     let failure = actor.last_failure.as_ref()?;
     Some(format!("{} ago: {}", span_ms(failure.ago_ms), failure.reason))
 }
 
-/// Describes what a metadata node says about itself.
+/// Describes a metadata node's uptime, vote and fault, from its own report.
 pub fn member_state(member: &NodeReport) -> String {
     match &member.description {
         Ok(description) => {
@@ -180,34 +184,32 @@ const NAMES_MAX: usize = 4;
 
 /// Lists the first few nodes, and counts the others.
 pub fn names(nodes: &[NodeName]) -> String {
-    let listed = nodes.iter().take(NAMES_MAX).map(NodeName::to_string).collect::<Vec<_>>().join(", ");
-    if nodes.len() > NAMES_MAX { format!("{listed} and {} more", nodes.len() - NAMES_MAX) } else { listed }
+    let first_names = nodes.iter().take(NAMES_MAX).map(NodeName::to_string).collect::<Vec<_>>().join(", ");
+    if nodes.len() > NAMES_MAX { format!("{first_names} and {} more", nodes.len() - NAMES_MAX) } else { first_names }
 }
 
 /// Formats the size, duration and rate of a finished transfer, such as `3 MiB in 850 ms (3.5 MiB/s)`.
-pub fn speed_summary(bytes: u64, took: Duration) -> String {
-    format!("{} in {} ({}/s)", ByteCount(bytes), span(took), ByteCount(per_second(bytes, took)))
+pub fn speed_summary(bytes: u64, duration: Duration) -> String {
+    format!("{} in {} ({}/s)", ByteCount(bytes), span(duration), ByteCount(per_second(bytes, duration)))
 }
 
 /// Returns the rate of a transfer in bytes per second.
-pub fn per_second(bytes: u64, took: Duration) -> u64 {
-    u64::try_from(u128::from(bytes) * 1000 / took.as_millis().max(1)).unwrap_or(u64::MAX)
+pub fn per_second(bytes: u64, duration: Duration) -> u64 {
+    u64::try_from(u128::from(bytes) * 1000 / duration.as_millis().max(1)).unwrap_or(u64::MAX)
 }
 
-/// Returns the part of a node's room for chunks that is used.
+/// Formats the percentage of a node's space for chunks that is in use.
 pub fn fill(load: &StorageLoad) -> String {
-    format!(
-        "{:.1} %",
-        100.0 * load.chunk_bytes as f64 / load.chunk_bytes.saturating_add(load.available_bytes).max(1) as f64
-    )
+    let capacity_bytes = load.chunk_bytes.saturating_add(load.available_bytes).max(1);
+    format!("{:.1} %", 100.0 * load.chunk_bytes as f64 / capacity_bytes as f64)
 }
 
-/// Shows a value, or a question mark.
+/// Formats a value, or returns `?` if it is unknown.
 pub fn or_unknown<T: ToString>(value: Option<T>) -> String {
     value.map_or("?".to_owned(), |value| value.to_string())
 }
 
-/// Shows the time since a contact.
+/// Formats the time since the last contact, such as `12.3 s ago`, or `?` if it is unknown.
 pub fn ago(silent_ms: Option<u64>) -> String {
     or_unknown(silent_ms.map(|ms| format!("{} ago", span_ms(ms))))
 }

@@ -9,35 +9,46 @@ impl MetadataCheck {
     /// Returns the report for JSON.
     #[must_use]
     pub fn report(&self) -> FsckReport {
-        let lists = [&self.files, &self.others];
-        FsckReport::new(self.totals, lists, self.is_cut(), &self.unchecked_nodes, self.wrong_usage.as_ref())
+        FsckReport::new(
+            self.totals,
+            &self.files,
+            &self.others,
+            self.is_cut(),
+            &self.unchecked_nodes,
+            self.wrong_usage.as_ref(),
+        )
     }
 
-    /// Judges the result.
+    /// Returns the worst problem that the check found as a failure.
     ///
     /// # Errors
-    /// A chunk has too few live copies, or the usage of a directory is wrong.
+    /// A chunk has too few live replicas, or a directory's recorded usage is wrong.
     pub fn verdict(&self) -> Result<(), Failure> {
         let MetadataCheck { totals, wrong_usage, .. } = self;
-        if let Some(first) = wrong_usage.iter().flatten().next().filter(|_| totals.unavailable == 0) {
-            let directories = count(wrong_usage.iter().flatten().count() as u64, "directory", "directories");
-            return Err(Failure::new(
-                FailureKind::Integrity,
-                format_args!("the usage of {directories} is wrong, first of inode {first}"),
-            )
-            .hint("this is a bug, please report it; files are not affected, but `du` and quotas are"));
+        let chunks_have = |chunks| count(chunks, "chunk has", "chunks have");
+
+        if totals.unavailable > 0 {
+            let message = format!("{} no live copy", chunks_have(totals.unavailable));
+            let hint =
+                "`dfs-cli why NAME` shows where the copies were; `dfs-cli give-up` ends the alarm if they are lost";
+            return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
-        let have = |chunks| count(chunks, "chunk has", "chunks have");
-        match (totals.unavailable, totals.under_replicated) {
-            (0, 0) => Ok(()),
-            (0, chunks) => {
-                Err(Failure::new(FailureKind::Incomplete, format_args!("{} too few live copies", have(chunks)))
-                    .hint("`dfs-cli status` shows the progress of repair"))
-            }
-            (chunks, _) => Err(Failure::new(FailureKind::Integrity, format_args!("{} no live copy", have(chunks)))
-                .hint(
-                    "`dfs-cli why NAME` shows where the copies were; `dfs-cli give-up` ends the alarm if they are lost",
-                )),
+
+        if let Some(inodes) = wrong_usage
+            && let Some(first) = inodes.first()
+        {
+            let directories = count(inodes.len() as u64, "directory", "directories");
+            let message = format!("the usage of {directories} is wrong, first of inode {first}");
+            let hint = "this is a bug, please report it; files are not affected, but `du` and quotas are";
+            return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
+
+        if totals.under_replicated > 0 {
+            let message = format!("{} too few live copies", chunks_have(totals.under_replicated));
+            let hint = "`dfs-cli status` shows the progress of repair";
+            return Err(Failure::new(FailureKind::Incomplete, message).hint(hint));
+        }
+
+        Ok(())
     }
 }

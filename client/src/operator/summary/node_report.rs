@@ -1,7 +1,7 @@
-//! Interprets what nodes report about themselves, also while the cluster has no leader.
+//! Interprets the nodes' own reports, which are available even without a leader.
 
 use crate::admin::cluster::{Leaderless, NodeReport};
-use crate::operator::diagnosis::{Diagnosis, Problem};
+use crate::operator::diagnosis::Diagnosis;
 use crate::operator::report::{LeaderlessReport, ProcessReport};
 
 impl NodeReport {
@@ -12,14 +12,14 @@ impl NodeReport {
 }
 
 impl Leaderless {
-    /// Returns the diagnosis on one line, as the advice of an error.
+    /// Returns the diagnosis as one line, for use as an error's hint.
     #[must_use]
     pub fn hint(&self) -> String {
-        let line = |problem: &Problem| {
-            let command = problem.command.as_ref().map(|command| format!("; see `{command}`")).unwrap_or_default();
-            format!("{}: {}{command}", problem.message, problem.advice)
-        };
-        self.diagnosis().reason().map(line).unwrap_or_default()
+        let diagnosis = self.diagnosis();
+        let Some(problem) = diagnosis.reason() else { return String::new() };
+
+        let command = problem.command.as_ref().map(|command| format!("; see `{command}`")).unwrap_or_default();
+        format!("{}: {}{command}", problem.message, problem.advice)
     }
 
     /// Returns why there is no leader, and what to do.

@@ -7,7 +7,7 @@ use dfs_core::name::NameBytes;
 use dfs_core::unit::{ByteCount, count};
 
 impl Removal {
-    /// Asks whether to delete what was counted with these prefixes.
+    /// Returns the confirmation prompt for deleting the files counted under `prefixes`.
     #[must_use]
     pub fn question(&self, prefixes: &[NameBytes]) -> String {
         let place = match prefixes {
@@ -16,36 +16,38 @@ impl Removal {
                 format!("in {}", directories.iter().map(NameBytes::to_string).collect::<Vec<_>>().join(", "))
             }
         };
-        format!("delete {} {place}? [y/N] ", self.counted("file", "files"))
+        format!("delete {} {place}? [y/N] ", self.format_counts("file", "files"))
     }
 
-    /// Asks whether to purge what was counted with these selections.
+    /// Returns the confirmation prompt for purging the files counted in `selections`.
     #[must_use]
     pub fn purge_question(&self, selections: &[Selection]) -> String {
-        let (what, place) = (self.counted("deleted file", "deleted files"), Selection::describe(selections));
-        format!("purge {what} {place}? This cannot be undone. [y/N] ")
+        let counts = self.format_counts("deleted file", "deleted files");
+        let place = Selection::describe(selections);
+        format!("purge {counts} {place}? This cannot be undone. [y/N] ")
     }
 
     /// Describes the result in one line.
     ///
     /// # Errors
-    /// Files with the prefix may be left, or there were none.
+    /// The deletion is incomplete, or no name starts with `prefix`.
     pub fn summary(self, prefix: &NameBytes) -> Result<String, Failure> {
-        let mut deleted = format!("deleted {}", self.counted("file", "files"));
+        let mut text = format!("deleted {}", self.format_counts("file", "files"));
         let Removal { files, directories, gone, failed, stopped, .. } = self;
         if gone > 0 {
-            deleted += &format!(", {gone} already gone or replaced");
+            text += &format!(", {gone} already gone or replaced");
         }
-        check_complete(&deleted, "deleted", failed, stopped)?;
+
+        check_complete(&text, "deleted", failed, stopped)?;
         if files + directories + gone == 0 {
             return Err(Failure::new(FailureKind::NotFound, format_args!("no name begins with {prefix:?}")));
         }
-        Ok(deleted)
+        Ok(text)
     }
 
-    /// Returns the numbers of files and directories as text, such as `2 files (3 KiB) and 1 directory`.
-    fn counted(&self, one: &str, several: &str) -> String {
-        let files = format!("{} ({})", count(self.files, one, several), ByteCount(self.bytes));
+    /// Formats the counts, such as `2 files (3 KiB) and 1 directory`.
+    fn format_counts(&self, singular: &str, plural: &str) -> String {
+        let files = format!("{} ({})", count(self.files, singular, plural), ByteCount(self.bytes));
         match self.directories {
             0 => files,
             directories => format!("{files} and {}", count(directories, "directory", "directories")),
@@ -60,10 +62,11 @@ mod tests {
 
     #[test]
     fn the_question_says_whether_a_prefix_or_directories_are_meant() {
-        let asked = Removal { files: 3, bytes: 2048, ..Removal::default() }.question(&["photos".into()]);
-        assert_eq!(asked, "delete 3 files (2 KiB) whose names begin with \"photos\"? [y/N] ");
-        let asked = Removal { directories: 1, ..Removal::default() }.question(&["a/".into(), "b/".into()]);
-        assert_eq!(asked, "delete 0 files (0 B) and 1 directory in a/, b/? [y/N] ");
+        let prompt = Removal { files: 3, bytes: 2048, ..Removal::default() }.question(&["photos".into()]);
+        assert_eq!(prompt, "delete 3 files (2 KiB) whose names begin with \"photos\"? [y/N] ");
+
+        let prompt = Removal { directories: 1, ..Removal::default() }.question(&["a/".into(), "b/".into()]);
+        assert_eq!(prompt, "delete 0 files (0 B) and 1 directory in a/, b/? [y/N] ");
     }
 
     #[test]
@@ -71,13 +74,16 @@ mod tests {
         let summary = |removal: Removal| removal.summary(&"a/".into());
         let done = || Removal { files: 2, bytes: 2048, ..Removal::default() };
         assert_eq!(summary(done()).unwrap(), "deleted 2 files (2 KiB)");
-        let told = summary(Removal { files: 1, bytes: 1, gone: 3, ..Removal::default() }).unwrap();
-        assert_eq!(told, "deleted 1 file (1 B), 3 already gone or replaced");
+
+        let text = summary(Removal { files: 1, bytes: 1, gone: 3, ..Removal::default() }).unwrap();
+        assert_eq!(text, "deleted 1 file (1 B), 3 already gone or replaced");
+
         let failure = summary(Removal { failed: 1, ..done() }).unwrap_err();
         assert_eq!(
             (failure.kind, failure.message.as_str()),
             (FailureKind::Other, "deleted 2 files (2 KiB); 1 could not be deleted")
         );
+
         assert_eq!(summary(Removal::default()).unwrap_err().kind, FailureKind::NotFound);
         let failure = summary(Removal { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Refused);

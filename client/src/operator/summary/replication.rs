@@ -1,9 +1,9 @@
-//! Explains why a reference kept its number of copies.
+//! Explains why a reference's replication was not changed.
 
 use crate::admin::references::KeptCopies;
 
 impl KeptCopies {
-    /// Returns the reason in words, and what the user can do.
+    /// Returns the reason as text, followed by advice for the user.
     #[must_use]
     pub fn words(self) -> (&'static str, &'static str) {
         match self {

@@ -7,16 +7,17 @@ use dfs_core::unit::{ByteCount, count};
 use std::time::Duration;
 
 impl VerificationReport {
-    /// Says in a few lines what was checked within the time `took`, and what was not.
+    /// Describes in a few lines what was checked, how long it took, and what was skipped.
     #[must_use]
-    pub fn summary(&self, took: Duration) -> String {
+    pub fn summary(&self, duration: Duration) -> String {
         let VerificationReport { files, gone, chunks, bytes, .. } = self;
         let copies = count(self.copies().checked(), "copy", "copies");
         let mut text = format!("checked {copies} of {} ", count(*chunks, "chunk", "chunks"));
         let others =
             self.others.iter().map(|(kind, number)| format!(", {}", count(*number, kind.words().0, kind.words().1)));
         let references = count(*files, "file", "files") + &others.collect::<String>();
-        text += &format!("in {references} ({}) in {}\n", ByteCount(*bytes), span(took));
+        text += &format!("in {references} ({}) in {}\n", ByteCount(*bytes), span(duration));
+
         if self.is_partial {
             text +=
                 "checked only files with a name: the metadata leader runs a release that cannot list older versions\n";
@@ -34,40 +35,45 @@ impl VerificationReport {
         if *gone > 0 {
             text += &format!("skipped {} that others have deleted\n", count(*gone, "file", "files"));
         }
+
         text
     }
 
-    /// Checks that all copies are intact.
+    /// Checks that all replicas are intact.
     ///
     /// # Errors
-    /// Says what is worst, and what to do.
+    /// A replica is damaged, missing or unchecked. The failure describes the worst problem.
     pub fn verdict(&self) -> Result<(), Failure> {
         let CopyCounts { damaged, missing, unchecked, .. } = self.copies();
-        let (bad, lost) = (damaged + missing, self.lost_chunks);
-        if lost > 0 {
-            let first = self.affected.iter().find(|file| file.problems.lost_chunks > 0);
-            let first = first.map(|file| format!(", first in {}", file.label())).unwrap_or_default();
-            let message = format!("{} no intact copy{first}", count(lost, "chunk has", "chunks have"));
+        let bad_replicas = damaged + missing;
+        let lost_chunks = self.lost_chunks;
+
+        if lost_chunks > 0 {
+            let first_file = self.affected.iter().find(|file| file.problems.lost_chunks > 0);
+            let place = first_file.map(|file| format!(", first in {}", file.label())).unwrap_or_default();
+            let message = format!("{} no intact copy{place}", count(lost_chunks, "chunk has", "chunks have"));
             let hint = "start storage nodes that had copies, or upload the affected files again; `dfs-cli give-up` ends the alarm";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
-        if bad > 0 {
-            let message = format!("{} damaged or missing", count(bad, "copy is", "copies are"));
+
+        if bad_replicas > 0 {
+            let message = format!("{} damaged or missing", count(bad_replicas, "copy is", "copies are"));
             let hint = "the cluster replaces them from intact copies; run the same command again in a few minutes";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
+
         if unchecked > 0 {
             let message = format!("{} not checked", count(unchecked, "copy was", "copies were"));
-            return Err(
-                Failure::new(FailureKind::Unavailable, message).hint("see `dfs-cli nodes` for the state of the nodes")
-            );
+            let hint = "see `dfs-cli nodes` for the state of the nodes";
+            return Err(Failure::new(FailureKind::Unavailable, message).hint(hint));
         }
+
         Ok(())
     }
 }
 
 impl AffectedFile {
-    /// Returns the name, and which version or part this is.
+    /// Returns the file's name, followed by its version or part if it has one.
     #[must_use]
     pub fn label(&self) -> String {
         format!("{}{}", self.name, self.role.suffix())

@@ -25,11 +25,13 @@ use crate::wire::metadata::{BucketDetails, FindBucket, FoundBucket, ListBuckets,
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// Creates a bucket, or makes one of an existing directory.
+/// Creates a bucket, or turns an existing directory into one.
 pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<BucketInfo, MetadataError> {
-    let (owner, path) =
-        (request.owner.clone().unwrap_or_else(|| tx.request.user.clone()), request.name.directory().into());
-    let present = match path::look(&tx.state, &path)? {
+    let owner = request.owner.clone().unwrap_or_else(|| tx.request.user.clone());
+    let path = request.name.directory().into();
+
+    // The name must be free, unless the request adopts the directory that has it.
+    let adopted_directory = match path::look(&tx.state, &path)? {
         NameLookup::Found(_, EntryTarget::Directory(id)) => match tx.get(BUCKETS, id)? {
             Some(bucket) if bucket.owner == owner => return Err(BucketRefusal::AlreadyOwned.into()),
             None if request.adopts => Some(id),
@@ -43,56 +45,73 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<Bucket
     if tx.has(Behaviour::ReservedNames) && !tx.request.is_privileged {
         reserved_name::check_bucket(&tx.state, request, &tx.request.user)?;
     }
+
+    // Check the owner and its limits. Administrators may exceed the limits.
     let user = USERS.get(&tx.state, owner.clone())?.unwrap_or_default();
     let limit = user.buckets_max;
     if !tx.request.is_privileged && allotment::of_caller(tx, Resource::Buckets)? >= limit.into() {
         return Err(BucketRefusal::TooManyBuckets { user: owner, limit }.into());
-    } else if owner != tx.request.user {
+    }
+    if owner != tx.request.user {
         user::existing(&tx.state, &owner)?;
     }
     if !tx.request.is_privileged {
         account::check_removed(&tx.state, &owner, user.settings.quota)?;
     }
-    let mut make = MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: true };
-    make.attributes.owner = user.settings.owner;
-    let directory = present.map_or_else(|| directory::make(tx, &make).map(|made| made.inode), Ok)?;
+
+    let mut make_directory = MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: true };
+    make_directory.attributes.owner = user.settings.owner;
+    let directory = match adopted_directory {
+        Some(directory) => directory,
+        None => directory::make(tx, &make_directory)?.inode,
+    };
     mark::change(tx, directory, |marks| marks.is_bucket = true)?;
-    let (name, created) = (request.name.clone(), tx.request.time);
+
+    let name = request.name.clone();
+    let created = tx.request.time;
     let mut bucket = BucketInfo { directory, name, owner, created, versioning: Versioning::Off, locking: None };
-    let owner = (Principal::User(bucket.owner.clone()), Rights::ALL);
-    bucket_setting::add_grants(tx, directory, request.acl.clone().into_iter().chain([owner]).collect())?;
+    let owner_grant = (Principal::User(bucket.owner.clone()), Rights::ALL);
+    bucket_setting::add_grants(tx, directory, request.acl.clone().into_iter().chain([owner_grant]).collect())?;
     if request.has_locking {
         retention::permit(tx, &bucket)?;
         bucket_setting::set_versioning(tx, &mut bucket, Versioning::Enabled)?;
         bucket.locking = Some(Locking::default());
     }
+
     register(tx, &bucket)?;
     Ok(bucket)
 }
 
-/// Gives a bucket to another user.
+/// Transfers a bucket to another user.
 pub fn set_owner(tx: &mut Transaction<'_>, request: &SetBucketOwner) -> Result<BucketInfo, MetadataError> {
-    let (id, old) = (request.bucket, bucket::existing(&tx.state, request.bucket)?);
+    let id = request.bucket;
+    let old_bucket = bucket::existing(&tx.state, request.bucket)?;
     let lock_days = user::existing(&tx.state, &request.owner)?.settings.lock_days;
-    let new = BucketInfo { owner: request.owner.clone(), ..old.clone() };
-    if new == old {
-        return Ok(new);
+    let new_bucket = BucketInfo { owner: request.owner.clone(), ..old_bucket.clone() };
+    if new_bucket == old_bucket {
+        return Ok(new_bucket);
     }
-    unregister(tx, &old)?;
-    register(tx, &new)?;
+
+    unregister(tx, &old_bucket)?;
+    register(tx, &new_bucket)?;
     if LOCK_LIMITS.contains(&tx.state, id)? {
         tx.put(LOCK_LIMITS, id, &lock_days.into());
     }
+
+    // Remove the old owner from the ACL. Setting the ACL grants all rights to the new owner.
     let mut acl = bucket_setting::acl(&tx.state, id, &tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default())?;
-    acl.remove(&Principal::User(old.owner));
+    acl.remove(&Principal::User(old_bucket.owner));
     bucket_setting::change(tx, &ChangeBucket { bucket: id, change: BucketChange::Acl(acl) })?;
-    Ok(new)
+    Ok(new_bucket)
 }
 
-/// Writes a bucket, and counts it for its owner.
+/// Stores and indexes a bucket, and counts it against its owner's limits.
 fn register(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), StateError> {
     tx.put(BUCKETS, bucket.directory, bucket);
-    names_of(bucket).into_iter().for_each(|name| tx.put(OWNED_BUCKETS, name, &bucket.directory));
+    for key in index_keys(bucket) {
+        tx.put(OWNED_BUCKETS, key, &bucket.directory);
+    }
+
     allotment::add(tx, &bucket.owner, Resource::Buckets, 1)?;
     account::update(tx, &bucket.owner)
 }
@@ -100,30 +119,40 @@ fn register(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), StateEr
 /// Undoes [`register`].
 fn unregister(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), StateError> {
     tx.delete(BUCKETS, bucket.directory);
-    names_of(bucket).into_iter().for_each(|name| tx.delete(OWNED_BUCKETS, name));
+    for key in index_keys(bucket) {
+        tx.delete(OWNED_BUCKETS, key);
+    }
+
     allotment::add(tx, &bucket.owner, Resource::Buckets, -1)?;
     account::update(tx, &bucket.owner)
 }
 
-/// Removes a bucket, and its directory unless that keeps its files.
+/// Removes a bucket. Also removes its directory, unless the request keeps the files.
 pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), MetadataError> {
-    let (id, bucket) = (request.bucket, bucket::existing(&tx.state, request.bucket)?);
-    let version = |id| (InodeId(id), NameBytes::default(), Reverse(CommitNumber(u64::MAX)));
-    let upload = |id| (InodeId(id), NameBytes::default(), MultipartId(0));
-    let uploads = MULTIPARTS.range(upload(id.0)..upload(id.0 + 1)).rows(&tx.state, FREED_PARTS_PER_ENTRY_MAX + 1)?;
+    let id = request.bucket;
+    let bucket = bucket::existing(&tx.state, request.bucket)?;
+    let first_upload_key = |id| (InodeId(id), NameBytes::default(), MultipartId(0));
+    let uploads = MULTIPARTS
+        .range(first_upload_key(id.0)..first_upload_key(id.0 + 1))
+        .rows(&tx.state, FREED_PARTS_PER_ENTRY_MAX + 1)?;
     let account = account::of(&tx.state, id)?;
+
     if request.keeps_files && bucket.versioning != Versioning::Off {
         return Err(BucketRefusal::WrongState.into());
-    } else if request.keeps_files && account.is_some() && !tx.request.is_privileged {
-        // Only an administrator may keep the files, because they would no longer count against the owner's quota.
+    }
+    // Only an administrator may keep the files, because they would no longer count against the owner's quota.
+    if request.keeps_files && account.is_some() && !tx.request.is_privileged {
         return Err(Refusal::NotPermitted.into());
-    } else if !request.keeps_files && inodes::referred_directory(&tx.state, id)?.1.entries > 0
-        || !KEPT_VERSIONS.range(version(id.0)..version(id.0 + 1)).keys(&tx.state, 1)?.is_empty()
-        || uploads.len() > FREED_PARTS_PER_ENTRY_MAX
-    {
+    }
+    let would_lose_files = !request.keeps_files && inodes::referred_directory(&tx.state, id)?.1.entries > 0;
+    if would_lose_files || has_kept_versions(tx, id)? || uploads.len() > FREED_PARTS_PER_ENTRY_MAX {
         return Err(BucketRefusal::NotEmpty.into());
     }
-    uploads.into_iter().try_for_each(|(row, record)| multipart::end(tx, row, &record))?;
+
+    // Abort the open multipart uploads, and turn the bucket into a plain directory.
+    for (row, record) in uploads {
+        multipart::end(tx, row, &record)?;
+    }
     bucket_setting::withdraw_policy(tx, id)?;
     mark::change(tx, id, |marks| marks.is_bucket = false)?;
     tx.counters.versioned_buckets -= u64::from(bucket.versioning != Versioning::Off);
@@ -135,7 +164,10 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     if request.keeps_files {
         return Ok(());
     }
-    account.into_iter().for_each(|account| account::remember_removed(tx, &account.user, id));
+
+    if let Some(account) = account {
+        account::remember_removed(tx, &account.user, id);
+    }
     directory::remove(
         tx,
         &RemoveDirectory { path: bucket.name.directory().into(), when_empty: false, expected: None },
@@ -143,18 +175,31 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     Ok(former_name::keep_for_owner(tx, &bucket)?)
 }
 
-fn names_of(bucket: &BucketInfo) -> [(String, String); 2] {
+/// Returns true if the bucket has any row in [`KEPT_VERSIONS`].
+fn has_kept_versions(tx: &Transaction<'_>, bucket: InodeId) -> Result<bool, MetadataError> {
+    let first_key = |id| (InodeId(id), NameBytes::default(), Reverse(CommitNumber(u64::MAX)));
+    let versions = KEPT_VERSIONS.range(first_key(bucket.0)..first_key(bucket.0 + 1)).keys(&tx.state, 1)?;
+    Ok(!versions.is_empty())
+}
+
+/// Returns the bucket's two keys in [`OWNED_BUCKETS`].
+///
+/// One is under its owner. The other is under the empty owner, which lists all buckets.
+fn index_keys(bucket: &BucketInfo) -> [(String, String); 2] {
     [bucket.owner.clone(), String::new()].map(|owner| (owner, bucket.name.to_string()))
 }
 
 impl Access<'_> {
+    /// Checks that the caller may create a bucket for the requested owner.
     pub(in crate::meta) fn may_create_bucket(&self, request: &CreateBucket) -> Result<Permit, MetadataError> {
         if self.user() == NOBODY || request.owner.as_ref().is_some_and(|owner| !self.owns(owner)) {
             return Err(Refusal::NotPermitted.into());
-        } else if request.adopts {
+        }
+        if request.adopts {
             return self.require(&request.name.directory().into(), Right::Manage);
         }
-        // A user without buckets must not learn which names are taken, unless S3 shows them anyway.
+
+        // Refuse early if the user may not have buckets, so that it cannot probe which names are taken. Through a gateway, S3 reveals those names anyway.
         let limit = USERS.get(self.view, self.user().to_owned())?.unwrap_or_default().buckets_max;
         if limit == 0 && !self.requester.is_privileged && !self.is_signed() {
             return Err(BucketRefusal::TooManyBuckets { user: self.user().to_owned(), limit }.into());
@@ -162,10 +207,9 @@ impl Access<'_> {
         Ok(Permit::ALL)
     }
 
-    /// Checks a right on a path in a bucket, and returns the bucket. The path is empty, or ends with a slash.
+    /// Checks a right on a path in a bucket, and returns the bucket.
     ///
-    /// A gateway has got the id for the name of the bucket, which is public in S3. Other callers learn nothing of an id on which
-    /// they have no right.
+    /// The path is empty, or ends with a slash. Bucket names are public in S3, so a refusal for a gateway may name the bucket. Other callers learn nothing about an id on which they have no right.
     pub(super) fn require_in_bucket(
         &self,
         id: InodeId,
@@ -188,7 +232,7 @@ impl Access<'_> {
         self.require_in_bucket(id, b"", Right::Manage).map(|_| Permit::ALL)
     }
 
-    /// Returns the bucket with a name.
+    /// Looks up a bucket by name.
     ///
     /// # Errors
     /// [`BucketRefusal::NoSuchBucket`], or a caller with a certificate has no right there.
@@ -196,20 +240,23 @@ impl Access<'_> {
         if !self.is_signed() {
             self.look_at(&name.directory().into())?;
         }
+
         let id = OWNED_BUCKETS.get(self.view, (String::new(), name.to_string()))?.ok_or(BucketRefusal::NoSuchBucket)?;
         let record = BUCKET_SETTINGS.get(self.view, id)?.unwrap_or_default();
-        let (mut public, cors) = (bucket_setting::acl(self.view, id, &record)?, record.settings.cors);
-        public.retain(
+        let mut public_grants = bucket_setting::acl(self.view, id, &record)?;
+        public_grants.retain(
             |principal, _| matches!(principal, Principal::Group(group) if group == ANONYMOUS || group == EVERYONE),
         );
+
         let rights = self.requester.in_directory(self.view, id)?;
         let has_grant_below = !rights.has(Right::List) && !self.own_ways()?.through(id).is_empty();
+
         Ok(FoundBucket {
             info: BUCKETS.referred(self.view, id)?,
             rights,
             has_grant_below: has_grant_below.into(),
-            cors,
-            public,
+            cors: record.settings.cors,
+            public: public_grants,
         })
     }
 
@@ -224,20 +271,27 @@ impl Access<'_> {
         Ok(BucketDetails { info, settings: record.settings, acl })
     }
 
-    /// Returns one page of the buckets that the caller owns, or in which it has a grant. Public buckets of others are not listed.
+    /// Returns one page of the buckets that the caller owns or has a grant in.
+    ///
+    /// Other users' public buckets are not listed.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn list_buckets(&self, request: &ListBuckets) -> Result<Vec<BucketInfo>, MetadataError> {
-        let on_root = grants::on(self.view, InodeId::ROOT)?.0;
-        let sees_all = self.requester.is_privileged || on_root.keys().any(|principal| self.is_own(principal));
+        let root_grants = grants::on(self.view, InodeId::ROOT)?.0;
+        let sees_all = self.requester.is_privileged || root_grants.keys().any(|principal| self.is_own(principal));
+
+        // The empty owner lists all buckets, and "~" sorts after every bucket name.
         let owner = if sees_all { "" } else { self.user() };
         let key = |name: &str| (owner.to_owned(), name.to_owned());
-        let owned = OWNED_BUCKETS.range(key("")..key("~")).after_key(request.after.as_deref().map(key));
-        let mut ids: BTreeSet<InodeId> = owned.rows(self.view, LIST_PAGE_MAX)?.into_iter().map(|(_, id)| id).collect();
+        let owned_buckets = OWNED_BUCKETS.range(key("")..key("~")).after_key(request.after.as_deref().map(key));
+        let mut ids: BTreeSet<InodeId> =
+            owned_buckets.rows(self.view, LIST_PAGE_MAX)?.into_iter().map(|(_, id)| id).collect();
         if !sees_all {
+            // Add the top-level directories that lead to the caller's grants.
             ids.extend(self.own_ways()?.through(InodeId::ROOT).into_values());
         }
+
         let buckets = ids.into_iter().filter_map(|id| BUCKETS.get(self.view, id).transpose());
         let mut buckets: Vec<BucketInfo> = buckets.collect::<Result<_, StateError>>()?;
         buckets.retain(|bucket| Some(bucket.name.as_str()) > request.after.as_deref());

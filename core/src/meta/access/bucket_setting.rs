@@ -1,6 +1,6 @@
 //! Changes the settings of a bucket. Its ACL and its policy are ordinary grants.
 //!
-//! The record of a policy has the rights that it has added. So withdrawing it leaves what was granted in other ways.
+//! A policy's record stores the rights that it added, so withdrawing the policy leaves rights that were granted in other ways.
 
 use super::{grant, user};
 use crate::encoding;
@@ -17,205 +17,249 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::directory;
 use crate::model::{
     BucketAcl, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, ChangeGrant, ChangedGrant, ChangedGrants,
-    FilePath, FileTarget, MakeDirectory, Parents, PolicyGrant, Principal, Revoked, Rights, Versioning,
+    FilePath, FileTarget, Locking, MakeDirectory, Parents, PolicyGrant, Principal, Revoked, Rights, Versioning,
 };
 use crate::refusal::Refusal;
 
-/// Changes one setting of a bucket.
+/// Changes one setting of a bucket. Returns the grants that changed as a result.
 pub fn change(tx: &mut Transaction<'_>, request: &ChangeBucket) -> Result<ChangedGrants, MetadataError> {
-    let (id, mut bucket) = (request.bucket, bucket::existing(&tx.state, request.bucket)?);
-    let (mut record, mut editor) = (tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default(), GrantEditor::default());
+    let id = request.bucket;
+    let mut bucket = bucket::existing(&tx.state, request.bucket)?;
+    let mut record = tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default();
+    let mut editor = GrantEditor::default();
+
     match request.change.clone() {
         BucketChange::Versioning(versioning) => set_versioning(tx, &mut bucket, versioning)?,
-        BucketChange::Locking(_) if bucket.versioning != Versioning::Enabled => {
-            return Err(BucketRefusal::WrongState.into());
-        }
-        BucketChange::Locking(locking) => {
-            if locking.default.is_some_and(|(_, period)| !(1..=RETENTION_DAYS_MAX).contains(&period.days())) {
-                return Err(Refusal::Malformed.into());
-            }
-            if bucket.locking.is_none() {
-                retention::permit(tx, &bucket)?;
-            }
-            retention::check_days(tx, &bucket, locking.default.map_or(0, |(_, period)| period.days()))?;
-            bucket.locking = Some(locking);
-        }
+        BucketChange::Locking(locking) => set_locking(tx, &mut bucket, locking)?,
         BucketChange::Lifecycle(rules) => record.settings.lifecycle = rules,
         BucketChange::Cors(rules) => record.settings.cors = rules,
         BucketChange::Tags(tags) => record.settings.tags = tags,
         BucketChange::Acl(mut acl) => {
-            let (mut granted, below) = record.granted.into_iter().partition::<Vec<_>, _>(|it| it.directory == id);
-            let is_removed = revocation::is_revoked(&tx.state, &Revoked::User(bucket.owner.clone()))?;
-            if is_removed && tx.has(Behaviour::UserSettings) {
+            // The owner keeps all rights, unless that user was removed.
+            let is_owner_removed = revocation::is_revoked(&tx.state, &Revoked::User(bucket.owner.clone()))?;
+            if is_owner_removed && tx.has(Behaviour::UserSettings) {
                 acl.remove(&Principal::User(bucket.owner.clone()));
             } else {
                 acl.insert(Principal::User(bucket.owner.clone()), Rights::ALL);
             }
             editor.replace(tx, id, acl)?;
-            granted.iter_mut().try_for_each(|rights| editor.grant(tx, rights))?;
-            record.granted = [granted, below].concat();
+
+            // That also replaced the policy's rights on the bucket's directory, so grant them again.
+            let (mut on_bucket, on_subdirectories): (Vec<_>, Vec<_>) =
+                record.granted.into_iter().partition(|rights| rights.directory == id);
+            for rights in &mut on_bucket {
+                editor.grant(tx, rights)?;
+            }
+            record.granted = [on_bucket, on_subdirectories].concat();
         }
         BucketChange::Policy(policy) => {
             editor.withdraw(tx, id, std::mem::take(&mut record.granted))?;
-            let (text, wanted) = policy.map(|policy| (policy.text, policy.grants)).unzip();
+            let (text, policy_grants) = policy.map(|policy| (policy.text, policy.grants)).unzip();
             record.settings.policy = text;
-            record.granted = editor.grant_policy(tx, id, wanted.unwrap_or_default())?;
+            record.granted = editor.grant_policy(tx, id, policy_grants.unwrap_or_default())?;
         }
     }
+
     if record.settings.lifecycle.len() > LIFECYCLE_RULES_MAX
         || encoding::size(&record.settings) > BUCKET_SETTINGS_BYTES_MAX
     {
         return Err(BucketRefusal::SettingsTooLarge.into());
     }
+
     tx.put(BUCKETS, id, &bucket);
     if record == SettingsRecord::default() {
         tx.delete(BUCKET_SETTINGS, id);
     } else {
         tx.put(BUCKET_SETTINGS, id, &record);
     }
+
     Ok(editor.changes.into_iter().filter(|(_, change)| change.before != change.after).collect())
 }
 
-/// Enables or suspends versioning. The caller writes the bucket.
+/// Enables object lock, or changes its default retention. The caller must store `bucket`.
+fn set_locking(tx: &mut Transaction<'_>, bucket: &mut BucketInfo, locking: Locking) -> Result<(), MetadataError> {
+    if bucket.versioning != Versioning::Enabled {
+        return Err(BucketRefusal::WrongState.into());
+    }
+    let default_days = locking.default.map(|(_, period)| period.days());
+    if default_days.is_some_and(|days| !(1..=RETENTION_DAYS_MAX).contains(&days)) {
+        return Err(Refusal::Malformed.into());
+    }
+
+    if bucket.locking.is_none() {
+        retention::permit(tx, bucket)?;
+    }
+    retention::check_days(tx, bucket, default_days.unwrap_or(0))?;
+    bucket.locking = Some(locking);
+    Ok(())
+}
+
+/// Enables or suspends versioning. The caller must store `bucket`.
 pub fn set_versioning(
     tx: &mut Transaction<'_>,
     bucket: &mut BucketInfo,
     versioning: Versioning,
 ) -> Result<(), MetadataError> {
-    if versioning == Versioning::Off || bucket.locking.is_some() && versioning != Versioning::Enabled {
+    // Versioning can only be suspended, never turned off, and object lock needs it enabled.
+    let breaks_locking = bucket.locking.is_some() && versioning != Versioning::Enabled;
+    if versioning == Versioning::Off || breaks_locking {
         return Err(BucketRefusal::WrongState.into());
-    } else if bucket.versioning == Versioning::Off {
-        // The file could be edited through a name outside of the bucket.
+    }
+
+    if bucket.versioning == Versioning::Off {
+        // Refuse hard links: a file could be edited through a name outside the bucket.
         if usage::of_tree(&tx.state, bucket.directory)?.linked > 0 {
             return Err(BucketRefusal::HasHardLinks.into());
         }
         fence::check_versioning(tx, bucket.directory)?;
         tx.counters.versioned_buckets += 1;
     }
+
     bucket.versioning = versioning;
     Ok(())
 }
 
-/// Returns the grants on the directory of a bucket, without the rights that its policy has added.
+/// Returns the grants on a bucket's directory, without the rights that its policy added.
 pub fn acl(view: &dyn StateReader, id: InodeId, record: &SettingsRecord) -> Result<BucketAcl, StateError> {
     let mut acl = grants::on(view, id)?.0;
     for PolicyRights { principal, added, .. } in record.granted.iter().filter(|granted| granted.directory == id) {
         acl.entry(principal.clone()).and_modify(|rights| *rights = rights.without(*added));
     }
+
     acl.retain(|_, rights| !rights.is_empty());
     Ok(acl)
 }
 
-/// Adds rights on the directory of a new bucket.
+/// Adds `acl` to the existing grants on a new bucket's directory.
 pub fn add_grants(tx: &mut Transaction<'_>, id: InodeId, mut acl: BucketAcl) -> Result<(), MetadataError> {
-    for (principal, present) in grants::on(&tx.state, id)?.0 {
-        acl.entry(principal).and_modify(|rights| *rights = *rights | present).or_insert(present);
+    for (principal, old_rights) in grants::on(&tx.state, id)?.0 {
+        acl.entry(principal).and_modify(|rights| *rights = *rights | old_rights).or_insert(old_rights);
     }
     GrantEditor::default().replace(tx, id, acl)
 }
 
-/// Withdraws what the policy of a bucket has granted. The caller deletes its record.
+/// Withdraws the rights that a bucket's policy added. The caller must delete the record.
 pub fn withdraw_policy(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), MetadataError> {
-    let granted = tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default().granted;
-    GrantEditor::default().withdraw(tx, id, granted)
+    let policy_rights = tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default().granted;
+    GrantEditor::default().withdraw(tx, id, policy_rights)
 }
 
-/// Changes grants, and collects one result for each.
+/// Changes grants, and records the net change for each directory and principal.
 #[derive(Default)]
 struct GrantEditor {
     changes: ChangedGrants,
 }
 
 impl GrantEditor {
-    /// Returns the rights of the grant before.
+    /// Adds and removes rights in one grant. Returns the grant's previous rights.
     fn change(
         &mut self,
         tx: &mut Transaction<'_>,
-        (directory, principal): (InodeId, &Principal),
+        directory: InodeId,
+        principal: &Principal,
         added: Rights,
         removed: Rights,
     ) -> Result<Rights, MetadataError> {
         let request =
             ChangeGrant { directory: FileTarget::Inode(directory), principal: principal.clone(), added, removed };
         let change @ ChangedGrant { before, after, .. } = grant::change(tx, &request)?;
-        match self.changes.iter_mut().find(|(known, change)| known == principal && change.place.inode == directory) {
-            Some((_, earlier)) => earlier.after = after,
+
+        // Merge repeated changes to the same grant.
+        match self.changes.iter_mut().find(|(grantee, change)| grantee == principal && change.place.inode == directory)
+        {
+            Some((_, earlier_change)) => earlier_change.after = after,
             None => self.changes.push((request.principal, change)),
         }
         Ok(before)
     }
 
-    /// Replaces all grants on a directory. A user who gets its first right there must have been added, or be the caller.
+    /// Replaces all grants on a directory.
+    ///
+    /// A user who had no grant there must exist, or be the caller.
     fn replace(&mut self, tx: &mut Transaction<'_>, id: InodeId, acl: BucketAcl) -> Result<(), MetadataError> {
         if acl.len() > DIRECTORY_GRANTS_MAX {
             return Err(Refusal::TooManyGrants.into());
         }
-        let present = grants::on(&tx.state, id)?.0;
-        for (principal, rights) in &present {
-            self.change(
-                tx,
-                (id, principal),
-                Rights::NONE,
-                rights.without(acl.get(principal).copied().unwrap_or_default()),
-            )?;
+
+        // Remove rights first, then add the new ones.
+        let old_acl = grants::on(&tx.state, id)?.0;
+        for (principal, old_rights) in &old_acl {
+            let new_rights = acl.get(principal).copied().unwrap_or_default();
+            self.change(tx, id, principal, Rights::NONE, old_rights.without(new_rights))?;
         }
-        for (principal, rights) in &acl {
-            if let (Principal::User(name), None) = (principal, present.get(principal))
+
+        for (principal, new_rights) in &acl {
+            if let Principal::User(name) = principal
+                && !old_acl.contains_key(principal)
                 && *name != tx.request.user
             {
                 user::existing(&tx.state, name)?;
             }
-            self.change(
-                tx,
-                (id, principal),
-                rights.without(present.get(principal).copied().unwrap_or_default()),
-                Rights::NONE,
-            )?;
+            let old_rights = old_acl.get(principal).copied().unwrap_or_default();
+            self.change(tx, id, principal, new_rights.without(old_rights), Rights::NONE)?;
         }
         Ok(())
     }
 
+    /// Grants a policy's rights, and records in `rights.added` which of them were new.
+    ///
+    /// A removed user is skipped.
     fn grant(&mut self, tx: &mut Transaction<'_>, rights: &mut PolicyRights) -> Result<(), MetadataError> {
-        match self.change(tx, (rights.directory, &rights.principal), rights.wanted, Rights::NONE) {
-            Err(MetadataError::Refused(Refusal::UserRemoved { .. })) => rights.added = Rights::NONE,
-            before => rights.added = rights.wanted.without(before?),
-        }
+        rights.added = match self.change(tx, rights.directory, &rights.principal, rights.wanted, Rights::NONE) {
+            Ok(old_rights) => rights.wanted.without(old_rights),
+            Err(MetadataError::Refused(Refusal::UserRemoved { .. })) => Rights::NONE,
+            Err(error) => return Err(error),
+        };
         Ok(())
     }
 
+    /// Applies a policy's grants. Returns the records that are needed to withdraw them.
     fn grant_policy(
         &mut self,
         tx: &mut Transaction<'_>,
         bucket: InodeId,
-        wanted: Vec<PolicyGrant>,
+        policy_grants: Vec<PolicyGrant>,
     ) -> Result<Vec<PolicyRights>, MetadataError> {
-        if wanted.len() > POLICY_GRANTS_MAX {
+        if policy_grants.len() > POLICY_GRANTS_MAX {
             return Err(Refusal::TooManyGrants.into());
         }
-        let grant = |PolicyGrant { below, principal, rights }| {
+
+        let mut records = Vec::new();
+        for PolicyGrant { below, principal, rights } in policy_grants {
             if let Principal::User(name) = &principal {
                 user::existing(&tx.state, name)?;
             }
-            let path = below.map(|name| FilePath { start: bucket, name, parents: Parents::Implicit });
-            let make = path.map(|path| MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: false });
-            let directory = make.map_or(Ok(bucket), |make| directory::make(tx, &make).map(|made| made.inode))?;
-            let mut rights = PolicyRights { directory, principal, wanted: rights, added: Rights::NONE };
-            self.grant(tx, &mut rights).map(|()| rights)
-        };
-        wanted.into_iter().map(grant).collect()
+
+            // A grant on a prefix needs a directory to attach to, so create it if it is missing.
+            let directory = match below {
+                Some(name) => {
+                    let path = FilePath { start: bucket, name, parents: Parents::Implicit };
+                    let request = MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: false };
+                    directory::make(tx, &request)?.inode
+                }
+                None => bucket,
+            };
+
+            let mut record = PolicyRights { directory, principal, wanted: rights, added: Rights::NONE };
+            self.grant(tx, &mut record)?;
+            records.push(record);
+        }
+        Ok(records)
     }
 
-    /// Passes over directories that have left the bucket, because the caller may have no right there.
+    /// Withdraws the rights that a policy added.
+    ///
+    /// Skips directories that have left the bucket, because the caller may have no rights on them.
     fn withdraw(
         &mut self,
         tx: &mut Transaction<'_>,
         bucket: InodeId,
-        granted: Vec<PolicyRights>,
+        policy_rights: Vec<PolicyRights>,
     ) -> Result<(), MetadataError> {
-        for PolicyRights { directory, principal, added, .. } in granted {
+        for PolicyRights { directory, principal, added, .. } in policy_rights {
             let is_in_tree = inodes::get(&tx.state, directory)?.is_some_and(|record| record.links() > 0);
             if is_in_tree && mark::above(&tx.state, directory)?.0.contains(&bucket) {
-                self.change(tx, (directory, &principal), Rights::NONE, added)?;
+                self.change(tx, directory, &principal, Rights::NONE, added)?;
             }
         }
         Ok(())

@@ -1,7 +1,6 @@
 //! Decides who may change names and attributes.
 //!
-//! A marked directory takes its grants and its quota along. So only a manager of its parent can remove or replace it, and a tree
-//! that has one moves only with `manage` on both parents.
+//! A marked directory's grants and quota move with it. So removing or replacing one needs `manage` on its parent, and moving a tree that contains one needs `manage` on both the old and the new parent.
 
 use super::{Access, Permit, directory_of};
 use crate::id::InodeId;
@@ -16,7 +15,9 @@ use crate::model::{
 
 impl Access<'_> {
     pub(in crate::meta) fn may_delete(&self, request: &DeleteFiles) -> Result<Permit, MetadataError> {
-        request.files.iter().try_for_each(|file| self.require_above(&file.path, Right::Write).map(drop))?;
+        for file in &request.files {
+            self.require_above(&file.path, Right::Write)?;
+        }
         Ok(Permit::ALL)
     }
 
@@ -29,6 +30,7 @@ impl Access<'_> {
         let MoveName { from, to, replaces, .. } = request;
         self.require_above(from, Right::Read | Right::Write)?;
         self.require_above(to, Right::Write)?;
+
         if *replaces {
             self.require_for_marks(to, [to])?;
         }
@@ -39,15 +41,19 @@ impl Access<'_> {
         let [first, second] = &request.paths;
         self.require_above(first, Right::Read | Right::Write)?;
         self.require_above(second, Right::Read | Right::Write)?;
+
         self.require_for_marks(first, [first, second])?;
         self.require_for_marks(second, [first, second])
     }
 
-    /// A link is checked like a move, or a reader could get more rights on a file through a name in its own directory.
+    /// Checks a hard link as strictly as a move.
+    ///
+    /// Otherwise a reader could gain rights on a file by linking it into its own directory.
     pub(in crate::meta) fn may_link(&self, request: &MakeLink) -> Result<Permit, MetadataError> {
         self.require_above(&request.path, Right::Write)?;
         let source = FileTarget::Inode(request.inode);
         self.require(&source, Right::Read | Right::Write)?;
+
         if self.has_marks(request.inode)? {
             self.require(&source, Right::Manage)?;
             self.require_above(&request.path, Right::Manage)?;
@@ -55,27 +61,38 @@ impl Access<'_> {
         Ok(Permit::ALL)
     }
 
-    /// Checks `manage` above each of `changed` if `tree` is a marked directory, or has one below it.
+    /// Requires `manage` on the parents of `paths` if `tree` is or contains a marked directory.
     fn require_for_marks<const N: usize>(
         &self,
         tree: &FilePath,
-        changed: [&FilePath; N],
+        paths: [&FilePath; N],
     ) -> Result<Permit, MetadataError> {
         if !self.requester.is_privileged
             && let NameLookup::Found(_, EntryTarget::Directory(id)) = path::look(self.view, tree)?
             && self.has_marks(id)?
         {
-            changed.into_iter().try_for_each(|path| self.require_above(path, Right::Manage).map(drop))?;
+            for path in paths {
+                self.require_above(path, Right::Manage)?;
+            }
         }
         Ok(Permit::ALL)
     }
 
+    /// Returns true if the inode is or contains a marked directory.
+    ///
+    /// Always false for an administrator, who needs no further check.
     fn has_marks(&self, id: InodeId) -> Result<bool, MetadataError> {
-        let record = if self.requester.is_privileged { None } else { inodes::get(self.view, id)? };
-        Ok(record.map_or(Ok(false), |record| mark::is_in_tree(self.view, id, &record))?)
+        if self.requester.is_privileged {
+            return Ok(false);
+        }
+
+        let Some(record) = inodes::get(self.view, id)? else { return Ok(false) };
+        Ok(mark::is_in_tree(self.view, id, &record)?)
     }
 
-    /// The command itself passes over the items that the caller may not purge.
+    /// Requires `manage` on the directory of the prefix.
+    ///
+    /// The command itself skips individual items that the caller may not purge.
     pub(in crate::meta) fn may_purge(&self, request: &Purge) -> Result<Permit, MetadataError> {
         let directory = directory_of(&request.prefix);
         let rights = self.rights_at(InodeId::ROOT, directory)?;
@@ -86,17 +103,18 @@ impl Access<'_> {
         }
     }
 
-    /// A writer may only give a file the number of copies that a new one would get.
+    /// Requires `manage`, except that `write` can reset a file to its inherited replication.
     pub(in crate::meta) fn may_set_replication(&self, request: &SetReplication) -> Result<Permit, MetadataError> {
         let permit = self.permit(&request.target)?;
         if !permit.rights.has(Right::Manage) && permit.rights.has(Right::Write) {
             let (id, _, record) = path::resolve(self.view, None, &request.target)?;
             let directory = path::nearest_directory(self.view, &request.target, id, &record)?;
-            let inherited = replication::inherited(self.view, directory)?;
-            if record.version().is_some() && request.copies.is_none_or(|copies| copies == inherited) {
+            let inherited_copies = replication::inherited(self.view, directory)?;
+            if record.version().is_some() && request.copies.is_none_or(|copies| copies == inherited_copies) {
                 return Ok(permit);
             }
         }
+
         self.require(&request.target, Right::Manage)
     }
 }

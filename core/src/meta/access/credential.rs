@@ -19,22 +19,32 @@ use crate::wire::metadata::{Credential, CredentialInfo, CredentialState, Grant, 
 use std::collections::BTreeMap;
 use std::ops::BitOr;
 
-/// The size of a listed credential without the name of a directory, in bytes, beyond what [`PageBudget`] allows for.
+/// Bytes that a listed credential takes beyond the allowance of [`PageBudget`].
+///
+/// This excludes the directory name of a grant.
 const INFO_BYTES: usize = 256;
 
-/// Adds the entries that the revocation list lacks, and returns their number. Deletes the revoked users, access keys and rights.
+/// Adds missing entries to the revocation list, and returns how many it added.
+///
+/// Also deletes the users, access keys and rights that these entries revoke.
 pub fn record_revocations(tx: &mut Transaction<'_>, command: &RecordRevocations) -> Result<u64, MetadataError> {
-    let mut lacking = Vec::new();
+    let mut new_entries = Vec::new();
     if tx.has(Behaviour::AllCredentialsRevoked) {
         for entry in &command.entries {
-            lacking.extend((!revocation::is_revoked(&tx.state, entry)?).then_some(entry));
+            if !revocation::is_revoked(&tx.state, entry)? {
+                new_entries.push(entry);
+            }
         }
     }
-    let added = revocation::record(tx, command)?;
-    lacking.into_iter().try_for_each(|entry| delete_revoked(tx, entry))?;
-    Ok(added)
+
+    let added_count = revocation::record(tx, command)?;
+    for entry in new_entries {
+        delete_revoked(tx, entry)?;
+    }
+    Ok(added_count)
 }
 
+/// Deletes the user, access key or rights that a revocation names.
 fn delete_revoked(tx: &mut Transaction<'_>, entry: &Revoked) -> Result<(), MetadataError> {
     match entry {
         // Nothing to delete: each request is checked against these entries.
@@ -42,18 +52,22 @@ fn delete_revoked(tx: &mut Transaction<'_>, entry: &Revoked) -> Result<(), Metad
         Revoked::User(name) => user::delete(tx, name),
         Revoked::AccessKey(id, salt) => {
             if let Some(key) = tx.get(ACCESS_KEYS, id.as_str().to_owned())?.filter(|key| key.info.salt == *salt) {
-                access_key::remove(tx, (key.info.user, id.as_str().to_owned()));
+                access_key::remove(tx, &key.info.user, id.as_str());
             }
             Ok(())
         }
         Revoked::Rights { directory, principal, rights, time } => {
             // Keep the rights that were granted again after the recovery.
-            let mut parts = grants::by_origin(&tx.state, *directory, principal, *rights)?;
-            parts.retain(|(_, origin)| origin.as_ref().is_none_or(|origin| origin.time <= *time));
-            let Some(removed) = parts.into_iter().map(|(rights, _)| rights).reduce(BitOr::bitor) else { return Ok(()) };
-            let (directory, principal) = (FileTarget::Inode(*directory), principal.clone());
+            let mut rights_by_origin = grants::by_origin(&tx.state, *directory, principal, *rights)?;
+            rights_by_origin.retain(|(_, origin)| origin.as_ref().is_none_or(|origin| origin.time <= *time));
+            let Some(removed) = rights_by_origin.into_iter().map(|(rights, _)| rights).reduce(BitOr::bitor) else {
+                return Ok(());
+            };
+
+            let directory = FileTarget::Inode(*directory);
+            let principal = principal.clone();
             match grant::change(tx, &ChangeGrant { directory, principal, added: Rights::NONE, removed }) {
-                // The restored state lacks the directory.
+                // Ignore a directory that does not exist in the restored state.
                 Ok(_) | Err(MetadataError::Refused(Refusal::NotFound)) => Ok(()),
                 Err(error) => Err(error),
             }
@@ -64,43 +78,55 @@ fn delete_revoked(tx: &mut Transaction<'_>, entry: &Revoked) -> Result<(), Metad
 /// A page of credentials that is being filled.
 struct CredentialPage<'v> {
     view: &'v dyn StateReader,
+    /// The last credential of the previous page.
     after: Option<CredentialId>,
-    room: PageBudget,
+    budget: PageBudget,
     is_full: bool,
     credentials: Vec<CredentialInfo>,
 }
 
 impl Access<'_> {
-    /// Returns one page of the credentials. `now` is the time by the clock of the leader.
+    /// Returns one page of the credentials. `now` is the leader's wall-clock time.
     ///
     /// # Errors
-    /// The caller is no administrator.
+    /// The caller is not an administrator.
     pub fn list_credentials(
         &self,
         request: &ListCredentials,
         now: WallTime,
     ) -> Result<Vec<CredentialInfo>, MetadataError> {
         self.require_admin()?;
-        let (after, room) = (request.after.clone(), PageBudget::new(u32::MAX));
-        let mut page = CredentialPage { view: self.view, after, room, is_full: false, credentials: Vec::new() };
-        // For each long table: whether the page can have rows of it, and the row at which it continues.
-        let (keys, access_keys, directory) = match &request.after {
-            None => (Some(None), Some(None), InodeId(0)),
-            Some(CredentialId::Key(last)) => (Some(Some(*last)), Some(None), InodeId(0)),
-            Some(CredentialId::Issuer(_) | CredentialId::Invitation(_)) => (None, Some(None), InodeId(0)),
-            Some(CredentialId::AccessKey(last)) => (None, Some(Some(last)), InodeId(0)),
-            Some(CredentialId::Grant(last, ..)) => (None, None, *last),
-        };
-        keys.map(|after| page.add_keys(after)).transpose()?;
+
+        let after = request.after.clone();
+        let budget = PageBudget::new(u32::MAX);
+        let mut page = CredentialPage { view: self.view, after, budget, is_full: false, credentials: Vec::new() };
+
+        // List one kind after the other. Skip a large table if the cursor is past it, and otherwise resume at the cursor. The small tables are always read whole.
+        match &request.after {
+            None => page.add_keys(None)?,
+            Some(CredentialId::Key(last)) => page.add_keys(Some(*last))?,
+            Some(_) => {}
+        }
         page.add_issuers()?;
         page.add_invitations(now)?;
-        access_keys.map(|after| page.add_access_keys(after)).transpose()?;
-        page.add_grants(directory)?;
+        match &request.after {
+            None | Some(CredentialId::Key(_) | CredentialId::Issuer(_) | CredentialId::Invitation(_)) => {
+                page.add_access_keys(None)?
+            }
+            Some(CredentialId::AccessKey(last)) => page.add_access_keys(Some(last))?,
+            Some(CredentialId::Grant(..)) => {}
+        }
+        match &request.after {
+            Some(CredentialId::Grant(last_directory, ..)) => page.add_grants(*last_directory)?,
+            _ => page.add_grants(InodeId(0))?,
+        }
+
         Ok(page.credentials)
     }
 }
 
 impl CredentialPage<'_> {
+    /// Looks up a credential's origin, and adds the credential to the page.
     fn add(&mut self, credential: Credential, state: CredentialState) -> Result<(), StateError> {
         let origin = if self.is_full { None } else { ORIGINS.get(self.view, credential.id())? };
         self.add_with_origin(credential, state, origin);
@@ -112,25 +138,31 @@ impl CredentialPage<'_> {
         if self.is_full || self.after >= Some(credential.id()) {
             return;
         }
+
         let mut info = match origin {
             Some(origin) => {
                 CredentialInfo { credential, state, maker: origin.maker, made: Some(origin.made), host: origin.host }
             }
             None => CredentialInfo { credential, state, maker: Maker::Unknown, made: None, host: None },
         };
+
         let mut name_bytes = 0;
         match &info.credential {
             Credential::NodeKey(_, holder) | Credential::HostKey(_, holder) => info.host = holder.host.clone(),
-            Credential::Invitation(it) => info.maker = invitation::maker_of(it),
+            Credential::Invitation(invitation_info) => info.maker = invitation::maker_of(invitation_info),
             Credential::Grant(grant) => name_bytes = grant.name.len(),
             Credential::UserKey(..) | Credential::Issuer { .. } | Credential::AccessKey(_) => {}
         }
-        self.is_full = !self.room.take(INFO_BYTES + name_bytes);
-        self.credentials.extend((!self.is_full).then_some(info));
+
+        self.is_full = !self.budget.take(INFO_BYTES + name_bytes);
+        if !self.is_full {
+            self.credentials.push(info);
+        }
     }
 
+    /// Adds the keys of users, nodes and hosts, in the order of their ids.
     fn add_keys(&mut self, after: Option<KeyId>) -> Result<(), MetadataError> {
-        // Fewer than `LIST_PAGE_MAX` keys fit into the page, so none is passed over.
+        // Merge the three tables of keys. Reading `LIST_PAGE_MAX` rows from each is enough, because a page holds fewer keys than that.
         let mut keys = BTreeMap::<KeyId, (KeyHolder, CredentialState)>::new();
         for (table, state) in [
             (WAITING_KEYS, CredentialState::Waiting),
@@ -140,11 +172,14 @@ impl CredentialPage<'_> {
             let rows = table.range(..).after_key(after).rows(self.view, LIST_PAGE_MAX)?;
             keys.extend(rows.into_iter().map(|(key, holder)| (key, (holder, state))));
         }
+
         for (key, (holder, state)) in keys.into_iter().take(LIST_PAGE_MAX) {
-            let state = match state {
-                _ if admission::is_ended(self.view, key, &holder)? => CredentialState::Revoked,
-                _ if issuer::is_replaced_member_key(self.view, key, &holder)? => CredentialState::Replaced,
-                state => state,
+            let state = if admission::is_ended(self.view, key, &holder)? {
+                CredentialState::Revoked
+            } else if issuer::is_replaced_member_key(self.view, key, &holder)? {
+                CredentialState::Replaced
+            } else {
+                state
             };
             self.add(Credential::of_key(key, holder), state)?;
         }
@@ -153,12 +188,16 @@ impl CredentialPage<'_> {
 
     fn add_issuers(&mut self) -> Result<(), StateError> {
         let mut issuers: Vec<KeyId> = issuer::issuers(self.view)?.iter().map(|issuer| issuer.id).collect();
-        let present = issuers.last().copied();
+        let current_issuer = issuers.last().copied();
         issuers.sort_unstable();
-        let issuer = |key| Credential::Issuer { key, is_present: Some(key) == present };
-        issuers.into_iter().try_for_each(|key| self.add(issuer(key), CredentialState::Valid))
+
+        for key in issuers {
+            self.add(Credential::Issuer { key, is_present: Some(key) == current_issuer }, CredentialState::Valid)?;
+        }
+        Ok(())
     }
 
+    /// Adds the invitations that have not expired.
     fn add_invitations(&mut self, now: WallTime) -> Result<(), MetadataError> {
         for info in invitation::invitations(self.view)? {
             let state = match invitation::valid_invitation(self.view, info.key, now) {
@@ -187,7 +226,9 @@ impl CredentialPage<'_> {
         Ok(())
     }
 
-    /// Includes the directories in the trash: their grants decide who can restore them.
+    /// Adds the grants on all directories, starting with the directory `first`.
+    ///
+    /// This includes directories in the trash, whose grants decide who can restore them.
     fn add_grants(&mut self, first: InodeId) -> Result<(), StateError> {
         let mut rows = GRANTS.range(first..).scan();
         while !self.is_full
@@ -195,9 +236,12 @@ impl CredentialPage<'_> {
         {
             let name = description::whole_name_of(self.view, directory, &inodes::referred(self.view, directory)?)?;
             for (principal, rights) in grants.0 {
-                let is_removed = matches!(&principal, Principal::User(user)
-                    if revocation::is_revoked(self.view, &Revoked::User(user.clone()))?);
+                let is_removed = match &principal {
+                    Principal::User(user) => revocation::is_revoked(self.view, &Revoked::User(user.clone()))?,
+                    Principal::Group(_) => false,
+                };
                 let state = if is_removed { CredentialState::Revoked } else { CredentialState::Valid };
+
                 for (rights, origin) in grants::by_origin(self.view, directory, &principal, rights)? {
                     let grant = Grant { directory, name: name.clone(), principal: principal.clone(), rights };
                     self.add_with_origin(Credential::Grant(grant), state, origin);

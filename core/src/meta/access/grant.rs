@@ -13,19 +13,26 @@ use crate::wire::metadata::{Grant, ListGrants, ShowGrants};
 /// Changes the rights that a user or group has on a directory.
 pub fn change(tx: &mut Transaction<'_>, request: &ChangeGrant) -> Result<ChangedGrant, MetadataError> {
     let ChangeGrant { ref directory, ref principal, added, removed } = *request;
+    let has_unknown_rights = !added.without(Rights::ALL).is_empty();
+    if has_unknown_rights {
+        return Err(Refusal::Malformed.into());
+    }
     match principal {
-        _ if !added.without(Rights::ALL).is_empty() => return Err(Refusal::Malformed.into()),
         Principal::User(name) if !added.is_empty() => user::check_usable(&tx.state, name)?,
         _ => user::check_name(principal.name())?,
     }
+
     let (id, _, record) = path::resolve(&tx.state, Some(tx.counters.time), directory)?;
     record.directory().ok_or(Refusal::NotDirectory)?;
+
     let before = grants::on(&tx.state, id)?.0.remove(principal).unwrap_or_default();
     let after = (before | added).without(removed);
     if after != before {
         grants::set(tx, id, principal, after)?;
     }
+    // Granting a right that already exists makes the caller its granter.
     grants::record_maker(tx, id, principal, added & before & after)?;
+
     Ok(ChangedGrant { place: EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?), before, after })
 }
 
@@ -39,15 +46,19 @@ impl Access<'_> {
             self.require_admin()?;
             user::check_name(request.principal.name())?;
         }
-        let (mut page, mut room) = (Vec::new(), PageBudget::new(u32::MAX));
-        let mut granted = grants::of(&request.principal, request.after);
-        while let Some(((principal, directory), IndexedGrant { rights, .. })) = granted.next(self.view)? {
+
+        let mut page = Vec::new();
+        let mut budget = PageBudget::new(u32::MAX);
+        let mut rows = grants::of(&request.principal, request.after);
+        while let Some(((principal, directory), IndexedGrant { rights, .. })) = rows.next(self.view)? {
             let record = inodes::referred(self.view, directory)?;
+            // Skip removed directories.
             if record.links() == 0 {
                 continue;
             }
+
             let name = description::whole_name_of(self.view, directory, &record)?;
-            if !room.take(name.len()) {
+            if !budget.take(name.len()) {
                 break;
             }
             page.push(Grant { directory, name, principal, rights });
@@ -62,20 +73,27 @@ impl Access<'_> {
     pub fn show_grants(&self, request: &ShowGrants) -> Result<Vec<Grant>, MetadataError> {
         self.look_at(&request.target)?.ok_or(Refusal::NotFound)?;
         let (id, _, record) = path::resolve(self.view, None, &request.target)?;
-        let nearest = path::nearest_directory(self.view, &request.target, id, &record)?;
-        let is_manager = self.requester.in_directory(self.view, nearest)?.has(Right::Manage);
-        let (mut page, mut room, mut skipped) = (Vec::new(), PageBudget::new(u32::MAX), request.skipped as usize);
-        for directory in mark::above(self.view, nearest)?.0 {
-            let mut shown = grants::on(self.view, directory)?.0;
-            shown.retain(|principal, _| is_manager || self.requester.is(principal));
-            let passed = skipped.min(shown.len());
-            skipped -= passed;
-            if passed == shown.len() {
+        let nearest_directory = path::nearest_directory(self.view, &request.target, id, &record)?;
+        let is_manager = self.requester.in_directory(self.view, nearest_directory)?.has(Right::Manage);
+
+        let mut page = Vec::new();
+        let mut budget = PageBudget::new(u32::MAX);
+        let mut remaining_skips = request.skipped as usize;
+        for directory in mark::above(self.view, nearest_directory)?.0 {
+            // A manager sees all grants. Other callers see only their own.
+            let mut visible_grants = grants::on(self.view, directory)?.0;
+            visible_grants.retain(|principal, _| is_manager || self.requester.is(principal));
+
+            // Skip the grants that earlier pages returned.
+            let skip_count = remaining_skips.min(visible_grants.len());
+            remaining_skips -= skip_count;
+            if skip_count == visible_grants.len() {
                 continue;
             }
+
             let name = description::whole_name_of(self.view, directory, &inodes::referred(self.view, directory)?)?;
-            for (principal, rights) in shown.into_iter().skip(passed) {
-                if !room.take(name.len()) {
+            for (principal, rights) in visible_grants.into_iter().skip(skip_count) {
+                if !budget.take(name.len()) {
                     return Ok(page);
                 }
                 page.push(Grant { directory, name: name.clone(), principal, rights });

@@ -1,4 +1,6 @@
-//! Decides who may create, see and revoke access keys: their user, with its own certificate, and administrators.
+//! Decides who may create, see and revoke access keys.
+//!
+//! Only administrators and the key's own user may do so, and only with a certificate.
 
 use super::{Access, Permit, user};
 use crate::limit::LIST_PAGE_MAX;
@@ -11,7 +13,7 @@ use crate::refusal::Refusal;
 use crate::time::FileTime;
 use crate::wire::metadata::{CreateAccessKey, ListAccessKeys};
 
-/// Adds an access key of a user that was added.
+/// Adds an access key for an existing user.
 pub fn add(tx: &mut Transaction<'_>, AddAccessKey { record }: &AddAccessKey) -> Result<AccessKeyInfo, MetadataError> {
     user::existing(&tx.state, &record.info.user)?;
     access_key::add(tx, record)
@@ -23,7 +25,7 @@ pub fn revoke(
     RevokeAccessKey { id }: &RevokeAccessKey,
 ) -> Result<AccessKeyInfo, MetadataError> {
     let info = access_key::find(&tx.state, id)?.info;
-    access_key::remove(tx, (info.user.clone(), id.as_str().to_owned()));
+    access_key::remove(tx, &info.user, id.as_str());
     revocation::remember_deleted(tx, &Revoked::AccessKey(id.clone(), info.salt))?;
     Ok(info)
 }
@@ -34,11 +36,14 @@ impl Access<'_> {
         self.requester.groups.contains(ANONYMOUS)
     }
 
-    /// A stolen key must not give its thief further keys.
+    /// Checks that the caller may manage the access keys of `user`.
+    ///
+    /// Requests through a gateway are refused, so that a stolen key cannot create more keys.
     fn require_owner(&self, user: &str) -> Result<(), Refusal> {
         if self.owns(user) && !self.is_signed() { Ok(()) } else { Err(Refusal::NotPermitted) }
     }
 
+    /// Checks that the caller may add this key. Only an administrator can import a key.
     pub(in crate::meta) fn may_add_key(&self, info: &AccessKeyInfo) -> Result<Permit, MetadataError> {
         self.require_owner(&info.user)?;
         if info.is_imported {
@@ -47,10 +52,11 @@ impl Access<'_> {
         Ok(Permit::ALL)
     }
 
-    /// The key of another user is like one that does not exist.
+    /// Checks that the caller may revoke a key. Another user's key is reported as missing.
     pub(in crate::meta) fn may_revoke_key(&self, request: &RevokeAccessKey) -> Result<Permit, MetadataError> {
         let owner = access_key::find(self.view, &request.id)?.info.user;
-        self.require_owner(&owner).map(|()| Permit::ALL).map_err(|_| BucketRefusal::NoSuchAccessKey.into())
+        self.require_owner(&owner).map_err(|_| BucketRefusal::NoSuchAccessKey)?;
+        Ok(Permit::ALL)
     }
 
     /// Returns the command that adds a key. `salt` must be random.
@@ -61,6 +67,7 @@ impl Access<'_> {
         let CreateAccessKey { id, user, imported } = request;
         let user = user.unwrap_or_else(|| self.requester.user.clone());
         let info = AccessKeyInfo { id, user, salt, created: FileTime::default(), is_imported: imported.is_some() };
+
         self.may_add_key(&info)?;
         access_key::seal(self.view, info, imported.as_ref())
     }
@@ -68,34 +75,43 @@ impl Access<'_> {
     /// Returns one page of the access keys.
     ///
     /// # Errors
-    /// The caller asks for those of another user, and is no administrator.
+    /// The caller asks for another user's keys, and is not an administrator.
     pub fn list_access_keys(&self, request: &ListAccessKeys) -> Result<Vec<AccessKeyInfo>, MetadataError> {
         let after = request.after.as_ref().map(|(user, id)| (user.clone(), id.as_str().to_owned()));
-        let rows = match request.user.as_deref().or((!self.requester.is_privileged).then_some(self.user())) {
+
+        // By default, an administrator lists all keys, and a user lists its own.
+        let default_user = if self.requester.is_privileged { None } else { Some(self.user()) };
+        let rows = match request.user.as_deref().or(default_user) {
             None => USER_KEYS.range(..).after_key(after),
             Some(user) => {
                 self.require_owner(user)?;
+
+                // "~" sorts after every key id.
                 let row = |id: &str| (user.to_owned(), id.to_owned());
                 if after >= Some(row("~")) {
                     return Ok(Vec::new());
                 }
-                USER_KEYS.range(row("")..row("~")).after_key(after.filter(|(last, _)| last == user))
+                USER_KEYS.range(row("")..row("~")).after_key(after.filter(|(last_user, _)| last_user == user))
             }
         };
-        let (mut rows, mut page) = (rows.scan(), Vec::new());
+
+        let mut rows = rows.scan();
+        let mut page = Vec::new();
         while page.len() < LIST_PAGE_MAX
             && let Some(((_, id), ())) = rows.next(self.view)?
         {
             let info = ACCESS_KEYS.referred(self.view, id)?.info;
-            page.extend((!access_key::has_ended(self.view, &info.id)?).then_some(info));
+            if !access_key::has_ended(self.view, &info.id)? {
+                page.push(info);
+            }
         }
         Ok(page)
     }
 
-    /// Returns the secret from which those of all access keys are derived.
+    /// Returns the cluster secret from which the secrets of all access keys are derived.
     ///
     /// # Errors
-    /// The caller is no administrator.
+    /// The caller is not an administrator.
     pub fn export_key_secret(&self) -> Result<KeySecret, MetadataError> {
         self.require_admin()?;
         access_key::cluster_secret(self.view)

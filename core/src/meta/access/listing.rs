@@ -1,7 +1,6 @@
 //! Lists files, the trash and open uploads for a caller.
 //!
-//! A listing is checked once, at its directory. Without `list` there, it shows the ways to the caller's grants, and what is below
-//! them. No listing reads a name elsewhere, so neither its pages nor its duration depend on such names.
+//! A listing is checked once, at its directory. If the caller lacks `list` there, it sees only the directories that lead to its grants, and the contents below those grants. A listing never reads hidden names, so neither its pages nor its timing reveal them.
 
 use super::{Access, Permit, directory_of};
 use crate::id::InodeId;
@@ -26,22 +25,32 @@ impl Access<'_> {
         {
             return self.list_level_in_snapshots(&path, request.after.as_ref(), request.limit);
         }
+
         let path = directory_of(&request.prefix);
         if self.rights_at(request.start, path)?.has(Right::List) {
             return level::list_level(self.view, request);
         }
-        let (found, ways) = (self.descend(request.start, path)?, self.ways()?);
-        let inner = found.directory.map(|directory| ways.through(directory)).filter(|inner| !inner.is_empty());
-        let inner = inner.ok_or_else(|| self.deny(request.start, path, Right::List))?;
-        let (mut page, mut room) = (EntryPage::default(), PageBudget::new(request.limit));
-        for (component, id) in inner {
+
+        // Without `list`, show only the subdirectories that lead to the caller's grants.
+        let walk = self.descend(request.start, path)?;
+        let ways = self.ways()?;
+        let subdirectories = walk.directory.map(|directory| ways.through(directory)).unwrap_or_default();
+        if subdirectories.is_empty() {
+            return Err(self.deny(request.start, path, Right::List));
+        }
+
+        let mut page = EntryPage::default();
+        let mut budget = PageBudget::new(request.limit);
+        for (component, id) in subdirectories {
             let name = NameBytes::concat(&[path, &component]);
-            if !name.starts_with(&request.prefix) || request.after.as_ref().is_some_and(|after| name <= *after) {
+            let is_on_earlier_page = request.after.as_ref().is_some_and(|after| name <= *after);
+            if !name.starts_with(&request.prefix) || is_on_earlier_page {
                 continue;
             }
+
             let mut entry = listing::entry_at(self.view, &name, id)?;
-            Permit::by_name(found.rights | self.requester.granted_on(self.view, id)?).conceal(&mut entry);
-            page.more = !room.take(entry.bytes());
+            Permit::by_name(walk.rights | self.requester.granted_on(self.view, id)?).conceal(&mut entry);
+            page.more = !budget.take(entry.bytes());
             if page.more {
                 break;
             }
@@ -60,9 +69,11 @@ impl Access<'_> {
         {
             return self.list_in_snapshots(&path, request);
         }
+
+        // Return the first non-empty page among the subtrees that the caller may list.
         let mut prefixes = self.listable(&request.prefix)?.into_iter();
         while let Some(prefix) = prefixes.next() {
-            // The first page of a directory has the directory itself.
+            // Drop the cursor when entering a new subtree, so that its first page includes the directory itself.
             let after = request.after.clone().filter(|after| prefix == request.prefix || *after >= prefix);
             let page = listing::list(self.view, &ListFiles { prefix, after, limit: request.limit })?;
             if !page.entries.is_empty() || page.more {
@@ -72,17 +83,20 @@ impl Access<'_> {
         Ok(EntryPage::default())
     }
 
-    /// Returns one page of what can be restored at the cluster time `now`.
+    /// Returns one page of the trash items that can be restored at `now`.
     ///
     /// # Errors
     /// Those of [`Access::list`].
     pub fn list_deleted(&self, now: ClusterTime, request: &ListDeleted) -> Result<DeletedPage, MetadataError> {
         let prefixes = self.listable(&request.prefix)?.into_iter();
         let mut prefixes = prefixes.filter(|prefix| !request.whole_name || *prefix == request.prefix);
+
+        // Return the first non-empty page among the subtrees that the caller may list.
         while let Some(prefix) = prefixes.next() {
-            let part = ListDeleted { prefix, ..request.clone() };
-            let page = deleted::list_deleted(self.view, &self.requester, now, &part)?;
+            let subtree_request = ListDeleted { prefix, ..request.clone() };
+            let page = deleted::list_deleted(self.view, &self.requester, now, &subtree_request)?;
             if !page.files.is_empty() || page.next.is_some() {
+                // At the end of this subtree, point the cursor at the start of the next one.
                 let next = page.next.or_else(|| Some(REMOVED.encode(&(prefixes.next()?, Reverse(u64::MAX)))));
                 return Ok(DeletedPage { next, ..page });
             }
@@ -95,6 +109,7 @@ impl Access<'_> {
     /// # Errors
     /// Those of [`Access::list`].
     pub fn list_uploads(&self, request: &ListUploads) -> Result<UploadList, MetadataError> {
+        // Return the first non-empty page among the subtrees that the caller may list.
         let mut prefixes = self.listable(&request.prefix)?.into_iter();
         while let Some(prefix) = prefixes.next() {
             let page =
@@ -106,12 +121,14 @@ impl Access<'_> {
         Ok(UploadList { uploads: Vec::new(), more: false })
     }
 
-    /// Returns the parts of a prefix that the caller may list, in order and without overlaps.
+    /// Narrows `prefix` to the sorted, disjoint prefixes that the caller may list.
     pub(super) fn listable(&self, prefix: &NameBytes) -> Result<Vec<NameBytes>, MetadataError> {
         let path = directory_of(prefix);
         if self.rights_at(InodeId::ROOT, path)?.has(Right::List) {
             return Ok(vec![prefix.clone()]);
         }
+
+        // Fall back to the directories further down on which the caller has `list`.
         let mut prefixes = self.ways()?.listable();
         if !prefixes.iter().any(|listable| listable.starts_with(path)) {
             return Err(self.deny(InodeId::ROOT, path, Right::List));

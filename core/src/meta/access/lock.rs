@@ -16,35 +16,40 @@ use crate::wire::metadata::{
 };
 use std::time::Duration;
 
-/// A shared lock needs `read`, and an exclusive one `write`.
+/// Returns the rights that these locks need: `read` if shared, `write` if exclusive.
 pub(super) fn needed_for<'l>(locks: impl IntoIterator<Item = &'l Lock>) -> Rights {
-    locks.into_iter().fold(Rights::NONE, |needed, lock| match lock.mode {
-        LockMode::Shared => needed | Right::Read.into(),
-        LockMode::Exclusive => needed | Right::Write.into(),
+    locks.into_iter().fold(Rights::NONE, |rights, lock| match lock.mode {
+        LockMode::Shared => rights | Right::Read.into(),
+        LockMode::Exclusive => rights | Right::Write.into(),
     })
 }
 
 impl Access<'_> {
-    /// Holding a file needs `read` or `write`. What a session has already needs no right, so that it can release its locks one
-    /// by one.
+    /// Checks that the caller may hold a file with the requested locks.
+    ///
+    /// Holding a file needs `read` or `write`. Locks that the session already has need no rights, so that it can always release them one by one.
     pub(in crate::meta) fn may_claim(&self, request: &SetClaim) -> Result<Permit, MetadataError> {
-        let Some(locks) = request.locks.as_ref().filter(|_| !self.requester.is_privileged) else {
+        let Some(locks) = &request.locks else { return Ok(Permit::ALL) };
+        if self.requester.is_privileged {
             return Ok(Permit::ALL);
-        };
+        }
+
         // A mirror's user may not take locks: another site must not block the programs at this one.
         if self.requester.is_mirror && !locks.is_empty() {
             return Err(Refusal::NotPermitted.into());
         }
-        let present = CLAIMS.get(self.view, request.inode)?.unwrap_or_default().0.remove(&request.session);
-        let is_held = |lock: &Lock| present.iter().flatten().any(|held| held.covers(lock));
-        let needed = needed_for(locks.iter().filter(|lock| !is_held(lock)));
-        if present.is_some() && needed.is_empty() {
+
+        let held_locks = CLAIMS.get(self.view, request.inode)?.unwrap_or_default().0.remove(&request.session);
+        let is_held = |lock: &Lock| held_locks.iter().flatten().any(|held_lock| held_lock.covers(lock));
+        let needed_rights = needed_for(locks.iter().filter(|lock| !is_held(lock)));
+        if held_locks.is_some() && needed_rights.is_empty() {
             return self.permit(&FileTarget::Inode(request.inode));
         }
-        self.require_open(request.inode, needed)
+
+        self.require_open(request.inode, needed_rights)
     }
 
-    /// Resuming a session needs the rights for all its locks.
+    /// Checks that the caller still has the rights for all locks of an expired session.
     pub(in crate::meta) fn may_resume(&self, request: &ResumeSession) -> Result<Permit, MetadataError> {
         for (inode, locks) in expired::locks_of(self.view, request.session, &self.requester.user)? {
             self.require_open(inode, needed_for(&locks))?;
@@ -52,20 +57,24 @@ impl Access<'_> {
         Ok(Permit::ALL)
     }
 
-    /// Checks that the caller may have a file open, and has the `needed` rights on it. A file that is not stored yet belongs to the
-    /// user who has reserved its id. Otherwise, anybody could lock the files that others are going to create.
+    /// Checks that the caller may have a file open, and has the `needed` rights on it.
     fn require_open(&self, inode: InodeId, needed: Rights) -> Result<Permit, MetadataError> {
-        if self.requester.is_privileged
-            || inodes::get(self.view, inode)?.is_none() && reservation::is_of(self.view, inode, &self.requester.user)?
-        {
+        if self.requester.is_privileged {
             return Ok(Permit::ALL);
         }
+
+        // A file that is not stored yet belongs to the user who reserved its id. Otherwise, anybody could lock the files that others are about to create.
+        if inodes::get(self.view, inode)?.is_none() && reservation::is_of(self.view, inode, &self.requester.user)? {
+            return Ok(Permit::ALL);
+        }
+
+        // Besides the needed rights, opening takes either `write` or `read`.
         let target = FileTarget::Inode(inode);
         let permit = self.require(&target, needed)?;
         if permit.rights.has(Right::Write) { Ok(permit) } else { self.require(&target, Right::Read) }
     }
 
-    /// Returns a lock of another session that prevents the requested one.
+    /// Returns another session's lock that conflicts with the requested one, if any.
     ///
     /// # Errors
     /// The caller may neither read nor write the file.
@@ -74,7 +83,9 @@ impl Access<'_> {
         Ok(claim::find_conflict(self.view, request)?)
     }
 
-    /// Like [`Access::find_conflict`]. Without a conflict, also returns the expired sessions to forget before the reply.
+    /// Like [`Access::find_conflict`], but also checks the locks of expired sessions.
+    ///
+    /// If no live lock conflicts, returns the expired sessions that do. The leader must forget them before it replies.
     ///
     /// # Errors
     /// The caller may neither read nor write the file.
@@ -85,16 +96,18 @@ impl Access<'_> {
         })
     }
 
-    /// Returns those of the files that have no name, and on which the caller has a right.
+    /// Returns the requested files that are unlinked, if the caller has any right on them.
     ///
     /// # Errors
     /// The request has too many files.
     pub fn find_unlinked(&self, request: &FindUnlinked) -> Result<Vec<InodeId>, MetadataError> {
-        let mut visible = Vec::new();
+        let mut visible_inodes = Vec::new();
         for inode in claim::find_unlinked(self.view, request)? {
-            visible.extend((!self.permit(&FileTarget::Inode(inode))?.rights.is_empty()).then_some(inode));
+            if !self.permit(&FileTarget::Inode(inode))?.rights.is_empty() {
+                visible_inodes.push(inode);
+            }
         }
-        Ok(visible)
+        Ok(visible_inodes)
     }
 
     /// Returns the files that still have the given revisions, and that the caller can still read.
@@ -105,21 +118,28 @@ impl Access<'_> {
         if revisions.len() > CHECKED_INODES_MAX {
             return Err(Refusal::TooLarge.into());
         }
-        let mut unchanged = Vec::new();
-        for known in revisions {
-            let target = if known.inode.is_in_snapshots() {
-                FileTarget::Revision(*known)
+
+        let mut unchanged_inodes = Vec::new();
+        for revision in revisions {
+            let target = if revision.inode.is_in_snapshots() {
+                FileTarget::Revision(*revision)
             } else {
-                FileTarget::Inode(known.inode)
+                FileTarget::Inode(revision.inode)
             };
-            let is_current = self.permit(&target)?.rights.has(Right::Read)
-                && matches!(attribute::find_entry(self.view, &target)?, Some(ListEntry::File(file)) if file.revision() == *known);
-            unchanged.extend(is_current.then_some(known.inode));
+            if !self.permit(&target)?.rights.has(Right::Read) {
+                continue;
+            }
+
+            if let Some(ListEntry::File(file)) = attribute::find_entry(self.view, &target)?
+                && file.revision() == *revision
+            {
+                unchanged_inodes.push(revision.inode);
+            }
         }
-        Ok(unchanged)
+        Ok(unchanged_inodes)
     }
 
-    /// Returns the length of the lease of a session of the caller.
+    /// Returns the lease duration of one of the caller's sessions.
     ///
     /// # Errors
     /// The session has ended, or belongs to another user.
@@ -127,16 +147,18 @@ impl Access<'_> {
         lifetime::session_lease(self.view, session, &self.requester.user)
     }
 
-    /// Returns one page of the sessions of the caller. Observers get those of all users.
+    /// Returns one page of the caller's sessions, or of all sessions for an observer.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn list_sessions(&self, request: &ListSessions) -> Result<Vec<SessionInfo>, MetadataError> {
-        let user = (!self.is_observer()).then_some(self.requester.user.as_str());
+        let user = if self.is_observer() { None } else { Some(self.user()) };
         Ok(lifetime::list_sessions(self.view, user, request)?)
     }
 
-    /// Returns one page of the files that a session claims. It is empty unless the caller may list the session.
+    /// Returns one page of the files that a session locks or holds.
+    ///
+    /// The page is empty unless the caller may see the session.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
@@ -145,6 +167,7 @@ impl Access<'_> {
         if !session.is_some_and(|session| self.is_observer() || self.owns(&session.user)) {
             return Ok(Vec::new());
         }
+
         let mut claims = claim::list_claims(self.view, request)?;
         for claim in &mut claims {
             if !self.permit(&FileTarget::Inode(claim.inode))?.shows_name {

@@ -14,24 +14,32 @@ use crate::model::{FileTarget, MirrorRefusal, MirrorSource, Right};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{MirrorStatus, RunnerClaim, ShowMirror, TraceInode, TracedInode};
 
-/// Returns the status of each directory with a role, without its activity.
+/// Returns the status of every mirror source and target, without their activity.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn all_mirrors(view: &dyn StateReader) -> Result<Vec<MirrorStatus>, MetadataError> {
-    let (count, mut roots, mut all) = (*query::counters(view)?.mirrors, ROOTS.range(..).scan(), Vec::new());
-    while (all.len() as u64) < count
+    let mirror_count = *query::counters(view)?.mirrors;
+    let mut roots = ROOTS.range(..).scan();
+    let mut mirrors = Vec::new();
+
+    while (mirrors.len() as u64) < mirror_count
         && let Some((root, record)) = roots.next(view)?
     {
-        all.extend(record.mirror.map(|_| status(view, root)).transpose()?);
+        if record.mirror.is_some() {
+            mirrors.push(status(view, root)?);
+        }
     }
-    Ok(all)
+    Ok(mirrors)
 }
 
+/// Reads a directory's mirror status, except its activity, which the state does not store.
 fn status(view: &dyn StateReader, root: InodeId) -> Result<MirrorStatus, MetadataError> {
-    let (cluster, counters) = (query::cluster(view)?.ok_or(Refusal::Unavailable)?.0.id, query::counters(view)?);
+    let cluster = query::cluster(view)?.ok_or(Refusal::Unavailable)?.0.id;
+    let counters = query::counters(view)?;
     let has_versions = counters.versioned_buckets > 0
         && (root == InodeId::ROOT || bucket::versioned_among(view, &mark::above(view, root)?)?.is_some());
+
     Ok(MirrorStatus {
         place: MirrorSource { cluster, root },
         mirror: ROOTS.get(view, root)?.and_then(|record| record.mirror),
@@ -52,16 +60,19 @@ impl Access<'_> {
         status(self.view, root::directory(self.view, &request.directory)?)
     }
 
-    /// Returns the status of a target to the process that reports on it.
+    /// Checks that the caller may report on a mirror target, and returns the target's status.
     ///
     /// # Errors
-    /// The directory is no target, or the caller is neither its user nor an administrator.
+    /// The directory is not a target, or the caller is neither its user nor an administrator.
     pub fn accept_mirror_report(&self, root: InodeId, claim: RunnerClaim) -> Result<MirrorStatus, MetadataError> {
         self.require(&FileTarget::Inode(root), Right::Write)?;
         let status = status(self.view, root::directory(self.view, &FileTarget::Inode(root))?)?;
-        if !self.owns(&status.target().ok_or(MirrorRefusal::NotTarget)?.user) {
+
+        let target = status.target().ok_or(MirrorRefusal::NotTarget)?;
+        if !self.owns(&target.user) {
             return Err(MirrorRefusal::OtherUser.into());
-        } else if claim == RunnerClaim::TakeOver {
+        }
+        if claim == RunnerClaim::TakeOver {
             self.require_admin()?;
         }
         Ok(status)
@@ -74,11 +85,18 @@ impl Access<'_> {
     pub fn trace_inode(&self, TraceInode { revision }: TraceInode) -> Result<Option<TracedInode>, MetadataError> {
         let root = SNAPSHOTS.get(self.view, revision.commit)?.ok_or(Refusal::NotFound)?.root;
         self.require(&FileTarget::Inode(root), Right::List | Right::Read)?;
-        let (snapshot, id) = (Snapshot { root, number: revision.commit }, revision.inode.original());
-        // The view of a snapshot also has the directories above its root.
-        let is_above = id != root && PastView::new(self.view, snapshot).leads_to_root(id)?;
-        let Some(file) = PastFile::read(self.view, snapshot, id)?.filter(|_| !is_above) else { return Ok(None) };
-        let (name, version) = (file.name_below_root(self.view)?, file.record.version());
+
+        let snapshot = Snapshot { root, number: revision.commit };
+        let id = revision.inode.original();
+        // A snapshot's view includes the directories above its root, but they are not part of the snapshot.
+        let is_above_root = id != root && PastView::new(self.view, snapshot).leads_to_root(id)?;
+        let Some(file) = PastFile::read(self.view, snapshot, id)? else { return Ok(None) };
+        if is_above_root {
+            return Ok(None);
+        }
+
+        let name = file.name_below_root(self.view)?;
+        let version = file.record.version();
         let digests = version.map(|version| object::digests_of(id, version));
         Ok(Some(TracedInode { name, commit: version.map(|version| version.commit), digests }))
     }

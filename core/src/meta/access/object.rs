@@ -1,4 +1,6 @@
-//! Answers the queries of a caller about objects, and decides who may change them. An object has the rights of its directory.
+//! Answers queries about objects, and decides who may change them.
+//!
+//! The rights on an object are those on its directory.
 
 use super::{Access, Permit, directory_of};
 use crate::limit::LIST_PAGE_MAX;
@@ -6,9 +8,9 @@ use crate::meta::commit::multipart;
 use crate::meta::inode::description;
 use crate::meta::object::listing;
 use crate::meta::state::{PARTS, VERSION_PARTS};
-use crate::meta::table::{MetadataError, StateError};
+use crate::meta::table::MetadataError;
 use crate::meta::tree::object;
-use crate::model::{BucketInfo, DeleteObjects, ObjectKey, Right};
+use crate::model::{BucketInfo, DeleteObjects, ExtendedAttributes, ObjectKey, Right};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
     GroupLocations, GroupPage, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts, ListVersions,
@@ -16,10 +18,12 @@ use crate::wire::metadata::{
 };
 
 impl Access<'_> {
+    /// Checks a right on an object's directory, and returns the bucket.
     fn require_object(&self, key: &ObjectKey, right: Right) -> Result<BucketInfo, MetadataError> {
         self.require_in_bucket(key.bucket, directory_of(&key.text()), right)
     }
 
+    /// Checks that the caller may list the selected keys, and returns the bucket.
     fn require_keys(&self, keys: &KeySelection) -> Result<BucketInfo, MetadataError> {
         self.require_in_bucket(keys.bucket, directory_of(keys.prefix.as_bytes()), Right::List)
     }
@@ -29,49 +33,67 @@ impl Access<'_> {
         Ok(Permit::by_name(self.rights_at(key.bucket, directory_of(&key.text()))?))
     }
 
-    /// The command itself refuses single keys. It is refused as a whole if the caller may write none of them.
+    /// Checks that the caller may write at least one of the keys, all in the same bucket.
+    ///
+    /// The command itself checks each key, and refuses the forbidden ones individually.
     pub(in crate::meta) fn may_delete_objects(&self, request: &DeleteObjects) -> Result<Permit, MetadataError> {
-        let mut checked = Ok(Permit::ALL);
         if request.objects.windows(2).any(|pair| pair[0].key.bucket != pair[1].key.bucket) {
             return Err(Refusal::Malformed.into());
         }
-        for listed in &request.objects {
-            checked = self.may_write_object(&listed.key);
-            if !matches!(checked, Err(MetadataError::Refused(_))) {
+
+        // Stop at the first key that is not refused.
+        let mut result = Ok(Permit::ALL);
+        for object in &request.objects {
+            result = self.may_write_object(&object.key);
+            if !matches!(result, Err(MetadataError::Refused(_))) {
                 break;
             }
         }
-        checked
+        result
     }
 
-    /// Returns a version of an object, and the locations of its chunks if they are a single group and are asked for.
+    /// Returns a version of an object.
+    ///
+    /// Also returns its chunk locations, if the request asks for them and they fit in one group.
     ///
     /// # Errors
     /// The caller may not read it, or it does not exist.
     pub fn open_object(&self, request: &OpenObject) -> Result<(OpenedObject, Vec<GroupLocations>), MetadataError> {
         let OpenObject { key, version, parts, locates } = request;
         let bucket = self.require_object(key, Right::Read)?;
-        let found = object::existing(self.view, &bucket, key, *version)?;
-        let summary = found.summary(&bucket, String::from_utf8_lossy(&key.text()).into_owned());
-        let (lock, upload) = found.record().map(|record| (record.lock, record.upload)).unwrap_or_default();
-        let parts = match found.bytes().filter(|_| upload.is_some() && parts.limit > 0) {
-            None => Vec::new(),
-            Some(bytes) => {
-                let rows = VERSION_PARTS.range((bytes.created, u32::from(parts.after) + 1)..=(bytes.created, u32::MAX));
-                rows.rows(self.view, usize::from(parts.limit).min(LIST_PAGE_MAX))?
-                    .into_iter()
-                    .map(|(_, part)| part)
-                    .collect()
+        let object_version = object::existing(self.view, &bucket, key, *version)?;
+        let summary = object_version.summary(&bucket, String::from_utf8_lossy(&key.text()).into_owned());
+        let (lock, upload) = object_version.record().map(|record| (record.lock, record.upload)).unwrap_or_default();
+
+        // Only a version from a multipart upload has parts.
+        let parts = match object_version.bytes() {
+            Some(bytes) if upload.is_some() && parts.limit > 0 => {
+                let first_part = u32::from(parts.after) + 1;
+                let limit = usize::from(parts.limit).min(LIST_PAGE_MAX);
+                let rows = VERSION_PARTS
+                    .range((bytes.created, first_part)..=(bytes.created, u32::MAX))
+                    .rows(self.view, limit)?;
+                rows.into_iter().map(|(_, part)| part).collect()
             }
+            _ => Vec::new(),
         };
-        let (mut extended, mut file) = Default::default();
-        if let Some((id, mut record)) = found.inode {
+
+        // Return the extended attributes separately, because a directory has them but no file.
+        let mut extended = ExtendedAttributes::default();
+        let mut file = None;
+        if let Some((id, mut record)) = object_version.inode {
             extended = std::mem::take(&mut record.extended);
-            file = record.version().is_some().then(|| description::file(id, key.name.clone(), record)).transpose()?;
+            if record.version().is_some() {
+                file = Some(description::file(id, key.name.clone(), record)?);
+            }
         }
-        let groups =
-            file.as_ref().filter(|_| *locates).map_or(Ok(Vec::new()), |file| self.locate_single_group(file))?;
-        let (part_count, locations) = (upload.map_or(0, |(_, count)| count), GroupPage::default());
+
+        let groups = match &file {
+            Some(file) if *locates => self.locate_single_group(file)?,
+            _ => Vec::new(),
+        };
+        let part_count = upload.map_or(0, |(_, count)| count);
+        let locations = GroupPage::default();
         Ok((OpenedObject { summary, bucket, extended, lock, file, part_count, parts, locations }, groups))
     }
 
@@ -107,11 +129,16 @@ impl Access<'_> {
         self.require_object(&upload.key, Right::Write)?;
         let key = String::from_utf8_lossy(&upload.key.text()).into_owned();
         let info = listing::describe_multipart(key, upload.id, multipart::existing(self.view, upload)?);
+
+        // Read one extra row to find out whether more parts follow.
         let limit = usize::from(parts.limit).min(LIST_PAGE_MAX);
         let rows =
             PARTS.range((upload.id, u32::from(parts.after) + 1)..=(upload.id, u32::MAX)).rows(self.view, limit + 1)?;
-        let read = |&((_, number), id): &((_, u32), _)| Ok(multipart::read_part(self.view, number as u16, id)?.0);
-        let parts = rows.iter().take(limit).map(read).collect::<Result<_, StateError>>()?;
+
+        let mut parts = Vec::new();
+        for &((_, number), id) in rows.iter().take(limit) {
+            parts.push(multipart::read_part(self.view, number as u16, id)?.0);
+        }
         Ok(PartPage { upload: info, parts, more: rows.len() > limit })
     }
 }

@@ -1,7 +1,8 @@
-//! Answers the queries for files and directories in snapshots: by their names below [`SNAPSHOTS_DIRECTORY`], or by their ids.
+//! Answers queries for files and directories in snapshots.
 //!
-//! Rights come from the current grants: on the root and above it, and on the directories above the file that were marked in the snapshot.
-//! So a user who loses a grant also loses access to the snapshots.
+//! Clients address them by id, or by a path through [`SNAPSHOTS_DIRECTORY`].
+//!
+//! Rights come from the current grants: those on and above the snapshot's root, and those on the file's ancestors that were marked in the snapshot. So a user who loses a grant also loses access to the snapshots.
 
 use super::query::NOT_FOUND;
 use super::{Access, Permit, directory_of};
@@ -14,7 +15,7 @@ use crate::meta::state::{ROOTS, SNAPSHOT_NAMES, SNAPSHOTS};
 use crate::meta::table::{MetadataError, PageBudget, StateError};
 use crate::meta::tree::listing::TreeWalk;
 use crate::meta::tree::path::{self, NameLookup};
-use crate::model::{ANONYMOUS, FilePath, FileTarget, ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
+use crate::model::{FilePath, FileTarget, ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
@@ -24,18 +25,29 @@ use std::ops::Bound;
 
 /// A name or a prefix that leads into the snapshots of a root.
 pub(super) struct SnapshotPath<'p> {
-    /// The directory of the tree that a refusal names.
+    /// The live directory from which error messages resolve `text`.
     start: InodeId,
     /// The whole name or prefix.
     text: &'p [u8],
-    /// The directory in which `rest` starts. With [`CommitNumber::NOW`], that is the directory of the snapshots.
-    directory: (Snapshot, InodeId),
+    /// The snapshot that contains `directory`.
+    ///
+    /// The number [`CommitNumber::NOW`] stands for the snapshots directory itself. `rest` then begins with a snapshot's name.
+    snapshot: Snapshot,
+    /// The directory in which `rest` starts.
+    directory: InodeId,
     /// The part of `text` below `directory`.
     rest: &'p [u8],
 }
 
-/// The part of a [`SnapshotPath`] that is in one snapshot.
-struct Inside<'p> {
+impl SnapshotPath<'_> {
+    /// Returns true if `name` starts with this prefix and comes after the cursor `after`.
+    fn selects(&self, name: &NameBytes, after: Option<&NameBytes>) -> bool {
+        name.starts_with(self.text) && after.is_none_or(|after| name > after)
+    }
+}
+
+/// A [`SnapshotPath`] that has been resolved to one particular snapshot.
+struct SnapshotLocation<'p> {
     snapshot: Snapshot,
     directory: InodeId,
     /// The part of the path that leads to `directory`.
@@ -44,43 +56,52 @@ struct Inside<'p> {
     inner: &'p [u8],
 }
 
-/// A page while it is filled with entries from snapshots.
-struct Listing {
+/// Builds one page of a listing in snapshots.
+struct PageBuilder {
     page: EntryPage,
-    room: PageBudget,
-    absent: usize,
+    budget: PageBudget,
+    /// The number of names that were skipped because the snapshot does not contain them.
+    absent_names: usize,
 }
 
-impl Listing {
-    fn new(limit: u32) -> Listing {
-        Listing { page: EntryPage::default(), room: PageBudget::new(limit), absent: 0 }
+impl PageBuilder {
+    fn new(limit: u32) -> PageBuilder {
+        PageBuilder { page: EntryPage::default(), budget: PageBudget::new(limit), absent_names: 0 }
     }
 
-    /// Adds an entry. Returns false if the page is full. A name that the snapshot's prefix makes too long gets a page of its own.
+    /// Adds an entry. Returns false if the page ends before it.
     fn add(&mut self, file: PastFile, name: &NameBytes, rights: Rights) -> bool {
-        let Ok(valid) = FileName::new(name.without_slash()) else {
+        let Ok(file_name) = FileName::new(name.without_slash()) else {
+            // The snapshot's prefix makes the name too long. Report it on a page of its own.
             self.page.more = true;
             *self.page.passed = self.page.entries.is_empty().then(|| PassedName::TooLong(name.clone()));
             return false;
         };
-        let mut entry = file.entry(valid);
+
+        let mut entry = file.entry(file_name);
         Permit::by_name(rights).conceal(&mut entry);
-        self.page.more = !self.room.take(entry.bytes());
-        self.page.entries.extend((!self.page.more).then_some(entry));
+
+        self.page.more = !self.budget.take(entry.bytes());
+        if !self.page.more {
+            self.page.entries.push(entry);
+        }
         !self.page.more
     }
 
-    /// Counts a name that is not listed. Returns false if the page ends there.
-    fn pass(&mut self, name: NameBytes) -> bool {
-        self.absent += 1;
-        self.page.more = self.absent >= ABSENT_NAMES_PER_PAGE_MAX;
-        *self.page.passed = (self.page.more && self.page.entries.is_empty()).then_some(PassedName::Absent(name));
+    /// Skips a name that is not in the snapshot. Returns false if the page ends there.
+    fn skip_absent(&mut self, name: NameBytes) -> bool {
+        self.absent_names += 1;
+        self.page.more = self.absent_names >= ABSENT_NAMES_PER_PAGE_MAX;
+
+        // An empty page must tell the client where to resume.
+        let needs_cursor = self.page.more && self.page.entries.is_empty();
+        *self.page.passed = needs_cursor.then_some(PassedName::Absent(name));
         !self.page.more
     }
 }
 
 impl Access<'_> {
-    /// Like [`Access::open_entry`].
+    /// Like [`Access::open_entry`], for an inode in a snapshot or a name below it.
     ///
     /// # Errors
     /// The caller has no right on the name, or its directory is gone.
@@ -88,47 +109,62 @@ impl Access<'_> {
         &self,
         request: &OpenInSnapshot,
     ) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
-        self.with_locations(match (self.seen_in_snapshot(request.start)?, &request.name) {
+        let entry = match (self.read_if_visible(request.start)?, &request.name) {
             (None, None) => NOT_FOUND,
             (None, Some(_)) => return Err(Refusal::DirectoryGone.into()),
-            (Some((file, rights)), None) => self.found(file, FileName::of_nameless(request.start.inode), rights)?,
-            (Some((directory, _)), Some(name)) => self.find_in_snapshots(&below(&directory, name.as_bytes())?, name)?,
-        })
+            (Some((file, rights)), None) => {
+                self.snapshot_entry(file, FileName::of_nameless(request.start.inode), rights)?
+            }
+            (Some((directory, _)), Some(name)) => {
+                self.find_in_snapshots(&path_below(&directory, name.as_bytes())?, name)?
+            }
+        };
+        self.with_locations(entry)
     }
 
-    /// Like [`Access::list_level`].
+    /// Like [`Access::list_level`], for a directory in a snapshot that is given by id.
     ///
     /// # Errors
     /// The directory is gone, or the caller may not list it and has no grant below it.
     pub fn list_in_snapshot(&self, request: &ListInSnapshot) -> Result<EntryPage, MetadataError> {
-        let (directory, _) = self.seen_in_snapshot(request.directory)?.ok_or(Refusal::DirectoryGone)?;
-        self.list_level_in_snapshots(&below(&directory, b"")?, request.after.as_ref(), request.limit)
+        let (directory, _) = self.read_if_visible(request.directory)?.ok_or(Refusal::DirectoryGone)?;
+        self.list_level_in_snapshots(&path_below(&directory, b"")?, request.after.as_ref(), request.limit)
     }
 
-    /// Reads a file or directory in a snapshot by its id, if the caller can see it. Also returns the rights there.
-    fn seen_in_snapshot(
+    /// Reads an inode in a snapshot, together with the caller's rights on it.
+    ///
+    /// Returns `None` if it does not exist or the caller cannot see it.
+    fn read_if_visible(
         &self,
         Revision { inode, commit: number }: Revision,
     ) -> Result<Option<(PastFile, Rights)>, MetadataError> {
+        if !inode.is_in_snapshots() || self.is_signed() {
+            return Ok(None);
+        }
+
         let id = inode.original();
         let root = match number {
-            _ if !inode.is_in_snapshots() || self.requester.groups.contains(ANONYMOUS) => None,
             CommitNumber::NOW => ROOTS.contains(self.view, id)?.then_some(id),
             _ => SNAPSHOTS.get(self.view, number)?.map(|info| info.root),
         };
         let Some(root) = root else { return Ok(None) };
-        // The view of a snapshot also has the directories above its root.
-        let is_above = id != root && PastView::new(self.view, Snapshot { root, number }).leads_to_root(id)?;
-        let Some(file) = PastFile::read(self.view, Snapshot { root, number }, id)?.filter(|_| !is_above) else {
+
+        // A snapshot's view includes the directories above its root, but they are not part of the snapshot.
+        let snapshot = Snapshot { root, number };
+        let is_above_root = id != root && PastView::new(self.view, snapshot).leads_to_root(id)?;
+        let Some(file) = PastFile::read(self.view, snapshot, id)? else { return Ok(None) };
+        if is_above_root {
             return Ok(None);
-        };
+        }
+
         let rights = file.rights(self.view, &self.requester)?;
-        Ok((!rights.is_empty() || self.ways()?.contains(id)).then_some((file, rights)))
+        let is_visible = !rights.is_empty() || self.ways()?.contains(id);
+        Ok(is_visible.then_some((file, rights)))
     }
 
-    /// Parses a name below `start` that leads into snapshots that the caller can see. Returns `None` for any other name.
+    /// Parses a path below `start` that leads into a snapshots directory.
     ///
-    /// In a prefix, a slash must follow the name of the snapshots directory.
+    /// Returns `None` for any other path, or if the caller cannot see those snapshots. In a prefix, a slash must follow the name of the snapshots directory.
     pub(super) fn snapshot_path<'p>(
         &self,
         start: InodeId,
@@ -137,37 +173,49 @@ impl Access<'_> {
     ) -> Result<Option<SnapshotPath<'p>>, MetadataError> {
         let mut end = 0;
         for component in text.split_inclusive(|byte| *byte == b'/') {
-            let above = &text[..end];
+            let parent_path = &text[..end];
             end += component.len();
-            if component.strip_suffix(b"/").or((!is_prefix).then_some(component))
-                == Some(SNAPSHOTS_DIRECTORY.as_bytes())
-                && !self.requester.groups.contains(ANONYMOUS)
-                && let Some(root) = path::directory_at(self.view, start, above)?
+
+            let is_snapshots_directory = match component.strip_suffix(b"/") {
+                Some(name) => name == SNAPSHOTS_DIRECTORY.as_bytes(),
+                None => !is_prefix && component == SNAPSHOTS_DIRECTORY.as_bytes(),
+            };
+            if is_snapshots_directory
+                && !self.is_signed()
+                && let Some(root) = path::directory_at(self.view, start, parent_path)?
                 && ROOTS.contains(self.view, root)?
             {
-                let is_seen = self.look_at(&FileTarget::Inode(root))?.is_some();
-                let directory = (Snapshot { root, number: CommitNumber::NOW }, root);
-                return Ok(is_seen.then(|| SnapshotPath { start, text, directory, rest: &text[end..] }));
+                if self.look_at(&FileTarget::Inode(root))?.is_none() {
+                    return Ok(None);
+                }
+                let snapshot = Snapshot { root, number: CommitNumber::NOW };
+                return Ok(Some(SnapshotPath { start, text, snapshot, directory: root, rest: &text[end..] }));
             }
         }
         Ok(None)
     }
 
-    /// Like [`Access::find_entry`].
+    /// Like [`Access::find_entry`], for a path that leads into snapshots.
     pub(super) fn find_in_snapshots(
         &self,
         path: &SnapshotPath<'_>,
         name: &FileName,
     ) -> Result<FoundEntry, MetadataError> {
         if !self.knows_snapshots {
-            return Ok(FoundEntry { rights: self.requester.in_directory(self.view, path.directory.1)?, ..NOT_FOUND });
+            return Ok(FoundEntry { rights: self.requester.in_directory(self.view, path.directory)?, ..NOT_FOUND });
         }
-        let itself = Inside { snapshot: path.directory.0, directory: path.directory.1, outer: b"", inner: b"" };
-        let inside = if path.rest.is_empty() { Some(itself) } else { self.inside(path)? };
-        let Some(inside @ Inside { snapshot, directory, inner, .. }) = inside else { return Ok(NOT_FOUND) };
+
+        let location = if path.rest.is_empty() {
+            Some(SnapshotLocation { snapshot: path.snapshot, directory: path.directory, outer: b"", inner: b"" })
+        } else {
+            self.resolve_snapshot(path)?
+        };
+        let Some(SnapshotLocation { snapshot, directory, inner, .. }) = location else { return Ok(NOT_FOUND) };
         let view = PastView::new(self.view, snapshot);
-        let rights = self.rights_inside(&view, &inside, inner)?;
+        let rights = self.rights_in_snapshot(&view, directory, inner)?;
+
         let id = match FileName::new(inner) {
+            // An empty path is not a valid name, and means the directory itself.
             Err(_) => Some(directory),
             Ok(name) => match path::look(&view, &FilePath { start: directory, ..name.into() }) {
                 Ok(NameLookup::Found(_, target)) => Some(target.inode()),
@@ -175,64 +223,69 @@ impl Access<'_> {
                 Err(error) => return Err(error),
             },
         };
+
         if rights.is_empty() && !self.ways()?.contains(id.unwrap_or(ABSENT)) {
             return Err(self.deny(path.start, path.text, Right::Read));
         }
         match id {
-            Some(id) => self.found(PastFile::referred(&view, snapshot, id)?, name.clone(), rights),
+            Some(id) => self.snapshot_entry(PastFile::referred(&view, snapshot, id)?, name.clone(), rights),
             None => Ok(FoundEntry { rights, ..NOT_FOUND }),
         }
     }
 
-    /// Builds the reply for a file or directory that was found.
-    ///
-    /// The snapshots directory has the owner and the permissions of its root, but its own entry counts and times.
-    fn found(&self, file: PastFile, name: FileName, rights: Rights) -> Result<FoundEntry, MetadataError> {
-        let (Snapshot { root, number }, mut entry) = (file.snapshot, file.entry(name));
+    /// Builds the reply for a file or directory that was found in a snapshot.
+    fn snapshot_entry(&self, file: PastFile, name: FileName, rights: Rights) -> Result<FoundEntry, MetadataError> {
+        let Snapshot { root, number } = file.snapshot;
+        let mut entry = file.entry(name);
+
+        // The snapshots directory has its root's owner and permissions, but its own entry counts and times.
         if let (CommitNumber::NOW, ListEntry::Directory(directory)) = (number, &mut entry) {
             let record = ROOTS.referred(self.view, root)?;
-            (directory.entries, directory.subdirectories) =
-                (record.snapshots.len() as u64, record.snapshots.len() as u64);
-            (directory.attributes.modified, directory.parent) = (record.changed, root);
+            directory.entries = record.snapshots.len() as u64;
+            directory.subdirectories = record.snapshots.len() as u64;
+            directory.attributes.modified = record.changed;
+            directory.parent = root;
             directory.changed = directory.changed.max(record.changed);
         }
+
         Permit::by_name(rights).conceal(&mut entry);
         Ok(FoundEntry { entry: Some(entry), rights, ..NOT_FOUND })
     }
 
-    /// Like [`Access::list_level`].
+    /// Like [`Access::list_level`], for a prefix that leads into snapshots.
     pub(super) fn list_level_in_snapshots(
         &self,
         path: &SnapshotPath<'_>,
         after: Option<&NameBytes>,
         limit: u32,
     ) -> Result<EntryPage, MetadataError> {
-        let (mut listing, above) = (Listing::new(limit), directory_of(path.text));
-        let is_wanted = |name: &NameBytes| name.starts_with(path.text) && after.is_none_or(|after| name > after);
-        if let (Snapshot { root, number: CommitNumber::NOW }, false) = (path.directory.0, path.rest.contains(&b'/')) {
-            let rights = self.requester.in_directory(self.view, root)?;
-            for (name, snapshot) in self.snapshot_directories(path)?.into_iter().filter(|(name, _)| is_wanted(name)) {
-                if !listing.add(self.past_file(snapshot, root)?, &name, rights) {
-                    break;
-                }
-            }
-            return Ok(listing.page);
+        if path.snapshot.number == CommitNumber::NOW && !path.rest.contains(&b'/') {
+            return self.list_snapshots_directory(path, after, limit);
         }
-        let Some(inside @ Inside { snapshot, .. }) = self.inside(path)? else { return Ok(listing.page) };
-        let (view, inner) = (PastView::for_listing(self.view, snapshot), directory_of(inside.inner));
-        let directory = path::directory_at(&view, inside.directory, inner)?;
-        let rights = self.rights_inside(&view, &inside, inner)?;
+
+        let mut listing = PageBuilder::new(limit);
+        let Some(location) = self.resolve_snapshot(path)? else { return Ok(listing.page) };
+        let snapshot = location.snapshot;
+        let view = PastView::for_listing(self.view, snapshot);
+        let parent_path = directory_of(path.text);
+        let inner_path = directory_of(location.inner);
+        let directory = path::directory_at(&view, location.directory, inner_path)?;
+        let rights = self.rights_in_snapshot(&view, location.directory, inner_path)?;
+
+        // As in the live tree, a caller who may not list still sees the directories that lead to its grants.
         if !rights.has(Right::List) {
-            // As in the live tree, a caller who may not list still sees the directories that lead to its grants.
-            let ways = directory
-                .map(|directory| self.ways().map(|ways| ways.through(directory)))
-                .transpose()?
-                .unwrap_or_default();
-            let directory =
-                directory.filter(|_| !ways.is_empty()).ok_or_else(|| self.deny(path.start, above, Right::List))?;
-            for (component, id) in ways {
-                let name = NameBytes::concat(&[above, &component]);
-                if is_wanted(&name) && path::directory_in(&view, directory, component.without_slash())? == Some(id) {
+            let deny = || self.deny(path.start, parent_path, Right::List);
+            let Some(directory) = directory else { return Err(deny()) };
+            let subdirectories = self.ways()?.through(directory);
+            if subdirectories.is_empty() {
+                return Err(deny());
+            }
+
+            for (component, id) in subdirectories {
+                let name = NameBytes::concat(&[parent_path, &component]);
+                if path.selects(&name, after)
+                    && path::directory_in(&view, directory, component.without_slash())? == Some(id)
+                {
                     let rights = rights | self.requester.granted_on(&view, id)?;
                     if !listing.add(self.past_file(snapshot, id)?, &name, rights) {
                         break;
@@ -241,17 +294,23 @@ impl Access<'_> {
             }
             return Ok(listing.page);
         }
+
+        // Start after the cursor, or else at the prefix. A cursor beyond this directory leaves nothing to list.
         let start = match after.filter(|after| after[..] >= *path.text) {
-            Some(after) => after.strip_prefix(above).map(|rest| Bound::Excluded(rest.into())),
-            None => Some(Bound::Included(path.text[above.len()..].into())),
+            Some(after) => after.strip_prefix(parent_path).map(|rest| Bound::Excluded(rest.into())),
+            None => Some(Bound::Included(path.text[parent_path.len()..].into())),
         };
         let Some((directory, start)) = directory.zip(start) else { return Ok(listing.page) };
+
         let mut entries = path::entries_from(directory, start);
         while let Some(((_, component), target)) = entries.next(&view)? {
-            let name = NameBytes::concat(&[above, &component]);
+            let name = NameBytes::concat(&[parent_path, &component]);
+            if !path.selects(&name, after) {
+                break;
+            }
+
             let has_space = match target.inode() {
-                _ if !is_wanted(&name) => false,
-                ABSENT => listing.pass(name),
+                ABSENT => listing.skip_absent(name),
                 id => listing.add(PastFile::referred(&view, snapshot, id)?, &name, rights),
             };
             if !has_space {
@@ -261,37 +320,70 @@ impl Access<'_> {
         Ok(listing.page)
     }
 
-    /// Like [`Access::list`]. The caller needs the right `list` on the directory of the prefix.
+    /// Lists the snapshots directory itself, which has one subdirectory per snapshot.
+    fn list_snapshots_directory(
+        &self,
+        path: &SnapshotPath<'_>,
+        after: Option<&NameBytes>,
+        limit: u32,
+    ) -> Result<EntryPage, MetadataError> {
+        let root = path.snapshot.root;
+        let rights = self.requester.in_directory(self.view, root)?;
+
+        let mut listing = PageBuilder::new(limit);
+        for (name, snapshot) in self.snapshot_directories(path)? {
+            if path.selects(&name, after) && !listing.add(self.past_file(snapshot, root)?, &name, rights) {
+                break;
+            }
+        }
+        Ok(listing.page)
+    }
+
+    /// Like [`Access::list`], for a prefix that leads into snapshots.
+    ///
+    /// The caller needs `list` on the prefix's directory.
     pub(super) fn list_in_snapshots(
         &self,
         path: &SnapshotPath<'_>,
         request: &ListFiles,
     ) -> Result<EntryPage, MetadataError> {
-        let mut listing = Listing::new(request.limit);
-        for (outer, snapshot @ Snapshot { root, .. }) in self.snapshot_directories(path)? {
-            let inner = if outer.starts_with(path.text) { Some(&b""[..]) } else { path.text.strip_prefix(&outer[..]) };
-            let after = request
-                .after
-                .as_deref()
-                .filter(|after| **after >= outer[..])
-                .map(|after| after.strip_prefix(&outer[..]));
-            let Some(inner) = inner.filter(|_| after != Some(None)) else { continue };
+        let mut listing = PageBuilder::new(request.limit);
+        for (root_path, snapshot @ Snapshot { root, .. }) in self.snapshot_directories(path)? {
+            // Make the prefix and the cursor relative to the snapshot's root. Skip the snapshot if it does not match the prefix, or the cursor is past it.
+            let prefix =
+                if root_path.starts_with(path.text) { Some(&b""[..]) } else { path.text.strip_prefix(&root_path[..]) };
+            let Some(prefix) = prefix else { continue };
+            let after = match request.after.as_deref() {
+                Some(after) if *after >= root_path[..] => {
+                    let Some(relative_name) = after.strip_prefix(&root_path[..]) else { continue };
+                    Some(relative_name)
+                }
+                _ => None,
+            };
+
             let view = PastView::for_listing(self.view, snapshot);
-            let inside = Inside { snapshot, directory: root, outer: &outer, inner };
-            let rights = self.rights_inside(&view, &inside, directory_of(inner))?;
+            let rights = self.rights_in_snapshot(&view, root, directory_of(prefix))?;
             if !rights.has(Right::List) {
                 return Err(self.deny(path.start, directory_of(path.text), Right::List));
             }
-            if inner.is_empty() && after.is_none() && !listing.add(self.past_file(snapshot, root)?, &outer, rights) {
+
+            let includes_root = prefix.is_empty() && after.is_none();
+            if includes_root && !listing.add(self.past_file(snapshot, root)?, &root_path, rights) {
                 break;
             }
-            let mut walk = TreeWalk::start(&view, root, inner, after.flatten())?;
+
+            let mut walk = TreeWalk::start(&view, root, prefix, after)?;
             while let Some((name, id)) = walk.next()? {
-                let name = NameBytes::concat(&[&outer, &name]);
-                let has_space = match (id != ABSENT).then(|| PastFile::referred(&view, snapshot, id)).transpose()? {
-                    None => listing.pass(name),
-                    Some(file) if file.record.directory().is_some_and(|state| !state.is_kept) => true,
-                    Some(file) => listing.add(file, &name, rights),
+                let name = NameBytes::concat(&[&root_path, &name]);
+                let has_space = if id == ABSENT {
+                    listing.skip_absent(name)
+                } else {
+                    let file = PastFile::referred(&view, snapshot, id)?;
+                    let is_implicit_directory = file.record.directory().is_some_and(|state| !state.is_kept);
+                    if is_implicit_directory {
+                        continue;
+                    }
+                    listing.add(file, &name, rights)
                 };
                 if !has_space {
                     return Ok(listing.page);
@@ -301,39 +393,52 @@ impl Access<'_> {
         Ok(listing.page)
     }
 
-    /// Returns the snapshots of a root that a prefix can lead into, each under its name in the request with a slash, in that order.
+    /// Returns the snapshots that a prefix can lead into, sorted by path.
+    ///
+    /// Each path is spelled as in the request, and ends with a slash.
     fn snapshot_directories(&self, path: &SnapshotPath<'_>) -> Result<Vec<(NameBytes, Snapshot)>, StateError> {
         if path.rest.contains(&b'/') {
-            return Ok(Vec::from_iter(self.inside(path)?.map(|inside| (inside.outer.into(), inside.snapshot))));
+            // The prefix contains a complete snapshot name.
+            let Some(location) = self.resolve_snapshot(path)? else { return Ok(Vec::new()) };
+            return Ok(vec![(location.outer.into(), location.snapshot)]);
         }
-        let (root, above) = (path.directory.0.root, directory_of(path.text));
+
+        let root = path.snapshot.root;
+        let parent_path = directory_of(path.text);
         let rows = SNAPSHOT_NAMES
             .range((root, String::new())..(InodeId(root.0 + 1), String::new()))
             .rows(self.view, usize::MAX)?;
-        let named = |((_, name), number): ((_, String), _)| {
-            (NameBytes::concat(&[above, name.as_bytes(), b"/"]), Snapshot { root, number })
-        };
-        let mut all = Vec::from_iter(rows.into_iter().map(named));
-        all.sort();
-        Ok(all)
+
+        let mut snapshots = Vec::new();
+        for ((_, name), number) in rows {
+            snapshots.push((NameBytes::concat(&[parent_path, name.as_bytes(), b"/"]), Snapshot { root, number }));
+        }
+        snapshots.sort();
+        Ok(snapshots)
     }
 
-    /// Finds the snapshot that a path leads into, if that exists.
-    fn inside<'p>(&self, path: &SnapshotPath<'p>) -> Result<Option<Inside<'p>>, StateError> {
-        let ((mut snapshot, directory), mut inner) = (path.directory, path.rest);
+    /// Finds the snapshot that a path leads into, or returns `None` if it does not exist.
+    fn resolve_snapshot<'p>(&self, path: &SnapshotPath<'p>) -> Result<Option<SnapshotLocation<'p>>, StateError> {
+        let mut snapshot = path.snapshot;
+        let mut inner = path.rest;
+
+        // In the snapshots directory, the first component names the snapshot.
         if snapshot.number == CommitNumber::NOW {
             let name = inner.split(|byte| *byte == b'/').next().unwrap_or_default();
-            let found = str::from_utf8(name).ok().map(|name| catalog::find(self.view, snapshot.root, name));
-            let Some(info) = found.transpose()?.flatten() else { return Ok(None) };
-            (snapshot.number, inner) = (info.number, inner.get(name.len() + 1..).unwrap_or_default());
+            let Ok(name) = str::from_utf8(name) else { return Ok(None) };
+            let Some(info) = catalog::find(self.view, snapshot.root, name)? else { return Ok(None) };
+            snapshot.number = info.number;
+            inner = inner.get(name.len() + 1..).unwrap_or_default();
         }
-        Ok(Some(Inside { snapshot, directory, outer: &path.text[..path.text.len() - inner.len()], inner }))
+
+        let outer = &path.text[..path.text.len() - inner.len()];
+        Ok(Some(SnapshotLocation { snapshot, directory: path.directory, outer, inner }))
     }
 
-    /// Returns the rights in the last directory on a path that a snapshot has.
-    fn rights_inside(&self, view: &PastView<'_>, inside: &Inside<'_>, path: &[u8]) -> Result<Rights, MetadataError> {
-        let past = Access::with(view, self.requester.clone());
-        Ok(past.rights_at(inside.directory, path)? & (Right::List | Right::Read))
+    /// Like [`Access::rights_at`] in a snapshot, which allows at most `list` and `read`.
+    fn rights_in_snapshot(&self, view: &PastView<'_>, start: InodeId, path: &[u8]) -> Result<Rights, MetadataError> {
+        let access = Access::with(view, self.requester.clone());
+        Ok(access.rights_at(start, path)? & (Right::List | Right::Read))
     }
 
     fn past_file(&self, snapshot: Snapshot, inode: InodeId) -> Result<PastFile, StateError> {
@@ -342,12 +447,13 @@ impl Access<'_> {
 }
 
 /// Returns the path of a name or a prefix below a directory in a snapshot.
-fn below<'p>(directory: &PastFile, text: &'p [u8]) -> Result<SnapshotPath<'p>, Refusal> {
+fn path_below<'p>(directory: &PastFile, text: &'p [u8]) -> Result<SnapshotPath<'p>, Refusal> {
     directory.record.directory().ok_or(Refusal::DirectoryGone)?;
     Ok(SnapshotPath {
         start: directory.snapshot.root,
         text,
-        directory: (directory.snapshot, directory.inode),
+        snapshot: directory.snapshot,
+        directory: directory.inode,
         rest: text,
     })
 }

@@ -6,13 +6,12 @@ use crate::time::FileTime;
 
 /// What a caller may do with one file or directory.
 ///
-/// Any right shows the size, times and mode of what the caller can name. Extended attributes need `read` or `list`. The name of
-/// what is requested by its id needs `list`, or counting ids would be a listing.
+/// Any right reveals the size, times and mode. Extended attributes need `read` or `list`. A request by id reveals the name only with `list`; otherwise a caller could list files by trying ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permit {
-    /// The rights of the caller there.
+    /// The caller's rights on the file or directory.
     pub rights: Rights,
-    /// True if the reply may have the name.
+    /// True if the reply may include the name.
     pub shows_name: bool,
 }
 
@@ -22,12 +21,12 @@ impl Permit {
     /// The permit for an id on which the caller has no right.
     pub const NONE: Permit = Permit { rights: Rights::NONE, shows_name: false };
 
-    /// Returns the permit for what the caller has named.
+    /// Returns the permit for a request by name, where the caller already knows the name.
     pub fn by_name(rights: Rights) -> Permit {
         Permit { rights, shows_name: true }
     }
 
-    /// Removes from an entry what the caller may not see.
+    /// Clears the fields of an entry that the caller may not see.
     pub fn conceal(self, entry: &mut ListEntry) {
         match entry {
             ListEntry::File(file) => self.conceal_file(file),
@@ -43,15 +42,21 @@ impl Permit {
         self.conceal_extended(&mut file.extended);
     }
 
-    /// Like [`Permit::conceal`] for a directory. Without any right, it is bare: it only has its id and its parent.
+    /// Like [`Permit::conceal`] for a directory.
+    ///
+    /// A caller without any right sees its id and its parent, but no counts, times or attributes.
     pub fn conceal_directory(self, directory: &mut DirectoryInfo) {
         if !self.shows_name {
             directory.name = FileName::of_nameless(directory.inode);
         }
         self.conceal_extended(&mut directory.extended);
+
         if self.rights.is_empty() {
-            (directory.entries, directory.subdirectories, directory.is_kept) = (0, 0, true);
-            (directory.attributes, directory.changed) = (FileTime::default().into(), FileTime::default());
+            directory.entries = 0;
+            directory.subdirectories = 0;
+            directory.is_kept = true;
+            directory.attributes = FileTime::default().into();
+            directory.changed = FileTime::default();
         }
     }
 

@@ -1,8 +1,7 @@
-//! Answers the queries of a caller about single files, and about the cluster.
+//! Answers queries about single files, and about the cluster.
 
 use super::{Access, Permit};
-use crate::format::Added;
-use crate::format::FormatLevel;
+use crate::format::{Added, FormatLevel};
 use crate::id::{GroupIndex, InodeId, NodeId, Revision};
 use crate::limit::CHUNKS_PER_GROUP;
 use crate::location::Domains;
@@ -16,8 +15,7 @@ use crate::meta::replica::copy_count;
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{attribute, path, replication};
-use crate::model::FilePath;
-use crate::model::{Event, FileInfo, FileTarget, ListEntry, NodeMode, Replication, Right, Rights};
+use crate::model::{Event, FileInfo, FilePath, FileTarget, ListEntry, NodeMode, Replication, Right, Rights};
 use crate::refusal::Refusal;
 use crate::repair::DegradedBlobs;
 use crate::wire::metadata::{
@@ -25,43 +23,58 @@ use crate::wire::metadata::{
 };
 use std::collections::BTreeMap;
 
-/// The reply about what does not exist, or about an id that the caller may not see.
+/// The reply for a target that does not exist, or an id that the caller may not see.
 pub(super) const NOT_FOUND: FoundEntry =
     FoundEntry { entry: None, rights: Rights::NONE, is_sealed: false, is_read_only: Added(false) };
 
+/// Restrictions on writing to a file or directory, regardless of the caller's rights.
+#[derive(Default)]
+struct WriteRestrictions {
+    /// The target is in a bucket with versioning.
+    is_sealed: bool,
+    /// The target is below a mirror's read-only root.
+    is_read_only: bool,
+}
+
 impl Access<'_> {
-    /// Returns the file or directory that a request names, if there is one, and the rights of the caller there.
+    /// Looks up a file or directory, and the caller's rights on it.
     ///
     /// # Errors
     /// The caller has no right on the name, or the start of the path is gone.
     pub fn find_entry(&self, target: &FileTarget) -> Result<FoundEntry, MetadataError> {
-        if let Some(found) = self.find_in_snapshot(target)? {
-            return Ok(found);
+        if let Some(reply) = self.find_in_snapshot(target)? {
+            return Ok(reply);
         }
+
         let Some(permit) = self.look_at(target)? else {
             return Ok(NOT_FOUND);
         };
+
         let mut entry = attribute::find_entry(self.view, target)?;
-        entry.iter_mut().for_each(|entry| permit.conceal(entry));
-        // An inode that has expired is like one that never existed.
+        if let Some(entry) = &mut entry {
+            permit.conceal(entry);
+        }
+
+        // Report no rights for an expired inode, as if it had never existed.
         let is_known = entry.is_some() || matches!(target, FileTarget::Path(_));
         let rights = if is_known { permit.rights } else { Rights::NONE };
-        let (is_sealed, is_read_only) = self.limits_on_writes(target, rights)?;
+        let WriteRestrictions { is_sealed, is_read_only } = self.write_restrictions(target, rights)?;
         let rights = if is_read_only { rights.without(Right::Write.into()) } else { rights };
         Ok(FoundEntry { entry, rights, is_sealed, is_read_only: is_read_only.into() })
     }
 
-    /// Returns whether a file or directory is in a bucket with versioning, and whether it is in a read-only root.
+    /// Returns the restrictions on writing to `target`, which need not exist.
     ///
-    /// The target need not exist. A mount stores its writes later, so it must know now that they would be refused. Reads only the counters
-    /// in a cluster without versioned buckets and mirrors.
-    fn limits_on_writes(&self, target: &FileTarget, rights: Rights) -> Result<(bool, bool), StateError> {
+    /// A mount buffers writes, so it must know in advance that they would be refused.
+    fn write_restrictions(&self, target: &FileTarget, rights: Rights) -> Result<WriteRestrictions, StateError> {
+        // Skip the lookups in a cluster without versioned buckets and mirrors.
         let counters = query::counters(self.view)?;
         let may_be_sealed = counters.versioned_buckets > 0 && !rights.is_empty();
         let may_be_read_only = *counters.mirrors > 0 && rights.has(Right::Write);
         if !may_be_sealed && !may_be_read_only {
-            return Ok((false, false));
+            return Ok(WriteRestrictions::default());
         }
+
         let id = match target {
             FileTarget::Path(path) => match path::directory_at(self.view, path.start, &path.name.prefix())? {
                 Some(directory) => directory,
@@ -70,26 +83,32 @@ impl Access<'_> {
             FileTarget::Inode(id) => *id,
             FileTarget::Revision(revision) => revision.inode,
         };
-        let Some(record) = inodes::get(self.view, id)? else { return Ok((false, false)) };
-        let marked = mark::of_inode(self.view, id, &record)?;
-        Ok((
-            may_be_sealed && bucket::versioned_among(self.view, &marked)?.is_some(),
-            may_be_read_only && record.links() > 0 && fence::has_read_only(self.view, &marked)?,
-        ))
+        let Some(record) = inodes::get(self.view, id)? else { return Ok(WriteRestrictions::default()) };
+
+        let marks = mark::of_inode(self.view, id, &record)?;
+        Ok(WriteRestrictions {
+            is_sealed: may_be_sealed && bucket::versioned_among(self.view, &marks)?.is_some(),
+            is_read_only: may_be_read_only && record.links() > 0 && fence::has_read_only(self.view, &marks)?,
+        })
     }
 
     /// Like [`Access::find_entry`] for a name in a snapshot. Returns `None` for any other target.
     fn find_in_snapshot(&self, target: &FileTarget) -> Result<Option<FoundEntry>, MetadataError> {
         let FileTarget::Path(FilePath { start, name, .. }) = target else { return Ok(None) };
-        self.snapshot_path(*start, name.as_bytes(), false)?.map(|path| self.find_in_snapshots(&path, name)).transpose()
+        let Some(path) = self.snapshot_path(*start, name.as_bytes(), false)? else { return Ok(None) };
+        self.find_in_snapshots(&path, name).map(Some)
     }
 
-    /// Checks that the caller has any right on a file or directory, or is on the way to a grant. Returns `None` for an id that the
-    /// caller may not see.
+    /// Checks that the caller may see a file or directory.
+    ///
+    /// The caller needs any right on the target, or a grant below it. A hidden path is refused, and a hidden id returns `None`.
     pub(super) fn look_at(&self, target: &FileTarget) -> Result<Option<Permit>, MetadataError> {
         let permit = self.permit(target)?;
+        if !permit.rights.is_empty() || self.is_on_the_way(target)? {
+            return Ok(Some(permit));
+        }
+
         match target {
-            _ if !permit.rights.is_empty() || self.is_on_the_way(target)? => Ok(Some(permit)),
             FileTarget::Path(path) => Err(self.deny(path.start, path.name.as_bytes(), Right::Read)),
             FileTarget::Inode(_) | FileTarget::Revision(_) => Ok(None),
         }
@@ -100,18 +119,20 @@ impl Access<'_> {
     /// # Errors
     /// Those of [`Access::find_entry`], and [`Refusal::NotFound`] if there is no such file.
     pub fn stat(&self, target: &FileTarget) -> Result<FileInfo, MetadataError> {
-        match self.find_in_snapshot(target)?.map(|found| found.entry) {
-            Some(Some(ListEntry::File(info))) => return Ok(info),
-            Some(_) => return Err(Refusal::NotFound.into()),
-            None => {}
+        if let Some(reply) = self.find_in_snapshot(target)? {
+            return match reply.entry {
+                Some(ListEntry::File(info)) => Ok(info),
+                _ => Err(Refusal::NotFound.into()),
+            };
         }
+
         let permit = self.look_at(target)?.ok_or(Refusal::NotFound)?;
         let mut info = attribute::stat(self.view, target)?;
         permit.conceal_file(&mut info);
         Ok(info)
     }
 
-    /// Like [`Access::find_entry`]. Also locates the chunks of a file if they are a single group, and the caller may read them.
+    /// Like [`Access::find_entry`], but also locates a readable file that fits in one group.
     ///
     /// # Errors
     /// Those of [`Access::find_entry`].
@@ -119,30 +140,27 @@ impl Access<'_> {
         self.with_locations(self.find_entry(target)?)
     }
 
-    pub(super) fn with_locations(&self, found: FoundEntry) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
-        let groups = match &found.entry {
-            Some(ListEntry::File(info)) if found.rights.has(Right::Read) => self.locate_single_group(info)?,
+    /// Adds the chunk locations to a reply about a readable file that fits in one group.
+    pub(super) fn with_locations(&self, reply: FoundEntry) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
+        let groups = match &reply.entry {
+            Some(ListEntry::File(info)) if reply.rights.has(Right::Read) => self.locate_single_group(info)?,
             _ => Vec::new(),
         };
-        Ok((found, groups))
+        Ok((reply, groups))
     }
 
-    /// Locates the chunks of a file that the caller may read, if they are a single group.
+    /// Locates a file's chunks if they fit in one group. Does not check rights.
     pub(super) fn locate_single_group(&self, file: &FileInfo) -> Result<Vec<GroupLocations>, MetadataError> {
-        match file.blob.filter(|_| file.chunk_size.chunk_count(file.size) <= CHUNKS_PER_GROUP.into()) {
-            Some(blob) => {
-                let request = LocateGroups { inode: file.inode, blob, first: GroupIndex(0), limit: 1 };
-                if file.inode.is_in_snapshots() {
-                    self.locate_kept(&request)
-                } else {
-                    content::locate(self.view, &request)
-                }
-            }
-            None => Ok(Vec::new()),
+        let Some(blob) = file.blob else { return Ok(Vec::new()) };
+        if file.chunk_size.chunk_count(file.size) > CHUNKS_PER_GROUP.into() {
+            return Ok(Vec::new());
         }
+
+        let request = LocateGroups { inode: file.inode, blob, first: GroupIndex(0), limit: 1 };
+        if file.inode.is_in_snapshots() { self.locate_kept(&request) } else { content::locate(self.view, &request) }
     }
 
-    /// Returns the number of copies of a file, or of new files below a directory.
+    /// Returns the replication factor of a file, or of new files below a directory.
     ///
     /// # Errors
     /// Those of [`Access::find_entry`], and [`Refusal::NotFound`] if there is no such file or directory.
@@ -151,7 +169,7 @@ impl Access<'_> {
         replication::show_replication(self.view, target)
     }
 
-    /// Returns the first extents that a revision has in a span.
+    /// Returns the first page of a revision's extents in a span.
     ///
     /// # Errors
     /// The caller may not read the revision, or it cannot be read any more.
@@ -163,13 +181,15 @@ impl Access<'_> {
     /// Returns the storage nodes that hold consecutive groups of a blob.
     ///
     /// # Errors
-    /// The caller may not read the file, or no version of it that can be read uses the blob.
+    /// The caller may not read the file, or none of its readable versions uses the blob.
     pub fn locate(&self, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
         if request.inode.is_in_snapshots() {
             let can_read =
                 past_file::can_read_blob(self.view, &self.requester, request.inode.original(), request.blob)?;
             return if can_read { self.locate_kept(request) } else { Err(Refusal::NotFound.into()) };
-        } else if !self.requester.is_privileged {
+        }
+
+        if !self.requester.is_privileged {
             self.require(&self.owner_of_blob(request)?, Right::Read)?;
         }
         content::locate(self.view, request)
@@ -180,7 +200,9 @@ impl Access<'_> {
         Ok(locations::of_groups(self.view, request, &BLOBS.referred(self.view, request.blob)?)?)
     }
 
-    /// Returns the file of a request, or else its old version that uses the blob.
+    /// Returns the target whose rights decide whether the requested blob may be read.
+    ///
+    /// This is the file itself or, if the file is gone, its old version that uses the blob.
     fn owner_of_blob(&self, request: &LocateGroups) -> Result<FileTarget, StateError> {
         let LocateGroups { inode, blob, .. } = *request;
         if inodes::get(self.view, inode)?.is_none()
@@ -193,24 +215,25 @@ impl Access<'_> {
         Ok(FileTarget::Inode(inode))
     }
 
-    /// Returns a page of events with their numbers, from the number `first` on.
+    /// Returns one page of numbered events, starting at `first`.
     ///
     /// # Errors
     /// [`Refusal::NotObserver`].
     pub fn events(&self, first: u64, level: FormatLevel) -> Result<Vec<(u64, Event)>, MetadataError> {
         self.require_observer()?;
+
         let mut events = event::events(self.view, first, level)?;
         for place in events.iter_mut().filter_map(|(_, event)| event.decision.place_mut()) {
-            // The inode may have moved since, and its name may belong to another one.
-            let then = self.rights_at(InodeId::ROOT, place.name.as_deref().unwrap_or_default())?;
-            if !then.has(Right::List) || !self.permit(&FileTarget::Inode(place.inode))?.shows_name {
+            // Show the name only if the caller may list both the recorded path and the inode's current location. The inode may have moved, and another may have taken its name.
+            let rights_at_path = self.rights_at(InodeId::ROOT, place.name.as_deref().unwrap_or_default())?;
+            if !rights_at_path.has(Right::List) || !self.permit(&FileTarget::Inode(place.inode))?.shows_name {
                 place.name = None;
             }
         }
         Ok(events)
     }
 
-    /// Counts the copies of the next chunks on the storage nodes `live`.
+    /// Counts the replicas of the next page of chunks on the `live` storage nodes.
     ///
     /// # Errors
     /// [`Refusal::NotObserver`], or [`Refusal::Malformed`] for an impossible cursor.

@@ -1,4 +1,4 @@
-//! Answers the queries of a caller about the references of bytes, and decides who may change their copies.
+//! Answers queries about references to blobs, and decides who may change their replication.
 
 use super::{Access, Permit};
 use crate::limit::NAMES_PER_CONTENT_MAX;
@@ -23,22 +23,33 @@ impl Access<'_> {
     /// Those of [`Access::list`].
     pub fn list_references(&self, request: &ListReferences) -> Result<ReferencePage, MetadataError> {
         let ListReferences { kind, names: ReferenceNames { prefix, is_whole }, after } = request;
-        let is_left = |scope: &_| (!is_whole || scope == prefix) && after.as_ref().is_none_or(|it| *scope >= it.scope);
-        let mut scopes = self.listable(prefix)?.into_iter().filter(is_left);
+
+        // Find the first subtree that the caller may list and that the cursor has not passed.
+        let is_pending = |scope: &_| {
+            let is_requested = !is_whole || scope == prefix;
+            is_requested && after.as_ref().is_none_or(|cursor| *scope >= cursor.scope)
+        };
+        let mut scopes = self.listable(prefix)?.into_iter().filter(is_pending);
         let Some(scope) = scopes.next() else { return Ok(ReferencePage::default()) };
+
+        // List only that subtree. At its end, the cursor moves to the start of the next one.
         let start = |scope| ReferenceCursor { scope, ..ReferenceCursor::default() };
-        let position = after.clone().filter(|after| after.scope == scope).unwrap_or_else(|| start(scope.clone()));
+        let position = match after {
+            Some(cursor) if cursor.scope == scope => cursor.clone(),
+            _ => start(scope.clone()),
+        };
         let names = ReferenceNames { prefix: scope, is_whole: *is_whole };
-        let page = listing::list(self.view, &self.requester, (*kind, &names), position)?;
+        let page = listing::list(self.view, &self.requester, *kind, &names, position)?;
         Ok(ReferencePage { next: page.next.or_else(|| scopes.next().map(start)), ..page })
     }
 
-    /// Returns the next blobs of a reference.
+    /// Returns one page of the blobs that a reference keeps alive.
     ///
     /// # Errors
     /// The caller may not read the reference, or it is gone.
     pub fn list_kept_blobs(&self, request: &ListKeptBlobs) -> Result<KeptBlobs, MetadataError> {
-        Ok(blobs::page(self.view, &self.require_reference(request.reference, Right::Read)?, request.after)?)
+        let reference = self.require_reference(request.reference, Right::Read)?;
+        Ok(blobs::page(self.view, &reference, request.after)?)
     }
 
     /// Returns the storage nodes that hold consecutive groups of an open upload.
@@ -53,22 +64,26 @@ impl Access<'_> {
         }
     }
 
-    /// Returns the first references of a blob.
+    /// Returns up to [`NAMES_PER_CONTENT_MAX`] references to a blob.
     ///
     /// # Errors
     /// [`Refusal::NotObserver`].
     pub fn find_references(&self, request: &FindReferences) -> Result<Vec<BlobReference>, MetadataError> {
         self.require_observer()?;
         let Some(record) = BLOBS.get(self.view, request.blob)? else { return Ok(Vec::new()) };
-        let (mut references, grace, mut found) = (BlobReferences::of(request.blob, &record), self.grace()?, Vec::new());
-        while found.len() < NAMES_PER_CONTENT_MAX
+
+        let mut references = BlobReferences::of(request.blob, &record);
+        let grace = self.grace()?;
+        let mut descriptions = Vec::new();
+        while descriptions.len() < NAMES_PER_CONTENT_MAX
             && let Some(reference) = references.next(self.view, &grace)?
         {
-            found.push(reference.describe(self.view, &self.requester)?);
+            descriptions.push(reference.describe(self.view, &self.requester)?);
         }
-        Ok(found)
+        Ok(descriptions)
     }
 
+    /// Requires `manage` on the reference. Only an administrator may change a snapshot's.
     pub(in crate::meta) fn may_set_reference_copies(
         &self,
         request: &SetReferenceCopies,
@@ -79,9 +94,10 @@ impl Access<'_> {
         self.require_reference(request.reference, Right::Manage).map(|_| Permit::ALL)
     }
 
-    /// Reads a reference on which the caller has a right.
+    /// Reads a reference, and checks that the caller has `right` on it.
     fn require_reference(&self, id: ReferenceId, right: Right) -> Result<FoundReference, MetadataError> {
         let reference = FoundReference::read(self.view, &self.grace()?, id)?.ok_or(Refusal::NotFound)?;
+
         if let Some(target) = reference.record.target() {
             self.require(&target, right)?;
         } else if !listing::is_open_to(&reference, &self.requester)

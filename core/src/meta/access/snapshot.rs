@@ -1,4 +1,6 @@
-//! Decides who may take, change, list and compare snapshots. [`past`](super::past) answers the queries for their files.
+//! Decides who may take, change, list and compare snapshots.
+//!
+//! [`past`](super::past) answers queries for the files in them.
 
 use super::{Access, Permit};
 use crate::meta::inode::quota;
@@ -12,72 +14,92 @@ use crate::refusal::Refusal;
 use crate::wire::metadata::{DiffPage, DiffSnapshots, ListRoots, ListSnapshots, RootInfo, RootPage};
 
 impl Access<'_> {
+    /// Requires `manage` on the directory, and membership in the snapshotters group.
     pub(in crate::meta) fn may_take_snapshots(&self, directory: &FileTarget) -> Result<Permit, MetadataError> {
         let permit = self.require(directory, Right::Manage)?;
-        let may = self.requester.is_privileged || self.requester.groups.contains(SNAPSHOTTERS);
-        if may { Ok(permit) } else { Err(SnapshotRefusal::NotSnapshotter.into()) }
+        let is_snapshotter = self.requester.is_privileged || self.requester.groups.contains(SNAPSHOTTERS);
+        if is_snapshotter { Ok(permit) } else { Err(SnapshotRefusal::NotSnapshotter.into()) }
     }
 
+    /// Checks that the caller may delete, hold or release a snapshot.
+    ///
     /// The command itself checks that a user deletes only its own snapshots.
     pub(in crate::meta) fn may_change_snapshot(&self, request: &ChangeSnapshot) -> Result<Permit, MetadataError> {
         if request.action == SnapshotAction::Delete && self.is_of_own_mirror(request)? {
             return self.require(&request.directory, Right::List);
         }
+
         let permit = self.may_take_snapshots(&request.directory)?;
         match request.action {
-            SnapshotAction::Delete => Ok(permit),
-            SnapshotAction::Hold | SnapshotAction::Release => Ok(self.require_admin().map(|()| permit)?),
+            SnapshotAction::Delete => {}
+            SnapshotAction::Hold | SnapshotAction::Release => self.require_admin()?,
         }
+        Ok(permit)
     }
 
+    /// Returns true if the caller's own mirror took the snapshot.
     fn is_of_own_mirror(&self, request: &ChangeSnapshot) -> Result<bool, MetadataError> {
         let root = match root::directory(self.view, &request.directory) {
             Err(MetadataError::Refused(_)) => return Ok(false),
             root => root?,
         };
+
         let author = SnapshotAuthor::Mirror(self.requester.user.clone());
         Ok(catalog::find(self.view, root, &request.name)?.is_some_and(|info| info.author == author))
     }
 
-    /// Returns one page of the roots that the caller may list, or that are on the way to its grants.
+    /// Returns one page of the snapshot roots that the caller may list or has a grant below.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn list_roots(&self, request: &ListRoots) -> Result<RootPage, MetadataError> {
-        let (mut rows, ways) = (ROOTS.range(..).after_key(request.after).scan(), self.ways()?);
-        let (mut page, mut room, mut last) = (RootPage::default(), PageBudget::new(u32::MAX), None);
+        let mut rows = ROOTS.range(..).after_key(request.after).scan();
+        let ways = self.ways()?;
+
+        let mut page = RootPage::default();
+        let mut budget = PageBudget::new(u32::MAX);
+        let mut last_inode = None;
         while let Some((inode, record)) = rows.next(self.view)? {
             let may_list = self.requester.in_directory(self.view, inode)?.has(Right::List);
-            let directory =
-                (may_list || ways.contains(inode)).then(|| quota::directory_name(self.view, inode)).transpose()?;
-            if !room.take(directory.as_ref().map_or(0, |name| name.len())) {
-                page.next = last;
+            let is_visible = may_list || ways.contains(inode);
+            let directory = if is_visible { Some(quota::directory_name(self.view, inode)?) } else { None };
+
+            // Hidden roots also use up the budget, which bounds the work for one page.
+            if !budget.take(directory.as_ref().map_or(0, |name| name.len())) {
+                page.next = last_inode;
                 break;
             }
-            let kept_bytes = PAST_BYTES.get(self.view, inode)?.filter(|_| may_list).unwrap_or(0);
-            page.roots.extend(directory.map(|directory| RootInfo {
-                inode,
-                directory,
-                schedule: record.schedule,
-                kept_bytes,
-                has_mirror: may_list && record.mirror.is_some(),
-            }));
-            last = Some(inode);
+
+            let kept_bytes = PAST_BYTES.get(self.view, inode)?.unwrap_or(0);
+            if let Some(directory) = directory {
+                page.roots.push(RootInfo {
+                    inode,
+                    directory,
+                    schedule: record.schedule,
+                    kept_bytes: if may_list { kept_bytes } else { 0 },
+                    has_mirror: may_list && record.mirror.is_some(),
+                });
+            }
+            last_inode = Some(inode);
         }
         Ok(page)
     }
 
-    /// Returns one page of the snapshots of a directory. Their sizes are zero unless the caller may list it.
+    /// Returns one page of a directory's snapshots.
+    ///
+    /// Their sizes are zero unless the caller may list the directory.
     ///
     /// # Errors
     /// The caller has no right on the directory, and none below it.
     pub fn list_snapshots(&self, request: &ListSnapshots) -> Result<Vec<SnapshotInfo>, MetadataError> {
         let permit = self.look_at(&request.directory)?.ok_or(Refusal::NotFound)?;
         let record = ROOTS.get(self.view, root::directory(self.view, &request.directory)?)?.unwrap_or_default();
-        let (mut page, mut room) = (Vec::new(), PageBudget::new(u32::MAX));
+
+        let mut page = Vec::new();
+        let mut budget = PageBudget::new(u32::MAX);
         for number in record.snapshots.into_iter().filter(|number| Some(*number) > request.after) {
             let info = SNAPSHOTS.referred(self.view, number)?;
-            if !room.take(2 * info.name.len()) {
+            if !budget.take(2 * info.name.len()) {
                 break;
             }
             page.push(if permit.rights.has(Right::List) { info } else { SnapshotInfo { files: 0, bytes: 0, ..info } });
@@ -85,7 +107,7 @@ impl Access<'_> {
         Ok(page)
     }
 
-    /// Returns the next differences between two states of a directory.
+    /// Returns one page of the differences between two states of a directory.
     ///
     /// # Errors
     /// The caller may not list the directory, or a snapshot does not exist.

@@ -1,7 +1,6 @@
 //! Decides who may upload and commit.
 //!
-//! An upload belongs to its user. The check at its start only lets it fail early: the commit decides where the bytes go, and is
-//! checked again.
+//! An upload belongs to the user who opened it. The check at its start only makes it fail early. The commit decides where the bytes go, so it is checked again.
 
 use super::{Access, Permit, directory_of};
 use crate::id::{BlobNumber, InodeId, Revision, UploadNonce};
@@ -13,7 +12,7 @@ use crate::meta::commit::upload::{self, CreatedUpload};
 use crate::meta::commit::{admission, small_file};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::{extent, inodes, mark, version};
-use crate::meta::record::{BlobState, UploadRecord};
+use crate::meta::record::{BlobState, MarkedDirectories, UploadRecord};
 use crate::meta::state::{BLOBS, TRASH, UPLOADS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{path, replication};
@@ -36,7 +35,7 @@ impl Access<'_> {
         upload::creation_state(self.view, request)
     }
 
-    /// Returns the number of copies of a small blob, and the durable ones that its write needs.
+    /// Returns the replication factor and the write quorum for a small blob.
     ///
     /// # Errors
     /// Fails if a commit to the target would fail now.
@@ -45,15 +44,17 @@ impl Access<'_> {
         small_file::preparation_state(self.view, request).map_err(|error| self.conceal_error(error))
     }
 
-    /// Returns true if the target of a commit needs another number of copies than its small blob was `prepared` for. Returns false
-    /// if the commit would be refused anyway, so that the caller learns nothing about a place without rights.
+    /// Returns true if a small blob was prepared with the wrong replication for its target.
+    ///
+    /// Returns false if the commit would be refused anyway, so that the caller learns nothing about a target on which it has no rights.
     ///
     /// # Errors
     /// The state cannot be read.
-    pub fn needs_other_copies(&self, commit: &CheckedCommit, prepared: u8) -> Result<bool, MetadataError> {
+    pub fn needs_other_copies(&self, commit: &CheckedCommit, prepared_copies: u8) -> Result<bool, MetadataError> {
         match self.may_commit(commit).and_then(|_| small_file::copies_of_target(self.view, commit)) {
+            Ok(needed_copies) => Ok(needed_copies != prepared_copies),
             Err(MetadataError::Refused(_)) => Ok(false),
-            needed => Ok(needed? != prepared),
+            Err(error) => Err(error),
         }
     }
 
@@ -66,8 +67,9 @@ impl Access<'_> {
         allocation::allocation_state(self.view, request)
     }
 
-    /// Returns the result of [`TakeOverUpload`] if the request changes nothing. Returns `None` if there is an upload to take
-    /// over, so that the leader has to write the command to the log.
+    /// Returns the result of [`TakeOverUpload`] if the request changes nothing.
+    ///
+    /// Returns `None` if there is an upload to take over. The leader must then propose the command.
     ///
     /// # Errors
     /// Fails if the command would be refused in the current state.
@@ -93,9 +95,11 @@ impl Access<'_> {
         copies: Option<u8>,
     ) -> Result<Permit, MetadataError> {
         let permit = self.may_upload(target, copies)?;
-        self.own_upload(nonce).map(|_| permit)
+        self.own_upload(nonce)?;
+        Ok(permit)
     }
 
+    /// Checks that the caller may upload to `target` with the replication factor `copies`.
     fn may_upload(&self, target: &UploadTarget, copies: Option<u8>) -> Result<Permit, MetadataError> {
         let require = |right| match target {
             UploadTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),
@@ -108,83 +112,111 @@ impl Access<'_> {
                 self.require_above(path, right)
             }
         };
+
         let permit = require(Right::Write)?;
         admission::check_writable(self.view, target, &self.requester.user)?;
-        match copies.filter(|_| !permit.rights.has(Right::Manage)) {
-            Some(copies) if copies != upload::copies(self.view, target, None)? => require(Right::Manage),
-            _ => Ok(permit),
+
+        // Overriding the target's replication factor needs `manage`.
+        if let Some(copies) = copies
+            && !permit.rights.has(Right::Manage)
+            && copies != upload::copies(self.view, target, None)?
+        {
+            return require(Right::Manage);
         }
+        Ok(permit)
     }
 
     /// Checks that the caller owns an upload, and may still write where it was opened.
     pub(in crate::meta) fn may_continue(&self, nonce: UploadNonce) -> Result<Permit, MetadataError> {
         let Some(UploadRecord { blob, name, marked, .. }) = self.own_upload(nonce)? else { return Ok(Permit::ALL) };
-        // The grant may be on a directory that was marked after the upload was opened.
+
+        // Check by path too: the grant may be on a directory that was marked after the upload was opened.
         if self.requester.below(self.view, &marked)?.has(Right::Write)
             || self.rights_at(InodeId::ROOT, name.as_bytes())?.has(Right::Write)
         {
             return Ok(Permit::ALL);
         }
-        // An upload to an id has a name that the caller may not know.
+
+        // Keep the path out of the error. A caller who uploads to an inode id may not be allowed to see it.
         Err(self.requester.lacks(Right::Write, (&FileName::of_upload(blob)).into()).into())
     }
 
-    /// Its user can abort an upload, and so can a manager of the place where it was opened. Others are told that it is gone.
+    /// Checks that the caller owns an upload, or manages the directory where it was opened.
+    ///
+    /// A caller who cannot list that directory gets [`Refusal::UploadGone`].
     pub(in crate::meta) fn may_abort(&self, request: &AbortUpload) -> Result<Permit, MetadataError> {
         let Some(BlobState::Open(open)) = BLOBS.get(self.view, request.blob)?.map(|blob| blob.state) else {
-            let is_hidden = !self.requester.is_privileged;
-            return if is_hidden { Err(Refusal::UploadGone.into()) } else { Ok(Permit::ALL) };
+            return if self.requester.is_privileged { Ok(Permit::ALL) } else { Err(Refusal::UploadGone.into()) };
         };
+
         let UploadRecord { user, name, marked, .. } = UPLOADS.referred(self.view, open.nonce)?;
-        match self.requester.below(self.view, &marked)? {
-            rights if self.owns(&user) || rights.has(Right::Manage) => Ok(Permit::ALL),
-            rights if rights.has(Right::List) => Err(self.requester.lacks(Right::Manage, (&name).into()).into()),
-            _ => Err(Refusal::UploadGone.into()),
+        let rights = self.requester.below(self.view, &marked)?;
+        if self.owns(&user) || rights.has(Right::Manage) {
+            Ok(Permit::ALL)
+        } else if rights.has(Right::List) {
+            Err(self.requester.lacks(Right::Manage, (&name).into()).into())
+        } else {
+            Err(Refusal::UploadGone.into())
         }
     }
 
-    /// Fails if a nonce is that of another user's upload. Returns the upload, unless the caller needs no further check.
+    /// Returns the caller's upload with this nonce, and fails if it is another user's.
+    ///
+    /// Returns `None` if there is no such upload, or if the caller is an administrator and needs no check.
     fn own_upload(&self, nonce: UploadNonce) -> Result<Option<UploadRecord>, MetadataError> {
-        match if self.requester.is_privileged { None } else { UPLOADS.get(self.view, nonce)? } {
+        if self.requester.is_privileged {
+            return Ok(None);
+        }
+
+        match UPLOADS.get(self.view, nonce)? {
             Some(upload) if !self.owns(&upload.user) => Err(Refusal::UploadGone.into()),
             upload => Ok(upload),
         }
     }
 
-    /// A commit needs `write` on its target, and `read` on its base.
+    /// Checks that the caller has `write` on a commit's target, and `read` on its base.
     pub(in crate::meta) fn may_commit(&self, commit: &CheckedCommit) -> Result<Permit, MetadataError> {
         let require = |right| match &commit.target {
             CommitTarget::Path(path, _) => self.require_above(path, right),
             CommitTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),
             CommitTarget::Nameless(directory, _) => self.require_in(*directory, right),
-            CommitTarget::Object(new) => self.may_write_object(&new.key),
-            CommitTarget::Part(new) => self.may_write_object(&new.upload.key),
+            CommitTarget::Object(new_file) => self.may_write_object(&new_file.key),
+            CommitTarget::Part(new_file) => self.may_write_object(&new_file.upload.key),
         };
         let permit = require(Right::Write)?;
-        // Refuse a user's merge in a read-only root here. The fence does not count a merge as a change, but the client chooses its bytes.
-        if let (CommitMode::Merge, &CommitTarget::Inode(id), false) =
-            (commit.mode, &commit.target, self.requester.is_privileged)
+
+        // Refuse a user's merge in a read-only root. The later read-only check lets merges through, but the client supplies the bytes and could use a merge to change the file.
+        if commit.mode == CommitMode::Merge
+            && !self.requester.is_privileged
+            && let CommitTarget::Inode(id) = commit.target
         {
             admission::check_writable(self.view, &UploadTarget::Inode(id), &self.requester.user)?;
         }
-        if let Some(CheckedUpload::Open(finished)) = &commit.upload {
-            self.own_upload(finished.nonce)?;
+
+        if let Some(CheckedUpload::Open(upload)) = &commit.upload {
+            self.own_upload(upload.nonce)?;
         }
-        if let CommitTarget::Path(_, new) | CommitTarget::Nameless(_, new) = &commit.target
-            && let NewInode { replication: Some(copies), .. } = new
+
+        // Overriding a new file's inherited replication factor needs `manage`.
+        if let CommitTarget::Path(_, new_file) | CommitTarget::Nameless(_, new_file) = &commit.target
+            && let NewInode { replication: Some(copies), .. } = new_file
             && !permit.rights.has(Right::Manage)
             && *copies != replication::inherited(self.view, self.directory_for(&commit.target)?)?
         {
             require(Right::Manage)?;
         }
+
         if let Some(base) = commit.base {
             self.require(&FileTarget::Revision(base), Right::Read)?;
             self.check_sharing(commit, base)?;
         }
+
         Ok(permit)
     }
 
-    /// Checks a right in the directory of a file without a name. Only an administrator can leave the choice to the cluster.
+    /// Checks a right in the directory in which a nameless file is created.
+    ///
+    /// If that directory does not exist, only an administrator may fall back to the root.
     fn require_in(&self, directory: InodeId, right: Right) -> Result<Permit, MetadataError> {
         if !self.requester.is_privileged && inodes::directory_or_root(self.view, directory)?.0 != directory {
             return Err(Refusal::NotFound.into());
@@ -192,7 +224,7 @@ impl Access<'_> {
         self.require(&FileTarget::Inode(directory), right)
     }
 
-    /// Returns the last existing directory above the file that a commit creates.
+    /// Returns the deepest existing directory above the file that a commit creates.
     fn directory_for(&self, target: &CommitTarget) -> Result<InodeId, MetadataError> {
         match target {
             CommitTarget::Path(path, _) => Ok(path::occupant(self.view, path)?.0),
@@ -203,60 +235,102 @@ impl Access<'_> {
         }
     }
 
-    /// Refuses to give a part of a blob to a file below another marked directory. A token covers the whole blob, so the readers
-    /// there would get the bytes that were cut out. This applies to administrators too.
+    /// Refuses to share part of a blob with a file below another marked directory.
+    ///
+    /// A read token covers a whole blob, so the target's readers could also read the parts that were left out. This applies to administrators too.
     fn check_sharing(&self, commit: &CheckedCommit, base: Revision) -> Result<(), MetadataError> {
         if commit.target == CommitTarget::Inode(base.inode) {
             return Ok(());
         }
+
         // The commit itself refuses a base or a target that does not exist.
-        let Some(found) = version::find(self.view, None, base)? else { return Ok(()) };
-        let of_inode = |id| -> Result<_, MetadataError> {
-            Ok(inodes::get(self.view, id)?.map(|record| mark::of_inode(self.view, id, &record)).transpose()?)
-        };
-        let to = match (&commit.target, self.directory_for(&commit.target)) {
-            (_, Err(error @ MetadataError::State(_))) => return Err(error),
-            (&CommitTarget::Inode(id), _) | (_, Ok(id)) => of_inode(id)?,
-            (_, Err(MetadataError::Refused(_))) => None,
-        };
-        let Some(to) = to else { return Ok(()) };
-        let past = PastFile::of_revision(self.view, base)?
-            .map(|file| mark::of_inode(&file.view(self.view), file.inode, &file.record));
-        let from = match past.transpose()?.or(of_inode(base.inode)?) {
-            Some(marked) => Some(marked),
-            None => version::find_old(self.view, None, base)?
-                .map(|old| TRASH.referred(self.view, old.trash).map(|item| item.marked))
-                .transpose()?,
-        };
-        if from.is_some_and(|from| from.nearest() == to.nearest()) {
+        let Some(base_version) = version::find(self.view, None, base)? else { return Ok(()) };
+        let Some(target_marks) = self.marks_of_target(&commit.target)? else { return Ok(()) };
+        let base_marks = self.marks_of_base(base)?;
+        if base_marks.is_some_and(|marks| marks.nearest() == target_marks.nearest()) {
             return Ok(());
         }
-        let (mut used, mut room) = (BTreeMap::<BlobNumber, RangeSet<u64>>::new(), COMMIT_EXTENTS_MAX);
+
+        // Collect the byte ranges of each blob that the target would share.
+        let mut shared_ranges = BTreeMap::<BlobNumber, RangeSet<u64>>::new();
+        let mut extent_budget = COMMIT_EXTENTS_MAX;
         for span in spans_of_base(commit) {
-            for extent in extent::all(self.view, &found, span, &mut room)? {
-                used.entry(extent.blob).or_default().insert(extent.from..extent.from + extent.span.length);
+            for extent in extent::all(self.view, &base_version, span, &mut extent_budget)? {
+                shared_ranges.entry(extent.blob).or_default().insert(extent.from..extent.from + extent.span.length);
             }
         }
-        for (blob, bytes) in used {
-            let whole = 0..BLOBS.referred(self.view, blob)?.length().unwrap_or(0);
-            if bytes.gaps(&whole).next().is_some() {
+
+        // Each of these blobs must be shared completely.
+        for (blob, ranges) in shared_ranges {
+            let whole_blob = 0..BLOBS.referred(self.view, blob)?.length().unwrap_or(0);
+            if ranges.gaps(&whole_blob).next().is_some() {
                 return Err(Refusal::CrossesMark.into());
             }
         }
         Ok(())
     }
+
+    /// Returns the marked directories above a commit's target, or `None` if it is not found.
+    fn marks_of_target(&self, target: &CommitTarget) -> Result<Option<MarkedDirectories>, MetadataError> {
+        if let CommitTarget::Inode(id) = target {
+            return self.marks_of_inode(*id);
+        }
+
+        match self.directory_for(target) {
+            Ok(directory) => self.marks_of_inode(directory),
+            Err(MetadataError::Refused(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the marked directories above a revision in a snapshot, the tree or the trash.
+    fn marks_of_base(&self, base: Revision) -> Result<Option<MarkedDirectories>, MetadataError> {
+        let snapshot_marks = match PastFile::of_revision(self.view, base)? {
+            Some(file) => Some(mark::of_inode(&file.view(self.view), file.inode, &file.record)?),
+            None => None,
+        };
+        let live_marks = self.marks_of_inode(base.inode)?;
+        if let Some(marks) = snapshot_marks.or(live_marks) {
+            return Ok(Some(marks));
+        }
+
+        let Some(old_version) = version::find_old(self.view, None, base)? else { return Ok(None) };
+        Ok(Some(TRASH.referred(self.view, old_version.trash)?.marked))
+    }
+
+    /// Returns the marked directories above an inode, or `None` if it does not exist.
+    fn marks_of_inode(&self, id: InodeId) -> Result<Option<MarkedDirectories>, MetadataError> {
+        let Some(record) = inodes::get(self.view, id)? else { return Ok(None) };
+        Ok(Some(mark::of_inode(self.view, id, &record)?))
+    }
 }
 
-/// Returns the spans of the base that a commit gives to its target. The commit need not be valid.
+/// Returns the spans of the base that the target reuses. The commit need not be valid.
 fn spans_of_base(commit: &CheckedCommit) -> Vec<FileSpan> {
-    let mut taken = RangeSet::new();
-    taken.extend((commit.mode == CommitMode::Replace && commit.size > 0).then_some(0..commit.size));
-    let ranges = || commit.ranges.iter();
-    let at = |offset: u64, length| Some(offset..offset.saturating_add(length)).filter(|range| !range.is_empty());
-    ranges().filter_map(|range| at(range.span.offset, range.span.length)).for_each(|edited| taken.remove(edited));
-    taken.extend(ranges().filter_map(|range| match range.source {
-        RangeSource::Base(offset) => at(offset, range.span.length),
-        RangeSource::Upload | RangeSource::Hole => None,
-    }));
-    taken.into_iter().map(FileSpan::from).collect()
+    // `RangeSet` panics on empty ranges.
+    let non_empty_range = |offset: u64, length: u64| {
+        let range = offset..offset.saturating_add(length);
+        if range.is_empty() { None } else { Some(range) }
+    };
+
+    // A replacement keeps the base's bytes everywhere outside the edited ranges.
+    let mut spans = RangeSet::new();
+    if commit.mode == CommitMode::Replace && commit.size > 0 {
+        spans.insert(0..commit.size);
+    }
+    for edit in commit.ranges.iter() {
+        if let Some(range) = non_empty_range(edit.span.offset, edit.span.length) {
+            spans.remove(range);
+        }
+    }
+
+    // An edited range can also copy bytes from elsewhere in the base.
+    for edit in commit.ranges.iter() {
+        match edit.source {
+            RangeSource::Base(offset) => spans.extend(non_empty_range(offset, edit.span.length)),
+            RangeSource::Upload | RangeSource::Hole => {}
+        }
+    }
+
+    spans.into_iter().map(FileSpan::from).collect()
 }

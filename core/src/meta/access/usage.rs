@@ -1,7 +1,6 @@
-//! Answers the queries of a caller about usage and quotas.
+//! Answers a caller's queries about usage and quotas.
 //!
-//! A writer learns the limits and the usage of every quota above it, because they explain its refusals. It learns the name of
-//! such a directory only if it may list it, or if the directory is on the way to one of its grants.
+//! A writer sees the limits and the usage of every quota above its files, because they explain why a write is refused. It sees the name of a quota's directory only if it may list that directory, or if the directory is on the way to one of its grants.
 
 use super::Access;
 use crate::id::InodeId;
@@ -28,12 +27,15 @@ impl Access<'_> {
             return Err(SnapshotRefusal::NoUsage.into());
         }
         self.require(&request.target, Right::List)?;
-        let mut shown = usage::show_usage(self.view, request)?;
-        shown.quotas.iter_mut().try_for_each(|quota| self.conceal_name(quota.inode, &mut quota.directory))?;
-        Ok(shown)
+
+        let mut report = usage::show_usage(self.view, request)?;
+        for quota in &mut report.quotas {
+            self.conceal_name(quota.inode, &mut quota.directory)?;
+        }
+        Ok(report)
     }
 
-    /// Returns one page of the directories in a directory, with their usage.
+    /// Returns one page of a directory's subdirectories, with their usage.
     ///
     /// # Errors
     /// The caller may not list the directory, or it does not exist.
@@ -47,12 +49,13 @@ impl Access<'_> {
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn list_quotas(&self, request: &ListQuotas) -> Result<QuotaPage, MetadataError> {
-        let is_shown = |directory| Ok(self.requester.in_directory(self.view, directory)?.has(Right::List));
-        Ok(usage::list_quotas(self.view, request, is_shown)?)
+        let may_list = |directory| Ok(self.requester.in_directory(self.view, directory)?.has(Right::List));
+        Ok(usage::list_quotas(self.view, request, may_list)?)
     }
 
-    /// Returns what applies to writes to a file or below a directory. Returns `None` if it does not exist, or if the caller has no
-    /// right there.
+    /// Returns the limits on writes to a file or below a directory.
+    ///
+    /// Returns `None` if the inode does not exist, or if the caller has no rights on it.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
@@ -61,33 +64,36 @@ impl Access<'_> {
         if is_hidden { Ok(None) } else { usage::write_limits(self.view, id) }
     }
 
-    /// Counts the next entries, and returns the directories whose sums are wrong.
+    /// Recounts the next entries, and returns the directories whose stored usage is wrong.
     ///
     /// # Errors
-    /// The caller is no administrator.
+    /// The caller is not an administrator.
     pub fn check_usage(&self, request: &CheckUsage) -> Result<CheckedUsage, MetadataError> {
         self.require_admin()?;
         Ok(recount::check_usage(self.view, request)?)
     }
 
-    /// Removes a name that the caller may not see from the refusal for a full quota.
+    /// Hides the directory's name in a quota refusal, unless the caller may see it.
     pub(in crate::meta) fn conceal_error(&self, mut error: MetadataError) -> MetadataError {
         if let MetadataError::Refused(Refusal::QuotaExceeded(excess)) = &mut error
-            && let Err(unreadable) = self.conceal_name(excess.inode, &mut excess.directory)
+            && let Err(read_error) = self.conceal_name(excess.inode, &mut excess.directory)
         {
-            return unreadable.into();
+            return read_error.into();
         }
         error
     }
 
+    /// Replaces `name` with the directory's inode number, unless the caller may see the name.
     fn conceal_name(&self, directory: InodeId, name: &mut NameBytes) -> Result<(), StateError> {
         if self.requester.is_privileged {
             return Ok(());
         }
-        let rights = inodes::get(self.view, directory)?
-            .map(|record| self.requester.at_first_name(self.view, directory, &record))
-            .transpose()?;
-        if !rights.is_some_and(|rights| rights.has(Right::List)) && !self.ways()?.contains(directory) {
+
+        let may_list = match inodes::get(self.view, directory)? {
+            Some(record) => self.requester.at_first_name(self.view, directory, &record)?.has(Right::List),
+            None => false,
+        };
+        if !may_list && !self.ways()?.contains(directory) {
             *name = (&FileName::of_nameless(directory)).into();
         }
         Ok(())

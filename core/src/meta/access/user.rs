@@ -17,15 +17,15 @@ use crate::model::{
 use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
 
-/// The permissions of a new home that has an owner.
+/// The permissions of a new home directory, if its user has a Unix owner.
 const HOME_MODE: u32 = 0o700;
 
-/// Adds a user with its home directory, and returns that.
+/// Adds a user with default settings. Returns its home directory, if it gets one.
 pub fn add(tx: &mut Transaction<'_>, request: &AddUser) -> Result<Option<EventPlace>, MetadataError> {
     set_up(tx, &SetUpUser { user: request.clone(), settings: UserSettings::default() })
 }
 
-/// Like [`add`], with settings.
+/// Like [`add`], but with the given settings.
 pub fn set_up(
     tx: &mut Transaction<'_>,
     SetUpUser { user: request, settings }: &SetUpUser,
@@ -39,23 +39,30 @@ pub fn set_up(
     if tx.has(Behaviour::ReservedNames) {
         reserved_name::check_home(&tx.state, request)?;
     }
+
     let record = UserRecord { settings: (*settings).into(), ..UserRecord::default() };
     tx.put(USERS, name.clone(), &record);
+
     let Some(Home { directory, quota }) = home.clone() else { return Ok(None) };
-    let mut make = MakeDirectory { path: directory.into(), attributes: tx.request.time.into(), is_exclusive: false };
-    if settings.owner.is_some() && matches!(path::look(&tx.state, &make.path)?, NameLookup::Free(_)) {
-        (make.attributes.owner, make.attributes.mode) = (settings.owner, Some(HOME_MODE.into()));
+    let mut make_home =
+        MakeDirectory { path: directory.into(), attributes: tx.request.time.into(), is_exclusive: false };
+    if settings.owner.is_some() && matches!(path::look(&tx.state, &make_home.path)?, NameLookup::Free(_)) {
+        make_home.attributes.owner = settings.owner;
+        make_home.attributes.mode = Some(HOME_MODE.into());
     }
-    let home = directory::make(tx, &make)?.inode;
+    let home = directory::make(tx, &make_home)?.inode;
+
     if quota != Quota::default() {
         quota::set(tx, &SetQuota { target: FileTarget::Inode(home), change: quota.into() })?;
     }
     grants::set(tx, home, &Principal::User(name.clone()), Rights::ALL)?;
+
     if tx.has(Behaviour::UserSettings) {
         tx.put(USERS, name.clone(), &UserRecord { home: Some(home).into(), ..record });
         account::update(tx, name)?;
     }
-    Ok(Some(EventPlace::new(home, make.path.name.as_bytes())))
+
+    Ok(Some(EventPlace::new(home, make_home.path.name.as_bytes())))
 }
 
 /// Changes the settings of a user.
@@ -71,9 +78,14 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeUser) -> Result<ChangedU
         is_mirror: before.is_mirror,
     };
     check_settings(&after)?;
-    home.into_iter().try_for_each(|home| path::check_start(&tx.state, home))?;
+
+    if let Some(home) = home {
+        path::check_start(&tx.state, home)?;
+    }
     tx.put(USERS, name.clone(), &UserRecord { settings: after.into(), home: home.or(*record.home).into(), ..record });
     account::update(tx, name)?;
+
+    // Apply a new limit on object locks to each of the user's buckets that has such a limit.
     if let Some(days) = lock_days {
         for bucket in account::buckets(&tx.state, name)? {
             if LOCK_LIMITS.contains(&tx.state, bucket)? {
@@ -81,6 +93,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeUser) -> Result<ChangedU
             }
         }
     }
+
     Ok(ChangedUser { before, after })
 }
 
@@ -88,7 +101,9 @@ fn check_settings(settings: &UserSettings) -> Result<(), Refusal> {
     if u64::from(settings.lock_days) <= RETENTION_DAYS_MAX { Ok(()) } else { Err(Refusal::Malformed) }
 }
 
-/// Revokes the name of a user, and deletes its record and its access keys. Its grants can stay, because nobody can use the name again.
+/// Revokes a user's name, and deletes its record and its access keys.
+///
+/// Its grants can stay, because the name can never be used again.
 pub fn remove(tx: &mut Transaction<'_>, RemoveUser { name }: &RemoveUser) -> Result<(), MetadataError> {
     check_name(name)?;
     revocation::revoke(tx, &Revoked::User(name.clone()))?;
@@ -98,7 +113,9 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveUser { name }: &RemoveUser) -> Res
 /// Deletes the record and the access keys of a user whose name is revoked.
 pub(super) fn delete(tx: &mut Transaction<'_>, name: &str) -> Result<(), MetadataError> {
     tx.delete(USERS, name.to_owned());
-    access_key::of_user(&tx.state, name)?.into_iter().for_each(|key| access_key::remove(tx, key));
+    for id in access_key::of_user(&tx.state, name)? {
+        access_key::remove(tx, name, &id);
+    }
     Ok(account::update(tx, name)?)
 }
 
@@ -109,7 +126,7 @@ pub fn set_bucket_limit(tx: &mut Transaction<'_>, request: &SetBucketLimit) -> R
     Ok(())
 }
 
-/// Adds users to a group, or removes them. Returns those for whom this is a change.
+/// Adds users to a group, or removes them. Returns the users whose membership changed.
 pub fn set_membership(tx: &mut Transaction<'_>, request: &SetMembership) -> Result<Vec<String>, MetadataError> {
     let SetMembership { group, users, is_member } = request;
     check_name(group)?;
@@ -118,7 +135,8 @@ pub fn set_membership(tx: &mut Transaction<'_>, request: &SetMembership) -> Resu
     } else if [EVERYONE, ANONYMOUS].contains(&group.as_str()) {
         return Err(Refusal::BuiltInGroup.into());
     }
-    let mut changed = Vec::new();
+
+    let mut changed_users = Vec::new();
     for user in users {
         let mut record = existing(&tx.state, user)?;
         let is_changed = if *is_member { record.groups.insert(group.clone()) } else { record.groups.remove(group) };
@@ -127,18 +145,19 @@ pub fn set_membership(tx: &mut Transaction<'_>, request: &SetMembership) -> Resu
                 return Err(Refusal::TooManyGroups { user: user.clone() }.into());
             }
             tx.put(USERS, user.clone(), &record);
-            changed.push(user.clone());
+            changed_users.push(user.clone());
         }
     }
-    Ok(changed)
+
+    Ok(changed_users)
 }
 
-/// Fails unless a user or group can have this name.
+/// Fails unless `name` is a valid name for a user or group.
 pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
     if Principal::is_name(name) { Ok(()) } else { Err(Refusal::Malformed) }
 }
 
-/// Fails unless a user can have this name, now or later.
+/// Fails if a user name is invalid, or belonged to a removed user.
 pub(super) fn check_usable(view: &dyn StateReader, user: &str) -> Result<(), MetadataError> {
     check_name(user)?;
     if revocation::is_revoked(view, &Revoked::User(user.to_owned()))? {
@@ -147,15 +166,16 @@ pub(super) fn check_usable(view: &dyn StateReader, user: &str) -> Result<(), Met
     Ok(())
 }
 
-/// Executes the command of the trial level.
+/// Sets a user's note, and returns the old one. Only the trial format level has this command.
 pub fn set_note(tx: &mut Transaction<'_>, request: &SetNote) -> Result<u64, MetadataError> {
     let record = existing(&tx.state, &request.user)?;
-    let (before, note) = (*record.note, request.note.min(tx.cluster()?.settings.trial_note_max).into());
+    let old_note = *record.note;
+    let note = request.note.min(tx.cluster()?.settings.trial_note_max).into();
     tx.put(USERS, request.user.clone(), &UserRecord { note, ..record });
-    Ok(before)
+    Ok(old_note)
 }
 
-/// Returns a user that was added.
+/// Returns a user's record. Fails if the user was never added, or was removed.
 pub(super) fn existing(view: &dyn StateReader, user: &str) -> Result<UserRecord, MetadataError> {
     check_usable(view, user)?;
     Ok(USERS.get(view, user.to_owned())?.ok_or_else(|| Refusal::UnknownUser { user: user.to_owned() })?)
@@ -180,7 +200,7 @@ impl Access<'_> {
     /// Returns a user with its groups.
     ///
     /// # Errors
-    /// The caller is no administrator, or the user was never added or was removed.
+    /// The caller is not an administrator, or the user was never added or was removed.
     pub fn show_user(&self, name: &str) -> Result<UserInfo, MetadataError> {
         self.require_admin()?;
         Ok(info(name.to_owned(), existing(self.view, name)?))
@@ -189,11 +209,13 @@ impl Access<'_> {
     /// Returns one page of the users.
     ///
     /// # Errors
-    /// The caller is no administrator.
+    /// The caller is not an administrator.
     pub fn list_users(&self, request: &ListUsers) -> Result<Vec<UserInfo>, MetadataError> {
         self.require_admin()?;
         let rows = USERS.range(..).after_key(request.after.clone()).rows(self.view, LIST_PAGE_MAX)?;
-        let (users, mut room) = (rows.into_iter().map(|(name, record)| info(name, record)), PageBudget::new(u32::MAX));
-        Ok(users.take_while(|user| room.take(user.groups.iter().map(String::len).sum())).collect())
+        let users = rows.into_iter().map(|(name, record)| info(name, record));
+
+        let mut budget = PageBudget::new(u32::MAX);
+        Ok(users.take_while(|user| budget.take(user.groups.iter().map(String::len).sum())).collect())
     }
 }

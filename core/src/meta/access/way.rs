@@ -1,4 +1,6 @@
-//! Finds the directories between the root and the grants of a caller. The caller sees them without a right, as bare directories.
+//! Finds the *ways* to a caller's grants: the directories between the root and each grant.
+//!
+//! The caller needs no right to see these directories, but sees them only as bare directories.
 
 use super::Access;
 use crate::id::InodeId;
@@ -10,13 +12,22 @@ use crate::model::{ANONYMOUS, EVERYONE, FileTarget, Principal, Right};
 use crate::name::NameBytes;
 use std::collections::BTreeMap;
 
-/// The directories that have a grant of one caller, and those above them.
+/// The directories on which a caller has grants, and all their ancestors.
 #[derive(Default)]
 pub struct Ways {
-    /// The name of each directory except the root.
+    /// The parent and the name of each directory except the root.
     links: BTreeMap<InodeId, Link>,
     /// The directories whose grants allow the caller to list them.
     listable: Vec<InodeId>,
+}
+
+/// The work that [`Access::ways`] has spent on the grants of one author.
+#[derive(Default)]
+struct AuthorCost {
+    /// The number of grants that were read.
+    grants: usize,
+    /// The number of grants and directories that were read.
+    reads: usize,
 }
 
 impl Ways {
@@ -25,13 +36,15 @@ impl Ways {
         directory == InodeId::ROOT || self.links.contains_key(&directory)
     }
 
-    /// Returns the next directories on the ways through `directory`, by their components with a slash.
+    /// Returns the subdirectories that lead to a grant, keyed by name with a trailing slash.
     pub fn through(&self, directory: InodeId) -> BTreeMap<NameBytes, InodeId> {
-        let inner = self.links.iter().filter(|(_, link)| link.directory == directory);
-        inner.map(|(id, link)| (NameBytes::concat(&[&link.component, b"/"]), *id)).collect()
+        let children = self.links.iter().filter(|(_, link)| link.directory == directory);
+        children.map(|(id, link)| (NameBytes::concat(&[&link.component, b"/"]), *id)).collect()
     }
 
-    /// Returns the whole names of the outermost directories that the caller may list, each with a slash, in order.
+    /// Returns the outermost directories that the caller may list.
+    ///
+    /// The result has their full paths in sorted order, each with a trailing slash.
     pub fn listable(&self) -> Vec<NameBytes> {
         let mut prefixes: Vec<NameBytes> = self.listable.iter().filter_map(|id| self.prefix_of(*id)).collect();
         prefixes.sort();
@@ -39,7 +52,9 @@ impl Ways {
         prefixes
     }
 
-    /// Adds the way to a directory, unless it has more than `levels_max` new ones. Returns the number of those that were read.
+    /// Adds a directory and its ancestors, unless more than `levels_max` of them are new.
+    ///
+    /// Returns the number of directories that were read.
     fn add(&mut self, view: &dyn StateReader, mut directory: InodeId, levels_max: usize) -> Result<usize, StateError> {
         let mut way = Vec::new();
         while !self.contains(directory)
@@ -48,69 +63,94 @@ impl Ways {
             if way.len() == levels_max {
                 return Ok(levels_max);
             }
-            way.push((std::mem::replace(&mut directory, link.directory), link.clone()));
+            way.push((directory, link.clone()));
+            directory = link.directory;
         }
+
         let reads = way.len();
         self.links.extend(way);
         Ok(reads)
     }
 
+    /// Returns a directory's full path with a trailing slash, or `None` if its way is unknown.
     fn prefix_of(&self, mut directory: InodeId) -> Option<NameBytes> {
         let mut parts: Vec<&[u8]> = Vec::new();
         while directory != InodeId::ROOT {
-            // The limit ends the loop if directories contain each other.
-            let link = self.links.get(&directory).filter(|_| parts.len() < 2 * self.links.len())?;
+            // Each directory adds two parts. Stop after all links, in case the directories form a cycle.
+            if parts.len() >= 2 * self.links.len() {
+                return None;
+            }
+
+            let link = self.links.get(&directory)?;
             parts.extend([b"/", &link.component[..]]);
             directory = link.directory;
         }
+
         parts.reverse();
         Some(NameBytes::concat(&parts))
     }
 }
 
 impl Access<'_> {
-    /// Finds the ways to the grants of the caller, with a limited number of reads. Its own grants come first, and those to
-    /// everyone last. Anybody can give it grants, so each author has a limit of its own, and cannot hide those of others.
+    /// Finds the ways to the caller's grants, with a limited number of reads.
+    ///
+    /// Grants to the user itself come first, and grants to everyone last. Any user can give the caller grants. So each author has its own read limit, and cannot crowd out the grants of other authors.
     pub(super) fn ways(&self) -> Result<Ways, StateError> {
         self.ways_of(|principal| self.requester.is(principal))
     }
 
-    /// Like [`Access::ways`], without the grants to the public.
+    /// Like [`Access::ways`], but ignores grants to everyone and to anonymous callers.
     pub(super) fn own_ways(&self) -> Result<Ways, StateError> {
         self.ways_of(|principal| self.is_own(principal))
     }
 
-    /// Returns true if a grant to `principal` applies to the caller, and not to everybody.
+    /// Returns true if a grant to `principal` applies to the caller and is not public.
     pub(super) fn is_own(&self, principal: &Principal) -> bool {
         let is_public = matches!(principal, Principal::Group(group) if group == EVERYONE || group == ANONYMOUS);
         !is_public && self.requester.is(principal)
     }
 
-    fn ways_of(&self, counts: impl Fn(&Principal) -> bool) -> Result<Ways, StateError> {
-        let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
-        let groups = groups.map(|group| Principal::Group(group.to_owned())).filter(|_| !self.requester.is_mirror);
-        let (mut ways, mut all_reads, mut read_for) = (Ways::default(), 0, BTreeMap::<String, (usize, usize)>::new());
-        for principal in [Principal::User(self.requester.user.clone())].into_iter().chain(groups).filter(counts) {
-            let mut granted = grants::by_author(&principal, None);
-            while let Some(((_, author, directory), rights)) = granted.next(self.view)?
-                && (author.is_empty() || all_reads < WAY_READS_MAX)
+    /// Finds the ways to the grants of the caller's user and groups that pass `is_included`.
+    fn ways_of(&self, is_included: impl Fn(&Principal) -> bool) -> Result<Ways, StateError> {
+        let mut principals = vec![Principal::User(self.requester.user.clone())];
+        if !self.requester.is_mirror {
+            let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
+            principals.extend(groups.map(|group| Principal::Group(group.to_owned())));
+        }
+
+        let mut ways = Ways::default();
+        let mut total_reads = 0;
+        let mut costs = BTreeMap::<String, AuthorCost>::new();
+
+        for principal in principals.into_iter().filter(is_included) {
+            let mut scan = grants::by_author(&principal, None);
+            // An empty author means an administrator. The total limit does not apply to their grants.
+            while let Some(((_, author, directory), rights)) = scan.next(self.view)?
+                && (author.is_empty() || total_reads < WAY_READS_MAX)
             {
-                let (own_grants, own_reads) = read_for.entry(author.clone()).or_default();
-                let levels_max = if *own_reads < WAY_READS_PER_AUTHOR_MAX {
+                let cost = costs.entry(author.clone()).or_default();
+                let levels_max = if cost.reads < WAY_READS_PER_AUTHOR_MAX {
                     DEPTH_MAX
-                } else if author.is_empty() && *own_grants < WAY_READS_PER_AUTHOR_MAX {
-                    // A user may have moved the directories of the earlier grants far down.
+                } else if author.is_empty() && cost.grants < WAY_READS_PER_AUTHOR_MAX {
+                    // Still find short ways: a user may have used up the reads by moving earlier directories deep into the tree.
                     SHORT_WAY_LEVELS_MAX
                 } else {
-                    granted = grants::by_author(&principal, Some(author));
+                    // Skip the remaining grants of this author.
+                    scan = grants::by_author(&principal, Some(author));
                     continue;
                 };
-                ways.listable.extend(rights.has(Right::List).then_some(directory));
+
+                if rights.has(Right::List) {
+                    ways.listable.push(directory);
+                }
+
                 let reads = 1 + ways.add(self.view, directory, levels_max)?;
-                (*own_grants, *own_reads) = (*own_grants + 1, *own_reads + reads);
-                all_reads += reads;
+                cost.grants += 1;
+                cost.reads += reads;
+                total_reads += reads;
             }
         }
+
         Ok(ways)
     }
 
@@ -121,7 +161,8 @@ impl Access<'_> {
             FileTarget::Inode(id) => Some(*id),
             FileTarget::Revision(_) => None,
         };
-        // The ways are also read for what does not exist, so that the time of a refusal does not show that.
+
+        // Read the ways even if the target is missing, so that response times do not reveal whether it exists.
         let ways = self.ways()?;
         Ok(directory.is_some_and(|directory| ways.contains(directory)))
     }

@@ -21,14 +21,14 @@ pub enum PlacementNeed<T> {
     Done(T),
     /// The leader has to choose storage nodes.
     Needed {
-        /// The number of storage nodes to choose: one for each copy.
+        /// The number of storage nodes to choose: one for each replica.
         replication: u8,
-        /// The storage nodes without which no write can be acknowledged.
+        /// The durable replicas that a write needs before it is acknowledged.
         write_quorum: WriteQuorum,
     },
 }
 
-/// Assigns storage nodes to a group of chunks: for the first time, or other nodes than before.
+/// Assigns storage nodes to a new group of chunks, or replaces the nodes of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlaceGroup {
     /// The blob that the upload creates.
@@ -54,8 +54,9 @@ impl PlaceGroup {
     }
 }
 
-/// The storage nodes that are assigned to a group of chunks, like [`GroupPlacement`](crate::wire::metadata::GroupPlacement)
-/// but without addresses.
+/// The storage nodes that are assigned to a group of chunks.
+///
+/// Like [`GroupPlacement`](crate::wire::metadata::GroupPlacement), but without addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allocation {
     /// The blob that the group is a part of.
@@ -66,63 +67,72 @@ pub struct Allocation {
     pub epoch: Epoch,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The durable copies that a write needs before it is acknowledged.
+    /// The durable replicas that a write needs before it is acknowledged.
     pub write_quorum: WriteQuorum,
     /// The assigned storage nodes. The chunk at position *i* of the group is sent to `nodes[i % nodes.len()]`, its
     /// primary, which forwards it to the others.
     pub nodes: Vec<NodeId>,
 }
 
-/// Assigns storage nodes to a group of chunks: for the first time, or other nodes than before.
+/// Records the reported chunks, and then assigns storage nodes to the requested group.
 pub fn allocate(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<Allocation, MetadataError> {
     let (record, mut open) = find_open(&tx.state, request.blob, request.nonce)?;
     report::take(tx, request.blob, &record, &mut open, &request.reports)?;
-    let known = check_wanted(&tx.state, (request.blob, request.group), request.epoch, &open)?;
-    let group = match known {
+
+    let stored_group = requested_group(&tx.state, request.blob, request.group, request.epoch, &open)?;
+    let group = match stored_group {
+        // The group has already reached the epoch, so it keeps its nodes.
         Some(group) if group.current().epoch >= request.epoch => group,
-        known => {
-            let placed = place(tx, &request.nodes, record.copies())?;
-            let group = match known {
+        stored_group => {
+            let nodes = place(tx, &request.nodes, record.copies())?;
+            let group = match stored_group {
                 Some(mut group) => {
-                    group.replace(request.epoch, placed);
+                    group.replace(request.epoch, nodes);
                     group
                 }
                 None => {
                     open.groups += 1;
-                    GroupRecord::new(request.epoch, placed)
+                    GroupRecord::new(request.epoch, nodes)
                 }
             };
+
             open.progress = tx.counters.time;
             tx.put_group(request.blob, request.group, &group, record.copies())?;
             group
         }
     };
-    let allocation = allocation(&tx.state, (request.blob, &record), request.group, &group)?;
+
+    let allocation = allocation(&tx.state, request.blob, &record, request.group, &group)?;
     charge::update(tx, &open, record.chunk_size)?;
     tx.put(BLOBS, request.blob, &BlobRecord { state: BlobState::Open(open), ..record });
     Ok(allocation)
 }
 
-/// Checks a client's request for storage nodes. Returns the requested group, or `None` if it is a new one. Fails if the
-/// request skips a group or an epoch, or if the group is too far ahead of the reported chunks.
-fn check_wanted(
+/// Returns the group for which a client requests storage nodes, or `None` if it is new.
+///
+/// Fails if the request skips a group or an epoch, or if the group is too far ahead of the reported chunks.
+fn requested_group(
     view: &dyn StateReader,
-    (blob, index): (BlobNumber, GroupIndex),
+    blob: BlobNumber,
+    index: GroupIndex,
     epoch: Epoch,
     open: &OpenBlob,
 ) -> Result<Option<GroupRecord>, MetadataError> {
     if index.0 < open.groups {
         let group = GROUPS.referred(view, (blob, index))?;
-        let next = group.current().epoch.0.checked_add(1);
-        let can_come = epoch <= group.current().epoch || Some(epoch.0) == next;
-        return if can_come { Ok(Some(group)) } else { Err(Refusal::Malformed.into()) };
+        let next_epoch = group.current().epoch.0.checked_add(1);
+        let is_valid = epoch <= group.current().epoch || Some(epoch.0) == next_epoch;
+        return if is_valid { Ok(Some(group)) } else { Err(Refusal::Malformed.into()) };
     }
-    let can_come = index.0 == open.groups && epoch == Epoch::FIRST && index.0 < open.groups_max() && !index.is_parity();
-    if can_come { Ok(None) } else { Err(Refusal::Malformed.into()) }
+
+    let is_next_group = index.0 == open.groups && epoch == Epoch::FIRST;
+    let is_valid = is_next_group && index.0 < open.groups_max() && !index.is_parity();
+    if is_valid { Ok(None) } else { Err(Refusal::Malformed.into()) }
 }
 
-/// Returns the upload if it is open and `nonce` (its random id) shows that the caller owns it. Otherwise fails with
-/// [`Refusal::UploadGone`].
+/// Returns the record and the state of an open blob.
+///
+/// Fails with [`Refusal::UploadGone`] unless the upload is open and has the random id `nonce`, which proves that the caller owns it.
 pub fn find_open(
     view: &dyn StateReader,
     number: BlobNumber,
@@ -138,17 +148,20 @@ pub fn find_open(
     }
 }
 
-/// Checks the storage nodes that the leader has chosen for a group. Returns them with the current generations of their
-/// stores (data directories). Fails if there are too few or too many nodes, or if one is unknown or listed twice.
+/// Checks the storage nodes that the leader has chosen for a group.
+///
+/// Returns them with the current generations of their stores (data directories). Fails if there are too few or too many nodes, or if one is unknown or listed twice.
 pub fn place(tx: &Transaction<'_>, nodes: &[NodeId], replication: u8) -> Result<Vec<PlacedNode>, MetadataError> {
     let needed = tx.counters.topology.write_copies(replication);
     if nodes.len() < usize::from(needed) {
         return Err(Refusal::TooFewNodes { needed, available: u32::try_from(nodes.len()).unwrap_or(u32::MAX) }.into());
     }
+
     let distinct: BTreeSet<NodeId> = nodes.iter().copied().collect();
     if distinct.len() != nodes.len() || nodes.len() > usize::from(replication) {
         return Err(Refusal::Malformed.into());
     }
+
     nodes
         .iter()
         .map(|node| {
@@ -158,10 +171,11 @@ pub fn place(tx: &Transaction<'_>, nodes: &[NodeId], replication: u8) -> Result<
         .collect()
 }
 
-/// Returns the storage nodes that are currently assigned to a group, for the reply to a client.
+/// Describes a group's current placement for the reply to a client.
 pub fn allocation(
     view: &dyn StateReader,
-    (number, record): (BlobNumber, &BlobRecord),
+    number: BlobNumber,
+    record: &BlobRecord,
     index: GroupIndex,
     group: &GroupRecord,
 ) -> Result<Allocation, StateError> {
@@ -176,9 +190,9 @@ pub fn allocation(
     })
 }
 
-/// Returns [`PlacementNeed::Needed`] if the leader has to choose storage nodes and propose
-/// [`PlaceGroup`]. Returns [`PlacementNeed::Done`] if the group has already reached the requested
-/// epoch and all durable copies that the request reports are already recorded.
+/// Returns whether the leader has to choose storage nodes and propose [`PlaceGroup`].
+///
+/// Returns [`PlacementNeed::Done`] if the group has already reached the requested epoch, and all replicas that the request reports are already recorded.
 ///
 /// # Errors
 /// Fails if the command would be refused in the current state.
@@ -187,17 +201,22 @@ pub fn allocation_state(
     request: &AllocateGroup,
 ) -> Result<PlacementNeed<Allocation>, MetadataError> {
     let (record, mut open) = find_open(view, request.blob, request.nonce)?;
+
+    // Apply the reports to a scratch transaction, to see whether they change any row.
     let mut tx = Transaction::open(view)?;
     report::take(&mut tx, request.blob, &record, &mut open, &request.reports)?;
-    let known = check_wanted(&tx.state, (request.blob, request.group), request.epoch, &open)?;
-    let news = tx.into_changes();
-    let mut is_news = false;
-    for (key, value) in news {
-        is_news |= view.get(&key)? != value;
+    let stored_group = requested_group(&tx.state, request.blob, request.group, request.epoch, &open)?;
+
+    let mut has_changes = false;
+    for (key, value) in tx.into_changes() {
+        has_changes |= view.get(&key)? != value;
     }
-    Ok(match known.filter(|group| group.current().epoch >= request.epoch && !is_news) {
-        Some(group) => PlacementNeed::Done(allocation(view, (request.blob, &record), request.group, &group)?),
-        None => {
+
+    Ok(match stored_group {
+        Some(group) if group.current().epoch >= request.epoch && !has_changes => {
+            PlacementNeed::Done(allocation(view, request.blob, &record, request.group, &group)?)
+        }
+        _ => {
             PlacementNeed::Needed { replication: record.copies(), write_quorum: query::quorum(view, record.copies())? }
         }
     })

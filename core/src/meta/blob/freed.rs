@@ -1,5 +1,6 @@
-//! The list of freed blobs. A blob gets the next number in it, and loses its groups. Then storage nodes delete its chunks. When
-//! all have done so, it leaves the list and loses its record.
+//! The list of freed blobs.
+//!
+//! A freed blob is appended to the list, and its group records are deleted. Then storage nodes delete its chunks. When all nodes have done so, the blob leaves the list and its record is deleted.
 
 use crate::id::{BlobNumber, GroupIndex};
 use crate::limit::{
@@ -10,13 +11,13 @@ use crate::meta::state::{BLOBS, FREED, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::wire::membership::FreedBlobs;
 
-/// Returns what an open upload has reported, for the list.
+/// Returns the list entry for an aborted upload, sized by the chunks reported so far.
 pub fn uploaded_so_far(number: BlobNumber, record: &BlobRecord, open: &OpenBlob) -> FreedBlob {
     let bytes = open.reported * u64::from(record.chunk_size.bytes());
     FreedBlob { blob: record.id(number), groups: open.groups, bytes }
 }
 
-/// Adds a blob to the list. Without groups, it only loses its record.
+/// Appends a blob to the list. A blob without groups is deleted at once instead.
 pub fn free(tx: &mut Transaction<'_>, freed: FreedBlob) -> Result<(), StateError> {
     let number = freed.blob.number;
     if freed.groups == 0 {
@@ -31,35 +32,38 @@ pub fn free(tx: &mut Transaction<'_>, freed: FreedBlob) -> Result<(), StateError
     Ok(())
 }
 
-/// Asks the leader to have the listed blobs deleted soon.
+/// Marks all listed blobs as urgent, so that the leader has their chunks deleted soon.
 pub fn hurry(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     tx.counters.urgent_before = FREED.bounds(&tx.state)?.next;
     tx.counters.displaced_bytes = 0;
     Ok(())
 }
 
-/// Counts freed bytes that no user has deleted, and calls [`hurry`] when they are many.
+/// Counts freed bytes, such as those of aborted uploads, and calls [`hurry`] at a threshold.
 pub fn count_waste(tx: &mut Transaction<'_>, bytes: u64) -> Result<(), StateError> {
-    let (least, most) = DISPLACED_BYTES_PER_BACKUP.into_inner();
+    let (threshold_min, threshold_max) = DISPLACED_BYTES_PER_BACKUP.into_inner();
+    let threshold = (tx.counters.file_bytes / DISPLACED_PART_PER_BACKUP).clamp(threshold_min, threshold_max);
+
     tx.counters.displaced_bytes += bytes;
-    let is_much =
-        tx.counters.displaced_bytes >= (tx.counters.file_bytes / DISPLACED_PART_PER_BACKUP).clamp(least, most);
-    if is_much { hurry(tx) } else { Ok(()) }
+    if tx.counters.displaced_bytes >= threshold { hurry(tx) } else { Ok(()) }
 }
 
-/// Returns the next blobs in the list of freed blobs that storage nodes can delete: those with numbers from `from` to
-/// below `before`.
+/// Returns one page of the blobs at list positions `from..before`, for nodes to delete.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn freed_blobs(view: &dyn StateReader, from: u64, before: u64) -> Result<FreedBlobs, StateError> {
     let rows = FREED.rows(view, from..before, FREED_BLOBS_PER_HEARTBEAT_MAX)?;
-    let last = rows.last().filter(|_| rows.len() == FREED_BLOBS_PER_HEARTBEAT_MAX);
-    let next = last.map_or(before.max(from), |(number, _)| number + 1);
+    let next = match rows.last() {
+        Some((last_position, _)) if rows.len() == FREED_BLOBS_PER_HEARTBEAT_MAX => last_position + 1,
+        _ => before.max(from),
+    };
+
     Ok(FreedBlobs { blobs: rows.iter().map(|(_, freed)| freed.blob).collect(), next })
 }
 
-/// Returns the number of bytes in the list of freed blobs from the number `from`, which storage nodes still have to delete.
+/// Returns the total size in bytes of the listed blobs from position `from` on.
+///
 /// Counts at most [`FREED_BLOBS_PER_HEARTBEAT_MAX`] blobs.
 ///
 /// # Errors
@@ -69,36 +73,41 @@ pub fn listed_bytes(view: &dyn StateReader, from: u64) -> Result<u64, StateError
     Ok(rows.iter().map(|(_, freed)| freed.bytes).sum())
 }
 
-/// Deletes the groups of freed blobs, in the order of the list.
+/// Deletes the next group records of freed blobs. Returns false if there were none.
 pub fn delete_groups(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
-    let mut room = FREED_GROUPS_PER_ENTRY_MAX;
-    for (number, mut freed) in
-        FREED.rows(&tx.state, tx.counters.next_deletable..u64::MAX, FREED_GROUPS_PER_ENTRY_MAX as usize)?
-    {
-        let deleted = freed.groups.min(room);
+    let mut group_budget = FREED_GROUPS_PER_ENTRY_MAX;
+    let rows = FREED.rows(&tx.state, tx.counters.next_deletable..u64::MAX, FREED_GROUPS_PER_ENTRY_MAX as usize)?;
+
+    for (position, mut freed) in rows {
+        let group_count = freed.groups.min(group_budget);
         let record = BLOBS.referred(&tx.state, freed.blob.number)?;
-        for _ in 0..deleted {
+        for _ in 0..group_count {
             freed.groups -= 1;
             tx.delete_group(freed.blob.number, GroupIndex(freed.groups), record.copies())?;
         }
-        room -= deleted;
-        FREED.replace(&mut tx.state, number, &freed);
+        group_budget -= group_count;
+        FREED.replace(&mut tx.state, position, &freed);
+
+        // The budget ran out in the middle of this blob. A later log entry continues with it.
         if freed.groups > 0 {
             break;
         }
-        tx.counters.next_deletable = number + 1;
+        tx.counters.next_deletable = position + 1;
     }
-    Ok(room < FREED_GROUPS_PER_ENTRY_MAX)
+
+    Ok(group_budget < FREED_GROUPS_PER_ENTRY_MAX)
 }
 
-/// Removes blobs from the list that all storage nodes have deleted.
+/// Forgets the next blobs that all storage nodes have deleted. Returns false if there are none.
 pub fn forget_deleted(tx: &mut Transaction<'_>, deleted_before: u64) -> Result<bool, MetadataError> {
     let end = deleted_before.min(tx.counters.next_deletable);
     let rows = FREED.rows(&tx.state, 0..end, FREED_GROUPS_PER_ENTRY_MAX as usize)?;
-    for (number, freed) in &rows {
-        FREED.pop(&mut tx.state, *number)?;
+
+    for (position, freed) in &rows {
+        FREED.pop(&mut tx.state, *position)?;
         tx.delete(BLOBS, freed.blob.number);
         tx.counters.freed_bytes = tx.counters.freed_bytes.saturating_sub(freed.bytes);
     }
+
     Ok(!rows.is_empty())
 }

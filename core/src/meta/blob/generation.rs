@@ -1,6 +1,6 @@
-//! Decides which recorded copies of chunks count.
+//! Decides which recorded replicas still count.
 //!
-//! A copy counts while its node still has the store (data directory) with the copy. The *generation* of a node
+//! A replica counts while its node still has the store (data directory) that it was written to. The *generation* of a node
 //! increases when the node registers with another store.
 
 use crate::erasure::SpreadLimit;
@@ -15,58 +15,70 @@ use std::collections::btree_map::Entry;
 
 /// Caches the records of storage nodes during one query.
 #[derive(Debug, Default)]
-pub struct StoreGenerations(BTreeMap<NodeId, Option<NodeRecord>>, Option<SpreadLimit>);
+pub struct StoreGenerations {
+    /// The nodes looked up so far; `None` for a node that has never registered.
+    nodes: BTreeMap<NodeId, Option<NodeRecord>>,
+    /// Computed on first use.
+    spread_limit: Option<SpreadLimit>,
+}
 
 impl StoreGenerations {
-    /// Returns true if the node still has the store (data directory) with these copies.
+    /// Returns true if the node still has the store (data directory) with these replicas.
     pub fn counts(&mut self, view: &dyn StateReader, holder: &NodeCopies) -> Result<bool, StateError> {
         Ok(self.verified(view, holder)?.is_some())
     }
 
-    /// Returns true if a chunk has all its copies, but in too few failure domains. This happens if a host joins during an
-    /// upload. Repair adds no copy to such a chunk.
+    /// Returns true if a chunk has all its replicas, but in too few failure domains.
+    ///
+    /// This happens if a host joins during an upload. Repair adds no replica to such a chunk.
     pub fn is_confined(
         &mut self,
         view: &dyn StateReader,
         group: &GroupRecord,
         replication: u8,
     ) -> Result<bool, StateError> {
-        for slot in group.known().without(self.safe(view, group, replication)?).slots() {
-            let mut copies = 0;
+        let unsafe_chunks = group.known().without(self.safe(view, group, replication)?);
+
+        for slot in unsafe_chunks.slots() {
+            let mut replicas = 0;
             for holder in group.holders().iter().filter(|holder| holder.held.has(slot)) {
-                copies += usize::from(self.counts(view, holder)?);
+                replicas += usize::from(self.counts(view, holder)?);
             }
-            if copies >= usize::from(replication) {
+            if replicas >= usize::from(replication) {
                 return Ok(true);
             }
         }
+
         Ok(false)
     }
 
-    /// Returns the chunks of a group that have a write quorum of copies. Copies in earlier data directories
-    /// of their nodes do not count.
+    /// Returns the chunks of a group that have a write quorum of replicas.
+    ///
+    /// Replicas in a node's earlier data directories do not count.
     pub fn safe(
         &mut self,
         view: &dyn StateReader,
         group: &GroupRecord,
         replication: u8,
     ) -> Result<ChunkMask, StateError> {
-        let mut counted = Vec::new();
+        let mut valid_holders = Vec::new();
         for holder in group.holders() {
             if self.counts(view, holder)? {
-                counted.push((holder.held, self.domains(view, holder.node)?));
+                valid_holders.push((holder.held, self.domains(view, holder.node)?));
             }
         }
+
         let quorum = query::quorum(view, replication)?;
         let is_safe = |slot: &u32| {
-            let holders = counted.iter().filter(|(held, _)| held.has(*slot));
+            let holders = valid_holders.iter().filter(|(held, _)| held.has(*slot));
             quorum.is_met(&holders.map(|(_, domains)| *domains).collect::<Vec<_>>())
         };
-        let safe = group.known().slots().filter(is_safe);
-        Ok(safe.fold(ChunkMask::EMPTY, |safe, slot| safe.union(ChunkMask::of(slot))))
+
+        let safe_slots = group.known().slots().filter(is_safe);
+        Ok(safe_slots.fold(ChunkMask::EMPTY, |mask, slot| mask.union(ChunkMask::of(slot))))
     }
 
-    /// Returns the chunks of a group that have at least one copy, from which repair can make others.
+    /// Returns the chunks of a group that still have at least one replica to repair from.
     pub fn surviving(&mut self, view: &dyn StateReader, group: &GroupRecord) -> Result<ChunkMask, StateError> {
         let mut surviving = ChunkMask::EMPTY;
         for holder in group.holders() {
@@ -77,44 +89,50 @@ impl StoreGenerations {
         Ok(surviving)
     }
 
-    /// Returns the nodes assigned to the group that still have the same store (data directory). Copies on the other
-    /// nodes would not count.
+    /// Returns the group's assigned nodes that still have the same store (data directory).
+    ///
+    /// Replicas on the other assigned nodes would not count.
     pub fn present(&mut self, view: &dyn StateReader, group: &GroupRecord) -> Result<Vec<NodeId>, StateError> {
-        let mut present = Vec::new();
+        let mut nodes = Vec::new();
         for placed in &group.current().nodes {
-            if self.of(view, placed.node)?.is_some_and(|node| node.generation == placed.generation) {
-                present.push(placed.node);
+            if self.node(view, placed.node)?.is_some_and(|node| node.generation == placed.generation) {
+                nodes.push(placed.node);
             }
         }
-        Ok(present)
+        Ok(nodes)
     }
 
-    /// Returns the chunks whose copies the node has read back and checked since its process started. Returns `None` if
-    /// the node no longer has the store with these copies.
+    /// Returns the chunks that the holder has read back and checked since its process started.
+    ///
+    /// Returns `None` if the node no longer has the store with these replicas.
     pub fn verified(&mut self, view: &dyn StateReader, holder: &NodeCopies) -> Result<Option<ChunkMask>, StateError> {
-        let now = self.of(view, holder.node)?.filter(|node| node.generation == holder.generation);
-        Ok(now.map(|node| holder.verified_by(node.incarnation)))
+        let node = self.node(view, holder.node)?.filter(|node| node.generation == holder.generation);
+        Ok(node.map(|node| holder.verified_by(node.incarnation)))
     }
 
     /// Returns the failure domains of a node.
     pub fn domains(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Domains, StateError> {
-        Ok(self.of(view, id)?.map(|node| node.location.domains()).unwrap_or_default())
+        Ok(self.node(view, id)?.map(|node| node.location.domains()).unwrap_or_default())
     }
 
     /// Returns the minimum spread of a stripe's shards, given the nodes that stay in the cluster.
     pub fn spread_limit(&mut self, view: &dyn StateReader) -> Result<SpreadLimit, StateError> {
-        if let Some(limit) = self.1 {
+        if let Some(limit) = self.spread_limit {
             return Ok(limit);
         }
-        let staying = query::all_nodes(view)?.into_iter().filter(|node| node.mode.stays());
-        Ok(*self.1.insert(SpreadLimit::of(Vec::from_iter(staying.map(|node| node.location.domains())).into_iter())))
+
+        let staying_nodes = query::all_nodes(view)?.into_iter().filter(|node| node.mode.stays());
+        let domains: Vec<Domains> = staying_nodes.map(|node| node.location.domains()).collect();
+        let limit = SpreadLimit::of(domains.into_iter());
+        self.spread_limit = Some(limit);
+        Ok(limit)
     }
 
     /// Returns the record of a node, or `None` if the node has never registered.
-    fn of(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Option<&NodeRecord>, StateError> {
-        Ok(match self.0.entry(id) {
-            Entry::Occupied(known) => known.into_mut().as_ref(),
-            Entry::Vacant(vacant) => vacant.insert(query::node(view, id)?).as_ref(),
+    fn node(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Option<&NodeRecord>, StateError> {
+        Ok(match self.nodes.entry(id) {
+            Entry::Occupied(entry) => entry.into_mut().as_ref(),
+            Entry::Vacant(entry) => entry.insert(query::node(view, id)?).as_ref(),
         })
     }
 }

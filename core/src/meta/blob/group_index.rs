@@ -1,12 +1,12 @@
 //! Finds the groups of chunks that may need repair, without reading all groups.
 //!
-//! Two tables have small keys and no values. `Transaction::put_group` and `delete_group` maintain them.
+//! It uses two index tables, which have small keys and no values. `Transaction::put_group` and `delete_group` maintain them.
 //!
-//! - *placed on* has a key for each node with recorded copies of a group, even if the copies no longer count. The key
-//!   contains the generation of the node's store (data directory). It finds the copies that are lost when a node dies or
+//! - *placed on* has a key for each node with recorded replicas of a group, even if the replicas no longer count. The key
+//!   contains the generation of the node's store (data directory). It finds the replicas that are lost when a node dies or
 //!   registers with another store.
 //! - *repair needs* has a key for each group whose own record shows that it needs repair ([`RecordedNeed`]). An upload whose
-//!   chunks are reported with all copies never gets such a key.
+//!   chunks are reported with all replicas never gets such a key.
 
 use crate::erasure::{Coding, CodingStage};
 use crate::id::{BlobNumber, GroupIndex, NodeId};
@@ -18,45 +18,59 @@ use crate::meta::table::{Key, MetadataError, Record, StateError, StateOverlay, S
 use crate::repair::{GroupId, GroupScan, RecordedNeed, ScanCursor, ScanRange};
 use std::ops::RangeInclusive;
 
-/// The lowest and the highest possible group.
+/// The lowest possible group id.
 const FIRST: GroupId = (BlobNumber(0), GroupIndex(0));
+/// The highest possible group id.
 const LAST: GroupId = (BlobNumber(u64::MAX), GroupIndex(u32::MAX));
 
-/// The keys that a group has in both tables.
+/// The keys that a group has in the two index tables.
 pub struct GroupEntries {
+    /// Its keys in `PLACED_ON`: the node, the generation of its store, and the group.
     placed: Vec<(NodeId, u32, GroupId)>,
+    /// Its key in `REPAIR_NEEDS`, if it needs repair.
     need: Option<(RecordedNeed, GroupId)>,
 }
 
 impl GroupEntries {
-    /// `replication` is the number of copies that each chunk should have. A group without a record has no keys.
-    pub fn of(place: GroupId, group: Option<&GroupRecord>, replication: u8) -> GroupEntries {
+    /// Computes a group's index keys. A group without a record has none.
+    ///
+    /// `replication` is the number of replicas that each chunk should have.
+    pub fn of(id: GroupId, group: Option<&GroupRecord>, replication: u8) -> GroupEntries {
         let holders = group.into_iter().flat_map(GroupRecord::holders);
         GroupEntries {
-            placed: holders.map(|holder| (holder.node, holder.generation, place)).collect(),
-            need: group.and_then(|group| need(place.1, group, replication)).map(|need| (need, place)),
+            placed: holders.map(|holder| (holder.node, holder.generation, id)).collect(),
+            need: group.and_then(|group| need(id.1, group, replication)).map(|need| (need, id)),
         }
     }
 
-    /// Writes only the differences.
+    /// Replaces these keys with the `new` ones, writing only the differences.
     pub fn replace_by(&self, new: &GroupEntries, state: &mut StateOverlay<'_>) {
         replace_keys(PLACED_ON, &self.placed, &new.placed, state);
         replace_keys(REPAIR_NEEDS, self.need.as_slice(), new.need.as_slice(), state);
     }
 
+    /// Returns true if the index tables contain all these keys.
     fn are_stored(&self, view: &dyn StateReader) -> Result<bool, StateError> {
         for key in &self.placed {
             if PLACED_ON.get(view, *key)?.is_none() {
                 return Ok(false);
             }
         }
-        self.need.map_or(Ok(true), |key| Ok(REPAIR_NEEDS.get(view, key)?.is_some()))
+
+        match self.need {
+            Some(key) => Ok(REPAIR_NEEDS.get(view, key)?.is_some()),
+            None => Ok(true),
+        }
     }
 }
 
 fn replace_keys<K: Key + Copy + PartialEq>(table: Table<K, ()>, old: &[K], new: &[K], state: &mut StateOverlay<'_>) {
-    old.iter().filter(|key| !new.contains(key)).for_each(|key| table.delete(state, *key));
-    new.iter().filter(|key| !old.contains(key)).for_each(|key| table.put(state, *key, &()));
+    for key in old.iter().filter(|key| !new.contains(key)) {
+        table.delete(state, *key);
+    }
+    for key in new.iter().filter(|key| !old.contains(key)) {
+        table.put(state, *key, &());
+    }
 }
 
 impl Key for RecordedNeed {
@@ -69,43 +83,53 @@ impl Key for RecordedNeed {
     }
 }
 
-/// Returns the repair that a group needs according to its record. Nodes that have died, restarted or registered with
-/// another store are not considered.
+/// Returns the repair that a group needs according to its own record.
+///
+/// It does not consider whether nodes have died, restarted or registered with another store.
 fn need(index: GroupIndex, group: &GroupRecord, replication: u8) -> Option<RecordedNeed> {
-    let is_changing = group.coding.is_some_and(|coding| coding.stage != CodingStage::Coded);
-    if is_changing && index.is_parity() {
+    let is_converting = group.coding.is_some_and(|coding| coding.stage != CodingStage::Coded);
+    if is_converting && index.is_parity() {
         return None;
     }
+
     let replication = group.coding.map_or(replication, |coding| coding.copies(index, replication));
-    // The leader must look at a group until it has reached its next stage.
-    let mut need = is_changing.then_some(RecordedNeed::Checks);
+    // Keep a group in the index while it converts to or from erasure coding, so that the leader advances it.
+    let mut need = is_converting.then_some(RecordedNeed::Checks);
+
     for slot in group.known().slots() {
         let holders = group.holders().iter().filter(|holder| holder.held.has(slot));
-        let (copies, checked) = (holders.clone().count(), holders.filter(|holder| holder.verified.has(slot)).count());
-        if copies < usize::from(replication) {
+        let replicas = holders.clone().count();
+        let verified_replicas = holders.filter(|holder| holder.verified.has(slot)).count();
+        if replicas < usize::from(replication) {
             return Some(RecordedNeed::Copies);
         }
-        if checked > 0 && checked < copies || copies > usize::from(replication) {
+
+        let is_partly_verified = verified_replicas > 0 && verified_replicas < replicas;
+        let has_surplus = replicas > usize::from(replication);
+        if is_partly_verified || has_surplus {
             need = Some(RecordedNeed::Checks);
         }
     }
+
     need
 }
 
-/// Reads the next page of a scan: at most `limit` and at most [`REPAIR_PAGE_MAX`] groups. A group can occur more than
-/// once. Also returns where the scan continues, or `None` at its end.
+/// Returns the next page of a scan, and its cursor unless the scan has ended.
+///
+/// A page has at most `limit` and at most [`REPAIR_PAGE_MAX`] groups. A group can occur more than once.
 pub fn scan_groups(
     view: &dyn StateReader,
     scan: &GroupScan,
     limit: usize,
 ) -> Result<(Vec<GroupId>, Option<ScanCursor>), StateError> {
     let page = GroupPage { view, after: scan.after.as_ref(), limit: limit.min(REPAIR_PAGE_MAX) };
+
     match scan.range {
         ScanRange::OnNode(node) => page.read(PLACED_ON, [(node, 0, FIRST)..=(node, u32::MAX, LAST)], |key| key.2),
         ScanRange::OnReplacedStores => {
-            let replaced =
+            let earlier_generations =
                 |node: NodeRecord| Some((node.node, 0, FIRST)..=(node.node, node.generation.checked_sub(1)?, LAST));
-            page.read(PLACED_ON, query::all_nodes(view)?.into_iter().filter_map(replaced), |key| key.2)
+            page.read(PLACED_ON, query::all_nodes(view)?.into_iter().filter_map(earlier_generations), |key| key.2)
         }
         ScanRange::Needing(need) => page.read(REPAIR_NEEDS, [(need, FIRST)..=(need, LAST)], |key| key.1),
         ScanRange::All | ScanRange::Confined => page.read(GROUPS, [FIRST..=LAST], |key| key),
@@ -120,12 +144,12 @@ struct GroupPage<'s> {
 }
 
 impl GroupPage<'_> {
-    /// Reads from ranges that are in key order.
+    /// Reads a page from `ranges`, which must be in key order. `group_of` maps keys to groups.
     fn read<K: Key, V: Record>(
         self,
         table: Table<K, V>,
         ranges: impl IntoIterator<Item = RangeInclusive<K>>,
-        group: fn(K) -> GroupId,
+        group_of: fn(K) -> GroupId,
     ) -> Result<(Vec<GroupId>, Option<ScanCursor>), StateError> {
         let mut keys = Vec::new();
         for range in ranges {
@@ -135,16 +159,22 @@ impl GroupPage<'_> {
                 break;
             }
         }
-        let next = keys.last().filter(|_| keys.len() == self.limit).map(|last| ScanCursor(table.encode(last)));
-        Ok((keys.into_iter().map(group).collect(), next))
+
+        let next = match keys.last() {
+            Some(last) if keys.len() == self.limit => Some(ScanCursor(table.encode(last))),
+            _ => None,
+        };
+        Ok((keys.into_iter().map(group_of).collect(), next))
     }
 }
 
-/// Returns the groups that have copies in the data directory of a node with this generation, ordered by id. Starts after
-/// the group `after`, and returns at most `limit` and at most [`REPAIR_PAGE_MAX`] groups.
+/// Returns the groups that have replicas in one generation of a node's store, ordered by id.
+///
+/// Starts after the group `after`, and returns at most `limit` and at most [`REPAIR_PAGE_MAX`] groups.
 pub fn groups_in_store(
     view: &dyn StateReader,
-    (node, generation): (NodeId, u32),
+    node: NodeId,
+    generation: u32,
     after: Option<GroupId>,
     limit: usize,
 ) -> Result<Vec<GroupId>, StateError> {
@@ -154,22 +184,23 @@ pub fn groups_in_store(
     Ok(keys.into_iter().map(|(.., group)| group).collect())
 }
 
-/// Returns those of the groups that lack a key in one of the two tables. A correct state has none.
+/// Returns the `groups` that are missing from an index table. A correct state has none.
 pub fn unindexed_groups(view: &dyn StateReader, groups: &[GroupId]) -> Result<Vec<GroupId>, StateError> {
     let mut unindexed = Vec::new();
-    for place in groups {
-        let Some(group) = GROUPS.get(view, *place)? else { continue };
-        let Some(blob) = BLOBS.get(view, place.0)? else { continue };
-        if !GroupEntries::of(*place, Some(&group), blob.copies()).are_stored(view)? {
-            unindexed.push(*place);
+    for id in groups {
+        let Some(group) = GROUPS.get(view, *id)? else { continue };
+        let Some(blob) = BLOBS.get(view, id.0)? else { continue };
+        if !GroupEntries::of(*id, Some(&group), blob.copies()).are_stored(view)? {
+            unindexed.push(*id);
         }
     }
     Ok(unindexed)
 }
 
 impl Transaction<'_> {
-    /// Writes the record of a group of chunks, and updates the indexes of groups. No group may be written without
-    /// such an update. `replication` is the number of copies that each chunk of the blob should have.
+    /// Writes a group's record, and updates the index tables.
+    ///
+    /// Every write of a group must update them. `replication` is the number of replicas that each chunk of the blob should have.
     pub fn put_group(
         &mut self,
         number: BlobNumber,
@@ -177,13 +208,15 @@ impl Transaction<'_> {
         group: &GroupRecord,
         replication: u8,
     ) -> Result<(), MetadataError> {
-        self.index_group((number, index), Some(group), (replication, replication))?;
+        self.index_group((number, index), Some(group), replication, replication)?;
         self.put(GROUPS, (number, index), group);
         Ok(())
     }
 
-    /// Deletes the record and the index entries of a group of chunks, and those of its parity. Groups must be deleted with this function only.
-    /// `replication` is the number of copies that each chunk of the blob should have.
+    /// Deletes the records and the index entries of a group and of its parity group.
+    ///
+    /// All deletions of groups go through this function.
+    /// `replication` is the number of replicas that each chunk of the blob should have.
     pub fn delete_group(
         &mut self,
         number: BlobNumber,
@@ -193,14 +226,15 @@ impl Transaction<'_> {
         if !index.is_parity() && self.get(GROUPS, (number, index))?.is_some_and(|group| group.coding.is_some()) {
             self.delete_group(number, index.parity(), replication)?;
         }
-        self.index_group((number, index), None, (replication, replication))?;
+
+        self.index_group((number, index), None, replication, replication)?;
         self.delete(GROUPS, (number, index));
         Ok(())
     }
 
     /// Sets the coding in the records of a group and of its parity.
     ///
-    /// Entering `Building` or `Leaving` marks all copies as unverified: deletions will rely on them, and their last check may be weeks old.
+    /// Entering `Building` or `Leaving` marks all replicas as unverified: deletions will rely on them, and their last check may be weeks old.
     pub fn set_coding(
         &mut self,
         (number, index): GroupId,
@@ -209,8 +243,8 @@ impl Transaction<'_> {
     ) -> Result<(), MetadataError> {
         for index in [index.data(), index.parity()] {
             let mut group = GROUPS.referred(&self.state, (number, index))?;
-            let stage = group.coding.replace(coding).map(|old| old.stage);
-            if stage != Some(coding.stage) && coding.stage != CodingStage::Coded {
+            let old_stage = group.coding.replace(coding).map(|old| old.stage);
+            if old_stage != Some(coding.stage) && coding.stage != CodingStage::Coded {
                 group.doubt_all();
             }
             self.put_group(number, index, &group, replication)?;
@@ -218,22 +252,30 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Replaces the index entries of a group with those of its new record, and updates the number of chunks.
-    /// The pair has the replication of the group before and after the change.
+    /// Updates the index tables and the counters before a group's record changes to `group`.
+    ///
+    /// `group` is `None` for a deletion.
     pub fn index_group(
         &mut self,
-        place: GroupId,
+        id: GroupId,
         group: Option<&GroupRecord>,
-        (before, after): (u8, u8),
+        old_replication: u8,
+        new_replication: u8,
     ) -> Result<(), MetadataError> {
-        let known = self.get(GROUPS, place)?;
-        let (old, new) = (GroupEntries::of(place, known.as_ref(), before), GroupEntries::of(place, group, after));
-        old.replace_by(&new, &mut self.state);
-        if !place.1.is_parity() {
-            self.counters.coding.replace(known.as_ref().and_then(|it| *it.coding), group.and_then(|it| *it.coding));
+        let old_group = self.get(GROUPS, id)?;
+        let old_entries = GroupEntries::of(id, old_group.as_ref(), old_replication);
+        let new_entries = GroupEntries::of(id, group, new_replication);
+        old_entries.replace_by(&new_entries, &mut self.state);
+
+        if !id.1.is_parity() {
+            self.counters
+                .coding
+                .replace(old_group.as_ref().and_then(|record| *record.coding), group.and_then(|record| *record.coding));
         }
-        let chunks = |group: Option<&GroupRecord>| group.map_or(0, |group| u64::from(group.known().count()));
-        self.counters.chunks = (self.counters.chunks + chunks(group)).saturating_sub(chunks(known.as_ref()));
+
+        let chunk_count = |group: Option<&GroupRecord>| group.map_or(0, |group| u64::from(group.known().count()));
+        self.counters.chunks =
+            (self.counters.chunks + chunk_count(group)).saturating_sub(chunk_count(old_group.as_ref()));
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Tells readers where the chunks of a blob are.
+//! Finds the storage nodes from which clients can read the chunks of a blob.
 
 use super::generation::StoreGenerations;
 use crate::erasure::Coding;
@@ -11,8 +11,9 @@ use crate::wire::metadata::{
     ChunkLocation, GroupHolder, GroupLocations, LocateGroups, LocateOpenBlob, ParityLocations,
 };
 
-/// Returns the storage nodes that hold consecutive groups of a stored blob. Copies are left out if their node now has another
-/// data directory.
+/// Returns the storage nodes that hold consecutive groups of a stored blob.
+///
+/// Replicas are left out if their node now has another data directory.
 pub fn of_groups(
     view: &dyn StateReader,
     request: &LocateGroups,
@@ -23,19 +24,19 @@ pub fn of_groups(
     groups.map(|index| of_group(view, record.id(request.blob), GroupIndex(index), &mut generations)).collect()
 }
 
-/// Like [`of_groups`] for the groups of an open upload that have storage nodes.
+/// Like [`of_groups`], but for the groups that an open upload has allocated so far.
 pub fn of_open(
     view: &dyn StateReader,
     request: &LocateOpenBlob,
     record: &BlobRecord,
 ) -> Result<Vec<GroupLocations>, StateError> {
     let mut generations = StoreGenerations::default();
-    let placed = if let BlobState::Open(open) = &record.state { open.groups } else { 0 };
-    let groups = (request.first.0..placed).take(LOCATE_PAGE_MAX);
+    let group_count = if let BlobState::Open(open) = &record.state { open.groups } else { 0 };
+    let groups = (request.first.0..group_count).take(LOCATE_PAGE_MAX);
     groups.map(|index| of_group(view, record.id(request.blob), GroupIndex(index), &mut generations)).collect()
 }
 
-/// Returns the chunks of a group up to the first one that is not reported, and their copies.
+/// Returns a group's chunks and their replicas, up to the first unreported chunk.
 fn of_group(
     view: &dyn StateReader,
     blob: BlobId,
@@ -43,12 +44,14 @@ fn of_group(
     generations: &mut StoreGenerations,
 ) -> Result<GroupLocations, StateError> {
     let group = GROUPS.get(view, (blob.number, index))?.ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
+
     let mut chunks = Vec::new();
-    for (slot, _) in group.known().slots().zip(0..).take_while(|(slot, place)| slot == place) {
+    for (slot, _) in group.known().slots().zip(0..).take_while(|(slot, position)| slot == position) {
         let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
         let checksum = group.checksum(slot).ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
         chunks.push(ChunkLocation { epoch: placement.epoch, checksum });
     }
+
     let mut holders = Vec::new();
     for holder in group.holders() {
         if let Some(verified) = generations.verified(view, holder)? {
@@ -60,10 +63,14 @@ fn of_group(
             });
         }
     }
+
     let mut parity = None;
-    if let Some(Coding { stage, shape, .. }) = group.coding.filter(|_| !index.is_parity()) {
+    if !index.is_parity()
+        && let Some(Coding { stage, shape, .. }) = *group.coding
+    {
         let GroupLocations { epoch, chunks, holders, .. } = of_group(view, blob, index.parity(), generations)?;
         parity = Some(ParityLocations { stage, shape, epoch, chunks, holders });
     }
+
     Ok(GroupLocations { blob, group: index, epoch: group.current().epoch, chunks, holders, parity: parity.into() })
 }

@@ -1,8 +1,6 @@
-//! Checks that storage nodes have confirmed the copies that others report for them.
+//! Checks that every reported replica is confirmed by the storage node that holds it.
 //!
-//! Clients report copies on storage nodes, and storage nodes report copies on each other. So that nobody can invent a copy,
-//! the node that has it signs it ([`CopyProof`]). The leader checks the proofs before it writes a report to the log. The log
-//! does not contain them: a recovery of the metadata replays it with another secret.
+//! Clients report replicas on storage nodes, and storage nodes report replicas on each other. To prevent invented replicas, the holder signs each one ([`CopyProof`]). The leader checks the proofs before it writes a report to the log. The log does not contain the proofs, because a recovery replays it with a different secret.
 
 use super::generation::StoreGenerations;
 use crate::checksum::Digest;
@@ -15,10 +13,10 @@ use crate::model::{GroupReport, LateReport, OrderMark, OrderOutcome, Receipt};
 use crate::refusal::Refusal;
 use crate::token::CopyProof;
 
-/// Checks the copies that a client reports for its upload, and removes the proofs.
+/// Checks the replicas that a client reports for its upload, and removes the proofs.
 ///
 /// # Errors
-/// [`Refusal::BadReport`] if a storage node has not confirmed its copy, [`Refusal::StaleEpoch`] if other storage nodes were
+/// [`Refusal::BadReport`] if a storage node has not confirmed its replica, [`Refusal::StaleEpoch`] if other storage nodes were
 /// assigned since. Also fails if `view` is outdated.
 pub fn check_reports(
     view: &dyn StateReader,
@@ -26,27 +24,35 @@ pub fn check_reports(
     number: BlobNumber,
     mut reports: Vec<GroupReport>,
 ) -> Result<Vec<GroupReport>, MetadataError> {
-    let open = BLOBS.get(view, number)?.filter(|record| matches!(record.state, BlobState::Open(_)));
+    let open_blob = BLOBS.get(view, number)?.filter(|record| matches!(record.state, BlobState::Open(_)));
+
     for report in &mut reports {
-        if let Some(record) = &open {
+        if let Some(record) = &open_blob {
             let group = GROUPS.get(view, (number, report.group))?.ok_or(Refusal::BadReport)?;
             let stale = Refusal::StaleEpoch { current: group.current().epoch };
             let placement = group.placements().iter().find(|placement| placement.epoch == report.epoch).ok_or(stale)?;
+
             for chunk in &report.chunks {
                 let id = ChunkId { blob: record.id(number), index: chunk.index };
-                let placed = placement.select(chunk.holders.iter().copied()).ok_or(Refusal::BadReport)?;
-                if !nodes.have_confirmed(&placed, (id, report.epoch, chunk.checksum, chunk.length), &chunk.proofs) {
+                let holders = placement.select(chunk.holders.iter().copied()).ok_or(Refusal::BadReport)?;
+                if !nodes.have_confirmed(&holders, id, report.epoch, chunk.checksum, chunk.length, &chunk.proofs) {
                     return Err(Refusal::BadReport.into());
                 }
             }
         }
-        // Other uploads are refused or answered without a look at the reports.
-        report.chunks.iter_mut().for_each(|chunk| chunk.proofs.clear());
+
+        // Drop the proofs. If the blob is not open, they need no check, because the command then ignores the reports.
+        for chunk in &mut report.chunks {
+            chunk.proofs.clear();
+        }
     }
+
     Ok(reports)
 }
 
-/// Returns those reports of a primary whose chunks are not recorded yet, but can be. Only they need a log entry.
+/// Returns a primary's reports of unrecorded chunks in their group's current epoch.
+///
+/// Only these reports need a log entry.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -65,7 +71,7 @@ pub fn unrecorded_chunks(
     Ok(unrecorded)
 }
 
-/// Returns those reports of a primary whose copies are all confirmed.
+/// Returns a primary's reports in which every replica has a valid proof.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -74,24 +80,26 @@ pub fn confirmed_copies(
     nodes: &StorageNodes,
     reports: Vec<(LateReport, Vec<CopyProof>)>,
 ) -> Result<Vec<LateReport>, StateError> {
-    let mut confirmed = Vec::new();
+    let mut confirmed_reports = Vec::new();
     for (report, proofs) in reports {
         let LateReport { chunk, epoch, checksum, length, .. } = report;
         let group = GROUPS.get(view, (chunk.blob.number, chunk.index.group()))?;
         let placement = group.iter().flat_map(GroupRecord::placements).find(|placement| placement.epoch == epoch);
-        let placed = placement.and_then(|placement| placement.select(report.holders.iter().copied()));
-        if let Some(placed) = placed
-            && nodes.have_confirmed(&placed, (chunk, epoch, checksum, length), &proofs)
+        let holders = placement.and_then(|placement| placement.select(report.holders.iter().copied()));
+
+        if let Some(holders) = holders
+            && nodes.have_confirmed(&holders, chunk, epoch, checksum, length, &proofs)
         {
-            confirmed.push(report);
+            confirmed_reports.push(report);
         }
     }
-    Ok(confirmed)
+
+    Ok(confirmed_reports)
 }
 
-/// Checks the receipts of a storage node. If the receiving node has not confirmed a copy, the receipt reports a failure
-/// instead. Reports of missing copies are left out unless the copy is recorded and unverified: any client can ask a node for
-/// chunks that it never had, or does not have yet.
+/// Checks a storage node's receipts for repair orders.
+///
+/// If the target node has not confirmed its new replica, the receipt becomes a failure. A report of a missing replica is dropped unless the replica is recorded and unverified: any client can ask a node for chunks that it never had, or does not have yet.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -101,7 +109,7 @@ pub fn confirmed_receipts(
     reporter: NodeId,
     receipts: Vec<(Receipt, CopyProof)>,
 ) -> Result<Vec<Receipt>, StateError> {
-    let mut confirmed = Vec::new();
+    let mut valid_receipts = Vec::new();
     for (mut receipt, proof) in receipts {
         if let (OrderOutcome::Done { read_back }, Some(copy)) = (receipt.outcome, receipt.copy)
             && copy.target != reporter
@@ -111,38 +119,53 @@ pub fn confirmed_receipts(
                 receipt.outcome = OrderOutcome::TargetFailed;
             }
         }
-        let is_claim = receipt.mark == OrderMark::NONE && receipt.outcome == OrderOutcome::SourceMissing;
-        if !is_claim || may_be_missing(view, reporter, &receipt)? {
-            confirmed.push(receipt);
+
+        // A node can also report a missing replica on its own, without an order.
+        let is_loss_report = receipt.mark == OrderMark::NONE && receipt.outcome == OrderOutcome::SourceMissing;
+        if !is_loss_report || may_be_missing(view, reporter, &receipt)? {
+            valid_receipts.push(receipt);
         }
     }
-    Ok(confirmed)
+
+    Ok(valid_receipts)
 }
 
-/// Returns true if a copy of the storage node is recorded that the node has not read back since its start.
+/// Returns true if the reporter's replica is recorded, but unverified since the node started.
 fn may_be_missing(view: &dyn StateReader, reporter: NodeId, receipt: &Receipt) -> Result<bool, StateError> {
-    let (number, index, slot) = (receipt.chunk.blob.number, receipt.chunk.index.group(), receipt.chunk.index.slot());
+    let number = receipt.chunk.blob.number;
+    let index = receipt.chunk.index.group();
+    let slot = receipt.chunk.index.slot();
+
     let Some(group) = GROUPS.get(view, (number, index))? else { return Ok(false) };
-    let is_written = group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
-    let copy = group.holders().iter().find(|holder| holder.node == reporter && holder.held.has(slot));
-    let Some(copy) = copy.filter(|_| is_written) else { return Ok(false) };
-    Ok(StoreGenerations::default().verified(view, copy)?.is_some_and(|verified| !verified.has(slot)))
+    let is_same_epoch = group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
+    if !is_same_epoch {
+        return Ok(false);
+    }
+
+    let holder = group.holders().iter().find(|holder| holder.node == reporter && holder.held.has(slot));
+    let Some(holder) = holder else { return Ok(false) };
+    Ok(StoreGenerations::default().verified(view, holder)?.is_some_and(|verified| !verified.has(slot)))
 }
 
 impl StorageNodes {
-    /// Returns true if all of these nodes have confirmed their copy. Copies in earlier data directories are not checked,
-    /// because they do not count.
+    /// Returns true if `proofs` has a valid proof from each of the `holders`, in the same order.
+    ///
+    /// Replicas in earlier data directories are not checked, because they do not count.
     fn have_confirmed(
         &self,
-        placed: &[PlacedNode],
-        (chunk, epoch, checksum, length): (ChunkId, Epoch, Digest, u32),
+        holders: &[PlacedNode],
+        chunk: ChunkId,
+        epoch: Epoch,
+        checksum: Digest,
+        length: u32,
         proofs: &[CopyProof],
     ) -> bool {
-        let has_confirmed = |(placed, proof): (&PlacedNode, &CopyProof)| {
-            let counts = self.get(placed.node).is_some_and(|node| node.generation == placed.generation);
-            let proved = self.key(placed.node).and_then(|key| key.proved_length(chunk, epoch, checksum, proof));
-            !counts || proved == Some(length)
+        let has_confirmed = |(holder, proof): (&PlacedNode, &CopyProof)| {
+            let is_current_store = self.get(holder.node).is_some_and(|node| node.generation == holder.generation);
+            let proved_length = self.key(holder.node).and_then(|key| key.proved_length(chunk, epoch, checksum, proof));
+            !is_current_store || proved_length == Some(length)
         };
-        placed.len() == proofs.len() && placed.iter().zip(proofs).all(has_confirmed)
+
+        holders.len() == proofs.len() && holders.iter().zip(proofs).all(has_confirmed)
     }
 }

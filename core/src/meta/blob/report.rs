@@ -1,10 +1,10 @@
 //! Records durable chunks that clients and storage nodes report.
 //!
-//! A chunk is recorded if it was written in the current epoch of its group and has enough copies. Later reports of the
-//! same chunk and epoch only add copies. They are accepted even if other storage nodes were assigned to the group
+//! A chunk is recorded if it was written in the current epoch of its group and has enough replicas. Later reports of the
+//! same chunk and epoch only add replicas. They are accepted even if other storage nodes were assigned to the group
 //! since, so that a repeated request has the same result.
 //!
-//! Copies in too few failure domains are recorded too, because a host may have joined since they were written. The commit
+//! Replicas in too few failure domains are recorded too, because a host may have joined since they were written. The commit
 //! does not accept them.
 
 use super::generation::StoreGenerations;
@@ -23,15 +23,16 @@ use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Records copies that the client does not report, because they became durable after the write was acknowledged or the
-/// client has disappeared.
+/// Records replicas that the client does not report.
+///
+/// They became durable after the write was acknowledged, or the client has disappeared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordCopies {
-    /// The storage node that reports the copies.
+    /// The storage node that reports the replicas.
     pub reporter: NodeId,
-    /// The number of the process start (incarnation) of the node that reports the copies.
+    /// The incarnation of the reporting node.
     pub incarnation: Incarnation,
-    /// Durable copies that metadata does not know yet, at most
+    /// Durable replicas that metadata does not know yet, at most
     /// [`REPORTS_PER_HEARTBEAT_MAX`](crate::limit::REPORTS_PER_HEARTBEAT_MAX).
     pub reports: Vec<LateReport>,
 }
@@ -57,11 +58,14 @@ impl ReportedChunk {
         ReportedChunk { index: report.chunk.index, epoch, length, checksum, holders }
     }
 
-    /// Returns true if the report has as many holders as its placement needs. The commit checks the present quorum.
+    /// Returns true if the report names enough holders for its placement.
+    ///
+    /// The commit checks the cluster's current quorum later.
     fn has_quorum(&self, group: &GroupRecord, replication: u8) -> bool {
-        let placed = group.placements().iter().find(|placement| placement.epoch == self.epoch);
-        let placed = placed.map_or(usize::MAX, |placement| placement.nodes.len());
-        self.holders.len() >= WriteQuorum::anywhere(write_quorum(replication)).for_placement(placed).copies.into()
+        let placement = group.placements().iter().find(|placement| placement.epoch == self.epoch);
+        let node_count = placement.map_or(usize::MAX, |placement| placement.nodes.len());
+        let quorum = WriteQuorum::anywhere(write_quorum(replication)).for_placement(node_count);
+        self.holders.len() >= quorum.copies.into()
     }
 
     /// Returns true if the chunk is already recorded in the epoch of this report.
@@ -69,45 +73,50 @@ impl ReportedChunk {
         group.placement_of(self.index.slot()).is_some_and(|placement| placement.epoch == self.epoch)
     }
 
-    /// Returns true if `node` is the primary of the chunk (the node that received it from the client).
+    /// Returns true if `node` is the chunk's primary, which received it from the client.
     fn is_of_primary(&self, group: &GroupRecord, node: NodeId) -> bool {
         let slot = self.index.slot();
-        let written = group.placement_of(slot).filter(|placement| placement.epoch == self.epoch);
-        written.unwrap_or(group.current()).primary(slot) == Some(node)
+        let recorded_placement = group.placement_of(slot).filter(|placement| placement.epoch == self.epoch);
+        recorded_placement.unwrap_or(group.current()).primary(slot) == Some(node)
     }
 
-    /// Adds copies of a chunk that is already recorded in the epoch of this report. `length` is the recorded length in
-    /// bytes. Fails if the report contradicts the record, or names a node that was not assigned to the group.
+    /// Adds replicas to a chunk that is already recorded in the epoch of this report.
+    ///
+    /// `length` is the recorded length in bytes. Fails if the report contradicts the record, or names a node that was not assigned to the group.
     fn merge(&self, group: &mut GroupRecord, length: u32) -> Result<(), Refusal> {
         let slot = self.index.slot();
-        let placed = group.placement_of(slot).and_then(|placement| placement.select(self.holders.iter().copied()));
-        let placed = placed.ok_or(Refusal::BadReport)?;
+        let holders = group.placement_of(slot).and_then(|placement| placement.select(self.holders.iter().copied()));
+        let holders = holders.ok_or(Refusal::BadReport)?;
         if group.checksum(slot) != Some(self.checksum) || self.length != length {
             return Err(Refusal::BadReport);
         }
-        group.add_holders(slot, &placed);
+
+        group.add_holders(slot, &holders);
         Ok(())
     }
 
-    /// Records a chunk that was written in the current epoch of its group. Fails if the epoch is not the current one,
-    /// or if the report names a node that was not assigned to the group.
+    /// Records a chunk that was written in the current epoch of its group.
+    ///
+    /// Fails if the epoch is not the current one, or if the report names a node that was not assigned to the group.
     fn record(&self, group: &mut GroupRecord, open: &mut OpenBlob, chunk_size: ChunkSize) -> Result<(), Refusal> {
         let current = group.current();
         if self.epoch != current.epoch {
             return Err(Refusal::StaleEpoch { current: current.epoch });
         }
-        let placed = current.select(self.holders.iter().copied()).ok_or(Refusal::BadReport)?;
+        let holders = current.select(self.holders.iter().copied()).ok_or(Refusal::BadReport)?;
+
         let slot = self.index.slot();
         open.count_chunk(self.index, self.length, chunk_size, !group.known().has(slot))?;
         group.put_chunk(slot, self.checksum);
-        group.add_holders(slot, &placed);
+        group.add_holders(slot, &holders);
         Ok(())
     }
 }
 
 impl OpenBlob {
-    /// Counts a reported chunk. Fails if another chunk of the file is already shorter than the chunk size, and this one
-    /// is too.
+    /// Updates the upload's totals for a reported chunk. `is_new` is false if it was rewritten.
+    ///
+    /// Fails if the length is invalid, or if the blob would have two chunks shorter than the chunk size.
     fn count_chunk(
         &mut self,
         index: ChunkIndex,
@@ -119,6 +128,7 @@ impl OpenBlob {
         if length == 0 || length > chunk_size.bytes() {
             return Err(Refusal::BadReport);
         }
+
         if length < chunk_size.bytes() {
             if self.short.is_some() && !was_short {
                 return Err(Refusal::BadReport);
@@ -127,6 +137,7 @@ impl OpenBlob {
         } else if was_short {
             self.short = None;
         }
+
         if is_new {
             self.reported += 1;
             self.highest = self.highest.max(Some(index));
@@ -135,7 +146,7 @@ impl OpenBlob {
     }
 }
 
-/// Records the chunks that a client reports in a request. If one report is wrong, the whole request is refused.
+/// Records the chunks that a client reports. One wrong report fails the whole request.
 pub fn take(
     tx: &mut Transaction<'_>,
     number: BlobNumber,
@@ -146,37 +157,45 @@ pub fn take(
     if reports.len() > REPORT_GROUPS_MAX {
         return Err(Refusal::Malformed.into());
     }
+
     for report in reports {
         check_shape(report)?;
         let mut group = tx.get(GROUPS, (number, report.group))?.ok_or(Refusal::BadReport)?;
-        let mut is_new = false;
+
+        let mut has_new_chunks = false;
         for chunk in &report.chunks {
-            let told = ReportedChunk::by_client(report.epoch, chunk);
-            if !told.has_quorum(&group, record.copies()) {
+            let reported_chunk = ReportedChunk::by_client(report.epoch, chunk);
+            if !reported_chunk.has_quorum(&group, record.copies()) {
                 return Err(Refusal::BadReport.into());
             }
-            if told.is_known(&group) {
-                told.merge(&mut group, open.chunk_length(told.index, record.chunk_size))?;
+            if reported_chunk.is_known(&group) {
+                reported_chunk.merge(&mut group, open.chunk_length(reported_chunk.index, record.chunk_size))?;
             } else {
-                told.record(&mut group, open, record.chunk_size)?;
-                is_new = true;
+                reported_chunk.record(&mut group, open, record.chunk_size)?;
+                has_new_chunks = true;
             }
         }
-        if is_new {
-            note_spread(tx, &group, record.copies())?;
+
+        if has_new_chunks {
+            count_missing_quorum(tx, &group, record.copies())?;
         }
         tx.put_group(number, report.group, &group, record.copies())?;
     }
+
     if !reports.is_empty() {
         open.progress = tx.counters.time;
     }
     Ok(())
 }
 
-/// Makes commits check their chunks if a chunk of this group has no write quorum of copies.
-fn note_spread(tx: &mut Transaction<'_>, group: &GroupRecord, replication: u8) -> Result<(), MetadataError> {
-    let safe = StoreGenerations::default().safe(&tx.state, group, replication)?;
-    tx.counters.losses += u64::from(safe != group.known());
+/// Counts a loss if a chunk of the group lacks a write quorum of replicas.
+///
+/// After a loss, commits check the replicas of their chunks again.
+fn count_missing_quorum(tx: &mut Transaction<'_>, group: &GroupRecord, replication: u8) -> Result<(), MetadataError> {
+    let safe_chunks = StoreGenerations::default().safe(&tx.state, group, replication)?;
+    if safe_chunks != group.known() {
+        tx.counters.losses += 1;
+    }
     Ok(())
 }
 
@@ -192,42 +211,57 @@ fn check_shape(report: &GroupReport) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Records copies that became durable after the write was acknowledged. Only the primary of a chunk (the node that
-/// received it from the client) can report them. Reports are ignored if the chunk was written again.
+/// Records replicas that became durable after the write was acknowledged.
+///
+/// Only a chunk's primary (the node that received it from the client) can report them. Reports are ignored if the chunk was written again.
 pub fn record_copies(tx: &mut Transaction<'_>, command: &RecordCopies) -> Result<(), MetadataError> {
     let RecordCopies { reporter, incarnation, reports } = command;
     if reports.len() > REPORTS_PER_HEARTBEAT_MAX {
         return Err(Refusal::Malformed.into());
     }
+
     tx.reporter(*reporter, *incarnation)?;
-    reports.iter().try_for_each(|report| take_late(tx, *reporter, report))
+    for report in reports {
+        record_late_report(tx, *reporter, report)?;
+    }
+    Ok(())
 }
 
-fn take_late(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) -> Result<(), MetadataError> {
+/// Records one report from a primary. An outdated or invalid report is ignored.
+fn record_late_report(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) -> Result<(), MetadataError> {
     let record = tx.get(BLOBS, report.chunk.blob.number)?;
     let Some(mut record) = record.filter(|record| record.random == report.chunk.blob.random) else { return Ok(()) };
     let Some(mut group) = tx.get(GROUPS, (report.chunk.blob.number, report.chunk.index.group()))? else {
         return Ok(());
     };
-    let told = ReportedChunk::by_primary(report);
-    if !told.is_of_primary(&group, reporter) {
+
+    let chunk = ReportedChunk::by_primary(report);
+    if !chunk.is_of_primary(&group, reporter) {
         return Ok(());
     }
-    let (length, has_quorum) = (record.chunk_length(told.index), told.has_quorum(&group, record.copies()));
-    let taken = match &mut record.state {
-        _ if told.is_known(&group) && group.is_closed() => return Ok(()),
-        _ if told.is_known(&group) => told.merge(&mut group, length),
-        // A client may have written the chunk again, with other content. Only its own report replaces a recorded chunk.
-        BlobState::Open(open) if has_quorum && !group.known().has(told.index.slot()) => {
-            open.progress = tx.counters.time;
-            told.record(&mut group, open, record.chunk_size)
+
+    let length = record.chunk_length(chunk.index);
+    let has_quorum = chunk.has_quorum(&group, record.copies());
+    let outcome = if chunk.is_known(&group) {
+        if group.is_closed() {
+            return Ok(());
         }
-        _ => return Ok(()),
+        chunk.merge(&mut group, length)
+    } else if let BlobState::Open(open) = &mut record.state
+        && has_quorum
+        && !group.known().has(chunk.index.slot())
+    {
+        // Record only new chunks. The client may have rewritten a chunk with other content, so only its own report can replace one.
+        open.progress = tx.counters.time;
+        chunk.record(&mut group, open, record.chunk_size)
+    } else {
+        return Ok(());
     };
-    if taken.is_ok() {
+
+    if outcome.is_ok() {
         tx.put_group(report.chunk.blob.number, report.chunk.index.group(), &group, record.copies())?;
         if let BlobState::Open(_) = &record.state {
-            note_spread(tx, &group, record.copies())?;
+            count_missing_quorum(tx, &group, record.copies())?;
             tx.put(BLOBS, report.chunk.blob.number, &record);
         }
     }

@@ -1,7 +1,8 @@
-//! Records which versions use a blob. A blob has at least the redundancy of each user, and is freed with its last one, unless
-//! past rows of snapshots keep it.
+//! Records which versions use a blob. These versions are the blob's *users*.
 //!
-//! Most blobs have one user for life. So the record of a blob has room for one, and only others need a row of their own.
+//! A blob has at least the redundancy of each user. It is freed with its last user, unless a row saved for a snapshot (a past row) still refers to it.
+//!
+//! Most blobs only ever have one user. So the blob's record stores one user inline, and only further users need their own rows.
 
 use super::freed;
 use crate::erasure::{Coding, CodingStage, LIKE_COPIES};
@@ -18,19 +19,20 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-/// Reads the users of a blob one after the other.
+/// Iterates over the versions that use a blob.
 pub struct BlobUsers {
+    /// The user in the blob's own record, until it has been returned.
     first: Option<VersionId>,
     others: RowScan<(BlobNumber, Reverse<InodeId>, Reverse<CommitNumber>), ()>,
 }
 
 impl BlobUsers {
-    /// Starts to read all users.
+    /// Starts a scan of all versions that use the blob.
     pub fn of(number: BlobNumber, record: &BlobRecord) -> BlobUsers {
         BlobUsers::among(number, record, InodeId(0)..=InodeId(u64::MAX))
     }
 
-    /// Starts to read the users that are versions of these inodes.
+    /// Like [`BlobUsers::of`], but only for the versions of `inodes`.
     pub fn among(number: BlobNumber, record: &BlobRecord, inodes: RangeInclusive<InodeId>) -> BlobUsers {
         let first = if let BlobState::Stored { first_user, .. } = record.state { first_user } else { None };
         let newest = VersionId { inode: *inodes.end(), created: CommitNumber(u64::MAX) };
@@ -39,6 +41,7 @@ impl BlobUsers {
         BlobUsers { first: first.filter(|user| inodes.contains(&user.inode)), others }
     }
 
+    /// Returns the next version, or `None` at the end.
     pub fn next(&mut self, view: &dyn StateReader) -> Result<Option<VersionId>, StateError> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
@@ -51,23 +54,30 @@ fn key(blob: BlobNumber, user: VersionId) -> (BlobNumber, Reverse<InodeId>, Reve
     (blob, Reverse(user.inode), Reverse(user.created))
 }
 
-/// Records that a version, which asks for the redundancy `wanted`, begins to use these blobs.
+/// Records that the version `user` uses these blobs, and raises each to at least `redundancy`.
 pub fn add(
     tx: &mut Transaction<'_>,
     blobs: BTreeSet<BlobNumber>,
     user: VersionId,
-    wanted: Redundancy,
+    redundancy: Redundancy,
 ) -> Result<(), MetadataError> {
-    let mut room = REPLICATED_GROUPS_MAX;
+    let mut group_budget = REPLICATED_GROUPS_MAX;
+
     for number in blobs {
         let mut record = BLOBS.referred(&tx.state, number)?;
+
+        // If only snapshots have kept the blob so far, stop counting its bytes for them.
         if *tx.counters.snapshot_roots > 0 && BlobUsers::of(number, &record).next(&tx.state)?.is_none() {
-            let (length, roots) = (record.length().unwrap_or(0), keeping_roots(&tx.state, number)?);
+            let length = record.length().unwrap_or(0);
+            let roots = keeping_roots(&tx.state, number)?;
             if !roots.is_empty() {
                 *tx.counters.snapshot_bytes -= length;
             }
-            roots.into_iter().try_for_each(|root| count_past_bytes(tx, root, -length.cast_signed()))?;
+            for root in roots {
+                count_past_bytes(tx, root, -length.cast_signed())?;
+            }
         }
+
         let BlobState::Stored { first_user, .. } = &mut record.state else {
             return Err(BLOBS.damaged(number).into());
         };
@@ -77,24 +87,29 @@ pub fn add(
         } else {
             tx.put(USES, key(number, user), &());
         }
-        if record.redundancy < wanted {
-            set_redundancy(tx, (number, record), wanted, &mut room)?;
+
+        if record.redundancy < redundancy {
+            set_redundancy(tx, number, record, redundancy, &mut group_budget)?;
         }
     }
+
     Ok(())
 }
 
-/// Records that a version no longer uses a blob, and frees the blob if no other one does.
+/// Records that a version no longer uses a blob, and frees the blob if nothing else needs it.
 pub fn remove(tx: &mut Transaction<'_>, number: BlobNumber, user: VersionId) -> Result<(), MetadataError> {
     let mut record = BLOBS.referred(&tx.state, number)?;
     let BlobState::Stored { length, ref mut first_user } = record.state else {
         return Err(BLOBS.damaged(number).into());
     };
+
     if first_user.take_if(|first| *first == user).is_some() {
         tx.put(BLOBS, number, &record);
     } else {
         tx.delete(USES, key(number, user));
     }
+
+    // After the last user, free the blob, or count its bytes for the snapshots that still keep it.
     if BlobUsers::of(number, &record).next(&tx.state)?.is_none() {
         let roots = if *tx.counters.snapshot_roots > 0 { keeping_roots(&tx.state, number)? } else { Vec::new() };
         if roots.is_empty() {
@@ -102,25 +117,36 @@ pub fn remove(tx: &mut Transaction<'_>, number: BlobNumber, user: VersionId) -> 
         } else {
             *tx.counters.snapshot_bytes += length;
         }
-        roots.into_iter().try_for_each(|root| count_past_bytes(tx, root, length.cast_signed()))?;
+        for root in roots {
+            count_past_bytes(tx, root, length.cast_signed())?;
+        }
     }
+
     Ok(())
 }
 
-/// Records that a past row no longer keeps a blob, and frees the blob if nothing else does.
+/// Removes a snapshot's reference to a blob, and frees the blob if that was the last one.
+///
+/// The reference is a past row of the file `owner`, saved for the snapshot `snapshot` of `root`.
 pub fn remove_past(
     tx: &mut Transaction<'_>,
-    key @ (number, root, ..): (BlobNumber, InodeId, InodeId, CommitNumber),
+    number: BlobNumber,
+    root: InodeId,
+    owner: InodeId,
+    snapshot: CommitNumber,
 ) -> Result<(), StateError> {
-    tx.delete(PAST_USES, key);
+    tx.delete(PAST_USES, (number, root, owner, snapshot));
     let record = BLOBS.referred(&tx.state, number)?;
     if BlobUsers::of(number, &record).next(&tx.state)?.is_some() {
         return Ok(());
     }
-    let (roots, bytes) = (keeping_roots(&tx.state, number)?, record.length().ok_or_else(|| BLOBS.damaged(number))?);
+
+    let roots = keeping_roots(&tx.state, number)?;
+    let bytes = record.length().ok_or_else(|| BLOBS.damaged(number))?;
     if !roots.contains(&root) {
         count_past_bytes(tx, root, -bytes.cast_signed())?;
     }
+
     if roots.is_empty() {
         *tx.counters.snapshot_bytes -= bytes;
         freed::free(tx, FreedBlob { blob: record.id(number), groups: record.groups(), bytes })
@@ -129,57 +155,69 @@ pub fn remove_past(
     }
 }
 
-/// Selects the past rows that keep a blob, from those of the root `first` on.
-pub fn past_uses(number: BlobNumber, first: InodeId) -> KeyRange<(BlobNumber, InodeId, InodeId, CommitNumber), ()> {
+/// Returns the key range of the snapshots' references to a blob, starting at `first_root`.
+pub fn past_uses(
+    number: BlobNumber,
+    first_root: InodeId,
+) -> KeyRange<(BlobNumber, InodeId, InodeId, CommitNumber), ()> {
     let key = |blob, root| (blob, root, InodeId(0), CommitNumber(0));
-    PAST_USES.range(key(number, first)..key(number, InodeId(u64::MAX)))
+    PAST_USES.range(key(number, first_root)..key(number, InodeId(u64::MAX)))
 }
 
-/// Returns the roots whose past rows keep a blob.
+/// Returns the directories whose snapshots have past rows that refer to a blob.
 fn keeping_roots(view: &dyn StateReader, number: BlobNumber) -> Result<Vec<InodeId>, StateError> {
-    let (mut roots, mut next) = (Vec::new(), InodeId(0));
-    while let Some((_, root, ..)) = past_uses(number, next).keys(view, 1)?.pop() {
+    let mut roots = Vec::new();
+    let mut next_root = InodeId(0);
+    while let Some((_, root, ..)) = past_uses(number, next_root).keys(view, 1)?.pop() {
         roots.push(root);
-        next = InodeId(root.0 + 1);
+        next_root = InodeId(root.0 + 1);
     }
     Ok(roots)
 }
 
+/// Adjusts the number of bytes that are stored only for snapshots, as counted for `root`.
 fn count_past_bytes(tx: &mut Transaction<'_>, root: InodeId, difference: i64) -> Result<(), StateError> {
-    match PAST_BYTES
-        .get(&tx.state, root)?
-        .unwrap_or(0)
-        .checked_add_signed(difference)
-        .ok_or_else(|| PAST_BYTES.damaged(root))?
-    {
+    let old_bytes = PAST_BYTES.get(&tx.state, root)?.unwrap_or(0);
+    let new_bytes = old_bytes.checked_add_signed(difference).ok_or_else(|| PAST_BYTES.damaged(root))?;
+
+    match new_bytes {
         0 => tx.delete(PAST_BYTES, root),
         bytes => tx.put(PAST_BYTES, root, &bytes),
     }
     Ok(())
 }
 
-/// Changes the redundancy of a stored blob. Repair then makes or deletes copies. `room` is the number of groups that this log
-/// entry may still change.
+/// Changes the redundancy of a stored blob. Repair then adds or deletes replicas.
+///
+/// `group_budget` is the number of groups that this log entry may still change.
 pub fn set_redundancy(
     tx: &mut Transaction<'_>,
-    (number, record): (BlobNumber, BlobRecord),
+    number: BlobNumber,
+    record: BlobRecord,
     redundancy: Redundancy,
-    room: &mut u64,
+    group_budget: &mut u64,
 ) -> Result<(), MetadataError> {
-    *room = room.checked_sub(record.groups().into()).ok_or(Refusal::TooLarge)?;
-    let (before, after) = (record.copies(), redundancy.copies());
+    *group_budget = group_budget.checked_sub(record.groups().into()).ok_or(Refusal::TooLarge)?;
+    let old_replication = record.copies();
+    let new_replication = redundancy.copies();
+
     for index in (0..record.groups()).map(GroupIndex) {
         let mut group = GROUPS.referred(&tx.state, (number, index))?;
-        // The copies that stay are read again before others are deleted. Their last check may be weeks ago.
-        let has_changed = after < before && group.doubt_all();
-        tx.index_group((number, index), Some(&group), (before, after))?;
+        // Have the remaining replicas verified again before repair deletes the surplus. Their last check may be weeks old.
+        let has_changed = new_replication < old_replication && group.doubt_all();
+        tx.index_group((number, index), Some(&group), old_replication, new_replication)?;
         if has_changed {
             tx.put(GROUPS, (number, index), &group);
         }
-        if let Some(coding) = group.coding.filter(|_| !(2..=LIKE_COPIES).contains(&after)) {
-            tx.set_coding((number, index), Coding { stage: CodingStage::Leaving, ..coding }, after)?;
+
+        // Convert an erasure-coded group back to replicas if coding does not suit the new redundancy.
+        if let Some(coding) = *group.coding
+            && !(2..=LIKE_COPIES).contains(&new_replication)
+        {
+            tx.set_coding((number, index), Coding { stage: CodingStage::Leaving, ..coding }, new_replication)?;
         }
     }
+
     tx.put(BLOBS, number, &BlobRecord { redundancy, ..record });
     Ok(())
 }

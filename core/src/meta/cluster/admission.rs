@@ -1,8 +1,10 @@
-//! Lists every key that the cluster accepts, and decides which keys it accepts after a recovery.
+//! Tracks the keys that the cluster accepts, and admits unknown keys after a recovery.
 //!
-//! A key is in one of three tables. The cluster accepts the keys in `HOLDERS`, and renews their certificates. It accepts the keys in
-//! `USED_KEYS` without renewing them: an external authority or anybody with an issuer's key has certified them, so they must not outlast
-//! a rotation. It refuses the keys in `WAITING_KEYS`.
+//! A key is in one of three tables:
+//!
+//! - `HOLDERS`: the cluster accepts the key, and renews its certificates.
+//! - `USED_KEYS`: the cluster accepts the key, but renews nothing. An external authority, or someone with an issuer's key, certified it, so it must not outlast a rotation.
+//! - `WAITING_KEYS`: the cluster refuses the key until an administrator admits it.
 
 use super::revocation::{self, is_revoked};
 use super::{event, host, issuer, origin, returned_lists};
@@ -19,14 +21,14 @@ use crate::time::WallTime;
 use crate::wire::metadata::AdmissionWaits;
 use serde::{Deserialize, Serialize};
 
-/// A key with what its certificate says.
+/// The key of a request's sender, with the details from its certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PresentedKey {
     /// The key.
     pub key: KeyId,
     /// The role and the name in the certificate.
     pub holder: KeyHolder,
-    /// The authority itself has signed the certificate after this time.
+    /// A lower bound on the time at which the root authority signed the certificate.
     ///
     /// Absent if an issuer has signed it, because an issuer can state any time. Also absent if the request was forwarded.
     pub signed_after: Option<WallTime>,
@@ -41,17 +43,16 @@ pub struct RecordKeyUse {
     pub presented: PresentedKey,
 }
 
-/// Like [`RecordKeyUse`], for a key that the recovery key has certified. The cluster renews its certificates from now on.
+/// Like [`RecordKeyUse`], but for a key that the recovery key has certified.
 ///
-/// The key replaces the current key of its node or host. If the recovery key has certified the current key later, the presented key is
-/// revoked instead.
+/// The cluster renews its certificates from now on, and it replaces the current key of its node or host. But if the recovery key certified the current key more recently, the presented key is revoked instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordRootKey {
     /// The key.
     pub presented: PresentedKey,
 }
 
-/// What the leader does with the sender of a request.
+/// The leader's decision on the key that sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyVerdict {
     /// The cluster lists the key, and accepts it.
@@ -62,33 +63,43 @@ pub enum KeyVerdict {
     Unknown,
 }
 
-/// Judges a key that is not revoked.
+/// Decides whether the cluster accepts a key. The key must not be revoked.
 ///
 /// # Errors
 /// [`Refusal::KeyNotAdmitted`]. [`JoinRefusal::KeyInUse`] if the key is listed with another role or name.
 pub fn judge_key(view: &dyn StateReader, presented: &PresentedKey) -> Result<KeyVerdict, MetadataError> {
     let PresentedKey { key, holder, .. } = presented;
-    if let Some(listed) = accepted_holder(view, *key)? {
-        let is_same = (listed.role, &listed.name) == (holder.role, &holder.name);
+    if let Some(recorded_holder) = accepted_holder(view, *key)? {
+        let is_same_holder = recorded_holder.role == holder.role && recorded_holder.name == holder.name;
         // Nodes whose certificates come from an external authority may share a key.
-        let is_node = matches!(holder.role, Role::Metadata | Role::Storage) && listed.role == holder.role;
-        return if is_same || is_node { Ok(KeyVerdict::Listed) } else { Err(JoinRefusal::KeyInUse.into()) };
-    } else if !needs_admission(view, presented)? {
+        let is_node = matches!(holder.role, Role::Metadata | Role::Storage) && recorded_holder.role == holder.role;
+        return if is_same_holder || is_node { Ok(KeyVerdict::Listed) } else { Err(JoinRefusal::KeyInUse.into()) };
+    }
+
+    if !needs_admission(view, presented)? {
         return Ok(KeyVerdict::New);
     }
-    let has_space =
-        || Ok::<_, StateError>(WAITING_KEYS.range(..).keys(view, WAITING_KEYS_MAX)?.len() < WAITING_KEYS_MAX);
-    if WAITING_KEYS.contains(view, *key)? || !has_space()? {
+
+    // Refuse at once if the key is already waiting, or if the waiting list is full.
+    if WAITING_KEYS.contains(view, *key)?
+        || WAITING_KEYS.range(..).keys(view, WAITING_KEYS_MAX)?.len() >= WAITING_KEYS_MAX
+    {
         return Err(Refusal::KeyNotAdmitted { key: *key }.into());
     }
     Ok(KeyVerdict::Unknown)
 }
 
+/// Returns the holder of a key that the cluster accepts.
 fn accepted_holder(view: &dyn StateReader, key: KeyId) -> Result<Option<KeyHolder>, StateError> {
-    HOLDERS.get(view, key)?.map_or_else(|| USED_KEYS.get(view, key), |holder| Ok(Some(holder)))
+    match HOLDERS.get(view, key)? {
+        Some(holder) => Ok(Some(holder)),
+        None => USED_KEYS.get(view, key),
+    }
 }
 
-/// Returns true if a recovery may have lost what the cluster knew about an unknown key.
+/// Returns true if an unknown key must wait for an administrator.
+///
+/// That is the case if the key may be older than a recovery, which could have lost its records.
 fn needs_admission(view: &dyn StateReader, presented: &PresentedKey) -> Result<bool, StateError> {
     let is_served_at_once = match presented.holder.role {
         Role::Client | Role::Admin | Role::Gateway | Role::Joiner => false,
@@ -96,14 +107,21 @@ fn needs_admission(view: &dyn StateReader, presented: &PresentedKey) -> Result<b
         Role::Metadata => presented.is_member,
         Role::Storage | Role::Host => true,
     };
-    Ok(!is_served_at_once && RECOVERY.get(view, ())?.is_some_and(|recovery| presented.signed_after < Some(recovery.at)))
+    if is_served_at_once {
+        return Ok(false);
+    }
+
+    // An unknown signing time (`None`) compares as earlier than the recovery.
+    Ok(RECOVERY.get(view, ())?.is_some_and(|recovery| presented.signed_after < Some(recovery.at)))
 }
 
+/// Records the first use of a key. Returns false if the key has to wait for admission.
 pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bool, MetadataError> {
     let RecordKeyUse { presented: presented @ PresentedKey { key, holder, .. } } = command;
     if is_ended(&tx.state, *key, holder)? {
         return Err(Refusal::Revoked.into());
     }
+
     let verdict = judge_key(&tx.state, presented)?;
     match verdict {
         KeyVerdict::Listed => return Ok(true),
@@ -113,6 +131,8 @@ pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bo
         }
         KeyVerdict::Unknown => tx.put(WAITING_KEYS, *key, holder),
     }
+
+    // Attribute a key that an issuer certified to the oldest valid issuer, so that revoking this issuer invalidates the key.
     let maker = match issuer::issuers(&tx.state)?.first() {
         Some(oldest) if verdict == KeyVerdict::New && presented.signed_after.is_none() => Maker::Issuer(oldest.id),
         _ => Maker::Unknown,
@@ -121,22 +141,27 @@ pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bo
     Ok(verdict == KeyVerdict::New)
 }
 
+/// Executes [`RecordRootKey`]. Returns true if the cluster accepts the key.
 pub fn record_root_key(tx: &mut Transaction<'_>, command: &RecordRootKey) -> Result<bool, MetadataError> {
     let RecordRootKey { presented: presented @ PresentedKey { key, holder, .. } } = command;
     if accepted_holder(&tx.state, *key)?.is_none() && needs_admission(&tx.state, presented)? {
         return record_use(tx, &RecordKeyUse { presented: presented.clone() });
     }
+
     let is_new = !HOLDERS.contains(&tx.state, *key)?;
-    let made = presented.signed_after.map_or(tx.request.received, |signed| signed.min(tx.request.received));
-    if is_new && is_replaced_later(&tx.state, holder, made)? {
+    let made_at = presented.signed_after.map_or(tx.request.received, |signed| signed.min(tx.request.received));
+
+    // An outdated key must not replace its successor, so revoke it.
+    if is_new && is_replaced_later(&tx.state, holder, made_at)? {
         if revocation::revoke(tx, &Revoked::Key(*key))? {
             event::add(tx, tx.request.received, Decision::KeyRevoked { by: tx.request.user.clone(), key: *key })?;
         }
         return Ok(false);
     }
+
     host::record_holder(tx, &host::RecordHolder { key: *key, holder: holder.clone() })?;
     if is_new {
-        origin::set(tx, CredentialId::Key(*key), Maker::RecoveryKey, made)?;
+        origin::set(tx, CredentialId::Key(*key), Maker::RecoveryKey, made_at)?;
         event::add(
             tx,
             tx.request.received,
@@ -146,18 +171,20 @@ pub fn record_root_key(tx: &mut Transaction<'_>, command: &RecordRootKey) -> Res
     Ok(true)
 }
 
-/// Returns true if the recovery key has certified the present key of a node or host after the time `signed`.
-fn is_replaced_later(view: &dyn StateReader, holder: &KeyHolder, signed: WallTime) -> Result<bool, StateError> {
-    let Some(present) = host::present_key(view, holder)? else { return Ok(false) };
-    let origin = ORIGINS.get(view, CredentialId::Key(present))?;
-    Ok(origin.is_some_and(|origin| origin.maker == Maker::RecoveryKey && origin.made > signed))
+/// Returns true if the recovery key certified the holder's current key after `signed_at`.
+fn is_replaced_later(view: &dyn StateReader, holder: &KeyHolder, signed_at: WallTime) -> Result<bool, StateError> {
+    let Some(current_key) = host::present_key(view, holder)? else { return Ok(false) };
+    let origin = ORIGINS.get(view, CredentialId::Key(current_key))?;
+    Ok(origin.is_some_and(|origin| origin.maker == Maker::RecoveryKey && origin.made > signed_at))
 }
 
+/// Admits a key for an administrator. Returns false if the cluster already accepts it.
 pub fn admit(tx: &mut Transaction<'_>, AdmitKey { key, holder }: &AdmitKey) -> Result<bool, MetadataError> {
     if accepted_holder(&tx.state, *key)?.is_some() {
         let is_revoked = is_revoked(&tx.state, &Revoked::Key(*key))?;
         return if is_revoked { Err(Refusal::KeyRevoked { key: *key }.into()) } else { Ok(false) };
     }
+
     let holder = match holder {
         Some(KeyHolder { role, name, .. }) if Principal::is_name(name) => {
             KeyHolder { role: *role, name: name.clone(), host: None }
@@ -168,14 +195,18 @@ pub fn admit(tx: &mut Transaction<'_>, AdmitKey { key, holder }: &AdmitKey) -> R
     if is_ended(&tx.state, *key, &holder)? {
         return Err(Refusal::KeyRevoked { key: *key }.into());
     }
+
     accept(tx, *key, &holder)?;
     origin::set_to_caller(tx, CredentialId::Key(*key))?;
+
     let decision = Decision::KeyAdmitted { by: tx.request.user.clone(), key: *key, holder };
     event::add(tx, tx.request.received, decision)?;
     Ok(true)
 }
 
-/// Lists a key for which an operator vouches. A cluster that signs certificates renews that of a user from now on.
+/// Accepts a key that an operator vouches for.
+///
+/// If it is a user's key and the cluster signs certificates, the cluster renews its certificate from now on.
 fn accept(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) -> Result<(), StateError> {
     if matches!(holder.role, Role::Client | Role::Admin) && !issuer::issuers(&tx.state)?.is_empty() {
         host::put_holder(tx, key, holder);
@@ -186,27 +217,31 @@ fn accept(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) -> Result<()
     Ok(())
 }
 
-/// For a recovery: records the administrator that does not wait for the revocation lists.
+/// Records a recovery's administrator, who is served before the revocation lists are back.
 pub fn set_recovery_admin(tx: &mut Transaction<'_>, admin: &RecoveryAdmin) -> Result<(), StateError> {
     let Some(recovery) = RECOVERY.get(&tx.state, ())? else { return Ok(()) };
     let RecoveryAdmin { key, name, host } = admin;
+
     if accepted_holder(&tx.state, *key)?.is_none() {
         accept(tx, *key, &KeyHolder { role: Role::Admin, name: name.clone(), host: None })?;
         let maker = if host.is_some() { Maker::RecoveryKey } else { Maker::Unknown };
         origin::set(tx, CredentialId::Key(*key), maker, recovery.at)?;
-        host.iter().try_for_each(|host| origin::set_host(tx, *key, host))?;
+        if let Some(host) = host {
+            origin::set_host(tx, *key, host)?;
+        }
     }
+
     tx.put(RECOVERY, (), &RecoveryRecord { admin: Some(*key), ..recovery });
     Ok(())
 }
 
-/// Returns true if a key has ended, or its user is removed.
+/// Returns true if a key is no longer valid: it, its issuer or its user is revoked.
 pub fn is_ended(view: &dyn StateReader, key: KeyId, holder: &KeyHolder) -> Result<bool, StateError> {
     let is_user = matches!(holder.role, Role::Client | Role::Admin);
     Ok(origin::has_key_ended(view, key)? || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))?)
 }
 
-/// Returns what the cluster waits for after a recovery.
+/// Returns the revocation lists and the admissions that are pending after a recovery.
 ///
 /// # Errors
 /// The state cannot be read.
@@ -214,7 +249,9 @@ pub fn admission_waits(view: &dyn StateReader) -> Result<AdmissionWaits, StateEr
     let mut waits = AdmissionWaits { lists: returned_lists::awaited(view)?, keys: 0 };
     if RECOVERY.contains(view, ())? {
         for (key, holder) in WAITING_KEYS.range(..).rows(view, WAITING_KEYS_MAX)? {
-            waits.keys += u32::from(!is_ended(view, key, &holder)?);
+            if !is_ended(view, key, &holder)? {
+                waits.keys += 1;
+            }
         }
     }
     Ok(waits)

@@ -1,19 +1,20 @@
-//! Counts how much each user has of each [`Resource`], so that one user cannot take the share of all others.
+//! Counts each user's consumption of each [`Resource`], so that no user can starve the others.
 
 use crate::meta::record::Resource;
 use crate::meta::state::{ALLOTMENTS, Transaction};
 use crate::meta::table::StateError;
 
-/// Returns how much the caller has.
+/// Returns how much of a resource the caller uses.
 pub fn of_caller(tx: &Transaction<'_>, resource: Resource) -> Result<u64, StateError> {
     Ok(ALLOTMENTS.get(&tx.state, (tx.request.user.clone(), resource))?.unwrap_or(0))
 }
 
-/// Changes how much a user has.
+/// Adds `difference` to a user's consumption of a resource.
 pub fn add(tx: &mut Transaction<'_>, user: &str, resource: Resource, difference: i64) -> Result<(), StateError> {
     if difference == 0 {
         return Ok(());
     }
+
     let key = (user.to_owned(), resource);
     match ALLOTMENTS.get(&tx.state, key.clone())?.unwrap_or(0).saturating_add_signed(difference) {
         0 => tx.delete(ALLOTMENTS, key),

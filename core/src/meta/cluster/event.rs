@@ -1,4 +1,4 @@
-//! The log of decisions. The state keeps the newest [`EVENTS_KEPT_MAX`].
+//! The log of the cluster's decisions. The state keeps the newest [`EVENTS_KEPT_MAX`] events.
 
 use crate::format::FormatLevel;
 use crate::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
@@ -8,10 +8,10 @@ use crate::model::{Decision, Event};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 
-/// For this many milliseconds, an event absorbs later events of its kind. See [`Decision::absorb`].
+/// Similar events within this many milliseconds are merged. See [`Decision::absorb`].
 const ABSORBING_MS: u64 = 1000;
 
-/// Adds to the log of decisions.
+/// Appends events to the log of decisions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordEvents {
     /// The events, oldest first.
@@ -20,10 +20,13 @@ pub struct RecordEvents {
 
 /// Adds events, and removes the oldest ones if there are too many.
 pub fn record(tx: &mut Transaction<'_>, command: &RecordEvents) -> Result<(), MetadataError> {
-    Ok(command.events.iter().try_for_each(|event| EVENTS.push_within(&mut tx.state, event, EVENTS_KEPT_MAX))?)
+    for event in &command.events {
+        EVENTS.push_within(&mut tx.state, event, EVENTS_KEPT_MAX)?;
+    }
+    Ok(())
 }
 
-/// Adds an event of the entry that is being applied, or counts it in the last one.
+/// Appends an event, or merges it into the last event if that is recent and similar.
 pub fn add(tx: &mut Transaction<'_>, at: WallTime, decision: Decision) -> Result<(), StateError> {
     let next = EVENTS.bounds(&tx.state)?.next;
     if let Some(number) = next.checked_sub(1) {
@@ -33,11 +36,13 @@ pub fn add(tx: &mut Transaction<'_>, at: WallTime, decision: Decision) -> Result
             return Ok(());
         }
     }
+
     EVENTS.push_within(&mut tx.state, &Event { at, decision }, EVENTS_KEPT_MAX)
 }
 
-/// Returns up to [`EVENTS_PAGE_MAX`] events with their numbers, from the number `first` on. Leaves out what a build cannot decode
-/// whose newest format level is `level`.
+/// Returns up to [`EVENTS_PAGE_MAX`] events with their numbers, starting at number `first`.
+///
+/// `level` is the newest format level that the reader knows. Events that it cannot decode are left out.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -48,6 +53,7 @@ pub fn events(view: &dyn StateReader, mut first: u64, level: FormatLevel) -> Res
         let page = EVENTS.rows(view, first..u64::MAX, EVENTS_PAGE_MAX - events.len())?;
         let Some((last, _)) = page.last() else { return Ok(events) };
         first = last + 1;
+
         for (number, mut event) in page.into_iter().filter(|(_, event)| event.decision.level() <= level) {
             event.decision.limit_to(level);
             events.push((number, event));

@@ -1,8 +1,6 @@
 //! Tracks the position of the metadata in its history, and stops the metadata if it is an old copy.
 //!
-//! The state has the last position of every leadership. So it can tell of any [`LogPosition`] whether it contains it,
-//! however long the log has grown since. If any node has a position that the state lacks, committed entries are lost.
-//! The state then refuses all commands, and its time stands still, so that nothing expires. Only a recovery ends that.
+//! The state stores the last position of every leadership. So it can decide whether it contains any given [`LogPosition`], however old. If a node has a position that the state lacks, committed entries were lost. The state then refuses all commands and stops its clock, so that nothing expires. Only a recovery ends that.
 
 use super::query;
 use crate::id::NodeName;
@@ -11,10 +9,12 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::position::{LeadershipId, LogPosition};
 use serde::{Deserialize, Serialize};
 
-/// Checks that the state has a position that another node knows to be committed. Returns false if it is an old copy.
+/// Checks that the state has a position that another node knows to be committed.
+///
+/// Returns false if the state is an old copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmPosition {
-    /// A storage node that has the position from a leader, or a metadata node that has applied the log up to it.
+    /// The node that knows the position: a storage node that got it from a leader, or a metadata node that applied the log up to it.
     pub witness: NodeName,
     /// The position. If it is from a storage node, the leader has checked its signature.
     pub position: LogPosition,
@@ -40,9 +40,9 @@ pub fn has_position(view: &dyn StateReader, position: LogPosition) -> Result<boo
     Ok(LEADERSHIPS.get(view, position.leadership)?.is_some_and(|last| last.covers(position)))
 }
 
-/// Returns true if the state has the position of another node. Otherwise, stops the metadata.
+/// Returns true if the state has another node's position. Otherwise marks the state as outdated.
 ///
-/// Only a log entry can decide this. A deposed leader lacks the positions of its successor too, but cannot commit.
+/// This check must go through the log: a deposed leader also lacks its successor's positions, but cannot commit an entry.
 pub fn confirm(tx: &mut Transaction<'_>, command: &ConfirmPosition) -> Result<bool, MetadataError> {
     let is_known = has_position(&tx.state, command.position)?;
     if !is_known {

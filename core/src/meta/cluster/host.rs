@@ -1,6 +1,6 @@
-//! Lets machines and users join: counts the use of an invitation, and gives names and numbers to new keys.
+//! Lets machines and users join: redeems invitations, and assigns names and ids to new keys.
 //!
-//! A key that is known keeps its name, and a request without a new key uses up nothing. So an interrupted `join` can be repeated.
+//! A known key keeps its name, and a request without a new key does not use up the invitation. So an interrupted `join` can be repeated.
 
 use super::storage_nodes::StorageNodes;
 use super::{event, invitation, issuer, origin, returned_lists, revocation};
@@ -26,13 +26,15 @@ use std::collections::BTreeSet;
 const NUMBERED: [Role; 4] = [Role::Host, Role::Metadata, Role::Storage, Role::Gateway];
 /// How many numbers of each role a recovery skips, because machines may have joined since the state was saved.
 const SKIPPED_NUMBERS: u64 = 1000;
-/// The length to which a name is cut before it gets a number.
+/// The number of characters to which a duplicate host name is cut before a number is appended.
 const NAME_STEM_MAX: usize = 40;
 
-/// Records the keys of a user, or of a host and its new nodes. The leader has checked that the sender has their private keys.
+/// Records the keys of a user, or of a host and its new nodes.
+///
+/// The leader has checked that the sender has their private keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enrol {
-    /// The key of an invitation. A host that adds disks uses its own.
+    /// The key of the invitation. A host that adds disks sends its own key instead.
     pub sender: KeyId,
     /// The key of the user or host.
     pub holder: KeyId,
@@ -40,7 +42,7 @@ pub struct Enrol {
     pub name: String,
     /// The roles and keys of the new nodes.
     pub nodes: Vec<(Role, KeyId)>,
-    /// The time by the clock of the leader.
+    /// The leader's wall-clock time.
     pub now: WallTime,
 }
 
@@ -53,26 +55,35 @@ pub struct Enrolment {
     pub is_new: bool,
 }
 
-/// Records the holder of a key that the root key has certified, unless the key has one.
+/// Records the holder of a key that the root key has certified, unless it is already recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordHolder {
     /// The key.
     pub key: KeyId,
-    /// What its certificate says.
+    /// The role, the name and the host in the key's certificate.
     pub holder: KeyHolder,
 }
 
+/// Executes [`Enrol`].
 pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, MetadataError> {
     let Enrol { sender, holder, nodes, now, .. } = command;
-    let invitation = (sender != holder).then(|| invitation::valid_invitation(&tx.state, *sender, *now)).transpose()?;
+
+    // A host that adds disks needs no invitation, unless it runs only gateways.
+    let invitation =
+        if sender == holder { None } else { Some(invitation::valid_invitation(&tx.state, *sender, *now)?) };
     let role = match &invitation {
         Some(invitation) => invitation.role.clone(),
-        None if host_of(&tx.state, *sender)?.1.nodes.keys().any(|node| node.role != Role::Gateway) => {
+        None => {
+            let (_, host) = host_of(&tx.state, *sender)?;
+            if host.nodes.keys().all(|node| node.role == Role::Gateway) {
+                return Err(JoinRefusal::OtherRole.into());
+            }
             InvitedRole::Storage
         }
-        None => return Err(JoinRefusal::OtherRole.into()),
     };
     check_roles(&role, nodes)?;
+
+    // Record the origin of each new key.
     let maker = match &invitation {
         Some(invitation) => invitation::maker_of(invitation),
         None => Maker::Key { key: *sender, name: format!("{}/{}", Role::Host, host_of(&tx.state, *sender)?.0) },
@@ -84,12 +95,15 @@ pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, Met
             origin::set(tx, CredentialId::Key(*key), maker.clone(), *now)?;
         }
     }
-    if let Some(invitation) = invitation.filter(|_| is_new) {
+
+    // Only new keys use up the invitation, so that a join can be repeated.
+    if is_new && let Some(invitation) = invitation {
         if invitation.used >= invitation.uses {
             return Err(JoinRefusal::UsedUp.into());
         }
         tx.put(INVITATIONS, *sender, &InvitationInfo { used: invitation.used + 1, ..invitation });
     }
+
     let user = |role, name| KeyHolder { role, name, host: None };
     let holders = match role {
         InvitedRole::User(name) => vec![add_user_key(tx, *holder, user(Role::Client, name))?],
@@ -99,10 +113,14 @@ pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, Met
     Ok(Enrolment { holders, is_new })
 }
 
+/// Fails unless an invitation for the role `invited` allows this set of nodes.
 fn check_roles(invited: &InvitedRole, nodes: &[(Role, KeyId)]) -> Result<(), Refusal> {
-    let count = |role| nodes.iter().filter(|node| node.0 == role).count();
+    if nodes.len() > JOINED_NODES_MAX {
+        return Err(Refusal::TooLarge);
+    }
+
+    let count = |role| nodes.iter().filter(|(node_role, _)| *node_role == role).count();
     let fits = match invited {
-        _ if nodes.len() > JOINED_NODES_MAX => return Err(Refusal::TooLarge),
         InvitedRole::Storage => count(Role::Storage) == nodes.len() && !nodes.is_empty(),
         InvitedRole::Metadata => count(Role::Metadata) == 1 && count(Role::Storage) == nodes.len() - 1,
         InvitedRole::Gateway => count(Role::Gateway) == 1 && nodes.len() == 1,
@@ -111,45 +129,57 @@ fn check_roles(invited: &InvitedRole, nodes: &[(Role, KeyId)]) -> Result<(), Ref
     if fits { Ok(()) } else { Err(JoinRefusal::OtherRole.into()) }
 }
 
-/// Returns the holder of a key, if it has one. Fails unless that one `fits`, and may still use the key.
-fn known(
+/// Returns the recorded holder of a key, or `None` if the key is new.
+///
+/// Fails if the key is no longer valid, or if `fits` rejects its holder.
+fn existing_holder(
     tx: &Transaction<'_>,
     key: KeyId,
     fits: impl FnOnce(&KeyHolder) -> bool,
 ) -> Result<Option<KeyHolder>, MetadataError> {
-    match tx.get(HOLDERS, key)? {
-        _ if revocation::is_revoked(&tx.state, &Revoked::Key(key))? => Err(Refusal::Revoked.into()),
+    let holder = tx.get(HOLDERS, key)?;
+    if revocation::is_revoked(&tx.state, &Revoked::Key(key))? {
+        return Err(Refusal::Revoked.into());
+    }
+
+    match holder {
         Some(holder) if fits(&holder) => issuer::renewable_holder(&tx.state, key).map(Some),
         Some(_) => Err(JoinRefusal::KeyInUse.into()),
         None => Ok(None),
     }
 }
 
+/// Records a user's key. Fails if the key belongs to another holder.
 fn add_user_key(tx: &mut Transaction<'_>, key: KeyId, user: KeyHolder) -> Result<KeyHolder, MetadataError> {
-    known(tx, key, |holder| *holder == user)?;
+    existing_holder(tx, key, |holder| *holder == user)?;
     put_holder(tx, key, &user);
     Ok(user)
 }
 
+/// Adds nodes to a new or known host. Returns the holders of the host's key and the nodes' keys.
 fn add_nodes(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Vec<KeyHolder>, MetadataError> {
-    let own = match known(tx, command.holder, |holder| holder.role == Role::Host)? {
-        Some(own) if own.host.is_some() => own,
+    let host_holder = match existing_holder(tx, command.holder, |holder| holder.role == Role::Host)? {
+        Some(host_holder) if host_holder.host.is_some() => host_holder,
         _ => add_host(tx, command)?,
     };
     let (name, mut host) = host_of(&tx.state, command.holder)?;
-    let mut holders = vec![own.clone()];
+
+    let mut holders = vec![host_holder.clone()];
     for &(role, key) in &command.nodes {
-        // A node with a certificate of the root key has its number, but no host yet.
-        let fits = |holder: &KeyHolder| holder.role == role && (holder.host == own.host || holder.host.is_none());
-        let id = match known(tx, key, fits)? {
+        // A node that the root key has certified already has an id, but no host yet.
+        let fits =
+            |holder: &KeyHolder| holder.role == role && (holder.host == host_holder.host || holder.host.is_none());
+        let id = match existing_holder(tx, key, fits)? {
             Some(holder) => keep_number(tx, holder.node().ok_or(JoinRefusal::KeyInUse)?)?,
             None => draw_number(tx, role)?,
         };
-        let holder = KeyHolder { role, name: id.to_string(), host: own.host.clone() };
+
+        let holder = KeyHolder { role, name: id.to_string(), host: host_holder.host.clone() };
         put_holder(tx, key, &holder);
         host.nodes.insert(NodeName { role, id }, key);
         holders.push(holder);
     }
+
     if host.nodes.len() > HOST_NODES_MAX {
         return Err(JoinRefusal::TooManyNodes.into());
     }
@@ -157,16 +187,21 @@ fn add_nodes(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Vec<KeyHolder>
     Ok(holders)
 }
 
+/// Adds a host without nodes, under a unique name.
 fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, MetadataError> {
     let mut name = command.name.clone();
     if name.is_empty() || !Location::is_name(&name) {
         return Err(Refusal::Malformed.into());
     }
+
     let mut id = draw_number(tx, Role::Host)?;
+
     let disks = command.nodes.iter().filter(|(role, _)| *role == Role::Storage).count();
     if id == NodeId(1) && tx.counters.storage_nodes == 0 && disks == 1 {
         tx.counters.topology = Topology::OneDisk;
     }
+
+    // If the name is taken, append the host's id.
     let stem: String = name.chars().take(NAME_STEM_MAX).collect();
     if HOSTS.contains(&tx.state, name.clone())? {
         while HOSTS.contains(&tx.state, format!("{stem}-{id}"))? {
@@ -174,14 +209,16 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
         }
         name = format!("{stem}-{id}");
     }
+
     tx.put(HOSTS, name.clone(), &HostRecord { key: Some(command.holder), nodes: Default::default() });
     let holder = KeyHolder { role: Role::Host, name: id.to_string(), host: Some(name) };
     put_holder(tx, command.holder, &holder);
     Ok(holder)
 }
 
-/// Records a key, and makes it one of the host that its certificate names. So a machine returns after a recovery has lost its
-/// record, or after it has lost its keys. A key that is replaced never becomes that of its host again.
+/// Records a key, and attaches it to the host that its certificate names.
+///
+/// This lets a machine rejoin after a recovery lost its record, or after it lost its keys. A replaced key is never attached to its host again.
 pub fn record_holder(
     tx: &mut Transaction<'_>,
     RecordHolder { key, holder }: &RecordHolder,
@@ -191,41 +228,47 @@ pub fn record_holder(
     } else if HOLDERS.contains(&tx.state, *key)? {
         return Ok(());
     }
+
     if let Some(name) = &holder.host {
         let mut host = tx.get(HOSTS, name.clone())?.unwrap_or_default();
-        let replaced = match holder.role {
+        let old_key = match holder.role {
             Role::Host => host.key.replace(*key),
             _ => host.nodes.insert(holder.node().ok_or(Refusal::Malformed)?, *key),
         };
-        if let Some(replaced) = replaced {
-            if HOLDERS.referred(&tx.state, replaced)? != *holder {
+
+        if let Some(old_key) = old_key {
+            if HOLDERS.referred(&tx.state, old_key)? != *holder {
                 return Err(JoinRefusal::NameInUse.into());
             }
-            // The key of a metadata node has signed the revocations that storage nodes return after a recovery. At level 1 it
-            // therefore stays valid until an operator revokes it. It keeps its record, so that it is listed and not recorded again.
+
+            // A metadata node's key has signed the revocations that storage nodes return after a recovery. At format level 1, it therefore stays valid until an operator revokes it. Keep its record, so that it stays listed and is not recorded again.
             if holder.role != Role::Metadata {
-                retire_key(tx, replaced)?;
-            } else if tx.has(Behaviour::AllCredentialsRevoked) && revocation::revoke(tx, &Revoked::Key(replaced))? {
-                returned_lists::keep_signatures(tx, replaced)?;
+                retire_key(tx, old_key)?;
+            } else if tx.has(Behaviour::AllCredentialsRevoked) && revocation::revoke(tx, &Revoked::Key(old_key))? {
+                returned_lists::keep_signatures(tx, old_key)?;
             }
         } else if host.nodes.len() > HOST_NODES_MAX {
             return Err(JoinRefusal::TooManyNodes.into());
         }
+
         let id = NodeId(holder.name.parse().map_err(|_| Refusal::Malformed)?);
         keep_number(tx, NodeName { role: holder.role, id })?;
         tx.put(HOSTS, name.clone(), &host);
     }
+
     put_holder(tx, *key, holder);
     Ok(())
 }
 
-/// Returns the key that a host has now for itself, or for one of its nodes.
+/// Returns the current key of a host, or of one of its nodes.
 pub fn present_key(view: &dyn StateReader, holder: &KeyHolder) -> Result<Option<KeyId>, StateError> {
-    let host = holder.host.clone().map(|name| HOSTS.get(view, name)).transpose()?.flatten();
-    Ok(host.and_then(|host| match holder.role {
+    let Some(name) = &holder.host else { return Ok(None) };
+    let Some(host) = HOSTS.get(view, name.clone())? else { return Ok(None) };
+
+    Ok(match holder.role {
         Role::Host => host.key,
-        _ => host.nodes.get(&holder.node()?).copied(),
-    }))
+        _ => holder.node().and_then(|node| host.nodes.get(&node).copied()),
+    })
 }
 
 /// Adds a key to `HOLDERS`, so that the cluster renews its certificates.
@@ -237,7 +280,7 @@ pub fn put_holder(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) {
     }
 }
 
-/// Makes sure that no other node draws the number of this one.
+/// Marks a node's id as taken, so that [`draw_number`] never returns it.
 fn keep_number(tx: &mut Transaction<'_>, NodeName { role, id }: NodeName) -> Result<NodeId, MetadataError> {
     if tx.get(LAST_NUMBERS, role.to_string())? < Some(id.0) {
         tx.put(LAST_NUMBERS, role.to_string(), &id.0);
@@ -245,17 +288,20 @@ fn keep_number(tx: &mut Transaction<'_>, NodeName { role, id }: NodeName) -> Res
     Ok(id)
 }
 
+/// Allocates the next unused id for a role.
 fn draw_number(tx: &mut Transaction<'_>, role: Role) -> Result<NodeId, MetadataError> {
     let mut id = NodeId(tx.get(LAST_NUMBERS, role.to_string())?.unwrap_or(0).saturating_add(1));
     while role == Role::Storage && NODES.contains(&tx.state, id)? {
         id.0 += 1;
     }
+
     tx.put(LAST_NUMBERS, role.to_string(), &id.0);
     Ok(id)
 }
 
-/// For a recovery: skips the numbers that may have been given out since the state was saved. Drops the invitations, which may have been
-/// used up or revoked since.
+/// Guards against joins that a recovery has lost.
+///
+/// Skips the ids that may have been assigned since the state was saved. Drops the invitations, which may have been used up or revoked since.
 pub fn forget_recent(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     if LAST_NUMBERS.contains(&tx.state, Role::Host.to_string())? {
         for role in NUMBERED {
@@ -263,7 +309,10 @@ pub fn forget_recent(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
             tx.put(LAST_NUMBERS, role.to_string(), &(last + SKIPPED_NUMBERS));
         }
     }
-    invitation::invitations(&tx.state)?.iter().for_each(|invitation| invitation::delete(tx, invitation.key));
+
+    for info in invitation::invitations(&tx.state)? {
+        invitation::delete(tx, info.key);
+    }
     Ok(())
 }
 
@@ -277,7 +326,7 @@ pub fn host_of(view: &dyn StateReader, key: KeyId) -> Result<(String, HostRecord
     Ok((name.clone(), HOSTS.referred(view, name)?))
 }
 
-/// Returns the nodes of the host with this name, also the removed ones. A host that has not joined has none.
+/// Returns a host's nodes, including removed ones. An unknown host has none.
 ///
 /// # Errors
 /// The state cannot be read.
@@ -285,15 +334,17 @@ pub fn nodes_of_host(view: &dyn StateReader, name: &str) -> Result<Vec<NodeName>
     Ok(HOSTS.get(view, name.to_owned())?.into_iter().flat_map(|host| host.nodes.into_keys()).collect())
 }
 
-/// Returns up to [`TROUBLED_NODES_MAX`] storage nodes that no host has, because a recovery has lost their joining. A cluster
-/// with an authority outside has no hosts, and no such nodes.
+/// Returns up to [`TROUBLED_NODES_MAX`] storage nodes that belong to no host.
+///
+/// This happens if a recovery lost the record of their join. A cluster with an external authority records no hosts, so its result is empty.
 ///
 /// # Errors
 /// The state cannot be read.
 pub fn nodes_without_host(view: &dyn StateReader, nodes: &StorageNodes) -> Result<Vec<NodeId>, StateError> {
     let hosts = HOSTS.range(..).rows(view, usize::MAX)?;
-    let known: BTreeSet<NodeName> = hosts.into_iter().flat_map(|(_, host)| host.nodes.into_keys()).collect();
-    let is_lost = |node: &NodeId| !known.is_empty() && !known.contains(&NodeName::storage(*node));
+    let hosted_nodes: BTreeSet<NodeName> = hosts.into_iter().flat_map(|(_, host)| host.nodes.into_keys()).collect();
+
+    let is_lost = |node: &NodeId| !hosted_nodes.is_empty() && !hosted_nodes.contains(&NodeName::storage(*node));
     Ok(nodes.iter().map(|record| record.node).filter(is_lost).take(TROUBLED_NODES_MAX).collect())
 }
 
@@ -325,9 +376,9 @@ pub fn host_names(view: &dyn StateReader) -> Result<Vec<String>, StateError> {
     HOSTS.range(..).keys(view, usize::MAX)
 }
 
-/// Removes a host, and revokes its keys. The leader has checked that it has no member of the metadata cluster.
+/// Removes a host, and revokes its keys.
 ///
-/// The keys of users that were made on it end too, unless the host leaves by itself.
+/// User keys that were made on the host are revoked too, unless the host removes itself. The leader has checked that the host runs no member of the metadata cluster.
 pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Result<(), MetadataError> {
     let host = tx.get(HOSTS, name.clone())?.ok_or(JoinRefusal::UnknownHost)?;
     for node in host.nodes.keys().filter(|node| node.role == Role::Storage) {
@@ -335,17 +386,24 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Res
             return Err(JoinRefusal::HostHasNode(*node).into());
         }
     }
+
     for key in host.nodes.into_values().chain(host.key) {
         retire_key(tx, key)?;
     }
-    let is_leaving = tx.request.user == format!("{}/{name}", Role::Host);
-    for key in origin::forget_host(tx, name)?.into_iter().filter(|_| !is_leaving) {
-        if tx.request.credential == Some(CredentialId::Key(key)) {
-            return Err(Refusal::OwnKeyOnHost.into());
-        } else if revocation::revoke(tx, &Revoked::Key(key))? {
-            event::add(tx, tx.request.received, Decision::KeyRevoked { by: tx.request.user.clone(), key })?;
+
+    let removes_itself = tx.request.user == format!("{}/{name}", Role::Host);
+    let user_keys = origin::forget_host(tx, name)?;
+    if !removes_itself {
+        for key in user_keys {
+            if tx.request.credential == Some(CredentialId::Key(key)) {
+                return Err(Refusal::OwnKeyOnHost.into());
+            }
+            if revocation::revoke(tx, &Revoked::Key(key))? {
+                event::add(tx, tx.request.received, Decision::KeyRevoked { by: tx.request.user.clone(), key })?;
+            }
         }
     }
+
     if HOST_DESCRIPTIONS.contains(&tx.state, name.clone())? {
         tx.delete(HOST_DESCRIPTIONS, name.clone());
     }
@@ -353,7 +411,9 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Res
     Ok(())
 }
 
-/// Revokes the key of a node or host. It stays listed without a host, because other credentials may descend from it.
+/// Revokes the key of a node or host.
+///
+/// The key stays listed, without a host, because other credentials may have been made with it.
 fn retire_key(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), MetadataError> {
     revocation::revoke(tx, &Revoked::Key(key))?;
     if tx.has(Behaviour::CredentialOrigins)

@@ -18,20 +18,26 @@ use serde::{Deserialize, Serialize};
 pub struct AddInvitation {
     /// The invitation.
     pub info: InvitationInfo,
-    /// The time by the clock of the leader.
+    /// The leader's wall-clock time.
     pub now: WallTime,
 }
 
+/// Executes [`AddInvitation`].
 pub fn add(tx: &mut Transaction<'_>, AddInvitation { info, now }: &AddInvitation) -> Result<bool, MetadataError> {
     if INVITATIONS.contains(&tx.state, info.key)? {
         return Ok(false);
     }
     check_user(&tx.state, &info.role)?;
-    let (expired, valid): (Vec<_>, Vec<_>) = invitations(&tx.state)?.into_iter().partition(|it| it.expires <= *now);
+
+    let (expired, valid): (Vec<_>, Vec<_>) =
+        invitations(&tx.state)?.into_iter().partition(|invitation| invitation.expires <= *now);
     if valid.len() >= INVITATIONS_MAX {
         return Err(JoinRefusal::TooManyInvitations.into());
     }
-    expired.iter().for_each(|invitation| delete(tx, invitation.key));
+    for invitation in expired {
+        delete(tx, invitation.key);
+    }
+
     tx.put(INVITATIONS, info.key, info);
     origin::set(tx, CredentialId::Invitation(info.key), maker_of(info), *now)?;
     Ok(true)
@@ -43,12 +49,12 @@ pub fn delete(tx: &mut Transaction<'_>, key: KeyId) {
     origin::delete(tx, CredentialId::Invitation(key));
 }
 
-/// Returns the maker of an invitation. The keys that join with it have the same one.
+/// Returns the maker of an invitation, who also counts as the maker of keys that join with it.
 pub fn maker_of(info: &InvitationInfo) -> Maker {
     Maker::Key { key: info.by_key, name: info.by.clone() }
 }
 
-/// Returns false if the invitation was revoked before.
+/// Revokes an invitation. Returns false if it was already revoked.
 pub fn revoke(tx: &mut Transaction<'_>, &RevokeInvitation { key }: &RevokeInvitation) -> Result<bool, MetadataError> {
     let info = tx.get(INVITATIONS, key)?.ok_or(JoinRefusal::UnknownInvitation)?;
     let is_new = !info.is_revoked;
@@ -56,7 +62,7 @@ pub fn revoke(tx: &mut Transaction<'_>, &RevokeInvitation { key }: &RevokeInvita
     Ok(is_new)
 }
 
-/// Returns all invitations, also some that have expired.
+/// Returns all invitations, including expired ones that have not been deleted yet.
 ///
 /// # Errors
 /// The state cannot be read.
@@ -67,10 +73,11 @@ pub fn invitations(view: &dyn StateReader) -> Result<Vec<InvitationInfo>, StateE
 /// Returns the invitation with this key, if it is valid at the time `now`. It may be used up.
 ///
 /// # Errors
-/// The [`JoinRefusal`] that says why it is not.
+/// A [`JoinRefusal`] that says why the invitation is invalid.
 pub fn valid_invitation(view: &dyn StateReader, key: KeyId, now: WallTime) -> Result<InvitationInfo, MetadataError> {
     let info = INVITATIONS.get(view, key)?.ok_or(JoinRefusal::UnknownInvitation)?;
-    // A removed admin, or the thief of a key, must not come back with an invitation that was made in advance.
+
+    // Check the inviter too, so that a removed admin or a key thief cannot return with an invitation made in advance.
     if info.is_revoked
         || is_revoked(view, &Revoked::User(info.by.clone()))?
         || origin::has_key_ended(view, info.by_key)?
@@ -79,9 +86,12 @@ pub fn valid_invitation(view: &dyn StateReader, key: KeyId, now: WallTime) -> Re
     } else if info.expires <= now {
         return Err(JoinRefusal::Expired.into());
     }
-    check_user(view, &info.role).map(|()| info)
+
+    check_user(view, &info.role)?;
+    Ok(info)
 }
 
+/// Fails if an invitation is for a user whose name is invalid or revoked.
 fn check_user(view: &dyn StateReader, role: &InvitedRole) -> Result<(), MetadataError> {
     let (InvitedRole::User(user) | InvitedRole::Admin(user)) = role else { return Ok(()) };
     if !Principal::is_name(user) {

@@ -1,7 +1,6 @@
-//! The intermediate authority with which the cluster signs, and the keys for which it does so.
+//! The issuer (the cluster's intermediate certificate authority), and the keys it certifies.
 //!
-//! Whoever has the key of an earlier issuer can forge certificates, but cannot use the private keys of the holders. So a renewal
-//! depends on the record of its key, and on nothing that the old certificate says.
+//! An attacker with an earlier issuer's key can forge certificates, but lacks the holders' private keys. So a renewal trusts only the cluster's record of a key, and ignores the contents of the old certificate.
 
 use super::revocation::{is_revoked, revoke};
 use super::{admission, origin};
@@ -17,11 +16,12 @@ use crate::refusal::Refusal;
 pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), MetadataError> {
     let SetIssuer { certificate, id, key } = command.clone();
     let mut issuers = issuers(&tx.state)?;
-    if issuers.iter().any(|known| known.id == id) || is_revoked(&tx.state, &Revoked::Key(id))? {
+    if issuers.iter().any(|issuer| issuer.id == id) || is_revoked(&tx.state, &Revoked::Key(id))? {
         return Err(JoinRefusal::ForeignIssuer.into());
     } else if issuers.len() >= ISSUERS_MAX {
         return Err(Refusal::TooLarge.into());
     }
+
     issuers.push(IssuerInfo { id, known_to: None });
     let history = tx.cluster()?.cluster.history;
     tx.put(ISSUER, (), &IssuerRecord { certificate, history, issuers });
@@ -29,25 +29,31 @@ pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), Metadata
     Ok(origin::set_to_caller(tx, CredentialId::Issuer(id))?)
 }
 
-/// Ends a rotation. Does nothing if a later rotation has ended first.
+/// Completes a rotation: revokes all issuers before the given one, and returns their ids.
+///
+/// Does nothing if a later rotation has already completed.
 pub fn revoke_earlier(tx: &mut Transaction<'_>, command: &RevokeIssuers) -> Result<Vec<KeyId>, MetadataError> {
-    let mut earlier: Vec<KeyId> = issuers(&tx.state)?.iter().map(|issuer| issuer.id).collect();
-    let Some(place) = earlier.iter().position(|id| *id == command.before) else { return Ok(Vec::new()) };
-    earlier.truncate(place);
-    for id in &earlier {
+    let mut earlier_ids: Vec<KeyId> = issuers(&tx.state)?.iter().map(|issuer| issuer.id).collect();
+    let Some(position) = earlier_ids.iter().position(|id| *id == command.before) else { return Ok(Vec::new()) };
+    earlier_ids.truncate(position);
+    for id in &earlier_ids {
         revoke(tx, &Revoked::Key(*id))?;
     }
+
+    // After a recovery, also revoke the issuers of earlier histories, which this state may not know.
     let history = ISSUER.referred(&tx.state, ())?.history;
     if history != History::default() {
         revoke(tx, &Revoked::IssuersBefore(history))?;
     }
-    Ok(earlier)
+    Ok(earlier_ids)
 }
 
 /// Notes that a removed metadata node knows the keys of all issuers so far.
 pub fn expose(tx: &mut Transaction<'_>, node: NodeId) -> Result<(), MetadataError> {
     if let Some(mut record) = tx.get(ISSUER, ())? {
-        record.issuers.iter_mut().for_each(|issuer| issuer.known_to = Some(node));
+        for issuer in &mut record.issuers {
+            issuer.known_to = Some(node);
+        }
         tx.put(ISSUER, (), &record);
     }
     Ok(())
@@ -58,13 +64,13 @@ pub fn expose(tx: &mut Transaction<'_>, node: NodeId) -> Result<(), MetadataErro
 /// # Errors
 /// The state cannot be read.
 pub fn issuers(view: &dyn StateReader) -> Result<Vec<IssuerInfo>, StateError> {
-    let mut valid = Vec::new();
+    let mut valid_issuers = Vec::new();
     for issuer in ISSUER.get(view, ())?.into_iter().flat_map(|record| record.issuers) {
         if !is_revoked(view, &Revoked::Key(issuer.id))? {
-            valid.push(issuer);
+            valid_issuers.push(issuer);
         }
     }
-    Ok(valid)
+    Ok(valid_issuers)
 }
 
 /// Returns the certificate and the private key with which the cluster signs.
@@ -77,18 +83,19 @@ pub fn signing_issuer(view: &dyn StateReader) -> Result<SetIssuer, MetadataError
     Ok(SetIssuer { certificate, id, key: SecretRecord::read(view)?.issuer.ok_or(JoinRefusal::IssuerLost)? })
 }
 
-/// Returns true if a metadata node with a certificate of the issuer `own` should sign a new one, because the cluster has replaced that
-/// issuer. An unknown issuer may be newer than this state, unless it was `made_in` an earlier history.
+/// Returns true if the cluster has replaced `issuer`, which was made in the history `made_in`.
+///
+/// A metadata node with a certificate from that issuer should then sign a new one. An unknown issuer may be newer than this state, so it counts as replaced only if it is from an earlier history.
 ///
 /// # Errors
 /// The state cannot be read.
-pub fn is_replaced(view: &dyn StateReader, own: KeyId, made_in: History) -> Result<bool, StateError> {
-    Ok(ISSUER.get(view, ())?.is_some_and(|record| {
-        made_in < record.history || record.issuers.iter().rev().skip(1).any(|earlier| earlier.id == own)
-    }))
+pub fn is_replaced(view: &dyn StateReader, issuer: KeyId, made_in: History) -> Result<bool, StateError> {
+    let Some(record) = ISSUER.get(view, ())? else { return Ok(false) };
+    let mut earlier_issuers = record.issuers.iter().rev().skip(1);
+    Ok(made_in < record.history || earlier_issuers.any(|earlier| earlier.id == issuer))
 }
 
-/// Returns for whom a key may be certified again.
+/// Returns the holder of a key, if the cluster may renew its certificate.
 ///
 /// # Errors
 /// [`JoinRefusal::UnknownKey`], [`Refusal::NodeRemoved`], and [`Refusal::Revoked`], also for a key that its host has replaced.
@@ -97,6 +104,7 @@ pub fn renewable_holder(view: &dyn StateReader, key: KeyId) -> Result<KeyHolder,
     if admission::is_ended(view, key, &holder)? || is_replaced_member_key(view, key, &holder)? {
         return Err(Refusal::Revoked.into());
     }
+
     if let Some(node) = holder.node().filter(|node| node.role == Role::Storage)
         && NODES.get(view, node.id)?.is_some_and(|record| record.mode == NodeMode::Removed)
     {
@@ -105,7 +113,7 @@ pub fn renewable_holder(view: &dyn StateReader, key: KeyId) -> Result<KeyHolder,
     Ok(holder)
 }
 
-/// Returns true for the key of a metadata node that its host no longer has.
+/// Returns true if `key` belonged to a metadata node, but its host no longer lists it.
 pub fn is_replaced_member_key(view: &dyn StateReader, key: KeyId, holder: &KeyHolder) -> Result<bool, StateError> {
     let (Role::Metadata, Some(name)) = (holder.role, &holder.host) else { return Ok(false) };
     Ok(HOSTS.get(view, name.clone())?.is_none_or(|host| host.nodes.values().all(|current| *current != key)))
@@ -119,7 +127,7 @@ pub fn holders(view: &dyn StateReader, after: Option<KeyId>) -> Result<Vec<(KeyI
     HOLDERS.range(..).after_key(after).rows(view, LIST_PAGE_MAX)
 }
 
-/// Returns the certificate of the last issuer in DER, also if its private key is lost.
+/// Returns the newest issuer's certificate in DER, even if its private key is lost.
 ///
 /// # Errors
 /// The state cannot be read.

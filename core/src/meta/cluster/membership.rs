@@ -20,8 +20,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// Creates the cluster. This is the first command of the log. Repeating it with the same cluster id changes nothing,
-/// and another cluster id is refused.
+/// Creates the cluster. This is the first command of the log.
+///
+/// Repeating it with the same cluster id changes nothing, and another cluster id is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Initialise {
     /// The random id of the new cluster.
@@ -34,8 +35,9 @@ pub struct Initialise {
     pub level: FormatLevel,
 }
 
-/// Registers a start of a storage node's process. Returns the number of this start (incarnation). Repeating the command
-/// with the same boot id returns the same number.
+/// Registers a newly started storage node, and returns its incarnation.
+///
+/// Repeating the command with the same boot id returns the same incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterNode {
     /// The id of the storage node.
@@ -46,7 +48,7 @@ pub struct RegisterNode {
     pub store: StoreId,
     /// The address at which others reach the node.
     pub address: SocketAddr,
-    /// Where the node is.
+    /// The node's zone, rack and host.
     pub location: Location,
     /// The program that the node runs.
     pub build: Build,
@@ -59,6 +61,7 @@ pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), 
         return if record.cluster.id == cluster { Ok(()) } else { Err(Refusal::WrongCluster.into()) };
     }
     settings.check().map_err(Refusal::from)?;
+
     let record =
         ClusterRecord { cluster: cluster.into(), skipped: Vec::new(), skipped_time: Vec::new(), settings, level };
     tx.state.level = level;
@@ -67,88 +70,113 @@ pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), 
     Ok(())
 }
 
-/// Changes settings of the cluster. The default number of copies must not exceed the number of storage nodes.
+/// Changes cluster settings. The default replication must not exceed the number of nodes.
 pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Result<ClusterSettings, MetadataError> {
     let cluster = tx.cluster()?;
     let keys: BTreeSet<SettingKey> = change.changes.iter().map(|change| change.key).collect();
     if keys.is_empty() || keys.len() != change.changes.len() {
         return Err(Refusal::Malformed.into());
     }
+
     let settings = cluster.settings.changed(&change.changes).map_err(Refusal::from)?;
-    let (asked, nodes) = (settings.replication, tx.counters.storage_nodes);
-    if keys.contains(&SettingKey::Replication) && u64::from(asked) > nodes {
-        return Err(Refusal::TooManyCopies { asked, nodes: u32::try_from(nodes).unwrap_or(u32::MAX) }.into());
+    let replication = settings.replication;
+    let nodes = tx.counters.storage_nodes;
+    if keys.contains(&SettingKey::Replication) && u64::from(replication) > nodes {
+        return Err(
+            Refusal::TooManyCopies { asked: replication, nodes: u32::try_from(nodes).unwrap_or(u32::MAX) }.into()
+        );
     }
-    tx.counters.losses += u64::from(settings.write_domains_max > cluster.settings.write_domains_max);
+
+    // A stricter write quorum counts as a loss, so that commits check their replicas again.
+    if settings.write_domains_max > cluster.settings.write_domains_max {
+        tx.counters.losses += 1;
+    }
+
     tx.put(CLUSTER, (), &ClusterRecord { settings: settings.clone(), ..cluster });
     Ok(settings)
 }
 
-/// Registers a process start of a storage node. If the node has another store (data directory) than before, its
-/// generation increases, so that all copies on the old store stop counting without any change to their records. The number of a
-/// removed node is refused, whatever its store, and so is a build without the format level of the cluster.
+/// Registers a newly started storage node, and returns its incarnation.
+///
+/// If the node has a different store (data directory) than before, its generation increases. All replicas on the old store then stop counting, without any change to their records.
+///
+/// A removed node is refused, whatever its store. So is a build that does not support the cluster's format level.
 pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Incarnation, MetadataError> {
     let RegisterNode { node, boot, store, address, location, build } = command.clone();
     if !location.names().into_iter().all(Location::is_name) {
         return Err(Refusal::Malformed.into());
     }
     upgrade::check_build(NodeName::storage(node), build, tx.state.level)?;
-    let known = tx.node(node)?;
-    if known.as_ref().is_some_and(|known| known.mode == NodeMode::Removed) {
+
+    let previous = tx.node(node)?;
+    if previous.as_ref().is_some_and(|previous| previous.mode == NodeMode::Removed) {
         return Err(Refusal::NodeRemoved.into());
     }
-    if let Some(known) = known.as_ref().filter(|known| known.boot == boot) {
-        return Ok(known.incarnation);
+    // The same boot id means that the request is a retry.
+    if let Some(previous) = previous.as_ref().filter(|previous| previous.boot == boot) {
+        return Ok(previous.incarnation);
     }
-    let drops = known.as_ref().map_or(0, |known| known.drops);
-    let (incarnation, generation) = match &known {
-        Some(known) => {
-            let is_another = known.store != store;
-            tx.counters.losses += u64::from(is_another);
-            (known.incarnation.0 + 1, known.generation + u32::from(is_another))
+
+    let drops = previous.as_ref().map_or(0, |previous| previous.drops);
+    let (incarnation, generation) = match &previous {
+        Some(previous) => {
+            let has_new_store = previous.store != store;
+            tx.counters.losses += u64::from(has_new_store);
+            (previous.incarnation.0 + 1, previous.generation + u32::from(has_new_store))
         }
         None => (1, 0),
     };
-    let has_moved = known.as_ref().is_some_and(|known| known.location != location);
+
+    let has_moved = previous.as_ref().is_some_and(|previous| previous.location != location);
     tx.counters.losses += u64::from(has_moved);
-    let mode = known.map(|known| known.mode);
-    let is_new = mode.is_none();
+
+    let is_new = previous.is_none();
     tx.counters.storage_nodes += u64::from(is_new);
-    let mode = mode.unwrap_or_default();
+
+    let mode = previous.map(|previous| previous.mode).unwrap_or_default();
     let incarnation = Incarnation(incarnation);
     tx.put(
         NODES,
         node,
         &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode, location, build },
     );
+
     if is_new || has_moved {
         count_domains(tx)?;
     }
     Ok(incarnation)
 }
 
-/// Counts the failure domains again, after a node has joined, moved or left. With more of them, chunks of open uploads may no
-/// longer have a write quorum.
+/// Recounts the failure domains after a node has joined, moved or left.
 fn count_domains(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
-    let registered = query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed);
-    let after = tx.counters.topology.with_nodes(&registered.map(|node| node.location.domains()).collect::<Vec<_>>());
-    let before = std::mem::replace(&mut tx.counters.topology, after);
-    let strictest = |topology| WriteQuorum::new(REPLICATION_MAX, topology, &ClusterSettings::default());
-    tx.counters.losses += u64::from(strictest(before) != strictest(after));
+    let nodes = query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed);
+    let domains: Vec<Domains> = nodes.map(|node| node.location.domains()).collect();
+    let new_topology = tx.counters.topology.with_nodes(&domains);
+    let old_topology = std::mem::replace(&mut tx.counters.topology, new_topology);
+
+    // With more domains, chunks of open uploads may no longer have a write quorum. Count a loss, so that their commits check them again.
+    let strictest_quorum = |topology| WriteQuorum::new(REPLICATION_MAX, topology, &ClusterSettings::default());
+    if strictest_quorum(old_topology) != strictest_quorum(new_topology) {
+        tx.counters.losses += 1;
+    }
     Ok(())
 }
 
-/// Changes the mode of a storage node. A removal works like a replaced store: all copies stop counting, and reports of the
-/// running process are refused. It deletes nothing, so a removed node can be made active again.
+/// Changes the mode of a storage node.
+///
+/// A removal works like a replaced store: all replicas stop counting, and reports from the running process are refused. It deletes nothing, so a removed node can be made active again.
 pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), MetadataError> {
     let SetNodeMode { node, mode, .. } = *command;
     let mut record = tx.node(node)?.ok_or(Refusal::UnknownNode)?;
+
+    // Before a drain or a removal, check that enough other nodes remain.
     if record.mode.stays() && !mode.stays() {
         let replication = tx.cluster()?.settings.replication;
         let others = query::all_nodes(&tx.state)?.into_iter().filter(|other| other.node != node && other.mode.stays());
         let others: Vec<Domains> = others.map(|other| other.location.domains()).collect();
         maintenance::check_left(replication, query::quorum(&tx.state, replication)?, &others, mode)?;
     }
+
     let joins_or_leaves = (record.mode == NodeMode::Removed) != (mode == NodeMode::Removed);
     match (record.mode, mode) {
         (NodeMode::Removed, NodeMode::Removed) => {}
@@ -163,6 +191,7 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
         }
         _ => {}
     }
+
     tx.put(NODES, node, &NodeRecord { mode, ..record });
     if joins_or_leaves { count_domains(tx) } else { Ok(()) }
 }
@@ -176,7 +205,9 @@ pub fn excused_members(view: &dyn StateReader, role: Role, now: ClusterTime) -> 
     Ok(excused.into_iter().filter(|(node, until)| node.role == role && *until > now).map(|(node, _)| node.id).collect())
 }
 
-/// Begins or ends the maintenance of metadata nodes and gateways, and returns all metadata nodes that are in maintenance.
+/// Begins or ends the maintenance of metadata nodes and gateways.
+///
+/// Returns all metadata nodes that are now in maintenance.
 pub fn excuse_members(tx: &mut Transaction<'_>, command: &ExcuseMembers) -> Result<Vec<NodeId>, MetadataError> {
     let mut excused = tx.get(EXCUSED_MEMBERS, ())?.unwrap_or_default();
     excused.0.extend(command.nodes.iter().map(|node| (*node, command.until)));
@@ -184,6 +215,7 @@ pub fn excuse_members(tx: &mut Transaction<'_>, command: &ExcuseMembers) -> Resu
     if excused.0.len() > CHANGED_MEMBERS_MAX {
         return Err(Refusal::TooLarge.into());
     }
+
     tx.put(EXCUSED_MEMBERS, (), &excused);
     Ok(excused.0.into_keys().filter(|node| node.role == Role::Metadata).map(|node| node.id).collect())
 }

@@ -1,4 +1,6 @@
-//! Records which key has made each credential, and on which host. Nothing is recorded before [`Behaviour::CredentialOrigins`].
+//! Records which key made each credential, and on which host.
+//!
+//! Nothing is recorded at format levels without [`Behaviour::CredentialOrigins`].
 
 use super::revocation::is_revoked;
 use crate::format::Behaviour;
@@ -20,11 +22,14 @@ pub fn set(tx: &mut Transaction<'_>, id: CredentialId, maker: Maker, made: WallT
     Ok(())
 }
 
-/// Records that the caller has made a credential. If the caller uses an access key, the maker of that key is recorded.
+/// Records the caller as the maker of a credential.
+///
+/// If the caller uses an access key, the maker of that key is recorded instead.
 pub fn set_to_caller(tx: &mut Transaction<'_>, id: CredentialId) -> Result<(), StateError> {
     if !tx.has(Behaviour::CredentialOrigins) {
         return Ok(());
     }
+
     let maker = match tx.request.credential.clone() {
         Some(CredentialId::Key(key)) => Maker::Key { key, name: tx.request.user.clone() },
         Some(other) => ORIGINS.get(&tx.state, other)?.map(|origin| origin.maker).unwrap_or_default(),
@@ -33,14 +38,14 @@ pub fn set_to_caller(tx: &mut Transaction<'_>, id: CredentialId) -> Result<(), S
     set(tx, id, maker, tx.request.received)
 }
 
-/// Deletes the origin of a credential that is deleted.
+/// Deletes the origin of a credential. Call it when the credential itself is deleted.
 pub fn delete(tx: &mut Transaction<'_>, id: CredentialId) {
     if tx.has(Behaviour::CredentialOrigins) {
         tx.delete(ORIGINS, id);
     }
 }
 
-/// Returns true if the key that has made a credential has ended, or its user is removed.
+/// Returns true if the key that made a credential is no longer valid, or its user is removed.
 pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool, StateError> {
     match ORIGINS.get(view, id)?.map(|origin| origin.maker) {
         Some(Maker::Key { key, name }) => Ok(has_key_ended(view, key)? || is_revoked(view, &Revoked::User(name))?),
@@ -48,11 +53,14 @@ pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool
     }
 }
 
-/// Returns true if a key is revoked, or has ended with the issuer that has certified it. See [`Maker::Issuer`].
+/// Returns true if a key, or the issuer recorded as its maker, is revoked.
+///
+/// See [`Maker::Issuer`].
 pub fn has_key_ended(view: &dyn StateReader, key: KeyId) -> Result<bool, StateError> {
     if is_revoked(view, &Revoked::Key(key))? {
         return Ok(true);
     }
+
     match ORIGINS.get(view, CredentialId::Key(key))?.map(|origin| origin.maker) {
         Some(Maker::Issuer(issuer)) => is_revoked(view, &Revoked::Key(issuer)),
         Some(Maker::Unknown | Maker::RecoveryKey | Maker::Key { .. }) | None => Ok(false),
@@ -67,10 +75,11 @@ pub fn set_own_host(tx: &mut Transaction<'_>, SetKeyHost { host }: &SetKeyHost) 
     } else if keys_made_on(&tx.state, host)?.len() >= HOST_USER_KEYS_MAX {
         return Err(Refusal::TooLarge.into());
     }
+
     Ok(set_host(tx, key, host)?)
 }
 
-/// Records the host of a user's key, unless it has one or is from before origins were recorded.
+/// Records the host of a user's key, unless the key already has a host or has no origin.
 pub fn set_host(tx: &mut Transaction<'_>, key: KeyId, host: &str) -> Result<(), StateError> {
     if let Some(origin) = ORIGINS.get(&tx.state, CredentialId::Key(key))?.filter(|origin| origin.host.is_none()) {
         tx.put(ORIGINS, CredentialId::Key(key), &OriginRecord { host: Some(host.to_owned()), ..origin });
@@ -79,7 +88,9 @@ pub fn set_host(tx: &mut Transaction<'_>, key: KeyId, host: &str) -> Result<(), 
     Ok(())
 }
 
-/// Removes a host from all origins, because its name can be reused. Returns the user keys that were made on it.
+/// Removes a host from all origins, because its name can be reused.
+///
+/// Returns the user keys that were made on it.
 pub fn forget_host(tx: &mut Transaction<'_>, host: &str) -> Result<Vec<KeyId>, StateError> {
     let keys = keys_made_on(&tx.state, host)?;
     for &key in &keys {

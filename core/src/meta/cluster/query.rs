@@ -11,7 +11,7 @@ use crate::time::ClusterTime;
 use crate::token::TokenSecret;
 use std::time::Duration;
 
-/// Returns the durable copies that a chunk with `replication` copies needs now for an acknowledgement.
+/// Returns the current write quorum for a chunk that should have `replication` replicas.
 pub fn quorum(view: &dyn StateReader, replication: u8) -> Result<WriteQuorum, StateError> {
     let settings = cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
     Ok(WriteQuorum::new(replication, counters(view)?.topology, &settings))
@@ -27,22 +27,22 @@ pub fn all_nodes(view: &dyn StateReader) -> Result<Vec<NodeRecord>, StateError> 
     Ok(NODES.range(..).rows(view, usize::MAX)?.into_iter().map(|(_, node)| node).collect())
 }
 
-/// Returns the cluster time of the state, which is the highest time of all applied log entries.
+/// Returns the state's cluster time: the highest time of all applied log entries.
 pub fn time(view: &dyn StateReader) -> Result<ClusterTime, StateError> {
     Ok(counters(view)?.time)
 }
 
-/// Returns the identity and the settings of the cluster, or `None` if the cluster is not initialised.
+/// Returns the cluster's identity and settings, or `None` if it is not initialised.
 pub fn cluster(view: &dyn StateReader) -> Result<Option<(ClusterIdentity, ClusterSettings)>, StateError> {
     Ok(CLUSTER.get(view, ())?.map(|record: ClusterRecord| (record.cluster, record.settings)))
 }
 
-/// Returns the secret from which the keys of storage nodes are derived, or `None` if the cluster is not initialised.
+/// Returns the secret that storage nodes' keys derive from, or `None` before initialisation.
 pub fn token_secret(view: &dyn StateReader) -> Result<Option<TokenSecret>, StateError> {
     Ok(SECRETS.get(view, ())?.map(|secrets| secrets.tokens))
 }
 
-/// Returns true if the leader has to write [`Tick`](crate::meta::Tick) commands while there are no other log entries.
+/// Returns true if an idle leader has to write [`Tick`](crate::meta::Tick) commands.
 ///
 /// Kept request results and open uploads expire by cluster time, so it must advance. Cluster time must also stay close to
 /// the leader's clock, so that a new request is never mistaken for an old retry.

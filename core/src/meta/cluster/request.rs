@@ -1,10 +1,10 @@
-//! Executes each request exactly once: keeps its result, and returns that to a retry.
+//! Executes each request exactly once: stores its result, and returns it again to a retry.
 //!
 //! A result is kept for [`REQUEST_KEPT_MS`] of cluster time. The oldest results are removed earlier if there are more
 //! than [`REQUESTS_KEPT_MAX`], or if they take more than [`REQUESTS_KEPT_BYTES_MAX`]. A retry whose result may have
 //! been removed is refused. A refusal is not kept, because it has changed nothing.
 //!
-//! A flood of large results would shorten that time until no request of any user is recent enough. So its author has to wait.
+//! A flood of large results could evict results so fast that the requests of all users count as too old. So a user with too many large results is refused as overloaded.
 
 use super::allotment;
 use crate::encoding;
@@ -22,14 +22,14 @@ use crate::time::ClusterTime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Records that a request was executed outside the state machine, such as a change of the Raft members.
+/// Records that a request, such as a change of Raft members, ran outside the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordRequest;
 
-/// The bytes of a kept result besides its fields, at most: its key, its version, and its row in the order of requests.
+/// The maximum storage overhead of a result: its key, its version and its `REQUEST_ORDER` row.
 const OVERHEAD_BYTES: u64 = 49;
 
-/// Returns the kept result of a request. If it was certainly not executed before, runs `execute` and keeps its result.
+/// Runs `execute` and stores its result, or returns the stored result if this is a retry.
 ///
 /// # Errors
 /// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer kept.
@@ -39,12 +39,13 @@ pub fn once<T: Serialize + DeserializeOwned>(
     key: RequestKey,
     execute: impl FnOnce(&mut Transaction<'_>) -> Result<T, MetadataError>,
 ) -> Result<T, MetadataError> {
-    if let Some(RequestRecord { user, result, level, .. }) = kept(tx, key)? {
+    if let Some(RequestRecord { user, result, level, .. }) = stored_result(tx, key)? {
         if user != tx.request.user {
             return Err(Refusal::Malformed.into());
         }
         return Ok(encoding::decode_at(*level, &result).map_err(|_| REQUESTS.damaged(key.id))?);
     }
+
     let outcome = execute(tx)?;
     let (result, level) = encoding::encode_at(tx.state.level, &outcome);
     let record = RequestRecord { at: tx.counters.time, user: tx.request.user.clone(), result, level: level.into() };
@@ -57,23 +58,26 @@ pub fn once<T: Serialize + DeserializeOwned>(
 /// # Errors
 /// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer kept.
 pub fn was_executed(view: &dyn StateReader, key: RequestKey) -> Result<bool, MetadataError> {
-    Ok(kept(&Transaction::open(view)?, key)?.is_some())
+    Ok(stored_result(&Transaction::open(view)?, key)?.is_some())
 }
 
-/// Changes nothing. The result is kept like that of every command with a request key.
+/// Does nothing itself: the command exists only so that [`once`] records its request key.
 pub fn record(_: &mut Transaction<'_>, _: &RecordRequest) -> Result<(), MetadataError> {
     Ok(())
 }
 
-fn kept(
+/// Returns a request's stored result, or `None` if the request was certainly not executed.
+fn stored_result(
     tx: &Transaction<'_>,
     RequestKey { id, first_tried, .. }: RequestKey,
 ) -> Result<Option<RequestRecord>, MetadataError> {
     if let Some(record) = tx.get(REQUESTS, id)? {
         return Ok(Some(record));
     }
+
+    // If the first try is this old, its result may have been evicted already.
     let counters = &tx.counters;
-    if is_over(counters.time, first_tried) || first_tried < counters.forgotten_before {
+    if has_expired(counters.time, first_tried) || first_tried < counters.forgotten_before {
         return Err(Refusal::OutcomeUnknown.into());
     }
     Ok(None)
@@ -81,15 +85,19 @@ fn kept(
 
 /// Keeps the result of a request, and removes the oldest results if there are too many.
 fn keep(tx: &mut Transaction<'_>, request: RequestId, record: &RequestRecord) -> Result<(), MetadataError> {
-    let (bytes, kept) = (kept_bytes(record), REQUEST_ORDER.bounds(&tx.state)?);
-    if kept.next - kept.first >= REQUESTS_KEPT_MAX {
+    let bytes = kept_bytes(record);
+    let bounds = REQUEST_ORDER.bounds(&tx.state)?;
+    if bounds.next - bounds.first >= REQUESTS_KEPT_MAX {
         forget_oldest(tx)?;
     }
+
     while let Some(oldest) = tx.counters.oldest_request
         && tx.counters.request_bytes + bytes > REQUESTS_KEPT_BYTES_MAX
     {
+        // A user with too many large results may not evict a young result to store another large one.
+        let is_oldest_young = tx.counters.time.0.saturating_sub(oldest.0) < YOUNG_RESULT_MS;
         if bytes > SMALL_RESULT_BYTES_MAX
-            && tx.counters.time.0.saturating_sub(oldest.0) < YOUNG_RESULT_MS
+            && is_oldest_young
             && !tx.request.is_privileged
             && allotment::of_caller(tx, Resource::LargeResultBytes)? > LARGE_RESULT_BYTES_ALLOWED
         {
@@ -97,6 +105,7 @@ fn keep(tx: &mut Transaction<'_>, request: RequestId, record: &RequestRecord) ->
         }
         forget_oldest(tx)?;
     }
+
     count_if_large(tx, record, 1)?;
     tx.put(REQUESTS, request, record);
     tx.counters.oldest_request.get_or_insert(record.at);
@@ -115,7 +124,7 @@ fn count_if_large(tx: &mut Transaction<'_>, record: &RequestRecord, sign: i64) -
 /// Removes some of the expired request results. This runs for every log entry.
 pub fn expire(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     for _ in 0..REQUESTS_EXPIRED_PER_ENTRY_MAX {
-        if !tx.counters.oldest_request.is_some_and(|oldest| is_over(tx.counters.time, oldest)) {
+        if !tx.counters.oldest_request.is_some_and(|oldest| has_expired(tx.counters.time, oldest)) {
             break;
         }
         forget_oldest(tx)?;
@@ -125,12 +134,14 @@ pub fn expire(tx: &mut Transaction<'_>) -> Result<(), StateError> {
 
 /// Removes the oldest request result. At least one must exist.
 fn forget_oldest(tx: &mut Transaction<'_>) -> Result<(), StateError> {
-    let kept = REQUEST_ORDER.bounds(&tx.state)?;
-    let (request, record) = numbered(tx, kept.first)?;
+    let bounds = REQUEST_ORDER.bounds(&tx.state)?;
+    let (request, record) = request_at(tx, bounds.first)?;
     tx.delete(REQUESTS, request);
     count_if_large(tx, &record, -1)?;
-    REQUEST_ORDER.pop(&mut tx.state, kept.first)?;
-    let next = (kept.first + 1 < kept.next).then(|| numbered(tx, kept.first + 1)).transpose()?;
+    REQUEST_ORDER.pop(&mut tx.state, bounds.first)?;
+
+    let next = if bounds.first + 1 < bounds.next { Some(request_at(tx, bounds.first + 1)?) } else { None };
+
     let counters = &mut tx.counters;
     counters.oldest_request = next.map(|(_, next)| next.at);
     counters.request_bytes = counters.request_bytes.saturating_sub(kept_bytes(&record));
@@ -138,12 +149,13 @@ fn forget_oldest(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     Ok(())
 }
 
-fn numbered(tx: &Transaction<'_>, number: u64) -> Result<(RequestId, RequestRecord), StateError> {
-    let request = REQUEST_ORDER.referred(&tx.state, number)?;
+/// Returns the request at a position in the order of execution, with its result.
+fn request_at(tx: &Transaction<'_>, position: u64) -> Result<(RequestId, RequestRecord), StateError> {
+    let request = REQUEST_ORDER.referred(&tx.state, position)?;
     Ok((request, REQUESTS.referred(&tx.state, request)?))
 }
 
-fn is_over(now: ClusterTime, since: ClusterTime) -> bool {
+fn has_expired(now: ClusterTime, since: ClusterTime) -> bool {
     now.0.saturating_sub(since.0) > REQUEST_KEPT_MS
 }
 

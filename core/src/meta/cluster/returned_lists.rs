@@ -1,7 +1,9 @@
-//! Tracks which storage nodes have reported their revocation lists. Two things wait for that.
+//! Tracks which storage nodes have reported their revocation lists.
 //!
-//! After a recovery, clients wait: only the storage nodes know what was revoked since the restored state was saved.
-//! After the lost key of a metadata node was replaced, its signatures count until no storage node needs them.
+//! The cluster waits for these reports in two cases:
+//!
+//! - After a recovery, it refuses clients, because only the storage nodes know what was revoked since the restored state was saved.
+//! - After a metadata node's lost key was replaced, the old key's signatures stay valid until no storage node needs them.
 
 use super::{event, query};
 use crate::format::Behaviour;
@@ -20,9 +22,9 @@ use std::collections::BTreeSet;
 pub struct RecordListReport {
     /// The node.
     pub node: NodeId,
-    /// Its incarnation. A recovery changes it, so a report to an earlier history does not count.
+    /// The node's incarnation. A recovery changes it, so reports from before the recovery are refused.
     pub incarnation: Incarnation,
-    /// The number of entries that the node has on its disk, with signatures of keys that are not revoked.
+    /// The number of entries that the node has saved with signatures from valid keys.
     pub saved: u64,
 }
 
@@ -37,12 +39,14 @@ impl RecordListReport {
     }
 }
 
+/// Executes [`RecordListReport`].
 pub fn record(tx: &mut Transaction<'_>, report: &RecordListReport) -> Result<(), MetadataError> {
     tx.reporter(report.node, report.incarnation)?;
     end_recovery_wait(tx, report.node)?;
     Ok(end_signer_wait(tx, report.node, report.saved)?)
 }
 
+/// Stops waiting for the lists of these nodes after a recovery, as an administrator requests.
 pub fn skip(
     tx: &mut Transaction<'_>,
     SkipRevocationLists { nodes }: &SkipRevocationLists,
@@ -63,7 +67,7 @@ pub fn forget_node(tx: &mut Transaction<'_>, node: NodeId) -> Result<(), StateEr
     end_signer_wait(tx, node, u64::MAX)
 }
 
-/// Stops waiting for a node's list after a recovery. Returns false if the cluster was not waiting for it.
+/// Stops waiting for a node's list after a recovery. Returns false if it was not awaited.
 fn end_recovery_wait(tx: &mut Transaction<'_>, node: NodeId) -> Result<bool, StateError> {
     let Some(mut recovery) = RECOVERY.get(&tx.state, ())? else { return Ok(false) };
     let was_awaited = recovery.awaited.remove(&node);
@@ -73,18 +77,22 @@ fn end_recovery_wait(tx: &mut Transaction<'_>, node: NodeId) -> Result<bool, Sta
     Ok(was_awaited)
 }
 
-fn end_signer_wait(tx: &mut Transaction<'_>, node: NodeId, saved: u64) -> Result<(), StateError> {
-    if let Some(mut signers) = REPLACED_SIGNERS.get(&tx.state, ())?.filter(|signers| saved >= signers.listed) {
+/// Notes that a node has saved `saved_entries` entries with valid signatures.
+///
+/// The signatures of replaced keys become invalid once all nodes have saved enough entries.
+fn end_signer_wait(tx: &mut Transaction<'_>, node: NodeId, saved_entries: u64) -> Result<(), StateError> {
+    if let Some(mut signers) = REPLACED_SIGNERS.get(&tx.state, ())?.filter(|signers| saved_entries >= signers.listed) {
         signers.awaited.remove(&node);
-        match signers.awaited.is_empty() {
-            true => tx.delete(REPLACED_SIGNERS, ()),
-            false => tx.put(REPLACED_SIGNERS, (), &signers),
+        if signers.awaited.is_empty() {
+            tx.delete(REPLACED_SIGNERS, ());
+        } else {
+            tx.put(REPLACED_SIGNERS, (), &signers);
         }
     }
     Ok(())
 }
 
-/// For a recovery at the time `at`: makes clients wait for the lists of all storage nodes.
+/// Records a recovery at time `at`, and makes clients wait for all storage nodes' lists.
 pub fn await_all(tx: &mut Transaction<'_>, at: WallTime) -> Result<(), StateError> {
     if tx.has(Behaviour::KeyAdmission) {
         let awaited = storage_nodes(&tx.state)?;
@@ -93,10 +101,10 @@ pub fn await_all(tx: &mut Transaction<'_>, at: WallTime) -> Result<(), StateErro
     Ok(())
 }
 
-/// Keeps the signatures of a just revoked key valid until all storage nodes have saved the list with other signatures.
+/// Keeps a revoked key's signatures valid until all storage nodes have a re-signed list.
 pub fn keep_signatures(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), StateError> {
-    let (mut keys, awaited) =
-        (REPLACED_SIGNERS.get(&tx.state, ())?.unwrap_or_default().keys, storage_nodes(&tx.state)?);
+    let mut keys = REPLACED_SIGNERS.get(&tx.state, ())?.unwrap_or_default().keys;
+    let awaited = storage_nodes(&tx.state)?;
     keys.insert(key);
     if !awaited.is_empty() {
         tx.put(REPLACED_SIGNERS, (), &ReplacedSigners { keys, listed: tx.counters.revocations, awaited });
@@ -104,6 +112,7 @@ pub fn keep_signatures(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), State
     Ok(())
 }
 
+/// Returns the ids of all storage nodes that are not removed.
 fn storage_nodes(view: &dyn StateReader) -> Result<BTreeSet<NodeId>, StateError> {
     Ok(query::all_nodes(view)?.iter().filter(|node| node.mode != NodeMode::Removed).map(|node| node.node).collect())
 }
@@ -121,14 +130,18 @@ pub fn awaited(view: &dyn StateReader) -> Result<Vec<NodeId>, StateError> {
     Ok(RECOVERY.get(view, ())?.into_iter().flat_map(|recovery| recovery.awaited).collect())
 }
 
-/// Fails while storage nodes may still return revocations that a recovery has lost, unless `sender` is the administrator of that recovery.
+/// Fails while storage nodes may still return revocations that a recovery has lost.
+///
+/// The recovery's administrator is exempt.
 ///
 /// # Errors
 /// [`Refusal::RevocationsAwaited`].
 pub fn check_lists_returned(view: &dyn StateReader, sender: Option<KeyId>) -> Result<(), MetadataError> {
     let Some(RecoveryRecord { admin, awaited, .. }) = RECOVERY.get(view, ())? else { return Ok(()) };
+    let is_recovery_admin = sender.is_some() && sender == admin;
+
     match awaited.first() {
-        Some(&first) if sender.is_none() || sender != admin => {
+        Some(&first) if !is_recovery_admin => {
             Err(Refusal::RevocationsAwaited { first, nodes: awaited.len() as u32 }.into())
         }
         _ => Ok(()),

@@ -1,8 +1,8 @@
-//! The revocation list: the users, keys and metadata nodes whose certificates the cluster refuses. It also has the revoked
-//! access keys and the withdrawn rights, so that a recovery does not bring them back.
+//! The revocation list: the users, keys and metadata nodes that the cluster refuses.
 //!
-//! The list only grows. So a node that has its first entries needs only the rest, and two lists can be merged in any order.
-//! Removed storage nodes are not in it: their records bar them.
+//! It also has the revoked access keys and the withdrawn rights, so that a recovery does not bring them back.
+//!
+//! The list only grows. So a node with a prefix of the list needs only the rest, and two lists can be merged in any order. Removed storage nodes are not listed, because their node records already bar them.
 
 use super::{issuer, origin};
 use crate::format::{Behaviour, FormatLevel};
@@ -33,7 +33,7 @@ pub struct RecordRevocations {
 /// Adds an entry to the list. Returns false if the list has it already.
 ///
 /// # Errors
-/// [`Refusal::OwnAccess`] for the name of the caller, and [`Refusal::TooManyRevocations`].
+/// [`Refusal::OwnAccess`] if the caller revokes its own name. [`Refusal::TooManyRevocations`].
 pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, MetadataError> {
     if matches!(revoked, Revoked::User(name) if *name == tx.request.user) {
         return Err(Refusal::OwnAccess.into());
@@ -41,6 +41,7 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
     if is_revoked(&tx.state, revoked)? {
         return Ok(false);
     }
+
     let number = tx.counters.revocations;
     if number >= REVOCATIONS_MAX {
         return Err(Refusal::TooManyRevocations.into());
@@ -48,6 +49,8 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
     tx.put(REVOCATIONS, number, revoked);
     tx.put(REVOKED, revoked.clone(), &());
     tx.counters.revocations += 1;
+
+    // A revoked key no longer waits for admission.
     if let Revoked::Key(key) = *revoked
         && tx.has(Behaviour::KeyAdmission)
         && WAITING_KEYS.contains(&tx.state, key)?
@@ -55,10 +58,13 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
         tx.delete(WAITING_KEYS, key);
         origin::delete(tx, CredentialId::Key(key));
     }
+
     Ok(true)
 }
 
-/// Adds the entry for an access key or for rights that are deleted, if the list has room for it.
+/// Lists a deleted access key or withdrawn rights, so that a recovery cannot restore them.
+///
+/// Does nothing once the list has [`USER_REVOCATIONS_MAX`] entries.
 pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(), MetadataError> {
     if tx.has(Behaviour::AllCredentialsRevoked) && tx.counters.revocations < USER_REVOCATIONS_MAX {
         revoke(tx, deleted)?;
@@ -66,7 +72,9 @@ pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(
     Ok(())
 }
 
-/// Revokes a key, unless that could leave no admin. Of two admins who revoke each other at once, one remains.
+/// Revokes a key, unless it is the sender's own key or the current issuer's.
+///
+/// If two admins revoke each other at once, the second request fails, so one admin remains.
 pub fn revoke_key(tx: &mut Transaction<'_>, command: &CheckedRevokeKey) -> Result<bool, MetadataError> {
     let CheckedRevokeKey { key, sender } = *command;
     if is_revoked(&tx.state, &Revoked::Key(sender))? {
@@ -77,6 +85,7 @@ pub fn revoke_key(tx: &mut Transaction<'_>, command: &CheckedRevokeKey) -> Resul
     } else if issuer::issuers(&tx.state)?.last().is_some_and(|issuer| issuer.id == key) {
         return Err(JoinRefusal::IssuerInUse.into());
     }
+
     revoke(tx, &Revoked::Key(key))
 }
 
@@ -87,7 +96,14 @@ pub fn record(tx: &mut Transaction<'_>, command: &RecordRevocations) -> Result<u
             issuer::expose(tx, *node)?;
         }
     }
-    command.entries.iter().map(|revoked| revoke(tx, revoked).map(u64::from)).sum()
+
+    let mut new_entries = 0;
+    for entry in &command.entries {
+        if revoke(tx, entry)? {
+            new_entries += 1;
+        }
+    }
+    Ok(new_entries)
 }
 
 /// Returns true if the list has this entry.
@@ -98,7 +114,7 @@ pub fn is_revoked(view: &dyn StateReader, revoked: &Revoked) -> Result<bool, Sta
     REVOKED.contains(view, revoked.clone())
 }
 
-/// Returns up to [`REVOCATIONS_PAGE_MAX`] entries that follow the `first` oldest ones.
+/// Returns up to [`REVOCATIONS_PAGE_MAX`] entries, starting at position `first`.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -107,7 +123,9 @@ pub fn revocations(view: &dyn StateReader, first: u64) -> Result<Vec<Revoked>, S
     Ok(rows.into_iter().map(|(_, revoked)| revoked).collect())
 }
 
-/// Like [`revocations`], as if the list had only the entries that a build of this format level can decode.
+/// Like [`revocations`], but ignores entries that a build of this format level cannot decode.
+///
+/// Ignored entries do not count towards the position `first`.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -115,15 +133,24 @@ pub fn revocations_up_to(view: &dyn StateReader, level: FormatLevel, first: u64)
     if level.has(Behaviour::AllCredentialsRevoked) {
         return revocations(view, first);
     }
-    let (mut rows, mut skipped, mut page) = (REVOCATIONS.range(..).scan(), 0, Vec::new());
+
+    let mut rows = REVOCATIONS.range(..).scan();
+    let mut skipped = 0;
+    let mut page = Vec::new();
+
     while page.len() < REVOCATIONS_PAGE_MAX
         && let Some((_, revoked)) = rows.next(view)?
     {
-        match revoked.level() <= level {
-            true if skipped < first => skipped += 1,
-            true => page.push(revoked),
-            false => {}
+        if revoked.level() > level {
+            continue;
+        }
+
+        if skipped < first {
+            skipped += 1;
+        } else {
+            page.push(revoked);
         }
     }
+
     Ok(page)
 }

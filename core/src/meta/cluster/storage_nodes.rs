@@ -1,4 +1,4 @@
-//! The registered storage nodes, to be kept in memory: nearly every request of a client needs some of them.
+//! An in-memory cache of the registered storage nodes, which nearly every request needs.
 
 use super::query;
 use crate::host::DescribedNodes;
@@ -11,7 +11,7 @@ use crate::model::NodeMode;
 use crate::token::{StoreKey, TokenSecret};
 use std::collections::BTreeMap;
 
-/// All storage nodes that are registered in a metadata state, their keys, and what the services of their machines have described.
+/// All registered storage nodes, with their keys and the descriptions that their hosts sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageNodes {
     records: BTreeMap<NodeId, NodeRecord>,
@@ -30,14 +30,17 @@ impl StorageNodes {
     pub fn read(view: &dyn StateReader) -> Result<StorageNodes, StateError> {
         let nodes = query::all_nodes(view)?;
         let domains: BTreeMap<_, _> = nodes.iter().map(|record| (record.node, record.location.domains())).collect();
-        let staying = nodes.iter().filter(|record| record.mode.stays()).map(|record| domains[&record.node]);
-        let staying_hosts = DomainKind::Host.count(&staying.collect::<Vec<_>>());
+        let staying_domains = nodes.iter().filter(|record| record.mode.stays()).map(|record| domains[&record.node]);
+        let staying_hosts = DomainKind::Host.count(&staying_domains.collect::<Vec<_>>());
+
         let secret = query::token_secret(view)?;
         let key = |&NodeRecord { node, store, mode, .. }| {
-            // A removed node gets a key that it does not know, so that it cannot prove copies any more.
-            Some((node, secret?.key(node, if mode == NodeMode::Removed { StoreId(!store.0) } else { store })))
+            // Derive a removed node's key from a wrong store id, so that its proofs of replicas fail.
+            let store = if mode == NodeMode::Removed { StoreId(!store.0) } else { store };
+            Some((node, secret?.key(node, store)))
         };
         let keys = nodes.iter().filter_map(key).collect();
+
         let records = nodes.into_iter().map(|record| (record.node, record)).collect();
         Ok(StorageNodes {
             records,
@@ -66,7 +69,7 @@ impl StorageNodes {
         self.records.values().filter(|record| record.mode != NodeMode::Removed)
     }
 
-    /// Returns the nodes of all roles that the services of machines have described.
+    /// Returns the nodes of all roles, as their hosts have described them.
     #[must_use]
     pub fn described(&self) -> &DescribedNodes {
         &self.described
@@ -78,25 +81,26 @@ impl StorageNodes {
         self.domains.get(&node).copied().unwrap_or_default()
     }
 
-    /// Returns the nodes that stay in the cluster, with their failure domains.
+    /// Returns the nodes that are neither draining nor removed, with their failure domains.
     pub fn staying(&self) -> impl Iterator<Item = (NodeId, Domains)> {
         self.iter().filter(|record| record.mode.stays()).map(|record| (record.node, self.domains(record.node)))
     }
 
-    /// Returns the number of hosts of the nodes that stay in the cluster.
+    /// Returns the number of hosts with a node that is neither draining nor removed.
     #[must_use]
     pub fn staying_hosts(&self) -> usize {
         self.staying_hosts
     }
 
-    /// Returns the key with which metadata leaders sign what clients bring back to them, or `None` if the cluster is not
-    /// initialised.
+    /// Returns the key with which leaders sign data that clients later send back.
+    ///
+    /// Returns `None` if the cluster is not initialised.
     #[must_use]
     pub fn leader_key(&self) -> Option<StoreKey> {
         self.leader_key
     }
 
-    /// Returns the key of a storage node with its current data directory, or `None` if the node has never registered.
+    /// Returns the key for a node's current store, or `None` if the node has never registered.
     #[must_use]
     pub fn key(&self, node: NodeId) -> Option<StoreKey> {
         self.keys.get(&node).copied()

@@ -1,4 +1,4 @@
-//! The format level of the cluster. Nothing in `meta` knows the levels of the build that runs it.
+//! The cluster's format level. No code in `meta` depends on the levels its own build supports.
 
 use super::query;
 use crate::build::Build;
@@ -10,7 +10,7 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{NodeMode, RaiseLevel};
 use crate::refusal::Refusal;
 
-/// Returns the format level of the cluster. It is the first one until the cluster is initialised.
+/// Returns the cluster's format level, or the first level before initialisation.
 ///
 /// # Errors
 /// The state cannot be read.
@@ -26,15 +26,20 @@ pub fn check_build(node: NodeName, build: Build, level: FormatLevel) -> Result<(
     build.levels.check(level).map_err(|unsupported| Refusal::LevelUnsupported { node, unsupported })
 }
 
-/// Raises the level if the last build of every storage node supports it. The leader has asked the metadata nodes.
+/// Raises the format level, if the last registered build of every storage node supports it.
+///
+/// The leader has already checked the metadata nodes. Returns false if the cluster has reached the level already.
 pub fn raise(tx: &mut Transaction<'_>, command: &RaiseLevel) -> Result<bool, MetadataError> {
-    let (cluster, level) = (tx.cluster()?, command.level);
+    let cluster = tx.cluster()?;
+    let level = command.level;
     if level <= cluster.level {
         return Ok(false);
     }
+
     for node in query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed) {
         check_build(NodeName::storage(node.node), node.build, level)?;
     }
+
     tx.state.level = level;
     tx.put(CLUSTER, (), &ClusterRecord { level, ..cluster });
     Ok(true)

@@ -1,4 +1,4 @@
-//! Decides whether an upload gets storage nodes, by the quotas above its target and the limits of its user.
+//! Admits uploads, based on the quotas above their targets and the limits of their users.
 
 use super::upload;
 use crate::format::Behaviour;
@@ -13,7 +13,7 @@ use crate::meta::table::{MetadataError, StateReader};
 use crate::meta::tree::path;
 use crate::model::{Mirror, UploadTarget};
 
-/// Whose quotas an upload counts against.
+/// The directories whose quotas an upload counts against, and its credit in those quotas.
 pub struct ChargedTarget {
     /// The marked directories above the target.
     pub marked: MarkedDirectories,
@@ -24,14 +24,16 @@ pub struct ChargedTarget {
 impl ChargedTarget {
     /// Looks up the target of an upload. It must exist, as [`upload::copies`] checks.
     pub fn find(view: &dyn StateReader, target: &UploadTarget) -> Result<ChargedTarget, MetadataError> {
-        let mut charged = ChargedTarget::find_marked(view, target)?;
+        let mut charged_target = ChargedTarget::find_marked(view, target)?;
+
         // Give unlimited credit in a mirror's target during a round. Only the round can upload there, and its quotas are checked at its end.
         if mirrors_above(view, target)?.iter().any(|(_, mirror)| mirror.session().is_some()) {
-            charged.credit = Amount { bytes: u64::MAX.into(), files: u64::MAX.into() };
+            charged_target.credit = Amount { bytes: u64::MAX.into(), files: u64::MAX.into() };
         }
-        Ok(charged)
+        Ok(charged_target)
     }
 
+    /// Like [`ChargedTarget::find`], but ignores mirrors.
     fn find_marked(view: &dyn StateReader, target: &UploadTarget) -> Result<ChargedTarget, MetadataError> {
         let of_file = |id: InodeId| {
             let file = inodes::referred(view, id)?;
@@ -39,10 +41,11 @@ impl ChargedTarget {
             let credit = if is_charged { Amount::file(file.stored_bytes()) } else { Amount::default() };
             Ok::<_, MetadataError>(ChargedTarget { marked: mark::of_inode(view, id, &file)?, credit })
         };
+
         match target {
             UploadTarget::Inode(id) => {
                 let mut target = of_file(*id)?;
-                // Add the lowest quota to the credit: an overwrite needs no room, whatever other uploads have reserved. The commit checks the quota.
+                // Add the lowest quota to the credit: an overwrite needs no free space, whatever other uploads have reserved. The commit checks the quota.
                 if target.credit.bytes > 0 && upgrade::format_level(view)?.has(Behaviour::ChargesData) {
                     target.credit.bytes += i128::from(quota::lowest_bytes(view, &target.marked)?.unwrap_or(0));
                 }
@@ -59,10 +62,11 @@ impl ChargedTarget {
                 }
             },
             UploadTarget::Create(path) | UploadTarget::Replace(path) => {
-                let (directory, present) = path::occupant(view, path)?;
-                let present = present.map(|file| inodes::referred(view, file)).transpose()?;
-                // A file with other names keeps its bytes.
-                let credit = present.map(|file| {
+                let (directory, occupant) = path::occupant(view, path)?;
+                let old_file = occupant.map(|file| inodes::referred(view, file)).transpose()?;
+
+                // Credit the old file's bytes only if no other hard link keeps them.
+                let credit = old_file.map(|file| {
                     Amount::file(if file.links() == 1 { file.stored_bytes() - file.unused_bytes() } else { 0 })
                 });
                 Ok(ChargedTarget { marked: mark::above(view, directory)?, credit: credit.unwrap_or_default() })
@@ -77,10 +81,13 @@ impl ChargedTarget {
     }
 }
 
-/// Fails if the target of an upload is read-only, unless `user` runs the round of a mirror there.
+/// Fails if an upload's target is read-only, unless `user` is running a mirror round there.
 pub fn check_writable(view: &dyn StateReader, target: &UploadTarget, user: &str) -> Result<(), MetadataError> {
     for (_, mirror) in mirrors_above(view, target)? {
-        let session = mirror.session().map(|session| SESSIONS.get(view, session)).transpose()?.flatten();
+        let session = match mirror.session() {
+            Some(id) => SESSIONS.get(view, id)?,
+            None => None,
+        };
         if session.is_none_or(|session| session.user != user) {
             mirror.check_writable()?;
         }
@@ -88,22 +95,32 @@ pub fn check_writable(view: &dyn StateReader, target: &UploadTarget, user: &str)
     Ok(())
 }
 
+/// Returns the mirrored directories that contain an upload's target, the nearest first.
 fn mirrors_above(view: &dyn StateReader, target: &UploadTarget) -> Result<Vec<(InodeId, Mirror)>, MetadataError> {
+    if *query::counters(view)?.mirrors == 0 {
+        return Ok(Vec::new());
+    }
+
     let directory = match target {
-        _ if *query::counters(view)?.mirrors == 0 => None,
         UploadTarget::Nameless(_) => None,
         UploadTarget::Inode(id) => inodes::get(view, *id)?.and_then(|file| Some(file.first_link()?.directory)),
         UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
             Some(path::last_directory(view, path)?)
         }
     };
-    Ok(directory.map(|directory| fence::mirrors_above(view, directory)).transpose()?.unwrap_or_default())
+
+    let Some(directory) = directory else { return Ok(Vec::new()) };
+    Ok(fence::mirrors_above(view, directory)?)
 }
 
-/// Records the reports of an upload, and assigns storage nodes to one of its groups. A new group has to be admitted.
+/// Records an upload's reports, and assigns storage nodes to one of its groups.
+///
+/// A new group must fit the quotas and the user's limits.
 pub fn place_group(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<Allocation, MetadataError> {
-    let is_new = request.group.0 >= allocation::find_open(&tx.state, request.blob, request.nonce)?.1.groups;
+    let (_, open) = allocation::find_open(&tx.state, request.blob, request.nonce)?;
+    let is_new = request.group.0 >= open.groups;
     let allocation = allocation::allocate(tx, request)?;
+
     if is_new {
         quota::settle(tx)?;
         quota::check_trash(&tx.state, &upload::read(&tx.state, request.blob)?.upload.marked, 1)?;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// A commit as it is in the log.
 pub type CheckedCommit = Commit<CheckedUpload>;
 
-/// The bytes of a commit, after the leader has checked and removed the proofs of their copies.
+/// A commit's upload, after the leader has checked and removed the proofs of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckedUpload {
     /// An open upload.

@@ -1,4 +1,4 @@
-//! Makes the version that a commit gives to its file, from its upload, its ranges and its base.
+//! Builds a file's new version from a commit's upload, ranges and base revision.
 
 use super::checked::CheckedCommit;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
@@ -16,15 +16,16 @@ use crate::range::FileSpan;
 use crate::refusal::Refusal;
 use rangemap::RangeSet;
 
-/// What a commit adds to a file.
+/// The content that a commit writes to a file.
 pub struct NewContent<'c> {
     pub commit: &'c CheckedCommit,
     number: CommitNumber,
+    /// The uploaded blob, if the commit has one.
     blob: Option<BlobRecord>,
-    /// The extents of the ranges of the commit, in file order.
+    /// The extents for the commit's ranges, in file order.
     added: Vec<ExtentRecord>,
     /// The number of extents that the commit may still read from its base.
-    room: usize,
+    row_budget: usize,
 }
 
 /// The version of a file after a commit.
@@ -34,28 +35,31 @@ pub struct NewVersion {
     pub crowded: Vec<FileSpan>,
 }
 
-/// The file that gets a version, and the redundancy that it asks for.
-type Owner = (InodeId, Redundancy);
-
 impl<'c> NewContent<'c> {
-    /// Fails unless the ranges are in order, within the file, and use all bytes of the blob.
+    /// Draws a commit number, and converts the commit's ranges into extents.
+    ///
+    /// Fails unless the ranges are in order, lie within the file, and use all bytes of the blob.
     pub fn new(
         tx: &mut Transaction<'_>,
         commit: &'c CheckedCommit,
         blob: Option<(BlobNumber, BlobRecord)>,
     ) -> Result<NewContent<'c>, MetadataError> {
-        let (number, (uploaded, blob)) = (tx.draw_commit(), blob.unzip());
-        let mut content = NewContent { commit, number, blob, added: Vec::new(), room: COMMIT_EXTENTS_MAX };
+        let number = tx.draw_commit();
+        let (blob_number, blob) = blob.unzip();
+        let mut content = NewContent { commit, number, blob, added: Vec::new(), row_budget: COMMIT_EXTENTS_MAX };
         let base = if commit.copies_ranges() { content.base(tx)? } else { None };
-        let (mut next, mut from) = (0, 0);
+
+        let mut previous_end = 0;
+        let mut blob_offset = 0;
         for &EditedRange { span, source } in &commit.ranges {
-            let fits = |end: &u64| span.offset >= next && span.length > 0 && *end <= commit.size;
-            next = span.offset.checked_add(span.length).filter(fits).ok_or(Refusal::InconsistentCommit)?;
+            let fits = |end: &u64| span.offset >= previous_end && span.length > 0 && *end <= commit.size;
+            previous_end = span.offset.checked_add(span.length).filter(fits).ok_or(Refusal::InconsistentCommit)?;
+
             match source {
                 RangeSource::Upload => {
-                    let blob = uploaded.ok_or(Refusal::InconsistentCommit)?;
-                    content.added.push(ExtentRecord { span, blob, from, commit: number });
-                    from += span.length;
+                    let blob = blob_number.ok_or(Refusal::InconsistentCommit)?;
+                    content.added.push(ExtentRecord { span, blob, from: blob_offset, commit: number });
+                    blob_offset += span.length;
                 }
                 RangeSource::Hole => {}
                 RangeSource::Base(offset) => {
@@ -63,23 +67,24 @@ impl<'c> NewContent<'c> {
                 }
             }
         }
-        if from != content.blob.as_ref().and_then(BlobRecord::length).unwrap_or(0) {
+
+        if blob_offset != content.blob.as_ref().and_then(BlobRecord::length).unwrap_or(0) {
             return Err(Refusal::InconsistentCommit.into());
         }
         Ok(content)
     }
 
-    /// Adds the extents that put the bytes of the base from `offset` on at `to`.
+    /// Adds extents that fill `destination` with the base's bytes, starting at `offset`.
     fn copy(
         &mut self,
         tx: &Transaction<'_>,
         base: &FoundVersion,
         offset: u64,
-        to: FileSpan,
+        destination: FileSpan,
     ) -> Result<(), MetadataError> {
-        let end = offset.checked_add(to.length).ok_or(Refusal::InconsistentCommit)?;
-        for extent in extent::all(&tx.state, base, (offset..end).into(), &mut self.room)? {
-            let span = FileSpan { offset: to.offset + (extent.span.offset - offset), ..extent.span };
+        let end = offset.checked_add(destination.length).ok_or(Refusal::InconsistentCommit)?;
+        for extent in extent::all(&tx.state, base, (offset..end).into(), &mut self.row_budget)? {
+            let span = FileSpan { offset: destination.offset + (extent.span.offset - offset), ..extent.span };
             self.added.push(ExtentRecord { span, commit: self.number, ..extent });
         }
         Ok(())
@@ -97,56 +102,69 @@ impl<'c> NewContent<'c> {
         base.undone.is_none() && base.version.size == self.commit.size && self.commit.ranges.iter().all(is_in_place)
     }
 
-    /// Returns the digests of the base, if they are also those of the result.
+    /// Returns the base's digests if the commit is an exact copy of the base.
     fn copied_digests(&self, base: Option<&FoundVersion>) -> Option<Digests> {
         base.filter(|base| self.is_whole_copy(base))?.version.object.as_ref()?.digests.clone()
     }
 
-    /// Returns the number of copies of the upload, if there is one.
+    /// Returns the replication of the uploaded blob, if there is one.
     pub fn uploaded_copies(&self) -> Option<u8> {
         self.blob.as_ref().map(BlobRecord::copies)
     }
 
-    /// Finds the base, if there is one. Fails with [`Refusal::NotFound`] if it can no longer be read.
+    /// Finds the base revision, if any. Fails with [`Refusal::NotFound`] if it is no longer readable.
     pub fn base(&self, tx: &Transaction<'_>) -> Result<Option<FoundVersion>, MetadataError> {
         let Some(base) = self.commit.base else { return Ok(None) };
         Ok(Some(version::find(&tx.state, Some(tx.counters.time), base)?.ok_or(Refusal::NotFound)?))
     }
 
-    /// Writes a new version: the ranges, and what they leave of the base.
+    /// Writes a new version from the commit's ranges, and fills the gaps from the base.
     pub fn replace(
         &self,
         tx: &mut Transaction<'_>,
-        (inode, wanted): Owner,
+        inode: InodeId,
+        redundancy: Redundancy,
         base: Option<&FoundVersion>,
     ) -> Result<NewVersion, MetadataError> {
-        let (number, size, mut extents) = (self.number, self.commit.size, self.added.clone());
+        let number = self.number;
+        let size = self.commit.size;
+
+        let mut extents = self.added.clone();
         if let Some(base) = base {
-            let known = extent::all(&tx.state, base, (0..size).into(), &mut { self.room })?;
-            let edited: RangeSet<u64> = self.commit.ranges.iter().map(|range| range.span.range()).collect();
-            for gap in edited.gaps(&(0..size)) {
-                extents.extend(extent::within(&known, gap.into()).map(|kept| ExtentRecord { commit: number, ..kept }));
+            let mut row_budget = self.row_budget;
+            let base_extents = extent::all(&tx.state, base, (0..size).into(), &mut row_budget)?;
+            let edited_ranges: RangeSet<u64> = self.commit.ranges.iter().map(|range| range.span.range()).collect();
+            for gap in edited_ranges.gaps(&(0..size)) {
+                extents.extend(
+                    extent::within(&base_extents, gap.into()).map(|part| ExtentRecord { commit: number, ..part }),
+                );
             }
         }
+
         let id = VersionId { inode, created: number };
         let EditedLayout { layout, crowded } = match extents[..] {
+            // A file that is exactly one whole blob needs no extent rows.
             [ExtentRecord { span, blob, .. }]
                 if span.length == size && BLOBS.referred(&tx.state, blob)?.length() == Some(size) =>
             {
-                uses::add(tx, [blob].into(), id, wanted)?;
+                uses::add(tx, [blob].into(), id, redundancy)?;
                 EditedLayout { layout: VersionLayout::Whole(blob), crowded: Vec::new() }
             }
             _ => {
                 let mut editor = ExtentEditor::create(id);
-                extents.into_iter().try_for_each(|extent| editor.insert(tx, extent))?;
-                editor.finish(tx, wanted)?
+                for extent in extents {
+                    editor.insert(tx, extent)?;
+                }
+                editor.finish(tx, redundancy)?
             }
         };
+
         let chunk_size = match layout {
-            // Readers of a whole blob use this size. The blob may be that of a part, or any one of the base.
+            // Readers of a whole blob rely on this size. Look it up, because the blob may come from a part or from the base.
             VersionLayout::Whole(blob) => Some(BLOBS.referred(&tx.state, blob)?.chunk_size),
             _ => self.blob.as_ref().map(|blob| blob.chunk_size).or(base.map(|base| base.version.chunk_size)),
         };
+
         let version = VersionRecord {
             layout,
             created: number,
@@ -155,7 +173,7 @@ impl<'c> NewContent<'c> {
             stored_at: tx.counters.time,
             object: self
                 .copied_digests(base)
-                .map(|it| Box::new(ObjectRecord { digests: Some(it), ..ObjectRecord::default() })),
+                .map(|digests| Box::new(ObjectRecord { digests: Some(digests), ..ObjectRecord::default() })),
             user: tx.request.user.clone(),
             size,
             chunk_size: chunk_size.unwrap_or_default(),
@@ -163,11 +181,12 @@ impl<'c> NewContent<'c> {
         Ok(NewVersion { version, crowded })
     }
 
-    /// Writes the ranges into the current version: where they say, or for an append after its end.
+    /// Writes the ranges into the current version. An append shifts them to the end of the file.
     pub fn add(
         &self,
         tx: &mut Transaction<'_>,
-        (inode, wanted): Owner,
+        inode: InodeId,
+        redundancy: Redundancy,
         current: &VersionRecord,
     ) -> Result<NewVersion, MetadataError> {
         let start = if self.commit.mode == CommitMode::Append { current.size } else { 0 };
@@ -176,29 +195,37 @@ impl<'c> NewContent<'c> {
         if self.commit.ranges.is_empty() && size == current.size {
             return Ok(NewVersion { version: current.clone(), crowded: Vec::new() });
         }
-        let moved = |span: FileSpan| FileSpan { offset: start + span.offset, ..span };
+
+        let shift = |span: FileSpan| FileSpan { offset: start + span.offset, ..span };
         let mut editor = ExtentEditor::open(tx, current.id(inode), current, self.number)?;
-        let edited = self.commit.ranges.iter().map(|range| moved(range.span));
-        let truncated = FileSpan::from(size..current.size);
-        for span in edited.chain([truncated]).filter_map(|span| span.overlap((0..current.size).into())) {
+
+        // Cut out the bytes that the commit overwrites or truncates.
+        let edited_spans = self.commit.ranges.iter().map(|range| shift(range.span));
+        let truncated_span = FileSpan::from(size..current.size);
+        for span in edited_spans.chain([truncated_span]).filter_map(|span| span.overlap((0..current.size).into())) {
             editor.cut(tx, span)?;
         }
-        self.added
-            .iter()
-            .try_for_each(|extent| editor.insert(tx, ExtentRecord { span: moved(extent.span), ..*extent }))?;
+
+        for extent in &self.added {
+            editor.insert(tx, ExtentRecord { span: shift(extent.span), ..*extent })?;
+        }
         editor.check_ranges(tx)?;
-        let EditedLayout { layout, crowded } = editor.finish(tx, wanted)?;
-        let (committed_at, user) = (tx.request.time, tx.request.user.clone());
-        let (commit, stored_at) = (self.number, tx.counters.time);
+        let EditedLayout { layout, crowded } = editor.finish(tx, redundancy)?;
+
+        let committed_at = tx.request.time;
+        let user = tx.request.user.clone();
+        let commit = self.number;
+        let stored_at = tx.counters.time;
         let version = VersionRecord { commit, committed_at, stored_at, user, size, layout, object: None, ..*current };
         Ok(NewVersion { version, crowded })
     }
 
-    /// Writes the ranges into the current version, but only where it still has the bytes of the base.
+    /// Writes the ranges into the current version, except where it has changed since the base.
     pub fn merge(
         &self,
         tx: &mut Transaction<'_>,
-        (inode, wanted): Owner,
+        inode: InodeId,
+        redundancy: Redundancy,
         current: &VersionRecord,
     ) -> Result<NewVersion, MetadataError> {
         let base = self.commit.base.map(|base| version::find(&tx.state, Some(tx.counters.time), base)).transpose()?;
@@ -206,38 +233,52 @@ impl<'c> NewContent<'c> {
         if base.undone.is_none() && self.commit.size != current.size {
             return Err(Refusal::InconsistentCommit.into());
         }
+
         let (Some(first), Some(last)) = (self.added.first(), self.added.last()) else {
             return Ok(NewVersion { version: current.clone(), crowded: Vec::new() });
         };
-        let (merged, mut room) = (FileSpan::from(first.span.offset..last.span.end()), self.room);
-        let read = extent::all(&tx.state, &base, merged, &mut room)?;
-        let present = extent::all(&tx.state, &FoundVersion { undone: None, ..base }, merged, &mut room)?;
-        let mut changed = differences(&read, &present);
-        changed.extend((current.size < merged.end()).then(|| current.size..merged.end()));
+
+        // Find the bytes that were overwritten or truncated since the client read the base.
+        let merged_span = FileSpan::from(first.span.offset..last.span.end());
+        let mut row_budget = self.row_budget;
+        let base_extents = extent::all(&tx.state, &base, merged_span, &mut row_budget)?;
+        let current_extents =
+            extent::all(&tx.state, &FoundVersion { undone: None, ..base }, merged_span, &mut row_budget)?;
+        let mut changed_ranges = differences(&base_extents, &current_extents);
+        if current.size < merged_span.end() {
+            changed_ranges.insert(current.size..merged_span.end());
+        }
 
         let mut editor = ExtentEditor::open(tx, current.id(inode), current, self.number)?;
         for extent in &self.added {
-            for part in changed.gaps(&extent.span.range()).filter_map(|gap| extent.within(gap.into())) {
+            for part in changed_ranges.gaps(&extent.span.range()).filter_map(|gap| extent.within(gap.into())) {
                 editor.cut(tx, part.span)?;
                 editor.insert(tx, part)?;
             }
-            // No revision has these bytes. They go the way of displaced ones, so the blob is freed even if nothing of it is used.
+
+            // Record the outdated parts as displaced, although no revision has them. This frees the blob later, even if none of it is used.
             for unused in
-                changed.overlapping(extent.span.range()).filter_map(|range| extent.within(range.clone().into()))
+                changed_ranges.overlapping(extent.span.range()).filter_map(|range| extent.within(range.clone().into()))
             {
                 editor.displace(tx, unused);
             }
         }
-        let EditedLayout { layout, crowded } = editor.finish(tx, wanted)?;
+
+        let EditedLayout { layout, crowded } = editor.finish(tx, redundancy)?;
         Ok(NewVersion { version: VersionRecord { layout, ..current.clone() }, crowded })
     }
 }
 
-/// Returns the offsets at which two lists of extents do not refer to the same byte of the same blob, unless both have a hole.
+/// Returns the file offsets at which two lists of extents differ.
+///
+/// They agree where both refer to the same byte of the same blob, or both have a hole.
 fn differences(first: &[ExtentRecord], second: &[ExtentRecord]) -> RangeSet<u64> {
-    let mut bounds: Vec<u64> = first.iter().chain(second).flat_map(|it| [it.span.offset, it.span.end()]).collect();
+    // Split the file at every extent boundary, and compare the sources of each part.
+    let mut bounds: Vec<u64> =
+        first.iter().chain(second).flat_map(|extent| [extent.span.offset, extent.span.end()]).collect();
     bounds.sort_unstable();
     bounds.dedup();
+
     let parts = bounds.windows(2).map(|pair| FileSpan::from(pair[0]..pair[1]));
     let source = |extents, part| extent::within(extents, part).next().map(|extent| (extent.blob, extent.from));
     parts.filter(|part| source(first, *part) != source(second, *part)).map(FileSpan::range).collect()

@@ -1,4 +1,4 @@
-//! Creates the file of a commit: with a name, without one, as an object, or as a part of a multipart upload.
+//! Creates a commit's new file: a named or nameless file, an object, or a multipart part.
 
 use super::checked::CheckedUpload;
 use super::new_content::{NewContent, NewVersion};
@@ -27,29 +27,29 @@ use crate::refusal::Refusal;
 
 /// The permissions of a new object whose directory has none.
 const OBJECT_MODE: u32 = 0o644;
-/// The largest checksum is a SHA-256.
+/// The length of the largest checksum, a SHA-256.
 const CHECKSUM_BYTES_MAX: usize = 32;
 
 /// Where a new file goes.
 #[derive(Clone, Copy)]
 pub enum NewPlace<'c> {
-    /// It gets a name, from the file that has it, if any.
+    /// The file gets this path, and replaces the given file if there is one.
     Name(&'c FilePath, Option<InodeId>),
-    /// It has no name, and expires soon.
+    /// The file has no name, and expires soon.
     Nameless,
-    /// It is a part. The caller writes its row.
+    /// The file is a part of a multipart upload. The caller writes its row in `PARTS`.
     Part,
 }
 
 /// A file that a commit creates.
 pub struct NewFile<'c> {
     pub inode: NewInode,
-    /// The last directory on its path that exists, or the one that a file without a name belongs to.
+    /// The deepest existing directory on the file's path, or the directory of a nameless file.
     pub directory: InodeId,
     pub place: NewPlace<'c>,
-    /// Its digests. If absent, a whole copy has those of its source.
+    /// The file's digests. If absent, an exact copy takes the digests of its source.
     pub digests: Option<&'c Digests>,
-    /// What it gets as an object. If absent, a copy has the extended attributes of its source.
+    /// The file's S3 properties. If absent, a copy takes the extended attributes of its source.
     pub properties: Option<&'c ObjectProperties>,
     /// The multipart upload that creates it, and the number of its parts.
     pub upload: Option<(MultipartId, u16)>,
@@ -72,49 +72,61 @@ impl CreatedFile {
 }
 
 impl<'c> NewFile<'c> {
-    /// Returns a file that has nothing of an object.
+    /// Returns a file without S3 digests or properties.
     pub fn plain(inode: NewInode, directory: InodeId, place: NewPlace<'c>) -> NewFile<'c> {
         NewFile { inode, directory, place, digests: None, properties: None, upload: None }
     }
 
+    /// Writes the file's version and inode, and links the file into its place.
     pub fn create(self, tx: &mut Transaction<'_>, content: &NewContent<'_>) -> Result<CreatedFile, MetadataError> {
-        let (base, directory) = (content.base(tx)?, self.directory);
+        let base = content.base(tx)?;
+        let directory = self.directory;
         let is_listed = !matches!(self.place, NewPlace::Nameless);
         let redundancy = Redundancy::Copies(copies(tx, content, base.as_ref(), &self.inode, directory, is_listed)?);
         let id = reservation::use_id(tx, self.inode.id)?;
-        let NewVersion { mut version, crowded } = content.replace(tx, (id, redundancy), base.as_ref())?;
+
+        let NewVersion { mut version, crowded } = content.replace(tx, id, redundancy, base.as_ref())?;
         let mut object = ObjectRecord { upload: self.upload, ..*version.object.take().unwrap_or_default() };
-        object.digests = self.digests.map(checked).transpose()?.or(object.digests);
-        let (stated, origin) = self.stated_facts(tx, content, base.as_ref())?;
-        let file_type = stated.attributes.file_type;
-        let marked =
+        if let Some(digests) = self.digests {
+            check_digests(digests)?;
+            object.digests = Some(digests.clone());
+        }
+
+        let (stated_facts, origin) = self.stated_facts(tx, content, base.as_ref())?;
+        let file_type = stated_facts.attributes.file_type;
+        let marked_directories =
             |tx: &Transaction<'_>| mark::of_inode(&tx.state, directory, &inodes::referred(&tx.state, directory)?);
+
         let (place, mut facts) = match self.place {
             NewPlace::Nameless => {
-                let item = TrashRecord::new(TrashItem::Entry(EntryTarget::File(id)), marked(tx)?);
-                (
-                    InodePlace::Trash(trash::add(tx, Retention::Brief, &item)),
-                    stated.complete(tx, origin, directory, None)?,
-                )
+                // A nameless file starts in the trash, so that it expires unless it gets a name.
+                let item = TrashRecord::new(TrashItem::Entry(EntryTarget::File(id)), marked_directories(tx)?);
+                let trash_key = trash::add(tx, Retention::Brief, &item);
+                (InodePlace::Trash(trash_key), stated_facts.complete(tx, origin, directory, None)?)
             }
-            NewPlace::Part => (InodePlace::Kept(marked(tx)?), stated),
+            NewPlace::Part => (InodePlace::Kept(marked_directories(tx)?), stated_facts),
             NewPlace::Name(path, replaced) => {
                 let link = Link { directory, component: path.name.base().into() };
                 let unlink =
                     |id| removal::unlink(tx, &link, EntryTarget::File(id), RemovalReason::Replaced, path.parents);
                 let replaced = replaced.map(unlink).transpose()?;
+
                 let first = entries::add(tx, path, EntryTarget::File(id), None)?;
                 self.begin_version(tx, &first, file_type, &mut object)?;
-                let facts = stated.complete(tx, origin, first.directory, replaced.as_ref())?;
+                let facts = stated_facts.complete(tx, origin, first.directory, replaced.as_ref())?;
                 (InodePlace::Linked { first, count: 1 }, facts)
             }
         };
-        version.object = (object != ObjectRecord::default()).then(|| Box::new(object));
+
+        if object != ObjectRecord::default() {
+            version.object = Some(Box::new(object));
+        }
         facts::check_size(tx, &facts.extended)?;
         if self.properties.is_some() && matches!(self.place, NewPlace::Name(..)) {
             facts.attributes.mode.get_or_insert(OBJECT_MODE.into());
         }
-        let body = version::set(tx, id, None, (version, redundancy), false)?;
+
+        let body = version::set(tx, id, None, version, redundancy, false)?;
         let Facts { attributes, extended } = facts;
         let record = InodeRecord { attributes, changed: tx.request.time, extended, place, body, named: None.into() };
         inodes::put(tx, id, &record)?;
@@ -129,13 +141,19 @@ impl<'c> NewFile<'c> {
         content: &NewContent<'_>,
         base: Option<&FoundVersion>,
     ) -> Result<(Facts, Origin), MetadataError> {
-        let (commit, is_whole) = (content.commit, base.is_some_and(|base| content.is_whole_copy(base)));
+        let commit = content.commit;
+        let is_whole = base.is_some_and(|base| content.is_whole_copy(base));
         let mut facts = Facts::stated(commit.attributes.apply(self.inode.attributes));
+
         // An object takes the attributes of its base only if it is a whole copy of the base.
         let is_copy = self.properties.is_none()
             || is_whole && matches!(self.place, NewPlace::Name(..)) && tx.has(Behaviour::CommonFacts);
-        let source = commit.base.filter(|_| is_copy).map(|base| facts_of(tx, base)).transpose()?.flatten();
+        let source = match commit.base {
+            Some(revision) if is_copy => facts_of(tx, revision)?,
+            _ => None,
+        };
         let origin = if source.is_some() { Origin::Copy } else { Origin::File };
+
         match (self.properties, source) {
             (None, None) => {}
             (None, Some(source)) => {
@@ -146,18 +164,19 @@ impl<'c> NewFile<'c> {
             }
             (Some(properties), source) => {
                 if let Some(Facts { attributes, mut extended }) = source {
-                    (facts.attributes.mode, facts.attributes.owner) =
-                        (attributes.mode.map(|mode| mode.without_set_id()), attributes.owner);
+                    facts.attributes.mode = attributes.mode.map(|mode| mode.without_set_id());
+                    facts.attributes.owner = attributes.owner;
                     extended.0.retain(|name, _| !name.starts_with(S3_ATTRIBUTES));
                     facts.extended = extended;
                 }
                 facts.extended.0.extend(properties.extended.0.clone());
             }
         }
+
         Ok((facts, origin))
     }
 
-    /// Makes the file the latest version of its key, with its lock, if its name is in a bucket with versioning.
+    /// Starts a new S3 version with its object lock, if the file is in a bucket with versioning.
     fn begin_version(
         &self,
         tx: &mut Transaction<'_>,
@@ -170,7 +189,13 @@ impl<'c> NewFile<'c> {
             let key = versioning::key_of(bucket, &description::whole_name(&tx.state, link)?, file_type);
             object.has_id = versioning::begin(tx, bucket, &key.ok_or(BucketRefusal::Sealed)?)?;
         }
-        retention::start(tx, object, bucket.as_ref(), self.properties.map(|it| it.lock).unwrap_or_default())
+
+        retention::start(
+            tx,
+            object,
+            bucket.as_ref(),
+            self.properties.map(|properties| properties.lock).unwrap_or_default(),
+        )
     }
 }
 
@@ -180,57 +205,68 @@ fn facts_of(tx: &Transaction<'_>, revision: Revision) -> Result<Option<Facts>, M
         Some(past) => Some(past.record),
         None => tx.get(INODES, revision.inode)?,
     };
-    let is_current = file.as_ref().and_then(InodeRecord::version).is_some_and(|it| it.commit == revision.commit);
+
+    let is_current =
+        file.as_ref().and_then(InodeRecord::version).is_some_and(|version| version.commit == revision.commit);
     let old = if is_current { None } else { version::find_old(&tx.state, Some(tx.counters.time), revision)? };
-    let then = old.and_then(|old| Some(Facts { attributes: old.attributes, extended: old.extended.0? }));
-    Ok(then.or(file.map(|InodeRecord { attributes, extended, .. }| Facts { attributes, extended })))
+    let old_facts = old.and_then(|old| Some(Facts { attributes: old.attributes, extended: old.extended.0? }));
+    Ok(old_facts.or(file.map(|InodeRecord { attributes, extended, .. }| Facts { attributes, extended })))
 }
 
-/// Creates an object. `upload` is as in [`NewFile`].
+/// Creates an S3 object. See [`NewFile::upload`] for `upload`.
 pub fn create_object(
     tx: &mut Transaction<'_>,
     content: &NewContent<'_>,
     NewObject { key, condition, digests, properties }: &NewObject,
     upload: Option<(MultipartId, u16)>,
 ) -> Result<Committed, MetadataError> {
-    let (bucket, path) = (bucket::existing(&tx.state, key.bucket)?, key.path());
+    let bucket = bucket::existing(&tx.state, key.bucket)?;
+    let path = key.path();
     object::check_write(&tx.state, key, condition)?;
     let (directory, replaced) = path::occupant(&tx.state, &path)?;
+
     let mut attributes = FileAttributes::from(tx.request.time);
     if !tx.has(Behaviour::CommonFacts) {
         attributes.mode = Some(OBJECT_MODE.into());
         attributes.owner = inodes::referred(&tx.state, key.bucket)?.attributes.owner;
     }
+
     let inode = attributes.into();
-    let (place, digests, properties) = (NewPlace::Name(&path, replaced), digests.as_ref(), Some(properties));
-    let created = NewFile { inode, directory, place, digests, properties, upload }.create(tx, content)?;
-    let stored =
-        FoundObject { is_latest: true, row: None, inode: Some((created.id, created.record.clone())), moved: None }
+    let place = NewPlace::Name(&path, replaced);
+    let digests = digests.as_ref();
+    let properties = Some(properties);
+    let new_file = NewFile { inode, directory, place, digests, properties, upload }.create(tx, content)?;
+
+    let stored_object =
+        FoundObject { is_latest: true, row: None, inode: Some((new_file.id, new_file.record.clone())), moved: None }
             .stored(&bucket)?;
-    let committed = created.committed(Some(&key.name))?;
-    // The caller has sent them, and the result is kept for its retries.
+    let committed = new_file.committed(Some(&key.name))?;
+    // Omit the extended attributes: the caller already has them, and the result is stored for retries.
     let file = FileInfo { extended: ExtendedAttributes::default(), ..committed.file };
-    Ok(Committed { file, object: Some(stored), ..committed })
+    Ok(Committed { file, object: Some(stored_object), ..committed })
 }
 
-fn checked(digests: &Digests) -> Result<Digests, Refusal> {
+/// Fails if the checksum is longer than any supported kind.
+fn check_digests(digests: &Digests) -> Result<(), Refusal> {
     let is_short = digests.checksum.as_ref().is_none_or(|checksum| checksum.value.len() <= CHECKSUM_BYTES_MAX);
-    if is_short { Ok(digests.clone()) } else { Err(Refusal::Malformed) }
+    if is_short { Ok(()) } else { Err(Refusal::Malformed) }
 }
 
-/// Fails if a file is in the trash, and would not fit into its quotas. The trash does not count against them, so a file could
-/// otherwise grow there without a limit.
+/// Fails if a file is in the trash, and would not fit into its quotas.
+///
+/// The trash does not count against quotas, so a file could otherwise grow there without limit.
 pub fn check_nameless(tx: &mut Transaction<'_>, id: InodeId, file: &InodeRecord) -> Result<(), MetadataError> {
     if !matches!(file.place, InodePlace::Trash(_)) {
         return Ok(());
     }
-    // This gives back the reservation of the upload.
+
+    // Write the usage first, to release the upload's reservation.
     quota::settle(tx)?;
     let marked = mark::of_inode(&tx.state, id, file)?;
     quota::check_space(&tx.state, &marked, Amount::file(file.stored_bytes()), Amount::default())
 }
 
-/// Returns the number of copies of a new file. See [`NewInode::replication`].
+/// Returns the number of replicas of a new file. See [`NewInode::replication`].
 fn copies(
     tx: &Transaction<'_>,
     content: &NewContent<'_>,
@@ -240,25 +276,31 @@ fn copies(
     is_listed: bool,
 ) -> Result<u8, MetadataError> {
     let inherited = || replication::inherited(&tx.state, directory);
-    let (uploaded, copied) = (content.uploaded_copies(), base.map(|base| base.redundancy.copies()));
+    let upload_copies = content.uploaded_copies();
+    let base_copies = base.map(|base| base.redundancy.copies());
+
     if !tx.request.is_privileged && new.replication.is_none() {
-        // The upload may have been opened elsewhere. Only a manager can give a file another number than that of its directory.
+        // Only a caller with the manage right may deviate from the directory's replication. Check here, because the upload may have been opened for another directory.
         let inherited = inherited()?;
         let is_manager = || -> Result<bool, StateError> {
             let parent = inodes::referred(&tx.state, directory)?;
             Ok(Requester::of(tx)?.at_first_name(&tx.state, directory, &parent)?.has(Right::Manage))
         };
-        if uploaded.into_iter().chain(copied).all(|copies| copies == inherited) || !is_manager()? {
+        if upload_copies.into_iter().chain(base_copies).all(|copies| copies == inherited) || !is_manager()? {
             return Ok(inherited);
         }
     }
-    // The number of an open upload was checked when it was opened. That of a small one comes from the client.
+
+    // An open upload's replication was checked when it was opened. A small upload's replication comes from the client.
     let is_checked =
         matches!(content.commit.upload, Some(CheckedUpload::Open(_))) || content.commit.mode == CommitMode::Append;
-    match (new.replication.or(uploaded.filter(|_| base.is_none())), is_listed, uploaded.max(copied)) {
-        (Some(asked), ..) if Some(asked) == uploaded && (is_checked || !is_listed) => Ok(asked),
-        (Some(asked), ..) => replication::allowed(&tx.state, Some(asked), inherited()?),
-        (None, false, Some(known)) => Ok(known),
-        (None, _, known) => Ok(inherited()?.max(known.unwrap_or(0))),
+    let requested_copies = if base.is_none() { new.replication.or(upload_copies) } else { new.replication };
+    let existing_copies = upload_copies.max(base_copies);
+
+    match (requested_copies, existing_copies) {
+        (Some(count), _) if Some(count) == upload_copies && (is_checked || !is_listed) => Ok(count),
+        (Some(count), _) => replication::allowed(&tx.state, Some(count), inherited()?),
+        (None, Some(count)) if !is_listed => Ok(count),
+        (None, _) => Ok(inherited()?.max(existing_copies.unwrap_or(0))),
     }
 }

@@ -1,4 +1,4 @@
-//! Lists open uploads by file name, so that users can find those that are in progress or were interrupted.
+//! Lists open uploads by file name, so that users can find running and interrupted uploads.
 
 use super::upload;
 use super::upload::UploadRecords;
@@ -14,7 +14,7 @@ use crate::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{ListUploads, OpenUpload, UploadList};
 use std::cmp::Reverse;
 
-/// Returns one page of the open uploads whose file names start with the requested prefix, and that `requester` may see.
+/// Returns one page of the open uploads with the requested prefix that `requester` may see.
 pub fn list_uploads(
     view: &dyn StateReader,
     requester: &Requester,
@@ -24,11 +24,13 @@ pub fn list_uploads(
     if request.prefix.len() > NAME_BYTES_MAX {
         return Ok(page);
     }
+
     let now = query::time(view)?;
     let after = request.after.as_ref().map(|(name, blob)| (NameBytes::from(name), Reverse(*blob)));
-    let mut room = PageBudget::new(request.limit);
+    let mut budget = PageBudget::new(request.limit);
     let first = (request.prefix.clone(), Reverse(BlobNumber(u64::MAX)));
     let mut uploads = OPEN_UPLOADS.range(first..).after_key(after).scan();
+
     while let Some(((name, Reverse(blob)), ())) = uploads.next(view)?
         && name.starts_with(&request.prefix)
     {
@@ -36,12 +38,14 @@ pub fn list_uploads(
         if !requester.below(view, &records.upload.marked)?.has(Right::List) {
             continue;
         }
-        page.more = !room.take(name.len());
+
+        page.more = !budget.take(name.len());
         if page.more {
             break;
         }
         page.uploads.push(open_upload(records, now));
     }
+
     Ok(page)
 }
 

@@ -1,7 +1,6 @@
 //! Resumes interrupted uploads: a new run of the client takes over the open upload of an earlier run.
 //!
-//! An upload matches if it has the same user, and the requested name, source size, modification time, chunk size and number of copies. The new run
-//! exchanges the nonce (random id) of the upload, so that all further requests of the earlier run are refused.
+//! An upload matches if it has the same user, name, source size, modification time, chunk size and replication. The new run replaces the upload's nonce (random id), so that all further requests from the earlier run are refused.
 
 use super::upload;
 use super::upload::UploadRecords;
@@ -24,17 +23,17 @@ use serde::{Deserialize, Serialize};
 pub struct TakeOverUpload {
     /// The new random id of the upload.
     pub nonce: UploadNonce,
-    /// What the bytes are meant for.
+    /// The file that the upload will be committed to.
     pub target: UploadTarget,
     /// The size of the source file in bytes.
     pub size: u64,
-    /// The modification time of the source file. It replaces that of the earlier run.
+    /// The modification time of the source file. It replaces the time from the earlier run.
     pub source_time: FileTime,
     /// True if the modification time can differ, because the client compares all uploaded bytes with the source file.
     pub compared: bool,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The number of copies of each chunk; that of the target if absent.
+    /// The number of replicas of each chunk. Defaults to the target's replication.
     pub replication: Option<u8>,
 }
 
@@ -45,12 +44,14 @@ impl From<ResumeUpload> for TakeOverUpload {
     }
 }
 
-/// The progress of one group of an open upload, like [`crate::wire::metadata::UploadGroup`] but without addresses.
+/// The progress of one group of an open upload.
+///
+/// Like [`crate::wire::metadata::UploadGroup`], but without addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenGroup {
     /// The storage nodes that are currently assigned to the group.
     pub allocation: Allocation,
-    /// The chunks of the group that have enough copies for an acknowledged write.
+    /// The chunks of the group that have enough replicas for an acknowledged write.
     pub chunks: Vec<RecordedChunk>,
 }
 
@@ -62,24 +63,30 @@ enum UploadMatch {
     Fits(Box<UploadRecords>),
 }
 
-/// Takes over the newest open upload that matches the request, if there is one. The upload gets the nonce (random id)
-/// of the request, so that its previous owner can no longer change it.
+/// Takes over the newest open upload that matches the request, if there is one.
+///
+/// The upload gets the request's nonce (random id), so that its previous owner can no longer change it.
 pub fn resume(tx: &mut Transaction<'_>, request: &TakeOverUpload) -> Result<FoundUpload, MetadataError> {
-    let found = match search(&tx.state, &tx.request.user, request)? {
-        UploadMatch::Settled(found) => return Ok(found),
-        UploadMatch::Fits(found) => *found,
+    let records = match search(&tx.state, &tx.request.user, request)? {
+        UploadMatch::Settled(reply) => return Ok(reply),
+        UploadMatch::Fits(records) => *records,
     };
-    let (answer, UploadRecords { upload, blob, open }) = (resumed(&found), found);
+    let reply = resumed(&records);
+
+    // Uploads are keyed by nonce, so take the record out and write it under the new one.
+    let UploadRecords { upload, blob, open } = records;
     charge::take(tx, open.nonce)?;
     let upload = UploadRecord { source_time: Some(request.source_time), ..upload };
-    let (number, open) = (upload.blob, OpenBlob { nonce: request.nonce, progress: tx.counters.time, ..open });
+    let number = upload.blob;
+    let open = OpenBlob { nonce: request.nonce, progress: tx.counters.time, ..open };
     charge::put(tx, upload, &open, blob.chunk_size)?;
     tx.put(BLOBS, number, &BlobRecord { state: BlobState::Open(open), ..blob });
-    Ok(answer)
+    Ok(reply)
 }
 
-/// Returns the result of [`TakeOverUpload`] if the request changes nothing. Returns `None` if there is an upload to take
-/// over, so that the leader has to write the command to the log.
+/// Returns the result of [`TakeOverUpload`] if the request changes nothing.
+///
+/// Returns `None` if there is an upload to take over. The leader must then write the command to the log.
 ///
 /// # Errors
 /// Fails if the command would be refused in the current state.
@@ -88,9 +95,10 @@ pub fn resumption_state(
     user: &str,
     request: &TakeOverUpload,
 ) -> Result<Option<FoundUpload>, MetadataError> {
-    Ok(if let UploadMatch::Settled(found) = search(view, user, request)? { Some(found) } else { None })
+    Ok(if let UploadMatch::Settled(reply) = search(view, user, request)? { Some(reply) } else { None })
 }
 
+/// Builds the reply for an upload that the client can resume.
 fn resumed(UploadRecords { upload, blob, open }: &UploadRecords) -> FoundUpload {
     FoundUpload::Resumed(ResumedUpload {
         blob: upload.blob,
@@ -102,23 +110,27 @@ fn resumed(UploadRecords { upload, blob, open }: &UploadRecords) -> FoundUpload 
 
 /// Finds the newest open upload of `user` that matches the request.
 fn search(view: &dyn StateReader, user: &str, request: &TakeOverUpload) -> Result<UploadMatch, MetadataError> {
-    if let Some(ours) = UPLOADS.get(view, request.nonce)? {
-        return Ok(UploadMatch::Settled(resumed(&upload::read(view, ours.blob)?)));
+    // An earlier try of this request may have taken the upload over already.
+    if let Some(own_upload) = UPLOADS.get(view, request.nonce)? {
+        return Ok(UploadMatch::Settled(resumed(&upload::read(view, own_upload.blob)?)));
     }
+
     let replication = upload::copies(view, &request.target, request.replication)?;
-    let mut newest = None;
+    let mut newest_difference = None;
     for blob in upload::of_name(view, &upload::whole_name(view, &request.target)?, RESUME_CANDIDATES_MAX)? {
-        let found = upload::read(view, blob)?;
-        // Another client may still be appending or editing.
-        if found.upload.source_time.is_none() || found.upload.user != user {
+        let candidate = upload::read(view, blob)?;
+        // Skip other users' uploads, and uploads without a source file: their client may still be appending or editing.
+        if candidate.upload.source_time.is_none() || candidate.upload.user != user {
             continue;
         }
-        match difference(request, replication, &found) {
-            None => return Ok(UploadMatch::Fits(Box::new(found))),
-            Some(difference) => newest = newest.or(Some(difference)),
+
+        match difference(request, replication, &candidate) {
+            None => return Ok(UploadMatch::Fits(Box::new(candidate))),
+            Some(difference) => newest_difference = newest_difference.or(Some(difference)),
         }
     }
-    Ok(UploadMatch::Settled(newest.map_or(FoundUpload::Nothing, FoundUpload::Other)))
+
+    Ok(UploadMatch::Settled(newest_difference.map_or(FoundUpload::Nothing, FoundUpload::Other)))
 }
 
 /// Returns the first difference between an open upload and the request, or `None` if they match.
@@ -140,8 +152,9 @@ fn difference(
     }
 }
 
-/// Returns the progress of an open upload, for consecutive groups of chunks. Chunks with too few copies are left out,
-/// because the client must send them again.
+/// Returns the progress of an open upload, for consecutive groups of chunks.
+///
+/// Chunks with too few replicas are left out, because the client must send them again.
 ///
 /// # Errors
 /// [`UploadGone`](crate::refusal::Refusal::UploadGone) if the caller does not own the upload.
@@ -155,6 +168,7 @@ pub fn locate_upload(view: &dyn StateReader, request: &LocateUpload) -> Result<V
         .collect()
 }
 
+/// Returns a group's placement, and its chunks that have a write quorum.
 fn open_group(
     view: &dyn StateReader,
     number: BlobNumber,
@@ -163,6 +177,7 @@ fn open_group(
     generations: &mut StoreGenerations,
 ) -> Result<OpenGroup, MetadataError> {
     let group = GROUPS.referred(view, (number, index))?;
+
     let mut chunks = Vec::new();
     for slot in generations.safe(view, &group, record.copies())?.slots() {
         let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((number, index)))?;
@@ -171,7 +186,8 @@ fn open_group(
         let length = record.chunk_length(index);
         chunks.push(RecordedChunk { index, epoch: placement.epoch, length, checksum });
     }
+
     let nodes = generations.present(view, &group)?;
-    let allocation = Allocation { nodes, ..allocation::allocation(view, (number, record), index, &group)? };
+    let allocation = Allocation { nodes, ..allocation::allocation(view, number, record, index, &group)? };
     Ok(OpenGroup { allocation, chunks })
 }

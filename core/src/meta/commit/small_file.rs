@@ -8,8 +8,7 @@
 //!
 //! Until then, storage nodes may have a chunk that metadata does not know. They keep it while its number is reserved.
 //!
-//! If a commit is refused because the time is over or a copy is lost, this is so for ever. Then no other try of it can succeed,
-//! and the client may upload the bytes in the usual way.
+//! A refusal for an expired permit or a lost replica is final. No other try of that commit can succeed, so the client may fall back to a normal upload.
 
 use super::admission::ChargedTarget;
 use super::checked::CheckedCommit;
@@ -43,28 +42,29 @@ pub struct ReserveIds {
     pub random: u64,
 }
 
-/// A small blob whose chunk is durable, as the leader has checked it.
+/// A small blob whose chunk the leader has verified to be durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SmallBlob {
     /// The id of the blob. The leader has reserved its number.
     pub blob: BlobId,
-    /// Until when it can be committed, in cluster time.
+    /// The deadline for committing the blob, in cluster time.
     pub until: ClusterTime,
     /// The chunk size of the file.
     pub chunk_size: ChunkSize,
-    /// The number of copies that the chunk should have.
+    /// The number of replicas that the chunk should have.
     pub replication: u8,
     /// The storage nodes to which the chunk was sent, as registered when the leader checked the proofs.
     pub nodes: Vec<PlacedNode>,
-    /// The only chunk, and those nodes that have proved to the leader that they have it.
+    /// The only chunk, with the nodes that have proved that they hold it.
     pub chunk: ChunkReport,
 }
 
 /// The position of the only chunk.
 const CHUNK: ChunkIndex = ChunkIndex(0);
 
-/// Returns the storage nodes that the leader has chosen for the chunk of a small file. They accept no larger chunks than that
-/// of a small file.
+/// Returns the allocation for a small file's chunk on the nodes that the leader has chosen.
+///
+/// Its chunk size is capped at [`SMALL_FILE_BYTES_MAX`], so that the nodes accept no larger chunk.
 #[must_use]
 pub fn small_file_placement(
     blob: BlobId,
@@ -81,44 +81,50 @@ pub fn reserve(tx: &mut Transaction<'_>, _: &ReserveIds) -> Result<ReservedIds, 
     let counters = &mut tx.counters;
     let next = BlobNumber(counters.next_blob.0 + RESERVED_IDS);
     let ids = std::mem::replace(&mut counters.next_blob, next)..next;
-    let reserved = ReservedIds { ids, until: counters.time.plus(Duration::from_millis(RESERVED_IDS_MS)) };
+    let reservation = ReservedIds { ids, until: counters.time.plus(Duration::from_millis(RESERVED_IDS_MS)) };
+
+    // Keep the unexpired reservations, but drop the oldest if there are too many.
     let mut ranges: Vec<ReservedIds> = counters.reserved_now().cloned().collect();
     if ranges.len() >= RESERVED_RANGES_MAX {
         ranges.remove(0);
     }
-    ranges.push(reserved.clone());
+    ranges.push(reservation.clone());
     counters.reserved = ranges;
-    Ok(reserved)
+    Ok(reservation)
 }
 
-/// Returns the record of the only chunk. Fails if its copies do not count, or are too few.
-fn group(
+/// Builds the group record of a small blob. Fails if its replicas are too few or no longer count.
+fn build_group(
     tx: &Transaction<'_>,
     nodes: &[PlacedNode],
     replication: u8,
-    (chunk, chunk_size): (&ChunkReport, ChunkSize),
+    chunk: &ChunkReport,
+    chunk_size: ChunkSize,
 ) -> Result<GroupRecord, MetadataError> {
     let length_max = chunk_size.bytes().min(SMALL_FILE_BYTES_MAX);
     if chunk.index != CHUNK || chunk.length == 0 || chunk.length > length_max {
         return Err(Refusal::BadReport.into());
     }
+
     let holders: BTreeSet<NodeId> = chunk.holders.iter().copied().collect();
     if holders.len() < usize::from(tx.counters.topology.write_copies(replication)) {
         return Err(Refusal::CopiesLost.into());
     }
+
     let ids: Vec<NodeId> = nodes.iter().map(|placed| placed.node).collect();
     let mut group = GroupRecord::new(Epoch::FIRST, allocation::place(tx, &ids, replication)?);
-    let placed = group.current().select(holders).ok_or(Refusal::BadReport)?;
+    let placed_holders = group.current().select(holders).ok_or(Refusal::BadReport)?;
     // A node may have registered with another data directory since the leader checked its proof.
-    if !placed.iter().all(|holder| nodes.contains(holder)) {
+    if !placed_holders.iter().all(|holder| nodes.contains(holder)) {
         return Err(Refusal::CopiesLost.into());
     }
+
     group.put_chunk(CHUNK.slot(), chunk.checksum);
-    group.add_holders(CHUNK.slot(), &placed);
+    group.add_holders(CHUNK.slot(), &placed_holders);
     Ok(group)
 }
 
-/// Returns the number of copies of a small blob, and the durable ones that its write needs.
+/// Returns the replication and the write quorum for a small blob.
 ///
 /// # Errors
 /// Fails if a commit to the target would fail now.
@@ -128,43 +134,49 @@ pub fn preparation_state(view: &dyn StateReader, request: &PrepareBlob) -> Resul
     Ok((replication, query::quorum(view, replication)?))
 }
 
-/// Checks that the leader has given out what a client brings back, and that the reported copies are proved and are the write
-/// quorum that it has signed. If not, the result names no copies, and the commit is refused unless an earlier try was executed.
-/// `client` is the name in the certificate of the client.
+/// Checks the signed placement and the proofs that a client sends with a small file's commit.
+///
+/// If a proof is invalid, or the replicas do not meet the signed write quorum, the result names no holders. The commit is then refused, unless an earlier try was executed. `client` is the name in the client's certificate.
 ///
 /// # Errors
-/// [`Refusal::TokenInvalid`] if the leader has not signed this for this client, [`Refusal::Malformed`]. Also fails if `nodes`
-/// is outdated.
+/// [`Refusal::TokenInvalid`] if the leader has not signed the placement for this client. [`Refusal::Malformed`]. Also fails if `nodes` is outdated.
 pub fn confirm_small_file(nodes: &StorageNodes, client: &str, upload: SmallUpload) -> Result<SmallBlob, Refusal> {
     let SmallUpload { prepared: PreparedBlob { replication, placement, permit }, chunk_size, mut chunk } = upload;
     let key = nodes.leader_key().ok_or(Refusal::Unavailable)?;
-    // Whether its time is over is decided when the entry is applied, after all earlier tries.
+    // Check only the signature here. Expiry is checked when the log entry is applied, after all earlier tries.
     key.check(&placement.permission(client), &permit, ClusterTime(0))?;
-    let placed = placement.nodes.iter().map(|address| {
+
+    let placed_nodes = placement.nodes.iter().map(|address| {
         let generation = nodes.get(address.node).ok_or(Refusal::Malformed)?.generation;
         Ok(PlacedNode { node: address.node, generation })
     });
-    let placed = placed.collect::<Result<_, Refusal>>()?;
+    let placed_nodes = placed_nodes.collect::<Result<_, Refusal>>()?;
+
     let id = ChunkId { blob: placement.blob, index: CHUNK };
     let proofs = std::mem::take(&mut chunk.proofs);
     let is_proved = |(holder, proof): (&NodeId, &CopyProof)| {
         nodes.key(*holder).and_then(|key| key.proved_length(id, placement.epoch, chunk.checksum, proof))
             == Some(chunk.length)
     };
-    // The quorum of the cluster can change. The signed one gives each try of the request the same result.
+
+    // Use the signed quorum, so that every try gets the same result even if the cluster's quorum changes.
     let has_quorum = placement.has_quorum(|node| chunk.holders.contains(&node));
-    if !has_quorum || proofs.len() != chunk.holders.len() || !chunk.holders.iter().zip(&proofs).all(is_proved) {
+    let is_durable =
+        has_quorum && proofs.len() == chunk.holders.len() && chunk.holders.iter().zip(&proofs).all(is_proved);
+    if !is_durable {
         chunk.holders.clear();
     }
-    Ok(SmallBlob { blob: placement.blob, until: permit.expires, chunk_size, replication, nodes: placed, chunk })
+
+    Ok(SmallBlob { blob: placement.blob, until: permit.expires, chunk_size, replication, nodes: placed_nodes, chunk })
 }
 
-/// Returns the number of copies of the file that a commit writes.
+/// Returns the number of replicas of the file that a commit writes.
 ///
 /// # Errors
-/// The commit would be refused for its target.
+/// Fails if the commit's target would be refused.
 pub fn copies_of_target(view: &dyn StateReader, commit: &CheckedCommit) -> Result<u8, MetadataError> {
     let of_key = |key: &ObjectKey| replication::inherited(view, path::last_directory(view, &key.path())?);
+
     match (&commit.target, commit.mode) {
         (CommitTarget::Inode(id), _) => upload::copies(view, &UploadTarget::Inode(*id), None),
         (CommitTarget::Nameless(id, new), _) => upload::copies(view, &UploadTarget::Nameless(*id), new.replication),
@@ -179,11 +191,10 @@ pub fn copies_of_target(view: &dyn StateReader, commit: &CheckedCommit) -> Resul
     }
 }
 
-/// Creates a small blob. The caller gives it a user.
+/// Creates a small blob. The caller must then record the version that uses it.
 ///
 /// # Errors
-/// [`Refusal::TokenExpired`] if its time is over, [`Refusal::CopiesLost`] if a copy was not proved or its node has replaced its
-/// disk, [`Refusal::UploadGone`] if another commit has used it.
+/// [`Refusal::TokenExpired`] if its deadline has passed. [`Refusal::CopiesLost`] if a replica was not proved, or its node has replaced its disk. [`Refusal::UploadGone`] if another commit has used the blob.
 pub fn store(tx: &mut Transaction<'_>, small: &SmallBlob) -> Result<BlobRecord, MetadataError> {
     let SmallBlob { blob, until, chunk_size, replication, ref nodes, ref chunk } = *small;
     if tx.get(BLOBS, blob.number)?.is_some() {
@@ -195,8 +206,10 @@ pub fn store(tx: &mut Transaction<'_>, small: &SmallBlob) -> Result<BlobRecord, 
     if !(1..=REPLICATION_MAX).contains(&replication) {
         return Err(Refusal::Malformed.into());
     }
-    let group = group(tx, nodes, replication, (chunk, chunk_size))?;
+
+    let group = build_group(tx, nodes, replication, chunk, chunk_size)?;
     tx.put_group(blob.number, CHUNK.group(), &group, replication)?;
+
     let state = BlobState::Stored { length: chunk.length.into(), first_user: None };
     let record = BlobRecord { random: blob.random, chunk_size, redundancy: Redundancy::Copies(replication), state };
     tx.put(BLOBS, blob.number, &record);

@@ -28,11 +28,11 @@ use std::cmp::Reverse;
 pub struct CreateUpload {
     /// The random id of the upload.
     pub nonce: UploadNonce,
-    /// What the bytes are meant for.
+    /// The file that the upload will be committed to.
     pub target: UploadTarget,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The number of copies of each chunk; that of the target if absent.
+    /// The number of replicas of each chunk. Defaults to the target's replication.
     pub replication: Option<u8>,
     /// The size of the blob in bytes, if known.
     pub size_hint: Option<u64>,
@@ -45,7 +45,7 @@ pub struct CreateUpload {
 }
 
 impl CreateUpload {
-    /// Returns the command for a request, with the choices of the leader.
+    /// Builds the command from a request, and from the nodes and random id that the leader chose.
     #[must_use]
     pub fn new(request: CreateBlob, nodes: Vec<NodeId>, random: u64) -> CreateUpload {
         let CreateBlob { nonce, target, chunk_size, replication, size_hint, source_time } = request;
@@ -58,31 +58,37 @@ impl CreateUpload {
 pub struct CreatedUpload {
     /// The blob that the upload creates.
     pub blob: BlobNumber,
-    /// The number of copies that each chunk of the blob should have.
+    /// The number of replicas that each chunk of the blob should have.
     pub replication: u8,
     /// The storage nodes for the first group of chunks; absent if the blob is known to be empty.
     pub first_group: Option<Allocation>,
 }
 
-/// Opens an upload, and assigns storage nodes to its first group of chunks. Repeating the command has no further effect.
+/// Opens an upload, and assigns storage nodes to its first group of chunks.
+///
+/// Repeating the command has no further effect.
 pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<CreatedUpload, MetadataError> {
     let CreateUpload { nonce, chunk_size, size_hint, source_time, ref nodes, random, .. } = *command;
-    if let Some(created) = created(&tx.state, nonce)? {
-        return Ok(created);
+    if let Some(upload) = find_by_nonce(&tx.state, nonce)? {
+        return Ok(upload);
     }
+
     let replication = copies(&tx.state, &command.target, command.replication)?;
-    let charged = ChargedTarget::find(&tx.state, &command.target)?;
-    charged.admit(&tx.state, size_hint.unwrap_or(0))?;
-    // The target may have got fewer copies since the leader chose the nodes.
+    let charged_target = ChargedTarget::find(&tx.state, &command.target)?;
+    charged_target.admit(&tx.state, size_hint.unwrap_or(0))?;
+
+    // Drop surplus nodes: the target's replication may have been lowered since the leader chose them.
     let nodes =
         if command.replication.is_none() { &nodes[..usize::from(replication).min(nodes.len())] } else { &nodes[..] };
     let is_empty = nodes.is_empty() && size_hint == Some(0);
-    let placed = (!is_empty).then(|| allocation::place(tx, nodes, replication)).transpose()?;
-    let (blob, name) = (tx.draw_blob(), whole_name(&tx.state, &command.target)?);
+    let first_nodes = if is_empty { None } else { Some(allocation::place(tx, nodes, replication)?) };
+
+    let blob = tx.draw_blob();
+    let name = whole_name(&tx.state, &command.target)?;
     let open = OpenBlob {
         nonce,
         progress: tx.counters.time,
-        groups: u32::from(placed.is_some()),
+        groups: u32::from(first_nodes.is_some()),
         reported: 0,
         highest: None,
         short: None,
@@ -90,26 +96,32 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     };
     let redundancy = Redundancy::Copies(replication);
     tx.put(BLOBS, blob, &BlobRecord { random, chunk_size, redundancy, state: BlobState::Open(open.clone()) });
-    if let Some(nodes) = placed {
+    if let Some(nodes) = first_nodes {
         tx.put_group(blob, GroupIndex(0), &GroupRecord::new(Epoch::FIRST, nodes), replication)?;
     }
+
     tx.put(OPEN_UPLOADS, (NameBytes::from(&name), Reverse(blob)), &());
-    let (user, charge) = (tx.request.user.clone(), UploadCharge { credit: charged.credit, ..UploadCharge::default() });
-    let (is_signed, marked) = (tx.request.is_signed, charged.marked);
+    let user = tx.request.user.clone();
+    let charge = UploadCharge { credit: charged_target.credit, ..UploadCharge::default() };
+    let is_signed = tx.request.is_signed;
+    let marked = charged_target.marked;
     let record = UploadRecord { blob, user, name, size_hint, source_time, is_signed, marked, charge };
     charge::put(tx, record, &open, chunk_size)?;
     charge::check_unreported(tx)?;
     tx.counters.open_uploads += 1;
-    Ok(created(&tx.state, nonce)?.ok_or_else(|| UPLOADS.damaged(nonce))?)
+
+    Ok(find_by_nonce(&tx.state, nonce)?.ok_or_else(|| UPLOADS.damaged(nonce))?)
 }
 
 /// Returns the open upload with this nonce (random id), if there is one.
-fn created(view: &dyn StateReader, nonce: UploadNonce) -> Result<Option<CreatedUpload>, StateError> {
+fn find_by_nonce(view: &dyn StateReader, nonce: UploadNonce) -> Result<Option<CreatedUpload>, StateError> {
     let Some(UploadRecord { blob, .. }) = UPLOADS.get(view, nonce)? else { return Ok(None) };
     let record = BLOBS.referred(view, blob)?;
-    let group = GROUPS.get(view, (blob, GroupIndex(0)))?;
-    let first_group =
-        group.map(|group| allocation::allocation(view, (blob, &record), GroupIndex(0), &group)).transpose()?;
+
+    let first_group = match GROUPS.get(view, (blob, GroupIndex(0)))? {
+        Some(group) => Some(allocation::allocation(view, blob, &record, GroupIndex(0), &group)?),
+        None => None,
+    };
     Ok(Some(CreatedUpload { blob, replication: record.copies(), first_group }))
 }
 
@@ -121,17 +133,24 @@ pub fn creation_state(
     view: &dyn StateReader,
     request: &CreateBlob,
 ) -> Result<PlacementNeed<CreatedUpload>, MetadataError> {
-    if let Some(created) = created(view, request.nonce)? {
-        return Ok(PlacementNeed::Done(created));
+    if let Some(upload) = find_by_nonce(view, request.nonce)? {
+        return Ok(PlacementNeed::Done(upload));
     }
+
     let replication = copies(view, &request.target, request.replication)?;
     Ok(PlacementNeed::Needed { replication, write_quorum: query::quorum(view, replication)? })
 }
 
-/// Returns the number of copies of a new blob: what was `asked` for, or else that of the file or directory that it is meant for.
+/// Returns a new blob's replication: `requested_copies`, or else the target's replication.
+///
 /// Fails if a commit to the target would fail now.
-pub fn copies(view: &dyn StateReader, target: &UploadTarget, asked: Option<u8>) -> Result<u8, MetadataError> {
+pub fn copies(
+    view: &dyn StateReader,
+    target: &UploadTarget,
+    requested_copies: Option<u8>,
+) -> Result<u8, MetadataError> {
     query::cluster(view)?.ok_or(Refusal::Unavailable)?;
+
     let of_file = |id| match inodes::usable(view, None, id)?.ok_or(Refusal::NotFound)? {
         InodeRecord { body: InodeBody::File(_, redundancy), attributes, .. }
             if attributes.file_type == FileType::Regular =>
@@ -140,6 +159,7 @@ pub fn copies(view: &dyn StateReader, target: &UploadTarget, asked: Option<u8>) 
         }
         _ => Err(MetadataError::from(Refusal::NotRegularFile)),
     };
+
     let default = match target {
         UploadTarget::Inode(id) => of_file(*id)?,
         UploadTarget::Nameless(id) => replication::inherited(view, inodes::directory_or_root(view, *id)?.0)?,
@@ -151,44 +171,50 @@ pub fn copies(view: &dyn StateReader, target: &UploadTarget, asked: Option<u8>) 
             }
         }
     };
-    replication::allowed(view, asked, default)
+
+    replication::allowed(view, requested_copies, default)
 }
 
-/// Returns the whole name that the target of an upload has now.
+/// Returns the current full path of an upload's target.
 pub fn whole_name(view: &dyn StateReader, target: &UploadTarget) -> Result<FileName, MetadataError> {
     let name_of = |id| description::name_of(view, id, &inodes::referred(view, id)?);
-    let below = |start, name: &FileName| match start {
+    let join = |start, name: &FileName| match start {
         InodeId::ROOT => Ok(name.clone()),
         start => name_of(start)?.join(name.as_bytes()).map_err(|invalid| match invalid {
             InvalidName::TooDeep => MetadataError::from(Refusal::TooDeep),
             _ => Refusal::NameTooLong.into(),
         }),
     };
+
     match target {
         UploadTarget::Inode(id) => Ok(name_of(*id)?),
-        UploadTarget::Nameless(id) => below(inodes::directory_or_root(view, *id)?.0, &FileName::of_nameless(*id)),
+        UploadTarget::Nameless(id) => join(inodes::directory_or_root(view, *id)?.0, &FileName::of_nameless(*id)),
         UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
-            below(path.start, &path.name)
+            join(path.start, &path.name)
         }
     }
 }
 
-/// Gives up an open upload. Returns false if it is not open.
+/// Aborts an open upload. Returns false if it is not open.
 pub fn abort(tx: &mut Transaction<'_>, request: &AbortUpload) -> Result<bool, MetadataError> {
     let Some(record) = tx.get(BLOBS, request.blob)? else { return Ok(false) };
     let BlobState::Open(open) = &record.state else { return Ok(false) };
     if request.nonce.is_some_and(|nonce| nonce != open.nonce) {
         return Ok(false);
     }
+
     close(tx, open.nonce)?;
     freed::free(tx, freed::uploaded_so_far(request.blob, &record, open))?;
-    // Its quota has the room back at once, so its chunks must not wait for the next regular backup. Not all are reported.
-    let placed = u64::from(open.groups) * u64::from(CHUNKS_PER_GROUP) * u64::from(record.chunk_size.bytes());
-    freed::count_waste(tx, placed)?;
+
+    // The quota is refunded at once, so the chunks must not stay until the next regular backup. Count all allocated chunks, because some may be stored but unreported.
+    let allocated_bytes = u64::from(open.groups) * u64::from(CHUNKS_PER_GROUP) * u64::from(record.chunk_size.bytes());
+    freed::count_waste(tx, allocated_bytes)?;
     Ok(true)
 }
 
-/// Ends an open upload: it can no longer be found by its nonce or its name. The caller changes the record of its blob.
+/// Ends an open upload, so that it can no longer be found by its nonce or its name.
+///
+/// The caller must update the blob's record.
 pub fn close(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<(), StateError> {
     let UploadRecord { blob, name, .. } = charge::take(tx, nonce)?;
     tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
@@ -207,7 +233,7 @@ pub fn of_name(view: &dyn StateReader, name: &FileName, limit: usize) -> Result<
 pub struct UploadRecords {
     pub upload: UploadRecord,
     pub blob: BlobRecord,
-    /// The state in `blob`.
+    /// A clone of the state inside `blob`.
     pub open: OpenBlob,
 }
 

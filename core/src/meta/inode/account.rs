@@ -1,6 +1,6 @@
-//! The quotas of users. Such a quota covers the home and all buckets of its user together.
+//! User quotas. One such quota covers a user's home and all of its buckets together.
 //!
-//! Their usage is added up when it is needed, so no sum can drift. An administrator decides how many buckets a user has.
+//! A user's usage is summed on demand, so no stored total can drift. An administrator limits the number of a user's buckets, and thus the cost of the sum.
 
 use super::usage::{self, QuotaUsage};
 use super::{inodes, mark};
@@ -10,7 +10,7 @@ use crate::meta::state::{ACCOUNT_DIRECTORIES, ACCOUNTS, OWNED_BUCKETS, QUOTAS, T
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{BucketRefusal, Quota};
 
-/// Maximum number of removed buckets of one user that have something in the trash.
+/// Maximum number of a user's removed buckets that still have items in the trash.
 const REMOVED_BUCKETS_MAX: usize = 1000;
 
 /// Returns the user whose quota covers a directory, if there is one.
@@ -18,11 +18,13 @@ pub fn of(view: &dyn StateReader, directory: InodeId) -> Result<Option<AccountRe
     ACCOUNTS.get(view, directory)
 }
 
-/// Returns the lowest limits that apply to a directory itself: its own, or those of its user. They bound its trash.
+/// Returns the lower of a directory's own quota and its user's quota, for each limit.
+///
+/// These limits bound the directory's trash.
 pub fn lowest_limits(view: &dyn StateReader, directory: InodeId) -> Result<Option<Quota>, StateError> {
     let lower = |first: Option<u64>, second| first.into_iter().chain(second).min();
-    let both = QUOTAS.get(view, directory)?.into_iter().chain(of(view, directory)?.map(|account| account.quota));
-    Ok(both.reduce(|own, user| Quota { bytes: lower(own.bytes, user.bytes), files: lower(own.files, user.files) }))
+    let quotas = QUOTAS.get(view, directory)?.into_iter().chain(of(view, directory)?.map(|account| account.quota));
+    Ok(quotas.reduce(|own, user| Quota { bytes: lower(own.bytes, user.bytes), files: lower(own.files, user.files) }))
 }
 
 /// Returns the directories that the quota of a user covers.
@@ -32,10 +34,13 @@ pub fn directories(view: &dyn StateReader, user: &str) -> Result<Vec<InodeId>, S
     Ok(keys.into_iter().map(|(_, directory)| directory).collect())
 }
 
-/// Returns what counts against the quota of a user.
+/// Returns the total usage of all directories that a user's quota covers.
 pub fn usage(view: &dyn StateReader, user: &str) -> Result<QuotaUsage, StateError> {
-    let add = |sum, directory| Ok(sum + QuotaUsage::read(view, directory)?);
-    directories(view, user)?.into_iter().try_fold(QuotaUsage::default(), add)
+    let mut total = QuotaUsage::default();
+    for directory in directories(view, user)? {
+        total = total + QuotaUsage::read(view, directory)?;
+    }
+    Ok(total)
 }
 
 /// Returns the directories of the buckets that a user owns.
@@ -44,12 +49,14 @@ pub fn buckets(view: &dyn StateReader, user: &str) -> Result<Vec<InodeId>, State
     Ok(OWNED_BUCKETS.range(key("")..key("~")).rows(view, usize::MAX)?.into_iter().map(|(_, id)| id).collect())
 }
 
-/// Rebuilds the list of directories that a user's quota covers, after a change of its record or its buckets.
+/// Rebuilds the list of directories under a user's quota after its record or buckets change.
 ///
 /// A removed bucket stays on the list while it has items in the trash, but no longer has a quota.
 pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
     let record = USERS.get(&tx.state, user.to_owned())?.unwrap_or_default();
     let quota = record.settings.quota;
+
+    // Detach the directories that the quota has covered so far.
     for directory in directories(&tx.state, user)? {
         if quota == Quota::default() || removed_trash(&tx.state, directory)?.files == 0 {
             tx.delete(ACCOUNT_DIRECTORIES, (user.to_owned(), directory));
@@ -59,14 +66,18 @@ pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
             set_mark(tx, directory, false)?;
         }
     }
+
     if quota == Quota::default() {
         return Ok(());
     }
+
+    // Attach the user's current buckets and home.
     for directory in buckets(&tx.state, user)?.into_iter().chain(*record.home) {
         if !is_linked(&tx.state, directory)? {
             continue;
         }
-        // The home of one user may be the bucket of another. It counts for one of them.
+
+        // One user's home may be another user's bucket. It can count for only one, so take it over.
         if let Some(other) = of(&tx.state, directory)? {
             tx.delete(ACCOUNT_DIRECTORIES, (other.user, directory));
         }
@@ -74,27 +85,32 @@ pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
         tx.put(ACCOUNTS, directory, &AccountRecord { user: user.to_owned(), quota });
         set_mark(tx, directory, true)?;
     }
+
     Ok(())
 }
 
-/// Keeps the trash of a bucket that was just removed on the list of the user whose quota has covered it.
+/// Keeps a removed bucket on a user's list, so that its trash still counts for that user.
 pub fn remember_removed(tx: &mut Transaction<'_>, user: &str, bucket: InodeId) {
     tx.put(ACCOUNT_DIRECTORIES, (user.to_owned(), bucket), &());
 }
 
-/// Fails with [`BucketRefusal::RemovedBucketsFull`] if the removed buckets of a user have more in the trash than its quota. Each new
-/// bucket could add as much again.
+/// Fails if a user's removed buckets have more in the trash than its quota allows.
+///
+/// Without this check, each new bucket could add as much trash again. The refusal is [`BucketRefusal::RemovedBucketsFull`].
 pub fn check_removed(view: &dyn StateReader, user: &str, quota: Quota) -> Result<(), MetadataError> {
-    let (mut trash, mut count) = (Amount::default(), 0);
+    let mut trash = Amount::default();
+    let mut bucket_count = 0;
     for directory in directories(view, user)? {
-        let own = removed_trash(view, directory)?;
-        (trash, count) = (trash + own, count + usize::from(own.files > 0));
+        let bucket_trash = removed_trash(view, directory)?;
+        trash += bucket_trash;
+        bucket_count += usize::from(bucket_trash.files > 0);
     }
-    let is_full = count >= REMOVED_BUCKETS_MAX || usage::has_excess_trash(Some(quota), trash);
+
+    let is_full = bucket_count >= REMOVED_BUCKETS_MAX || usage::has_excess_trash(Some(quota), trash);
     if is_full { Err(BucketRefusal::RemovedBucketsFull.into()) } else { Ok(()) }
 }
 
-/// Returns the amount that a removed directory has in the trash, or zero if the directory is still in the tree.
+/// Returns the size of a removed directory's trash, or zero if it is still in the tree.
 fn removed_trash(view: &dyn StateReader, directory: InodeId) -> Result<Amount, StateError> {
     Ok(if is_linked(view, directory)? { Amount::default() } else { usage::charges(view, directory)?.trash })
 }
@@ -104,9 +120,11 @@ pub fn is_linked(view: &dyn StateReader, directory: InodeId) -> Result<bool, Sta
     Ok(directory == InodeId::ROOT || inodes::get(view, directory)?.is_some_and(|record| record.links() > 0))
 }
 
+/// Records in a directory's marks whether a user quota covers it.
 fn set_mark(tx: &mut Transaction<'_>, directory: InodeId, has_account: bool) -> Result<(), StateError> {
     // Add an empty charge, so that the directory's trash is compared with its limits again.
     tx.usage.charges.entry(directory).or_default();
+
     match inodes::get(&tx.state, directory)? {
         Some(_) => mark::change(tx, directory, |marks| *marks.has_account = has_account),
         None => Ok(()),

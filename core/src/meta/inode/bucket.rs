@@ -1,7 +1,6 @@
-//! Finds the bucket that a file is in, and says whether that seals it.
+//! Finds the bucket that contains a file, and checks whether the file is sealed.
 //!
-//! In a bucket with versioning, no file is edited, linked or moved. So each has one name, and keeps it until it is deleted or
-//! replaced.
+//! In a bucket with versioning, files are *sealed*: they cannot be edited, linked or moved. So each has one name, and keeps it until it is deleted or replaced.
 
 use super::mark;
 use crate::id::InodeId;
@@ -21,7 +20,7 @@ pub fn versioned_among(view: &dyn StateReader, marked: &MarkedDirectories) -> Re
     Ok(BUCKETS.get(view, *outermost)?.filter(|bucket| bucket.versioning != Versioning::Off))
 }
 
-/// Returns the bucket with versioning that a directory of the tree is in, or that it is.
+/// Returns the bucket at or above a directory, if that bucket has versioning.
 pub fn versioned_above(tx: &Transaction<'_>, directory: InodeId) -> Result<Option<BucketInfo>, StateError> {
     if tx.counters.versioned_buckets == 0 {
         Ok(None)
@@ -32,7 +31,7 @@ pub fn versioned_above(tx: &Transaction<'_>, directory: InodeId) -> Result<Optio
 
 /// Fails with [`BucketRefusal::Sealed`] if a directory is in a bucket with versioning.
 pub fn check_open(tx: &Transaction<'_>, directory: InodeId) -> Result<(), MetadataError> {
-    versioned_above(tx, directory)?.map_or(Ok(()), |_| Err(BucketRefusal::Sealed.into()))
+    if versioned_above(tx, directory)?.is_some() { Err(BucketRefusal::Sealed.into()) } else { Ok(()) }
 }
 
 /// Fails with [`BucketRefusal::Sealed`] if a file is an older version or a part, or is in a bucket with versioning.

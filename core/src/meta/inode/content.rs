@@ -1,4 +1,4 @@
-//! Tells readers which blobs have the bytes of a revision, and where their chunks are.
+//! Answers readers' queries for a revision's extents, and for the locations of their chunks.
 
 use super::reference::FoundReference;
 use super::trash::RemovalGrace;
@@ -14,14 +14,17 @@ use crate::model::ReferenceId;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{Extent, ExtentList, GroupLocations, ListExtents, LocateGroups};
 
-/// Returns the first extents that a revision has in a span.
+/// Returns one page of a revision's extents in the requested span.
 ///
 /// # Errors
 /// [`Refusal::NotFound`] if the revision cannot be read any more, or never existed.
 pub fn list_extents(view: &dyn StateReader, request: &ListExtents) -> Result<ExtentList, MetadataError> {
-    let found = version::find(view, None, request.revision)?.ok_or(Refusal::NotFound)?;
+    let revision = version::find(view, None, request.revision)?.ok_or(Refusal::NotFound)?;
     let span = (request.span.offset..request.span.offset.saturating_add(request.span.length)).into();
-    let (page, mut extents) = (extent::page(view, &found, span, (EXTENTS_PAGE_MAX, &mut { usize::MAX }))?, Vec::new());
+    let mut row_budget = usize::MAX;
+    let page = extent::page(view, &revision, span, EXTENTS_PAGE_MAX, &mut row_budget)?;
+
+    let mut extents = Vec::new();
     for ExtentRecord { span, blob, from, .. } in page.extents {
         let record = BLOBS.referred(view, blob)?;
         let blob_size = record.length().ok_or_else(|| BLOBS.damaged(blob))?;
@@ -34,21 +37,24 @@ pub fn list_extents(view: &dyn StateReader, request: &ListExtents) -> Result<Ext
             length: span.length,
         });
     }
+
     Ok(ExtentList { extents, end: page.end })
 }
 
 /// Returns the storage nodes that hold consecutive groups of a blob.
 ///
 /// # Errors
-/// [`Refusal::NotFound`] unless a version of the file that can be read uses the blob.
+/// [`Refusal::NotFound`] unless a readable version of the file uses the blob.
 pub fn locate(view: &dyn StateReader, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
     let record = BLOBS.get(view, request.blob)?.ok_or(Refusal::NotFound)?;
     let mut users = BlobUsers::among(request.blob, &record, request.inode..=request.inode);
     let grace = RemovalGrace::read(view, query::time(view)?)?;
+
     while let Some(VersionId { inode, created }) = users.next(view)? {
         if FoundReference::read(view, &grace, ReferenceId::Version(inode, created))?.is_some() {
             return Ok(locations::of_groups(view, request, &record)?);
         }
     }
+
     Err(Refusal::NotFound.into())
 }

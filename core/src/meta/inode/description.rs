@@ -1,4 +1,4 @@
-//! Describes inodes for clients, and finds their whole names.
+//! Describes inodes for clients, and finds their full paths.
 
 use super::inodes;
 use crate::id::InodeId;
@@ -12,22 +12,29 @@ use crate::model::{DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, 
 use crate::name::{FileName, NameBytes};
 use crate::quorum::Redundancy;
 
-/// Returns the whole name of an entry.
+/// Returns the full path of an entry.
 pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, StateError> {
-    let (mut components, mut directory) = (vec![link.component.to_vec()], link.directory);
+    let mut components = vec![link.component.to_vec()];
+    let mut directory = link.directory;
+
     while directory != InodeId::ROOT {
         let record = inodes::referred(view, directory)?;
-        // Without the limit, directories that contain each other would make this an endless loop.
-        let above =
-            record.first_link().filter(|_| components.len() < DEPTH_MAX).ok_or_else(|| INODES.damaged(directory))?;
-        components.push(above.component.to_vec());
-        directory = above.directory;
+        // Limit the depth, in case damaged directories form a cycle.
+        let directory_link = match record.first_link() {
+            Some(link) if components.len() < DEPTH_MAX => link,
+            _ => return Err(INODES.damaged(directory).into()),
+        };
+        components.push(directory_link.component.to_vec());
+        directory = directory_link.directory;
     }
+
     components.reverse();
     FileName::new(components.join(&b'/')).map_err(|_| INODES.damaged(link.directory).into())
 }
 
-/// Returns a whole name that an inode has, or the last one that it had.
+/// Returns an inode's full path, or its last path if it is in the trash.
+///
+/// An inode without either is named by its number.
 pub fn name_of(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<FileName, StateError> {
     let name = match &record.place {
         InodePlace::Root | InodePlace::Held(_) | InodePlace::Kept(_) => None,
@@ -42,7 +49,7 @@ pub fn whole_name_of(view: &dyn StateReader, id: InodeId, record: &InodeRecord) 
     if id == InodeId::ROOT { Ok(NameBytes::default()) } else { Ok((&name_of(view, id, record)?).into()) }
 }
 
-/// Returns the whole name under which an old version was replaced, or else a name of its file.
+/// Returns the path at which an old version was replaced, or else the path of its file.
 pub fn name_of_old(view: &dyn StateReader, inode: InodeId, old: &OldVersion) -> Result<FileName, StateError> {
     match (TRASH.referred(view, old.trash)?.origin, inodes::get(view, inode)?) {
         (Some(origin), _) => Ok(origin.name),
@@ -53,14 +60,16 @@ pub fn name_of_old(view: &dyn StateReader, inode: InodeId, old: &OldVersion) -> 
 
 /// Returns the metadata of a file or directory under the name `name`.
 pub fn entry(inode: InodeId, name: FileName, record: InodeRecord) -> ListEntry {
-    let (links, parent) = (record.links(), record.first_link().map_or(InodeId::ROOT, |link| link.directory));
+    let links = record.links();
+    let parent = record.first_link().map_or(InodeId::ROOT, |link| link.directory);
     let InodeRecord { attributes, changed, extended, body, .. } = record;
+
     match body {
         InodeBody::File(version, redundancy) => ListEntry::File(FileInfo {
             changed,
             links,
             extended,
-            ..of_version(inode, name, (&version, redundancy), attributes)
+            ..of_version(inode, name, &version, redundancy, attributes)
         }),
         InodeBody::Directory(DirectoryState { entries, subdirectories, is_kept, .. }) => {
             ListEntry::Directory(DirectoryInfo {
@@ -96,14 +105,15 @@ pub fn directory(inode: InodeId, name: FileName, record: InodeRecord) -> Result<
 /// Returns the metadata of an old version of a file.
 pub fn of_old_version(inode: InodeId, name: FileName, old: OldVersion) -> FileInfo {
     let extended = old.extended.0.unwrap_or_default();
-    FileInfo { extended, ..of_version(inode, name, (&old.version, old.redundancy), old.attributes) }
+    FileInfo { extended, ..of_version(inode, name, &old.version, old.redundancy, old.attributes) }
 }
 
-/// Returns the metadata of a version that has no names.
+/// Returns the metadata of a version, with no links and no extended attributes.
 fn of_version(
     inode: InodeId,
     name: FileName,
-    (version, redundancy): (&VersionRecord, Redundancy),
+    version: &VersionRecord,
+    redundancy: Redundancy,
     attributes: FileAttributes,
 ) -> FileInfo {
     let ExtentTotals { count, data_bytes, stored_bytes, .. } = version.totals();
@@ -111,6 +121,7 @@ fn of_version(
         VersionLayout::Whole(blob) => (Some(blob), 0),
         VersionLayout::Extents(_) => (None, u32::try_from(count).unwrap_or(u32::MAX)),
     };
+
     FileInfo {
         inode,
         name,

@@ -1,8 +1,6 @@
 //! Reads the extents of a version, as they are now or as they were at an earlier revision.
 //!
-//! The extents of a version never overlap, and bytes outside of them are zero. A change moves the parts that it overwrites to the
-//! table of displaced extents, by range and commit. So a read of the current revision costs what it returns. A read of an earlier
-//! one also passes over what was displaced since, but only in the ranges that it reads.
+//! A version's extents never overlap, and bytes outside them are zero. A change moves the parts that it overwrites to the table of *displaced* extents, keyed by range and commit. So reading the current revision touches only the extents that it returns. Reading an earlier revision also scans the extents displaced since then, but only in the ranges that it reads.
 
 use super::past_view::PastView;
 use super::version::FoundVersion;
@@ -14,9 +12,12 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::range::FileSpan;
 use crate::refusal::Refusal;
 
+/// The factor by which each batch of rows in [`overlapping`] is larger than the last.
+const BATCH_GROWTH: usize = 4;
+
 /// The first extents of a span, cut to that span.
 pub struct ExtentPage {
-    /// In file order.
+    /// The extents, in file order.
     pub extents: Vec<ExtentRecord>,
     /// The page has all extents up to this offset.
     pub end: u64,
@@ -28,67 +29,87 @@ pub fn whole(version: &VersionRecord) -> Option<ExtentRecord> {
     Some(ExtentRecord { span: (0..version.size).into(), blob, from: 0, commit: version.created })
 }
 
-/// Returns the first `limit` rows of a version that overlap `span`. They are not cut.
+/// Returns the first `limit` extents of a version that overlap `span`, without trimming them.
 pub fn overlapping(
     view: &dyn StateReader,
     version: CommitNumber,
     span: FileSpan,
     limit: usize,
 ) -> Result<Vec<ExtentRecord>, StateError> {
-    // Most writes are within one extent, so the first batch has one row.
-    let (mut found, mut next, mut batch) = (Vec::new(), span.offset, 1);
-    while next < span.end() && found.len() < limit {
-        let wanted = batch.min(limit - found.len());
-        let rows = EXTENTS.range((version, next + 1)..=(version, u64::MAX)).rows(view, wanted)?;
-        let is_last = rows.len() < wanted;
+    let mut extents = Vec::new();
+    let mut offset = span.offset;
+    // Start with one row, because most writes fall within one extent.
+    let mut batch_size = 1;
+
+    while offset < span.end() && extents.len() < limit {
+        let row_limit = batch_size.min(limit - extents.len());
+        // Extents are keyed by their end offset.
+        let rows = EXTENTS.range((version, offset + 1)..=(version, u64::MAX)).rows(view, row_limit)?;
+        let is_last = rows.len() < row_limit;
+
         for (key @ (_, end), extent) in rows {
             if extent.span.end() != end {
                 return Err(EXTENTS.damaged(key).into());
             }
-            found.extend((extent.span.offset < span.end()).then_some(extent));
-            next = end;
+            if extent.span.offset < span.end() {
+                extents.push(extent);
+            }
+            offset = end;
         }
+
         if is_last {
             break;
         }
-        batch = batch.saturating_mul(4);
+        batch_size = batch_size.saturating_mul(BATCH_GROWTH);
     }
-    Ok(found)
+
+    Ok(extents)
 }
 
-/// Returns at most `limit` extents that a revision has in `span`. The page may be empty although later ones are not.
+/// Returns at most `limit` extents that a revision has in `span`.
+///
+/// The page may be empty although later pages are not. Subtracts the rows that it reads from `row_budget`.
 ///
 /// # Errors
-/// [`Refusal::TooLarge`] if this reads more than `room` rows. Otherwise `room` is reduced by their number.
+/// [`Refusal::TooLarge`] if the budget runs out.
 pub fn page(
     view: &dyn StateReader,
     FoundVersion { version, undone, snapshot, .. }: &FoundVersion,
     span: FileSpan,
-    (limit, room): (usize, &mut usize),
+    limit: usize,
+    row_budget: &mut usize,
 ) -> Result<ExtentPage, MetadataError> {
     let past = snapshot.map(|snapshot| PastView::new(view, snapshot));
     let view = past.as_ref().map_or(view, |past| past);
+
     let mut extents = match whole(version) {
         Some(only) => vec![only],
         None => overlapping(view, version.created, span, limit)?,
     };
-    spend(room, extents.len())?;
+    spend(row_budget, extents.len())?;
     let mut end = extents.get(limit - 1).map_or(span.end(), |last| last.span.end().min(span.end()));
+
+    // For an earlier revision, drop the extents that were added since, and bring back the displaced ones.
     if let Some(undone) = *undone {
         extents.retain(|extent| extent.commit < undone);
-        let mut displaced = DisplacedScan { view, version: version.created, undone, room };
-        displaced.add_range(SEVERAL_RANGES, (span.offset..end).into(), &mut extents)?;
-        let (known, mut next) = (extents.len(), span.offset / RANGE_BYTES);
-        while let Some(range) = displaced.first_range(next..end.div_ceil(RANGE_BYTES))? {
-            displaced.add_range(range, (span.offset..end).into(), &mut extents)?;
-            next = range + 1;
-            if extents.len() - known >= limit {
-                end = end.min(next.saturating_mul(RANGE_BYTES));
+        let mut displaced_scan = DisplacedScan { view, version: version.created, undone, row_budget };
+        displaced_scan.add_range(SEVERAL_RANGES, (span.offset..end).into(), &mut extents)?;
+
+        let initial_count = extents.len();
+        let mut next_range = span.offset / RANGE_BYTES;
+        while let Some(range) = displaced_scan.first_range(next_range..end.div_ceil(RANGE_BYTES))? {
+            displaced_scan.add_range(range, (span.offset..end).into(), &mut extents)?;
+            next_range = range + 1;
+            // Once the page is full, end it after this range.
+            if extents.len() - initial_count >= limit {
+                end = end.min(next_range.saturating_mul(RANGE_BYTES));
             }
         }
+
         extents.sort_by_key(|extent| extent.span.offset);
         end = extents.get(limit - 1).map_or(end, |last| last.span.end().min(end));
     }
+
     let extents = extents.iter().filter_map(|extent| extent.within((span.offset..end).into())).collect();
     Ok(ExtentPage { extents, end })
 }
@@ -96,12 +117,13 @@ pub fn page(
 /// Like [`page`] for all extents in `span`.
 pub fn all(
     view: &dyn StateReader,
-    found: &FoundVersion,
+    version: &FoundVersion,
     span: FileSpan,
-    room: &mut usize,
+    row_budget: &mut usize,
 ) -> Result<Vec<ExtentRecord>, MetadataError> {
-    // A full page would exceed the room, so this page reaches the end of the span.
-    Ok(page(view, found, span, (*room + 2, room))?.extents)
+    // Choose a limit that the budget cannot reach, so that the page covers the whole span.
+    let limit = *row_budget + 2;
+    Ok(page(view, version, span, limit, row_budget)?.extents)
 }
 
 /// Returns the parts of extents that are in `span`. The extents must be in file order.
@@ -110,35 +132,37 @@ pub fn within(extents: &[ExtentRecord], span: FileSpan) -> impl Iterator<Item = 
     extents[first..].iter().map_while(move |extent| extent.within(span))
 }
 
-fn spend(room: &mut usize, rows: usize) -> Result<(), Refusal> {
-    *room = room.checked_sub(rows).ok_or(Refusal::TooLarge)?;
+/// Subtracts `rows` from the budget, or fails if the budget is too small.
+fn spend(row_budget: &mut usize, rows: usize) -> Result<(), Refusal> {
+    *row_budget = row_budget.checked_sub(rows).ok_or(Refusal::TooLarge)?;
     Ok(())
 }
 
-/// Finds the extents that a version had before the commit `undone`, and has lost since.
+/// Finds a version's extents that existed before the commit `undone`, and were displaced since.
 struct DisplacedScan<'s> {
     view: &'s dyn StateReader,
     version: CommitNumber,
+    /// The first commit that the requested revision does not include.
     undone: CommitNumber,
-    room: &'s mut usize,
+    row_budget: &'s mut usize,
 }
 
 impl DisplacedScan<'_> {
-    /// Returns the first of these ranges that may have such extents.
+    /// Returns the first of `ranges` that may have displaced extents.
     fn first_range(&mut self, ranges: std::ops::Range<u64>) -> Result<Option<u64>, MetadataError> {
         let keys = (self.version, ranges.start, self.undone, 0)..(self.version, ranges.end, CommitNumber(0), 0);
         let first = DISPLACED.range(keys).keys(self.view, 1)?;
-        spend(self.room, first.len())?;
+        spend(self.row_budget, first.len())?;
         Ok(first.first().map(|(_, range, ..)| *range))
     }
 
-    /// Adds the extents of one range that overlap `span`.
-    fn add_range(&mut self, range: u64, span: FileSpan, found: &mut Vec<ExtentRecord>) -> Result<(), MetadataError> {
+    /// Appends one range's displaced extents to `extents`, trimmed to `span`.
+    fn add_range(&mut self, range: u64, span: FileSpan, extents: &mut Vec<ExtentRecord>) -> Result<(), MetadataError> {
         let keys = (self.version, range, self.undone, 0)..=(self.version, range, CommitNumber(u64::MAX), u64::MAX);
         let mut rows = DISPLACED.range(keys).scan();
         while let Some((_, extent)) = rows.next(self.view)? {
-            spend(self.room, 1)?;
-            found.extend(extent.within(span).filter(|extent| extent.commit < self.undone));
+            spend(self.row_budget, 1)?;
+            extents.extend(extent.within(span).filter(|extent| extent.commit < self.undone));
         }
         Ok(())
     }

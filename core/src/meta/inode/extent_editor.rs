@@ -1,4 +1,6 @@
-//! Changes the extents of a version for one commit. Keeps the totals, the counts of the ranges and the uses of blobs up to date.
+//! Changes a version's extents for one commit.
+//!
+//! It also updates the version's totals, the extent count of each range, and the uses of blobs.
 //!
 //! The cost depends only on the extents that the commit adds and overwrites.
 
@@ -21,7 +23,7 @@ use crate::refusal::Refusal;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The changes of one commit to the extents of one version. They are complete after [`ExtentEditor::finish`].
+/// One commit's changes to a version's extents. [`ExtentEditor::finish`] completes them.
 pub struct ExtentEditor {
     version: VersionId,
     rows: VersionWriter,
@@ -29,14 +31,18 @@ pub struct ExtentEditor {
     /// The revision that the commit changes; absent for a new version.
     before: Option<CommitNumber>,
     totals: ExtentTotals,
-    /// How the number of extents of each range changes.
+    /// The change in the number of extents, for each range.
     counts: BTreeMap<u64, i64>,
+    /// The change in the bytes that the version uses, for each blob.
     shares: BTreeMap<BlobNumber, ShareChange>,
+    /// The ranges in which the commit has displaced extents.
     displaced_in: BTreeSet<u64>,
     /// The number of extents that the commit may still overwrite.
-    room: usize,
-    /// The span in which the commit has overwritten the most extents, after their number.
-    densest: (usize, FileSpan),
+    row_budget: usize,
+    /// The span in which the commit has overwritten the most extents. A refusal reports it.
+    densest_span: FileSpan,
+    /// The number of overwritten extents in `densest_span`.
+    densest_count: usize,
 }
 
 /// How a [`BlobShare`] changes, in bytes.
@@ -65,12 +71,13 @@ impl ExtentEditor {
             counts: BTreeMap::new(),
             shares: BTreeMap::new(),
             displaced_in: BTreeSet::new(),
-            room: COMMIT_EXTENTS_MAX,
-            densest: (0, (0..0).into()),
+            row_budget: COMMIT_EXTENTS_MAX,
+            densest_span: (0..0).into(),
+            densest_count: 0,
         }
     }
 
-    /// Starts to change the current version of a file. A version that is a whole blob gets its rows first.
+    /// Starts to edit the current version of a file.
     pub fn open(
         tx: &mut Transaction<'_>,
         id: VersionId,
@@ -78,11 +85,14 @@ impl ExtentEditor {
         commit: CommitNumber,
     ) -> Result<ExtentEditor, MetadataError> {
         let rows = VersionWriter::of(tx, id)?;
-        if let Some(only) = extent::whole(version) {
-            rows.set_extent(tx, version.size, Some(&only))?;
+
+        // A version that is one whole blob has no extent rows yet, so write them first.
+        if let Some(only_extent) = extent::whole(version) {
+            rows.set_extent(tx, version.size, Some(&only_extent))?;
             tx.put(RANGES, (id.created, version.size.saturating_sub(1) / RANGE_BYTES), &1);
-            rows.set_share(tx, only.blob, Some(BlobShare { current: version.size, displaced: 0 }))?;
+            rows.set_share(tx, only_extent.blob, Some(BlobShare { current: version.size, displaced: 0 }))?;
         }
+
         Ok(ExtentEditor {
             rows,
             commit,
@@ -92,23 +102,38 @@ impl ExtentEditor {
         })
     }
 
-    /// Makes a hole. Readers of earlier revisions keep its bytes.
+    /// Punches a hole at `span`. Readers of earlier revisions can still read the old bytes.
     pub fn cut(&mut self, tx: &mut Transaction<'_>, span: FileSpan) -> Result<(), MetadataError> {
-        let found = extent::overlapping(&tx.state, self.version.created, span, self.room + 1)?;
-        // A client must be able to remove the extents of the refusal with one commit.
-        let reported = &found[..found.len().min(COMMIT_EXTENTS_MAX)];
-        if let Some(last) = reported.last().filter(|_| reported.len() > self.densest.0) {
-            self.densest = (reported.len(), (span.offset..span.end().min(last.span.end())).into());
+        let old_extents = extent::overlapping(&tx.state, self.version.created, span, self.row_budget + 1)?;
+
+        // Remember the densest span for a refusal. Cap it, so that the client can remove its extents with one commit.
+        let capped_extents = &old_extents[..old_extents.len().min(COMMIT_EXTENTS_MAX)];
+        if capped_extents.len() > self.densest_count
+            && let Some(last) = capped_extents.last()
+        {
+            self.densest_count = capped_extents.len();
+            self.densest_span = (span.offset..span.end().min(last.span.end())).into();
         }
-        self.room = self.room.checked_sub(found.len()).ok_or(Refusal::TooManyExtents { span: self.densest.1 })?;
-        for old in found {
+        self.row_budget = self
+            .row_budget
+            .checked_sub(old_extents.len())
+            .ok_or(Refusal::TooManyExtents { span: self.densest_span })?;
+
+        for old in old_extents {
             self.rows.set_extent(tx, old.span.end(), None)?;
             self.count(&old, -1);
+
+            // Put back the parts outside the hole, and displace the part inside it.
             for outside in [0..span.offset, span.end()..u64::MAX] {
-                old.within(outside.into()).into_iter().try_for_each(|rest| self.insert(tx, rest))?;
+                if let Some(remainder) = old.within(outside.into()) {
+                    self.insert(tx, remainder)?;
+                }
             }
-            old.within(span).into_iter().for_each(|part| self.displace(tx, part));
+            if let Some(part) = old.within(span) {
+                self.displace(tx, part);
+            }
         }
+
         Ok(())
     }
 
@@ -118,7 +143,7 @@ impl ExtentEditor {
         Ok(self.rows.set_extent(tx, extent.span.end(), Some(&extent))?)
     }
 
-    /// Keeps an extent that the version does not have, and so its blob, until this change expires.
+    /// Records an extent as displaced, which keeps its blob until this change expires.
     pub fn displace(&mut self, tx: &mut Transaction<'_>, extent: ExtentRecord) {
         tx.put(DISPLACED, (self.version.created, extent.displaced_in(), self.commit, extent.span.offset), &extent);
         self.displaced_in.insert(extent.displaced_in());
@@ -136,10 +161,12 @@ impl ExtentEditor {
         Ok(())
     }
 
-    /// Writes the remaining rows. Blobs that are new to the version get at least the redundancy `wanted`.
-    pub fn finish(mut self, tx: &mut Transaction<'_>, wanted: Redundancy) -> Result<EditedLayout, MetadataError> {
+    /// Writes the remaining rows, and raises the version's new blobs to at least `redundancy`.
+    pub fn finish(mut self, tx: &mut Transaction<'_>, redundancy: Redundancy) -> Result<EditedLayout, MetadataError> {
         let crowded = self.write_counts(tx)?;
-        let unused_bytes = self.write_shares(tx, wanted)?;
+        let unused_bytes = self.write_shares(tx, redundancy)?;
+
+        // Record an edit in the trash, so that its displaced extents are removed when it expires.
         if let Some(before) = self.before {
             let id = ChangeId { inode: self.version.inode, before, commit: Reverse(self.commit) };
             let item = TrashRecord::new(TrashItem::Change(id), MarkedDirectories::default());
@@ -149,6 +176,7 @@ impl ExtentEditor {
             allotment::add(tx, &user, Resource::DisplacedBytes, unused_bytes.cast_signed())?;
             tx.put(CHANGES, id, &ChangeRecord { version: self.version.created, ranges, trash, user, unused_bytes });
         }
+
         let excess = self.totals.stored_bytes.saturating_sub(self.totals.data_bytes);
         *self.totals.unused_bytes = tx.has(Behaviour::ChargesData).then_some(excess);
         Ok(EditedLayout { layout: VersionLayout::Extents(self.totals), crowded })
@@ -159,12 +187,13 @@ impl ExtentEditor {
         let bytes = extent.span.length.cast_signed().wrapping_mul(sign);
         self.totals.count = self.totals.count.wrapping_add_signed(sign);
         self.totals.data_bytes = self.totals.data_bytes.wrapping_add_signed(bytes);
+
         *self.counts.entry(extent.counted_in()).or_default() += sign;
         let share = self.shares.entry(extent.blob).or_default();
         share.current = share.current.wrapping_add(bytes);
     }
 
-    /// Returns the ranges to report as crowded.
+    /// Writes the extent count of each changed range. Returns the ranges to report as crowded.
     fn write_counts(&self, tx: &mut Transaction<'_>) -> Result<Vec<FileSpan>, MetadataError> {
         let mut crowded = Vec::new();
         for (&range, &added) in self.counts.iter().filter(|(_, added)| **added != 0) {
@@ -176,41 +205,59 @@ impl ExtentEditor {
             } else {
                 tx.put(RANGES, key, &after);
             }
-            if after >= RANGE_EXTENTS_CROWDED && before / CROWDED_REPORT_EXTENTS < after / CROWDED_REPORT_EXTENTS {
+
+            // Report a crowded range only once for every `CROWDED_REPORT_EXTENTS` new extents.
+            let passes_report_step = before / CROWDED_REPORT_EXTENTS < after / CROWDED_REPORT_EXTENTS;
+            if after >= RANGE_EXTENTS_CROWDED && passes_report_step {
                 crowded.push(span_of(range));
             }
         }
+
         Ok(crowded)
     }
 
-    /// Returns the size of the blobs that only readers of earlier revisions need from now on, in bytes.
-    fn write_shares(&mut self, tx: &mut Transaction<'_>, wanted: Redundancy) -> Result<u64, MetadataError> {
-        let (mut new, mut shares, mut unused_bytes) = (BTreeSet::new(), Vec::new(), 0_u64);
+    /// Writes how many bytes of each changed blob the version uses.
+    ///
+    /// Returns the size in bytes of the blobs that only earlier revisions need from now on.
+    fn write_shares(&mut self, tx: &mut Transaction<'_>, redundancy: Redundancy) -> Result<u64, MetadataError> {
+        let mut new_blobs = BTreeSet::new();
+        let mut shares = Vec::new();
+        let mut unused_bytes = 0_u64;
+
         for (&blob, change) in &self.shares {
             let key = (self.version.created, blob);
-            let known = tx.get(SHARES, key)?;
-            new.extend(known.is_none().then_some(blob));
-            let before = known.unwrap_or_default();
-            let current = before.current.checked_add_signed(change.current).ok_or_else(|| SHARES.damaged(key))?;
-            // Copies of a huge range can displace the same bytes again and again.
-            let displaced = before.displaced.checked_add(change.displaced).ok_or(Refusal::TooLarge)?;
+            let stored_share = tx.get(SHARES, key)?;
+            if stored_share.is_none() {
+                new_blobs.insert(blob);
+            }
+
+            let old_share = stored_share.unwrap_or_default();
+            let current = old_share.current.checked_add_signed(change.current).ok_or_else(|| SHARES.damaged(key))?;
+            // This sum can overflow: copying a huge range can displace the same bytes again and again.
+            let displaced = old_share.displaced.checked_add(change.displaced).ok_or(Refusal::TooLarge)?;
             shares.push((blob, BlobShare { current, displaced }));
-            if before.current == 0 || current == 0 {
+
+            // A blob counts with its full size for as long as the version uses any of it.
+            if old_share.current == 0 || current == 0 {
                 let length = BLOBS.referred(&tx.state, blob)?.length().ok_or_else(|| BLOBS.damaged(blob))?;
-                let counted = |share| if share == 0 { 0 } else { length };
-                let others = self.totals.stored_bytes.wrapping_sub(counted(before.current));
-                self.totals.stored_bytes = others.wrapping_add(counted(current));
-                unused_bytes = unused_bytes.saturating_add(length - counted(current));
+                let stored_size = |share| if share == 0 { 0 } else { length };
+                let other_bytes = self.totals.stored_bytes.wrapping_sub(stored_size(old_share.current));
+                self.totals.stored_bytes = other_bytes.wrapping_add(stored_size(current));
+                unused_bytes = unused_bytes.saturating_add(length - stored_size(current));
             }
         }
+
         // Record the uses before writing the shares. A share that returns to its former value removes its past row, which may be the
         // only thing that keeps the blob.
-        uses::add(tx, new, self.version, wanted)?;
-        shares.into_iter().try_for_each(|(blob, share)| self.rows.set_share(tx, blob, Some(share)))?;
+        uses::add(tx, new_blobs, self.version, redundancy)?;
+        for (blob, share) in shares {
+            self.rows.set_share(tx, blob, Some(share))?;
+        }
         Ok(unused_bytes)
     }
 }
 
+/// Returns the span of the file that the range with this number covers.
 fn span_of(range: u64) -> FileSpan {
     FileSpan { offset: range * RANGE_BYTES, length: RANGE_BYTES }
 }

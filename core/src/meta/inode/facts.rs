@@ -1,5 +1,6 @@
-//! Decides the owner, the mode, the access control lists and the extended attributes of what a request creates or changes.
-//! The command line, mounts and S3 all come here. `docs/FILES.md` has the rules as a table.
+//! Decides the owner, mode, ACLs and extended attributes of new and changed inodes.
+//!
+//! The command line, mounts and S3 all use these rules. `docs/FILES.md` has them as a table.
 
 use super::inodes;
 use crate::format::Behaviour;
@@ -15,8 +16,14 @@ use crate::model::{
 use crate::refusal::Refusal;
 
 const SET_GROUP_ID: u32 = 0o2000;
+/// The read, write and execute bits for the owner, the group and others.
+const PERMISSION_BITS: u32 = 0o777;
+/// The mode bits that a new directory can inherit: all except set-user-ID.
+const INHERITED_DIRECTORY_BITS: u32 = 0o3777;
+/// The mode bits that a new file can inherit: read and write.
+const INHERITED_FILE_BITS: u32 = 0o666;
 
-/// The attributes of a new inode, first as its request states them.
+/// The attributes of a new inode. They come from its request, and then [`Facts::complete`].
 pub struct Facts {
     pub attributes: FileAttributes,
     pub extended: ExtendedAttributes,
@@ -25,21 +32,23 @@ pub struct Facts {
 /// Where a new inode comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// It is a file with new bytes.
+    /// A file with new bytes.
     File,
-    /// It is a file that takes its attributes from another file.
+    /// A file that takes its attributes from another file.
     Copy,
-    /// It is a directory.
+    /// A directory.
     Directory,
 }
 
 impl Facts {
-    /// Returns the facts of a request without extended attributes.
+    /// Returns the attributes that a request states, with no extended attributes.
     pub fn stated(attributes: FileAttributes) -> Facts {
         Facts { attributes, extended: ExtendedAttributes::default() }
     }
 
-    /// Completes what the request has left open: from the file that is replaced, or else from the caller and the directory.
+    /// Fills in the attributes that the request did not set.
+    ///
+    /// They come from the replaced file, or else from the caller and the parent directory.
     pub fn complete(
         mut self,
         tx: &Transaction<'_>,
@@ -47,46 +56,60 @@ impl Facts {
         directory: InodeId,
         replaced: Option<&InodeRecord>,
     ) -> Result<Facts, StateError> {
-        let (stated, replaced) =
-            (self.attributes, replaced.filter(|old| old.attributes.file_type == self.attributes.file_type));
-        self.attributes = replaced.map_or(stated, |old| take_over(stated, old.attributes));
+        let stated_attributes = self.attributes;
+        let replaced = replaced.filter(|old| old.attributes.file_type == self.attributes.file_type);
+        self.attributes = replaced.map_or(stated_attributes, |old| take_over(stated_attributes, old.attributes));
         if !tx.has(Behaviour::CommonFacts) {
             return Ok(self);
         }
-        // Apply the stated mode to an access list, unless it only repeats the mode stored with that list. That would narrow the list.
-        let changed = |acl: Acl| match stated.mode {
-            Some(mode) if u32::from(mode) & 0o777 != u32::from(acl.safe_permissions()) => acl.with_mode(mode),
+
+        // Apply the stated mode to an ACL. Skip a mode that only repeats the ACL's own, because applying it would narrow the ACL.
+        let apply_mode = |acl: Acl| match stated_attributes.mode {
+            Some(mode) if u32::from(mode) & PERMISSION_BITS != u32::from(acl.safe_permissions()) => acl.with_mode(mode),
             _ => acl,
         };
-        let inherited = match replaced {
-            Some(old) => Acl::stored(&old.extended, ACCESS_ACL).map(changed),
+        let inherited_acl = match replaced {
+            Some(old) => Acl::stored(&old.extended, ACCESS_ACL).map(apply_mode),
             None => self.inherit(tx, origin, &inodes::referred(&tx.state, directory)?)?,
         };
-        let own = Acl::stored(&self.extended, ACCESS_ACL).map(changed);
-        let inherited = inherited.filter(|_| origin != Origin::Copy || stated.mode.is_none() && replaced.is_some());
-        if let Some(acl) = own.or(inherited) {
+        let own_acl = Acl::stored(&self.extended, ACCESS_ACL).map(apply_mode);
+
+        // A copy inherits an ACL only from a file that it replaces, and only if it states no mode.
+        let may_inherit = origin != Origin::Copy || (stated_attributes.mode.is_none() && replaced.is_some());
+        let acl = if may_inherit { own_acl.or(inherited_acl) } else { own_acl };
+        if let Some(acl) = acl {
             acl.assign(&mut self.attributes, &mut self.extended);
         }
         Ok(self)
     }
 
-    /// Gives a new name its owner, its mode and its default list. Returns the access list that it inherits.
+    /// Derives the owner, the mode and the default ACL from the caller and the parent directory.
+    ///
+    /// Returns the access ACL that the inode inherits.
     fn inherit(
         &mut self,
         tx: &Transaction<'_>,
         origin: Origin,
         parent: &InodeRecord,
     ) -> Result<Option<Acl>, StateError> {
-        let FileAttributes { mode: stated, file_type, .. } = self.attributes;
-        let (is_directory, above) = (origin == Origin::Directory, parent.attributes.mode.map(u32::from));
-        let allowed = if is_directory { 0o3777 } else { 0o666 };
-        let mut mode = stated.or(above.filter(|_| origin != Origin::Copy).map(|mode| (mode & allowed).into()));
+        let FileAttributes { mode: stated_mode, file_type, .. } = self.attributes;
+        let is_directory = origin == Origin::Directory;
+        let parent_mode = parent.attributes.mode.map(u32::from);
+        let inherited_bits = if is_directory { INHERITED_DIRECTORY_BITS } else { INHERITED_FILE_BITS };
+
+        let mut mode = stated_mode;
+        if mode.is_none() && origin != Origin::Copy {
+            mode = parent_mode.map(|mode| (mode & inherited_bits).into());
+        }
+
         if self.attributes.owner.is_none() {
             let caller = USERS.get(&tx.state, tx.request.user.clone())?.and_then(|user| user.settings.owner);
-            let passes_group = above.is_some_and(|mode| mode & SET_GROUP_ID != 0);
-            let group = parent.attributes.owner.filter(|_| passes_group).map(|owner| owner.group);
+            // A set-group-ID directory passes its group on to new entries.
+            let passes_group = parent_mode.is_some_and(|mode| mode & SET_GROUP_ID != 0);
+            let group = if passes_group { parent.attributes.owner.map(|owner| owner.group) } else { None };
             let owner = caller.or(parent.attributes.owner);
-            self.attributes.owner = owner.map(|it| FileOwner { group: group.unwrap_or(it.group), ..it });
+            self.attributes.owner = owner.map(|owner| FileOwner { group: group.unwrap_or(owner.group), ..owner });
+
             if is_directory && passes_group {
                 mode = mode.map(|mode| (u32::from(mode) | SET_GROUP_ID).into());
             } else if !is_directory && self.attributes.owner != caller {
@@ -94,15 +117,17 @@ impl Facts {
                 mode = mode.map(FileMode::without_set_id);
             }
         }
+
         if file_type == FileType::Symlink {
             return Ok(None);
         }
         self.attributes.mode = mode;
+
         let Some(default) = Acl::stored(&parent.extended, DEFAULT_ACL) else { return Ok(None) };
         if is_directory {
             self.extended.0.insert(DEFAULT_ACL.to_owned(), default.encode());
         }
-        Ok(Some(default.inherited(stated.unwrap_or(allowed.into()))))
+        Ok(Some(default.inherited(stated_mode.unwrap_or(inherited_bits.into()))))
     }
 
     /// Returns `record` with these attributes.
@@ -111,7 +136,7 @@ impl Facts {
     }
 }
 
-/// Gives a file without permissions or an owner those of the file that it replaces.
+/// Fills in a new file's missing mode and owner from the file that it replaces.
 fn take_over(new: FileAttributes, old: FileAttributes) -> FileAttributes {
     // Clear the set-ID bits, as a write does, if the mode or the owner comes from the old file.
     let lends_rights = new.mode.is_none() || new.owner.is_none() && old.owner.is_some();
@@ -119,17 +144,19 @@ fn take_over(new: FileAttributes, old: FileAttributes) -> FileAttributes {
     FileAttributes { mode, owner: new.owner.or(old.owner), ..new }
 }
 
-/// Changes the times, the owner or the mode. The access list follows the mode.
+/// Changes the times, the owner or the mode. A new mode also updates the access ACL.
 pub fn change(tx: &Transaction<'_>, record: &mut InodeRecord, change: AttributeChange) {
     record.attributes = change.apply(record.attributes);
-    if let Some(mode) = change.mode.filter(|_| tx.has(Behaviour::CommonFacts))
+
+    if let Some(mode) = change.mode
+        && tx.has(Behaviour::CommonFacts)
         && let Some(acl) = Acl::stored(&record.extended, ACCESS_ACL)
     {
         acl.with_mode(mode).assign(&mut record.attributes, &mut record.extended);
     }
 }
 
-/// Sets or removes one extended attribute. The mode follows the access list.
+/// Sets or removes one extended attribute. A new access ACL also updates the mode.
 pub fn change_extended(tx: &Transaction<'_>, record: &mut InodeRecord, change: &ExtendedChange) -> Result<(), Refusal> {
     if !tx.has(Behaviour::CommonFacts) {
         record.extended.change(change);
@@ -141,14 +168,14 @@ pub fn change_extended(tx: &Transaction<'_>, record: &mut InodeRecord, change: &
     check_size(tx, &record.extended)
 }
 
-/// Drops the headers and the metadata that are wrong once a file has other bytes.
+/// Drops the extended attributes that describe a file's old content, after that has changed.
 pub fn drop_outdated(tx: &Transaction<'_>, extended: &mut ExtendedAttributes) {
     if tx.has(Behaviour::CommonFacts) {
         extended.0.retain(|name, _| !depends_on_bytes(name));
     }
 }
 
-/// Fails with [`Refusal::TooLarge`] if no file can have these extended attributes.
+/// Fails with [`Refusal::TooLarge`] if the extended attributes exceed the size limit.
 pub fn check_size(tx: &Transaction<'_>, extended: &ExtendedAttributes) -> Result<(), Refusal> {
     let max = if tx.has(Behaviour::CommonFacts) { LARGE_ATTRIBUTES_BYTES_MAX } else { EXTENDED_ATTRIBUTES_BYTES_MAX };
     if extended.bytes() <= max { Ok(()) } else { Err(Refusal::TooLarge) }

@@ -1,7 +1,6 @@
-//! Refuses changes below read-only roots, unless they come from the session of a mirror's round. See ADR 0064.
+//! Refuses changes below a mirror's read-only root, except by its own round. See ADR 0064.
 //!
-//! [`past`] sees every write of an entry or an inode, and notes its roots in the transaction. These roots are checked after the command,
-//! so no command can forget the check.
+//! [`past`] sees every write of an entry or an inode, and notes the affected roots in the transaction. These roots are checked after the command, so no command can forget the check.
 
 use super::{past, quota, usage};
 use crate::id::InodeId;
@@ -11,53 +10,66 @@ use crate::meta::state::{COUNTERS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Mirror, MirrorRefusal, MirrorRole, QuotaKind, TargetRole};
 
-/// Returns true if a write of an inode changes what a mirror copies. A merge does not, and neither do marks and redundancy, although
-/// they make a directory stay when it is empty. Nor does creating or deleting an inode: the write of its entry counts instead.
+/// Returns true if a write of an inode changes anything that a mirror copies.
+///
+/// A merge does not count. Neither do marks and redundancy, although setting them also sets a directory's `is_kept`. When an inode is created or deleted, the write of its entry counts instead.
 pub fn is_change(old: Option<&InodeRecord>, new: Option<&InodeRecord>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return false };
-    let bytes = |record: &InodeRecord| record.version().map(|version| (version.commit, version.size));
-    let changes_keeping = old.directory().zip(new.directory()).is_some_and(|(old, new)| {
-        old.is_kept != new.is_kept && (old.marks, old.redundancy) == (new.marks, new.redundancy)
+    let content = |record: &InodeRecord| record.version().map(|version| (version.commit, version.size));
+    let changes_is_kept = old.directory().zip(new.directory()).is_some_and(|(old, new)| {
+        old.is_kept != new.is_kept && old.marks == new.marks && old.redundancy == new.redundancy
     });
-    changes_keeping || (old.attributes, &old.extended, bytes(old)) != (new.attributes, &new.extended, bytes(new))
+
+    changes_is_kept || old.attributes != new.attributes || old.extended != new.extended || content(old) != content(new)
 }
 
-/// Ends a command: checks that it may change its roots, and then its quotas.
+/// Runs after each command: checks that the changed roots are writable, and checks the quotas.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
-    let mut own = None;
+    let mut round_root = None;
+
     for root in std::mem::take(&mut tx.changed_roots) {
         let Some(mut record) = tx.get(ROOTS, root)? else { continue };
         match &record.mirror {
-            Some(mirror) if is_own(tx, mirror) => own = Some(root),
+            Some(mirror) if is_own(tx, mirror) => round_root = Some(root),
             Some(mirror) => mirror.check_writable()?,
             None => {}
         }
+
+        // Record the first change after the root's newest snapshot.
         if record.snapshots.last().is_some_and(|newest| *newest >= record.unchanged_since) {
             record.unchanged_since = tx.counters.next_commit;
             tx.put(ROOTS, root, &record);
         }
     }
-    match own {
+
+    match round_root {
         Some(root) => note_overdrawn(tx, root),
         None => quota::settle(tx),
     }
 }
 
-/// Writes the sums of usage, and records which quotas a round exceeds. A round deletes last, so it may need twice the room for a while.
+/// Writes the usage totals, and records which quotas a mirror round exceeds.
+///
+/// A round deletes old files last, so it may need twice the quota for a while.
 fn note_overdrawn(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
     for (directory, change) in usage::write(tx)? {
-        if QuotaKind::ALL.into_iter().all(|kind| change.used.of(kind) <= 0) {
+        let has_grown = QuotaKind::ALL.into_iter().any(|kind| change.used.of(kind) > 0);
+        if !has_grown {
             continue;
         }
+
         let refusal = match quota::check_within(&tx.state, directory) {
             Ok(()) => continue,
             Err(MetadataError::Refused(refusal)) => refusal,
             Err(error) => return Err(error),
         };
+
+        // Only a restore may use more than twice the quota.
         let mut record = ROOTS.referred(&tx.state, root)?;
         if !record.target().is_some_and(TargetRole::is_restoring) && !quota::is_within_twice(&tx.state, directory)? {
             return Err(refusal.into());
         }
+
         let Some(Mirror { role: MirrorRole::Target(TargetRole { round: Some(round), .. }), .. }) = &mut record.mirror
         else {
             return Err(refusal.into());
@@ -69,14 +81,16 @@ fn note_overdrawn(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), Metadat
             tx.put(ROOTS, root, &record);
         }
     }
+
     Ok(())
 }
 
+/// Returns true if the request comes from the session that runs the mirror's round.
 fn is_own(tx: &Transaction<'_>, mirror: &Mirror) -> bool {
     tx.request.session.is_some() && tx.request.session == mirror.session()
 }
 
-/// Returns the roots from a directory upwards that have a role, the nearest first.
+/// Returns the mirror sources and targets at or above a directory, the nearest first.
 pub fn mirrors_above(view: &dyn StateReader, directory: InodeId) -> Result<Vec<(InodeId, Mirror)>, StateError> {
     let mut mirrors = Vec::new();
     if COUNTERS.get(view, ())?.is_some_and(|counters| *counters.mirrors > 0) {
@@ -90,23 +104,28 @@ pub fn mirrors_above(view: &dyn StateReader, directory: InodeId) -> Result<Vec<(
 /// Returns true if one of these directories is a read-only root.
 pub fn has_read_only(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<bool, StateError> {
     for directory in &marked.0 {
-        if ROOTS.get(view, *directory)?.and_then(|root| root.mirror).is_some_and(|it| it.check_writable().is_err()) {
+        let mirror = ROOTS.get(view, *directory)?.and_then(|root| root.mirror);
+        if mirror.is_some_and(|mirror| mirror.check_writable().is_err()) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Returns true if the request belongs to the round of a target that contains both directories. Such a request may cross marks.
+/// Returns true if the request is from a mirror round whose target contains both directories.
+///
+/// Such a request may move and link files across marked directories.
 pub fn is_round_in(tx: &Transaction<'_>, first: InodeId, second: InodeId) -> Result<bool, StateError> {
     if tx.request.session.is_none() {
         return Ok(false);
     }
-    let own = mirrors_above(&tx.state, first)?.into_iter().find(|(_, mirror)| is_own(tx, mirror));
-    own.map_or(Ok(false), |(root, _)| Ok(past::find_roots(&tx.state, second)?.contains(&root)))
+
+    let own_mirror = mirrors_above(&tx.state, first)?.into_iter().find(|(_, mirror)| is_own(tx, mirror));
+    let Some((root, _)) = own_mirror else { return Ok(false) };
+    Ok(past::find_roots(&tx.state, second)?.contains(&root))
 }
 
-/// Fails if a bucket is in a target, or has one below it.
+/// Refuses versioning for a bucket that is inside a mirror's target, or contains one.
 pub fn check_versioning(tx: &Transaction<'_>, bucket: InodeId) -> Result<(), MetadataError> {
     let mut roots = ROOTS.range(..).scan();
     while *tx.counters.mirrors > 0
@@ -118,5 +137,6 @@ pub fn check_versioning(tx: &Transaction<'_>, bucket: InodeId) -> Result<(), Met
             return Err(MirrorRefusal::Versioning.into());
         }
     }
+
     Ok(())
 }

@@ -15,20 +15,22 @@ pub fn on(view: &dyn StateReader, directory: InodeId) -> Result<DirectoryGrants,
     Ok(GRANTS.get(view, directory)?.unwrap_or_default())
 }
 
-/// Starts to read the grants of a user or group, by directory. Some directories may be in the trash.
+/// Scans the grants to a user or group by directory. Some directories may be in the trash.
 pub fn of(principal: &Principal, after: Option<InodeId>) -> RowScan<(Principal, InodeId), IndexedGrant> {
     let key = |directory| (principal.clone(), directory);
     GRANTED_TO.range(key(InodeId(0))..=key(InodeId(u64::MAX))).after_key(after.map(key)).scan()
 }
 
-/// Like [`of`], by author. The grants of administrators come first.
+/// Like [`of`], but ordered by the grant's author. Grants from administrators come first.
 pub fn by_author(principal: &Principal, after: Option<String>) -> RowScan<(Principal, String, InodeId), Rights> {
     let last_of = |author| (principal.clone(), author, InodeId(u64::MAX));
     let first = (principal.clone(), String::new(), InodeId(0));
     GRANTED_BY.range(first..=last_of(char::MAX.to_string())).after_key(after.map(last_of)).scan()
 }
 
-/// Replaces a grant on a directory in the tree. The directory is marked while it has any.
+/// Sets a principal's rights on a directory. Empty rights remove the grant.
+///
+/// The directory must be in the tree. It is marked for as long as it has any grant.
 pub fn set(
     tx: &mut Transaction<'_>,
     directory: InodeId,
@@ -37,29 +39,34 @@ pub fn set(
 ) -> Result<(), MetadataError> {
     let mut grants = on(&tx.state, directory)?;
     let had_grants = !grants.0.is_empty();
-    let before = grants.0.remove(principal);
-    if before.is_some() {
+
+    let old_rights = grants.0.remove(principal);
+    if old_rights.is_some() {
         remove_from_indexes(tx, directory, principal.clone())?;
     }
-    record_change(tx, directory, principal, before.unwrap_or_default(), rights)?;
+    record_change(tx, directory, principal, old_rights.unwrap_or_default(), rights)?;
+
     if !rights.is_empty() {
         grants.0.insert(principal.clone(), rights);
         let author = if tx.request.is_privileged { String::new() } else { tx.request.user.clone() };
         tx.put(GRANTED_BY, (principal.clone(), author.clone(), directory), &rights);
         tx.put(GRANTED_TO, (principal.clone(), directory), &IndexedGrant { rights, author });
     }
+
     match grants.0.len() {
         0 => tx.delete(GRANTS, directory),
         1..=DIRECTORY_GRANTS_MAX => tx.put(GRANTS, directory, &grants),
         _ => return Err(Refusal::TooManyGrants.into()),
     }
-    if had_grants == grants.0.is_empty() {
-        mark::change(tx, directory, |marks| marks.has_grants = !had_grants)?;
+
+    let has_grants = !grants.0.is_empty();
+    if has_grants != had_grants {
+        mark::change(tx, directory, |marks| marks.has_grants = has_grants)?;
     }
     Ok(())
 }
 
-/// Records who has added rights, and remembers withdrawn ones for a recovery.
+/// Records who added rights, and lists withdrawn rights so that a recovery cannot restore them.
 fn record_change(
     tx: &mut Transaction<'_>,
     directory: InodeId,
@@ -67,34 +74,46 @@ fn record_change(
     before: Rights,
     after: Rights,
 ) -> Result<(), MetadataError> {
-    let (rights, time) = (before.without(after), tx.counters.time);
-    origin_ids(directory, principal, rights).for_each(|id| origin::delete(tx, id));
-    record_maker(tx, directory, principal, after.without(before))?;
-    match principal {
-        _ if rights.is_empty() => Ok(()),
-        Principal::User(name) if revocation::is_revoked(&tx.state, &Revoked::User(name.clone()))? => Ok(()),
-        _ => {
-            revocation::remember_deleted(tx, &Revoked::Rights { directory, principal: principal.clone(), rights, time })
-        }
+    let withdrawn_rights = before.without(after);
+    let time = tx.counters.time;
+    for id in origin_ids(directory, principal, withdrawn_rights) {
+        origin::delete(tx, id);
     }
+    record_maker(tx, directory, principal, after.without(before))?;
+
+    if withdrawn_rights.is_empty() {
+        return Ok(());
+    }
+    // A removed user is already on the revocation list, so its rights need no entry.
+    if let Principal::User(name) = principal
+        && revocation::is_revoked(&tx.state, &Revoked::User(name.clone()))?
+    {
+        return Ok(());
+    }
+
+    let entry = Revoked::Rights { directory, principal: principal.clone(), rights: withdrawn_rights, time };
+    revocation::remember_deleted(tx, &entry)
 }
 
-/// Records that the caller has granted these rights. That includes rights that are granted again.
+/// Records the caller as the granter of these rights, replacing any earlier granter.
 pub fn record_maker(
     tx: &mut Transaction<'_>,
     directory: InodeId,
     principal: &Principal,
     rights: Rights,
 ) -> Result<(), StateError> {
-    origin_ids(directory, principal, rights).try_for_each(|id| origin::set_to_caller(tx, id))
+    for id in origin_ids(directory, principal, rights) {
+        origin::set_to_caller(tx, id)?;
+    }
+    Ok(())
 }
 
-/// Returns the key of the origin of each of these rights.
+/// Returns each right's key in `ORIGINS`.
 fn origin_ids(directory: InodeId, principal: &Principal, rights: Rights) -> impl Iterator<Item = CredentialId> {
     rights.iter().map(move |right| CredentialId::Grant(directory, principal.clone(), right.into()))
 }
 
-/// Divides a grant into the rights that were granted together, each with its origin. They are in the order of [`Rights`].
+/// Splits a grant into sets of rights that have the same origin, sorted by [`Rights`].
 pub fn by_origin(
     view: &dyn StateReader,
     directory: InodeId,
@@ -109,6 +128,7 @@ pub fn by_origin(
             None => parts.push((right.into(), origin)),
         }
     }
+
     parts.sort_by_key(|(rights, _)| *rights);
     Ok(parts)
 }
@@ -116,9 +136,12 @@ pub fn by_origin(
 /// Deletes the grants of a directory that is deleted for good.
 pub fn delete_all(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
     for (principal, rights) in on(&tx.state, directory)?.0 {
-        origin_ids(directory, &principal, rights).for_each(|id| origin::delete(tx, id));
+        for id in origin_ids(directory, &principal, rights) {
+            origin::delete(tx, id);
+        }
         remove_from_indexes(tx, directory, principal)?;
     }
+
     tx.delete(GRANTS, directory);
     Ok(())
 }

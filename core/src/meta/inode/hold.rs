@@ -1,4 +1,4 @@
-//! Keeps a file without a name for as long as a session claims it, whatever its item of the trash says.
+//! Keeps a nameless file for as long as a session claims it, even if its trash item expires.
 
 use super::trash::{self, RemovalGrace};
 use super::{inodes, mark};
@@ -10,12 +10,16 @@ use crate::meta::table::{StateError, StateReader};
 use crate::time::ClusterTime;
 use std::time::Duration;
 
-/// Returns true if a session keeps the file that has this item of the trash. A claim is too late once the file has lost extents.
+/// Returns true if a session's claim keeps a file that is in the trash under `key`.
+///
+/// A claim has no effect once the removal of the file's extents has begun.
 pub fn keeps(view: &dyn StateReader, inode: InodeId, key: TrashKey) -> Result<bool, StateError> {
     Ok(key.retention != Retention::Expired && CLAIMS.contains(view, inode)?)
 }
 
-/// Returns true if the file that this item of the trash keeps can no longer be read. `now` is the cluster time during a log entry.
+/// Returns true if a file in the trash is no longer readable: it has expired, and is not held.
+///
+/// `now` is the cluster time while a log entry is applied, and `None` otherwise.
 pub fn is_gone(
     view: &dyn StateReader,
     now: Option<ClusterTime>,
@@ -25,8 +29,9 @@ pub fn is_gone(
     Ok(trash::has_expired(view, now, key)? && !keeps(view, inode, key)?)
 }
 
-/// Removes the claim of a session. A file without a name then stays at least as long as a purged one, so that a mount whose
-/// session has ended can claim it again.
+/// Removes a session's claim on a file.
+///
+/// A nameless file then stays for at least [`PURGE_DELAY_MS`], so that a mount whose session has ended can claim it again.
 pub fn release(tx: &mut Transaction<'_>, session: SessionId, inode: InodeId) -> Result<(), StateError> {
     let mut claims = CLAIMS.referred(&tx.state, inode)?;
     claims.0.remove(&session);
@@ -36,6 +41,8 @@ pub fn release(tx: &mut Transaction<'_>, session: SessionId, inode: InodeId) -> 
         return Ok(());
     }
     tx.delete(CLAIMS, inode);
+
+    // That was the last claim. Give a nameless file a new trash item if it has none, or if its item expires too soon.
     let Some(file) = INODES.get(&tx.state, inode)?.filter(|file| file.version().is_some()) else { return Ok(()) };
     let needs_item = match file.place {
         InodePlace::Held(_) => true,
@@ -45,6 +52,7 @@ pub fn release(tx: &mut Transaction<'_>, session: SessionId, inode: InodeId) -> 
         }
         InodePlace::Root | InodePlace::Linked { .. } | InodePlace::Kept(_) => false,
     };
+
     if needs_item {
         let item =
             TrashRecord::new(TrashItem::Entry(EntryTarget::File(inode)), mark::of_inode(&tx.state, inode, &file)?);

@@ -1,6 +1,6 @@
-//! Records for each older version and each part which object it belongs to, so that its blobs lead to a bucket and a key.
+//! Maps each older S3 version and each part to its bucket and key, to trace blobs to objects.
 //!
-//! Level 1 has no such index. After an upgrade, [`catch_up`] adds the missing rows, a page in each log entry.
+//! Format level 1 has no such index. After an upgrade, [`catch_up`] adds the missing rows, one page per log entry.
 
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
@@ -13,14 +13,14 @@ use crate::name::NameBytes;
 use std::cmp::Reverse;
 
 impl KeptAs {
-    /// Returns the row for an older version. The commit `created` has created it.
+    /// Returns the index row for the older version that the commit `created` wrote.
     pub fn version(bucket: InodeId, key: NameBytes, created: CommitNumber, is_null: bool) -> KeptAs {
         let version = if is_null { ObjectVersion::Null } else { ObjectVersion::Id(created) };
         KeptAs { bucket, key, role: ReferenceRole::OlderVersion(version) }
     }
 
-    /// Returns the row for a part.
-    pub fn part(bucket: InodeId, key: NameBytes, (upload, number): (MultipartId, u32)) -> KeptAs {
+    /// Returns the index row for a part of a multipart upload.
+    pub fn part(bucket: InodeId, key: NameBytes, upload: MultipartId, number: u32) -> KeptAs {
         KeptAs { bucket, key, role: ReferenceRole::Part(upload, u16::try_from(number).unwrap_or(u16::MAX)) }
     }
 }
@@ -39,7 +39,7 @@ pub fn remove(tx: &mut Transaction<'_>, file: InodeId) {
     }
 }
 
-/// Lets [`catch_up`] begin, if there is anything to index.
+/// Schedules [`catch_up`], if there are older versions or multipart uploads to index.
 pub fn begin(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     let has_versions = !KEPT_VERSIONS.range(..).keys(&tx.state, 1)?.is_empty();
     if has_versions || !MULTIPARTS.range(..).keys(&tx.state, 1)?.is_empty() {
@@ -48,33 +48,42 @@ pub fn begin(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     Ok(())
 }
 
-/// Indexes the next older versions and parts from before the upgrade. Returns false if there are none.
+/// Indexes the next older versions and parts from before the upgrade.
+///
+/// Returns false if the index is already complete.
 pub fn catch_up(tx: &mut Transaction<'_>) -> Result<bool, StateError> {
     if !tx.has(Behaviour::IndexesReferences) {
         return Ok(false);
     }
     let Some(mut progress) = UNINDEXED.get(&tx.state, ())? else { return Ok(false) };
-    let mut room = INDEXED_REFERENCES_PER_ENTRY;
-    for (row, KeptVersion { is_null, item, .. }) in
-        KEPT_VERSIONS.range(..).after(Some(&progress.version)).rows(&tx.state, room)?
-    {
+    let mut row_budget = INDEXED_REFERENCES_PER_ENTRY;
+
+    // Index the older versions first.
+    let versions = KEPT_VERSIONS.range(..).after(Some(&progress.version)).rows(&tx.state, row_budget)?;
+    for (row, KeptVersion { is_null, item, .. }) in versions {
         progress.version = KEPT_VERSIONS.encode(&row);
-        room -= 1;
+        row_budget -= 1;
         if let ((bucket, key, Reverse(created)), KeptItem::File(file)) = (row, item) {
             add(tx, file, &KeptAs::version(bucket, key, created, is_null));
         }
     }
-    while room > 0 {
+
+    // Spend the rest of the budget on parts, one whole upload at a time.
+    while row_budget > 0 {
         let Some(row) = MULTIPARTS.range(..).after(Some(&progress.multipart)).keys(&tx.state, 1)?.pop() else {
             tx.delete(UNINDEXED, ());
             return Ok(true);
         };
         progress.multipart = MULTIPARTS.encode(&row);
+
         let (bucket, key, upload) = row;
         let parts = PARTS.range((upload, 0)..=(upload, u32::MAX)).rows(&tx.state, PARTS_MAX.into())?;
-        room = room.saturating_sub(parts.len() + 1);
-        parts.into_iter().for_each(|(part, file)| add(tx, file, &KeptAs::part(bucket, key.clone(), part)));
+        row_budget = row_budget.saturating_sub(parts.len() + 1);
+        for ((_, number), file) in parts {
+            add(tx, file, &KeptAs::part(bucket, key.clone(), upload, number));
+        }
     }
+
     tx.put(UNINDEXED, (), &progress);
     Ok(true)
 }

@@ -1,4 +1,6 @@
-//! Marks directories, and finds the marked directories above an inode. Each walk reads one inode per level.
+//! Marks directories, and finds the marked directories above an inode.
+//!
+//! Each walk towards the root reads one inode per level.
 
 use super::inodes;
 use super::past;
@@ -9,7 +11,9 @@ use crate::meta::state::{INODES, TRASH, Transaction, USAGE};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::refusal::Refusal;
 
-/// Changes why a directory is marked. Nothing else may change its marks. From its first mark on, it stays when it is empty.
+/// Changes a directory's marks. All changes of marks go through this function.
+///
+/// Once a directory has been marked, it is no longer removed automatically when it becomes empty.
 pub fn change(tx: &mut Transaction<'_>, directory: InodeId, change: impl FnOnce(&mut Marks)) -> Result<(), StateError> {
     let (record, mut state) = inodes::referred_directory(&tx.state, directory)?;
     change(&mut state.marks);
@@ -20,18 +24,23 @@ pub fn change(tx: &mut Transaction<'_>, directory: InodeId, change: impl FnOnce(
 /// Returns the marked directories from a directory in the tree up to the root, including both.
 pub fn above(view: &dyn StateReader, mut directory: InodeId) -> Result<MarkedDirectories, StateError> {
     let mut marked = Vec::new();
-    // There are more levels only if directories contain each other.
+
+    // Limit the depth, in case damaged directories form a cycle.
     for _ in 0..=DEPTH_MAX {
         let record = inodes::referred(view, directory)?;
-        marked.extend(record.is_marked().then_some(directory));
+        if record.is_marked() {
+            marked.push(directory);
+        }
         let Some(link) = record.first_link() else { return Ok(MarkedDirectories(marked)) };
         directory = link.directory;
     }
+
     Err(INODES.damaged(directory).into())
 }
 
-/// Returns the marked directories that an inode belongs to: those above its first link, or else those that were above its last
-/// link or its creation. A marked directory in the tree also belongs to itself.
+/// Returns the marked directories that an inode belongs to.
+///
+/// These are the ones above its first link. For an inode without links, they are the ones above its last link, or above the place of its creation. A marked directory in the tree also belongs to itself.
 pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<MarkedDirectories, StateError> {
     match &record.place {
         InodePlace::Linked { first, .. } if record.directory().is_none() => above(view, first.directory),
@@ -43,7 +52,10 @@ pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Re
 
 /// Returns true if an inode is a marked directory, or has one below it.
 pub fn is_in_tree(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<bool, StateError> {
-    Ok(record.is_marked() || record.directory().is_some() && USAGE.get(view, id)?.is_some_and(|usage| usage.marked > 0))
+    if record.is_marked() {
+        return Ok(true);
+    }
+    Ok(record.directory().is_some() && USAGE.get(view, id)?.is_some_and(|usage| usage.marked > 0))
 }
 
 /// Fails with [`Refusal::CrossesMark`] unless two directories have the same nearest marked directory.
@@ -52,19 +64,23 @@ pub fn check_same(view: &dyn StateReader, first: InodeId, second: InodeId) -> Re
     if is_same { Ok(()) } else { Err(Refusal::CrossesMark.into()) }
 }
 
-/// Fails with [`Refusal::CrossesMark`] if a move from one directory to another could put the names of one file below different
-/// marked directories. The files below a marked directory keep that one. Also fails if a directory would enter or leave a root of snapshots.
+/// Checks that an inode may move from the directory `from` to the directory `to`.
+///
+/// Fails with [`Refusal::CrossesMark`] if the hard links of one file could end up below different marked directories, or if a directory would enter or leave a snapshot root.
 pub fn check_move(view: &dyn StateReader, id: InodeId, from: InodeId, to: InodeId) -> Result<(), MetadataError> {
     if from == to {
         return Ok(());
     }
+
     let record = inodes::referred(view, id)?;
     if record.directory().is_some() && past::find_roots(view, from)? != past::find_roots(view, to)? {
         return Err(Refusal::CrossesMark.into());
     }
-    let has_linked = match record.body {
+
+    let moves_hard_links = match record.body {
         InodeBody::File(..) => record.links() > 1,
+        // A marked directory can always move, because its files keep their nearest marked directory.
         InodeBody::Directory(state) => !state.marks.any() && USAGE.get(view, id)?.is_some_and(|usage| usage.linked > 0),
     };
-    if has_linked { check_same(view, from, to) } else { Ok(()) }
+    if moves_hard_links { check_same(view, from, to) } else { Ok(()) }
 }

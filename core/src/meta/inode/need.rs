@@ -1,8 +1,8 @@
-//! Decides whether a blob is needed, and with how many copies. Repair, drains, `fsck`, `replication` and freeing all ask here.
+//! Decides whether a blob is needed, and with how many replicas.
 //!
-//! A blob has the copies of the most demanding version that uses it ([`asked_copies`]), and its record has this number. References
-//! other than files and older versions need at most one copy on each node that stays in the cluster. So they never hold up a
-//! drain. An upload still needs the write quorum for its commit.
+//! Repair, drains, `fsck`, `replication` and freeing all use this module.
+//!
+//! A blob's record has the highest replication of any version that uses it ([`asked_copies`]). References other than files and older versions need at most one replica on each node that stays in the cluster, so they never block a drain. An upload still needs the write quorum for its commit.
 
 use super::past_file::{self, PAST_USES_READ_MAX};
 use super::reference::{BlobReferences, FoundReference, ReferenceRecord};
@@ -19,39 +19,40 @@ use crate::quorum::Redundancy;
 use crate::repair::FileStatus;
 use crate::settings::write_quorum;
 
-/// Maximum number of a blob's users that are read. A blob with this many users never gets fewer copies.
+/// Maximum number of versions read for one blob. With this many, its replication is never lowered.
 const USERS_MAX: usize = 64;
 
-/// What a blob is needed for.
+/// How important a blob is, and how many replicas it needs.
 #[derive(Clone, Copy, Debug)]
 pub struct BlobNeed {
     /// The status of its most important reference.
     pub status: FileStatus,
-    /// The number of copies that each chunk needs.
+    /// The number of replicas that each chunk needs.
     pub copies: u8,
-    /// True if it has references, and all of them are given up. Nothing waits for its lost chunks.
+    /// True if the blob has references, and an administrator has abandoned them all. Nothing then waits for its lost chunks.
     pub is_given_up: bool,
 }
 
-/// What one reference demands, the least first.
+/// How strongly a reference needs its blobs, from weakest to strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Demand {
-    /// Its chunks are repaired while they have a copy. No drain waits for its lost chunks.
+    /// The reference is abandoned. Chunks with a replica are still repaired, but no drain waits for lost ones.
     GivenUp,
-    /// Its chunks are repaired, but `fsck` does not fail for their loss.
+    /// The chunks are repaired, but `fsck` does not fail if they are lost.
     Quiet,
     /// The loss of a chunk raises the alarm.
     Alarm,
-    /// Like `Alarm`, and the reference needs all its copies even if fewer nodes would stay after a drain.
+    /// Like `Alarm`, and the reference needs all its replicas even if fewer nodes would stay after a drain.
     AllCopies,
 }
 
 impl FoundReference {
-    /// Returns what the reference demands for its blobs.
+    /// Returns how strongly the reference needs its blobs.
     pub fn demand(&self, view: &dyn StateReader) -> Result<Demand, StateError> {
         if self.is_given_up(view)? {
             return Ok(Demand::GivenUp);
         }
+
         Ok(match self.role.kind() {
             ReferenceKind::File | ReferenceKind::OlderVersion => Demand::AllCopies,
             ReferenceKind::Part | ReferenceKind::Held | ReferenceKind::Snapshot => Demand::Alarm,
@@ -60,10 +61,10 @@ impl FoundReference {
     }
 }
 
-/// Judges blobs during one query.
+/// Computes the [`BlobNeed`] of blobs, and caches the cluster's settings during one query.
 pub struct BlobNeeds {
     pub grace: RemovalGrace,
-    /// The default number of copies. Drains and removals leave at least as many nodes.
+    /// The default number of replicas. Drains and removals leave at least as many nodes.
     default: u8,
     /// Number of storage nodes that are neither draining nor removed. It is counted when it is first needed.
     staying: Option<u8>,
@@ -76,99 +77,131 @@ impl BlobNeeds {
         Ok(BlobNeeds { grace: RemovalGrace::read(view, query::time(view)?)?, default, staying: None })
     }
 
-    /// Returns what a blob is needed for, and with how many copies.
+    /// Returns how important a blob is, and how many replicas it needs.
     pub fn of(
         &mut self,
         view: &dyn StateReader,
         number: BlobNumber,
         record: &BlobRecord,
     ) -> Result<BlobNeed, StateError> {
-        let asked = record.copies();
-        let possible = self.possible(view, asked)?;
+        let requested_copies = record.copies();
+        let possible_copies = self.possible(view, requested_copies)?;
         if let BlobState::Open(open) = &record.state {
             let status = FileStatus::Upload { progress: open.progress };
-            return Ok(BlobNeed { status, copies: possible.max(write_quorum(asked)), is_given_up: false });
+            return Ok(BlobNeed {
+                status,
+                copies: possible_copies.max(write_quorum(requested_copies)),
+                is_given_up: false,
+            });
         }
-        let (mut references, mut most, mut copies) = (BlobReferences::of(number, record), None, possible);
+
+        let mut references = BlobReferences::of(number, record);
+        let mut highest_demand = None;
+        let mut copies = possible_copies;
         while let Some(reference) = references.next(view, &self.grace)? {
             let demand = reference.demand(view)?;
-            most = most.max(Some(demand));
-            if demand == Demand::AllCopies && reference.record.copies() > possible {
-                copies = asked;
+            highest_demand = highest_demand.max(Some(demand));
+            if demand == Demand::AllCopies && reference.record.copies() > possible_copies {
+                copies = requested_copies;
             }
-            if demand >= Demand::Alarm && copies == asked {
+
+            // Stop early when further references cannot change the result.
+            if demand >= Demand::Alarm && copies == requested_copies {
                 break;
             }
         }
-        let status = match most {
+
+        let status = match highest_demand {
             None => FileStatus::Gone,
             Some(Demand::GivenUp | Demand::Quiet) => FileStatus::Removed,
             Some(Demand::Alarm | Demand::AllCopies) => FileStatus::Visible,
         };
-        Ok(BlobNeed { status, copies, is_given_up: most == Some(Demand::GivenUp) })
+        Ok(BlobNeed { status, copies, is_given_up: highest_demand == Some(Demand::GivenUp) })
     }
 
-    /// Returns the number of copies that one reference needs.
+    /// Returns the number of replicas that one reference needs.
     pub fn copies_of(&mut self, view: &dyn StateReader, reference: &FoundReference) -> Result<u8, StateError> {
-        let asked = reference.record.copies();
-        if reference.demand(view)? == Demand::AllCopies { Ok(asked) } else { self.possible(view, asked) }
-    }
-
-    /// Limits `asked` to the number of nodes that stay in the cluster, but not below the default number of copies.
-    fn possible(&mut self, view: &dyn StateReader, asked: u8) -> Result<u8, StateError> {
-        Ok(if asked <= self.default { asked } else { asked.min(self.staying(view)?.max(self.default)) })
-    }
-
-    fn staying(&mut self, view: &dyn StateReader) -> Result<u8, StateError> {
-        if let Some(staying) = self.staying {
-            return Ok(staying);
+        let requested_copies = reference.record.copies();
+        if reference.demand(view)? == Demand::AllCopies {
+            Ok(requested_copies)
+        } else {
+            self.possible(view, requested_copies)
         }
-        let staying = query::all_nodes(view)?.iter().filter(|node| node.mode.stays()).count();
-        Ok(*self.staying.insert(u8::try_from(staying).unwrap_or(u8::MAX)))
+    }
+
+    /// Caps a replication at the number of staying nodes, but not below the cluster's default.
+    fn possible(&mut self, view: &dyn StateReader, requested_copies: u8) -> Result<u8, StateError> {
+        Ok(if requested_copies <= self.default {
+            requested_copies
+        } else {
+            requested_copies.min(self.staying(view)?.max(self.default))
+        })
+    }
+
+    /// Returns the number of storage nodes that are neither draining nor removed.
+    fn staying(&mut self, view: &dyn StateReader) -> Result<u8, StateError> {
+        if let Some(node_count) = self.staying {
+            return Ok(node_count);
+        }
+
+        let node_count = query::all_nodes(view)?.iter().filter(|node| node.mode.stays()).count();
+        Ok(*self.staying.insert(u8::try_from(node_count).unwrap_or(u8::MAX)))
     }
 }
 
-/// Returns the highest number of copies that any version using a blob asks for, or zero if no version uses it.
+/// Returns the highest replication of any version that uses a blob, or zero if there is none.
 ///
-/// Snapshots count too. Leaves out the versions for which `counts` is false, and stops at `enough`.
+/// Versions in snapshots count too. Live versions count only if they pass `is_included`. The search stops once it reaches `enough`. If there are too many versions to read, the result is at least the blob's current replication.
 pub fn asked_copies(
     view: &dyn StateReader,
-    (number, record): (BlobNumber, &BlobRecord),
+    number: BlobNumber,
+    record: &BlobRecord,
     enough: u8,
-    counts: impl Fn(VersionId) -> bool,
+    is_included: impl Fn(VersionId) -> bool,
 ) -> Result<u8, StateError> {
-    let (mut copies, mut users, mut count) = (0, BlobUsers::of(number, record), 0);
+    let mut copies = 0;
+    let mut users = BlobUsers::of(number, record);
+    let mut user_count = 0;
     let mut files = Vec::new();
+
     while copies < enough
         && let Some(user) = users.next(view)?
     {
-        count += 1;
-        if count == USERS_MAX {
+        user_count += 1;
+        if user_count == USERS_MAX {
             return Ok(copies.max(record.copies()));
         }
+
         files.push(user.inode);
-        if counts(user) {
+        if is_included(user) {
             copies = copies.max(ReferenceRecord::of_user(view, user)?.copies());
         }
     }
+
     if copies < enough && *query::counters(view)?.snapshot_roots > 0 {
         if uses::past_uses(number, InodeId(0)).keys(view, PAST_USES_READ_MAX)?.len() == PAST_USES_READ_MAX {
             return Ok(copies.max(record.copies()));
         }
-        let past =
-            past_file::references_of(view, number, &files)?.into_iter().filter_map(|file| file.record.redundancy());
-        copies = past.fold(copies, |most, redundancy| most.max(redundancy.copies()));
+
+        for file in past_file::references_of(view, number, &files)? {
+            if let Some(redundancy) = file.record.redundancy() {
+                copies = copies.max(redundancy.copies());
+            }
+        }
     }
+
     Ok(copies)
 }
 
-/// Lowers the copies of a blob to what its users ask for now. `room` is the number of groups that may still be changed. A blob
-/// with more groups keeps its copies.
-pub fn lower(tx: &mut Transaction<'_>, number: BlobNumber, room: &mut u64) -> Result<(), MetadataError> {
+/// Lowers a blob's replication to the highest that its versions still ask for.
+///
+/// `group_budget` is the number of groups that may still be changed. A blob with more groups keeps its replication.
+pub fn lower(tx: &mut Transaction<'_>, number: BlobNumber, group_budget: &mut u64) -> Result<(), MetadataError> {
     let Some(record) = tx.get(BLOBS, number)?.filter(|record| record.length().is_some()) else { return Ok(()) };
-    let asked = asked_copies(&tx.state, (number, &record), record.copies(), |_| true)?;
-    if (1..record.copies()).contains(&asked) && u64::from(record.groups()) <= *room {
-        uses::set_redundancy(tx, (number, record), Redundancy::Copies(asked), room)?;
+    let replication = asked_copies(&tx.state, number, &record, record.copies(), |_| true)?;
+
+    if (1..record.copies()).contains(&replication) && u64::from(record.groups()) <= *group_budget {
+        uses::set_redundancy(tx, number, record, Redundancy::Copies(replication), group_budget)?;
     }
     Ok(())
 }

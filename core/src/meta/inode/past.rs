@@ -1,7 +1,6 @@
-//! Saves the rows that snapshots need before they are written: entries, inodes, extents and shares. See ADR 0061.
+//! Saves entries, inodes, extents and shares for snapshots before they change. See ADR 0061.
 //!
-//! The old value goes to the *home* of its key, unless the key already has a past row at or after the home. The home is the newest
-//! snapshot of a root. For an extent or a share it is the newest snapshot that has their version. Rows outside a root count as absent in it.
+//! A *root* is a directory with snapshots, and a saved value is a *past row*. The old value is saved under the key's *home* snapshot, unless the key already has a past row there or later. The home is the root's newest snapshot. For an extent or a share, it is the newest snapshot that contains their version. A root's snapshots treat rows outside the root as absent.
 //!
 //! No hard link crosses a root, and no directory moves into or out of one. So the roots above a directory stay the same for as long
 //! as it is in the tree.
@@ -27,33 +26,40 @@ const _: () = {
     assert!(extents == EXTENTS.number() && shares == SHARES.number());
 };
 
-/// Writes the extents and the shares of one version. Nothing else may write them.
+/// Writes one version's extents and blob shares, and saves their old values for snapshots.
+///
+/// All changes that a snapshot could see must go through this type.
 pub struct VersionWriter {
     version: VersionId,
+    /// For each root, the newest snapshot that reads the version's extents.
     homes: Vec<Snapshot>,
 }
 
 impl VersionWriter {
-    /// Starts to write a version that no snapshot can have.
+    /// Returns a writer for a new version, which no snapshot contains.
     pub fn of_new(version: VersionId) -> VersionWriter {
         VersionWriter { version, homes: Vec::new() }
     }
 
-    /// Starts to write a version. Its file may have left a root since a snapshot was taken there.
+    /// Returns a writer for an existing version.
     pub fn of(tx: &mut Transaction<'_>, version: VersionId) -> Result<VersionWriter, StateError> {
         let mut homes = Vec::new();
+
         if *tx.counters.snapshot_roots > 0 {
+            // Include former roots: the file may have left a root after a snapshot was taken there.
             let file = INODES.get(&tx.state, version.inode)?;
             let mut roots = roots_of(tx, version.inode, file.as_ref())?;
             roots.extend(former_roots(&tx.state, version.inode)?);
             roots.sort();
             roots.dedup();
+
             for root in roots {
-                let home =
-                    home_of_extents(&tx.state, (root, &ROOTS.referred(&tx.state, root)?), version, CommitNumber::NOW)?;
+                let record = ROOTS.referred(&tx.state, root)?;
+                let home = home_of_extents(&tx.state, root, &record, version, CommitNumber::NOW)?;
                 homes.extend(home.map(|number| Snapshot { root, number }));
             }
         }
+
         Ok(VersionWriter { version, homes })
     }
 
@@ -69,6 +75,7 @@ impl VersionWriter {
             let old = EXTENTS.get(&tx.state, key)?;
             self.save(tx, &PastKey::Extent(key.0, end), old.as_ref(), extent)?;
         }
+
         match extent {
             Some(extent) => tx.put(EXTENTS, key, extent),
             None => tx.delete(EXTENTS, key),
@@ -76,7 +83,9 @@ impl VersionWriter {
         Ok(())
     }
 
-    /// Writes or deletes a share. If the share exists, the version must still be recorded as a user of the blob.
+    /// Writes or deletes the version's share of a blob.
+    ///
+    /// If the share exists, the version must still be recorded as a user of the blob.
     pub fn set_share(
         &self,
         tx: &mut Transaction<'_>,
@@ -85,10 +94,12 @@ impl VersionWriter {
     ) -> Result<(), StateError> {
         let key = (self.version.created, blob);
         if !self.homes.is_empty() {
-            let current = |share: BlobShare| (share.current > 0).then_some(BlobShare { displaced: 0, ..share });
-            let old = SHARES.get(&tx.state, key)?.and_then(current);
-            self.save(tx, &PastKey::Share(key.0, blob), old.as_ref(), share.and_then(current).as_ref())?;
+            // Snapshots see only the current bytes of a share, not the displaced ones.
+            let visible_part = |share: BlobShare| (share.current > 0).then_some(BlobShare { displaced: 0, ..share });
+            let old = SHARES.get(&tx.state, key)?.and_then(visible_part);
+            self.save(tx, &PastKey::Share(key.0, blob), old.as_ref(), share.and_then(visible_part).as_ref())?;
         }
+
         match share {
             Some(share) => tx.put(SHARES, key, &share),
             None => tx.delete(SHARES, key),
@@ -96,6 +107,7 @@ impl VersionWriter {
         Ok(())
     }
 
+    /// Saves a row's old value for the home snapshot of each root.
     fn save<V: Record>(
         &self,
         tx: &mut Transaction<'_>,
@@ -103,22 +115,29 @@ impl VersionWriter {
         old: Option<&V>,
         new: Option<&V>,
     ) -> Result<(), StateError> {
-        self.homes.iter().try_for_each(|home| save(tx, (key, self.version.inode), *home, old, new))
+        for home in &self.homes {
+            save(tx, key, self.version.inode, *home, old, new)?;
+        }
+        Ok(())
     }
 }
 
-/// Writes or deletes an entry of a directory in the tree. Nothing else may write one.
+/// Writes or deletes a directory entry, and saves its old value for snapshots.
+///
+/// The directory must be in the tree. All writes of entries go through this function.
 pub fn set_entry(
     tx: &mut Transaction<'_>,
     key: (InodeId, NameBytes),
     target: Option<EntryTarget>,
 ) -> Result<(), StateError> {
-    for root in roots_above(tx, key.0)? {
+    let (directory, name) = &key;
+    for root in roots_above(tx, *directory)? {
         tx.changed_roots.insert(root);
         let Some(home) = newest(&tx.state, root)? else { continue };
         let old = ENTRIES.get(&tx.state, key.clone())?;
-        save(tx, (&PastKey::Entry(key.0, key.1.clone()), key.0), home, old.as_ref(), target.as_ref())?;
+        save(tx, &PastKey::Entry(*directory, name.clone()), *directory, home, old.as_ref(), target.as_ref())?;
     }
+
     match target {
         Some(target) => tx.put(ENTRIES, key, &target),
         None => tx.delete(ENTRIES, key),
@@ -126,21 +145,32 @@ pub fn set_entry(
     Ok(())
 }
 
-/// Must be called before an inode changes from `old` to `new`. Either is absent if it does not exist then.
+/// Saves an inode for snapshots. Call it before the inode changes from `old` to `new`.
+///
+/// `old` is `None` for a creation, and `new` is `None` for a deletion.
 pub fn save_inode(
     tx: &mut Transaction<'_>,
     id: InodeId,
     old: Option<&InodeRecord>,
     new: Option<&InodeRecord>,
 ) -> Result<(), StateError> {
-    let (before, after) = (roots_of(tx, id, old)?, roots_of(tx, id, new)?);
-    for root in before.iter().chain(after.iter().filter(|root| !before.contains(root))) {
-        tx.changed_roots.extend(fence::is_change(old, new).then_some(*root));
+    let old_roots = roots_of(tx, id, old)?;
+    let new_roots = roots_of(tx, id, new)?;
+
+    for root in old_roots.iter().chain(new_roots.iter().filter(|root| !old_roots.contains(root))) {
+        if fence::is_change(old, new) {
+            tx.changed_roots.insert(*root);
+        }
         let Some(home) = newest(&tx.state, *root)? else { continue };
-        let (old, new) = (old.filter(|_| before.contains(root)), new.filter(|_| after.contains(root)));
-        save(tx, (&PastKey::Inode(id), id), home, old, new)?;
+
+        // For a root, the inode exists only while it is inside that root.
+        let old = if old_roots.contains(root) { old } else { None };
+        let new = if new_roots.contains(root) { new } else { None };
+        save(tx, &PastKey::Inode(id), id, home, old, new)?;
     }
-    if before != after && old.or(new).is_some_and(|record| record.directory().is_some()) {
+
+    // Clear the cache if a directory's roots changed, because that affects everything below it.
+    if old_roots != new_roots && old.or(new).is_some_and(|record| record.directory().is_some()) {
         tx.roots_above.clear();
     }
     Ok(())
@@ -151,12 +181,16 @@ pub fn save_inode(
 /// If the row returns to the value of its last past row, that past row is removed. So temporary files leave nothing behind.
 fn save<V: Record>(
     tx: &mut Transaction<'_>,
-    (key, owner): (&PastKey, InodeId),
+    key: &PastKey,
+    owner: InodeId,
     home: Snapshot,
     old: Option<&V>,
     new: Option<&V>,
 ) -> Result<(), StateError> {
-    let [old, new] = [old, new].map(|record| record.map(|record| record.to_bytes(tx.state.level)));
+    let old = old.map(|record| record.to_bytes(tx.state.level));
+    let new = new.map(|record| record.to_bytes(tx.state.level));
+
+    // Look at the past rows that the key already has at or after `home`.
     match *numbers(&tx.state, key, home.root)?.since(home.number) {
         [] if old != new => add_row(tx, key, home, &PastRow { value: old, owner }),
         [number] => {
@@ -167,7 +201,9 @@ fn save<V: Record>(
     }
 }
 
-/// Replaces the past row of an inode that a snapshot reads, by one with the same version. Returns false if it reads the live inode.
+/// Overwrites the saved inode that a snapshot reads. `record` must have the same version.
+///
+/// Returns false if the snapshot reads the live inode instead.
 pub fn rewrite_inode(
     tx: &mut Transaction<'_>,
     Snapshot { root, number }: Snapshot,
@@ -180,42 +216,52 @@ pub fn rewrite_inode(
     Ok(true)
 }
 
-/// Adds a past row. A version or another row of the same root must still keep its blob.
+/// Adds a past row.
+///
+/// If the row refers to a blob, a version or another row of the same root must still keep that blob.
 pub fn add_row(
     tx: &mut Transaction<'_>,
     key: &PastKey,
     Snapshot { root, number }: Snapshot,
     row: &PastRow,
 ) -> Result<(), StateError> {
-    let mut all = numbers(&tx.state, key, root)?;
-    all.0.insert(all.0.len() - all.since(number).len(), number);
-    tx.put(PAST_NUMBERS, (key.clone(), root), &all);
+    let mut snapshots = numbers(&tx.state, key, root)?;
+    let position = snapshots.0.len() - snapshots.since(number).len();
+    snapshots.0.insert(position, number);
+    tx.put(PAST_NUMBERS, (key.clone(), root), &snapshots);
+
     tx.put(PAST, (key.clone(), root, number), row);
     tx.put(PAST_BY, (root, number, key.clone()), &());
-    kept_blob(key, row).into_iter().for_each(|blob| tx.put(PAST_USES, (blob, root, row.owner, number), &()));
+    if let Some(blob) = kept_blob(key, row) {
+        tx.put(PAST_USES, (blob, root, row.owner, number), &());
+    }
     Ok(())
 }
 
-/// Removes a past row, and frees the blob that only it has kept.
+/// Removes a past row, and frees its blob if nothing else refers to it.
 pub fn remove_row(
     tx: &mut Transaction<'_>,
     key: &PastKey,
     Snapshot { root, number }: Snapshot,
     row: &PastRow,
 ) -> Result<(), StateError> {
-    let mut all = numbers(&tx.state, key, root)?;
-    all.0.retain(|other| *other != number);
-    if all.0.is_empty() {
+    let mut snapshots = numbers(&tx.state, key, root)?;
+    snapshots.0.retain(|other| *other != number);
+    if snapshots.0.is_empty() {
         tx.delete(PAST_NUMBERS, (key.clone(), root));
     } else {
-        tx.put(PAST_NUMBERS, (key.clone(), root), &all);
+        tx.put(PAST_NUMBERS, (key.clone(), root), &snapshots);
     }
+
     tx.delete(PAST, (key.clone(), root, number));
     tx.delete(PAST_BY, (root, number, key.clone()));
-    kept_blob(key, row).map_or(Ok(()), |blob| uses::remove_past(tx, (blob, root, row.owner, number)))
+    if let Some(blob) = kept_blob(key, row) {
+        uses::remove_past(tx, blob, root, row.owner, number)?;
+    }
+    Ok(())
 }
 
-/// Returns the blob that a past row keeps: that of a share, or of a file that is one whole blob.
+/// Returns the blob that a past row refers to, if it saves a share or a single-blob file.
 pub fn kept_blob(key: &PastKey, row: &PastRow) -> Option<BlobNumber> {
     let value = row.value.as_ref()?;
     match key {
@@ -240,42 +286,53 @@ pub fn numbers_of_inode(view: &dyn StateReader, id: InodeId) -> Result<Vec<(Inod
     Ok(rows.into_iter().map(|((_, root), numbers)| (root, numbers)).collect())
 }
 
-/// Returns the newest snapshot before `end` that reads the extents of a version. Snapshots in between can lack the file, because it
-/// was deleted and restored.
+/// Returns the newest snapshot before `end` that reads the extents of a version.
+///
+/// Snapshots in between can lack the file, if it was deleted and later restored.
 pub fn home_of_extents(
     view: &dyn StateReader,
-    root: (InodeId, &RootRecord),
+    root: InodeId,
+    record: &RootRecord,
     version: VersionId,
     end: CommitNumber,
 ) -> Result<Option<CommitNumber>, StateError> {
-    newest_with(view, root, version, end, |layout| matches!(layout, VersionLayout::Extents(_)))
+    newest_with(view, root, record, version, end, |layout| matches!(layout, VersionLayout::Extents(_)))
 }
 
-/// Returns the newest snapshot before `end` that has a version with a layout for which `counts` returns true.
+/// Returns the newest snapshot before `end` that has the version with a matching layout.
 pub fn newest_with(
     view: &dyn StateReader,
-    (root, record): (InodeId, &RootRecord),
+    root: InodeId,
+    record: &RootRecord,
     VersionId { inode, created }: VersionId,
     end: CommitNumber,
-    counts: impl Fn(VersionLayout) -> bool,
+    layout_matches: impl Fn(VersionLayout) -> bool,
 ) -> Result<Option<CommitNumber>, StateError> {
     let Some(newest) = record.newest_before(end).filter(|newest| *newest > created) else { return Ok(None) };
-    let has_it = |file: Option<InodeRecord>| {
-        file.as_ref().and_then(InodeRecord::version).is_some_and(|it| it.created == created && counts(it.layout))
+
+    let has_version = |file: Option<InodeRecord>| {
+        file.as_ref()
+            .and_then(InodeRecord::version)
+            .is_some_and(|version| version.created == created && layout_matches(version.layout))
     };
-    if has_it(INODES.get(&PastView::new(view, Snapshot { root, number: newest }), inode)?) {
+    if has_version(INODES.get(&PastView::new(view, Snapshot { root, number: newest }), inode)?) {
         return Ok(Some(newest));
     }
-    let (key, mut found, mut previous) = (PastKey::Inode(inode), None, created);
+
+    // Otherwise search the inode's past rows. Each row serves the snapshots after the previous row, up to its own number.
+    let key = PastKey::Inode(inode);
+    let mut newest_match = None;
+    let mut previous = created;
     for &number in numbers(view, &key, root)?.since(created).iter().take_while(|number| **number <= newest) {
         let row = PAST.referred(view, (key.clone(), root, number))?;
-        let covered = record.newest_before(CommitNumber(number.0 + 1)).filter(|covered| *covered > previous);
-        if has_it(row.value.and_then(|value| InodeRecord::from_bytes(&value))) {
-            found = covered.or(found);
+        let reader = record.newest_before(CommitNumber(number.0 + 1)).filter(|reader| *reader > previous);
+        if has_version(row.value.and_then(|value| InodeRecord::from_bytes(&value))) {
+            newest_match = reader.or(newest_match);
         }
         previous = number;
     }
-    Ok(found)
+
+    Ok(newest_match)
 }
 
 /// Returns the roots that have past rows of an inode.
@@ -283,16 +340,22 @@ pub fn former_roots(view: &dyn StateReader, id: InodeId) -> Result<Vec<InodeId>,
     Ok(numbers_of_inode(view, id)?.into_iter().map(|(root, _)| root).collect())
 }
 
-/// Returns the roots at and above a directory, the nearest first. A directory that is not in the tree has none.
+/// Returns the snapshot roots at and above a directory, the nearest first.
+///
+/// A directory that is not in the tree has none.
 pub fn find_roots(view: &dyn StateReader, mut directory: InodeId) -> Result<Vec<InodeId>, StateError> {
     let mut roots = Vec::new();
-    // There are more levels only if directories contain each other.
+
+    // Limit the depth, in case damaged directories form a cycle.
     for _ in 0..=DEPTH_MAX {
         let Some(record) = inodes::get(view, directory)? else { return Ok(roots) };
-        roots.extend(is_root(&record).then_some(directory));
+        if is_root(&record) {
+            roots.push(directory);
+        }
         let Some(link) = record.first_link() else { return Ok(roots) };
         directory = link.directory;
     }
+
     Err(INODES.damaged(directory).into())
 }
 
@@ -301,29 +364,34 @@ pub fn is_root(record: &InodeRecord) -> bool {
     record.directory().is_some_and(|state| *state.marks.has_snapshots)
 }
 
-/// Like [`find_roots`]. Reads nothing in a cluster without snapshots, and looks a directory up once in each log entry.
+/// Like [`find_roots`], but cached for one log entry. Reads nothing if there are no snapshots.
 pub fn roots_above(tx: &mut Transaction<'_>, directory: InodeId) -> Result<Vec<InodeId>, StateError> {
     if *tx.counters.snapshot_roots == 0 {
         return Ok(Vec::new());
-    } else if let Some(known) = tx.roots_above.get(&directory) {
-        return Ok(known.clone());
+    } else if let Some(cached_roots) = tx.roots_above.get(&directory) {
+        return Ok(cached_roots.clone());
     }
+
     let roots = find_roots(&tx.state, directory)?;
     tx.roots_above.insert(directory, roots.clone());
     Ok(roots)
 }
 
-/// Returns the roots that an inode is in with this record. A root is in itself.
+/// Returns the snapshot roots that contain an inode with this record. A root contains itself.
 fn roots_of(tx: &mut Transaction<'_>, id: InodeId, record: Option<&InodeRecord>) -> Result<Vec<InodeId>, StateError> {
     let Some(record) = record else { return Ok(Vec::new()) };
     let mut roots = match &record.place {
         InodePlace::Linked { first, .. } => roots_above(tx, first.directory)?,
         InodePlace::Root | InodePlace::Trash(_) | InodePlace::Held(_) | InodePlace::Kept(_) => Vec::new(),
     };
-    roots.extend(is_root(record).then_some(id));
+
+    if is_root(record) {
+        roots.push(id);
+    }
     Ok(roots)
 }
 
+/// Returns the newest snapshot of a root.
 fn newest(view: &dyn StateReader, root: InodeId) -> Result<Option<Snapshot>, StateError> {
     Ok(ROOTS.referred(view, root)?.snapshots.last().map(|&number| Snapshot { root, number }))
 }

@@ -1,7 +1,6 @@
-//! Shows the state as a snapshot has it, so that lookups, listings and pages of extents work on snapshots too.
+//! A view of the state at a snapshot, so that the usual queries also work on snapshots.
 //!
-//! A key has the value of its first past row at or after the snapshot, or else its live value. The root is where it is now, and the
-//! directories above it are the live ones. So names and rights are found as usual.
+//! A key has the value of its first past row at or after the snapshot, or else its live value. The snapshot's root appears at its current path, below the live directories. So names and rights are resolved as usual.
 
 use super::{inodes, past};
 use crate::format::FormatLevel;
@@ -14,28 +13,31 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// Appended to a key, gives a bound that sorts after the key's rows for all roots.
+/// A suffix that makes a key sort after all its rows in [`PAST_NUMBERS`], for any root.
 const AFTER_ALL_ROWS: [u8; 10] = [u8::MAX; 10];
 
-/// Stands for the inode of a name that a snapshot lacks. See [`PastView::for_listing`].
+/// The number of the table of directory entries.
+const ENTRIES_TABLE: u8 = PastKey::TABLES[0];
+
+/// A placeholder inode for a name that a snapshot lacks. See [`PastView::for_listing`].
 pub const ABSENT: InodeId = InodeId(0);
 
 /// A row of [`PAST_NUMBERS`].
 type SavedKey = ((PastKey, InodeId), PastNumbers);
 
-/// Identifies a snapshot, and says of which root it is.
+/// Identifies a snapshot by its root directory and its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Snapshot {
     pub root: InodeId,
-    /// With [`CommitNumber::NOW`], this is the root as it is now.
+    /// The snapshot's commit number. [`CommitNumber::NOW`] means the live tree below the root.
     pub number: CommitNumber,
 }
 
-/// The state as one snapshot has it.
+/// A read-only view of the state at one snapshot.
 pub struct PastView<'v> {
     live: &'v dyn StateReader,
     snapshot: Snapshot,
-    /// For the directories that were looked up, whether they are at or below the root now.
+    /// Caches for each directory whether it is currently at or below the root.
     inside: RefCell<BTreeMap<InodeId, bool>>,
     /// The root and the directories above it. Empty until they are needed.
     way: RefCell<BTreeSet<InodeId>>,
@@ -54,66 +56,87 @@ impl<'v> PastView<'v> {
         }
     }
 
-    /// Returns a view for a listing. A directory can have any number of names that only other snapshots or the tree have. Scans
-    /// return those too, so that the listing can count them, and end its page there.
+    /// Returns a view whose scans also return the names that the snapshot lacks, as [`ABSENT`].
+    ///
+    /// A directory can have any number of names that exist only in other snapshots or in the live tree. A listing counts them to limit the work for one page.
     pub fn for_listing(live: &'v dyn StateReader, snapshot: Snapshot) -> PastView<'v> {
         PastView { shows_absent: true, ..PastView::new(live, snapshot) }
     }
 
-    /// Returns the value that a past row gives to a key, if there is such a row.
+    /// Returns a key's saved value, or `None` if no past row applies to this snapshot.
+    ///
+    /// `Some(None)` means that the key did not exist in the snapshot.
     fn saved(&self, key: &PastKey) -> Result<Option<Option<Vec<u8>>>, StateError> {
         self.saved_among(key, &past::numbers(self.live, key, self.snapshot.root)?)
     }
 
-    /// Like [`PastView::saved`], if the key has rows at these snapshots.
+    /// Like [`PastView::saved`], given the snapshots at which the key has past rows.
     fn saved_among(&self, key: &PastKey, numbers: &PastNumbers) -> Result<Option<Option<Vec<u8>>>, StateError> {
         let Snapshot { root, number } = self.snapshot;
-        let row = numbers.since(number).first().map(|first| PAST.referred(self.live, (key.clone(), root, *first)));
-        Ok(row.transpose()?.map(|row| row.value))
+        let Some(&row_number) = numbers.since(number).first() else { return Ok(None) };
+        Ok(Some(PAST.referred(self.live, (key.clone(), root, row_number))?.value))
     }
 
     /// Returns true if a directory is at or below the root now.
     ///
-    /// A directory that has left the root through the trash may have got new entries elsewhere, which no past row hides.
+    /// Only then are its live entries valid for the snapshot. A directory that left the root through the trash may have gained entries elsewhere, and no past row hides those.
     fn is_inside(&self, directory: InodeId) -> Result<bool, StateError> {
-        let (mut known, mut passed, mut next) = (self.inside.borrow_mut(), Vec::new(), Some(directory));
+        let mut cache = self.inside.borrow_mut();
+        let mut uncached_directories = Vec::new();
+        let mut next = Some(directory);
+
+        // Walk up until a directory is in the cache, and then cache the result for the whole path.
         let is_inside = loop {
             let Some(directory) = next else { break false };
-            if let Some(is_inside) = known.get(&directory) {
+            if let Some(is_inside) = cache.get(&directory) {
                 break *is_inside;
-            } else if passed.len() > DEPTH_MAX {
+            } else if uncached_directories.len() > DEPTH_MAX {
                 return Err(INODES.damaged(directory).into());
             }
-            passed.push(directory);
+            uncached_directories.push(directory);
             next = parent(self.live, directory)?;
         };
-        known.extend(passed.into_iter().map(|directory| (directory, is_inside)));
+
+        cache.extend(uncached_directories.into_iter().map(|directory| (directory, is_inside)));
         Ok(is_inside)
     }
 
     /// Returns true for the root, and for the directories that are above it now.
     pub fn leads_to_root(&self, directory: InodeId) -> Result<bool, StateError> {
         let mut way = self.way.borrow_mut();
-        let mut next = way.is_empty().then_some(self.snapshot.root);
-        // The set ends the loop if directories contain each other.
-        while let Some(above) = next.filter(|above| way.insert(*above)) {
-            next = parent(self.live, above)?;
+
+        // Collect the ancestors on first use. Stop at a duplicate, in case the directories form a cycle.
+        if way.is_empty() {
+            let mut next = Some(self.snapshot.root);
+            while let Some(ancestor) = next
+                && way.insert(ancestor)
+            {
+                next = parent(self.live, ancestor)?;
+            }
         }
+
         Ok(way.contains(&directory))
     }
 
+    /// Returns the encoded record that an inode has in the snapshot.
     fn inode(&self, id: InodeId) -> Result<Option<Vec<u8>>, StateError> {
         let root = self.snapshot.root;
         let saved = self.saved(&PastKey::Inode(id))?;
+
         if let Some(Some(value)) = &saved {
             if id != root {
                 return Ok(Some(value.clone()));
             }
-            let then = InodeRecord::from_bytes(value).ok_or_else(|| INODES.damaged(id))?;
+
+            // Show the root at its current place in the tree.
+            let past_record = InodeRecord::from_bytes(value).ok_or_else(|| INODES.damaged(id))?;
             return Ok(Some(
-                InodeRecord { place: inodes::referred(self.live, id)?.place, ..then }.to_bytes(FormatLevel::NEWEST),
+                InodeRecord { place: inodes::referred(self.live, id)?.place, ..past_record }
+                    .to_bytes(FormatLevel::NEWEST),
             ));
         }
+
+        // Show the live inode if it is inside the root and unchanged, or if it is the root or an ancestor of it.
         let Some(value) = self.live.get(&INODES.encode(&id))? else { return Ok(None) };
         let record = InodeRecord::from_bytes(&value).ok_or_else(|| INODES.damaged(id))?;
         let is_unchanged = match record.first_link() {
@@ -128,15 +151,20 @@ impl<'v> PastView<'v> {
     ///
     /// They apply on the root and above it, and on directories that were marked in the snapshot and are in the tree now.
     fn has_grants(&self, directory: InodeId) -> Result<bool, StateError> {
-        Ok(self.leads_to_root(directory)?
-            || INODES.get(self, directory)?.is_some_and(|then| then.is_marked())
-                && INODES.get(self.live, directory)?.is_some_and(|now| now.links() > 0))
+        if self.leads_to_root(directory)? {
+            return Ok(true);
+        }
+
+        let was_marked = INODES.get(self, directory)?.is_some_and(|record| record.is_marked());
+        Ok(was_marked && INODES.get(self.live, directory)?.is_some_and(|record| record.links() > 0))
     }
 
-    /// Returns true if the live rows with keys like this one count where no past row hides them.
+    /// Returns true if a key without a past row falls back to its live value.
+    ///
+    /// All keys do, except the entries of directories that are outside the root now.
     fn shows_live(&self, key: &[u8]) -> Result<bool, StateError> {
         match key.split_first() {
-            Some((table, mut rest)) if *table == PastKey::TABLES[0] => {
+            Some((table, mut rest)) if *table == ENTRIES_TABLE => {
                 InodeId::read(&mut rest).map_or(Ok(false), |directory| self.is_inside(directory))
             }
             _ => Ok(true),
@@ -145,14 +173,20 @@ impl<'v> PastView<'v> {
 
     /// Returns the first `limit` rows of [`PAST_NUMBERS`] for the keys within two bounds, in any root.
     fn next_saved(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Vec<SavedKey>, StateError> {
-        let bound = |key: &[u8], is_after: bool| {
-            [&[PAST_NUMBERS.number()][..], key, if is_after { &AFTER_ALL_ROWS[..] } else { &[] }].concat()
+        let before_rows = |key: &[u8]| [&[PAST_NUMBERS.number()][..], key].concat();
+        let after_rows = |key: &[u8]| [&[PAST_NUMBERS.number()][..], key, &AFTER_ALL_ROWS[..]].concat();
+
+        let start = match start {
+            Bound::Included(key) => before_rows(key),
+            Bound::Excluded(key) => after_rows(key),
+            Bound::Unbounded => before_rows(&[]),
         };
-        let [start, end] = [(start, false), (end, true)].map(|(given, is_end)| match given {
-            Bound::Included(key) => bound(key, is_end),
-            Bound::Excluded(key) => bound(key, !is_end),
-            Bound::Unbounded => bound(&[], is_end),
-        });
+        let end = match end {
+            Bound::Included(key) => after_rows(key),
+            Bound::Excluded(key) => before_rows(key),
+            Bound::Unbounded => after_rows(&[]),
+        };
+
         let pairs = self.live.scan(Bound::Included(&start), Bound::Excluded(&end), limit)?;
         pairs.iter().map(|(key, value)| Ok(PAST_NUMBERS.decode(key, value)?)).collect()
     }
@@ -160,14 +194,16 @@ impl<'v> PastView<'v> {
 
 impl StateReader for PastView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        // Snapshots do not save grants. They use the live grants, where those apply.
         if let Some(mut rest) = key.strip_prefix(&[GRANTS.number()]) {
-            let counts = InodeId::read(&mut rest).map_or(Ok(false), |directory| self.has_grants(directory))?;
-            return if counts { self.live.get(key) } else { Ok(None) };
+            let grants_apply = InodeId::read(&mut rest).map_or(Ok(false), |directory| self.has_grants(directory))?;
+            return if grants_apply { self.live.get(key) } else { Ok(None) };
         }
+
         match PastKey::read(&mut { key }) {
             None => self.live.get(key),
             Some(PastKey::Inode(id)) => self.inode(id),
-            Some(past) => match self.saved(&past)? {
+            Some(past_key) => match self.saved(&past_key)? {
                 Some(value) => Ok(value),
                 None if self.shows_live(key)? => self.live.get(key),
                 None => Ok(None),
@@ -175,42 +211,63 @@ impl StateReader for PastView<'_> {
         }
     }
 
+    /// Merges the live rows with the past rows.
+    ///
     /// A scan of entries must stay within one directory. Inodes cannot be scanned.
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+        // Tables that snapshots do not save are read from the live state.
         let (Bound::Included(first) | Bound::Excluded(first)) = start else { return self.live.scan(start, end, limit) };
         if first.first().is_none_or(|table| !PastKey::TABLES.contains(table)) {
             return self.live.scan(start, end, limit);
         }
-        let (shows_live, mut found, mut start) = (self.shows_live(first)?, Pairs::new(), start.map(<[u8]>::to_vec));
-        let is_shown = self.shows_absent && first.first() == Some(&PastKey::TABLES[0]);
-        let absent = || is_shown.then(|| EntryTarget::File(ABSENT).to_bytes(FormatLevel::NEWEST));
-        while found.len() < limit {
-            // Each full page covers the keys only up to its last one.
+
+        let shows_live = self.shows_live(first)?;
+        let mut pairs = Pairs::new();
+        let mut start = start.map(<[u8]>::to_vec);
+        let shows_absent = self.shows_absent && first.first() == Some(&ENTRIES_TABLE);
+        let placeholder = || shows_absent.then(|| EntryTarget::File(ABSENT).to_bytes(FormatLevel::NEWEST));
+
+        while pairs.len() < limit {
+            // Read one page of saved keys and one of live rows. A full page covers only the keys up to its last one, so the merge must end there.
             let from = start.as_ref().map(Vec::as_slice);
-            let saved = self.next_saved(from, end, limit)?;
-            let cut = saved.last().filter(|_| saved.len() == limit).map(|((key, _), _)| key.live());
-            let covered = cut.as_deref().map_or(end, Bound::Included);
-            let live = if shows_live { self.live.scan(from, covered, limit)? } else { Pairs::new() };
-            let last = live.last().filter(|_| live.len() == limit).map(|(key, _)| key.clone()).or(cut.clone());
-            let mut merged = BTreeMap::from_iter(live.into_iter().map(|(key, value)| (key, Some(value))));
-            for ((past, root), numbers) in saved {
-                let key = past.live();
-                let value = match &last {
-                    Some(last) if key > *last => break,
-                    _ if root == self.snapshot.root => self.saved_among(&past, &numbers)?,
-                    // The page may have ended before the row of this root.
-                    _ if Some(&key) == cut.as_ref() => self.saved(&past)?,
+            let saved_keys = self.next_saved(from, end, limit)?;
+            let saved_end = match saved_keys.last() {
+                Some(((key, _), _)) if saved_keys.len() == limit => Some(key.live()),
+                _ => None,
+            };
+
+            let live_end = saved_end.as_deref().map_or(end, Bound::Included);
+            let live_rows = if shows_live { self.live.scan(from, live_end, limit)? } else { Pairs::new() };
+            let page_end = match live_rows.last() {
+                Some((key, _)) if live_rows.len() == limit => Some(key.clone()),
+                _ => saved_end.clone(),
+            };
+
+            // Saved values override live ones. `None` marks a key that the snapshot lacks.
+            let mut merged_rows: BTreeMap<_, _> =
+                live_rows.into_iter().map(|(key, value)| (key, Some(value))).collect();
+            for ((past_key, root), numbers) in saved_keys {
+                let key = past_key.live();
+                let value = match &page_end {
+                    Some(page_end) if key > *page_end => break,
+                    _ if root == self.snapshot.root => self.saved_among(&past_key, &numbers)?,
+                    // Look the last key up directly: the page may have ended before its row for this root.
+                    _ if Some(&key) == saved_end.as_ref() => self.saved(&past_key)?,
                     _ => None,
                 };
-                let shown = merged.entry(key).or_default();
-                *shown = value.unwrap_or_else(|| shown.take());
+                let row = merged_rows.entry(key).or_default();
+                if let Some(value) = value {
+                    *row = value;
+                }
             }
-            found.extend(merged.into_iter().filter_map(|(key, value)| Some((key, value.or_else(absent)?))));
-            let Some(last) = last else { break };
-            start = Bound::Excluded(last);
+
+            pairs.extend(merged_rows.into_iter().filter_map(|(key, value)| Some((key, value.or_else(placeholder)?))));
+            let Some(page_end) = page_end else { break };
+            start = Bound::Excluded(page_end);
         }
-        found.truncate(limit);
-        Ok(found)
+
+        pairs.truncate(limit);
+        Ok(pairs)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads the [references](crate::model::ReferenceKind) of blobs from the state, and names them.
 //!
-//! A blob records only the versions that use it. Which kind of reference a version is follows from where its file is now.
+//! A blob records only the versions that use it. The kind of each reference depends on where the version's file is now.
 
 use super::past_file::{self, PAST_USES_READ_MAX, PastFile};
 use super::requester::Requester;
@@ -21,7 +21,7 @@ use crate::model::{
 };
 use crate::name::FileName;
 
-/// The record that keeps a blob.
+/// The record behind a reference to a blob.
 pub enum ReferenceRecord {
     /// The current version of this file.
     Current(InodeId, InodeRecord),
@@ -45,7 +45,7 @@ impl ReferenceRecord {
         }
     }
 
-    /// Reads a version that a blob has recorded as its user.
+    /// Reads a version that is recorded as using a blob, and so must exist.
     pub fn of_user(view: &dyn StateReader, user: VersionId) -> Result<ReferenceRecord, StateError> {
         Ok(ReferenceRecord::of_version(view, user)?.ok_or_else(|| OLD_VERSIONS.damaged((user.inode, user.created)))?)
     }
@@ -59,18 +59,18 @@ impl ReferenceRecord {
         }
     }
 
-    /// Returns the number of copies that it asks for.
+    /// Returns the number of replicas that the reference asks for.
     pub fn copies(&self) -> u8 {
         match self {
             ReferenceRecord::Current(_, file) | ReferenceRecord::Past(PastFile { record: file, .. }) => {
-                file.redundancy().map_or(0, |it| it.copies())
+                file.redundancy().map_or(0, |redundancy| redundancy.copies())
             }
             ReferenceRecord::Old(_, OldVersion { redundancy, .. })
             | ReferenceRecord::Upload(_, BlobRecord { redundancy, .. }) => redundancy.copies(),
         }
     }
 
-    /// Returns the target by which rights on it are judged, unless this is an upload.
+    /// Returns the target for checking rights on the reference, or `None` for an upload.
     pub fn target(&self) -> Option<FileTarget> {
         match self {
             ReferenceRecord::Current(inode, _) => Some(FileTarget::Inode(*inode)),
@@ -83,12 +83,14 @@ impl ReferenceRecord {
     }
 }
 
-/// A reference that exists now. Its bytes can be read, or will be when it is committed.
+/// An unexpired reference to a blob. Its bytes are readable, or will be after its commit.
 pub struct FoundReference {
     pub id: ReferenceId,
     pub role: ReferenceRole,
     pub record: ReferenceRecord,
-    /// The object of an older version or part. Absent if it is from level 1 and not indexed yet; it then counts as an older version.
+    /// The object that an older version or a part belongs to.
+    ///
+    /// Absent if the file is from format level 1 and not indexed yet. It then counts as an older version.
     pub kept: Option<KeptAs>,
 }
 
@@ -113,78 +115,95 @@ impl FoundReference {
                 Some(ReferenceRecord::Upload(UPLOADS.referred(view, open.nonce)?, blob))
             }
         };
-        record.map_or(Ok(None), |record| FoundReference::classify(view, grace, id, record))
+
+        let Some(record) = record else { return Ok(None) };
+        FoundReference::classify(view, grace, id, record)
     }
 
+    /// Determines a reference's role from where its file is now. Returns `None` if it has expired.
     fn classify(
         view: &dyn StateReader,
         grace: &RemovalGrace,
         id: ReferenceId,
         record: ReferenceRecord,
     ) -> Result<Option<FoundReference>, StateError> {
-        let removed = |key: TrashKey| {
+        let trash_role = |key: TrashKey| {
             let role = if key.retention == Retention::Brief { ReferenceRole::Displaced } else { ReferenceRole::Trash };
             (!grace.is_over(key)).then_some(role)
         };
-        let held = |inode| -> Result<_, StateError> {
+        let held_role = |inode| -> Result<_, StateError> {
             Ok(CLAIMS.get(view, inode)?.and_then(|claims| claims.0.into_keys().next()).map(ReferenceRole::Held))
         };
+
         let mut kept = None;
         let role = match &record {
             ReferenceRecord::Upload(..) => Some(ReferenceRole::Upload),
             ReferenceRecord::Past(_) => Some(ReferenceRole::Snapshot),
-            ReferenceRecord::Old(_, old) => removed(old.trash),
+            ReferenceRecord::Old(_, old) => trash_role(old.trash),
             ReferenceRecord::Current(inode, file) => match &file.place {
                 InodePlace::Root | InodePlace::Linked { .. } => Some(ReferenceRole::File),
-                InodePlace::Held(_) => held(*inode)?,
+                InodePlace::Held(_) => held_role(*inode)?,
                 InodePlace::Trash(key) => match key.retention {
                     Retention::Grace if !grace.is_over(*key) => Some(ReferenceRole::Trash),
-                    Retention::Grace | Retention::Brief | Retention::Purged => held(*inode)?.or(removed(*key)),
+                    Retention::Grace | Retention::Brief | Retention::Purged => held_role(*inode)?.or(trash_role(*key)),
                     Retention::Expired => None,
                 },
                 InodePlace::Kept(_) => {
                     kept = KEPT_AS.get(view, *inode)?;
-                    let numbered = file.version().filter(|it| it.object.as_ref().is_some_and(|it| it.has_id));
-                    let version = numbered.map_or(ObjectVersion::Null, |it| ObjectVersion::Id(it.created));
+                    let version = match file.version() {
+                        Some(version) if version.object.as_ref().is_some_and(|object| object.has_id) => {
+                            ObjectVersion::Id(version.created)
+                        }
+                        _ => ObjectVersion::Null,
+                    };
                     Some(kept.as_ref().map_or(ReferenceRole::OlderVersion(version), |kept| kept.role))
                 }
             },
         };
-        let role = role.map(|role| if let ReferenceId::Displaced(..) = id { ReferenceRole::Displaced } else { role });
-        Ok(role.map(|role| FoundReference { id, role, record, kept }))
+
+        let Some(role) = role else { return Ok(None) };
+        let role = if let ReferenceId::Displaced(..) = id { ReferenceRole::Displaced } else { role };
+        Ok(Some(FoundReference { id, role, record, kept }))
     }
 
-    /// Returns true if an administrator has given it up.
+    /// Returns true if an administrator has abandoned the reference as lost.
     pub fn is_given_up(&self, view: &dyn StateReader) -> Result<bool, StateError> {
         let Some(version) = self.record.version() else { return Ok(false) };
         if let ReferenceRecord::Past(file) = &self.record {
             return PAST_GIVEN_UP.contains(view, (file.snapshot.root, version.created));
         }
-        let can_be = match self.role.kind() {
-            // Giving up moves an unlocked version to the trash. If it is here, it has been restored and is no longer given up.
+
+        let may_be_abandoned = match self.role.kind() {
+            // Abandoning moves an unlocked version to the trash. So an unlocked version outside the trash was restored, and is no longer abandoned.
             ReferenceKind::File | ReferenceKind::OlderVersion | ReferenceKind::Part => {
                 version.object.as_ref().is_some_and(|object| object.lock != ObjectLock::default())
             }
             ReferenceKind::Held | ReferenceKind::Trash | ReferenceKind::Displaced => true,
             ReferenceKind::Upload | ReferenceKind::Snapshot => false,
         };
-        Ok(can_be && GIVEN_UP.contains(view, version.created)?)
+        Ok(may_be_abandoned && GIVEN_UP.contains(view, version.created)?)
     }
 
-    /// Returns the rights of `requester` where the reference is, or was last.
+    /// Returns the rights of `requester` at the reference's current or last location.
     pub fn rights(&self, view: &dyn StateReader, requester: &Requester) -> Result<Rights, StateError> {
         match &self.record {
             ReferenceRecord::Current(inode, file) => requester.at_first_name(view, *inode, file),
             ReferenceRecord::Old(inode, old) => {
-                let now = inodes::get(view, *inode)?.map(|file| requester.at_first_name(view, *inode, &file));
-                Ok(now.unwrap_or(Ok(Rights::ALL))? & requester.on_old_version(view, old)?)
+                // An old version needs rights both where its file is now and where it was replaced.
+                let current_rights = match inodes::get(view, *inode)? {
+                    Some(file) => requester.at_first_name(view, *inode, &file)?,
+                    None => Rights::ALL,
+                };
+                Ok(current_rights & requester.on_old_version(view, old)?)
             }
             ReferenceRecord::Past(file) => file.rights(view, requester),
             ReferenceRecord::Upload(upload, _) => requester.below(view, &upload.marked),
         }
     }
 
-    /// Returns the whole name that the reference has, had or will get. A nameless file is named by its number in its nearest marked directory.
+    /// Returns the full path that the reference has, had or will get.
+    ///
+    /// A nameless file is shown as its inode number inside its nearest marked directory.
     pub fn name(&self, view: &dyn StateReader) -> Result<FileName, StateError> {
         let (inode, file) = match &self.record {
             ReferenceRecord::Upload(upload, _) => return Ok(upload.name.clone()),
@@ -192,11 +211,13 @@ impl FoundReference {
             ReferenceRecord::Old(inode, old) => return description::name_of_old(view, *inode, old),
             ReferenceRecord::Current(inode, file) => (*inode, file),
         };
+
         if let Some(KeptAs { bucket, key, .. }) = &self.kept
-            && let Some(name) = BUCKETS.get(view, *bucket)?.and_then(|it| it.name.directory().join(key).ok())
+            && let Some(name) = BUCKETS.get(view, *bucket)?.and_then(|info| info.name.directory().join(key).ok())
         {
             return Ok(name);
         }
+
         let name = description::name_of(view, inode, file)?;
         if file.links() > 0 || name != FileName::of_nameless(inode) {
             return Ok(name);
@@ -204,10 +225,11 @@ impl FoundReference {
         number_in(view, &super::mark::of_inode(view, inode, file)?, name)
     }
 
-    /// Describes the reference. It gets only a number as its name if `requester` may not list it.
+    /// Describes the reference. Its name is only a number if `requester` may not list it.
     pub fn describe(&self, view: &dyn StateReader, requester: &Requester) -> Result<BlobReference, StateError> {
+        let may_list = self.rights(view, requester)?.has(Right::List);
         let name = match self.id {
-            _ if self.rights(view, requester)?.has(Right::List) => self.name(view)?,
+            _ if may_list => self.name(view)?,
             ReferenceId::Version(inode, _) | ReferenceId::Displaced(inode, _) | ReferenceId::Snapshot(inode, _) => {
                 FileName::of_nameless(inode)
             }
@@ -216,23 +238,25 @@ impl FoundReference {
         Ok(BlobReference { name, role: self.role, id: self.id })
     }
 
-    /// Returns true if it keeps this blob.
+    /// Returns true if the reference uses this blob.
     pub fn keeps(&self, view: &dyn StateReader, blob: BlobNumber) -> Result<bool, StateError> {
         if let ReferenceRecord::Past(file) = &self.record {
             return file.keeps(view, blob);
         }
         let Some(version) = self.record.version() else { return Ok(self.id == ReferenceId::Upload(blob)) };
+
         let is_displaced = matches!(self.id, ReferenceId::Displaced(..));
         Ok(match version.layout {
             VersionLayout::Whole(own) => own == blob && !is_displaced,
             VersionLayout::Extents(_) => {
+                // A blob without current bytes belongs only to the reference for displaced bytes.
                 SHARES.get(view, (version.created, blob))?.is_some_and(|share| (share.current == 0) == is_displaced)
             }
         })
     }
 }
 
-/// Puts the number of a file below the nearest of these directories that is still in the tree.
+/// Joins a file's `number` to the path of the nearest marked directory still in the tree.
 fn number_in(view: &dyn StateReader, marked: &MarkedDirectories, number: FileName) -> Result<FileName, StateError> {
     for directory in &marked.0 {
         if let Some(link) = inodes::get(view, *directory)?.as_ref().and_then(InodeRecord::first_link) {
@@ -242,18 +266,20 @@ fn number_in(view: &dyn StateReader, marked: &MarkedDirectories, number: FileNam
     Ok(number)
 }
 
-/// Reads the references of a blob one after the other.
+/// Iterates over the references to a blob: its upload, its live versions, then its snapshots.
 pub struct BlobReferences {
     blob: BlobNumber,
+    /// True if the blob is an open upload that has not been returned yet.
     is_open: bool,
     users: BlobUsers,
-    /// The first files that have the blob in live extents, which snapshots may read.
+    /// Up to [`PAST_USES_READ_MAX`] files that use the blob in live extents. Snapshots may read those extents too.
     edited: Vec<InodeId>,
-    /// The remaining files in snapshots. They are read after all users.
+    /// The remaining files in snapshots. They are loaded after the last live version.
     past: Option<std::vec::IntoIter<PastFile>>,
 }
 
 impl BlobReferences {
+    /// Starts a scan of a blob's references.
     pub fn of(blob: BlobNumber, record: &BlobRecord) -> BlobReferences {
         BlobReferences {
             blob,
@@ -264,24 +290,32 @@ impl BlobReferences {
         }
     }
 
+    /// Returns the next unexpired reference, or `None` at the end.
     pub fn next(&mut self, view: &dyn StateReader, grace: &RemovalGrace) -> Result<Option<FoundReference>, StateError> {
         if std::mem::take(&mut self.is_open) {
             return FoundReference::read(view, grace, ReferenceId::Upload(self.blob));
         }
+
         while let Some(user @ VersionId { inode, created }) = self.users.next(view)? {
             let record = ReferenceRecord::of_user(view, user)?;
-            let has_extents = record.version().is_some_and(|it| matches!(it.layout, VersionLayout::Extents(_)));
-            let is_displaced = has_extents && SHARES.get(view, (created, self.blob))?.is_some_and(|it| it.current == 0);
-            self.edited.extend((has_extents && self.edited.len() < PAST_USES_READ_MAX).then_some(inode));
+            let has_extents =
+                record.version().is_some_and(|version| matches!(version.layout, VersionLayout::Extents(_)));
+            let is_displaced =
+                has_extents && SHARES.get(view, (created, self.blob))?.is_some_and(|share| share.current == 0);
+            if has_extents && self.edited.len() < PAST_USES_READ_MAX {
+                self.edited.push(inode);
+            }
+
             let id = if is_displaced {
                 ReferenceId::Displaced(inode, created)
             } else {
                 ReferenceId::Version(inode, created)
             };
-            if let Some(found) = FoundReference::classify(view, grace, id, record)? {
-                return Ok(Some(found));
+            if let Some(reference) = FoundReference::classify(view, grace, id, record)? {
+                return Ok(Some(reference));
             }
         }
+
         if self.past.is_none() && *query::counters(view)?.snapshot_roots > 0 {
             self.past = Some(past_file::references_of(view, self.blob, &self.edited)?.into_iter());
         }

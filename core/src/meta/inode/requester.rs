@@ -1,7 +1,6 @@
-//! Finds the rights that the sender of a request has on directories, inodes and items of the trash.
+//! Finds the rights of a request's sender on directories, inodes and trash items.
 //!
-//! Rights are the union of the grants on a directory and above it. What has no name is judged by the present grants on the
-//! marked directories that were above it. So a name that is used again gives no right on what had it before.
+//! Rights are the union of the grants on a directory and its ancestors. For a nameless file, they come from the current grants on the marked directories that used to be above it. So reusing a path gives no rights on the files that had it before.
 
 use super::{grants, inodes, mark};
 use crate::id::InodeId;
@@ -14,7 +13,7 @@ use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
 
-/// The user of requests without a key. No certificate and no grant can have this name.
+/// The user name for requests without a key. No certificate and no grant can have this name.
 pub const NOBODY: &str = "(anonymous)";
 
 /// The sender of a request, with its groups.
@@ -28,12 +27,12 @@ pub struct Requester {
     pub is_privileged: bool,
     /// True if an administrator has disabled its user.
     pub is_disabled: bool,
-    /// True for the user of a mirror, which has only its own grants.
+    /// True for a mirror's user, to which grants to groups do not apply.
     pub is_mirror: bool,
 }
 
 impl Requester {
-    /// Reads the groups of a user.
+    /// Reads a user's groups and settings.
     pub fn read(view: &dyn StateReader, user: &str, is_privileged: bool) -> Result<Requester, StateError> {
         let record = if is_privileged { None } else { USERS.get(view, user.to_owned())? };
         let UserRecord { groups, settings, .. } = record.unwrap_or_default();
@@ -46,13 +45,17 @@ impl Requester {
         Ok(Requester::read(&tx.state, &tx.request.user, tx.request.is_privileged)?.signed(tx.request.is_signed))
     }
 
-    /// Adds the group [`ANONYMOUS`] if the request comes through a gateway, because its sender could leave out the key.
+    /// Adds the group [`ANONYMOUS`] if the request comes through a gateway.
+    ///
+    /// The sender could get that group's rights anyway, by omitting its access key.
     pub fn signed(mut self, is_signed: bool) -> Requester {
-        self.groups.extend(is_signed.then(|| ANONYMOUS.to_owned()));
+        if is_signed {
+            self.groups.insert(ANONYMOUS.to_owned());
+        }
         self
     }
 
-    /// Returns true if a grant to `principal` applies.
+    /// Returns true if a grant to `principal` applies to this requester.
     pub fn is(&self, principal: &Principal) -> bool {
         match principal {
             Principal::User(user) => *user == self.user,
@@ -61,15 +64,15 @@ impl Requester {
         }
     }
 
-    /// Returns the refusal for a right that it lacks on a name.
+    /// Builds the refusal that says that the requester lacks `right` on `name`.
     pub fn lacks(&self, right: Right, name: NameBytes) -> Refusal {
         Refusal::AccessDenied { user: self.user.as_str().into(), right, name }
     }
 
     /// Returns the rights from the grants on a directory itself.
     pub fn granted_on(&self, view: &dyn StateReader, directory: InodeId) -> Result<Rights, StateError> {
-        let own = grants::on(view, directory)?.0.into_iter().filter(|(principal, _)| self.is(principal));
-        Ok(own.fold(Rights::NONE, |all, (_, rights)| all | rights))
+        let own_grants = grants::on(view, directory)?.0.into_iter().filter(|(principal, _)| self.is(principal));
+        Ok(own_grants.fold(Rights::NONE, |all, (_, rights)| all | rights))
     }
 
     /// Returns the rights in a directory of the tree.
@@ -77,43 +80,57 @@ impl Requester {
         if self.is_privileged {
             return Ok(Rights::ALL);
         }
-        let marked = mark::above(view, directory)?.0;
-        marked.into_iter().try_fold(Rights::NONE, |all, directory| Ok(all | self.granted_on(view, directory)?))
+
+        let mut rights = Rights::NONE;
+        for marked_directory in mark::above(view, directory)?.0 {
+            rights = rights | self.granted_on(view, marked_directory)?;
+        }
+        Ok(rights)
     }
 
-    /// Returns the rights on what was below these marked directories. Those that are in the trash give none, because nobody
-    /// can change their grants. The root is above everything, whether it was marked or not.
+    /// Returns the rights on a file that used to be below these marked directories.
+    ///
+    /// Directories in the trash give no rights, because their grants can no longer be changed. Grants on the root always apply, even if it was not marked at the time.
     pub fn below(&self, view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Rights, StateError> {
         if self.is_privileged {
             return Ok(Rights::ALL);
         }
-        let mut all = self.granted_on(view, InodeId::ROOT)?;
+
+        let mut rights = self.granted_on(view, InodeId::ROOT)?;
         for &directory in &marked.0 {
-            let added = self.granted_on(view, directory)?.without(all);
-            if !added.is_empty() && inodes::referred(view, directory)?.links() > 0 {
-                all = all | added;
+            let extra_rights = self.granted_on(view, directory)?.without(rights);
+            if !extra_rights.is_empty() && inodes::referred(view, directory)?.links() > 0 {
+                rights = rights | extra_rights;
             }
         }
-        Ok(all)
+        Ok(rights)
     }
 
-    /// Returns the rights on an inode at its first name, or where it was last. The grants on a directory itself count.
+    /// Returns the rights on an inode at its first link, or at its last location if it has none.
+    ///
+    /// For a directory, its own grants count too.
     pub fn at_first_name(
         &self,
         view: &dyn StateReader,
         id: InodeId,
         record: &InodeRecord,
     ) -> Result<Rights, StateError> {
+        if self.is_privileged {
+            return Ok(Rights::ALL);
+        }
+        if record.links() == 0 {
+            return self.below(view, &mark::of_inode(view, id, record)?);
+        }
+
         match record.first_link() {
-            _ if self.is_privileged => Ok(Rights::ALL),
-            _ if record.links() == 0 => self.below(view, &mark::of_inode(view, id, record)?),
             Some(link) if record.version().is_some() => self.in_directory(view, link.directory),
             _ => self.in_directory(view, id),
         }
     }
 
-    /// Returns the rights on a file at up to [`JUDGED_LINKS_MAX`] of its other names. They differ from those at the first name only
-    /// if a grant was made after the link.
+    /// Returns the rights on a file through up to [`JUDGED_LINKS_MAX`] of its other hard links.
+    ///
+    /// They differ from the rights at the first link only if a grant was made after the link.
     pub fn at_other_names(
         &self,
         view: &dyn StateReader,
@@ -121,24 +138,34 @@ impl Requester {
         record: &InodeRecord,
     ) -> Result<Rights, StateError> {
         let InodePlace::Linked { count: 2.., .. } = record.place else { return Ok(Rights::NONE) };
+
         let key = |directory| (id, InodeId(directory), NameBytes::default());
         let links = LINKS.range(key(0)..key(u64::MAX)).keys(view, JUDGED_LINKS_MAX)?;
         let directories: BTreeSet<InodeId> = links.into_iter().map(|(_, directory, _)| directory).collect();
-        directories.into_iter().try_fold(Rights::NONE, |all, directory| Ok(all | self.in_directory(view, directory)?))
+
+        let mut rights = Rights::NONE;
+        for directory in directories {
+            rights = rights | self.in_directory(view, directory)?;
+        }
+        Ok(rights)
     }
 
-    /// Returns the rights at the place where a file had an old version.
+    /// Returns the rights at the location where an old version was replaced.
     pub fn on_old_version(&self, view: &dyn StateReader, old: &OldVersion) -> Result<Rights, StateError> {
         self.below(view, &TRASH.referred(view, old.trash)?.marked)
     }
 
-    /// Returns true if an item of the trash may be listed. A removed name is shown with the present state of its file, so the
-    /// requester also needs a right where that is now.
+    /// Returns true if the requester may list a trash item.
     pub fn sees(&self, view: &dyn StateReader, item: &TrashRecord) -> Result<bool, StateError> {
         if !self.below(view, &item.marked)?.has(Right::List) {
             return Ok(false);
         }
-        let (TrashItem::Entry(target), false) = (item.item, self.is_privileged) else { return Ok(true) };
+        if self.is_privileged {
+            return Ok(true);
+        }
+
+        // A removed name is shown with its file's current state, so the requester also needs a right where the file is now.
+        let TrashItem::Entry(target) = item.item else { return Ok(true) };
         let Some(record) = inodes::get(view, target.inode())? else { return Ok(true) };
         Ok(!self.at_first_name(view, target.inode(), &record)?.is_empty())
     }

@@ -1,5 +1,6 @@
-//! The trash keeps removed names and old versions for a while. So running downloads can finish, and users can restore what they
-//! have deleted. Until an item expires, repair keeps its copies.
+//! The trash, which keeps removed names and old versions for a while.
+//!
+//! It lets running downloads finish, and lets users restore deleted files. Repair maintains an item's replicas until the item expires.
 
 use super::description;
 use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
@@ -13,7 +14,7 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Adds an item, which is removed now.
+/// Adds an item to the trash, with the current time as its removal time.
 pub fn add(tx: &mut Transaction<'_>, retention: Retention, record: &TrashRecord) -> TrashKey {
     let key = TrashKey { retention, at: tx.counters.time, number: tx.counters.next_trash };
     tx.counters.next_trash += 1;
@@ -23,34 +24,52 @@ pub fn add(tx: &mut Transaction<'_>, retention: Retention, record: &TrashRecord)
 
 /// Writes an item under a key of the caller's choice.
 pub fn put(tx: &mut Transaction<'_>, key: TrashKey, record: &TrashRecord) {
-    let first = &mut tx.counters.first_in_trash[key.retention as usize];
-    *first = key.at.min(*first);
+    let oldest_removal = &mut tx.counters.first_in_trash[key.retention as usize];
+    *oldest_removal = key.at.min(*oldest_removal);
+
     tx.put(TRASH, key, record);
-    record.listed_as(key).into_iter().for_each(|name| tx.put(REMOVED, name, &key.at));
+    if let Some(index_key) = record.listed_as(key) {
+        tx.put(REMOVED, index_key, &key.at);
+    }
+
     tx.usage.charge(&record.marked, charges(key, record));
     if can_purge(key) {
-        record.marked.0.iter().for_each(|directory| tx.put(TRASH_BELOW, (*directory, key.number), &key));
+        for directory in &record.marked.0 {
+            tx.put(TRASH_BELOW, (*directory, key.number), &key);
+        }
     }
 }
 
-/// Removes an item and returns it. The caller changes or removes what the item has kept.
+/// Removes an item from the trash and returns it.
+///
+/// The caller must update or delete the inode, version or change that the item refers to.
 pub fn take(tx: &mut Transaction<'_>, key: TrashKey) -> Result<TrashRecord, StateError> {
     let record = TRASH.referred(&tx.state, key)?;
+
     tx.delete(TRASH, key);
-    record.listed_as(key).into_iter().for_each(|name| tx.delete(REMOVED, name));
+    if let Some(index_key) = record.listed_as(key) {
+        tx.delete(REMOVED, index_key);
+    }
+
     tx.usage.charge(&record.marked, -charges(key, &record));
     if can_purge(key) {
-        record.marked.0.iter().for_each(|directory| tx.delete(TRASH_BELOW, (*directory, key.number)));
+        for directory in &record.marked.0 {
+            tx.delete(TRASH_BELOW, (*directory, key.number));
+        }
     }
     Ok(record)
 }
 
-/// Sets the stored bytes that an item keeps. Does nothing while the item is taken.
+/// Updates an item's stored bytes and its charges. Does nothing if [`take`] removed the item.
 pub fn set_bytes(tx: &mut Transaction<'_>, key: TrashKey, stored_bytes: u64) -> Result<(), StateError> {
-    let Some(old) = TRASH.get(&tx.state, key)?.filter(|old| old.stored_bytes != stored_bytes) else { return Ok(()) };
-    let before = charges(key, &old);
+    let Some(old) = TRASH.get(&tx.state, key)? else { return Ok(()) };
+    if old.stored_bytes == stored_bytes {
+        return Ok(());
+    }
+
+    let old_charges = charges(key, &old);
     let new = TrashRecord { stored_bytes, ..old };
-    tx.usage.charge(&new.marked, charges(key, &new) - before);
+    tx.usage.charge(&new.marked, charges(key, &new) - old_charges);
     tx.put(TRASH, key, &new);
     Ok(())
 }
@@ -61,34 +80,37 @@ fn can_purge(key: TrashKey) -> bool {
 
 /// Returns what an item charges to each of its marked directories.
 fn charges(key: TrashKey, record: &TrashRecord) -> Charges {
-    let (amount, none) = (Amount::file(record.stored_bytes), Charges::default());
+    let amount = Amount::file(record.stored_bytes);
+    let none = Charges::default();
     if can_purge(key) { Charges { trash: amount, ..none } } else { Charges { purged: amount, ..none } }
 }
 
-/// The time for which the trash keeps its items, and the current time.
+/// Computes the age and the expiry of trash items at one point in cluster time.
 #[derive(Clone, Debug)]
 pub struct RemovalGrace {
     now: ClusterTime,
+    /// The periods of cluster time that recoveries skipped.
     skipped: Vec<Range<ClusterTime>>,
+    /// The cluster's grace period for deleted files.
     length: Duration,
 }
 
 impl RemovalGrace {
-    /// Reads the settings of the cluster. `now` is the current cluster time.
+    /// Reads the grace period from the cluster's settings. `now` is the current cluster time.
     pub fn read(view: &dyn StateReader, now: ClusterTime) -> Result<RemovalGrace, StateError> {
         let cluster = CLUSTER.get(view, ())?;
         let (skipped, settings) = cluster.map(|cluster| (cluster.skipped_time, cluster.settings)).unwrap_or_default();
         Ok(RemovalGrace { now, skipped, length: Duration::from_millis(settings.delete_grace_ms) })
     }
 
-    /// Returns the time since an item was removed, without the time that recoveries have skipped since.
-    pub fn age(&self, removed: ClusterTime) -> Duration {
-        let skipped = self.skipped.iter().filter(|skipped| removed <= skipped.start);
-        let skipped: Duration = skipped.map(|skipped| skipped.end.since(skipped.start)).sum();
-        self.now.since(removed).saturating_sub(skipped)
+    /// Returns the time since `removed_at`, excluding the time that recoveries skipped.
+    pub fn age(&self, removed_at: ClusterTime) -> Duration {
+        let later_gaps = self.skipped.iter().filter(|gap| removed_at <= gap.start);
+        let skipped_time: Duration = later_gaps.map(|gap| gap.end.since(gap.start)).sum();
+        self.now.since(removed_at).saturating_sub(skipped_time)
     }
 
-    /// Returns for how much longer an item can be read. Zero if that is no longer possible.
+    /// Returns the time until an item expires, or zero if it has expired.
     pub fn left(&self, key: TrashKey) -> Duration {
         let length = match key.retention {
             Retention::Grace => self.length,
@@ -99,24 +121,31 @@ impl RemovalGrace {
         length.saturating_sub(self.age(key.at))
     }
 
-    /// Returns true if an item can no longer be read.
+    /// Returns true if an item has expired.
     pub fn is_over(&self, key: TrashKey) -> bool {
         self.left(key).is_zero()
     }
 }
 
-/// Returns true if an item can no longer be read at the time of the state. `now` is that time if the state does not have it yet.
+/// Returns true if an item has expired at `now`, which defaults to the stored cluster time.
+///
+/// A transaction passes its own time, because it has not stored that time yet.
 pub fn has_expired(view: &dyn StateReader, now: Option<ClusterTime>, key: TrashKey) -> Result<bool, StateError> {
-    Ok(RemovalGrace::read(view, now.map_or_else(|| query::time(view), Ok)?)?.is_over(key))
+    let now = match now {
+        Some(now) => now,
+        None => query::time(view)?,
+    };
+    Ok(RemovalGrace::read(view, now)?.is_over(key))
 }
 
-/// Number of the latest removals of a name among which a restored one is looked for.
+/// How many of a name's most recent removals [`removal_of`] searches.
 const REMOVALS_SEARCHED: usize = 16;
 
-/// Returns the item of the trash that says that a file had this name.
+/// Finds the trash item that was created when `file` lost the name `link`.
 pub fn removal_of(tx: &Transaction<'_>, link: &Link, file: EntryTarget) -> Result<Option<TrashKey>, StateError> {
     let name = NameBytes::from(&description::whole_name(&tx.state, link)?);
     let removals = REMOVED.range((name.clone(), Reverse(u64::MAX))..=(name, Reverse(0)));
+
     for ((_, Reverse(number)), at) in removals.rows(&tx.state, REMOVALS_SEARCHED)? {
         let key = TrashKey { retention: Retention::Grace, at, number };
         if TRASH.referred(&tx.state, key)?.item == TrashItem::Entry(file) {

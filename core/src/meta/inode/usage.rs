@@ -1,7 +1,6 @@
-//! Keeps the sums of usage up to date.
+//! Maintains the usage totals of directories.
 //!
-//! Each write of an inode or a link adds its difference to the [`UsageChanges`] of the transaction. At its end, [`write()`] adds
-//! them up along the tree as it is then, and writes each sum once. So a move costs two paths, whatever it moves.
+//! Each write of an inode or a link adds a difference to the transaction's [`UsageChanges`]. When the transaction ends, [`write()`] propagates the differences up the tree and writes each total once. A move therefore updates only the ancestors of its source and its destination, however large the moved tree is.
 
 use super::{account, inodes, trash};
 use crate::id::InodeId;
@@ -18,12 +17,12 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::{Add, Sub};
 
-/// What counts against the quota of a directory, or a difference of that.
+/// The usage that counts against a directory's quota, or a change in that usage.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QuotaUsage {
     /// The tree below the directory, and its held files.
     pub used: Amount,
-    /// The reservations of its open uploads.
+    /// The amount that open uploads have reserved.
     pub reserved: Amount,
     /// The unused parts of the blobs in the tree, in bytes.
     pub unused_bytes: i128,
@@ -52,7 +51,7 @@ impl QuotaUsage {
         Ok(QuotaUsage::of(of_tree(view, directory)?, charges(view, directory)?))
     }
 
-    /// Returns the usage of a directory with these sums.
+    /// Combines a directory's tree totals and its charges.
     pub fn of(tree: TreeUsage, Charges { held, reserved, .. }: Charges) -> QuotaUsage {
         QuotaUsage { used: tree.amount() + held, reserved, unused_bytes: *tree.unused_bytes }
     }
@@ -63,12 +62,14 @@ pub fn of_tree(view: &dyn StateReader, directory: InodeId) -> Result<TreeUsage, 
     Ok(USAGE.get(view, directory)?.unwrap_or_default())
 }
 
-/// Returns what is charged to a directory outside of its tree.
+/// Returns a directory's charges for items outside of its tree: uploads, held files and trash.
 pub fn charges(view: &dyn StateReader, directory: InodeId) -> Result<Charges, StateError> {
     Ok(CHARGES.get(view, directory)?.unwrap_or_default().charges)
 }
 
-/// Returns what an inode adds to the directory of its first link, without what is below it.
+/// Returns the usage that an inode itself adds to the directory of its first link.
+///
+/// A directory's contents are not included.
 pub fn of_inode(record: &InodeRecord) -> TreeUsage {
     match &record.body {
         InodeBody::File(version, _) => TreeUsage {
@@ -85,7 +86,9 @@ pub fn of_inode(record: &InodeRecord) -> TreeUsage {
     }
 }
 
-/// Counts the change of an inode from `old` to `new`. Either is absent if the inode does not exist then.
+/// Records the usage difference between an inode's `old` and `new` records.
+///
+/// `old` is `None` for a created inode, and `new` is `None` for a deleted one.
 pub fn handle_inode(
     tx: &mut Transaction<'_>,
     id: InodeId,
@@ -95,9 +98,13 @@ pub fn handle_inode(
     if old.or(new).is_some_and(|record| record.directory().is_some()) {
         return handle_directory(tx, id, old, new);
     }
+
+    // Subtract the old record's usage, then add the new record's.
     for (file, is_new) in [(old, false), (new, true)] {
         let Some(file) = file else { continue };
-        let (usage, held) = (of_inode(file), Charges { held: Amount::file(file.stored_bytes()), ..Charges::default() });
+        let usage = of_inode(file);
+        let held = Charges { held: Amount::file(file.stored_bytes()), ..Charges::default() };
+
         match &file.place {
             InodePlace::Linked { first, .. } => {
                 tx.usage.add_below(first.directory, if is_new { usage } else { -usage })
@@ -112,6 +119,7 @@ pub fn handle_inode(
     Ok(())
 }
 
+/// Like [`handle_inode`], for a directory. A moved directory takes its tree's usage along.
 fn handle_directory(
     tx: &mut Transaction<'_>,
     id: InodeId,
@@ -121,33 +129,38 @@ fn handle_directory(
     if new.is_none() && old.and_then(InodeRecord::directory).is_some_and(|state| state.marks.has_quota) {
         set_quota(tx, id, Quota::default());
     }
-    let place = |record: &InodeRecord| Some((record.first_link()?.directory, of_inode(record)));
-    let (old, new) = (old.and_then(place), new.and_then(place));
+
+    let parent_and_usage = |record: &InodeRecord| Some((record.first_link()?.directory, of_inode(record)));
+    let old = old.and_then(parent_and_usage);
+    let new = new.and_then(parent_and_usage);
     if old == new {
         return Ok(());
     }
-    // The differences that wait below the directory are not in this sum. They follow it to its new place.
-    let below = of_tree(&tx.state, id)?;
-    if let Some((parent, own)) = old {
-        tx.usage.add_below(parent, -(own + below));
+
+    // The stored total excludes this transaction's pending differences. `write` adds them to the directory's new ancestors.
+    let subtree_usage = of_tree(&tx.state, id)?;
+    if let Some((parent, own_usage)) = old {
+        tx.usage.add_below(parent, -(own_usage + subtree_usage));
         tx.delete(SUBDIRECTORIES, (parent, id));
     }
-    if let Some((parent, own)) = new {
-        tx.usage.add_below(parent, own + below);
+    if let Some((parent, own_usage)) = new {
+        tx.usage.add_below(parent, own_usage + subtree_usage);
         tx.put(SUBDIRECTORIES, (parent, id), &());
     } else if tx.usage.trees.remove(&id).is_some() {
-        // The directory is empty now, so these differences cancel its sum, which its parent has just lost.
+        // Drop the removed directory's pending differences together with its total. They cancel each other, and the total was already subtracted from the parent.
         tx.delete(USAGE, id);
     }
     Ok(())
 }
 
-/// Charges a row of a bucket like a held file without bytes (`files` is 1), or gives that back (-1).
+/// Charges a delete marker or a multipart upload as one empty held file.
+///
+/// `files` is 1 to add the charge, and -1 to refund it.
 pub fn charge_row(tx: &mut Transaction<'_>, marked: &MarkedDirectories, files: i128) {
     tx.usage.charge(marked, Charges { held: Amount { bytes: 0, files }, ..Charges::default() });
 }
 
-/// Records a name of a file other than its first one.
+/// Records an additional hard link to a file.
 pub fn add_link(tx: &mut Transaction<'_>, file: InodeId, link: Link) {
     tx.usage.add_below(link.directory, TreeUsage::FURTHER_LINK);
     tx.put(LINKS, (file, link.directory, link.component), &());
@@ -159,14 +172,15 @@ pub fn remove_link(tx: &mut Transaction<'_>, file: InodeId, link: Link) {
     tx.delete(LINKS, (file, link.directory, link.component));
 }
 
-/// Writes the limits of a directory. The caller changes its mark.
+/// Stores a directory's quota. The caller must update the directory's mark.
 pub fn set_quota(tx: &mut Transaction<'_>, directory: InodeId, quota: Quota) {
     if quota == Quota::default() {
         tx.delete(QUOTAS, directory);
     } else {
         tx.put(QUOTAS, directory, &quota);
     }
-    // Its trash is compared with the new limits.
+
+    // Add an empty difference, so that `write` checks the directory's trash against the new quota.
     tx.usage.charges.entry(directory).or_default();
 }
 
@@ -176,37 +190,46 @@ pub fn has_excess_trash(quota: Option<Quota>, trash: Amount) -> bool {
     QuotaKind::ALL.into_iter().any(exceeds)
 }
 
-/// Writes the collected differences to the sums. Returns how they change the usage of each directory with a quota.
+/// Applies the transaction's pending differences to the stored totals.
+///
+/// Returns the usage change of each affected directory that has a quota.
 pub fn write(tx: &mut Transaction<'_>) -> Result<BTreeMap<InodeId, QuotaUsage>, StateError> {
     let UsageChanges { trees, charges, .. } = &mut tx.usage;
-    let (trees, charges) = (std::mem::take(trees), std::mem::take(charges));
-    let mut changed = BTreeMap::<InodeId, QuotaUsage>::new();
+    let trees = std::mem::take(trees);
+    let charges = std::mem::take(charges);
+
+    let mut quota_changes = BTreeMap::<InodeId, QuotaUsage>::new();
     for (directory, ancestor) in add_up(&tx.state, trees)? {
         if ancestor.difference == TreeUsage::default() {
             continue;
         }
+
         match of_tree(&tx.state, directory)? + ancestor.difference {
             sum if sum == TreeUsage::default() => tx.delete(USAGE, directory),
             sum => tx.put(USAGE, directory, &sum),
         }
+
         if ancestor.is_marked && account::lowest_limits(&tx.state, directory)?.is_some() {
-            changed.insert(directory, QuotaUsage::of(ancestor.difference, Charges::default()));
+            quota_changes.insert(directory, QuotaUsage::of(ancestor.difference, Charges::default()));
         }
     }
+
     for (directory, difference) in charges {
-        let (mut record, quota) =
-            (CHARGES.get(&tx.state, directory)?.unwrap_or_default(), account::lowest_limits(&tx.state, directory)?);
+        let mut record = CHARGES.get(&tx.state, directory)?.unwrap_or_default();
+        let quota = account::lowest_limits(&tx.state, directory)?;
         record.charges += difference;
         write_charges(tx, directory, &record, quota)?;
+
         if quota.is_some() {
-            let usage = changed.entry(directory).or_default();
+            let usage = quota_changes.entry(directory).or_default();
             usage.used += difference.held;
             usage.reserved += difference.reserved;
         }
     }
-    Ok(changed)
+    Ok(quota_changes)
 }
 
+/// Stores a directory's charges, and records whether its trash exceeds its quota.
 fn write_charges(
     tx: &mut Transaction<'_>,
     directory: InodeId,
@@ -218,7 +241,10 @@ fn write_charges(
     } else {
         tx.put(CHARGES, directory, record);
     }
-    match (EXCESS_TRASH.contains(&tx.state, directory)?, has_excess_trash(quota, record.charges.trash)) {
+
+    let was_excessive = EXCESS_TRASH.contains(&tx.state, directory)?;
+    let is_excessive = has_excess_trash(quota, record.charges.trash);
+    match (was_excessive, is_excessive) {
         (false, true) => tx.put(EXCESS_TRASH, directory, &()),
         (true, false) => tx.delete(EXCESS_TRASH, directory),
         _ => {}
@@ -226,33 +252,36 @@ fn write_charges(
     Ok(())
 }
 
-/// A directory at or above a change.
+/// A directory whose tree contains a change.
 struct Ancestor {
     parent: Option<InodeId>,
     is_marked: bool,
-    /// The sum of the differences below it.
+    /// The sum of all differences in the directory's tree.
     difference: TreeUsage,
 }
 
-/// Adds each difference to its directory and to all above it. Reads each of them once.
+/// Adds each difference to its directory and to all ancestors, reading each directory once.
 fn add_up(
     view: &dyn StateReader,
     differences: BTreeMap<InodeId, TreeUsage>,
 ) -> Result<BTreeMap<InodeId, Ancestor>, StateError> {
     let mut ancestors = BTreeMap::<InodeId, Ancestor>::new();
     for (start, difference) in differences.into_iter().filter(|(_, difference)| *difference != TreeUsage::default()) {
-        let (mut next, mut levels) = (Some(start), 0..=DEPTH_MAX);
+        let mut next = Some(start);
+        let mut levels = 0..=DEPTH_MAX;
         while let Some(directory) = next {
-            // There are more levels only if directories contain each other.
+            // Only a cycle in a damaged tree can exceed the maximum depth.
             levels.next().ok_or_else(|| INODES.damaged(directory))?;
+
             let ancestor = match ancestors.entry(directory) {
-                Entry::Occupied(known) => known.into_mut(),
+                Entry::Occupied(occupied) => occupied.into_mut(),
                 Entry::Vacant(vacant) => {
                     let (record, state) = inodes::referred_directory(view, directory)?;
                     let parent = record.first_link().map(|link| link.directory);
                     vacant.insert(Ancestor { parent, is_marked: state.marks.any(), difference: TreeUsage::default() })
                 }
             };
+
             ancestor.difference += difference;
             next = ancestor.parent;
         }

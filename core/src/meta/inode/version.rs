@@ -20,51 +20,66 @@ use std::cmp::Reverse;
 pub struct FoundVersion {
     pub version: VersionRecord,
     pub redundancy: Redundancy,
-    /// The first commit that the revision lacks; absent if it is the last revision of the version.
+    /// The first commit that a reader must undo to see the revision. `None` for the version's latest revision.
     pub undone: Option<CommitNumber>,
-    /// The snapshot whose extents it has; absent for the live ones.
+    /// The snapshot to read the extents from. `None` for the live extents.
     pub snapshot: Option<Snapshot>,
 }
 
-/// Makes `version` the current one of a file, and returns the body for its record. Nothing else sets a version. `old` is the
-/// file before; if it had another version, that goes to the trash. It stays there for the grace period if `is_overwritten`, and
-/// otherwise only for its readers.
+/// Makes `version` a file's current version, and returns the new body for its inode.
+///
+/// This is the only function that sets a version. If the previous record `old` has a different version, that version moves to the trash. It stays there for the grace period if `is_overwritten`, and otherwise just long enough for readers to finish.
 pub fn set(
     tx: &mut Transaction<'_>,
     inode: InodeId,
     old: Option<&InodeRecord>,
-    (version, redundancy): (VersionRecord, Redundancy),
+    version: VersionRecord,
+    redundancy: Redundancy,
     is_overwritten: bool,
 ) -> Result<InodeBody, StateError> {
-    if let Some(old @ InodeRecord { body: InodeBody::File(displaced, asked), attributes, .. }) = old
+    if let Some(old @ InodeRecord { body: InodeBody::File(displaced, old_redundancy), attributes, .. }) = old
         && displaced.created != version.created
     {
-        let (item, marked) = (TrashItem::Version(displaced.id(inode)), mark::of_inode(&tx.state, inode, old)?);
+        let item = TrashItem::Version(displaced.id(inode));
+        let marked = mark::of_inode(&tx.state, inode, old)?;
         let mut record = TrashRecord { item, origin: None, marked, stored_bytes: old.stored_bytes() };
-        if let Some(link) = old.first_link().filter(|_| is_overwritten && displaced.size > 0) {
+        if is_overwritten
+            && displaced.size > 0
+            && let Some(link) = old.first_link()
+        {
             let name = description::whole_name(&tx.state, link)?;
             record.origin =
                 Some(TrashOrigin { name, reason: RemovalReason::Overwritten, operation: tx.request.operation });
         }
-        let trash = trash::add(tx, if record.origin.is_some() { Retention::Grace } else { Retention::Brief }, &record);
+        let retention = if record.origin.is_some() { Retention::Grace } else { Retention::Brief };
+        let trash = trash::add(tx, retention, &record);
+
         let extended = tx.has(Behaviour::CommonFacts).then(|| old.extended.clone()).into();
-        let kept =
-            OldVersion { version: displaced.clone(), attributes: *attributes, redundancy: *asked, trash, extended };
-        tx.put(OLD_VERSIONS, (inode, displaced.created), &kept);
+        let old_version = OldVersion {
+            version: displaced.clone(),
+            attributes: *attributes,
+            redundancy: *old_redundancy,
+            trash,
+            extended,
+        };
+        tx.put(OLD_VERSIONS, (inode, displaced.created), &old_version);
         tx.put(OLD_REVISIONS, (inode, displaced.commit, Reverse(displaced.created)), &());
         tx.counters.removed_bytes = tx.counters.removed_bytes.wrapping_add(displaced.removed_bytes());
     }
+
     Ok(InodeBody::File(version, redundancy))
 }
 
-/// Deletes the record of an old version. The caller has removed its extents and its item of the trash.
+/// Deletes an old version's record. The caller must first remove its extents and its trash item.
 pub fn delete_old(tx: &mut Transaction<'_>, VersionId { inode, created }: VersionId, version: &VersionRecord) {
     tx.delete(OLD_VERSIONS, (inode, created));
     tx.delete(OLD_REVISIONS, (inode, version.commit, Reverse(created)));
     tx.counters.removed_bytes = tx.counters.removed_bytes.wrapping_sub(version.removed_bytes());
 }
 
-/// Returns the version that has a revision, if it can still be read. `now` is the cluster time during a log entry.
+/// Finds the version that contains a revision, if the revision is still readable.
+///
+/// Searches the snapshots, the current version, the old versions, and finally the recent in-place changes. A transaction passes its cluster time as `now`.
 pub fn find(
     view: &dyn StateReader,
     now: Option<ClusterTime>,
@@ -75,6 +90,7 @@ pub fn find(
     {
         return Ok(Some(FoundVersion { version, redundancy, undone: None, snapshot: Some(snapshot) }));
     }
+
     let current = match inodes::usable(view, now, inode)?.map(|record| record.body) {
         Some(InodeBody::File(version, redundancy)) => {
             Some(FoundVersion { version, redundancy, undone: None, snapshot: None })
@@ -84,6 +100,7 @@ pub fn find(
     if current.as_ref().is_some_and(|current| current.version.commit == commit) {
         return Ok(current);
     }
+
     let of_old = |old: OldVersion| FoundVersion {
         version: old.version,
         redundancy: old.redundancy,
@@ -93,35 +110,42 @@ pub fn find(
     if let Some(old) = find_old(view, now, revision)? {
         return Ok(Some(of_old(old)));
     }
+
+    // Look for an in-place change that replaced the revision. Readers can undo it.
     let key = |number| ChangeId { inode, before: commit, commit: Reverse(CommitNumber(number)) };
-    let Some((ended, change)) = CHANGES.range(key(u64::MAX)..=key(0)).rows(view, 1)?.pop() else { return Ok(None) };
-    // Changes expire in order. So all later ones still have their displaced extents.
+    let Some((change_id, change)) = CHANGES.range(key(u64::MAX)..=key(0)).rows(view, 1)?.pop() else { return Ok(None) };
+
+    // Changes expire in order, so if this one can still be undone, all later ones can too.
     if trash::has_expired(view, now, change.trash)? {
         return Ok(None);
     }
-    let found = match current.filter(|current| current.version.created == change.version) {
-        None => readable_old(view, now, (inode, change.version))?.map(of_old),
-        current => current,
+
+    let changed_version = match current {
+        Some(current) if current.version.created == change.version => Some(current),
+        _ => readable_old(view, now, VersionId { inode, created: change.version })?.map(of_old),
     };
-    Ok(found.map(|found| FoundVersion { undone: Some(ended.commit.0), ..found }))
+    Ok(changed_version.map(|version| FoundVersion { undone: Some(change_id.commit.0), ..version }))
 }
 
-/// Returns the old version whose last revision this is, if it can still be read.
+/// Finds the old version that ended with the given revision, unless it has expired.
 pub fn find_old(
     view: &dyn StateReader,
     now: Option<ClusterTime>,
     Revision { inode, commit }: Revision,
 ) -> Result<Option<OldVersion>, StateError> {
     let key = |created| (inode, commit, Reverse(CommitNumber(created)));
-    let found = OLD_REVISIONS.range(key(u64::MAX)..=key(0)).keys(view, 1)?.pop();
-    found.map_or(Ok(None), |(.., Reverse(created))| readable_old(view, now, (inode, created)))
+    match OLD_REVISIONS.range(key(u64::MAX)..=key(0)).keys(view, 1)?.pop() {
+        Some((.., Reverse(created))) => readable_old(view, now, VersionId { inode, created }),
+        None => Ok(None),
+    }
 }
 
+/// Returns an old version, unless it is missing or has expired.
 fn readable_old(
     view: &dyn StateReader,
     now: Option<ClusterTime>,
-    key: (InodeId, CommitNumber),
+    id: VersionId,
 ) -> Result<Option<OldVersion>, StateError> {
-    let Some(old) = OLD_VERSIONS.get(view, key)? else { return Ok(None) };
-    Ok((!trash::has_expired(view, now, old.trash)?).then_some(old))
+    let Some(old) = OLD_VERSIONS.get(view, (id.inode, id.created))? else { return Ok(None) };
+    if trash::has_expired(view, now, old.trash)? { Ok(None) } else { Ok(Some(old)) }
 }

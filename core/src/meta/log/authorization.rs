@@ -1,4 +1,6 @@
-//! Says for each command what its caller needs. [`apply`](super::entry::apply) checks this before it runs the command.
+//! The rights that each command requires.
+//!
+//! [`apply`](super::entry::apply) checks them before it runs the command.
 
 use super::command::{Command, Outcome, Proposal};
 use crate::meta::access::{Access, Permit};
@@ -8,7 +10,7 @@ use crate::model::{FileTarget, Right};
 use crate::wire::metadata::ClaimOutcome;
 
 impl Command {
-    /// Checks that a caller may run the command. Returns what its result may show.
+    /// Checks that the caller may run the command, and returns what it may see of the result.
     pub(super) fn authorize(&self, access: &Access<'_>) -> Result<Permit, MetadataError> {
         match self {
             Command::Initialise(_)
@@ -61,11 +63,11 @@ impl Command {
             | Command::SetBucketOwner(_)
             | Command::RemoveUser(_)
             | Command::SetMembership(_) => Ok(access.require_admin().map(|()| Permit::ALL)?),
-            // A session and a reservation know their user.
+            // These need no rights: sessions and reservations are tied to the user who created them.
             Command::Tick(_) | Command::ReserveInodes(_) | Command::OpenSession(_) | Command::EndSession(_) => {
                 Ok(Permit::ALL)
             }
-            // It concerns only the key of the caller.
+            // This command affects only the caller's own key.
             Command::SetKeyHost(_) => Ok(Permit::ALL),
             Command::CreateUpload(create) => access.may_open(create.nonce, &create.target, create.replication),
             Command::TakeOverUpload(resume) => access.may_open(resume.nonce, &resume.target, resume.replication),
@@ -110,21 +112,27 @@ impl Command {
 }
 
 impl Proposal {
-    /// Checks that a caller may run the command now. Anybody can send requests without a key, and they must not fill the log.
+    /// Checks the caller's rights before the leader proposes the command.
+    ///
+    /// This keeps anonymous requests, which anyone can send, from filling the log.
     ///
     /// # Errors
-    /// The refusal that the log entry would get for lack of a right. A retry of an executed request needs none.
+    /// Returns the refusal that the log entry would get for a missing right. A retry of an executed request needs no rights.
     pub fn check(&self, access: &Access<'_>) -> Result<(), MetadataError> {
-        if self.request.map(|key| request::was_executed(access.view, key)).transpose()? == Some(true) {
+        if let Some(key) = self.request
+            && request::was_executed(access.view, key)?
+        {
             return Ok(());
         }
+
         self.command.authorize(access).map(drop)
     }
 }
 
 impl Outcome {
-    /// Removes what the caller may not see. The results of moves and links need no change: they have the names of the request,
-    /// and their caller may read the files.
+    /// Removes the details that the caller may not see.
+    ///
+    /// The results of moves and links stay unchanged: they contain only names from the request, and their caller may read the files.
     pub(super) fn conceal(mut self, permit: Permit) -> Outcome {
         match &mut self {
             Outcome::CheckedCommit(committed) => permit.conceal_file(&mut committed.file),

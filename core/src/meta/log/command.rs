@@ -1,12 +1,10 @@
 //! All commands of the Raft log, in one table.
 //!
-//! A row says how often the command may take effect, and has its type, the type of its result, and the function that executes
-//! it. A `once` command can be written only with a request key, as a [`Once`]. A `repeatable` one has no further effect when it
-//! is repeated, or is written by the leader for its own purposes.
+//! Each row lists how often the command may take effect, its type, its result type, and the function that executes it. A `once` command needs a request key, so it is proposed as a [`Once`]. A `repeatable` command is either idempotent or internal to the leader.
 //!
-//! The order of the rows is the format of the log and of kept results. Once released, rows never change. New ones
-//! follow under the mark of a new [`FormatLevel`], before that of the trial level.
-//! Only the results of `once` commands are kept. These results and all commands contain no type of [`wire`](crate::wire).
+//! The row order defines the format of the log and of stored results, so released rows never change. Add new rows under a new [`FormatLevel`] heading, before the trial level.
+//!
+//! Only the results of `once` commands are stored. Neither these results nor any command may contain a type from [`wire`](crate::wire).
 
 use crate::format::{Behaviour, FormatLevel};
 use crate::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
@@ -92,10 +90,11 @@ pub trait LogCommand: Into<Proposal> {
     /// The type of the command's result.
     type Outcome;
 
-    /// Extracts the result of this type of command, or returns `None` if `outcome` is the result of another type.
+    /// Extracts this command's result. Returns `None` if `outcome` belongs to another command.
     fn outcome(outcome: Outcome) -> Option<Self::Outcome>;
 }
 
+/// Generates [`Command`], [`Outcome`] and their conversions from the command table.
 macro_rules! commands {
     ($([$level:ident] $($times:ident $command:ident => $outcome:ty, $execute:path;)*)+) => {
         commands!(@rows $($($level $times $command => $outcome, $execute;)*)+);
@@ -132,6 +131,7 @@ macro_rules! commands {
         )+
 
         impl Command {
+            /// Returns the format level that introduced this type of command.
             fn level_of_row(&self) -> FormatLevel {
                 match self { $(Command::$command(_) => FormatLevel::$level),+ }
             }
@@ -142,6 +142,7 @@ macro_rules! commands {
         }
 
         impl Outcome {
+            /// Returns true if this result belongs to the given type of command.
             pub(super) fn is_of(&self, command: &Command) -> bool {
                 matches!((self, command), $((Outcome::$command(_), Command::$command(_)))|+)
             }
@@ -252,8 +253,9 @@ commands! {
     once       SetNote         => u64,             user::set_note;
 }
 
-/// Changes nothing except cluster time, which every [`Entry`](crate::meta::Entry) advances. The leader writes this command when there are
-/// no others.
+/// A command that only advances cluster time, as every [`Entry`](crate::meta::Entry) does.
+///
+/// The leader proposes it when the log is otherwise idle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tick;
 
@@ -280,7 +282,7 @@ impl Command {
         }
     }
 
-    /// Removes what backups must not contain.
+    /// Replaces the command's secrets with placeholders, so that it can go into a backup.
     pub fn hide_secrets(&mut self) {
         match self {
             Command::Initialise(Initialise { secret, .. }) => *secret = TokenSecret::HIDDEN,
@@ -290,8 +292,9 @@ impl Command {
         }
     }
 
-    /// Returns the maximum number of files, chunks or copies that the command changes. The time that it takes depends on
-    /// this number.
+    /// Returns the maximum number of files, chunks or replicas that the command changes.
+    ///
+    /// The command's execution time grows with this number.
     #[must_use]
     pub fn changes_max(&self) -> usize {
         let changes = match self {
@@ -325,10 +328,11 @@ impl Command {
     }
 }
 
-/// Raises the level, and starts the work that the new level needs on the existing rows.
+/// Raises the format level, and starts indexing the existing rows if the new level needs that.
 fn raise_level(tx: &mut Transaction<'_>, command: &RaiseLevel) -> Result<bool, MetadataError> {
     let had_index = tx.has(Behaviour::IndexesReferences);
     let is_raised = upgrade::raise(tx, command)?;
+
     if !had_index && tx.has(Behaviour::IndexesReferences) {
         kept_index::begin(tx)?;
     }
@@ -474,7 +478,10 @@ impl fmt::Display for Command {
             }
             Command::ChangeSettings(request) => {
                 write!(f, "change settings:")?;
-                request.changes.iter().try_for_each(|change| write!(f, " {}={}", change.key, change.value))
+                for change in &request.changes {
+                    write!(f, " {}={}", change.key, change.value)?;
+                }
+                Ok(())
             }
             Command::SetNodeMode(SetNodeMode { node, mode, .. }) => {
                 write!(f, "set node {node} to {mode}")
@@ -502,7 +509,8 @@ impl fmt::Display for Command {
                 write!(f, "resume the upload for {:?} (nonce {})", request.target, request.nonce)
             }
             Command::MoveName(request) => {
-                let (from, to) = (request.from.to_string(), request.to.to_string());
+                let from = request.from.to_string();
+                let to = request.to.to_string();
                 write!(f, "move {from:?} to {to:?}")
             }
             Command::ExchangeNames(ExchangeNames { paths: [first, second], .. }) => {

@@ -1,7 +1,6 @@
-//! Says for each command which events it causes.
+//! The events that each command causes.
 //!
-//! With [`Behaviour::EventsInApply`](crate::format::Behaviour::EventsInApply), they are written with the change itself, so no
-//! failure can separate the two. At a lower level the leader adds the same events afterwards.
+//! With [`Behaviour::EventsInApply`](crate::format::Behaviour::EventsInApply), a change and its events are written atomically. At a lower format level, the leader records the same events afterwards.
 
 use super::command::{Command, Outcome, Proposal};
 use crate::id::InodeId;
@@ -16,45 +15,47 @@ use crate::model::{
 };
 use crate::settings::CLUSTER_SETTINGS;
 
-/// A command that may cause events, with what they need from the state before it.
+/// A command that may cause events, plus the details that must be read before it runs.
 #[derive(Clone, Debug)]
 pub struct PendingEvents {
     command: Command,
-    /// The name of the caller, or that of the user of its access key.
+    /// The caller's name, or the name of the user who owns the access key.
     by: String,
     /// The bucket that the command removes.
     bucket: Option<BucketInfo>,
 }
 
 impl Proposal {
-    /// Prepares the events of the command. Returns `None` if it never has any.
+    /// Prepares the command's events. Returns `None` if this type of command causes none.
     ///
     /// # Errors
     /// The state cannot be read, or the caller's access key does not exist.
     pub fn pending_events(
         &self,
-        before: &dyn StateReader,
+        state_before: &dyn StateReader,
         caller: &Caller,
     ) -> Result<Option<PendingEvents>, MetadataError> {
-        self.command.pending_events(before, caller)
+        self.command.pending_events(state_before, caller)
     }
 }
 
 impl Command {
+    /// See [`Proposal::pending_events`].
     pub(super) fn pending_events(
         &self,
-        before: &dyn StateReader,
+        state_before: &dyn StateReader,
         caller: &Caller,
     ) -> Result<Option<PendingEvents>, MetadataError> {
         if !self.has_events(caller) {
             return Ok(None);
         }
+
         let by = match caller {
-            Caller::Signed { signer: Signer::Key(..), .. } => access::user_of(before, caller)?,
+            Caller::Signed { signer: Signer::Key(..), .. } => access::user_of(state_before, caller)?,
             _ => caller.to_string(),
         };
         let bucket = match self {
-            Command::RemoveBucket(remove) => BUCKETS.get(before, remove.bucket)?,
+            Command::RemoveBucket(remove) => BUCKETS.get(state_before, remove.bucket)?,
             _ => None,
         };
         Ok(Some(PendingEvents { command: self.clone(), by, bucket }))
@@ -92,9 +93,9 @@ impl Command {
             | Command::RevokeIssuers(_)
             | Command::ChangeSettings(_)
             | Command::RaiseLevel(_) => true,
-            // The leader reports its own reasons for a drain.
+            // When the leader drains a node by itself, it records a separate event with the reason.
             Command::SetNodeMode(_) => *caller != Caller::Cluster,
-            // These write their events themselves, because only the state says whether they change anything.
+            // These commands write their own events, because their results do not show everything that changed.
             Command::RecordRootKey(_)
             | Command::AdmitKey(_)
             | Command::SkipRevocationLists(_)
@@ -161,12 +162,15 @@ impl Command {
 }
 
 impl PendingEvents {
-    /// Returns the events of the command, which has succeeded with this result. A command that has changed nothing has none.
+    /// Returns the events of the command, given its successful result.
+    ///
+    /// A command that changed nothing has no events.
     #[must_use]
     pub fn decisions(self, outcome: &Outcome) -> Vec<Decision> {
         let PendingEvents { command, by, bucket } = self;
         let place_of = |bucket: &BucketInfo| EventPlace::new(bucket.directory, bucket.name.as_str().as_bytes());
-        let only_if = |has_changed: bool, decision| Vec::from_iter(has_changed.then_some(decision));
+        let only_if = |has_changed: bool, decision: Decision| if has_changed { vec![decision] } else { Vec::new() };
+
         match (command, outcome.clone()) {
             (Command::AddUser(add), Outcome::AddUser(place)) => {
                 vec![Decision::UserAdded { by, user: add.name, home: place.zip(add.home.map(|home| home.quota)) }]
@@ -225,15 +229,15 @@ impl PendingEvents {
             (_, Outcome::CreateBucket(created)) => {
                 vec![Decision::BucketCreated { by, place: place_of(&created), owner: created.owner }]
             }
-            (Command::RemoveBucket(_), _) => {
-                Vec::from_iter(bucket.map(|it| Decision::BucketRemoved { by, place: place_of(&it) }))
-            }
-            (_, Outcome::ChangeBucket(changes)) => {
-                let changed = changes.into_iter().filter(|(_, change)| change.before != change.after);
-                changed
-                    .map(|(principal, change)| Decision::GrantChanged { by: by.clone(), principal, change })
-                    .collect()
-            }
+            (Command::RemoveBucket(_), _) => match bucket {
+                Some(bucket) => vec![Decision::BucketRemoved { by, place: place_of(&bucket) }],
+                None => Vec::new(),
+            },
+            (_, Outcome::ChangeBucket(changes)) => changes
+                .into_iter()
+                .filter(|(_, change)| change.before != change.after)
+                .map(|(principal, change)| Decision::GrantChanged { by: by.clone(), principal, change })
+                .collect(),
             (Command::CheckedRevokeKey(revoke), Outcome::CheckedRevokeKey(is_new)) => {
                 only_if(is_new, Decision::KeyRevoked { by, key: revoke.key })
             }
@@ -245,9 +249,10 @@ impl PendingEvents {
                 only_if(is_new, Decision::InvitationRevoked { by, invitation: revoke.key })
             }
             (Command::Enrol(enrol), Outcome::Enrol(Enrolment { holders, is_new })) => {
-                // A host adds disks with its own key.
-                let invitation = Some(enrol.sender).filter(|sender| *sender != enrol.holder);
-                let (holder, nodes) = (holders[0].clone(), holders.len() as u32 - 1);
+                // A host that adds disks sends the request with its own key, and uses no invitation.
+                let invitation = if enrol.sender == enrol.holder { None } else { Some(enrol.sender) };
+                let holder = holders[0].clone();
+                let nodes = holders.len() as u32 - 1;
                 only_if(is_new, Decision::Joined { holder, key: enrol.holder, nodes, invitation })
             }
             (Command::RecordHolder(record), _) => {
@@ -259,7 +264,7 @@ impl PendingEvents {
                 keys.into_iter().map(|key| Decision::KeyRevoked { by: by.clone(), key }).collect()
             }
             (Command::ChangeSettings(set), _) => {
-                // A repeated request succeeds without being checked again, so its list can have any length.
+                // Truncate the list: a retry succeeds without validation, so it can have any length.
                 vec![Decision::SettingsChanged {
                     by,
                     changes: set.changes.into_iter().take(CLUSTER_SETTINGS.len()).collect(),

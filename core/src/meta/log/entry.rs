@@ -1,4 +1,4 @@
-//! The entries of the Raft log: a command, with who has asked for it and when.
+//! Raft log entries, and how they are applied. An entry is a command with its caller and time.
 
 use super::command::{Command, Outcome, Proposal};
 use crate::checksum::Digest;
@@ -24,18 +24,17 @@ use std::fmt;
 /// One entry of the Raft log of the metadata cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Cluster time by the clock of the leader that created the entry. The time of the state is the highest of all
-    /// entries.
+    /// Cluster time on the leader that created the entry. The state's time is the maximum over all applied entries.
     pub time: ClusterTime,
     /// The leadership that created the entry.
     pub leadership: LeadershipId,
-    /// Who has asked for the command.
+    /// The caller that requested the command.
     pub caller: Caller,
     /// Identifies the request and its retries; absent for a command that can be repeated without harm.
     pub request: Option<RequestKey>,
     /// The command that changes the state.
     pub command: Command,
-    /// The time by the clock of the leader's machine. It is absent below the second format level.
+    /// The leader's wall-clock time. Absent below the second format level.
     pub wall_time: Added<2, Option<WallTime>>,
 }
 
@@ -52,13 +51,16 @@ impl Entry {
     /// wrong clock would otherwise spoil it for good.
     pub fn set_wall_time(&mut self, now: WallTime, level: FormatLevel) {
         *self.wall_time = level.has(Behaviour::EventsInApply).then_some(now);
-        let latest = FileTime::from(WallTime(now.0.saturating_add(CLIENT_CLOCK_AHEAD_MAX_MS)));
-        if let Some(key) = self.request.as_mut().filter(|key| key.time > latest) {
+
+        let time_max = FileTime::from(WallTime(now.0.saturating_add(CLIENT_CLOCK_AHEAD_MAX_MS)));
+        if let Some(key) = &mut self.request
+            && key.time > time_max
+        {
             key.time = now.into();
         }
     }
 
-    /// Checks that the entry is not too large for the log. The leader calls this before it proposes the entry.
+    /// Checks that the entry fits in the log. The leader calls this before proposing it.
     ///
     /// # Errors
     /// [`Refusal::TooLarge`] if the entry encodes to more than [`COMMAND_BYTES_MAX`] bytes.
@@ -69,11 +71,13 @@ impl Entry {
     /// Returns the lowest format level whose builds can decode the entry.
     #[must_use]
     pub fn level(&self) -> FormatLevel {
-        let of_time = self.wall_time.map(|_| Behaviour::EventsInApply.level());
-        self.command.level().max(self.caller.level()).max(of_time.unwrap_or_default())
+        let wall_time_level = self.wall_time.map(|_| Behaviour::EventsInApply.level());
+        self.command.level().max(self.caller.level()).max(wall_time_level.unwrap_or_default())
     }
 
-    /// Checks that a cluster at `level` has all parts of the entry. The leader calls this before it proposes the entry.
+    /// Checks that a cluster at `level` supports every part of the entry.
+    ///
+    /// The leader calls this before proposing the entry.
     ///
     /// # Errors
     /// [`Refusal::LevelTooLow`].
@@ -82,8 +86,9 @@ impl Entry {
         if needed <= level { Ok(()) } else { Err(Refusal::LevelTooLow { needed, level }) }
     }
 
-    /// Returns a digest of what was requested. A retry of a request has the same digest, even if the leader chooses
-    /// other storage nodes or random numbers for it.
+    /// Returns a digest of the request.
+    ///
+    /// A retry has the same digest, even if the leader chooses other storage nodes or random numbers for it.
     #[must_use]
     pub fn request_digest(&self) -> Digest {
         let mut command = self.command.clone();
@@ -93,13 +98,20 @@ impl Entry {
                 *random = 0;
             }
             Command::PlaceGroup(PlaceGroup { nodes, .. }) => nodes.clear(),
-            Command::AddAccessKey(add) => (add.record.info.salt, add.record.encrypted) = Default::default(),
+            Command::AddAccessKey(add) => {
+                add.record.info.salt = Default::default();
+                add.record.encrypted.clear();
+            }
             _ => {}
         }
-        Digest::of(&encoding::encode(&(&self.caller, self.request.map(|key| (key.id, key.first_tried)), command)))
+
+        let request_id = self.request.map(|key| (key.id, key.first_tried));
+        Digest::of(&encoding::encode(&(&self.caller, request_id, command)))
     }
 
-    /// Records the request's credential and wall time in the transaction. Fails if its key was revoked since the leader checked it.
+    /// Records the request's credential and wall time in the transaction.
+    ///
+    /// Fails if the caller's key was revoked after the leader checked it.
     fn note_credential(&self, tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         tx.request.received = self.wall_time.unwrap_or_default();
         tx.request.credential = match &self.caller {
@@ -116,49 +128,70 @@ impl Entry {
         Ok(())
     }
 
-    /// Executes the command if its caller may. With a request key, it is executed only once, and a retry returns the first result. A change
-    /// that depends on locks is refused if their session has ended.
+    /// Executes the command on behalf of its caller.
+    ///
+    /// A command with a request key runs only once. A retry returns the first result without a new check of rights, because the change was allowed when it was made.
     fn execute(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
         if !matches!(self.command, Command::Initialise(_) | Command::Tick(_)) && !tx.is_initialised {
             return Err(Refusal::Unavailable.into());
         }
         self.check_level(tx.state.level)?;
+
         tx.request.user = access::user_of(&tx.state, &self.caller)?;
         tx.request.is_signed = matches!(self.caller, Caller::Signed { .. });
         tx.request.is_privileged = self.caller.is_privileged();
         self.note_credential(tx)?;
-        // A retry gets its result without this check: the change was allowed when it was made.
-        let run = |tx: &mut Transaction<'_>| -> Result<Outcome, MetadataError> {
-            let permit = self.command.authorize(&Access::of(&tx.state, &self.caller)?)?;
-            // An entry from before the upgrade has no time, and its leader writes the events.
-            let time = self.wall_time.filter(|_| tx.has(Behaviour::EventsInApply));
-            let events = time.map(|_| self.command.pending_events(&tx.state, &self.caller)).transpose()?.flatten();
-            let outcome = self.command.run(tx)?;
-            if let Some((at, events)) = time.zip(events) {
-                events.decisions(&outcome).into_iter().try_for_each(|decision| event::add(tx, at, decision))?;
-            }
-            Ok(outcome.conceal(permit))
-        };
+
         let outcome = match self.request {
             Some(key) => {
-                (tx.request.time, tx.request.operation, tx.request.session) = (key.time, key.operation, key.session);
+                tx.request.time = key.time;
+                tx.request.operation = key.operation;
+                tx.request.session = key.session;
                 request::once(tx, key, |tx| {
-                    key.session.map(|session| lifetime::of_user(&tx.state, session, self.caller.name())).transpose()?;
-                    run(tx)
+                    // Refuse a change that relies on locks if their session has ended.
+                    if let Some(session) = key.session {
+                        lifetime::of_user(&tx.state, session, self.caller.name())?;
+                    }
+                    self.authorize_and_run(tx)
                 })?
             }
-            None => run(tx)?,
+            None => self.authorize_and_run(tx)?,
         };
+
         fence::settle(tx)?;
-        // Another request has used the same id.
+
+        // A result of the wrong type means that a different request used the same id.
         if outcome.is_of(&self.command) { Ok(outcome) } else { Err(Refusal::Malformed.into()) }
+    }
+
+    /// Checks the caller's rights, runs the command, and records its events.
+    fn authorize_and_run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
+        let permit = self.command.authorize(&Access::of(&tx.state, &self.caller)?)?;
+
+        // An entry that was proposed before the upgrade has no wall time. Its leader records the events separately.
+        let records_events = self.wall_time.is_some() && tx.has(Behaviour::EventsInApply);
+        let events = if records_events { self.command.pending_events(&tx.state, &self.caller)? } else { None };
+
+        let outcome = self.command.run(tx)?;
+
+        if let Some(events) = events
+            && let Some(time) = *self.wall_time
+        {
+            for decision in events.decisions(&outcome) {
+                event::add(tx, time, decision)?;
+            }
+        }
+        Ok(outcome.conceal(permit))
     }
 }
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} for {} at {} ms", self.command, self.caller, self.time.0)?;
-        self.request.map_or(Ok(()), |key| write!(f, " (request {})", key.id))
+        if let Some(key) = self.request {
+            write!(f, " (request {})", key.id)?;
+        }
+        Ok(())
     }
 }
 
@@ -187,8 +220,9 @@ impl RequestRecord {
     }
 }
 
-/// Computes how one log entry changes the state. If the command is refused, only cluster time advances and expired
-/// request results are removed. A state that is known to be an old copy refuses every command, and does not change.
+/// Computes how one log entry changes the state.
+///
+/// A refused command only advances cluster time and removes expired request results. A state that is known to be outdated refuses every command and does not change.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -197,23 +231,30 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
     if tx.counters.history.outdated_by.is_some() {
         return Ok(AppliedEntry { changes: Changes::new(), outcome: Err(Refusal::RecoveryNeeded) });
     }
+
     history::enter(&mut tx, entry.leadership);
     tx.advance(entry.time);
     request::expire(&mut tx)?;
-    let unchanged = tx.clone();
+
+    // A refused command rolls back to this point.
+    let savepoint = tx.clone();
+
+    // A quota error may describe a directory that the caller has no right to see.
     let conceal = |error| match error {
-        MetadataError::Refused(Refusal::QuotaExceeded(_)) => {
-            Access::of(view, &entry.caller).map_or_else(|error| error, |access| access.conceal_error(error))
-        }
+        MetadataError::Refused(Refusal::QuotaExceeded(_)) => match Access::of(view, &entry.caller) {
+            Ok(access) => access.conceal_error(error),
+            Err(access_error) => access_error,
+        },
         _ => error,
     };
+
     match entry.execute(&mut tx).map_err(conceal) {
         Ok(outcome) => {
-            tx.counters.history.position.changes += u64::from(tx.differs_from(&unchanged)?);
+            tx.counters.history.position.changes += u64::from(tx.differs_from(&savepoint)?);
             Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) })
         }
         Err(MetadataError::Refused(refusal)) => {
-            Ok(AppliedEntry { changes: unchanged.into_changes(), outcome: Err(refusal) })
+            Ok(AppliedEntry { changes: savepoint.into_changes(), outcome: Err(refusal) })
         }
         Err(MetadataError::State(error)) => Err(error),
     }

@@ -1,4 +1,4 @@
-//! Changes objects without their bytes: creates directories, and sets tags and locks.
+//! S3 changes that write no data: creating directories, and setting tags and locks.
 
 use crate::id::InodeId;
 use crate::meta::inode::requester::Requester;
@@ -13,7 +13,7 @@ use crate::model::{
 };
 use crate::refusal::Refusal;
 
-/// Returns the rights of the caller in the directory that has a key, or would get it.
+/// Returns the caller's rights in the deepest existing directory above an object key.
 pub fn rights_above(tx: &Transaction<'_>, key: &ObjectKey) -> Result<Rights, StateError> {
     Requester::of(tx)?.in_directory(&tx.state, path::last_directory(&tx.state, &key.path())?)
 }
@@ -26,15 +26,18 @@ pub fn put_directory(tx: &mut Transaction<'_>, request: &PutDirectory) -> Result
         return Err(Refusal::Malformed.into());
     }
     object::check_write(&tx.state, key, condition)?;
+
     let make = MakeDirectory { path: key.path(), attributes: tx.request.time.into(), is_exclusive: false };
     let id = match directory::make(tx, &make) {
         Err(MetadataError::Refused(Refusal::NameExists)) => return Err(Refusal::NameConflict.into()),
-        made => made?.inode,
+        result => result?.inode,
     };
+
     let mut record = inodes::referred(&tx.state, id)?;
     record.extended.0.retain(|name, _| !name.starts_with(S3_ATTRIBUTES));
     record.extended.0.extend(extended.0.clone());
     write(tx, id, record)?;
+
     Ok(object::existing(&tx.state, &bucket, key, None)?.stored(&bucket)?)
 }
 
@@ -45,8 +48,11 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option
     if !matches!(change, ObjectChange::Tags(_)) {
         bucket.locking.ok_or(BucketRefusal::NoLocking)?;
     }
-    let found = object::existing(&tx.state, &bucket, key, *version)?;
-    let changed = (bucket.versioning != Versioning::Off).then(|| found.version());
+
+    let target = object::existing(&tx.state, &bucket, key, *version)?;
+    let reported_version = if bucket.versioning == Versioning::Off { None } else { Some(target.version()) };
+
+    // Check a new lock against the bucket's limit.
     match change {
         ObjectChange::Tags(_) => {}
         &ObjectChange::Retention { retention, .. } => {
@@ -56,30 +62,39 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option
             retention::check_allowed(tx, &bucket, ObjectLock { retention: None, legal_hold: Some(is_held) })?;
         }
     }
-    let (id, mut record) = found.inode.ok_or(BucketRefusal::IsMarker)?;
+
+    let (id, mut record) = target.inode.ok_or(BucketRefusal::IsMarker)?;
     let is_manager = rights_above(tx, key)?.has(Right::Manage);
     match (change, &mut record.body) {
         (ObjectChange::Tags(tags), _) => {
             record.extended.0.retain(|name, _| !name.starts_with(TAG_ATTRIBUTE));
-            record
-                .extended
-                .0
-                .extend(tags.iter().map(|(name, value)| (format!("{TAG_ATTRIBUTE}{name}"), value.clone().into())));
+            for (name, value) in tags.iter() {
+                record.extended.0.insert(format!("{TAG_ATTRIBUTE}{name}"), value.clone().into());
+            }
         }
         (_, InodeBody::Directory(_)) => return Err(Refusal::NotRegularFile.into()),
-        (&ObjectChange::Retention { retention, bypasses_governance }, InodeBody::File(bytes, _)) => {
-            retention::set(tx, bytes.object.get_or_insert_default(), retention, bypasses_governance && is_manager)?;
+        (&ObjectChange::Retention { retention, bypasses_governance }, InodeBody::File(file_version, _)) => {
+            retention::set(
+                tx,
+                file_version.object.get_or_insert_default(),
+                retention,
+                bypasses_governance && is_manager,
+            )?;
         }
-        (&ObjectChange::LegalHold(is_held), InodeBody::File(bytes, _)) => {
-            let was_held = bytes.object.get_or_insert_default().lock.legal_hold.replace(is_held);
-            if was_held == Some(true) && !is_held && !is_manager {
+        (&ObjectChange::LegalHold(is_held), InodeBody::File(file_version, _)) => {
+            let was_held = file_version.object.get_or_insert_default().lock.legal_hold.replace(is_held);
+            let releases_hold = was_held == Some(true) && !is_held;
+            if releases_hold && !is_manager {
                 return Err(BucketRefusal::Locked.into());
             }
         }
     }
-    write(tx, id, record).map(|()| changed)
+
+    write(tx, id, record)?;
+    Ok(reported_version)
 }
 
+/// Stores an inode with a new ctime. Fails if its extended attributes are too large.
 fn write(tx: &mut Transaction<'_>, id: InodeId, mut record: InodeRecord) -> Result<(), MetadataError> {
     facts::check_size(tx, &record.extended)?;
     record.touch(tx.request.time);

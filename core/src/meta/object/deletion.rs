@@ -1,4 +1,6 @@
-//! Deletes objects and versions. A refusal for one key comes before any change of it, so the other keys are not affected.
+//! Deletes objects and versions.
+//!
+//! Each key is checked before it is changed, so one refused key does not affect the others in a request.
 
 use super::change::rights_above;
 use crate::limit::DELETED_FILES_MAX;
@@ -15,49 +17,64 @@ use crate::model::{
 };
 use crate::refusal::Refusal;
 
-/// Deletes each object on which the caller has `write`.
+/// Deletes the listed objects that the caller may write, and returns one result per object.
 pub fn delete_listed(tx: &mut Transaction<'_>, request: &DeleteObjects) -> Result<Vec<DeletionResult>, MetadataError> {
     if request.objects.len() > DELETED_FILES_MAX {
         return Err(Refusal::Malformed.into());
     }
-    let delete = |listed: &DeleteObject| {
-        let bucket = bucket::existing(&tx.state, listed.key.bucket)?;
-        match delete_checked(tx, &bucket, listed, request.bypasses_governance) {
-            Err(MetadataError::Refused(Refusal::Bucket(refusal))) => Ok(Err(refusal)),
-            deleted => deleted.map(Ok),
+
+    let mut results = Vec::with_capacity(request.objects.len());
+    for deletion in &request.objects {
+        let bucket = bucket::existing(&tx.state, deletion.key.bucket)?;
+        match delete_checked(tx, &bucket, deletion, request.bypasses_governance) {
+            Ok(marker) => results.push(Ok(marker)),
+            Err(MetadataError::Refused(Refusal::Bucket(refusal))) => results.push(Err(refusal)),
+            Err(error) => return Err(error),
         }
-    };
-    request.objects.iter().map(delete).collect()
+    }
+    Ok(results)
 }
 
+/// Deletes one object or version after checking the caller's rights and the precondition.
 fn delete_checked(
     tx: &mut Transaction<'_>,
     bucket: &BucketInfo,
     DeleteObject { key, version, condition }: &DeleteObject,
-    bypasses: bool,
+    bypasses_governance: bool,
 ) -> Result<Option<ObjectVersion>, MetadataError> {
-    let (rights, found) = (rights_above(tx, key)?, object::find(&tx.state, bucket, key, *version)?);
-    // A marked directory takes its grants and its quota along.
-    let is_marked = found.as_ref().and_then(|it| it.inode.as_ref()).is_some_and(|(_, record)| record.is_marked());
-    if !rights.has(Right::Write) || is_marked && !rights.has(Right::Manage) {
+    let rights = rights_above(tx, key)?;
+    let target = object::find(&tx.state, bucket, key, *version)?;
+
+    // Deleting a marked directory also deletes its grants and its quota, so that needs `manage`.
+    let is_marked =
+        target.as_ref().and_then(|target| target.inode.as_ref()).is_some_and(|(_, record)| record.is_marked());
+    if !rights.has(Right::Write) || (is_marked && !rights.has(Right::Manage)) {
         return Err(BucketRefusal::Denied.into());
     }
-    found.iter().try_for_each(|found| found.check(condition))?;
+    if let Some(target) = &target {
+        target.check(condition)?;
+    }
+
     tx.usage.allowance = QuotaAllowance::Unlimited;
-    match found {
+    match target {
         None if key.is_directory || version.is_some() => Ok(None),
         Some(_) if key.is_directory => {
-            directory::remove(tx, &RemoveDirectory { path: key.path(), when_empty: true, expected: None })
-                .map(|()| None)
+            directory::remove(tx, &RemoveDirectory { path: key.path(), when_empty: true, expected: None })?;
+            Ok(None)
         }
-        Some(found) if version.is_some() => {
-            delete_version(tx, bucket, key, found, bypasses && rights.has(Right::Manage))
+        Some(target) if version.is_some() => {
+            delete_version(tx, bucket, key, target, bypasses_governance && rights.has(Right::Manage))
         }
-        found => delete_latest(tx, bucket, key, found.is_some_and(|found| found.row.is_none())),
+        target => {
+            let has_current = target.is_some_and(|target| target.row.is_none());
+            delete_latest(tx, bucket, key, has_current)
+        }
     }
 }
 
-/// Deletes a key without naming a version. Returns the new delete marker, if the bucket has versioning.
+/// Deletes a key without naming a version.
+///
+/// Returns the new delete marker if the bucket has versioning.
 pub fn delete_latest(
     tx: &mut Transaction<'_>,
     bucket: &BucketInfo,
@@ -67,49 +84,63 @@ pub fn delete_latest(
     if has_current {
         removal::delete(tx, &DeleteFile { path: key.path(), expected: None })?;
     }
+
     if bucket.versioning == Versioning::Off {
         return Ok(None);
-    } else if !has_current {
-        // A marker for a file is never refused, but these could be added without end.
+    }
+
+    if !has_current {
+        // Check the quota, because a client could otherwise add any number of markers for missing objects. A marker that replaces a file is never refused.
         let marked = mark::above(&tx.state, path::last_directory(&tx.state, &key.path())?)?;
         quota::settle(tx)?;
         match quota::check_space(&tx.state, &marked, Amount::file(0), Amount::default()) {
             Err(MetadataError::Refused(_)) => return Err(BucketRefusal::NoSpace.into()),
-            checked => checked?,
+            result => result?,
         }
         versioning::add_marker(tx, bucket, key, marked)?;
     }
+
     Ok(object::find(&tx.state, bucket, key, None)?.map(|marker| marker.version()))
 }
 
-/// Removes a version of a file, or a delete marker, and returns the marker. The next older version may become the current one.
+/// Removes one version or delete marker. The next older version may become current.
+///
+/// Returns the removed version's id if it was a delete marker.
 pub fn delete_version(
     tx: &mut Transaction<'_>,
     bucket: &BucketInfo,
     key: &ObjectKey,
-    found: FoundObject,
-    bypasses: bool,
+    target: FoundObject,
+    bypasses_governance: bool,
 ) -> Result<Option<ObjectVersion>, MetadataError> {
-    let marker = found.inode.is_none().then(|| found.version());
-    match found {
-        FoundObject { row: Some(row), is_latest: false, .. } => versioning::remove(tx, bucket, key, row, bypasses)?,
+    let marker = if target.inode.is_none() { Some(target.version()) } else { None };
+
+    match target {
+        FoundObject { row: Some(row), is_latest: false, .. } => {
+            versioning::remove(tx, bucket, key, row, bypasses_governance)?
+        }
         FoundObject { row: Some(row), .. } => {
-            let next = versioning::latest(&tx.state, key, 2)?.into_iter().nth(1);
-            let needs_name = matches!(next, Some((_, KeptVersion { item: KeptItem::File(_), .. })));
+            // The next older version becomes current. If it is a file, it needs its name back.
+            let older_version = versioning::latest(&tx.state, key, 2)?.into_iter().nth(1);
+            let needs_name = matches!(older_version, Some((_, KeptVersion { item: KeptItem::File(_), .. })));
             if needs_name && !matches!(path::look(&tx.state, &key.path())?, NameLookup::Free(_)) {
                 return Err(BucketRefusal::Conflict(key.text()).into());
             }
-            versioning::remove(tx, bucket, key, row, bypasses)?;
+
+            versioning::remove(tx, bucket, key, row, bypasses_governance)?;
             versioning::restore_latest(tx, key)?;
         }
         FoundObject { inode, .. } => {
-            let ((id, record), (link, _)) =
-                (inode.ok_or(Refusal::NotFound)?, path::existing(&tx.state, &key.path(), None)?);
-            retention::check_unlocked(tx, &record, bypasses)?;
-            removal::discard(tx, &link, (EntryTarget::File(id), record), RemovalReason::Deleted, Parents::Implicit)?;
+            // The version has no row, so it is the current file in the tree.
+            let (id, record) = inode.ok_or(Refusal::NotFound)?;
+            let (link, _) = path::existing(&tx.state, &key.path(), None)?;
+            retention::check_unlocked(tx, &record, bypasses_governance)?;
+
+            removal::discard(tx, &link, EntryTarget::File(id), record, RemovalReason::Deleted, Parents::Implicit)?;
             versioning::restore_latest(tx, key)?;
             removal::prune(tx, link.directory)?;
         }
     }
+
     Ok(marker)
 }

@@ -1,6 +1,6 @@
 //! Lists objects, versions and multipart uploads by key, with any delimiter.
 //!
-//! A common prefix costs one key: the listing then starts again after all keys that have it.
+//! A common prefix costs only one read: the listing then seeks past all keys with that prefix.
 
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{NAME_BYTES_MAX, PASSED_KEYS_MAX};
@@ -17,42 +17,53 @@ use crate::wire::metadata::{
 };
 use std::cmp::Reverse;
 
-/// Sorts after every byte of UTF-8.
+/// A byte that sorts after every byte of valid UTF-8.
 const LAST_BYTE: u8 = 0xFF;
 
+/// The key of a [`KEPT_VERSIONS`] row: bucket, object key and version number.
 type VersionKey = (InodeId, NameBytes, Reverse<CommitNumber>);
 
-/// A name, and what it lists. That is absent if the name is no object.
+/// The next name of a walk and its item, or `None` at the end. A name that is not an object has no item.
 type Listed<T> = Option<(NameBytes, Option<T>)>;
 
-/// Reads the versions in a bucket by key, and those of one key latest first.
+/// Iterates over a bucket's versions, ordered by key and then newest first.
+///
+/// It merges the current objects in the directory tree with the rows of older versions and delete markers.
 pub struct VersionWalk<'v, 'p> {
     view: &'v dyn StateReader,
     prefix: &'p [u8],
     tree: TreeWalk<'v, 'p>,
-    /// Absent if only current versions are read.
+    /// The older versions and delete markers. `None` if they are exhausted or were not requested.
     rows: Option<RowScan<VersionKey, KeptVersion>>,
+    /// The lookahead of `tree`.
     next_name: Option<(NameBytes, InodeId)>,
+    /// The lookahead of `rows`.
     next_row: Option<(VersionKey, KeptVersion)>,
-    /// The last key that had a version.
-    last: NameBytes,
+    /// The last key for which a version was returned. Further rows with this key are not its latest version.
+    last_key: NameBytes,
     bucket: InodeId,
-    /// The directory of the last current version, and its [`object::path_time`].
-    directory: (Vec<u8>, Option<NameTime>),
+    /// The parent directory of the last name that came from `tree`.
+    cached_directory: Vec<u8>,
+    /// The [`object::path_time`] of `cached_directory`.
+    cached_path_time: Option<NameTime>,
 }
 
 impl<'v, 'p> VersionWalk<'v, 'p> {
-    /// Starts after the key `after`. With `older_than`, also reads rows: first those of that key below this commit number.
+    /// Starts a walk after the key `after`.
+    ///
+    /// Without `older_than`, the walk returns only current objects. With it, the walk also returns older versions and delete markers, starting with the versions of `after` below that commit number.
     pub fn start(
         view: &'v dyn StateReader,
         bucket: InodeId,
         prefix: &'p [u8],
-        (after, older_than): (&[u8], Option<CommitNumber>),
+        after: &[u8],
+        older_than: Option<CommitNumber>,
     ) -> Result<VersionWalk<'v, 'p>, StateError> {
-        let at = |name: &[u8], number| (bucket, NameBytes::from(name), Reverse(CommitNumber(number)));
-        let range = KEPT_VERSIONS.range(at(prefix, u64::MAX)..=at(&[LAST_BYTE], 0));
-        let rows = older_than.map(|number| range.after_key(Some(at(after, number.0))).scan());
-        let tree = TreeWalk::start(view, bucket, prefix, Some(after).filter(|after| !after.is_empty()))?;
+        let row_key = |name: &[u8], number| (bucket, NameBytes::from(name), Reverse(CommitNumber(number)));
+        let range = KEPT_VERSIONS.range(row_key(prefix, u64::MAX)..=row_key(&[LAST_BYTE], 0));
+        let rows = older_than.map(|number| range.after_key(Some(row_key(after, number.0))).scan());
+        let tree = TreeWalk::start(view, bucket, prefix, if after.is_empty() { None } else { Some(after) })?;
+
         Ok(VersionWalk {
             view,
             prefix,
@@ -60,38 +71,56 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
             rows,
             next_name: None,
             next_row: None,
-            last: after.into(),
+            last_key: after.into(),
             bucket,
-            directory: Default::default(),
+            cached_directory: Vec::new(),
+            cached_path_time: None,
         })
     }
 
+    /// Returns the next name and its version.
     pub fn next(&mut self) -> Result<Listed<FoundObject>, StateError> {
+        // Refill both lookaheads.
         if self.next_name.is_none() {
             self.next_name = self.tree.next()?;
         }
         if let (None, Some(rows)) = (&self.next_row, &mut self.rows) {
             self.next_row = rows.next(self.view)?.filter(|((_, name, _), _)| name.starts_with(self.prefix));
-            self.rows.take_if(|_| self.next_row.is_none());
-        }
-        let is_first =
-            |(name, _): &mut (NameBytes, InodeId)| self.next_row.as_ref().is_none_or(|(row, _)| *name <= row.1);
-        let (name, found) = if let Some((name, id)) = self.next_name.take_if(is_first) {
-            let directory = &name[..name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)];
-            if self.directory.0 != directory {
-                self.directory = (directory.to_vec(), object::path_time(self.view, self.bucket, directory)?);
+            if self.next_row.is_none() {
+                self.rows = None;
             }
-            (name, FoundObject::current(id, inodes::referred(self.view, id)?, self.directory.1))
+        }
+
+        // Take the lower key. For equal keys, the current object comes before its older versions.
+        let is_first = |(name, _): &mut (NameBytes, InodeId)| {
+            self.next_row.as_ref().is_none_or(|((_, row_name, _), _)| *name <= *row_name)
+        };
+        let (name, version) = if let Some((name, id)) = self.next_name.take_if(is_first) {
+            let path_time = self.parent_path_time(&name)?;
+            (name, FoundObject::current(id, inodes::referred(self.view, id)?, path_time))
         } else if let Some(((_, name, Reverse(number)), row)) = self.next_row.take() {
-            let is_latest = name != self.last;
+            let is_latest = name != self.last_key;
             (name, Some(FoundObject::of_row(self.view, (number, row), is_latest)?))
         } else {
             return Ok(None);
         };
-        if found.is_some() && self.next_row.as_ref().is_none_or(|(row, _)| row.1 == name) {
-            self.last = name.clone();
+
+        if version.is_some() && self.next_row.as_ref().is_none_or(|((_, row_name, _), _)| *row_name == name) {
+            self.last_key = name.clone();
         }
-        Ok(Some((name, found)))
+        Ok(Some((name, version)))
+    }
+
+    /// Returns the [`object::path_time`] of a name's parent directory, and caches it for siblings.
+    fn parent_path_time(&mut self, name: &[u8]) -> Result<Option<NameTime>, StateError> {
+        let directory_end = name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+        let directory = &name[..directory_end];
+
+        if self.cached_directory != directory {
+            self.cached_path_time = object::path_time(self.view, self.bucket, directory)?;
+            self.cached_directory = directory.to_vec();
+        }
+        Ok(self.cached_path_time)
     }
 }
 
@@ -101,32 +130,35 @@ pub fn objects(
     bucket: &BucketInfo,
     keys: &KeySelection,
 ) -> Result<KeyPage<ObjectSummary>, StateError> {
-    let start = |after: &[u8]| VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), (after, None));
-    page(bucket, keys, start, VersionWalk::next, |key, found| found.summary(bucket, key))
+    let start = |after: &[u8]| VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), after, None);
+    page(bucket, keys, start, VersionWalk::next, |key, version| version.summary(bucket, key))
 }
 
 /// Returns one page of all versions and delete markers.
 pub fn versions(
     view: &dyn StateReader,
     bucket: &BucketInfo,
-    ListVersions { keys, after: version }: &ListVersions,
+    ListVersions { keys, after: after_version }: &ListVersions,
 ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
-    let mut older_than = match (version, ObjectKey::new(keys.bucket, &keys.after)) {
+    let mut older_than = match (after_version, ObjectKey::new(keys.bucket, &keys.after)) {
         (Some(ObjectVersion::Id(number)), _) => Some(*number),
-        // A null version without a row is the current one, or is gone. Then no version is left out.
         (Some(ObjectVersion::Null), Ok(key)) => match NULL_VERSIONS.get(view, (key.bucket, key.text()))? {
-            None => Some(
-                object::current(view, &key)?.and_then(|it| Some(it.bytes()?.created)).unwrap_or(CommitNumber(u64::MAX)),
-            ),
+            // A null version without a row is either current or deleted, so skip none of the key's older versions.
+            None => {
+                let current_number = object::current(view, &key)?.and_then(|current| Some(current.bytes()?.created));
+                Some(current_number.unwrap_or(CommitNumber(u64::MAX)))
+            }
             number => number,
         },
         _ => None,
     };
+
+    // Only the first start resumes within a key's versions. Later starts skip past a common prefix.
     let start = |after: &[u8]| {
         let older_than = older_than.take().unwrap_or(CommitNumber(0));
-        VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), (after, Some(older_than)))
+        VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), after, Some(older_than))
     };
-    Ok(page(bucket, keys, start, VersionWalk::next, |key, found| found.summary(bucket, key))?)
+    Ok(page(bucket, keys, start, VersionWalk::next, |key, version| version.summary(bucket, key))?)
 }
 
 /// Returns one page of the open multipart uploads.
@@ -135,24 +167,33 @@ pub fn multiparts(
     bucket: &BucketInfo,
     ListMultiparts { keys, after: upload }: &ListMultiparts,
 ) -> Result<KeyPage<MultipartInfo>, StateError> {
-    let (prefix, mut newer_than) = (keys.prefix.as_bytes(), *upload);
-    let at = |name: &[u8], id| (keys.bucket, NameBytes::from(name), id);
+    let prefix = keys.prefix.as_bytes();
+    let mut newer_than = *upload;
+    let row_key = |name: &[u8], id| (keys.bucket, NameBytes::from(name), id);
+
     let start = |after: &[u8]| {
-        let last = at(after, newer_than.take().unwrap_or(MultipartId(u64::MAX)));
-        Ok(MULTIPARTS.range(at(prefix, MultipartId(0))..=at(&[LAST_BYTE], MultipartId(0))).after_key(Some(last)).scan())
+        let resume_key = row_key(after, newer_than.take().unwrap_or(MultipartId(u64::MAX)));
+        Ok(MULTIPARTS
+            .range(row_key(prefix, MultipartId(0))..=row_key(&[LAST_BYTE], MultipartId(0)))
+            .after_key(Some(resume_key))
+            .scan())
     };
     let next = |rows: &mut RowScan<(InodeId, NameBytes, MultipartId), MultipartRecord>| {
         let row = rows.next(view)?.filter(|((_, name, _), _)| name.starts_with(prefix));
         Ok(row.map(|((_, name, id), record)| (name, Some((id, record)))))
     };
+
     page(bucket, keys, start, next, |key, (id, record)| describe_multipart(key, id, record))
 }
 
+/// Converts a multipart upload's record into its description for clients.
 pub fn describe_multipart(key: String, id: MultipartId, record: MultipartRecord) -> MultipartInfo {
     MultipartInfo { key, id, user: record.user, started: record.started, checksum: record.checksum }
 }
 
-/// Fills a page. `start` begins to read after a key, `next` reads on, and `describe` makes an item.
+/// Fills one page of a listing, and folds keys into common prefixes.
+///
+/// `start` opens a walk after a key, `next` advances the walk, and `describe` converts an entry into a page item.
 fn page<W, F, T>(
     bucket: &BucketInfo,
     keys: &KeySelection,
@@ -165,40 +206,53 @@ fn page<W, F, T>(
     if keys.prefix.len() > NAME_BYTES_MAX {
         return Ok(page);
     }
-    let (mut walk, mut room, mut passed) = (start(keys.after.as_bytes())?, PageBudget::new(keys.limit), 0);
-    while let Some((name, found)) = next(&mut walk)? {
+
+    let mut walk = start(keys.after.as_bytes())?;
+    let mut budget = PageBudget::new(keys.limit);
+    let mut skipped_keys = 0;
+    while let Some((name, entry)) = next(&mut walk)? {
+        // Report the first name that S3 cannot list.
         let key = String::from_utf8(name.to_vec());
-        if key.is_err() || found.is_none() && !name.ends_with(b"/") {
+        if key.is_err() || (entry.is_none() && !name.ends_with(b"/")) {
             page.hidden.get_or_insert_with(|| name.clone());
         }
         let Ok(key) = key else { continue };
-        let rest = key.get(keys.prefix.len()..).filter(|_| !keys.delimiter.is_empty());
-        let end =
-            rest.and_then(|rest| rest.find(&keys.delimiter)).map(|at| keys.prefix.len() + at + keys.delimiter.len());
-        let item = match (end.map(|end| &key[..end]), found) {
-            // A directory that is no object has entries, so it stands for keys.
-            (Some(common), found) if found.is_some() || key.ends_with('/') => {
+
+        let item = match (common_prefix(&key, keys), entry) {
+            // A directory that is not an object is never empty, so it also yields a common prefix.
+            (Some(common), entry) if entry.is_some() || key.ends_with('/') => {
                 walk = start(&NameBytes::concat(&[common.as_bytes(), &[LAST_BYTE]]))?;
                 if *common <= *keys.after {
                     continue;
                 }
                 KeyItem::Prefix(common.to_owned())
             }
-            (_, Some(found)) => KeyItem::One(describe(key, found)),
+            (_, Some(entry)) => KeyItem::One(describe(key, entry)),
             (common, None) => {
-                passed += 1;
-                // The next page would leave out a common prefix that the key begins with.
-                if passed >= PASSED_KEYS_MAX && common.is_none() {
+                skipped_keys += 1;
+                // End the page after too many skipped keys, but not within a common prefix: the next page would omit that prefix.
+                if skipped_keys >= PASSED_KEYS_MAX && common.is_none() {
                     return Ok(KeyPage { more: true, passed: Some(key), ..page });
                 }
                 continue;
             }
         };
-        page.more = !room.take(name.len());
+
+        page.more = !budget.take(name.len());
         if page.more {
             break;
         }
         page.items.push(item);
     }
     Ok(page)
+}
+
+/// Returns `key` up to and including the first delimiter after the prefix, if there is one.
+fn common_prefix<'k>(key: &'k str, keys: &KeySelection) -> Option<&'k str> {
+    if keys.delimiter.is_empty() {
+        return None;
+    }
+
+    let delimiter_offset = key.get(keys.prefix.len()..)?.find(&keys.delimiter)?;
+    Some(&key[..keys.prefix.len() + delimiter_offset + keys.delimiter.len()])
 }

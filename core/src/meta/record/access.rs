@@ -10,26 +10,28 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A user that an administrator has added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserRecord {
-    /// At most [`USER_GROUPS_MAX`](crate::limit::USER_GROUPS_MAX) groups.
+    /// The user's groups, at most [`USER_GROUPS_MAX`](crate::limit::USER_GROUPS_MAX).
     pub groups: BTreeSet<String>,
     /// The number of buckets that the user may own.
     pub buckets_max: u32,
-    /// Its settings.
+    /// The user's settings.
     pub settings: Added<2, UserSettings>,
-    /// The directory that counts as its home for its quota. It may be gone.
+    /// The home directory, which counts against the user's quota. It may no longer exist.
     pub home: Added<2, Option<InodeId>>,
-    /// The field of [`FormatLevel::TRIAL`], which only tests have.
+    /// A test-only field, added by [`FormatLevel::TRIAL`].
     pub note: Added<{ FormatLevel::TRIAL.0 }, u64>,
 }
 
-/// The grants on one directory, at most [`DIRECTORY_GRANTS_MAX`](crate::limit::DIRECTORY_GRANTS_MAX). Each has a right. The
-/// record is stored only if there are any.
+/// The grants on one directory. The record exists only if there is at least one.
+///
+/// There are at most [`DIRECTORY_GRANTS_MAX`](crate::limit::DIRECTORY_GRANTS_MAX), and each gives at least one right.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryGrants(pub BTreeMap<Principal, Rights>);
 
 impl Key for Principal {
     fn write(&self, key: &mut Vec<u8>) {
-        (matches!(self, Principal::Group(_)), self.name().to_owned()).write(key);
+        let is_group = matches!(self, Principal::Group(_));
+        (is_group, self.name().to_owned()).write(key);
     }
 
     fn read(key: &mut &[u8]) -> Option<Principal> {
@@ -41,13 +43,13 @@ impl Key for Principal {
 /// A grant in the index by user or group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexedGrant {
-    /// The rights that it gives.
+    /// The granted rights.
     pub rights: Rights,
-    /// The user who has changed it last; empty for an administrator.
+    /// The user who last changed the grant; empty for an administrator.
     pub author: String,
 }
 
-/// Something that all users share, and that no quota counts. The cluster limits how much of it one user has.
+/// A shared resource that quotas do not cover. The cluster limits each user's share of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     /// Sessions.
@@ -56,11 +58,11 @@ pub enum Resource {
     Locks,
     /// Reservations of inode ids.
     InodeReservations,
-    /// The bytes that open uploads have storage nodes for, and have not reported.
+    /// The bytes of open uploads that are placed on storage nodes but not yet reported as durable.
     UnreportedBytes,
     /// The bytes of the large results that are kept for retries.
     LargeResultBytes,
-    /// The bytes that its changes in place keep for readers.
+    /// The bytes that in-place changes replaced, and that are still kept for readers.
     DisplacedBytes,
     /// Buckets.
     Buckets,

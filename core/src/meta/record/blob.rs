@@ -1,4 +1,6 @@
-//! The records of blobs and uploads. A blob is the bytes of one upload. It never changes, and knows no names.
+//! The records of blobs and uploads.
+//!
+//! A blob is the bytes of one upload. It is immutable and independent of file names.
 
 use super::{MarkedDirectories, UploadCharge, VersionId};
 use crate::erasure::{GroupShape, coded_bytes};
@@ -19,30 +21,29 @@ pub struct BlobRecord {
     pub random: u64,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// At least what each file asks for that uses the blob.
+    /// At least the highest redundancy of the files that use the blob.
     pub redundancy: Redundancy,
-    /// How far the blob is in its life.
+    /// The blob's lifecycle stage.
     pub state: BlobState,
 }
 
-/// The stages in the life of a blob.
+/// The lifecycle stages of a blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobState {
-    /// Its chunks are being uploaded.
+    /// The chunks are being uploaded.
     Open(OpenBlob),
-    /// It is complete, and at least one version uses it.
+    /// The blob is complete, and at least one version uses it.
     Stored {
         /// The size of the blob in bytes.
         length: u64,
-        /// The version that it was committed to, until that is removed. Other users are in the table of uses.
+        /// The version that the blob was committed to, while it exists. The `USES` table lists the other versions that use the blob.
         first_user: Option<VersionId>,
     },
-    /// A recovery of the metadata has closed the upload. Its chunks are kept, because it may have been committed after the
-    /// state was saved.
+    /// A metadata recovery closed the upload. Its chunks are kept, because it may have been committed after the recovered state was saved.
     Abandoned,
-    /// Nothing uses it. It is in the list of freed blobs.
+    /// The blob has no references, and is in the queue of freed blobs.
     Freed {
-        /// Its number in that list.
+        /// The blob's position in the queue.
         position: u64,
     },
 }
@@ -54,7 +55,7 @@ pub struct OpenBlob {
     pub nonce: UploadNonce,
     /// When the upload last made progress, in cluster time.
     pub progress: ClusterTime,
-    /// Number of chunk groups that have storage nodes. These are the first groups of the blob.
+    /// Number of chunk groups that have a placement. These are the blob's first groups.
     pub groups: u32,
     /// Number of chunks that were reported as durable.
     pub reported: u64,
@@ -62,38 +63,37 @@ pub struct OpenBlob {
     pub highest: Option<ChunkIndex>,
     /// The reported chunk that is shorter than the chunk size, if there is one.
     pub short: Option<ShortChunk>,
-    /// The value of [`Counters::losses`](super::Counters::losses) when the upload was opened. If it is still the same, no
-    /// reported copy was lost.
+    /// The value of [`Counters::losses`](super::Counters::losses) when the upload was opened. If the counter is unchanged, no reported replica was lost.
     pub losses: u64,
 }
 
-/// Who uploads an open blob, and what for.
+/// The owner, target and charges of an open upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadRecord {
     /// The blob that the upload creates.
     pub blob: BlobNumber,
-    /// The name of the client that has opened the upload. No other user can continue or resume it.
+    /// The user who opened the upload. No other user can continue or resume it.
     pub user: String,
-    /// The whole name that the target had when the upload was opened.
+    /// The target's full path when the upload was opened.
     pub name: FileName,
     /// The size of the source in bytes, if it was known when the upload was opened.
     pub size_hint: Option<u64>,
     /// The modification time of the source file; absent if the upload cannot be resumed.
     pub source_time: Option<FileTime>,
-    /// True if a gateway has opened the upload. It then lasts for one request of an S3 client.
+    /// True if a gateway opened the upload, which then lasts for only one S3 request.
     pub is_signed: bool,
     /// The marked directories that were above the target when the upload was opened.
     pub marked: MarkedDirectories,
-    /// What the upload has charged to these directories and to its user.
+    /// The amounts charged to the marked directories and to the user.
     pub charge: UploadCharge,
 }
 
-/// A blob that nothing uses any more, in the list of freed blobs.
+/// An entry in the queue of blobs that have no references any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreedBlob {
     /// The id of the blob.
     pub blob: BlobId,
-    /// Number of chunk groups that are still recorded. Storage nodes delete the chunks after that.
+    /// Number of group records that remain. Storage nodes delete the chunks once all are removed.
     pub groups: u32,
     /// Number of uploaded bytes.
     pub bytes: u64,
@@ -111,14 +111,18 @@ pub struct ShortChunk {
 impl OpenBlob {
     /// Returns the length of a reported chunk in bytes.
     pub fn chunk_length(&self, index: ChunkIndex, chunk_size: ChunkSize) -> u32 {
-        self.short.filter(|short| short.index == index).map_or(chunk_size.bytes(), |short| short.length)
+        match self.short {
+            Some(short) if short.index == index => short.length,
+            _ => chunk_size.bytes(),
+        }
     }
 
-    /// Returns the maximum number of groups that can have storage nodes: all groups up to the last reported chunk, and
-    /// [`GROUPS_AHEAD_MAX`] more. This limits how many unused groups a commit has to delete.
+    /// Returns the maximum number of groups that can have a placement.
+    ///
+    /// These are all groups up to the last reported chunk, plus [`GROUPS_AHEAD_MAX`]. This bounds the number of unused groups that a commit has to delete.
     pub fn groups_max(&self) -> u32 {
-        let reached = self.highest.map_or(0, |highest| highest.group().0 + 1);
-        reached.saturating_add(GROUPS_AHEAD_MAX)
+        let started_groups = self.highest.map_or(0, |highest| highest.group().0 + 1);
+        started_groups.saturating_add(GROUPS_AHEAD_MAX)
     }
 }
 
@@ -133,7 +137,7 @@ impl BlobRecord {
         BlobId { number, random: self.random }
     }
 
-    /// Returns the number of copies that each chunk should have.
+    /// Returns the number of replicas that each chunk should have.
     pub fn copies(&self) -> u8 {
         self.redundancy.copies()
     }
@@ -145,16 +149,24 @@ impl BlobRecord {
 
     /// Returns the number of groups of a stored blob, and otherwise zero.
     pub fn groups(&self) -> u32 {
-        u32::try_from(group_count(self.chunk_size.chunk_count(self.length().unwrap_or(0)))).unwrap_or(u32::MAX)
+        let chunks = self.chunk_size.chunk_count(self.length().unwrap_or(0));
+        u32::try_from(group_count(chunks)).unwrap_or(u32::MAX)
     }
 
-    /// Returns the shape of one of its groups, if the blob is stored and erasure coding would save enough.
+    /// Returns a group's stripe shape, if the blob is stored and erasure coding saves enough space.
     pub fn coded_shape(&self, index: GroupIndex) -> Option<GroupShape> {
-        let bytes = self.length().filter(|bytes| coded_bytes(*bytes, self.chunk_size, self.copies()).is_ok())?;
-        Some(GroupShape::of(bytes, self.chunk_size, index)).filter(|shape| shape.is_sound())
+        let bytes = self.length()?;
+        if coded_bytes(bytes, self.chunk_size, self.copies()).is_err() {
+            return None;
+        }
+
+        let shape = GroupShape::of(bytes, self.chunk_size, index);
+        shape.is_sound().then_some(shape)
     }
 
-    /// Returns the length of a reported chunk in bytes. For an upload that was given up, returns the chunk size.
+    /// Returns the length of a reported chunk in bytes.
+    ///
+    /// For an abandoned or freed blob, returns the full chunk size.
     pub fn chunk_length(&self, index: ChunkIndex) -> u32 {
         match &self.state {
             BlobState::Open(open) => open.chunk_length(index, self.chunk_size),

@@ -20,18 +20,19 @@ use std::ops::Range;
 pub struct ClusterRecord {
     /// The random id of the cluster, and the history of its metadata.
     pub cluster: ClusterIdentity,
-    /// The numbers that may belong to blobs of an earlier history of the metadata, unless they have a record:
-    /// those that recoveries have skipped, and those that were then reserved for small files. Oldest first.
+    /// Blob numbers that an earlier metadata history may have used, oldest first.
+    ///
+    /// These are the numbers that recoveries skipped, and the numbers that were reserved for small files at the time. A number that has a blob record belongs to the current history.
     pub skipped: Vec<Range<BlobNumber>>,
-    /// The cluster time that recoveries of the metadata have skipped, oldest first.
+    /// The periods of cluster time that metadata recoveries skipped, oldest first.
     pub skipped_time: Vec<Range<ClusterTime>>,
     /// The settings of the cluster.
     pub settings: ClusterSettings,
-    /// The formats that the cluster uses.
+    /// The cluster's format level.
     pub level: FormatLevel,
 }
 
-/// The end of the maintenance of each metadata node and gateway that has one.
+/// The metadata nodes and gateways in maintenance, each with the time when its maintenance ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExcusedMembers(pub BTreeMap<NodeName, ClusterTime>);
 
@@ -40,7 +41,7 @@ pub struct ExcusedMembers(pub BTreeMap<NodeName, ClusterTime>);
 pub struct NodeRecord {
     /// The id of the storage node.
     pub node: NodeId,
-    /// The number of the node's latest process start.
+    /// The node's latest incarnation.
     pub incarnation: Incarnation,
     /// The id of the node's current data directory.
     pub store: StoreId,
@@ -48,16 +49,15 @@ pub struct NodeRecord {
     pub boot: BootId,
     /// The address at which others reach the node.
     pub address: SocketAddr,
-    /// How often the node has registered with another data directory. Copies of an older generation do not count.
+    /// How often the node registered with a different data directory. Replicas from an older generation do not count.
     pub generation: u32,
-    /// How often the node was permitted to delete surplus copies. Receipts of copies to this node that were ordered before
-    /// no longer count.
+    /// How often the node was allowed to delete surplus replicas. Each time invalidates the receipts of earlier repair orders that target this node.
     pub drops: u32,
-    /// What an operator has decided about the node. A removed node keeps its record, so that its generation never repeats.
+    /// The mode that an operator set. A removed node keeps its record, so that its generation never repeats.
     pub mode: NodeMode,
-    /// Where the node is.
+    /// The node's failure domains.
     pub location: Location,
-    /// The program of the node's latest process start.
+    /// The build that the node's latest incarnation runs.
     pub build: Build,
 }
 
@@ -66,16 +66,16 @@ pub struct NodeRecord {
 pub struct RequestRecord {
     /// When the request was executed, in cluster time.
     pub at: ClusterTime,
-    /// The name of its caller. Nobody else gets the result.
+    /// The caller's name. Only this caller can retrieve the result.
     pub user: String,
     /// The encoded result of the request. See [`RequestRecord::outcome`].
     #[serde(with = "crate::encoding::bytes")]
     pub result: Vec<u8>,
-    /// The level whose fields the result has.
+    /// The format level at which `result` was encoded.
     pub level: Added<2, FormatLevel>,
 }
 
-/// A recorded change of a chunk's copies, caused by a repair order or by the discovery of damage.
+/// A change to a chunk's replicas, caused by a repair order or by the discovery of damage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptRecord {
     /// When the change was recorded, in cluster time.
@@ -84,33 +84,33 @@ pub struct ReceiptRecord {
     pub chunk: ChunkId,
     /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
     pub epoch: Epoch,
-    /// The storage node that read its copy of the chunk and reported the result.
+    /// The storage node that read its replica and reported the result.
     pub source: NodeId,
-    /// How the copies of the chunk have changed.
+    /// How the chunk's replicas changed.
     pub change: CopyChange,
 }
 
-/// A change of the recorded copies of a chunk. Once released, variants can only be added at the end.
+/// A change to a chunk's recorded replicas. New variants must be added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyChange {
-    /// Repair has made a new copy.
+    /// Repair created a new replica.
     Made {
-        /// The storage node that has the new copy.
+        /// The storage node that has the new replica.
         target: NodeId,
-        /// The node whose lost copy was replaced by the new one, if any.
+        /// The node whose lost replica the new one replaced, if any.
         replaced: Option<NodeId>,
-        /// Why the copy was made.
+        /// Why the replica was created.
         reason: CopyReason,
-        /// The checksum of the new copy, which was read back from disk.
+        /// The checksum of the new replica, as read back from disk.
         read_back: Digest,
     },
-    /// The node no longer has its copy of the chunk. The copy does not count any more.
+    /// The node's replica is missing, and no longer counts.
     Missing,
-    /// The data of the node's copy is damaged. The copy does not count any more.
+    /// The node's replica is damaged, and no longer counts.
     Damaged,
 }
 
-/// On whose behalf the leader writes a log entry.
+/// The party on whose behalf the leader writes a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Caller {
     /// The cluster itself: the leader, or a storage node that reports to it.
@@ -119,14 +119,14 @@ pub enum Caller {
     Client(String),
     /// The administrator with this name in its certificate.
     Admin(String),
-    /// A gateway, for the user of an access key or for nobody.
+    /// A gateway that acts for an access key's user or for an anonymous client.
     Signed {
         /// The name of the gateway, for tokens.
         gateway: String,
-        /// Whose rights the request has.
+        /// The signer whose rights apply to the request.
         signer: Signer,
     },
-    /// Like [`Caller::Client`] or [`Caller::Admin`], with the key that has sent the request.
+    /// Like [`Caller::Client`] or [`Caller::Admin`], but includes the key that sent the request.
     Certified {
         /// The name in the certificate.
         name: String,
@@ -147,7 +147,9 @@ impl Caller {
         }
     }
 
-    /// Returns the caller with this role and name in its certificate. A node gets a name that no user can have.
+    /// Returns the caller for a certificate's role and name.
+    ///
+    /// A node's name gets its role as a prefix, so that it cannot collide with a user's name.
     #[must_use]
     pub fn of(role: Role, name: &str) -> Caller {
         match role {
@@ -158,7 +160,7 @@ impl Caller {
         }
     }
 
-    /// Adds the key to a caller that has sent a request with its own certificate.
+    /// Attaches the certificate's key to a client or administrator. Other callers are unchanged.
     #[must_use]
     pub fn with_key(self, key: KeyId) -> Caller {
         match self {

@@ -14,7 +14,7 @@ use std::ops::Range;
 pub struct Counters {
     /// Cluster time: the highest time of all applied log entries.
     pub time: ClusterTime,
-    /// How far the history of the metadata has come.
+    /// The current position in the metadata history.
     pub history: HistoryProgress,
     /// The number that the next blob gets.
     pub next_blob: BlobNumber,
@@ -26,75 +26,78 @@ pub struct Counters {
     pub next_session: SessionId,
     /// Number of sessions.
     pub sessions: u64,
-    /// Number of files with a name. One with several names counts once.
+    /// Number of files that have a name. A file with several hard links counts once.
     pub files: u64,
-    /// Total size of these files, and of older versions and parts in buckets, in bytes and without replication.
+    /// Total size of named files, older object versions and multipart parts, in bytes, without replication.
     pub file_bytes: u64,
     /// Number of chunks in all groups that were reported as durable.
     pub chunks: u64,
     /// Number of open uploads.
     pub open_uploads: u64,
-    /// Number of buckets with versioning. While there is none, nothing has to look for a bucket above a file.
+    /// Number of buckets with versioning. While it is zero, file operations skip the search for an enclosing bucket.
     pub versioned_buckets: u64,
-    /// Number of storage nodes, without removed ones.
+    /// Number of storage nodes, excluding removed ones.
     pub storage_nodes: u64,
-    /// The failure domains of these nodes.
+    /// The failure domains of the storage nodes.
     pub topology: Topology,
     /// Number of entries in the revocation list.
     pub revocations: u64,
-    /// Total size of the kept request results in bytes, with their keys.
+    /// Total size of the stored request results in bytes, including their keys.
     pub request_bytes: u64,
     /// When the oldest request with a kept result was executed, in cluster time. Absent if none is kept.
     pub oldest_request: Option<ClusterTime>,
     /// Results of requests that were executed before this cluster time may no longer be kept. A retry of
     /// such a request is refused.
     pub forgotten_before: ClusterTime,
-    /// Number of copies that repair has made.
+    /// Number of replicas that repair has created.
     pub copies_made: u64,
     /// Number of receipts (results of repair orders) that were ignored because they were obsolete.
     pub receipts_passed_over: u64,
-    /// The number that the next item of the trash gets.
+    /// The number that the next trash item gets.
     pub next_trash: u64,
-    /// For each [`Retention`](super::Retention), the trash has nothing from before this cluster time.
+    /// A lower bound on the removal times in the trash, indexed by [`Retention`](super::Retention).
     pub first_in_trash: [ClusterTime; 4],
-    /// Freed blobs before this number should be deleted soon, because a user has purged some of them, or because they have
-    /// much displaced data. The leader asks for the backup that this needs.
+    /// Freed blobs before this queue position should be deleted soon.
+    ///
+    /// Either a user purged some of them, or they hold a lot of displaced data. The leader requests the backup that must precede their deletion.
     pub urgent_before: u64,
     /// Total size of the displaced blobs and aborted uploads that were freed since `urgent_before` was set, in bytes, without replication.
     pub displaced_bytes: u64,
-    /// The groups of freed blobs before this number are deleted, so that storage nodes can delete the chunks.
+    /// Freed blobs before this queue position have no group records left, so storage nodes can delete their chunks.
     pub next_deletable: u64,
     /// Total size of the files and versions in the trash, in bytes.
     pub removed_bytes: u64,
     /// Total size of the freed blobs whose chunks may still exist, in bytes, without replication.
     pub freed_bytes: u64,
-    /// How often recorded copies were lost, because a node registered with another data directory or a copy was missing
-    /// or damaged, or may have become too few for the write quorum. A commit checks the copies of its chunks only if this number has changed.
+    /// Counts the events that may have left a chunk with too few replicas for the write quorum.
+    ///
+    /// Examples are a node that registers with another data directory, and a missing or damaged replica. A commit checks the replicas of its chunks only if this counter has changed.
     pub losses: u64,
     /// Blob numbers that metadata leaders have reserved for small files, oldest first.
     pub reserved: Vec<ReservedIds>,
-    /// Number of directories with snapshots. While there is none, no write has to look for one.
+    /// Number of directories with snapshots. While it is zero, writes skip the search for one.
     pub snapshot_roots: Added<2, u64>,
-    /// Total size of the blobs that nothing but snapshots keeps, in bytes, without replication.
+    /// Total size of the blobs that only snapshots refer to, in bytes, without replication.
     pub snapshot_bytes: Added<2, u64>,
-    /// Number of directories with a role in a mirror.
+    /// Number of directories that are the source or the target of a mirror.
     pub mirrors: Added<2, u64>,
-    /// The bytes of the groups with parity.
+    /// The total sizes of the erasure-coded groups.
     pub coding: Added<2, CodingTotals>,
 }
 
-/// Blob numbers that a metadata leader has reserved for small files. Storage nodes may have chunks of files with these ids
-/// that metadata does not know yet.
+/// Blob numbers that a metadata leader has reserved for small files.
+///
+/// Storage nodes may hold chunks with these numbers before the metadata records them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReservedIds {
     /// The reserved ids.
     pub ids: Range<BlobNumber>,
-    /// Until when files with these ids can be stored, in cluster time.
+    /// The cluster time at which the reservation expires.
     pub until: ClusterTime,
 }
 
 impl Counters {
-    /// Returns the ranges of reserved ids with which files can still be stored.
+    /// Returns the reservations that have not expired.
     pub fn reserved_now(&self) -> impl Iterator<Item = &ReservedIds> {
         self.reserved.iter().filter(|reserved| self.time <= reserved.until)
     }
@@ -146,13 +149,13 @@ impl Default for Counters {
     }
 }
 
-/// How far the history of the metadata has come.
+/// The current position in the metadata history, and its recovery status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryProgress {
     /// The position after the last log entry.
     pub position: LogPosition,
     /// The node that has proved that this metadata lacks committed entries, if any.
     pub outdated_by: Option<NodeName>,
-    /// An operator has given up the chunks of other histories that have lower blob numbers.
+    /// An operator discarded the chunks of other histories whose blob numbers are below this one.
     pub discarded_before: BlobNumber,
 }

@@ -1,4 +1,4 @@
-//! The records of where credentials come from, and of what the cluster waits for before it accepts them.
+//! The records of credential origins, and of the revocation lists that the cluster waits for.
 
 use crate::id::{InodeId, KeyId, NodeId};
 use crate::meta::table::Key;
@@ -10,20 +10,20 @@ use std::collections::BTreeSet;
 /// Where a credential comes from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OriginRecord {
-    /// Who has made it.
+    /// The credential's creator.
     pub maker: Maker,
-    /// When it was made, by the clock of the leader. Only the recovery key can choose an earlier time: that of its signature.
+    /// The creation time, by the leader's clock. Only the recovery key can backdate it, to the time of its signature.
     pub made: WallTime,
-    /// The same in cluster time, which every recovery advances.
+    /// The creation time in cluster time, which every recovery advances.
     pub time: ClusterTime,
-    /// For the key of a user: the host on which it was made, while that is in the cluster.
+    /// The host on which a user's key was created, as long as that host is in the cluster.
     pub host: Option<String>,
 }
 
 /// The latest recovery of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryRecord {
-    /// When it was made.
+    /// When the recovery took place.
     pub at: WallTime,
     /// The key of the administrator who is served without waiting for the revocation lists.
     pub admin: Option<KeyId>,
@@ -31,14 +31,14 @@ pub struct RecoveryRecord {
     pub awaited: BTreeSet<NodeId>,
 }
 
-/// The lost keys of metadata nodes whose signatures on pages of the revocation list still count.
+/// Lost metadata node keys whose signatures on the revocation list are still accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedSigners {
-    /// The keys. They are revoked.
+    /// The lost keys, which are all revoked.
     pub keys: BTreeSet<KeyId>,
-    /// The length of the revocation list with these keys.
+    /// The length of the revocation list after these keys were added.
     pub listed: u64,
-    /// The storage nodes that have not saved that list with other signatures. The record is deleted when none is left.
+    /// The storage nodes that have not yet saved the newly signed list. The record is deleted when this set is empty.
     pub awaited: BTreeSet<NodeId>,
 }
 

@@ -1,4 +1,4 @@
-//! The records of extents: where the bytes of a version are, and where they were before recent changes.
+//! The records of extents, which map a version's bytes to blobs, and of recent changes to them.
 
 use super::TrashKey;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
@@ -8,54 +8,56 @@ use crate::range::FileSpan;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
-/// Takes the place of the number of a range, for a displaced extent that is in more than one.
+/// The placeholder range number for a displaced extent that spans several ranges.
 pub const SEVERAL_RANGES: u64 = u64::MAX;
 
-/// Consecutive bytes of a version that are consecutive in one blob.
+/// A contiguous part of a version that is stored contiguously in one blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtentRecord {
-    /// The position of the bytes in the file. It can reach over any number of ranges.
+    /// The position of the bytes in the file. It can span any number of ranges.
     pub span: FileSpan,
     /// The blob that has the bytes.
     pub blob: BlobNumber,
     /// Offset of the first byte in that blob.
     pub from: u64,
-    /// The commit that has added these bytes to the version. It can be a merge.
+    /// The commit that added these bytes to the version. It can be a merge.
     pub commit: CommitNumber,
 }
 
-/// How much of a blob a version uses. Bytes that it has in two places count twice.
+/// How much of a blob a version uses. Bytes that appear twice in the version count twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobShare {
-    /// The bytes in its extents.
+    /// The bytes in the version's current extents.
     pub current: u64,
-    /// The bytes in its displaced extents.
+    /// The bytes in the version's displaced extents.
     pub displaced: u64,
 }
 
-/// Identifies an edit in place, an append or a merge. The changes of one revision are ordered from the last to the first.
+/// Identifies an in-place edit, an append or a merge.
+///
+/// Changes to the same revision sort newest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ChangeId {
     /// The changed file.
     pub inode: InodeId,
-    /// The revision that it had before.
+    /// The file's revision before the change.
     pub before: CommitNumber,
-    /// The commit that has made the change.
+    /// The commit that made the change.
     pub commit: Reverse<CommitNumber>,
 }
 
-/// A change of a version that readers can still undo.
+/// A recent change to a version, which readers can undo to see the earlier revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeRecord {
-    /// The commit that has created the version.
+    /// The commit that created the version.
     pub version: CommitNumber,
-    /// The ranges in which it has displaced extents. See [`ExtentRecord::displaced_in`].
+    /// The ranges in which the change displaced extents. See [`ExtentRecord::displaced_in`].
     pub ranges: Vec<u64>,
-    /// The item of the trash with which it is removed.
+    /// The trash item whose expiry removes this record.
     pub trash: TrashKey,
-    /// The user who has made the change.
+    /// The user who made the change.
     pub user: String,
-    /// The size of the blobs that the file has stopped using with it, in bytes. They count for that user until it expires.
+    /// The size of the blobs that the change left unused, in bytes. They are charged to `user` until the change expires.
     pub unused_bytes: u64,
 }
 
@@ -66,14 +68,16 @@ impl ExtentRecord {
         Some(ExtentRecord { span: part, from: self.from + (part.offset - self.span.offset), ..*self })
     }
 
-    /// Returns the range whose limit this extent counts against: that of its last byte.
+    /// Returns the range of the extent's last byte. The extent counts against that range's limit.
     pub fn counted_in(&self) -> u64 {
         (self.span.end() - 1) / RANGE_BYTES
     }
 
     /// Returns the range under which this extent is kept when it is displaced, or [`SEVERAL_RANGES`].
     pub fn displaced_in(&self) -> u64 {
-        if self.span.offset / RANGE_BYTES == self.counted_in() { self.counted_in() } else { SEVERAL_RANGES }
+        let first_range = self.span.offset / RANGE_BYTES;
+        let last_range = self.counted_in();
+        if first_range == last_range { last_range } else { SEVERAL_RANGES }
     }
 }
 

@@ -1,12 +1,11 @@
-//! The record of a group of chunks: the assigned storage nodes, the checksums of the chunks, and their copies.
+//! The record of a chunk group: its assigned storage nodes, its checksums and its replicas.
 //!
 //! A *placement* is the list of storage nodes that are assigned to the group. When other nodes are assigned, the group
 //! gets a new placement with a higher *epoch*. Older placements are kept while they have chunks. If such a chunk is
-//! written again, it moves to the current placement, and its old copies no longer count. Sets of chunks are bit masks
+//! written again, it moves to the current placement, and its old replicas no longer count. Sets of chunks are bit masks
 //! over the positions in the group.
 //!
-//! The record of a damaged or missing copy is removed, unless it is the last one. That copy becomes *bad*: it does not count,
-//! but readers still try it. It counts again when its node reads it back, and is forgotten when another copy counts.
+//! A damaged or missing replica is removed from the record, unless it is the chunk's last one. The last replica is marked *bad* instead: it does not count, but readers still try it. It counts again if its node reads it back intact, and it is dropped once the chunk has another replica.
 
 use crate::checksum::Digest;
 use crate::erasure::Coding;
@@ -19,16 +18,16 @@ use serde::{Deserialize, Serialize};
 /// The record of a group of up to 16 consecutive chunks of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRecord {
-    /// The choices of storage nodes for this group, ordered by epoch. The last one is current. Older ones are kept
+    /// The group's placements, ordered by epoch. The last one is current. Older ones are kept
     /// while they have chunks.
     placements: Vec<Placement>,
     /// The checksums of the reported chunks, ordered by position.
     checksums: Vec<Digest>,
-    /// The copies on each node, in the order in which the nodes were first reported.
+    /// The replicas on each node, in the order in which the nodes were first reported.
     holders: Vec<NodeCopies>,
-    /// True once a storage node was permitted to delete a surplus copy. Late reports of the upload can name this copy.
+    /// True once a storage node was allowed to delete a surplus replica. Late upload reports are then ignored, because they could name the deleted replica.
     closed: bool,
-    /// Present if the group has parity, or is the parity of another one. Both records have the same value.
+    /// The erasure coding state. A data group and its parity group store the same value.
     pub coding: Added<2, Option<Coding>>,
 }
 
@@ -53,29 +52,29 @@ pub struct PlacedNode {
     pub generation: u32,
 }
 
-/// The copies of a group's chunks on one storage node.
+/// The replicas of a group's chunks on one storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredCopies", into = "StoredCopies")]
 pub struct NodeCopies {
-    /// The storage node that has the copies.
+    /// The storage node that holds the replicas.
     pub node: NodeId,
-    /// The generation of the node's store (data directory) that has the copies.
+    /// The generation of the store (data directory) that holds the replicas.
     pub generation: u32,
-    /// The chunks of which the node has a copy.
+    /// The chunks that have a replica on the node.
     pub held: ChunkMask,
-    /// The chunks whose last copy was on the node, and is damaged or missing. None of them is in `held`.
+    /// The chunks whose last replica is on this node but is damaged or missing. Disjoint from `held`.
     pub bad: ChunkMask,
-    /// The chunks whose copies the node checked during the incarnation `verified_in`: intact if they are in `held`, and not
-    /// if they are in `bad`. Use [`NodeCopies::verified_by`] to read them.
+    /// The chunks that the node checked during the incarnation `verified_in`. The check passed for chunks in `held`, and failed for chunks in `bad`. Read this field through [`NodeCopies::verified_by`].
     pub verified: ChunkMask,
-    /// The incarnation (process start) of the node that checked the copies in `verified`.
+    /// The node incarnation that checked the replicas in `verified`.
     pub verified_in: Incarnation,
 }
 
-/// The stored form of [`NodeCopies`]. Bad copies are rare, and take no space in the high half of `held_and_bad`.
+/// The stored form of [`NodeCopies`].
 #[derive(Serialize, Deserialize)]
 struct StoredCopies {
     placed: PlacedNode,
+    /// `held` in the low 16 bits and `bad` in the high 16 bits. `bad` is usually zero, and then takes no space in the encoding.
     held_and_bad: u32,
     verified: ChunkMask,
     verified_in: Incarnation,
@@ -90,7 +89,8 @@ impl From<NodeCopies> for StoredCopies {
 
 impl From<StoredCopies> for NodeCopies {
     fn from(StoredCopies { placed, held_and_bad, verified, verified_in }: StoredCopies) -> NodeCopies {
-        let (held, bad) = (ChunkMask(held_and_bad as u16), ChunkMask((held_and_bad >> u16::BITS) as u16));
+        let held = ChunkMask(held_and_bad as u16);
+        let bad = ChunkMask((held_and_bad >> u16::BITS) as u16);
         NodeCopies { node: placed.node, generation: placed.generation, held, bad, verified, verified_in }
     }
 }
@@ -99,11 +99,16 @@ impl GroupRecord {
     /// Creates a group with its first placement (assigned storage nodes) and no chunks.
     pub fn new(epoch: Epoch, nodes: Vec<PlacedNode>) -> GroupRecord {
         let placement = Placement { epoch, nodes, chunks: ChunkMask::EMPTY };
-        let (checksums, holders, coding) = Default::default();
-        GroupRecord { placements: vec![placement], checksums, holders, closed: false, coding }
+        GroupRecord {
+            placements: vec![placement],
+            checksums: Vec::new(),
+            holders: Vec::new(),
+            closed: false,
+            coding: Added::default(),
+        }
     }
 
-    /// Returns all placements of the group (the storage nodes that were assigned in each epoch), ordered by epoch.
+    /// Returns the group's placements, ordered by epoch.
     pub fn placements(&self) -> &[Placement] {
         &self.placements
     }
@@ -131,40 +136,49 @@ impl GroupRecord {
 
     /// Returns the checksum of the chunk at position `slot`, if the chunk was reported.
     pub fn checksum(&self, slot: u32) -> Option<Digest> {
-        let known = self.known();
-        let rank = known.slots().take_while(|other| *other < slot).count();
-        self.checksums.get(rank).filter(|_| known.has(slot)).copied()
+        if !self.known().has(slot) {
+            return None;
+        }
+        self.checksums.get(self.checksum_index(slot)).copied()
     }
 
-    /// Returns the copies of the group's chunks, for each storage node.
+    /// Returns a chunk's index in `checksums`, which is the number of reported chunks before it.
+    fn checksum_index(&self, slot: u32) -> usize {
+        self.known().slots().take_while(|other| *other < slot).count()
+    }
+
+    /// Returns the group's replicas, by storage node.
     pub fn holders(&self) -> &[NodeCopies] {
         &self.holders
     }
 
-    /// Records a chunk that was written in the current epoch. An earlier chunk at this position and its copies are
-    /// removed.
+    /// Records a chunk that was written in the current epoch.
+    ///
+    /// It replaces any earlier chunk at this position, whose replicas are forgotten.
     pub fn put_chunk(&mut self, slot: u32, checksum: Digest) {
-        let known = self.known();
-        let rank = known.slots().take_while(|other| *other < slot).count();
-        if known.has(slot) {
-            self.checksums[rank] = checksum;
+        let index = self.checksum_index(slot);
+        if self.known().has(slot) {
+            self.checksums[index] = checksum;
         } else {
-            self.checksums.insert(rank, checksum);
+            self.checksums.insert(index, checksum);
         }
         self.forget(slot, |_| true);
-        let slot = ChunkMask::of(slot);
-        let current = self.current().epoch;
+
+        // Move the chunk to the current placement, and drop older placements that become empty.
+        let mask = ChunkMask::of(slot);
+        let current_epoch = self.current().epoch;
         for placement in &mut self.placements {
-            placement.chunks = placement.chunks.without(slot);
+            placement.chunks = placement.chunks.without(mask);
         }
-        self.placements.retain(|placement| placement.epoch == current || !placement.chunks.is_empty());
+        self.placements.retain(|placement| placement.epoch == current_epoch || !placement.chunks.is_empty());
         if let Some(placement) = self.placements.last_mut() {
-            placement.chunks = placement.chunks.union(slot);
+            placement.chunks = placement.chunks.union(mask);
         }
     }
 
-    /// Adds copies of the chunk at position `slot`. If a node now has a newer store (data directory), its copies on the
-    /// older store are removed. A copy on an older store than the node's other copies is ignored, and so is a bad copy.
+    /// Adds replicas of the chunk at position `slot`.
+    ///
+    /// A replica on a node's newer store (data directory) replaces all of that node's replicas on the older store. A replica is ignored if it is on an outdated store or is marked bad.
     pub fn add_holders(&mut self, slot: u32, nodes: &[PlacedNode]) {
         let is_bad =
             |placed: &PlacedNode| self.holders.iter().any(|holder| holder.is_on(*placed) && holder.bad.has(slot));
@@ -172,50 +186,59 @@ impl GroupRecord {
         if !nodes.is_empty() {
             self.forget_bad(slot);
         }
-        let slot = ChunkMask::of(slot);
+
+        let mask = ChunkMask::of(slot);
         for placed in nodes {
             match self.holders.iter_mut().find(|holder| holder.node == placed.node) {
                 Some(holder) if holder.generation > placed.generation => {}
-                Some(holder) if holder.generation == placed.generation => holder.held = holder.held.union(slot),
-                Some(holder) => *holder = NodeCopies::new(*placed, slot),
-                None => self.holders.push(NodeCopies::new(*placed, slot)),
+                Some(holder) if holder.generation == placed.generation => holder.held = holder.held.union(mask),
+                Some(holder) => *holder = NodeCopies::new(*placed, mask),
+                None => self.holders.push(NodeCopies::new(*placed, mask)),
             }
         }
     }
 
-    /// Records that a node has read back and checked its copy of a chunk during this incarnation (process start). A bad copy counts
-    /// again.
+    /// Records that a node read back its replica intact during this incarnation.
+    ///
+    /// A replica that was marked bad counts again.
     pub fn verify(&mut self, slot: u32, placed: PlacedNode, incarnation: Incarnation) {
         if let Some(holder) = self.recorded_on(slot, placed) {
-            let slot = ChunkMask::of(slot);
-            (holder.held, holder.bad) = (holder.held.union(slot), holder.bad.without(slot));
-            holder.check(slot, incarnation);
+            let mask = ChunkMask::of(slot);
+            holder.held = holder.held.union(mask);
+            holder.bad = holder.bad.without(mask);
+            holder.mark_checked(mask, incarnation);
         }
     }
 
-    /// Marks a node's copy of a chunk as bad. `checked_in` is the node's incarnation if it has checked the copy on an order.
+    /// Marks a node's replica of a chunk as bad.
+    ///
+    /// `checked_in` is the node's incarnation if the node checked the replica on the leader's order.
     pub fn mark_bad(&mut self, slot: u32, placed: PlacedNode, checked_in: Option<Incarnation>) {
         let Some(holder) = self.recorded_on(slot, placed) else { return };
+
         let mask = ChunkMask::of(slot);
         if holder.held.has(slot) {
-            (holder.held, holder.verified) = (holder.held.without(mask), holder.verified.without(mask));
+            holder.held = holder.held.without(mask);
+            holder.verified = holder.verified.without(mask);
             holder.bad = holder.bad.union(mask);
         }
+
         if let Some(incarnation) = checked_in {
-            holder.check(mask, incarnation);
+            holder.mark_checked(mask, incarnation);
         }
     }
 
-    /// Removes the record of the bad copy of a chunk, if it has one.
+    /// Forgets a chunk's bad replica, if it has one.
     pub fn forget_bad(&mut self, slot: u32) {
         self.forget(slot, |holder| holder.bad.has(slot));
     }
 
+    /// Returns a node's entry if it includes a good or bad replica of the chunk at `slot`.
     fn recorded_on(&mut self, slot: u32, placed: PlacedNode) -> Option<&mut NodeCopies> {
         self.holders.iter_mut().find(|holder| holder.is_on(placed) && holder.recorded().has(slot))
     }
 
-    /// Removes the records of a chunk's copies, also bad ones, on the nodes that `is_affected` selects.
+    /// Forgets a chunk's replicas, including bad ones, on the nodes that `is_affected` selects.
     fn forget(&mut self, slot: u32, is_affected: impl Fn(&NodeCopies) -> bool) {
         let mask = ChunkMask::of(slot);
         for holder in self.holders.iter_mut().filter(|holder| is_affected(holder)) {
@@ -223,28 +246,31 @@ impl GroupRecord {
             holder.bad = holder.bad.without(mask);
             holder.verified = holder.verified.without(mask);
         }
+
         self.holders.retain(|holder| !holder.recorded().is_empty());
     }
 
-    /// Removes the record of a surplus copy that its node deletes now, if there is one.
+    /// Forgets a surplus replica that its node is about to delete, and closes the group.
     pub fn drop_copy(&mut self, slot: u32, node: NodeId) {
         self.remove_copy(slot, node);
         self.closed = true;
     }
 
-    /// Returns true if copies that an upload has made can no longer be added, because some of them may be deleted.
+    /// Returns true if late upload reports must be ignored, because they could name deleted replicas.
     pub fn is_closed(&self) -> bool {
         self.closed
     }
 
-    /// Lets no copy count as verified. Returns true if one did.
+    /// Marks all replicas as unverified. Returns true if any was verified.
     pub fn doubt_all(&mut self) -> bool {
         let were_verified = self.holders.iter().any(|holder| !holder.verified.is_empty());
-        self.holders.iter_mut().for_each(|holder| holder.verified = ChunkMask::EMPTY);
+        for holder in &mut self.holders {
+            holder.verified = ChunkMask::EMPTY;
+        }
         were_verified
     }
 
-    /// Removes the record of a node's copy of a chunk. Returns false if there was no such record.
+    /// Forgets a node's replica of a chunk. Returns false if none was recorded.
     pub fn remove_copy(&mut self, slot: u32, node: NodeId) -> bool {
         let is_on_node = |holder: &NodeCopies| holder.node == node && holder.held.has(slot);
         let was_recorded = self.holders.iter().any(is_on_node);
@@ -266,39 +292,43 @@ impl NodeCopies {
         }
     }
 
-    /// Returns the chunks whose copies count or are bad.
+    /// Returns the chunks that have a replica on the node, whether good or bad.
     pub fn recorded(&self) -> ChunkMask {
         self.held.union(self.bad)
     }
 
-    fn check(&mut self, chunks: ChunkMask, incarnation: Incarnation) {
+    /// Adds `chunks` to `verified`, and discards the checks of other incarnations.
+    fn mark_checked(&mut self, chunks: ChunkMask, incarnation: Incarnation) {
         self.verified = self.verified_by(incarnation).union(chunks);
         self.verified_in = incarnation;
     }
 
-    fn is_sound(&self, known: ChunkMask) -> bool {
-        self.recorded().without(known).is_empty()
-            && self.verified.without(self.recorded()).is_empty()
-            && self.held.without(self.bad) == self.held
+    /// Returns true if the masks agree with each other and with the group's reported chunks.
+    fn is_sound(&self, reported_chunks: ChunkMask) -> bool {
+        let replicas_are_reported = self.recorded().without(reported_chunks).is_empty();
+        let verified_are_recorded = self.verified.without(self.recorded()).is_empty();
+        let held_and_bad_are_disjoint = self.held.without(self.bad) == self.held;
+        replicas_are_reported && verified_are_recorded && held_and_bad_are_disjoint
     }
 
-    /// Returns true if the copies are on this node and on the same generation of its store (data directory).
+    /// Returns true if the replicas are on this node and store generation.
     pub fn is_on(&self, placed: PlacedNode) -> bool {
         self.node == placed.node && self.generation == placed.generation
     }
 
-    /// Returns the chunks whose copies the node has checked during this incarnation (process start), including bad ones.
+    /// Returns the chunks that the node checked during this incarnation, including bad replicas.
     pub fn verified_by(&self, incarnation: Incarnation) -> ChunkMask {
         if self.verified_in == incarnation { self.verified } else { ChunkMask::EMPTY }
     }
 }
 
 impl Placement {
-    /// Returns the primary of the chunk at position `slot` of the group, which receives the chunk from the client:
-    /// `nodes[slot % nodes.len()]`. Returns `None` if there are no nodes.
+    /// Returns the primary of the chunk at `slot`: the node that receives it from the client.
+    ///
+    /// Returns `None` if the placement has no nodes.
     pub fn primary(&self, slot: u32) -> Option<NodeId> {
-        let place = (slot as usize).checked_rem(self.nodes.len())?;
-        Some(self.nodes[place].node)
+        let index = (slot as usize).checked_rem(self.nodes.len())?;
+        Some(self.nodes[index].node)
     }
 
     /// Returns these nodes with their generations, or `None` if one of them is not assigned to the group.
@@ -312,15 +342,21 @@ impl Record for GroupRecord {
     const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::SECOND)];
 
     fn is_sound(&self) -> bool {
-        let known = self.known();
-        let total: u32 = self.placements.iter().map(|placement| placement.chunks.count()).sum();
-        let Some((_, older)) = self.placements.split_last() else { return false };
-        self.placements.is_sorted_by(|a, b| a.epoch < b.epoch)
-            && older.iter().all(|placement| !placement.chunks.is_empty())
+        let reported_chunks = self.known();
+        let placed_chunk_count: u32 = self.placements.iter().map(|placement| placement.chunks.count()).sum();
+        let Some((_, older_placements)) = self.placements.split_last() else { return false };
+
+        // The counts are equal only if each chunk is in exactly one placement.
+        let placements_are_sound = self.placements.is_sorted_by(|a, b| a.epoch < b.epoch)
+            && older_placements.iter().all(|placement| !placement.chunks.is_empty())
+            && placed_chunk_count == reported_chunks.count();
+        let holders_are_distinct =
+            || self.holders.iter().enumerate().all(|(i, a)| self.holders[..i].iter().all(|b| a.node != b.node));
+
+        placements_are_sound
             && self.coding.is_none_or(|coding| coding.shape.is_sound())
-            && total == known.count()
-            && self.checksums.len() == known.count() as usize
-            && self.holders.iter().all(|holder| holder.is_sound(known))
-            && self.holders.iter().enumerate().all(|(i, a)| self.holders[..i].iter().all(|b| a.node != b.node))
+            && self.checksums.len() == reported_chunks.count() as usize
+            && self.holders.iter().all(|holder| holder.is_sound(reported_chunks))
+            && holders_are_distinct()
     }
 }

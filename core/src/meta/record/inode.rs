@@ -1,4 +1,4 @@
-//! The records of files and directories. An inode keeps its id for life, whatever happens to its names and its bytes.
+//! The records of files and directories. An inode keeps its id when its names or contents change.
 
 use super::{MarkedDirectories, Marks, TrashKey, VersionRecord};
 use crate::format::Added;
@@ -15,44 +15,44 @@ use serde::{Deserialize, Serialize};
 pub struct InodeRecord {
     /// The type, times, permissions and owner.
     pub attributes: FileAttributes,
-    /// When anything in this record changed last (ctime).
+    /// When this record last changed (ctime).
     pub changed: FileTime,
     /// The extended attributes.
     pub extended: ExtendedAttributes,
-    /// Where the inode is.
+    /// Whether the inode is in the tree, in the trash, or kept for another reason.
     pub place: InodePlace,
-    /// What only a file has, or only a directory.
+    /// The fields that are specific to a file or to a directory.
     pub body: InodeBody,
-    /// When it last got a name by a move, a link or a restore. Absent if it has the name that it was created with.
+    /// When a move, link or restore last gave the inode a name. Absent if it has its original name.
     pub named: Added<2, Option<NameTime>>,
 }
 
 /// When an inode got a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NameTime {
-    /// In cluster time.
+    /// The moment in cluster time.
     pub since: ClusterTime,
-    /// By the clock of the caller.
+    /// The same moment by the caller's clock.
     pub at: FileTime,
 }
 
-/// Where an inode is.
+/// The location of an inode, inside or outside of the directory tree.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InodePlace {
-    /// It is the root directory.
+    /// The inode is the root directory.
     Root,
-    /// It has at least one name.
+    /// The inode has at least one name.
     Linked {
-        /// One of its names. The others are in the table of links.
+        /// One of the inode's names. The `LINKS` table has the others.
         first: Link,
         /// Number of names.
         count: u32,
     },
-    /// It has no name, and is removed with this item of the trash.
+    /// The inode has no name, and is deleted when this trash item expires.
     Trash(TrashKey),
-    /// Its item of the trash has expired, but a session claims it. It belongs to the marked directories of that item.
+    /// The inode's trash item has expired, but a session still claims the inode. It is charged to the item's marked directories.
     Held(MarkedDirectories),
-    /// It is an older version of an object, or a part of a multipart upload. It belongs to these marked directories.
+    /// The inode is an older version of an object, or a part of a multipart upload. It is charged to these marked directories.
     Kept(MarkedDirectories),
 }
 
@@ -61,40 +61,40 @@ pub enum InodePlace {
 pub struct Link {
     /// The directory.
     pub directory: InodeId,
-    /// The name in it, without a slash.
+    /// The name within the directory, without a slash.
     pub component: NameBytes,
 }
 
-/// What only a file has, or only a directory.
+/// The part of an inode that is specific to a file or to a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InodeBody {
-    /// The current version of a file of any type, and the redundancy that was asked for it.
+    /// A file of any type, with its current version and its requested redundancy.
     File(VersionRecord, Redundancy),
     /// A directory.
     Directory(DirectoryState),
 }
 
-/// What a directory knows about its entries, so that nothing has to scan them.
+/// A directory's settings, and a summary of its entries that avoids scanning them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryState {
     /// Number of files and directories directly in the directory.
     pub entries: u64,
-    /// Number of directories among them.
+    /// Number of entries that are directories.
     pub subdirectories: u64,
     /// Upper bound for the length of the longest path below the directory, in bytes. It never decreases. It shows whether a move
     /// could make a name too long.
     pub longest: u16,
-    /// The same for the number of components.
+    /// Like `longest`, but counts path components.
     pub deepest: u16,
     /// False if the directory was only created as a parent, and can disappear with its last entry.
     pub is_kept: bool,
-    /// The redundancy of new files below the directory; absent for that of its parent.
+    /// The redundancy of new files below the directory. If absent, it is inherited from the parent.
     pub redundancy: Option<Redundancy>,
-    /// Why the directory is marked, if it is. It is then also kept.
+    /// The directory's marks. A marked directory always has `is_kept` set.
     pub marks: Marks,
 }
 
-/// What has a name in a directory.
+/// The inode that a directory entry points to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryTarget {
     /// A file of any type.
@@ -103,7 +103,9 @@ pub enum EntryTarget {
     Directory(InodeId),
 }
 
-/// Inode ids that a client can give to new files: [`RESERVED_INODES`], from the key of this record.
+/// A block of [`RESERVED_INODES`] inode ids that a client can assign to new files.
+///
+/// The record's key is the first id of the block.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InodeReservation {
     /// One bit for each id, which is set when it is used.
@@ -116,7 +118,7 @@ impl InodeRecord {
         if let InodeBody::File(version, _) = &self.body { Some(version) } else { None }
     }
 
-    /// Returns the redundancy that a file asks for, or `None` for a directory.
+    /// Returns a file's requested redundancy, or `None` for a directory.
     pub fn redundancy(&self) -> Option<Redundancy> {
         if let InodeBody::File(_, redundancy) = self.body { Some(redundancy) } else { None }
     }
@@ -155,14 +157,14 @@ impl InodeRecord {
         }
     }
 
-    /// Records a change at the time `now` of its caller. The ctime rises even if the clock of the caller is behind.
+    /// Sets the ctime to `now`. The ctime always increases, even if the caller's clock is behind.
     pub fn touch(&mut self, now: FileTime) {
         self.changed = now.max(FileTime(self.changed.0.saturating_add(1)));
     }
 }
 
 impl EntryTarget {
-    /// Returns the inode that has the name.
+    /// Returns the inode that the entry points to.
     pub fn inode(self) -> InodeId {
         let (EntryTarget::File(inode) | EntryTarget::Directory(inode)) = self;
         inode

@@ -5,22 +5,22 @@ use crate::model::IssuerInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A machine that has joined.
+/// A machine that has joined the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRecord {
-    /// The key of the host itself. Absent if a recovery has lost the host, and so far only its nodes have returned.
+    /// The host's own key. Absent if a recovery lost the host's record and only its nodes have reconnected so far.
     pub key: Option<KeyId>,
-    /// Its nodes and their keys, also the removed ones.
+    /// The host's nodes and their keys, including removed nodes.
     pub nodes: BTreeMap<NodeName, KeyId>,
 }
 
-/// The intermediate authorities of the cluster, without private keys.
+/// The cluster's intermediate certificate authorities, without their private keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuerRecord {
-    /// The certificate of the one with which the cluster signs, in DER.
+    /// The current issuer's certificate, in DER.
     pub certificate: Vec<u8>,
-    /// The history in which that one was made.
+    /// The metadata history in which the current issuer was created.
     pub history: History,
-    /// That one is last. The others may be revoked.
+    /// All issuers, with the current one last. Earlier ones may be revoked.
     pub issuers: Vec<IssuerInfo>,
 }

@@ -1,5 +1,6 @@
-//! Marks. A bucket, or a directory with grants, a quota or snapshots, is *marked*: it is a boundary for rights and usage, and never
-//! disappears by itself.
+//! Marked directories: buckets, and directories with grants, a quota or snapshots.
+//!
+//! A marked directory is a boundary for rights and usage, and is never removed automatically.
 
 use crate::format::Added;
 use crate::id::InodeId;
@@ -8,21 +9,21 @@ use serde::{Deserialize, Serialize};
 /// Why a directory is marked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
-    /// True if it has at least one grant.
+    /// True if the directory has at least one grant.
     pub has_grants: bool,
-    /// True if it has a quota.
+    /// True if the directory has a quota.
     pub has_quota: bool,
-    /// True if it is a bucket.
+    /// True if the directory is a bucket.
     pub is_bucket: bool,
-    /// True if it counts against the quota of a user.
+    /// True if the directory counts against a user's quota.
     pub has_account: Added<2, bool>,
-    /// True if it has a [`RootRecord`](super::RootRecord).
+    /// True if the directory is a snapshot root, and so has a [`RootRecord`](super::RootRecord).
     pub has_snapshots: Added<2, bool>,
 }
 
 /// The marked directories above a place in the tree, nearest first.
 ///
-/// Records of things outside of the tree store this list. It then never changes, so its directories may be gone or have moved.
+/// Uploads, held files and trash items store this list. A stored list is never updated, so its directories may have been removed or moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkedDirectories(pub Vec<InodeId>);
 

@@ -11,80 +11,80 @@ use crate::time::{ClusterTime, FileTime};
 use crate::token::TokenSecret;
 use serde::{Deserialize, Serialize};
 
-/// The settings of a bucket. It is stored only if there are any.
+/// A bucket's settings. The record exists only if the bucket has any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsRecord {
     /// The settings.
     pub settings: BucketSettings,
-    /// What its policy has granted.
+    /// The grants that the bucket's policy created.
     pub granted: Vec<PolicyRights>,
 }
 
 /// One grant of a bucket policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRights {
-    /// The directory. It may be gone.
+    /// The directory that the grant is on. It may no longer exist.
     pub directory: InodeId,
-    /// Who has the rights.
+    /// The user or group that receives the rights.
     pub principal: Principal,
     /// The rights that the policy names.
     pub wanted: Rights,
-    /// Those of them that the grant lacked. They go with the policy.
+    /// The rights in `wanted` that the principal did not have before. Removing the policy revokes them.
     pub added: Rights,
 }
 
-/// What last had a top-level name that was removed or moved away.
+/// The previous use of a top-level name that was removed or renamed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FormerName {
-    /// A file, or a directory that was no bucket.
+    /// A file, or a directory that was not a bucket.
     Ownerless,
     /// A bucket.
     Bucket {
-        /// Its owner.
+        /// The bucket's owner.
         owner: String,
-        /// Its place among the former buckets of that owner.
+        /// The bucket's position among the owner's former buckets.
         slot: u64,
     },
 }
 
-/// What the version of a file has as an object. An edit clears all of it.
+/// The S3 metadata of a file version. Editing the file clears it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRecord {
-    /// True if it was stored while versioning was enabled. Otherwise it is the null version of its key.
+    /// True if the version was stored while versioning was enabled. Otherwise it is its key's null version.
     pub has_id: bool,
-    /// Its digests, if a gateway has computed them.
+    /// The object's digests, if a gateway computed them.
     pub digests: Option<Digests>,
-    /// The multipart upload that has created it, and the number of its parts.
+    /// The multipart upload that created the object, and its number of parts.
     pub upload: Option<(MultipartId, u16)>,
-    /// Its protection.
+    /// The retention and the legal hold.
     pub lock: ObjectLock,
-    /// When its retention was set, and for how many milliseconds of cluster time that lasts at least.
+    /// When the retention was set, and its minimum length in milliseconds of cluster time.
     pub retained: (ClusterTime, u64),
 }
 
 /// An older version of an object, or a delete marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptVersion {
-    /// True if it is the null version of its key.
+    /// True if this is the null version of its key.
     pub is_null: bool,
     /// When the file stopped being the current one, or when the marker was created.
     pub since: ClusterTime,
-    /// What it is.
+    /// The file or the delete marker.
     pub item: KeptItem,
 }
 
-/// What a [`KeptVersion`] is.
+/// The content of a [`KeptVersion`]: a file or a delete marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeptItem {
     /// A file, whose place is [`InodePlace::Kept`](super::InodePlace::Kept).
     File(InodeId),
     /// A delete marker.
     Marker {
-        /// When it was created, by the clock of the caller.
+        /// When the marker was created, by the caller's clock.
         created: FileTime,
-        /// The name of that caller.
+        /// The user who created the marker.
         user: String,
-        /// The directories to which it is charged, as one held file.
+        /// The directories that are charged one held file for the marker.
         marked: MarkedDirectories,
     },
 }
@@ -94,46 +94,46 @@ pub enum KeptItem {
 pub struct KeptAs {
     /// The directory of the bucket.
     pub bucket: InodeId,
-    /// The key in it.
+    /// The object's key within the bucket.
     pub key: NameBytes,
     /// Which version or part the file is.
     pub role: ReferenceRole,
 }
 
-/// How far the older versions and parts from level 1 are indexed. Each field is the key of the last row that is done.
+/// The progress of indexing the older versions and parts that were stored at format level 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexProgress {
-    /// In the table of versions.
+    /// The key of the last indexed row in the versions table.
     pub version: Vec<u8>,
-    /// In the table of multipart uploads.
+    /// The key of the last indexed row in the multipart uploads table.
     pub multipart: Vec<u8>,
 }
 
 /// An open multipart upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MultipartRecord {
-    /// The user who has started it.
+    /// The user who started the upload.
     pub user: String,
-    /// When that was, by the clock of the caller.
+    /// The start time, by the caller's clock.
     pub started: FileTime,
-    /// The same in cluster time.
+    /// The start time, in cluster time.
     pub started_at: ClusterTime,
-    /// When it got its last part, or was started.
+    /// When the latest part arrived, or the start time if there are no parts.
     pub progress: ClusterTime,
-    /// What the object gets.
+    /// The properties that the completed object will have.
     pub properties: ObjectProperties,
-    /// The checksum that the object gets, if any.
+    /// The kind of checksum that the completed object will have, if any.
     pub checksum: Option<ChecksumKind>,
-    /// The directories to which it is charged, as one held file.
+    /// The directories that are charged one held file for the upload.
     pub marked: MarkedDirectories,
 }
 
-/// An access key. The record shows nothing of its secret to somebody who lacks that of the cluster.
+/// An access key. Its secret cannot be recovered from this record without the cluster's secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKeyRecord {
-    /// The key.
+    /// The key's public details.
     pub info: AccessKeyInfo,
-    /// Identifies the secret of the cluster with which it was made.
+    /// Identifies the cluster secret that the key was created with.
     pub fingerprint: u64,
     /// The encrypted secret of an imported key; empty for others.
     pub encrypted: Vec<u8>,
@@ -142,10 +142,10 @@ pub struct AccessKeyRecord {
 /// The secrets of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretRecord {
-    /// The keys of storage nodes are derived from this one.
+    /// The secret from which the storage nodes' token keys are derived.
     pub tokens: TokenSecret,
-    /// The secrets of access keys are derived from this one.
+    /// The secret from which the secrets of access keys are derived.
     pub keys: KeySecret,
-    /// The key with which the cluster signs certificates, if it does.
+    /// The issuer's private key, if the cluster signs certificates.
     pub issuer: Option<PrivateKey>,
 }

@@ -11,17 +11,17 @@ use std::collections::BTreeMap;
 /// A session that has not ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionRecord {
-    /// The name of its client.
+    /// The user who opened the session.
     pub user: String,
-    /// True if that client is an administrator.
+    /// True if the user is an administrator.
     pub is_privileged: bool,
-    /// How the client has described it.
+    /// The client's description of the session.
     pub label: String,
-    /// When it was opened, by the clock of the client.
+    /// When the session was opened, by the client's clock.
     pub opened: FileTime,
-    /// Number of files that it claims, with those whose claims it has lost.
+    /// Number of files that the session claims, including lost claims.
     pub files: u32,
-    /// Number of its locks. Each of these files counts at least as one.
+    /// Number of locks that the session holds. Each claimed file counts as at least one.
     pub locks: u64,
     /// The number of the last request in each slot.
     pub slots: [u64; SESSION_SLOTS],
@@ -30,43 +30,43 @@ pub struct SessionRecord {
 /// A session that has expired, and can still be resumed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpiredSession {
-    /// The session as it was.
+    /// The session's record at the time of expiry.
     pub record: SessionRecord,
-    /// When it expired.
+    /// When the session expired.
     pub since: ClusterTime,
-    /// The files that it had locked. Each has an [`ExpiredLocks`] until another session locks it.
+    /// The files that the session had locked. Each has an [`ExpiredLocks`] until another session locks it.
     pub locked: Vec<InodeId>,
-    /// The files that it only held.
+    /// The files that the session held without a lock.
     pub held: Vec<InodeId>,
 }
 
 /// The locks that an expired session had on a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpiredLocks {
-    /// Never empty.
+    /// The locks; never empty.
     pub locks: Vec<Lock>,
-    /// The file when the session expired. Absent if it was not stored.
+    /// The file's fingerprint when the session expired. Absent if the file was not stored.
     pub file: Option<FileFingerprint>,
 }
 
 /// A value that changes whenever a file changes, or a directory above it moves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileFingerprint {
-    /// Its ctime, which rises with each change.
+    /// The file's ctime, which increases with each change.
     pub changed: FileTime,
-    /// The digest of its whole name. Absent if it has none.
+    /// The digest of the file's full path. Absent if the file has no name.
     pub name: Option<Digest>,
 }
 
-/// The sessions that claim a file, with their locks. It is stored only if there are any.
+/// The sessions that claim a file, with their locks. An unclaimed file has no record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileClaims(pub BTreeMap<SessionId, Vec<Lock>>);
 
 impl FileClaims {
-    /// Returns a lock of another session than `own` that conflicts with `lock`.
+    /// Returns a lock that conflicts with `lock`, ignoring the locks of `own_session`.
     #[must_use]
-    pub fn conflict(&self, own: Option<SessionId>, lock: &Lock) -> Option<&Lock> {
-        let others = self.0.iter().filter(|(session, _)| Some(**session) != own);
-        others.flat_map(|(_, locks)| locks).find(|other| other.conflicts_with(lock))
+    pub fn conflict(&self, own_session: Option<SessionId>, lock: &Lock) -> Option<&Lock> {
+        let other_claims = self.0.iter().filter(|(session, _)| Some(**session) != own_session);
+        other_claims.flat_map(|(_, locks)| locks).find(|other| other.conflicts_with(lock))
     }
 }

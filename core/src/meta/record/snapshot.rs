@@ -1,4 +1,6 @@
-//! The records of snapshots. A snapshot copies nothing: the first write of a row after it saves the old value as a *past row*.
+//! The records of snapshots.
+//!
+//! Taking a snapshot copies nothing. Instead, the first later write to a row saves the old value as a *past row*.
 
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::meta::table::Key;
@@ -8,32 +10,36 @@ use crate::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// A directory that has snapshots, a schedule or a role in a mirror, or is about to get them.
+/// A snapshot root: a directory that has or is being prepared for snapshots, a schedule or a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootRecord {
-    /// The numbers of its snapshots, the oldest first.
+    /// The numbers of the root's snapshots, oldest first.
     pub snapshots: Vec<CommitNumber>,
-    /// The user who has made it a root, unless that was an administrator.
+    /// The user who made the directory a root; absent for an administrator.
     pub user: Option<String>,
-    /// How many of its snapshots were ever deleted.
+    /// How many of the root's snapshots were ever deleted.
     pub deletions: u64,
-    /// When it last got or lost a snapshot. Caches of listings depend on that.
+    /// When a snapshot was last created or deleted. Cached listings are validated against this time.
     pub changed: FileTime,
-    /// Its schedule.
+    /// The schedule for automatic snapshots.
     pub schedule: SnapshotSchedule,
-    /// When the schedule last took a snapshot, by the clock of the leader.
+    /// When the schedule last took a snapshot, by the leader's clock.
     pub scheduled_at: Option<WallTime>,
-    /// `scheduled_at` in cluster time. Until the first scheduled snapshot: when the root was marked, was last checked, or got its schedule.
+    /// `scheduled_at` in cluster time.
+    ///
+    /// Before the first scheduled snapshot, this is the time when the root was marked, was last checked, or got its schedule.
     pub since: ClusterTime,
-    /// The hard links of the files from this id on are not checked yet.
+    /// The inode at which the check for hard links resumes. Absent once the check is complete.
     pub unchecked_from: Option<InodeId>,
-    /// The snapshots from this number on have the same names, bytes and attributes as the tree.
+    /// Snapshots with this number or a higher one have the same names, bytes and attributes as the live tree.
     pub unchanged_since: CommitNumber,
-    /// Its role in a mirror.
+    /// The root's role in a mirror, if any.
     pub mirror: Option<Mirror>,
 }
 
-/// The key of a row that snapshots keep. It is encoded like that row's own key, so past rows have the order of live ones.
+/// The key of a row that snapshots preserve.
+///
+/// It is encoded like the live row's key, so past rows sort in the same order as live rows.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PastKey {
     /// A name in a directory.
@@ -42,20 +48,24 @@ pub enum PastKey {
     Inode(InodeId),
     /// The extent of a version that ends at this offset.
     Extent(CommitNumber, u64),
-    /// The share of a version in a blob. Displaced extents do not count.
+    /// How much of a blob a version uses, excluding displaced extents.
     Share(CommitNumber, BlobNumber),
 }
 
-/// The saved value of a row. It applies to the snapshots after the previous past row, up to and including the snapshot in its key.
+/// The saved value of a row.
+///
+/// It applies to the snapshots after the previous past row, up to and including the snapshot in its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastRow {
-    /// The stored bytes of the record. Absent if it did not exist, or was outside of the root.
+    /// The encoded record. Absent if the row did not exist, or was outside of the root.
     pub value: Option<Vec<u8>>,
-    /// The inode that the row belongs to. For an entry that is its directory.
+    /// The inode that the row belongs to. For a directory entry, this is the directory.
     pub owner: InodeId,
 }
 
-/// The numbers of the snapshots at which a key has past rows, the oldest first. Deleted snapshots count until their rows have moved.
+/// The numbers of the snapshots at which a key has past rows, oldest first.
+///
+/// A deleted snapshot stays in the list until its rows have been moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastNumbers(pub Vec<CommitNumber>);
 
@@ -74,7 +84,7 @@ impl PastNumbers {
 }
 
 impl RootRecord {
-    /// Returns its state as the target of a mirror, if it is one.
+    /// Returns the root's state as a mirror target, if it is one.
     #[must_use]
     pub fn target(&self) -> Option<&TargetRole> {
         self.mirror.as_ref()?.target()

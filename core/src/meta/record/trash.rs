@@ -1,4 +1,4 @@
-//! The records of the trash: names that were removed, and versions and extents that files no longer have.
+//! The records of the trash: removed names, and replaced versions and extents.
 
 use super::{ChangeId, EntryTarget, MarkedDirectories, VersionId};
 use crate::id::OperationId;
@@ -9,16 +9,16 @@ use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
-/// For how long the trash keeps an item.
+/// How long the trash keeps an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Retention {
-    /// For the grace period of the cluster. Users can list and restore it.
+    /// Kept for the cluster's grace period. Users can list and restore the item.
     Grace,
-    /// For [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS), so that readers can finish.
+    /// Kept for [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS), so that readers can finish.
     Brief,
-    /// For [`PURGE_DELAY_MS`](crate::limit::PURGE_DELAY_MS), because a user has purged it.
+    /// Kept for [`PURGE_DELAY_MS`](crate::limit::PURGE_DELAY_MS), because a user purged the item.
     Purged,
-    /// Not at all. The item has expired, and has too many extents for one log entry to remove.
+    /// The item has already expired, but has too many extents for one log entry to remove.
     Expired,
 }
 
@@ -30,46 +30,46 @@ impl Retention {
 /// The position of an item in the trash. Items with the same retention expire in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TrashKey {
-    /// For how long it is kept.
+    /// How long the item is kept.
     pub retention: Retention,
-    /// When it was removed, in cluster time.
+    /// When the item was removed, in cluster time.
     pub at: ClusterTime,
-    /// Counts all items that were ever in the trash.
+    /// The item's sequence number, which is never reused.
     pub number: u64,
 }
 
-/// An item of the trash.
+/// An item in the trash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrashRecord {
-    /// What is kept.
+    /// The name, version or change that is kept.
     pub item: TrashItem,
-    /// Where it was; absent if it never had a name, or was only displaced by an edit or a merge.
+    /// The item's former location; absent if it never had a name, or was only displaced by an edit or a merge.
     pub origin: Option<TrashOrigin>,
-    /// The marked directories that were above it. Empty for a [`TrashItem::Change`], which belongs to its file.
+    /// The marked directories that were above the item. Empty for a [`TrashItem::Change`], which belongs to its file.
     pub marked: MarkedDirectories,
-    /// The stored bytes that are freed with it, and are charged to these directories until then.
+    /// The stored bytes that deleting the item frees. Until then, they are charged to `marked`.
     pub stored_bytes: u64,
 }
 
-/// What an item of the trash keeps.
+/// The content of a trash item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrashItem {
-    /// A name of this inode. The inode goes with the item of its last name.
+    /// A removed name of this inode. The inode is deleted together with the item for its last name.
     Entry(EntryTarget),
     /// An old version.
     Version(VersionId),
-    /// The revision before a change in place, with the extents that the change has displaced.
+    /// The revision before an in-place change, with the extents that the change displaced.
     Change(ChangeId),
 }
 
-/// Where an item of the trash was, and what has removed it.
+/// A trash item's former path, and the operation that removed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrashOrigin {
-    /// The whole name, because its directory may be removed too.
+    /// The full path. It is stored because the parent directory may be removed too.
     pub name: FileName,
-    /// Whether it was deleted, replaced or overwritten.
+    /// Whether the item was deleted, replaced or overwritten.
     pub reason: RemovalReason,
-    /// The command, or the process in a mount, that has removed it.
+    /// The command, or the process in a mount, that removed the item.
     pub operation: OperationId,
 }
 
@@ -81,7 +81,11 @@ impl TrashRecord {
 
     /// Returns the key of this item in the index of removed names, if users can list it.
     pub fn listed_as(&self, key: TrashKey) -> Option<(NameBytes, Reverse<u64>)> {
-        let name = &self.origin.as_ref().filter(|_| key.retention == Retention::Grace)?.name;
+        if key.retention != Retention::Grace {
+            return None;
+        }
+
+        let name = &self.origin.as_ref()?.name;
         let is_directory = matches!(self.item, TrashItem::Entry(EntryTarget::Directory(_)));
         Some((if is_directory { name.prefix() } else { name.into() }, Reverse(key.number)))
     }

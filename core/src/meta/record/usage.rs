@@ -1,4 +1,4 @@
-//! The records of usage: sums over the tree of each directory, and charges for what is outside of the tree.
+//! The records of usage: totals for each directory's tree, and charges for items outside of it.
 //!
 //! The numbers are signed, because the same types hold differences. They have 128 bits, because sparse files and copies can
 //! add up to more than 64.
@@ -8,10 +8,12 @@ use crate::model::{Quota, QuotaKind};
 use serde::{Deserialize, Serialize};
 use std::ops::{Add, AddAssign, Neg, Sub};
 
-/// Sums over everything below a directory, without the directory itself. It is stored only if the directory has entries.
+/// Totals for everything below a directory, excluding the directory itself.
+///
+/// An empty directory has no record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeUsage {
-    /// Number of names of files.
+    /// Number of file names. Each hard link counts.
     pub files: i128,
     /// Number of directories.
     pub directories: i128,
@@ -21,13 +23,13 @@ pub struct TreeUsage {
     pub linked: i128,
     /// The size of the files in bytes. Each file counts at its first link.
     pub bytes: i128,
-    /// The size of the blobs that these files use, in bytes and before redundancy. A shared blob counts for each file.
+    /// The size of the blobs that the files use, in bytes and before redundancy. A shared blob counts for each file.
     pub stored_bytes: i128,
-    /// The part of `stored_bytes` that exceeds the data of its file.
+    /// The part of `stored_bytes` that no longer holds file data.
     pub unused_bytes: Added<2, i128>,
 }
 
-/// An amount of what quotas limit.
+/// A number of bytes and files: the two quantities that quotas limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Amount {
     /// Stored bytes, before redundancy.
@@ -36,10 +38,9 @@ pub struct Amount {
     pub files: i128,
 }
 
-/// What is outside of the tree and belongs to a marked directory.
+/// The usage of items that are outside of the tree but belong to a marked directory.
 ///
-/// Each upload, held file and item of the trash stores the directories that it has charged, and gives back exactly that.
-/// So a move changes no charges.
+/// Each upload, held file and trash item records the directories that it charged, and later refunds the same ones. Moves therefore never change charges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Charges {
     /// The reservations of open uploads.
@@ -47,41 +48,42 @@ pub struct Charges {
     /// Files without a name that only a session keeps, and the older versions, delete markers, multipart uploads and parts in
     /// buckets. They count as used.
     pub held: Amount,
-    /// The items of the trash that can be purged.
+    /// The trash items that can be purged.
     pub trash: Amount,
-    /// The items of the trash that are purged, and not freed yet.
+    /// The trash items that are purged but not yet freed.
     pub purged: Amount,
 }
 
-/// The charges of a marked directory. It is stored only if there are any, and can outlast the directory.
+/// A marked directory's charges. The record exists while any remain, even after the directory is removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChargeRecord {
-    /// The sums.
+    /// The current totals.
     pub charges: Charges,
-    /// No item of [`Charges::trash`] has a lower number.
+    /// A lower bound on the numbers of the items in [`Charges::trash`].
     pub first_trash: u64,
 }
 
-/// What an open upload has charged at the last request of its client.
+/// An open upload's charges, as of its client's last request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadCharge {
-    /// The larger of its announced and its reported bytes. It reserves these and one file.
+    /// The larger of the announced and the reported size. The upload reserves these bytes and one file.
     pub reserved_bytes: u64,
-    /// The size of the chunks that have storage nodes and are not reported, in bytes. They count for its user.
+    /// The size of the chunks that are placed but not yet reported, in bytes. They are charged to the user.
     pub unreported_bytes: u64,
-    /// What the commit can give back, because it replaces a file. Only the quota checks of this upload subtract it.
+    /// The amount that the commit will free by replacing a file. Only this upload's quota checks subtract it.
     pub credit: Amount,
 }
 
-/// Says that a directory counts against the quota of a user.
+/// Records that a directory counts against a user's quota.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountRecord {
     /// The user.
     pub user: String,
-    /// The limits for all its directories together.
+    /// The combined limits for all of the user's directories.
     pub quota: Quota,
 }
 
+/// Implements field-by-field addition, subtraction and negation.
 macro_rules! arithmetic {
     ($($sums:ident { $($field:ident),+ })+) => {$(
         impl Add for $sums {
@@ -123,7 +125,7 @@ arithmetic! {
 }
 
 impl TreeUsage {
-    /// What each name of a file after the first one adds.
+    /// The usage of each additional hard link to a file.
     pub const FURTHER_LINK: TreeUsage =
         TreeUsage { files: 1, directories: 0, marked: 0, linked: 1, bytes: 0, stored_bytes: 0, unused_bytes: Added(0) };
 
@@ -155,7 +157,7 @@ impl Amount {
     }
 }
 
-/// Converts a sum for a reply. Sums beyond the range become its nearest end.
+/// Clamps a total to the range of `u64`, for use in a reply.
 pub fn saturated(sum: i128) -> u64 {
     u64::try_from(sum.max(0)).unwrap_or(u64::MAX)
 }

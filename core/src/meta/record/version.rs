@@ -21,35 +21,35 @@ pub struct VersionId {
     pub created: CommitNumber,
 }
 
-/// The bytes of a file.
+/// One version of a file's contents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRecord {
-    /// The commit that has created the version. It is its first revision, and no other version has this number.
+    /// The commit that created the version. This number is unique to the version, and is also its first revision.
     pub created: CommitNumber,
-    /// The last change of its bytes.
+    /// The commit that last changed the bytes.
     pub commit: CommitNumber,
-    /// When that change was made, by the clock of its caller.
+    /// When the bytes last changed, by the caller's clock.
     pub committed_at: FileTime,
-    /// The same in cluster time.
+    /// When the bytes last changed, in cluster time.
     pub stored_at: ClusterTime,
-    /// The name of that caller.
+    /// The user who last changed the bytes.
     pub user: String,
     /// The size in bytes.
     pub size: u64,
-    /// The chunk size of the upload that created the version, or else that of its base.
+    /// The chunk size of the upload that created the version. Without an upload, it is inherited from the base version.
     pub chunk_size: ChunkSize,
-    /// Where the bytes are.
+    /// Whether the bytes are one blob or a set of extents.
     pub layout: VersionLayout,
-    /// What it has as an object, if anything.
+    /// The version's S3 metadata, if any.
     pub object: Option<Box<ObjectRecord>>,
 }
 
-/// Where the bytes of a version are.
+/// How a version's bytes map to blobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VersionLayout {
     /// The version is exactly this blob.
     Whole(BlobNumber),
-    /// In the table of extents. Without any, all bytes are zero.
+    /// The `EXTENTS` table maps the bytes. Bytes that no extent covers are zero.
     Extents(ExtentTotals),
 }
 
@@ -58,26 +58,26 @@ pub enum VersionLayout {
 pub struct ExtentTotals {
     /// Number of extents.
     pub count: u64,
-    /// Their length in bytes.
+    /// The total length of the extents, in bytes.
     pub data_bytes: u64,
-    /// The size of all blobs that they refer to, in bytes.
+    /// The total size of the blobs that the extents refer to, in bytes.
     pub stored_bytes: u64,
     /// By how much `stored_bytes` exceeds `data_bytes`. Absent if the last change was made at format level 1.
     pub unused_bytes: Added<2, Option<u64>>,
 }
 
-/// A version that its file no longer has. It never changes.
+/// A version that a newer one replaced. Its bytes never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldVersion {
-    /// Its bytes.
+    /// The replaced version.
     pub version: VersionRecord,
-    /// The attributes that the file had with it.
+    /// The file's attributes when the version was replaced.
     pub attributes: FileAttributes,
-    /// The redundancy that the file asked for then.
+    /// The redundancy that was requested for the version.
     pub redundancy: Redundancy,
-    /// The item of the trash with which it is removed.
+    /// The trash item whose expiry removes this record.
     pub trash: TrashKey,
-    /// The extended attributes that the file had with it. Absent if it was replaced at format level 1.
+    /// The file's extended attributes when the version was replaced. Absent if that happened at format level 1.
     pub extended: Added<2, Option<ExtendedAttributes>>,
 }
 
@@ -87,13 +87,15 @@ impl VersionRecord {
         VersionId { inode, created: self.created }
     }
 
-    /// Returns the bytes that the version adds to the trash total: its stored bytes, or its size if it was last changed at format level 1.
+    /// Returns the bytes that the version adds to the trash total.
+    ///
+    /// These are its stored bytes, or its size if it was last changed at format level 1.
     pub fn removed_bytes(&self) -> u64 {
         let totals = self.totals();
         if totals.unused_bytes.is_some() { totals.stored_bytes } else { self.size }
     }
 
-    /// Returns the sums over its extents. A whole blob counts as one.
+    /// Returns the totals of the version's extents. A whole blob counts as one extent.
     pub fn totals(&self) -> ExtentTotals {
         match self.layout {
             VersionLayout::Whole(_) => {

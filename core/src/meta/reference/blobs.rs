@@ -1,4 +1,4 @@
-//! Finds the blobs of a reference.
+//! Finds the blobs that a reference uses.
 
 use crate::id::BlobNumber;
 use crate::limit::LIST_PAGE_MAX;
@@ -9,42 +9,58 @@ use crate::meta::table::{StateError, StateReader};
 use crate::model::ReferenceId;
 use crate::wire::metadata::{KeptBlob, KeptBlobs};
 
-/// Returns the blob of a reference that is one whole blob.
+/// Returns the reference's blob, if the reference consists of exactly one whole blob.
 pub fn whole(reference: &FoundReference) -> Option<KeptBlob> {
     if let ReferenceRecord::Upload(upload, record) = &reference.record {
         return Some(describe(upload.blob, record));
     }
-    let version = reference.record.version().filter(|_| !matches!(reference.id, ReferenceId::Displaced(..)))?;
+    if matches!(reference.id, ReferenceId::Displaced(..)) {
+        return None;
+    }
+
+    let version = reference.record.version()?;
     let VersionLayout::Whole(number) = version.layout else { return None };
     Some(KeptBlob { number, size: version.size, chunk_size: version.chunk_size })
 }
 
-/// Returns the next blobs of a reference.
+/// Returns one page of the blobs that a reference uses.
 pub fn page(
     view: &dyn StateReader,
     reference: &FoundReference,
     after: Option<BlobNumber>,
 ) -> Result<KeptBlobs, StateError> {
     let (None, Some(version)) = (whole(reference), reference.record.version()) else {
-        return Ok(KeptBlobs { blobs: Vec::from_iter(whole(reference)), next: None });
+        return Ok(KeptBlobs { blobs: whole(reference).into_iter().collect(), next: None });
     };
-    let past = if let ReferenceRecord::Past(file) = &reference.record { Some(file.view(view)) } else { None };
-    let view = past.as_ref().map_or(view, |past| past);
+
+    // Read a snapshot's file through that snapshot's view of the state.
+    let snapshot_view = if let ReferenceRecord::Past(file) = &reference.record { Some(file.view(view)) } else { None };
+    let view = snapshot_view.as_ref().map_or(view, |snapshot_view| snapshot_view);
+
     let key = |blob| (version.created, blob);
     let shares = SHARES.range(key(BlobNumber(0))..=key(BlobNumber(u64::MAX)));
     let shares = shares.after_key(after.map(key)).rows(view, LIST_PAGE_MAX)?;
-    let next = shares.last().filter(|_| shares.len() == LIST_PAGE_MAX).map(|((_, blob), _)| *blob);
+    let is_full_page = shares.len() == LIST_PAGE_MAX;
+    let next = if is_full_page { shares.last().map(|((_, blob), _)| *blob) } else { None };
+
+    // A blob that only displaced extents use belongs to the displaced reference. All others belong to the version.
     let is_displaced = matches!(reference.id, ReferenceId::Displaced(..));
-    let own = shares.into_iter().filter(|(_, share)| (share.current == 0) == is_displaced);
-    let blobs = own.map(|((_, blob), _)| Ok(describe(blob, &BLOBS.referred(view, blob)?)));
-    Ok(KeptBlobs { blobs: blobs.collect::<Result<_, StateError>>()?, next })
+    let mut blobs = Vec::new();
+    for ((_, blob), share) in shares {
+        let is_only_displaced = share.current == 0;
+        if is_only_displaced == is_displaced {
+            blobs.push(describe(blob, &BLOBS.referred(view, blob)?));
+        }
+    }
+    Ok(KeptBlobs { blobs, next })
 }
 
+/// Describes a blob. An open upload's size extends to the end of its highest reported chunk.
 fn describe(number: BlobNumber, record: &BlobRecord) -> KeptBlob {
     let size = match &record.state {
         BlobState::Stored { length, .. } => *length,
-        BlobState::Open(open) => open.highest.map_or(0, |last| {
-            u64::from(last.0) * u64::from(record.chunk_size.bytes()) + u64::from(record.chunk_length(last))
+        BlobState::Open(open) => open.highest.map_or(0, |last_chunk| {
+            u64::from(last_chunk.0) * u64::from(record.chunk_size.bytes()) + u64::from(record.chunk_length(last_chunk))
         }),
         BlobState::Abandoned | BlobState::Freed { .. } => 0,
     };

@@ -1,4 +1,4 @@
-//! Changes the number of copies of a reference that has no name by which `SetReplication` could find it.
+//! Changes the replica count of references that `SetReplication` cannot reach by name.
 
 use crate::limit::REPLICATED_GROUPS_MAX;
 use crate::meta::blob::uses;
@@ -14,25 +14,40 @@ use crate::model::{ChangedReplication, EventPlace, ReferenceKind, Replication, S
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
 
-/// Changes the number of copies of a reference. Repair then makes or deletes copies. A locked version never gets fewer.
+/// Changes a reference's replica count. Repair then creates or deletes replicas.
+///
+/// The count of a locked version cannot be lowered.
 pub fn set(tx: &mut Transaction<'_>, request: &SetReferenceCopies) -> Result<ChangedReplication, MetadataError> {
-    let found = FoundReference::read(&tx.state, &RemovalGrace::read(&tx.state, tx.counters.time)?, request.reference)?;
-    let reference = found.filter(|reference| reference.role.kind().follows_replication()).ok_or(Refusal::NotFound)?;
+    let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
+    let reference = FoundReference::read(&tx.state, &grace, request.reference)?.ok_or(Refusal::NotFound)?;
+    if !reference.role.kind().follows_replication() {
+        return Err(Refusal::NotFound.into());
+    }
     if reference.role.kind() == ReferenceKind::OlderVersion && reference.kept.is_none() {
         // The version is not indexed yet after an upgrade, so its key is unknown. A retry succeeds soon.
         return Err(Refusal::Unavailable.into());
     }
-    let (name, before) = (reference.name(&tx.state)?, reference.record.copies());
-    let past = if let ReferenceRecord::Past(file) = &reference.record { Some(file) } else { None };
-    let former = past.map_or(Ok(name.clone()), |file| file.former_name(&tx.state))?;
-    let inherited = replication::inherited(&tx.state, path::last_directory(&tx.state, &former.into())?)?;
+
+    let name = reference.name(&tx.state)?;
+    let before = reference.record.copies();
+
+    // Validate the new count. The default is inherited from the directory that the file is or was in.
+    let past_file = if let ReferenceRecord::Past(file) = &reference.record { Some(file) } else { None };
+    let live_name = match past_file {
+        Some(file) => file.former_name(&tx.state)?,
+        None => name.clone(),
+    };
+    let inherited = replication::inherited(&tx.state, path::last_directory(&tx.state, &live_name.into())?)?;
     let copies = replication::allowed(&tx.state, request.copies, inherited)?;
-    let (redundancy, version) =
-        (Redundancy::Copies(copies), reference.record.version().ok_or(Refusal::NotFound)?.clone());
-    let blobs = match past {
+    let redundancy = Redundancy::Copies(copies);
+
+    let version = reference.record.version().ok_or(Refusal::NotFound)?.clone();
+    let blobs = match past_file {
         Some(file) => replication::blobs_of(&file.view(&tx.state), &version)?,
         None => replication::blobs_of(&tx.state, &version)?,
     };
+
+    // Store the new count in the reference's record.
     let inode = match reference.record {
         ReferenceRecord::Current(inode, file) => {
             if copies < before {
@@ -46,20 +61,26 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReferenceCopies) -> Result<Cha
             inode
         }
         ReferenceRecord::Past(PastFile { snapshot, inode, record }) => {
-            let changed = InodeRecord { body: InodeBody::File(version, redundancy), ..record };
-            past::rewrite_inode(tx, snapshot, inode, &changed)?.then_some(inode).ok_or(Refusal::NotFound)?
+            let new_record = InodeRecord { body: InodeBody::File(version, redundancy), ..record };
+            if !past::rewrite_inode(tx, snapshot, inode, &new_record)? {
+                return Err(Refusal::NotFound.into());
+            }
+            inode
         }
         ReferenceRecord::Upload(..) => return Err(Refusal::NotFound.into()),
     };
-    let mut room = REPLICATED_GROUPS_MAX;
+
+    // Raise each blob's count, or lower it as far as its other references allow.
+    let mut group_budget = REPLICATED_GROUPS_MAX;
     for blob in blobs {
         let record = BLOBS.referred(&tx.state, blob)?;
         if record.copies() < copies {
-            uses::set_redundancy(tx, (blob, record), redundancy, &mut room)?;
+            uses::set_redundancy(tx, blob, record, redundancy, &mut group_budget)?;
         } else {
-            need::lower(tx, blob, &mut room)?;
+            need::lower(tx, blob, &mut group_budget)?;
         }
     }
+
     let after = Replication { copies, is_directory: false };
     Ok(ChangedReplication { place: EventPlace::new(inode, name.as_bytes()), before, after })
 }

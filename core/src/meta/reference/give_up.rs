@@ -1,7 +1,6 @@
-//! Gives up references whose bytes are lost.
+//! Abandons references whose bytes are lost.
 //!
-//! A file or version goes to the trash like a deleted one, so it can be restored if a copy returns. A locked version stays where
-//! it is. Both get a row in `GIVEN_UP`, so that they raise no alarm and block no drain. Repair still takes care of every chunk that has a copy.
+//! A file or version moves to the trash as if it were deleted, so it can be restored if a replica returns. A locked version stays in place. Both get a row in `GIVEN_UP`, so that they raise no alarm and block no drain. Repair still maintains every chunk that has a replica.
 
 use crate::id::{InodeId, NodeId};
 use crate::location::Domains;
@@ -25,33 +24,38 @@ use crate::repair::GroupFacts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// [`GiveUp`], with what the leader knows about the storage nodes.
+/// A [`GiveUp`] request, together with the leader's view of the storage nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbandonReference {
-    /// What the administrator has asked for.
+    /// The administrator's request.
     pub request: GiveUp,
     /// The storage nodes that are not dead, or are in maintenance. A chunk that can be read or decoded from them is not lost.
     pub present: BTreeSet<NodeId>,
 }
 
-/// Gives up a reference, if the group of the request is one of its own and has a lost chunk.
+/// Abandons a reference, if it uses the group named in the request and that group has a lost chunk.
 pub fn give_up(tx: &mut Transaction<'_>, command: &AbandonReference) -> Result<GivenUp, MetadataError> {
-    let GiveUp { reference: id, lost } = command.request;
+    let GiveUp { reference: id, lost: lost_group } = command.request;
     let reference = existing(tx, id)?;
-    if !reference.keeps(&tx.state, lost.0)? {
+    if !reference.keeps(&tx.state, lost_group.0)? {
         return Err(Refusal::NotFound.into());
     }
-    let present = |node| command.present.contains(&node).then(Domains::default);
-    let lacks_chunk = |group: &GroupFacts| group.chunks.iter().any(|chunk| group.worth(chunk, &present).copies == 0);
-    let has_lost = group_facts::group_facts(&tx.state, &[lost])?.iter().any(lacks_chunk);
+
+    let domains_if_present = |node| command.present.contains(&node).then(Domains::default);
+    let lacks_chunk =
+        |group: &GroupFacts| group.chunks.iter().any(|chunk| group.worth(chunk, &domains_if_present).copies == 0);
+    let has_lost_chunk = group_facts::group_facts(&tx.state, &[lost_group])?.iter().any(lacks_chunk);
+
     let name = reference.name(&tx.state)?;
     let place = EventPlace::new(id.inode().unwrap_or(InodeId::ROOT), name.as_bytes());
-    if !has_lost {
+    if !has_lost_chunk {
         return Ok(GivenUp { place, role: reference.role, fate: ReferenceFate::NotLost });
     }
+
     tx.usage.allowance = QuotaAllowance::Unlimited;
     let fate = if is_locked(tx, &reference)? { ReferenceFate::Locked } else { remove(tx, &reference, name)? };
-    // Mark the version as given up, unless the file lives on under another hard link, where its loss must still be reported.
+
+    // Mark the version as abandoned, unless the file still has another hard link, where its loss must still be reported.
     if let ReferenceId::Version(_, created) = id
         && (fate == ReferenceFate::Locked || existing(tx, id)?.role != ReferenceRole::File)
     {
@@ -60,20 +64,23 @@ pub fn give_up(tx: &mut Transaction<'_>, command: &AbandonReference) -> Result<G
     Ok(GivenUp { place, role: reference.role, fate })
 }
 
+/// Reads a reference, or fails with [`Refusal::NotFound`].
 fn existing(tx: &Transaction<'_>, id: ReferenceId) -> Result<FoundReference, MetadataError> {
-    Ok(FoundReference::read(&tx.state, &RemovalGrace::read(&tx.state, tx.counters.time)?, id)?
-        .ok_or(Refusal::NotFound)?)
+    let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
+    Ok(FoundReference::read(&tx.state, &grace, id)?.ok_or(Refusal::NotFound)?)
 }
 
+/// Returns true if a retention or a legal hold protects the reference.
 fn is_locked(tx: &Transaction<'_>, reference: &FoundReference) -> Result<bool, MetadataError> {
     let ReferenceRecord::Current(_, file) = &reference.record else { return Ok(false) };
     match retention::check_unlocked(tx, file, false) {
+        Ok(()) => Ok(false),
         Err(MetadataError::Refused(_)) => Ok(true),
-        checked => checked.map(|()| false),
+        Err(error) => Err(error),
     }
 }
 
-/// Removes a reference in the usual way of its kind.
+/// Deletes, discards or aborts a reference, depending on its role.
 fn remove(
     tx: &mut Transaction<'_>,
     reference: &FoundReference,
@@ -81,11 +88,11 @@ fn remove(
 ) -> Result<ReferenceFate, MetadataError> {
     match reference.role {
         ReferenceRole::File => {
-            // In a bucket with versioning, the key gets a delete marker. So no older content takes its place unnoticed.
+            // In a versioned bucket this adds a delete marker, so that an older version does not silently become current.
             removal::delete(tx, &DeleteFile { path: name.into(), expected: reference.id.inode() })?;
-            let deleted = existing(tx, reference.id)?;
-            if let ReferenceRole::OlderVersion(version) = deleted.role {
-                remove_version(tx, &deleted, version)?;
+            let deleted_file = existing(tx, reference.id)?;
+            if let ReferenceRole::OlderVersion(version) = deleted_file.role {
+                remove_version(tx, &deleted_file, version)?;
             }
             Ok(ReferenceFate::Deleted)
         }
@@ -110,15 +117,18 @@ fn remove(
     }
 }
 
+/// Removes an older version of an object from its bucket.
 fn remove_version(
     tx: &mut Transaction<'_>,
     reference: &FoundReference,
     version: ObjectVersion,
 ) -> Result<(), MetadataError> {
-    // Shortly after an upgrade, the index may lack its key.
+    // Shortly after an upgrade, the version's object key may not be indexed yet.
     let KeptAs { bucket, key, .. } = reference.kept.as_ref().ok_or(Refusal::Unavailable)?;
     let name = FileName::new(key).map_err(|_| Refusal::NotFound)?;
-    let (info, key) = (bucket::existing(&tx.state, *bucket)?, ObjectKey { bucket: *bucket, name, is_directory: false });
+    let bucket_info = bucket::existing(&tx.state, *bucket)?;
+    let key = ObjectKey { bucket: *bucket, name, is_directory: false };
+
     let row = versioning::find(&tx.state, &key, version)?.ok_or(Refusal::NotFound)?;
-    versioning::remove(tx, &info, &key, row, false)
+    versioning::remove(tx, &bucket_info, &key, row, false)
 }

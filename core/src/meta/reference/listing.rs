@@ -1,4 +1,4 @@
-//! Lists the references of one kind by their names. Each kind is read from the table that has it.
+//! Lists the references of one kind, filtered by name. Each kind is read from its own table.
 //!
 //! A page reads a limited number of rows. It never ends at a name that the caller may not list, because the cursor would reveal the name.
 
@@ -28,22 +28,26 @@ use crate::wire::metadata::{ListedReference, ReferenceCursor, ReferenceNames, Re
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// Returns one page of the references with these names, from `position` on.
+/// Returns one page of the references that match `kind` and `names`, starting at `position`.
 ///
 /// # Errors
-/// [`Refusal::Malformed`] for the files with a name, which have a listing of their own.
+/// [`Refusal::Malformed`] for [`ReferenceKind::File`], because named files have their own listing.
 pub fn list(
     view: &dyn StateReader,
     requester: &Requester,
-    (kind, names): (ReferenceKind, &ReferenceNames),
+    kind: ReferenceKind,
+    names: &ReferenceNames,
     position: ReferenceCursor,
 ) -> Result<ReferencePage, MetadataError> {
     if names.prefix.len() > NAME_BYTES_MAX + 1 {
         return Ok(ReferencePage::default());
     }
-    let (grace, room) = (RemovalGrace::read(view, query::time(view)?)?, PageBudget::new(u32::MAX));
+
+    let grace = RemovalGrace::read(view, query::time(view)?)?;
+    let budget = PageBudget::new(u32::MAX);
     let mut page =
-        Listing { view, requester, grace, kind, names, room, position, references: Vec::new(), is_full: false };
+        Listing { view, requester, grace, kind, names, budget, position, references: Vec::new(), is_full: false };
+
     match kind {
         ReferenceKind::File => return Err(Refusal::Malformed.into()),
         ReferenceKind::OlderVersion => page.older_versions()?,
@@ -55,52 +59,69 @@ pub fn list(
         ReferenceKind::Upload => page.uploads()?,
         ReferenceKind::Snapshot => page.snapshots()?,
     }
+
     Ok(ReferencePage { references: page.references, next: page.is_full.then_some(page.position) })
 }
 
-/// A page while it is filled.
+/// A page of references that is being filled.
 struct Listing<'l> {
     view: &'l dyn StateReader,
     requester: &'l Requester,
     grace: RemovalGrace,
     kind: ReferenceKind,
     names: &'l ReferenceNames,
-    room: PageBudget,
+    budget: PageBudget,
+    /// The last row that was processed. The next page starts after it.
     position: ReferenceCursor,
     references: Vec<ListedReference>,
     is_full: bool,
 }
 
 impl Listing<'_> {
+    /// Lists the older versions of objects.
     fn older_versions(&mut self) -> Result<(), StateError> {
         let Some(keys) = self.keys()? else { return Ok(()) };
         let mut rows =
             self.scan(KEPT_VERSIONS, (keys.bucket(), keys.names.prefix.clone(), Reverse(CommitNumber(u64::MAX))));
-        while let Some((row, version)) = self.next(&mut rows)?.filter(|((bucket, key, _), _)| keys.has(*bucket, key)) {
-            let (encoded, (bucket, key, Reverse(created))) = (KEPT_VERSIONS.encode(&row), row);
-            let found = match version.item {
+
+        while let Some((row, version)) = self.next(&mut rows)?
+            && keys.has(row.0, &row.1)
+        {
+            let cursor = KEPT_VERSIONS.encode(&row);
+            let (bucket, key, Reverse(created)) = row;
+            let reference = match version.item {
                 KeptItem::File(file) => self.kept(file, KeptAs::version(bucket, key, created, version.is_null))?,
                 KeptItem::Marker { .. } => None,
             };
-            if self.add(found)? {
-                self.position.row = encoded;
+            if self.add(reference)? {
+                self.position.row = cursor;
             }
         }
         Ok(())
     }
 
+    /// Lists the parts of open multipart uploads.
     fn parts(&mut self) -> Result<(), StateError> {
         let Some(keys) = self.keys()? else { return Ok(()) };
         let mut rows = self.scan(MULTIPARTS, (keys.bucket(), keys.names.prefix.clone(), MultipartId(0)));
-        while let Some((row, _)) = self.next(&mut rows)?.filter(|((bucket, key, _), _)| keys.has(*bucket, key)) {
+
+        while let Some((row, _)) = self.next(&mut rows)? {
             let (bucket, key, upload) = &row;
-            let done = self.position.part.filter(|(of, _)| of == upload);
-            let mut parts = PARTS.range((*upload, 0)..=(*upload, u32::MAX)).after_key(done).scan();
+            if !keys.has(*bucket, key) {
+                break;
+            }
+
+            // The previous page may have ended within this upload.
+            let last_part = self.position.part.filter(|(last_upload, _)| last_upload == upload);
+            let mut parts = PARTS.range((*upload, 0)..=(*upload, u32::MAX)).after_key(last_part).scan();
             while let Some((part, file)) = self.next(&mut parts)? {
-                if self.add(self.kept(file, KeptAs::part(*bucket, key.clone(), part))?)? {
+                let reference = self.kept(file, KeptAs::part(*bucket, key.clone(), *upload, part.1))?;
+                if self.add(reference)? {
                     self.position.part = Some(part);
                 }
             }
+
+            // Move the cursor past the upload once all its parts are listed.
             if !self.is_full && self.add(None)? {
                 self.position.row = MULTIPARTS.encode(&row);
             }
@@ -108,120 +129,175 @@ impl Listing<'_> {
         Ok(())
     }
 
+    /// Lists the deleted files that sessions still hold.
     fn held_files(&mut self) -> Result<(), StateError> {
         let mut rows = self.scan(CLAIMS, InodeId(0));
         while let Some((inode, _)) = self.next(&mut rows)? {
-            if self.add(self.visible(self.read(self.current(inode)?)?)?)? {
+            let reference = self.read(self.current(inode)?)?;
+            if self.add(self.visible(reference)?)? {
                 self.position.row = CLAIMS.encode(&inode);
             }
         }
         Ok(())
     }
 
-    /// Lists the references in the trash. Purged items are left out, because they are gone within a minute.
+    /// Lists the references in the trash, except purged items, which are gone within a minute.
     fn trash(&mut self) -> Result<(), StateError> {
-        let (mut rows, names) = (self.scan(REMOVED, (self.names.prefix.clone(), Reverse(u64::MAX))), self.names);
-        while let Some((row, at)) = self.next(&mut rows)?.filter(|((name, _), _)| names.has(name)) {
-            let key = TrashKey { retention: Retention::Grace, at, number: row.1.0 };
-            let item = TRASH.referred(self.view, key)?;
-            if self.requester.sees(self.view, &item)? && self.add(self.read(self.of_item(key, item.item)?)?)? {
+        let mut rows = self.scan(REMOVED, (self.names.prefix.clone(), Reverse(u64::MAX)));
+
+        while let Some((row, at)) = self.next(&mut rows)? {
+            let (name, Reverse(number)) = &row;
+            if !self.names.has(name) {
+                break;
+            }
+
+            let key = TrashKey { retention: Retention::Grace, at, number: *number };
+            let record = TRASH.referred(self.view, key)?;
+            if !self.requester.sees(self.view, &record)? {
+                continue;
+            }
+
+            let reference = self.read(self.of_item(key, record.item)?)?;
+            if self.add(reference)? {
                 self.position.row = REMOVED.encode(&row);
             }
         }
         Ok(())
     }
 
+    /// Lists the replaced bytes that are briefly kept for readers.
     fn displaced(&mut self) -> Result<(), StateError> {
-        let first = TrashKey { retention: Retention::Brief, at: ClusterTime(0), number: 0 };
-        let (mut rows, mut seen) = (self.scan(TRASH, first), BTreeSet::new());
-        while let Some((key, item)) = self.next(&mut rows)?.filter(|(key, _)| key.retention == Retention::Brief) {
-            let id = self.of_item(key, item.item)?.filter(|id| seen.insert(*id));
-            if self.add(self.visible(self.read(id)?)?)? {
+        let first_key = TrashKey { retention: Retention::Brief, at: ClusterTime(0), number: 0 };
+        let mut rows = self.scan(TRASH, first_key);
+        let mut seen_ids = BTreeSet::new();
+
+        while let Some((key, record)) = self.next(&mut rows)?
+            && key.retention == Retention::Brief
+        {
+            // Several changes to one version share a reference, so list it only once.
+            let id = self.of_item(key, record.item)?.filter(|id| seen_ids.insert(*id));
+            let reference = self.visible(self.read(id)?)?;
+            if self.add(reference)? {
                 self.position.row = TRASH.encode(&key);
             }
         }
         Ok(())
     }
 
+    /// Lists the open uploads.
     fn uploads(&mut self) -> Result<(), StateError> {
-        let first = (self.names.prefix.clone(), Reverse(BlobNumber(u64::MAX)));
-        let (mut rows, names) = (self.scan(OPEN_UPLOADS, first), self.names);
-        while let Some((row, ())) = self.next(&mut rows)?.filter(|((name, _), _)| names.has(name)) {
-            if self.add(self.read(Some(ReferenceId::Upload(row.1.0)))?)? {
+        let first_key = (self.names.prefix.clone(), Reverse(BlobNumber(u64::MAX)));
+        let mut rows = self.scan(OPEN_UPLOADS, first_key);
+
+        while let Some((row, ())) = self.next(&mut rows)? {
+            let (name, Reverse(blob)) = &row;
+            if !self.names.has(name) {
+                break;
+            }
+
+            let reference = self.read(Some(ReferenceId::Upload(*blob)))?;
+            if self.add(reference)? {
                 self.position.row = OPEN_UPLOADS.encode(&row);
             }
         }
         Ok(())
     }
 
-    /// Lists the files in snapshots. Files that still have the same bytes under a name are left out, because the listing of names covers them.
+    /// Lists the files in snapshots.
+    ///
+    /// Omits files whose version is still in the live tree, because the listing of named files covers them.
     fn snapshots(&mut self) -> Result<(), StateError> {
         let mut rows = self.scan(PAST, (PastKey::Inode(InodeId(0)), InodeId(0), CommitNumber(0)));
         while let Some((row @ (PastKey::Inode(inode), root, number), past)) = self.next(&mut rows)? {
-            let snapshot =
-                past_file::covered_by(self.view, Snapshot { root, number })?.filter(|_| past.value.is_some());
-            let file = snapshot.map(|snapshot| PastFile::read(self.view, snapshot, inode)).transpose()?.flatten();
-            let live = inodes::get(self.view, inode)?.filter(|live| live.links() > 0);
-            let differs = |file: &PastFile| {
-                let covers = |live: &InodeRecord| {
-                    live.version() == file.record.version() && live.redundancy() >= file.record.redundancy()
-                };
-                file.record.version().is_some() && !live.as_ref().is_some_and(covers)
+            let file = match past_file::covered_by(self.view, Snapshot { root, number })? {
+                Some(snapshot) if past.value.is_some() => PastFile::read(self.view, snapshot, inode)?,
+                _ => None,
             };
-            if self.add(self.visible(file.filter(differs).map(FoundReference::from))?)? {
+
+            let live_file = inodes::get(self.view, inode)?.filter(|record| record.links() > 0);
+            let differs_from_live = |file: &PastFile| {
+                let covers = |live_file: &InodeRecord| {
+                    live_file.version() == file.record.version() && live_file.redundancy() >= file.record.redundancy()
+                };
+                file.record.version().is_some() && !live_file.as_ref().is_some_and(covers)
+            };
+
+            let reference = file.filter(differs_from_live).map(FoundReference::from);
+            if self.add(self.visible(reference)?)? {
                 self.position.row = PAST.encode(&row);
             }
         }
         Ok(())
     }
 
-    /// Returns true if a reference has one of the selected names. A file in a snapshot also counts under the name that it had.
-    fn is_selected(&self, found: &FoundReference, name: &FileName) -> Result<bool, StateError> {
-        let ReferenceRecord::Past(file) = &found.record else { return Ok(self.names.has(name.as_bytes())) };
-        let former = file.former_name(self.view)?;
-        Ok(self.names.has(name.as_bytes()) || self.names.has(former.as_bytes()))
+    /// Returns true if a reference matches the requested names.
+    ///
+    /// A file in a snapshot also matches by the name that it had in the live tree.
+    fn is_selected(&self, reference: &FoundReference, name: &FileName) -> Result<bool, StateError> {
+        let ReferenceRecord::Past(file) = &reference.record else { return Ok(self.names.has(name.as_bytes())) };
+        let former_name = file.former_name(self.view)?;
+        Ok(self.names.has(name.as_bytes()) || self.names.has(former_name.as_bytes()))
     }
 
-    /// Returns the keys in buckets that can have the names, or `None` if there are none.
+    /// Translates the requested names into a bucket and object keys. Returns `None` if none can match.
     fn keys(&self) -> Result<Option<SelectedKeys>, StateError> {
         let ReferenceNames { prefix, is_whole } = self.names;
         let Some(slash) = prefix.iter().position(|byte| *byte == b'/') else {
-            return Ok((!is_whole).then(|| SelectedKeys { only: None, names: ReferenceNames::default() }));
+            // Every object's path contains a slash. A prefix without one can match in any bucket.
+            if *is_whole {
+                return Ok(None);
+            }
+            return Ok(Some(SelectedKeys { only_bucket: None, names: ReferenceNames::default() }));
         };
+
         let Some(bucket) = path::directory_in(self.view, InodeId::ROOT, &prefix[..slash])? else { return Ok(None) };
+        if !BUCKETS.contains(self.view, bucket)? {
+            return Ok(None);
+        }
+
         let names = ReferenceNames { prefix: prefix[slash + 1..].into(), is_whole: *is_whole };
-        Ok(BUCKETS.contains(self.view, bucket)?.then_some(SelectedKeys { only: Some(bucket), names }))
+        Ok(Some(SelectedKeys { only_bucket: Some(bucket), names }))
     }
 
+    /// Starts a scan at `first`, or after the cursor if that is further on.
     fn scan<K: Key, V: Record>(&self, table: Table<K, V>, first: K) -> RowScan<K, V> {
         table.range(first..).after(Some(&self.position.row)).scan()
     }
 
+    /// Returns the next row, or `None` once the page is full.
     fn next<K: Key, V: Record>(&self, rows: &mut RowScan<K, V>) -> Result<Option<(K, V)>, StateError> {
         if self.is_full { Ok(None) } else { rows.next(self.view) }
     }
 
     fn read(&self, id: Option<ReferenceId>) -> Result<Option<FoundReference>, StateError> {
-        id.map_or(Ok(None), |id| FoundReference::read(self.view, &self.grace, id))
+        let Some(id) = id else { return Ok(None) };
+        FoundReference::read(self.view, &self.grace, id)
     }
 
-    /// Drops a reference that the caller may not list, so that its row counts as read. The row's key must contain no name: it goes into the cursor.
-    fn visible(&self, found: Option<FoundReference>) -> Result<Option<FoundReference>, StateError> {
-        let Some(found) = found else { return Ok(None) };
-        Ok(found.rights(self.view, self.requester)?.has(Right::List).then_some(found))
+    /// Hides a reference that the caller may not list, so that the cursor can still pass its row.
+    ///
+    /// Use this only for tables whose keys contain no names, because the key goes into the cursor.
+    fn visible(&self, reference: Option<FoundReference>) -> Result<Option<FoundReference>, StateError> {
+        let Some(reference) = reference else { return Ok(None) };
+        let may_list = reference.rights(self.view, self.requester)?.has(Right::List);
+        Ok(may_list.then_some(reference))
     }
 
-    /// Reads an older version or a part. Takes its role from `kept`, because the index may still lack it.
-    fn kept(&self, file: InodeId, kept: KeptAs) -> Result<Option<FoundReference>, StateError> {
-        Ok(self.read(self.current(file)?)?.map(|found| FoundReference { role: kept.role, kept: Some(kept), ..found }))
+    /// Reads an older version or a part.
+    ///
+    /// Takes the role from `kept_as`, because the file may not be indexed yet.
+    fn kept(&self, file: InodeId, kept_as: KeptAs) -> Result<Option<FoundReference>, StateError> {
+        let Some(reference) = self.read(self.current(file)?)? else { return Ok(None) };
+        Ok(Some(FoundReference { role: kept_as.role, kept: Some(kept_as), ..reference }))
     }
 
+    /// Returns the reference id of a file's current version.
     fn current(&self, inode: InodeId) -> Result<Option<ReferenceId>, StateError> {
         let file = inodes::get(self.view, inode)?;
         Ok(file.and_then(|file| Some(ReferenceId::Version(inode, file.version()?.created))))
     }
 
-    /// Returns the reference that goes with an item of the trash.
+    /// Returns the id of the reference that a trash item keeps alive, if any.
     fn of_item(&self, key: TrashKey, item: TrashItem) -> Result<Option<ReferenceId>, StateError> {
         Ok(match item {
             TrashItem::Entry(target) => inodes::get(self.view, target.inode())?
@@ -230,40 +306,53 @@ impl Listing<'_> {
             TrashItem::Version(id) => Some(ReferenceId::Version(id.inode, id.created)),
             TrashItem::Change(id) => {
                 let change = CHANGES.referred(self.view, id)?;
-                (!change.ranges.is_empty()).then_some(ReferenceId::Displaced(id.inode, change.version))
+                if change.ranges.is_empty() { None } else { Some(ReferenceId::Displaced(id.inode, change.version)) }
             }
         })
     }
 
-    /// Counts a row, and lists its reference if that is selected. Returns true if the position may move past the row.
-    fn add(&mut self, found: Option<FoundReference>) -> Result<bool, StateError> {
-        let mut listed = None;
-        if let Some(found) = found.filter(|found| found.role.kind() == self.kind) {
-            let rights = found.rights(self.view, self.requester)?;
+    /// Charges one row to the page budget, and lists its reference if it matches the request.
+    ///
+    /// Returns true if the cursor may move past the row.
+    fn add(&mut self, reference: Option<FoundReference>) -> Result<bool, StateError> {
+        let mut entry = None;
+        if let Some(reference) = reference
+            && reference.role.kind() == self.kind
+        {
+            let rights = reference.rights(self.view, self.requester)?;
             if !rights.has(Right::List) {
                 return Ok(false);
             }
-            let name = found.name(self.view)?;
-            if self.is_selected(&found, &name)? {
-                let (blob, is_displaced) = (blobs::whole(&found), matches!(found.id, ReferenceId::Displaced(..)));
-                let totals = found.record.version().filter(|_| !is_displaced).map(|version| version.totals());
-                listed = Some(ListedReference {
-                    copies: found.record.copies(),
+
+            let name = reference.name(self.view)?;
+            if self.is_selected(&reference, &name)? {
+                let blob = blobs::whole(&reference);
+                let is_displaced = matches!(reference.id, ReferenceId::Displaced(..));
+                let totals =
+                    if is_displaced { None } else { reference.record.version().map(|version| version.totals()) };
+                entry = Some(ListedReference {
+                    copies: reference.record.copies(),
                     stored_bytes: totals.map(|totals| totals.stored_bytes).or(blob.map(|blob| blob.size)),
                     blob,
-                    may_read: rights.has(Right::Read) && is_open_to(&found, self.requester),
-                    is_given_up: found.is_given_up(self.view)?,
-                    reference: BlobReference { name, role: found.role, id: found.id },
+                    may_read: rights.has(Right::Read) && is_open_to(&reference, self.requester),
+                    is_given_up: reference.is_given_up(self.view)?,
+                    reference: BlobReference { name, role: reference.role, id: reference.id },
                 });
             }
         }
-        self.is_full = !self.room.take(listed.as_ref().map_or(0, |listed| listed.reference.name.as_bytes().len()));
-        self.references.extend(listed.filter(|_| !self.is_full));
-        Ok(!self.is_full)
+
+        let name_bytes = entry.as_ref().map_or(0, |entry| entry.reference.name.as_bytes().len());
+        self.is_full = !self.budget.take(name_bytes);
+        if self.is_full {
+            return Ok(false);
+        }
+
+        self.references.extend(entry);
+        Ok(true)
     }
 }
 
-/// Returns false for the open upload of another user, unless `requester` is an administrator.
+/// Returns false for another user's open upload, unless `requester` is an administrator.
 pub fn is_open_to(reference: &FoundReference, requester: &Requester) -> bool {
     match &reference.record {
         ReferenceRecord::Upload(upload, _) => requester.is_privileged || upload.user == requester.user,
@@ -271,20 +360,21 @@ pub fn is_open_to(reference: &FoundReference, requester: &Requester) -> bool {
     }
 }
 
-/// The rows of buckets that a listing reads.
+/// The buckets and object keys that a listing covers.
 struct SelectedKeys {
-    /// The bucket; absent for all.
-    only: Option<InodeId>,
-    /// The keys in it.
+    /// The bucket to list, or `None` for all buckets.
+    only_bucket: Option<InodeId>,
+    /// The object keys to list, relative to the bucket.
     names: ReferenceNames,
 }
 
 impl SelectedKeys {
+    /// Returns the bucket id at which the scan starts.
     fn bucket(&self) -> InodeId {
-        self.only.unwrap_or(InodeId(0))
+        self.only_bucket.unwrap_or(InodeId(0))
     }
 
     fn has(&self, bucket: InodeId, key: &NameBytes) -> bool {
-        self.only.is_none_or(|only| only == bucket) && self.names.has(key)
+        self.only_bucket.is_none_or(|only_bucket| only_bucket == bucket) && self.names.has(key)
     }
 }

@@ -1,4 +1,4 @@
-//! Gives groups of chunks their parity, and takes it away. See ADR 0065.
+//! Adds parity to chunk groups, and removes it. See ADR 0065.
 //!
 //! ```text
 //! no parity ─Begin→ Building ─Complete→ Coded
@@ -6,7 +6,7 @@
 //!     └──────────────────Finish──────────────────┘
 //! ```
 //!
-//! No step deletes a chunk. [`surplus`](super::surplus) does that, and checks the stripe again for each copy.
+//! No step deletes a chunk. [`surplus`](super::surplus) does that, and checks the stripe again for each replica.
 
 use crate::checksum::Digest;
 use crate::erasure::{
@@ -28,129 +28,174 @@ use crate::wire::metadata::{CodingSurvey, SurveyCoding};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Takes groups to their next stages. A step whose conditions do not hold any more is skipped.
+/// Moves groups to their next coding stage. Skips steps whose conditions no longer hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceCoding {
     /// Groups of data chunks with their steps, at most [`CODING_STEPS_MAX`].
     pub steps: Vec<(GroupId, CodingStep)>,
-    /// The storage nodes that are alive and active according to the leader. Only their copies count.
+    /// The storage nodes that the leader considers alive and active. Only their replicas count.
     pub alive: BTreeSet<NodeId>,
 }
 
-/// A change of the stage of a group.
+/// A transition between a group's coding stages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CodingStep {
-    /// Records the parity chunks, which have no copies yet.
+    /// Records the parity chunks, which have no replicas yet.
     Begin {
-        /// The storage node that has computed them.
+        /// The storage node that computed the parity.
         encoder: NodeId,
-        /// Their checksums, in their order.
+        /// The checksums of the parity chunks, in order.
         checksums: Vec<Digest>,
     },
-    /// Makes the extra copies of the data chunks surplus. The leader has checked that a backup of the metadata has the parity.
+    /// Makes the extra replicas of the data chunks surplus. The leader first checks that a metadata backup includes the parity.
     Complete,
-    /// Lets the data chunks get their copies back.
+    /// Starts the return to replication: repair restores the replicas of the data chunks.
     Leave,
-    /// Forgets the parity.
+    /// Deletes the parity's record.
     Finish,
 }
 
 /// Records that a client was seen that cannot decode stripes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordOldClient {
-    /// The name of its user or gateway.
+    /// The client's user or gateway name.
     pub name: String,
 }
 
-/// The copies of the shards of one stripe, according to the records.
+/// The recorded replicas of one stripe's shards.
 pub(super) struct RecordedStripe {
-    /// For each shard that exists, its position and its copies that count. The flag is true for a verified one.
-    shards: Vec<(ChunkIndex, Vec<(Holder, bool)>)>,
+    shards: Vec<RecordedShard>,
+}
+
+/// A shard of a stripe, with the replicas that count.
+struct RecordedShard {
+    chunk: ChunkIndex,
+    replicas: Vec<ShardReplica>,
+}
+
+/// One replica of a shard.
+struct ShardReplica {
+    holder: Holder,
+    /// True if the holder has read the replica back during its current incarnation.
+    is_verified: bool,
 }
 
 impl RecordedStripe {
-    /// Reads the stripe of a chunk. `group` is the record that has the chunk; it may have changes that are not written yet.
+    /// Reads the stripe that contains `chunk`.
+    ///
+    /// `group` is the chunk's group record, which may have changes that are not written yet.
     pub fn read(
         view: &dyn StateReader,
         generations: &mut StoreGenerations,
-        (blob, chunk): (BlobNumber, ChunkIndex),
-        (group, shape): (&GroupRecord, GroupShape),
+        blob: BlobNumber,
+        chunk: ChunkIndex,
+        group: &GroupRecord,
+        shape: GroupShape,
     ) -> Result<RecordedStripe, StateError> {
-        let (own, stripe) = (chunk.group(), shape.stripe_of(chunk).0);
-        let other = GROUPS.referred(view, (blob, if own.is_parity() { own.data() } else { own.parity() }))?;
+        let own_index = chunk.group();
+        let stripe = shape.stripe_of(chunk).0;
+
+        // A stripe spans a data group and its parity group. Read the one that the caller did not pass.
+        let partner_index = if own_index.is_parity() { own_index.data() } else { own_index.parity() };
+        let partner_group = GROUPS.referred(view, (blob, partner_index))?;
+
         let mut shards = Vec::new();
         for chunk in stripe.shards().map(|shard| stripe.chunk(shard)) {
-            let (record, mut copies) = (if chunk.group() == own { group } else { &other }, Vec::new());
+            let record = if chunk.group() == own_index { group } else { &partner_group };
+            let mut replicas = Vec::new();
             for holder in record.holders().iter().filter(|holder| holder.held.has(chunk.slot())) {
-                if let Some(verified) = generations.verified(view, holder)? {
+                if let Some(verified_chunks) = generations.verified(view, holder)? {
                     let domains = generations.domains(view, holder.node)?;
-                    copies.push((Holder { node: holder.node, domains }, verified.has(chunk.slot())));
+                    replicas.push(ShardReplica {
+                        holder: Holder { node: holder.node, domains },
+                        is_verified: verified_chunks.has(chunk.slot()),
+                    });
                 }
             }
-            shards.push((chunk, copies));
+            shards.push(RecordedShard { chunk, replicas });
         }
         Ok(RecordedStripe { shards })
     }
 
-    /// Returns the holders of each shard for which `counts` is true, given the shard, the node and whether the copy is verified.
+    /// Returns the holders of each shard, filtered by `counts(shard, node, is_verified)`.
     pub fn holders(&self, counts: impl Fn(ChunkIndex, NodeId, bool) -> bool) -> Vec<Vec<Holder>> {
-        let of_shard = |(chunk, copies): &(ChunkIndex, Vec<(Holder, bool)>)| {
-            copies.iter().filter(|(it, is_verified)| counts(*chunk, it.node, *is_verified)).map(|(it, _)| *it).collect()
+        let of_shard = |shard: &RecordedShard| {
+            shard
+                .replicas
+                .iter()
+                .filter(|replica| counts(shard.chunk, replica.holder.node, replica.is_verified))
+                .map(|replica| replica.holder)
+                .collect()
         };
         self.shards.iter().map(of_shard).collect()
     }
 
-    /// Returns true if each data chunk has `copies` verified copies on nodes that are `alive`, in enough failure domains.
+    /// Returns true if the data chunks have enough replicas to do without the parity.
+    ///
+    /// Each needs `copies` verified replicas on `alive` nodes, in enough failure domains.
     pub fn has_copies(&self, copies: u8, alive: &BTreeSet<NodeId>) -> bool {
-        let holders = self.holders(|_, node, is_verified| is_verified && alive.contains(&node));
-        let all = self.holders(|_, _, _| true).concat();
-        let has_enough = |((chunk, _), holders): (&(ChunkIndex, _), Vec<Holder>)| {
-            chunk.group().is_parity() || can_replace_stripe(&holders, copies, &all)
-        };
-        self.shards.iter().zip(holders).all(has_enough)
+        let usable_holders = self.holders(|_, node, is_verified| is_verified && alive.contains(&node));
+        let all_holders = self.holders(|_, _, _| true).concat();
+
+        self.shards.iter().zip(usable_holders).all(|(shard, holders)| {
+            shard.chunk.group().is_parity() || can_replace_stripe(&holders, copies, &all_holders)
+        })
     }
 }
 
-/// Takes the steps whose conditions hold.
+/// Applies each coding step whose conditions still hold.
 pub fn advance(tx: &mut Transaction<'_>, AdvanceCoding { steps, alive }: &AdvanceCoding) -> Result<(), MetadataError> {
     if steps.len() > CODING_STEPS_MAX || steps.iter().any(|((_, index), _)| index.is_parity()) {
         return Err(Refusal::Malformed.into());
     }
-    let staying = query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode.stays());
-    let has_disks = SpreadShortage::of(&Vec::from_iter(staying.map(|node| node.location.domains()))).is_none();
-    let (may_code, mut generations) =
-        (has_disks && may_code(&tx.state, tx.counters.time)?, StoreGenerations::default());
+
+    let remaining_nodes = query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode.stays());
+    let domains: Vec<_> = remaining_nodes.map(|node| node.location.domains()).collect();
+    let has_enough_disks = SpreadShortage::of(&domains).is_none();
+    let may_code = has_enough_disks && may_code(&tx.state, tx.counters.time)?;
+    let mut generations = StoreGenerations::default();
     let limit = generations.spread_limit(&tx.state)?;
-    for &(place, ref step) in steps {
-        let Some(blob) = tx.get(BLOBS, place.0)?.filter(|blob| blob.length().is_some()) else { continue };
-        let Some(group) = tx.get(GROUPS, place)? else { continue };
+
+    for &(group_id, ref step) in steps {
+        let (number, index) = group_id;
+        let Some(blob) = tx.get(BLOBS, number)?.filter(|blob| blob.length().is_some()) else { continue };
+        let Some(group) = tx.get(GROUPS, group_id)? else { continue };
+
         let Some(coding) = *group.coding else {
             if let CodingStep::Begin { encoder, checksums } = step
                 && may_code
             {
-                begin(tx, (place, &blob), *encoder, checksums)?;
+                begin(tx, group_id, &blob, *encoder, checksums)?;
             }
             continue;
         };
+
         let mut stripes = Vec::new();
-        for stripe in coding.shape.stripes(place.1) {
-            let first = (place.0, stripe.chunk(0));
-            stripes.push(RecordedStripe::read(&tx.state, &mut generations, first, (&group, coding.shape))?);
+        for stripe in coding.shape.stripes(index) {
+            stripes.push(RecordedStripe::read(
+                &tx.state,
+                &mut generations,
+                number,
+                stripe.chunk(0),
+                &group,
+                coding.shape,
+            )?);
         }
+
         match (step, coding.stage) {
             (CodingStep::Complete, CodingStage::Building) if may_code && is_built(&coding, &stripes, limit, alive) => {
-                tx.set_coding(place, Coding { stage: CodingStage::Coded, ..coding }, blob.copies())?;
+                tx.set_coding(group_id, Coding { stage: CodingStage::Coded, ..coding }, blob.copies())?;
             }
             (CodingStep::Leave, _) => {
-                tx.set_coding(place, Coding { stage: CodingStage::Leaving, ..coding }, blob.copies())?
+                tx.set_coding(group_id, Coding { stage: CodingStage::Leaving, ..coding }, blob.copies())?
             }
             (CodingStep::Finish, CodingStage::Leaving)
-                if stripes.iter().all(|it| it.has_copies(blob.copies(), alive)) =>
+                if stripes.iter().all(|stripe| stripe.has_copies(blob.copies(), alive)) =>
             {
                 let mut group = group;
                 *group.coding = None;
-                tx.delete_group(place.0, place.1.parity(), blob.copies())?;
-                tx.put_group(place.0, place.1, &group, blob.copies())?;
+                tx.delete_group(number, index.parity(), blob.copies())?;
+                tx.put_group(number, index, &group, blob.copies())?;
             }
             _ => {}
         }
@@ -158,44 +203,58 @@ pub fn advance(tx: &mut Transaction<'_>, AdvanceCoding { steps, alive }: &Advanc
     Ok(())
 }
 
+/// Returns true if two hosts agree on the parity, and all shards are verified and well spread.
 fn is_built(coding: &Coding, stripes: &[RecordedStripe], limit: SpreadLimit, alive: &BTreeSet<NodeId>) -> bool {
     let counts = |_, node, is_verified| is_verified && alive.contains(&node);
     coding.is_agreed() && stripes.iter().all(|stripe| limit.is_met(&stripe.holders(counts)))
 }
 
+/// Creates a group's parity record, and moves the group to the stage `Building`.
+///
+/// Does nothing if the group is unsuitable for coding, or the number of checksums is wrong.
 fn begin(
     tx: &mut Transaction<'_>,
-    ((number, index), blob): (GroupId, &BlobRecord),
+    group_id: GroupId,
+    blob: &BlobRecord,
     encoder: NodeId,
     checksums: &[Digest],
 ) -> Result<(), MetadataError> {
-    let Some(shape) = blob.coded_shape(index).filter(|shape| shape.parity_chunks() as usize == checksums.len()) else {
+    let (number, index) = group_id;
+    let Some(shape) = blob.coded_shape(index) else { return Ok(()) };
+    if shape.parity_chunks() as usize != checksums.len() {
         return Ok(());
-    };
+    }
+
     let epoch = parity_epoch(tx.counters.time);
     let coding = Coding { stage: CodingStage::Building, shape, epoch, encoder, agreed: ChunkMask::EMPTY };
+
     let mut parity = GroupRecord::new(epoch, Vec::new());
-    (0..).zip(checksums).for_each(|(slot, checksum)| parity.put_chunk(slot, *checksum));
+    for (slot, checksum) in (0..).zip(checksums) {
+        parity.put_chunk(slot, *checksum);
+    }
+
     tx.put_group(number, index.parity(), &parity, blob.copies())?;
-    tx.set_coding((number, index), coding, blob.copies())
+    tx.set_coding(group_id, coding, blob.copies())
 }
 
-/// Returns true if erasure coding is on, and no old client holds it back.
+/// Returns true if erasure coding is enabled, and no old client blocks it.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn may_code(view: &dyn StateReader, now: ClusterTime) -> Result<bool, StateError> {
-    let Some((_, settings)) = query::cluster(view)?.filter(|(_, settings)| settings.is_coding()) else {
+    let Some((_, settings)) = query::cluster(view)? else { return Ok(false) };
+    if !settings.is_coding() {
         return Ok(false);
-    };
+    }
+
     Ok(settings.erasure_despite_old_clients == 1 || old_clients(view, now)?.is_empty())
 }
 
-/// Returns the clients of the last week that cannot decode, each with the time at which it was last recorded.
+/// Returns the clients that cannot decode stripes and were seen in the last week, with the times.
 fn old_clients(view: &dyn StateReader, now: ClusterTime) -> Result<BTreeMap<String, ClusterTime>, StateError> {
-    let OldClients(mut seen) = OLD_CLIENTS.get(view, ())?.unwrap_or_default();
-    seen.retain(|_, time| now.0.saturating_sub(time.0) < OLD_CLIENT_KEPT_MS);
-    Ok(seen)
+    let OldClients(mut clients) = OLD_CLIENTS.get(view, ())?.unwrap_or_default();
+    clients.retain(|_, time| now.0.saturating_sub(time.0) < OLD_CLIENT_KEPT_MS);
+    Ok(clients)
 }
 
 /// Records an old client. If there are too many, drops the one that was recorded least recently.
@@ -203,53 +262,64 @@ pub fn record_old_client(
     tx: &mut Transaction<'_>,
     RecordOldClient { name }: &RecordOldClient,
 ) -> Result<(), MetadataError> {
-    let mut seen = old_clients(&tx.state, tx.counters.time)?;
-    seen.insert(name.clone(), tx.counters.time);
-    let first = seen.iter().min_by_key(|(_, time)| **time).map(|(name, _)| name.clone());
-    first.filter(|_| seen.len() > OLD_CLIENTS_MAX).and_then(|first| seen.remove(&first));
-    tx.put(OLD_CLIENTS, (), &OldClients(seen));
+    let mut clients = old_clients(&tx.state, tx.counters.time)?;
+    clients.insert(name.clone(), tx.counters.time);
+
+    if clients.len() > OLD_CLIENTS_MAX
+        && let Some(oldest_name) = clients.iter().min_by_key(|(_, time)| **time).map(|(name, _)| name.clone())
+    {
+        clients.remove(&oldest_name);
+    }
+
+    tx.put(OLD_CLIENTS, (), &OldClients(clients));
     Ok(())
 }
 
-/// Sorts the next blobs by what coding would save.
+/// Sums up how much space erasure coding saves, or would save, for one page of blobs.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn survey_coding(view: &dyn StateReader, SurveyCoding { after }: SurveyCoding) -> Result<CodingSurvey, StateError> {
-    let (counters, mut needs) = (query::counters(view)?, BlobNeeds::read(view)?);
+    let counters = query::counters(view)?;
+    let mut needs = BlobNeeds::read(view)?;
     let blobs = BLOBS.range(..).after_key(after).rows(view, SURVEYED_BLOBS_MAX)?;
+
     let mut survey = CodingSurvey {
         totals: *counters.coding,
         old_clients: old_clients(view, counters.time)?
             .into_iter()
             .map(|(name, time)| (name, counters.time.since(time)))
             .collect(),
-        next: blobs.last().filter(|_| blobs.len() == SURVEYED_BLOBS_MAX).map(|(number, _)| *number),
+        next: if blobs.len() == SURVEYED_BLOBS_MAX { blobs.last().map(|(number, _)| *number) } else { None },
         ..CodingSurvey::default()
     };
+
     for (number, blob) in blobs {
         let Some(bytes) = blob.length() else { continue };
-        let coded = match coded_bytes(bytes, blob.chunk_size, blob.copies()) {
-            Ok(coded) => coded,
+        let coded_size = match coded_bytes(bytes, blob.chunk_size, blob.copies()) {
+            Ok(coded_size) => coded_size,
             Err(reason) => {
                 *survey.unsuitable_bytes.entry(reason).or_default() += bytes;
                 continue;
             }
         };
-        let is_wanted = needs.of(view, number, &blob)?.status == FileStatus::Visible;
+
+        let is_visible = needs.of(view, number, &blob)?.status == FileStatus::Visible;
         for index in (0..blob.groups()).map(crate::id::GroupIndex) {
-            let part = GroupShape::of(bytes, blob.chunk_size, index).bytes();
-            let share = (u128::from(coded) * u128::from(part) / u128::from(bytes)) as u64;
-            let saving = (part * u64::from(blob.copies())).saturating_sub(share);
+            // Divide the blob's coded size among its groups, in proportion to their sizes.
+            let group_bytes = GroupShape::of(bytes, blob.chunk_size, index).bytes();
+            let coded_group_bytes = (u128::from(coded_size) * u128::from(group_bytes) / u128::from(bytes)) as u64;
+            let saving = (group_bytes * u64::from(blob.copies())).saturating_sub(coded_group_bytes);
+
             match GROUPS.referred(view, (number, index))?.coding.map(|coding| coding.stage) {
                 Some(CodingStage::Coded) => survey.saved_bytes += saving,
                 Some(CodingStage::Building) => survey.saving_bytes += saving,
                 Some(CodingStage::Leaving) => {}
-                None if is_wanted => {
-                    survey.waiting_bytes += part;
+                None if is_visible => {
+                    survey.waiting_bytes += group_bytes;
                     survey.saving_bytes += saving;
                 }
-                None => survey.deleted_bytes += part,
+                None => survey.deleted_bytes += group_bytes,
             }
         }
     }

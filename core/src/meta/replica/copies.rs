@@ -1,4 +1,4 @@
-//! The recorded copies of all chunks, for tools that compare the metadata with the data on storage nodes.
+//! Lists all recorded replicas, for tools that compare the metadata with the storage nodes.
 
 use crate::checksum::Digest;
 use crate::id::{BlobId, BlobNumber, ChunkId, Epoch, GroupIndex, NodeId};
@@ -6,7 +6,7 @@ use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::state::{BLOBS, GROUPS};
 use crate::meta::table::{StateError, StateReader};
 
-/// A recorded chunk and its copies. The file may be an open upload, committed or deleted.
+/// A recorded chunk and its replicas. Its blob may be open, committed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownChunk {
     /// The id of the chunk.
@@ -15,7 +15,7 @@ pub struct KnownChunk {
     pub epoch: Epoch,
     /// The checksum of the chunk.
     pub checksum: Digest,
-    /// The storage nodes that have a copy in their current data directory.
+    /// The storage nodes that have a replica in their current data directory.
     pub holders: Vec<NodeId>,
 }
 
@@ -28,8 +28,7 @@ pub struct KnownPage {
     pub last: Option<(BlobNumber, GroupIndex)>,
 }
 
-/// Returns the recorded chunks of up to `limit` groups, ordered by file and group. If `after` is given, starts after
-/// this group.
+/// Returns the recorded chunks of up to `limit` groups after `after`, ordered by blob and group.
 pub fn known_chunks(
     view: &dyn StateReader,
     after: Option<(BlobNumber, GroupIndex)>,
@@ -37,27 +36,37 @@ pub fn known_chunks(
 ) -> Result<KnownPage, StateError> {
     let mut generations = StoreGenerations::default();
     let mut page = KnownPage::default();
-    let mut last: Option<BlobId> = None;
+    let mut previous_blob: Option<BlobId> = None;
+
     for ((number, index), group) in GROUPS.range(..).after_key(after).rows(view, limit)? {
-        let blob = match last.filter(|last| last.number == number) {
-            Some(blob) => blob,
-            None => BLOBS.referred(view, number)?.id(number),
+        let blob = match previous_blob {
+            Some(blob) if blob.number == number => blob,
+            _ => BLOBS.referred(view, number)?.id(number),
         };
-        last = Some(blob);
-        let mut counted = Vec::new();
+        previous_blob = Some(blob);
+
+        let mut current_holders = Vec::new();
         for holder in group.holders() {
-            counted.extend(generations.counts(view, holder)?.then_some(holder));
+            if generations.counts(view, holder)? {
+                current_holders.push(holder);
+            }
         }
+
         for slot in group.known().slots() {
             let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((number, index)))?;
             page.chunks.push(KnownChunk {
                 chunk: ChunkId { blob, index: index.chunk(slot) },
                 epoch: placement.epoch,
                 checksum: group.checksum(slot).ok_or_else(|| GROUPS.damaged((number, index)))?,
-                holders: counted.iter().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect(),
+                holders: current_holders
+                    .iter()
+                    .filter(|holder| holder.held.has(slot))
+                    .map(|holder| holder.node)
+                    .collect(),
             });
         }
         page.last = Some((number, index));
     }
+
     Ok(page)
 }

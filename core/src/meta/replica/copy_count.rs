@@ -1,4 +1,4 @@
-//! Counts the live copies of chunks, and names the references that lack some.
+//! Counts the live replicas of chunks, and lists the references that have too few.
 
 use super::group_facts;
 use crate::id::NodeId;
@@ -18,14 +18,15 @@ use crate::wire::metadata::{
 };
 use std::collections::BTreeMap;
 
-/// No key of a group or of its index entries is longer.
+/// An upper bound on the key length of a group and of its index entries.
 const CURSOR_BYTES_MAX: usize = 64;
 
-/// Counts the copies of the next chunks on the storage nodes `live`. The totals have the chunks whose loss raises the alarm.
-/// With [`CountCopies::without`], they have all that a drain waits for. [`CountedCopies::others`] has the remaining references.
+/// Counts the replicas on the `live` storage nodes, for one page of chunks.
+///
+/// The totals cover the chunks whose loss raises the alarm. With [`CountCopies::without`], they cover all chunks that a drain of that node waits for. [`CountedCopies::others`] lists the remaining references.
 ///
 /// # Errors
-/// [`Refusal::Malformed`] for an impossible cursor. Also fails if the state cannot be read.
+/// [`Refusal::Malformed`] for an invalid cursor. Also fails if the state cannot be read.
 pub fn count_copies(
     view: &dyn StateReader,
     requester: &Requester,
@@ -36,67 +37,100 @@ pub fn count_copies(
     if after.as_ref().is_some_and(|cursor| cursor.0.len() > CURSOR_BYTES_MAX) {
         return Err(Refusal::Malformed.into());
     }
+
     let scan = GroupScan { range: without.map_or(ScanRange::All, ScanRange::OnNode), after, number: 0 };
-    let (places, next) = group_index::scan_groups(view, &scan, COUNTED_GROUPS_MAX)?;
-    let mut groups = group_facts::group_facts(view, &places)?;
-    // The data chunks show the state of their stripes. So count parity groups only for a node that is being drained or removed.
+    let (group_ids, next) = group_index::scan_groups(view, &scan, COUNTED_GROUPS_MAX)?;
+    let mut groups = group_facts::group_facts(view, &group_ids)?;
+    // Count parity groups only for a node that is being drained or removed. Otherwise the data chunks already reflect the state of their stripes.
     groups.retain(|group| group.purpose != FileStatus::Gone && (without.is_some() || !group.group.is_parity()));
+
     let mut page = CountedCopies { next, ..CountedCopies::default() };
-    let (mut room, mut passed) = (PageBudget::new(u32::MAX), 0);
-    for blob in groups.chunk_by(|a, b| a.blob == b.blob) {
-        passed += places[passed..].iter().take_while(|(number, _)| *number != blob[0].blob).count();
-        let (counted, others) = split(view, blob, without, live)?;
-        let (totals, other_totals) = (count(&counted, without, live), count(&others, without, live));
-        // An upload gets its last copies later, so it is at risk only if a chunk is unavailable.
-        let is_upload = matches!(blob[0].purpose, FileStatus::Upload { .. });
-        let lacking = if is_upload { other_totals.unavailable } else { other_totals.under_replicated };
-        let listed = |groups: &[GroupFacts], totals, is_at_risk: bool| {
-            let lost = groups.iter().find(|group| count(std::slice::from_ref(group), without, live).unavailable > 0);
-            let lost = lost.map(|group| (group.blob, group.group.data()));
-            if is_at_risk { at_risk(view, requester, &blob[0], totals, lost) } else { Ok(Vec::new()) }
+    let mut budget = PageBudget::new(u32::MAX);
+    let mut finished_groups = 0;
+    for blob_groups in groups.chunk_by(|a, b| a.blob == b.blob) {
+        let first_group = &blob_groups[0];
+        // Step over the groups that were filtered out before this blob.
+        finished_groups +=
+            group_ids[finished_groups..].iter().take_while(|(number, _)| *number != first_group.blob).count();
+
+        let SplitGroups { counted_groups, other_groups } = split(view, blob_groups, without, live)?;
+        let totals = count(&counted_groups, without, live);
+        let other_totals = count(&other_groups, without, live);
+
+        // An upload gets its last replicas later, so it is at risk only if a chunk is unavailable.
+        let is_upload = matches!(first_group.purpose, FileStatus::Upload { .. });
+        let other_chunks_at_risk = if is_upload { other_totals.unavailable } else { other_totals.under_replicated };
+        let is_at_risk = totals.under_replicated > 0 || totals.misplaced > 0;
+
+        let list_references = |groups: &[GroupFacts], totals| {
+            let lost_group =
+                groups.iter().find(|group| count(std::slice::from_ref(group), without, live).unavailable > 0);
+            let lost_id = lost_group.map(|group| (group.blob, group.group.data()));
+            at_risk(view, requester, first_group, totals, lost_id)
         };
-        let files = listed(&counted, totals, totals.under_replicated > 0 || totals.misplaced > 0)?;
+        let files = if is_at_risk { list_references(&counted_groups, totals)? } else { Vec::new() };
         // List a blob only once: in `others` only if it is not in `files`.
-        let others = listed(&others, other_totals, lacking > 0 && files.is_empty())?;
+        let others = if other_chunks_at_risk > 0 && files.is_empty() {
+            list_references(&other_groups, other_totals)?
+        } else {
+            Vec::new()
+        };
+
+        // Each name appears twice in the reply: in the file and in its reference.
         let name_bytes: usize = files.iter().chain(&others).map(|file| 2 * file.name.as_bytes().len()).sum();
-        if name_bytes > 0 && !room.take(name_bytes) {
-            // The names are very long. The next page begins with this blob.
-            page.next = group_index::scan_groups(view, &scan, passed)?.1;
+        if name_bytes > 0 && !budget.take(name_bytes) {
+            // The page is full, so the next page starts with this blob.
+            page.next = group_index::scan_groups(view, &scan, finished_groups)?.1;
             break;
         }
+
         page.files.extend(files);
         page.others.extend(others);
         page.totals += totals;
-        passed += blob.len();
+        finished_groups += blob_groups.len();
     }
+
     Ok(page)
 }
 
-/// Splits the groups of a blob into the chunks that the totals count, and the others.
+/// A blob's groups, with their chunks divided by whether the totals include them.
+struct SplitGroups {
+    counted_groups: Vec<GroupFacts>,
+    other_groups: Vec<GroupFacts>,
+}
+
+/// Decides which of a blob's chunks the totals include.
 fn split(
     view: &dyn StateReader,
     groups: &[GroupFacts],
     without: Option<NodeId>,
     live: &BTreeMap<NodeId, (NodeMode, Domains)>,
-) -> Result<(Vec<GroupFacts>, Vec<GroupFacts>), StateError> {
+) -> Result<SplitGroups, StateError> {
     let GroupFacts { blob, purpose, .. } = groups[0];
     if purpose != FileStatus::Visible && without.is_none() {
-        return Ok((Vec::new(), groups.to_vec()));
+        return Ok(SplitGroups { counted_groups: Vec::new(), other_groups: groups.to_vec() });
     }
-    if purpose != FileStatus::Removed
-        || !BlobNeeds::read(view)?.of(view, blob, &BLOBS.referred(view, blob)?)?.is_given_up
-    {
-        return Ok((groups.to_vec(), Vec::new()));
+
+    let is_abandoned = purpose == FileStatus::Removed
+        && BlobNeeds::read(view)?.of(view, blob, &BLOBS.referred(view, blob)?)?.is_given_up;
+    if !is_abandoned {
+        return Ok(SplitGroups { counted_groups: groups.to_vec(), other_groups: Vec::new() });
     }
+
+    // Exclude the lost chunks of an abandoned blob, so that they do not block a drain.
     let domains = |node| live.get(&node).map(|(_, domains)| *domains);
-    let parts = groups.iter().map(|group| {
-        let (chunks, lost) = group.chunks.iter().cloned().partition(|chunk| group.worth(chunk, &domains).copies > 0);
-        (group.with_chunks(chunks), group.with_chunks(lost))
-    });
-    Ok(parts.unzip())
+    let mut counted_groups = Vec::new();
+    let mut other_groups = Vec::new();
+    for group in groups {
+        let (readable_chunks, lost_chunks) =
+            group.chunks.iter().cloned().partition(|chunk| group.worth(chunk, &domains).copies > 0);
+        counted_groups.push(group.with_chunks(readable_chunks));
+        other_groups.push(group.with_chunks(lost_chunks));
+    }
+    Ok(SplitGroups { counted_groups, other_groups })
 }
 
-/// Finds the names of the files that use these blobs. Blobs that nothing uses any more are left out.
+/// Finds the names of the files that use the degraded blobs. Skips blobs without references.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -105,25 +139,34 @@ pub fn degraded_files(
     requester: &Requester,
     degraded: &DegradedBlobs,
 ) -> Result<DegradedFiles, StateError> {
-    let (mut files, mut room) = (Vec::<DegradedFile>::new(), PageBudget::new(u32::MAX));
-    for (place, lacking) in &degraded.blobs {
-        let groups = group_facts::group_facts(view, &[*place])?;
+    let mut files = Vec::<DegradedFile>::new();
+    let mut budget = PageBudget::new(u32::MAX);
+
+    for (group_id, lacking) in &degraded.blobs {
+        let groups = group_facts::group_facts(view, &[*group_id])?;
         let Some(group) = groups.first().filter(|group| group.purpose != FileStatus::Gone) else { continue };
+
         for file in at_risk(view, requester, group, ChunkTotals::default(), None)? {
-            let (reference, FileAtRisk { name, kind, copies, .. }) = (file.reference().cloned().into(), file);
-            // A file can consist of several blobs.
+            let reference = file.reference().cloned().into();
+            let FileAtRisk { name, kind, copies, .. } = file;
+
+            // Merge the entries of a file that consists of several blobs.
             if let Some(file) = files.iter_mut().find(|file| file.kind == kind && file.name == name) {
                 file.lacking += *lacking;
-            } else if room.take(2 * name.as_bytes().len()) {
+            } else if budget.take(2 * name.as_bytes().len()) {
                 files.push(DegradedFile { name, kind, copies, lacking: *lacking, reference });
             } else {
                 return Ok(DegradedFiles { files, more: true });
             }
         }
     }
+
     Ok(DegradedFiles { files, more: degraded.more })
 }
 
+/// Sums up the replication state of the chunks in `groups`.
+///
+/// With `without`, covers only the chunks on that node, and counts their replicas as if the node were gone.
 fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId, (NodeMode, Domains)>) -> ChunkTotals {
     let mut totals = ChunkTotals::default();
     for (group, chunk) in groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk))) {
@@ -131,21 +174,32 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
         if without.is_some_and(|without| holders().all(|node| node != without)) {
             continue;
         }
-        let others = || holders().filter(|node| Some(*node) != without).filter_map(|node| live.get(&node));
-        let copies = others().filter(|(mode, _)| without.is_none() || mode.stays()).count();
+
+        let other_holders = || holders().filter(|node| Some(*node) != without).filter_map(|node| live.get(&node));
+        let counts_as_replica = |mode: NodeMode| without.is_none() || mode.stays();
+        let copies = other_holders().filter(|(mode, _)| counts_as_replica(*mode)).count();
+
+        // Rates the chunk's safety, using only the nodes whose mode `counts` accepts.
         let worth = |counts: &dyn Fn(NodeMode) -> bool| {
-            let domains =
-                |node| live.get(&node).filter(|(mode, _)| Some(node) != without && counts(*mode)).map(|it| it.1);
+            let domains = |node| match live.get(&node) {
+                Some(&(mode, domains)) if Some(node) != without && counts(mode) => Some(domains),
+                _ => None,
+            };
             group.worth(chunk, &domains)
         };
-        let under_replicated = u64::from(worth(&|mode| without.is_none() || mode.stays()).missing() > 0);
+        let under_replicated = u64::from(worth(&counts_as_replica).missing() > 0);
         let under_replicated_bytes = under_replicated * u64::from(chunk.length);
-        let domains: Vec<Domains> = others().filter(|(mode, _)| mode.stays()).map(|(_, domains)| *domains).collect();
-        let free = live.iter().filter(|(node, (mode, _))| *mode == NodeMode::Active && !chunk.is_on(**node));
+
+        // A fully replicated chunk is misplaced if moving a replica would improve its spread over failure domains.
+        let domains: Vec<Domains> =
+            other_holders().filter(|(mode, _)| mode.stays()).map(|(_, domains)| *domains).collect();
+        let possible_targets =
+            live.iter().filter(|(node, (mode, _))| *mode == NodeMode::Active && !chunk.is_on(**node));
         let is_misplaced = without.is_none()
             && under_replicated == 0
             && group.coding().is_none()
-            && can_improve(&domains, free.map(|(_, (_, domains))| *domains));
+            && can_improve(&domains, possible_targets.map(|(_, (_, domains))| *domains));
+
         totals += ChunkTotals {
             chunks: 1,
             copies: copies as u64,
@@ -161,7 +215,9 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
     totals
 }
 
-/// Returns up to [`NAMES_PER_CONTENT_MAX`] references of the blob of a group. Leaves out those that matter less than another one.
+/// Returns up to [`NAMES_PER_CONTENT_MAX`] references to a group's blob.
+///
+/// Omits less important references: if a named file uses the blob, trash items are not listed.
 fn at_risk(
     view: &dyn StateReader,
     requester: &Requester,
@@ -169,24 +225,33 @@ fn at_risk(
     totals: ChunkTotals,
     lost: Option<GroupId>,
 ) -> Result<Vec<FileAtRisk>, StateError> {
-    let (record, mut needs, mut files) = (BLOBS.referred(view, group.blob)?, BlobNeeds::read(view)?, Vec::new());
-    let least = match group.purpose {
+    let record = BLOBS.referred(view, group.blob)?;
+    let mut needs = BlobNeeds::read(view)?;
+    let mut files = Vec::new();
+
+    let demand_min = match group.purpose {
         FileStatus::Visible => Demand::Alarm,
         _ if needs.of(view, group.blob, &record)?.is_given_up => Demand::GivenUp,
         FileStatus::Upload { .. } | FileStatus::Removed | FileStatus::Gone => Demand::Quiet,
     };
+
     let mut references = BlobReferences::of(group.blob, &record);
     while files.len() < NAMES_PER_CONTENT_MAX
-        && let Some(found) = references.next(view, &needs.grace)?
+        && let Some(candidate) = references.next(view, &needs.grace)?
     {
-        let demand = found.demand(view)?;
-        if demand >= least {
-            let reference = found.describe(view, requester)?;
-            let copies =
-                if found.role == ReferenceRole::Upload { group.replication } else { needs.copies_of(view, &found)? };
-            let ((kind, name), is_given_up) = (FileKind::of(&reference), demand == Demand::GivenUp);
-            let found = Some(ReferenceAtRisk { reference, lost, is_given_up }).into();
-            files.push(FileAtRisk { name, kind, copies, totals, found });
+        let demand = candidate.demand(view)?;
+        if demand >= demand_min {
+            let reference = candidate.describe(view, requester)?;
+            let copies = if candidate.role == ReferenceRole::Upload {
+                group.replication
+            } else {
+                needs.copies_of(view, &candidate)?
+            };
+
+            let (kind, name) = FileKind::of(&reference);
+            let is_given_up = demand == Demand::GivenUp;
+            let details = ReferenceAtRisk { reference, lost, is_given_up };
+            files.push(FileAtRisk { name, kind, copies, totals, found: Some(details).into() });
         }
     }
     Ok(files)

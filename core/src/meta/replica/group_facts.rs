@@ -11,30 +11,36 @@ use crate::repair::{BadCopy, ChunkFacts, CodingFacts, CopyFacts, GroupFacts, Gro
 use crate::wire::metadata::ExplainChunks;
 
 /// Reads these groups for the repair planner. Groups that no longer exist are left out.
-pub fn group_facts(view: &dyn StateReader, places: &[GroupId]) -> Result<Vec<GroupFacts>, StateError> {
+pub fn group_facts(view: &dyn StateReader, group_ids: &[GroupId]) -> Result<Vec<GroupFacts>, StateError> {
     let mut generations = StoreGenerations::default();
     let mut needs = BlobNeeds::read(view)?;
-    let (mut facts, mut known) = (Vec::new(), None);
-    for (number, index) in places {
+    let mut facts = Vec::new();
+    let mut cached_need = None;
+
+    for (number, index) in group_ids {
         let Some(group) = GROUPS.get(view, (*number, *index))? else { continue };
         let Some(record) = BLOBS.get(view, *number)? else { continue };
-        let chunks = chunks_of(view, (*number, &record), (*index, &group), &mut generations)?;
+        let chunks = chunks_of(view, *number, &record, *index, &group, &mut generations)?;
+
         let parity = match *group.coding {
             None => record.coded_shape(*index).map_or(ParityFacts::Unsuitable, ParityFacts::Possible),
             Some(coding) => {
+                // Stripes span a data group and its parity group, so read the other group too.
                 let index = if index.is_parity() { index.data() } else { index.parity() };
-                let other = GROUPS.referred(view, (*number, index))?;
-                let others = chunks_of(view, (*number, &record), (index, &other), &mut generations)?;
-                let facts = CodingFacts::new(coding, generations.spread_limit(view)?, index, [&chunks, &others]);
+                let partner_group = GROUPS.referred(view, (*number, index))?;
+                let partner_chunks = chunks_of(view, *number, &record, index, &partner_group, &mut generations)?;
+                let facts = CodingFacts::new(coding, generations.spread_limit(view)?, index, &chunks, &partner_chunks);
                 ParityFacts::Present(facts.ok_or_else(|| GROUPS.damaged((*number, index)))?.into())
             }
         };
-        // All groups of a blob have the same status, and it may take long to find.
-        let need = match known.filter(|(known, _)| known == number) {
-            Some((_, found)) => found,
-            None => needs.of(view, *number, &record)?,
+
+        // Reuse the need for consecutive groups of a blob, because it can be slow to compute.
+        let need = match cached_need {
+            Some((blob, need)) if blob == *number => need,
+            _ => needs.of(view, *number, &record)?,
         };
-        known = Some((*number, need));
+        cached_need = Some((*number, need));
+
         facts.push(GroupFacts {
             blob: *number,
             group: *index,
@@ -44,13 +50,17 @@ pub fn group_facts(view: &dyn StateReader, places: &[GroupId]) -> Result<Vec<Gro
             parity,
         });
     }
+
     Ok(facts)
 }
 
+/// Describes each reported chunk of a group.
 fn chunks_of(
     view: &dyn StateReader,
-    (number, record): (BlobNumber, &BlobRecord),
-    (index, group): (GroupIndex, &GroupRecord),
+    number: BlobNumber,
+    record: &BlobRecord,
+    index: GroupIndex,
+    group: &GroupRecord,
     generations: &mut StoreGenerations,
 ) -> Result<Vec<ChunkFacts>, StateError> {
     let mut chunks = Vec::new();
@@ -61,49 +71,57 @@ fn chunks_of(
             chunk: ChunkId { blob: record.id(number), index: chunk },
             epoch: placement.epoch,
             checksum: group.checksum(slot).ok_or_else(|| GROUPS.damaged((number, index)))?,
-            length: group.coding.map_or_else(|| record.chunk_length(chunk), |it| it.shape.chunk_length(chunk)),
+            length: match *group.coding {
+                Some(coding) => coding.shape.chunk_length(chunk),
+                None => record.chunk_length(chunk),
+            },
             copies: copies(view, group.holders(), slot, generations)?,
         });
     }
     Ok(chunks)
 }
 
-/// Reads the first [`COUNTED_GROUPS_MAX`] groups of a range of chunks, without other chunks. Also returns where to continue.
+/// Reads a range of chunks, from at most [`COUNTED_GROUPS_MAX`] groups.
+///
+/// Returns the groups, trimmed to the range, and the chunk at which the next page starts.
 pub fn chunk_facts(
     view: &dyn StateReader,
     range: &ExplainChunks,
 ) -> Result<(Vec<GroupFacts>, Option<ChunkIndex>), StateError> {
     let mut indexes = (range.first.group().0..=range.last.group().0).map(GroupIndex);
-    let places: Vec<GroupId> = indexes.by_ref().take(COUNTED_GROUPS_MAX).map(|index| (range.blob, index)).collect();
-    let mut groups = group_facts(view, &places)?;
+    let group_ids: Vec<GroupId> = indexes.by_ref().take(COUNTED_GROUPS_MAX).map(|index| (range.blob, index)).collect();
+
+    let mut groups = group_facts(view, &group_ids)?;
     for group in &mut groups {
         group.chunks.retain(|chunk| (range.first..=range.last).contains(&chunk.chunk.index));
     }
-    let next = indexes.next().filter(|_| groups.len() == places.len());
+
+    // A missing group ends the listing.
+    let next = if groups.len() == group_ids.len() { indexes.next() } else { None };
     Ok((groups, next.map(|index| index.chunk(0))))
 }
 
-/// Returns the recorded copies of the chunk at position `slot` of a group.
+/// Returns the recorded replicas of the chunk at position `slot` of a group.
 fn copies(
     view: &dyn StateReader,
     holders: &[NodeCopies],
     slot: u32,
     generations: &mut StoreGenerations,
 ) -> Result<Vec<CopyFacts>, StateError> {
-    let mut copies = Vec::new();
+    let mut replicas = Vec::new();
     for holder in holders.iter().filter(|holder| holder.recorded().has(slot)) {
-        let verified = generations.verified(view, holder)?;
-        let (is_bad, is_checked) = (holder.bad.has(slot), verified.is_some_and(|verified| verified.has(slot)));
-        copies.push(CopyFacts {
+        let verified_chunks = generations.verified(view, holder)?;
+        let is_on_current_store = verified_chunks.is_some();
+        let is_bad = holder.bad.has(slot);
+        let is_checked = verified_chunks.is_some_and(|verified_chunks| verified_chunks.has(slot));
+
+        let bad_state = if is_checked { BadCopy::Checked } else { BadCopy::Unchecked };
+        replicas.push(CopyFacts {
             node: holder.node,
-            counts: verified.is_some() && !is_bad,
+            counts: is_on_current_store && !is_bad,
             verified: is_checked && !is_bad,
-            bad: (verified.is_some() && is_bad).then_some(if is_checked {
-                BadCopy::Checked
-            } else {
-                BadCopy::Unchecked
-            }),
+            bad: if is_on_current_store && is_bad { Some(bad_state) } else { None },
         });
     }
-    Ok(copies)
+    Ok(replicas)
 }

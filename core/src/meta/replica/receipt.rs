@@ -1,9 +1,6 @@
-//! Records receipts: the results of repair orders, and reports of damaged copies.
+//! Records receipts: the results of repair orders, and reports of damaged replicas.
 //!
-//! One log entry adds the new copy and removes the lost copy that it replaces, so that the number of recorded copies
-//! never drops. A receipt is obsolete if the chunk was written again, or if the node with the new copy has restarted or was
-//! permitted to delete surplus copies.
-//! Obsolete receipts are counted and ignored.
+//! One log entry adds the new replica and removes the lost one that it replaces, so the number of recorded replicas never drops. A receipt is obsolete if the chunk was written again, or if the target node has since restarted or was allowed to delete surplus replicas. Obsolete receipts are counted and ignored.
 //!
 //! The newest [`RECEIPTS_KEPT_MAX`] changes are kept in the state. This module never deletes the data of chunks.
 
@@ -27,7 +24,7 @@ use serde::{Deserialize, Serialize};
 pub struct RecordReceipts {
     /// The storage node that executed the orders.
     pub reporter: NodeId,
-    /// The number of the process start (incarnation) of the node that executed the orders.
+    /// The incarnation of the node that executed the orders.
     pub incarnation: Incarnation,
     /// The results of the orders, at most [`REPORTS_PER_HEARTBEAT_MAX`](crate::limit::REPORTS_PER_HEARTBEAT_MAX).
     pub receipts: Vec<Receipt>,
@@ -39,9 +36,10 @@ pub fn record(tx: &mut Transaction<'_>, command: &RecordReceipts) -> Result<(), 
     if receipts.len() > REPORTS_PER_HEARTBEAT_MAX {
         return Err(Refusal::Malformed.into());
     }
+
     let source = tx.reporter(*reporter, *incarnation)?;
     for receipt in receipts {
-        if !take(tx, &source, receipt)? {
+        if !apply_receipt(tx, &source, receipt)? {
             tx.counters.receipts_passed_over += 1;
         }
     }
@@ -49,38 +47,47 @@ pub fn record(tx: &mut Transaction<'_>, command: &RecordReceipts) -> Result<(), 
 }
 
 /// Records the result of one repair order. Returns false if the result changes nothing.
-fn take(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Result<bool, MetadataError> {
-    let (number, index, slot) = (receipt.chunk.blob.number, receipt.chunk.index.group(), receipt.chunk.index.slot());
+fn apply_receipt(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Result<bool, MetadataError> {
+    let number = receipt.chunk.blob.number;
+    let index = receipt.chunk.index.group();
+    let slot = receipt.chunk.index.slot();
+
+    // Ignore the receipt if the chunk no longer exists, or was written again.
     let record = tx.get(BLOBS, number)?;
     let Some(record) = record.filter(|record| record.random == receipt.chunk.blob.random) else { return Ok(false) };
     let Some(mut group) = tx.get(GROUPS, (number, index))? else { return Ok(false) };
-    let is_known = group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
-    if !is_known {
+    let is_current_epoch = group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
+    if !is_current_epoch {
         return Ok(false);
     }
-    let known = group.clone();
-    if let Some(coding) = group.coding.filter(|_| receipt.outcome == OrderOutcome::Disagrees) {
-        // Abandon parity that is still being built, because either host may be wrong. Two hosts have agreed on coded parity, so
-        // there the reporter is wrong.
+
+    if receipt.outcome == OrderOutcome::Disagrees
+        && let Some(coding) = *group.coding
+    {
+        // Abandon parity that is still being built, because either host may be wrong. Completed parity stays: two hosts agreed on it, so the reporter must be wrong.
         tx.counters.coding.disagreements += 1;
         if coding.stage == CodingStage::Building && index.is_parity() {
             tx.set_coding((number, index), Coding { stage: CodingStage::Leaving, ..coding }, record.copies())?;
         }
         return Ok(true);
     }
+
+    let old_group = group.clone();
     let change = match (receipt.outcome, receipt.copy) {
         (OrderOutcome::Done { read_back }, _) if group.checksum(slot) != Some(read_back) => return Ok(false),
-        (OrderOutcome::Done { read_back }, Some(copy)) => {
-            let Some(replaced) = add_copy(tx, &mut group, receipt.chunk, &copy, record.copies())? else {
+        (OrderOutcome::Done { read_back }, Some(order)) => {
+            let Some(AddedReplica { replaced }) = add_replica(tx, &mut group, receipt.chunk, &order, record.copies())?
+            else {
                 return Ok(false);
             };
             group.verify(slot, placed(source), source.incarnation);
-            let CopyOrder { target, reason, .. } = copy;
+
+            let CopyOrder { target, reason, .. } = order;
             if index.is_parity() && reason != CopyReason::Found {
                 note_agreement(tx, &mut group, slot, source)?;
             }
-            let was_counted = reason == CopyReason::Found && holds(&known, slot, source);
-            (!was_counted).then_some(CopyChange::Made { target, replaced, reason, read_back })
+            let was_counted = reason == CopyReason::Found && holds(&old_group, slot, source);
+            if was_counted { None } else { Some(CopyChange::Made { target, replaced, reason, read_back }) }
         }
         (OrderOutcome::Done { .. }, None) => {
             group.verify(slot, placed(source), source.incarnation);
@@ -90,26 +97,44 @@ fn take(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Res
         (OrderOutcome::SourceDamaged, _) => uncount(tx, &mut group, source, receipt)?.then_some(CopyChange::Damaged),
         _ => return Ok(false),
     };
+
     // A repeated receipt changes nothing.
-    if group == known {
+    if group == old_group {
         return Ok(false);
     }
+
     tx.put_group(number, index, &group, record.copies())?;
-    if let Some(coding) = group.coding.filter(|_| group.coding != known.coding) {
+    if group.coding != old_group.coding
+        && let Some(coding) = *group.coding
+    {
         tx.set_coding((number, index), coding, record.copies())?;
     }
     if let Some(change) = change {
-        let is_found = matches!(change, CopyChange::Made { reason: CopyReason::Found, .. });
-        tx.counters.copies_made += u64::from(matches!(change, CopyChange::Made { .. }) && !is_found);
-        tx.counters.losses += u64::from(matches!(change, CopyChange::Missing | CopyChange::Damaged));
-        let (chunk, epoch, source, at) = (receipt.chunk, receipt.epoch, source.node, tx.counters.time);
-        RECEIPTS.push_within(&mut tx.state, &ReceiptRecord { at, chunk, epoch, source, change }, RECEIPTS_KEPT_MAX)?;
+        record_change(tx, source.node, receipt, change)?;
     }
     Ok(true)
 }
 
-/// Notes that a node has sent a parity chunk with the recorded checksum. Until another host than that of the encoder has done so, the leader
-/// orders the chunk to be computed, never copied.
+/// Counts a change to a chunk's replicas, and appends it to the queue of receipts.
+fn record_change(
+    tx: &mut Transaction<'_>,
+    source: NodeId,
+    receipt: &Receipt,
+    change: CopyChange,
+) -> Result<(), StateError> {
+    match change {
+        CopyChange::Made { reason: CopyReason::Found, .. } => {}
+        CopyChange::Made { .. } => tx.counters.copies_made += 1,
+        CopyChange::Missing | CopyChange::Damaged => tx.counters.losses += 1,
+    }
+
+    let record = ReceiptRecord { at: tx.counters.time, chunk: receipt.chunk, epoch: receipt.epoch, source, change };
+    RECEIPTS.push_within(&mut tx.state, &record, RECEIPTS_KEPT_MAX)
+}
+
+/// Marks a parity chunk as agreed if `sender` is on a different host than the encoder.
+///
+/// The sender produced the chunk with the recorded checksum. Until a second host has done that, the leader always has the chunk recomputed rather than copied.
 fn note_agreement(
     tx: &Transaction<'_>,
     parity: &mut GroupRecord,
@@ -125,7 +150,9 @@ fn note_agreement(
     Ok(())
 }
 
-/// Returns how many shards of the stripe of a coded chunk have a disk of their own. Without the copy on `without`, if that is given.
+/// Returns how many shards of a chunk's stripe have a disk of their own, or zero if it is not coded.
+///
+/// Ignores the chunk's replica on the node `without`.
 fn spread_shards(
     tx: &Transaction<'_>,
     group: &GroupRecord,
@@ -133,57 +160,66 @@ fn spread_shards(
     without: Option<NodeId>,
 ) -> Result<usize, MetadataError> {
     let Some(coding) = group.coding.filter(|coding| coding.stage == CodingStage::Coded) else { return Ok(0) };
-    let (place, mut generations) = ((chunk.blob.number, chunk.index), StoreGenerations::default());
-    let stripe = RecordedStripe::read(&tx.state, &mut generations, place, (group, coding.shape))?;
+
+    let mut generations = StoreGenerations::default();
+    let stripe =
+        RecordedStripe::read(&tx.state, &mut generations, chunk.blob.number, chunk.index, group, coding.shape)?;
     let holders = stripe.holders(|shard, node, _| (shard, Some(node)) != (chunk.index, without));
     Ok(generations.spread_limit(&tx.state)?.assign(&holders).iter().flatten().count())
 }
 
-/// Adds the new copy, and removes the record of the copy that it replaces.
+/// The result of [`add_replica`].
+struct AddedReplica {
+    /// The node whose replica was removed in exchange, if any.
+    replaced: Option<NodeId>,
+}
+
+/// Records a new replica, and removes the one that it replaces if that is safe.
 ///
-/// Returns `None` and changes nothing if the node with the new copy has restarted since the order, or may have deleted the
-/// copy. Otherwise returns the node whose copy was removed, if any.
-fn add_copy(
+/// Returns `None` and changes nothing if the target node has restarted since the order, or may have deleted the replica.
+fn add_replica(
     tx: &Transaction<'_>,
     group: &mut GroupRecord,
     chunk: ChunkId,
-    copy: &CopyOrder,
+    order: &CopyOrder,
     replication: u8,
-) -> Result<Option<Option<NodeId>>, MetadataError> {
-    let is_current = |node: &NodeRecord| (node.incarnation, node.drops) == (copy.incarnation, copy.drops);
-    let target = tx.node(copy.target)?.filter(is_current);
-    let Some(target) = target else { return Ok(None) };
+) -> Result<Option<AddedReplica>, MetadataError> {
+    let is_current = |node: &NodeRecord| (node.incarnation, node.drops) == (order.incarnation, order.drops);
+    let Some(target) = tx.node(order.target)?.filter(is_current) else { return Ok(None) };
+
     let slot = chunk.index.slot();
-    let (before, shards_before) = (counted(tx, group, slot)?, spread_shards(tx, group, chunk, None)?);
+    let replicas_before = count_replicas(tx, group, slot)?;
+    let shards_before = spread_shards(tx, group, chunk, None)?;
     let replication = group.coding.map_or(replication, |coding| coding.copies(chunk.index.group(), replication));
+
     if group.coding.is_some() {
-        // A shard can be rebuilt on the disk that has its bad copy.
+        // Forget the bad replica first, because a shard can be rebuilt on the same disk.
         group.forget_bad(slot);
     }
-    // The new copy counts as verified only when its own node reports this.
+    // The new replica counts as verified only when its own node reports that.
     group.add_holders(slot, &[placed(&target)]);
-    // A node that has begun to drain since the order may be switched off already.
-    let Some(replaced) = copy.replaces.filter(|replaced| *replaced != copy.target && target.mode.stays()) else {
-        return Ok(Some(None));
+
+    // Keep the old replica if the target has started to drain since the order, because the target may already be switched off.
+    let replaced = match order.replaces {
+        Some(node) if node != order.target && target.mode.stays() => node,
+        _ => return Ok(Some(AddedReplica { replaced: None })),
     };
-    // A replaced copy that still counts is removed only if enough others remain. If the order assumed that the copy was
-    // lost with its store, the copy stays: the node has made a new one since.
-    let after = counted(tx, group, slot)?;
-    let lives = tx.node(replaced)?;
-    let counts = group.holders().iter().any(|holder| {
-        holder.node == replaced
-            && holder.held.has(slot)
-            && lives.as_ref().is_some_and(|node| holder.is_on(placed(node)))
-    });
-    let is_left_over = copy.reason != CopyReason::StoreLost && (after > before || after > u32::from(replication));
-    // Keep the replaced copy if the stripe's spread would suffer: the new copy may be next to another shard of the stripe.
-    let may_go = !counts || is_left_over && spread_shards(tx, group, chunk, Some(replaced))? >= shards_before;
-    let is_gone = may_go && group.remove_copy(slot, replaced);
-    Ok(Some(is_gone.then_some(replaced)))
+
+    // An old replica that still counts is removed only if enough others remain. If the order assumed that it was lost with its store, it stays: the node has received a new replica since.
+    let replicas_after = count_replicas(tx, group, slot)?;
+    let still_counts = tx.node(replaced)?.is_some_and(|node| holds(group, slot, &node));
+    let has_enough_others = replicas_after > replicas_before || replicas_after > u32::from(replication);
+    let is_surplus = order.reason != CopyReason::StoreLost && has_enough_others;
+
+    // It also stays if the stripe's spread would suffer: the new replica may be next to another shard.
+    let may_remove = !still_counts || (is_surplus && spread_shards(tx, group, chunk, Some(replaced))? >= shards_before);
+    let is_removed = may_remove && group.remove_copy(slot, replaced);
+    Ok(Some(AddedReplica { replaced: is_removed.then_some(replaced) }))
 }
 
-/// Removes the record of a node's missing or damaged copy, or marks it as bad if it is the last copy of the chunk. Returns
-/// true if the copy counted until now.
+/// Forgets a missing or damaged replica, or marks it as bad if it is the chunk's last one.
+///
+/// Returns true if the replica counted until now.
 fn uncount(
     tx: &Transaction<'_>,
     group: &mut GroupRecord,
@@ -191,56 +227,65 @@ fn uncount(
     receipt: &Receipt,
 ) -> Result<bool, MetadataError> {
     let slot = receipt.chunk.index.slot();
-    let has_counted = holds(group, slot, source);
-    if has_counted && counted(tx, group, slot)? > 1 {
+    let was_counted = holds(group, slot, source);
+    if was_counted && count_replicas(tx, group, slot)? > 1 {
         return Ok(group.remove_copy(slot, source.node));
     }
-    // A report without an order can be outdated, so repair has the copy checked again.
-    group.mark_bad(slot, placed(source), (receipt.mark != OrderMark::NONE).then_some(source.incarnation));
-    Ok(has_counted)
+
+    // A report without an order can be outdated. Leave the replica unchecked then, so that repair checks it again.
+    let checked_in = if receipt.mark == OrderMark::NONE { None } else { Some(source.incarnation) };
+    group.mark_bad(slot, placed(source), checked_in);
+    Ok(was_counted)
 }
 
-/// Returns true if the node's copy of a chunk is recorded.
+/// Returns true if the chunk has a recorded replica in the node's current store.
 fn holds(group: &GroupRecord, slot: u32, node: &NodeRecord) -> bool {
     group.holders().iter().any(|holder| holder.is_on(placed(node)) && holder.held.has(slot))
 }
 
-/// Returns the number of copies of a chunk whose nodes still have the same store (data directory).
-fn counted(tx: &Transaction<'_>, group: &GroupRecord, slot: u32) -> Result<u32, MetadataError> {
+/// Counts a chunk's replicas, except those in stores (data directories) that were replaced.
+fn count_replicas(tx: &Transaction<'_>, group: &GroupRecord, slot: u32) -> Result<u32, MetadataError> {
     let mut count = 0;
     for holder in group.holders().iter().filter(|holder| holder.held.has(slot)) {
-        count += u32::from(tx.node(holder.node)?.is_some_and(|node| holder.is_on(placed(&node))));
+        if tx.node(holder.node)?.is_some_and(|node| holder.is_on(placed(&node))) {
+            count += 1;
+        }
     }
     Ok(count)
 }
 
+/// Returns the node's id with its current store generation.
 fn placed(node: &NodeRecord) -> PlacedNode {
     PlacedNode { node: node.node, generation: node.generation }
 }
 
-/// Returns the receipts (results of repair orders) with higher numbers than `after`, oldest first: at most `limit`, and
-/// at most [`REPAIR_PAGE_MAX`].
+/// Returns the receipts whose numbers are higher than `after`, oldest first.
+///
+/// `limit` is capped at [`REPAIR_PAGE_MAX`].
 pub fn receipts(
     view: &dyn StateReader,
     after: Option<u64>,
     limit: usize,
 ) -> Result<Vec<(u64, ReceiptRecord)>, StateError> {
-    RECEIPTS.rows(view, after.map_or(0, |after| after.saturating_add(1))..u64::MAX, limit.min(REPAIR_PAGE_MAX))
+    let first = after.map_or(0, |after| after.saturating_add(1));
+    RECEIPTS.rows(view, first..u64::MAX, limit.min(REPAIR_PAGE_MAX))
 }
 
-/// Searches [`REPAIR_PAGE_MAX`] receipts.
+/// Returns the matches among the [`REPAIR_PAGE_MAX`] receipts before the cursor, newest first.
 pub fn find_receipts(view: &dyn StateReader, request: &FindReceipts) -> Result<FoundReceipts, StateError> {
     let QueueBounds { first: oldest, next } = RECEIPTS.bounds(view)?;
     let end = next.min(request.before);
     let first = end.saturating_sub(REPAIR_PAGE_MAX as u64);
-    let fits = |receipt: &ReceiptRecord| match (request.filter, &receipt.change) {
+
+    let matches_filter = |receipt: &ReceiptRecord| match (request.filter, &receipt.change) {
         (ReceiptFilter::Chunk(number, index), _) => (receipt.chunk.blob.number, receipt.chunk.index) == (number, index),
         (ReceiptFilter::Node(node), CopyChange::Made { target, replaced, .. }) => {
             [receipt.source, *target].contains(&node) || *replaced == Some(node)
         }
         (ReceiptFilter::Node(node), _) => receipt.source == node,
     };
+
     let page = RECEIPTS.rows(view, first..end, REPAIR_PAGE_MAX)?.into_iter().rev();
-    let receipts = page.map(|(_, receipt)| receipt).filter(fits).collect();
+    let receipts = page.map(|(_, receipt)| receipt).filter(matches_filter).collect();
     Ok(FoundReceipts { receipts, before: (first > oldest).then_some(first) })
 }

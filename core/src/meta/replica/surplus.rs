@@ -1,14 +1,10 @@
-//! Lets storage nodes delete copies of chunks that have enough others.
+//! Lets storage nodes delete surplus replicas.
 //!
-//! A surplus copy arises when a copy moves, a file needs fewer copies, or a node returns after its copies were replaced.
-//! The node asks before it deletes such a
-//! copy. The log entry that permits this first removes the copy from the records, and only if enough other copies were
-//! read back by nodes that are alive, in enough failure domains. So there is no moment at which a recorded copy is being deleted.
+//! A replica becomes surplus when it is moved, when a file needs fewer replicas, or when a node returns after its replicas were replaced. The node asks for permission before deleting it. The log entry that grants permission also removes the replica from the records, so a recorded replica is never deleted. Permission requires enough other verified replicas on live nodes, in enough failure domains.
 //!
-//! A shard of a stripe needs no other copies, but all shards must keep a disk of their own. See [`is_surplus`].
+//! A shard of a stripe needs no other replicas, but every shard must keep a disk of its own. See [`is_surplus`].
 //!
-//! Late messages must not count the deleted copy again. Two marks prevent this: [`GroupRecord::drop_copy`] closes the group
-//! to reports of uploads, and [`NodeRecord::drops`](crate::meta::NodeRecord::drops) makes receipts of earlier orders obsolete.
+//! Late messages must not add the deleted replica again. [`GroupRecord::drop_copy`] closes the group to upload reports, and [`NodeRecord::drops`](crate::meta::NodeRecord::drops) makes the receipts of earlier orders obsolete.
 
 use super::coding::RecordedStripe;
 use crate::erasure::CodingStage;
@@ -25,96 +21,113 @@ use crate::wire::membership::DroppedCopies;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Removes surplus copies on a storage node from the records. Returns those that the node must delete now.
+/// Removes a storage node's surplus replicas from the records.
+///
+/// The result lists the replicas that the node must now delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UncountCopies {
-    /// The storage node that asks to delete the copies.
+    /// The storage node that asks to delete the replicas.
     pub node: NodeId,
-    /// The number of the process start (incarnation) of this node.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
     /// The chunks, at most [`DROPPED_COPIES_MAX`](crate::limit::DROPPED_COPIES_MAX).
     pub records: Vec<InventoryRecord>,
-    /// The storage nodes that are alive according to the leader. Only their copies justify that others are deleted.
+    /// The storage nodes that the leader considers alive. Only their replicas can justify a deletion.
     pub alive: BTreeSet<NodeId>,
 }
 
-/// Like [`UncountCopies`], while six hosts have room. The shards of a stripe must then be on six hosts.
+/// Like [`UncountCopies`], but requires the shards of a stripe to be on six different hosts.
+///
+/// The leader uses it while at least six hosts have free space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UncountSpreadCopies(pub UncountCopies);
 
-/// The conditions that the other copies must meet before a copy may be deleted.
+/// The conditions that a chunk's other replicas must meet before one may be deleted.
 #[derive(Clone, Copy, Debug)]
 pub struct OtherCopies<'a> {
-    /// Only the copies on these nodes count.
+    /// Only the replicas on these nodes count.
     pub alive: &'a BTreeSet<NodeId>,
     /// True if each shard of a stripe needs a host of its own.
     pub is_one_per_host: bool,
 }
 
 impl OtherCopies<'_> {
-    /// The copies on these nodes, in a cluster that has fewer than six hosts with room.
+    /// Counts the replicas on the `alive` nodes, and allows the shards of a stripe to share a host.
     #[must_use]
     pub fn on(alive: &BTreeSet<NodeId>) -> OtherCopies<'_> {
         OtherCopies { alive, is_one_per_host: false }
     }
 }
 
-/// Returns true if a chunk does not need its copy on `node`. Only copies count that were read back since the start of their nodes.
+/// Returns true if a chunk does not need its replica on `node`.
 ///
-/// - Without parity, and in the stage `Leaving`, the chunk needs `replication` other copies in enough failure domains. A parity chunk needs
-///   that many copies of each data chunk of its stripe.
-/// - While the parity is built, nothing is surplus.
-/// - When it is coded, each shard of its stripe needs a disk of its own, within the [`SpreadLimit`](crate::erasure::SpreadLimit).
+/// Only replicas that their nodes have verified since they started count.
+///
+/// - Without parity, and in the stage `Leaving`, the chunk needs `replication` other replicas in enough
+///   failure domains. A parity chunk needs that many replicas of each data chunk in its stripe.
+/// - In the stage `Building`, nothing is surplus.
+/// - In the stage `Coded`, each shard of the stripe needs a disk of its own, within the
+///   [`SpreadLimit`](crate::erasure::SpreadLimit).
 pub fn is_surplus(
     view: &dyn StateReader,
     generations: &mut StoreGenerations,
-    (chunk, group, replication): (ChunkId, &GroupRecord, u8),
+    chunk: ChunkId,
+    group: &GroupRecord,
+    replication: u8,
     node: NodeId,
     OtherCopies { alive, is_one_per_host }: OtherCopies<'_>,
 ) -> Result<bool, StateError> {
-    let (place, slot) = ((chunk.blob.number, chunk.index), chunk.index.slot());
+    let blob = chunk.blob.number;
+    let slot = chunk.index.slot();
+
     match group.coding.map(|coding| (coding.stage, coding.shape)) {
         Some((CodingStage::Building, _)) => return Ok(false),
         Some((CodingStage::Coded, shape)) => {
-            let stripe = RecordedStripe::read(view, generations, place, (group, shape))?;
+            let stripe = RecordedStripe::read(view, generations, blob, chunk.index, group, shape)?;
             let stays = |shard, holder, is_verified| {
                 is_verified && alive.contains(&holder) && (shard, holder) != (chunk.index, node)
             };
             let limit = generations.spread_limit(view)?;
-            return Ok(if is_one_per_host { limit.one_per_host() } else { limit }.is_met(&stripe.holders(stays)));
+            let limit = if is_one_per_host { limit.one_per_host() } else { limit };
+            return Ok(limit.is_met(&stripe.holders(stays)));
         }
         Some((CodingStage::Leaving, shape)) if chunk.index.group().is_parity() => {
-            return Ok(RecordedStripe::read(view, generations, place, (group, shape))?.has_copies(replication, alive));
+            let stripe = RecordedStripe::read(view, generations, blob, chunk.index, group, shape)?;
+            return Ok(stripe.has_copies(replication, alive));
         }
         Some((CodingStage::Leaving, _)) | None => {}
     }
-    let mut others = Vec::new();
+
+    let mut other_holders = Vec::new();
     for holder in group.holders().iter().filter(|holder| holder.node != node && holder.held.has(slot)) {
-        if generations
-            .verified(view, holder)?
-            .is_some_and(|verified| verified.has(slot) && alive.contains(&holder.node))
-        {
-            others.push(holder.node);
+        let is_verified = generations.verified(view, holder)?.is_some_and(|chunks| chunks.has(slot));
+        if is_verified && alive.contains(&holder.node) {
+            other_holders.push(holder.node);
         }
     }
-    if others.len() < usize::from(replication) {
+    if other_holders.len() < usize::from(replication) {
         return Ok(false);
     }
-    let copies = [node].into_iter().chain(others).map(|node| generations.domains(view, node));
-    let copies = copies.collect::<Result<Vec<_>, _>>()?;
-    Ok(keeps_spread(replication, &copies, &copies[1..]))
+
+    // Compare the spread over failure domains with and without `node`, which comes first.
+    let mut domains = vec![generations.domains(view, node)?];
+    for holder in other_holders {
+        domains.push(generations.domains(view, holder)?);
+    }
+    Ok(keeps_spread(replication, &domains, &domains[1..]))
 }
 
-/// Removes surplus copies on a storage node from the records, so that the node can delete them.
+/// Removes a storage node's surplus replicas from the records, so that the node can delete them.
 pub fn uncount(tx: &mut Transaction<'_>, command: &UncountCopies) -> Result<DroppedCopies, MetadataError> {
     drop_copies(tx, command, false)
 }
 
-/// Like [`uncount`], with one shard of a stripe on each host.
+/// Like [`uncount`], but requires each shard of a stripe to be on its own host.
 pub fn uncount_spread(tx: &mut Transaction<'_>, command: &UncountSpreadCopies) -> Result<DroppedCopies, MetadataError> {
     drop_copies(tx, &command.0, true)
 }
 
+/// Removes each listed replica that is surplus, and returns their positions in the list.
 fn drop_copies(
     tx: &mut Transaction<'_>,
     UncountCopies { node, incarnation, records, alive }: &UncountCopies,
@@ -123,14 +136,17 @@ fn drop_copies(
     if records.len() > DROPPED_COPIES_MAX {
         return Err(Refusal::Malformed.into());
     }
+
     let mut owner = tx.reporter(*node, *incarnation)?;
     let mut generations = StoreGenerations::default();
     let mut dropped = Vec::new();
-    for (place, record) in (0..).zip(records) {
+    for (position, record) in (0..).zip(records) {
         if drop_copy(tx, &mut generations, record, *node, OtherCopies { alive, is_one_per_host })? {
-            dropped.push(place);
+            dropped.push(position);
         }
     }
+
+    // Invalidate the receipts of earlier orders, which could add the deleted replicas again.
     if !dropped.is_empty() {
         owner.drops += 1;
         tx.put(NODES, *node, &owner);
@@ -138,7 +154,7 @@ fn drop_copies(
     Ok(DroppedCopies { dropped, drops: owner.drops })
 }
 
-/// Removes a copy from the records if there are enough others. Returns false if the node must keep it.
+/// Removes a replica from the records if it is surplus. Returns false if the node must keep it.
 fn drop_copy(
     tx: &mut Transaction<'_>,
     generations: &mut StoreGenerations,
@@ -146,19 +162,25 @@ fn drop_copy(
     node: NodeId,
     others: OtherCopies<'_>,
 ) -> Result<bool, MetadataError> {
-    let (blob, index, slot) = (record.chunk.blob, record.chunk.index.group(), record.chunk.index.slot());
-    let stored = tx.get(BLOBS, blob.number)?;
-    let Some(stored) = stored.filter(|stored| stored.random == blob.random && stored.length().is_some()) else {
+    let blob = record.chunk.blob;
+    let index = record.chunk.index.group();
+    let slot = record.chunk.index.slot();
+
+    // The chunk must belong to a committed blob, and have the recorded epoch.
+    let Some(blob_record) = tx.get(BLOBS, blob.number)? else { return Ok(false) };
+    if blob_record.random != blob.random || blob_record.length().is_none() {
         return Ok(false);
-    };
+    }
     let Some(mut group) = tx.get(GROUPS, (blob.number, index))? else { return Ok(false) };
     if group.placement_of(slot).is_none_or(|placement| placement.epoch != record.epoch) {
         return Ok(false);
     }
-    if !is_surplus(&tx.state, generations, (record.chunk, &group, stored.copies()), node, others)? {
+
+    if !is_surplus(&tx.state, generations, record.chunk, &group, blob_record.copies(), node, others)? {
         return Ok(false);
     }
+
     group.drop_copy(slot, node);
-    tx.put_group(blob.number, index, &group, stored.copies())?;
+    tx.put_group(blob.number, index, &group, blob_record.copies())?;
     Ok(true)
 }

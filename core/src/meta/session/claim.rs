@@ -1,7 +1,6 @@
-//! Grants locks, and finds what is locked.
+//! Grants, releases and lists claims on files.
 //!
-//! A claim is *lost* when its user no longer has the rights for it. Others can then lock the file, and it can be freed. The client
-//! does not know that, so its session can neither lock nor change the file until it has released it.
+//! A claim is *lost* when its user loses the rights for it. Other sessions can then lock the file, and the file can be freed. The client is not notified, so its session can neither lock nor change the file until it releases the claim.
 
 use super::{expired, lifetime};
 use crate::id::{InodeId, SessionId};
@@ -16,68 +15,97 @@ use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{ClaimInfo, ClaimOutcome, FindConflict, FindUnlinked, ListClaims};
 
-/// The size of an encoded lock in bytes, at most.
+/// The maximum size of an encoded lock, in bytes.
 const LOCK_BYTES_MAX: usize = 32;
 
-/// Executes a request, unless it or a later one of its slot was executed before. A conflict uses up its number too. Otherwise a
-/// duplicate could take the lock after the client has given up.
+/// Sets or releases a session's claim on a file.
+///
+/// A request changes nothing if it, or a later request in the same slot, has already run. A conflicting request also uses up its number. Otherwise a duplicate could take the lock after the client has stopped waiting.
 pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome, MetadataError> {
     let SetClaim { session, inode, number, ref locks } = *request;
     let mut record = lifetime::of_user(&tx.state, session, &tx.request.user)?;
-    let mut claims = tx.get(CLAIMS, inode)?.unwrap_or_default();
+    let claims = tx.get(CLAIMS, inode)?.unwrap_or_default();
     let file = inodes::usable(&tx.state, Some(tx.counters.time), inode)?;
     if locks.is_some() && file.as_ref().is_some_and(|file| file.directory().is_some()) {
         return Err(Refusal::NotRegularFile.into());
     }
-    let mut is_granted = claims.0.get(&session) == locks.as_ref();
-    if number > record.slots[SetClaim::slot(inode)] {
-        record.slots[SetClaim::slot(inode)] = number;
-        let held = claims.0.remove(&session);
-        let is_lost = held.is_none() && LOST_CLAIMS.contains(&tx.state, (session, inode))?;
-        if is_lost && locks.as_ref().is_some_and(|locks| !locks.is_empty()) {
-            return Err(Refusal::LockLost.into());
-        }
-        let (before, after) = (held.as_deref().map_or(is_lost.into(), count), locks.as_deref().map_or(0, count));
-        if after > before {
-            check_space(tx, &claims, after)?;
-        }
-        is_granted = locks.as_ref().map_or(Ok(true), |locks| can_add(&claims, locks))?;
-        if is_granted {
-            recount(tx, &mut record, before, after)?;
-            if locks
-                .iter()
-                .flatten()
-                .any(|lock| !held.iter().flatten().any(|held| held.covers(lock) && held.process == lock.process))
-            {
-                expired::handle_lock(tx, inode)?;
-            }
-            is_lost.then(|| tx.delete(LOST_CLAIMS, (session, inode)));
-            match locks {
-                Some(locks) => {
-                    claims.0.insert(session, locks.clone());
-                    tx.put(CLAIMS, inode, &claims);
-                    tx.put(CLAIMED_BY, (session, inode), &());
-                }
-                None if held.is_some() => hold::release(tx, session, inode)?,
-                None => {}
-            }
-        }
+
+    let slot = SetClaim::slot(inode);
+    let is_granted = if number > record.slots[slot] {
+        record.slots[slot] = number;
+        let is_granted = replace_claim(tx, request, &mut record, claims)?;
         tx.put(SESSIONS, session, &record);
+        is_granted
+    } else {
+        // A duplicate succeeds if the session already has exactly the requested claim.
+        claims.0.get(&session) == locks.as_ref()
+    };
+    if !is_granted {
+        return Ok(ClaimOutcome::Conflict);
     }
-    match file.filter(|_| locks.is_some()) {
-        _ if !is_granted => Ok(ClaimOutcome::Conflict),
-        Some(file) => {
+
+    match file {
+        Some(file) if locks.is_some() => {
             let name = description::name_of(&tx.state, inode, &file)?;
             Ok(ClaimOutcome::Granted(Some(Box::new(description::file(inode, name, file)?))))
         }
-        None => Ok(ClaimOutcome::Granted(None)),
+        _ => Ok(ClaimOutcome::Granted(None)),
     }
 }
 
-/// Gives a session that is being resumed one of its claims back.
+/// Replaces the session's entry in a file's `claims`. Returns false if the new locks conflict.
+fn replace_claim(
+    tx: &mut Transaction<'_>,
+    request: &SetClaim,
+    record: &mut SessionRecord,
+    mut claims: FileClaims,
+) -> Result<bool, MetadataError> {
+    let SetClaim { session, inode, ref locks, .. } = *request;
+    let old_locks = claims.0.remove(&session);
+    let is_lost = old_locks.is_none() && LOST_CLAIMS.contains(&tx.state, (session, inode))?;
+    if is_lost && locks.as_ref().is_some_and(|locks| !locks.is_empty()) {
+        return Err(Refusal::LockLost.into());
+    }
+
+    // A lost claim counts as one lock until the session releases it.
+    let old_count = old_locks.as_deref().map_or(usize::from(is_lost), count);
+    let new_count = locks.as_deref().map_or(0, count);
+    if new_count > old_count {
+        check_space(tx, &claims, new_count)?;
+    }
+    if let Some(locks) = locks
+        && !can_add(&claims, locks)?
+    {
+        return Ok(false);
+    }
+    recount(tx, record, old_count, new_count)?;
+
+    let was_held = |lock: &Lock| old_locks.iter().flatten().any(|old| old.covers(lock) && old.process == lock.process);
+    let takes_new_lock = locks.iter().flatten().any(|lock| !was_held(lock));
+    if takes_new_lock {
+        expired::handle_lock(tx, inode)?;
+    }
+
+    if is_lost {
+        tx.delete(LOST_CLAIMS, (session, inode));
+    }
+    match locks {
+        Some(locks) => {
+            claims.0.insert(session, locks.clone());
+            tx.put(CLAIMS, inode, &claims);
+            tx.put(CLAIMED_BY, (session, inode), &());
+        }
+        None if old_locks.is_some() => hold::release(tx, session, inode)?,
+        None => {}
+    }
+    Ok(true)
+}
+
+/// Restores one claim of a session that is being resumed.
 pub(super) fn restore(
     tx: &mut Transaction<'_>,
-    (session, record): (SessionId, &mut SessionRecord),
+    session: SessionId,
+    record: &mut SessionRecord,
     inode: InodeId,
     locks: Vec<Lock>,
 ) -> Result<(), MetadataError> {
@@ -86,6 +114,7 @@ pub(super) fn restore(
     if !can_add(&claims, &locks)? {
         return Err(Refusal::SessionEnded.into());
     }
+
     recount(tx, record, 0, count(&locks))?;
     claims.0.insert(session, locks);
     tx.put(CLAIMS, inode, &claims);
@@ -93,44 +122,53 @@ pub(super) fn restore(
     Ok(())
 }
 
-/// Returns what a claim counts against the limits. Holding a file counts as one lock.
+/// Returns how many locks a claim counts as. A claim without locks counts as one.
 fn count(locks: &[Lock]) -> usize {
     locks.len().max(1)
 }
 
-/// Fails unless the caller can have a claim of `wanted` locks on a file beside those of other sessions.
-fn check_space(tx: &Transaction<'_>, others: &FileClaims, wanted: usize) -> Result<(), MetadataError> {
-    let all = wanted + others.0.values().map(|locks| count(locks)).sum::<usize>();
-    // One user must not take the locks of all others.
-    let mut kept_free = 0;
-    if !tx.request.is_privileged && 2 * all > FILE_LOCKS_MAX {
-        kept_free = wanted;
-        for (session, locks) in &others.0 {
-            kept_free += if SESSIONS.referred(&tx.state, *session)?.user == tx.request.user { count(locks) } else { 0 };
+/// Fails if a claim of `new_count` locks would exceed the file's lock limit.
+fn check_space(tx: &Transaction<'_>, other_claims: &FileClaims, new_count: usize) -> Result<(), MetadataError> {
+    let total = new_count + other_claims.0.values().map(|locks| count(locks)).sum::<usize>();
+
+    // A user must leave as many locks free as it holds, so that it cannot use up the limit alone.
+    let mut reserve = 0;
+    if !tx.request.is_privileged && 2 * total > FILE_LOCKS_MAX {
+        reserve = new_count;
+        for (session, locks) in &other_claims.0 {
+            if SESSIONS.referred(&tx.state, *session)?.user == tx.request.user {
+                reserve += count(locks);
+            }
         }
     }
-    if all + kept_free <= FILE_LOCKS_MAX { Ok(()) } else { Err(Refusal::TooManyLocks.into()) }
+
+    if total + reserve <= FILE_LOCKS_MAX { Ok(()) } else { Err(Refusal::TooManyLocks.into()) }
 }
 
-/// Counts a claim of `after` locks instead of one of `before`, for a session and its user. Zero stands for no claim.
+/// Updates the lock totals of a session and its user when a claim changes, and checks the limits.
+///
+/// A count of zero means that there is no claim.
 fn recount(
     tx: &mut Transaction<'_>,
     record: &mut SessionRecord,
-    before: usize,
-    after: usize,
+    old_count: usize,
+    new_count: usize,
 ) -> Result<(), MetadataError> {
-    let difference = after as i64 - before as i64;
-    record.files = record.files + u32::from(after > 0) - u32::from(before > 0);
+    let difference = new_count as i64 - old_count as i64;
+    record.files = record.files + u32::from(new_count > 0) - u32::from(old_count > 0);
     record.locks = record.locks.saturating_add_signed(difference);
     allotment::add(tx, &record.user, Resource::Locks, difference)?;
-    let is_limited = after > before && !record.is_privileged;
-    if record.files > CLAIMED_FILES_MAX || is_limited && allotment::of_caller(tx, Resource::Locks)? > USER_LOCKS_MAX {
+
+    let user_limit_applies = new_count > old_count && !record.is_privileged;
+    if record.files > CLAIMED_FILES_MAX
+        || (user_limit_applies && allotment::of_caller(tx, Resource::Locks)? > USER_LOCKS_MAX)
+    {
         return Err(Refusal::TooManyLocks.into());
     }
     Ok(())
 }
 
-/// Takes a claim with these locks from its session.
+/// Revokes a session's claim on a file, and records it as lost. `locks` are the claim's locks.
 pub fn take_away(
     tx: &mut Transaction<'_>,
     session: SessionId,
@@ -140,11 +178,12 @@ pub fn take_away(
     let mut record = SESSIONS.referred(&tx.state, session)?;
     recount(tx, &mut record, count(locks), count(&[]))?;
     tx.put(SESSIONS, session, &record);
+
     tx.put(LOST_CLAIMS, (session, inode), &());
     Ok(hold::release(tx, session, inode)?)
 }
 
-/// Fails with [`Refusal::LockLost`] if a change of a file depends on a session that has lost its claim there.
+/// Fails with [`Refusal::LockLost`] if the request's session has lost its claim on the file.
 pub fn check_not_lost(tx: &Transaction<'_>, inode: InodeId) -> Result<(), MetadataError> {
     match tx.request.session {
         Some(session) if LOST_CLAIMS.contains(&tx.state, (session, inode))? => Err(Refusal::LockLost.into()),
@@ -153,15 +192,15 @@ pub fn check_not_lost(tx: &Transaction<'_>, inode: InodeId) -> Result<(), Metada
 }
 
 /// Returns false if one of the locks conflicts with the claims of other sessions.
-fn can_add(others: &FileClaims, locks: &[Lock]) -> Result<bool, Refusal> {
+fn can_add(other_claims: &FileClaims, locks: &[Lock]) -> Result<bool, Refusal> {
     if locks.iter().any(|lock| lock.range.is_empty() || lock.range.end > Lock::WHOLE_FILE.end) {
         Err(Refusal::Malformed)
     } else {
-        Ok(locks.iter().all(|lock| others.conflict(None, lock).is_none()))
+        Ok(locks.iter().all(|lock| other_claims.conflict(None, lock).is_none()))
     }
 }
 
-/// Returns a lock of another session that prevents the requested one.
+/// Returns another session's lock that conflicts with the requested one.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -169,7 +208,7 @@ pub fn find_conflict(view: &dyn StateReader, request: &FindConflict) -> Result<O
     Ok(CLAIMS.get(view, request.inode)?.and_then(|claims| claims.conflict(request.session, &request.lock).cloned()))
 }
 
-/// Returns those of the files that have no name, and can still be read.
+/// Returns the requested files that have no name but are still readable.
 ///
 /// # Errors
 /// [`Refusal::TooLarge`] if the request has too many files.
@@ -177,9 +216,12 @@ pub fn find_unlinked(view: &dyn StateReader, request: &FindUnlinked) -> Result<V
     if request.inodes.len() > CHECKED_INODES_MAX {
         return Err(Refusal::TooLarge.into());
     }
+
     let mut unlinked = Vec::new();
     for &inode in &request.inodes {
-        unlinked.extend(inodes::usable(view, None, inode)?.filter(|file| file.links() == 0).map(|_| inode));
+        if inodes::usable(view, None, inode)?.is_some_and(|file| file.links() == 0) {
+            unlinked.push(inode);
+        }
     }
     Ok(unlinked)
 }
@@ -189,16 +231,20 @@ pub fn find_unlinked(view: &dyn StateReader, request: &FindUnlinked) -> Result<V
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn list_claims(view: &dyn StateReader, request: &ListClaims) -> Result<Vec<ClaimInfo>, StateError> {
-    let (session, mut page, mut room) = (request.session, Vec::new(), PageBudget::new(u32::MAX));
+    let session = request.session;
+    let mut page = Vec::new();
+    let mut budget = PageBudget::new(u32::MAX);
     let files = CLAIMED_BY.range((session, InodeId(0))..=(session, InodeId(u64::MAX)));
     let mut files = files.after_key(request.after.map(|after| (session, after))).scan();
+
     while let Some(((_, inode), ())) = files.next(view)? {
         let locks = CLAIMS.referred(view, inode)?.0.remove(&session).ok_or_else(|| CLAIMS.damaged(inode))?;
         let (name, is_linked) = match inodes::get(view, inode)? {
             Some(file) => (description::name_of(view, inode, &file)?, file.links() > 0),
             None => (FileName::of_nameless(inode), false),
         };
-        if !room.take(name.as_bytes().len() + locks.len() * LOCK_BYTES_MAX) {
+
+        if !budget.take(name.as_bytes().len() + locks.len() * LOCK_BYTES_MAX) {
             break;
         }
         page.push(ClaimInfo { inode, name, is_linked, locks });

@@ -1,6 +1,6 @@
-//! Remembers the locks of sessions that have expired, and gives them back if nobody has used their files meanwhile.
+//! Remembers the locks of expired sessions, and restores them if their files are still untouched.
 //!
-//! An expired session has no claims, so it blocks nobody. It can be resumed only if the result is the same as with a longer lease.
+//! An expired session has no claims, so it blocks no other session. It can be resumed only if the result is the same as if its lease had never expired.
 
 use super::{claim, lifetime};
 use crate::checksum::Digest;
@@ -23,38 +23,51 @@ pub fn expire(
     &ExpireSession { session }: &ExpireSession,
 ) -> Result<Option<String>, MetadataError> {
     let Some(record) = tx.get(SESSIONS, session)? else { return Ok(None) };
-    let (mut locked, mut held) = (Vec::new(), Vec::new());
+
+    let mut locked_files = Vec::new();
+    let mut held_files = Vec::new();
     let files = CLAIMED_BY.range((session, InodeId(0))..=(session, InodeId(u64::MAX)));
     for (_, inode) in files.keys(&tx.state, CLAIMED_FILES_MAX as usize)? {
         match CLAIMS.referred(&tx.state, inode)?.0.remove(&session).ok_or_else(|| CLAIMS.damaged(inode))? {
-            locks if locks.is_empty() => held.push(inode),
-            locks => locked.push((inode, locks)),
+            locks if locks.is_empty() => held_files.push(inode),
+            locks => locked_files.push((inode, locks)),
         }
     }
+
     let label = lifetime::end(tx, &EndSession { session })?;
-    let has_lost_claims = locked.len() + held.len() < record.files as usize;
-    let remembered = tx.get(ALLOTMENTS, (record.user.clone(), Resource::ExpiredLocks))?.unwrap_or(0);
-    if locked.is_empty() || has_lost_claims || remembered + record.locks > USER_LOCKS_MAX {
+
+    // Remember the session only if it had locks, lost no claims, and fits within its user's limit.
+    let has_lost_claims = locked_files.len() + held_files.len() < record.files as usize;
+    let remembered_locks = tx.get(ALLOTMENTS, (record.user.clone(), Resource::ExpiredLocks))?.unwrap_or(0);
+    if locked_files.is_empty() || has_lost_claims || remembered_locks + record.locks > USER_LOCKS_MAX {
         return Ok(label);
     }
+
     allotment::add(tx, &record.user, Resource::ExpiredLocks, record.locks.cast_signed())?;
-    let files = locked.iter().map(|(inode, _)| *inode).collect();
-    tx.put(EXPIRED_SESSIONS, session, &ExpiredSession { record, since: tx.counters.time, locked: files, held });
-    for (inode, locks) in locked {
+    let files = locked_files.iter().map(|(inode, _)| *inode).collect();
+    tx.put(
+        EXPIRED_SESSIONS,
+        session,
+        &ExpiredSession { record, since: tx.counters.time, locked: files, held: held_files },
+    );
+    for (inode, locks) in locked_files {
         let file = fingerprint(tx, inode)?;
         tx.put(EXPIRED_LOCKS, (inode, session), &ExpiredLocks { locks, file });
     }
     Ok(label)
 }
 
-/// Brings a session back with all its claims, or fails with [`Refusal::SessionEnded`].
+/// Resumes an expired session with all its claims, or fails with [`Refusal::SessionEnded`].
 pub fn resume(tx: &mut Transaction<'_>, &ResumeSession { session }: &ResumeSession) -> Result<(), MetadataError> {
     let Some(expired) = tx.get(EXPIRED_SESSIONS, session)? else {
+        // Succeed if the session is still open, or was already resumed.
         return lifetime::of_user(&tx.state, session, &tx.request.user).map(drop);
     };
     if expired.record.user != tx.request.user {
         return Err(Refusal::NotPermitted.into());
     }
+
+    // Each locked file must be unchanged, and no other session may have locked it since.
     let mut claims: Vec<_> = expired.held.iter().map(|inode| (*inode, Vec::new())).collect();
     for &inode in &expired.locked {
         match tx.get(EXPIRED_LOCKS, (inode, session))? {
@@ -62,64 +75,84 @@ pub fn resume(tx: &mut Transaction<'_>, &ResumeSession { session }: &ResumeSessi
             _ => return Err(Refusal::SessionEnded.into()),
         }
     }
+
     forget(tx, session)?;
     let mut record = SessionRecord { files: 0, locks: 0, is_privileged: tx.request.is_privileged, ..expired.record };
     lifetime::admit(tx)?;
     for (inode, locks) in claims {
-        claim::restore(tx, (session, &mut record), inode, locks)?;
+        claim::restore(tx, session, &mut record, inode, locks)?;
     }
     tx.put(SESSIONS, session, &record);
+
     Ok(event::add(tx, tx.request.received, Decision::SessionResumed { session, label: record.label })?)
 }
 
-/// Returns the locks that [`resume`] would give back, so that the rights for them can be checked.
+/// Returns the locks that [`resume`] would restore, so that the caller's rights can be checked.
 pub fn locks_of(
     view: &dyn StateReader,
     session: SessionId,
     user: &str,
 ) -> Result<Vec<(InodeId, Vec<Lock>)>, StateError> {
-    let expired = EXPIRED_SESSIONS.get(view, session)?.filter(|expired| expired.record.user == user);
-    let mut all = Vec::new();
-    for inode in expired.into_iter().flat_map(|expired| expired.locked) {
-        all.extend(EXPIRED_LOCKS.get(view, (inode, session))?.map(|expired| (inode, expired.locks)));
+    let Some(expired_session) = EXPIRED_SESSIONS.get(view, session)? else { return Ok(Vec::new()) };
+    if expired_session.record.user != user {
+        return Ok(Vec::new());
     }
-    Ok(all)
+
+    let mut locks_by_file = Vec::new();
+    for inode in expired_session.locked {
+        if let Some(ExpiredLocks { locks, .. }) = EXPIRED_LOCKS.get(view, (inode, session))? {
+            locks_by_file.push((inode, locks));
+        }
+    }
+    Ok(locks_by_file)
 }
 
-/// Records that a session has taken a new lock on a file. Expired sessions with locks on the file can then no longer be resumed.
+/// Drops a file's expired locks, because a session has taken a new lock on the file.
 ///
-/// This holds even without a conflict: QEMU, for example, excludes other processes by taking shared locks and testing for them.
+/// The expired sessions can then no longer be resumed, even if the locks do not conflict. QEMU, for example, excludes other processes by taking shared locks and testing for them.
 pub fn handle_lock(tx: &mut Transaction<'_>, inode: InodeId) -> Result<(), StateError> {
-    // All these sessions had their locks at the same time, so `FILE_LOCKS_MAX` bounds their number.
+    // The expired sessions all held their locks at the same time, so `FILE_LOCKS_MAX` bounds their number.
     let rows = EXPIRED_LOCKS.range((inode, SessionId(0))..=(inode, SessionId(u64::MAX)));
-    rows.keys(&tx.state, FILE_LOCKS_MAX)?.into_iter().for_each(|key| tx.delete(EXPIRED_LOCKS, key));
+    for key in rows.keys(&tx.state, FILE_LOCKS_MAX)? {
+        tx.delete(EXPIRED_LOCKS, key);
+    }
     Ok(())
 }
 
-/// Forgets a session that has expired, so that it cannot be resumed. Only its user and administrators can do this.
+/// Forgets an expired session, so that it cannot be resumed.
+///
+/// Only the session's user and administrators may do this.
 pub fn forget(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), MetadataError> {
     let Some(ExpiredSession { record, locked, .. }) = tx.get(EXPIRED_SESSIONS, session)? else { return Ok(()) };
     if record.user != tx.request.user && !tx.request.is_privileged {
         return Err(Refusal::NotPermitted.into());
     }
+
     remove(tx, session, &record, locked)
 }
 
 /// Forgets the listed sessions, unless they have been resumed.
 pub fn forget_listed(tx: &mut Transaction<'_>, command: &ForgetSessions) -> Result<(), MetadataError> {
-    command.sessions.iter().try_for_each(|session| forget(tx, *session))
+    for session in &command.sessions {
+        forget(tx, *session)?;
+    }
+    Ok(())
 }
 
-/// Returns some of the expired sessions whose locks would prevent the requested one. They must not be resumed once the client
-/// has learnt that there is no conflict.
+/// Returns up to [`FORGOTTEN_SESSIONS_MAX`] expired sessions that conflict with the requested lock.
+///
+/// They must be forgotten before the client is told that there is no conflict.
 pub fn in_conflict(view: &dyn StateReader, request: &FindConflict) -> Result<ForgetSessions, StateError> {
     let mut rows = EXPIRED_LOCKS.range((request.inode, SessionId(0))..=(request.inode, SessionId(u64::MAX))).scan();
     let mut sessions = Vec::new();
+
     while sessions.len() < FORGOTTEN_SESSIONS_MAX
         && let Some(((_, session), ExpiredLocks { locks, .. })) = rows.next(view)?
     {
         let conflicts = Some(session) != request.session && locks.iter().any(|lock| lock.conflicts_with(&request.lock));
-        sessions.extend(conflicts.then_some(session));
+        if conflicts {
+            sessions.push(session);
+        }
     }
     Ok(ForgetSessions { sessions })
 }
@@ -132,13 +165,16 @@ pub fn forget_all(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     Ok(())
 }
 
+/// Deletes an expired session and its locks, and refunds its user's allotment.
 fn remove(
     tx: &mut Transaction<'_>,
     session: SessionId,
     record: &SessionRecord,
-    locked: Vec<InodeId>,
+    locked_files: Vec<InodeId>,
 ) -> Result<(), MetadataError> {
-    locked.into_iter().for_each(|inode| tx.delete(EXPIRED_LOCKS, (inode, session)));
+    for inode in locked_files {
+        tx.delete(EXPIRED_LOCKS, (inode, session));
+    }
     tx.delete(EXPIRED_SESSIONS, session);
     Ok(allotment::add(tx, &record.user, Resource::ExpiredLocks, -record.locks.cast_signed())?)
 }
@@ -148,15 +184,22 @@ fn remove(
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn abandoned_sessions(view: &dyn StateReader) -> Result<Vec<SessionId>, StateError> {
-    let (now, mut rows, mut abandoned) = (query::counters(view)?.time, EXPIRED_SESSIONS.range(..).scan(), Vec::new());
+    let now = query::counters(view)?.time;
+    let mut rows = EXPIRED_SESSIONS.range(..).scan();
+    let mut sessions = Vec::new();
+
     while let Some((session, expired)) = rows.next(view)? {
-        abandoned.extend((now.0.saturating_sub(expired.since.0) > EXPIRED_SESSION_KEPT_MS).then_some(session));
+        let age_ms = now.0.saturating_sub(expired.since.0);
+        if age_ms > EXPIRED_SESSION_KEPT_MS {
+            sessions.push(session);
+        }
     }
-    Ok(abandoned)
+    Ok(sessions)
 }
 
+/// Returns a file's current fingerprint, or `None` if the file does not exist or has expired.
 fn fingerprint(tx: &Transaction<'_>, inode: InodeId) -> Result<Option<FileFingerprint>, StateError> {
     let Some(file) = inodes::usable(&tx.state, Some(tx.counters.time), inode)? else { return Ok(None) };
-    let name = (file.links() > 0).then(|| description::name_of(&tx.state, inode, &file)).transpose()?;
+    let name = if file.links() > 0 { Some(description::name_of(&tx.state, inode, &file)?) } else { None };
     Ok(Some(FileFingerprint { changed: file.changed, name: name.map(|name| Digest::of(name.as_bytes())) }))
 }

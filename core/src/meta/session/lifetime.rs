@@ -13,54 +13,75 @@ use crate::refusal::Refusal;
 use crate::wire::metadata::{ListSessions, SessionInfo};
 use std::time::Duration;
 
+/// Opens a session for the caller.
 pub fn open(tx: &mut Transaction<'_>, request: &OpenSession) -> Result<SessionId, MetadataError> {
     if request.label.len() > SESSION_LABEL_BYTES_MAX {
         return Err(Refusal::Malformed.into());
     }
     admit(tx)?;
-    let (id, user, label) = (tx.counters.next_session, tx.request.user.clone(), request.label.clone());
+
+    let id = tx.counters.next_session;
     tx.counters.next_session.0 += 1;
-    let (is_privileged, opened, slots) = (tx.request.is_privileged, tx.request.time, [0; SESSION_SLOTS]);
-    tx.put(SESSIONS, id, &SessionRecord { user, is_privileged, label, opened, files: 0, locks: 0, slots });
+
+    let record = SessionRecord {
+        user: tx.request.user.clone(),
+        is_privileged: tx.request.is_privileged,
+        label: request.label.clone(),
+        opened: tx.request.time,
+        files: 0,
+        locks: 0,
+        slots: [0; SESSION_SLOTS],
+    };
+    tx.put(SESSIONS, id, &record);
     Ok(id)
 }
 
-/// Counts another session of the caller, unless there are too many.
+/// Counts a new session for the caller, or fails if there are too many sessions.
 pub(super) fn admit(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
-    let own = allotment::of_caller(tx, Resource::Sessions)?;
+    let own_sessions = allotment::of_caller(tx, Resource::Sessions)?;
     // A user must leave as many sessions free as it already has, so that it cannot use up all of them.
-    let kept_free = if tx.request.is_privileged { 0 } else { own };
-    if tx.counters.sessions + kept_free >= SESSIONS_MAX {
+    let reserve = if tx.request.is_privileged { 0 } else { own_sessions };
+    if tx.counters.sessions + reserve >= SESSIONS_MAX {
         return Err(Refusal::TooManyLocks.into());
     }
+
     tx.counters.sessions += 1;
     Ok(allotment::add(tx, &tx.request.user.clone(), Resource::Sessions, 1)?)
 }
 
-/// Ends a session for good. Returns its label if it had claims.
+/// Ends a session permanently. Returns its label if it had claims.
 pub fn end(tx: &mut Transaction<'_>, &EndSession { session }: &EndSession) -> Result<Option<String>, MetadataError> {
-    let Some(record) = tx.get(SESSIONS, session)? else { return expired::forget(tx, session).map(|()| None) };
+    let Some(record) = tx.get(SESSIONS, session)? else {
+        expired::forget(tx, session)?;
+        return Ok(None);
+    };
     if record.user != tx.request.user && !tx.request.is_privileged {
         return Err(Refusal::NotPermitted.into());
     }
+
     remove(tx, session)?;
     Ok((record.files > 0).then_some(record.label))
 }
 
-/// Ends all sessions. After a recovery, their locks may have been given to others since.
+/// Ends all sessions after a recovery, because the lost history may have reassigned their locks.
 pub fn end_all(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     expired::forget_all(tx)?;
-    SESSIONS.range(..).keys(&tx.state, SESSIONS_MAX as usize)?.into_iter().try_for_each(|session| remove(tx, session))
+    for session in SESSIONS.range(..).keys(&tx.state, SESSIONS_MAX as usize)? {
+        remove(tx, session)?;
+    }
+    Ok(())
 }
 
+/// Releases a session's claims, refunds its user's allotments, and deletes the session.
 fn remove(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), MetadataError> {
     let files = (session, InodeId(0))..=(session, InodeId(u64::MAX));
     for (_, inode) in CLAIMED_BY.range(files.clone()).keys(&tx.state, CLAIMED_FILES_MAX as usize)? {
         hold::release(tx, session, inode)?;
     }
-    for lost in LOST_CLAIMS.range(files).keys(&tx.state, CLAIMED_FILES_MAX as usize)? {
-        tx.delete(LOST_CLAIMS, lost);
+    for key in LOST_CLAIMS.range(files).keys(&tx.state, CLAIMED_FILES_MAX as usize)? {
+        tx.delete(LOST_CLAIMS, key);
     }
+
     let SessionRecord { user, locks, .. } = SESSIONS.referred(&tx.state, session)?;
     allotment::add(tx, &user, Resource::Sessions, -1)?;
     allotment::add(tx, &user, Resource::Locks, -locks.cast_signed())?;
@@ -69,13 +90,13 @@ fn remove(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), MetadataEr
     Ok(())
 }
 
-/// Returns a session that `user` has opened, and that has not ended.
+/// Returns an open session. Fails if it has ended, or does not belong to `user`.
 pub fn of_user(view: &dyn StateReader, session: SessionId, user: &str) -> Result<SessionRecord, MetadataError> {
     let record = SESSIONS.get(view, session)?.ok_or(Refusal::SessionEnded)?;
     if record.user == user { Ok(record) } else { Err(Refusal::NotPermitted.into()) }
 }
 
-/// Returns the length of the lease of a session of `user`.
+/// Returns the lease duration, after checking that the session belongs to `user`.
 ///
 /// # Errors
 /// [`Refusal::SessionEnded`], or [`Refusal::NotPermitted`] if the session belongs to another user.
@@ -106,10 +127,12 @@ pub fn list_sessions(
     user: Option<&str>,
     request: &ListSessions,
 ) -> Result<Vec<SessionInfo>, StateError> {
-    let mut room = PageBudget::new(u32::MAX);
-    let read = if user.is_some() { SESSIONS_MAX as usize } else { LIST_PAGE_MAX };
-    let rows = SESSIONS.range(..).after_key(request.after).rows(view, read)?.into_iter();
+    let mut budget = PageBudget::new(u32::MAX);
+    // When filtering by user, read all sessions, because few of them may match.
+    let rows_max = if user.is_some() { SESSIONS_MAX as usize } else { LIST_PAGE_MAX };
+    let rows = SESSIONS.range(..).after_key(request.after).rows(view, rows_max)?.into_iter();
     let rows = rows.filter(|(_, session)| user.is_none_or(|user| session.user == user));
+
     let info = |(id, SessionRecord { user, label, opened, files, .. })| SessionInfo { id, user, label, opened, files };
-    Ok(rows.map(info).take_while(|info| room.take(info.user.len() + info.label.len())).collect())
+    Ok(rows.map(info).take_while(|info| budget.take(info.user.len() + info.label.len())).collect())
 }

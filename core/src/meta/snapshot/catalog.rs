@@ -12,7 +12,7 @@ use crate::meta::state::{DELETED_SNAPSHOTS, PAST_BYTES, ROOTS, SNAPSHOT_NAMES, S
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
     ChangeSnapshot, CreateSnapshot, Decision, EventPlace, MirrorRefusal, SnapshotAction, SnapshotAuthor, SnapshotEvent,
-    SnapshotInfo, SnapshotRefusal, TargetRole,
+    SnapshotInfo, SnapshotRefusal,
 };
 use crate::time::FileTime;
 
@@ -23,46 +23,81 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateSnapshot) -> Result<Snap
     if find(&tx.state, root, &request.name)?.is_some() {
         return Err(SnapshotRefusal::NameTaken.into());
     }
-    record.target().map(TargetRole::check_complete).transpose()?;
-    let (user, is_user) = (tx.request.user.clone(), !tx.request.is_privileged);
+    if let Some(target) = record.target() {
+        target.check_complete()?;
+    }
+
+    let user = tx.request.user.clone();
+    let is_user = !tx.request.is_privileged;
     let author = if is_user { SnapshotAuthor::User(user) } else { SnapshotAuthor::Administrator(user) };
-    let authors = Vec::from_iter(all(&tx.state, &record)?.into_iter().map(|info| info.author));
-    let count = |counts: &dyn Fn(&SnapshotAuthor) -> bool| authors.iter().filter(|it| counts(it)).count();
-    // Users can fill a quarter of the limit with unscheduled snapshots, and administrators half. The rest is left to the schedule.
-    let unscheduled_max = SNAPSHOTS_MAX / if is_user { 4 } else { 2 };
-    if count(&|it| *it != SnapshotAuthor::Schedule) >= unscheduled_max
-        || authors.len() >= SNAPSHOTS_MAX
-        || is_user && count(&|it| *it == author) >= USER_SNAPSHOTS_MAX
-    {
-        return Err(SnapshotRefusal::TooMany.into());
+    check_snapshot_count(tx, &record, &author)?;
+    if is_user {
+        check_retained_bytes(tx, root)?;
     }
-    if is_user && let Some(quota) = quota::lowest_bytes(&tx.state, &mark::above(&tx.state, root)?)? {
-        let (mut roots, mut kept) = (root::of_caller(tx)?, 0_u64);
-        roots.insert(root);
-        for root in roots {
-            kept = kept.saturating_add(tx.get(PAST_BYTES, root)?.unwrap_or(0));
-        }
-        if kept > quota.saturating_mul(SNAPSHOT_QUOTAS_MAX) {
-            return Err(SnapshotRefusal::KeepTooMuch.into());
-        }
-    }
+
     record_event(tx, root, SnapshotEvent::Created(request.name.clone()))?;
-    Ok(take(tx, (root, &mut record), request.name.clone(), author)?)
+    Ok(take(tx, root, &mut record, request.name.clone(), author)?)
 }
 
-/// Takes a snapshot under a free name.
+/// Fails if a root has too many snapshots for `author` to take another one.
+fn check_snapshot_count(
+    tx: &Transaction<'_>,
+    record: &RootRecord,
+    author: &SnapshotAuthor,
+) -> Result<(), MetadataError> {
+    let snapshots = all(&tx.state, record)?;
+    let unscheduled_count = snapshots.iter().filter(|info| info.author != SnapshotAuthor::Schedule).count();
+    let own_count = snapshots.iter().filter(|info| info.author == *author).count();
+
+    // Users can fill a quarter of the limit with unscheduled snapshots, and administrators half. The rest is left to the schedule.
+    let is_user = !tx.request.is_privileged;
+    let unscheduled_max = if is_user { SNAPSHOTS_MAX / 4 } else { SNAPSHOTS_MAX / 2 };
+    let is_at_user_limit = is_user && own_count >= USER_SNAPSHOTS_MAX;
+    if unscheduled_count >= unscheduled_max || snapshots.len() >= SNAPSHOTS_MAX || is_at_user_limit {
+        return Err(SnapshotRefusal::TooMany.into());
+    }
+    Ok(())
+}
+
+/// Fails if the snapshots of `root` and of the caller's other roots retain too much deleted data.
+///
+/// The limit is [`SNAPSHOT_QUOTAS_MAX`] times the lowest byte quota that applies to `root`.
+fn check_retained_bytes(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
+    let Some(quota) = quota::lowest_bytes(&tx.state, &mark::above(&tx.state, root)?)? else { return Ok(()) };
+
+    let mut roots = root::of_caller(tx)?;
+    roots.insert(root);
+    let mut retained_bytes = 0_u64;
+    for root in roots {
+        retained_bytes = retained_bytes.saturating_add(tx.get(PAST_BYTES, root)?.unwrap_or(0));
+    }
+
+    if retained_bytes > quota.saturating_mul(SNAPSHOT_QUOTAS_MAX) {
+        return Err(SnapshotRefusal::KeepTooMuch.into());
+    }
+    Ok(())
+}
+
+/// Takes a snapshot without checking any limits. The name must be unused.
 pub fn take(
     tx: &mut Transaction<'_>,
-    (root, record): (InodeId, &mut RootRecord),
+    root: InodeId,
+    record: &mut RootRecord,
     name: String,
     author: SnapshotAuthor,
 ) -> Result<SnapshotInfo, StateError> {
-    let (number, usage, time) = (tx.draw_commit(), usage::of_tree(&tx.state, root)?, tx.request.received);
-    let (files, bytes) = (saturated(usage.files), saturated(usage.bytes));
+    let number = tx.draw_commit();
+    let usage = usage::of_tree(&tx.state, root)?;
+    let time = tx.request.received;
+    let files = saturated(usage.files);
+    let bytes = saturated(usage.bytes);
     tx.put(SNAPSHOT_NAMES, (root, name.clone()), &number);
+
     // Derive the id by hashing, because `apply` has no randomness. The cluster id is random, and a recovery can repeat a number but not its time.
-    let digest = Digest::of(&encode(&(query::cluster(&tx.state)?.map(|(cluster, _)| cluster), number, time)));
+    let cluster = query::cluster(&tx.state)?.map(|(cluster, _)| cluster);
+    let digest = Digest::of(&encode(&(cluster, number, time)));
     let id = SnapshotId(digest.0[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)));
+
     let info = SnapshotInfo { id, number, root, name, time, author, is_held: false, files, bytes };
     tx.put(SNAPSHOTS, number, &info);
     record.snapshots.push(number);
@@ -75,22 +110,21 @@ pub fn take(
 pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), MetadataError> {
     let root = root::directory(&tx.state, &request.directory)?;
     let info = find(&tx.state, root, &request.name)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?;
+
     let user = tx.request.user.clone();
-    let is_release = request.action == SnapshotAction::Delete && info.author == SnapshotAuthor::Mirror(user.clone());
+    let is_mirror_cleanup =
+        request.action == SnapshotAction::Delete && info.author == SnapshotAuthor::Mirror(user.clone());
     // Record no event when a mirror deletes its own snapshot, because it does so in each round.
-    if !is_release {
+    if !is_mirror_cleanup {
         record_event(tx, root, SnapshotEvent::Changed(request.name.clone(), request.action))?;
     }
+
     let checkpoint = ROOTS.referred(&tx.state, root)?.target().and_then(|target| target.checkpoint);
+    let is_checkpoint = checkpoint.is_some_and(|checkpoint| checkpoint.number == info.number);
+    let may_delete = tx.request.is_privileged || is_mirror_cleanup || info.author == SnapshotAuthor::User(user);
     match request.action {
-        SnapshotAction::Delete if checkpoint.is_some_and(|checkpoint| checkpoint.number == info.number) => {
-            Err(MirrorRefusal::IsCheckpoint.into())
-        }
-        SnapshotAction::Delete
-            if !tx.request.is_privileged && !is_release && info.author != SnapshotAuthor::User(user) =>
-        {
-            Err(SnapshotRefusal::NotOwn.into())
-        }
+        SnapshotAction::Delete if is_checkpoint => Err(MirrorRefusal::IsCheckpoint.into()),
+        SnapshotAction::Delete if !may_delete => Err(SnapshotRefusal::NotOwn.into()),
         SnapshotAction::Delete if info.is_held => Err(SnapshotRefusal::Held.into()),
         SnapshotAction::Delete => {
             delete(tx, &info)?;
@@ -103,36 +137,39 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), 
     }
 }
 
-/// Ends a snapshot. [`deletion`] then handles its past rows.
+/// Deletes a snapshot. [`deletion`] cleans up its past rows afterwards.
 pub fn delete(tx: &mut Transaction<'_>, info: &SnapshotInfo) -> Result<(), StateError> {
     let mut record = ROOTS.referred(&tx.state, info.root)?;
     record.snapshots.retain(|number| *number != info.number);
     record.deletions += 1;
     touch(tx, &mut record);
     tx.put(ROOTS, info.root, &record);
+
     tx.delete(SNAPSHOTS, info.number);
     tx.delete(SNAPSHOT_NAMES, (info.root, info.name.clone()));
     tx.put(DELETED_SNAPSHOTS, (info.root, info.number), &());
     Ok(())
 }
 
-/// Gives a snapshot a free name.
+/// Renames a snapshot. The new name must be unused.
 pub fn rename(tx: &mut Transaction<'_>, number: CommitNumber, name: String) -> Result<(), StateError> {
     let info = SNAPSHOTS.referred(&tx.state, number)?;
     let mut record = ROOTS.referred(&tx.state, info.root)?;
     touch(tx, &mut record);
     tx.put(ROOTS, info.root, &record);
+
     tx.delete(SNAPSHOT_NAMES, (info.root, info.name.clone()));
     tx.put(SNAPSHOT_NAMES, (info.root, name.clone()), &number);
     tx.put(SNAPSHOTS, number, &SnapshotInfo { name, ..info });
     Ok(())
 }
 
-/// Keeps the checkpoint of a mirror under a name of its own.
+/// Renames a mirror's checkpoint to a unique name, so that it stays as an ordinary snapshot.
 pub fn retire(tx: &mut Transaction<'_>, number: CommitNumber) -> Result<(), StateError> {
     rename(tx, number, SnapshotInfo::name_for_mirror(number))
 }
 
+/// Updates the root's change time. It always increases, even if the caller's clock is behind.
 fn touch(tx: &Transaction<'_>, record: &mut RootRecord) {
     record.changed = tx.request.time.max(FileTime(record.changed.0.saturating_add(1)));
 }
@@ -143,7 +180,9 @@ pub fn find(view: &dyn StateReader, root: InodeId, name: &str) -> Result<Option<
     if name.contains('\0') {
         return Ok(None);
     }
-    SNAPSHOT_NAMES.get(view, (root, name.to_owned()))?.map(|number| SNAPSHOTS.referred(view, number)).transpose()
+
+    let Some(number) = SNAPSHOT_NAMES.get(view, (root, name.to_owned()))? else { return Ok(None) };
+    Ok(Some(SNAPSHOTS.referred(view, number)?))
 }
 
 /// Returns the snapshots of a root, the oldest first.
@@ -151,8 +190,9 @@ pub fn all(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotIn
     record.snapshots.iter().map(|number| SNAPSHOTS.referred(view, *number)).collect()
 }
 
-/// Adds the event for what the caller has done.
+/// Records an event for the caller's change to a root's snapshots.
 pub fn record_event(tx: &mut Transaction<'_>, root: InodeId, change: SnapshotEvent) -> Result<(), StateError> {
-    let (by, place) = (tx.request.user.clone(), EventPlace::new(root, &quota::directory_name(&tx.state, root)?));
+    let by = tx.request.user.clone();
+    let place = EventPlace::new(root, &quota::directory_name(&tx.state, root)?);
     event::add(tx, tx.request.received, Decision::SnapshotsChanged { by, place, change })
 }

@@ -1,5 +1,6 @@
-//! Handles the past rows of deleted snapshots, in pages. Each row moves to its next older home, unless another row is in between.
-//! A row that cannot move is deleted, and its blob is freed if nothing else keeps it.
+//! Cleans up the past rows of deleted snapshots, one page at a time.
+//!
+//! A row's *home* is the snapshot under which it is stored. Each row moves to the newest older snapshot that still reads it. If there is none, the row is deleted, and its blob is freed unless it has other references.
 
 use super::root;
 use crate::id::{CommitNumber, InodeId};
@@ -12,72 +13,90 @@ use crate::meta::state::{DELETED_SNAPSHOTS, PAST, PAST_BY, PAST_GIVEN_UP, ROOTS,
 use crate::meta::table::{MetadataError, Record, StateError};
 use crate::name::NameBytes;
 
-/// Handles the next rows of any deleted snapshot. Returns false if there is none.
+/// Cleans up one page of the first deleted snapshot. Returns false if there is no such snapshot.
 pub fn advance(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
-    let first =
-        if *tx.counters.snapshot_roots > 0 { DELETED_SNAPSHOTS.range(..).keys(&tx.state, 1)?.pop() } else { None };
-    first.map_or(Ok(false), |(root, number)| advance_one(tx, root, number).map(|()| true))
+    if *tx.counters.snapshot_roots == 0 {
+        return Ok(false);
+    }
+    let Some((root, number)) = DELETED_SNAPSHOTS.range(..).keys(&tx.state, 1)?.pop() else { return Ok(false) };
+
+    advance_one(tx, root, number)?;
+    Ok(true)
 }
 
-/// Handles the next rows of one deleted snapshot.
+/// Moves or deletes one page of a deleted snapshot's past rows.
 pub fn advance_one(tx: &mut Transaction<'_>, root: InodeId, number: CommitNumber) -> Result<(), MetadataError> {
-    let (record, deleted, freed_before) =
-        (ROOTS.referred(&tx.state, root)?, Snapshot { root, number }, tx.counters.freed_bytes);
-    let first_of = |number| (root, number, PastKey::Entry(InodeId(0), NameBytes::default()));
-    let keys = PAST_BY.range(first_of(number)..first_of(CommitNumber(number.0 + 1)));
-    let (keys, mut groups) = (keys.keys(&tx.state, SNAPSHOT_ROWS_PER_ENTRY_MAX)?, REPLICATED_GROUPS_MAX);
+    let record = ROOTS.referred(&tx.state, root)?;
+    let snapshot = Snapshot { root, number };
+    let freed_before = tx.counters.freed_bytes;
+
+    let first_key_of = |number| (root, number, PastKey::Entry(InodeId(0), NameBytes::default()));
+    let keys = PAST_BY.range(first_key_of(number)..first_key_of(CommitNumber(number.0 + 1)));
+    let keys = keys.keys(&tx.state, SNAPSHOT_ROWS_PER_ENTRY_MAX)?;
+
+    let mut group_budget = REPLICATED_GROUPS_MAX;
     for (.., key) in &keys {
         let row = PAST.referred(&tx.state, (key.clone(), root, number))?;
-        let home = next_home(tx, (deleted, &record), key, &row)?;
-        home.map_or(Ok(()), |number| past::add_row(tx, key, Snapshot { root, number }, &row))?;
-        past::remove_row(tx, key, deleted, &row)?;
+        let home = next_home(tx, snapshot, &record, key, &row)?;
+        if let Some(number) = home {
+            past::add_row(tx, key, Snapshot { root, number }, &row)?;
+        }
+        past::remove_row(tx, key, snapshot, &row)?;
+
         if home.is_none() {
-            past::kept_blob(key, &row).map_or(Ok(()), |blob| need::lower(tx, blob, &mut groups))?;
-            forget_given_up(tx, (root, &record), key, &row)?;
+            if let Some(blob) = past::kept_blob(key, &row) {
+                need::lower(tx, blob, &mut group_budget)?;
+            }
+            forget_given_up(tx, root, &record, key, &row)?;
         }
     }
     freed::count_waste(tx, tx.counters.freed_bytes - freed_before)?;
-    if keys.len() < SNAPSHOT_ROWS_PER_ENTRY_MAX {
+
+    let is_last_page = keys.len() < SNAPSHOT_ROWS_PER_ENTRY_MAX;
+    if is_last_page {
         tx.delete(DELETED_SNAPSHOTS, (root, number));
         root::release_if_unused(tx, root)?;
     }
     Ok(())
 }
 
-/// Returns the newest snapshot that still reads a past row.
+/// Returns the newest older snapshot that still reads a past row of the deleted snapshot.
 fn next_home(
     tx: &Transaction<'_>,
-    (Snapshot { root, number }, record): (Snapshot, &RootRecord),
+    Snapshot { root, number }: Snapshot,
+    record: &RootRecord,
     key: &PastKey,
     row: &PastRow,
 ) -> Result<Option<CommitNumber>, StateError> {
     let home = match *key {
         PastKey::Entry(..) | PastKey::Inode(_) => record.newest_before(number),
         PastKey::Extent(created, _) | PastKey::Share(created, _) => {
-            past::home_of_extents(&tx.state, (root, record), VersionId { inode: row.owner, created }, number)?
+            past::home_of_extents(&tx.state, root, record, VersionId { inode: row.owner, created }, number)?
         }
     };
     let Some(home) = home else { return Ok(None) };
-    Ok((!past::numbers(&tx.state, key, root)?.has_within(home..number)).then_some(home))
+
+    // If another past row of this key lies in between, the older snapshot reads that row instead.
+    let is_shadowed = past::numbers(&tx.state, key, root)?.has_within(home..number);
+    Ok(if is_shadowed { None } else { Some(home) })
 }
 
-/// Forgets that a version was given up, when the last snapshot that has it is gone.
+/// Clears a version's abandoned mark once no snapshot contains the version.
 fn forget_given_up(
     tx: &mut Transaction<'_>,
-    root: (InodeId, &RootRecord),
+    root: InodeId,
+    record: &RootRecord,
     key: &PastKey,
     row: &PastRow,
 ) -> Result<(), StateError> {
-    let file = row
-        .value
-        .as_ref()
-        .filter(|_| matches!(key, PastKey::Inode(_)))
-        .and_then(|value| InodeRecord::from_bytes(value));
+    let (PastKey::Inode(_), Some(value)) = (key, &row.value) else { return Ok(()) };
+    let file = InodeRecord::from_bytes(value);
+
     if let Some(version) = file.as_ref().and_then(InodeRecord::version)
-        && PAST_GIVEN_UP.contains(&tx.state, (root.0, version.created))?
-        && past::newest_with(&tx.state, root, version.id(row.owner), CommitNumber::NOW, |_| true)?.is_none()
+        && PAST_GIVEN_UP.contains(&tx.state, (root, version.created))?
+        && past::newest_with(&tx.state, root, record, version.id(row.owner), CommitNumber::NOW, |_| true)?.is_none()
     {
-        tx.delete(PAST_GIVEN_UP, (root.0, version.created));
+        tx.delete(PAST_GIVEN_UP, (root, version.created));
     }
     Ok(())
 }

@@ -1,4 +1,6 @@
-//! Compares two states of a root. All that differs has a past row at one of the snapshots from the first state up to the second.
+//! Compares a snapshot with a later snapshot, or with the live tree.
+//!
+//! Every difference has a past row at a snapshot between the two states, so only those rows are scanned.
 
 use super::{catalog, root};
 use crate::id::{CommitNumber, InodeId};
@@ -13,111 +15,146 @@ use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{DiffCursor, DiffPage, DiffSnapshots, Difference, DifferenceKind};
 
-/// Returns the next differences.
+/// Returns one page of the differences between two states of a root.
 pub fn page(view: &dyn StateReader, root: InodeId, request: &DiffSnapshots) -> Result<DiffPage, MetadataError> {
-    let number = |name: &str| {
-        Ok::<_, MetadataError>(catalog::find(view, root, name)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?.number)
+    let number_of = |name: &str| -> Result<CommitNumber, MetadataError> {
+        Ok(catalog::find(view, root, name)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?.number)
     };
-    let (from, to) = (number(&request.from)?, request.to.as_deref().map_or(Ok(CommitNumber::NOW), number)?);
+    let from = number_of(&request.from)?;
+    let to = request.to.as_deref().map_or(Ok(CommitNumber::NOW), number_of)?;
     let deletions = ROOTS.referred(view, root)?.deletions;
-    // Refuse to compare across the deletion of a snapshot: its rows move to older snapshots, and could pass the cursor.
     if from > to {
         return Err(SnapshotRefusal::WrongOrder.into());
-    } else if request.after.as_ref().is_some_and(|after| after.deletions != deletions) {
+    }
+
+    // Refuse to compare across the deletion of a snapshot: its rows move to older snapshots, and could pass the cursor.
+    if request.after.as_ref().is_some_and(|after| after.deletions != deletions) {
         return Err(SnapshotRefusal::DeletedMeanwhile.into());
-    } else if root::first_deleted(view, root, from)?.is_some_and(|deleted| deleted < to) {
+    }
+    if root::first_deleted(view, root, from)?.is_some_and(|number| number < to) {
         return Err(Refusal::Unavailable.into());
     }
-    let states = Comparison { view, sides: [from, to].map(|number| Snapshot { root, number }) };
-    let first_of = |number| (root, number, PastKey::Entry(InodeId(0), NameBytes::default()));
-    let rows_after = |cursor: Option<&[u8]>| PAST_BY.range(first_of(from)..first_of(to)).after(cursor).scan();
+
+    let comparison =
+        Comparison { view, earlier: Snapshot { root, number: from }, later: Snapshot { root, number: to } };
+    let first_key_of = |number| (root, number, PastKey::Entry(InodeId(0), NameBytes::default()));
     let mut cursor = request.after.as_ref().map(|after| after.row.clone());
-    let (mut rows, mut page, mut room) =
-        (rows_after(cursor.as_deref()), DiffPage::default(), PageBudget::new(u32::MAX));
+    let mut rows = PAST_BY.range(first_key_of(from)..first_key_of(to)).after(cursor.as_deref()).scan();
+    let mut page = DiffPage::default();
+    let mut budget = PageBudget::new(u32::MAX);
+
     while let Some((row, ())) = rows.next(view)? {
         let (_, number, key) = &row;
+        // A key can have past rows at several snapshots. Report it only at the first one.
         let is_first = !past::numbers(view, key, root)?.has_within(from..*number);
-        let found = match key {
-            PastKey::Entry(directory, name) if is_first => states.of_entry(*directory, name)?,
-            PastKey::Inode(id) if is_first => states.of_inode(*id)?,
+        let differences = match key {
+            PastKey::Entry(directory, name) if is_first => comparison.of_entry(*directory, name)?,
+            PastKey::Inode(id) if is_first => comparison.of_inode(*id)?,
             PastKey::Entry(..) | PastKey::Inode(_) => Vec::new(),
             // Skip to the next snapshot. The remaining rows are extents and shares, whose changes the inodes already show.
             PastKey::Extent(..) | PastKey::Share(..) => {
-                rows = PAST_BY.range(first_of(CommitNumber(number.0 + 1))..first_of(to)).scan();
+                rows = PAST_BY.range(first_key_of(CommitNumber(number.0 + 1))..first_key_of(to)).scan();
                 continue;
             }
         };
-        if !room.take(found.iter().map(bytes_of).sum()) {
+
+        if !budget.take(differences.iter().map(bytes_of).sum()) {
             page.next = cursor.map(|row| DiffCursor { row, deletions });
             break;
         }
-        page.differences.extend(found);
+        page.differences.extend(differences);
         cursor = Some(PAST_BY.encode(&row));
     }
+
     Ok(page)
 }
 
+/// Returns the total length of the names in a difference.
 fn bytes_of(difference: &Difference) -> usize {
-    difference.name.len() + if let DifferenceKind::Renamed(from) = &difference.kind { from.len() } else { 0 }
+    match &difference.kind {
+        DifferenceKind::Renamed(old_name) => difference.name.len() + old_name.len(),
+        _ => difference.name.len(),
+    }
 }
 
-/// The earlier and the later state.
+/// Two states of a root that are being compared.
 struct Comparison<'v> {
     view: &'v dyn StateReader,
-    sides: [Snapshot; 2],
+    earlier: Snapshot,
+    later: Snapshot,
 }
 
 impl Comparison<'_> {
+    /// Returns an inode's earlier and later state, if it exists in both.
     fn both(&self, id: InodeId) -> Result<Option<(PastFile, PastFile)>, StateError> {
-        Ok(PastFile::read(self.view, self.sides[0], id)?.zip(PastFile::read(self.view, self.sides[1], id)?))
+        Ok(PastFile::read(self.view, self.earlier, id)?.zip(PastFile::read(self.view, self.later, id)?))
     }
 
+    /// Returns the removal and the addition of a directory entry, if it changed.
     fn of_entry(&self, directory: InodeId, name: &NameBytes) -> Result<Vec<Difference>, StateError> {
-        let [before, after] =
-            self.sides.map(|side| ENTRIES.get(&PastView::new(self.view, side), (directory, name.clone())));
-        let (before, after, mut found) = (before?, after?, Vec::new());
+        let entry_in = |side| ENTRIES.get(&PastView::new(self.view, side), (directory, name.clone()));
+        let old_target = entry_in(self.earlier)?;
+        let new_target = entry_in(self.later)?;
+        if old_target == new_target {
+            return Ok(Vec::new());
+        }
+
+        let mut differences = Vec::new();
         for (side, target, kind) in
-            [(self.sides[0], before, DifferenceKind::Removed), (self.sides[1], after, DifferenceKind::Added)]
+            [(self.earlier, old_target, DifferenceKind::Removed), (self.later, new_target, DifferenceKind::Added)]
         {
-            let Some(inode) = target.filter(|_| before != after).map(|target| target.inode()) else { continue };
+            let Some(target) = target else { continue };
+            let inode = target.inode();
+
+            // Skip renames, which `of_inode` reports.
             if !self.both(inode)?.is_some_and(|(before, after)| is_renamed(&before.record, &after.record)) {
                 let parent = PastFile::read(self.view, side, directory)?.ok_or_else(|| INODES.damaged(directory))?;
-                found.push(Difference {
+                differences.push(Difference {
                     name: NameBytes::concat(&[&parent.name_below_root(self.view)?, name]),
                     kind,
                     inode,
                 });
             }
         }
-        Ok(found)
+        Ok(differences)
     }
 
+    /// Returns the rename and the modification of an inode that exists in both states.
     fn of_inode(&self, inode: InodeId) -> Result<Vec<Difference>, StateError> {
-        let Some((before, after)) = self.both(inode)? else { return Ok(Vec::new()) };
-        let mut kinds = Vec::new();
-        if is_renamed(&before.record, &after.record) {
-            kinds.push((DifferenceKind::Renamed(before.name_below_root(self.view)?), &after));
+        let Some((old_file, new_file)) = self.both(inode)? else { return Ok(Vec::new()) };
+
+        let mut changes = Vec::new();
+        if is_renamed(&old_file.record, &new_file.record) {
+            changes.push((DifferenceKind::Renamed(old_file.name_below_root(self.view)?), &new_file));
         }
+
         let content = |file: &InodeRecord| (file.version().map(|version| version.commit), file.attributes);
-        if content(&before.record) != content(&after.record) || before.record.extended != after.record.extended {
-            kinds.push((DifferenceKind::Modified, &after));
+        if content(&old_file.record) != content(&new_file.record)
+            || old_file.record.extended != new_file.record.extended
+        {
+            changes.push((DifferenceKind::Modified, &new_file));
+
             // If a file with hard links has a new first name but still has the former one, report that name as modified too.
-            if let Some(former) = before.record.first_link().filter(|link| Some(*link) != after.record.first_link())
+            if let Some(old_link) =
+                old_file.record.first_link().filter(|link| Some(*link) != new_file.record.first_link())
                 && let Some(target) = ENTRIES
-                    .get(&PastView::new(self.view, self.sides[1]), (former.directory, former.component.clone()))?
+                    .get(&PastView::new(self.view, self.later), (old_link.directory, old_link.component.clone()))?
                 && target.inode() == inode
             {
-                kinds.push((DifferenceKind::Modified, &before));
+                changes.push((DifferenceKind::Modified, &old_file));
             }
         }
-        kinds
+
+        changes
             .into_iter()
             .map(|(kind, file)| Ok(Difference { name: file.name_below_root(self.view)?, kind, inode }))
             .collect()
     }
 }
 
-/// Returns true if the only name of an inode has changed. The names of a file with hard links count as removed and added instead.
+/// Returns true if an inode's only name has changed.
+///
+/// The names of a file with hard links are reported as removed and added instead.
 fn is_renamed(before: &InodeRecord, after: &InodeRecord) -> bool {
     before.links() == 1 && after.links() == 1 && before.first_link() != after.first_link()
 }

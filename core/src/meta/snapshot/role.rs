@@ -1,4 +1,6 @@
-//! Gives roots their roles in mirrors, and switches between them. [`round`](super::round) has what the mirror itself does.
+//! Assigns and switches the mirror roles of roots.
+//!
+//! [`round`](super::round) has the commands that the mirror itself sends.
 
 use super::{catalog, root, schedule};
 use crate::id::InodeId;
@@ -19,6 +21,7 @@ use std::collections::BTreeSet;
 pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), MetadataError> {
     use MirrorChange::{Add, Allow, Confirm, Demote, Pause, Promote, Remove, Resume, Resync, SetPace};
     use MirrorRole::{Source, Target};
+
     let root = match &request.change {
         SetPace(pace) | Add(NewTarget { pace, .. }) if pace.interval < MirrorPace::INTERVAL_MIN => {
             return Err(Refusal::Malformed.into());
@@ -26,10 +29,13 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
         Allow(_) | Add(_) => root::ready(tx, &request.directory)?.0,
         _ => root::directory(&tx.state, &request.directory)?,
     };
-    let old = tx.get(ROOTS, root)?.and_then(|record| record.mirror);
+
+    let old_mirror = tx.get(ROOTS, root)?.and_then(|record| record.mirror);
+    // After a recovery, a role stays unconfirmed until an administrator adds, promotes or confirms it.
     let decides_role = matches!(request.change, Add(_) | Promote { .. } | Confirm);
-    let is_unconfirmed = !decides_role && old.as_ref().is_some_and(|old| old.is_unconfirmed);
-    let role = match (&request.change, old.map(|old| old.role)) {
+    let is_unconfirmed = !decides_role && old_mirror.as_ref().is_some_and(|old_mirror| old_mirror.is_unconfirmed);
+
+    let role = match (&request.change, old_mirror.map(|old_mirror| old_mirror.role)) {
         (Allow(_) | Add(_) | Demote, Some(Target(_))) => return Err(MirrorRefusal::IsTarget.into()),
         (Allow(user), Some(Source(source))) => Some(allow(tx, root, source, user)?),
         (Allow(user), None) => Some(allow(tx, root, SourceRole::default(), user)?),
@@ -38,7 +44,11 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
         (Demote, None) => return Err(MirrorRefusal::NotSource.into()),
         (Pause | Resume, Some(Target(mut target))) => {
             target.is_paused = request.change == Pause;
-            target.round.iter_mut().filter(|_| request.change == Pause).for_each(|round| round.session = None);
+            if target.is_paused
+                && let Some(round) = &mut target.round
+            {
+                round.session = None;
+            }
             Some(Target(target))
         }
         (&SetPace(pace), Some(Target(target))) => Some(Target(TargetRole { pace, ..target })),
@@ -51,118 +61,172 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
             if !target.check_complete()?.goal.is_last && !is_forced {
                 return Err(MirrorRefusal::NeedsForce.into());
             }
-            end(tx, &target).map(|()| None)?
+            end_target_role(tx, &target)?;
+            None
         }
         (Remove, Some(Source(_))) => None,
-        (Remove, Some(Target(target))) => end(tx, &target).map(|()| None)?,
+        (Remove, Some(Target(target))) => {
+            end_target_role(tx, &target)?;
+            None
+        }
         (Confirm, Some(role)) => Some(role),
         (Pause | Resume | SetPace(_) | Resync(_) | Promote { .. } | Confirm | Remove, _) => {
             return Err(MirrorRefusal::NotTarget.into());
         }
     };
-    // This check is the last one, so a client can learn that nothing else is wrong before it adds the user.
+
+    // Check the user last, so that a client can rule out all other errors before it creates the user.
     if let Allow(user) | Add(NewTarget { user, .. }) = &request.change
         && !USERS.contains(&tx.state, user.clone())?
     {
         return Err(Refusal::UnknownUser { user: user.clone() }.into());
     }
+
     set(tx, root, role.map(|role| Mirror { role, is_unconfirmed }))?;
     catalog::record_event(tx, root, SnapshotEvent::Mirror(request.change.clone()))?;
+
     if matches!(request.change, Add(NewTarget { needs_schedule: true, .. }))
         && ROOTS.referred(&tx.state, root)?.schedule.tiers().next().is_none()
     {
         schedule::set(tx, &SetSnapshotSchedule { directory: FileTarget::Inode(root), schedule: NewTarget::SCHEDULE })?;
     }
+
     Ok(root::release_if_unused(tx, root)?)
 }
 
-/// Adds a user to a source. It inherits the snapshots of mirrors that have ended, so that its rounds release them.
-fn allow(tx: &mut Transaction<'_>, root: InodeId, old: SourceRole, user: &str) -> Result<MirrorRole, MetadataError> {
+/// Allows a user to mirror a source, and drops allowed users that no longer exist.
+///
+/// The user takes over the snapshots of former mirrors, so that its rounds delete them.
+fn allow(tx: &mut Transaction<'_>, root: InodeId, source: SourceRole, user: &str) -> Result<MirrorRole, MetadataError> {
     let mut users = BTreeSet::from([user.to_owned()]);
-    for other in old.users {
-        if USERS.contains(&tx.state, other.clone())? {
-            users.insert(other);
+    for other_user in source.users {
+        if USERS.contains(&tx.state, other_user.clone())? {
+            users.insert(other_user);
         }
     }
     if users.len() > MIRROR_USERS_MAX {
         return Err(MirrorRefusal::TooManyUsers.into());
     }
+
     for info in catalog::all(&tx.state, &ROOTS.referred(&tx.state, root)?)? {
-        if matches!(&info.author, SnapshotAuthor::Mirror(author) if !users.contains(author)) && !info.is_held {
+        let is_orphaned = matches!(&info.author, SnapshotAuthor::Mirror(author) if !users.contains(author));
+        if is_orphaned && !info.is_held {
             tx.put(SNAPSHOTS, info.number, &SnapshotInfo { author: SnapshotAuthor::Mirror(user.to_owned()), ..info });
         }
     }
-    Ok(MirrorRole::Source(SourceRole { users, ..old }))
+
+    Ok(MirrorRole::Source(SourceRole { users, ..source }))
 }
 
-/// Holds the checkpoint, and stops its use as a base. An open round is undone first, because it may have changed half of a file.
+/// Puts a hold on the checkpoint, and stops using it as the base of incremental rounds.
+///
+/// An open round turns into a restore, because it may have left a file half changed.
 fn resync(tx: &mut Transaction<'_>, target: TargetRole) -> Result<TargetRole, MetadataError> {
     let Some(checkpoint) = target.checkpoint else { return Ok(TargetRole { round: None, ..target }) };
     let info = SNAPSHOTS.referred(&tx.state, checkpoint.number)?;
     tx.put(SNAPSHOTS, info.number, &SnapshotInfo { is_held: true, ..info });
+
     let round = target
         .round
         .as_ref()
-        .map(|open| MirrorRound { overdrawn: open.overdrawn.clone(), ..restoring(tx, checkpoint) });
+        .map(|open_round| MirrorRound { overdrawn: open_round.overdrawn.clone(), ..restoring(tx, checkpoint) });
     Ok(TargetRole { checkpoint: Some(MirrorCheckpoint { is_common: false, ..checkpoint }), round, ..target })
 }
 
-/// Returns a round without a session that restores a checkpoint.
+/// Returns a round that restores a checkpoint. The round has no session yet.
 pub fn restoring(tx: &Transaction<'_>, MirrorCheckpoint { goal, began, .. }: MirrorCheckpoint) -> MirrorRound {
     MirrorRound { goal, began, session: None, first_commit: tx.counters.next_commit, overdrawn: BTreeSet::new() }
 }
 
-/// Keeps the checkpoint of a target under another name. Disables its user, whose key could otherwise change the writable directory.
-fn end(tx: &mut Transaction<'_>, target: &TargetRole) -> Result<(), MetadataError> {
+/// Ends a root's role as a target, and keeps its checkpoint under another name.
+///
+/// Also disables the mirror's user, whose key could otherwise change the directory once it is writable.
+fn end_target_role(tx: &mut Transaction<'_>, target: &TargetRole) -> Result<(), MetadataError> {
     if target.checkpoint.is_some() {
         catalog::retire(tx, target.check_complete()?.number)?;
     }
-    if let Some(mut user) = tx.get(USERS, target.user.clone())?.filter(|user| user.settings.is_mirror) {
+
+    if let Some(mut user) = tx.get(USERS, target.user.clone())?
+        && user.settings.is_mirror
+    {
         user.settings.0.is_disabled = true;
         tx.put(USERS, target.user.clone(), &user);
     }
     Ok(())
 }
 
-/// Checks that a root can become a target without losing anything, and makes the common snapshot its checkpoint.
-fn add(tx: &mut Transaction<'_>, root: InodeId, new: &NewTarget) -> Result<TargetRole, MetadataError> {
+/// Prepares a root to become a mirror target without losing data.
+///
+/// If the root shares a snapshot with the source, that snapshot becomes the checkpoint.
+fn add(tx: &mut Transaction<'_>, root: InodeId, request: &NewTarget) -> Result<TargetRole, MetadataError> {
     if !root::below(tx, root)?.is_empty() {
         return Err(MirrorRefusal::NestedRoot.into());
-    } else if bucket::versioned_above(tx, root)?.is_some() || root == InodeId::ROOT && tx.counters.versioned_buckets > 0
-    {
+    }
+    let has_versioning =
+        bucket::versioned_above(tx, root)?.is_some() || (root == InodeId::ROOT && tx.counters.versioned_buckets > 0);
+    if has_versioning {
         return Err(MirrorRefusal::Versioning.into());
-    } else if catalog::find(&tx.state, root, LATEST_SNAPSHOT)?.is_some() {
+    }
+    if catalog::find(&tx.state, root, LATEST_SNAPSHOT)?.is_some() {
         return Err(SnapshotRefusal::NameTaken.into());
     }
-    new.keep.iter().try_for_each(|name| SnapshotInfo::check_name(name))?;
+    if let Some(name) = &request.keep {
+        SnapshotInfo::check_name(name)?;
+    }
+
     let record = ROOTS.referred(&tx.state, root)?;
-    let mut all = catalog::all(&tx.state, &record)?;
-    all.retain(|info| matches!(info.author, SnapshotAuthor::Mirror(_)));
-    let common = new.common.map(|id| all.iter().rposition(|info| info.id == id).ok_or(SnapshotRefusal::NoSuchSnapshot));
-    let common = common.transpose()?.map(|at| all.remove(at));
-    let (has_changes, refusal) = match &common {
-        Some(common) => (common.number < record.unchanged_since, MirrorRefusal::Diverged),
+    let mut mirror_snapshots = catalog::all(&tx.state, &record)?;
+    mirror_snapshots.retain(|info| matches!(info.author, SnapshotAuthor::Mirror(_)));
+    let mut common_snapshot = None;
+    if let Some(id) = request.common {
+        let position =
+            mirror_snapshots.iter().rposition(|info| info.id == id).ok_or(SnapshotRefusal::NoSuchSnapshot)?;
+        common_snapshot = Some(mirror_snapshots.remove(position));
+    }
+
+    // The mirror will overwrite local changes. Save them in a held snapshot, or refuse if the request names none.
+    let (has_changes, refusal) = match &common_snapshot {
+        Some(common_snapshot) => (common_snapshot.number < record.unchanged_since, MirrorRefusal::Diverged),
         None => (inodes::referred_directory(&tx.state, root)?.1.entries > 0, MirrorRefusal::NotEmpty),
     };
     if has_changes {
-        let name = new.keep.clone().ok_or(refusal)?;
-        let kept = catalog::create(tx, &CreateSnapshot { directory: FileTarget::Inode(root), name })?;
-        tx.put(SNAPSHOTS, kept.number, &SnapshotInfo { is_held: true, ..kept });
+        let name = request.keep.clone().ok_or(refusal)?;
+        let backup = catalog::create(tx, &CreateSnapshot { directory: FileTarget::Inode(root), name })?;
+        tx.put(SNAPSHOTS, backup.number, &SnapshotInfo { is_held: true, ..backup });
     }
-    // Delete the other snapshots that mirrors have taken here, unless they are held. No mirror would release them any more.
-    all.iter().filter(|info| !info.is_held).try_for_each(|info| catalog::delete(tx, info))?;
-    let (added, mut checkpoint) = (tx.counters.time, None);
-    if let Some(SnapshotInfo { id, time, number, .. }) = common {
+
+    // Delete the other mirror snapshots unless they are held, because no mirror would ever clean them up.
+    for info in mirror_snapshots.iter().filter(|info| !info.is_held) {
+        catalog::delete(tx, info)?;
+    }
+
+    let now = tx.counters.time;
+    let mut checkpoint = None;
+    if let Some(SnapshotInfo { id, time, number, .. }) = common_snapshot {
         catalog::rename(tx, number, LATEST_SNAPSHOT.to_owned())?;
         let goal = MirrorGoal { id, time, is_last: false };
-        checkpoint = Some(MirrorCheckpoint { goal, began: added, number, is_common: true });
+        checkpoint = Some(MirrorCheckpoint { goal, began: now, number, is_common: true });
     }
-    let round = checkpoint.filter(|_| has_changes).map(|checkpoint| restoring(tx, checkpoint));
-    let (source, user, pace) = (new.source, new.user.clone(), new.pace);
-    Ok(TargetRole { source, user, is_paused: false, pace, added, verified: None, checkpoint, round })
+    let round = match checkpoint {
+        Some(checkpoint) if has_changes => Some(restoring(tx, checkpoint)),
+        _ => None,
+    };
+
+    Ok(TargetRole {
+        source: request.source,
+        user: request.user.clone(),
+        is_paused: false,
+        pace: request.pace,
+        added: now,
+        verified: None,
+        checkpoint,
+        round,
+    })
 }
 
-/// Writes the role of a root. Nothing else may add or remove one.
+/// Stores a root's mirror role, and updates the mirror count.
+///
+/// Roles must be added and removed only through this function.
 pub fn set(tx: &mut Transaction<'_>, root: InodeId, mirror: Option<Mirror>) -> Result<(), StateError> {
     let record = ROOTS.referred(&tx.state, root)?;
     *tx.counters.mirrors = *tx.counters.mirrors + u64::from(mirror.is_some()) - u64::from(record.mirror.is_some());
@@ -170,7 +234,7 @@ pub fn set(tx: &mut Transaction<'_>, root: InodeId, mirror: Option<Mirror>) -> R
     Ok(())
 }
 
-/// Makes all roots with a role read-only and paused, after a recovery.
+/// Marks all mirror roles as unconfirmed after a recovery. Their roots become read-only and paused.
 pub fn doubt_all(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     for (root, record) in ROOTS.range(..).rows(&tx.state, usize::MAX)? {
         let Some(mut mirror) = record.mirror else { continue };

@@ -1,6 +1,6 @@
-//! Makes a directory a root of snapshots, and an ordinary directory again.
+//! Turns a directory into a snapshot root, and back into an ordinary directory.
 //!
-//! The mark keeps new hard links from crossing the root. Those from before it are checked once, before the first snapshot.
+//! The root's mark prevents new hard links across its boundary. Existing hard links are checked once, before the first snapshot.
 
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOT_ROOTS_MAX};
@@ -16,122 +16,165 @@ use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
 
-/// Maximum number of files that a failed check names.
+/// Maximum number of files that a failed hard link check reports.
 const NAMED_FILES_MAX: usize = 10;
 
-/// Returns the directory in the tree that a request names.
+/// Resolves a request's target to a directory in the live tree.
 pub fn directory(view: &dyn StateReader, target: &FileTarget) -> Result<InodeId, MetadataError> {
     let (id, _, record) = path::resolve(view, None, target)?;
     record.directory().ok_or(Refusal::NotDirectory)?;
-    path::check_start(view, id).map(|()| id)
+    path::check_start(view, id)?;
+    Ok(id)
 }
 
-/// Marks a directory, and checks its next hard links.
+/// Makes a directory a root if necessary, and checks the next page of hard links.
 pub fn prepare(tx: &mut Transaction<'_>, request: &PrepareSnapshots) -> Result<RootReadiness, MetadataError> {
-    let (root, mut record) = marked(tx, &request.directory)?;
-    let Some(first) = record.unchecked_from else { return Ok(RootReadiness::Ready) };
-    let (crossing, next) = check_links(&tx.state, root, first)?;
-    if !crossing.is_empty() {
+    let (root, mut record) = get_or_create(tx, &request.directory)?;
+    let Some(first_file) = record.unchecked_from else { return Ok(RootReadiness::Ready) };
+
+    let LinkCheckPage { crossing_files, next_file } = check_links(&tx.state, root, first_file)?;
+    if !crossing_files.is_empty() {
         release_if_unused(tx, root)?;
-        return Ok(RootReadiness::CrossingLinks(crossing));
+        return Ok(RootReadiness::CrossingLinks(crossing_files));
     }
-    (record.unchecked_from, record.since) = (next, tx.counters.time);
+
+    record.unchecked_from = next_file;
+    record.since = tx.counters.time;
     tx.put(ROOTS, root, &record);
-    Ok(if next.is_some() { RootReadiness::Checking } else { RootReadiness::Ready })
+    Ok(if next_file.is_some() { RootReadiness::Checking } else { RootReadiness::Ready })
 }
 
-/// Returns a root that can get snapshots, and marks the directory if necessary.
+/// Makes a directory a root if necessary. Fails if its hard links are not fully checked.
 pub fn ready(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, RootRecord), MetadataError> {
-    let (root, record) = marked(tx, target)?;
+    let (root, record) = get_or_create(tx, target)?;
     if record.unchecked_from.is_some() { Err(SnapshotRefusal::LinksUnchecked.into()) } else { Ok((root, record)) }
 }
 
-fn marked(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, RootRecord), MetadataError> {
+/// Returns a directory's root record, and first makes the directory a root if it is not one.
+fn get_or_create(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, RootRecord), MetadataError> {
     let root = directory(&tx.state, target)?;
     if let Some(record) = tx.get(ROOTS, root)? {
         return Ok((root, record));
     }
-    if fence::mirrors_above(&tx.state, root)?.iter().any(|(_, mirror)| mirror.target().is_some()) {
-        return Err(MirrorRefusal::NestedRoot.into());
-    }
-    let is_user = !tx.request.is_privileged;
-    if *tx.counters.snapshot_roots >= SNAPSHOT_ROOTS_MAX / (1 + u64::from(is_user))
-        || is_user && of_caller(tx)?.len() >= USER_SNAPSHOT_ROOTS_MAX
-    {
-        return Err(SnapshotRefusal::TooManyRoots.into());
-    }
-    let mut levels = past::find_roots(&tx.state, root)?.len();
-    for inner in below(tx, root)? {
-        levels = levels.max(past::find_roots(&tx.state, inner)?.len());
-    }
-    if levels + usize::from(is_user) >= SNAPSHOT_NESTING_MAX {
-        return Err(SnapshotRefusal::TooDeep.into());
-    }
-    for is_directory in [false, true] {
-        if ENTRIES.contains(&tx.state, path::entry_key(root, SNAPSHOTS_DIRECTORY.as_bytes(), is_directory))? {
-            return Err(SnapshotRefusal::NameInUse.into());
-        }
-    }
-    let unchecked_from = (root != InodeId::ROOT && usage::of_tree(&tx.state, root)?.linked > 0).then_some(InodeId(0));
+    check_new_root(tx, root)?;
+
+    // Hard links can cross the boundary only if the tree has any, and is not the whole file system.
+    let needs_link_check = root != InodeId::ROOT && usage::of_tree(&tx.state, root)?.linked > 0;
     let record = RootRecord {
-        user: is_user.then(|| tx.request.user.clone()),
+        user: if tx.request.is_privileged { None } else { Some(tx.request.user.clone()) },
         since: tx.counters.time,
-        unchecked_from,
+        unchecked_from: needs_link_check.then_some(InodeId(0)),
         ..RootRecord::default()
     };
+
     tx.put(ROOTS, root, &record);
     *tx.counters.snapshot_roots += 1;
     mark::change(tx, root, |marks| *marks.has_snapshots = true)?;
     Ok((root, record))
 }
 
+/// Checks that the caller may make a directory a root.
+fn check_new_root(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
+    if fence::mirrors_above(&tx.state, root)?.iter().any(|(_, mirror)| mirror.target().is_some()) {
+        return Err(MirrorRefusal::NestedRoot.into());
+    }
+
+    // Half of the cluster's roots are reserved for administrators.
+    let is_user = !tx.request.is_privileged;
+    let roots_max = if is_user { SNAPSHOT_ROOTS_MAX / 2 } else { SNAPSHOT_ROOTS_MAX };
+    if *tx.counters.snapshot_roots >= roots_max || (is_user && of_caller(tx)?.len() >= USER_SNAPSHOT_ROOTS_MAX) {
+        return Err(SnapshotRefusal::TooManyRoots.into());
+    }
+
+    // Limit the nesting of roots above and below the directory. The last level is reserved for administrators.
+    let mut levels = past::find_roots(&tx.state, root)?.len();
+    for inner_root in below(tx, root)? {
+        levels = levels.max(past::find_roots(&tx.state, inner_root)?.len());
+    }
+    if levels + usize::from(is_user) >= SNAPSHOT_NESTING_MAX {
+        return Err(SnapshotRefusal::TooDeep.into());
+    }
+
+    // No file or directory may have the name under which the snapshots will appear.
+    for is_directory in [false, true] {
+        if ENTRIES.contains(&tx.state, path::entry_key(root, SNAPSHOTS_DIRECTORY.as_bytes(), is_directory))? {
+            return Err(SnapshotRefusal::NameInUse.into());
+        }
+    }
+    Ok(())
+}
+
 /// Returns the other roots below a directory.
 pub fn below(tx: &Transaction<'_>, directory: InodeId) -> Result<Vec<InodeId>, MetadataError> {
-    let (has_marked, mut inner) = (usage::of_tree(&tx.state, directory)?.marked > 0, Vec::new());
-    for root in if has_marked { ROOTS.range(..).keys(&tx.state, usize::MAX)? } else { Vec::new() } {
-        let found = path::find_above(&tx.state, root, |above, _| (above == directory).then_some(root))?;
-        inner.extend(found.filter(|_| root != directory));
+    // Roots are marked, so a tree without marked directories contains none.
+    let has_marked = usage::of_tree(&tx.state, directory)?.marked > 0;
+    if !has_marked {
+        return Ok(Vec::new());
     }
-    Ok(inner)
-}
 
-/// Returns the roots that the caller has made as an ordinary user.
-pub fn of_caller(tx: &Transaction<'_>) -> Result<BTreeSet<InodeId>, StateError> {
-    let (mut roots, mut own) = (ROOTS.range(..).scan(), BTreeSet::new());
-    while let Some((root, record)) = roots.next(&tx.state)? {
-        own.extend((record.user.as_ref() == Some(&tx.request.user)).then_some(root));
-    }
-    Ok(own)
-}
-
-/// Checks the links of the next files. Returns the files with links both in and outside the root, and the first unchecked file.
-fn check_links(
-    view: &dyn StateReader,
-    root: InodeId,
-    first: InodeId,
-) -> Result<(Vec<FileName>, Option<InodeId>), StateError> {
-    let is_inside = |link: &Link| past::find_roots(view, link.directory).map(|roots| roots.contains(&root));
-    let mut links = LINKS.range((first, InodeId(0), NameBytes::default())..).scan();
-    let (mut crossing, mut last, mut count) = (Vec::new(), None, 0);
-    while let Some(((file, directory, component), ())) = links.next(view)? {
-        // A page ends between two files, because the names of one can move before the next page.
-        if last.replace(file) != Some(file) && count >= SNAPSHOT_ROWS_PER_ENTRY_MAX {
-            return Ok((crossing, Some(file)));
+    let mut inner_roots = Vec::new();
+    for root in ROOTS.range(..).keys(&tx.state, usize::MAX)? {
+        let is_inside =
+            path::find_above(&tx.state, root, |ancestor, _| (ancestor == directory).then_some(root))?.is_some();
+        if is_inside && root != directory {
+            inner_roots.push(root);
         }
-        count += 1;
-        let (record, link) = (inodes::referred(view, file)?, Link { directory, component });
-        let main = record.first_link().unwrap_or(&link);
-        let inside = match (is_inside(main)?, is_inside(&link)?) {
-            (true, false) => main,
+    }
+    Ok(inner_roots)
+}
+
+/// Returns the roots that the caller created as an ordinary user.
+pub fn of_caller(tx: &Transaction<'_>) -> Result<BTreeSet<InodeId>, StateError> {
+    let mut roots = ROOTS.range(..).scan();
+    let mut own_roots = BTreeSet::new();
+    while let Some((root, record)) = roots.next(&tx.state)? {
+        if record.user.as_ref() == Some(&tx.request.user) {
+            own_roots.insert(root);
+        }
+    }
+    Ok(own_roots)
+}
+
+/// The result of checking one page of hard links.
+struct LinkCheckPage {
+    /// Up to [`NAMED_FILES_MAX`] files that have links both inside and outside of the root.
+    crossing_files: Vec<FileName>,
+    /// The first file of the next page, or `None` if the check is complete.
+    next_file: Option<InodeId>,
+}
+
+/// Searches one page of hard links, starting at `first_file`, for links across the root's boundary.
+fn check_links(view: &dyn StateReader, root: InodeId, first_file: InodeId) -> Result<LinkCheckPage, StateError> {
+    let is_inside = |link: &Link| past::find_roots(view, link.directory).map(|roots| roots.contains(&root));
+    let mut links = LINKS.range((first_file, InodeId(0), NameBytes::default())..).scan();
+    let mut crossing_files = Vec::new();
+    let mut previous_file = None;
+    let mut link_count = 0;
+
+    while let Some(((file, directory, component), ())) = links.next(view)? {
+        // End a page only between two files, because a file's links can move before the next page is checked.
+        let is_new_file = previous_file.replace(file) != Some(file);
+        if is_new_file && link_count >= SNAPSHOT_ROWS_PER_ENTRY_MAX {
+            return Ok(LinkCheckPage { crossing_files, next_file: Some(file) });
+        }
+        link_count += 1;
+
+        let record = inodes::referred(view, file)?;
+        let link = Link { directory, component };
+        let first_link = record.first_link().unwrap_or(&link);
+        let inner_link = match (is_inside(first_link)?, is_inside(&link)?) {
+            (true, false) => first_link,
             (false, true) => &link,
             _ => continue,
         };
-        let name = description::whole_name(view, inside)?;
-        if crossing.len() < NAMED_FILES_MAX && !crossing.contains(&name) {
-            crossing.push(name);
+
+        let name = description::whole_name(view, inner_link)?;
+        if crossing_files.len() < NAMED_FILES_MAX && !crossing_files.contains(&name) {
+            crossing_files.push(name);
         }
     }
-    Ok((crossing, None))
+
+    Ok(LinkCheckPage { crossing_files, next_file: None })
 }
 
 /// Returns true if a root has no snapshot, no schedule, no role and no past row.
@@ -142,7 +185,7 @@ pub fn is_unused(view: &dyn StateReader, root: InodeId, record: &RootRecord) -> 
         && first_deleted(view, root, CommitNumber(0))?.is_none())
 }
 
-/// Returns the first snapshot of a root from `first` on that is deleted, and still has past rows.
+/// Returns the root's first deleted snapshot that still has past rows, starting at `first`.
 pub fn first_deleted(
     view: &dyn StateReader,
     root: InodeId,
@@ -155,7 +198,7 @@ pub fn first_deleted(
         .map(|(_, number)| number))
 }
 
-/// Makes an unused root an ordinary directory.
+/// Turns a root back into an ordinary directory if it is unused.
 pub fn release_if_unused(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), StateError> {
     if is_unused(&tx.state, root, &ROOTS.referred(&tx.state, root)?)? {
         mark::change(tx, root, |marks| *marks.has_snapshots = false)?;

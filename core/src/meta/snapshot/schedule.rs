@@ -1,7 +1,6 @@
-//! Takes and deletes the snapshots of schedules.
+//! Takes and deletes scheduled snapshots.
 //!
-//! A snapshot is due in each new period of the shortest tier, by the clock of the leader. It also waits for half of a period in
-//! cluster time, so a clock that jumps back and forth cannot push older snapshots out.
+//! A snapshot is due in each new period of the shortest tier, by the leader's clock. Half a period must also have passed in cluster time, so a clock that jumps back and forth cannot push out older snapshots.
 
 use super::{catalog, root};
 use crate::id::InodeId;
@@ -15,65 +14,85 @@ use crate::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A schedule is late if its snapshot is missing this long after a whole period.
+/// A schedule is reported as late once its next snapshot is overdue by this long.
 const LATE_AFTER: Duration = Duration::from_secs(10 * 60);
-/// A root that has got no snapshot and no schedule this long after its last check becomes an ordinary directory.
+/// How long after its last link check an unused root becomes an ordinary directory again.
 const UNUSED_ROOT_KEPT: Duration = Duration::from_secs(10 * 60);
 
-/// Takes the snapshot that is due in a root, and deletes those that its schedule no longer keeps.
+/// Takes a root's snapshot if one is due, and deletes the snapshots that the schedule has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunSchedule {
-    /// The root.
+    /// The root whose schedule runs.
     pub root: InodeId,
 }
 
 /// Replaces the schedule of a directory.
 pub fn set(tx: &mut Transaction<'_>, request: &SetSnapshotSchedule) -> Result<(), MetadataError> {
     let schedule = request.schedule;
-    if schedule.tiers().map(|(_, count)| u32::from(count)).sum::<u32>() > SCHEDULED_SNAPSHOTS_MAX {
+    let snapshot_count: u32 = schedule.tiers().map(|(_, count)| u32::from(count)).sum();
+    if snapshot_count > SCHEDULED_SNAPSHOTS_MAX {
         return Err(SnapshotRefusal::ScheduleTooLong.into());
     }
+
     let (root, mut record) = root::ready(tx, &request.directory)?;
-    if record.schedule.tiers().next().is_none() {
-        (record.scheduled_at, record.since) = (None, tx.counters.time);
+    let had_schedule = record.schedule.tiers().next().is_some();
+    if !had_schedule {
+        record.scheduled_at = None;
+        record.since = tx.counters.time;
     }
     tx.put(ROOTS, root, &RootRecord { schedule, ..record });
+
     catalog::record_event(tx, root, SnapshotEvent::Scheduled(schedule))?;
     Ok(root::release_if_unused(tx, root)?)
 }
 
+/// Executes [`RunSchedule`], and releases the root if it has been unused for too long.
 pub fn run(tx: &mut Transaction<'_>, &RunSchedule { root }: &RunSchedule) -> Result<(), MetadataError> {
     let Some(mut record) = tx.get(ROOTS, root)? else { return Ok(()) };
-    let (now, wall) = (tx.counters.time, tx.request.received);
-    if is_due(&record, now, wall) {
-        let mut time = wall;
+    let now = tx.counters.time;
+    let wall_time = tx.request.received;
+
+    if is_due(&record, now, wall_time) {
+        let mut name_time = wall_time;
         // If the name is taken, the clock has gone back. Use the next free second.
-        while catalog::find(&tx.state, root, &SnapshotInfo::name_at(time))?.is_some() {
-            time.0 += 1000;
+        while catalog::find(&tx.state, root, &SnapshotInfo::name_at(name_time))?.is_some() {
+            name_time.0 += 1000;
         }
-        (record.scheduled_at, record.since) = (Some(wall), now);
-        catalog::take(tx, (root, &mut record), SnapshotInfo::name_at(time), SnapshotAuthor::Schedule)?;
+
+        record.scheduled_at = Some(wall_time);
+        record.since = now;
+        catalog::take(tx, root, &mut record, SnapshotInfo::name_at(name_time), SnapshotAuthor::Schedule)?;
     }
-    expired(&tx.state, &record)?.iter().try_for_each(|info| catalog::delete(tx, info))?;
+
+    for info in expired(&tx.state, &record)? {
+        catalog::delete(tx, &info)?;
+    }
+
     if now.since(record.since) >= UNUSED_ROOT_KEPT {
         root::release_if_unused(tx, root)?;
     }
     Ok(())
 }
 
-/// Returns the roots for which [`RunSchedule`] has something to do at these times.
+/// Returns a [`RunSchedule`] for each root that has work due.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn due_schedules(view: &dyn StateReader, now: ClusterTime, wall: WallTime) -> Result<Vec<RunSchedule>, StateError> {
-    let (mut roots, mut due) = (ROOTS.range(..).scan(), Vec::new());
+pub fn due_schedules(
+    view: &dyn StateReader,
+    now: ClusterTime,
+    wall_time: WallTime,
+) -> Result<Vec<RunSchedule>, StateError> {
+    let mut roots = ROOTS.range(..).scan();
+    let mut commands = Vec::new();
+
     while let Some((root, record)) = roots.next(view)? {
         let is_abandoned = now.since(record.since) >= UNUSED_ROOT_KEPT && root::is_unused(view, root, &record)?;
-        if is_abandoned || is_due(&record, now, wall) || !expired(view, &record)?.is_empty() {
-            due.push(RunSchedule { root });
+        if is_abandoned || is_due(&record, now, wall_time) || !expired(view, &record)?.is_empty() {
+            commands.push(RunSchedule { root });
         }
     }
-    Ok(due)
+    Ok(commands)
 }
 
 /// Returns the number of roots whose schedules have missed a snapshot.
@@ -81,27 +100,41 @@ pub fn due_schedules(view: &dyn StateReader, now: ClusterTime, wall: WallTime) -
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn late_schedules(view: &dyn StateReader) -> Result<u64, StateError> {
-    let (now, mut roots, mut late) = (query::time(view)?, ROOTS.range(..).scan(), 0);
+    let now = query::time(view)?;
+    let mut roots = ROOTS.range(..).scan();
+    let mut late_count = 0;
+
     while let Some((_, record)) = roots.next(view)? {
-        // A target gets no snapshot during a round. Its lag is a problem of its own.
+        // Skip a mirror target during a round: it takes no snapshots then, and its lag is reported separately.
         let is_complete = record.target().is_none_or(|target| target.check_complete().is_ok());
-        let shortest = record.schedule.tiers().next().filter(|_| is_complete);
-        late += u64::from(shortest.is_some_and(|(tier, _)| now.since(record.since) > tier.length() + LATE_AFTER));
+        if is_complete
+            && let Some((shortest_tier, _)) = record.schedule.tiers().next()
+            && now.since(record.since) > shortest_tier.length() + LATE_AFTER
+        {
+            late_count += 1;
+        }
     }
-    Ok(late)
+    Ok(late_count)
 }
 
-fn is_due(record: &RootRecord, now: ClusterTime, wall: WallTime) -> bool {
-    let Some((shortest, _)) = record.schedule.tiers().next() else { return false };
-    let is_next =
-        |last| shortest.period(last) != shortest.period(wall) && now.since(record.since) >= shortest.length() / 2;
+/// Returns true if a root's schedule should take a snapshot now.
+fn is_due(record: &RootRecord, now: ClusterTime, wall_time: WallTime) -> bool {
+    let Some((shortest_tier, _)) = record.schedule.tiers().next() else { return false };
+
+    let is_new_period = |last_time| {
+        shortest_tier.period(last_time) != shortest_tier.period(wall_time)
+            && now.since(record.since) >= shortest_tier.length() / 2
+    };
     let is_complete = record.target().is_none_or(|target| target.check_complete().is_ok());
-    is_complete && record.snapshots.len() < SNAPSHOTS_MAX && record.scheduled_at.is_none_or(is_next)
+    is_complete && record.snapshots.len() < SNAPSHOTS_MAX && record.scheduled_at.is_none_or(is_new_period)
 }
 
+/// Returns the scheduled snapshots that the schedule no longer keeps, except held ones.
 fn expired(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotInfo>, StateError> {
-    let mut scheduled = if record.schedule.tiers().next().is_some() { catalog::all(view, record)? } else { Vec::new() };
-    scheduled.retain(|info| info.author == SnapshotAuthor::Schedule);
-    let expired = record.schedule.expired(&Vec::from_iter(scheduled.iter().map(|info| info.time)));
-    Ok(expired.into_iter().map(|at| scheduled[at].clone()).filter(|info| !info.is_held).collect())
+    let mut snapshots = if record.schedule.tiers().next().is_some() { catalog::all(view, record)? } else { Vec::new() };
+    snapshots.retain(|info| info.author == SnapshotAuthor::Schedule);
+
+    let times: Vec<_> = snapshots.iter().map(|info| info.time).collect();
+    let expired_indexes = record.schedule.expired(&times);
+    Ok(expired_indexes.into_iter().map(|index| snapshots[index].clone()).filter(|info| !info.is_held).collect())
 }

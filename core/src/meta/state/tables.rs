@@ -1,7 +1,6 @@
 //! All tables of the metadata state, and the versions of their records.
 //!
-//! A row of the list has the number of a table, its name, its type, and the variant of [`StateRecord`] for its rows. The
-//! number of a released table never changes, and a new one follows under the mark of its [`FormatLevel`]. The Raft engine uses the keys from [`ENGINE_TABLES`] on.
+//! Each line of the list gives a table's number, name and type, and the [`StateRecord`] variant for its rows. The number of a released table never changes. A new table goes under the heading of its [`FormatLevel`]. The Raft engine uses the numbers from [`ENGINE_TABLES`] upwards.
 
 use crate::format::FormatLevel;
 use crate::id::{BlobNumber, CommitNumber, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
@@ -26,9 +25,10 @@ use crate::repair::{GroupId, RecordedNeed};
 use crate::time::ClusterTime;
 use std::cmp::Reverse;
 
-/// The first byte of all keys of the state is lower than this.
+/// The first table number that is reserved for the Raft engine. All state keys sort below it.
 pub const ENGINE_TABLES: u8 = 0xF0;
 
+/// Generates the table constants, [`StateRecord`] and [`record`] from the list of tables.
 macro_rules! tables {
     ($([$level:ident] $($(#[$doc:meta])+ $number:literal $name:ident: $kind:ident<$($part:ty),+> => $variant:ident;)*)+) => {
         tables!(@rows $($($(#[$doc])+ $level $number $name: $kind<$($part),+> => $variant;)*)+);
@@ -47,8 +47,9 @@ macro_rules! tables {
             $($(#[$doc])+ $variant(tables!(@key $($part),+), tables!(@value $($part),+)),)+
         }
 
-        /// Decodes one row without reading others, so that a tool does not depend on the code that it checks. Returns `None`
-        /// for a key of the Raft engine.
+        /// Decodes one row. Returns `None` for a key of the Raft engine.
+        ///
+        /// It reads no other rows, so that a checking tool does not depend on the code that it checks.
         ///
         /// # Errors
         /// The row is damaged, or belongs to no table.
@@ -85,48 +86,49 @@ tables! {
     0x06 LEADERSHIPS: Table<LeadershipId, LogPosition> => Leadership;
     /// The results of recent requests, for their retries.
     0x07 REQUESTS: Table<RequestId, RequestRecord> => Request;
-    /// These requests, oldest first.
+    /// The ids in `REQUESTS`, oldest first.
     0x08 REQUEST_ORDER: Queue<RequestId> => RequestOrder;
     /// The latest decisions of the leader and of operators.
     0x09 EVENTS: Queue<Event> => Event;
     /// The revocation list, numbered from zero without gaps.
     0x0A REVOCATIONS: Table<u64, Revoked> => Revocation;
-    /// The entries of that list, to look them up.
+    /// An index of `REVOCATIONS`, by entry.
     0x0B REVOKED: Table<Revoked, ()> => Revoked;
     /// The intermediate authorities of a cluster that signs certificates.
     0x0C ISSUER: Table<(), IssuerRecord> => Issuer;
 
-    /// The names in each directory. That of a directory ends with a slash, so that a depth-first walk finds files in the
-    /// bytewise order of their whole names: `a!`, then `a/b`, then `a0`.
+    /// The names in each directory.
+    ///
+    /// A subdirectory's name ends with a slash, so that a depth-first walk finds files in the bytewise order of their full paths: `a!`, then `a/b`, then `a0`.
     0x10 ENTRIES: Table<(InodeId, NameBytes), EntryTarget> => Entry;
     /// The files and directories.
     0x11 INODES: Table<InodeId, InodeRecord> => Inode;
-    /// The second and further names of a file: its id, a directory, and the name in that directory.
+    /// The additional hard links of files, by file, directory and name.
     0x12 LINKS: Table<(InodeId, InodeId, NameBytes), ()> => Link;
     /// The ids that clients can give to new files, by user and by the first id of each range.
     0x13 INODE_RESERVATIONS: Table<(String, InodeId), InodeReservation> => InodeReservation;
     /// The extents of a version, by the commit that created it, and by the offset at which they end.
     0x14 EXTENTS: Table<(CommitNumber, u64), ExtentRecord> => Extent;
-    /// The versions that files no longer have, by the commit that created them.
+    /// The replaced versions of files, by file and by the commit that created them.
     0x15 OLD_VERSIONS: Table<(InodeId, CommitNumber), OldVersion> => OldVersion;
-    /// These versions by their last revision, so that one lookup finds the version of a revision.
+    /// An index of `OLD_VERSIONS`, by each version's last revision.
     0x16 OLD_REVISIONS: Table<(InodeId, CommitNumber, Reverse<CommitNumber>), ()> => OldRevision;
     /// Removed names and old versions, in the order in which they expire.
     0x17 TRASH: Table<TrashKey, TrashRecord> => Trash;
-    /// The items of the trash that users can restore, by name and number, the latest first. The value is the time of the removal.
+    /// The trash items that users can restore, by name and then newest first. The value is the removal time.
     0x18 REMOVED: Table<(NameBytes, Reverse<u64>), ClusterTime> => Removed;
     /// The number of extents that end in each range of a version, unless it is zero.
     0x1C RANGES: Table<(CommitNumber, u64), u64> => Range;
     /// The blobs that a version with extents uses.
     0x1D SHARES: Table<(CommitNumber, BlobNumber), BlobShare> => Share;
-    /// The recent changes of versions. The first row of an earlier revision is the change that has ended it. Others are merges.
+    /// The recent in-place changes. A revision's first row is the change that replaced it, and any further rows are merges.
     0x1E CHANGES: Table<ChangeId, ChangeRecord> => Change;
-    /// The extents that these changes have displaced: by version, range, the commit of the change, and offset.
+    /// The extents that `CHANGES` displaced, by version, range, commit and offset.
     0x1F DISPLACED: Table<(CommitNumber, u64, CommitNumber, u64), ExtentRecord> => Displaced;
 
-    /// The bytes of each upload.
+    /// The blobs, one for each upload.
     0x20 BLOBS: Table<BlobNumber, BlobRecord> => Blob;
-    /// The versions that use a blob, except its first user. The newest file is first, because it most likely has a name.
+    /// The versions that use a blob, except its `first_user`. The newest file sorts first, because it most likely has a name.
     0x21 USES: Table<(BlobNumber, Reverse<InodeId>, Reverse<CommitNumber>), ()> => Use;
     /// The open uploads, by their random ids.
     0x22 UPLOADS: Table<UploadNonce, UploadRecord> => Upload;
@@ -135,15 +137,15 @@ tables! {
     /// The blobs of the uploads that a recovery has closed.
     0x24 ABANDONED: Table<BlobNumber, FreedBlob> => Abandoned;
 
-    /// The storage nodes, checksums and copies of up to 16 chunks.
+    /// The placements, checksums and replicas of each group of up to 16 chunks.
     0x30 GROUPS: Table<GroupId, GroupRecord> => Group;
-    /// The groups of which a storage node has copies, in its data directory of this generation.
+    /// The groups that have replicas on each storage node, by node and store generation.
     0x31 PLACED_ON: Table<(NodeId, u32, GroupId), ()> => PlacedOn;
     /// The groups whose own records show that they need repair.
     0x32 REPAIR_NEEDS: Table<(RecordedNeed, GroupId), ()> => RepairNeed;
     /// The latest results of repair orders.
     0x33 RECEIPTS: Queue<ReceiptRecord> => Receipt;
-    /// Blobs that nothing uses any more, until all storage nodes have deleted them.
+    /// The blobs without references, until all storage nodes have deleted them.
     0x34 FREED: Queue<FreedBlob> => Freed;
 
     /// The sessions of clients that lock or hold files.
@@ -152,50 +154,50 @@ tables! {
     0x41 CLAIMS: Table<InodeId, FileClaims> => Claims;
     /// The files that each session claims.
     0x42 CLAIMED_BY: Table<(SessionId, InodeId), ()> => ClaimedBy;
-    /// The files whose claims a session has lost with its rights, until it releases them.
+    /// The claims that sessions lost because their users lost the rights. A row stays until the session releases the file.
     0x43 LOST_CLAIMS: Table<(SessionId, InodeId), ()> => LostClaim;
 
-    /// The sums over the tree of each directory that has entries.
+    /// The usage totals of each non-empty directory's tree.
     0x50 USAGE: Table<InodeId, TreeUsage> => Usage;
     /// The directories in each directory, so that `du` finds them without reading files.
     0x51 SUBDIRECTORIES: Table<(InodeId, InodeId), ()> => Subdirectory;
-    /// The limits of the directories that have a quota, also in the trash.
+    /// The quotas of directories, including directories in the trash.
     0x52 QUOTAS: Table<InodeId, Quota> => Quota;
     /// The uploads, held files and trash of each marked directory.
     0x53 CHARGES: Table<InodeId, ChargeRecord> => Charge;
-    /// The items of the trash of each marked directory that can be purged, by their numbers.
+    /// The purgeable trash items of each marked directory, by item number.
     0x54 TRASH_BELOW: Table<(InodeId, u64), TrashKey> => TrashBelow;
-    /// The directories that have more of these items than their quota allows.
+    /// The directories whose purgeable trash exceeds their quota.
     0x55 EXCESS_TRASH: Table<InodeId, ()> => ExcessTrash;
 
     /// The users that were added, by name.
     0x60 USERS: Table<String, UserRecord> => User;
     /// The grants on each directory that has any.
     0x61 GRANTS: Table<InodeId, DirectoryGrants> => Grants;
-    /// The same grants, by user or group.
+    /// An index of `GRANTS`, by user or group.
     0x62 GRANTED_TO: Table<(Principal, InodeId), IndexedGrant> => GrantedTo;
-    /// The same grants, by user or group and then by author.
+    /// An index of `GRANTS`, by user or group and then by author.
     0x63 GRANTED_BY: Table<(Principal, String, InodeId), Rights> => GrantedBy;
-    /// How much each user has of each resource, unless that is zero.
+    /// How much of each shared resource each user holds. Zero is not stored.
     0x64 ALLOTMENTS: Table<(String, Resource), u64> => Allotment;
     /// The access keys, by their ids.
     0x65 ACCESS_KEYS: Table<String, AccessKeyRecord> => AccessKey;
-    /// The same keys, by user.
+    /// An index of `ACCESS_KEYS`, by user.
     0x66 USER_KEYS: Table<(String, String), ()> => UserKey;
 
     /// The buckets, by their directories.
     0x70 BUCKETS: Table<InodeId, BucketInfo> => Bucket;
-    /// The same buckets, by owner and name. Each is also listed under the empty owner.
+    /// An index of `BUCKETS`, by owner and name. Each bucket is also listed under the empty owner.
     0x71 OWNED_BUCKETS: Table<(String, String), InodeId> => OwnedBucket;
     /// The settings of the buckets that have any.
     0x72 BUCKET_SETTINGS: Table<InodeId, SettingsRecord> => BucketSettings;
     /// The older versions and the delete markers: by bucket, key, and the commit that created them, latest first.
     0x73 KEPT_VERSIONS: Table<(InodeId, NameBytes, Reverse<CommitNumber>), KeptVersion> => KeptVersion;
-    /// Which of these is the null version of its key.
+    /// The row in `KEPT_VERSIONS` that is each key's null version.
     0x74 NULL_VERSIONS: Table<(InodeId, NameBytes), CommitNumber> => NullVersion;
     /// The open multipart uploads, by bucket and key.
     0x75 MULTIPARTS: Table<(InodeId, NameBytes, MultipartId), MultipartRecord> => Multipart;
-    /// The files that are the parts of these uploads, by their numbers.
+    /// The files that hold the parts of multipart uploads, by upload and part number.
     0x76 PARTS: Table<(MultipartId, u32), InodeId> => Part;
     /// The multipart uploads that have ended, and still have parts.
     0x77 ENDED_MULTIPARTS: Queue<MultipartId> => EndedMultipart;
@@ -208,72 +210,73 @@ tables! {
     0x81 HOLDERS: Table<KeyId, KeyHolder> => Holder;
     /// The machines that have joined, by name.
     0x82 HOSTS: Table<String, HostRecord> => Host;
-    /// The last number that a host or node has got, by the name of its role.
+    /// The last number that was assigned to a host or node, by role name.
     0x83 LAST_NUMBERS: Table<String, u64> => LastNumber;
 
     [SECOND]
     /// The object that each older version and each part belongs to.
     0x79 KEPT_AS: Table<InodeId, KeptAs> => KeptAs;
-    /// How far the versions and parts from level 1 are indexed in the table above. There is no row once all are.
+    /// The progress of adding the versions and parts from level 1 to `KEPT_AS`. The row is deleted when that is complete.
     0x7A UNINDEXED: Table<(), IndexProgress> => Unindexed;
-    /// The versions that an administrator has given up, by the commit that created them.
+    /// The versions that an administrator abandoned, by the commit that created them.
     0x7B GIVEN_UP: Table<CommitNumber, ()> => GivenUp;
-    /// The top-level names that were removed or moved away, if a bucket could have them. They may be in use again.
+    /// The removed or renamed top-level names that are valid bucket names. They may be in use again.
     0x7C FORMER_NAMES: Table<String, FormerName> => FormerName;
-    /// The last buckets that each owner had, in a ring of slots.
+    /// Each owner's most recently removed buckets, in a ring buffer.
     0x7D FORMER_BUCKETS: Table<(String, u64), BucketName> => FormerBucket;
     /// How many buckets of each owner were removed.
     0x7E FORMER_BUCKET_COUNTS: Table<String, u64> => FormerBucketCount;
-    /// Who has made each credential, and when. Those from before this level have no row.
+    /// Who created each credential, and when. Credentials from level 1 have no row.
     0x84 ORIGINS: Table<CredentialId, OriginRecord> => Origin;
-    /// The keys of users that were made on each host.
+    /// The user keys that were created on each host.
     0x85 MADE_ON: Table<(String, KeyId), ()> => MadeOn;
     /// The keys that the cluster accepts, and whose certificates it does not renew.
     0x86 USED_KEYS: Table<KeyId, KeyHolder> => UsedKey;
-    /// The keys that the cluster has not known since a recovery, until an administrator admits or revokes them.
+    /// The keys that are unknown after a recovery, and wait for an administrator to admit or revoke them.
     0x87 WAITING_KEYS: Table<KeyId, KeyHolder> => WaitingKey;
     /// The latest recovery, and the revocation lists that it waits for.
     0x88 RECOVERY: Table<(), RecoveryRecord> => Recovery;
     /// The lost keys of metadata nodes whose signatures still count.
     0x89 REPLACED_SIGNERS: Table<(), ReplacedSigners> => ReplacedSigners;
-    /// The metadata nodes that may be away for maintenance.
+    /// The metadata nodes that may be offline for maintenance.
     0x8A EXCUSED_MEMBERS: Table<(), ExcusedMembers> => ExcusedMembers;
-    /// What the service of each host has last said about its nodes.
+    /// Each host's latest report about its nodes.
     0x8B HOST_DESCRIPTIONS: Table<String, HostDescription> => HostDescription;
     /// The user whose quota covers each home and bucket. Users without a quota have no rows.
     0x56 ACCOUNTS: Table<InodeId, AccountRecord> => Account;
-    /// The same by user.
+    /// An index of `ACCOUNTS`, by user.
     0x57 ACCOUNT_DIRECTORIES: Table<(String, InodeId), ()> => AccountDirectory;
-    /// The longest retention in each bucket whose object lock a user has enabled, in days.
+    /// The maximum retention in days, for each bucket in which an ordinary user enabled object lock.
     0x7F LOCK_LIMITS: Table<InodeId, u64> => LockLimit;
     /// The sessions that have expired with locks, and can be resumed.
     0x44 EXPIRED_SESSIONS: Table<SessionId, ExpiredSession> => ExpiredSession;
-    /// Their locks, on the files that no other session has locked since.
+    /// The locks of expired sessions, on files that no other session has locked since.
     0x45 EXPIRED_LOCKS: Table<(InodeId, SessionId), ExpiredLocks> => ExpiredLocks;
-    /// The clients that hold erasure coding back.
+    /// The clients that block erasure coding, because they cannot decode stripes.
     0x35 OLD_CLIENTS: Table<(), OldClients> => OldClients;
     /// The directories with snapshots.
     0x90 ROOTS: Table<InodeId, RootRecord> => Root;
     /// The snapshots, by their numbers.
     0x91 SNAPSHOTS: Table<CommitNumber, SnapshotInfo> => Snapshot;
-    /// The same by root and name.
+    /// An index of `SNAPSHOTS`, by root and name.
     0x92 SNAPSHOT_NAMES: Table<(InodeId, String), CommitNumber> => SnapshotName;
     /// The snapshots that are deleted and still have past rows, by root.
     0x93 DELETED_SNAPSHOTS: Table<(InodeId, CommitNumber), ()> => DeletedSnapshot;
-    /// The past rows, by root and by the newest snapshot that has their value.
+    /// The past rows, by key, root and the newest snapshot that has their value.
     0x94 PAST: Table<(PastKey, InodeId, CommitNumber), PastRow> => Past;
-    /// The same, first by root and snapshot.
+    /// An index of `PAST`, by root and snapshot.
     0x95 PAST_BY: Table<(InodeId, CommitNumber, PastKey), ()> => PastBy;
-    /// The past rows that keep a blob: by root, file and snapshot.
+    /// The past rows that refer to each blob, by blob, root, file and snapshot.
     0x96 PAST_USES: Table<(BlobNumber, InodeId, InodeId, CommitNumber), ()> => PastUse;
-    /// The size of the blobs that past rows of each root keep and no version uses, in bytes, unless that is zero.
+    /// The size of the blobs that each root's snapshots retain and no live version uses, in bytes. Zero is not stored.
     0x97 PAST_BYTES: Table<InodeId, u64> => PastBytes;
-    /// The versions in the snapshots of a root that an administrator has given up.
+    /// The versions in each root's snapshots that an administrator abandoned.
     0x98 PAST_GIVEN_UP: Table<(InodeId, CommitNumber), ()> => PastGivenUp;
-    /// The snapshots at which a key has past rows in a root. It replaces scans of the past rows by point lookups.
+    /// The snapshots at which a key has past rows in a root. This index turns scans of `PAST` into point lookups.
     0x99 PAST_NUMBERS: Table<(PastKey, InodeId), PastNumbers> => PastNumbers;
 }
 
+/// Implements [`Record`] with a first format version, and the later versions with their levels.
 macro_rules! versions {
     ($($record:ty: $version:literal $(, $later:literal at $level:ident)*;)+) => {$(
         impl Record for $record {
@@ -283,7 +286,7 @@ macro_rules! versions {
     )+};
 }
 
-// Records that check their fields have their version next to that code.
+// Records that override `is_sound` implement `Record` in their own modules.
 versions! {
     AccessKeyRecord: 1;
     AccountRecord: 1;

@@ -13,17 +13,17 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A transaction on the metadata state: the state with uncommitted changes, and the counters.
 #[derive(Clone)]
 pub struct Transaction<'v> {
-    /// The state with all changes except those of the counters.
+    /// The state with this transaction's changes, except the changes to the counters.
     pub state: StateOverlay<'v>,
     /// The counters with the changes of this transaction.
     pub counters: Counters,
     /// True if the cluster was initialised before this transaction.
     pub is_initialised: bool,
-    /// Who has asked for the changes, and when.
+    /// The request's caller and time.
     pub request: RequestOrigin,
-    /// The changes of usage that are not in `state` yet.
+    /// The usage differences that are not yet written to `state`.
     pub usage: UsageChanges,
-    /// The roots of snapshots at and above the directories for which they were looked up.
+    /// A cache of the snapshot roots at or above each directory.
     pub roots_above: BTreeMap<InodeId, Vec<InodeId>>,
     /// The roots in which names, bytes or attributes have changed.
     pub changed_roots: BTreeSet<InodeId>,
@@ -31,7 +31,9 @@ pub struct Transaction<'v> {
     stored: Counters,
 }
 
-/// Where the changes of a transaction come from. Only a request with a key has a time and an operation.
+/// The caller and time of a transaction's request.
+///
+/// `time` and `operation` are set only if the request has a request key.
 #[derive(Clone, Debug, Default)]
 pub struct RequestOrigin {
     /// The name of the caller.
@@ -40,13 +42,13 @@ pub struct RequestOrigin {
     pub is_privileged: bool,
     /// True if the request comes through a gateway.
     pub is_signed: bool,
-    /// The key or access key that has sent the request, if the entry has it.
+    /// The key or access key that sent the request, if the log entry records it.
     pub credential: Option<CredentialId>,
-    /// The time of the entry by the clock of the leader. Zero below the second format level.
+    /// The log entry's time, by the leader's clock. Zero below the second format level.
     pub received: WallTime,
-    /// The time by the clock of the caller.
+    /// The request's time, by the caller's clock.
     pub time: FileTime,
-    /// What the trash records for removals.
+    /// The operation that the trash records for this request's removals.
     pub operation: OperationId,
     /// The session on whose locks the changes depend.
     pub session: Option<SessionId>,
@@ -59,6 +61,7 @@ impl<'v> Transaction<'v> {
         let level = CLUSTER.get(view, ())?.map(|cluster| cluster.level);
         let mut state = StateOverlay::new(view);
         state.level = level.unwrap_or_default();
+
         Ok(Transaction {
             state,
             is_initialised: level.is_some(),
@@ -104,10 +107,12 @@ impl<'v> Transaction<'v> {
         self.get(NODES, node)
     }
 
-    /// Returns the record of the node that sends a report. Fails if a newer process of this node has registered.
+    /// Returns the record of a reporting node. Fails if `incarnation` is not the node's latest.
     pub fn reporter(&self, node: NodeId, incarnation: Incarnation) -> Result<NodeRecord, MetadataError> {
-        let latest = self.node(node)?.filter(|known| known.incarnation == incarnation);
-        latest.ok_or(Refusal::StaleIncarnation.into())
+        match self.node(node)? {
+            Some(record) if record.incarnation == incarnation => Ok(record),
+            _ => Err(Refusal::StaleIncarnation.into()),
+        }
     }
 
     /// Returns an unused number for a new blob.
@@ -128,7 +133,7 @@ impl<'v> Transaction<'v> {
         CommitNumber(self.counters.next_commit.0 - 1)
     }
 
-    /// Returns true if this transaction has made other changes than `earlier`, a clone of it.
+    /// Returns true if this transaction has changed anything since `earlier` was cloned from it.
     pub fn differs_from(&self, earlier: &Transaction<'_>) -> Result<bool, StateError> {
         Ok(self.counters != earlier.counters || self.state.differs_from(&earlier.state)?)
     }
@@ -136,6 +141,7 @@ impl<'v> Transaction<'v> {
     /// Returns all changes of the transaction, in key order.
     pub fn into_changes(mut self) -> Changes {
         assert!(self.usage.is_empty(), "the changes of usage must be written first");
+
         if self.counters != self.stored {
             COUNTERS.put(&mut self.state, (), &self.counters);
         }

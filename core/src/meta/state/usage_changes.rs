@@ -1,19 +1,19 @@
-//! The differences of usage that a transaction collects, so that it writes each sum once.
+//! The usage differences that a transaction collects, so that it writes each total only once.
 
 use crate::id::InodeId;
 use crate::meta::record::{Amount, Charges, MarkedDirectories, TreeUsage};
 use std::collections::BTreeMap;
 
-/// The differences that are not written to the sums yet.
+/// The usage differences that are not yet applied to the stored totals.
 #[derive(Clone, Debug, Default)]
 pub struct UsageChanges {
-    /// How the entries of each directory change. The directories above it get the same difference.
+    /// The difference from changes directly in each directory. It also applies to all ancestors.
     pub trees: BTreeMap<InodeId, TreeUsage>,
     /// How the charges of each marked directory change.
     pub charges: BTreeMap<InodeId, Charges>,
     /// See [`UploadCharge::credit`](crate::meta::record::UploadCharge::credit).
     pub credit: Amount,
-    /// How far the transaction may raise a sum.
+    /// How far the transaction may exceed quotas.
     pub allowance: QuotaAllowance,
 }
 
@@ -23,23 +23,25 @@ pub enum QuotaAllowance {
     /// Up to the limits.
     #[default]
     Limit,
-    /// Up to the limits and the credit. The parts of an object are stored beside the file that they will replace.
+    /// Up to the limits plus the credit. An object's parts coexist with the file that they will replace.
     Credited,
-    /// Up to twice the limit of bytes. A merge stores bytes a second time until their old blobs are unused.
+    /// Up to twice the byte limit. A merge stores bytes a second time until their old blobs are unused.
     Double,
-    /// Without a limit, because it deletes, or records what has happened.
+    /// No limit. Used for deletions, and for recording changes that have already happened.
     Unlimited,
 }
 
 impl UsageChanges {
-    /// Adds to the sums of a directory and of all above it.
+    /// Adds a difference to the totals of a directory and all its ancestors.
     pub fn add_below(&mut self, directory: InodeId, difference: TreeUsage) {
         *self.trees.entry(directory).or_default() += difference;
     }
 
-    /// Adds to the charges of these directories.
+    /// Adds a difference to the charges of each marked directory.
     pub fn charge(&mut self, marked: &MarkedDirectories, difference: Charges) {
-        marked.0.iter().for_each(|directory| *self.charges.entry(*directory).or_default() += difference);
+        for directory in &marked.0 {
+            *self.charges.entry(*directory).or_default() += difference;
+        }
     }
 
     /// Returns true if there is nothing to write.

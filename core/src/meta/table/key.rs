@@ -1,4 +1,4 @@
-//! The parts of keys. Encoded keys have the same order as their values.
+//! The encoding of table keys. Encoded keys sort in the same order as the values that they encode.
 
 use crate::id::{
     BlobNumber, CommitNumber, GroupIndex, History, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce,
@@ -9,19 +9,21 @@ use crate::position::LeadershipId;
 use crate::time::ClusterTime;
 use std::cmp::Reverse;
 
-/// The key of a table, or a part of one. No encoded value begins with another one, so tuples keep the order too.
+/// A table's key, or a part of one.
+///
+/// No encoding is a prefix of another, so tuples of keys also sort correctly.
 pub trait Key: Sized {
     /// Appends the value to a key.
     fn write(&self, key: &mut Vec<u8>);
 
-    /// Takes a value from the start of `key`.
+    /// Decodes a value from the start of `key`, and advances `key` past it.
     fn read(key: &mut &[u8]) -> Option<Self>;
 }
 
 /// The highest number that is encoded as a single byte. Higher first bytes state how many bytes follow.
 const SINGLE_BYTE_MAX: u8 = u8::MAX - size_of::<u64>() as u8;
 
-/// A small number is one byte. Others are their length, and their big-endian bytes without leading zeros.
+/// A small number is one byte. A larger one is a length byte, followed by big-endian bytes without leading zeros.
 impl Key for u64 {
     fn write(&self, key: &mut Vec<u8>) {
         match u8::try_from(*self) {
@@ -35,15 +37,18 @@ impl Key for u64 {
     }
 
     fn read(key: &mut &[u8]) -> Option<u64> {
-        let first = *key.split_off_first()?;
-        let Some(count) = first.checked_sub(SINGLE_BYTE_MAX).filter(|count| *count > 0) else {
-            return Some(first.into());
-        };
-        Some(key.split_off(..usize::from(count))?.iter().fold(0, |number, digit| number << 8 | u64::from(*digit)))
+        let first_byte = *key.split_off_first()?;
+        if first_byte <= SINGLE_BYTE_MAX {
+            return Some(first_byte.into());
+        }
+
+        let digit_count = usize::from(first_byte - SINGLE_BYTE_MAX);
+        let digits = key.split_off(..digit_count)?;
+        Some(digits.iter().fold(0, |number, digit| number << 8 | u64::from(*digit)))
     }
 }
 
-/// These are random, so they keep their leading zeros.
+/// Uses a fixed width, because 128-bit keys are random and rarely have leading zeros.
 impl Key for u128 {
     fn write(&self, key: &mut Vec<u8>) {
         key.extend_from_slice(&self.to_be_bytes());
@@ -54,7 +59,7 @@ impl Key for u128 {
     }
 }
 
-/// A NUL ends the bytes, so a stored name must not contain one.
+/// Names are NUL-terminated, so a stored name must not contain a NUL.
 impl Key for NameBytes {
     fn write(&self, key: &mut Vec<u8>) {
         key.extend_from_slice(self);
@@ -62,8 +67,9 @@ impl Key for NameBytes {
     }
 
     fn read(key: &mut &[u8]) -> Option<NameBytes> {
-        let text = key.split_off(..=key.iter().position(|byte| *byte == 0)?)?;
-        Some(text[..text.len() - 1].into())
+        let length = key.iter().position(|byte| *byte == 0)?;
+        let terminated_name = key.split_off(..=length)?;
+        Some(terminated_name[..length].into())
     }
 }
 
@@ -114,6 +120,7 @@ macro_rules! stored_as {
     )+};
 }
 
+/// Implements [`Key`] for ids that wrap an integer.
 macro_rules! ids {
     ($($id:ident($stored:ty)),+) => {
         stored_as! { $($id: $stored, |id| id.0, |number| Some($id(number));)+ }
@@ -134,6 +141,7 @@ stored_as! {
     Reverse<CommitNumber>: u64, |commit| !commit.0.0, |number| Some(Reverse(CommitNumber(!number)));
 }
 
+/// Implements [`Key`] for tuples, by concatenating their parts.
 macro_rules! tuples {
     ($(($($part:ident $position:tt),*))+) => {$(
         #[allow(unused_variables, reason = "the empty tuple has no parts")]

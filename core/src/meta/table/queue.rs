@@ -6,19 +6,19 @@ use super::{Record, Table};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// Records in the order of their arrival, each with a number. Numbers rise, and may have gaps.
+/// A first-in, first-out queue of numbered records. The numbers increase, and may have gaps.
 ///
-/// The queue remembers where it begins, so no read passes over the keys that were deleted.
+/// The queue stores its first number, so that reads do not have to scan over deleted keys.
 pub struct Queue<V> {
     rows: Table<u64, V>,
-    /// Has the bounds of each queue, under the number of its table.
+    /// The table that stores the bounds of all queues, by table number.
     bounds: Table<u32, QueueBounds>,
 }
 
-/// The numbers of the rows of a queue.
+/// The range of row numbers that a queue uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueBounds {
-    /// No row has a lower number.
+    /// A lower bound on the numbers of the existing rows.
     pub first: u64,
     /// The number that the next row gets.
     pub next: u64,
@@ -70,15 +70,19 @@ impl<V: Record> Queue<V> {
         self.push_within(state, record, u64::MAX)
     }
 
-    /// Adds a row at the end, and removes the first one if there are more than `rows_max` then. There must be no gaps.
+    /// Appends a row, and drops the oldest one if the queue then has more than `rows_max`.
+    ///
+    /// The queue must have no gaps.
     pub fn push_within(self, state: &mut StateOverlay<'_>, record: &V, rows_max: u64) -> Result<(), StateError> {
         let mut bounds = self.bounds(state)?;
         self.rows.put(state, bounds.next, record);
         bounds.next += 1;
+
         if bounds.next - bounds.first > rows_max {
             self.rows.delete(state, bounds.first);
             bounds.first += 1;
         }
+
         self.bounds.put(state, self.number().into(), &bounds);
         Ok(())
     }
@@ -96,7 +100,7 @@ impl<V: Record> Queue<V> {
         Ok(())
     }
 
-    /// Leaves a gap: the next row gets at least this number.
+    /// Skips numbers, so that the next row's number is at least `next`.
     pub fn skip_to(self, state: &mut StateOverlay<'_>, next: u64) -> Result<(), StateError> {
         let bounds = self.bounds(state)?;
         self.bounds.put(state, self.number().into(), &QueueBounds { next: bounds.next.max(next), ..bounds });

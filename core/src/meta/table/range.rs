@@ -9,7 +9,7 @@ use std::ops::{Bound, RangeBounds};
 const BATCH_FIRST: usize = 8;
 const BATCH_MAX: usize = 128;
 
-/// Consecutive keys of one table.
+/// A range of keys in one table.
 pub struct KeyRange<K, V> {
     table: Table<K, V>,
     start: Bound<Vec<u8>>,
@@ -18,15 +18,20 @@ pub struct KeyRange<K, V> {
 
 impl<K: Key, V: Record> KeyRange<K, V> {
     pub(super) fn new(table: Table<K, V>, keys: &impl RangeBounds<K>) -> Self {
-        let encode = |bound: Bound<&K>, outermost| match bound {
-            Bound::Unbounded => outermost,
+        // Limit an unbounded end to the table's own keys.
+        let encode = |bound: Bound<&K>, table_bound| match bound {
+            Bound::Unbounded => table_bound,
             bound => bound.map(|key| table.encode(key)),
         };
+
         let start = encode(keys.start_bound(), Bound::Included(vec![table.number]));
-        KeyRange { table, start, end: encode(keys.end_bound(), Bound::Excluded(vec![table.number + 1])) }
+        let end = encode(keys.end_bound(), Bound::Excluded(vec![table.number + 1]));
+        KeyRange { table, start, end }
     }
 
-    /// Leaves out the keys up to a cursor from [`Table::encode`], if there is one. No cursor leads out of the range.
+    /// Skips the keys up to and including a cursor from [`Table::encode`].
+    ///
+    /// A cursor can only narrow the range: one that lies before the start is ignored.
     pub fn after(mut self, cursor: Option<&[u8]>) -> Self {
         if let (Some(cursor), Bound::Included(start) | Bound::Excluded(start)) = (cursor, &self.start)
             && *cursor >= start[..]
@@ -36,7 +41,7 @@ impl<K: Key, V: Record> KeyRange<K, V> {
         self
     }
 
-    /// Leaves out the keys up to `last`, if there is one.
+    /// Skips the keys up to and including `last`.
     pub fn after_key(self, last: Option<K>) -> Self {
         let cursor = last.map(|last| self.table.encode(&last));
         self.after(cursor.as_deref())
@@ -54,7 +59,7 @@ impl<K: Key, V: Record> KeyRange<K, V> {
 
     /// Starts to read rows one by one.
     pub fn scan(self) -> RowScan<K, V> {
-        RowScan { rest: self, batch: Pairs::new(), batch_size: BATCH_FIRST, is_read: false }
+        RowScan { rest: self, batch: Pairs::new(), batch_size: BATCH_FIRST, is_last_batch: false }
     }
 
     fn pairs(&self, view: &dyn StateReader, limit: usize) -> Result<Pairs, StateError> {
@@ -64,33 +69,38 @@ impl<K: Key, V: Record> KeyRange<K, V> {
 
 /// Reads rows in batches. The first batches are small, because most listings are short.
 pub struct RowScan<K, V> {
+    /// The part of the range after the current batch.
     rest: KeyRange<K, V>,
     /// The rows of the current batch that were not returned yet, in reverse order.
     batch: Pairs,
     batch_size: usize,
-    is_read: bool,
+    is_last_batch: bool,
 }
 
 impl<K: Key, V: Record> RowScan<K, V> {
     /// Returns the next row, or `None` at the end of the range.
     pub fn next(&mut self, view: &dyn StateReader) -> Result<Option<(K, V)>, StateError> {
-        if self.batch.is_empty() && !self.is_read {
+        if self.batch.is_empty() && !self.is_last_batch {
             self.batch = self.rest.pairs(view, self.batch_size)?;
-            self.is_read = self.batch.len() < self.batch_size;
+            self.is_last_batch = self.batch.len() < self.batch_size;
             self.batch_size = (self.batch_size * 2).min(BATCH_MAX);
-            if let Some((last, _)) = self.batch.last() {
-                self.rest.start = Bound::Excluded(last.clone());
+            if let Some((last_key, _)) = self.batch.last() {
+                self.rest.start = Bound::Excluded(last_key.clone());
             }
             self.batch.reverse();
         }
-        Ok(self.batch.pop().map(|(key, value)| self.rest.table.decode(&key, &value)).transpose()?)
+
+        let Some((key, value)) = self.batch.pop() else { return Ok(None) };
+        Ok(Some(self.rest.table.decode(&key, &value)?))
     }
 
     /// Drops the rows that were read ahead, to save memory. The scan reads them again.
     pub fn drop_batch(&mut self) {
-        if let Some((next, _)) = self.batch.pop() {
-            self.rest.start = Bound::Included(next);
-            (self.batch, self.batch_size, self.is_read) = (Pairs::new(), BATCH_FIRST, false);
+        if let Some((next_key, _)) = self.batch.pop() {
+            self.rest.start = Bound::Included(next_key);
+            self.batch = Pairs::new();
+            self.batch_size = BATCH_FIRST;
+            self.is_last_batch = false;
         }
     }
 }

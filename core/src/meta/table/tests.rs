@@ -26,14 +26,20 @@ fn change(memory: &mut Memory, change: impl FnOnce(&mut StateOverlay<'_>)) {
     memory.write(state.into_changes());
 }
 
+/// Returns a state with the rows 0 to 1001 in [`NUMBERS`] and in both neighbouring tables.
 fn filled() -> Memory {
     let mut memory = Memory::default();
     for table in NEIGHBOURS.into_iter().chain([NUMBERS]) {
-        change(&mut memory, |state| (0..1002).for_each(|number| table.put(state, number, &Number(number))));
+        change(&mut memory, |state| {
+            for number in 0..1002 {
+                table.put(state, number, &Number(number));
+            }
+        });
     }
     memory
 }
 
+/// A composite key with parts of many types.
 type MixedKey = (NameBytes, u64, Reverse<InodeId>, (bool, u128));
 
 fn mixed_keys() -> impl Strategy<Value = MixedKey> {
@@ -52,6 +58,7 @@ proptest! {
         let table: Table<MixedKey, ()> = Table::new(1, "mixed");
         prop_assert_eq!(table.encode(&a).cmp(&table.encode(&b)), a.cmp(&b));
         prop_assert_eq!(table.decode_key(&table.encode(&a)), Ok(a.clone()));
+
         let encoded = table.encode(&a);
         prop_assert!(table.decode_key(&encoded[..encoded.len() - 1]).is_err());
         prop_assert!(table.decode_key(&[encoded, vec![0]].concat()).is_err());
@@ -70,6 +77,7 @@ fn a_record_is_written_in_the_version_of_the_level_and_unknown_versions_are_refu
 
     let grown = Grown(Number(7), true.into());
     let [old, new] = [FormatLevel::FIRST, FormatLevel::TRIAL].map(|level| grown.to_bytes(level));
+
     assert_eq!((Number::from_bytes(&old), Number::from_bytes(&new)), (Some(Number(7)), None));
     assert_eq!(Grown::from_bytes(&old), Some(Grown(Number(7), false.into())));
     assert_eq!(Grown::from_bytes(&new), Some(grown));
@@ -78,10 +86,13 @@ fn a_record_is_written_in_the_version_of_the_level_and_unknown_versions_are_refu
 #[test]
 #[should_panic(expected = "format level 1 has no table numbers")]
 fn a_table_of_a_later_level_is_never_changed() {
-    let (memory, table) = (Memory::default(), NUMBERS.since(FormatLevel::SECOND));
+    let memory = Memory::default();
+    let table = NUMBERS.since(FormatLevel::SECOND);
     let mut state = StateOverlay::new(&memory);
+
     table.delete(&mut state, 1);
     assert!(!table.is_changed_in(&state));
+
     table.put(&mut state, 1, &Number(1));
 }
 
@@ -89,6 +100,7 @@ fn a_table_of_a_later_level_is_never_changed() {
 fn no_cursor_leads_out_of_a_range() {
     let memory = filled();
     let first = |cursor: &[u8]| NUMBERS.range(10..20).after(Some(cursor)).keys(&memory, 1).unwrap();
+
     assert_eq!(first(&NUMBERS.encode(&10)), [11]);
     assert_eq!(first(&NEIGHBOURS[0].encode(&15)), [10]);
     assert_eq!(first(&NEIGHBOURS[1].encode(&15)), []);
@@ -99,27 +111,34 @@ fn no_cursor_leads_out_of_a_range() {
 fn a_scan_reads_every_row_of_its_range_once() {
     let memory = filled();
     for count in [0, 1, 7, 8, 9, 24, 500, 990] {
-        let (mut scan, mut found) = (NUMBERS.range(10..10 + count).scan(), Vec::new());
+        let mut scan = NUMBERS.range(10..10 + count).scan();
+        let mut keys = Vec::new();
         while let Some((key, value)) = scan.next(&memory).unwrap() {
             assert_eq!(key, value.0);
-            if found.len() % 3 == 0 {
+            if keys.len() % 3 == 0 {
                 scan.drop_batch();
             }
-            found.push(key);
+            keys.push(key);
         }
-        assert!(found.into_iter().eq(10..10 + count));
+
+        assert!(keys.into_iter().eq(10..10 + count));
     }
 }
 
 #[test]
 fn a_queue_keeps_its_newest_rows_and_never_reads_removed_ones() {
     let mut memory = Memory::default();
-    change(&mut memory, |state| (0..100).for_each(|number| QUEUE.push_within(state, &Number(number), 3).unwrap()));
+    change(&mut memory, |state| {
+        for number in 0..100 {
+            QUEUE.push_within(state, &Number(number), 3).unwrap();
+        }
+    });
     change(&mut memory, |state| {
         QUEUE.pop(state, 97).unwrap();
         QUEUE.skip_to(state, 500).unwrap();
         QUEUE.push(state, &Number(500)).unwrap();
     });
+
     memory.touched.set(0);
     assert_eq!(QUEUE.rows(&memory, 0..u64::MAX, 10).unwrap(), [98, 99, 500].map(|number| (number, Number(number))));
     assert_eq!(memory.touched.get(), 4, "the bounds and three rows");

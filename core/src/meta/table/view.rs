@@ -1,4 +1,4 @@
-//! Access to the metadata state, which is an ordered map of byte strings, and changes of the state.
+//! Reads and changes the metadata state, which is an ordered map of byte strings.
 //!
 //! The map is a key-value store in production and a `BTreeMap` in tests.
 
@@ -25,12 +25,14 @@ pub trait StateReader {
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError>;
 }
 
-/// The metadata state with changes that are not written yet. The next log entries of the same batch read these changes.
+/// The metadata state, overlaid with changes that are not written yet.
+///
+/// Later log entries in the same batch see these changes.
 #[derive(Clone)]
 pub struct StateOverlay<'v> {
     base: &'v dyn StateReader,
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// The level in whose formats records are written. A transaction sets it to that of the cluster.
+    /// The format level at which records are written. A transaction sets it to the cluster's level.
     pub(in crate::meta) level: FormatLevel,
 }
 
@@ -52,12 +54,12 @@ impl<'v> StateOverlay<'v> {
         self.changes.into_iter().collect()
     }
 
-    /// Returns true if a key from `start` to before `end` was changed.
+    /// Returns true if a key in `start..end` was changed.
     pub(in crate::meta) fn changes_within(&self, start: &[u8], end: &[u8]) -> bool {
         self.changes.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))).next().is_some()
     }
 
-    /// Returns true if a key that this overlay has written has another value in `earlier`.
+    /// Returns true if any key that this overlay wrote has a different value in `earlier`.
     pub(in crate::meta) fn differs_from(&self, earlier: &StateOverlay<'_>) -> Result<bool, StateError> {
         for (key, value) in &self.changes {
             if earlier.get(key)? != *value {
@@ -81,34 +83,39 @@ impl<'v> StateOverlay<'v> {
 impl StateReader for StateOverlay<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         match self.changes.get(key) {
-            Some(changed) => Ok(changed.clone()),
+            Some(new_value) => Ok(new_value.clone()),
             None => self.base.get(key),
         }
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
-        let mut found = Pairs::new();
+        let mut pairs = Pairs::new();
         let mut start = start.map(<[u8]>::to_vec);
-        while found.len() < limit && !is_empty(as_slice(&start), end) {
+
+        // The overlay may delete rows from a page of the base, so keep reading until there are enough.
+        while pairs.len() < limit && !is_empty(as_slice(&start), end) {
             let page = self.base.scan(as_slice(&start), end, limit)?;
             // A full page covers the keys up to its last one. A short page covers all keys up to `end`.
-            let last = page.last().filter(|_| page.len() >= limit).map(|(last, _)| last.clone());
-            let covered = last.as_deref().map_or(end, Bound::Included);
-            let mut merged: BTreeMap<Vec<u8>, Vec<u8>> = page.into_iter().collect();
-            for (key, changed) in self.changes.range::<[u8], _>((as_slice(&start), covered)) {
-                match changed {
-                    Some(value) => merged.insert(key.clone(), value.clone()),
-                    None => merged.remove(key),
+            let last_key = if page.len() >= limit { page.last().map(|(key, _)| key.clone()) } else { None };
+            let page_end = last_key.as_deref().map_or(end, Bound::Included);
+
+            let mut merged_page: BTreeMap<Vec<u8>, Vec<u8>> = page.into_iter().collect();
+            for (key, new_value) in self.changes.range::<[u8], _>((as_slice(&start), page_end)) {
+                match new_value {
+                    Some(value) => merged_page.insert(key.clone(), value.clone()),
+                    None => merged_page.remove(key),
                 };
             }
-            found.extend(merged);
-            match last {
-                Some(last) => start = Bound::Excluded(last),
+            pairs.extend(merged_page);
+
+            match last_key {
+                Some(last_key) => start = Bound::Excluded(last_key),
                 None => break,
             }
         }
-        found.truncate(limit);
-        Ok(found)
+
+        pairs.truncate(limit);
+        Ok(pairs)
     }
 }
 

@@ -46,40 +46,46 @@ impl Machine {
         self.grant(text, user(name), rights).unwrap();
     }
 
-    /// Runs a step as another client.
+    /// Runs `step` as another user.
     pub fn by<T>(&mut self, user: &'static str, step: impl FnOnce(&mut Machine) -> T) -> T {
-        let before = std::mem::replace(&mut self.user, user);
+        let previous_user = std::mem::replace(&mut self.user, user);
         let result = step(self);
-        self.user = before;
+        self.user = previous_user;
         result
     }
 
-    /// Runs a query of a user.
+    /// Runs a query with the rights of `user`.
     fn ask<T>(&self, user: &str, ask: impl FnOnce(&Access<'_>) -> Result<T, MetadataError>) -> Result<T, Refusal> {
         query(Access::of(&self.state, &Caller::Client(user.to_owned())).and_then(|access| ask(&access)))
     }
 
+    /// Returns a user's rights on a name, as text such as `list,read`.
     fn rights(&self, user: &str, text: &str) -> String {
         self.ask(user, |access| access.find_entry(&by_name(text)))
-            .map_or(Rights::NONE, |found| found.rights)
+            .map_or(Rights::NONE, |lookup| lookup.rights)
             .to_string()
     }
 
-    /// Opens an upload for `opened_for`, and returns the commit that gives its bytes to a target.
+    /// Opens an upload for the name `opened_for`, and attaches it to `commit`.
+    ///
+    /// The commit may have a different target.
     fn staged_in(&mut self, opened_for: &str, commit: CheckedCommit) -> CheckedCommit {
-        let (nonce, size) = (self.log.len() as u128, uploaded_bytes(&commit.ranges));
+        let nonce = self.log.len() as u128;
+        let size = uploaded_bytes(&commit.ranges);
         let blob = self.create(replace_request(nonce, opened_for), &[1, 2, 3]).unwrap().blob;
+
         let reports = vec![report(0, 1, vec![chunk(0, size as u32, 0, &[1, 2])])];
         commit.with_upload(Some(CheckedUpload::Open(finished(blob, nonce, size, reports))))
     }
 }
 
-/// Returns a cluster in which alice and mallory have homes, and alice has the file `home/alice/pay`.
+/// Returns a cluster with homes for alice and mallory, and the file `home/alice/pay`.
 fn with_homes() -> (Machine, FileInfo) {
     let mut machine = Machine::checked();
     for user in ["alice", "mallory"] {
         machine.once(AddUser { name: user.to_owned(), home: Some(name(&format!("home/{user}")).into()) }).unwrap();
     }
+
     let file = machine.upload("home/alice/pay", 1);
     (machine, file)
 }
@@ -94,38 +100,48 @@ fn rights_are_the_union_of_the_grants_along_the_path() {
     machine.grant("a", group("anonymous"), "all").unwrap();
     machine.grant("a", group("alice"), "all").unwrap();
     assert_eq!(machine.rights("alice", "a/b/c/file"), "list,write");
+
     machine.set_member("team", "alice", true).unwrap();
     let rights = ["a", "a/b", "a/b/c/file", "a/b/c/new/deeper"].map(|text| machine.rights("alice", text));
     assert_eq!(rights, ["list", "list,read", "list,read,write", "list,read,write"]);
     assert_eq!(machine.rights("never-added", "a/b/c/file"), "list");
 
-    let shown = |user| {
+    let visible_grants = |user| {
         let grants = machine.ask(user, |access| access.show_grants(&ShowGrants { target: by_name("a/b"), skipped: 0 }));
         Vec::from_iter(grants.unwrap().iter().map(|grant| format!("{} {}", grant.name.or_root(), grant.principal)))
     };
-    assert_eq!(shown("alice"), ["a/b group team", "/ group everyone"], "only a manager sees the grants of others");
+    assert_eq!(
+        visible_grants("alice"),
+        ["a/b group team", "/ group everyone"],
+        "only a manager sees the grants of others"
+    );
     assert_eq!(machine.access().show_grants(&ShowGrants { target: by_name("a/b"), skipped: 2 }).unwrap().len(), 2);
 }
 
 #[test]
 fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
     let (mut machine, file) = with_homes();
+
     for text in ["home/alice/pay", "home/alice/none", "home/alice/pay/below", "home/alice", "home/nobody"] {
         assert_eq!(machine.ask("mallory", |access| access.stat(&by_name(text))), denied("mallory", Right::Read, text));
         let delete = DeleteFile { path: path(text), expected: None };
         let parent = text.rsplit_once('/').unwrap().0;
         assert_eq!(machine.by("mallory", |machine| machine.once(delete)), denied("mallory", Right::Write, parent));
     }
+
     for id in [file.inode, machine.inode("home/alice"), InodeId(999)] {
-        let found = machine.ask("mallory", |access| access.find_entry(&FileTarget::Inode(id)));
+        let lookup = machine.ask("mallory", |access| access.find_entry(&FileTarget::Inode(id)));
         assert_eq!(
-            found,
+            lookup,
             Ok(FoundEntry { is_sealed: false, is_read_only: false.into(), entry: None, rights: Rights::NONE })
         );
+
         let set = SetAttributes { target: FileTarget::Inode(id), change: AttributeChange::default(), extended: None };
         assert_eq!(machine.by("mallory", |machine| machine.once(set)), Err(Refusal::NotFound));
+
         let delete = DeleteFile { path: FilePath::in_directory(id, name("pay")), expected: None };
         assert_eq!(machine.by("mallory", |machine| machine.once(delete)), Err(Refusal::DirectoryGone));
+
         let target = CommitTarget::Nameless(id, new_inode());
         let commit: CheckedCommit = Commit::whole(target, Expect::Any, 0);
         assert_eq!(machine.by("mallory", |machine| machine.once(commit)), Err(Refusal::NotFound));
@@ -135,20 +151,28 @@ fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
 #[test]
 fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
     let (mut machine, file) = with_homes();
-    let (by_id, hidden) = (FileTarget::Inode(file.inode), FileName::of_nameless(file.inode));
+    let by_id = FileTarget::Inode(file.inode);
+    let hidden_name = FileName::of_nameless(file.inode);
     let extended = Some(ExtendedChange { name: "user.note".to_owned(), value: Some(b"secret".to_vec()) });
     machine.once(SetAttributes { target: by_id.clone(), change: AttributeChange::default(), extended }).unwrap();
     let locate = LocateGroups { inode: file.inode, blob: file.blob.unwrap(), first: GroupIndex(0), limit: 1 };
+
     for (user, rights) in [("reader", "read"), ("writer", "write"), ("lister", "list")] {
         machine.grant("home/alice", self::user(user), rights).unwrap();
         let info = machine.ask(user, |access| access.stat(&by_id)).unwrap();
-        assert_eq!((info.name == hidden, info.extended.0.is_empty()), (user != "lister", user == "writer"), "{user}");
+        assert_eq!(
+            (info.name == hidden_name, info.extended.0.is_empty()),
+            (user != "lister", user == "writer"),
+            "{user}"
+        );
+
         let (_, groups) = machine.ask(user, |access| access.open_entry(&by_name("home/alice/pay"))).unwrap();
-        let located = machine.ask(user, |access| access.locate(&locate));
-        assert_eq!([!groups.is_empty(), located.is_ok()], [user == "reader"; 2], "{user}");
+        let locations = machine.ask(user, |access| access.locate(&locate));
+        assert_eq!([!groups.is_empty(), locations.is_ok()], [user == "reader"; 2], "{user}");
     }
+
     let truncated = machine.by("writer", |machine| machine.once(rewrite(&file, 0))).unwrap().file;
-    assert_eq!((truncated.name, truncated.extended.0.len()), (hidden, 0));
+    assert_eq!((truncated.name, truncated.extended.0.len()), (hidden_name, 0));
 }
 
 #[test]
@@ -156,12 +180,14 @@ fn a_link_gives_no_new_right_and_a_file_is_judged_at_any_of_its_names() {
     let (mut machine, file) = with_homes();
     machine.link(file.inode, "home/alice/shared/pay").unwrap();
     machine.grant("home/alice/shared", user("mallory"), "list,read").unwrap();
-    let seen = machine.ask("mallory", |access| access.stat(&FileTarget::Inode(file.inode))).unwrap();
-    assert_eq!(seen.name, FileName::of_nameless(file.inode), "the first name stays hidden");
+
+    let info = machine.ask("mallory", |access| access.stat(&FileTarget::Inode(file.inode))).unwrap();
+    assert_eq!(info.name, FileName::of_nameless(file.inode), "the first name stays hidden");
+
     machine.remove("home/alice/pay");
     machine.remove("home/alice/shared/pay");
-    let linked = machine.by("mallory", |machine| machine.link(file.inode, "home/mallory/mine"));
-    assert_eq!(linked, denied("mallory", Right::Write, "home/alice/shared/pay"));
+    let result = machine.by("mallory", |machine| machine.link(file.inode, "home/mallory/mine"));
+    assert_eq!(result, denied("mallory", Right::Write, "home/alice/shared/pay"));
 }
 
 #[test]
@@ -169,14 +195,16 @@ fn only_a_manager_chooses_the_number_of_copies() {
     let (mut machine, _) = with_homes();
     machine.grant("home/alice", user("mallory"), "list,read,write").unwrap();
     machine.user = "mallory";
+
     let set = |text, copies| SetReplication { target: by_name(text), copies };
     assert_eq!(machine.once(set("home/alice/pay", Some(1))), denied("mallory", Right::Manage, "home/alice/pay"));
     assert_eq!(machine.once(set("home/alice", None)), denied("mallory", Right::Manage, "home/alice"));
     machine.once(set("home/alice/pay", None)).unwrap();
+
     let single = |text| CreateBlob { replication: Some(1), ..create_request(1, text) };
     assert_eq!(machine.create(single("home/alice/new"), &[1]), denied("mallory", Right::Manage, "home/alice"));
 
-    // In her own directory she may, but that does not carry over.
+    // She may choose the replication in her own home, but the choice does not follow the upload elsewhere.
     let blob = machine.create(single("home/mallory/new"), &[1]).unwrap().blob;
     let upload = Some(CheckedUpload::Open(finished(blob, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[1])])])));
     let commit = |replication| {
@@ -191,21 +219,26 @@ fn only_a_manager_chooses_the_number_of_copies() {
 fn locks_need_rights_and_nobody_locks_the_future_files_of_others() {
     let (mut machine, file) = with_homes();
     machine.grant("home/alice", user("mallory"), "read").unwrap();
-    let reserved = machine.by("alice", |machine| machine.once(ReserveInodes)).unwrap();
+    let alice_ids = machine.by("alice", |machine| machine.once(ReserveInodes)).unwrap();
+
     machine.user = "mallory";
-    let (own, session) =
-        (machine.once(ReserveInodes).unwrap(), machine.once(OpenSession { label: "".into() }).unwrap());
+    let own_ids = machine.once(ReserveInodes).unwrap();
+    let session = machine.once(OpenSession { label: "".into() }).unwrap();
     let claim = |machine: &mut Machine, inode, mode, end| {
         let locks = Some(vec![Lock { kind: LockKind::Record, mode, range: 0..end, process: 1 }]);
         machine.apply(SetClaim { session, inode, number: machine.log.len() as u64, locks })
     };
-    let hidden = format!("#{}", file.inode);
-    assert_eq!(claim(&mut machine, file.inode, LockMode::Exclusive, 9), denied("mallory", Right::Write, &hidden));
+
+    let hidden_name = format!("#{}", file.inode);
+    assert_eq!(claim(&mut machine, file.inode, LockMode::Exclusive, 9), denied("mallory", Right::Write, &hidden_name));
     claim(&mut machine, file.inode, LockMode::Shared, 9).unwrap();
-    claim(&mut machine, own.start, LockMode::Exclusive, 9).unwrap();
-    for future in [reserved.start, own.end] {
-        assert_eq!(claim(&mut machine, future, LockMode::Exclusive, 9), Err(Refusal::NotFound));
+
+    claim(&mut machine, own_ids.start, LockMode::Exclusive, 9).unwrap();
+    for future_inode in [alice_ids.start, own_ids.end] {
+        assert_eq!(claim(&mut machine, future_inode, LockMode::Exclusive, 9), Err(Refusal::NotFound));
     }
+
+    // Without her grant, mallory can shrink her lock, but cannot extend it.
     machine.by(ADMIN, |machine| machine.revoke("home/alice", user("mallory"))).unwrap();
     assert_eq!(claim(&mut machine, file.inode, LockMode::Shared, 10), Err(Refusal::NotFound));
     assert_eq!(claim(&mut machine, file.inode, LockMode::Shared, 5), Ok(ClaimOutcome::Granted(None)));
@@ -231,16 +264,18 @@ fn a_removed_user_can_do_nothing_and_its_name_is_never_used_again() {
     let add = |name: &str| AddUser { name: name.to_owned(), home: None };
     assert_eq!(machine.once(add("alice")), Err(Refusal::UserExists { user: "alice".into() }));
     assert_eq!(machine.by("alice", |machine| machine.once(add("bob"))), Err(Refusal::NotPermitted));
+
     machine.once(RemoveUser { name: "alice".to_owned() }).unwrap();
     assert_eq!(machine.ask("alice", |access| access.who_am_i()), Err(Refusal::Revoked));
     assert_eq!(machine.by("alice", |machine| machine.delete(1, "home/alice/pay")), Err(Refusal::Revoked));
-    let removed = Some(Refusal::UserRemoved { user: "alice".into() });
-    assert_eq!(machine.once(add("alice")).err(), removed);
-    assert_eq!(machine.grant("home", user("alice"), "read").err(), removed);
+    let user_removed = Some(Refusal::UserRemoved { user: "alice".into() });
+    assert_eq!(machine.once(add("alice")).err(), user_removed);
+    assert_eq!(machine.grant("home", user("alice"), "read").err(), user_removed);
     assert_eq!(machine.revoke("home/alice", user("alice")).unwrap().before, Rights::ALL);
-    for wrong in ["", "a\0b", "a/b", &"x".repeat(65)] {
-        assert_eq!(machine.once(add(wrong)), Err(Refusal::Malformed));
-        assert_eq!(machine.grant("home", group(wrong), "read"), Err(Refusal::Malformed));
+
+    for invalid_name in ["", "a\0b", "a/b", &"x".repeat(65)] {
+        assert_eq!(machine.once(add(invalid_name)), Err(Refusal::Malformed));
+        assert_eq!(machine.grant("home", group(invalid_name), "read"), Err(Refusal::Malformed));
     }
 }
 
@@ -250,23 +285,31 @@ fn groups_and_grants_have_limits() {
     assert_eq!(machine.set_member("everyone", "alice", false), Err(Refusal::BuiltInGroup));
     assert_eq!(machine.set_member("team", "bob", true), Err(Refusal::UnknownUser { user: "bob".into() }));
     assert_eq!(machine.grant("home/alice/pay", user("bob"), "read"), Err(Refusal::NotDirectory));
-    let joined = (0..).take_while(|number| machine.set_member(&format!("g{number}"), "alice", true).is_ok()).count();
-    let granted = (0..).take_while(|number| machine.grant("home", user(&format!("u{number}")), "read").is_ok()).count();
-    assert_eq!((joined, granted), (USER_GROUPS_MAX, DIRECTORY_GRANTS_MAX));
+
+    let group_count =
+        (0..).take_while(|number| machine.set_member(&format!("g{number}"), "alice", true).is_ok()).count();
+    let grant_count =
+        (0..).take_while(|number| machine.grant("home", user(&format!("u{number}")), "read").is_ok()).count();
+    assert_eq!((group_count, grant_count), (USER_GROUPS_MAX, DIRECTORY_GRANTS_MAX));
 }
 
 #[test]
 fn a_directory_with_a_grant_stays_and_its_grants_rest_while_it_is_in_the_trash() {
     let mut machine = Machine::checked();
-    let (file, directory) = (machine.upload("a/file", 1), machine.inode("a"));
+    let file = machine.upload("a/file", 1);
+    let directory = machine.inode("a");
     machine.grant("a", user("bob"), "all").unwrap();
     machine.remove("a/file");
+
     let sees = |machine: &Machine| machine.ask("bob", |access| access.stat(&FileTarget::Inode(file.inode))).is_ok();
     assert!(sees(&machine));
+
     machine.remove_directory(1, "a", false).unwrap();
     assert!(!sees(&machine));
+
     machine.link(directory, "b").unwrap();
     assert!(sees(&machine));
+
     machine.remove_directory(2, "b", false).unwrap();
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
@@ -279,42 +322,55 @@ fn an_observer_sees_a_name_only_with_list() {
     let change = machine.grant("home/alice", user("bob"), "read").unwrap();
     let decision = Decision::GrantChanged { by: ADMIN.to_owned(), principal: user("bob"), change };
     machine.apply(RecordEvents { events: vec![Event { at: START, decision }] }).unwrap();
-    let seen = |machine: &Machine, user| {
+
+    let visible_names = |machine: &Machine, user| {
         let request = CountCopies { without: None, after: None };
-        let (events, counted) = machine
-            .ask(user, |it| Ok((it.events(0, FormatLevel::NEWEST)?, it.count_copies(request, &BTreeMap::new())?)))?;
-        Ok([events[0].1.decision.clone().place_mut().unwrap().to_string(), counted.files[0].name.to_string()])
+        let (events, counts) = machine.ask(user, |access| {
+            Ok((access.events(0, FormatLevel::NEWEST)?, access.count_copies(request, &BTreeMap::new())?))
+        })?;
+        Ok([events[0].1.decision.clone().place_mut().unwrap().to_string(), counts.files[0].name.to_string()])
     };
-    assert_eq!(seen(&machine, "alice"), Err(Refusal::NotObserver { user: "alice".into() }));
+    assert_eq!(visible_names(&machine, "alice"), Err(Refusal::NotObserver { user: "alice".into() }));
+
     machine.set_member("observers", "alice", true).unwrap();
     machine.set_member("observers", "mallory", true).unwrap();
-    assert_eq!(seen(&machine, "alice").unwrap(), ["home/alice", "home/alice/pay"]);
-    assert!(seen(&machine, "mallory").unwrap().iter().all(|name| name.starts_with('#')));
+    assert_eq!(visible_names(&machine, "alice").unwrap(), ["home/alice", "home/alice/pay"]);
+    assert!(visible_names(&machine, "mallory").unwrap().iter().all(|name| name.starts_with('#')));
 }
 
 #[test]
 fn a_check_reads_a_few_keys_per_level_however_many_users_and_grants_there_are() {
-    let (mut machine, deep) = (Machine::with_nodes(3), "a/b/c/d/e/f/g/h/i/j");
+    let mut machine = Machine::with_nodes(3);
+    let deep = "a/b/c/d/e/f/g/h/i/j";
     machine.share("a", "alice", "list,read,write");
     machine.upload(&format!("{deep}/first"), 0);
+
+    // Count the keys that an upload reads, and the keys that opening the file reads.
     let cost = |machine: &mut Machine, user: &'static str| {
         let text = format!("{deep}/{:05}", machine.log.len());
         machine.by(user, |machine| {
             machine.state.touched.set(0);
             machine.upload(&text, 0);
-            let written = machine.state.touched.replace(0);
+            let upload_cost = machine.state.touched.replace(0);
             machine.access().open_entry(&by_name(&text)).unwrap();
-            [written, machine.state.touched.get()]
+            [upload_cost, machine.state.touched.get()]
         })
     };
-    let (unchecked, checked) = (cost(&mut machine, ADMIN), cost(&mut machine, "alice"));
-    assert!(checked[0] <= unchecked[0] + 40 && checked[1] <= unchecked[1] + 25, "{checked:?} for {unchecked:?}");
+
+    let admin_cost = cost(&mut machine, ADMIN);
+    let user_cost = cost(&mut machine, "alice");
+    assert!(
+        user_cost[0] <= admin_cost[0] + 40 && user_cost[1] <= admin_cost[1] + 25,
+        "{user_cost:?} for {admin_cost:?}"
+    );
+
     for number in 0..500 {
-        let (other, shared) = (format!("user-{number}"), format!("a/user-{number}"));
+        let other = format!("user-{number}");
+        let shared_directory = format!("a/user-{number}");
         machine.once(AddUser { name: other.clone(), home: None }).unwrap();
         let attributes = file_time(machine.now).into();
-        machine.once(MakeDirectory { path: name(&shared).into(), attributes, is_exclusive: true }).unwrap();
-        machine.grant(&shared, user(&other), "list,read,write,manage").unwrap();
+        machine.once(MakeDirectory { path: name(&shared_directory).into(), attributes, is_exclusive: true }).unwrap();
+        machine.grant(&shared_directory, user(&other), "list,read,write,manage").unwrap();
     }
-    assert_eq!(cost(&mut machine, "alice"), checked);
+    assert_eq!(cost(&mut machine, "alice"), user_cost);
 }

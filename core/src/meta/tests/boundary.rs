@@ -19,11 +19,13 @@ fn key(number: usize) -> KeyId {
 fn each_setting_is_refused_just_outside_of_its_bounds() {
     let mut machine = Machine::with_nodes(REPLICATION_MAX.into());
     for setting in CLUSTER_SETTINGS {
-        let inside = [setting.min, setting.max, setting.default()];
-        for value in setting.min.checked_sub(1).into_iter().chain(setting.max.checked_add(1)).chain(inside) {
-            let changed = machine.once(ChangeSettings { changes: vec![SettingChange { key: setting.key, value }] });
-            let is_outside = matches!(changed, Err(Refusal::Settings(InvalidSettings::OutOfBounds { .. })));
-            assert_eq!(is_outside, !inside.contains(&value), "{}: {changed:?}", setting.name);
+        let valid_values = [setting.min, setting.max, setting.default()];
+        let invalid_values = setting.min.checked_sub(1).into_iter().chain(setting.max.checked_add(1));
+
+        for value in invalid_values.chain(valid_values) {
+            let result = machine.once(ChangeSettings { changes: vec![SettingChange { key: setting.key, value }] });
+            let is_outside = matches!(result, Err(Refusal::Settings(InvalidSettings::OutOfBounds { .. })));
+            assert_eq!(is_outside, !valid_values.contains(&value), "{}: {result:?}", setting.name);
         }
     }
 }
@@ -32,34 +34,42 @@ fn each_setting_is_refused_just_outside_of_its_bounds() {
 fn lists_in_commands_have_a_limit() {
     let mut machine = Machine::with_nodes(1);
     machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
+
     for excess in [0, 1] {
         let users = vec!["alice".to_owned(); CHANGED_MEMBERS_MAX + excess];
-        let members = machine.once(SetMembership { group: "staff".to_owned(), users, is_member: true });
+        let membership_result = machine.once(SetMembership { group: "staff".to_owned(), users, is_member: true });
+
         let expired_uploads = vec![UploadNonce(1); UPLOADS_CHECKED_AT_ONCE + excess];
-        let reclaimed = machine.apply(ReclaimSpace { expired_uploads, ..ReclaimSpace::default() });
+        let reclaim_result = machine.apply(ReclaimSpace { expired_uploads, ..ReclaimSpace::default() });
+
         let record = dfs_formats::Catalog::default().sample::<wire::membership::InventoryRecord>().value;
-        let (records, alive) = (vec![record; DROPPED_COPIES_MAX + excess], BTreeSet::new());
-        let dropped = machine.apply(UncountCopies { node: NodeId(1), incarnation: Incarnation(1), records, alive });
-        let expected =
-            [Refusal::TooLarge, Refusal::Malformed, Refusal::Malformed].map(|it| Some(it).filter(|_| excess > 0));
-        assert_eq!([members.err(), reclaimed.err(), dropped.err()], expected);
+        let records = vec![record; DROPPED_COPIES_MAX + excess];
+        let alive = BTreeSet::new();
+        let uncount_result =
+            machine.apply(UncountCopies { node: NodeId(1), incarnation: Incarnation(1), records, alive });
+
+        let refusals = [Refusal::TooLarge, Refusal::Malformed, Refusal::Malformed];
+        let expected = if excess > 0 { refusals.map(Some) } else { [None, None, None] };
+        assert_eq!([membership_result.err(), reclaim_result.err(), uncount_result.err()], expected);
     }
 }
 
 #[test]
 fn sessions_reserved_ranges_and_issuers_have_a_limit() {
     let mut machine = Machine::with_nodes(0);
-    let nearly_all = Counters { sessions: SESSIONS_MAX - 1, ..counters(&machine.state).unwrap() };
-    machine.tamper(|state| COUNTERS.put(state, (), &nearly_all));
-    let opened = [0, 1].map(|_| machine.once(OpenSession { label: String::new() }).err());
-    assert_eq!(opened, [None, Some(Refusal::TooManyLocks)]);
+    let nearly_full_counters = Counters { sessions: SESSIONS_MAX - 1, ..counters(&machine.state).unwrap() };
+    machine.tamper(|state| COUNTERS.put(state, (), &nearly_full_counters));
+    let refusals = [0, 1].map(|_| machine.once(OpenSession { label: String::new() }).err());
+    assert_eq!(refusals, [None, Some(Refusal::TooManyLocks)]);
 
     for _ in 0..=RESERVED_RANGES_MAX {
         machine.apply(ReserveIds { random: 0 }).unwrap();
     }
     assert_eq!(counters(&machine.state).unwrap().reserved.len(), RESERVED_RANGES_MAX);
 
-    (0..ISSUERS_MAX).for_each(|number| machine.once(issuer(number as u8)).unwrap());
+    for number in 0..ISSUERS_MAX {
+        machine.once(issuer(number as u8)).unwrap();
+    }
     assert_eq!(machine.once(issuer(200)), Err(Refusal::TooLarge));
 }
 
@@ -68,16 +78,23 @@ fn invitations_have_a_limit_and_name_a_possible_user() {
     let mut machine = Machine::with_nodes(0);
     machine.once(AddUser { name: "gone".to_owned(), home: None }).unwrap();
     machine.once(RemoveUser { name: "gone".to_owned() }).unwrap();
+
     let mut add = |number, user: &str| {
-        let (role, expires, by) = (InvitedRole::User(user.to_owned()), WallTime(2), "root".to_owned());
+        let role = InvitedRole::User(user.to_owned());
+        let expires = WallTime(2);
+        let by = "root".to_owned();
         let info =
             InvitationInfo { key: key(number), role, uses: 1, used: 0, expires, by, by_key: key(0), is_revoked: false };
         machine.apply(AddInvitation { info, now: WallTime(1) })
     };
+
     assert_eq!(add(1, "a b"), Err(Refusal::Malformed));
     assert_eq!(add(1, "gone"), Err(Refusal::UserRemoved { user: "gone".to_owned() }));
     assert_eq!([add(1, "alice"), add(1, "alice")], [Ok(true), Ok(false)]);
-    (2..=INVITATIONS_MAX).for_each(|number| assert_eq!(add(number, "alice"), Ok(true)));
+
+    for number in 2..=INVITATIONS_MAX {
+        assert_eq!(add(number, "alice"), Ok(true));
+    }
     assert_eq!(add(0, "alice"), Err(JoinRefusal::TooManyInvitations.into()));
 }
 
@@ -85,15 +102,19 @@ fn invitations_have_a_limit_and_name_a_possible_user() {
 fn a_host_has_a_valid_name_and_a_limited_number_of_nodes() {
     let mut machine = Machine::with_nodes(0);
     invite(&mut machine, 1, InvitedRole::Metadata, 9);
+
     let first = enrolment(1, 10, &[(Role::Metadata, 11)]);
     assert_eq!(machine.apply(Enrol { name: "a b".to_owned(), ..first.clone() }), Err(Refusal::Malformed));
     assert_eq!(machine.apply(enrolment(1, 10, &[(Role::Storage, 11)])), Err(JoinRefusal::OtherRole.into()));
     machine.apply(first).unwrap();
+
     let mut add_disks = |numbers: Range<usize>| {
         let nodes = numbers.map(|number| (Role::Storage, key(number))).collect();
         machine.apply(Enrol { nodes, ..enrolment(10, 10, &[]) }).map(drop)
     };
     assert_eq!(add_disks(1..JOINED_NODES_MAX + 2), Err(Refusal::TooLarge));
+
+    // Fill the host up to its limit.
     for start in (1..HOST_NODES_MAX).step_by(JOINED_NODES_MAX) {
         add_disks(start..HOST_NODES_MAX.min(start + JOINED_NODES_MAX)).unwrap();
     }
@@ -111,9 +132,9 @@ fn a_revoked_key_does_not_join_and_a_taken_host_name_gets_a_number() {
     assert_eq!(machine.apply(enrolment(1, 11, &[])).unwrap().holders[0].role, Role::Admin);
 
     invite(&mut machine, 2, InvitedRole::Storage, 9);
-    for (holder, asked, given) in [(20, "oak", "oak"), (30, "oak-3", "oak-3"), (40, "oak", "oak-4")] {
-        let command = Enrol { name: asked.to_owned(), ..enrolment(2, holder, &[(Role::Storage, holder + 1)]) };
-        assert_eq!(machine.apply(command).unwrap().holders[0].host.as_deref(), Some(given));
+    for (holder, requested_name, assigned_name) in [(20, "oak", "oak"), (30, "oak-3", "oak-3"), (40, "oak", "oak-4")] {
+        let command = Enrol { name: requested_name.to_owned(), ..enrolment(2, holder, &[(Role::Storage, holder + 1)]) };
+        assert_eq!(machine.apply(command).unwrap().holders[0].host.as_deref(), Some(assigned_name));
     }
 }
 
@@ -123,6 +144,7 @@ fn a_rotation_after_a_recovery_revokes_the_issuers_of_earlier_histories() {
     let history = History::default().next([], START, 7);
     machine.state.write(crate::meta::recovery::begin_history(&machine.state, history, SECRET, START).unwrap());
     machine.now = counters(&machine.state).unwrap().time.0;
+
     machine.once(issuer(1)).unwrap();
     machine.apply(RevokeIssuers { before: issuer(1).id }).unwrap();
     assert!(is_revoked(&machine.state, &Revoked::IssuersBefore(history)).unwrap());
@@ -134,6 +156,7 @@ fn a_removed_node_can_only_become_active_and_a_location_has_valid_names() {
     let modes = [NodeMode::Removed, NodeMode::Removed, NodeMode::Draining, NodeMode::Active];
     let results = modes.map(|mode| machine.once(SetNodeMode { node: NodeId(4), mode }).err());
     assert_eq!(results, [None, None, Some(Refusal::NodeRemoved), None]);
+
     let Command::RegisterNode(register) = machine.log[1].command.clone() else { panic!("a node has registered") };
     let location = Location { host: "a b".to_owned(), ..Location::default() };
     assert_eq!(machine.apply(RegisterNode { location, ..register }), Err(Refusal::Malformed));
@@ -146,10 +169,15 @@ fn requests_about_what_does_not_exist_change_nothing() {
     assert_eq!(machine.apply(EndSession { session: SessionId(99) }), Ok(None));
     let abort = |blob| AbortUpload { blob, nonce: None };
     assert_eq!(machine.apply(abort(BlobNumber(99))), Ok(false));
-    let (open, file) = (machine.open(1, "open"), machine.upload("a", 1));
+
+    let open = machine.open(1, "open");
+    let file = machine.upload("a", 1);
     let change = SetReplication { target: FileTarget::Revision(file.revision()), copies: Some(2) };
     assert_eq!(machine.once(change), Err(Refusal::Malformed));
-    let (directory, added) = (FileTarget::Inode(InodeId::ROOT), wire::decode(&[0x80]).unwrap());
+
+    // The bit 0x80 is not a valid right.
+    let directory = FileTarget::Inode(InodeId::ROOT);
+    let added = wire::decode(&[0x80]).unwrap();
     let grant = ChangeGrant { directory, principal: user("alice"), added, removed: Rights::NONE };
     assert_eq!(machine.once(grant), Err(Refusal::Malformed));
 

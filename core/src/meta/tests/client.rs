@@ -1,13 +1,13 @@
-//! What clients do: they build commits, upload their bytes, and query files.
+//! Helpers that act like a client: they build commits, upload their bytes and query files.
 
 use super::super::blob::uses::BlobUsers;
 use super::*;
 use std::ops::Range;
 
-/// For each byte of a file, its blob and its offset there; absent in a hole.
+/// The blob and blob offset of each byte of a file, or `None` for a byte in a hole.
 pub type Origins = Vec<Option<(BlobNumber, u64)>>;
 
-/// Returns a commit that gives a name to a new file of `size` uploaded bytes.
+/// Returns a commit that creates the file `text` from `size` uploaded bytes.
 pub fn whole(text: &str, expect: Expect, size: u64) -> CheckedCommit {
     whole_at(path(text), expect, size)
 }
@@ -41,7 +41,7 @@ pub fn write(file: &FileInfo, range: Range<u64>) -> CheckedCommit {
     Commit { mode: CommitMode::InPlace, ranges: ranges(range), ..rewrite(file, size) }
 }
 
-/// Returns a commit that copies the bytes of `source` from `offset` on over a range of a revision, in place.
+/// Returns a commit that overwrites `range` of `file` with the bytes of `source` at `offset`.
 pub fn copy_range(source: &FileInfo, offset: u64, file: &FileInfo, range: Range<u64>) -> CheckedCommit {
     let ranges = vec![EditedRange { span: range.clone().into(), source: RangeSource::Base(offset) }];
     Commit { base: Some(source.revision()), ranges, ..write(file, range) }
@@ -49,7 +49,8 @@ pub fn copy_range(source: &FileInfo, offset: u64, file: &FileInfo, range: Range<
 
 /// Returns a commit that merges a range of a revision into one extent.
 pub fn merge_of(file: &FileInfo, range: Range<u64>) -> CheckedCommit {
-    let (base, ranges) = (Some(file.revision()), ranges(range));
+    let base = Some(file.revision());
+    let ranges = ranges(range);
     Commit { mode: CommitMode::Merge, base, ranges, expect: Expect::Any, ..rewrite(file, file.size) }
 }
 
@@ -72,51 +73,55 @@ pub fn move_of(from: &str, to: &str) -> MoveName {
     MoveName { from: path(from), to: path(to), replaces: false, expected: None }
 }
 
+/// Returns the edit list for uploading `range`, which is empty for an empty range.
 fn ranges(range: Range<u64>) -> Vec<EditedRange> {
-    (!range.is_empty()).then(|| EditedRange::uploaded(range.into())).into_iter().collect()
+    if range.is_empty() { Vec::new() } else { vec![EditedRange::uploaded(range.into())] }
 }
 
-/// Returns the number of bytes that the upload of a commit must have.
+/// Returns the number of bytes that a client must upload for these ranges.
 pub fn uploaded_bytes(ranges: &[EditedRange]) -> u64 {
     ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span.length).sum()
 }
 
 impl Machine {
-    /// Opens an upload, and remembers what [`Machine::commit`] needs.
+    /// Opens an upload, and remembers its target for [`Machine::commit`].
     pub fn create(&mut self, request: CreateBlob, nodes: &[u64]) -> Result<CreatedUpload, Refusal> {
         let target = request.target.clone();
-        let created = self.apply(CreateUpload::new(request, ids(nodes), RANDOM))?;
-        self.remember(created.blob, target);
-        Ok(created)
+        let upload = self.apply(CreateUpload::new(request, ids(nodes), RANDOM))?;
+        self.remember(upload.blob, target);
+        Ok(upload)
     }
 
-    /// Like [`Machine::create`] for an upload that is resumed.
+    /// Resumes an upload, and remembers its target for [`Machine::commit`].
     pub fn resume(&mut self, request: TakeOverUpload) -> Result<FoundUpload, Refusal> {
-        let found = self.apply(request.clone())?;
-        if let FoundUpload::Resumed(resumed) = &found {
-            self.remember(resumed.blob, request.target);
+        let outcome = self.apply(request.clone())?;
+        if let FoundUpload::Resumed(upload) = &outcome {
+            self.remember(upload.blob, request.target);
         }
-        Ok(found)
+        Ok(outcome)
     }
 
-    /// An upload that may replace a file expects the revision that has the name now.
+    /// Stores an upload's target, and the precondition for its commit.
     fn remember(&mut self, blob: BlobNumber, target: UploadTarget) {
         let expect = match &target {
             UploadTarget::Create(_) => Expect::Absent,
             UploadTarget::Replace(path) => {
-                let present = stat(&self.state, &FileTarget::Path(path.clone()));
-                present.map_or(Expect::Absent, |info| Expect::Revision(info.revision()))
+                // The commit may replace only the revision that has the name now.
+                let current_file = stat(&self.state, &FileTarget::Path(path.clone()));
+                current_file.map_or(Expect::Absent, |info| Expect::Revision(info.revision()))
             }
             UploadTarget::Append(_) | UploadTarget::Inode(_) | UploadTarget::Nameless(_) => Expect::Any,
         };
+
         self.targets.insert(blob, (target, expect));
     }
 
+    /// Places a group of an open upload on `nodes`.
     pub fn allocate(&mut self, request: AllocateGroup, nodes: &[u64]) -> Result<Allocation, Refusal> {
         self.apply(PlaceGroup::new(request, ids(nodes)))
     }
 
-    /// Returns the commit that gives an upload to the target that it was opened for, or else to the name `a`.
+    /// Builds the commit for an upload's remembered target. An unknown upload gets the name `a`.
     pub fn commit_of(&self, upload: FinishedUpload) -> CheckedCommit {
         let size = upload.size;
         let commit = match self.targets.get(&upload.blob).cloned() {
@@ -130,39 +135,47 @@ impl Machine {
             }
             None => whole("a", Expect::Absent, size),
         };
+
         commit.with_upload(Some(CheckedUpload::Open(upload)))
     }
 
-    /// Commits an upload. All commits of one blob and nonce are tries of the same request.
+    /// Commits an upload.
+    ///
+    /// The request key derives from the blob and the nonce, so a second call is a retry of the first.
     pub fn commit(&mut self, upload: FinishedUpload) -> Result<FileInfo, Refusal> {
         let key = self.key(1 << 127 | u128::from(upload.blob.0) << 64 | upload.nonce.0);
         Ok(self.apply(key.of(self.commit_of(upload)))?.file)
     }
 
-    /// Opens an upload of at most one group, and returns it with reports of copies on nodes 1 and 2.
+    /// Opens an upload of at most one group, and returns it with replicas reported on nodes 1 and 2.
     pub fn stage_bytes(&mut self, size: u64) -> CheckedUpload {
-        let (nonce, bytes) = (1_000_000 + self.log.len() as u128, u32::try_from(size).unwrap());
-        let created = self.create(replace_request(nonce, "staged"), &[1, 2, 3]).unwrap();
+        let nonce = 1_000_000 + self.log.len() as u128;
+        let bytes = u32::try_from(size).unwrap();
+        let upload = self.create(replace_request(nonce, "staged"), &[1, 2, 3]).unwrap();
+
         let chunks = (0..bytes.div_ceil(CHUNK)).map(|index| chunk(index, CHUNK.min(bytes - index * CHUNK), 0, &[1, 2]));
-        CheckedUpload::Open(finished(created.blob, nonce, size, vec![report(0, 1, chunks.collect())]))
+        CheckedUpload::Open(finished(upload.blob, nonce, size, vec![report(0, 1, chunks.collect())]))
     }
 
     /// Uploads the bytes of a commit, if it has any.
     pub fn stage(&mut self, commit: CheckedCommit) -> CheckedCommit {
         let size = uploaded_bytes(&commit.ranges);
-        commit.with_upload((size > 0).then(|| self.stage_bytes(size)))
+        let upload = if size > 0 { Some(self.stage_bytes(size)) } else { None };
+        commit.with_upload(upload)
     }
 
-    /// Uploads the bytes of a commit, and applies it.
+    /// Uploads the bytes of a commit, applies it, and checks that a retry gets the same result.
     pub fn send(&mut self, commit: CheckedCommit) -> Result<FileInfo, Refusal> {
         let commit = self.stage(commit);
-        let committed = self.once(commit)?;
-        let repeated = self.execute(self.log.last().unwrap().clone());
-        assert_eq!(repeated, Ok(Outcome::CheckedCommit(committed.clone())), "a retry has the same result");
-        Ok(committed.file)
+        let outcome = self.once(commit)?;
+
+        let retry_outcome = self.execute(self.log.last().unwrap().clone());
+        assert_eq!(retry_outcome, Ok(Outcome::CheckedCommit(outcome.clone())), "a retry has the same result");
+
+        Ok(outcome.file)
     }
 
-    /// Uploads `chunks` full chunks in one group with copies on nodes 1 and 2.
+    /// Uploads a file of `chunks` full chunks in one group, with replicas on nodes 1 and 2.
     pub fn upload(&mut self, text: &str, chunks: u32) -> FileInfo {
         let commit = self.stage(whole(text, Expect::Absent, u64::from(chunks * CHUNK)));
         self.once(commit).unwrap().file
@@ -187,8 +200,8 @@ impl Machine {
         self.delete_tried_at(request, text, self.now)
     }
 
-    pub fn delete_tried_at(&mut self, request: u128, text: &str, tried: u64) -> Result<FileInfo, Refusal> {
-        self.apply(request_key(request, tried).of(DeleteFile { path: path(text), expected: None }))
+    pub fn delete_tried_at(&mut self, request: u128, text: &str, first_tried_ms: u64) -> Result<FileInfo, Refusal> {
+        self.apply(request_key(request, first_tried_ms).of(DeleteFile { path: path(text), expected: None }))
     }
 
     /// Deletes a name that exists.
@@ -233,7 +246,7 @@ impl Machine {
         query(find_entry(&self.state, target))
     }
 
-    /// Returns the file or directory that has a name.
+    /// Returns the inode id of the file or directory `text`.
     pub fn inode(&self, text: &str) -> InodeId {
         self.find(&by_name(text)).unwrap().unwrap().inode()
     }
@@ -243,41 +256,46 @@ impl Machine {
         info
     }
 
-    /// Locates a blob for a reader of a file.
+    /// Returns the locations of a blob's groups, as a reader of the file `inode` gets them.
     pub fn locate_in(&self, inode: InodeId, blob: BlobNumber) -> Result<Vec<GroupLocations>, Refusal> {
         let request = LocateGroups { inode, blob, first: GroupIndex(0), limit: 64 };
         query(if inode.is_in_snapshots() { self.access().locate(&request) } else { locate(&self.state, &request) })
     }
 
-    /// Locates a blob for a reader of its first user.
+    /// Returns the locations of a blob's groups, through the first file that references the blob.
     pub fn locate(&self, blob: BlobNumber) -> Vec<GroupLocations> {
-        let user = BlobUsers::of(blob, &BLOBS.referred(&self.state, blob).unwrap()).next(&self.state).unwrap();
-        self.locate_in(user.unwrap().inode, blob).unwrap()
+        let reference = BlobUsers::of(blob, &BLOBS.referred(&self.state, blob).unwrap()).next(&self.state).unwrap();
+        self.locate_in(reference.unwrap().inode, blob).unwrap()
     }
 
-    /// Lists all pages of the extents of a revision.
+    /// Returns all extents of a revision, reading page after page.
     pub fn all_extents(&self, revision: Revision) -> Result<Vec<Extent>, Refusal> {
-        let (mut all, mut next) = (Vec::new(), 0);
-        while next < u64::MAX {
-            let page = query(list_extents(&self.state, &ListExtents { revision, span: (next..u64::MAX).into() }))?;
-            assert!(page.end > next && page.extents.len() <= crate::limit::EXTENTS_PAGE_MAX);
-            all.extend(page.extents);
-            next = page.end;
+        let mut extents = Vec::new();
+        let mut offset = 0;
+
+        while offset < u64::MAX {
+            let page = query(list_extents(&self.state, &ListExtents { revision, span: (offset..u64::MAX).into() }))?;
+            assert!(page.end > offset && page.extents.len() <= crate::limit::EXTENTS_PAGE_MAX);
+            extents.extend(page.extents);
+            offset = page.end;
         }
-        Ok(all)
+
+        Ok(extents)
     }
 
-    /// Returns the extents of a revision: their blobs, where they begin there, and their lengths.
+    /// Returns the extents of a revision as (blob, offset in the blob, length).
     pub fn extents(&self, revision: Revision) -> Result<Vec<(BlobNumber, u64, u64)>, Refusal> {
         Ok(self.all_extents(revision)?.iter().map(|extent| (extent.blob, extent.from, extent.length)).collect())
     }
 
-    /// Reads a revision as far as the metadata takes part.
+    /// Returns the origin of each byte of a revision, and checks that its blobs can be located.
     pub fn origins(&self, file: &FileInfo) -> Result<Origins, Refusal> {
         let mut bytes = vec![None; file.size as usize];
         for Extent { offset, blob, from, length, .. } in self.all_extents(file.revision())? {
             self.locate_in(file.inode, blob).unwrap();
-            (0..length).for_each(|byte| bytes[(offset + byte) as usize] = Some((blob, from + byte)));
+            for byte in 0..length {
+                bytes[(offset + byte) as usize] = Some((blob, from + byte));
+            }
         }
         Ok(bytes)
     }
@@ -287,18 +305,22 @@ impl Machine {
         list(&self.state, &request).unwrap()
     }
 
+    /// Returns the names in a recursive listing of the root.
     pub fn names(&self) -> Vec<String> {
         self.list("", None, 1000).entries.iter().map(|entry| entry.text().to_string()).collect()
     }
 
-    /// Returns what can be restored, read in pages of this length.
+    /// Returns all trash items under `prefix`, reading pages of `limit` items.
     pub fn deleted(&self, prefix: &str, limit: u32) -> Vec<DeletedFile> {
-        let (mut files, mut after) = (Vec::new(), None);
+        let mut files = Vec::new();
+        let mut after = None;
+
         loop {
             let request = ListDeleted { prefix: prefix.into(), whole_name: false, after, limit };
             let page = self.access().list_deleted(ClusterTime(self.now), &request).unwrap();
             assert!(page.files.len() <= limit as usize);
             files.extend(page.files);
+
             after = page.next;
             if after.is_none() {
                 return files;
@@ -312,7 +334,7 @@ impl Machine {
         self.deleted("", 1000).into_iter().filter_map(file).collect()
     }
 
-    /// Returns the names in the trash, each with the reason.
+    /// Returns the names in the trash, each followed by the reason for its removal.
     pub fn trash(&self) -> Vec<String> {
         self.deleted("", 1000).iter().map(|item| format!("{} {}", item.entry.text(), item.reason)).collect()
     }

@@ -1,4 +1,6 @@
-//! Erasure coding: the planner, the converter and the balancer of a leader, on the state machine, with storage nodes that obey at once.
+//! Tests erasure coding with the leader's planner, converter and balancer on the state machine.
+//!
+//! The storage nodes are simulated, and complete each order at once.
 
 use super::domains::{join_at, on_hosts};
 use super::group_index::{known_nodes, scan};
@@ -19,9 +21,11 @@ use crate::wire::membership::{
 use std::ops::Range;
 use std::time::Duration;
 
+/// The hosts of storage nodes 1 to 6.
 const THREE_HOSTS: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
-/// Five stripes in two groups.
+/// The size of the test file. It makes five stripes in two groups, and so 30 shards.
 const CHUNKS: u32 = 20;
+/// The margin of a healthy stripe on three hosts: it survives the loss of two disks or one host.
 const WHOLE: Option<Margin> = Some(Margin { disks: 2, hosts: 1 });
 
 /// A cluster with one file, and its leader.
@@ -30,33 +34,43 @@ struct Leader {
     machine: Machine,
     blob: BlobNumber,
     converter: Converter,
+    /// The ids of the dead storage nodes.
     dead: Vec<u64>,
     makes_backups: bool,
     rebalances: bool,
-    /// The nodes on this host compute wrong parity, and always the same.
+    /// A faulty host, whose nodes all compute the same wrong parity.
     lying_host: Option<&'static str>,
-    /// The chunks that nodes have just failed to read, so that the leader avoids these nodes for them.
+    /// Recent read failures. The leader avoids each of these nodes for that chunk.
     unreadable: Vec<(NodeId, ChunkFacts)>,
 }
 
 impl Leader {
+    /// Uploads the file `f` with replicas on nodes 1, 2 and 6, and enables erasure coding.
     fn on(mut machine: Machine) -> Leader {
         let blob = machine.create(create_request(1, "f"), &[1, 2, 6]).unwrap().blob;
         machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2, 6]).unwrap();
-        let of_group = |(group, chunks): (u32, Range<u32>)| {
+        let report_group = |group: u32, chunks: Range<u32>| {
             report(group, 1, chunks.map(|index| chunk(index, CHUNK, 0, &[1, 2, 6])).collect())
         };
-        machine
-            .commit(finished(blob, 1, (CHUNKS * CHUNK).into(), [(0, 0..16), (1, 16..CHUNKS)].map(of_group).into()))
-            .unwrap();
-        let (converter, dead, rebalances, unreadable) = Default::default();
-        let mut leader =
-            Leader { machine, blob, converter, dead, makes_backups: true, rebalances, lying_host: None, unreadable };
+        let reports = vec![report_group(0, 0..16), report_group(1, 16..CHUNKS)];
+        machine.commit(finished(blob, 1, (CHUNKS * CHUNK).into(), reports)).unwrap();
+
+        let mut leader = Leader {
+            machine,
+            blob,
+            converter: Converter::default(),
+            dead: Vec::new(),
+            makes_backups: true,
+            rebalances: false,
+            lying_host: None,
+            unreadable: Vec::new(),
+        };
         leader.set("erasure_after_ms=0s");
         leader.set("erasure=1");
         leader
     }
 
+    /// Returns a cluster on these hosts whose file is fully coded.
     fn coded(hosts: &[&str]) -> Leader {
         let mut leader = Leader::on(on_hosts(hosts));
         leader.run();
@@ -72,7 +86,8 @@ impl Leader {
         let mut nodes = known_nodes(&self.machine, &self.dead);
         for (id, facts) in &mut nodes {
             let record = node(&self.machine.state, *id).unwrap().unwrap();
-            (facts.domains, facts.mode) = (record.location.domains(), record.mode);
+            facts.domains = record.location.domains();
+            facts.mode = record.mode;
         }
         nodes
     }
@@ -85,7 +100,7 @@ impl Leader {
         self.groups().iter().map(|group| group.coding().map(|facts| facts.coding.stage)).collect()
     }
 
-    /// Returns the shards of all stripes, or else the data chunks.
+    /// Returns the shards of each group, or its data chunks if the group has no parity.
     fn chunks(&self) -> Vec<ChunkFacts> {
         let of_group = |group: GroupFacts| match group.coding() {
             Some(facts) => facts.stripes.iter().flat_map(|stripe| stripe.shards.clone()).collect(),
@@ -94,41 +109,67 @@ impl Leader {
         self.groups().into_iter().flat_map(of_group).collect()
     }
 
+    /// Returns the live nodes that hold a valid replica of the chunk.
     fn holders(&self, chunk: &ChunkFacts) -> Vec<u64> {
-        let live = chunk.copies.iter().filter(|it| it.counts && !self.dead.contains(&it.node.0));
-        live.map(|copy| copy.node.0).collect()
+        let live_replicas =
+            chunk.copies.iter().filter(|replica| replica.counts && !self.dead.contains(&replica.node.0));
+        live_replicas.map(|replica| replica.node.0).collect()
     }
 
-    /// Returns the number of copies of all chunks on live nodes.
+    /// Returns the total number of replicas on live nodes.
     fn copies(&self) -> usize {
         self.chunks().iter().map(|chunk| self.holders(chunk).len()).sum()
     }
 
-    /// Returns the least margin of the data chunks.
+    /// Returns the smallest margin of any data chunk, or `None` if a chunk is lost.
     fn margin(&self) -> Option<Margin> {
         let nodes = self.nodes();
-        let live = |node: NodeId| (!self.dead.contains(&node.0)).then(|| nodes[&node].domains);
-        let margins = |group: GroupFacts| Vec::from_iter(group.chunks.iter().map(|chunk| group.margin(chunk, &live)));
-        let all = self.groups().into_iter().flat_map(margins).collect::<Option<Vec<Margin>>>()?;
-        Some(Margin { disks: all.iter().map(|it| it.disks).min()?, hosts: all.iter().map(|it| it.hosts).min()? })
+        let domains_if_live =
+            |node: NodeId| if self.dead.contains(&node.0) { None } else { Some(nodes[&node].domains) };
+
+        let mut margins = Vec::new();
+        for group in self.groups() {
+            for chunk in &group.chunks {
+                margins.push(group.margin(chunk, &domains_if_live)?);
+            }
+        }
+
+        let disks = margins.iter().map(|margin| margin.disks).min()?;
+        let hosts = margins.iter().map(|margin| margin.hosts).min()?;
+        Some(Margin { disks, hosts })
     }
 
-    /// Lets enough rounds pass for any change to end.
+    /// Runs enough rounds for any repair or conversion to finish.
     fn run(&mut self) {
-        (0..25).for_each(|_| self.round());
+        for _ in 0..25 {
+            self.round();
+        }
     }
 
+    /// Advances time by a minute, and runs one round of the leader's background work.
     fn round(&mut self) {
         self.machine.wait(60_000);
-        let (nodes, groups, state) = (self.nodes(), self.groups(), &self.machine.state);
-        let (counters, applied) = (counters(state).unwrap(), self.machine.log.len() as u64);
-        let (time, now) = (counters.time, Duration::from_millis(self.machine.now));
-        let (settings, may_code) = (cluster(state).unwrap().unwrap().1, may_code(state, time).unwrap());
-        let (mut leases, mut balancer) = (OrderLeases::default(), Balancer::default());
+
+        let nodes = self.nodes();
+        let groups = self.groups();
+        let state = &self.machine.state;
+        let counters = counters(state).unwrap();
+        let applied = self.machine.log.len() as u64;
+        let time = counters.time;
+        let now = Duration::from_millis(self.machine.now);
+        let settings = cluster(state).unwrap().unwrap().1;
+        let may_code = may_code(state, time).unwrap();
+
+        // Leases start empty in each round, so report the read failures again.
+        let mut leases = OrderLeases::default();
+        let mut balancer = Balancer::default();
         for &(node, ChunkFacts { chunk, epoch, .. }) in &self.unreadable {
-            let (mark, outcome) = (OrderMark::NONE, OrderOutcome::SourceUnreadable);
+            let mark = OrderMark::NONE;
+            let outcome = OrderOutcome::SourceUnreadable;
             leases.settle(node, &Receipt { mark, chunk, epoch, copy: None, outcome }, now);
         }
+
+        // Pass the current state to the converter and the balancer.
         let view = ClusterView { nodes: &nodes, listened: true, now, time };
         self.converter.note(CodingProgress {
             time,
@@ -140,34 +181,50 @@ impl Leader {
         });
         self.converter.observe(&nodes, &settings, self.makes_backups.then_some(applied), now);
         balancer.observe(&nodes, &settings, &leases, now);
-        let mut orders =
-            plan(&Vec::from_iter(groups.iter().map(|it| (it.clone(), Duration::ZERO))), &view, &mut leases).orders;
-        orders.extend(self.converter.plan((&groups, None), &view, &mut leases, &mut balancer));
+
+        // Plan repairs, coding and rebalancing.
+        let repair_candidates: Vec<_> = groups.iter().map(|group| (group.clone(), Duration::ZERO)).collect();
+        let mut orders = plan(&repair_candidates, &view, &mut leases).orders;
+        orders.extend(self.converter.plan(&groups, None, &view, &mut leases, &mut balancer));
         if self.rebalances {
-            orders.extend(balancer.plan((&groups, None), &view, &mut leases));
+            orders.extend(balancer.plan(&groups, None, &view, &mut leases));
         }
         for group in &groups {
             self.converter.review(group, &nodes);
             balancer.choose_surplus(group, &view);
         }
-        orders.into_iter().for_each(|(node, task)| self.obey(node, &task));
+
+        for (node, task) in orders {
+            self.run_order(node, &task);
+        }
         if let Some(command) = self.converter.next_command(&nodes) {
             self.machine.apply(command).unwrap();
         }
+
+        // Delete the surplus replicas, and check that no deletion weakens a stripe.
         for node in nodes.keys() {
-            let (before, surplus) = (self.margin(), balancer.hand_out(*node));
+            let margin_before = self.margin();
+            let surplus = balancer.hand_out(*node);
             self.delete(node.0, surplus);
-            assert!(self.margin() >= before.min(WHOLE), "a deletion on {node} has taken the margin from {before:?}");
+            assert!(
+                self.margin() >= margin_before.min(WHOLE),
+                "a deletion on {node} has taken the margin from {margin_before:?}"
+            );
         }
     }
 
+    /// Returns the checksum that a node computes for a chunk. A lying host gets parity wrong.
     fn computed(&self, computer: NodeId, chunk: ChunkIndex) -> Digest {
         let host = node(&self.machine.state, computer).unwrap().unwrap().location.host;
-        checksum(chunk.0, u8::from(chunk.group().is_parity() && self.lying_host == Some(&host)))
+        let is_wrong = chunk.group().is_parity() && self.lying_host == Some(&host);
+        checksum(chunk.0, u8::from(is_wrong))
     }
 
-    fn obey(&mut self, node: NodeId, task: &OrderTask) {
-        let ((chunk, epoch, copy), group) = (task.key(), task.key().0.index.group());
+    /// Carries out an order as the storage node would, and reports the result.
+    fn run_order(&mut self, node: NodeId, task: &OrderTask) {
+        let (chunk, epoch, copy) = task.key();
+        let group = task.key().0.index.group();
+
         let outcome = match *task {
             OrderTask::Encode { .. } => {
                 let shape = GroupShape::of((CHUNKS * CHUNK).into(), CHUNK.try_into().unwrap(), group);
@@ -182,24 +239,24 @@ impl Leader {
             | OrderTask::Copy { checksum, .. }
             | OrderTask::Verify { checksum, .. } => OrderOutcome::Done { read_back: checksum },
         };
-        record(
-            &mut self.machine,
-            node.0,
-            vec![Receipt { mark: OrderMark { term: 1, index: 1 }, chunk, epoch, copy, outcome }],
-        );
+
+        let receipt = Receipt { mark: OrderMark { term: 1, index: 1 }, chunk, epoch, copy, outcome };
+        record(&mut self.machine, node.0, vec![receipt]);
     }
 
-    /// Asks for permission to delete copies, and returns how many may go.
+    /// Asks for permission to delete a node's replicas, and returns how many it may delete.
     fn delete(&mut self, node: u64, records: Vec<InventoryRecord>) -> usize {
         let nodes = self.nodes();
         let alive = nodes.iter().filter(|(_, facts)| facts.is_in_service()).map(|(node, _)| *node).collect();
         let command =
             UncountCopies { node: NodeId(node), incarnation: nodes[&NodeId(node)].incarnation, records, alive };
-        let dropped = match needs_six_hosts(&nodes) {
-            true => self.machine.apply(UncountSpreadCopies(command)),
-            false => self.machine.apply(command),
+
+        let outcome = if needs_six_hosts(&nodes) {
+            self.machine.apply(UncountSpreadCopies(command))
+        } else {
+            self.machine.apply(command)
         };
-        dropped.unwrap().dropped.len()
+        outcome.unwrap().dropped.len()
     }
 
     /// Lets each node in turn ask for permission to delete everything.
@@ -209,18 +266,31 @@ impl Leader {
         }
     }
 
-    /// Records a verified copy on `target`, which may replace the one that it was made from.
+    /// Records a verified replica on `target`. With `replaces`, it is meant to replace its source.
     fn copy(&mut self, chunk: &ChunkFacts, target: u64, replaces: bool) {
-        let (source, to) = (self.holders(chunk)[0], self.nodes()[&NodeId(target)]);
-        let (replaces, reason) = (replaces.then_some(NodeId(source)), CopyReason::NodeDead);
-        let copy = CopyOrder { target: NodeId(target), incarnation: to.incarnation, drops: to.drops, replaces, reason };
+        let source = self.holders(chunk)[0];
+        let target_facts = self.nodes()[&NodeId(target)];
+        let replaces = replaces.then_some(NodeId(source));
+        let reason = CopyReason::NodeDead;
+        let copy = CopyOrder {
+            target: NodeId(target),
+            incarnation: target_facts.incarnation,
+            drops: target_facts.drops,
+            replaces,
+            reason,
+        };
+
         let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
-        let (mark, outcome) = (OrderMark { term: 1, index: 1 }, OrderOutcome::Done { read_back: checksum });
-        let made = Receipt { mark, chunk, epoch, copy: Some(copy), outcome };
-        record(&mut self.machine, source, vec![made.clone()]);
-        record(&mut self.machine, target, vec![Receipt { copy: None, ..made }]);
+        let mark = OrderMark { term: 1, index: 1 };
+        let outcome = OrderOutcome::Done { read_back: checksum };
+        let receipt = Receipt { mark, chunk, epoch, copy: Some(copy), outcome };
+
+        // The source reports the transfer, and the target reports that it verified the replica.
+        record(&mut self.machine, source, vec![receipt.clone()]);
+        record(&mut self.machine, target, vec![Receipt { copy: None, ..receipt }]);
     }
 
+    /// Returns the leader's verdict on a chunk that a node lists in its inventory.
     fn inventory(&self, node: u64, chunk: &ChunkFacts) -> CheckedInventory {
         let request = CheckInventory { after: None, records: vec![stored(chunk)], is_last: false };
         check_inventory(
@@ -232,6 +302,7 @@ impl Leader {
         .unwrap()
     }
 
+    /// Applies a coding step to both groups, bypassing the converter.
     fn advance(&mut self, step: CodingStep) {
         let steps = Vec::from_iter((0..2).map(|index| ((self.blob, GroupIndex(index)), step.clone())));
         self.machine.apply(AdvanceCoding { steps, alive: self.nodes().into_keys().collect() }).unwrap();
@@ -248,6 +319,7 @@ fn a_file_is_coded_and_gets_its_copies_back() {
     assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
     assert_eq!(counters(&leader.machine.state).unwrap().coding.coded_bytes, u64::from(CHUNKS * CHUNK));
     consistency::check(&leader.machine.state);
+
     leader.set("erasure=0");
     leader.run();
     assert_eq!((leader.stages(), leader.copies()), (vec![None; 2], 60));
@@ -259,15 +331,19 @@ fn a_file_is_coded_and_gets_its_copies_back() {
 fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
     let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&["a", "a", "a", "b", "b", "c", "c"])) };
     leader.run();
-    let before = leader.copies();
+    let replicas_before = leader.copies();
     leader.delete_all();
-    assert_eq!(leader.copies(), before, "nothing goes while the parity is built");
+    assert_eq!(leader.copies(), replicas_before, "nothing goes while the parity is built");
+
     for chunk in leader.chunks() {
-        (1..=7).for_each(|target| leader.copy(&chunk, target, false));
+        for target in 1..=7 {
+            leader.copy(&chunk, target, false);
+        }
     }
     leader.advance(CodingStep::Complete);
     assert_eq!(leader.stages(), [Some(CodingStage::Coded); 2]);
-    // The first host is asked last, so it would keep three shards.
+
+    // Delete on host `a` last. Without the limit per host, it would be left with three shards.
     for node in (1..=7).rev() {
         leader.delete(node, leader.chunks().iter().map(stored).collect());
     }
@@ -278,21 +354,26 @@ fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
 fn a_copy_stays_while_another_shard_is_on_a_dead_disk() {
     let mut leader = Leader::coded(&["a", "a", "b", "b", "c", "c", "d"]);
     let chunks = leader.chunks();
-    let free = (1..=7).find(|node| chunks[..6].iter().all(|it| leader.holders(it) != [*node])).unwrap();
-    leader.copy(&chunks[0], free, false);
+    let spare_node = (1..=7).find(|node| chunks[..6].iter().all(|shard| leader.holders(shard) != [*node])).unwrap();
+    leader.copy(&chunks[0], spare_node, false);
+
     leader.dead = leader.holders(&chunks[1]);
-    assert_eq!(leader.delete(free, vec![stored(&chunks[0])]), 0);
+    assert_eq!(leader.delete(spare_node, vec![stored(&chunks[0])]), 0);
+
     leader.dead.clear();
-    assert_eq!(leader.delete(free, vec![stored(&chunks[0])]), 1);
+    assert_eq!(leader.delete(spare_node, vec![stored(&chunks[0])]), 1);
 }
 
 #[test]
 fn six_hosts_get_one_shard_each() {
     let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e", "f"]);
     assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
-    let moved = leader.chunks().into_iter().find(|chunk| leader.holders(chunk) == [7]).unwrap();
-    [1, 2].into_iter().for_each(|target| leader.copy(&moved, target, false));
-    assert_eq!(leader.delete(7, vec![stored(&moved)]), 0);
+
+    let shard = leader.chunks().into_iter().find(|chunk| leader.holders(chunk) == [7]).unwrap();
+    for target in [1, 2] {
+        leader.copy(&shard, target, false);
+    }
+    assert_eq!(leader.delete(7, vec![stored(&shard)]), 0);
 }
 
 #[test]
@@ -306,9 +387,12 @@ fn two_zones_keep_their_copies_and_three_get_two_shards_each() {
                 Location { zone: zone.to_string(), host: node.to_string(), ..Location::default() },
             );
         }
+
         let mut leader = Leader::on(machine);
         leader.run();
         assert_eq!(leader.stages(), [stage; 2], "{zones:?}");
+
+        // A coded file survives the loss of zone 1.
         leader.dead = (1..).zip(zones).filter(|(_, zone)| **zone == 1).map(|(node, _)| node).collect();
         assert!(stage.is_none() || leader.margin().is_some());
     }
@@ -326,14 +410,16 @@ fn a_copy_beside_another_shard_replaces_nothing() {
 fn a_drain_moves_each_shard_once() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     join_at(&mut leader.machine, 7, Location { host: "a".to_owned(), ..Location::default() });
-    let made = counters(&leader.machine.state).unwrap().copies_made;
+    let copies_before = counters(&leader.machine.state).unwrap().copies_made;
+
     leader.machine.once(SetNodeMode { node: NodeId(1), mode: NodeMode::Draining }).unwrap();
     leader.run();
+
     leader.dead = vec![1];
-    assert_eq!((leader.margin(), counters(&leader.machine.state).unwrap().copies_made), (WHOLE, made + 5));
+    assert_eq!((leader.margin(), counters(&leader.machine.state).unwrap().copies_made), (WHOLE, copies_before + 5));
 }
 
-/// Returns stripes on six hosts. A seventh host has room, but the leader avoids it for now.
+/// Returns a cluster with stripes on six hosts, and an empty seventh host that the leader avoids.
 fn with_avoided_host() -> Leader {
     let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e", "f"]);
     join_at(&mut leader.machine, 8, Location { host: "g".to_owned(), ..Location::default() });
@@ -347,6 +433,7 @@ fn a_drained_shard_waits_for_a_host_of_its_own() {
     leader.machine.once(SetNodeMode { node: NodeId(7), mode: NodeMode::Draining }).unwrap();
     leader.run();
     assert_eq!(leader.margin(), Some(Margin { disks: 2, hosts: 2 }));
+
     leader.unreadable.clear();
     leader.run();
     leader.dead = vec![7];
@@ -356,9 +443,13 @@ fn a_drained_shard_waits_for_a_host_of_its_own() {
 #[test]
 fn a_lost_shard_is_rebuilt_beside_another_and_gets_its_own_host_later() {
     let mut leader = Leader { dead: vec![7], ..with_avoided_host() };
-    (0..3).for_each(|_| leader.round());
+    for _ in 0..3 {
+        leader.round();
+    }
     assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
-    (leader.rebalances, leader.unreadable) = (true, Vec::new());
+
+    leader.rebalances = true;
+    leader.unreadable = Vec::new();
     leader.run();
     assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
 }
@@ -366,13 +457,14 @@ fn a_lost_shard_is_rebuilt_beside_another_and_gets_its_own_host_later() {
 #[test]
 fn the_only_host_of_a_new_zone_gets_one_shard_of_each_stripe() {
     let mut leader = Leader { rebalances: true, ..Leader::coded(&["a", "b", "c", "d", "e", "f"]) };
-    let made = counters(&leader.machine.state).unwrap().copies_made;
+    let copies_before = counters(&leader.machine.state).unwrap().copies_made;
     let location = Location { zone: "new".to_owned(), host: "g".to_owned(), ..Location::default() };
     for node in [7, 8] {
         join_at(&mut leader.machine, node, location.clone());
     }
+
     leader.run();
-    assert_eq!((leader.copies(), counters(&leader.machine.state).unwrap().copies_made), (30, made + 5));
+    assert_eq!((leader.copies(), counters(&leader.machine.state).unwrap().copies_made), (30, copies_before + 5));
 }
 
 #[test]
@@ -381,14 +473,19 @@ fn wrong_parity_of_one_host_is_never_relied_on() {
     for host in ["a", "b", "c"] {
         let mut leader = Leader { lying_host: Some(host), ..Leader::on(on_hosts(&THREE_HOSTS)) };
         leader.run();
-        for facts in
-            leader.groups().iter().filter_map(GroupFacts::coding).filter(|it| it.coding.stage == CodingStage::Coded)
+
+        for facts in leader
+            .groups()
+            .iter()
+            .filter_map(GroupFacts::coding)
+            .filter(|facts| facts.coding.stage == CodingStage::Coded)
         {
             let mut shards = facts.stripes.iter().flat_map(|stripe| &stripe.shards);
             assert!(shards.all(|shard| shard.checksum == checksum(shard.chunk.index.0, 0)), "host {host} lies");
         }
         disagreements += counters(&leader.machine.state).unwrap().coding.disagreements;
     }
+
     assert!(disagreements > 0);
 }
 
@@ -399,19 +496,30 @@ fn parity_that_only_its_own_host_has_confirmed_is_not_enough() {
         assert!(leader.machine.now < 600_000);
         leader.round();
     }
+
+    // Report all shards through the other node on the encoder's host. The pairs are 1-2, 3-4 and 5-6.
     let group = leader.groups().remove(1);
     let facts = group.coding().unwrap();
     let neighbour = NodeId(((facts.coding.encoder.0 - 1) ^ 1) + 1);
     for (shard, target) in facts.stripes[0].shards.iter().zip(1..) {
         let ChunkFacts { chunk, epoch, checksum, .. } = *shard;
-        let (to, reason) = (leader.nodes()[&NodeId(target)], CopyReason::TooFew);
-        let copy =
-            CopyOrder { target: NodeId(target), incarnation: to.incarnation, drops: to.drops, replaces: None, reason };
-        let (mark, outcome) = (OrderMark { term: 1, index: 1 }, OrderOutcome::Done { read_back: checksum });
-        let made = Receipt { mark, chunk, epoch, copy: Some(copy), outcome };
-        record(&mut leader.machine, neighbour.0, vec![made.clone()]);
-        record(&mut leader.machine, target, vec![Receipt { copy: None, ..made }]);
+        let target_facts = leader.nodes()[&NodeId(target)];
+        let reason = CopyReason::TooFew;
+        let copy = CopyOrder {
+            target: NodeId(target),
+            incarnation: target_facts.incarnation,
+            drops: target_facts.drops,
+            replaces: None,
+            reason,
+        };
+
+        let mark = OrderMark { term: 1, index: 1 };
+        let outcome = OrderOutcome::Done { read_back: checksum };
+        let receipt = Receipt { mark, chunk, epoch, copy: Some(copy), outcome };
+        record(&mut leader.machine, neighbour.0, vec![receipt.clone()]);
+        record(&mut leader.machine, target, vec![Receipt { copy: None, ..receipt }]);
     }
+
     leader.advance(CodingStep::Complete);
     assert_eq!(leader.stages()[1], Some(CodingStage::Building));
 }
@@ -422,6 +530,7 @@ fn copies_stay_until_a_backup_has_the_parity() {
     leader.run();
     assert_eq!(leader.stages(), [Some(CodingStage::Building); 2]);
     assert!(leader.converter.awaits_backup());
+
     leader.makes_backups = true;
     leader.run();
     assert_eq!(leader.copies(), 30);
@@ -430,13 +539,15 @@ fn copies_stay_until_a_backup_has_the_parity() {
 #[test]
 fn parity_that_a_recovery_has_forgotten_is_kept() {
     let mut recovered = Leader::on(on_hosts(&THREE_HOSTS));
-    let mut lost = recovered.clone();
-    lost.run();
-    let parity = lost.chunks().into_iter().find(ChunkFacts::is_parity).unwrap();
+    let mut lost_history = recovered.clone();
+    lost_history.run();
+    let parity = lost_history.chunks().into_iter().find(ChunkFacts::is_parity).unwrap();
+
     recovery::recover(&mut recovered.machine, 1_800_000_000);
     recovered.machine.wait(60_000);
-    let checked = recovered.inventory(lost.holders(&parity)[0], &parity);
-    assert_eq!((checked.unknown, checked.garbage), (vec![0], vec![]));
+
+    let verdict = recovered.inventory(lost_history.holders(&parity)[0], &parity);
+    assert_eq!((verdict.unknown, verdict.garbage), (vec![0], vec![]));
 }
 
 #[test]
@@ -444,8 +555,10 @@ fn a_chunk_is_lost_only_below_four_shards() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     leader.dead = vec![1, 3, 5];
     assert_eq!(leader.margin(), None);
+
     leader.dead = vec![1, 3];
     assert_eq!(leader.margin(), Some(Margin { disks: 0, hosts: 0 }));
+
     for (node, host) in [(7, "a"), (8, "b")] {
         join_at(&mut leader.machine, node, Location { host: host.to_owned(), ..Location::default() });
     }
@@ -459,8 +572,10 @@ fn the_shards_of_a_lost_host_get_stand_ins() {
     leader.dead = vec![5, 6];
     leader.run();
     assert_eq!((leader.copies(), leader.margin().map(|margin| margin.disks)), (30, Some(1)));
+
     let nodes = leader.nodes();
     assert!(leader.groups().iter().all(|group| assess(group, &nodes).chunks_below > 0));
+
     leader.dead.clear();
     leader.run();
     assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
@@ -470,12 +585,15 @@ fn the_shards_of_a_lost_host_get_stand_ins() {
 fn parity_stays_until_all_copies_are_back() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     leader.machine.once(SetReplication { target: by_name("f"), copies: Some(4) }).unwrap();
+
+    // Give each data chunk a second replica on the next host, which is still too few.
     for chunk in leader.chunks().iter().filter(|chunk| !chunk.is_parity()) {
         leader.copy(chunk, (leader.holders(chunk)[0] + 1) % 6 + 1, false);
     }
     leader.delete_all();
     leader.advance(CodingStep::Finish);
     assert_eq!((leader.stages(), leader.copies()), (vec![Some(CodingStage::Leaving); 2], 50));
+
     leader.dead = vec![1];
     leader.run();
     assert_eq!((leader.stages(), leader.copies()), (vec![None; 2], 80));
@@ -485,11 +603,13 @@ fn parity_stays_until_all_copies_are_back() {
 fn parity_goes_with_its_blob() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     let parity = leader.chunks().into_iter().find(ChunkFacts::is_parity).unwrap();
+
     leader.machine.remove("f");
     leader.machine.wait(2 * delete_grace_ms());
     leader.machine.reclaim_all();
     leader.machine.wait(2 * delete_grace_ms());
     leader.machine.reclaim_all();
+
     assert_eq!(scan(&leader.machine, ScanRange::All, 9), []);
     assert_eq!(*counters(&leader.machine.state).unwrap().coding, Default::default());
     assert_eq!(leader.inventory(leader.holders(&parity)[0], &parity).garbage, [0]);
@@ -501,9 +621,11 @@ fn an_old_client_holds_coding_back_for_a_week_unless_it_is_forced() {
     leader.machine.apply(RecordOldClient { name: "alice".to_owned() }).unwrap();
     leader.run();
     assert_eq!(leader.stages(), [None; 2]);
+
     let mut forced = leader.clone();
     forced.set("erasure_despite_old_clients=1");
     leader.machine.wait(OLD_CLIENT_KEPT_MS);
+
     for mut leader in [forced, leader] {
         leader.run();
         assert_eq!(leader.copies(), 30);
@@ -524,6 +646,7 @@ fn whatever_holds_coding_back_is_a_problem() {
             Some(CodingObstacle::OldClients),
         ),
     ];
+
     for (hosts, change, obstacle) in cases {
         let mut leader = Leader::on(on_hosts(hosts));
         change(&mut leader);
@@ -540,6 +663,7 @@ fn both_nodes_of_a_disagreement_are_named_for_a_day() {
     let problems = leader.converter.problems();
     let hosts = problems.iter().flat_map(Problem::storage_nodes).map(|node| THREE_HOSTS[node.0 as usize - 1]);
     assert!(hosts.clone().any(|host| host == "a") && hosts.clone().any(|host| host != "a"), "{problems:?}");
+
     leader.lying_host = None;
     leader.run();
     leader.machine.wait(24 * 60 * 60 * 1000);
@@ -552,7 +676,9 @@ fn backups_come_sooner_only_until_one_has_the_parity() {
     let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&THREE_HOSTS)) };
     leader.run();
     assert!(leader.converter.awaits_backup());
-    (leader.makes_backups, leader.dead) = (true, vec![4]);
+
+    leader.makes_backups = true;
+    leader.dead = vec![4];
     leader.run();
     assert_eq!((leader.stages(), leader.converter.awaits_backup()), (vec![Some(CodingStage::Building); 2], false));
 }
@@ -563,9 +689,11 @@ fn a_file_that_can_be_decoded_is_not_given_up() {
     let file = leader.machine.stat("f").unwrap();
     let request =
         GiveUp { reference: ReferenceId::Version(file.inode, file.commit), lost: (leader.blob, GroupIndex(0)) };
-    for (present, is_lost) in [(&[3, 4, 5, 6][..], false), (&[4, 5, 6], true)] {
-        let given_up = leader.machine.once(AbandonReference { request, present: ids(present).into_iter().collect() });
-        assert_eq!(given_up.unwrap().fate != ReferenceFate::NotLost, is_lost);
+
+    for (present_nodes, is_lost) in [(&[3, 4, 5, 6][..], false), (&[4, 5, 6], true)] {
+        let outcome =
+            leader.machine.once(AbandonReference { request, present: ids(present_nodes).into_iter().collect() });
+        assert_eq!(outcome.unwrap().fate != ReferenceFate::NotLost, is_lost);
     }
 }
 
@@ -575,7 +703,11 @@ fn a_stripe_that_has_begun_to_move_is_spread_over_six_hosts() {
     for (node, host) in [(7, "d"), (8, "e"), (9, "f")] {
         join_at(&mut leader.machine, node, Location { host: host.to_owned(), ..Location::default() });
     }
-    leader.chunks().iter().step_by(6).for_each(|chunk| leader.copy(chunk, 7, false));
+
+    // Copy the first shard of each stripe to a new host.
+    for chunk in leader.chunks().iter().step_by(6) {
+        leader.copy(chunk, 7, false);
+    }
     leader.run();
     assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
 }
@@ -585,8 +717,11 @@ fn copies_on_one_host_do_not_replace_parity() {
     let mut leader = Leader::coded(&["a", "a", "a", "b", "b", "c", "c"]);
     leader.advance(CodingStep::Leave);
     for chunk in leader.chunks().iter().filter(|chunk| !chunk.is_parity()) {
-        (1..=3).for_each(|target| leader.copy(chunk, target, false));
+        for target in 1..=3 {
+            leader.copy(chunk, target, false);
+        }
     }
+
     leader.dead = vec![4, 5, 6, 7];
     let parity = Vec::from_iter(leader.chunks().iter().filter(|chunk| chunk.is_parity()).map(stored));
     assert!((1..=7).all(|node| leader.delete(node, parity.clone()) == 0));
@@ -598,6 +733,7 @@ fn a_disk_in_a_second_rack_does_not_degrade_stripes() {
     join_at(&mut leader.machine, 7, Location { rack: "new".to_owned(), host: "d".to_owned(), ..Location::default() });
     leader.dead = vec![1];
     leader.run();
+
     assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
     assert!(leader.groups().iter().all(|group| !assess(group, &leader.nodes()).is_needy()));
 }

@@ -1,4 +1,4 @@
-//! Ranges that take their bytes from the base of a commit.
+//! Commits that copy byte ranges from another revision.
 
 use super::edit::with_file;
 use super::*;
@@ -11,10 +11,12 @@ fn a_copied_range_keeps_its_bytes_when_the_source_is_gone() {
     let file = machine.send(whole("b", Expect::Absent, 200)).unwrap();
     let mut bytes = machine.origins(&file).unwrap();
     bytes[5..40].copy_from_slice(&machine.origins(&source).unwrap()[90..125]);
+
     let file = machine.send(copy_range(&source, 90, &file, 5..40)).unwrap();
     machine.remove("a");
     machine.now += delete_grace_ms();
     machine.reclaim_all();
+
     assert_eq!((machine.origins(&file), file.stored_bytes), (Ok(bytes), 310));
     assert_eq!(machine.send(copy_range(&source, 0, &file, 0..1)), Err(Refusal::NotFound));
 }
@@ -28,6 +30,7 @@ fn a_blob_that_a_file_has_already_counts_once_and_is_freed_with_it() {
         file = machine.send(copy_range(&file, 0, &file, start + 5..start + 10)).unwrap();
         assert_eq!(file.stored_bytes, 110);
     }
+
     machine.remove("a");
     machine.remove("b");
     machine.now += delete_grace_ms();
@@ -40,9 +43,11 @@ fn a_copied_range_gets_the_redundancy_of_its_new_file() {
     let (mut machine, file) = with_file();
     let source = machine.send(whole("b", Expect::Absent, 10)).unwrap();
     let copies = |machine: &Machine| BLOBS.referred(&machine.state, source.blob.unwrap()).unwrap().copies();
+
     let lower = SetReplication { target: by_name("b"), copies: Some(1) };
     machine.once(lower.clone()).unwrap();
     assert_eq!(copies(&machine), 1);
+
     machine.send(copy_range(&source, 0, &file, 0..5)).unwrap();
     machine.once(lower).unwrap();
     assert_eq!(copies(&machine), 3);
@@ -52,6 +57,8 @@ fn a_copied_range_gets_the_redundancy_of_its_new_file() {
 fn ranges_cannot_multiply_extents_beyond_the_limit() {
     let (mut machine, source) = with_file();
     let source = machine.send(write(&source, 1..2)).unwrap();
+
+    // Each copied range covers three extents of the source.
     let range = |number| EditedRange { span: (3 * number..3 * number + 3).into(), source: RangeSource::Base(0) };
     let count = COMMIT_EXTENTS_MAX as u64 / 3 + 1;
     let commit = Commit { ranges: (0..count).map(range).collect(), ..copy_range(&source, 0, &source, 0..3 * count) };

@@ -1,16 +1,19 @@
-//! Which copies count.
+//! Listing and counting the valid replicas of chunks.
 
 use super::*;
 use crate::limit::{COUNTED_GROUPS_MAX, MESSAGE_BYTES_MAX};
 use crate::wire::metadata::CountCopies;
 
+/// Returns all known chunks, reading pages of `limit`.
 fn all(machine: &Machine, limit: usize) -> Vec<KnownChunk> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all_chunks = Vec::new();
+    let mut after = None;
+
     loop {
         let KnownPage { chunks, last } = known_chunks(&machine.state, after, limit).unwrap();
-        all.extend(chunks);
+        all_chunks.extend(chunks);
         if last.is_none() {
-            return all;
+            return all_chunks;
         }
         after = last;
     }
@@ -24,24 +27,27 @@ fn every_chunk_is_listed_with_the_copies_that_count() {
     let mut request = allocate_request(second, 1, 0, 2);
     request.reports = vec![report(0, 1, vec![chunk(3, CHUNK, 5, &[2, 3]), chunk(4, CHUNK, 5, &[1, 3])])];
     machine.allocate(request, &[1, 2, 3]).unwrap();
-    let held = |blob, index: u32, content, holders: &[u64]| KnownChunk {
+
+    let known_chunk = |blob, index: u32, content, holders: &[u64]| KnownChunk {
         chunk: chunk_id(blob, ChunkIndex(index)),
         epoch: Epoch(1),
         checksum: checksum(index, content),
         holders: ids(holders),
     };
     let expected = [
-        held(first, 0, 0, &[1, 2]),
-        held(first, 1, 0, &[1, 2]),
-        held(second, 3, 5, &[2, 3]),
-        held(second, 4, 5, &[3, 1]),
+        known_chunk(first, 0, 0, &[1, 2]),
+        known_chunk(first, 1, 0, &[1, 2]),
+        known_chunk(second, 3, 5, &[2, 3]),
+        known_chunk(second, 4, 5, &[3, 1]),
     ];
     assert_eq!(all(&machine, 100), expected);
     assert_eq!(all(&machine, 1), expected, "whatever the pages");
+
+    // Node 2 restarts with a new store.
     machine.register(2, 51, 777).unwrap();
-    let counted: Vec<_> = all(&machine, 100).into_iter().map(|known| known.holders).collect();
+    let holders: Vec<_> = all(&machine, 100).into_iter().map(|known| known.holders).collect();
     assert_eq!(
-        counted,
+        holders,
         [ids(&[1]), ids(&[1]), ids(&[3]), ids(&[3, 1])],
         "another store has none of the old one's copies"
     );
@@ -54,15 +60,18 @@ fn a_page_of_files_at_risk_fits_a_message_however_long_their_names_are() {
     for number in 0..COUNTED_GROUPS_MAX {
         machine.upload(&format!("{directory}/{number}"), 1);
     }
+
     let mut request = CountCopies { without: None, after: None };
-    let (mut named, mut chunks) = (0, 0);
+    let mut files = 0;
+    let mut chunks = 0;
     loop {
         let page = machine.access().count_copies(request, &std::collections::BTreeMap::new()).unwrap();
         assert!(crate::wire::encode(&page).len() < MESSAGE_BYTES_MAX);
-        named += page.files.len();
+        files += page.files.len();
         chunks += page.totals.chunks as usize;
         let Some(next) = page.next else { break };
         request = CountCopies { without: None, after: Some(next) };
     }
-    assert_eq!([named, chunks], [COUNTED_GROUPS_MAX; 2]);
+
+    assert_eq!([files, chunks], [COUNTED_GROUPS_MAX; 2]);
 }

@@ -1,4 +1,4 @@
-//! What an entry reads depends neither on what was deleted before nor on how much is stored.
+//! Checks that the cost of a log entry does not grow with the number of stored or deleted rows.
 
 use super::*;
 use crate::limit::{REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX};
@@ -12,12 +12,12 @@ fn touched(machine: &mut Machine, step: impl FnOnce(&mut Machine)) -> usize {
     machine.state.touched.get()
 }
 
-/// Runs a step for each item, and checks that every time it touches as many keys.
+/// Runs a step for each item, and checks that it always touches the same number of keys.
 fn costs_the_same(machine: &mut Machine, items: impl Iterator<Item = u32>, step: impl Fn(&mut Machine, u32)) {
-    let mut first = None;
+    let mut first_cost = None;
     for item in items {
-        let now = touched(machine, |machine| step(machine, item));
-        assert_eq!(now, *first.get_or_insert(now), "keys for item {item}");
+        let cost = touched(machine, |machine| step(machine, item));
+        assert_eq!(cost, *first_cost.get_or_insert(cost), "keys for item {item}");
     }
 }
 
@@ -27,18 +27,22 @@ fn uploads_and_deletes_cost_the_same_after_thousands_of_others() {
     let delete = |machine: &mut Machine, number: u32| {
         machine.delete(number.into(), &name(number)).unwrap();
     };
+
     for ascending in [true, false] {
         let mut machine = Machine::with_nodes(3);
-        // The first upload creates the directories, and the last delete removes them.
+        // Keep one extra file, so that no measured step creates or removes the directories.
         machine.upload(&name(MANY), 0);
         costs_the_same(&mut machine, 0..MANY, |machine, number| {
             machine.upload(&name(number), 0);
         });
+
         if ascending {
             costs_the_same(&mut machine, 0..MANY, delete);
         } else {
             costs_the_same(&mut machine, (0..MANY).rev(), delete);
         }
+
+        // Each tick now removes a full batch of expired request results.
         machine.now += REQUEST_KEPT_MS + 1;
         let ticks = MANY / REQUESTS_EXPIRED_PER_ENTRY_MAX as u32 - 1;
         costs_the_same(&mut machine, 0..ticks, |machine, _| machine.apply(Tick).unwrap());
@@ -49,11 +53,12 @@ fn uploads_and_deletes_cost_the_same_after_thousands_of_others() {
 fn a_name_that_was_often_used_costs_no_more_than_a_new_one() {
     let mut machine = Machine::with_nodes(3);
     machine.open(1, "a");
-    // The first name makes the root record its length.
+    // Upload one file first, because the first name also updates the root's bound on name lengths.
     machine.upload("b", 0);
+
     costs_the_same(&mut machine, 0..MANY / 10, |machine, number| {
-        let found = machine.apply(resume_request(2, "a", 9)).unwrap();
-        assert!(matches!(found, FoundUpload::Other(_)), "{found:?}");
+        let outcome = machine.apply(resume_request(2, "a", 9)).unwrap();
+        assert!(matches!(outcome, FoundUpload::Other(_)), "{outcome:?}");
         machine.upload("a", 1);
         machine.delete(number.into(), "a").unwrap();
     });
@@ -68,6 +73,7 @@ fn freeing_a_file_costs_the_same_after_many_others() {
         machine.now += delete_grace_ms();
         assert_eq!(machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }), Ok(true));
     };
+
     free(&mut machine, 0);
     costs_the_same(&mut machine, 1..100, free);
 }
@@ -75,7 +81,9 @@ fn freeing_a_file_costs_the_same_after_many_others() {
 #[test]
 fn links_cost_the_same_however_many_a_file_has() {
     let mut machine = Machine::with_nodes(3);
-    let (file, name) = (machine.upload("original", 1).inode, |number| format!("{number:05}"));
+    let file = machine.upload("original", 1).inode;
+    let name = |number| format!("{number:05}");
+
     costs_the_same(&mut machine, 0..1000, |machine, number| drop(machine.link(file, &name(number)).unwrap()));
     costs_the_same(&mut machine, 0..1000, |machine, number| drop(machine.remove(&name(number))));
 }

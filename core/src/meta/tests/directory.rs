@@ -7,13 +7,16 @@ fn a_created_directory_stays_when_it_is_empty_until_it_is_removed() {
     let mut machine = Machine::checked();
     machine.make_directory(1, "a/b").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
+
     machine.upload("a/b/c/d", 0);
     assert_eq!(machine.names(), ["a/b/", "a/b/c/d"]);
     assert_eq!(machine.remove_directory(2, "a/b", false), Err(Refusal::DirectoryNotEmpty));
+
     machine.delete(3, "a/b/c/d").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
     assert_eq!(machine.remove_directory(4, "a/b/c", false), Err(Refusal::NotFound));
     assert_eq!(machine.rows_of(ENTRIES.number()), 2);
+
     machine.remove_directory(5, "a/b", false).unwrap();
     assert_eq!(machine.rows_of(ENTRIES.number()), 0, "its parent is removed too");
     assert_eq!(machine.remove_directory(6, "a/b", false), Err(Refusal::NotFound));
@@ -25,9 +28,11 @@ fn a_directory_can_be_removed_together_with_its_last_entry() {
     machine.make_directory(1, "a").unwrap();
     machine.make_directory(2, "a/b").unwrap();
     machine.upload("a/c", 0);
+
     machine.remove_directory(3, "a", true).unwrap();
     machine.delete(4, "a/c").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
+
     machine.remove_directory(5, "a/b", true).unwrap();
     assert_eq!(machine.rows_of(ENTRIES.number()), 0);
 }
@@ -38,6 +43,7 @@ fn names_of_directories_and_files_exclude_each_other() {
     machine.upload("file", 0);
     assert_eq!(machine.make_directory(1, "file"), Err(Refusal::NameExists));
     assert_eq!(machine.make_directory(2, "file/a"), Err(Refusal::NameConflict));
+
     machine.make_directory(3, "a").unwrap();
     let request = CreateBlob { size_hint: Some(0), ..create_request(9, "a") };
     assert_eq!(machine.create(request, &[]), Err(Refusal::NameConflict));
@@ -64,6 +70,7 @@ fn the_pages_of_a_listing_have_all_directories() {
     }
     machine.upload("a/b/x", 0);
     machine.upload("a/e/f", 0);
+
     for limit in [1, 2, 100] {
         for (prefix, expected) in [
             ("", vec!["a/", "a/b/", "a/b/c/", "a/b/x", "a/d/", "a/e/f", "a0/", "b/"]),
@@ -72,22 +79,23 @@ fn the_pages_of_a_listing_have_all_directories() {
             ("a/e/", vec!["a/e/f"]),
             ("b/", vec!["b/"]),
         ] {
-            let (mut all, mut after) = (Vec::new(), None::<String>);
+            let mut listed_names = Vec::new();
+            let mut after = None::<String>;
             loop {
                 let page = machine.list(prefix, after.as_deref(), limit);
-                all.extend(page.entries.iter().map(|entry| entry.text().to_string()));
-                after = all.last().cloned();
+                listed_names.extend(page.entries.iter().map(|entry| entry.text().to_string()));
+                after = listed_names.last().cloned();
                 if !page.more {
                     break;
                 }
             }
-            assert_eq!(all, expected, "{prefix:?} in pages of {limit}");
+            assert_eq!(listed_names, expected, "{prefix:?} in pages of {limit}");
         }
     }
+
     let page = machine.list("a/d/", None, 9);
     let expected = DirectoryInfo {
         snapshot: Default::default(),
-
         inode: machine.inode("a/d"),
         parent: machine.inode("a"),
         name: name("a/d"),
@@ -106,6 +114,7 @@ fn the_pages_of_a_listing_have_all_directories() {
 fn an_exclusive_request_is_refused_if_the_directory_exists() {
     let mut machine = Machine::checked();
     machine.upload("implicit/a", 0);
+
     let mut make =
         |text| machine.once(MakeDirectory { path: path(text), attributes: START.into(), is_exclusive: true });
     assert!(make("a").is_ok());

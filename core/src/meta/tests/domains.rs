@@ -9,9 +9,12 @@ fn join(machine: &mut Machine, node: u64, host: &str) {
     join_at(machine, node, Location { host: host.to_owned(), ..Location::default() });
 }
 
+/// Registers a storage node at a location.
 pub fn join_at(machine: &mut Machine, node: u64, location: Location) {
-    let (boot, store) = (BootId(machine.log.len() as u128), StoreId(node.into()));
+    let boot = BootId(machine.log.len() as u128);
+    let store = StoreId(node.into());
     let address = ([10, 0, 0, 1], 7000).into();
+
     machine
         .apply(RegisterNode { node: NodeId(node), boot, store, address, location, build: Default::default() })
         .unwrap();
@@ -20,10 +23,13 @@ pub fn join_at(machine: &mut Machine, node: u64, location: Location) {
 /// Returns a cluster whose storage nodes 1, 2 and so on are on these hosts.
 pub fn on_hosts(hosts: &[&str]) -> Machine {
     let mut machine = Machine::with_nodes(0);
-    (1..).zip(hosts).for_each(|(node, host)| join(&mut machine, node, host));
+    for (node, host) in (1..).zip(hosts) {
+        join(&mut machine, node, host);
+    }
     machine
 }
 
+/// Commits a blob of one chunk with replicas on `holders`.
 fn commit(machine: &mut Machine, blob: BlobNumber, holders: &[u64]) -> Result<(), Refusal> {
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, holders)])];
     machine.commit(finished(blob, 1, CHUNK.into(), reports)).map(drop)
@@ -44,6 +50,7 @@ fn chunks_on_one_host_are_neither_committed_nor_resumed_after_a_second_host_has_
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3])])];
     machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[1, 2, 3]).unwrap();
     assert_eq!(commit(&mut machine.clone(), blob, &[1, 2, 3]), Ok(()));
+
     join(&mut machine, 4, "b");
     assert_eq!(commit(&mut machine, blob, &[1, 2, 3]), Err(Refusal::CopiesConfined));
     let request = LocateUpload { blob, nonce: UploadNonce(1), first: GroupIndex(0), limit: 1 };
@@ -56,10 +63,11 @@ fn the_only_copy_on_a_second_host_is_not_deleted() {
     let blob = machine.upload_blob("f", 1);
     copy(&mut machine, blob, 0, 3, 1);
     copy(&mut machine, blob, 0, 4, 1);
+
     let records = vec![InventoryRecord { chunk: chunk_id(blob, ChunkIndex(0)), epoch: Epoch(1) }];
     let alive = ids(&[1, 3, 4]).into_iter().collect();
-    let dropped = machine.apply(UncountCopies { node: NodeId(2), incarnation: Incarnation(1), records, alive });
-    assert_eq!(dropped.unwrap().dropped, [0; 0]);
+    let outcome = machine.apply(UncountCopies { node: NodeId(2), incarnation: Incarnation(1), records, alive });
+    assert_eq!(outcome.unwrap().dropped, [0; 0]);
 }
 
 #[test]

@@ -14,12 +14,13 @@ pub fn with_file() -> (Machine, FileInfo) {
 #[test]
 fn nothing_that_compares_overlooks_an_edit_in_place() {
     let (mut machine, old) = with_file();
-    let seen = machine.create(replace_request(999, "a"), &[1, 2, 3]).unwrap();
+    let earlier_upload = machine.create(replace_request(999, "a"), &[1, 2, 3]).unwrap();
     let new = machine.send(write(&old, 10..20)).unwrap();
     assert_eq!((new.inode, new.size, new.stored_bytes), (old.inode, 100, 110));
+
     assert_eq!(machine.send(write(&old, 30..40)), Err(Refusal::Replaced));
     assert_eq!(machine.send(rewrite(&old, 1)), Err(Refusal::Replaced));
-    assert_eq!(machine.commit(finished(seen.blob, 999, 0, Vec::new())), Err(Refusal::Replaced));
+    assert_eq!(machine.commit(finished(earlier_upload.blob, 999, 0, Vec::new())), Err(Refusal::Replaced));
     let expect = Expect::Revision(old.revision());
     assert_eq!(machine.send(Commit { expect, ..append("a", 1) }), Err(Refusal::Replaced));
 }
@@ -29,14 +30,16 @@ fn an_edit_goes_to_its_file_under_any_name_and_in_the_trash() {
     let (mut machine, file) = with_file();
     machine.rename(1, "a", "d/b").unwrap();
     let other = machine.upload("a", 1);
-    let moved = machine.send(write(&file, 90..110)).unwrap();
-    assert_eq!((moved.name.to_string().as_str(), machine.stat("d/b")), ("d/b", Ok(moved.clone())));
+    let moved_file = machine.send(write(&file, 90..110)).unwrap();
+    assert_eq!((moved_file.name.to_string().as_str(), machine.stat("d/b")), ("d/b", Ok(moved_file.clone())));
+
     machine.remove("d/b");
-    let removed = machine.send(write(&moved, 100..120)).unwrap();
-    assert_eq!((removed.links, removed.size, machine.by_id(file.inode)), (0, 120, Ok(removed.clone())));
+    let removed_file = machine.send(write(&moved_file, 100..120)).unwrap();
+    assert_eq!((removed_file.links, removed_file.size, machine.by_id(file.inode)), (0, 120, Ok(removed_file.clone())));
     assert_eq!((machine.stat("a"), machine.totals()), (Ok(other.clone()), [1, other.size, 0, 3]));
+
     machine.now += delete_grace_ms();
-    assert_eq!(machine.send(write(&removed, 0..1)), Err(Refusal::NotFound));
+    assert_eq!(machine.send(write(&removed_file, 0..1)), Err(Refusal::NotFound));
 }
 
 #[test]
@@ -52,6 +55,7 @@ fn the_cost_of_an_edit_in_place_does_not_grow() {
     let (mut machine, mut file) = with_file();
     let mut costs = BTreeSet::new();
     file = machine.send(write(&file, 99..100)).unwrap();
+
     for offset in 1..49 {
         let commit = machine.stage(write(&file, 2 * offset..2 * offset + 1));
         machine.state.touched.set(0);
@@ -60,6 +64,7 @@ fn the_cost_of_an_edit_in_place_does_not_grow() {
         costs.insert(machine.state.touched.get());
         file = machine.once(commit).unwrap().file;
     }
+
     assert_eq!(costs.len(), 1, "{costs:?}");
 }
 
@@ -68,10 +73,12 @@ fn a_nameless_file_changes_no_file_until_it_is_the_base_of_an_edit() {
     let (mut machine, file) = with_file();
     let draft = machine.send(nameless(200)).unwrap();
     assert_eq!((machine.stat("a"), machine.trash(), draft.links), (Ok(file.clone()), vec![], 0));
+
     let edit = Commit { base: Some(draft.revision()), ranges: write(&file, 0..1).ranges, ..rewrite(&file, 200) };
     let new = machine.send(edit).unwrap();
     let bytes = machine.origins(&new).unwrap();
     assert_eq!((new.inode, &bytes[1..]), (file.inode, &machine.origins(&draft).unwrap()[1..]));
+
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();
     assert_eq!((machine.by_id(draft.inode), machine.origins(&new)), (Err(Refusal::NotFound), Ok(bytes)));
@@ -84,12 +91,15 @@ fn a_reader_keeps_its_revision_for_15_minutes_after_the_next_change() {
         let (mut machine, first) = with_file();
         let bytes = machine.origins(&first);
         machine.wait(delete_grace_ms());
+
         let second = machine.send(write(&first, 0..50)).unwrap();
         let third = machine.send(change(&second)).unwrap();
         assert_eq!(machine.trash(), [""; 0]);
+
         machine.wait(DISPLACED_KEPT_MS - 1);
         machine.reclaim_all();
         assert_eq!(machine.origins(&first), bytes);
+
         machine.wait(1);
         assert_eq!(machine.origins(&first), Err(Refusal::NotFound));
         machine.reclaim_all();
@@ -105,6 +115,7 @@ fn a_revision_that_a_file_never_had_is_not_found() {
     let other = machine.upload("b", 1);
     let second = machine.send(write(&first, 0..1)).unwrap();
     let later = machine.upload("c", 1);
+
     for is_replaced in [false, true] {
         if is_replaced {
             machine.send(rewrite(&second, 1)).unwrap();
@@ -125,6 +136,7 @@ fn extended_attributes_are_limited_and_stay_with_the_file() {
         machine.once(SetAttributes { target: by_name("a"), change: AttributeChange::default(), extended }).map(drop)
     };
     assert_eq!([set(65_536), set(9000)], [Ok(()), Err(Refusal::TooLarge)]);
+
     let file = machine.send(rewrite(&file, 1)).unwrap();
     assert_eq!(machine.send(copy_of(&file, "b", Expect::Absent)).unwrap().extended.0.len(), 1);
 }
@@ -135,33 +147,47 @@ proptest! {
         edits in proptest::collection::vec((proptest::collection::vec((1_u64..60, any::<Option<bool>>()), 0..5), 0..4), 1..10),
     ) {
         let (mut machine, mut file) = with_file();
-        let (mut bytes, mut history) = (machine.origins(&file).unwrap(), Vec::new());
+        let mut bytes = machine.origins(&file).unwrap();
+        let mut history = Vec::new();
+
         for (pieces, kind) in edits {
+            // Build an edit from pieces that are unchanged, holes or uploaded bytes, and apply it to `bytes` too.
             let blob = counters(&machine.state).unwrap().next_blob;
-            let (mut size, mut ranges, mut from) = (0, Vec::new(), 0..);
+            let mut size = 0;
+            let mut ranges = Vec::new();
+            let mut blob_offsets = 0..;
             bytes.resize(pieces.iter().map(|(length, _)| *length as usize).sum(), None);
             for (length, change) in pieces {
                 if let Some(is_hole) = change {
                     let source = if is_hole { RangeSource::Hole } else { RangeSource::Upload };
                     ranges.push(EditedRange { span: (size..size + length).into(), source });
-                    bytes[size as usize..][..length as usize].fill_with(|| (!is_hole).then(|| (blob, from.next().unwrap())));
+                    bytes[size as usize..][..length as usize].fill_with(|| (!is_hole).then(|| (blob, blob_offsets.next().unwrap())));
                 }
                 size += length;
             }
-            let (mode, base) = if kind == 0 { (CommitMode::Replace, Some(file.revision())) } else { (CommitMode::InPlace, None) };
+
+            let is_replacement = kind == 0;
+            let mode = if is_replacement { CommitMode::Replace } else { CommitMode::InPlace };
+            let base = if is_replacement { Some(file.revision()) } else { None };
             file = machine.send(Commit { ranges, mode, base, ..rewrite(&file, size) }).unwrap();
             history.push((machine.log.last().unwrap().clone(), file.clone(), bytes.clone()));
         }
+
         prop_assert_eq!(machine.totals(), [1, file.size, 0, 3]);
         for (entry, file, bytes) in history {
-            let Ok(Outcome::CheckedCommit(repeated)) = machine.execute(entry) else { panic!("a retry is refused") };
-            prop_assert_eq!(&repeated.file, &file);
+            let Ok(Outcome::CheckedCommit(retry_outcome)) = machine.execute(entry) else { panic!("a retry is refused") };
+            prop_assert_eq!(&retry_outcome.file, &file);
             prop_assert_eq!(machine.origins(&file), Ok(bytes));
         }
+
         machine.delete(1, "a").unwrap();
         machine.now += delete_grace_ms();
         machine.reclaim_all();
-        prop_assert_eq!(machine.bytes_of(&[BLOBS.number(), GROUPS.number(), EXTENTS.number(), RANGES.number(), SHARES.number(), CHANGES.number(), DISPLACED.number(), USES.number()]), 0);
+        let content_tables = [
+            BLOBS.number(), GROUPS.number(), EXTENTS.number(), RANGES.number(),
+            SHARES.number(), CHANGES.number(), DISPLACED.number(), USES.number(),
+        ];
+        prop_assert_eq!(machine.bytes_of(&content_tables), 0);
         prop_assert_eq!(machine.rows_of(INODES.number()), 1);
     }
 }

@@ -1,14 +1,16 @@
-//! The events of rights, keys, quotas and purges are written with their changes.
+//! Checks that a change of rights, keys or quotas, or a purge, writes its event in the same entry.
 
 use super::access::user;
 use super::*;
 use crate::id::KeyId;
 use crate::limit::EVENTS_PAGE_MAX;
 
+/// Returns the decisions in the event log, as a client of this format level sees them.
 fn decisions(machine: &Machine, level: FormatLevel) -> Vec<Decision> {
     events(&machine.state, 0, level).unwrap().into_iter().map(|(_, event)| event.decision).collect()
 }
 
+/// Uploads and deletes the file `text`, then purges `prefix`.
 fn purge_new_file(machine: &mut Machine, text: &str, prefix: &str) {
     machine.upload(text, 1);
     machine.remove(text);
@@ -25,9 +27,10 @@ fn each_change_has_its_event_in_the_same_entry_from_the_second_level_on() {
         machine.set_quota("d", quota::files(5));
         purge_new_file(&mut machine, "d/a", "d/");
         machine.once(CheckedRevokeKey { key: KeyId([1; 16]), sender: KeyId([2; 16]) }).unwrap();
-        let written = decisions(&machine, level);
+
+        let logged_decisions = decisions(&machine, level);
         let is_complete = matches!(
-            &written[..],
+            &logged_decisions[..],
             [
                 Decision::UserAdded { .. },
                 Decision::GrantChanged { .. },
@@ -36,7 +39,10 @@ fn each_change_has_its_event_in_the_same_entry_from_the_second_level_on() {
                 Decision::KeyRevoked { by, .. },
             ] if by == ADMIN
         );
-        assert!(if level == FormatLevel::FIRST { written.is_empty() } else { is_complete }, "{written:?}");
+        assert!(
+            if level == FormatLevel::FIRST { logged_decisions.is_empty() } else { is_complete },
+            "{logged_decisions:?}"
+        );
     }
 }
 
@@ -44,11 +50,13 @@ fn each_change_has_its_event_in_the_same_entry_from_the_second_level_on() {
 fn a_retry_a_refusal_and_a_request_that_changes_nothing_have_no_event() {
     let mut machine = Machine::with_nodes(3);
     let add = || AddUser { name: "alice".to_owned(), home: None };
+
     for _ in 0..2 {
         machine.apply(machine.key(1).of(add())).unwrap();
     }
     machine.once(add()).unwrap_err();
     machine.purge("a");
+
     assert_eq!(decisions(&machine, FormatLevel::NEWEST).len(), 1);
 }
 
@@ -59,6 +67,7 @@ fn the_entries_of_one_purge_share_an_event() {
         purge_new_file(&mut machine, text, prefix);
         machine.wait(pause);
     }
+
     let files = |decision| if let Decision::Purged { files, .. } = decision { files } else { 0 };
     assert_eq!(Vec::from_iter(decisions(&machine, FormatLevel::NEWEST).into_iter().map(files)), [2, 1, 1]);
 }
@@ -70,5 +79,6 @@ fn an_older_client_gets_the_events_after_any_number_that_it_cannot_decode() {
         purge_new_file(&mut machine, &number.to_string(), &number.to_string());
     }
     machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
+
     assert!(matches!(decisions(&machine, FormatLevel::FIRST)[..], [Decision::UserAdded { .. }]));
 }

@@ -1,4 +1,6 @@
-//! Compares tables, commands, messages and signed bytes with those of each release. See `formats/README.md`.
+//! Compares tables, commands, messages and signed bytes with their encodings in each release.
+//!
+//! See `formats/README.md`.
 
 use crate::checksum::{ChunkSums, Digest};
 use crate::encoding::encode;
@@ -26,13 +28,14 @@ use std::any::type_name;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Returns a catalog of what `add` encodes with the fields up to `level`.
+/// Builds a catalog by running `add` with the encodings of the format level `level`.
 fn catalog_at(level: FormatLevel, add: impl FnOnce(&mut Catalog)) -> Catalog {
     let mut catalog = Catalog::default();
     catalog.level = level.0;
     for trial in ["Command::SetNote", "Outcome::SetNote", "SettingKey::TrialNoteMax"] {
         catalog.leave_out(trial);
     }
+
     add_settings(&mut catalog);
     at_level(level, || add(&mut catalog));
     catalog
@@ -47,42 +50,50 @@ fn encodings_are_those_of_the_releases() {
         add_signed_bytes(catalog);
         add_derived_values(catalog);
     };
+
     let mut catalog = catalog_at(FormatLevel::FIRST, add_all);
     for level in FormatLevel::SECOND.0..=FormatLevel::NEWEST.0 {
         catalog.add_changes(&catalog_at(FormatLevel(level), add_all), &format!("at level {level}"));
     }
+
     catalog.check("core");
     catalog.require_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/wire"), &[]);
 }
 
 /// Checks that `T` has no added field above `level`, which would be lost when it is encoded.
 fn require_no_field_above<T: Serialize + DeserializeOwned>(level: FormatLevel, advice: &str) {
-    let lost = types_with_fields_above(level, |catalog| drop(catalog.sample::<T>()));
-    assert!(lost.is_empty(), "{} would lose the added fields of {lost:?}; {advice}", type_name::<T>());
+    let lossy_types = types_with_fields_above(level, |catalog| drop(catalog.sample::<T>()));
+    assert!(lossy_types.is_empty(), "{} would lose the added fields of {lossy_types:?}; {advice}", type_name::<T>());
 }
 
+/// Returns the types from `add` that have fields newer than `level`.
 fn types_with_fields_above(level: FormatLevel, add: fn(&mut Catalog)) -> Vec<String> {
     catalog_at(FormatLevel::TRIAL, add).changed_from(&catalog_at(level, add))
 }
 
 fn add_settings(catalog: &mut Catalog) {
-    let (first, later): (Vec<_>, Vec<_>) =
+    let (first_settings, later_settings): (Vec<_>, Vec<_>) =
         CLUSTER_SETTINGS.iter().copied().partition(|setting| setting.level == FormatLevel::FIRST);
-    // With a value for each setting, no sample depends on the defaults.
-    let list: Vec<(u16, u64)> = (0..).zip(1..).take(first.len()).collect();
+
+    // Give each setting an explicit value, so that no sample depends on the defaults.
+    let list: Vec<(u16, u64)> = (0..).zip(1..).take(first_settings.len()).collect();
     catalog.set_list("(u16, u64)", &list);
     catalog.message::<ClusterSettings>("settings");
+
     for setting in CLUSTER_SETTINGS {
         catalog.text(format!("setting {}", setting.name), format!("#{} level {}", setting.key as u16, setting.level));
     }
-    later.iter().for_each(|setting| catalog.text(format!("setting {} default", setting.name), setting.default()));
+    for setting in &later_settings {
+        catalog.text(format!("setting {} default", setting.name), setting.default());
+    }
 }
 
 fn add_commands(catalog: &mut Catalog) {
-    // The results of these commands are not kept.
+    // Leave out the outcomes of repeatable commands, because they are never stored.
     for row in include_str!("../log/command.rs").lines().filter_map(|row| row.trim().strip_prefix("repeatable ")) {
         catalog.leave_out(format!("Outcome::{}", row.split(' ').next().unwrap()));
     }
+
     catalog.message::<Entry>("entry");
     require_no_field_above::<(Caller, Command)>(FormatLevel::FIRST, "add a command instead");
     catalog.messages::<Outcome>("result");
@@ -93,6 +104,7 @@ fn add_commands(catalog: &mut Catalog) {
 
 /// A table or a queue.
 trait Rows {
+    /// Adds samples of the keys and the record to the catalog.
     fn add_to(self, catalog: &mut Catalog);
 }
 
@@ -111,12 +123,14 @@ impl<V: Record> Rows for Queue<V> {
 
 /// Returns the name of the table with this number, if there is one.
 fn table_name(number: u8) -> Option<&'static str> {
+    // Decode an empty row, which fails with an error that names the table.
     tables::record(&[number], &[]).err().map(|damaged| damaged.table).filter(|name| *name != "unknown")
 }
 
+/// Encodes a key, and checks that it survives a round trip.
 fn key_bytes<K: Key, V: Record>(table: Table<K, V>, key: &K) -> Vec<u8> {
     let bytes = table.encode(key);
-    assert_eq!(K::read(&mut &bytes[1..]).map(|read| table.encode(&read)).as_ref(), Some(&bytes));
+    assert_eq!(K::read(&mut &bytes[1..]).map(|decoded_key| table.encode(&decoded_key)).as_ref(), Some(&bytes));
     bytes
 }
 
@@ -127,27 +141,31 @@ fn add_keys<K: Key + Serialize + DeserializeOwned, V: Record>(catalog: &mut Cata
     }
 }
 
+/// Adds a sample of a table's record, and checks that a record version covers each added field.
 fn add_record<K: Key, V: Record>(catalog: &mut Catalog, table: Table<K, V>) {
-    let (name, sample) = (table_name(table.number()).unwrap(), catalog.sample::<V>());
+    let name = table_name(table.number()).unwrap();
+    let sample = catalog.sample::<V>();
     let bytes = sample.value.to_bytes(FormatLevel(catalog.level));
     assert_eq!(V::from_bytes(&bytes).is_some(), sample.value.is_sound(), "{name}");
     catalog.encoded(format!("table {name} version {}", bytes[0]), &sample, &bytes);
-    let newest = V::LATER.last().map_or(FormatLevel::FIRST, |(_, level)| *level);
-    require_no_field_above::<V>(newest, "give it a further version in `versions!`");
+
+    let newest_level = V::LATER.last().map_or(FormatLevel::FIRST, |(_, level)| *level);
+    require_no_field_above::<V>(newest_level, "give it a further version in `versions!`");
 }
 
-/// Returns all variants of an enum that is a part of keys.
+/// Returns all variants of an enum that keys encode as one byte.
 fn key_variants<K: Key>() -> impl Iterator<Item = K> {
     (0..u8::MAX).filter_map(|number| K::read(&mut &[number][..]))
 }
 
+/// Adds all tables, and fails if the list below misses one.
 fn add_tables(catalog: &mut Catalog) {
     use tables::*;
-    let mut added = BTreeSet::from([ALLOTMENTS.number(), REPAIR_NEEDS.number()]);
+    let mut added_tables = BTreeSet::from([ALLOTMENTS.number(), REPAIR_NEEDS.number()]);
     macro_rules! add {
         ($($table:ident)+) => {$(
             $table.add_to(catalog);
-            added.insert($table.number());
+            added_tables.insert($table.number());
         )+};
     }
     add! {
@@ -169,21 +187,27 @@ fn add_tables(catalog: &mut Catalog) {
     for resource in key_variants::<Resource>() {
         catalog.bytes(format!("table ALLOTMENTS key {resource:?}"), key_bytes(ALLOTMENTS, &("a".into(), resource)));
     }
+
     add_record(catalog, REPAIR_NEEDS);
     let group = catalog.sample::<GroupId>().value;
     for need in key_variants::<RecordedNeed>() {
         catalog.bytes(format!("table REPAIR_NEEDS key {need:?}"), key_bytes(REPAIR_NEEDS, &(need, group)));
     }
+
     for number in [0, 247, 248, u64::MAX] {
         catalog.bytes(format!("table INODES key {number}"), key_bytes(INODES, &InodeId(number)));
     }
 
-    let missing: Vec<_> = (0..ENGINE_TABLES).filter(|number| !added.contains(number)).filter_map(table_name).collect();
-    assert!(missing.is_empty(), "add these tables to the list in `add_tables`: {missing:?}");
+    let missing_tables: Vec<_> =
+        (0..ENGINE_TABLES).filter(|number| !added_tables.contains(number)).filter_map(table_name).collect();
+    assert!(missing_tables.is_empty(), "add these tables to the list in `add_tables`: {missing_tables:?}");
 }
 
+/// Adds a request and its reply, and returns the service and method number.
 fn add_call<R: Request>(catalog: &mut Catalog) -> (Service, u8) {
     let number = (R::SERVICE, R::METHOD);
+
+    // `SetNote` exists only at the trial level, so no release has it.
     if number != (Service::Namespace, <Once<SetNote>>::METHOD) {
         let name = format!("call {} {:03} version {}", R::SERVICE.name(), R::METHOD, R::VERSION);
         catalog.message::<R>(format!("{name} request"));
@@ -193,16 +217,18 @@ fn add_call<R: Request>(catalog: &mut Catalog) -> (Service, u8) {
     number
 }
 
+/// Adds all calls, stream messages and refusals, and fails if a call is missing from the list.
 fn add_messages(catalog: &mut Catalog) {
     macro_rules! calls {
         ($($request:ty,)+) => { [$(add_call::<$request>(catalog)),+] };
     }
-    let added = include!("../../../tests/fuzz/calls.rs");
+    let added_calls = include!("../../../tests/fuzz/calls.rs");
     for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE] {
         for row in table.rows {
-            assert!(added.contains(&(table.service, row.method)), "add {} to core/tests/fuzz/calls.rs", row.name);
+            assert!(added_calls.contains(&(table.service, row.method)), "add {} to core/tests/fuzz/calls.rs", row.name);
         }
     }
+
     catalog.messages::<WriteAnswer>("stream write answer");
     catalog.message::<WriteTrailer>("stream write trailer");
     catalog.message::<ReadTrailer>("stream read trailer");
@@ -210,9 +236,10 @@ fn add_messages(catalog: &mut Catalog) {
 
     catalog.messages::<Refusal>("refusal");
     require_no_field_above::<Refusal>(FormatLevel::FIRST, "add a refusal instead");
-    // The texts of the other refusals may change.
+    // Record only this refusal with its text, because the texts of the others may change.
     let refusal = Refusal::Unknown { is_retryable: true, text: "text".into() };
     catalog.bytes("refusal with class and text", encode(&refusal.for_peer()));
+
     for service in Service::ALL {
         catalog.text(format!("service {}", service.name()), service as u8);
     }
@@ -221,11 +248,19 @@ fn add_messages(catalog: &mut Catalog) {
     }
 }
 
+/// Adds the bytes that are signed, their signatures, and the derived secrets.
 fn add_signed_bytes(catalog: &mut Catalog) {
-    let (secret, key, node) = (TokenSecret([1; 32]), StoreKey([2; 32]), NodeId(3));
+    let secret = TokenSecret([1; 32]);
+    let key = StoreKey([2; 32]);
+    let node = NodeId(3);
+
+    // The values come from one sample tuple. Changing its order would change the recorded bytes.
     let (blob, group, epoch, chunk_size, write_quorum, address, domains, chunk, checksum, expires) =
         catalog.sample().value;
-    let (client, nodes, domains) = ("alice", &[address], &[domains]);
+    let client = "alice";
+    let nodes = &[address];
+    let domains = &[domains];
+
     for permission in [
         Permission::Read { client, blob },
         Permission::Write { client, blob, group, epoch, chunk_size, write_quorum, nodes, domains },
@@ -240,28 +275,33 @@ fn add_signed_bytes(catalog: &mut Catalog) {
         catalog.bytes(format!("signed {name} permission"), encode(&permission));
         catalog.bytes(format!("signed {name} token"), encode(&key.issue(&permission, expires)));
     }
+
     let (store, position, cluster, revoked, sender) = catalog.sample().value;
     catalog.bytes("signed copy proof", encode(&key.prove(chunk, epoch, checksum, 4)));
     catalog.bytes("signed position", encode(&key.sign_position(position)));
     catalog.bytes("signed revocations", SignedRevocations::message(cluster, &[revoked]));
     catalog.bytes("signed joining key", ProvenKey::message(sender));
+
     catalog.bytes("secret of a store", secret.key(node, store).0);
     catalog.bytes("secret of the leader", secret.leader_key().0);
     catalog.bytes("secret of access keys", SecretRecord::new(secret).keys.0);
 }
 
-/// Adds the values whose meaning their type does not show.
+/// Adds bit masks, hashes and constants, whose meaning can change while their type stays the same.
 fn add_derived_values(catalog: &mut Catalog) {
     for right in Right::ALL {
         catalog.bytes(format!("value of the right {right:?}"), encode(&Rights::from(right)));
     }
+
     let (node, generation, held, bad, verified, verified_in) = catalog.sample().value;
     catalog.bytes("value of copies", encode(&NodeCopies { node, generation, held, bad, verified, verified_in }));
+
     let (location, revision, key): (Location, _, PublicKey) = catalog.sample().value;
     catalog.bytes("value of failure domains", encode(&location.domains()));
     catalog.bytes("value of an ETag", encode(&Etag::of_revision(revision)));
     catalog.bytes("value of a key id", key.id().0);
     catalog.bytes("value of a chunk checksum", ChunkSums::of(&vec![1; 100_000]).checksum().0);
+
     catalog.text("value of bytes in a block", BLOCK_BYTES);
     catalog.text("value of chunks in a group", CHUNKS_PER_GROUP);
     catalog.text("value of bytes in a range", RANGE_BYTES);

@@ -1,4 +1,4 @@
-//! The indexes of groups that may need repair, and how soon a new leader finds lost copies.
+//! The indexes of groups that may need repair, and how quickly a new leader finds lost replicas.
 
 use super::receipts::{made, record, verified};
 use super::*;
@@ -7,29 +7,34 @@ use crate::repair::{GroupId, GroupScan, KnownNodes, NodeFacts, RecordedNeed, Sca
 use crate::wire::membership::{OrderOutcome, Receipt};
 use std::time::Duration;
 
-/// Returns all groups of a scan, which reads pages of `limit` groups.
+/// Returns all groups in a range, reading pages of `limit` groups.
 pub fn scan(machine: &Machine, range: ScanRange, limit: usize) -> Vec<GroupId> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut groups = Vec::new();
+    let mut after = None;
+
     loop {
         let (page, next) = scan_groups(&machine.state, &GroupScan { range, after, number: 0 }, limit).unwrap();
         assert!(page.len() <= limit);
-        all.extend(page);
+        groups.extend(page);
+
         after = next;
         if after.is_none() {
-            return all;
+            return groups;
         }
     }
 }
 
+/// Returns the groups that the index lists for a node.
 fn on(machine: &Machine, node: u64) -> Vec<GroupId> {
     scan(machine, ScanRange::OnNode(NodeId(node)), 2)
 }
 
+/// Returns the groups that the repair index lists with this need.
 fn needing(machine: &Machine, need: RecordedNeed) -> Vec<GroupId> {
     scan(machine, ScanRange::Needing(need), 2)
 }
 
-/// Uploads a file with one chunk that has copies on these nodes.
+/// Uploads a file of one chunk with replicas on these nodes.
 fn upload_on(machine: &mut Machine, text: &str, nodes: &[u64]) -> GroupId {
     let nonce = 1000 + machine.log.len() as u128;
     let blob = machine.create(create_request(nonce, text), nodes).unwrap().blob;
@@ -38,8 +43,8 @@ fn upload_on(machine: &mut Machine, text: &str, nodes: &[u64]) -> GroupId {
     (blob, GroupIndex(0))
 }
 
-/// Records that a node found its copy of the first chunk of a group damaged.
-fn damage(machine: &mut Machine, (blob, _): GroupId, node: u64) {
+/// Records that a node's replica of a blob's first chunk is damaged.
+fn damage(machine: &mut Machine, blob: BlobNumber, node: u64) {
     let outcome = OrderOutcome::SourceDamaged;
     record(machine, node, vec![Receipt { outcome, ..verified(blob, 0) }]);
 }
@@ -49,14 +54,17 @@ fn the_groups_of_a_node_are_paged_and_those_of_others_are_not_in_it() {
     let mut machine = Machine::with_nodes(4);
     let blobs: Vec<BlobNumber> = (0..5).map(|i| machine.upload_blob(&format!("f{i}"), 1)).collect();
     let open = machine.open(1, "open");
+
     let expected: Vec<GroupId> = blobs.iter().map(|blob| (*blob, GroupIndex(0))).collect();
     for limit in [1, 2, 5, 100] {
         assert_eq!(scan(&machine, ScanRange::OnNode(NodeId(1)), limit), expected);
     }
     assert_eq!(on(&machine, 3), [], "it was placed there, but no copy was reported");
     assert_eq!(on(&machine, u64::MAX), []);
+
     let all = scan(&machine, ScanRange::All, 4);
     assert_eq!((all.len(), all.last()), (6, Some(&(open, GroupIndex(0)))));
+
     machine.state.scan_limit_max.set(0);
     scan_groups(&machine.state, &GroupScan { range: ScanRange::All, after: None, number: 0 }, usize::MAX).unwrap();
     assert_eq!(machine.state.scan_limit_max.get(), REPAIR_PAGE_MAX);
@@ -69,6 +77,7 @@ fn groups_that_a_commit_deletes_leave_the_index() {
     machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2, 3]).unwrap();
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine.commit(finished(blob, 1, u64::from(CHUNK), reports)).unwrap();
+
     assert_eq!(on(&machine, 1), [(blob, GroupIndex(0))]);
     assert_eq!(scan(&machine, ScanRange::All, 10), [(blob, GroupIndex(0))]);
 }
@@ -80,14 +89,19 @@ fn groups_with_missing_or_unchecked_copies_are_indexed_until_they_are_repaired()
     assert_eq!(needing(&machine, RecordedNeed::Copies), []);
     let few = upload_on(&mut machine, "few", &[1, 2]);
     assert_eq!(needing(&machine, RecordedNeed::Copies), [few]);
-    damage(&mut machine, whole, 3);
+
+    damage(&mut machine, whole.0, 3);
     assert_eq!(needing(&machine, RecordedNeed::Copies), [whole, few]);
+
+    // Node 1 copies the chunk to node 4.
     record(&mut machine, 1, vec![made(whole.0, 0, 4, 1, None)]);
     assert_eq!(needing(&machine, RecordedNeed::Copies), [few]);
     assert_eq!(needing(&machine, RecordedNeed::Checks), [whole], "nodes 2 and 4 have not read their copies back");
+
     record(&mut machine, 2, vec![verified(whole.0, 0)]);
     record(&mut machine, 4, vec![verified(whole.0, 0)]);
     assert_eq!(needing(&machine, RecordedNeed::Checks), []);
+
     machine.delete(1, "few").unwrap();
     machine.now += delete_grace_ms();
     machine.apply(ReclaimSpace::default()).unwrap();
@@ -101,12 +115,17 @@ fn copies_on_replaced_stores_are_found_until_they_are_replaced() {
     let groups = ["a", "b", "c"].map(|text| upload_on(&mut machine, text, &[1, 2, 3]));
     let replaced = |machine: &Machine| scan(machine, ScanRange::OnReplacedStores, 2);
     assert_eq!(replaced(&machine), []);
+
+    // Node 3, and then node 1, restart with new stores.
     machine.register(3, 50, 777).unwrap();
     let later = upload_on(&mut machine, "later", &[1, 2, 3]);
     assert_eq!(replaced(&machine), groups);
+
     machine.register(1, 51, 778).unwrap();
     let on_both = [groups[0], groups[1], groups[2], later, groups[0], groups[1], groups[2]];
     assert_eq!(replaced(&machine), on_both);
+
+    // The first group gets a replica on node 4 in place of the one on node 3.
     record(&mut machine, 2, vec![made(groups[0].0, 0, 4, 1, Some(3))]);
     assert_eq!(replaced(&machine), [&on_both[..4], &groups[1..]].concat());
 }
@@ -116,14 +135,16 @@ fn an_audit_finds_groups_without_their_index_entries() {
     let mut machine = Machine::with_nodes(3);
     let groups = [upload_on(&mut machine, "a", &[1, 2, 3]), upload_on(&mut machine, "b", &[1, 2])];
     assert_eq!(unindexed_groups(&machine.state, &groups).unwrap(), []);
+
     let entries: Vec<Vec<u8>> = machine
         .state
         .pairs
         .keys()
-        .filter(|own| [PLACED_ON.number(), REPAIR_NEEDS.number()].contains(&own[0]))
+        .filter(|key| [PLACED_ON.number(), REPAIR_NEEDS.number()].contains(&key[0]))
         .cloned()
         .collect();
     assert_eq!(entries.len(), 6);
+
     for entry in entries {
         let mut machine = machine.clone();
         let value = machine.state.pairs.remove(&entry);
@@ -132,7 +153,7 @@ fn an_audit_finds_groups_without_their_index_entries() {
     }
 }
 
-/// Returns the nodes as a leader sees them. Those in `dead` are dead.
+/// Returns the leader's view of the storage nodes, in which all but `dead` are alive.
 pub fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
     let facts = |node: NodeRecord| {
         let facts = NodeFacts {
@@ -152,31 +173,38 @@ pub fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
         };
         (node.node, facts)
     };
+
     all_nodes(&machine.state).unwrap().into_iter().map(facts).collect()
 }
 
-/// Returns the groups with missing copies that a new leader finds before it reports that it has searched all groups,
-/// and the number of pages that it reads for this.
+/// Runs a new leader's first search for missing replicas.
+///
+/// Returns the under-replicated groups that it found, and the number of pages that it read.
 fn first_search(machine: &Machine, dead: &[u64]) -> (BTreeSet<GroupId>, usize) {
     let nodes = known_nodes(machine, dead);
     let mut schedule = ScanSchedule::default();
     schedule.observe(&nodes);
-    let (mut found, mut pages) = (BTreeSet::new(), 0);
+
+    let mut needy_groups = BTreeSet::new();
+    let mut pages = 0;
     while schedule.swept().is_none() {
         let page = schedule.next(Duration::ZERO).expect("a scan has not ended");
         let (groups, next) = scan_groups(&machine.state, &page, REPAIR_PAGE_MAX).unwrap();
         let facts = group_facts(&machine.state, &groups).unwrap();
-        let needy = facts.iter().filter(|facts| assess(facts, &nodes).chunks_below > 0);
-        found.extend(needy.map(|facts| (facts.blob, facts.group)));
+        let needy_facts = facts.iter().filter(|facts| assess(facts, &nodes).chunks_below > 0);
+        needy_groups.extend(needy_facts.map(|facts| (facts.blob, facts.group)));
+
         schedule.read(&page, next, Duration::ZERO);
         pages += 1;
     }
-    (found, pages)
+
+    (needy_groups, pages)
 }
 
 #[test]
 fn a_new_leader_finds_all_missing_copies_without_reading_all_groups() {
     let mut machine = Machine::with_nodes(6);
+    // Of every 500 groups, one has its third replica on node 4, and one on node 5.
     let groups: Vec<GroupId> = (0..3_000)
         .map(|number| {
             let third = if number % 500 < 2 { 4 + number % 500 } else { 3 };
@@ -184,12 +212,16 @@ fn a_new_leader_finds_all_missing_copies_without_reading_all_groups() {
         })
         .collect();
     assert_eq!(first_search(&machine, &[]), (BTreeSet::new(), 2));
-    // Some copies are damaged, node 4 gets another store, and node 5 dies.
-    let damaged = groups.iter().skip(2).step_by(500);
-    damaged.clone().for_each(|group| damage(&mut machine, *group, 1));
+
+    // Some replicas are damaged, node 4 gets a new store, and node 5 dies.
+    let damaged_groups = groups.iter().skip(2).step_by(500);
+    for (blob, _) in damaged_groups.clone() {
+        damage(&mut machine, *blob, 1);
+    }
     machine.register(4, 50, 777).unwrap();
-    let lost = groups.iter().step_by(500).chain(groups.iter().skip(1).step_by(500));
-    let (found, pages) = first_search(&machine, &[5]);
-    assert_eq!(found, damaged.chain(lost).copied().collect());
+    let groups_on_lost_nodes = groups.iter().step_by(500).chain(groups.iter().skip(1).step_by(500));
+
+    let (needy_groups, pages) = first_search(&machine, &[5]);
+    assert_eq!(needy_groups, damaged_groups.chain(groups_on_lost_nodes).copied().collect());
     assert_eq!(pages, 3, "of {}", groups.len().div_ceil(REPAIR_PAGE_MAX));
 }

@@ -7,6 +7,7 @@ fn position(machine: &Machine) -> LogPosition {
     counters(&machine.state).unwrap().history.position
 }
 
+/// Reports a position that storage node 2 has seen. Returns true if the metadata includes it.
 fn confirm(machine: &mut Machine, position: LogPosition) -> Result<bool, Refusal> {
     machine.apply(ConfirmPosition { witness: crate::id::NodeName::storage(NodeId(2)), position })
 }
@@ -16,6 +17,7 @@ fn with_old_copy() -> (Machine, Machine) {
     let mut machine = Machine::with_nodes(3);
     machine.leadership = LeadershipId(1);
     machine.upload("first", 1);
+
     let copy = machine.clone();
     machine.upload("second", 1);
     (machine, copy)
@@ -31,6 +33,7 @@ fn the_positions_of_all_earlier_leaderships_are_known() {
         machine.upload(&format!("file-{number}"), 1);
         positions.push(position(&machine));
     }
+
     for position in positions {
         assert_eq!(confirm(&mut machine, position), Ok(true), "{position:?}");
     }
@@ -39,18 +42,22 @@ fn the_positions_of_all_earlier_leaderships_are_known() {
 #[test]
 fn time_alone_does_not_advance_the_position() {
     let (mut machine, _) = with_old_copy();
-    let before = position(&machine);
+    let position_before = position(&machine);
+
     machine.now += 1000;
     machine.apply(Tick).unwrap();
     machine.apply(ReclaimSpace::default()).unwrap();
-    assert_eq!(position(&machine), before);
+    assert_eq!(position(&machine), position_before);
 }
 
 #[test]
 fn an_old_copy_lacks_a_position_however_long_its_log_grows() {
     let (machine, mut copy) = with_old_copy();
     copy.leadership = LeadershipId(2);
-    (0..20).for_each(|number| drop(copy.upload(&format!("other-{number}"), 1)));
+    for number in 0..20 {
+        copy.upload(&format!("other-{number}"), 1);
+    }
+
     assert!(position(&copy).changes > position(&machine).changes);
     assert_eq!(confirm(&mut copy, position(&machine)), Ok(false));
 }
@@ -59,11 +66,13 @@ fn an_old_copy_lacks_a_position_however_long_its_log_grows() {
 fn an_old_copy_changes_nothing_until_it_is_recovered() {
     let (machine, mut copy) = with_old_copy();
     assert_eq!(confirm(&mut copy, position(&machine)), Ok(false));
-    let stopped = copy.state.pairs.clone();
+
+    let rows_before = copy.state.pairs.clone();
     copy.now += delete_grace_ms();
     assert_eq!(copy.apply(Tick), Err(Refusal::RecoveryNeeded));
     assert_eq!(copy.delete(1, "first"), Err(Refusal::RecoveryNeeded));
-    assert_eq!(copy.state.pairs, stopped);
+    assert_eq!(copy.state.pairs, rows_before);
+
     super::recovery::recover(&mut copy, 1_800_000_000);
     copy.upload("third", 1);
 }

@@ -1,4 +1,4 @@
-//! What a storage node can delete.
+//! Tests which chunks the inventory allows a storage node to delete.
 
 use super::*;
 use crate::wire::membership::{CheckInventory, CheckWrites, CheckedInventory, InventoryRecord};
@@ -9,19 +9,21 @@ fn check(machine: &Machine, record: InventoryRecord) -> CheckedInventory {
     check_inventory(&machine.state, NodeId(2), OtherCopies::on(&BTreeSet::new()), &request).unwrap()
 }
 
-/// Returns `'-'` for each chunk that can be deleted, `'?'` if its id is unknown, and `'+'` otherwise. A chunk is given by
-/// its blob, index and epoch.
+/// Returns one character for each chunk, which is given as (blob, index, epoch).
+///
+/// `-` means that the node can delete the chunk, `+` that it keeps it, and `?` that the id is unknown.
 fn judge(machine: &Machine, chunks: &[(BlobNumber, u32, u32)]) -> String {
     let judge = |(blob, index, epoch): &(BlobNumber, u32, u32)| {
         let record = InventoryRecord { chunk: chunk_id(*blob, ChunkIndex(*index)), epoch: Epoch(*epoch) };
-        let checked = check(machine, record);
-        match (checked.garbage.len(), checked.unknown.len()) {
+        let verdict = check(machine, record);
+        match (verdict.garbage.len(), verdict.unknown.len()) {
             (0, 0) => '+',
             (1, 0) => '-',
             (0, 1) => '?',
             other => panic!("{other:?}"),
         }
     };
+
     chunks.iter().map(judge).collect()
 }
 
@@ -31,21 +33,27 @@ fn chunks_that_no_file_can_use_are_found() {
     let reports = |epoch, chunks: &[u32]| {
         vec![report(0, epoch, chunks.iter().map(|index| chunk(*index, CHUNK, 0, &[2, 3])).collect())]
     };
+
     let blob = machine.create(create_request(1, "a"), &[1, 2, 3]).unwrap().blob;
     assert_eq!(judge(&machine, &[(blob, 0, 1), (blob, 0, 2), (blob, 16, 1)]), "+++", "they may be reported later");
-    let other = AllocateGroup { reports: reports(1, &[0]), ..allocate_request(blob, 1, 0, 2) };
-    machine.allocate(other, &[2, 3, 4]).unwrap();
-    let stored = [(blob, 0, 1), (blob, 0, 2), (blob, 1, 1), (blob, 1, 2), (blob, 1, 3)];
-    assert_eq!(judge(&machine, &stored), "++-++", "only the second chunk of the first epoch is left over");
+
+    // Report chunk 0 in epoch 1, and place the group again in epoch 2.
+    let second_placement = AllocateGroup { reports: reports(1, &[0]), ..allocate_request(blob, 1, 0, 2) };
+    machine.allocate(second_placement, &[2, 3, 4]).unwrap();
+    let stored_chunks = [(blob, 0, 1), (blob, 0, 2), (blob, 1, 1), (blob, 1, 2), (blob, 1, 3)];
+    assert_eq!(judge(&machine, &stored_chunks), "++-++", "only the second chunk of the first epoch is left over");
+
     machine.commit(finished(blob, 1, u64::from(2 * CHUNK), reports(2, &[1]))).unwrap();
-    assert_eq!(judge(&machine, &stored), "+--+-");
+    assert_eq!(judge(&machine, &stored_chunks), "+--+-");
     assert_eq!(judge(&machine, &[(blob, 16, 1), (BlobNumber(blob.0 + 1), 0, 1)]), "-?");
+
     machine.delete(1, "a").unwrap();
     machine.now += delete_grace_ms();
     machine.apply(ReclaimSpace::default()).unwrap();
-    assert_eq!(judge(&machine, &stored), "+++++", "they are listed as freed");
+    assert_eq!(judge(&machine, &stored_chunks), "+++++", "they are listed as freed");
+
     machine.apply(ReclaimSpace { deleted_before: 1, ..ReclaimSpace::default() }).unwrap();
-    assert_eq!(judge(&machine, &stored), "-----");
+    assert_eq!(judge(&machine, &stored_chunks), "-----");
 }
 
 #[test]
@@ -57,6 +65,8 @@ fn chunks_of_another_history_are_kept() {
     super::recovery::recover(&mut machine, 1_800_000_000);
     let new = machine.upload_blob("new", 1);
     assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1), (new, 0, 2)]), "??+-");
+
+    // A blob with the same number but another random part is unknown too.
     let other = BlobId { number: new, random: RANDOM - 1 };
     let record = InventoryRecord { chunk: ChunkId { blob: other, index: ChunkIndex(0) }, epoch: Epoch(1) };
     assert_eq!(check(&machine, record).unknown, [0]);
@@ -77,12 +87,15 @@ fn a_node_asks_about_a_write_until_a_file_uses_it_or_none_can() {
     let small = machine.apply(ReserveIds { random: 1 }).unwrap().ids.start;
     let record = |(blob, index)| InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(1) };
     let records = [(committed, 0), (committed, 1), (aborted, 0), (small, 0), (small, 1)].map(record).to_vec();
+
+    // The answer has the indexes of the records that are left over, and of the undecided ones.
     let ask = |machine: &Machine, deleted_before| {
         let request = CheckWrites { records: records.clone(), deleted_before };
-        let checked = check_writes(&machine.state, NodeId(2), &request).unwrap();
-        (checked.left_over, checked.undecided)
+        let verdict = check_writes(&machine.state, NodeId(2), &request).unwrap();
+        (verdict.left_over, verdict.undecided)
     };
     assert_eq!(ask(&machine, 0), (vec![4], vec![0, 1, 2, 3]));
+
     machine.commit(finished(committed, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[2, 3])])])).unwrap();
     machine.apply(AbortUpload { blob: aborted, nonce: None }).unwrap();
     assert_eq!(counters(&machine.state).unwrap().urgent_before, 1, "aborting in turn must not fill the disks");

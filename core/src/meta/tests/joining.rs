@@ -15,18 +15,23 @@ fn key(number: u8) -> KeyId {
     KeyId([number; 16])
 }
 
+/// Adds the invitation `id`, made by `root` with key 98. It expires 1 ms after [`NOW`].
 pub fn invite(machine: &mut Machine, id: u8, role: InvitedRole, uses: u32) {
-    let (expires, by) = (WallTime(NOW.0 + 1), "root".to_owned());
+    let expires = WallTime(NOW.0 + 1);
+    let by = "root".to_owned();
     let info = InvitationInfo { key: key(id), role, uses, used: 0, expires, by, by_key: key(98), is_revoked: false };
     assert_eq!(machine.apply(AddInvitation { info, now: NOW }), Ok(true));
 }
 
+/// Builds a request to enrol the key `holder` and its nodes' keys under the host name `oak`.
+///
+/// `sender` is the key that authorises the request: an invitation, or the host's own key.
 pub fn enrolment(sender: u8, holder: u8, nodes: &[(Role, u8)]) -> Enrol {
     let nodes = nodes.iter().map(|(role, id)| (*role, key(*id))).collect();
     Enrol { sender: key(sender), holder: key(holder), name: "oak".to_owned(), nodes, now: NOW }
 }
 
-/// Returns the names that the keys get.
+/// Applies an [`enrolment`], and returns the names that the keys get, separated by commas.
 fn join(machine: &mut Machine, sender: u8, holder: u8, nodes: &[(Role, u8)]) -> Result<String, Refusal> {
     let holders = machine.apply(enrolment(sender, holder, nodes))?.holders;
     Ok(holders.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
@@ -41,9 +46,11 @@ fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
     let mut machine = Machine::with_nodes(2);
     invite(&mut machine, 1, InvitedRole::Storage, 2);
     let disks = [(Role::Storage, 11), (Role::Storage, 12)];
+
     for _ in 0..3 {
         assert_eq!(join(&mut machine, 1, 10, &disks).unwrap(), "host oak, storage-3, storage-4");
     }
+
     assert_eq!(join(&mut machine, 1, 20, &disks), Err(JoinRefusal::KeyInUse.into()));
     assert_eq!(join(&mut machine, 1, 20, &[(Role::Metadata, 21)]), Err(JoinRefusal::OtherRole.into()));
     assert_eq!(join(&mut machine, 1, 20, &[(Role::Storage, 21)]).unwrap(), "host oak-2, storage-5");
@@ -51,6 +58,7 @@ fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
     assert_eq!(join(&mut machine, 1, 10, &[(Role::Storage, 13)]), Err(JoinRefusal::UsedUp.into()));
     assert!(join(&mut machine, 1, 10, &disks).is_ok(), "a repetition needs no use");
 
+    // A host adds a disk with its own key. A node's key or a gateway's host cannot do that.
     assert_eq!(join(&mut machine, 10, 10, &[(Role::Storage, 13)]).unwrap(), "host oak, storage-6");
     assert_eq!(join(&mut machine, 11, 11, &[(Role::Storage, 14)]), Err(JoinRefusal::UnknownHost.into()));
     invite(&mut machine, 2, InvitedRole::Gateway, 1);
@@ -76,9 +84,12 @@ fn an_invitation_ends_with_its_time_its_revocation_its_author_and_a_recovery() {
         ),
         (|machine, _| _ = super::recovery::recover(machine, 0), JoinRefusal::UnknownInvitation),
     ];
+
     for (end, refusal) in endings {
-        let (mut machine, mut command) = (Machine::with_nodes(0), enrolment(1, 10, &[]));
+        let mut machine = Machine::with_nodes(0);
+        let mut command = enrolment(1, 10, &[]);
         invite(&mut machine, 1, InvitedRole::Admin("bob".into()), 1);
+
         end(&mut machine, &mut command);
         assert_eq!(machine.apply(command), Err(refusal.into()));
     }
@@ -91,8 +102,11 @@ fn only_a_known_key_that_is_not_barred_is_renewed() {
     invite(&mut machine, 2, InvitedRole::User("alice".into()), 1);
     join(&mut machine, 1, 10, &[(Role::Storage, 11)]).unwrap();
     join(&mut machine, 2, 20, &[]).unwrap();
+
     let renew =
         |machine: &Machine, id| query(renewable_holder(&machine.state, key(id))).map(|holder| holder.to_string());
+
+    // An attempt to record another holder for alice's key has no effect.
     let holder = KeyHolder { role: Role::Admin, name: "mallory".into(), host: None };
     machine.apply(RecordHolder { key: key(20), holder }).unwrap();
     assert_eq!(
@@ -103,9 +117,11 @@ fn only_a_known_key_that_is_not_barred_is_renewed() {
     machine.register(4, 4, 4).unwrap();
     let remove = || RemoveHost { name: "oak".into() };
     assert!(matches!(machine.once(remove()), Err(Refusal::Join(JoinRefusal::HostHasNode(_)))));
+
     machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
     machine.apply(RecordRevocations { entries: vec![Revoked::User("alice".into())] }).unwrap();
     assert_eq!([11, 20].map(|id| renew(&machine, id)), [Err(Refusal::NodeRemoved), Err(Refusal::Revoked)]);
+
     machine.once(remove()).unwrap();
     assert!([10, 11].iter().all(|id| is_revoked(&machine.state, &Revoked::Key(key(*id))).unwrap()));
 }
@@ -113,18 +129,22 @@ fn only_a_known_key_that_is_not_barred_is_renewed() {
 #[test]
 fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
     let mut machine = Machine::with_nodes(0);
-    let exposed =
-        |machine: &Machine| issuers(&machine.state).unwrap().iter().map(|it| it.known_to.is_some()).collect::<Vec<_>>();
+    let exposed = |machine: &Machine| {
+        issuers(&machine.state).unwrap().iter().map(|info| info.known_to.is_some()).collect::<Vec<_>>()
+    };
     let revoke = |machine: &mut Machine, id| machine.once(CheckedRevokeKey { key: key(id), sender: key(99) });
+
     machine.once(issuer(1)).unwrap();
     machine.apply(RecordRevocations { entries: vec![Revoked::Member(NodeId(2))] }).unwrap();
     assert_eq!(revoke(&mut machine, 1), Err(JoinRefusal::IssuerInUse.into()));
+
     machine.once(issuer(2)).unwrap();
     assert_eq!(exposed(&machine), [true, false]);
     assert_eq!(
         [1, 2, 3].map(|id| is_replaced(&machine.state, key(id), Default::default()).unwrap()),
         [true, false, false]
     );
+
     assert_eq!(machine.apply(RevokeIssuers { before: key(2) }), Ok(vec![key(1)]));
     assert_eq!(machine.apply(RevokeIssuers { before: key(1) }), Ok(Vec::new()), "an earlier rotation ends late");
     assert_eq!((exposed(&machine), query(signing_issuer(&machine.state))), (vec![false], Ok(issuer(2))));
@@ -138,20 +158,22 @@ fn keys_that_the_root_has_certified_become_those_of_their_host() {
         let holder = KeyHolder { role, name: name.into(), host: Some("oak".into()) };
         machine.apply(RecordHolder { key: key(id), holder })
     };
+
     record(&mut machine, 11, Role::Storage, "7").unwrap();
     record(&mut machine, 10, Role::Host, "3").unwrap();
     assert_eq!(join(&mut machine, 10, 10, &[(Role::Storage, 12)]).unwrap(), "host oak, storage-8");
     assert_eq!(record(&mut machine, 20, Role::Host, "4"), Err(JoinRefusal::NameInUse.into()));
 
-    // The machine loses its keys.
+    // The machine loses its keys, and gets new ones.
     record(&mut machine, 30, Role::Host, "3").unwrap();
     record(&mut machine, 31, Role::Storage, "7").unwrap();
     assert_eq!(query(renewable_holder(&machine.state, key(11))), Err(JoinRefusal::UnknownKey.into()));
     assert_eq!(join(&mut machine, 10, 10, &[(Role::Storage, 13)]), Err(JoinRefusal::UnknownHost.into()));
 
-    // Somebody finds the lost keys.
+    // The lost keys are refused if they turn up again.
     assert_eq!(record(&mut machine, 10, Role::Host, "3"), Err(Refusal::Revoked));
     assert_eq!(record(&mut machine, 11, Role::Storage, "7"), Err(Refusal::Revoked));
+
     for id in [14, 34] {
         record(&mut machine, id, Role::Metadata, "2").unwrap();
     }
@@ -168,12 +190,13 @@ fn keys_that_the_root_has_certified_become_those_of_their_host() {
 fn a_backup_has_no_key_of_an_issuer() {
     let mut machine = Machine::with_nodes(0);
     machine.once(issuer(1)).unwrap();
+
     let mut entry = machine.log.last().unwrap().clone();
     entry.command.hide_secrets();
     assert_eq!(entry.command, Command::SetIssuer(SetIssuer { key: PrivateKey::HIDDEN, ..issuer(1) }));
 }
 
-/// Returns a cluster whose first host has these disks. The first of them has registered.
+/// Returns a cluster whose first host has these disks, of which only the first has registered.
 fn founded(disks: &[(Role, u8)]) -> Machine {
     let mut machine = Machine::with_nodes(0);
     invite(&mut machine, 1, InvitedRole::Storage, 1);
@@ -184,29 +207,30 @@ fn founded(disks: &[(Role, u8)]) -> Machine {
 
 #[test]
 fn one_copy_is_enough_only_until_the_cluster_has_had_a_second_disk() {
-    let needed = |machine: &Machine| quorum(&machine.state, 3).unwrap();
-    assert_eq!(needed(&founded(&[(Role::Storage, 11), (Role::Storage, 12)])), WriteQuorum::anywhere(2));
-    assert_eq!(needed(&Machine::with_nodes(1)), WriteQuorum::anywhere(2));
+    let write_quorum = |machine: &Machine| quorum(&machine.state, 3).unwrap();
+    assert_eq!(write_quorum(&founded(&[(Role::Storage, 11), (Role::Storage, 12)])), WriteQuorum::anywhere(2));
+    assert_eq!(write_quorum(&Machine::with_nodes(1)), WriteQuorum::anywhere(2));
 
     let mut machine = founded(&[(Role::Storage, 11)]);
-    assert_eq!(needed(&machine), WriteQuorum::anywhere(1));
+    assert_eq!(write_quorum(&machine), WriteQuorum::anywhere(1));
     machine.register(2, 2, 2).unwrap();
-    assert_eq!(needed(&machine), WriteQuorum::anywhere(2));
+    assert_eq!(write_quorum(&machine), WriteQuorum::anywhere(2));
 }
 
 #[test]
 fn uploads_to_the_only_disk_go_on_after_a_second_one_has_registered_but_need_two_copies() {
     let mut machine = founded(&[(Role::Storage, 11)]);
     let blob = machine.create(create_request(1, "large"), &[1]).unwrap().blob;
-    let reserved = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start;
-    let mut small = SmallBlob { chunk: chunk(0, 9, 0, &[1]), ..super::small_file::small(&machine, reserved) };
+    let small_number = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start;
+    let mut small = SmallBlob { chunk: chunk(0, 9, 0, &[1]), ..super::small_file::small(&machine, small_number) };
     small.nodes.truncate(1);
     machine.register(2, 2, 2).unwrap();
 
     // After this refusal, the client sends the file again.
     assert_eq!(machine.once(super::small_file::stored_as("small", small)), Err(Refusal::CopiesLost));
-    let repeated = machine.create(create_request(1, "large"), &[1]).unwrap().first_group.unwrap();
-    assert_eq!((repeated.nodes.len(), repeated.write_quorum), (1, WriteQuorum::anywhere(1)));
+
+    let allocation = machine.create(create_request(1, "large"), &[1]).unwrap().first_group.unwrap();
+    assert_eq!((allocation.nodes.len(), allocation.write_quorum), (1, WriteQuorum::anywhere(1)));
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1])])];
     assert_eq!(machine.commit(finished(blob, 1, CHUNK.into(), reports)), Err(Refusal::CopiesPending { chunks: 1 }));
 }

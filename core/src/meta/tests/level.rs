@@ -1,4 +1,4 @@
-//! Listings of one level, and of open uploads, compared with sorted lists.
+//! Checks listings of one directory level, and of open uploads, against sorted lists.
 
 use super::*;
 use crate::limit::{COMPONENT_BYTES_MAX, LIST_PAGE_BYTES_MAX};
@@ -7,12 +7,13 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// Creates as many of these files as can exist together.
+/// Creates these files, skipping conflicting names, and returns the names that now exist.
 fn machine_with<'a>(names: impl IntoIterator<Item = &'a String>) -> (Machine, Vec<String>) {
     let mut machine = Machine::with_nodes(0);
     for text in names {
         let _ = machine.once(whole(text, Expect::Absent, 0));
     }
+
     let names = machine.names();
     (machine, names)
 }
@@ -37,13 +38,15 @@ proptest! {
         limit in 0_u32..20,
     ) {
         let (machine, names) = machine_with(&names);
-        let cut = |name: &String| {
+
+        let up_to_next_slash = |name: &String| {
             let end = name[prefix.len()..].find('/').map_or(name.len(), |slash| prefix.len() + slash + 1);
             name[..end].to_owned()
         };
-        let all: BTreeSet<String> = names.iter().filter(|name| name.starts_with(&prefix)).map(cut).collect();
-        let fits = |text: &&String| after.as_ref().is_none_or(|after| *text > after);
-        let expected: Vec<String> = all.iter().filter(fits).cloned().collect();
+        let level_names: BTreeSet<String> = names.iter().filter(|name| name.starts_with(&prefix)).map(up_to_next_slash).collect();
+        let is_after_cursor = |text: &&String| after.as_ref().is_none_or(|after| *text > after);
+        let expected: Vec<String> = level_names.iter().filter(is_after_cursor).cloned().collect();
+
         let page = level(&machine, &prefix, after.as_deref(), limit);
         let count = expected.len().min(limit as usize);
         prop_assert_eq!(&texts(&page)[..], &expected[..count]);
@@ -63,20 +66,23 @@ fn a_level_is_read_page_by_page_without_reading_below_it() {
     let (machine, _) = machine_with(&names);
     let expected: Vec<String> =
         (0..300).map(|i| format!("d/{i:03}/")).chain((0..300).map(|i| format!("d/f{i:03}"))).collect();
+
     for limit in [1, 7, 128, 1000] {
-        let (mut all, mut after) = (Vec::new(), None::<String>);
+        let mut listed_names = Vec::new();
+        let mut after = None::<String>;
         loop {
             machine.state.gets.set(0);
             let page = level(&machine, "d/", after.as_deref(), limit);
             assert!(machine.state.gets.get() <= page.entries.len() + 2, "a directory is not looked into");
-            all.extend(texts(&page));
-            after = all.last().cloned();
+            listed_names.extend(texts(&page));
+            after = listed_names.last().cloned();
             if !page.more {
                 break;
             }
         }
-        assert_eq!(all, expected, "pages of {limit}");
+        assert_eq!(listed_names, expected, "pages of {limit}");
     }
+
     assert!(machine.state.scan_limit_max.get() <= 128, "no scan grows with the directory");
     assert_eq!(texts(&level(&machine, "", None, 9)), ["d/"]);
     assert_eq!(texts(&level(&machine, "d", None, 9)), ["d/"]);
@@ -91,11 +97,13 @@ fn a_page_of_the_longest_entries_fits_a_message() {
     let part = "x".repeat(COMPONENT_BYTES_MAX - 4);
     let names: Vec<String> = (0..400).map(|i| format!("{part}/{part}/{part}/{part}{i:04}")).collect();
     let (machine, _) = machine_with(&names);
+
     let page = level(&machine, &format!("{part}/{part}/{part}/"), None, u32::MAX);
     assert!(page.more && page.entries.len() > 100);
     assert!(wire::encode(&page).len() <= LIST_PAGE_BYTES_MAX);
 }
 
+/// Returns a page of open uploads as (name, blob number), and whether more pages follow.
 fn uploads(
     machine: &Machine,
     prefix: &str,
@@ -118,13 +126,16 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
     }
     machine.now = 5_000;
     machine.upload("b/e", 1);
-    let all = [("a", 2), ("b", 4), ("b/c", 3), ("b/c", 1), ("b/c/d", 5)].map(|(text, id)| (text.to_owned(), id));
-    assert_eq!(uploads(&machine, "", None, 10), (all.to_vec(), false));
-    assert_eq!(uploads(&machine, "b/", None, 10), (all[2..].to_vec(), false));
-    assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(3))), 1), (all[3..4].to_vec(), true));
-    assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(1))), 1), (all[4..].to_vec(), false));
+
+    let all_uploads =
+        [("a", 2), ("b", 4), ("b/c", 3), ("b/c", 1), ("b/c/d", 5)].map(|(text, id)| (text.to_owned(), id));
+    assert_eq!(uploads(&machine, "", None, 10), (all_uploads.to_vec(), false));
+    assert_eq!(uploads(&machine, "b/", None, 10), (all_uploads[2..].to_vec(), false));
+    assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(3))), 1), (all_uploads[3..4].to_vec(), true));
+    assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(1))), 1), (all_uploads[4..].to_vec(), false));
     assert_eq!(uploads(&machine, "x", None, 10), (vec![], false));
-    let page = ListUploads { prefix: "".into(), after: Some((name("b/c"), BlobNumber(3))), limit: 1 };
+
+    let page_request = ListUploads { prefix: "".into(), after: Some((name("b/c"), BlobNumber(3))), limit: 1 };
     let expected = OpenUpload {
         blob,
         name: name("b/c"),
@@ -133,10 +144,11 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
         size_hint: Some(99),
         idle_ms: 4_000,
     };
-    assert_eq!(machine.access().list_uploads(&page).unwrap().uploads, [expected]);
+    assert_eq!(machine.access().list_uploads(&page_request).unwrap().uploads, [expected]);
+
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine.commit(finished(blob, 1, u64::from(CHUNK), reports)).unwrap();
-    assert_eq!(uploads(&machine, "b/c", None, 1), (all[2..3].to_vec(), true));
+    assert_eq!(uploads(&machine, "b/c", None, 1), (all_uploads[2..3].to_vec(), true));
 }
 
 #[test]
@@ -145,18 +157,21 @@ fn the_pages_of_open_uploads_have_all_of_them() {
     for nonce in 0..300 {
         machine.open(nonce, &format!("f{}", nonce % 5));
     }
+
     for limit in [1, 50, 128, 1000] {
-        let (mut all, mut after) = (Vec::new(), None::<(String, u64)>);
+        let mut listed_uploads = Vec::new();
+        let mut after = None::<(String, u64)>;
         loop {
-            let from = after.as_ref().map(|(text, blob)| (text.as_str(), BlobNumber(*blob)));
-            let (page, more) = uploads(&machine, "f", from, limit);
-            all.extend(page);
-            after = all.last().cloned();
+            let cursor = after.as_ref().map(|(text, blob)| (text.as_str(), BlobNumber(*blob)));
+            let (page, more) = uploads(&machine, "f", cursor, limit);
+            listed_uploads.extend(page);
+            after = listed_uploads.last().cloned();
             if !more {
                 break;
             }
         }
-        assert!(all.is_sorted_by(|(a, i), (b, j)| (a, std::cmp::Reverse(i)) < (b, std::cmp::Reverse(j))));
-        assert_eq!(all.len(), 300, "pages of {limit}");
+
+        assert!(listed_uploads.is_sorted_by(|(a, i), (b, j)| (a, std::cmp::Reverse(i)) < (b, std::cmp::Reverse(j))));
+        assert_eq!(listed_uploads.len(), 300, "pages of {limit}");
     }
 }

@@ -8,12 +8,16 @@ use crate::limit::LINKS_MAX;
 #[test]
 fn all_names_of_a_file_have_the_same_inode_and_bytes() {
     let (mut machine, file) = with_file();
-    let Ok(ListEntry::File(linked)) = machine.link(file.inode, "d/b") else { panic!("a file") };
-    assert_eq!((linked.name.to_string().as_str(), linked.revision(), linked.links), ("d/b", file.revision(), 2));
+    let Ok(ListEntry::File(link_info)) = machine.link(file.inode, "d/b") else { panic!("a file") };
+    assert_eq!(
+        (link_info.name.to_string().as_str(), link_info.revision(), link_info.links),
+        ("d/b", file.revision(), 2)
+    );
+
     machine.link(file.inode, "d/c").unwrap();
-    let grown = machine.send(append("d/c", 5)).unwrap();
+    let grown_file = machine.send(append("d/c", 5)).unwrap();
     for text in ["a", "d/b", "d/c"] {
-        assert_eq!(machine.stat(text), Ok(FileInfo { name: name(text), links: 3, ..grown.clone() }));
+        assert_eq!(machine.stat(text), Ok(FileInfo { name: name(text), links: 3, ..grown_file.clone() }));
     }
     assert_eq!(machine.totals(), [1, 105, 0, 3], "totals count inodes");
 }
@@ -24,6 +28,7 @@ fn only_the_last_name_takes_its_file_to_the_trash() {
         let (mut machine, file) = with_file();
         machine.link(file.inode, "b").unwrap();
         machine.link(file.inode, "d/c").unwrap();
+
         for (text, links) in order.into_iter().zip([2, 1, 0]) {
             machine.wait(delete_grace_ms());
             machine.reclaim_all();
@@ -32,9 +37,11 @@ fn only_the_last_name_takes_its_file_to_the_trash() {
             assert_eq!(machine.remove(text).links, links);
         }
         assert_eq!((machine.totals(), counters(&machine.state).unwrap().removed_bytes), ([0, 0, 0, 3], 100));
+
         machine.wait(delete_grace_ms() - 1);
         machine.reclaim_all();
         assert!(machine.origins(&file).is_ok());
+
         machine.wait(1);
         machine.reclaim_all();
         assert_eq!(machine.rows_of(BLOBS.number()), 0);
@@ -44,18 +51,26 @@ fn only_the_last_name_takes_its_file_to_the_trash() {
 #[test]
 fn an_overwrite_of_one_name_leaves_the_others_and_keeps_mode_and_owner() {
     let (mut machine, file) = with_file();
-    let (mode, owner) = (Some(FileMode::from(0o4600)), Some(FileOwner { user: 7, group: 8 }));
+    let mode = Some(FileMode::from(0o4600));
+    let owner = Some(FileOwner { user: 7, group: 8 });
     machine.set_attributes("a", AttributeChange { mode, owner, ..AttributeChange::default() });
     machine.link(file.inode, "b").unwrap();
+
     let new = machine.send(whole("a", Expect::Revision(file.revision()), 5)).unwrap();
     assert_ne!(new.inode, file.inode);
     assert_eq!((new.links, new.attributes.mode, new.attributes.owner), (1, Some(0o600.into()), owner));
+
     let old = machine.stat("b").unwrap();
     assert_eq!((old.revision(), old.links, old.attributes.mode), (file.revision(), 1, mode));
     assert_eq!((machine.totals(), machine.trash()), ([2, 105, 0, 3], vec!["a replaced".to_owned()]));
+
     let attributes = AttributeChange { mode: Some(0o644.into()), ..AttributeChange::default() };
-    let own = machine.send(Commit { attributes, ..whole("a", Expect::Any, 5) }).unwrap().attributes;
-    assert_eq!((own.mode, own.owner), (attributes.mode, owner), "the mode of a source comes first");
+    let new_attributes = machine.send(Commit { attributes, ..whole("a", Expect::Any, 5) }).unwrap().attributes;
+    assert_eq!(
+        (new_attributes.mode, new_attributes.owner),
+        (attributes.mode, owner),
+        "the mode of a source comes first"
+    );
 }
 
 #[test]
@@ -65,9 +80,11 @@ fn each_name_of_a_file_can_be_moved() {
     for (request, (from, to)) in (1..).zip([("d/b", "e/c"), ("a", "e/a"), ("e", "f")]) {
         machine.rename(request, from, to).unwrap();
     }
-    let before = machine.list("", None, 9);
+
+    let listing_before = machine.list("", None, 9);
     machine.once(MoveName { replaces: true, ..move_of("f/a", "f/c") }).unwrap();
-    assert_eq!(machine.list("", None, 9), before, "a move to another name of the file changes nothing");
+    assert_eq!(machine.list("", None, 9), listing_before, "a move to another name of the file changes nothing");
+
     machine.remove("f/a");
     assert_eq!(machine.by_id(file.inode).unwrap().name, name("f/c"));
 }
@@ -79,6 +96,7 @@ fn a_link_replaces_a_file_only_on_request() {
     for (text, refusal) in [("a", Refusal::NameExists), ("d/b", Refusal::NameExists), ("a/b", Refusal::NameConflict)] {
         assert_eq!(machine.link(file.inode, text), Err(refusal), "{text}");
     }
+
     let mut replace = |text| machine.once(MakeLink { inode: file.inode, path: path(text), replaces: true }).map(drop);
     assert_eq!(["d", "d/b", "d/b"].map(&mut replace), [Err(Refusal::NameConflict), Ok(()), Ok(())]);
     assert_eq!([file.inode, other.inode].map(|inode| machine.by_id(inode).unwrap().links), [2, 0]);
@@ -100,6 +118,7 @@ fn a_file_has_a_limited_number_of_names() {
     let record = INODES.referred(&machine.state, inode).unwrap();
     let place = InodePlace::Linked { first: record.first_link().unwrap().clone(), count: LINKS_MAX - 1 };
     machine.tamper(|state| INODES.put(state, inode, &InodeRecord { place, ..record }));
+
     assert!(machine.link(inode, "b").is_ok());
     assert_eq!(machine.link(inode, "c"), Err(Refusal::TooManyLinks));
 }

@@ -1,9 +1,10 @@
-//! Marked directories stay, bound hard links, and are remembered by the trash.
+//! Marked directories: they outlive their files, confine hard links, and are recorded in the trash.
 
 use super::super::inode::{inodes, mark};
 use super::quota::{bytes, excess};
 use super::*;
 
+/// Returns the marked directories that an inode belongs to, innermost first.
 fn marked(machine: &Machine, inode: InodeId) -> Vec<InodeId> {
     mark::of_inode(&machine.state, inode, &inodes::referred(&machine.state, inode).unwrap()).unwrap().0
 }
@@ -13,6 +14,7 @@ fn a_marked_directory_never_disappears_by_itself() {
     let mut machine = Machine::checked();
     machine.store("q/a", 1).unwrap();
     machine.once(SetQuota { target: by_name("q"), change: bytes(9).into() }).unwrap();
+
     machine.remove_directory(1, "q", true).unwrap();
     machine.remove("q/a");
     assert_eq!(machine.names(), ["q/"]);
@@ -22,9 +24,11 @@ fn a_marked_directory_never_disappears_by_itself() {
 fn a_removed_directory_keeps_its_quota_until_it_expires() {
     let mut machine = Machine::with_quota(bytes(9));
     let directory = machine.inode("q");
+
     machine.remove_directory(1, "q", false).unwrap();
     machine.link(directory, "back").unwrap();
     assert_eq!(excess(machine.store("back/a", 10)).directory, "back");
+
     machine.remove_directory(2, "back", false).unwrap();
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
@@ -35,12 +39,13 @@ fn a_removed_directory_keeps_its_quota_until_it_expires() {
 fn a_file_without_a_name_belongs_to_the_marked_directories_of_its_last_one() {
     let mut machine = Machine::with_quota(bytes(9));
     machine.set_quota("q/plain/inner", bytes(9));
-    let above = [machine.inode("q/plain/inner"), machine.inode("q")];
+    let ancestors = [machine.inode("q/plain/inner"), machine.inode("q")];
     let file = machine.store("q/plain/inner/d/a", 1).unwrap().inode;
-    assert_eq!(marked(&machine, file), above);
+    assert_eq!(marked(&machine, file), ancestors);
+
     machine.remove("q/plain/inner/d/a");
     machine.once(move_of("q/plain/inner", "moved")).unwrap();
-    assert_eq!(marked(&machine, file), above);
+    assert_eq!(marked(&machine, file), ancestors);
 }
 
 #[test]
@@ -48,15 +53,12 @@ fn a_file_without_a_name_can_be_created_in_a_removed_directory() {
     let mut machine = Machine::with_quota(bytes(9));
     let directory = machine.make_directory(1, "q/d").unwrap().inode;
     machine.remove_directory(2, "q/d", false).unwrap();
-    for (directory, above) in [(directory, vec![machine.inode("q")]), (InodeId(777), vec![])] {
-        machine
-            .create(
-                CreateBlob { target: UploadTarget::Nameless(directory), ..create_request(directory.0.into(), "a") },
-                &[1, 2],
-            )
-            .unwrap();
+
+    for (directory, ancestors) in [(directory, vec![machine.inode("q")]), (InodeId(777), vec![])] {
+        let target = UploadTarget::Nameless(directory);
+        machine.create(CreateBlob { target, ..create_request(directory.0.into(), "a") }, &[1, 2]).unwrap();
         let file = machine.send(Commit::whole(CommitTarget::Nameless(directory, new_inode()), Expect::Any, 1)).unwrap();
-        assert_eq!(marked(&machine, file.inode), above);
+        assert_eq!(marked(&machine, file.inode), ancestors);
     }
 }
 
@@ -66,6 +68,7 @@ fn the_names_of_a_file_stay_below_one_marked_directory() {
     let file = machine.store("q/a", 1).unwrap().inode;
     machine.store("plain", 1).unwrap();
     assert_eq!(machine.link(file, "b"), Err(Refusal::CrossesMark));
+
     machine.link(file, "q/tree/d/b").unwrap();
     for from in ["q/a", "q/tree/d/b", "q/tree"] {
         assert_eq!(machine.once(move_of(from, "out")), Err(Refusal::CrossesMark), "{from}");
@@ -73,9 +76,13 @@ fn the_names_of_a_file_stay_below_one_marked_directory() {
             assert_eq!(machine.once(ExchangeNames { paths, expected: None }), Err(Refusal::CrossesMark), "{from}");
         }
     }
+
+    // Moves within the marked directory are allowed, and so is moving it as a whole.
     machine.once(move_of("q/tree", "q/other/tree")).unwrap();
     machine.set_quota("archive", bytes(99));
     machine.once(move_of("q", "archive/q")).unwrap();
+
+    // With only one name left, the file may leave.
     machine.remove("archive/q/a");
     machine.once(move_of("archive/q/other", "out")).unwrap();
 }

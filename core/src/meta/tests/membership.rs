@@ -9,28 +9,31 @@ use crate::wire::metadata::{ChangeSettings, Decision, NodeMode, SetNodeMode};
 fn a_cluster_is_initialised_once() {
     let mut machine = Machine::with_nodes(1);
     let settings = ClusterSettings { replication: 1, ..ClusterSettings::default() };
-    let again = |cluster| Initialise {
+    let initialise = |cluster| Initialise {
         level: Default::default(),
         cluster: ClusterId(cluster),
         settings: settings.clone(),
         secret: TokenSecret([2; 32]),
     };
-    let before = machine.state.pairs.clone();
-    assert_eq!(machine.apply(again(1)), Ok(()));
-    assert_eq!(machine.apply(again(2)), Err(Refusal::WrongCluster));
-    assert_eq!(machine.state.pairs, before);
+
+    let rows_before = machine.state.pairs.clone();
+    assert_eq!(machine.apply(initialise(1)), Ok(()));
+    assert_eq!(machine.apply(initialise(2)), Err(Refusal::WrongCluster));
+    assert_eq!(machine.state.pairs, rows_before);
     assert_eq!(cluster(&machine.state).unwrap(), Some((ClusterId(1).into(), ClusterSettings::default())));
-    let contradiction = ClusterSettings { replication: 0, ..settings };
+
+    let invalid_settings = ClusterSettings { replication: 0, ..settings };
     let command =
-        Initialise { level: Default::default(), cluster: ClusterId(1), settings: contradiction, secret: SECRET };
+        Initialise { level: Default::default(), cluster: ClusterId(1), settings: invalid_settings, secret: SECRET };
     let key = SettingKey::Replication;
-    let invalid = InvalidSettings::OutOfBounds { key, value: 0 };
-    assert_eq!(Machine { user: ADMIN, ..Machine::default() }.apply(command), Err(Refusal::Settings(invalid)));
+    let violation = InvalidSettings::OutOfBounds { key, value: 0 };
+    assert_eq!(Machine { user: ADMIN, ..Machine::default() }.apply(command), Err(Refusal::Settings(violation)));
 }
 
-fn change(request: u128, tried: u64, changes: &[&str]) -> Once<ChangeSettings> {
+/// Builds a request to change settings, each given as `name=value`.
+fn change(request: u128, first_tried_ms: u64, changes: &[&str]) -> Once<ChangeSettings> {
     let changes = changes.iter().map(|text| text.parse().unwrap()).collect();
-    request_key(request, tried).of(ChangeSettings { changes })
+    request_key(request, first_tried_ms).of(ChangeSettings { changes })
 }
 
 fn settings(machine: &Machine) -> ClusterSettings {
@@ -40,18 +43,20 @@ fn settings(machine: &Machine) -> ClusterSettings {
 #[test]
 fn settings_change_together_or_not_at_all() {
     let mut machine = Machine::with_nodes(4);
-    let wanted = ClusterSettings { replication: 4, heartbeat_interval_ms: 500, ..ClusterSettings::default() };
+    let new_settings = ClusterSettings { replication: 4, heartbeat_interval_ms: 500, ..ClusterSettings::default() };
     let outcome = machine.apply(change(1, 0, &["heartbeat_interval_ms=500ms", "replication=4"]));
-    assert_eq!(outcome, Ok(wanted.clone()));
-    assert_eq!(cluster(&machine.state).unwrap(), Some((ClusterId(1).into(), wanted.clone())));
+    assert_eq!(outcome, Ok(new_settings.clone()));
+    assert_eq!(cluster(&machine.state).unwrap(), Some((ClusterId(1).into(), new_settings.clone())));
+
     let contradiction = machine.apply(change(2, 0, &["upload_expiry_ms=1h", "dead_after_ms=1s"]));
     assert!(matches!(contradiction, Err(Refusal::Settings(InvalidSettings::TooShort { .. }))), "{contradiction:?}");
-    let copies = machine.apply(change(3, 0, &["upload_expiry_ms=1h", "replication=5"]));
-    assert_eq!(copies, Err(Refusal::TooManyCopies { asked: 5, nodes: 4 }));
-    for unclear in [&[][..], &["replication=3", "replication=4"]] {
-        assert_eq!(machine.apply(change(4, 0, unclear)), Err(Refusal::Malformed));
+    let too_many_copies = machine.apply(change(3, 0, &["upload_expiry_ms=1h", "replication=5"]));
+    assert_eq!(too_many_copies, Err(Refusal::TooManyCopies { asked: 5, nodes: 4 }));
+    for malformed_changes in [&[][..], &["replication=3", "replication=4"]] {
+        assert_eq!(machine.apply(change(4, 0, malformed_changes)), Err(Refusal::Malformed));
     }
-    assert_eq!(settings(&machine), wanted);
+
+    assert_eq!(settings(&machine), new_settings);
     assert_eq!(Machine::default().apply(change(5, 0, &["replication=1"])), Err(Refusal::Unavailable));
 }
 
@@ -61,8 +66,10 @@ fn a_retried_change_of_settings_does_not_undo_a_later_one() {
     let first = change(1, 0, &["dead_after_ms=1min"]);
     let outcome = machine.apply(first.clone());
     machine.apply(change(2, 0, &["dead_after_ms=2min"])).unwrap();
+
     assert_eq!(machine.apply(first.clone()), outcome, "the answer that was kept");
     assert_eq!(settings(&machine).dead_after_ms, 120_000);
+
     machine.now += REQUEST_KEPT_MS + 1;
     assert_eq!(machine.apply(first), Err(Refusal::OutcomeUnknown));
     assert_eq!(settings(&machine).dead_after_ms, 120_000);
@@ -83,6 +90,7 @@ fn each_start_of_a_node_begins_a_higher_incarnation() {
     assert_eq!(machine.register(7, 101, 1), Ok(Incarnation(2)));
     assert_eq!(machine.register(7, 102, 2), Ok(Incarnation(3)));
     assert_eq!(machine.register(8, 200, 3), Ok(Incarnation(1)));
+
     assert_eq!(counters(&machine.state).unwrap().storage_nodes, 2);
     let record = node(&machine.state, NodeId(7)).unwrap().unwrap();
     assert_eq!((record.incarnation, record.store, record.generation), (Incarnation(3), StoreId(2), 1));
@@ -97,11 +105,13 @@ fn set_mode(machine: &mut Machine, request: u128, node: u64, mode: NodeMode) -> 
 fn enough_nodes_stay_for_the_default_number_of_copies() {
     let mut machine = Machine::with_nodes(4);
     assert_eq!(set_mode(&mut machine, 1, 9, NodeMode::Draining), Err(Refusal::UnknownNode));
+
     set_mode(&mut machine, 2, 1, NodeMode::Draining).unwrap();
     machine.register(1, 77, 77).unwrap();
     for mode in [NodeMode::Draining, NodeMode::Removed] {
         assert_eq!(set_mode(&mut machine, 3, 2, mode), Err(Refusal::NodeNeeded { replication: 3, left: 2 }));
     }
+
     set_mode(&mut machine, 4, 1, NodeMode::Active).unwrap();
     set_mode(&mut machine, 2, 1, NodeMode::Draining).expect("a late retry, which changes nothing");
     set_mode(&mut machine, 5, 2, NodeMode::Draining).unwrap();
@@ -111,18 +121,21 @@ fn enough_nodes_stay_for_the_default_number_of_copies() {
 fn a_removed_node_has_no_copies_and_no_key_and_its_number_is_barred_until_it_is_activated() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
-    let holds = |machine: &Machine| machine.locate(blob)[0].holders.iter().any(|holder| holder.node == NodeId(1));
-    let before = StorageNodes::read(&machine.state).unwrap();
-    assert!(holds(&machine));
+    let has_replica = |machine: &Machine| machine.locate(blob)[0].holders.iter().any(|holder| holder.node == NodeId(1));
+    let nodes_before = StorageNodes::read(&machine.state).unwrap();
+    assert!(has_replica(&machine));
+
     set_mode(&mut machine, 1, 1, NodeMode::Removed).unwrap();
-    let after = StorageNodes::read(&machine.state).unwrap();
-    assert_eq!((after.iter().count(), holds(&machine)), (3, false));
-    assert_ne!(after.key(NodeId(1)), before.key(NodeId(1)));
-    assert_eq!(machine.register(1, 77, before.get(NodeId(1)).unwrap().store.0), Err(Refusal::NodeRemoved));
+    let nodes_after = StorageNodes::read(&machine.state).unwrap();
+    assert_eq!((nodes_after.iter().count(), has_replica(&machine)), (3, false));
+    assert_ne!(nodes_after.key(NodeId(1)), nodes_before.key(NodeId(1)));
+
+    assert_eq!(machine.register(1, 77, nodes_before.get(NodeId(1)).unwrap().store.0), Err(Refusal::NodeRemoved));
     assert_eq!(machine.register(1, 77, 77), Err(Refusal::NodeRemoved), "an empty directory does not help");
+
     set_mode(&mut machine, 2, 1, NodeMode::Active).unwrap();
     machine.register(1, 77, 77).unwrap();
-    assert_eq!((counters(&machine.state).unwrap().storage_nodes, holds(&machine)), (4, false));
+    assert_eq!((counters(&machine.state).unwrap().storage_nodes, has_replica(&machine)), (4, false));
 }
 
 #[test]
@@ -132,6 +145,7 @@ fn only_the_newest_events_are_kept() {
     for _ in 0..=crate::limit::EVENTS_KEPT_MAX / 100 {
         machine.apply(RecordEvents { events: vec![event.clone(); 100] }).unwrap();
     }
+
     assert_eq!(events(&machine.state, 0, FormatLevel::NEWEST).unwrap()[0], (100, event));
     assert!(EVENTS.referred(&machine.state, 99).is_err());
     assert_eq!(events(&machine.state, u64::MAX, FormatLevel::NEWEST).unwrap(), []);
@@ -142,8 +156,10 @@ fn a_change_of_the_raft_members_is_executed_once() {
     let mut machine = Machine::with_nodes(3);
     let request = request_key(1, 0);
     assert_eq!(query(was_executed(&machine.state, request)), Ok(false));
+
     machine.apply(request.of(RecordRequest)).unwrap();
     assert_eq!(query(was_executed(&machine.state, request)), Ok(true));
+
     machine.now += crate::limit::REQUEST_KEPT_MS + 1;
     machine.apply(Tick).unwrap();
     assert_eq!(query(was_executed(&machine.state, request)), Err(Refusal::OutcomeUnknown));

@@ -1,10 +1,10 @@
-//! Merges change where the bytes of a file are, and nothing else.
+//! Checks that a merge changes only where a file's bytes are stored.
 
 use super::edit::with_file;
 use super::*;
 use crate::limit::{DISPLACED_BYTES_PER_BACKUP, DISPLACED_KEPT_MS};
 
-/// Returns a cluster with a file of 100 bytes and three extents.
+/// Returns a cluster with a file of 100 bytes that was edited twice, and so uses three blobs.
 fn with_edited_file() -> (Machine, FileInfo) {
     let (mut machine, file) = with_file();
     let file = machine.send(write(&file, 10..20)).unwrap();
@@ -20,9 +20,11 @@ fn next_blob(machine: &Machine) -> BlobNumber {
 #[test]
 fn a_merge_keeps_the_revision_and_the_times() {
     let (mut machine, file) = with_edited_file();
-    let (root, blob) = (machine.find(&FileTarget::Inode(InodeId::ROOT)), next_blob(&machine));
-    let merged = machine.send(merge_of(&file, 0..100)).unwrap();
-    assert_eq!(merged, FileInfo { extents: 1, stored_bytes: 100, ..file.clone() });
+    let root = machine.find(&FileTarget::Inode(InodeId::ROOT));
+    let blob = next_blob(&machine);
+
+    let merged_file = machine.send(merge_of(&file, 0..100)).unwrap();
+    assert_eq!(merged_file, FileInfo { extents: 1, stored_bytes: 100, ..file.clone() });
     assert_eq!(machine.extents(file.revision()), Ok(vec![(blob, 0, 100)]));
     assert_eq!((machine.find(&FileTarget::Inode(InodeId::ROOT)), machine.trash()), (root, vec![]));
     assert!(machine.send(write(&file, 0..1)).is_ok(), "a writer that expects the revision does not notice");
@@ -33,20 +35,31 @@ fn a_merge_keeps_the_edits_since_its_base() {
     let (mut machine, base) = with_edited_file();
     let blob = next_blob(&machine);
     let merge = machine.stage(merge_of(&base, 0..100));
-    let written = machine.send(write(&base, 5..15)).unwrap();
-    let cut = machine.send(Commit { size: 50, ..write(&written, 0..0) }).unwrap();
-    let grown = machine.send(write(&cut, 110..120)).unwrap();
-    let revisions = [&base, &written, &cut, &grown];
-    let before = revisions.map(|file| machine.origins(file).unwrap());
-    let merged = machine.once(merge).unwrap().file;
-    assert_eq!((merged.revision(), merged.size, merged.changed), (grown.revision(), 120, grown.changed));
-    assert_eq!(revisions.map(|file| machine.origins(file).unwrap())[..3], before[..3]);
-    let moved = |(origin, offset): (Option<(BlobNumber, u64)>, u64)| {
+
+    // Edit the file while the merge is being uploaded.
+    let after_write = machine.send(write(&base, 5..15)).unwrap();
+    let after_truncation = machine.send(Commit { size: 50, ..write(&after_write, 0..0) }).unwrap();
+    let after_growth = machine.send(write(&after_truncation, 110..120)).unwrap();
+    let revisions = [&base, &after_write, &after_truncation, &after_growth];
+    let origins_before = revisions.map(|file| machine.origins(file).unwrap());
+
+    let merged_file = machine.once(merge).unwrap().file;
+    assert_eq!(
+        (merged_file.revision(), merged_file.size, merged_file.changed),
+        (after_growth.revision(), 120, after_growth.changed)
+    );
+    assert_eq!(revisions.map(|file| machine.origins(file).unwrap())[..3], origins_before[..3]);
+
+    // Bytes from older blobs move to the merge's blob, while the later edits stay where they are.
+    let origin_after_merge = |(origin, offset): (Option<(BlobNumber, u64)>, u64)| {
         origin.map(|origin| if origin.0 < blob { (blob, offset) } else { origin })
     };
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();
-    assert_eq!(machine.origins(&grown), Ok(before[3].iter().copied().zip(0..).map(moved).collect()));
+    assert_eq!(
+        machine.origins(&after_growth),
+        Ok(origins_before[3].iter().copied().zip(0..).map(origin_after_merge).collect())
+    );
     assert_eq!(machine.rows_of(BLOBS.number()), 3, "the merged blobs are freed");
 }
 
@@ -56,6 +69,7 @@ fn a_merge_that_comes_too_late_for_all_its_bytes_changes_nothing_and_is_freed() 
     let merge = machine.stage(merge_of(&base, 10..20));
     let punched = machine.send(punch(&base, 0..50)).unwrap();
     assert_eq!(machine.once(merge).unwrap().file, punched);
+
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();
     assert_eq!(machine.rows_of(BLOBS.number()), 1);
@@ -66,7 +80,9 @@ fn a_merge_of_a_range_keeps_the_other_extents_and_holes() {
     let (mut machine, file) = with_edited_file();
     let hole = vec![EditedRange::hole((60..70).into())];
     let file = machine.send(Commit { ranges: hole, ..write(&file, 0..0) }).unwrap();
-    let (first, blob) = (BlobNumber(1), next_blob(&machine));
+    let first = BlobNumber(1);
+    let blob = next_blob(&machine);
+
     machine.send(merge_of(&file, 10..40)).unwrap();
     let expected = vec![(first, 0, 10), (blob, 0, 30), (first, 40, 20), (first, 70, 30)];
     assert_eq!(machine.extents(file.revision()), Ok(expected));
@@ -75,15 +91,18 @@ fn a_merge_of_a_range_keeps_the_other_extents_and_holes() {
 #[test]
 fn a_merge_is_refused_if_its_base_is_no_part_of_the_current_version() {
     let (mut machine, base) = with_edited_file();
-    let later = machine.send(write(&base, 0..1)).unwrap();
-    let mut merged = machine.clone();
-    merged.send(merge_of(&later, 0..100)).unwrap();
-    assert!(merged.send(merge_of(&later, 0..50)).is_ok(), "two clients can merge the same revision");
-    assert!(merged.send(merge_of(&base, 0..100)).is_ok());
-    merged.wait(DISPLACED_KEPT_MS);
-    assert_eq!(merged.send(merge_of(&base, 0..100)), Err(Refusal::Replaced));
-    machine.send(rewrite(&later, 100)).unwrap();
-    assert_eq!(machine.send(merge_of(&later, 0..100)), Err(Refusal::Replaced));
+    let next_revision = machine.send(write(&base, 0..1)).unwrap();
+
+    let mut after_merge = machine.clone();
+    after_merge.send(merge_of(&next_revision, 0..100)).unwrap();
+    assert!(after_merge.send(merge_of(&next_revision, 0..50)).is_ok(), "two clients can merge the same revision");
+    assert!(after_merge.send(merge_of(&base, 0..100)).is_ok());
+
+    after_merge.wait(DISPLACED_KEPT_MS);
+    assert_eq!(after_merge.send(merge_of(&base, 0..100)), Err(Refusal::Replaced));
+
+    machine.send(rewrite(&next_revision, 100)).unwrap();
+    assert_eq!(machine.send(merge_of(&next_revision, 0..100)), Err(Refusal::Replaced));
 }
 
 #[test]
@@ -91,6 +110,7 @@ fn many_merges_without_an_edit_do_not_hide_an_earlier_revision() {
     let (mut machine, first) = with_edited_file();
     let bytes = machine.origins(&first);
     let second = machine.send(write(&first, 0..1)).unwrap();
+
     for _ in 0..40 {
         machine.send(merge_of(&second, 0..100)).unwrap();
         assert_eq!(machine.origins(&first), bytes);
@@ -100,23 +120,37 @@ fn many_merges_without_an_edit_do_not_hide_an_earlier_revision() {
 #[test]
 fn much_displaced_data_asks_for_a_backup_when_it_is_freed() {
     let (mut machine, file) = with_file();
-    let almost = DISPLACED_BYTES_PER_BACKUP.start() - 200;
-    let totals = inspect::Counters { displaced_bytes: almost, ..counters(&machine.state).unwrap() };
+    // Start 200 bytes below the amount that triggers a backup.
+    let initial_bytes = DISPLACED_BYTES_PER_BACKUP.start() - 200;
+    let totals = inspect::Counters { displaced_bytes: initial_bytes, ..counters(&machine.state).unwrap() };
     machine.tamper(|state| COUNTERS.put(state, (), &totals));
-    let after = |machine: &mut Machine, milliseconds| {
+
+    let counters_after = |machine: &mut Machine, milliseconds| {
         machine.wait(milliseconds);
         machine.reclaim_all();
         let totals = counters(&machine.state).unwrap();
         (totals.displaced_bytes, totals.urgent_before)
     };
+
     machine.upload("deleted", 1);
     machine.remove("deleted");
-    assert_eq!(after(&mut machine, delete_grace_ms()), (almost, 0), "deleted files do not count");
+    assert_eq!(counters_after(&mut machine, delete_grace_ms()), (initial_bytes, 0), "deleted files do not count");
+
     machine.send(merge_of(&file, 0..10)).unwrap();
-    assert_eq!(after(&mut machine, DISPLACED_KEPT_MS), (almost, 0), "the file still uses the first blob");
+    assert_eq!(
+        counters_after(&mut machine, DISPLACED_KEPT_MS),
+        (initial_bytes, 0),
+        "the file still uses the first blob"
+    );
+
     machine.send(merge_of(&file, 0..100)).unwrap();
-    assert_eq!(after(&mut machine, DISPLACED_KEPT_MS), (almost + 110, 0));
+    assert_eq!(counters_after(&mut machine, DISPLACED_KEPT_MS), (initial_bytes + 110, 0));
+
     machine.send(merge_of(&file, 0..100)).unwrap();
-    assert_eq!(after(&mut machine, DISPLACED_KEPT_MS - 1), (almost + 110, 0), "readers keep their bytes");
-    assert_eq!(after(&mut machine, 1), (0, 4), "all four freed blobs are urgent");
+    assert_eq!(
+        counters_after(&mut machine, DISPLACED_KEPT_MS - 1),
+        (initial_bytes + 110, 0),
+        "readers keep their bytes"
+    );
+    assert_eq!(counters_after(&mut machine, 1), (0, 4), "all four freed blobs are urgent");
 }

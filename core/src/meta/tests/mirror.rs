@@ -1,4 +1,6 @@
-//! Roles in mirrors: what a read-only root refuses, rounds, switches and recoveries.
+//! Tests mirror roles: read-only roots, rounds, switchovers and recoveries.
+//!
+//! The mirrored directory is `r`.
 
 use super::access::user;
 use super::quota::{bytes, excess};
@@ -13,7 +15,7 @@ use MirrorRefusal::{
 };
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
-/// The user of all mirrors.
+/// The user that all mirrors run as.
 const SITE: &str = "site";
 
 fn goal(id: u64) -> MirrorGoal {
@@ -24,9 +26,13 @@ fn refused<T>(refusal: MirrorRefusal) -> Result<T, Refusal> {
     Err(refusal.into())
 }
 
+/// Builds the change that makes a directory a mirror target.
+///
+/// `common` is a snapshot that both sites have. `keep` names a snapshot that saves the current contents.
 fn add(common: Option<SnapshotId>, keep: Option<&str>) -> MirrorChange {
     let source = MirrorSource { cluster: ClusterId(2), root: InodeId(7) };
-    let (user, keep) = (SITE.to_owned(), keep.map(str::to_owned));
+    let user = SITE.to_owned();
+    let keep = keep.map(str::to_owned);
     MirrorChange::Add(NewTarget { source, user, pace: MirrorPace::default(), needs_schedule: false, common, keep })
 }
 
@@ -40,7 +46,7 @@ impl Machine {
         status.mirror.unwrap().target().unwrap().clone()
     }
 
-    /// Runs requests of the mirror, in a session.
+    /// Runs requests as the mirror's user, in this session.
     fn in_session<T>(&mut self, session: SessionId, requests: impl FnOnce(&mut Machine) -> T) -> T {
         self.session = Some(session);
         let result = self.by(SITE, requests);
@@ -56,17 +62,21 @@ impl Machine {
         self.by(SITE, |machine| machine.once(OpenSession { label: String::new() })).unwrap()
     }
 
+    /// Begins a round in a new session, and returns that session.
     fn begin(&mut self, goal: MirrorGoal) -> Result<SessionId, Refusal> {
-        let (session, from) = (self.open_session(), self.target().base().map(|it| it.goal.id));
+        let session = self.open_session();
+        let from = self.target().base().map(|base| base.goal.id);
         self.step(session, RoundStep::Begin { from, goal }).map(|()| session)
     }
 
+    /// Runs a whole round, in which `requests` changes the target.
     fn run_round(&mut self, goal: MirrorGoal, requests: impl FnOnce(&mut Machine)) -> Result<(), Refusal> {
         let session = self.begin(goal)?;
         self.in_session(session, requests);
         self.step(session, RoundStep::Complete)
     }
 
+    /// Takes the source's snapshot for the next round.
     fn take_for_mirror(&mut self) -> Result<MirrorGoal, Refusal> {
         self.by(SITE, |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }))
     }
@@ -76,16 +86,18 @@ impl Machine {
     }
 }
 
-/// Returns a cluster with the empty directory `r`, on which the user of the mirror has these rights.
+/// Returns a cluster with the empty directory `r`, on which the mirror's user has these rights.
 fn with_root(rights: &str) -> Machine {
     let mut machine = Machine::checked();
     machine.once(AddUser { name: SITE.to_owned(), home: None }).unwrap();
     machine.make_directory(1, "r").unwrap();
+
     // Grant `write` on `/`, because the tests open all uploads in the root of the tree.
     machine.grant(if rights.contains("write") { "/" } else { "r" }, user(SITE), rights).unwrap();
     machine
 }
 
+/// Fills `r` with an edited file, an empty directory and a deleted file.
 fn fill(machine: &mut Machine) {
     machine.make_directory(2, "r/d").unwrap();
     machine.make_directory(3, "r/empty").unwrap();
@@ -95,7 +107,7 @@ fn fill(machine: &mut Machine) {
     machine.remove("r/gone");
 }
 
-/// Returns a cluster whose target `r` has completed the round with the goal 1.
+/// Returns a cluster whose target `r` has completed one round, for goal 1.
 fn with_target() -> Machine {
     let mut machine = with_root("list,read,write");
     machine.change_role(add(None, None)).unwrap();
@@ -103,6 +115,7 @@ fn with_target() -> Machine {
     machine
 }
 
+/// Returns a cluster in which `r` has files and is a mirror source.
 fn with_source() -> Machine {
     let mut machine = with_root("list,read");
     fill(&mut machine);
@@ -136,16 +149,20 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
         },
         |machine, _| machine.create(create_request(9, "r/new"), &[1, 2, 3]).map(drop),
     ];
+
     let mut demoted = with_source();
     demoted.change_role(Demote).unwrap();
     let mut during_round = with_target();
     during_round.begin(goal(2)).unwrap();
+
     for mut machine in [with_target(), during_round, demoted] {
         let file = machine.stat("r/d/a").unwrap();
         for (number, change) in changes.into_iter().enumerate() {
             assert_eq!(change(&mut machine, &file), refused(ReadOnly), "{number}");
             assert_eq!(change(&mut with_source(), &file), Ok(()), "{number}");
         }
+
+        // An administrator may still make changes that leave the mirrored contents as they are.
         machine.send(merge_of(&file, 0..30)).unwrap();
         machine.grant("/", user("alice"), "all").unwrap();
         assert_eq!(machine.by("alice", |machine| machine.send(merge_of(&file, 0..30))), refused(ReadOnly));
@@ -162,20 +179,29 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
 fn only_the_newest_run_changes_a_target_and_only_during_its_round() {
     let mut machine = with_target();
     let create = |machine: &mut Machine, session| machine.in_session(session, |machine| machine.create_empty("r/new"));
-    let [old, new] = [(); 2].map(|()| machine.begin(goal(2)).unwrap());
+    let [old_session, new_session] = [(); 2].map(|()| machine.begin(goal(2)).unwrap());
     assert_eq!(
-        (create(&mut machine, old), machine.step(old, RoundStep::Complete)),
+        (create(&mut machine, old_session), machine.step(old_session, RoundStep::Complete)),
         (refused(ReadOnly), refused(Superseded))
     );
+
     machine.change_role(Pause).unwrap();
-    assert_eq!((create(&mut machine, new), machine.begin(goal(2))), (refused(ReadOnly), refused(Paused)));
+    assert_eq!((create(&mut machine, new_session), machine.begin(goal(2))), (refused(ReadOnly), refused(Paused)));
+
     machine.change_role(Resume).unwrap();
-    let last = machine.begin(goal(2)).unwrap();
-    machine.step(last, RoundStep::Complete).unwrap();
-    assert_eq!(create(&mut machine, last), refused(ReadOnly));
-    assert_eq!(machine.step(old, RoundStep::Begin { from: Some(SnapshotId(1)), goal: goal(3) }), refused(Superseded));
+    let last_session = machine.begin(goal(2)).unwrap();
+    machine.step(last_session, RoundStep::Complete).unwrap();
+    assert_eq!(create(&mut machine, last_session), refused(ReadOnly));
+    assert_eq!(
+        machine.step(old_session, RoundStep::Begin { from: Some(SnapshotId(1)), goal: goal(3) }),
+        refused(Superseded)
+    );
+
     machine.change_role(Promote { is_forced: true }).unwrap();
-    assert_eq!(machine.step(last, RoundStep::Begin { from: Some(SnapshotId(2)), goal: goal(3) }), refused(NotTarget));
+    assert_eq!(
+        machine.step(last_session, RoundStep::Begin { from: Some(SnapshotId(2)), goal: goal(3) }),
+        refused(NotTarget)
+    );
 }
 
 #[test]
@@ -185,13 +211,16 @@ fn an_open_round_is_finished_or_restored_before_anything_else() {
     assert_eq!(machine.begin(goal(3)), refused(RoundOpen));
     assert_eq!(machine.take("r", "half"), refused(RoundOpen));
     assert_eq!(
-        [Promote { is_forced: true }, Remove].map(|it| machine.change_role(it)),
+        [Promote { is_forced: true }, Remove].map(|change| machine.change_role(change)),
         [(); 2].map(|()| refused(RoundOpen))
     );
-    let work = format!("r/{}", goal(2).work_directory());
-    machine.in_session(session, |machine| machine.make_directory(9, &work)).unwrap();
+
+    // A round cannot complete while its work directory exists.
+    let work_directory = format!("r/{}", goal(2).work_directory());
+    machine.in_session(session, |machine| machine.make_directory(9, &work_directory)).unwrap();
     assert_eq!(machine.step(session, RoundStep::Complete), refused(RoundOpen));
-    machine.in_session(session, |machine| machine.remove_directory(10, &work, false)).unwrap();
+
+    machine.in_session(session, |machine| machine.remove_directory(10, &work_directory, false)).unwrap();
     machine.step(session, RoundStep::Restore).unwrap();
     machine.step(session, RoundStep::Complete).unwrap();
     assert_eq!(machine.target().checkpoint.unwrap().goal, goal(1));
@@ -202,11 +231,18 @@ fn an_open_round_is_finished_or_restored_before_anything_else() {
 fn the_checkpoint_has_the_id_of_its_goal_and_stays_only_if_it_is_held() {
     let mut machine = with_target();
     assert_eq!(machine.act("r", LATEST_SNAPSHOT, SnapshotAction::Delete), refused(IsCheckpoint));
+
     machine.act("r", LATEST_SNAPSHOT, SnapshotAction::Hold).unwrap();
-    let held = SnapshotInfo::name_for_mirror(machine.target().checkpoint.unwrap().number);
-    (2..=3).for_each(|id| machine.run_round(goal(id), |_| ()).unwrap());
-    let all = machine.access().list_snapshots(&ListSnapshots { directory: by_name("r"), after: None }).unwrap();
-    assert_eq!(Vec::from_iter(all.iter().map(|it| (&it.name[..], it.id.0))), [(&held[..], 1), (LATEST_SNAPSHOT, 3)]);
+    let held_name = SnapshotInfo::name_for_mirror(machine.target().checkpoint.unwrap().number);
+    for id in 2..=3 {
+        machine.run_round(goal(id), |_| ()).unwrap();
+    }
+
+    let snapshots = machine.access().list_snapshots(&ListSnapshots { directory: by_name("r"), after: None }).unwrap();
+    assert_eq!(
+        Vec::from_iter(snapshots.iter().map(|snapshot| (&snapshot.name[..], snapshot.id.0))),
+        [(&held_name[..], 1), (LATEST_SNAPSHOT, 3)]
+    );
     assert_eq!(machine.take("r", "mirror-99"), Err(SnapshotRefusal::InvalidName.into()));
 }
 
@@ -215,24 +251,29 @@ fn the_schedule_of_a_target_takes_only_complete_rounds() {
     let mut machine = with_target();
     let schedule = SnapshotSchedule { hourly: 2, ..SnapshotSchedule::default() };
     machine.once(SetSnapshotSchedule { directory: by_name("r"), schedule }).unwrap();
+
     let session = machine.begin(goal(2)).unwrap();
     machine.wait(HOUR_MS);
     machine.apply(RunSchedule { root: machine.inode("r") }).unwrap();
     assert_eq!(machine.snapshot_names("r"), [LATEST_SNAPSHOT]);
+
     machine.step(session, RoundStep::Complete).unwrap();
-    let scheduled = machine.snapshot_names("r")[1].clone();
+    let scheduled_name = machine.snapshot_names("r")[1].clone();
     for id in 3..9 {
         machine.run_round(goal(id), |machine| drop(machine.delete(id.into(), "r/d/a"))).unwrap();
     }
-    machine.access().stat(&by_name(&format!("r/.snapshots/{scheduled}/d/a"))).unwrap();
-    assert!(machine.by(SITE, |machine| machine.act("r", &scheduled, SnapshotAction::Delete)).is_err());
+
+    machine.access().stat(&by_name(&format!("r/.snapshots/{scheduled_name}/d/a"))).unwrap();
+    assert!(machine.by(SITE, |machine| machine.act("r", &scheduled_name, SnapshotAction::Delete)).is_err());
 }
 
 #[test]
 fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
     let mut machine = with_target();
     machine.set_quota("r/d", bytes(50));
-    let (file, session) = (machine.stat("r/d/a").unwrap(), machine.begin(goal(2)).unwrap());
+    let file = machine.stat("r/d/a").unwrap();
+
+    let session = machine.begin(goal(2)).unwrap();
     machine.in_session(session, |machine| {
         machine.link(file.inode, "r/b").unwrap();
         machine.rename(9, "r/b", "r/d/b").unwrap();
@@ -241,12 +282,15 @@ fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
         machine.send(whole("r/d/large", Expect::Absent, 35)).unwrap();
         assert_eq!(machine.rename(10, "r/empty", "out"), Err(Refusal::CrossesMark));
     });
+
     assert_eq!(excess(machine.step(session, RoundStep::Complete)).limit, 50);
     let mut restored = machine.clone();
     restored.step(session, RoundStep::Restore).unwrap();
     assert_eq!(excess(restored.step(session, RoundStep::Complete)).limit, 50);
+
     machine.in_session(session, |machine| machine.remove("r/d/large"));
     machine.step(session, RoundStep::Complete).unwrap();
+
     machine.set_quota("r/d", bytes(1));
     machine.run_round(goal(3), |machine| machine.create_empty("r/other").unwrap()).unwrap();
 }
@@ -254,7 +298,8 @@ fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
 #[test]
 fn only_a_round_sets_facts_exactly() {
     let mut machine = with_target();
-    let (inode, digests) = (machine.inode("r/d/a"), Some(Digests { etag: Etag::EMPTY, checksum: None }));
+    let inode = machine.inode("r/d/a");
+    let digests = Some(Digests { etag: Etag::EMPTY, checksum: None });
     let facts = SetMirroredFacts {
         inode,
         attributes: FileTime(5).into(),
@@ -262,16 +307,22 @@ fn only_a_round_sets_facts_exactly() {
         digests,
         is_kept: true,
     };
-    let outside = SetMirroredFacts { inode: machine.upload("out", 0).inode, ..facts.clone() };
+    let outside_facts = SetMirroredFacts { inode: machine.upload("out", 0).inode, ..facts.clone() };
     assert_eq!(machine.once(facts.clone()), refused(Superseded));
+
     let set = |machine: &mut Machine| {
-        assert_eq!([facts.clone(), outside.clone()].map(|facts| machine.once(facts)), [Ok(()), refused(Superseded)]);
+        assert_eq!(
+            [facts.clone(), outside_facts.clone()].map(|facts| machine.once(facts)),
+            [Ok(()), refused(Superseded)]
+        );
     };
     machine.run_round(goal(2), set).unwrap();
+
     let file = machine.access().stat(&by_name("r/.snapshots/latest/d/a")).unwrap();
-    let traced = machine.access().trace_inode(TraceInode { revision: file.revision() }).unwrap().unwrap();
-    assert_eq!((file.attributes, &traced.name[..], traced.digests), (facts.attributes, &b"d/a"[..], facts.digests));
-    for inode in [outside.inode, InodeId::ROOT] {
+    let trace = machine.access().trace_inode(TraceInode { revision: file.revision() }).unwrap().unwrap();
+    assert_eq!((file.attributes, &trace.name[..], trace.digests), (facts.attributes, &b"d/a"[..], facts.digests));
+
+    for inode in [outside_facts.inode, InodeId::ROOT] {
         assert_eq!(
             machine.access().trace_inode(TraceInode { revision: Revision { inode, ..file.revision() } }).unwrap(),
             None
@@ -283,29 +334,36 @@ fn only_a_round_sets_facts_exactly() {
 fn the_user_of_a_source_keeps_a_few_snapshots_and_can_change_nothing_else() {
     let mut machine = with_source();
     machine.take("r", "other").unwrap();
-    (0..MIRROR_SNAPSHOTS_MAX).for_each(|_| assert!(!machine.take_for_mirror().unwrap().is_last));
+    for _ in 0..MIRROR_SNAPSHOTS_MAX {
+        assert!(!machine.take_for_mirror().unwrap().is_last);
+    }
     assert_eq!(machine.take_for_mirror(), refused(TooManySnapshots));
+
     let names = machine.snapshot_names("r");
     machine.by(SITE, |machine| {
         assert!(machine.act("r", "other", SnapshotAction::Delete).is_err() && machine.delete(9, "r/d/a").is_err());
         assert!(machine.act("r", &names[1], SnapshotAction::Hold).is_err());
         machine.act("r", &names[1], SnapshotAction::Delete).unwrap();
     });
+
     machine.grant("r", user("alice"), "all").unwrap();
     let by_alice = machine.by("alice", |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }));
     assert_eq!(by_alice, refused(OtherUser));
+
     machine.change_role(Demote).unwrap();
     assert!(machine.take_for_mirror().unwrap().is_last);
 }
 
 #[test]
 fn a_switch_without_force_needs_the_last_state_of_a_demoted_source() {
-    let (mut target, mut source) = (with_target(), with_source());
+    let mut target = with_target();
+    let mut source = with_source();
     source.change_role(Demote).unwrap();
     for machine in [&mut target, &mut source] {
         assert_eq!(machine.change_role(Promote { is_forced: false }), refused(NeedsForce));
     }
     assert_eq!(source.change_role(Remove), refused(NeedsForce));
+
     target.run_round(MirrorGoal { is_last: true, ..goal(2) }, |_| ()).unwrap();
     target.change_role(Promote { is_forced: false }).unwrap();
     source.change_role(Promote { is_forced: true }).unwrap();
@@ -319,35 +377,44 @@ fn a_failback_keeps_what_only_this_site_has() {
     let mut machine = with_source();
     let common = Some(machine.take_for_mirror().unwrap().id);
     assert_eq!(machine.change_role(add(None, None)), refused(NotEmpty));
+
     let mut unrelated = machine.clone();
     unrelated.change_role(add(None, Some("lost"))).unwrap();
     assert_eq!(unrelated.snapshot_names("r"), ["lost"]);
+
+    // A merge or a grant does not make the site diverge from the common snapshot.
     machine.send(merge_of(&machine.stat("r/d/a").unwrap(), 0..30)).unwrap();
     machine.grant("r/d", user("alice"), "all").unwrap();
     let mut unchanged = machine.clone();
     unchanged.change_role(add(common, None)).unwrap();
     assert_eq!(unchanged.target().round, None);
+
+    // A new file does, so the failback must save the contents in a snapshot.
     machine.create_empty("r/late").unwrap();
     assert_eq!(machine.change_role(add(common, None)), refused(Diverged));
     machine.change_role(add(common, Some("lost"))).unwrap();
     machine.access().stat(&by_name("r/.snapshots/lost/late")).unwrap();
     assert_eq!(machine.act("r", "lost", SnapshotAction::Delete), Err(SnapshotRefusal::Held.into()));
+
     machine.grant("r", user(SITE), "write").unwrap();
     assert!(machine.target().is_restoring() && machine.begin(goal(2)) == refused(RoundOpen));
 }
 
 #[test]
 fn after_a_recovery_a_root_with_a_role_waits_for_an_administrator() {
-    let (mut source, mut target) = (with_source(), with_target());
+    let mut source = with_source();
+    let mut target = with_target();
     for machine in [&mut source, &mut target] {
         recover(machine, 1_800_000_000);
     }
     source.change_role(Allow(SITE.to_owned())).unwrap();
     target.change_role(Resume).unwrap();
+
     let results = |source: &mut Machine, target: &mut Machine| {
         [source.create_empty("r/new"), source.take_for_mirror().map(drop), target.begin(goal(2)).map(drop)]
     };
     assert_eq!(results(&mut source, &mut target), [(); 3].map(|()| refused(Unconfirmed)));
+
     for machine in [&mut source, &mut target] {
         machine.change_role(Confirm).unwrap();
     }
@@ -358,19 +425,24 @@ fn after_a_recovery_a_root_with_a_role_waits_for_an_administrator() {
 fn a_target_has_no_nested_root_and_no_versioning() {
     let mut machine = with_target();
     assert_eq!(machine.take("r/d", "s"), refused(NestedRoot));
-    let (owner, acl) = (Some(SITE.to_owned()), BucketAcl::new());
+
+    let owner = Some(SITE.to_owned());
+    let acl = BucketAcl::new();
     machine.once(SetBucketLimit { user: SITE.to_owned(), buckets: 1 }).unwrap();
     machine.rename(9, "r", "pics/r").unwrap();
     let create = CreateBucket { name: "pics".parse().unwrap(), owner, adopts: true, has_locking: false, acl };
     let bucket = machine.once(create).unwrap().directory;
+
     let enable = ChangeBucket { bucket, change: BucketChange::Versioning(Versioning::Enabled) };
     assert_eq!(machine.once(enable.clone()), refused(MirrorRefusal::Versioning));
+
     machine.rename(10, "pics/r", "r").unwrap();
     machine.once(enable).unwrap();
     assert_eq!(
         machine.once(ChangeMirror { directory: by_name("pics"), change: add(None, None) }),
         refused(MirrorRefusal::Versioning)
     );
+
     machine.change_role(Remove).unwrap();
     machine.take("r/d", "s").unwrap();
     assert_eq!(machine.change_role(add(Some(SnapshotId(1)), None)), refused(NestedRoot));
@@ -387,20 +459,24 @@ fn the_whole_tree_of_a_new_cluster_can_be_a_target() {
 #[test]
 fn a_resync_holds_the_checkpoint_and_undoes_an_open_round_first() {
     let mut machine = with_target();
-    let old = machine.begin(goal(2)).unwrap();
-    machine.step(old, RoundStep::Verified(3)).unwrap();
+    let old_session = machine.begin(goal(2)).unwrap();
+    machine.step(old_session, RoundStep::Verified(3)).unwrap();
+
     machine.change_role(MirrorChange::Resync(machine.target().source)).unwrap();
     assert_eq!(
-        (machine.step(old, RoundStep::Complete), machine.begin(goal(2))),
+        (machine.step(old_session, RoundStep::Complete), machine.begin(goal(2))),
         (refused(Superseded), refused(RoundOpen))
     );
-    machine.step(old, RoundStep::Restore).unwrap();
-    machine.step(old, RoundStep::Complete).unwrap();
+
+    machine.step(old_session, RoundStep::Restore).unwrap();
+    machine.step(old_session, RoundStep::Complete).unwrap();
     assert!(machine.target().base().is_none() && machine.target().verified.is_some());
+
     let session = machine.begin(goal(2)).unwrap();
     machine.in_session(session, |machine| machine.create_empty("r/new")).unwrap();
     machine.begin(goal(3)).unwrap();
     assert!(machine.stat("r/new").unwrap().commit < machine.target().round.unwrap().first_commit);
+
     machine.run_round(goal(3), |_| ()).unwrap();
     assert!(machine.target().base().is_some() && machine.target().verified.is_none());
     assert_eq!(machine.snapshot_names("r").len(), 2);
@@ -409,19 +485,24 @@ fn a_resync_holds_the_checkpoint_and_undoes_an_open_round_first() {
 #[test]
 fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
     let mut machine = Machine::checked();
-    let (user_name, settings) =
-        (AddUser { name: SITE.to_owned(), home: None }, UserSettings { is_mirror: true, ..Default::default() });
+    let user_name = AddUser { name: SITE.to_owned(), home: None };
+    let settings = UserSettings { is_mirror: true, ..Default::default() };
     machine.once(SetUpUser { user: user_name, settings }).unwrap();
     machine.make_directory(1, "r").unwrap();
+
     machine.grant("/", Principal::Group(EVERYONE.to_owned()), "all").unwrap();
     assert!(matches!(machine.by(SITE, |machine| machine.create_empty("a")), Err(Refusal::AccessDenied { .. })));
+
     machine.grant("r", user(SITE), "list,read,write").unwrap();
     machine.change_role(add(None, None)).unwrap();
     machine.run_round(goal(1), |machine| machine.create_empty("r/f").unwrap()).unwrap();
-    let (session, inode) = (machine.open_session(), machine.inode("r/f"));
+
+    let session = machine.open_session();
+    let inode = machine.inode("r/f");
     let locks = Some(vec![Lock { process: 1, kind: LockKind::Flock, mode: LockMode::Shared, range: 0..1 }]);
     let claim = machine.by(SITE, |machine| machine.apply(SetClaim { session, inode, number: 1, locks }));
     assert_eq!(claim.map(drop), Err(Refusal::NotPermitted));
+
     machine.change_role(Promote { is_forced: true }).unwrap();
     assert!(matches!(machine.by(SITE, |machine| machine.create_empty("r/a")), Err(Refusal::UserDisabled { .. })));
 }
@@ -430,13 +511,15 @@ fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
 fn a_lookup_says_that_a_name_is_read_only() {
     let mut machine = with_target();
     let is_read_only = |machine: &Machine, target: FileTarget| {
-        let found = machine.access().find_entry(&target).unwrap();
-        assert_ne!(found.rights.has(Right::Write), *found.is_read_only);
-        *found.is_read_only
+        let lookup = machine.access().find_entry(&target).unwrap();
+        assert_ne!(lookup.rights.has(Right::Write), *lookup.is_read_only);
+        *lookup.is_read_only
     };
+
     let targets =
         [by_name("r"), by_name("r/d/a"), by_name("r/new/x"), FileTarget::Inode(machine.inode("r/d/a")), by_name("out")];
     assert_eq!(targets.clone().map(|target| is_read_only(&machine, target)), [true, true, true, true, false]);
+
     machine.change_role(Promote { is_forced: true }).unwrap();
     assert_eq!(targets.map(|target| is_read_only(&machine, target)), [false; 5]);
 }
@@ -447,16 +530,23 @@ fn a_target_is_late_unless_a_process_fills_it_for_the_first_time() {
     let fault = |machine: &Machine, activity| {
         MirrorStatus { activity, ..all_mirrors(&machine.state).unwrap().remove(0) }.fault()
     };
-    let (mut empty, mut filled) = (with_root("list,read,write"), with_target());
+
+    let mut empty = with_root("list,read,write");
+    let mut filled = with_target();
     empty.change_role(add(None, None)).unwrap();
+
     let working = MirrorActivity { work: Some(MirrorWork::default()), ..Default::default() };
     let mut failing = MirrorActivity {
         failure: Some(MirrorFailure { message: "é\n".repeat(900), advice: String::new() }),
         ..working.clone()
     };
     failing.clean();
-    assert!(failing.failure.as_ref().is_some_and(|it| it.message.len() <= 512 && !it.message.contains('\n')));
+    assert!(
+        failing.failure.as_ref().is_some_and(|failure| failure.message.len() <= 512 && !failure.message.contains('\n'))
+    );
+
     assert_eq!([fault(&empty, None), fault(&filled, None), fault(&filled, Some(failing))], [None, None, Some(Fails)]);
+
     for machine in [&mut empty, &mut filled] {
         machine.wait(HOUR_MS);
     }

@@ -1,6 +1,7 @@
-//! A simple model of the state machine: maps of whole names, inodes and chunks, scanned for every query.
+//! A simple reference model of the state machine.
 //!
-//! It has no times of files, and does not know how the bytes of a file are split into extents.
+//! It keeps plain maps of full names, inodes and chunks, and scans them for every query.
+//! It does not model file times, or how a file's bytes are split into extents.
 
 mod blob;
 mod content;
@@ -19,11 +20,22 @@ use file::{Change, Version};
 use std::mem::{Discriminant, discriminant};
 use trash::Item;
 
+/// The result of a request, which the model keeps to answer retries.
+#[derive(Clone, Debug)]
+struct StoredResult {
+    applied_at: u64,
+    command_kind: Discriminant<Command>,
+    outcome: Outcome,
+}
+
+/// The state that the real state machine is expected to have.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
+    /// The cluster time, in milliseconds.
     pub now: u64,
+    /// The number of storage nodes, whose ids start at 1.
     nodes: u64,
-    /// The highest numbers that were given out.
+    /// The highest blob number allocated so far.
     last_blob: u64,
     pub last_inode: u64,
     last_commit: u64,
@@ -32,19 +44,19 @@ pub struct Model {
     pub uploads: BTreeMap<BlobNumber, Upload>,
     /// The blobs that storage nodes have to delete.
     pub freed: BTreeSet<BlobNumber>,
-    /// The whole names of all files and directories.
+    /// The full names of all files and directories.
     pub names: BTreeMap<String, InodeId>,
-    /// For each inode with names, the one by which it is described.
+    /// The primary name of each named inode, which a lookup by id returns.
     first_names: BTreeMap<InodeId, String>,
-    /// The current version of each file, also in the trash.
+    /// The current version of each file, including the files in the trash.
     files: BTreeMap<InodeId, Version>,
     /// All directories except the root, and whether they stay when they are empty.
     directories: BTreeMap<InodeId, bool>,
-    /// In the order of the removals.
+    /// The trash items, in the order of their removal.
     pub trash: Vec<Item>,
-    /// The changes in place that were not reclaimed yet, oldest first.
+    /// The in-place changes that have not been reclaimed yet, oldest first.
     changes: Vec<Change>,
-    results: BTreeMap<RequestId, (u64, Discriminant<Command>, Outcome)>,
+    results: BTreeMap<RequestId, StoredResult>,
 }
 
 impl Model {
@@ -54,18 +66,26 @@ impl Model {
 
     /// Applies an entry. If it is refused, nothing changes.
     pub fn apply(&mut self, Entry { request, command, .. }: &Entry) -> Result<Outcome, Refusal> {
+        // Answer a retry with the stored result.
         if let Some(key) = request {
-            match self.results.get(&key.id).filter(|(at, ..)| self.now - at <= REQUEST_KEPT_MS) {
-                Some((_, kind, result)) if *kind == discriminant(command) => return Ok(result.clone()),
+            match self.results.get(&key.id).filter(|result| self.now - result.applied_at <= REQUEST_KEPT_MS) {
+                Some(result) if result.command_kind == discriminant(command) => return Ok(result.outcome.clone()),
                 Some(_) => return Err(Refusal::Malformed),
                 None if self.now - key.first_tried.0 > REQUEST_KEPT_MS => return Err(Refusal::OutcomeUnknown),
                 None => {}
             }
         }
-        let mut changed = self.clone();
-        let outcome = changed.execute(command)?;
-        changed.results.extend(request.map(|key| (key.id, (self.now, discriminant(command), outcome.clone()))));
-        *self = changed;
+
+        // Work on a clone, so that a refusal discards partial changes.
+        let mut next_state = self.clone();
+        let outcome = next_state.execute(command)?;
+        if let Some(key) = request {
+            let result =
+                StoredResult { applied_at: self.now, command_kind: discriminant(command), outcome: outcome.clone() };
+            next_state.results.insert(key.id, result);
+        }
+
+        *self = next_state;
         Ok(outcome)
     }
 
@@ -103,10 +123,12 @@ impl Model {
     }
 }
 
-/// Clears what the model does not know.
+/// Clears the fields that the model does not predict, so that outcomes can be compared.
 pub fn comparable(outcome: Outcome) -> Outcome {
     match outcome {
-        Outcome::CheckedCommit(done) => Outcome::CheckedCommit(Committed { file: comparable_file(done.file), ..done }),
+        Outcome::CheckedCommit(result) => {
+            Outcome::CheckedCommit(Committed { file: comparable_file(result.file), ..result })
+        }
         Outcome::DeleteFile(file) => Outcome::DeleteFile(comparable_file(file)),
         Outcome::MoveName(MovedName::File(file)) => Outcome::MoveName(MovedName::File(comparable_file(file))),
         Outcome::ExchangeNames(entries) => Outcome::ExchangeNames(entries.map(comparable_entry)),
@@ -125,7 +147,8 @@ pub fn comparable_entry(entry: ListEntry) -> ListEntry {
 }
 
 fn comparable_file(file: FileInfo) -> FileInfo {
-    let (chunk_size, changed) = (ChunkSize::default(), FileTime::default());
+    let chunk_size = ChunkSize::default();
+    let changed = FileTime::default();
     FileInfo { chunk_size, changed, blob: None, extents: 0, ..file }
 }
 

@@ -22,6 +22,7 @@ fn refused<T>(refusal: BucketRefusal) -> Result<T, Refusal> {
     Err(refusal.into())
 }
 
+/// Returns fake digests whose ETag repeats the byte `content`.
 fn digests(content: u8) -> Digests {
     Digests { etag: Etag { digest: [content; 16], parts: None }, checksum: None }
 }
@@ -39,24 +40,29 @@ impl Machine {
         result
     }
 
+    /// Creates an access key for a user, optionally with an imported secret.
     fn add_key(&mut self, id: &str, user: &str, imported: Option<&str>) -> Result<AccessKeyInfo, Refusal> {
-        let (id, imported) = (id.parse().unwrap(), imported.map(|secret| secret.parse().unwrap()));
+        let id = id.parse().unwrap();
+        let imported = imported.map(|secret| secret.parse().unwrap());
         let request = CreateAccessKey { id, user: Some(user.to_owned()), imported };
+
         let command = query(self.access().seal_access_key(request, self.log.len() as u64))?;
         self.once(command)
     }
 
-    /// Adds a user who may own one bucket, and returns its key.
+    /// Adds a user who may own one bucket, and returns the signer of the user's access key.
     fn add_signer(&mut self, user: &str) -> Option<Signer> {
         self.as_admin(|machine| {
             machine.once(AddUser { name: user.to_owned(), home: None }).unwrap();
             machine.once(SetBucketLimit { user: user.to_owned(), buckets: 1 }).unwrap();
+
             // Allow object locks. At format level 1, this request is refused and not needed.
             drop(machine.once(crate::model::ChangeUser {
                 name: user.to_owned(),
                 lock_days: Some(36_525),
                 ..Default::default()
             }));
+
             Some(machine.add_key(user, user, None).unwrap().signer())
         })
     }
@@ -85,13 +91,19 @@ impl Bucket {
     }
 
     fn object(&self, key: &str, content: u8) -> NewObject {
-        let (condition, properties) = Default::default();
-        NewObject { key: self.key(key), condition, digests: Some(digests(content)), properties }
+        NewObject {
+            key: self.key(key),
+            condition: ObjectCondition::default(),
+            digests: Some(digests(content)),
+            properties: Default::default(),
+        }
     }
 
+    /// Uploads `size` bytes, and commits them to the target.
     fn store(&mut self, target: CommitTarget, size: u64) -> Result<Committed, Refusal> {
         let commit = self.machine.as_admin(|machine| machine.stage(Commit::whole(target, Expect::Any, size)));
-        // The upload is the administrator's, and so is the commit that uses it.
+
+        // The administrator opened the upload, and only an upload's owner may commit it.
         if size > 0 { self.machine.as_admin(|machine| machine.once(commit)) } else { self.machine.once(commit) }
     }
 
@@ -99,6 +111,7 @@ impl Bucket {
         Ok(self.store(CommitTarget::Object(Box::new(object)), 0)?.object.unwrap())
     }
 
+    /// Stores an empty object whose ETag stands for `content`, and returns its version id.
     fn put(&mut self, key: &str, content: u8) -> Option<ObjectVersion> {
         self.put_with(self.object(key, content)).unwrap().version
     }
@@ -115,8 +128,8 @@ impl Bucket {
     fn open(&self, key: &str, version: Option<ObjectVersion>) -> Result<OpenedObject, Refusal> {
         let request =
             OpenObject { key: self.key(key), version, parts: PartRange { after: 0, limit: 9 }, locates: true };
-        query(Access::of(&self.machine.state, &self.machine.caller()).and_then(|it| it.open_object(&request)))
-            .map(|it| it.0)
+        let access = query(Access::of(&self.machine.state, &self.machine.caller()))?;
+        Ok(query(access.open_object(&request))?.0)
     }
 
     fn keys(&self, prefix: &str, delimiter: &str, limit: u32) -> KeySelection {
@@ -129,28 +142,31 @@ impl Bucket {
         }
     }
 
-    /// Returns the key and the content of each version; that of a delete marker is `-`.
+    /// Returns all versions as `key=content`, and delete markers as `key=-`.
     fn versions(&self) -> Vec<String> {
         let page = self.machine.access().list_versions(&ListVersions { keys: self.keys("", "", 1000), after: None });
         let text = |item| match item {
-            KeyItem::One(ObjectSummary { key, digests: Some(it), .. }) => format!("{key}={}", it.etag.digest[0]),
+            KeyItem::One(ObjectSummary { key, digests: Some(object_digests), .. }) => {
+                format!("{key}={}", object_digests.etag.digest[0])
+            }
             KeyItem::One(marker) => format!("{}=-", marker.key),
             KeyItem::Prefix(prefix) => prefix,
         };
         page.unwrap().items.into_iter().map(text).collect()
     }
 
+    /// Starts a multipart upload.
     fn start(&mut self, key: &str) -> Multipart {
-        let (key, properties) = (self.key(key), ObjectProperties::default());
-        Multipart {
-            id: self.machine.once(CreateMultipart { key: key.clone(), properties, checksum: None }).unwrap(),
-            key,
-        }
+        let key = self.key(key);
+        let properties = ObjectProperties::default();
+        let id = self.machine.once(CreateMultipart { key: key.clone(), properties, checksum: None }).unwrap();
+        Multipart { id, key }
     }
 
-    /// Runs one pass of the lifecycle.
+    /// Applies the lifecycle rules in one full pass.
     fn expire(&mut self) {
-        let (mut pass, now) = (LifecyclePass::default(), self.machine.now);
+        let mut pass = LifecyclePass::default();
+        let now = self.machine.now;
         while let Some(command) = pass.advance(&self.machine.state, ClusterTime(now), file_time(now).into()).unwrap() {
             self.machine.as_admin(|machine| machine.apply(command)).unwrap();
         }
@@ -162,13 +178,16 @@ fn an_edit_clears_the_digests_and_a_whole_copy_keeps_them() {
     let mut bucket = Bucket::new();
     let file = bucket.store(CommitTarget::Object(Box::new(bucket.object("a", 7))), 10).unwrap().file;
     assert_eq!(file.attributes.mode, Some(0o644.into()));
+
     bucket.machine.signer = None;
     let etag = |bucket: &Bucket, key| bucket.open(key, None).unwrap().summary.digests.unwrap().etag;
     let copy = bucket.machine.send(copy_of(&file, "pics/b", Expect::Any)).unwrap();
-    let cut = bucket.machine.send(Commit { size: 9, ..copy_of(&file, "pics/c", Expect::Any) }).unwrap();
+    let partial_copy = bucket.machine.send(Commit { size: 9, ..copy_of(&file, "pics/c", Expect::Any) }).unwrap();
     bucket.machine.send(merge_of(&copy, 0..10)).unwrap();
-    let edited = bucket.machine.send(write(&file, 0..1)).unwrap();
-    let expected = [Etag::of_revision(edited.revision()), digests(7).etag, Etag::of_revision(cut.revision())];
+    let edited_file = bucket.machine.send(write(&file, 0..1)).unwrap();
+
+    let expected =
+        [Etag::of_revision(edited_file.revision()), digests(7).etag, Etag::of_revision(partial_copy.revision())];
     assert_eq!(["a", "b", "c"].map(|key| etag(&bucket, key)), expected);
 }
 
@@ -180,21 +199,23 @@ fn conditions_are_compared_with_the_current_version() {
         let condition = ObjectCondition { if_match, if_none_match, ..ObjectCondition::default() };
         bucket.put_with(NewObject { condition, ..bucket.object("a", 1) }).map(drop)
     };
+
     assert_eq!(put(&mut bucket, Some(EtagPattern::Any), None), Err(Refusal::NotFound));
     assert_eq!(put(&mut bucket, None, Some(EtagPattern::Any)), Ok(()));
     for (if_match, if_none_match) in [(None, Some(EtagPattern::Any)), (one_of(2), None), (None, one_of(1))] {
         assert_eq!(put(&mut bucket, if_match, if_none_match), refused(BucketRefusal::ConditionFailed));
     }
     assert_eq!(put(&mut bucket, one_of(1), one_of(2)), Ok(()));
-    let listed = |key, if_match| DeleteObject {
+
+    let deletion = |key, if_match| DeleteObject {
         key: bucket.key(key),
         version: None,
         condition: ObjectCondition { if_match, ..ObjectCondition::default() },
     };
-    let objects = vec![listed("a", one_of(2)), listed("a", one_of(1)), listed("a", one_of(1))];
+    let objects = vec![deletion("a", one_of(2)), deletion("a", one_of(1)), deletion("a", one_of(1))];
     let results = bucket.machine.once(DeleteObjects { objects, bypasses_governance: false }).unwrap();
-    let failed = Err(BucketRefusal::ConditionFailed);
-    assert!(matches!(&results[..], [first, Ok(Some(_)), last] if [first, last] == [&failed; 2]), "{results:?}");
+    let failure = Err(BucketRefusal::ConditionFailed);
+    assert!(matches!(&results[..], [first, Ok(Some(_)), last] if [first, last] == [&failure; 2]), "{results:?}");
     assert_eq!(put(&mut bucket, None, Some(EtagPattern::Any)), Ok(()), "a delete marker is no object");
 }
 
@@ -203,10 +224,12 @@ fn every_interface_keeps_versions_and_none_edits_them() {
     let mut bucket = Bucket::versioned();
     let machine = &mut bucket.machine;
     machine.signer = None;
-    let (outside, old) = (machine.upload("outside", 1), machine.upload("pics/d/a", 1));
+    let outside = machine.upload("outside", 1);
+    let old = machine.upload("pics/d/a", 1);
     let file = machine.send(whole("pics/d/a", Expect::Any, 5)).unwrap();
     let pipe = NewInode::from(FileAttributes { file_type: FileType::Fifo, ..START.into() });
     let pipe = Commit::whole(CommitTarget::Path(path("pics/pipe"), pipe), Expect::Any, 0);
+
     for commit in
         [write(&file, 0..1), write(&old, 0..1), rewrite(&file, 1), merge_of(&file, 0..5), append("pics/d/a", 1), pipe]
     {
@@ -219,8 +242,11 @@ fn every_interface_keeps_versions_and_none_edits_them() {
         assert_eq!(machine.once(MoveName { replaces: true, ..move_of(from, to) }), refused(BucketRefusal::Sealed));
     }
     assert_eq!(machine.once(move_of("pics", "other")), refused(BucketRefusal::IsBucket));
+
     let is_sealed = |text| machine.access().find_entry(&by_name(text)).unwrap().is_sealed;
     assert_eq!(["pics", "pics/d/a", "pics/new/b", "outside"].map(is_sealed), [true, true, true, false]);
+
+    // The versions survive a deletion through the file interface, and a purge.
     machine.remove("pics/d/a");
     machine.purge("");
     machine.wait(delete_grace_ms());
@@ -235,8 +261,10 @@ fn versions_and_delete_markers_count_against_the_quota() {
     let mut bucket = Bucket::versioned();
     let change = Quota { files: Some(3), bytes: None }.into();
     bucket.machine.as_admin(|machine| machine.once(SetQuota { target: by_name("pics"), change })).unwrap();
+
     let first = [1, 2, 3].map(|content| bucket.put("a", content))[0];
     assert!(matches!(bucket.put_with(bucket.object("a", 4)), Err(Refusal::QuotaExceeded(_))));
+
     assert!(bucket.delete("a", None).is_ok(), "deleting a file always works");
     assert_eq!(bucket.delete("a", None), Err(BucketRefusal::NoSpace));
     assert_eq!(bucket.delete("a", first), Ok(None));
@@ -250,6 +278,7 @@ fn an_older_version_does_not_come_back_over_a_directory() {
     let marker = bucket.delete("a", None).unwrap();
     bucket.put("a/b", 2);
     assert_eq!(bucket.delete("a", marker), Err(BucketRefusal::Conflict("a".into())));
+
     bucket.delete("a/b", None).unwrap();
     assert_eq!(bucket.delete("a", marker), Ok(marker));
     assert_eq!(bucket.versions(), ["a=1", "a/b=-", "a/b=2"]);

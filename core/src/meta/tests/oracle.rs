@@ -29,89 +29,111 @@ impl Run {
         Run { machine: Machine::with_nodes(NODES), model: Model::new(NODES), sizes: BTreeMap::new() }
     }
 
-    /// Plays a step, and returns the result of its entry. Failures are values, so that shrinking is fast and quiet.
+    /// Applies a step to the state machine and the model, and returns the result on which they agree.
+    ///
+    /// A mismatch is returned as an error, because panics would make shrinking slow and noisy.
     fn play(&mut self, step: &Step) -> Result<Result<Outcome, Refusal>, TestCaseError> {
         match step {
             Step::Wait { seconds } => {
                 self.machine.wait(seconds * 1000);
                 self.model.now = self.machine.now;
-                // The model forgets all results at once.
-                let is_over = |oldest: ClusterTime| self.model.now - oldest.0 > REQUEST_KEPT_MS;
-                while counters(&self.machine.state).unwrap().oldest_request.is_some_and(is_over) {
+
+                // The model drops all expired results at once, so tick until the state machine has dropped them too.
+                let is_expired = |oldest: ClusterTime| self.model.now - oldest.0 > REQUEST_KEPT_MS;
+                while counters(&self.machine.state).unwrap().oldest_request.is_some_and(is_expired) {
                     self.machine.wait(0);
                 }
             }
-            Step::Change { .. }
-                if self.model.reserved.last().is_none_or(|ids| ids.until.0 < self.model.now + RESERVED_IDS_MS / 2) =>
-            {
+            Step::Change { .. } if self.needs_blob_numbers() => {
                 self.play(&Step::Reserve)?.unwrap();
             }
             _ => {}
         }
+
         let entry = self.entry(step);
-        let (expected, outcome) = (self.model.apply(&entry), self.machine.execute(entry.clone()));
+        let expected = self.model.apply(&entry);
+        let outcome = self.machine.execute(entry.clone());
         prop_assert_eq!(outcome.clone().map(comparable), expected.map(comparable), "{:?}", entry);
+
+        // A revision never changes its size.
         if let Ok(Outcome::CheckedCommit(Committed { file, .. })) = &outcome {
             prop_assert_eq!(*self.sizes.entry(file.revision()).or_insert(file.size), file.size);
         }
         Ok(outcome)
     }
 
+    /// Returns true if no blob numbers are reserved, or the last reservation is past half its lifetime.
+    fn needs_blob_numbers(&self) -> bool {
+        self.model.reserved.last().is_none_or(|reservation| reservation.until.0 < self.model.now + RESERVED_IDS_MS / 2)
+    }
+
     /// Compares the results of all queries about names and inodes.
     fn check_names(&self) -> Result<(), TestCaseError> {
         let Run { machine, model, .. } = self;
-        let plain = |entries: Vec<ListEntry>| {
+        let normalize = |entries: Vec<ListEntry>| {
             Vec::from_iter(entries.into_iter().map(|entry| (entry.text(), comparable_entry(entry))))
         };
-        prop_assert_eq!(plain(machine.list("", None, 1000).entries), plain(model.listing()));
+        prop_assert_eq!(normalize(machine.list("", None, 1000).entries), normalize(model.listing()));
         prop_assert_eq!(machine.rows_of(ENTRIES.number()), model.names.len());
         for (text, inode) in &model.names {
             prop_assert_eq!(machine.inode(text), *inode);
         }
+
         for inode in (2..=model.last_inode + 1).map(InodeId) {
-            let found = machine.find(&FileTarget::Inode(inode)).unwrap().map(comparable_entry);
-            prop_assert_eq!(found, model.find(inode).map(comparable_entry), "inode {}", inode);
+            let entry = machine.find(&FileTarget::Inode(inode)).unwrap().map(comparable_entry);
+            prop_assert_eq!(entry, model.find(inode).map(comparable_entry), "inode {}", inode);
         }
-        let listed = machine
+
+        let trash_items = machine
             .deleted("", 3)
             .into_iter()
             .map(|item| (item.entry.text().to_string(), item.entry.inode(), item.reason, item.left_ms));
-        prop_assert_eq!(listed.collect::<Vec<_>>(), model.restorable());
-        let open = model.uploads.values().filter(|upload| upload.is_open).count() as u64;
+        prop_assert_eq!(trash_items.collect::<Vec<_>>(), model.restorable());
+
+        let open_uploads = model.uploads.values().filter(|upload| upload.is_open).count() as u64;
         let (files, bytes) = model.totals();
-        prop_assert_eq!(machine.totals(), [files, bytes, open, NODES]);
+        prop_assert_eq!(machine.totals(), [files, bytes, open_uploads, NODES]);
         Ok(())
     }
 
-    /// Compares the bytes of all revisions, and the blobs that have them.
+    /// Compares the content of every revision, and the state of every blob.
     fn check_bytes(&self) -> Result<(), TestCaseError> {
         let Run { machine, model, sizes } = self;
         for revision in sizes.keys().copied() {
-            let listed = machine.all_extents(revision).ok();
-            let content = listed.map(|list| model::Content::of_extents(&list, sizes[&revision]));
+            let extents = machine.all_extents(revision).ok();
+            let content = extents.map(|list| model::Content::of_extents(&list, sizes[&revision]));
             prop_assert_eq!(content, model.content(revision), "revision {}", revision);
         }
+
         let files: BTreeSet<InodeId> = sizes.keys().map(|revision| revision.inode).collect();
-        let readable: Vec<_> = files.into_iter().map(|inode| (inode, model.readable_blobs(inode))).collect();
+        let blobs_by_inode: Vec<_> = files.into_iter().map(|inode| (inode, model.readable_blobs(inode))).collect();
         for (blob, upload) in model.uploads.iter().filter(|(_, upload)| !upload.is_open) {
-            for (inode, blobs) in &readable {
-                let mut located = machine.locate_in(*inode, *blob).ok();
-                located.iter_mut().flatten().for_each(|group| group.holders.sort_by_key(|holder| holder.node));
+            // A blob can be located only through a file that uses it.
+            for (inode, blobs) in &blobs_by_inode {
+                let mut groups = machine.locate_in(*inode, *blob).ok();
+                for group in groups.iter_mut().flatten() {
+                    group.holders.sort_by_key(|holder| holder.node);
+                }
                 prop_assert_eq!(
-                    located,
+                    groups,
                     blobs.contains(blob).then(|| upload.locate(*blob)),
                     "blob {} of {}",
                     blob,
                     inode
                 );
             }
-            let status = match readable.iter().any(|(_, blobs)| blobs.contains(blob)) {
-                true if model.is_visible(*blob) => FileStatus::Visible,
-                true => FileStatus::Removed,
-                false => FileStatus::Gone,
+
+            let is_readable = blobs_by_inode.iter().any(|(_, blobs)| blobs.contains(blob));
+            let status = if !is_readable {
+                FileStatus::Gone
+            } else if model.is_visible(*blob) {
+                FileStatus::Visible
+            } else {
+                FileStatus::Removed
             };
             prop_assert_eq!(group_facts(&machine.state, &[(*blob, GroupIndex(0))]).unwrap()[0].purpose, status);
         }
+
         let blobs = BLOBS.range(..).keys(&machine.state, 1000).unwrap();
         prop_assert_eq!(BTreeSet::from_iter(&blobs), model.uploads.keys().chain(&model.freed).collect::<BTreeSet<_>>());
         let freed = freed_blobs(&machine.state, 0, u64::MAX).unwrap().blobs;
@@ -119,7 +141,7 @@ impl Run {
         Ok(())
     }
 
-    /// Returns the ctime of each inode, and what cannot change without it.
+    /// Returns each inode's ctime, and a description of the fields whose change must raise the ctime.
     fn inodes(&self) -> BTreeMap<InodeId, (FileTime, String)> {
         let describe = |(id, record): (InodeId, InodeRecord)| {
             let body = match &record.body {
@@ -129,39 +151,46 @@ impl Run {
             let place = Some(&record.place).filter(|place| !matches!(place, InodePlace::Trash(_)));
             (id, (record.changed, format!("{:?} {place:?} {body:?}", record.attributes)))
         };
+
         INODES.range(..).rows(&self.machine.state, 1000).unwrap().into_iter().map(describe).collect()
     }
 }
 
-/// Compares the indexes of groups with what a scan of all chunks gives.
+/// Checks that the group indexes list the same groups as the model.
 fn check_group_index(machine: &Machine, model: &Model) -> Result<(), TestCaseError> {
-    let listed = |range: ScanRange| scan(machine, range, 3).into_iter().map(|(blob, group)| (blob, group.0));
+    let groups_in = |range: ScanRange| scan(machine, range, 3).into_iter().map(|(blob, group)| (blob, group.0));
     for node in (0..NODES + 2).map(NodeId) {
-        prop_assert_eq!(listed(ScanRange::OnNode(node)).collect::<BTreeSet<_>>(), model.placed_on(node));
+        prop_assert_eq!(groups_in(ScanRange::OnNode(node)).collect::<BTreeSet<_>>(), model.placed_on(node));
     }
-    let (few, unchecked) = model.needing_repair();
-    prop_assert_eq!(listed(ScanRange::Needing(RecordedNeed::Copies)).collect::<BTreeSet<_>>(), few);
-    prop_assert_eq!(listed(ScanRange::Needing(RecordedNeed::Checks)).collect::<BTreeSet<_>>(), unchecked);
+
+    let (under_replicated, unchecked) = model.needing_repair();
+    prop_assert_eq!(groups_in(ScanRange::Needing(RecordedNeed::Copies)).collect::<BTreeSet<_>>(), under_replicated);
+    prop_assert_eq!(groups_in(ScanRange::Needing(RecordedNeed::Checks)).collect::<BTreeSet<_>>(), unchecked);
     Ok(())
 }
 
-/// Plays a history, and checks everything after each step.
-fn live(steps: &[Step]) -> Result<(), TestCaseError> {
-    let (mut run, mut before) = (Run::new(), BTreeMap::new());
+/// Plays a history, and runs all checks after each step that is not refused.
+fn check_history(steps: &[Step]) -> Result<(), TestCaseError> {
+    let mut run = Run::new();
+    let mut inodes_before = BTreeMap::new();
+
     for step in steps {
         if run.play(step)?.is_err() {
             continue;
         }
+
         run.check_names()?;
         run.check_bytes()?;
         check_group_index(&run.machine, &run.model)?;
         consistency::check(&run.machine.state);
-        let after = run.inodes();
-        for (inode, now) in &after {
-            let rises = |earlier: &(FileTime, String)| earlier == now || earlier.0 < now.0;
-            prop_assert!(before.get(inode).is_none_or(rises), "the ctime of inode {}", inode);
+
+        // Each inode is either unchanged or has a later ctime.
+        let inodes_after = run.inodes();
+        for (inode, current) in &inodes_after {
+            let is_valid_predecessor = |earlier: &(FileTime, String)| earlier == current || earlier.0 < current.0;
+            prop_assert!(inodes_before.get(inode).is_none_or(is_valid_predecessor), "the ctime of inode {}", inode);
         }
-        before = after;
+        inodes_before = inodes_after;
     }
     Ok(())
 }
@@ -171,7 +200,7 @@ proptest! {
 
     #[test]
     fn the_state_machine_behaves_like_a_simple_model(steps in histories(1..70)) {
-        live(&steps)?;
+        check_history(&steps)?;
     }
 
     #[test]
@@ -181,6 +210,7 @@ proptest! {
         let mut run = Run::new();
         steps.iter().try_for_each(|step| run.play(step).map(drop))?;
         let machine = run.machine;
+
         let mut state = Memory::default();
         let mut log = &machine.log[..];
         for size in sizes.iter().cycle() {
@@ -197,6 +227,7 @@ proptest! {
                 break;
             }
         }
+
         prop_assert_eq!(state.pairs, machine.state.pairs);
     }
 }
@@ -205,21 +236,24 @@ proptest! {
 fn the_random_histories_reach_every_outcome() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
+
     let mut runner = TestRunner::deterministic();
     let mut reached = BTreeSet::new();
+
     for _ in 0..200 {
         let mut run = Run::new();
         for step in histories(60..61).new_tree(&mut runner).unwrap().current() {
             let outcome = run.play(&step).unwrap();
             reached.insert(match (&run.machine.log.last().unwrap().command, &outcome) {
-                (Command::CheckedCommit(commit), Ok(Outcome::CheckedCommit(done))) => {
-                    format!("{:?} with {} links", commit.mode, done.file.links)
+                (Command::CheckedCommit(commit), Ok(Outcome::CheckedCommit(committed))) => {
+                    format!("{:?} with {} links", commit.mode, committed.file.links)
                 }
                 _ => format!("{outcome:?}").chars().take(32).collect(),
             });
         }
     }
-    for word in [
+
+    for prefix in [
         "Ok(CreateUpload",
         "Ok(PlaceGroup",
         "Replace with 0 links",
@@ -263,6 +297,6 @@ fn the_random_histories_reach_every_outcome() {
         "Err(LinkToDirectory",
         "Err(MoveIntoItself",
     ] {
-        assert!(reached.iter().any(|reached| reached.starts_with(word)), "{word} is not reached");
+        assert!(reached.iter().any(|reached| reached.starts_with(prefix)), "{prefix} is not reached");
     }
 }

@@ -1,4 +1,4 @@
-//! An overlay reads like one map.
+//! Reading through an overlay gives the same result as writing its changes first.
 
 use super::*;
 use proptest::collection::{btree_map, vec};
@@ -23,15 +23,19 @@ proptest! {
         let base = Memory { pairs: base, ..Memory::default() };
         let mut overlay = StateOverlay::new(&base);
         overlay.add(AppliedEntry { changes: changes.clone(), outcome: Ok(Outcome::Tick(())) }).unwrap();
+
         let mut flat = base.clone();
         flat.write(changes.clone());
-        let (start, end) = (start.as_ref().map(Vec::as_slice), end.as_ref().map(Vec::as_slice));
+
+        let start = start.as_ref().map(Vec::as_slice);
+        let end = end.as_ref().map(Vec::as_slice);
         prop_assert_eq!(overlay.scan(start, end, limit).unwrap(), flat.scan(start, end, limit).unwrap());
         for (key, _) in &changes {
             prop_assert_eq!(overlay.get(key).unwrap(), flat.get(key).unwrap());
         }
-        let mut written = base.clone();
-        written.write(overlay.into_changes());
-        prop_assert_eq!(written.pairs, flat.pairs);
+
+        let mut flushed_state = base.clone();
+        flushed_state.write(overlay.into_changes());
+        prop_assert_eq!(flushed_state.pairs, flat.pairs);
     }
 }

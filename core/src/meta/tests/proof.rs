@@ -1,11 +1,11 @@
-//! Proofs of copies.
+//! The proofs with which storage nodes confirm their replicas.
 
 use super::receipts::{made, record, verified};
 use super::*;
 use crate::token::CopyProof;
 use crate::wire::membership::{LateReport, OrderOutcome, Receipt};
 
-/// Returns the proof of a node for a chunk with content 0. The store of each node has the same number as the node.
+/// Returns a node's proof for a chunk with content 0. Assumes that its store id equals its node id.
 fn proof(node: u64, blob: BlobNumber, index: u32) -> CopyProof {
     let key = SECRET.key(NodeId(node), StoreId(node.into()));
     key.prove(chunk_id(blob, ChunkIndex(index)), Epoch(1), checksum(index, 0), CHUNK)
@@ -19,28 +19,34 @@ fn nodes(machine: &Machine) -> StorageNodes {
 fn clients_can_report_only_copies_that_their_nodes_have_confirmed() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
-    let reported = |machine: &Machine, epoch, proofs: Vec<CopyProof>| {
+    let check_proofs = |machine: &Machine, epoch, proofs: Vec<CopyProof>| {
         let chunk = ChunkReport { proofs, ..chunk(3, CHUNK, 0, &[1, 2]) };
         query(check_reports(&machine.state, &nodes(machine), blob, vec![report(0, epoch, vec![chunk])]))
     };
-    let good = vec![proof(1, blob, 3), proof(2, blob, 3)];
-    let checked = reported(&machine, 1, good.clone()).unwrap();
-    assert_eq!(checked, [report(0, 1, vec![chunk(3, CHUNK, 0, &[1, 2])])], "the log needs no proofs");
-    for (why, wrong) in [
+
+    let valid_proofs = vec![proof(1, blob, 3), proof(2, blob, 3)];
+    let result = check_proofs(&machine, 1, valid_proofs.clone()).unwrap();
+    assert_eq!(result, [report(0, 1, vec![chunk(3, CHUNK, 0, &[1, 2])])], "the log needs no proofs");
+
+    for (why, invalid_proofs) in [
         ("no proofs", vec![]),
-        ("one proof", vec![good[0]]),
-        ("the order of the nodes", vec![good[1], good[0]]),
-        ("another chunk", vec![good[0], proof(2, blob, 4)]),
-        ("an invented proof", vec![good[0], CopyProof::default()]),
+        ("one proof", vec![valid_proofs[0]]),
+        ("the order of the nodes", vec![valid_proofs[1], valid_proofs[0]]),
+        ("another chunk", vec![valid_proofs[0], proof(2, blob, 4)]),
+        ("an invented proof", vec![valid_proofs[0], CopyProof::default()]),
     ] {
-        assert_eq!(reported(&machine, 1, wrong), Err(Refusal::BadReport), "{why}");
+        assert_eq!(check_proofs(&machine, 1, invalid_proofs), Err(Refusal::BadReport), "{why}");
     }
-    let shorter = vec![report(0, 1, vec![ChunkReport { proofs: good.clone(), ..chunk(3, 1, 0, &[1, 2]) }])];
-    let checked = query(check_reports(&machine.state, &nodes(&machine), blob, shorter));
-    assert_eq!(checked, Err(Refusal::BadReport), "a quota would count one byte");
-    assert_eq!(reported(&machine, 2, good.clone()), Err(Refusal::StaleEpoch { current: Epoch(1) }));
+
+    let wrong_length =
+        vec![report(0, 1, vec![ChunkReport { proofs: valid_proofs.clone(), ..chunk(3, 1, 0, &[1, 2]) }])];
+    let result = query(check_reports(&machine.state, &nodes(&machine), blob, wrong_length));
+    assert_eq!(result, Err(Refusal::BadReport), "a quota would count one byte");
+    assert_eq!(check_proofs(&machine, 2, valid_proofs.clone()), Err(Refusal::StaleEpoch { current: Epoch(1) }));
+
+    // Node 2 returns with a new store.
     machine.register(2, 50, 777).unwrap();
-    assert!(reported(&machine, 1, good).is_ok(), "the copy is lost, and does not count");
+    assert!(check_proofs(&machine, 1, valid_proofs).is_ok(), "the copy is lost, and does not count");
 }
 
 #[test]
@@ -55,12 +61,15 @@ fn primaries_can_report_only_copies_that_their_nodes_have_confirmed() {
         holders: ids(holders),
     };
     let proofs = |nodes: &[u64]| nodes.iter().map(|node| proof(*node, blob, 0)).collect::<Vec<_>>();
+
+    // Only the first report is valid. The others have a wrong proof, a node outside the placement, or a wrong epoch.
     let reports = vec![
         (late(&[1, 3]), proofs(&[1, 3])),
         (late(&[1, 3]), proofs(&[1, 2])),
         (late(&[1, 4]), proofs(&[1, 4])),
         (LateReport { epoch: Epoch(2), ..late(&[1, 3]) }, proofs(&[1, 3])),
     ];
+
     assert_eq!(confirmed_copies(&machine.state, &nodes(&machine), reports).unwrap(), [late(&[1, 3])]);
 }
 
@@ -74,6 +83,7 @@ fn a_repaired_copy_counts_only_if_its_node_has_confirmed_it() {
             confirmed_receipts(&machine.state, &nodes(&machine), NodeId(reporter), vec![(receipt.clone(), proof)]);
         checked.unwrap()[0].outcome
     };
+
     assert_eq!(outcome(&made, 1, proof(3, blob, 0)), made.outcome);
     assert_eq!(outcome(&made, 1, proof(1, blob, 0)), OrderOutcome::TargetFailed);
     assert_eq!(outcome(&made, 1, CopyProof::default()), OrderOutcome::TargetFailed);
@@ -89,19 +99,23 @@ fn only_recorded_copies_can_be_missing() {
         epoch: Epoch(epoch),
         ..Receipt::of_missing(chunk_id(blob, ChunkIndex(index)), Epoch(1))
     };
-    let accepted = |machine: &Machine, reporter, receipt| {
+    let is_accepted = |machine: &Machine, reporter, receipt| {
         let receipts = vec![(receipt, CopyProof::default())];
         !confirmed_receipts(&machine.state, &nodes(machine), NodeId(reporter), receipts).unwrap().is_empty()
     };
-    assert!(accepted(&machine, 2, missing(blob, 0, 1)));
+
+    assert!(is_accepted(&machine, 2, missing(blob, 0, 1)));
+
+    // No replica is recorded for another node, chunk, epoch or blob.
     for (reporter, receipt) in [
         (3, missing(blob, 0, 1)),
         (2, missing(blob, 1, 1)),
         (2, missing(blob, 0, 2)),
         (2, missing(BlobNumber(blob.0 + 1), 0, 1)),
     ] {
-        assert!(!accepted(&machine, reporter, receipt.clone()), "{reporter}: {receipt:?}");
+        assert!(!is_accepted(&machine, reporter, receipt.clone()), "{reporter}: {receipt:?}");
     }
+
     record(&mut machine, 2, vec![verified(blob, 0)]);
-    assert!(!accepted(&machine, 2, missing(blob, 0, 1)), "the node has read it back since");
+    assert!(!is_accepted(&machine, 2, missing(blob, 0, 1)), "the node has read it back since");
 }

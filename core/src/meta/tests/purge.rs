@@ -1,4 +1,4 @@
-//! Users end the grace period of what is in the trash.
+//! Purging, which ends the grace period of items in the trash early.
 
 use super::edit::with_file;
 use super::*;
@@ -10,12 +10,16 @@ fn a_purged_file_is_freed_a_minute_after_its_removal() {
     machine.wait(5_000);
     machine.remove("a");
     machine.wait(10_000);
+
     assert_eq!(machine.purge("a"), Purged { files: 1, bytes: 100, more: false });
     assert_eq!((machine.trash(), machine.link(file.inode, "a")), (vec![], Err(Refusal::NotFound)));
     assert_eq!(machine.purge("a"), Purged::default());
+
+    // The delay counts from the removal. Stop one millisecond before it ends.
     machine.wait(PURGE_DELAY_MS - 10_001);
     machine.reclaim_all();
     assert!(machine.origins(&file).is_ok(), "a mount may still have it open");
+
     machine.wait(1);
     assert_eq!(machine.origins(&file), Err(Refusal::NotFound));
     assert_eq!(machine.locate_in(file.inode, file.blob.unwrap()), Err(Refusal::NotFound));
@@ -32,10 +36,11 @@ fn a_file_that_was_removed_earlier_can_be_purged_after_a_later_one() {
         machine.remove(text);
         machine.wait(PURGE_DELAY_MS);
     }
-    for (text, left) in [("late", 1), ("early", 0)] {
+
+    for (text, remaining_blobs) in [("late", 1), ("early", 0)] {
         machine.purge(text);
         machine.reclaim_all();
-        assert_eq!(machine.rows_of(BLOBS.number()), left);
+        assert_eq!(machine.rows_of(BLOBS.number()), remaining_blobs);
     }
 }
 
@@ -48,16 +53,19 @@ fn a_purge_selects_by_prefix_or_by_whole_name() {
         machine.remove(text);
     }
     machine.remove_directory(2, "d", false).unwrap();
-    let live = machine.upload("a", 1);
+    let live_file = machine.upload("a", 1);
+
     assert_eq!(machine.once(Purge { prefix: "a".into(), whole_name: true }).unwrap().files, 2);
     assert_eq!(machine.purge("d/").files, 1, "directories do not count");
     assert_eq!(machine.trash(), ["ab deleted", "d0 deleted"]);
     assert_eq!(machine.purge("").files, 2);
+
     let too_long = Purge { prefix: "a".repeat(NAME_BYTES_MAX + 2).into(), whole_name: false };
     assert_eq!(machine.once(too_long), Err(Refusal::Malformed));
+
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
-    assert_eq!((machine.stat("a"), machine.rows_of(INODES.number())), (Ok(live), 2));
+    assert_eq!((machine.stat("a"), machine.rows_of(INODES.number())), (Ok(live_file), 2));
 }
 
 #[test]
@@ -67,10 +75,12 @@ fn a_purged_file_takes_its_displaced_and_overwritten_versions_along() {
     let file = machine.send(write(&file, 0..10)).unwrap();
     machine.send(merge_of(&file, 0..20)).unwrap();
     machine.remove("a");
+
     assert_eq!(machine.purge("a"), Purged { files: 2, bytes: 170, more: false });
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
     assert_eq!(machine.bytes_of(&[BLOBS.number(), DISPLACED.number()]), 0);
+
     machine.wait(crate::limit::DISPLACED_KEPT_MS);
     machine.reclaim_all();
     assert_eq!(machine.bytes_of(&[CHANGES.number(), TRASH.number()]), 0);
@@ -81,15 +91,17 @@ fn a_purge_leaves_what_other_names_and_files_use() {
     let (mut machine, file) = with_file();
     machine.link(file.inode, "link").unwrap();
     let original = machine.upload("ab", 1);
-    let copied = machine.send(copy_of(&original, "copy", Expect::Absent)).unwrap();
+    let copy = machine.send(copy_of(&original, "copy", Expect::Absent)).unwrap();
     let old = machine.upload("ac", 1);
     let new = machine.send(rewrite(&old, 1)).unwrap();
     machine.remove("a");
     machine.remove("ab");
+
     assert_eq!(machine.purge("a").files, 2);
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
-    let readable = [&file, &copied, &new, &original, &old].map(|file| machine.origins(file).is_ok());
+
+    let readable = [&file, &copy, &new, &original, &old].map(|file| machine.origins(file).is_ok());
     assert_eq!((readable, machine.rows_of(BLOBS.number())), ([true, true, true, false, false], 3));
 }
 
@@ -99,12 +111,16 @@ fn a_file_is_purged_with_its_last_name() {
     machine.link(file.inode, "b").unwrap();
     machine.remove("a");
     machine.remove("b");
-    let mut first = machine.clone();
-    assert_eq!((first.purge("a").files, first.trash()), (0, vec!["b deleted".to_owned()]));
+
+    // Purging the name that was removed first leaves the file in the trash.
+    let mut fork = machine.clone();
+    assert_eq!((fork.purge("a").files, fork.trash()), (0, vec!["b deleted".to_owned()]));
     assert_eq!((machine.purge("b").files, machine.trash()), (1, vec![]));
+
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
     assert_eq!((machine.trash(), machine.link(file.inode, "a")), (vec![], Err(Refusal::NotFound)));
+
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
     assert_eq!(machine.bytes_of(&[BLOBS.number(), TRASH.number()]), 0);
@@ -120,10 +136,12 @@ fn many_files_are_purged_in_pages() {
             machine.upload(&format!("d/{number}"), 0);
             machine.remove(&format!("d/{number}"));
         }
+
         for expected in expected {
             let Purged { files, more, .. } = machine.purge("d/");
             assert_eq!((files, more), expected);
         }
+
         machine.wait(PURGE_DELAY_MS);
         machine.reclaim_all();
         assert_eq!(machine.rows_of(INODES.number()), 1);
@@ -141,11 +159,15 @@ fn a_page_of_files_is_purged_with_all_their_displaced_versions() {
         }
         machine.remove(&number.to_string());
     }
-    let (mut files, mut more) = (0, true);
+
+    let mut files = 0;
+    let mut more = true;
     while more {
         let purged = machine.purge("");
-        (files, more) = (files + purged.files, purged.more);
+        files += purged.files;
+        more = purged.more;
     }
+
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
     assert_eq!((files, machine.rows_of(BLOBS.number())), (FREED_VERSIONS_PER_ENTRY_MAX as u64, 0));
@@ -161,8 +183,10 @@ fn only_an_administrator_purges_what_is_too_young() {
         machine.upload(text, 1);
         machine.remove(text);
     }
-    let early = machine.by("alice", |machine| machine.once(Purge { prefix: "a".into(), whole_name: false }));
-    assert_eq!((early, machine.purge("b").files), (Err(Refusal::TooYoungToPurge { after_ms: 60_000 }), 1));
+
+    let early_purge = machine.by("alice", |machine| machine.once(Purge { prefix: "a".into(), whole_name: false }));
+    assert_eq!((early_purge, machine.purge("b").files), (Err(Refusal::TooYoungToPurge { after_ms: 60_000 }), 1));
+
     machine.wait(60_000);
     assert_eq!(machine.by("alice", |machine| machine.purge("a")).files, 1);
 }

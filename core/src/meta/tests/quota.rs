@@ -1,17 +1,19 @@
-//! Quotas refuse what raises a sum above its limit, and nothing else.
+//! A quota refuses exactly the requests that raise usage above its limit.
 
 use super::super::inode::usage::QuotaUsage;
 use super::*;
 
+/// Returns a quota that limits only bytes.
 pub fn bytes(limit: u64) -> Quota {
     Quota { bytes: Some(limit), files: None }
 }
 
+/// Returns a quota that limits only the number of files.
 pub fn files(limit: u64) -> Quota {
     Quota { bytes: None, files: Some(limit) }
 }
 
-/// Returns the quota that has refused a request.
+/// Asserts that a quota refused the request, and returns the details.
 #[track_caller]
 pub fn excess<T: std::fmt::Debug>(result: Result<T, Refusal>) -> QuotaExcess {
     match result {
@@ -34,12 +36,14 @@ impl Machine {
         assert_eq!(self.once(SetQuota { target: by_name(text), change: quota.into() }).unwrap().after, quota);
     }
 
-    /// Gives a name to a new file. Its upload is opened outside of all quotas, so only the commit is checked.
+    /// Stores a file of `size` bytes.
+    ///
+    /// The upload is opened in the root directory, so the quotas of other directories check only the commit.
     pub fn store(&mut self, text: &str, size: u64) -> Result<FileInfo, Refusal> {
         self.send(whole(text, Expect::Any, size))
     }
 
-    /// Returns the bytes and the files that count as used.
+    /// Returns the bytes and the number of files that count against a directory's quota.
     pub fn used(&self, text: &str) -> (i128, i128) {
         let used = QuotaUsage::read(&self.state, self.inode(text)).unwrap().used;
         (used.bytes, used.files)
@@ -50,8 +54,10 @@ impl Machine {
 fn a_refusal_names_the_directory_the_limit_and_the_usage() {
     let mut machine = Machine::with_quota(bytes(100));
     machine.store("q/a/b", 60).unwrap();
-    let refused = excess(machine.store("q/c", 41));
-    assert_eq!(refused.to_string(), "the quota of q/ is exceeded: 60 B of 100 B used, and 41 B more needed");
+
+    let refusal = excess(machine.store("q/c", 41));
+    assert_eq!(refusal.to_string(), "the quota of q/ is exceeded: 60 B of 100 B used, and 41 B more needed");
+
     machine.store("q/c", 40).unwrap();
     machine.store("elsewhere", 1000).unwrap();
 }
@@ -61,6 +67,7 @@ fn every_quota_on_the_path_applies_also_that_of_the_root() {
     let mut machine = Machine::with_quota(bytes(100));
     machine.set_quota("q/inner", bytes(1000));
     assert_eq!(excess(machine.store("q/inner/a", 101)).directory, "q");
+
     machine.once(SetQuota { target: FileTarget::Inode(InodeId::ROOT), change: files(2).into() }).unwrap();
     assert_eq!(excess(machine.store("a", 0)).directory, "");
 }
@@ -69,9 +76,11 @@ fn every_quota_on_the_path_applies_also_that_of_the_root() {
 fn files_directories_and_links_count_as_files() {
     let mut machine = Machine::with_quota(files(3));
     assert_eq!(excess(machine.store("q/a/b/c/d", 0)).needed, 4);
+
     let file = machine.store("q/a/b", 5).unwrap();
     machine.link(file.inode, "q/c").unwrap();
     assert_eq!(machine.used("q"), (5, 3));
+
     assert_eq!(excess(machine.link(file.inode, "q/d")).kind, QuotaKind::Files);
     excess(machine.make_directory(1, "q/d"));
     machine.store("q/c", 7).unwrap();
@@ -81,11 +90,15 @@ fn files_directories_and_links_count_as_files() {
 fn data_counts_and_neither_holes_nor_unused_bytes_do() {
     let mut machine = Machine::with_quota(bytes(100));
     let file = machine.store("q/a", 100).unwrap();
-    let cut = machine.send(Commit { size: 1, ..write(&file, 0..0) }).unwrap();
+    let truncated_file = machine.send(Commit { size: 1, ..write(&file, 0..0) }).unwrap();
     let mut other = machine.store("q/b", 99).unwrap();
-    let sparse = machine.send(Commit { size: 1 << 40, ..write(&cut, 0..0) }).unwrap();
+
+    // A huge hole costs nothing, but one more byte of data exceeds the quota.
+    let sparse = machine.send(Commit { size: 1 << 40, ..write(&truncated_file, 0..0) }).unwrap();
     excess(machine.send(write(&sparse, 5..6)));
     excess(machine.send(append("q/a", 1)));
+
+    // Overwriting data does not raise the usage.
     for _ in 0..5 {
         other = machine.send(write(&other, 10..60)).unwrap();
     }
@@ -95,14 +108,17 @@ fn data_counts_and_neither_holes_nor_unused_bytes_do() {
 #[test]
 fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_space() {
     let mut machine = Machine::with_quota(bytes(100));
+    // Each file uses one byte of a 90-byte blob.
     let files = ["q/a", "q/b", "q/c"].map(|name| {
         let file = machine.store(name, 90).unwrap();
         machine.send(Commit { size: 1, ..write(&file, 0..0) }).unwrap()
     });
     assert_eq!(excess(machine.store("q/d", 1)).used, 270);
+
     let quota = machine.access().list_quotas(&ListQuotas { after: None }).unwrap().quotas.remove(0);
-    let named = wasteful_files(&machine.state, &quota).unwrap();
-    assert!(quota.is_wasteful() && named.iter().map(ToString::to_string).eq(["q/c", "q/b", "q/a"]), "{named:?}");
+    let names = wasteful_files(&machine.state, &quota).unwrap();
+    assert!(quota.is_wasteful() && names.iter().map(ToString::to_string).eq(["q/c", "q/b", "q/a"]), "{names:?}");
+
     machine.send(merge_of(&files[0], 0..1)).unwrap();
     machine.store("q/d", 1).unwrap();
 }
@@ -112,6 +128,7 @@ fn a_copy_and_a_restored_file_are_charged_in_full() {
     let mut machine = Machine::with_quota(bytes(100));
     let file = machine.store("q/a", 60).unwrap();
     excess(machine.send(copy_of(&file, "q/b", Expect::Any)));
+
     machine.remove("q/a");
     machine.store("q/b", 60).unwrap();
     excess(machine.link(file.inode, "q/a"));
@@ -122,14 +139,17 @@ fn below_its_usage_a_quota_allows_what_raises_nothing() {
     let mut machine = Machine::checked();
     let [_, second, _] = ["q/a", "q/b", "q/c"].map(|text| machine.store(text, 100).unwrap());
     machine.set_quota("q", Quota { bytes: Some(1), files: Some(1) });
+
     machine.store("q/a", 100).unwrap();
     assert_eq!(machine.send(rewrite(&second, 10)), Err(Refusal::TrashFull), "an upload waits for the trash");
     machine.wait(crate::limit::PURGE_DELAY_MS);
     machine.reclaim_all();
     machine.send(rewrite(&second, 10)).unwrap();
+
     machine.once(move_of("q/b", "q/d")).unwrap();
     machine.remove("q/c");
     excess(machine.store("q/a", 101));
+
     machine.set_quota("q", Quota::default());
     machine.store("q/a", 101).unwrap();
 }
@@ -141,6 +161,7 @@ fn a_deletion_works_although_it_hands_the_bytes_to_a_link_in_a_full_directory() 
     machine.link(file.inode, "q/a").unwrap();
     machine.set_quota("q", bytes(1));
     assert_eq!(machine.used("q"), (0, 1));
+
     machine.remove("a");
     assert_eq!(machine.used("q"), (100, 1));
 }
@@ -151,8 +172,10 @@ fn a_merge_may_exceed_a_quota_but_cannot_be_used_to_store_more_and_more() {
     let file = machine.store("q/a", 100).unwrap();
     let merged = machine.send(merge_of(&file, 1..100)).unwrap();
     assert_eq!((machine.used("q").0, merged.stored_bytes), (100, 199));
+
     let merged = machine.send(merge_of(&merged, 2..100)).unwrap();
     excess(machine.send(merge_of(&merged, 3..100)));
+
     let sparse = machine.send(Commit { ranges: Vec::new(), ..whole("q/sparse", Expect::Any, 1000) }).unwrap();
     excess(machine.send(merge_of(&sparse, 0..1000)));
 }
@@ -165,6 +188,7 @@ fn copies_within_a_file_do_not_let_merges_store_more_than_twice_the_quota() {
         file = machine.send(copy_range(&file, 0, &file, size..2 * size)).unwrap();
     }
     assert_eq!((file.size, machine.used("q").0), (400, 100));
+
     let file = machine.send(merge_of(&file, 100..200)).unwrap();
     assert_eq!(excess(machine.send(merge_of(&file, 200..300))).limit, 100);
     machine.send(merge_of(&file, 0..400)).unwrap_err();
@@ -179,8 +203,10 @@ fn a_move_is_checked_below_the_common_ancestor() {
     }
     machine.set_quota("q", bytes(1));
     machine.set_quota("q/to", bytes(100));
+
     machine.once(move_of("q/from/tree", "q/to/tree")).unwrap();
     assert_eq!(excess(machine.once(move_of("q/from/b", "q/to/b"))).directory, "q/to");
+
     let exchange = |second| ExchangeNames { paths: [path("q/from/b"), path(second)], expected: None };
     excess(machine.once(exchange("q/to/c")));
     machine.once(exchange("q/to/tree")).unwrap();
@@ -192,9 +218,11 @@ fn a_file_without_a_name_must_fit_into_the_quota_of_its_directory() {
     let mut machine = Machine::with_quota(bytes(100));
     let directory = machine.inode("q");
     let unnamed = |size| Commit::whole(CommitTarget::Nameless(directory, new_inode()), Expect::Any, size);
+
     excess(machine.send(unnamed(101)));
     let file = machine.send(unnamed(60)).unwrap();
     excess(machine.send(write(&file, 60..101)));
+
     machine.store("q/deleted", 10).unwrap();
     let deleted = machine.remove("q/deleted");
     excess(machine.send(write(&deleted, 10..101)));
@@ -208,7 +236,9 @@ fn one_limit_changes_without_the_other_and_only_directories_have_any() {
     let set = |machine: &mut Machine, text| {
         machine.once(SetQuota { target: by_name(text), change }).map(|changed| changed.after)
     };
+
     assert_eq!(set(&mut machine, "q"), Ok(Quota { bytes: Some(100), files: Some(7) }));
+
     machine.store("file", 0).unwrap();
     assert_eq!(
         [set(&mut machine, "file"), set(&mut machine, "x")],

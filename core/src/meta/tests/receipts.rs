@@ -1,4 +1,4 @@
-//! The effect of receipts.
+//! How the receipts of repair orders change the recorded replicas.
 
 use super::super::record::Counters;
 use super::group_index::scan;
@@ -7,7 +7,9 @@ use crate::limit::{COMMAND_BYTES_MAX, RECEIPTS_KEPT_MAX, REPORTS_PER_HEARTBEAT_M
 use crate::repair::{BadCopy, RecordedNeed, ScanRange};
 use crate::wire::membership::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Receipt};
 
-/// A receipt of a copy to `target` in `incarnation`, of a chunk in the first group with content 0.
+/// Returns the receipt for copying a chunk with content 0 to the node `target`.
+///
+/// `incarnation` is that of the target, and `replaces` names the node whose replica the new one replaces.
 pub fn made(blob: BlobNumber, index: u32, target: u64, incarnation: u64, replaces: Option<u64>) -> Receipt {
     let copy = CopyOrder {
         target: NodeId(target),
@@ -20,19 +22,21 @@ pub fn made(blob: BlobNumber, index: u32, target: u64, incarnation: u64, replace
     Receipt { copy: Some(copy), outcome, ..verified(blob, index) }
 }
 
+/// Returns the receipt with which a node confirms that its own replica is intact.
 pub fn verified(blob: BlobNumber, index: u32) -> Receipt {
     let chunk = chunk_id(blob, ChunkIndex(index));
     let outcome = OrderOutcome::Done { read_back: checksum(index, 0) };
     Receipt { mark: OrderMark { term: 1, index: 1 }, chunk, epoch: Epoch(1), copy: None, outcome }
 }
 
+/// Records receipts from the current incarnation of the node `reporter`.
 pub fn record(machine: &mut Machine, reporter: u64, receipts: Vec<Receipt>) {
     let reporter = NodeId(reporter);
     let incarnation = node(&machine.state, reporter).unwrap().unwrap().incarnation;
     machine.apply(RecordReceipts { reporter, incarnation, receipts }).unwrap();
 }
 
-/// Node 1 reports that it has copied a chunk, and the target that it has verified the copy.
+/// Records that node 1 copied a chunk to `target`, and that the target verified its replica.
 pub fn copy(machine: &mut Machine, blob: BlobNumber, index: u32, target: u64, incarnation: u64) {
     record(machine, 1, vec![made(blob, index, target, incarnation, None)]);
     record(machine, target, vec![verified(blob, index)]);
@@ -42,10 +46,10 @@ fn counters(machine: &Machine) -> Counters {
     super::counters(&machine.state).unwrap()
 }
 
-/// Returns the id of each node with copies, the mask of its chunks, and the mask of its checked chunks.
+/// Lists the holders of a blob's first group as `(node, mask of held chunks, mask of verified chunks)`.
 pub fn holders(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16, u16)> {
-    let one = |holder: &crate::wire::metadata::GroupHolder| (holder.node.0, holder.held.0, holder.verified.0);
-    machine.locate(blob)[0].holders.iter().map(one).collect()
+    let summarize = |holder: &crate::wire::metadata::GroupHolder| (holder.node.0, holder.held.0, holder.verified.0);
+    machine.locate(blob)[0].holders.iter().map(summarize).collect()
 }
 
 #[test]
@@ -53,29 +57,27 @@ fn a_copy_replaces_a_dead_nodes_copy_in_one_entry() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 2);
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0)]);
+
     machine.now = 5;
     record(&mut machine, 1, vec![made(blob, 1, 4, 1, Some(2))]);
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0b10), (2, 0b01, 0), (4, 0b10, 0)]);
+
     record(&mut machine, 1, vec![made(blob, 0, 4, 1, Some(2))]);
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0b11), (4, 0b11, 0)], "only its own node can verify a copy");
     assert_eq!(scan(&machine, ScanRange::OnNode(NodeId(2)), 9), [], "nothing of it is on node 2 any more");
-    let kept = receipts(&machine.state, None, 9).unwrap();
+
+    let records = receipts(&machine.state, None, 9).unwrap();
     let read_back = checksum(1, 0);
     let change =
         CopyChange::Made { target: NodeId(4), replaced: Some(NodeId(2)), reason: CopyReason::NodeDead, read_back };
-    assert_eq!(
-        kept[0],
-        (
-            0,
-            ReceiptRecord {
-                at: ClusterTime(5),
-                chunk: chunk_id(blob, ChunkIndex(1)),
-                epoch: Epoch(1),
-                source: NodeId(1),
-                change
-            }
-        )
-    );
+    let expected = ReceiptRecord {
+        at: ClusterTime(5),
+        chunk: chunk_id(blob, ChunkIndex(1)),
+        epoch: Epoch(1),
+        source: NodeId(1),
+        change,
+    };
+    assert_eq!(records[0], (0, expected));
     assert_eq!(receipts(&machine.state, Some(0), 9).unwrap().len(), 1);
     assert_eq!((counters(&machine).copies_made, counters(&machine).receipts_passed_over), (2, 0));
 }
@@ -86,6 +88,7 @@ fn a_repeated_receipt_counts_once_and_removes_no_other_copy() {
     let blob = machine.upload_blob("a", 1);
     record(&mut machine, 1, vec![made(blob, 0, 4, 1, None)]);
     let before = machine.locate(blob);
+
     record(&mut machine, 1, vec![made(blob, 0, 4, 1, None), made(blob, 0, 4, 1, Some(2))]);
     assert_eq!(machine.locate(blob), before, "three copies are wanted and there: the named one stays");
     assert_eq!((counters(&machine).copies_made, counters(&machine).receipts_passed_over), (1, 2));
@@ -97,27 +100,29 @@ fn obsolete_receipts_are_ignored() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
     machine.register(4, 50, 4).unwrap();
-    let before = machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count();
-    let good = made(blob, 0, 3, 1, None);
-    let wrong = OrderOutcome::Done { read_back: checksum(0, 7) };
+    let rows_before = machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count();
+
+    let valid_receipt = made(blob, 0, 3, 1, None);
+    let wrong_checksum = OrderOutcome::Done { read_back: checksum(0, 7) };
     for (why, receipt) in [
-        ("an older epoch", Receipt { epoch: Epoch(9), ..good.clone() }),
-        ("other bytes", Receipt { outcome: wrong, ..good.clone() }),
+        ("an older epoch", Receipt { epoch: Epoch(9), ..valid_receipt.clone() }),
+        ("other bytes", Receipt { outcome: wrong_checksum, ..valid_receipt.clone() }),
         ("a target that has started anew since", made(blob, 0, 4, 1, None)),
         ("a target that never was", made(blob, 0, 9, 1, None)),
         ("a chunk that never was", made(blob, 5, 3, 1, None)),
         ("a file that never was", made(BlobNumber(77), 0, 3, 1, None)),
-        ("a target that failed", Receipt { outcome: OrderOutcome::TargetFailed, ..good.clone() }),
-        ("a target with other bytes", Receipt { outcome: OrderOutcome::TargetConflicts, ..good.clone() }),
-        ("a source whose disk fails", Receipt { outcome: OrderOutcome::SourceUnreadable, ..good.clone() }),
+        ("a target that failed", Receipt { outcome: OrderOutcome::TargetFailed, ..valid_receipt.clone() }),
+        ("a target with other bytes", Receipt { outcome: OrderOutcome::TargetConflicts, ..valid_receipt.clone() }),
+        ("a source whose disk fails", Receipt { outcome: OrderOutcome::SourceUnreadable, ..valid_receipt.clone() }),
     ] {
         let passed_over = counters(&machine).receipts_passed_over;
         record(&mut machine, 1, vec![receipt]);
         assert_eq!(holders(&machine, blob), [(1, 1, 0), (2, 1, 0)], "{why}");
         assert_eq!(counters(&machine).receipts_passed_over, passed_over + 1, "{why}");
     }
-    assert_eq!(machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count(), before);
-    record(&mut machine, 1, vec![good]);
+    assert_eq!(machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count(), rows_before);
+
+    record(&mut machine, 1, vec![valid_receipt]);
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (2, 1, 0), (3, 1, 0)]);
 }
 
@@ -126,24 +131,31 @@ fn receipts_of_an_old_incarnation_or_an_unknown_node_are_refused() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
     machine.register(1, 50, 1).unwrap();
-    let told =
+    let command_from =
         |reporter, receipts| RecordReceipts { reporter: NodeId(reporter), incarnation: Incarnation(1), receipts };
-    assert_eq!(machine.apply(told(1, vec![made(blob, 0, 3, 1, None)])), Err(Refusal::StaleIncarnation));
-    assert_eq!(machine.apply(told(9, vec![])), Err(Refusal::StaleIncarnation));
-    let many = vec![made(blob, 0, 3, 1, None); REPORTS_PER_HEARTBEAT_MAX + 1];
-    assert_eq!(machine.apply(told(2, many)), Err(Refusal::Malformed));
+
+    assert_eq!(machine.apply(command_from(1, vec![made(blob, 0, 3, 1, None)])), Err(Refusal::StaleIncarnation));
+    assert_eq!(machine.apply(command_from(9, vec![])), Err(Refusal::StaleIncarnation));
+
+    let too_many = vec![made(blob, 0, 3, 1, None); REPORTS_PER_HEARTBEAT_MAX + 1];
+    assert_eq!(machine.apply(command_from(2, too_many)), Err(Refusal::Malformed));
 }
 
 #[test]
 fn copies_are_verified_until_their_node_restarts() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 2);
+
     record(&mut machine, 2, vec![verified(blob, 0), verified(blob, 1)]);
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0b11)]);
+
+    // Node 2 restarts with the same store.
     machine.register(2, 50, 2).unwrap();
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0)], "the copies stay, what was checked lapses");
+
     record(&mut machine, 2, vec![verified(blob, 1)]);
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0b10)]);
+
     record(&mut machine, 3, vec![verified(blob, 1)]);
     assert_eq!(holders(&machine, blob).len(), 2, "who holds nothing verifies nothing");
     assert_eq!(receipts(&machine.state, None, 9).unwrap(), [], "where the chunk is has not changed");
@@ -154,17 +166,25 @@ fn a_copy_that_its_node_reports_as_damaged_is_removed_or_kept_as_bad_if_it_is_th
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
     let damaged = |outcome| Receipt { outcome, ..verified(blob, 0) };
+
     record(&mut machine, 3, vec![damaged(OrderOutcome::SourceDamaged)]);
     assert_eq!(holders(&machine, blob).len(), 2, "it had none");
+
     record(&mut machine, 2, vec![damaged(OrderOutcome::SourceDamaged)]);
     assert_eq!(holders(&machine, blob), [(1, 1, 0)]);
+
     record(&mut machine, 1, vec![verified(blob, 0)]);
     assert_eq!(holders(&machine, blob), [(1, 1, 1)]);
+
     record(&mut machine, 1, vec![damaged(OrderOutcome::SourceMissing)]);
     assert_eq!(holders(&machine, blob), [(1, 0, 0)], "it stays, but does not count");
     assert_eq!(machine.locate(blob)[0].holders[0].bad.0, 1);
-    let kept: Vec<_> = receipts(&machine.state, None, 9).unwrap();
-    assert_eq!(kept.iter().map(|(_, it)| &it.change).collect::<Vec<_>>(), [&CopyChange::Damaged, &CopyChange::Missing]);
+
+    let records: Vec<_> = receipts(&machine.state, None, 9).unwrap();
+    assert_eq!(
+        records.iter().map(|(_, record)| &record.change).collect::<Vec<_>>(),
+        [&CopyChange::Damaged, &CopyChange::Missing]
+    );
 }
 
 #[test]
@@ -175,18 +195,29 @@ fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact(
         let groups = group_facts(&machine.state, &[(blob, GroupIndex(0))]).unwrap();
         groups[0].chunks[0].copies.iter().map(|copy| (copy.node.0, copy.counts, copy.bad)).collect::<Vec<_>>()
     };
-    let found = Receipt::of_damage(chunk_id(blob, ChunkIndex(0)), Epoch(1));
-    record(&mut machine, 2, vec![found.clone()]);
-    record(&mut machine, 1, vec![found.clone()]);
+    let damage_receipt = Receipt::of_damage(chunk_id(blob, ChunkIndex(0)), Epoch(1));
+
+    record(&mut machine, 2, vec![damage_receipt.clone()]);
+    record(&mut machine, 1, vec![damage_receipt.clone()]);
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Unchecked))]);
     assert_eq!(scan(&machine, ScanRange::Needing(RecordedNeed::Copies), 9).len(), 1);
-    record(&mut machine, 1, vec![Receipt { outcome: found.outcome, ..verified(blob, 0) }, found.clone()]);
+
+    // The node checks the replica on the leader's order, and confirms the damage.
+    record(
+        &mut machine,
+        1,
+        vec![Receipt { outcome: damage_receipt.outcome, ..verified(blob, 0) }, damage_receipt.clone()],
+    );
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Checked))]);
+
+    // The node restarts.
     machine.register(1, 50, 1).unwrap();
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Unchecked))]);
+
     record(&mut machine, 1, vec![verified(blob, 0)]);
     assert_eq!(copies(&machine), [(1, true, None)]);
-    record(&mut machine, 1, vec![found]);
+
+    record(&mut machine, 1, vec![damage_receipt]);
     record(&mut machine, 2, vec![made(blob, 0, 2, 1, None)]);
     assert_eq!(copies(&machine), [(2, true, None)], "a better copy takes its place");
 }
@@ -195,8 +226,11 @@ fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact(
 fn a_node_that_lost_its_store_can_get_its_copy_back() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 2);
+
+    // Node 2 returns with a new store.
     machine.register(2, 51, 777).unwrap();
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0)]);
+
     record(&mut machine, 1, vec![made(blob, 0, 2, 2, Some(2)), made(blob, 1, 3, 1, Some(2))]);
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0b11), (2, 0b01, 0), (3, 0b10, 0)]);
 }
@@ -209,19 +243,23 @@ fn copies_that_replace_each_other_both_count() {
     machine.register(2, 51, 777).unwrap();
     machine.register(3, 51, 778).unwrap();
     assert_eq!(holders(&machine, blob), [(1, 1, 1)], "both stores went");
-    let crossed = |target, replaced| {
+
+    // Each new replica replaces the other node's lost one.
+    let replacement = |target, replaced| {
         let made = made(blob, 0, target, 2, Some(replaced));
         let copy = made.copy.map(|copy| CopyOrder { reason: CopyReason::StoreLost, ..copy });
         Receipt { copy, ..made }
     };
-    record(&mut machine, 1, vec![crossed(3, 2), crossed(2, 3)]);
+
+    record(&mut machine, 1, vec![replacement(3, 2), replacement(2, 3)]);
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 0), (2, 1, 0)]);
+
     let replaced = |receipt: &ReceiptRecord| match receipt.change {
         CopyChange::Made { replaced, .. } => replaced,
         _ => panic!("{receipt:?}"),
     };
-    let kept = receipts(&machine.state, None, 9).unwrap();
-    assert_eq!(kept[1..].iter().map(|(_, receipt)| replaced(receipt)).collect::<Vec<_>>(), [Some(NodeId(2)), None]);
+    let records = receipts(&machine.state, None, 9).unwrap();
+    assert_eq!(records[1..].iter().map(|(_, receipt)| replaced(receipt)).collect::<Vec<_>>(), [Some(NodeId(2)), None]);
 }
 
 #[test]
@@ -231,6 +269,7 @@ fn the_newest_receipts_are_kept() {
     record(&mut machine, 1, vec![made(blob, 0, 3, 1, None)]);
     machine.tamper(|state| RECEIPTS.skip_to(state, RECEIPTS_KEPT_MAX).unwrap());
     assert!(RECEIPTS.referred(&machine.state, 0).is_ok());
+
     record(&mut machine, 1, vec![made(blob, 0, 4, 1, Some(2))]);
     assert!(RECEIPTS.referred(&machine.state, 0).is_err());
     let numbers: Vec<u64> = receipts(&machine.state, None, 9).unwrap().iter().map(|(number, _)| *number).collect();
@@ -245,5 +284,6 @@ fn an_entry_full_of_receipts_fits_the_log() {
     let receipts = vec![receipt; REPORTS_PER_HEARTBEAT_MAX];
     let command = RecordReceipts { reporter: NodeId(u64::MAX), incarnation: Incarnation(1), receipts };
     let entry = Entry::new(ClusterTime(u64::MAX), Default::default(), Caller::Cluster, command);
+
     assert!(wire::encode(&entry).len() < COMMAND_BYTES_MAX);
 }

@@ -1,4 +1,4 @@
-//! Space that deleted files and expired uploads used.
+//! Reclaiming the space of deleted files and expired uploads.
 
 use super::*;
 use crate::limit::{
@@ -6,7 +6,7 @@ use crate::limit::{
 };
 use proptest::prelude::*;
 
-/// The tables with the content of files.
+/// The tables that describe the content of files.
 const CONTENT: [u8; 11] = [
     BLOBS.number(),
     GROUPS.number(),
@@ -21,18 +21,22 @@ const CONTENT: [u8; 11] = [
     REMOVED.number(),
 ];
 
+/// Applies one [`ReclaimSpace`] entry, and returns true if it had work to do.
+///
+/// Also checks that [`can_reclaim`] predicts this result.
 fn reclaim_once(machine: &mut Machine, deleted_before: u64) -> bool {
     let command = ReclaimSpace { deleted_before, ..ReclaimSpace::default() };
-    let expected = query(can_reclaim(&machine.state, ClusterTime(machine.now), &command)).unwrap();
-    assert_eq!(machine.apply(command), Ok(expected));
-    expected
+    let has_work = query(can_reclaim(&machine.state, ClusterTime(machine.now), &command)).unwrap();
+    assert_eq!(machine.apply(command), Ok(has_work));
+    has_work
 }
 
-/// Does all that can be done, and returns the number of entries that this took.
+/// Reclaims space until no work remains, and returns the number of entries that did work.
 fn reclaim(machine: &mut Machine, deleted_before: u64) -> usize {
     (0..).take_while(|_| reclaim_once(machine, deleted_before)).count()
 }
 
+/// Returns the freed blobs, which storage nodes may delete.
 fn freed(machine: &Machine) -> Vec<BlobNumber> {
     let end = counters(&machine.state).unwrap().next_deletable;
     let page = freed_blobs(&machine.state, 0, end).unwrap();
@@ -43,14 +47,16 @@ fn freed(machine: &Machine) -> Vec<BlobNumber> {
 #[test]
 fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     let mut machine = Machine::with_nodes(3);
-    let empty = machine.state.pairs.clone();
+    let initial_rows = machine.state.pairs.clone();
     let FileInfo { inode, blob: Some(blob), .. } = machine.upload("a", 3) else { panic!("one blob") };
-    let kept = machine.upload_blob("b", 1);
+    let second_blob = machine.upload_blob("b", 1);
+
     machine.delete(1, "a").unwrap();
     assert_eq!(counters(&machine.state).unwrap().removed_bytes, 3 * u64::from(CHUNK));
     machine.now += delete_grace_ms() - 1;
     assert_eq!(reclaim(&mut machine, 0), 0);
     assert!(machine.by_id(inode).is_ok());
+
     machine.now += 1;
     assert_eq!(reclaim(&mut machine, 0), 1);
     assert!(machine.by_id(inode).is_err());
@@ -59,23 +65,27 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     assert_eq!([0, 1].map(|from| listed_bytes(&machine.state, from).unwrap()), [3 * u64::from(CHUNK), 0]);
     assert_eq!(freed_blobs(&machine.state, 0, 0).unwrap().blobs, [], "no backup has it yet");
     assert_eq!(freed_blobs(&machine.state, 1, 1).unwrap().blobs, [], "the node has deleted it");
+
+    // All storage nodes have deleted the blob.
     assert_eq!(reclaim(&mut machine, 1), 1);
     let totals = counters(&machine.state).unwrap();
     assert_eq!((totals.removed_bytes, totals.freed_bytes), (0, 0));
+
     machine.delete(2, "b").unwrap();
     machine.now += delete_grace_ms();
     reclaim(&mut machine, 0);
-    assert_eq!(freed(&machine), [kept]);
+    assert_eq!(freed(&machine), [second_blob]);
     reclaim(&mut machine, u64::MAX);
-    machine.state.pairs.retain(|own, _| {
-        ![REQUESTS.number(), REQUEST_ORDER.number(), QUEUE_BOUNDS.number()].contains(&own[0])
-            && own[..] != COUNTERS.encode(&())
-            && own[..] != INODES.encode(&InodeId::ROOT)
+
+    // Apart from bookkeeping and the root directory, the state has the same keys as at the start.
+    let bookkeeping_tables = [REQUESTS.number(), REQUEST_ORDER.number(), QUEUE_BOUNDS.number()];
+    machine.state.pairs.retain(|key, _| {
+        !bookkeeping_tables.contains(&key[0])
+            && key[..] != COUNTERS.encode(&())
+            && key[..] != INODES.encode(&InodeId::ROOT)
     });
-    assert!(
-        machine.state.pairs.keys().eq(empty.keys().filter(|own| own[..] != COUNTERS.encode(&()))),
-        "nothing is left"
-    );
+    let initial_keys = initial_rows.keys().filter(|key| key[..] != COUNTERS.encode(&()));
+    assert!(machine.state.pairs.keys().eq(initial_keys), "nothing is left");
 }
 
 #[test]
@@ -86,11 +96,13 @@ fn deleted_files_are_freed_early_if_there_is_little_space() {
     machine.now += 1;
     machine.delete(2, "b").unwrap();
     machine.now += DELETE_GRACE_MIN_MS - 1;
+
     let command = ReclaimSpace { is_short: true, ..ReclaimSpace::default() };
     assert_eq!(reclaim(&mut machine, 0), 0);
     assert_eq!(machine.apply(command.clone()), Ok(true));
     assert_eq!(freed(&machine), [blobs[0]]);
     assert_eq!(machine.apply(command.clone()), Ok(false), "the other was deleted later");
+
     machine.now += 1;
     assert_eq!(machine.apply(command), Ok(true));
     assert_eq!(freed(&machine), blobs);
@@ -104,10 +116,12 @@ fn uploads_expire_early_if_there_is_little_space() {
     let close = |machine: &mut Machine, is_short| {
         machine.apply(ReclaimSpace { deleted_before: 0, is_short, expired_uploads: vec![UploadNonce(1)] })
     };
+
     machine.now += UPLOAD_EXPIRY_MIN_MS - 1;
     machine.apply(Tick).unwrap();
     assert_eq!(expired(&machine, true), []);
     assert_eq!(close(&mut machine, true), Ok(false));
+
     machine.now += 1;
     machine.apply(Tick).unwrap();
     assert_eq!((expired(&machine, false), expired(&machine, true)), (vec![], vec![UploadNonce(1)]));
@@ -121,25 +135,30 @@ fn large_files_and_many_files_are_freed_in_steps() {
     let groups = FREED_GROUPS_PER_ENTRY_MAX + 9;
     let blob = machine.open(1, "large");
     for group in 1..groups {
-        // Each request reports a chunk of the last group, so that the next group can be placed.
+        // Each request reports a chunk of the previous group, so that the next group can be placed.
         let mut request = allocate_request(blob, 1, group, 1);
         request.reports = vec![report(group - 1, 1, vec![chunk(group * 16 - 16, CHUNK, 0, &[1, 2])])];
         machine.allocate(request, &[1, 2, 3]).unwrap();
     }
+
     let blobs = FREED_BLOBS_PER_HEARTBEAT_MAX as u128 + 100;
     for number in 0..blobs {
         machine.upload("small", 1);
         machine.delete(number, "small").unwrap();
     }
+
     machine.now += ClusterSettings::default().upload_expiry_ms;
     machine.apply(Tick).unwrap();
     let (expired, rest) = expired_uploads(&machine.state, false, None).unwrap();
     assert_eq!((expired.clone(), rest), (vec![UploadNonce(1)], None));
     machine.apply(ReclaimSpace { expired_uploads: expired, ..ReclaimSpace::default() }).unwrap();
     assert_eq!(freed(&machine), [], "its groups are still recorded");
+
     machine.state.scan_limit_max.set(0);
     assert!(reclaim(&mut machine, 0) < 40, "an item and its extent are two of the steps of an entry");
     assert!(machine.state.scan_limit_max.get() <= 512);
+
+    // The freed blobs fill one page, and 101 more are on a second page.
     let end = counters(&machine.state).unwrap().next_deletable;
     assert_eq!(u128::from(end), blobs + 1);
     let page = freed_blobs(&machine.state, 0, end).unwrap();
@@ -147,6 +166,7 @@ fn large_files_and_many_files_are_freed_in_steps() {
     assert!(wire::encode(&page).len() < crate::limit::MESSAGE_BYTES_MAX / 4);
     let last = freed_blobs(&machine.state, page.next, end).unwrap();
     assert_eq!((last.blobs.len(), last.next), (101, end));
+
     reclaim(&mut machine, page.next);
     assert_eq!(freed(&machine).len(), 101);
     reclaim(&mut machine, end);
@@ -158,17 +178,22 @@ fn an_upload_expires_after_a_time_without_progress() {
     let mut machine = Machine::with_nodes(3);
     let [idle, busy] = [1, 2].map(|nonce| machine.open(nonce, "a"));
     let expiry = ClusterSettings::default().upload_expiry_ms;
+
     machine.now += expiry - 1;
     machine.apply(Tick).unwrap();
     assert_eq!(expired_uploads(&machine.state, false, None).unwrap().0, []);
+
+    // One upload makes progress just before it would expire.
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine
         .allocate(AllocateGroup { reports: reports.clone(), ..allocate_request(busy, 2, 1, 1) }, &[1, 2, 3])
         .unwrap();
+
     machine.now += 1;
-    let both = ReclaimSpace { expired_uploads: [1, 2, 3].map(UploadNonce).to_vec(), ..ReclaimSpace::default() };
-    assert_eq!(machine.apply(both), Ok(true));
+    let expire_all = ReclaimSpace { expired_uploads: [1, 2, 3].map(UploadNonce).to_vec(), ..ReclaimSpace::default() };
+    assert_eq!(machine.apply(expire_all), Ok(true));
     assert_eq!(freed(&machine), [idle]);
+
     assert_eq!(machine.commit(finished(idle, 1, CHUNK.into(), reports.clone())), Err(Refusal::UploadGone));
     assert!(machine.commit(finished(busy, 2, CHUNK.into(), reports)).is_ok());
     assert_eq!(machine.totals()[2], 0);
@@ -182,17 +207,19 @@ fn after_a_recovery_the_list_continues_with_other_numbers() {
     machine.delete(1, "a").unwrap();
     machine.now += delete_grace_ms();
     reclaim(&mut machine, 0);
-    let before = FREED.bounds(&machine.state).unwrap().next;
-    let mut again = machine.clone();
+    let end_before_recovery = FREED.bounds(&machine.state).unwrap().next;
+
+    let mut fork = machine.clone();
     super::recovery::recover(&mut machine, 1_800_000_000);
-    super::recovery::recover(&mut again, 1_800_000_060);
+    super::recovery::recover(&mut fork, 1_800_000_060);
     let next = |machine: &Machine| FREED.bounds(&machine.state).unwrap().next;
-    assert!(next(&again) > next(&machine) + 1_000_000, "another recovery from the same copy");
+    assert!(next(&fork) > next(&machine) + 1_000_000, "another recovery from the same copy");
     assert_eq!(freed(&machine), [old], "storage nodes may not have deleted it yet");
+
     let new = machine.upload_blob("b", 1);
     machine.delete(2, "b").unwrap();
     machine.now += ClusterSettings::default().upload_expiry_ms;
-    reclaim(&mut machine, before);
+    reclaim(&mut machine, end_before_recovery);
     assert_eq!(freed(&machine), [new], "the upload that the recovery has closed is kept");
 }
 
@@ -201,8 +228,9 @@ fn a_blob_is_freed_with_its_last_user_whichever_that_is() {
     for order in [["a", "b", "c"], ["c", "b", "a"], ["b", "a", "c"]] {
         let mut machine = Machine::checked();
         let original = machine.upload("a", 1);
-        let copied = machine.send(copy_of(&original, "b", Expect::Absent)).unwrap();
-        machine.send(Commit { size: 1, ..copy_of(&copied, "c", Expect::Absent) }).unwrap();
+        let copy = machine.send(copy_of(&original, "b", Expect::Absent)).unwrap();
+        machine.send(Commit { size: 1, ..copy_of(&copy, "c", Expect::Absent) }).unwrap();
+
         for text in order {
             assert_eq!(freed(&machine), []);
             check_readable(&machine, &machine.stat(text).unwrap());
@@ -214,6 +242,7 @@ fn a_blob_is_freed_with_its_last_user_whichever_that_is() {
     }
 }
 
+/// A random operation on a file. Sizes are in bytes, and times in milliseconds.
 #[derive(Clone, Debug)]
 enum Change {
     Upload(u64),
@@ -225,6 +254,7 @@ enum Change {
     Merge,
     CopyTo(usize),
     LinkTo(usize),
+    /// Sets the replication factor.
     Copies(u8),
     Delete,
     Purge,
@@ -232,8 +262,10 @@ enum Change {
     Reclaim,
 }
 
+/// Generates a change, and the index of the file name to which it applies.
 fn change() -> impl Strategy<Value = (usize, Change)> {
-    let (name, bytes) = (0_usize..3, 0_u64..130_000);
+    let name = 0_usize..3;
+    let bytes = 0_u64..130_000;
     let change = prop_oneof![
         2 => bytes.clone().prop_map(Change::Upload),
         2 => bytes.clone().prop_map(Change::Append),
@@ -264,8 +296,9 @@ proptest! {
     fn content_is_freed_once_and_only_when_no_file_uses_it(changes in proptest::collection::vec(change(), 1..30)) {
         let names = ["a", "b", "c"];
         let mut machine = Machine::checked();
-        for (place, change) in changes {
-            let text = names[place];
+
+        for (name_index, change) in changes {
+            let text = names[name_index];
             match (change, machine.stat(text)) {
                 (Change::Upload(bytes), _) => drop(machine.send(whole(text, Expect::Any, bytes)).unwrap()),
                 (Change::Append(bytes), _) => drop(machine.send(append(text, bytes)).unwrap()),
@@ -287,9 +320,16 @@ proptest! {
                 }
                 (Change::Delete, _) => drop(machine.remove(text)),
             }
-            names.iter().filter_map(|name| machine.stat(name).ok()).for_each(|info| check_readable(&machine, &info));
-            machine.deleted_files().iter().for_each(|info| check_readable(&machine, info));
+
+            for file in names.iter().filter_map(|name| machine.stat(name).ok()) {
+                check_readable(&machine, &file);
+            }
+            for file in machine.deleted_files() {
+                check_readable(&machine, &file);
+            }
         }
+
+        // After all files are deleted, every uploaded blob is freed exactly once.
         for (request, name) in (1_000_000..).zip(names) {
             let _ = machine.delete(request, name);
         }
@@ -300,6 +340,7 @@ proptest! {
         freed.sort();
         let uploaded = (1..counters(&machine.state).unwrap().next_blob.0).map(BlobNumber);
         prop_assert_eq!(freed, uploaded.collect::<Vec<_>>());
+
         reclaim(&mut machine, u64::MAX);
         let totals = counters(&machine.state).unwrap();
         prop_assert_eq!((totals.freed_bytes, totals.removed_bytes, machine.bytes_of(&[FREED.number()])), (0, 0, 0));

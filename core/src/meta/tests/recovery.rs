@@ -1,19 +1,23 @@
-//! The metadata state after it was restored from an old copy.
+//! Recovering the metadata from a backup.
 
 use super::*;
 use crate::id::History;
 use crate::meta::recovery::{begin_history, close_uploads};
 use crate::wire::metadata::Decision;
 
-/// Recovers the state at a time in seconds. Returns the number of steps in which its uploads were closed.
-pub fn recover(machine: &mut Machine, at: u64) -> usize {
-    let history = History::default().next([], WallTime(at * 1000), 7);
-    machine.state.write(begin_history(&machine.state, history, TokenSecret([9; 32]), WallTime(at * 1000)).unwrap());
+/// Runs a recovery at a wall time, and returns the number of steps needed to close the open uploads.
+pub fn recover(machine: &mut Machine, wall_seconds: u64) -> usize {
+    let history = History::default().next([], WallTime(wall_seconds * 1000), 7);
+    machine
+        .state
+        .write(begin_history(&machine.state, history, TokenSecret([9; 32]), WallTime(wall_seconds * 1000)).unwrap());
+
     let mut steps = 0;
     while let Some(changes) = close_uploads(&machine.state).unwrap() {
         machine.state.write(changes);
         steps += 1;
     }
+
     machine.now = time(&machine.state).unwrap().0;
     steps
 }
@@ -21,24 +25,28 @@ pub fn recover(machine: &mut Machine, at: u64) -> usize {
 #[test]
 fn ids_are_not_used_again_and_files_stay() {
     let mut machine = Machine::with_nodes(3);
-    let kept = machine.upload("kept", 2);
-    let mut copy = machine.clone();
-    let lost = machine.upload("directory/lost", 1);
-    let mut again = copy.clone();
-    recover(&mut copy, 1_800_000_000);
-    assert_eq!(copy.stat("kept").unwrap(), kept);
-    assert_eq!(copy.stat("directory/lost"), Err(Refusal::NotFound));
-    let next = copy.upload("directory/next", 1);
-    assert!(next.blob > lost.blob && next.inode > lost.inode && next.commit > lost.commit);
-    let (cluster, _) = cluster(&copy.state).unwrap().unwrap();
+    let kept_file = machine.upload("kept", 2);
+    let mut backup = machine.clone();
+    let lost_file = machine.upload("directory/lost", 1);
+    let mut second_backup = backup.clone();
+
+    recover(&mut backup, 1_800_000_000);
+    assert_eq!(backup.stat("kept").unwrap(), kept_file);
+    assert_eq!(backup.stat("directory/lost"), Err(Refusal::NotFound));
+
+    let next = backup.upload("directory/next", 1);
+    assert!(next.blob > lost_file.blob && next.inode > lost_file.inode && next.commit > lost_file.commit);
+
+    let (cluster, _) = cluster(&backup.state).unwrap().unwrap();
     assert_eq!(cluster.history.number(), 1_800_000_000);
-    let record = CLUSTER.referred(&copy.state, ()).unwrap();
+    let record = CLUSTER.referred(&backup.state, ()).unwrap();
     assert_eq!(record.skipped.len(), 1);
-    assert!(record.skipped[0].contains(&lost.blob.unwrap()) && !record.skipped[0].contains(&next.blob.unwrap()));
-    // Another recovery from the same copy a minute later continues with other ids.
-    recover(&mut again, 1_800_000_060);
+    assert!(record.skipped[0].contains(&lost_file.blob.unwrap()) && !record.skipped[0].contains(&next.blob.unwrap()));
+
+    // A second recovery from the same backup, a minute later, uses different ids.
+    recover(&mut second_backup, 1_800_000_060);
     let numbers = |info: FileInfo| [info.blob.unwrap().0, info.inode.0, info.commit.0];
-    for (later, earlier) in numbers(again.upload("next", 1)).into_iter().zip(numbers(next)) {
+    for (later, earlier) in numbers(second_backup.upload("next", 1)).into_iter().zip(numbers(next)) {
         assert!(later > earlier + 1_000_000);
     }
 }
@@ -48,10 +56,16 @@ fn an_upload_cannot_continue_after_a_recovery() {
     let mut machine = Machine::with_nodes(3);
     let blobs: Vec<BlobNumber> = (0..300).map(|number| machine.open(number, &format!("open-{number}"))).collect();
     assert_eq!(recover(&mut machine, 0), 2);
+
     let commit = finished(blobs[0], UploadNonce(0).0, 0, Vec::new());
-    let early = request_key(1, 0).of(machine.commit_of(commit.clone()));
-    assert_eq!(machine.apply(early), Err(Refusal::OutcomeUnknown), "it may have been executed in the lost history");
+    let old_request = request_key(1, 0).of(machine.commit_of(commit.clone()));
+    assert_eq!(
+        machine.apply(old_request),
+        Err(Refusal::OutcomeUnknown),
+        "it may have been executed in the lost history"
+    );
     assert_eq!(machine.commit(commit), Err(Refusal::UploadGone));
+
     assert_eq!(counters(&machine.state).unwrap().open_uploads, 0);
     machine.upload("open-0", 1);
 }
@@ -64,11 +78,14 @@ fn a_deleted_file_can_be_restored_for_as_long_after_a_recovery() {
     machine.now += delete_grace_ms();
     let file = machine.upload("file", 1).inode;
     machine.delete(2, "file").unwrap();
+
     recover(&mut machine, 0);
     assert!(machine.by_id(old).is_err());
+
     machine.now += delete_grace_ms() - 1;
     machine.apply(Tick).unwrap();
     assert!(machine.by_id(file).is_ok());
+
     machine.now += 1;
     machine.apply(Tick).unwrap();
     assert!(machine.by_id(file).is_err());
@@ -78,9 +95,11 @@ fn a_deleted_file_can_be_restored_for_as_long_after_a_recovery() {
 fn a_request_from_before_the_recovery_is_not_executed_again() {
     let mut machine = Machine::with_nodes(3);
     machine.upload("file", 1);
-    let tried = time(&machine.state).unwrap().0 + 60_000;
+    let first_tried_ms = time(&machine.state).unwrap().0 + 60_000;
+
     recover(&mut machine, 0);
-    assert_eq!(machine.delete_tried_at(1, "file", tried), Err(Refusal::OutcomeUnknown));
+    assert_eq!(machine.delete_tried_at(1, "file", first_tried_ms), Err(Refusal::OutcomeUnknown));
+
     let now = time(&machine.state).unwrap().0;
     machine.delete_tried_at(2, "file", now).unwrap();
 }
@@ -91,18 +110,22 @@ fn no_copy_is_verified_after_a_recovery() {
     let blob = machine.upload_blob("a", 1);
     super::receipts::copy(&mut machine, blob, 0, 3, 1);
     assert_eq!(super::receipts::holders(&machine, blob), [(1, 1, 1), (2, 1, 0), (3, 1, 1)]);
+
     recover(&mut machine, 0);
     for node in 1..=3 {
         // The processes were not restarted.
         machine.register(node, u128::from(node), u128::from(node)).unwrap();
     }
+
     assert_eq!(super::receipts::holders(&machine, blob), [(1, 1, 0), (2, 1, 0), (3, 1, 0)]);
 }
 
 #[test]
 fn a_recovery_outranks_the_histories_of_other_nodes_whatever_the_clock_says() {
-    let (now, first) = (WallTime(1_800_000_000_000), History::default());
+    let now = WallTime(1_800_000_000_000);
+    let first = History::default();
     let ahead = first.next([], WallTime(now.0 + 86_400_000), 7);
+
     assert!(first.next([first, ahead], now, 0).number() > ahead.number());
     assert_eq!(first.next([History(u64::MAX)], now, 0).number(), 1_800_000_000, "a forged history is ignored");
 }
@@ -112,6 +135,7 @@ fn a_recovery_is_an_event() {
     let mut machine = Machine::with_nodes(3);
     machine.upload("file", 1);
     recover(&mut machine, 1_800_000_000);
+
     let (_, event) = events(&machine.state, 0, FormatLevel::NEWEST).unwrap().pop().unwrap();
     assert_eq!(event.at, WallTime(1_800_000_000_000));
     assert!(matches!(event.decision, Decision::MetadataRecovered { files: 1, .. }), "{event:?}");

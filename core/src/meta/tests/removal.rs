@@ -1,4 +1,4 @@
-//! Deletions and kept outcomes.
+//! Deleting files, and the stored request outcomes that make retries safe.
 
 use super::super::record::Counters;
 use super::*;
@@ -7,11 +7,12 @@ use crate::limit::{
     REQUESTS_KEPT_MAX, STATE_TIME_BEHIND_MAX_MS,
 };
 
-/// Returns the number of kept outcomes.
-fn kept(machine: &Machine) -> usize {
+/// Returns the number of request outcomes that are kept for retries.
+fn kept_outcomes(machine: &Machine) -> usize {
     machine.state.pairs.keys().filter(|key| key[0] == REQUESTS.number()).count()
 }
 
+/// Changes the stored counters without a log entry.
 fn set_counters(machine: &mut Machine, change: impl Fn(&mut Counters)) {
     let key = COUNTERS.encode(&());
     let mut counters = Counters::from_bytes(&machine.state.pairs[&key[..]]).unwrap();
@@ -24,11 +25,13 @@ fn a_deleted_name_is_gone_and_free_again() {
     let mut machine = Machine::with_nodes(3);
     let info = machine.upload("a/b/c", 1);
     machine.upload("a/d", 1);
+
     let deleted = machine.delete(1, "a/b/c").unwrap();
     assert_eq!(deleted, FileInfo { links: 0, changed: deleted.changed, ..info });
     assert_eq!(machine.stat("a/b/c"), Err(Refusal::NotFound));
     assert_eq!(machine.names(), ["a/d"]);
     assert_eq!(counters(&machine.state).unwrap().files, 1);
+
     machine.upload("a/b", 1);
     assert_eq!(machine.names(), ["a/b", "a/d"], "the directory went with its last entry");
 }
@@ -36,7 +39,9 @@ fn a_deleted_name_is_gone_and_free_again() {
 #[test]
 fn a_name_is_deleted_only_if_it_has_the_expected_file() {
     let mut machine = Machine::checked();
-    let (old, new) = (machine.upload("a/b", 1), machine.send(whole("a/b", Expect::Any, 1)).unwrap());
+    let old = machine.upload("a/b", 1);
+    let new = machine.send(whole("a/b", Expect::Any, 1)).unwrap();
+
     let mut delete =
         |expected| machine.once(DeleteFile { path: path("a/b"), expected: Some(expected) }).map(|info| info.inode);
     assert_eq!(
@@ -51,6 +56,7 @@ fn only_committed_files_can_be_deleted() {
     let mut machine = Machine::with_nodes(3);
     machine.open(1, "open");
     machine.upload("a/b", 1);
+
     for text in ["a", "open", "a/c", "a/b/c"] {
         assert_eq!(machine.delete(1, text), Err(Refusal::NotFound), "{text}");
     }
@@ -60,14 +66,16 @@ fn only_committed_files_can_be_deleted() {
 fn a_retried_delete_does_not_remove_what_came_later() {
     let mut machine = Machine::with_nodes(3);
     machine.upload("a", 1);
-    let tried = machine.now;
-    let first = machine.delete_tried_at(1, "a", tried).unwrap();
+    let first_tried_ms = machine.now;
+    let first = machine.delete_tried_at(1, "a", first_tried_ms).unwrap();
     let second = machine.upload("a", 2);
+
     machine.now += REQUEST_KEPT_MS;
-    assert_eq!(machine.delete_tried_at(1, "a", tried), Ok(first));
+    assert_eq!(machine.delete_tried_at(1, "a", first_tried_ms), Ok(first));
+
     machine.now += 1;
-    assert_eq!(machine.delete_tried_at(1, "a", tried), Err(Refusal::OutcomeUnknown));
-    assert_eq!(machine.delete_tried_at(2, "a", tried), Err(Refusal::OutcomeUnknown));
+    assert_eq!(machine.delete_tried_at(1, "a", first_tried_ms), Err(Refusal::OutcomeUnknown));
+    assert_eq!(machine.delete_tried_at(2, "a", first_tried_ms), Err(Refusal::OutcomeUnknown));
     assert_eq!(machine.stat("a"), Ok(second));
 }
 
@@ -79,14 +87,16 @@ fn each_entry_drops_some_expired_outcomes() {
         machine.now += 1;
         machine.make_directory(request as u128, "a").unwrap();
     }
-    assert_eq!(kept(&machine), count);
+    assert_eq!(kept_outcomes(&machine), count);
     assert!(needs_ticks(&machine.state, ClusterTime(machine.now)).unwrap());
+
     // All but the last two have expired.
     machine.now += REQUEST_KEPT_MS - 1;
     machine.apply(Tick).unwrap();
-    assert_eq!(kept(&machine), 3);
+    assert_eq!(kept_outcomes(&machine), 3);
     machine.apply(Tick).unwrap();
-    assert_eq!(kept(&machine), 2);
+    assert_eq!(kept_outcomes(&machine), 2);
+
     machine.state.touched.set(0);
     machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(Tick) }).unwrap();
     assert_eq!(machine.state.touched.get(), 2, "only the counters and the level are read if nothing has expired");
@@ -97,20 +107,23 @@ fn a_refused_entry_drops_expired_outcomes_too() {
     let mut machine = Machine::with_nodes(3);
     machine.upload("a", 0);
     machine.delete(1, "a").unwrap();
+
     machine.now += REQUEST_KEPT_MS + 1;
     assert_eq!(machine.delete(2, "a"), Err(Refusal::NotFound));
-    assert_eq!(kept(&machine), 0);
+    assert_eq!(kept_outcomes(&machine), 0);
     assert!(!needs_ticks(&machine.state, ClusterTime(machine.now)).unwrap());
 }
 
 #[test]
 fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
+    // Either the number of outcomes or their total size reaches its limit.
     let by_number = |machine: &mut Machine| {
         machine.tamper(|state| REQUEST_ORDER.skip_to(state, REQUESTS_KEPT_MAX).unwrap());
     };
     let by_size =
         |machine: &mut Machine| set_counters(machine, |counters| counters.request_bytes = REQUESTS_KEPT_BYTES_MAX);
     let request = |number: u64| request_key(number.into(), 10 * number).of(whole("a", Expect::Any, 0));
+
     for fill in [by_number as fn(&mut Machine), by_size] {
         let mut machine = Machine::with_nodes(3);
         let mut results = Vec::new();
@@ -121,7 +134,8 @@ fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
             machine.now += 10;
             results.push(machine.apply(request(number)).unwrap());
         }
-        assert_eq!(kept(&machine), 2);
+
+        assert_eq!(kept_outcomes(&machine), 2);
         assert_eq!(machine.apply(request(1)), Err(Refusal::OutcomeUnknown));
         assert_eq!(machine.apply(request(2)).as_ref(), Ok(&results[1]), "the next result is still kept");
         assert_eq!(machine.stat("a").as_ref(), Ok(&results[2].file));
@@ -137,16 +151,22 @@ fn the_size_of_kept_outcomes_is_counted() {
         machine.upload(&text, 0);
         machine.delete(request, &text).unwrap();
     }
-    let counted = Cell::new(0);
-    set_counters(&mut machine, |counters| counted.set(counters.request_bytes));
-    let stored = machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()]) as u64;
-    assert!((stored..stored + 40 * 32).contains(&counted.get()), "{counted:?} for {stored} bytes");
+
+    let counted_bytes = Cell::new(0);
+    set_counters(&mut machine, |counters| counted_bytes.set(counters.request_bytes));
+    let stored_bytes = machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()]) as u64;
+    // The counter may overestimate each of the 40 outcomes by less than 32 bytes.
+    assert!(
+        (stored_bytes..stored_bytes + 40 * 32).contains(&counted_bytes.get()),
+        "{counted_bytes:?} for {stored_bytes} bytes"
+    );
+
     machine.now += REQUEST_KEPT_MS * 2;
     for _ in 0..5 {
         machine.apply(Tick).unwrap();
     }
-    set_counters(&mut machine, |counters| counted.set(counters.request_bytes));
-    assert_eq!((counted.get(), machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()])), (0, 0));
+    set_counters(&mut machine, |counters| counted_bytes.set(counters.request_bytes));
+    assert_eq!((counted_bytes.get(), machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()])), (0, 0));
 }
 
 #[test]
@@ -154,6 +174,7 @@ fn time_never_goes_back() {
     let mut machine = Machine::with_nodes(0);
     machine.now = 50;
     machine.apply(Tick).unwrap();
+
     machine.now = 20;
     machine.apply(Tick).unwrap();
     assert_eq!(time(&machine.state).unwrap(), ClusterTime(50));
@@ -164,13 +185,16 @@ fn cluster_time_stays_close_to_the_leaders_clock() {
     let mut machine = Machine::with_nodes(3);
     machine.upload("a", 1);
     machine.wait(REQUEST_KEPT_MS + 1);
-    let behind = |machine: &Machine, by| needs_ticks(&machine.state, ClusterTime(machine.now + by)).unwrap();
-    assert!(!behind(&machine, STATE_TIME_BEHIND_MAX_MS - 1), "nothing waits for it");
-    assert!(behind(&machine, STATE_TIME_BEHIND_MAX_MS));
-    // A request with the time of the state before its next tick is not taken for a retry.
-    let tried = machine.now;
+
+    let needs_tick_after =
+        |machine: &Machine, lag_ms| needs_ticks(&machine.state, ClusterTime(machine.now + lag_ms)).unwrap();
+    assert!(!needs_tick_after(&machine, STATE_TIME_BEHIND_MAX_MS - 1), "nothing waits for it");
+    assert!(needs_tick_after(&machine, STATE_TIME_BEHIND_MAX_MS));
+
+    // A new request can carry a cluster time that lags this far behind. It must not be refused as an expired retry.
+    let first_tried_ms = machine.now;
     machine.now += STATE_TIME_BEHIND_MAX_MS + CLUSTER_TIME_KEPT_MS;
-    assert!(machine.delete_tried_at(1, "a", tried).is_ok());
+    assert!(machine.delete_tried_at(1, "a", first_tried_ms).is_ok());
 }
 
 #[test]
@@ -178,12 +202,15 @@ fn a_moved_file_is_not_deleted_under_its_old_name() {
     let mut machine = Machine::with_nodes(3);
     let info = machine.upload("inbox/a", 1);
     machine.rename(1, "inbox", "archive").unwrap();
+
     assert_eq!(machine.apply(delete_files(2, &[("inbox/a", info.inode)])), Ok(vec![false]));
     assert!(machine.stat("archive/a").is_ok());
+
     assert_eq!(machine.apply(delete_files(3, &[("archive/a", info.inode)])), Ok(vec![true]));
     assert_eq!(machine.stat("archive/a"), Err(Refusal::NotFound));
 }
 
+/// Returns a request that deletes each name if it still refers to the given inode.
 fn delete_files(request: u128, files: &[(&str, InodeId)]) -> Once<DeleteFiles> {
     let files = files.iter().map(|(text, inode)| DeleteFile { path: path(text), expected: Some(*inode) }).collect();
     request_key(request, 0).of(DeleteFiles { files })
@@ -194,11 +221,13 @@ fn one_request_deletes_many_files_once() {
     let mut machine = Machine::checked();
     let files = ["a/1", "a/2", "a/3", "a/4", "a/5"].map(|text| (text, machine.upload(text, 1).inode));
     machine.delete(1, "a/2").unwrap();
+
     let request = delete_files(2, &[files[0], files[1], files[2], ("a/4", InodeId(99)), files[0]]);
-    let deleted = Ok(vec![true, false, true, false, false]);
-    assert_eq!(machine.apply(request.clone()), deleted);
+    let expected = Ok(vec![true, false, true, false, false]);
+    assert_eq!(machine.apply(request.clone()), expected);
     assert_eq!(machine.names(), ["a/4", "a/5"]);
-    assert_eq!(machine.apply(request), deleted, "a retry gets the same reply");
+    assert_eq!(machine.apply(request), expected, "a retry gets the same reply");
+
     assert_eq!(machine.apply(delete_files(3, &[files[3]; DELETED_FILES_MAX + 1])), Err(Refusal::Malformed));
     assert!(machine.stat("a/4").is_ok());
 }

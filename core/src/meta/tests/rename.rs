@@ -10,6 +10,7 @@ fn a_file_gets_another_name_and_keeps_everything_else() {
     let mut machine = Machine::with_nodes(3);
     let before = machine.upload("a/b/c", 2);
     let groups = machine.locate(before.blob.unwrap());
+
     machine.now = 5;
     let after = FileInfo { name: name("a/d"), changed: file_time(5), ..before.clone() };
     assert_eq!(machine.rename(1, "a/b/c", "a/d"), Ok(MovedName::File(after.clone())));
@@ -18,6 +19,7 @@ fn a_file_gets_another_name_and_keeps_everything_else() {
     assert_eq!(machine.stat("a/b/c"), Err(Refusal::NotFound));
     assert_eq!((machine.names(), machine.locate(before.blob.unwrap())), (vec!["a/d".to_owned()], groups));
     assert_eq!(machine.totals(), [1, before.size, 0, 3]);
+
     machine.upload("a/b", 0);
     assert_eq!(machine.names(), ["a/b", "a/d"], "the directory went with its last entry");
 }
@@ -28,14 +30,17 @@ fn a_directory_moves_with_its_contents_and_empty_parents_are_deleted() {
     for text in ["x/d/1", "x/d/e/2", "x/d/e/f/3", "y"] {
         machine.upload(text, 0);
     }
+
     assert_eq!(machine.rename(1, "x/d", "p/q/r"), Ok(MovedName::Directory));
     assert_eq!(machine.names(), ["p/q/r/1", "p/q/r/e/2", "p/q/r/e/f/3", "y"]);
     assert_eq!(machine.stat("p/q/r/e/2").unwrap().name, name("p/q/r/e/2"));
     machine.upload("x", 0);
-    // Into a subdirectory of its own parent, which would be empty otherwise.
+
+    // Move the directory deeper into its own parent, which has no other entry.
     assert_eq!(machine.rename(2, "p/q/r", "p/q/s/t"), Ok(MovedName::Directory));
     assert_eq!(machine.names(), ["p/q/s/t/1", "p/q/s/t/e/2", "p/q/s/t/e/f/3", "x", "y"]);
     assert_eq!(machine.rename(3, "p/q/s/t", "p/q/t"), Ok(MovedName::Directory));
+
     for (text, request) in ["p/q/t/1", "p/q/t/e/2", "p/q/t/e/f/3", "x", "y"].into_iter().zip(10..) {
         machine.delete(request, text).unwrap();
     }
@@ -45,16 +50,18 @@ fn a_directory_moves_with_its_contents_and_empty_parents_are_deleted() {
 #[test]
 fn an_exchange_swaps_two_names_of_the_expected_inodes_and_removes_nothing() {
     let mut machine = Machine::with_nodes(3);
-    let [file, below] = ["a/f", "b/d/g"].map(|text| machine.upload(text, 0).inode);
+    let [file, nested_file] = ["a/f", "b/d/g"].map(|text| machine.upload(text, 0).inode);
     let directory = machine.inode("b/d");
     let mut exchange = |texts: [&str; 2], expected| {
         let entries = machine.once(ExchangeNames { paths: texts.map(path), expected })?;
         Ok(entries.map(|entry| entry.inode()))
     };
-    assert_eq!(exchange(["a/f", "b/d"], Some([file, below])), Err(Refusal::NotFound));
+
+    assert_eq!(exchange(["a/f", "b/d"], Some([file, nested_file])), Err(Refusal::NotFound));
     assert_eq!(exchange(["a/f", "b/e"], None), Err(Refusal::NotFound));
     assert_eq!(exchange(["b", "b/d/g"], None), Err(Refusal::MoveIntoItself));
     assert_eq!(exchange(["b/d", "b"], None), Err(Refusal::MoveIntoItself));
+
     assert_eq!(exchange(["a/f", "b/d"], Some([file, directory])), Ok([directory, file]));
     assert_eq!(machine.names(), ["a/f/g", "b/d"]);
     assert_eq!(["a", "b"].map(|text| machine.directory(text).subdirectories), [1, 0]);
@@ -68,12 +75,14 @@ fn a_move_costs_the_same_whatever_is_below_the_directory() {
         for file in 0..files {
             machine.upload(&format!("a/b/{file:05}"), 0);
         }
+
         machine.state.gets.set(0);
         machine.state.scan_limit_max.set(0);
         let change = apply(&machine.state, &machine.entry(request_key(1, 0).of(move_of("a/b", "c/d")))).unwrap();
         change.outcome.unwrap();
         (change.changes.len(), machine.state.gets.get(), machine.state.scan_limit_max.get())
     };
+
     assert_eq!(cost(1), cost(500));
 }
 
@@ -85,6 +94,7 @@ fn a_refused_move_changes_nothing() {
     }
     machine.open(77, "open");
     let names = machine.names();
+
     for (from, to, refusal) in [
         ("g", "h", Refusal::NotFound),
         ("a/g", "h", Refusal::NotFound),
@@ -108,24 +118,28 @@ fn a_refused_move_changes_nothing() {
         assert_eq!(machine.rename(1, from, to), Err(refusal), "{from} to {to}");
         assert_eq!(machine.names(), names);
     }
+
     assert_eq!(machine.rename(1, "a", "ab"), Ok(MovedName::Directory), "a longer name is not below a shorter one");
 }
 
 #[test]
 fn a_repeated_move_is_executed_once() {
     let mut machine = Machine::with_nodes(3);
-    let moved = FileInfo { name: name("b"), changed: file_time(5), ..machine.upload("a", 0) };
+    let moved_file = FileInfo { name: name("b"), changed: file_time(5), ..machine.upload("a", 0) };
     let command = RequestKey { time: file_time(5), ..request_key(1, 0) }.of(move_of("a", "b"));
-    let done = Ok(MovedName::File(moved));
-    assert_eq!(machine.apply(command.clone()), done);
+    let first_result = Ok(MovedName::File(moved_file));
+
+    assert_eq!(machine.apply(command.clone()), first_result);
     let other = machine.upload("a", 1);
-    assert_eq!(machine.apply(command.clone()), done);
+    assert_eq!(machine.apply(command.clone()), first_result);
     assert_eq!(machine.stat("a"), Ok(other), "what came later under the old name stays");
-    // A request id is valid for one request.
+
+    // A different request cannot reuse the request id.
     assert_eq!(machine.delete(1, "a"), Err(Refusal::Malformed));
     let change = crate::settings::SettingChange { key: crate::settings::SettingKey::Replication, value: 2 };
     let request = request_key(1, 0).of(ChangeSettings { changes: vec![change] });
     assert_eq!(machine.apply(request), Err(Refusal::Malformed));
+
     machine.now = REQUEST_KEPT_MS + 1;
     assert_eq!(machine.apply(command), Err(Refusal::OutcomeUnknown));
 }
@@ -134,30 +148,37 @@ fn a_repeated_move_is_executed_once() {
 fn uploads_keep_their_names_through_moves() {
     let mut machine = Machine::checked();
     machine.upload("d/old", 1);
-    let (below, over) = (machine.open_over(1, "d/new"), machine.open_over(2, "d/old"));
+    let new_upload = machine.open_over(1, "d/new");
+    let replacing_upload = machine.open_over(2, "d/old");
     machine.rename(1, "d", "e").unwrap();
+
     let commit = |machine: &mut Machine, blob, nonce| machine.commit(finished(blob, nonce, 0, vec![]));
-    let first = commit(&mut machine, below, 1).unwrap();
+    let first = commit(&mut machine, new_upload, 1).unwrap();
     assert_eq!(first.name, name("d/new"));
-    assert_eq!(commit(&mut machine, over, 2), Err(Refusal::Replaced), "the expected file has another name");
-    let upload = Some(CheckedUpload::Open(finished(over, 2, 0, vec![])));
+
+    assert_eq!(commit(&mut machine, replacing_upload, 2), Err(Refusal::Replaced), "the expected file has another name");
+    let upload = Some(CheckedUpload::Open(finished(replacing_upload, 2, 0, vec![])));
     machine.once(whole("d/old", Expect::Absent, 0).with_upload(upload)).unwrap();
     assert_eq!(machine.names(), ["d/new", "d/old", "e/old"]);
+
     machine.rename(2, "d/new", "f").unwrap();
-    assert_eq!(commit(&mut machine, below, 1), Ok(first), "a repeated commit has its first result");
-    // Another file that was moved to the name is not replaced.
-    let over = machine.open_over(3, "d/old");
+    assert_eq!(commit(&mut machine, new_upload, 1), Ok(first), "a repeated commit has its first result");
+
+    // An upload does not replace a different file that was moved to its name meanwhile.
+    let replacing_upload = machine.open_over(3, "d/old");
     machine.delete(3, "d/old").unwrap();
     machine.rename(4, "e/old", "d/old").unwrap();
-    assert_eq!(commit(&mut machine, over, 3), Err(Refusal::Replaced));
+    assert_eq!(commit(&mut machine, replacing_upload, 3), Err(Refusal::Replaced));
 }
 
 #[test]
 fn a_move_replaces_only_its_own_kind() {
     let mut machine = Machine::checked();
-    let (file, old) = (machine.send(whole("a", Expect::Absent, 100)).unwrap(), machine.upload("d/b", 1));
+    let file = machine.send(whole("a", Expect::Absent, 100)).unwrap();
+    let old = machine.upload("d/b", 1);
     machine.upload("e/c", 0);
     machine.make_directory(1, "empty").unwrap();
+
     let mut replace = |from, to| machine.once(MoveName { replaces: true, ..move_of(from, to) }).map(drop);
     for (from, to) in [("a", "d"), ("d", "a"), ("a", "empty")] {
         assert_eq!(replace(from, to), Err(Refusal::NameExists));
@@ -165,6 +186,7 @@ fn a_move_replaces_only_its_own_kind() {
     assert_eq!([replace("a", "a"), replace("d", "d")], [Ok(()), Ok(())], "nothing changes, as in rename(2)");
     assert_eq!([replace("d", "e"), replace("a", "d/b")], [Err(Refusal::DirectoryNotEmpty), Ok(())]);
     assert_eq!(replace("e", "empty"), Ok(()));
+
     assert_eq!((machine.inode("d/b"), machine.totals()), (file.inode, [2, 100, 0, 3]));
     assert_eq!(machine.trash(), ["d/b replaced", "empty/ replaced"]);
     assert_eq!(machine.by_id(old.inode).unwrap().links, 0);
@@ -178,26 +200,28 @@ fn a_name_is_moved_only_if_it_has_the_expected_inode() {
     assert!(machine.once(MoveName { expected: Some(a), ..move_of("a", "c") }).is_ok());
 }
 
-/// A name of components of these lengths.
-fn long(lengths: &[usize]) -> String {
+/// Returns a path whose components have these lengths.
+fn long_path(lengths: &[usize]) -> String {
     lengths.iter().map(|length| "x".repeat(*length)).collect::<Vec<_>>().join("/")
 }
 
-/// Number of directories that [`far`] puts above a name.
+/// The number of directories that [`near_limit`] prepends to a name.
 const FAR_LEVELS: usize = (NAME_BYTES_MAX - 1024) / (COMPONENT_BYTES_MAX + 1);
 
-/// Puts a name into a directory in which names can have only 1,024 more bytes.
-fn far(name: &str) -> String {
-    format!("{}/{name}", long(&[COMPONENT_BYTES_MAX; FAR_LEVELS]))
+/// Prepends long directory names to `name`, which leave it only 1,024 bytes of the length limit.
+fn near_limit(name: &str) -> String {
+    format!("{}/{name}", long_path(&[COMPONENT_BYTES_MAX; FAR_LEVELS]))
 }
 
 #[test]
 fn a_move_that_makes_a_tree_too_deep_is_refused() {
     let mut machine = Machine::with_nodes(0);
     machine.upload(&["d"; DEPTH_MAX - 1].join("/"), 0);
+
     assert_eq!(machine.rename(1, "d", "a/b/d"), Err(Refusal::TooDeep));
     assert_eq!(machine.rename(2, "d", "a/d"), Ok(MovedName::Directory));
     assert_eq!(machine.rename(3, "a", "b/a"), Err(Refusal::TooDeep), "its new parent records the depth too");
+
     consistency::check(&machine.state);
     let file = machine.stat(&machine.names()[0]).unwrap();
     assert_eq!(machine.by_id(file.inode), Ok(file));
@@ -206,28 +230,46 @@ fn a_move_that_makes_a_tree_too_deep_is_refused() {
 #[test]
 fn a_move_that_makes_a_name_too_long_is_refused() {
     let mut machine = Machine::with_nodes(0);
-    machine.upload(&format!("d/{}", long(&[250, 250, 250])), 0);
+    machine.upload(&format!("d/{}", long_path(&[250, 250, 250])), 0);
     machine.upload("d/short", 0);
-    // Names below it have up to 752 bytes, which leaves 271 bytes for its own name.
-    assert_eq!(machine.rename(1, "d", &far(&long(&[70, 201]))), Err(Refusal::NameTooLong));
-    assert_eq!(machine.rename(1, "d", &far(&long(&[70, 200]))), Ok(MovedName::Directory));
+
+    // The longest name below `d` has 752 bytes, which leaves 271 bytes for the directory's new name.
+    assert_eq!(machine.rename(1, "d", &near_limit(&long_path(&[70, 201]))), Err(Refusal::NameTooLong));
+    assert_eq!(machine.rename(1, "d", &near_limit(&long_path(&[70, 200]))), Ok(MovedName::Directory));
+
     // Its new parents record the long name too.
-    assert_eq!(machine.rename(2, &far(&long(&[70])), &far(&"z".repeat(71))), Err(Refusal::NameTooLong));
-    assert_eq!(machine.rename(2, &far(&long(&[70])), &far(&format!("z/{}", "z".repeat(68)))), Ok(MovedName::Directory));
+    assert_eq!(
+        machine.rename(2, &near_limit(&long_path(&[70])), &near_limit(&"z".repeat(71))),
+        Err(Refusal::NameTooLong)
+    );
+    assert_eq!(
+        machine.rename(2, &near_limit(&long_path(&[70])), &near_limit(&format!("z/{}", "z".repeat(68)))),
+        Ok(MovedName::Directory)
+    );
     assert_eq!(machine.names()[1].len(), NAME_BYTES_MAX);
 }
 
 #[test]
 fn deleted_names_still_count_for_the_longest_name_of_a_directory() {
     let mut machine = Machine::with_nodes(0);
-    let gone = format!("d/{}", long(&[250, 250, 250]));
-    machine.upload(&gone, 0);
+    let deleted_name = format!("d/{}", long_path(&[250, 250, 250]));
+    machine.upload(&deleted_name, 0);
     machine.upload("d/short", 0);
-    machine.delete(1, &gone).unwrap();
-    assert_eq!(machine.rename(2, "d", &far(&long(&[250, 100]))), Err(Refusal::NameTooLong), "a bound, not a measure");
+    machine.delete(1, &deleted_name).unwrap();
+
+    assert_eq!(
+        machine.rename(2, "d", &near_limit(&long_path(&[250, 100]))),
+        Err(Refusal::NameTooLong),
+        "a bound, not a measure"
+    );
+
     machine.delete(3, "d/short").unwrap();
     machine.upload("d/short", 0);
-    assert_eq!(machine.rename(4, "d", &far(&long(&[250, 100]))), Ok(MovedName::Directory), "the directory began anew");
+    assert_eq!(
+        machine.rename(4, "d", &near_limit(&long_path(&[250, 100]))),
+        Ok(MovedName::Directory),
+        "the directory began anew"
+    );
 }
 
 proptest! {
@@ -240,30 +282,35 @@ proptest! {
     ) {
         let text = |parts: &[(bool, usize)]| {
             let part = |(is_long, kind): &(bool, usize)| ["a", "b", "c"][*kind].repeat(if *is_long { COMPONENT_BYTES_MAX } else { 1 });
-            far(&parts.iter().map(part).collect::<Vec<_>>().join("/"))
+            near_limit(&parts.iter().map(part).collect::<Vec<_>>().join("/"))
         };
+
         let mut machine = Machine::with_nodes(0);
-        for taken in files.iter().filter_map(|parts| FileName::new(text(parts)).ok()) {
-            let _ = machine.once(whole(&taken.to_string(), Expect::Absent, 0));
+        for file_name in files.iter().filter_map(|parts| FileName::new(text(parts)).ok()) {
+            let _ = machine.once(whole(&file_name.to_string(), Expect::Absent, 0));
         }
-        // The highest possible bound: names that were deleted still count for their directories.
-        let mut bound = machine.names().iter().map(|name| name.len() - far("").len()).max().unwrap_or(0);
+
+        // Track an upper bound of the name lengths that directories record, which includes names that they no longer have.
+        let mut bound = machine.names().iter().map(|name| name.len() - near_limit("").len()).max().unwrap_or(0);
         for ((pick, depth, to), request) in moves.iter().zip(1..) {
             let names = machine.names();
             let Some(from) = names.get(pick.index(names.len().max(1))) else { break };
             let from = from.split('/').take(FAR_LEVELS + depth).collect::<Vec<_>>().join("/");
             let to = text(to);
-            let below = names.iter().filter_map(|name| name.strip_prefix(&format!("{from}/"))).map(str::len).max();
-            let needed = below.map_or(to.len(), |below| to.len() + 1 + below);
+            let longest_child =
+                names.iter().filter_map(|name| name.strip_prefix(&format!("{from}/"))).map(str::len).max();
+            let needed_bytes = longest_child.map_or(to.len(), |longest_child| to.len() + 1 + longest_child);
+
             match machine.rename(request, &from, &to) {
                 Ok(_) => {
-                    prop_assert!(needed <= NAME_BYTES_MAX);
-                    bound += to.len() - far("").len() + 1;
+                    prop_assert!(needed_bytes <= NAME_BYTES_MAX);
+                    bound += to.len() - near_limit("").len() + 1;
                 }
                 Err(Refusal::NameTooLong) => prop_assert!(to.len() + 1 + bound > NAME_BYTES_MAX),
                 Err(Refusal::NameExists | Refusal::NameConflict | Refusal::MoveIntoItself) => {}
                 Err(refusal) => prop_assert!(false, "{refusal}"),
             }
+
             consistency::check(&machine.state);
             // The listing reads every directory, and a query by id walks back to the root.
             for entry in machine.list("", None, 1000).entries {

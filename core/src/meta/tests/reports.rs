@@ -1,24 +1,28 @@
-//! Reports of clients, and late reports of primaries.
+//! Chunk reports from clients, and late reports from primaries.
 
 use super::*;
 use crate::limit::REPORTS_PER_HEARTBEAT_MAX;
 use crate::wire::membership::LateReport;
 
-fn hand_in(machine: &mut Machine, blob: BlobNumber, reports: Vec<GroupReport>) -> Result<Allocation, Refusal> {
+/// Submits a client's reports for the upload with nonce 1, without placing a new group.
+fn submit(machine: &mut Machine, blob: BlobNumber, reports: Vec<GroupReport>) -> Result<Allocation, Refusal> {
     let request = AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) };
     machine.allocate(request, &[])
 }
 
-fn late(blob: BlobNumber, epoch: u32, chunk: ChunkReport) -> LateReport {
+/// Converts a client's chunk report into a primary's late report.
+fn late_report(blob: BlobNumber, epoch: u32, chunk: ChunkReport) -> LateReport {
     let ChunkReport { index, length, checksum, holders, .. } = chunk;
     LateReport { chunk: chunk_id(blob, index), epoch: Epoch(epoch), length, checksum, holders }
 }
 
+/// Records late reports from node 1.
 fn record(machine: &mut Machine, reports: Vec<LateReport>) -> Result<(), Refusal> {
     machine.apply(RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports })
 }
 
-fn held(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16)> {
+/// Lists the holders of a blob's first group as `(node, mask of held chunks)`.
+fn held_chunks(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16)> {
     machine.locate(blob)[0].holders.iter().map(|holder| (holder.node.0, holder.held.0)).collect()
 }
 
@@ -26,8 +30,8 @@ fn held(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16)> {
 fn a_report_that_does_not_fit_is_refused() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
-    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(5, 9, 0, &[1, 2])])])
-        .unwrap();
+    submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(5, 9, 0, &[1, 2])])]).unwrap();
+
     for (why, refusal, reports) in [
         ("one holder", Refusal::BadReport, report(0, 1, vec![chunk(1, CHUNK, 0, &[1])])),
         ("one holder twice", Refusal::BadReport, report(0, 1, vec![chunk(1, CHUNK, 0, &[1, 1])])),
@@ -46,7 +50,7 @@ fn a_report_that_does_not_fit_is_refused() {
             report(0, 2, vec![chunk(1, CHUNK, 0, &[1, 2])]),
         ),
     ] {
-        assert_eq!(hand_in(&mut machine, blob, vec![reports]), Err(refusal), "{why}");
+        assert_eq!(submit(&mut machine, blob, vec![reports]), Err(refusal), "{why}");
     }
 }
 
@@ -54,47 +58,51 @@ fn a_report_that_does_not_fit_is_refused() {
 fn the_same_chunk_reported_again_adds_holders_and_counts_once() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
-    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
-    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[2, 3])])]).unwrap();
+
+    submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
+    submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[2, 3])])]).unwrap();
     machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
-    assert_eq!(held(&machine, blob), [(1, 1), (2, 1), (3, 1)]);
+
+    assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1), (3, 1)]);
 }
 
 #[test]
 fn a_chunk_of_an_old_epoch_is_refused_unless_it_was_recorded_then() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
-    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
+    submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
     machine.allocate(allocate_request(blob, 1, 0, 2), &[2, 3]).unwrap();
+
     let stale = Refusal::StaleEpoch { current: Epoch(2) };
     let reports = vec![report(0, 1, vec![chunk(1, CHUNK, 0, &[1, 2])])];
-    assert_eq!(hand_in(&mut machine, blob, reports), Err(stale.clone()));
-    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 3])])]).unwrap();
-    // After a write under the current epoch, the old copies no longer count.
-    hand_in(&mut machine, blob, vec![report(0, 2, vec![chunk(0, CHUNK, 1, &[2, 3])])]).unwrap();
-    assert_eq!(hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]), Err(stale));
+    assert_eq!(submit(&mut machine, blob, reports), Err(stale.clone()));
+    submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 3])])]).unwrap();
+
+    // Once the chunk is rewritten in the current epoch, its old replicas no longer count.
+    submit(&mut machine, blob, vec![report(0, 2, vec![chunk(0, CHUNK, 1, &[2, 3])])]).unwrap();
+    assert_eq!(submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]), Err(stale));
+
     machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
-    assert_eq!(held(&machine, blob), [(2, 1), (3, 1)]);
-    let located = &machine.locate(blob)[0];
-    assert_eq!(
-        (located.epoch, located.chunks[0].epoch, located.chunks[0].checksum),
-        (Epoch(2), Epoch(2), checksum(0, 1))
-    );
+    assert_eq!(held_chunks(&machine, blob), [(2, 1), (3, 1)]);
+    let group = &machine.locate(blob)[0];
+    assert_eq!((group.epoch, group.chunks[0].epoch, group.chunks[0].checksum), (Epoch(2), Epoch(2), checksum(0, 1)));
 }
 
 #[test]
 fn chunks_of_one_group_keep_the_epochs_under_which_they_were_written() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
+
     let mut request = allocate_request(blob, 1, 0, 2);
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(2, CHUNK, 0, &[1, 3])])];
     machine.allocate(request, &[4, 2]).unwrap();
-    hand_in(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[4, 2])])]).unwrap();
+    submit(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[4, 2])])]).unwrap();
     machine.commit(finished(blob, 1, 3 * u64::from(CHUNK), vec![])).unwrap();
-    let located = &machine.locate(blob)[0];
-    let chunks: Vec<_> = located.chunks.iter().map(|chunk| (chunk.epoch.0, chunk.checksum)).collect();
+
+    let group = &machine.locate(blob)[0];
+    let chunks: Vec<_> = group.chunks.iter().map(|chunk| (chunk.epoch.0, chunk.checksum)).collect();
     assert_eq!(chunks, [(1, checksum(0, 0)), (2, checksum(1, 0)), (1, checksum(2, 0))]);
-    assert_eq!(held(&machine, blob), [(1, 0b101), (2, 0b011), (3, 0b100), (4, 0b010)]);
+    assert_eq!(held_chunks(&machine, blob), [(1, 0b101), (2, 0b011), (3, 0b100), (4, 0b010)]);
 }
 
 #[test]
@@ -104,8 +112,9 @@ fn the_short_chunk_may_become_full_under_a_newer_epoch() {
     let mut request = allocate_request(blob, 1, 0, 2);
     request.reports = vec![report(0, 1, vec![chunk(0, 100, 0, &[1, 2])])];
     machine.allocate(request, &[1, 2, 3]).unwrap();
+
     let chunks = vec![chunk(0, CHUNK, 1, &[1, 2]), chunk(1, 7, 0, &[1, 2])];
-    hand_in(&mut machine, blob, vec![report(0, 2, chunks)]).unwrap();
+    submit(&mut machine, blob, vec![report(0, 2, chunks)]).unwrap();
     machine.commit(finished(blob, 1, u64::from(CHUNK) + 7, vec![])).unwrap();
 }
 
@@ -113,25 +122,31 @@ fn the_short_chunk_may_become_full_under_a_newer_epoch() {
 fn late_copies_are_added_to_open_and_committed_files() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
-    // The client vanished before it reported chunk 0. One copy of chunk 3 is not enough to record it.
-    let reports = vec![late(blob, 1, chunk(0, CHUNK, 0, &[1, 2])), late(blob, 1, chunk(3, CHUNK, 0, &[1]))];
+
+    // The client vanished before it reported chunk 0. Chunk 3 has only one replica, which is too few to record it.
+    let reports =
+        vec![late_report(blob, 1, chunk(0, CHUNK, 0, &[1, 2])), late_report(blob, 1, chunk(3, CHUNK, 0, &[1]))];
     assert_eq!(record(&mut machine, reports), Ok(()));
-    let unfit = vec![
-        late(blob, 1, chunk(0, CHUNK, 1, &[1, 3])),
-        late(blob, 1, chunk(0, CHUNK - 1, 0, &[1, 3])),
-        late(blob, 1, chunk(0, CHUNK, 0, &[1, 4])),
-        late(blob, 2, chunk(0, CHUNK, 0, &[1, 3])),
-        late(blob, 1, chunk(99, CHUNK, 0, &[1, 3])),
-        late(BlobNumber(77), 1, chunk(0, CHUNK, 0, &[1, 3])),
+
+    // Reports with a wrong checksum, length, holder, epoch, chunk or blob are ignored.
+    let invalid_reports = vec![
+        late_report(blob, 1, chunk(0, CHUNK, 1, &[1, 3])),
+        late_report(blob, 1, chunk(0, CHUNK - 1, 0, &[1, 3])),
+        late_report(blob, 1, chunk(0, CHUNK, 0, &[1, 4])),
+        late_report(blob, 2, chunk(0, CHUNK, 0, &[1, 3])),
+        late_report(blob, 1, chunk(99, CHUNK, 0, &[1, 3])),
+        late_report(BlobNumber(77), 1, chunk(0, CHUNK, 0, &[1, 3])),
     ];
-    assert_eq!(record(&mut machine, unfit.clone()), Ok(()));
+    assert_eq!(record(&mut machine, invalid_reports.clone()), Ok(()));
     machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
-    assert_eq!(held(&machine, blob), [(1, 1), (2, 1)]);
-    assert_eq!(record(&mut machine, unfit), Ok(()));
-    assert_eq!(held(&machine, blob), [(1, 1), (2, 1)]);
-    let new_chunk = late(blob, 1, chunk(3, CHUNK, 0, &[1, 2, 3]));
-    assert_eq!(record(&mut machine, vec![new_chunk, late(blob, 1, chunk(0, CHUNK, 0, &[3]))]), Ok(()));
-    assert_eq!(held(&machine, blob), [(1, 1), (2, 1), (3, 1)]);
+    assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1)]);
+
+    assert_eq!(record(&mut machine, invalid_reports), Ok(()));
+    assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1)]);
+
+    let new_chunk = late_report(blob, 1, chunk(3, CHUNK, 0, &[1, 2, 3]));
+    assert_eq!(record(&mut machine, vec![new_chunk, late_report(blob, 1, chunk(0, CHUNK, 0, &[3]))]), Ok(()));
+    assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1), (3, 1)]);
     assert_eq!(machine.locate(blob)[0].chunks.len(), 1, "a committed file gets no new chunks");
 }
 
@@ -140,9 +155,11 @@ fn late_reports_of_an_old_incarnation_or_an_unknown_node_are_refused() {
     let mut machine = Machine::with_nodes(3);
     machine.register(1, 99, 1).unwrap();
     assert_eq!(record(&mut machine, vec![]), Err(Refusal::StaleIncarnation));
+
     let stranger = RecordCopies { reporter: NodeId(9), incarnation: Incarnation(1), reports: vec![] };
     assert_eq!(machine.apply(stranger), Err(Refusal::StaleIncarnation));
-    let too_many = vec![late(BlobNumber(1), 1, chunk(0, 1, 0, &[1])); REPORTS_PER_HEARTBEAT_MAX + 1];
+
+    let too_many = vec![late_report(BlobNumber(1), 1, chunk(0, 1, 0, &[1])); REPORTS_PER_HEARTBEAT_MAX + 1];
     assert_eq!(record(&mut machine, too_many), Err(Refusal::Malformed));
 }
 
@@ -150,68 +167,82 @@ fn late_reports_of_an_old_incarnation_or_an_unknown_node_are_refused() {
 fn copies_on_a_store_that_is_gone_do_not_count() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 2);
-    assert_eq!(held(&machine, blob), [(1, 0b11), (2, 0b11)]);
+    assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (2, 0b11)]);
+
     machine.register(2, 50, 2).unwrap();
-    assert_eq!(held(&machine, blob), [(1, 0b11), (2, 0b11)], "a restart with its store loses nothing");
+    assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (2, 0b11)], "a restart with its store loses nothing");
+
+    // Node 2 returns with a new store.
     machine.register(2, 51, 777).unwrap();
-    assert_eq!(held(&machine, blob), [(1, 0b11)]);
-    // A late report of the old placement does not restore the copy.
-    assert!(record(&mut machine, vec![late(blob, 1, chunk(0, CHUNK, 0, &[2, 3]))]).is_ok());
-    assert_eq!(held(&machine, blob), [(1, 0b11), (3, 0b01)]);
+    assert_eq!(held_chunks(&machine, blob), [(1, 0b11)]);
+
+    // A late report for the old placement does not restore node 2's replica.
+    assert!(record(&mut machine, vec![late_report(blob, 1, chunk(0, CHUNK, 0, &[2, 3]))]).is_ok());
+    assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (3, 0b01)]);
+
     // The new store counts for new placements.
     let blob = machine.upload_blob("b", 1);
-    assert_eq!(held(&machine, blob), [(1, 1), (2, 1)]);
+    assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1)]);
 }
 
 #[test]
 fn a_late_report_of_an_old_store_does_not_hide_the_copies_on_the_new_one() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
-    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
+    submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
+
+    // Node 2 returns with a new store, and receives chunk 1 in a new epoch.
     machine.register(2, 50, 777).unwrap();
     machine.allocate(allocate_request(blob, 1, 0, 2), &[2, 3]).unwrap();
-    hand_in(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[2, 3])])]).unwrap();
-    record(&mut machine, vec![late(blob, 1, chunk(0, CHUNK, 0, &[2, 3]))]).unwrap();
+    submit(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[2, 3])])]).unwrap();
+
+    record(&mut machine, vec![late_report(blob, 1, chunk(0, CHUNK, 0, &[2, 3]))]).unwrap();
     machine.commit(finished(blob, 1, 2 * u64::from(CHUNK), vec![])).unwrap();
-    assert_eq!(held(&machine, blob), [(1, 0b01), (2, 0b10), (3, 0b11)]);
+    assert_eq!(held_chunks(&machine, blob), [(1, 0b01), (2, 0b10), (3, 0b11)]);
 }
 
-/// A59.
+/// Tests guarantee A59.
 #[test]
 fn only_the_primary_of_a_chunk_may_report_it_late() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
-    let tell = |machine: &mut Machine, reporter, holders: &[u64]| {
-        let reports = vec![late(blob, 1, chunk(1, CHUNK, 0, holders))];
+    let report_from = |machine: &mut Machine, reporter, holders: &[u64]| {
+        let reports = vec![late_report(blob, 1, chunk(1, CHUNK, 0, holders))];
         let command = RecordCopies { reporter: NodeId(reporter), incarnation: Incarnation(1), reports };
         assert_eq!(machine.apply(command), Ok(()));
     };
     let commit = finished(blob, 1, 2 * u64::from(CHUNK), vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]);
-    // The placement is of nodes 1, 2 and 3, so node 2 is the primary of chunk 1.
+
+    // The group is placed on nodes 1, 2 and 3, so node 2 is the primary of chunk 1.
     for other in [1, 3, 4] {
-        tell(&mut machine, other, &[1, 2]);
+        report_from(&mut machine, other, &[1, 2]);
     }
     let incomplete = Refusal::Incomplete { reported: 1, expected: 2 };
     assert_eq!(machine.commit(commit.clone()), Err(incomplete), "only its primary makes a chunk known");
-    tell(&mut machine, 2, &[1, 2]);
+
+    report_from(&mut machine, 2, &[1, 2]);
     machine.commit(commit).unwrap();
+
     for other in [1, 3, 4] {
-        tell(&mut machine, other, &[3]);
+        report_from(&mut machine, other, &[3]);
     }
-    assert_eq!(held(&machine, blob), [(1, 0b11), (2, 0b11)], "nobody else adds a copy to it");
-    tell(&mut machine, 2, &[3]);
-    assert_eq!(held(&machine, blob), [(1, 0b11), (2, 0b11), (3, 0b10)]);
+    assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (2, 0b11)], "nobody else adds a copy to it");
+
+    report_from(&mut machine, 2, &[3]);
+    assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (2, 0b11), (3, 0b10)]);
 }
 
 #[test]
 fn a_late_report_does_not_replace_a_chunk_that_was_written_again() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
-    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
+    submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
     machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]).unwrap();
-    // An interrupted run of the client wrote other content in the new epoch. Its copies become durable only now.
-    record(&mut machine, vec![late(blob, 2, chunk(0, CHUNK, 1, &[1, 2]))]).unwrap();
+
+    // An interrupted run of the client wrote different content in the new epoch. Its replicas become durable only now.
+    record(&mut machine, vec![late_report(blob, 2, chunk(0, CHUNK, 1, &[1, 2]))]).unwrap();
     machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+
     let chunks = &machine.locate(blob)[0].chunks;
     assert_eq!((chunks[0].epoch, chunks[0].checksum), (Epoch(1), chunk(0, CHUNK, 0, &[]).checksum));
 }

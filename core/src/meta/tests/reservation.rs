@@ -1,4 +1,4 @@
-//! Open uploads reserve their room, and give back exactly that.
+//! An open upload reserves quota, and releases exactly that amount when it ends.
 
 use super::super::commit::small_file::preparation_state;
 use super::super::inode::usage;
@@ -10,16 +10,19 @@ use crate::wire::membership::LateReport;
 
 const BYTES: u64 = CHUNK as u64;
 
+/// Opens an upload that announces its size.
 fn announce(machine: &mut Machine, nonce: u128, text: &str, size: u64) -> Result<BlobNumber, Refusal> {
     Ok(machine.create(CreateBlob { size_hint: Some(size), ..replace_request(nonce, text) }, &[1, 2, 3])?.blob)
 }
 
+/// Returns the bytes and the number of files that open uploads reserve in a directory.
 fn reserved(machine: &Machine, text: &str) -> (i128, i128) {
     let reserved = usage::charges(&machine.state, machine.inode(text)).unwrap().reserved;
     (reserved.bytes, reserved.files)
 }
 
-fn short(blob: BlobNumber, nonce: u128, size: u32) -> FinishedUpload {
+/// Returns a finished upload that consists of one chunk of `size` bytes.
+fn one_chunk(blob: BlobNumber, nonce: u128, size: u32) -> FinishedUpload {
     finished(blob, nonce, size.into(), vec![report(0, 1, vec![chunk(0, size, 0, &[1, 2])])])
 }
 
@@ -28,10 +31,13 @@ fn of_a_hundred_uploads_at_once_only_those_open_that_fit_and_all_of_these_commit
     for quota in [bytes(1050), files(10)] {
         let mut machine = Machine::with_quota(quota);
         let open = |nonce| Some((announce(&mut machine, nonce, &format!("q/{nonce}"), 100).ok()?, nonce));
-        let opened: Vec<_> = (0..100).filter_map(open).collect();
-        assert_eq!((opened.len(), reserved(&machine, "q")), (10, (1000, 10)));
+        let uploads: Vec<_> = (0..100).filter_map(open).collect();
+        assert_eq!((uploads.len(), reserved(&machine, "q")), (10, (1000, 10)));
         assert_eq!(excess(machine.store("q/small", 51)).used, 0);
-        opened.into_iter().for_each(|(blob, nonce)| drop(machine.commit(short(blob, nonce, 100)).unwrap()));
+
+        for (blob, nonce) in uploads {
+            machine.commit(one_chunk(blob, nonce, 100)).unwrap();
+        }
         assert_eq!((machine.used("q"), reserved(&machine, "q")), ((1000, 10), (0, 0)));
     }
 }
@@ -44,12 +50,14 @@ fn reported_bytes_are_reserved_whatever_was_announced() {
         let reports = vec![report(0, 1, (0..chunks).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
         machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, group, 1) }, &[1, 2, 3])
     };
+
     excess(next_group(&mut machine, 1, 3));
     next_group(&mut machine, 1, 2).unwrap();
     assert_eq!(reserved(&machine, "q"), (2 * i128::from(CHUNK), 1));
 
-    // The client keeps quiet about a chunk, and its primary reports it.
-    let (chunk, checksum) = (chunk_id(blob, ChunkIndex(3)), checksum(3, 0));
+    // The client does not report a chunk, but the chunk's primary does.
+    let chunk = chunk_id(blob, ChunkIndex(3));
+    let checksum = checksum(3, 0);
     let reports = vec![LateReport { chunk, epoch: Epoch(1), length: CHUNK, checksum, holders: ids(&[1, 2]) }];
     let late = RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports };
     machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(late) }).unwrap();
@@ -61,13 +69,17 @@ fn reported_bytes_are_reserved_whatever_was_announced() {
 fn a_file_that_is_to_be_replaced_is_credited_once() {
     let mut machine = Machine::with_quota(Quota { bytes: Some(100), files: Some(2) });
     machine.store("q/a", 90).unwrap();
+
     excess(announce(&mut machine, 1, "q/a", 101));
     let blob = announce(&mut machine, 1, "q/a", 100).unwrap();
     excess(announce(&mut machine, 2, "q/a", 1));
-    let elsewhere = whole("q/b", Expect::Any, 100).with_upload(Some(CheckedUpload::Open(short(blob, 1, 100))));
-    excess(machine.once(elsewhere));
-    machine.commit(short(blob, 1, 100)).unwrap();
 
+    // The credit does not apply if the upload is committed under another name.
+    let other_commit = whole("q/b", Expect::Any, 100).with_upload(Some(CheckedUpload::Open(one_chunk(blob, 1, 100))));
+    excess(machine.once(other_commit));
+    machine.commit(one_chunk(blob, 1, 100)).unwrap();
+
+    // Even above its quota, the directory allows one smaller replacement.
     machine.set_quota("q", bytes(50));
     machine.reclaim_all();
     machine.wait(crate::limit::PURGE_DELAY_MS);
@@ -81,6 +93,7 @@ fn a_small_file_is_refused_before_its_bytes_are_sent() {
     let machine = Machine::with_quota(bytes(100));
     let CreateBlob { target, chunk_size, .. } = create_request(1, "q/a");
     let prepare = |size| PrepareBlob { target: target.clone(), chunk_size, replication: None, size };
+
     query(preparation_state(&machine.state, &prepare(100))).unwrap();
     excess(query(preparation_state(&machine.state, &prepare(101))));
 }
@@ -88,7 +101,7 @@ fn a_small_file_is_refused_before_its_bytes_are_sent() {
 #[test]
 fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
     let ends: [fn(&mut Machine, BlobNumber); 4] = [
-        |machine, blob| drop(machine.commit(short(blob, 1, 5)).unwrap()),
+        |machine, blob| drop(machine.commit(one_chunk(blob, 1, 5)).unwrap()),
         |machine, blob| assert_eq!(machine.apply(AbortUpload { blob, nonce: None }), Ok(true)),
         |machine, _| {
             machine.wait(ClusterSettings::default().upload_expiry_ms);
@@ -96,12 +109,14 @@ fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
         },
         |machine, _| assert_eq!(recover(machine, 1_800_000_000), 1),
     ];
+
     for end in ends {
         let mut machine = Machine::with_quota(bytes(100));
         machine.set_quota("q/inner", bytes(100));
         let blob = announce(&mut machine, 1, "q/inner/a", 70).unwrap();
         machine.once(move_of("q/inner", "moved")).unwrap();
         assert_eq!([reserved(&machine, "q"), reserved(&machine, "moved")], [(70, 1); 2]);
+
         end(&mut machine, blob);
         assert_eq!([CHARGES.number(), ALLOTMENTS.number()].map(|table| machine.rows_of(table)), [0, 0]);
     }
@@ -112,12 +127,15 @@ fn an_aborted_upload_is_freed_unless_another_run_has_resumed_it() {
     let mut machine = Machine::with_quota(bytes(100));
     let blob = announce(&mut machine, 1, "q/a", 70).unwrap();
     machine.resume(resume_over(2, "q/a", 70)).unwrap();
+
     let abort = |machine: &mut Machine, nonce| machine.apply(AbortUpload { blob, nonce: Some(UploadNonce(nonce)) });
     assert_eq!([1, 2, 2].map(|nonce| abort(&mut machine, nonce)), [Ok(false), Ok(true), Ok(false)]);
-    assert_eq!(machine.commit(short(blob, 2, 70)), Err(Refusal::UploadGone));
+    assert_eq!(machine.commit(one_chunk(blob, 2, 70)), Err(Refusal::UploadGone));
     assert_eq!(freed_blobs(&machine.state, 0, u64::MAX).unwrap().blobs[0].number, blob);
-    let stored = machine.store("q/b", 1).unwrap().blob.unwrap();
-    assert_eq!(machine.apply(AbortUpload { blob: stored, nonce: None }), Ok(false));
+
+    // A committed blob cannot be aborted.
+    let committed_blob = machine.store("q/b", 1).unwrap().blob.unwrap();
+    assert_eq!(machine.apply(AbortUpload { blob: committed_blob, nonce: None }), Ok(false));
 }
 
 #[test]
@@ -130,12 +148,18 @@ fn a_user_gets_storage_nodes_for_a_limited_number_of_unreported_bytes() {
     };
     let open =
         |nonce| CreateUpload::new(CreateBlob { chunk_size, ..create_request(nonce, "a") }, ids(&[1, 2]), RANDOM).into();
+
     let Ok(Outcome::CreateUpload(CreatedUpload { blob, .. })) = as_user(&mut machine, "eve", open(1)) else { panic!() };
+
+    // Eve places groups of 16 chunks up to her limit, and reports none of them.
     let place = |group| PlaceGroup::new(allocate_request(blob, 1, group, 1), ids(&[1, 2])).into();
     let groups = u32::try_from(UNREPORTED_BYTES_MAX / (16 * u64::from(CHUNK_BYTES_MAX))).unwrap();
-    (1..groups).for_each(|group| drop(as_user(&mut machine, "eve", place(group)).unwrap()));
+    for group in 1..groups {
+        as_user(&mut machine, "eve", place(group)).unwrap();
+    }
     assert_eq!(as_user(&mut machine, "eve", place(groups)), Err(Refusal::TooManyUploads));
     assert_eq!(as_user(&mut machine, "eve", open(2)), Err(Refusal::TooManyUploads));
+
     as_user(&mut machine, "bob", open(3)).unwrap();
     as_user(&mut machine, "eve", AbortUpload { blob, nonce: None }.into()).unwrap();
     as_user(&mut machine, "eve", open(2)).unwrap();
@@ -149,11 +173,15 @@ fn chunks_that_only_storage_nodes_report_count_for_their_user_and_not_for_its_ne
     machine.user = "mallory";
     let blob = machine.open(1, "q/mallory/a");
     machine.user = ADMIN;
+
+    // Node 1 is the primary of every third chunk.
     for index in [0, 3, 6, 9] {
-        let (chunk, checksum) = (chunk_id(blob, ChunkIndex(index)), checksum(index, 0));
+        let chunk = chunk_id(blob, ChunkIndex(index));
+        let checksum = checksum(index, 0);
         let reports = vec![LateReport { chunk, epoch: Epoch(1), length: CHUNK, checksum, holders: ids(&[1, 2]) }];
         machine.apply(RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports }).unwrap();
     }
+
     let key = ("mallory".to_owned(), inspect::Resource::UnreportedBytes);
     assert_eq!(ALLOTMENTS.get(&machine.state, key).unwrap(), Some(16 * BYTES));
     machine.store("q/alice", 3 * BYTES).unwrap();

@@ -16,12 +16,12 @@ fn lock(mode: LockMode, range: Range<u64>) -> Lock {
     Lock { kind: LockKind::Record, mode, range, process: 1 }
 }
 
-/// Returns the next request of a session.
+/// Builds a session's next claim request. Passing `None` for `locks` releases the claim.
 fn request(machine: &Machine, session: SessionId, file: &FileInfo, locks: Option<&[Lock]>) -> SetClaim {
     SetClaim { session, inode: file.inode, number: machine.log.len() as u64, locks: locks.map(<[Lock]>::to_vec) }
 }
 
-/// Returns true if the claim is granted.
+/// Sets or releases a session's claim on a file, and returns false on a conflict.
 fn claim(machine: &mut Machine, session: SessionId, file: &FileInfo, locks: Option<&[Lock]>) -> Result<bool, Refusal> {
     machine.apply(request(machine, session, file, locks)).map(|outcome| outcome != ClaimOutcome::Conflict)
 }
@@ -29,20 +29,24 @@ fn claim(machine: &mut Machine, session: SessionId, file: &FileInfo, locks: Opti
 #[test]
 fn locks_of_one_kind_conflict_where_they_overlap_unless_both_are_shared() {
     let (mut machine, file) = with_file();
-    let [first, second] = [(); 2].map(|()| open(&mut machine));
-    let granted = machine.apply(request(&machine, first, &file, Some(&[lock(Shared, 0..10), lock(Exclusive, 20..30)])));
-    assert_eq!(granted, Ok(ClaimOutcome::Granted(Some(Box::new(file.clone())))));
-    for (wanted, is_granted) in [
+    let first = open(&mut machine);
+    let second = open(&mut machine);
+    let outcome = machine.apply(request(&machine, first, &file, Some(&[lock(Shared, 0..10), lock(Exclusive, 20..30)])));
+    assert_eq!(outcome, Ok(ClaimOutcome::Granted(Some(Box::new(file.clone())))));
+
+    for (new_lock, is_granted) in [
         (lock(Shared, 0..20), true),
         (lock(Exclusive, 10..20), true),
         (lock(Exclusive, 9..10), false),
         (lock(Shared, 29..99), false),
         (Lock { kind: LockKind::Flock, ..lock(Exclusive, Lock::WHOLE_FILE) }, true),
     ] {
-        let asked = FindConflict { session: Some(second), inode: file.inode, lock: wanted.clone(), waits: false };
-        assert_eq!(find_conflict(&machine.state, &asked).unwrap().is_none(), is_granted);
-        assert_eq!(claim(&mut machine, second, &file, Some(&[wanted])), Ok(is_granted));
+        let conflict_query =
+            FindConflict { session: Some(second), inode: file.inode, lock: new_lock.clone(), waits: false };
+        assert_eq!(find_conflict(&machine.state, &conflict_query).unwrap().is_none(), is_granted);
+        assert_eq!(claim(&mut machine, second, &file, Some(&[new_lock])), Ok(is_granted));
     }
+
     assert_eq!(machine.apply(EndSession { session: first }), Ok(Some("host".to_owned())));
     assert_eq!(claim(&mut machine, second, &file, Some(&[lock(Exclusive, Lock::WHOLE_FILE)])), Ok(true));
     let claims = list_claims(&machine.state, &ListClaims { session: second, after: None }).unwrap();
@@ -52,30 +56,45 @@ fn locks_of_one_kind_conflict_where_they_overlap_unless_both_are_shared() {
 #[test]
 fn a_late_or_repeated_request_changes_nothing() {
     let (mut machine, file) = with_file();
-    let ([first, second], all) = ([(); 2].map(|()| open(&mut machine)), [lock(Exclusive, 0..1)]);
-    let late = request(&machine, first, &file, Some(&all));
+    let first = open(&mut machine);
+    let second = open(&mut machine);
+    let locks = [lock(Exclusive, 0..1)];
+
+    // A request arrives after a newer one of the same session.
+    let late_request = request(&machine, first, &file, Some(&locks));
     machine.wait(1);
     claim(&mut machine, first, &file, None).unwrap();
-    assert_eq!(machine.apply(late), Ok(ClaimOutcome::Conflict));
-    let granted = request(&machine, second, &file, Some(&all));
-    assert!((0..2).all(|_| matches!(machine.apply(granted.clone()), Ok(ClaimOutcome::Granted(_)))));
-    let refused = request(&machine, first, &file, Some(&all));
-    assert_eq!(machine.apply(refused.clone()), Ok(ClaimOutcome::Conflict));
+    assert_eq!(machine.apply(late_request), Ok(ClaimOutcome::Conflict));
+
+    // A granted request is granted again.
+    let granted_request = request(&machine, second, &file, Some(&locks));
+    assert!((0..2).all(|_| matches!(machine.apply(granted_request.clone()), Ok(ClaimOutcome::Granted(_)))));
+
+    // A refused request stays refused, even after the conflicting lock is released.
+    let refused_request = request(&machine, first, &file, Some(&locks));
+    assert_eq!(machine.apply(refused_request.clone()), Ok(ClaimOutcome::Conflict));
     claim(&mut machine, second, &file, None).unwrap();
-    assert_eq!((machine.apply(refused), machine.rows_of(CLAIMS.number())), (Ok(ClaimOutcome::Conflict), 0));
+    assert_eq!((machine.apply(refused_request), machine.rows_of(CLAIMS.number())), (Ok(ClaimOutcome::Conflict), 0));
 }
 
 #[test]
 fn a_change_that_depends_on_an_ended_session_is_refused_unless_it_was_executed() {
     let (mut machine, _) = with_file();
-    let (session, _) = (open(&mut machine), machine.upload("b", 1));
+    let session = open(&mut machine);
+    let _ = machine.upload("b", 1);
     let delete = |machine: &Machine, id, text| {
         RequestKey { session: Some(session), ..machine.key(id) }.of(DeleteFile { path: path(text), expected: None })
     };
-    let (executed, late) = (delete(&machine, 1, "a"), delete(&machine, 2, "b"));
-    let deleted = machine.apply(executed.clone()).unwrap();
+    let early_request = delete(&machine, 1, "a");
+    let late_request = delete(&machine, 2, "b");
+
+    let deleted_file = machine.apply(early_request.clone()).unwrap();
     assert_eq!(machine.apply(EndSession { session }), Ok(None));
-    assert_eq!((machine.apply(executed), machine.apply(late)), (Ok(deleted), Err(Refusal::SessionEnded)));
+
+    assert_eq!(
+        (machine.apply(early_request), machine.apply(late_request)),
+        (Ok(deleted_file), Err(Refusal::SessionEnded))
+    );
     assert_eq!(machine.names(), ["b"]);
 }
 
@@ -83,10 +102,12 @@ fn a_change_that_depends_on_an_ended_session_is_refused_unless_it_was_executed()
 fn only_its_user_uses_a_session_and_an_administrator_can_end_it() {
     let (mut machine, file) = with_file();
     let session = open(&mut machine);
+
     machine.user = "other";
     assert_eq!(claim(&mut machine, session, &file, None), Err(Refusal::NotPermitted));
     assert_eq!(query(session_lease(&machine.state, session, "other")), Err(Refusal::NotPermitted));
     assert_eq!(machine.apply(EndSession { session }), Err(Refusal::NotPermitted));
+
     let entry = Entry { caller: Caller::Admin("other".to_owned()), ..machine.entry(EndSession { session }) };
     machine.execute(entry).unwrap();
     assert_eq!(query(session_lease(&machine.state, session, "client")), Err(Refusal::SessionEnded));
@@ -98,15 +119,20 @@ fn a_claimed_file_outlives_its_grace_period_a_purge_and_a_lack_of_space() {
         let (mut machine, file) = with_file();
         let session = open(&mut machine);
         machine.remove("a");
-        let asked = FindUnlinked { inodes: vec![InodeId::ROOT, file.inode, InodeId(999)] };
-        assert_eq!(query(find_unlinked(&machine.state, &asked)), Ok(vec![file.inode]));
+        let unlinked_query = FindUnlinked { inodes: vec![InodeId::ROOT, file.inode, InodeId(999)] };
+        assert_eq!(query(find_unlinked(&machine.state, &unlinked_query)), Ok(vec![file.inode]));
+
         claim(&mut machine, session, &file, Some(&[])).unwrap();
-        purges.then(|| machine.purge("a"));
+        if purges {
+            machine.purge("a");
+        }
         machine.wait(if purges || is_short { crate::limit::DELETE_GRACE_MIN_MS } else { delete_grace_ms() });
         assert!(machine.origins(&file).is_ok() && machine.locate_in(file.inode, file.blob.unwrap()).is_ok());
+
         assert_eq!(machine.apply(ReclaimSpace { is_short, ..ReclaimSpace::default() }), Ok(true));
         let file = machine.send(write(&file, 0..10)).unwrap();
         assert!(machine.origins(&file).is_ok() && machine.trash().is_empty());
+
         machine.apply(EndSession { session }).unwrap();
         machine.wait(PURGE_DELAY_MS);
         machine.reclaim_all();
@@ -122,8 +148,10 @@ fn a_held_file_can_get_a_name_again() {
     machine.remove("a");
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
+
     machine.link(file.inode, "b").unwrap();
     claim(&mut machine, session, &file, None).unwrap();
+
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
     assert!(machine.origins(&file).is_ok() && machine.names() == ["b"]);
@@ -134,25 +162,30 @@ fn a_recovery_ends_all_sessions_and_never_reuses_their_ids() {
     let (mut machine, file) = with_file();
     let session = open(&mut machine);
     claim(&mut machine, session, &file, Some(&[lock(Exclusive, 0..1)])).unwrap();
-    let lost = open(&mut machine.clone());
+    let lost_session = open(&mut machine.clone());
+
     recover(&mut machine, 1_800_000_000);
     assert_eq!(claim(&mut machine, session, &file, None), Err(Refusal::SessionEnded));
-    assert!(open(&mut machine) > lost && machine.rows_of(CLAIMS.number()) == 0);
+    assert!(open(&mut machine) > lost_session && machine.rows_of(CLAIMS.number()) == 0);
 }
 
 #[test]
 fn bad_requests_are_refused() {
     let (mut machine, file) = with_file();
     let session = open(&mut machine);
+
     let label = "a".repeat(SESSION_LABEL_BYTES_MAX + 1);
     assert_eq!(machine.once(OpenSession { label }), Err(Refusal::Malformed));
+
     assert_eq!(claim(&mut machine, session, &file, Some(&[lock(Shared, 5..5)])), Err(Refusal::Malformed));
     let many = vec![lock(Shared, 0..1); FILE_LOCKS_MAX + 1];
     assert_eq!(claim(&mut machine, session, &file, Some(&many)), Err(Refusal::TooManyLocks));
+
     let root = FileInfo { inode: InodeId::ROOT, ..file };
     assert_eq!(claim(&mut machine, session, &root, Some(&[])), Err(Refusal::NotRegularFile));
 }
 
+/// Expires a session, as the leader does when its lease runs out.
 fn expire(machine: &mut Machine, session: SessionId) -> Result<Option<String>, Refusal> {
     let entry = Entry { caller: Caller::Cluster, ..machine.entry(ExpireSession { session }) };
     machine.execute(entry).map(|outcome| ExpireSession::outcome(outcome).unwrap())
@@ -163,6 +196,7 @@ fn with_expired_session() -> (Machine, FileInfo, SessionId) {
     let (mut machine, file) = with_file();
     machine.link(file.inode, "d/a").unwrap();
     machine.remove("a");
+
     let session = open(&mut machine);
     claim(&mut machine, session, &file, Some(&[lock(Shared, 0..1)])).unwrap();
     assert_eq!(expire(&mut machine, session), Ok(Some("host".to_owned())));
@@ -174,11 +208,15 @@ fn an_expired_session_returns_with_its_locks_if_nobody_has_used_its_files() {
     let (mut machine, file, session) = with_expired_session();
     let other = open(&mut machine);
     assert_eq!(claim(&mut machine, session, &file, None), Err(Refusal::SessionEnded));
+
+    // Neither a claim without locks nor a new file in the directory counts as a use.
     claim(&mut machine, other, &file, Some(&[])).unwrap();
     machine.upload("d/b", 1);
+
     machine.user = "other";
     assert_eq!(machine.apply(ResumeSession { session }), Err(Refusal::NotPermitted));
     assert_eq!(machine.apply(EndSession { session }), Err(Refusal::NotPermitted));
+
     machine.user = "client";
     assert!((0..2).all(|_| machine.apply(ResumeSession { session }).is_ok()));
     assert_eq!(claim(&mut machine, other, &file, Some(&[lock(Exclusive, 0..1)])), Ok(false));
@@ -189,12 +227,14 @@ fn an_expired_session_returns_with_its_locks_if_nobody_has_used_its_files() {
 fn sessions_that_share_a_lock_all_return() {
     let (mut machine, file, first) = with_expired_session();
     machine.apply(ResumeSession { session: first }).unwrap();
-    let [second, third] = [(); 2].map(|()| open(&mut machine));
+    let second = open(&mut machine);
+    let third = open(&mut machine);
     for session in [second, third] {
         claim(&mut machine, session, &file, Some(&[lock(Shared, 0..2)])).unwrap();
     }
     assert!([first, second].iter().all(|&session| expire(&mut machine, session).is_ok()));
-    // Releasing a part is no new lock.
+
+    // Shrinking a lock does not count as taking a new one.
     claim(&mut machine, third, &file, Some(&[lock(Shared, 0..1)])).unwrap();
     assert!([first, second].iter().all(|&session| machine.apply(ResumeSession { session }).is_ok()));
 }
@@ -217,9 +257,10 @@ fn an_expired_session_stays_ended_after_any_use_of_its_files() {
         |machine, _, session| drop(machine.apply(EndSession { session }).unwrap()),
         |machine, _, _| _ = recover(machine, 1_800_000_000),
     ];
-    for (number, use_it) in uses.into_iter().enumerate() {
+
+    for (number, use_file) in uses.into_iter().enumerate() {
         let (mut machine, file, session) = with_expired_session();
-        use_it(&mut machine, &file, session);
+        use_file(&mut machine, &file, session);
         assert_eq!(machine.apply(ResumeSession { session }), Err(Refusal::SessionEnded), "{number}");
     }
 }
@@ -228,6 +269,7 @@ fn an_expired_session_stays_ended_after_any_use_of_its_files() {
 fn an_expired_session_is_kept_for_a_day() {
     let (mut machine, _, session) = with_expired_session();
     assert_eq!(abandoned_sessions(&machine.state).unwrap(), []);
+
     machine.wait(crate::limit::EXPIRED_SESSION_KEPT_MS + 1);
     assert_eq!(abandoned_sessions(&machine.state).unwrap(), [session]);
 }
@@ -238,6 +280,7 @@ fn an_expired_session_stays_ended_after_a_test_has_found_no_conflict() {
     let test = FindConflict { session: None, inode: file.inode, lock: lock(Exclusive, 0..1), waits: false };
     let (conflict, forget) = query(machine.access().test_lock(&test)).unwrap();
     assert_eq!((conflict, &forget.sessions[..]), (None, &[session][..]));
+
     machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(forget) }).unwrap();
     assert_eq!(machine.apply(ResumeSession { session }), Err(Refusal::SessionEnded));
 }

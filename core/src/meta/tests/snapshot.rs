@@ -1,4 +1,4 @@
-//! Snapshots: the sequences that break simpler designs, rights, limits and schedules.
+//! Snapshots: tricky sequences of changes, access rights, limits and schedules.
 
 mod random;
 
@@ -18,15 +18,17 @@ const HOUR_MS: u64 = 60 * 60 * 1000;
 type Contents = BTreeMap<String, (FileAttributes, Origins)>;
 
 impl Machine {
+    /// Takes a snapshot of a directory.
     pub(super) fn take(&mut self, directory: &str, name: &str) -> Result<SnapshotInfo, Refusal> {
         self.once(CreateSnapshot { directory: by_name(directory), name: name.to_owned() })
     }
 
+    /// Applies an action, such as a deletion or a hold, to a snapshot.
     pub(super) fn act(&mut self, directory: &str, name: &str, action: SnapshotAction) -> Result<(), Refusal> {
         self.once(ChangeSnapshot { directory: by_name(directory), name: name.to_owned(), action })
     }
 
-    /// Lets everything expire that only the trash keeps.
+    /// Waits for the grace period to pass, and empties the trash.
     pub(super) fn expire_all(&mut self) {
         self.wait(delete_grace_ms());
         self.reclaim_all();
@@ -34,7 +36,9 @@ impl Machine {
 
     /// Reads all names below a prefix in small pages, and locates all their blobs.
     fn contents(&self, prefix: &str) -> Contents {
-        let (mut all, mut request) = (Contents::new(), ListFiles { prefix: prefix.into(), after: None, limit: 3 });
+        let mut contents = Contents::new();
+        let mut request = ListFiles { prefix: prefix.into(), after: None, limit: 3 };
+
         loop {
             let page = self.access().list(&request).unwrap();
             for entry in &page.entries {
@@ -42,58 +46,70 @@ impl Machine {
                     ListEntry::File(file) => self.origins(file).unwrap(),
                     ListEntry::Directory(_) => Origins::new(),
                 };
-                all.insert(entry.text().to_string()[prefix.len()..].to_owned(), (entry.attributes(), origins));
+                contents.insert(entry.text().to_string()[prefix.len()..].to_owned(), (entry.attributes(), origins));
                 request.after = Some(entry.text());
             }
+
+            // A page can end at a name that the snapshot does not contain. Continue after that name.
             if let Some(PassedName::Absent(name)) = page.passed.0 {
                 request.after = Some(name);
             }
             if !page.more {
-                return all;
+                return contents;
             }
         }
     }
 
+    /// Returns the sorted differences between two snapshots, or up to the live state if `to` is `None`.
     fn differences(&self, directory: &str, from: &str, to: Option<&str>) -> Vec<Difference> {
-        let (from, to) = (from.to_owned(), to.map(str::to_owned));
-        let (mut request, mut all) =
-            (DiffSnapshots { directory: by_name(directory), from, to, after: None }, Vec::new());
+        let from = from.to_owned();
+        let to = to.map(str::to_owned);
+        let mut request = DiffSnapshots { directory: by_name(directory), from, to, after: None };
+        let mut differences = Vec::new();
+
         loop {
             let page = self.access().diff_snapshots(&request).unwrap();
-            all.extend(page.differences);
+            differences.extend(page.differences);
             request.after = page.next;
             if request.after.is_none() {
-                all.sort();
-                return all;
+                differences.sort();
+                return differences;
             }
         }
     }
 
-    /// Finds a name below an id in a snapshot, or what has the id.
-    fn open_past(&self, start: Revision, below: Option<&str>) -> Result<Option<ListEntry>, Refusal> {
-        query(self.access().open_in_snapshot(&OpenInSnapshot { start, name: below.map(name) })).map(|it| it.0.entry)
+    /// Looks up `relative_name` below `start` in a snapshot, or `start` itself if there is no name.
+    fn open_past(&self, start: Revision, relative_name: Option<&str>) -> Result<Option<ListEntry>, Refusal> {
+        query(self.access().open_in_snapshot(&OpenInSnapshot { start, name: relative_name.map(name) }))
+            .map(|reply| reply.0.entry)
     }
 
+    /// Lists the names in a directory of a snapshot.
     fn list_past(&self, directory: Revision) -> Result<Vec<String>, Refusal> {
         let page = query(self.access().list_in_snapshot(&ListInSnapshot { directory, after: None, limit: 9 }))?;
         Ok(page.entries.iter().map(|entry| entry.text().to_string()).collect())
     }
 
+    /// Returns the id of a file or directory under `.snapshots`.
     fn past_id(&self, name: &str) -> Revision {
         self.access().find_entry(&by_name(name)).unwrap().entry.unwrap().in_snapshot().unwrap()
     }
 
+    /// Returns the number of old rows that snapshots preserve.
     fn past_rows(&self) -> usize {
         self.rows_of(PAST.number())
     }
 
     pub(super) fn snapshot_names(&self, directory: &str) -> Vec<String> {
-        let all = self.access().list_snapshots(&ListSnapshots { directory: by_name(directory), after: None }).unwrap();
-        all.into_iter().map(|info| info.name).collect()
+        let snapshots =
+            self.access().list_snapshots(&ListSnapshots { directory: by_name(directory), after: None }).unwrap();
+        snapshots.into_iter().map(|info| info.name).collect()
     }
 }
 
-/// Returns a cluster with the edited file `r/d/a` in the snapshot `s` of `r`, and what that has.
+/// Creates and edits the file `r/d/a`, and then takes the snapshot `s` of `r`.
+///
+/// Returns the cluster, the file and the snapshot's contents.
 fn with_snapshot() -> (Machine, FileInfo, Contents) {
     let mut machine = Machine::checked();
     for (request, directory) in [(1, "r"), (2, "r/d"), (3, "out")] {
@@ -101,6 +117,7 @@ fn with_snapshot() -> (Machine, FileInfo, Contents) {
     }
     let file = machine.send(whole("r/d/a", Expect::Absent, 30)).unwrap();
     let file = machine.send(write(&file, 10..20)).unwrap();
+
     let contents = machine.contents("r/");
     machine.take("r", "s").unwrap();
     (machine, file, contents)
@@ -128,12 +145,14 @@ fn a_snapshot_keeps_its_bytes_whatever_happens_to_the_file() {
         },
         |machine, _| _ = recover(machine, 1_800_000_000),
     ];
+
     for (number, change) in changes.into_iter().enumerate() {
         let (mut machine, file, contents) = with_snapshot();
         change(&mut machine, &file);
         machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap();
         machine.expire_all();
         assert_eq!(machine.contents("r/.snapshots/s/"), contents, "{number}");
+
         machine.act("r", "s", SnapshotAction::Delete).unwrap();
         assert_eq!(machine.past_rows() + machine.rows_of(ROOTS.number()), 0, "{number}");
     }
@@ -145,9 +164,11 @@ fn a_file_takes_back_bytes_that_only_its_snapshot_keeps() {
     let past = machine.access().stat(&by_name("r/.snapshots/s/d/a")).unwrap();
     let file = machine.send(write(&file, 10..20)).unwrap();
     machine.expire_all();
+
     machine.send(copy_range(&past, 10, &file, 10..20)).unwrap();
     machine.expire_all();
     assert_eq!(machine.contents("r/.snapshots/s/"), contents);
+
     machine.act("r", "s", SnapshotAction::Delete).unwrap();
     machine.expire_all();
     assert_eq!(machine.contents("r/")["d/a"].1, contents["d/a"].1);
@@ -160,8 +181,14 @@ fn a_difference_has_the_former_name_of_an_edited_file_with_another_first_name() 
     machine.remove("r/d/a");
     machine.link(file.inode, "r/d/a").unwrap();
     machine.send(write(&file, 0..1)).unwrap();
-    let found = machine.differences("r", "s", None);
-    assert!(found.iter().any(|it| it.name[..] == *b"d/a" && it.kind == DifferenceKind::Modified), "{found:?}");
+
+    let differences = machine.differences("r", "s", None);
+    assert!(
+        differences
+            .iter()
+            .any(|difference| difference.name[..] == *b"d/a" && difference.kind == DifferenceKind::Modified),
+        "{differences:?}"
+    );
 }
 
 #[test]
@@ -172,9 +199,11 @@ fn rows_move_to_the_next_snapshot_that_has_their_file() {
     machine.link(file.inode, "r/d/a").unwrap();
     machine.take("r", "newest").unwrap();
     machine.send(write(&file, 0..30)).unwrap();
+
     machine.act("r", "newest", SnapshotAction::Delete).unwrap();
     machine.expire_all();
     assert_eq!(machine.contents("r/.snapshots/s/"), contents);
+
     machine.act("r", "s", SnapshotAction::Delete).unwrap();
     machine.reclaim_all();
     assert_eq!(machine.rows_of(BLOBS.number()), 1, "the snapshot in between keeps nothing");
@@ -185,13 +214,18 @@ fn a_write_during_a_deletion_does_not_hide_the_older_value() {
     let (mut machine, file, contents) = with_snapshot();
     machine.is_checked = false;
     machine.take("r", "deleted").unwrap();
-    (0..SNAPSHOT_ROWS_PER_ENTRY_MAX)
-        .for_each(|number| _ = machine.send(whole(&format!("r/{number}"), Expect::Absent, 0)).unwrap());
+
+    // Preserve so many rows that the snapshot's deletion needs more than one entry.
+    for number in 0..SNAPSHOT_ROWS_PER_ENTRY_MAX {
+        machine.send(whole(&format!("r/{number}"), Expect::Absent, 0)).unwrap();
+    }
     let file = machine.send(write(&file, 0..30)).unwrap();
     machine.act("r", "deleted", SnapshotAction::Delete).unwrap();
     assert_eq!(machine.rows_of(DELETED_SNAPSHOTS.number()), 1);
+
     machine.send(write(&file, 0..15)).unwrap();
     assert_eq!(machine.contents("r/.snapshots/s/"), contents);
+
     machine.expire_all();
     consistency::check(&machine.state);
     assert_eq!((machine.contents("r/.snapshots/s/"), machine.rows_of(DELETED_SNAPSHOTS.number())), (contents, 0));
@@ -200,21 +234,27 @@ fn a_write_during_a_deletion_does_not_hide_the_older_value() {
 #[test]
 fn a_client_of_level_1_sees_no_snapshots() {
     let (machine, ..) = with_snapshot();
-    let seen = |level| {
+    let visibility_at = |level| {
         let access = machine.access().up_to(level);
-        let listed = access.list(&ListFiles { prefix: "r/.snapshots/".into(), after: None, limit: 9 }).unwrap();
-        (access.find_entry(&by_name("r/.snapshots")).unwrap().entry.is_some(), !listed.entries.is_empty())
+        let page = access.list(&ListFiles { prefix: "r/.snapshots/".into(), after: None, limit: 9 }).unwrap();
+        (access.find_entry(&by_name("r/.snapshots")).unwrap().entry.is_some(), !page.entries.is_empty())
     };
-    assert_eq!([FormatLevel::FIRST, FormatLevel::SECOND].map(seen), [(false, false), (true, true)]);
+
+    assert_eq!([FormatLevel::FIRST, FormatLevel::SECOND].map(visibility_at), [(false, false), (true, true)]);
 }
 
 #[test]
 fn a_listing_of_a_snapshot_needs_no_scan_for_each_name() {
     let (mut machine, ..) = with_snapshot();
     machine.is_checked = false;
-    (0..200).for_each(|number| _ = machine.send(whole(&format!("r/many/{number}"), Expect::Absent, 0)).unwrap());
+    for number in 0..200 {
+        machine.send(whole(&format!("r/many/{number}"), Expect::Absent, 0)).unwrap();
+    }
     machine.take("r", "many").unwrap();
-    (0..200).step_by(2).for_each(|it| _ = machine.send(whole(&format!("r/many/{it}"), Expect::Any, 0)).unwrap());
+    for number in (0..200).step_by(2) {
+        machine.send(whole(&format!("r/many/{number}"), Expect::Any, 0)).unwrap();
+    }
+
     machine.state.scans.set(0);
     let request = ListFiles { prefix: "r/.snapshots/many/many/".into(), after: None, limit: 1000 };
     assert_eq!(machine.access().list(&request).unwrap().entries.len(), 200);
@@ -226,24 +266,31 @@ fn scans_of_nested_snapshots_return_the_same_in_pages_of_any_size() {
     let mut machine = with_snapshot().0;
     let put =
         |machine: &mut Machine, number| machine.send(whole(&format!("r/in/{number:02}"), Expect::Any, 0)).unwrap();
-    let then = Vec::from_iter((0..24).step_by(2).map(|number| put(&mut machine, number).inode));
-    let taken = [("r", "outer"), ("r/in", "inner")].map(|(root, name)| machine.take(root, name).unwrap());
-    (0..24).filter(|number| number % 5 < 3).for_each(|number| _ = put(&mut machine, number));
-    let directory = taken[1].root;
-    for (info, limit) in taken.iter().flat_map(|info| (1..30).map(move |limit| (info, limit))) {
+    let original_inodes = Vec::from_iter((0..24).step_by(2).map(|number| put(&mut machine, number).inode));
+    let snapshots = [("r", "outer"), ("r/in", "inner")].map(|(root, name)| machine.take(root, name).unwrap());
+
+    // Replace some files, and add others between them.
+    for number in (0..24).filter(|number| number % 5 < 3) {
+        put(&mut machine, number);
+    }
+
+    let directory = snapshots[1].root;
+    for (info, limit) in snapshots.iter().flat_map(|info| (1..30).map(move |limit| (info, limit))) {
         let view = PastView::new(&machine.state, Snapshot { root: info.root, number: info.number });
-        let (mut found, mut after) = (Vec::new(), None);
+        let mut scanned_inodes = Vec::new();
+        let mut after = None;
         loop {
             let names =
                 ENTRIES.range((directory, NameBytes::default())..(InodeId(directory.0 + 1), NameBytes::default()));
             let page = names.after_key(after).rows(&view, limit).unwrap();
-            found.extend(page.iter().map(|(_, target)| target.inode()));
+            scanned_inodes.extend(page.iter().map(|(_, target)| target.inode()));
             after = page.last().map(|(key, _)| key.clone());
             if page.len() < limit {
                 break;
             }
         }
-        assert_eq!(found, then, "{} in pages of {limit}", info.name);
+
+        assert_eq!(scanned_inodes, original_inodes, "{} in pages of {limit}", info.name);
     }
 }
 
@@ -255,11 +302,13 @@ fn no_hard_link_and_no_directory_crosses_a_root() {
         [machine.rename(7, "r/d", "out/d").err(), machine.rename(8, "out", "r/out").err()],
         [const { Some(Refusal::CrossesMark) }; 2]
     );
+
     let linked = machine.send(whole("out/a", Expect::Absent, 1)).unwrap();
     machine.link(linked.inode, "new/a").unwrap();
     let prepare = PrepareSnapshots { directory: by_name("new") };
     assert_eq!(machine.take("new", "s"), Err(LinksUnchecked.into()));
     assert_eq!(machine.apply(prepare.clone()), Ok(RootReadiness::CrossingLinks(vec![name("new/a")])));
+
     machine.link(linked.inode, "new/b").unwrap();
     machine.remove("out/a");
     assert_eq!(machine.apply(prepare), Ok(RootReadiness::Ready));
@@ -272,14 +321,17 @@ fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
     let directory = machine.inode("r/d");
     machine.remove("r/d/a");
     machine.remove_directory(7, "r/d", false).unwrap();
+
     assert_eq!(machine.link(directory, "out/d").err(), Some(Refusal::CrossesMark));
     assert_eq!(machine.remove_directory(8, "r", false), Err(IsRoot.into()));
+
     machine.rename(9, "r", "gone/r").unwrap();
     machine.take("gone/r", "later").unwrap();
     machine.set_attributes("gone/r", AttributeChange::default());
     machine.rename(10, "gone/r", "new/r").unwrap();
     machine.set_attributes("new/r", AttributeChange::default());
     assert_eq!(machine.contents("new/r/.snapshots/s/"), contents);
+
     machine.expire_all();
     machine.grant("new", user("alice"), "all").unwrap();
     machine.user = "alice";
@@ -293,17 +345,15 @@ fn a_snapshot_keeps_the_copies_of_a_file_and_has_them_repaired() {
     let groups =
         Vec::from_iter(machine.extents(file.revision()).unwrap().into_iter().map(|(blob, ..)| (blob, GroupIndex(0))));
     let needs = |machine: &Machine| {
-        BTreeSet::from_iter(
-            group_facts(&machine.state, &groups)
-                .unwrap()
-                .iter()
-                .map(|it| (it.purpose == FileStatus::Visible, it.replication)),
-        )
+        let facts = group_facts(&machine.state, &groups).unwrap();
+        facts.iter().map(|group| (group.purpose == FileStatus::Visible, group.replication)).collect::<BTreeSet<_>>()
     };
+
     machine.once(SetReplication { target: by_name("r/d/a"), copies: Some(1) }).unwrap();
     machine.remove("r/d/a");
     machine.wait(delete_grace_ms());
     assert_eq!(needs(&machine), [(true, 3)].into(), "the snapshot reads the extents of the expired file");
+
     machine.reclaim_all();
     assert_eq!(needs(&machine), [(true, 3)].into());
     assert_eq!(machine.access().list_roots(&ListRoots { after: None }).unwrap().roots[0].kept_bytes, 40);
@@ -316,17 +366,20 @@ fn only_an_administrator_lowers_the_copies_in_a_snapshot() {
         let blobs = BLOBS.range(..).rows(&machine.state, usize::MAX).unwrap();
         BTreeSet::from_iter(blobs.iter().map(|(_, blob)| blob.copies()))
     };
+
     machine.grant("r", user("alice"), "all").unwrap();
     machine.user = "alice";
     machine.once(SetReplication { target: by_name("r/d/a"), copies: Some(1) }).unwrap();
+
     let past = machine.past_id("r/.snapshots/s/d/a");
     let request =
         SetReferenceCopies { reference: ReferenceId::Snapshot(past.inode.original(), past.commit), copies: Some(2) };
     assert_eq!((machine.once(request).err(), copies(&machine)), (Some(Refusal::NotPermitted), [3].into()));
+
     machine.user = ADMIN;
     machine.once(request).unwrap();
-    let shown = machine.access().stat(&FileTarget::Revision(past)).unwrap().replication;
-    assert_eq!((shown, copies(&machine)), (2, [2].into()));
+    let replication = machine.access().stat(&FileTarget::Revision(past)).unwrap().replication;
+    assert_eq!((replication, copies(&machine)), (2, [2].into()));
 }
 
 #[test]
@@ -334,38 +387,52 @@ fn a_client_walks_through_snapshots_by_ids_until_they_are_deleted() {
     let (mut machine, file, _) = with_snapshot();
     machine.remove("r/d/a");
     machine.take("r", "t").unwrap();
-    let all = machine.past_id("r/.snapshots");
-    let below = |start, name| machine.open_past(start, Some(name)).unwrap().and_then(|entry| entry.in_snapshot());
-    let [s, t] = ["s", "t"].map(|name| below(below(all, name).unwrap(), "d").unwrap());
-    let past = below(s, "a").unwrap();
-    assert_eq!((past.inode.original(), below(t, "a")), (file.inode, None));
-    assert_eq!([all, s, t].map(|id| machine.list_past(id).unwrap().join(" ")), ["s/ t/", "a", ""]);
+
+    // Walk down from `.snapshots`.
+    let snapshots_id = machine.past_id("r/.snapshots");
+    let child_id = |start, name| machine.open_past(start, Some(name)).unwrap().and_then(|entry| entry.in_snapshot());
+    let [d_in_s, d_in_t] = ["s", "t"].map(|name| child_id(child_id(snapshots_id, name).unwrap(), "d").unwrap());
+    let past = child_id(d_in_s, "a").unwrap();
+    assert_eq!((past.inode.original(), child_id(d_in_t, "a")), (file.inode, None));
+    assert_eq!([snapshots_id, d_in_s, d_in_t].map(|id| machine.list_past(id).unwrap().join(" ")), ["s/ t/", "a", ""]);
+
+    // Walk back up to the live directory.
     let directory = |machine: &Machine, id| match machine.open_past(id, None) {
         Ok(Some(ListEntry::Directory(directory))) => directory,
         other => panic!("{other:?}"),
     };
-    let top = directory(&machine, s).parent_in_snapshot().unwrap();
-    let before = directory(&machine, all);
-    assert_eq!((directory(&machine, top).parent_in_snapshot(), before.parent), (Some(all), machine.inode("r")));
-    let outside = [InodeId::ROOT, machine.inode("out")].map(|id| Revision { inode: id.in_snapshots(), ..s });
+    let top = directory(&machine, d_in_s).parent_in_snapshot().unwrap();
+    let before = directory(&machine, snapshots_id);
+    assert_eq!(
+        (directory(&machine, top).parent_in_snapshot(), before.parent),
+        (Some(snapshots_id), machine.inode("r"))
+    );
+
+    // A forged id does not reach directories outside the snapshot.
+    let outside = [InodeId::ROOT, machine.inode("out")].map(|id| Revision { inode: id.in_snapshots(), ..d_in_s });
     assert_eq!(outside.map(|id| machine.open_past(id, None)), [Ok(None), Ok(None)]);
     assert_eq!(machine.list_past(past), Err(Refusal::DirectoryGone));
+
+    // The ids of a deleted snapshot stay invalid, even if a new snapshot takes its name.
     machine.act("r", "s", SnapshotAction::Delete).unwrap();
-    let after = directory(&machine, all);
+    let after = directory(&machine, snapshots_id);
     assert!(after.attributes.modified > before.attributes.modified && (before.entries, after.entries) == (2, 1));
     machine.take("r", "s").unwrap();
-    assert_eq!((machine.open_past(past, None), machine.list_past(s)), (Ok(None), Err(Refusal::DirectoryGone)));
+    assert_eq!((machine.open_past(past, None), machine.list_past(d_in_s)), (Ok(None), Err(Refusal::DirectoryGone)));
 }
 
 #[test]
 fn a_page_passes_over_a_bounded_number_of_later_names() {
     let (mut machine, _, contents) = with_snapshot();
     machine.is_checked = false;
-    (0..=ABSENT_NAMES_PER_PAGE_MAX)
-        .for_each(|number| _ = machine.send(whole(&format!("r/d/{number:05}"), Expect::Absent, 0)).unwrap());
+    for number in 0..=ABSENT_NAMES_PER_PAGE_MAX {
+        machine.send(whole(&format!("r/d/{number:05}"), Expect::Absent, 0)).unwrap();
+    }
+
     let mut request = ListInSnapshot { directory: machine.past_id("r/.snapshots/s/d"), after: None, limit: 9 };
     let page = machine.access().list_in_snapshot(&request).unwrap();
     let Some(PassedName::Absent(last)) = page.passed.0 else { panic!("{page:?}") };
+
     request.after = Some(last);
     let page = machine.access().list_in_snapshot(&request).unwrap();
     assert_eq!((page.entries.len(), page.more, machine.contents("r/.snapshots/s/")), (1, false, contents));
@@ -378,9 +445,11 @@ fn a_file_is_copied_from_a_snapshot_and_cannot_be_changed_there() {
     assert_eq!(machine.send(write(&past, 0..1)), Err(Refusal::NotFound));
     assert_eq!(machine.delete(7, "r/.snapshots/s/d/a"), Err(ReadOnly.into()));
     assert_eq!(machine.make_directory(8, "r/.snapshots").err(), Some(ReadOnly.into()));
+
     machine.send(rewrite(&file, 3)).unwrap();
     machine.expire_all();
     let copy = machine.send(copy_of(&past, "r/d/a", Expect::Any)).unwrap();
+
     machine.act("r", "s", SnapshotAction::Delete).unwrap();
     machine.expire_all();
     assert_eq!(machine.origins(&copy).unwrap(), contents["d/a"].1);
@@ -389,7 +458,7 @@ fn a_file_is_copied_from_a_snapshot_and_cannot_be_changed_there() {
 #[test]
 fn present_grants_on_the_directories_of_that_time_decide() {
     let mut machine = Machine::checked();
-    for (request, (directory, owner)) in [(1, ("home/alice", "alice")), (2, ("home/bob", "bob"))] {
+    for (request, directory, owner) in [(1, "home/alice", "alice"), (2, "home/bob", "bob")] {
         machine.make_directory(request, directory).unwrap();
         machine.grant(directory, user(owner), "all").unwrap();
     }
@@ -398,22 +467,28 @@ fn present_grants_on_the_directories_of_that_time_decide() {
     machine.take("home", "s").unwrap();
     let secret = machine.access().stat(&by_name("home/.snapshots/s/bob/secret")).unwrap();
     let [top, bob] = ["home/.snapshots/s", "home/.snapshots/s/bob"].map(|name| machine.past_id(name));
+
+    // Bob's file gets new content and moves into alice's home.
     machine.send(rewrite(&file, 1)).unwrap();
     machine.rename(7, "home/bob/secret", "home/alice/given").unwrap();
+
+    // By name, alice reaches only her own part of the snapshot.
     machine.user = "alice";
     assert_eq!(Vec::from_iter(machine.contents("home/.snapshots/s/alice/").into_keys()), ["", "own"]);
-    let level = |machine: &Machine, prefix: &str| {
+    let list_directory = |machine: &Machine, prefix: &str| {
         let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit: 9 };
         query(machine.access().list_level(&request))
             .map(|page| Vec::from_iter(page.entries.iter().map(|entry| entry.text().to_string())))
     };
-    assert_eq!(level(&machine, "home/.snapshots/").unwrap(), ["home/.snapshots/s/"]);
-    assert_eq!(level(&machine, "home/.snapshots/s/").unwrap(), ["home/.snapshots/s/alice/"]);
-    assert!(matches!(level(&machine, "home/.snapshots/s/bob/"), Err(Refusal::AccessDenied { .. })));
-    for missing in ["secret", "none"] {
-        let found = query(machine.access().find_entry(&by_name(&format!("home/.snapshots/s/bob/{missing}"))));
-        assert!(matches!(found, Err(Refusal::AccessDenied { .. })));
+    assert_eq!(list_directory(&machine, "home/.snapshots/").unwrap(), ["home/.snapshots/s/"]);
+    assert_eq!(list_directory(&machine, "home/.snapshots/s/").unwrap(), ["home/.snapshots/s/alice/"]);
+    assert!(matches!(list_directory(&machine, "home/.snapshots/s/bob/"), Err(Refusal::AccessDenied { .. })));
+    for file_name in ["secret", "none"] {
+        let result = query(machine.access().find_entry(&by_name(&format!("home/.snapshots/s/bob/{file_name}"))));
+        assert!(matches!(result, Err(Refusal::AccessDenied { .. })));
     }
+
+    // She cannot reach the file's old content by id either.
     assert_eq!(
         (machine.list_past(top), machine.list_past(bob)),
         (Ok(vec!["alice/".into()]), Err(Refusal::DirectoryGone))
@@ -428,8 +503,11 @@ fn present_grants_on_the_directories_of_that_time_decide() {
         Err(Refusal::NotFound)
     );
     assert_eq!(machine.send(copy_of(&secret, "home/alice/stolen", Expect::Any)), Err(Refusal::NotFound));
+
+    // Losing her grant also locks her out of the snapshot.
     machine.user = ADMIN;
-    let (directory, principal) = (by_name("home/alice"), user("alice"));
+    let directory = by_name("home/alice");
+    let principal = user("alice");
     machine.once(ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL }).unwrap();
     machine.user = "alice";
     assert!(machine.access().stat(&by_name("home/.snapshots/s/alice/own")).is_err());
@@ -441,17 +519,24 @@ fn a_snapshotter_takes_few_snapshots_and_deletes_only_its_own() {
     machine.is_checked = false;
     machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
     machine.grant("r", user("alice"), "all").unwrap();
+
     machine.user = "alice";
     assert_eq!(machine.take("r", "own"), Err(NotSnapshotter.into()));
+
     machine.user = ADMIN;
     machine
         .once(SetMembership { group: SNAPSHOTTERS.to_owned(), users: vec!["alice".to_owned()], is_member: true })
         .unwrap();
+
     machine.user = "alice";
-    (0..USER_SNAPSHOTS_MAX).for_each(|number| _ = machine.take("r", &number.to_string()).unwrap());
+    for number in 0..USER_SNAPSHOTS_MAX {
+        machine.take("r", &number.to_string()).unwrap();
+    }
     assert_eq!(machine.take("r", "more"), Err(TooMany.into()));
+
     assert_eq!(machine.act("r", "s", SnapshotAction::Delete), Err(NotOwn.into()));
     assert_eq!(machine.act("r", "0", SnapshotAction::Hold), Err(Refusal::NotPermitted));
+
     machine.user = ADMIN;
     machine.act("r", "0", SnapshotAction::Hold).unwrap();
     machine.user = "alice";
@@ -468,16 +553,19 @@ fn a_snapshotter_cannot_keep_more_by_using_more_directories() {
     machine.make_directory(1, "home").unwrap();
     machine.grant("home", user("alice"), "all").unwrap();
     machine.once(SetQuota { target: by_name("home"), change: Quota { bytes: Some(100), files: None }.into() }).unwrap();
-    let taken = [1, 2, 3, 4, 5].map(|number| {
+
+    // Each round leaves 90 more bytes that only a snapshot keeps.
+    let refusals = [1, 2, 3, 4, 5].map(|number| {
         machine.send(whole(&format!("home/{number}/a"), Expect::Absent, 90)).unwrap();
         machine.user = "alice";
-        let taken = machine.take(&format!("home/{number}"), "s").err();
+        let refusal = machine.take(&format!("home/{number}"), "s").err();
         machine.user = ADMIN;
         machine.remove(&format!("home/{number}/a"));
         machine.expire_all();
-        taken
+        refusal
     });
-    assert_eq!(taken, [None, None, None, None, Some(KeepTooMuch.into())]);
+
+    assert_eq!(refusals, [None, None, None, None, Some(KeepTooMuch.into())]);
 }
 
 #[test]
@@ -486,12 +574,14 @@ fn a_hard_link_that_a_user_can_read_is_readable_in_a_snapshot_too() {
     machine.link(file.inode, "r/lent/a").unwrap();
     machine.grant("r/lent", user("bob"), "all").unwrap();
     machine.take("r", "linked").unwrap();
+
     machine.user = "bob";
     let past = machine.access().stat(&by_name("r/.snapshots/linked/lent/a")).unwrap();
     assert_eq!(
         machine.access().stat(&FileTarget::Revision(past.revision())).unwrap().size,
         contents["d/a"].1.len() as u64
     );
+
     machine.user = ADMIN;
     let earlier = machine.past_id("r/.snapshots/s/d/a");
     machine.user = "bob";
@@ -504,16 +594,22 @@ fn bad_requests_are_refused() {
     for name in ["", ".a", "a/b", "a b", "2026-12-29_07.00.00", &"a".repeat(65)] {
         assert_eq!(machine.take("r", name), Err(InvalidName.into()), "{name}");
     }
+
     assert_eq!(
         [machine.take("r", "s"), machine.take("r/d/a", "s")],
         [Err(NameTaken.into()), Err(Refusal::NotDirectory)]
     );
     assert_eq!(machine.act("r", "a\0", SnapshotAction::Delete), Err(NoSuchSnapshot.into()));
+
     machine.make_directory(7, "out/.snapshots").unwrap();
     assert_eq!(machine.take("out", "s"), Err(NameInUse.into()));
+
     machine.make_directory(8, "r/a/b/c/d").unwrap();
-    ["r/a/b/c/d", "r/a", "r/a/b"].into_iter().for_each(|directory| _ = machine.take(directory, "s").unwrap());
+    for directory in ["r/a/b/c/d", "r/a", "r/a/b"] {
+        machine.take(directory, "s").unwrap();
+    }
     assert_eq!(machine.take("r/a/b/c", "s"), Err(TooDeep.into()));
+
     let mut old = Machine::at_level(FormatLevel::FIRST, 3);
     old.make_directory(1, "r").unwrap();
     assert!(matches!(old.take("r", "s"), Err(Refusal::LevelTooLow { .. })));
@@ -526,10 +622,16 @@ fn a_snapshot_costs_the_same_for_any_tree_and_temporary_files_leave_nothing() {
         let request = machine.key(99).of(CreateSnapshot { directory: by_name("r"), name: "next".to_owned() });
         apply(&machine.state, &machine.entry(request)).unwrap().changes.len()
     };
+
     let before = changes(&machine);
-    (0..20).for_each(|number| _ = machine.send(whole(&format!("r/t{number}"), Expect::Absent, 1)).unwrap());
+    for number in 0..20 {
+        machine.send(whole(&format!("r/t{number}"), Expect::Absent, 1)).unwrap();
+    }
     assert_eq!(changes(&machine), before);
-    (0..20).for_each(|number| _ = machine.remove(&format!("r/t{number}")));
+
+    for number in 0..20 {
+        machine.remove(&format!("r/t{number}"));
+    }
     assert_eq!(machine.past_rows(), 1, "only the times of the directory have changed");
 }
 
@@ -538,18 +640,25 @@ fn a_difference_names_what_has_changed() {
     let (mut machine, file, _) = with_snapshot();
     machine.send(whole("r/gone", Expect::Absent, 1)).unwrap();
     machine.take("r", "t").unwrap();
+
     machine.remove("r/gone");
     machine.rename(7, "r/d", "r/e").unwrap();
     machine.send(write(&file, 0..1)).unwrap();
     machine.link(file.inode, "r/link").unwrap();
-    let shown = |from, to| {
-        Vec::from_iter(machine.differences("r", from, to).into_iter().map(|it| (it.name.to_string(), it.kind)))
+
+    let diff = |from, to| {
+        Vec::from_iter(
+            machine
+                .differences("r", from, to)
+                .into_iter()
+                .map(|difference| (difference.name.to_string(), difference.kind)),
+        )
     };
     use DifferenceKind::{Added, Modified, Removed, Renamed};
     let expected =
         [("", Modified), ("e/", Renamed("d/".into())), ("e/a", Modified), ("gone", Removed), ("link", Added)];
-    assert_eq!(shown("t", None), expected.map(|(name, kind)| (name.to_owned(), kind)));
-    assert_eq!(shown("s", Some("t")), [(String::new(), Modified), ("gone".to_owned(), Added)]);
+    assert_eq!(diff("t", None), expected.map(|(name, kind)| (name.to_owned(), kind)));
+    assert_eq!(diff("s", Some("t")), [(String::new(), Modified), ("gone".to_owned(), Added)]);
 }
 
 #[test]
@@ -559,12 +668,14 @@ fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
     let schedule = SnapshotSchedule { hourly: 3, daily: 2, ..SnapshotSchedule::default() };
     machine.once(SetSnapshotSchedule { directory: by_name("r"), schedule }).unwrap();
     let run_at = |machine: &mut Machine, hour: u64| {
+        // Hour 0 is midnight on 2026-12-29, UTC.
         let wall = WallTime(1_798_502_400_000 + hour * HOUR_MS);
         for due in due_schedules(&machine.state, ClusterTime(machine.now), wall).unwrap() {
             assert_eq!(due, RunSchedule { root });
             machine.execute(Entry { wall_time: Some(wall).into(), ..machine.entry(due) }).unwrap();
         }
     };
+
     for hour in 0..52 {
         machine.wait(HOUR_MS);
         run_at(&mut machine, hour);
@@ -572,11 +683,17 @@ fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
             machine.act("r", "2026-12-29_01.00.00", SnapshotAction::Hold).unwrap();
         }
     }
-    let kept = ["29_01", "30_00", "31_00", "31_01", "31_02", "31_03"].map(|time| format!("2026-12-{time}.00.00"));
-    (100..200).for_each(|day| run_at(&mut machine, 24 * day));
-    assert_eq!((machine.snapshot_names("r"), late_schedules(&machine.state).unwrap()), (kept.into(), 0));
+    let kept_names = ["29_01", "30_00", "31_00", "31_01", "31_02", "31_03"].map(|time| format!("2026-12-{time}.00.00"));
+
+    // The wall clock jumps ahead by many days, while cluster time does not advance.
+    for day in 100..200 {
+        run_at(&mut machine, 24 * day);
+    }
+    assert_eq!((machine.snapshot_names("r"), late_schedules(&machine.state).unwrap()), (kept_names.into(), 0));
+
     machine.wait(2 * HOUR_MS);
     assert_eq!(late_schedules(&machine.state).unwrap(), 1);
+
     run_at(&mut machine, 24 * 400);
     assert_eq!((machine.snapshot_names("r").len(), late_schedules(&machine.state).unwrap()), (5, 0));
 }
@@ -587,8 +704,9 @@ fn schedules_and_roots_have_limits() {
     machine.make_directory(1, "d").unwrap();
     let schedule =
         SnapshotSchedule { hourly: crate::limit::SCHEDULED_SNAPSHOTS_MAX as u16, daily: 1, weekly: 0, monthly: 0 };
-    let set = machine.once(SetSnapshotSchedule { directory: by_name("d"), schedule });
-    assert_eq!(set, Err(SnapshotRefusal::ScheduleTooLong.into()));
+    let result = machine.once(SetSnapshotSchedule { directory: by_name("d"), schedule });
+    assert_eq!(result, Err(SnapshotRefusal::ScheduleTooLong.into()));
+
     machine.tamper(|state| {
         let mut counters = COUNTERS.get(state, ()).unwrap().unwrap();
         *counters.snapshot_roots = crate::limit::SNAPSHOT_ROOTS_MAX;

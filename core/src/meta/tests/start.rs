@@ -1,4 +1,4 @@
-//! Paths that start in a directory, as those of a mount do.
+//! Paths that are relative to a directory's inode, as a mount sends them.
 
 use super::*;
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
@@ -7,7 +7,8 @@ fn inside(start: InodeId, text: &str) -> FilePath {
     FilePath::in_directory(start, name(text))
 }
 
-fn level(machine: &Machine, start: InodeId) -> Result<Vec<String>, Refusal> {
+/// Lists the names directly inside the directory `start`.
+fn names_in(machine: &Machine, start: InodeId) -> Result<Vec<String>, Refusal> {
     let page = query(list_level(&machine.state, &ListLevel { start, prefix: "".into(), after: None, limit: 9 }))?;
     Ok(page.entries.iter().map(|entry| entry.text().to_string()).collect())
 }
@@ -18,14 +19,17 @@ fn a_path_follows_its_directory_when_that_is_moved() {
     machine.upload("cur/old", 1);
     machine.upload("new/precious", 1);
     let start = machine.inode("cur");
+
     machine.rename(1, "cur", "trash").unwrap();
     machine.rename(2, "new", "cur").unwrap();
-    assert_eq!(level(&machine, start).unwrap(), ["old"]);
+    assert_eq!(names_in(&machine, start).unwrap(), ["old"]);
+
     let mut delete = |text| machine.once(DeleteFile { path: inside(start, text), expected: None }).map(drop);
     assert_eq!(["precious", "old"].map(&mut delete), [Err(Refusal::NotFound), Ok(())]);
     assert_eq!(machine.send(whole_at(inside(start, "a"), Expect::Absent, 1)).unwrap().name, name("a"));
     assert_eq!(machine.names(), ["cur/precious", "trash/", "trash/a"]);
     assert_eq!(machine.trash(), ["trash/old deleted"]);
+
     machine
         .create(CreateBlob { target: UploadTarget::Create(inside(start, "b")), ..create_request(1, "b") }, &[1, 2])
         .unwrap();
@@ -42,13 +46,16 @@ fn every_request_in_a_directory_that_is_gone_is_refused() {
     let pruned = machine.inode("pruned");
     machine.remove("pruned/a");
     machine.remove_directory(2, "removed", false).unwrap();
-    // Other directories take the names.
+
+    // Create new directories under the same names.
     machine.make_directory(3, "removed").unwrap();
     machine.upload("pruned/a", 0);
+
     for start in [removed, pruned, file, InodeId(0), InodeId(u64::MAX)] {
         for parents in [Parents::Existing, Parents::Implicit] {
             let path = || FilePath { start, name: name("a"), parents };
-            let (target, change) = (FileTarget::Path(path()), AttributeChange::default());
+            let target = FileTarget::Path(path());
+            let change = AttributeChange::default();
             let upload = CreateBlob { target: UploadTarget::Replace(path()), ..create_request(1, "a") };
             let refusals = [
                 machine.once(whole_at(path(), Expect::Any, 0)).err(),
@@ -62,13 +69,15 @@ fn every_request_in_a_directory_that_is_gone_is_refused() {
                 machine.once(SetAttributes { target: target.clone(), change, extended: None }).err(),
                 machine.once(SetReplication { target: target.clone(), copies: None }).err(),
                 machine.find(&target).err(),
-                level(&machine, start).err(),
+                names_in(&machine, start).err(),
             ];
             assert!(refusals.iter().all(|refusal| *refusal == Some(Refusal::DirectoryGone)), "{start}: {refusals:?}");
+
             let files = vec![DeleteFile { path: path(), expected: None }];
             assert_eq!(machine.once(DeleteFiles { files }), Ok(vec![false]));
         }
     }
+
     assert_eq!([removed, pruned].map(|id| machine.find(&FileTarget::Inode(id))), [Ok(None), Ok(None)]);
 }
 
@@ -77,13 +86,17 @@ fn a_path_with_existing_parents_creates_none_and_keeps_its_directory() {
     let mut machine = Machine::checked();
     let missing = whole_at(inside(InodeId::ROOT, "missing/a"), Expect::Any, 0);
     assert_eq!(machine.once(missing), Err(Refusal::DirectoryGone));
+
     for text in ["added/a", "removed/a", "moved/a", "untouched/a"] {
         machine.upload(text, 0);
     }
+
+    // Change three of the directories through relative paths, which keeps them from being pruned.
     let [added, removed, moved] = ["added", "removed", "moved"].map(|text| machine.inode(text));
     machine.once(whole_at(inside(added, "b"), Expect::Absent, 0)).unwrap();
     machine.once(DeleteFile { path: inside(removed, "a"), expected: None }).unwrap();
     machine.once(MoveName { from: inside(moved, "a"), ..move_of("a", "a") }).unwrap();
+
     for text in ["added/a", "added/b", "untouched/a", "a"] {
         machine.remove(text);
     }
@@ -100,11 +113,12 @@ fn a_directory_cannot_move_below_itself_from_another_start() {
 #[test]
 fn the_length_of_a_name_counts_from_the_root() {
     let mut machine = Machine::checked();
-    let deep = vec!["x".repeat(250); NAME_BYTES_MAX / 251].join("/");
-    let start = machine.make_directory(1, &deep).unwrap().inode;
+    let deep_path = vec!["x".repeat(250); NAME_BYTES_MAX / 251].join("/");
+    let start = machine.make_directory(1, &deep_path).unwrap().inode;
     let mut create = |bytes| machine.once(whole_at(inside(start, &"y".repeat(bytes)), Expect::Absent, 0)).map(drop);
-    let left = NAME_BYTES_MAX - deep.len() - 1;
-    assert_eq!([create(left + 1), create(left)], [Err(Refusal::NameTooLong), Ok(())]);
+
+    let remaining_bytes = NAME_BYTES_MAX - deep_path.len() - 1;
+    assert_eq!([create(remaining_bytes + 1), create(remaining_bytes)], [Err(Refusal::NameTooLong), Ok(())]);
 }
 
 #[test]
@@ -114,5 +128,6 @@ fn the_depth_of_a_name_counts_from_the_root() {
         let start = machine.make_directory(request, &vec!["d"; levels].join("/")).unwrap().inode;
         machine.once(whole_at(inside(start, "f"), Expect::Absent, 0)).map(drop)
     };
+
     assert_eq!([create_below(1, DEPTH_MAX - 1), create_below(2, DEPTH_MAX)], [Ok(()), Err(Refusal::TooDeep)]);
 }

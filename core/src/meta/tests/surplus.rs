@@ -1,4 +1,4 @@
-//! Surplus copies, and copies that are missing or do not count.
+//! Replicas that are surplus, missing from a disk, or not yet recorded in the metadata.
 
 use super::receipts::{copy, holders, made, record, verified};
 use super::*;
@@ -7,23 +7,26 @@ use crate::wire::membership::{
     Receipt,
 };
 
-fn stored(blob: BlobNumber, index: u32) -> InventoryRecord {
+/// Returns the inventory record of a chunk that was written in the first epoch.
+fn record_of(blob: BlobNumber, index: u32) -> InventoryRecord {
     InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(1) }
 }
 
+/// Checks a node's complete inventory, while only the nodes in `alive` are alive.
 fn inventory(machine: &Machine, node: u64, alive: &[u64], records: Vec<InventoryRecord>) -> CheckedInventory {
     let alive = ids(alive).into_iter().collect();
     let request = CheckInventory { after: None, records, is_last: true };
     check_inventory(&machine.state, NodeId(node), OtherCopies::on(&alive), &request).unwrap()
 }
 
+/// Asks for permission to delete a node's replicas, while only the nodes in `alive` are alive.
 fn drop_copies(machine: &mut Machine, node: u64, alive: &[u64], records: Vec<InventoryRecord>) -> DroppedCopies {
     let incarnation = super::node(&machine.state, NodeId(node)).unwrap().unwrap().incarnation;
     let alive = ids(alive).into_iter().collect();
     machine.apply(UncountCopies { node: NodeId(node), incarnation, records, alive }).unwrap()
 }
 
-/// A file of one chunk with copies on all four nodes. All are verified except the one on node 2.
+/// Returns a cluster whose only chunk has replicas on all four nodes. Only node 2's replica is unverified.
 fn with_surplus() -> (Machine, BlobNumber) {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
@@ -36,30 +39,39 @@ fn with_surplus() -> (Machine, BlobNumber) {
 #[test]
 fn a_copy_can_be_deleted_only_if_enough_others_are_verified_on_live_nodes() {
     let (mut machine, blob) = with_surplus();
-    let chunk = vec![stored(blob, 0)];
+    let chunk = vec![record_of(blob, 0)];
+
     for (node, alive, is_surplus) in [(2, &[1, 3, 4][..], true), (2, &[1, 2, 3], false), (4, &[1, 2, 3], false)] {
-        let places = if is_surplus { vec![0] } else { vec![] };
-        assert_eq!(inventory(&machine, node, alive, chunk.clone()).surplus, places, "node {node}, alive: {alive:?}");
-        let mut copy = machine.clone();
-        assert_eq!(drop_copies(&mut copy, node, alive, chunk.clone()).dropped, places);
+        let positions = if is_surplus { vec![0] } else { vec![] };
+        assert_eq!(inventory(&machine, node, alive, chunk.clone()).surplus, positions, "node {node}, alive: {alive:?}");
+        let mut fork = machine.clone();
+        assert_eq!(drop_copies(&mut fork, node, alive, chunk.clone()).dropped, positions);
     }
+
     assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], chunk.clone()), DroppedCopies { dropped: vec![0], drops: 1 });
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 1), (4, 1, 1)]);
+
+    // The remaining three replicas are all needed.
     for node in [1, 3, 4] {
         assert_eq!(drop_copies(&mut machine, node, &[1, 2, 3, 4], chunk.clone()).dropped, [0; 0]);
     }
-    let wrong = [(blob, 1, 1), (blob, 0, 2), (BlobNumber(blob.0 + 1), 0, 1)]
+
+    let unknown_records = [(blob, 1, 1), (blob, 0, 2), (BlobNumber(blob.0 + 1), 0, 1)]
         .map(|(blob, index, epoch)| InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(epoch) });
-    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], wrong.to_vec()).dropped, [0; 0]);
+    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], unknown_records.to_vec()).dropped, [0; 0]);
 }
 
 #[test]
 fn storage_nodes_are_read_again_whenever_they_have_changed() {
     let (mut machine, blob) = with_surplus();
-    drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(blob, 0)]);
+    drop_copies(&mut machine, 2, &[1, 3, 4], vec![record_of(blob, 0)]);
     machine.register(3, 50, 3).unwrap();
     machine.register(4, 51, 777).unwrap();
-    let (mut state, mut nodes, mut reads) = (Memory::default(), StorageNodes::default(), 0);
+
+    // Replay the log, and refresh the cached nodes only when an entry has changed them.
+    let mut state = Memory::default();
+    let mut nodes = StorageNodes::default();
+    let mut reads = 0;
     for entry in &machine.log {
         let changes = apply(&state, entry).unwrap();
         let mut overlay = StateOverlay::new(&state);
@@ -68,17 +80,20 @@ fn storage_nodes_are_read_again_whenever_they_have_changed() {
             nodes = StorageNodes::read(&overlay).unwrap();
             reads += 1;
         }
+
         let changes = overlay.into_changes();
         state.write(changes);
         assert_eq!(nodes, StorageNodes::read(&state).unwrap(), "{entry}");
     }
+
     assert_eq!(reads, 8, "the first entry, six registrations, and one permission to delete copies");
 }
 
 #[test]
 fn a_deleted_copy_is_not_counted_again_by_late_messages() {
     let (mut machine, blob) = with_surplus();
-    drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(blob, 0)]);
+    drop_copies(&mut machine, 2, &[1, 3, 4], vec![record_of(blob, 0)]);
+
     let report = LateReport {
         chunk: chunk_id(blob, ChunkIndex(0)),
         epoch: Epoch(1),
@@ -87,12 +102,14 @@ fn a_deleted_copy_is_not_counted_again_by_late_messages() {
         holders: ids(&[1, 2, 3]),
     };
     machine.apply(RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports: vec![report] }).unwrap();
-    let before = made(blob, 0, 2, 1, None);
-    record(&mut machine, 1, vec![before.clone()]);
+    let old_receipt = made(blob, 0, 2, 1, None);
+    record(&mut machine, 1, vec![old_receipt.clone()]);
     record(&mut machine, 2, vec![verified(blob, 0)]);
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 1), (4, 1, 1)]);
-    let copy = before.copy.map(|copy| CopyOrder { drops: 1, ..copy });
-    record(&mut machine, 1, vec![Receipt { copy, ..before }]);
+
+    // An order that was issued after the deletion does count.
+    let copy = old_receipt.copy.map(|copy| CopyOrder { drops: 1, ..copy });
+    record(&mut machine, 1, vec![Receipt { copy, ..old_receipt }]);
     assert_eq!(holders(&machine, blob).len(), 4, "it was copied again since");
 }
 
@@ -105,9 +122,11 @@ fn a_chunk_of_an_open_upload_has_no_surplus_copies() {
     copy(&mut machine, blob, 0, 4, 1);
     record(&mut machine, 2, vec![verified(blob, 0)]);
     record(&mut machine, 3, vec![verified(blob, 0)]);
-    let chunk = vec![stored(blob, 0)];
+
+    let chunk = vec![record_of(blob, 0)];
     assert_eq!(inventory(&machine, 1, &[2, 3, 4], chunk.clone()), CheckedInventory::default());
     assert_eq!(drop_copies(&mut machine, 1, &[2, 3, 4], chunk.clone()).dropped, [0; 0]);
+
     machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
     assert_eq!(drop_copies(&mut machine, 1, &[2, 3, 4], chunk).dropped, [0]);
 }
@@ -116,14 +135,17 @@ fn a_chunk_of_an_open_upload_has_no_surplus_copies() {
 fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
-    assert_eq!(inventory(&machine, 1, &[1, 2, 3], vec![stored(blob, 0)]), CheckedInventory::default());
-    let found = inventory(&machine, 3, &[1, 2, 3], vec![stored(blob, 0)]);
-    assert_eq!(found, CheckedInventory { unverified: vec![0], ..CheckedInventory::default() });
+    assert_eq!(inventory(&machine, 1, &[1, 2, 3], vec![record_of(blob, 0)]), CheckedInventory::default());
+
+    let verdict = inventory(&machine, 3, &[1, 2, 3], vec![record_of(blob, 0)]);
+    assert_eq!(verdict, CheckedInventory { unverified: vec![0], ..CheckedInventory::default() });
+
     let receipt = made(blob, 0, 3, 1, None);
     let copy = receipt.copy.map(|copy| CopyOrder { reason: CopyReason::Found, ..copy });
     let receipt = Receipt { mark: OrderMark::NONE, copy, ..receipt };
     record(&mut machine, 3, vec![receipt.clone()]);
     assert_eq!(holders(&machine, blob), [(1, 1, 0), (2, 1, 0), (3, 1, 1)]);
+
     record(&mut machine, 3, vec![receipt]);
     assert_eq!(counters(&machine.state).unwrap().copies_made, 0, "nothing was copied");
     assert_eq!(receipts(&machine.state, None, 9).unwrap().len(), 1, "the second receipt changes nothing");
@@ -132,21 +154,24 @@ fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
 #[test]
 fn an_inventory_leaves_the_choice_among_counted_copies_to_the_leader() {
     let (machine, blob) = with_surplus();
-    assert_eq!(inventory(&machine, 2, &[1, 2, 3, 4], vec![stored(blob, 0)]), CheckedInventory::default());
+    assert_eq!(inventory(&machine, 2, &[1, 2, 3, 4], vec![record_of(blob, 0)]), CheckedInventory::default());
 }
 
 #[test]
 fn copies_that_are_not_on_the_disk_are_found() {
     let mut machine = Machine::with_nodes(3);
     let blobs = ["a", "b", "c"].map(|name| machine.upload_blob(name, 3));
-    let all: Vec<_> = blobs.iter().flat_map(|blob| (0..3).map(|index| stored(*blob, index))).collect();
-    let missing = |node: u64, after: Option<usize>, listed: &[usize], is_last: bool| -> Vec<usize> {
-        let records = listed.iter().map(|place| all[*place]).collect();
-        let request = CheckInventory { after: after.map(|place| all[place]), records, is_last };
-        let checked =
+    let all_records: Vec<_> = blobs.iter().flat_map(|blob| (0..3).map(|index| record_of(*blob, index))).collect();
+
+    // The arguments and the result name chunks by their positions in `all_records`.
+    let missing = |node: u64, after: Option<usize>, on_disk: &[usize], is_last: bool| -> Vec<usize> {
+        let records = on_disk.iter().map(|position| all_records[*position]).collect();
+        let request = CheckInventory { after: after.map(|position| all_records[position]), records, is_last };
+        let verdict =
             check_inventory(&machine.state, NodeId(node), OtherCopies::on(&BTreeSet::new()), &request).unwrap();
-        checked.missing.iter().map(|record| all.binary_search(record).unwrap()).collect()
+        verdict.missing.iter().map(|record| all_records.binary_search(record).unwrap()).collect()
     };
+
     assert_eq!(missing(1, None, &[0, 1, 2, 3, 4, 5, 6, 7, 8], true), [0; 0]);
     assert_eq!(missing(1, None, &[0, 2, 3, 5, 6, 7], true), [1, 4, 8]);
     assert_eq!(missing(1, None, &[0, 2, 3, 5], false), [1, 4], "the node has not listed the others yet");
@@ -154,12 +179,15 @@ fn copies_that_are_not_on_the_disk_are_found() {
     assert_eq!(missing(1, Some(8), &[], true), [0; 0]);
     assert_eq!(missing(1, None, &[], true), [0, 1, 2, 3, 4, 5, 6, 7, 8]);
     assert_eq!(missing(3, None, &[], true), [0; 0], "no copy is recorded there");
+
+    // Node 1 returns with a new store.
     machine.register(1, 60, 777).unwrap();
     let request = CheckInventory { after: None, records: vec![], is_last: true };
-    let checked = check_inventory(&machine.state, NodeId(1), OtherCopies::on(&BTreeSet::new()), &request).unwrap();
-    assert_eq!(checked.missing, [], "copies in another data directory do not count anyway");
+    let verdict = check_inventory(&machine.state, NodeId(1), OtherCopies::on(&BTreeSet::new()), &request).unwrap();
+    assert_eq!(verdict.missing, [], "copies in another data directory do not count anyway");
 }
 
+/// Sets the replication factor of the file `a`.
 fn set_copies(machine: &mut Machine, copies: u8) {
     machine.once(SetReplication { target: by_name("a"), copies: Some(copies) }).unwrap();
 }
@@ -168,17 +196,20 @@ fn set_copies(machine: &mut Machine, copies: u8) {
 fn a_file_that_needs_fewer_copies_loses_none_before_they_are_read_again() {
     let (mut machine, blob) = with_surplus();
     set_copies(&mut machine, 1);
-    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(blob, 0)]).dropped, [0; 0]);
+    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![record_of(blob, 0)]).dropped, [0; 0]);
+
     record(&mut machine, 1, vec![verified(blob, 0)]);
-    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(blob, 0)]).dropped, [0]);
+    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![record_of(blob, 0)]).dropped, [0]);
 }
 
 #[test]
 fn bytes_that_are_being_appended_get_the_new_number_of_copies() {
     let (mut machine, _) = with_surplus();
     let tail = machine.create(append_request(99, "a"), &[1, 2, 3]).unwrap().blob;
+
     set_copies(&mut machine, 4);
     machine.commit(finished(tail, 99, 1, vec![report(0, 1, vec![chunk(0, 1, 0, &[1, 2, 3])])])).unwrap();
+
     let group = [(tail, GroupIndex(0))];
     assert_eq!(group_facts(&machine.state, &group).unwrap()[0].replication, 4);
     assert_eq!(unindexed_groups(&machine.state, &group).unwrap(), []);

@@ -1,4 +1,4 @@
-//! The times of files and directories.
+//! The timestamps of files and directories.
 
 use super::edit::with_file;
 use super::*;
@@ -19,14 +19,17 @@ fn the_ctime_rises_with_every_change_whatever_the_clock_of_the_client() {
         |machine, _| drop(machine.send(whole("a", Expect::Any, 0)).unwrap()),
         |machine, file| drop(machine.link(file.inode, "restored").unwrap()),
     ];
+
     for is_behind in [false, true] {
         let mut machine = Machine::checked();
         machine.now = 1000;
         let mut file = machine.send(whole("a", Expect::Absent, 100)).unwrap();
         assert_eq!(file.changed, file_time(1000));
+
         for change in changes {
             machine.now = if is_behind { 0 } else { machine.now + 1 };
             change(&mut machine, &file);
+
             let expected = if is_behind { FileTime(file.changed.0 + 1) } else { file_time(machine.now) };
             file = machine.by_id(file.inode).unwrap();
             assert_eq!((file.changed, file.attributes.modified), (expected, START.into()));
@@ -40,6 +43,7 @@ fn a_directory_gets_the_time_at_which_its_entries_change() {
     let file = machine.upload("outer/d/a", 1).inode;
     machine.upload("outer/d/stays", 0);
     let outer = machine.directory("outer");
+
     let changes: [&dyn Fn(&mut Machine); 8] = [
         &|machine| drop(machine.upload("outer/d/b", 0)),
         &|machine| drop(machine.send(whole("outer/d/b", Expect::Any, 0)).unwrap()),
@@ -50,6 +54,7 @@ fn a_directory_gets_the_time_at_which_its_entries_change() {
         &|machine| drop(machine.make_directory(1, "outer/d/e").unwrap()),
         &|machine| machine.remove_directory(2, "outer/d/e", false).unwrap(),
     ];
+
     for change in changes {
         machine.now += 1;
         change(&mut machine);
@@ -57,11 +62,14 @@ fn a_directory_gets_the_time_at_which_its_entries_change() {
         assert_eq!(attributes.modified, changed);
         assert!((file_time(machine.now)..file_time(machine.now + 1)).contains(&changed));
     }
+
+    // Changing a file's content or attributes does not touch its directories.
     let before = machine.directory("outer/d");
     machine.now += 1;
     machine.send(append("outer/d/a", 1)).unwrap();
     machine.set_attributes("outer/d/a", AttributeChange::default());
     assert_eq!((machine.directory("outer/d"), machine.directory("outer")), (before.clone(), outer));
+
     machine.now = 0;
     machine.remove("outer/d/b");
     assert!(machine.directory("outer/d").attributes.modified > before.attributes.modified, "with a slow clock too");
@@ -71,28 +79,36 @@ fn a_directory_gets_the_time_at_which_its_entries_change() {
 fn the_times_that_a_client_sets_are_stored() {
     let (mut machine, file) = with_file();
     machine.upload("d/b", 0);
-    let (modified, accessed) = (Some(FileTime(5)), Some(FileTime(6)));
+    let modified = Some(FileTime(5));
+    let accessed = Some(FileTime(6));
     let attributes = AttributeChange { modified, accessed, ..AttributeChange::default() };
+
     machine.now = 9;
     machine.set_attributes("d", attributes);
-    let (file, directory) =
-        (machine.send(Commit { attributes, ..write(&file, 0..1) }).unwrap(), machine.directory("d"));
-    for (set, changed) in [(file.attributes, file.changed), (directory.attributes, directory.changed)] {
-        assert_eq!((Some(set.modified), set.accessed, changed), (modified, accessed, file_time(9)));
+    let file = machine.send(Commit { attributes, ..write(&file, 0..1) }).unwrap();
+
+    let directory = machine.directory("d");
+    for (stored_attributes, changed) in [(file.attributes, file.changed), (directory.attributes, directory.changed)] {
+        assert_eq!(
+            (Some(stored_attributes.modified), stored_attributes.accessed, changed),
+            (modified, accessed, file_time(9))
+        );
     }
 }
 
 #[test]
 fn a_time_far_ahead_of_the_leaders_is_replaced() {
     let limit = CLIENT_CLOCK_AHEAD_MAX_MS;
-    for (sent, stored) in [(0, 0), (1000 + limit, 1000 + limit), (1001 + limit, 1000)] {
+    for (client_ms, stored_ms) in [(0, 0), (1000 + limit, 1000 + limit), (1001 + limit, 1000)] {
         let mut machine = Machine::checked();
-        let key = RequestKey { time: file_time(sent), ..machine.key(1) };
+        let key = RequestKey { time: file_time(client_ms), ..machine.key(1) };
         let mut entry = machine.entry(key.of(whole("a", Expect::Absent, 0)));
         let digest = entry.request_digest();
+
         entry.set_wall_time(WallTime(START.0 + 1000), FormatLevel::NEWEST);
         assert_eq!(entry.request_digest(), digest, "it is the same request");
+
         machine.execute(entry).unwrap();
-        assert_eq!(machine.stat("a").unwrap().changed, file_time(stored));
+        assert_eq!(machine.stat("a").unwrap().changed, file_time(stored_ms));
     }
 }

@@ -1,9 +1,10 @@
-//! What the trash lists, and how users restore it.
+//! Listing the trash, and restoring its items.
 
 use super::edit::with_file;
 use super::*;
 use crate::limit::DISPLACED_KEPT_MS;
 
+/// Lists the inodes in the trash below a prefix, in pages of `limit` items.
 fn inodes(machine: &Machine, prefix: &str, limit: u32) -> Vec<InodeId> {
     machine.deleted(prefix, limit).iter().map(|item| item.entry.inode()).collect()
 }
@@ -11,25 +12,33 @@ fn inodes(machine: &Machine, prefix: &str, limit: u32) -> Vec<InodeId> {
 #[test]
 fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
     let mut machine = Machine::checked();
-    let (file, other) = (machine.upload("a/b", 2), machine.upload("a/bc", 0));
-    (machine.now, machine.operation) = (1_000, OperationId(7));
+    let file = machine.upload("a/b", 2);
+    let other = machine.upload("a/bc", 0);
+    machine.now = 1_000;
+    machine.operation = OperationId(7);
     let entry = ListEntry::File(machine.remove("a/b"));
     machine.remove("a/bc");
     machine.now += 400;
+
     let request = ListDeleted { prefix: "a/b".into(), whole_name: true, after: None, limit: 9 };
     let page = machine.access().list_deleted(ClusterTime(machine.now), &request).unwrap();
-    let (operation, reason, left_ms) = (OperationId(7), RemovalReason::Deleted, delete_grace_ms() - 400);
+    let operation = OperationId(7);
+    let reason = RemovalReason::Deleted;
+    let left_ms = delete_grace_ms() - 400;
     assert_eq!(
         page.files,
         [DeletedFile { written_ms: Some(1400).into(), entry, operation, number: 0, reason, removed_ms: 400, left_ms }]
     );
+
     let restored = FileInfo { changed: file_time(1_400), ..file.clone() };
     assert_eq!(machine.link(file.inode, "a/b"), Ok(ListEntry::File(restored)));
     assert_eq!((inodes(&machine, "", 9), machine.totals()), (vec![other.inode], [1, file.size, 0, 3]));
+
     machine.remove("a/b");
     machine.wait(delete_grace_ms() - 400);
     assert_eq!(inodes(&machine, "a/b", 9), [file.inode], "its grace period has begun again");
     assert_eq!(machine.link(other.inode, "a/bc"), Err(Refusal::NotFound));
+
     machine.reclaim_all();
     assert!(machine.link(file.inode, "elsewhere").is_ok());
     assert_eq!(machine.rows_of(TRASH.number()), 0);
@@ -43,11 +52,13 @@ fn removed_files_are_listed_by_name_and_the_latest_first() {
         machine.now += 1;
         machine.remove(text).inode
     };
-    let [b, first, below, second, longer] = ["b", "a", "a/c", "a", "ab"].map(&mut remove);
+    let [b, first, nested, second, longer] = ["b", "a", "a/c", "a", "ab"].map(&mut remove);
+
     for limit in 1..6 {
-        assert_eq!(inodes(&machine, "", limit), [second, first, below, longer, b]);
-        assert_eq!(inodes(&machine, "a/", limit), [below]);
+        assert_eq!(inodes(&machine, "", limit), [second, first, nested, longer, b]);
+        assert_eq!(inodes(&machine, "a/", limit), [nested]);
     }
+
     // An older file replaces a newer one, and is then deleted in the same millisecond.
     let [old, new] = ["old", "c"].map(|text| machine.upload(text, 0).inode);
     machine.once(MoveName { replaces: true, ..move_of("old", "c") }).unwrap();
@@ -60,15 +71,19 @@ fn each_removal_records_its_operation() {
     let mut machine = Machine::checked();
     machine.make_directory(1, "p").unwrap();
     let [_, _, database] = ["p/journal", "p/config", "p/db"].map(|text| machine.upload(text, 1));
+
     machine.operation = OperationId(1);
     machine.remove("p/journal");
+
     machine.operation = OperationId(2);
     machine.send(whole("p/config", Expect::Any, 1)).unwrap();
     machine.send(rewrite(&database, 1)).unwrap();
+
     machine.operation = OperationId(3);
     let files = ["p/config", "p/db"].map(|text| DeleteFile { path: path(text), expected: None }).to_vec();
     machine.once(DeleteFiles { files }).unwrap();
     machine.remove_directory(2, "p", false).unwrap();
+
     let mut items = machine.deleted("p/", 2);
     items.sort_by_key(|item| item.number);
     let texts = items.iter().map(|item| format!("{} {} {}", item.operation, item.entry.text(), item.reason));
@@ -91,16 +106,18 @@ fn an_overwritten_version_is_listed_and_a_copy_restores_it() {
     let empty = machine.send(rewrite(&old, 0)).unwrap();
     let new = machine.send(rewrite(&empty, 7)).unwrap();
     assert_eq!((new.inode, machine.trash()), (old.inode, vec!["a overwritten".to_owned()]), "not the empty one");
+
     machine.wait(delete_grace_ms() - 1);
     machine.reclaim_all();
-    let listed = machine.deleted_files().remove(0);
-    assert_eq!((listed.revision(), listed.size, listed.links), (old.revision(), 100, 0));
-    assert_eq!(query(stat(&machine.state, &FileTarget::Revision(old.revision()))), Ok(listed.clone()));
-    let restored = machine.send(copy_of(&listed, "b", Expect::Absent)).unwrap();
+    let trashed_version = machine.deleted_files().remove(0);
+    assert_eq!((trashed_version.revision(), trashed_version.size, trashed_version.links), (old.revision(), 100, 0));
+    assert_eq!(query(stat(&machine.state, &FileTarget::Revision(old.revision()))), Ok(trashed_version.clone()));
+
+    let restored_file = machine.send(copy_of(&trashed_version, "b", Expect::Absent)).unwrap();
     machine.wait(1);
     machine.reclaim_all();
     assert_eq!((machine.origins(&old), machine.trash()), (Err(Refusal::NotFound), vec![]));
-    assert_eq!((machine.origins(&restored), machine.stat("a")), (bytes, Ok(new)));
+    assert_eq!((machine.origins(&restored_file), machine.stat("a")), (bytes, Ok(new)));
 }
 
 #[test]
@@ -111,13 +128,16 @@ fn both_names_of_a_file_can_be_restored_in_any_order() {
         machine.remove("a");
         machine.remove("d/b");
         assert_eq!(machine.trash(), ["a deleted", "d/b deleted"]);
+
         machine.link(file.inode, order[0]).unwrap();
         assert_eq!(machine.trash(), [format!("{} deleted", order[1])]);
-        // If the other name expires, it does not take the file along.
-        let mut waited = machine.clone();
-        waited.wait(delete_grace_ms());
-        waited.reclaim_all();
-        assert!(waited.origins(&file).is_ok());
+
+        // The file survives when its other name expires in the trash.
+        let mut fork = machine.clone();
+        fork.wait(delete_grace_ms());
+        fork.reclaim_all();
+        assert!(fork.origins(&file).is_ok());
+
         machine.link(file.inode, order[1]).unwrap();
         assert_eq!((machine.stat("a").unwrap().links, machine.rows_of(TRASH.number())), (2, 0));
     }
@@ -129,25 +149,32 @@ fn a_removed_directory_comes_back_with_its_identity_and_attributes() {
     let file = machine.upload("p/d/a", 1).inode;
     let mode = Some(FileMode::from(0o1700));
     let directory = machine.set_attributes("p/d", AttributeChange { mode, ..AttributeChange::default() }).inode();
+
     machine.remove_directory(1, "p/d", true).unwrap();
     machine.remove("p/d/a");
     assert_eq!(machine.trash(), ["p/d/ deleted", "p/d/a deleted"], "p had nothing worth keeping");
     assert_eq!(machine.find(&FileTarget::Inode(directory)), Ok(None));
-    let mut late = machine.clone();
-    late.wait(delete_grace_ms());
-    assert_eq!(late.link(directory, "p/d"), Err(Refusal::NotFound));
-    late.reclaim_all();
-    assert_eq!(late.rows_of(INODES.number()), 1);
 
+    // After the grace period, the directory cannot be restored.
+    let mut fork = machine.clone();
+    fork.wait(delete_grace_ms());
+    assert_eq!(fork.link(directory, "p/d"), Err(Refusal::NotFound));
+    fork.reclaim_all();
+    assert_eq!(fork.rows_of(INODES.number()), 1);
+
+    // It cannot replace a file or be restored into itself.
     machine.upload("taken", 0);
     let replace = MakeLink { inode: directory, path: path("taken"), replaces: true };
     assert_eq!(machine.once(replace), Err(Refusal::NameExists));
-    let inside = MakeLink { inode: directory, path: FilePath::in_directory(directory, name("d")), replaces: false };
-    assert_eq!(machine.once(inside), Err(Refusal::DirectoryGone));
+    let link_into_itself =
+        MakeLink { inode: directory, path: FilePath::in_directory(directory, name("d")), replaces: false };
+    assert_eq!(machine.once(link_into_itself), Err(Refusal::DirectoryGone));
+
     machine.link(directory, "p/d").unwrap();
     let restored = machine.directory("p/d");
     assert_eq!((restored.inode, restored.attributes.mode, restored.entries), (directory, mode, 0));
     assert_eq!(machine.link(directory, "again"), Err(Refusal::LinkToDirectory));
+
     machine.link(file, "p/d/a").unwrap();
     assert_eq!(machine.names(), ["p/d/", "p/d/a", "taken"]);
     assert_eq!(machine.rows_of(TRASH.number()), 0);
@@ -156,12 +183,16 @@ fn a_removed_directory_comes_back_with_its_identity_and_attributes() {
 #[test]
 fn a_nameless_file_stays_if_it_gets_a_name_in_time() {
     let mut machine = Machine::checked();
-    let [named, late] = [(); 2].map(|()| machine.send(nameless(5)).unwrap());
+    let linked_file = machine.send(nameless(5)).unwrap();
+    let expired_file = machine.send(nameless(5)).unwrap();
+
     machine.wait(DISPLACED_KEPT_MS - 1);
-    machine.link(named.inode, "a").unwrap();
+    machine.link(linked_file.inode, "a").unwrap();
+
     machine.wait(1);
-    assert_eq!(machine.link(late.inode, "b"), Err(Refusal::NotFound));
+    assert_eq!(machine.link(expired_file.inode, "b"), Err(Refusal::NotFound));
+
     machine.reclaim_all();
-    assert!(machine.origins(&named).is_ok());
+    assert!(machine.origins(&linked_file).is_ok());
     assert_eq!((machine.totals(), machine.rows_of(BLOBS.number())), ([1, 5, 0, 3], 1));
 }

@@ -1,14 +1,16 @@
-//! The trash does not count against a quota, and still cannot grow without a limit.
+//! The trash does not count against a quota, but the quota still bounds its size.
 
 use super::quota::{bytes, excess, files};
 use super::*;
 use crate::limit::{DISPLACED_BYTES_ALLOWED, DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 
+/// Stores a file and deletes it, which puts it into the trash.
 fn discard(machine: &mut Machine, text: &str, size: u64) -> FileInfo {
     machine.store(text, size).unwrap();
     machine.remove(text)
 }
 
+/// Returns the names in the trash.
 fn restorable(machine: &Machine) -> Vec<String> {
     machine.deleted("", 100).iter().map(|item| item.entry.text().to_string()).collect()
 }
@@ -21,10 +23,12 @@ fn above_one_quota_the_oldest_trash_of_that_directory_is_freed_early() {
         let oldest = discard(&mut machine, "q/c", 50);
         discard(&mut machine, "q/b", 50);
         assert_eq!(machine.apply(ReclaimSpace::default()), Ok(false));
+
         discard(&mut machine, "q/a", 50);
         machine.reclaim_all();
         assert_eq!(restorable(&machine), ["elsewhere", "q/a", "q/b"]);
         assert!(machine.by_id(oldest.inode).is_ok(), "a mount that has it open can still claim it");
+
         machine.wait(PURGE_DELAY_MS);
         machine.reclaim_all();
         assert_eq!(machine.by_id(oldest.inode), Err(Refusal::NotFound));
@@ -40,6 +44,7 @@ fn overwritten_versions_count_and_a_lower_quota_frees_them() {
     }
     machine.reclaim_all();
     assert_eq!(restorable(&machine).len(), 3);
+
     machine.set_quota("q", bytes(100));
     machine.reclaim_all();
     assert_eq!(restorable(&machine).len(), 1);
@@ -48,15 +53,17 @@ fn overwritten_versions_count_and_a_lower_quota_frees_them() {
 #[test]
 fn at_three_quotas_uploads_wait_until_the_space_is_freed() {
     let mut machine = Machine::with_quota(bytes(100));
-    let running = machine.open(1, "q/running");
+    let open_upload = machine.open(1, "q/running");
     discard(&mut machine, "q/a", 100);
     discard(&mut machine, "q/b", 100);
     discard(&mut machine, "q/c", 100);
     machine.purge("q/");
     machine.reclaim_all();
+
     assert_eq!(machine.create(create_request(3, "q/d"), &[1, 2]), Err(Refusal::TrashFull));
-    assert_eq!(machine.allocate(allocate_request(running, 1, 1, 1), &[1, 2]), Err(Refusal::TrashFull));
+    assert_eq!(machine.allocate(allocate_request(open_upload, 1, 1, 1), &[1, 2]), Err(Refusal::TrashFull));
     machine.open(4, "elsewhere");
+
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
     machine.open(3, "q/d");
@@ -69,12 +76,15 @@ fn a_deleted_file_that_a_session_holds_is_charged() {
     let file = discard(&mut machine, "q/a", 70);
     machine.apply(SetClaim { session, inode: file.inode, number: 1, locks: Some(Vec::new()) }).unwrap();
     machine.store("q/b", 70).unwrap();
+
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
     assert_eq!(machine.used("q"), (140, 2));
+
     machine.remove("q/b");
     excess(machine.store("q/b", 31));
     excess(machine.send(write(&file, 70..101)));
+
     machine.apply(EndSession { session }).unwrap();
     assert_eq!(machine.used("q"), (0, 0));
 }
@@ -90,6 +100,7 @@ fn holding_replaced_files_does_not_store_more_and_more() {
         machine.reclaim_all();
         Ok(())
     };
+
     assert_eq!((1..10).try_for_each(&mut replace), Err(Refusal::TrashFull));
     assert_eq!(machine.used("q").0, 300);
     machine.send(rewrite(&machine.stat("q/a").unwrap(), 0)).expect("truncating works");
@@ -98,9 +109,9 @@ fn holding_replaced_files_does_not_store_more_and_more() {
 #[test]
 fn files_without_names_cannot_fill_the_trash() {
     let mut machine = Machine::with_quota(bytes(100));
-    let unnamed = Commit::whole(CommitTarget::Nameless(machine.inode("q"), new_inode()), Expect::Any, 100);
-    let stored = Vec::from_iter((0..4).map(|_| machine.send(unnamed.clone()).map(drop)));
-    assert_eq!(stored, [Ok(()), Ok(()), Ok(()), Err(Refusal::TrashFull)]);
+    let commit = Commit::whole(CommitTarget::Nameless(machine.inode("q"), new_inode()), Expect::Any, 100);
+    let results = Vec::from_iter((0..4).map(|_| machine.send(commit.clone()).map(drop)));
+    assert_eq!(results, [Ok(()), Ok(()), Ok(()), Err(Refusal::TrashFull)]);
 }
 
 #[test]
@@ -108,8 +119,10 @@ fn bytes_that_a_user_overwrites_in_place_have_a_bound() {
     let mut machine = Machine::with_quota(bytes(100));
     machine.grant("/", Principal::Group("everyone".to_owned()), "all").unwrap();
     machine.user = "mallory";
-    let (first, key) = (machine.store("q/a", 60).unwrap(), ("mallory".to_owned(), inspect::Resource::DisplacedBytes));
+    let first = machine.store("q/a", 60).unwrap();
+    let key = ("mallory".to_owned(), inspect::Resource::DisplacedBytes);
     let displaced = |machine: &Machine| ALLOTMENTS.get(&machine.state, key.clone()).unwrap();
+
     let file = machine.send(write(&first, 0..30)).unwrap();
     assert_eq!(displaced(&machine), None, "the quota counts both blobs");
     let file = machine.send(write(&file, 0..60)).unwrap();
@@ -117,12 +130,13 @@ fn bytes_that_a_user_overwrites_in_place_have_a_bound() {
     machine.send(merge_of(&first, 0..60)).unwrap();
     assert_eq!(displaced(&machine), Some(150), "no revision uses the bytes of a late merge");
 
-    let mut flooded = Machine { is_checked: false, ..machine.clone() };
-    flooded.tamper(|state| ALLOTMENTS.put(state, key.clone(), &(DISPLACED_BYTES_ALLOWED + 1)));
-    assert_eq!(flooded.send(write(&file, 0..60)), Err(Refusal::TrashFull));
-    flooded.store("without-quota", 1).unwrap();
-    flooded.user = "alice";
-    flooded.send(write(&file, 0..60)).unwrap();
+    // Above the bound, only this user's writes under a quota are refused.
+    let mut fork = Machine { is_checked: false, ..machine.clone() };
+    fork.tamper(|state| ALLOTMENTS.put(state, key.clone(), &(DISPLACED_BYTES_ALLOWED + 1)));
+    assert_eq!(fork.send(write(&file, 0..60)), Err(Refusal::TrashFull));
+    fork.store("without-quota", 1).unwrap();
+    fork.user = "alice";
+    fork.send(write(&file, 0..60)).unwrap();
 
     machine.user = ADMIN;
     machine.wait(DISPLACED_KEPT_MS);
@@ -135,10 +149,14 @@ fn the_trash_of_one_directory_neither_blocks_nor_pushes_out_that_of_its_neighbou
     let mut machine = Machine::with_quota(Quota { bytes: Some(1000), files: Some(10) });
     machine.set_quota("q/mallory", Quota { bytes: Some(200), files: Some(3) });
     discard(&mut machine, "q/alice", 10);
+
     let source = machine.store("q/mallory/source", 100).unwrap();
     let mut copy = |_| machine.send(copy_of(&source, "q/mallory/copy", Expect::Any)).map(drop);
     assert_eq!((0..30).try_for_each(&mut copy), Err(Refusal::TrashFull));
-    (0..20).for_each(|_| drop(discard(&mut machine, "q/mallory/empty", 0)));
+    for _ in 0..20 {
+        discard(&mut machine, "q/mallory/empty", 0);
+    }
+
     machine.open(1, "q/alice");
     machine.reclaim_all();
     assert_eq!(restorable(&machine)[0], "q/alice");
@@ -155,13 +173,18 @@ fn a_directory_cannot_make_its_neighbour_wait_however_it_fills_its_trash() {
         machine.remove("q/mallory/a");
         move_over(machine)
     };
+
     for fill in [&overwrite as &dyn Fn(&mut Machine) -> Result<(), Refusal>, &move_over, &move_in] {
         let mut machine = Machine::with_quota(bytes(110));
         machine.set_quota("q/mallory", bytes(100));
         machine.set_quota("q/alice", bytes(10));
         overwrite(&mut machine).unwrap();
+
         let rounds = Vec::from_iter((0..3).map(|_| fill(&mut machine)));
         assert_eq!(rounds, [Ok(()), Ok(()), Err(Refusal::TrashFull)]);
-        (0..3).for_each(|_| drop(discard(&mut machine, "q/alice/a", 10)));
+
+        for _ in 0..3 {
+            discard(&mut machine, "q/alice/a", 10);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Commands, records and settings follow the format level of the cluster.
+//! Commands, records and settings follow the cluster's format level.
 
 use super::*;
 use crate::build::Build;
@@ -11,14 +11,18 @@ use crate::settings::{SettingChange, SettingKey};
 
 const RAISE: RaiseLevel = RaiseLevel { level: FormatLevel::TRIAL };
 
-/// Restarts a storage node with a build of these levels.
+/// Restarts a storage node with a build that supports these format levels.
 fn restart(machine: &mut Machine, node: u64, boot: u128, levels: LevelRange) -> Result<Incarnation, Refusal> {
-    let (address, build) = (SocketAddr::from(([10, 0, 0, 1], 7000)), Build { levels, ..Build::default() });
-    let (boot, store, location) = (BootId(boot), StoreId(node.into()), Default::default());
+    let address = SocketAddr::from(([10, 0, 0, 1], 7000));
+    let build = Build { levels, ..Build::default() };
+    let boot = BootId(boot);
+    let store = StoreId(node.into());
+    let location = Default::default();
     machine.apply(RegisterNode { node: NodeId(node), boot, store, address, location, build })
 }
 
-fn lacking<T>(node: u64) -> Result<T, Refusal> {
+/// Returns the refusal which says that a storage node does not support the trial level.
+fn unsupported_by<T>(node: u64) -> Result<T, Refusal> {
     let unsupported = LevelRange::default().check(FormatLevel::TRIAL).unwrap_err();
     Err(Refusal::LevelUnsupported { node: NodeName::storage(NodeId(node)), unsupported })
 }
@@ -27,15 +31,17 @@ fn lacking<T>(node: u64) -> Result<T, Refusal> {
 fn the_level_rises_only_when_every_node_that_is_not_removed_supports_it() {
     let mut machine = Machine::with_nodes(4);
     for node in 1..=3 {
-        assert_eq!(machine.once(RAISE), lacking(node));
+        assert_eq!(machine.once(RAISE), unsupported_by(node));
         restart(&mut machine, node, 10, LevelRange::WITH_TRIAL).unwrap();
     }
-    assert_eq!((machine.once(RAISE), format_level(&machine.state).unwrap()), (lacking(4), FormatLevel::NEWEST));
+    assert_eq!((machine.once(RAISE), format_level(&machine.state).unwrap()), (unsupported_by(4), FormatLevel::NEWEST));
+
     machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
     assert_eq!([machine.once(RAISE), machine.once(RAISE)], [Ok(true), Ok(false)]);
     assert_eq!(machine.once(RaiseLevel { level: FormatLevel::FIRST }), Ok(false));
     assert_eq!(format_level(&machine.state).unwrap(), FormatLevel::TRIAL);
-    assert_eq!(restart(&mut machine, 1, 11, LevelRange::default()), lacking(1));
+
+    assert_eq!(restart(&mut machine, 1, 11, LevelRange::default()), unsupported_by(1));
 }
 
 #[test]
@@ -44,17 +50,20 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     let user = || "alice".to_owned();
     let row = |machine: &Machine| machine.state.pairs[&USERS.encode(&user())].clone();
     let settings = |machine: &Machine| Vec::from(CLUSTER.referred(&machine.state, ()).unwrap().settings).len();
-    let (settings_before, second) = (SettingKey::SessionLeaseMs as usize + 1, vec![3, 0, 7, 0, 0, 0, 0, 0, 0, 0]);
+    let settings_before = SettingKey::SessionLeaseMs as usize + 1;
+    // The user's encoded record, with a limit of 7 buckets. The trial level appends the note.
+    let row_at_level_2 = vec![3, 0, 7, 0, 0, 0, 0, 0, 0, 0];
     let limit = ChangeSettings { changes: vec![SettingChange { key: SettingKey::TrialNoteMax, value: 50 }] };
     let too_low = Refusal::LevelTooLow { needed: FormatLevel::TRIAL, level: FormatLevel::NEWEST };
+
     machine.once(AddUser { name: user(), home: None }).unwrap();
     machine.once(SetBucketLimit { user: user(), buckets: 7 }).unwrap();
     assert_eq!(machine.once(SetNote { user: user(), note: 9 }), Err(too_low.clone()));
     assert_eq!(machine.once(limit.clone()), Err(too_low));
-    assert_eq!((row(&machine), settings(&machine)), (second.clone(), settings_before));
+    assert_eq!((row(&machine), settings(&machine)), (row_at_level_2.clone(), settings_before));
 
     machine.once(RAISE).unwrap();
-    assert_eq!(row(&machine), second, "no record is converted");
+    assert_eq!(row(&machine), row_at_level_2, "no record is converted");
     machine.once(limit).unwrap();
     assert_eq!(machine.once(SetNote { user: user(), note: 99 }), Ok(0));
     assert_eq!((row(&machine), settings(&machine)), (vec![4, 0, 7, 0, 0, 0, 0, 0, 0, 0, 50], settings_before + 1));
@@ -62,14 +71,16 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
 
 #[test]
 fn a_kept_result_has_the_fields_of_the_level_at_which_it_was_kept() {
+    // A result whose second field was added at level 2.
     type Grown = (u8, Added<2, u8>);
-    for (level, kept) in [(FormatLevel::FIRST, 0), (FormatLevel::SECOND, 2)] {
+    for (level, kept_field) in [(FormatLevel::FIRST, 0), (FormatLevel::SECOND, 2)] {
         let machine = Machine::at_level(level, 0);
         let mut tx = Transaction::open(&machine.state).unwrap();
         let first = request::once::<Grown>(&mut tx, machine.key(1), |_| Ok((1, 2.into())));
         assert_eq!(query(first), Ok((1, 2.into())));
+
         tx.state.level = FormatLevel::TRIAL;
         let retry = request::once::<Grown>(&mut tx, machine.key(1), |_| panic!("it has run twice"));
-        assert_eq!(query(retry), Ok((1, kept.into())));
+        assert_eq!(query(retry), Ok((1, kept_field.into())));
     }
 }

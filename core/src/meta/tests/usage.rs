@@ -1,4 +1,4 @@
-//! The sums over trees, and what they cost.
+//! The usage totals of directory trees, and the cost of maintaining and reading them.
 
 use super::super::inode::usage;
 use super::super::record::TreeUsage;
@@ -8,6 +8,7 @@ use super::quota::bytes;
 use super::*;
 use crate::limit::{LIST_PAGE_MAX, RECOUNTED_ENTRIES_MAX};
 
+/// Returns the usage totals of the tree below a directory.
 fn sums(machine: &Machine, text: &str) -> TreeUsage {
     usage::of_tree(&machine.state, machine.inode(text)).unwrap()
 }
@@ -19,7 +20,8 @@ fn a_directory_knows_the_sums_over_its_tree() {
     machine.send(Commit { size: 1000, ..write(&file, 0..10) }).unwrap();
     machine.link(file.inode, "a/c/link").unwrap();
     machine.set_quota("a/d", bytes(1));
-    let all = TreeUsage {
+
+    let expected = TreeUsage {
         unused_bytes: 10.into(),
         files: 2,
         directories: 3,
@@ -28,9 +30,10 @@ fn a_directory_knows_the_sums_over_its_tree() {
         bytes: 1000,
         stored_bytes: 110,
     };
-    assert_eq!((sums(&machine, "a"), sums(&machine, "a/c")), (all, TreeUsage::FURTHER_LINK));
+    assert_eq!((sums(&machine, "a"), sums(&machine, "a/c")), (expected, TreeUsage::FURTHER_LINK));
+
     machine.remove("a/b/file");
-    assert_eq!(sums(&machine, "a"), TreeUsage { files: 1, directories: 2, linked: 0, ..all });
+    assert_eq!(sums(&machine, "a"), TreeUsage { files: 1, directories: 2, linked: 0, ..expected });
 }
 
 #[test]
@@ -38,8 +41,11 @@ fn a_quota_a_move_and_a_write_cost_the_same_however_large_the_tree_is() {
     let deep = "1/2/3/4/5/6/7/8/9/10";
     let costs = |files: u32| {
         let mut machine = Machine::with_nodes(3);
-        (0..files).for_each(|number| drop(machine.store(&format!("tree/{deep}/{number:04}"), 0).unwrap()));
+        for number in 0..files {
+            machine.store(&format!("tree/{deep}/{number:04}"), 0).unwrap();
+        }
         machine.set_quota("target", bytes(9));
+
         let steps: [&dyn Fn(&mut Machine); 3] = [
             &|machine| machine.set_quota("tree", bytes(9)),
             &|machine| drop(machine.once(whole(&format!("tree/{deep}/next"), Expect::Absent, 0)).unwrap()),
@@ -51,9 +57,10 @@ fn a_quota_a_move_and_a_write_cost_the_same_however_large_the_tree_is() {
             machine.state.touched.get()
         })
     };
-    let few = costs(1);
-    assert_eq!(few, costs(1000));
-    assert!(few.iter().all(|keys| *keys <= 80), "{few:?}");
+
+    let small_tree_costs = costs(1);
+    assert_eq!(small_tree_costs, costs(1000));
+    assert!(small_tree_costs.iter().all(|keys| *keys <= 80), "{small_tree_costs:?}");
 }
 
 #[test]
@@ -64,6 +71,7 @@ fn du_reads_no_files_and_lists_directories_in_pages() {
         machine.store(&format!("flat/{number}"), 0).unwrap();
     }
     machine.set_quota("top/7", bytes(9));
+
     let list = |machine: &Machine, text, after| {
         query(list_usage(&machine.state, &ListUsage { directory: machine.inode(text), after })).unwrap()
     };
@@ -74,9 +82,10 @@ fn du_reads_no_files_and_lists_directories_in_pages() {
         (true, LIST_PAGE_MAX + 1, false)
     );
     assert_eq!((&first.directories[7].0, first.directories[7].1.quota), (&"7".into(), bytes(9)));
+
     machine.state.touched.set(0);
-    let shown = query(show_usage(&machine.state, &ShowUsage { target: by_name("flat") })).unwrap();
-    assert_eq!((shown.usage.files, list(&machine, "flat", None).directories), (LIST_PAGE_MAX as u64 + 1, vec![]));
+    let reply = query(show_usage(&machine.state, &ShowUsage { target: by_name("flat") })).unwrap();
+    assert_eq!((reply.usage.files, list(&machine, "flat", None).directories), (LIST_PAGE_MAX as u64 + 1, vec![]));
     assert!(machine.state.touched.get() < 20, "{:?}", machine.state.touched);
 }
 
@@ -86,6 +95,7 @@ fn space_is_that_of_the_nearest_quota_and_free_is_the_least_of_all() {
     machine.set_quota("q/inner", bytes(80));
     machine.store("q/a", 50).unwrap();
     machine.create(CreateBlob { size_hint: Some(10), ..create_request(1, "q/inner/b") }, &[1, 2]).unwrap();
+
     let quotas = query(write_limits(&machine.state, machine.inode("q/inner"))).unwrap().unwrap().quotas;
     let cluster = Space { total_bytes: 9999, free_bytes: 999, files: 77, free_files: None, are_nodes_full: false };
     assert_eq!(cluster.within(&[]), cluster);
@@ -93,28 +103,40 @@ fn space_is_that_of_the_nearest_quota_and_free_is_the_least_of_all() {
         cluster.within(&quotas),
         Space { total_bytes: 80, free_bytes: 40, files: 3, free_files: Some(7), ..cluster }
     );
-    let listed = list_quotas(&machine.state, &ListQuotas { after: None }, |_| Ok(true)).unwrap();
-    assert_eq!(Vec::from_iter(listed.quotas.iter().map(QuotaInfo::percent)), [60, 12]);
+
+    let page = list_quotas(&machine.state, &ListQuotas { after: None }, |_| Ok(true)).unwrap();
+    assert_eq!(Vec::from_iter(page.quotas.iter().map(QuotaInfo::percent)), [60, 12]);
 }
 
 #[test]
 fn fsck_finds_wrong_sums_and_no_others_while_directories_change() {
     let mut machine = Machine::with_nodes(3);
-    (0..RECOUNTED_ENTRIES_MAX).for_each(|number| drop(machine.store(&format!("large/{number}"), 0).unwrap()));
+    for number in 0..RECOUNTED_ENTRIES_MAX {
+        machine.store(&format!("large/{number}"), 0).unwrap();
+    }
     let file = machine.store("small/a", 5).unwrap();
     machine.link(file.inode, "b").unwrap();
     let empty = machine.make_directory(1, "small/empty").unwrap().inode;
-    let check = |machine: &mut Machine, between: fn(&mut Machine)| {
+
+    // The check takes two pages, and the tree may change between them.
+    let check = |machine: &mut Machine, between_pages: fn(&mut Machine)| {
         let first = check_usage(&machine.state, &CheckUsage { from: None }).unwrap();
-        between(machine);
+        between_pages(machine);
         let second = check_usage(&machine.state, &CheckUsage { from: Some(first.next.unwrap()) }).unwrap();
         assert_eq!(second.next, None);
         BTreeSet::from_iter([first.wrong, second.wrong].concat())
     };
     assert_eq!(check(&mut machine, |_| ()), BTreeSet::new());
     assert_eq!(check(&mut machine, |machine| drop(machine.once(move_of("large/0", "large/z")))), BTreeSet::new());
-    let (large, small) = (machine.inode("large"), machine.inode("small"));
-    let drifted = sums(&machine, "large") + TreeUsage::FURTHER_LINK;
-    machine.tamper(|state| [large, empty].into_iter().for_each(|directory| USAGE.put(state, directory, &drifted)));
+
+    // Corrupt the totals of two directories. Their parents' totals then no longer add up either.
+    let large = machine.inode("large");
+    let small = machine.inode("small");
+    let wrong_usage = sums(&machine, "large") + TreeUsage::FURTHER_LINK;
+    machine.tamper(|state| {
+        for directory in [large, empty] {
+            USAGE.put(state, directory, &wrong_usage);
+        }
+    });
     assert_eq!(check(&mut machine, |_| ()), [InodeId::ROOT, large, small, empty].into());
 }

@@ -1,4 +1,4 @@
-//! Files that replace each other.
+//! Uploads that replace an existing file.
 
 use super::*;
 use crate::wire::membership::LateReport;
@@ -14,6 +14,7 @@ fn a_commit_replaces_the_version_that_its_upload_saw_in_one_entry() {
     let old = machine.upload("a/b", 2);
     let new = machine.open_over(1, "a/b");
     assert_eq!(machine.stat("a/b"), Ok(old.clone()), "the old version is there until the commit");
+
     let entries = machine.log.len();
     let info = commit(&mut machine, new, 1).unwrap();
     assert_eq!(machine.log.len() - entries, 1);
@@ -28,15 +29,18 @@ fn a_replaced_version_stays_readable_by_its_id_until_its_grace_ends() {
     let mut machine = Machine::checked();
     let old = machine.upload("a/b", 2);
     let groups = machine.locate(old.blob.unwrap());
+
     machine.now = 5_000;
     let new = machine.open_over(1, "a/b");
     commit(&mut machine, new, 1).unwrap();
     machine.delete(1, "a/b").unwrap();
+
     machine.now += delete_grace_ms() - 1;
     machine.apply(Tick).unwrap();
     let removed = FileInfo { links: 0, changed: file_time(5_000), ..old.clone() };
     assert_eq!(machine.by_id(old.inode), Ok(removed), "it has its last name, although the directory is gone");
     assert_eq!(machine.locate(old.blob.unwrap()), groups);
+
     machine.now += 1;
     machine.apply(Tick).unwrap();
     assert_eq!(machine.by_id(old.inode), Err(Refusal::NotFound));
@@ -47,23 +51,27 @@ fn a_replaced_version_stays_readable_by_its_id_until_its_grace_ends() {
 fn of_two_uploads_that_replace_the_same_version_one_is_refused() {
     let mut machine = Machine::checked();
     machine.upload("a", 1);
-    let (first, second) = (machine.open_over(1, "a"), machine.open_over(2, "a"));
+    let first = machine.open_over(1, "a");
+    let second = machine.open_over(2, "a");
+
     let winner = commit(&mut machine, second, 2).unwrap();
     assert_eq!(commit(&mut machine, first, 1), Err(Refusal::Replaced));
     assert_eq!(machine.stat("a"), Ok(winner));
+
     // A new upload can replace the winner.
-    let again = machine.open_over(3, "a");
-    let last = commit(&mut machine, again, 3).unwrap();
+    let third = machine.open_over(3, "a");
+    let last = commit(&mut machine, third, 3).unwrap();
     assert_eq!(machine.stat("a"), Ok(last));
 }
 
 #[test]
 fn a_version_that_took_the_name_later_is_not_replaced() {
     let mut machine = Machine::checked();
-    let late = machine.open_over(1, "a");
-    let present = machine.upload("a", 1);
-    assert_eq!(commit(&mut machine, late, 1), Err(Refusal::NameExists));
-    assert_eq!(machine.stat("a"), Ok(present));
+    let slow_upload = machine.open_over(1, "a");
+    let current_file = machine.upload("a", 1);
+
+    assert_eq!(commit(&mut machine, slow_upload, 1), Err(Refusal::NameExists));
+    assert_eq!(machine.stat("a"), Ok(current_file));
 }
 
 #[test]
@@ -72,6 +80,7 @@ fn an_upload_can_take_a_name_that_became_free_with_another_commit() {
     machine.upload("a", 1);
     let new = machine.open_over(1, "a");
     machine.delete(1, "a").unwrap();
+
     assert_eq!(commit(&mut machine, new, 1), Err(Refusal::Replaced));
     machine.once(Commit { expect: Expect::Absent, ..machine.commit_of(finished(new, 1, 0, vec![])) }).unwrap();
     assert_eq!(counters(&machine.state).unwrap().files, 1);
@@ -86,6 +95,7 @@ fn directories_are_not_replaced_and_files_do_not_become_directories() {
         assert_eq!(query(creation_state(&machine.state, &request)), Err(Refusal::NameConflict));
         assert_eq!(machine.create(request, &[1, 2, 3]), Err(Refusal::NameConflict), "{text}");
     }
+
     let late = machine.open_over(2, "x");
     machine.upload("x/y", 1);
     assert_eq!(commit(&mut machine, late, 2), Err(Refusal::NameConflict));
@@ -94,30 +104,33 @@ fn directories_are_not_replaced_and_files_do_not_become_directories() {
 #[test]
 fn an_existing_file_is_replaced_only_on_request() {
     let mut machine = Machine::checked();
-    let open = machine.open(1, "a");
-    let present = machine.upload("a", 1);
+    let blob = machine.open(1, "a");
+    let current_file = machine.upload("a", 1);
+
     assert_eq!(machine.create(create_request(2, "a"), &[1, 2, 3]), Err(Refusal::NameExists));
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-    assert_eq!(machine.commit(finished(open, 1, u64::from(CHUNK), reports)), Err(Refusal::NameExists));
-    assert_eq!(machine.stat("a"), Ok(present));
+    assert_eq!(machine.commit(finished(blob, 1, u64::from(CHUNK), reports)), Err(Refusal::NameExists));
+    assert_eq!(machine.stat("a"), Ok(current_file));
 }
 
 #[test]
 fn a_repeated_commit_has_the_same_result_after_the_version_was_replaced_or_deleted() {
     let mut machine = Machine::checked();
     let first = machine.open_over(1, "a");
-    let told = commit(&mut machine, first, 1).unwrap();
+    let first_result = commit(&mut machine, first, 1).unwrap();
     let second = machine.open_over(2, "a");
-    let present = commit(&mut machine, second, 2).unwrap();
+    let second_result = commit(&mut machine, second, 2).unwrap();
+
     let before = machine.state.pairs.clone();
     machine.now += 1;
-    assert_eq!(commit(&mut machine, first, 1), Ok(told));
+    assert_eq!(commit(&mut machine, first, 1), Ok(first_result));
     assert_eq!(commit(&mut machine, first, 9), Err(Refusal::UploadGone), "only its writer is answered");
     let counters = &COUNTERS.encode(&())[..];
-    let changed = machine.state.pairs.iter().filter(|(key, value)| before.get(*key) != Some(value));
-    assert!(changed.map(|(key, _)| &key[..]).eq([counters]), "nothing but time has changed");
+    let changed_rows = machine.state.pairs.iter().filter(|(key, value)| before.get(*key) != Some(value));
+    assert!(changed_rows.map(|(key, _)| &key[..]).eq([counters]), "nothing but time has changed");
+
     machine.delete(1, "a").unwrap();
-    assert_eq!(commit(&mut machine, second, 2), Ok(present));
+    assert_eq!(commit(&mut machine, second, 2), Ok(second_result));
     assert_eq!(machine.stat("a"), Err(Refusal::NotFound), "it is not visible again");
 }
 
@@ -127,16 +140,19 @@ fn late_copies_of_a_replaced_version_are_recorded_for_its_readers() {
     let old = machine.upload("a", 1);
     let new = machine.open_over(1, "a");
     commit(&mut machine, new, 1).unwrap();
-    let told = chunk(0, CHUNK, 0, &[3]);
+
+    let chunk_report = chunk(0, CHUNK, 0, &[3]);
     let late = LateReport {
-        chunk: chunk_id(old.blob.unwrap(), told.index),
+        chunk: chunk_id(old.blob.unwrap(), chunk_report.index),
         epoch: Epoch(1),
-        length: told.length,
-        checksum: told.checksum,
-        holders: told.holders,
+        length: chunk_report.length,
+        checksum: chunk_report.checksum,
+        holders: chunk_report.holders,
     };
-    let (reporter, incarnation) = (NodeId(1), Incarnation(1));
+    let reporter = NodeId(1);
+    let incarnation = Incarnation(1);
     machine.apply(RecordCopies { reporter, incarnation, reports: vec![late] }).unwrap();
+
     let holders: Vec<u64> = machine.locate(old.blob.unwrap())[0].holders.iter().map(|holder| holder.node.0).collect();
     assert_eq!(holders, [1, 2, 3]);
 }
@@ -145,18 +161,22 @@ fn late_copies_of_a_replaced_version_are_recorded_for_its_readers() {
 fn a_resumed_upload_replaces_the_version_that_exists_when_it_resumes() {
     let mut machine = Machine::checked();
     machine.upload("a", 1);
-    let late = machine.open_over(1, "a");
-    let between = machine.open_over(2, "a");
-    commit(&mut machine, between, 2).unwrap();
-    assert_eq!(commit(&mut machine, late, 1), Err(Refusal::Replaced));
+    let slow_upload = machine.open_over(1, "a");
+    let other_upload = machine.open_over(2, "a");
+    commit(&mut machine, other_upload, 2).unwrap();
+    assert_eq!(commit(&mut machine, slow_upload, 1), Err(Refusal::Replaced));
+
     assert_eq!(machine.apply(resume_request(3, "a", 0)), Err(Refusal::NameExists), "it must have leave to replace");
-    let again = resume_over(3, "a", 0);
-    assert!(matches!(machine.resume(again.clone()).unwrap(), FoundUpload::Resumed(_)));
+    let resume = resume_over(3, "a", 0);
+    assert!(matches!(machine.resume(resume.clone()).unwrap(), FoundUpload::Resumed(_)));
+
+    // The file is replaced again after the upload has resumed.
     let newest = machine.open_over(4, "a");
     commit(&mut machine, newest, 4).unwrap();
-    assert!(matches!(machine.apply(again).unwrap(), FoundUpload::Resumed(_)), "a repeated request means the first");
-    assert_eq!(commit(&mut machine, late, 3), Err(Refusal::Replaced));
+    assert!(matches!(machine.apply(resume).unwrap(), FoundUpload::Resumed(_)), "a repeated request means the first");
+    assert_eq!(commit(&mut machine, slow_upload, 3), Err(Refusal::Replaced));
+
     machine.resume(resume_over(5, "a", 0)).unwrap();
-    let last = commit(&mut machine, late, 5).unwrap();
+    let last = commit(&mut machine, slow_upload, 5).unwrap();
     assert_eq!(machine.stat("a"), Ok(last));
 }

@@ -18,6 +18,7 @@ pub fn find_entry(view: &dyn StateReader, target: &FileTarget) -> Result<Option<
     if let FileTarget::Revision(revision) = target {
         return Ok(find_revision(view, *revision)?.map(ListEntry::File));
     }
+
     match path::resolve(view, None, target) {
         Ok((id, name, record)) => Ok(Some(description::entry(id, name, record))),
         Err(MetadataError::Refused(Refusal::NotFound)) => Ok(None),
@@ -33,17 +34,21 @@ pub fn stat(view: &dyn StateReader, target: &FileTarget) -> Result<FileInfo, Met
     if let Some(ListEntry::File(info)) = find_entry(view, target)? { Ok(info) } else { Err(Refusal::NotFound.into()) }
 }
 
-/// Only the last revision of a version has a known size.
+/// Returns a file's metadata at a revision, from a snapshot, the live file or an old version.
+///
+/// Outside of snapshots, this finds only a version's last revision, because the sizes of earlier ones are not recorded.
 fn find_revision(view: &dyn StateReader, revision: Revision) -> Result<Option<FileInfo>, MetadataError> {
     if let Some(file) = PastFile::of_revision(view, revision)? {
         let name = file.name(view)?;
         return Ok(if let ListEntry::File(info) = file.entry(name) { Some(info) } else { None });
     }
+
     if let Some(ListEntry::File(info)) = find_entry(view, &FileTarget::Inode(revision.inode))?
         && info.revision() == revision
     {
         return Ok(Some(info));
     }
+
     let Some(old) = version::find_old(view, None, revision)? else { return Ok(None) };
     let name = description::name_of_old(view, revision.inode, &old)?;
     Ok(Some(description::of_old_version(revision.inode, name, old)))
@@ -52,15 +57,21 @@ fn find_revision(view: &dyn StateReader, revision: Revision) -> Result<Option<Fi
 /// Changes the attributes of a file or directory.
 pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntry, MetadataError> {
     let (id, name, mut record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
-    // A client may need the headers and the metadata of an object to read its bytes. So a lock covers them too.
+
+    // An object lock also protects the headers and user metadata, because a client may need them to interpret the bytes.
     if request.extended.as_ref().is_some_and(|change| describes_bytes(&change.name)) {
         retention::check_unlocked(tx, &record, false)?;
     }
+
     facts::change(tx, &mut record, request.change);
-    request.extended.iter().try_for_each(|change| facts::change_extended(tx, &mut record, change))?;
+    if let Some(change) = &request.extended {
+        facts::change_extended(tx, &mut record, change)?;
+    }
     if let InodeBody::Directory(state) = &mut record.body {
+        // A directory with explicit attributes must not disappear with its last entry.
         state.is_kept = true;
     }
+
     record.touch(tx.request.time);
     inodes::put(tx, id, &record)?;
     Ok(description::entry(id, name, record))

@@ -1,4 +1,4 @@
-//! Lists and purges what is in the trash, by its names.
+//! Lists and purges trash items by name.
 
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_PASSED_MAX};
@@ -18,15 +18,19 @@ use crate::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{DeletedFile, DeletedPage, ListDeleted};
 use std::cmp::Reverse;
 
-/// Returns true if an inode has a name, or can get one again.
+/// Returns true if an inode can get a new name, because it is neither purged nor expired.
 pub fn can_link(record: &InodeRecord, grace: &RemovalGrace) -> bool {
-    !matches!(record.place, InodePlace::Trash(key) if key.retention == Retention::Purged || grace.is_over(key))
+    match record.place {
+        InodePlace::Trash(key) => key.retention != Retention::Purged && !grace.is_over(key),
+        _ => true,
+    }
 }
 
-/// The items of the trash whose names have a prefix, in the order of their names.
+/// A scan of the trash items whose names start with a prefix, in name order.
 struct RemovedNames<'p> {
     rows: RowScan<(NameBytes, Reverse<u64>), ClusterTime>,
     prefix: &'p [u8],
+    /// True if a name must equal the prefix.
     whole_name: bool,
 }
 
@@ -39,15 +43,22 @@ impl<'p> RemovedNames<'p> {
         }
     }
 
+    /// Returns the name and trash key of the next matching item.
     fn next(&mut self, view: &dyn StateReader) -> Result<Option<(NameBytes, TrashKey)>, StateError> {
-        let fits = |name: &[u8]| if self.whole_name { name == self.prefix } else { name.starts_with(self.prefix) };
-        let row = self.rows.next(view)?.filter(|((name, _), _)| fits(name));
-        Ok(row.map(|((name, Reverse(number)), at)| (name, TrashKey { retention: Retention::Grace, at, number })))
+        let Some(((name, Reverse(number)), at)) = self.rows.next(view)? else { return Ok(None) };
+
+        let is_match = if self.whole_name { &name[..] == self.prefix } else { name.starts_with(self.prefix) };
+        if !is_match {
+            return Ok(None);
+        }
+
+        Ok(Some((name, TrashKey { retention: Retention::Grace, at, number })))
     }
 }
 
-/// Returns one page of what can be restored at the cluster time `now`, and what `requester` may see. A page never ends at
-/// another item, because its position has the name.
+/// Returns one page of the trash items that can be restored at the cluster time `now`.
+///
+/// Skips the items that `requester` may not see. A page never ends at such an item, because the cursor would reveal its name.
 pub fn list_deleted(
     view: &dyn StateReader,
     requester: &Requester,
@@ -58,10 +69,13 @@ pub fn list_deleted(
     if request.prefix.len() > NAME_BYTES_MAX + 1 {
         return Ok(page);
     }
+
     let grace = RemovalGrace::read(view, now)?;
-    let mut room = PageBudget::new(request.limit);
-    let (mut expired, mut last) = (0, None);
+    let mut budget = PageBudget::new(request.limit);
+    let mut unrestorable_rows = 0;
+    let mut cursor = None;
     let mut names = RemovedNames::new(&request.prefix, request.whole_name, request.after.as_deref());
+
     while let Some((name, key)) = names.next(view)? {
         // Earlier removals of the same name have expired too.
         if request.whole_name && grace.is_over(key) {
@@ -70,31 +84,39 @@ pub fn list_deleted(
         if !requester.is_privileged && !requester.sees(view, &TRASH.referred(view, key)?)? {
             continue;
         }
-        let found = if grace.is_over(key) { None } else { restorable(view, key, &grace)? };
-        let has_space = if let Some(found) = &found {
-            room.take(found.entry.bytes())
+
+        let file = if grace.is_over(key) { None } else { restorable(view, key, &grace)? };
+        let has_space = if let Some(file) = &file {
+            budget.take(file.entry.bytes())
         } else {
-            // A page passes over a limited number of such rows, so that it never takes long.
-            expired += 1;
-            expired <= LIST_PAGE_MAX
+            // Limit the number of skipped rows, so that one page never takes long.
+            unrestorable_rows += 1;
+            unrestorable_rows <= LIST_PAGE_MAX
         };
         if !has_space {
-            page.next = last;
+            page.next = cursor;
             break;
         }
-        page.files.extend(found);
-        last = Some(REMOVED.encode(&(name, Reverse(key.number))));
+
+        page.files.extend(file);
+        cursor = Some(REMOVED.encode(&(name, Reverse(key.number))));
     }
+
     Ok(page)
 }
 
-/// Describes an item of the trash. Returns `None` for a name whose file has been purged under another name.
+/// Describes a trash item, or returns `None` if it cannot be restored.
+///
+/// That happens when the file was purged under another of its names.
 fn restorable(view: &dyn StateReader, key: TrashKey, grace: &RemovalGrace) -> Result<Option<DeletedFile>, StateError> {
     let TrashRecord { item, origin, .. } = TRASH.referred(view, key)?;
     let TrashOrigin { name, reason, operation } = origin.ok_or_else(|| TRASH.damaged(key))?;
-    let (written, entry) = match item {
+
+    let (written_at, entry) = match item {
         TrashItem::Entry(target) => match inodes::get(view, target.inode())?.filter(|record| can_link(record, grace)) {
-            Some(record) => (record.version().map(|it| it.stored_at), description::entry(target.inode(), name, record)),
+            Some(record) => {
+                (record.version().map(|version| version.stored_at), description::entry(target.inode(), name, record))
+            }
             None => return Ok(None),
         },
         TrashItem::Version(VersionId { inode, created }) => {
@@ -103,121 +125,168 @@ fn restorable(view: &dyn StateReader, key: TrashKey, grace: &RemovalGrace) -> Re
         }
         TrashItem::Change(_) => return Err(TRASH.damaged(key).into()),
     };
-    let (removed_ms, left_ms) = (whole_milliseconds(grace.age(key.at)), whole_milliseconds(grace.left(key)));
-    let written_ms = written.map(|time| whole_milliseconds(grace.age(time))).into();
+
+    let removed_ms = whole_milliseconds(grace.age(key.at));
+    let left_ms = whole_milliseconds(grace.left(key));
+    let written_ms = written_at.map(|time| whole_milliseconds(grace.age(time))).into();
     Ok(Some(DeletedFile { entry, operation, number: key.number, reason, removed_ms, left_ms, written_ms }))
 }
 
-/// Ends the grace period of some of the items with these names. Passes over those that the caller may not manage, and
-/// those that are too young for a user. Fails if only young ones are left.
+/// Ends the grace period of one batch of the trash items that match the request.
 pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, MetadataError> {
     if request.prefix.len() > NAME_BYTES_MAX + 1 {
         return Err(Refusal::Malformed.into());
     }
-    let (mut purged, mut room) = (Purged::default(), FREED_VERSIONS_PER_ENTRY_MAX);
-    let (mut names, mut keys) = (RemovedNames::new(&request.prefix, request.whole_name, None), Vec::new());
-    let (requester, mut passed) = (Requester::of(tx)?, 0);
-    let (grace, after_ms) = (RemovalGrace::read(&tx.state, tx.counters.time)?, tx.cluster()?.settings.purge_after_ms);
-    let mut young = 0;
-    while young <= PURGE_PASSED_MAX
+
+    let PurgeBatch { keys, has_more } = select_for_purge(tx, request)?;
+    let mut purged = Purged { more: has_more, ..Purged::default() };
+    let mut budget = FREED_VERSIONS_PER_ENTRY_MAX;
+
+    for key in keys {
+        if budget == 0 {
+            return Ok(Purged { more: true, ..purged });
+        }
+        purge_item(tx, key, &mut purged, &mut budget)?;
+    }
+
+    Ok(purged)
+}
+
+/// The trash items that one request purges.
+struct PurgeBatch {
+    keys: Vec<TrashKey>,
+    /// True if the client must repeat the request.
+    has_more: bool,
+}
+
+/// Selects the next trash items to purge.
+///
+/// For an unprivileged caller, skips the items that it may not manage or that were removed too recently. Fails if only such recent items remain.
+fn select_for_purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<PurgeBatch, MetadataError> {
+    let mut names = RemovedNames::new(&request.prefix, request.whole_name, None);
+    let requester = Requester::of(tx)?;
+    let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
+    let after_ms = tx.cluster()?.settings.purge_after_ms;
+
+    let mut keys = Vec::new();
+    let mut is_full = false;
+    let mut forbidden_items = 0;
+    let mut young_items = 0;
+
+    while young_items <= PURGE_PASSED_MAX
         && let Some((_, key)) = names.next(&tx.state)?
     {
         if !requester.is_privileged
             && !requester.below(&tx.state, &TRASH.referred(&tx.state, key)?.marked)?.has(Right::Manage)
         {
-            passed += 1;
-            if passed > PURGE_PASSED_MAX {
+            forbidden_items += 1;
+            if forbidden_items > PURGE_PASSED_MAX {
                 return Err(requester.lacks(Right::Manage, request.prefix.clone()).into());
             }
             continue;
         }
+
         if !requester.is_privileged && whole_milliseconds(grace.age(key.at)) < after_ms {
-            young += 1;
+            young_items += 1;
             continue;
         }
-        purged.more = keys.len() == FREED_VERSIONS_PER_ENTRY_MAX;
-        if purged.more {
+
+        is_full = keys.len() == FREED_VERSIONS_PER_ENTRY_MAX;
+        if is_full {
             break;
         }
         keys.push(key);
     }
-    if young > 0 && keys.is_empty() {
+
+    if young_items > 0 && keys.is_empty() {
         return Err(Refusal::TooYoungToPurge { after_ms }.into());
     }
-    // Make the client ask again, so that a later request fails for the items that are too young.
-    purged.more |= young > 0;
-    for key in keys {
-        if room == 0 {
-            return Ok(Purged { more: true, ..purged });
-        }
-        purge_item(tx, key, &mut purged, &mut room)?;
-    }
-    Ok(purged)
+
+    // If young items remain, make the client ask again, so that a later request fails and reports them.
+    Ok(PurgeBatch { keys, has_more: is_full || young_items > 0 })
 }
 
-/// Purges some of the oldest items of directories that have more in the trash than their quota. Returns false if there are none.
+/// Purges a batch of the oldest items of directories whose trash exceeds their quota.
+///
+/// Returns false if there was nothing to purge.
 pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
-    let mut room = FREED_VERSIONS_PER_ENTRY_MAX;
-    // Inner directories come first. Otherwise the flood of one would push the items of its neighbours out of their common quota.
+    // Start with the innermost directories. Otherwise one directory with a lot of trash would push its siblings' items out of the quota that they share.
     let mut by_depth = Vec::new();
     for directory in EXCESS_TRASH.range(..).keys(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)? {
-        by_depth.push((Reverse(mark::above(&tx.state, directory)?.0.len()), directory));
+        let depth = mark::above(&tx.state, directory)?.0.len();
+        by_depth.push((Reverse(depth), directory));
     }
     by_depth.sort_unstable();
+
+    let mut budget = FREED_VERSIONS_PER_ENTRY_MAX;
     for (_, directory) in by_depth {
-        while room > 0 && purge_oldest(tx, directory, &mut room)? {
-            room = room.saturating_sub(1);
+        while budget > 0 && purge_oldest(tx, directory, &mut budget)? {
+            budget = budget.saturating_sub(1);
         }
     }
-    Ok(room < FREED_VERSIONS_PER_ENTRY_MAX)
+
+    Ok(budget < FREED_VERSIONS_PER_ENTRY_MAX)
 }
 
-/// Purges the oldest item of a directory. Returns false instead if its trash is within its quota.
-fn purge_oldest(tx: &mut Transaction<'_>, directory: InodeId, room: &mut usize) -> Result<bool, MetadataError> {
+/// Purges a directory's oldest trash item, or returns false if the trash fits the quota.
+fn purge_oldest(tx: &mut Transaction<'_>, directory: InodeId, budget: &mut usize) -> Result<bool, MetadataError> {
     let record = CHARGES.referred(&tx.state, directory)?;
     let charges = record.charges + tx.usage.charges.get(&directory).copied().unwrap_or_default();
     if !usage::has_excess_trash(account::lowest_limits(&tx.state, directory)?, charges.trash) {
         return Ok(false);
     }
+
     let oldest = TRASH_BELOW.range((directory, record.first_trash)..=(directory, u64::MAX)).rows(&tx.state, 1)?.pop();
     let (_, key) = oldest.ok_or_else(|| CHARGES.damaged(directory))?;
     tx.put(CHARGES, directory, &ChargeRecord { first_trash: key.number, ..record });
-    purge_item(tx, key, &mut Purged::default(), room).map(|()| true)
+
+    purge_item(tx, key, &mut Purged::default(), budget)?;
+    Ok(true)
 }
 
-/// Purges an item. A file takes along its versions that are kept only for readers, which may use the same blobs. `room` is reduced by the number of
-/// its old versions. Those beyond [`FREED_VERSIONS_PER_ENTRY_MAX`] expire at their usual time.
+/// Purges one trash item, and counts it in `purged`.
+///
+/// Purging a file also purges the old versions that are kept only for readers, because they may use the same blobs. The number of old versions is subtracted from `budget`. Versions beyond [`FREED_VERSIONS_PER_ENTRY_MAX`] expire at their usual time.
 fn purge_item(
     tx: &mut Transaction<'_>,
     key: TrashKey,
     purged: &mut Purged,
-    room: &mut usize,
+    budget: &mut usize,
 ) -> Result<(), MetadataError> {
-    let (item, new) = (trash::take(tx, key)?, TrashKey { retention: Retention::Purged, ..key });
+    let item = trash::take(tx, key)?;
+    let purged_key = TrashKey { retention: Retention::Purged, ..key };
+
     let size = match item.item {
         TrashItem::Version(VersionId { inode, created }) => {
-            let old = OldVersion { trash: new, ..OLD_VERSIONS.referred(&tx.state, (inode, created))? };
+            let old = OldVersion { trash: purged_key, ..OLD_VERSIONS.referred(&tx.state, (inode, created))? };
             tx.put(OLD_VERSIONS, (inode, created), &old);
-            Some(old.version.removed_bytes()).filter(|_| item.origin.is_some())
+
+            // Count only versions that users can see in the trash.
+            if item.origin.is_some() { Some(old.version.removed_bytes()) } else { None }
         }
         TrashItem::Entry(target) => {
+            // If the inode has another name, or lost one later, only this name is purged.
             let id = target.inode();
             let Some(record) = tx.get(INODES, id)?.filter(|record| record.place == InodePlace::Trash(key)) else {
                 return Ok(());
             };
+
             let size = record.version().map(VersionRecord::removed_bytes);
-            inodes::put(tx, id, &InodeRecord { place: InodePlace::Trash(new), ..record })?;
+            inodes::put(tx, id, &InodeRecord { place: InodePlace::Trash(purged_key), ..record })?;
+
             let versions = OLD_VERSIONS.range((id, CommitNumber(0))..=(id, CommitNumber(u64::MAX)));
             let versions = versions.rows(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)?;
-            *room = room.saturating_sub(versions.len());
+            *budget = budget.saturating_sub(versions.len());
             for (_, old) in versions.into_iter().filter(|(_, old)| old.trash.retention == Retention::Brief) {
-                purge_item(tx, old.trash, purged, room)?;
+                purge_item(tx, old.trash, purged, budget)?;
             }
+
             size
         }
         TrashItem::Change(_) => return Err(TRASH.damaged(key).into()),
     };
-    trash::put(tx, new, &item);
+
+    trash::put(tx, purged_key, &item);
     purged.files += u64::from(size.is_some());
     purged.bytes = purged.bytes.saturating_add(size.unwrap_or(0));
     Ok(())

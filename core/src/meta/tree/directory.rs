@@ -1,4 +1,4 @@
-//! Creates and removes directories for users. Such a directory stays when it is empty.
+//! Creates and removes explicit directories, which stay even when they are empty.
 
 use super::path::NameLookup;
 use super::{entries, path, removal};
@@ -10,17 +10,22 @@ use crate::meta::table::MetadataError;
 use crate::model::{AttributeChange, DirectoryInfo, FileAttributes, MakeDirectory, RemovalReason, RemoveDirectory};
 use crate::refusal::Refusal;
 
-/// Creates a directory. If it exists, only changes its attributes, unless the new ones have no permissions.
+/// Creates a directory, or updates the attributes of an existing one.
+///
+/// An existing explicit directory is left unchanged if the request has no mode.
 pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<DirectoryInfo, MetadataError> {
     let MakeDirectory { ref path, attributes, is_exclusive } = *request;
+
     let (id, record) = match path::look(&tx.state, path)? {
         NameLookup::Free(_) => {
             let id = tx.draw_inode();
             let first = entries::add(tx, path, EntryTarget::Directory(id), None)?;
             let parent = first.directory;
+
             let empty =
                 inodes::new_directory(InodePlace::Linked { first, count: 1 }, attributes, tx.request.time, true);
-            (id, Facts::stated(empty.attributes).complete(tx, Origin::Directory, parent, None)?.of(empty))
+            let facts = Facts::stated(empty.attributes).complete(tx, Origin::Directory, parent, None)?;
+            (id, facts.of(empty))
         }
         NameLookup::Found(_, EntryTarget::Directory(id)) if !is_exclusive => {
             let (mut record, state) = inodes::referred_directory(&tx.state, id)?;
@@ -36,22 +41,26 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<Directo
         NameLookup::Found(..) => return Err(Refusal::NameExists.into()),
         NameLookup::BelowFile => return Err(Refusal::NameConflict.into()),
     };
+
     inodes::put(tx, id, &record)?;
     Ok(description::directory(id, path.name.clone(), record)?)
 }
 
-/// Removes an empty directory. With `when_empty`, a directory with entries is removed later, with its last entry,
-/// unless it is marked.
+/// Removes an empty directory.
+///
+/// With `when_empty`, a directory that still has entries is removed later, together with its last entry. A marked directory stays in that case.
 pub fn remove(tx: &mut Transaction<'_>, request: &RemoveDirectory) -> Result<(), MetadataError> {
     let (link, target @ EntryTarget::Directory(id)) = path::existing(&tx.state, &request.path, request.expected)?
     else {
         return Err(Refusal::NotFound.into());
     };
+
     let (record, state) = inodes::referred_directory(&tx.state, id)?;
     if state.entries > 0 && request.when_empty {
         let body = InodeBody::Directory(DirectoryState { is_kept: state.marks.any(), ..state });
         return Ok(inodes::put(tx, id, &InodeRecord { body, ..record })?);
     }
+
     removal::unlink(tx, &link, target, RemovalReason::Deleted, request.path.parents)?;
     removal::prune(tx, link.directory)
 }

@@ -15,43 +15,67 @@ use crate::meta::table::{MetadataError, StateError};
 use crate::model::{FilePath, Parents};
 use crate::refusal::Refusal;
 
-/// Adds an entry, and returns where it is. The caller has checked that the name is free, and writes the inode. `moved` is the
-/// state of a directory that comes with its entries.
+/// Adds a directory entry for `target`, and returns its link.
+///
+/// Creates missing parents if the path allows it. The caller must check that the name is free, and must write the inode. When a directory is moved with its contents, `moved` is its state.
 pub fn add(
     tx: &mut Transaction<'_>,
     path: &FilePath,
     target: EntryTarget,
     moved: Option<DirectoryState>,
 ) -> Result<Link, MetadataError> {
-    let (mut components, mut directory) = (path.name.components(), path.start);
+    let mut components = path.name.components();
+    let mut directory = path.start;
     components.next_back();
-    // A new parent gets its final bounds at once. Otherwise each one would raise those of all before it.
-    let below = moved.unwrap_or_default();
-    let mut longest = path.name.as_bytes().len() + usize::from(below.longest) + usize::from(below.longest > 0);
-    let mut deepest = path.name.components().count() + usize::from(below.deepest);
+
+    // Give each new parent its final bounds at once. Otherwise every new parent would have to raise the bounds of all its ancestors.
+    let subtree = moved.unwrap_or_default();
+    let mut longest = path.name.as_bytes().len() + usize::from(subtree.longest) + usize::from(subtree.longest > 0);
+    let mut deepest = path.name.components().count() + usize::from(subtree.deepest);
+
     for component in components {
-        (longest, deepest) = (longest - component.len() - 1, deepest - 1);
+        longest -= component.len() + 1;
+        deepest -= 1;
+
         directory = match path::directory_in(&tx.state, directory, component)? {
             Some(inner) => inner,
             None if path.parents == Parents::Existing => return Err(Refusal::DirectoryGone.into()),
             None => {
-                let (inner, first) = (tx.draw_inode(), Link { directory, component: component.into() });
-                let [longest, deepest] = [longest, deepest].map(|bound| u16::try_from(bound).unwrap_or(u16::MAX));
-                let state = DirectoryState { longest, deepest, ..DirectoryState::default() };
-                insert(tx, &first, EntryTarget::Directory(inner), Some(state), path.parents)?;
-                let (place, now) = (InodePlace::Linked { first, count: 1 }, tx.request.time);
-                let facts = Facts::stated(now.into()).complete(tx, Origin::Directory, directory, None)?;
-                let empty = facts.of(inodes::new_directory(place, now.into(), now, false));
-                inodes::put(tx, inner, &InodeRecord { body: InodeBody::Directory(state), ..empty })?;
-                inner
+                let state = DirectoryState {
+                    longest: u16::try_from(longest).unwrap_or(u16::MAX),
+                    deepest: u16::try_from(deepest).unwrap_or(u16::MAX),
+                    ..DirectoryState::default()
+                };
+                create_parent(tx, Link { directory, component: component.into() }, state, path.parents)?
             }
         };
     }
+
     let link = Link { directory, component: path.name.base().into() };
     insert(tx, &link, target, moved, path.parents)?;
     Ok(link)
 }
 
+/// Creates a missing parent directory at `link`, and returns its id.
+fn create_parent(
+    tx: &mut Transaction<'_>,
+    link: Link,
+    state: DirectoryState,
+    parents: Parents,
+) -> Result<InodeId, MetadataError> {
+    let id = tx.draw_inode();
+    insert(tx, &link, EntryTarget::Directory(id), Some(state), parents)?;
+
+    let now = tx.request.time;
+    let facts = Facts::stated(now.into()).complete(tx, Origin::Directory, link.directory, None)?;
+    let place = InodePlace::Linked { first: link, count: 1 };
+    let record = facts.of(inodes::new_directory(place, now.into(), now, false));
+    inodes::put(tx, id, &InodeRecord { body: InodeBody::Directory(state), ..record })?;
+
+    Ok(id)
+}
+
+/// Adds an entry to an existing directory, and updates the bounds of its ancestors.
 fn insert(
     tx: &mut Transaction<'_>,
     link: &Link,
@@ -62,49 +86,66 @@ fn insert(
     let is_directory = matches!(target, EntryTarget::Directory(_));
     path::check_writable(&tx.state, link.directory, &link.component)?;
     past::set_entry(tx, path::entry_key(link.directory, &link.component, is_directory), Some(target))?;
-    let mut counted = Some(count(tx, link.directory, (1, is_directory.into()), parents)?);
+    let mut cached_parent = Some(adjust_counts(tx, link.directory, 1, is_directory.into(), parents)?);
+
+    // Walk towards the root and raise the bounds, until a directory's bounds already cover the new path.
     let DirectoryState { longest, mut deepest, .. } = moved.unwrap_or_default();
-    let (mut next, mut below) = (Some(link.clone()), usize::from(longest));
-    while let Some(Link { directory, component }) = next {
-        below += component.len() + usize::from(below > 0);
-        let longest = u16::try_from(below).ok().filter(|_| below <= NAME_BYTES_MAX).ok_or(Refusal::NameTooLong)?;
+    let mut next_link = Some(link.clone());
+    let mut path_bytes = usize::from(longest);
+    while let Some(Link { directory, component }) = next_link {
+        path_bytes += component.len() + usize::from(path_bytes > 0);
+        if path_bytes > NAME_BYTES_MAX {
+            return Err(Refusal::NameTooLong.into());
+        }
+        let longest = u16::try_from(path_bytes).map_err(|_| Refusal::NameTooLong)?;
         deepest = deepest.checked_add(1).filter(|depth| usize::from(*depth) <= DEPTH_MAX).ok_or(Refusal::TooDeep)?;
-        let (record, state) = counted.take().map_or_else(|| inodes::referred_directory(&tx.state, directory), Ok)?;
+
+        let (record, state) = match cached_parent.take() {
+            Some(parent) => parent,
+            None => inodes::referred_directory(&tx.state, directory)?,
+        };
         if state.longest >= longest && state.deepest >= deepest {
             break;
         }
-        next = record.first_link().cloned();
+
+        next_link = record.first_link().cloned();
         let state =
             DirectoryState { longest: longest.max(state.longest), deepest: deepest.max(state.deepest), ..state };
         inodes::put(tx, directory, &InodeRecord { body: InodeBody::Directory(state), ..record })?;
     }
+
     Ok(())
 }
 
-/// Removes an entry. The caller writes its inode.
+/// Removes a directory entry. The caller must update the inode that it pointed to.
 pub fn remove(tx: &mut Transaction<'_>, link: &Link, target: EntryTarget, parents: Parents) -> Result<(), StateError> {
     let is_directory = matches!(target, EntryTarget::Directory(_));
     past::set_entry(tx, path::entry_key(link.directory, &link.component, is_directory), None)?;
     former_name::remember(tx, link);
-    count(tx, link.directory, (-1, -i64::from(is_directory)), parents).map(drop)
+
+    adjust_counts(tx, link.directory, -1, -i64::from(is_directory), parents)?;
+    Ok(())
 }
 
-/// Changes the numbers of entries and of subdirectories of a directory, and returns its new record.
-fn count(
+/// Updates a directory's entry counts and times, and returns its new record and state.
+fn adjust_counts(
     tx: &mut Transaction<'_>,
     directory: InodeId,
-    (entries, subdirectories): (i64, i64),
+    entries_delta: i64,
+    subdirectories_delta: i64,
     parents: Parents,
 ) -> Result<(InodeRecord, DirectoryState), StateError> {
     let (mut record, state) = inodes::referred_directory(&tx.state, directory)?;
-    let changed =
-        state.entries.checked_add_signed(entries).zip(state.subdirectories.checked_add_signed(subdirectories));
-    let (entries, subdirectories) = changed.ok_or_else(|| INODES.damaged(directory))?;
+    let adjust = |count: u64, delta: i64| count.checked_add_signed(delta).ok_or_else(|| INODES.damaged(directory));
+    let entries = adjust(state.entries, entries_delta)?;
+    let subdirectories = adjust(state.subdirectories, subdirectories_delta)?;
+
     let is_kept = state.is_kept || parents == Parents::Existing;
     let state = DirectoryState { entries, subdirectories, is_kept, ..state };
     record.body = InodeBody::Directory(state);
     record.touch(tx.request.time);
     record.attributes.modified = record.changed;
+
     inodes::put(tx, directory, &record)?;
     Ok((record, state))
 }

@@ -1,9 +1,8 @@
 //! Remembers the top-level names that were removed or moved away.
 //!
-//! Programs keep writing to a name after its directory has gone with its last file. A user who made a bucket of that name
-//! would read what they store. So only an administrator, or the owner of the bucket that had the name, can do that.
+//! Programs may keep writing to a path after its directory disappeared with its last file. A user who created a bucket with that name could read their data. So only an administrator, or the former bucket's owner, may reuse the name for a bucket.
 //!
-//! Names without an owner stay for good, because only users with `write` on the root can add them.
+//! Names without an owner are kept forever. That is safe because only users with `write` on the root can add them.
 
 use crate::format::Behaviour;
 use crate::id::InodeId;
@@ -13,7 +12,7 @@ use crate::meta::state::{FORMER_BUCKET_COUNTS, FORMER_BUCKETS, FORMER_NAMES, Tra
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{BucketInfo, BucketName, HOMES};
 
-/// Remembers the name of an entry that is removed, if a bucket could have it.
+/// Remembers the name of a removed top-level entry, if it is a valid bucket name.
 pub fn remember(tx: &mut Transaction<'_>, link: &Link) {
     if link.directory == InodeId::ROOT
         && tx.has(Behaviour::ReservedNames)
@@ -23,26 +22,33 @@ pub fn remember(tx: &mut Transaction<'_>, link: &Link) {
     }
 }
 
-/// Keeps the name of a bucket for its owner, after its directory was removed. Frees the owner's oldest name if it has too many.
+/// Reserves the name of a removed bucket for its owner.
+///
+/// If the owner already has the maximum number of reserved names, releases the oldest.
 pub fn keep_for_owner(tx: &mut Transaction<'_>, BucketInfo { name, owner, .. }: &BucketInfo) -> Result<(), StateError> {
     if !tx.has(Behaviour::ReservedNames) {
         return Ok(());
     }
+
+    // Each owner's names form a ring buffer.
     let count = FORMER_BUCKET_COUNTS.get(&tx.state, owner.clone())?.unwrap_or(0);
     let slot = count % FORMER_BUCKETS_PER_OWNER_MAX;
     let record = FormerName::Bucket { owner: owner.clone(), slot };
+
+    // Release the name in the slot, unless its reservation has changed since.
     if let Some(oldest) = FORMER_BUCKETS.get(&tx.state, (owner.clone(), slot))?
         && FORMER_NAMES.get(&tx.state, oldest.to_string())?.as_ref() == Some(&record)
     {
         tx.delete(FORMER_NAMES, oldest.to_string());
     }
+
     tx.put(FORMER_NAMES, name.to_string(), &record);
     tx.put(FORMER_BUCKETS, (owner.clone(), slot), name);
     tx.put(FORMER_BUCKET_COUNTS, owner.clone(), &(count + 1));
     Ok(())
 }
 
-/// Returns true if a user who is no administrator may make a bucket with a name that nothing has now.
+/// Returns true if an ordinary user may create a bucket with this currently unused name.
 pub fn is_free_for(view: &dyn StateReader, name: &BucketName, user: &str) -> Result<bool, StateError> {
     Ok(match FORMER_NAMES.get(view, name.to_string())? {
         _ if name.as_str() == HOMES => false,

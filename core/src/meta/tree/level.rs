@@ -7,8 +7,9 @@ use crate::name::NameBytes;
 use crate::wire::metadata::{EntryPage, ListLevel};
 use std::ops::Bound;
 
-/// Returns one page of the files and directories in one directory. The requested prefix is the path of the directory,
-/// and can also contain the beginning of the names to list.
+/// Returns one page of the files and directories in one directory.
+///
+/// The request's prefix is the directory's path, optionally followed by a prefix of the names to list.
 ///
 /// # Errors
 /// [`DirectoryGone`](crate::refusal::Refusal::DirectoryGone). Also fails if the state cannot be read.
@@ -18,29 +19,34 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
     if request.prefix.len() > NAME_BYTES_MAX {
         return Ok(page);
     }
-    let (path, beginning) =
-        request.prefix.split_at(request.prefix.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1));
+
+    let path_bytes = request.prefix.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+    let (path, name_prefix) = request.prefix.split_at(path_bytes);
     let Some(directory) = path::directory_at(view, request.start, path)? else { return Ok(page) };
-    let Some(start) = start(path, request) else { return Ok(page) };
-    let mut room = PageBudget::new(request.limit);
+    let Some(start) = page_start(path, request) else { return Ok(page) };
+
+    let mut budget = PageBudget::new(request.limit);
     let mut entries = path::entries_from(directory, start);
     while let Some(((_, component), target)) = entries.next(view)? {
-        if !component.starts_with(beginning) {
+        if !component.starts_with(name_prefix) {
             break;
         }
+
         let entry = listing::entry_at(view, &NameBytes::concat(&[path, &component]), target.inode())?;
-        if !room.take(entry.bytes()) {
+        if !budget.take(entry.bytes()) {
             page.more = true;
             break;
         }
         page.entries.push(entry);
     }
+
     Ok(page)
 }
 
-/// Returns the name at which the page starts, or `None` if `request.after` comes after all names in this
-/// directory.
-fn start(path: &[u8], request: &ListLevel) -> Option<Bound<NameBytes>> {
+/// Returns the name at which the page starts, relative to the directory at `path`.
+///
+/// Returns `None` if `request.after` sorts after all names in that directory.
+fn page_start(path: &[u8], request: &ListLevel) -> Option<Bound<NameBytes>> {
     match request.after.as_ref().filter(|after| **after >= request.prefix) {
         Some(after) => Some(Bound::Excluded(after.strip_prefix(path)?.into())),
         None => Some(Bound::Included(request.prefix[path.len()..].into())),

@@ -1,4 +1,4 @@
-//! Lists files and directories with a depth-first walk of the directory tree. The walk can start at any name.
+//! Lists files and directories with a depth-first walk that can start at any name.
 //!
 //! The walk has at most one batch of entries in memory. When it enters a directory, it drops the rest of the batch.
 //! Later it continues after this directory with a new batch.
@@ -15,31 +15,35 @@ use crate::name::{FileName, NameBytes};
 use crate::wire::metadata::{EntryPage, ListFiles};
 use std::ops::Bound;
 
-/// Returns one page of files and of the directories that users have created, in the bytewise order of their
-/// names. If the prefix is the path of such a directory, the directory itself comes first.
+/// Returns one page of files and explicitly created directories, in bytewise name order.
+///
+/// If the prefix is the path of such a directory, the directory itself comes first.
 pub fn list(view: &dyn StateReader, request: &ListFiles) -> Result<EntryPage, StateError> {
     let mut page = EntryPage::default();
     let prefix = &request.prefix;
     if prefix.len() > NAME_BYTES_MAX {
         return Ok(page);
     }
-    let mut room = PageBudget::new(request.limit);
+
+    let mut budget = PageBudget::new(request.limit);
     let mut walk = TreeWalk::start(view, InodeId::ROOT, prefix, request.after.as_deref())?;
     while let Some((name, id)) = walk.next()? {
         let entry = entry_at(view, &name, id)?;
         if matches!(entry, ListEntry::Directory(DirectoryInfo { is_kept: false, .. })) {
             continue;
         }
-        if !room.take(entry.bytes()) {
+
+        if !budget.take(entry.bytes()) {
             page.more = true;
             break;
         }
         page.entries.push(entry);
     }
+
     Ok(page)
 }
 
-/// Returns the metadata of an inode that has this name. That of a directory may end with a slash.
+/// Builds the listing entry for an inode. A trailing slash in `name` is ignored.
 pub fn entry_at(view: &dyn StateReader, name: &NameBytes, id: InodeId) -> Result<ListEntry, StateError> {
     let name = FileName::new(name.without_slash()).map_err(|_| INODES.damaged(id))?;
     Ok(description::entry(id, name, inodes::referred(view, id)?))
@@ -59,7 +63,9 @@ pub struct TreeWalk<'v, 'p> {
 
 /// A directory that the walk has entered and not left yet.
 struct OpenDirectory {
+    /// The entries that the walk has not visited yet.
     entries: RowScan<(InodeId, NameBytes), EntryTarget>,
+    /// The length of the directory's path.
     path_bytes: usize,
 }
 
@@ -75,37 +81,43 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
         let first =
             if after.is_none() && prefix.ends_with(b"/") { path::directory_at(view, root, prefix)? } else { None };
         let mut walk = TreeWalk { view, prefix, first, frames: Vec::new(), path: Vec::new() };
-        let (mut directory, mut rest) = (root, after.unwrap_or(prefix));
-        // Enters the directories in the path of the first name, as far as they exist. The walk later continues in each
-        // of them after the entered subdirectory.
+
+        let mut directory = root;
+        let mut rest = after.unwrap_or(prefix);
+        // Descend along the path of the starting name, as far as it exists. In each directory, the walk later resumes after the subdirectory that it entered.
         while let Some(slash) = rest.iter().position(|byte| *byte == b'/') {
-            let (component, below) = rest.split_at(slash + 1);
+            let (component, remainder) = rest.split_at(slash + 1);
             let Some(inner) = path::directory_in(view, directory, &component[..slash])? else { break };
             walk.enter(directory, Bound::Excluded(component.into()));
             walk.path.extend_from_slice(component);
-            (directory, rest) = (inner, below);
+            directory = inner;
+            rest = remainder;
         }
-        let place = rest.into();
-        walk.enter(directory, if after.is_some() { Bound::Excluded(place) } else { Bound::Included(place) });
+
+        let start_name = rest.into();
+        walk.enter(directory, if after.is_some() { Bound::Excluded(start_name) } else { Bound::Included(start_name) });
         Ok(walk)
     }
 
-    fn enter(&mut self, directory: InodeId, rest: Bound<NameBytes>) {
-        let entries = path::entries_from(directory, rest);
+    /// Pushes a directory onto the stack, to be read from the name `start`.
+    fn enter(&mut self, directory: InodeId, start: Bound<NameBytes>) {
+        let entries = path::entries_from(directory, start);
         self.frames.push(OpenDirectory { entries, path_bytes: self.path.len() });
     }
 
-    /// Returns the name and the id of the next file or directory. The name of a directory ends with a slash.
+    /// Returns the next entry's path and inode. A directory's path ends with a slash.
     pub fn next(&mut self) -> Result<Option<(NameBytes, InodeId)>, StateError> {
         if let Some(first) = self.first.take() {
             return Ok(Some((self.prefix.into(), first)));
         }
+
         while let Some(frame) = self.frames.last_mut() {
             self.path.truncate(frame.path_bytes);
             let Some(((parent, component), target)) = frame.entries.next(self.view)? else {
                 self.frames.pop();
                 continue;
             };
+
             self.path.extend_from_slice(&component);
             if self.path.len() > NAME_BYTES_MAX + 1 {
                 // Two directories contain each other. Without this check the walk would not end.
@@ -116,12 +128,14 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
                 self.frames.clear();
                 break;
             }
+
             if let EntryTarget::Directory(inner) = target {
                 frame.entries.drop_batch();
                 self.enter(inner, Bound::Included(NameBytes::default()));
             }
             return Ok(Some((self.path.clone().into(), target.inode())));
         }
+
         Ok(None)
     }
 }

@@ -14,23 +14,23 @@ use crate::refusal::Refusal;
 use crate::time::ClusterTime;
 use std::ops::Bound;
 
-/// What exists under a name.
+/// The result of looking up a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NameLookup {
-    /// Nothing exists. This is the last directory on the path that does.
+    /// The name is unused. Holds the deepest directory on the path that exists.
     Free(InodeId),
-    /// Nothing exists, and the name cannot be used, because a directory in its path is in fact a file.
+    /// The name cannot be used, because one of its parent components is a file.
     BelowFile,
     /// A file or directory has the name.
     Found(Link, EntryTarget),
 }
 
-/// Returns the key of an entry.
+/// Returns the table key of an entry. A directory's key ends with a slash.
 pub fn entry_key(directory: InodeId, component: &[u8], is_directory: bool) -> (InodeId, NameBytes) {
     (directory, if is_directory { NameBytes::concat(&[component, b"/"]) } else { component.into() })
 }
 
-/// Returns the directory, or else the file, with this name in the directory `parent`, if there is one.
+/// Looks up a name in `parent`: a directory if `is_directory`, and otherwise a file.
 fn child(
     view: &dyn StateReader,
     parent: InodeId,
@@ -50,7 +50,9 @@ pub fn directory_in(view: &dyn StateReader, parent: InodeId, component: &[u8]) -
     Ok(child(view, parent, component, true)?.map(EntryTarget::inode))
 }
 
-/// Returns the directory with this path below `start`, if it exists. The path is empty, or ends with a slash.
+/// Returns the directory at `path` below `start`, if it exists.
+///
+/// The path must be empty or end with a slash.
 pub fn directory_at(view: &dyn StateReader, start: InodeId, path: &[u8]) -> Result<Option<InodeId>, StateError> {
     let mut directory = start;
     for component in path.split_inclusive(|byte| *byte == b'/') {
@@ -58,17 +60,21 @@ pub fn directory_at(view: &dyn StateReader, start: InodeId, path: &[u8]) -> Resu
         let Some(inner) = directory_in(view, directory, component)? else { return Ok(None) };
         directory = inner;
     }
+
     Ok(Some(directory))
 }
 
-/// Returns the last directory above a name that exists.
+/// Returns the deepest existing directory among the parents of `path`.
 pub fn last_directory(view: &dyn StateReader, path: &FilePath) -> Result<InodeId, StateError> {
-    let (mut components, mut directory) = (path.name.components(), path.start);
+    let mut components = path.name.components();
+    let mut directory = path.start;
     components.next_back();
+
     for component in components {
         let Some(inner) = directory_in(view, directory, component)? else { break };
         directory = inner;
     }
+
     Ok(directory)
 }
 
@@ -82,16 +88,19 @@ pub fn check_start(view: &dyn StateReader, start: InodeId) -> Result<(), Metadat
     }
 }
 
-/// Fails if a name in a directory is the one under which its snapshots are read.
+/// Fails if `component` is the reserved name under which a snapshot root shows snapshots.
 pub fn check_writable(view: &dyn StateReader, directory: InodeId, component: &[u8]) -> Result<(), MetadataError> {
     let is_reserved = component == SNAPSHOTS_DIRECTORY.as_bytes() && past::is_root(&inodes::referred(view, directory)?);
     if is_reserved { Err(SnapshotRefusal::ReadOnly.into()) } else { Ok(()) }
 }
 
-/// Returns what exists under a name. Fails for a name in a snapshot.
+/// Looks up a path. Fails for a path inside a snapshot.
 pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, MetadataError> {
     check_start(view, path.start)?;
-    let (mut components, mut directory) = (path.name.components(), path.start);
+
+    // Follow the parent directories.
+    let mut components = path.name.components();
+    let mut directory = path.start;
     components.next_back();
     for component in components {
         match directory_in(view, directory, component)? {
@@ -100,16 +109,21 @@ pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, Metad
             None => return check_writable(view, directory, component).map(|()| NameLookup::Free(directory)),
         }
     }
+
+    // Files and directories have different keys, so try both for the last component.
     let component = path.name.base();
     for is_directory in [false, true] {
         if let Some(target) = child(view, directory, component, is_directory)? {
             return Ok(NameLookup::Found(Link { directory, component: component.into() }, target));
         }
     }
+
     check_writable(view, directory, component).map(|()| NameLookup::Free(directory))
 }
 
-/// Returns what has a name. Fails with [`Refusal::NotFound`] if nothing has, or another inode than `expected`.
+/// Returns the link and target of an existing path.
+///
+/// Fails with [`Refusal::NotFound`] if the path does not exist, or leads to an inode other than `expected`.
 pub fn existing(
     view: &dyn StateReader,
     path: &FilePath,
@@ -123,8 +137,9 @@ pub fn existing(
     }
 }
 
-/// Returns the last existing directory on the path of a file, and the file that has the name, if any. Fails if the name belongs
-/// to a directory, or if a directory in its path is in fact a file.
+/// Returns the deepest existing parent of a file path, and the file at that path, if any.
+///
+/// Fails if the path names a directory, or if one of its parent components is a file.
 pub fn occupant(view: &dyn StateReader, path: &FilePath) -> Result<(InodeId, Option<InodeId>), MetadataError> {
     match look(view, path)? {
         NameLookup::Free(directory) => Ok((directory, None)),
@@ -133,8 +148,9 @@ pub fn occupant(view: &dyn StateReader, path: &FilePath) -> Result<(InodeId, Opt
     }
 }
 
-/// Returns the inode that a request names, with the name for the reply. `now` is the cluster time during a log entry. A revision
-/// names no inode.
+/// Resolves a request's target to an inode id, a name for the reply, and the inode.
+///
+/// `now` is the cluster time if a log entry is being applied. A revision is refused as malformed.
 pub fn resolve(
     view: &dyn StateReader,
     now: Option<ClusterTime>,
@@ -142,7 +158,8 @@ pub fn resolve(
 ) -> Result<(InodeId, FileName, InodeRecord), MetadataError> {
     match target {
         FileTarget::Path(path) => {
-            let id = existing(view, path, None)?.1.inode();
+            let (_, entry) = existing(view, path, None)?;
+            let id = entry.inode();
             Ok((id, path.name.clone(), inodes::referred(view, id)?))
         }
         FileTarget::Inode(id) => {
@@ -153,19 +170,26 @@ pub fn resolve(
     }
 }
 
-/// Returns the directory that `target` has been resolved to, or else the one that has this name of the file. Fails with
-/// [`Refusal::NotFound`] for a file without a name.
+/// Returns the inode `id` itself if it is a directory, and otherwise its parent.
+///
+/// `id` and `record` are the result of resolving `target`. Fails with [`Refusal::NotFound`] for a file without a name.
 pub fn nearest_directory(
     view: &dyn StateReader,
     target: &FileTarget,
     id: InodeId,
     record: &InodeRecord,
 ) -> Result<InodeId, MetadataError> {
-    Ok(match target {
-        _ if record.directory().is_some() => id,
-        FileTarget::Path(path) => existing(view, path, None)?.0.directory,
-        _ => record.first_link().ok_or(Refusal::NotFound)?.directory,
-    })
+    if record.directory().is_some() {
+        return Ok(id);
+    }
+
+    // A file can have several links, so prefer the one that the request names.
+    if let FileTarget::Path(path) = target {
+        let (link, _) = existing(view, path, None)?;
+        return Ok(link.directory);
+    }
+
+    Ok(record.first_link().ok_or(Refusal::NotFound)?.directory)
 }
 
 /// Calls `visit` for a directory and for each one above it, until it returns a value.
@@ -174,19 +198,25 @@ pub fn find_above<T>(
     mut directory: InodeId,
     visit: impl Fn(InodeId, DirectoryState) -> Option<T>,
 ) -> Result<Option<T>, StateError> {
-    // There are more levels only if directories contain each other.
+    // Bound the walk, because damaged metadata could contain a cycle.
     for _ in 0..=DEPTH_MAX {
         let (record, state) = inodes::referred_directory(view, directory)?;
         match (visit(directory, state), record.first_link()) {
             (None, Some(link)) => directory = link.directory,
-            (found, _) => return Ok(found),
+            (result, _) => return Ok(result),
         }
     }
+
     Err(INODES.damaged(directory).into())
 }
 
-/// Starts to read the entries of a directory at a name. The name of a directory ends with a slash.
+/// Scans a directory's entries from `start`. Subdirectory names end with a slash.
 pub fn entries_from(directory: InodeId, start: Bound<NameBytes>) -> RowScan<(InodeId, NameBytes), EntryTarget> {
-    let next = directory.0.checked_add(1).map(|next| (InodeId(next), NameBytes::default()));
-    ENTRIES.range((start.map(|name| (directory, name)), next.map_or(Bound::Unbounded, Bound::Excluded))).scan()
+    let start = start.map(|name| (directory, name));
+    let end = match directory.0.checked_add(1) {
+        Some(next_id) => Bound::Excluded((InodeId(next_id), NameBytes::default())),
+        None => Bound::Unbounded,
+    };
+
+    ENTRIES.range((start, end)).scan()
 }

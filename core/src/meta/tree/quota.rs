@@ -11,9 +11,12 @@ use crate::refusal::Refusal;
 pub fn set(tx: &mut Transaction<'_>, request: &SetQuota) -> Result<ChangedQuota, MetadataError> {
     let (id, _, record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
     record.directory().ok_or(Refusal::NotDirectory)?;
+
     let before = tx.get(QUOTAS, id)?.unwrap_or_default();
     let after = before.changed(request.change);
     usage::set_quota(tx, id, after);
     mark::change(tx, id, |marks| marks.has_quota = after != Quota::default())?;
-    Ok(ChangedQuota { place: EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?), before, after })
+
+    let place = EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?);
+    Ok(ChangedQuota { place, before, after })
 }

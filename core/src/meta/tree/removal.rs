@@ -1,5 +1,6 @@
-//! Removes names. Each goes to the trash, and the last name of an inode takes the inode with it. In a bucket with versioning, the
-//! file becomes an older version instead, whichever request removes its name.
+//! Removes names from the directory tree.
+//!
+//! A removed name goes to the trash, and the inode follows when it loses its last name. In a bucket with versioning, the file becomes an older version instead, whichever request removes its name.
 
 use super::{entries, path, versioning};
 use crate::format::Behaviour;
@@ -19,28 +20,37 @@ pub fn delete(tx: &mut Transaction<'_>, request: &DeleteFile) -> Result<FileInfo
     let (link, target @ EntryTarget::File(file)) = path::existing(&tx.state, &request.path, request.expected)? else {
         return Err(Refusal::NotFound.into());
     };
-    // The bytes of the file may move to another one of its names.
+
+    // Ignore quotas: the file's bytes may now be charged to the directory of another hard link.
     tx.usage.allowance = QuotaAllowance::Unlimited;
     let record = unlink(tx, &link, target, RemovalReason::Deleted, request.path.parents)?;
     prune(tx, link.directory)?;
+
     Ok(description::file(file, request.path.name.clone(), record)?)
 }
 
-/// Removes the names that still exist. Returns true for each of them.
+/// Deletes several files, and returns for each whether it still existed.
 pub fn delete_listed(tx: &mut Transaction<'_>, request: &DeleteFiles) -> Result<Vec<bool>, MetadataError> {
     if request.files.len() > DELETED_FILES_MAX {
         return Err(Refusal::Malformed.into());
     }
-    // These refusals come before any change.
-    let delete = |file| match delete(tx, file) {
-        Err(MetadataError::Refused(Refusal::NotFound | Refusal::DirectoryGone)) => Ok(false),
-        deleted => deleted.map(|_| true),
-    };
-    request.files.iter().map(delete).collect()
+
+    let mut outcomes = Vec::new();
+    for file in &request.files {
+        match delete(tx, file) {
+            Ok(_) => outcomes.push(true),
+            // It is safe to continue, because `delete` returns these refusals before it changes anything.
+            Err(MetadataError::Refused(Refusal::NotFound | Refusal::DirectoryGone)) => outcomes.push(false),
+            Err(error) => return Err(error),
+        }
+    }
+
+    Ok(outcomes)
 }
 
-/// Removes a name, and returns its inode afterwards. A directory must be empty. A bucket with versioning keeps the file, and
-/// gets a delete marker unless another file takes the name.
+/// Removes a name, and returns the updated inode.
+///
+/// A directory must be empty. A bucket with versioning keeps the file, and gets a delete marker unless another file takes the name.
 pub fn unlink(
     tx: &mut Transaction<'_>,
     link: &Link,
@@ -48,12 +58,15 @@ pub fn unlink(
     reason: RemovalReason,
     parents: Parents,
 ) -> Result<InodeRecord, MetadataError> {
-    let (id, record) = (target.inode(), inodes::referred(&tx.state, target.inode())?);
+    let id = target.inode();
+    let record = inodes::referred(&tx.state, target.inode())?;
     let bucket = if record.version().is_some() { bucket::versioned_above(tx, link.directory)? } else { None };
-    let Some(bucket) = bucket else { return discard(tx, link, (target, record), reason, parents) };
+    let Some(bucket) = bucket else { return discard(tx, link, target, record, reason, parents) };
+
     let name = description::whole_name(&tx.state, link)?;
     let key = versioning::key_of(&bucket, &name, record.attributes.file_type);
     let marked = mark::above(&tx.state, link.directory)?;
+
     let record = match &key {
         Some(key) if versioning::keeps(&bucket, &record) => {
             // Add a trash item only so that `undelete` lists the name. The version stays when the item expires.
@@ -62,22 +75,27 @@ pub fn unlink(
                 let item = TrashRecord { origin, ..TrashRecord::new(TrashItem::Entry(target), marked.clone()) };
                 trash::add(tx, Retention::Grace, &item);
             }
+
             entries::remove(tx, link, target, parents)?;
-            versioning::keep(tx, key, (id, record), marked.clone())?
+            versioning::keep(tx, key, id, record, marked.clone())?
         }
-        _ => discard(tx, link, (target, record), reason, parents)?,
+        _ => discard(tx, link, target, record, reason, parents)?,
     };
+
     if let (Some(key), RemovalReason::Deleted) = (key, reason) {
         versioning::add_marker(tx, &bucket, &key, marked)?;
     }
     Ok(record)
 }
 
-/// Moves a name to the trash, and returns its inode afterwards. The caller has checked that no lock protects it.
+/// Moves a name to the trash, and returns the updated inode.
+///
+/// The caller must check that no object lock protects the file.
 pub fn discard(
     tx: &mut Transaction<'_>,
     link: &Link,
-    (target, mut record): (EntryTarget, InodeRecord),
+    target: EntryTarget,
+    mut record: InodeRecord,
     reason: RemovalReason,
     parents: Parents,
 ) -> Result<InodeRecord, MetadataError> {
@@ -87,45 +105,61 @@ pub fn discard(
         Some(state) if state.entries > 0 => return Err(Refusal::DirectoryNotEmpty.into()),
         _ => versioning::forget_version(&mut record),
     }
+
     let id = target.inode();
     let origin =
         TrashOrigin { name: description::whole_name(&tx.state, link)?, reason, operation: tx.request.operation };
     let item = TrashRecord::new(TrashItem::Entry(target), mark::above(&tx.state, link.directory)?);
     let key = trash::add(tx, Retention::Grace, &TrashRecord { origin: Some(origin), ..item });
     entries::remove(tx, link, target, parents)?;
+
     record.place = match record.place {
+        InodePlace::Linked { first, count: count @ 2.. } if first == *link => {
+            InodePlace::Linked { first: take_next_link(tx, id)?, count: count - 1 }
+        }
         InodePlace::Linked { first, count: count @ 2.. } => {
-            // Another name becomes the first one, if that is removed.
-            let (first, listed) = if first == *link {
-                let next = LINKS.range((id, InodeId(0), NameBytes::default())..).keys(&tx.state, 1)?.pop();
-                let (_, directory, component) = next.filter(|next| next.0 == id).ok_or_else(|| INODES.damaged(id))?;
-                (Link { directory, component: component.clone() }, Link { directory, component })
-            } else {
-                (first, link.clone())
-            };
-            usage::remove_link(tx, id, listed);
+            usage::remove_link(tx, id, link.clone());
             InodePlace::Linked { first, count: count - 1 }
         }
         _ => InodePlace::Trash(key),
     };
+
     record.touch(tx.request.time);
     inodes::put(tx, id, &record)?;
     Ok(record)
 }
 
-/// Removes a directory if it is empty and not kept, then its parent in the same way, and so on.
+/// Takes one of a file's hard links out of the link table, to make it the first link.
+fn take_next_link(tx: &mut Transaction<'_>, id: InodeId) -> Result<Link, MetadataError> {
+    let key = LINKS.range((id, InodeId(0), NameBytes::default())..).keys(&tx.state, 1)?.pop();
+    let (_, directory, component) = key.filter(|(inode, ..)| *inode == id).ok_or_else(|| INODES.damaged(id))?;
+
+    let link = Link { directory, component };
+    usage::remove_link(tx, id, link.clone());
+    Ok(link)
+}
+
+/// Removes empty implicit directories, from `directory` upwards.
 pub fn prune(tx: &mut Transaction<'_>, mut directory: InodeId) -> Result<(), MetadataError> {
     loop {
         let (record, state) = inodes::referred_directory(&tx.state, directory)?;
-        let Some(link) = record.first_link().filter(|_| state.entries == 0 && !state.is_kept) else { return Ok(()) };
-        let (target, FileAttributes { mode, owner, .. }) = (EntryTarget::Directory(directory), record.attributes);
-        if mode.is_some() || owner.is_some() || state.redundancy.is_some() || !record.extended.0.is_empty() {
+        if state.entries > 0 || state.is_kept {
+            return Ok(());
+        }
+        let Some(link) = record.first_link() else { return Ok(()) };
+
+        let target = EntryTarget::Directory(directory);
+        let FileAttributes { mode, owner, .. } = record.attributes;
+        let has_own_attributes =
+            mode.is_some() || owner.is_some() || state.redundancy.is_some() || !record.extended.0.is_empty();
+        if has_own_attributes {
             unlink(tx, link, target, RemovalReason::Deleted, Parents::Implicit)?;
         } else {
-            // Restoring a file below it creates the same directory again.
+            // Skip the trash: restoring a file below this directory recreates an identical one.
             entries::remove(tx, link, target, Parents::Implicit)?;
             inodes::delete(tx, directory)?;
         }
+
         directory = link.directory;
     }
 }

@@ -1,6 +1,6 @@
-//! The number of copies of files and directories.
+//! Reads and changes the replication factor of files and directories.
 //!
-//! Files can share blobs, which then have as many copies as any of these files asks for.
+//! A blob that several files share gets the highest factor among them.
 
 use super::path;
 use crate::id::{BlobNumber, InodeId};
@@ -15,27 +15,33 @@ use crate::model::{ChangedReplication, EventPlace, FileTarget, Replication, SetR
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
 
-/// Returns the number of copies of new files in a directory: that of the nearest directory that has one, or else of the cluster.
+/// Returns the replication factor for new files in a directory.
+///
+/// The nearest directory that sets a factor decides. Without one, the cluster's default applies.
 pub fn inherited(view: &dyn StateReader, directory: InodeId) -> Result<u8, MetadataError> {
     match path::find_above(view, directory, |_, state| state.redundancy)? {
         Some(redundancy) => Ok(redundancy.copies()),
-        None => Ok(query::cluster(view)?.ok_or(Refusal::Unavailable)?.1.replication),
+        None => {
+            let (_, settings) = query::cluster(view)?.ok_or(Refusal::Unavailable)?;
+            Ok(settings.replication)
+        }
     }
 }
 
-/// Returns the number of copies that was `asked` for, if it is possible, or else the `default`.
-pub fn allowed(view: &dyn StateReader, asked: Option<u8>, default: u8) -> Result<u8, MetadataError> {
-    // A file may have its default, although too few nodes have registered for it.
-    let Some(asked) = asked.filter(|asked| *asked != default) else { return Ok(default) };
+/// Validates a requested replication factor, or returns `default` if there is none.
+pub fn allowed(view: &dyn StateReader, factor: Option<u8>, default: u8) -> Result<u8, MetadataError> {
+    // Always allow the default, even if too few storage nodes have registered for it.
+    let Some(factor) = factor.filter(|factor| *factor != default) else { return Ok(default) };
+
     let nodes = query::counters(view)?.storage_nodes;
-    match asked {
+    match factor {
         0 => Err(Refusal::Malformed.into()),
-        _ if asked <= REPLICATION_MAX && u64::from(asked) <= nodes => Ok(asked),
-        _ => Err(Refusal::TooManyCopies { asked, nodes: u32::try_from(nodes).unwrap_or(u32::MAX) }.into()),
+        _ if factor <= REPLICATION_MAX && u64::from(factor) <= nodes => Ok(factor),
+        _ => Err(Refusal::TooManyCopies { asked: factor, nodes: u32::try_from(nodes).unwrap_or(u32::MAX) }.into()),
     }
 }
 
-/// Returns the number of copies of a file, or of new files below a directory.
+/// Returns the replication factor of a file, or of new files below a directory.
 ///
 /// # Errors
 /// [`Refusal::NotFound`] if there is no such file or directory. Also fails if the state cannot be read.
@@ -44,7 +50,7 @@ pub fn show_replication(view: &dyn StateReader, target: &FileTarget) -> Result<R
     of_inode(view, id, &record)
 }
 
-/// Like [`show_replication`] for an inode that has been read.
+/// Like [`show_replication`], for an inode that the caller has already read.
 pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<Replication, MetadataError> {
     Ok(match record.body {
         InodeBody::File(_, redundancy) => Replication { copies: redundancy.copies(), is_directory: false },
@@ -52,17 +58,22 @@ pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Re
     })
 }
 
-/// Changes the number of copies of a file or directory. Repair then makes or deletes copies.
+/// Changes the replication factor of a file or directory.
+///
+/// Repair creates or deletes the replicas later.
 pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<ChangedReplication, MetadataError> {
     let (id, _, mut record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
     let directory = path::nearest_directory(&tx.state, &request.target, id, &record)?;
     let before = of_inode(&tx.state, id, &record)?.copies;
-    let asked = Redundancy::Copies(allowed(&tx.state, request.copies, inherited(&tx.state, directory)?)?);
-    if asked.copies() < before {
+    let new_redundancy = Redundancy::Copies(allowed(&tx.state, request.copies, inherited(&tx.state, directory)?)?);
+
+    // An object lock forbids lowering the factor.
+    if new_redundancy.copies() < before {
         retention::check_unlocked(tx, &record, false)?;
     }
+
     match &mut record.body {
-        InodeBody::File(_, redundancy) => *redundancy = asked,
+        InodeBody::File(_, redundancy) => *redundancy = new_redundancy,
         InodeBody::Directory(state) => {
             state.redundancy = request.copies.map(Redundancy::Copies);
             state.is_kept |= request.copies.is_some();
@@ -70,44 +81,52 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Changed
     }
     record.touch(tx.request.time);
     inodes::put(tx, id, &record)?;
+
     if let Some(version) = record.version() {
-        let mut room = REPLICATED_GROUPS_MAX;
+        let mut group_budget = REPLICATED_GROUPS_MAX;
         for blob in blobs_of(&tx.state, version)? {
-            adjust(tx, blob, (id, asked), &mut room)?;
+            adjust_blob(tx, blob, id, new_redundancy, &mut group_budget)?;
         }
     }
+
     let place = EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?);
     Ok(ChangedReplication { place, before, after: of_inode(&tx.state, id, &record)? })
 }
 
-/// Returns the blobs that a version uses, unless one log entry cannot change so many.
+/// Returns the blobs that a version uses. Fails if they are too many for one log entry.
 pub fn blobs_of(view: &dyn StateReader, version: &VersionRecord) -> Result<Vec<BlobNumber>, MetadataError> {
     if let VersionLayout::Whole(blob) = version.layout {
         return Ok(vec![blob]);
     }
+
     let shares = SHARES.range((version.created, BlobNumber(0))..=(version.created, BlobNumber(u64::MAX)));
     let shares = shares.keys(view, REPLICATED_GROUPS_MAX as usize + 1)?;
     if shares.len() as u64 > REPLICATED_GROUPS_MAX {
         return Err(Refusal::TooLarge.into());
     }
+
     Ok(shares.into_iter().map(|(_, blob)| blob).collect())
 }
 
-/// Gives a blob the redundancy that a file has `asked` for, or more if another file needs it. `room` is the number of groups that
-/// may still be changed.
-fn adjust(
+/// Gives a blob the redundancy that `file` requests, or more if another file needs it.
+///
+/// `group_budget` is the number of groups that the log entry may still change.
+fn adjust_blob(
     tx: &mut Transaction<'_>,
     blob: BlobNumber,
-    (file, asked): (InodeId, Redundancy),
-    room: &mut u64,
+    file: InodeId,
+    redundancy: Redundancy,
+    group_budget: &mut u64,
 ) -> Result<(), MetadataError> {
     let record = BLOBS.referred(&tx.state, blob)?;
-    // Ignore the old versions of the same file. Otherwise the number of copies could not fall until they expire.
-    let others = need::asked_copies(&tx.state, (blob, &record), u8::MAX, |user| user.inode != file)?;
-    let copies = asked.copies().max(others);
+
+    // Ignore this file's old versions. Otherwise the factor could not fall until they expire.
+    let copies_for_others = need::asked_copies(&tx.state, blob, &record, u8::MAX, |user| user.inode != file)?;
+    let copies = redundancy.copies().max(copies_for_others);
+
     if copies == record.copies() {
         Ok(())
     } else {
-        uses::set_redundancy(tx, (blob, record), Redundancy::Copies(copies), room)
+        uses::set_redundancy(tx, blob, record, Redundancy::Copies(copies), group_budget)
     }
 }

@@ -1,4 +1,6 @@
-//! Answers requests about usage and quotas from the sums. Only the search for wasteful files reads below a directory.
+//! Answers usage and quota requests from the totals stored for each directory.
+//!
+//! Only the search for wasteful files reads below a directory.
 
 use super::{path, replication};
 use crate::id::InodeId;
@@ -18,15 +20,15 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 /// Maximum number of entries that [`wasteful_files`] reads.
 const WASTE_SEARCH_ENTRIES_MAX: usize = 20_000;
-/// Maximum number of files that it returns.
+/// Maximum number of files that [`wasteful_files`] returns.
 const WASTEFUL_FILES_MAX: usize = 3;
 
-/// What applies to writes to a file or below a directory.
+/// The quotas and replication factor for writes to a file or below a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteLimits {
     /// The quotas, nearest first.
     pub quotas: Vec<QuotaInfo>,
-    /// The number of copies of new chunks.
+    /// The number of replicas of new chunks.
     pub copies: u8,
 }
 
@@ -46,22 +48,26 @@ pub fn show_usage(view: &dyn StateReader, request: &ShowUsage) -> Result<TargetU
 pub fn list_usage(view: &dyn StateReader, request: &ListUsage) -> Result<UsagePage, MetadataError> {
     let ListUsage { directory, after } = *request;
     path::check_start(view, directory)?;
-    let (mut page, mut room) = (UsagePage { directories: Vec::new(), more: false }, PageBudget::new(u32::MAX));
+
+    let mut page = UsagePage { directories: Vec::new(), more: false };
+    let mut budget = PageBudget::new(u32::MAX);
     let rows = SUBDIRECTORIES.range((directory, InodeId(0))..=(directory, InodeId(u64::MAX)));
     let mut rows = rows.after_key(after.map(|after| (directory, after))).scan();
+
     while let Some((key @ (_, id), ())) = rows.next(view)? {
         let record = inodes::referred(view, id)?;
         let name = record.first_link().ok_or_else(|| SUBDIRECTORIES.damaged(key))?.component.clone();
-        if !room.take(name.len()) {
+        if !budget.take(name.len()) {
             page.more = true;
             break;
         }
         page.directories.push((name, of_inode(view, id, &record)?));
     }
+
     Ok(page)
 }
 
-/// Returns one page of the quotas of the directories in the tree for which `is_shown` returns true.
+/// Returns one page of quotas, for the directories that `is_shown` accepts.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -70,28 +76,47 @@ pub fn list_quotas(
     request: &ListQuotas,
     is_shown: impl Fn(InodeId) -> Result<bool, StateError>,
 ) -> Result<QuotaPage, StateError> {
+    // A directory can have its own quota, count towards a user's quota, or both.
     let mut ids = BTreeSet::from_iter(QUOTAS.range(..).after_key(request.after).keys(view, LIST_PAGE_MAX)?);
     ids.extend(ACCOUNTS.range(..).after_key(request.after).keys(view, LIST_PAGE_MAX)?);
-    let (mut quotas, mut room, mut last) = (Vec::new(), PageBudget::new(u32::MAX), None);
+
+    let mut quotas = Vec::new();
+    let mut budget = PageBudget::new(u32::MAX);
+    let mut cursor = None;
     for &directory in ids.iter().take(LIST_PAGE_MAX) {
         if account::is_linked(view, directory)? && is_shown(directory)? {
-            let mut infos = Vec::new();
-            for applying in quota::of_marked(view, &MarkedDirectories(vec![directory]))? {
-                // The quota of a user is listed once, with its oldest directory.
-                let all = applying.user.as_ref().map(|user| account::directories(view, user)).transpose()?;
-                let mut earlier = all.into_iter().flatten().take_while(|other| *other != directory);
-                if !earlier.try_fold(false, |found, other| account::is_linked(view, other).map(|it| found || it))? {
-                    infos.push(describe(view, applying)?);
-                }
-            }
-            if !infos.iter().all(|info| room.take(info.directory.len())) {
-                return Ok(QuotaPage { quotas, next: last });
+            let infos = quotas_listed_at(view, directory)?;
+            if !infos.iter().all(|info| budget.take(info.directory.len())) {
+                return Ok(QuotaPage { quotas, next: cursor });
             }
             quotas.extend(infos);
         }
-        last = Some(directory);
+        cursor = Some(directory);
     }
-    Ok(QuotaPage { quotas, next: last.filter(|_| ids.len() >= LIST_PAGE_MAX) })
+
+    let has_more = ids.len() >= LIST_PAGE_MAX;
+    Ok(QuotaPage { quotas, next: if has_more { cursor } else { None } })
+}
+
+/// Returns the quotas that a listing shows for one directory.
+fn quotas_listed_at(view: &dyn StateReader, directory: InodeId) -> Result<Vec<QuotaInfo>, StateError> {
+    let mut infos = Vec::new();
+
+    for quota in quota::of_marked(view, &MarkedDirectories(vec![directory]))? {
+        // List a user's quota only once, at the oldest of the user's directories.
+        let mut has_older_directory = false;
+        if let Some(user) = &quota.user {
+            for older in account::directories(view, user)?.into_iter().take_while(|other| *other != directory) {
+                has_older_directory |= account::is_linked(view, older)?;
+            }
+        }
+
+        if !has_older_directory {
+            infos.push(describe(view, quota)?);
+        }
+    }
+
+    Ok(infos)
 }
 
 /// Returns the quota of the root, if it has one.
@@ -99,42 +124,56 @@ pub fn list_quotas(
 /// # Errors
 /// The state cannot be read.
 pub fn root_quota(view: &dyn StateReader) -> Result<Option<QuotaInfo>, StateError> {
-    QUOTAS
-        .get(view, InodeId::ROOT)?
-        .map(|quota| describe(view, ApplyingQuota { directory: InodeId::ROOT, quota, user: None }))
-        .transpose()
+    let Some(quota) = QUOTAS.get(view, InodeId::ROOT)? else { return Ok(None) };
+    describe(view, ApplyingQuota { directory: InodeId::ROOT, quota, user: None }).map(Some)
 }
 
-/// Returns the files below a quota that keep the most unused bytes stored, the worst first. It follows the sums, and reads a bounded
-/// number of entries, so it can miss files in very large directories.
+/// Returns the files under a quota that hold the most unused bytes, worst first.
+///
+/// The search reads a bounded number of entries, so it can miss files in very large directories.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn wasteful_files(view: &dyn StateReader, quota: &QuotaInfo) -> Result<Vec<EventPlace>, StateError> {
-    let tops = quota.user.as_ref().map_or(Ok(vec![quota.inode]), |user| account::directories(view, user))?;
-    let mut directories: BinaryHeap<_> = tops.into_iter().map(|top| (i128::MAX, top)).collect();
-    let (mut files, mut left) = (BTreeSet::new(), WASTE_SEARCH_ENTRIES_MAX);
-    while let Some((_, directory)) = directories.pop().filter(|_| left > 0) {
+    let roots = match quota.user.as_ref() {
+        Some(user) => account::directories(view, user)?,
+        None => vec![quota.inode],
+    };
+
+    // Visit the directories with the most unused bytes first.
+    let mut directories: BinaryHeap<_> = roots.into_iter().map(|root| (i128::MAX, root)).collect();
+    let mut files = BTreeSet::new();
+    let mut entry_budget = WASTE_SEARCH_ENTRIES_MAX;
+    while entry_budget > 0
+        && let Some((_, directory)) = directories.pop()
+    {
         let entries =
             ENTRIES.range((directory, NameBytes::default())..(InodeId(directory.0 + 1), NameBytes::default()));
-        for (_, target) in entries.rows(view, left)? {
-            left -= 1;
+        for (_, target) in entries.rows(view, entry_budget)? {
+            entry_budget -= 1;
             match target {
-                EntryTarget::File(id) => files.extend([(inodes::referred(view, id)?.unused_bytes(), id)]),
+                EntryTarget::File(id) => {
+                    files.insert((inodes::referred(view, id)?.unused_bytes(), id));
+                }
                 EntryTarget::Directory(id) => {
-                    directories
-                        .extend(Some((*usage::of_tree(view, id)?.unused_bytes, id)).filter(|(bytes, _)| *bytes > 0));
+                    let unused_bytes = *usage::of_tree(view, id)?.unused_bytes;
+                    if unused_bytes > 0 {
+                        directories.push((unused_bytes, id));
+                    }
                 }
             }
         }
     }
-    let worst = files.into_iter().rev().take_while(|(bytes, _)| *bytes > 0).take(WASTEFUL_FILES_MAX);
-    let place =
-        |(_, id)| Ok(EventPlace::new(id, description::name_of(view, id, &inodes::referred(view, id)?)?.as_bytes()));
-    worst.map(place).collect()
+
+    let mut places = Vec::new();
+    for (_, id) in files.into_iter().rev().take_while(|(bytes, _)| *bytes > 0).take(WASTEFUL_FILES_MAX) {
+        let name = description::name_of(view, id, &inodes::referred(view, id)?)?;
+        places.push(EventPlace::new(id, name.as_bytes()));
+    }
+    Ok(places)
 }
 
-/// Returns what applies to writes to a file or below a directory, or `None` if it does not exist.
+/// Returns the write limits of a file or directory, or `None` if it does not exist.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -144,38 +183,62 @@ pub fn write_limits(view: &dyn StateReader, id: InodeId) -> Result<Option<WriteL
     Ok(Some(WriteLimits { quotas: quotas_above(view, id, &record)?, copies }))
 }
 
+/// Returns the usage of a file, or of the whole tree below a directory.
 fn of_inode(view: &dyn StateReader, inode: InodeId, record: &InodeRecord) -> Result<Usage, StateError> {
     let sums = if record.directory().is_some() { usage::of_tree(view, inode)? } else { usage::of_inode(record) };
-    let [files, directories, bytes, stored_bytes] =
-        [sums.files, sums.directories, sums.bytes, sums.stored_bytes].map(saturated);
-    let charges = record.is_marked().then(|| usage::charges(view, inode)).transpose()?;
+
+    // Only marked directories track bytes that have no name in the tree.
+    let charges = if record.is_marked() { Some(usage::charges(view, inode)?) } else { None };
     let unnamed = charges.map(|Charges { reserved, held, trash, purged }| UnnamedUsage {
         kept_bytes: saturated(held.bytes),
         reserved_bytes: saturated(reserved.bytes),
         trash_bytes: saturated((trash + purged).bytes),
     });
+
     let quota = QUOTAS.get(view, inode)?.unwrap_or_default();
-    Ok(Usage { inode, files, directories, bytes, stored_bytes, quota, unnamed: unnamed.into() })
+    Ok(Usage {
+        inode,
+        files: saturated(sums.files),
+        directories: saturated(sums.directories),
+        bytes: saturated(sums.bytes),
+        stored_bytes: saturated(sums.stored_bytes),
+        quota,
+        unnamed: unnamed.into(),
+    })
 }
 
+/// Returns the quotas that apply to an inode, nearest first, up to one page.
 fn quotas_above(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<Vec<QuotaInfo>, StateError> {
-    let (mut quotas, mut room) = (Vec::new(), PageBudget::new(u32::MAX));
-    for applying in quota::of_marked(view, &mark::of_inode(view, id, record)?)? {
-        let info = describe(view, applying)?;
-        if !room.take(info.directory.len()) {
+    let mut quotas = Vec::new();
+    let mut budget = PageBudget::new(u32::MAX);
+
+    for quota in quota::of_marked(view, &mark::of_inode(view, id, record)?)? {
+        let info = describe(view, quota)?;
+        if !budget.take(info.directory.len()) {
             break;
         }
         quotas.push(info);
     }
+
     Ok(quotas)
 }
 
-fn describe(view: &dyn StateReader, applying: ApplyingQuota) -> Result<QuotaInfo, StateError> {
-    let QuotaUsage { used, reserved, unused_bytes } = applying.usage(view)?;
-    let ApplyingQuota { directory: inode, quota, user } = applying;
-    let (directory, charges) = (quota::directory_name(view, inode)?, usage::charges(view, inode)?);
-    let shown = |Amount { bytes, files }| QuotaAmount { bytes: saturated(bytes), files: saturated(files) };
-    let [used, reserved, trash] = [used, reserved, charges.trash + charges.purged].map(shown);
-    let (user, unused_bytes) = (user.into(), saturated(unused_bytes).into());
-    Ok(QuotaInfo { inode, directory, quota, used, reserved, trash, user, unused_bytes })
+/// Describes a quota and its current usage for a reply.
+fn describe(view: &dyn StateReader, applying_quota: ApplyingQuota) -> Result<QuotaInfo, StateError> {
+    let QuotaUsage { used, reserved, unused_bytes } = applying_quota.usage(view)?;
+    let ApplyingQuota { directory: inode, quota, user } = applying_quota;
+    let directory = quota::directory_name(view, inode)?;
+    let charges = usage::charges(view, inode)?;
+
+    let to_wire = |Amount { bytes, files }| QuotaAmount { bytes: saturated(bytes), files: saturated(files) };
+    Ok(QuotaInfo {
+        inode,
+        directory,
+        quota,
+        used: to_wire(used),
+        reserved: to_wire(reserved),
+        trash: to_wire(charges.trash + charges.purged),
+        user: user.into(),
+        unused_bytes: saturated(unused_bytes).into(),
+    })
 }

@@ -1,7 +1,6 @@
 //! Keeps the older versions and the delete markers of a bucket with versioning.
 //!
-//! The current version of a key is the file that has its name. All others are rows, with lower commit numbers. If no file has the
-//! name, the first row is a delete marker. A key has at most one null version.
+//! The current version of a key is the file at that path. All other versions are rows in `KEPT_VERSIONS`, with lower commit numbers. If no file is at the path, the newest row is a delete marker. A key has at most one null version.
 
 use super::entries;
 use crate::format::Behaviour;
@@ -17,37 +16,44 @@ use crate::model::{BucketInfo, FilePath, FileType, ObjectKey, ObjectVersion, Rem
 use crate::name::FileName;
 use std::cmp::Reverse;
 
-/// A restore looks for its version among this many rows of the key.
+/// Maximum number of a key's rows that [`uncover`] searches for the version to restore.
 const UNCOVERED_ROWS_MAX: usize = 256;
 
-/// A row, after the commit that has created its version.
+/// An older version or delete marker, paired with the commit number that created it.
 pub type VersionRow = (CommitNumber, KeptVersion);
 
-/// Returns the key of a file with this whole name and type, unless it is no object.
+/// Returns the S3 key of the file at the full path `name`, if the file is an object.
 pub fn key_of(bucket: &BucketInfo, name: &FileName, file_type: FileType) -> Option<ObjectKey> {
-    let below = name.as_bytes().get(bucket.name.as_str().len() + 1..).filter(|_| file_type == FileType::Regular)?;
-    ObjectKey::new(bucket.directory, str::from_utf8(below).ok()?).ok()
+    if file_type != FileType::Regular {
+        return None;
+    }
+
+    // Strip the bucket's name and the slash after it.
+    let key = name.as_bytes().get(bucket.name.as_str().len() + 1..)?;
+    ObjectKey::new(bucket.directory, str::from_utf8(key).ok()?).ok()
 }
 
-/// Returns the latest `limit` rows of a key.
+/// Returns up to `limit` older versions and delete markers of a key, newest first.
 pub fn latest(view: &dyn StateReader, key: &ObjectKey, limit: usize) -> Result<Vec<VersionRow>, StateError> {
-    let at = |number| (key.bucket, key.text(), Reverse(CommitNumber(number)));
-    let rows = KEPT_VERSIONS.range(at(u64::MAX)..=at(0)).rows(view, limit)?;
+    let row_key = |number| (key.bucket, key.text(), Reverse(CommitNumber(number)));
+    let rows = KEPT_VERSIONS.range(row_key(u64::MAX)..=row_key(0)).rows(view, limit)?;
     Ok(rows.into_iter().map(|((.., Reverse(number)), row)| (number, row)).collect())
 }
 
-/// Returns the row of a version, if it has one.
+/// Looks up an older version or delete marker by its version id.
 pub fn find(view: &dyn StateReader, key: &ObjectKey, version: ObjectVersion) -> Result<Option<VersionRow>, StateError> {
     let number = match version {
         ObjectVersion::Id(number) => Some(number),
         ObjectVersion::Null => NULL_VERSIONS.get(view, (key.bucket, key.text()))?,
     };
     let Some(number) = number else { return Ok(None) };
+
+    // The null version has a commit number too, but clients cannot use that as its id.
     let row = KEPT_VERSIONS.get(view, (key.bucket, key.text(), Reverse(number)))?;
     Ok(row.filter(|row| row.is_null == (version == ObjectVersion::Null)).map(|row| (number, row)))
 }
 
-/// Returns true if a file of the bucket becomes an older version when it loses its name. Otherwise it goes to the trash.
+/// Returns true if removing a file makes it an older version instead of a trash item.
 pub fn keeps(bucket: &BucketInfo, file: &InodeRecord) -> bool {
     bucket.versioning == Versioning::Enabled || has_id(file)
 }
@@ -57,22 +63,29 @@ pub fn has_id(file: &InodeRecord) -> bool {
     file.version().and_then(|version| version.object.as_ref()).is_some_and(|object| object.has_id)
 }
 
-/// Makes a file an older version. The caller has removed its name. Returns the file afterwards.
+/// Turns a file into an older version, and returns the updated inode.
+///
+/// The caller must already have removed the file's name.
 pub fn keep(
     tx: &mut Transaction<'_>,
     key: &ObjectKey,
-    (id, file): (InodeId, InodeRecord),
+    id: InodeId,
+    file: InodeRecord,
     marked: MarkedDirectories,
 ) -> Result<InodeRecord, StateError> {
     let number = file.version().ok_or_else(|| INODES.damaged(id))?.created;
     insert(tx, key, number, !has_id(&file), KeptItem::File(id));
     kept_index::add(tx, id, &KeptAs::version(key.bucket, key.text(), number, !has_id(&file)));
+
     let mut file = InodeRecord { place: InodePlace::Kept(marked), ..file };
     file.touch(tx.request.time);
-    inodes::put(tx, id, &file).map(|()| file)
+    inodes::put(tx, id, &file)?;
+    Ok(file)
 }
 
-/// Makes room for the next version of a key, which has no current one. Returns false if that becomes the null version.
+/// Prepares a key that has no current version for a new one.
+///
+/// Returns true if the new version gets an id. Otherwise it becomes the null version, and the previous null version is removed.
 pub fn begin(tx: &mut Transaction<'_>, bucket: &BucketInfo, key: &ObjectKey) -> Result<bool, MetadataError> {
     let has_id = bucket.versioning == Versioning::Enabled;
     if !has_id && let Some(null) = find(&tx.state, key, ObjectVersion::Null)? {
@@ -88,98 +101,138 @@ pub fn add_marker(
     key: &ObjectKey,
     marked: MarkedDirectories,
 ) -> Result<(), MetadataError> {
-    let (has_id, number) = (begin(tx, bucket, key)?, tx.draw_commit());
+    let has_id = begin(tx, bucket, key)?;
+    let number = tx.draw_commit();
     usage::charge_row(tx, &marked, 1);
+
     let marker = KeptItem::Marker { created: tx.request.time, user: tx.request.user.clone(), marked };
     insert(tx, key, number, !has_id, marker);
     Ok(())
 }
 
-/// Removes a row. Its file goes to the trash, unless it is locked: that is refused before any change.
+/// Removes an older version or a delete marker.
+///
+/// The version's file goes to the trash. A locked file is refused before anything changes.
 pub fn remove(
     tx: &mut Transaction<'_>,
     bucket: &BucketInfo,
     key: &ObjectKey,
     row: VersionRow,
-    bypasses: bool,
+    bypasses_governance: bool,
 ) -> Result<(), MetadataError> {
     match &row.1.item {
         KeptItem::Marker { marked, .. } => usage::charge_row(tx, marked, -1),
         KeptItem::File(id) => {
-            retention::check_unlocked(tx, &inodes::referred(&tx.state, *id)?, bypasses)?;
+            retention::check_unlocked(tx, &inodes::referred(&tx.state, *id)?, bypasses_governance)?;
             let name = bucket.name.directory().join(key.name.as_bytes()).map_err(|_| INODES.damaged(*id))?;
-            discard(
-                tx,
-                *id,
-                Some(TrashOrigin { name, reason: RemovalReason::Deleted, operation: tx.request.operation }),
-            )?;
+            let origin = TrashOrigin { name, reason: RemovalReason::Deleted, operation: tx.request.operation };
+            discard(tx, *id, Some(origin))?;
         }
     }
+
     delete(tx, key, &row);
     Ok(())
 }
 
-/// Makes the latest row the current version if it is a file. The name of the key must be free.
+/// Makes the newest older version current again, unless a delete marker hides it.
+///
+/// No file may be at the key's path.
 pub fn restore_latest(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), MetadataError> {
-    if let Some(row @ (_, KeptVersion { item: KeptItem::File(id), .. })) = latest(&tx.state, key, 1)?.pop() {
-        delete(tx, key, &row);
-        let first = entries::add(tx, &key.path(), EntryTarget::File(id), None)?;
-        if tx.has(Behaviour::RestoresVersions) {
-            trash::removal_of(tx, &first, EntryTarget::File(id))?.map(|item| trash::take(tx, item)).transpose()?;
-        }
-        let mut file =
-            InodeRecord { place: InodePlace::Linked { first, count: 1 }, ..inodes::referred(&tx.state, id)? };
-        file.touch(tx.request.time);
-        inodes::put(tx, id, &file)?;
+    let Some(row @ (_, KeptVersion { item: KeptItem::File(id), .. })) = latest(&tx.state, key, 1)?.pop() else {
+        return Ok(());
+    };
+
+    delete(tx, key, &row);
+    let first = entries::add(tx, &key.path(), EntryTarget::File(id), None)?;
+
+    // Remove the trash item that listed the name for `undelete`.
+    if tx.has(Behaviour::RestoresVersions)
+        && let Some(trash_key) = trash::removal_of(tx, &first, EntryTarget::File(id))?
+    {
+        trash::take(tx, trash_key)?;
     }
+
+    let mut file = InodeRecord { place: InodePlace::Linked { first, count: 1 }, ..inodes::referred(&tx.state, id)? };
+    file.touch(tx.request.time);
+    inodes::put(tx, id, &file)?;
     Ok(())
 }
 
-/// Makes an older version the current one by removing the delete markers above it. Returns false unless `path` is its free name,
-/// and only markers are newer.
+/// Makes an older version current again by removing the delete markers that hide it.
+///
+/// `path` must be free. Returns false, and changes nothing, unless `path` is the version's key and only delete markers are newer.
 pub fn uncover(
     tx: &mut Transaction<'_>,
-    (id, file): (InodeId, &InodeRecord),
+    id: InodeId,
+    file: &InodeRecord,
     path: &FilePath,
 ) -> Result<bool, MetadataError> {
     let InodePlace::Kept(marked) = &file.place else { return Ok(false) };
-    let bucket = bucket::versioned_among(&tx.state, marked)?.filter(|_| tx.has(Behaviour::RestoresVersions));
+    let bucket = bucket::versioned_among(&tx.state, marked)?;
     let start = description::whole_name_of(&tx.state, path.start, &inodes::referred(&tx.state, path.start)?)?;
-    let name = FileName::new(&start[..]).map_or(Ok(path.name.clone()), |start| start.join(path.name.as_bytes()));
-    let is_inside =
-        |(bucket, name): &(BucketInfo, FileName)| name.as_bytes().starts_with(&bucket.name.directory().prefix());
-    let Some((bucket, name)) = bucket.zip(name.ok()).filter(is_inside) else { return Ok(false) };
+    if !tx.has(Behaviour::RestoresVersions) {
+        return Ok(false);
+    }
+
+    // Convert the path to a key in the version's bucket.
+    let name = match FileName::new(&start[..]) {
+        Ok(start) => start.join(path.name.as_bytes()),
+        // The path starts at the root, whose name is empty.
+        Err(_) => Ok(path.name.clone()),
+    };
+    let (Some(bucket), Ok(name)) = (bucket, name) else { return Ok(false) };
+    if !name.as_bytes().starts_with(&bucket.name.directory().prefix()) {
+        return Ok(false);
+    }
     let Some(key) = key_of(&bucket, &name, file.attributes.file_type) else { return Ok(false) };
-    let mut rows = latest(&tx.state, &key, UNCOVERED_ROWS_MAX)?;
-    let newest = rows.iter().position(|(_, row)| matches!(row.item, KeptItem::File(_)));
-    let Some(markers) = newest.filter(|at| rows[*at].1.item == KeptItem::File(id)) else { return Ok(false) };
-    rows.drain(..markers).try_for_each(|marker| remove(tx, &bucket, &key, marker, false))?;
-    restore_latest(tx, &key).map(|()| true)
+
+    // The version must be the first row after the leading delete markers.
+    let rows = latest(&tx.state, &key, UNCOVERED_ROWS_MAX)?;
+    let marker_count = rows.iter().take_while(|(_, row)| matches!(row.item, KeptItem::Marker { .. })).count();
+    let is_newest_file = rows.get(marker_count).is_some_and(|(_, row)| row.item == KeptItem::File(id));
+    if !is_newest_file {
+        return Ok(false);
+    }
+
+    for marker in rows.into_iter().take(marker_count) {
+        remove(tx, &bucket, &key, marker, false)?;
+    }
+    restore_latest(tx, &key)?;
+    Ok(true)
 }
 
-/// Moves an older version or a part to the trash. Without an `origin`, nobody can restore it.
+/// Moves an older version, or a part of a multipart upload, to the trash.
+///
+/// Without an `origin`, the file is purged and cannot be restored.
 pub fn discard(tx: &mut Transaction<'_>, id: InodeId, origin: Option<TrashOrigin>) -> Result<(), StateError> {
     let mut file = inodes::referred(&tx.state, id)?;
     let item = TrashRecord::new(TrashItem::Entry(EntryTarget::File(id)), mark::of_inode(&tx.state, id, &file)?);
     let retention = if origin.is_some() { Retention::Grace } else { Retention::Purged };
+
     file.place = InodePlace::Trash(trash::add(tx, retention, &TrashRecord { origin, ..item }));
     forget_version(&mut file);
     inodes::put(tx, id, &file)
 }
 
-/// Makes a file an ordinary one, because it can come back from the trash under any name.
+/// Clears a file's version id and object lock.
+///
+/// A file in the trash must not keep them, because it can be restored under any name.
 pub fn forget_version(file: &mut InodeRecord) {
     if let InodeBody::File(version, _) = &mut file.body
         && let Some(object) = &mut version.object
     {
-        (object.has_id, object.lock, object.retained) = Default::default();
+        object.has_id = false;
+        object.lock = Default::default();
+        object.retained = Default::default();
     }
 }
 
+/// Writes a version's row, and indexes it if it is the null version.
 fn insert(tx: &mut Transaction<'_>, key: &ObjectKey, number: CommitNumber, is_null: bool, item: KeptItem) {
     if is_null {
         tx.put(NULL_VERSIONS, (key.bucket, key.text()), &number);
     }
+
     tx.put(
         KEPT_VERSIONS,
         (key.bucket, key.text(), Reverse(number)),
@@ -187,6 +240,7 @@ fn insert(tx: &mut Transaction<'_>, key: &ObjectKey, number: CommitNumber, is_nu
     );
 }
 
+/// Deletes a version's row, and its index entry if it is the null version.
 fn delete(tx: &mut Transaction<'_>, key: &ObjectKey, (number, row): &VersionRow) {
     if row.is_null {
         tx.delete(NULL_VERSIONS, (key.bucket, key.text()));

@@ -1,7 +1,6 @@
-//! Lets objects, older versions and unfinished multipart uploads expire.
+//! Expires objects, older versions and unfinished multipart uploads.
 //!
-//! The leader goes through all uploads, and through the buckets that have rules. A log entry lists what it has found, and checks
-//! each item again. Ages are cluster time, without what recoveries have skipped.
+//! The leader scans all multipart uploads, and the objects of buckets that have lifecycle rules. It lists the expired items in a log entry, and applying the entry checks each item again. Ages are measured in cluster time, excluding the time that recoveries skipped.
 
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{COMMAND_BYTES_MAX, LIFECYCLE_PAGE_MAX, MULTIPART_IDLE_DAYS};
@@ -23,13 +22,15 @@ use crate::refusal::Refusal;
 use crate::time::{ClusterTime, DAY_MS, WallTime, whole_milliseconds};
 use serde::{Deserialize, Serialize};
 
-/// A step ends when its keys have this many bytes, so that its command fits into a log entry.
+/// Limit on the total size of the keys in one command, so that it fits into a log entry.
 const KEY_BYTES_MAX: usize = COMMAND_BYTES_MAX / 2;
 
-/// Deletes those of these versions and uploads of one bucket that have expired when the entry is applied.
+/// Deletes expired versions and multipart uploads of one bucket.
+///
+/// Items that turn out not to be expired when the entry is applied are skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireObjects {
-    /// The time by the clock of the leader.
+    /// The leader's wall-clock time.
     pub now: WallTime,
     /// The directory of the bucket.
     pub bucket: InodeId,
@@ -50,17 +51,27 @@ impl ExpireObjects {
 /// The position of one pass through all buckets.
 #[derive(Debug, Default)]
 pub struct LifecyclePass {
-    /// The last bucket that is done.
+    /// The last bucket that was checked completely.
     done: Option<InodeId>,
-    /// The last upload that was checked, in any bucket.
+    /// The table key of the last upload that was checked, in any bucket.
     upload: Option<(InodeId, NameBytes, MultipartId)>,
-    /// The last version that was checked: its bucket, its key, and the commit that created it.
-    version: Option<(InodeId, NameBytes, CommitNumber)>,
+    /// The last version that was checked.
+    version: Option<VersionCursor>,
+}
+
+/// The object version after which a pass resumes.
+#[derive(Debug)]
+struct VersionCursor {
+    bucket: InodeId,
+    key: NameBytes,
+    /// The commit that created the version, or `u64::MAX` for the current version.
+    commit: CommitNumber,
 }
 
 impl LifecyclePass {
-    /// Checks the next uploads or versions, and returns those that have expired. Returns `None` at the end of a pass; the next
-    /// call begins another one.
+    /// Checks the next page of uploads or versions, and returns the expired ones.
+    ///
+    /// Returns `None` at the end of a pass. The next call begins a new pass.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
@@ -74,66 +85,83 @@ impl LifecyclePass {
             *self = LifecyclePass::default();
             return Ok(None);
         };
+
         let mut tx = Transaction::open(view)?;
         tx.advance(now);
         let mut command = ExpireObjects { now: wall, bucket, versions: Vec::new(), uploads: Vec::new() };
         let rules = Rules::read(&mut tx, &command)?;
-        if !self.check_uploads(view, &rules, &mut command)?
-            && (rules.enabled.is_empty() || !self.check_versions(&tx, &rules, &mut command)?)
-        {
+
+        // Check all of the bucket's uploads first, and then its versions.
+        let mut has_more = self.check_uploads(view, &rules, &mut command)?;
+        if !has_more && !rules.enabled.is_empty() {
+            has_more = self.check_versions(&tx, &rules, &mut command)?;
+        }
+        if !has_more {
             self.done = Some(bucket);
         }
+
         Ok(Some(command))
     }
 
-    /// Returns false if the bucket has no further uploads.
+    /// Adds the next page's expired uploads to `command`. Returns false at the bucket's end.
     fn check_uploads(
         &mut self,
         view: &dyn StateReader,
         rules: &Rules,
         command: &mut ExpireObjects,
     ) -> Result<bool, StateError> {
-        let first = |bucket| (InodeId(bucket), NameBytes::default(), MultipartId(0));
-        let range =
-            MULTIPARTS.range(first(command.bucket.0)..first(command.bucket.0 + 1)).after_key(self.upload.clone());
-        let (rows, mut bytes) = (range.rows(view, LIFECYCLE_PAGE_MAX as usize)?, 0);
+        let first_key = |bucket| (InodeId(bucket), NameBytes::default(), MultipartId(0));
+        let range = MULTIPARTS
+            .range(first_key(command.bucket.0)..first_key(command.bucket.0 + 1))
+            .after_key(self.upload.clone());
+        let rows = range.rows(view, LIFECYCLE_PAGE_MAX as usize)?;
+
+        let mut key_bytes = 0;
         for (row @ (bucket, name, id), record) in &rows {
-            if rules.ends_upload(name, record) {
+            if rules.expires_upload(name, record) {
                 command.uploads.extend(key_of(*bucket, name).map(|key| Multipart { key, id: *id }));
-                bytes += name.len();
+                key_bytes += name.len();
             }
+
             self.upload = Some(row.clone());
-            if bytes > KEY_BYTES_MAX {
+            if key_bytes > KEY_BYTES_MAX {
                 break;
             }
         }
+
         Ok(!rows.is_empty())
     }
 
-    /// Returns false if the bucket has no further versions.
+    /// Adds the next page's expired versions to `command`. Returns false at the bucket's end.
     fn check_versions(
         &mut self,
         tx: &Transaction<'_>,
         rules: &Rules,
         command: &mut ExpireObjects,
     ) -> Result<bool, MetadataError> {
-        let last = self.version.take().filter(|(bucket, ..)| *bucket == command.bucket);
-        let (_, after, number) = last.unwrap_or((command.bucket, NameBytes::default(), CommitNumber(0)));
-        let (mut walk, mut bytes) = (VersionWalk::start(&tx.state, command.bucket, b"", (&after, Some(number)))?, 0);
+        let (after, number) = match self.version.take() {
+            Some(cursor) if cursor.bucket == command.bucket => (cursor.key, cursor.commit),
+            _ => (NameBytes::default(), CommitNumber(0)),
+        };
+        let mut walk = VersionWalk::start(&tx.state, command.bucket, b"", &after, Some(number))?;
+
+        let mut key_bytes = 0;
         for _ in 0..LIFECYCLE_PAGE_MAX {
-            let Some((name, found)) = walk.next()? else { return Ok(false) };
-            if let (Some(key), Some(found)) = (key_of(command.bucket, &name), &found)
-                && rules.ends_version(tx, &key, found)?
+            let Some((name, object)) = walk.next()? else { return Ok(false) };
+            if let (Some(key), Some(object)) = (key_of(command.bucket, &name), &object)
+                && rules.expires_version(tx, &key, object)?
             {
-                command.versions.push((key, found.version()));
-                bytes += name.len();
+                command.versions.push((key, object.version()));
+                key_bytes += name.len();
             }
-            let number = found.and_then(|found| found.row).map_or(CommitNumber(u64::MAX), |(number, _)| number);
-            self.version = Some((command.bucket, name, number));
-            if bytes > KEY_BYTES_MAX {
+
+            let number = object.and_then(|object| object.row).map_or(CommitNumber(u64::MAX), |(number, _)| number);
+            self.version = Some(VersionCursor { bucket: command.bucket, key: name, commit: number });
+            if key_bytes > KEY_BYTES_MAX {
                 break;
             }
         }
+
         Ok(true)
     }
 }
@@ -142,42 +170,56 @@ fn key_of(bucket: InodeId, name: &[u8]) -> Option<ObjectKey> {
     ObjectKey::new(bucket, str::from_utf8(name).ok()?).ok()
 }
 
+/// Applies [`ExpireObjects`]: checks each listed item again, and deletes it if expired.
 pub fn expire(tx: &mut Transaction<'_>, command: &ExpireObjects) -> Result<(), MetadataError> {
-    let (bucket, rules) = (bucket::existing(&tx.state, command.bucket)?, Rules::read(tx, command)?);
+    let bucket = bucket::existing(&tx.state, command.bucket)?;
+    let rules = Rules::read(tx, command)?;
+
     let mut keys = command.versions.iter().map(|(key, _)| key).chain(command.uploads.iter().map(|upload| &upload.key));
     if keys.any(|key| key.bucket != command.bucket) {
         return Err(Refusal::Malformed.into());
     }
+
     tx.usage.allowance = QuotaAllowance::Unlimited;
     for Multipart { key, id } in &command.uploads {
         let row = (key.bucket, key.text(), *id);
-        if let Some(record) = tx.get(MULTIPARTS, row.clone())?.filter(|record| rules.ends_upload(&row.1, record)) {
+        if let Some(record) = tx.get(MULTIPARTS, row.clone())?.filter(|record| rules.expires_upload(&row.1, record)) {
             multipart::end(tx, row, &record)?;
         }
     }
-    // The oldest come first, so that those of a key still have all their newer ones.
+
+    // Delete the oldest versions first. A rule that keeps the newest versions of a key must still see all newer ones.
     for (key, version) in command.versions.iter().rev() {
-        let Some(found) = object::find(&tx.state, &bucket, key, Some(*version))? else { continue };
-        match found.row {
-            _ if !rules.ends_version(tx, key, &found)? => None,
-            None => deletion::delete_latest(tx, &bucket, key, true)?,
-            Some(_) => deletion::delete_version(tx, &bucket, key, found, false)?,
-        };
+        let Some(object) = object::find(&tx.state, &bucket, key, Some(*version))? else { continue };
+        if !rules.expires_version(tx, key, &object)? {
+            continue;
+        }
+
+        if object.row.is_none() {
+            deletion::delete_latest(tx, &bucket, key, true)?;
+        } else {
+            deletion::delete_version(tx, &bucket, key, object, false)?;
+        }
     }
+
     Ok(())
 }
 
-/// The enabled rules of a bucket, and the time.
+/// A bucket's enabled lifecycle rules, and the clocks needed to evaluate them.
 struct Rules {
     enabled: Vec<LifecycleRule>,
+    /// Measures ages in cluster time.
     clock: RemovalGrace,
     now: WallTime,
 }
 
 impl Rules {
-    /// Also gives the transaction the time of the leader, which judges retentions and dates delete markers.
+    /// Reads the rules of the command's bucket.
+    ///
+    /// Also sets the transaction's request time to the leader's clock, which object lock checks and new delete markers use.
     fn read(tx: &mut Transaction<'_>, command: &ExpireObjects) -> Result<Rules, StateError> {
         tx.request.time = command.now.into();
+
         let mut enabled = BUCKET_SETTINGS.get(&tx.state, command.bucket)?.unwrap_or_default().settings.lifecycle;
         enabled.retain(|rule| rule.is_enabled);
         Ok(Rules { enabled, clock: RemovalGrace::read(&tx.state, tx.counters.time)?, now: command.now })
@@ -194,49 +236,69 @@ impl Rules {
         })
     }
 
-    fn ends_upload(&self, key: &[u8], upload: &MultipartRecord) -> bool {
+    /// Returns true if a multipart upload has been idle for too long, or a rule aborts it.
+    fn expires_upload(&self, key: &[u8], upload: &MultipartRecord) -> bool {
         let rules = self.enabled.iter().filter(|rule| key.starts_with(rule.filter.prefix.as_bytes()));
         self.is_older(upload.progress, MULTIPART_IDLE_DAYS)
             || rules.filter_map(|rule| rule.multipart_days).any(|days| self.is_older(upload.started_at, days))
     }
 
-    /// Returns true if a current file is to be deleted, or an older version or a delete marker is to be removed.
-    fn ends_version(&self, tx: &Transaction<'_>, key: &ObjectKey, found: &FoundObject) -> Result<bool, MetadataError> {
-        if *tx.counters.mirrors > 0
-            && fence::has_read_only(&tx.state, &mark::above(&tx.state, path::last_directory(&tx.state, &key.path())?)?)?
-        {
-            return Ok(false);
-        }
-        let mut rules = self.enabled.iter().filter(|rule| selects(&rule.filter, key, found));
-        let Some((number, row)) = &found.row else {
-            return Ok(found.since().is_some_and(|since| rules.any(|rule| self.has_expired(rule, since))));
-        };
-        if found.is_latest {
-            let is_due = rules.any(|rule| rule.removes_lone_markers || self.has_expired(rule, row.since));
-            return Ok(is_due && versioning::latest(&tx.state, key, 2)?.len() == 1);
-        }
-        let due = rules.filter(|rule| rule.older_version_days.is_some_and(|days| self.is_older(row.since, days)));
-        let Some(kept) = due.map(|rule| usize::from(rule.older_versions_kept.unwrap_or(0))).min() else {
-            return Ok(false);
-        };
-        if kept > 0 {
-            // Without a current version, the first row is the latest one.
-            let newest = kept + usize::from(object::current(&tx.state, key)?.is_none());
-            if versioning::latest(&tx.state, key, newest)?.iter().any(|(newer, _)| newer == number) {
+    /// Returns true if the rules expire this current version, older version or delete marker.
+    fn expires_version(
+        &self,
+        tx: &Transaction<'_>,
+        key: &ObjectKey,
+        object: &FoundObject,
+    ) -> Result<bool, MetadataError> {
+        // Never expire objects in a read-only mirror.
+        if *tx.counters.mirrors > 0 {
+            let directory = path::last_directory(&tx.state, &key.path())?;
+            if fence::has_read_only(&tx.state, &mark::above(&tx.state, directory)?)? {
                 return Ok(false);
             }
         }
-        match found.inode.as_ref().map_or(Ok(()), |(_, file)| retention::check_unlocked(tx, file, false)) {
+
+        let mut rules = self.enabled.iter().filter(|rule| matches_filter(&rule.filter, key, object));
+        let Some((number, row)) = &object.row else {
+            // The object is the current version.
+            return Ok(object.since().is_some_and(|since| rules.any(|rule| self.has_expired(rule, since))));
+        };
+
+        // If the latest version is a row, it is a delete marker. It expires only when it hides no other version.
+        if object.is_latest {
+            let is_due = rules.any(|rule| rule.removes_lone_markers || self.has_expired(rule, row.since));
+            return Ok(is_due && versioning::latest(&tx.state, key, 2)?.len() == 1);
+        }
+
+        // An older version expires by age, unless it is one of the newest that the rules keep.
+        let due_rules = rules.filter(|rule| rule.older_version_days.is_some_and(|days| self.is_older(row.since, days)));
+        let Some(versions_kept) = due_rules.map(|rule| usize::from(rule.older_versions_kept.unwrap_or(0))).min() else {
+            return Ok(false);
+        };
+        if versions_kept > 0 {
+            // Without a current version, the first row is the latest version and does not count as an older one.
+            let protected_rows = versions_kept + usize::from(object::current(&tx.state, key)?.is_none());
+            if versioning::latest(&tx.state, key, protected_rows)?.iter().any(|(newer, _)| newer == number) {
+                return Ok(false);
+            }
+        }
+
+        // An object lock overrides the rules.
+        let Some((_, file)) = &object.inode else { return Ok(true) };
+        match retention::check_unlocked(tx, file, false) {
+            Ok(()) => Ok(true),
             Err(MetadataError::Refused(_)) => Ok(false),
-            unlocked => unlocked.map(|()| true),
+            Err(error) => Err(error),
         }
     }
 }
 
-fn selects(filter: &ObjectFilter, key: &ObjectKey, found: &FoundObject) -> bool {
-    let tag = |name: &str| found.inode.as_ref()?.1.extended.0.get(&format!("{TAG_ATTRIBUTE}{name}"));
+/// Returns true if an object matches a rule's prefix, size limits and tags.
+fn matches_filter(filter: &ObjectFilter, key: &ObjectKey, object: &FoundObject) -> bool {
+    let tag = |name: &str| object.inode.as_ref()?.1.extended.0.get(&format!("{TAG_ATTRIBUTE}{name}"));
+
     key.name.as_bytes().starts_with(filter.prefix.as_bytes())
-        && filter.larger_than.is_none_or(|size| found.size() > size)
-        && filter.smaller_than.is_none_or(|size| found.size() < size)
-        && filter.tags.iter().all(|(name, value)| tag(name).is_some_and(|present| present == value.as_bytes()))
+        && filter.larger_than.is_none_or(|size| object.size() > size)
+        && filter.smaller_than.is_none_or(|size| object.size() < size)
+        && filter.tags.iter().all(|(name, value)| tag(name).is_some_and(|actual| actual == value.as_bytes()))
 }

@@ -1,32 +1,34 @@
-//! The content and the order of the backlog.
+//! Which groups the repair backlog keeps, and in which order it returns them.
 
 use super::*;
 use crate::limit::{REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_UNREADABLE_MIN, REPAIR_BACKLOG_VERIFIES_MAX};
 use std::collections::VecDeque;
 
-fn blobs(places: Vec<GroupId>) -> Vec<u64> {
-    places.iter().map(|(blob, _)| blob.0).collect()
+fn blobs(groups: Vec<GroupId>) -> Vec<u64> {
+    groups.iter().map(|(blob, _)| blob.0).collect()
 }
 
-fn place(blob: u64) -> GroupId {
+/// Returns the id of a blob's first group.
+fn first_group(blob: u64) -> GroupId {
     (BlobNumber(blob), GroupIndex(0))
 }
 
-/// Returns a group with one chunk that has these copies, and what the group needs while node 3 is dead.
-fn noted(blob: u64, copies: &[CopyFacts]) -> (GroupFacts, GroupNeeds) {
+/// Returns a group of one chunk with these replicas, and its repair needs while node 3 is dead.
+fn assessed_group(blob: u64, copies: &[CopyFacts]) -> (GroupFacts, GroupNeeds) {
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
     let (group, _) = group(blob, vec![chunk(blob, 0, copies)]);
     let needs = assess(&group, &nodes);
     (group, needs)
 }
 
-/// Returns a full backlog. The chunks of blob 1000 and all later blobs have these copies.
-fn full(copies: &[CopyFacts]) -> RepairBacklog {
+/// Returns a full backlog of blobs numbered from 1000, whose chunks all have these replicas.
+fn full_backlog(copies: &[CopyFacts]) -> RepairBacklog {
     let mut backlog = RepairBacklog::default();
     for blob in (1000..).take(REPAIR_BACKLOG_MAX) {
-        let (group, needs) = noted(blob, copies);
+        let (group, needs) = assessed_group(blob, copies);
         assert!(backlog.note(&group, needs, HOUR).is_some());
     }
+
     assert!(backlog.is_full());
     backlog
 }
@@ -42,25 +44,29 @@ fn the_most_urgent_due_groups_come_first() {
         group(3, vec![chunk(3, 0, &[on(1), on(4)])]).0,
         group(4, vec![chunk(4, 0, &[on(2), on(3)])]).0,
     ];
+
     for group in &groups {
         assert_eq!(backlog.note(group, assess(group, &nodes), HOUR), Some(HOUR));
     }
     assert_eq!(blobs(backlog.due(HOUR, 9)), [2, 1, 3, 4], "one, two and no copies left");
     assert_eq!(blobs(backlog.due(HOUR, 1)), [2]);
+
     let later = HOUR + Duration::from_secs(5);
     backlog.planned((BlobNumber(4), GroupIndex(0)), Some((WaitReason::NoCopyLeft, 1)), later);
     assert_eq!(blobs(backlog.due(HOUR, 9)), [2, 1, 3], "what waits lets others by");
     assert_eq!(blobs(backlog.due(later, 9)), [2, 1, 3, 4]);
     assert_eq!(backlog.waits(), BTreeMap::from([(WaitReason::NoCopyLeft, 1)]));
-    let missing: u32 = backlog.needs().map(|needs| needs.copies_missing).sum();
-    assert_eq!(missing, 1 + 2 + 1 + 3);
-    // Node 2 returns: groups without missing copies leave, the others keep the time when they were first seen.
-    let back = self::nodes(&[alive(), alive(), dead, alive()]);
+    let missing_replicas: u32 = backlog.needs().map(|needs| needs.copies_missing).sum();
+    assert_eq!(missing_replicas, 1 + 2 + 1 + 3);
+
+    // Node 2 returns. The group that is complete again leaves the backlog, and the others keep their original times.
+    let nodes_after_return = self::nodes(&[alive(), alive(), dead, alive()]);
     for group in &groups {
-        let since = backlog.note(group, assess(group, &back), later);
+        let since = backlog.note(group, assess(group, &nodes_after_return), later);
         assert_eq!(since.is_some(), group.blob != BlobNumber(1));
         assert!(since.is_none_or(|since| since == HOUR));
     }
+
     backlog.hurry_all(HOUR);
     assert_eq!(blobs(backlog.due(HOUR, 9)), [4, 2, 3]);
 }
@@ -68,15 +74,22 @@ fn the_most_urgent_due_groups_come_first() {
 #[test]
 fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
     let facts = nodes(&[alive(), alive(), alive(), with_health(Health::Dead), with_health(Health::Dead)]);
-    let all = |blob, copies: &[CopyFacts]| group(blob, (0..16).map(|index| chunk(blob, index, copies)).collect()).0;
-    // Node 1 has the only copy of 96 chunks, which need 192 new copies. It can have 128 orders at a time.
-    let mut groups: Vec<GroupFacts> = (1..=6).map(|blob| all(blob, &[on(1), on(4), on(5)])).collect();
-    groups.extend((7..=12).map(|blob| all(blob, &[on(1), on(2), on(4)])));
-    let (mut backlog, mut leases) = (RepairBacklog::default(), OrderLeases::default());
+    let full_group =
+        |blob, copies: &[CopyFacts]| group(blob, (0..16).map(|index| chunk(blob, index, copies)).collect()).0;
+
+    // Node 1 has the only replica of 96 chunks, which need 192 new replicas. It can have 128 orders at a time.
+    let mut groups: Vec<GroupFacts> = (1..=6).map(|blob| full_group(blob, &[on(1), on(4), on(5)])).collect();
+    groups.extend((7..=12).map(|blob| full_group(blob, &[on(1), on(2), on(4)])));
+
+    let mut backlog = RepairBacklog::default();
+    let mut leases = OrderLeases::default();
     for group in &mut groups {
-        group.chunks.iter_mut().for_each(|chunk| chunk.length = 1);
+        for chunk in &mut group.chunks {
+            chunk.length = 1;
+        }
         assert!(backlog.note(group, assess(group, &facts), HOUR).is_some());
     }
+
     let mut in_progress = VecDeque::new();
     for _ in 0..32 {
         leases.begin_round();
@@ -86,22 +99,24 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
         let plan = plan_for(&due, &facts, &mut leases);
         let waits = plan.waits();
         for (group, _) in &due {
-            let place = (group.blob, group.group);
-            backlog.planned(place, waits.get(&place).copied(), HOUR * 2);
+            let id = (group.blob, group.group);
+            backlog.planned(id, waits.get(&id).copied(), HOUR * 2);
         }
         in_progress.extend(plan.orders);
+
         let of_node_1 = in_progress.iter().filter(|(source, _)| *source == NodeId(1));
         let is_urgent = |task| receipt(task, OrderOutcome::SourceMissing).chunk.blob.number <= BlobNumber(6);
         assert!(of_node_1.clone().all(|(_, task)| is_urgent(task)), "node 1 makes the urgent copies");
         assert_eq!(of_node_1.count(), 128);
-        // The most urgent copy finishes, and the least urgent one.
+
+        // The orders at both ends of the queue finish: the most urgent and the least urgent.
         for (node, task) in [in_progress.pop_front().unwrap(), in_progress.pop_back().unwrap()] {
-            let done = receipt(&task, OrderOutcome::Done { read_back: Digest::of(b"") });
-            leases.settle(node, &done, HOUR);
-            let group = groups.iter_mut().find(|group| group.blob == done.chunk.blob.number).unwrap();
-            let chunk = &mut group.chunks[done.chunk.index.0 as usize];
-            chunk.copies.push(on(done.copy.unwrap().target.0));
-            backlog.hurry((done.chunk.blob.number, done.chunk.index.group()), HOUR);
+            let success = receipt(&task, OrderOutcome::Done { read_back: Digest::of(b"") });
+            leases.settle(node, &success, HOUR);
+            let group = groups.iter_mut().find(|group| group.blob == success.chunk.blob.number).unwrap();
+            let chunk = &mut group.chunks[success.chunk.index.0 as usize];
+            chunk.copies.push(on(success.copy.unwrap().target.0));
+            backlog.hurry((success.chunk.blob.number, success.chunk.index.group()), HOUR);
         }
     }
 }
@@ -111,10 +126,11 @@ fn a_full_backlog_replaces_its_least_urgent_group() {
     for (others, more_urgent, as_urgent) in
         [(&[on(1), on(2)][..], &[on(1)][..], &[on(1), on(4)][..]), (&[on(3)], &[on(1), on(2)], &[on(3)])]
     {
-        let mut backlog = full(others);
-        let (group, needs) = noted(1, as_urgent);
+        let mut backlog = full_backlog(others);
+        let (group, needs) = assessed_group(1, as_urgent);
         assert_eq!(backlog.note(&group, needs, HOUR), None, "it is found again by the next sweep");
-        let (group, needs) = noted(2, more_urgent);
+
+        let (group, needs) = assessed_group(2, more_urgent);
         assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
         assert_eq!(blobs(backlog.due(HOUR, 1)), [2]);
         assert_eq!(backlog.needs().count(), REPAIR_BACKLOG_MAX, "another one has given way");
@@ -123,23 +139,26 @@ fn a_full_backlog_replaces_its_least_urgent_group() {
 
 #[test]
 fn groups_that_cannot_be_repaired_come_last_until_a_node_returns() {
-    let mut backlog = full(&[on(1)]);
+    let mut backlog = full_backlog(&[on(1)]);
     let stuck = Some((WaitReason::NoTarget, 1));
     for blob in (1000..).take(REPAIR_BACKLOG_MAX) {
-        backlog.planned(place(blob), stuck, HOUR);
+        backlog.planned(first_group(blob), stuck, HOUR);
     }
-    let (group, needs) = noted(1, &[on(1), on(2)]);
+
+    let (group, needs) = assessed_group(1, &[on(1), on(2)]);
     assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
     assert_eq!(blobs(backlog.due(HOUR, 2)), [1, 1000]);
+
     backlog.hurry_all(HOUR);
     assert_eq!(blobs(backlog.due(HOUR, 2)), [1000, 1001], "they have fewer copies");
 }
 
 #[test]
 fn groups_without_a_live_copy_do_not_delay_others() {
-    let mut backlog = full(&[on(3)]);
-    backlog.forget(place(1000));
-    let (group, needs) = noted(1, &[on(1), on(2), on(3)]);
+    let mut backlog = full_backlog(&[on(3)]);
+    backlog.forget(first_group(1000));
+
+    let (group, needs) = assessed_group(1, &[on(1), on(2), on(3)]);
     assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
     assert_eq!(blobs(backlog.due(HOUR, 256))[..2], [1, 1001]);
 }
@@ -147,30 +166,32 @@ fn groups_without_a_live_copy_do_not_delay_others() {
 #[test]
 fn a_quarter_of_each_selection_goes_to_the_groups_due_longest() {
     let mut backlog = RepairBacklog::default();
-    let (group, needs) = noted(1, &[on(1), on(2)]);
+    let (group, needs) = assessed_group(1, &[on(1), on(2)]);
     assert!(backlog.note(&group, needs, HOUR).is_some());
     for blob in 1000..1020 {
-        let (group, needs) = noted(blob, &[on(1)]);
+        let (group, needs) = assessed_group(blob, &[on(1)]);
         assert!(backlog.note(&group, needs, HOUR + Duration::from_secs(blob)).is_some());
     }
+
     assert_eq!(blobs(backlog.due(HOUR * 2, 4)), [1000, 1001, 1002, 1]);
 }
 
 #[test]
 fn groups_that_only_need_verification_have_a_limit_of_their_own() {
     let mut backlog = RepairBacklog::default();
-    let touched = [CopyFacts { verified: true, ..on(1) }, on(2), on(4)];
-    let kept = (1..).take(REPAIR_BACKLOG_MAX).filter(|blob| {
-        let (group, needs) = noted(*blob, &touched);
+    let partly_verified = [CopyFacts { verified: true, ..on(1) }, on(2), on(4)];
+    let accepted_blobs = (1..).take(REPAIR_BACKLOG_MAX).filter(|blob| {
+        let (group, needs) = assessed_group(*blob, &partly_verified);
         backlog.note(&group, needs, HOUR).is_some()
     });
-    assert_eq!(kept.count(), REPAIR_BACKLOG_VERIFIES_MAX);
-    // Known groups can be updated, and removed groups make space.
+    assert_eq!(accepted_blobs.count(), REPAIR_BACKLOG_VERIFIES_MAX);
+
+    // At the limit, a known group can still be updated, and removing a group frees its slot.
     for blob in 1..3 {
-        let (group, needs) = noted(blob, &touched);
+        let (group, needs) = assessed_group(blob, &partly_verified);
         assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
-        backlog.forget(place(blob));
-        let (group, needs) = noted(blob + 9_000, &touched);
+        backlog.forget(first_group(blob));
+        let (group, needs) = assessed_group(blob + 9_000, &partly_verified);
         assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
     }
 }
@@ -179,6 +200,7 @@ fn groups_that_only_need_verification_have_a_limit_of_their_own() {
 fn chunks_without_a_copy_are_counted_separately() {
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
     let (group, _) = group(1, vec![chunk(1, 0, &[on(3)]), chunk(1, 1, &[on(1), on(2), on(3)])]);
+
     let needs = GroupNeeds {
         fewest_live: Some(2),
         chunks_below: 2,
@@ -193,11 +215,12 @@ fn chunks_without_a_copy_are_counted_separately() {
         unverified: false,
     };
     assert_eq!(assess(&group, &nodes), needs);
-    // The group is due again according to the chunk that can be copied.
-    let held = |index, why| WaitingChunk { chunk: chunk_id(1, index), missing: 1, why };
-    let held_back = vec![held(0, WaitReason::NoCopyLeft), held(1, WaitReason::SourcesBusy)];
+
+    // The group takes its wait reason from the chunk that can still be copied.
+    let waiting_chunk = |index, why| WaitingChunk { chunk: chunk_id(1, index), missing: 1, why };
+    let held_back = vec![waiting_chunk(0, WaitReason::NoCopyLeft), waiting_chunk(1, WaitReason::SourcesBusy)];
     let plan = RepairPlan { orders: vec![], held_back };
-    assert_eq!(plan.waits(), BTreeMap::from([(place(1), (WaitReason::SourcesBusy, 2))]));
+    assert_eq!(plan.waits(), BTreeMap::from([(first_group(1), (WaitReason::SourcesBusy, 2))]));
 }
 
 #[test]
@@ -209,14 +232,20 @@ fn deleted_files_are_repaired_last_and_not_reported_as_unavailable() {
     };
     let unavailable = GroupNeeds { removed: true, removed_without_copy: true, ..GroupNeeds::default() };
     assert_eq!(assess(&removed(1, &[on(4)]).0, &nodes), unavailable);
+
     let groups = [removed(1, &[on(1)]), group(2, vec![chunk(2, 0, &[on(1)])]), removed(3, &[on(4)])];
     let mut backlog = RepairBacklog::default();
     for (facts, _) in &groups {
         let _ = backlog.note(facts, assess(facts, &nodes), HOUR);
     }
-    assert_eq!(backlog.due(HOUR, 9), [place(2), place(1), place(3)], "a node with a copy of blob 3 may return");
+    assert_eq!(
+        backlog.due(HOUR, 9),
+        [first_group(2), first_group(1), first_group(3)],
+        "a node with a copy of blob 3 may return"
+    );
+
     let plan = plan_for(&groups, &nodes, &mut OrderLeases::default());
-    let order: Vec<u64> = copies(&plan).iter().map(|(_, chunk, _)| chunk.blob.number.0).collect();
+    let order: Vec<u64> = copies(&plan).iter().map(|copy| copy.chunk.blob.number.0).collect();
     assert_eq!((order, reasons(&plan)), (vec![2, 2, 1, 1], vec![]));
 }
 
@@ -224,35 +253,39 @@ fn deleted_files_are_repaired_last_and_not_reported_as_unavailable() {
 fn a_file_is_counted_once_for_all_its_groups() {
     let mut backlog = RepairBacklog::default();
     for (blob, index, copies) in [(1, 0, vec![on(3)]), (1, 1, vec![on(1)]), (1, 2, vec![on(3)]), (2, 0, vec![on(1)])] {
-        let (facts, needs) = noted(blob, &copies);
+        let (facts, needs) = assessed_group(blob, &copies);
         let _ = backlog.note(&GroupFacts { group: GroupIndex(index), ..facts }, needs, HOUR);
     }
+
     assert_eq!(backlog.files_with(|needs| needs.chunks_below > 0), 2);
     assert_eq!(backlog.files_with(|needs| needs.chunks_unavailable > 0), 1);
     assert_eq!(backlog.files_with(|needs| needs.unverified), 0);
+
     let DegradedBlobs { blobs, more } = backlog.degraded_blobs();
-    let found: Vec<_> = blobs.iter().map(|(place, lacking)| (*place, lacking.fewest_live(), lacking.total())).collect();
-    assert_eq!((found, more), (vec![(place(1), Some(0), 3), (place(2), Some(1), 1)], false));
+    let summaries: Vec<_> = blobs.iter().map(|(id, lacking)| (*id, lacking.fewest_live(), lacking.total())).collect();
+    assert_eq!((summaries, more), (vec![(first_group(1), Some(0), 3), (first_group(2), Some(1), 1)], false));
 }
 
 #[test]
 fn the_list_of_degraded_blobs_is_bounded_and_begins_with_the_worst() {
-    let mut backlog = full(&[on(1), on(2)]);
-    let (facts, needs) = noted(999_999, &[on(1)]);
+    let mut backlog = full_backlog(&[on(1), on(2)]);
+    let (facts, needs) = assessed_group(999_999, &[on(1)]);
     let _ = backlog.note(&facts, needs, HOUR);
+
     let DegradedBlobs { blobs, more } = backlog.degraded_blobs();
-    assert_eq!((blobs.len(), blobs[0].0, more), (crate::limit::DEGRADED_BLOBS_MAX, place(999_999), true));
+    assert_eq!((blobs.len(), blobs[0].0, more), (crate::limit::DEGRADED_BLOBS_MAX, first_group(999_999), true));
 }
 
 #[test]
 fn a_full_backlog_still_knows_of_unreadable_chunks() {
-    let mut backlog = full(&[on(1), on(2), on(3)]);
+    let mut backlog = full_backlog(&[on(1), on(2), on(3)]);
     let mut note = |blobs: std::ops::Range<u64>, copies: &[CopyFacts]| {
-        for (group, needs) in blobs.map(|blob| noted(blob, copies)) {
+        for (group, needs) in blobs.map(|blob| assessed_group(blob, copies)) {
             backlog.note(&group, needs, HOUR);
         }
         backlog.files_with(|needs| needs.chunks_unavailable > 0) as usize
     };
+
     assert_eq!(note(0..1, &[on(3)]), 1);
     assert_eq!(note(1..200, &[on(3)]), REPAIR_BACKLOG_UNREADABLE_MIN, "the other places are for work");
     assert_eq!(note(200..400, &[on(1)]), REPAIR_BACKLOG_UNREADABLE_MIN, "urgent groups replace others");

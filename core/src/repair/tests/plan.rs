@@ -1,4 +1,4 @@
-//! What the planner orders, in which order, and why chunks wait.
+//! The planner's orders, their priority, and the reasons why chunks wait.
 
 use super::*;
 use crate::limit::{
@@ -11,6 +11,7 @@ use crate::wire::membership::CopyReason;
 fn a_dead_nodes_copy_is_replaced_on_a_node_without_one() {
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
     let plan = plan_for(&[group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)])])], &nodes, &mut OrderLeases::default());
+
     let expected = CopyOrder {
         target: NodeId(4),
         incarnation: Incarnation(1),
@@ -18,7 +19,7 @@ fn a_dead_nodes_copy_is_replaced_on_a_node_without_one() {
         replaces: Some(NodeId(3)),
         reason: CopyReason::NodeDead,
     };
-    assert_eq!(copies(&plan), [(1, chunk_id(1, 0), expected)]);
+    assert_eq!(copies(&plan), [PlannedCopy { source: NodeId(1), chunk: chunk_id(1, 0), order: expected }]);
     assert_eq!(plan.held_back, []);
 }
 
@@ -36,8 +37,9 @@ fn a_suspect_node_causes_no_repair() {
 fn a_new_leader_plans_nothing_until_it_knows_the_nodes() {
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
     let groups = [group(1, vec![chunk(1, 0, &[CopyFacts { verified: true, ..on(1) }, on(2), on(3)])])];
-    let situation = ClusterView { nodes: &nodes, listened: false, now: HOUR, time: ClusterTime(1) };
-    let plan = plan(&groups, &situation, &mut OrderLeases::default());
+    let view = ClusterView { nodes: &nodes, listened: false, now: HOUR, time: ClusterTime(1) };
+
+    let plan = plan(&groups, &view, &mut OrderLeases::default());
     assert_eq!((plan.orders.len(), reasons(&plan)), (0, vec![WaitReason::Listening]));
 }
 
@@ -45,13 +47,17 @@ fn a_new_leader_plans_nothing_until_it_knows_the_nodes() {
 fn chunks_with_the_fewest_copies_come_first() {
     let dead = with_health(Health::Dead);
     let nodes = nodes(&[alive(), dead, dead, alive(), alive()]);
-    let two = |blob| chunk(blob, 0, &[on(1), on(2), on(4)]);
-    let one = |blob| chunk(blob, 0, &[on(1), on(2), on(3)]);
-    let groups = [group(1, vec![two(1)]), group(2, vec![one(2)]), group(3, vec![two(3)]), group(4, vec![one(4)])];
-    let order: Vec<u64> = copies(&plan_for(&groups, &nodes, &mut OrderLeases::default()))
-        .iter()
-        .map(|copy| copy.1.blob.number.0)
-        .collect();
+    let two_live = |blob| chunk(blob, 0, &[on(1), on(2), on(4)]);
+    let one_live = |blob| chunk(blob, 0, &[on(1), on(2), on(3)]);
+    let groups = [
+        group(1, vec![two_live(1)]),
+        group(2, vec![one_live(2)]),
+        group(3, vec![two_live(3)]),
+        group(4, vec![one_live(4)]),
+    ];
+
+    let plan = plan_for(&groups, &nodes, &mut OrderLeases::default());
+    let order: Vec<u64> = copies(&plan).iter().map(|copy| copy.chunk.blob.number.0).collect();
     assert_eq!(order, [2, 2, 4, 4, 1, 3]);
 }
 
@@ -60,7 +66,8 @@ fn copies_of_a_lost_store_are_replaced_at_once_even_on_the_same_node() {
     let lost = CopyFacts { counts: false, ..on(3) };
     let groups = [group(1, vec![chunk(1, 0, &[on(1), on(2), lost])])];
     let plan = plan_for(&groups, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
-    let (_, _, copy) = copies(&plan)[0];
+
+    let copy = copies(&plan)[0].order;
     assert_eq!((copy.target, copy.replaces, copy.reason), (NodeId(3), Some(NodeId(3)), CopyReason::StoreLost));
 }
 
@@ -70,8 +77,9 @@ fn each_lost_copy_is_replaced_once_and_those_of_dead_nodes_first() {
     let nodes = nodes(&[alive(), dead, alive(), alive(), alive()]);
     let lost = CopyFacts { counts: false, ..on(3) };
     let plan = plan_for(&[group(1, vec![chunk(1, 0, &[on(1), lost, on(2)])])], &nodes, &mut OrderLeases::default());
-    let named: Vec<_> = copies(&plan).iter().map(|(_, _, copy)| copy.replaces).collect();
-    assert_eq!(named, [Some(NodeId(2)), Some(NodeId(3))]);
+
+    let replaced_nodes: Vec<_> = copies(&plan).iter().map(|copy| copy.order.replaces).collect();
+    assert_eq!(replaced_nodes, [Some(NodeId(2)), Some(NodeId(3))]);
 }
 
 #[test]
@@ -79,11 +87,13 @@ fn pending_copies_are_left_to_their_primary_for_a_while() {
     let nodes = nodes(&[alive(), alive(), alive()]);
     let (facts, _) = group(1, vec![chunk(1, 0, &[on(1), on(2)])]);
     let lease = Duration::from_millis(PENDING_COPY_LEASE_MS);
+
     let young = [(facts.clone(), HOUR.checked_sub(lease / 2).unwrap())];
     assert_eq!(reasons(&plan_for(&young, &nodes, &mut OrderLeases::default())), [WaitReason::LeftToPrimary]);
+
     let old = [(facts, HOUR.checked_sub(lease).unwrap())];
     let plan = plan_for(&old, &nodes, &mut OrderLeases::default());
-    let (_, _, copy) = copies(&plan)[0];
+    let copy = copies(&plan)[0].order;
     assert_eq!((copy.target, copy.replaces, copy.reason), (NodeId(3), None, CopyReason::TooFew));
 }
 
@@ -91,19 +101,22 @@ fn pending_copies_are_left_to_their_primary_for_a_while() {
 fn an_upload_in_progress_is_repaired_only_if_it_loses_copies() {
     let draining = NodeFacts { mode: NodeMode::Draining, ..alive() };
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive(), draining]);
-    for held in [&[on(1), on(2), on(3)][..], &[on(1), on(2), on(5)], &[on(1)]] {
-        let (facts, since) = group(1, vec![chunk(1, 0, held)]);
+    for replicas in [&[on(1), on(2), on(3)][..], &[on(1), on(2), on(5)], &[on(1)]] {
+        let (facts, since) = group(1, vec![chunk(1, 0, replicas)]);
         let upload = GroupFacts { purpose: FileStatus::Upload { progress: ClusterTime(3_600_000) }, ..facts };
-        assert!(!copies(&plan_for(&[(upload, since)], &nodes, &mut OrderLeases::default())).is_empty(), "{held:?}");
+        assert!(!copies(&plan_for(&[(upload, since)], &nodes, &mut OrderLeases::default())).is_empty(), "{replicas:?}");
     }
+
+    // A chunk that only lacks its third replica waits until the upload is idle.
     let (facts, since) = group(1, vec![chunk(1, 0, &[on(1), on(2)])]);
-    let upload = |quiet| {
-        let purpose = FileStatus::Upload { progress: ClusterTime(3_600_000 - quiet) };
+    let upload = |idle_ms| {
+        let purpose = FileStatus::Upload { progress: ClusterTime(3_600_000 - idle_ms) };
         [(GroupFacts { purpose, ..facts.clone() }, since)]
     };
-    let fresh = plan_for(&upload(UPLOAD_QUIET_MS - 1), &nodes, &mut OrderLeases::default());
-    assert_eq!((fresh.orders.len(), reasons(&fresh)), (0, vec![WaitReason::UploadUnderWay]));
+    let early_plan = plan_for(&upload(UPLOAD_QUIET_MS - 1), &nodes, &mut OrderLeases::default());
+    assert_eq!((early_plan.orders.len(), reasons(&early_plan)), (0, vec![WaitReason::UploadUnderWay]));
     assert_eq!(copies(&plan_for(&upload(UPLOAD_QUIET_MS), &nodes, &mut OrderLeases::default())).len(), 1);
+
     let gone = [(GroupFacts { purpose: FileStatus::Gone, ..facts }, since)];
     assert_eq!(plan_for(&gone, &nodes, &mut OrderLeases::default()), RepairPlan::default());
 }
@@ -114,6 +127,7 @@ fn chunks_that_must_wait_have_a_reason() {
     let suspect = with_health(Health::Suspect);
     let full = NodeFacts { takes_chunks: false, ..alive() };
     let small = NodeFacts { available_bytes: (4 << 20) - 1, ..alive() };
+
     for (why, third, others, expected) in [
         ("nobody else is there", dead, vec![], WaitReason::NoTarget),
         ("the other is full", dead, vec![full], WaitReason::NoTarget),
@@ -126,6 +140,7 @@ fn chunks_that_must_wait_have_a_reason() {
         assert_eq!((plan.orders.len(), reasons(&plan)), (0, vec![expected]), "{why}");
         assert_eq!(plan.held_back[0].missing, 1);
     }
+
     let groups = [group(1, vec![chunk(1, 0, &[on(1), on(2)])])];
     let silent = nodes(&[suspect, dead, alive()]);
     assert_eq!(reasons(&plan_for(&groups, &silent, &mut OrderLeases::default())), [WaitReason::NoSource]);
@@ -135,44 +150,48 @@ fn chunks_that_must_wait_have_a_reason() {
 
 #[test]
 fn each_source_and_target_has_a_limit() {
-    let many: Vec<ChunkFacts> = (0..16).map(|index| chunk(1, index, &[on(1), on(2)])).collect();
-    let more: Vec<ChunkFacts> = (0..16).map(|index| chunk(2, index, &[on(1), on(2)])).collect();
-    let large = REPAIR_BYTES_PER_NODE_MAX as usize / (4 << 20);
-    let groups = [group(1, many), group(2, more)];
+    let first_chunks: Vec<ChunkFacts> = (0..16).map(|index| chunk(1, index, &[on(1), on(2)])).collect();
+    let second_chunks: Vec<ChunkFacts> = (0..16).map(|index| chunk(2, index, &[on(1), on(2)])).collect();
+    let chunks_per_node = REPAIR_BYTES_PER_NODE_MAX as usize / (4 << 20);
+    let groups = [group(1, first_chunks), group(2, second_chunks)];
     let plan = plan_for(&groups, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
-    assert_eq!(copies(&plan).len(), large, "one target");
+    assert_eq!(copies(&plan).len(), chunks_per_node, "one target");
     assert!(reasons(&plan).iter().all(|why| *why == WaitReason::TargetsBusy));
+
     let single: Vec<ChunkFacts> = (0..16).map(|index| chunk(1, index, &[on(1)])).collect();
     let plan = plan_for(&[group(1, single)], &nodes(&[alive(); 5]), &mut OrderLeases::default());
-    assert_eq!(copies(&plan).len(), large, "one source");
+    assert_eq!(copies(&plan).len(), chunks_per_node, "one source");
     assert!(reasons(&plan).iter().all(|why| *why == WaitReason::SourcesBusy));
-    // A node gets many small copies, or one that exceeds the limit.
-    let sized = |blob, length| {
+
+    // A node takes many small chunks at once. It also takes a single chunk that exceeds its byte limit.
+    let group_of_length = |blob, length| {
         group(blob, (0..16).map(|index| ChunkFacts { length, ..chunk(blob, index, &[on(1), on(2)]) }).collect())
     };
-    let small: Vec<_> = (1..=10).map(|blob| sized(blob, 1 << 16)).collect();
+    let small: Vec<_> = (1..=10).map(|blob| group_of_length(blob, 1 << 16)).collect();
     let plan = plan_for(&small, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
     assert_eq!(copies(&plan).len(), REPAIR_COPIES_PER_NODE_MAX);
-    let plan = plan_for(&[sized(1, u32::MAX)], &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
+    let plan =
+        plan_for(&[group_of_length(1, u32::MAX)], &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
     assert_eq!(copies(&plan).len(), 1);
 }
 
 #[test]
 fn a_verified_copy_is_the_preferred_source() {
-    let checked = CopyFacts { verified: true, ..on(2) };
-    let groups = [group(1, vec![chunk(1, 0, &[on(1), checked])])];
+    let verified_replica = CopyFacts { verified: true, ..on(2) };
+    let groups = [group(1, vec![chunk(1, 0, &[on(1), verified_replica])])];
     let plan = plan_for(&groups, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
-    assert_eq!(copies(&plan)[0].0, 2);
+    assert_eq!(copies(&plan)[0].source, NodeId(2));
 }
 
 #[test]
 fn the_other_copies_of_a_repaired_chunk_are_verified() {
-    let checked = CopyFacts { verified: true, ..on(1) };
+    let verified_replica = CopyFacts { verified: true, ..on(1) };
     let nodes = nodes(&[alive(), alive(), with_health(Health::Suspect), alive()]);
-    let repaired = chunk(1, 0, &[checked, on(2), on(3)]);
+    let repaired = chunk(1, 0, &[verified_replica, on(2), on(3)]);
     let untouched = chunk(1, 1, &[on(1), on(2), on(4)]);
     let mut leases = OrderLeases::default();
     let groups = [group(1, vec![repaired, untouched])];
+
     assert!(assess(&groups[0].0, &nodes).is_needy());
     assert_eq!(verifies(&plan_for(&groups, &nodes, &mut leases)), [(2, chunk_id(1, 0))]);
     assert_eq!(plan_for(&groups, &nodes, &mut leases), RepairPlan::default(), "it is under way");
@@ -180,12 +199,13 @@ fn the_other_copies_of_a_repaired_chunk_are_verified() {
 
 #[test]
 fn a_node_checks_many_small_copies_or_a_few_large_ones_at_once() {
-    let checked = CopyFacts { verified: true, ..on(1) };
+    let verified_replica = CopyFacts { verified: true, ..on(1) };
     let nodes = nodes(&[alive(), alive(), alive()]);
+
     for (length, expected) in [(1 << 16, REPAIR_COPIES_PER_NODE_MAX), (64 << 20, REPAIR_VERIFIES_PER_NODE_MIN)] {
-        let sized = |blob, index| ChunkFacts { length, ..chunk(blob, index, &[checked, on(2), on(3)]) };
+        let sized_chunk = |blob, index| ChunkFacts { length, ..chunk(blob, index, &[verified_replica, on(2), on(3)]) };
         let groups: Vec<_> =
-            (1..=10).map(|blob| group(blob, (0..16).map(|index| sized(blob, index)).collect())).collect();
+            (1..=10).map(|blob| group(blob, (0..16).map(|index| sized_chunk(blob, index)).collect())).collect();
         let plan = plan_for(&groups, &nodes, &mut OrderLeases::default());
         assert_eq!(verifies(&plan).iter().filter(|(node, _)| *node == 2).count(), expected);
     }

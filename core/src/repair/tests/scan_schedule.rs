@@ -1,4 +1,4 @@
-//! Which groups are read, and when.
+//! When the leader scans which groups for repair work.
 
 use super::*;
 use crate::limit::{AUDIT_PAUSE_MS, SWEEP_PAUSE_MS};
@@ -13,14 +13,16 @@ fn on_node(node: u64) -> ScanRange {
     ScanRange::OnNode(NodeId(node))
 }
 
-/// Reads the next page, after which the scan continues at `next`, if given. Returns its range, and where it started.
+/// Reads the next page that is due, and returns its range and its start cursor.
+///
+/// The scan then continues at the cursor `next`, or ends if that is `None`.
 fn read(schedule: &mut ScanSchedule, next: Option<u8>, now: Duration) -> Option<(ScanRange, Option<u8>)> {
     let page = schedule.next(now)?;
     schedule.read(&page, next.map(|next| ScanCursor(vec![next])), now);
     Some((page.range, page.after.map(|after| after.0[0])))
 }
 
-/// Reads all pages that are due now. Each scan has one page.
+/// Completes every scan that is due with a single page, and returns their ranges.
 fn read_all(schedule: &mut ScanSchedule, now: Duration) -> Vec<ScanRange> {
     std::iter::from_fn(|| read(schedule, None, now)).map(|(range, _)| range).collect()
 }
@@ -30,10 +32,12 @@ fn a_new_leader_first_reads_the_groups_that_can_miss_copies() {
     let mut schedule = ScanSchedule::default();
     let old = NodeFacts { generation: 4, ..with_health(Health::Dead) };
     schedule.observe(&nodes(&[alive(), old]));
+
     for range in [on_node(2), ScanRange::OnReplacedStores, COPIES] {
         assert!(schedule.is_urgent() && schedule.swept().is_none());
         assert_eq!(read(&mut schedule, None, HOUR), Some((range, None)));
     }
+
     assert!(!schedule.is_urgent());
     assert_eq!(schedule.swept(), Some(HOUR));
     assert_eq!(read_all(&mut schedule, HOUR), [CHECKS, ScanRange::All]);
@@ -45,6 +49,8 @@ fn all_scans_are_repeated_and_the_audit_pauses_after_each_page() {
     assert_eq!(read_all(&mut schedule, HOUR).len(), 4);
     assert_eq!(read(&mut schedule, Some(7), HOUR + AUDIT_PAUSE), Some((ScanRange::All, None)));
     assert_eq!(schedule.next(HOUR + AUDIT_PAUSE), None);
+
+    // After the pause, all scans are due again and take turns page by page.
     let later = HOUR + PAUSE;
     assert_eq!(read(&mut schedule, Some(1), later), Some((ScanRange::OnReplacedStores, None)));
     assert_eq!(schedule.swept(), Some(HOUR), "the second scan has not ended");
@@ -63,10 +69,12 @@ fn the_groups_of_nodes_that_die_are_read_at_once_and_in_turns() {
     let dead = with_health(Health::Dead);
     schedule.observe(&nodes(&[alive(), alive(), alive()]));
     read_all(&mut schedule, HOUR);
+
     for _ in 0..2 {
         schedule.observe(&nodes(&[alive(), dead, dead]));
         assert!(schedule.is_urgent() && schedule.swept().is_none());
     }
+
     let later = HOUR + PAUSE;
     assert_eq!(read(&mut schedule, Some(9), later), Some((on_node(2), None)));
     assert_eq!(read(&mut schedule, Some(9), later), Some((on_node(3), None)));
@@ -74,6 +82,7 @@ fn the_groups_of_nodes_that_die_are_read_at_once_and_in_turns() {
     assert_eq!(read(&mut schedule, None, later), Some((on_node(2), Some(9))));
     assert_eq!(read(&mut schedule, None, later), Some((on_node(3), Some(9))));
     assert!(!schedule.is_urgent());
+
     // Node 2 returns and dies again.
     schedule.observe(&nodes(&[alive(), alive(), dead]));
     assert!(!schedule.is_urgent());
@@ -86,10 +95,12 @@ fn the_groups_of_a_replaced_store_are_read_at_once() {
     let mut schedule = ScanSchedule::default();
     schedule.observe(&nodes(&[alive(), alive()]));
     read_all(&mut schedule, HOUR);
+
     let page = GroupScan { range: ScanRange::OnReplacedStores, after: Some(ScanCursor(vec![7])), number: 0 };
     schedule.observe(&nodes(&[alive(), NodeFacts { generation: 1, ..alive() }]));
     schedule.read(&page, None, HOUR);
     assert!(schedule.is_urgent(), "this page belongs to the scan before");
+
     assert_eq!(read(&mut schedule, None, HOUR), Some((ScanRange::OnReplacedStores, None)));
     assert!(!schedule.is_urgent());
 }

@@ -1,8 +1,9 @@
-//! Chunks that are confined to one host are found, and get a copy on another one.
+//! The leader finds chunks whose replicas are all on one host, and copies them to another host.
 
 use super::*;
 use crate::wire::membership::CopyReason;
 
+/// Returns one live node for each entry of `hosts`, on that host.
 fn on_hosts(hosts: &[u64]) -> KnownNodes {
     nodes(&hosts.iter().map(|host| NodeFacts { domains: Domains([0, 0, *host]), ..alive() }).collect::<Vec<_>>())
 }
@@ -11,6 +12,7 @@ fn layout(hosts: &[u64], write_domains_max: u64) -> HostLayout {
     HostLayout::new(on_hosts(hosts).iter().map(|(node, facts)| (*node, facts.domains, true)), write_domains_max)
 }
 
+/// Returns a group of one chunk with replicas on nodes 1, 2 and 3.
 fn on_first_nodes(blob: u64) -> (GroupFacts, Duration) {
     group(blob, vec![chunk(blob, 0, &[on(1), on(2), on(3)])])
 }
@@ -21,6 +23,7 @@ fn a_chunk_is_confined_only_if_it_asks_for_several_copies_and_another_host_stays
     assert!(chunk.is_confined(3, &on_hosts(&[1, 1, 1, 2])) && chunk.is_confined(2, &on_hosts(&[1, 1, 1, 2])));
     assert!(!chunk.is_confined(3, &on_hosts(&[1, 1, 1, 1])) && !chunk.is_confined(3, &on_hosts(&[1, 1, 2, 3])));
     assert!(!chunk.is_confined(1, &on_hosts(&[1, 1, 1, 2])));
+
     for (node, is_confined) in [(3, true), (4, false)] {
         let mut nodes = on_hosts(&[1, 1, 1, 2]);
         nodes.entry(NodeId(node)).and_modify(|node| node.mode = NodeMode::Draining);
@@ -30,14 +33,17 @@ fn a_chunk_is_confined_only_if_it_asks_for_several_copies_and_another_host_stays
 
 #[test]
 fn a_confined_chunk_gets_one_copy_on_another_host_after_chunks_with_their_last_copy() {
-    let (nodes, mut leases) = (on_hosts(&[1, 1, 1, 1, 2]), OrderLeases::default());
+    let nodes = on_hosts(&[1, 1, 1, 1, 2]);
+    let mut leases = OrderLeases::default();
     let groups = [(on_first_nodes(1).0, HOUR), group(2, vec![chunk(2, 0, &[on(5)])])];
+
     let orders = copies(&plan_for(&groups, &nodes, &mut leases));
-    assert_eq!(orders.iter().map(|(_, chunk, _)| chunk.blob.number.0).collect::<Vec<_>>(), [2, 2, 1]);
-    let CopyOrder { target, replaces, reason, .. } = orders[2].2;
+    assert_eq!(orders.iter().map(|copy| copy.chunk.blob.number.0).collect::<Vec<_>>(), [2, 2, 1]);
+    let CopyOrder { target, replaces, reason, .. } = orders[2].order;
     assert_eq!((target, replaces, reason), (NodeId(5), None, CopyReason::Misplaced));
-    let again = plan_for(&groups[..1], &nodes, &mut leases);
-    assert_eq!((copies(&again), reasons(&again)), (vec![], vec![WaitReason::UnderWay]));
+
+    let second_plan = plan_for(&groups[..1], &nodes, &mut leases);
+    assert_eq!((copies(&second_plan), reasons(&second_plan)), (vec![], vec![WaitReason::UnderWay]));
 }
 
 #[test]
@@ -59,16 +65,24 @@ fn only_some_changes_of_the_hosts_can_confine_chunks() {
 
 #[test]
 fn the_spread_is_checked_only_after_a_whole_search_has_found_nothing() {
-    let (mut schedule, backlog, grown) = (ScanSchedule::default(), RepairBacklog::default(), layout(&[1, 1, 1, 2], 8));
+    let mut schedule = ScanSchedule::default();
+    let backlog = RepairBacklog::default();
+    let two_hosts = layout(&[1, 1, 1, 2], 8);
+
     schedule.observe_layout(layout(&[1, 1, 1], 8));
     assert!(schedule.spread(&layout(&[1, 1, 1], 8), &backlog).is_checked);
-    assert!(!schedule.spread(&grown, &backlog).is_checked, "the second host is not observed yet");
-    schedule.observe_layout(grown.clone());
-    let (group, page) = (on_first_nodes(1).0, GroupScan { range: ScanRange::Confined, after: None, number: 0 });
-    // The backlog has no room for the group.
+    assert!(!schedule.spread(&two_hosts, &backlog).is_checked, "the second host is not observed yet");
+
+    schedule.observe_layout(two_hosts.clone());
+    let group = on_first_nodes(1).0;
+    let page = GroupScan { range: ScanRange::Confined, after: None, number: 0 };
+
+    // The first search finds a confined group, which does not get into the backlog.
     schedule.note(&group, &assess(&group, &on_hosts(&[1, 1, 1, 2])));
     schedule.read(&page, None, HOUR);
-    assert!(!schedule.spread(&grown, &backlog).is_checked && schedule.hurry_confined(&backlog));
+    assert!(!schedule.spread(&two_hosts, &backlog).is_checked && schedule.hurry_confined(&backlog));
+
+    // The second search finds nothing.
     schedule.read(&page, None, HOUR);
-    assert!(schedule.spread(&grown, &backlog).is_checked && !schedule.hurry_confined(&backlog));
+    assert!(schedule.spread(&two_hosts, &backlog).is_checked && !schedule.hurry_confined(&backlog));
 }

@@ -1,8 +1,10 @@
-//! Second copies on one host.
+//! Temporary replicas: a second replica on one host, made while another host is dead or full.
 
 use super::*;
 
-/// Three hosts with three nodes each: 1 to 3, 4 to 6, and 7 to 9. The last host is dead. `change` gets the id of each node.
+/// Returns three hosts with the nodes 1 to 3, 4 to 6, and 7 to 9. The last host is dead.
+///
+/// `change` receives each node's id and facts, and can adjust the facts.
 fn hosts(change: impl Fn(u64, NodeFacts) -> NodeFacts) -> KnownNodes {
     let node = |node: u64| {
         let health = if node > 6 { Health::Dead } else { Health::Alive };
@@ -11,27 +13,33 @@ fn hosts(change: impl Fn(u64, NodeFacts) -> NodeFacts) -> KnownNodes {
     (1..=9).map(node).collect()
 }
 
-/// Returns the hosts that get a copy of a chunk that has waited for some time, and why other copies wait.
-fn planned(nodes: &KnownNodes, holders: &[u64], waited: Duration) -> (Vec<u64>, Vec<WaitReason>) {
-    let (group, _) = group(1, vec![chunk(1, 0, &holders.iter().copied().map(on).collect::<Vec<_>>())]);
-    let plan = plan_for(&[(group, HOUR - waited)], nodes, &mut OrderLeases::default());
-    (copies(&plan).iter().map(|(_, _, copy)| copy.target.0.div_ceil(3)).collect(), reasons(&plan))
+/// Plans the repair of a chunk on the nodes `holders` that has needed repair for `wait_time`.
+///
+/// Returns the hosts that get a new replica, and the reasons why other replicas must wait.
+fn plan_repair(nodes: &KnownNodes, holders: &[u64], wait_time: Duration) -> (Vec<u64>, Vec<WaitReason>) {
+    let replicas: Vec<_> = holders.iter().copied().map(on).collect();
+    let (group, _) = group(1, vec![chunk(1, 0, &replicas)]);
+    let plan = plan_for(&[(group, HOUR - wait_time)], nodes, &mut OrderLeases::default());
+
+    let target_hosts = copies(&plan).iter().map(|copy| copy.order.target.0.div_ceil(3)).collect();
+    (target_hosts, reasons(&plan))
 }
 
 #[test]
 fn a_second_copy_on_a_host_is_made_late_and_only_with_plenty_of_space() {
     let empty = hosts(|_, facts| facts);
-    assert_eq!(planned(&empty, &[1, 4, 7], HOUR / 60), (vec![], vec![WaitReason::HostAwaited]));
-    assert_eq!(planned(&empty, &[1, 4, 7], HOUR).0.len(), 1);
+    assert_eq!(plan_repair(&empty, &[1, 4, 7], HOUR / 60), (vec![], vec![WaitReason::HostAwaited]));
+    assert_eq!(plan_repair(&empty, &[1, 4, 7], HOUR).0.len(), 1);
+
     let half_full = hosts(|_, facts| NodeFacts { chunk_bytes: facts.available_bytes, ..facts });
-    assert_eq!(planned(&half_full, &[1, 4, 7], HOUR), (vec![], vec![WaitReason::HostsTooFull]));
-    assert_eq!(planned(&half_full, &[1, 2, 7], Duration::ZERO), (vec![2], vec![]), "another host does not wait");
+    assert_eq!(plan_repair(&half_full, &[1, 4, 7], HOUR), (vec![], vec![WaitReason::HostsTooFull]));
+    assert_eq!(plan_repair(&half_full, &[1, 2, 7], Duration::ZERO), (vec![2], vec![]), "another host does not wait");
 }
 
 #[test]
 fn a_single_copy_gets_a_second_one_on_its_host_at_once() {
     let one_left = hosts(|node, facts| if node > 3 { NodeFacts { health: Health::Dead, ..facts } } else { facts });
-    assert_eq!(planned(&one_left, &[1, 4, 7], Duration::ZERO), (vec![1], vec![WaitReason::HostAwaited]));
+    assert_eq!(plan_repair(&one_left, &[1, 4, 7], Duration::ZERO), (vec![1], vec![WaitReason::HostAwaited]));
 }
 
 #[test]
@@ -40,16 +48,17 @@ fn a_drain_does_not_bring_all_copies_onto_one_host() {
         4..=6 => NodeFacts { mode: NodeMode::Draining, ..facts },
         _ => facts,
     });
-    assert_eq!(planned(&draining, &[1, 4, 7], HOUR), (vec![1], vec![WaitReason::NoTarget]));
-    assert_eq!(planned(&draining, &[1, 2, 4], HOUR), (vec![], vec![WaitReason::NoTarget]));
+    assert_eq!(plan_repair(&draining, &[1, 4, 7], HOUR), (vec![1], vec![WaitReason::NoTarget]));
+    assert_eq!(plan_repair(&draining, &[1, 2, 4], HOUR), (vec![], vec![WaitReason::NoTarget]));
 }
 
 #[test]
 fn the_only_copy_on_a_second_host_is_not_surplus_even_if_it_is_unreachable() {
     let nodes = hosts(|node, facts| NodeFacts { is_reachable: node != 4, ..facts });
     let view = ClusterView { nodes: &nodes, listened: true, now: HOUR, time: ClusterTime(0) };
-    let (mut balancer, copies) =
-        (Balancer::default(), [1, 2, 3, 4].map(|node| CopyFacts { verified: true, ..on(node) }));
+    let mut balancer = Balancer::default();
+    let copies = [1, 2, 3, 4].map(|node| CopyFacts { verified: true, ..on(node) });
+
     balancer.choose_surplus(&group(1, vec![chunk(1, 0, &copies)]).0, &view);
     assert_eq!(copies.map(|copy| balancer.hand_out(copy.node).len()), [0, 0, 1, 0]);
 }

@@ -6,7 +6,7 @@ use crate::id::InodeId;
 use crate::name::NameBytes;
 use serde::{Deserialize, Serialize};
 
-/// Asks who the caller is for the cluster.
+/// Asks which user the cluster takes the caller to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WhoAmI {}
 
@@ -15,21 +15,21 @@ pub struct WhoAmI {}
 pub struct CallerInfo {
     /// The name in the certificate of the caller, and its groups.
     pub user: UserInfo,
-    /// True if the caller passes every check.
+    /// True if the caller is an administrator, and so passes every permission check.
     pub is_admin: bool,
 }
 
-/// Requests a user that was added.
+/// Requests the details of a registered user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowUser {
     /// The name of the user.
     pub name: String,
 }
 
-/// Lists the next users that were added, by name. The reply is empty if there are no more.
+/// Lists a page of registered users, ordered by name. An empty page ends the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListUsers {
-    /// The last user of the page before.
+    /// The last user of the previous page.
     pub after: Option<String>,
 }
 
@@ -44,27 +44,29 @@ pub struct UserInfo {
     pub buckets_max: u32,
     /// The settings of the user.
     pub settings: Added<2, super::UserSettings>,
-    /// The directory that counts as its home for its quota.
+    /// The user's home directory, which counts against the user's quota.
     pub home: Added<2, Option<crate::id::InodeId>>,
 }
 
-/// Lists the next grants of a user or group. Users can list their own and those of their groups. The reply is empty if there
-/// are no more.
+/// Lists a page of the grants of a user or group. An empty page ends the list.
+///
+/// Users can list their own grants and their groups' grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListGrants {
-    /// Whose grants are listed.
+    /// The user or group whose grants are listed.
     pub principal: Principal,
-    /// The directory of the last grant on the page before.
+    /// The directory of the last grant on the previous page.
     pub after: Option<InodeId>,
 }
 
-/// Lists the next grants that apply to a file or directory, the nearest first. A caller without `manage` there gets only its
-/// own and those of its groups. The reply is empty if there are no more.
+/// Lists a page of the grants that apply to a file or directory, nearest first.
+///
+/// A caller without the right `manage` there sees only its own grants and its groups' grants. An empty page ends the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowGrants {
     /// The file or directory.
     pub target: FileTarget,
-    /// Number of grants on the pages before.
+    /// The number of grants on earlier pages.
     pub skipped: u32,
 }
 
@@ -73,19 +75,24 @@ pub struct ShowGrants {
 pub struct Grant {
     /// The directory that has the grant.
     pub directory: InodeId,
-    /// The whole name of that directory; empty for the root.
+    /// The full path of that directory; empty for the root.
     pub name: NameBytes,
-    /// Who has the rights.
+    /// The user or group that has the rights.
     pub principal: Principal,
     /// What the grant allows.
     pub rights: Rights,
 }
 
 impl UserInfo {
-    /// Returns the user and all its groups. It has the rights of each.
+    /// Returns the principals whose rights the user has: the user and all its groups.
+    ///
+    /// The user of a mirror gets no rights from groups.
     pub fn principals(&self) -> impl Iterator<Item = Principal> {
-        let groups =
-            self.groups.iter().map(String::as_str).chain([super::EVERYONE]).filter(|_| !self.settings.is_mirror);
-        [Principal::User(self.name.clone())].into_iter().chain(groups.map(|group| Principal::Group(group.to_owned())))
+        let mut principals = vec![Principal::User(self.name.clone())];
+        if !self.settings.is_mirror {
+            principals.extend(self.groups.iter().cloned().map(Principal::Group));
+            principals.push(Principal::Group(super::EVERYONE.to_owned()));
+        }
+        principals.into_iter()
     }
 }

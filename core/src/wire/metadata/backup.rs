@@ -1,4 +1,4 @@
-//! Backups of the metadata, which the leader sends in pages, and the end of a recovery.
+//! Requests that read metadata backups from the leader, and that finish a recovery.
 
 use crate::format::FormatLevel;
 use crate::id::History;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Requests the next part of a backup of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadBackup {
-    /// The position that the previous page contained; absent for the first page of a new backup.
+    /// [`BackupPage::next`] of the previous page; absent for the first page of a new backup.
     pub position: Option<BackupPosition>,
 }
 
@@ -22,7 +22,7 @@ pub struct BackupPosition {
     pub next: u64,
     /// The index after the last log entry of the backup.
     pub end: u64,
-    /// The format level of the cluster after that entry.
+    /// The cluster's format level at the end of the backup.
     pub level: FormatLevel,
 }
 
@@ -36,15 +36,18 @@ pub struct BackupPage {
     pub next: Option<BackupPosition>,
 }
 
-/// Gives up the chunks that belong to other histories of the metadata. Storage nodes then delete them, so that no backup
-/// can bring their files back. Repeating the request does no harm.
+/// Discards the chunks that belong to other histories of the metadata.
+///
+/// Storage nodes then delete them, after which no backup can bring their files back. The request is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscardUnknown {
     /// The current history. The request is refused if there has been another recovery since.
     pub history: History,
 }
 
-/// Asks the leader for a Raft snapshot that includes a log entry. The reply is true once it has one.
+/// Asks the leader to take a Raft snapshot that includes a given log entry.
+///
+/// The reply is true once such a snapshot exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeSnapshot {
     /// The index of the log entry.

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Asks a metadata node for the leader. Every metadata node answers with what it knows.
+/// Asks a metadata node who the leader is. Any metadata node can answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WhoLeads {}
 
@@ -43,7 +43,7 @@ pub struct Leadership {
     pub cluster_time: ClusterTime,
 }
 
-/// Adds a metadata node to the cluster. It gets its vote when it has caught up. The node must be running.
+/// Adds a running metadata node to the cluster. It becomes a voter once it has caught up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddMetadataNode {
     /// The id and the address of the new node.
@@ -81,18 +81,20 @@ pub struct NodePage {
 /// An S3 gateway, as the service of its machine reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatewayInfo {
-    /// Its number, and its TCP address.
+    /// The gateway's id and TCP address.
     pub address: NodeAddress,
-    /// The name of its machine.
+    /// The name of the gateway's machine.
     pub host: String,
-    /// False if it does not run, or its machine is silent. Absent while a new leader has not heard from that machine.
+    /// False if the gateway is not running, or its machine has stopped reporting.
+    ///
+    /// Absent until a new leader receives the machine's first report.
     pub is_running: Option<bool>,
-    /// True while its host is in maintenance.
+    /// True while the gateway's host is in maintenance.
     pub is_excused: bool,
 }
 
 impl GatewayInfo {
-    /// Returns true if it does not run, although it should.
+    /// Returns true if the gateway should be running, but is not.
     #[must_use]
     pub fn is_missing(&self) -> bool {
         self.is_running == Some(false) && !self.is_excused
@@ -114,22 +116,24 @@ pub struct MetadataNodeInfo {
     pub silent_ms: Option<u64>,
     /// True if the metadata node can vote in Raft. A node that lost its log can vote again once it has caught up.
     pub votes: bool,
-    /// True if the metadata of this node differs from that of the others, because of a bug or a defective machine.
+    /// True if this node's metadata differs from the other members', because of a bug or a hardware defect.
     pub differs: bool,
-    /// What else is wrong with this node, apart from silence.
+    /// The node's fault, if it has one other than not responding.
     pub fault: Option<MemberFault>,
-    /// The name of its machine, if the service of one has described it.
+    /// The name of the node's machine, if that machine's service has reported it.
     pub host: Added<2, Option<String>>,
 }
 
-/// What is wrong with a metadata node that runs. The `Display` form follows the name of the node in a sentence.
+/// A fault of a running metadata node.
+///
+/// The `Display` form continues a sentence that starts with the node's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberFault {
-    /// An fsync of its Raft log does not return.
+    /// An fsync of the node's Raft log hangs.
     DiskHangs,
-    /// It responds to the leader, but its durable log does not grow.
+    /// The node responds to the leader, but its durable log does not grow.
     Stalled,
-    /// It has committed log entries that the leader lacks, and keeps them.
+    /// The node holds committed log entries that the leader lacks, and refuses to drop them.
     HasLostEntries,
     /// A second process with the same node number runs at this address, without a vote.
     RunsTwice(SocketAddr),
@@ -169,7 +173,7 @@ impl MetadataNodeInfo {
     /// Returns true if the node leads, or has acknowledged the leader within the last two seconds.
     #[must_use]
     pub fn responds(&self) -> bool {
-        self.leads || self.silent_ms.is_some_and(|silent| silent < RESPONDING_MS)
+        self.leads || self.silent_ms.is_some_and(|silent_ms| silent_ms < RESPONDING_MS)
     }
 
     /// Returns true if the node responds, and stores the log entries that it receives.
@@ -190,15 +194,15 @@ impl MetadataNodeInfo {
 pub struct StorageNodeInfo {
     /// The id and the address of the storage node.
     pub address: NodeAddress,
-    /// The number of the node's latest process start (incarnation).
+    /// The node's latest incarnation.
     pub incarnation: Incarnation,
     /// The id of the node's data directory.
     pub store: StoreId,
-    /// The program of the node's latest process start.
+    /// The build that the node last registered with.
     pub build: Build,
     /// The health of the node, such as alive or dead.
     pub health: Health,
-    /// What an operator has decided about the node.
+    /// The mode that an operator set, such as draining or maintenance.
     pub mode: NodeMode,
     /// Milliseconds since the node's last heartbeat to this leader; absent if there was none.
     pub silent_ms: Option<u64>,
@@ -210,9 +214,9 @@ pub struct StorageNodeInfo {
     pub slow: bool,
     /// Present if the node is alive, but other storage nodes cannot reach it.
     pub unreachable: Option<Unreachable>,
-    /// Where the node is.
+    /// The node's zone, rack and host.
     pub location: Location,
-    /// Its disk, if the service of a machine has described it.
+    /// The node's disk, if its machine's service has reported it.
     pub disk: Added<2, Option<HostDisk>>,
 }
 
@@ -223,11 +227,14 @@ impl StorageNodeInfo {
         HostDisk::label(self.disk.as_ref(), self.address.node)
     }
 
-    /// Returns how the disk of the node has failed, if it has. Ignores the fault if the node is alive and accepts chunks.
+    /// Returns the reported fault of the node's disk, unless the node is alive and accepts chunks.
     #[must_use]
     pub fn disk_fault(&self) -> Option<&DiskFault> {
-        let works = self.health == Health::Alive && self.load.is_some_and(|load| !load.refuses_chunks);
-        self.disk.as_ref()?.disk.fault.as_ref().filter(|_| !works)
+        let is_working = self.health == Health::Alive && self.load.is_some_and(|load| !load.refuses_chunks);
+        if is_working {
+            return None;
+        }
+        self.disk.as_ref()?.disk.fault.as_ref()
     }
 }
 
@@ -258,13 +265,13 @@ pub struct StorageLoad {
     pub backup_bytes: u64,
     /// True if the node should keep backups of the metadata, and the last one did not fit on its disk.
     pub lacks_space_for_backup: bool,
-    /// Number of copies that the node still has to make on other nodes, or to report.
+    /// Number of replicas that the node still has to make on other nodes, or to report.
     pub pending_copies: u64,
-    /// Milliseconds since the node has stored a backup of the metadata; absent if its process has not stored any.
+    /// Milliseconds since the node last stored a metadata backup; absent if this process has stored none.
     pub backup_age_ms: Option<u64>,
     /// Number of chunks on the node that belong to an earlier history of the metadata. They are kept.
     pub unknown_chunks: u64,
-    /// Bytes on disk that these chunks use.
+    /// The disk space that `unknown_chunks` use, in bytes.
     pub unknown_bytes: u64,
     /// When the certificate of the node expires.
     pub certificate_expires: Option<WallTime>,
@@ -275,15 +282,16 @@ pub struct StorageLoad {
 }
 
 impl StorageLoad {
-    /// Returns true if the node refuses chunks because its disk has no room for them.
+    /// Returns true if the node refuses chunks because its disk is full.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.refuses_chunks && self.available_bytes < CHUNK_BYTES_DEFAULT.into()
     }
 }
 
-/// Requests the latest health changes of a storage node. Changes before the election of the current leader are not
-/// known.
+/// Requests the latest health changes of a storage node.
+///
+/// The leader knows only the changes since its election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHistory {
     /// The id of the storage node.
@@ -310,7 +318,7 @@ pub struct ClusterSummary {
     pub cluster: ClusterId,
     /// The history of the metadata, which changes with each recovery.
     pub history: History,
-    /// The formats that the cluster uses.
+    /// The cluster's format level.
     pub level: FormatLevel,
     /// Everything that is wrong with the cluster, worst first.
     pub problems: Vec<Problem>,
@@ -336,14 +344,13 @@ pub struct ClusterSummary {
     pub restorable_bytes: u64,
     /// Time for which deleted and replaced files can be restored, in milliseconds.
     pub delete_grace_ms: u64,
-    /// Total size of the content that no file uses any more and that storage nodes have not deleted yet, in bytes and
-    /// without replication.
+    /// Total size of the freed blobs that storage nodes have not deleted yet, in bytes and before replication.
     pub pending_deletion_bytes: u64,
-    /// What the deletion of that content waits for; absent if there is none, or if the leader has not looked yet.
+    /// Why the freed blobs are not deleted yet; absent if there are none, or if the leader has not checked yet.
     pub freeing_waits: Option<FreeingWait>,
-    /// Number of replicas on live storage nodes that belong to other histories of the metadata, as far as the nodes have looked.
+    /// Number of replicas from other histories of the metadata that live storage nodes have found so far.
     pub unknown_chunks: u64,
-    /// Bytes on disk that these replicas use.
+    /// The disk space that `unknown_chunks` use, in bytes.
     pub unknown_bytes: u64,
     /// Number of storage nodes, without removed ones.
     pub storage_nodes: u32,
@@ -355,7 +362,7 @@ pub struct ClusterSummary {
     pub storage_dead: u32,
     /// Storage nodes with problems, worst first. At most [`TROUBLED_NODES_MAX`](crate::limit::TROUBLED_NODES_MAX).
     pub storage_troubled: Vec<UnhealthyNode>,
-    /// Number of storage nodes with problems that are missing in `storage_troubled`.
+    /// Number of storage nodes with problems that did not fit into `storage_troubled`.
     pub storage_troubled_more: u32,
     /// Number of committed files.
     pub files: u64,
@@ -367,31 +374,33 @@ pub struct ClusterSummary {
     pub capacity_bytes: u64,
     /// Total space that is free for chunks on all live storage nodes, in bytes.
     pub available_bytes: u64,
-    /// The space for files with the default number of copies.
+    /// The space for files with the default number of replicas.
     pub usable: UsableSpace,
-    /// The default number of copies of each chunk.
+    /// The default number of replicas of each chunk.
     pub replication: u8,
-    /// Number of copies that live storage nodes still have to make on other nodes.
+    /// Number of replicas that live storage nodes still have to make on other nodes.
     pub pending_copies: u64,
     /// The progress of repair: missing copies, and copies in progress.
     pub repair: RepairSummary,
     /// Number of zones, racks and hosts of the storage nodes that are not draining.
     pub domains: [usize; 3],
-    /// Number of chunks, including those of open uploads and of the trash. `repair` counts those that lack copies.
+    /// Number of chunks, including open uploads and the trash. `repair` counts the under-replicated ones.
     pub chunks: u64,
     /// The transfers of all storage nodes under this leader.
     pub traffic: TrafficSample,
-    /// The disks of the storage nodes that this summary names, as far as they are described.
+    /// The disks of the storage nodes that this summary mentions, where known.
     pub disks: Added<2, BTreeMap<NodeId, HostDisk>>,
     /// The gateways that machines run.
     pub gateways: Added<2, Vec<GatewayInfo>>,
     /// The metadata nodes that are in maintenance.
     pub excused_members: Added<2, Vec<NodeId>>,
-    /// Total size of what nothing but snapshots keeps, in bytes and without replication.
+    /// Total size of the data that only snapshots still use, in bytes and before replication.
     pub snapshot_bytes: Added<2, u64>,
-    /// The directories with a role in a mirror, the worst first. At most [`LISTED_MIRRORS_MAX`](crate::limit::LISTED_MIRRORS_MAX).
+    /// The directories that take part in a mirror, least healthy first.
+    ///
+    /// There are at most [`LISTED_MIRRORS_MAX`](crate::limit::LISTED_MIRRORS_MAX).
     pub mirrors: Added<2, Vec<super::MirrorStatus>>,
-    /// The bytes of the groups with parity. Absent if erasure coding is off, and no group has parity.
+    /// The amount of erasure-coded data. Absent if erasure coding is off and no group has parity.
     pub coding: Added<2, Option<crate::erasure::CodingTotals>>,
 }
 
@@ -431,7 +440,7 @@ pub struct UnhealthyNode {
     pub address: NodeAddress,
     /// The health of the node, such as alive or dead.
     pub health: Health,
-    /// What an operator has decided about the node.
+    /// The mode that an operator set, such as draining or maintenance.
     pub mode: NodeMode,
     /// The latest change of the node's health since this leader was elected, if any.
     pub changed: Option<HealthChange>,
@@ -456,8 +465,9 @@ impl UnhealthyNode {
     }
 }
 
-/// Requests the cluster time of the last applied log entry. This time is at most a few minutes behind the leader's
-/// clock.
+/// Requests the cluster time of the last applied log entry.
+///
+/// This time is at most a few minutes behind the leader's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowTime {}
 

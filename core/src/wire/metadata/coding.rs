@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Asks what erasure coding has saved and can save, for a page of blobs.
+/// Asks how much space erasure coding has saved and could save, for a page of blobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SurveyCoding {
     /// [`CodingSurvey::next`] of the previous page.
@@ -16,17 +16,17 @@ pub struct SurveyCoding {
 /// The reply to [`SurveyCoding`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CodingSurvey {
-    /// The groups with parity in the whole cluster.
+    /// The amount of erasure-coded data in the whole cluster.
     pub totals: CodingTotals,
-    /// The clients of the last week that cannot read coded data, each with the time since it was recorded.
+    /// The clients seen in the last week that cannot read coded data, each with the age of its record.
     pub old_clients: Vec<(String, Duration)>,
-    /// The data that has no parity yet, and would get it.
+    /// The size of the data that qualifies for parity, but has none yet.
     pub waiting_bytes: u64,
-    /// The data that would get parity if it were not deleted.
+    /// The size of the data that would qualify for parity if it were not deleted.
     pub deleted_bytes: u64,
-    /// The data that keeps its copies, by the reason.
+    /// The size of the data that stays replicated, by reason.
     pub unsuitable_bytes: BTreeMap<Unsuitable, u64>,
-    /// The disk space that the coded data saves, compared with its copies.
+    /// The disk space that the coded data saves, compared with replication.
     pub saved_bytes: u64,
     /// The disk space that will be saved for the data that waits for parity, or whose parity is being built.
     pub saving_bytes: u64,
@@ -35,13 +35,14 @@ pub struct CodingSurvey {
 }
 
 impl CodingSurvey {
-    /// Returns the sum with the next page.
+    /// Merges the next page into this survey by adding up their sizes.
     #[must_use]
     pub fn with(self, mut page: CodingSurvey) -> CodingSurvey {
         page.waiting_bytes += self.waiting_bytes;
         page.deleted_bytes += self.deleted_bytes;
         page.saved_bytes += self.saved_bytes;
         page.saving_bytes += self.saving_bytes;
+
         for (reason, bytes) in self.unsuitable_bytes {
             *page.unsuitable_bytes.entry(reason).or_default() += bytes;
         }

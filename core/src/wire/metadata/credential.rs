@@ -7,9 +7,9 @@ use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Something that gives access to the cluster.
+/// A key, invitation or grant that gives access to the cluster.
 ///
-/// This is a closed list: whatever lists, ends or recovers credentials matches it without a wildcard.
+/// Code that lists, revokes or recovers credentials must match this enum without a wildcard, so that it cannot miss a new kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credential {
     /// The key of a user or administrator.
@@ -20,21 +20,21 @@ pub enum Credential {
     HostKey(KeyId, KeyHolder),
     /// A key with which the cluster signs, or has signed, certificates.
     Issuer {
-        /// Its id.
+        /// The id of the signing key.
         key: KeyId,
-        /// True if the cluster signs with it now.
+        /// True if this is the cluster's current signing key.
         is_present: bool,
     },
     /// An invitation that has not expired.
     Invitation(InvitationInfo),
     /// An access key for S3.
     AccessKey(AccessKeyInfo),
-    /// The rights of a user or group on a directory that were granted together.
+    /// A set of rights on a directory, granted to a user or group in one step.
     Grant(Grant),
 }
 
 impl Credential {
-    /// Returns the credential for a key with this certificate.
+    /// Returns the kind of key credential that matches the holder's role.
     #[must_use]
     pub fn of_key(key: KeyId, holder: KeyHolder) -> Credential {
         match holder.role {
@@ -58,7 +58,9 @@ impl Credential {
         }
     }
 
-    /// Returns the key and its holder, if requests can be sent with the credential. Only these keys make other credentials.
+    /// Returns the key and its holder, if this credential is the key of a user, node or host.
+    ///
+    /// Only these keys can send requests that create other credentials.
     #[must_use]
     pub fn held_key(&self) -> Option<(KeyId, &KeyHolder)> {
         match self {
@@ -88,23 +90,23 @@ impl fmt::Display for Credential {
     }
 }
 
-/// Whether a credential lets its holder in.
+/// Whether the cluster accepts a credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CredentialState {
     /// The cluster accepts the credential.
     Valid,
-    /// The cluster has not known the key since a recovery, and refuses it until an administrator admits it.
+    /// The key is unknown since a recovery. The cluster refuses it until an administrator admits it.
     Waiting,
     /// The key of a metadata node that was replaced before format level 2. It is accepted until it is revoked.
     Replaced,
-    /// It was revoked, or has ended with its maker or its user.
+    /// The credential was revoked, either directly or together with its creator or its user.
     Revoked,
-    /// The invitation was used as often as it may be.
+    /// The invitation has no uses left.
     UsedUp,
 }
 
 impl CredentialState {
-    /// Returns true if the credential will never let anybody in again.
+    /// Returns true if the credential is permanently invalid.
     #[must_use]
     pub fn has_ended(self) -> bool {
         match self {
@@ -131,13 +133,13 @@ impl CredentialState {
 pub struct CredentialInfo {
     /// The credential.
     pub credential: Credential,
-    /// Whether it lets its holder in.
+    /// Whether the cluster accepts the credential.
     pub state: CredentialState,
-    /// Who has made it. For a grant, that is who has last added rights to it.
+    /// Who created the credential. For a grant, this is whoever last added rights to it.
     pub maker: Maker,
-    /// When it was made or first used. Absent if that was before format level 2.
+    /// When the credential was created or first used. Absent if that was before format level 2.
     pub made: Option<WallTime>,
-    /// The host on which it was made, if the cluster knows that.
+    /// The host on which the credential was created, if known.
     pub host: Option<String>,
 }
 
@@ -148,15 +150,15 @@ pub struct ListCredentials {
     pub after: Option<CredentialId>,
 }
 
-/// Asks what the cluster waits for after a recovery.
+/// Asks which revocation lists and admissions are still outstanding after a recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowAdmission {}
 
-/// What the cluster waits for after a recovery.
+/// The reply to [`ShowAdmission`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmissionWaits {
-    /// The storage nodes that have not returned their revocation lists. Clients wait for them.
+    /// The storage nodes that have not sent back their revocation lists. Clients have to wait until they do.
     pub lists: Vec<NodeId>,
-    /// Number of keys that wait for an administrator.
+    /// Number of keys that an administrator has yet to admit.
     pub keys: u32,
 }

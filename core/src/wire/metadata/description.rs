@@ -22,28 +22,29 @@ pub struct NodeDescription {
     pub cluster: Option<ClusterIdentity>,
     /// The version and the commit of the node's program.
     pub build: Build,
-    /// True if the node is ready for requests: a metadata node must know the leader, and a storage node must be
-    /// registered.
+    /// True if the node is ready for requests.
+    ///
+    /// A metadata node must know the leader, and a storage node must be registered.
     pub ready: bool,
-    /// True if a metadata node has a vote. A node whose disk was replaced has none until it has caught up. `None` for
-    /// storage nodes.
+    /// True if a metadata node has a vote. `None` for storage nodes.
+    ///
+    /// A node whose disk was replaced cannot vote until it has caught up.
     pub votes: Option<bool>,
-    /// What keeps a metadata node from taking part in Raft.
+    /// The fault that prevents a metadata node from taking part in Raft, if any.
     pub fault: Option<MemberFault>,
-    /// Number of actor restarts since the node's process started. An actor is a component that restarts after a
-    /// failure.
+    /// Number of actor restarts since the node's process started. See [`ActorInfo`].
     pub actor_restarts: u64,
     /// Milliseconds since the node's process started.
     pub uptime_ms: u64,
     /// When the certificate of the node expires.
     pub certificate_expires: WallTime,
-    /// The key of the intermediate authority that has signed that certificate, if there is one.
+    /// The key of the intermediate authority that signed the node's certificate, if any.
     pub issuer: Option<KeyId>,
-    /// The actors (components that restart after a failure) of the node, in the order in which they start.
+    /// The node's actors, in the order in which they start.
     pub actors: Vec<ActorInfo>,
     /// The memory and CPU time that the node's process uses, if the operating system reports them.
     pub process: Option<ProcessUsage>,
-    /// What the node has sent and made durable.
+    /// The node's network and disk counters.
     pub work: NodeWork,
     /// The address of the node's Prometheus endpoint, if it has one.
     pub metrics: Option<SocketAddr>,
@@ -58,7 +59,7 @@ pub struct RequestCount {
     pub method: String,
     /// Number of requests.
     pub finished: u64,
-    /// Number of those that took more than a second.
+    /// Number of requests that took more than a second.
     pub slow: u64,
 }
 
@@ -75,8 +76,7 @@ pub struct ActorInfo {
     pub last_failure: Option<ActorFailure>,
 }
 
-/// The last failure of an actor, a component of a node that is restarted after a failure: an error, a panic or an
-/// unexpected end.
+/// The last failure of an actor: an error, a panic or an unexpected exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActorFailure {
     /// Milliseconds since the failure.
@@ -96,7 +96,7 @@ pub struct ProcessUsage {
     pub resident_peak_bytes: u64,
 }
 
-/// What a node has sent and made durable since its process started.
+/// Counters of a node's network traffic and disk syncs since its process started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeWork {
     /// Bytes of UDP payload that the node has sent.

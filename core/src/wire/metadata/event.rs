@@ -5,23 +5,23 @@ use crate::meta::ReceiptRecord;
 use crate::repair::ChunkExplanation;
 use serde::{Deserialize, Serialize};
 
-/// Lists the next events with their numbers, oldest first. The reply is empty if there are no more.
+/// Lists a page of events with their numbers, oldest first. An empty page ends the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListEvents {
     /// The lowest number to list.
     pub first: u64,
 }
 
-/// Selects receipts.
+/// Selects receipts, the recorded results of repair orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReceiptFilter {
-    /// Those about a chunk.
+    /// The receipts for one chunk.
     Chunk(BlobNumber, ChunkIndex),
-    /// Those about copies that a storage node has sent, received or lost.
+    /// The receipts for replicas that a storage node sent, received or lost.
     Node(NodeId),
 }
 
-/// Searches the next receipts, from the newest to the oldest.
+/// Searches one page of receipts, from the newest to the oldest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindReceipts {
     /// What to search for.
@@ -33,13 +33,13 @@ pub struct FindReceipts {
 /// The reply to [`FindReceipts`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundReceipts {
-    /// The receipts that fit, newest first.
+    /// The matching receipts, newest first.
     pub receipts: Vec<ReceiptRecord>,
     /// Where the search continues; absent at its end.
     pub before: Option<u64>,
 }
 
-/// Explains which of the next chunks of a blob is in the worst state.
+/// Finds the least healthy chunk in a range of a blob, and explains its state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExplainChunks {
     /// The blob that has the chunks.
@@ -55,6 +55,6 @@ pub struct ExplainChunks {
 pub struct ExplainedChunks {
     /// The chunk in the worst state; absent if there are no such chunks.
     pub worst: Option<ChunkExplanation>,
-    /// The first chunk that was not looked at; absent if there is none.
+    /// The first chunk that was not examined; absent if the whole range was.
     pub next: Option<ChunkIndex>,
 }

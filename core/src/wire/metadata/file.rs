@@ -19,29 +19,36 @@ pub struct StatFile {
     pub target: FileTarget,
 }
 
-/// Reads the number of copies of a file or directory.
+/// Reads the number of replicas of a file or directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowReplication {
     /// The file or directory.
     pub target: FileTarget,
 }
 
-/// Requests the first extents that a revision has in a span. After a merge there are others, with the same bytes.
+/// Requests the first page of a revision's extents within a span.
+///
+/// After a merge, the same revision has different extents with the same bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListExtents {
-    /// It can be read for at least [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS) after the next change, unless it is purged.
+    /// The revision to read.
+    ///
+    /// It stays readable for at least [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS) after the file's next change, unless it is purged.
     pub revision: Revision,
-    /// It may reach beyond the end of the file.
+    /// The byte range to list. It may extend beyond the end of the file.
     pub span: FileSpan,
 }
 
 /// One page of the extents of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtentList {
-    /// At most [`EXTENTS_PAGE_MAX`](crate::limit::EXTENTS_PAGE_MAX) extents in file order, cut to the span. Bytes outside of them
-    /// are zero.
+    /// The extents in file order, trimmed to the span. Gaps between them read as zeros.
+    ///
+    /// There are at most [`EXTENTS_PAGE_MAX`](crate::limit::EXTENTS_PAGE_MAX).
     pub extents: Vec<Extent>,
-    /// The offset at which the page ends. If that is before the end of the span, more extents may follow, even after an empty page.
+    /// The file offset at which the page ends.
+    ///
+    /// If it is before the end of the span, more extents may follow, even after an empty page.
     pub end: u64,
 }
 
@@ -52,7 +59,7 @@ pub struct Extent {
     pub offset: u64,
     /// The blob that has the bytes.
     pub blob: BlobNumber,
-    /// The size of the blob in bytes. The file may have only a part of them.
+    /// The size of the whole blob in bytes. The file may use only a part of it.
     pub blob_size: u64,
     /// The size of each chunk of the blob, except the last one.
     pub chunk_size: ChunkSize,
@@ -75,7 +82,9 @@ impl Extent {
 pub struct LocateGroups {
     /// The file that is read.
     pub inode: InodeId,
-    /// A blob that a version of the file uses. If none that can be read does any more, the reader lists the extents again.
+    /// The blob to locate.
+    ///
+    /// If no readable version of the file uses this blob any more, the reader has to list the extents again.
     pub blob: BlobNumber,
     /// The first group to return. A group has up to 16 consecutive chunks.
     pub first: GroupIndex,
@@ -88,9 +97,9 @@ pub struct LocateGroups {
 pub struct GroupPage {
     /// The groups in file order, starting with the requested one.
     pub groups: Vec<GroupLocations>,
-    /// The addresses of all storage nodes that have copies of these groups.
+    /// The addresses of all storage nodes that have replicas of these groups.
     pub addresses: Vec<NodeAddress>,
-    /// The token to read from each node in `addresses`, in the same order.
+    /// A read token for each node in `addresses`, in the same order.
     pub tokens: Vec<Token>,
 }
 
@@ -105,7 +114,7 @@ pub struct GroupLocations {
     pub epoch: Epoch,
     /// The chunks of the group, in file order.
     pub chunks: Vec<ChunkLocation>,
-    /// The storage nodes that have copies of these chunks.
+    /// The storage nodes that have replicas of these chunks.
     pub holders: Vec<GroupHolder>,
     /// The parity of these chunks, if they have any.
     pub parity: crate::format::Added<2, Option<ParityLocations>>,
@@ -114,7 +123,7 @@ pub struct GroupLocations {
 /// The storage nodes that have the parity chunks of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParityLocations {
-    /// How far the coding of the group has come. Readers use the parity in each stage.
+    /// The stage of the group's conversion. Readers can use the parity at any stage.
     pub stage: CodingStage,
     /// The sizes of the shards.
     pub shape: GroupShape,
@@ -122,7 +131,7 @@ pub struct ParityLocations {
     pub epoch: Epoch,
     /// The parity chunks, in their order.
     pub chunks: Vec<ChunkLocation>,
-    /// The storage nodes that have copies of them.
+    /// The storage nodes that hold the parity chunks.
     pub holders: Vec<GroupHolder>,
 }
 
@@ -141,38 +150,49 @@ impl GroupLocations {
         })
     }
 
-    /// Returns the copies of the data chunks, and then those of the parity chunks.
+    /// Returns the holders of the data chunks, followed by the holders of the parity chunks.
     pub fn all_holders(&self) -> impl Iterator<Item = &GroupHolder> {
         self.holders.iter().chain(self.parity.iter().flat_map(|parity| &parity.holders))
     }
 
-    /// Returns the holders of the parity group if `chunk` is a parity chunk, and otherwise those of the data group.
+    /// Returns the holders of the group that contains `chunk`: the data group or its parity group.
     #[must_use]
     pub fn holders_beside(&self, chunk: ChunkIndex) -> &[GroupHolder] {
-        self.parity.as_ref().filter(|_| chunk.group().is_parity()).map_or(&self.holders, |parity| &parity.holders)
+        match self.parity.as_ref() {
+            Some(parity) if chunk.group().is_parity() => &parity.holders,
+            _ => &self.holders,
+        }
     }
 
-    /// Returns the number of plain copies that would survive as many lost disks as this data chunk does with its parity.
-    /// A copy counts only if `counts` is true for its chunk and its node. Zero means that the chunk cannot be read.
+    /// Returns the redundancy of a data chunk, including its parity, as a number of replicas.
+    ///
+    /// That many plain replicas would survive the same number of disk failures. Zero means that the chunk cannot be read. A replica is
+    /// considered only if `counts` is true for its chunk and node.
     pub fn worth_in_copies(&self, chunk: ChunkIndex, counts: impl Fn(ChunkIndex, NodeId) -> bool) -> u32 {
-        let holders = |chunk: ChunkIndex| {
-            let held = self
-                .holders_beside(chunk)
+        // Failure domains do not matter here, because only the margin in disks is used.
+        let holders_of = |chunk: ChunkIndex| -> Vec<Holder> {
+            self.holders_beside(chunk)
                 .iter()
-                .filter(|it| it.worth_trying().has(chunk.slot()) && counts(chunk, it.node));
-            Vec::from_iter(held.map(|it| Holder { node: it.node, domains: Default::default() }))
+                .filter(|holder| holder.worth_trying().has(chunk.slot()) && counts(chunk, holder.node))
+                .map(|holder| Holder { node: holder.node, domains: Default::default() })
+                .collect()
         };
-        let margin = match self.parity.as_ref().map(|parity| parity.shape.stripe_of(chunk)) {
-            Some((stripe, shard)) => {
-                margin(&Vec::from_iter(stripe.shards().map(|it| holders(stripe.chunk(it)))), shard)
+
+        let margin = match self.parity.as_ref() {
+            Some(parity) => {
+                let (stripe, index) = parity.shape.stripe_of(chunk);
+                let holders: Vec<_> = stripe.shards().map(|shard| holders_of(stripe.chunk(shard))).collect();
+                margin(&holders, index)
             }
-            None => margin(&[holders(chunk)], 0),
+            None => margin(&[holders_of(chunk)], 0),
         };
         margin.map_or(0, |margin| margin.disks + 1)
     }
 }
 
-/// What a client needs to read a chunk and to check its data. The storage nodes are listed for the whole group.
+/// The epoch and checksum that a client needs to read and verify a chunk.
+///
+/// [`GroupLocations`] lists the storage nodes once for the whole group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkLocation {
     /// The epoch in which the chunk was written. A request to read the chunk must have the same epoch.
@@ -181,31 +201,35 @@ pub struct ChunkLocation {
     pub checksum: Digest,
 }
 
-/// The copies of a group's chunks on one storage node.
+/// The replicas of a group's chunks on one storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupHolder {
-    /// The storage node that has the copies.
+    /// The storage node that has the replicas.
     pub node: NodeId,
-    /// The chunks of which the node has a copy.
+    /// The chunks of which the node has a replica.
     pub held: ChunkMask,
-    /// The chunks whose last copy was on the node, and is damaged or missing. None of them is in `held`.
+    /// The chunks whose last replica was on the node, and is damaged or missing. None of them is in `held`.
     pub bad: ChunkMask,
-    /// The chunks whose copies the node has read back and checked since its process started.
+    /// The chunks whose replicas the node has verified since its process started.
     pub verified: ChunkMask,
 }
 
 impl GroupHolder {
-    /// Returns the chunks that readers try on the node. Parts of a bad copy may be intact, or its disk may have recovered.
+    /// Returns the chunks that a reader should try to read from this node.
+    ///
+    /// This includes bad replicas: parts of them may be intact, or the disk may have recovered.
     #[must_use]
     pub fn worth_trying(&self) -> ChunkMask {
         self.held.union(self.bad)
     }
 }
 
-/// Looks up a file or directory in order to read it. Saves [`LocateGroups`] for files with a single group of chunks.
+/// Looks up a file or directory in order to read it.
+///
+/// For a file with a single group of chunks, the reply makes [`LocateGroups`] unnecessary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenEntry {
-    /// What to read.
+    /// The file or directory to read.
     pub target: FileTarget,
 }
 
@@ -216,10 +240,12 @@ pub struct OpenedEntry {
     pub entry: Option<ListEntry>,
     /// The rights of the caller, as in [`FoundEntry`](super::FoundEntry).
     pub rights: Rights,
-    /// As in [`FoundEntry`](super::FoundEntry).
+    /// See [`FoundEntry::is_sealed`](super::FoundEntry::is_sealed).
     pub is_sealed: bool,
-    /// As in [`FoundEntry`](super::FoundEntry).
+    /// See [`FoundEntry::is_read_only`](super::FoundEntry::is_read_only).
     pub is_read_only: crate::format::Added<2, bool>,
-    /// The locations of all chunks of a file. Empty if it has extents or more than one group, or if the caller may not read it.
+    /// The locations of all chunks of the file.
+    ///
+    /// Empty if the file has extents or more than one group, or if the caller may not read it.
     pub locations: GroupPage,
 }

@@ -1,12 +1,13 @@
-//! Requests of clients that another metadata node forwards to the leader.
+//! Client requests that a follower forwards to the metadata leader.
 
 use crate::build::Build;
 use crate::id::{KeyId, Role};
 use crate::wire::{self, Request};
 use serde::{Deserialize, Serialize};
 
-/// Asks a metadata node to forward a request to the leader, which the client cannot reach. The reply is that of the
-/// forwarded request.
+/// Asks a metadata node to forward a request to the leader, which the client cannot reach.
+///
+/// The client receives the reply to the forwarded request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardRequest {
     /// The number of the request within [`Service::Namespace`](crate::wire::Service::Namespace).
@@ -18,7 +19,9 @@ pub struct ForwardRequest {
     pub message: Vec<u8>,
 }
 
-/// A request that a metadata node forwards to the leader for a client. It is served as if the client had sent it.
+/// A request that a metadata node forwards to the leader for a client.
+///
+/// The leader serves it as if the client had sent it directly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServeForwarded {
     /// The name in the client's certificate, which the forwarding node has checked.
@@ -27,7 +30,7 @@ pub struct ServeForwarded {
     pub role: Role,
     /// The key in the client's certificate.
     pub key: KeyId,
-    /// The program of the client.
+    /// The client's build.
     pub build: Build,
     /// The request of the client.
     pub request: ForwardRequest,

@@ -7,12 +7,14 @@ use crate::name::{FileName, NameBytes};
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
-/// Lists files, and the directories that users have created, in the bytewise order of their names. Other
-/// directories are not listed, but the files in them are.
+/// Lists files and explicitly created directories, in the bytewise order of their names.
+///
+/// Implicit directories are not listed, but the files in them are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListFiles {
-    /// Lists only names that start with this text. The text can end in the middle of a directory or file name. If it is
-    /// the path of a directory with a slash at the end, that directory is listed too.
+    /// Lists only names that start with this text.
+    ///
+    /// The text can end in the middle of a name. If it is a directory's path with a trailing slash, that directory is listed too.
     pub prefix: NameBytes,
     /// Lists only entries after this one, which is the [`ListEntry::text`] of the last entry on the previous page.
     pub after: Option<NameBytes>,
@@ -36,7 +38,7 @@ pub struct ListLevel {
 /// Requests the file or directory with a name or an id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindEntry {
-    /// What to find.
+    /// The name or id to look up.
     pub target: FileTarget,
 }
 
@@ -45,11 +47,15 @@ pub struct FindEntry {
 pub struct FoundEntry {
     /// The file or directory, if there is one.
     pub entry: Option<ListEntry>,
-    /// The rights of the caller on it. For a name that does not exist, those that it would have.
+    /// The caller's rights on the entry. If the name does not exist, the rights that would apply to it.
     pub rights: Rights,
-    /// True if it is in a bucket with versioning, or would be. Files there are stored once, and never edited, linked or moved.
+    /// True if the name is in a bucket with versioning, whether or not it exists.
+    ///
+    /// Files there are written once, and never edited, linked or moved.
     pub is_sealed: bool,
-    /// True if it is in a read-only root of a mirror, or would be. `rights` then lacks `write`.
+    /// True if the name is in a mirror's read-only directory, whether or not it exists.
+    ///
+    /// `rights` then lacks `write`.
     pub is_read_only: crate::format::Added<2, bool>,
 }
 
@@ -60,25 +66,25 @@ pub struct EntryPage {
     pub entries: Vec<ListEntry>,
     /// True if there may be more entries after this page.
     pub more: bool,
-    /// Only on an empty page from a snapshot: the name after which the listing continues.
+    /// The name after which the listing continues. Present only on an empty page from a snapshot.
     pub passed: Added<2, Option<PassedName>>,
 }
 
-/// A name at which a page from a snapshot has ended, and why it is not listed.
+/// The skipped name at which a page of a snapshot listing ended, and why it was skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PassedName {
-    /// The snapshot lacks the name. It is the last of many such names that the page has skipped.
+    /// The name is not in the snapshot. The page ended after skipping many such names.
     Absent(NameBytes),
-    /// The snapshot has the name, but its path through the snapshot exceeds a limit. Requests by id can reach the entry.
+    /// The name is in the snapshot, but its path there is too long. The entry can still be reached by id.
     TooLong(NameBytes),
 }
 
-/// Lists what is in the trash, ordered by [`ListEntry::text`]. Items with the same name are listed latest first.
+/// Lists the trash, ordered by [`ListEntry::text`]. Items with the same name are listed newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListDeleted {
     /// Lists only files whose names start with this text.
     pub prefix: NameBytes,
-    /// Lists only files whose whole name is `prefix`.
+    /// If true, lists only files whose full path equals `prefix`.
     pub whole_name: bool,
     /// Lists only files after this position, which is [`DeletedPage::next`] of the previous page.
     pub after: Option<Vec<u8>>,
@@ -95,22 +101,24 @@ pub struct DeletedPage {
     pub next: Option<Vec<u8>>,
 }
 
-/// An item of the trash. [`MakeLink`](super::MakeLink) restores a removed name, and a copy of its revision an overwritten version.
+/// An item in the trash.
+///
+/// To restore a removed name, use [`MakeLink`](super::MakeLink). To restore an overwritten version, copy its revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedFile {
     /// The file or directory, with the name that was removed.
     pub entry: ListEntry,
-    /// The operation that has removed it.
+    /// The operation that removed the item.
     pub operation: OperationId,
-    /// Counts all removals of the cluster, so that later ones have higher numbers.
+    /// The cluster-wide sequence number of the removal.
     pub number: u64,
-    /// Why it is in the trash.
+    /// Why the item is in the trash.
     pub reason: RemovalReason,
     /// Time since the file was deleted or replaced, in milliseconds of cluster time.
     pub removed_ms: u64,
     /// For how much longer the file can be restored, in milliseconds of cluster time.
     pub left_ms: u64,
-    /// Time since the last change of its bytes, in milliseconds of cluster time. Absent for a directory.
+    /// Time since the file's contents last changed, in milliseconds of cluster time. Absent for a directory.
     pub written_ms: Added<2, Option<u64>>,
 }
 
@@ -138,7 +146,10 @@ impl UploadList {
     /// Returns [`ListUploads::after`] for the next page, or `None` if this page is the last.
     #[must_use]
     pub fn next_after(&self) -> Option<(FileName, BlobNumber)> {
-        self.uploads.last().filter(|_| self.more).map(|last| (last.name.clone(), last.blob))
+        if !self.more {
+            return None;
+        }
+        self.uploads.last().map(|last| (last.name.clone(), last.blob))
     }
 }
 
@@ -147,7 +158,7 @@ impl UploadList {
 pub struct OpenUpload {
     /// The blob that the upload creates.
     pub blob: BlobNumber,
-    /// The whole name that the target had when the upload was opened.
+    /// The target's full path at the time when the upload was opened.
     pub name: FileName,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,

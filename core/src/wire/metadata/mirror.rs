@@ -1,4 +1,4 @@
-//! Requests about mirrors that write no log entry.
+//! Mirror requests that do not write to the Raft log.
 
 use super::{Digests, FileTarget, Mirror, MirrorSource};
 use crate::id::{CommitNumber, InodeId, Revision};
@@ -6,7 +6,7 @@ use crate::name::NameBytes;
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 
-/// Asks for the role of a directory.
+/// Asks which role a directory has in a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowMirror {
     /// The directory.
@@ -18,79 +18,81 @@ pub struct ShowMirror {
 pub struct MirrorStatus {
     /// The ids of this cluster and of the directory.
     pub place: MirrorSource,
-    /// Absent if the directory has no part in a mirror.
+    /// The directory's mirror; absent if it takes part in none.
     pub mirror: Option<Mirror>,
-    /// The whole name of the directory, which is empty for the root of the tree. Absent if the caller may not see it.
+    /// The directory's full path, which is empty for the root. Absent if the caller may not see it.
     pub directory: Option<NameBytes>,
     /// True if the directory is in a bucket with versioning, or has one below it.
     pub has_versions: bool,
     /// The time of this status.
     pub now: ClusterTime,
-    /// The last report of the process that runs a target, if that is recent.
+    /// The latest report from the process that updates this mirror target, if it is recent.
     pub activity: Option<MirrorActivity>,
 }
 
-/// Reports what a process does for a target. The reply is a [`MirrorStatus`], whose activity shows which process should run it.
+/// Reports the activity of a *runner*, a process that updates a mirror target.
 ///
-/// The leader keeps reports only in memory. They keep several machines from competing. Safety depends only on the session of a round.
+/// The reply is a [`MirrorStatus`], whose activity names the runner that should do the work. The leader keeps these reports only in
+/// memory, to stop several machines from competing. Correctness does not depend on them, but on the session of each round.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportMirror {
-    /// The target.
+    /// The mirror's target directory.
     pub root: InodeId,
-    /// What the process does.
+    /// What the runner is doing.
     pub activity: MirrorActivity,
-    /// Whether it wants to run the target.
+    /// Whether the runner wants to be in charge of the target.
     pub claim: RunnerClaim,
 }
 
-/// Whether a process wants to run a target.
+/// Whether a process wants to be the runner of a mirror target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunnerClaim {
-    /// The process runs the target if no other process does.
+    /// Become the runner, unless another process already is.
     IfFree,
-    /// The process replaces any other one. Only an administrator can do that.
+    /// Replace the current runner. Only an administrator can do this.
     TakeOver,
-    /// The process stops running the target.
+    /// Stop being the runner.
     Release,
 }
 
-/// What the process that runs a target does.
+/// The current activity of the process that updates a mirror target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorActivity {
     /// A random number that identifies the process.
     pub runner: u64,
-    /// The name of its machine.
+    /// The name of the machine that runs the process.
     pub host: String,
-    /// Absent between rounds.
+    /// The progress of the current work; absent between rounds.
     pub work: Option<MirrorWork>,
-    /// Why the last try has failed.
+    /// Why the last attempt failed, if it did.
     pub failure: Option<MirrorFailure>,
 }
 
-/// The progress of a round or a verification, since the process has begun or resumed it.
+/// The progress of a round or a verification, since the process started or resumed it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorWork {
-    /// False for a round.
+    /// True for a verification, false for a round of copying.
     pub is_verification: bool,
-    /// The number of names of files that are done.
+    /// The number of files that are done. Each hard link counts separately.
     pub files: u64,
     /// The number of bytes that were copied or compared.
     pub bytes: u64,
-    /// The number of names of files in the snapshot, if all of them are compared.
+    /// The final value of `files`. Known only if the whole snapshot is compared.
     pub total_files: Option<u64>,
 }
 
-/// An error of a mirror, in words.
+/// A mirror error, described for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorFailure {
-    /// What is wrong.
+    /// A description of the error.
     pub message: String,
-    /// What to do.
+    /// How the operator can fix the error.
     pub advice: String,
 }
 
-/// Asks where a snapshot has a file or directory. The reply is empty if the snapshot lacks it. The caller needs the rights `list`
-/// and `read` on the directory of the snapshot.
+/// Asks for the path of an inode in a snapshot.
+///
+/// The reply is empty if the inode is not in the snapshot. The caller needs the rights `list` and `read` on the snapshot's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceInode {
     /// The inode, and the number of the snapshot.
@@ -100,9 +102,9 @@ pub struct TraceInode {
 /// The reply to [`TraceInode`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TracedInode {
-    /// One of its names, below the directory of the snapshot. That of a directory ends with a slash.
+    /// One of the inode's paths, relative to the snapshot's directory. A directory's path ends with a slash.
     pub name: NameBytes,
-    /// The last commit that has changed the bytes of a file.
+    /// The last commit that changed the file's contents.
     pub commit: Option<CommitNumber>,
     /// The digests that S3 shows for a file.
     pub digests: Option<Digests>,

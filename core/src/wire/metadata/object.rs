@@ -1,4 +1,6 @@
-//! Requests about buckets, objects and access keys that change nothing, or that the leader has to complete.
+//! Requests about buckets, objects and access keys.
+//!
+//! These requests are either read-only, or the leader has to add to them before it can log them.
 
 use super::{
     AccessKeyId, AccessKeyInfo, AccessSecret, BucketAcl, BucketInfo, BucketName, BucketSettings, ChecksumKind,
@@ -13,21 +15,24 @@ use crate::refusal::Refusal;
 use crate::time::{ClusterTime, FileTime};
 use serde::{Deserialize, Serialize};
 
-/// A request of a gateway for one of its users. The leader looks the key up each time. The reply is that of the inner request.
+/// A request that a gateway sends on behalf of an S3 user.
+///
+/// The leader looks up the access key each time. The gateway receives the reply to the inner request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServeSigned {
-    /// Whose rights the request has.
+    /// The signer of the S3 request, whose rights apply.
     pub signer: Signer,
-    /// The request.
+    /// The inner request.
     pub request: ForwardRequest,
 }
 
-/// Like [`ServeSigned`], for a change whose S3 client was still waiting after the leader's clock showed `seen`.
+/// Like [`ServeSigned`], for a change that the leader must refuse if it arrives late.
 ///
-/// A client that has given up may have written a newer value since, through another gateway. The change must not undo that.
+/// The gateway confirms that its S3 client was still waiting at the leader's time `seen`. A client that timed out may have written a
+/// newer value through another gateway, and a delayed change must not overwrite that value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServeAwaited {
-    /// The last time that the gateway has got from a leader, with [`Refusal::Late`]. The default if it has got none.
+    /// The latest leader time that the gateway received in a [`Refusal::Late`], or the default if none.
     pub seen: LeaderTime,
     /// The change.
     pub signed: ServeSigned,
@@ -36,67 +41,74 @@ pub struct ServeAwaited {
 /// A reading of the clock of one leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderTime {
-    /// The term of that leader.
+    /// Identifies the leader's term.
     pub leadership: LeadershipId,
-    /// The cluster time by its clock.
+    /// The cluster time on that leader's clock.
     pub time: ClusterTime,
 }
 
 impl LeaderTime {
-    /// Checks that this reading is recent. One from another leadership is never recent: cluster time stands still between two leaders.
+    /// Checks that this reading is recent.
+    ///
+    /// A reading from another term never counts as recent, because cluster time stops while there is no leader.
     ///
     /// # Errors
     /// [`Refusal::Late`].
     pub fn check_recent(self, now: LeaderTime) -> Result<(), Refusal> {
-        let age = now.time.0.checked_sub(self.time.0).filter(|_| self.leadership == now.leadership);
-        if age.is_some_and(|age| age <= AWAITED_CHANGE_AGE_MAX_MS) { Ok(()) } else { Err(Refusal::Late { now }) }
+        let age_ms = now.time.0.checked_sub(self.time.0);
+        let is_recent = age_ms.is_some_and(|age_ms| age_ms <= AWAITED_CHANGE_AGE_MAX_MS);
+        if self.leadership == now.leadership && is_recent { Ok(()) } else { Err(Refusal::Late { now }) }
     }
 }
 
-/// Creates or imports an access key. Users can create their own; all else needs an administrator.
+/// Creates or imports an access key.
+///
+/// Users can create their own keys. Importing a key, or creating one for another user, needs an administrator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateAccessKey {
     /// The id, usually from [`AccessKeyId::from_random`].
     pub id: AccessKeyId,
-    /// A user that was added; the caller if absent.
+    /// The registered user who gets the key. Defaults to the caller.
     pub user: Option<String>,
-    /// The secret of a key from another system.
+    /// The secret, if the key is imported from another system.
     pub imported: Option<AccessSecret>,
 }
 
 /// An access key with its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKey {
-    /// The key.
+    /// The public details of the key.
     pub info: AccessKeyInfo,
-    /// Its secret.
+    /// The secret with which S3 requests are signed.
     pub secret: AccessSecret,
 }
 
 /// Requests one access key with its secret, for a gateway that checks a signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchAccessKey {
-    /// The key.
+    /// The id of the access key.
     pub id: AccessKeyId,
 }
 
-/// Lists the next access keys, by user and id. The reply is empty if there are no more.
+/// Lists a page of access keys, ordered by user and id. An empty page ends the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListAccessKeys {
-    /// Whose keys are listed. If absent, an administrator gets all, and a user gets its own.
+    /// The user whose keys are listed. If absent, administrators get all keys, and other users get their own.
     pub user: Option<String>,
-    /// The user and the id of the last key on the page before.
+    /// The user and the id of the last key on the previous page.
     pub after: Option<(String, AccessKeyId)>,
 }
 
-/// Requests the secret of the cluster from which those of access keys are derived.
+/// Requests the cluster's master secret, from which the secrets of access keys are derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportKeySecret {}
 
-/// Looks up a bucket by its name. Through a gateway it needs no right, because the names of buckets are public in S3.
+/// Looks up a bucket by its name.
+///
+/// A request through a gateway needs no rights, because bucket names are public in S3.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindBucket {
-    /// The name.
+    /// The name of the bucket.
     pub name: BucketName,
 }
 
@@ -105,13 +117,13 @@ pub struct FindBucket {
 pub struct FoundBucket {
     /// The bucket.
     pub info: BucketInfo,
-    /// The rights of the caller on its directory.
+    /// The caller's rights on the bucket's directory.
     pub rights: Rights,
     /// The part of [`BucketDetails::acl`] for the groups `anonymous` and `everyone`.
     pub public: BucketAcl,
-    /// Its CORS rules. Browsers ask for them without a key.
+    /// The bucket's CORS rules. They are included because browsers send preflight requests without an access key.
     pub cors: Vec<CorsRule>,
-    /// True if the caller has no right to list the bucket, but a grant on a directory in it.
+    /// True if the caller may not list the bucket, but has a grant on a directory in it.
     pub has_grant_below: Added<2, bool>,
 }
 
@@ -127,13 +139,15 @@ pub struct ShowBucket {
 pub struct BucketDetails {
     /// The bucket.
     pub info: BucketInfo,
-    /// Its settings.
+    /// The bucket's settings.
     pub settings: BucketSettings,
-    /// The grants on its directory, without the rights that the policy has added.
+    /// The grants on the bucket's directory, excluding the rights that come from the bucket policy.
     pub acl: BucketAcl,
 }
 
-/// Lists the next buckets that the caller owns, by name. An administrator gets all. The reply is empty if there are no more.
+/// Lists a page of the caller's buckets, ordered by name. An empty page ends the list.
+///
+/// An administrator gets all buckets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListBuckets {
     /// Lists only names after this text.
@@ -146,22 +160,22 @@ pub struct ListBuckets {
 /// [`NoSuchVersion`](super::BucketRefusal::NoSuchVersion).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenObject {
-    /// The key.
+    /// The object's key.
     pub key: ObjectKey,
     /// The version; the latest one if absent.
     pub version: Option<ObjectVersion>,
-    /// Which parts are described.
+    /// The parts to describe in the reply.
     pub parts: PartRange,
-    /// True if the bytes will be read. A file with a single group of chunks then comes with their locations.
+    /// True if the caller will read the data. The reply then locates the chunks, if the file has only one group.
     pub locates: bool,
 }
 
 /// Selects consecutive parts. The default selects none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartRange {
-    /// Only parts with higher numbers.
+    /// Selects only parts with a higher number than this.
     pub after: u16,
-    /// Their maximum number, up to [`LIST_PAGE_MAX`](crate::limit::LIST_PAGE_MAX).
+    /// The maximum number of parts, up to [`LIST_PAGE_MAX`](crate::limit::LIST_PAGE_MAX).
     pub limit: u16,
 }
 
@@ -174,22 +188,22 @@ pub struct OpenedObject {
     pub bucket: BucketInfo,
     /// The headers, user metadata and tags.
     pub extended: ExtendedAttributes,
-    /// The protection of the version.
+    /// The object lock of the version.
     pub lock: ObjectLock,
-    /// The file that has the bytes; absent for a directory or a delete marker. It has no extended attributes here.
+    /// The file with the data, without its extended attributes. Absent for a directory or a delete marker.
     pub file: Option<FileInfo>,
-    /// The number of parts; zero unless a multipart upload has created these very bytes under this key.
+    /// The number of parts. Zero unless a multipart upload to this key created the object's current data.
     pub part_count: u16,
     /// The requested parts.
     pub parts: Vec<PartInfo>,
-    /// As in [`OpenedEntry`](super::OpenedEntry).
+    /// See [`OpenedEntry::locations`](super::OpenedEntry::locations).
     pub locations: GroupPage,
 }
 
 /// Describes a version of an object, or a delete marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectSummary {
-    /// The key. That of a directory ends with a slash.
+    /// The object's key. A directory's key ends with a slash.
     pub key: String,
     /// The id of the version.
     pub version: ObjectVersion,
@@ -197,7 +211,7 @@ pub struct ObjectSummary {
     pub is_latest: bool,
     /// The time of the last commit, by any interface.
     pub modified: FileTime,
-    /// The user who has made that commit.
+    /// The user who made the last commit.
     pub user: String,
     /// The size in bytes.
     pub size: u64,
@@ -212,7 +226,9 @@ pub struct KeySelection {
     pub bucket: InodeId,
     /// Only keys that begin with this text.
     pub prefix: String,
-    /// Keys that have this text after the prefix are listed as one common prefix, up to and with it. Empty for none.
+    /// Groups keys as in S3, unless it is empty.
+    ///
+    /// Keys that contain the delimiter after `prefix` are listed as one common prefix, up to and including the delimiter.
     pub delimiter: String,
     /// Only keys and common prefixes after this text. Empty for all.
     pub after: String,
@@ -225,7 +241,7 @@ pub struct KeySelection {
 pub enum KeyItem<T> {
     /// An object, a version or an upload.
     One(T),
-    /// All keys that begin with this text.
+    /// A common prefix, which stands for all keys that begin with it.
     Prefix(String),
 }
 
@@ -234,37 +250,40 @@ pub enum KeyItem<T> {
 pub struct KeyPage<T> {
     /// The owner of the bucket.
     pub owner: String,
-    /// The items. There can be fewer than requested, and even none, although more follow.
+    /// The items. A page can be short, or even empty, although more items follow.
     pub items: Vec<KeyItem<T>>,
     /// True if more items may follow.
     pub more: bool,
-    /// If present, the next page begins after this key and not after the last item. The page has passed over many files that are no
-    /// objects.
+    /// If present, the next page begins after this key, instead of after the last item.
+    ///
+    /// This happens when the page skipped many files that are not objects.
     pub passed: Option<String>,
-    /// The first file that the page has skipped because it is no object: a link or a special file, or a name that is not UTF-8.
+    /// The first file that the page skipped because it is not an object. See [`ListObjects`].
     pub hidden: Added<2, Option<crate::name::NameBytes>>,
 }
 
-/// Lists the current objects. Symbolic links, special files and names that are not UTF-8 are no objects.
+/// Lists the current objects.
+///
+/// Symbolic links, special files and files whose names are not UTF-8 do not count as objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListObjects {
-    /// The keys.
+    /// The keys to list.
     pub keys: KeySelection,
 }
 
-/// Lists all versions and delete markers. Those of one key are listed latest first.
+/// Lists all versions and delete markers. The versions of each key are listed newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListVersions {
-    /// The keys.
+    /// The keys to list.
     pub keys: KeySelection,
     /// If present, the listing begins with the versions of `keys.after` that are older than this one.
     pub after: Option<ObjectVersion>,
 }
 
-/// Lists the open multipart uploads. Those of one key are listed oldest first.
+/// Lists the open multipart uploads. The uploads of each key are listed oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListMultiparts {
-    /// The keys.
+    /// The keys to list.
     pub keys: KeySelection,
     /// If present, the listing begins with the uploads of `keys.after` that are newer than this one.
     pub after: Option<MultipartId>,
@@ -273,15 +292,15 @@ pub struct ListMultiparts {
 /// Describes an open multipart upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MultipartInfo {
-    /// The key of the object that it creates.
+    /// The key of the object that the upload creates.
     pub key: String,
-    /// Its id.
+    /// The id of the upload.
     pub id: MultipartId,
-    /// The user who has started it.
+    /// The user who started the upload.
     pub user: String,
-    /// When it was started.
+    /// When the upload was started.
     pub started: FileTime,
-    /// The checksum that the object gets, if any.
+    /// The kind of checksum that the object will have, if any.
     pub checksum: Option<ChecksumKind>,
 }
 
@@ -313,6 +332,7 @@ mod tests {
     fn only_a_recent_reading_of_the_same_leader_admits_a_change() {
         let at = |leadership, time| LeaderTime { leadership: LeadershipId(leadership), time: ClusterTime(time) };
         let now = at(7, 9000);
+
         assert_eq!([at(7, 4000), now].map(|seen| seen.check_recent(now)), [Ok(()), Ok(())]);
         for seen in [at(7, 3999), at(7, 9001), at(6, 9000), LeaderTime::default()] {
             assert_eq!(seen.check_recent(now), Err(Refusal::Late { now }), "{seen:?}");

@@ -3,12 +3,12 @@
 use super::RequestKey;
 use serde::{Deserialize, Serialize};
 
-/// A request with its key. A retry gets the result of the try that was executed.
+/// A request with an idempotency key. A retry returns the result of the first execution.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Once<R> {
-    /// The same in every try.
+    /// The idempotency key, which is the same in every attempt.
     pub key: RequestKey,
-    /// What to do.
+    /// The request to execute.
     pub request: R,
 }
 

@@ -1,4 +1,4 @@
-//! Requests with which operators find out which files lack copies, or depend on a storage node.
+//! Requests with which operators find out which files lack replicas, or depend on a storage node.
 
 use super::{BlobReference, ReferenceKind, ReferenceRole};
 use crate::format::Added;
@@ -9,11 +9,12 @@ use crate::repair::{GroupId, ScanCursor};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Counts the live copies of the next chunks. Reads only metadata.
+/// Counts the live replicas of a page of chunks. Reads only metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CountCopies {
-    /// If present, only the chunks on this storage node are checked, and its copies do not count. Copies on other
-    /// draining nodes then keep a chunk available, but not fully replicated.
+    /// If present, checks only the chunks on this storage node, as if the node were gone.
+    ///
+    /// Replicas on other draining nodes then count as available, but not towards full replication.
     pub without: Option<NodeId>,
     /// Where the previous page ended; absent for the first page.
     pub after: Option<ScanCursor>,
@@ -22,24 +23,26 @@ pub struct CountCopies {
 /// One page of the reply to [`CountCopies`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CountedCopies {
-    /// All chunks of this page.
+    /// The totals over all chunks of this page.
     pub totals: ChunkTotals,
-    /// The files with chunks that lack copies or are misplaced. A file can be listed more than once, for different chunks.
+    /// The files with under-replicated or misplaced chunks.
+    ///
+    /// A file can be listed more than once, for different chunks.
     pub files: Vec<FileAtRisk>,
     /// Where the next page begins; absent after the last one.
     pub next: Option<ScanCursor>,
-    /// The references at risk whose chunks are not in `totals`, because they raise no alarm or no drain waits for them.
+    /// References at risk that `totals` excludes, because they raise no alarm or do not block a drain.
     pub others: Added<2, Vec<FileAtRisk>>,
 }
 
-/// A reference with chunks that lack live copies or are misplaced.
+/// A file, or another reference to a blob, with under-replicated or misplaced chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileAtRisk {
-    /// See [`FileKind::of`].
+    /// The name to display. See [`FileKind::of`].
     pub name: FileName,
     /// Whether the file has this name now.
     pub kind: FileKind,
-    /// The number of copies that the file needs.
+    /// The number of replicas that the file needs.
     pub copies: u8,
     /// The chunks that were checked.
     pub totals: ChunkTotals,
@@ -47,25 +50,25 @@ pub struct FileAtRisk {
     pub found: Added<2, Option<ReferenceAtRisk>>,
 }
 
-/// What format level 2 adds to a [`FileAtRisk`].
+/// The details of a [`FileAtRisk`] that were added in format level 2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferenceAtRisk {
     /// The reference.
     pub reference: BlobReference,
-    /// One of its groups with a chunk that has no live copy, if there is one.
+    /// A group in which some chunk has no live replica, if there is one.
     pub lost: Option<GroupId>,
-    /// True if an administrator has given it up.
+    /// True if an administrator has abandoned the reference as lost.
     pub is_given_up: bool,
 }
 
 impl FileAtRisk {
-    /// Returns the reference, if the cluster names it.
+    /// Returns the reference, or `None` at format level 1.
     #[must_use]
     pub fn reference(&self) -> Option<&BlobReference> {
         self.found.as_ref().map(|found| &found.reference)
     }
 
-    /// Returns true if an administrator has given it up.
+    /// Returns true if an administrator has abandoned the reference as lost.
     #[must_use]
     pub fn is_given_up(&self) -> bool {
         self.found.as_ref().is_some_and(|found| found.is_given_up)
@@ -83,46 +86,46 @@ impl fmt::Display for FileAtRisk {
     }
 }
 
-/// Lists the files that the leader's repair has found to lack the most copies. It does not scan the metadata.
+/// Lists the most degraded files in the leader's repair backlog, without scanning the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListDegradedFiles {}
 
 /// The reply to [`ListDegradedFiles`]. It is empty until the leader knows which storage nodes are dead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DegradedFiles {
-    /// The files, those with the fewest live copies first.
+    /// The files, ordered by their number of live replicas, lowest first.
     pub files: Vec<DegradedFile>,
-    /// True if more files lack copies. [`CountCopies`] finds all.
+    /// True if more files are degraded. [`CountCopies`] finds all of them.
     pub more: bool,
 }
 
-/// A file with chunks that lack live copies.
+/// A file with chunks that lack live replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DegradedFile {
-    /// See [`FileKind::of`].
+    /// The name to display. See [`FileKind::of`].
     pub name: FileName,
     /// Whether the file has this name now.
     pub kind: FileKind,
-    /// The number of copies that the file needs.
+    /// The number of replicas that the file needs.
     pub copies: u8,
-    /// Its chunks that have fewer.
+    /// The file's under-replicated chunks.
     pub lacking: LackingChunks,
     /// The reference; absent at format level 1.
     pub reference: Added<2, Option<BlobReference>>,
 }
 
-/// Numbers of chunks with too few live copies. The index is the number of their live copies.
+/// A histogram of under-replicated chunks, indexed by their number of live replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LackingChunks(pub [u64; REPLICATION_MAX as usize]);
 
 impl LackingChunks {
-    /// Returns the number of all these chunks.
+    /// Returns the total number of under-replicated chunks.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }
 
-    /// Returns the number of live copies of the worst chunk, or `None` if no chunk lacks copies.
+    /// Returns the number of live replicas of the worst chunk, or `None` if no chunk lacks replicas.
     #[must_use]
     pub fn fewest_live(&self) -> Option<usize> {
         self.0.iter().position(|chunks| *chunks > 0)
@@ -131,7 +134,9 @@ impl LackingChunks {
 
 impl std::ops::AddAssign for LackingChunks {
     fn add_assign(&mut self, other: LackingChunks) {
-        self.0.iter_mut().zip(other.0).for_each(|(sum, chunks)| *sum += chunks);
+        for (sum, chunks) in self.0.iter_mut().zip(other.0) {
+            *sum += chunks;
+        }
     }
 }
 
@@ -147,8 +152,9 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// Describes a reference for format level 1, which has fewer kinds. The name then says what the reference is, so that nobody takes
-    /// an older version for the current one.
+    /// Returns the kind and name of a reference for format level 1, which has fewer kinds.
+    ///
+    /// If that level lacks the kind, the name gets a suffix, so that an older version is not mistaken for the current one.
     #[must_use]
     pub fn of(reference: &BlobReference) -> (FileKind, FileName) {
         let name = reference.name.clone();
@@ -157,29 +163,31 @@ impl FileKind {
             ReferenceKind::Upload => (FileKind::Upload, name),
             ReferenceKind::Trash | ReferenceKind::Displaced => (FileKind::Removed, name),
             ReferenceKind::OlderVersion | ReferenceKind::Part | ReferenceKind::Held => {
-                let whole = FileName::new([name.as_bytes(), reference.role.suffix().as_bytes()].concat());
-                (FileKind::Named, whole.ok().or(reference.id.inode().map(FileName::of_nameless)).unwrap_or(name))
+                // If the suffix makes the name invalid, identify the file by its inode instead.
+                let suffixed_name = FileName::new([name.as_bytes(), reference.role.suffix().as_bytes()].concat());
+                let fallback = reference.id.inode().map_or(name, FileName::of_nameless);
+                (FileKind::Named, suffixed_name.unwrap_or(fallback))
             }
         }
     }
 }
 
-/// Numbers of chunks, by their live copies.
+/// Chunk counts by replication health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkTotals {
     /// Number of chunks that were checked.
     pub chunks: u64,
-    /// Number of chunks with fewer live copies than they should have, including those without any.
+    /// Number of chunks with fewer live replicas than they should have, including those without any.
     pub under_replicated: u64,
     /// Total size of the under-replicated chunks in bytes, without replication.
     pub under_replicated_bytes: u64,
-    /// Number of chunks without a live copy.
+    /// Number of chunks without a live replica.
     pub unavailable: u64,
-    /// Number of chunks of named files without a live copy on a node that is neither draining nor in maintenance.
+    /// Number of chunks of named files that have no live replica, except on nodes that are draining or in maintenance.
     pub without_active_copy: u64,
-    /// Number of chunks with all their copies, of which one should move to another failure domain.
+    /// Number of fully replicated chunks with a replica that should move to another failure domain.
     pub misplaced: u64,
-    /// Number of live copies, each confirmed by its node.
+    /// Number of live replicas, each confirmed by its node.
     pub copies: u64,
 }
 

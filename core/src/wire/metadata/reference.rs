@@ -1,4 +1,4 @@
-//! Requests that list the [references](crate::model::ReferenceKind) of bytes, and find their blobs.
+//! Requests that list [references](crate::model::ReferenceKind) to blobs, and find the blobs that they use.
 
 use super::{BlobReference, MultipartId, ReferenceId, ReferenceKind};
 use crate::id::{BlobNumber, GroupIndex};
@@ -6,12 +6,14 @@ use crate::name::NameBytes;
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
-/// Lists the references of one kind that the caller may list. [`ListFiles`](super::ListFiles) lists the files with a name instead.
+/// Lists the references of one kind that are visible to the caller.
+///
+/// For named files, use [`ListFiles`](super::ListFiles) instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListReferences {
-    /// The kind.
+    /// The kind of references to list.
     pub kind: ReferenceKind,
-    /// Their names.
+    /// Restricts the listing by name.
     pub names: ReferenceNames,
     /// [`ReferencePage::next`] of the previous page.
     pub after: Option<ReferenceCursor>,
@@ -22,7 +24,9 @@ pub struct ListReferences {
 pub struct ReferenceNames {
     /// The text with which the names begin.
     pub prefix: NameBytes,
-    /// True if that is the whole name. Held files and displaced bytes are then left out, because no index has their names.
+    /// True if names must equal `prefix` exactly.
+    ///
+    /// Held files and displaced bytes are then left out, because they are not indexed by name.
     pub is_whole: bool,
 }
 
@@ -37,15 +41,15 @@ impl ReferenceNames {
 /// A position in a listing of references.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferenceCursor {
-    /// The part of the prefix that is being listed. A caller can have grants on several.
+    /// The subtree that is being listed. A caller can have grants on several subtrees below the prefix.
     pub scope: NameBytes,
-    /// The key of the last row that is done; empty at the start.
+    /// The key of the last row that was read; empty at the start.
     pub row: Vec<u8>,
-    /// The last part that is done.
+    /// The last part of a multipart upload that was listed.
     pub part: Option<(MultipartId, u32)>,
 }
 
-/// One page of the reply to [`ListReferences`]. It can be empty although later ones are not.
+/// One page of the reply to [`ListReferences`]. It can be empty even if more pages follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferencePage {
     /// The references. Displaced bytes can be listed on several pages.
@@ -59,24 +63,24 @@ pub struct ReferencePage {
 pub struct ListedReference {
     /// The reference.
     pub reference: BlobReference,
-    /// The number of copies that it asks for.
+    /// The number of replicas that the reference requires.
     pub copies: u8,
-    /// The size of its blobs in bytes, before redundancy. Absent if only [`ListKeptBlobs`] knows it.
+    /// The size of the reference's blobs in bytes, before redundancy. If absent, use [`ListKeptBlobs`].
     pub stored_bytes: Option<u64>,
-    /// Its blob, if it is one whole blob.
+    /// The blob, if the reference consists of exactly one whole blob.
     pub blob: Option<KeptBlob>,
-    /// True if the caller may locate its chunks.
+    /// True if the caller may locate the reference's chunks.
     pub may_read: bool,
-    /// True if an administrator has given it up.
+    /// True if an administrator has abandoned the reference as lost.
     pub is_given_up: bool,
 }
 
-/// A blob of a reference.
+/// A blob that a reference keeps alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptBlob {
-    /// Its number.
+    /// The number of the blob.
     pub number: BlobNumber,
-    /// Its size in bytes. That of an open upload reaches to its last reported chunk.
+    /// The blob's size in bytes. For an open upload, the size up to the last reported chunk.
     pub size: u64,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
@@ -91,7 +95,7 @@ pub struct ListKeptBlobs {
     pub after: Option<BlobNumber>,
 }
 
-/// One page of the reply to [`ListKeptBlobs`]. It can be empty although later ones are not.
+/// One page of the reply to [`ListKeptBlobs`]. It can be empty even if more pages follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptBlobs {
     /// The blobs.
@@ -100,8 +104,9 @@ pub struct KeptBlobs {
     pub next: Option<BlobNumber>,
 }
 
-/// Locates the reported chunks of an open upload, for its user or an administrator. Each group ends before its first chunk
-/// that is not reported.
+/// Locates the reported chunks of an open upload.
+///
+/// Only the uploading user or an administrator may ask. Each group in the reply ends before its first unreported chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocateOpenBlob {
     /// The blob of the upload.
@@ -110,7 +115,7 @@ pub struct LocateOpenBlob {
     pub first: GroupIndex,
 }
 
-/// Requests the references of a blob: at most [`NAMES_PER_CONTENT_MAX`](crate::limit::NAMES_PER_CONTENT_MAX).
+/// Requests up to [`NAMES_PER_CONTENT_MAX`](crate::limit::NAMES_PER_CONTENT_MAX) references to a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindReferences {
     /// The blob.

@@ -7,23 +7,24 @@ use crate::time::FileTime;
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
-/// Takes over the newest open upload of the same source file. The earlier run of the client can then no longer write to
-/// this upload.
+/// Takes over the newest open upload of the same source file.
+///
+/// The client that opened the upload can then no longer write to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeUpload {
     /// A random id of this run of the client. A retry with the same nonce returns the same upload.
     pub nonce: UploadNonce,
-    /// What the bytes are meant for. The upload must have been opened for the same name.
+    /// The destination of the upload. The upload must have been opened for the same name.
     pub target: UploadTarget,
     /// The size of the source file in bytes.
     pub size: u64,
-    /// The modification time of the source file. It replaces that of the earlier run.
+    /// The source file's modification time. It replaces the time that the earlier run recorded.
     pub source_time: FileTime,
     /// True if the client compares all uploaded bytes with the source file. Then the modification time can differ.
     pub compared: bool,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The number of copies of each chunk; that of the directory or cluster if absent.
+    /// The number of replicas of each chunk. Defaults to the directory's or the cluster's setting.
     pub replication: Option<u8>,
 }
 
@@ -32,7 +33,7 @@ pub struct ResumeUpload {
 pub enum FoundUpload {
     /// There is no open upload for this file name.
     Nothing,
-    /// No open upload for this file name matches the request. This is how the newest one differs.
+    /// The file name has open uploads, but none matches the request. Contains how the newest one differs.
     Other(UploadDifference),
     /// The upload now belongs to the caller.
     Resumed(ResumedUpload),
@@ -48,7 +49,7 @@ pub enum UploadDifference {
     Modified,
     /// The chunk size differs.
     ChunkSize,
-    /// The number of copies of each chunk differs.
+    /// The number of replicas of each chunk differs.
     Replication,
 }
 
@@ -57,7 +58,7 @@ pub enum UploadDifference {
 pub struct ResumedUpload {
     /// The blob that the upload creates.
     pub blob: BlobNumber,
-    /// The number of copies that each chunk should have.
+    /// The number of replicas that each chunk should have.
     pub replication: u8,
     /// Number of chunk groups that already have assigned storage nodes.
     pub groups: u32,
@@ -90,7 +91,7 @@ pub struct UploadPage {
 pub struct UploadGroup {
     /// The storage nodes that are currently assigned to the group.
     pub placement: GroupPlacement,
-    /// The chunks of the group that have enough copies, in file order.
+    /// The chunks of the group that have enough replicas, in file order.
     pub chunks: Vec<RecordedChunk>,
 }
 

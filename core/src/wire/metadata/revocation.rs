@@ -1,18 +1,20 @@
-//! Requests of admins about the revocation list.
+//! Requests with which administrators manage the revocation list.
 
 pub use crate::model::Revoked;
 
 use crate::id::KeyId;
 use serde::{Deserialize, Serialize};
 
-/// Revokes a key for good. The reply is false if it was revoked before.
+/// Revokes a key permanently. The reply is false if the key was already revoked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeKey {
-    /// The key. It must not be that of the sender.
+    /// The key to revoke. It must not be the sender's own key.
     pub key: KeyId,
 }
 
-/// Requests up to [`REVOCATIONS_PAGE_MAX`](crate::limit::REVOCATIONS_PAGE_MAX) entries of the revocation list, oldest first.
+/// Requests a page of the revocation list, oldest first.
+///
+/// A page has up to [`REVOCATIONS_PAGE_MAX`](crate::limit::REVOCATIONS_PAGE_MAX) entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListRevocations {
     /// The number of entries to skip.

@@ -9,23 +9,23 @@ use serde::{Deserialize, Serialize};
 /// The reply to [`SetClaim`](super::SetClaim).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimOutcome {
-    /// The session has the claim. With the file as it is now, if the cluster has it.
+    /// The claim was granted. Contains the file's current state, if the file exists in the cluster.
     Granted(Option<Box<FileInfo>>),
-    /// Nothing has changed, because another session had a conflicting lock.
+    /// The claim is unchanged, because another session holds a conflicting lock.
     Conflict,
 }
 
-/// Starts the lease of a session again. The reply is the length of the lease.
+/// Renews a session's lease. The reply is the duration of the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewSession {
     /// The session.
     pub session: SessionId,
 }
 
-/// Looks for a lock that prevents another one.
+/// Looks for an existing lock that conflicts with the requested one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindConflict {
-    /// The session of the client, whose own locks do not count.
+    /// The caller's session. Its own locks are ignored.
     pub session: Option<SessionId>,
     /// The file.
     pub inode: InodeId,
@@ -35,48 +35,50 @@ pub struct FindConflict {
     pub waits: bool,
 }
 
-/// Asks which of some files have no name any more, and can still be held.
+/// Asks which of these files were unlinked, but can still be held open by a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindUnlinked {
     /// At most [`CHECKED_INODES_MAX`](crate::limit::CHECKED_INODES_MAX) files.
     pub inodes: Vec<InodeId>,
 }
 
-/// Asks which of the files still have the bytes of the given revisions. The reply has only files that the caller may read.
+/// Asks which files are unchanged since the given revisions.
+///
+/// The reply lists only files that the caller may read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindUnchanged {
     /// The known revisions of at most [`CHECKED_INODES_MAX`](crate::limit::CHECKED_INODES_MAX) files.
     pub revisions: Vec<Revision>,
 }
 
-/// Lists the next sessions, by id. The reply is empty if there are no more.
+/// Lists a page of sessions, ordered by id. An empty page ends the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListSessions {
-    /// The last session of the page before.
+    /// The last session of the previous page.
     pub after: Option<SessionId>,
 }
 
 /// Describes a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionInfo {
-    /// Its id.
+    /// The id of the session.
     pub id: SessionId,
-    /// The name in the certificate of its client.
+    /// The name in the client's certificate.
     pub user: String,
-    /// The text with which the client has described it. It may contain any characters.
+    /// The client's description of the session. It may contain any characters.
     pub label: String,
-    /// When it was opened, by the clock of the client.
+    /// When the session was opened, by the client's clock.
     pub opened: FileTime,
-    /// Number of files that it locks or holds.
+    /// Number of files that the session locks or holds open.
     pub files: u32,
 }
 
-/// Lists the next files that a session claims, by id. The reply is empty if there are no more.
+/// Lists a page of the files that a session claims, ordered by id. An empty page ends the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListClaims {
     /// The session.
     pub session: SessionId,
-    /// The last file of the page before.
+    /// The last file of the previous page.
     pub after: Option<InodeId>,
 }
 
@@ -85,10 +87,10 @@ pub struct ListClaims {
 pub struct ClaimInfo {
     /// The file.
     pub inode: InodeId,
-    /// A whole name that the file has or had.
+    /// A current or former path of the file.
     pub name: FileName,
     /// False if the file has no name now.
     pub is_linked: bool,
-    /// The locks of the session. Empty if it only holds the file.
+    /// The session's locks on the file. Empty if the session only holds the file open.
     pub locks: Vec<Lock>,
 }

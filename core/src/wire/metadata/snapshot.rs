@@ -1,15 +1,16 @@
-//! Requests about snapshots that change nothing. Their files are read by name, below
-//! [`SNAPSHOTS_DIRECTORY`](super::SNAPSHOTS_DIRECTORY), or by id.
+//! Read-only requests about snapshots.
+//!
+//! Files in a snapshot are read either by id, or by a path below [`SNAPSHOTS_DIRECTORY`](super::SNAPSHOTS_DIRECTORY).
 
 use super::{FileTarget, SnapshotSchedule};
 use crate::id::{CommitNumber, InodeId, Revision};
 use crate::name::{FileName, NameBytes};
 use serde::{Deserialize, Serialize};
 
-/// Lists the next directories with snapshots that the caller can see, by id.
+/// Lists a page of the directories with snapshots that the caller can see, ordered by id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListRoots {
-    /// [`RootPage::next`] of the page before.
+    /// [`RootPage::next`] of the previous page.
     pub after: Option<InodeId>,
 }
 
@@ -25,40 +26,40 @@ pub struct RootPage {
 /// A directory with snapshots or a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootInfo {
-    /// Its id.
+    /// The id of the directory.
     pub inode: InodeId,
-    /// Its whole name; empty for the root of the tree.
+    /// The directory's full path; empty for the root of the tree.
     pub directory: NameBytes,
-    /// Its schedule.
+    /// The directory's snapshot schedule.
     pub schedule: SnapshotSchedule,
-    /// The size of the blobs that nothing but snapshots keeps, in bytes and before redundancy.
+    /// The size of the blobs that only snapshots still use, in bytes and before redundancy.
     pub kept_bytes: u64,
-    /// True if it has a role in a mirror.
+    /// True if the directory takes part in a mirror.
     pub has_mirror: bool,
 }
 
-/// Lists the next snapshots of a directory, the oldest first. The reply is empty if there are no more.
+/// Lists a page of a directory's snapshots, oldest first. An empty page ends the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListSnapshots {
     /// The directory.
     pub directory: FileTarget,
-    /// The last snapshot of the page before.
+    /// The last snapshot of the previous page.
     pub after: Option<CommitNumber>,
 }
 
 /// Like [`OpenEntry`](super::OpenEntry), for a client that names files and directories in a snapshot by their ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenInSnapshot {
-    /// A result of [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
+    /// Where the lookup starts, as returned by [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
     pub start: Revision,
-    /// A name below that directory; absent for the file or directory itself.
+    /// A path relative to `start`; absent to open `start` itself.
     pub name: Option<FileName>,
 }
 
 /// Like [`ListLevel`](super::ListLevel), for a client that names directories in a snapshot by their ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListInSnapshot {
-    /// A result of [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
+    /// The directory to list, as returned by [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
     pub directory: Revision,
     /// Lists only entries after this one.
     pub after: Option<NameBytes>,
@@ -66,16 +67,18 @@ pub struct ListInSnapshot {
     pub limit: u32,
 }
 
-/// Lists the next differences between a snapshot and a later state, in no order. The cost depends only on what has changed.
+/// Lists a page of the differences between a snapshot and a later state.
+///
+/// The order is unspecified. The cost depends only on the amount of change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiffSnapshots {
     /// The directory.
     pub directory: FileTarget,
     /// The name of the earlier snapshot.
     pub from: String,
-    /// The name of the later snapshot; absent for the directory as it is now. That can change between two pages.
+    /// The name of the later snapshot. If absent, the live directory is used, which can change between pages.
     pub to: Option<String>,
-    /// [`DiffPage::next`] of the page before.
+    /// [`DiffPage::next`] of the previous page.
     pub after: Option<DiffCursor>,
 }
 
@@ -84,40 +87,41 @@ pub struct DiffSnapshots {
 pub struct DiffCursor {
     /// The key of the last row that was read.
     pub row: Vec<u8>,
-    /// How many snapshots of the directory had been deleted at the first page.
+    /// How many of the directory's snapshots had been deleted when the first page was read.
     pub deletions: u64,
 }
 
 /// The reply to [`DiffSnapshots`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiffPage {
-    /// It can be empty although later pages are not.
+    /// The differences. A page can be empty although more differences follow.
     pub differences: Vec<Difference>,
-    /// Absent after the last page.
+    /// Where the next page begins; absent after the last page.
     pub next: Option<DiffCursor>,
 }
 
 /// One difference between two states of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Difference {
-    /// The name below the directory: the later one, unless it was removed. That of a directory ends with a slash, and that of the
-    /// directory itself is empty.
+    /// The entry's path in the later state, or in the earlier state if it was removed.
+    ///
+    /// The path is relative to the compared directory, and empty for that directory itself. A subdirectory's path ends with a slash.
     pub name: NameBytes,
-    /// What has happened.
+    /// How the entry changed.
     pub kind: DifferenceKind,
     /// The file or directory.
     pub inode: InodeId,
 }
 
-/// What has happened to a name.
+/// How a directory entry changed between two states.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DifferenceKind {
-    /// It was removed, or given to another file.
+    /// The name was removed, or now belongs to another file.
     Removed,
-    /// It was added.
+    /// The name was added.
     Added,
-    /// Its file or directory had this name before, as its only one.
+    /// The entry was renamed. Contains the old path, which was its only name.
     Renamed(NameBytes),
-    /// Its bytes or its attributes have changed.
+    /// The entry's contents or attributes changed.
     Modified,
 }

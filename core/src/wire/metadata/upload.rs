@@ -1,4 +1,6 @@
-//! Requests that upload a blob: open the upload, and assign storage nodes to its chunks. A [`Commit`](super::Commit) ends it.
+//! Requests that open an upload and assign storage nodes to its chunks.
+//!
+//! A [`Commit`](super::Commit) completes the upload.
 
 use super::{ChunkReport, FinishedUpload, GroupReport, UploadTarget};
 use crate::id::{BlobId, BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
@@ -10,16 +12,18 @@ use crate::unit::ChunkSize;
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
 
-/// Opens an upload. The reply has the number of a new blob, and the storage nodes for its first group of chunks.
+/// Opens an upload.
+///
+/// The reply has the number of a new blob, and the storage nodes for its first group of chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateBlob {
     /// A random id of this upload. A retry with the same nonce returns the same upload.
     pub nonce: UploadNonce,
-    /// What the bytes are meant for.
+    /// The destination of the upload.
     pub target: UploadTarget,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The number of copies of each chunk; that of the target if absent.
+    /// The number of replicas of each chunk. Defaults to the target's setting.
     pub replication: Option<u8>,
     /// The size of the blob in bytes, if known.
     pub size_hint: Option<u64>,
@@ -32,14 +36,15 @@ pub struct CreateBlob {
 pub struct CreatedBlob {
     /// The blob that the upload creates.
     pub blob: BlobNumber,
-    /// The number of copies that each chunk should have.
+    /// The number of replicas that each chunk should have.
     pub replication: u8,
     /// The storage nodes for the first group of chunks; absent if the blob is known to be empty.
     pub first_group: Option<GroupPlacement>,
 }
 
-/// The storage nodes that are assigned to a group of up to 16 consecutive chunks. Storage nodes accept a chunk only with
-/// this message, which the metadata leader has signed.
+/// The storage nodes that are assigned to a group of up to 16 consecutive chunks.
+///
+/// The metadata leader signs the placement, and storage nodes accept a chunk only together with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupPlacement {
     /// The blob that the group is a part of.
@@ -50,10 +55,11 @@ pub struct GroupPlacement {
     pub epoch: Epoch,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The durable copies that a write needs before it is acknowledged.
+    /// The durable replicas that a write needs before it is acknowledged.
     pub write_quorum: WriteQuorum,
-    /// The assigned storage nodes. The primary of the chunk at position *i* of the group is `nodes[i % nodes.len()]`. A
-    /// client sends a chunk only to its primary.
+    /// The assigned storage nodes.
+    ///
+    /// The primary of the group's chunk *i* is `nodes[i % nodes.len()]`. A client sends a chunk only to its primary.
     pub nodes: Vec<NodeAddress>,
     /// The failure domains of each node in `nodes`, in the same order.
     pub domains: Vec<Domains>,
@@ -62,16 +68,17 @@ pub struct GroupPlacement {
 }
 
 impl GroupPlacement {
-    /// Returns the primary of a chunk, which receives the chunk from the client, and the other nodes in the order in
-    /// which the chunk is forwarded. Returns `None` if no nodes are assigned.
+    /// Returns a chunk's primary, and the other nodes in the order in which it forwards to them.
+    ///
+    /// Returns `None` if no nodes are assigned.
     #[must_use]
     pub fn primary_and_replicas(&self, index: ChunkIndex) -> Option<(NodeAddress, Vec<NodeAddress>)> {
-        let first = (index.slot() as usize).checked_rem(self.nodes.len())?;
-        let mut nodes = self.nodes[first..].iter().chain(&self.nodes[..first]).copied();
+        let primary = (index.slot() as usize).checked_rem(self.nodes.len())?;
+        let mut nodes = self.nodes[primary..].iter().chain(&self.nodes[..primary]).copied();
         Some((nodes.next()?, nodes.collect()))
     }
 
-    /// Returns what the tokens permit to this client: to write the chunks of the group.
+    /// Returns the permission that the tokens grant to `client`: to write this group's chunks.
     #[must_use]
     pub fn permission<'a>(&'a self, client: &'a str) -> Permission<'a> {
         let GroupPlacement { blob, group, epoch, chunk_size, write_quorum, ref nodes, ref domains, .. } = *self;
@@ -81,11 +88,11 @@ impl GroupPlacement {
     /// Returns the failure domains of the assigned nodes for which `holds` returns true.
     #[must_use]
     pub fn domains_of(&self, holds: impl Fn(NodeId) -> bool) -> Vec<Domains> {
-        let assigned = self.nodes.iter().zip(&self.domains);
-        assigned.filter(|(address, _)| holds(address.node)).map(|(_, domains)| *domains).collect()
+        let nodes = self.nodes.iter().zip(&self.domains);
+        nodes.filter(|(address, _)| holds(address.node)).map(|(_, domains)| *domains).collect()
     }
 
-    /// Returns true if copies on the assigned nodes for which `holds` returns true are enough for an acknowledgement.
+    /// Returns true if the assigned nodes that `holds` selects form a write quorum.
     #[must_use]
     pub fn has_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         self.write_quorum.is_met(&self.domains_of(holds))
@@ -94,7 +101,8 @@ impl GroupPlacement {
     /// Returns the token for a storage node, or `None` if the node is not assigned to the group.
     #[must_use]
     pub fn token(&self, node: NodeId) -> Option<&Token> {
-        self.tokens.get(self.nodes.iter().position(|assigned| assigned.node == node)?)
+        let index = self.nodes.iter().position(|address| address.node == node)?;
+        self.tokens.get(index)
     }
 }
 
@@ -107,7 +115,9 @@ pub struct AllocateGroup {
     pub nonce: UploadNonce,
     /// The position in the blob of the group that needs storage nodes.
     pub group: GroupIndex,
-    /// The requested epoch: [`Epoch::FIRST`] for a new group, or the current epoch plus one to get other storage nodes.
+    /// The requested epoch.
+    ///
+    /// Use [`Epoch::FIRST`] for a new group, or the current epoch plus one to get other storage nodes.
     /// If the group has already reached this epoch, its current storage nodes are returned.
     pub epoch: Epoch,
     /// Storage nodes that failed for this client. They are chosen only if there are too few others.
@@ -116,56 +126,61 @@ pub struct AllocateGroup {
     pub reports: Vec<GroupReport>,
 }
 
-/// Requests an id and storage nodes for a small blob: one chunk of at most [`SMALL_FILE_BYTES_MAX`]. Metadata does not change.
+/// Requests an id and storage nodes for a small blob, without changing the metadata.
+///
+/// A small blob is one chunk of at most [`SMALL_FILE_BYTES_MAX`].
 /// The client sends the chunk to its primary, and then commits it as a [`SmallUpload`].
 ///
 /// [`SMALL_FILE_BYTES_MAX`]: crate::limit::SMALL_FILE_BYTES_MAX
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrepareBlob {
-    /// What the bytes are meant for.
+    /// The destination of the upload.
     pub target: UploadTarget,
     /// The chunk size of the file.
     pub chunk_size: ChunkSize,
-    /// The number of copies of the chunk; that of the target if absent.
+    /// The number of replicas of the chunk. Defaults to the target's setting.
     pub replication: Option<u8>,
     /// The size of the chunk in bytes.
     pub size: u32,
 }
 
-/// Like [`PrepareBlob`], and also requests blobs for the next small files of the same sender. They can go to any target that needs
-/// the same number of copies. The reply has at least one blob, and may have fewer than requested.
+/// Like [`PrepareBlob`], but also prepares spare blobs for the sender's next small files.
+///
+/// A spare blob can be used for any target with the same replication. The reply has at least one blob, but may have fewer than requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrepareBlobs {
-    /// The first file.
+    /// The request for the first file.
     pub first: PrepareBlob,
-    /// The number of further blobs.
+    /// The number of spare blobs.
     pub more: u16,
 }
 
 /// The reply to [`PrepareBlob`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedBlob {
-    /// The number of copies that the chunk should have.
+    /// The number of replicas that the chunk should have.
     pub replication: u8,
     /// The id of the new blob, and the storage nodes for its chunk.
     pub placement: GroupPlacement,
-    /// The signature of the metadata leader, for [`SmallUpload`].
+    /// The leader's signature, which the client presents when it commits the [`SmallUpload`].
     pub permit: Token,
 }
 
-/// The durable bytes that a client brings to a commit. At most one commit can use them.
+/// The uploaded data that a client wants to commit. At most one commit can use it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UploadedBytes {
-    /// From [`CreateBlob`].
+    /// An upload that was opened with [`CreateBlob`].
     Open(FinishedUpload),
-    /// From [`PrepareBlob`].
+    /// A small blob that was prepared with [`PrepareBlob`].
     Small(Box<SmallUpload>),
-    /// A small blob that [`PrepareBlobs`] has prepared for another target. The commit is refused if its own target needs another number of copies.
+    /// A spare small blob that [`PrepareBlobs`] prepared along with another file.
+    ///
+    /// The commit is refused if its target needs a different number of replicas.
     Ahead(Box<SmallUpload>),
 }
 
 impl UploadedBytes {
-    /// Returns true if the bytes were prepared for another target.
+    /// Returns true for a spare blob from [`PrepareBlobs`].
     #[must_use]
     pub fn is_ahead(&self) -> bool {
         matches!(self, UploadedBytes::Ahead(_))
@@ -175,10 +190,10 @@ impl UploadedBytes {
 /// A small blob whose chunk is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SmallUpload {
-    /// What the leader has replied to [`PrepareBlob`].
+    /// The leader's reply to [`PrepareBlob`].
     pub prepared: PreparedBlob,
-    /// The same as in [`PrepareBlob`].
+    /// The chunk size that was given in [`PrepareBlob`].
     pub chunk_size: ChunkSize,
-    /// The only chunk.
+    /// The blob's only chunk.
     pub chunk: ChunkReport,
 }

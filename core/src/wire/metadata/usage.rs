@@ -20,18 +20,18 @@ pub struct ShowUsage {
 pub struct TargetUsage {
     /// The usage of the target.
     pub usage: Usage,
-    /// Its own quota and those above it, nearest first, as many as fit on a page.
+    /// The quotas of the target and its ancestors, nearest first, as many as fit on a page.
     pub quotas: Vec<QuotaInfo>,
 }
 
-/// The sums over everything below a directory, or the figures of one file. They stop at [`u64::MAX`].
+/// The usage of a directory tree or a single file. The sums saturate at [`u64::MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// The directory or file.
     pub inode: InodeId,
-    /// Number of names of files.
+    /// Number of files. Each hard link counts separately.
     pub files: u64,
-    /// Number of directories below it.
+    /// Number of subdirectories, at any depth.
     pub directories: u64,
     /// The size of the files in bytes. A file with several names counts once.
     pub bytes: u64,
@@ -39,22 +39,24 @@ pub struct Usage {
     pub stored_bytes: u64,
     /// The limits of the directory itself.
     pub quota: Quota,
-    /// The bytes that belong to the directory, but have no name in its tree. Only a bucket, and a directory with a quota or grants, has these sums.
+    /// The data that belongs to the directory, but has no name in its tree.
+    ///
+    /// Tracked only for buckets, and for directories with a quota or grants.
     pub unnamed: Added<2, Option<UnnamedUsage>>,
 }
 
-/// The stored bytes of the references without a name below a directory.
+/// The stored bytes that belong to a directory, but not to a named file in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnnamedUsage {
-    /// Those of older versions, parts and held files. Quotas count them as used.
+    /// The bytes of older versions, parts and held files. They count against quotas.
     pub kept_bytes: u64,
-    /// Those that open uploads have reserved.
+    /// The bytes that open uploads have reserved.
     pub reserved_bytes: u64,
-    /// Those of the trash.
+    /// The bytes in the trash.
     pub trash_bytes: u64,
 }
 
-/// Lists the directories in a directory with their usage, in the order of their ids.
+/// Lists the subdirectories of a directory with their usage, ordered by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListUsage {
     /// The directory.
@@ -72,14 +74,14 @@ pub struct UsagePage {
     pub more: bool,
 }
 
-/// Lists the quotas of the cluster, in the order of the ids of their directories.
+/// Lists the cluster's quotas, ordered by directory id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListQuotas {
     /// [`QuotaPage::next`] of the previous page.
     pub after: Option<InodeId>,
 }
 
-/// One page of the reply to [`ListQuotas`]. It can be empty although later ones are not.
+/// One page of the reply to [`ListQuotas`]. It can be empty even if more pages follow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaPage {
     /// The quotas on this page.
@@ -93,23 +95,23 @@ pub struct QuotaPage {
 pub struct QuotaInfo {
     /// The directory.
     pub inode: InodeId,
-    /// Its whole name; empty for the root.
+    /// The directory's full path; empty for the root.
     pub directory: NameBytes,
-    /// Its limits.
+    /// The limits of the quota.
     pub quota: Quota,
-    /// Its tree, its older versions and parts, and the deleted files that sessions hold.
+    /// The usage of the tree, including older versions, parts, and deleted files that sessions hold open.
     pub used: QuotaAmount,
     /// The reservations of open uploads.
     pub reserved: QuotaAmount,
-    /// Its items of the trash. They do not count against the quota.
+    /// The directory's items in the trash. They do not count against the quota.
     pub trash: QuotaAmount,
-    /// If present, the quota and the usage are those of this user, and cover its other directories too.
+    /// The user, if this is a user's quota. Limits and usage then cover the user's other directories too.
     pub user: Added<2, Option<String>>,
-    /// The unused parts of the blobs of edited files, in bytes. They may reach twice the quota.
+    /// The bytes in the blobs of edited files that these files no longer use. They may reach twice the quota.
     pub unused_bytes: Added<2, u64>,
 }
 
-/// An amount of what quotas limit.
+/// A number of bytes and of files, the two resources that quotas limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaAmount {
     /// Stored bytes, before redundancy.
@@ -118,7 +120,7 @@ pub struct QuotaAmount {
     pub files: u64,
 }
 
-/// Requests the space for writes to a file or below a directory, as `statfs` shows it.
+/// Requests the total and free space at a file or directory, for `statfs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowSpace {
     /// The file or directory. If it does not exist, the reply is about the whole cluster.
@@ -128,19 +130,21 @@ pub struct ShowSpace {
 /// The reply to [`ShowSpace`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Space {
-    /// The nearest quota of bytes, or else the usable space of the cluster.
+    /// The nearest byte quota, or the cluster's usable space if there is none.
     pub total_bytes: u64,
-    /// The least room that any quota or the cluster has.
+    /// The free space under the tightest byte quota, or in the cluster if that is less.
     pub free_bytes: u64,
-    /// The files and directories below the nearest quota of files, or else the files of the cluster.
+    /// The number of entries that count against the nearest file quota, or else the number of files in the cluster.
     pub files: u64,
-    /// The least room that any quota of files has; absent without one.
+    /// How many more files the tightest file quota allows; absent if there is no such quota.
     pub free_files: Option<u64>,
-    /// True if storage nodes are full, and too few others are left for a write.
+    /// True if so many storage nodes are full that writes fail.
     pub are_nodes_full: bool,
 }
 
-/// Compares the sums of some directories with their entries. A client repeats it until all are checked.
+/// Checks the recorded usage of some directories by recounting their entries.
+///
+/// A client repeats the request until all directories are checked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckUsage {
     /// [`CheckedUsage::next`] of the previous reply.
@@ -150,27 +154,29 @@ pub struct CheckUsage {
 /// The reply to [`CheckUsage`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedUsage {
-    /// The directories whose sums differ from their entries. One that spans several replies is left out if it has changed.
+    /// The directories whose recorded usage is wrong.
+    ///
+    /// A directory that takes several requests to count is left out if it changed meanwhile.
     pub wrong: Vec<InodeId>,
     /// Where the check continues; absent at its end.
     pub next: Option<UsageCursor>,
 }
 
-/// A directory whose entries are partly counted.
+/// The position of a usage check within a partly counted directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageCursor {
     /// The directory.
     pub directory: InodeId,
-    /// Its last counted entry.
+    /// The last entry that was counted.
     pub after: NameBytes,
-    /// The sums of its counted entries, modulo 2⁶⁴.
+    /// The sums over the entries counted so far, modulo 2⁶⁴.
     pub counted: [u64; 6],
-    /// Its recorded sums and its ctime at its first entry. Absent if they have changed since.
+    /// The directory's recorded sums and ctime when counting began. Absent if they have changed since.
     pub recorded: Option<([u64; 6], FileTime)>,
 }
 
 impl QuotaAmount {
-    /// Returns the bytes or the files.
+    /// Returns the number of bytes or of files, depending on `kind`.
     #[must_use]
     pub fn of(&self, kind: QuotaKind) -> u64 {
         match kind {
@@ -181,62 +187,77 @@ impl QuotaAmount {
 }
 
 impl QuotaInfo {
-    /// Returns what is used or reserved.
+    /// Returns the amount that is used or reserved.
     #[must_use]
     pub fn taken(&self, kind: QuotaKind) -> u64 {
         self.used.of(kind).saturating_add(self.reserved.of(kind))
     }
 
-    /// Returns what is left of a limit, if there is one.
+    /// Returns the amount that is still free, or `None` if there is no limit of this kind.
     #[must_use]
     pub fn room(&self, kind: QuotaKind) -> Option<u64> {
         Some(self.quota.limit(kind)?.saturating_sub(self.taken(kind)))
     }
 
-    /// Returns the refusal that any new file would get, if a limit is used up. Reservations do not count, because they are temporary.
+    /// Returns the error that any new file would get, if a limit is used up.
+    ///
+    /// Reservations do not count, because they are temporary.
     #[must_use]
     pub fn exhausted(self) -> Option<QuotaExcess> {
-        let is_used_up = |kind| self.quota.limit(kind).filter(|limit| self.used.of(kind) >= *limit);
-        let (kind, limit) = QuotaKind::ALL.into_iter().find_map(|kind| Some((kind, is_used_up(kind)?)))?;
-        let (used, reserved) = (self.used.of(kind), self.reserved.of(kind));
+        let exhausted_limit = |kind| self.quota.limit(kind).filter(|limit| self.used.of(kind) >= *limit);
+        let (kind, limit) = QuotaKind::ALL.into_iter().find_map(|kind| Some((kind, exhausted_limit(kind)?)))?;
+
+        let used = self.used.of(kind);
+        let reserved = self.reserved.of(kind);
         Some(QuotaExcess { inode: self.inode, directory: self.directory, kind, limit, used, reserved, needed: 1 })
     }
 
-    /// Returns how much of the fuller limit is used or reserved, in percent. A limit of zero is full.
+    /// Returns the percentage that is used or reserved, for the limit that is closer to full.
+    ///
+    /// A limit of zero counts as 100 %.
     #[must_use]
     pub fn percent(&self) -> u64 {
-        let percent = |kind| {
-            let percent = (u128::from(self.taken(kind)) * 100).checked_div(self.quota.limit(kind)?.into());
-            Some(percent.map_or(100, |percent| u64::try_from(percent).unwrap_or(u64::MAX)))
+        let percent_of = |kind| {
+            let limit = self.quota.limit(kind)?;
+            if limit == 0 {
+                return Some(100);
+            }
+            let percent = u128::from(self.taken(kind)) * 100 / u128::from(limit);
+            Some(u64::try_from(percent).unwrap_or(u64::MAX))
         };
-        QuotaKind::ALL.into_iter().filter_map(percent).max().unwrap_or(0)
+
+        QuotaKind::ALL.into_iter().filter_map(percent_of).max().unwrap_or(0)
     }
 
-    /// Returns true from [`QUOTA_NEARLY_FULL_PERCENT`] on.
+    /// Returns true if at least [`QUOTA_NEARLY_FULL_PERCENT`] of a limit is used or reserved.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
         self.percent() >= QUOTA_NEARLY_FULL_PERCENT
     }
 
-    /// Returns true if the unused parts of blobs have used up three quarters of their bound. Files that clients merge stay below half.
+    /// Returns true if `unused_bytes` exceeds three quarters of its allowance.
+    ///
+    /// As long as clients merge their edited files, it stays below half.
     #[must_use]
     pub fn is_wasteful(&self) -> bool {
-        let bound = |limit| u128::from(limit) * u128::from(crate::limit::UNUSED_QUOTAS_MAX);
-        self.quota.bytes.is_some_and(|limit| 4 * u128::from(*self.unused_bytes) > 3 * bound(limit))
+        let Some(limit) = self.quota.bytes else { return false };
+        let allowance = u128::from(limit) * u128::from(crate::limit::UNUSED_QUOTAS_MAX);
+        4 * u128::from(*self.unused_bytes) > 3 * allowance
     }
 }
 
 impl Space {
-    /// Returns this space within these quotas, of which the nearest is first.
+    /// Returns this space, reduced to what `quotas` allow. The nearest quota must come first.
     #[must_use]
     pub fn within(self, quotas: &[QuotaInfo]) -> Space {
-        let room = |kind| quotas.iter().filter_map(|quota| quota.room(kind)).min();
-        let of_files = quotas.iter().find(|info| info.quota.files.is_some());
+        let least_free = |kind| quotas.iter().filter_map(|quota| quota.room(kind)).min();
+        let nearest_file_quota = quotas.iter().find(|info| info.quota.files.is_some());
+
         Space {
             total_bytes: quotas.iter().find_map(|info| info.quota.bytes).unwrap_or(self.total_bytes),
-            free_bytes: room(QuotaKind::Bytes).map_or(self.free_bytes, |room| room.min(self.free_bytes)),
-            files: of_files.map_or(self.files, |info| info.taken(QuotaKind::Files)),
-            free_files: room(QuotaKind::Files),
+            free_bytes: least_free(QuotaKind::Bytes).map_or(self.free_bytes, |bytes| bytes.min(self.free_bytes)),
+            files: nearest_file_quota.map_or(self.files, |info| info.taken(QuotaKind::Files)),
+            free_files: least_free(QuotaKind::Files),
             ..self
         }
     }

@@ -1,4 +1,4 @@
-//! The table of the index that says how much of each segment file is used.
+//! The index table that tracks how much of each segment file is used.
 
 use super::{ChunkIndex, Location, SEGMENT_TABLE, damaged};
 use crate::chunk_store::record::u64_at;
@@ -15,49 +15,62 @@ pub struct SegmentUse {
     pub end: u64,
 }
 
-/// The records that a batch adds to each segment, and the bytes that it removes.
+/// The changes that one batch makes to the usage of each segment, by segment number.
 #[derive(Default)]
-pub(super) struct UseChanges(BTreeMap<u32, (SegmentUse, u64)>);
+pub(super) struct UseChanges(BTreeMap<u32, UseChange>);
+
+/// The change to one segment's usage.
+#[derive(Default)]
+struct UseChange {
+    added: SegmentUse,
+    removed_bytes: u64,
+}
 
 impl UseChanges {
     pub fn add(&mut self, location: &Location) {
-        let (added, _) = self.0.entry(location.position.segment).or_default();
-        added.bytes += location.layout.record_length;
-        added.end = added.end.max(location.end());
+        let change = self.0.entry(location.position.segment).or_default();
+        change.added.bytes += location.layout.record_length;
+        change.added.end = change.added.end.max(location.end());
     }
 
     pub fn subtract(&mut self, location: &Location) {
-        self.0.entry(location.position.segment).or_default().1 += location.layout.record_length;
+        self.0.entry(location.position.segment).or_default().removed_bytes += location.layout.record_length;
     }
 }
 
 impl ChunkIndex {
-    /// Returns the use of each segment file, without unused segments.
+    /// Returns the usage of each segment that is in use, by segment number.
     pub fn segment_uses(&self) -> Result<BTreeMap<u32, SegmentUse>, KeyValueError> {
-        let (start, end) = (Bound::Included(&[SEGMENT_TABLE][..]), Bound::Excluded(&[SEGMENT_TABLE + 1][..]));
+        let start = Bound::Included(&[SEGMENT_TABLE][..]);
+        let end = Bound::Excluded(&[SEGMENT_TABLE + 1][..]);
         let pairs = self.pairs.scan(start, end, usize::MAX)?;
         pairs.iter().map(|(key, value)| Ok((decode_key(key)?, decode_use(value)?))).collect()
     }
 
-    /// Counts bytes of a segment as used for good, although the index has no record there. The segment is then kept.
+    /// Protects a segment from removal by permanently counting `bytes` of it as used.
+    ///
+    /// Recovery calls this for data that is not in the index, but may still be valuable.
     pub fn keep(&self, segment: u32, bytes: u64) -> Result<(), KeyValueError> {
+        let change = UseChange { added: SegmentUse { bytes, end: 0 }, removed_bytes: 0 };
+
         let mut batch = Batch::new();
-        self.put_uses(&mut batch, UseChanges(BTreeMap::from([(segment, (SegmentUse { bytes, end: 0 }, 0))])))?;
+        self.put_uses(&mut batch, UseChanges(BTreeMap::from([(segment, change)])))?;
         self.pairs.commit(batch, Durability::Buffered)
     }
 
-    /// Records that no record of a segment ends after the offset `end`.
+    /// Lowers a segment's recorded end offset to `end`.
     pub fn shorten_segment(&self, segment: u32, end: u64) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         put_use(&mut batch, segment, SegmentUse { end, ..self.segment_use(segment)? });
         self.pairs.commit(batch, Durability::Buffered)
     }
 
+    /// Adds the new usage of each changed segment to `batch`.
     pub(super) fn put_uses(&self, batch: &mut Batch, changes: UseChanges) -> Result<(), KeyValueError> {
-        for (segment, (added, removed)) in changes.0 {
-            let used = self.segment_use(segment)?;
-            let bytes = (used.bytes + added.bytes).saturating_sub(removed);
-            put_use(batch, segment, SegmentUse { bytes, end: used.end.max(added.end) });
+        for (segment, UseChange { added, removed_bytes }) in changes.0 {
+            let usage = self.segment_use(segment)?;
+            let bytes = (usage.bytes + added.bytes).saturating_sub(removed_bytes);
+            put_use(batch, segment, SegmentUse { bytes, end: usage.end.max(added.end) });
         }
         Ok(())
     }
@@ -67,10 +80,11 @@ impl ChunkIndex {
     }
 }
 
-fn put_use(batch: &mut Batch, segment: u32, used: SegmentUse) {
-    match used.bytes {
+/// Adds a segment's usage to `batch`. An unused segment loses its row.
+fn put_use(batch: &mut Batch, segment: u32, usage: SegmentUse) {
+    match usage.bytes {
         0 => batch.delete(encode_key(segment)),
-        bytes => batch.put(encode_key(segment), [bytes.to_le_bytes(), used.end.to_le_bytes()].concat()),
+        bytes => batch.put(encode_key(segment), [bytes.to_le_bytes(), usage.end.to_le_bytes()].concat()),
     }
 }
 
@@ -83,5 +97,8 @@ fn decode_key(key: &[u8]) -> Result<u32, KeyValueError> {
 }
 
 fn decode_use(value: &[u8]) -> Result<SegmentUse, KeyValueError> {
-    (value.len() == 16).then(|| SegmentUse { bytes: u64_at(value, 0), end: u64_at(value, 8) }).ok_or_else(damaged)
+    if value.len() != 2 * size_of::<u64>() {
+        return Err(damaged());
+    }
+    Ok(SegmentUse { bytes: u64_at(value, 0), end: u64_at(value, 8) })
 }

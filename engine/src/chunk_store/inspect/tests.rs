@@ -10,25 +10,30 @@ use dfs_core::id::{ClusterId, Epoch};
 use dfs_core::token::StoreKey;
 use dfs_transport::world::World;
 use std::io::IoSlice;
-
-fn records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
-    super::records(disk, &mut VerifiedSums::default())
-}
 use std::sync::Arc;
 
 const SIZE: u32 = 70_000;
 
+fn records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
+    super::records(disk, &mut VerifiedSums::default())
+}
+
+/// Opens a store and writes the chunks 0 to 2.
 async fn store() -> (World, Arc<dyn Disk>, ChunkStore) {
-    let (world, machine) = (World::production("test"), Machine::new());
+    let world = World::production("test");
+    let machine = Machine::new();
     let place = machine.place(&world);
     let disk = place.disk.clone();
     let store = open(place).await;
+
     for number in 0..3 {
         put(&store, chunk(number), Epoch(2), &content(number, SIZE)).await.unwrap();
     }
+
     (world, disk, store)
 }
 
+/// Flips one bit at `offset` in the first segment.
 fn flip(disk: &dyn Disk, offset: u64) {
     let file = disk.open(&segment_path(0), false).unwrap();
     let mut byte = [0];
@@ -40,8 +45,9 @@ fn flip(disk: &dyn Disk, offset: u64) {
 async fn the_records_of_a_running_store_are_read_from_its_segments() {
     let (_world, disk, store) = store().await;
     store.join(StoreMembership { cluster: ClusterId(9).into(), key: StoreKey([9; 32]) }).await.unwrap();
-    let found = owner(&*disk).unwrap().unwrap();
-    assert_eq!((found.owner.store, found.cluster), (store.id(), Some(ClusterId(9).into())));
+    let store_info = owner(&*disk).unwrap().unwrap();
+    assert_eq!((store_info.owner.store, store_info.cluster), (store.id(), Some(ClusterId(9).into())));
+
     let records = records(&*disk).unwrap();
     assert_eq!(records.len(), 3);
     for (number, record) in (0..).zip(&records) {
@@ -53,7 +59,8 @@ async fn the_records_of_a_running_store_are_read_from_its_segments() {
 
 #[tokio::test]
 async fn an_empty_disk_has_no_store_and_no_records() {
-    let (world, machine) = (World::production("test"), Machine::new());
+    let world = World::production("test");
+    let machine = Machine::new();
     let disk = machine.place(&world).disk;
     assert_eq!(owner(&*disk).unwrap(), None);
     assert!(records(&*disk).unwrap().is_empty());
@@ -66,14 +73,18 @@ async fn every_kind_of_damage_is_told_apart() {
         panic!("nobody wrote it before");
     };
     writer.write(Bytes::from(content(7, SIZE / 2))).await.unwrap();
-    let before = records(&*disk).unwrap();
+    let intact_records = records(&*disk).unwrap();
     let condition = |number: usize| records(&*disk).unwrap()[number].condition;
     let layout = Layout::of(SIZE);
-    flip(&*disk, before[0].position.offset + u64::from(layout.payload_offset) + 5);
-    assert_eq!(condition(0), RecordCondition::Damaged(before[0].whole().unwrap()));
-    flip(&*disk, before[1].position.offset + layout.trailer_offset() + 50);
+
+    // Damage the first record's payload, the second's trailer and the third's header.
+    flip(&*disk, intact_records[0].position.offset + u64::from(layout.payload_offset) + 5);
+    assert_eq!(condition(0), RecordCondition::Damaged(intact_records[0].whole().unwrap()));
+
+    flip(&*disk, intact_records[1].position.offset + layout.trailer_offset() + 50);
     assert_eq!(condition(1), RecordCondition::Unsealed);
-    flip(&*disk, before[2].position.offset + 50);
+
+    flip(&*disk, intact_records[2].position.offset + 50);
     let keys: Vec<_> = records(&*disk).unwrap().iter().map(|record| record.key.chunk).collect();
     assert!(!keys.contains(&chunk(2)), "a record without a header is none");
     drop(writer);
@@ -82,19 +93,21 @@ async fn every_kind_of_damage_is_told_apart() {
 #[tokio::test]
 async fn sealed_bytes_that_are_not_those_of_the_tree_are_damaged() {
     let (_world, disk, store) = store().await;
-    // The CRCs are those of the written bytes, but the digests are not. A node that does not check SHA-256 would seal
-    // this.
-    let (mut sums, other) = (ChunkSums::of(&content(8, SIZE)), ChunkSums::of(&content(9, SIZE)));
+
+    // Seal a chunk with correct CRCs but wrong digests, as a node that does not check SHA-256 would.
+    let mut sums = ChunkSums::of(&content(8, SIZE));
+    let other = ChunkSums::of(&content(9, SIZE));
     sums.digests = other.digests;
     let BeginWrite::Write(mut writer) = store.begin_write(chunk(8), Epoch(1), SIZE).await.unwrap() else {
         panic!("nobody wrote it before");
     };
     writer.write(Bytes::from(content(8, SIZE))).await.unwrap();
     writer.seal(&sums).await.unwrap();
-    // Another replica has the right bytes.
-    let mut verified =
+
+    // Pretend that another replica with the right bytes was already verified.
+    let mut verified_sums =
         VerifiedSums([(sums.checksum(), ChunkSums { crcs: vec![0; sums.crcs.len()], ..sums.clone() })].into());
-    let record = *super::records(&*disk, &mut verified).unwrap().last().unwrap();
+    let record = *super::records(&*disk, &mut verified_sums).unwrap().last().unwrap();
     assert_eq!((record.key.chunk, record.condition), (chunk(8), RecordCondition::Damaged(sums.checksum())));
 }
 
@@ -102,6 +115,8 @@ async fn sealed_bytes_that_are_not_those_of_the_tree_are_damaged() {
 async fn a_record_that_was_taken_away_is_dead() {
     let (_world, disk, _store) = store().await;
     let record = records(&*disk).unwrap()[1];
+
+    // Mark the second record as dead in its header.
     let file = disk.open(&segment_path(0), false).unwrap();
     let mut bytes = [0; HEADER_BYTES];
     file.read_at(record.position.offset, &mut bytes).unwrap();
@@ -109,7 +124,8 @@ async fn a_record_that_was_taken_away_is_dead() {
     let header = Header::decode(&bytes, &owner, record.position).unwrap();
     let dead = Header { state: State::Dead, ..header }.encode();
     file.write_at(record.position.offset, &[IoSlice::new(&dead)]).unwrap();
-    let found = records(&*disk).unwrap();
-    assert_eq!((found[1].condition, found.len()), (RecordCondition::Dead, 3));
+
+    let records_after = records(&*disk).unwrap();
+    assert_eq!((records_after[1].condition, records_after.len()), (RecordCondition::Dead, 3));
     assert_eq!(record.end % PAGE_BYTES, 0);
 }

@@ -44,8 +44,10 @@ fn a_trailer_follows_the_payload_within_the_padded_record() {
     for length in [1, 60 * 1024, 60 * 1024 + 1, 65_536, 65_537, 4 << 20, CHUNK_BYTES_MAX] {
         let layout = Layout::of(length);
         assert!(layout.is_possible());
+
         let page_aligned = u64::from(layout.payload_offset).is_multiple_of(PAGE_BYTES);
         assert_eq!(page_aligned, length > 60 * 1024);
+
         let end = layout.trailer_offset() + layout.trailer_bytes() as u64;
         assert!(end <= layout.record_length && layout.record_length < end + PAGE_BYTES);
     }
@@ -56,10 +58,11 @@ fn a_header_is_valid_only_for_its_store_and_at_its_place() {
     let header = header(10);
     let bytes = header.encode();
     assert_eq!(Header::decode(&bytes, &OWNER, header.position), Some(header));
-    let moved = Position { offset: 0, ..header.position };
-    assert_eq!(Header::decode(&bytes, &OWNER, moved), None);
-    for other in [Owner { store: StoreId(1), ..OWNER }, Owner { mark: 1, ..OWNER }] {
-        assert_eq!(Header::decode(&bytes, &other, header.position), None);
+
+    let other_position = Position { offset: 0, ..header.position };
+    assert_eq!(Header::decode(&bytes, &OWNER, other_position), None);
+    for other_owner in [Owner { store: StoreId(1), ..OWNER }, Owner { mark: 1, ..OWNER }] {
+        assert_eq!(Header::decode(&bytes, &other_owner, header.position), None);
     }
     assert_eq!(Header::decode(&bytes[..127], &OWNER, header.position), None);
 }
@@ -107,12 +110,13 @@ proptest! {
     }
 
     #[test]
-    fn trailers_are_found_at_any_offset(before in 0_usize..300, length in 1_usize..200_000) {
+    fn trailers_are_found_at_any_offset(prefix_bytes in 0_usize..300, length in 1_usize..200_000) {
         let trailer = trailer(&vec![7; length]);
-        let bytes = [&vec![1; before][..], b"DFS-END\n", &trailer.encode(), &trailer.encode()].concat();
-        let found: Vec<_> = Trailer::find_all(&bytes).collect();
-        prop_assert_eq!(found, [trailer.clone(), trailer]);
-        prop_assert_eq!(Trailer::find_all(&bytes[..before + 8 + 80]).count(), 0);
+        let bytes = [&vec![1; prefix_bytes][..], b"DFS-END\n", &trailer.encode(), &trailer.encode()].concat();
+
+        let trailers: Vec<_> = Trailer::find_all(&bytes).collect();
+        prop_assert_eq!(trailers, [trailer.clone(), trailer]);
+        prop_assert_eq!(Trailer::find_all(&bytes[..prefix_bytes + 8 + 80]).count(), 0);
     }
 
     #[test]
@@ -121,21 +125,23 @@ proptest! {
         prop_assert_eq!(Trailer::decode(&bytes, length), None);
     }
 
-    // Random fields with valid CRCs: decoded values are within their bounds.
+    // Even with random fields and a valid CRC, decoding returns only values within their bounds.
     #[test]
     fn arbitrary_fields_are_possible_or_nothing(
         fields in prop::collection::vec(any::<u8>(), 128..=128),
-        at in prop::sample::select(vec![10_usize, 72, 76, 80]),
+        offset in prop::sample::select(vec![10_usize, 72, 76, 80]),
         length: u32,
     ) {
-        let whole = header(10);
-        let mut bytes = whole.encode();
-        bytes[at..at + 4].copy_from_slice(&fields[at..at + 4]);
+        let valid_header = header(10);
+        let mut bytes = valid_header.encode();
+        bytes[offset..offset + 4].copy_from_slice(&fields[offset..offset + 4]);
         let crc = crc32c(&bytes[..124]);
         bytes[124..].copy_from_slice(&crc.to_le_bytes());
-        if let Some(header) = Header::decode(&bytes, &OWNER, whole.position) {
+
+        if let Some(header) = Header::decode(&bytes, &OWNER, valid_header.position) {
             prop_assert!(header.layout.is_possible());
         }
+
         let mut bytes = fields;
         bytes[..8].copy_from_slice(b"DFS-END\n");
         bytes[8..12].copy_from_slice(&length.to_le_bytes());

@@ -5,7 +5,7 @@ use crate::chunk_store::compaction::{StuckSegments, compact_next};
 use crate::chunk_store::conformance::{chunk, content, get, open, open_with, put};
 use crate::chunk_store::record::PAGE_BYTES;
 use crate::chunk_store::segment::path;
-use crate::chunk_store::{BeginWrite, ChunkStore, StoreError, StoreSettings};
+use crate::chunk_store::{BeginWrite, ChunkStore, DeletionCounts, StoreError, StoreSettings};
 use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch};
 use dfs_transport::world::World;
 
@@ -23,7 +23,7 @@ async fn put_all(store: &ChunkStore) {
     }
 }
 
-/// Saves checkpoints of the index until the store has removed its empty segments, or has failed.
+/// Saves enough checkpoints for the store to remove its empty segments. Ignores failures.
 pub async fn tidy(store: &ChunkStore) {
     for _ in 0..3 {
         let stored = store.stored.clone();
@@ -31,15 +31,15 @@ pub async fn tidy(store: &ChunkStore) {
     }
 }
 
-/// Returns the size of all pages in the segments that do not only contain zeros.
+/// Returns the total size of all segment pages that contain a non-zero byte.
 fn bytes_in_segments(machine: &Machine) -> u64 {
     let disk = machine.disk();
-    let used = |name: &String| {
+    let used_pages = |name: &String| {
         machine.with_file(&format!("segments/{name}"), |bytes| {
             bytes.chunks(PAGE_BYTES as usize).filter(|page| page.iter().any(|byte| *byte != 0)).count() as u64
         })
     };
-    disk.list("segments").unwrap().iter().map(used).sum::<u64>() * PAGE_BYTES
+    disk.list("segments").unwrap().iter().map(used_pages).sum::<u64>() * PAGE_BYTES
 }
 
 #[tokio::test]
@@ -53,11 +53,13 @@ async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fai
             }
             let store = restart(&machine, &world).await.unwrap();
             put_all(&store).await;
+
             machine.cut_after(cut);
-            let deleted = store.delete(vec![chunk(0).blob]).await.is_ok();
+            let is_deleted = store.delete(vec![chunk(0).blob]).await.is_ok();
             tidy(&store).await;
-            let reached = !machine.has_power();
+            let lost_power = !machine.has_power();
             drop(store);
+
             for seed in 0..6 {
                 let machine = machine.duplicate();
                 machine.crash(cut * 16 + seed);
@@ -70,12 +72,13 @@ async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fai
                     drop(restart(&machine, &world).await);
                     machine.crash(cut * 16 + seed + 6);
                 }
+
                 let store = restart(&machine, &world).await.unwrap();
                 for (number, size) in (0..).zip(SIZES) {
                     match get(&store, chunk(number), Epoch(1)).await {
-                        Ok(read) => {
-                            assert!(read == content(number, size));
-                            assert!(number > 3 || !deleted, "chunk {number} is back: {cut}, {seed}, {keeps_holes}");
+                        Ok(bytes) => {
+                            assert!(bytes == content(number, size));
+                            assert!(number > 3 || !is_deleted, "chunk {number} is back: {cut}, {seed}, {keeps_holes}");
                         }
                         Err(error) => assert!(number < 4 && error == StoreError::Missing, "{number}: {error}"),
                     }
@@ -83,12 +86,15 @@ async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fai
                 if !keeps_holes && seed != 1 {
                     assert_eq!(bytes_in_segments(&machine), store.load().chunk_bytes, "cut {cut}, seed {seed}");
                 }
+
                 store.delete(vec![chunk(0).blob, chunk(4).blob]).await.unwrap();
                 assert_eq!((store.load().chunk_count, store.load().chunk_bytes), (0, 0));
                 put_all(&store).await;
             }
-            if !reached {
-                assert!(deleted && cut > 5);
+
+            // Stop once the deletion completes before the cut: every step has then been tested.
+            if !lost_power {
+                assert!(is_deleted && cut > 5);
                 break;
             }
         }
@@ -107,12 +113,15 @@ async fn a_segment_without_chunks_is_removed() {
         let store = restart(&machine, &world).await.unwrap();
         put_all(&store).await;
         assert_eq!(files(), ["00000000.seg", "00000001.seg"]);
+
         store.delete(vec![chunk(0).blob]).await.unwrap();
         tidy(&store).await;
         assert_eq!(files(), ["00000001.seg"]);
+
         store.delete(vec![chunk(4).blob]).await.unwrap();
         tidy(&store).await;
         assert_eq!(files(), [""; 0]);
+
         put_all(&store).await;
         drop(store);
         machine.restart();
@@ -126,6 +135,7 @@ async fn a_segment_without_chunks_is_removed() {
 #[tokio::test]
 async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_failures() {
     let world = World::production("test");
+    // Keep every fifth blob. A blob has four chunks.
     let is_kept = |number: u64| (number / 4).is_multiple_of(5);
     for cut in 1_u64.. {
         let machine = Machine::new();
@@ -136,23 +146,27 @@ async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_fa
         }
         let segments = || machine.disk().list("segments").unwrap().len();
         assert_eq!(segments(), 4);
-        let deleted = (0..80).step_by(4).filter(|number| !is_kept(*number)).map(|number| chunk(number).blob);
-        store.delete(deleted.collect()).await.unwrap();
+
+        let deleted_blobs = (0..80).step_by(4).filter(|number| !is_kept(*number)).map(|number| chunk(number).blob);
+        store.delete(deleted_blobs.collect()).await.unwrap();
+
         machine.cut_after(cut * 3);
         let mut stuck = StuckSegments::new();
         while let Ok(true) = compact_next(&store.workers, &mut stuck).await {}
         tidy(&store).await;
-        let reached = !machine.has_power();
-        if !reached {
+        let lost_power = !machine.has_power();
+        if !lost_power {
             assert_eq!(segments(), 1, "the last one");
         }
         drop(store);
+
         for seed in 0..3 {
             let machine = machine.duplicate();
             machine.crash(cut * 4 + seed);
             if seed == 1 {
                 machine.lose_index();
             }
+
             let store = restart(&machine, &world).await.unwrap();
             for number in 0..80 {
                 let expected = if is_kept(number) { Ok(content(number, 20_000)) } else { Err(StoreError::Missing) };
@@ -160,7 +174,8 @@ async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_fa
             }
             assert_eq!(store.load().chunk_count, 16);
         }
-        if !reached {
+
+        if !lost_power {
             assert!(cut > 5);
             break;
         }
@@ -176,24 +191,29 @@ async fn a_segment_is_emptied_only_if_all_its_chunks_can_move() {
     for number in 0..30 {
         put(&store, chunk(number), Epoch(1), &content(number, 20_000)).await.unwrap();
     }
+
+    // Delete most chunks of the first segment, and damage one of the remaining ones.
     store.delete((2..7).map(|blob| chunk(4 * blob).blob).collect()).await.unwrap();
     machine.with_file(&path(0), |bytes| bytes[10_000] ^= 1);
+
     drop(store);
     machine.restart();
     let store = restart(&machine, &world).await.unwrap();
     assert!(!store.stored.segments.keeps_holes());
     store.stored.segments.probe_holes().unwrap();
     assert!(store.stored.segments.keeps_holes());
+
     let mut stuck = StuckSegments::new();
-    let segments = async |stuck: &mut StuckSegments| {
+    let compact_and_list = async |stuck: &mut StuckSegments| {
         while compact_next(&store.workers, stuck).await.unwrap() {}
         tidy(&store).await;
         machine.disk().list("segments").unwrap()
     };
-    assert_eq!(segments(&mut stuck).await, ["00000000.seg", "00000002.seg"]);
+    assert_eq!(compact_and_list(&mut stuck).await, ["00000000.seg", "00000002.seg"]);
     assert_eq!(get(&store, chunk(0), Epoch(1)).await, Err(StoreError::Damaged));
+
     put(&store, chunk(0), Epoch(1), &content(0, 20_000)).await.unwrap();
-    assert_eq!(segments(&mut stuck).await, ["00000002.seg"]);
+    assert_eq!(compact_and_list(&mut stuck).await, ["00000002.seg"]);
     for number in (0..8).chain(28..30) {
         assert!(get(&store, chunk(number), Epoch(1)).await == Ok(content(number, 20_000)));
     }
@@ -208,15 +228,20 @@ async fn a_blob_is_deleted_with_all_its_chunks_and_epochs_and_no_others() {
     for index in 0..600 {
         put(&store, id(index), Epoch(1 + index % 2), &[1; 10]).await.unwrap();
     }
-    let others =
+
+    let neighbours =
         [(4, u64::MAX), (5, 6), (5, 8), (6, 0)].map(|(number, random)| BlobId { number: BlobNumber(number), random });
-    for blob in others {
+    for blob in neighbours {
         put(&store, ChunkId { blob, ..id(0) }, Epoch(1), &[2; 10]).await.unwrap();
     }
-    let absent = BlobId { number: BlobNumber(1), random: 1 };
-    assert_eq!(store.delete(vec![absent, blob]).await, Ok((600, 600 * PAGE_BYTES)));
+
+    let absent_blob = BlobId { number: BlobNumber(1), random: 1 };
+    assert_eq!(
+        store.delete(vec![absent_blob, blob]).await,
+        Ok(DeletionCounts { chunks: 600, bytes: 600 * PAGE_BYTES })
+    );
     assert_eq!(store.load().chunk_count, 4);
-    for blob in others {
+    for blob in neighbours {
         assert!(get(&store, ChunkId { blob, ..id(0) }, Epoch(1)).await.is_ok());
     }
 }
@@ -227,20 +252,26 @@ async fn single_chunks_are_listed_and_deleted() {
     let store = open(Machine::new().place(&world)).await;
     put_all(&store).await;
     put(&store, chunk(1), Epoch(2), b"rewritten").await.unwrap();
-    let (mut listed, mut after) = (Vec::new(), None);
-    while let Some(last) = store.list(after, 3).await.unwrap().last().map(|last| last.key) {
-        listed.extend(store.list(after, 3).await.unwrap());
-        after = Some(last);
+
+    let mut records = Vec::new();
+    let mut cursor = None;
+    while let Some(last) = store.list(cursor, 3).await.unwrap().last().map(|last| last.key) {
+        records.extend(store.list(cursor, 3).await.unwrap());
+        cursor = Some(last);
     }
-    let (chunks, bytes) = (listed.len() as u64, listed.iter().map(|chunk| chunk.bytes).sum());
+
+    let chunks = records.len() as u64;
+    let bytes = records.iter().map(|chunk| chunk.bytes).sum();
     assert_eq!((store.load().chunk_count, store.load().chunk_bytes), (chunks, bytes));
-    let old = listed.iter().map(|chunk| chunk.key).filter(|key| key.chunk == chunk(1) && key.epoch == Epoch(1));
-    assert_eq!(store.delete_records(old.collect()).await.unwrap().0, 1);
+
+    let old_keys = records.iter().map(|chunk| chunk.key).filter(|key| key.chunk == chunk(1) && key.epoch == Epoch(1));
+    assert_eq!(store.delete_records(old_keys.collect()).await.unwrap().chunks, 1);
     assert_eq!(get(&store, chunk(1), Epoch(1)).await, Err(StoreError::Missing));
     assert_eq!(get(&store, chunk(1), Epoch(2)).await.unwrap(), b"rewritten");
+
     assert_eq!(store.scrubbed().await, Ok(None));
-    store.save_scrubbed(after).await.unwrap();
-    assert_eq!(store.scrubbed().await, Ok(after));
+    store.save_scrubbed(cursor).await.unwrap();
+    assert_eq!(store.scrubbed().await, Ok(cursor));
 }
 
 #[tokio::test]
@@ -248,10 +279,12 @@ async fn a_chunk_is_not_deleted_while_it_is_written_and_not_damaged_once_it_is_d
     let world = World::production("test");
     let store = open(Machine::new().place(&world)).await;
     put_all(&store).await;
+
     let Ok(BeginWrite::Write(writer)) = store.begin_write(chunk(0), Epoch(2), 9).await else { panic!("it is free") };
     assert_eq!(store.delete(vec![chunk(4).blob, chunk(0).blob]).await, Err(StoreError::WriteInProgress));
     assert_eq!(store.load().chunk_count, 6);
     drop(writer);
+
     let reader = store.read(chunk(3), Epoch(1)).await.unwrap();
     store.delete(vec![chunk(0).blob]).await.unwrap();
     assert_eq!(reader.read(0, 300_000).await, Err(StoreError::Missing));
@@ -265,16 +298,19 @@ async fn space_that_cannot_be_freed_delays_a_deletion_once() {
     let machine = Machine::new();
     let store = open(machine.place(&world)).await;
     put_all(&store).await;
+
     machine.refuse_deallocations(true);
     assert!(matches!(store.delete(vec![chunk(0).blob]).await, Err(StoreError::WriteFailed(_))));
-    assert_eq!(store.delete(vec![chunk(0).blob]).await.unwrap().0, 0);
+    assert_eq!(store.delete(vec![chunk(0).blob]).await.unwrap().chunks, 0);
     assert!(bytes_in_segments(&machine) > store.load().chunk_bytes);
     assert_eq!(get(&store, chunk(0), Epoch(1)).await, Err(StoreError::Missing));
+
     drop(store);
     machine.restart();
     let store = open(machine.place(&world)).await;
     assert_eq!(get(&store, chunk(0), Epoch(1)).await, Err(StoreError::Missing), "it does not come back");
     assert_eq!(store.load().chunk_count, 2);
+
     machine.refuse_deallocations(false);
     store.delete(vec![chunk(0).blob]).await.unwrap();
     assert_eq!(bytes_in_segments(&machine), store.load().chunk_bytes);
@@ -286,11 +322,13 @@ async fn chunks_are_deleted_on_a_full_disk_if_the_index_has_space() {
     let machine = Machine::new();
     let store = open(machine.place(&world)).await;
     put_all(&store).await;
+
     machine.set_capacity(1 << 20);
     assert_eq!(store.delete(vec![chunk(0).blob]).await, Err(StoreError::Full));
     assert!(get(&store, chunk(0), Epoch(1)).await.is_ok() && !store.is_failed());
+
     machine.set_capacity(6 << 20);
-    assert_eq!(store.delete(vec![chunk(0).blob]).await.unwrap().0, 4);
+    assert_eq!(store.delete(vec![chunk(0).blob]).await.unwrap().chunks, 4);
 }
 
 #[tokio::test]
@@ -299,10 +337,12 @@ async fn the_number_of_a_lost_segment_is_not_used_again() {
     let machine = Machine::new();
     let store = open(machine.place(&world)).await;
     put(&store, chunk(0), Epoch(1), &content(0, 5000)).await.unwrap();
+
     drop(store);
     machine.restart();
     machine.remove_file(&path(0));
     let store = open(machine.place(&world)).await;
+
     put(&store, chunk(4), Epoch(1), &content(4, 5000)).await.unwrap();
     store.delete(vec![chunk(0).blob]).await.unwrap();
     assert_eq!(get(&store, chunk(4), Epoch(1)).await.unwrap(), content(4, 5000));
@@ -314,8 +354,10 @@ async fn a_damaged_record_that_was_replaced_frees_its_space() {
     let machine = Machine::new();
     let store = open(machine.place(&world)).await;
     put_all(&store).await;
+
     machine.with_file(&path(0), |bytes| bytes[30_000] ^= 4);
     assert_eq!(get(&store, chunk(1), Epoch(1)).await, Err(StoreError::Damaged));
+
     put(&store, chunk(1), Epoch(1), &content(1, SIZES[1])).await.unwrap();
     assert_eq!(bytes_in_segments(&machine), store.load().chunk_bytes);
 }

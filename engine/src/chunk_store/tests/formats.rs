@@ -1,4 +1,6 @@
-//! Compares the records, the index and the small files of a storage node with those of each release. See `formats/README.md`.
+//! Checks that a storage node's on-disk formats match every release.
+//!
+//! This covers records, the index and the small files. See `formats/README.md`.
 
 use super::machine::Machine;
 use crate::chunk_store::identity::{Identity, StoreMembership};
@@ -32,6 +34,7 @@ fn add_records(catalog: &mut Catalog, key: RecordKey) {
         let header = Header { state, owner: OWNER, key, layout: Layout::of(length), position: POSITION, sequence: 4 };
         assert_eq!(Header::decode(&header.encode(), &OWNER, POSITION), Some(header));
         catalog.bytes(format!("record of {length} bytes, header {state:?}"), header.encode());
+
         let sums = ChunkSums::of(&vec![5; length as usize]);
         let trailer = Trailer { key, sequence: 4, checksum: sums.checksum(), sums };
         catalog.bytes(format!("record of {length} bytes, trailer"), trailer.encode());
@@ -50,6 +53,7 @@ fn add_index(catalog: &mut Catalog, key: RecordKey) {
     index.save_log_position(catalog.sample().value).unwrap();
     index.save_checkpoint(POSITION).unwrap();
 
+    // Count the kinds of rows in the index's source, so that a new kind cannot be forgotten here.
     let rows = pairs.scan(Unbounded, Unbounded, usize::MAX).unwrap();
     let source = include_str!("../index.rs");
     let kinds = source.matches("_KEY: [u8").count() + source.matches("_TABLE: u8").count();
@@ -65,9 +69,11 @@ fn add_files(catalog: &mut Catalog) {
     let (cluster, key, revocations) = catalog.sample().value;
     Identity { owner: OWNER, membership: Some(StoreMembership { cluster, key }) }.save(&*machine.disk()).unwrap();
     revocation_file::save(&*machine.disk(), &[revocations]).unwrap();
-    // Each release must be able to read that the level is too high for it.
+
+    // Write a very high level: every release must be able to read it in order to refuse the directory.
     let levels = LevelRange { oldest: FormatLevel::FIRST, newest: FormatLevel(300) };
     DirectoryLevel::open(machine.disk(), levels).unwrap().raise(levels.newest).unwrap();
+
     for path in ["STORE", "STORE.copy", "revocations", "FORMAT"] {
         machine.with_file(path, |bytes| catalog.bytes(format!("file {path}"), bytes));
     }

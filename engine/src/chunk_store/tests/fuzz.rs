@@ -1,4 +1,4 @@
-//! Fuzzes the records in a segment file, through the recovery that reads them at a start.
+//! Fuzzes the recovery that reads the records of a segment file at startup.
 
 use super::super::identity::Identity;
 use super::super::inspect::{self, StoredRecord};
@@ -17,7 +17,7 @@ use std::io::{ErrorKind, IoSlice};
 const OWNER: Owner = Owner { store: StoreId(1), mark: 2 };
 const RECORDS: usize = 3;
 
-/// Sometimes changes bytes that end with their CRC, and then computes the CRC again.
+/// Mutates a header, trailer or file one time in five, and recomputes the CRC at its end.
 fn mutate_and_seal(bytes: &mut [u8], input: &mut Input<'_>) {
     if input.one_in(5) {
         let (content, crc) = bytes.split_last_chunk_mut().unwrap();
@@ -30,12 +30,17 @@ fn mutate_and_seal(bytes: &mut [u8], input: &mut Input<'_>) {
 fn append_record(segment: &mut Vec<u8>, input: &mut Input<'_>) {
     let payload = vec![7; [1, 100, 5000][input.below(3)]];
     let key = RecordKey { chunk: chunk(input.below(RECORDS) as u64), epoch: Epoch(input.number() as u32) };
-    let (sums, sequence, start) = (ChunkSums::of(&payload), input.number(), segment.len());
-    let (layout, position) = (Layout::of(sums.length), Position { segment: 0, offset: start as u64 });
+    let sums = ChunkSums::of(&payload);
+    let sequence = input.number();
+    let start = segment.len();
+    let layout = Layout::of(sums.length);
+    let position = Position { segment: 0, offset: start as u64 };
+
     let mut header = Header { state: State::Live, owner: OWNER, key, layout, position, sequence }.encode();
     let mut trailer = Trailer { key, sequence, checksum: sums.checksum(), sums }.encode();
     mutate_and_seal(&mut header, input);
     mutate_and_seal(&mut trailer, input);
+
     segment.extend([&header[..], &payload, &trailer].concat());
     segment.resize(start + layout.record_length as usize, 0);
 }
@@ -43,45 +48,56 @@ fn append_record(segment: &mut Vec<u8>, input: &mut Input<'_>) {
 #[test]
 fn chunk_records_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
-        let (machine, world) = (Machine::new(), World::production("test"));
+        let machine = Machine::new();
+        let world = World::production("test");
         let Place { scope, disk, index, .. } = machine.place(&world);
         Identity { owner: OWNER, membership: None }.save(&*disk).unwrap();
         if input.one_in(4) {
             machine.with_file("STORE", |bytes| mutate_and_seal(bytes, input));
         }
+
         let mut bytes = Vec::new();
-        (0..RECORDS).for_each(|_| append_record(&mut bytes, input));
+        for _ in 0..RECORDS {
+            append_record(&mut bytes, input);
+        }
         if input.one_in(4) {
             input.mutate(&mut bytes);
         }
         disk.open(&segment::path(0), true).unwrap().write_at(0, &[IoSlice::new(&bytes)]).unwrap();
 
-        let found = match inspect::records(&*disk, &mut Default::default()) {
+        let records = match inspect::records(&*disk, &mut Default::default()) {
             Err(error) if error.kind() == ErrorKind::Unsupported => return false,
-            found => found.unwrap(),
+            records => records.unwrap(),
         };
-        let whole = found.iter().filter_map(StoredRecord::whole).count();
-        let recovered = recover(&scope, &disk, index, OWNER, ReportOutbox::default());
-        assert!(recovered.is_ok(), "no record of a known version can keep a store from starting");
-        whole == RECORDS
+        let intact_count = records.iter().filter_map(StoredRecord::whole).count();
+
+        let recovery = recover(&scope, &disk, index, OWNER, ReportOutbox::default());
+        assert!(recovery.is_ok(), "no record of a known version can keep a store from starting");
+        intact_count == RECORDS
     });
 }
 
 #[test]
 fn a_record_of_an_unknown_version_keeps_the_store_from_starting_and_is_not_changed() {
-    let (machine, world) = (Machine::new(), World::production("test"));
+    let machine = Machine::new();
+    let world = World::production("test");
     let Place { scope, disk, index, .. } = machine.place(&world);
     Identity { owner: OWNER, membership: None }.save(&*disk).unwrap();
-    let (key, layout) = (RecordKey { chunk: chunk(0), epoch: Epoch(1) }, Layout::of(100));
+
+    let key = RecordKey { chunk: chunk(0), epoch: Epoch(1) };
+    let layout = Layout::of(100);
     let position = Position { segment: 0, offset: 0 };
     let mut header = Header { state: State::Live, owner: OWNER, key, layout, position, sequence: 1 }.encode();
+
+    // Raise the version, and recompute the CRC.
     header[8] += 1;
     let (content, crc) = header.split_last_chunk_mut().unwrap();
     *crc = crc32c(content).to_le_bytes();
+
     let mut bytes = header.to_vec();
     bytes.resize(layout.record_length as usize, 7);
     disk.open(&segment::path(0), true).unwrap().write_at(0, &[IoSlice::new(&bytes)]).unwrap();
 
     assert!(recover(&scope, &disk, index, OWNER, ReportOutbox::default()).is_err());
-    machine.with_file(&segment::path(0), |kept| assert_eq!(kept[..], bytes[..]));
+    machine.with_file(&segment::path(0), |stored_bytes| assert_eq!(stored_bytes[..], bytes[..]));
 }

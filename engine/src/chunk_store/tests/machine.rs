@@ -1,7 +1,6 @@
 //! A simulated machine whose power can fail. Its disk and index track which writes are durable.
 //!
-//! Every operation that changes something is counted, and the power fails during the chosen one. Writes that were not
-//! durable are then kept, lost or partly lost at random. Handles from before a crash no longer work.
+//! The machine counts every operation that changes its state, and the power fails during the operation that the test chose. A crash then randomly keeps, loses or tears each write that was not durable. Handles from before a crash no longer work.
 
 mod defect;
 mod index;
@@ -23,11 +22,17 @@ const SECTOR: usize = 512;
 #[derive(Clone)]
 pub struct Machine(Arc<Mutex<State>>);
 
+/// The state of a machine.
+///
+/// File names and index pairs exist in three forms: as the process sees them, as they are on the disk (`durable_*`), and as the changes that are not synced yet (`pending_*`).
 #[derive(Clone)]
 struct State {
-    life: u64,
+    /// Grows with each crash or restart, which invalidates the older handles.
+    incarnation: u64,
     power: bool,
+    /// The number of state-changing operations so far.
     operations: u64,
+    /// The number of the operation during which the power fails.
     cut_at: Option<u64>,
     fail_syncs: bool,
     refuse_writes: bool,
@@ -40,6 +45,7 @@ struct State {
     locked: bool,
     directories: BTreeSet<String>,
     files: Vec<Inode>,
+    /// Maps each path to its index in `files`.
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
     pending_names: Vec<NameChange>,
@@ -50,14 +56,17 @@ struct State {
 
 #[derive(Clone, Default)]
 struct Inode {
+    /// The content that reads return.
     bytes: Vec<u8>,
+    /// The content that is sure to survive a crash.
     durable: Vec<u8>,
+    /// The changes since the last sync.
     pending: Vec<FileChange>,
 }
 
 #[derive(Clone)]
 enum FileChange {
-    Write(usize, Vec<u8>),
+    Write { offset: usize, data: Vec<u8> },
     Length(usize),
 }
 
@@ -69,9 +78,9 @@ enum NameChange {
 }
 
 /// A small random number generator that decides what a crash keeps.
-struct Draw(u64);
+struct CrashRng(u64);
 
-impl Draw {
+impl CrashRng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         self.0 >> 33
@@ -81,7 +90,7 @@ impl Draw {
 impl Machine {
     pub fn new() -> Machine {
         Machine(Arc::new(Mutex::new(State {
-            life: 0,
+            incarnation: 0,
             power: true,
             operations: 0,
             cut_at: None,
@@ -111,21 +120,21 @@ impl Machine {
 
     /// Returns the disk. The handle is valid until the next crash or restart.
     pub fn disk(&self) -> Arc<dyn Disk> {
-        Arc::new(MachineDisk { machine: self.clone(), life: self.0.lock().life })
+        Arc::new(MachineDisk { machine: self.clone(), incarnation: self.0.lock().incarnation })
     }
 
     /// Returns the resources for opening a store. They are valid until the next crash or restart.
     pub fn place(&self, world: &World) -> Place {
-        let life = self.0.lock().life;
+        let incarnation = self.0.lock().incarnation;
         Place {
             scope: world.scope.clone(),
-            disk: Arc::new(MachineDisk { machine: self.clone(), life }),
-            index: Arc::new(MachineIndex { machine: self.clone(), life }),
+            disk: Arc::new(MachineDisk { machine: self.clone(), incarnation }),
+            index: Arc::new(MachineIndex { machine: self.clone(), incarnation }),
             entropy: world.entropy.clone(),
         }
     }
 
-    /// Makes the power fail during the operation that follows the next `operations` operations.
+    /// Schedules a power failure `operations` operations from now; 1 means during the next one.
     pub fn cut_after(&self, operations: u64) {
         let mut state = self.0.lock();
         state.cut_at = Some(state.operations + operations);
@@ -135,37 +144,52 @@ impl Machine {
         self.0.lock().power
     }
 
-    /// Ends the process but not the machine, so that all writes are kept.
+    /// Restarts the process but not the machine, so that all writes are kept.
     pub fn restart(&self) {
         let mut state = self.0.lock();
-        (state.life, state.power, state.cut_at, state.locked) = (state.life + 1, true, None, false);
+        state.incarnation += 1;
+        state.power = true;
+        state.cut_at = None;
+        state.locked = false;
         state.fail_syncs = false;
     }
 
-    /// Keeps, loses or partly loses the writes that were not durable, and then restores the power.
+    /// Randomly keeps, loses or tears each write that was not durable, and restores the power.
     pub fn crash(&self, seed: u64) {
-        let mut draw = Draw(seed);
+        let mut random = CrashRng(seed);
         let mut state = self.0.lock();
         let state = &mut *state;
+
         for file in &mut state.files {
             for change in std::mem::take(&mut file.pending) {
-                match draw.next() % 3 {
+                match random.next() % 3 {
                     0 => {}
                     1 => change.apply(&mut file.durable),
-                    _ => change.tear(&mut file.durable, &mut draw),
+                    _ => change.tear(&mut file.durable, &mut random),
                 }
             }
             file.bytes.clone_from(&file.durable);
         }
-        let names = std::mem::take(&mut state.pending_names);
-        let kept = draw.next() as usize % (names.len() + 1);
-        names.into_iter().take(kept).for_each(|change| change.apply(&mut state.durable_names));
+
+        // Name changes and index batches reach the disk in order, so a random prefix of each survives.
+        let name_changes = std::mem::take(&mut state.pending_names);
+        let surviving_changes = random.next() as usize % (name_changes.len() + 1);
+        for change in name_changes.into_iter().take(surviving_changes) {
+            change.apply(&mut state.durable_names);
+        }
         state.names.clone_from(&state.durable_names);
+
         let batches = std::mem::take(&mut state.pending_batches);
-        let kept = draw.next() as usize % (batches.len() + 1);
-        batches.iter().take(kept).for_each(|batch| apply(batch, &mut state.durable_pairs));
+        let surviving_batches = random.next() as usize % (batches.len() + 1);
+        for batch in &batches[..surviving_batches] {
+            apply(batch, &mut state.durable_pairs);
+        }
         state.pairs.clone_from(&state.durable_pairs);
-        (state.life, state.power, state.cut_at, state.locked) = (state.life + 1, true, None, false);
+
+        state.incarnation += 1;
+        state.power = true;
+        state.cut_at = None;
+        state.locked = false;
     }
 
     /// Deletes the index.
@@ -176,7 +200,7 @@ impl Machine {
         state.pending_batches.clear();
     }
 
-    /// Makes every later fdatasync fail and lose the writes that it should make durable, as Linux does.
+    /// Makes every later fdatasync fail and lose its pending writes, as Linux does.
     pub fn fail_syncs(&self) {
         self.0.lock().fail_syncs = true;
     }
@@ -205,14 +229,15 @@ impl Machine {
         std::mem::take(&mut self.0.lock().bytes_read)
     }
 
-    /// Calls `look` with the content of a file, which `look` may change to simulate damage.
-    pub fn with_file<T>(&self, path: &str, look: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    /// Lets `access` read or damage the content of a file, and then makes that content durable.
+    pub fn with_file<T>(&self, path: &str, access: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let mut state = self.0.lock();
         let inode = state.names[path];
-        let answer = look(&mut state.files[inode].bytes);
+        let result = access(&mut state.files[inode].bytes);
+
         let bytes = state.files[inode].bytes.clone();
         state.files[inode].durable = bytes;
-        answer
+        result
     }
 
     pub fn remove_file(&self, path: &str) {
@@ -221,22 +246,24 @@ impl Machine {
         state.durable_names.remove(path);
     }
 
-    fn with<T>(&self, life: u64, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    /// Runs `work` on the state. Fails if the power is off or the caller's handle is stale.
+    fn with<T>(&self, incarnation: u64, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.0.lock();
-        if !state.power || state.life != life {
+        if !state.power || state.incarnation != incarnation {
             return Err(io::Error::other("the power is off"));
         }
         work(&mut state)
     }
 
-    /// Changes the state of the machine. Returns an error if the power fails during the change.
-    fn change<T>(&self, life: u64, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
-        self.with(life, |state| {
+    /// Runs `work` as a counted operation. Fails if the power fails during it.
+    fn change<T>(&self, incarnation: u64, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+        self.with(incarnation, |state| {
             state.operations += 1;
             if state.cut_at != Some(state.operations) {
                 return work(state);
             }
-            // In half of the cases, the kernel has executed the interrupted operation.
+
+            // The power fails now. In half of the cases, the operation still takes effect.
             if state.operations.is_multiple_of(2) {
                 let _ = work(state);
             }
@@ -247,43 +274,45 @@ impl Machine {
 }
 
 impl State {
-    fn used(&self) -> u64 {
+    fn used_bytes(&self) -> u64 {
         self.names.values().map(|inode| self.files[*inode].bytes.len() as u64).sum()
     }
 
+    /// Fails if the disk has too little free space to extend a file to `end` bytes.
     fn check_space(&self, inode: usize, end: usize) -> io::Result<()> {
-        let more = end.saturating_sub(self.files[inode].bytes.len()) as u64;
-        if self.used() + more > self.capacity { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        let growth = end.saturating_sub(self.files[inode].bytes.len()) as u64;
+        if self.used_bytes() + growth > self.capacity {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
     }
 }
 
 impl FileChange {
     fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
-            FileChange::Write(offset, written) => {
-                resize(bytes, bytes.len().max(offset + written.len()));
-                bytes[*offset..offset + written.len()].copy_from_slice(written);
+            FileChange::Write { offset, data } => {
+                let end = offset + data.len();
+                resize(bytes, bytes.len().max(end));
+                bytes[*offset..end].copy_from_slice(data);
             }
             FileChange::Length(length) => resize(bytes, *length),
         }
     }
 
-    /// Applies only some sectors of the write.
-    fn tear(&self, bytes: &mut Vec<u8>, draw: &mut Draw) {
-        match self {
-            FileChange::Write(offset, written) => {
-                for (number, sector) in written.chunks(SECTOR).enumerate() {
-                    if draw.next().is_multiple_of(2) {
-                        FileChange::Write(offset + number * SECTOR, sector.to_vec()).apply(bytes);
-                    }
-                }
+    /// Applies a random subset of a write's sectors. A change of length is lost.
+    fn tear(&self, bytes: &mut Vec<u8>, random: &mut CrashRng) {
+        let FileChange::Write { offset, data } = self else { return };
+
+        for (number, sector) in data.chunks(SECTOR).enumerate() {
+            if random.next().is_multiple_of(2) {
+                FileChange::Write { offset: offset + number * SECTOR, data: sector.to_vec() }.apply(bytes);
             }
-            FileChange::Length(_) => {}
         }
     }
 }
 
-/// Like [`Vec::resize`] with zeros, which is slow without optimisation.
+/// Truncates `bytes` or pads it with zeros. [`Vec::resize`] is too slow in debug builds.
 fn resize(bytes: &mut Vec<u8>, length: usize) {
     bytes.truncate(length);
     bytes.append(&mut vec![0; length - bytes.len()]);
@@ -306,6 +335,7 @@ impl NameChange {
         }
     }
 
+    /// Returns the directory whose sync makes this change durable.
     fn directory(&self) -> &str {
         let (NameChange::Create(name, _) | NameChange::Rename(name, _) | NameChange::Remove(name)) = self;
         name.rsplit_once('/').map_or("", |(directory, _)| directory)
@@ -314,12 +344,12 @@ impl NameChange {
 
 struct MachineDisk {
     machine: Machine,
-    life: u64,
+    incarnation: u64,
 }
 
 impl MachineDisk {
-    fn rename_with(&self, change: NameChange) -> io::Result<()> {
-        self.machine.change(self.life, |state| {
+    fn change_name(&self, change: NameChange) -> io::Result<()> {
+        self.machine.change(self.incarnation, |state| {
             change.clone().apply(&mut state.names);
             state.pending_names.push(change);
             Ok(())
@@ -329,11 +359,11 @@ impl MachineDisk {
 
 impl Disk for MachineDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        let found = self.machine.with(self.life, |state| Ok(state.names.get(path).copied()))?;
-        let inode = match found {
+        let existing_inode = self.machine.with(self.incarnation, |state| Ok(state.names.get(path).copied()))?;
+        let inode = match existing_inode {
             Some(inode) => inode,
             None if !create => return Err(io::ErrorKind::NotFound.into()),
-            None => self.machine.change(self.life, |state| {
+            None => self.machine.change(self.incarnation, |state| {
                 let inode = state.files.len();
                 state.files.push(Inode::default());
                 let change = NameChange::Create(path.to_owned(), inode);
@@ -342,19 +372,20 @@ impl Disk for MachineDisk {
                 Ok(inode)
             })?,
         };
-        Ok(Arc::new(MachineFile { machine: self.machine.clone(), life: self.life, inode }))
+
+        Ok(Arc::new(MachineFile { machine: self.machine.clone(), incarnation: self.incarnation, inode }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.rename_with(NameChange::Rename(from.to_owned(), to.to_owned()))
+        self.change_name(NameChange::Rename(from.to_owned(), to.to_owned()))
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
-        self.rename_with(NameChange::Remove(path.to_owned()))
+        self.change_name(NameChange::Remove(path.to_owned()))
     }
 
     fn create_directory(&self, path: &str) -> io::Result<()> {
-        self.machine.with(self.life, |state| {
+        self.machine.with(self.incarnation, |state| {
             state.directories.insert(path.to_owned());
             Ok(())
         })
@@ -362,46 +393,50 @@ impl Disk for MachineDisk {
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
         let prefix = format!("{path}/");
-        self.machine.with(self.life, |state| {
+        self.machine.with(self.incarnation, |state| {
             Ok(state.names.keys().filter_map(|name| name.strip_prefix(&prefix)).map(str::to_owned).collect())
         })
     }
 
     fn sync_directory(&self, path: &str) -> io::Result<()> {
-        self.machine.change(self.life, |state| {
-            let (synced, pending) =
-                std::mem::take(&mut state.pending_names).into_iter().partition(|change| change.directory() == path);
-            state.pending_names = pending;
-            Vec::into_iter(synced).for_each(|change| change.apply(&mut state.durable_names));
+        self.machine.change(self.incarnation, |state| {
+            for change in std::mem::take(&mut state.pending_names) {
+                if change.directory() == path {
+                    change.apply(&mut state.durable_names);
+                } else {
+                    state.pending_names.push(change);
+                }
+            }
             Ok(())
         })
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
-        self.machine.with(self.life, |state| {
-            let available_bytes = state.capacity.saturating_sub(state.used());
+        self.machine.with(self.incarnation, |state| {
+            let available_bytes = state.capacity.saturating_sub(state.used_bytes());
             Ok(DiskSpace { capacity_bytes: state.capacity, available_bytes })
         })
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
-        self.machine.with(self.life, |state| {
+        self.machine.with(self.incarnation, |state| {
             if std::mem::replace(&mut state.locked, true) {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
-            Ok(DiskLock::new(Unlock { machine: self.machine.clone(), life: self.life }))
+            Ok(DiskLock::new(Unlock { machine: self.machine.clone(), incarnation: self.incarnation }))
         })
     }
 }
 
+/// Releases the disk's lock when dropped.
 struct Unlock {
     machine: Machine,
-    life: u64,
+    incarnation: u64,
 }
 
 impl Drop for Unlock {
     fn drop(&mut self) {
-        let _ = self.machine.with(self.life, |state| {
+        let _ = self.machine.with(self.incarnation, |state| {
             state.locked = false;
             Ok(())
         });
@@ -410,17 +445,19 @@ impl Drop for Unlock {
 
 struct MachineFile {
     machine: Machine,
-    life: u64,
+    incarnation: u64,
     inode: usize,
 }
 
 impl MachineFile {
+    /// Applies a change that extends to the offset `end`. It stays pending until the next sync.
     fn change(&self, change: FileChange, end: usize) -> io::Result<()> {
-        self.machine.change(self.life, |state| {
+        self.machine.change(self.incarnation, |state| {
             state.check_space(self.inode, end)?;
-            if let FileChange::Write(offset, written) = &change {
-                state.defects.fix(self.inode, *offset..offset + written.len());
+            if let FileChange::Write { offset, data } = &change {
+                state.defects.fix(self.inode, *offset..offset + data.len());
             }
+
             let file = &mut state.files[self.inode];
             change.apply(&mut file.bytes);
             file.pending.push(change);
@@ -431,12 +468,13 @@ impl MachineFile {
 
 impl DiskFile for MachineFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.machine.with(self.life, |state| {
+        self.machine.with(self.incarnation, |state| {
             let bytes = &state.files[self.inode].bytes;
-            let from = bytes.len().min(offset as usize);
-            let length = buffer.len().min(bytes.len() - from);
-            state.defects.read(self.inode, from..from + length)?;
-            buffer[..length].copy_from_slice(&bytes[from..from + length]);
+            let start = bytes.len().min(offset as usize);
+            let length = buffer.len().min(bytes.len() - start);
+            state.defects.read(self.inode, start..start + length)?;
+
+            buffer[..length].copy_from_slice(&bytes[start..start + length]);
             state.bytes_read += length as u64;
             Ok(length)
         })
@@ -446,20 +484,28 @@ impl DiskFile for MachineFile {
         if self.machine.0.lock().refuse_writes {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let mut written = Vec::new();
-        pieces.iter().for_each(|piece| written.extend_from_slice(piece));
-        let end = offset as usize + written.len();
-        self.change(FileChange::Write(offset as usize, written), end)
+
+        let mut data = Vec::new();
+        for piece in pieces {
+            data.extend_from_slice(piece);
+        }
+
+        let offset = offset as usize;
+        let end = offset + data.len();
+        self.change(FileChange::Write { offset, data }, end)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.machine.change(self.life, |state| {
+        self.machine.change(self.incarnation, |state| {
             let file = &mut state.files[self.inode];
             let pending = std::mem::take(&mut file.pending);
             if state.fail_syncs {
                 return Err(io::Error::other("the disk does not write"));
             }
-            pending.iter().for_each(|change| change.apply(&mut file.durable));
+
+            for change in &pending {
+                change.apply(&mut file.durable);
+            }
             Ok(())
         })
     }
@@ -476,15 +522,17 @@ impl DiskFile for MachineFile {
         if self.machine.0.lock().keeps_holes {
             return Ok(false);
         }
-        let (offset, end) = (offset as usize, (offset + length).min(self.length()?) as usize);
+
+        let end = (offset + length).min(self.length()?) as usize;
+        let offset = offset as usize;
         if offset < end {
-            self.change(FileChange::Write(offset, vec![0; end - offset]), end)?;
+            self.change(FileChange::Write { offset, data: vec![0; end - offset] }, end)?;
         }
         Ok(true)
     }
 
     fn length(&self) -> io::Result<u64> {
-        self.machine.with(self.life, |state| Ok(state.files[self.inode].bytes.len() as u64))
+        self.machine.with(self.incarnation, |state| Ok(state.files[self.inode].bytes.len() as u64))
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {

@@ -7,50 +7,57 @@ use bytes::Bytes;
 use dfs_core::id::Epoch;
 use dfs_transport::world::World;
 
-/// Sizes of the written chunks in bytes: small, large, with several blocks, and together larger than a segment.
+/// Chunk sizes in bytes, from tiny to several blocks. Together they exceed one segment.
 const SIZES: [u32; 9] = [100, 5000, 70_000, 300_000, 61_440, 140_000, 65_536, 1, 550_000];
 
 fn bytes(number: usize) -> Vec<u8> {
     content(number as u64, SIZES[number])
 }
 
-/// Opens a store whose segments have room for two or three chunks.
+/// Opens a store whose segments hold two or three chunks each.
 async fn restart(machine: &Machine, world: &World) -> Result<ChunkStore, StoreError> {
     let settings = StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024 };
     open_with(machine.place(world), settings).await
 }
 
-/// Writes all chunks, three at a time, with abandoned writes and checkpoints in between. Returns which chunks were
-/// acknowledged.
+/// Writes all chunks, three at a time, and returns which ones the store acknowledged.
+///
+/// Each round also abandons a write and saves a checkpoint.
 async fn write_series(store: &ChunkStore, world: &World) -> [bool; SIZES.len()] {
     let mut acknowledged = [false; SIZES.len()];
     for first in (0..SIZES.len()).step_by(3) {
+        // Abandon a write shortly before its end.
         if let Ok(BeginWrite::Write(mut writer)) = store.begin_write(chunk(50), Epoch(1), 600_000).await {
             let _ = writer.write(Bytes::from(vec![5; 590_000])).await;
         }
+
         let tasks = [first, first + 1, first + 2].map(|number| {
             let store = store.clone();
             world.scope.spawn_request(async move { put(&store, chunk(number as u64), Epoch(1), &bytes(number)).await })
         });
+
+        // Save a checkpoint while the three writes run.
         let stored = store.stored.clone();
         let _ = store.workers.flushes.run(move || stored.save_checkpoint()).await;
         for (number, task) in (first..).zip(tasks) {
             acknowledged[number] = task.await.expect("the task ends").is_ok();
         }
     }
+
     acknowledged
 }
 
-/// Checks that acknowledged chunks are complete, that the others are complete or absent, and that all can be written
-/// again.
+/// Checks that acknowledged chunks are intact, and that all others are intact or absent.
 async fn check(store: &ChunkStore, acknowledged: &[bool]) {
     for (number, acknowledged) in acknowledged.iter().enumerate() {
         match get(store, chunk(number as u64), Epoch(1)).await {
-            Ok(read) => assert!(read == bytes(number), "chunk {number} has other bytes"),
+            Ok(stored_bytes) => assert!(stored_bytes == bytes(number), "chunk {number} has other bytes"),
             Err(StoreError::Missing) if !acknowledged => {}
             Err(error) => panic!("chunk {number}, acknowledged: {acknowledged}: {error}"),
         }
     }
+
+    // The abandoned write must never appear.
     assert_eq!(get(store, chunk(50), Epoch(1)).await.err(), Some(StoreError::Missing));
 }
 
@@ -71,7 +78,8 @@ async fn an_acknowledged_chunk_survives_a_power_cut_at_any_step() {
             }
             Err(_) => [false; SIZES.len()],
         };
-        let reached = !machine.has_power();
+        let lost_power = !machine.has_power();
+
         for seed in 0..5 {
             let machine = machine.duplicate();
             if seed == 4 {
@@ -89,12 +97,16 @@ async fn an_acknowledged_chunk_survives_a_power_cut_at_any_step() {
                 drop(restart(&machine, &world).await);
                 machine.crash(cut * 16 + seed + 4);
             }
+
             let store = restart(&machine, &world).await.unwrap();
             check(&store, &acknowledged).await;
+
+            // All chunks can be written again, and then survive another crash.
             for number in 0..SIZES.len() {
                 put(&store, chunk(number as u64), Epoch(1), &bytes(number)).await.unwrap();
             }
             let load = store.load();
+
             drop(store);
             machine.crash(cut * 16 + seed + 8);
             machine.lose_index();
@@ -104,7 +116,9 @@ async fn an_acknowledged_chunk_survives_a_power_cut_at_any_step() {
             assert_eq!(store.load().chunk_bytes, load.chunk_bytes);
             assert_eq!(load.chunk_count, SIZES.len() as u64);
         }
-        if !reached {
+
+        // Stop once the series completes before the cut: every step has then been tested.
+        if !lost_power {
             assert_eq!(acknowledged, [true; SIZES.len()]);
             assert!(cut > 40, "the series has many steps");
             return;
@@ -119,6 +133,7 @@ async fn a_process_that_is_killed_loses_nothing() {
     let store = open(machine.place(&world)).await;
     let acknowledged = write_series(&store, &world).await;
     assert_eq!(acknowledged, [true; SIZES.len()]);
+
     drop(store);
     machine.restart();
     check(&open(machine.place(&world)).await, &acknowledged).await;
@@ -130,16 +145,21 @@ async fn a_failed_fdatasync_poisons_the_store() {
     let machine = Machine::new();
     let store = open(machine.place(&world)).await;
     put(&store, chunk(0), Epoch(1), &bytes(0)).await.unwrap();
+
     machine.fail_syncs();
-    let (first, second) = (bytes(1), bytes(2));
-    let (one, two) = tokio::join!(put(&store, chunk(1), Epoch(1), &first), put(&store, chunk(2), Epoch(1), &second));
-    assert_eq!((one, two), (Err(StoreError::Failed), Err(StoreError::Failed)));
+    let first = bytes(1);
+    let second = bytes(2);
+    let (first_result, second_result) =
+        tokio::join!(put(&store, chunk(1), Epoch(1), &first), put(&store, chunk(2), Epoch(1), &second));
+    assert_eq!((first_result, second_result), (Err(StoreError::Failed), Err(StoreError::Failed)));
     assert!(store.is_failed() && store.load().refuses_chunks);
     store.failed().await;
+
     assert_eq!(put(&store, chunk(3), Epoch(1), &bytes(3)).await, Err(StoreError::Failed));
     assert_eq!(get(&store, chunk(0), Epoch(1)).await.unwrap(), bytes(0));
     store.close().await;
     drop(store);
+
     // The next process finds the writes in the page cache, but they never reached the disk.
     machine.restart();
     let store = open(machine.place(&world)).await;
@@ -147,6 +167,7 @@ async fn a_failed_fdatasync_poisons_the_store() {
         assert_eq!(get(&store, chunk(number), Epoch(1)).await.err(), Some(StoreError::Missing));
     }
     put(&store, chunk(1), Epoch(1), &bytes(1)).await.unwrap();
+
     drop(store);
     machine.crash(3);
     let store = open(machine.place(&world)).await;
@@ -160,23 +181,26 @@ async fn a_full_disk_refuses_and_loses_nothing() {
     let machine = Machine::new();
     machine.set_capacity(4 << 20);
     let store = open(machine.place(&world)).await;
-    let mut held = 0;
-    let refused = loop {
-        match put(&store, chunk(held), Epoch(1), &content(held, 700_000)).await {
-            Ok(()) => held += 1,
+
+    let mut chunk_count = 0;
+    let refusal = loop {
+        match put(&store, chunk(chunk_count), Epoch(1), &content(chunk_count, 700_000)).await {
+            Ok(()) => chunk_count += 1,
             Err(error) => break error,
         }
     };
-    assert_eq!(refused, StoreError::Full);
-    assert!((4..6).contains(&held), "{held} chunks fit");
+    assert_eq!(refusal, StoreError::Full);
+    assert!((4..6).contains(&chunk_count), "{chunk_count} chunks fit");
     assert!(store.load().refuses_chunks && !store.is_failed());
+
     // A small chunk may still fit. If a write finds the disk full, only this write fails.
     put(&store, chunk(90), Epoch(1), &[1; 100]).await.unwrap();
     machine.refuse_writes(true);
     assert_eq!(put(&store, chunk(91), Epoch(1), &[1; 100]).await, Err(StoreError::Full));
     machine.refuse_writes(false);
     put(&store, chunk(91), Epoch(1), &[1; 100]).await.unwrap();
-    for number in 0..held {
+
+    for number in 0..chunk_count {
         assert_eq!(get(&store, chunk(number), Epoch(1)).await.unwrap(), content(number, 700_000));
     }
 }
@@ -190,6 +214,8 @@ async fn chunks_leave_the_reserve_free() {
     assert_eq!(put(&store, chunk(0), Epoch(1), &[1]).await, Err(StoreError::Full));
     assert_eq!((store.load().available_bytes, store.load().refuses_chunks), (0, true));
     store.close().await;
+
+    // Leave only 6 MiB outside the reserve.
     let reserve = (1 << 30) - (6 << 20);
     let settings = StoreSettings { reserve_bytes: Some(reserve), ..StoreSettings::default() };
     let store = open_with(machine.place(&world), settings).await.unwrap();

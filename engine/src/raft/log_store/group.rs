@@ -16,7 +16,7 @@ const HEADER_BYTES: usize = 48;
 const MAGIC: [u8; 4] = *b"DFSL";
 const PADDING: u8 = 0xFF;
 
-/// The header of a group: the log records that were written to the disk together.
+/// The part of a group's header that ties the group to its place in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupHeader {
     /// The random number that identifies the log.
@@ -29,27 +29,29 @@ pub(super) struct GroupHeader {
     pub previous: u32,
 }
 
-/// The header of a group (records that are written together) as read from a segment, with the length and the checksum
-/// of the group's payload. Each four bytes of the payload are stored XOR `mask`.
+/// A group's complete header, as read from a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FoundHeader {
+pub(super) struct StoredHeader {
     pub header: GroupHeader,
+    /// The payload's length in bytes.
     length: u32,
+    /// The CRC32C of the masked payload.
     checksum: u32,
+    /// Every four bytes of the payload are XORed with this value on disk.
     mask: u32,
 }
 
-impl FoundHeader {
+impl StoredHeader {
     /// Returns the size of the whole group in bytes.
     pub(super) fn group_bytes(&self) -> usize {
         group_bytes(self.length as usize)
     }
 }
 
-/// What was found at an offset of a log segment.
+/// The result of reading a group at an offset of a log segment.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Found {
-    /// A complete group of records. `checksum` is that of its payload, and `end` is the offset after the group.
+pub(super) enum ReadOutcome {
+    /// A complete group. `checksum` covers its payload, and `end` is the offset after the group.
     Group { header: GroupHeader, payload: Vec<u8>, checksum: u32, end: usize },
     /// Nothing was written at this offset, or the write never finished.
     Unwritten,
@@ -69,6 +71,7 @@ pub(super) fn encode(header: &GroupHeader, payload: &[u8]) -> (Vec<u8>, u32) {
     group.reserve_exact(group_bytes(payload.len()) - HEADER_BYTES);
     group.extend_from_slice(payload);
     apply_mask(&mut group[HEADER_BYTES..], mask);
+
     let checksum = crc32c(&group[HEADER_BYTES..]);
     let length = u32::try_from(payload.len()).expect("a group is far smaller than 4 GiB");
     group[..4].copy_from_slice(&MAGIC);
@@ -79,21 +82,26 @@ pub(super) fn encode(header: &GroupHeader, payload: &[u8]) -> (Vec<u8>, u32) {
     group[36..40].copy_from_slice(&length.to_le_bytes());
     group[40..44].copy_from_slice(&checksum.to_le_bytes());
     group[44..48].copy_from_slice(&mask.to_le_bytes());
-    let own = crc32c(&group[8..HEADER_BYTES]);
-    group[4..8].copy_from_slice(&own.to_le_bytes());
+
+    // The header's own checksum covers all fields after it.
+    let header_checksum = crc32c(&group[8..HEADER_BYTES]);
+    group[4..8].copy_from_slice(&header_checksum.to_le_bytes());
+
     group.resize(group_bytes(payload.len()), PADDING);
     (group, checksum)
 }
 
 /// Decodes the header of a group. Returns `None` if `bytes` do not start with a valid header.
-pub(super) fn decode_header(bytes: &[u8]) -> Option<FoundHeader> {
+pub(super) fn decode_header(bytes: &[u8]) -> Option<StoredHeader> {
     let header: &[u8; HEADER_BYTES] = bytes.first_chunk()?;
     let u32_at = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes"));
     let u64_at = |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
+
     if header[..4] != MAGIC || u32_at(4) != crc32c(&header[8..]) {
         return None;
     }
-    Some(FoundHeader {
+
+    Some(StoredHeader {
         header: GroupHeader { log: u64_at(8), segment: u64_at(16), offset: u64_at(24), previous: u32_at(32) },
         length: u32_at(36),
         checksum: u32_at(40),
@@ -102,20 +110,29 @@ pub(super) fn decode_header(bytes: &[u8]) -> Option<FoundHeader> {
 }
 
 /// Reads the group that starts at `offset`, a sector boundary in `segment`.
-pub(super) fn read(segment: &[u8], offset: usize) -> Found {
+pub(super) fn read(segment: &[u8], offset: usize) -> ReadOutcome {
     let rest = &segment[offset..];
-    let Some(found) = decode_header(rest) else {
-        return if is_zero(&rest[..rest.len().min(SECTOR_BYTES)]) { Found::Unwritten } else { Found::Damaged };
+    let Some(stored_header) = decode_header(rest) else {
+        let first_sector = &rest[..rest.len().min(SECTOR_BYTES)];
+        return if is_zero(first_sector) { ReadOutcome::Unwritten } else { ReadOutcome::Damaged };
     };
-    let length = found.length as usize;
-    let Some(group) = rest.get(..group_bytes(length)) else { return Found::Damaged };
+
+    let length = stored_header.length as usize;
+    let Some(group) = rest.get(..group_bytes(length)) else { return ReadOutcome::Damaged };
     let payload = &group[HEADER_BYTES..HEADER_BYTES + length];
-    if crc32c(payload) == found.checksum {
+    if crc32c(payload) == stored_header.checksum {
         let mut payload = payload.to_vec();
-        apply_mask(&mut payload, found.mask);
-        return Found::Group { header: found.header, payload, checksum: found.checksum, end: offset + group.len() };
+        apply_mask(&mut payload, stored_header.mask);
+        return ReadOutcome::Group {
+            header: stored_header.header,
+            payload,
+            checksum: stored_header.checksum,
+            end: offset + group.len(),
+        };
     }
-    if group.chunks(SECTOR_BYTES).any(is_zero) { Found::Unwritten } else { Found::Damaged }
+
+    // The checksum is wrong. A complete group has no zero sector, so one indicates a torn write and not damage.
+    if group.chunks(SECTOR_BYTES).any(is_zero) { ReadOutcome::Unwritten } else { ReadOutcome::Damaged }
 }
 
 /// Returns true if all bytes are zero.
@@ -124,23 +141,33 @@ pub(super) fn is_zero(bytes: &[u8]) -> bool {
     bytes.chunks(SECTOR_BYTES).all(|sector| ZEROS.starts_with(sector))
 }
 
-/// Returns the word with which to XOR the payload of a group (records that are written together), so that no sector is
-/// all zeros. A zero sector then proves that the write of the group never finished.
+/// Chooses an XOR mask with which no sector of the payload is all zeros.
 fn mask_for(payload: &[u8]) -> u32 {
-    // The first sector has the header, and an incomplete last one has padding. Each other one rules out at most one mask.
+    // Only sectors that contain nothing but payload matter, because the header and the padding are never all zeros.
     let sectors = payload.get(SECTOR_BYTES - HEADER_BYTES..).unwrap_or_default().chunks_exact(SECTOR_BYTES);
-    let repeating = sectors.filter(|sector| sector[4..] == sector[..SECTOR_BYTES - 4]);
-    let unfit: BTreeSet<&[u8]> = repeating.map(|sector| &sector[..4]).collect();
-    (0..u32::MAX).find(|mask| !unfit.contains(&mask.to_le_bytes()[..])).expect("a group is far smaller than 4 GiB")
+
+    // A sector that repeats one four-byte word would become zero with that word as the mask.
+    let uniform_sectors = sectors.filter(|sector| sector[4..] == sector[..SECTOR_BYTES - 4]);
+    let bad_masks: BTreeSet<&[u8]> = uniform_sectors.map(|sector| &sector[..4]).collect();
+
+    (0..u32::MAX).find(|mask| !bad_masks.contains(&mask.to_le_bytes()[..])).expect("a group is far smaller than 4 GiB")
 }
 
+/// XORs every four bytes of the payload with `mask`. A second call restores the payload.
 fn apply_mask(payload: &mut [u8], mask: u32) {
     // Nearly all groups need no mask.
-    if mask != 0 {
-        let repeated = u128::from(mask) * 0x1_0000_0001_0000_0001_0000_0001;
-        let (blocks, rest) = payload.as_chunks_mut();
-        blocks.iter_mut().for_each(|block| *block = (u128::from_le_bytes(*block) ^ repeated).to_le_bytes());
-        rest.iter_mut().zip(repeated.to_le_bytes()).for_each(|(byte, mask)| *byte ^= mask);
+    if mask == 0 {
+        return;
+    }
+
+    // Repeat the mask four times to process 16 bytes at once.
+    let wide_mask = u128::from(mask) * 0x1_0000_0001_0000_0001_0000_0001;
+    let (blocks, rest) = payload.as_chunks_mut();
+    for block in blocks {
+        *block = (u128::from_le_bytes(*block) ^ wide_mask).to_le_bytes();
+    }
+    for (byte, mask_byte) in rest.iter_mut().zip(wide_mask.to_le_bytes()) {
+        *byte ^= mask_byte;
     }
 }
 
@@ -159,6 +186,7 @@ mod tests {
         }
     }
 
+    /// Builds a segment with one empty sector, a group with this payload, and two empty sectors.
     fn segment(payload: &[u8]) -> Vec<u8> {
         let mut segment = vec![0; 512];
         segment.extend(encode(&HEADER, payload).0);
@@ -174,14 +202,16 @@ mod tests {
         // Users choose names and attributes, so there can be a long run of every byte.
         let runs = (0..=u8::MAX).flat_map(|byte| [byte; 2 * SECTOR_BYTES]).collect();
         let words = (0..9_u32).flat_map(|word| word.to_le_bytes().repeat(SECTOR_BYTES)).collect();
+
         for payload in
             [runs, words, Vec::new(), vec![5], vec![0; 464], vec![0; 465], vec![0; 5000], vec![0xFF; 5000], mixed]
         {
             let segment = segment(&payload);
             let end = segment.len() - 1024;
             assert!(segment[512..end].chunks(SECTOR_BYTES).all(|sector| !is_zero(sector)), "{} bytes", payload.len());
+
             let checksum = encode(&HEADER, &payload).1;
-            assert_eq!(read(&segment, 512), Found::Group { header: HEADER, payload, checksum, end });
+            assert_eq!(read(&segment, 512), ReadOutcome::Group { header: HEADER, payload, checksum, end });
         }
     }
 
@@ -190,15 +220,17 @@ mod tests {
         let payload: Vec<u8> = (0..3000_u32).flat_map(|number| number.to_le_bytes()).collect();
         let whole = segment(&payload);
         let sectors = (whole.len() - 1024) / SECTOR_BYTES;
+
         for sector in 1..sectors {
             let mut torn = whole.clone();
             torn[sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES].fill(0);
-            assert_eq!(read(&torn, 512), Found::Unwritten, "sector {sector}");
+            assert_eq!(read(&torn, 512), ReadOutcome::Unwritten, "sector {sector}");
         }
+
         for byte in 512..512 + HEADER_BYTES + payload.len() {
             let mut rotten = whole.clone();
             rotten[byte] ^= 4;
-            assert_eq!(read(&rotten, 512), Found::Damaged, "byte {byte}");
+            assert_eq!(read(&rotten, 512), ReadOutcome::Damaged, "byte {byte}");
         }
     }
 }

@@ -8,16 +8,17 @@ use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum bytes of entries in one group of writes, unless a single write is larger. Raft limits the length of the
-/// queue.
+/// Maximum bytes of entries in one group of writes, unless a single write is larger.
+///
+/// The queue itself has no limit here, because Raft limits the writes in flight.
 const GROUP_BYTES_MAX: usize = 1024 * 1024;
 
 /// The number of recent flushes whose durations are kept. A flush makes one group of writes durable.
 const FLUSHES_KEPT: usize = 4;
 
-/// A flush is overdue after this time, or after [`OVERDUE_FACTOR`] times the usual time if that is longer. The flush that
-/// begins a segment needs three fsyncs.
+/// Minimum time after which a flush is overdue. A flush that starts a segment needs three fsyncs.
 const OVERDUE_MIN: Duration = Duration::from_secs(5);
+/// On a slow disk, a flush is overdue only after this many times the usual duration.
 const OVERDUE_FACTOR: u32 = 4;
 
 /// A change of the Raft log.
@@ -33,6 +34,7 @@ pub(super) enum Change {
 }
 
 impl Change {
+    /// Returns the encoded size of the entries that this change appends.
     fn bytes(&self) -> usize {
         match self {
             Change::Append(entries) => entries.iter().map(|(_, bytes)| bytes.len()).sum(),
@@ -51,11 +53,13 @@ impl Change {
     }
 }
 
-/// A write that is not durable yet. Dropping it reports a failure to Raft, which would otherwise wait for the write
-/// forever.
+/// A write that is not durable yet.
+///
+/// Dropping it reports a failure to Raft, which would otherwise wait for the write forever.
 pub(super) struct QueuedWrite {
     pub(super) change: Change,
     pub(super) sequence: u64,
+    /// Raft's callback for the outcome. `None` once it has been called.
     done: Option<IOFlushed<TypeConfig>>,
 }
 
@@ -80,11 +84,13 @@ impl Drop for QueuedWrite {
 #[derive(Default)]
 pub(super) struct Queue {
     writes: VecDeque<QueuedWrite>,
+    /// The sequence number of the latest write.
     sequence: u64,
     /// When the running flush was started. `None` if no flush is running.
     running: Option<Instant>,
     /// The durations of the last flushes, the latest first.
     flushes: VecDeque<Duration>,
+    /// True after a flush has failed. All later writes fail too.
     failed: bool,
 }
 
@@ -98,6 +104,7 @@ impl Queue {
     pub(super) fn push(&mut self, change: Change, done: IOFlushed<TypeConfig>) {
         self.sequence += 1;
         let write = QueuedWrite { change, sequence: self.sequence, done: Some(done) };
+
         if self.failed {
             write.complete(Err(io::Error::other("the Raft log failed before")));
         } else {
@@ -110,45 +117,57 @@ impl Queue {
         self.writes.len()
     }
 
-    /// Returns true if writes are waiting and no flush is running. The caller must then start a flush.
+    /// Marks a flush as running if writes are waiting and no other flush is running.
+    ///
+    /// If this returns true, the caller must start the flush.
     pub(super) fn start(&mut self) -> bool {
-        let start = self.running.is_none() && !self.writes.is_empty();
-        if start {
-            self.running = Some(Instant::now());
+        if self.running.is_some() || self.writes.is_empty() {
+            return false;
         }
-        start
+
+        self.running = Some(Instant::now());
+        true
     }
 
     /// Records that the running flush has ended.
     pub(super) fn finish(&mut self) {
-        let Some(started) = self.running.take() else { return };
-        self.flushes.push_front(started.elapsed());
+        let Some(started_at) = self.running.take() else { return };
+        self.flushes.push_front(started_at.elapsed());
         self.flushes.truncate(FLUSHES_KEPT);
     }
 
-    /// Returns how long a flush takes: the shortest of the last flushes, or the running one if it already takes longer.
+    /// Returns the usual duration of a flush, or the running flush's age if that is longer.
     pub(super) fn flush_time(&self) -> Duration {
-        self.running.map_or(self.usual(), |started| self.usual().max(started.elapsed()))
+        let usual_time = self.usual_flush_time();
+        self.running.map_or(usual_time, |started_at| usual_time.max(started_at.elapsed()))
     }
 
-    /// Returns true if the running flush takes much longer than a slow disk explains.
+    /// Returns true if the running flush takes so long that the disk probably hangs.
     pub(super) fn is_overdue(&self) -> bool {
-        self.running.is_some_and(|started| started.elapsed() > OVERDUE_MIN.max(self.usual() * OVERDUE_FACTOR))
+        let Some(started_at) = self.running else { return false };
+        started_at.elapsed() > OVERDUE_MIN.max(self.usual_flush_time() * OVERDUE_FACTOR)
     }
 
-    fn usual(&self) -> Duration {
+    /// Returns the shortest duration among the recent flushes.
+    fn usual_flush_time(&self) -> Duration {
         self.flushes.iter().min().copied().unwrap_or_default()
     }
 
-    /// Removes the next group of writes from the queue, in order. A truncation always starts a new group, because
-    /// entries before and after it can have the same indexes.
+    /// Removes the next group of writes from the queue: at least one, unless it is empty.
     pub(super) fn take_group(&mut self) -> Vec<QueuedWrite> {
         let mut bytes = 0;
-        let fits = self.writes.iter().enumerate().take_while(|(position, write)| {
+        let mut count = 0;
+        for write in &self.writes {
             bytes += write.change.bytes();
-            bytes <= GROUP_BYTES_MAX && (*position == 0 || !matches!(write.change, Change::Truncate(_)))
-        });
-        let count = fits.count().max(1).min(self.writes.len());
+
+            // A truncation starts a new group, because entries before and after it can have the same indexes.
+            let starts_new_group = bytes > GROUP_BYTES_MAX || matches!(write.change, Change::Truncate(_));
+            if starts_new_group && count > 0 {
+                break;
+            }
+            count += 1;
+        }
+
         self.writes.drain(..count).collect()
     }
 

@@ -19,38 +19,45 @@ pub(in crate::raft) fn decode_entry(bytes: &[u8]) -> Result<LogEntry, CodecError
 }
 
 impl LogStore {
-    /// Returns the entries from index `start` up to, but not including, `end`. Stops before the result exceeds
-    /// `bytes_max`, but returns at least one entry if there is one.
+    /// Returns the entries with indexes in `start..end`.
+    ///
+    /// Stops before the result exceeds `bytes_max`, but returns at least one entry if there is one.
     pub(in crate::raft) async fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
-        // Memory is read first. Entries that are not in memory are durable, so the disk has them.
-        let (stored, mut newest) = {
+        // Read the in-memory tail first. All entries before it are durable, so they can be read from the disk.
+        let (disk_range, mut tail_entries) = {
             let state = self.0.state();
             let start = start.max(state.purged.map_or(0, |purged| purged.index + 1));
             let end = end.min(state.last.map_or(0, |last| last.index + 1));
             if start >= end {
                 return Ok(Vec::new());
             }
-            let middle = state.tail.first().unwrap_or(end).clamp(start, end);
-            (start..middle, state.tail.read(middle, end, bytes_max))
+
+            let tail_start = state.tail.first().unwrap_or(end).clamp(start, end);
+            (start..tail_start, state.tail.read(tail_start, end, bytes_max))
         };
-        if stored.is_empty() {
-            return Ok(newest);
+        if disk_range.is_empty() {
+            return Ok(tail_entries);
         }
+
         let index = self.0.index.clone();
-        let reading = self.0.scope.blocking(move || index.read(stored, bytes_max)).await??;
-        let mut entries = reading.iter().map(|bytes| decode_entry(bytes)).collect::<Result<Vec<_>, _>>()?;
+        let encoded_entries = self.0.scope.blocking(move || index.read(disk_range, bytes_max)).await??;
+        let mut entries = encoded_entries.iter().map(|bytes| decode_entry(bytes)).collect::<Result<Vec<_>, _>>()?;
         // The disk may have none of these entries, if they were purged meanwhile or if the log begins later.
-        let Some(last) = entries.last() else { return Ok(newest) };
+        let Some(last) = entries.last() else { return Ok(tail_entries) };
+
+        // Append the tail only if there is no size limit. With a limit, the read from the disk may have stopped early.
         if bytes_max == usize::MAX {
-            if newest.first().is_some_and(|first| first.log_id.index != last.log_id.index + 1) {
+            if tail_entries.first().is_some_and(|first| first.log_id.index != last.log_id.index + 1) {
                 return Err(CodecError::Damaged.into());
             }
-            entries.append(&mut newest);
+            entries.append(&mut tail_entries);
         }
+
         Ok(entries)
     }
 }
 
+/// Converts a range to an inclusive start and an exclusive end.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -62,6 +69,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
         Bound::Excluded(end) => *end,
         Bound::Unbounded => u64::MAX,
     };
+
     (start, end)
 }
 
@@ -78,7 +86,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.0.state().vote)
     }
 
-    /// Returns as many entries as fit into one message. openraft limits only the number of entries, not their size.
+    /// Returns as many entries as fit into one message.
+    ///
+    /// openraft itself limits only the number of entries, not their size.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
         self.read(start, end, RAFT_APPEND_BYTES_MAX).await
     }
@@ -96,10 +106,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
             let log = log.clone();
             async move {
                 let page = log.read(start, end, RAFT_APPEND_BYTES_MAX).await?;
-                let next = page.last().map(|last| (last.log_id.index + 1, end));
-                Ok::<_, io::Error>(next.map(|next| (stream::iter(page.into_iter().map(Ok)), next)))
+                let Some(last) = page.last() else { return Ok::<_, io::Error>(None) };
+
+                let remaining_range = (last.log_id.index + 1, end);
+                Ok(Some((stream::iter(page.into_iter().map(Ok)), remaining_range)))
             }
         });
+
         let entries: BoxStream<'static, io::Result<LogEntry>> = Box::pin(pages.try_flatten());
         entries
     }

@@ -4,8 +4,9 @@ use crate::raft::codec::{self, CodecError, LogIdForm, VoteForm};
 use dfs_core::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The state of the Raft log apart from its entries. Each segment starts with a copy, so that older segments can be
-/// removed.
+/// The state of the Raft log apart from its entries.
+///
+/// Each segment starts with a copy, so that older segments can be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::raft) struct LogHead {
     /// The metadata node that the log belongs to.
@@ -44,6 +45,10 @@ pub(super) enum Record<'a> {
     Committed(LogIdForm),
 }
 
+/// A record starts with its kind (one byte) and its content's length (32-bit little-endian).
+const RECORD_HEADER_BYTES: usize = 5;
+
+// The kinds of records, as stored in the header.
 const HEAD: u8 = 1;
 const ENTRY: u8 = 2;
 const VOTE: u8 = 3;
@@ -54,8 +59,10 @@ const COMMITTED: u8 = 6;
 impl Record<'_> {
     /// Appends the record to the payload of a group, as its kind, its length and its content.
     pub(super) fn write(&self, payload: &mut Vec<u8>) {
+        // Reserve space for the header, and fill it in once the length is known.
         let start = payload.len();
-        payload.extend([0; 5]);
+        payload.extend([0; RECORD_HEADER_BYTES]);
+
         let kind = match self {
             Record::Head(head) => put(payload, HEAD, head),
             Record::Entry(id, bytes) => {
@@ -69,9 +76,11 @@ impl Record<'_> {
             Record::Purge(upto) => put(payload, PURGE, upto),
             Record::Committed(committed) => put(payload, COMMITTED, committed),
         };
-        let length = u32::try_from(payload.len() - start - 5).expect("a record is far smaller than 4 GiB");
+
+        let content_start = start + RECORD_HEADER_BYTES;
+        let length = u32::try_from(payload.len() - content_start).expect("a record is far smaller than 4 GiB");
         payload[start] = kind;
-        payload[start + 1..start + 5].copy_from_slice(&length.to_le_bytes());
+        payload[start + 1..content_start].copy_from_slice(&length.to_le_bytes());
     }
 }
 
@@ -79,27 +88,33 @@ impl codec::Stored for LogHead {
     const VERSION: u8 = 1;
 }
 
+/// Appends the encoded value to the payload, and returns `kind` unchanged.
 fn put<T: codec::Stored + Serialize>(payload: &mut Vec<u8>, kind: u8, value: &T) -> u8 {
     payload.extend(codec::encode(value));
     kind
 }
 
-/// Decodes the records in the payload of a group, in order. The iteration ends after the first error.
+/// Decodes the records in a group's payload. The iterator ends after the first error.
 pub(super) fn records(payload: &[u8]) -> impl Iterator<Item = Result<Record<'_>, CodecError>> {
     let mut rest = Some(payload);
     std::iter::from_fn(move || {
         let bytes = rest.take().filter(|bytes| !bytes.is_empty())?;
-        Some(next(bytes).map(|(record, behind)| {
-            rest = Some(behind);
-            record
-        }))
+        match decode_first(bytes) {
+            Ok((record, remainder)) => {
+                rest = Some(remainder);
+                Some(Ok(record))
+            }
+            Err(error) => Some(Err(error)),
+        }
     })
 }
 
-fn next(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), CodecError> {
-    let (header, rest) = bytes.split_first_chunk::<5>().ok_or(CodecError::Damaged)?;
+/// Decodes the first record in `bytes`, and also returns the bytes after it.
+fn decode_first(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), CodecError> {
+    let (header, rest) = bytes.split_first_chunk::<RECORD_HEADER_BYTES>().ok_or(CodecError::Damaged)?;
     let [kind, length @ ..] = *header;
     let (content, rest) = rest.split_at_checked(u32::from_le_bytes(length) as usize).ok_or(CodecError::Damaged)?;
+
     let record = match kind {
         HEAD => Record::Head(codec::decode(content)?),
         ENTRY => {
@@ -114,5 +129,6 @@ fn next(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), CodecError> {
         COMMITTED => Record::Committed(codec::decode(content)?),
         _ => return Err(CodecError::Damaged),
     };
+
     Ok((record, rest))
 }

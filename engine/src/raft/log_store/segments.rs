@@ -9,7 +9,7 @@
 //!
 //! All functions block the thread. Only the log's worker thread appends; other threads may read at the same time.
 
-use super::group::{self, Found, GroupHeader};
+use super::group::{self, GroupHeader, ReadOutcome};
 use super::record::{LogHead, Record, records};
 use crate::disk::buffer::DIRECT_BYTES_MIN;
 use crate::disk::{Disk, DiskFile};
@@ -26,8 +26,9 @@ use std::sync::Arc;
 pub(super) const DIRECTORY: &str = "raft/log";
 /// Size of a log segment in bytes.
 pub(super) const SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
-/// Maximum size in bytes of the groups that one [`Run`] of the index covers. Reading an entry scans its run from the
-/// start.
+/// Maximum size in bytes of the groups that one [`Run`] of the index covers.
+///
+/// Reading an entry scans its run from the start.
 const RUN_BYTES: u64 = 64 * 1024;
 
 /// Returns the path of the log segment with this number, relative to the data directory.
@@ -61,19 +62,23 @@ pub(super) struct Segments {
 }
 
 impl Segments {
-    /// Creates an empty log with segments of `segment_bytes`. `log` is a random number that identifies the log.
+    /// Creates an empty log. `log` is a random number that identifies it.
     pub(super) fn create(disk: Arc<dyn Disk>, log: u64, node: NodeId, segment_bytes: u64) -> io::Result<Segments> {
         open_directory(&*disk)?;
         disk.create_directory(DIRECTORY)?;
         disk.sync_directory(raft::DIRECTORY)?;
-        let (segments, head, index) = (VecDeque::new(), LogHead::new(node), Arc::default());
-        let mut created = Segments { disk, log, segment_bytes, segments, end: 0, previous: 0, head, index };
-        created.begin_segment(0, 0)?;
-        Ok(created)
+
+        let segments = VecDeque::new();
+        let head = LogHead::new(node);
+        let index = Arc::default();
+        let mut new_log = Segments { disk, log, segment_bytes, segments, end: 0, previous: 0, head, index };
+        new_log.begin_segment(0, 0)?;
+        Ok(new_log)
     }
 
-    /// Appends a group of records, and returns when the group is durable. `committed` is the last entry that Raft
-    /// considers committed; it may not be durable on this node yet.
+    /// Appends a group of records, and returns when the group is durable.
+    ///
+    /// `committed` is the last entry that Raft considers committed. This node may not have stored that entry yet.
     ///
     /// # Errors
     /// The disk failed. The log must not be used again.
@@ -82,24 +87,36 @@ impl Segments {
         for record in &group {
             apply(&mut head, record)?;
         }
-        // Only entries that this log contains are recorded as committed, because a restart expects to find them all.
-        let committed = committed.min(head.last);
-        if let Some(committed) = committed.filter(|committed| head.committed.is_none_or(|known| known < *committed)) {
+
+        // Advance the commit index, but not beyond this log's end: a restart expects to find every committed entry.
+        if let Some(committed) = committed.min(head.last)
+            && head.committed.is_none_or(|previous| previous < committed)
+        {
             group.push(Record::Committed(committed));
             head.committed = Some(committed);
         }
+
         let mut payload = Vec::new();
-        group.iter().for_each(|record| record.write(&mut payload));
+        for record in &group {
+            record.write(&mut payload);
+        }
+
+        // Start a new segment if the group does not fit into the current one.
         let bytes = group::group_bytes(payload.len()) as u64;
         let segment = self.segments.back().expect("a log has a segment");
         if self.end + bytes > segment.length {
             self.begin_segment(segment.number + 1, bytes)?;
         }
+
         let offset = self.end;
         self.write_group(&payload)?;
+
         self.head = head;
         let segment = self.segments.back().expect("a log has a segment");
-        group.iter().for_each(|record| self.index.apply(record, segment, offset));
+        for record in &group {
+            self.index.apply(record, segment, offset);
+        }
+
         self.remove_purged()
     }
 
@@ -110,35 +127,42 @@ impl Segments {
         let (group, checksum) = group::encode(&header, payload);
         segment.file.write_at(self.end, &[IoSlice::new(&group)])?;
         segment.file.sync_data()?;
+
         self.end += group.len() as u64;
         self.previous = checksum;
         Ok(())
     }
 
-    /// Creates the next segment, with room for a group of `bytes`. The file gets its final name only when its content
-    /// is durable.
+    /// Creates the next segment, large enough for a group of `bytes`.
+    ///
+    /// The file gets its final name only when its content is durable.
     fn begin_segment(&mut self, number: u64, bytes: u64) -> io::Result<()> {
         let mut payload = Vec::new();
         Record::Head(self.head).write(&mut payload);
         let length = self.segment_bytes.max(group::group_bytes(payload.len()) as u64 + bytes);
-        let temporary = format!("{DIRECTORY}/{number:016x}.tmp");
-        let file = self.disk.open(&temporary, true)?;
+
+        let temporary_path = format!("{DIRECTORY}/{number:016x}.tmp");
+        let file = self.disk.open(&temporary_path, true)?;
         file.set_length(0)?;
         fill_with_zeros(&*file, 0..length)?;
+
         self.segments.push_back(Segment { number, file, length });
         self.end = 0;
         self.write_group(&payload)?;
-        self.disk.rename(&temporary, &path(number))?;
+
+        self.disk.rename(&temporary_path, &path(number))?;
         self.disk.sync_directory(DIRECTORY)
     }
 
-    /// Removes the segments whose entries are all purged. A log that was never purged keeps all its segments.
+    /// Removes the segments whose entries are all purged, except the last segment.
     fn remove_purged(&mut self) -> io::Result<()> {
         if self.head.purged.is_none() {
             return Ok(());
         }
-        let first = self.index.first_segment();
-        while self.segments.len() > 1 && first.is_none_or(|first| self.segments[0].number < first) {
+
+        let first_needed = self.index.first_segment();
+        while self.segments.len() > 1 && first_needed.is_none_or(|first_needed| self.segments[0].number < first_needed)
+        {
             let segment = self.segments.pop_front().expect("there are several");
             self.disk.remove(&path(segment.number))?;
         }
@@ -148,14 +172,16 @@ impl Segments {
 
 /// Writes zeros to a range of the file, so that the file system allocates its blocks.
 pub(super) fn fill_with_zeros(file: &dyn DiskFile, range: Range<u64>) -> io::Result<()> {
-    // Larger writes would bypass the page cache, and the first appends would have to read the file.
+    // Write in small pieces. Larger writes would bypass the page cache, so the first appends would have to read the file.
     static ZEROS: [u8; DIRECT_BYTES_MIN / 2] = [0; DIRECT_BYTES_MIN / 2];
-    let mut at = range.start;
-    while at < range.end {
-        let count = (range.end - at).min(ZEROS.len() as u64);
-        file.write_at(at, &[IoSlice::new(&ZEROS[..count as usize])])?;
-        at += count;
+
+    let mut offset = range.start;
+    while offset < range.end {
+        let count = (range.end - offset).min(ZEROS.len() as u64);
+        file.write_at(offset, &[IoSlice::new(&ZEROS[..count as usize])])?;
+        offset += count;
     }
+
     Ok(())
 }
 
@@ -165,6 +191,7 @@ pub(super) fn fill_with_zeros(file: &dyn DiskFile, range: Range<u64>) -> io::Res
 /// The record does not match the records before it.
 pub(super) fn apply(head: &mut LogHead, record: &Record<'_>) -> Result<(), CodecError> {
     match record {
+        // A segment's head must repeat the state so far, and an entry must directly follow the previous one.
         Record::Head(new) if new == head => {}
         Record::Entry(id, _) if head.last.is_none_or(|last| last.index + 1 == id.index) => head.last = Some(*id),
         Record::Head(_) | Record::Entry(..) => return Err(CodecError::Damaged),
@@ -176,21 +203,22 @@ pub(super) fn apply(head: &mut LogHead, record: &Record<'_>) -> Result<(), Codec
         }
         Record::Committed(committed) => head.committed = Some(*committed),
     }
+
     Ok(())
 }
 
-/// Finds log entries on disk. The index stores the position of each [`Run`] of entries, not of each entry.
+/// Locates log entries on disk. Stores one position per [`Run`] of entries, not per entry.
 #[derive(Default)]
 pub(super) struct Index(Mutex<VecDeque<Run>>);
 
-/// The entries with the indexes `first..=last`. They are stored in consecutive groups of one segment, starting at
-/// `offset`.
+/// The entries `first..=last`, which are stored in consecutive groups of one segment.
 #[derive(Clone)]
 struct Run {
     first: u64,
     last: u64,
     segment: u64,
     file: Arc<dyn DiskFile>,
+    /// The offset of the run's first group in the segment.
     offset: u64,
     /// True if the next entry may be added to this run.
     open: bool,
@@ -202,11 +230,11 @@ impl Index {
         let mut runs = self.0.lock();
         match record {
             Record::Entry(id, _) => {
-                let continues =
-                    |run: &&mut Run| run.open && run.segment == segment.number && offset - run.offset < RUN_BYTES;
-                match runs.back_mut().filter(continues) {
-                    Some(run) => run.last = id.index,
-                    None => runs.push_back(Run {
+                let can_extend =
+                    |run: &Run| run.open && run.segment == segment.number && offset - run.offset < RUN_BYTES;
+                match runs.back_mut() {
+                    Some(run) if can_extend(run) => run.last = id.index,
+                    _ => runs.push_back(Run {
                         first: id.index,
                         last: id.index,
                         segment: segment.number,
@@ -217,12 +245,14 @@ impl Index {
                 }
             }
             Record::Truncate(after) => {
-                let kept = after.map_or(0, |after| after.index + 1);
-                while runs.back().is_some_and(|run| run.first >= kept) {
+                let first_removed = after.map_or(0, |after| after.index + 1);
+                while runs.back().is_some_and(|run| run.first >= first_removed) {
                     runs.pop_back();
                 }
+
+                // Close the last run, because the removed entries still follow it on disk.
                 if let Some(run) = runs.back_mut() {
-                    run.last = run.last.min(kept - 1);
+                    run.last = run.last.min(first_removed - 1);
                     run.open = false;
                 }
             }
@@ -245,35 +275,36 @@ impl Index {
         self.0.lock().front().map(|run| run.segment)
     }
 
-    /// Returns the encoded entries of a range, in order. Stops before the result exceeds `bytes_max`, but returns at
-    /// least one entry if there is one.
+    /// Returns the encoded entries of a range, in order.
+    ///
+    /// Stops before the result exceeds `bytes_max`, but returns at least one entry if there is one.
     pub(super) fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Vec<u8>>> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         let mut next = range.start;
+
         while next < range.end {
-            let found = {
-                let runs = self.0.lock();
-                let position = runs.partition_point(|run| run.last < next);
-                runs.get(position).cloned()
-            };
-            let Some(run) = found.filter(|run| run.first < range.end) else { break };
-            let wanted = next.max(run.first)..range.end.min(run.last + 1);
-            next = wanted.end;
+            let Some(run) = self.run_from(next).filter(|run| run.first < range.end) else { break };
+            let overlap = next.max(run.first)..range.end.min(run.last + 1);
+            next = overlap.end;
+
+            // Scan the run from its start, because the positions of single entries are unknown.
             let mut offset = run.offset;
             let mut index = run.first;
-            while index < wanted.end {
+            while index < overlap.end {
                 let (payload, end) = read_group(&*run.file, offset)?;
                 offset = end;
                 for record in records(&payload) {
                     let Record::Entry(id, entry) = record? else { continue };
-                    // The group may start with entries of the previous run.
-                    if id.index != index || index >= wanted.end {
+                    // Skip entries of other runs, which can share a group with this one, and entries after the range.
+                    if id.index != index || index >= overlap.end {
                         continue;
                     }
                     index += 1;
-                    if id.index < wanted.start {
+                    if id.index < overlap.start {
                         continue;
                     }
+
                     bytes += entry.len();
                     if bytes > bytes_max && !entries.is_empty() {
                         return Ok(entries);
@@ -282,23 +313,34 @@ impl Index {
                 }
             }
         }
+
         Ok(entries)
+    }
+
+    /// Returns the first run that contains the entry at `index` or a later one.
+    fn run_from(&self, index: u64) -> Option<Run> {
+        let runs = self.0.lock();
+        let position = runs.partition_point(|run| run.last < index);
+        runs.get(position).cloned()
     }
 }
 
-/// Reads the group at `offset` of a segment file. Returns its payload and the offset after the group.
+/// Reads the group at `offset` of a segment file. Returns its payload and its end offset.
 fn read_group(file: &dyn DiskFile, offset: u64) -> io::Result<(Vec<u8>, u64)> {
+    // Read the first sector to learn the group's size, and then the rest.
     let mut bytes = vec![0; group::SECTOR_BYTES];
     file.read_at(offset, &mut bytes)?;
-    let header = group::decode_header(&bytes).ok_or(CodecError::Damaged)?;
-    let first = bytes.len();
-    bytes.resize(header.group_bytes(), 0);
-    let rest = &mut bytes[first..];
-    if header.header.offset != offset || file.read_at(offset + first as u64, rest)? != rest.len() {
+    let stored_header = group::decode_header(&bytes).ok_or(CodecError::Damaged)?;
+
+    let bytes_read = bytes.len();
+    bytes.resize(stored_header.group_bytes(), 0);
+    let rest = &mut bytes[bytes_read..];
+    if stored_header.header.offset != offset || file.read_at(offset + bytes_read as u64, rest)? != rest.len() {
         return Err(CodecError::Damaged.into());
     }
+
     match group::read(&bytes, 0) {
-        Found::Group { payload, end, .. } => Ok((payload, offset + end as u64)),
-        Found::Unwritten | Found::Damaged => Err(CodecError::Damaged.into()),
+        ReadOutcome::Group { payload, end, .. } => Ok((payload, offset + end as u64)),
+        ReadOutcome::Unwritten | ReadOutcome::Damaged => Err(CodecError::Damaged.into()),
     }
 }

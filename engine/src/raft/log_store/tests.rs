@@ -49,6 +49,7 @@ impl Site {
         LogStore::open(&self.world.scope, node, Arc::new(disk), 7, applied).await
     }
 
+    /// Returns the number of disk syncs so far.
     fn syncs(&self) -> u64 {
         self.meter.syncs.distribution().counts.iter().sum()
     }
@@ -64,20 +65,22 @@ async fn begin_append(
     log: &mut LogStore,
     indices: std::ops::RangeInclusive<u64>,
 ) -> impl Future<Output = io::Result<()>> + use<> {
-    let (done, durable) = TypeConfig::oneshot();
-    log.append(indices.map(|index| tick(1, index)), IOFlushed::signal(done)).await.unwrap();
-    async move { durable.await.expect("every write is completed") }
+    let (flush_sender, flush) = TypeConfig::oneshot();
+    log.append(indices.map(|index| tick(1, index)), IOFlushed::signal(flush_sender)).await.unwrap();
+    async move { flush.await.expect("every write is completed") }
 }
 
 async fn append(log: &mut LogStore, indices: std::ops::RangeInclusive<u64>) {
     begin_append(log, indices).await.await.unwrap();
 }
 
+/// Returns the indices of all entries in the log.
 async fn indices(log: &mut LogStore) -> Vec<u64> {
     let entries = log.try_get_log_entries(0..u64::MAX).await.unwrap();
     entries.into_iter().map(|entry| entry.log_id.index).collect()
 }
 
+/// Builds empty stores for openraft's test suite.
 struct Builder {
     in_memory: bool,
 }
@@ -91,6 +94,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
         } else {
             Arc::new(FjallStores::new(directory.path()))
         };
+
         let scope = Scope::current().expect("the suite runs in a scope");
         let machine = StateMachine::open(&scope, disk.clone(), stores.clone(), Default::default()).await.unwrap();
         let log = LogStore::open(&scope, NodeId(0), disk, 7, None).await.unwrap();
@@ -114,20 +118,23 @@ async fn log_and_state_do_what_openraft_asks_of_them_on_fjall() {
 async fn writes_that_wait_for_the_disk_share_one_flush() {
     let site = Site::new();
     let mut log = site.open().await.unwrap();
-    let before = site.syncs();
-    let mut waiting = Vec::new();
-    let (release, held) = std::sync::mpsc::channel::<()>();
-    log.0.worker.post(move || held.recv().is_ok(), |_| ());
+    let initial_syncs = site.syncs();
+
+    // Block the log's worker, so that the appends queue up.
+    let mut flushes = Vec::new();
+    let (release, gate) = std::sync::mpsc::channel::<()>();
+    log.0.worker.post(move || gate.recv().is_ok(), |_| ());
     for index in 1..=64 {
-        waiting.push(begin_append(&mut log, index..=index).await);
+        flushes.push(begin_append(&mut log, index..=index).await);
     }
-    let readable = indices(&mut log).await;
-    assert_eq!(readable, (1..=64).collect::<Vec<_>>(), "entries are readable before they are durable");
+    let readable_indices = indices(&mut log).await;
+    assert_eq!(readable_indices, (1..=64).collect::<Vec<_>>(), "entries are readable before they are durable");
+
     release.send(()).unwrap();
-    for durable in waiting {
-        durable.await.unwrap();
+    for flush in flushes {
+        flush.await.unwrap();
     }
-    assert_eq!(site.syncs() - before, 1);
+    assert_eq!(site.syncs() - initial_syncs, 1);
 }
 
 #[tokio::test]
@@ -141,6 +148,7 @@ async fn a_log_opened_again_has_everything() {
     log.truncate_after(Some(log_id(1, 8))).await.unwrap();
     log.save_committed(Some(log_id(1, 7))).await.unwrap();
     append(&mut log, 9..=9).await;
+
     drop(log);
     let mut log = site.open().await.unwrap();
     let state = log.get_log_state().await.unwrap();
@@ -156,9 +164,11 @@ async fn nothing_is_called_committed_that_is_not_durable() {
     let site = Site::new();
     let mut log = site.open().await.unwrap();
     append(&mut log, 1..=3).await;
+
     // Raft may commit entries that this log has not written yet, for example because its disk is slow.
     log.save_committed(Some(log_id(1, 8))).await.unwrap();
     append(&mut log, 4..=4).await;
+
     drop(log);
     let mut log = site.open().await.unwrap();
     assert_eq!(log.read_committed().await.unwrap(), Some(log_id(1, 4)));
@@ -171,10 +181,12 @@ async fn committed_entries_are_never_removed_from_the_end() {
     let mut log = site.open().await.unwrap();
     append(&mut log, 1..=9).await;
     log.save_committed(Some(log_id(1, 5))).await.unwrap();
+
     assert!(log.truncate_after(Some(log_id(1, 4))).await.is_err());
     log.truncate_after(Some(log_id(1, 8))).await.unwrap();
     assert_eq!(indices(&mut log).await, (1..=8).collect::<Vec<_>>());
     drop(log);
+
     // The state may have applied more than the log knows to be committed.
     let mut log = site.open_as(NODE, Some(log_id(1, 7))).await.unwrap();
     assert!(log.truncate_after(Some(log_id(1, 6))).await.is_err());
@@ -185,6 +197,7 @@ async fn committed_entries_are_never_removed_from_the_end() {
 async fn one_read_returns_as_many_bytes_as_a_message_carries() {
     let site = Site::new();
     let mut log = site.open().await.unwrap();
+
     let report = LateReport {
         chunk: ChunkId { blob: BlobId { number: BlobNumber(1), random: 1 }, index: ChunkIndex(1) },
         epoch: Epoch(1),
@@ -198,17 +211,19 @@ async fn one_read_returns_as_many_bytes_as_a_message_carries() {
         payload: Payload::Normal(Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command.clone())),
     };
     let bytes = read::encode_entry(&large(1)).len();
-    let fitting = RAFT_APPEND_BYTES_MAX / bytes;
-    let (done, durable) = TypeConfig::oneshot();
-    log.append((1..=60).map(large), IOFlushed::signal(done)).await.unwrap();
-    durable.await.unwrap().unwrap();
+    let entries_per_message = RAFT_APPEND_BYTES_MAX / bytes;
+
+    let (flush_sender, flush) = TypeConfig::oneshot();
+    log.append((1..=60).map(large), IOFlushed::signal(flush_sender)).await.unwrap();
+    flush.await.unwrap().unwrap();
+
     for reopened in [false, true] {
         if reopened {
             drop(log);
             log = site.open().await.unwrap();
         }
         let read = log.limited_get_log_entries(1, 61).await.unwrap();
-        assert!(read.len().abs_diff(fitting) <= 1, "{} entries of {bytes} bytes", read.len());
+        assert!(read.len().abs_diff(entries_per_message) <= 1, "{} entries of {bytes} bytes", read.len());
         let last = log.limited_get_log_entries(60, 61).await.unwrap();
         assert_eq!(last.len(), 1);
         assert_eq!(indices(&mut log).await.len(), 60);
@@ -229,6 +244,7 @@ async fn a_log_that_cannot_write_fails_all_writes_from_then_on() {
     let world = World::production("test");
     let mut log = LogStore::open(&world.scope, NODE, machine.disk(), 7, None).await.unwrap();
     append(&mut log, 1..=1).await;
+
     machine.fail_syncs();
     assert!(begin_append(&mut log, 2..=2).await.await.is_err());
     assert!(begin_append(&mut log, 3..=3).await.await.is_err());

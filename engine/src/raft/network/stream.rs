@@ -26,8 +26,10 @@ const PIPELINE_DEPTH: usize = 64;
 const OPEN_WAIT: Duration = Duration::from_secs(1);
 /// Maximum time to send a request, and also to wait for its response.
 const STEP_WAIT: Duration = Duration::from_secs(5);
-/// How long a request without entries waits to share a packet with the next one. It reports what is committed, which no client
-/// waits for. Under steady load, the other node learns the commit index only this often, so it applies large batches.
+/// Minimum time between two updates of a follower's commit index under steady load.
+///
+/// Rare updates let the follower apply large batches, and no client waits for them. A request that carries only the
+/// commit index waits up to this long to share a packet with the next request.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
@@ -46,20 +48,25 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     let Some(first) = requests.next().await else { return Ok(Box::pin(stream::empty())) };
-    let opening = network.stream_request(member, first.vote.leader_id().term);
+    let open_request = network.stream_request(member, first.vote.leader_id().term);
     let requests = stream::iter([first]).chain(requests);
-    let opened = network.peers.open(to, ConnectionClass::Control, &opening, Instant::now() + OPEN_WAIT).await;
-    let (send, receive) = opened.map_err(|error| rpc_error(&error))?.into_split();
-    let (under_way, awaited) = mpsc::channel(PIPELINE_DEPTH);
-    let sender =
-        network.scope.spawn_transient(TaskName::RaftAppends, send_all(member, requests, send, under_way)).owned();
-    let answers = ResponseReceiver { receive, awaited, _sender: sender };
+    let exchange = network.peers.open(to, ConnectionClass::Control, &open_request, Instant::now() + OPEN_WAIT).await;
+    let (send, receive) = exchange.map_err(|error| rpc_error(&error))?.into_split();
+
+    let (in_flight_sender, in_flight) = mpsc::channel(PIPELINE_DEPTH);
+    let sender = network
+        .scope
+        .spawn_transient(TaskName::RaftAppends, send_all(member, requests, send, in_flight_sender))
+        .owned();
+    let answers = ResponseReceiver { receive, in_flight, _sender: sender };
+
+    // Yield the responses up to and including the first rejection or error.
     Ok(Box::pin(stream::unfold(Some(answers), |answers| async move {
         let mut answers = answers?;
         match answers.next().await? {
             Ok(answer) => {
                 let answer = StreamAppendResult::<TypeConfig>::from(answer);
-                let next = answer.is_ok().then_some(answers);
+                let next = if answer.is_ok() { Some(answers) } else { None };
                 Some((Ok(answer), next))
             }
             Err(error) => Some((Err(rpc_error(&error)), None)),
@@ -67,42 +74,52 @@ where
     })))
 }
 
-async fn send_all<S>(member: MemberId, requests: S, mut send: SendHalf, under_way: mpsc::Sender<Result<(), CallError>>)
+/// Sends the requests in order, and queues the result of each send in `in_flight`.
+async fn send_all<S>(member: MemberId, requests: S, mut send: SendHalf, in_flight: mpsc::Sender<Result<(), CallError>>)
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
 {
     let mut requests = pin!(requests.peekable());
-    let mut told = (None, Instant::now());
+    let mut announced_commit = None;
+    let mut announced_at = Instant::now();
+
     while let Some(mut request) = requests.next().await {
-        // Entries are followed by a request or a heartbeat that reports that they are committed.
+        // Hold back the new commit index if a later message will carry it. A request with entries is always followed
+        // by another request or a heartbeat. For an empty request, wait briefly to see whether another one follows.
         let is_followed = !request.entries.is_empty()
-            || matches!(timeout_at(told.1 + COMMIT_INTERVAL, requests.as_mut().peek()).await, Ok(Some(_)));
-        if is_followed && told.1.elapsed() < COMMIT_INTERVAL {
-            request.leader_commit = told.0;
+            || matches!(timeout_at(announced_at + COMMIT_INTERVAL, requests.as_mut().peek()).await, Ok(Some(_)));
+        if is_followed && announced_at.elapsed() < COMMIT_INTERVAL {
+            request.leader_commit = announced_commit;
         } else {
-            told = (request.leader_commit, Instant::now());
+            announced_commit = request.leader_commit;
+            announced_at = Instant::now();
         }
+
         send.set_deadline(Instant::now() + STEP_WAIT);
-        let sent = send.send_message(&Append::new(&request, member)).await;
-        let failed = sent.is_err();
-        if under_way.send(sent).await.is_err() || failed {
+        let result = send.send_message(&Append::new(&request, member)).await;
+        let has_failed = result.is_err();
+        if in_flight.send(result).await.is_err() || has_failed {
             return;
         }
     }
+
     // If this end marker is lost, the receiver sees a reset instead.
     let _ = send.finish();
 }
 
+/// Receives one response for each request that [`send_all`] has sent.
 struct ResponseReceiver {
     receive: ReceiveHalf,
-    awaited: mpsc::Receiver<Result<(), CallError>>,
+    /// The send result of each request that still waits for its response.
+    in_flight: mpsc::Receiver<Result<(), CallError>>,
+    /// Stops the sending task when the receiver is dropped.
     _sender: OwnedTask<()>,
 }
 
 impl ResponseReceiver {
     /// Returns the next response, or `None` after the last one.
     async fn next(&mut self) -> Option<Result<AppendAnswer, CallError>> {
-        match self.awaited.recv().await? {
+        match self.in_flight.recv().await? {
             Ok(()) => {
                 self.receive.set_deadline(Instant::now() + STEP_WAIT);
                 Some(self.receive.receive_message().await)

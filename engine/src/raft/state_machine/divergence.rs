@@ -1,4 +1,4 @@
-//! Remembers that the state has diverged from that of the other members, and keeps such a state when it is replaced.
+//! Records that this node's state has diverged from the other members', and saves it before it is replaced.
 
 use super::{StateMachine, StateStore, write_snapshot};
 use crate::disk::Disk;
@@ -9,9 +9,10 @@ use std::sync::atomic::Ordering;
 
 /// An empty file that exists while the state is known to have diverged.
 const MARKER: &str = "raft/state-diverged";
-/// The names of the kept states begin with this, and end with the index of their last entry. They are snapshot files.
+/// Prefix of the snapshot files that preserve diverged states. The last entry's index follows.
 const KEPT_PREFIX: &str = "diverged-";
 
+/// Returns true if the data directory marks its state as diverged.
 pub(super) fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
     match disk.open(MARKER, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -20,17 +21,18 @@ pub(super) fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
 }
 
 impl StateMachine {
-    /// Returns true if the state differs from that of a majority. This node must not lead then.
+    /// Returns true if the state differs from the majority's. This node must not lead then.
     pub(in crate::raft) fn has_diverged(&self) -> bool {
         self.0.has_diverged.load(Ordering::Acquire)
     }
 
     fn set_diverged(&self, has_diverged: bool) {
         self.0.has_diverged.store(has_diverged, Ordering::Release);
+        // Wake the summary's receivers, so that the engine's state is published again.
         self.0.summary.send_modify(|_| ());
     }
 
-    /// Records that the state has diverged, until it is replaced.
+    /// Durably marks the state as diverged. The mark stays until the state is replaced.
     pub(in crate::raft) async fn mark_diverged(&self) -> io::Result<()> {
         self.set_diverged(true);
         let disk = self.0.disk.clone();
@@ -43,33 +45,41 @@ impl StateMachine {
             self.0.disk.remove(MARKER)?;
             self.0.disk.sync_directory(DIRECTORY)?;
         }
+
         self.set_diverged(false);
         Ok(())
     }
 
     /// Replaces a diverged state by a snapshot, unless the current snapshot is newer.
-    pub(in crate::raft) async fn go_back_to(&self, snapshot: SnapshotFile) -> io::Result<()> {
+    pub(in crate::raft) async fn roll_back_to(&self, snapshot: SnapshotFile) -> io::Result<()> {
         let machine = self.clone();
-        let installing = self.0.worker.run(move || {
-            let own = machine.0.snapshot.lock().as_ref().and_then(|own| own.position.last);
-            if machine.has_diverged() && own <= snapshot.position()?.last { machine.install(&snapshot) } else { Ok(()) }
+        let job = self.0.worker.run(move || {
+            let own_snapshot_end =
+                machine.0.snapshot.lock().as_ref().and_then(|own_snapshot_end| own_snapshot_end.position.last);
+            if machine.has_diverged() && own_snapshot_end <= snapshot.position()?.last {
+                machine.install(&snapshot)
+            } else {
+                Ok(())
+            }
         });
-        installing.await?
+
+        job.await?
     }
 
-    /// Returns the number of diverged states that are kept.
+    /// Returns the number of diverged states that are saved in the data directory.
     pub(in crate::raft) async fn kept_states(&self) -> io::Result<usize> {
         let disk = self.0.disk.clone();
         let names = self.0.scope.blocking(move || disk.list(DIRECTORY)).await??;
         Ok(names.iter().filter(|name| name.starts_with(KEPT_PREFIX)).count())
     }
 
-    /// Writes a diverged state to a file that nothing removes. Blocks the thread.
+    /// Saves a diverged state in a file that is never removed automatically. Blocks the thread.
     pub(super) fn keep_diverged(&self, state: &StateStore) -> io::Result<()> {
-        let (temporary, snapshot) = write_snapshot(self, state.store.snapshot())?;
+        let (temporary_path, snapshot) = write_snapshot(self, state.store.snapshot())?;
         let path = format!("{DIRECTORY}/{KEPT_PREFIX}{}", snapshot.position.last.map_or(0, |last| last.index));
-        self.0.disk.rename(&temporary, &path)?;
+        self.0.disk.rename(&temporary_path, &path)?;
         self.0.disk.sync_directory(DIRECTORY)?;
+
         tracing::warn!("the diverged metadata is kept in {path}");
         Ok(())
     }

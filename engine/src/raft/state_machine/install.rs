@@ -21,6 +21,7 @@ use tokio::sync::watch;
 pub(in crate::raft) const SNAPSHOT: &str = "raft/snapshot";
 /// The path of the file that contains the number of the current key-value store.
 pub(in crate::raft) const POINTER: &str = "raft/state";
+/// The temporary file that atomically replaces [`POINTER`].
 const NEW_POINTER: &str = "raft/state.tmp";
 
 const STORE_PREFIX: &str = "raft-state-";
@@ -39,8 +40,9 @@ fn store_number(name: &str) -> Option<u64> {
 }
 
 impl StateMachine {
-    /// Opens the metadata state in a data directory, or creates an empty one. Removes files and stores that a crash has
-    /// left behind.
+    /// Opens the metadata state in a data directory, or creates an empty one.
+    ///
+    /// Removes the files and stores that a crash left behind.
     pub(in crate::raft) async fn open(
         scope: &Scope,
         disk: Arc<dyn Disk>,
@@ -48,34 +50,21 @@ impl StateMachine {
         levels: LevelRange,
     ) -> io::Result<StateMachine> {
         let worker = scope.worker(TaskName::RaftApply);
-        let (scope, own_worker) = (scope.clone(), worker.clone());
-        let opening = worker.run(move || -> io::Result<StateMachine> {
+        let scope = scope.clone();
+        let own_worker = worker.clone();
+
+        let job = worker.run(move || -> io::Result<StateMachine> {
             let level = Arc::new(DirectoryLevel::open(disk.clone(), levels)?);
             open_directory(&*disk)?;
-            for name in disk.list(DIRECTORY)? {
-                if name.ends_with(".tmp") {
-                    disk.remove(&format!("{DIRECTORY}/{name}"))?;
-                }
-            }
-            let found = stores.names().map_err(io::Error::other)?;
-            let number = match read_pointer(&*disk) {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    tracing::warn!("the file that names the current metadata store is damaged; using the newest store");
-                    let number = found.iter().filter_map(|name| store_number(name)).max().unwrap_or(0);
-                    write_pointer(&*disk, number)?;
-                    number
-                }
-                number => number?,
-            };
-            for name in found {
-                if store_number(&name).is_some_and(|found| found != number) {
-                    stores.remove(&name).map_err(io::Error::other)?;
-                }
-            }
+            remove_temporary_files(&*disk)?;
+            let number = select_store(&*disk, &*stores)?;
+
             let snapshot = current_snapshot(&*disk)?;
             let (state, summary) = store::open(&disk, &*stores, number, snapshot.as_ref())?;
             level.raise(summary.level)?;
-            let (state, has_diverged) = (Some(Arc::new(state)), divergence::is_marked(&*disk)?.into());
+
+            let state = Some(Arc::new(state));
+            let has_diverged = divergence::is_marked(&*disk)?.into();
             Ok(StateMachine(Arc::new(Shared {
                 scope,
                 worker: own_worker,
@@ -95,7 +84,8 @@ impl StateMachine {
                 failure: Mutex::default(),
             })))
         });
-        opening.await?
+
+        job.await?
     }
 
     /// Returns the index of the last applied log entry.
@@ -103,7 +93,7 @@ impl StateMachine {
         self.0.summary.borrow().applied
     }
 
-    /// Returns the index of the last applied log entry, or zero, and the format level after it.
+    /// Returns the index of the last applied entry (0 if none), and the format level after it.
     pub(in crate::raft) fn applied_level(&self) -> (u64, FormatLevel) {
         let summary = self.0.summary.borrow();
         (summary.applied.unwrap_or(0), summary.level)
@@ -115,36 +105,47 @@ impl StateMachine {
         if self.has_diverged() {
             self.keep_diverged(&old)?;
         }
+
+        // Remove any remains of an earlier attempt.
         let number = old.number + 1;
         let name = store_name(number);
         self.0.stores.remove(&name).map_err(io::Error::other)?;
+
+        // Copy the snapshot to a file that becomes this node's own snapshot.
         let position = snapshot.position()?;
-        let path = self.temporary();
+        let path = self.new_temporary_path();
         let mut copy = SnapshotWriter::create(&*self.0.disk, &path, &position, snapshot.secret()?)?;
         snapshot.pages(|pairs| copy.page(&pairs))?;
         let file = copy.finish()?;
-        // The new state is read from the copy, which also checks the copy.
+
+        // Fill the new store from the copy, which also verifies the copy.
         let (store, summary) = store::fill(&*self.0.stores, &name, Some(&file))?;
         self.0.level.raise(summary.level)?;
+
+        // Switch to the new store, first on disk and then in memory.
         write_pointer(&*self.0.disk, number)?;
         let applied = summary.applied;
         *self.0.state.lock() = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));
         self.publish(summary);
-        // The digests of skipped entries are unknown.
+        // Drop the checkpoints, because the digests of the entries that the snapshot skipped are unknown.
         self.0.checkpoints.lock().clear();
         self.keep_snapshot(&path, CurrentSnapshot { position, file })?;
         self.unmark_diverged()?;
+
         self.0.retired.lock().push(old);
         self.remove_retired().map_err(io::Error::other)?;
+
         tracing::info!(entry = applied, "installed a metadata snapshot of the leader");
         Ok(())
     }
 
-    /// Makes a new snapshot file the current one, unless the current one is newer. The caller has verified the new
-    /// file. Returns the snapshot that is current afterwards.
+    /// Makes a verified snapshot file the current one, unless the current one is newer.
+    ///
+    /// Returns the snapshot that is current afterwards.
     pub(super) fn keep_snapshot(&self, path: &str, snapshot: CurrentSnapshot) -> io::Result<CurrentSnapshot> {
         let _replacing = self.0.replacing.lock();
         let current = self.0.snapshot.lock().clone();
+
         match current {
             Some(newer) if newer.position.last > snapshot.position.last => {
                 self.0.disk.remove(path)?;
@@ -159,13 +160,16 @@ impl StateMachine {
         }
     }
 
-    /// Removes replaced key-value stores that are no longer read. The others are removed after the next snapshot or
-    /// restart.
+    /// Removes the replaced key-value stores that have no readers left.
+    ///
+    /// The others are removed when the next snapshot is installed, or at the next start.
     fn remove_retired(&self) -> Result<(), KeyValueError> {
         let mut retired = self.0.retired.lock();
-        let (unread, read): (Vec<_>, Vec<_>) = retired.drain(..).partition(|state| Arc::strong_count(state) == 1);
-        *retired = read;
-        for state in unread {
+        let (idle_stores, busy_stores): (Vec<_>, Vec<_>) =
+            retired.drain(..).partition(|state| Arc::strong_count(state) == 1);
+        *retired = busy_stores;
+
+        for state in idle_stores {
             let name = store_name(state.number);
             drop(state);
             self.0.stores.remove(&name)?;
@@ -174,14 +178,49 @@ impl StateMachine {
     }
 }
 
-/// Reads the current snapshot file. Returns `None` if there is none, or if it is damaged. The next snapshot replaces a
-/// damaged one.
+/// Removes the temporary files that a crash left in the Raft directory.
+fn remove_temporary_files(disk: &dyn Disk) -> io::Result<()> {
+    for name in disk.list(DIRECTORY)? {
+        if name.ends_with(".tmp") {
+            disk.remove(&format!("{DIRECTORY}/{name}"))?;
+        }
+    }
+
+    Ok(())
+}
+
+/// Returns the number of the current state store, and removes all other state stores.
+fn select_store(disk: &dyn Disk, stores: &dyn KeyValueStores) -> io::Result<u64> {
+    let names = stores.names().map_err(io::Error::other)?;
+    let number = match read_pointer(disk) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!("the file that names the current metadata store is damaged; using the newest store");
+            let number = names.iter().filter_map(|name| store_number(name)).max().unwrap_or(0);
+            write_pointer(disk, number)?;
+            number
+        }
+        number => number?,
+    };
+
+    for name in names {
+        if store_number(&name).is_some_and(|other| other != number) {
+            stores.remove(&name).map_err(io::Error::other)?;
+        }
+    }
+
+    Ok(number)
+}
+
+/// Opens and verifies the current snapshot file.
+///
+/// Returns `None` if the file is missing or damaged. The next snapshot replaces a damaged file.
 fn current_snapshot(disk: &dyn Disk) -> io::Result<Option<CurrentSnapshot>> {
     let read = || -> io::Result<CurrentSnapshot> {
         let file = SnapshotFile::open(disk, SNAPSHOT)?;
         file.verify()?;
         Ok(CurrentSnapshot { position: file.position()?, file })
     };
+
     match read() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -192,27 +231,33 @@ fn current_snapshot(disk: &dyn Disk) -> io::Result<Option<CurrentSnapshot>> {
     }
 }
 
+/// Reads the current store's number from the pointer file. Returns 0 if there is no file.
 pub(in crate::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> {
     let file = match disk.open(POINTER, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         file => file?,
     };
+
     let mut bytes = [0; 64];
     let length = file.read_at(0, &mut bytes)?;
     let (checksum, content) = bytes[..length].split_first_chunk().ok_or(CodecError::Damaged)?;
     if crc32c(content) != u32::from_le_bytes(*checksum) {
         return Err(CodecError::Damaged.into());
     }
+
     Ok(codec::decode(content)?)
 }
 
+/// Replaces the pointer file atomically and durably.
 fn write_pointer(disk: &dyn Disk, number: u64) -> io::Result<()> {
     let content = codec::encode(&number);
     let checksum = crc32c(&content).to_le_bytes();
+
     let file = disk.open(NEW_POINTER, true)?;
     file.set_length(0)?;
     file.write_at(0, &[IoSlice::new(&checksum), IoSlice::new(&content)])?;
     file.sync_data()?;
+
     disk.rename(NEW_POINTER, POINTER)?;
     disk.sync_directory(DIRECTORY)
 }

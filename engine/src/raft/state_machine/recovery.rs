@@ -21,29 +21,31 @@ impl StateMachine {
         self.0.worker.run(move || machine.install(&snapshot)).await?
     }
 
-    /// Applies log entries. Skips those that the state already has.
+    /// Applies the log entries that the state does not have yet.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if an entry is missing between the state and these entries.
     pub(in crate::raft) async fn catch_up(&self, entries: Vec<LogEntry>) -> io::Result<()> {
-        let next = self.applied().map_or(0, |applied| applied + 1);
-        let missing: Vec<LogEntry> = entries.into_iter().filter(|entry| entry.log_id.index >= next).collect();
-        match missing.first() {
+        let next_index = self.applied().map_or(0, |applied| applied + 1);
+        let new_entries: Vec<LogEntry> = entries.into_iter().filter(|entry| entry.log_id.index >= next_index).collect();
+
+        match new_entries.first() {
             None => Ok(()),
-            Some(first) if first.log_id.index != next => Err(CodecError::Damaged.into()),
-            Some(_) => self.apply_batch(missing.into_iter().map(|entry| (entry, None)).collect()).await,
+            Some(first) if first.log_id.index != next_index => Err(CodecError::Damaged.into()),
+            Some(_) => self.apply_batch(new_entries.into_iter().map(|entry| (entry, None)).collect()).await,
         }
     }
 
     /// Returns the position of the state in the log.
     pub(in crate::raft) async fn position(&self) -> io::Result<StatePosition> {
         let state = self.current()?;
-        let reading = self.0.worker.run(move || store::position(&*state.store)).await?;
-        Ok(reading.map_err(io::Error::other)?.unwrap_or_default())
+        let result = self.0.worker.run(move || store::position(&*state.store)).await?;
+        Ok(result.map_err(io::Error::other)?.unwrap_or_default())
     }
 
-    /// Begins a new history of the state with these members, closes all uploads, and writes a snapshot. `entry` is the
-    /// last log entry that these changes replace.
+    /// Begins a new history with these members, closes all uploads, and writes a snapshot.
+    ///
+    /// The state records `entry` as its last applied log entry.
     pub(in crate::raft) async fn begin_history(
         &self,
         history: History,
@@ -54,30 +56,37 @@ impl StateMachine {
         members: Membership,
     ) -> io::Result<()> {
         let members = StoredMembership::new(Some(entry), members);
-        let (state, machine) = (self.current()?, self.clone());
-        let changing = self.0.worker.run(move || -> io::Result<()> {
+        let state = self.current()?;
+        let machine = self.clone();
+
+        let job = self.0.worker.run(move || -> io::Result<()> {
             let store = &*state.store;
-            let begun = recovery::begin_history(&StoreView(store), history, secret, now).map_err(io::Error::other)?;
-            let own = [
+            let history_changes =
+                recovery::begin_history(&StoreView(store), history, secret, now).map_err(io::Error::other)?;
+            let raft_changes = [
                 (MEMBERSHIP_KEY.to_vec(), Some(codec::encode(&StoredMembershipForm::from(&members)))),
                 (APPLIED_KEY.to_vec(), Some(codec::encode(&LogIdForm::from(entry)))),
             ];
-            write(store, begun.into_iter().chain(own).collect())?;
+            write(store, history_changes.into_iter().chain(raft_changes).collect())?;
+
             if let Some(admin) = admin {
                 write(store, recovery::admit_administrator(&StoreView(store), &admin).map_err(io::Error::other)?)?;
             }
-            while let Some(closed) = recovery::close_uploads(&StoreView(store)).map_err(io::Error::other)? {
-                write(store, closed)?;
+            while let Some(changes) = recovery::close_uploads(&StoreView(store)).map_err(io::Error::other)? {
+                write(store, changes)?;
             }
+
             // Clear the mark of divergence: the operator has chosen this state, whatever the other members had.
             machine.unmark_diverged()
         });
-        changing.await??;
+        job.await??;
+
         let mut builder = self.clone().get_snapshot_builder().await;
         builder.build_snapshot().await.map(drop)
     }
 }
 
+/// Commits changes to the store as one batch, without syncing.
 fn write(store: &dyn KeyValue, changes: Changes) -> io::Result<()> {
     let mut batch = Batch::new();
     for (key, value) in changes {
@@ -86,5 +95,6 @@ fn write(store: &dyn KeyValue, changes: Changes) -> io::Result<()> {
             None => batch.delete(key),
         }
     }
+
     store.commit(batch, Durability::Buffered).map_err(io::Error::other)
 }

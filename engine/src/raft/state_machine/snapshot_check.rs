@@ -24,8 +24,8 @@ pub(super) struct SnapshotRequests {
     check: Notify,
     /// True if a new snapshot is needed even if the present one is intact.
     replace: AtomicBool,
-    /// The index of a log entry that an operator wants in the snapshot.
-    wanted: AtomicU64,
+    /// The highest log index that a caller has asked the snapshot to include.
+    required_index: AtomicU64,
 }
 
 impl StateMachine {
@@ -35,57 +35,66 @@ impl StateMachine {
         self.0.requests.check.notify_one();
     }
 
-    /// Starts a new snapshot, because log entries after the present one could not be read.
+    /// Requests a new snapshot, because the log after the current snapshot is unreadable.
     pub(in crate::raft) fn supersede_log(&self, error: &io::Error) {
         tracing::error!(%error, "cannot read the Raft log on this node's disk; writing a new snapshot");
         self.0.requests.replace.store(true, Ordering::Relaxed);
         self.0.requests.check.notify_one();
     }
 
-    /// Returns true if the snapshot includes the log entry with this index. Otherwise, starts a new one.
+    /// Returns true if the snapshot includes the log entry at `index`.
+    ///
+    /// If it does not, starts a new snapshot in the background.
     pub(in crate::raft) fn request_snapshot(&self, index: u64) -> bool {
-        let is_included = self.snapshot_includes(index);
-        if !is_included {
-            self.0.requests.wanted.fetch_max(index.min(self.applied().unwrap_or(0)), Ordering::Relaxed);
-            self.0.requests.check.notify_one();
+        if self.snapshot_includes(index) {
+            return true;
         }
-        is_included
+
+        // A snapshot can only include entries that are applied.
+        let required_index = index.min(self.applied().unwrap_or(0));
+        self.0.requests.required_index.fetch_max(required_index, Ordering::Relaxed);
+        self.0.requests.check.notify_one();
+        false
     }
 
     fn snapshot_includes(&self, index: u64) -> bool {
         self.current_snapshot().map_or(0, |(last, _)| last) >= index
     }
 
-    /// Checks the snapshot file regularly and on request, and replaces it if it is damaged. Never returns.
+    /// Checks the snapshot file regularly and on request, and replaces it if necessary.
     pub(in crate::raft) async fn watch_snapshot(&self) -> Infallible {
         loop {
-            // The check also runs without a request.
+            // Wait for a request, or until the next regular check is due.
             let _ = timeout(CHECK_INTERVAL, self.0.requests.check.notified()).await;
-            let verified = self.verify_snapshot().await.inspect_err(|error| {
+            let verification = self.verify_snapshot().await.inspect_err(|error| {
                 tracing::error!(%error, "the metadata snapshot on this node's disk is damaged; writing a new one");
             });
-            if !self.snapshot_includes(self.0.requests.wanted.load(Ordering::Relaxed)) {
+
+            if !self.snapshot_includes(self.0.requests.required_index.load(Ordering::Relaxed)) {
                 self.0.requests.replace.store(true, Ordering::Relaxed);
             }
-            if self.0.requests.replace.swap(false, Ordering::Relaxed) || verified.is_err() {
+            if self.0.requests.replace.swap(false, Ordering::Relaxed) || verification.is_err() {
                 let mut builder = self.clone().get_snapshot_builder().await;
                 if let Err(error) = builder.build_snapshot().await {
                     tracing::error!(%error, "cannot write a new metadata snapshot; trying again");
                     self.0.requests.check.notify_one();
                 }
             }
+
             sleep(PAUSE).await;
         }
     }
 
+    /// Checks that the current snapshot file, if there is one, still exists and is intact.
     async fn verify_snapshot(&self) -> io::Result<()> {
         let Some((_, file)) = self.current_snapshot() else { return Ok(()) };
+
         let disk = self.0.disk.clone();
-        let verifying = self.0.scope.blocking(move || {
-            // The open file stays readable if its name is lost, but only until the next start.
+        let job = self.0.scope.blocking(move || {
+            // Check that the path still exists. The open handle can read a deleted file, but the next start cannot.
             disk.open(SNAPSHOT, false)?;
             file.verify().map(drop)
         });
-        verifying.await?
+        job.await?
     }
 }

@@ -24,13 +24,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// An open store and the summary of the state in it.
-type FoundState = (Arc<dyn KeyValue>, StateSummary);
+type OpenState = (Arc<dyn KeyValue>, StateSummary);
 
-/// How the store of the state failed while it was in use. Each kind is noted in a file of its own.
+/// How the state's store failed while it was in use. Each kind has its own marker file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum StoreFailure {
     /// The store may be damaged.
     Unknown,
+    /// The store reported damaged data.
     Damaged,
 }
 
@@ -42,7 +43,7 @@ impl StoreFailure {
         }
     }
 
-    /// Returns the failure that was noted before the last restart.
+    /// Returns the worst failure that an earlier process recorded in a marker file.
     fn noted(disk: &dyn Disk) -> io::Result<Option<StoreFailure>> {
         for failure in [StoreFailure::Damaged, StoreFailure::Unknown] {
             match disk.open(failure.path(), false) {
@@ -50,22 +51,27 @@ impl StoreFailure {
                 file => return file.map(|_| Some(failure)),
             }
         }
+
         Ok(None)
     }
 
+    /// Removes the marker files of all failures.
     fn forget(disk: &dyn Disk) -> io::Result<()> {
         for failure in [StoreFailure::Damaged, StoreFailure::Unknown] {
             match disk.remove(failure.path()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                removed => removed?,
+                result => result?,
             }
         }
+
         disk.sync_directory(DIRECTORY)
     }
 }
 
-/// Opens the state in the key-value store `number`. If the store is missing, incomplete, damaged or older than
-/// `snapshot`, fills a new one from `snapshot`, or leaves it empty if there is no snapshot.
+/// Opens the state in the key-value store `number`.
+///
+/// If the store is missing, incomplete, damaged or older than `snapshot`, a new store replaces it. The new store is
+/// filled from `snapshot`, or stays empty if there is none.
 ///
 /// # Errors
 /// The disk failed. The store may still be intact, and is left as it is.
@@ -77,11 +83,10 @@ pub(super) fn open(
 ) -> io::Result<(StateStore, StateSummary)> {
     let name = store_name(number);
     let failure = StoreFailure::noted(&**disk)?;
-    let found = match open_existing(stores, &name, failure) {
-        Ok(found) => found.filter(|(_, summary)| {
-            let last = snapshot.and_then(|snapshot| snapshot.position.last);
-            summary.applied >= last.map(|last| last.index)
-        }),
+    let snapshot_index = snapshot.and_then(|snapshot| snapshot.position.last).map(|last| last.index);
+
+    let usable_state = match open_existing(stores, &name, failure) {
+        Ok(state) => state.filter(|(_, summary)| summary.applied >= snapshot_index),
         Err(KeyValueError::Damaged(error)) => {
             tracing::error!(%error, "the metadata state is damaged; it is set aside and restored from the last snapshot");
             stores.set_aside(&name).map_err(io::Error::other)?;
@@ -89,52 +94,59 @@ pub(super) fn open(
         }
         Err(error) => return Err(io::Error::other(error)),
     };
-    let (store, summary) = match found {
-        Some(found) => found,
+
+    let (store, summary) = match usable_state {
+        Some(state) => state,
         None => {
             stores.remove(&name).map_err(io::Error::other)?;
             fill(stores, &name, snapshot.map(|snapshot| &snapshot.file))?
         }
     };
+
     if failure.is_some() {
         StoreFailure::forget(&**disk)?;
     }
     Ok((StateStore::new(number, store, disk.clone()), summary))
 }
 
-/// Opens a store if it exists and is complete.
+/// Opens a store if it exists and is complete. After a `failure`, checks it for damage.
 fn open_existing(
     stores: &dyn KeyValueStores,
     name: &str,
     failure: Option<StoreFailure>,
-) -> Result<Option<FoundState>, KeyValueError> {
-    if !stores.names()?.iter().any(|found| found == name) {
+) -> Result<Option<OpenState>, KeyValueError> {
+    if !stores.names()?.iter().any(|other| other == name) {
         return Ok(None);
     }
     if failure == Some(StoreFailure::Damaged) {
         return Err(unreadable());
     }
+
     let store = stores.open(name)?;
     if failure.is_some() {
         read_all(&*store)?;
     }
+
     Ok(summary(&*store)?.map(|summary| (store, summary)))
 }
 
-/// Reads the whole store to find damage. Also looks up some keys one by one, because lookups use other parts of the
-/// files than scans.
+/// Reads the whole store to find damage.
+///
+/// Also looks up one key per page, because lookups use other parts of the files than scans.
 fn read_all(store: &dyn KeyValue) -> Result<(), KeyValueError> {
     for page in key_value::pages(store, Bound::Unbounded, Bound::Unbounded) {
         if let Some((key, _)) = page?.first() {
             store.get(key)?;
         }
     }
+
     Ok(())
 }
 
-/// Creates the key-value store `name` with the content of a snapshot, or without content.
-pub(super) fn fill(stores: &dyn KeyValueStores, name: &str, snapshot: Option<&SnapshotFile>) -> io::Result<FoundState> {
+/// Creates the key-value store `name`, and fills it from the snapshot if there is one.
+pub(super) fn fill(stores: &dyn KeyValueStores, name: &str, snapshot: Option<&SnapshotFile>) -> io::Result<OpenState> {
     let store = stores.open(name).map_err(io::Error::other)?;
+
     let mut position = StatePosition::default();
     if let Some(snapshot) = snapshot {
         position = snapshot.position()?;
@@ -143,6 +155,7 @@ pub(super) fn fill(stores: &dyn KeyValueStores, name: &str, snapshot: Option<&Sn
             batch.put(SECRET_KEY, secret);
             store.commit(batch, Durability::Buffered).map_err(io::Error::other)?;
         }
+
         snapshot.pages(|pairs| {
             let mut batch = Batch::new();
             for (key, value) in pairs {
@@ -151,6 +164,8 @@ pub(super) fn fill(stores: &dyn KeyValueStores, name: &str, snapshot: Option<&Sn
             store.commit(batch, Durability::Buffered).map_err(io::Error::other)
         })?;
     }
+
+    // Write the position last, because it marks the store as complete.
     let mut batch = Batch::new();
     if position.membership.log_id().is_some() {
         batch.put(MEMBERSHIP_KEY, codec::encode(&StoredMembershipForm::from(&position.membership)));
@@ -161,6 +176,7 @@ pub(super) fn fill(stores: &dyn KeyValueStores, name: &str, snapshot: Option<&Sn
     batch.put(DIGEST_KEY, codec::encode(&position.digest));
     batch.put(LOG_BYTES_KEY, codec::encode(&position.log_bytes));
     store.commit(batch, Durability::Synced).map_err(io::Error::other)?;
+
     let summary = summary(&*store).map_err(io::Error::other)?.ok_or(CodecError::Damaged)?;
     Ok((store, summary))
 }
@@ -169,6 +185,7 @@ pub(super) fn fill(stores: &dyn KeyValueStores, name: &str, snapshot: Option<&Sn
 pub(super) fn position(view: &dyn KeyValueView) -> Result<Option<StatePosition>, KeyValueError> {
     let damaged = |error: CodecError| KeyValueError::Damaged(Box::new(error));
     let Some(log_bytes) = view.get(&LOG_BYTES_KEY)? else { return Ok(None) };
+
     let last = view.get(&APPLIED_KEY)?.map(|bytes| codec::decode::<LogIdForm>(&bytes)).transpose().map_err(damaged)?;
     let membership = match view.get(&MEMBERSHIP_KEY)? {
         Some(bytes) => codec::decode::<StoredMembershipForm>(&bytes).and_then(TryInto::try_into).map_err(damaged)?,
@@ -176,62 +193,77 @@ pub(super) fn position(view: &dyn KeyValueView) -> Result<Option<StatePosition>,
     };
     let log_bytes = codec::decode(&log_bytes).map_err(damaged)?;
     let digest = view.get(&DIGEST_KEY)?.map(|bytes| codec::decode(&bytes)).transpose().map_err(damaged)?;
+
     Ok(Some(StatePosition { last: last.map(LogId::from), membership, log_bytes, digest: digest.unwrap_or(0) }))
 }
 
+/// Reads the summary of the state in a store. Returns `None` if the store is incomplete.
 fn summary(store: &dyn KeyValue) -> Result<Option<StateSummary>, KeyValueError> {
     let Some(StatePosition { last, log_bytes, digest, .. }) = position(store)? else { return Ok(None) };
+
     let view = StoreView(store);
     let state = StorageNodes::read(&view).and_then(|nodes| summarise(&view, Arc::new(nodes)));
     let state = state.map_err(|error| match error {
         StateError::Damaged(record) => KeyValueError::Damaged(Box::new(record)),
         StateError::Store(error) => error.downcast().map_or_else(KeyValueError::Damaged, |error| *error),
     })?;
+
     Ok(Some(StateSummary { applied: last.map(|last| last.index), log_bytes, digest, ..state }))
 }
 
 impl StateStore {
+    /// Wraps a store with a cache, and records its failures on `disk`.
     pub(super) fn new(number: u64, store: Arc<dyn KeyValue>, disk: Arc<dyn Disk>) -> StateStore {
-        let failures = Arc::new(FailureNotes { disk, worst: Mutex::new(None) });
-        let cached: Arc<dyn KeyValue> = Arc::new(CachedStore::new(store));
-        StateStore { number, store: Arc::new(Watched { inner: cached, failures }) }
+        let failures = Arc::new(FailureRecorder { disk, worst: Mutex::new(None) });
+        let cached_store: Arc<dyn KeyValue> = Arc::new(CachedStore::new(store));
+        StateStore { number, store: Arc::new(MonitoredStore { inner: cached_store, failures }) }
     }
 }
 
-/// Creates a file when the store of the state fails, so that the next start checks or replaces the store.
-struct FailureNotes {
+/// Records store failures in marker files, so that the next start checks or replaces the store.
+struct FailureRecorder {
     disk: Arc<dyn Disk>,
+    /// The most severe failure so far.
     worst: Mutex<Option<StoreFailure>>,
 }
 
-impl FailureNotes {
+impl FailureRecorder {
+    /// Returns the outcome of a store operation unchanged, and records it if it is a failure.
     fn check<T>(&self, outcome: Result<T, KeyValueError>) -> Result<T, KeyValueError> {
         if let Err(error) = &outcome {
-            let failure = match error {
-                KeyValueError::Damaged(_) => StoreFailure::Damaged,
-                KeyValueError::Io(_) => StoreFailure::Unknown,
-            };
-            let mut worst = self.worst.lock();
-            if *worst < Some(failure) {
-                *worst = Some(failure);
-                tracing::error!(%error, "the store of the metadata state failed");
-                let noted = self.disk.open(failure.path(), true).and_then(|_| self.disk.sync_directory(DIRECTORY));
-                if let Err(error) = noted {
-                    tracing::error!(%error, "cannot record the failure of the store; the next start may use the damaged store");
-                }
-            }
+            self.record(error);
         }
         outcome
+    }
+
+    /// Creates the error's marker file, unless an equal or worse failure is already recorded.
+    fn record(&self, error: &KeyValueError) {
+        let failure = match error {
+            KeyValueError::Damaged(_) => StoreFailure::Damaged,
+            KeyValueError::Io(_) => StoreFailure::Unknown,
+        };
+
+        let mut worst = self.worst.lock();
+        if *worst >= Some(failure) {
+            return;
+        }
+        *worst = Some(failure);
+        tracing::error!(%error, "the store of the metadata state failed");
+
+        let result = self.disk.open(failure.path(), true).and_then(|_| self.disk.sync_directory(DIRECTORY));
+        if let Err(error) = result {
+            tracing::error!(%error, "cannot record the failure of the store; the next start may use the damaged store");
+        }
     }
 }
 
 /// A key-value store, or a snapshot of one, whose failures are noted on the disk.
-struct Watched<V: ?Sized> {
+struct MonitoredStore<V: ?Sized> {
     inner: Arc<V>,
-    failures: Arc<FailureNotes>,
+    failures: Arc<FailureRecorder>,
 }
 
-impl<V: KeyValueView + ?Sized> KeyValueView for Watched<V> {
+impl<V: KeyValueView + ?Sized> KeyValueView for MonitoredStore<V> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
         self.failures.check(self.inner.get(key))
     }
@@ -254,12 +286,15 @@ impl<V: KeyValueView + ?Sized> KeyValueView for Watched<V> {
     }
 }
 
-impl KeyValue for Watched<dyn KeyValue> {
-    /// Fails if an earlier read found damage. The node then stops, and its next start restores the state.
+impl KeyValue for MonitoredStore<dyn KeyValue> {
+    /// Commits the batch, unless an earlier read found damage.
+    ///
+    /// The error stops the node, and its next start restores the state.
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError> {
         if *self.failures.worst.lock() == Some(StoreFailure::Damaged) {
             return Err(unreadable());
         }
+
         self.failures.check(self.inner.commit(batch, durability))
     }
 
@@ -268,10 +303,11 @@ impl KeyValue for Watched<dyn KeyValue> {
     }
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
-        Arc::new(Watched { inner: self.inner.snapshot(), failures: self.failures.clone() })
+        Arc::new(MonitoredStore { inner: self.inner.snapshot(), failures: self.failures.clone() })
     }
 }
 
+/// Returns the error for a store in which an earlier read found damage.
 fn unreadable() -> KeyValueError {
     KeyValueError::Damaged("a part of it could not be read".into())
 }

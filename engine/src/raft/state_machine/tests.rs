@@ -24,9 +24,11 @@ fn entry(index: u64, command: impl Into<Proposal>) -> LogEntry {
     }
 }
 
-/// Returns the first entry of a cluster, entries that register some nodes, and events that fill more than a page of a snapshot.
+/// Returns log entries that initialise a cluster, register nodes and record events.
+///
+/// The events fill more than one page of a snapshot.
 fn entries() -> Vec<LogEntry> {
-    let first = Initialise {
+    let initialise = Initialise {
         level: Default::default(),
         cluster: ClusterId(7),
         settings: ClusterSettings::default(),
@@ -44,9 +46,10 @@ fn entries() -> Vec<LogEntry> {
         let decision = Decision::MetadataNodeRemoved { by: "a".repeat(100), member: NodeId(index) };
         RecordEvents { events: vec![Event { at: WallTime(index), decision }] }
     };
+
     let nodes = (2..20).map(|index| entry(index, register(index)));
     let events = (20..3000).map(|index| entry(index, record(index)));
-    std::iter::once(entry(1, first)).chain(nodes).chain(events).collect()
+    std::iter::once(entry(1, initialise)).chain(nodes).chain(events).collect()
 }
 
 async fn apply_all(machine: &mut StateMachine, entries: Vec<LogEntry>) {
@@ -55,6 +58,8 @@ async fn apply_all(machine: &mut StateMachine, entries: Vec<LogEntry>) {
 }
 
 /// Returns all key-value pairs of the state, including those of the Raft engine.
+///
+/// Also asserts that the cached storage nodes match the state.
 fn bytes(machine: &StateMachine) -> Vec<(Vec<u8>, Vec<u8>)> {
     use dfs_core::meta::StateReader;
     assert_eq!(*machine.storage_nodes(), StorageNodes::read(&machine.view()).unwrap());
@@ -68,20 +73,24 @@ async fn a_snapshot_survives_a_restart_unless_it_is_damaged() {
     let world = World::production("test");
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
     let open = || StateMachine::open(&world.scope, disk.clone(), stores.clone(), Default::default());
+
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick), entry(2, Tick)]).await;
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     drop(machine);
+
     let mut machine = open().await.unwrap();
     assert_eq!(machine.applied_state().await.unwrap().0, Some(log_id(1, 2)));
     let current = machine.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(current.meta.last_log_id, Some(log_id(1, 2)));
     drop(machine);
+
     let path = directory.path().join("raft/snapshot");
     let mut bytes = std::fs::read(&path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&path, bytes).unwrap();
+
     let mut machine = open().await.unwrap();
     assert!(machine.get_current_snapshot().await.unwrap().is_none());
     assert_eq!(machine.applied_state().await.unwrap().0, Some(log_id(1, 2)));
@@ -90,32 +99,36 @@ async fn a_snapshot_survives_a_restart_unless_it_is_damaged() {
 #[tokio::test]
 async fn an_installed_snapshot_has_the_same_bytes_and_replaces_the_store() {
     let world = World::production("test");
-    let (leader, member) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let leader = tempfile::tempdir().unwrap();
+    let member = tempfile::tempdir().unwrap();
     let leader_disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(leader.path()).unwrap());
     let leader_stores = Arc::new(FjallStores::new(leader.path()));
-    let mut from = StateMachine::open(&world.scope, leader_disk, leader_stores, Default::default()).await.unwrap();
-    apply_all(&mut from, entries()).await;
-    let snapshot = from.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    let mut source = StateMachine::open(&world.scope, leader_disk, leader_stores, Default::default()).await.unwrap();
+    apply_all(&mut source, entries()).await;
+    let snapshot = source.get_snapshot_builder().await.build_snapshot().await.unwrap();
 
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(member.path()).unwrap());
     let stores = Arc::new(FjallStores::new(member.path()));
-    let mut to = StateMachine::open(&world.scope, disk.clone(), stores.clone(), Default::default()).await.unwrap();
-    apply_all(&mut to, vec![entry(1, Tick)]).await;
-    let old = to.view();
-    to.install_snapshot(&snapshot.meta, snapshot.snapshot.clone()).await.unwrap();
-    assert_eq!(bytes(&to), bytes(&from));
-    assert_eq!(to.summary().borrow().cluster, Some(ClusterId(7).into()));
+    let mut target = StateMachine::open(&world.scope, disk.clone(), stores.clone(), Default::default()).await.unwrap();
+    apply_all(&mut target, vec![entry(1, Tick)]).await;
+
+    let old_view = target.view();
+    target.install_snapshot(&snapshot.meta, snapshot.snapshot.clone()).await.unwrap();
+    assert_eq!(bytes(&target), bytes(&source));
+    assert_eq!(target.summary().borrow().cluster, Some(ClusterId(7).into()));
     assert_eq!(stores.names().unwrap(), ["raft-state-0", "raft-state-1"], "a store that is read is kept");
-    drop(old);
-    to.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
+
+    drop(old_view);
+    target.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     assert_eq!(stores.names().unwrap(), ["raft-state-2"]);
-    let installed = bytes(&to);
-    let store = to.close();
+
+    let installed_state = bytes(&target);
+    let store = target.close();
     assert_eq!(store.strong_count(), 0);
-    drop(to);
-    let to = StateMachine::open(&world.scope, disk, stores, Default::default()).await.unwrap();
-    assert_eq!(bytes(&to), installed);
-    assert_eq!(to.summary().borrow().applied, Some(2999));
+    drop(target);
+    let target = StateMachine::open(&world.scope, disk, stores, Default::default()).await.unwrap();
+    assert_eq!(bytes(&target), installed_state);
+    assert_eq!(target.summary().borrow().applied, Some(2999));
 }
 
 #[tokio::test]
@@ -126,27 +139,31 @@ async fn an_incomplete_snapshot_file_is_detected() {
     let mut machine =
         StateMachine::open(&world.scope, disk, Arc::new(MemoryStores::default()), Default::default()).await.unwrap();
     apply_all(&mut machine, entries()).await;
-    let whole = machine.get_snapshot_builder().await.build_snapshot().await.unwrap().snapshot;
-    assert!(whole.verify().is_ok());
-    for cut in [1, 9, 10, 20, whole.length / 2] {
-        let short = SnapshotFile { length: whole.length - cut, ..whole.clone() };
-        assert_eq!(short.verify().unwrap_err().kind(), io::ErrorKind::InvalidData);
+    let full_file = machine.get_snapshot_builder().await.build_snapshot().await.unwrap().snapshot;
+    assert!(full_file.verify().is_ok());
+
+    for cut in [1, 9, 10, 20, full_file.length / 2] {
+        let truncated_file = SnapshotFile { length: full_file.length - cut, ..full_file.clone() };
+        assert_eq!(truncated_file.verify().unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }
 
 #[tokio::test]
 async fn a_snapshot_is_read_back_before_it_replaces_the_log_or_the_state() {
     let world = World::production("test");
-    let (leader, member) = (Machine::new(), Machine::new());
+    let leader = Machine::new();
+    let member = Machine::new();
     let open = |disk| StateMachine::open(&world.scope, disk, Arc::new(MemoryStores::default()), Default::default());
-    let mut from = open(leader.disk()).await.unwrap();
-    apply_all(&mut from, entries()).await;
+
+    let mut source = open(leader.disk()).await.unwrap();
+    apply_all(&mut source, entries()).await;
     leader.take_bytes_read();
-    let snapshot = from.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    let snapshot = source.get_snapshot_builder().await.build_snapshot().await.unwrap();
     let length = snapshot.snapshot.length;
     assert!(leader.take_bytes_read() >= length);
-    let mut to = open(member.disk()).await.unwrap();
+
+    let mut target = open(member.disk()).await.unwrap();
     member.take_bytes_read();
-    to.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
+    target.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     assert!(member.take_bytes_read() >= length);
 }

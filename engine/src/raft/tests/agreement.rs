@@ -1,4 +1,4 @@
-//! Tests that a metadata node whose state differs from that of the others is noticed, and gets the state of the leader.
+//! Tests that a diverged metadata node is detected, and rebuilt from the leader's state.
 
 use super::*;
 use crate::key_value::{Batch, Durability, KeyValueStores};
@@ -12,19 +12,24 @@ impl Cluster {
         *self.nodes.keys().find(|node| **node != leader).unwrap()
     }
 
-    /// Restarts a node without its record of storage node 1, so that the next registration has another result there.
+    /// Restarts a node without its record of storage node 1.
+    ///
+    /// The next registration then has a different result on this node than on the others.
     async fn damage(&mut self, node: NodeId) {
         self.write(register(1)).await;
         self.wait_for_equal_states().await;
+
         let rows = bytes(&self.nodes[&node].raft);
         let is_node = |key: &[u8], value: &[u8]| matches!(record(key, value), Ok(Some(StateRecord::Node(..))));
         let (key, _) = rows.into_iter().find(|(key, value)| is_node(key, value)).unwrap();
+
         let address = self.kill(node).await;
-        let (directory, stores) = &self.directories[&node];
+        let NodeData { directory, stores } = &self.directories[&node];
         let name = inspect::state_store(&DirectoryDisk::open(directory.path()).unwrap()).unwrap();
-        let mut lost = Batch::new();
-        lost.delete(key);
-        stores.open(&name).unwrap().commit(lost, Durability::Buffered).unwrap();
+        let mut deletion = Batch::new();
+        deletion.delete(key);
+        stores.open(&name).unwrap().commit(deletion, Durability::Buffered).unwrap();
+
         self.start_node(node, address).await;
     }
 
@@ -32,27 +37,35 @@ impl Cluster {
         self.nodes[&node].raft.local.network.machine.has_diverged()
     }
 
-    /// Returns the incarnation of storage node 1 in each state that the node has kept.
+    /// Returns the incarnation of storage node 1 in each diverged state that `node` saved.
     fn kept_incarnations(&self, node: NodeId) -> Vec<Incarnation> {
-        let disk = DirectoryDisk::open(self.directories[&node].0.path()).unwrap();
+        let disk = DirectoryDisk::open(self.directories[&node].directory.path()).unwrap();
         let names = disk.list(DIRECTORY).unwrap().into_iter().filter(|name| name.starts_with("diverged-"));
         let files = names.map(|name| SnapshotFile::open(&disk, &format!("{DIRECTORY}/{name}")).unwrap());
         files.map(|file| meta::all_nodes(&file).unwrap()[0].incarnation).collect()
     }
 
-    /// Waits until all states are equal again, and checks that the node is the same member as before.
-    async fn wait_for_rebuild(&self, node: NodeId, member: types::MemberId, kept: Incarnation) {
+    /// Waits until a diverged node is rebuilt, and checks that it is still the voter `member`.
+    ///
+    /// `kept_incarnation` is the incarnation of storage node 1 in the saved, diverged state.
+    async fn wait_for_rebuild(&self, node: NodeId, member: types::MemberId, kept_incarnation: Incarnation) {
         let raft = &self.nodes[&node].raft;
+
         // This takes two rounds of introductions, and a snapshot of the leader.
-        let rebuilt = async {
+        let rebuild = async {
             while self.kept_incarnations(node).is_empty() || self.has_diverged(node) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(4 * PATIENCE, rebuilt).await.expect("the state is rebuilt");
+        tokio::time::timeout(4 * PATIENCE, rebuild).await.expect("the state is rebuilt");
+
         self.write(register(2)).await;
         self.wait_for_equal_states().await;
-        assert_eq!((raft.local.member(), raft.has_vote(), self.kept_incarnations(node)), (member, true, vec![kept]));
+        assert_eq!(
+            (raft.local.member(), raft.has_vote(), self.kept_incarnations(node)),
+            (member, true, vec![kept_incarnation])
+        );
+
         wait_until("no node is reported", || self.nodes.values().all(|node| node.raft.differing_members().is_empty()))
             .await;
         assert!(self.nodes.values().all(|node| node.raft.check_history().is_ok() && node.raft.own_fault().is_none()));
@@ -63,12 +76,13 @@ fn restart_of_storage_node() -> RegisterNode {
     RegisterNode { boot: BootId(9), ..register(1) }
 }
 
-/// The repeated registration changes only the damaged state, which then counts one change more than the leader's.
+/// Repeating the registration changes only the damaged state, which puts it one change ahead.
 #[tokio::test]
 async fn a_diverged_follower_is_rebuilt_and_keeps_its_log_its_vote_and_its_old_state() {
     let mut cluster = Cluster::start(3).await;
     let node = cluster.follower().await;
     let member = cluster.nodes[&node].raft.local.member();
+
     cluster.write(restart_of_storage_node()).await;
     cluster.damage(node).await;
     cluster.write(register(1)).await;
@@ -80,9 +94,11 @@ async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds
     let mut cluster = Cluster::start(3).await;
     let node = cluster.follower().await;
     let member = cluster.nodes[&node].raft.local.member();
+
     cluster.build.version = Version([9, 9, 9]);
     cluster.damage(node).await;
     cluster.build = Build::default();
+
     wait_until("the damaged node leads", || {
         if let Some(leader) = cluster.nodes.values().find(|other| other.raft.is_leader()) {
             let raft = leader.raft.local.raft();
@@ -93,6 +109,7 @@ async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds
         cluster.nodes[&node].raft.is_leader()
     })
     .await;
+
     cluster.write(restart_of_storage_node()).await;
     wait_until("the node notices it", || cluster.has_diverged(node)).await;
     wait_until("another node leads, and reports it", || {
@@ -101,15 +118,17 @@ async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds
     })
     .await;
 
-    // Once the leader is killed, the third node needs the vote of the diverged one, so their logs must be equally long.
+    // Let the logs become equally long: once the leader is killed, the third node needs the diverged node's vote.
     wait_until("all nodes have the same entries", || {
         cluster.nodes.values().all(|other| other.raft.log_progress().last == Some(cluster.node(1).state().applied))
     })
     .await;
+
     let leader = cluster.leader().await;
     let address = cluster.kill(leader).await;
     cluster.write(Tick).await;
     assert_ne!(cluster.leader().await, node);
+
     cluster.start_node(leader, address).await;
     assert_eq!((cluster.has_diverged(node), cluster.kept_incarnations(node)), (true, vec![]));
 

@@ -33,7 +33,7 @@ fn members() -> Membership {
     Membership::new(vec![BTreeSet::from([member])], BTreeMap::from([(member, Member::default())])).unwrap()
 }
 
-/// Returns the frames of a valid snapshot file. The first has the secret.
+/// Returns the frames of a valid snapshot file. The first frame holds the secret.
 fn snapshot_frames() -> Vec<Frame> {
     let membership = StoredMembership::new(Some(log_id(1, 1)), members());
     let position = StatePosition { last: Some(log_id(2, APPLIED)), membership, log_bytes: 100, digest: 9 };
@@ -41,39 +41,47 @@ fn snapshot_frames() -> Vec<Frame> {
     writer.page(&vec![(vec![0x01], vec![1, 0]), (vec![0x02], vec![1; 12])]).unwrap();
     writer.page(&vec![(vec![0x06, 0, 1], vec![1, 1, 1])]).unwrap();
     let snapshot = writer.finish().unwrap();
-    let (mut frames, mut offset) = (Vec::new(), 0);
+
+    let mut frames = Vec::new();
+    let mut offset = 0;
     while offset < snapshot.length {
-        let (kind, payload, next) = snapshot.frame_at(offset).unwrap();
-        frames.push(Frame { kind, payload });
-        offset = next;
+        let frame = snapshot.frame_at(offset).unwrap();
+        frames.push(Frame { kind: frame.kind, payload: frame.payload });
+        offset = frame.end;
     }
     frames
 }
 
-/// Returns the frames of a backup with an entry of each kind. Changes some entries before their lengths are encoded.
-fn entry_frames(first: u64, input: &mut Input<'_>) -> Vec<Frame> {
+/// Returns the frames of a backup with one entry of each kind.
+///
+/// Some entries are mutated before framing, so their encoded lengths are still correct.
+fn entry_frames(first_index: u64, input: &mut Input<'_>) -> Vec<Frame> {
     let tick = Entry::new(ClusterTime(1), Default::default(), Caller::Cluster, Tick);
     let payloads = [Payload::Blank, Payload::Membership(members()), Payload::Normal(tick)];
-    let frame = |(payload, after): (Payload, u64)| {
-        let mut entry = encode_entry(&LogEntry { log_id: log_id(2, first.wrapping_add(after)), payload });
+
+    let mut frames = Vec::new();
+    for (offset, payload) in (0..).zip(payloads) {
+        let mut entry = encode_entry(&LogEntry { log_id: log_id(2, first_index.wrapping_add(offset)), payload });
         if input.one_in(6) {
             input.mutate(&mut entry);
         }
-        Frame { kind: b'L', payload: codec::encode(&vec![entry]) }
-    };
-    payloads.into_iter().zip(0..).map(frame).collect()
+        frames.push(Frame { kind: b'L', payload: codec::encode(&vec![entry]) });
+    }
+    frames
 }
 
 /// Changes, removes or swaps frames, and encodes them with correct checksums.
 fn mutate_and_seal(mut frames: Vec<Frame>, input: &mut Input<'_>) -> Vec<u8> {
-    let (one, other) = (input.below(frames.len()), input.below(frames.len()));
+    let index = input.below(frames.len());
+    let other_index = input.below(frames.len());
     match input.below(10) {
         0..=2 => {}
-        3 => frames.swap(one, other),
-        4 => frames[one].kind = frames[other].kind,
-        5 => drop(frames.remove(one)),
-        _ => input.mutate(&mut frames[one].payload),
+        3 => frames.swap(index, other_index),
+        4 => frames[index].kind = frames[other_index].kind,
+        5 => drop(frames.remove(index)),
+        _ => input.mutate(&mut frames[index].payload),
     }
+
     frames.iter().flat_map(|frame| encode_frame(frame.kind, &frame.payload).unwrap()).collect()
 }
 
@@ -82,6 +90,7 @@ fn file_of(mut bytes: Vec<u8>, input: &mut Input<'_>) -> Arc<dyn DiskFile> {
     if input.one_in(5) {
         input.mutate(&mut bytes);
     }
+
     let file = Machine::new().disk().open("file", true).unwrap();
     file.write_at(0, &[IoSlice::new(&bytes)]).unwrap();
     file
@@ -93,9 +102,15 @@ fn snapshots_survive_fuzzing() {
         let bytes = mutate_and_seal(snapshot_frames(), input);
         let snapshot = SnapshotFile::of(file_of(bytes, input)).unwrap();
         let _ = snapshot.has_position(LogPosition::default());
-        let (checked, is_valid) = (snapshot.read_frames(0, usize::MAX), snapshot.verify().is_ok());
+        let checked_frames = snapshot.read_frames(0, usize::MAX);
+
+        let is_valid = snapshot.verify().is_ok();
         if is_valid {
-            assert_eq!(checked.unwrap(), snapshot.read_part(0, usize::MAX).unwrap(), "each byte is in a checked frame");
+            assert_eq!(
+                checked_frames.unwrap(),
+                snapshot.read_part(0, usize::MAX).unwrap(),
+                "each byte is in a checked frame"
+            );
         }
         is_valid
     });
@@ -104,11 +119,11 @@ fn snapshots_survive_fuzzing() {
 #[test]
 fn backups_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
-        let (snapshot, first) = match input.one_in(4) {
-            true => (Vec::new(), 0),
-            false => (mutate_and_seal(snapshot_frames().split_off(1), input), APPLIED + 1),
-        };
-        let entries = mutate_and_seal(entry_frames(first, input), input);
+        let has_snapshot = !input.one_in(4);
+        let snapshot = if has_snapshot { mutate_and_seal(snapshot_frames().split_off(1), input) } else { Vec::new() };
+        let first_index = if has_snapshot { APPLIED + 1 } else { 0 };
+        let entries = mutate_and_seal(entry_frames(first_index, input), input);
+
         let snapshot_bytes = if input.one_in(10) { input.number() } else { snapshot.len() as u64 };
         let bytes = [&snapshot[..], &entries, &backup::footer(Default::default(), snapshot_bytes).unwrap()].concat();
         backup::verify(file_of(bytes, input), Default::default()).is_ok()
@@ -130,18 +145,20 @@ fn a_backup_whose_last_index_has_no_successor_is_damaged() {
 #[test]
 fn a_backup_of_a_later_level_is_not_taken_for_damaged() {
     let bytes = backup::footer(dfs_core::format::FormatLevel::TRIAL, 0).unwrap();
-    let refused = backup::verify(file_of(bytes, &mut Input::new(&[])), Default::default()).unwrap_err();
-    assert!(refused.to_string().ends_with("install a newer release"), "{refused}");
+    let error = backup::verify(file_of(bytes, &mut Input::new(&[])), Default::default()).unwrap_err();
+    assert!(error.to_string().ends_with("install a newer release"), "{error}");
 }
 
+/// Fuzzes the decoder of `R` or of its reply. Returns whether the input was accepted.
 fn request_or_reply<R: Request>(input: &mut Input<'_>) -> bool {
-    match input.one_in(2) {
-        true => dfs_fuzz::message(input, decode::<R::Reply>).is_some(),
-        false => dfs_fuzz::message(input, decode::<R>).is_some(),
+    if input.one_in(2) {
+        dfs_fuzz::message(input, decode::<R::Reply>).is_some()
+    } else {
+        dfs_fuzz::message(input, decode::<R>).is_some()
     }
 }
 
-/// Also converts the entries to openraft's types.
+/// Fuzzes the decoder of [`Append`], and the conversion of its entries to openraft's types.
 fn append(input: &mut Input<'_>) -> bool {
     let append = dfs_fuzz::message(input, decode::<Append>);
     append.is_some_and(|append| AppendEntriesRequest::<TypeConfig>::try_from(append).is_ok())

@@ -1,23 +1,22 @@
 //! Tests what happens when metadata nodes lose their disks or move to other addresses.
 
+use super::super::member_view::ReplicationView;
 use super::*;
 use futures_util::FutureExt;
 
 impl Cluster {
     /// Replaces the disk of a stopped node by an empty one.
     pub(super) fn wipe(&mut self, id: NodeId) {
-        self.directories.insert(id, (tempfile::tempdir().unwrap(), MemoryStores::default()));
+        self.directories.insert(id, NodeData::empty());
     }
 
-    /// Waits until the leader reports that all metadata nodes have votes and have caught up.
+    /// Waits until the leader reports that all running nodes vote and have responded recently.
     pub(super) async fn wait_for_votes(&self) {
         wait_until("all metadata nodes have votes", || {
-            let leader = self.nodes.values().find(|node| node.raft.is_leader());
-            leader.is_some_and(|leader| {
-                let progress = leader.raft.member_progress();
-                progress.len() == self.nodes.len()
-                    && progress.values().all(|member| member.votes && member.silent_ms < Some(1_000))
-            })
+            let Some(leader) = self.nodes.values().find(|node| node.raft.is_leader()) else { return false };
+            let progress = leader.raft.member_progress();
+            progress.len() == self.nodes.len()
+                && progress.values().all(|member| member.votes && member.silent_ms < Some(1_000))
         })
         .await;
     }
@@ -28,29 +27,34 @@ async fn all_disks_can_be_replaced_one_after_the_other() {
     let mut cluster = Cluster::start(3).await;
     for (id, node) in [2, 3, 1].into_iter().zip(1..) {
         cluster.write(register(node)).await;
+
         let id = NodeId(id);
         let address = cluster.kill(id).await;
         cluster.wipe(id);
         cluster.start_node(id, address).await;
+
         wait_until("the leader notices the new log", || {
             let leader = cluster.nodes.values().find(|node| node.raft.is_leader());
-            leader.is_some_and(|leader| !leader.raft.member_progress().get(&id).is_none_or(|member| member.votes))
+            leader.is_some_and(|leader| leader.raft.member_progress().get(&id).is_some_and(|member| !member.votes))
         })
         .await;
         cluster.wait_for_votes().await;
     }
+
     assert_eq!(cluster.write(register(4)).await, Incarnation(1));
     cluster.wait_for_equal_states().await;
     assert_eq!(registered(cluster.node(1)), 4);
 }
 
-/// A member gets its vote when it has the last entry of the previous check. At that check, this node may have been a follower.
+/// A member gets its vote once it has the entry that was last at the leader's previous check.
+///
+/// A new leader was still a follower at that check, so followers report an unreachable index.
 #[tokio::test]
 async fn a_new_leader_gives_no_vote_before_its_second_check() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     for (id, node) in &cluster.nodes {
-        let (members, last) = node.raft.local.members();
+        let ReplicationView { members, last_index: last } = node.raft.local.replication();
         assert_eq!((members.len(), last == u64::MAX), if *id == leader { (3, false) } else { (0, true) });
     }
 }
@@ -60,25 +64,28 @@ async fn a_lost_log_is_reported_as_soon_as_its_node_is_back() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;
     cluster.wait_for_votes().await;
-    // After two seconds of silence, the leader asks the node by itself. A busy machine can need that long for the
-    // restart. Such an attempt shows nothing, and is repeated.
+
+    // Retry if the restart was too slow. After two seconds of silence the leader probes the node anyway, so such an attempt proves nothing.
     for _ in 0..5 {
         let leader = cluster.leader().await;
-        let lost = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
-        let address = cluster.kill(lost).await;
-        cluster.wipe(lost);
-        cluster.start_node(lost, address).await;
+        let wiped_node = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
+        let address = cluster.kill(wiped_node).await;
+        cluster.wipe(wiped_node);
+        cluster.start_node(wiped_node, address).await;
+
         let raft = &cluster.nodes[&leader].raft;
         wait_until("the leader does not count the node's vote", || {
-            raft.member_progress().get(&lost).is_none_or(|member| !member.votes)
+            raft.member_progress().get(&wiped_node).is_none_or(|member| !member.votes)
         })
         .await;
-        let (members, _) = raft.local.members();
+
+        let members = raft.local.members();
         cluster.wait_for_votes().await;
         if members.len() == 3 && members.iter().all(|member| member.responds) {
             return;
         }
     }
+
     panic!("the leader counts a lost vote until it asks the node, and an operator could stop the next node meanwhile");
 }
 
@@ -87,19 +94,25 @@ async fn an_empty_disk_does_not_help_to_elect_an_old_log() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;
     cluster.wait_for_equal_states().await;
-    let behind = cluster.kill(NodeId(3)).await;
+
+    // Node 3 misses some entries.
+    let third_address = cluster.kill(NodeId(3)).await;
     for node in 2..=6 {
         cluster.write(register(node)).await;
     }
-    let lost = cluster.kill(NodeId(2)).await;
+
+    // Node 2 loses its disk, so only the offline node 1 still has those entries.
+    let second_address = cluster.kill(NodeId(2)).await;
     cluster.wipe(NodeId(2));
-    let complete = cluster.kill(NodeId(1)).await;
-    cluster.start_node(NodeId(3), behind).await;
-    cluster.start_node(NodeId(2), lost).await;
-    let mut terms = cluster.node(3).states();
-    let elected = terms.wait_for(|state| state.leads());
-    assert!(tokio::time::timeout(Duration::from_secs(3), elected).await.is_err(), "node 3 lacks acknowledged entries");
-    cluster.start_node(NodeId(1), complete).await;
+    let first_address = cluster.kill(NodeId(1)).await;
+    cluster.start_node(NodeId(3), third_address).await;
+    cluster.start_node(NodeId(2), second_address).await;
+
+    let mut states = cluster.node(3).states();
+    let election = states.wait_for(|state| state.leads());
+    assert!(tokio::time::timeout(Duration::from_secs(3), election).await.is_err(), "node 3 lacks acknowledged entries");
+
+    cluster.start_node(NodeId(1), first_address).await;
     cluster.write(register(7)).await;
     cluster.wait_for_votes().await;
     cluster.wait_for_equal_states().await;
@@ -110,15 +123,17 @@ async fn an_empty_disk_does_not_help_to_elect_an_old_log() {
 async fn nodes_that_move_to_other_addresses_stay_members() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;
-    let moved = cluster.leader().await;
-    cluster.kill(moved).await;
-    cluster.start_node(moved, ([127, 0, 0, 1], 0).into()).await;
-    let address = cluster.nodes[&moved].address;
+
+    let moved_node = cluster.leader().await;
+    cluster.kill(moved_node).await;
+    cluster.start_node(moved_node, ([127, 0, 0, 1], 0).into()).await;
+    let address = cluster.nodes[&moved_node].address;
+
     cluster.write(register(2)).await;
     cluster.wait_for_equal_states().await;
     wait_until("all members know the new address", || {
-        let at = NodeAddress { node: moved, address };
-        cluster.nodes.values().all(|node| node.raft.state().members.contains(&at))
+        let new_address = NodeAddress { node: moved_node, address };
+        cluster.nodes.values().all(|node| node.raft.state().members.contains(&new_address))
     })
     .await;
 }
@@ -128,15 +143,20 @@ async fn a_node_that_has_moved_names_its_new_address_before_the_log_has_it() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;
     cluster.wait_for_equal_states().await;
-    let nodes = Vec::from_iter(cluster.nodes.keys().copied());
+
+    let nodes: Vec<NodeId> = cluster.nodes.keys().copied().collect();
     for node in &nodes {
         cluster.kill(*node).await;
     }
     cluster.start_node(nodes[0], ([127, 0, 0, 1], 0).into()).await;
-    let moved = &cluster.nodes[&nodes[0]];
-    wait_until("the node knows the members", || moved.raft.state().members.len() == 3).await;
-    let at = NodeAddress { node: nodes[0], address: moved.address };
-    assert!(!moved.raft.state().members.contains(&at) && moved.raft.leadership().members.contains(&at));
+
+    let moved_node = &cluster.nodes[&nodes[0]];
+    wait_until("the node knows the members", || moved_node.raft.state().members.len() == 3).await;
+    let new_address = NodeAddress { node: nodes[0], address: moved_node.address };
+    assert!(
+        !moved_node.raft.state().members.contains(&new_address)
+            && moved_node.raft.leadership().members.contains(&new_address)
+    );
 }
 
 #[tokio::test]
@@ -144,49 +164,58 @@ async fn a_node_with_a_damaged_log_joins_again_and_keeps_the_old_log() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;
     cluster.wait_for_equal_states().await;
-    let damaged = NodeId(2);
-    let address = cluster.kill(damaged).await;
-    let directory = cluster.directories[&damaged].0.path().join("raft");
+
+    let damaged_node = NodeId(2);
+    let address = cluster.kill(damaged_node).await;
+    let directory = cluster.directories[&damaged_node].directory.path().join("raft");
     let segment = std::fs::read_dir(directory.join("log")).unwrap().next().unwrap().unwrap().path();
     let mut bytes = std::fs::read(&segment).unwrap();
     bytes[10] ^= 1;
     std::fs::write(&segment, &bytes).unwrap();
+
     cluster.write(register(2)).await;
-    cluster.start_node(damaged, address).await;
+    cluster.start_node(damaged_node, address).await;
     wait_until("it has a new vote", || {
         let leader = cluster.nodes.values().find(|node| node.raft.is_leader());
-        leader.is_some_and(|leader| leader.raft.member_progress().get(&damaged).is_some_and(|member| !member.votes))
+        leader
+            .is_some_and(|leader| leader.raft.member_progress().get(&damaged_node).is_some_and(|member| !member.votes))
     })
     .await;
     cluster.wait_for_votes().await;
     cluster.wait_for_equal_states().await;
     assert_eq!(registered(cluster.node(2)), 2);
-    let kept = directory.join("old-log-1").join(segment.file_name().unwrap());
-    assert_eq!(std::fs::read(kept).unwrap(), bytes);
+
+    let old_segment = directory.join("old-log-1").join(segment.file_name().unwrap());
+    assert_eq!(std::fs::read(old_segment).unwrap(), bytes);
 }
 
 #[tokio::test]
 async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
     let mut cluster = Cluster::start(3).await;
-    cluster.directories.insert(NodeId(4), (tempfile::tempdir().unwrap(), MemoryStores::default()));
+    cluster.directories.insert(NodeId(4), NodeData::empty());
     cluster.start_node(NodeId(4), ([127, 0, 0, 1], 0).into()).await;
+
     let raft = cluster.nodes[&cluster.leader().await].raft.clone();
-    let (new, address) = (cluster.node(4).local.member(), cluster.nodes[&NodeId(4)].address);
+    let new_voter = cluster.node(4).local.member();
+    let address = cluster.nodes[&NodeId(4)].address;
     let engine = &raft.local.raft();
-    engine.add_learner(new, types::Member { address }, true).await.unwrap();
-    let lost =
+    engine.add_learner(new_voter, types::Member { address }, true).await.unwrap();
+
+    let old_voter =
         engine.metrics().borrow_watched().membership_config.voter_ids().find(|id| *id != raft.local.member()).unwrap();
-    let replace =
-        vec![openraft::ChangeMembers::AddVoterIds([new].into()), openraft::ChangeMembers::RemoveVoters([lost].into())];
+    let replacement = vec![
+        openraft::ChangeMembers::AddVoterIds([new_voter].into()),
+        openraft::ChangeMembers::RemoveVoters([old_voter].into()),
+    ];
+
     let sets = || engine.metrics().borrow_watched().membership_config.get_joint_config().clone();
     wait_until("the change is completed", || {
-        if sets().iter().all(|set| set.contains(&lost)) {
-            // One poll sends the first of the two steps, and the second never follows. The step is refused while the leader gives
-            // the new member its vote.
-            let change = openraft::ChangeMembers::Batch(replace.clone());
+        if sets().iter().all(|set| set.contains(&old_voter)) {
+            // Poll the change only once, so that its second step never runs. This may need retries: the first step is refused while the leader gives the new member its vote.
+            let change = openraft::ChangeMembers::Batch(replacement.clone());
             assert!(engine.change_membership(change, false).now_or_never().is_none());
         }
-        matches!(&sets()[..], [all] if all.contains(&new) && !all.contains(&lost))
+        matches!(&sets()[..], [voters] if voters.contains(&new_voter) && !voters.contains(&old_voter))
     })
     .await;
 }
@@ -195,8 +224,9 @@ async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
 async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     let mut cluster = Cluster::start(1).await;
     cluster.write(register(1)).await;
+
     for id in (2..=5).map(NodeId) {
-        cluster.directories.insert(id, (tempfile::tempdir().unwrap(), MemoryStores::default()));
+        cluster.directories.insert(id, NodeData::empty());
         cluster.start_node(id, ([127, 0, 0, 1], 0).into()).await;
         let node = NodeAddress { node: id, address: cluster.nodes[&id].address };
         for tries in 1.. {
@@ -210,15 +240,17 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     }
     cluster.write(register(2)).await;
     cluster.wait_for_equal_states().await;
-    let nobody = NodeAddress { node: NodeId(6), address: ([127, 0, 0, 1], 1).into() };
+
+    let silent_node = NodeAddress { node: NodeId(6), address: ([127, 0, 0, 1], 1).into() };
     let leader = cluster.leader().await;
-    assert_eq!(cluster.nodes[&leader].raft.add_member(nobody).await, Err(Refusal::NodeSilent));
+    assert_eq!(cluster.nodes[&leader].raft.add_member(silent_node).await, Err(Refusal::NodeSilent));
+
     for id in (1..=4).map(NodeId) {
         loop {
             let leader = cluster.leader().await;
             match cluster.nodes[&leader].raft.remove_member(id, async { Ok(()) }).await {
                 Ok(()) => break,
-                // The leader first gives the lead to another node, which may not have heard from the others yet.
+                // A leader first transfers its leadership, and its successor may not have heard from the other nodes yet.
                 Err(Refusal::MajorityNeeded { .. }) => {}
                 Err(refusal) => assert!(refusal.is_retryable(), "{refusal}"),
             }
@@ -228,6 +260,8 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     }
     cluster.write(register(3)).await;
     assert_eq!(registered(cluster.node(5)), 3);
-    let last = cluster.node(5).remove_member(NodeId(5), async { panic!("a refused removal is not prepared") }).await;
-    assert_eq!(last, Err(Refusal::MajorityNeeded { responding: 0, needed: 1 }));
+
+    let last_removal =
+        cluster.node(5).remove_member(NodeId(5), async { panic!("a refused removal is not prepared") }).await;
+    assert_eq!(last_removal, Err(Refusal::MajorityNeeded { responding: 0, needed: 1 }));
 }

@@ -8,12 +8,14 @@ use std::io::Write;
 impl Cluster {
     /// Recovers the metadata on a stopped node.
     async fn recover(&self, id: u64, source: RecoverySource) -> Result<RecoveredState, RecoveryError> {
-        let (directory, stores) = &self.directories[&NodeId(id)];
+        let NodeData { directory, stores } = &self.directories[&NodeId(id)];
         let world = World::production("recovery");
         let disk = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
         let address = ([127, 0, 0, 1], 0).into();
         let endpoint = self.endpoint(&world, Role::Metadata, &id.to_string(), address);
-        let (peers, stores) = (endpoint.peers(), Arc::new(stores.clone()));
+        let peers = endpoint.peers();
+        let stores = Arc::new(stores.clone());
+
         let lost = (1..=3).map(NodeId).filter(|other| !self.nodes.contains_key(other)).collect();
         let seeds = self.nodes.values().map(|node| node.address.into()).collect();
         let recover = RecoverRaft {
@@ -30,15 +32,17 @@ impl Cluster {
             admin: None,
             levels: Default::default(),
         };
-        let recovered = world.scope.enter(recover.run()).await;
+
+        let outcome = world.scope.enter(recover.run()).await;
         world.scope.kill();
-        recovered
+        outcome
     }
 
     /// Reads a backup from the leader, and writes it to a file.
     async fn back_up(&self, directory: &Path) -> RecoverySource {
         let leader = self.leader().await;
         let mut file = std::fs::File::create(directory.join("backup")).unwrap();
+
         let mut position = None;
         loop {
             let page = self.nodes[&leader].raft.read_backup(position).await.unwrap();
@@ -51,14 +55,14 @@ impl Cluster {
     }
 }
 
-/// Starts three nodes, and loses the disks of nodes 2 and 3. Returns the cluster with all nodes stopped, and the
-/// addresses of the nodes.
+/// Returns three stopped nodes and their addresses. Nodes 2 and 3 have lost their disks.
 async fn cluster_without_majority() -> (Cluster, [SocketAddr; 3]) {
     let mut cluster = Cluster::start(3).await;
     for node in 1..=5 {
         cluster.write(register(node)).await;
     }
     cluster.wait_for_equal_states().await;
+
     let addresses = [cluster.kill(NodeId(1)).await, cluster.kill(NodeId(2)).await, cluster.kill(NodeId(3)).await];
     cluster.wipe(NodeId(2));
     cluster.wipe(NodeId(3));
@@ -68,9 +72,10 @@ async fn cluster_without_majority() -> (Cluster, [SocketAddr; 3]) {
 #[tokio::test]
 async fn one_surviving_node_is_enough_to_recover_the_cluster() {
     let (mut cluster, addresses) = cluster_without_majority().await;
-    let recovered = cluster.recover(1, RecoverySource::Own).await.unwrap();
-    assert!(!recovered.log_damaged);
-    assert_eq!(recovered.others.iter().map(|other| other.node.0).collect::<Vec<_>>(), [2, 3]);
+    let recovery = cluster.recover(1, RecoverySource::Own).await.unwrap();
+    assert!(!recovery.log_damaged);
+    assert_eq!(recovery.others.iter().map(|other| other.node.0).collect::<Vec<_>>(), [2, 3]);
+
     for (id, address) in (1..).map(NodeId).zip(addresses) {
         cluster.start_node(id, address).await;
     }
@@ -85,8 +90,10 @@ async fn a_recovery_is_refused_while_others_have_their_metadata() {
     let mut cluster = Cluster::start(3).await;
     let address = cluster.kill(NodeId(1)).await;
     cluster.leader().await;
-    let recovered = cluster.recover(1, RecoverySource::Own).await;
-    assert!(matches!(recovered, Err(RecoveryError::OtherRuns(_))), "{recovered:?}");
+
+    let outcome = cluster.recover(1, RecoverySource::Own).await;
+    assert!(matches!(outcome, Err(RecoveryError::OtherRuns(_))), "{outcome:?}");
+
     cluster.start_node(NodeId(1), address).await;
     cluster.wait_for_votes().await;
 }
@@ -95,6 +102,7 @@ async fn a_recovery_is_refused_while_others_have_their_metadata() {
 async fn a_backup_restores_the_cluster_if_all_disks_are_lost() {
     let mut cluster = Cluster::start(1).await;
     cluster.write(register(1)).await;
+
     // The second backup begins with a snapshot.
     let scratch = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let without_snapshot = cluster.back_up(scratch[0].path()).await;
@@ -102,13 +110,15 @@ async fn a_backup_restores_the_cluster_if_all_disks_are_lost() {
     wait_until("there is a snapshot", || cluster.node(1).local.network.machine.current_snapshot().is_some()).await;
     cluster.write(register(2)).await;
     let with_snapshot = cluster.back_up(scratch[1].path()).await;
+
     let address = cluster.kill(NodeId(1)).await;
-    let taken = cluster.recover(1, without_snapshot.clone()).await;
-    assert!(matches!(taken, Err(RecoveryError::NotEmpty)), "{taken:?}");
+    let outcome = cluster.recover(1, without_snapshot.clone()).await;
+    assert!(matches!(outcome, Err(RecoveryError::NotEmpty)), "{outcome:?}");
+
     for (backup, nodes) in [(without_snapshot, 1), (with_snapshot, 2)] {
         cluster.wipe(NodeId(1));
-        let nothing = cluster.recover(1, RecoverySource::Own).await;
-        assert!(matches!(nothing, Err(RecoveryError::Nothing)), "{nothing:?}");
+        let own_recovery = cluster.recover(1, RecoverySource::Own).await;
+        assert!(matches!(own_recovery, Err(RecoveryError::Nothing)), "{own_recovery:?}");
         cluster.recover(1, backup).await.unwrap();
         cluster.start_node(NodeId(1), address).await;
         cluster.write(register(7)).await;
@@ -123,35 +133,40 @@ async fn an_incomplete_or_damaged_backup_is_refused() {
     cluster.write(register(1)).await;
     let scratch = tempfile::tempdir().unwrap();
     cluster.back_up(scratch.path()).await;
+
     let path = scratch.path().join("backup");
-    let whole = std::fs::read(&path).unwrap();
+    let original = std::fs::read(&path).unwrap();
     let verify = || backup::verify(open_to_read(&path).unwrap(), Default::default());
     assert!(verify().unwrap().last > 0);
-    for length in [0, 10, whole.len() / 2, whole.len() - 1] {
-        std::fs::write(&path, &whole[..length]).unwrap();
+
+    for length in [0, 10, original.len() / 2, original.len() - 1] {
+        std::fs::write(&path, &original[..length]).unwrap();
         assert_eq!(verify().unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
-    for byte in (0..whole.len()).step_by(7) {
-        let mut damaged = whole.clone();
-        damaged[byte] ^= 0x10;
-        std::fs::write(&path, &damaged).unwrap();
-        assert!(verify().is_err(), "byte {byte} of {}", whole.len());
+
+    for byte in (0..original.len()).step_by(7) {
+        let mut damaged_bytes = original.clone();
+        damaged_bytes[byte] ^= 0x10;
+        std::fs::write(&path, &damaged_bytes).unwrap();
+        assert!(verify().is_err(), "byte {byte} of {}", original.len());
     }
 }
 
 #[tokio::test]
 async fn a_node_whose_recovery_was_interrupted_does_not_start() {
     let (mut cluster, addresses) = cluster_without_majority().await;
-    let directory = cluster.directories[&NodeId(1)].0.path().to_owned();
+    let directory = cluster.directories[&NodeId(1)].directory.path().to_owned();
     let disk = DirectoryDisk::open(&directory).unwrap();
     disk.open("raft/recovering", true).unwrap();
+
     let world = World::production("interrupted");
     let endpoint = cluster.endpoint(&world, Role::Metadata, "1", addresses[0]);
-    let stores = Arc::new(cluster.directories[&NodeId(1)].1.clone());
-    let opened = open(&world, NodeId(1), addresses[0], &endpoint, &directory, stores, &[]).await;
-    assert!(matches!(opened, Err(RaftOpenError::RecoveryInterrupted)));
+    let stores = Arc::new(cluster.directories[&NodeId(1)].stores.clone());
+    let outcome = open(&world, NodeId(1), addresses[0], &endpoint, &directory, stores, &[]).await;
+    assert!(matches!(outcome, Err(RaftOpenError::RecoveryInterrupted)));
     world.scope.kill();
     drop(endpoint);
+
     cluster.recover(1, RecoverySource::Own).await.unwrap();
     cluster.start_node(NodeId(1), ([127, 0, 0, 1], 0).into()).await;
     cluster.write(register(6)).await;
@@ -165,13 +180,15 @@ async fn an_interrupted_restore_starts_again_from_the_backup() {
     let backup = cluster.back_up(scratch.path()).await;
     cluster.write(register(2)).await;
     let address = cluster.kill(NodeId(1)).await;
-    // The directory now has metadata that is not from the backup, as if a part of another one had been restored.
-    std::fs::write(cluster.directories[&NodeId(1)].0.path().join("raft/recovering"), b"R").unwrap();
+
+    // Simulate an interrupted restore: the marker exists, and the metadata differs from the backup.
+    std::fs::write(cluster.directories[&NodeId(1)].directory.path().join("raft/recovering"), b"R").unwrap();
     for source in [RecoverySource::Own, RecoverySource::DryRun] {
-        let refused = cluster.recover(1, source).await;
-        assert!(matches!(refused, Err(RecoveryError::RestoreInterrupted)), "{refused:?}");
+        let outcome = cluster.recover(1, source).await;
+        assert!(matches!(outcome, Err(RecoveryError::RestoreInterrupted)), "{outcome:?}");
     }
-    std::fs::remove_dir_all(cluster.directories[&NodeId(1)].0.path().join("raft/log")).unwrap();
+
+    std::fs::remove_dir_all(cluster.directories[&NodeId(1)].directory.path().join("raft/log")).unwrap();
     cluster.recover(1, backup).await.unwrap();
     cluster.start_node(NodeId(1), address).await;
     cluster.write(register(3)).await;

@@ -1,7 +1,6 @@
 //! Converts between the grants of an ACL and the rights of users and groups.
 //!
-//! The command line can give rights and name groups that S3 has no word for. They get words of their own here, so an ACL that is
-//! read and written back stays exactly as it was.
+//! The command line can grant rights and use groups that S3 cannot express. They get custom permission names and URIs here, so that an ACL survives being read and written back.
 
 use dfs_core::wire::metadata::{ANONYMOUS, BucketAcl, EVERYONE, Principal, Right, Rights};
 use s3s::dto::{self, BucketCannedACL, Permission};
@@ -9,10 +8,10 @@ use s3s::{S3Result, s3_error};
 
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const AUTHENTICATED_USERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
-/// Begins the URI of each other group of the cluster.
+/// The URI prefix for the cluster's own groups, which S3 does not define.
 const GROUP: &str = "urn:dfs:group:";
 
-/// Returns each permission with its rights. One that includes another comes before it.
+/// Returns each permission with its rights, with broader permissions before their subsets.
 fn permissions() -> [(&'static str, Rights); 6] {
     [
         (Permission::FULL_CONTROL, Rights::ALL),
@@ -41,23 +40,16 @@ impl<'a> AclHeaders<'a> {
         self.grant_headers().next().is_some()
     }
 
-    /// Returns the grants that the headers give on a bucket. Its owner need not be among them.
+    /// Returns the bucket grants that the headers describe. They need not include the owner.
     pub(in crate::operation) fn parse(self) -> S3Result<BucketAcl> {
-        let group = |name: &str, rights| BucketAcl::from([(Principal::Group(name.to_owned()), rights)]);
-        let read = Right::List | Right::Read;
-        match self.canned {
-            None => {}
-            Some(_) if self.has_grants() => {
+        if let Some(canned) = self.canned {
+            if self.has_grants() {
                 return Err(s3_error!(InvalidRequest, "a canned ACL excludes grant headers"));
             }
-            Some(BucketCannedACL::PRIVATE | "bucket-owner-read" | "bucket-owner-full-control") => {
-                return Ok(BucketAcl::new());
-            }
-            Some(BucketCannedACL::PUBLIC_READ) => return Ok(group(ANONYMOUS, read)),
-            Some(BucketCannedACL::PUBLIC_READ_WRITE) => return Ok(group(ANONYMOUS, read | Right::Write.into())),
-            Some(BucketCannedACL::AUTHENTICATED_READ) => return Ok(group(EVERYONE, read)),
-            Some(other) => return Err(s3_error!(InvalidArgument, "a bucket cannot have the canned ACL {other:?}")),
+            return parse_canned(canned);
         }
+
+        // Each header is a list such as `id="ann", uri="…"`.
         let mut grants = Vec::new();
         for (permission, grantees) in self.grant_headers() {
             for grantee in grantees.split(',') {
@@ -68,6 +60,7 @@ impl<'a> AclHeaders<'a> {
         combine(&grants)
     }
 
+    /// Returns the permission and the value of each grant header that is present.
     fn grant_headers(self) -> impl Iterator<Item = (&'static str, &'a str)> {
         let headers = [
             (Permission::FULL_CONTROL, self.full_control),
@@ -80,11 +73,27 @@ impl<'a> AclHeaders<'a> {
     }
 }
 
-/// Returns the grants of an ACL in XML. It must not name another owner.
+/// Returns the grants of a canned bucket ACL, without the owner's.
+fn parse_canned(canned: &str) -> S3Result<BucketAcl> {
+    let group = |name: &str, rights| BucketAcl::from([(Principal::Group(name.to_owned()), rights)]);
+    let read = Right::List | Right::Read;
+
+    match canned {
+        BucketCannedACL::PRIVATE | "bucket-owner-read" | "bucket-owner-full-control" => Ok(BucketAcl::new()),
+        BucketCannedACL::PUBLIC_READ => Ok(group(ANONYMOUS, read)),
+        BucketCannedACL::PUBLIC_READ_WRITE => Ok(group(ANONYMOUS, read | Right::Write.into())),
+        BucketCannedACL::AUTHENTICATED_READ => Ok(group(EVERYONE, read)),
+        other => Err(s3_error!(InvalidArgument, "a bucket cannot have the canned ACL {other:?}")),
+    }
+}
+
+/// Returns the grants of an XML ACL. Fails if it names an owner other than `owner`.
 pub(super) fn parse_document(document: &dto::AccessControlPolicy, owner: &str) -> S3Result<BucketAcl> {
-    if document.owner.as_ref().and_then(|named| named.id.as_deref()).is_some_and(|named| named != owner) {
+    let new_owner = document.owner.as_ref().and_then(|owner| owner.id.as_deref());
+    if new_owner.is_some_and(|new_owner| new_owner != owner) {
         return Err(s3_error!(AccessDenied, "an ACL cannot change the owner"));
     }
+
     let mut grants = Vec::new();
     for grant in document.grants.iter().flatten() {
         let (Some(grantee), Some(permission)) = (&grant.grantee, &grant.permission) else {
@@ -98,6 +107,7 @@ pub(super) fn parse_document(document: &dto::AccessControlPolicy, owner: &str) -
         };
         grants.push((parse_grantee(kind, value.as_deref().unwrap_or_default())?, permission.as_str()));
     }
+
     combine(&grants)
 }
 
@@ -112,6 +122,7 @@ fn parse_grantee(kind: &str, value: &str) -> S3Result<Principal> {
         }
         _ => None,
     };
+
     let principal = principal.filter(|principal| Principal::is_name(principal.name()));
     principal.ok_or_else(|| s3_error!(InvalidArgument, "the grantee {value:?} is no user and no group"))
 }
@@ -119,13 +130,17 @@ fn parse_grantee(kind: &str, value: &str) -> S3Result<Principal> {
 /// Adds up the permissions of each grantee.
 fn combine(grants: &[(Principal, &str)]) -> S3Result<BucketAcl> {
     let is_about_acl = |permission: &str| matches!(permission, Permission::READ_ACP | Permission::WRITE_ACP);
+
     let mut acl = BucketAcl::new();
     for (principal, permission) in grants.iter().filter(|(_, permission)| !is_about_acl(permission)) {
-        let known = permissions().into_iter().find(|(word, _)| word == permission);
-        let (_, added) = known.ok_or_else(|| s3_error!(MalformedACLError, "there is no permission {permission:?}"))?;
+        let entry = permissions().into_iter().find(|(name, _)| name == permission);
+        let (_, new_rights) =
+            entry.ok_or_else(|| s3_error!(MalformedACLError, "there is no permission {permission:?}"))?;
         let rights = acl.entry(principal.clone()).or_default();
-        *rights = *rights | added;
+        *rights = *rights | new_rights;
     }
+
+    // READ_ACP and WRITE_ACP have no right of their own, so accept them only along with `manage`.
     let manages = |principal| acl.get(principal).is_some_and(|rights| rights.has(Right::Manage));
     match grants.iter().find(|(principal, permission)| is_about_acl(permission) && !manages(principal)) {
         Some((_, permission)) => {
@@ -135,25 +150,29 @@ fn combine(grants: &[(Principal, &str)]) -> S3Result<BucketAcl> {
     }
 }
 
-/// Describes the user with this name, which is also its id.
+/// Returns the S3 owner for a user. The user's name also serves as the id.
 pub(in crate::operation) fn owner(name: &str) -> dto::Owner {
     dto::Owner { id: Some(name.to_owned()), display_name: Some(name.to_owned()) }
 }
 
-/// Returns the grants of an ACL. Groups come first, as in Amazon S3.
+/// Converts an ACL into S3 grants. Groups come first, as in Amazon S3.
 pub(super) fn show(acl: &BucketAcl) -> Vec<dto::Grant> {
-    let (groups, users): (Vec<_>, Vec<_>) = acl.iter().partition(|(it, _)| matches!(it, Principal::Group(_)));
+    let (groups, users): (Vec<_>, Vec<_>) =
+        acl.iter().partition(|(principal, _)| matches!(principal, Principal::Group(_)));
+
     let mut grants = Vec::new();
     for (principal, rights) in groups.into_iter().chain(users) {
-        let mut left = *rights;
-        for (word, included) in permissions() {
-            if included.without(left).is_empty() {
-                left = left.without(included);
-                let permission = Some(Permission::from_static(word));
+        // Express the rights with the broadest permissions that they fully include.
+        let mut remaining_rights = *rights;
+        for (name, permission_rights) in permissions() {
+            if permission_rights.without(remaining_rights).is_empty() {
+                remaining_rights = remaining_rights.without(permission_rights);
+                let permission = Some(Permission::from_static(name));
                 grants.push(dto::Grant { grantee: Some(show_grantee(principal)), permission });
             }
         }
     }
+
     grants
 }
 
@@ -176,10 +195,11 @@ mod tests {
         let groups = [ANONYMOUS, EVERYONE, "team"].map(|name| Principal::Group(name.to_owned()));
         for principal in groups.into_iter().chain([Principal::User("bob".to_owned())]) {
             for bits in 1..16 {
-                let chosen = Right::ALL.into_iter().filter(|right| bits & (1 << *right as u8) != 0);
-                let rights = chosen.fold(Rights::NONE, |rights, right| rights | right.into());
+                let subset = Right::ALL.into_iter().filter(|right| bits & (1 << *right as u8) != 0);
+                let rights = subset.fold(Rights::NONE, |rights, right| rights | right.into());
                 let acl =
                     BucketAcl::from([(Principal::User("ann".to_owned()), Rights::ALL), (principal.clone(), rights)]);
+
                 let document = dto::AccessControlPolicy { grants: Some(show(&acl)), owner: Some(owner("ann")) };
                 assert_eq!(parse_document(&document, "ann").unwrap(), acl);
             }

@@ -1,7 +1,6 @@
 //! The actions that a policy can name, and the rights that they add up to.
 //!
-//! A right allows several actions. A policy gets the right only if it names the main ones, so that a statement which is meant to
-//! allow uploads cannot allow deletions. `docs/S3.md` has the same table.
+//! One right allows several actions. A policy grants the right only if it lists all of the right's main actions. Otherwise a statement meant to allow uploads would also allow deletions. `docs/S3.md` has the same table.
 
 use dfs_core::wire::metadata::{Right, Rights};
 use s3s::{S3Result, s3_error};
@@ -11,12 +10,12 @@ use std::collections::BTreeSet;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Action {
     name: &'static str,
-    /// Absent if the action needs no right.
+    /// The right that allows the action, or `None` if it needs no right.
     right: Option<Right>,
     need: Need,
 }
 
-/// Whether a policy must name an action to give its right.
+/// When a policy must list an action in order to grant the action's right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     Always,
@@ -57,12 +56,15 @@ const ACTIONS: [Action; 25] = [
 ];
 
 impl Action {
-    /// Returns the actions with this name. A `*` at its end stands for any text. Case does not matter.
+    /// Returns the actions that match a pattern, ignoring case. A trailing `*` matches any text.
     pub(super) fn named(pattern: &str) -> S3Result<Vec<Action>> {
         let matches = |action: &Action| match pattern.strip_suffix('*') {
-            Some(start) => action.name.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start)),
+            Some(prefix) => {
+                action.name.get(..prefix.len()).is_some_and(|name_start| name_start.eq_ignore_ascii_case(prefix))
+            }
             None => action.name.eq_ignore_ascii_case(pattern),
         };
+
         let actions: Vec<Action> = ACTIONS.into_iter().filter(matches).collect();
         if actions.is_empty() {
             return Err(s3_error!(NotImplemented, "the action {pattern:?} is not supported in a policy"));
@@ -76,21 +78,27 @@ impl Action {
     }
 }
 
-/// Returns the rights that allow these actions, or an error if one of them also allows a main action that is not among them.
+/// Returns the rights that allow these actions.
+///
+/// Fails if one of those rights would also allow a main action that is not in `actions`.
 pub(super) fn rights(actions: &BTreeSet<Action>, has_versions: bool) -> S3Result<Rights> {
-    let is_needed = |it: &&Action| it.need == Need::Always || it.need == Need::WithVersioning && has_versions;
+    let is_main =
+        |action: &Action| action.need == Need::Always || (action.need == Need::WithVersioning && has_versions);
+
     let mut rights = Rights::NONE;
     for action in actions {
         let Some(right) = action.right else { continue };
-        let mut needed = ACTIONS.iter().filter(|other| other.right == action.right).filter(is_needed);
-        if let Some(missing) = needed.find(|other| !actions.contains(other)) {
-            let (named, missing) = (action.name, missing.name);
+        let mut main_actions = ACTIONS.iter().filter(|other| other.right == action.right && is_main(other));
+        if let Some(missing_action) = main_actions.find(|other| !actions.contains(other)) {
+            let name = action.name;
+            let missing_name = missing_action.name;
             return Err(s3_error!(
                 NotImplemented,
-                "{named} cannot be allowed without {missing}: both are the right `{right}`"
+                "{name} cannot be allowed without {missing_name}: both are the right `{right}`"
             ));
         }
         rights = rights | right.into();
     }
+
     Ok(rights)
 }

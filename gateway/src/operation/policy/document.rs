@@ -1,8 +1,6 @@
-//! Reads a bucket policy, and returns the grants that it stands for.
+//! Parses a bucket policy, and translates it into grants.
 //!
-//! A grant can only allow, and covers a whole directory. Its only condition is the directory of a listing.
-//! A policy that needs more is refused as a whole, with
-//! `NotImplemented` and the name of the element. Invalid policies get `MalformedPolicy`.
+//! A grant can only allow access, and covers a whole directory. The only supported condition is the prefix of a listing. A policy that needs more is refused as a whole, with `NotImplemented` and the name of the element. Invalid policies get `MalformedPolicy`.
 
 use super::action::{self, Action};
 use dfs_core::limit::POLICY_GRANTS_MAX;
@@ -16,7 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum size of a policy in bytes, as in Amazon S3.
 const POLICY_BYTES_MAX: usize = 20 * 1024;
 
-// These are structs and not maps, so that an element which occurs twice is an error. A map would keep the last one, and drop a `Deny`.
+/// The `Condition` of a statement: values by operator, and then by condition key.
+type Condition = BTreeMap<String, BTreeMap<String, Several<serde_json::Value>>>;
+
+// `Document` and `Statement` are structs, so that a repeated element is an error. A map would keep only the last one, and could drop a `Deny`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct Document {
@@ -35,7 +36,7 @@ struct Statement {
     principal: Option<Principals>,
     action: Option<Several<String>>,
     resource: Option<Several<String>>,
-    condition: Option<BTreeMap<String, BTreeMap<String, Several<serde_json::Value>>>>,
+    condition: Option<Condition>,
     #[serde(flatten)]
     others: BTreeMap<String, IgnoredAny>,
 }
@@ -47,7 +48,7 @@ enum Principals {
     ByKind(BTreeMap<String, Several<String>>),
 }
 
-/// A list, or its only item.
+/// A JSON value that is either a list or a single item.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Several<T> {
@@ -64,7 +65,7 @@ impl<T> Several<T> {
     }
 }
 
-/// What an action can apply to.
+/// The target of an action.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Resource {
     Bucket,
@@ -72,9 +73,9 @@ enum Resource {
     Objects(Option<FileName>),
 }
 
-/// What the statements allow one principal in one directory.
+/// The actions that the statements allow one principal in one directory.
 #[derive(Default)]
-struct Allowed {
+struct Allowance {
     actions: BTreeSet<Action>,
     /// True if `s3:*` applies to the bucket.
     has_all_on_bucket: bool,
@@ -82,13 +83,17 @@ struct Allowed {
     has_all_on_objects: bool,
 }
 
-type Allowances = BTreeMap<(Option<FileName>, Principal), Allowed>;
+/// The allowed actions by directory and principal. The directory `None` is the whole bucket.
+type Allowances = BTreeMap<(Option<FileName>, Principal), Allowance>;
 
-/// Returns the grants of a policy for this bucket. `has_versions` is true if the bucket has or had versioning.
+/// Returns the grants of a policy for this bucket.
+///
+/// `has_versions` is true if the bucket has or had versioning.
 pub(super) fn parse(text: &str, bucket: &str, has_versions: bool) -> S3Result<Vec<PolicyGrant>> {
     if text.len() > POLICY_BYTES_MAX {
         return Err(s3_error!(MalformedPolicy, "a policy has at most {POLICY_BYTES_MAX} bytes"));
     }
+
     let document: Document =
         serde_json::from_str(text).map_err(|cause| s3_error!(MalformedPolicy, "the policy is invalid: {cause}"))?;
     if !matches!(document.version.as_deref(), None | Some("2008-10-17" | "2012-10-17")) {
@@ -97,83 +102,121 @@ pub(super) fn parse(text: &str, bucket: &str, has_versions: bool) -> S3Result<Ve
     if document.statement.items().is_empty() {
         return Err(s3_error!(MalformedPolicy, "the policy has no statement"));
     }
+
     let mut allowances = Allowances::new();
     for statement in document.statement.items() {
-        add(statement, bucket, &mut allowances)?;
+        add_statement(statement, bucket, &mut allowances)?;
     }
+    to_grants(&allowances, has_versions)
+}
+
+/// Converts the allowed actions into one grant per directory and principal.
+fn to_grants(allowances: &Allowances, has_versions: bool) -> S3Result<Vec<PolicyGrant>> {
     let mut grants = Vec::new();
-    for ((below, principal), allowed) in &allowances {
-        // What a statement allows on a directory also holds below it.
-        let holds_here = |above: &Option<FileName>| match (above, below) {
-            (None, _) => true,
-            (Some(above), Some(below)) => below.prefix().starts_with(&above.prefix()),
-            (Some(_), None) => false,
-        };
-        let inherited = allowances.iter().filter(|((above, other), _)| other == principal && holds_here(above));
-        let actions = inherited.flat_map(|(_, allowed)| allowed.actions.iter().copied()).collect();
-        let has_all = allowed.has_all_on_bucket && allowed.has_all_on_objects;
+    for ((directory, principal), allowance) in allowances {
+        // Include the actions that the principal inherits from parent directories.
+        let mut actions: BTreeSet<Action> = BTreeSet::new();
+        for ((other_directory, other_principal), other_allowance) in allowances {
+            if other_principal == principal && is_within(directory.as_ref(), other_directory.as_ref()) {
+                actions.extend(&other_allowance.actions);
+            }
+        }
+
+        let has_all = allowance.has_all_on_bucket && allowance.has_all_on_objects;
         let rights = if has_all { Rights::ALL } else { action::rights(&actions, has_versions)? };
         if !rights.is_empty() {
-            grants.push(PolicyGrant { below: below.clone(), principal: principal.clone(), rights });
+            grants.push(PolicyGrant { below: directory.clone(), principal: principal.clone(), rights });
         }
     }
+
     Ok(grants)
 }
 
-fn add(statement: &Statement, bucket: &str, allowances: &mut Allowances) -> S3Result<()> {
-    match (statement.effect.as_str(), statement.others.keys().next().map(String::as_str)) {
-        ("Allow", None) => {}
-        ("Allow", Some("NotPrincipal")) => return Err(s3_error!(MalformedPolicy, "Allow cannot have a NotPrincipal")),
-        ("Allow", Some(element @ ("NotAction" | "NotResource"))) => {
-            return Err(s3_error!(NotImplemented, "{element} is not supported in a policy"));
-        }
-        ("Allow", Some(element)) => return Err(s3_error!(MalformedPolicy, "a statement has no element {element:?}")),
-        ("Deny", _) => return Err(s3_error!(NotImplemented, "Deny is not supported in a policy")),
-        _ => return Err(s3_error!(MalformedPolicy, "the Effect of a statement is Allow or Deny")),
+/// Returns true if `directory` is `ancestor` or below it. `None` is the whole bucket.
+fn is_within(directory: Option<&FileName>, ancestor: Option<&FileName>) -> bool {
+    match (directory, ancestor) {
+        (_, None) => true,
+        (Some(directory), Some(ancestor)) => directory.prefix().starts_with(&ancestor.prefix()),
+        (None, Some(_)) => false,
     }
+}
+
+/// Refuses a statement unless it is an `Allow` with only supported elements.
+fn check_elements(statement: &Statement) -> S3Result<()> {
+    let unknown_element = statement.others.keys().next().map(String::as_str);
+    match (statement.effect.as_str(), unknown_element) {
+        ("Allow", None) => Ok(()),
+        ("Allow", Some("NotPrincipal")) => Err(s3_error!(MalformedPolicy, "Allow cannot have a NotPrincipal")),
+        ("Allow", Some(element @ ("NotAction" | "NotResource"))) => {
+            Err(s3_error!(NotImplemented, "{element} is not supported in a policy"))
+        }
+        ("Allow", Some(element)) => Err(s3_error!(MalformedPolicy, "a statement has no element {element:?}")),
+        ("Deny", _) => Err(s3_error!(NotImplemented, "Deny is not supported in a policy")),
+        _ => Err(s3_error!(MalformedPolicy, "the Effect of a statement is Allow or Deny")),
+    }
+}
+
+/// Validates a statement, and adds the actions that it allows to `allowances`.
+fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowances) -> S3Result<()> {
+    check_elements(statement)?;
     let (Some(principals), Some(patterns), Some(names)) =
         (&statement.principal, &statement.action, &statement.resource)
     else {
         return Err(s3_error!(MalformedPolicy, "a statement needs a Principal, an Action and a Resource"));
     };
+
     let principals = parse_principals(principals)?;
     let mut resources = BTreeSet::new();
     for name in names.items() {
         resources.extend(parse_resource(name, bucket)?);
     }
-    let mut actions = BTreeSet::new();
-    for pattern in patterns.items() {
-        let named = Action::named(pattern)?;
-        if !named.iter().any(|action| resources.iter().any(|resource| applies(*action, resource))) {
-            return Err(s3_error!(MalformedPolicy, "the action {pattern:?} applies to no resource of its statement"));
-        }
-        actions.extend(named);
-    }
+    let actions = parse_actions(patterns.items(), &resources)?;
+
+    // A condition on the listing prefix limits the bucket's actions to those directories.
     if let Some(condition) = &statement.condition {
-        let lists = resources == [Resource::Bucket].into() && actions.iter().all(|action| action.is_about_bucket());
-        let directories = listed_directories(condition).filter(|_| lists).ok_or_else(|| {
+        let is_listing =
+            resources == [Resource::Bucket].into() && actions.iter().all(|action| action.is_about_bucket());
+        let directories = if is_listing { listed_directories(condition) } else { None };
+        let directories = directories.ok_or_else(|| {
             s3_error!(NotImplemented, "Condition is not supported in a policy, except for the s3:prefix of a listing")
         })?;
-        for below in directories {
+
+        for directory in directories {
             for principal in &principals {
-                allowances.entry((below.clone(), principal.clone())).or_default().actions.extend(&actions);
+                allowances.entry((directory.clone(), principal.clone())).or_default().actions.extend(&actions);
                 check_count(allowances)?;
             }
         }
         return Ok(());
     }
+
     let has_all = patterns.items().iter().any(|pattern| pattern == "*" || pattern.eq_ignore_ascii_case("s3:*"));
     for resource in &resources {
         for principal in &principals {
-            let below = if let Resource::Objects(below) = resource { below.clone() } else { None };
-            let allowed = allowances.entry((below, principal.clone())).or_default();
-            allowed.actions.extend(actions.iter().filter(|action| applies(**action, resource)));
-            allowed.has_all_on_bucket |= has_all && *resource == Resource::Bucket;
-            allowed.has_all_on_objects |= has_all && *resource != Resource::Bucket;
+            let directory = if let Resource::Objects(directory) = resource { directory.clone() } else { None };
+            let allowance = allowances.entry((directory, principal.clone())).or_default();
+            allowance.actions.extend(actions.iter().filter(|action| applies(**action, resource)));
+            allowance.has_all_on_bucket |= has_all && *resource == Resource::Bucket;
+            allowance.has_all_on_objects |= has_all && *resource != Resource::Bucket;
             check_count(allowances)?;
         }
     }
+
     Ok(())
+}
+
+/// Expands action patterns. Each pattern must apply to at least one of the resources.
+fn parse_actions(patterns: &[String], resources: &BTreeSet<Resource>) -> S3Result<BTreeSet<Action>> {
+    let mut actions = BTreeSet::new();
+    for pattern in patterns {
+        let matches = Action::named(pattern)?;
+        if !matches.iter().any(|action| resources.iter().any(|resource| applies(*action, resource))) {
+            return Err(s3_error!(MalformedPolicy, "the action {pattern:?} applies to no resource of its statement"));
+        }
+        actions.extend(matches);
+    }
+
+    Ok(actions)
 }
 
 fn check_count(allowances: &Allowances) -> S3Result<()> {
@@ -183,29 +226,42 @@ fn check_count(allowances: &Allowances) -> S3Result<()> {
     Ok(())
 }
 
-/// Returns the directories in a condition that has nothing but the prefixes of a listing. `None` among them is the whole bucket.
-fn listed_directories(
-    condition: &BTreeMap<String, BTreeMap<String, Several<serde_json::Value>>>,
-) -> Option<Vec<Option<FileName>>> {
-    let (operator, keys) = condition.first_key_value().filter(|_| condition.len() == 1)?;
-    let prefixes = keys
-        .get("s3:prefix")
-        .filter(|_| keys.len() == 1 && ["StringEquals", "StringLike"].contains(&operator.as_str()))?;
-    let directory = |prefix: &serde_json::Value| match prefix.as_str()? {
-        "" => Some(None),
-        prefix => {
-            directory_of(prefix.strip_suffix('*').filter(|_| operator == "StringLike").unwrap_or(prefix)).map(Some)
-        }
-    };
-    prefixes.items().iter().map(directory).collect()
+/// Returns the directories that an `s3:prefix` condition allows to be listed.
+///
+/// An item of `None` is the whole bucket. Returns `None` for any other kind of condition.
+fn listed_directories(condition: &Condition) -> Option<Vec<Option<FileName>>> {
+    let (operator, keys) = condition.first_key_value()?;
+    let is_single_test = condition.len() == 1 && keys.len() == 1;
+    let allows_wildcard = operator == "StringLike";
+    let is_supported = is_single_test && (allows_wildcard || operator == "StringEquals");
+    if !is_supported {
+        return None;
+    }
+
+    let mut directories = Vec::new();
+    for value in keys.get("s3:prefix")?.items() {
+        let directory = match value.as_str()? {
+            "" => None,
+            prefix if allows_wildcard => Some(directory_of(prefix.strip_suffix('*').unwrap_or(prefix))?),
+            prefix => Some(directory_of(prefix)?),
+        };
+        directories.push(directory);
+    }
+
+    Some(directories)
 }
 
-/// Returns the directory that a key prefix stands for. `mc` writes `logs` for `logs/`. Both allow only that directory.
-fn directory_of(beginning: &str) -> Option<FileName> {
-    let is_literal = !beginning.contains(['*', '?']) && !beginning.contains("${");
-    FileName::new(beginning.strip_suffix('/').unwrap_or(beginning)).ok().filter(|_| is_literal)
+/// Returns the directory for a key prefix without wildcards or variables.
+///
+/// The MinIO client `mc` writes `logs` for `logs/`, so both mean only that directory.
+fn directory_of(prefix: &str) -> Option<FileName> {
+    if prefix.contains(['*', '?']) || prefix.contains("${") {
+        return None;
+    }
+    FileName::new(prefix.strip_suffix('/').unwrap_or(prefix)).ok()
 }
 
+/// Returns true if the action and the resource both concern the bucket, or both objects.
 fn applies(action: Action, resource: &Resource) -> bool {
     action.is_about_bucket() == (*resource == Resource::Bucket)
 }
@@ -222,13 +278,15 @@ fn parse_principals(principals: &Principals) -> S3Result<BTreeSet<Principal>> {
 }
 
 fn parse_principal(kind: &str, text: &str) -> S3Result<Principal> {
-    let principal = match (kind, text.strip_prefix("arn:aws:iam:::").and_then(|rest| rest.split_once('/'))) {
+    let arn_parts = text.strip_prefix("arn:aws:iam:::").and_then(|rest| rest.split_once('/'));
+    let principal = match (kind, arn_parts) {
         ("AWS", None) if text == "*" => Some(Principal::Group(ANONYMOUS.to_owned())),
         ("AWS", Some(("user", user))) => Some(Principal::User(user.to_owned())),
         ("AWS", Some(("group", group))) => Some(Principal::Group(group.to_owned())),
         ("AWS" | "CanonicalUser", None) => Some(Principal::User(text.to_owned())),
         _ => None,
     };
+
     principal.filter(|principal| Principal::is_name(principal.name())).ok_or_else(|| {
         s3_error!(
             NotImplemented,
@@ -237,19 +295,24 @@ fn parse_principal(kind: &str, text: &str) -> S3Result<Principal> {
     })
 }
 
+/// Parses a resource ARN, which must cover this bucket or whole directories in it.
 fn parse_resource(text: &str, bucket: &str) -> S3Result<Vec<Resource>> {
     let path = if text == "*" { text } else { text.strip_prefix("arn:aws:s3:::").unwrap_or_default() };
-    let (named, keys) = path.split_once('/').map_or((path, None), |(named, keys)| (named, Some(keys)));
-    if named != bucket && named != "*" {
+    let (bucket_pattern, keys) = match path.split_once('/') {
+        Some((bucket_pattern, keys)) => (bucket_pattern, Some(keys)),
+        None => (path, None),
+    };
+    if bucket_pattern != bucket && bucket_pattern != "*" {
         return Err(s3_error!(MalformedPolicy, "the resource {text:?} is not in this bucket"));
     }
-    // A `*` for the bucket also matches slashes, so `*/logs/*` would mean `logs` at any depth.
+
     match keys {
-        None if named == bucket => Ok(vec![Resource::Bucket]),
+        None if bucket_pattern == bucket => Ok(vec![Resource::Bucket]),
         None => Ok(vec![Resource::Bucket, Resource::Objects(None)]),
         Some("*") => Ok(vec![Resource::Objects(None)]),
-        Some(keys) => match keys.strip_suffix('*').filter(|_| named == bucket).and_then(directory_of) {
-            Some(directory) => Ok(vec![Resource::Objects(Some(directory))]),
+        Some(keys) => match keys.strip_suffix('*').and_then(directory_of) {
+            // Require the bucket's name. A `*` also matches slashes, so `*/logs/*` would mean `logs` at any depth.
+            Some(directory) if bucket_pattern == bucket => Ok(vec![Resource::Objects(Some(directory))]),
             _ => Err(s3_error!(
                 NotImplemented,
                 "the resource {text:?} is not supported; it must be a whole directory, such as logs/*"
@@ -265,9 +328,11 @@ mod tests {
 
     /// Returns the grants of a policy for the bucket `b`, or its error code.
     fn check(statements: Value, has_versions: bool) -> String {
-        let show = |it: &PolicyGrant| {
-            format!("{} {} {}", it.below.as_ref().map_or("/".to_owned(), ToString::to_string), it.principal, it.rights)
+        let show = |grant: &PolicyGrant| {
+            let directory = grant.below.as_ref().map_or("/".to_owned(), ToString::to_string);
+            format!("{} {} {}", directory, grant.principal, grant.rights)
         };
+
         match parse(&json!({ "Statement": statements }).to_string(), "b", has_versions) {
             Ok(grants) => grants.iter().map(show).collect::<Vec<_>>().join("; "),
             Err(error) => error.code().as_str().to_owned(),
@@ -275,7 +340,7 @@ mod tests {
     }
 
     fn allow(actions: &[&str], resources: &[&str]) -> Value {
-        let resources: Vec<String> = resources.iter().map(|it| format!("arn:aws:s3:::{it}")).collect();
+        let resources: Vec<String> = resources.iter().map(|resource| format!("arn:aws:s3:::{resource}")).collect();
         json!({ "Effect": "Allow", "Principal": { "AWS": "bob" }, "Action": actions, "Resource": resources })
     }
 
@@ -296,11 +361,14 @@ mod tests {
 
     #[test]
     fn a_right_needs_all_of_its_main_actions_on_the_same_directory() {
-        let (put, delete) = (&["s3:PutObject"], &["s3:DeleteObject"]);
+        let put = &["s3:PutObject"];
+        let delete = &["s3:DeleteObject"];
+
         assert_eq!(check(allow(put, &["b/*"]), false), "NotImplemented");
         assert_eq!(check(json!([allow(put, &["b/*"]), allow(delete, &["b/tmp/*"])]), false), "NotImplemented");
         assert_eq!(check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), false), "/ user bob write");
         assert_eq!(check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), true), "NotImplemented");
+
         assert_eq!(check(allow(&["s3:GetObject"], &["b/*"]), true), "NotImplemented");
         assert_eq!(check(allow(&["s3:GetObjectTagging"], &["b/*"]), false), "NotImplemented");
     }
@@ -310,9 +378,11 @@ mod tests {
         for resource in ["b/key", "b/st*rt*", "b/*/x/*", "*/x/*", "b/${aws:username}/*", "b/../*", "b/"] {
             assert_eq!(check(allow(&["s3:GetObject"], &[resource]), false), "NotImplemented", "{resource}");
         }
+
         for resource in ["other/*", "b"] {
             assert_eq!(check(allow(&["s3:GetObject"], &[resource]), false), "MalformedPolicy", "{resource}");
         }
+
         for (element, value) in [
             ("Effect", json!("Deny")),
             ("Condition", json!({ "Bool": { "aws:SecureTransport": "true" } })),

@@ -2,13 +2,13 @@
 
 use crate::bench::json::LatencyReport;
 use crate::bench::report::GIB;
-use crate::bench::work::Took;
+use crate::bench::work::Measurement;
 use crate::table::{LayOut, Table};
 use dfs_core::unit::ByteCount;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The text shows CPU time per GiB for requests of at least this size, and else per request.
+/// CPU time is shown per GiB for requests of at least this size, otherwise per request.
 const LARGE_BYTES: u64 = 1 << 20;
 
 /// The results of `bench s3`.
@@ -44,16 +44,19 @@ pub struct S3WorkReport {
 impl S3WorkReport {
     pub(super) fn new(
         work: &'static str,
-        took: &Took,
+        measurement: &Measurement,
         retries: u64,
         gateway_cpu_ms: Option<u64>,
         nodes_cpu_ms: Option<u64>,
     ) -> S3WorkReport {
-        let (operations, seconds, bytes) = (took.latencies.len(), took.elapsed.as_secs_f64(), took.bytes);
-        let latency_ms = LatencyReport::of(&took.latencies);
+        let operations = measurement.latencies.len();
+        let seconds = measurement.elapsed.as_secs_f64();
+        let bytes = measurement.bytes;
+        let latency_ms = LatencyReport::of(&measurement.latencies);
         S3WorkReport { work, operations, retries, seconds, bytes, latency_ms, gateway_cpu_ms, nodes_cpu_ms }
     }
 
+    /// Formats CPU time per GiB for large requests, and per request for small ones.
     fn cpu_text(&self, cpu_ms: Option<u64>) -> String {
         match cpu_ms.map(|cpu_ms| cpu_ms as f64) {
             None => "?".to_owned(),
@@ -72,19 +75,21 @@ impl S3BenchReport {
             lay_out,
             ["WORK", ">OPS/S", ">THROUGHPUT", ">P50", ">P99", ">GATEWAY CPU", ">NODES CPU", ">RETRIES"],
         );
-        for it in &self.work {
-            let throughput = format!("{}/s", ByteCount((it.bytes as f64 / it.seconds) as u64));
+
+        for result in &self.work {
+            let throughput = format!("{}/s", ByteCount((result.bytes as f64 / result.seconds) as u64));
             table.row([
-                &it.work,
-                &format_args!("{:.1}", it.operations as f64 / it.seconds),
-                if it.bytes > 0 { &throughput } else { &"-" },
-                &format_args!("{:.1} ms", it.latency_ms.p50),
-                &format_args!("{:.1} ms", it.latency_ms.p99),
-                &it.cpu_text(it.gateway_cpu_ms),
-                &it.cpu_text(it.nodes_cpu_ms),
-                &it.retries,
+                &result.work,
+                &format_args!("{:.1}", result.operations as f64 / result.seconds),
+                if result.bytes > 0 { &throughput } else { &"-" },
+                &format_args!("{:.1} ms", result.latency_ms.p50),
+                &format_args!("{:.1} ms", result.latency_ms.p99),
+                &result.cpu_text(result.gateway_cpu_ms),
+                &result.cpu_text(result.nodes_cpu_ms),
+                &result.retries,
             ]);
         }
+
         let memory = self.gateway_memory_peak_bytes.map_or("?".to_owned(), |bytes| ByteCount(bytes).to_string());
         format!("{table}\nPeak memory of the gateway since it started: {memory}\n")
     }

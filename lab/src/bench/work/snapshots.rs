@@ -1,8 +1,8 @@
-//! Measures snapshots. They are taken of the directory of the first round, which also has the files of `--files`.
+//! Measures snapshot operations.
 //!
-//! Each round deletes all of them. So the small writes, reads and listings at its start run in a cluster without any.
+//! The snapshots cover the directory of round 0, which also contains the files of `--files`. Each round deletes its snapshots, so the small writes, reads and listings at the start of a round are a baseline without snapshots.
 
-use super::{Bench, Task, Took, file_name, repeat};
+use super::{Bench, Measurement, Task, file_name, repeat};
 use dfs_client::failure::Failure;
 use dfs_client::{FileName, Replace, RollbackRequest, Snapshots, UploadRequest};
 use dfs_core::time::WallTime;
@@ -11,13 +11,16 @@ use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// Number of snapshots that [`SnapshotTask::Take`] takes in each round.
 const SNAPSHOTS: u64 = 100;
 /// Number of files that are replaced before a comparison.
 const CHANGES: u64 = 1000;
 /// The snapshot that is read, compared and restored.
 const LAST: &str = "last";
+/// Interval between checks whether the deleted snapshots are gone.
 const DELETION_POLL: Duration = Duration::from_millis(20);
 
+/// The tasks of one round, in order.
 pub const TASKS: &[Task] = {
     use SnapshotTask::*;
     use Task::Snapshot;
@@ -43,29 +46,32 @@ pub enum SnapshotTask {
     Take,
     /// Upload small files to a directory without snapshots.
     WriteBeside,
-    /// Upload small files below the snapshots.
+    /// Upload small files to a directory that has snapshots.
     WriteBelow,
     /// Download the small files from a snapshot.
     Read,
-    /// List the first page of their names there.
+    /// List the first page of the small files in a snapshot.
     List,
     /// Find [`CHANGES`] replaced files.
     Compare,
     /// Restore the replaced files.
     Restore,
-    /// Delete all snapshots. Each changed name counts as one operation, and has about two rows of metadata.
+    /// Delete all snapshots.
+    ///
+    /// Each file name that changed since a snapshot counts as one operation, and frees about two rows of metadata.
     Free,
     /// The small writes that ran during [`SnapshotTask::Free`].
     WriteMeanwhile,
 }
 
-/// What the tasks of one round leave to the later ones.
+/// The state that the tasks of a round pass on to later tasks.
 #[derive(Default)]
 pub struct Progress {
     has_snapshots: Cell<bool>,
-    /// Number of files that were written below the snapshots.
+    /// Number of files that were written to the directory with snapshots.
     files: Cell<u64>,
-    written_meanwhile: Cell<Option<Took>>,
+    /// The measurement of the writes that ran during [`SnapshotTask::Free`].
+    written_meanwhile: Cell<Option<Measurement>>,
 }
 
 impl SnapshotTask {
@@ -85,6 +91,7 @@ impl SnapshotTask {
 }
 
 impl Bench {
+    /// Returns the directory of which the snapshots are taken.
     fn root(&self) -> Result<FileName, Failure> {
         file_name(format!("{}0", self.prefix))
     }
@@ -93,9 +100,11 @@ impl Bench {
         Ok(self.client.snapshots(Some(self.root()?)))
     }
 
-    /// Returns the directory of this round below the snapshots. `way` is the path into a snapshot, or empty for the live tree.
-    fn below(&self, way: &str) -> String {
-        format!("{}0/{way}below-{}/", self.prefix, self.round.get())
+    /// Returns this round's subdirectory of the snapshotted directory.
+    ///
+    /// `snapshot_path` selects a snapshot, or is empty for the live tree.
+    fn round_directory(&self, snapshot_path: &str) -> String {
+        format!("{}0/{snapshot_path}below-{}/", self.prefix, self.round.get())
     }
 
     async fn put_small(&self, directory: &str, number: u64) -> Result<u64, Failure> {
@@ -103,23 +112,33 @@ impl Bench {
         Ok(self.client.upload(self.small.clone(), UploadRequest { replace: Replace::Any, ..request }).await?.size)
     }
 
+    /// Creates the files and the snapshot that `task` needs. This time is not measured.
     pub(super) async fn prepare_snapshots(&self, task: SnapshotTask) -> Result<(), Failure> {
-        let (below, written) = (self.below(""), self.snapshots.files.get());
+        let directory = self.round_directory("");
+        let file_count = self.snapshots.files.get();
         let parallel = super::SMALL_PARALLEL;
+
         if task == SnapshotTask::Read {
-            let add = async |number| self.put_small(&below, written + number).await;
-            repeat(parallel, CHANGES.saturating_sub(written), Duration::MAX, add).await?;
-            self.snapshots.files.set(written.max(CHANGES));
+            // Add files until there are enough for `Compare` to replace, and snapshot them.
+            let add = async |number| self.put_small(&directory, file_count + number).await;
+            repeat(parallel, CHANGES.saturating_sub(file_count), Duration::MAX, add).await?;
+            self.snapshots.files.set(file_count.max(CHANGES));
             self.snapshots()?.create(LAST).await?;
         } else if task == SnapshotTask::Compare {
-            repeat(parallel, CHANGES, Duration::MAX, async |number| self.put_small(&below, number).await).await?;
+            // Replace files, so that the live tree differs from the last snapshot.
+            repeat(parallel, CHANGES, Duration::MAX, async |number| self.put_small(&directory, number).await).await?;
         }
         Ok(())
     }
 
-    pub(super) async fn measure_snapshots(&self, task: SnapshotTask, parallel: u16) -> Result<Took, Failure> {
-        let (snapshots, progress, round) = (self.snapshots()?, &self.snapshots, self.round.get());
-        let (below, past) = (self.below(""), self.below(&format!("{SNAPSHOTS_DIRECTORY}/{LAST}/")));
+    /// Measures one snapshot task.
+    pub(super) async fn measure_snapshots(&self, task: SnapshotTask, parallel: u16) -> Result<Measurement, Failure> {
+        let snapshots = self.snapshots()?;
+        let progress = &self.snapshots;
+        let round = self.round.get();
+        let live_directory = self.round_directory("");
+        let snapshot_directory = self.round_directory(&format!("{SNAPSHOTS_DIRECTORY}/{LAST}/"));
+
         match task {
             SnapshotTask::Take => {
                 progress.has_snapshots.set(true);
@@ -128,20 +147,22 @@ impl Bench {
                 repeat(1, SNAPSHOTS, Duration::MAX, take).await
             }
             SnapshotTask::WriteBeside => {
-                let beside = format!("{}beside-{round}/", self.prefix);
-                self.repeat(parallel, u64::MAX, async |number| self.put_small(&beside, number).await).await
+                let other_directory = format!("{}beside-{round}/", self.prefix);
+                self.repeat(parallel, u64::MAX, async |number| self.put_small(&other_directory, number).await).await
             }
             SnapshotTask::WriteBelow => {
-                let took = self.repeat(parallel, u64::MAX, async |number| self.put_small(&below, number).await).await?;
-                progress.files.set(took.latencies.len());
-                Ok(took)
+                let measurement = self
+                    .repeat(parallel, u64::MAX, async |number| self.put_small(&live_directory, number).await)
+                    .await?;
+                progress.files.set(measurement.latencies.len());
+                Ok(measurement)
             }
             SnapshotTask::Read => {
-                let name = |number| file_name(format!("{past}small-{}", number % progress.files.get()));
+                let name = |number| file_name(format!("{snapshot_directory}small-{}", number % progress.files.get()));
                 self.repeat(parallel, u64::MAX, async |number| Ok(self.get(name(number)?).await?)).await
             }
             SnapshotTask::List => {
-                let list = async |_| Ok(self.client.tree().list(past.clone()).next().await.map(|_| 0)?);
+                let list = async |_| Ok(self.client.tree().list(snapshot_directory.clone()).next().await.map(|_| 0)?);
                 self.repeat(parallel, u64::MAX, list).await
             }
             SnapshotTask::Compare => {
@@ -160,28 +181,40 @@ impl Bench {
         }
     }
 
-    async fn free_beside_writes(&self, parallel: u16) -> Result<Took, Failure> {
-        let (beside, snapshots) = (format!("{}meanwhile-{}/", self.prefix, self.round.get()), self.snapshots()?);
+    /// Measures the deletion of all snapshots while small files are written elsewhere.
+    ///
+    /// Saves the measurement of the writes for [`SnapshotTask::WriteMeanwhile`].
+    async fn free_beside_writes(&self, parallel: u16) -> Result<Measurement, Failure> {
+        let other_directory = format!("{}meanwhile-{}/", self.prefix, self.round.get());
+        let snapshots = self.snapshots()?;
+
         // Delete all snapshots but the last two before measuring: they have no rows to free.
         for number in 0..SNAPSHOTS - 1 {
             snapshots.change(&number.to_string(), SnapshotAction::Delete).await?;
         }
+
         let free = repeat(1, 1, Duration::MAX, async |_| self.delete_snapshots().await.map(|()| 0));
         let write = async {
-            let (began, mut all) = (Instant::now(), repeat(1, 0, Duration::ZERO, async |_| Ok(0)).await?);
-            while self.snapshots.has_snapshots.get() || all.latencies.is_empty() {
-                let first = all.latencies.len();
-                let put = async |number| self.put_small(&beside, first + number).await;
-                let took = repeat(parallel, u64::MAX, 10 * DELETION_POLL, put).await?;
-                (all.bytes, all.elapsed) = (all.bytes + took.bytes, began.elapsed());
-                all.latencies += took.latencies;
+            let start = Instant::now();
+            // Start with an empty measurement, and add short batches until the snapshots are gone.
+            let mut total = repeat(1, 0, Duration::ZERO, async |_| Ok(0)).await?;
+            while self.snapshots.has_snapshots.get() || total.latencies.is_empty() {
+                let first = total.latencies.len();
+                let put = async |number| self.put_small(&other_directory, first + number).await;
+                let batch = repeat(parallel, u64::MAX, 10 * DELETION_POLL, put).await?;
+                total.bytes += batch.bytes;
+                total.elapsed = start.elapsed();
+                total.latencies += batch.latencies;
             }
-            Ok(all)
+            Ok(total)
         };
-        let (mut freed, written) = tokio::try_join!(biased; free, write)?;
-        self.snapshots.written_meanwhile.set(Some(written));
-        freed.latencies.saturating_record_n(freed.latencies.max(), self.snapshots.files.get() + CHANGES - 1);
-        Ok(freed)
+
+        let (mut deletion, writes) = tokio::try_join!(biased; free, write)?;
+        self.snapshots.written_meanwhile.set(Some(writes));
+
+        // The deletion was recorded once. Count it once for each changed name instead.
+        deletion.latencies.saturating_record_n(deletion.latencies.max(), self.snapshots.files.get() + CHANGES - 1);
+        Ok(deletion)
     }
 
     /// Deletes all snapshots of the benchmark, the oldest first, and waits until their rows are gone.
@@ -189,11 +222,15 @@ impl Bench {
         if !self.snapshots.has_snapshots.get() {
             return Ok(());
         }
-        let (snapshots, root) = (self.snapshots()?, self.root()?);
+
+        let snapshots = self.snapshots()?;
+        let root = self.root()?;
         for info in snapshots.list().await? {
             snapshots.change(&info.name, SnapshotAction::Delete).await?;
         }
-        while self.client.tree().snapshot_roots().await?.iter().any(|other| other.directory[..] == *root.as_bytes()) {
+
+        let is_root = |directory: &[u8]| directory == root.as_bytes();
+        while self.client.tree().snapshot_roots().await?.iter().any(|entry| is_root(&entry.directory[..])) {
             sleep(DELETION_POLL).await;
         }
         self.snapshots.has_snapshots.set(false);

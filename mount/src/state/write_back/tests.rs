@@ -15,7 +15,7 @@ fn append(state: &mut InodeState, length: u64) {
     state.handle_write(state.size()..state.size() + length, DirtyBytes::Spilled, true, FileTime(2));
 }
 
-/// Makes a change every second. Returns after how many seconds it is due.
+/// Applies `change` every second. Returns the number of seconds until a write-back is due.
 fn seconds_until_due(change: impl Fn(&mut InodeState)) -> Option<u32> {
     let (mut state, now) = known();
     (0..100).find(|second| {
@@ -24,6 +24,7 @@ fn seconds_until_due(change: impl Fn(&mut InodeState)) -> Option<u32> {
     })
 }
 
+/// Reports a failed write-back. Returns whether the changes are kept for a retry.
 fn fail(state: &mut InodeState, cause: StoreError, written: Option<StagedUpload>, now: Instant) -> bool {
     state.handle_failed(cause, StoreProgress { tries: CommitTries::new(RequestId(1)), written }, now, NO_JITTER)
 }
@@ -33,10 +34,12 @@ fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
     assert_eq!(seconds_until_due(|_| {}), None);
     assert_eq!(seconds_until_due(|state| append(state, 100)), Some(5));
     assert_eq!(seconds_until_due(|state| append(state, FAST_BYTES_MIN)), Some(30));
+
     let overwrite = |state: &mut InodeState| {
         state.handle_write(0..FAST_BYTES_MIN, DirtyBytes::Spilled, false, FileTime(2));
     };
     assert_eq!(seconds_until_due(overwrite), Some(5));
+
     let append_a_part = |state: &mut InodeState| {
         append(state, 4096);
         state.pending.store.is_within_append = true;
@@ -46,27 +49,31 @@ fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
 
 #[test]
 fn retries_back_off_and_end() {
-    let ((mut state, began), mut pauses) = (known(), Vec::new());
+    let (mut state, start) = known();
+    let mut pauses = Vec::new();
     append(&mut state, 100);
-    let mut now = began;
+
+    let mut now = start;
     while fail(&mut state, Temporary(Errno::IO), None, now) {
         pauses.extend((0..100).find(|seconds| state.poll_due(now + SECOND * *seconds)));
         now += SECOND * pauses[pauses.len() - 1];
     }
+
     assert_eq!(pauses[..7], [1, 2, 4, 8, 16, 20, 20]);
-    assert!((KEPT_TIME_MAX..KEPT_TIME_MAX + 20 * SECOND).contains(&(now - began)));
+    assert!((KEPT_TIME_MAX..KEPT_TIME_MAX + 20 * SECOND).contains(&(now - start)));
 }
 
 #[test]
 fn changes_are_kept_only_if_a_retry_can_store_them() {
-    let outcome = |cause, is_streamed, written| {
+    let outcome = |cause, is_streamed, upload| {
         let (mut state, now) = known();
         append(&mut state, 100);
         if is_streamed {
             state.handle_stream_started();
         }
-        (fail(&mut state, cause, written, now), state.is_frozen())
+        (fail(&mut state, cause, upload, now), state.is_frozen())
     };
+
     assert_eq!(outcome(Temporary(Errno::IO), false, None), (true, false));
     assert_eq!(outcome(Temporary(Errno::IO), true, Some(StagedUpload::default())), (true, true));
     assert_eq!(outcome(Temporary(Errno::IO), true, None), (false, false));
@@ -78,6 +85,7 @@ fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
     for cause in [Temporary(Errno::IO), Final(Errno::IO)] {
         let mut state = created(false);
         state.handle_opened(true);
+
         state.handle_lost(cause, Instant::now());
         assert_eq!((state.lifecycle.naming(), state.check_losses(1)), (Naming::Absent, Err(Errno::IO)));
     }
@@ -89,6 +97,7 @@ fn the_change_of_a_call_that_fails_is_never_retried() {
     state.handle_truncate(10, FileTime(2));
     state.pending.store.on_failure = OnFailure::Undo;
     assert!(!fail(&mut state, Temporary(Errno::IO), None, now) && state.can_undo(Errno::IO));
+
     append(&mut state, 100);
     assert_eq!([Errno::DQUOT, Errno::IO].map(|error| state.can_undo(error)), [true, false]);
 }

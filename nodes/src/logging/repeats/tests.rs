@@ -10,7 +10,8 @@ struct Log(Arc<Mutex<Vec<String>>>);
 impl Log {
     /// Captures the log lines of this thread until the guard is dropped.
     fn capture() -> (Log, Repeats, DefaultGuard) {
-        let (log, repeats) = (Log::default(), Repeats::default());
+        let log = Log::default();
+        let repeats = Repeats::default();
         let subscriber = tracing_subscriber::registry().with(log.clone()).with(repeats.clone());
         (log, repeats, tracing::subscriber::set_default(subscriber))
     }
@@ -29,7 +30,7 @@ impl<S: Subscriber> Layer<S> for Log {
     }
 }
 
-/// Calls `line` once a second and returns the reports of this time.
+/// Calls `line` once a second for `seconds` seconds, and returns the reports that became due.
 async fn seconds(repeats: &Repeats, seconds: u32, mut line: impl FnMut()) -> Vec<String> {
     let mut reports = Vec::new();
     for _ in 0..seconds {
@@ -47,8 +48,10 @@ fn unreachable(node: u64) {
 #[tokio::test(start_paused = true)]
 async fn a_lasting_condition_is_logged_once_and_then_every_ten_minutes_with_a_count() {
     let (log, repeats, _guard) = Log::capture();
+
     let reports = seconds(&repeats, 1300, || (1..=2).for_each(unreachable)).await;
     assert_eq!(log.take(), ["WARN no response node=1", "WARN no response node=2"]);
+
     let report = |count, node| {
         format!(
             "WARN repeated {count} times in 10 min 0 s: dfs_nodes::logging::repeats::tests: no response node={node}"
@@ -61,10 +64,12 @@ async fn a_lasting_condition_is_logged_once_and_then_every_ten_minutes_with_a_co
 async fn a_condition_that_ends_is_reported_and_logged_again_when_it_returns() {
     let (log, repeats, _guard) = Log::capture();
     assert!(seconds(&repeats, 31, || unreachable(1)).await.is_empty());
-    let ended = seconds(&repeats, 20, || {}).await;
-    assert_eq!(ended.len(), 1, "{ended:?}");
-    assert!(ended[0].starts_with("WARN repeated 30 times in 30.0 s, then no more: "), "{ended:?}");
+
+    let reports = seconds(&repeats, 20, || {}).await;
+    assert_eq!(reports.len(), 1, "{reports:?}");
+    assert!(reports[0].starts_with("WARN repeated 30 times in 30.0 s, then no more: "), "{reports:?}");
     assert_eq!(log.take().len(), 1);
+
     unreachable(1);
     assert_eq!(log.take(), ["WARN no response node=1"]);
     assert!(seconds(&repeats, 20, || {}).await.is_empty());
@@ -78,6 +83,7 @@ async fn changes_and_debug_lines_are_always_logged() {
         tracing::info!(name: "health_change", cause = "heartbeat", "storage node {} changed to alive", 3);
         tracing::debug!("a detail");
     };
+
     assert!(seconds(&repeats, 5, toggle).await.is_empty());
     let lines = log.take();
     assert_eq!(lines.len(), 15);
@@ -88,13 +94,15 @@ async fn changes_and_debug_lines_are_always_logged() {
 async fn lines_that_always_differ_are_bounded() {
     let (log, repeats, _guard) = Log::capture();
     let mut next = 0;
-    let different = || {
+    let log_new_line = || {
         next += 1;
         unreachable(next);
     };
-    let mut reports = seconds(&repeats, 600, different).await;
+
+    let mut reports = seconds(&repeats, 600, log_new_line).await;
     // The first line beyond the limit is logged as well.
     assert_eq!(log.take().len(), LINES_MAX + 1);
+
     reports.extend(seconds(&repeats, 700, || {}).await);
     assert_eq!(reports.len(), 1, "{reports:?}");
     assert!(reports[0].starts_with("WARN repeated 549 times") && reports[0].ends_with(OTHER_LINES), "{reports:?}");
@@ -108,6 +116,7 @@ async fn reports_are_lines_of_the_log_and_are_not_counted_themselves() {
         unreachable(1);
         unreachable(1);
         timeout(Duration::from_secs(30), repeats.clone().report()).await.unwrap_err();
+
         let lines = log.take();
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(lines[1].starts_with("WARN repeated 1 time in 0 ms, then no more: "), "{lines:?}");

@@ -3,7 +3,7 @@
 use super::*;
 use dfs_core::wire::metadata::{DescribeNode, Health};
 
-/// Returns the key of a request to a cluster that has just been created.
+/// Returns a request key that is valid in a newly created cluster.
 pub(super) fn key(id: u128) -> RequestKey {
     RequestKey {
         id: RequestId(id),
@@ -19,41 +19,53 @@ pub(super) fn new_file(path: FilePath, size: u64) -> Commit {
     Commit::whole(CommitTarget::Path(path, FileAttributes::from(FileTime(1)).into()), Expect::Absent, size)
 }
 
+/// The requests that complete an open upload of one chunk.
+pub(super) struct TestUpload {
+    pub(super) commit: Commit<FinishedUpload>,
+    pub(super) request: WriteChunk,
+    /// The primary, which receives `request`.
+    pub(super) to: Destination,
+}
+
 pub(super) struct TestClient {
     pub(super) peers: Peers,
     pub(super) metadata: SocketAddr,
 }
 
 impl TestClient {
+    /// Sends a request to the metadata node.
     pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Reply, CallError> {
         let metadata = Destination { address: self.metadata, role: Role::Metadata, node: None };
         self.peers.call(&metadata, ConnectionClass::Control, request, deadline()).await
     }
 
+    /// Waits until `count` storage nodes are alive and ready.
     pub(super) async fn wait_for_storage(&self, count: usize) {
         let end = Instant::now() + PATIENCE;
         loop {
-            // The leader counts a node as alive before that has stored its key.
-            let (page, mut ready): (Result<NodePage, _>, _) = (self.call(&ListNodes { after: None }).await, 0);
+            let page: Result<NodePage, _> = self.call(&ListNodes { after: None }).await;
+
+            // Ask each node too, because the leader counts a node as alive before the node has stored its key.
+            let mut ready_count = 0;
             for node in page.iter().flat_map(|page| &page.storage).filter(|node| node.health == Health::Alive) {
                 let to = Destination { address: node.address.address, role: Role::Storage, node: None };
-                let described = self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, end).await;
-                ready += usize::from(described.is_ok_and(|node| node.ready));
+                let description = self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, end).await;
+                ready_count += usize::from(description.is_ok_and(|node| node.ready));
             }
-            if ready == count {
+            if ready_count == count {
                 return;
             }
+
             assert!(Instant::now() < end, "{count} storage nodes are alive in time");
             sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Starts an upload of one chunk. Returns the request that commits the file, the request that writes the chunk, and
-    /// the node that receives the chunk.
-    pub(super) async fn create(&self, name: &str, length: usize) -> (Commit<FinishedUpload>, WriteChunk, Destination) {
+    /// Starts an upload of one chunk.
+    pub(super) async fn create(&self, name: &str, length: usize) -> TestUpload {
         let nonce = UploadNonce(name.len() as u128);
         let path = FilePath::from(FileName::new(name).unwrap());
-        let created = self
+        let reply = self
             .call(&CreateBlob {
                 nonce,
                 target: UploadTarget::Create(path.clone()),
@@ -64,13 +76,15 @@ impl TestClient {
             })
             .await
             .unwrap();
-        let placement = created.first_group.unwrap();
+
+        let placement = reply.first_group.unwrap();
         let index = ChunkIndex(0);
         let (primary, _) = placement.primary_and_replicas(index).unwrap();
         let request = WriteChunk { placement, index, length: u32::try_from(length).unwrap(), patience_ms: 5_000 };
         let to = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
-        let upload = FinishedUpload { blob: created.blob, nonce, size: length as u64, reports: Vec::new() };
-        (new_file(path, upload.size).with_upload(Some(upload)), request, to)
+
+        let upload = FinishedUpload { blob: reply.blob, nonce, size: length as u64, reports: Vec::new() };
+        TestUpload { commit: new_file(path, upload.size).with_upload(Some(upload)), request, to }
     }
 
     /// Commits the upload of one chunk, which makes the file visible.
@@ -78,22 +92,24 @@ impl TestClient {
         &self,
         mut commit: Commit<FinishedUpload>,
         request: &WriteChunk,
-        written: &ChunkWritten,
+        write_reply: &ChunkWritten,
     ) -> FileInfo {
         let report = ChunkReport {
             index: request.index,
             length: request.length,
-            checksum: written.checksum,
-            holders: written.holders.clone(),
-            proofs: written.proofs.clone(),
+            checksum: write_reply.checksum,
+            holders: write_reply.holders.clone(),
+            proofs: write_reply.proofs.clone(),
         };
-        let (group, epoch) = (request.index.group(), request.placement.epoch);
+        let group = request.index.group();
+        let epoch = request.placement.epoch;
         let reports = vec![GroupReport { group, epoch, chunks: vec![report] }];
         let upload = FinishedUpload { reports, ..commit.upload.take().unwrap() };
         let commit = key(upload.blob.0.into()).of(commit.with_upload(Some(UploadedBytes::Open(upload))));
-        let committed = self.call(&commit).await.unwrap();
-        assert_eq!(self.call(&commit).await.unwrap(), committed, "a repeated commit has the same answer");
-        committed.file
+
+        let reply = self.call(&commit).await.unwrap();
+        assert_eq!(self.call(&commit).await.unwrap(), reply, "a repeated commit has the same answer");
+        reply.file
     }
 
     /// Returns the storage nodes that hold the first chunk, according to the metadata.
@@ -102,6 +118,7 @@ impl TestClient {
         self.call(&request).await.unwrap()
     }
 
+    /// Sends a chunk to the primary `to`, and waits for the acknowledgement.
     pub(super) async fn write(
         &self,
         request: &WriteChunk,
@@ -110,8 +127,10 @@ impl TestClient {
     ) -> Result<ChunkWritten, CallError> {
         let mut exchange = self.peers.open(&to, ConnectionClass::Bulk, request, deadline()).await?;
         while exchange.receive_message::<WriteAnswer>().await? != WriteAnswer::Send {}
+
         exchange.send_payload(Bytes::copy_from_slice(content)).await?;
         exchange.send_message(&WriteTrailer { sums: ChunkSums::of(content) }).await?;
+
         loop {
             if let WriteReply::Written(written) = exchange.receive_message().await? {
                 return Ok(written);

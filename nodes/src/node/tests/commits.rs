@@ -1,4 +1,4 @@
-//! What the leader checks before it writes a commit to the log.
+//! Tests the checks that the leader makes before it writes a commit to the log.
 
 use super::*;
 use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
@@ -15,25 +15,32 @@ impl Disk for FillingDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         self.disk.open(path, create)
     }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.disk.rename(from, to)
     }
+
     fn remove(&self, path: &str) -> io::Result<()> {
         self.disk.remove(path)
     }
+
     fn create_directory(&self, path: &str) -> io::Result<()> {
         self.disk.create_directory(path)
     }
+
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
         self.disk.list(path)
     }
+
     fn sync_directory(&self, path: &str) -> io::Result<()> {
         self.disk.sync_directory(path)
     }
+
     fn space(&self) -> io::Result<DiskSpace> {
         let space = self.disk.space()?;
         Ok(if self.is_full.load(Ordering::Relaxed) { DiskSpace { available_bytes: 0, ..space } } else { space })
     }
+
     fn lock(&self) -> io::Result<DiskLock> {
         self.disk.lock()
     }
@@ -45,16 +52,18 @@ fn empty_file(name: &str) -> Commit {
 
 #[tokio::test]
 async fn the_leader_replaces_the_time_of_a_client_whose_clock_is_far_ahead() {
-    let (cluster, metadata, storage, client) = TestCluster::serving().await;
+    let ServingCluster { cluster, metadata, storage, client } = TestCluster::serving().await;
     let now = || FileTime::from(cluster.world.wall_clock.now());
     let changed = async |id, name, time| {
         client.call(&RequestKey { time, ..key(id) }.of(empty_file(name))).await.unwrap().file.changed
     };
-    let before = now();
-    let replaced = changed(1, "far", FileTime(i64::MAX)).await;
-    assert!((before..=now()).contains(&replaced), "{replaced:?}");
-    let ahead = FileTime(now().0 + 60_000_000_000);
-    assert_eq!(changed(2, "near", ahead).await, ahead);
+
+    let start = now();
+    let stored_time = changed(1, "far", FileTime(i64::MAX)).await;
+    assert!((start..=now()).contains(&stored_time), "{stored_time:?}");
+
+    let in_one_minute = FileTime(now().0 + 60_000_000_000);
+    assert_eq!(changed(2, "near", in_one_minute).await, in_one_minute);
     drop((storage, metadata));
 }
 
@@ -66,8 +75,9 @@ async fn a_nearly_full_metadata_disk_refuses_an_empty_file_but_not_the_retry_of_
     let storage = [cluster.storage_node(1).await, cluster.storage_node(2).await, cluster.storage_node(3).await];
     let client = cluster.client();
     client.wait_for_storage(3).await;
+
     let first = key(0).of(empty_file("first"));
-    let committed = client.call(&first).await.unwrap();
+    let first_reply = client.call(&first).await.unwrap();
 
     is_full.store(true, Ordering::Relaxed);
     let end = Instant::now() + PATIENCE;
@@ -79,10 +89,12 @@ async fn a_nearly_full_metadata_disk_refuses_an_empty_file_but_not_the_retry_of_
         assert!(Instant::now() < end, "the leader notices its full disk in time");
         sleep(Duration::from_millis(100)).await;
     }
+
     let problems = client.call(&dfs_core::wire::metadata::ClusterStatus {}).await.unwrap().problems;
     assert_eq!(problems.first(), Some(&dfs_core::health::Problem::UploadsRefused(Refusal::MetadataFull)));
-    assert_eq!(client.call(&first).await.unwrap(), committed);
-    let truncate: Commit = Commit::whole(CommitTarget::Inode(committed.file.inode), Expect::Any, 0);
+
+    assert_eq!(client.call(&first).await.unwrap(), first_reply);
+    let truncate: Commit = Commit::whole(CommitTarget::Inode(first_reply.file.inode), Expect::Any, 0);
     client.call(&key(u128::MAX).of(truncate)).await.expect("this creates no inode");
     drop((storage, metadata));
 }

@@ -1,4 +1,4 @@
-//! Tests files whose bytes were not uploaded at once, with the client library.
+//! Tests appends, overwrites and truncation through the client library.
 
 use super::*;
 use dfs_client::{Client, ClientError, ClientSettings, FileChange, StageRequest, StagedUpload};
@@ -17,23 +17,29 @@ fn client(cluster: &TestCluster) -> Client {
 
 #[tokio::test]
 async fn a_range_of_a_file_is_replaced_in_one_step() {
-    let (cluster, metadata, storage, _) = TestCluster::serving().await;
+    let ServingCluster { cluster, metadata, storage, .. } = TestCluster::serving().await;
     let client = client(&cluster);
-    let content: Vec<u8> = (0..5_000_000_u32).map(|place| (place % 251) as u8).collect();
-    let old = client.put("a", &content[..]).await.unwrap();
-    let new = client.overwrite(&old, 4_000_000, &b"new"[..]).await.unwrap();
+    let content: Vec<u8> = (0..5_000_000_u32).map(|offset| (offset % 251) as u8).collect();
+    let old_file = client.put("a", &content[..]).await.unwrap();
+
+    let new_file = client.overwrite(&old_file, 4_000_000, &b"new"[..]).await.unwrap();
     let expected = [&content[..4_000_000], b"new", &content[4_000_003..]].concat();
-    assert_eq!((new.inode, new.size), (old.inode, old.size));
+    assert_eq!((new_file.inode, new_file.size), (old_file.inode, old_file.size));
     assert!(client.get("a").await.unwrap() == expected);
+
     let part = client.read("a", 3_999_999..4_000_005).await.unwrap().read_all().await.unwrap();
     assert_eq!(part, expected[3_999_999..4_000_005]);
-    let refused = client.overwrite(&old, 0, &b"late"[..]).await;
-    assert!(matches!(refused, Err(ClientError::Replaced { .. })), "{refused:?}");
+
+    let stale_write = client.overwrite(&old_file, 0, &b"late"[..]).await;
+    assert!(matches!(stale_write, Err(ClientError::Replaced { .. })), "{stale_write:?}");
     drop((storage, metadata));
 }
 
 /// An edit in place whose uploaded bytes are all `x`.
-struct Edit<'a>(&'a Client, Commit<()>);
+struct Edit<'a> {
+    client: &'a Client,
+    commit: Commit<()>,
+}
 
 impl FileChange for Edit<'_> {
     type Error = ClientError;
@@ -43,13 +49,13 @@ impl FileChange for Edit<'_> {
     }
 
     async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
-        Ok(self.1.clone())
+        Ok(self.commit.clone())
     }
 
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
         let CommitTarget::Inode(inode) = commit.target else { unreachable!() };
         let bytes = Bytes::from(vec![b'x'; uploaded_bytes(&commit.ranges) as usize]);
-        self.0.stage(bytes, StageRequest::new(UploadTarget::Inode(inode))).await
+        self.client.stage(bytes, StageRequest::new(UploadTarget::Inode(inode))).await
     }
 
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
@@ -57,14 +63,19 @@ impl FileChange for Edit<'_> {
     }
 }
 
+/// Replaces `ranges` of a file in place, and sets its size.
 async fn edit(client: &Client, file: &FileInfo, ranges: Vec<EditedRange>, size: u64) -> FileInfo {
-    let whole = Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, size);
-    let commit = Commit { ranges, mode: CommitMode::InPlace, ..whole };
-    let commit = Commit { base: commit.copies_ranges().then(|| file.revision()), ..commit };
-    client.writer().write(&mut Edit(client, commit)).await.unwrap().file
+    let mut commit = Commit {
+        ranges,
+        mode: CommitMode::InPlace,
+        ..Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, size)
+    };
+    commit.base = commit.copies_ranges().then(|| file.revision());
+
+    client.writer().write(&mut Edit { client, commit }).await.unwrap().file
 }
 
-/// Creates a file with this many extents of one byte, without a merge.
+/// Creates a file of `count` one-byte extents, without merging them.
 async fn with_extents(client: &Client, name: &str, count: u64) -> FileInfo {
     let mut file = client.put(name, &b""[..]).await.unwrap();
     while file.size < count {
@@ -77,21 +88,24 @@ async fn with_extents(client: &Client, name: &str, count: u64) -> FileInfo {
 
 #[tokio::test]
 async fn a_file_can_be_appended_to_for_ever() {
-    let (cluster, metadata, storage, _) = TestCluster::serving().await;
+    let ServingCluster { cluster, metadata, storage, .. } = TestCluster::serving().await;
     let client = client(&cluster);
-    // One client is told that the range is crowded. If it is full, each of them has to merge it.
+
+    // Only one appender learns that a range is crowded. If the range is full, every appender has to merge it.
     for (name, count, appends) in [("crowded", RANGE_EXTENTS_CROWDED - 10, 20), ("full", RANGE_EXTENTS_MAX, 2)] {
         with_extents(&client, name, count).await;
-        let appending = (0..appends).map(|number| {
+        let appenders = (0..appends).map(|number| {
             let client = &client;
             async move { client.append(name, format!("{number:04}\n").as_bytes()).await }
         });
-        try_join_all(appending).await.unwrap();
+        try_join_all(appenders).await.unwrap();
+
         let log = String::from_utf8(client.get(name).await.unwrap()).unwrap();
-        let appended = log.strip_prefix(&"x".repeat(count as usize)).unwrap();
-        let mut found: Vec<usize> = appended.lines().map(|line| line.parse().unwrap()).collect();
-        found.sort_unstable();
-        assert_eq!(found, Vec::from_iter(0..appends), "each line is there once");
+        let tail = log.strip_prefix(&"x".repeat(count as usize)).unwrap();
+        let mut numbers: Vec<usize> = tail.lines().map(|line| line.parse().unwrap()).collect();
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(0..appends), "each line is there once");
+
         let extents = client.tree().stat(FileName::new(name).unwrap()).await.unwrap().extents;
         assert!(extents < 100, "{extents} extents");
     }
@@ -100,13 +114,15 @@ async fn a_file_can_be_appended_to_for_ever() {
 
 #[tokio::test]
 async fn a_file_with_more_extents_than_a_commit_can_remove_is_truncated_in_parts() {
-    let (cluster, metadata, storage, _) = TestCluster::serving().await;
+    let ServingCluster { cluster, metadata, storage, .. } = TestCluster::serving().await;
     let client = client(&cluster);
+
     let mut file = with_extents(&client, "log", COMMIT_RANGES_MAX as u64).await;
     for range in 1..=(COMMIT_EXTENTS_MAX / COMMIT_RANGES_MAX) as u64 {
         let span = FileSpan { offset: range * RANGE_BYTES, length: COMMIT_RANGES_MAX as u64 };
         file = edit(&client, &file, vec![EditedRange { span, source: RangeSource::Base(0) }], span.end()).await;
     }
+
     assert_eq!(edit(&client, &file, Vec::new(), 3).await.extents, 3);
     assert_eq!(client.get("log").await.unwrap(), b"xxx");
     drop((storage, metadata));
@@ -114,16 +130,18 @@ async fn a_file_with_more_extents_than_a_commit_can_remove_is_truncated_in_parts
 
 #[tokio::test]
 async fn an_overwrite_frees_a_blob_of_which_little_is_left() {
-    let (cluster, metadata, storage, _) = TestCluster::serving().await;
+    let ServingCluster { cluster, metadata, storage, .. } = TestCluster::serving().await;
     let client = client(&cluster);
     let mut content = vec![0; 2 << 20];
     client.put("a", &content[..]).await.unwrap();
+
     for round in 1..5 {
         let file = client.tree().stat(FileName::new("a").unwrap()).await.unwrap();
         assert!(file.stored_bytes <= 5 << 20, "{file:?}");
         content[round..].fill(round as u8);
         client.overwrite(&file, round as u64, &content[round..]).await.unwrap();
     }
+
     assert!(client.get("a").await.unwrap() == content);
     drop((storage, metadata));
 }

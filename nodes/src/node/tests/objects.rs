@@ -12,7 +12,7 @@ struct Tenant {
     admin: Client,
     gateway: Client,
     key: AccessKey,
-    /// The gateway, for this key.
+    /// The gateway's client for requests that are signed with `key`.
     signed: Client,
     bucket: InodeId,
 }
@@ -24,14 +24,15 @@ fn connect(cluster: &TestCluster, role: Role, name: &str) -> Client {
 }
 
 async fn create_bucket(client: &Client, name: &str) -> InodeId {
-    let (name, acl) = (name.parse().unwrap(), BucketAcl::new());
+    let name = name.parse().unwrap();
+    let acl = BucketAcl::new();
     let request = CreateBucket { name, owner: None, adopts: false, has_locking: false, acl };
     client.buckets().create(&request).await.unwrap().directory
 }
 
 fn new_object(key: &ObjectKey, digests: Option<Digests>) -> CommitTarget {
-    let (condition, properties) = Default::default();
-    CommitTarget::Object(Box::new(NewObject { key: key.clone(), condition, digests, properties }))
+    let object = NewObject { key: key.clone(), condition: Default::default(), digests, properties: Default::default() };
+    CommitTarget::Object(Box::new(object))
 }
 
 fn stage_request(key: &ObjectKey) -> StageRequest<'static> {
@@ -39,12 +40,14 @@ fn stage_request(key: &ObjectKey) -> StageRequest<'static> {
 }
 
 fn content(size: u32) -> Bytes {
-    (0..size).map(|place| (place % 251) as u8).collect()
+    (0..size).map(|offset| (offset % 251) as u8).collect()
 }
 
 impl Tenant {
     async fn new(cluster: &TestCluster) -> Tenant {
-        let (admin, gateway) = (connect(cluster, Role::Admin, "root"), connect(cluster, Role::Gateway, "1"));
+        let admin = connect(cluster, Role::Admin, "root");
+        let gateway = connect(cluster, Role::Gateway, "1");
+
         admin.users().add("alice", None).await.unwrap();
         admin.buckets().set_limit("alice", 2).await.unwrap();
         let key = admin.access_keys().create(Some("alice")).await.unwrap();
@@ -74,95 +77,118 @@ impl Tenant {
         self.signed.objects().read(&object, span, &DownloadRequest::default()).unwrap().read_all().await.unwrap()
     }
 
+    /// Returns the number of open uploads, up to nine.
     async fn uploads(&self) -> usize {
         let request = ListUploads { prefix: "".into(), after: None, limit: 9 };
         self.admin.tree().list_uploads_page(&request).await.unwrap().uploads.len()
     }
 }
 
-async fn until(what: &str, is_true: impl AsyncFn() -> bool) {
+/// Polls `is_true` until it holds. Panics with `description` if that takes too long.
+async fn until(description: &str, is_true: impl AsyncFn() -> bool) {
     let end = Instant::now() + 5 * PATIENCE;
     while !is_true().await {
-        assert!(Instant::now() < end, "{what}");
+        assert!(Instant::now() < end, "{description}");
         sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[tokio::test]
 async fn objects_are_stored_read_and_copied_also_to_other_buckets() {
-    let (cluster, _metadata, _storage, _) = TestCluster::serving().await;
-    let (it, all) = (Tenant::new(&cluster).await, FileSpan::from(0..u64::MAX));
-    let (key, objects) = (it.object("a/b"), it.signed.objects());
-    let [near, far] = [it.bucket, create_bucket(&it.signed, "second").await].map(|to| ObjectKey::new(to, "c").unwrap());
+    let ServingCluster { cluster, metadata: _metadata, storage: _storage, .. } = TestCluster::serving().await;
+    let tenant = Tenant::new(&cluster).await;
+    let all = FileSpan::from(0..u64::MAX);
+    let key = tenant.object("a/b");
+    let objects = tenant.signed.objects();
+    let other_bucket = create_bucket(&tenant.signed, "second").await;
+    let in_same_bucket = tenant.object("c");
+    let in_other_bucket = ObjectKey::new(other_bucket, "c").unwrap();
+
     for size in [0, 100, 5_000_000] {
-        assert_eq!(it.put(&key, content(size)).await.unwrap().digests, DIGESTS);
-        assert!(it.get(&key, all).await == content(size));
-        let source = it.open(&key).await.unwrap();
-        let copied = objects.copy_shared(&source, None, new_object(&far, None)).await.unwrap();
-        assert_eq!(copied.expect("whole blobs are shared").digests, DIGESTS);
-        assert!(it.get(&far, all).await == content(size));
+        assert_eq!(tenant.put(&key, content(size)).await.unwrap().digests, DIGESTS);
+        assert!(tenant.get(&key, all).await == content(size));
+
+        let source = tenant.open(&key).await.unwrap();
+        let shared_copy = objects.copy_shared(&source, None, new_object(&in_other_bucket, None)).await.unwrap();
+        assert_eq!(shared_copy.expect("whole blobs are shared").digests, DIGESTS);
+        assert!(tenant.get(&in_other_bucket, all).await == content(size));
     }
-    let (source, span) = (it.open(&key).await.unwrap(), FileSpan::from(4_000_000..4_500_000));
+
+    let source = tenant.open(&key).await.unwrap();
+    let span = FileSpan::from(4_000_000..4_500_000);
     let expected = content(4_500_000).split_off(4_000_000);
-    assert!(it.get(&key, span).await == expected);
-    for (to, is_shared) in [(&near, true), (&far, false)] {
-        let shared = objects.copy_shared(&source, Some(span), new_object(to, None)).await.unwrap();
-        assert_eq!(shared.is_some(), is_shared);
+    assert!(tenant.get(&key, span).await == expected);
+
+    // A part of a blob can be shared only within its bucket.
+    for (to, is_shared) in [(&in_same_bucket, true), (&in_other_bucket, false)] {
+        let shared_copy = objects.copy_shared(&source, Some(span), new_object(to, None)).await.unwrap();
+        assert_eq!(shared_copy.is_some(), is_shared);
         assert_ne!(objects.copy(&source, Some(span), new_object(to, None)).await.unwrap().digests, DIGESTS);
-        assert!(it.get(to, all).await == expected);
+        assert!(tenant.get(to, all).await == expected);
     }
 }
 
 #[tokio::test]
 async fn a_put_that_is_rejected_or_dropped_stores_nothing_and_leaves_no_upload() {
-    let (cluster, _metadata, _storage, _) = TestCluster::serving().await;
-    let it = Tenant::new(&cluster).await;
-    let (key, objects) = (it.object("a"), it.signed.objects());
+    let ServingCluster { cluster, metadata: _metadata, storage: _storage, .. } = TestCluster::serving().await;
+    let tenant = Tenant::new(&cluster).await;
+    let key = tenant.object("a");
+    let objects = tenant.signed.objects();
+
     for (size, open_uploads) in [(100, 0), (2_000_000, 1)] {
         let reject = async |_| {
-            assert_eq!(it.uploads().await, open_uploads, "a small body needs no open upload");
+            assert_eq!(tenant.uploads().await, open_uploads, "a small body needs no open upload");
             Err(ClientError::TooManyChunks)
         };
-        let rejected = objects.put(content(size), stage_request(&key), reject).await;
-        assert!(matches!(rejected, Err(ClientError::TooManyChunks)), "{rejected:?}");
-        assert_eq!(it.uploads().await, 0);
+        let outcome = objects.put(content(size), stage_request(&key), reject).await;
+        assert!(matches!(outcome, Err(ClientError::TooManyChunks)), "{outcome:?}");
+        assert_eq!(tenant.uploads().await, 0);
     }
+
+    // Drop a put while its body is still arriving.
     let (mut sender, body) = tokio::io::duplex(5_000_000);
     sender.write_all(&content(5_000_000)).await.unwrap();
-    let sent = it.gateway.sent_bytes();
+    let initial_bytes = tenant.gateway.sent_bytes();
     let finish = async |_| Ok::<_, ClientError>(new_object(&key, None));
     tokio::select! {
         biased;
         put = objects.put(dfs_client::ReaderSource(body), stage_request(&key), finish) => panic!("{put:?}"),
-        () = until("a chunk is under way", async || it.gateway.sent_bytes() > sent + 1_000_000) => {}
+        () = until("a chunk is under way", async || tenant.gateway.sent_bytes() > initial_bytes + 1_000_000) => {}
     }
-    until("the upload is aborted", async || it.uploads().await == 0).await;
-    assert!(matches!(it.open(&key).await, Err(ClientError::NotFound { .. })));
+
+    until("the upload is aborted", async || tenant.uploads().await == 0).await;
+    assert!(matches!(tenant.open(&key).await, Err(ClientError::NotFound { .. })));
 }
 
 #[tokio::test]
 async fn listings_and_deletions_span_several_requests() {
     let mut cluster = TestCluster::new();
     let _metadata = cluster.metadata_node().await;
-    let it = Tenant::new(&cluster).await;
-    // These keys fill more than one page, and more than one request to delete.
+    let tenant = Tenant::new(&cluster).await;
+
+    // These keys are so long that listing or deleting them takes several requests.
     let directory = vec!["d".repeat(250); 16].join("/");
-    let names = Vec::from_iter((0..100).map(|number| format!("{directory}/{number:03}")));
-    let keys = Vec::from_iter(names.iter().map(|name| it.object(name)));
-    futures_util::future::try_join_all(keys.iter().map(|key| it.put(key, Bytes::new()))).await.unwrap();
-    let (prefix, delimiter, after) = Default::default();
-    let selection = KeySelection { bucket: it.bucket, prefix, delimiter, after, limit: 90 };
-    let objects = it.signed.objects();
+    let names: Vec<_> = (0..100).map(|number| format!("{directory}/{number:03}")).collect();
+    let keys: Vec<_> = names.iter().map(|name| tenant.object(name)).collect();
+    futures_util::future::try_join_all(keys.iter().map(|key| tenant.put(key, Bytes::new()))).await.unwrap();
+
+    let selection = KeySelection {
+        bucket: tenant.bucket,
+        prefix: Default::default(),
+        delimiter: Default::default(),
+        after: Default::default(),
+        limit: 90,
+    };
+    let objects = tenant.signed.objects();
     for page in [objects.list(selection.clone()).await, objects.list_versions(selection.clone(), None).await] {
         let KeyPage { items, more, .. } = page.unwrap();
         assert_eq!((items.len(), more), (90, true));
         assert!(items.iter().zip(&names).all(|(item, name)| matches!(item, KeyItem::One(one) if one.key == *name)));
     }
+
     let deletion = |key| DeleteObject { key, version: None, condition: ObjectCondition::default() };
-    assert_eq!(
-        objects.delete(&Vec::from_iter(keys.into_iter().map(deletion)), false).await.unwrap(),
-        vec![Ok(None); 100]
-    );
+    let deletions: Vec<_> = keys.into_iter().map(deletion).collect();
+    assert_eq!(objects.delete(&deletions, false).await.unwrap(), vec![Ok(None); 100]);
     assert_eq!(objects.list(selection).await.unwrap().items, []);
 }
 
@@ -170,17 +196,19 @@ async fn listings_and_deletions_span_several_requests() {
 async fn a_refused_request_without_a_key_writes_no_log_entry() {
     let mut cluster = TestCluster::new();
     let _metadata = cluster.metadata_node().await;
-    let it = Tenant::new(&cluster).await;
-    let anonymous = it.gateway.signed_by(Signer::Anonymous);
-    let request = CreateMultipart { key: it.object("a"), properties: ObjectProperties::default(), checksum: None };
-    let applied = async || it.admin.admin().who_leads().await.unwrap().applied;
-    let before = applied().await;
+    let tenant = Tenant::new(&cluster).await;
+    let anonymous = tenant.gateway.signed_by(Signer::Anonymous);
+    let request = CreateMultipart { key: tenant.object("a"), properties: ObjectProperties::default(), checksum: None };
+
+    let applied = async || tenant.admin.admin().who_leads().await.unwrap().applied;
+    let initial_index = applied().await;
     for _ in 0..100 {
         anonymous.objects().create_multipart(&request).await.unwrap_err();
     }
-    assert!(applied().await < before + 50, "the leader writes only a few entries of its own");
+    assert!(applied().await < initial_index + 50, "the leader writes only a few entries of its own");
+
     let acl = BucketAcl::from([(Principal::Group(ANONYMOUS.to_owned()), Right::Write.into())]);
-    it.signed.buckets().change(it.bucket, BucketChange::Acl(acl)).await.unwrap();
+    tenant.signed.buckets().change(tenant.bucket, BucketChange::Acl(acl)).await.unwrap();
     anonymous.objects().create_multipart(&request).await.unwrap();
 }
 
@@ -188,23 +216,28 @@ async fn a_refused_request_without_a_key_writes_no_log_entry() {
 async fn the_leader_deletes_the_objects_that_a_lifecycle_rule_selects() {
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
-    let it = Tenant::new(&cluster).await;
-    let [kept, expired] = ["kept", "old/a"].map(|key| it.object(key));
-    for key in [&kept, &expired] {
-        it.put(key, Bytes::new()).await.unwrap();
+    let tenant = Tenant::new(&cluster).await;
+    let kept_key = tenant.object("kept");
+    let expired_key = tenant.object("old/a");
+    for key in [&kept_key, &expired_key] {
+        tenant.put(key, Bytes::new()).await.unwrap();
     }
+
     let filter = ObjectFilter { prefix: "old/".to_owned(), ..ObjectFilter::default() };
     let expiry = Some(ObjectExpiry::Date(dfs_core::time::WallTime(0)));
     let rule = LifecycleRule { is_enabled: true, filter, expiry, ..LifecycleRule::default() };
-    it.signed.buckets().change(it.bucket, BucketChange::Lifecycle(vec![rule])).await.unwrap();
-    // The first pass begins half a minute after the start of a node, and the second one much later.
+    tenant.signed.buckets().change(tenant.bucket, BucketChange::Lifecycle(vec![rule])).await.unwrap();
+
+    // Restart the node: its first lifecycle pass begins after half a minute, but the second only much later.
     metadata.stop().await;
     let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
     let _metadata = cluster.start(NodeSettings { listen: cluster.metadata, ..cluster.settings(role, 1) }).await;
-    until("the object expires", async || matches!(it.open(&expired).await, Err(ClientError::NotFound { .. }))).await;
-    it.open(&kept).await.unwrap();
+    until("the object expires", async || matches!(tenant.open(&expired_key).await, Err(ClientError::NotFound { .. })))
+        .await;
+    tenant.open(&kept_key).await.unwrap();
 }
 
+/// Downloads a whole backup of the metadata.
 async fn backup(admin: &Client) -> Vec<u8> {
     let mut page = admin.admin().read_backup(None).await.unwrap();
     let mut bytes = page.bytes;
@@ -219,21 +252,28 @@ async fn backup(admin: &Client) -> Vec<u8> {
 async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported() {
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
-    let it = Tenant::new(&cluster).await;
-    let (id, foreign) = ("imported-key".parse().unwrap(), "the-secret-of-another-system".parse().unwrap());
-    let keys = [it.key.clone(), it.admin.access_keys().import(id, foreign, Some("alice")).await.unwrap()];
+    let tenant = Tenant::new(&cluster).await;
+
+    let id = "imported-key".parse().unwrap();
+    let foreign_secret = "the-secret-of-another-system".parse().unwrap();
+    let keys =
+        [tenant.key.clone(), tenant.admin.access_keys().import(id, foreign_secret, Some("alice")).await.unwrap()];
     assert_eq!(keys[1].secret.reveal(), "the-secret-of-another-system");
-    let secret = it.admin.access_keys().export_secret().await.unwrap();
+    let secret = tenant.admin.access_keys().export_secret().await.unwrap();
+
     let check = |backup: &[u8]| {
         let has = |text: &[u8]| backup.windows(text.len()).any(|window| window == text);
         assert!(keys.iter().all(|key| has(key.info.id.as_str().as_bytes())), "the backup is not compressed");
         assert!(!has(&secret.0) && !keys.iter().any(|key| has(key.secret.reveal().as_bytes())));
     };
-    let (saved, path) = (backup(&it.admin).await, cluster.directory.path().join("saved.backup"));
-    check(&saved);
-    std::fs::write(&path, saved).unwrap();
+
+    let backup_bytes = backup(&tenant.admin).await;
+    let path = cluster.directory.path().join("saved.backup");
+    check(&backup_bytes);
+    std::fs::write(&path, backup_bytes).unwrap();
     metadata.stop().await;
 
+    // Restore the backup into an empty directory.
     let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
     let data = cluster.directory.path().join("recovered");
     let settings = NodeSettings { data, listen: cluster.metadata, ..cluster.settings(role, 1) };
@@ -245,27 +285,41 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
         build: Default::default(),
         machine: None,
     };
-    let (admin, gateway) = (connect(&cluster, Role::Admin, "root"), connect(&cluster, Role::Gateway, "1"));
-    let named = dfs_core::model::RecoveryAdmin { key: admin.key_id(), name: "root".to_owned(), host: None };
-    crate::recover(&settings, environment, crate::find_backup(&path).unwrap(), BTreeSet::new(), None, Some(named))
-        .await
-        .unwrap()
-        .unwrap();
+
+    let admin = connect(&cluster, Role::Admin, "root");
+    let gateway = connect(&cluster, Role::Gateway, "1");
+    let recovery_admin = dfs_core::model::RecoveryAdmin { key: admin.key_id(), name: "root".to_owned(), host: None };
+    crate::recover(
+        &settings,
+        environment,
+        crate::find_backup(&path).unwrap(),
+        BTreeSet::new(),
+        None,
+        Some(recovery_admin),
+    )
+    .await
+    .unwrap()
+    .unwrap();
     let metadata = cluster.start(settings).await;
-    let unknown = gateway.access_keys().fetch(&keys[0].info.id).await.unwrap_err();
-    assert!(matches!(unknown, ClientError::Refused(Refusal::KeyNotAdmitted { .. })), "{unknown:?}");
+
+    let error = gateway.access_keys().fetch(&keys[0].info.id).await.unwrap_err();
+    assert!(matches!(error, ClientError::Refused(Refusal::KeyNotAdmitted { .. })), "{error:?}");
     admin.admin().admit_key(gateway.key_id(), None).await.unwrap();
+
+    // The access keys do not work until the right secret is imported.
     for key in &keys {
-        let lost = gateway.access_keys().fetch(&key.info.id).await.unwrap_err();
-        assert_eq!(lost.bucket_refusal(), Some(&BucketRefusal::SecretLost));
+        let error = gateway.access_keys().fetch(&key.info.id).await.unwrap_err();
+        assert_eq!(error.bucket_refusal(), Some(&BucketRefusal::SecretLost));
     }
-    let wrong = admin.access_keys().import_secret(KeySecret([1; 32])).await;
-    assert!(matches!(wrong, Err(ClientError::Refused(Refusal::NotFound))), "{wrong:?}");
+
+    let wrong_import = admin.access_keys().import_secret(KeySecret([1; 32])).await;
+    assert!(matches!(wrong_import, Err(ClientError::Refused(Refusal::NotFound))), "{wrong_import:?}");
     admin.access_keys().import_secret(secret).await.unwrap();
     for key in &keys {
         assert_eq!(gateway.access_keys().fetch(&key.info.id).await.unwrap(), *key);
-        assert_eq!(gateway.signed_by(key.info.signer()).buckets().list().await.unwrap()[0].directory, it.bucket);
+        assert_eq!(gateway.signed_by(key.info.signer()).buckets().list().await.unwrap()[0].directory, tenant.bucket);
     }
+
     check(&backup(&admin).await);
     metadata.stop().await;
 }
@@ -274,18 +328,22 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
 async fn events_name_the_user_of_an_access_key() {
     let mut cluster = TestCluster::new();
     let _metadata = cluster.metadata_node().await;
-    let it = Tenant::new(&cluster).await;
+    let tenant = Tenant::new(&cluster).await;
+
     let acl = BucketAcl::from([(Principal::Group(ANONYMOUS.to_owned()), Right::Read.into())]);
-    it.signed.buckets().change(it.bucket, BucketChange::Acl(acl)).await.unwrap();
-    it.signed.buckets().remove(it.bucket, false).await.unwrap();
-    it.admin.access_keys().export_secret().await.unwrap();
-    it.admin.access_keys().revoke(&it.key.info.id).await.unwrap();
+    tenant.signed.buckets().change(tenant.bucket, BucketChange::Acl(acl)).await.unwrap();
+    tenant.signed.buckets().remove(tenant.bucket, false).await.unwrap();
+    tenant.admin.access_keys().export_secret().await.unwrap();
+    tenant.admin.access_keys().revoke(&tenant.key.info.id).await.unwrap();
+
     let texts = async || {
-        let events = it.admin.admin().events(0).await.unwrap();
+        let events = tenant.admin.admin().events(0).await.unwrap();
         Vec::from_iter(events.iter().map(|(number, event)| dfs_client::report::EventReport::new(*number, event).text))
     };
     until("the events are written", async || texts().await.iter().any(|text| text.contains("revoked"))).await;
-    let (texts, id) = (texts().await.join("\n"), &it.key.info.id);
+
+    let texts = texts().await.join("\n");
+    let id = &tenant.key.info.id;
     for expected in [
         "root has allowed alice to own 2 buckets",
         &format!("root has created the access key {id} for alice"),

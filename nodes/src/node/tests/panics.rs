@@ -1,4 +1,4 @@
-//! Injects panics into the tasks that the simulator does not run, because they need TCP, files or threads.
+//! Injects panics into tasks that need TCP, files or threads, which the simulator cannot run.
 
 use super::{PATIENCE, TestCluster};
 use crate::GatewayNode;
@@ -26,7 +26,7 @@ impl TestGateway {
     async fn start(uses_https: bool) -> TestGateway {
         let cluster = TestCluster::new();
         let day = Duration::from_secs(86_400);
-        let issued = cluster.authority.issue(Role::Gateway, "1", day, cluster.world.wall_clock.now()).unwrap();
+        let credentials = cluster.authority.issue(Role::Gateway, "1", day, cluster.world.wall_clock.now()).unwrap();
 
         let write = |name: &str, pem: &str| {
             let path = cluster.directory.path().join(name);
@@ -34,8 +34,8 @@ impl TestGateway {
             std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).unwrap();
             path
         };
-        let certificate = write("certificate.pem", &issued.certificate_pem);
-        let key = write("key.pem", &issued.key_pem);
+        let certificate = write("certificate.pem", &credentials.certificate_pem);
+        let key = write("key.pem", &credentials.key_pem);
 
         let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
         let settings = GatewaySettings {
@@ -70,6 +70,7 @@ impl TestGateway {
     }
 }
 
+/// Sends an HTTP request such as `GET /metrics`, and returns the raw response.
 async fn request(address: SocketAddr, line: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(format!("{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes()).await?;
@@ -79,6 +80,7 @@ async fn request(address: SocketAddr, line: &str) -> std::io::Result<String> {
     Ok(response)
 }
 
+/// Repeats a request until its response contains `text`.
 async fn wait_for_response(address: SocketAddr, line: &str, text: &str) {
     let polling = async {
         while !request(address, line).await.is_ok_and(|response| response.contains(text)) {
@@ -95,7 +97,7 @@ async fn a_gateway_serves_again_after_a_panic_of_its_server_or_its_client() {
 
         gateway.inject_panic(task);
         if task == TaskName::NameLookup {
-            // The search for a leader looks up its name. The restart then closes this connection.
+            // Send a request, so that the gateway looks up a metadata node's name. The restart then closes this connection.
             let _ = timeout(PATIENCE, request(gateway.node.address(), "GET /bucket/key")).await;
         }
 

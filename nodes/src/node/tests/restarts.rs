@@ -1,4 +1,4 @@
-//! Tests of actors that fail, and are restarted or end their node.
+//! Tests failing actors, which either restart or make their node exit.
 
 use super::*;
 use dfs_core::wire::metadata::{ActorInfo, DescribeNode};
@@ -7,8 +7,8 @@ use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Number of renames that create a store: the file with its identity, and the copy.
-const CREATING: u32 = 2;
+/// Creating a store takes two renames: one for its identity file, and one for that file's copy.
+const CREATION_RENAMES: u32 = 2;
 
 /// A disk on which the renames that create a store succeed, and the next `failures` renames fail.
 struct FailingDisk {
@@ -30,8 +30,8 @@ impl Disk for FailingDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let before = self.renames.fetch_add(1, Ordering::Relaxed);
-        if before.checked_sub(CREATING).is_some_and(|before| before < self.failures) {
+        let earlier_renames = self.renames.fetch_add(1, Ordering::Relaxed);
+        if earlier_renames >= CREATION_RENAMES && earlier_renames - CREATION_RENAMES < self.failures {
             return Err(io::Error::other("renames fail on purpose"));
         }
         self.directory.rename(from, to)
@@ -79,21 +79,27 @@ async fn failed_actors_are_restarted_and_reported_with_their_reason() {
     let storage = cluster.failing_node(2).await;
     let client = cluster.client();
     client.wait_for_storage(1).await;
+
     let to = Destination { address: storage.address(), role: Role::Storage, node: None };
     let ready = async {
         loop {
             let call = client.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline());
             match call.await.unwrap() {
-                described if described.ready => return described,
+                description if description.ready => return description,
                 _ => tokio::time::sleep(Duration::from_millis(20)).await,
             }
         }
     };
-    let described = tokio::time::timeout(PATIENCE, ready).await.expect("it becomes ready");
-    let failed: Vec<&ActorInfo> = described.actors.iter().filter(|actor| actor.restarts > 0).collect();
-    assert!(described.actor_restarts == 2, "{described:?}");
-    assert_eq!((failed.len(), failed[0].name.as_str(), failed[0].restarts), (1, "HeartbeatActor", 2));
-    assert!(failed[0].running && failed[0].last_failure.is_some(), "{failed:?}");
+    let description = tokio::time::timeout(PATIENCE, ready).await.expect("it becomes ready");
+
+    let failed_actors: Vec<&ActorInfo> = description.actors.iter().filter(|actor| actor.restarts > 0).collect();
+    assert!(description.actor_restarts == 2, "{description:?}");
+    assert_eq!(
+        (failed_actors.len(), failed_actors[0].name.as_str(), failed_actors[0].restarts),
+        (1, "HeartbeatActor", 2)
+    );
+    assert!(failed_actors[0].running && failed_actors[0].last_failure.is_some(), "{failed_actors:?}");
+
     storage.stop().await;
     metadata.stop().await;
 }
@@ -103,8 +109,10 @@ async fn an_actor_that_keeps_failing_ends_its_node_with_the_reason() {
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
     let storage = cluster.failing_node(u32::MAX).await;
-    let why = tokio::time::timeout(PATIENCE, storage.ended()).await.expect("it ends").to_string();
-    assert!(why.contains("HeartbeatActor failed 6 times within 60s"), "{why}");
+
+    let reason = tokio::time::timeout(PATIENCE, storage.ended()).await.expect("it ends").to_string();
+    assert!(reason.contains("HeartbeatActor failed 6 times within 60s"), "{reason}");
+
     storage.stop().await;
     metadata.stop().await;
 }
@@ -116,10 +124,12 @@ fn an_index_that_was_found_damaged_is_built_again() {
     let disk = DirectoryDisk::open(directory.path()).unwrap();
     let stores = FjallStores::new(&directory.path().join("stores"));
     let open = || super::super::open_chunk_index(&stores, &disk).unwrap();
+
     let mut batch = Batch::new();
     batch.put([1], [2]);
     open().commit(batch, Durability::Synced).unwrap();
     assert!(open().get(&[1]).unwrap().is_some());
+
     disk.open("INDEX-DAMAGED", true).unwrap();
     assert!(open().get(&[1]).unwrap().is_none());
     assert_eq!(stores.names().unwrap(), ["chunks"]);

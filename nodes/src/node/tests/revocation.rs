@@ -1,4 +1,4 @@
-//! Revoked keys and removed nodes, on whole nodes.
+//! Tests of revoked keys and removed nodes, run against real nodes.
 
 use super::*;
 use dfs_core::id::{KeyId, StoreId};
@@ -14,20 +14,26 @@ use dfs_transport::peers::{CertificateFault, UnreachableReason};
 use std::collections::BTreeSet;
 
 /// A peer with its own key and connections.
-struct Sender(Endpoint);
+struct Sender {
+    endpoint: Endpoint,
+}
 
 impl Sender {
     fn new(cluster: &TestCluster, role: Role, name: &str) -> Sender {
         let settings = EndpointSettings { listen: "127.0.0.1:0".parse().unwrap(), ..EndpointSettings::default() };
-        Sender(Endpoint::bind(&cluster.world, cluster.identity(role, name), settings).unwrap())
+        Sender { endpoint: Endpoint::bind(&cluster.world, cluster.identity(role, name), settings).unwrap() }
     }
 
-    /// Sends a request to one node. It is repeated only if the node has not decided.
+    /// Sends a request to one node, and retries until the node gives a definite answer.
     async fn call<R: Request>(&self, role: Role, to: &Node, request: &R) -> Result<R::Reply, CallError> {
-        let (to, end) = (Destination { address: to.address(), role, node: None }, Instant::now() + PATIENCE);
+        let to = Destination { address: to.address(), role, node: None };
+        let deadline = Instant::now() + PATIENCE;
+
         loop {
-            match self.0.peers().call(&to, ConnectionClass::Control, request, end).await {
-                Err(error) if error.is_retryable() && Instant::now() < end => sleep(Duration::from_millis(20)).await,
+            match self.endpoint.peers().call(&to, ConnectionClass::Control, request, deadline).await {
+                Err(error) if error.is_retryable() && Instant::now() < deadline => {
+                    sleep(Duration::from_millis(20)).await
+                }
                 outcome => return outcome,
             }
         }
@@ -36,20 +42,21 @@ impl Sender {
     /// Sends a request to the leader among `nodes`.
     async fn ask<R: Request>(&self, nodes: &[&Node], request: &R) -> Result<R::Reply, CallError> {
         let seeds = nodes.iter().map(|node| node.address().into()).collect();
-        MetadataLeader::new(self.0.clone(), seeds, Patience::only(PATIENCE)).call(request, |_| PATIENCE).await
+        MetadataLeader::new(self.endpoint.clone(), seeds, Patience::only(PATIENCE)).call(request, |_| PATIENCE).await
     }
 
-    /// Waits until a node refuses the connections of this peer for this reason, or accepts them.
+    /// Waits until a node refuses this peer with `fault`, or accepts it if `fault` is `None`.
     async fn wait_for(&self, role: Role, to: &Node, fault: Option<CertificateFault>) {
         let expected = fault.map(|fault| CallError::Unreachable(UnreachableReason::OwnCertificate(fault)));
         until("the node has decided", async || self.call(role, to, &DescribeNode {}).await.err() == expected).await;
     }
 }
 
-async fn until(what: &str, mut is_met: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + 2 * PATIENCE;
+/// Polls a condition until it holds. Panics with `description` after a timeout.
+async fn until(description: &str, mut is_met: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + 2 * PATIENCE;
     while !is_met().await {
-        assert!(Instant::now() < end, "never: {what}");
+        assert!(Instant::now() < deadline, "never: {description}");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -67,46 +74,58 @@ fn metadata_settings(cluster: &TestCluster, node: u64, listen: SocketAddr) -> No
 #[tokio::test]
 async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery() {
     let mut cluster = TestCluster::new();
-    let (metadata, storage) = (cluster.metadata_node().await, cluster.storage_node(1).await);
+    let metadata = cluster.metadata_node().await;
+    let storage = cluster.storage_node(1).await;
     let [admin, thief, laptop] = ["root", "alice", "alice"].map(|name| Sender::new(&cluster, Role::Admin, name));
-    let (stolen, revoked) = (thief.0.key_id(), Some(CertificateFault::Revoked));
+    let stolen_key = thief.endpoint.key_id();
+    let revoked = Some(CertificateFault::Revoked);
     cluster.client().wait_for_storage(1).await;
-    let (mut backup, mut position) = (Vec::new(), None);
+
+    // Take a backup that does not contain the revocation.
+    let mut backup = Vec::new();
+    let mut position = None;
     while backup.is_empty() || position.is_some() {
         let page = admin.ask(&[&metadata], &ReadBackup { position }).await.unwrap();
         backup.extend(page.bytes);
         position = page.next;
     }
+
     thief.wait_for(Role::Storage, &storage, None).await;
     thief.ask(&[&metadata], &ShowTime {}).await.unwrap();
 
-    let own = key(1).of(RevokeKey { key: admin.0.key_id() });
-    assert_eq!(admin.ask(&[&metadata], &own).await, refused(Refusal::OwnAccess));
-    assert_eq!(admin.ask(&[&metadata], &key(2).of(RevokeKey { key: stolen })).await, Ok(true));
+    // An administrator can revoke any key except the one that sends the request.
+    let revoke_own_key = key(1).of(RevokeKey { key: admin.endpoint.key_id() });
+    assert_eq!(admin.ask(&[&metadata], &revoke_own_key).await, refused(Refusal::OwnAccess));
+    assert_eq!(admin.ask(&[&metadata], &key(2).of(RevokeKey { key: stolen_key })).await, Ok(true));
     assert_eq!(thief.ask(&[&metadata], &ShowTime {}).await, refused(Refusal::Revoked));
+
+    // The leader also refuses the key when a follower forwards the request.
     let request = ForwardRequest::new(&ShowTime {});
     let forwarded = ServeForwarded {
         client: "alice".to_owned(),
         role: Role::Admin,
-        key: stolen,
+        key: stolen_key,
         request,
         build: Default::default(),
     };
     let follower = Sender::new(&cluster, Role::Metadata, "2");
     assert_eq!(follower.ask(&[&metadata], &forwarded).await, refused(Refusal::Revoked));
+
     thief.wait_for(Role::Storage, &storage, revoked).await;
     laptop.ask(&[&metadata], &ShowTime {}).await.expect("the other key of this name");
 
-    // A storage node can return only what a metadata node has signed.
+    // The leader accepts revocations from a storage node only if a metadata node signed them.
     let liar = Sender::new(&cluster, Role::Storage, "1");
     let page = liar.ask(&[&metadata], &FetchRevocations { first: 0 }).await.unwrap();
     let entries = vec![Revoked::Key(KeyId([1; 16]))];
-    let own = liar.0.sign(&SignedRevocations::message(liar.0.cluster().unwrap().id, &entries)).unwrap();
-    for signature in [page.signature, own] {
+    let message = SignedRevocations::message(liar.endpoint.cluster().unwrap().id, &entries);
+    let own_signature = liar.endpoint.sign(&message).unwrap();
+    for signature in [page.signature, own_signature] {
         let forged = ReturnRevocations(SignedRevocations { entries: entries.clone(), signature });
         assert_eq!(liar.ask(&[&metadata], &forged).await, refused(Refusal::NotPermitted));
     }
 
+    // A restarted storage node refuses the key even while no metadata node runs.
     let data = |name: &str| cluster.directory.path().join(name);
     until("the list is saved", async || data("storage-1/revocations").exists()).await;
     let address = storage.address();
@@ -115,6 +134,7 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
     let storage = cluster.storage_node_at(1, address).await;
     thief.wait_for(Role::Storage, &storage, revoked).await;
 
+    // Recover from the old backup. The storage node then returns the revocation to the new leader.
     std::fs::write(data("old.backup"), backup).unwrap();
     let source: RecoverySource = crate::recovery::find_backup(&data("old.backup")).unwrap();
     let settings = NodeSettings { data: data("recovered"), ..metadata_settings(&cluster, 1, cluster.metadata) };
@@ -127,9 +147,11 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
         machine: None,
     };
     crate::recovery::recover(&settings, environment, source, BTreeSet::new(), None, None).await.unwrap().unwrap();
+
     let metadata = cluster.start(settings).await;
     thief.wait_for(Role::Metadata, &metadata, revoked).await;
-    assert_eq!(admin.ask(&[&metadata], &ListRevocations { first: 0 }).await, Ok(vec![Revoked::Key(stolen)]));
+    assert_eq!(admin.ask(&[&metadata], &ListRevocations { first: 0 }).await, Ok(vec![Revoked::Key(stolen_key)]));
+
     storage.stop().await;
     metadata.stop().await;
 }
@@ -137,12 +159,14 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
 /// Tests promises A121 and A123 (`docs/GUARANTEES.md`).
 #[tokio::test]
 async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() {
-    let (cluster, metadata, mut storage, client) = TestCluster::serving().await;
+    let ServingCluster { cluster, metadata, mut storage, client } = TestCluster::serving().await;
     storage.push(cluster.storage_node(4).await);
     client.wait_for_storage(4).await;
-    let (admin, leader) = (Sender::new(&cluster, Role::Admin, "root"), [&metadata]);
+    let admin = Sender::new(&cluster, Role::Admin, "root");
+    let leader = [&metadata];
     let senders = [(Role::Storage, "1"), (Role::Storage, "4"), (Role::Storage, "9"), (Role::Client, "alice")];
     let [first, others @ ..] = senders.map(|(role, name)| Sender::new(&cluster, role, name));
+
     let backup = async |sender: &Sender| sender.ask(&leader, &ReadBackup { position: None }).await.map(drop);
     until("node 1 is chosen", async || backup(&first).await.is_ok()).await;
     for other in &others {
@@ -159,21 +183,27 @@ async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() 
         store: StoreId(1),
         may_replace: true,
         cluster: None,
-        address: first.0.local_address().unwrap(),
+        address: first.endpoint.local_address().unwrap(),
         load: Default::default(),
     };
     assert_eq!(first.ask(&leader, &register).await, refused(Refusal::NodeRemoved));
+
     let inventory = CheckInventory { after: None, records: Vec::new(), is_last: true };
     assert_eq!(first.ask(&leader, &inventory).await, refused(Refusal::NodeRemoved));
-    let removed = storage.remove(0);
-    let why = tokio::time::timeout(PATIENCE, removed.ended()).await.expect("it ends").to_string();
-    assert!(why.contains("nodes activate"), "{why}");
-    removed.stop().await;
+
+    // The removed node exits with advice on how to activate it.
+    let removed_node = storage.remove(0);
+    let reason = tokio::time::timeout(PATIENCE, removed_node.ended()).await.expect("it ends").to_string();
+    assert!(reason.contains("nodes activate"), "{reason}");
+    removed_node.stop().await;
+
+    // Once activated, the node can join again with an empty disk.
     admin.ask(&leader, &set_mode(2, NodeMode::Active)).await.unwrap();
     std::fs::remove_dir_all(cluster.directory.path().join("storage-1")).unwrap();
     let address = client.call(&ListNodes { after: None }).await.unwrap().storage[0].address.address;
     storage.push(cluster.storage_node_at(1, address).await);
     until("it has joined again", async || first.ask(&leader, &inventory).await.is_ok()).await;
+
     for node in storage.into_iter().chain([metadata]) {
         node.stop().await;
     }
@@ -187,20 +217,25 @@ async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_nod
     for node in 1..=4 {
         nodes.push(cluster.start(metadata_settings(&cluster, node, cluster.metadata)).await);
     }
+
     let members: BTreeMap<_, _> = (1..).map(NodeId).zip(nodes.iter().map(Node::address)).collect();
-    let new = InitialiseCluster { members: members.clone(), settings: ClusterSettings::default() };
+    let new_cluster = InitialiseCluster { members: members.clone(), settings: ClusterSettings::default() };
     until("the cluster exists", async || {
-        matches!(nodes[0].initialise(new.clone()).await, Ok(_) | Err(InitialiseError::AlreadyInitialised))
+        matches!(nodes[0].initialise(new_cluster.clone()).await, Ok(_) | Err(InitialiseError::AlreadyInitialised))
     })
     .await;
+
     let Ok([first, second, third, fourth]) = <[Node; 4]>::try_from(nodes) else { unreachable!() };
-    let (admin, removed) = (Sender::new(&cluster, Role::Admin, "root"), Sender::new(&cluster, Role::Metadata, "4"));
+    let admin = Sender::new(&cluster, Role::Admin, "root");
+    let removed = Sender::new(&cluster, Role::Metadata, "4");
     removed.wait_for(Role::Metadata, &third, None).await;
+
     let remove = key(1).of(RemoveMetadataNode { node: NodeId(4) });
     until("it is removed", async || admin.ask(&[&first, &second], &remove).await.is_ok()).await;
     for node in [&first, &second, &third] {
         removed.wait_for(Role::Metadata, node, Some(CertificateFault::Removed)).await;
     }
+
     let change = key(2).of(ChangeSettings { changes: vec!["heartbeat_interval_ms=2s".parse().unwrap()] });
     until("it cannot change settings", async || {
         let outcome = removed.ask(&[&first, &second, &third], &change).await;
@@ -208,6 +243,7 @@ async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_nod
     })
     .await;
 
+    // Add the fourth node again while the third is offline.
     third.stop().await;
     let add = key(3).of(AddMetadataNode { node: NodeAddress { node: NodeId(4), address: fourth.address() } });
     until("it is added", async || admin.ask(&[&first, &second], &add).await.is_ok()).await;
@@ -218,15 +254,18 @@ async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_nod
     .await;
     removed.ask(&[&first, &second], &change).await.unwrap();
 
-    // Two of four nodes elect no leader. So only the word of the second node shows that the fourth is a member.
+    // Restart only two of the four nodes, which cannot elect a leader. The third node must learn directly from the second that the fourth is a member again.
     for node in [fourth, first, second] {
         node.stop().await;
     }
+
     let start = async |node| cluster.start(metadata_settings(&cluster, node, members[&NodeId(node)])).await;
     let third = start(3).await;
     removed.wait_for(Role::Metadata, &third, Some(CertificateFault::Removed)).await;
+
     let second = start(2).await;
     removed.wait_for(Role::Metadata, &third, None).await;
+
     second.stop().await;
     third.stop().await;
 }

@@ -2,8 +2,8 @@
 //!
 //! The fault model (`docs/GUARANTEES.md`) allows any crashes, power cuts, pauses and partitions. It also allows the
 //! permanent loss of W − 1 of the stores that hold a chunk, where W is the write quorum. So each chunk of an
-//! acknowledged file must have at least W undamaged copies on all durable disks together, minus one for each store on
-//! which the simulator destroyed the copy. Copies that the metadata does not list count too, because they can be found.
+//! acknowledged file must have at least W intact replicas on all durable disks together, minus one for each store on
+//! which the simulator destroyed the replica. Replicas that the metadata does not list count too, because they can be found.
 //! The metadata must list the chunk and its checksum.
 //!
 //! During an election, the newest metadata state may not contain the latest acknowledged files yet. Then only the
@@ -19,13 +19,14 @@ use dfs_engine::chunk_store::inspect::RecordKey;
 #[derive(Default)]
 pub(super) struct AcknowledgedDataIsKept;
 
+/// Checks each chunk of an acknowledged file. Returns the number of chunks.
 fn check_file(evidence: &Evidence<'_>, state: &NewestState, file: &AcknowledgedFile) -> Result<u64, String> {
     let mut facts = 0;
     for index in (0..file.chunks).map(ChunkIndex) {
         match file.blob.and_then(|blob| state.chunk(blob, index)) {
             // Skip coded chunks, which `stripes-keep-their-margin` checks.
-            Some(known) if state.is_coded(known.chunk) => {}
-            Some(known) => check_chunk(evidence, known, file.write_quorum)?,
+            Some(chunk) if state.is_coded(chunk.chunk) => {}
+            Some(chunk) => check_chunk(evidence, chunk, file.write_quorum)?,
             None if state.is_complete => {
                 return Err(format!("metadata does not know chunk {index} of {} at {}", file.name, state.applied));
             }
@@ -33,26 +34,31 @@ fn check_file(evidence: &Evidence<'_>, state: &NewestState, file: &AcknowledgedF
         }
         facts += 1;
     }
+
     Ok(facts)
 }
 
-fn check_chunk(evidence: &Evidence<'_>, known: &KnownChunk, write_quorum: u8) -> Result<(), String> {
-    let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
+/// Checks that a chunk has a write quorum of intact replicas, minus the destroyed ones.
+fn check_chunk(evidence: &Evidence<'_>, chunk_info: &KnownChunk, write_quorum: u8) -> Result<(), String> {
+    let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
     let destroyed = evidence.truth.destroyed.count(&key);
-    let needed = usize::from(write_quorum).saturating_sub(destroyed);
+    let replicas_min = usize::from(write_quorum).saturating_sub(destroyed);
+
     let records = evidence.view.storage.values().filter_map(|node| node.records.get(&key));
-    let copies = records.filter(|record| record.whole() == Some(known.checksum)).count();
-    if copies >= needed {
+    let replicas = records.filter(|record| record.whole() == Some(chunk_info.checksum)).count();
+    if replicas >= replicas_min {
         return Ok(());
     }
+
     Err(format!(
-        "chunk {key} was acknowledged with {write_quorum} copies; {destroyed} were destroyed, and {copies} are left"
+        "chunk {key} was acknowledged with {write_quorum} replicas; {destroyed} were destroyed, and {replicas} are left"
     ))
 }
 
 impl Invariant for AcknowledgedDataIsKept {
     const NAME: &'static str = "acknowledged-data-is-kept";
-    const STATEMENT: &'static str = "Each chunk of an acknowledged file has W durable copies, minus one for each store that lost its copy to a fault.";
+    const STATEMENT: &'static str =
+        "Each chunk of an acknowledged file has W durable replicas, minus any that faults destroyed.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -71,12 +77,13 @@ mod tests {
         AcknowledgedDataIsKept.check(&test.evidence())
     }
 
-    /// A file of two chunks, the first with epoch 1 and the second with epoch 2.
+    /// Returns evidence of a file with two chunks, which have epochs 1 and 2.
     fn test() -> TestEvidence {
         let mut test = TestEvidence::new();
         test.set_storage(1, &[record(1, 0, 1, 7), record(1, 1, 2, 8)]);
         test.set_storage(2, &[record(1, 0, 1, 7)]);
         test.set_storage(3, &[record(1, 1, 2, 8)]);
+
         test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2]), (key(1, 1, 2), 8, &[1, 3])]);
         test.acknowledged = vec![acknowledged(1, 2)];
         test
@@ -86,11 +93,13 @@ mod tests {
     fn an_acknowledged_chunk_needs_a_quorum_of_durable_copies() {
         let mut test = test();
         assert_eq!(check(&test).unwrap(), 2);
-        for wrong in [vec![], vec![damaged(1, 1, 2)], vec![record(1, 1, 1, 8)], vec![record(1, 1, 2, 9)]] {
-            test.set_storage(3, &wrong);
-            assert!(check(&test).is_err(), "{wrong:?}");
+
+        for bad_records in [vec![], vec![damaged(1, 1, 2)], vec![record(1, 1, 1, 8)], vec![record(1, 1, 2, 9)]] {
+            test.set_storage(3, &bad_records);
+            assert!(check(&test).is_err(), "{bad_records:?}");
         }
-        // Copies that the metadata does not list count too.
+
+        // Replicas that the metadata does not list count too.
         test.set_storage(2, &[record(1, 0, 1, 7), record(1, 1, 2, 8)]);
         assert!(check(&test).is_ok());
     }
@@ -102,10 +111,13 @@ mod tests {
         test.set_storage(3, &[]);
         test.destroyed.record(NodeId(3), &before, &WholeRecords::new());
         assert!(check(&test).is_ok());
+
         test.set_storage(1, &[record(1, 0, 1, 7)]);
-        assert!(check(&test).is_err(), "one store was destroyed, and two copies are gone");
+        assert!(check(&test).is_err(), "one store was destroyed, and two replicas are gone");
+
         test.destroyed.record(NodeId(1), &before, &WholeRecords::new());
         assert!(check(&test).is_ok(), "beyond the fault model");
+
         test.set_storage(2, &[]);
         assert!(check(&test).is_err(), "the loss of one chunk does not excuse that of another");
     }
@@ -115,8 +127,10 @@ mod tests {
         let mut test = test();
         test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2])]);
         assert!(check(&test).is_err());
+
         test.view.newest_state.as_mut().unwrap().is_complete = false;
         assert_eq!(check(&test).unwrap(), 1);
+
         test.view.newest_state = None;
         assert_eq!(check(&test).unwrap(), 0);
     }

@@ -1,9 +1,9 @@
-//! Every copy that the metadata lists comes from an upload or from repair.
+//! Every replica that the metadata lists comes from an upload or from repair.
 //!
-//! When an upload commits a chunk, the metadata accepts only copies on the nodes that were chosen for the chunk (its
-//! placement). Each copy that repair makes leaves a receipt, with the checksum that was read back from the new copy. So
-//! each node that is listed for a chunk is in the placement under which the chunk was written, or is the target of a
-//! receipt for this chunk and placement. The metadata drops old receipts; this check remembers those that it has seen.
+//! When an upload commits a chunk, the metadata accepts only replicas on the nodes that were chosen for the chunk (its
+//! placement). Each replica that repair makes leaves a receipt, with the checksum that was read back from the new replica. So
+//! each holder of a chunk is either in the placement under which the chunk was written, or the target of a
+//! receipt for that chunk and placement. The metadata drops old receipts, so this check remembers them.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -16,61 +16,77 @@ use std::ops::Bound;
 
 #[derive(Default)]
 pub(super) struct CopiesAreAccountedFor {
-    /// Copies that repair has made according to its receipts (reports): chunk, epoch, and the node with the new copy.
+    /// The replicas that receipts have reported, as chunk, epoch and target node.
     repaired: BTreeSet<(ChunkId, Epoch, NodeId)>,
-    /// Number of receipts so far that report a new copy.
+    /// Number of receipts so far that report a new replica.
     receipts: u64,
-    /// The highest number of any receipt that was read so far. Receipts are numbered consecutively.
+    /// The number of the last receipt that was read. Receipts are numbered consecutively.
     last_receipt: Option<u64>,
     /// True if the metadata dropped some receipts before the check could read them.
     missed_receipts: bool,
 }
 
 impl CopiesAreAccountedFor {
+    /// Validates the receipts since the last check, and remembers their replicas.
     fn read_receipts(&mut self, tables: &StateTables) -> Result<(), String> {
-        let after = self.last_receipt.map_or(Bound::Unbounded, Bound::Excluded);
-        for (number, receipt) in tables.receipts.range((after, Bound::Unbounded)) {
+        let start = self.last_receipt.map_or(Bound::Unbounded, Bound::Excluded);
+        for (number, receipt) in tables.receipts.range((start, Bound::Unbounded)) {
             self.missed_receipts |= *number != self.last_receipt.map_or(0, |last| last + 1);
             self.last_receipt = Some(*number);
+
             let CopyChange::Made { target, replaced, read_back, reason } = &receipt.change else { continue };
-            let (chunk, epoch) = (receipt.chunk, receipt.epoch);
+            let chunk = receipt.chunk;
+            let epoch = receipt.epoch;
+
+            // The source equals the target exactly if the node found the chunk on its own disk.
             let is_found = *reason == CopyReason::Found;
             if *replaced == Some(*target) || (receipt.source == *target) != is_found {
                 return Err(format!("receipt {number}: node {target} copied chunk {chunk} from itself"));
             }
+
             let group = tables.groups.get(&(chunk.blob.number, chunk.index.group()));
             let slot = chunk.index.slot();
-            let present = group.filter(|group| epoch_of(group, slot) == Some(epoch));
-            if let Some(checksum) = present.and_then(|group| group.checksum(slot)).filter(|sum| sum != read_back) {
-                return Err(format!("receipt {number}: the copy of chunk {chunk} has {read_back}, not {checksum}"));
+            let current_group = group.filter(|group| epoch_of(group, slot) == Some(epoch));
+            if let Some(checksum) = current_group.and_then(|group| group.checksum(slot))
+                && checksum != *read_back
+            {
+                return Err(format!("receipt {number}: the replica of chunk {chunk} has {read_back}, not {checksum}"));
             }
+
             self.repaired.insert((chunk, epoch, *target));
             self.receipts += u64::from(!is_found);
         }
+
         if !self.missed_receipts && self.receipts != tables.counters.copies_made {
-            let (receipts, made) = (self.receipts, tables.counters.copies_made);
-            return Err(format!("repair has made {made} copies, and there are {receipts} receipts"));
+            let receipts = self.receipts;
+            let replicas_made = tables.counters.copies_made;
+            return Err(format!("repair has made {replicas_made} replicas, and there are {receipts} receipts"));
         }
         Ok(())
     }
 
+    /// Checks that a placement or a receipt explains each of a holder's replicas in a group.
     fn check_holder(
         &self,
         group: &GroupRecord,
         holder: &NodeCopies,
-        chunk: impl Fn(u32) -> ChunkId,
+        chunk_at: impl Fn(u32) -> ChunkId,
     ) -> Result<(), String> {
         for slot in holder.held.slots() {
-            let (chunk, node) = (chunk(slot), holder.node);
+            let chunk = chunk_at(slot);
+            let node = holder.node;
             let Some(placement) = group.placement_of(slot) else {
-                return Err(format!("storage node {node} counts for chunk {chunk}, which does not exist"));
+                return Err(format!("storage node {node} is listed for chunk {chunk}, which does not exist"));
             };
-            let placed = placement.nodes.iter().any(|placed| holder.is_on(*placed));
-            if !placed && !self.missed_receipts && !self.repaired.contains(&(chunk, placement.epoch, node)) {
-                let (epoch, nodes) = (placement.epoch, &placement.nodes);
+
+            let is_placed = placement.nodes.iter().any(|placed| holder.is_on(*placed));
+            let may_be_repaired = self.missed_receipts || self.repaired.contains(&(chunk, placement.epoch, node));
+            if !is_placed && !may_be_repaired {
+                let epoch = placement.epoch;
+                let nodes = &placement.nodes;
                 return Err(format!(
-                    "storage node {node} counts for chunk {chunk} of epoch {epoch}, but was not placed there ({nodes:?}) \
-                     and has no receipt"
+                    "storage node {node} is listed for chunk {chunk} of epoch {epoch}, but is not in its placement \
+                     ({nodes:?}) and has no receipt"
                 ));
             }
         }
@@ -84,26 +100,32 @@ fn epoch_of(group: &GroupRecord, slot: u32) -> Option<Epoch> {
 
 impl Invariant for CopiesAreAccountedFor {
     const NAME: &'static str = "copies-are-accounted-for";
-    const STATEMENT: &'static str = "Each copy that metadata counts is where it was placed or has a receipt of repair.";
+    const STATEMENT: &'static str =
+        "Each replica in the metadata is in its chunk's placement, or has a repair receipt.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let tables = &*state.tables;
         self.read_receipts(tables)?;
+
         let mut facts = 0;
         for ((number, index), group) in &tables.groups {
             let record = tables.blobs.get(number).ok_or_else(|| format!("blob {number} has a group, but no record"))?;
             let blob = record.id(*number);
+
             for holder in group.holders() {
                 let node = tables.nodes.get(&holder.node);
-                if node.is_none_or(|node| holder.generation > node.generation || holder.verified_in > node.incarnation)
-                {
+                let matches_node = node
+                    .is_some_and(|node| holder.generation <= node.generation && holder.verified_in <= node.incarnation);
+                if !matches_node {
                     return Err(format!("group {index} of blob {number} has the holder {holder:?} on {node:?}"));
                 }
+
                 self.check_holder(group, holder, |slot| ChunkId { blob, index: index.chunk(slot) })?;
                 facts += 1;
             }
         }
+
         Ok(facts)
     }
 }
@@ -118,19 +140,23 @@ mod tests {
 
     const GROUP: (BlobNumber, GroupIndex) = (BlobNumber(1), GroupIndex(0));
 
+    /// Returns true if the invariant fails after this change to a consistent state.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
         let mut invariant = CopiesAreAccountedFor::default();
         let mut test = TestEvidence::consistent();
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 2);
+
         test.change_tables(change);
         invariant.check(&test.evidence()).is_err()
     }
 
+    /// Lists `node` as a holder of the first chunk.
     fn holds(state: &mut StateTables, node: u64, generation: u32) {
         let placed = PlacedNode { node: NodeId(node), generation };
         state.groups.get_mut(&GROUP).unwrap().add_holders(0, &[placed]);
     }
 
+    /// Adds a receipt that says that `source` copied the first chunk to node 4.
     fn receipt(state: &mut StateTables, epoch: u32, source: u64, read_back: u64) {
         let change = CopyChange::Made {
             target: NodeId(4),
@@ -138,8 +164,10 @@ mod tests {
             reason: CopyReason::TooFew,
             read_back: digest(read_back),
         };
-        let (chunk, at) = (key(1, 0, 1).chunk, ClusterTime(1_000));
+        let chunk = key(1, 0, 1).chunk;
+        let at = ClusterTime(1_000);
         let record = ReceiptRecord { at, chunk, epoch: Epoch(epoch), source: NodeId(source), change };
+
         state.receipts.insert(0, record);
         state.queues.entry(dfs_core::meta::inspect::RECEIPT_QUEUE).or_default().next = 1;
         state.counters.copies_made = 1;
@@ -151,16 +179,17 @@ mod tests {
         assert!(fails(|state| holds(state, 4, 0)), "not placed");
         assert!(fails(|state| holds(state, 3, 1)), "on an unknown store");
         assert!(fails(|state| holds(state, 9, 0)), "unknown node");
-        let made = |epoch, source, read_back| {
+
+        let fails_with_receipt = |epoch, source, read_back| {
             fails(|state| {
                 holds(state, 4, 0);
                 receipt(state, epoch, source, read_back);
             })
         };
-        assert!(!made(1, 1, 7));
-        assert!(made(2, 1, 7), "wrong epoch");
-        assert!(made(1, 4, 7), "copied from itself");
-        assert!(made(1, 1, 8), "wrong content");
+        assert!(!fails_with_receipt(1, 1, 7));
+        assert!(fails_with_receipt(2, 1, 7), "wrong epoch");
+        assert!(fails_with_receipt(1, 4, 7), "copied from itself");
+        assert!(fails_with_receipt(1, 1, 8), "wrong content");
     }
 
     #[test]
@@ -170,14 +199,15 @@ mod tests {
 
     #[test]
     fn a_copy_cannot_be_verified_in_a_future_incarnation() {
-        let verified = |incarnation| {
+        let fails_if_verified_in = |incarnation| {
             fails(|state| {
                 let placed = PlacedNode { node: NodeId(1), generation: 0 };
                 state.groups.get_mut(&GROUP).unwrap().verify(0, placed, Incarnation(incarnation));
             })
         };
-        assert!(!verified(1));
-        assert!(verified(2));
+
+        assert!(!fails_if_verified_in(1));
+        assert!(fails_if_verified_in(2));
     }
 
     #[test]
@@ -189,6 +219,7 @@ mod tests {
             receipt(state, 1, 1, 7);
         });
         assert!(invariant.check(&test.evidence()).is_ok());
+
         test.change_tables(|state| state.receipts.clear());
         assert!(invariant.check(&test.evidence()).is_ok());
     }

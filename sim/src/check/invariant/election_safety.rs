@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 pub(super) struct ElectionSafety {
     /// The elected leader of each Raft term.
     leaders: BTreeMap<u64, NodeId>,
+    /// The hash of each log entry seen so far, by term and index.
     entries: BTreeMap<LogPlace, Digest>,
 }
 
@@ -32,13 +33,15 @@ impl Invariant for ElectionSafety {
                 }
                 facts += 1;
             }
+
             for entry in &node.entries[node.first_new..] {
                 if *self.entries.entry(entry.place).or_insert(entry.hash) != entry.hash {
-                    return Err(format!("{} has another {} than was seen before", node.name, entry.place));
+                    return Err(format!("{} has a different {} than was seen before", node.name, entry.place));
                 }
                 facts += 1;
             }
         }
+
         Ok(facts)
     }
 }
@@ -59,10 +62,12 @@ mod tests {
         test.set_metadata(1, metadata(&[(1, 1)]).with_vote(vote(1, 1, true)));
         test.set_metadata(2, metadata(&[]).with_vote(vote(1, 1, true)));
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 3);
+
         test.set_metadata(2, metadata(&[]).with_vote(vote(2, 2, true)));
         // Votes of an undecided election may differ.
         test.set_metadata(1, metadata(&[]).with_vote(vote(2, 1, false)));
         assert!(!fails(&mut invariant, &test));
+
         test.set_metadata(1, metadata(&[]).with_vote(vote(2, 1, true)));
         assert!(fails(&mut invariant, &test));
     }
@@ -73,8 +78,10 @@ mod tests {
         let mut test = TestEvidence::new();
         test.set_metadata(1, metadata(&[(1, 1), (1, 2)]));
         assert!(!fails(&mut invariant, &test));
+
         test.set_metadata(1, metadata(&[(1, 1), (2, 2)]));
         assert!(!fails(&mut invariant, &test));
+
         test.set_metadata(1, metadata(&[(1, 1)]));
         test.set_metadata(2, metadata(&[(1, 1), (1, 2)]).with_hash(2, 99));
         assert!(fails(&mut invariant, &test));

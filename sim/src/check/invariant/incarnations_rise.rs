@@ -1,6 +1,6 @@
 //! Each start of a storage node gets a higher incarnation number, and each new store gets a higher generation number.
 //!
-//! Otherwise, late messages of an earlier process would be accepted, and copies on a store that no longer exists would
+//! Otherwise, late messages of an earlier process would be accepted, and replicas on a store that no longer exists would
 //! count.
 //!
 //! The check compares the newest metadata state at two moments. It does not see node starts in between, but later
@@ -13,35 +13,45 @@ use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct IncarnationsRise {
+    /// Each storage node's record at the last check.
     nodes: BTreeMap<NodeId, NodeRecord>,
+}
+
+/// Checks that a restart raised the node's incarnation, and a new store its generation.
+fn check_change(old: &NodeRecord, new: &NodeRecord) -> Result<(), String> {
+    let is_same_process = new.boot == old.boot && new.incarnation == old.incarnation;
+    if !is_same_process && new.incarnation <= old.incarnation {
+        return Err(format!(
+            "storage node {} was restarted, and its incarnation went from {} to {}",
+            new.node, old.incarnation, new.incarnation
+        ));
+    }
+
+    let is_same_store = new.store == old.store && new.generation == old.generation;
+    if !is_same_store && new.generation <= old.generation {
+        return Err(format!(
+            "storage node {} has a new store, and its generation went from {} to {}",
+            new.node, old.generation, new.generation
+        ));
+    }
+
+    Ok(())
 }
 
 impl Invariant for IncarnationsRise {
     const NAME: &'static str = "incarnations-rise";
     const STATEMENT: &'static str =
-        "Each start of a storage node has a higher incarnation, and each new store of it a higher generation.";
+        "A storage node's incarnation rises with each start, and its generation with each new store.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let mut facts = 0;
-        for now in evidence.view.newest_state.iter().flat_map(|state| state.tables.nodes.values()) {
-            if let Some(before) = self.nodes.insert(now.node, now.clone()) {
-                let same_process = now.boot == before.boot && now.incarnation == before.incarnation;
-                let same_store = now.store == before.store && now.generation == before.generation;
-                if !(same_process || now.incarnation > before.incarnation) {
-                    let (node, was, is) = (now.node, before.incarnation, now.incarnation);
-                    return Err(format!(
-                        "storage node {node} was restarted, and its incarnation went from {was} to {is}"
-                    ));
-                }
-                if !(same_store || now.generation > before.generation) {
-                    let (node, was, is) = (now.node, before.generation, now.generation);
-                    return Err(format!(
-                        "storage node {node} has a new store, and its generation went from {was} to {is}"
-                    ));
-                }
+        for record in evidence.view.newest_state.iter().flat_map(|state| state.tables.nodes.values()) {
+            if let Some(old_record) = self.nodes.insert(record.node, record.clone()) {
+                check_change(&old_record, record)?;
             }
             facts += 1;
         }
+
         Ok(facts)
     }
 }
@@ -52,9 +62,11 @@ mod tests {
     use super::*;
     use dfs_core::id::{BootId, Incarnation, StoreId};
 
+    /// Returns evidence with a single storage node whose record has these values.
     fn seen(boot: u128, incarnation: u64, store: u128, generation: u32) -> TestEvidence {
         let mut test = TestEvidence::new();
         test.set_chunks(&[]);
+
         let record = NodeRecord {
             build: Default::default(),
             location: Default::default(),
@@ -71,10 +83,11 @@ mod tests {
         test
     }
 
-    fn fails(then: &TestEvidence) -> bool {
+    /// Returns true if the invariant fails when `next_state` follows `seen(7, 2, 5, 0)`.
+    fn fails(next_state: &TestEvidence) -> bool {
         let mut invariant = IncarnationsRise::default();
         assert_eq!(invariant.check(&seen(7, 2, 5, 0).evidence()).unwrap(), 1);
-        invariant.check(&then.evidence()).is_err()
+        invariant.check(&next_state.evidence()).is_err()
     }
 
     #[test]

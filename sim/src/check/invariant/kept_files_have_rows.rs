@@ -1,7 +1,7 @@
-//! No older version and no part leaks, and no row names a file that is gone.
+//! Older object versions and multipart upload parts never leak, and their rows never dangle.
 //!
-//! Such a file has neither a name nor an item of the trash. Only its row leads to it, so a file without one would never be freed,
-//! and a file with two would be freed twice.
+//! These *kept* files have neither a name nor a trash item. Only a row in a bucket table refers to them. A file without a row would
+//! never be freed, and a file with two rows would be freed twice.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -11,58 +11,74 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub(super) struct KeptFilesHaveRows;
 
-/// Checks that the kept files are exactly those of the rows. Returns their number.
+/// Checks that kept files and their rows match one to one. Returns the number of files.
 fn check_files(tables: &StateTables) -> Result<u64, String> {
-    let mut listed = BTreeSet::new();
+    let mut files_with_rows = BTreeSet::new();
     let versions = tables.objects.kept.iter().filter_map(|((.., commit), row)| match row.item {
         KeptItem::File(file) => Some((file, Some(*commit))),
         KeptItem::Marker { .. } => None,
     });
-    for (file, commit) in versions.chain(tables.objects.parts.values().map(|file| (*file, None))) {
+    let parts = tables.objects.parts.values().map(|file| (*file, None));
+
+    for (file, commit) in versions.chain(parts) {
         let record = tables.inodes.get(&file).filter(|record| matches!(record.place, InodePlace::Kept(_)));
-        let fits = record.and_then(InodeRecord::version).is_some_and(|it| commit.is_none_or(|row| row == it.created));
-        if !fits || !listed.insert(file) {
+        let version = record.and_then(InodeRecord::version);
+        let matches_row = version.is_some_and(|version| commit.is_none_or(|commit| commit == version.created));
+        if !matches_row || !files_with_rows.insert(file) {
             return Err(format!("file {file} has two rows, or one that does not fit {:?}", tables.inodes.get(&file)));
         }
     }
-    let mut kept = tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Kept(_)));
-    match kept.find(|(file, _)| !listed.contains(file)) {
+
+    let mut kept_files = tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Kept(_)));
+    match kept_files.find(|(file, _)| !files_with_rows.contains(file)) {
         Some((file, _)) => Err(format!("file {file} is kept, and is neither a version nor a part")),
-        None => Ok(listed.len() as u64),
+        None => Ok(files_with_rows.len() as u64),
     }
 }
 
-/// Checks that something will remove each row. Returns the number of rows.
+/// Checks that each row's upload, bucket or version exists. Returns the number of rows.
+///
+/// An orphaned row would never be removed.
 fn check_rows(tables: &StateTables) -> Result<u64, String> {
     let objects = &tables.objects;
-    let uploads: BTreeSet<_> =
-        objects.multiparts.keys().map(|key| key.2).chain(objects.ended.values().copied()).collect();
+
+    let open_uploads = objects.multiparts.keys().map(|(.., upload)| *upload);
+    let uploads: BTreeSet<_> = open_uploads.chain(objects.ended.values().copied()).collect();
     if let Some((upload, number)) = objects.parts.keys().find(|(upload, _)| !uploads.contains(upload)) {
         return Err(format!("part {number} belongs to upload {upload}, which is neither open nor listed as ended"));
     }
-    let mut buckets = objects.kept.keys().map(|key| key.0).chain(objects.multiparts.keys().map(|key| key.0));
+
+    let version_buckets = objects.kept.keys().map(|(bucket, ..)| *bucket);
+    let mut buckets = version_buckets.chain(objects.multiparts.keys().map(|(bucket, ..)| *bucket));
     if let Some(bucket) = buckets.find(|bucket| !objects.buckets.contains_key(bucket)) {
-        return Err(format!("directory {bucket} has versions or uploads, and is no bucket"));
+        return Err(format!("directory {bucket} has versions or uploads, but is not a bucket"));
     }
+
     let versions: BTreeSet<_> = tables.versions().map(|version| version.id.created).collect();
     if let Some((commit, _)) = objects.version_parts.keys().find(|(commit, _)| !versions.contains(commit)) {
         return Err(format!("version {commit} is gone, and still has rows of its parts"));
     }
-    let nulls = Vec::from_iter(objects.kept.iter().filter(|(_, row)| row.is_null));
-    let indexed = BTreeMap::from_iter(nulls.iter().map(|((bucket, key, commit), _)| ((*bucket, key.clone()), *commit)));
-    if indexed != objects.null_versions || indexed.len() != nulls.len() {
-        return Err(format!("the null versions are {nulls:?}, and their index is {:?}", objects.null_versions));
+
+    let null_rows: Vec<_> = objects.kept.iter().filter(|(_, row)| row.is_null).collect();
+    let expected_index: BTreeMap<_, _> =
+        null_rows.iter().map(|((bucket, key, commit), _)| ((*bucket, key.clone()), *commit)).collect();
+    if expected_index != objects.null_versions || expected_index.len() != null_rows.len() {
+        return Err(format!("the null versions are {null_rows:?}, and their index is {:?}", objects.null_versions));
     }
-    let (versioned, counted) = (objects.versioned().count() as u64, tables.counters.versioned_buckets);
-    if versioned != counted {
-        return Err(format!("{versioned} buckets have versioning, and {counted} are counted"));
+
+    let versioned_buckets = objects.versioned().count() as u64;
+    let stored_count = tables.counters.versioned_buckets;
+    if versioned_buckets != stored_count {
+        return Err(format!("{versioned_buckets} buckets have versioning, and {stored_count} are counted"));
     }
+
     Ok((objects.kept.len() + objects.unfinished_rows() + objects.version_parts.len()) as u64)
 }
 
 impl Invariant for KeptFilesHaveRows {
     const NAME: &'static str = "kept-files-have-rows";
-    const STATEMENT: &'static str = "Each older version and each part has exactly one row, and each row belongs to a bucket, an upload or a version.";
+    const STATEMENT: &'static str =
+        "Each older version and part has exactly one row, which belongs to a bucket, an upload or a version.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -76,12 +92,13 @@ mod tests {
     use crate::check::invariant::tests::state::{DELETED, FILE, consistent};
     use dfs_core::wire::metadata::MultipartId;
 
-    /// Returns true if a check fails after this change to a state with one part of an ended upload.
+    /// Returns true if a check fails after this change to a state that has one upload part.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
         let mut state = consistent();
         state.inode_mut(DELETED).place = InodePlace::Kept(Default::default());
         state.objects.parts.insert((MultipartId(9), 1), DELETED);
         state.objects.ended.insert(0, MultipartId(9));
+
         change(&mut state);
         check_files(&state).and(check_rows(&state)).is_err()
     }

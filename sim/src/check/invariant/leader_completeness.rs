@@ -5,9 +5,8 @@
 //! Machine Safety: if a server has applied a log entry at a given index to its state machine, no other server will ever
 //! apply a different log entry for the same index.*
 //!
-//! An entry is known to be committed once a metadata node has applied it to its state. The log of that node shows which
-//! entry it was, if the log still contains the last applied entry. That is not the case while a snapshot replaces the
-//! log.
+//! An entry is known to be committed once a metadata node has applied it. That node's log identifies the applied entries, provided that it
+//! contains the last one. It may not while a snapshot is replacing the log.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::MetadataNodeView;
@@ -27,60 +26,78 @@ pub(super) struct LeaderCompleteness {
 #[derive(Clone, Copy, Debug)]
 struct CommittedEntry {
     term: u64,
-    /// Hash of the entry. `None` until the entry was found in a log.
+    /// The entry's hash. `None` until the entry is seen in a log.
     hash: Option<Digest>,
-    /// The highest term of all metadata nodes when the entry was first seen. The entry was committed in this term or
-    /// earlier.
+    /// An upper bound for the term in which the entry was committed.
+    ///
+    /// It is the highest term on any metadata node when the entry was first seen.
     committed_by: u64,
 }
 
 impl LeaderCompleteness {
-    fn add(&mut self, place: LogPlace, hash: Option<Digest>, highest: u64, name: &str) -> Result<(), String> {
-        let new = CommittedEntry { term: place.term, hash, committed_by: highest };
-        let known = self.committed.entry(place.index).or_insert(new);
-        let differs = known.hash.is_some() && hash.is_some() && known.hash != hash;
-        if known.term != place.term || differs {
-            return Err(format!("{name} has applied {place}; one of term {} was applied there before", known.term));
+    /// Records an entry that a node applied. Fails if another was committed at its index.
+    fn add(&mut self, place: LogPlace, hash: Option<Digest>, highest_term: u64, node_name: &str) -> Result<(), String> {
+        let new_entry = CommittedEntry { term: place.term, hash, committed_by: highest_term };
+        let entry = self.committed.entry(place.index).or_insert(new_entry);
+
+        let hash_differs = entry.hash.is_some() && hash.is_some() && entry.hash != hash;
+        if entry.term != place.term || hash_differs {
+            return Err(format!(
+                "{node_name} has applied {place}; one of term {} was applied there before",
+                entry.term
+            ));
         }
-        known.hash = known.hash.or(hash);
+
+        entry.hash = entry.hash.or(hash);
         Ok(())
     }
 
-    /// Adds the log entries that a node has applied since the last check to `committed`. Fails if another entry was
-    /// committed at the same index. `highest` is the highest term of all nodes. Returns the number of compared facts.
-    fn add_applied(&mut self, node: NodeId, view: &MetadataNodeView, highest: u64) -> Result<u64, String> {
+    /// Records the entries that a node has applied since the last check as committed.
+    ///
+    /// `highest_term` is the highest term on any node. Returns the number of compared facts.
+    fn add_applied(&mut self, node: NodeId, view: &MetadataNodeView, highest_term: u64) -> Result<u64, String> {
         let Some(applied) = view.applied else { return Ok(0) };
-        self.add(applied, None, highest, &view.name)?;
+        self.add(applied, None, highest_term, &view.name)?;
+
+        // Ignore the log while a snapshot is replacing it.
         if view.entry(applied.index).is_none_or(|entry| entry.place != applied) {
             return Ok(1);
         }
+
         let log_was_read_again = view.first_new == 0;
-        let from = if log_was_read_again { 0 } else { self.compared.get(&node).copied().unwrap_or(0) };
-        let first = view.entries.partition_point(|entry| entry.place.index <= from);
+        let last_compared_index = if log_was_read_again { 0 } else { self.compared.get(&node).copied().unwrap_or(0) };
+        let start = view.entries.partition_point(|entry| entry.place.index <= last_compared_index);
+
         let mut facts = 1;
-        for entry in view.entries[first..].iter().take_while(|entry| entry.place.index <= applied.index) {
-            self.add(entry.place, Some(entry.hash), highest, &view.name)?;
+        for entry in view.entries[start..].iter().take_while(|entry| entry.place.index <= applied.index) {
+            self.add(entry.place, Some(entry.hash), highest_term, &view.name)?;
             facts += 1;
         }
+
         self.compared.insert(node, applied.index);
         Ok(facts)
     }
 
-    /// Checks that a leader's log has every entry that was committed before `term`. Returns the number of compared
-    /// entries.
+    /// Checks that a leader's log has every entry that was committed before `term`.
+    ///
+    /// Returns the number of compared entries.
     fn check_leader(&self, view: &MetadataNodeView, term: u64) -> Result<u64, String> {
-        let purged = view.purged.map_or(0, |purged| purged.index);
+        let purged_index = view.purged.map_or(0, |place| place.index);
         let mut facts = 0;
-        for (index, committed) in self.committed.range(purged + 1..).filter(|(_, entry)| entry.committed_by < term) {
-            let found = view.entry(*index).is_some_and(|entry| {
+        let unpurged_entries = self.committed.range(purged_index + 1..);
+
+        for (index, committed) in unpurged_entries.filter(|(_, entry)| entry.committed_by < term) {
+            let is_in_log = view.entry(*index).is_some_and(|entry| {
                 entry.place.term == committed.term && committed.hash.is_none_or(|hash| hash == entry.hash)
             });
-            if !found {
-                let (name, old_term) = (&view.name, committed.term);
+            if !is_in_log {
+                let name = &view.name;
+                let old_term = committed.term;
                 return Err(format!("{name} leads term {term} without the committed entry {index} of term {old_term}"));
             }
             facts += 1;
         }
+
         Ok(facts)
     }
 }
@@ -92,14 +109,19 @@ impl Invariant for LeaderCompleteness {
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let metadata = &evidence.view.metadata;
-        let highest = metadata.values().filter_map(|view| Some(view.vote?.term)).max().unwrap_or(0);
+        let highest_term = metadata.values().filter_map(|view| Some(view.vote?.term)).max().unwrap_or(0);
+
         let mut facts = 0;
         for (node, view) in metadata {
-            facts += self.add_applied(*node, view, highest)?;
+            facts += self.add_applied(*node, view, highest_term)?;
         }
-        for view in metadata.iter().filter(|(node, view)| view.was_elected(**node)).map(|(_, view)| view) {
-            facts += self.check_leader(view, view.vote.map_or(0, |vote| vote.term))?;
+
+        for (node, view) in metadata {
+            if view.was_elected(*node) {
+                facts += self.check_leader(view, view.vote.map_or(0, |vote| vote.term))?;
+            }
         }
+
         Ok(facts)
     }
 }
@@ -116,13 +138,16 @@ mod tests {
         test.set_metadata(1, metadata(&[(1, 1), (1, 2)]).with_applied(1, 2));
         test.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_applied(1, 1));
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 5);
+
         // An uncommitted entry may be in a log, but must not be applied.
-        let mut wrong = test.clone();
-        wrong.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_applied(2, 2));
-        assert!(invariant.check(&wrong.evidence()).is_err());
-        let mut wrong = test.clone();
-        wrong.set_metadata(2, metadata(&[(1, 1), (1, 2)]).with_hash(2, 99).with_applied(1, 2));
-        assert!(invariant.check(&wrong.evidence()).is_err());
+        let mut violation = test.clone();
+        violation.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_applied(2, 2));
+        assert!(invariant.check(&violation.evidence()).is_err());
+
+        let mut violation = test.clone();
+        violation.set_metadata(2, metadata(&[(1, 1), (1, 2)]).with_hash(2, 99).with_applied(1, 2));
+        assert!(invariant.check(&violation.evidence()).is_err());
+
         // After a power cut, a node may have applied fewer entries than before.
         test.set_metadata(1, metadata(&[(1, 1), (1, 2)]).with_applied(1, 1));
         assert!(invariant.check(&test.evidence()).is_ok());
@@ -135,8 +160,10 @@ mod tests {
         test.set_metadata(1, metadata(&[(1, 1), (1, 2), (1, 3)]).with_applied(1, 3));
         test.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_applied(1, 3));
         assert!(invariant.check(&test.evidence()).is_ok(), "a snapshot was installed, and the log is not replaced yet");
+
         test.set_metadata(2, metadata(&[(1, 1), (2, 2), (2, 3)]).with_applied(1, 3));
         assert!(invariant.check(&test.evidence()).is_ok());
+
         test.set_metadata(2, metadata(&[]).with_applied(2, 3));
         assert!(invariant.check(&test.evidence()).is_err(), "the last applied entry is compared even without a log");
     }
@@ -148,15 +175,19 @@ mod tests {
         test.set_metadata(1, metadata(&[(1, 1), (1, 2)]).with_applied(1, 2).with_vote(vote(1, 1, true)));
         test.set_metadata(2, metadata(&[(1, 1)]).with_vote(vote(1, 1, true)));
         assert!(invariant.check(&test.evidence()).is_ok());
-        let mut wrong = test.clone();
-        wrong.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_vote(vote(2, 2, true)));
-        assert!(invariant.check(&wrong.evidence()).is_err());
-        let mut wrong = test.clone();
-        wrong.set_metadata(2, metadata(&[(1, 1)]).with_vote(vote(2, 2, true)));
-        assert!(invariant.check(&wrong.evidence()).is_err());
+
+        let mut violation = test.clone();
+        violation.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_vote(vote(2, 2, true)));
+        assert!(invariant.check(&violation.evidence()).is_err());
+
+        let mut violation = test.clone();
+        violation.set_metadata(2, metadata(&[(1, 1)]).with_vote(vote(2, 2, true)));
+        assert!(invariant.check(&violation.evidence()).is_err());
+
         let mut candidate = test.clone();
         candidate.set_metadata(2, metadata(&[(1, 1)]).with_vote(vote(2, 2, false)));
         assert!(invariant.check(&candidate.evidence()).is_ok());
+
         // The entries may be part of a snapshot instead of the log.
         test.set_metadata(2, metadata(&[(2, 3)]).with_purged(1, 2).with_vote(vote(2, 2, true)));
         assert!(invariant.check(&test.evidence()).is_ok());

@@ -1,7 +1,7 @@
 //! No two sessions have conflicting locks, and the tables of sessions and claims agree.
 //!
-//! A claim that its session does not list would outlast the session, and block its file for ever. A file that only claims keep
-//! would never be freed without one. The check decides conflicts itself, without the production code.
+//! A claim is a session's lock or hold on a file. If a session did not list one of its claims, the claim would outlast it and block
+//! the file forever. A held file without a claim would never be freed. The check detects conflicts without using the production code.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -14,72 +14,86 @@ use std::collections::BTreeSet;
 pub(super) struct LocksExcludeEachOther {
     /// The sessions at the last check, including expired sessions that could be resumed.
     sessions: BTreeSet<SessionId>,
-    /// The id for the next session at the last check.
-    next: Option<SessionId>,
+    /// The next session id, as of the last check.
+    next_session: Option<SessionId>,
 }
 
 fn conflict(one: &Lock, other: &Lock) -> bool {
     let overlaps = one.range.start.max(other.range.start) < one.range.end.min(other.range.end);
-    overlaps && one.kind == other.kind && (one.mode, other.mode) != (LockMode::Shared, LockMode::Shared)
+    let are_both_shared = one.mode == LockMode::Shared && other.mode == LockMode::Shared;
+    overlaps && one.kind == other.kind && !are_both_shared
 }
 
-/// Returns the number of locks.
+/// Checks that no two sessions have conflicting locks. Returns the number of locks.
 fn check_locks(tables: &StateTables) -> Result<u64, String> {
     let mut count = 0;
     for (inode, claims) in &tables.claims {
         let locks = || claims.0.iter().flat_map(|(session, locks)| locks.iter().map(move |lock| (session, lock)));
         for (session, lock) in locks() {
-            if let Some(other) = locks().find(|other| other.0 < session && conflict(lock, other.1)) {
+            let rival =
+                locks().find(|&(other_session, other_lock)| other_session < session && conflict(lock, other_lock));
+            if let Some(other) = rival {
                 return Err(format!("file {inode} has both {other:?} and {:?}", (session, lock)));
             }
             count += 1;
         }
     }
+
     Ok(count)
 }
 
-/// Checks that files and sessions list the same claims, and that each held file has one. Returns the number of claims.
+/// Checks that files and sessions list the same claims, and that held files are claimed.
+///
+/// Returns the number of claims.
 fn check_claims(tables: &StateTables) -> Result<u64, String> {
     let mut claims = BTreeSet::new();
-    for (inode, of_file) in &tables.claims {
-        if of_file.0.is_empty() || of_file.0.keys().any(|session| !tables.sessions.contains_key(session)) {
-            return Err(format!("file {inode} has {of_file:?}, and the sessions are {:?}", tables.sessions.keys()));
+    for (inode, file_claims) in &tables.claims {
+        let has_unknown_session = file_claims.0.keys().any(|session| !tables.sessions.contains_key(session));
+        if file_claims.0.is_empty() || has_unknown_session {
+            return Err(format!("file {inode} has {file_claims:?}, and the sessions are {:?}", tables.sessions.keys()));
         }
-        claims.extend(of_file.0.keys().map(|session| (*session, *inode)));
+        claims.extend(file_claims.0.keys().map(|session| (*session, *inode)));
     }
+
     if let Some((session, inode)) = claims.symmetric_difference(&tables.claimed_by).next() {
         return Err(format!("only one of session {session} and file {inode} lists their claim"));
     }
+
     for (session, record) in &tables.sessions {
         let files = claims.range((*session, InodeId(0))..=(*session, InodeId(u64::MAX))).count();
         if files != record.files as usize {
             return Err(format!("session {session} claims {files} files, and counts {}", record.files));
         }
     }
-    let mut held = tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Held(_)));
-    match held.find(|(inode, _)| !tables.claims.contains_key(inode)) {
+
+    let mut held_files = tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Held(_)));
+    match held_files.find(|(inode, _)| !tables.claims.contains_key(inode)) {
         Some((inode, _)) => Err(format!("file {inode} is held, and no session claims it")),
         None => Ok(claims.len() as u64),
     }
 }
 
 impl LocksExcludeEachOther {
-    /// Checks the counter of sessions, and that no ended session returns. Returns the number of sessions.
+    /// Checks the session counter, and that no ended session reappears.
+    ///
+    /// Returns the number of sessions.
     fn check_sessions(&mut self, tables: &StateTables) -> Result<u64, String> {
-        let (count, next) = (tables.sessions.len() as u64, tables.counters.next_session);
+        let count = tables.sessions.len() as u64;
         if count != tables.counters.sessions {
             return Err(format!("there are {count} sessions, and {} are counted", tables.counters.sessions));
         }
+
         if let Some(session) = tables.expired_sessions.iter().find(|session| tables.sessions.contains_key(session)) {
-            return Err(format!("session {session} runs and has expired"));
+            return Err(format!("session {session} is both active and expired"));
         }
-        let new = self.next.replace(next).unwrap_or(SessionId(0))..next;
-        let known = std::mem::replace(
-            &mut self.sessions,
-            tables.sessions.keys().chain(&tables.expired_sessions).copied().collect(),
-        );
-        match self.sessions.difference(&known).find(|session| !new.contains(session)) {
-            Some(session) => Err(format!("session {session} is new, but new ids are {new:?}")),
+
+        let next_id = tables.counters.next_session;
+        let new_ids = self.next_session.replace(next_id).unwrap_or(SessionId(0))..next_id;
+        let sessions = tables.sessions.keys().chain(&tables.expired_sessions).copied().collect();
+        let old_sessions = std::mem::replace(&mut self.sessions, sessions);
+
+        match self.sessions.difference(&old_sessions).find(|session| !new_ids.contains(session)) {
+            Some(session) => Err(format!("session {session} is new, but new ids are {new_ids:?}")),
             None => Ok(count),
         }
     }
@@ -110,9 +124,17 @@ mod tests {
 
     /// Opens a session that has one lock on [`FILE`].
     fn open(state: &mut StateTables, id: u64, kind: LockKind, mode: LockMode, range: Range<u64>) {
-        let (id, user, label) = (SessionId(id), String::new(), String::new());
-        let (opened, slots) = (FileTime(0), [0; SESSION_SLOTS]);
-        let record = SessionRecord { user, is_privileged: true, label, opened, files: 1, locks: 1, slots };
+        let id = SessionId(id);
+        let record = SessionRecord {
+            user: String::new(),
+            is_privileged: true,
+            label: String::new(),
+            opened: FileTime(0),
+            files: 1,
+            locks: 1,
+            slots: [0; SESSION_SLOTS],
+        };
+
         state.sessions.insert(id, record);
         state.claims.entry(FILE).or_default().0.insert(id, vec![Lock { kind, mode, range, process: 1 }]);
         state.claimed_by.insert((id, FILE));
@@ -120,11 +142,13 @@ mod tests {
         state.counters.next_session = state.counters.next_session.max(SessionId(id.0 + 1));
     }
 
-    /// Returns true if the invariant fails after this change to a state in which session 2 has a shared lock.
+    /// Gives session 2 a shared lock, and returns true if `change` then breaks the invariant.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
-        let (mut invariant, mut test) = (LocksExcludeEachOther::default(), TestEvidence::consistent());
+        let mut invariant = LocksExcludeEachOther::default();
+        let mut test = TestEvidence::consistent();
         test.change_tables(|state| open(state, 2, Record, Shared, 0..10));
         assert!(invariant.check(&test.evidence()).unwrap() > 0);
+
         test.change_tables(change);
         invariant.check(&test.evidence()).is_err()
     }

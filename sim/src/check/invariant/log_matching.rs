@@ -19,30 +19,38 @@ pub(super) struct LogMatching {
 #[derive(Clone, Copy, Debug)]
 struct SeenEntry {
     hash: Digest,
-    /// The preceding log entry. `None` until a log has shown it.
-    before: Option<LogPlace>,
+    /// The preceding log entry. `None` until it is seen in a log.
+    predecessor: Option<LogPlace>,
 }
 
 impl LogMatching {
-    fn add(&mut self, node: &MetadataNodeView, before: Option<LogPlace>, entry: &StoredEntry) -> Result<(), String> {
-        if let Some(before) = before
-            && (before.index + 1 != entry.place.index || before.term > entry.place.term)
+    /// Records an entry of a node's log, and compares it with earlier sightings of the entry.
+    fn add(
+        &mut self,
+        node: &MetadataNodeView,
+        predecessor: Option<LogPlace>,
+        entry: &StoredEntry,
+    ) -> Result<(), String> {
+        let name = &node.name;
+        let place = entry.place;
+
+        if let Some(predecessor) = predecessor
+            && (predecessor.index + 1 != place.index || predecessor.term > place.term)
         {
-            return Err(format!("in the log of {}, {} follows {before}", node.name, entry.place));
+            return Err(format!("in {name}'s log, {place} follows {predecessor}"));
         }
-        let seen = self.entries.entry(entry.place).or_insert(SeenEntry { hash: entry.hash, before });
-        if seen.hash != entry.hash {
-            return Err(format!("{} has another {} than was seen before", node.name, entry.place));
+
+        let known_entry = self.entries.entry(place).or_insert(SeenEntry { hash: entry.hash, predecessor });
+        if known_entry.hash != entry.hash {
+            return Err(format!("{name} has a different {place} than was seen before"));
         }
-        if let (Some(seen), Some(before)) = (seen.before, before)
-            && seen != before
+        if let (Some(expected), Some(actual)) = (known_entry.predecessor, predecessor)
+            && expected != actual
         {
-            let (name, place) = (&node.name, entry.place);
-            return Err(format!(
-                "in the log of {name}, {place} follows {before}; elsewhere or earlier it followed {seen}"
-            ));
+            return Err(format!("in {name}'s log, {place} follows {actual}, but it was seen after {expected}"));
         }
-        seen.before = seen.before.or(before);
+
+        known_entry.predecessor = known_entry.predecessor.or(predecessor);
         Ok(())
     }
 }
@@ -55,16 +63,18 @@ impl Invariant for LogMatching {
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let mut facts = 0;
         for node in evidence.view.metadata.values() {
-            for (number, entry) in node.entries.iter().enumerate().skip(node.first_new) {
-                let before = match number.checked_sub(1) {
-                    Some(before) => node.entries.get(before).map(|entry| entry.place),
+            for (position, entry) in node.entries.iter().enumerate().skip(node.first_new) {
+                let predecessor = match position.checked_sub(1) {
+                    Some(previous) => node.entries.get(previous).map(|entry| entry.place),
                     // While a snapshot is being installed there may be a gap between the purged entries and the log.
                     None => node.purged.filter(|purged| purged.index + 1 == entry.place.index),
                 };
-                self.add(node, before, entry)?;
+
+                self.add(node, predecessor, entry)?;
                 facts += 1;
             }
         }
+
         Ok(facts)
     }
 }
@@ -84,6 +94,7 @@ mod tests {
         test.set_metadata(1, metadata(&[(1, 1), (1, 2), (2, 3)]));
         test.set_metadata(2, metadata(&[(1, 1), (1, 2), (3, 3), (3, 4)]));
         assert_eq!(check(&test).unwrap(), 7);
+
         // A log without common entries may be completely different.
         test.set_metadata(3, metadata(&[(4, 1), (5, 2)]));
         assert!(check(&test).is_ok());
@@ -95,6 +106,7 @@ mod tests {
         test.set_metadata(1, metadata(&[(1, 1), (1, 2), (3, 3)]));
         test.set_metadata(2, metadata(&[(1, 1), (2, 2), (3, 3)]));
         assert!(check(&test).is_err());
+
         test.set_metadata(2, metadata(&[(1, 1), (1, 2), (3, 3)]).with_hash(2, 99));
         assert!(check(&test).is_err());
     }
@@ -105,6 +117,7 @@ mod tests {
         test.set_metadata(1, metadata(&[(1, 1), (1, 2), (3, 3)]));
         test.set_metadata(2, metadata(&[(3, 3)]).with_purged(1, 2));
         assert!(check(&test).is_ok());
+
         test.set_metadata(2, metadata(&[(3, 3)]).with_purged(2, 2));
         assert!(check(&test).is_err());
     }
@@ -114,6 +127,7 @@ mod tests {
         let mut test = TestEvidence::new();
         test.set_metadata(1, metadata(&[(1, 1), (1, 3)]));
         assert!(check(&test).is_err());
+
         test.set_metadata(1, metadata(&[(2, 1), (1, 2)]));
         assert!(check(&test).is_err());
     }

@@ -1,4 +1,6 @@
-//! Chunks of files that a recovery of the metadata has lost stay on their disks. A newer backup may still be found.
+//! Storage nodes keep the chunks of files that were lost in a metadata recovery.
+//!
+//! The operator may still find a newer backup that has those files.
 
 use super::{Evidence, Invariant};
 use dfs_core::id::NodeId;
@@ -7,7 +9,8 @@ use std::collections::BTreeSet;
 
 #[derive(Default)]
 pub(super) struct QuarantinedChunksAreKept {
-    copies: BTreeSet<(NodeId, RecordKey)>,
+    /// The intact replicas of quarantined chunks at the last check.
+    replicas: BTreeSet<(NodeId, RecordKey)>,
 }
 
 impl Invariant for QuarantinedChunksAreKept {
@@ -15,20 +18,28 @@ impl Invariant for QuarantinedChunksAreKept {
     const STATEMENT: &'static str = "No node deletes a chunk that may belong to another history of the metadata.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        let Some(state) = evidence.view.newest_state.as_ref().filter(|state| !state.tables.skipped.is_empty()) else {
+        let Some(state) = &evidence.view.newest_state else { return Ok(0) };
+        let was_recovered = !state.tables.skipped.is_empty();
+        if !was_recovered {
             return Ok(0);
-        };
-        let mut copies = BTreeSet::new();
+        }
+
+        let mut replicas = BTreeSet::new();
         for (id, node) in &evidence.view.storage {
-            let whole = node.records.values().filter(|record| record.whole().is_some()).map(|record| (*id, record.key));
-            copies.extend(whole.filter(|(_, key)| state.tables.is_quarantined(key.chunk.blob.number)));
+            for record in node.records.values() {
+                if record.whole().is_some() && state.tables.is_quarantined(record.key.chunk.blob.number) {
+                    replicas.insert((*id, record.key));
+                }
+            }
         }
-        if let Some((node, key)) =
-            self.copies.difference(&copies).find(|(node, key)| !evidence.truth.destroyed.contains(*node, key))
-        {
-            return Err(format!("storage node {node} has deleted chunk {key}"));
+
+        for (node, key) in self.replicas.difference(&replicas) {
+            if !evidence.truth.destroyed.contains(*node, key) {
+                return Err(format!("storage node {node} deleted chunk {key}"));
+            }
         }
-        self.copies = copies;
-        Ok(self.copies.len() as u64)
+
+        self.replicas = replicas;
+        Ok(self.replicas.len() as u64)
     }
 }

@@ -1,10 +1,10 @@
-//! Repair never reduces the number of copies of a chunk.
+//! Repair never reduces the number of replicas of a chunk.
 //!
-//! Repair replaces a copy in one log entry, which removes the old copy from the metadata and adds the new one.
-//! Otherwise the metadata removes a copy only if its node reports it as damaged. So between two moments, a chunk loses
-//! only copies that the simulator destroyed and copies on a replaced store, unless enough copies are left.
+//! Repair replaces a replica in one log entry, which removes the old replica from the metadata and adds the new one.
+//! Otherwise the metadata removes a replica only if its node reports it as damaged. So between two moments, a chunk loses
+//! only replicas that the simulator destroyed and replicas on a replaced store, unless enough replicas are left.
 //!
-//! The check compares the copies in the newest metadata state at two moments, for chunks with the same epoch. It does
+//! The check compares the replicas in the newest metadata state at two moments, for chunks with the same epoch. It does
 //! not see changes that were undone in between.
 
 use super::{Evidence, Invariant};
@@ -12,23 +12,33 @@ use dfs_core::id::{Incarnation, NodeId, StoreId};
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The default number of copies in simulated clusters.
+/// The default number of replicas in simulated clusters.
 const REPLICATION: usize = 3;
 
 #[derive(Default)]
 pub(super) struct RepairKeepsCopies {
-    /// For each chunk at the last check: the nodes with a copy, how many copies it needed, and how many were destroyed.
-    holders: BTreeMap<RecordKey, (BTreeSet<NodeId>, usize, usize)>,
+    /// Each chunk's replicas at the last check.
+    chunks: BTreeMap<RecordKey, ChunkReplicas>,
     /// The store and its generation for each node at the last check.
     stores: BTreeMap<NodeId, (StoreId, u32)>,
     /// The incarnation of each node at the last check.
     incarnations: BTreeMap<NodeId, Incarnation>,
 }
 
+/// A chunk's replicas at one moment.
+struct ChunkReplicas {
+    /// The nodes that the metadata lists for the chunk.
+    holders: BTreeSet<NodeId>,
+    /// Number of replicas that the chunk should have.
+    target_count: usize,
+    /// Number of replicas that faults have destroyed so far.
+    destroyed_count: usize,
+}
+
 impl Invariant for RepairKeepsCopies {
     const NAME: &'static str = "repair-keeps-copies";
     const STATEMENT: &'static str =
-        "A chunk loses counted copies only if a fault destroyed them or if it has more than it needs.";
+        "The metadata drops a replica only if a fault destroyed it, or the chunk has more than it needs.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -36,34 +46,47 @@ impl Invariant for RepairKeepsCopies {
             state.tables.nodes.values().map(|node| (node.node, (node.store, node.generation))).collect();
         let incarnations: BTreeMap<NodeId, Incarnation> =
             state.tables.nodes.values().map(|node| (node.node, node.incarnation)).collect();
-        let mut holders = BTreeMap::new();
-        for known in state.chunks.values() {
-            let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
-            let now: BTreeSet<NodeId> = known.holders.iter().copied().collect();
-            let needs = state.copies_wanted(key.chunk).unwrap_or(REPLICATION);
-            let needs = if state.is_coded(key.chunk) { needs.min(1) } else { needs };
-            let lost = evidence.truth.destroyed.count(&key);
-            if let Some((before, needed, lost_before)) = self.holders.get(&key) {
-                // A node with a new store has lost its old copy, even if it has received a new copy since then. So has
-                // a node that has restarted without its copy.
-                let is_destroyed = |node: &&NodeId| {
+
+        let destroyed = evidence.truth.destroyed;
+        let mut chunks = BTreeMap::new();
+        for chunk_info in state.chunks.values() {
+            let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
+            let holders: BTreeSet<NodeId> = chunk_info.holders.iter().copied().collect();
+            let replication = state.copies_wanted(key.chunk).unwrap_or(REPLICATION);
+            let target_count = if state.is_coded(key.chunk) { replication.min(1) } else { replication };
+            let destroyed_count = destroyed.count(&key);
+
+            if let Some(old) = self.chunks.get(&key) {
+                // A node lost its old replica if it has a new store, or restarted without the replica. That counts as a loss even if the node has
+                // received a new replica since then.
+                let has_lost_replica = |node: &&NodeId| {
+                    let has_new_store = self.stores.get(node) != stores.get(node);
                     let has_restarted = self.incarnations.get(node) != incarnations.get(node);
-                    self.stores.get(node) != stores.get(node)
-                        || (has_restarted || !now.contains(node)) && evidence.truth.destroyed.contains(**node, &key)
+                    has_new_store || ((has_restarted || !holders.contains(node)) && destroyed.contains(**node, &key))
                 };
-                // A copy may also have been moved to another node, and destroyed there since the last check.
-                let others = stores.keys().filter(|node| !before.contains(node) && !now.contains(node));
-                let moved = others.filter(|node| evidence.truth.destroyed.contains(**node, &key)).count();
-                let destroyed =
-                    before.iter().filter(is_destroyed).count() + moved.min(lost.saturating_sub(*lost_before));
-                if now.len() + destroyed < before.len().min(needs).min(*needed) {
-                    return Err(format!("chunk {key} was on storage nodes {before:?}, and is only on {now:?}"));
+                let holder_losses = old.holders.iter().filter(has_lost_replica).count();
+
+                // Since the last check, a replica may also have moved to another node and been destroyed there.
+                let other_nodes = stores.keys().filter(|node| !old.holders.contains(node) && !holders.contains(node));
+                let new_losses = destroyed_count.saturating_sub(old.destroyed_count);
+                let other_losses = other_nodes.filter(|node| destroyed.contains(**node, &key)).count().min(new_losses);
+
+                let replicas_min = old.holders.len().min(target_count).min(old.target_count);
+                if holders.len() + holder_losses + other_losses < replicas_min {
+                    return Err(format!(
+                        "chunk {key} was on storage nodes {:?}, and is only on {holders:?}",
+                        old.holders
+                    ));
                 }
             }
-            holders.insert(key, (now, needs, lost));
+
+            chunks.insert(key, ChunkReplicas { holders, target_count, destroyed_count });
         }
-        (self.holders, self.stores, self.incarnations) = (holders, stores, incarnations);
-        Ok(self.holders.len() as u64)
+
+        self.chunks = chunks;
+        self.stores = stores;
+        self.incarnations = incarnations;
+        Ok(self.chunks.len() as u64)
     }
 }
 
@@ -73,28 +96,32 @@ mod tests {
     use super::*;
     use crate::cluster::inspect::WholeRecords;
 
-    fn holds(before: &[u64], now: &[u64], destroyed: &[u64]) -> bool {
+    /// Returns true if a chunk's holders may change like this after faults on `damaged_nodes`.
+    fn holds(old_holders: &[u64], new_holders: &[u64], damaged_nodes: &[u64]) -> bool {
         let mut invariant = RepairKeepsCopies::default();
         let mut test = TestEvidence::new();
-        test.set_chunks(&[(key(1, 0, 1), 7, before)]);
+        test.set_chunks(&[(key(1, 0, 1), 7, old_holders)]);
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 1);
-        test.set_chunks(&[(key(1, 0, 1), 7, now)]);
-        let whole = WholeRecords::from([(key(1, 0, 1), digest(7))]);
-        for node in destroyed {
-            test.destroyed.record(NodeId(*node), &whole, &WholeRecords::new());
+
+        test.set_chunks(&[(key(1, 0, 1), 7, new_holders)]);
+        let records = WholeRecords::from([(key(1, 0, 1), digest(7))]);
+        for node in damaged_nodes {
+            test.destroyed.record(NodeId(*node), &records, &WholeRecords::new());
         }
+
         invariant.check(&test.evidence()).is_ok()
     }
 
     #[test]
     fn a_replaced_store_loses_its_copies() {
-        for (now, store, holds) in [(&[1, 2][..], 8, true), (&[1, 3], 8, true), (&[1, 2], 7, false)] {
+        for (new_holders, store, holds) in [(&[1, 2][..], 8, true), (&[1, 3], 8, true), (&[1, 2], 7, false)] {
             let mut invariant = RepairKeepsCopies::default();
             let mut test = TestEvidence::new();
             test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2, 3])]);
             test.set_store(3, 7);
             assert!(invariant.check(&test.evidence()).is_ok());
-            test.set_chunks(&[(key(1, 0, 1), 7, now)]);
+
+            test.set_chunks(&[(key(1, 0, 1), 7, new_holders)]);
             test.set_store(3, store);
             assert_eq!(invariant.check(&test.evidence()).is_ok(), holds);
         }
@@ -108,6 +135,7 @@ mod tests {
             test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2, 3])]);
             test.set_store(3, 7);
             assert!(invariant.check(&test.evidence()).is_ok());
+
             test.destroyed.record(NodeId(3), &WholeRecords::from([(key(1, 0, 1), digest(7))]), &WholeRecords::new());
             test.set_chunks(&[(key(1, 0, 1), 7, &[1, 3])]);
             test.set_store(3, 7);
@@ -130,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_copy_may_be_moved_and_destroyed_between_two_checks() {
-        let whole = WholeRecords::from([(key(1, 0, 1), digest(7))]);
+        let records = WholeRecords::from([(key(1, 0, 1), digest(7))]);
         for is_destroyed_meanwhile in [true, false] {
             let mut invariant = RepairKeepsCopies::default();
             let mut test = TestEvidence::new();
@@ -138,10 +166,11 @@ mod tests {
                 test.set_chunks(&[(key(1, 0, 1), 7, holders)]);
                 test.set_store(4, 7);
                 if destroys {
-                    test.destroyed.record(NodeId(4), &whole, &WholeRecords::new());
+                    test.destroyed.record(NodeId(4), &records, &WholeRecords::new());
                 }
                 invariant.check(&test.evidence()).is_ok()
             };
+
             assert!(check(&[1, 2, 3], !is_destroyed_meanwhile));
             assert_eq!(check(&[1, 2], is_destroyed_meanwhile), is_destroyed_meanwhile);
         }

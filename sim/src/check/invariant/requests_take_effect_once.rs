@@ -5,9 +5,9 @@
 //! commits of one write have the same id, even if they differ. If a request were executed again, it would get a new reply. So kept
 //! replies must not change, and every revision, deletion and further name of a file must have a reply of its own.
 //!
-//! The metadata drops old replies and those for which there is no room, and records up to which time replies were
-//! dropped. The check ignores requests before that time. It also ignores changes of directories, and deletions in buckets with
-//! versioning: these name their version, so a repetition has no effect, and the lifecycle makes them without a request.
+//! The metadata drops replies when they are old or too numerous, and records the time up to which it has dropped them.
+//! The check ignores requests before that time, and changes to directories. It also ignores deletions in versioned buckets:
+//! they name a version, so repeating one has no effect, and lifecycle rules delete without a request.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -24,14 +24,14 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct RequestsTakeEffectOnce {
     /// Every reply that the metadata has ever kept, by request id.
     replies: BTreeMap<RequestId, RequestRecord>,
-    /// These requests by the time of their execution.
+    /// The requests in `replies`, ordered by execution time.
     executed: BTreeSet<(ClusterTime, RequestId)>,
-    /// The request that has caused each effect.
+    /// The request that caused each effect.
     causes: BTreeMap<Effect, RequestId>,
     /// The nonce of each blob that was open at the last check.
-    open: BTreeMap<BlobNumber, UploadNonce>,
-    /// The blob that each upload has stored.
-    stored: BTreeMap<UploadNonce, BlobNumber>,
+    open_blobs: BTreeMap<BlobNumber, UploadNonce>,
+    /// The blob that each finished upload stored.
+    stored_blobs: BTreeMap<UploadNonce, BlobNumber>,
     /// The names of each file at the last check, each with its directory.
     names: BTreeMap<InodeId, Vec<(InodeId, NameBytes)>>,
     /// The counters at the last check.
@@ -42,26 +42,26 @@ pub(super) struct RequestsTakeEffectOnce {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
     Commit(Revision),
-    /// The removal of a name that has given this ctime to a file.
+    /// The removal of one of a file's names, identified by the ctime that it set.
     Deletion(InodeId, FileTime),
 }
 
-/// What the replies say that were added since the last check.
+/// The changes reported by the replies that are new since the last check.
 #[derive(Default)]
 struct NewReplies {
-    /// The time of each deletion, and its file. The reply to a deletion of many files does not name them.
+    /// The time and file of each deletion. The file is `None` for a batch, whose reply names none.
     deletions: Vec<(ClusterTime, Option<InodeId>)>,
-    /// The names that moves and links have given to files, without their directories.
+    /// The base names that moves and links gave to files.
     names: BTreeSet<(InodeId, NameBytes)>,
-    /// The times of the completions of multipart uploads.
+    /// The completion times of multipart uploads.
     completions: Vec<ClusterTime>,
 }
 
 impl NewReplies {
-    /// Adds a reply. Returns its effect if that can be identified.
+    /// Records a reply. Returns its effect, if the reply identifies one.
     fn add(&mut self, at: ClusterTime, outcome: Outcome) -> Option<Effect> {
         match outcome {
-            // Merges and commits that change no bytes make no revision.
+            // A merge, or a commit that changes no bytes, creates no new revision.
             Outcome::CheckedCommit(Committed { file, previous, .. }) if previous != Some(file.revision()) => {
                 return Some(Effect::Commit(file.revision()));
             }
@@ -69,12 +69,12 @@ impl NewReplies {
                 self.deletions.push((at, Some(file.inode)));
                 return Some(Effect::Deletion(file.inode, file.changed));
             }
-            Outcome::DeleteFiles(deleted) => {
-                self.deletions.extend(deleted.iter().filter(|is| **is).map(|_| (at, None)))
+            Outcome::DeleteFiles(results) => {
+                self.deletions.extend(results.iter().filter(|was_deleted| **was_deleted).map(|_| (at, None)))
             }
             Outcome::DeleteObjects(results) => self.deletions.extend(results.iter().flatten().map(|_| (at, None))),
-            Outcome::AbandonReference(given_up) if given_up.fate == ReferenceFate::Deleted => {
-                self.deletions.push((at, Some(given_up.place.inode)));
+            Outcome::AbandonReference(result) if result.fate == ReferenceFate::Deleted => {
+                self.deletions.push((at, Some(result.place.inode)));
             }
             Outcome::CompleteMultipart(_) => self.completions.push(at),
             Outcome::MoveName(MovedName::File(file)) | Outcome::MakeLink(ListEntry::File(file)) => {
@@ -89,67 +89,80 @@ impl NewReplies {
             }
             _ => {}
         }
+
         None
     }
 }
 
 impl RequestsTakeEffectOnce {
+    /// Records new replies, and checks that no earlier one changed or was dropped too soon.
     fn add_replies(&mut self, tables: &StateTables) -> Result<NewReplies, String> {
-        let mut new = NewReplies::default();
+        let mut new_replies = NewReplies::default();
         for (request, record) in &tables.requests {
             match self.replies.entry(*request) {
                 Entry::Vacant(vacant) => vacant.insert(record.clone()),
-                Entry::Occupied(known) if known.get() == record => continue,
-                Entry::Occupied(known) => {
-                    let [before, now] = [known.get(), record].map(|record| (record.at, record.outcome()));
-                    return Err(format!("the reply to request {request} was {before:?}, and is {now:?}"));
+                Entry::Occupied(entry) if entry.get() == record => continue,
+                Entry::Occupied(entry) => {
+                    let old_reply = (entry.get().at, entry.get().outcome());
+                    let new_reply = (record.at, record.outcome());
+                    return Err(format!("the reply to request {request} was {old_reply:?}, and is {new_reply:?}"));
                 }
             };
             self.executed.insert((record.at, *request));
+
             let outcome = record.outcome().ok_or_else(|| format!("the reply to request {request} is damaged"))?;
-            if let Some(effect) = new.add(record.at, outcome)
+            if let Some(effect) = new_replies.add(record.at, outcome)
                 && let Some(other) = self.causes.insert(effect, *request)
             {
                 return Err(format!("{effect:?} was caused by request {other}, and again by {request}"));
             }
         }
-        let mut recent = self.executed.range((tables.counters.forgotten_before, RequestId(0))..);
-        match recent.find(|(_, request)| !tables.requests.contains_key(request)) {
+
+        let mut recent_requests = self.executed.range((tables.counters.forgotten_before, RequestId(0))..);
+        match recent_requests.find(|(_, request)| !tables.requests.contains_key(request)) {
             Some((at, request)) => {
                 Err(format!("the reply to request {request} from {} ms was dropped too early", at.0))
             }
-            None => Ok(new),
+            None => Ok(new_replies),
         }
     }
 
-    /// Checks that each file that was deleted since the last check has a reply of its own, from the same time.
-    fn check_deletions(&self, tables: &StateTables, new: &mut NewReplies) -> Result<(), String> {
+    /// Checks that each file deletion since the last check has its own reply, at the same time.
+    fn check_deletions(&self, tables: &StateTables, new_replies: &mut NewReplies) -> Result<(), String> {
         for (key, record) in tables.trash.iter().filter(|(key, _)| key.number >= self.counters.next_trash) {
-            let is_version = tables.objects.versioned().any(|bucket| record.marked.0.contains(&bucket.directory));
-            let is_deleted =
-                !is_version && record.origin.as_ref().is_some_and(|it| it.reason == RemovalReason::Deleted);
-            let (TrashItem::Entry(EntryTarget::File(file)), true) = (record.item, is_deleted) else { continue };
-            let find = |named| new.deletions.iter().position(|deletion| *deletion == (key.at, named));
-            match find(Some(file)).or_else(|| find(None)) {
-                Some(reply) => drop(new.deletions.swap_remove(reply)),
+            let TrashItem::Entry(EntryTarget::File(file)) = record.item else { continue };
+            let is_versioned = tables.objects.versioned().any(|bucket| record.marked.0.contains(&bucket.directory));
+            let is_deletion = record.origin.as_ref().is_some_and(|origin| origin.reason == RemovalReason::Deleted);
+            if is_versioned || !is_deletion {
+                continue;
+            }
+
+            // Use up a reply that names the file, or else a reply to a batch deletion.
+            let find_reply = |inode| new_replies.deletions.iter().position(|deletion| *deletion == (key.at, inode));
+            match find_reply(Some(file)).or_else(|| find_reply(None)) {
+                Some(index) => {
+                    new_replies.deletions.swap_remove(index);
+                }
                 None if key.at < tables.counters.forgotten_before => {}
                 None => return Err(format!("file {file} was deleted at {} ms, and there is no such reply", key.at.0)),
             }
         }
+
         Ok(())
     }
 
     /// Checks that each revision since the last check has a reply.
-    fn check_commits(&self, tables: &StateTables, new: &mut NewReplies) -> Result<(), String> {
+    fn check_commits(&self, tables: &StateTables, new_replies: &mut NewReplies) -> Result<(), String> {
         let is_new = |commit: &CommitNumber| *commit >= self.counters.next_commit;
         for version in tables.versions().filter(|version| is_new(&version.record.commit)) {
-            // The reply to a completion does not name the revision.
+            // Match a completed multipart upload by time, because its reply does not name the revision.
             if version.record.object.as_ref().is_some_and(|object| object.upload.is_some())
-                && let Some(reply) = new.completions.iter().position(|at| *at == version.record.stored_at)
+                && let Some(index) = new_replies.completions.iter().position(|at| *at == version.record.stored_at)
             {
-                new.completions.swap_remove(reply);
+                new_replies.completions.swap_remove(index);
                 continue;
             }
+
             let commits = tables.changes_of(version.id).map(|change| change.before);
             for commit in commits.chain([version.record.created, version.record.commit]).filter(is_new) {
                 let revision = Revision { inode: version.id.inode, commit };
@@ -158,43 +171,53 @@ impl RequestsTakeEffectOnce {
                 }
             }
         }
+
         Ok(())
     }
 
-    /// Checks that there is a reply to a move or a link for each name that a known file has got. `replies` is `None` if some may
-    /// have been dropped.
+    /// Checks that each new name of a known file has a reply to a move or a link.
+    ///
+    /// `replies` is `None` if some may have been dropped. Then this only records the current names.
     fn check_names(&mut self, tables: &StateTables, replies: Option<&NewReplies>) -> Result<(), String> {
         self.names.retain(|file, _| tables.inodes.contains_key(file));
-        // An older version gets its name back when the newer ones are deleted.
+
+        // Skip versioned objects: an older version gets its name back when the newer ones are deleted.
         let is_plain = |version: &VersionRecord| version.object.as_ref().is_none_or(|object| !object.has_id);
         for (file, record) in tables.inodes.iter().filter(|(_, record)| record.version().is_some_and(is_plain)) {
-            let (now, before) = (|| names_of(tables, *file, record), self.names.get(file));
-            if before.is_some_and(|before| now().eq(before.iter().map(|(directory, name)| (*directory, name)))) {
-                continue;
-            }
-            let now: Vec<_> = now().map(|(directory, name)| (directory, name.clone())).collect();
-            for (_, name) in now.iter().filter(|name| before.is_some_and(|before| !before.contains(name))) {
-                if replies.is_some_and(|replies| !replies.names.contains(&(*file, name.clone()))) {
-                    return Err(format!(
-                        "file {file} has got the name {name:?}, and there is no reply to such a request"
-                    ));
+            let names: Vec<_> = names_of(tables, *file, record).collect();
+
+            if let Some(old_names) = self.names.get(file) {
+                let old_names: Vec<_> = old_names.iter().map(|(directory, name)| (*directory, name)).collect();
+                if names == old_names {
+                    continue;
+                }
+
+                for &(_, name) in names.iter().filter(|link| !old_names.contains(link)) {
+                    if replies.is_some_and(|replies| !replies.names.contains(&(*file, name.clone()))) {
+                        return Err(format!("file {file} got the name {name:?}, but no reply reports that"));
+                    }
                 }
             }
-            self.names.insert(*file, now);
+
+            self.names.insert(*file, names.into_iter().map(|(directory, name)| (directory, name.clone())).collect());
         }
+
         Ok(())
     }
 
     /// Checks that no upload has stored two blobs.
     fn check_uploads(&mut self, tables: &StateTables) -> Result<(), String> {
-        let open = tables.uploads.iter().map(|(nonce, upload)| (upload.blob, *nonce)).collect();
-        for (blob, nonce) in std::mem::replace(&mut self.open, open) {
+        let open_blobs = tables.uploads.iter().map(|(nonce, upload)| (upload.blob, *nonce)).collect();
+        let old_open_blobs = std::mem::replace(&mut self.open_blobs, open_blobs);
+
+        for (blob, nonce) in old_open_blobs {
             if tables.blobs.get(&blob).is_some_and(|record| matches!(record.state, BlobState::Stored { .. }))
-                && let Some(other) = self.stored.insert(nonce, blob)
+                && let Some(other) = self.stored_blobs.insert(nonce, blob)
             {
                 return Err(format!("one upload has stored both blob {other} and blob {blob}"));
             }
         }
+
         Ok(())
     }
 }
@@ -205,28 +228,32 @@ fn names_of<'t>(
     file: InodeId,
     record: &'t InodeRecord,
 ) -> impl Iterator<Item = (InodeId, &'t NameBytes)> {
-    let others = (record.links() > 1).then(|| tables.links.range((file, InodeId(0), NameBytes::default())..));
-    let others = others.into_iter().flatten().take_while(move |link| link.0 == file);
-    let first = record.first_link().map(|link| (link.directory, &link.component));
-    first.into_iter().chain(others.map(|(_, directory, name)| (*directory, name)))
+    let first_name = record.first_link().map(|link| (link.directory, &link.component));
+
+    let start = (file, InodeId(0), NameBytes::default());
+    let rows = if record.links() > 1 { tables.links.range(start..) } else { Default::default() };
+    let other_links = rows.take_while(move |(inode, ..)| *inode == file);
+
+    first_name.into_iter().chain(other_links.map(|(_, directory, name)| (*directory, name)))
 }
 
 impl Invariant for RequestsTakeEffectOnce {
     const NAME: &'static str = "requests-take-effect-once";
-    const STATEMENT: &'static str =
-        "A user's request takes effect once, and the reply that is kept for it never changes.";
+    const STATEMENT: &'static str = "A user's request takes effect once, and its stored reply never changes.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let tables = &*state.tables;
-        let mut new = self.add_replies(tables)?;
+        let mut new_replies = self.add_replies(tables)?;
         let has_all_replies = self.counters.time >= tables.counters.forgotten_before;
-        self.check_deletions(tables, &mut new)?;
+
+        self.check_deletions(tables, &mut new_replies)?;
         if has_all_replies {
-            self.check_commits(tables, &mut new)?;
+            self.check_commits(tables, &mut new_replies)?;
         }
-        self.check_names(tables, has_all_replies.then_some(&new))?;
+        self.check_names(tables, has_all_replies.then_some(&new_replies))?;
         self.check_uploads(tables)?;
+
         self.counters = tables.counters.clone();
         Ok((tables.requests.len() + tables.inodes.len()) as u64)
     }
@@ -246,13 +273,15 @@ mod tests {
         let mut invariant = RequestsTakeEffectOnce::default();
         let mut test = TestEvidence::consistent();
         assert!(invariant.check(&test.evidence()).unwrap() > 0);
+
         test.change_tables(|state| state.counters.time = ClusterTime(2_000));
         assert!(invariant.check(&test.evidence()).is_ok());
+
         test.change_tables(change);
         invariant.check(&test.evidence()).is_err()
     }
 
-    /// Like [`fails`], if requests with these outcomes were executed at 2,000 ms.
+    /// Like [`fails`], but first adds replies with these outcomes at 2,000 ms.
     fn fails_with<R>(outcomes: &[Outcome], change: impl FnOnce(&mut StateTables) -> R) -> bool {
         fails(|state| {
             state.requests.extend((10..).zip(outcomes).map(|(id, outcome)| (RequestId(id), reply(2_000, outcome))));
@@ -290,8 +319,8 @@ mod tests {
     #[test]
     fn each_revision_needs_a_reply() {
         let edits = |state: &mut StateTables| {
-            state.change(FILE, 4, &[extent(1..100, (1, 1), 3)], &[]);
-            state.change(FILE, 5, &[extent(2..100, (1, 2), 3)], &[]);
+            state.change(FILE, 4, &[extent(1..100, 1, 1, 3)], &[]);
+            state.change(FILE, 5, &[extent(2..100, 1, 2, 3)], &[]);
         };
         assert!(!fails_with(&[committed(FILE, 4), committed(FILE, 5)], edits));
         assert!(fails_with(&[committed(FILE, 4)], edits) && fails_with(&[committed(FILE, 5)], edits));
@@ -310,9 +339,11 @@ mod tests {
                 }
             }
         };
-        let (one, listed) = ([Outcome::DeleteFile(info(FILE, "a", 3))], [Outcome::DeleteFiles(vec![false, true])]);
-        assert!(!fails_with(&one, deletes(2_000, 1)) && !fails_with(&listed, deletes(2_000, 1)));
-        assert!(fails_with(&one, deletes(2_000, 2)) && fails_with(&listed, deletes(2_000, 2)));
+
+        let one = [Outcome::DeleteFile(info(FILE, "a", 3))];
+        let batch = [Outcome::DeleteFiles(vec![false, true])];
+        assert!(!fails_with(&one, deletes(2_000, 1)) && !fails_with(&batch, deletes(2_000, 1)));
+        assert!(fails_with(&one, deletes(2_000, 2)) && fails_with(&batch, deletes(2_000, 2)));
         assert!(fails_with(&[], deletes(2_000, 1)) && fails_with(&one, deletes(2_001, 1)));
     }
 
@@ -328,16 +359,19 @@ mod tests {
 
     #[test]
     fn an_upload_stores_one_blob() {
-        let (mut invariant, mut test) = (RequestsTakeEffectOnce::default(), TestEvidence::consistent());
-        let stored = || blob(BlobState::Stored { length: 1, first_user: None });
+        let mut invariant = RequestsTakeEffectOnce::default();
+        let mut test = TestEvidence::consistent();
+        let stored_blob = || blob(BlobState::Stored { length: 1, first_user: None });
         assert!(invariant.check(&test.evidence()).is_ok());
+
         test.change_tables(|state| {
-            state.blobs.insert(BlobNumber(2), stored());
-            let again = UploadRecord { blob: BlobNumber(9), ..state.uploads[&UploadNonce(2)].clone() };
-            state.uploads.insert(UploadNonce(2), again);
+            state.blobs.insert(BlobNumber(2), stored_blob());
+            let duplicate = UploadRecord { blob: BlobNumber(9), ..state.uploads[&UploadNonce(2)].clone() };
+            state.uploads.insert(UploadNonce(2), duplicate);
         });
         assert!(invariant.check(&test.evidence()).is_ok(), "a late duplicate may open an upload");
-        test.change_tables(|state| state.blobs.insert(BlobNumber(9), stored()));
+
+        test.change_tables(|state| state.blobs.insert(BlobNumber(9), stored_blob()));
         assert!(invariant.check(&test.evidence()).is_err());
     }
 }

@@ -1,6 +1,6 @@
-//! A version with a retention in compliance mode stays as it is until that ends.
+//! A version under a compliance-mode retention does not change until the retention ends.
 //!
-//! The check uses only cluster time, which no wrong clock can advance. It sees every interface, also those that no simulated user knows.
+//! The check uses only cluster time, which a wrong wall clock cannot advance. Because it reads the tables, it covers changes through any interface.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -16,52 +16,59 @@ pub(super) struct RetentionsHold {
     files: BTreeMap<InodeId, RetainedFile>,
 }
 
-/// What a retention protects.
+/// The properties of a file that a retention protects.
 #[derive(Clone, Copy, Debug)]
 struct RetainedFile {
     commit: CommitNumber,
-    copies: u8,
+    replicas: u8,
     until: WallTime,
     /// The earliest end of the retention.
     ends: ClusterTime,
 }
 
 impl RetainedFile {
+    /// Returns `None` unless the inode is a named or kept file with a compliance retention.
     fn of(record: &InodeRecord) -> Option<RetainedFile> {
-        let (InodeBody::File(version, redundancy), InodePlace::Linked { .. } | InodePlace::Kept(_)) =
-            (&record.body, &record.place)
-        else {
+        let InodeBody::File(version, redundancy) = &record.body else { return None };
+        if !matches!(record.place, InodePlace::Linked { .. } | InodePlace::Kept(_)) {
             return None;
-        };
+        }
+
         let object = version.object.as_ref()?;
         let until = object.lock.retention.filter(|retention| retention.mode == RetentionMode::Compliance)?.until;
-        let ends = ClusterTime(object.retained.0.0.saturating_add(object.retained.1));
-        Some(RetainedFile { commit: version.commit, copies: redundancy.copies(), until, ends })
+        let (set_at, duration_ms) = object.retained;
+        let ends = ClusterTime(set_at.0.saturating_add(duration_ms));
+
+        Some(RetainedFile { commit: version.commit, replicas: redundancy.copies(), until, ends })
     }
 
-    fn can_follow(&self, before: &RetainedFile) -> bool {
-        let lasts = self.until >= before.until && self.ends >= before.ends;
-        lasts && self.commit == before.commit && self.copies >= before.copies
+    /// True if the file has the same bytes as `old`, and is protected at least as well.
+    fn can_follow(&self, old: &RetainedFile) -> bool {
+        let lasts_as_long = self.until >= old.until && self.ends >= old.ends;
+        lasts_as_long && self.commit == old.commit && self.replicas >= old.replicas
     }
 }
 
 impl RetentionsHold {
     fn check_tables(&mut self, tables: &StateTables) -> Result<u64, String> {
         let files = tables.inodes.iter().filter_map(|(id, record)| Some((*id, RetainedFile::of(record)?))).collect();
-        let before = std::mem::replace(&mut self.files, files);
-        for (id, before) in before.iter().filter(|(_, before)| tables.counters.time < before.ends) {
-            if !self.files.get(id).is_some_and(|now| now.can_follow(before)) {
-                return Err(format!("file {id} was {before:?}, and is {:?}", tables.inodes.get(id)));
+        let old_files = std::mem::replace(&mut self.files, files);
+
+        for (id, old_file) in &old_files {
+            let is_still_retained = tables.counters.time < old_file.ends;
+            if is_still_retained && !self.files.get(id).is_some_and(|file| file.can_follow(old_file)) {
+                return Err(format!("file {id} was {old_file:?}, and is {:?}", tables.inodes.get(id)));
             }
         }
-        Ok(before.len() as u64)
+
+        Ok(old_files.len() as u64)
     }
 }
 
 impl Invariant for RetentionsHold {
     const NAME: &'static str = "retentions-hold";
     const STATEMENT: &'static str =
-        "A version under a retention in compliance mode keeps its place, its bytes, its copies and its retention.";
+        "A version under a compliance retention is not deleted, and keeps its bytes, replicas and retention.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         evidence.view.newest_state.as_ref().map_or(Ok(0), |state| self.check_tables(&state.tables))
@@ -74,13 +81,15 @@ mod tests {
     use crate::check::invariant::tests::state::{FILE, consistent, trash_key};
     use dfs_core::wire::metadata::ObjectRetention;
 
-    /// Returns true if the invariant fails after this change to a file that is retained until 5,000 ms.
+    /// Retains a file until 5,000 ms, and returns true if `change` then breaks the invariant.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
-        let (mut invariant, mut state) = (RetentionsHold::default(), consistent());
+        let mut invariant = RetentionsHold::default();
+        let mut state = consistent();
         let object = state.version_mut(FILE).object.get_or_insert_default();
         object.lock.retention = Some(ObjectRetention { mode: RetentionMode::Compliance, until: WallTime(1) });
         object.retained = (ClusterTime(1_000), 4_000);
         invariant.check_tables(&state).unwrap();
+
         change(&mut state);
         invariant.check_tables(&state).is_err()
     }

@@ -3,7 +3,7 @@
 //! Source: *State Machine Safety* of Ongaro and Ousterhout (USENIX ATC 2014), figure 3, and §2: *each state machine
 //! processes the same sequence of commands [and] produces the same sequence of outputs*. The check finds code that
 //! applies log entries differently on each node because it uses a clock, a random number or the order of a hash map. It
-//! also finds a batch with another effect than its single entries, and an incomplete snapshot.
+//! also finds incomplete snapshots, and batches whose effect differs from applying their entries one by one.
 
 use super::{Evidence, Invariant};
 use dfs_core::checksum::Digest;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct StateAgreement {
-    /// The hash of the metadata state after each log entry, and the name of the node where this hash was first seen.
+    /// The state's hash after each log entry, and the name of the first node that had it.
     states: BTreeMap<LogPlace, (Digest, String)>,
 }
 
@@ -24,12 +24,14 @@ impl Invariant for StateAgreement {
         let mut facts = 0;
         for node in evidence.view.metadata.values() {
             let (Some(applied), Some(hash)) = (node.applied, node.state_hash) else { continue };
-            let (known, first) = self.states.entry(applied).or_insert_with(|| (hash, node.name.clone()));
-            if *known != hash {
-                return Err(format!("the states of {} and {first} differ after {applied}", node.name));
+
+            let (first_hash, first_node) = self.states.entry(applied).or_insert_with(|| (hash, node.name.clone()));
+            if *first_hash != hash {
+                return Err(format!("the states of {} and {first_node} differ after {applied}", node.name));
             }
             facts += 1;
         }
+
         Ok(facts)
     }
 }
@@ -46,9 +48,11 @@ mod tests {
         test.set_metadata(1, metadata(&[]).with_applied(1, 5).with_state(1));
         test.set_metadata(2, metadata(&[]).with_applied(1, 6).with_state(2));
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 2);
+
         test.set_metadata(1, metadata(&[]).with_applied(1, 6).with_state(2));
         assert!(invariant.check(&test.evidence()).is_ok());
-        // No node has entry 5 as its last applied entry now, but one had.
+
+        // The invariant remembers the hash after entry 5, although every node has moved past it.
         test.set_metadata(2, metadata(&[]).with_applied(1, 5).with_state(3));
         let violation = invariant.check(&test.evidence()).unwrap_err();
         assert!(violation.contains("entry 5 of term 1"), "{violation}");

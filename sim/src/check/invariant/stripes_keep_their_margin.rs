@@ -1,14 +1,20 @@
-//! Erasure coding deletes copies on purpose. After each deletion, the data must still survive the loss of any two disks or one host.
+//! Erasure-coded data always survives the loss of any two disks or one host.
 //!
-//! The check tries these failures on the durable records of all disks, and shares no code with the margin of `dfs_core`. Copies that the
-//! simulator has destroyed count as present: replacing them is the job of repair.
+//! Erasure coding deletes replicas on purpose, and must keep this margin after each deletion. The check tries every such failure on the durable
+//! records, and shares no code with the margin calculation in `dfs_core`. Replicas that the
+//! simulator destroyed count as present, because repair is responsible for replacing them.
 
 use super::{Evidence, Invariant};
-use crate::cluster::inspect::{ClusterView, NewestState};
+use crate::cluster::inspect::{ClusterView, FIRST_PARITY_CHUNK, FIRST_PARITY_GROUP, NewestState};
 use dfs_core::erasure::CodingStage;
 use dfs_core::id::{ChunkIndex, NodeId};
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
+
+// The stripe layout, repeated here so that the check does not depend on the production code.
+const CHUNKS_PER_GROUP: u32 = 16;
+const DATA_SHARDS: u32 = 4;
+const PARITY_SHARDS: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct StripesKeepTheirMargin;
@@ -16,68 +22,96 @@ pub(super) struct StripesKeepTheirMargin;
 impl Invariant for StripesKeepTheirMargin {
     const NAME: &'static str = "stripes-keep-their-margin";
     const STATEMENT: &'static str =
-        "Each chunk with parity survives the loss of any two disks or one host, or has its copies.";
+        "Each chunk with parity survives the loss of any two disks or one host, or is still replicated.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         check_stripes(evidence.view, 1, &|node, key, is_whole| is_whole || evidence.truth.destroyed.contains(node, key))
     }
 }
 
-/// Checks that each stripe survives the loss of any two disks, or of any `hosts` hosts. Returns the number of stripes.
+/// Checks that each stripe survives the loss of any two disks, or of any `hosts` hosts.
 ///
-/// `counts` decides whether a node counts as a holder. It gets the node, the record's key, and whether the node has the record intact.
+/// `is_holder` decides whether a node counts as having a shard. It receives the node, the record's key, and whether the node's record is intact.
+/// Returns the number of stripes.
 pub fn check_stripes(
     view: &ClusterView,
     hosts: usize,
-    counts: &dyn Fn(NodeId, &RecordKey, bool) -> bool,
+    is_holder: &dyn Fn(NodeId, &RecordKey, bool) -> bool,
 ) -> Result<u64, String> {
     let Some(state) = &view.newest_state else { return Ok(0) };
+
     let mut facts = 0;
-    for (&(blob, index), group) in state.tables.groups.iter().filter(|((_, index), _)| index.0 < 1 << 27) {
-        let (Some(coding), Some(record)) = (*group.coding, state.tables.blobs.get(&blob)) else { continue };
-        let holders = |chunk: u32| {
-            let known = state.chunk(blob, ChunkIndex(chunk))?;
-            let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
-            let has_whole =
-                |node: &NodeId| view.storage[node].records.get(&key).and_then(|it| it.whole()) == Some(known.checksum);
-            Some(BTreeSet::from_iter(view.storage.keys().copied().filter(|node| counts(*node, &key, has_whole(node)))))
+    for (&(blob, index), group) in &state.tables.groups {
+        let Some(coding) = *group.coding else { continue };
+        let Some(record) = state.tables.blobs.get(&blob) else { continue };
+        if index.0 >= FIRST_PARITY_GROUP || record.length().is_none() {
+            continue;
+        }
+
+        let holders_of = |chunk: u32| -> Option<BTreeSet<NodeId>> {
+            let chunk_info = state.chunk(blob, ChunkIndex(chunk))?;
+            let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
+            let is_intact_on = |node: &NodeId| {
+                view.storage[node].records.get(&key).and_then(|replica| replica.whole()) == Some(chunk_info.checksum)
+            };
+            Some(view.storage.keys().copied().filter(|node| is_holder(*node, &key, is_intact_on(node))).collect())
         };
-        for stripe in (0..group.known().count().div_ceil(4)).filter(|_| record.length().is_some()) {
-            let data = Vec::from_iter((0..4).filter_map(|shard| holders(16 * index.0 + 4 * stripe + shard)));
-            let parity = (0..2).map(|shard| holders((1 << 31) + 16 * index.0 + 2 * stripe + shard).unwrap_or_default());
-            let shards = Vec::from_iter(data.iter().cloned().chain(parity));
-            let has_copies = |holders: &BTreeSet<NodeId>| {
-                coding.stage != CodingStage::Coded && holders.len() >= record.copies().min(2).into()
+        let is_coded = coding.stage == CodingStage::Coded;
+        let is_replicated =
+            |holders: &BTreeSet<NodeId>| !is_coded && holders.len() >= usize::from(record.copies().min(2));
+
+        // Fail only one host unless the group is fully coded. While a group returns to replication, its first new replicas may go to less suitable disks.
+        let failures = disk_failures(state, if is_coded { hosts } else { 1 });
+
+        for stripe in 0..group.known().count().div_ceil(DATA_SHARDS) {
+            let first_data = CHUNKS_PER_GROUP * index.0 + DATA_SHARDS * stripe;
+            let first_parity = FIRST_PARITY_CHUNK + CHUNKS_PER_GROUP * index.0 + PARITY_SHARDS * stripe;
+            let data: Vec<_> = (0..DATA_SHARDS).filter_map(|shard| holders_of(first_data + shard)).collect();
+            let parity = (0..PARITY_SHARDS).map(|shard| holders_of(first_parity + shard).unwrap_or_default());
+            let shards: Vec<_> = data.iter().cloned().chain(parity).collect();
+
+            let loses_data = |disks: &&BTreeSet<NodeId>| {
+                let needs_decoding = data.iter().any(|holders| holders.is_subset(disks) && !is_replicated(holders));
+                let lost_shards = shards.iter().filter(|holders| holders.is_subset(disks)).count();
+                needs_decoding && lost_shards > PARITY_SHARDS as usize
             };
-            let loses_data = |failed: &&BTreeSet<NodeId>| {
-                data.iter().any(|holders| holders.is_subset(failed) && !has_copies(holders))
-                    && shards.iter().filter(|holders| holders.is_subset(failed)).count() > 2
-            };
-            // Fail only one host unless the group is fully coded: while its copies are restored, the first may go to less suitable disks.
-            let failures = failures(state, if coding.stage == CodingStage::Coded { hosts } else { 1 });
-            if let Some(failed) = failures.iter().find(loses_data) {
+            if let Some(disks) = failures.iter().find(loses_data) {
                 let stage = coding.stage.word();
                 return Err(format!(
-                    "stripe {stripe} of group {index} of blob {blob} ({stage}) is on {shards:?}, and is lost with {failed:?}"
+                    "stripe {stripe} of group {index} of blob {blob} ({stage}) is on {shards:?}, and is lost if \
+                 {disks:?} fail"
                 ));
             }
             facts += 1;
         }
     }
+
     Ok(facts)
 }
 
-/// Returns each pair of disks, and the disks of each host or pair of hosts.
-fn failures(state: &NewestState, hosts: usize) -> Vec<BTreeSet<NodeId>> {
-    let mut by_host = BTreeMap::<&str, BTreeSet<NodeId>>::new();
-    for node in state.tables.nodes.values() {
-        by_host.entry(&node.location.host).or_default().insert(node.node);
+/// Returns the sets of disks whose simultaneous loss a stripe must survive.
+///
+/// These are all pairs of disks, and the disks of each host. If `hosts` is above 1, each pair of hosts is included too.
+fn disk_failures(state: &NewestState, hosts: usize) -> Vec<BTreeSet<NodeId>> {
+    let nodes = &state.tables.nodes;
+    let mut failures = Vec::new();
+    for first in nodes.keys() {
+        for second in nodes.keys().filter(|second| *second > first) {
+            failures.push(BTreeSet::from([*first, *second]));
+        }
     }
-    let disks = || state.tables.nodes.keys().copied();
-    let pairs = disks()
-        .flat_map(|first| disks().filter(move |second| *second > first).map(move |second| [first, second].into()));
-    let on_hosts = by_host
-        .values()
-        .flat_map(|first| by_host.values().filter(move |it| hosts > 1 || *it == first).map(move |it| first | it));
-    pairs.chain(on_hosts).collect()
+
+    let mut disks_by_host = BTreeMap::<&str, BTreeSet<NodeId>>::new();
+    for node in nodes.values() {
+        disks_by_host.entry(&node.location.host).or_default().insert(node.node);
+    }
+    for first in disks_by_host.values() {
+        for second in disks_by_host.values() {
+            if hosts > 1 || first == second {
+                failures.push(first | second);
+            }
+        }
+    }
+
+    failures
 }

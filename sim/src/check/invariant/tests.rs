@@ -1,4 +1,4 @@
-//! Builds simulated data for the tests of the invariants.
+//! Fixtures for the invariants' tests.
 
 pub mod state;
 
@@ -13,6 +13,7 @@ use dfs_engine::chunk_store::inspect::{Position, RecordCondition, RecordKey, Sto
 use dfs_engine::raft::inspect::{LogPlace, StoredEntry, StoredVote};
 use std::sync::Arc;
 
+/// An owned version of [`Evidence`], which a test can edit between checks.
 #[derive(Clone, Default)]
 pub struct TestEvidence {
     pub view: ClusterView,
@@ -35,7 +36,7 @@ impl TestEvidence {
         self.view.metadata.insert(NodeId(node), view);
     }
 
-    /// Replaces the records of a storage node. All of them count as new.
+    /// Replaces a storage node's records, and marks all of them as new.
     pub fn set_storage(&mut self, node: u64, records: &[StoredRecord]) {
         let view = StorageNodeView {
             name: format!("storage-{node}"),
@@ -46,16 +47,19 @@ impl TestEvidence {
         self.view.storage.insert(NodeId(node), view);
     }
 
-    /// Sets the chunks of the newest metadata state: for each chunk its key, content and the nodes with copies. The
-    /// tables of the state are empty.
+    /// Replaces the newest metadata state with one that has these chunks and empty tables.
+    ///
+    /// Each row has a chunk's key, the number for its [`digest`], and the nodes that hold it.
     pub fn set_chunks(&mut self, chunks: &[(RecordKey, u64, &[u64])]) {
-        let known = chunks.iter().map(|(key, content, holders)| {
+        let known_chunks = chunks.iter().map(|(key, content, holders)| {
             let holders = holders.iter().copied().map(NodeId).collect();
             let RecordKey { chunk, epoch } = *key;
             (chunk, KnownChunk { chunk, epoch, checksum: digest(*content), holders })
         });
+
         let applied = LogPlace { term: 1, index: 1 };
-        let (chunks, tables) = (known.collect(), Arc::default());
+        let chunks = known_chunks.collect();
+        let tables = Arc::default();
         self.view.newest_state = Some(NewestState { applied, chunks, tables, is_complete: true });
     }
 
@@ -70,7 +74,7 @@ impl TestEvidence {
         change(Arc::make_mut(&mut state.tables))
     }
 
-    /// Returns the metadata state of [`state::consistent`].
+    /// Returns evidence whose metadata state is [`state::consistent`].
     pub fn consistent() -> TestEvidence {
         let mut test = TestEvidence::new();
         test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2])]);
@@ -100,7 +104,7 @@ pub fn acknowledged(blob: u64, chunks: u32) -> AcknowledgedFile {
     AcknowledgedFile { blob: Some(BlobNumber(blob)), name, content: 0, chunks, write_quorum: 2 }
 }
 
-/// Returns a placement on these nodes. Each node has its first store.
+/// Returns a placement on these nodes, each at store generation 0.
 pub fn placed(nodes: &[u64]) -> Vec<PlacedNode> {
     nodes.iter().map(|node| PlacedNode { node: NodeId(*node), generation: 0 }).collect()
 }
@@ -130,6 +134,7 @@ impl MetadataNodeView {
     }
 }
 
+/// Returns the checksum of the test content with this number.
 pub fn digest(number: u64) -> Digest {
     Digest::of(&number.to_be_bytes())
 }
@@ -155,12 +160,15 @@ pub fn vote(term: u64, node: u64, won: bool) -> StoredVote {
     StoredVote { term, node: NodeId(node), won }
 }
 
-/// Returns a metadata node with log entries at these terms and indexes. Term and index determine the hash of an entry.
+/// Returns a metadata node whose log has an entry at each `(term, index)`.
+///
+/// Entries with the same term and index have the same hash.
 pub fn metadata(log: &[(u64, u64)]) -> MetadataNodeView {
     let entry = |(term, index): &(u64, u64)| StoredEntry {
         place: LogPlace { term: *term, index: *index },
         hash: digest(term * 1000 + index),
     };
+
     MetadataNodeView {
         name: "metadata".to_owned(),
         entries: log.iter().map(entry).collect(),

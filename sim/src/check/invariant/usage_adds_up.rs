@@ -1,7 +1,7 @@
-//! Each sum of usage is what the records give.
+//! Every stored usage total equals the sum over the records.
 //!
-//! The metadata changes sums only by differences, and no command repairs them. So one missed difference would make `du` and
-//! quotas wrong for ever. The check adds up the records itself, without the production code.
+//! The metadata updates totals incrementally, and no command repairs them. So one missed update would make `du` and
+//! quotas wrong forever. The check adds up the records itself, without the production code.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -16,7 +16,7 @@ use std::fmt::Debug;
 #[derive(Default)]
 pub(super) struct UsageAddsUp;
 
-/// The sums that the records give.
+/// The usage tables, recomputed from the records.
 #[derive(Default)]
 struct Recount {
     usage: BTreeMap<InodeId, TreeUsage>,
@@ -30,21 +30,23 @@ impl Recount {
         let mut recount = Recount::default();
         recount.add_inodes(tables);
         recount.add_trash(tables);
-        recount.add_rows(tables);
+        recount.add_bucket_rows(tables);
         recount.add_uploads(tables);
         recount
     }
 
-    fn add_below(&mut self, tables: &StateTables, directory: InodeId, own: TreeUsage) {
+    /// Adds `usage` to a directory and all its ancestors.
+    fn add_to_ancestors(&mut self, tables: &StateTables, directory: InodeId, usage: TreeUsage) {
         let parent = |directory: &InodeId| Some(tables.inodes.get(directory)?.first_link()?.directory);
-        for above in std::iter::successors(Some(directory), parent).take(DEPTH_MAX + 1) {
-            *self.usage.entry(above).or_default() += own;
+        for ancestor in std::iter::successors(Some(directory), parent).take(DEPTH_MAX + 1) {
+            *self.usage.entry(ancestor).or_default() += usage;
         }
     }
 
-    fn charge(&mut self, marked: &MarkedDirectories, bytes: u64, part: fn(&mut Charges) -> &mut Amount) {
+    /// Charges one file of `bytes` bytes to each marked directory, in the given category.
+    fn charge(&mut self, marked: &MarkedDirectories, bytes: u64, category: fn(&mut Charges) -> &mut Amount) {
         for directory in &marked.0 {
-            *part(self.charges.entry(*directory).or_default()) += Amount { bytes: bytes.into(), files: 1 };
+            *category(self.charges.entry(*directory).or_default()) += Amount { bytes: bytes.into(), files: 1 };
         }
     }
 
@@ -53,28 +55,36 @@ impl Recount {
             if let InodePlace::Held(marked) | InodePlace::Kept(marked) = &record.place {
                 self.charge(marked, record.stored_bytes(), |charges| &mut charges.held);
             }
-            let (Some(first), mut own) = (record.first_link(), TreeUsage::default()) else { continue };
+
+            let Some(first_link) = record.first_link() else { continue };
+            let mut usage = TreeUsage::default();
             if let Some(version) = record.version() {
-                (own.files, own.linked) = (1, (record.links() > 1).into());
-                (own.bytes, own.stored_bytes) = (version.size.into(), record.stored_bytes().into());
-                *own.unused_bytes = record.unused_bytes().into();
+                usage.files = 1;
+                usage.linked = (record.links() > 1).into();
+                usage.bytes = version.size.into();
+                usage.stored_bytes = record.stored_bytes().into();
+                *usage.unused_bytes = record.unused_bytes().into();
             } else {
-                (own.directories, own.marked) = (1, record.is_marked().into());
-                self.subdirectories.insert((first.directory, *id));
+                usage.directories = 1;
+                usage.marked = record.is_marked().into();
+                self.subdirectories.insert((first_link.directory, *id));
             }
-            self.add_below(tables, first.directory, own);
+            self.add_to_ancestors(tables, first_link.directory, usage);
         }
+
+        // Each additional hard link counts as a file without bytes.
         for (_, directory, _) in &tables.links {
-            self.add_below(tables, *directory, TreeUsage { files: 1, linked: 1, ..TreeUsage::default() });
+            self.add_to_ancestors(tables, *directory, TreeUsage { files: 1, linked: 1, ..TreeUsage::default() });
         }
     }
 
-    /// Each delete marker and each multipart upload counts as a held file without bytes.
-    fn add_rows(&mut self, tables: &StateTables) {
+    /// Charges each delete marker and each multipart upload as a held file without bytes.
+    fn add_bucket_rows(&mut self, tables: &StateTables) {
         let markers = tables.objects.kept.values().filter_map(|row| match &row.item {
             KeptItem::Marker { marked, .. } => Some(marked),
             KeptItem::File(_) => None,
         });
+
         for marked in markers.chain(tables.objects.multiparts.values().map(|upload| &upload.marked)) {
             self.charge(marked, 0, |charges| &mut charges.held);
         }
@@ -84,14 +94,16 @@ impl Recount {
         for (key, record) in &tables.trash {
             let bytes = match record.item {
                 TrashItem::Entry(target) => {
-                    let kept = tables.inodes.get(&target.inode()).filter(|it| it.place == InodePlace::Trash(*key));
-                    kept.map_or(0, InodeRecord::stored_bytes)
+                    let inode =
+                        tables.inodes.get(&target.inode()).filter(|inode| inode.place == InodePlace::Trash(*key));
+                    inode.map_or(0, InodeRecord::stored_bytes)
                 }
                 TrashItem::Version(id) => {
                     tables.old_versions.get(&id).map_or(0, |old| old.version.totals().stored_bytes)
                 }
                 TrashItem::Change(_) => 0,
             };
+
             match key.retention {
                 Retention::Grace | Retention::Brief => self.charge(&record.marked, bytes, |charges| &mut charges.trash),
                 Retention::Purged | Retention::Expired => {
@@ -105,23 +117,32 @@ impl Recount {
         for upload in tables.uploads.values() {
             let Some(blob) = tables.blobs.get(&upload.blob) else { continue };
             let BlobState::Open(open) = &blob.state else { continue };
-            let (chunk, full) = (u64::from(blob.chunk_size.bytes()), open.reported - u64::from(open.short.is_some()));
-            let reported = full * chunk + open.short.map_or(0, |short| u64::from(short.length));
-            // Storage nodes may have reported chunks since the upload was charged. Each chunk counts somewhere.
-            let (announced, placed) =
-                (upload.size_hint.unwrap_or(0), u64::from(open.groups * CHUNKS_PER_GROUP) * chunk);
-            let reserved = upload.charge.reserved_bytes.clamp(announced, reported.max(announced));
-            self.charge(&upload.marked, reserved, |charges| &mut charges.reserved);
-            let uncovered = placed.saturating_sub(reserved.next_multiple_of(chunk).min(open.reported * chunk));
-            let unreported = upload.charge.unreported_bytes.clamp(uncovered, placed);
-            if unreported > 0 {
-                *self.unreported.entry(upload.user.clone()).or_default() += unreported;
+
+            let chunk_bytes = u64::from(blob.chunk_size.bytes());
+            let full_chunks = open.reported - u64::from(open.short.is_some());
+            let reported_bytes = full_chunks * chunk_bytes + open.short.map_or(0, |short| u64::from(short.length));
+            let announced_bytes = upload.size_hint.unwrap_or(0);
+            let placed_bytes = u64::from(open.groups * CHUNKS_PER_GROUP) * chunk_bytes;
+
+            // The stored charge can lag behind the storage nodes' reports, so accept any value in the possible range.
+            let reserved_bytes =
+                upload.charge.reserved_bytes.clamp(announced_bytes, reported_bytes.max(announced_bytes));
+            self.charge(&upload.marked, reserved_bytes, |charges| &mut charges.reserved);
+
+            // Each placed chunk must be charged either as reserved or as unreported.
+            let covered_bytes = reserved_bytes.next_multiple_of(chunk_bytes).min(open.reported * chunk_bytes);
+            let uncovered_bytes = placed_bytes.saturating_sub(covered_bytes);
+            let unreported_bytes = upload.charge.unreported_bytes.clamp(uncovered_bytes, placed_bytes);
+            if unreported_bytes > 0 {
+                *self.unreported.entry(upload.user.clone()).or_default() += unreported_bytes;
             }
         }
     }
 }
 
-/// Returns the number of rows, or an error that names the first one that differs.
+/// Compares a stored table with the table derived from the records.
+///
+/// Returns the number of rows, or an error that names the first difference.
 fn compare<K: Ord + Debug, V: PartialEq + Debug>(
     what: &str,
     stored: &BTreeMap<K, V>,
@@ -138,8 +159,9 @@ fn compare<K: Ord + Debug, V: PartialEq + Debug>(
 fn check_tables(tables: &StateTables) -> Result<u64, String> {
     let recount = Recount::of(tables);
     if let Some((parent, directory)) = tables.subdirectories.symmetric_difference(&recount.subdirectories).next() {
-        return Err(format!("only one of the index and the inode says that directory {directory} is in {parent}"));
+        return Err(format!("the index and the inode disagree on whether directory {directory} is in {parent}"));
     }
+
     Ok(compare("usage of directory", &tables.usage, &recount.usage)?
         + compare("charges of directory", &tables.charges, &recount.charges)?
         + compare("unreported bytes of", &tables.unreported, &recount.unreported)?)
@@ -147,8 +169,7 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
 
 impl Invariant for UsageAddsUp {
     const NAME: &'static str = "usage-adds-up";
-    const STATEMENT: &'static str =
-        "The usage of each directory, its reservations and its trash are the sums that the records give.";
+    const STATEMENT: &'static str = "Each directory's usage, reservations and trash equal the sums over the records.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -161,6 +182,7 @@ mod tests {
     use super::*;
     use crate::check::invariant::tests::state::{DIRECTORY, FILE, consistent};
 
+    /// Returns true if the invariant fails after this change to a consistent state.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
         let mut state = consistent();
         change(&mut state);

@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct VersionsAreImmutable {
+    /// The counters at the last check.
     counters: Counters,
     /// Every blob that has ever existed.
     blobs: BTreeMap<BlobNumber, KnownBlob>,
@@ -36,7 +37,7 @@ pub(super) struct VersionsAreImmutable {
     chunks: BTreeMap<ChunkId, (Epoch, Digest)>,
 }
 
-/// The properties of a blob that cannot change, and the current stage of its life.
+/// A blob's immutable properties, and its current lifecycle stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct KnownBlob {
     random: u64,
@@ -47,7 +48,7 @@ struct KnownBlob {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BlobStage {
     Open,
-    /// It has this length.
+    /// The upload is complete. The value is the blob's length in bytes.
     Stored(u64),
     Abandoned,
     /// No version uses the blob, or its record was removed.
@@ -62,13 +63,14 @@ impl KnownBlob {
             BlobState::Abandoned => BlobStage::Abandoned,
             BlobState::Freed { .. } => BlobStage::Freed,
         };
+
         KnownBlob { random: record.random, chunk_size: record.chunk_size, stage }
     }
 
-    /// True if the blob can have changed from `before` to its present state.
+    /// True if `before` may legally change into this state.
     fn can_follow(&self, before: &KnownBlob) -> bool {
         let is_valid_stage = before.stage == BlobStage::Open || [before.stage, BlobStage::Freed].contains(&self.stage);
-        is_valid_stage && (self.random, self.chunk_size) == (before.random, before.chunk_size)
+        is_valid_stage && self.random == before.random && self.chunk_size == before.chunk_size
     }
 }
 
@@ -78,6 +80,7 @@ struct KnownInode {
     file_type: FileType,
     /// The current revision; absent for a directory.
     commit: Option<CommitNumber>,
+    /// The ctime.
     changed: FileTime,
 }
 
@@ -87,132 +90,157 @@ impl KnownInode {
         KnownInode { file_type: record.attributes.file_type, commit, changed: record.changed }
     }
 
-    /// True if the inode can have changed from `before` to its present state.
+    /// True if `before` may legally change into this state.
     fn can_follow(&self, before: &KnownInode) -> bool {
-        let has_risen = if self.commit == before.commit {
+        let moves_forward = if self.commit == before.commit {
             self.changed >= before.changed
         } else {
             self.commit > before.commit && before.commit.is_some() && self.changed > before.changed
         };
-        has_risen && self.file_type == before.file_type
+
+        moves_forward && self.file_type == before.file_type
     }
 }
 
-/// True if a client can still give this id to a new file.
+/// True if this inode id is reserved for a client that has not used it yet.
 fn is_unused(reservations: &BTreeMap<InodeId, InodeReservation>, inode: InodeId) -> bool {
     let position = inode.0 % RESERVED_INODES;
-    let reservation = reservations.get(&InodeId(inode.0 - position));
-    reservation.is_some_and(|reserved| reserved.used[position as usize / 64] >> (position % 64) & 1 == 0)
+    let Some(reservation) = reservations.get(&InodeId(inode.0 - position)) else { return false };
+
+    // `used` is a bitmap with one bit per reserved id.
+    let word = reservation.used[position as usize / 64];
+    (word >> (position % 64)) & 1 == 0
 }
 
-fn check_counters(before: &Counters, now: &Counters) -> Result<u64, String> {
-    let never_fall = [
-        ("cluster time", before.time.0, now.time.0),
-        ("the next blob number", before.next_blob.0, now.next_blob.0),
-        ("the next inode id", before.next_inode.0, now.next_inode.0),
-        ("the next commit number", before.next_commit.0, now.next_commit.0),
-        ("the next number in the trash", before.next_trash, now.next_trash),
-        ("the number of copies made", before.copies_made, now.copies_made),
-        ("the time of the last dropped reply", before.forgotten_before.0, now.forgotten_before.0),
+/// Checks that no monotonic counter has decreased. Returns the number of counters.
+fn check_counters(old: &Counters, new: &Counters) -> Result<u64, String> {
+    let counters = [
+        ("cluster time", old.time.0, new.time.0),
+        ("the next blob number", old.next_blob.0, new.next_blob.0),
+        ("the next inode id", old.next_inode.0, new.next_inode.0),
+        ("the next commit number", old.next_commit.0, new.next_commit.0),
+        ("the next number in the trash", old.next_trash, new.next_trash),
+        ("the number of replicas made", old.copies_made, new.copies_made),
+        ("the time of the last dropped reply", old.forgotten_before.0, new.forgotten_before.0),
     ];
-    match never_fall.iter().find(|(_, before, now)| before > now) {
-        Some((what, before, now)) => Err(format!("{what} fell from {before} to {now}")),
-        None => Ok(never_fall.len() as u64),
+
+    match counters.iter().find(|(_, old, new)| old > new) {
+        Some((what, old, new)) => Err(format!("{what} fell from {old} to {new}")),
+        None => Ok(counters.len() as u64),
     }
 }
 
 impl VersionsAreImmutable {
+    /// Checks that blobs change only legally, and that new blobs have unused numbers.
     fn check_blobs(&mut self, tables: &StateTables) -> Result<u64, String> {
-        let new = self.counters.next_blob..tables.counters.next_blob;
+        let new_numbers = self.counters.next_blob..tables.counters.next_blob;
         for (blob, record) in &tables.blobs {
-            let now = KnownBlob::of(record);
-            match self.blobs.insert(*blob, now) {
-                Some(before) if now.can_follow(&before) => {}
-                Some(before) => return Err(format!("blob {blob} was {before:?}, and is {now:?}")),
-                // Small blobs get numbers that a leader has reserved before.
-                None if new.contains(blob) || self.counters.is_reserved(*blob) => {}
-                None => return Err(format!("blob {blob} is new, but new numbers are {new:?}")),
+            let new_state = KnownBlob::of(record);
+            match self.blobs.insert(*blob, new_state) {
+                Some(old_state) if new_state.can_follow(&old_state) => {}
+                Some(old_state) => return Err(format!("blob {blob} was {old_state:?}, and is {new_state:?}")),
+                // A small blob gets a number that a leader reserved earlier.
+                None if new_numbers.contains(blob) || self.counters.is_reserved(*blob) => {}
+                None => return Err(format!("blob {blob} is new, but new numbers are {new_numbers:?}")),
             }
         }
-        for (_, gone) in self.blobs.iter_mut().filter(|(blob, _)| !tables.blobs.contains_key(blob)) {
-            gone.stage = BlobStage::Freed;
+
+        for (_, removed_blob) in self.blobs.iter_mut().filter(|(blob, _)| !tables.blobs.contains_key(blob)) {
+            removed_blob.stage = BlobStage::Freed;
         }
         Ok(tables.blobs.len() as u64)
     }
 
+    /// Checks that inodes change only legally, and that no inode id is used twice.
     fn check_inodes(&mut self, tables: &StateTables) -> Result<u64, String> {
-        let new = self.counters.next_inode..tables.counters.next_inode;
+        let new_ids = self.counters.next_inode..tables.counters.next_inode;
         for (inode, record) in &tables.inodes {
-            let now = KnownInode::of(record);
-            let is_free = || new.contains(inode) || *inode == InodeId::ROOT || is_unused(&self.reservations, *inode);
-            match self.inodes.insert(*inode, now) {
-                Some(before) if now.can_follow(&before) => {}
-                Some(before) => return Err(format!("inode {inode} was {before:?}, and is {now:?}")),
-                None if is_free() && !is_unused(&tables.reservations, *inode) => {}
+            let new_state = KnownInode::of(record);
+            let was_available =
+                || new_ids.contains(inode) || *inode == InodeId::ROOT || is_unused(&self.reservations, *inode);
+            match self.inodes.insert(*inode, new_state) {
+                Some(old_state) if new_state.can_follow(&old_state) => {}
+                Some(old_state) => return Err(format!("inode {inode} was {old_state:?}, and is {new_state:?}")),
+                None if was_available() && !is_unused(&tables.reservations, *inode) => {}
                 None => {
                     return Err(format!(
-                        "inode {inode} is new, but its id was used or can be used again; new ids are {new:?}"
+                        "inode {inode} is new, but its id was used or can be used again; new ids are {new_ids:?}"
                     ));
                 }
             }
         }
+
         if self.inodes.len() > tables.inodes.len() {
             self.inodes.retain(|inode, _| tables.inodes.contains_key(inode));
         }
-        for (first, now) in &tables.reservations {
-            let is_valid = match self.reservations.get(first) {
-                Some(before) => before.used.iter().zip(now.used).all(|(old, new)| old & !new == 0),
-                None => new.contains(first) && first.0 + RESERVED_INODES <= new.end.0,
+
+        // An existing reservation must keep its used ids marked, and a new one must contain only new ids.
+        for (first_id, reservation) in &tables.reservations {
+            let is_valid = match self.reservations.get(first_id) {
+                Some(old) => {
+                    old.used.iter().zip(reservation.used).all(|(old_bits, new_bits)| old_bits & !new_bits == 0)
+                }
+                None => new_ids.contains(first_id) && first_id.0 + RESERVED_INODES <= new_ids.end.0,
             };
             if !is_valid {
-                return Err(format!(
-                    "the reservation of the inode ids from {first} has ids that were given out before"
-                ));
+                return Err(format!("the reservation that starts at inode {first_id} reuses ids"));
             }
         }
+
         self.reservations.clone_from(&tables.reservations);
         Ok(tables.inodes.len() as u64)
     }
 
+    /// Checks that a group's epoch never decreases, and that each epoch has one placement.
     fn check_groups(&mut self, tables: &StateTables) -> Result<u64, String> {
         let mut facts = 0;
         for ((blob, index), group) in &tables.groups {
-            let known = self.placements.entry((*blob, *index)).or_default();
-            let (highest, current) = (known.last_key_value().map(|(epoch, _)| *epoch), group.current().epoch);
-            if highest.is_some_and(|highest| current < highest) {
-                return Err(format!("group {index} of blob {blob} is back at epoch {current}"));
+            let placements = self.placements.entry((*blob, *index)).or_default();
+            let highest_epoch = placements.last_key_value().map(|(epoch, _)| *epoch);
+            let current_epoch = group.current().epoch;
+            if highest_epoch.is_some_and(|highest_epoch| current_epoch < highest_epoch) {
+                return Err(format!("group {index} of blob {blob} is back at epoch {current_epoch}"));
             }
+
             for placement in group.placements() {
                 let nodes: Vec<NodeId> = placement.nodes.iter().map(|placed| placed.node).collect();
                 let epoch = placement.epoch;
-                let before = known.entry(epoch).or_insert_with(|| nodes.clone());
-                if *before != nodes {
+                let old_nodes = placements.entry(epoch).or_insert_with(|| nodes.clone());
+                if *old_nodes != nodes {
                     return Err(format!(
-                        "epoch {epoch} of group {index} of blob {blob} was placed on {before:?} and on {nodes:?}"
+                        "epoch {epoch} of group {index} of blob {blob} was placed on {old_nodes:?} and on {nodes:?}"
                     ));
                 }
                 facts += 1;
             }
         }
+
         Ok(facts)
     }
 
+    /// Checks that a chunk keeps its epoch and checksum once its upload has ended.
     fn check_chunks(&mut self, state: &NewestState) -> Result<u64, String> {
         for chunk in state.chunks.values() {
             if self.blobs.get(&chunk.chunk.blob.number).is_none_or(|blob| blob.stage == BlobStage::Open) {
                 continue;
             }
-            let now = (chunk.epoch, chunk.checksum);
-            let before = self.chunks.insert(chunk.chunk, now).unwrap_or(now);
-            // Parity that is deleted and computed again has a later epoch, and the same bytes.
-            let is_new_parity = chunk.chunk.index.group().is_parity() && before.0 < now.0 && before.1 == now.1;
-            if before != now && !is_new_parity {
+
+            let id = chunk.chunk;
+            let Some((old_epoch, old_checksum)) = self.chunks.insert(id, (chunk.epoch, chunk.checksum)) else {
+                continue;
+            };
+
+            // Parity that is deleted and recomputed gets a later epoch, but has the same bytes.
+            let is_new_parity = id.index.group().is_parity() && old_epoch < chunk.epoch;
+            let is_valid_epoch = old_epoch == chunk.epoch || is_new_parity;
+            if old_checksum != chunk.checksum || !is_valid_epoch {
                 return Err(format!(
-                    "chunk {} was {} of epoch {}, and is {} of epoch {}",
-                    chunk.chunk, before.1, before.0, now.1, now.0
+                    "chunk {id} was {old_checksum} of epoch {old_epoch}, and is {} of epoch {}",
+                    chunk.checksum, chunk.epoch
                 ));
             }
         }
+
         Ok(self.chunks.len() as u64)
     }
 }
@@ -225,12 +253,14 @@ impl Invariant for VersionsAreImmutable {
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let tables = &*state.tables;
+
         let facts = check_counters(&self.counters, &tables.counters)?
             + self.check_blobs(tables)?
             + self.check_inodes(tables)?
             + self.revisions.check(tables, self.counters.next_commit..tables.counters.next_commit)?
             + self.check_groups(tables)?
             + self.check_chunks(state)?;
+
         self.counters = tables.counters.clone();
         Ok(facts)
     }

@@ -6,7 +6,7 @@
 //! Log entries that were removed (purged) exist only in the metadata state and cannot come back.
 //!
 //! Every write to the log is synced, so its content is always durable. Within a term, a vote may change only to the
-//! node that has won the election. A node that lost its disk has a new log, which is another member of the cluster.
+//! node that won the election. A node that lost its disk has a new log, and counts as a different Raft member.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::MetadataNodeView;
@@ -17,31 +17,47 @@ use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct VotesAreKept {
-    /// The last Raft vote and the last purged entry of each log at the last check, by node and by the random number
-    /// that identifies the log. A node that lost its log gets a new number.
-    logs: BTreeMap<(NodeId, u64), (Option<StoredVote>, Option<LogPlace>)>,
+    /// The state of each log at the last check, by node and the log's random id.
+    ///
+    /// A node that lost its log gets a new id.
+    logs: BTreeMap<(NodeId, u64), LogState>,
 }
 
-/// True if the stored vote of a node may change from `before` to `now`.
-fn can_follow(before: StoredVote, now: StoredVote) -> bool {
-    match now.term.cmp(&before.term) {
+#[derive(Default)]
+struct LogState {
+    vote: Option<StoredVote>,
+    /// The last entry that was removed from the start of the log.
+    purged: Option<LogPlace>,
+}
+
+/// True if a node's stored vote may change from `old` to `new`.
+fn can_follow(old: StoredVote, new: StoredVote) -> bool {
+    match new.term.cmp(&old.term) {
         Ordering::Less => false,
         Ordering::Greater => true,
-        Ordering::Equal if before.won => now == before,
-        Ordering::Equal => now.won || now.node == before.node,
+        Ordering::Equal if old.won => new == old,
+        Ordering::Equal => new.won || new.node == old.node,
     }
 }
 
 impl VotesAreKept {
     fn check_node(&mut self, node: NodeId, view: &MetadataNodeView) -> Result<(), String> {
-        let (vote, purged) = self.logs.insert((node, view.log), (view.vote, view.purged)).unwrap_or_default();
-        if let Some(vote) = vote.filter(|before| !view.vote.is_some_and(|now| can_follow(*before, now))) {
-            return Err(format!("the vote of {} was {vote:?}, and is {:?}", view.name, view.vote));
+        let new = LogState { vote: view.vote, purged: view.purged };
+        let old = self.logs.insert((node, view.log), new).unwrap_or_default();
+        let name = &view.name;
+
+        if let Some(old_vote) = old.vote
+            && !view.vote.is_some_and(|vote| can_follow(old_vote, vote))
+        {
+            return Err(format!("{name}'s vote was {old_vote:?}, and is {:?}", view.vote));
         }
-        if view.purged < purged {
-            let (name, now) = (&view.name, view.purged);
-            return Err(format!("the log of {name} was purged up to {purged:?}, and is now purged up to {now:?}"));
+        if view.purged < old.purged {
+            return Err(format!(
+                "{name}'s log was purged up to {:?}, and now only up to {:?}",
+                old.purged, view.purged
+            ));
         }
+
         Ok(())
     }
 }
@@ -64,15 +80,18 @@ mod tests {
     use super::super::tests::{TestEvidence, metadata, vote};
     use super::*;
 
+    /// Returns true if the invariant allows a node to change from `before` to `now`.
     fn holds(before: MetadataNodeView, now: MetadataNodeView) -> bool {
         let mut invariant = VotesAreKept::default();
         let mut test = TestEvidence::new();
         test.set_metadata(1, before);
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 1);
+
         test.set_metadata(1, now);
         invariant.check(&test.evidence()).is_ok()
     }
 
+    /// Returns true if the invariant allows a node to change its vote like this.
     fn votes(before: StoredVote, now: StoredVote) -> bool {
         holds(metadata(&[]).with_vote(before), metadata(&[]).with_vote(now))
     }

@@ -13,7 +13,7 @@ impl BitSet {
     }
 
     pub(super) fn has(&self, number: usize) -> bool {
-        self.0[number / BITS] >> (number % BITS) & 1 == 1
+        (self.0[number / BITS] >> (number % BITS)) & 1 == 1
     }
 
     pub(super) fn add(&mut self, number: usize) {
@@ -21,7 +21,7 @@ impl BitSet {
     }
 
     /// True if `other` contains all numbers of this set. Both sets must have the same bound.
-    pub(super) fn is_within(&self, other: &BitSet) -> bool {
+    pub(super) fn is_subset(&self, other: &BitSet) -> bool {
         self.0.iter().zip(&other.0).all(|(mine, theirs)| mine & !theirs == 0)
     }
 }

@@ -5,33 +5,38 @@ use crate::check::history::{Call, Operation, Outcome};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-/// Maximum number of search steps to shorten the list of calls that an error message shows. A long list is better than
-/// a long wait.
+/// Maximum number of search steps to spend on shortening an excerpt.
+///
+/// After that, the error message shows more calls than necessary.
 const CONFIGURATIONS_MAX: u64 = 100_000;
 
 /// Maximum number of contents that an error message lists.
 const STATES_MAX: usize = 4;
 
-/// Selects the calls to show as proof of the violation. Returns their positions in `calls`, in the order in which the
-/// calls started. The obstacle, which is the call with the impossible outcome, is always shown.
+/// Selects the calls that prove a violation, and returns their indexes in start order.
 ///
-/// Not shown are calls that began after the obstacle, and reads without which the others still contradict each other.
-/// If there was a moment without a running call, the calls before it are left out too, as long as the later ones
-/// contradict each other for every possible content at that moment. Old writes with an unknown outcome are shown only
-/// if a read has returned their content.
+/// The obstacle, which is the call with the impossible outcome, is always included. These calls are omitted:
+///
+/// - Calls that began after the obstacle ended.
+/// - Reads that the contradiction does not need.
+/// - Calls before an idle moment, if the later calls contradict each other for every possible initial content.
+/// - Old writes with an unknown outcome, unless a read returned their content.
 pub(super) fn choose(calls: &[Call], obstacle: &Obstacle) -> Vec<usize> {
     let end = calls[obstacle.call].responded.map_or(u64::MAX, |moment| moment.order);
-    let mut kept: Vec<usize> =
-        (0..calls.len()).filter(|place| calls[*place].invoked.order < end && matters(&calls[*place], end)).collect();
-    kept.sort_by_key(|place| calls[*place].invoked.order);
+    let mut indexes: Vec<usize> =
+        (0..calls.len()).filter(|index| calls[*index].invoked.order < end && matters(&calls[*index], end)).collect();
+    indexes.sort_by_key(|index| calls[*index].invoked.order);
+
     let budget = Cell::new(CONFIGURATIONS_MAX);
-    let mut case = CallSelection { calls, end, kept, from_nothing: true, budget: &budget };
-    if case.is_impossible() {
-        case.cut();
-        case.leave_out_looks(obstacle.call);
-        case.cut();
+    let mut selection = CallSelection { calls, end, indexes, starts_absent: true, budget: &budget };
+    if selection.is_impossible() {
+        selection.drop_prefix();
+        selection.drop_reads(obstacle.call);
+        // Dropping reads can create new idle moments.
+        selection.drop_prefix();
     }
-    case.worth_showing(obstacle.call)
+
+    selection.worth_showing(obstacle.call)
 }
 
 /// True if the call may have an effect before `end` or has observed something by then.
@@ -52,98 +57,115 @@ fn ended(call: &Call, end: u64) -> bool {
 #[derive(Clone)]
 struct CallSelection<'a> {
     calls: &'a [Call],
+    /// The moment at which the impossible call ended.
     end: u64,
-    kept: Vec<usize>,
-    /// True if the name does not exist at first. If false, the name may have any content at first.
-    from_nothing: bool,
-    /// Number of search steps that are still allowed.
+    /// The selected calls, as indexes into `calls`, in start order.
+    indexes: Vec<usize>,
+    /// True if the name does not exist initially. Otherwise it may start with any content.
+    starts_absent: bool,
+    /// Number of remaining search steps.
     budget: &'a Cell<u64>,
 }
 
 impl CallSelection<'_> {
+    /// True if the search proves, within the budget, that no order explains the selected calls.
     fn is_impossible(&self) -> bool {
-        // A call that ended later may take effect after the impossible call.
-        let known_then = |place: &usize| match self.calls[*place] {
-            call if ended(&call, self.end) => call,
-            call => Call { outcome: Outcome::Unknown, responded: None, ..call },
+        // Treat the outcome of a call that ended later as unknown, because it may take effect after the impossible call.
+        let as_known_at_end = |index: &usize| {
+            let call = self.calls[*index];
+            if ended(&call, self.end) { call } else { Call { outcome: Outcome::Unknown, responded: None, ..call } }
         };
-        let calls: Vec<Call> = self.kept.iter().map(known_then).collect();
+        let calls: Vec<Call> = self.indexes.iter().map(as_known_at_end).collect();
+
         let problem = OrderProblem::new(&calls);
-        let impossible = |state| {
-            let (answer, explored) = problem.search(state, self.budget.get());
-            self.budget.set(self.budget.get() - explored);
-            matches!(answer, SearchResult::Impossible(_))
+        let is_impossible_from = |state| {
+            let (result, steps) = problem.search(state, self.budget.get());
+            self.budget.set(self.budget.get() - steps);
+            matches!(result, SearchResult::Impossible(_))
         };
-        impossible(None) && (self.from_nothing || contents(&calls).into_iter().all(|content| impossible(Some(content))))
+
+        is_impossible_from(None)
+            && (self.starts_absent || contents(&calls).into_iter().all(|content| is_impossible_from(Some(content))))
     }
 
-    /// Leaves out all calls before a moment at which no call was running. Chooses the latest such moment for which the
-    /// remaining calls still contradict each other.
-    fn cut(&mut self) {
-        let ended_calls = self.kept.iter().map(|place| &self.calls[*place]).filter(|call| ended(call, self.end));
-        let mut quiet = Vec::new();
+    /// Drops the calls before an idle moment, at which no call was running.
+    ///
+    /// Chooses the latest idle moment after which the calls still contradict each other.
+    fn drop_prefix(&mut self) {
+        let ended_calls = self.indexes.iter().map(|index| &self.calls[*index]).filter(|call| ended(call, self.end));
+        let mut idle_moments = Vec::new();
         let mut last_end = 0;
         for call in ended_calls {
             if last_end < call.invoked.order {
-                quiet.push(call.invoked.order);
+                idle_moments.push(call.invoked.order);
             }
             last_end = last_end.max(call.responded.map_or(u64::MAX, |moment| moment.order));
         }
-        for begin in quiet.into_iter().skip(1).rev() {
+
+        for start in idle_moments.into_iter().skip(1).rev() {
             let stays =
-                |place: &usize| self.calls[*place].invoked.order >= begin || !ended(&self.calls[*place], self.end);
-            let kept = self.kept.iter().copied().filter(stays).collect();
-            let shorter = CallSelection { kept, from_nothing: false, ..*self };
-            if shorter.is_impossible() {
-                *self = shorter;
+                |index: &usize| self.calls[*index].invoked.order >= start || !ended(&self.calls[*index], self.end);
+            let indexes = self.indexes.iter().copied().filter(stays).collect();
+            let candidate = CallSelection { indexes, starts_absent: false, ..*self };
+            if candidate.is_impossible() {
+                *self = candidate;
                 return;
             }
         }
     }
 
-    fn leave_out_looks(&mut self, obstacle: usize) {
-        let only_looks = |place: &usize| {
-            let call = &self.calls[*place];
-            *place != obstacle && ended(call, self.end) && call.outcome != Outcome::Done
+    /// Drops the reads and refused writes that the contradiction does not need.
+    fn drop_reads(&mut self, obstacle: usize) {
+        let is_read = |index: &usize| {
+            let call = &self.calls[*index];
+            *index != obstacle && ended(call, self.end) && call.outcome != Outcome::Done
         };
-        let looks: Vec<usize> = self.kept.iter().copied().filter(only_looks).collect();
-        if !self.leave_out(&looks) {
-            looks.iter().for_each(|look| {
-                self.leave_out(&[*look]);
-            });
+        let reads: Vec<usize> = self.indexes.iter().copied().filter(is_read).collect();
+
+        // Try all at once, and then one by one.
+        if !self.try_drop(&reads) {
+            for read in reads {
+                self.try_drop(&[read]);
+            }
         }
     }
 
-    /// Leaves out these calls if the violation remains without them. Returns true if the calls were left out.
-    fn leave_out(&mut self, calls: &[usize]) -> bool {
-        let kept = self.kept.iter().copied().filter(|place| !calls.contains(place)).collect();
-        let shorter = CallSelection { kept, ..*self };
-        let is_impossible = shorter.is_impossible();
+    /// Drops these calls if the violation remains without them. Returns true if it dropped them.
+    fn try_drop(&mut self, calls: &[usize]) -> bool {
+        let indexes = self.indexes.iter().copied().filter(|index| !calls.contains(index)).collect();
+        let candidate = CallSelection { indexes, ..*self };
+
+        let is_impossible = candidate.is_impossible();
         if is_impossible {
-            *self = shorter;
+            *self = candidate;
         }
         is_impossible
     }
 
+    /// Returns the indexes of the calls for the error message, in start order.
     fn worth_showing(&self, obstacle: usize) -> Vec<usize> {
-        let found = |content| self.kept.iter().any(|place| self.calls[*place].outcome == Outcome::Found(content));
-        let creates_what_is_found = |call: &Call| match call.operation {
+        // Show the selection from its first completed call on.
+        let first_call = self.indexes.iter().map(|index| &self.calls[*index]).find(|call| ended(call, self.end));
+        let start = first_call.unwrap_or(&self.calls[obstacle]).invoked.order;
+        let is_selected = |index: &usize| self.calls[*index].invoked.order >= start && self.indexes.contains(index);
+
+        // Also show each write whose content a selected call read.
+        let was_read = |content| self.indexes.iter().any(|index| self.calls[*index].outcome == Outcome::Found(content));
+        let explains_read = |call: &Call| match call.operation {
             Operation::Create { content } | Operation::Overwrite { content } => {
-                call.outcome != Outcome::Failed && found(content)
+                call.outcome != Outcome::Failed && was_read(content)
             }
             _ => false,
         };
-        let begin = self.kept.iter().map(|place| &self.calls[*place]).find(|call| ended(call, self.end));
-        let begin = begin.unwrap_or(&self.calls[obstacle]).invoked.order;
-        let stays = |place: &usize| self.calls[*place].invoked.order >= begin && self.kept.contains(place);
-        let is_shown = |place: &usize| stays(place) || creates_what_is_found(&self.calls[*place]);
-        let mut shown: Vec<usize> = (0..self.calls.len()).filter(is_shown).collect();
-        shown.sort_by_key(|place| self.calls[*place].invoked.order);
-        shown
+
+        let is_shown = |index: &usize| is_selected(index) || explains_read(&self.calls[*index]);
+        let mut excerpt: Vec<usize> = (0..self.calls.len()).filter(is_shown).collect();
+        excerpt.sort_by_key(|index| self.calls[*index].invoked.order);
+        excerpt
     }
 }
 
-/// Returns all contents of these calls, and one additional content that stands for all others.
+/// Returns the contents that these calls mention, plus one that represents all others.
 fn contents(calls: &[Call]) -> BTreeSet<u64> {
     let mut contents = BTreeSet::new();
     for call in calls {
@@ -154,6 +176,7 @@ fn contents(calls: &[Call]) -> BTreeSet<u64> {
             contents.insert(content);
         }
     }
+
     contents.extend((0..).find(|content| !contents.contains(content)));
     contents
 }
@@ -165,5 +188,6 @@ pub(super) fn describe_contents(states: &BTreeSet<NameContent>) -> String {
     if states.len() > STATES_MAX {
         words.push("another".to_owned());
     }
+
     words.join(" or ")
 }

@@ -1,17 +1,17 @@
-//! Searches for an order of the calls of one name that explains all outcomes.
+//! Searches for an order of the calls on one name that explains all their outcomes.
 //!
 //! This is the search of Wing and Gong (*Testing and Verifying Concurrent Objects*, 1993), which remembers
 //! configurations as proposed by Lowe (*Testing for linearizability*, 2017). Because a name is a simple object, most
 //! branches can be skipped without missing an order:
 //!
-//! - A read is placed as soon as it fits. It changes nothing for other calls.
-//! - Of the deletions that may come next, only the one that ended first is tried. They have the same effect, so the
-//!   others can take its later place.
-//! - A write with an unknown outcome is placed only directly before a call that needs it. Earlier it helps no call, and
-//!   without need it may not have happened. Such writes are interchangeable if they do the same, or if no remaining
-//!   call finds their contents. A create is used before an overwrite of the same content, because the overwrite fits
-//!   everywhere.
-//! - If a configuration has failed, so will any that is equal but has used more writes with an unknown outcome.
+//! - A read is placed as soon as it fits, because it does not affect other calls.
+//! - Of the deletions that may come next, only the one that ended first is tried. All have the same effect, so another
+//!   can always replace it later in the order.
+//! - A write with an unknown outcome is placed only directly before a call that needs it. Placing it earlier never
+//!   helps, and an unneeded write may never have happened. Two such writes are interchangeable if they have the same
+//!   effect, or if no remaining call reads their contents. A create is used before an overwrite with the same content,
+//!   because the overwrite fits anywhere.
+//! - If a configuration fails, so does an equal one that has used up more writes with an unknown outcome.
 
 use super::bits::BitSet;
 use crate::check::history::{Call, Operation, Outcome};
@@ -56,7 +56,7 @@ impl CallEffect {
         }
     }
 
-    fn looks(self) -> bool {
+    fn is_read(self) -> bool {
         !matches!(self, CallEffect::Create(_) | CallEffect::Overwrite(_) | CallEffect::Delete)
     }
 }
@@ -78,14 +78,15 @@ struct UnknownWrite {
     invoked: u64,
 }
 
-/// All operations on one file name. The search looks for an order in which a single copy could have executed them.
+/// All calls on one file name, prepared for the search for a valid order.
 #[derive(Clone, Debug)]
 pub(super) struct OrderProblem {
     /// Calls with a known outcome, in the order in which they started.
     known: Vec<KnownCall>,
+    /// Writes with an unknown outcome, in the order in which they started.
     unknown: Vec<UnknownWrite>,
-    /// For each content, the positions in `known` of the calls that found this content.
-    found: BTreeMap<u64, Vec<usize>>,
+    /// For each content, the indexes in `known` of the calls that read it.
+    readers: BTreeMap<u64, Vec<usize>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,18 +105,21 @@ pub(super) struct Obstacle {
     /// The first call, in the order of responses, that cannot follow the calls that ended before it.
     pub(super) call: usize,
     responded: u64,
-    /// The contents that the name can have had when this call ran.
+    /// The contents that the name could have had when this call ran.
     pub(super) states: BTreeSet<NameContent>,
 }
 
 /// An order of some of the calls. The search extends it call by call.
 #[derive(Clone, Debug)]
 struct PartialOrder {
+    /// The calls with a known outcome that are in the order.
     placed: BitSet,
+    /// The writes with an unknown outcome that are in the order.
     used: BitSet,
+    /// The name's content after these calls.
     state: NameContent,
-    /// All calls in `known` before this position are already part of the order.
-    first: usize,
+    /// The index in `known` of the first call that is not in the order yet.
+    first_unplaced: usize,
 }
 
 impl OrderProblem {
@@ -123,13 +127,14 @@ impl OrderProblem {
     pub(super) fn new(calls: &[Call]) -> OrderProblem {
         let mut known = Vec::new();
         let mut unknown = Vec::new();
-        for (place, call) in calls.iter().enumerate() {
+        for (index, call) in calls.iter().enumerate() {
             let write = match call.operation {
                 Operation::Create { content } => Some(CallEffect::Create(content)),
                 Operation::Overwrite { content } => Some(CallEffect::Overwrite(content)),
                 Operation::Delete => Some(CallEffect::Delete),
                 Operation::Read | Operation::Stat | Operation::List => None,
             };
+
             let effect = match call.outcome {
                 Outcome::Done => write,
                 Outcome::Found(content) => Some(CallEffect::SeeContent(content)),
@@ -141,19 +146,23 @@ impl OrderProblem {
                     None
                 }
             };
+
             if let (Some(effect), Some(responded)) = (effect, call.responded) {
-                known.push(KnownCall { effect, invoked: call.invoked.order, responded: responded.order, call: place });
+                known.push(KnownCall { effect, invoked: call.invoked.order, responded: responded.order, call: index });
             }
         }
-        known.sort_by_key(|known| known.invoked);
-        unknown.sort_by_key(|unknown| unknown.invoked);
-        let mut found = BTreeMap::<u64, Vec<usize>>::new();
-        for (place, known) in known.iter().enumerate() {
-            if let CallEffect::SeeContent(content) = known.effect {
-                found.entry(content).or_default().push(place);
+
+        known.sort_by_key(|call| call.invoked);
+        unknown.sort_by_key(|write| write.invoked);
+
+        let mut readers = BTreeMap::<u64, Vec<usize>>::new();
+        for (index, call) in known.iter().enumerate() {
+            if let CallEffect::SeeContent(content) = call.effect {
+                readers.entry(content).or_default().push(index);
             }
         }
-        OrderProblem { known, unknown, found }
+
+        OrderProblem { known, unknown, readers }
     }
 
     /// Returns the number of writes with an unknown outcome.
@@ -161,191 +170,216 @@ impl OrderProblem {
         self.unknown.len()
     }
 
-    /// Searches for an order of the calls that explains all outcomes if the name has the content `state` at first.
-    /// Tries at most `limit` partial orders, and also returns how many it has tried.
+    /// Searches for an order that explains all outcomes, given the initial content `state`.
+    ///
+    /// Tries at most `limit` configurations. Returns the result and the number that it tried.
     pub(super) fn search(&self, state: NameContent, limit: u64) -> (SearchResult, u64) {
-        // For each failed configuration, the writes with an unknown outcome that it had used.
-        let mut seen: HashMap<(BitSet, NameContent), Vec<BitSet>> = HashMap::new();
+        // For each visited configuration, the sets of unknown writes that were used to reach it.
+        let mut visits: HashMap<(BitSet, NameContent), Vec<BitSet>> = HashMap::new();
         let mut obstacle: Option<Obstacle> = None;
         let start = PartialOrder {
             placed: BitSet::new(self.known.len()),
             used: BitSet::new(self.unknown.len()),
             state,
-            first: 0,
+            first_unplaced: 0,
         };
-        let mut open = vec![start];
-        let mut explored = 0;
-        while let Some(mut configuration) = open.pop() {
-            self.place_what_looks(&mut configuration);
+        let mut stack = vec![start];
+        let mut steps = 0;
+
+        while let Some(mut configuration) = stack.pop() {
+            self.place_reads(&mut configuration);
+
+            // Skip a configuration that was already reached with a subset of these unknown writes.
             let key = (configuration.placed.clone(), configuration.state);
-            let failed = seen.entry(key).or_default();
-            if failed.iter().any(|used| used.is_within(&configuration.used)) {
+            let earlier_visits = visits.entry(key).or_default();
+            if earlier_visits.iter().any(|used| used.is_subset(&configuration.used)) {
                 continue;
             }
-            failed.push(configuration.used.clone());
-            if explored == limit {
-                return (SearchResult::TooHard, explored);
+            earlier_visits.push(configuration.used.clone());
+
+            if steps == limit {
+                return (SearchResult::TooHard, steps);
             }
-            explored += 1;
-            let Some(next) = self.first_to_end(&configuration) else { return (SearchResult::Ordered, explored) };
-            note(&mut obstacle, &self.known[next], configuration.state);
-            self.expand(&configuration, self.known[next].responded, &mut open);
+            steps += 1;
+
+            let Some(next) = self.first_to_end(&configuration) else { return (SearchResult::Ordered, steps) };
+            record_obstacle(&mut obstacle, &self.known[next], configuration.state);
+            self.expand(&configuration, self.known[next].responded, &mut stack);
         }
-        (SearchResult::Impossible(obstacle.expect("an order that does not end has an obstacle")), explored)
+
+        (SearchResult::Impossible(obstacle.expect("an order that does not end has an obstacle")), steps)
     }
 
-    /// Returns the calls with a known outcome that are not yet part of the order and began before `horizon`.
-    fn within<'a>(&'a self, configuration: &'a PartialOrder, horizon: u64) -> impl Iterator<Item = usize> + 'a {
-        let began = move |place: &usize| self.known[*place].invoked < horizon;
-        (configuration.first..self.known.len()).take_while(began).filter(|place| !configuration.placed.has(*place))
+    /// Returns the indexes in `known` of the unplaced calls that began before `horizon`.
+    fn unplaced<'a>(&'a self, configuration: &'a PartialOrder, horizon: u64) -> impl Iterator<Item = usize> + 'a {
+        (configuration.first_unplaced..self.known.len())
+            .take_while(move |index| self.known[*index].invoked < horizon)
+            .filter(|index| !configuration.placed.has(*index))
     }
 
-    /// Returns the call that ended first, of those that are not yet part of the order, or `None` if all are. Calls that
-    /// began after its end must follow it.
+    /// Returns the unplaced call that ended first, or `None` if the order is complete.
+    ///
+    /// Only a call that began before this one ended can come next.
     fn first_to_end(&self, configuration: &PartialOrder) -> Option<usize> {
-        let mut first = self.within(configuration, u64::MAX).next()?;
-        for place in self.within(configuration, self.known[first].responded) {
-            if self.known[place].responded < self.known[first].responded {
-                first = place;
+        let mut first = self.unplaced(configuration, u64::MAX).next()?;
+        for index in self.unplaced(configuration, self.known[first].responded) {
+            if self.known[index].responded < self.known[first].responded {
+                first = index;
             }
         }
+
         Some(first)
     }
 
-    fn place_what_looks(&self, configuration: &mut PartialOrder) {
+    /// Appends every read that can come next and agrees with the current content.
+    fn place_reads(&self, configuration: &mut PartialOrder) {
         while let Some(first) = self.first_to_end(configuration) {
             let horizon = self.known[first].responded;
-            let looks_and_fits = |place: &usize| {
-                let effect = self.known[*place].effect;
-                effect.looks() && effect.fits(configuration.state)
+            let is_matching_read = |index: &usize| {
+                let effect = self.known[*index].effect;
+                effect.is_read() && effect.fits(configuration.state)
             };
-            let placed: Vec<usize> = self.within(configuration, horizon).filter(looks_and_fits).collect();
-            if placed.is_empty() {
+            let reads: Vec<usize> = self.unplaced(configuration, horizon).filter(is_matching_read).collect();
+            if reads.is_empty() {
                 return;
             }
-            placed.into_iter().for_each(|place| self.place(configuration, place));
+
+            for index in reads {
+                self.place(configuration, index);
+            }
         }
     }
 
-    fn place(&self, configuration: &mut PartialOrder, place: usize) {
-        configuration.placed.add(place);
-        configuration.state = self.known[place].effect.after(configuration.state);
-        while configuration.first < self.known.len() && configuration.placed.has(configuration.first) {
-            configuration.first += 1;
+    /// Appends the call `known[index]` to the order.
+    fn place(&self, configuration: &mut PartialOrder, index: usize) {
+        configuration.placed.add(index);
+        configuration.state = self.known[index].effect.after(configuration.state);
+
+        while configuration.first_unplaced < self.known.len() && configuration.placed.has(configuration.first_unplaced)
+        {
+            configuration.first_unplaced += 1;
         }
     }
 
-    /// Extends the order by each call that can come next, and adds the results to `open`. Those that use the fewest
-    /// writes with an unknown outcome come last, because the search continues with the last one.
-    fn expand(&self, configuration: &PartialOrder, horizon: u64, open: &mut Vec<PartialOrder>) {
-        let mut next: Vec<(usize, Vec<usize>)> = Vec::new();
+    /// Extends the order by each call that can come next, and pushes the results onto `stack`.
+    fn expand(&self, configuration: &PartialOrder, horizon: u64, stack: &mut Vec<PartialOrder>) {
+        // All deletions have the same effect, so try only the one that ended first.
+        let mut candidates = Vec::new();
         let mut first_delete: Option<usize> = None;
-        for place in self.within(configuration, horizon) {
-            let KnownCall { effect, responded, .. } = self.known[place];
-            if effect == CallEffect::Delete {
-                if first_delete.is_none_or(|first| responded < self.known[first].responded) {
-                    first_delete = Some(place);
-                }
-            } else {
-                self.ways_to(configuration, horizon, effect).into_iter().for_each(|used| next.push((place, used)));
+        for index in self.unplaced(configuration, horizon) {
+            let KnownCall { effect, responded, .. } = self.known[index];
+            if effect != CallEffect::Delete {
+                candidates.push(index);
+            } else if first_delete.is_none_or(|first| responded < self.known[first].responded) {
+                first_delete = Some(index);
             }
         }
-        if let Some(place) = first_delete {
-            self.ways_to(configuration, horizon, CallEffect::Delete)
-                .into_iter()
-                .for_each(|used| next.push((place, used)));
-        }
-        next.sort_by_key(|(place, used)| std::cmp::Reverse((used.len(), self.known[*place].responded)));
-        for (place, used) in next {
-            let mut following = configuration.clone();
-            for unknown in used {
-                following.used.add(unknown);
-                following.state = self.unknown[unknown].effect.after(following.state);
+        candidates.extend(first_delete);
+
+        // Pair each candidate with the unknown writes that must precede it.
+        let mut extensions: Vec<(usize, Vec<usize>)> = Vec::new();
+        for index in candidates {
+            for writes in self.enabling_writes(configuration, horizon, self.known[index].effect) {
+                extensions.push((index, writes));
             }
-            self.place(&mut following, place);
-            open.push(following);
+        }
+
+        // Push the extensions with the fewest unknown writes last, so that the search tries them first.
+        extensions.sort_by_key(|(index, writes)| std::cmp::Reverse((writes.len(), self.known[*index].responded)));
+        for (index, writes) in extensions {
+            let mut successor = configuration.clone();
+            for write in writes {
+                successor.used.add(write);
+                successor.state = self.unknown[write].effect.after(successor.state);
+            }
+            self.place(&mut successor, index);
+            stack.push(successor);
         }
     }
 
-    /// Returns the shortest sequences of writes with an unknown outcome after which `effect` is possible.
-    fn ways_to(&self, configuration: &PartialOrder, horizon: u64, effect: CallEffect) -> Vec<Vec<usize>> {
+    /// Returns the shortest sequences of unknown writes that make `effect` possible.
+    fn enabling_writes(&self, configuration: &PartialOrder, horizon: u64, effect: CallEffect) -> Vec<Vec<usize>> {
         if effect.fits(configuration.state) {
             return vec![Vec::new()];
         }
-        let free = |place: &usize| self.unknown[*place].invoked < horizon && !configuration.used.has(*place);
-        let first =
-            |wanted: CallEffect| (0..self.unknown.len()).filter(free).find(|u| self.unknown[*u].effect == wanted);
+
+        let is_available = |index: &usize| self.unknown[*index].invoked < horizon && !configuration.used.has(*index);
+        let find_write = |write_effect: CallEffect| {
+            (0..self.unknown.len()).filter(is_available).find(|index| self.unknown[*index].effect == write_effect)
+        };
+
         match effect {
             CallEffect::Create(_) | CallEffect::SeeNothing => {
-                first(CallEffect::Delete).map(|delete| vec![delete]).into_iter().collect()
+                find_write(CallEffect::Delete).map(|delete| vec![delete]).into_iter().collect()
             }
             CallEffect::SeeContent(content) => {
-                let (create, overwrite) = (first(CallEffect::Create(content)), first(CallEffect::Overwrite(content)));
+                let create = find_write(CallEffect::Create(content));
+                let overwrite = find_write(CallEffect::Overwrite(content));
                 match configuration.state {
-                    None => create.or(overwrite).map(|put| vec![put]).into_iter().collect(),
+                    None => create.or(overwrite).map(|write| vec![write]).into_iter().collect(),
                     Some(_) => {
-                        let behind_a_delete =
-                            first(CallEffect::Delete).zip(create).map(|(delete, create)| vec![delete, create]);
-                        overwrite.map(|put| vec![put]).into_iter().chain(behind_a_delete).collect()
+                        let delete_and_create =
+                            find_write(CallEffect::Delete).zip(create).map(|(delete, create)| vec![delete, create]);
+                        overwrite.map(|write| vec![write]).into_iter().chain(delete_and_create).collect()
                     }
                 }
             }
-            CallEffect::Overwrite(_) => unreachable!("an overwrite fits whatever there is"),
+            CallEffect::Overwrite(_) => unreachable!("an overwrite fits any content"),
             CallEffect::Delete | CallEffect::SeeSomething => {
-                let creates = (0..self.unknown.len()).filter(free);
-                self.creates_that_differ(configuration, creates, effect)
-                    .into_iter()
-                    .map(|create| vec![create])
-                    .collect()
+                let writes = (0..self.unknown.len()).filter(is_available);
+                self.distinct_creates(configuration, writes, effect).into_iter().map(|create| vec![create]).collect()
             }
         }
     }
 
-    /// Selects those creates and overwrites with an unknown outcome that have to be tried next.
+    /// Selects the creates and overwrites among `writes` that are worth trying before `effect`.
     ///
-    /// Writes whose contents no remaining call has read are equivalent, so only one of them is tried. If the next call
-    /// deletes the file (`effect`), the content before it does not matter, so a single write is tried in place of all.
-    fn creates_that_differ(
+    /// Writes whose contents no remaining call reads are equivalent, so only one of them is tried. If `effect`
+    /// is a deletion, the content does not matter, and that one write is enough.
+    fn distinct_creates(
         &self,
         configuration: &PartialOrder,
-        unknown: impl Iterator<Item = usize>,
+        writes: impl Iterator<Item = usize>,
         effect: CallEffect,
     ) -> Vec<usize> {
-        let mut unseen = None;
-        let mut seen = BTreeMap::new();
-        for place in unknown {
-            let (content, is_create) = match self.unknown[place].effect {
+        let mut unread_write = None;
+        let mut writes_by_content = BTreeMap::new();
+        for index in writes {
+            let (content, is_create) = match self.unknown[index].effect {
                 CallEffect::Create(content) => (content, true),
                 CallEffect::Overwrite(content) => (content, false),
                 _ => continue,
             };
-            let found = self.found.get(&content).into_iter().flatten();
-            if found.into_iter().any(|finder| !configuration.placed.has(*finder)) {
-                let known = seen.entry(content).or_insert(place);
-                if is_create && !matches!(self.unknown[*known].effect, CallEffect::Create(_)) {
-                    *known = place;
+
+            let mut readers = self.readers.get(&content).into_iter().flatten();
+            if readers.any(|reader| !configuration.placed.has(*reader)) {
+                // Prefer a create, and save the overwrite, which fits anywhere.
+                let choice = writes_by_content.entry(content).or_insert(index);
+                if is_create && !matches!(self.unknown[*choice].effect, CallEffect::Create(_)) {
+                    *choice = index;
                 }
             } else {
-                unseen = unseen.or(Some(place));
+                unread_write = unread_write.or(Some(index));
             }
         }
-        match unseen {
+
+        match unread_write {
             Some(create) if effect == CallEffect::Delete => vec![create],
-            unseen => seen.into_values().chain(unseen).collect(),
+            unread_write => writes_by_content.into_values().chain(unread_write).collect(),
         }
     }
 }
 
-/// Records the call `stuck`, at which an attempt of the search failed, unless an earlier attempt got further.
-fn note(obstacle: &mut Option<Obstacle>, stuck: &KnownCall, state: NameContent) {
+/// Records the call that blocks a partial order, unless an earlier order got further.
+fn record_obstacle(obstacle: &mut Option<Obstacle>, blocked_call: &KnownCall, state: NameContent) {
     match obstacle {
-        Some(known) if known.responded > stuck.responded => {}
-        Some(known) if known.responded == stuck.responded => {
-            known.states.insert(state);
+        Some(furthest) if furthest.responded > blocked_call.responded => {}
+        Some(furthest) if furthest.responded == blocked_call.responded => {
+            furthest.states.insert(state);
         }
         _ => {
             let states = BTreeSet::from([state]);
-            *obstacle = Some(Obstacle { call: stuck.call, responded: stuck.responded, states });
+            *obstacle = Some(Obstacle { call: blocked_call.call, responded: blocked_call.responded, states });
         }
     }
 }

@@ -20,6 +20,7 @@ struct TestCall {
     responded: Option<u64>,
 }
 
+/// Returns a call that starts at time `invoked` and ends at time `responded`.
 fn of(operation: Operation, outcome: Outcome, invoked: u64, responded: u64) -> TestCall {
     TestCall { operation, outcome, invoked, responded: Some(responded) }
 }
@@ -36,35 +37,42 @@ fn name() -> FileName {
     FileName::new("a/file").unwrap()
 }
 
-/// Creates a history from calls with fixed times. If one call begins when another ends, they overlap.
+/// Creates a history from calls with fixed times.
+///
+/// Two calls overlap if one begins at the time when the other ends.
 fn history(calls: &[TestCall]) -> History {
+    // Sort the events by time. At equal times, invocations come before responses.
     let mut events = Vec::new();
-    for (place, call) in calls.iter().enumerate() {
-        events.push((call.invoked, false, place));
-        events.extend(call.responded.map(|responded| (responded, true, place)));
+    for (index, call) in calls.iter().enumerate() {
+        events.push((call.invoked, false, index));
+        events.extend(call.responded.map(|responded| (responded, true, index)));
     }
     events.sort_unstable();
+
     let history = History::new();
-    let mut open: Vec<Option<CallId>> = calls.iter().map(|_| None).collect();
-    for (_, is_response, place) in events {
-        let call = &calls[place];
+    let mut open_calls: Vec<Option<CallId>> = calls.iter().map(|_| None).collect();
+    for (_, is_response, index) in events {
+        let call = &calls[index];
         if is_response {
-            history.respond(open[place].take().expect("a call begins before it ends"), call.outcome);
+            history.respond(open_calls[index].take().expect("a call begins before it ends"), call.outcome);
         } else {
-            open[place] = Some(history.invoke(place as u64, &name(), call.operation));
+            open_calls[index] = Some(history.invoke(index as u64, &name(), call.operation));
         }
     }
     history
 }
 
-fn accepted(calls: &[TestCall]) {
+/// Asserts that the calls are linearizable.
+fn assert_linearizable(calls: &[TestCall]) {
     if let Err(error) = check(&history(calls)) {
         panic!("{error}");
     }
 }
 
-/// Returns the operation with the impossible outcome, that outcome, and the number of calls in the excerpt.
-fn refused(calls: &[TestCall]) -> (Operation, Outcome, usize) {
+/// Asserts that the calls are not linearizable.
+///
+/// Returns the offending call's operation and outcome, and the number of calls in the excerpt.
+fn violation_in(calls: &[TestCall]) -> (Operation, Outcome, usize) {
     match check(&history(calls)) {
         Err(CheckError::Violation(violation)) => {
             assert!(violation.to_string().contains("\n  > "), "{violation}");
@@ -76,7 +84,7 @@ fn refused(calls: &[TestCall]) -> (Operation, Outcome, usize) {
 
 #[test]
 fn sequential_calls_are_linearizable() {
-    accepted(&[
+    assert_linearizable(&[
         of(Read, Absent, 0, 1),
         of(Delete, NotFound, 2, 3),
         of(create(1), Done, 4, 5),
@@ -92,15 +100,15 @@ fn sequential_calls_are_linearizable() {
 
 #[test]
 fn overlapping_calls_may_take_effect_in_any_order() {
-    accepted(&[of(create(1), Done, 0, 10), of(Read, Found(1), 1, 2), of(Read, Found(1), 3, 4)]);
-    accepted(&[of(create(1), Done, 0, 10), of(Read, Absent, 1, 2), of(Read, Found(1), 3, 4)]);
-    accepted(&[
+    assert_linearizable(&[of(create(1), Done, 0, 10), of(Read, Found(1), 1, 2), of(Read, Found(1), 3, 4)]);
+    assert_linearizable(&[of(create(1), Done, 0, 10), of(Read, Absent, 1, 2), of(Read, Found(1), 3, 4)]);
+    assert_linearizable(&[
         of(create(1), Done, 0, 9),
         of(create(2), Done, 0, 9),
         of(Delete, Done, 0, 9),
         of(Read, Found(1), 10, 11),
     ]);
-    accepted(&[
+    assert_linearizable(&[
         of(create(1), Done, 0, 9),
         of(create(2), Done, 0, 9),
         of(Delete, Done, 0, 9),
@@ -111,70 +119,73 @@ fn overlapping_calls_may_take_effect_in_any_order() {
 #[test]
 fn a_read_cannot_return_an_older_state_than_an_earlier_read() {
     let calls = [of(create(1), Done, 0, 10), of(Read, Found(1), 1, 2), of(Read, Absent, 3, 4)];
-    assert_eq!(refused(&calls), (Read, Absent, 3));
+    assert_eq!(violation_in(&calls), (Read, Absent, 3));
 }
 
 #[test]
 fn a_stale_read_after_a_delete_is_refused() {
     let calls = [of(create(1), Done, 0, 1), of(Delete, Done, 2, 3), of(Read, Found(1), 4, 5)];
-    assert_eq!(refused(&calls), (Read, Found(1), 3));
+    assert_eq!(violation_in(&calls), (Read, Found(1), 3));
+
     let calls = [of(create(1), Done, 0, 1), of(Delete, Done, 2, 3), of(List, Present, 4, 5)];
-    assert_eq!(refused(&calls), (List, Present, 2));
+    assert_eq!(violation_in(&calls), (List, Present, 2));
 }
 
 #[test]
 fn a_lost_create_is_refused() {
     let calls = [of(create(1), Done, 0, 1), of(Read, Found(1), 2, 3), of(Read, Absent, 4, 5)];
-    assert_eq!(refused(&calls), (Read, Absent, 3));
-    assert_eq!(refused(&[of(create(1), Done, 0, 1), of(Delete, NotFound, 2, 3)]), (Delete, NotFound, 2));
+    assert_eq!(violation_in(&calls), (Read, Absent, 3));
+    assert_eq!(violation_in(&[of(create(1), Done, 0, 1), of(Delete, NotFound, 2, 3)]), (Delete, NotFound, 2));
 }
 
 #[test]
 fn a_content_that_was_not_written_is_refused() {
-    assert_eq!(refused(&[of(create(1), Done, 0, 1), of(Read, Found(2), 2, 3)]), (Read, Found(2), 2));
-    // The same holds for a content that is written later.
-    assert_eq!(refused(&[of(Read, Found(1), 0, 1), of(create(1), Done, 2, 3)]), (Read, Found(1), 2));
+    assert_eq!(violation_in(&[of(create(1), Done, 0, 1), of(Read, Found(2), 2, 3)]), (Read, Found(2), 2));
+    // A read cannot return content that is only written later.
+    assert_eq!(violation_in(&[of(Read, Found(1), 0, 1), of(create(1), Done, 2, 3)]), (Read, Found(1), 2));
 }
 
 #[test]
 fn an_upload_is_refused_only_if_the_name_exists() {
-    assert_eq!(refused(&[of(create(1), Exists, 0, 1)]), (create(1), Exists, 1));
-    assert_eq!(refused(&[of(create(1), Failed, 0, 1), of(create(2), Exists, 2, 3)]), (create(2), Exists, 1));
-    accepted(&[of(create(1), Unknown, 0, 1), of(create(2), Exists, 2, 3)]);
+    assert_eq!(violation_in(&[of(create(1), Exists, 0, 1)]), (create(1), Exists, 1));
+    assert_eq!(violation_in(&[of(create(1), Failed, 0, 1), of(create(2), Exists, 2, 3)]), (create(2), Exists, 1));
+    assert_linearizable(&[of(create(1), Unknown, 0, 1), of(create(2), Exists, 2, 3)]);
 }
 
 #[test]
 fn a_name_is_created_once_and_deleted_once() {
-    assert_eq!(refused(&[of(create(1), Done, 0, 5), of(create(2), Done, 1, 6)]), (create(2), Done, 2));
+    assert_eq!(violation_in(&[of(create(1), Done, 0, 5), of(create(2), Done, 1, 6)]), (create(2), Done, 2));
     let calls = [of(create(1), Done, 0, 1), of(Delete, Done, 2, 5), of(Delete, Done, 3, 6)];
-    assert_eq!(refused(&calls), (Delete, Done, 2));
-    accepted(&[of(create(1), Done, 0, 1), of(Delete, Done, 2, 5), of(Delete, NotFound, 3, 6)]);
+    assert_eq!(violation_in(&calls), (Delete, Done, 2));
+    assert_linearizable(&[of(create(1), Done, 0, 1), of(Delete, Done, 2, 5), of(Delete, NotFound, 3, 6)]);
 }
 
 #[test]
 fn an_unknown_create_may_take_effect_late_but_only_once() {
-    let late =
+    let late_create =
         [of(create(1), Unknown, 0, 1), of(Read, Absent, 2, 3), of(Delete, NotFound, 4, 5), of(Read, Found(1), 6, 7)];
-    accepted(&late);
-    let vanished = [&late[..], &[of(Read, Absent, 8, 9)]].concat();
-    assert_eq!(refused(&vanished).1, Absent);
-    accepted(&[&vanished[..], &[of(Delete, Unknown, 0, 1)]].concat());
-    let twice = [&late[..], &[of(Delete, Done, 8, 9), of(Read, Found(1), 10, 11)]].concat();
-    assert_eq!(refused(&twice).1, Found(1));
+    assert_linearizable(&late_create);
+
+    let then_absent = [&late_create[..], &[of(Read, Absent, 8, 9)]].concat();
+    assert_eq!(violation_in(&then_absent).1, Absent);
+    assert_linearizable(&[&then_absent[..], &[of(Delete, Unknown, 0, 1)]].concat());
+
+    let created_twice = [&late_create[..], &[of(Delete, Done, 8, 9), of(Read, Found(1), 10, 11)]].concat();
+    assert_eq!(violation_in(&created_twice).1, Found(1));
 }
 
 #[test]
 fn the_outcome_of_a_vanished_client_is_unknown() {
-    let vanished = TestCall { responded: None, ..of(create(1), Unknown, 0, 0) };
-    accepted(&[vanished, of(Read, Absent, 2, 3), of(Read, Found(1), 4, 5)]);
-    accepted(&[vanished, of(Read, Unknown, 2, 3), of(Read, Absent, 4, 5)]);
+    let unanswered_call = TestCall { responded: None, ..of(create(1), Unknown, 0, 0) };
+    assert_linearizable(&[unanswered_call, of(Read, Absent, 2, 3), of(Read, Found(1), 4, 5)]);
+    assert_linearizable(&[unanswered_call, of(Read, Unknown, 2, 3), of(Read, Absent, 4, 5)]);
 }
 
 #[test]
 fn an_unknown_create_may_explain_a_deletion() {
-    accepted(&[of(create(1), Unknown, 0, 1), of(Delete, Done, 2, 3), of(Read, Absent, 4, 5)]);
-    // The create whose content is found later must not be used for the deletion.
-    accepted(&[
+    assert_linearizable(&[of(create(1), Unknown, 0, 1), of(Delete, Done, 2, 3), of(Read, Absent, 4, 5)]);
+    // The delete must have removed content 2, because the later read finds content 1.
+    assert_linearizable(&[
         of(create(1), Unknown, 0, 1),
         of(create(2), Unknown, 0, 1),
         of(Delete, Done, 2, 3),
@@ -184,33 +195,38 @@ fn an_unknown_create_may_explain_a_deletion() {
 
 #[test]
 fn an_overwrite_replaces_any_content() {
-    accepted(&[
+    assert_linearizable(&[
         of(overwrite(1), Done, 0, 1),
         of(overwrite(2), Done, 2, 3),
         of(Read, Found(2), 4, 5),
         of(create(3), Exists, 6, 7),
     ]);
+
     let calls = [of(overwrite(1), Done, 0, 1), of(overwrite(2), Done, 2, 3), of(Read, Found(1), 4, 5)];
-    assert_eq!(refused(&calls), (Read, Found(1), 3));
+    assert_eq!(violation_in(&calls), (Read, Found(1), 3));
     let calls = [of(create(1), Done, 0, 1), of(overwrite(2), Done, 2, 3), of(Read, Absent, 2, 4)];
-    assert_eq!(refused(&calls).0, Read, "the name exists while it is overwritten");
-    assert_eq!(refused(&[of(overwrite(1), Exists, 0, 1)]), (overwrite(1), Exists, 1));
+    assert_eq!(violation_in(&calls).0, Read, "the name exists while it is overwritten");
+    assert_eq!(violation_in(&[of(overwrite(1), Exists, 0, 1)]), (overwrite(1), Exists, 1));
 }
 
 #[test]
 fn an_unknown_overwrite_may_take_effect_late_but_only_once() {
-    let late = [of(create(1), Done, 0, 1), of(overwrite(2), Unknown, 2, 3), of(Read, Found(1), 4, 5)];
-    let late = [&late[..], &[of(Read, Found(2), 6, 7)]].concat();
-    accepted(&late);
-    assert_eq!(refused(&[&late[..], &[of(Read, Found(1), 8, 9)]].concat()).1, Found(1));
-    accepted(&[&late[..], &[of(Delete, Done, 8, 9), of(Read, Absent, 10, 11)]].concat());
-    assert_eq!(refused(&[&late[..], &[of(Delete, Done, 8, 9), of(Read, Found(2), 10, 11)]].concat()).1, Found(2));
+    let late_overwrite = [of(create(1), Done, 0, 1), of(overwrite(2), Unknown, 2, 3), of(Read, Found(1), 4, 5)];
+    let late_overwrite = [&late_overwrite[..], &[of(Read, Found(2), 6, 7)]].concat();
+
+    assert_linearizable(&late_overwrite);
+    assert_eq!(violation_in(&[&late_overwrite[..], &[of(Read, Found(1), 8, 9)]].concat()).1, Found(1));
+    assert_linearizable(&[&late_overwrite[..], &[of(Delete, Done, 8, 9), of(Read, Absent, 10, 11)]].concat());
+    assert_eq!(
+        violation_in(&[&late_overwrite[..], &[of(Delete, Done, 8, 9), of(Read, Found(2), 10, 11)]].concat()).1,
+        Found(2)
+    );
 }
 
 #[test]
 fn the_search_continues_after_an_order_that_used_all_unknown_writes() {
-    // An order that begins with 1 uses both unknown writes, and nothing explains the last call.
-    accepted(&[
+    // An order that begins with `create(1)` uses up both unknown writes and cannot explain the last call, so the search must backtrack.
+    assert_linearizable(&[
         of(Delete, Unknown, 0, 0),
         of(create(3), Unknown, 0, 0),
         of(create(1), Done, 0, 20),
@@ -228,6 +244,7 @@ fn names_are_checked_separately() {
     let other = FileName::new("b").unwrap();
     history.respond(history.invoke(1, &other, Read), Absent);
     assert_eq!(check(&history), Ok(CheckStatistics { names: 2, operations: 2, unknown: 0, configurations: 3 }));
+
     history.respond(history.invoke(1, &other, Read), Found(1));
     let Err(CheckError::Violation(violation)) = check(&history) else { panic!("no call wrote that") };
     assert_eq!(violation.name, other);
@@ -241,6 +258,7 @@ async fn a_violation_shows_the_contradicting_calls() {
         tokio::time::advance(Duration::from_millis(250)).await;
         history.respond(call, outcome);
     };
+
     for content in 0..50 {
         record(create(content), Done).await;
         record(Read, Found(content)).await;
@@ -249,6 +267,7 @@ async fn a_violation_shows_the_contradicting_calls() {
     record(Stat, Absent).await;
     record(Read, Found(49)).await;
     record(create(50), Done).await;
+
     let error = check(&history).unwrap_err().to_string();
     let expected = "\
 the calls of a/file contradict each other: read had the outcome \"found 49\", but the name can only have contained nothing
@@ -261,7 +280,7 @@ the calls of a/file contradict each other: read had the outcome \"found 49\", bu
 }
 
 /// Tests a property with many random cases.
-fn for_each<S: Strategy>(cases: u32, strategy: &S, property: impl Fn(S::Value))
+fn check_property<S: Strategy>(cases: u32, strategy: &S, property: impl Fn(S::Value))
 where
     S::Value: Clone,
 {
@@ -270,6 +289,7 @@ where
         property(value);
         Ok(())
     });
+
     if let Err(error) = outcome {
         panic!("{error}");
     }
@@ -277,25 +297,36 @@ where
 
 #[test]
 fn histories_of_a_single_object_are_accepted() {
-    for_each(500, &random_history::linearizable(80), |calls| accepted(&calls));
+    check_property(500, &random_history::linearizable(80), |calls| assert_linearizable(&calls));
 }
 
-/// Compares the search with the naive implementation of the definition. Both possible results must occur often enough.
+/// Asserts that the search agrees with the naive checker on random histories.
+///
+/// Each verdict must occur in more than a tenth of the cases.
 fn agrees_with_the_definition(strategy: &impl Strategy<Value = Vec<TestCall>>) {
-    let (yes, no) = (Cell::new(0), Cell::new(0));
-    for_each(4_000, strategy, |calls| {
+    let linearizable_count = Cell::new(0);
+    let violation_count = Cell::new(0);
+
+    check_property(4_000, strategy, |calls| {
         let history = history(&calls);
         let calls = history.calls().remove(&name()).unwrap();
-        let by_definition = naive::is_linearizable(&calls);
-        let count = if by_definition { &yes } else { &no };
+        let is_linearizable = naive::is_linearizable(&calls);
+        let count = if is_linearizable { &linearizable_count } else { &violation_count };
         count.set(count.get() + 1);
+
         match check(&history) {
-            Ok(_) => assert!(by_definition, "accepted, but not linearizable: {calls:#?}"),
-            Err(CheckError::Violation(violation)) => assert!(!by_definition, "refused, but linearizable: {violation}"),
+            Ok(_) => assert!(is_linearizable, "accepted, but not linearizable: {calls:#?}"),
+            Err(CheckError::Violation(violation)) => {
+                assert!(!is_linearizable, "refused, but linearizable: {violation}")
+            }
             Err(error) => panic!("{error}"),
         }
     });
-    assert!(yes.get() > 400 && no.get() > 400, "{yes:?} were linearizable and {no:?} were not");
+
+    assert!(
+        linearizable_count.get() > 400 && violation_count.get() > 400,
+        "{linearizable_count:?} were linearizable and {violation_count:?} were not"
+    );
 }
 
 #[test]
@@ -308,12 +339,14 @@ fn random_calls_are_judged_by_the_definition() {
     agrees_with_the_definition(&random_history::nonsense(7));
 }
 
-/// Generates hundreds of overlapping calls on one name, one in five with an unknown outcome.
+/// Generates `count` overlapping calls on one name, a fifth of them with unknown outcomes.
+///
+/// Each call starts up to `spread` before it takes effect, and ends up to `spread` afterwards.
 fn long_history(random: &mut Random, count: u64, spread: u64) -> Vec<TestCall> {
     let mut state: Option<u64> = None;
     let mut calls = Vec::new();
     for number in 0..count {
-        let moment = spread + number * 10;
+        let effect_time = spread + number * 10;
         let operation = match random.within(0..=5) {
             0 => create(number),
             1 => overwrite(number),
@@ -321,20 +354,24 @@ fn long_history(random: &mut Random, count: u64, spread: u64) -> Vec<TestCall> {
             3 => List,
             _ => Read,
         };
-        let (invoked, responded) = (moment - random.within(0..=spread), moment + random.within(0..=spread));
-        let unknown = random.chance(200_000);
+        let invoked = effect_time - random.within(0..=spread);
+        let responded = effect_time + random.within(0..=spread);
+
+        let is_unknown = random.chance(200_000);
         let outcome = match (operation, state) {
             (Operation::Create { .. }, Some(_)) => Exists,
             (Operation::Overwrite { .. }, _) => Done,
-            (Operation::Create { .. } | Delete, _) if !unknown && (operation != Delete || state.is_some()) => Done,
+            (Operation::Create { .. } | Delete, _) if !is_unknown && (operation != Delete || state.is_some()) => Done,
             (Delete, None) => NotFound,
             (List, Some(_)) => Present,
             (Read, Some(content)) => Found(content),
             (List | Read, None) => Absent,
             _ => Unknown,
         };
-        let outcome = if unknown { Unknown } else { outcome };
-        if !unknown || random.chance(500_000) {
+        let outcome = if is_unknown { Unknown } else { outcome };
+
+        // Half of the calls with an unknown outcome take effect.
+        if !is_unknown || random.chance(500_000) {
             state = match operation {
                 Operation::Create { content } => state.or(Some(content)),
                 Operation::Overwrite { content } => Some(content),
@@ -347,22 +384,25 @@ fn long_history(random: &mut Random, count: u64, spread: u64) -> Vec<TestCall> {
     calls
 }
 
-/// Checks `count` long histories in which many calls have no known outcome, and again with one wrong outcome. The larger
-/// `spread` is, the more calls are concurrent.
+/// Checks `count` long histories, first unchanged and then with one wrong outcome.
+///
+/// A larger `spread` makes more calls concurrent.
 fn check_long_histories(count: u64, spread: u64) {
     let mut refusals = 0;
     for seed in 0..count {
         let mut random = Seed::new(seed).random();
         let mut calls = long_history(&mut random, 600, spread);
-        let checked = check(&history(&calls)).unwrap_or_else(|error| panic!("{error}"));
-        assert!(checked.unknown > 40 && checked.configurations < 20_000, "{checked:?}");
-        // Reading an old content is impossible in most cases.
-        let late = calls.iter().rposition(|call| matches!(call.outcome, Found(_))).unwrap();
-        let early = calls.iter().position(|call| call.outcome == Done && call.operation != Delete).unwrap();
-        let (Operation::Create { content } | Operation::Overwrite { content }) = calls[early].operation else {
+        let statistics = check(&history(&calls)).unwrap_or_else(|error| panic!("{error}"));
+        assert!(statistics.unknown > 40 && statistics.configurations < 20_000, "{statistics:?}");
+
+        // Make the last successful read return the first write's content. This is nearly always a violation.
+        let last_read = calls.iter().rposition(|call| matches!(call.outcome, Found(_))).unwrap();
+        let first_write = calls.iter().position(|call| call.outcome == Done && call.operation != Delete).unwrap();
+        let (Operation::Create { content } | Operation::Overwrite { content }) = calls[first_write].operation else {
             panic!("a create was looked for")
         };
-        calls[late].outcome = Found(content);
+        calls[last_read].outcome = Found(content);
+
         match check(&history(&calls)) {
             Ok(_) => {}
             Err(CheckError::Violation(violation)) => {
@@ -372,6 +412,7 @@ fn check_long_histories(count: u64, spread: u64) {
             Err(error) => panic!("{error}"),
         }
     }
+
     assert!(refusals + 1 >= count, "{refusals}");
 }
 

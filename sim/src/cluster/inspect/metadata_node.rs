@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// Number of chunk groups that are read at once. A group consists of consecutive chunks of a blob.
+/// Number of chunk groups to read per page.
 const PAGE_GROUPS: usize = 1024;
 
 /// Updates `view` with everything that has changed on the node.
@@ -18,31 +18,45 @@ pub(super) fn read(node: &InspectedNode, view: &mut MetadataNodeView) -> Result<
     view.name = node.name.to_string();
     view.runs = node.runs;
     read_log(node, view).map_err(|error| node.unreadable(error))?;
-    let store = state_store(node)?;
-    let state = node.stores.peek(&store);
+
+    let store_name = state_store(node)?;
+    let state = node.stores.peek(&store_name);
     let applied = state.as_ref().map(|state| inspect::applied(&**state)).transpose();
     let applied = applied.map_err(|error| node.unreadable(error))?.flatten();
-    if view.state_store != store || view.applied != applied || view.state_hash.is_none() {
-        let hash = state.filter(|_| applied.is_some()).map(|state| inspect::state_hash(&*state)).transpose();
-        view.state_hash = hash.map_err(|error| node.unreadable(error))?;
+
+    let needs_new_hash = view.state_store != store_name || view.applied != applied || view.state_hash.is_none();
+    if needs_new_hash {
+        view.state_hash = match state {
+            Some(state) if applied.is_some() => {
+                Some(inspect::state_hash(&*state).map_err(|error| node.unreadable(error))?)
+            }
+            _ => None,
+        };
         view.applied = applied;
-        view.state_store = store;
+        view.state_store = store_name;
     }
     Ok(())
 }
 
+/// Updates `view` from the node's durable Raft log.
 fn read_log(node: &InspectedNode, view: &mut MetadataNodeView) -> io::Result<()> {
     let disk = node.disk.durable();
     let log = read_new_entries(|first| inspect::log(&disk, first), view)?;
-    let purged = log.purged.map_or(0, |purged| purged.index);
-    let gone = view.entries.iter().take_while(|entry| entry.place.index <= purged).count();
-    view.entries.drain(..gone);
-    view.first_new = view.first_new.saturating_sub(gone);
-    (view.log, view.vote, view.purged) = (log.log, log.vote, log.purged);
+
+    let purged_index = log.purged.map_or(0, |place| place.index);
+    let purged_count = view.entries.iter().take_while(|entry| entry.place.index <= purged_index).count();
+    view.entries.drain(..purged_count);
+    view.first_new = view.first_new.saturating_sub(purged_count);
+
+    view.log = log.log;
+    view.vote = log.vote;
+    view.purged = log.purged;
     Ok(())
 }
 
-/// Reads the log entries after the last known one. If the last known entry has changed, reads the whole log.
+/// Appends new log entries to `view`, or rereads the whole log if its end was replaced.
+///
+/// `read` returns the log from the given index on.
 pub(super) fn read_new_entries(
     read: impl Fn(u64) -> io::Result<StoredLog>,
     view: &mut MetadataNodeView,
@@ -55,6 +69,7 @@ pub(super) fn read_new_entries(
             return Ok(log);
         }
     }
+
     let mut log = read(0)?;
     view.entries = std::mem::take(&mut log.entries);
     view.first_new = 0;
@@ -72,15 +87,18 @@ pub(super) fn read_state(
     reader: &mut TableReader,
 ) -> Result<(BTreeMap<ChunkId, KnownChunk>, Arc<StateTables>), Failure> {
     let Some(store) = node.stores.peek(&state_store(node)?) else { return Ok(Default::default()) };
-    let (mut all, mut after) = (BTreeMap::new(), None);
+
+    let mut all_chunks = BTreeMap::new();
+    let mut cursor = None;
     loop {
-        let page = known_chunks(&StoreView(&*store), after, PAGE_GROUPS);
+        let page = known_chunks(&StoreView(&*store), cursor, PAGE_GROUPS);
         let KnownPage { chunks, last } = page.map_err(|error| node.unreadable(error))?;
-        all.extend(chunks.into_iter().map(|known| (known.chunk, known)));
-        after = last;
-        if after.is_none() {
+        all_chunks.extend(chunks.into_iter().map(|chunk_info| (chunk_info.chunk, chunk_info)));
+        cursor = last;
+        if cursor.is_none() {
             break;
         }
     }
-    Ok((all, reader.read(&*store).map_err(|error| node.unreadable(error))?))
+
+    Ok((all_chunks, reader.read(&*store).map_err(|error| node.unreadable(error))?))
 }

@@ -13,18 +13,18 @@ pub struct ObjectTables {
     pub buckets: BTreeMap<InodeId, BucketInfo>,
     /// The older versions and delete markers: by bucket, key, and the commit that created them.
     pub kept: BTreeMap<(InodeId, NameBytes, CommitNumber), KeptVersion>,
-    /// Which of these is the null version of its key.
+    /// For each key whose null version is in `kept`, the commit that created that version.
     pub null_versions: BTreeMap<(InodeId, NameBytes), CommitNumber>,
     /// The open multipart uploads, by bucket and key.
     pub multiparts: BTreeMap<(InodeId, NameBytes, MultipartId), MultipartRecord>,
-    /// The files that are parts, by upload and number.
+    /// The file of each uploaded part, by upload and part number.
     pub parts: BTreeMap<(MultipartId, u32), InodeId>,
     /// The uploads that have ended and may still have parts, by their number in the queue.
     pub ended: BTreeMap<u64, MultipartId>,
     /// The parts from which a version was made, by the commit that created it.
     pub version_parts: BTreeMap<(CommitNumber, u32), PartInfo>,
-    /// The versions that an administrator has given up, by the commit that created them.
-    pub given_up: BTreeMap<CommitNumber, ()>,
+    /// The versions that an administrator abandoned, by the commit that created them.
+    pub abandoned: BTreeMap<CommitNumber, ()>,
 }
 
 impl ObjectTables {
@@ -38,7 +38,7 @@ impl ObjectTables {
         self.buckets.values().filter(|bucket| bucket.versioning != Versioning::Off)
     }
 
-    /// Adds a record to its table, or removes it if `exists` is false. Ignores the records of other tables.
+    /// Inserts a bucket record, or removes it if `exists` is false. Ignores other records.
     pub(super) fn set(&mut self, record: StateRecord, exists: bool) {
         match record {
             StateRecord::Bucket(directory, bucket) => set_row(&mut self.buckets, directory, bucket, exists),
@@ -50,7 +50,7 @@ impl ObjectTables {
             StateRecord::Part(key, file) => set_row(&mut self.parts, key, file, exists),
             StateRecord::EndedMultipart(number, upload) => set_row(&mut self.ended, number, upload, exists),
             StateRecord::VersionPart(key, part) => set_row(&mut self.version_parts, key, part, exists),
-            StateRecord::GivenUp(created, ()) => set_row(&mut self.given_up, created, (), exists),
+            StateRecord::GivenUp(created, ()) => set_row(&mut self.abandoned, created, (), exists),
             _ => {}
         }
     }

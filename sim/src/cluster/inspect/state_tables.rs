@@ -1,7 +1,6 @@
 //! The tables of the metadata state, exactly as they are stored.
 //!
-//! This module only joins rows that belong together. Invariants compare the tables with each other, and derive what they need
-//! themselves.
+//! This module only decodes rows and joins related ones. It checks nothing: the invariants compare the tables with each other.
 
 use super::object_tables::ObjectTables;
 use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, SessionId, UploadNonce};
@@ -27,11 +26,11 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateTables {
     pub counters: Counters,
-    /// The blob numbers that recoveries of the metadata have skipped.
+    /// The blob numbers that metadata recoveries skipped.
     pub skipped: Vec<Range<BlobNumber>>,
-    /// The setting of this name, if the cluster is initialised.
+    /// The `write_domains_max` setting. `None` until the cluster is initialised.
     pub write_domains_max: Option<u64>,
-    /// The setting of this name, if the cluster is initialised.
+    /// The `backup_interval_ms` setting. `None` until the cluster is initialised.
     pub backup_interval_ms: Option<u64>,
     /// The ids of files by directory and name.
     pub file_entries: BTreeMap<(InodeId, NameBytes), InodeId>,
@@ -39,26 +38,26 @@ pub struct StateTables {
     pub directory_entries: BTreeMap<(InodeId, NameBytes), InodeId>,
     /// The files and directories. The root has no row until something is written to it.
     pub inodes: BTreeMap<InodeId, InodeRecord>,
-    /// The second and further names of files: the file, a directory, and the name in it.
+    /// All hard links except each file's first, as file, directory and name.
     pub links: BTreeSet<(InodeId, InodeId, NameBytes)>,
-    /// The inode ids that clients can use, by the first id of each range.
+    /// The ranges of inode ids that are reserved for clients, by their first id.
     pub reservations: BTreeMap<InodeId, InodeReservation>,
-    /// The extents of versions, by the commit that created the version and the offset at which they end.
+    /// All extents, by the commit that created their version and by their end offset.
     pub extents: BTreeMap<(CommitNumber, u64), ExtentRecord>,
     /// The number of extents in each range of a version.
     pub ranges: BTreeMap<(CommitNumber, u64), u64>,
-    /// How much of each blob the versions with extents use.
+    /// The bytes of each blob that a version's extents use, by version and blob.
     pub shares: BTreeMap<(CommitNumber, BlobNumber), BlobShare>,
     /// The recent edits in place, appends and merges.
     pub changes: BTreeMap<ChangeId, ChangeRecord>,
-    /// The extents that these have displaced: by version, range, the commit of the change, and offset.
+    /// The extents that recent changes replaced, by version, range, commit and offset.
     pub displaced: BTreeMap<(CommitNumber, u64, CommitNumber, u64), ExtentRecord>,
-    /// The versions that files no longer have.
+    /// The versions that newer ones have replaced.
     pub old_versions: BTreeMap<VersionId, OldVersion>,
-    /// These versions with their last revision.
+    /// Each old version with its last revision.
     pub old_revisions: BTreeSet<(VersionId, CommitNumber)>,
     pub trash: BTreeMap<TrashKey, TrashRecord>,
-    /// The items of the trash that users can list: the name, the number of the item, and the time of the removal.
+    /// The removal time of each trash item that users can list, by name and item number.
     pub removed: BTreeMap<(NameBytes, u64), ClusterTime>,
     pub blobs: BTreeMap<BlobNumber, BlobRecord>,
     /// The versions that use each blob, except its first user.
@@ -67,27 +66,26 @@ pub struct StateTables {
     pub uploads: BTreeMap<UploadNonce, UploadRecord>,
     /// The blobs of unfinished uploads by file name.
     pub open_uploads: BTreeSet<(NameBytes, BlobNumber)>,
-    /// The blobs of the uploads that a recovery has closed.
+    /// The blobs of the uploads that a metadata recovery closed.
     pub abandoned: BTreeMap<BlobNumber, FreedBlob>,
     pub groups: BTreeMap<(BlobNumber, GroupIndex), GroupRecord>,
     pub nodes: BTreeMap<NodeId, NodeRecord>,
-    /// Replies that the metadata service keeps, to return them again if a request is repeated.
+    /// The stored replies, which the metadata returns again if a request is retried.
     pub requests: BTreeMap<RequestId, RequestRecord>,
-    /// The requests whose replies are kept, by their numbers in the order of execution.
+    /// The requests with stored replies, numbered in execution order.
     pub request_order: BTreeMap<u64, RequestId>,
-    /// For each node and generation of its data directory, the groups of which it has copies. A group consists of
-    /// consecutive chunks of a blob.
+    /// The chunk groups with replicas on each store, as node, store generation, blob and group.
     pub placed_on: BTreeSet<(NodeId, u32, BlobNumber, GroupIndex)>,
     /// The groups that need repair according to their records.
     pub repair_needs: BTreeSet<(RecordedNeed, BlobNumber, GroupIndex)>,
-    /// Blobs that no version uses any more, by their number in the list.
+    /// The blobs that no version uses any more, by their position in the deletion queue.
     pub freed: BTreeMap<u64, FreedBlob>,
-    /// Receipts by number. A receipt reports that repair has made a copy of a chunk.
+    /// The receipts by number. A receipt reports that repair created a replica.
     pub receipts: BTreeMap<u64, ReceiptRecord>,
     pub sessions: BTreeMap<SessionId, SessionRecord>,
-    /// The keys of the past rows of snapshots.
+    /// The keys of the old rows that are preserved for snapshots.
     pub past_rows: BTreeSet<(PastKey, InodeId, CommitNumber)>,
-    /// The past rows of snapshots that keep a blob: the blob, the root, the file and the snapshot.
+    /// The references from snapshots to blobs, as blob, snapshot root, file and snapshot.
     pub past_uses: BTreeSet<(BlobNumber, InodeId, InodeId, CommitNumber)>,
     /// The sessions that have expired, and can be resumed.
     pub expired_sessions: BTreeSet<SessionId>,
@@ -95,13 +93,13 @@ pub struct StateTables {
     pub claims: BTreeMap<InodeId, FileClaims>,
     /// The files that each session locks or holds.
     pub claimed_by: BTreeSet<(SessionId, InodeId)>,
-    /// The sums over the tree of each directory.
+    /// The total usage of each directory's subtree.
     pub usage: BTreeMap<InodeId, TreeUsage>,
-    /// The directories in each directory.
+    /// All pairs of a parent directory and a subdirectory.
     pub subdirectories: BTreeSet<(InodeId, InodeId)>,
     /// The uploads, held files and trash of each marked directory.
     pub charges: BTreeMap<InodeId, Charges>,
-    /// The bytes that the uploads of each user have placed and not reported.
+    /// For each user, the upload bytes that are placed but not yet reported as stored.
     pub unreported: BTreeMap<String, u64>,
     pub objects: ObjectTables,
     /// The bounds of each queue, by the number of its table.
@@ -113,41 +111,50 @@ pub struct StateTables {
 pub struct StoredVersion<'t> {
     pub id: VersionId,
     pub record: &'t VersionRecord,
-    /// The redundancy that the file asks for, or asked for while it had this version.
+    /// The file's requested redundancy; for an old version, as of its replacement.
     pub redundancy: Redundancy,
-    /// True if the file no longer has this version.
+    /// True if a newer version has replaced this one.
     pub is_old: bool,
     /// True if it is the current version of a file with a name.
     pub has_name: bool,
     /// True if it is an older version of an object, or a part of a multipart upload.
     pub is_kept: bool,
-    /// True if the version has expired, and has lost some of its rows.
+    /// True if the version has expired, so some of its rows may already be deleted.
     pub is_partial: bool,
 }
 
 /// Reads the tables of a metadata state repeatedly. It decodes only what has changed.
 #[derive(Debug, Default)]
 pub(super) struct TableReader {
+    /// The raw key-value pairs from the previous read, in key order.
     pairs: Pairs,
     tables: Arc<StateTables>,
 }
 
 impl TableReader {
-    /// Decodes the key-value pairs that have changed. This is fast only if the result of the previous call was dropped.
+    /// Updates the tables from the key-value pairs that changed since the previous call.
+    ///
+    /// Drop the previous result first, or this call has to clone all tables.
     pub fn read(&mut self, store: &dyn KeyValueView) -> Result<Arc<StateTables>, StateError> {
         let tables = Arc::make_mut(&mut self.tables);
         let mut old_pairs = std::mem::take(&mut self.pairs).into_iter().peekable();
+
+        // Walk the old and the new pairs together. Both are sorted by key.
         for page in pages(store, Bound::Unbounded, Bound::Unbounded) {
-            for pair in page? {
-                while let Some((key, value)) = old_pairs.next_if(|old| old.0 < pair.0) {
-                    tables.set(&key, &value, false)?;
+            for (key, value) in page? {
+                while let Some((old_key, old_value)) = old_pairs.next_if(|(old_key, _)| *old_key < key) {
+                    tables.set(&old_key, &old_value, false)?;
                 }
-                if old_pairs.next_if(|old| old.0 == pair.0).is_none_or(|old| old.1 != pair.1) {
-                    tables.set(&pair.0, &pair.1, true)?;
+
+                let old_pair = old_pairs.next_if(|(old_key, _)| *old_key == key);
+                if old_pair.is_none_or(|(_, old_value)| old_value != value) {
+                    tables.set(&key, &value, true)?;
                 }
-                self.pairs.push(pair);
+                self.pairs.push((key, value));
             }
         }
+
+        // The remaining old keys no longer exist.
         for (key, value) in old_pairs {
             tables.set(&key, &value, false)?;
         }
@@ -161,7 +168,7 @@ impl StateTables {
         self.queues.get(&queue).copied().unwrap_or_default()
     }
 
-    /// True if the chunks of this blob may belong to a file that a recovery of the metadata has lost.
+    /// True if the blob may belong to a file that was lost in a metadata recovery.
     pub fn is_quarantined(&self, blob: BlobNumber) -> bool {
         match self.blobs.get(&blob) {
             Some(record) => record.state == BlobState::Abandoned,
@@ -171,14 +178,17 @@ impl StateTables {
 
     /// Returns the current versions of all files, and then the old ones.
     pub fn versions(&self) -> impl Iterator<Item = StoredVersion<'_>> {
-        let current = self.inodes.iter().filter_map(|(inode, file)| {
+        let current_versions = self.inodes.iter().filter_map(|(inode, file)| {
             let InodeBody::File(record, redundancy) = &file.body else { return None };
-            let (id, redundancy, has_name) = (record.id(*inode), *redundancy, file.first_link().is_some());
+            let id = record.id(*inode);
+            let redundancy = *redundancy;
+            let has_name = file.first_link().is_some();
             let is_partial = matches!(file.place, InodePlace::Trash(key) if key.retention == Retention::Expired);
             let is_kept = matches!(file.place, InodePlace::Kept(_));
             Some(StoredVersion { id, record, redundancy, is_old: false, has_name, is_kept, is_partial })
         });
-        current.chain(self.old_versions.iter().map(|(id, old)| StoredVersion {
+
+        current_versions.chain(self.old_versions.iter().map(|(id, old)| StoredVersion {
             id: *id,
             record: &old.version,
             redundancy: old.redundancy,
@@ -189,22 +199,24 @@ impl StateTables {
         }))
     }
 
-    /// Returns the extents of a version in file order. A version that is a whole blob has one.
+    /// Returns a version's extents in file order. A whole-blob version has exactly one.
     pub fn extents_of(&self, version: &VersionRecord) -> impl Iterator<Item = ExtentRecord> {
-        let (span, commit) = (FileSpan { offset: 0, length: version.size }, version.created);
-        let whole = match version.layout {
+        let span = FileSpan { offset: 0, length: version.size };
+        let commit = version.created;
+        let whole_blob = match version.layout {
             VersionLayout::Whole(blob) => Some(ExtentRecord { span, blob, from: 0, commit }),
             VersionLayout::Extents(_) => None,
         };
-        whole.into_iter().chain(self.extents.range((commit, 0)..=(commit, u64::MAX)).map(|(_, extent)| *extent))
+
+        whole_blob.into_iter().chain(self.extents.range((commit, 0)..=(commit, u64::MAX)).map(|(_, extent)| *extent))
     }
 
-    /// Returns the displaced extents of a version, each after the commit that has displaced it.
+    /// Returns a version's displaced extents, each with the commit that displaced it.
     pub fn displaced_of(&self, version: &VersionRecord) -> impl Iterator<Item = (CommitNumber, ExtentRecord)> {
         let created = version.created;
         let rows =
             self.displaced.range((created, 0, CommitNumber(0), 0)..).take_while(move |(key, _)| key.0 == created);
-        rows.map(|(key, extent)| (key.2, *extent))
+        rows.map(|((_, _, commit, _), extent)| (*commit, *extent))
     }
 
     /// Returns the recent changes of a version.
@@ -214,9 +226,10 @@ impl StateTables {
         rows.filter(move |(_, change)| change.version == created).map(|(id, _)| *id)
     }
 
-    /// Returns true if a past row of a snapshot keeps a blob.
+    /// Returns true if a snapshot references the blob.
     pub fn is_in_snapshot(&self, blob: BlobNumber) -> bool {
-        self.past_uses.range((blob, InodeId(0), InodeId(0), CommitNumber(0))..).next().is_some_and(|key| key.0 == blob)
+        let lower_bound = (blob, InodeId(0), InodeId(0), CommitNumber(0));
+        self.past_uses.range(lower_bound..).next().is_some_and(|(number, ..)| *number == blob)
     }
 
     /// Returns the versions that are recorded as users of a blob.
@@ -225,22 +238,25 @@ impl StateTables {
             Some(BlobRecord { state: BlobState::Stored { first_user, .. }, .. }) => *first_user,
             _ => None,
         };
-        let others = self.uses.range((blob, VersionId { inode: InodeId(0), created: CommitNumber(0) })..);
-        first.into_iter().chain(others.take_while(move |(used, _)| *used == blob).map(|(_, user)| *user))
+
+        let other_uses = self.uses.range((blob, VersionId { inode: InodeId(0), created: CommitNumber(0) })..);
+        first.into_iter().chain(other_uses.take_while(move |(number, _)| *number == blob).map(|(_, user)| *user))
     }
 
-    /// True if a file with a name, an older version or a part has bytes of this blob, and is not given up.
+    /// True if a named file, an older object version or an upload part uses the blob.
+    ///
+    /// Abandoned versions do not count.
     pub fn has_named_user(&self, blob: BlobNumber) -> bool {
         self.users(blob).any(|VersionId { inode, created }| {
             let is_listed = |file: &&InodeRecord| matches!(file.place, InodePlace::Linked { .. } | InodePlace::Kept(_));
             let version = self.inodes.get(&inode).filter(is_listed).and_then(InodeRecord::version);
             version.is_some_and(|version| version.created == created)
                 && self.shares.get(&(created, blob)).is_none_or(|share| share.current > 0)
-                && !self.objects.given_up.contains_key(&created)
+                && !self.objects.abandoned.contains_key(&created)
         })
     }
 
-    /// Adds the record of a key-value pair to its table, or removes the record if `exists` is false.
+    /// Decodes a key-value pair and inserts its row, or removes it if `exists` is false.
     fn set(&mut self, key: &[u8], value: &[u8], exists: bool) -> Result<(), StateError> {
         match record(key, value)? {
             Some(StateRecord::Cluster((), cluster)) => {
@@ -255,7 +271,7 @@ impl StateTables {
                 set_row(&mut self.file_entries, (parent, name), file, exists);
             }
             Some(StateRecord::Entry((parent, name), EntryTarget::Directory(directory))) => {
-                // A name without its slash stays wrong, so that the invariants notice it.
+                // Strip the directory's trailing slash. If the slash is missing, add one instead, so that the invariants report a mismatch.
                 let name = name.strip_suffix(b"/").map_or_else(|| NameBytes::concat(&[&name, b"/"]), NameBytes::from);
                 set_row(&mut self.directory_entries, (parent, name), directory, exists);
             }
@@ -318,10 +334,12 @@ impl StateTables {
             Some(other) => self.objects.set(other, exists),
             None => {}
         }
+
         Ok(())
     }
 }
 
+/// Inserts a row, or removes it if `exists` is false.
 pub(super) fn set_row<K: Ord, V>(table: &mut BTreeMap<K, V>, key: K, value: V, exists: bool) {
     if exists {
         table.insert(key, value);
@@ -330,6 +348,7 @@ pub(super) fn set_row<K: Ord, V>(table: &mut BTreeMap<K, V>, key: K, value: V, e
     }
 }
 
+/// Inserts a key, or removes it if `exists` is false.
 fn set_key<K: Ord>(table: &mut BTreeSet<K>, key: K, exists: bool) {
     if exists {
         table.insert(key);

@@ -1,4 +1,4 @@
-//! Reads the chunk records of a storage node. Its files, the segments, are read again only where they have changed.
+//! Reads a storage node's chunk records incrementally: only the changed parts of segment files are read again.
 
 use super::{InspectedNode, RecordKey, StorageNodeView, VERIFIED};
 use crate::check::verdict::Failure;
@@ -17,6 +17,7 @@ pub(super) struct StoreReader {
 /// The content of a segment (a file with many chunks) when it was last read.
 struct Segment {
     file: DurableFile,
+    /// The position in the file's change journal at the last read.
     position: JournalPosition,
     records: Vec<FoundRecord>,
     /// Offset of the end of the written pages.
@@ -39,42 +40,48 @@ impl StoreReader {
     }
 
     fn read_disk(&mut self, disk: &DurableDisk, view: &mut StorageNodeView) -> io::Result<()> {
-        let found = owner(disk)?.map(|found| found.owner);
-        if found != self.owner {
-            *self = StoreReader { owner: found, ..StoreReader::default() };
+        // Start over if the disk now has a different store.
+        let current_owner = owner(disk)?.map(|store_file| store_file.owner);
+        if current_owner != self.owner {
+            *self = StoreReader { owner: current_owner, ..StoreReader::default() };
             view.records.clear();
         }
-        view.store = found.map(|owner| owner.store);
-        let Some(owner) = found else { return Ok(()) };
+
+        view.store = current_owner.map(|owner| owner.store);
+        let Some(owner) = current_owner else { return Ok(()) };
+
         let numbers = segments(disk)?;
-        let before = self.segments.len();
+        let old_count = self.segments.len();
         self.segments.retain(|number, _| numbers.contains(number));
-        let mut changed = self.segments.len() < before;
+        let mut has_changed = self.segments.len() < old_count;
+
         for number in numbers {
             let file = disk.file(&segment_path(number))?;
-            let known = self.segments.remove(&number).filter(|known| known.file.is_same_file(&file));
-            changed |= known.is_none();
-            let mut segment = known.unwrap_or_else(|| Segment::new(file));
-            changed |= segment.read(owner, number, &mut view.new_records)?;
+            let cached_segment =
+                self.segments.remove(&number).filter(|cached_segment| cached_segment.file.is_same_file(&file));
+            has_changed |= cached_segment.is_none();
+            let mut segment = cached_segment.unwrap_or_else(|| Segment::new(file));
+            has_changed |= segment.read(owner, number, &mut view.new_records)?;
             self.segments.insert(number, segment);
         }
-        if changed {
+
+        if has_changed {
             view.records = latest_by_key(self.segments.values());
         }
         Ok(())
     }
 }
 
-/// Returns the last undamaged record for each key (chunk and epoch). If a key has none, returns its last damaged
-/// record.
+/// Returns the last intact record for each key, or else its last damaged record.
 fn latest_by_key<'s>(segments: impl Iterator<Item = &'s Segment>) -> BTreeMap<RecordKey, StoredRecord> {
     let mut records: BTreeMap<_, StoredRecord> = BTreeMap::new();
     for FoundRecord { record, .. } in segments.flat_map(|segment| &segment.records) {
-        let present = records.get(&record.key);
-        if record.whole().is_some() || present.is_none_or(|present| present.whole().is_none()) {
+        let previous = records.get(&record.key);
+        if record.whole().is_some() || previous.is_none_or(|previous| previous.whole().is_none()) {
             records.insert(record.key, *record);
         }
     }
+
     records
 }
 
@@ -83,46 +90,56 @@ impl Segment {
         Segment { file, position: JournalPosition::default(), records: Vec::new(), end: 0 }
     }
 
-    /// Reads what has changed in the segment and adds the changed records to `new_records`. Returns false if no record
-    /// has changed.
+    /// Reads the segment's changes, and adds the changed records to `new_records`.
+    ///
+    /// Returns true if any record was added, changed or removed.
     fn read(&mut self, owner: Owner, segment: u32, new_records: &mut Vec<StoredRecord>) -> io::Result<bool> {
         let (changes, position) = self.file.changes_since(self.position);
-        let (end, old_end) = (self.file.written_end(), self.end);
-        (self.position, self.end) = (position, end);
+        let end = self.file.written_end();
+        let old_end = self.end;
+        self.position = position;
+        self.end = end;
         if changes.is_empty() && end == old_end {
             return Ok(false);
         }
-        let old = std::mem::take(&mut self.records);
-        let new_before = new_records.len();
-        let mut kept = 0;
-        let mut at = 0;
+
+        let old_records = std::mem::take(&mut self.records);
+        let mut candidates = old_records.iter().peekable();
+        let initial_new_count = new_records.len();
+        let mut reused_count = 0;
+        let mut offset = 0;
         let mut reader = None;
-        let mut old_records = old.iter().peekable();
+
         // A record at the end of the file may read differently once the end has moved, even if its bytes are the same.
-        let unchanged = |bytes: Range<u64>| bytes.end <= end.min(old_end) && !overlaps(&changes, &bytes);
+        let is_unchanged = |bytes: Range<u64>| bytes.end <= end.min(old_end) && !overlaps(&changes, &bytes);
+
         loop {
-            while old_records.next_if(|old| old.from < at).is_some() {}
-            while let Some(old) = old_records.next_if(|old| old.from == at && unchanged(at..old.record.end)) {
+            // Reuse old records for as long as they continue at `offset` and their bytes are unchanged.
+            while candidates.next_if(|old| old.from < offset).is_some() {}
+            while let Some(old) = candidates.next_if(|old| old.from == offset && is_unchanged(offset..old.record.end)) {
                 self.records.push(*old);
-                at = old.record.end;
-                kept += 1;
+                offset = old.record.end;
+                reused_count += 1;
                 reader = None;
             }
-            let from = Position { segment, offset: at };
+
+            // Read the next record from the file.
+            let from = Position { segment, offset };
             let reader = match &mut reader {
                 Some(reader) => reader,
                 none => none.insert(SegmentReader::new(&self.file, owner, from)?),
             };
             let Some(record) = VERIFIED.with_borrow_mut(|verified| reader.next_record(verified))? else { break };
-            self.records.push(FoundRecord { from: at, record });
+            self.records.push(FoundRecord { from: offset, record });
             new_records.push(record);
-            at = record.end;
+            offset = record.end;
         }
-        Ok(kept < old.len() || new_records.len() > new_before)
+
+        Ok(reused_count < old_records.len() || new_records.len() > initial_new_count)
     }
 }
 
-/// True if one of the changes overlaps the range `bytes`. The changes must be sorted and disjoint.
+/// True if any change overlaps `bytes`. The changes must be sorted and disjoint.
 fn overlaps(changes: &[Range<u64>], bytes: &Range<u64>) -> bool {
     let first = changes.partition_point(|change| change.end <= bytes.start);
     changes.get(first).is_some_and(|change| change.start < bytes.end)

@@ -1,8 +1,8 @@
 //! Compares what `status` reports with what the simulator knows.
 //!
-//! The simulator looks for *defects* in the data of the machines: a chunk without an intact copy or with all copies on one host,
-//! a metadata node whose log stays behind, a full disk, and backups that fall behind. The leader needs some time to notice a
-//! defect. After that, its summary must not be healthy. The leader is only asked while there is a defect.
+//! The simulator looks for *defects* in the machines' data: a chunk with no intact replica or with all replicas on one host,
+//! a stuck Raft log, a full disk, and overdue backups. The leader gets some time to notice a
+//! defect. After that, it must not report the cluster as healthy. The simulator only requests the status while a defect exists.
 
 use super::TestCluster;
 use crate::check::verdict::{AnyError, Failure, Verdict};
@@ -23,39 +23,41 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Name of the guarantee that `status` is not healthy while the cluster has a defect that it can know.
+/// Name of the guarantee that `status` reports every defect that the cluster can detect.
 pub const STATUS_IS_HONEST: &str = "status-is-honest";
 
-/// Time for which a defect must have lasted before the leader is asked, and between two requests.
+/// The delay before the first status request about a defect, and between later requests.
 const ASK_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum time for which the summary can stay healthy after that.
+/// Maximum time for which consecutive summaries may hide a defect.
 const HEALTHY_MAX: Duration = Duration::from_secs(20);
 /// Maximum time to wait for a summary. There may be no leader.
 const SUMMARY_WAIT: Duration = Duration::from_millis(500);
-/// Time that a backup may take, in addition to two intervals.
+/// How late a backup may be, on top of two backup intervals.
 const BACKUP_LATE: Duration = Duration::from_secs(2 * 60);
-/// A disk with less free space is too full for new files or chunks, in bytes.
+/// The free space below which a disk is too full for new files or chunks, in bytes.
 const FULL_BYTES: u64 = 56 * 1024 * 1024;
 
-/// Something that the cluster must report.
+/// A problem that `status` must report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Defect {
     NoIntactCopy(RecordKey),
-    /// The log of one of `nodes` metadata nodes ends with the entry `last`, although later ones are committed.
+    /// A metadata node's log ends at entry `last`, although later entries are committed.
     StuckLog {
         node: NodeId,
         last: Option<u64>,
+        /// The total number of metadata nodes.
         nodes: usize,
     },
-    /// The chunk should have several copies and has them on one host, although another host stays in the cluster.
+    /// All replicas of a chunk are on one host, although another host is available.
     OnOneHost(RecordKey),
-    /// The disk of one of `nodes` metadata nodes is nearly full.
+    /// A metadata node's disk is nearly full.
     FullMetadataDisk {
         node: NodeId,
+        /// The total number of metadata nodes.
         nodes: usize,
     },
     FullStorageDisk(NodeId),
-    /// No disk has a backup of the metadata after the one with the entry `last`, although later entries are committed.
+    /// The newest metadata backup ends at entry `last`, although later entries are committed.
     BackupBehind {
         last: Option<u64>,
         interval: Duration,
@@ -67,26 +69,33 @@ impl Defect {
     fn is_hidden_by(self, summary: &ClusterSummary) -> bool {
         match self {
             Defect::NoIntactCopy(_) | Defect::OnOneHost(_) | Defect::BackupBehind { .. } => summary.is_healthy(),
-            // After a recovery, the other nodes are no members until they have joined again.
+            // Require full membership: after a recovery, the other nodes are not Raft members until they rejoin.
             Defect::StuckLog { nodes, .. } | Defect::FullMetadataDisk { nodes, .. } => {
                 summary.is_healthy() && nodes <= summary.metadata_nodes as usize
             }
-            // The node may still have room in its segments. If it refuses chunks, the summary must say why.
+            // The node may still have free space in its segments. But if it refuses chunks, the summary must say why.
             Defect::FullStorageDisk(node) => {
-                let refusing =
-                    summary.storage_troubled.iter().filter(|it| it.address.node == node && it.refuses_chunks);
-                let is_named = |problem: &Problem| matches!(problem, Problem::StorageDisksFull(nodes) | Problem::StorageDisksHang(nodes) if nodes.contains(&node));
-                refusing.map(|it| (it.health, it.mode)).eq([(Health::Alive, NodeMode::Active)])
-                    && !summary.problems.iter().any(is_named)
+                let refuses_while_active = summary
+                    .storage_troubled
+                    .iter()
+                    .filter(|status| status.address.node == node && status.refuses_chunks)
+                    .map(|status| (status.health, status.mode))
+                    .eq([(Health::Alive, NodeMode::Active)]);
+                let explains_refusal = |problem: &Problem| match problem {
+                    Problem::StorageDisksFull(nodes) | Problem::StorageDisksHang(nodes) => nodes.contains(&node),
+                    _ => false,
+                };
+
+                refuses_while_active && !summary.problems.iter().any(explains_refusal)
             }
         }
     }
 
-    /// Returns how long the defect may last before the leader is asked.
-    fn patience(self) -> Duration {
+    /// Returns the time that the leader gets to notice this defect.
+    fn grace_period(self) -> Duration {
         match self {
             Defect::BackupBehind { interval, .. } => 2 * interval + BACKUP_LATE,
-            // A member looks at its disk every ten seconds, and the leader asks as often. The leader may change meanwhile.
+            // A node checks its disk every ten seconds, and the leader polls it as often. Also allow for a change of leader.
             Defect::FullMetadataDisk { .. } => 4 * ASK_INTERVAL,
             Defect::NoIntactCopy(_) | Defect::StuckLog { .. } | Defect::OnOneHost(_) | Defect::FullStorageDisk(_) => {
                 ASK_INTERVAL
@@ -98,11 +107,11 @@ impl Defect {
 impl fmt::Display for Defect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Defect::NoIntactCopy(key) => write!(f, "chunk {key} has no intact copy"),
+            Defect::NoIntactCopy(key) => write!(f, "chunk {key} has no intact replica"),
             Defect::StuckLog { node, last, .. } => {
                 write!(f, "{} is stuck at entry {last:?}", NodeName::metadata(*node))
             }
-            Defect::OnOneHost(key) => write!(f, "chunk {key} has all its copies on one host"),
+            Defect::OnOneHost(key) => write!(f, "chunk {key} has all its replicas on one host"),
             Defect::FullMetadataDisk { node, .. } => {
                 write!(f, "the disk of {} is nearly full", NodeName::metadata(*node))
             }
@@ -114,17 +123,18 @@ impl fmt::Display for Defect {
 
 #[derive(Clone, Copy, Debug)]
 struct DefectTimes {
+    /// When to request the status next.
     ask_at: Instant,
-    /// Since when all summaries have hidden the defect.
-    healthy_since: Option<Instant>,
+    /// The time since which every summary has hidden the defect.
+    hidden_since: Option<Instant>,
 }
 
-/// The defects of a cluster. Clones share them.
+/// A cluster's current defects. Clones of this value share them.
 #[derive(Clone, Debug, Default)]
 pub struct KnownDefects(Rc<RefCell<BTreeMap<Defect, DefectTimes>>>);
 
 impl KnownDefects {
-    /// Asks the leader for its summary if a defect is due.
+    /// Checks the leader's status summary against the defects that it should know by now.
     ///
     /// # Errors
     /// The summary has hidden a defect for too long.
@@ -133,22 +143,30 @@ impl KnownDefects {
         if self.0.borrow().values().all(|times| times.ask_at > now) {
             return Ok(());
         }
+
         let summary = timeout(SUMMARY_WAIT, client.admin().status()).await.ok().and_then(Result::ok);
         for (defect, times) in self.0.borrow_mut().iter_mut().filter(|(_, times)| times.ask_at <= now) {
-            let is_healthy = summary.as_ref().is_some_and(|summary| defect.is_hidden_by(summary));
-            let healthy_since = is_healthy.then(|| times.healthy_since.unwrap_or(now));
-            *times = DefectTimes { ask_at: now + ASK_INTERVAL, healthy_since };
-            if let Some(time) = healthy_since.map(|since| now - since).filter(|time| *time >= HEALTHY_MAX) {
-                let detail = format!("{defect}, and status has hidden that for {time:?}");
+            times.ask_at = now + ASK_INTERVAL;
+
+            let is_hidden = summary.as_ref().is_some_and(|summary| defect.is_hidden_by(summary));
+            if !is_hidden {
+                times.hidden_since = None;
+                continue;
+            }
+
+            let hidden_time = now - *times.hidden_since.get_or_insert(now);
+            if hidden_time >= HEALTHY_MAX {
+                let detail = format!("{defect}, and status has hidden that for {hidden_time:?}");
                 return Err(Failure::correctness(STATUS_IS_HONEST, detail).into());
             }
         }
+
         Ok(())
     }
 }
 
 impl TestCluster {
-    /// Returns the defects that the last check of the invariants has found.
+    /// Returns the defects that the last invariant check found.
     #[must_use]
     pub fn defects(&self) -> KnownDefects {
         self.defects.clone()
@@ -157,55 +175,68 @@ impl TestCluster {
     /// Updates the defects from the data that the invariants have just read.
     pub(super) fn find_defects(&self) -> Verdict {
         let view = self.invariants.view();
-        let mut known = self.defects.0.borrow_mut();
-        let mut found = TestCluster::stuck_logs(view);
-        found.extend(self.lost_chunks(view)?);
-        found.extend(TestCluster::chunks_on_one_host(view));
-        found.extend(self.full_disks());
-        found.extend(self.backup_behind(view));
-        known.retain(|defect, _| found.contains(defect));
-        self.tally.checked(STATUS_IS_HONEST, known.len() as u64);
-        for defect in found {
-            known
-                .entry(defect)
-                .or_insert(DefectTimes { ask_at: Instant::now() + defect.patience(), healthy_since: None });
+        let mut tracked_defects = self.defects.0.borrow_mut();
+
+        let mut defects = TestCluster::stuck_logs(view);
+        defects.extend(self.lost_chunks(view)?);
+        defects.extend(TestCluster::chunks_on_one_host(view));
+        defects.extend(self.full_disks());
+        defects.extend(self.backup_behind(view));
+
+        // Forget the fixed defects, and start the grace period of each new one.
+        tracked_defects.retain(|defect, _| defects.contains(defect));
+        self.tally.checked(STATUS_IS_HONEST, tracked_defects.len() as u64);
+        for defect in defects {
+            let times = DefectTimes { ask_at: Instant::now() + defect.grace_period(), hidden_since: None };
+            tracked_defects.entry(defect).or_insert(times);
         }
         Ok(())
     }
 
+    /// Finds the metadata nodes whose logs lack committed entries.
     fn stuck_logs(view: &ClusterView) -> BTreeSet<Defect> {
-        let committed = view.newest_state.as_ref().map(|state| state.applied.index);
-        let ends = view.metadata.iter().map(|(node, log)| (*node, log.last().map(|last| last.index)));
-        ends.filter(|(_, last)| *last < committed)
+        let commit_index = view.newest_state.as_ref().map(|state| state.applied.index);
+        let log_ends = view.metadata.iter().map(|(node, log)| (*node, log.last().map(|last| last.index)));
+        log_ends
+            .filter(|(_, last)| *last < commit_index)
             .map(|(node, last)| Defect::StuckLog { node, last, nodes: view.metadata.len() })
             .collect()
     }
 
+    /// Finds the fully replicated chunks whose replicas needlessly share one host.
     fn chunks_on_one_host(view: &ClusterView) -> Vec<Defect> {
         let Some(state) = &view.newest_state else { return Vec::new() };
-        let (nodes, mut found) = (&state.tables.nodes, Vec::new());
-        for known in state.chunks.values() {
-            let mut places = known.holders.iter().filter_map(|node| Some(&nodes.get(node)?.location));
-            let Some(place) = places.next().filter(|first| places.all(|place| place == *first)) else { continue };
-            let blob = known.chunk.blob.number;
-            if state
-                .tables
-                .blobs
-                .get(&blob)
-                .is_some_and(|blob| (2..=known.holders.len()).contains(&blob.copies().into()))
-                && nodes.values().any(|node| node.mode.stays() && node.location != *place)
-                && state.tables.has_named_user(blob)
-            {
-                found.push(Defect::OnOneHost(RecordKey { chunk: known.chunk, epoch: known.epoch }));
+        let nodes = &state.tables.nodes;
+
+        let mut defects = Vec::new();
+        for chunk_info in state.chunks.values() {
+            let mut locations = chunk_info.holders.iter().filter_map(|node| Some(&nodes.get(node)?.location));
+            let Some(location) = locations.next() else { continue };
+            if locations.any(|other| other != location) {
+                continue;
+            }
+
+            let blob = chunk_info.chunk.blob.number;
+            let Some(record) = state.tables.blobs.get(&blob) else { continue };
+            let replication = usize::from(record.copies());
+            let is_replicated = replication >= 2 && chunk_info.holders.len() >= replication;
+            let has_other_host = nodes.values().any(|node| node.mode.stays() && node.location != *location);
+            if is_replicated && has_other_host && state.tables.has_named_user(blob) {
+                defects.push(Defect::OnOneHost(RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch }));
             }
         }
-        found
+
+        defects
     }
 
     fn full_disks(&self) -> impl Iterator<Item = Defect> {
         let nodes = self.cluster.metadata.len();
         self.cluster.members().filter_map(move |member| {
-            member.machine().disk().mount().space().ok().filter(|space| space.available_bytes < FULL_BYTES)?;
+            let space = member.machine().disk().mount().space().ok()?;
+            if space.available_bytes >= FULL_BYTES {
+                return None;
+            }
+
             let NodeName { role, id: node } = member.name();
             Some(if role == Role::Metadata {
                 Defect::FullMetadataDisk { node, nodes }
@@ -215,51 +246,66 @@ impl TestCluster {
         })
     }
 
+    /// Returns a defect if the newest backup on any storage node lacks committed entries.
     fn backup_behind(&self, view: &ClusterView) -> Option<Defect> {
         let state = view.newest_state.as_ref()?;
-        let lists =
+        let listings =
             self.cluster.storage.iter().filter_map(|member| member.machine().disk().durable().list("backups").ok());
-        // The name of a backup contains the history number and the index of its last log entry.
-        let newest = lists.flatten().filter(|name| name.ends_with(".backup")).max();
-        let last = newest.and_then(|name| name.split(['-', '.']).nth(1)?.parse().ok());
+
+        // A backup's name consists of its history number and the index of its last log entry.
+        let newest_name = listings.flatten().filter(|name| name.ends_with(".backup")).max();
+        let last = newest_name.and_then(|name| name.split(['-', '.']).nth(1)?.parse().ok());
+
         let interval = Duration::from_millis(state.tables.backup_interval_ms?);
         (last < Some(state.applied.index)).then_some(Defect::BackupBehind { last, interval })
     }
 
+    /// Finds the needed chunks whose replicas are all destroyed and reported as bad.
     fn lost_chunks(&self, view: &ClusterView) -> Result<Vec<Defect>, AnyError> {
         let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
-        let (mut lost, mut intact) = (Vec::new(), BTreeMap::new());
-        // The logs and each disk are read at most once.
-        let reported = LazyCell::new(|| self.reported_copies());
-        for known in state.chunks.values() {
-            let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
-            let mut is_lost = known.holders.iter().all(|node| self.losses.contains(*node, &key))
+
+        // Read the logs and each disk at most once, and only if necessary.
+        let bad_replicas = LazyCell::new(|| self.reported_bad_replicas());
+        let mut intact_records = BTreeMap::new();
+
+        let mut defects = Vec::new();
+        for chunk_info in state.chunks.values() {
+            let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
+            let mut is_lost = chunk_info.holders.iter().all(|node| self.losses.contains(*node, &key))
                 && state.tables.has_named_user(key.chunk.blob.number)
-                && known.holders.iter().all(|node| reported.contains(&(*node, key)));
-            for node in &known.holders {
-                if is_lost && !intact.contains_key(node) {
+                && chunk_info.holders.iter().all(|node| bad_replicas.contains(&(*node, key)));
+
+            // Confirm the loss on the disks, because a holder may have an intact replica again.
+            for node in &chunk_info.holders {
+                if is_lost && !intact_records.contains_key(node) {
                     let disk = self.machine(NodeName::storage(*node))?.disk().durable_copy();
-                    intact.insert(*node, whole_records(&*disk.mount())?);
+                    intact_records.insert(*node, whole_records(&*disk.mount())?);
                 }
-                is_lost = is_lost && !intact[node].contains_key(&key);
+                is_lost = is_lost && !intact_records[node].contains_key(&key);
             }
-            lost.extend(is_lost.then_some(Defect::NoIntactCopy(key)));
+
+            if is_lost {
+                defects.push(Defect::NoIntactCopy(key));
+            }
         }
-        Ok(lost)
+
+        Ok(defects)
     }
 
-    /// Returns the copies for which a Raft log has the report of their storage node that they are damaged or missing.
-    fn reported_copies(&self) -> BTreeSet<(NodeId, RecordKey)> {
+    /// Returns the replicas that a receipt in any Raft log reports as damaged or missing.
+    fn reported_bad_replicas(&self) -> BTreeSet<(NodeId, RecordKey)> {
         let logs = self.cluster.metadata.iter().map(|member| command_entries(&member.machine().disk().durable(), 0));
-        let mut reported = BTreeSet::new();
+
+        let mut replicas = BTreeSet::new();
         for entry in logs.filter_map(Result::ok).flatten() {
             let Command::RecordReceipts(reports) = entry.command else { continue };
             for receipt in &reports.receipts {
                 if matches!(receipt.outcome, OrderOutcome::SourceDamaged | OrderOutcome::SourceMissing) {
-                    reported.insert((reports.reporter, RecordKey { chunk: receipt.chunk, epoch: receipt.epoch }));
+                    replicas.insert((reports.reporter, RecordKey { chunk: receipt.chunk, epoch: receipt.epoch }));
                 }
             }
         }
-        reported
+
+        replicas
     }
 }

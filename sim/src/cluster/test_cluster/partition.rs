@@ -6,7 +6,7 @@ use crate::cluster::fault::{Fault, FaultKind};
 use std::net::IpAddr;
 
 impl TestCluster {
-    /// Restores all network links, except those that the present faults affect.
+    /// Restores all network links that no active fault cuts.
     pub(super) fn reconnect(&self) -> Verdict {
         self.network.reconnect();
         self.faults.iter().try_for_each(|fault| self.disconnect(fault))
@@ -14,19 +14,24 @@ impl TestCluster {
 
     /// Cuts the network links that a network fault affects. Does nothing for other faults.
     pub(super) fn disconnect(&self, fault: &Fault) -> Verdict {
-        let address = self.address_and_process(fault.node)?.0;
-        let others = |of_its_role: bool| -> Vec<IpAddr> {
+        let (address, _) = self.address_and_process(fault.node)?;
+        let other_nodes = |same_role_only: bool| -> Vec<IpAddr> {
             let members = self.cluster.members().filter(|member| {
-                member.name() != fault.node && (!of_its_role || member.name().role == fault.node.role)
+                member.name() != fault.node && (!same_role_only || member.name().role == fault.node.role)
             });
             members.map(|member| member.machine().address()).collect()
         };
+
         match fault.kind {
-            FaultKind::Isolate => self.network.partition(&[address], &others(false)),
-            FaultKind::CutOff => self.network.partition(&[address], &others(true)),
+            FaultKind::Isolate => self.network.partition(&[address], &other_nodes(false)),
+            FaultKind::CutOff => self.network.partition(&[address], &other_nodes(true)),
             FaultKind::Unplug => self.network.unplug(address),
             FaultKind::Mute => self.network.cut(address, self.machine(fault.other)?.address()),
-            FaultKind::LostReplies => self.users.iter().for_each(|user| self.network.cut(address, *user)),
+            FaultKind::LostReplies => {
+                for user in &self.users {
+                    self.network.cut(address, *user);
+                }
+            }
             _ => {}
         }
         Ok(())

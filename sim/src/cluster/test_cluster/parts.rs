@@ -12,24 +12,27 @@ use tokio::time::{Instant, sleep};
 const FREED_WITHIN: Duration = Duration::from_secs(600);
 
 impl TestCluster {
-    /// Returns the newest metadata state that the last check of the invariants has read.
+    /// Returns the newest metadata state that the last invariant check read.
     #[must_use]
     pub fn newest_state(&self) -> Option<&NewestState> {
         self.invariants.view().newest_state.as_ref()
     }
 
-    /// Waits until the metadata has no multipart upload and no part of one.
+    /// Waits until the metadata has no rows left for multipart uploads or their parts.
     pub async fn until_parts_are_freed(&mut self, oracle: &Oracle) -> Verdict {
-        let began = Instant::now();
+        let start = Instant::now();
         loop {
             self.check_invariants(oracle, InspectionDepth::Changes)?;
+
             let state = self.newest_state();
-            let left = state.map(|state| state.tables.objects.unfinished_rows());
-            if left == Some(0) {
+            let rows = state.map(|state| state.tables.objects.unfinished_rows());
+            if rows == Some(0) {
                 self.tally.checked(PARTS_ARE_FREED, 1);
                 return Ok(());
-            } else if began.elapsed() > FREED_WITHIN {
-                return Err(Failure::liveness(PARTS_ARE_FREED, format!("{left:?} rows of uploads are left")).into());
+            }
+
+            if start.elapsed() > FREED_WITHIN {
+                return Err(Failure::liveness(PARTS_ARE_FREED, format!("{rows:?} rows of uploads are left")).into());
             }
             sleep(Duration::from_secs(5)).await;
         }

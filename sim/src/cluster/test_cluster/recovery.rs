@@ -1,4 +1,4 @@
-//! Recovers the metadata of a simulated cluster, which then forgets its latest changes.
+//! Recovers a simulated cluster's metadata from an older state, which loses the latest changes.
 
 use super::TestCluster;
 use crate::check::invariant::Invariants;
@@ -11,16 +11,19 @@ use dfs_core::refusal::Refusal;
 use dfs_nodes::RecoverySource;
 
 impl TestCluster {
-    /// Recovers the metadata on a node that is not running. All other metadata nodes count as lost. `admin` is served at once.
+    /// Recovers the metadata on a stopped node, and treats all other metadata nodes as lost.
+    ///
+    /// The recovered cluster accepts the key of `admin` immediately.
     pub async fn recover_metadata(&mut self, node: NodeName, source: RecoverySource, admin: &User) -> Verdict {
         self.trace.record("recovery", format_args!("{node}"));
-        let others = self.cluster.metadata.iter().map(Member::id).filter(|other| *other != node.id).collect();
+
+        let lost_nodes = self.cluster.metadata.iter().map(Member::id).filter(|other| *other != node.id).collect();
         let admin =
             RecoveryAdmin { key: admin.client().key_id(), name: admin.client().identity().name.clone(), host: None };
-        self.cluster.member_mut(node)?.recover_metadata(source, others, Some(admin)).await
+        self.cluster.member_mut(node)?.recover_metadata(source, lost_nodes, Some(admin)).await
     }
 
-    /// Admits the keys of all users and gateways that a recovery has lost.
+    /// Admits all user and gateway keys again after a recovery, unless they are revoked.
     pub async fn admit_clients(&self, admin: &User) -> Verdict {
         for (key, holder) in self.cluster.client_keys.clone() {
             match admin.client().admin().admit_key(key, Some(holder)).await {
@@ -36,12 +39,15 @@ impl TestCluster {
         self.cluster.storage.iter().map(|node| whole_records(&node.machine().disk().durable())).collect()
     }
 
-    /// Lets the invariants start over after a recovery from older metadata. That metadata may count surplus copies that were
-    /// deleted since [`TestCluster::stored_chunks`] returned `before`.
-    pub fn forget_history(&mut self, before: &[WholeRecords]) -> Verdict {
-        for ((node, before), now) in self.cluster.storage.iter().zip(before).zip(self.stored_chunks()?) {
-            self.losses.record(node.id(), before, &now);
+    /// Resets the invariants after a recovery from older metadata.
+    ///
+    /// That metadata may list surplus replicas that were deleted after [`TestCluster::stored_chunks`] returned `old_chunks`. They count as destroyed.
+    pub fn forget_history(&mut self, old_chunks: &[WholeRecords]) -> Verdict {
+        let new_chunks = self.stored_chunks()?;
+        for ((node, old_records), new_records) in self.cluster.storage.iter().zip(old_chunks).zip(new_chunks) {
+            self.losses.record(node.id(), old_records, &new_records);
         }
+
         self.invariants = Invariants::new();
         Ok(())
     }

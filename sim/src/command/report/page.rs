@@ -17,19 +17,21 @@ impl fmt::Display for GroupedNumber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = self.0.to_string();
         let mut text = String::new();
-        for (place, digit) in digits.chars().enumerate() {
-            if place > 0 && (digits.len() - place).is_multiple_of(3) {
+        for (index, digit) in digits.chars().enumerate() {
+            if index > 0 && (digits.len() - index).is_multiple_of(3) {
                 text.push(',');
             }
             text.push(digit);
         }
+
         f.pad(&text)
     }
 }
 
 impl fmt::Display for ReadableMillis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, millis) = (self.0 / 1000, self.0 % 1000);
+        let seconds = self.0 / 1000;
+        let millis = self.0 % 1000;
         let text = match seconds {
             0 => format!("{millis} ms"),
             1..=59 => format!("{seconds}.{} s", millis / 100),
@@ -42,19 +44,21 @@ impl fmt::Display for ReadableMillis {
 
 impl fmt::Display for RunSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let faster = self.virtual_ms.checked_div(self.wall_ms).unwrap_or_default();
+        let speedup = self.virtual_ms.checked_div(self.wall_ms).unwrap_or_default();
         writeln!(f, "scenario      {}", self.spec.scenario)?;
         writeln!(f, "seed          {}", self.spec.seed)?;
         writeln!(f, "build         {}", self.build)?;
         writeln!(f, "virtual time  {}", ReadableMillis(self.virtual_ms))?;
-        writeln!(f, "wall time     {} ({} times faster)", ReadableMillis(self.wall_ms), GroupedNumber(faster))?;
+        writeln!(f, "wall time     {} ({} times faster)", ReadableMillis(self.wall_ms), GroupedNumber(speedup))?;
         writeln!(f, "events        {}", GroupedNumber(self.events))?;
         writeln!(f, "packets       {} ({} KiB)", GroupedNumber(self.packets), GroupedNumber(self.packet_bytes / 1024))?;
         writeln!(f, "trace         {}", self.trace)?;
-        self.operations(f)?;
-        numbers(f, "faults", &self.faults)?;
-        self.recoveries(f)?;
-        numbers(f, "invariants (number of checks)", &self.invariants)?;
+
+        self.write_operations(f)?;
+        write_counts(f, "faults", &self.faults)?;
+        self.write_recoveries(f)?;
+        write_counts(f, "invariants (number of checks)", &self.invariants)?;
+
         match &self.failure {
             None if self.ended_early => {
                 writeln!(f, "\npassed until it was ended at {}", ReadableMillis(self.virtual_ms))
@@ -66,15 +70,17 @@ impl fmt::Display for RunSummary {
 }
 
 impl RunSummary {
-    fn operations(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Writes one line per operation, with its total and the count of each outcome.
+    fn write_operations(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.operations.is_empty() {
             return Ok(());
         }
+
         writeln!(f, "\noperations")?;
-        for (what, outcomes) in &self.operations {
+        for (operation, outcomes) in &self.operations {
             let total = GroupedNumber(outcomes.values().sum());
-            let room = NUMBERS_END.saturating_sub(2 + what.chars().count());
-            write!(f, "  {what}{total:>room$} ")?;
+            let width = NUMBERS_END.saturating_sub(2 + operation.chars().count());
+            write!(f, "  {operation}{total:>width$} ")?;
             for (outcome, count) in outcomes {
                 write!(f, "  {} {outcome}", GroupedNumber(*count))?;
             }
@@ -83,15 +89,16 @@ impl RunSummary {
         Ok(())
     }
 
-    fn recoveries(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_recoveries(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.recoveries.is_empty() {
             return Ok(());
         }
+
         writeln!(f, "\n{:<30}{:>12}  {:>12}  {:>12}", "recoveries", "count", "median", "max")?;
-        for (from, RecoveryTimes { count, median_ms, max_ms }) in &self.recoveries {
+        for (disruption, RecoveryTimes { count, median_ms, max_ms }) in &self.recoveries {
             writeln!(
                 f,
-                "  {from:<28}{:>12}  {:>12}  {:>12}",
+                "  {disruption:<28}{:>12}  {:>12}  {:>12}",
                 GroupedNumber(*count),
                 ReadableMillis(*median_ms),
                 ReadableMillis(*max_ms)
@@ -101,17 +108,21 @@ impl RunSummary {
     }
 }
 
-fn numbers(f: &mut fmt::Formatter<'_>, heading: &str, counts: &BTreeMap<String, u64>) -> fmt::Result {
+/// Writes a table of names and right-aligned counts, unless it is empty.
+fn write_counts(f: &mut fmt::Formatter<'_>, heading: &str, counts: &BTreeMap<String, u64>) -> fmt::Result {
     if counts.is_empty() {
         return Ok(());
     }
+
     writeln!(f, "\n{heading}")?;
-    let longest = counts.keys().map(|name| name.chars().count()).max().unwrap_or_default();
-    // A long name moves the numbers of its table to the right.
-    let end = NUMBERS_END.max(longest + 12);
+
+    // Move the numbers to the right if a long name needs the space.
+    let name_width = counts.keys().map(|name| name.chars().count()).max().unwrap_or_default();
+    let last_column = NUMBERS_END.max(name_width + 12);
+
     for (name, count) in counts {
-        let room = end - 2 - name.chars().count();
-        writeln!(f, "  {name}{:>room$}", GroupedNumber(*count))?;
+        let width = last_column - 2 - name.chars().count();
+        writeln!(f, "  {name}{:>width$}", GroupedNumber(*count))?;
     }
     Ok(())
 }

@@ -23,35 +23,44 @@ pub struct Divergence {
     pub other: Option<String>,
 }
 
-/// Runs `seed` twice and compares the traces, packets included. Returns `None` if they are equal in all attempts.
-pub async fn find(launch: &ProcessLauncher, seed: u64) -> io::Result<Option<Divergence>> {
+/// Runs `seed` twice and compares the traces, including packets.
+///
+/// Returns `None` if they are equal in all attempts.
+pub async fn find(launcher: &ProcessLauncher, seed: u64) -> io::Result<Option<Divergence>> {
     for _ in 0..ATTEMPTS {
-        let (one, other) = (TraceFile::new(seed, "one"), TraceFile::new(seed, "other"));
-        launch.write_trace(seed, &one.0).await?;
-        launch.write_trace(seed, &other.0).await?;
+        let first_trace = TraceFile::new(seed, "one");
+        let second_trace = TraceFile::new(seed, "other");
+        launcher.write_trace(seed, &first_trace.0).await?;
+        launcher.write_trace(seed, &second_trace.0).await?;
+
         let open = |file: &TraceFile| File::open(&file.0).map(BufReader::new);
-        let found = compare(open(&one)?, open(&other)?)?;
-        if found.is_some() {
-            return Ok(found);
+        let divergence = compare(open(&first_trace)?, open(&second_trace)?)?;
+        if divergence.is_some() {
+            return Ok(divergence);
         }
     }
+
     Ok(None)
 }
 
 /// Returns the first difference between two traces, or `None` if they are equal.
-pub fn compare(one: impl BufRead, other: impl BufRead) -> io::Result<Option<Divergence>> {
-    let (mut one, mut other) = (one.lines(), other.lines());
-    let mut before = None;
+pub fn compare(first_trace: impl BufRead, second_trace: impl BufRead) -> io::Result<Option<Divergence>> {
+    let mut first_trace = first_trace.lines();
+    let mut second_trace = second_trace.lines();
+    let mut previous_line = None;
+
     for line in 1.. {
-        let (left, right) = (one.next().transpose()?, other.next().transpose()?);
-        if left != right {
-            return Ok(Some(Divergence { line, before, one: left, other: right }));
+        let first_line = first_trace.next().transpose()?;
+        let second_line = second_trace.next().transpose()?;
+        if first_line != second_line {
+            return Ok(Some(Divergence { line, before: previous_line, one: first_line, other: second_line }));
         }
-        if left.is_none() {
+        if first_line.is_none() {
             break;
         }
-        before = left;
+        previous_line = first_line;
     }
+
     Ok(None)
 }
 
@@ -59,10 +68,12 @@ pub fn compare(one: impl BufRead, other: impl BufRead) -> io::Result<Option<Dive
 struct TraceFile(PathBuf);
 
 impl TraceFile {
-    fn new(seed: u64, which: &str) -> TraceFile {
-        static MADE: AtomicU64 = AtomicU64::new(0);
-        let (process, number) = (std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
-        let name = format!("dfs-sim-{process}-{number}-{seed}-{which}.trace");
+    fn new(seed: u64, label: &str) -> TraceFile {
+        static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
+
+        let process = std::process::id();
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        let name = format!("dfs-sim-{process}-{number}-{seed}-{label}.trace");
         TraceFile(std::env::temp_dir().join(name))
     }
 }
@@ -75,12 +86,13 @@ impl Drop for TraceFile {
 
 impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |line: &Option<String>| line.clone().unwrap_or_else(|| "(end of the trace)".to_owned());
+        let describe = |line: &Option<String>| line.clone().unwrap_or_else(|| "(end of the trace)".to_owned());
+
         write!(f, "the traces of two runs differ from line {}", self.line)?;
         if let Some(before) = &self.before {
             write!(f, "\n    before   {before}")?;
         }
-        write!(f, "\n    one      {}\n    another  {}", shown(&self.one), shown(&self.other))
+        write!(f, "\n    one      {}\n    another  {}", describe(&self.one), describe(&self.other))
     }
 }
 
@@ -92,9 +104,10 @@ mod tests {
     fn the_first_line_that_differs_is_found() {
         let find = |one: &'static str, other: &'static str| compare(one.as_bytes(), other.as_bytes()).unwrap();
         assert_eq!(find("a\nb\n", "a\nb\n"), None);
-        let found = find("a\nb\nc\n", "a\nB\nc\n").unwrap();
-        assert_eq!((found.line, found.before.as_deref()), (2, Some("a")));
-        assert_eq!((found.one.as_deref(), found.other.as_deref()), (Some("b"), Some("B")));
+        let divergence = find("a\nb\nc\n", "a\nB\nc\n").unwrap();
+        assert_eq!((divergence.line, divergence.before.as_deref()), (2, Some("a")));
+        assert_eq!((divergence.one.as_deref(), divergence.other.as_deref()), (Some("b"), Some("B")));
+
         let shorter = find("a\n", "a\nb\n").unwrap();
         assert!(shorter.to_string().ends_with("one      (end of the trace)\n    another  b"), "{shorter}");
     }

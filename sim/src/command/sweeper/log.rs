@@ -1,4 +1,4 @@
-//! The log of a sweep, which runs many seeds. The log has one line of JSON for each finished seed.
+//! The log of a sweep: one line of JSON for each finished seed.
 //!
 //! An interrupted sweep resumes from its log. Results of other builds and incomplete lines are ignored.
 
@@ -30,31 +30,37 @@ pub enum SecondRun {
     Differs,
 }
 
-/// The results of all seeds that were run with this build, in memory and optionally in a file.
+/// The results of all seeds that ran with this build, optionally backed by a file.
 #[derive(Debug, Default)]
 pub struct SweepLog {
     file: Option<File>,
+    /// The results that the file contained when it was opened.
     entries: Vec<SweepEntry>,
-    known: BTreeSet<String>,
+    /// The keys of all runs with a result, including the runs appended since opening.
+    run_keys: BTreeSet<String>,
 }
 
 impl SweepLog {
-    /// Reads the log file at `path` and appends new results to it. The file need not exist yet.
+    /// Opens or creates the log file at `path`, and loads the results of this build.
     pub fn open(path: &Path) -> io::Result<SweepLog> {
         let mut file = File::options().read(true).append(true).create(true).open(path)?;
         let mut text = Vec::new();
         file.read_to_end(&mut text)?;
         let text = String::from_utf8_lossy(&text);
+
+        // Terminate an incomplete last line, so that it does not corrupt the next entry.
         if !text.is_empty() && !text.ends_with('\n') {
             file.write_all(b"\n")?;
         }
+
         let mut log = SweepLog { file: Some(file), ..SweepLog::default() };
         let entries = text.lines().filter_map(|line| serde_json::from_str::<SweepEntry>(line).ok());
         for entry in entries.filter(|entry| entry.summary.build == build::version()) {
-            if log.known.insert(key(&entry.summary.spec)) {
+            if log.run_keys.insert(key(&entry.summary.spec)) {
                 log.entries.push(entry);
             }
         }
+
         Ok(log)
     }
 
@@ -65,12 +71,13 @@ impl SweepLog {
 
     /// True if the log contains a result for this run.
     pub fn has(&self, spec: &RunSpec) -> bool {
-        self.known.contains(&key(spec))
+        self.run_keys.contains(&key(spec))
     }
 
     /// Appends the result of a seed to the log file.
     pub(super) fn append(&mut self, entry: &SweepEntry) -> io::Result<()> {
-        self.known.insert(key(&entry.summary.spec));
+        self.run_keys.insert(key(&entry.summary.spec));
+
         let Some(file) = &mut self.file else { return Ok(()) };
         let mut line = serde_json::to_string(entry)?;
         line.push('\n');
@@ -78,6 +85,7 @@ impl SweepLog {
     }
 }
 
+/// Returns a key that identifies a run. `RunSpec` contains a float, so it is not `Ord`.
 fn key(spec: &RunSpec) -> String {
     format!("{spec:?}")
 }
@@ -92,12 +100,14 @@ mod tests {
         let path = directory.path().join("log");
         let spec = |seed| RunSpec { scenario: "random".to_owned(), seed, hours: None };
         let entry = |seed| SweepEntry { summary: RunSummary::empty(spec(seed)), repetition: Some(SecondRun::Same) };
+
         let mut log = SweepLog::open(&path).unwrap();
         log.append(&entry(1)).unwrap();
         log.append(&entry(u64::MAX)).unwrap();
         let other = RunSummary { build: "another".to_owned(), ..RunSummary::empty(spec(3)) };
         log.append(&SweepEntry { summary: other, repetition: None }).unwrap();
         drop(log);
+
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, format!("{text}{}", &text[..40])).unwrap();
 
@@ -105,6 +115,7 @@ mod tests {
         assert_eq!(log.entries().cloned().collect::<Vec<_>>(), [entry(1), entry(u64::MAX)]);
         assert!(log.has(&spec(1)) && !log.has(&spec(2)) && !log.has(&spec(3)));
         assert!(!log.has(&RunSpec { hours: Some(2.0), ..spec(1) }));
+
         log.append(&entry(4)).unwrap();
         drop(log);
         assert!(SweepLog::open(&path).unwrap().has(&spec(4)), "lines after an incomplete one are read");

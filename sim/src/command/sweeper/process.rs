@@ -31,14 +31,15 @@ impl ProcessLauncher {
         RunSpec { scenario: self.scenario.clone(), seed, hours: self.hours }
     }
 
-    /// Runs `seed` in a new process. Returns `None` if the process was ended by Ctrl-C or SIGTERM.
+    /// Runs `seed` in a new process. Returns `None` if Ctrl-C or SIGTERM killed the process.
     pub(super) async fn run(&self, seed: u64) -> io::Result<Option<RunSummary>> {
         let output = self.output(seed, "run", ["--json"]).await?;
         if let Some(libc::SIGINT | libc::SIGTERM) = output.status.signal() {
             return Ok(None);
         }
+
         let summary = serde_json::from_slice(&output.stdout);
-        Ok(Some(summary.unwrap_or_else(|_| self.without_result(seed, &output))))
+        Ok(Some(summary.unwrap_or_else(|_| self.crash_summary(seed, &output))))
     }
 
     /// Runs `seed` again and writes its trace, including packets, to a file.
@@ -47,6 +48,7 @@ impl ProcessLauncher {
         self.output(seed, "replay", arguments).await.map(drop)
     }
 
+    /// Runs a subcommand of the simulator for `seed`, and collects its output.
     async fn output<A: AsRef<OsStr>>(
         &self,
         seed: u64,
@@ -59,14 +61,16 @@ impl ProcessLauncher {
         if let Some(hours) = self.hours {
             process.args(["--hours", &hours.to_string()]);
         }
+
         process.args(arguments).current_dir(&self.directory).stdin(Stdio::null()).kill_on_drop(true).output().await
     }
 
-    /// Creates the summary for a process that ended without printing a result.
-    fn without_result(&self, seed: u64, output: &Output) -> RunSummary {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        let last = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
-        let failure = Failure::crash("run-ends-with-a-result", format_args!("{}; {last}", output.status));
+    /// Creates the summary for a process that exited without printing a result.
+    fn crash_summary(&self, seed: u64, output: &Output) -> RunSummary {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let last_line = stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
+        let failure = Failure::crash("run-ends-with-a-result", format_args!("{}; {last_line}", output.status));
+
         let spec = self.spec(seed);
         let failure = FailureSummary::new(&failure, &spec, crate::command::build::version());
         RunSummary { failure: Some(failure), ..RunSummary::empty(spec) }

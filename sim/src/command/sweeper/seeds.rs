@@ -48,20 +48,26 @@ impl FromStr for SeedRange {
         let number = |text: &str| text.parse::<u64>().map_err(|_| invalid());
         let (first, end) = text.split_once("..").ok_or_else(invalid)?;
         let first = number(first)?;
+
+        if end.is_empty() {
+            return Ok(SeedRange::from(first));
+        }
+
         let empty = || InvalidSeeds::Empty(text.to_owned());
         let last = match end.strip_prefix('=') {
-            _ if end.is_empty() => return Ok(SeedRange::from(first)),
             Some(last) => number(last)?,
             None => number(end)?.checked_sub(1).ok_or_else(empty)?,
         };
+
         if last < first { Err(empty()) } else { Ok(SeedRange { first, last: Some(last) }) }
     }
 }
 
-/// True if `seed` must be run twice. This applies to `percent` percent of all seeds, spread evenly.
+/// True if `seed` must run twice. Selects `percent` percent of all seeds, spread evenly.
 pub fn is_repeated(seed: u64, percent: u8) -> bool {
-    let before = |seed: u128| seed * u128::from(percent) / 100;
-    before(u128::from(seed) + 1) > before(u128::from(seed))
+    // Select each seed at which the rounded-down number of repeats goes up.
+    let repeats_below = |seed: u128| seed * u128::from(percent) / 100;
+    repeats_below(u128::from(seed) + 1) > repeats_below(u128::from(seed))
 }
 
 #[cfg(test)]
@@ -75,12 +81,14 @@ mod tests {
         assert_eq!(seeds("3..=5"), Ok(vec![3, 4, 5]));
         assert_eq!(seeds("3.."), Ok(vec![3, 4, 5, 6]));
         assert_eq!(seeds(&format!("0..={}", u64::MAX)).unwrap().len(), 4);
+
         for empty in ["3..3", "5..3", "0..0", "5..=4"] {
             assert_eq!(seeds(empty), Err(InvalidSeeds::Empty(empty.to_owned())));
         }
         for wrong in ["", "3", "..3", "a..b", "-1..3"] {
             assert_eq!(seeds(wrong), Err(InvalidSeeds::NotARange(wrong.to_owned())));
         }
+
         assert_eq!("3..5".parse::<SeedRange>().unwrap().count(), Some(2));
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Exit code of a sweep that was interrupted.
 const INTERRUPTED: u8 = 130;
 
-/// Totals over all seeds of a sweep, including those that the log already contained.
+/// Totals over all seeds of a sweep, including the seeds resumed from the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SweepTotal {
     /// Number of finished seeds.
@@ -70,6 +70,7 @@ impl SweepTotal {
         self.virtual_ms += summary.virtual_ms;
         self.operations += summary.operation_count();
         self.faults += summary.fault_count();
+
         match &summary.failure {
             None => self.held += 1,
             Some(failure) => {
@@ -82,12 +83,17 @@ impl SweepTotal {
     /// Returns the exit code for the worst kind of failure. Wrong data is the worst.
     pub fn exit_code(&self) -> u8 {
         let has = |kind: &str| self.failed.contains_key(kind);
-        match () {
-            () if has(FailureKind::Correctness.word()) => FailureKind::Correctness.exit_code(),
-            () if has(FailureKind::Crash.word()) || has(DETERMINISM) => FailureKind::Crash.exit_code(),
-            () if has(FailureKind::Liveness.word()) => FailureKind::Liveness.exit_code(),
-            () if self.interrupted => INTERRUPTED,
-            () => 0,
+
+        if has(FailureKind::Correctness.word()) {
+            FailureKind::Correctness.exit_code()
+        } else if has(FailureKind::Crash.word()) || has(DETERMINISM) {
+            FailureKind::Crash.exit_code()
+        } else if has(FailureKind::Liveness.word()) {
+            FailureKind::Liveness.exit_code()
+        } else if self.interrupted {
+            INTERRUPTED
+        } else {
+            0
         }
     }
 
@@ -106,6 +112,7 @@ impl SweepTotal {
             interrupted: self.interrupted,
             failures: self.failures.iter().map(|(&seed, failure)| FailedSeed { seed, failure }).collect(),
         };
+
         serde_json::to_string(&report).expect("the totals are made of text and numbers")
     }
 }
@@ -118,16 +125,19 @@ impl fmt::Display for SweepTotal {
             0 => writeln!(f, ")")?,
             resumed => writeln!(f, ", {} from the log)", GroupedNumber(resumed))?,
         }
+
         writeln!(f, "passed        {}", GroupedNumber(self.held))?;
         writeln!(f, "failed        {}", GroupedNumber(self.failed.values().sum()))?;
         for (kind, count) in &self.failed {
             writeln!(f, "  {kind:<12}{}", GroupedNumber(*count))?;
         }
+
         let hours = self.virtual_ms as f64 / 3_600_000.0;
         writeln!(f, "virtual time  {hours:.1} h")?;
         writeln!(f, "operations    {}", GroupedNumber(self.operations))?;
         writeln!(f, "faults        {}", GroupedNumber(self.faults))?;
         writeln!(f, "wall time     {}", ReadableMillis(whole_milliseconds(self.wall_time)))?;
+
         for (seed, failure) in &self.failures {
             writeln!(f, "\nseed {seed}: {failure}\n  replay   {}", failure.replay)?;
         }
@@ -161,12 +171,14 @@ mod tests {
             total.add(&entry(total.seeds, failure));
             total.exit_code()
         };
+
         let codes =
             [None, Some("liveness"), Some("determinism"), Some("crash"), Some("correctness")].map(&mut code_after);
         assert_eq!(codes, [0, 3, 4, 4, 1]);
-        let shown = total.to_string();
-        assert!(shown.starts_with("seeds         5 (5 twice)\npassed        1\nfailed        4\n"), "{shown}");
-        assert!(shown.contains("\nseed 2: determinism: a promise: was broken\n  replay   dfs-sim replay"), "{shown}");
+
+        let text = total.to_string();
+        assert!(text.starts_with("seeds         5 (5 twice)\npassed        1\nfailed        4\n"), "{text}");
+        assert!(text.contains("\nseed 2: determinism: a promise: was broken\n  replay   dfs-sim replay"), "{text}");
         assert_eq!(SweepTotal { interrupted: true, ..SweepTotal::default() }.exit_code(), 130);
     }
 }

@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Name of the guarantee that files can be read while the cluster has lost no more than it survives, and never have wrong bytes.
+/// Name of the guarantee that reads survive tolerated failures and never return wrong bytes.
 const READS: &str = "coded-files-are-readable";
-/// Name of the guarantee that stored parity is what the formula says.
+/// Name of the guarantee that stored parity matches an independent computation.
 const HAS_FORMULA: &str = "parity-equals-formula";
 
 /// The bucket that keeps older versions.
@@ -28,10 +28,10 @@ pub const VERSIONED: &str = "versioned";
 #[derive(Clone)]
 pub struct File {
     pub info: FileInfo,
-    /// False if only a snapshot or an older version keeps it.
+    /// False if the file was deleted, and survives only in a snapshot or as an older version.
     pub has_name: bool,
     bytes: Vec<u8>,
-    /// The expected checksums of its parity chunks, from the simulator's own encoder.
+    /// The expected checksums of the parity chunks, from the simulator's own encoder.
     parity: BTreeMap<ChunkIndex, Digest>,
 }
 
@@ -43,28 +43,33 @@ impl Files {
     /// Creates the bucket [`VERSIONED`].
     pub async fn create_bucket(client: &Client) -> Verdict {
         client.users().add(VERSIONED, None).await?;
-        let (name, owner, acl) = (VERSIONED.parse()?, Some(VERSIONED.to_owned()), Default::default());
+
+        let name = VERSIONED.parse()?;
+        let owner = Some(VERSIONED.to_owned());
+        let acl = Default::default();
         let bucket =
             client.buckets().create(&CreateBucket { name, owner, adopts: false, has_locking: false, acl }).await?;
         client.buckets().change(bucket.directory, BucketChange::Versioning(Versioning::Enabled)).await?;
         Ok(())
     }
 
-    /// Uploads a file that is large enough to be coded. Without a chunk size, it is one stripe while coding is on.
+    /// Uploads a random file that is large enough to be erasure coded.
     pub async fn add(&mut self, client: &Client, random: &mut Random) -> Verdict {
-        let (seed, length) = (random.number(), random.within((1 << 20) + 1..=1_400_000));
+        let seed = random.number();
+        let length = random.within((1 << 20) + 1..=1_400_000);
+        // Zero is invalid and gives `None`. While coding is on, the file then becomes one stripe.
         let chunk_size = ChunkSize::try_from([0_u64, 64 << 10, 128 << 10, 256 << 10][random.index(4)]).ok();
         let directory = [VERSIONED, "files"][random.index(2)];
-        let (mut bytes, name) = (vec![0; length as usize], FileName::new(format!("{directory}/{seed}"))?);
+
+        let mut bytes = vec![0; length as usize];
+        let name = FileName::new(format!("{directory}/{seed}"))?;
         Content::new(seed, length).fill(0, &mut bytes);
+
         let request = UploadRequest { chunk_size, ..UploadRequest::new(name, FileTime(1)) };
         let info = client.upload(bytes::Bytes::from(bytes.clone()), request).await?;
-        self.0.push(File {
-            parity: parity_by_formula(&bytes, info.chunk_size.bytes() as usize),
-            info,
-            has_name: true,
-            bytes,
-        });
+
+        let parity = parity_by_formula(&bytes, info.chunk_size.bytes() as usize);
+        self.0.push(File { info, has_name: true, bytes, parity });
         Ok(())
     }
 
@@ -82,33 +87,35 @@ impl Files {
         Ok(())
     }
 
-    /// Reads random ranges for ever. Returns only if one has wrong bytes.
+    /// Reads random ranges forever. Returns only if a read yields wrong bytes.
     pub async fn read_ranges(&self, client: &Client, shared: &SharedRecords, random: &mut Random) -> Verdict {
         loop {
             sleep(Duration::from_millis(random.within(0..=8000))).await;
             let file = &self.0[random.index(self.0.len())];
             let start = random.within(0..=file.info.size - 1);
-            let read = file
-                .read(client, shared, (start..file.info.size.min(start + random.within(1..=150_000))).into())
-                .await?;
-            shared.tally.operation("coded-read", if read.is_ok() { "done" } else { "failed" });
+
+            let end = file.info.size.min(start + random.within(1..=150_000));
+            let outcome = file.read(client, shared, (start..end).into()).await?;
+            shared.tally.operation("coded-read", if outcome.is_ok() { "done" } else { "failed" });
         }
     }
 
-    /// Compares the parity checksums in the metadata with the expected ones. Other invariants compare the stored bytes with the metadata.
+    /// Compares the parity checksums in the metadata with the expected ones.
+    ///
+    /// Other invariants compare the stored bytes with the metadata.
     pub fn check_parity(&self, cluster: &TestCluster, shared: &SharedRecords) -> Verdict {
-        for (file, (index, expected)) in self.0.iter().flat_map(|file| file.parity.iter().map(move |it| (file, it))) {
-            let Some(known) = cluster.newest_state().and_then(|state| state.chunk(file.info.blob?, *index)) else {
-                continue;
-            };
-            if known.checksum != *expected {
-                return Err(Failure::correctness(
-                    HAS_FORMULA,
-                    format!("{} has the checksum {}", known.chunk, known.checksum),
-                )
-                .into());
+        for file in &self.0 {
+            for (index, expected_checksum) in &file.parity {
+                let Some(record) = cluster.newest_state().and_then(|state| state.chunk(file.info.blob?, *index)) else {
+                    continue;
+                };
+
+                if record.checksum != *expected_checksum {
+                    let detail = format!("{} has the checksum {}", record.chunk, record.checksum);
+                    return Err(Failure::correctness(HAS_FORMULA, detail).into());
+                }
+                shared.tally.checked(HAS_FORMULA, 1);
             }
-            shared.tally.checked(HAS_FORMULA, 1);
         }
         Ok(())
     }
@@ -126,36 +133,67 @@ impl File {
             range: Some(ByteRange::From { first: span.offset, last: Some(span.end() - 1) }),
             ..DownloadRequest::default()
         };
-        let read = async { client.download(&self.info, &request)?.read_all().await }.await;
-        if read.as_ref().is_ok_and(|read| read[..] != self.bytes[span.offset as usize..span.end() as usize]) {
+        let outcome = async { client.download(&self.info, &request)?.read_all().await }.await;
+
+        if let Ok(bytes) = &outcome
+            && bytes[..] != self.bytes[span.offset as usize..span.end() as usize]
+        {
             return Err(Failure::correctness(READS, format!("{} has wrong bytes in {span:?}", self.info.name)).into());
         }
-        shared.tally.checked(READS, read.is_ok().into());
-        Ok(read.map(drop))
+
+        shared.tally.checked(READS, outcome.is_ok().into());
+        Ok(outcome.map(drop))
     }
 }
 
 /// Multiplies in GF(2⁸) with the polynomial 0x11d.
 fn multiply(mut left: u8, right: u8) -> u8 {
-    (0..8).fold(0, |product, bit| {
-        let term = if right >> bit & 1 == 1 { left } else { 0 };
-        left = left << 1 ^ if left >= 0x80 { 0x1d } else { 0 };
-        product ^ term
-    })
+    let mut product = 0;
+    for bit in 0..8 {
+        if (right >> bit) & 1 == 1 {
+            product ^= left;
+        }
+
+        // Double `left`, and reduce it by the polynomial if it overflows.
+        let reduction = if left >= 0x80 { 0x1d } else { 0 };
+        left = (left << 1) ^ reduction;
+    }
+    product
 }
 
+/// Computes one of the two parity shards of a stripe, using a Cauchy matrix.
+fn parity_shard(stripe: &[u8], chunk_bytes: usize, row: u8) -> Vec<u8> {
+    let mut parity = vec![0; stripe.len().min(chunk_bytes)];
+
+    for (column, data) in (0_u8..).zip(stripe.chunks(chunk_bytes)) {
+        let denominator = (4 + row) ^ column;
+        let coefficient =
+            (0..=255).find(|factor| multiply(*factor, denominator) == 1).expect("only zero has no inverse");
+        let products: Vec<u8> = (0..=255).map(|byte| multiply(byte, coefficient)).collect();
+
+        for (sum, byte) in parity.iter_mut().zip(data) {
+            *sum ^= products[usize::from(*byte)];
+        }
+    }
+
+    parity
+}
+
+/// Computes the checksums of a file's parity chunks, without the production encoder.
 fn parity_by_formula(bytes: &[u8], chunk_bytes: usize) -> BTreeMap<ChunkIndex, Digest> {
     let mut checksums = BTreeMap::new();
-    for ((number, stripe), j) in (0_u32..).zip(bytes.chunks(4 * chunk_bytes)).flat_map(|it| [(it, 0_u8), (it, 1)]) {
-        let mut parity = vec![0; stripe.len().min(chunk_bytes)];
-        for (i, data) in (0..).zip(stripe.chunks(chunk_bytes)) {
-            let inverse = (0..=255).find(|it| multiply(*it, (4 + j) ^ i) == 1).expect("only zero has no inverse");
-            let table = Vec::from_iter((0..=255).map(|byte| multiply(byte, inverse)));
-            parity.iter_mut().zip(data).for_each(|(sum, byte)| *sum ^= table[usize::from(*byte)]);
+
+    for (number, stripe) in (0_u32..).zip(bytes.chunks(4 * chunk_bytes)) {
+        for row in 0..2_u8 {
+            // A parity chunk ends with the digest of each 64 KiB block of the stripe's data.
+            let mut parity = parity_shard(stripe, chunk_bytes, row);
+            parity.extend(stripe.chunks(64 << 10).flat_map(|block| Digest::of(block).0));
+
+            // Parity indexes start at 2³¹. Each group of 16 indexes holds the parity of four stripes.
+            let index = (1 << 31) + number / 4 * 16 + number % 4 * 2 + u32::from(row);
+            checksums.insert(ChunkIndex(index), ChunkSums::of(&parity).checksum());
         }
-        parity.extend(stripe.chunks(64 << 10).flat_map(|block| Digest::of(block).0));
-        let index = (1 << 31) + number / 4 * 16 + number % 4 * 2 + u32::from(j);
-        checksums.insert(ChunkIndex(index), ChunkSums::of(&parity).checksum());
     }
+
     checksums
 }

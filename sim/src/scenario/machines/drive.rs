@@ -8,31 +8,31 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Small files by their paths.
+/// The contents of small files, by path.
 pub type SmallFiles = BTreeMap<PathBuf, Vec<u8>>;
 
-/// A disk. It keeps its data when it is broken, so that it can be mended.
+/// A simulated data disk. It keeps its data while it is broken, so that it can be fixed.
 #[derive(Debug)]
 pub struct Drive {
-    /// The data of its node, and the process of that node.
+    /// Holds the data and runs the process of the disk's storage node.
     pub machine: Arc<Mutex<Machine>>,
     /// The current or last mount point.
     pub point: PathBuf,
     pub is_mounted: bool,
-    /// True while each access fails.
+    /// True while every access to the disk fails.
     pub is_broken: bool,
-    /// The label, and the copy of `machine.toml`.
+    /// The disk's label and its copy of `machine.toml`.
     pub files: SmallFiles,
-    /// Present once a command has said that the disk is no longer needed.
+    /// Set once a command has declared the disk safe to wipe.
     pub release: Option<Release>,
 }
 
 /// Records that a command has declared a disk safe to wipe.
 #[derive(Debug)]
 pub struct Release {
-    /// The command that said so.
+    /// The command that released the disk.
     pub by: String,
-    /// The chunks that the disk had.
+    /// The chunks that were on the disk when it was released.
     pub records: WholeRecords,
 }
 

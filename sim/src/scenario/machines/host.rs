@@ -27,24 +27,29 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-/// How soon a node ends when its disk is gone, and how soon the service is started again.
-const REACTION: Duration = Duration::from_millis(500);
+/// The delay before a node notices that its disk is gone, and before the service restarts.
+const REACTION_DELAY: Duration = Duration::from_millis(500);
 /// The longest time that a process needs to start, in milliseconds.
 const START_MS_MAX: u64 = 3_000;
 
+/// A simulated computer that runs the service, its nodes and the operator's commands.
 pub struct Host {
-    /// Only provides the address, and never runs. Each process is a separate `Machine` at the same address.
+    /// Provides the host's address, and is never booted.
+    ///
+    /// Each process is a separate `Machine` at the same address.
     machine: Machine,
     pub system: Arc<SimSystem>,
     pub directory: MachineDirectory,
     /// True while the service manager keeps the service running.
     pub is_enabled: watch::Sender<bool>,
+    /// The service's requests to start node processes.
     starts: tokio::sync::Mutex<mpsc::UnboundedReceiver<(NodeName, Arc<ProcessControl>)>>,
     random: RefCell<Random>,
+    /// The number of processes started so far, which makes their names unique.
     processes: Cell<u64>,
-    /// The newest process of the service.
+    /// The service's latest incarnation.
     pub service: RefCell<Option<ServiceProcess>>,
-    /// The number of processes that all services have started for nodes.
+    /// The number of node processes started on this host, across restarts of the service.
     pub node_starts: Cell<u64>,
 }
 
@@ -55,17 +60,17 @@ pub struct ServiceProcess {
     pub actors: Arc<TreeStatus>,
 }
 
-/// Ends the tasks and sockets of a process when it is dropped.
-struct Booted(Arc<Mutex<Machine>>);
+/// A guard that kills a process, with its tasks and sockets, when dropped.
+struct ProcessGuard(Arc<Mutex<Machine>>);
 
-impl Booted {
-    fn new(machine: Arc<Mutex<Machine>>) -> (MachineResources, Booted) {
+impl ProcessGuard {
+    fn new(machine: Arc<Mutex<Machine>>) -> (MachineResources, ProcessGuard) {
         let resources = machine.lock().boot();
-        (resources, Booted(machine))
+        (resources, ProcessGuard(machine))
     }
 }
 
-impl Drop for Booted {
+impl Drop for ProcessGuard {
     fn drop(&mut self) {
         self.0.lock().crash(Crash::Process, || {});
     }
@@ -76,6 +81,7 @@ impl Host {
         let (sender, starts) = mpsc::unbounded_channel();
         let system = Arc::new(SimSystem::new(sender));
         let program = Program { build: Build::default(), notes: Notes(|text| tracing::info!("{text}")) };
+
         Host {
             machine,
             directory: MachineDirectory::on(system.clone(), DEFAULT.into(), program),
@@ -102,8 +108,12 @@ impl Host {
         let mut state = self.system.state.lock();
         let name = format!("disk{}", state.drives.len() + 1);
         let point = point.map_or_else(|| Path::new("/mnt").join(&name), Path::to_owned);
-        state.drive(&point).into_iter().for_each(|old| old.is_mounted = false);
-        let (machine, files) = (Arc::new(Mutex::new(self.machine.beside(&name))), Default::default());
+
+        if let Some(old_drive) = state.drive(&point) {
+            old_drive.is_mounted = false;
+        }
+        let machine = Arc::new(Mutex::new(self.machine.beside(&name)));
+        let files = Default::default();
         state.drives.push(Drive {
             machine,
             point: point.clone(),
@@ -112,17 +122,20 @@ impl Host {
             files,
             release: None,
         });
+
         point
     }
 
     /// Returns the index in `drives` of the disk that is mounted at `point`.
-    pub fn place_of(&self, point: &Path) -> Option<usize> {
+    pub fn drive_index(&self, point: &Path) -> Option<usize> {
         self.system.state.lock().drives.iter().position(|drive| drive.is_mounted && drive.point == point)
     }
 
     /// Switches the machine on again after a power cut.
     pub fn restore_power(&self) {
-        self.system.state.lock().drives.iter().for_each(|drive| drive.machine.lock().crash(Crash::Power, || {}));
+        for drive in &self.system.state.lock().drives {
+            drive.machine.lock().crash(Crash::Power, || {});
+        }
         self.system.has_power.send_replace(true);
     }
 
@@ -130,38 +143,46 @@ impl Host {
     pub async fn process<T>(&self, name: &str, work: impl AsyncFnOnce(&World) -> T) -> Option<T> {
         self.processes.set(self.processes.get() + 1);
         let machine = self.machine.beside(&format!("{name}-{}", self.processes.get()));
-        let (resources, _booted) = Booted::new(Arc::new(Mutex::new(machine)));
+        let (resources, _guard) = ProcessGuard::new(Arc::new(Mutex::new(machine)));
+
         let mut has_power = self.system.has_power.subscribe();
-        let done = tokio::select! {
+        let output = tokio::select! {
             biased;
             _ = has_power.wait_for(|has_power| !has_power) => None,
-            done = Box::pin(work(&resources.world)) => Some(done),
+            output = Box::pin(work(&resources.world)) => Some(output),
         };
-        done.filter(|_| *self.system.has_power.borrow())
+
+        // Discard the output if the power failed during the last step of the work.
+        if *self.system.has_power.borrow() { output } else { None }
     }
 
-    /// Keeps the service running while it is enabled, and the machine has power. Never returns.
+    /// Keeps the service running while it is enabled and the machine has power. Never returns.
     pub async fn run(&self) {
         let mut is_enabled = self.is_enabled.subscribe();
         loop {
             drop(is_enabled.wait_for(|is_enabled| *is_enabled).await);
             self.process("serve", async |world| self.service(world).await).await;
-            sleep(REACTION).await;
+            sleep(REACTION_DELAY).await;
         }
     }
 
-    /// Runs the service and its nodes, which end with it.
+    /// Runs the service and its nodes. The nodes are killed when the service exits.
     async fn service(&self, world: &World) {
         let Ok(file) = prepare(&self.directory) else { return };
-        let (mut starts, mut is_enabled) = (self.starts.lock().await, self.is_enabled.subscribe());
+        let mut starts = self.starts.lock().await;
+        let mut is_enabled = self.is_enabled.subscribe();
+
+        // Discard start requests that the previous incarnation left behind.
         while starts.try_recv().is_ok() {}
 
         let actors = Arc::new(TreeStatus::default());
         self.service.replace(Some(ServiceProcess { scope: world.scope.clone(), actors: actors.clone() }));
 
+        // Signal the service to stop when it is disabled.
         let signal = async move || while is_enabled.changed().await.is_ok() && *is_enabled.borrow() {};
-        let (mut service, mut nodes) =
-            (Box::pin(serve(world, &self.directory, file, actors, signal)), FuturesUnordered::new());
+        let mut service = Box::pin(serve(world, &self.directory, file, actors, signal));
+        let mut nodes = FuturesUnordered::new();
+
         loop {
             tokio::select! {
                 biased;
@@ -172,45 +193,58 @@ impl Host {
         }
     }
 
+    /// Runs a node until it exits or is killed, and records the reason for the service.
     async fn node_process(&self, name: NodeName, control: Arc<ProcessControl>) {
         self.node_starts.set(self.node_starts.get() + 1);
 
         let exit = tokio::select! {
             biased;
             () = control.killed.notified() => "killed".to_owned(),
-            ended = Box::pin(self.node(name, &control)) => ended.map_or_else(|failure| failure.message, |()| "stopped".to_owned()),
+            outcome = Box::pin(self.node(name, &control)) => match outcome {
+                Ok(()) => "stopped".to_owned(),
+                Err(failure) => failure.message,
+            },
         };
         *control.exit.lock() = Some(exit);
     }
 
+    /// Starts a node after a random delay, and runs it until it stops or loses its disk.
     async fn node(&self, name: NodeName, control: &ProcessControl) -> Result<(), Failure> {
         let delay = self.random.borrow_mut().within(0..=START_MS_MAX);
         sleep(Duration::from_millis(delay)).await;
-        let (directory, file) = (&self.directory, self.directory.read()?);
+
+        let directory = &self.directory;
+        let file = self.directory.read()?;
         let node = file.nodes.iter().find(|node| node.name == name).ok_or_else(Failure::interrupted)?;
-        let settings = directory.settings((&file, node), |sources| NodeSettings::load(name.role, sources))?;
+        let settings = directory.settings(&file, node, |sources| NodeSettings::load(name.role, sources))?;
         let disk = ServiceDisk::new(directory.clone(), &settings)?;
-        let working = || {
+
+        let working_drive = || {
             let mut state = self.system.state.lock();
             state.drive(&disk.path).filter(|drive| !drive.is_broken).map(|drive| drive.machine.clone())
         };
-        let gone = || Failure::new(FailureKind::LocalFile, "the disk is gone");
-        let (machine, mut _booted) = (working().ok_or_else(gone)?, None);
+        let disk_gone = || Failure::new(FailureKind::LocalFile, "the disk is gone");
+        let machine = working_drive().ok_or_else(disk_gone)?;
+
+        // Keep the guard outside the closure, so that the process lives until this function returns.
+        let mut _process_guard = None;
         let open = |_: &NodeSettings| {
             let identity = directory.identity(name)?;
-            let (MachineResources { world, disk, stores }, booted) = Booted::new(machine.clone());
-            _booted = Some(booted);
+            let (MachineResources { world, disk, stores }, guard) = ProcessGuard::new(machine.clone());
+            _process_guard = Some(guard);
             Ok(Environment { world, identity, disk, stores, build: Build::default(), machine: None })
         };
-        let lose_disk = async {
-            while working().is_some_and(|present| Arc::ptr_eq(&present, &machine)) {
-                sleep(REACTION).await;
+
+        let disk_loss = async {
+            while working_drive().is_some_and(|current_drive| Arc::ptr_eq(&current_drive, &machine)) {
+                sleep(REACTION_DELAY).await;
             }
         };
+
         tokio::select! {
             biased;
-            () = lose_disk => Err(gone()),
-            ended = operate(settings, Some(&disk), None, open, async || control.terminated.notified().await) => ended,
+            () = disk_loss => Err(disk_gone()),
+            outcome = operate(settings, Some(&disk), None, open, async || control.terminated.notified().await) => outcome,
         }
     }
 }

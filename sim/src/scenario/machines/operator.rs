@@ -1,4 +1,4 @@
-//! What the operator of the `machines` scenario does.
+//! The operator's actions in the `machines` scenario.
 
 mod command;
 
@@ -23,27 +23,28 @@ use tokio::time::{Instant, sleep};
 
 /// The operator adds a machine if there are fewer than this many.
 const HOSTS_MIN: usize = 3;
-/// How long a node may need to be alive, with the longest pause of the service between two starts.
+/// Maximum time for a node to become alive, including the service's longest restart delay.
 const ALIVE_WITHIN: Duration = Duration::from_secs(120);
-/// After this time, a silent node is dead.
-const DEATH: Duration = Duration::from_secs(35);
+/// A silence that is long enough for the leader to declare a node dead.
+const DEAD_AFTER: Duration = Duration::from_secs(35);
 
+/// A simulated administrator who adds and removes machines and disks.
 pub struct Operator<'o> {
     user: &'o User,
     hosts: &'o [Host],
     files: &'o StoredFiles,
     /// The machines that are in the cluster, and can run commands.
     members: RefCell<Vec<&'o Host>>,
-    /// The number of machines that were used.
-    used: Cell<usize>,
-    /// True while files should be written.
+    /// The number of machines used so far, and so the index of the next unused one.
+    used_hosts: Cell<usize>,
+    /// True while the user should write files.
     pub is_busy: Cell<bool>,
     random: RefCell<Random>,
     trace: Trace,
     tally: Tally,
 }
 
-/// A storage node with its machine and its directory.
+/// The disk that an operation acts on: its machine, storage node and mount point.
 struct ChosenDisk<'o> {
     host: &'o Host,
     node: NodeName,
@@ -56,25 +57,37 @@ impl<'o> ChosenDisk<'o> {
     }
 
     fn set_broken(&self, is_broken: bool) {
-        self.host.system.state.lock().drive(&self.point).into_iter().for_each(|drive| drive.is_broken = is_broken);
+        if let Some(drive) = self.host.system.state.lock().drive(&self.point) {
+            drive.is_broken = is_broken;
+        }
     }
 }
 
 impl<'o> Operator<'o> {
     pub fn new(world: &SimWorld, user: &'o User, hosts: &'o [Host], files: &'o StoredFiles) -> Operator<'o> {
-        let (trace, tally, random) = (world.trace().clone(), world.tally().clone(), world.random("operator").into());
-        let (members, used, is_busy) = Default::default();
-        Operator { user, hosts, files, members, used, is_busy, random, trace, tally }
+        Operator {
+            user,
+            hosts,
+            files,
+            members: RefCell::default(),
+            used_hosts: Cell::new(0),
+            is_busy: Cell::new(false),
+            random: world.random("operator").into(),
+            trace: world.trace().clone(),
+            tally: world.tally().clone(),
+        }
     }
 
     fn chance(&self, ppm: u32) -> bool {
         self.random.borrow_mut().chance(ppm)
     }
 
+    /// Returns a random number from zero to `limit`, inclusive.
     fn up_to(&self, limit: u64) -> u64 {
         self.random.borrow_mut().within(0..=limit)
     }
 
+    /// Sleeps for a random time of at most `limit`.
     async fn pause(&self, limit: Duration) {
         sleep(Duration::from_millis(self.up_to(limit.as_millis() as u64))).await;
     }
@@ -86,11 +99,14 @@ impl<'o> Operator<'o> {
         self.is_busy.set(false);
     }
 
+    /// Takes the next machine that this run has not used yet.
     fn unused_host(&self) -> &'o Host {
-        &self.hosts[self.used.replace(self.used.get() + 1)]
+        let index = self.used_hosts.get();
+        self.used_hosts.set(index + 1);
+        &self.hosts[index]
     }
 
-    /// Returns all storage nodes that machines of the cluster should run.
+    /// Returns the disks that are configured on the cluster's machines.
     fn disks(&self) -> Result<Vec<ChosenDisk<'o>>, AnyError> {
         let mut disks = Vec::new();
         for host in self.members.borrow().iter() {
@@ -99,10 +115,11 @@ impl<'o> Operator<'o> {
         Ok(disks)
     }
 
+    /// Picks a random disk of the cluster.
     fn choose(&self) -> Result<ChosenDisk<'o>, AnyError> {
         let mut disks = self.disks()?;
-        let place = self.random.borrow_mut().index(disks.len());
-        Ok(disks.swap_remove(place))
+        let index = self.random.borrow_mut().index(disks.len());
+        Ok(disks.swap_remove(index))
     }
 
     /// Runs one random operation.
@@ -113,8 +130,10 @@ impl<'o> Operator<'o> {
         if self.members.borrow().len() < HOSTS_MIN {
             return self.join().await;
         }
+
         self.until_alive().await?;
         self.fill().await;
+
         let disk = self.choose()?;
         match self.up_to(11) {
             0 => self.join().await,
@@ -140,11 +159,12 @@ impl<'o> Operator<'o> {
         if self.chance(300_000) { self.replace(&disk, false).await.map(drop) } else { self.retire(&disk).await }
     }
 
-    /// Breaks a disk, and replaces it. If the replacement is refused, the disk works again.
+    /// Breaks a disk and replaces it. Fixes the old disk if the replacement is refused.
     async fn replace_broken(&self, disk: &ChosenDisk<'o>) -> Verdict {
         self.tally.fault("broken-disk");
         disk.set_broken(true);
-        self.pause(DEATH).await;
+        self.pause(DEAD_AFTER).await;
+
         if !self.replace(disk, self.chance(500_000)).await? {
             disk.set_broken(false);
         }
@@ -154,16 +174,19 @@ impl<'o> Operator<'o> {
     /// Removes a dead node from the cluster by force, and then removes its disk on its machine.
     async fn retire_removed(&self, disk: &ChosenDisk<'o>) -> Verdict {
         disk.set_broken(true);
-        sleep(DEATH).await;
-        let removed = self.user.client().admin().set_node_mode(disk.node.id, NodeMode::Removed).await;
+        sleep(DEAD_AFTER).await;
+
+        let removal = self.user.client().admin().set_node_mode(disk.node.id, NodeMode::Removed).await;
         disk.set_broken(false);
-        if removed.is_err() {
+        if removal.is_err() {
             return Ok(());
         }
+
         self.tally.fault("forced-removal");
-        self.files.give_up(disk.host.system.state.lock().drive(&disk.point).ok_or("the disk is mounted")?)?;
+        self.files.abandon(disk.host.system.state.lock().drive(&disk.point).ok_or("the disk is mounted")?)?;
         self.retire(disk).await?;
-        // `leave` may have been refused.
+
+        // If the machine is still configured, remove the disk: `leave` may have been refused.
         if disk.host.directory.find()?.is_some() { self.remove(disk).await } else { Ok(()) }
     }
 
@@ -171,63 +194,84 @@ impl<'o> Operator<'o> {
     async fn leave_with_revoked_key(&self, host: &'o Host) -> Verdict {
         self.tally.fault("revoked-host-key");
         self.user.client().admin().revoke_key(host.directory.identity(HOST)?.key_id()).await?;
+
         self.leave(host).await?;
         self.members.borrow_mut().retain(|member| member.name() != host.name());
         Ok(())
     }
 
-    /// Copies the system disk of a machine to one with another address, and removes nodes there.
+    /// Clones a machine's system disk, and tries to retire a node from the clone.
+    ///
+    /// The clone has another address. The original node must stay active.
     async fn retire_on_clone(&self, disk: &ChosenDisk<'o>) -> Verdict {
-        let (clone, mut file) = (self.unused_host(), disk.host.directory.read()?);
+        let clone = self.unused_host();
+        let mut file = disk.host.directory.read()?;
         clone.system.state.lock().files = disk.host.system.state.lock().files.clone();
-        (file.address, file.listen) = (clone.address(), clone.address());
+        file.address = clone.address();
+        file.listen = clone.address();
         clone.directory.write(&file)?;
+
         self.retire(&ChosenDisk { host: clone, node: disk.node, point: disk.point.clone() }).await?;
+
         self.tally.checked(CLONES_CHANGE_NOTHING, 1);
         let nodes = self.user.client().admin().nodes().await?.storage;
-        if nodes.iter().any(|info| (info.address.node, info.mode) == (disk.node.id, NodeMode::Active)) {
+        if nodes.iter().any(|info| info.address.node == disk.node.id && info.mode == NodeMode::Active) {
             return Ok(());
         }
+
         let detail = format!("a copy of {}'s {FILE} has retired {}", disk.host.name(), disk.node);
         Err(Failure::correctness(CLONES_CHANGE_NOTHING, detail).into())
     }
 
-    /// Recovers metadata from before a disk was added, and tries to give that disk up while its node is down.
+    /// Recovers metadata that predates a disk, and retires the disk while its node is offline.
     pub async fn retire_forgotten_disk(&self, cluster: &mut Cluster) -> Verdict {
         if self.members.borrow().len() < HOSTS_MIN {
             self.join().await?;
         }
-        let (host, member, client) = (self.choose()?.host, &mut cluster.metadata[0], self.user.client());
-        let older = member.machine().snapshot();
+
+        let host = self.choose()?.host;
+        let member = &mut cluster.metadata[0];
+        let client = self.user.client();
+        let old_metadata = member.machine().snapshot();
+
+        // Add a disk that the saved metadata does not know, and write files to it.
         let disk = self.add(host).await?;
         self.until_alive().await?;
         for _ in 0..4 {
             self.fill().await;
         }
+
         host.is_enabled.send_replace(false);
-        sleep(DEATH).await;
+        sleep(DEAD_AFTER).await;
+
         self.tally.fault("recovery");
         member.crash(Crash::Power);
-        member.machine().restore(&older);
+        member.machine().restore(&old_metadata);
         let admin = RecoveryAdmin { key: client.key_id(), name: client.identity().name.clone(), host: None };
         member.recover_metadata(RecoverySource::Own, Default::default(), Some(admin)).await?;
         member.start().await?;
-        sleep(DEATH).await;
+        sleep(DEAD_AFTER).await;
         client.admin().skip_revocation_lists(client.admin().admission_waits().await?.lists).await?;
+
         disk.set_broken(self.chance(500_000));
         if self.chance(300_000) { self.replace(&disk, false).await.map(drop) } else { self.remove(&disk).await }
     }
 
     /// Waits until the nodes of all machines have sent a heartbeat.
     pub async fn until_alive(&self) -> Verdict {
-        let (began, disks) = (Instant::now(), self.disks()?);
+        let started_at = Instant::now();
+        let disks = self.disks()?;
         self.tally.checked(COMMANDS_CAN_BE_REPEATED, 1);
+
         loop {
-            let (waited, mut nodes) = (began.elapsed(), self.user.client().admin().nodes().await?.storage);
-            nodes.retain(|info| info.health == Health::Alive && info.silent_ms < Some(waited.as_millis() as u64));
+            // Count only the nodes that sent a heartbeat after this wait began.
+            let wait_time = started_at.elapsed();
+            let mut nodes = self.user.client().admin().nodes().await?.storage;
+            nodes.retain(|info| info.health == Health::Alive && info.silent_ms < Some(wait_time.as_millis() as u64));
+
             match disks.iter().find(|disk| nodes.iter().all(|info| info.address.node != disk.node.id)) {
                 None => return Ok(()),
-                Some(disk) if waited > ALIVE_WITHIN => {
+                Some(disk) if wait_time > ALIVE_WITHIN => {
                     let detail = format!("{} on {} is not alive", disk.node, disk.host.name());
                     return Err(Failure::liveness(COMMANDS_CAN_BE_REPEATED, detail).into());
                 }

@@ -15,12 +15,14 @@ pub const SERVICE_TASKS: &[TaskName] =
 /// Name of the guarantee that a panic in the service restarts one actor, and no node.
 const SERVICES_SURVIVE_PANICS: &str = "services-survive-panics";
 
-/// How long a restart may take, if the actor has hardly failed before.
+/// Maximum time for the restart of an actor with few earlier failures.
 const RESTART_WITHIN: Duration = Duration::from_secs(7);
 /// The maximum number of steps before a random panic. Most tasks take four steps a second.
 const STEPS_MAX: u64 = 100;
 
-/// Makes each task panic on a machine whose nodes all run. Checks that its actor restarts, and that no node does.
+/// Makes each service task panic, and checks that its actor restarts but no node does.
+///
+/// All nodes of the machine must be running.
 pub(super) async fn check_each_task(host: &Host, tally: &Tally) -> Verdict {
     let ServiceProcess { scope, actors } = host.service.borrow().clone().ok_or("the service has never run")?;
     let node_starts = host.node_starts.get();
@@ -48,7 +50,7 @@ pub(super) async fn check_each_task(host: &Host, tally: &Tally) -> Verdict {
     Ok(())
 }
 
-/// Makes a task of some services panic soon, while the operator's next commands depend on them.
+/// Schedules panics in random services, to coincide with the operator's next commands.
 pub(super) fn inject_at_random(hosts: &[Host], random: &mut Random) {
     for service in hosts.iter().filter_map(|host| host.service.borrow().clone()) {
         if random.chance(300_000) {

@@ -1,4 +1,6 @@
-//! The operating system of a simulated machine. Each change of a file is a step, before or after which the power can fail.
+//! The operating system of a simulated machine.
+//!
+//! The power can fail before or after each change to a file.
 
 use super::drive::{Drive, SmallFiles};
 use dfs_client::failure::Failure;
@@ -22,9 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 
-/// The number of shared holders that a lock can have. An exclusive holder takes all of these permits.
-const LOCK_PLACES: u32 = 64;
+/// The permits of a file lock. A shared holder takes one, and an exclusive holder takes all.
+const LOCK_PERMITS: u32 = 64;
 
+/// An in-memory [`System`] with simulated disks, file locks and processes.
 #[derive(Debug)]
 pub struct SimSystem {
     pub state: Mutex<SystemState>,
@@ -35,16 +38,18 @@ pub struct SimSystem {
 
 #[derive(Debug, Default)]
 pub struct SystemState {
-    /// The files on the disk of the system.
+    /// The files on the system disk.
     pub files: SmallFiles,
     /// All disks that the machine has ever had.
     pub drives: Vec<Drive>,
-    /// The number of crash points to pass before the power fails. There is one before and one after each change of a file.
+    /// The number of crash points to pass before the power fails.
+    ///
+    /// There is one crash point before and one after each change to a file.
     pub cut_after: Option<u64>,
     locks: BTreeMap<PathBuf, Arc<Semaphore>>,
 }
 
-/// What the service and the process of a node share.
+/// The signals that the service sends to a node's process, and the process's exit reason.
 #[derive(Debug, Default)]
 pub struct ProcessControl {
     pub terminated: Notify,
@@ -70,28 +75,40 @@ impl SimSystem {
         if *self.has_power.borrow() { Ok(()) } else { Err(io::Error::other("the power has failed")) }
     }
 
-    /// Runs `work` on the files of the disk that has `path`.
+    /// Runs `work` on the files of the disk that contains `path`. `None` becomes `NotFound`.
     fn with_files<T>(&self, path: &Path, work: impl FnOnce(&mut SmallFiles) -> Option<T>) -> io::Result<T> {
         self.check_power()?;
+
         let mut state = self.state.lock();
-        let done = match state.drive(path) {
+        let output = match state.drive(path) {
             Some(drive) if drive.is_broken => return Err(unreadable()),
             Some(drive) => work(&mut drive.files),
             None => work(&mut state.files),
         };
-        done.ok_or_else(|| ErrorKind::NotFound.into())
+
+        output.ok_or_else(|| ErrorKind::NotFound.into())
     }
 
+    /// Applies a change to the files, with a crash point before it and one after it.
     fn step(&self, path: &Path, change: impl FnOnce(&mut SmallFiles) -> Option<()>) -> io::Result<()> {
-        let half = || {
-            let cut_after = &mut self.state.lock().cut_after;
-            if cut_after.take_if(|left| *left == 0).is_some() {
+        self.pass_crash_point()?;
+        self.with_files(path, change)?;
+        self.pass_crash_point()
+    }
+
+    /// Counts down to the scheduled power cut. Fails if the power is off afterwards.
+    fn pass_crash_point(&self) -> io::Result<()> {
+        let mut state = self.state.lock();
+        match state.cut_after {
+            Some(0) => {
+                state.cut_after = None;
                 self.has_power.send_replace(false);
             }
-            *cut_after = cut_after.map(|left| left - 1);
-            self.check_power()
-        };
-        half().and_then(|()| self.with_files(path, change)).and_then(|()| half())
+            Some(points_left) => state.cut_after = Some(points_left - 1),
+            None => {}
+        }
+
+        self.check_power()
     }
 }
 
@@ -100,9 +117,10 @@ impl System for SimSystem {
         if path != Path::new("/proc/self/mounts") {
             return self.with_files(path, |files| files.get(path).cloned());
         }
+
         let state = self.state.lock();
-        let mounted = state.drives.iter().filter(|drive| drive.is_mounted);
-        Ok(mounted.map(|drive| format!("disk {}\n", drive.point.display())).collect::<String>().into())
+        let mounted_drives = state.drives.iter().filter(|drive| drive.is_mounted);
+        Ok(mounted_drives.map(|drive| format!("disk {}\n", drive.point.display())).collect::<String>().into())
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
@@ -113,8 +131,8 @@ impl System for SimSystem {
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        let is_point = self.state.lock().drives.iter().any(|drive| drive.point == path);
-        self.with_files(path, |files| Some(is_point || files.contains_key(path)))
+        let is_mount_point = self.state.lock().drives.iter().any(|drive| drive.point == path);
+        self.with_files(path, |files| Some(is_mount_point || files.contains_key(path)))
     }
 
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
@@ -130,21 +148,27 @@ impl System for SimSystem {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.step(from, |files| files.remove(from).map(|bytes| drop(files.insert(to.to_owned(), bytes))))
+        self.step(from, |files| {
+            let bytes = files.remove(from)?;
+            files.insert(to.to_owned(), bytes);
+            Some(())
+        })
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        // As with flock(2), a new file with this name has a lock of its own.
+        // Forget the file's lock. As with flock(2), a new file with this name gets a new lock.
         self.state.lock().locks.remove(path);
         self.step(path, |files| files.remove(path).map(drop))
     }
 
     fn try_lock(&self, path: &Path, kind: LockKind) -> io::Result<Option<Lock>> {
         self.check_power()?;
-        let new = || Arc::new(Semaphore::new(LOCK_PLACES as usize));
-        let lock = self.state.lock().locks.entry(path.to_owned()).or_insert_with(new).clone();
-        let held = lock.try_acquire_many_owned(if kind == LockKind::Shared { 1 } else { LOCK_PLACES });
-        Ok(held.ok().map(|held| Box::new(held) as Lock))
+
+        let new_lock = || Arc::new(Semaphore::new(LOCK_PERMITS as usize));
+        let lock = self.state.lock().locks.entry(path.to_owned()).or_insert_with(new_lock).clone();
+
+        let permits = if kind == LockKind::Shared { 1 } else { LOCK_PERMITS };
+        Ok(lock.try_acquire_many_owned(permits).ok().map(|guard| Box::new(guard) as Lock))
     }
 
     fn identity(&self, authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError> {
@@ -154,9 +178,11 @@ impl System for SimSystem {
 
     fn file_system(&self, directory: &Path) -> io::Result<FileSystem> {
         let state = self.state.lock();
-        let place = state.drives.iter().position(|drive| drive.is_mounted && directory.starts_with(&drive.point));
-        let (device, size) =
-            (place.map_or(0, |place| place as u64 + 1), ByteCount(crate::world::disk::CAPACITY_BYTES_DEFAULT));
+        let index = state.drives.iter().position(|drive| drive.is_mounted && directory.starts_with(&drive.point));
+        // Device 0 is the system disk.
+        let device = index.map_or(0, |index| index as u64 + 1);
+
+        let size = ByteCount(crate::world::disk::CAPACITY_BYTES_DEFAULT);
         Ok(FileSystem { device, space: DiskSpace { size, free: size }, disks: [format!("disk{device}").into()].into() })
     }
 
@@ -169,14 +195,16 @@ impl System for SimSystem {
     }
 
     fn probe(&self, directory: PathBuf, _: DiskLabel, _: Duration) -> BoxFuture<'static, DiskCondition> {
-        let found = DiskLabel::read(self, &directory).and_then(|label| Ok((label, self.file_system(&directory)?)));
-        Box::pin(std::future::ready(match found {
+        let probe = DiskLabel::read(self, &directory).and_then(|label| Ok((label, self.file_system(&directory)?)));
+        let condition = match probe {
             Ok((Some(_), FileSystem { device, space, .. })) => {
                 DiskCondition::Works { sync_time: Duration::ZERO, space, device }
             }
             Ok((None, _)) => DiskCondition::Unlabelled,
             Err(cause) => DiskCondition::Fails(cause.to_string()),
-        }))
+        };
+
+        Box::pin(std::future::ready(condition))
     }
 
     fn start_mirror(&self, _: &Path, _: dfs_client::InodeId) -> io::Result<Box<dyn NodeProcess>> {

@@ -1,4 +1,4 @@
-//! Resyncs a mirror whose source cannot take another snapshot, because an administrator holds the older ones.
+//! Resyncs a mirror whose source is at its snapshot limit, because the old snapshots are held.
 
 use super::site::{self, Direction, Site};
 use super::{CATCHES_UP, run_round, tree};
@@ -10,31 +10,38 @@ use dfs_core::limit::MIRROR_SNAPSHOTS_MAX;
 use dfs_core::wire::metadata::{MirrorRefusal, SnapshotAction};
 
 pub async fn play(world: &mut SimWorld) -> Verdict {
-    let before = alive_tasks();
-    let (source, mut one) = Site::start(world, "a.", 1, 1).await?;
-    let (target, mut other) = Site::start(world, "b.", 1, 1).await?;
-    let direction = Direction::add([&source, &target], [&mut one, &mut other], &TargetOptions::default()).await?;
+    let tasks_before = alive_tasks();
+    let (source, mut source_cluster) = Site::start(world, "a.", 1, 1).await?;
+    let (target, mut target_cluster) = Site::start(world, "b.", 1, 1).await?;
+    let direction =
+        Direction::add(&source, &target, &mut source_cluster, &mut target_cluster, &TargetOptions::default()).await?;
+
     let round = || run_round(&direction, 1, RoundLimits::default());
-    let change_all = async |action| -> Verdict {
+    let change_all_snapshots = async |action| -> Verdict {
         for info in source.snapshots().list().await? {
             source.snapshots().change(&info.name, action).await?;
         }
         Ok(())
     };
 
+    // Hold each snapshot before the next round can delete it, until the limit is reached.
     tree::put(source.admin(), "file", vec![1; 100].into()).await?;
     for _ in 0..MIRROR_SNAPSHOTS_MAX {
-        change_all(SnapshotAction::Hold).await?;
+        change_all_snapshots(SnapshotAction::Hold).await?;
         round().await?;
     }
+
     target.mirrors().resync(None, false).await?;
     let outcome = round().await.map_err(|error| error.to_string());
     if !outcome.as_ref().is_err_and(|error| error.contains(&MirrorRefusal::TooManySnapshots.to_string())) {
         return Err(Failure::liveness(CATCHES_UP, format!("a round without a new snapshot gives {outcome:?}")).into());
     }
-    change_all(SnapshotAction::Release).await?;
+
+    // Once the holds are released, the mirror must catch up.
+    change_all_snapshots(SnapshotAction::Release).await?;
     round().await?;
     target.role().await?.base().ok_or_else(|| Failure::liveness(CATCHES_UP, "the sites have no common snapshot"))?;
     world.tally().checked(CATCHES_UP, 1);
-    site::end([source, target], [one, other], before).await
+
+    site::end(source, target, source_cluster, target_cluster, tasks_before).await
 }

@@ -1,5 +1,6 @@
-//! Lets a run stall after it has read the role of a new target, while another run completes the first round.
-//! Then lets `mirror promote` stall at each of its steps, while the service completes a round.
+//! Tests mirror runners that stall while another runner completes a round.
+//!
+//! First a runner stalls after reading the role of a new target. Then `mirror promote` stalls at each of its steps in turn.
 
 use super::site::{self, Direction, Site};
 use super::{CATCHES_UP, run_round, tree};
@@ -13,25 +14,31 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 pub async fn play(world: &mut SimWorld) -> Verdict {
-    let before = alive_tasks();
-    let (source, mut one) = Site::start(world, "a.", 1, 1).await?;
-    let (target, mut other) = Site::start(world, "b.", 1, 1).await?;
-    let direction = Direction::add([&source, &target], [&mut one, &mut other], &TargetOptions::default()).await?;
+    let tasks_before = alive_tasks();
+    let (source, mut source_cluster) = Site::start(world, "a.", 1, 1).await?;
+    let (target, mut target_cluster) = Site::start(world, "b.", 1, 1).await?;
+    let direction =
+        Direction::add(&source, &target, &mut source_cluster, &mut target_cluster, &TargetOptions::default()).await?;
     tree::put(source.admin(), "file", vec![1; 100].into()).await?;
     let round = |machine| run_round(&direction, machine, RoundLimits::default());
 
-    for (machine, node) in target.paths_to(&source).into_iter().filter(|path| path.0 == target.users[2].address()) {
-        one.network.cut(machine, node);
+    // Cut machine 2 off from the source until machine 1 has completed the first round.
+    for (machine, node) in target.paths_to(&source) {
+        if machine == target.users[2].address() {
+            source_cluster.network.cut(machine, node);
+        }
     }
-    let first = async {
+    let first_round = async {
         sleep(Duration::from_secs(1)).await;
         let outcome = round(1).await;
-        one.network.heal();
+        source_cluster.network.heal();
         outcome
     };
-    // The late run is refused, because the target has a checkpoint by then.
-    let (_, first) = tokio::join!(biased; round(2), first);
-    first?;
+
+    // Ignore the late runner's result: it is refused, because the target has a checkpoint by then.
+    let (_, first_round) = tokio::join!(biased; round(2), first_round);
+    first_round?;
+
     round(1).await.map_err(|error| Failure::liveness(CATCHES_UP, format!("after a late run: {error}")))?;
     world.tally().checked(CATCHES_UP, 1);
 
@@ -41,11 +48,12 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         steps += 1;
     }
 
-    site::end([source, target], [one, other], before).await
+    site::end(source, target, source_cluster, target_cluster, tasks_before).await
 }
 
-/// Stalls a promotion after `steps` polls, and runs a round meanwhile. The promotion must still report that the source
-/// is not demoted. Returns false if it ended before the stall.
+/// Stalls a promotion after `steps` polls, and runs a round meanwhile.
+///
+/// The promotion must still report that the source is not demoted. Returns false if it finished before the stall.
 async fn overtake_promotion(direction: &Direction<'_>, steps: u32) -> Result<bool, AnyError> {
     tree::put(direction.source.admin(), "file", steps.to_string().into()).await?;
 
@@ -76,6 +84,7 @@ async fn overtake_promotion(direction: &Direction<'_>, steps: u32) -> Result<boo
             promotion.await
         }
     };
+
     match outcome {
         Err(MirrorError::NotDemoted) => Ok(has_stalled),
         other => {

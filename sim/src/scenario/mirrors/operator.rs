@@ -1,6 +1,6 @@
-//! The operations on a mirror between two periods, and the checks after them.
+//! The operations that run between the periods of the `mirrors` scenario, and their checks.
 
-use super::site::{self, Direction, ROOT, Site};
+use super::site::{self, Direction, ROOT, Site, SiteClusters};
 use super::tree::{self, Contents};
 use super::{CATCH_UP_WITHIN, EQUALS_SOURCE, KEEPS_WRITES, MirrorRun, SHOWS_FAULTS, run_round, serve, write_once};
 use crate::check::verdict::{AnyError, Failure, Verdict};
@@ -19,9 +19,9 @@ use dfs_core::wire::metadata::{
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Name of the guarantee that a site takes no writes after a demotion or a recovery.
+/// Name of the guarantee that a site refuses writes after a demotion or a recovery.
 const ONE_SITE_WRITES: &str = "one-site-writes";
-/// What can happen between two periods. Each entry is equally likely.
+/// The operations that can run between two periods. Each entry is equally likely.
 const OPERATIONS: [&str; 10] = [
     "switch",
     "switch",
@@ -35,13 +35,21 @@ const OPERATIONS: [&str; 10] = [
     "verify",
 ];
 
+/// One of the two sites, identified by its current role.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Source,
+    Target,
+}
+
 impl MirrorRun<'_> {
     /// Runs one random operation. The mirror service is not running when it begins.
     pub(super) async fn operate(&mut self) -> Verdict {
-        let what = OPERATIONS[self.random.index(OPERATIONS.len())];
-        self.direction.source.shared.trace.record("operator", format_args!("{what}"));
-        self.direction.source.shared.tally.operation(what, "done");
-        match what {
+        let operation = OPERATIONS[self.random.index(OPERATIONS.len())];
+        self.direction.source.shared.trace.record("operator", format_args!("{operation}"));
+        self.direction.source.shared.tally.operation(operation, "done");
+
+        match operation {
             "switch" => {
                 self.switch().await?;
                 self.fail_back(false).await
@@ -56,30 +64,35 @@ impl MirrorRun<'_> {
         }
     }
 
+    /// Makes a random number of random changes at `site`.
     async fn write_some(&mut self, site: &Site) {
         for _ in 0..self.random.within(0..=30) {
             write_once(site, &self.journal, &mut self.random).await;
         }
     }
 
-    /// Changes the source, and runs a round with a timeout that usually leaves the round open.
+    /// Changes the source, and starts a round that usually times out unfinished.
     async fn begin_round(&mut self) {
         self.write_some(self.direction.source).await;
-        let time = self.link.delay * self.random.within(12..=50) as u32;
-        drop(timeout(time, run_round(&self.direction, 2, self.limits)).await);
+
+        let time_limit = self.link.delay * self.random.within(12..=50) as u32;
+        drop(timeout(time_limit, run_round(&self.direction, 2, self.limits)).await);
         sleep(Duration::from_secs(2)).await;
     }
 
-    /// Demotes the source, and promotes the target. Its tree must equal that of the source.
+    /// Demotes the source and promotes the target. Both trees must then be equal.
     async fn switch(&mut self) -> Verdict {
         self.begin_round().await;
+
         let Direction { source, target, .. } = self.direction;
         source.mirrors().change(MirrorChange::Demote).await?;
         require_read_only(source).await?;
-        let (remote, progress) =
-            (self.direction.source_client(0, ClientSettings::default())?, RoundProgress::default());
-        Box::pin(target.mirrors().run_last_round(&remote, self.limits, &progress)).await?;
+
+        let source_client = self.direction.source_client(0, ClientSettings::default())?;
+        let progress = RoundProgress::default();
+        Box::pin(target.mirrors().run_last_round(&source_client, self.limits, &progress)).await?;
         target.mirrors().promote(false).await?;
+
         source.shared.tally.checked(KEEPS_WRITES, 1);
         Ok(Contents::of(target, None).await?.require(&Contents::of(source, None).await?, KEEPS_WRITES)?)
     }
@@ -90,121 +103,165 @@ impl MirrorRun<'_> {
         if target.role().await?.base().is_none() {
             return Ok(());
         }
+
         self.begin_round().await;
         let delay = self.link.delay * self.random.within(0..=40) as u32;
         let promote = async {
             sleep(delay).await;
             Box::pin(target.mirrors().promote(true)).await
         };
-        let goal = tokio::join!(biased; promote, run_round(&self.direction, 2, self.limits))
-            .0?
-            .ok_or("there was no target")?;
+        let (promotion, _) = tokio::join!(biased; promote, run_round(&self.direction, 2, self.limits));
+        let goal = promotion?.ok_or("there was no target")?;
+
+        // The promoted tree must equal a complete snapshot, even if a round was interrupted.
         let original = snapshot(source, |info| info.id == goal.id).await?;
         Contents::of(target, None).await?.require(&Contents::of(source, Some(&original)).await?, EQUALS_SOURCE)?;
+
         self.write_some(target).await;
         self.write_some(source).await;
         self.fail_back(true).await
     }
 
-    /// Makes the old source the target. If it has changes that the other site lacks, this must be refused until `keep` saves them in a snapshot.
+    /// Reverses the mirror, so that the old source becomes the target.
+    ///
+    /// If the old source has changes that the other site lacks, this must be refused until the option `keep` saves them in a snapshot.
+    /// Such a refusal is an error unless `may_differ` is set.
     async fn fail_back(&mut self, may_differ: bool) -> Verdict {
-        let (sites, old) =
-            ([self.direction.target, self.direction.source], Contents::of(self.direction.source, None).await?);
-        self.clusters.reverse();
-        let error = match Direction::add(sites, self.clusters.each_mut(), &self.options).await {
+        let new_source = self.direction.target;
+        let new_target = self.direction.source;
+        let old_contents = Contents::of(new_target, None).await?;
+        self.clusters.swap();
+        let SiteClusters { source: source_cluster, target: target_cluster } = &mut self.clusters;
+
+        let error = match Direction::add(new_source, new_target, source_cluster, target_cluster, &self.options).await {
             Ok(direction) => {
                 self.direction = direction;
-                let checkpoint = sites[1].role().await?.checkpoint;
-                let Some(id) = checkpoint.map(|checkpoint| checkpoint.goal.id) else { return Ok(()) };
-                let common = snapshot(sites[0], |info| info.id == id).await?;
-                return Ok(old.require(&Contents::of(sites[0], Some(&common)).await?, KEEPS_WRITES)?);
+
+                // The reversal was accepted, so the old tree must equal the common snapshot.
+                let Some(checkpoint) = new_target.role().await?.checkpoint else { return Ok(()) };
+                let common_snapshot = snapshot(new_source, |info| info.id == checkpoint.goal.id).await?;
+                let common_contents = Contents::of(new_source, Some(&common_snapshot)).await?;
+                return Ok(old_contents.require(&common_contents, KEEPS_WRITES)?);
             }
             Err(error) => error,
         };
-        if !may_differ
-            || !matches!(
-                error.downcast_ref(),
-                Some(MirrorError::Diverged(_) | MirrorError::Local(ClientError::Refused(Refusal::Mirror(_))))
-            )
-        {
+
+        let is_refusal = matches!(
+            error.downcast_ref(),
+            Some(MirrorError::Diverged(_) | MirrorError::Local(ClientError::Refused(Refusal::Mirror(_))))
+        );
+        if !may_differ || !is_refusal {
             return Err(error);
         }
+
+        // Retry with `keep`, which must save the old tree in a held snapshot.
         let name = format!("kept-{}", self.random.number());
         let options = TargetOptions { keep: Some(name.clone()), ..self.options.clone() };
-        self.direction = Direction::add(sites, self.clusters.each_mut(), &options).await?;
-        let kept = snapshot(sites[1], |info| info.name == name && info.is_held).await?;
-        Ok(Contents::of(sites[1], Some(&kept)).await?.require(&old, KEEPS_WRITES)?)
+        self.direction = Direction::add(new_source, new_target, source_cluster, target_cluster, &options).await?;
+
+        let kept_snapshot = snapshot(new_target, |info| info.name == name && info.is_held).await?;
+        Ok(Contents::of(new_target, Some(&kept_snapshot)).await?.require(&old_contents, KEEPS_WRITES)?)
     }
 
     /// Deletes the source snapshot that an open round is copying.
     async fn lose_goal(&mut self) -> Verdict {
         self.begin_round().await;
-        let (source, role) = (self.direction.source, self.direction.target.role().await?);
-        if let Some(round) = role.round.as_ref().filter(|_| !role.is_restoring()) {
+
+        let source = self.direction.source;
+        let role = self.direction.target.role().await?;
+        if let Some(round) = role.round.as_ref()
+            && !role.is_restoring()
+        {
             let goal = snapshot(source, |info| info.id == round.goal.id).await?;
             source.snapshots().change(&goal.name, SnapshotAction::Delete).await?;
         }
+
         self.write_some(source).await;
         self.catch_up().await
     }
 
-    /// Deletes the snapshot of the checkpoint at the source.
+    /// Deletes the source snapshot that the target's checkpoint was copied from.
     async fn lose_base(&mut self) -> Verdict {
         self.begin_round().await;
-        let (source, role) = (self.direction.source, self.direction.target.role().await?);
+
+        let source = self.direction.source;
+        let role = self.direction.target.role().await?;
         if let Some(checkpoint) = role.base() {
             let base = snapshot(source, |info| info.id == checkpoint.goal.id).await?;
             if !base.is_held {
                 source.snapshots().change(&base.name, SnapshotAction::Delete).await?;
             }
         }
+
         self.write_some(source).await;
         self.resync_if_needed().await
     }
 
-    /// Cuts the target off from the storage nodes of the source. The round must stay open, and the status must name the file.
+    /// Cuts the target off from the source's storage nodes, so that a new file cannot be copied.
+    ///
+    /// The round must stay open, and the status must name the file.
     async fn fail_one_file(&mut self) -> Verdict {
         self.catch_up().await?;
-        let (Direction { source, target, .. }, cluster) = (&self.direction, &self.clusters[0]);
-        for (user, node) in
-            target.users.iter().flat_map(|user| cluster.cluster.storage.iter().map(move |it| (user, it)))
-        {
-            cluster.network.cut(user.address(), node.machine().address());
+
+        let Direction { source, target, .. } = &self.direction;
+        let cluster = &self.clusters.source;
+        for user in &target.users {
+            for node in &cluster.cluster.storage {
+                cluster.network.cut(user.address(), node.machine().address());
+            }
         }
+
         tree::put(source.admin(), "unreadable", vec![1; 100].into()).await?;
         self.serve_until_problem(ProblemKind::MirrorFails).await?;
+
         let failure = target.mirrors().show().await?.activity.and_then(|activity| activity.failure);
         if !failure.as_ref().is_some_and(|failure| failure.message.contains("cannot mirror unreadable")) {
             return Err(Failure::correctness(SHOWS_FAULTS, format!("the file is not named: {failure:?}")).into());
         }
-        self.clusters[0].recover_all().await?;
-        site::connect([source, target], &self.clusters[0], self.link);
+
+        self.clusters.source.recover_all().await?;
+        site::connect(source, target, &self.clusters.source, self.link);
         self.catch_up().await
     }
 
-    /// If the sites have no snapshot in common, the mirror must stop and say so. Then it must catch up after a resync.
+    /// Resyncs the mirror if the sites have no common snapshot, and waits until it catches up.
+    ///
+    /// Before the resync, the mirror must stop and report the problem.
     async fn resync_if_needed(&mut self) -> Verdict {
-        let (Direction { source, target, .. }, role) = (&self.direction, self.direction.target.role().await?);
-        let ids = Vec::from_iter(source.snapshots().list().await?.into_iter().map(|info| info.id));
-        if let Some(checkpoint) = role.base().filter(|checkpoint| !ids.contains(&checkpoint.goal.id)) {
+        let Direction { source, target, .. } = &self.direction;
+        let role = self.direction.target.role().await?;
+        let source_ids: Vec<_> = source.snapshots().list().await?.into_iter().map(|info| info.id).collect();
+
+        if let Some(checkpoint) = role.base()
+            && !source_ids.contains(&checkpoint.goal.id)
+        {
             self.serve_until_problem(ProblemKind::MirrorFails).await?;
             target.mirrors().change(MirrorChange::Resync(role.source)).await?;
+
+            // The resync must keep the old checkpoint as a held snapshot.
             snapshot(target, |info| info.id == checkpoint.goal.id && info.is_held).await?;
             self.begin_round().await;
         }
+
         self.catch_up().await
     }
 
-    /// Replaces the metadata of a site by a backup. The site must then be read-only.
-    async fn recover(&mut self, side: usize, backup: &[u8]) -> Verdict {
-        let (site, cluster) = ([self.direction.source, self.direction.target][side], &mut self.clusters[side]);
-        let (judge, survivor) =
-            (CheckedUser { number: 0, user: &site.users[0], shared: &site.shared }, cluster.cluster.names()[0]);
-        let stored = cluster.stored_chunks()?;
-        replace_metadata(cluster, judge, survivor, Some(backup), &stored).await?;
-        site::connect([self.direction.source, self.direction.target], cluster, self.link);
+    /// Replaces a site's metadata with a backup. The site must then be read-only.
+    async fn recover(&mut self, side: Side, backup: &[u8]) -> Verdict {
+        let (site, cluster) = match side {
+            Side::Source => (self.direction.source, &mut self.clusters.source),
+            Side::Target => (self.direction.target, &mut self.clusters.target),
+        };
+
+        let judge = CheckedUser { number: 0, user: &site.users[0], shared: &site.shared };
+        let survivor = cluster.cluster.names()[0];
+        let stored_chunks = cluster.stored_chunks()?;
+        replace_metadata(cluster, judge, survivor, Some(backup), &stored_chunks).await?;
+        site::connect(self.direction.source, self.direction.target, cluster, self.link);
+
         // Forget the scheduled snapshots, because the backup lacks the latest ones.
         self.scheduled.clear();
+
         require_read_only(site).await?;
         let is_shown = site.admin().admin().status().await?.has(ProblemKind::MirrorUnconfirmed);
         if is_shown { Ok(()) } else { Err(Failure::correctness(SHOWS_FAULTS, "the role is unconfirmed").into()) }
@@ -212,69 +269,96 @@ impl MirrorRun<'_> {
 
     /// Recovers one site from a backup that lacks some rounds.
     async fn recover_site(&mut self) -> Verdict {
-        let side = self.random.index(2);
-        let site = [self.direction.source, self.direction.target][side];
-        let (backup, acknowledged) = (read_backup(site.admin()).await?, self.journal.borrow().len());
+        let side = [Side::Source, Side::Target][self.random.index(2)];
+        let site = if side == Side::Source { self.direction.source } else { self.direction.target };
+        let backup = read_backup(site.admin()).await?;
+        let files_in_backup = self.journal.borrow().len();
+
         for _ in 0..self.random.within(0..=2) {
             self.begin_round().await;
         }
-        self.journal.borrow_mut().truncate(if side == 0 { acknowledged } else { usize::MAX });
+
+        // Forget the files written since the backup, because a recovery of the source loses them.
+        if side == Side::Source {
+            self.journal.borrow_mut().truncate(files_in_backup);
+        }
+
         self.recover(side, &backup).await?;
         site.mirrors().change(MirrorChange::Confirm).await?;
         self.resync_if_needed().await
     }
 
-    /// Recovers the old source from a backup that is older than a switch.
+    /// Switches the roles, and recovers the old source from a backup taken before the switch.
     async fn recover_old_role(&mut self) -> Verdict {
         let backup = read_backup(self.direction.source.admin()).await?;
         self.switch().await?;
-        self.recover(0, &backup).await?;
+        self.recover(Side::Source, &backup).await?;
+
         self.write_some(self.direction.target).await;
         self.fail_back(true).await
     }
 
-    /// Verifies the mirror as the command line does. Then corrupts a copied file, waits until the service reports it, and resyncs.
+    /// Tests verification on an intact mirror, and then on a corrupted one.
+    ///
+    /// The first verification runs as on the command line. The service must then find the corruption, and a resync must fix it.
     async fn verify(&mut self) -> Verdict {
         self.catch_up().await?;
-        let (target, connect) = (self.direction.target, |settings| self.direction.source_client(0, settings));
+
+        let target = self.direction.target;
+        let connect = |settings| self.direction.source_client(0, settings);
         let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
             mirrors.verify(source, ComparedBytes::All, progress).await
         };
         let runner = dfs_client::MirrorRunner::new(target.admin(), target.root, "administrator", &connect);
-        let found = Box::pin(runner.take_over(true, &|_| (), verify)).await?;
-        if found.differences > 0 {
-            return Err(Failure::correctness(EQUALS_SOURCE, format!("{found:?}")).into());
+        let report = Box::pin(runner.take_over(true, &|_| (), verify)).await?;
+        if report.differences > 0 {
+            return Err(Failure::correctness(EQUALS_SOURCE, format!("{report:?}")).into());
         }
-        self.spoil_copy().await?;
+
+        self.corrupt_copy().await?;
         self.serve_until_problem(ProblemKind::MirrorDiffers).await?;
+
         target.mirrors().change(MirrorChange::Resync(target.role().await?.source)).await?;
         self.catch_up().await
     }
 
-    /// Replaces the bytes of a copy by zeros in a round, as a bug would. Its size, its attributes and its digests stay.
-    async fn spoil_copy(&self) -> Verdict {
+    /// Overwrites a mirrored file at the target with zeros, as a buggy round would.
+    ///
+    /// The file keeps its size, attributes and digests.
+    async fn corrupt_copy(&self) -> Verdict {
         let Direction { source, target, .. } = self.direction;
         tree::put(source.admin(), "spoiled", vec![1; 100].into()).await?;
         self.catch_up().await?;
-        let (user, file) =
-            (&target.users[0], target.admin().tree().stat(FileName::new(format!("{ROOT}/spoiled"))?).await?);
+
+        let user = &target.users[0];
+        let file = target.admin().tree().stat(FileName::new(format!("{ROOT}/spoiled"))?).await?;
         let session = Some(target.admin().sessions().open("bug").await?.id());
-        let key = async || Ok::<_, AnyError>(RequestKey { session, ..user.new_key().await? });
+        let new_key = async || Ok::<_, AnyError>(RequestKey { session, ..user.new_key().await? });
         let step = |step| AdvanceMirror { directory: FileTarget::Inode(target.root), step };
+
+        // Prepare one request that zeroes the file, and one that restores its metadata.
         let zeros =
             Commit { ranges: Vec::new(), ..Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, file.size) };
         let FileInfo { inode, attributes, extended, .. } = file;
         let commit = target.role().await?.checkpoint.ok_or("there is no checkpoint")?.number;
-        let traced = user.ask(&TraceInode { revision: Revision { inode, commit } }).await.map_err(|it| it.error)?;
-        let digests = traced.and_then(|traced| traced.digests);
+        let inode_trace =
+            user.ask(&TraceInode { revision: Revision { inode, commit } }).await.map_err(|failure| failure.error)?;
+        let digests = inode_trace.and_then(|inode_trace| inode_trace.digests);
         let facts = SetMirroredFacts { inode, attributes, extended, digests, is_kept: true };
-        user.ask(&Once { key: key().await?, request: step(RoundStep::Restore) }).await.map_err(|it| it.error)?;
-        user.ask(&Once { key: key().await?, request: zeros }).await.map_err(|it| it.error)?;
-        user.ask(&Once { key: key().await?, request: facts }).await.map_err(|it| it.error)?;
-        Ok(user.ask(&Once { key: key().await?, request: step(RoundStep::Complete) }).await.map_err(|it| it.error)?)
+
+        // Send both inside a round, because the target is otherwise read-only.
+        user.ask(&Once { key: new_key().await?, request: step(RoundStep::Restore) })
+            .await
+            .map_err(|failure| failure.error)?;
+        user.ask(&Once { key: new_key().await?, request: zeros }).await.map_err(|failure| failure.error)?;
+        user.ask(&Once { key: new_key().await?, request: facts }).await.map_err(|failure| failure.error)?;
+        Ok(user
+            .ask(&Once { key: new_key().await?, request: step(RoundStep::Complete) })
+            .await
+            .map_err(|failure| failure.error)?)
     }
 
-    /// Runs the service until the status of the target has this problem.
+    /// Runs the service until the target's status reports this problem.
     async fn serve_until_problem(&self, kind: ProblemKind) -> Verdict {
         let target = self.direction.target;
         let wait = async {
@@ -283,20 +367,23 @@ impl MirrorRun<'_> {
             }
             Ok(())
         };
+
         target.shared.tally.checked(SHOWS_FAULTS, 1);
         tokio::select! {
             biased;
-            shown = timeout(CATCH_UP_WITHIN, wait) => shown.map_err(|_| Failure::liveness(SHOWS_FAULTS, kind.name()))?,
-            failed = Box::pin(serve(&self.direction, self.limits)) => failed,
+            outcome = timeout(CATCH_UP_WITHIN, wait) => outcome.map_err(|_| Failure::liveness(SHOWS_FAULTS, kind.name()))?,
+            failure = Box::pin(serve(&self.direction, self.limits)) => failure,
         }
     }
 }
 
-async fn snapshot(site: &Site, is_wanted: impl Fn(&SnapshotInfo) -> bool) -> Result<SnapshotInfo, AnyError> {
-    let found = site.snapshots().list().await?.into_iter().rfind(is_wanted);
-    Ok(found.ok_or_else(|| Failure::correctness(KEEPS_WRITES, "a snapshot is missing"))?)
+/// Returns the site's last snapshot that matches `predicate`. Fails if there is none.
+async fn snapshot(site: &Site, predicate: impl Fn(&SnapshotInfo) -> bool) -> Result<SnapshotInfo, AnyError> {
+    let info = site.snapshots().list().await?.into_iter().rfind(predicate);
+    Ok(info.ok_or_else(|| Failure::correctness(KEEPS_WRITES, "a snapshot is missing"))?)
 }
 
+/// Checks that the site refuses a write to the mirrored directory.
 async fn require_read_only(site: &Site) -> Verdict {
     site.shared.tally.checked(ONE_SITE_WRITES, 1);
     match tree::put(site.admin(), "refused", Default::default()).await {

@@ -12,7 +12,9 @@ use tokio::time::{Instant, sleep};
 /// The tasks that panic in each run of the scenario `mirrors`.
 pub const MIRROR_TASKS: &[TaskName] = &[TaskName::MirrorRunner];
 
-/// How soon `status` must show a panic. The new runner must not wait until the leader forgets the old one.
+/// Maximum time until `status` shows a panic.
+///
+/// This is shorter than the leader's timeout for a silent runner, which the restarted runner must not wait for.
 const SHOWN_WITHIN: Duration = Duration::from_millis(MIRROR_SILENCE_MS / 2);
 /// The pause between two checks. It is shorter than the pause before a restart.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -24,7 +26,8 @@ const STEPS_MAX: u64 = 60;
 impl MirrorRun<'_> {
     /// Checks that `status` shows a panic, and that the same process then catches up.
     pub(super) async fn survive_panics(&mut self) -> Verdict {
-        let MirrorRun { direction, clusters: [cluster, _], random, journal, limits, link, .. } = self;
+        let MirrorRun { direction, clusters, random, journal, limits, link, .. } = self;
+        let cluster = &clusters.source;
         let Direction { source, target, .. } = *direction;
         let scope = &direction.service_world().scope;
 
@@ -46,7 +49,7 @@ impl MirrorRun<'_> {
                 until(target, SHOWS_FAULTS, SHOWN_WITHIN, |status| shows_panic(status, task)).await?;
 
                 cluster.network.heal();
-                site::connect([source, target], cluster, *link);
+                site::connect(source, target, cluster, *link);
                 until_caught_up(source, target).await?;
             }
             Ok(())
@@ -79,7 +82,7 @@ async fn until_caught_up(source: &Site, target: &Site) -> Verdict {
     until(target, CATCHES_UP, CATCH_UP_WITHIN, has_caught_up).await
 }
 
-/// Waits until the mirror's status meets `condition`. After `limit`, the `guarantee` is broken.
+/// Waits until the mirror's status meets `condition`. Fails with `guarantee` after `limit`.
 async fn until(
     target: &Site,
     guarantee: &'static str,

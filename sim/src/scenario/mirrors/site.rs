@@ -1,4 +1,4 @@
-//! Two clusters with different authorities, the link between them, and the keys of their mirror.
+//! Two clusters with separate certificate authorities, their link, and the mirror's keys.
 
 use crate::check::verdict::{AnyError, Verdict};
 use crate::cluster::inspect::InspectionDepth;
@@ -19,15 +19,19 @@ use std::net::{IpAddr, SocketAddr};
 
 /// The mirrored directory at both sites.
 pub const ROOT: &str = "projects";
-/// The user of each site at the other one.
+/// The user name under which each site connects to the other.
 const REMOTE_USER: &str = "other-site";
 
-/// The client machines of a site: one for its administrator, and two that can run mirrors.
+/// One site of a mirror, as its clients see it.
 pub struct Site {
+    /// The client machines: one for the administrator, and two that can run the mirror.
     pub users: Vec<User>,
     pub shared: SharedRecords,
+    /// The inode of [`ROOT`].
     pub root: InodeId,
+    /// The addresses of the metadata nodes.
     seeds: Vec<SocketAddr>,
+    /// The addresses of all nodes.
     nodes: Vec<IpAddr>,
 }
 
@@ -35,8 +39,23 @@ pub struct Site {
 pub struct Direction<'s> {
     pub source: &'s Site,
     pub target: &'s Site,
-    /// The keys at the source and at the target.
-    keys: [Identity; 2],
+    /// The key with which the mirror connects to the source.
+    source_key: Identity,
+    /// The key with which the mirror connects to the target.
+    target_key: Identity,
+}
+
+/// The clusters of both sites, by their current role.
+pub struct SiteClusters {
+    pub source: TestCluster,
+    pub target: TestCluster,
+}
+
+impl SiteClusters {
+    /// Exchanges the roles of the two clusters.
+    pub fn swap(&mut self) {
+        std::mem::swap(&mut self.source, &mut self.target);
+    }
 }
 
 impl Site {
@@ -44,19 +63,20 @@ impl Site {
     pub async fn start(
         world: &mut SimWorld,
         site: &'static str,
-        metadata: u64,
-        storage: u64,
+        metadata_nodes: u64,
+        storage_nodes: u64,
     ) -> Result<(Site, TestCluster), AnyError> {
-        let (mut cluster, users) =
-            Cluster::prepare(world, ClusterShape { site, ..ClusterShape::of(metadata, storage, 3) })?;
+        let shape = ClusterShape { site, ..ClusterShape::of(metadata_nodes, storage_nodes, 3) };
+        let settings = ClusterSettings { replication: storage_nodes.min(3) as u8, ..ClusterSettings::default() };
+        let (mut cluster, users) = Cluster::prepare(world, shape)?;
         cluster.start().await?;
-        cluster
-            .initialise(0, ClusterSettings { replication: storage.min(3) as u8, ..ClusterSettings::default() })
-            .await?;
+        cluster.initialise(0, settings).await?;
+
         let seeds = cluster.metadata.iter().map(|member| member.destination().address).collect();
         let nodes = cluster.members().map(|member| member.machine().address()).collect();
         let cluster = TestCluster::new(world, cluster, &users);
         cluster.until_whole(&users[0]).await?;
+
         let root = users[0].client().tree().make_directory(FileName::new(ROOT)?, FileTime(1)).await?.inode;
         let shared = SharedRecords::new(world.tally().clone(), world.trace().clone());
         Ok((Site { users, shared, root, seeds, nodes }, cluster))
@@ -74,37 +94,42 @@ impl Site {
         self.admin().snapshots(FileName::new(ROOT).ok())
     }
 
+    /// Returns the site's state as a mirror target. Fails if the site is not a target.
     pub async fn role(&self) -> Result<TargetRole, AnyError> {
         Ok(self.mirrors().show().await?.target().ok_or("the directory is no target")?.clone())
     }
 
-    /// Returns each pair of a machine of this site and a node of the other one.
+    /// Returns all network paths from this site's client machines to the other site's nodes.
     pub fn paths_to(&self, other: &Site) -> Vec<(IpAddr, IpAddr)> {
         self.users.iter().flat_map(|user| other.nodes.iter().map(|node| (user.address(), *node))).collect()
     }
 
-    /// Issues a key. After a recovery, the cluster accepts only keys that it has signed itself or admitted, so this also admits the key.
+    /// Issues a client key that this site's cluster accepts.
     async fn issue(&self, cluster: &mut TestCluster, user: &str) -> Result<Identity, AnyError> {
         let key = cluster.cluster.issue_client(user, self.users[0].world().wall_clock.now())?;
+
+        // After a recovery, admit the key: the cluster then accepts only keys that it signed itself or admitted.
         if self.admin().history().is_some_and(|history| history.number() > 0) {
             cluster.admit_clients(&self.users[0]).await?;
         }
         Ok(key)
     }
 
+    /// Returns a function that creates clients of this site with `key`.
     fn connector(&self, key: &Identity) -> Connector {
         let key = key.clone();
         let seeds = self.seeds.clone();
         Box::new(move |world, settings| Client::new(world, key.clone(), seeds.clone(), settings))
     }
 
-    fn client(&self, on: &User, key: &Identity, settings: ClientSettings) -> Result<Client, ClientError> {
-        Client::new(on.world(), key.clone(), self.seeds.clone(), settings)
+    /// Creates a client of this site that runs on `machine`.
+    fn client(&self, machine: &User, key: &Identity, settings: ClientSettings) -> Result<Client, ClientError> {
+        Client::new(machine.world(), key.clone(), self.seeds.clone(), settings)
     }
 }
 
-/// Gives all paths between the sites this link.
-pub fn connect([first, second]: [&Site; 2], cluster: &TestCluster, link: Link) {
+/// Applies `link` to all network paths between the two sites.
+pub fn connect(first: &Site, second: &Site, cluster: &TestCluster, link: Link) {
     for (user, node) in [first.paths_to(second), second.paths_to(first)].concat() {
         cluster.network.set_link(user, node, Some(link));
         cluster.network.set_link(node, user, Some(link));
@@ -112,28 +137,42 @@ pub fn connect([first, second]: [&Site; 2], cluster: &TestCluster, link: Link) {
 }
 
 /// Checks the invariants of both clusters, and stops them.
-pub async fn end(sites: [Site; 2], clusters: [TestCluster; 2], tasks_before: usize) -> Verdict {
-    // Check for leaked tasks only after the second cluster, whose tasks still run when the first has ended.
-    for ((site, mut cluster), tasks) in sites.into_iter().zip(clusters).zip([usize::MAX, tasks_before]) {
-        cluster.check_invariants(&site.shared.oracle, InspectionDepth::Everything)?;
-        cluster.end(site.users, tasks, Shutdown::PowerCut).await?;
-    }
-    Ok(())
+pub async fn end(
+    first: Site,
+    second: Site,
+    first_cluster: TestCluster,
+    second_cluster: TestCluster,
+    tasks_before: usize,
+) -> Verdict {
+    // Skip the check for leaked tasks at the first site, because the second site's tasks still run.
+    end_site(first, first_cluster, usize::MAX).await?;
+    end_site(second, second_cluster, tasks_before).await
+}
+
+/// Checks the invariants of one cluster and stops it. At most `tasks_max` tasks may remain.
+async fn end_site(site: Site, mut cluster: TestCluster, tasks_max: usize) -> Verdict {
+    cluster.check_invariants(&site.shared.oracle, InspectionDepth::Everything)?;
+    cluster.end(site.users, tasks_max, Shutdown::PowerCut).await
 }
 
 impl<'s> Direction<'s> {
-    /// Does what `mirror allow` and `mirror add` do. `clusters` are those of the source and of the target.
+    /// Sets up a mirror, like the commands `mirror allow` and `mirror add`.
     pub async fn add(
-        [source, target]: [&'s Site; 2],
-        [source_cluster, target_cluster]: [&mut TestCluster; 2],
+        source: &'s Site,
+        target: &'s Site,
+        source_cluster: &mut TestCluster,
+        target_cluster: &mut TestCluster,
         options: &TargetOptions,
     ) -> Result<Direction<'s>, AnyError> {
         source.mirrors().allow(REMOTE_USER).await?;
-        let remote_key = source.issue(source_cluster, REMOTE_USER).await?;
-        let remote = source.client(&target.users[0], &remote_key, ClientSettings::default())?;
-        let added = target.mirrors().add(&remote.mirrors(FileName::new(ROOT).ok()), options).await;
-        remote.close().await;
-        Ok(Direction { source, target, keys: [remote_key, target.issue(target_cluster, &added?).await?] })
+        let source_key = source.issue(source_cluster, REMOTE_USER).await?;
+        let source_client = source.client(&target.users[0], &source_key, ClientSettings::default())?;
+
+        let mirror_user = target.mirrors().add(&source_client.mirrors(FileName::new(ROOT).ok()), options).await;
+        source_client.close().await;
+
+        let target_key = target.issue(target_cluster, &mirror_user?).await?;
+        Ok(Direction { source, target, source_key, target_key })
     }
 
     /// Returns the world of the machine that runs the service.
@@ -141,25 +180,25 @@ impl<'s> Direction<'s> {
         self.target.users[1].world()
     }
 
-    /// Returns the mirror as the service runs it.
+    /// Returns the supervised mirror that the service runs.
     pub fn supervised(&self, limits: RoundLimits) -> SupervisedMirror {
         SupervisedMirror {
             root: self.target.root,
             host: "first".to_owned(),
-            connect_source: self.source.connector(&self.keys[0]),
-            connect_target: self.target.connector(&self.keys[1]),
+            connect_source: self.source.connector(&self.source_key),
+            connect_target: self.target.connector(&self.target_key),
             limits,
             verification_interval: Some(super::VERIFICATION_INTERVAL),
         }
     }
 
-    /// Returns a client of the source on a machine of the target.
+    /// Returns a client that connects to the source from one of the target's machines.
     pub fn source_client(&self, machine: usize, settings: ClientSettings) -> Result<Client, ClientError> {
-        self.source.client(&self.target.users[machine], &self.keys[0], settings)
+        self.source.client(&self.target.users[machine], &self.source_key, settings)
     }
 
-    /// Returns a client of the target with the key of the mirror.
+    /// Returns a client that connects to the target with the mirror's key.
     pub fn target_client(&self, machine: usize) -> Result<Client, ClientError> {
-        self.target.client(&self.target.users[machine], &self.keys[1], ClientSettings::default())
+        self.target.client(&self.target.users[machine], &self.target_key, ClientSettings::default())
     }
 }

@@ -28,28 +28,32 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
-async fn begin(stage: &Stage<'_>) {
+/// Gives the cluster an issuer, waits until all nodes use it, and uploads a file.
+async fn set_up(stage: &Stage<'_>) {
     stage.rotate_issuer().await;
     stage.until_renewed().await;
     stage.upload("first", kib(300)).await;
 }
 
 async fn three_years(stage: &Stage<'_>) {
-    begin(stage).await;
-    // The machines are switched off just before their first renewal.
+    set_up(stage).await;
+
+    // Switch two machines off just before their first renewal.
     stage.pass_days(119).await;
-    let off = [stage.inject(Stop, Storage(1)).await, stage.inject(PowerCut, Follower).await];
+    let offline_nodes = [stage.inject(Stop, Storage(1)).await, stage.inject(PowerCut, Follower).await];
     stage.pass_days(183).await;
-    for node in off {
+    for node in offline_nodes {
         stage.recover(node).await;
     }
     stage.until_whole().await;
+
     for year in 2..=3 {
-        // These outages begin at other ages of the certificates.
+        // Start further outages at different ages of the certificates.
         stage.pass_days(215).await;
         stage.inject(Stop, Storage(year)).await;
         stage.pass_days(183).await;
-        // Open connections would hide a certificate that new ones refuse.
+
+        // Restart all nodes, because open connections would hide an invalid certificate.
         stage.blackout().await;
         stage.recover_all().await;
         stage.until_whole().await;
@@ -58,29 +62,35 @@ async fn three_years(stage: &Stage<'_>) {
 }
 
 async fn off_for_a_year(stage: &Stage<'_>) {
-    begin(stage).await;
+    set_up(stage).await;
+
     stage.inject(Stop, Storage(1)).await;
     stage.inject(Stop, Metadata(3)).await;
     stage.pass_days(380).await;
+
+    // The storage node cannot rejoin until the root key renews its expired certificate.
     stage.recover_all().await;
     stage.expect_health_for(seconds(20), Storage(1), &[Health::Dead]).await;
     stage.renew_with_root(Storage(1)).await;
+
     stage.until_whole().await;
     stage.until_renewed().await;
 }
 
 async fn renewed_ahead(stage: &Stage<'_>) {
-    begin(stage).await;
+    set_up(stage).await;
     stage.renew_with_clock_ahead(Follower, 200).await;
+
     stage.blackout().await;
     stage.recover_all().await;
     stage.until_whole().await;
 }
 
 async fn rotation(stage: &Stage<'_>) {
-    begin(stage).await;
+    set_up(stage).await;
     stage.inject(PowerCut, Storage(1)).await;
     stage.inject(PowerCut, Follower).await;
+
     for round in 0..2 {
         stage.wait(seconds(5)).await;
         let upload = stage.upload(&format!("during-{round}"), mib(6)).spawn();
@@ -88,29 +98,35 @@ async fn rotation(stage: &Stage<'_>) {
         upload.await;
         stage.until_renewed().await;
     }
+
     stage.recover_all().await;
     stage.within(seconds(20)).until_whole().await;
     stage.until_renewed().await;
 }
 
 async fn rotation_missed(stage: &Stage<'_>) {
-    begin(stage).await;
-    let off = stage.inject(PowerCut, Follower).await;
+    set_up(stage).await;
+
+    let offline_node = stage.inject(PowerCut, Follower).await;
     stage.wait(seconds(5)).await;
     stage.rotate_issuer().await;
     stage.until_renewed().await;
+
+    // A majority now needs the follower that missed the rotation.
     stage.inject(PowerCut, Leader).await;
-    stage.recover(off).await;
+    stage.recover(offline_node).await;
     stage.read_back("first").await;
 }
 
 async fn rotation_lost(stage: &Stage<'_>) {
-    begin(stage).await;
+    set_up(stage).await;
     stage.until_whole().await;
     let backup = stage.read_backup().await;
+
     stage.rotate_issuer().await;
     stage.until_renewed().await;
     stage.read_back("first").await;
+
     stage.recover_backup(Metadata(1), &backup).await;
     stage.rotate_issuer().await;
     stage.until_renewed().await;

@@ -9,20 +9,23 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("many-at-once", 3, 3, many_at_once)
             .shows("One user sends far more requests than nodes accept at once: all succeed, and others are served."),
         scripted("writer-waits-its-turn", 3, 3, writer_waits_its_turn)
-            .shows("Two users take all permits of the storage nodes: a third user waits, and gives up no node.")
+            .shows("Two users take all permits of the storage nodes: a third user waits, and abandons no node.")
             .users_who_know(&[&[1, 2, 3]]),
     ]
 }
 
 async fn many_at_once(stage: &Stage<'_>) {
     stage.upload("warm", kib(60)).await;
+
     let uploads = stage.upload_flood("flood", 400, kib(60)).spawn();
     stage.wait(milliseconds(100)).await;
     stage.by_user(2).upload_one_by_one("calm", 8, kib(60), seconds(4), seconds(4)).await;
     uploads.within(seconds(60)).await;
-    // Clients must not mistake busy nodes for nodes that hang.
+
+    // Check that few uploads switched nodes: clients must not mistake a busy node for a hung one.
     stage.expect_settled("flood", 3).await;
     stage.upload_one_by_one("after", 4, kib(60), seconds(1), seconds(1)).await;
+
     let reads = stage.read_flood("warm", 500).spawn();
     stage.wait(milliseconds(100)).await;
     stage.by_user(2).within(seconds(3)).read_back("flood/7").await;
@@ -31,15 +34,17 @@ async fn many_at_once(stage: &Stage<'_>) {
 
 async fn writer_waits_its_turn(stage: &Stage<'_>) {
     stage.upload("warm", kib(60)).await;
-    // The writes keep their permits until the disks respond again.
+
+    // Hang the disks, so that the writes of two users hold all permits.
     stage.inject(HungSync, AllStorage).await;
     let floods = [1, 2].map(|user| stage.by_user(user).upload_flood(&format!("flood-{user}"), 80, kib(1)).spawn());
     stage.wait(milliseconds(500)).await;
-    // This user has no other transfer, so only keep-alives show that a primary is alive. Both chunks begin at once, so
-    // neither shows that another node is quicker.
+
+    // The third user must wait instead of switching nodes. It has no other transfer, so only keep-alives show that a primary is alive. Its two chunks start together, so neither can reveal a faster node.
     let upload = stage.by_user(3).upload("calm/a", kib(128)).spawn();
     stage.wait(seconds(2)).await;
     stage.recover(AllStorage).await;
+
     upload.await;
     for flood in floods {
         flood.await;

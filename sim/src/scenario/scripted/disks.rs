@@ -17,17 +17,17 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("full-disks", 3, 3, full_disks)
             .shows("Nodes with full disks refuse uploads early, serve reads, and recover (55)."),
         scripted("full-before-it-joins", 3, 4, full_before_it_joins)
-            .shows("A new node whose disk is full joins the cluster once there is room (55)."),
+            .shows("A new node whose disk is full joins the cluster once there is free space (55)."),
         scripted("failed-sync", 3, 4, failed_sync)
-            .shows("A node whose fsync fails ends with the reason, and acknowledges nothing more (56)."),
+            .shows("A node whose fsync fails exits with the reason, and acknowledges nothing more (56)."),
         scripted("failed-sync-forgotten", 3, 3, failed_sync_forgotten)
             .shows("After a restart, a node does not count data as durable whose fsync failed (56)."),
         scripted("failed-log", 3, 3, failed_log)
-            .shows("A metadata node whose log fails ends with the reason, and the others continue (56)."),
+            .shows("A metadata node whose log fails exits with the reason, and the others continue (56)."),
         scripted("log-behind-the-state", 3, 3, log_behind_the_state)
             .shows("A log that lost entries to a failed fsync is cut only as far as the state is durable (33, 56)."),
         scripted("older-disk", 3, 3, older_disk)
-            .shows("A node that returns with an older copy of its disk costs no file (26)."),
+            .shows("No file is lost if a node returns with an older copy of its disk (26)."),
         scripted("damaged-stores", 3, 3, damaged_stores)
             .shows("Nodes restore key-value stores that do not open, from the Raft log and from chunks (71).")
             .snapshots_every(100),
@@ -39,14 +39,17 @@ async fn damaged_stores(stage: &Stage<'_>) {
     stage.inject(DamagedStores, AllMetadata).await;
     stage.recover(AllMetadata).await;
     stage.read_back("a").await;
-    // The next restart needs a snapshot and the log after it.
+
+    // Grow the log, so that the next restart needs a Raft snapshot and the entries after it.
     stage.churn("churn", 120).await;
     stage.upload("b", kib(300)).await;
     stage.inject(DamagedStores, AllMetadata).await;
     stage.recover(AllMetadata).await;
+
     stage.inject(DamagedStores, AllStorage).await;
     stage.recover(AllStorage).await;
     stage.until_whole().await;
+
     stage.read_back("a").await;
     stage.read_back("b").await;
 }
@@ -55,12 +58,16 @@ async fn older_disk(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
     stage.snapshot(Storage(1)).await;
+
     stage.upload("b", kib(300)).await;
     stage.expect_copies("b", 3).await;
+
+    // Roll the disk back to before `b` was written.
     stage.inject(OlderDisk, Storage(1)).await;
     stage.recover(Storage(1)).await;
     stage.until_whole().await;
     stage.read_back("b").await;
+
     stage.inject(PowerCut, Storage(2)).await;
     stage.read_back("a").await;
     stage.read_back("b").await;
@@ -68,21 +75,23 @@ async fn older_disk(stage: &Stage<'_>) {
     stage.read_back("c").await;
 }
 
-/// File names, each with the time after the start of a small upload at which a fault is injected, in milliseconds.
-const MOMENTS: [(&str, u64); 8] = [("a", 2), ("b", 5), ("c", 8), ("d", 11), ("e", 15), ("f", 20), ("g", 30), ("h", 50)];
+/// File names, each with the delay from the start of its upload to a fault, in milliseconds.
+const FAULT_DELAYS: [(&str, u64); 8] =
+    [("a", 2), ("b", 5), ("c", 8), ("d", 11), ("e", 15), ("f", 20), ("g", 30), ("h", 50)];
 
 async fn power_lost(stage: &Stage<'_>) {
-    for (name, moment) in MOMENTS {
-        upload_despite_power_cut(stage, name, kib(130), moment).await;
+    for (name, delay_ms) in FAULT_DELAYS {
+        upload_despite_power_cut(stage, name, kib(130), delay_ms).await;
     }
 }
 
-/// Uploads a file, and cuts the power of a storage node `moment_ms` after the start of the upload.
-async fn upload_despite_power_cut(stage: &Stage<'_>, name: &'static str, bytes: u64, moment_ms: u64) {
+/// Uploads a file, and cuts a storage node's power `delay_ms` after the upload starts.
+async fn upload_despite_power_cut(stage: &Stage<'_>, name: &'static str, bytes: u64, delay_ms: u64) {
     let upload = stage.upload(name, bytes).spawn();
-    stage.wait(milliseconds(moment_ms)).await;
+    stage.wait(milliseconds(delay_ms)).await;
     stage.inject(PowerCut, Storage(1)).await;
     upload.await;
+
     stage.recover(Storage(1)).await;
     stage.until_whole().await;
     stage.read_back(name).await;
@@ -90,44 +99,53 @@ async fn upload_despite_power_cut(stage: &Stage<'_>, name: &'static str, bytes: 
 
 async fn power_lost_everywhere(stage: &Stage<'_>) {
     stage.upload("kept", kib(300)).await;
-    for (name, moment) in MOMENTS {
+
+    for (name, delay_ms) in FAULT_DELAYS {
         let upload = stage.upload(name, kib(130)).spawn();
-        stage.wait(milliseconds(moment)).await;
+        stage.wait(milliseconds(delay_ms)).await;
         stage.blackout().await;
         stage.recover_all().await;
         upload.ended().await;
         stage.until_whole().await;
+
         let delete = stage.delete(name).spawn();
-        stage.wait(milliseconds(moment / 4)).await;
+        stage.wait(milliseconds(delay_ms / 4)).await;
         stage.blackout().await;
         stage.recover_all().await;
         delete.ended().await;
         stage.until_whole().await;
+
         stage.read_back("kept").await;
     }
 }
 
 async fn full_disk(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
+
     let node = stage.inject(FullDisk, Holder("before", 0, 0)).await;
     stage.wait(seconds(5)).await;
+
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
     stage.read_back("a").await;
     stage.read_back("before").await;
+
     stage.recover(node).await;
     stage.upload("b", kib(300)).await;
 }
 
 async fn full_disks(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
+
     stage.inject(FullDisk, AllStorage).await;
     stage.wait(seconds(5)).await;
+
     let upload = stage.within(seconds(10)).upload("a", kib(300));
     upload.refused("the disks are full").await;
     stage.read_back("before").await;
     stage.upload("empty", 0).await;
     stage.delete("before").await;
+
     stage.recover(AllStorage).await;
     stage.wait(seconds(5)).await;
     stage.upload("a", kib(300)).await;
@@ -136,11 +154,13 @@ async fn full_disks(stage: &Stage<'_>) {
 
 async fn full_before_it_joins(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
+
     stage.inject(EmptyDisk, Storage(4)).await;
     stage.recover(Storage(4)).await;
     stage.inject(FullDisk, Storage(4)).await;
     stage.wait(seconds(20)).await;
     stage.read_back("before").await;
+
     stage.recover(Storage(4)).await;
     stage.until_whole().await;
     stage.upload("a", kib(300)).await;
@@ -149,12 +169,15 @@ async fn full_before_it_joins(stage: &Stage<'_>) {
 
 async fn failed_sync(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
+
     let node = stage.inject(FailingSync, Holder("before", 0, 0)).await;
     stage.upload("a", kib(300)).await;
-    // Each file uses three of four nodes.
+
+    // Upload enough files that one reaches the failing node: each uses only three of the four.
     stage.upload_many("many", 12, 100).await;
     stage.expect_end(node, "the disk failed; the store takes no more work").await;
     stage.read_back("a").await;
+
     stage.recover(node).await;
     stage.until_whole().await;
     stage.read_back("before").await;
@@ -162,12 +185,16 @@ async fn failed_sync(stage: &Stage<'_>) {
 
 async fn failed_sync_forgotten(stage: &Stage<'_>) {
     stage.upload("before", kib(100)).await;
+
     stage.inject(FailingSync, Storage(2)).await;
     stage.upload("a", kib(500)).await;
     stage.expect_end(Storage(2), "the disk failed; the store takes no more work").await;
+
+    // A crash keeps the page cache, so the data whose fsync failed may still look intact.
     stage.inject(Crash, Storage(2)).await;
     stage.recover(Storage(2)).await;
     stage.until_whole().await;
+
     stage.inject(PowerCut, Storage(2)).await;
     stage.recover(Storage(2)).await;
     stage.until_whole().await;
@@ -176,32 +203,38 @@ async fn failed_sync_forgotten(stage: &Stage<'_>) {
 
 async fn log_behind_the_state(stage: &Stage<'_>) {
     stage.churn("churn", 16).await;
-    // The node must apply its last log entry before the fsync of that entry fails. That happens only in some rounds.
+
+    // Repeat the steps, because only sometimes does the node apply its last log entry before that entry's fsync fails.
     for _ in 0..8 {
         let follower = stage.inject(SlowDisk, Follower).await;
-        let log = stage.log_number(follower).await;
+        let log_number = stage.log_number(follower).await;
         stage.inject(FailingSync, follower).await;
         stage.churn("churn", 4).await;
         stage.expect_end(follower, "the Raft engine stopped").await;
+
         stage.recover(follower).await;
         stage.churn("churn", 4).await;
+
         stage.inject(PowerCut, follower).await;
         stage.recover(follower).await;
         stage.until_whole().await;
-        stage.expect_log_number(follower, log).await;
+        stage.expect_log_number(follower, log_number).await;
     }
 }
 
 async fn failed_log(stage: &Stage<'_>) {
     stage.upload("before", kib(100)).await;
+
     let follower = stage.inject(FailingSync, Follower).await;
     stage.upload("a", kib(100)).await;
     stage.expect_end(follower, "the Raft engine stopped").await;
     stage.recover(follower).await;
     stage.until_whole().await;
-    let former = stage.inject(FailingSync, Leader).await;
+
+    let old_leader = stage.inject(FailingSync, Leader).await;
     stage.upload("b", kib(100)).await;
-    stage.expect_end(former, "the Raft engine stopped").await;
+    stage.expect_end(old_leader, "the Raft engine stopped").await;
+
     stage.read_back("before").await;
     stage.read_back("a").await;
 }

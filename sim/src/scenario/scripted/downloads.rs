@@ -11,7 +11,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("replica-corrupt", 3, 3, replica_corrupt)
             .shows("A flipped bit is never served: another replica is read (26, 28)."),
         scripted("range-of-rotten-copies", 3, 3, range_of_rotten_copies)
-            .shows("A range has exactly the right bytes, even if copies are damaged (12, 28).")
+            .shows("A range has exactly the right bytes, even if replicas are damaged (12, 28).")
             .large_chunks(),
         scripted("cut-off-download", 3, 3, cut_off_download)
             .shows("An interrupted download resumes, and never mixes two files (8, 13)."),
@@ -20,7 +20,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("one-bad-node", 3, 3, one_bad_node)
             .shows("One bad node delays a reader by less than a second, whatever its fault (26, 27)."),
         scripted("no-replica", 3, 3, no_replica)
-            .shows("With all replicas down, a reader is told which chunk cannot be read (26)."),
+            .shows("With all replicas down, a reader's error names the chunk that cannot be read (26)."),
         scripted("one-replica-left", 3, 3, one_replica_left)
             .shows("Any one of three replicas is enough for a reader (26)."),
     ]
@@ -29,8 +29,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 async fn replica_down(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.within(seconds(10)).read_back("a").await;
+
     stage.inject(Crash, Holder("a", 0, 1)).await;
     stage.within(seconds(10)).read_back("a").await;
 }
@@ -38,9 +40,11 @@ async fn replica_down(stage: &Stage<'_>) {
 async fn replica_slow(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
     let node = stage.inject(StallingDisk, Holder("a", 0, 0)).await;
     stage.inject(SlowLink, node).await;
     stage.within(seconds(10)).read_back("a").await;
+
     stage.inject(SlowDisk, Storage(2)).await;
     stage.inject(BadLink, Storage(3)).await;
     stage.within(seconds(30)).read_back("a").await;
@@ -49,9 +53,11 @@ async fn replica_slow(stage: &Stage<'_>) {
 async fn replica_corrupt(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
     stage.expect_copies("a", 3).await;
+
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.read_back("a").await;
     stage.read_back("a").await;
+
     stage.flip_bit("a", 1, Storage(2)).await;
     stage.flip_bit("a", 0, Storage(3)).await;
     stage.read_back("a").await;
@@ -64,16 +70,20 @@ async fn range_of_rotten_copies(stage: &Stage<'_>) {
     stage.upload("a", end).await;
     stage.expect_copies("a", 3).await;
     stage.read_range("a", kib(64) - 1, kib(64)).await;
+
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.flip_bit("a", 1, Storage(2)).await;
     stage.read_range("a", 0, mib(1)).await;
+
     stage.flip_bit("a", 0, Storage(3)).await;
     stage.flip_bit("a", 1, Storage(3)).await;
     stage.read_range("a", mib(1) - 1, mib(1)).await;
     stage.read_range("a", 5, end + 5).await;
+
     stage.inject(Crash, Storage(2)).await;
     stage.inject(Crash, Storage(3)).await;
     stage.read_range("a", kib(1900), end - 1).await;
+
     stage.recover(Storage(2)).await;
     stage.read_range("a", end - 1, end - 1).await;
 }
@@ -81,13 +91,18 @@ async fn range_of_rotten_copies(stage: &Stage<'_>) {
 async fn cut_off_download(stage: &Stage<'_>) {
     stage.upload("a", mib(2) + 5).await;
     stage.expect_copies("a", 3).await;
+
     let beginning = stage.read_beginning("a", kib(700)).await;
     stage.inject(Crash, Storage(1)).await;
     stage.flip_bit("a", 12, Storage(2)).await;
     stage.resume_read("a", beginning).await;
     stage.recover(Storage(1)).await;
+
+    // Resume a download that was already complete.
     let beginning = stage.read_beginning("a", mib(2) + 5).await;
     stage.resume_read("a", beginning).await;
+
+    // Resume a download whose file was replaced meanwhile.
     let beginning = stage.read_beginning("a", kib(700)).await;
     stage.delete("a").await;
     stage.upload("a", mib(1)).await;
@@ -97,6 +112,7 @@ async fn cut_off_download(stage: &Stage<'_>) {
 async fn replica_dies(stage: &Stage<'_>) {
     stage.upload("a", mib(3)).await;
     stage.expect_copies("a", 3).await;
+
     let read = stage.read("a").spawn();
     stage.wait(milliseconds(20)).await;
     stage.inject(PowerCut, Storage(1)).await;
@@ -108,6 +124,7 @@ async fn replica_dies(stage: &Stage<'_>) {
 async fn replica_hangs(stage: &Stage<'_>) {
     stage.upload("a", mib(3)).await;
     stage.expect_copies("a", 3).await;
+
     let read = stage.read("a").spawn();
     stage.wait(milliseconds(20)).await;
     stage.inject(Pause, Storage(1)).await;
@@ -119,17 +136,21 @@ async fn one_bad_node(stage: &Stage<'_>) {
     stage.upload("a", kib(700)).await;
     stage.expect_copies("a", 3).await;
     stage.read_back("a").await;
+
     stage.lose_replies(Storage(2)).await;
     stage.within(seconds(1)).read_back("a").await;
     stage.deliver_replies(Storage(2)).await;
     stage.wait(seconds(16)).await;
+
     let faults = [(1, Pause), (2, StallingDisk), (3, SlowDisk), (1, SlowLink), (2, Unplug), (3, Crash), (1, BadLink)];
     for (node, fault) in faults {
         stage.inject(fault, Storage(node)).await;
-        // With lost packets, the time depends on chance.
+
+        // Allow more time on a bad link, where random packet loss delays the read.
         let limit = seconds(if fault == BadLink { 2 } else { 1 });
         stage.within(limit).read_back("a").await;
         stage.within(limit).read_back("a").await;
+
         stage.recover(Storage(node)).await;
         stage.wait(seconds(16)).await;
         stage.read_back("a").await;
@@ -139,8 +160,10 @@ async fn one_bad_node(stage: &Stage<'_>) {
 async fn no_replica(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(Crash, AllStorage).await;
     stage.within(seconds(30)).read("a").refused("chunk 1:0 cannot be read").await;
+
     stage.recover(Storage(2)).await;
     stage.read_back("a").await;
 }
@@ -148,12 +171,15 @@ async fn no_replica(stage: &Stage<'_>) {
 async fn one_replica_left(stage: &Stage<'_>) {
     stage.upload("a", kib(500)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(Crash, Storage(1)).await;
     stage.inject(Crash, Storage(2)).await;
     stage.read_back("a").await;
+
     stage.recover(Storage(1)).await;
     stage.inject(Crash, Storage(3)).await;
     stage.read_back("a").await;
+
     stage.recover(Storage(2)).await;
     stage.inject(Crash, Storage(1)).await;
     stage.read_back("a").await;

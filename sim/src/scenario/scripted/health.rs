@@ -1,4 +1,4 @@
-//! Scenarios about nodes that go down, come back, or are slow, and what the leader reports about them.
+//! Scenarios about how the leader reports nodes that fail, return or are slow.
 
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, CutOff, Isolate, Pause, PowerCut, SlowDisk, Stop, Unplug};
@@ -16,15 +16,15 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("leader-stands-still", 1, 4, leader_stands_still)
             .shows("A leader that was paused for a minute does not report all nodes dead (36, 37)."),
         scripted("metadata-away", 3, 3, metadata_away)
-            .shows("After a minute without metadata nodes all files can be read, and no copy is lost (38)."),
+            .shows("After a minute without metadata nodes all files can be read, and no replica is lost (38)."),
         scripted("first-seconds", 3, 3, first_seconds)
-            .shows("Files that are written in the first seconds of a cluster keep their copies (43).")
+            .shows("Files that are written in the first seconds of a cluster keep their replicas (43).")
             .begins_at_once(),
-        scripted("restarted-in-turn", 3, 3, restarted_in_turn).shows("A rolling restart loses no copy (40)."),
+        scripted("restarted-in-turn", 3, 3, restarted_in_turn).shows("A rolling restart loses no replica (40)."),
         scripted("cluster-restarted", 3, 3, cluster_restarted)
-            .shows("The whole cluster is stopped and started: no copy is lost (40)."),
+            .shows("The whole cluster is stopped and started: no replica is lost (40)."),
         scripted("back-from-the-dead", 3, 3, back_from_the_dead)
-            .shows("The copies of a dead node are read again after it returns (41)."),
+            .shows("The replicas of a dead node are read again after it returns (41)."),
         scripted("status-in-trouble", 3, 5, status_in_trouble)
             .shows("The status of the cluster is available and true while nodes are down (52)."),
         scripted("slow-node", 1, 4, slow_node)
@@ -36,12 +36,14 @@ async fn silent_node(stage: &Stage<'_>) {
     let node = Storage(2);
     stage.upload("a", kib(300)).await;
     stage.expect_health_for(seconds(30), AllStorage, &[Health::Alive]).await;
+
     stage.inject(Unplug, node).await;
     stage.expect_health_for(seconds(6), node, &[Health::Alive]).await;
     stage.within(seconds(6)).expect_health(node, Health::Suspect).await;
     stage.expect_health_for(seconds(17), node, &[Health::Suspect]).await;
     stage.within(seconds(5)).expect_health(node, Health::Dead).await;
     stage.expect_health_for(seconds(10), node, &[Health::Dead]).await;
+
     stage.recover(node).await;
     stage.within(seconds(8)).expect_health(node, Health::Alive).await;
     stage.read_back("a").await;
@@ -51,26 +53,32 @@ async fn slow_node(stage: &Stage<'_>) {
     stage.upload_many("before", 60, kib(64)).await;
     stage.wait(seconds(6)).await;
     stage.expect_slow(AllStorage, false).await;
+
     stage.inject(SlowDisk, Storage(2)).await;
     stage.upload_many("while", 80, kib(64)).await;
     stage.expect_slow(Storage(2), true).await;
+
     stage.recover(Storage(2)).await;
     stage.expect_slow(Storage(2), false).await;
     stage.expect_health(AllStorage, Health::Alive).await;
     stage.read_back("while/0").await;
 }
 
-/// States of a node that is not suspected. A new leader reports a node as Unknown until the node has sent a heartbeat.
+/// The health states of a node that is not suspected.
+///
+/// A new leader reports a node as Unknown until the node has sent a heartbeat.
 pub(super) const NOT_SUSPECTED: &[Health] = &[Health::Alive, Health::Unknown];
 
 async fn new_leader(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
     stage.wait(seconds(40)).await;
-    let former = stage.inject(PowerCut, Leader).await;
+
+    let old_leader = stage.inject(PowerCut, Leader).await;
     stage.expect_health_for(seconds(35), AllStorage, NOT_SUSPECTED).await;
     stage.read_back("a").await;
-    stage.recover(former).await;
+    stage.recover(old_leader).await;
+
     stage.inject(Isolate, Leader).await;
     stage.expect_health_for(seconds(35), AllStorage, NOT_SUSPECTED).await;
     stage.read_back("a").await;
@@ -81,10 +89,12 @@ async fn leader_without_peers(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
     stage.wait(seconds(40)).await;
+
     stage.inject(CutOff, Leader).await;
     stage.expect_health_for(seconds(75), AllStorage, NOT_SUSPECTED).await;
     stage.upload("b", mib(1)).await;
     stage.expect_copies("b", 3).await;
+
     stage.recover_all().await;
     stage.until_whole().await;
     stage.read_back("a").await;
@@ -92,18 +102,22 @@ async fn leader_without_peers(stage: &Stage<'_>) {
 }
 
 async fn leader_stands_still(stage: &Stage<'_>) {
+    // Keep the file off node 4, so that a needless repair would show up as a replica there.
     stage.inject(Crash, Storage(4)).await;
     stage.expect_health(Storage(4), Health::Suspect).await;
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
+
     stage.recover(Storage(4)).await;
     stage.until_whole().await;
     stage.wait(seconds(31)).await;
-    // Otherwise the leader, when it resumes, would receive what this node sent during the pause.
+
+    // Unplug one node, so that none of its heartbeats are queued when the leader resumes.
     stage.inject(Unplug, Storage(2)).await;
     let leader = stage.inject(Pause, Leader).await;
     stage.wait(seconds(60)).await;
     stage.recover(leader).await;
+
     stage.expect_health_for(seconds(5), AllStorage, NOT_SUSPECTED).await;
     stage.recover(Storage(2)).await;
     stage.expect_repaired("a", 3, Storage(4)).await;
@@ -113,9 +127,11 @@ async fn leader_stands_still(stage: &Stage<'_>) {
 async fn metadata_away(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(Crash, AllMetadata).await;
     stage.wait(seconds(60)).await;
     stage.recover(AllMetadata).await;
+
     stage.within(seconds(5)).read_back("a").await;
     stage.expect_health_for(seconds(40), AllStorage, NOT_SUSPECTED).await;
     stage.expect_copies("a", 3).await;
@@ -126,6 +142,7 @@ async fn first_seconds(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.upload("b", 1).await;
     stage.within(seconds(1)).expect_copies("a", 2).await;
+
     stage.wait(seconds(90)).await;
     stage.expect_copies("a", 2).await;
     stage.expect_copies("b", 2).await;
@@ -135,17 +152,20 @@ async fn first_seconds(stage: &Stage<'_>) {
 async fn restarted_in_turn(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
+
     for nodes in [AllStorage, AllMetadata] {
         stage.rolling_restart(nodes).await;
-        // A longer wait would let repair replace lost copies.
+        // Check at once, before repair could replace a lost replica.
         stage.within(seconds(2)).expect_copies("a", 3).await;
     }
+
     stage.read_back("a").await;
 }
 
 async fn cluster_restarted(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(Stop, AllStorage).await;
     stage.inject(Stop, AllMetadata).await;
     stage.wait(seconds(60)).await;
@@ -154,6 +174,7 @@ async fn cluster_restarted(stage: &Stage<'_>) {
     stage.until_whole().await;
     stage.expect_copies("a", 3).await;
     stage.read_back("a").await;
+
     stage.blackout().await;
     stage.wait(seconds(60)).await;
     stage.recover_all().await;
@@ -165,12 +186,15 @@ async fn cluster_restarted(stage: &Stage<'_>) {
 async fn back_from_the_dead(stage: &Stage<'_>) {
     stage.upload("a", kib(500)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(PowerCut, Storage(1)).await;
     stage.expect_health(Storage(1), Health::Dead).await;
     stage.recover(Storage(1)).await;
     stage.expect_health(Storage(1), Health::Alive).await;
     stage.wait(seconds(60)).await;
     stage.expect_copies("a", 3).await;
+
+    // Leave only the returned node to serve the read.
     stage.inject(Crash, Storage(2)).await;
     stage.inject(Crash, Storage(3)).await;
     stage.read_back("a").await;
@@ -180,46 +204,54 @@ async fn status_in_trouble(stage: &Stage<'_>) {
     stage.upload("a", mib(6)).await;
     stage.expect_copies("a", 3).await;
     stage.wait(seconds(31)).await;
-    stage.expect_status("no chunk lacks copies", nothing_lacks).await;
+    stage.expect_status("no chunk lacks copies", is_fully_replicated).await;
+
     let follower = stage.inject(Crash, Follower).await;
     let one_is_down = |status: &ClusterSummary| status.metadata_responding == 2;
     stage.within(seconds(5)).expect_status("a metadata node does not respond", one_is_down).await;
     stage.recover(follower).await;
     stage.until_whole().await;
+
     stage.inject(PowerCut, Storage(1)).await;
-    let suspected = |status: &ClusterSummary| {
+    let one_is_suspect = |status: &ClusterSummary| {
         (status.storage_alive, status.storage_suspect) == (4, 1) && status.repair.chunks_below == 0
     };
-    stage.within(seconds(15)).expect_status("a node is Suspect, and its copies count", suspected).await;
-    let dead = |status: &ClusterSummary| {
+    stage.within(seconds(15)).expect_status("a node is Suspect, and its copies count", one_is_suspect).await;
+
+    let one_is_dead = |status: &ClusterSummary| {
         (status.storage_alive, status.storage_dead) == (4, 1) && status.repair.chunks_below > 0
     };
-    stage.within(seconds(25)).expect_status("a node is Dead, and copies are missing", dead).await;
+    stage.within(seconds(25)).expect_status("a node is Dead, and copies are missing", one_is_dead).await;
+
     stage.inject(SlowDisk, AllStorage).await;
     stage.expect_honest_status(seconds(20), "a").await;
     stage.expect_repaired("a", 3, Storage(1)).await;
+
     stage.inject(PowerCut, Storage(2)).await;
     stage.inject(PowerCut, Leader).await;
-    let not_counted = |status: &ClusterSummary| !status.repair.listened;
-    stage.expect_status_for(seconds(20), "a new leader has not counted missing copies yet", not_counted).await;
+    let is_still_counting = |status: &ClusterSummary| !status.repair.listened;
+    stage.expect_status_for(seconds(20), "a new leader has not counted missing copies yet", is_still_counting).await;
     stage.expect_honest_status(seconds(30), "a").await;
     stage.expect_repaired("a", 3, Storage(2)).await;
+
     stage.recover_all().await;
     stage.until_whole().await;
-    stage.expect_status("no chunk lacks copies", nothing_lacks).await;
+    stage.expect_status("no chunk lacks copies", is_fully_replicated).await;
+
     stage.inject(Crash, AllStorage).await;
-    let nothing_left = |status: &ClusterSummary| {
+    let all_are_unavailable = |status: &ClusterSummary| {
         status.storage_alive == 0 && status.repair.chunks_unavailable == 96 && status.available_bytes == 0
     };
-    stage.expect_status("no node has a copy", nothing_left).await;
+    stage.expect_status("no node has a copy", all_are_unavailable).await;
+
     stage.recover(AllStorage).await;
     stage.until_whole().await;
-    stage.expect_status("no chunk lacks copies", nothing_lacks).await;
+    stage.expect_status("no chunk lacks copies", is_fully_replicated).await;
     stage.read_back("a").await;
 }
 
-/// True if the leader has checked all groups of chunks, and every chunk has enough copies.
-fn nothing_lacks(status: &ClusterSummary) -> bool {
+/// True if the leader has checked all groups of chunks, and every chunk has enough replicas.
+fn is_fully_replicated(status: &ClusterSummary) -> bool {
     let repair = &status.repair;
     repair.listened && repair.swept.is_some() && !repair.more && repair.chunks_below == 0
 }

@@ -23,10 +23,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("A cluster on one host is healthy, and says what it does not survive (107)."),
         scripted("host-dead", 1, 6, host_dead)
             .nodes_per_host(2)
-            .shows("While a host reboots, the others get no second copies (108)."),
+            .shows("While a host reboots, the others get no temporary replicas (108)."),
         scripted("host-reboots", 1, 8, host_reboots)
             .nodes_per_host(2)
-            .shows("A host that reboots is one problem, and nothing is copied. One that stays away is repaired."),
+            .shows("A host that reboots is one problem, and nothing is copied. One that stays offline is repaired."),
         scripted("two-hosts-away", 1, 8, two_hosts_away)
             .nodes_per_host(2)
             .shows("Repair does not wait for a host if a chunk cannot lose another one."),
@@ -34,13 +34,14 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .nodes_per_host(2)
             .shows("The backups of the metadata are on different hosts (109)."),
         scripted("growth", 1, 3, growth).with_root().begins_without_storage().shows(
-            "A cluster grows from one disk to three hosts. No upload fails, and all files get their copies (160).",
+            "A cluster grows from one disk to three hosts. No upload fails, and all files get their replicas (160).",
         ),
         scripted("unequal-disks", 1, 3, unequal_disks).shows("The usable space is that of the smaller disks (110)."),
     ]
 }
 
-fn has(status: &ClusterSummary, kind: &str) -> bool {
+/// True if the status reports a problem of this kind.
+fn has_problem(status: &ClusterSummary, kind: &str) -> bool {
     status.problems.iter().any(|problem| problem.kind().name() == kind)
 }
 
@@ -48,10 +49,12 @@ async fn host_lost(stage: &Stage<'_>) {
     stage.inject(PowerCut, Host(3)).await;
     stage.inject(SlowLink, Host(2)).await;
     stage.upload("early", mib(3)).await;
+
     stage.expect_health(Host(3), Health::Dead).await;
     for (name, bytes) in [("a", mib(4)), ("b", kib(500)), ("c", 100)] {
         stage.upload(name, bytes).await;
     }
+
     stage.inject(EmptyDisk, Host(1)).await;
     for name in ["early", "a", "b", "c"] {
         stage.read_back(name).await;
@@ -61,37 +64,41 @@ async fn host_lost(stage: &Stage<'_>) {
 async fn host_reboots(stage: &Stage<'_>) {
     stage.upload_many("file", 20, 100).await;
     stage.until_whole().await;
+
     stage.inject(PowerCut, Host(4)).await;
     stage.wait(minutes(4)).await;
-    let waits = |status: &ClusterSummary| {
-        let is_one_problem = has(status, "host_down") && !has(status, "storage_nodes_degraded");
+    let repair_waits = |status: &ClusterSummary| {
+        let is_one_problem = has_problem(status, "host_down") && !has_problem(status, "storage_nodes_degraded");
         is_one_problem && status.repair.held_back.keys().eq([&WaitReason::HostAway]) && status.repair.copies_made == 0
     };
-    stage.expect_status("repair waits", waits).await;
+    stage.expect_status("repair waits", repair_waits).await;
+
     // The disks return one after the other.
     stage.recover(Storage(7)).await;
     stage.wait(seconds(40)).await;
     stage.recover(Storage(8)).await;
     stage.expect_status("nothing was copied", |status| status.is_healthy() && status.repair.copies_made == 0).await;
-    // The repair delay must start again, although the first absence has used half of it.
+
+    // A second outage must restart the repair delay, although the first one used up part of it.
     stage.inject(PowerCut, Host(4)).await;
     stage.wait(minutes(4)).await;
-    stage.expect_status("repair waits again", waits).await;
+    stage.expect_status("repair waits again", repair_waits).await;
+
     stage.wait(minutes(2)).await;
-    stage
-        .expect_status("the host is repaired", |status| {
-            status.repair.chunks_below == 0 && status.repair.copies_made > 0
-        })
-        .await;
+    let is_repaired = |status: &ClusterSummary| status.repair.chunks_below == 0 && status.repair.copies_made > 0;
+    stage.expect_status("the host is repaired", is_repaired).await;
 }
 
 async fn two_hosts_away(stage: &Stage<'_>) {
     stage.upload_many("file", 20, 100).await;
     stage.until_whole().await;
+
     stage.inject(PowerCut, Host(3)).await;
     stage.inject(PowerCut, Host(4)).await;
     stage.wait(seconds(60)).await;
-    let is_safe = |status: &ClusterSummary| status.repair.copies_made > 0 && !has(status, "chunks_with_last_copy");
+
+    let is_safe =
+        |status: &ClusterSummary| status.repair.copies_made > 0 && !has_problem(status, "chunks_with_last_copy");
     stage.expect_status("the last copies are copied", is_safe).await;
 }
 
@@ -99,14 +106,18 @@ async fn one_host_left(stage: &Stage<'_>) {
     stage.inject(Unplug, Host(3)).await;
     stage.inject(StallingDisk, Host(2)).await;
     stage.upload_many("slow", 20, 100).await;
+
     stage.inject(PowerCut, Host(2)).await;
-    // The leader does not know yet that the second host is down.
+    // Uploads must fail even before the leader notices that the second host is down.
     stage.upload("early", kib(300)).refused("needs 2 hosts").await;
     stage.upload("small", 100).refused("needs 2 hosts").await;
-    stage.expect_status("uploads are refused", |status| has(status, "uploads_refused")).await;
+    stage.expect_status("uploads are refused", |status| has_problem(status, "uploads_refused")).await;
+
     stage.change_settings(&[(WriteDomainsMax, 1)]).await;
     stage.upload("risky", kib(300)).await;
-    let warns = |status: &ClusterSummary| has(status, "write_domains_lowered") && !has(status, "uploads_refused");
+    let warns = |status: &ClusterSummary| {
+        has_problem(status, "write_domains_lowered") && !has_problem(status, "uploads_refused")
+    };
     stage.expect_status("the setting is a warning", warns).await;
 }
 
@@ -114,33 +125,39 @@ async fn one_zone_left(stage: &Stage<'_>) {
     for node in 1..=6 {
         stage.move_to_zone(Storage(node), node.div_ceil(2)).await;
     }
+
+    // Uploads succeed as long as two zones have a running node.
     for (node, file) in [(6, "a"), (5, "b"), (4, "c")] {
         stage.inject(PowerCut, Storage(node)).await;
         stage.upload(file, kib(300)).await;
     }
+
     stage.inject(PowerCut, Storage(3)).await;
     stage.upload("d", kib(300)).refused("needs 2 zones").await;
 }
 
 async fn single_host(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
-    let is_noted = |status: &ClusterSummary| {
-        has(status, "few_hosts") && status.problems.iter().all(|problem| problem.severity() == Severity::Notice)
+    let is_only_notice = |status: &ClusterSummary| {
+        has_problem(status, "few_hosts") && status.problems.iter().all(|problem| problem.severity() == Severity::Notice)
     };
-    stage.expect_status("the host is only a notice", is_noted).await;
+    stage.expect_status("the host is only a notice", is_only_notice).await;
 }
 
 async fn host_dead(stage: &Stage<'_>) {
     stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(PowerCut, Host(3)).await;
     stage.expect_health(Host(3), Health::Dead).await;
     stage.upload("b", kib(300)).await;
     stage.wait(minutes(2)).await;
+
     stage.expect_copies_at_most("b", 2).await;
-    let waits = |status: &ClusterSummary| status.repair.held_back.get(&WaitReason::HostAwaited) == Some(&10);
-    stage.expect_status("all chunks wait for the host", waits).await;
+    let repair_waits = |status: &ClusterSummary| status.repair.held_back.get(&WaitReason::HostAwaited) == Some(&10);
+    stage.expect_status("all chunks wait for the host", repair_waits).await;
+
     stage.recover(Host(3)).await;
     stage.expect_copies("b", 3).await;
 }
@@ -148,6 +165,7 @@ async fn host_dead(stage: &Stage<'_>) {
 async fn backups_spread(stage: &Stage<'_>) {
     stage.change_settings(&[(BackupIntervalMs, 20_000)]).await;
     stage.wait(minutes(3)).await;
+
     stage.inject(EmptyDisk, Host(1)).await;
     stage.expect_health(Host(1), Health::Dead).await;
     stage.expect_status("two backups are left", |status| status.backups == 2).await;
@@ -159,6 +177,7 @@ async fn unequal_disks(stage: &Stage<'_>) {
     }
     stage.upload("a", kib(300)).await;
     stage.wait(seconds(10)).await;
+
     let is_limited = |status: &ClusterSummary| {
         (mib(600)..=mib(800)).contains(&status.usable.free_bytes) && status.usable.limited_by.len() == 2
     };

@@ -18,54 +18,65 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 /// Size of each uploaded file, in bytes.
 const BYTES: u64 = mib(6);
 
-/// Maximum number of bytes that a repeated upload may send: at least an eighth was durable when the user disappeared.
-const AGAIN_MAX: u64 = BYTES / 8 * 7;
+/// Maximum number of bytes that a resumed upload may send.
+///
+/// At least an eighth of the file was durable when the first upload was interrupted.
+const RESENT_BYTES_MAX: u64 = BYTES / 8 * 7;
 
 async fn interrupted_upload(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
+
     stage.abandon_upload("a", BYTES, milliseconds(400)).ended().await;
     stage.expect_missing("a").await;
-    stage.within(seconds(5)).upload_again("a", AGAIN_MAX).await;
+    stage.within(seconds(5)).upload_again("a", RESENT_BYTES_MAX).await;
     stage.read_back("a").await;
+
     stage.abandon_upload("b", BYTES, milliseconds(400)).ended().await;
     stage.wait(seconds(30)).await;
-    stage.upload_again("b", AGAIN_MAX).await;
+    stage.upload_again("b", RESENT_BYTES_MAX).await;
     stage.read_back("b").await;
 }
 
 async fn interrupted_by_a_power_cut(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
+
     let upload = stage.abandon_upload("a", BYTES, milliseconds(400)).spawn();
     stage.wait(milliseconds(390)).await;
     stage.inject(PowerCut, Storage(1)).await;
     upload.ended().await;
-    stage.within(seconds(10)).upload_again("a", AGAIN_MAX).await;
+    stage.within(seconds(10)).upload_again("a", RESENT_BYTES_MAX).await;
     stage.read_back("a").await;
+
     stage.recover(Storage(1)).await;
     stage.until_whole().await;
+
     stage.abandon_upload("b", BYTES, milliseconds(400)).ended().await;
     stage.inject(PowerCut, Storage(2)).await;
     stage.recover(Storage(2)).await;
-    stage.upload_again("b", AGAIN_MAX).await;
+    stage.upload_again("b", RESENT_BYTES_MAX).await;
     stage.until_whole().await;
     stage.read_back("b").await;
 }
 
 async fn interrupted_by_a_new_leader(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
+
     stage.abandon_upload("a", BYTES, milliseconds(400)).ended().await;
-    let former = stage.inject(PowerCut, Leader).await;
-    stage.expect_other_leader(former).await;
-    stage.within(seconds(5)).upload_again("a", AGAIN_MAX).await;
+    let old_leader = stage.inject(PowerCut, Leader).await;
+    stage.expect_other_leader(old_leader).await;
+    stage.within(seconds(5)).upload_again("a", RESENT_BYTES_MAX).await;
     stage.read_back("a").await;
-    stage.recover(former).await;
+
+    stage.recover(old_leader).await;
     stage.until_whole().await;
+
     let upload = stage.abandon_upload("b", BYTES, milliseconds(400)).spawn();
     stage.wait(milliseconds(200)).await;
-    let former = stage.inject(Isolate, Leader).await;
+    let old_leader = stage.inject(Isolate, Leader).await;
     upload.ended().await;
-    stage.upload_again("b", AGAIN_MAX).await;
-    stage.recover(former).await;
+    stage.upload_again("b", RESENT_BYTES_MAX).await;
+
+    stage.recover(old_leader).await;
     stage.until_whole().await;
     stage.read_back("b").await;
 }

@@ -16,14 +16,14 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("lock-holder-paused", 1, 3, holder_paused)
             .shows("A program that has lost its lock cannot write, unlink or rename until it closes the file."),
         scripted("locks-return", 1, 3, locks_return)
-            .shows("A program keeps its locks and its bytes across a cut network, if nobody else has used its files."),
+            .shows("A program keeps its locks and its bytes across a partition, if no other program used its files."),
         scripted("locks-stay-lost", 1, 3, locks_stay_lost).shows(
-            "Expired locks do not return after another lock or a test for one, a change, a move, a failed call or an operator's word.",
+            "Expired locks do not return after another lock or a test for one, a change, a move, a failed call or an operator's command.",
         ),
         scripted("lock-lost-unnoticed", 1, 3, lost_unnoticed)
-            .shows("A program has lost its lock also if it locks again or unlocks before its mount knows that."),
+            .shows("A lost lock stays lost even if the program locks again or unlocks before its mount notices."),
         scripted("lock-lost-during-write", 1, 3, lost_during_write).shows(
-            "The next holder of a lock in the same mount reads nothing that the former one has written in vain.",
+            "The next holder of a lock in the same mount reads none of the former holder's failed writes.",
         ),
         scripted("lock-hands-over", 1, 3, hands_over)
             .shows("The next holder of a lock reads what the last one has written, although it had cached the file."),
@@ -52,7 +52,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 const FLOCK: &LockCall = &LockCall::FLOCK;
 const RECORD: &LockCall = &LockCall::record(0..100);
 
-/// Starts a program in each mount. Both have the file `file` open as descriptor 1, and have cached its content `old`.
+/// Starts a program in each mount, with the same file open.
+///
+/// Both have `file` open as descriptor 1, and have cached its content `old`.
 async fn open_twice<'s>(stage: &Stage<'s>) -> [Program<'s>; 2] {
     let mut programs = stage.start_programs().await;
     stage.execute(&mut programs[0], [WriteFile("file".into(), "old".into())]).await;
@@ -67,240 +69,314 @@ async fn locked_counters(stage: &Stage<'_>) {
 }
 
 async fn holder_paused(stage: &Stage<'_>) {
-    let [mut a, mut b] = open_twice(stage).await;
-    let mut bystander = a.spawn();
+    let [mut holder, mut rival] = open_twice(stage).await;
+    let mut bystander = holder.spawn();
     stage.execute(&mut bystander, [Open(1, "other".into(), Access::CREATE), Write(1, 0, "one".into())]).await;
-    stage.lock(&a, 1, RECORD).await;
-    stage.execute(&mut a, [Write(1, 0, "lost".into())]).await;
+
+    stage.lock(&holder, 1, RECORD).await;
+    stage.execute(&mut holder, [Write(1, 0, "lost".into())]).await;
+
+    // Pause the holder's machine until its session expires and the rival gets the lock.
     stage.inject(Pause, User(1)).await;
-    stage.lock(&b, 1, &RECORD.waiting(seconds(30))).await;
-    stage.execute(&mut b, [WriteFile("journal".into(), "old".into()), Write(1, 0, "new".into()), Sync(1)]).await;
+    stage.lock(&rival, 1, &RECORD.waiting(seconds(30))).await;
+    stage.execute(&mut rival, [WriteFile("journal".into(), "old".into()), Write(1, 0, "new".into()), Sync(1)]).await;
     stage.recover(User(1)).await;
 
+    // Every change by the former holder must fail, even to other files.
     let journal = || "journal".to_owned();
     let changes = [Unlink(journal()), Rename(journal(), "moved".into()), WriteFile(journal(), "lost".into())];
     for call in changes.into_iter().chain([Sync(1)]) {
-        stage.expect_error(&mut a, [call], Errno::IO).await;
+        stage.expect_error(&mut holder, [call], Errno::IO).await;
     }
+
+    // Another program in the same mount is not affected.
     stage.lock(&bystander, 1, FLOCK).await;
     stage.execute(&mut bystander, [Write(1, 3, "two".into()), Close(1)]).await;
-    // The new session of the mount does not bring the lock back.
-    stage.expect_error(&mut a, [Write(1, 0, "lost".into())], Errno::IO).await;
-    stage.expect_error(&mut a, [Unlink(journal())], Errno::IO).await;
-    a.close_all().await;
+
+    // The mount now has a new session, but that must not restore the lost lock.
+    stage.expect_error(&mut holder, [Write(1, 0, "lost".into())], Errno::IO).await;
+    stage.expect_error(&mut holder, [Unlink(journal())], Errno::IO).await;
+
+    holder.close_all().await;
     for (path, text) in [("file", "new"), ("journal", "old"), ("other", "onetwo")] {
-        stage.expect_text(&mut b, ReadFile(path.into()), text).await;
+        stage.expect_text(&mut rival, ReadFile(path.into()), text).await;
     }
-    stage.execute(&mut b, [Close(1)]).await;
-    stage.execute(&mut a, [Open(1, "file".into(), Access::UPDATE)]).await;
-    stage.lock(&a, 1, RECORD).await;
-    stage.expect_text(&mut a, Read(1, 0..100), "new").await;
-    stage.execute(&mut a, [Unlink(journal())]).await;
+
+    // After reopening the file, the former holder works normally again.
+    stage.execute(&mut rival, [Close(1)]).await;
+    stage.execute(&mut holder, [Open(1, "file".into(), Access::UPDATE)]).await;
+    stage.lock(&holder, 1, RECORD).await;
+    stage.expect_text(&mut holder, Read(1, 0..100), "new").await;
+    stage.execute(&mut holder, [Unlink(journal())]).await;
 }
 
 async fn locks_return(stage: &Stage<'_>) {
-    let [mut a, mut b] = open_twice(stage).await;
-    stage.lock(&a, 1, RECORD).await;
-    let holder = stage.sessions().await;
-    // Each kind of request can be the first to find the session expired.
-    for first in [vec![Sync(1)], vec![WriteFile("journal".into(), "".into()), Unlink("journal".into())], vec![]] {
-        stage.execute(&mut a, [Write(1, 0, "new".into())]).await;
+    let [mut holder, mut rival] = open_twice(stage).await;
+    stage.lock(&holder, 1, RECORD).await;
+    let holder_sessions = stage.sessions().await;
+
+    // Vary which kind of request is the first to find that the session has expired.
+    for first_calls in [vec![Sync(1)], vec![WriteFile("journal".into(), "".into()), Unlink("journal".into())], vec![]] {
+        stage.execute(&mut holder, [Write(1, 0, "new".into())]).await;
         stage.inject(Pause, User(1)).await;
         stage.wait(minutes(1)).await;
-        stage.expect_expired(&holder).await;
-        stage.execute(&mut b, [ReadFile("file".into())]).await;
+        stage.expect_expired(&holder_sessions).await;
+        stage.execute(&mut rival, [ReadFile("file".into())]).await;
+
         stage.recover(User(1)).await;
-        stage.execute(&mut a, first).await;
-        stage.lock(&a, 1, FLOCK).await;
-        stage.fail_to_lock(&b, 1, RECORD, Errno::AGAIN).await;
-        stage.lock(&a, 1, &FLOCK.unlock()).await;
+        stage.execute(&mut holder, first_calls).await;
+        stage.lock(&holder, 1, FLOCK).await;
+        stage.fail_to_lock(&rival, 1, RECORD, Errno::AGAIN).await;
+        stage.lock(&holder, 1, &FLOCK.unlock()).await;
     }
-    // A call waits while the network is cut.
+
+    // An fsync during a partition must wait, and succeed when the network heals.
     stage.inject(Unplug, User(1)).await;
-    stage.execute(&mut a, [Write(1, 0, "NEW".into())]).await;
+    stage.execute(&mut holder, [Write(1, 0, "NEW".into())]).await;
     stage.wait(seconds(20)).await;
+
     let heal = async {
         tokio::time::sleep(seconds(10)).await;
-        stage.expect_expired(&holder).await;
+        stage.expect_expired(&holder_sessions).await;
         stage.recover(User(1)).await;
     };
-    tokio::join!(biased; stage.execute(&mut a, [Sync(1)]), heal);
-    stage.fail_to_lock(&b, 1, RECORD, Errno::AGAIN).await;
-    stage.expect_text(&mut b, ReadFile("file".into()), "NEW").await;
+    tokio::join!(biased; stage.execute(&mut holder, [Sync(1)]), heal);
+
+    stage.fail_to_lock(&rival, 1, RECORD, Errno::AGAIN).await;
+    stage.expect_text(&mut rival, ReadFile("file".into()), "NEW").await;
+}
+
+/// An event that prevents a mount from reclaiming its locks after its session expired.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LossCause {
+    RivalLocks,
+    RivalWrites,
+    RivalRenames,
+    OperatorEndsSession,
+    LockIsTested,
+    UnlockFails,
+    SyncFails,
 }
 
 async fn locks_stay_lost(stage: &Stage<'_>) {
-    let [mut a, mut b] = open_twice(stage).await;
-    for cause in 0..7 {
-        stage.lock(&a, 1, RECORD).await;
-        if cause == 5 {
+    let [mut holder, mut rival] = open_twice(stage).await;
+    let causes = [
+        LossCause::RivalLocks,
+        LossCause::RivalWrites,
+        LossCause::RivalRenames,
+        LossCause::OperatorEndsSession,
+        LossCause::LockIsTested,
+        LossCause::UnlockFails,
+        LossCause::SyncFails,
+    ];
+
+    for cause in causes {
+        stage.lock(&holder, 1, RECORD).await;
+        if cause == LossCause::UnlockFails {
             // Also take a flock. It must be lost together with the record lock, whose unlock fails below.
-            stage.lock(&a, 1, FLOCK).await;
+            stage.lock(&holder, 1, FLOCK).await;
         }
-        stage.execute(&mut a, [Write(1, 0, "mine".into()), Sync(1)]).await;
+
+        stage.execute(&mut holder, [Write(1, 0, "mine".into()), Sync(1)]).await;
         let sessions = stage.sessions().await;
         stage.inject(Unplug, User(1)).await;
         stage.wait(seconds(40)).await;
+
         match cause {
-            0 => stage.lock(&b, 1, &FLOCK.shared()).await,
-            1 => stage.execute(&mut b, [Write(1, 0, "your".into()), Sync(1)]).await,
-            2 => {
-                stage
-                    .execute(&mut b, [Rename("file".into(), "moved".into()), Rename("moved".into(), "file".into())])
-                    .await
+            LossCause::RivalLocks => stage.lock(&rival, 1, &FLOCK.shared()).await,
+            LossCause::RivalWrites => stage.execute(&mut rival, [Write(1, 0, "your".into()), Sync(1)]).await,
+            LossCause::RivalRenames => {
+                let renames = [Rename("file".into(), "moved".into()), Rename("moved".into(), "file".into())];
+                stage.execute(&mut rival, renames).await
             }
-            3 => stage.end_these_sessions(sessions).await,
-            4 => stage.expect_free("shared/file").await,
-            5 => stage.fail_to_lock(&a, 1, &RECORD.unlock(), Errno::IO).await,
-            _ => stage.expect_error(&mut a, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await,
+            LossCause::OperatorEndsSession => stage.end_these_sessions(sessions).await,
+            LossCause::LockIsTested => stage.expect_free("shared/file").await,
+            LossCause::UnlockFails => stage.fail_to_lock(&holder, 1, &RECORD.unlock(), Errno::IO).await,
+            LossCause::SyncFails => {
+                stage.expect_error(&mut holder, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await
+            }
         }
+
         stage.recover(User(1)).await;
-        stage.expect_error(&mut a, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await;
-        a.close_all().await;
-        stage.execute(&mut a, [Open(1, "file".into(), Access::UPDATE)]).await;
-        stage.expect_text(&mut b, ReadFile("file".into()), if cause == 1 { "your" } else { "mine" }).await;
+        stage.expect_error(&mut holder, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await;
+
+        holder.close_all().await;
+        stage.execute(&mut holder, [Open(1, "file".into(), Access::UPDATE)]).await;
+        let text = if cause == LossCause::RivalWrites { "your" } else { "mine" };
+        stage.expect_text(&mut rival, ReadFile("file".into()), text).await;
     }
 }
 
 async fn lost_unnoticed(stage: &Stage<'_>) {
-    let [mut a, mut b] = open_twice(stage).await;
+    let [mut holder, mut observer] = open_twice(stage).await;
+
     for (lock, unlocks) in [(FLOCK, true), (FLOCK, false), (RECORD, true), (RECORD, false)] {
-        stage.lock(&a, 1, lock).await;
+        stage.lock(&holder, 1, lock).await;
         stage.end_sessions().await;
-        match unlocks {
-            true => stage.lock(&a, 1, &lock.unlock()).await,
-            false => stage.fail_to_lock(&a, 1, lock, Errno::IO).await,
+        if unlocks {
+            stage.lock(&holder, 1, &lock.unlock()).await;
+        } else {
+            stage.fail_to_lock(&holder, 1, lock, Errno::IO).await;
         }
-        stage.expect_error(&mut a, [Write(1, 0, "lost".into())], Errno::IO).await;
-        stage.expect_error(&mut a, [Unlink("file".into())], Errno::IO).await;
-        a.close_all().await;
-        stage.execute(&mut a, [Open(1, "file".into(), Access::UPDATE)]).await;
+
+        stage.expect_error(&mut holder, [Write(1, 0, "lost".into())], Errno::IO).await;
+        stage.expect_error(&mut holder, [Unlink("file".into())], Errno::IO).await;
+
+        holder.close_all().await;
+        stage.execute(&mut holder, [Open(1, "file".into(), Access::UPDATE)]).await;
     }
-    // A `close` that meets the end of the session leaves no loss behind.
+
+    // If `close` is the first call to notice that the session has ended, later calls must succeed.
     for lock in [FLOCK, RECORD] {
-        stage.lock(&a, 1, lock).await;
+        stage.lock(&holder, 1, lock).await;
         stage.end_sessions().await;
-        a.close_all().await;
-        stage.execute(&mut a, [WriteFile("other".into(), "new".into()), Open(1, "file".into(), Access::UPDATE)]).await;
+        holder.close_all().await;
+        stage
+            .execute(&mut holder, [WriteFile("other".into(), "new".into()), Open(1, "file".into(), Access::UPDATE)])
+            .await;
     }
-    stage.expect_text(&mut b, ReadFile("file".into()), "old").await;
+
+    stage.expect_text(&mut observer, ReadFile("file".into()), "old").await;
 }
 
 async fn lost_during_write(stage: &Stage<'_>) {
-    let [mut former, _] = open_twice(stage).await;
-    let mut next = former.spawn();
-    stage.execute(&mut next, [WriteFile("lock".into(), "".into()), Open(1, "lock".into(), Access::UPDATE)]).await;
-    // The mount learns of the end of its session before, during or after the write, which first asks for room.
+    let [mut old_holder, _] = open_twice(stage).await;
+    let mut new_holder = old_holder.spawn();
+    stage.execute(&mut new_holder, [WriteFile("lock".into(), "".into()), Open(1, "lock".into(), Access::UPDATE)]).await;
+
+    // Vary the delay, so that the mount notices the end of its session before, during or after the write, which first asks for space.
     for delay_us in (0..40).map(|step| step * 250) {
-        stage.execute(&mut former, [Open(2, "file".into(), Access::UPDATE)]).await;
-        stage.lock(&former, 2, RECORD).await;
+        stage.execute(&mut old_holder, [Open(2, "file".into(), Access::UPDATE)]).await;
+        stage.lock(&old_holder, 2, RECORD).await;
         stage.end_sessions().await;
+
         let write = async {
             tokio::time::sleep(Duration::from_micros(delay_us)).await;
-            drop(former.call(Write(2, 0, "lost".into())).await);
+            drop(old_holder.call(Write(2, 0, "lost".into())).await);
         };
-        tokio::join!(biased; stage.lock(&next, 1, FLOCK), write);
-        stage.execute(&mut next, [Open(3, "file".into(), Access::UPDATE)]).await;
-        stage.expect_text(&mut next, Read(3, 0..100), "old").await;
-        former.close_all().await;
-        next.close_all().await;
-        stage.execute(&mut next, [Open(1, "lock".into(), Access::UPDATE)]).await;
+        tokio::join!(biased; stage.lock(&new_holder, 1, FLOCK), write);
+
+        stage.execute(&mut new_holder, [Open(3, "file".into(), Access::UPDATE)]).await;
+        stage.expect_text(&mut new_holder, Read(3, 0..100), "old").await;
+
+        old_holder.close_all().await;
+        new_holder.close_all().await;
+        stage.execute(&mut new_holder, [Open(1, "lock".into(), Access::UPDATE)]).await;
     }
 }
 
 async fn hands_over(stage: &Stage<'_>) {
-    let [mut a, mut b] = open_twice(stage).await;
+    let [mut writer, mut reader] = open_twice(stage).await;
+
     for (lock, text) in [(FLOCK, "new"), (RECORD, "NEW"), (FLOCK, "longer"), (RECORD, "much longer")] {
-        stage.lock(&a, 1, lock).await;
-        stage.fail_to_lock(&b, 1, &lock.shared(), Errno::AGAIN).await;
-        stage.execute(&mut a, [Write(1, 0, text.into())]).await;
-        // A shared lock lets readers in, too.
-        stage.lock(&a, 1, &if text == "NEW" { lock.shared() } else { lock.unlock() }).await;
-        stage.lock(&b, 1, &lock.shared()).await;
-        stage.expect_text(&mut b, Read(1, 0..100), text).await;
-        stage.lock(&b, 1, &lock.unlock()).await;
+        stage.lock(&writer, 1, lock).await;
+        stage.fail_to_lock(&reader, 1, &lock.shared(), Errno::AGAIN).await;
+        stage.execute(&mut writer, [Write(1, 0, text.into())]).await;
+
+        // In one round, downgrade to a shared lock instead of unlocking. That also admits the reader.
+        let handover = if text == "NEW" { lock.shared() } else { lock.unlock() };
+        stage.lock(&writer, 1, &handover).await;
+        stage.lock(&reader, 1, &lock.shared()).await;
+        stage.expect_text(&mut reader, Read(1, 0..100), text).await;
+        stage.lock(&reader, 1, &lock.unlock()).await;
     }
 }
 
 async fn new_file_locked(stage: &Stage<'_>) {
-    let [mut a, mut b] = stage.start_programs().await;
-    for program in [&mut a, &mut b] {
+    let [mut first, mut second] = stage.start_programs().await;
+    for program in [&mut first, &mut second] {
         stage.execute(program, [Open(1, "lock".into(), Access::CREATE)]).await;
     }
-    stage.lock(&a, 1, FLOCK).await;
-    stage.fail_to_lock(&b, 1, FLOCK, Errno::AGAIN).await;
-    stage.execute(&mut a, [Write(1, 0, "first".into()), Close(1)]).await;
-    stage.lock(&b, 1, FLOCK).await;
-    stage.expect_text(&mut b, Read(1, 0..100), "first").await;
-    // A further program in the second mount meets the same lock.
-    let mut late = b.spawn();
-    stage.execute(&mut late, [Open(1, "lock".into(), Access::CREATE)]).await;
-    stage.fail_to_lock(&late, 1, FLOCK, Errno::AGAIN).await;
+
+    stage.lock(&first, 1, FLOCK).await;
+    stage.fail_to_lock(&second, 1, FLOCK, Errno::AGAIN).await;
+
+    stage.execute(&mut first, [Write(1, 0, "first".into()), Close(1)]).await;
+    stage.lock(&second, 1, FLOCK).await;
+    stage.expect_text(&mut second, Read(1, 0..100), "first").await;
+
+    // Another program in the second mount must conflict with the same lock.
+    let mut newcomer = second.spawn();
+    stage.execute(&mut newcomer, [Open(1, "lock".into(), Access::CREATE)]).await;
+    stage.fail_to_lock(&newcomer, 1, FLOCK, Errno::AGAIN).await;
 }
 
 async fn created_exclusively(stage: &Stage<'_>) {
     let [mut first, mut second] = stage.start_programs().await;
     let create = || Open(1, "lock".into(), Access(Access::CREATE.0 | libc::O_EXCL));
+
     for _ in 0..4 {
         stage.execute(&mut first, [create()]).await;
         stage.expect_error(&mut second, [create()], Errno::EXIST).await;
         stage.execute(&mut first, [Unlink("lock".into()), Close(1)]).await;
-        (first, second) = (second, first);
+        std::mem::swap(&mut first, &mut second);
     }
 }
 
 async fn log_created_twice(stage: &Stage<'_>) {
-    let [mut a, mut b] = stage.start_programs().await;
+    let [mut first, mut second] = stage.start_programs().await;
     let append = |text: &'static str| [Write(1, 0, text.into()), Close(1)];
-    a.set_user(1000);
-    for (name, user, text) in [("log", 1000, "first second"), ("private", 1001, "first ")] {
-        b.set_user(user);
-        for program in [&mut a, &mut b] {
+    let owner = 1000;
+    let stranger = 1001;
+    first.set_user(owner);
+
+    for (name, user, text) in [("log", owner, "first second"), ("private", stranger, "first ")] {
+        second.set_user(user);
+        for program in [&mut first, &mut second] {
             stage.execute(program, [Open(1, name.into(), Access::APPEND)]).await;
         }
-        stage.execute(&mut a, append("first ")).await;
-        match user {
-            1000 => stage.execute(&mut b, append("second")).await,
-            _ => stage.expect_error(&mut b, append("second"), Errno::ACCESS).await,
+
+        stage.execute(&mut first, append("first ")).await;
+        if user == owner {
+            stage.execute(&mut second, append("second")).await;
+        } else {
+            stage.expect_error(&mut second, append("second"), Errno::ACCESS).await;
         }
-        for program in [&mut a, &mut b] {
+
+        for program in [&mut first, &mut second] {
             stage.expect_text(program, ReadFile(name.into()), text).await;
         }
     }
 }
 
 async fn late_lock(stage: &Stage<'_>) {
-    let [a, b] = open_twice(stage).await;
+    let [waiter, rival] = open_twice(stage).await;
     stage.repeat_lock_after_unlock("shared/file").await;
-    stage.lock(&b, 1, FLOCK).await;
-    stage.fail_to_lock(&a, 1, &FLOCK.waiting(seconds(5)), Errno::INTR).await;
-    stage.lock(&b, 1, &FLOCK.unlock()).await;
-    // The cluster grants the lock, and the program gives up before the reply arrives.
+
+    stage.lock(&rival, 1, FLOCK).await;
+    stage.fail_to_lock(&waiter, 1, &FLOCK.waiting(seconds(5)), Errno::INTR).await;
+    stage.lock(&rival, 1, &FLOCK.unlock()).await;
+
+    // The cluster grants the lock, but the program times out before the reply arrives. The lock must become free again.
     stage.lose_replies(AllMetadata).await;
-    stage.fail_to_lock(&a, 1, &FLOCK.waiting(milliseconds(300)), Errno::INTR).await;
+    stage.fail_to_lock(&waiter, 1, &FLOCK.waiting(milliseconds(300)), Errno::INTR).await;
     stage.deliver_replies(AllMetadata).await;
-    stage.lock(&b, 1, &FLOCK.waiting(seconds(5))).await;
+    stage.lock(&rival, 1, &FLOCK.waiting(seconds(5))).await;
 }
 
 async fn recovery_ends_locks(stage: &Stage<'_>) {
-    let [mut a, mut b] = open_twice(stage).await;
-    let mut reader = a.spawn();
+    let [mut old_holder, mut new_holder] = open_twice(stage).await;
+    let mut reader = old_holder.spawn();
     stage.execute(&mut reader, [WriteFile("read".into(), "old".into())]).await;
-    stage.lock(&a, 1, FLOCK).await;
+
+    stage.lock(&old_holder, 1, FLOCK).await;
     let backup = stage.read_backup().await;
-    stage.execute(&mut a, [Close(1)]).await;
-    stage.lock(&b, 1, FLOCK).await;
-    stage.execute(&mut b, [Write(1, 0, "new".into()), Sync(1), WriteFile("read".into(), "new".into())]).await;
+
+    stage.execute(&mut old_holder, [Close(1)]).await;
+    stage.lock(&new_holder, 1, FLOCK).await;
+    stage.execute(&mut new_holder, [Write(1, 0, "new".into()), Sync(1), WriteFile("read".into(), "new".into())]).await;
     stage.execute(&mut reader, [Open(1, "read".into(), Access::READ)]).await;
     stage.expect_text(&mut reader, Read(1, 0..3), "new").await;
+
     stage.recover_backup(Metadata(1), &backup).await;
 
-    // The backup has the lock of the first mount, and lacks that of the second.
-    stage.expect_error(&mut b, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await;
-    b.close_all().await;
-    stage.execute(&mut b, [Open(1, "file".into(), Access::UPDATE)]).await;
-    stage.lock(&b, 1, FLOCK).await;
-    stage.expect_text(&mut b, Read(1, 0..100), "old").await;
+    // The backup contains the first mount's lock, but not the second mount's. Both must be gone.
+    stage.expect_error(&mut new_holder, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await;
+    new_holder.close_all().await;
+    stage.execute(&mut new_holder, [Open(1, "file".into(), Access::UPDATE)]).await;
+    stage.lock(&new_holder, 1, FLOCK).await;
+    stage.expect_text(&mut new_holder, Read(1, 0..100), "old").await;
+
     stage.wait(seconds(25)).await;
     // Reads must fail instead of returning different bytes, until the reader opens the file again.
     stage.expect_error(&mut reader, [Read(1, 0..3)], Errno::IO).await;
@@ -309,78 +385,88 @@ async fn recovery_ends_locks(stage: &Stage<'_>) {
 }
 
 async fn unlinked_while_open(stage: &Stage<'_>) {
-    let [mut a, mut b] = stage.start_programs().await;
+    let [mut holder, mut remote_program] = stage.start_programs().await;
     let files = [(1, "here"), (2, "there")];
     for (descriptor, name) in files {
-        stage
-            .execute(&mut a, [WriteFile(name.into(), "old".into()), Open(descriptor, name.into(), Access::UPDATE)])
-            .await;
+        let calls = [WriteFile(name.into(), "old".into()), Open(descriptor, name.into(), Access::UPDATE)];
+        stage.execute(&mut holder, calls).await;
     }
-    stage.execute(&mut a, [Unlink("here".into())]).await;
-    stage.execute(&mut b, [Unlink("there".into())]).await;
+
+    stage.execute(&mut holder, [Unlink("here".into())]).await;
+    stage.execute(&mut remote_program, [Unlink("there".into())]).await;
     stage.purge("shared/here").await;
     stage.purge("shared/there").await;
-    // The session ends just before the purge takes effect. The mount then holds the files in a new one.
+
+    // Let the session expire just before the purge takes effect. The mount must hold the files again in its new session.
     stage.wait(seconds(25)).await;
     stage.inject(Pause, User(1)).await;
     stage.wait(seconds(45)).await;
     stage.recover(User(1)).await;
     stage.wait(minutes(3)).await;
+
     for (descriptor, _) in files {
-        stage.execute(&mut a, [Write(descriptor, 3, " and new".into()), Sync(descriptor)]).await;
-        a.drop_pages(descriptor);
-        stage.expect_text(&mut a, Read(descriptor, 0..100), "old and new").await;
+        stage.execute(&mut holder, [Write(descriptor, 3, " and new".into()), Sync(descriptor)]).await;
+        holder.drop_pages(descriptor);
+        stage.expect_text(&mut holder, Read(descriptor, 0..100), "old and new").await;
     }
-    stage.execute(&mut a, [Close(1), Close(2)]).await;
+
+    stage.execute(&mut holder, [Close(1), Close(2)]).await;
     stage.wait(minutes(4)).await;
     stage.expect_stored(AllStorage, 0).await;
 }
 
 async fn edited_while_open(stage: &Stage<'_>) {
-    let [mut a, mut b] = open_twice(stage).await;
-    let mut late = a.spawn();
-    stage.lock(&a, 1, FLOCK).await;
+    let [mut reader, mut editor] = open_twice(stage).await;
+    let mut newcomer = reader.spawn();
+    stage.lock(&reader, 1, FLOCK).await;
+
     for (change, text) in [(Write(1, 0, "new".into()), "new"), (WriteFile("file".into(), "anew".into()), "anew")] {
-        stage.execute(&mut b, [change, Sync(1)]).await;
+        stage.execute(&mut editor, [change, Sync(1)]).await;
         stage.wait(seconds(2)).await;
-        // Like `tail -f`, this read asks for the attributes, because it reaches beyond the end.
-        stage.execute(&mut a, [Read(1, 0..100)]).await;
+
+        // Read beyond the end, as `tail -f` does, so that the kernel asks for the attributes.
+        stage.execute(&mut reader, [Read(1, 0..100)]).await;
         stage.wait(seconds(2)).await;
-        stage.expect_text(&mut a, Read(1, 0..100), text).await;
-        stage.expect_same_file(&mut a, "file", 1).await;
-        stage.execute(&mut late, [Open(1, "file".into(), Access::READ)]).await;
-        stage.fail_to_lock(&late, 1, FLOCK, Errno::AGAIN).await;
-        stage.execute(&mut late, [Close(1)]).await;
+        stage.expect_text(&mut reader, Read(1, 0..100), text).await;
+        stage.expect_same_file(&mut reader, "file", 1).await;
+
+        stage.execute(&mut newcomer, [Open(1, "file".into(), Access::READ)]).await;
+        stage.fail_to_lock(&newcomer, 1, FLOCK, Errno::AGAIN).await;
+        stage.execute(&mut newcomer, [Close(1)]).await;
     }
 }
 
 async fn outlive_leaders(stage: &Stage<'_>) {
-    let [mut a, b] = open_twice(stage).await;
-    stage.lock(&a, 1, FLOCK).await;
+    let [mut holder, rival] = open_twice(stage).await;
+    stage.lock(&holder, 1, FLOCK).await;
+
     for nodes in [Leader, AllMetadata] {
-        let crashed = stage.inject(Crash, nodes).await;
+        let crashed_nodes = stage.inject(Crash, nodes).await;
         stage.wait(minutes(1)).await;
-        stage.recover(crashed).await;
-        stage.fail_to_lock(&b, 1, &FLOCK.waiting(seconds(40)), Errno::INTR).await;
-        stage.execute(&mut a, [Write(1, 0, "new".into()), Sync(1)]).await;
+        stage.recover(crashed_nodes).await;
+        stage.fail_to_lock(&rival, 1, &FLOCK.waiting(seconds(40)), Errno::INTR).await;
+        stage.execute(&mut holder, [Write(1, 0, "new".into()), Sync(1)]).await;
     }
 }
 
 async fn dead_mount_unlocks(stage: &Stage<'_>) {
-    let [a, b] = open_twice(stage).await;
-    stage.lock(&a, 1, FLOCK).await;
-    stage.lock(&a, 1, RECORD).await;
-    drop(a);
-    stage.fail_to_lock(&b, 1, &FLOCK.waiting(seconds(20)), Errno::INTR).await;
-    stage.lock(&b, 1, &FLOCK.waiting(seconds(10))).await;
-    stage.lock(&b, 1, RECORD).await;
+    let [holder, rival] = open_twice(stage).await;
+    stage.lock(&holder, 1, FLOCK).await;
+    stage.lock(&holder, 1, RECORD).await;
+
+    // Kill the holder's mount. Its locks must last until its session expires.
+    drop(holder);
+    stage.fail_to_lock(&rival, 1, &FLOCK.waiting(seconds(20)), Errno::INTR).await;
+    stage.lock(&rival, 1, &FLOCK.waiting(seconds(10))).await;
+    stage.lock(&rival, 1, RECORD).await;
 }
 
 async fn uncontended_lock(stage: &Stage<'_>) {
-    let [a, _] = open_twice(stage).await;
-    // The first lock of a mount also opens its session.
-    stage.lock(&a, 1, FLOCK).await;
+    let [program, _] = open_twice(stage).await;
+
+    // Take one lock before counting requests, because a mount's first lock also opens its session.
+    stage.lock(&program, 1, FLOCK).await;
     for call in [&FLOCK.unlock(), FLOCK, RECORD, &RECORD.unlock(), &RECORD.waiting(seconds(1))] {
-        stage.lock_with_one_request(&a, 1, call).await;
+        stage.lock_with_one_request(&program, 1, call).await;
     }
 }

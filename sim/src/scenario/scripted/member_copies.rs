@@ -22,7 +22,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
-/// Returns the leader and the two other metadata nodes.
+/// Returns the three metadata nodes, with the leader first.
 pub(super) async fn roles(stage: &Stage<'_>) -> [Nodes; 3] {
     let leader = stage.leader().await;
     let mut nodes = [1, 2, 3].map(Metadata);
@@ -35,87 +35,104 @@ pub(super) fn has_problem(status: &ClusterSummary, kind: &str) -> bool {
     status.problems.iter().any(|problem| problem.kind().name() == kind)
 }
 
+/// Waits until the status reports a duplicate metadata node, but no degraded one.
 async fn expect_second_process(stage: &Stage<'_>) {
-    let is_named = |status: &ClusterSummary| {
+    let is_reported = |status: &ClusterSummary| {
         has_problem(status, "metadata_node_runs_twice") && !has_problem(status, "metadata_nodes_degraded")
     };
-    stage.expect_status("a metadata node runs twice", is_named).await;
+    stage.expect_status("a metadata node runs twice", is_reported).await;
 }
 
 async fn old_follower(stage: &Stage<'_>) {
-    let [_, old, other] = roles(stage).await;
-    stage.snapshot(old).await;
+    let [_, victim, other_follower] = roles(stage).await;
+    stage.snapshot(victim).await;
     stage.upload_many("acknowledged", 5, 10).await;
     stage.until_whole().await;
-    let number = stage.log_number(old).await;
-    stage.inject(OlderDisk, old).await;
-    stage.recover(old).await;
-    stage.within(seconds(3)).expect_new_log(old, number).await;
+
+    let log_number = stage.log_number(victim).await;
+    stage.inject(OlderDisk, victim).await;
+    stage.recover(victim).await;
+    stage.within(seconds(3)).expect_new_log(victim, log_number).await;
     stage.until_whole().await;
-    stage.inject(Crash, other).await;
+
+    // Crash the other follower, so that the quorum needs the node that rejoined.
+    stage.inject(Crash, other_follower).await;
     stage.upload("later", kib(100)).within(seconds(5)).await;
 }
 
 async fn old_leader(stage: &Stage<'_>) {
-    let [old, other, _] = roles(stage).await;
-    stage.snapshot(old).await;
+    let [leader, follower, _] = roles(stage).await;
+    stage.snapshot(leader).await;
     stage.upload_many("acknowledged", 5, 10).await;
-    stage.inject(OlderDisk, old).await;
-    stage.recover(old).await;
+
+    stage.inject(OlderDisk, leader).await;
+    stage.recover(leader).await;
     stage.until_whole().await;
-    stage.inject(Crash, other).await;
+
+    stage.inject(Crash, follower).await;
     stage.upload("later", kib(100)).await;
 }
 
 async fn old_copy_after_blackout(stage: &Stage<'_>) {
-    let [complete, old, behind] = roles(stage).await;
-    stage.snapshot(old).await;
-    stage.inject(Stop, behind).await;
+    let [leader, victim, stale_follower] = roles(stage).await;
+    stage.snapshot(victim).await;
+    stage.inject(Stop, stale_follower).await;
     stage.upload_many("acknowledged", 5, 10).await;
-    stage.inject(PowerCut, complete).await;
-    stage.inject(OlderDisk, old).await;
-    stage.recover(old).await;
-    stage.recover(behind).await;
+
+    stage.inject(PowerCut, leader).await;
+    stage.inject(OlderDisk, victim).await;
+
+    // First start the two nodes that lack the uploads. They must not elect a leader.
+    stage.recover(victim).await;
+    stage.recover(stale_follower).await;
     stage.wait(milliseconds(700)).await;
-    stage.recover(complete).await;
+
+    stage.recover(leader).await;
     stage.until_whole().await;
     stage.read_back("acknowledged/4").await;
 }
 
 async fn clone_of_follower(stage: &Stage<'_>) {
-    let [_, cloned, other] = roles(stage).await;
-    let number = stage.log_number(cloned).await;
-    stage.within(seconds(3)).inject(Cloned, cloned).await;
+    let [_, original, other_follower] = roles(stage).await;
+    let log_number = stage.log_number(original).await;
+    stage.within(seconds(3)).inject(Cloned, original).await;
     expect_second_process(stage).await;
-    let responds = |status: &ClusterSummary| status.metadata_responding == 3;
-    stage.expect_status_for(seconds(5), "the first process stays the member", responds).await;
-    stage.inject(Crash, other).await;
+
+    let all_respond = |status: &ClusterSummary| status.metadata_responding == 3;
+    stage.expect_status_for(seconds(5), "the first process stays the member", all_respond).await;
+
+    stage.inject(Crash, other_follower).await;
     stage.upload("a", kib(100)).within(seconds(2)).await;
-    stage.expect_log_number(cloned, number).await;
+    stage.expect_log_number(original, log_number).await;
 }
 
 async fn clone_of_leader(stage: &Stage<'_>) {
     let leader = stage.leader().await;
-    let number = stage.log_number(leader).await;
+    let log_number = stage.log_number(leader).await;
     stage.snapshot(leader).await;
     stage.upload("a", kib(100)).await;
+
     stage.start_clone(leader).await;
     expect_second_process(stage).await;
+
     stage.upload("b", kib(100)).within(seconds(2)).await;
-    stage.expect_log_number(leader, number).await;
+    stage.expect_log_number(leader, log_number).await;
 }
 
 async fn clone_comes_first(stage: &Stage<'_>) {
-    let [_, cloned, _] = roles(stage).await;
-    let number = stage.log_number(cloned).await;
-    stage.inject(Stop, cloned).await;
-    stage.snapshot(cloned).await;
-    stage.start_clone(cloned).await;
+    let [_, original, _] = roles(stage).await;
+    let log_number = stage.log_number(original).await;
+
+    stage.inject(Stop, original).await;
+    stage.snapshot(original).await;
+    stage.start_clone(original).await;
     stage.upload("a", kib(100)).await;
     stage.wait(seconds(10)).await;
-    stage.recover(cloned).await;
-    stage.within(seconds(3)).expect_new_log(cloned, number).await;
+
+    stage.recover(original).await;
+    stage.within(seconds(3)).expect_new_log(original, log_number).await;
     expect_second_process(stage).await;
+
     stage.inject(Crash, Leader).await;
     stage.upload("b", kib(100)).await;
 }

@@ -27,12 +27,14 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Checks that the status keeps reporting a hung metadata disk, and that uploads still work.
 async fn expect_hung_disk(stage: &Stage<'_>) {
-    let is_named =
+    let is_reported =
         |status: &ClusterSummary| has_problem(status, "metadata_disk_hangs") && status.metadata_responding == 2;
-    stage.within(seconds(10)).expect_status("a metadata disk hangs", is_named).await;
+    stage.within(seconds(10)).expect_status("a metadata disk hangs", is_reported).await;
+
     stage.wait(seconds(30)).await;
-    stage.expect_status_for(seconds(5), "it still hangs", is_named).await;
+    stage.expect_status_for(seconds(5), "it still hangs", is_reported).await;
     stage.upload("b", kib(100)).within(seconds(2)).await;
 }
 
@@ -40,8 +42,10 @@ async fn hung_leader(stage: &Stage<'_>) {
     let [leader, ..] = roles(stage).await;
     stage.inject(HungSync, leader).await;
     stage.upload("a", kib(100)).await;
+
     stage.within(seconds(10)).expect_other_leader(leader).await;
     expect_hung_disk(stage).await;
+
     stage.recover(leader).await;
     stage.within(seconds(10)).until_whole().await;
 }
@@ -52,7 +56,9 @@ async fn hung_follower(stage: &Stage<'_>) {
     expect_hung_disk(stage).await;
 }
 
-/// The guarantee `status-is-honest` judges this after each step.
+/// Leaves a follower's log stuck for two minutes.
+///
+/// The script needs no assertion, because `status-is-honest` is checked after each step.
 async fn stuck_log(stage: &Stage<'_>) {
     stage.inject(HungSync, Follower).await;
     stage.upload("a", kib(100)).await;
@@ -65,16 +71,18 @@ async fn slow_disks(stage: &Stage<'_>) {
     let leader = stage.leader().await;
     stage.inject(SlowSync, leader).await;
     let uploads = stage.upload_many("many", 20, 10).spawn();
-    let stays = |status: &ClusterSummary| {
+
+    let keeps_leader = |status: &ClusterSummary| {
         leader == NodeName::metadata(status.leader.node).into() && status.metadata_troubled.is_empty()
     };
-    stage.expect_status_for(seconds(15), "the leader stays", stays).await;
+    stage.expect_status_for(seconds(15), "the leader stays", keeps_leader).await;
     uploads.await;
 }
 
 async fn rotten_backups(stage: &Stage<'_>) {
     stage.churn("churn", 72).await;
     stage.inject(RottenSnapshot, AllMetadata).await;
+
     stage.change_settings(&[(BackupIntervalMs, 2_000)]).await;
     stage.wait(seconds(10)).await;
     stage.expect_status("there is a new backup", |status| status.backup_age_ms.is_some_and(|age| age < 3_000)).await;
@@ -83,7 +91,8 @@ async fn rotten_backups(stage: &Stage<'_>) {
 async fn rotten_joins(stage: &Stage<'_>) {
     stage.churn("churn", 72).await;
     stage.inject(RottenSnapshot, AllMetadata).await;
-    let replaced = stage.inject(EmptyDisk, Follower).await;
-    stage.recover(replaced).await;
+
+    let follower = stage.inject(EmptyDisk, Follower).await;
+    stage.recover(follower).await;
     stage.within(seconds(15)).until_whole().await;
 }

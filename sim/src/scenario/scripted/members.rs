@@ -28,6 +28,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 async fn disks_replaced(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
+
     let churn = stage.churn("churn", 184).spawn();
     for node in [2, 3, 1] {
         stage.inject(EmptyDisk, Metadata(node)).await;
@@ -35,18 +36,23 @@ async fn disks_replaced(stage: &Stage<'_>) {
         stage.until_whole().await;
     }
     churn.within(seconds(120)).await;
+
     stage.read_back("a").await;
 }
 
 async fn empty_disk_votes_not(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
+
     stage.inject(PowerCut, Metadata(3)).await;
     stage.upload_many("many", 5, 10).await;
+
+    // Only node 1 keeps the new files. Nodes 2 and 3 must not elect a leader without it.
     stage.inject(EmptyDisk, Metadata(2)).await;
     stage.inject(Crash, Metadata(1)).await;
     stage.recover(Metadata(3)).await;
     stage.recover(Metadata(2)).await;
     stage.wait(seconds(10)).await;
+
     stage.recover(Metadata(1)).await;
     stage.until_whole().await;
     stage.read_back("many/4").await;
@@ -54,22 +60,27 @@ async fn empty_disk_votes_not(stage: &Stage<'_>) {
 
 async fn members_agree(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
+
     stage.inject(PowerCut, Metadata(2)).await;
     stage.upload_many("window", 5, 10).await;
+
     stage.inject(Crash, Metadata(1)).await;
     stage.inject(EmptyDisk, Metadata(3)).await;
     stage.recover(Metadata(2)).await;
     stage.recover(Metadata(3)).await;
     stage.wait(seconds(5)).await;
+
     stage.recover(Metadata(1)).await;
     stage.until_whole().await;
     stage.upload_many("after", 5, 10).await;
+
+    // Each new leader must have all files.
     for _ in 0..3 {
-        let former = stage.inject(Crash, Leader).await;
-        stage.expect_other_leader(former).await;
+        let old_leader = stage.inject(Crash, Leader).await;
+        stage.expect_other_leader(old_leader).await;
         stage.read_back("window/4").await;
         stage.read_back("after/4").await;
-        stage.recover(former).await;
+        stage.recover(old_leader).await;
         stage.until_whole().await;
     }
 }
@@ -77,13 +88,16 @@ async fn members_agree(stage: &Stage<'_>) {
 async fn old_disk_returns(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.snapshot(Metadata(2)).await;
+
     stage.inject(EmptyDisk, Metadata(2)).await;
     stage.recover(Metadata(2)).await;
     stage.until_whole().await;
     stage.upload("b", kib(100)).await;
+
     stage.inject(OlderDisk, Metadata(2)).await;
     stage.recover(Metadata(2)).await;
     stage.until_whole().await;
+
     stage.inject(PowerCut, Metadata(1)).await;
     stage.read_back("b").await;
 }
@@ -91,15 +105,19 @@ async fn old_disk_returns(stage: &Stage<'_>) {
 async fn recovered(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.until_whole().await;
+
     for node in [2, 3] {
         stage.snapshot(Metadata(node)).await;
         stage.inject(EmptyDisk, Metadata(node)).await;
     }
+
     stage.inject(Crash, Metadata(1)).await;
     stage.recover_metadata(Metadata(1)).await;
     stage.recover(Metadata(1)).await;
     stage.read_back("a").await;
     stage.upload("b", kib(300)).await;
+
+    // The old majority returns with its old disks, and must exit.
     for node in [2, 3] {
         stage.inject(OlderDisk, Metadata(node)).await;
         stage.recover(Metadata(node)).await;
@@ -109,11 +127,14 @@ async fn recovered(stage: &Stage<'_>) {
         stage.expect_end(Metadata(node), "recovered without this node").await;
     }
     stage.read_back("b").await;
+
+    // With empty disks, the same nodes can join the recovered cluster.
     for node in [2, 3] {
         stage.inject(EmptyDisk, Metadata(node)).await;
         stage.recover(Metadata(node)).await;
     }
     stage.until_whole().await;
+
     stage.inject(Crash, Metadata(1)).await;
     stage.read_back("a").await;
     stage.read_back("b").await;
@@ -121,35 +142,41 @@ async fn recovered(stage: &Stage<'_>) {
 
 async fn metadata_moves(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
+
     for node in [1, 2, 3] {
         stage.inject(NewAddress, Metadata(node)).await;
         stage.recover(Metadata(node)).await;
         stage.until_whole().await;
-        // Clients learn the addresses of the members when they search for a leader.
-        let former = stage.inject(Crash, Leader).await;
+
+        // Force an election, because clients learn new member addresses when they search for a leader.
+        let old_leader = stage.inject(Crash, Leader).await;
         stage.upload(&format!("moved/{node}"), kib(100)).await;
-        stage.recover(former).await;
+        stage.recover(old_leader).await;
         stage.until_whole().await;
         stage.read_back("a").await;
     }
-    let former = stage.inject(PowerCut, Leader).await;
+
+    let old_leader = stage.inject(PowerCut, Leader).await;
     stage.upload("b", kib(100)).await;
-    stage.recover(former).await;
+    stage.recover(old_leader).await;
 }
 
 async fn disks_full(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.upload("b", kib(100)).await;
-    // One full disk does not matter.
+
+    // Uploads still succeed while only one disk is full.
     stage.inject(FullDisk, Metadata(1)).await;
     stage.wait(seconds(25)).await;
     stage.upload("c", kib(100)).await;
+
     stage.inject(FullDisk, Metadata(2)).await;
     stage.inject(FullDisk, Metadata(3)).await;
     stage.wait(seconds(25)).await;
     stage.upload("d", kib(100)).refused("nearly full").await;
     stage.read_back("a").await;
     stage.delete("b").await;
+
     stage.recover(AllMetadata).await;
     stage.wait(seconds(25)).await;
     stage.upload("d", kib(100)).await;
@@ -158,13 +185,15 @@ async fn disks_full(stage: &Stage<'_>) {
 async fn slow_elections(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.inject(SlowSync, AllMetadata).await;
+
     for _ in 0..2 {
-        let former = stage.inject(Crash, Leader).await;
-        stage.within(seconds(20)).expect_other_leader(former).await;
-        stage.recover(former).await;
-        stage.inject(SlowSync, former).await;
+        let old_leader = stage.inject(Crash, Leader).await;
+        stage.within(seconds(20)).expect_other_leader(old_leader).await;
+        stage.recover(old_leader).await;
+        stage.inject(SlowSync, old_leader).await;
     }
     stage.within(seconds(5)).read("a").await;
+
     stage.inject(PowerCut, AllMetadata).await;
     stage.recover(AllMetadata).await;
     stage.within(seconds(20)).read("a").await;

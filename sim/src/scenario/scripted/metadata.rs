@@ -8,7 +8,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("files", 3, 3, files).shows("Files can be read within two seconds after the leader loses power."),
         scripted("state-directory-at-level-1", 3, 3, state_directory)
-            .shows("A follower keeps a snapshot also if no new format level has synced its directory (33, 54).")
+            .shows("A follower keeps a snapshot even if no new format level has synced its directory (33, 54).")
             .at_first_level()
             .snapshots_every(200),
         scripted("state-directory", 3, 3, state_directory)
@@ -36,7 +36,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .snapshots_every(200),
         scripted("snapshots-under-load", 3, 3, snapshots_under_load)
             .shows("Logs are compacted under load, even if a leader dies while it sends a snapshot (32).")
-            .snapshots_every(OFTEN),
+            .snapshots_every(FREQUENT_SNAPSHOT_ENTRIES),
         scripted("one-metadata-node", 1, 3, one_metadata_node)
             .shows("A single metadata node works, and keeps everything through restarts (35)."),
     ]
@@ -46,12 +46,14 @@ async fn files(stage: &Stage<'_>) {
     stage.upload("early", mib(3)).await;
     stage.read_back("early").await;
     stage.wait(seconds(2)).await;
-    let former = stage.inject(PowerCut, Leader).await;
+
+    let old_leader = stage.inject(PowerCut, Leader).await;
     stage.within(seconds(2)).read("early").await;
     stage.upload("late", mib(3)).await;
     stage.read_back("late").await;
     stage.wait(seconds(3)).await;
-    stage.recover(former).await;
+
+    stage.recover(old_leader).await;
     stage.until_whole().await;
     stage.read_back("early").await;
     stage.read_back("late").await;
@@ -59,11 +61,15 @@ async fn files(stage: &Stage<'_>) {
 
 async fn state_directory(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
+
+    // Make a follower fall so far behind that it needs a snapshot.
     let follower = stage.inject(Crash, Follower).await;
     stage.churn("churn", 240).await;
     stage.cut_log(follower).await;
+
     stage.recover(follower).await;
     stage.until_whole().await;
+
     stage.inject(PowerCut, follower).await;
     stage.recover(follower).await;
     stage.until_whole().await;
@@ -75,8 +81,9 @@ async fn leader_found(stage: &Stage<'_>) {
     stage.by_user(3).upload("b", kib(100)).await;
     stage.by_user(4).read_back("b").await;
     stage.by_user(5).read_back("b").await;
-    let former = stage.inject(Crash, Leader).await;
-    stage.expect_other_leader(former).await;
+
+    let old_leader = stage.inject(Crash, Leader).await;
+    stage.expect_other_leader(old_leader).await;
     stage.by_user(6).read_back("a").await;
     stage.by_user(7).read_back("a").await;
     stage.by_user(8).upload("c", kib(100)).await;
@@ -84,12 +91,15 @@ async fn leader_found(stage: &Stage<'_>) {
 
 async fn leader_killed(stage: &Stage<'_>) {
     stage.upload("a", kib(500)).await;
-    let former = stage.inject(PowerCut, Leader).await;
+
+    let old_leader = stage.inject(PowerCut, Leader).await;
     stage.within(seconds(2)).read_back("a").await;
     stage.upload("b", kib(100)).await;
-    stage.expect_other_leader(former).await;
-    stage.recover(former).await;
+    stage.expect_other_leader(old_leader).await;
+
+    stage.recover(old_leader).await;
     stage.until_whole().await;
+
     stage.inject(Crash, Leader).await;
     stage.within(seconds(2)).upload("c", kib(100)).await;
     stage.read_back("b").await;
@@ -97,11 +107,13 @@ async fn leader_killed(stage: &Stage<'_>) {
 
 async fn leader_hangs(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
-    let former = stage.inject(Pause, Leader).await;
+
+    let old_leader = stage.inject(Pause, Leader).await;
     stage.within(seconds(5)).delete("a").await;
-    stage.expect_other_leader(former).await;
+    stage.expect_other_leader(old_leader).await;
     stage.upload("a", kib(200)).await;
-    stage.recover(former).await;
+
+    stage.recover(old_leader).await;
     stage.read_back("a").await;
     stage.until_whole().await;
     stage.read_back("a").await;
@@ -110,12 +122,14 @@ async fn leader_hangs(stage: &Stage<'_>) {
 async fn leader_cut_off(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.read_back("a").await;
-    let former = stage.inject(Isolate, Leader).await;
+
+    let old_leader = stage.inject(Isolate, Leader).await;
     stage.by_user(2).delete("a").await;
     stage.expect_missing("a").await;
     stage.upload("a", kib(200)).await;
     stage.by_user(2).read_back("a").await;
-    stage.recover(former).await;
+
+    stage.recover(old_leader).await;
     stage.until_whole().await;
     stage.read_back("a").await;
 }
@@ -124,19 +138,23 @@ async fn leader_unreachable(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     let leader = stage.lose_replies(Leader).await;
     stage.within(seconds(5)).upload("b", mib(2)).await;
-    // The client no longer waits for the leader first.
+
+    // Further requests must be fast, because the client no longer tries the leader first.
     stage.within(milliseconds(500)).read_back("a").await;
     stage.within(milliseconds(500)).rename("b", "c").await;
     stage.within(milliseconds(500)).upload("b", kib(100)).await;
     stage.upload("b", 1).refused("exists").await;
+
     stage.deliver_replies(leader).await;
+
     // Read several times: a request starts a connection in the background, but only if no earlier attempt is still running.
     for _ in 0..4 {
         stage.wait(seconds(2)).await;
         stage.read("c").await;
     }
     stage.wait(seconds(1)).await;
-    // Now the client can only work if it uses the leader directly.
+
+    // Cut off the followers, so that the client succeeds only if it uses the leader directly again.
     stage.lose_replies(AllMetadata).await;
     stage.deliver_replies(leader).await;
     stage.within(seconds(1)).read_back("c").await;
@@ -146,10 +164,12 @@ async fn leader_unreachable(stage: &Stage<'_>) {
 async fn slow_syncs(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.inject(SlowSync, AllMetadata).await;
+
     stage.within(seconds(14)).upload("b", mib(2)).await;
     stage.within(seconds(7)).rename("b", "c").await;
     stage.within(seconds(7)).delete("a").await;
     stage.within(seconds(35)).upload_many("many", 20, kib(60)).await;
+
     stage.expect_one_entry_per_request().await;
     stage.read_back("c").await;
 }
@@ -158,11 +178,13 @@ async fn metadata_killed(stage: &Stage<'_>) {
     stage.upload("a", kib(500)).await;
     stage.delete("a").await;
     stage.upload("b", kib(200)).await;
+
     stage.inject(Crash, AllMetadata).await;
     stage.wait(seconds(5)).await;
     stage.recover(AllMetadata).await;
     stage.expect_missing("a").await;
     stage.read_back("b").await;
+
     stage.upload("c", kib(100)).await;
     stage.inject(PowerCut, AllMetadata).await;
     stage.recover(AllMetadata).await;
@@ -171,58 +193,68 @@ async fn metadata_killed(stage: &Stage<'_>) {
 
 async fn follower_behind(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
+
     let follower = stage.inject(PowerCut, Follower).await;
     stage.churn("churn", 120).await;
     stage.upload_many("many", 30, 100).await;
+
     stage.recover(follower).await;
     stage.until_whole().await;
-    let former = stage.inject(PowerCut, Leader).await;
-    stage.expect_other_leader(former).await;
+
+    let old_leader = stage.inject(PowerCut, Leader).await;
+    stage.expect_other_leader(old_leader).await;
     stage.read_back("many/7").await;
 }
 
 async fn follower_far_behind(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
+
     let follower = stage.inject(PowerCut, Follower).await;
     stage.churn("churn", 240).await;
     stage.upload_many("many", 30, 100).await;
     stage.cut_log(follower).await;
+
     stage.recover(follower).await;
     stage.until_whole().await;
-    let former = stage.inject(PowerCut, Leader).await;
-    stage.expect_other_leader(former).await;
+
+    let old_leader = stage.inject(PowerCut, Leader).await;
+    stage.expect_other_leader(old_leader).await;
     stage.read_back("many/7").await;
 }
 
 /// Minimum number of log entries between two snapshots, in scenarios with frequent snapshots.
-const OFTEN: u64 = 150;
+const FREQUENT_SNAPSHOT_ENTRIES: u64 = 150;
 
-/// Maximum length of the log in `snapshots_under_load`, which writes about 4,000 entries. A snapshot is due when the log
-/// is as large as the last snapshot. Kept replies and the trash make each snapshot almost three times as large as the one before.
-const LOG_MAX: usize = 3_000;
+/// Maximum log length in `snapshots_under_load`, which writes about 4,000 entries.
+///
+/// A snapshot is due when the log is as large as the last snapshot. Stored replies and the trash make each snapshot almost three times as large as the one before.
+const LOG_ENTRIES_MAX: usize = 3_000;
 
 async fn snapshots_under_load(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.upload_many("many", 100, 0).await;
-    stage.expect_logs_within(LOG_MAX).await;
-    // `count` makes the next snapshot large enough, and `bytes` is how much of it the follower has received when the leader
-    // dies.
-    for (name, count, bytes) in [("e", 280, kib(8)), ("f", 400, kib(14)), ("g", 1000, kib(20))] {
+    stage.expect_logs_within(LOG_ENTRIES_MAX).await;
+
+    // Kill the leader when a follower has received `bytes_received` of a snapshot. `churn_count` makes the snapshot large enough for that.
+    for (name, churn_count, bytes_received) in [("e", 280, kib(8)), ("f", 400, kib(14)), ("g", 1000, kib(20))] {
         let follower = stage.inject(PowerCut, Follower).await;
-        stage.churn(name, count).await;
+        stage.churn(name, churn_count).await;
         stage.cut_log(follower).await;
-        stage.expect_logs_within(LOG_MAX).await;
+        stage.expect_logs_within(LOG_ENTRIES_MAX).await;
+
         stage.inject(SlowLink, follower).await;
         let churn = stage.churn(name, 120).spawn();
         stage.recover(follower).await;
-        stage.until_received(follower, bytes).await;
-        let former = stage.inject(PowerCut, Leader).await;
+        stage.until_received(follower, bytes_received).await;
+        let old_leader = stage.inject(PowerCut, Leader).await;
         churn.within(seconds(6)).await;
-        stage.expect_other_leader(former).await;
+        stage.expect_other_leader(old_leader).await;
+
         stage.recover_all().await;
         stage.until_whole().await;
-        stage.expect_logs_within(LOG_MAX).await;
+        stage.expect_logs_within(LOG_ENTRIES_MAX).await;
     }
+
     stage.read_back("a").await;
     stage.read_back("many/7").await;
 }
@@ -230,11 +262,14 @@ async fn snapshots_under_load(stage: &Stage<'_>) {
 async fn one_metadata_node(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.read_back("a").await;
+
     stage.inject(Stop, Metadata(1)).await;
     stage.recover(Metadata(1)).await;
     stage.read_back("a").await;
+
     stage.delete("a").await;
     stage.upload("b", kib(100)).await;
+
     stage.inject(PowerCut, Metadata(1)).await;
     stage.recover(Metadata(1)).await;
     stage.expect_missing("a").await;

@@ -1,4 +1,4 @@
-//! Scenarios in which a background task of a mount panics, while a program has a lock and unstored bytes.
+//! Scenarios in which a mount's task panics while a program has a lock and dirty data.
 
 use super::{ScriptedScenario, Stage, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::Crash;
@@ -9,7 +9,9 @@ use dfs_core::task::TaskName;
 use dfs_mount::Errno;
 use dfs_transport::world::Intensity;
 
-/// The tasks that these scenarios make panic. [`TaskName::Fuse`] needs a real kernel, and has an integration test.
+/// The tasks into which these scenarios inject panics.
+///
+/// [`TaskName::Fuse`] is missing because it needs a real kernel. An integration test covers it.
 pub const MOUNT_TASKS: &[TaskName] = &[
     TaskName::SessionRenewal,
     TaskName::ClaimRetry,
@@ -33,7 +35,7 @@ const FATAL_TASKS: &[TaskName] =
 const FLOCK: &LockCall = &LockCall::FLOCK;
 /// The descriptor of the file `locked`, which the panic must not harm.
 const LOCKED: Descriptor = 1;
-/// The descriptor of the file `victim`, on which the task works.
+/// The descriptor of the file `victim`, on which the panicking task works.
 const VICTIM: Descriptor = 2;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -59,7 +61,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
-/// Starts a program in each mount. The first has locked one file and written `new` to it, and has opened another.
+/// Starts a writer in one mount and an observer in the other.
+///
+/// The writer holds a lock on `locked`, has written `new` to it without syncing, and has `victim` open.
 async fn start_with_unstored_bytes<'s>(stage: &Stage<'s>) -> [Program<'s>; 2] {
     let [mut writer, mut observer] = stage.start_programs().await;
     stage.execute(&mut writer, ["locked", "victim"].map(|name| WriteFile(name.into(), "old".into()))).await;
@@ -72,7 +76,9 @@ async fn start_with_unstored_bytes<'s>(stage: &Stage<'s>) -> [Program<'s>; 2] {
     [writer, observer]
 }
 
-/// Requires that the writer's mount stops because of `task`, hands over the locked file, and refuses further changes.
+/// Checks that the writer's mount stops because `task` panicked.
+///
+/// The mount must store and unlock the locked file, and refuse further changes.
 async fn expect_failure<'s>(stage: &Stage<'s>, writer: &mut Program<'s>, observer: &mut Program<'s>, task: TaskName) {
     stage.stop_failed_mount(writer, task).await;
     stage.lock(observer, LOCKED, FLOCK).await;
@@ -92,7 +98,7 @@ async fn loops_panic(stage: &Stage<'_>) {
         stage.execute(&mut writer, [Write(LOCKED, 0, text.into())]).await;
         stage.restart_in_mount(&writer, *task).await;
 
-        // Wait for longer than a lease.
+        // Wait longer than the session's lease, to show that the mount still renews it.
         stage.wait(seconds(40)).await;
         stage.fail_to_lock(&observer, LOCKED, FLOCK, Errno::AGAIN).await;
         stage.expect_text(&mut observer, ReadFile("locked".into()), text).await;
@@ -103,7 +109,7 @@ async fn loops_panic(stage: &Stage<'_>) {
 async fn jobs_panic(stage: &Stage<'_>) {
     let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
 
-    // Without storage, the jobs that store and unlock the file keep running.
+    // Crash the storage nodes, so that the jobs that store and unlock the file cannot finish.
     stage.inject(Crash, AllStorage).await;
     stage.fail_to_lock(&writer, LOCKED, &FLOCK.unlock(), Errno::IO).await;
     stage.wait(seconds(5)).await;
@@ -134,7 +140,7 @@ async fn store_panics(stage: &Stage<'_>) {
     let bystander = writer.spawn();
     stage.execute(&mut writer, [Write(VICTIM, 0, "er".into())]).await;
 
-    // Hold the store between its upload and its commit, until the leader's replies get lost.
+    // Stall the upload until the leader's replies are dropped. The commit then succeeds without the mount knowing, and the task panics while it waits.
     stage.lose_replies(AllStorage).await;
     let panic_after_commit = async {
         stage.wait(milliseconds(100)).await;
@@ -197,9 +203,8 @@ async fn stop_panics(stage: &Stage<'_>) {
 async fn fails_with_draft(stage: &Stage<'_>) {
     let [mut writer, _] = stage.start_programs().await;
     let bucket = stage.keep_versions_of_programs().await;
-    stage
-        .execute(&mut writer, [Idle, Open(VICTIM, "draft".into(), Access::REWRITE), Write(VICTIM, 0, "half".into())])
-        .await;
+    let calls = [Idle, Open(VICTIM, "draft".into(), Access::REWRITE), Write(VICTIM, 0, "half".into())];
+    stage.execute(&mut writer, calls).await;
 
     stage.panic_in_mount(&writer, TaskName::FinalStore).await;
     stage.stop_failed_mount(&writer, TaskName::FinalStore).await;

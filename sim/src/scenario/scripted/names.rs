@@ -1,4 +1,4 @@
-//! Scenarios about listings, taken names, deletions, overwrites, edits and moves.
+//! Scenarios about listings, name conflicts, deletions, overwrites, edits and moves.
 
 use super::{ScriptedScenario, Stage, kib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, PowerCut, SlowLink};
@@ -15,7 +15,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("after-an-idle-while", 1, 3, after_an_idle_while)
             .shows("After an idle time, a new request is not mistaken for a repeated one (10, 11)."),
         scripted("deleted-while-read", 3, 6, deleted_while_read).shows(
-            "A deleted file is read to its end, also if all nodes fail that had it, one after the other (10, 86).",
+            "A deleted file is read to its end, even if all nodes that held it fail one after the other (10, 86).",
         ),
         scripted("overwritten", 3, 3, overwritten)
             .shows("A reader that began before an overwrite gets all of the old content (6)."),
@@ -35,16 +35,20 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 async fn listing(stage: &Stage<'_>) {
     stage.expect_listed("", &[]).await;
+
     stage.upload("b/2", kib(70)).await;
     stage.upload("a", 0).await;
     stage.upload("b/10", 1).await;
     stage.upload("bc", 1).await;
+
+    // Neither an abandoned upload nor a running one may be listed.
     stage.abandon_upload("b/3", kib(3_000), seconds(0)).ended().await;
     let upload = stage.upload("b/4", kib(3_000)).spawn();
     stage.expect_listed("", &["a", "b/10", "b/2", "bc"]).await;
     stage.expect_listed("b/", &["b/10", "b/2"]).await;
     stage.expect_listed("b", &["b/10", "b/2", "bc"]).await;
     stage.expect_listed("nothing", &[]).await;
+
     upload.await;
     stage.expect_listed("b/", &["b/10", "b/2", "b/4"]).await;
 }
@@ -54,8 +58,11 @@ async fn name_taken(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).refused("exists").await;
     stage.upload("a", 0).refused("exists").await;
     stage.read_back("a").await;
+
     stage.upload("a/b", 1).refused("the name conflicts with a file or directory on its path").await;
     stage.expect_listed("", &["a"]).await;
+
+    // Let two users race for the same name.
     let upload = stage.upload("b", kib(2_000)).spawn();
     stage.by_user(2).upload("b", kib(10)).await;
     upload.ended().await;
@@ -65,17 +72,21 @@ async fn name_taken(stage: &Stage<'_>) {
 async fn deletion(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
     stage.upload("b", kib(200)).await;
+
     stage.delete("a").await;
     stage.expect_missing("a").await;
     stage.expect_listed("", &["b"]).await;
+
     stage.delete_by_id("b").await;
     stage.expect_missing("b").await;
     stage.expect_listed("", &[]).await;
     stage.delete("a").refused("not found").await;
+
     stage.upload("a", kib(90)).await;
     stage.delete_listed("a").await;
     stage.expect_missing("a").await;
     stage.delete_listed("a").refused("not found").await;
+
     stage.upload("a", kib(90)).await;
     stage.read_back("a").await;
     stage.by_user(2).read_back("a").await;
@@ -85,6 +96,7 @@ async fn after_an_idle_while(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.upload("b", kib(100)).await;
     stage.wait(seconds(1000)).await;
+
     stage.by_user(2).delete("a").await;
     stage.expect_missing("a").await;
     stage.by_user(2).rename("b", "c").await;
@@ -95,21 +107,25 @@ async fn overwritten(stage: &Stage<'_>) {
     stage.upload("a", kib(1_500)).await;
     let read = stage.read_in_halves("a", seconds(20)).spawn();
     stage.wait(seconds(5)).await;
+
     stage.overwrite("a", 0).await;
     stage.read_back("a").await;
     stage.expect_listed("", &["a"]).await;
     stage.overwrite("a", kib(1_700)).await;
     stage.read_back("a").await;
+
     read.await;
 }
 
 async fn overtaken(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
+
     let overwrite = stage.overwrite("a", kib(6_000)).spawn();
     stage.wait(milliseconds(20)).await;
     stage.by_user(2).overwrite("a", kib(10)).await;
     overwrite.refused("another upload replaced a meanwhile").await;
     stage.read_back("a").await;
+
     stage.overwrite("a", kib(30)).await;
     stage.read_back("a").await;
     stage.expect_listed("", &["a"]).await;
@@ -118,19 +134,24 @@ async fn overtaken(stage: &Stage<'_>) {
 async fn deleted_while_read(stage: &Stage<'_>) {
     stage.upload("a", kib(1_500)).await;
     stage.expect_copies("a", 3).await;
+
     let read = stage.read_in_halves("a", seconds(300)).spawn();
     stage.wait(seconds(2)).await;
+
+    // Find the holders while the file still has a name: `inject` returns the node that it chose.
     let mut holders = Vec::new();
     for number in 0..3 {
         let holder = stage.inject(SlowLink, Holder("a", 0, number)).await;
         stage.recover(holder).await;
         holders.push(holder);
     }
+
     stage.delete("a").await;
     for holder in holders {
         stage.inject(PowerCut, holder).await;
         stage.wait(seconds(60)).await;
     }
+
     read.await;
     stage.expect_missing("a").await;
 }
@@ -139,21 +160,25 @@ async fn overwritten_in_trouble(stage: &Stage<'_>) {
     stage.upload("a", kib(1_100)).await;
     let read = stage.read_in_halves("a", seconds(40)).spawn();
     stage.wait(milliseconds(300)).await;
+
     let overwrite = stage.overwrite("b", kib(900)).spawn();
     stage.inject(Crash, Storage(1)).await;
     overwrite.await;
     stage.overwrite("a", kib(300)).await;
     stage.recover_all().await;
     stage.until_whole().await;
+
     let leader = stage.lose_replies(Leader).await;
     let overwrite = stage.overwrite("c", kib(60)).spawn();
     stage.wait(milliseconds(700)).await;
     stage.deliver_replies(leader).await;
     overwrite.await;
+
     stage.inject(Crash, Leader).await;
     stage.overwrite("c", kib(70)).await;
     stage.recover_all().await;
     stage.read_back("c").await;
+
     read.await;
     stage.expect_listed("", &["a", "b", "c"]).await;
 }
@@ -161,11 +186,13 @@ async fn overwritten_in_trouble(stage: &Stage<'_>) {
 async fn edited(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.compose("a", 150).await;
-    let composing = [stage.compose("a", 80).spawn(), stage.by_user(2).compose("a", 80).spawn()];
+
+    let workloads = [stage.compose("a", 80).spawn(), stage.by_user(2).compose("a", 80).spawn()];
     stage.wait(milliseconds(500)).await;
     stage.inject(PowerCut, Leader).await;
-    for operations in composing {
-        operations.await;
+
+    for workload in workloads {
+        workload.await;
     }
     stage.recover_all().await;
 }
@@ -175,6 +202,7 @@ async fn moved(stage: &Stage<'_>) {
     stage.upload("d/e/2", 0).await;
     stage.upload("d/e/f/3", kib(1_300)).await;
     stage.upload("x", kib(10)).await;
+
     let read = stage.read_in_halves("d/e/f/3", seconds(10)).spawn();
     stage.wait(seconds(1)).await;
     stage.rename("x", "y/z").await;
@@ -183,9 +211,11 @@ async fn moved(stage: &Stage<'_>) {
     stage.read_back("p/q/e/f/3").await;
     stage.expect_missing("d/1").await;
     read.await;
+
     stage.rename("none", "n").refused("not found").await;
     stage.rename("y/z", "p/q/1").refused("exists").await;
     stage.rename("p/q", "p/q/r/s").refused("cannot be moved into itself").await;
+
     stage.upload("d", kib(5)).await;
     stage.rename("p/q/e", "e").await;
     stage.expect_listed("", &["d", "e/2", "e/f/3", "p/q/1", "y/z"]).await;
@@ -195,25 +225,29 @@ async fn move_replies_lost(stage: &Stage<'_>) {
     stage.upload("d/0", kib(20)).await;
     stage.upload("x0", kib(30)).await;
     let leader = stage.leader().await;
-    // These times are before, while and after the leader replies.
-    for (from, to, directory, other, moment) in
+
+    // Vary the delay, so that packet loss starts before, during and after the leader's reply.
+    for (from, to, directory, new_directory, delay_ms) in
         [("x0", "x1", "d", "d1", 0), ("x1", "x2", "d1", "d2", 15), ("x2", "x3", "d2", "d3", 45)]
     {
-        let renames = [stage.rename(from, to).spawn(), stage.rename(directory, other).spawn()];
-        stage.wait(milliseconds(moment)).await;
+        let renames = [stage.rename(from, to).spawn(), stage.rename(directory, new_directory).spawn()];
+        stage.wait(milliseconds(delay_ms)).await;
         stage.lose_replies(leader).await;
         stage.wait(milliseconds(900)).await;
         stage.deliver_replies(leader).await;
         for rename in renames {
             rename.await;
         }
+
         stage.expect_missing(from).await;
         stage.read_back(to).await;
-        // If the move took effect twice, it would now move this file.
+
+        // Reuse the old name. A move that took effect twice would now move this new file.
         stage.upload(from, 1).await;
         stage.read_back(from).await;
         stage.delete(from).await;
     }
+
     stage.expect_listed("", &["d3/0", "x3"]).await;
     stage.read_back("d3/0").await;
 }

@@ -9,7 +9,7 @@ use dfs_core::settings::SettingKey;
 use dfs_core::task::TaskName::{self, *};
 use dfs_transport::world::Intensity;
 
-/// The tasks that small uploads do not start. Each has its own steps below.
+/// The tasks that small uploads do not start. Separate scenarios below cover them.
 const OCCASIONAL_TASKS: [TaskName; 10] = [
     ClusterId,
     RepairScan,
@@ -57,16 +57,18 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Makes each regular task of `role` panic on `nodes`, and then checks that repair works.
 async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
     stage.rotate_issuer().await;
     stage.until_renewed().await;
     stage.upload("first", kib(300)).await;
 
-    // The exits come first, so that the repair at the end depends on actors that have restarted.
+    // Inject the fatal panics first, so that the final repair runs on restarted actors instead of a new process.
     let tasks = tasks_of(role).into_iter().filter(|task| !OCCASIONAL_TASKS.contains(task));
-    let (fatal, others): (Vec<_>, Vec<_>) = tasks.partition(|task| reaction_to(*task) == Reaction::Exits);
+    let (fatal_tasks, restartable_tasks): (Vec<_>, Vec<_>) =
+        tasks.partition(|task| reaction_to(*task) == Reaction::Exits);
 
-    for task in fatal {
+    for task in fatal_tasks {
         let node = stage.inject_panic(task, nodes).await;
         stage.upload_many(task.as_str(), 8, kib(20)).await;
         stage.expect_panic(task, node).await;
@@ -75,31 +77,31 @@ async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
         stage.until_whole().await;
     }
 
-    // Each node becomes the primary of some chunks, and so opens its connections to the others.
+    // Upload enough files that each node becomes a primary, and opens connections to the others.
     stage.upload_many("more", 32, kib(20)).await;
 
-    // The second panic proves that the task runs again.
-    for task in others.into_iter().flat_map(|task| [task; 2]) {
+    // Make each task panic twice. The second panic proves that the task was restarted.
+    for task in restartable_tasks.into_iter().flat_map(|task| [task; 2]) {
         let node = stage.inject_panic(task, nodes).await;
         stage.overwrite("first", kib(20)).await;
         stage.expect_panic(task, node).await;
         stage.wait(Intensity::DEFAULT.within / 4).await;
     }
 
-    let lost = stage.inject(Crash, Holder("first", 0, 1)).await;
-    stage.expect_repaired("first", 3, lost).await;
+    let lost_node = stage.inject(Crash, Holder("first", 0, 1)).await;
+    stage.expect_repaired("first", 3, lost_node).await;
 }
 
 async fn panics_in_repair(stage: &Stage<'_>) {
     stage.upload("file", kib(300)).await;
 
     for (task, nodes) in [(RepairScan, Leader), (Replication, AllStorage)] {
-        let lost = stage.inject(Crash, Holder("file", 0, 0)).await;
+        let lost_node = stage.inject(Crash, Holder("file", 0, 0)).await;
         let nodes = stage.inject_panic(task, nodes).await;
         stage.expect_panic(task, nodes).await;
 
-        stage.expect_repaired("file", 3, lost).await;
-        stage.recover(lost).await;
+        stage.expect_repaired("file", 3, lost_node).await;
+        stage.recover(lost_node).await;
         stage.until_whole().await;
         stage.overwrite("file", kib(300)).await;
     }
@@ -120,7 +122,7 @@ async fn panics_in_a_partition(stage: &Stage<'_>) {
 async fn panics_in_backups(stage: &Stage<'_>) {
     stage.change_settings(&[(SettingKey::BackupIntervalMs, 30_000)]).await;
 
-    // A node checks only a backup that it has fetched, so each panic shows that the one before did not stop it.
+    // A node checks a backup only after fetching it, so each panic proves that backups continued after the previous one.
     for task in [BackupFetch, BackupCheck, BackupFetch] {
         let node = stage.inject_panic(task, Storage(1)).await;
         stage.overwrite("file", kib(20)).await;
@@ -143,6 +145,7 @@ async fn panic_in_a_drain(stage: &Stage<'_>) {
     stage.change_settings(&[(SettingKey::DrainAfterErrors, 1)]).await;
     stage.upload("file", kib(20)).await;
     let file = stage.present_version("file").await;
+
     let cause_error = async || {
         stage.wait(seconds(15)).await;
         stage.flip_bit("file", 0, Holder("file", 0, 0)).await;
@@ -154,7 +157,7 @@ async fn panic_in_a_drain(stage: &Stage<'_>) {
     stage.expect_panic(AutomaticDrain, leader).await;
     stage.expect_repaired("file", 3, None).await;
 
-    // Like a new leader, the restarted actor counts only new errors.
+    // Cause another error, because the restarted actor, like a new leader, counts only new errors.
     cause_error().await;
     stage.expect_events(&["is draining: its disk had"]).await;
 }

@@ -4,24 +4,24 @@ use super::{ScriptedScenario, Stage, scripted, seconds};
 use crate::cluster::fault::FaultKind::Crash;
 use crate::scenario::stage::Nodes::{Leader, Metadata};
 
-/// More than the length of a retention, and less than that of a certificate, in milliseconds.
+/// A clock jump that outlasts an object's retention, but does not expire any certificate.
 const SIXTY_DAYS_MS: i64 = 60 * 24 * 3600 * 1000;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("every-door", 3, 3, every_interface)
             .shows(
-                "Gateways that get killed, a mount and a plain client see each key as one, also across a new leader (151, 153).",
+                "Gateways, a mount and a client agree on each key, even if gateways or the leader crash (151, 153).",
             )
             .with_gateways(),
         scripted("matrix", 1, 3, async |stage| stage.run_matrix(3).await)
             .shows("The client, a mount and S3 agree on bytes, owners, modes, metadata, usage and the trash, in each kind of place.")
             .with_gateways(),
         scripted("late-change", 1, 3, late_change)
-            .shows("A change whose client has given up does not undo what that client has written since (157).")
+            .shows("A delayed request that its client abandoned does not undo that client's later writes (157).")
             .with_gateways(),
         scripted("parts-are-freed", 1, 3, parts_are_freed)
-            .shows("No part stays after its upload was completed or aborted, or after it was replaced.")
+            .shows("A part is freed when it is replaced, or when its upload is completed or aborted.")
             .with_gateways(),
         scripted("locked-versions", 1, 3, locked_versions)
             .shows("Neither a stolen key, an administrator, a wrong clock nor a recovery destroys a locked version (154).")
@@ -34,12 +34,15 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 async fn every_interface(stage: &Stage<'_>) {
     let users = stage.add_object_users().await;
+
     stage.race_conditions(&users).await;
     stage.race_conditions(&users).await;
     stage.object_step("revoke a key", users.revoke_key()).await;
     stage.let_object_users_work(&users, seconds(2)).await;
+
     stage.inject(Crash, Leader).await;
     stage.let_object_users_work(&users, seconds(4)).await;
+
     stage.check_object_users(users).await;
 }
 
@@ -58,11 +61,15 @@ async fn parts_are_freed(stage: &Stage<'_>) {
 async fn locked_versions(stage: &Stage<'_>) {
     let users = stage.add_object_users().await;
     stage.object_step("attack locked versions", users.attack_in_every_way()).await;
+
     let backup = stage.read_backup().await;
     stage.recover_backup(Metadata(1), &backup).await;
+
+    // By the wall clocks, all retentions now look expired.
     stage.jump_clocks(SIXTY_DAYS_MS).await;
     stage.object_step("delete locked versions", users.delete_locked()).await;
     stage.jump_clocks(-SIXTY_DAYS_MS).await;
+
     stage.let_object_users_work(&users, seconds(1)).await;
     stage.check_object_users(users).await;
 }

@@ -1,4 +1,4 @@
-//! Scenarios about storage nodes that an operator drains, removes, or takes away for maintenance.
+//! Scenarios about storage nodes that an operator drains, removes, or takes offline for maintenance.
 
 use super::space::{SOON, minutes};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
@@ -10,17 +10,17 @@ use dfs_core::wire::metadata::NodeMode::{Active, Draining, Removed};
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("drained", 3, 4, drained)
-            .shows("A drain survives an election, and no file lacks a copy when the node is gone (88)."),
+            .shows("A drain survives an election, and no file lacks a replica when the node is gone (88)."),
         scripted("dead-node-removed", 3, 4, dead_node_removed)
             .shows("After a dead node is removed, the cluster no longer waits for it to free space (89)."),
         scripted("removal-undone", 3, 6, removal_undone)
-            .shows("Removed nodes keep their data, and it counts again when they are taken back (89)."),
+            .shows("Removed nodes keep their replicas, which count again when the removal is undone (89)."),
         scripted("maintenance", 3, 4, maintenance)
-            .shows("The copies of a node in maintenance are replaced only when its time is over (90)."),
+            .shows("The replicas of a node in maintenance are replaced only after the maintenance expires (90)."),
         scripted("maintenance-and-failure", 3, 5, maintenance_and_failure)
             .shows("Maintenance does not delay the repair of chunks that have lost their majority (90)."),
         scripted("drain-and-maintenance", 3, 5, drain_and_maintenance)
-            .shows("A drain does not end while a chunk of the node lacks a copy elsewhere (88)."),
+            .shows("A drain does not end while a chunk of the node lacks a replica elsewhere (88)."),
         scripted("unreachable", 3, 4, unreachable)
             .shows("A storage node that others cannot reach is reported, and chosen last (92)."),
     ]
@@ -29,10 +29,12 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 async fn drained(stage: &Stage<'_>) {
     stage.upload("a", kib(3000)).await;
     stage.expect_copies("a", 3).await;
+
     let node = stage.set_mode(Holder("a", 0, 0), Draining).await;
     stage.inject(PowerCut, Leader).await;
     stage.until_drained(node).await;
     stage.upload_many("later", 10, 100).await;
+
     stage.inject(EmptyDisk, node).await;
     stage.set_mode(node, Removed).await;
     stage
@@ -42,25 +44,32 @@ async fn drained(stage: &Stage<'_>) {
         .await;
     stage.expect_at_risk(&[]).await;
     stage.read_back("a").await;
+
     stage.set_mode(node, Active).await;
 }
 
 async fn dead_node_removed(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("a", kib(300)).await;
+
     let node = stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.delete("a").await;
     stage.wait(minutes(20)).await;
     stage.expect_status("the list waits for the dead node", |status| status.pending_deletion_bytes > 0).await;
+
     stage.set_mode(node, Removed).await;
     stage.expect_status("nothing waits", |status| (status.pending_deletion_bytes, status.storage_dead) == (0, 0)).await;
+
+    // The removed node must exit when it starts, both with its old data and with an empty disk.
     stage.recover(node).await;
     stage.excuse(node).await;
     stage.expect_end(node, "was removed").await;
+
     stage.inject(EmptyDisk, node).await;
     stage.recover(node).await;
     stage.excuse(node).await;
     stage.expect_end(node, "was removed").await;
+
     stage.inject(EmptyDisk, node).await;
     stage.set_mode(node, Active).await;
 }
@@ -68,6 +77,7 @@ async fn dead_node_removed(stage: &Stage<'_>) {
 async fn removal_undone(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
     let mut holders = Vec::new();
     for _ in 0..3 {
         let node = stage.inject(Crash, Holder("a", 0, 0)).await;
@@ -75,6 +85,7 @@ async fn removal_undone(stage: &Stage<'_>) {
     }
     stage.expect_status("the file is unavailable", |status| status.repair.files_unavailable == 1).await;
     stage.expect_at_risk(&["a"]).await;
+
     for node in holders {
         stage.set_mode(node, Active).await;
         stage.recover(node).await;
@@ -87,36 +98,47 @@ async fn removal_undone(stage: &Stage<'_>) {
 async fn maintenance(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
     let node = stage.begin_maintenance(Holder("a", 0, 0), minutes(4)).await;
     stage.inject(PowerCut, node).await;
     stage.expect_health(node, Health::Dead).await;
+
     stage.wait(minutes(3)).await;
     stage
         .expect_status("nothing was copied", |status| (status.repair.copies_made, status.repair.chunks_below) == (0, 5))
         .await;
+
+    // The maintenance expires a minute later, and repair begins.
     stage.expect_repaired("a", 3, node).await;
 }
 
 async fn maintenance_and_failure(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
+    // Take two of the three replicas offline.
     for holder in [0, 1] {
         let node = stage.begin_maintenance(Holder("a", 0, holder), minutes(60)).await;
         stage.inject(PowerCut, node).await;
     }
+
     stage.expect_status("each chunk has a majority again", |status| status.repair.copies_made >= 5).await;
 }
 
 async fn drain_and_maintenance(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
-    let away = stage.begin_maintenance(Holder("a", 0, 0), minutes(3)).await;
-    stage.inject(PowerCut, away).await;
-    stage.expect_health(away, Health::Dead).await;
-    let node = stage.set_mode(Holder("a", 0, 1), Draining).await;
-    stage.within(minutes(4)).until_drained(node).await;
-    stage.inject(PowerCut, node).await;
-    stage.expect_health(node, Health::Suspect).await;
+
+    let offline_node = stage.begin_maintenance(Holder("a", 0, 0), minutes(3)).await;
+    stage.inject(PowerCut, offline_node).await;
+    stage.expect_health(offline_node, Health::Dead).await;
+
+    let draining_node = stage.set_mode(Holder("a", 0, 1), Draining).await;
+    stage.within(minutes(4)).until_drained(draining_node).await;
+
+    // Once the drain is complete, losing the node must not put any file at risk.
+    stage.inject(PowerCut, draining_node).await;
+    stage.expect_health(draining_node, Health::Suspect).await;
     stage.within(seconds(1)).expect_at_risk(&[]).await;
 }
 
@@ -125,10 +147,12 @@ async fn unreachable(stage: &Stage<'_>) {
     stage.expect_status("only this node is unreachable", |status| {
         matches!(&status.storage_troubled[..], [node] if node.address.node.0 == 2 && node.unreachable.is_some())
     }).await;
+
     for name in ["a", "b", "c", "d", "e", "f"] {
         stage.upload(name, 100).await;
         stage.within(seconds(5)).expect_copies(name, 3).await;
     }
+
     stage.recover(Storage(2)).await;
     stage.expect_status("all nodes are well", |status| status.storage_troubled.is_empty()).await;
 }

@@ -1,4 +1,4 @@
-//! Scenarios about failure domains, rebalancing, and changed numbers of copies.
+//! Scenarios about failure domains, rebalancing, and changes of the replication factor.
 
 use super::space::minutes;
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
@@ -9,17 +9,18 @@ use dfs_core::wire::metadata::NodeMode::{Active, Draining};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("zones", 1, 6, zones).shows("Uploads and repair put the copies of a chunk into different zones (95)."),
+        scripted("zones", 1, 6, zones)
+            .shows("Uploads and repair put the replicas of a chunk into different zones (95)."),
         scripted("zone-changed", 3, 5, zone_changed)
-            .shows("Copies move to a node that is now in a zone of its own, also across an election (95)."),
+            .shows("Replicas move to a node that is now in a zone of its own, even across an election (95)."),
         scripted("rebalanced", 1, 4, rebalanced)
             .shows("An empty node gets its share within the budget, and then nothing moves (50)."),
         scripted("replication-changed", 1, 5, replication_changed)
-            .shows("A file gets more and fewer copies, but never fewer than a copy of it needs (96)."),
+            .shows("A file's replication can be raised and lowered, but shared chunks keep the highest one (96)."),
         scripted("failing-disk", 1, 4, failing_disk)
             .shows("A node whose disk damages more and more chunks is drained (97)."),
         scripted("events", 3, 4, events)
-            .shows("The events tell of a death and its repair, also after an election (98)."),
+            .shows("The event log reports a node's death and the repair, even after an election (98)."),
     ]
 }
 
@@ -28,18 +29,23 @@ async fn zones(stage: &Stage<'_>) {
     for node in 1..=6 {
         stage.move_to_zone(Storage(node), node.div_ceil(2)).await;
     }
+
     stage.upload_many("a", 40, 100).await;
     stage.expect_chunks("each zone has all", |chunks| chunks.chunks(2).all(|zone| zone[0] + zone[1] == 40)).await;
+
+    // Node 2 is the only other node in this zone, so it must take over all replicas of node 1.
     stage.inject(Crash, Storage(1)).await;
     stage.expect_stored(Storage(2), 40).await;
 }
 
 async fn zone_changed(stage: &Stage<'_>) {
     stage.upload_many("a", 40, 100).await;
-    // A restart would lose the reports of late copies.
+    // Wait until late replicas are reported. The move restarts the node, which would lose its pending reports.
     stage.wait(seconds(10)).await;
+
     stage.move_to_zone(Storage(5), 1).await;
     stage.expect_stored(Storage(5), 40).await;
+
     stage.inject(PowerCut, Leader).await;
     stage.expect_chunks("the old copies are gone", |chunks| chunks[4] == 40 && chunks.iter().sum::<u64>() == 120).await;
     stage.expect_status_for(minutes(1), "nothing moves twice", |status| status.repair.balance.moves == 0).await;
@@ -47,12 +53,16 @@ async fn zone_changed(stage: &Stage<'_>) {
 
 async fn rebalanced(stage: &Stage<'_>) {
     stage.change_settings(&[(RebalanceMinMib, 0), (RebalanceMibPerS, 1)]).await;
+
+    // Keep node 4 empty during the upload.
     stage.set_mode(Storage(4), Draining).await;
     stage.upload("a", mib(16)).await;
     stage.wait(minutes(1)).await;
+
     stage.set_mode(Storage(4), Active).await;
     stage.expect_status_for(seconds(5), "the budget holds", |status| status.repair.balance.bytes < mib(9)).await;
     stage.until_balanced().await;
+
     stage
         .expect_chunks("all have about a quarter", |chunks| {
             chunks.iter().sum::<u64>() == 768 && chunks.iter().all(|chunks| (175..=200).contains(chunks))
@@ -63,18 +73,22 @@ async fn rebalanced(stage: &Stage<'_>) {
 }
 
 async fn replication_changed(stage: &Stage<'_>) {
-    let stored = async |copies: u64| {
-        stage.expect_chunks("all copies are stored", |chunks| chunks.iter().sum::<u64>() == 5 * copies).await
+    let expect_replication = async |replicas: u64| {
+        stage.expect_chunks("all copies are stored", |chunks| chunks.iter().sum::<u64>() == 5 * replicas).await
     };
+
     stage.upload("a", kib(300)).await;
     stage.set_replication("a", 5).await;
-    stored(5).await;
+    expect_replication(5).await;
+
+    // The copy shares the chunks, and still needs five replicas of them.
     stage.copy("a", "b").await;
     stage.set_replication("a", 3).await;
     stage.wait(minutes(1)).await;
-    stored(5).await;
+    expect_replication(5).await;
+
     stage.set_replication("b", 4).await;
-    stored(4).await;
+    expect_replication(4).await;
     stage.read_back("a").await;
 }
 
@@ -82,14 +96,18 @@ async fn failing_disk(stage: &Stage<'_>) {
     stage.change_settings(&[(DrainAfterErrors, 3)]).await;
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
+    // The node is already active. This step only resolves the holder to a fixed node.
     let node = stage.set_mode(Holder("a", 0, 0), Active).await;
     stage.wait(seconds(5)).await;
     for chunk in 0..3 {
         stage.flip_bit("a", chunk, node).await;
     }
     stage.expect_damaged("a", 3).await;
+
     stage.expect_events(&["is draining: its disk had 3 errors"]).await;
     stage.until_drained(node).await;
+
     stage.set_mode(node, Active).await;
     stage.expect_status_for(minutes(1), "the drain stays cancelled", |status| status.storage_troubled.is_empty()).await;
 }
@@ -97,9 +115,11 @@ async fn failing_disk(stage: &Stage<'_>) {
 async fn events(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
     let node = stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.expect_repaired("a", 3, node).await;
     stage.wait(seconds(5)).await;
+
     stage.inject(PowerCut, Leader).await;
     stage
         .expect_events(&[

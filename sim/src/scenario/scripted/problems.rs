@@ -1,4 +1,6 @@
-//! Scenarios about clusters that run and are not healthy. The guarantee `status-is-honest` judges them after each step.
+//! Scenarios about clusters that are running, but unhealthy.
+//!
+//! After each step, the guarantee `status-is-honest` compares the reported status with the real state.
 
 use super::member_copies::roles;
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
@@ -12,7 +14,7 @@ use dfs_core::wire::metadata::{ClusterSummary, Health};
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("copies-on-one-host", 3, 4, copies_on_one_host).nodes_per_host(3).shows(
-            "Chunks that one host would take with it are a problem, and repair spreads them without rebalancing (180).",
+            "Chunks with all replicas on one host are reported, and repair spreads them without rebalancing (180).",
         ),
         scripted("full-metadata-is-not-healthy", 3, 3, full_metadata)
             .shows("Nearly full metadata disks are a problem, and the reason for refused uploads (181)."),
@@ -29,7 +31,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
-/// Lets time pass in this many steps of eleven seconds.
+/// Waits in steps of eleven seconds, so that the status is checked after each step.
 async fn observe(stage: &Stage<'_>, steps: u32) {
     for _ in 0..steps {
         stage.wait(seconds(11)).await;
@@ -37,15 +39,18 @@ async fn observe(stage: &Stage<'_>, steps: u32) {
 }
 
 async fn copies_on_one_host(stage: &Stage<'_>) {
+    // Take the second host offline, and allow the uploads to put both replicas on the first host.
     stage.change_settings(&[(RebalanceMibPerS, 0), (Replication, 2), (WriteDomainsMax, 1)]).await;
     stage.inject(PowerCut, Host(2)).await;
     stage.expect_health(Host(2), Health::Dead).await;
     stage.upload("a", kib(300)).await;
     stage.upload("b", 100).await;
     stage.change_settings(&[(WriteDomainsMax, 8)]).await;
-    // A new leader has to find the chunks by itself.
-    let former = stage.inject(Crash, Leader).await;
-    stage.recover(former).await;
+
+    // Crash the leader, so that the next one has to find the misplaced chunks by itself.
+    let old_leader = stage.inject(Crash, Leader).await;
+    stage.recover(old_leader).await;
+
     stage.recover(Host(2)).await;
     observe(stage, 6).await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
@@ -54,22 +59,27 @@ async fn copies_on_one_host(stage: &Stage<'_>) {
             chunks[3] == 6 && chunks.iter().sum::<u64>() == 12
         })
         .await;
+
     stage.inject(EmptyDisk, Host(1)).await;
     stage.read_back("a").await;
     stage.read_back("b").await;
 }
 
 async fn full_metadata(stage: &Stage<'_>) {
-    let refused = Problem::UploadsRefused(Refusal::MetadataFull);
+    let uploads_refused = Problem::UploadsRefused(Refusal::MetadataFull);
+
     stage.inject(FullDisk, Follower).await;
     observe(stage, 7).await;
-    let warns =
-        |status: &ClusterSummary| status.has(ProblemKind::MetadataDisksFull) && !status.problems.contains(&refused);
-    stage.expect_status("one disk is nearly full", warns).await;
+    let only_warns = |status: &ClusterSummary| {
+        status.has(ProblemKind::MetadataDisksFull) && !status.problems.contains(&uploads_refused)
+    };
+    stage.expect_status("one disk is nearly full", only_warns).await;
     stage.upload("a", kib(100)).await;
+
     stage.inject(FullDisk, AllMetadata).await;
-    stage.expect_status("uploads are refused", |status| status.problems.first() == Some(&refused)).await;
+    stage.expect_status("uploads are refused", |status| status.problems.first() == Some(&uploads_refused)).await;
     stage.upload("b", kib(100)).refused("nearly full").await;
+
     stage.recover_all().await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
@@ -78,10 +88,13 @@ async fn full_storage(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.inject(FullDisk, AllStorage).await;
     observe(stage, 5).await;
-    let refused = Problem::UploadsRefused(Refusal::DisksFull { full: 3, nodes: 3 });
-    let says_full =
-        |status: &ClusterSummary| status.problems.contains(&refused) && !status.has(ProblemKind::StorageNodesDegraded);
-    stage.expect_status("the disks are full", says_full).await;
+
+    let uploads_refused = Problem::UploadsRefused(Refusal::DisksFull { full: 3, nodes: 3 });
+    let reports_full_disks = |status: &ClusterSummary| {
+        status.problems.contains(&uploads_refused) && !status.has(ProblemKind::StorageNodesDegraded)
+    };
+    stage.expect_status("the disks are full", reports_full_disks).await;
+
     stage.recover_all().await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
@@ -89,12 +102,15 @@ async fn full_storage(stage: &Stage<'_>) {
 async fn old_backups(stage: &Stage<'_>) {
     stage.change_settings(&[(BackupIntervalMs, 10_000)]).await;
     stage.wait(seconds(15)).await;
+
     stage.block_backups(AllStorage).await;
     stage.upload("a", kib(100)).await;
     stage.expect_status("the last backup is recent", ClusterSummary::is_healthy).await;
+
     observe(stage, 19).await;
     let is_reported = |status: &ClusterSummary| status.has(ProblemKind::NoRecentBackup);
     stage.expect_status("the backup is old", is_reported).await;
+
     stage.rolling_restart(AllStorage).await;
     stage.rolling_restart(AllMetadata).await;
     stage.expect_status("restarts do not hide it", is_reported).await;
@@ -102,34 +118,42 @@ async fn old_backups(stage: &Stage<'_>) {
 
 async fn deleted_backups(stage: &Stage<'_>) {
     stage.expect_status("a backup exists", |status| status.backups > 0 && status.is_healthy()).await;
+
     stage.delete_backups(AllStorage).await;
     stage.block_backups(AllStorage).await;
     observe(stage, 12).await;
+
     stage.expect_status("no backup exists", |status| status.has(ProblemKind::NoRecentBackup)).await;
 }
 
 async fn full_root_quota(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.limit_root(Some(kib(100))).await;
+
     let is_refused = |problem: &Problem| matches!(problem, Problem::UploadsRefused(Refusal::QuotaExceeded(_)));
     stage.expect_status("uploads are refused", |status| status.problems.iter().any(is_refused)).await;
+
     stage.limit_root(None).await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
 
 async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
     let [leader, second, third] = roles(stage).await;
+
     stage.ask_for_reboot(second, None).await;
     stage.ask_for_reboot(third, Some("the cluster would stop")).await;
     stage.cancel_reboot(second).await;
+
     // Ask right after the crash, before the leader has noticed it.
     stage.inject(Crash, third).await;
     stage.ask_for_reboot(second, Some("the cluster would stop")).await;
     stage.ask_for_reboot(leader, Some("the cluster would stop")).await;
     stage.ask_for_reboot(third, None).await;
+
     stage.recover(third).await;
     stage.until_whole().await;
     stage.cancel_reboot(third).await;
+
     stage.inject(FullDisk, third).await;
     stage.expect_status("its disk is nearly full", |status| status.has(ProblemKind::MetadataDisksFull)).await;
     stage.ask_for_reboot(second, Some("uploads would be refused")).await;

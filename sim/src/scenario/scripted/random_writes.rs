@@ -14,7 +14,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             "An fsync stores what was written, and 25 minutes after the last one a file takes at most 2.5 times its size.",
         ),
         scripted("punched-space-returns", 1, 3, punched_space_returns)
-            .shows("The space of holes returns, also if they are punched step by step."),
+            .shows("Punched holes free their space, even if they are punched one at a time."),
     ]
 }
 
@@ -22,18 +22,22 @@ async fn overwritten_space_returns(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let prepare = [WriteFile("/disk".into(), tree.new_content(mib(4))), Open(1, "/disk".into(), Access::UPDATE)];
     stage.call(&mut tree, MountA, prepare).await;
+
     for block in 0..16 {
         let write = Write(1, block * kib(200), tree.new_content(kib(4)));
         stage.call(&mut tree, MountA, [write, Sync(1)]).await;
     }
-    // Each chunk takes some more than its bytes.
+
+    // The upper bound allows for the overhead of each chunk.
     stage.expect_chunk_bytes(AllStorage, mib(4) + 16 * kib(4)..mib(4) + kib(256)).await;
-    // Each write leaves a part of the one before, so no blob is freed without a merge.
+
+    // Each write covers only part of the previous one, so no blob can be freed without a merge.
     for round in 0..24 {
         let write = Write(1, round * kib(128), tree.new_content(mib(1)));
         stage.call(&mut tree, MountA, [write, Sync(1)]).await;
     }
     stage.call(&mut tree, MountA, [Close(1)]).await;
+
     stage.inject(Crash, Leader).await;
     stage.wait(minutes(25)).await;
     stage.within(minutes(1)).expect_chunk_bytes(AllStorage, mib(4)..mib(10)).await;
@@ -44,10 +48,13 @@ async fn punched_space_returns(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let prepare = [WriteFile("/disk".into(), tree.new_content(mib(4))), Open(1, "/disk".into(), Access::UPDATE)];
     stage.call(&mut tree, MountA, prepare).await;
+
+    // Punch out 240 KiB of every 256 KiB.
     for part in 0..16 {
         stage.call(&mut tree, MountA, [PunchHole(1, part * kib(256)..part * kib(256) + kib(240)), Sync(1)]).await;
     }
     stage.call(&mut tree, MountA, [Close(1)]).await;
+
     stage.wait(minutes(25)).await;
     stage.within(minutes(1)).expect_chunk_bytes(AllStorage, kib(256)..mib(2)).await;
     stage.unmount(tree).await;

@@ -1,9 +1,8 @@
-//! Scenarios about the operator's tools, with every kind of reference of bytes.
+//! Scenarios that test the operator's tools with every kind of reference to a blob.
 
 use super::space::minutes;
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
-use crate::cluster::fault::FaultKind::FullDisk;
-use crate::cluster::fault::FaultKind::{Crash, EmptyDisk};
+use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk};
 use crate::scenario::stage::Nodes::{AllStorage, Storage};
 use dfs_core::health::Problem;
 use dfs_core::settings::SettingKey;
@@ -16,15 +15,17 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("snapshot-outlives-disks", 1, 4, snapshot_outlives_disks)
             .shows("A purged file that only a snapshot keeps is repaired and drained like any other."),
         scripted("disks-full-of-snapshots", 1, 3, disks_full_of_snapshots)
-            .shows("Full disks cost no snapshot. The refusal says what snapshots keep, and they can still be deleted."),
-        scripted("every-keeper-damaged", 1, 3, every_reference_damaged)
-            .shows("`verify` and `fsck` name each kind of keeper whose bytes are lost, and each can be given up (87, 171)."),
+            .shows("Snapshots survive full disks. Refusals report the space that they use, and they can be deleted."),
+        scripted("every-keeper-damaged", 1, 3, every_reference_damaged).shows(
+            "`verify` and `fsck` name every kind of reference to lost data, and each can be abandoned (87, 171).",
+        ),
         scripted("keepers-follow-replication", 1, 4, references_follow_replication)
-            .shows("Older versions, parts and the trash follow `replication`, and no keeper then holds up a drain (88, 96)."),
-        scripted("lost-version-given-up", 1, 4, lost_version_given_up)
-            .shows("A drain waits for a lost, locked version until it is given up, and its copies count when they return (171)."),
+            .shows("Older versions, parts and the trash follow `replication`, so they block no drain (88, 96)."),
+        scripted("lost-version-given-up", 1, 4, lost_version_given_up).shows(
+            "A lost, locked version blocks a drain until it is abandoned. Returning replicas count again (171).",
+        ),
         scripted("copies-fall-with-keeper", 1, 4, copies_fall_with_reference)
-            .shows("Shared chunks get fewer copies when the file that has asked for more is gone (96)."),
+            .shows("Shared chunks lose their extra replicas when the file that needed them is gone (96)."),
     ]
 }
 
@@ -33,21 +34,24 @@ const LONG_LEASE: &[(SettingKey, u64)] = &[(SettingKey::SessionLeaseMs, 600_000)
 
 async fn every_reference_damaged(stage: &Stage<'_>) {
     stage.change_settings(LONG_LEASE).await;
-    let vault = (stage.add_bucket("vault", true, 3).await, "vault");
-    let plain = (stage.add_bucket("plain", false, 3).await, "plain");
+    let vault = stage.add_bucket("vault", true, 3).await;
+    let plain = stage.add_bucket("plain", false, 3).await;
+
     let mut references = Vec::new();
     for kind in ReferenceKind::ALL {
         let bucket = match kind {
             ReferenceKind::OlderVersion => vault,
-            ReferenceKind::Snapshot => (stage.add_bucket("past", false, 3).await, "past"),
+            ReferenceKind::Snapshot => stage.add_bucket("past", false, 3).await,
             _ => plain,
         };
         references.push(stage.make_reference(kind, bucket, kind.key()).await);
     }
+
     for reference in &references {
         stage.expect_kept(reference, 3, None).await;
     }
     stage.expect_verify_to_name(&[]).await;
+
     for reference in &references {
         stage.damage_reference(reference).await;
     }
@@ -58,6 +62,7 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
             status.repair.chunks_unavailable == 6
         })
         .await;
+
     for reference in &references {
         let fate = match reference.role.kind() {
             ReferenceKind::File | ReferenceKind::OlderVersion => ReferenceFate::Deleted,
@@ -67,16 +72,19 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
         };
         stage.give_up(reference, fate).await;
     }
+
     references.retain(|reference| reference.role.kind() == ReferenceKind::Displaced);
     stage.expect_verify_to_name(&references).await;
     stage.expect_status("the alarm ends", |status| status.repair.chunks_unavailable == 0).await;
+
     stage.restore_bits(AllStorage).await;
 }
 
 async fn references_follow_replication(stage: &Stage<'_>) {
     stage.change_settings(LONG_LEASE).await;
-    let thin = (stage.add_bucket("thin", true, 1).await, "thin");
-    let thick = (stage.add_bucket("thick", false, 4).await, "thick");
+    let thin = stage.add_bucket("thin", true, 1).await;
+    let thick = stage.add_bucket("thick", false, 4).await;
+
     let mut references = Vec::new();
     for kind in [ReferenceKind::OlderVersion, ReferenceKind::Part] {
         references.push(stage.make_reference(kind, thin, kind.key()).await);
@@ -85,18 +93,23 @@ async fn references_follow_replication(stage: &Stage<'_>) {
     for reference in &references {
         stage.expect_kept(reference, 4, None).await;
     }
+
     for kind in [ReferenceKind::Part, ReferenceKind::Held, ReferenceKind::Trash, ReferenceKind::Displaced] {
         references.push(stage.make_reference(kind, thick, kind.key()).await);
     }
     stage.replicate_bucket("thick", 3).await;
+
+    // The drain cannot finish while the bucket `thin` needs a replica on each of the four nodes.
     let node = stage.set_mode(Storage(4), Draining).await;
     stage.wait(seconds(5)).await;
     stage.expect_drain_to_wait(node, &references[0]).await;
+
     stage.replicate_bucket("thin", 3).await;
     stage.within(seconds(60)).until_drained(node).await;
     for reference in &references {
         stage.expect_kept(reference, 3, Some(4)).await;
     }
+
     stage.inject(EmptyDisk, node).await;
     stage.set_mode(node, Removed).await;
     stage.read_version(&references[0]).await;
@@ -104,28 +117,33 @@ async fn references_follow_replication(stage: &Stage<'_>) {
 }
 
 async fn snapshot_outlives_disks(stage: &Stage<'_>) {
-    let bucket = (stage.add_bucket("past", false, 3).await, "past");
+    let bucket = stage.add_bucket("past", false, 3).await;
     let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
     stage.wait(minutes(20)).await;
+
     for id in 1..=3 {
         let node = stage.inject(EmptyDisk, Storage(id)).await;
         stage.recover(node).await;
         stage.wait(minutes(1)).await;
         stage.expect_kept(&file, 3, None).await;
     }
+
     let node = stage.set_mode(stage.holder_of(&file).await, Draining).await;
     stage.within(seconds(60)).until_drained(node).await;
     let Storage(id) = node else { unreachable!("a holder is a storage node") };
     stage.expect_kept(&file, 3, Some(id)).await;
     stage.read_in_snapshot(&file).await;
+
     stage.set_mode(node, Active).await;
 }
 
 async fn disks_full_of_snapshots(stage: &Stage<'_>) {
-    let bucket = (stage.add_bucket("past", false, 3).await, "past");
+    let bucket = stage.add_bucket("past", false, 3).await;
     let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
+
     stage.inject(FullDisk, AllStorage).await;
     stage.wait(minutes(20)).await;
+
     let names_snapshots = |status: &ClusterSummary| {
         let mut refusals = status.problems.iter().filter_map(|problem| match problem {
             Problem::UploadsRefused(refusal) => Some(refusal.to_string()),
@@ -134,29 +152,37 @@ async fn disks_full_of_snapshots(stage: &Stage<'_>) {
         refusals.any(|refusal| refusal.contains("snapshots keep "))
     };
     stage.expect_status("the refusal says what snapshots keep", names_snapshots).await;
+
     stage.read_in_snapshot(&file).await;
     stage.delete_snapshots().await;
     stage.recover_all().await;
 }
 
 async fn lost_version_given_up(stage: &Stage<'_>) {
-    let vault = (stage.add_bucket("vault", true, 1).await, "vault");
+    let vault = stage.add_bucket("vault", true, 1).await;
     let version = stage.make_reference(ReferenceKind::OlderVersion, vault, "db").await;
     stage.lock_version(&version).await;
-    // The current version gets further copies, so that only the older one depends on a single node.
+
+    // Add replicas to the current version, so that only the older version depends on a single node.
     stage.set_replication("vault/db", 3).await;
     stage.expect_copies("vault/db", 3).await;
+
+    // The version does not count as lost while its node is only suspect.
     let node = stage.inject(Crash, stage.holder_of(&version).await).await;
     stage.expect_health(node, Health::Suspect).await;
     stage.give_up(&version, ReferenceFate::NotLost).await;
+
     stage.expect_health(node, Health::Dead).await;
     stage.set_mode(node, Draining).await;
     stage.wait(minutes(1)).await;
     stage.expect_drain_to_wait(node, &version).await;
     stage.expect_status("the version raises the alarm", |status| status.repair.chunks_unavailable == 3).await;
+
     stage.give_up(&version, ReferenceFate::Locked).await;
     stage.within(seconds(30)).until_drained(node).await;
     stage.expect_status("the alarm ends", |status| status.repair.chunks_unavailable == 0).await;
+
+    // When the node returns, its replicas make the abandoned version readable again.
     stage.recover(node).await;
     let Storage(id) = node else { unreachable!("a holder is a storage node") };
     stage.expect_kept(&version, 1, Some(id)).await;
@@ -169,10 +195,12 @@ async fn copies_fall_with_reference(stage: &Stage<'_>) {
     stage.copy("shared", "wide").await;
     stage.set_replication("wide", 4).await;
     stage.expect_copies("shared", 4).await;
+
     stage.copy("shared", "wide").await;
     stage.set_replication("wide", 3).await;
-    // The replaced file is in the trash, and still asks for four copies.
+    // The replaced file is in the trash, and still asks for four replicas.
     stage.expect_redundancy("shared", 4).await;
+
     stage.purge("wide").await;
     stage.wait(minutes(3)).await;
     stage.expect_redundancy("shared", 3).await;

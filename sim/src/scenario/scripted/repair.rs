@@ -1,4 +1,4 @@
-//! Scenarios about lost and damaged copies, and their repair.
+//! Scenarios about lost and damaged replicas, and their repair.
 
 use super::health::NOT_SUSPECTED;
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
@@ -12,99 +12,104 @@ use dfs_core::wire::metadata::Health;
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("dead-node", 3, 5, dead_node)
-            .shows("After a node dies, every chunk gets three verified copies on other nodes (39)."),
+            .shows("After a node dies, every chunk gets three verified replicas on other nodes (39)."),
         scripted("two-dead-nodes", 3, 5, two_dead_nodes)
-            .shows("After two nodes die, the last copy of a chunk is enough to restore both others (39, 46)."),
+            .shows("After two nodes die, the last replica of a chunk is enough to restore both others (39, 46)."),
         scripted("fewest-first", 3, 5, fewest_first)
-            .shows("Chunks with one copy left are repaired before those with two (46)."),
+            .shows("Chunks with one replica left are repaired before chunks with two (46)."),
         scripted("degraded-heals", 3, 3, degraded_heals)
-            .shows("Files that were uploaded while a node was down get all copies after it returns (23, 40)."),
+            .shows("Files that were uploaded while a node was down get all replicas after it returns (23, 40)."),
         scripted("forgotten-copies", 3, 3, forgotten_copies)
-            .shows("Copies are made even if the nodes that had them pending have restarted (40)."),
+            .shows("Replicas are made even if the nodes that had them pending have restarted (40)."),
         scripted("no-target", 3, 4, no_target)
-            .shows("Missing copies that no node can take are made once a node joins (45)."),
+            .shows("Missing replicas that no node can take are made once a node joins (45)."),
         scripted("lost-store", 3, 3, lost_store)
-            .shows("The copies of a node that returns with an empty disk are restored at once."),
+            .shows("The replicas of a node that returns with an empty disk are restored at once."),
         scripted("replaced-copy-returns", 1, 4, replaced_copy_returns)
-            .shows("A replaced copy counts again at once if its node returns, and all other copies are lost."),
+            .shows("A replaced replica counts again at once if its node returns, and all other replicas are lost."),
         scripted("rotten-source", 3, 5, rotten_source)
-            .shows("A damaged copy is neither counted nor copied by repair (48).")
+            .shows("A damaged replica is neither counted nor copied by repair (48).")
             .large_chunks(),
         scripted("rotten-beside-held", 3, 4, rotten_beside_held)
-            .shows("A damaged copy is not counted if the target of its repair has the chunk already (41, 48).")
+            .shows("A damaged replica is not counted if the target of its repair has the chunk already (41, 48).")
             .large_chunks(),
         scripted("rotten-in-place", 3, 3, rotten_in_place)
-            .shows("A damaged copy is replaced on its own node if there is no other node (48).")
+            .shows("A damaged replica is replaced on its own node if there is no other node (48).")
             .large_chunks(),
         scripted("rotten-and-read", 3, 3, rotten_and_read)
-            .shows("A node reports a copy that a reader finds damaged, and repair replaces it (28, 48).")
+            .shows("A node reports a replica that a reader finds damaged, and repair replaces it (28, 48).")
             .large_chunks(),
         scripted("rotten-and-verified", 3, 3, rotten_and_verified)
-            .shows("A user lets all copies be checked. Those that are damaged are replaced (87).")
+            .shows("A user verifies all replicas of a file, and repair replaces the damaged ones (87).")
             .large_chunks(),
         scripted("rotten-at-the-start", 3, 3, rotten_at_the_start)
-            .shows("A node reports a copy that it finds damaged when it starts, and repair replaces it (41, 48).")
+            .shows("A node reports a replica that it finds damaged when it starts, and repair replaces it (41, 48).")
             .large_chunks(),
         scripted("unreadable-when-verified", 3, 4, unreadable_when_verified)
-            .shows("A copy that its disk cannot read is replaced when repair verifies it (48)."),
+            .shows("A replica that its disk cannot read is replaced when repair verifies it (48)."),
         scripted("unreadable-at-the-start", 3, 3, unreadable_at_the_start)
-            .shows(
-                "A node starts although its disk cannot read a sector of a chunk, and repair replaces the copy (48).",
-            )
+            .shows("A node starts despite an unreadable sector in a chunk, and repair replaces the replica (48).")
             .large_chunks(),
         scripted("unreadable-in-place", 3, 3, unreadable_in_place)
-            .shows("A copy that its disk cannot read is replaced there, also after a restart (48, 87)."),
+            .shows("A replica that its disk cannot read is replaced there, even after a restart (48, 87)."),
         scripted("rotten-at-the-target", 3, 4, rotten_at_the_target)
-            .shows("Repair replaces an old damaged copy on its target (41, 48).")
+            .shows("Repair replaces an old damaged replica on its target (41, 48).")
             .large_chunks(),
         scripted("unreadable-source", 3, 5, unreadable_source)
-            .shows("A disk that cannot read for a while costs no copy: repair uses another source (48)."),
+            .shows("Temporary read errors lose no replica: repair uses another source (48)."),
         scripted("source-dies", 3, 5, source_dies)
-            .shows("Repair continues from other copies if its source hangs (44)."),
+            .shows("Repair continues from other replicas if its source hangs (44)."),
         scripted("target-dies", 3, 6, target_dies)
-            .shows("Nodes lose power while repair copies to them: only durable copies are counted."),
+            .shows("Nodes lose power while repair copies to them: only durable replicas are counted."),
         scripted("leader-dies-in-repair", 3, 5, leader_dies_in_repair)
             .shows("The next leader completes a repair during which the leader died (39)."),
         scripted("back-in-time", 3, 5, back_in_time)
-            .shows("A dead node returns while its copies are being replaced: none is lost (36, 41)."),
+            .shows("A dead node returns while its replicas are being replaced: none is lost (36, 41)."),
         scripted("old-heartbeats", 3, 5, old_heartbeats)
-            .shows("A node that leads again ignores the heartbeats of its earlier term (37)."),
+            .shows("A re-elected leader ignores the heartbeats from its earlier term (37)."),
     ]
 }
 
 async fn dead_node(stage: &Stage<'_>) {
     stage.upload("a", mib(3)).await;
     stage.expect_copies("a", 3).await;
-    let dead = stage.inject(PowerCut, Holder("a", 0, 0)).await;
+
+    let dead_node = stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(28)).await;
     stage.expect_copies_at_most("a", 3).await;
-    stage.expect_repaired("a", 3, dead).await;
+    stage.expect_repaired("a", 3, dead_node).await;
+
     stage.wait(seconds(60)).await;
-    stage.expect_repaired("a", 3, dead).await;
+    stage.expect_repaired("a", 3, dead_node).await;
     stage.read_back("a").await;
 }
 
 async fn two_dead_nodes(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
-    let dead = stage.inject(PowerCut, Holder("a", 0, 1)).await;
+    let dead_node = stage.inject(PowerCut, Holder("a", 0, 1)).await;
     stage.wait(seconds(28)).await;
-    stage.expect_repaired("a", 3, dead).await;
+
+    stage.expect_repaired("a", 3, dead_node).await;
     stage.read_back("a").await;
 }
 
 async fn fewest_first(stage: &Stage<'_>) {
     stage.upload_many("many", 240, 1000).await;
     stage.until_whole().await;
+
     stage.inject(PowerCut, Storage(1)).await;
     stage.inject(PowerCut, Storage(2)).await;
-    // A new leader sees both nodes die at the same time.
+    // Replace the leader too, so that the new one declares both nodes dead at the same time.
     stage.inject(PowerCut, Leader).await;
+
     for id in 3..=5 {
         stage.inject(SlowDisk, Storage(id)).await;
     }
     stage.wait(seconds(20)).await;
+
     stage.expect_fewest_first("many/", 40).await;
     stage.read_back("many/7").await;
 }
@@ -112,8 +117,10 @@ async fn fewest_first(stage: &Stage<'_>) {
 async fn degraded_heals(stage: &Stage<'_>) {
     stage.inject(Crash, Storage(2)).await;
     stage.expect_health(Storage(2), Health::Suspect).await;
+
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 2).await;
+
     stage.recover(Storage(2)).await;
     stage.until_whole().await;
     stage.expect_copies("a", 3).await;
@@ -124,11 +131,14 @@ async fn degraded_heals(stage: &Stage<'_>) {
 async fn forgotten_copies(stage: &Stage<'_>) {
     stage.inject(Pause, Storage(2)).await;
     stage.upload("a", mib(1)).await;
+
+    // Restart the other two nodes, so that they forget the replicas that they still have to send to node 2.
     stage.inject(Crash, Storage(1)).await;
     stage.inject(Crash, Storage(3)).await;
     stage.recover(Storage(1)).await;
     stage.recover(Storage(3)).await;
     stage.recover(Storage(2)).await;
+
     stage.until_whole().await;
     stage.expect_copies("a", 3).await;
     stage.expect_copies_at_most("a", 3).await;
@@ -138,11 +148,15 @@ async fn forgotten_copies(stage: &Stage<'_>) {
 async fn no_target(stage: &Stage<'_>) {
     stage.inject(Crash, Storage(4)).await;
     stage.expect_health(Storage(4), Health::Suspect).await;
+
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
+
+    // No node can take the lost replicas, so the metadata keeps listing them on the dead node.
     stage.inject(PowerCut, Storage(1)).await;
     stage.wait(seconds(60)).await;
     stage.expect_copies("a", 3).await;
+
     stage.recover(Storage(4)).await;
     stage.expect_repaired("a", 3, Storage(1)).await;
     stage.read_back("a").await;
@@ -152,12 +166,16 @@ async fn lost_store(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
     stage.wait(seconds(31)).await;
+
     stage.inject(EmptyDisk, Storage(1)).await;
     stage.recover(Storage(1)).await;
-    // The metadata cluster counts the lost copies until the node registers again.
+
+    // The metadata cluster counts the lost replicas until the node registers again.
     stage.wait(seconds(1)).await;
     stage.until_whole().await;
     stage.within(seconds(10)).expect_copies("a", 3).await;
+
+    // Read the file from the restored node alone.
     stage.inject(Crash, Storage(2)).await;
     stage.inject(Crash, Storage(3)).await;
     stage.read_back("a").await;
@@ -166,49 +184,60 @@ async fn lost_store(stage: &Stage<'_>) {
 async fn rotten_source(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
+
     stage.flip_bit("a", 0, Holder("a", 0, 0)).await;
     stage.flip_bit("a", 1, Holder("a", 1, 1)).await;
-    let dead = stage.inject(PowerCut, Holder("a", 0, 2)).await;
+
+    let dead_node = stage.inject(PowerCut, Holder("a", 0, 2)).await;
     stage.wait(seconds(28)).await;
-    stage.expect_repaired("a", 3, dead).await;
+    stage.expect_repaired("a", 3, dead_node).await;
     stage.read_back("a").await;
 }
 
 async fn rotten_beside_held(stage: &Stage<'_>) {
     stage.upload("a", kib(512)).await;
     stage.expect_copies("a", 3).await;
-    let dead = stage.inject(PowerCut, Holder("a", 0, 2)).await;
+
+    let dead_node = stage.inject(PowerCut, Holder("a", 0, 2)).await;
     stage.wait(seconds(28)).await;
-    stage.expect_repaired("a", 3, dead).await;
-    stage.recover(dead).await;
+    stage.expect_repaired("a", 3, dead_node).await;
+    stage.recover(dead_node).await;
     stage.until_whole().await;
-    // After a restart, no copy has been read back and checked yet.
+
+    // Restart all storage nodes, so that no replica counts as verified.
     stage.inject(PowerCut, AllStorage).await;
     stage.recover(AllStorage).await;
     stage.until_whole().await;
-    let dead = stage.inject(PowerCut, Holder("a", 0, 2)).await;
+
+    let dead_node = stage.inject(PowerCut, Holder("a", 0, 2)).await;
     stage.flip_bit("a", 0, Holder("a", 0, 0)).await;
     stage.wait(seconds(28)).await;
-    stage.expect_repaired("a", 2, dead).await;
-    // Repair avoids the node of the damaged copy for a minute, and then replaces the copy there.
+    stage.expect_repaired("a", 2, dead_node).await;
+
+    // Repair avoids the node of the damaged replica for a minute, and then replaces the replica there.
     stage.wait(seconds(50)).await;
-    stage.expect_repaired("a", 3, dead).await;
+    stage.expect_repaired("a", 3, dead_node).await;
     stage.read_back("a").await;
 }
 
 async fn rotten_in_place(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
+
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.flip_bit("a", 1, Storage(2)).await;
+
     stage.inject(EmptyDisk, Storage(3)).await;
     stage.recover(Storage(3)).await;
     stage.until_whole().await;
     stage.wait(seconds(60)).await;
     stage.expect_repaired("a", 3, None).await;
+
+    // Read the file from each of the two repaired nodes alone.
     stage.inject(PowerCut, Storage(3)).await;
     stage.inject(PowerCut, Storage(2)).await;
     stage.read_back("a").await;
+
     stage.inject(PowerCut, Storage(1)).await;
     stage.recover(Storage(2)).await;
     stage.read_back("a").await;
@@ -217,11 +246,14 @@ async fn rotten_in_place(stage: &Stage<'_>) {
 async fn rotten_and_read(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
+
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.flip_bit("a", 0, Storage(2)).await;
     stage.read_flood("a", 20).await;
+
     stage.wait(seconds(100)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(PowerCut, Storage(3)).await;
     stage.read_back("a").await;
 }
@@ -230,10 +262,12 @@ async fn rotten_and_verified(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
     stage.expect_damaged("a", 0).await;
+
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.flip_bit("a", 1, Storage(2)).await;
     stage.expect_damaged("a", 2).await;
-    // Repair avoids the node of a damaged copy for a minute, and then replaces the copy there.
+
+    // Repair avoids the node of a damaged replica for a minute, and then replaces the replica there.
     stage.wait(seconds(80)).await;
     stage.expect_copies("a", 3).await;
     stage.expect_damaged("a", 0).await;
@@ -242,18 +276,23 @@ async fn rotten_and_verified(stage: &Stage<'_>) {
 async fn rotten_at_the_start(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
-    // This happens before the index is saved, so the node checks the record itself when it starts.
+
+    // Damage the replica before the index is saved, so that the node checks the record when it starts.
     stage.flip_bit("a", 0, Storage(1)).await;
     restart_and_repair(stage).await;
 }
 
-/// Restarts a node that then finds a copy of `a` unusable. Repair replaces the copy, and it alone is enough to read `a`.
+/// Restarts storage node 1, which has an unusable replica of the file `a`, and waits for repair.
+///
+/// Then reads the file from this node alone.
 async fn restart_and_repair(stage: &Stage<'_>) {
     stage.inject(PowerCut, Storage(1)).await;
     stage.recover(Storage(1)).await;
     stage.until_whole().await;
+
     stage.wait(seconds(100)).await;
     stage.expect_repaired("a", 3, None).await;
+
     stage.inject(PowerCut, Storage(3)).await;
     stage.inject(PowerCut, Storage(2)).await;
     stage.read_back("a").await;
@@ -264,7 +303,8 @@ async fn unreadable_at_the_start(stage: &Stage<'_>) {
     stage.upload("b", mib(1)).await;
     stage.expect_copies("a", 3).await;
     stage.expect_copies("b", 3).await;
-    // This happens before the index is saved, so the node reads the records when it starts.
+
+    // Break the sector before the index is saved, so that the node reads the records when it starts.
     stage.break_sector("a", 0, Storage(1)).await;
     restart_and_repair(stage).await;
     stage.read_back("b").await;
@@ -273,17 +313,21 @@ async fn unreadable_at_the_start(stage: &Stage<'_>) {
 async fn unreadable_when_verified(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
-    // After the index is saved, a start does not read the records.
+
+    // Wait until the index is saved, so that a restarting node does not read its records.
     stage.wait(seconds(15)).await;
-    let dead = stage.inject(Crash, Holder("a", 0, 0)).await;
+
+    let dead_node = stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.wait(seconds(28)).await;
-    stage.expect_repaired("a", 3, dead).await;
-    stage.recover(dead).await;
+    stage.expect_repaired("a", 3, dead_node).await;
+    stage.recover(dead_node).await;
     stage.until_whole().await;
+
     stage.break_sector("a", 3, Holder("a", 0, 1)).await;
-    // Repair verifies the copies of a node that has restarted.
+    // Repair verifies the replicas of a node that has restarted.
     stage.rolling_restart(Holder("a", 0, 1)).await;
     stage.expect_status("the unreadable copy was replaced", |status| status.repair.copies_made == 17).await;
+
     stage.until_whole().await;
     stage.read_back("a").await;
 }
@@ -291,11 +335,14 @@ async fn unreadable_when_verified(stage: &Stage<'_>) {
 async fn unreadable_in_place(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
-    // After the index is saved, a start does not read the records.
+
+    // Wait until the index is saved, so that a restarting node does not read its records.
     stage.wait(seconds(15)).await;
+
     stage.break_sector("a", 3, Storage(1)).await;
     stage.expect_damaged("a", 1).await;
-    // The node reports the copy. After its restart, it takes the copy for an intact one.
+
+    // Let the node report the damage. After its restart, the node assumes that the replica is intact.
     stage.wait(seconds(1)).await;
     restart_and_repair(stage).await;
 }
@@ -303,28 +350,34 @@ async fn unreadable_in_place(stage: &Stage<'_>) {
 async fn rotten_at_the_target(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
-    // This happens after the index is saved, so the node does not check the record when it starts.
+
+    // Wait until the index is saved, so that the node does not notice the damage when it starts.
     stage.wait(seconds(15)).await;
     stage.flip_bit("a", 0, Holder("a", 0, 2)).await;
-    let dead = stage.inject(PowerCut, Holder("a", 0, 2)).await;
+
+    let dead_node = stage.inject(PowerCut, Holder("a", 0, 2)).await;
     stage.wait(seconds(28)).await;
-    stage.expect_repaired("a", 3, dead).await;
-    stage.recover(dead).await;
+    stage.expect_repaired("a", 3, dead_node).await;
+    stage.recover(dead_node).await;
     stage.until_whole().await;
-    let dead = stage.inject(PowerCut, Holder("a", 0, 0)).await;
+
+    // The node with the old, damaged replica is now the only possible target for repair.
+    let dead_node = stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(28)).await;
-    stage.expect_repaired("a", 3, dead).await;
+    stage.expect_repaired("a", 3, dead_node).await;
     stage.read_back("a").await;
 }
 
 async fn unreadable_source(stage: &Stage<'_>) {
     stage.upload("a", mib(12)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
-    let failing = stage.inject(FailingReads, Holder("a", 0, 1)).await;
+    let failing_node = stage.inject(FailingReads, Holder("a", 0, 1)).await;
     stage.wait(seconds(60)).await;
-    stage.expect_no_damage(failing).await;
+    stage.expect_no_damage(failing_node).await;
     stage.expect_copies("a", 3).await;
+
     stage.recover_all().await;
     stage.until_whole().await;
     stage.read_back("a").await;
@@ -333,10 +386,12 @@ async fn unreadable_source(stage: &Stage<'_>) {
 async fn source_dies(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(31)).await;
     stage.inject(Pause, Holder("a", 0, 1)).await;
     stage.wait(seconds(50)).await;
+
     stage.recover_all().await;
     stage.until_whole().await;
     stage.expect_copies("a", 3).await;
@@ -346,20 +401,24 @@ async fn source_dies(stage: &Stage<'_>) {
 async fn target_dies(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
+
     let target = stage.inject(HungSync, NonHolder("a")).await;
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
-    // Repair begins, and the copies that reach the target never become durable.
+
+    // Repair begins, and the replicas that reach the target never become durable.
     stage.wait(seconds(36)).await;
     stage.inject(PowerCut, target).await;
     stage.inject(SlowDisk, AllStorage).await;
     stage.wait(seconds(15)).await;
     stage.recover(target).await;
-    for (moment, id) in [(400, 1), (450, 2), (500, 3), (550, 4)] {
-        stage.wait(milliseconds(moment)).await;
+
+    for (delay_ms, id) in [(400, 1), (450, 2), (500, 3), (550, 4)] {
+        stage.wait(milliseconds(delay_ms)).await;
         stage.inject(PowerCut, Storage(id)).await;
         stage.wait(milliseconds(600)).await;
         stage.recover(Storage(id)).await;
     }
+
     stage.wait(seconds(20)).await;
     stage.recover_all().await;
     stage.until_whole().await;
@@ -370,9 +429,11 @@ async fn target_dies(stage: &Stage<'_>) {
 async fn leader_dies_in_repair(stage: &Stage<'_>) {
     stage.upload("a", mib(3)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(30)).await;
     stage.inject(PowerCut, Leader).await;
+
     stage.wait(seconds(35)).await;
     stage.expect_copies("a", 3).await;
     stage.read_back("a").await;
@@ -381,10 +442,12 @@ async fn leader_dies_in_repair(stage: &Stage<'_>) {
 async fn back_in_time(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
+
     let node = stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(31)).await;
     stage.recover(node).await;
     stage.until_whole().await;
+
     stage.expect_copies("a", 3).await;
     stage.wait(seconds(30)).await;
     stage.expect_copies("a", 3).await;
@@ -394,19 +457,24 @@ async fn back_in_time(stage: &Stage<'_>) {
 async fn old_heartbeats(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
     for _ in 0..3 {
-        let former = stage.inject(Isolate, Leader).await;
-        stage.expect_other_leader(former).await;
+        let old_leader = stage.inject(Isolate, Leader).await;
+        stage.expect_other_leader(old_leader).await;
+        // Wait until the last heartbeats that the old leader received are old enough to make the nodes look dead.
         stage.wait(seconds(34)).await;
-        stage.recover(former).await;
+        stage.recover(old_leader).await;
         stage.until_whole().await;
+
         for id in 1..=3 {
             stage.expect_health_for(milliseconds(100), Storage(id), NOT_SUSPECTED).await;
         }
     }
+
     stage.inject(Crash, Metadata(3)).await;
     stage.expect_health_for(seconds(3), Storage(1), NOT_SUSPECTED).await;
     stage.recover(AllMetadata).await;
+
     stage.expect_copies_at_most("a", 3).await;
     stage.read_back("a").await;
 }
@@ -415,13 +483,17 @@ async fn replaced_copy_returns(stage: &Stage<'_>) {
     stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
     stage.upload("a", kib(10)).await;
     stage.expect_copies("a", 3).await;
+
     for fault in [PowerCut, Unplug] {
-        let away = stage.inject(fault, Holder("a", 0, 0)).await;
-        stage.expect_repaired("a", 3, away).await;
-        for other in (1..=4).map(Storage).filter(|other| *other != away) {
+        let offline_node = stage.inject(fault, Holder("a", 0, 0)).await;
+        stage.expect_repaired("a", 3, offline_node).await;
+
+        // Wipe all other disks, so that only the replaced replica is left.
+        for other in (1..=4).map(Storage).filter(|other| *other != offline_node) {
             stage.inject(EmptyDisk, other).await;
         }
         stage.recover_all().await;
+
         stage.wait(seconds(60)).await;
         stage.read_back("a").await;
         stage.expect_repaired("a", 3, None).await;

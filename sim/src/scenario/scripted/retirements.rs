@@ -1,4 +1,4 @@
-//! Scenarios about clients that stand still, and about storage nodes that leave while something still needs them.
+//! Scenarios about suspended clients, and about retiring storage nodes that are still in use.
 
 use super::space::{SOON, minutes};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
@@ -10,13 +10,13 @@ use dfs_core::wire::metadata::NodeMode::{self, Active, Draining, Removed};
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("client-outsleeps-records", 1, 3, client_outsleeps_records)
-            .shows("No request is executed again, although its client retries after all records of it are gone (20)."),
+            .shows("No request runs twice, even if its client retries after all records of it have expired (20)."),
         scripted("idle-upload-drained", 3, 6, idle_upload_drained)
             .shows("Drains move the chunks of an idle upload without waiting for it, and it succeeds later (88)."),
         scripted("commit-gets-copies", 3, 6, commit_gets_copies)
-            .shows("A commit whose chunks have one copy left waits for repair, and succeeds (22)."),
+            .shows("A commit whose chunks have one replica left waits for repair, and succeeds (22)."),
         scripted("drain-with-many-copies", 3, 4, drain_with_many_copies).shows(
-            "A drain names the files with too many copies, and deleted files and uploads do not hold it up (88).",
+            "A drain names the files that need too many replicas. Deleted files and uploads do not block it (88).",
         ),
         scripted("maintenance-refused", 3, 5, maintenance_refused)
             .shows("A maintenance is refused if chunks or writes would be unavailable (90)."),
@@ -35,22 +35,27 @@ async fn set_modes(stage: &Stage<'_>, nodes: &[Nodes], mode: NodeMode) {
 async fn client_outsleeps_records(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     let sleeper = stage.fall_asleep().await;
+
     stage.wait(minutes(18)).await;
     stage.expect_status("all is freed", |status| status.restorable_bytes + status.pending_deletion_bytes == 0).await;
+
     stage.wake(sleeper).await;
 }
 
 async fn idle_upload_drained(stage: &Stage<'_>) {
+    // Drain the last three nodes, so that the upload is placed on the first three.
     set_modes(stage, &LAST_THREE, Draining).await;
     stage.wait(seconds(30)).await;
     let upload = stage.hold_upload("a", kib(350), kib(480)).await;
     set_modes(stage, &LAST_THREE, Active).await;
+
     for node in FIRST_THREE {
         stage.set_mode(node, Draining).await;
         stage.within(seconds(30)).until_drained(node).await;
         stage.inject(EmptyDisk, node).await;
         stage.set_mode(node, Removed).await;
     }
+
     stage.finish_upload(upload).await;
     stage.expect_copies("a", 3).await;
     set_modes(stage, &FIRST_THREE, Active).await;
@@ -58,27 +63,33 @@ async fn idle_upload_drained(stage: &Stage<'_>) {
 
 async fn commit_gets_copies(stage: &Stage<'_>) {
     set_modes(stage, &LAST_THREE, Draining).await;
+
     // The primaries lose their disks before they have reported all chunks of the second upload.
-    let with_rest = stage.hold_upload("a", kib(350), kib(480)).await;
-    let without_rest = stage.hold_upload("b", kib(320), kib(320)).await;
+    let partly_sent = stage.hold_upload("a", kib(350), kib(480)).await;
+    let fully_sent = stage.hold_upload("b", kib(320), kib(320)).await;
     for node in [Storage(1), Storage(2)] {
         stage.inject(EmptyDisk, node).await;
     }
+
     set_modes(stage, &LAST_THREE, Active).await;
     stage.set_mode(Storage(1), Removed).await;
     stage.recover(Storage(2)).await;
     stage.expect_events(&["storage-2 has started with another data directory"]).await;
-    stage.finish_upload(without_rest).await;
-    stage.finish_upload(with_rest).await;
+
+    stage.finish_upload(fully_sent).await;
+    stage.finish_upload(partly_sent).await;
     stage.set_mode(Storage(1), Active).await;
 }
 
 async fn drain_with_many_copies(stage: &Stage<'_>) {
+    // A replaced copy in the trash asks for four replicas of chunks that a live file shares.
     stage.upload("shared", kib(100)).await;
     stage.copy("shared", "deleted-copy").await;
     stage.set_replication("deleted-copy", 4).await;
     stage.expect_copies("shared", 4).await;
     stage.copy("shared", "deleted-copy").await;
+
+    // Create a deleted, a replaced, a live and an unfinished file, each with four replicas.
     stage.upload("wide/first", 0).await;
     stage.set_replication("wide", 4).await;
     for name in ["wide/deleted", "wide/replaced", "wide/live"] {
@@ -87,43 +98,54 @@ async fn drain_with_many_copies(stage: &Stage<'_>) {
     stage.delete("wide/deleted").await;
     stage.overwrite("wide/replaced", 0).await;
     let upload = stage.hold_upload("wide/open", kib(150), kib(150)).await;
+
+    // Only the live file may block the drain.
     let node = stage.set_mode(Storage(4), Draining).await;
     stage.wait(seconds(5)).await;
     stage.expect_oversized(node, &["wide/live"]).await;
+
     stage.set_replication("wide/live", 3).await;
     stage.within(seconds(30)).until_drained(node).await;
+
     stage.inject(EmptyDisk, node).await;
     stage.set_mode(node, Removed).await;
     stage.wait(seconds(45)).await;
     stage.expect_status("no copy is missing", |status| status.repair.chunks_below == 0).await;
+
     stage.finish_upload(upload).await;
     stage.set_mode(node, Active).await;
 }
 
 async fn maintenance_refused(stage: &Stage<'_>) {
-    let (writes, chunks) = (Some("a write needs"), Some("no copy on a node"));
-    let all = [1, 2, 3, 4, 5].map(Storage);
-    for node in &all[..3] {
+    let blocks_writes = Some("a write needs");
+    let blocks_reads = Some("no copy on a node");
+    let all_nodes = [1, 2, 3, 4, 5].map(Storage);
+
+    // Writes need two of the five nodes.
+    for node in &all_nodes[..3] {
         stage.ask_for_maintenance(*node, 1, None).await;
     }
-    stage.ask_for_maintenance(Storage(4), 0, writes).await;
-    set_modes(stage, &all, Active).await;
-    stage.ask_for_maintenance(AllStorage, 3, writes).await;
-    set_modes(stage, &all, Active).await;
+    stage.ask_for_maintenance(Storage(4), 0, blocks_writes).await;
+    set_modes(stage, &all_nodes, Active).await;
 
+    stage.ask_for_maintenance(AllStorage, 3, blocks_writes).await;
+    set_modes(stage, &all_nodes, Active).await;
+
+    // Each chunk must keep one available replica.
     stage.upload("a", kib(100)).await;
     stage.expect_copies("a", 3).await;
     stage.ask_for_maintenance(Holder("a", 0, 0), 1, None).await;
     stage.ask_for_maintenance(Holder("a", 0, 1), 1, None).await;
-    stage.ask_for_maintenance(Holder("a", 0, 2), 0, chunks).await;
-    set_modes(stage, &all, Active).await;
+    stage.ask_for_maintenance(Holder("a", 0, 2), 0, blocks_reads).await;
+    set_modes(stage, &all_nodes, Active).await;
     stage.delete("a").await;
 
+    // Dead and draining nodes do not count as available for writes.
     stage.inject(Crash, Storage(1)).await;
     stage.expect_health(Storage(1), Health::Dead).await;
     stage.set_mode(Storage(2), Draining).await;
     stage.ask_for_maintenance(Storage(3), 1, None).await;
-    stage.ask_for_maintenance(Storage(4), 0, writes).await;
+    stage.ask_for_maintenance(Storage(4), 0, blocks_writes).await;
     stage.ask_for_maintenance(Storage(1), 1, None).await;
-    set_modes(stage, &all, Active).await;
+    set_modes(stage, &all_nodes, Active).await;
 }

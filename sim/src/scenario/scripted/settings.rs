@@ -18,16 +18,18 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 /// Timeouts that are longer than the defaults.
 const LONG: &[(SettingKey, u64)] = &[(SuspectAfterMs, 25_000), (DeadAfterMs, 60_000)];
 
-/// Timeouts that are much shorter. Nodes must then send heartbeats more often.
+/// Timeouts that are much shorter than the defaults, with more frequent heartbeats to match.
 const SHORT: &[(SettingKey, u64)] = &[(HeartbeatIntervalMs, 1_000), (SuspectAfterMs, 3_000), (DeadAfterMs, 8_000)];
 
-/// Timeouts that contradict the others: one lost heartbeat would make a node Suspect.
+/// Timeouts that are invalid on top of [`SHORT`]: one lost heartbeat would make a node suspect.
 const CONTRADICTORY: &[(SettingKey, u64)] = &[(DeadAfterMs, 20_000), (SuspectAfterMs, 1_500)];
 
 async fn settings_changed(stage: &Stage<'_>) {
     let node = Storage(2);
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
+    // Longer timeouts apply at once, even to a node that is already suspect.
     stage.inject(Unplug, node).await;
     stage.expect_health(node, Health::Suspect).await;
     stage.change_settings(LONG).await;
@@ -37,32 +39,42 @@ async fn settings_changed(stage: &Stage<'_>) {
     stage.within(seconds(15)).expect_health(node, Health::Dead).await;
     stage.recover(node).await;
     stage.until_whole().await;
+
+    // Switch to short timeouts. An invalid change must leave all of them in place.
     stage.change_settings(SHORT).await;
     stage.by_user(2).change_settings(CONTRADICTORY).refused("suspect_after_ms").await;
     stage.expect_settings(SHORT).await;
     stage.expect_health_for(seconds(30), AllStorage, &[Health::Alive]).await;
+
     stage.inject(Unplug, Storage(3)).await;
     stage.within(seconds(5)).expect_health(Storage(3), Health::Suspect).await;
     stage.within(seconds(7)).expect_health(Storage(3), Health::Dead).await;
     stage.recover(Storage(3)).await;
     stage.until_whole().await;
-    let former = stage.inject(PowerCut, Leader).await;
-    stage.expect_other_leader(former).await;
+
+    // The settings survive an election.
+    let old_leader = stage.inject(PowerCut, Leader).await;
+    stage.expect_other_leader(old_leader).await;
     stage.expect_settings(SHORT).await;
-    stage.recover(former).await;
+    stage.recover(old_leader).await;
     stage.expect_health_for(seconds(20), AllStorage, NOT_SUSPECTED).await;
+
     stage.inject(Unplug, Storage(1)).await;
     stage.within(seconds(12)).expect_health(Storage(1), Health::Dead).await;
     stage.recover(Storage(1)).await;
     stage.until_whole().await;
+
+    // The settings survive a restart of all metadata nodes.
     stage.inject(PowerCut, AllMetadata).await;
     stage.recover(AllMetadata).await;
     stage.until_whole().await;
     stage.expect_settings(SHORT).await;
     stage.expect_health_for(seconds(20), AllStorage, &[Health::Alive]).await;
+
     stage.inject(Unplug, Storage(4)).await;
     stage.within(seconds(12)).expect_health(Storage(4), Health::Dead).await;
     stage.recover(Storage(4)).await;
     stage.until_whole().await;
+
     stage.read_back("a").await;
 }

@@ -1,4 +1,4 @@
-//! Scenarios about slow links, overloaded CPUs, and clients that stand still.
+//! Scenarios about slow links, overloaded CPUs, and suspended clients.
 
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, Pause, SlowSync};
@@ -19,7 +19,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("An upload waits for storage nodes that have slow links (22).")
             .large_chunks(),
         scripted("narrow-repair", 3, 4, narrow_repair)
-            .shows("Repair finishes copies that take minutes on a slow link (23).")
+            .shows("Repair finishes replicas that take minutes on a slow link (23).")
             .large_chunks(),
         scripted("full-datagrams", 1, 3, full_datagrams)
             .shows("A new connection uses the MTU of its route at once (22).")
@@ -37,13 +37,17 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 async fn narrow_uploads(stage: &Stage<'_>) {
     stage.narrow_link(User(1), 1_000).await;
-    // These bytes need 88 s on the link.
-    let uploads = [stage.upload_many("up/small", 6, mib(1)).spawn(), stage.upload("up/large", mib(4)).spawn()];
+
+    // Together, the uploads need 88 s on this link.
+    let small = stage.upload_many("up/small", 6, mib(1)).spawn();
+    let large = stage.upload("up/large", mib(4)).spawn();
+
+    // Other requests must still get through quickly.
     for _ in 0..4 {
         stage.wait(seconds(10)).await;
         stage.within(seconds(3)).expect_missing("other").await;
     }
-    let [small, large] = uploads;
+
     small.within(seconds(60)).await;
     large.within(seconds(40)).await;
     stage.expect_settled("up", 0).await;
@@ -53,22 +57,27 @@ async fn narrow_downloads(stage: &Stage<'_>) {
     stage.upload("a", mib(5)).await;
     stage.expect_copies("a", 3).await;
     stage.narrow_link(User(1), 1_000).await;
-    // One copy of the file needs 44 s on the link.
+
+    // One download of the file needs 44 s on this link.
     stage.read("a").within(seconds(55)).await;
     stage.read_flood("a", 2).within(seconds(110)).await;
 }
 
 async fn narrow_small_files(stage: &Stage<'_>) {
-    let names: Vec<String> =
-        (0..160).map(|number| format!("long/{number:03}{}", format!("/{:x<240}", "").repeat(3))).collect();
+    // Use long names, so that the listing is large.
+    let long_suffix = format!("/{:x<240}", "").repeat(3);
+    let names: Vec<String> = (0..160).map(|number| format!("long/{number:03}{long_suffix}")).collect();
     for name in &names {
         stage.upload(name, 0).await;
     }
+
     stage.narrow_link(User(1), 1_000).await;
     stage.within(seconds(5)).expect_listed("long/", &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     stage.upload_flood("small", 32, kib(60)).within(seconds(25)).await;
     stage.expect_settled("small", 0).await;
-    // The bytes need 16 s. Reads that queue on the link look stuck, but other replicas must not send them too.
+
+    // The downloads need 16 s. Reads that queue on the link look stuck, but the client must not repeat them on other replicas.
     stage.read_flood("small/0", 32).within(seconds(30)).await;
 }
 
@@ -79,14 +88,16 @@ async fn narrow_replication(stage: &Stage<'_>) {
 }
 
 async fn narrow_repair(stage: &Stage<'_>) {
-    // A chunk takes as long here as one of the default size takes at 1 Mbit/s.
+    // At 250 kbit/s, a chunk of 1 MiB takes as long as a chunk of the default size takes at 1 Mbit/s.
     stage.upload("a", mib(4)).await;
     stage.expect_copies("a", 3).await;
+
     stage.narrow_link(NonHolder("a"), 250).await;
-    let dead = stage.inject(Crash, Holder("a", 0, 0)).await;
-    // The node is dead after 30 s, and the copies need 140 s on the link.
+    let dead_node = stage.inject(Crash, Holder("a", 0, 0)).await;
+
+    // The node is dead after 30 s, and the replicas need 140 s on the link.
     stage.wait(seconds(170)).await;
-    stage.within(seconds(30)).expect_repaired("a", 3, dead).await;
+    stage.within(seconds(30)).expect_repaired("a", 3, dead_node).await;
 }
 
 async fn full_datagrams(stage: &Stage<'_>) {
@@ -95,17 +106,21 @@ async fn full_datagrams(stage: &Stage<'_>) {
 }
 
 async fn starved_node(stage: &Stage<'_>) {
-    // The node sends one keep-alive per period. If that is lost, it is silent for so long that it is rightly replaced.
+    // Turn off packet loss. The starved node sends only one keep-alive per period, so losing one would rightly get the node replaced.
     stage.set_link(Storage(1), Link::default()).await;
     stage.starve(Storage(1), milliseconds(500)).await;
+
     stage.upload_many("up", 4, mib(4)).await;
     stage.expect_settled("up", 0).await;
 }
 
 async fn starved_machine(stage: &Stage<'_>) {
-    for (node, period) in [(Storage(1), 310), (Storage(2), 370), (Storage(3), 430), (Storage(4), 490), (User(1), 410)] {
-        stage.starve(node, milliseconds(period)).await;
+    for (node, period_ms) in
+        [(Storage(1), 310), (Storage(2), 370), (Storage(3), 430), (Storage(4), 490), (User(1), 410)]
+    {
+        stage.starve(node, milliseconds(period_ms)).await;
     }
+
     stage.upload_many("up", 3, mib(3)).await;
     stage.expect_settled("up", 0).await;
     stage.read("up/0").await;
@@ -114,6 +129,7 @@ async fn starved_machine(stage: &Stage<'_>) {
 async fn client_stands_still(stage: &Stage<'_>) {
     stage.upload("old", mib(2)).await;
     stage.inject(SlowSync, AllMetadata).await;
+
     let mut operations = Vec::new();
     for number in 0..6 {
         operations.push(stage.upload(&format!("up/{number}"), kib(300)).spawn());
@@ -121,13 +137,15 @@ async fn client_stands_still(stage: &Stage<'_>) {
     }
     operations.push(stage.read("old").spawn());
     stage.wait(milliseconds(20)).await;
-    // After the first suspension, the client notices that its connections are lost. The second one comes before it has new ones.
+
+    // Suspend the client twice. It loses its connections the first time, and is suspended again before it has reconnected.
     for _ in 0..2 {
         stage.inject(Pause, User(1)).await;
         stage.wait(seconds(35)).await;
         stage.recover(User(1)).await;
         stage.wait(milliseconds(30)).await;
     }
+
     stage.recover_all().await;
     for operation in operations {
         operation.within(seconds(10)).await;

@@ -1,4 +1,4 @@
-//! Scenarios about the space of deleted files and of unfinished uploads.
+//! Scenarios about reclaiming the space of deleted files and unfinished uploads.
 
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted};
 use crate::cluster::fault::FaultKind::{Crash, OlderDisk, PowerCut};
@@ -13,41 +13,42 @@ use std::time::Duration;
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("space-returns", 3, 3, space_returns)
-            .shows("The space of deleted and replaced files and of unfinished uploads returns (51)."),
+            .shows("The space of deleted files, replaced files and unfinished uploads is reclaimed (51)."),
         scripted("space-returns-everywhere", 3, 3, space_returns_everywhere)
-            .shows("A storage node that was away when files were deleted frees their space when it returns (51)."),
+            .shows("A storage node that was offline when files were deleted frees their space when it returns (51)."),
         scripted("left-over-chunks", 3, 3, left_over_chunks)
             .shows("A disk that returns after its files were freed loses their chunks (51)."),
-        scripted("room-returns", 3, 3, full_disks_recover)
+        scripted("room-returns", 3, 3, space_is_reused)
             .shows("A cluster that stores and deletes many times its capacity does not stay full (51)."),
         scripted("freed-early", 1, 3, freed_early)
-            .shows("A deleted file is freed before its time when the disks are full (51)."),
+            .shows("A deleted file is freed before its grace period ends if the disks are full (51)."),
         scripted("room-returns-without-holes", 3, 3, space_returns_without_holes)
-            .shows("Space also returns on file systems that cannot free parts of a file (51)."),
+            .shows("Space is also reclaimed on file systems that cannot punch holes (51)."),
         scripted("surplus-copies", 3, 4, surplus_copies)
-            .shows("A storage node that returns after its copies were replaced deletes its own (41)."),
-        scripted("counted-surplus", 3, 4, counted_surplus)
-            .shows("A surplus copy stops counting before it is deleted, and only if the other copies are alive (41)."),
+            .shows("A storage node that returns after its replicas were replaced deletes its own (41)."),
+        scripted("counted-surplus", 3, 4, counted_surplus).shows(
+            "A surplus replica stops counting before it is deleted, and only if the other replicas are alive (41).",
+        ),
         scripted("copy-outlives-original", 3, 3, copy_outlives_original)
-            .shows("A copy of a file keeps the chunks when the space of the original is freed (85)."),
+            .shows("A copy of a file keeps the shared chunks when the original is freed (85)."),
         scripted("quarantine", 3, 3, quarantine)
-            .shows("The chunks of a file that a recovery of the metadata has lost are kept and shown (72)."),
+            .shows("If a metadata recovery loses a file, its chunks are kept and reported (72)."),
         scripted("missing-copies", 3, 3, missing_copies)
             .shows("Chunks that are missing on the disk of a storage node are noticed, and copied again (41)."),
         scripted("scrubbed", 3, 3, scrubbed)
-            .shows("Scrubbing finds a damaged copy that nobody reads, and it is replaced (48)."),
+            .shows("Scrubbing finds a damaged replica that no client reads, and repair replaces it (48)."),
         scripted("deleted-while-verified", 3, 3, deleted_while_verified)
-            .shows("A file that is deleted for good while it is verified has no missing copies (87)."),
+            .shows("Verification reports no missing replicas for a file that was freed meanwhile (87)."),
         scripted("space-after-backup", 3, 3, space_after_backup)
             .shows("Chunks are deleted only when a backup of the metadata lists them as freed (51)."),
         scripted("purged", 3, 3, purged)
-            .shows("The space of a purged file returns within five minutes, on an idle or a full cluster (51)."),
+            .shows("The space of a purged file is reclaimed within five minutes, on an idle or a full cluster (51)."),
     ]
 }
 
 const MINUTE_MS: u64 = 60_000;
 
-/// The shortest time for which deleted files can be restored, and frequent backups.
+/// Settings that free space as soon as possible: the shortest grace period, and frequent backups.
 pub const SOON: &[(SettingKey, u64)] =
     &[(DeleteGraceMs, 15 * MINUTE_MS), (UploadExpiryMs, 15 * MINUTE_MS), (BackupIntervalMs, MINUTE_MS)];
 
@@ -62,24 +63,28 @@ async fn space_returns(stage: &Stage<'_>) {
     stage.upload("replaced", kib(300)).await;
     stage.abandon_upload("unfinished", mib(3), milliseconds(150)).ended().await;
     stage.expect_status("an upload is open", |status| status.open_uploads == 1).await;
+
     stage.overwrite("replaced", kib(60)).await;
     stage.delete("deleted").await;
     stage.expect_copies("kept", 3).await;
     stage.wait(minutes(14)).await;
     stage.expect_status("deleted files can be restored", |status| status.restorable_bytes == 2 * kib(300)).await;
-    // A new leader continues.
-    let former = stage.inject(PowerCut, Leader).await;
+
+    // Kill the leader. The next one must finish freeing the space.
+    let old_leader = stage.inject(PowerCut, Leader).await;
     stage.wait(minutes(8)).await;
-    stage.recover(former).await;
+    stage.recover(old_leader).await;
     stage.wait(minutes(14)).await;
     stage.expect_status("the upload has expired", |status| status.open_uploads == 0).await;
-    // Five chunks of one file and one of the other.
+
+    // `kept` has five chunks, and the new version of `replaced` has one.
     stage.expect_stored(AllStorage, 6).await;
     stage
         .expect_status("nothing is left to free", |status| {
             (status.restorable_bytes, status.pending_deletion_bytes) == (0, 0)
         })
         .await;
+
     stage.read_back("kept").await;
     stage.read_back("replaced").await;
 }
@@ -89,13 +94,16 @@ async fn space_returns_everywhere(stage: &Stage<'_>) {
     stage.upload("kept", kib(300)).await;
     stage.upload("deleted", kib(300)).await;
     stage.expect_copies("deleted", 3).await;
+
     stage.inject(Crash, Storage(1)).await;
     stage.delete("deleted").await;
     stage.wait(minutes(20)).await;
     stage.expect_stored(Storage(2), 5).await;
+
     stage.recover(Storage(1)).await;
     stage.expect_stored(Storage(1), 5).await;
     stage.expect_status("nothing is left to free", |status| status.pending_deletion_bytes == 0).await;
+
     stage.until_whole().await;
     stage.read_back("kept").await;
 }
@@ -106,29 +114,35 @@ async fn left_over_chunks(stage: &Stage<'_>) {
     stage.upload("deleted", kib(300)).await;
     stage.expect_copies("deleted", 3).await;
     stage.snapshot(Storage(1)).await;
+
     stage.delete("deleted").await;
     stage.wait(minutes(22)).await;
     stage.expect_stored(AllStorage, 5).await;
     stage.expect_status("the list of freed content is empty", |status| status.pending_deletion_bytes == 0).await;
+
+    // The old disk image brings the freed chunks back, and the node must delete them again.
     stage.inject(OlderDisk, Storage(1)).await;
     stage.recover(Storage(1)).await;
     stage.expect_stored(Storage(1), 10).await;
     stage.wait(minutes(16)).await;
     stage.expect_stored(Storage(1), 5).await;
+
     stage.until_whole().await;
     stage.read_back("kept").await;
 }
 
-async fn full_disks_recover(stage: &Stage<'_>) {
+async fn space_is_reused(stage: &Stage<'_>) {
     // A file takes 10 MiB, so a second one does not fit.
     stage.leave_space(AllStorage, mib(13)).await;
-    // Uploads that fail for lack of room leave chunks.
+    // Expire uploads soon, because an upload that runs out of space leaves its chunks behind.
     stage.change_settings(&[(UploadExpiryMs, 15 * MINUTE_MS)]).await;
+
     // In total, upload fifteen times the free space.
     for _ in 0..22 {
         stage.upload_when_there_is_space("a", mib(9)).within(minutes(61)).await;
         stage.delete("a").await;
     }
+
     stage.change_settings(SOON).await;
     stage.wait(minutes(25)).await;
     stage.expect_stored(AllStorage, 0).await;
@@ -139,6 +153,7 @@ async fn freed_early(stage: &Stage<'_>) {
     stage.leave_space(AllStorage, mib(12)).await;
     stage.upload("a", mib(1)).await;
     stage.delete("a").await;
+
     stage.wait(minutes(22)).await;
     stage.expect_stored(AllStorage, 0).await;
 }
@@ -148,10 +163,12 @@ async fn space_returns_without_holes(stage: &Stage<'_>) {
     stage.leave_space(AllStorage, mib(60)).await;
     stage.change_settings(&[(UploadExpiryMs, 15 * MINUTE_MS)]).await;
     stage.upload("kept", mib(10)).await;
+
     for _ in 0..8 {
         stage.upload_when_there_is_space("a", mib(20)).within(minutes(61)).await;
         stage.delete("a").await;
     }
+
     stage.expect_copies("kept", 3).await;
     stage.read_back("kept").await;
 }
@@ -159,13 +176,16 @@ async fn space_returns_without_holes(stage: &Stage<'_>) {
 async fn surplus_copies(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
-    let returns = stage.inject(Crash, Holder("a", 0, 0)).await;
-    stage.expect_repaired("a", 3, returns).await;
-    stage.recover(returns).await;
-    stage.expect_stored(returns, 5).await;
+
+    let returning_node = stage.inject(Crash, Holder("a", 0, 0)).await;
+    stage.expect_repaired("a", 3, returning_node).await;
+
+    stage.recover(returning_node).await;
+    stage.expect_stored(returning_node, 5).await;
     stage.wait(minutes(14)).await;
-    stage.expect_stored(returns, 0).await;
+    stage.expect_stored(returning_node, 0).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.inject(Crash, Holder("a", 0, 1)).await;
     stage.read_back("a").await;
@@ -174,17 +194,19 @@ async fn surplus_copies(stage: &Stage<'_>) {
 async fn counted_surplus(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
-    let returns = stage.inject(Crash, Holder("a", 0, 0)).await;
-    stage.expect_repaired("a", 3, returns).await;
-    // Copies on a node in maintenance do not justify a deletion, so the fourth copy counts again.
-    let away = stage.begin_maintenance(Holder("a", 0, 0), minutes(60)).await;
-    stage.inject(Crash, away).await;
-    stage.recover(returns).await;
+    let returning_node = stage.inject(Crash, Holder("a", 0, 0)).await;
+    stage.expect_repaired("a", 3, returning_node).await;
+
+    // Replicas on a node in maintenance do not justify a deletion, so the fourth replica counts again.
+    let offline_node = stage.begin_maintenance(Holder("a", 0, 0), minutes(60)).await;
+    stage.inject(Crash, offline_node).await;
+    stage.recover(returning_node).await;
     stage.wait(minutes(16)).await;
-    stage.expect_stored(returns, 5).await;
+    stage.expect_stored(returning_node, 5).await;
     stage.expect_copies("a", 4).await;
-    stage.set_mode(away, NodeMode::Active).await;
-    stage.recover(away).await;
+
+    stage.set_mode(offline_node, NodeMode::Active).await;
+    stage.recover(offline_node).await;
     stage.wait(minutes(16)).await;
     stage.expect_copies_at_most("a", 3).await;
     stage.read_back("a").await;
@@ -194,9 +216,11 @@ async fn copy_outlives_original(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("a", kib(300)).await;
     stage.copy("a", "b").await;
+
     stage.delete("a").await;
     stage.wait(minutes(22)).await;
     stage.expect_stored(AllStorage, 5).await;
+
     stage.inject(Crash, Storage(1)).await;
     stage.expect_at_risk(&["b"]).await;
 }
@@ -204,27 +228,33 @@ async fn copy_outlives_original(stage: &Stage<'_>) {
 async fn quarantine(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.recover_older_backup(Metadata(2)).await;
+
     stage.wait(minutes(22)).await;
     stage.expect_stored(AllStorage, 2).await;
     stage.expect_quarantined(AllStorage, 1).await;
 }
 
-/// More files than a reply about missing copies can list.
+/// A number of files whose missing replicas do not fit on one inventory page.
 const MANY: u64 = INVENTORY_PAGE_MAX as u64 + 200;
 
 async fn missing_copies(stage: &Stage<'_>) {
     stage.snapshot(Storage(1)).await;
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
-    // The node has to ask more than once for these.
+
+    // Add so many files that the node needs several requests to list its missing replicas.
     stage.upload_many("many", MANY, 100).await;
     stage.until_whole().await;
+
     stage.inject(OlderDisk, Storage(1)).await;
     stage.recover(Storage(1)).await;
     stage.expect_stored(Storage(1), 0).await;
+
     stage.wait(minutes(14)).await;
     stage.expect_stored(Storage(1), 5 + MANY).await;
     stage.until_whole().await;
+
+    // Read the file from the repaired node alone.
     stage.inject(Crash, Storage(2)).await;
     stage.inject(Crash, Storage(3)).await;
     stage.read_back("a").await;
@@ -234,10 +264,13 @@ async fn scrubbed(stage: &Stage<'_>) {
     stage.change_settings(&[(ScrubPeriodMs, 15 * MINUTE_MS)]).await;
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
     stage.flip_bit("a", 3, Storage(2)).await;
     stage.wait(minutes(22)).await;
     stage.expect_status("the copy was replaced", |status| status.repair.copies_made == 1).await;
     stage.until_whole().await;
+
+    // Read the file from the repaired node alone.
     stage.inject(Crash, Storage(1)).await;
     stage.inject(Crash, Storage(3)).await;
     stage.read_back("a").await;
@@ -247,15 +280,17 @@ async fn deleted_while_verified(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("deleted", kib(300)).await;
     stage.expect_copies("deleted", 3).await;
-    let listed = stage.present_version("deleted").await;
+    let file = stage.present_version("deleted").await;
+
     stage.delete("deleted").await;
     stage
-        .expect_verified(&listed, "it can be restored", |report| (report.files, report.copies().intact) == (1, 15))
+        .expect_verified(&file, "it can be restored", |report| (report.files, report.copies().intact) == (1, 15))
         .await;
+
     stage.wait(minutes(22)).await;
     stage.expect_stored(AllStorage, 0).await;
     let skipped = VerificationReport { gone: 1, ..VerificationReport::default() };
-    stage.expect_verified(&listed, "it is skipped", |report| *report == skipped).await;
+    stage.expect_verified(&file, "it is skipped", |report| *report == skipped).await;
 }
 
 async fn space_after_backup(stage: &Stage<'_>) {
@@ -263,12 +298,15 @@ async fn space_after_backup(stage: &Stage<'_>) {
     stage.upload("deleted", kib(300)).await;
     stage.expect_copies("deleted", 3).await;
     stage.wait(minutes(2)).await;
+
+    // Postpone the next backup by a day. The deleted file's chunks must wait for it.
     stage.change_settings(&[(BackupIntervalMs, 24 * 60 * MINUTE_MS)]).await;
     stage.wait(minutes(2)).await;
     stage.delete("deleted").await;
     stage.wait(minutes(30)).await;
     stage.expect_status("the space waits for a backup", |status| status.pending_deletion_bytes == kib(300)).await;
     stage.expect_stored(AllStorage, 5).await;
+
     stage.change_settings(&[(BackupIntervalMs, MINUTE_MS)]).await;
     stage.wait(minutes(4)).await;
     stage.expect_stored(AllStorage, 0).await;
@@ -280,9 +318,11 @@ async fn purged(stage: &Stage<'_>) {
         stage.upload(name, kib(300)).await;
         stage.expect_copies(name, 3).await;
     }
+
     stage.delete("old").await;
     stage.delete("restorable").await;
-    // The results of these requests expire, and the leader then writes cluster time only seldom.
+
+    // Let the cluster become idle: once the results of these requests expire, the leader seldom writes the cluster time.
     stage.wait(minutes(18)).await;
     stage.purge("old").await;
     stage.within(minutes(1)).expect_stored(AllStorage, 15).await;
@@ -291,13 +331,15 @@ async fn purged(stage: &Stage<'_>) {
     stage.purge("new").await;
     stage.wait(Duration::from_secs(50)).await;
     stage.expect_stored(AllStorage, 15).await;
-    // A new leader continues.
-    let former = stage.inject(PowerCut, Leader).await;
+
+    // Kill the leader. The next one must finish the purge.
+    let old_leader = stage.inject(PowerCut, Leader).await;
     stage.wait(minutes(3)).await;
     stage.within(minutes(1)).expect_stored(AllStorage, 10).await;
-    stage.recover(former).await;
+    stage.recover(old_leader).await;
     stage.expect_status("the other file can be restored", |status| status.restorable_bytes == kib(300)).await;
 
+    // Purging also works on a full cluster.
     stage.leave_space(AllStorage, mib(12)).await;
     stage.upload("large", mib(9)).await;
     stage.delete("large").await;

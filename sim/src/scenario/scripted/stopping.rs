@@ -17,11 +17,13 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 async fn stop_while_writing(stage: &Stage<'_>) {
     stage.upload("first", kib(100)).await;
+
     let upload = stage.upload("a", mib(4)).spawn();
     stage.wait(milliseconds(100)).await;
     let node = stage.within(seconds(15)).inject(Stop, Holder("first", 0, 0)).await;
     upload.within(seconds(30)).await;
     stage.read_back("a").await;
+
     stage.recover(node).await;
     stage.until_whole().await;
     stage.expect_copies("a", 2).await;
@@ -30,11 +32,13 @@ async fn stop_while_writing(stage: &Stage<'_>) {
 async fn stop_while_reading(stage: &Stage<'_>) {
     stage.upload("a", mib(4)).await;
     stage.expect_copies("a", 3).await;
+
     let read = stage.read("a").spawn();
     stage.wait(milliseconds(30)).await;
     stage.within(seconds(15)).inject(Stop, Storage(1)).await;
     stage.within(seconds(15)).inject(Stop, Storage(2)).await;
     read.within(seconds(15)).await;
+
     stage.recover(AllStorage).await;
     stage.until_whole().await;
 }
@@ -42,8 +46,10 @@ async fn stop_while_reading(stage: &Stage<'_>) {
 async fn stop_leader(stage: &Stage<'_>) {
     let upload = stage.upload("a", mib(4)).spawn();
     stage.wait(milliseconds(100)).await;
-    let former = stage.within(seconds(15)).inject(Stop, Leader).await;
+
+    let old_leader = stage.within(seconds(15)).inject(Stop, Leader).await;
     upload.within(seconds(15)).await;
-    stage.expect_other_leader(former).await;
+
+    stage.expect_other_leader(old_leader).await;
     stage.read_back("a").await;
 }

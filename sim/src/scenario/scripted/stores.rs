@@ -1,4 +1,4 @@
-//! Scenarios about storage disks that lose files or last copies, are full to the last block, or hang.
+//! Scenarios about storage disks that lose files or last replicas, are full to the last block, or hang.
 
 use super::space::{SOON, minutes};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
@@ -11,13 +11,13 @@ use dfs_core::wire::metadata::{ClusterSummary, FreeingWait};
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("all-copies-damaged", 1, 3, all_copies_damaged)
-            .shows("A chunk whose copies are all damaged is unavailable, until one can be read again (91)."),
+            .shows("A chunk whose replicas are all damaged is unavailable, until one can be read again (91)."),
         scripted("last-copy-missing", 1, 1, last_copy_missing)
-            .shows("A chunk whose only copy is missing is unavailable, until its file is put back (91)."),
+            .shows("A chunk whose only replica is missing is unavailable, until its file is put back (91)."),
         scripted("lost-segments", 1, 3, lost_segments)
             .shows("Chunks in a missing or shortened segment file are replaced right after the start (41)."),
         scripted("full-to-the-last-block", 1, 3, full_to_the_last_block)
-            .shows("Disks without a free block take the backup that freeing waits for, and free space (51)."),
+            .shows("Completely full disks still store the backup that freeing waits for, and then free space (51)."),
         scripted("no-room-for-backups", 1, 3, no_space_for_backups)
             .shows("If backups do not fit, `status` says that freeing waits for one (51)."),
         scripted("hung-storage-disk", 1, 4, hung_storage_disk)
@@ -27,7 +27,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
-/// Lets time pass, with the checks that the guarantee `status-is-honest` needs.
+/// Gives the leader time to notice a problem.
+///
+/// Waits in several steps, because the guarantee `status-is-honest` is checked after each step.
 async fn wait_for_the_leader(stage: &Stage<'_>) {
     for _ in 0..5 {
         stage.wait(seconds(11)).await;
@@ -38,21 +40,26 @@ async fn all_copies_damaged(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.upload("b", kib(100)).await;
     stage.expect_copies("a", 3).await;
+
     stage.flip_bit("a", 1, AllStorage).await;
     stage.expect_damaged("a", 3).await;
     wait_for_the_leader(stage).await;
     stage.expect_unavailable(1, &["a"]).await;
     stage.expect_bad_copy("a", 1).await;
+
     let file = stage.present_version("a").await;
     stage.expect_verified(&file, "the last copy is damaged", |report| report.copies().damaged == 1).await;
-    // An inventory does not delete the copies.
+
+    // Wait for an inventory, which must not delete the damaged replicas.
     stage.wait(minutes(16)).await;
     stage.expect_unavailable(1, &["a"]).await;
     stage.expect_stored(AllStorage, 7).await;
+
     stage.restore_bits(AllStorage).await;
     stage.read_back("a").await;
     stage.expect_verified(&file, "no copy is damaged", |report| report.copies().damaged == 0).await;
     stage.expect_unavailable(0, &[]).await;
+
     stage.wait(minutes(1)).await;
     stage.expect_copies("a", 3).await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
@@ -62,14 +69,18 @@ async fn last_copy_missing(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.rolling_restart(AllStorage).await;
     stage.upload("b", kib(100)).await;
+
     stage.inject(Stop, AllStorage).await;
     stage.snapshot(AllStorage).await;
     stage.cut_segment(AllStorage, 0, None).await;
     stage.recover(AllStorage).await;
+
     wait_for_the_leader(stage).await;
     stage.expect_unavailable(2, &["a"]).await;
     stage.expect_bad_copy("a", 0).await;
+
     stage.wait(minutes(2)).await;
+    // Put the missing segment file back.
     stage.inject(OlderDisk, AllStorage).await;
     stage.recover(AllStorage).await;
     stage.expect_unavailable(0, &[]).await;
@@ -78,19 +89,24 @@ async fn last_copy_missing(stage: &Stage<'_>) {
 
 async fn lost_segments(stage: &Stage<'_>) {
     stage.expect_unchecked(&[]).await;
+
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
     stage.rolling_restart(AllStorage).await;
     stage.upload("b", kib(100)).await;
     stage.expect_copies("b", 3).await;
+
+    // Remove the first segment file of node 1, and truncate that of node 2.
     for (node, length) in [(1, None), (2, Some(kib(100)))] {
         stage.inject(Stop, Storage(node)).await;
         stage.cut_segment(Storage(node), 0, length).await;
         stage.recover(Storage(node)).await;
     }
+
     stage.wait(minutes(2)).await;
     stage.expect_damaged("a", 0).await;
     stage.expect_unchecked(&[3]).await;
+
     stage.inject(Stop, Storage(3)).await;
     stage.read_back("a").await;
     stage.recover(Storage(3)).await;
@@ -104,11 +120,13 @@ async fn full_to_the_last_block(stage: &Stage<'_>) {
     stage.upload("b", kib(100)).await;
     stage.expect_copies("b", 3).await;
     stage.wait(seconds(10)).await;
+
     for (name, chunks_left) in [("a", 2), ("b", 0)] {
-        // A stop gives back the space that the last segment does not use.
+        // Stop the nodes before filling their disks, because stopping releases the unused space of the last segment.
         stage.inject(Stop, AllStorage).await;
         stage.inject(FilledDisk, AllStorage).await;
         stage.start(AllStorage).await;
+
         stage.delete(name).await;
         stage.wait(minutes(22)).await;
         stage.expect_stored(AllStorage, chunks_left).await;
@@ -119,14 +137,17 @@ async fn no_space_for_backups(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
+
     stage.inject(FullDisk, AllStorage).await;
     stage.delete("a").await;
     stage.wait(minutes(22)).await;
+
     let is_explained = |status: &ClusterSummary| {
         let problem = Problem::NoSpaceForBackup([1, 2, 3].map(NodeId).to_vec());
         status.freeing_waits == Some(FreeingWait::Backup) && status.problems.contains(&problem)
     };
     stage.expect_status("freeing waits for a backup that does not fit", is_explained).await;
+
     stage.recover(AllStorage).await;
     stage.wait(minutes(3)).await;
     stage.expect_stored(AllStorage, 0).await;
@@ -136,13 +157,16 @@ async fn no_space_for_backups(stage: &Stage<'_>) {
 async fn hung_storage_disk(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
     stage.inject(HungSync, Storage(1)).await;
-    // Each file uses three of four nodes.
+
+    // Each file uses three of the four nodes, so some of these uploads hit the hung disk.
     stage.within(seconds(30)).upload_many("first", 12, kib(100)).await;
     let is_reported = |status: &ClusterSummary| status.problems.contains(&Problem::StorageDisksHang(vec![NodeId(1)]));
     stage.expect_status("the disk hangs", is_reported).await;
+
     stage.within(seconds(2)).upload_many("later", 12, kib(100)).await;
     stage.expect_settled("later", 0).await;
     stage.read_back("before").await;
+
     stage.recover(Storage(1)).await;
     stage.until_whole().await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
@@ -150,9 +174,11 @@ async fn hung_storage_disk(stage: &Stage<'_>) {
 
 async fn hung_storage_disks(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
+
     stage.inject(HungSync, AllStorage).await;
     stage.within(seconds(60)).upload("a", kib(300)).refused("a durable write needs 2 storage nodes").await;
     stage.read_back("before").await;
+
     stage.recover(AllStorage).await;
     stage.wait(seconds(10)).await;
     stage.upload("b", kib(300)).await;

@@ -11,20 +11,20 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("Users who try everything get only what their changing grants and quotas allow (130, 140, 141).")
             .with_tenants(),
         scripted("hundred-uploads", 1, 3, hundred_uploads)
-            .shows("Of a hundred uploads at once, exactly those succeed that fit into the quota (131).")
+            .shows("Of a hundred concurrent uploads, exactly as many succeed as fit into the quota (131).")
             .with_tenants(),
         scripted("user-removed", 3, 3, user_removed)
-            .shows("A removed user is locked out at once, also by the next leader and by storage nodes (120, 142).")
+            .shows("A removed user is locked out at once, even by the next leader and by storage nodes (120, 142).")
             .with_tenants(),
         scripted("key-revoked-at-level-1", 3, 3, key_revoked)
-            .shows("A new leader refuses a revoked key also where `apply` does not check it again (120).")
+            .shows("A new leader refuses a revoked key, even at a format level where `apply` does not check it (120).")
             .at_first_level()
             .with_tenants(),
         scripted("key-revoked", 3, 3, key_revoked)
             .shows("A revoked key is refused by a new leader that has not yet applied the revocation (120).")
             .with_tenants(),
         scripted("rights-recovered", 1, 3, rights_recovered)
-            .shows("Grants, quotas and sums are the same after a recovery from a backup (130, 140).")
+            .shows("Grants, quotas and usage are the same after a recovery from a backup (130, 140).")
             .with_tenants(),
         scripted("removal-recovered", 1, 3, removal_recovered)
             .shows("After a recovery, neither a user who was removed since the backup nor an unknown key is served (120, 167).")
@@ -49,6 +49,7 @@ async fn user_removed(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
     stage.lock_out(&tenants, LockOut::RemoveUser).await;
     stage.let_work(&tenants, milliseconds(300)).await;
+
     stage.inject(Crash, Leader).await;
     stage.let_work(&tenants, seconds(2)).await;
     stage.check_tenants(tenants).await;
@@ -57,11 +58,14 @@ async fn user_removed(stage: &Stage<'_>) {
 async fn key_revoked(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
     stage.lock_out(&tenants, LockOut::RevokeKey).await;
+
     stage.blackout().await;
     stage.recover_all().await;
-    // The next leader takes long to commit and apply its log.
+
+    // Slow down fsync, so that the next leader takes a long time to commit and apply its log.
     stage.inject(SlowSync, AllMetadata).await;
     stage.let_work(&tenants, seconds(4)).await;
+
     stage.recover_all().await;
     stage.until_whole().await;
     stage.check_tenants(tenants).await;
@@ -70,8 +74,10 @@ async fn key_revoked(stage: &Stage<'_>) {
 async fn rights_recovered(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
     stage.let_work(&tenants, seconds(1)).await;
+
     let backup = stage.read_backup().await;
     stage.recover_backup(Metadata(1), &backup).await;
+
     stage.let_work(&tenants, seconds(1)).await;
     stage.check_tenants(tenants).await;
 }

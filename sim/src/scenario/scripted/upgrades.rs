@@ -9,7 +9,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("upgrade", 3, 4, upgrade)
             .shows("Nodes change between two builds until the upgrade is finalized (101)."),
         scripted("old-build-returns", 3, 4, old_build_returns)
-            .shows("After an upgrade is finalized, the old build ends with its own data and with an empty disk (101)."),
+            .shows("After an upgrade is finalized, the old build exits, with its data or with an empty disk (101)."),
     ]
 }
 
@@ -17,6 +17,7 @@ async fn upgrade(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
     stage.upgrade(4).await;
     stage.upload("after", kib(300)).await;
+
     let backup = stage.read_backup().await;
     stage.recover_backup(Metadata(1), &backup).await;
     stage.expect_old_build_ends(PowerCut, Metadata(1)).await;
@@ -25,6 +26,7 @@ async fn upgrade(stage: &Stage<'_>) {
 async fn old_build_returns(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
     stage.upgrade(0).await;
+
     for kind in [PowerCut, EmptyDisk] {
         for node in [Follower, Storage(2)] {
             stage.expect_old_build_ends(kind, node).await;

@@ -10,11 +10,11 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("sizes", 3, 4, sizes).shows("Files of sizes around every boundary are read back (2)."),
         scripted("degraded-upload", 3, 3, degraded_upload)
-            .shows("An upload succeeds with one of three nodes down, and leaves no copy pending (23)."),
+            .shows("An upload succeeds with one of three nodes down, and leaves no replica pending (23)."),
         scripted("too-few-nodes", 3, 3, too_few_nodes)
             .shows("An upload is refused while fewer nodes are up than a write needs (23)."),
         scripted("too-few-copies", 3, 3, too_few_copies)
-            .shows("An upload does not succeed with fewer copies than a write needs (24)."),
+            .shows("An upload does not succeed with fewer replicas than a write needs (24)."),
         scripted("dying-node", 3, 5, dying_node).shows("A node that dies during an upload is replaced (22)."),
         scripted("hanging-node", 3, 5, hanging_node).shows("A node that hangs during an upload is replaced (22)."),
         scripted("hanging-replica", 3, 3, hanging_replica)
@@ -30,12 +30,11 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("late-commit", 3, 3, late_commit)
             .shows("A commit that is retried after a delete leaves the file deleted (21)."),
         scripted("another-source", 3, 4, another_source)
-            .shows("An upload does not resume from what another source of the same size has sent (15)."),
+            .shows("An upload does not reuse the chunks of another source with the same size (15)."),
         scripted("replica-stands-still", 3, 3, replica_stands_still)
-            .shows("A replica that stood still during uploads gets its copies soon after (23, 40)."),
-        scripted("blobs-ahead", 1, 4, blobs_ahead).shows(
-            "Small files that get their blobs ahead get the copies of their directory, also during a drain (23).",
-        ),
+            .shows("A node that hung during an upload gets its replicas soon after it resumes (23, 40)."),
+        scripted("blobs-ahead", 1, 4, blobs_ahead)
+            .shows("Small files with preallocated blobs get their directory's replication, even during a drain (23)."),
     ]
 }
 
@@ -50,9 +49,11 @@ async fn sizes(stage: &Stage<'_>) {
         ("group", mib(1)),
         ("group-and-one", mib(1) + 1),
     ];
+
     for (name, bytes) in files {
         stage.upload(name, bytes).await;
     }
+
     for (name, _) in files {
         stage.read_back(name).await;
     }
@@ -63,6 +64,7 @@ async fn degraded_upload(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 2).await;
     stage.read_back("a").await;
+
     stage.recover(Storage(2)).await;
     stage.until_whole().await;
     stage.read_back("a").await;
@@ -73,6 +75,7 @@ async fn too_few_nodes(stage: &Stage<'_>) {
     stage.inject(Crash, Storage(1)).await;
     stage.inject(Crash, Storage(2)).await;
     stage.wait(seconds(12)).await;
+
     let upload = stage.within(seconds(10)).upload("a", kib(300));
     upload.refused("a durable write needs 2 storage nodes, and 1 can take work now").await;
     stage.expect_missing("a").await;
@@ -83,32 +86,37 @@ async fn too_few_copies(stage: &Stage<'_>) {
     stage.mute(AllStorage, AllStorage).await;
     stage.within(seconds(60)).upload("a", kib(300)).refused("did not become durable").await;
     stage.expect_missing("a").await;
+
     stage.recover_all().await;
     stage.upload("a", kib(300)).await;
 }
 
 async fn dying_node(stage: &Stage<'_>) {
     stage.upload("first", kib(100)).await;
+
     let upload = stage.upload("a", mib(3)).spawn();
     stage.wait(milliseconds(100)).await;
     stage.inject(PowerCut, Holder("first", 0, 0)).await;
     upload.within(seconds(3)).await;
+
     stage.read_back("a").await;
 }
 
 async fn hanging_node(stage: &Stage<'_>) {
     stage.upload("first", kib(100)).await;
+
     let upload = stage.upload("a", mib(3)).spawn();
     stage.wait(milliseconds(100)).await;
     let node = stage.inject(Pause, Holder("first", 0, 0)).await;
     upload.within(seconds(3)).await;
+
     stage.read_back("a").await;
     stage.recover(node).await;
 }
 
-/// Maximum time to an acknowledgement while one replica hangs. The primary (the node to which the client sends the
-/// chunk) drops a replica that accepts no data for 250 ms. Once enough copies are durable, it waits 200 ms for the
-/// others.
+/// Maximum time to an acknowledgement while a node other than the primary hangs.
+///
+/// The primary (the node to which the client sends the chunk) drops a node that accepts no data for 250 ms. Once enough replicas are durable, it waits 200 ms for the others.
 const REPLICA_HANGS: Duration = milliseconds(700);
 
 /// Maximum time to an acknowledgement while the primary hangs. The client stops using it after 750 ms.
@@ -116,15 +124,19 @@ const PRIMARY_HANGS: Duration = seconds(1);
 
 async fn hanging_replica(stage: &Stage<'_>) {
     stage.upload_one_by_one("before", 4, kib(60), REPLICA_HANGS, REPLICA_HANGS).await;
+
     let upload = stage.upload("a", mib(2)).spawn();
     stage.wait(milliseconds(100)).await;
     stage.inject(Pause, Storage(2)).await;
     upload.within(seconds(3)).await;
     stage.upload_one_by_one("hanging", 12, kib(60), REPLICA_HANGS, PRIMARY_HANGS).await;
+
     stage.recover(Storage(2)).await;
     stage.until_whole().await;
+
     stage.inject(SlowDisk, Storage(1)).await;
     stage.upload_one_by_one("slow", 12, kib(60), seconds(1), seconds(2)).await;
+
     stage.recover(Storage(1)).await;
     stage.until_whole().await;
     stage.expect_copies("a", 3).await;
@@ -133,12 +145,14 @@ async fn hanging_replica(stage: &Stage<'_>) {
 
 async fn two_writers(stage: &Stage<'_>) {
     stage.upload("first", kib(100)).await;
+
     let upload = stage.upload("a", mib(4)).spawn();
     stage.wait(milliseconds(100)).await;
     let node = stage.inject(Pause, Holder("first", 0, 0)).await;
     stage.wait(milliseconds(2_100)).await;
     stage.recover(node).await;
     upload.within(seconds(15)).await;
+
     stage.until_whole().await;
     stage.expect_copies("a", 2).await;
     stage.read_back("a").await;
@@ -146,45 +160,52 @@ async fn two_writers(stage: &Stage<'_>) {
 
 async fn create_reply_lost(stage: &Stage<'_>) {
     stage.upload("warm", 1).await;
+
     let leader = stage.lose_replies(Leader).await;
     let upload = stage.upload("a", kib(150)).spawn();
     stage.wait(milliseconds(700)).await;
     stage.deliver_replies(leader).await;
     upload.within(seconds(10)).await;
+
     stage.upload("a", 1).refused("exists").await;
     stage.expect_listed("", &["a", "warm"]).await;
 }
 
 async fn chunk_reply_lost(stage: &Stage<'_>) {
     stage.upload("warm", kib(640)).await;
+
     stage.lose_replies(AllStorage).await;
     let upload = stage.upload("a", kib(640)).spawn();
     stage.wait(seconds(4)).await;
     stage.deliver_replies(AllStorage).await;
     upload.within(seconds(20)).await;
+
     stage.until_whole().await;
     stage.expect_copies("a", 2).await;
     stage.read_back("a").await;
 }
 
-/// File names, each with a time after the start of a small upload in milliseconds. At these times the upload creates
-/// its file, writes and commits.
+/// File names, each with the delay in milliseconds after which its upload starts to lose replies.
+///
+/// The delays cover all phases of a small upload: creating the file, writing and committing.
 const MOMENTS: [(&str, u64); 10] =
     [("a", 1), ("b", 3), ("c", 5), ("d", 7), ("e", 9), ("f", 12), ("g", 15), ("h", 20), ("i", 25), ("j", 30)];
 
 async fn replies_lost(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
     let leader = stage.leader().await;
-    for (name, moment) in MOMENTS {
+
+    for (name, delay_ms) in MOMENTS {
         let upload = stage.upload(name, kib(60)).spawn();
-        stage.wait(milliseconds(moment)).await;
+        stage.wait(milliseconds(delay_ms)).await;
         stage.lose_replies(leader).await;
         stage.wait(milliseconds(900)).await;
         stage.deliver_replies(leader).await;
         upload.await;
         stage.read_back(name).await;
+
         let delete = stage.delete(name).spawn();
-        stage.wait(milliseconds(moment / 3)).await;
+        stage.wait(milliseconds(delay_ms / 3)).await;
         stage.lose_replies(leader).await;
         stage.wait(milliseconds(900)).await;
         stage.deliver_replies(leader).await;
@@ -196,11 +217,14 @@ async fn replies_lost(stage: &Stage<'_>) {
 async fn late_commit(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
     let leader = stage.leader().await;
-    for (name, moment) in MOMENTS {
+
+    for (name, delay_ms) in MOMENTS {
         let upload = stage.upload(name, kib(60)).spawn();
-        stage.wait(milliseconds(moment)).await;
+        stage.wait(milliseconds(delay_ms)).await;
         stage.lose_replies(leader).await;
         stage.wait(milliseconds(200)).await;
+
+        // Another user deletes the file while the uploader is still waiting for a reply.
         stage.by_user(2).delete(name).ended().await;
         stage.wait(milliseconds(700)).await;
         stage.deliver_replies(leader).await;
@@ -212,18 +236,21 @@ async fn another_source(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
     stage.abandon_upload("a", mib(3), milliseconds(150)).ended().await;
     stage.expect_missing("a").await;
+
     stage.upload("a", mib(3)).await;
     stage.read_back("a").await;
 }
 
 async fn replica_stands_still(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
+
     let upload = stage.upload("a", mib(4)).spawn();
     stage.wait(milliseconds(60)).await;
-    let paused = stage.inject(Pause, Storage(2)).await;
+    let paused_node = stage.inject(Pause, Storage(2)).await;
     upload.await;
+
     stage.wait(seconds(40)).await;
-    stage.recover(paused).await;
+    stage.recover(paused_node).await;
     stage.within(seconds(50)).until_whole().await;
 }
 
@@ -231,19 +258,25 @@ async fn blobs_ahead(stage: &Stage<'_>) {
     stage.add_bucket("few", false, 2).await;
     stage.upload_many("run", 200, kib(1)).await;
     stage.expect_requests("prepare_blob", true, 1..=100).await;
-    let run = stage.upload_many("run/later", 200, kib(1)).spawn();
+
+    // Neither a snapshot nor a drain may make the commit of a preallocated blob fail.
+    let uploads = stage.upload_many("run/later", 200, kib(1)).spawn();
     stage.take_snapshot("run", "during").await;
-    let drained = stage.set_mode(Storage(2), NodeMode::Draining).await;
-    run.await;
+    let draining_node = stage.set_mode(Storage(2), NodeMode::Draining).await;
+    uploads.await;
     stage.expect_requests("commit", false, 0..=0).await;
+
+    // This bucket has another replication, so the leader refuses commits with the preallocated blobs.
     stage.upload_many("few", 20, kib(1)).await;
     stage.expect_requests("commit", false, 1..=20).await;
     for number in 0..20 {
         stage.expect_redundancy(&format!("few/{number}"), 2).await;
     }
-    stage.until_drained(drained).await;
+
+    stage.until_drained(draining_node).await;
     for number in (0..200).step_by(10) {
-        stage.expect_repaired(&format!("run/later/{number}"), 3, drained).await;
+        stage.expect_repaired(&format!("run/later/{number}"), 3, draining_node).await;
     }
+
     stage.delete_snapshots().await;
 }

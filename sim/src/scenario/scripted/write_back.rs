@@ -1,4 +1,4 @@
-//! Scenarios about the bytes that a mount has not stored yet.
+//! Scenarios about a mount's write-back of dirty data.
 
 use super::{ScriptedScenario, Stage, scripted};
 use crate::cluster::fault::FaultKind::{Crash, FullDisk};
@@ -12,26 +12,26 @@ use dfs_core::wire::metadata::Quota;
 use dfs_mount::Errno;
 use std::time::Duration;
 
-/// Longer than a store waits for the cluster, and than the pause before its retry.
+/// A time that exceeds both the timeout of a write-back and the delay before its retry.
 const OUTAGE: Duration = Duration::from_secs(60);
-/// A write of this many bytes is uploaded while it is written.
+/// The size of a write that is large enough for the mount to start a streaming upload.
 const STREAM_BYTES: u64 = 5 * 1024 * 1024;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("mount-killed-with-open-log", 1, 3, killed_with_open_log)
-            .shows("A mount stores written bytes within seconds, also if the file stays open."),
+            .shows("A mount stores written bytes within seconds, even if the file stays open."),
         scripted("mount-outlasts-outage", 1, 3, outlasts_outage)
-            .shows("A mount keeps bytes while storage is down, also after a close, and stores them later."),
+            .shows("A mount keeps dirty data while storage is down, even after a close, and stores it later."),
         scripted("mount-meets-full-metadata", 1, 3, meets_full_metadata)
-            .shows("Writes in a mount fail once it has seen that the metadata is full, until there is room."),
+            .shows("Once a mount sees that the metadata disks are full, its writes fail until there is free space."),
         scripted("mount-misses-reply", 1, 3, misses_reply)
             .shows("A mount that retries an append whose reply was lost does not append twice."),
         scripted("mount-loses-bytes", 1, 3, loses_bytes).shows(
             "If a mount must drop bytes, every open handle fails until it is closed, and so does the next fsync.",
         ),
         scripted("mount-splits-write", 1, 3, splits_write)
-            .shows("A program learns of bytes that are lost during a write which the kernel has split."),
+            .shows("A program gets an error if data is lost during a write that the kernel has split."),
         scripted("mount-in-full-quota", 1, 3, in_full_quota)
             .shows("A write that exceeds a quota fails itself, and the writes before it are stored."),
         scripted("truncation-fails", 1, 3, truncation_fails)
@@ -43,29 +43,36 @@ async fn killed_with_open_log(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.call(&mut tree, MountA, [Open(1, "/log".into(), Access::REWRITE), Write(1, 0, "first".into()), Idle]).await;
     stage.call(&mut tree, MountB, [Open(1, "/log".into(), Access::READ), Read(1, 0..100)]).await;
+
     stage.call(&mut tree, MountA, [Write(1, 5, "second".into()), Idle]).await;
     stage.call_aside(&mut tree, MountB, Read(1, 5..100), Ok(Reply::Bytes("second".into()))).await;
+
     for offset in [11, 11 + STREAM_BYTES] {
         let bytes = tree.new_content(STREAM_BYTES);
         stage.call(&mut tree, MountA, [Write(1, offset, bytes), Idle]).await;
     }
+
     stage.call(&mut tree, MountA, [Kill]).await;
     stage.unmount(tree).await;
 }
 
 async fn outlasts_outage(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
+
     stage.inject(Crash, AllStorage).await;
     for (descriptor, path) in [(1, "/open"), (2, "/closed")] {
         let calls = [Open(descriptor, path.into(), Access::APPEND), Write(descriptor, 0, "first".into())];
         stage.call(&mut tree, MountA, calls).await;
     }
+
     stage.call_aside(&mut tree, MountA, Sync(1), Err(Errno::IO)).await;
     stage.call_aside(&mut tree, MountA, Close(2), Err(Errno::IO)).await;
     stage.call(&mut tree, MountA, [Write(1, 0, "second".into()), DropCaches]).await;
+
     stage.wait(OUTAGE).await;
     stage.recover(AllStorage).await;
     stage.wait(OUTAGE).await;
+
     stage.call_aside(&mut tree, Client, ReadFile("/closed".into()), Ok(Reply::Bytes("first".into()))).await;
     stage.call(&mut tree, MountA, [Write(1, 0, "third".into()), Close(1)]).await;
     stage.call(&mut tree, MountB, [ReadFile("/open".into())]).await;
@@ -74,13 +81,16 @@ async fn outlasts_outage(stage: &Stage<'_>) {
 async fn meets_full_metadata(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.call(&mut tree, MountA, [WriteFile("/conf".into(), "old".into())]).await;
+
     stage.inject(FullDisk, AllMetadata).await;
     stage.wait(OUTAGE).await;
     stage.call(&mut tree, MountA, [Open(1, "/log".into(), Access::APPEND), Write(1, 0, "kept".into())]).await;
+
     for call in [Sync(1), Write(1, 0, "refused".into()), AppendFile("/conf".into(), "new".into())] {
         stage.call_aside(&mut tree, MountA, call, Err(Errno::NOSPC)).await;
     }
     stage.call(&mut tree, MountA, [ReadFile("/conf".into())]).await;
+
     stage.recover(AllMetadata).await;
     stage.wait(OUTAGE).await;
     stage.call(&mut tree, MountA, [Write(1, 0, "later".into())]).await;
@@ -91,7 +101,8 @@ async fn misses_reply(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let prepare = [Open(1, "/log".into(), Access::APPEND), Write(1, 0, "a".into()), Sync(1), Write(1, 0, "b".into())];
     stage.call(&mut tree, MountA, prepare).await;
-    // The store stops between the start of its upload and its commit, until the replies of the leader get lost.
+
+    // Lose exactly the reply to the commit: first stall the upload by dropping the storage nodes' replies, and let it continue only when the leader's replies are dropped.
     stage.lose_replies(AllStorage).await;
     let lose_the_reply = async {
         stage.wait(Duration::from_millis(100)).await;
@@ -99,45 +110,59 @@ async fn misses_reply(stage: &Stage<'_>) {
         stage.deliver_replies(AllStorage).await;
     };
     tokio::join!(biased; stage.call_aside(&mut tree, MountA, Sync(1), Err(Errno::IO)), lose_the_reply);
+
+    // The append took effect although the fsync failed. The retry must not repeat it.
     stage.call_aside(&mut tree, Client, ReadFile("/log".into()), Ok(Reply::Bytes("ab".into()))).await;
     stage.deliver_replies(AllMetadata).await;
     stage.call(&mut tree, MountA, [Write(1, 0, "c".into()), Close(1)]).await;
     stage.unmount(tree).await;
 }
 
-/// PostgreSQL writes and closes a file in one process, and opens and syncs it in another.
+/// Checks that lost writes are also reported to a handle that is opened later.
+///
+/// PostgreSQL relies on this: it writes and closes a file in one process, and opens and syncs it in another.
 async fn loses_bytes(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.call(&mut tree, MountA, [WriteFile("/table".into(), "old".into())]).await;
-    let (done, failed) = (Ok(Reply::Done), Err(Errno::IO));
+
+    let success = Ok(Reply::Done);
+    let io_error = Err(Errno::IO);
     for descriptor in [1, 2] {
-        stage.call_aside(&mut tree, MountA, Open(descriptor, "/table".into(), Access::UPDATE), done.clone()).await;
+        stage.call_aside(&mut tree, MountA, Open(descriptor, "/table".into(), Access::UPDATE), success.clone()).await;
     }
+
     stage.inject(Crash, AllStorage).await;
-    let streamed = Write(2, 3, tree.new_content(STREAM_BYTES));
-    stage.call_aside(&mut tree, MountA, streamed, done).await;
+    let streaming_write = Write(2, 3, tree.new_content(STREAM_BYTES));
+    stage.call_aside(&mut tree, MountA, streaming_write, success).await;
     stage.wait(OUTAGE).await;
     stage.recover(AllStorage).await;
     stage.until_whole().await;
+
     for call in [Close(2), Write(1, 0, "n".into()), Write(1, 0, "n".into()), Close(1)] {
-        stage.call_aside(&mut tree, MountA, call, failed.clone()).await;
+        stage.call_aside(&mut tree, MountA, call, io_error.clone()).await;
     }
+
+    // On a new handle, only the first fsync reports the loss.
     let reopen = [DropCaches, Open(3, "/table".into(), Access::UPDATE), Write(3, 0, "n".into())];
     stage.call(&mut tree, MountA, reopen).await;
-    stage.call_aside(&mut tree, MountA, Sync(3), failed).await;
+    stage.call_aside(&mut tree, MountA, Sync(3), io_error).await;
     stage.call(&mut tree, MountA, [Sync(3)]).await;
     stage.unmount(tree).await;
 }
 
-/// The write is larger than what an upload keeps in memory. So it still runs when the upload fails.
+/// Checks that a write fails if its upload fails halfway.
+///
+/// The write is larger than an upload's memory buffer, so it is still running at that time.
 async fn splits_write(stage: &Stage<'_>) {
-    let [mut a, _] = stage.start_programs().await;
-    stage.execute(&mut a, [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)]).await;
+    let [mut program, _] = stage.start_programs().await;
+    stage.execute(&mut program, [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)]).await;
+
     stage.inject(Crash, AllStorage).await;
-    stage.expect_error(&mut a, [Write(1, 3, vec![1; 6 * STREAM_BYTES as usize].into())], Errno::IO).await;
+    stage.expect_error(&mut program, [Write(1, 3, vec![1; 6 * STREAM_BYTES as usize].into())], Errno::IO).await;
+
     stage.recover(AllStorage).await;
     stage.until_whole().await;
-    stage.expect_error(&mut a, [Close(1)], Errno::IO).await;
+    stage.expect_error(&mut program, [Close(1)], Errno::IO).await;
 }
 
 async fn in_full_quota(stage: &Stage<'_>) {
@@ -145,6 +170,7 @@ async fn in_full_quota(stage: &Stage<'_>) {
     let append = |descriptor, name: &str| Open(descriptor, name.into(), Access::APPEND);
     stage.execute(&mut a, ["log", "other"].map(|name| WriteFile(name.into(), "12".into()))).await;
     stage.limit_programs(Quota { bytes: Some(10), files: Some(2) }).await;
+
     stage.execute(&mut a, [append(1, "log"), append(2, "other"), Write(1, 0, "3456".into())]).await;
     // This write exceeds the quota only because the buffered bytes of the first file count too.
     stage.expect_error(&mut a, [Write(2, 0, "345".into())], Errno::DQUOT).await;
@@ -155,6 +181,7 @@ async fn in_full_quota(stage: &Stage<'_>) {
     stage.expect_error(&mut b, [Write(1, 0, "7".into())], Errno::DQUOT).await;
     stage.expect_error(&mut b, [append(2, "new")], Errno::DQUOT).await;
     stage.execute(&mut b, [WriteFile("other".into(), "abc".into()), Write(1, 0, "7".into()), Close(1)]).await;
+
     for (name, text) in [("log", "1234567"), ("other", "abc")] {
         stage.expect_text(&mut a, ReadFile(name.into()), text).await;
     }
@@ -163,10 +190,12 @@ async fn in_full_quota(stage: &Stage<'_>) {
 async fn truncation_fails(stage: &Stage<'_>) {
     let [mut a, mut b] = stage.start_programs().await;
     stage.execute(&mut a, [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)]).await;
+
     stage.inject(Crash, AllMetadata).await;
     stage.expect_error(&mut a, [Truncate(1, 0)], Errno::IO).await;
     stage.recover(AllMetadata).await;
     stage.wait(OUTAGE).await;
+
     stage.expect_text(&mut b, ReadFile("file".into()), "old").await;
     stage.execute(&mut b, [WriteFile("file".into(), "new".into())]).await;
     stage.execute(&mut a, [Close(1)]).await;

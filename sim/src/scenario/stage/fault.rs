@@ -15,15 +15,16 @@ use tokio::time::{Instant, sleep};
 /// Time between two checks of the number of transferred bytes.
 const COUNT_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Free space that storage nodes keep by default, in bytes.
+/// Free space that storage nodes reserve by default, in bytes.
 const RESERVE_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// Time after which a new storage node has allocated its spare file, which would otherwise take the room of chunks.
+/// The time that a new storage node needs to allocate its spare file.
 const SPARE_FILE_DELAY: Duration = Duration::from_secs(10);
 
 impl Stage<'_> {
-    /// Injects a fault into nodes and returns these nodes. If there is only one, it is returned by its id, so later
-    /// steps affect the same node.
+    /// Injects a fault into the selected nodes, and returns them.
+    ///
+    /// A single node is returned by its id, so that later steps affect the same node even if its role changes.
     pub async fn inject(&self, kind: FaultKind, nodes: Nodes) -> Nodes {
         self.change(kind.name(), nodes, async |cluster, node| cluster.inject(Fault::new(kind, node)).await).await
     }
@@ -45,7 +46,7 @@ impl Stage<'_> {
 
     /// Drops all packets from `from` to `to`. Packets in the other direction still arrive.
     pub async fn mute(&self, from: Nodes, to: Nodes) {
-        let muted = async {
+        let mute = async {
             for node in self.find(from).await? {
                 for other in self.find(to).await? {
                     self.cluster().inject(Fault { kind: FaultKind::Mute, node, other }).await?;
@@ -53,7 +54,8 @@ impl Stage<'_> {
             }
             Ok(())
         };
-        self.step(format_args!("mute {from:?} to {to:?}"), muted).await;
+
+        self.step(format_args!("mute {from:?} to {to:?}"), mute).await;
     }
 
     /// Drops all packets from these nodes to the user. Packets in the other direction still arrive.
@@ -63,6 +65,7 @@ impl Stage<'_> {
             cluster.network.cut(cluster.machine(node)?.address(), user);
             Ok(())
         };
+
         self.change("lose replies of", nodes, cut).await
     }
 
@@ -73,10 +76,11 @@ impl Stage<'_> {
             cluster.network.fix(cluster.machine(node)?.address(), user);
             Ok(())
         };
+
         self.change("deliver replies of", nodes, fix).await;
     }
 
-    /// Undoes all faults of these nodes, and starts those that are not running.
+    /// Undoes all faults of these nodes, and restarts the stopped ones.
     pub async fn recover(&self, nodes: Nodes) {
         self.change("recover", nodes, async |cluster, node| cluster.recover(node).await).await;
     }
@@ -97,6 +101,7 @@ impl Stage<'_> {
         let recover = async |cluster: &mut TestCluster, node: NodeName| {
             cluster.recover_metadata(node, RecoverySource::Own, self.users[1].user).await
         };
+
         self.change("recover the metadata on", node, recover).await;
     }
 
@@ -105,7 +110,7 @@ impl Stage<'_> {
         self.step("recover all", async { self.cluster().recover_all().await }).await;
     }
 
-    /// Stops and starts nodes one after the other. After each, waits until the cluster is healthy again.
+    /// Restarts nodes one after the other, and waits for the cluster to recover after each.
     pub async fn rolling_restart(&self, nodes: Nodes) {
         let observer = self.users[1].user;
         let restart = async |cluster: &mut TestCluster, node| {
@@ -113,6 +118,7 @@ impl Stage<'_> {
             cluster.recover(node).await?;
             cluster.until_whole(observer).await.map(drop)
         };
+
         self.change("restart", nodes, restart).await;
     }
 
@@ -121,27 +127,32 @@ impl Stage<'_> {
         self.change("snapshot", node, async |cluster, node| cluster.snapshot(node)).await;
     }
 
-    /// Starts a second process of a metadata node at another address, from the data that [`Stage::snapshot`] has saved.
+    /// Starts a second process of a metadata node at another address.
+    ///
+    /// The process uses the data that [`Stage::snapshot`] saved.
     pub async fn start_clone(&self, node: Nodes) {
         self.change("start a clone of", node, async |cluster, node| cluster.start_clone(node).await).await;
     }
 
-    /// From now on, the file systems of these nodes cannot free parts of a file.
+    /// Disables hole punching on the file systems of these nodes.
     pub async fn keep_holes(&self, nodes: Nodes) {
         let keep = async |cluster: &mut TestCluster, node| {
             cluster.machine(node)?.disk().keep_holes();
             Ok(())
         };
+
         self.change("keep the holes of", nodes, keep).await;
     }
 
-    /// Makes metadata backups fail on these storage nodes, by creating a directory with the name of the temporary file.
+    /// Makes metadata backups fail on these storage nodes.
     pub async fn block_backups(&self, nodes: Nodes) {
         let block = async |cluster: &mut TestCluster, node| {
+            // Occupy the name of the backup's temporary file with a directory.
             let disk = cluster.machine(node)?.disk().mount();
             eventually(async || disk.create_directory("backups/unfinished.tmp").ok()).await?;
             Ok(disk.sync_directory("backups")?)
         };
+
         self.change("block the backups of", nodes, block).await;
     }
 
@@ -149,106 +160,123 @@ impl Stage<'_> {
     pub async fn delete_backups(&self, nodes: Nodes) {
         let delete = async |cluster: &mut TestCluster, node| {
             let disk = cluster.machine(node)?.disk().mount();
-            let names = disk.list("backups").unwrap_or_default();
-            Ok(names.iter().try_for_each(|name| disk.remove(&format!("backups/{name}")))?)
+            for name in disk.list("backups").unwrap_or_default() {
+                disk.remove(&format!("backups/{name}"))?;
+            }
+            Ok(())
         };
+
         self.change("delete the backups of", nodes, delete).await;
     }
 
-    /// Sets or lifts the quota of the root, in bytes.
+    /// Sets the root directory's quota in bytes, or removes it if `bytes` is `None`.
     pub async fn limit_root(&self, bytes: Option<u64>) {
-        let (tree, quota) = (self.observer().tree(), Quota { bytes, files: None });
+        let tree = self.observer().tree();
+        let quota = Quota { bytes, files: None };
         let set = async { Ok(tree.set_quota(FileTarget::Inode(InodeId::ROOT), quota).await.map(drop)?) };
         self.step(format_args!("limit the root to {bytes:?} bytes"), set).await;
     }
 
-    /// Changes the capacity of the disks of storage nodes so that chunks can use this many bytes more.
+    /// Resizes the disks of these storage nodes, so that each has `bytes` of free space for chunks.
     pub async fn leave_space(&self, nodes: Nodes, bytes: u64) {
+        // Wait for the spare files first, or they would use up the free space.
         sleep(SPARE_FILE_DELAY).await;
+
         let shrink = async |cluster: &mut TestCluster, node| {
             cluster.machine(node)?.disk().leave_free(RESERVE_BYTES + bytes);
             Ok(())
         };
+
         self.change("shrink the disk of", nodes, shrink).await;
     }
 
-    /// Flips a bit in the copies of a chunk on these nodes.
+    /// Flips a bit in the replicas of a chunk on these nodes.
     pub async fn flip_bit(&self, name: &str, chunk: u32, nodes: Nodes) {
-        let flipped = async {
+        let flip = async {
             let blob = self.blob_of(name).await?;
             for node in self.find(nodes).await? {
                 self.cluster().flip_bit(node, blob, ChunkIndex(chunk))?;
             }
             Ok(())
         };
-        self.step(format_args!("flip a bit of {name}:{chunk} on {nodes:?}"), flipped).await;
+
+        self.step(format_args!("flip a bit of {name}:{chunk} on {nodes:?}"), flip).await;
     }
 
-    /// Makes a part of the copies of a chunk on these nodes unreadable.
+    /// Makes a sector unreadable in the replicas of a chunk on these nodes.
     pub async fn break_sector(&self, name: &str, chunk: u32, nodes: Nodes) {
-        let broken = async {
+        let damage = async {
             let blob = self.blob_of(name).await?;
             for node in self.find(nodes).await? {
                 self.cluster().break_sector(node, blob, ChunkIndex(chunk))?;
             }
             Ok(())
         };
-        self.step(format_args!("break a sector of {name}:{chunk} on {nodes:?}"), broken).await;
+
+        self.step(format_args!("break a sector of {name}:{chunk} on {nodes:?}"), damage).await;
     }
 
     /// Waits until the leader has sent another `bytes` bytes to a node.
     pub async fn until_received(&self, node: Nodes, bytes: u64) {
-        let received = async {
-            let (leader, node) = (self.find(Nodes::Leader).await?[0], self.find(node).await?[0]);
-            let (network, from, to) = {
-                let cluster = self.cluster();
-                (cluster.network.clone(), cluster.machine(leader)?.address(), cluster.machine(node)?.address())
-            };
-            let (began, before) = (Instant::now(), network.delivered_bytes(from, to));
-            while network.delivered_bytes(from, to) < before + bytes {
-                require(began.elapsed() < SETTLE_TIMEOUT, || format!("not within {SETTLE_TIMEOUT:?}"))?;
+        let wait = async {
+            let leader = self.find(Nodes::Leader).await?[0];
+            let node = self.find(node).await?[0];
+
+            let network = self.cluster().network.clone();
+            let from = self.cluster().machine(leader)?.address();
+            let to = self.cluster().machine(node)?.address();
+
+            let start = Instant::now();
+            let initial_bytes = network.delivered_bytes(from, to);
+            while network.delivered_bytes(from, to) < initial_bytes + bytes {
+                require(start.elapsed() < SETTLE_TIMEOUT, || format!("not within {SETTLE_TIMEOUT:?}"))?;
                 sleep(COUNT_INTERVAL).await;
             }
             Ok(())
         };
-        self.step(format_args!("{node:?} receives {bytes} bytes"), received).await;
+
+        self.step(format_args!("{node:?} receives {bytes} bytes"), wait).await;
     }
 
-    /// Allows nodes to stop by themselves until they are started again.
+    /// Allows these nodes to exit without failing the scenario, until their next start.
     pub async fn excuse(&self, nodes: Nodes) {
         let excuse = async |cluster: &mut TestCluster, node| {
             cluster.excuse(node);
             Ok(())
         };
+
         self.change("excuse", nodes, excuse).await;
     }
 
-    /// Waits until these nodes stop by themselves with a message that contains `words`.
-    pub async fn expect_end(&self, nodes: Nodes, words: &str) {
-        let ended = async |cluster: &mut TestCluster, node| {
+    /// Waits until these nodes exit with an error message that contains `reason`.
+    pub async fn expect_end(&self, nodes: Nodes, reason: &str) {
+        let wait_for_exit = async |cluster: &mut TestCluster, node| {
             cluster.excuse(node);
             let member = cluster.cluster.member(node)?;
             let message = eventually(async || Some(member.check().err()?.to_string())).await?;
-            require(message.contains(words), || message.clone())
+            require(message.contains(reason), || message.clone())
         };
-        self.change("expect the end of", nodes, ended).await;
+
+        self.change("expect the end of", nodes, wait_for_exit).await;
     }
 
-    /// Changes nodes one after the other in a single step, and returns these nodes. If there is only one, it is
-    /// returned by its id.
+    /// Applies `change` to each selected node in a single step, and returns the nodes.
+    ///
+    /// A single node is returned by its id.
     pub(super) async fn change(
         &self,
         verb: &str,
         nodes: Nodes,
         change: impl AsyncFn(&mut TestCluster, NodeName) -> Verdict,
     ) -> Nodes {
-        let changed = async {
-            let found = self.find(nodes).await?;
-            for node in &found {
+        let change_all = async {
+            let names = self.find(nodes).await?;
+            for node in &names {
                 change(&mut self.cluster(), *node).await?;
             }
-            Ok(if let [node] = found[..] { node.into() } else { nodes })
+            Ok(if let [node] = names[..] { node.into() } else { nodes })
         };
-        self.step(format_args!("{verb} {nodes:?}"), changed).await
+
+        self.step(format_args!("{verb} {nodes:?}"), change_all).await
     }
 }

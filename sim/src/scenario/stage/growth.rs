@@ -15,59 +15,69 @@ use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// One writer uploads files of each of these sizes, in bytes: small files, several chunks and several groups.
+/// The file size of each writer in bytes, from small files up to several groups of chunks.
 const SIZES: [u64; 5] = [100, 20_000, 60_000, 300_000, 2_500_000];
-/// The time for which the cluster keeps each number of disks.
+/// The pause before each further disk is added.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Stage<'_> {
     /// Lets the first host join with one disk, as `init` does, and starts the first storage node.
     pub async fn found_with_one_disk(&self) {
-        let found = async {
+        let join_and_start = async {
             let world = self.user.user.world();
             let invitation = self.observer().joining().invite(InvitedRole::Storage, 1, Duration::from_secs(60)).await?;
+
             let joiner = invitation.client(world, ClientSettings::default())?;
             joiner
                 .joining()
                 .join(OwnKey::generate(world), "first", &[(Role::Storage, OwnKey::generate(world))])
                 .await?;
+
             self.start_storage_node(0).await
         };
-        self.step("found the cluster with one disk", found).await;
+
+        self.step("found the cluster with one disk", join_and_start).await;
     }
 
-    /// Starts the other storage nodes one after the other, while every upload must succeed. Then waits until all files have their
-    /// copies. This is one step, because the invariants require two copies of every file.
+    /// Starts the other storage nodes one by one during uploads, all of which must succeed.
+    ///
+    /// Then waits until all files are fully replicated. This has to be a single step, because the invariants that are checked between steps require two replicas of every file.
     pub async fn grow_during_uploads(&self) {
         let is_grown = Cell::new(false);
         let write = async |size: u64| -> Verdict {
-            for number in (0..u64::MAX).take_while(|_| !is_grown.get()) {
+            for number in 0..u64::MAX {
+                if is_grown.get() {
+                    break;
+                }
+
                 let name = FileName::new(format!("{size}/{number}"))?;
                 let outcome = self.user.upload(&name, size, UploadMode::Plain).await?.outcome;
                 require(outcome == Outcome::Done, || format!("the upload of {name} has ended with {outcome:?}"))?;
             }
             Ok(())
         };
+
         let grow = async {
-            let nodes = self.cluster().cluster.storage.len();
-            for place in 1..nodes {
+            let node_count = self.cluster().cluster.storage.len();
+            for index in 1..node_count {
                 sleep(PAUSE).await;
-                self.start_storage_node(place).await?;
+                self.start_storage_node(index).await?;
             }
             is_grown.set(true);
             Ok(())
         };
-        let both = async {
+
+        let grow_and_replicate = async {
             tokio::try_join!(try_join_all(SIZES.map(&write)), grow)?;
             wait_until_replicated(&self.cluster(), self.user).await
         };
-        self.step("add the other disks during uploads", both).await;
+        self.step("add the other disks during uploads", grow_and_replicate).await;
     }
 
     /// Starts a storage node for the first time, and waits until it has registered.
-    async fn start_storage_node(&self, place: usize) -> Verdict {
-        self.cluster().cluster.storage[place].start().await?;
+    async fn start_storage_node(&self, index: usize) -> Verdict {
+        self.cluster().cluster.storage[index].start().await?;
         let admin = self.observer().admin();
-        eventually(async || (admin.status().await.ok()?.storage_alive as usize > place).then_some(())).await
+        eventually(async || (admin.status().await.ok()?.storage_alive as usize > index).then_some(())).await
     }
 }

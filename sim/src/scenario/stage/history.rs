@@ -1,4 +1,4 @@
-//! Steps that put old metadata back, and recover it.
+//! Steps that roll the metadata back, and steps that recover it.
 
 use super::{Nodes, Stage, require};
 use crate::check::verdict::Failure;
@@ -13,14 +13,16 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 impl Stage<'_> {
-    /// Puts all metadata nodes back from old copies, lets them run for `time`, and recovers a newer backup on `node`.
+    /// Rolls all metadata nodes back to old disk images, and later recovers a newer backup.
+    ///
+    /// The old metadata runs for `time` before the recovery on `node`.
     pub async fn restore_old_metadata(&self, node: Nodes, time: Duration) {
         let restore =
             async |cluster: &mut _, node| operator::restore_old_metadata(cluster, self.users[1], node, time, 1).await;
         self.change("put old metadata back, and recover it on", node, restore).await;
     }
 
-    /// Recovers the metadata on a stopped node while its clock is `ahead`.
+    /// Recovers the metadata on a stopped node whose clock is fast by `ahead`.
     pub async fn recover_metadata_ahead(&self, node: Nodes, ahead: Duration) {
         let recover = async |cluster: &mut TestCluster, node| {
             let ahead_ms = i64::try_from(ahead.as_millis())?;
@@ -29,17 +31,19 @@ impl Stage<'_> {
             cluster.machine(node)?.jump_clock(-ahead_ms);
             Ok(())
         };
+
         self.change("recover the metadata with a wrong clock on", node, recover).await;
     }
 
-    /// Stops a metadata node with a fault, and recovers the metadata that its disk has then.
+    /// Stops a metadata node with a fault, and starts a new history from the data left on its disk.
     pub async fn lose_history(&self, kind: FaultKind, node: Nodes) {
         let recover = async |cluster: &mut TestCluster, node| {
-            let stored = cluster.stored_chunks()?;
+            let stored_chunks = cluster.stored_chunks()?;
             cluster.inject(Fault::new(kind, node)).await?;
             cluster.recover_metadata(node, RecoverySource::Own, self.users[1].user).await?;
-            cluster.forget_history(&stored)
+            cluster.forget_history(&stored_chunks)
         };
+
         self.change("begin another history on", node, recover).await;
     }
 
@@ -48,51 +52,69 @@ impl Stage<'_> {
         self.step("read a backup", async { Ok(operator::read_backup(self.observer()).await?) }).await
     }
 
-    /// Loses all metadata disks, and recovers a backup on `node`.
+    /// Wipes all metadata disks, and recovers a backup on `node`.
     pub async fn recover_backup(&self, node: Nodes, backup: &[u8]) {
         let recover = async |cluster: &mut TestCluster, node| {
-            let stored = cluster.stored_chunks()?;
-            operator::replace_metadata(cluster, self.users[1], node, Some(backup), &stored).await
+            let stored_chunks = cluster.stored_chunks()?;
+            operator::replace_metadata(cluster, self.users[1], node, Some(backup), &stored_chunks).await
         };
+
         self.change("recover a backup on", node, recover).await;
     }
 
-    /// Removes user 3 after a backup that does not know user 4, and recovers that backup on `node` while the storage nodes are
-    /// down. Neither user may be served, then or after the storage nodes have started.
+    /// Checks that a recovery on `node` admits neither a removed user nor an unknown key.
+    ///
+    /// User 3 is removed after the backup, and the backup does not know the key of user 4. The cluster must refuse both.
     pub async fn recover_past_a_removal(&self, node: Nodes) {
         let recover = async |cluster: &mut TestCluster, node| {
-            let [judge, removed, unknown] = [1, 2, 3].map(|place| self.users[place].user);
-            removed.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
-            let (stored, backup) = (cluster.stored_chunks()?, operator::read_backup(judge.client()).await?);
-            unknown.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
-            judge.client().users().remove("user-3").await?;
-            sleep(3 * judge.client().admin().settings().await?.heartbeat_interval()).await;
-            for storage in Vec::from_iter(cluster.cluster.storage.iter().map(Member::name)) {
+            let admin = self.users[1].user;
+            let removed_user = self.users[2].user;
+            let unknown_user = self.users[3].user;
+
+            // User 3 sends its first request before the backup, and user 4 after it.
+            removed_user.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
+            let stored_chunks = cluster.stored_chunks()?;
+            let backup = operator::read_backup(admin.client()).await?;
+            unknown_user.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
+
+            // Remove user 3, and wait until the heartbeats have carried the removal to the storage nodes.
+            admin.client().users().remove("user-3").await?;
+            sleep(3 * admin.client().admin().settings().await?.heartbeat_interval()).await;
+
+            // Recover the backup while all storage nodes are down.
+            let storage_nodes: Vec<_> = cluster.cluster.storage.iter().map(Member::name).collect();
+            for storage in storage_nodes {
                 cluster.inject(Fault::new(FaultKind::PowerCut, storage)).await?;
             }
             cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
-            cluster.recover_metadata(node, operator::backup_file(cluster, node, &backup)?, judge).await?;
+            cluster.recover_metadata(node, operator::backup_file(cluster, node, &backup)?, admin).await?;
             cluster.recover(node).await?;
+
+            // Check twice: before and after the storage nodes start.
             for _ in 0..2 {
-                judge.client().admin().status().await?;
-                for (user, name) in [(removed, "a removed user"), (unknown, "an unknown key")] {
+                admin.client().admin().status().await?;
+                for (user, name) in [(removed_user, "a removed user"), (unknown_user, "an unknown key")] {
                     self.users[1].shared.tally.checked(REVOKED_USERS_STAY_OUT, 1);
                     if user.ask(&ShowTime {}).await.is_ok() {
                         let detail = format!("the recovered cluster serves {name}");
                         return Err(Failure::correctness(REVOKED_USERS_STAY_OUT, detail).into());
                     }
                 }
+
                 cluster.recover_all().await?;
-                cluster.until_whole(judge).await?;
+                cluster.until_whole(admin).await?;
             }
-            cluster.admit_clients(judge).await?;
-            unknown.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
-            cluster.forget_history(&stored)
+
+            // The unknown key works again once the operator admits it.
+            cluster.admit_clients(admin).await?;
+            unknown_user.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
+            cluster.forget_history(&stored_chunks)
         };
+
         self.change("remove a user, and recover an earlier backup on", node, recover).await;
     }
 
-    /// Gives up the chunks of files that recoveries have lost.
+    /// Discards the chunks of files that were lost in a metadata recovery.
     pub async fn discard_unknown_chunks(&self) {
         self.step("discard unknown chunks", operator::discard_unknown_chunks(self.users[1])).await;
     }
@@ -101,8 +123,9 @@ impl Stage<'_> {
     pub async fn expect_metric(&self, node: Nodes, line: &str) {
         let has_line = async |cluster: &mut TestCluster, node| {
             let metrics = cluster.cluster.member(node)?.metrics().await;
-            require(metrics.lines().any(|found| found == line), || format!("the metrics lack {line}"))
+            require(metrics.lines().any(|metric| metric == line), || format!("the metrics lack {line}"))
         };
+
         self.change("read the metrics of", node, has_line).await;
     }
 }

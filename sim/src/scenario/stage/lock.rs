@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 impl<'s> Stage<'s> {
-    /// Mounts the directory `shared` on the machines of the users 1 and 2, and starts a program in each mount.
+    /// Mounts the directory `shared` for users 1 and 2, and starts a program in each mount.
     pub async fn start_programs(&self) -> [Program<'s>; 2] {
         self.step("mount a directory twice", Program::mount_twice(self.users, "shared")).await
     }
@@ -20,43 +20,46 @@ impl<'s> Stage<'s> {
     /// Makes calls that must succeed.
     pub async fn execute(&self, program: &mut Program<'s>, calls: impl IntoIterator<Item = Call>) {
         for call in calls {
-            let executed = async {
+            let check = async {
                 let result = program.call(call.clone()).await;
                 require(result.is_ok(), || format!("{result:?}"))
             };
-            self.step(&call, executed).await;
+            self.step(&call, check).await;
         }
     }
 
-    /// Makes calls until one fails. That must happen, and with this error.
+    /// Makes calls until one fails, and requires that one does fail with `error`.
     pub async fn expect_error(&self, program: &mut Program<'s>, calls: impl IntoIterator<Item = Call>, error: Errno) {
-        let fails = async {
+        let check = async {
             for call in calls {
-                if let Err(found) = program.call(call.clone()).await {
-                    return require(found == error, || format!("{call}: {found}"));
+                if let Err(actual_error) = program.call(call.clone()).await {
+                    return require(actual_error == error, || format!("{call}: {actual_error}"));
                 }
             }
             require(false, || "all calls succeed".to_owned())
         };
-        self.step(format_args!("a call fails: {error}"), fails).await;
+
+        self.step(format_args!("a call fails: {error}"), check).await;
     }
 
     /// Makes a call that must return this text.
     pub async fn expect_text(&self, program: &mut Program<'s>, call: Call, text: &'static str) {
         let read = async {
-            let found = program.call(call.clone()).await;
-            require(found == Ok(Reply::Bytes(text.into())), || format!("{found:?}"))
+            let result = program.call(call.clone()).await;
+            require(result == Ok(Reply::Bytes(text.into())), || format!("{result:?}"))
         };
+
         self.step(format_args!("{call} returns {text:?}"), read).await;
     }
 
-    /// Requires that a name leads to the file that a program has open.
+    /// Requires that `path` names the file that the program has open as `descriptor`.
     pub async fn expect_same_file(&self, program: &mut Program<'s>, path: &str, descriptor: Descriptor) {
-        let identified = async {
-            let found = program.call(Call::Identify(path.to_owned())).await;
-            require(found == program.inode(descriptor).map(Reply::Inode), || format!("{found:?}"))
+        let check = async {
+            let result = program.call(Call::Identify(path.to_owned())).await;
+            require(result == program.inode(descriptor).map(Reply::Inode), || format!("{result:?}"))
         };
-        self.step(format_args!("{path} is descriptor {descriptor}"), identified).await;
+
+        self.step(format_args!("{path} is descriptor {descriptor}"), check).await;
     }
 
     /// Takes or releases a lock.
@@ -69,6 +72,7 @@ impl<'s> Stage<'s> {
         self.expect_lock(program, descriptor, call, Err(error)).await;
     }
 
+    /// Makes a lock call, and requires the `expected` result.
     async fn expect_lock(
         &self,
         program: &Program<'s>,
@@ -76,75 +80,82 @@ impl<'s> Stage<'s> {
         call: &LockCall,
         expected: Result<Reply, Errno>,
     ) {
-        let locked = async {
+        let check = async {
             let result = program.lock(descriptor, call).await;
             require(result == expected, || format!("{result:?}"))
         };
-        self.step(format_args!("{call:?} returns {expected:?}"), locked).await;
+
+        self.step(format_args!("{call:?} returns {expected:?}"), check).await;
     }
 
     /// Takes or releases a lock, which must cost one request to the leader.
     pub async fn lock_with_one_request(&self, program: &Program<'s>, descriptor: Descriptor, call: &LockCall) {
-        let locked = async {
+        let check = async {
             let leader = self.find(Nodes::Leader).await?[0];
-            let before = self.client_requests(leader).await?;
+            let earlier_requests = self.client_requests(leader).await?;
+
             program.lock(descriptor, call).await?;
-            let requests = self.client_requests(leader).await? - before;
+            let requests = self.client_requests(leader).await? - earlier_requests;
             require(requests == 1, || format!("{requests} requests"))
         };
-        self.step(format_args!("{call:?} costs one request"), locked).await;
+
+        self.step(format_args!("{call:?} costs one request"), check).await;
     }
 
-    /// Returns how many requests of clients a metadata node has served, except those that a mount sends regularly.
+    /// Counts the client requests that a metadata node has served, except a mount's periodic ones.
     async fn client_requests(&self, node: NodeName) -> Result<u64, AnyError> {
         self.count_requests(node, |line| !line.contains("renew_session") && !line.contains("find_unchanged")).await
     }
 
-    /// Locks and unlocks a file in a new session, and sends the first request again. It must not get the lock.
+    /// Locks and unlocks a file, and requires that a late duplicate of the lock request is refused.
     pub async fn repeat_lock_after_unlock(&self, name: &str) {
-        let repeated = async {
-            let (user, leader) = (self.user.user, self.find(Nodes::Leader).await?[0]);
+        let check = async {
+            let user = self.user.user;
+            let leader = self.find(Nodes::Leader).await?[0];
             let leader = self.cluster().cluster.member(leader)?.destination();
             let inode = user.client().tree().stat(FileName::new(name)?).await?.inode;
             let session = user.client().sessions().open("late").await?.id();
+
             let lock = Lock { kind: LockKind::Flock, mode: LockMode::Exclusive, range: Lock::WHOLE_FILE, process: 1 };
-            let first = SetClaim { session, inode, number: 1, locks: Some(vec![lock]) };
-            let second = SetClaim { number: 2, locks: None, ..first };
-            for (request, is_granted) in [(&first, true), (&second, true), (&first, false)] {
+            let lock_request = SetClaim { session, inode, number: 1, locks: Some(vec![lock]) };
+            let unlock_request = SetClaim { number: 2, locks: None, ..lock_request };
+
+            for (request, should_succeed) in [(&lock_request, true), (&unlock_request, true), (&lock_request, false)] {
                 let outcome = user.call_at(&leader, request).await?;
-                require((outcome != ClaimOutcome::Conflict) == is_granted, || format!("{request:?}: {outcome:?}"))?;
+                require((outcome != ClaimOutcome::Conflict) == should_succeed, || format!("{request:?}: {outcome:?}"))?;
             }
             Ok(())
         };
-        self.step(format_args!("a lock of {name} arrives after its unlock"), repeated).await;
+
+        self.step(format_args!("a lock of {name} arrives after its unlock"), check).await;
     }
 
     /// Returns the ids of all sessions.
     pub async fn sessions(&self) -> Vec<SessionId> {
-        let listed = async { Ok(self.observer().sessions().list().await?.iter().map(|it| it.id).collect()) };
-        self.step("list the sessions", listed).await
+        let list = async { Ok(self.observer().sessions().list().await?.iter().map(|session| session.id).collect()) };
+        self.step("list the sessions", list).await
     }
 
     /// Requires that none of these sessions is listed any more.
     pub async fn expect_expired(&self, sessions: &[SessionId]) {
-        let found = self.sessions().await;
-        let checked = async { require(!found.iter().any(|it| sessions.contains(it)), || format!("{found:?}")) };
-        self.step(format_args!("{sessions:?} have expired"), checked).await;
+        let live_sessions = self.sessions().await;
+        let check =
+            async { require(!live_sessions.iter().any(|id| sessions.contains(id)), || format!("{live_sessions:?}")) };
+        self.step(format_args!("{sessions:?} have expired"), check).await;
     }
 
-    /// Requires that a test for a lock on all of a file, as by `F_GETLK`, finds none.
+    /// Requires that no part of a file is locked, as `F_GETLK` would report.
     pub async fn expect_free(&self, name: &str) {
-        let tested = async {
+        let check = async {
             let inode = self.observer().tree().stat(FileName::new(name)?).await?.inode;
             let lock = Lock { kind: LockKind::Record, mode: LockMode::Exclusive, range: Lock::WHOLE_FILE, process: 1 };
-            let found = self
-                .observer()
-                .sessions()
-                .find_conflict(&FindConflict { session: None, inode, lock, waits: false })
-                .await?;
-            require(found.is_none(), || format!("{found:?}"))
+            let request = FindConflict { session: None, inode, lock, waits: false };
+
+            let conflict = self.observer().sessions().find_conflict(&request).await?;
+            require(conflict.is_none(), || format!("{conflict:?}"))
         };
-        self.step(format_args!("{name} has no lock"), tested).await;
+
+        self.step(format_args!("{name} has no lock"), check).await;
     }
 
     /// Ends all sessions, as an operator can.
@@ -154,31 +165,34 @@ impl<'s> Stage<'s> {
 
     /// Ends some sessions, which may have expired.
     pub async fn end_these_sessions(&self, sessions: Vec<SessionId>) {
-        let ended = async {
+        let end_all = async {
             for session in &sessions {
                 self.observer().sessions().end(*session).await?;
             }
             Ok(())
         };
-        self.step(format_args!("end the sessions {sessions:?}"), ended).await;
+
+        self.step(format_args!("end the sessions {sessions:?}"), end_all).await;
     }
 
-    /// Lets programs in two mounts increment counters under locks for this time. No call may fail.
+    /// Runs programs in two mounts that increment counters under locks. No call may fail.
     pub async fn increment_counters(&self, time: Duration) {
-        let (first, last) = {
-            let mut cluster = self.cluster();
-            (cluster.fork_random(), cluster.fork_random())
-        };
-        let incremented = async {
-            let (counters, gate) = (LockedCounters::start(self.users, false).await?, WorkGate::default());
-            let end = async {
+        let run_random = self.cluster().fork_random();
+        let finish_random = self.cluster().fork_random();
+
+        let workload = async {
+            let counters = LockedCounters::start(self.users, false).await?;
+            let gate = WorkGate::default();
+            let timer = async {
                 sleep(time).await;
                 gate.is_over.set(true);
                 Ok(())
             };
-            tokio::try_join!(counters.run(first, &gate), end)?;
-            counters.finish(last).await
+
+            tokio::try_join!(counters.run(run_random, &gate), timer)?;
+            counters.finish(finish_random).await
         };
-        self.step(format_args!("increment counters for {time:?}"), incremented).await;
+
+        self.step(format_args!("increment counters for {time:?}"), workload).await;
     }
 }

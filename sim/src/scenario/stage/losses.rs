@@ -1,4 +1,4 @@
-//! Steps that destroy copies of chunks, and check what the cluster reports about them.
+//! Steps that destroy replicas of chunks, and check what the cluster reports about them.
 
 use super::{Nodes, Stage, eventually, require};
 use crate::cluster::test_cluster::TestCluster;
@@ -7,7 +7,7 @@ use dfs_core::repair::{NodeVerdict, WaitReason};
 use dfs_core::wire::metadata::ExplainChunks;
 
 impl Stage<'_> {
-    /// Shortens a segment file of storage nodes that are not running. Without a `length`, removes the file.
+    /// Truncates a segment file on stopped storage nodes, or removes it if `length` is `None`.
     pub async fn cut_segment(&self, nodes: Nodes, number: u32, length: Option<u64>) {
         let cut = async |cluster: &mut TestCluster, node| cluster.cut_segment(node, number, length);
         self.change("cut a segment of", nodes, cut).await;
@@ -18,43 +18,53 @@ impl Stage<'_> {
         self.change("restore the bits of", nodes, async |cluster, node| cluster.restore_bits(node)).await;
     }
 
-    /// Waits until `status` and `fsck` count this many unavailable chunks, and requires that `fsck` names these files.
+    /// Waits until `status` counts this many unavailable chunks.
+    ///
+    /// Then requires that `fsck` reports the same count, in exactly the files `names`.
     pub async fn expect_unavailable(&self, chunks: u64, names: &[&str]) {
-        let are_counted = async {
+        let check = async {
             eventually(async || {
                 let repair = self.summary().await.ok()?.repair;
                 (repair.swept.is_some() && repair.chunks_unavailable == chunks).then_some(())
             })
             .await?;
+
             let mut files = Vec::new();
-            let counted = self.observer().admin().count_copies(None, |file| files.push(file)).await?.unavailable;
+            let fsck_count = self.observer().admin().count_copies(None, |file| files.push(file)).await?.unavailable;
             files.retain(|file| file.totals.unavailable > 0);
             let are_named = files.iter().map(|file| file.name.to_string()).eq(names.iter().copied());
-            require(counted == chunks && are_named, || format!("fsck counts {counted} in {files:?}"))
+            require(fsck_count == chunks && are_named, || format!("fsck counts {fsck_count} in {files:?}"))
         };
-        self.step(format_args!("{chunks} chunks of {names:?} are unavailable"), are_counted).await;
+
+        self.step(format_args!("{chunks} chunks of {names:?} are unavailable"), check).await;
     }
 
-    /// Requires that `why` names a bad last copy as the state of a chunk.
+    /// Requires that the `why` command reports that the last replica of a chunk is bad.
     pub async fn expect_bad_copy(&self, name: &str, chunk: u32) {
-        let is_explained = async {
-            let (blob, index) = (self.blob_of(name).await?, ChunkIndex(chunk));
-            let why = self.observer().admin().explain(vec![ExplainChunks { blob, first: index, last: index }]).await?;
-            let is_bad = why.as_ref().is_some_and(|why| {
-                (why.live, why.waits, why.nodes[0].0) == (0, Some(WaitReason::LastCopyBad), NodeVerdict::Bad)
+        let check = async {
+            let blob = self.blob_of(name).await?;
+            let index = ChunkIndex(chunk);
+            let explanation =
+                self.observer().admin().explain(vec![ExplainChunks { blob, first: index, last: index }]).await?;
+
+            let is_bad = explanation.as_ref().is_some_and(|explanation| {
+                (explanation.live, explanation.waits, explanation.nodes[0].0)
+                    == (0, Some(WaitReason::LastCopyBad), NodeVerdict::Bad)
             });
-            require(is_bad, || format!("{why:?}"))
+            require(is_bad, || format!("{explanation:?}"))
         };
-        self.step(format_args!("the last copy of {name}:{chunk} is bad"), is_explained).await;
+
+        self.step(format_args!("the last copy of {name}:{chunk} is bad"), check).await;
     }
 
-    /// Waits until exactly these storage nodes have not compared their chunks with the metadata since their start.
+    /// Waits until exactly these storage nodes have not yet run an inventory since they started.
     pub async fn expect_unchecked(&self, ids: &[u64]) {
         let are_listed = async || {
             let nodes = self.observer().admin().nodes().await.ok()?.storage;
             let unchecked = nodes.iter().filter(|node| node.load.is_none_or(|load| load.is_unchecked));
             unchecked.map(|node| node.address.node.0).eq(ids.iter().copied()).then_some(())
         };
+
         self.step(format_args!("the storage nodes {ids:?} are unchecked"), eventually(are_listed)).await;
     }
 }

@@ -27,23 +27,34 @@ pub(super) const SUMMARY_INTERVAL: Duration = Duration::from_millis(250);
 const CUT_ROUNDS_MAX: u32 = 80;
 
 impl Stage<'_> {
-    /// Returns how many requests of clients a metadata node has served, in the lines of its metrics that `counts` accepts.
-    pub(super) async fn count_requests(&self, node: NodeName, counts: impl Fn(&str) -> bool) -> Result<u64, AnyError> {
-        // A request is counted a little after its reply.
+    /// Counts the client requests that a metadata node has served, according to its metrics.
+    ///
+    /// Only the metric lines that `is_included` accepts are summed up.
+    pub(super) async fn count_requests(
+        &self,
+        node: NodeName,
+        is_included: impl Fn(&str) -> bool,
+    ) -> Result<u64, AnyError> {
+        // Wait briefly, because a node counts a request only after it has replied.
         sleep(Duration::from_millis(100)).await;
         let metrics = self.cluster().cluster.member(node)?.metrics().await;
+
         let lines = metrics.lines().filter(|line| line.starts_with("dfs_requests_total{service=\"namespace\""));
-        let counts = lines.filter(|line| counts(line)).filter_map(|line| line.rsplit(' ').next());
+        let counts = lines.filter(|line| is_included(line)).filter_map(|line| line.rsplit(' ').next());
         Ok(counts.map(str::parse::<u64>).sum::<Result<_, _>>()?)
     }
 
-    /// Requires that the leader's count of requests with this method is in `range`. `is_done` selects the outcome "done", or else all others.
+    /// Requires that the number of `method` requests that the leader has served is in `range`.
+    ///
+    /// Counts the successful requests if `is_done` is true, and the unsuccessful ones otherwise.
     pub async fn expect_requests(&self, method: &str, is_done: bool, range: RangeInclusive<u64>) {
         let check = async {
-            let counts = |line: &str| line.contains(&format!("=\"{method}\"")) && line.contains("=\"done\"") == is_done;
-            let requests = self.count_requests(self.find(Nodes::Leader).await?[0], counts).await?;
+            let is_included =
+                |line: &str| line.contains(&format!("=\"{method}\"")) && line.contains("=\"done\"") == is_done;
+            let requests = self.count_requests(self.find(Nodes::Leader).await?[0], is_included).await?;
             require(range.contains(&requests), || format!("it has served {requests}"))
         };
+
         self.step(format_args!("the leader has served {range:?} requests {method}"), check).await;
     }
 
@@ -59,52 +70,64 @@ impl Stage<'_> {
 
     /// Waits until each of these storage nodes has this many chunks.
     pub async fn expect_stored(&self, nodes: Nodes, chunks: u64) {
-        let has = |node: &StorageNodeInfo| node.load.is_some_and(|load| load.chunk_count == chunks);
-        self.expect_reported(format_args!("{nodes:?} has {chunks} chunks"), nodes, has).await;
+        let is_expected = |node: &StorageNodeInfo| node.load.is_some_and(|load| load.chunk_count == chunks);
+        self.expect_reported(format_args!("{nodes:?} has {chunks} chunks"), nodes, is_expected).await;
     }
 
     /// Waits until the chunks of each of these storage nodes take this many bytes.
     pub async fn expect_chunk_bytes(&self, nodes: Nodes, bytes: Range<u64>) {
-        let has = |node: &StorageNodeInfo| node.load.is_some_and(|load| bytes.contains(&load.chunk_bytes));
-        self.expect_reported(format_args!("{nodes:?} has {bytes:?} bytes of chunks"), nodes, has).await;
+        let is_expected = |node: &StorageNodeInfo| node.load.is_some_and(|load| bytes.contains(&load.chunk_bytes));
+        self.expect_reported(format_args!("{nodes:?} has {bytes:?} bytes of chunks"), nodes, is_expected).await;
     }
 
-    /// Waits until each of these storage nodes reports this many chunks of another history of the metadata.
+    /// Waits until each of these storage nodes reports this many chunks from another history.
     pub async fn expect_quarantined(&self, nodes: Nodes, chunks: u64) {
-        let has = |node: &StorageNodeInfo| node.load.is_some_and(|load| load.unknown_chunks == chunks);
-        self.expect_reported(format_args!("{nodes:?} has {chunks} unknown chunks"), nodes, has).await;
+        let is_expected = |node: &StorageNodeInfo| node.load.is_some_and(|load| load.unknown_chunks == chunks);
+        self.expect_reported(format_args!("{nodes:?} has {chunks} unknown chunks"), nodes, is_expected).await;
     }
 
     /// Waits until the disks of these storage nodes have no segment files.
     pub async fn expect_no_segments(&self, nodes: Nodes) {
-        let removed = async {
+        let wait = async {
             for node in self.find(nodes).await? {
-                let has_none = |disk: &SimDisk| disk.mount().list("segments").is_ok_and(|files| files.is_empty());
-                eventually(async || self.cluster().machine(node).is_ok_and(|node| has_none(node.disk())).then_some(()))
-                    .await?;
+                let has_no_segments =
+                    |disk: &SimDisk| disk.mount().list("segments").is_ok_and(|files| files.is_empty());
+                eventually(async || {
+                    self.cluster().machine(node).is_ok_and(|node| has_no_segments(node.disk())).then_some(())
+                })
+                .await?;
             }
             Ok(())
         };
-        self.step(format_args!("{nodes:?} has no segments"), removed).await;
+
+        self.step(format_args!("{nodes:?} has no segments"), wait).await;
     }
 
-    async fn expect_reported(&self, sentence: impl Display, nodes: Nodes, is: impl Fn(&StorageNodeInfo) -> bool) {
-        let reported = async {
+    /// Waits until `is_expected` accepts the leader's report on each of these storage nodes.
+    async fn expect_reported(
+        &self,
+        sentence: impl Display,
+        nodes: Nodes,
+        is_expected: impl Fn(&StorageNodeInfo) -> bool,
+    ) {
+        let wait = async {
             for node in self.find(nodes).await? {
-                eventually(async || is(&self.report_of(node).await?).then_some(())).await?;
+                eventually(async || is_expected(&self.report_of(node).await?).then_some(())).await?;
             }
             Ok(())
         };
-        self.step(sentence, reported).await;
+
+        self.step(sentence, wait).await;
     }
 
-    /// Watches storage nodes for some time. Whenever there is a leader, it must report one of the states `healths` for
-    /// them.
+    /// Requires that these storage nodes stay in one of the states `healths` for `time`.
+    ///
+    /// Periods without a leader are ignored.
     pub async fn expect_health_for(&self, time: Duration, nodes: Nodes, healths: &[Health]) {
-        let stays = async {
+        let watch = async {
             let nodes = self.find(nodes).await?;
-            let began = Instant::now();
-            while began.elapsed() < time {
+            let start = Instant::now();
+            while start.elapsed() < time {
                 for node in &nodes {
                     let health = self.report_of(*node).await.map(|node| node.health);
                     require(health.is_none_or(|health| healths.contains(&health)), || format!("{node} is {health:?}"))?;
@@ -113,10 +136,11 @@ impl Stage<'_> {
             }
             Ok(())
         };
-        self.step(format_args!("{nodes:?} is {healths:?} for {time:?}"), stays).await;
+
+        self.step(format_args!("{nodes:?} is {healths:?} for {time:?}"), watch).await;
     }
 
-    /// Returns what the leader reports about a storage node.
+    /// Returns the leader's report on a storage node.
     async fn report_of(&self, node: NodeName) -> Option<StorageNodeInfo> {
         let nodes = self.observer().admin().nodes().await.ok()?;
         nodes.storage.into_iter().find(|info| info.address.node == node.id)
@@ -124,56 +148,70 @@ impl Stage<'_> {
 
     /// Waits until a metadata node other than `former` is the leader.
     pub async fn expect_other_leader(&self, former: Nodes) {
-        let changed = async || self.current_leader().await.filter(|leader| Nodes::from(*leader) != former).map(drop);
-        self.step(format_args!("another node leads than {former:?}"), eventually(changed)).await;
+        let has_new_leader =
+            async || self.current_leader().await.filter(|leader| Nodes::from(*leader) != former).map(drop);
+        self.step(format_args!("another node leads than {former:?}"), eventually(has_new_leader)).await;
     }
 
     /// Requires that the cluster settings have these values.
     pub async fn expect_settings(&self, values: &[(SettingKey, u64)]) {
-        let are_set = async {
+        let check = async {
             let settings = self.observer().admin().settings().await?;
             require(values.iter().all(|(key, value)| settings.get(*key) == *value), || format!("{settings:?}"))
         };
-        self.step(format_args!("the settings are {values:?}"), are_set).await;
+
+        self.step(format_args!("the settings are {values:?}"), check).await;
     }
 
-    /// Waits until `is_right` returns true for the summary of the cluster. `words` describe this condition in the
-    /// trace.
-    pub async fn expect_status(&self, words: &str, is_right: impl Fn(&ClusterSummary) -> bool) {
-        let summary = async || self.summary().await.ok().filter(&is_right).map(drop);
-        self.step(words, eventually(summary)).await;
+    /// Waits until `is_expected` accepts the cluster summary.
+    ///
+    /// `description` names the condition in the trace.
+    pub async fn expect_status(&self, description: &str, is_expected: impl Fn(&ClusterSummary) -> bool) {
+        let summary = async || self.summary().await.ok().filter(&is_expected).map(drop);
+        self.step(description, eventually(summary)).await;
     }
 
-    /// Requires that for some time the summary of the cluster is always available and `is_right` returns true for it.
-    pub async fn expect_status_for(&self, time: Duration, words: &str, is_right: impl Fn(&ClusterSummary) -> bool) {
-        let stays = async {
-            let began = Instant::now();
-            while began.elapsed() < time {
+    /// Requires that the cluster summary stays available and satisfies `is_expected` for `time`.
+    pub async fn expect_status_for(
+        &self,
+        time: Duration,
+        description: &str,
+        is_expected: impl Fn(&ClusterSummary) -> bool,
+    ) {
+        let watch = async {
+            let start = Instant::now();
+            while start.elapsed() < time {
                 let summary = self.summary().await?;
-                require(is_right(&summary), || format!("{summary:?}"))?;
+                require(is_expected(&summary), || format!("{summary:?}"))?;
                 sleep(SUMMARY_INTERVAL).await;
             }
             Ok(())
         };
-        self.step(words, stays).await;
+
+        self.step(description, watch).await;
     }
 
     /// Returns the summary of the cluster.
     pub(super) async fn summary(&self) -> Result<ClusterSummary, AnyError> {
-        let late = |_| Failure::correctness(STEPS_SUCCEED, format!("no summary within {SUMMARY_WAIT:?}"));
-        Ok(timeout(SUMMARY_WAIT, self.observer().admin().status()).await.map_err(late)??)
+        let timeout_error = |_| Failure::correctness(STEPS_SUCCEED, format!("no summary within {SUMMARY_WAIT:?}"));
+        Ok(timeout(SUMMARY_WAIT, self.observer().admin().status()).await.map_err(timeout_error)??)
     }
 
-    /// Changes files until the leader's log no longer contains the entries that a follower lacks. Then the follower needs a
-    /// snapshot. How many changes that takes depends on the size of the last snapshot.
+    /// Changes files until the leader has purged log entries that `follower` still lacks.
+    ///
+    /// The follower then needs a Raft snapshot. The number of changes depends on the size of the last snapshot.
     pub async fn cut_log(&self, follower: Nodes) {
         let cut = async {
-            let (follower, leader) = (self.find(follower).await?[0], self.find(Nodes::Leader).await?[0]);
+            let follower = self.find(follower).await?[0];
+            let leader = self.find(Nodes::Leader).await?[0];
+
             let is_cut = async || {
                 let log = self.log(follower, 0)?;
-                let last = log.entries.last().map(|entry| entry.place).or(log.purged).map(|last| last.index)?;
-                (self.log(leader, u64::MAX)?.purged?.index > last).then_some(())
+                let follower_end = log.entries.last().map(|entry| entry.place).or(log.purged)?;
+                let leader_purged = self.log(leader, u64::MAX)?.purged?;
+                (leader_purged.index > follower_end.index).then_some(())
             };
+
             for _ in 0..CUT_ROUNDS_MAX {
                 if is_cut().await.is_some() {
                     break;
@@ -182,60 +220,66 @@ impl Stage<'_> {
             }
             eventually(is_cut).await
         };
+
         self.step(format_args!("the leader's log is cut beyond that of {follower:?}"), cut).await;
     }
 
     /// Requires that no metadata log has more than `entries_max` entries.
     pub async fn expect_logs_within(&self, entries_max: usize) {
-        let are_short = async {
+        let check = async {
             for node in self.find(Nodes::AllMetadata).await? {
                 let entries = self.log(node, 0).map_or(0, |log| log.entries.len());
                 require(entries <= entries_max, || format!("the log of {node} has {entries}"))?;
             }
             Ok(())
         };
-        self.step(format_args!("logs have at most {entries_max} entries"), are_short).await;
+
+        self.step(format_args!("logs have at most {entries_max} entries"), check).await;
     }
 
     /// Requires that the leader's log has one entry for each request, however often the request was sent.
     pub async fn expect_one_entry_per_request(&self) {
-        let are_single = async {
+        let check = async {
             let leader = self.find(Nodes::Leader).await?[0];
             let entries = inspect::command_entries(&self.cluster().machine(leader)?.disk().durable(), 0)?;
+
             let mut requests = BTreeSet::new();
             // Skip the commands that the leader proposes itself, because it may repeat them.
-            let is_own = |command: &Command| matches!(command, Command::Tick(_) | Command::RecordKeyUse(_));
-            for entry in entries.iter().filter(|entry| !is_own(&entry.command)) {
+            let is_internal = |command: &Command| matches!(command, Command::Tick(_) | Command::RecordKeyUse(_));
+            for entry in entries.iter().filter(|entry| !is_internal(&entry.command)) {
                 require(requests.insert(entry.request_digest()), || format!("the log has twice: {entry}"))?;
             }
             Ok(())
         };
-        self.step("the log has one entry per request", are_single).await;
+
+        self.step("the log has one entry per request", check).await;
     }
 
     /// Returns the random number that identifies the log of a metadata node.
     pub async fn log_number(&self, node: Nodes) -> u64 {
         let number = async {
-            let found = self.find(node).await?.first().and_then(|node| self.log(*node, u64::MAX));
-            found.map(|log| log.log).ok_or_else(|| format!("{node:?} has no log").into())
+            let log = self.find(node).await?.first().and_then(|node| self.log(*node, u64::MAX));
+            log.map(|log| log.log).ok_or_else(|| format!("{node:?} has no log").into())
         };
+
         self.step(format_args!("read the log of {node:?}"), number).await
     }
 
-    /// Requires that a metadata node still has the log with this number, so that it did not lose its vote.
+    /// Requires that a metadata node has kept the log with this number, and thus its vote.
     pub async fn expect_log_number(&self, node: Nodes, number: u64) {
-        let found = self.log_number(node).await;
-        let is_same = async { require(found == number, || format!("{node:?} has begun a new log")) };
-        self.step(format_args!("{node:?} has kept its log"), is_same).await;
+        let current_number = self.log_number(node).await;
+        let check = async { require(current_number == number, || format!("{node:?} has begun a new log")) };
+        self.step(format_args!("{node:?} has kept its log"), check).await;
     }
 
-    /// Waits until a metadata node has another log than the one with this number, so that it has lost its vote.
+    /// Waits until a metadata node has replaced the log with this number, and thus lost its vote.
     pub async fn expect_new_log(&self, node: Nodes, number: u64) {
-        let replaced = async {
-            let found = self.find(node).await?[0];
-            eventually(async || self.log(found, u64::MAX).filter(|log| log.log != number).map(drop)).await
+        let wait = async {
+            let name = self.find(node).await?[0];
+            eventually(async || self.log(name, u64::MAX).filter(|log| log.log != number).map(drop)).await
         };
-        self.step(format_args!("{node:?} begins a new log"), replaced).await;
+
+        self.step(format_args!("{node:?} begins a new log"), wait).await;
     }
 
     /// Returns the durable log of a metadata node, starting with entry `first`.

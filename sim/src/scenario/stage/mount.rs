@@ -7,19 +7,19 @@ use dfs_core::wire::metadata::{BucketChange, CreateBucket, KeySelection, Quota, 
 use dfs_mount::{AttributeRequest, Errno};
 
 impl<'s> Stage<'s> {
-    /// Mounts a directory on the machines of the users 1 and 2. No call may fail because of a fault.
+    /// Mounts a directory for users 1 and 2. Faults do not excuse failed calls in this tree.
     pub async fn mount(&self) -> SharedTree<'s> {
         self.step("mount a directory twice", SharedTree::start(self.users, false)).await
     }
 
-    /// Makes calls one after the other. The model must explain their results.
+    /// Makes calls one after the other, and checks each result against the model.
     pub async fn call(&self, tree: &mut SharedTree<'s>, interface: Interface, calls: impl IntoIterator<Item = Call>) {
         for call in calls {
             self.step(format!("{interface:?}: {call}"), tree.call(interface, call)).await;
         }
     }
 
-    /// Makes a call that must have this result, and that leaves the model as it is.
+    /// Makes a call that bypasses the model, and requires the `expected` result.
     pub async fn call_aside(
         &self,
         tree: &mut SharedTree<'s>,
@@ -39,10 +39,11 @@ impl<'s> Stage<'s> {
             }
             Ok(())
         };
+
         self.step(format_args!("{count} random calls"), calls).await;
     }
 
-    /// Makes this many random calls, and a random step with snapshots after every third one.
+    /// Makes this many random calls, with a random snapshot operation after every third one.
     pub async fn use_snapshots_at_random(&self, tree: &mut SharedTree<'s>, count: u64) {
         let mut random = self.cluster().fork_random();
         let steps = async {
@@ -54,12 +55,15 @@ impl<'s> Stage<'s> {
             }
             Ok(())
         };
+
         self.step(format_args!("{count} random calls beside snapshots"), steps).await;
     }
 
-    /// Lets programs in two mounts change each of this many files in random turns.
+    /// Lets programs in two mounts take random turns at changing a file, for `files` files.
     pub async fn change_files_in_turns(&self, files: u64, turns: u64) {
-        let (mut programs, mut random) = (self.start_programs().await, self.cluster().fork_random());
+        let mut programs = self.start_programs().await;
+        let mut random = self.cluster().fork_random();
+
         for name in (0..files).map(|number| format!("file-{number}")) {
             let changes = change_one_file(&mut programs, &name, turns, &mut random);
             self.step(format_args!("two mounts change {name}"), changes).await;
@@ -72,30 +76,42 @@ impl<'s> Stage<'s> {
         self.step(format_args!("set {quota:?}"), set).await;
     }
 
-    /// Makes the directory that programs have mounted a bucket with versioning. Returns its id.
+    /// Turns the programs' directory into a bucket with versioning, and returns its id.
     pub async fn keep_versions_of_programs(&self) -> InodeId {
         let enable = async {
-            let (client, owner) = (self.observer(), "owner");
+            let client = self.observer();
+            let owner = "owner";
             client.users().add(owner, None).await?;
             client.buckets().set_limit(owner, 1).await?;
-            let (name, owner, acl) = ("shared".parse()?, Some(owner.to_owned()), Default::default());
+
+            let name = "shared".parse()?;
+            let owner = Some(owner.to_owned());
+            let acl = Default::default();
             let request = CreateBucket { name, owner, adopts: true, has_locking: false, acl };
             let bucket = client.buckets().create(&request).await?.directory;
+
             client.buckets().change(bucket, BucketChange::Versioning(Versioning::Enabled)).await?;
             Ok(bucket)
         };
+
         self.step("make the mounted directory a bucket with versioning", enable).await
     }
 
     /// Requires that a bucket has this many versions and delete markers.
     pub async fn expect_versions(&self, bucket: InodeId, count: usize) {
-        let counted = async {
-            let [prefix, delimiter, after] = Default::default();
-            let keys = KeySelection { bucket, prefix, delimiter, after, limit: 100 };
-            let found = self.observer().objects().list_versions(keys, None).await?.items.len();
-            require(found == count, || format!("{found} versions"))
+        let check = async {
+            let keys = KeySelection {
+                bucket,
+                prefix: String::new(),
+                delimiter: String::new(),
+                after: String::new(),
+                limit: 100,
+            };
+            let actual_count = self.observer().objects().list_versions(keys, None).await?.items.len();
+            require(actual_count == count, || format!("{actual_count} versions"))
         };
-        self.step(format_args!("the bucket has {count} versions"), counted).await;
+
+        self.step(format_args!("the bucket has {count} versions"), check).await;
     }
 
     /// Sets the mode of an open file.
@@ -108,9 +124,10 @@ impl<'s> Stage<'s> {
     /// Requires that a file has this mode.
     pub async fn expect_mode(&self, program: &Program<'s>, name: &str, mode: u16) {
         let check = async {
-            let found = program.stat(name).await?.mode;
-            require(found == mode, || format!("{found:o}"))
+            let actual_mode = program.stat(name).await?.mode;
+            require(actual_mode == mode, || format!("{actual_mode:o}"))
         };
+
         self.step(format_args!("{name} has the mode {mode:o}"), check).await;
     }
 

@@ -6,6 +6,7 @@ use dfs_core::task::TaskName;
 use dfs_mount::MountError;
 use dfs_transport::world::{Scope, TaskFailure};
 
+/// Returns the task scope of the process that runs the program's mount.
 fn scope_of<'s>(program: &Program<'s>) -> &'s Scope {
     &program.machine().user.world().scope
 }
@@ -17,10 +18,11 @@ impl<'s> Stage<'s> {
             scope_of(program).inject_panic(task, 0);
             Ok(())
         };
+
         self.step(format_args!("{task} panics"), injection).await;
     }
 
-    /// Makes a loop of the program's mount panic, and requires that it restarts.
+    /// Makes a restartable task of the program's mount panic, and requires that it restarts.
     pub async fn restart_in_mount(&self, program: &Program<'s>, task: TaskName) {
         let restarts = || scope_of(program).task_statistics().restarts.get(&task).map_or(0, |restarts| restarts.count);
         let earlier_restarts = restarts();
@@ -46,6 +48,7 @@ impl<'s> Stage<'s> {
                 matches!(outcome, Err(MountError::Failed(TaskFailure::Panicked { task, .. })) if task == cause);
             require(names_cause, || format!("{outcome:?}"))
         };
+
         self.step(format_args!("the mount stops because of {cause}"), stop).await;
     }
 }

@@ -16,10 +16,11 @@ pub enum Nodes {
     Host(u64),
     /// The current leader of the metadata nodes.
     Leader,
-    /// The metadata node with the lowest id of those that are not the leader.
+    /// The follower with the lowest id.
     Follower,
-    /// A storage node that has a copy of a chunk. The values are the file name, the index of the chunk, and the
-    /// position of the node among those with a copy, sorted by id.
+    /// A storage node that holds a replica of a chunk.
+    ///
+    /// The fields are the file name, the chunk index, and the node's position among the chunk's holders, sorted by id.
     Holder(&'static str, usize, usize),
     /// The storage node with the lowest id that has no chunk of this file.
     NonHolder(&'static str),
@@ -42,10 +43,12 @@ impl From<NodeName> for Nodes {
 }
 
 impl Stage<'_> {
-    /// Returns the selected nodes. There is at least one.
+    /// Resolves a selection to node names. Fails if no node matches.
     pub(super) async fn find(&self, nodes: Nodes) -> Result<Vec<NodeName>, AnyError> {
-        let mut all = self.cluster().cluster.names();
-        let found = match nodes {
+        let all_nodes = self.cluster().cluster.names();
+        let with_role = |role: Role| all_nodes.iter().copied().filter(move |node| node.role == role);
+
+        let names = match nodes {
             Nodes::User(id) => vec![NodeName { role: Role::Client, id: NodeId(id) }],
             Nodes::Metadata(id) => vec![NodeName::metadata(NodeId(id))],
             Nodes::Storage(id) => vec![NodeName::storage(NodeId(id))],
@@ -57,37 +60,27 @@ impl Stage<'_> {
             Nodes::Leader => vec![eventually(async || self.current_leader().await).await?],
             Nodes::Follower => {
                 let leader = eventually(async || self.current_leader().await).await?;
-                all.retain(|node| node.role == Role::Metadata && *node != leader);
-                all.truncate(1);
-                all
+                with_role(Role::Metadata).filter(|node| *node != leader).take(1).collect()
             }
-            Nodes::Holder(name, chunk, place) => {
+            Nodes::Holder(name, chunk, position) => {
                 let chunks = self.locate(name).await?;
-                let holder = chunks.get(chunk).and_then(|chunk| chunk.held.get(place));
+                let holder = chunks.get(chunk).and_then(|chunk| chunk.held.get(position));
                 holder.map(|id| NodeName::storage(*id)).into_iter().collect()
             }
             Nodes::NonHolder(name) => {
                 let chunks = self.locate(name).await?;
-                all.retain(|node| {
-                    node.role == Role::Storage && !chunks.iter().any(|chunk| chunk.held.contains(&node.id))
-                });
-                all.truncate(1);
-                all
+                let is_holder = |node: &NodeName| chunks.iter().any(|chunk| chunk.held.contains(&node.id));
+                with_role(Role::Storage).filter(|node| !is_holder(node)).take(1).collect()
             }
-            Nodes::AllMetadata => {
-                all.retain(|node| node.role == Role::Metadata);
-                all
-            }
-            Nodes::AllStorage => {
-                all.retain(|node| node.role == Role::Storage);
-                all
-            }
+            Nodes::AllMetadata => with_role(Role::Metadata).collect(),
+            Nodes::AllStorage => with_role(Role::Storage).collect(),
         };
-        require(!found.is_empty(), || format!("there is no {nodes:?}"))?;
-        Ok(found)
+
+        require(!names.is_empty(), || format!("there is no {nodes:?}"))?;
+        Ok(names)
     }
 
-    /// Returns the current leader by its id. The result stays the same node if another one becomes the leader.
+    /// Returns the current leader by its id, so that the selection survives an election.
     pub async fn leader(&self) -> Nodes {
         self.step("find the leader", self.find(Nodes::Leader)).await[0].into()
     }

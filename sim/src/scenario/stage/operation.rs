@@ -24,32 +24,36 @@ const TRIES_MAX: usize = 20;
 /// The result of an operation. Several tasks can wait for it.
 pub(super) type PendingResult<'s> = Shared<LocalBoxFuture<'s, Result<OperationResult, Failure>>>;
 
-/// An operation of a simulated user in a scenario (a scripted test). Awaiting it is a step of the scenario, which fails
-/// unless the operation succeeds.
+/// An operation of a simulated user in a scripted scenario.
+///
+/// Awaiting it runs a step that fails unless the operation succeeds.
 #[derive(Clone)]
 #[must_use]
 pub struct UserOperation<'s> {
     stage: Stage<'s>,
+    /// Describes the operation in the trace and in failures.
     sentence: String,
     result: PendingResult<'s>,
 }
 
 impl<'s> UserOperation<'s> {
-    /// Starts the operation in the background. The scenario ends only after the operation, even if nothing awaits it.
+    /// Starts the operation in the background.
+    ///
+    /// The scenario does not end before the operation does, even if no step awaits it.
     pub fn spawn(self) -> UserOperation<'s> {
         self.stage.user.shared.trace.record("step", format_args!("{}, in the background", self.sentence));
         self.stage.background.borrow_mut().push(self.result.clone());
         self
     }
 
-    /// Limits the time that the scenario waits for the operation. If the operation takes longer, the step fails.
+    /// Makes the step fail if it has to wait longer than `limit` for the operation.
     pub fn within(self, limit: Duration) -> UserOperation<'s> {
         UserOperation { stage: self.stage.within(limit), ..self }
     }
 
-    /// Requires that the operation fails with an error that contains `words`.
-    pub async fn refused(self, words: &str) {
-        self.finish(|ended| !succeeded(ended) && ended.message.contains(words)).await;
+    /// Requires that the operation fails with an error that contains `reason`.
+    pub async fn refused(self, reason: &str) {
+        self.finish(|result| !succeeded(result) && result.message.contains(reason)).await;
     }
 
     /// Waits for the end of the operation, whether it succeeds or fails.
@@ -57,12 +61,14 @@ impl<'s> UserOperation<'s> {
         self.finish(|_| true).await;
     }
 
-    async fn finish(self, is_right: impl FnOnce(&OperationResult) -> bool) {
-        let finished = async {
-            let ended = self.result.await?;
-            require(is_right(&ended), || format!("it ended with {:?}", ended.message))
+    /// Waits for the operation in a step, and requires that `is_expected` accepts its result.
+    async fn finish(self, is_expected: impl FnOnce(&OperationResult) -> bool) {
+        let check = async {
+            let result = self.result.await?;
+            require(is_expected(&result), || format!("it ended with {:?}", result.message))
         };
-        self.stage.step(self.sentence, finished).await;
+
+        self.stage.step(self.sentence, check).await;
     }
 }
 
@@ -75,8 +81,8 @@ impl<'s> IntoFuture for UserOperation<'s> {
     }
 }
 
-fn succeeded(ended: &OperationResult) -> bool {
-    matches!(ended.outcome, Outcome::Done | Outcome::Found(_))
+fn succeeded(result: &OperationResult) -> bool {
+    matches!(result.outcome, Outcome::Done | Outcome::Found(_))
 }
 
 impl<'s> Stage<'s> {
@@ -85,38 +91,42 @@ impl<'s> Stage<'s> {
         self.operation("upload", name, async move |user, name| user.upload(&name, bytes, UploadMode::Plain).await)
     }
 
-    /// Uploads a file of `bytes` bytes. Retries for an hour while storage nodes have too little space.
+    /// Uploads a file, and retries once a minute for an hour while it waits for free space.
     pub fn upload_when_there_is_space(&self, name: &str, bytes: u64) -> UserOperation<'s> {
         self.operation("upload with retries", name, async move |user, name| {
-            let mut ended = user.upload(&name, bytes, UploadMode::Plain).await?;
+            let mut result = user.upload(&name, bytes, UploadMode::Plain).await?;
             for _ in 0..60 {
-                if succeeded(&ended) {
+                if succeeded(&result) {
                     break;
                 }
+
                 sleep(Duration::from_secs(60)).await;
-                // Resume the upload. New ones would each take the space that the expiry of an earlier one has freed, and none would finish.
-                ended = user.upload_again(&name).await?.0;
+                // Resume instead of starting over. Each new upload would only get the space of an expired one, and none would ever finish.
+                result = user.upload_again(&name).await?.0;
             }
-            Ok(ended)
+            Ok(result)
         })
     }
 
-    /// Starts to upload a file. After some time the client disappears without ending the upload.
+    /// Starts an upload whose client disappears after the time `after`, leaving the upload open.
     pub fn abandon_upload(&self, name: &str, bytes: u64, after: Duration) -> UserOperation<'s> {
-        let manner = UploadMode::Vanishing(after);
-        self.operation("abandon upload of", name, async move |user, name| user.upload(&name, bytes, manner).await)
+        let mode = UploadMode::Vanishing(after);
+        self.operation("abandon upload of", name, async move |user, name| user.upload(&name, bytes, mode).await)
     }
 
-    /// Repeats the latest upload of this name from the same source. The client may send at most `bytes_max` bytes.
+    /// Repeats the latest upload of this name, and requires that it sends at most `bytes_max` bytes.
     pub fn upload_again(&self, name: &str, bytes_max: u64) -> UserOperation<'s> {
         self.operation("upload again", name, async move |user, name| {
-            let (ended, share) = user.upload_again(&name).await?;
-            let (sent, reused, total) = (share.sent(), share.reused(), share.total());
-            let is_right = !succeeded(&ended) || (sent <= bytes_max && sent + reused == total);
-            require(is_right, || {
+            let (result, progress) = user.upload_again(&name).await?;
+            let sent = progress.sent();
+            let reused = progress.reused();
+            let total = progress.total();
+
+            let is_expected = !succeeded(&result) || (sent <= bytes_max && sent + reused == total);
+            require(is_expected, || {
                 format!("of {total} bytes {reused} were reused and {sent} sent, not at most {bytes_max}")
             })?;
-            Ok(ended)
+            Ok(result)
         })
     }
 
@@ -138,14 +148,15 @@ impl<'s> Stage<'s> {
 
     /// Ends the grace period of a deleted file.
     pub async fn purge(&self, name: &str) {
-        let purged = async {
-            let purged = self.observer().tree().purge(name, true).await?;
-            require(purged.files == 1, || format!("{purged:?}"))
+        let purge = async {
+            let report = self.observer().tree().purge(name, true).await?;
+            require(report.files == 1, || format!("{report:?}"))
         };
-        self.step(format_args!("purge {name}"), purged).await;
+
+        self.step(format_args!("purge {name}"), purge).await;
     }
 
-    /// Deletes a file with a request that can delete many listed files.
+    /// Deletes a file with a bulk delete request.
     pub fn delete_listed(&self, name: &str) -> UserOperation<'s> {
         self.operation("delete listed", name, async |user, name| user.delete_listed(&name).await)
     }
@@ -163,8 +174,8 @@ impl<'s> Stage<'s> {
     /// Downloads a file twice, by its name and by its id, and compares every byte.
     pub fn read_back(&self, name: &str) -> UserOperation<'s> {
         self.operation("read back", name, async |user, name| {
-            let ended = user.read(&name, false).await?;
-            if succeeded(&ended) { user.read(&name, true).await } else { Ok(ended) }
+            let result = user.read(&name, false).await?;
+            if succeeded(&result) { user.read(&name, true).await } else { Ok(result) }
         })
     }
 
@@ -195,47 +206,51 @@ impl<'s> Stage<'s> {
         })
     }
 
-    /// Uploads and deletes an empty file `count` times. Each time adds two entries to the metadata log.
+    /// Uploads and deletes an empty file `count` times, which adds two log entries each time.
     pub fn churn(&self, prefix: &str, count: u64) -> UserOperation<'s> {
         self.operation("churn", prefix, async move |user, prefix| {
             let churn = async |number: usize| {
                 let name = FileName::new(format!("{prefix}/{number}"))?;
                 for _ in (number as u64..count).step_by(CONCURRENCY) {
-                    for ended in [user.upload(&name, 0, UploadMode::Plain).await?, user.delete(&name).await?] {
-                        require(succeeded(&ended), || ended.message.clone())?;
+                    for result in [user.upload(&name, 0, UploadMode::Plain).await?, user.delete(&name).await?] {
+                        require(succeeded(&result), || result.message.clone())?;
                     }
                 }
                 Ok::<_, AnyError>(())
             };
+
             future::try_join_all((0..CONCURRENCY).map(churn)).await?;
             Ok(done())
         })
     }
 
-    /// Does `count` random operations on logs, documents and copies. `own` is the file that is copied.
-    pub fn compose(&self, own: &str, count: u64) -> UserOperation<'s> {
+    /// Runs `count` random appends, edits and copies. `source` is the file to copy.
+    pub fn compose(&self, source: &str, count: u64) -> UserOperation<'s> {
         let mut random = self.cluster().fork_random();
-        self.operation("append, edit, and copy", own, async move |user, own| {
+        self.operation("append, edit, and copy", source, async move |user, source| {
             for _ in 0..count {
-                user.compose(Some(&own), &mut random).await?;
+                user.compose(Some(&source), &mut random).await?;
             }
             Ok(done())
         })
     }
 
-    /// Uploads `count` files at the same time: `prefix/0`, `prefix/1` and so on. Retries while the cluster is busy.
+    /// Uploads `count` files concurrently: `prefix/0`, `prefix/1` and so on.
+    ///
+    /// Retries while the cluster is busy.
     pub fn upload_flood(&self, prefix: &str, count: u64, bytes: u64) -> UserOperation<'s> {
         self.operation("upload flood", prefix, async move |user, prefix| {
             let upload = async |number| {
                 let name = FileName::new(format!("{prefix}/{number}"))?;
                 retry_while_busy(async || user.upload(&name, bytes, UploadMode::Plain).await).await
             };
+
             future::try_join_all((0..count).map(upload)).await?;
             Ok(done())
         })
     }
 
-    /// Downloads a file `count` times at the same time. Retries while the cluster is busy.
+    /// Runs `count` concurrent downloads of a file. Retries while the cluster is busy.
     pub fn read_flood(&self, name: &str, count: u64) -> UserOperation<'s> {
         self.operation("read flood", name, async move |user, name| {
             let read = |_| retry_while_busy(async || user.read(&name, true).await);
@@ -248,10 +263,11 @@ impl<'s> Stage<'s> {
     pub fn upload_many(&self, prefix: &str, count: u64, bytes: u64) -> UserOperation<'s> {
         self.operation("upload many", prefix, async move |user, prefix| {
             let upload = async |number| {
-                let ended =
+                let result =
                     user.upload(&FileName::new(format!("{prefix}/{number}"))?, bytes, UploadMode::Plain).await?;
-                require(succeeded(&ended), || ended.message)
+                require(succeeded(&result), || result.message)
             };
+
             stream::iter((0..count).map(upload)).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
             Ok(done())
         })
@@ -260,8 +276,8 @@ impl<'s> Stage<'s> {
     /// Requires that the user's client can send datagrams of at least `bytes` bytes to a storage node.
     pub async fn expect_datagrams(&self, bytes: u16) {
         let largest = self.user.user.client().largest_datagram();
-        let checked = require(largest >= Some(bytes), || format!("the largest has {largest:?} bytes"));
-        self.step(format_args!("datagrams have {bytes} bytes"), future::ready(checked)).await;
+        let verdict = require(largest >= Some(bytes), || format!("the largest has {largest:?} bytes"));
+        self.step(format_args!("datagrams have {bytes} bytes"), future::ready(verdict)).await;
     }
 
     /// Requires that a file does not exist.
@@ -271,15 +287,17 @@ impl<'s> Stage<'s> {
 
     /// Requires that a listing of the files that begin with `prefix` returns exactly `names`.
     pub async fn expect_listed(&self, prefix: &str, names: &[&str]) {
-        let listed = async {
+        let check = async {
             let mut listing = self.user.user.client().tree().list(prefix);
-            let mut listed = Vec::new();
+            let mut listed_names = Vec::new();
             while let Some(info) = listing.next().await? {
-                listed.push(info.name.to_string());
+                listed_names.push(info.name.to_string());
             }
-            require(listed == names, || format!("{listed:?} are listed"))
+
+            require(listed_names == names, || format!("{listed_names:?} are listed"))
         };
-        self.step(format_args!("below {prefix:?} are {names:?}"), listed).await;
+
+        self.step(format_args!("below {prefix:?} are {names:?}"), check).await;
     }
 
     /// Returns the first bytes of a file, like a download that is interrupted.
@@ -288,22 +306,26 @@ impl<'s> Stage<'s> {
         self.step(format_args!("read {bytes} bytes of {name}"), read).await
     }
 
-    /// Resumes an interrupted download whose first bytes are `beginning`. The result must be the current content of the
-    /// file.
+    /// Resumes an interrupted download whose first bytes are `beginning`.
+    ///
+    /// The result must be the file's current content.
     pub async fn resume_read(&self, name: &str, beginning: Vec<u8>) {
         let read = async { self.user.resume_read(&FileName::new(name)?, beginning).await };
         self.step(format_args!("resume the download of {name}"), read).await;
     }
 
+    /// Wraps an operation on the file `name`. It does not start until it is awaited or spawned.
     fn operation(
         &self,
         verb: &str,
         name: &str,
         operation: impl AsyncFnOnce(CheckedUser<'s>, FileName) -> Result<OperationResult, AnyError> + 's,
     ) -> UserOperation<'s> {
-        let (user, file) = (self.user, FileName::new(name));
+        let user = self.user;
+        let file = FileName::new(name);
         let result = async move { operation(user, file?).await };
-        let result = result.map(|ended| ended.map_err(|error| Failure::of(&error))).boxed_local().shared();
+        let result = result.map(|result| result.map_err(|error| Failure::of(&error))).boxed_local().shared();
+
         UserOperation { stage: self.clone(), sentence: format!("{verb} {name}"), result }
     }
 }
@@ -311,16 +333,19 @@ impl<'s> Stage<'s> {
 /// Repeats an operation until it succeeds. Any error other than a busy cluster is a failure.
 async fn retry_while_busy(operation: impl AsyncFn() -> Result<OperationResult, AnyError>) -> Result<(), AnyError> {
     for _ in 0..TRIES_MAX {
-        let ended = operation().await?;
-        if succeeded(&ended) {
+        let result = operation().await?;
+        if succeeded(&result) {
             return Ok(());
         }
-        require(ended.message.contains("busy"), || ended.message)?;
+
+        require(result.message.contains("busy"), || result.message)?;
         sleep(BUSY_WAIT).await;
     }
+
     require(false, || format!("the cluster was busy {TRIES_MAX} times"))
 }
 
+/// Returns a successful result without a message.
 fn done() -> OperationResult {
     OperationResult { outcome: Outcome::Done, message: String::new() }
 }

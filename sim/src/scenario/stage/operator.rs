@@ -17,6 +17,7 @@ impl Stage<'_> {
             self.observer().admin().set_node_mode(node.id, mode).await?;
             Ok(node.into())
         };
+
         self.step(format_args!("set {node:?} to {mode}"), set).await
     }
 
@@ -28,30 +29,32 @@ impl Stage<'_> {
 
     /// Waits until no chunk needs a draining storage node any more.
     pub async fn until_drained(&self, node: Nodes) {
-        let drained = async { operator::until_drained(self.users[1], self.find(node).await?[0]).await };
-        self.step(format_args!("{node:?} is drained"), drained).await;
+        let wait = async { operator::until_drained(self.users[1], self.find(node).await?[0]).await };
+        self.step(format_args!("{node:?} is drained"), wait).await;
     }
 
-    /// Copies a file. The oracle does not know the copy.
+    /// Copies a file, without recording the copy in the oracle.
     pub async fn copy(&self, from: &str, to: &str) {
-        let copied = async {
+        let copy = async {
             let from = FileName::new(from)?;
             Ok(self.observer().tree().copy(from, FileName::new(to)?, Replace::Any).await?)
         };
-        self.step(format_args!("copy {from} to {to}"), copied).await;
+
+        self.step(format_args!("copy {from} to {to}"), copy).await;
     }
 
-    /// Waits until exactly these files have chunks with too few live copies.
+    /// Waits until exactly these files have chunks with too few live replicas.
     pub async fn expect_at_risk(&self, names: &[&str]) {
         let are_listed = async || {
-            let mut listed = Vec::new();
-            self.observer().admin().count_copies(None, |file| listed.push(file.name.to_string())).await.ok()?;
-            (listed == names).then_some(())
+            let mut listed_names = Vec::new();
+            self.observer().admin().count_copies(None, |file| listed_names.push(file.name.to_string())).await.ok()?;
+            (listed_names == names).then_some(())
         };
+
         self.step(format_args!("{names:?} lack copies"), eventually(are_listed)).await;
     }
 
-    /// Loses all metadata disks, and recovers from a backup that lacks one file.
+    /// Wipes all metadata disks, and recovers from a backup that lacks one file.
     pub async fn recover_older_backup(&self, node: Nodes) {
         let recover =
             async |cluster: &mut _, node| operator::recover_older_metadata(cluster, self.users[1], node, true, 1).await;
@@ -69,31 +72,33 @@ impl Stage<'_> {
         self.step("rebalancing stops", operator::until_balanced(self.users[1])).await;
     }
 
-    /// Changes the number of copies of a file or directory.
+    /// Changes the replication factor of a file or directory.
     pub async fn set_replication(&self, name: &str, copies: u8) {
         let set = async { Ok(self.observer().tree().set_replication(FileName::new(name)?, Some(copies)).await?) };
         self.step(format_args!("{name} gets {copies} copies"), set).await;
     }
 
-    /// Waits until the numbers of chunks on the disks of all storage nodes, in their order, are right.
-    pub async fn expect_chunks(&self, words: &str, are_right: impl Fn(&[u64]) -> bool) {
+    /// Waits until `is_expected` accepts the chunk counts of the storage nodes, in node order.
+    pub async fn expect_chunks(&self, description: &str, is_expected: impl Fn(&[u64]) -> bool) {
         let are_stored = async || {
             let nodes = self.observer().admin().nodes().await.ok()?.storage;
             let chunks: Vec<u64> = nodes.iter().map(|node| node.load.map_or(0, |load| load.chunk_count)).collect();
-            are_right(&chunks).then_some(())
+            is_expected(&chunks).then_some(())
         };
-        self.step(words, eventually(are_stored)).await;
+
+        self.step(description, eventually(are_stored)).await;
     }
 
-    /// Requires that no copy on a storage node was ever recorded as damaged.
+    /// Requires that no replica on a storage node was ever recorded as damaged.
     pub async fn expect_no_damage(&self, node: Nodes) {
         let client = self.observer();
-        let has_none = async |_: &mut _, node: NodeName| {
+        let check = async |_: &mut _, node: NodeName| {
             let receipts = client.admin().receipts(ReceiptFilter::Node(node.id), usize::MAX).await?;
             let damage = receipts.iter().find(|receipt| receipt.change == CopyChange::Damaged);
             require(damage.is_none(), || format!("{damage:?}"))
         };
-        self.change("look for damage on", node, has_none).await;
+
+        self.change("look for damage on", node, check).await;
     }
 
     /// Waits until there are events with these texts, in this order.
@@ -101,8 +106,11 @@ impl Stage<'_> {
         let are_listed = async || {
             let events = self.observer().admin().events(0).await.ok()?;
             let mut events = events.iter().map(|(number, event)| EventReport::new(*number, event));
+
+            // All searches share one iterator, so each text must come after the previous one.
             texts.iter().all(|text| events.any(|event| event.text.contains(text))).then_some(())
         };
+
         self.step(format_args!("the events {texts:?}"), eventually(are_listed)).await;
     }
 }

@@ -13,7 +13,22 @@ use tokio::time::{Instant, sleep};
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// The progress of a transfer: times, each with a number of bytes.
+/// A link degrades after this many bytes in large packets.
+///
+/// By then, the first chunks have left the ordinary connection.
+const LARGE_BYTES_BEFORE_FAULT: u64 = 12 << 20;
+
+/// A transfer has fallen back once it has moved this many more bytes in ordinary packets.
+const FALLBACK_BYTES: u64 = 512 << 10;
+
+/// The total time of the uploads and downloads with one kind of packets.
+#[derive(Default)]
+struct TransferTimes {
+    upload: Duration,
+    download: Duration,
+}
+
+/// Records when a transfer advanced, and by how many bytes.
 #[derive(Debug, Default)]
 struct Timeline(Mutex<Vec<(Instant, u64)>>);
 
@@ -26,16 +41,18 @@ impl Progress for Timeline {
 }
 
 impl Timeline {
-    /// Returns the bytes per second after the first third.
-    fn later_speed(&self) -> f64 {
+    /// Returns the speed in bytes per second, ignoring the first third of the transfer as warm-up.
+    fn steady_speed(&self) -> f64 {
         let steps = self.0.lock();
-        let (begin, later) = steps[steps.len() / 3..].split_first().expect("a transfer has steps");
-        let (end, bytes) = later.iter().fold((begin.0, 0), |(_, sum), (time, bytes)| (*time, sum + bytes));
-        bytes as f64 / (end - begin.0).as_secs_f64()
+        let (&(start, _), later_steps) = steps[steps.len() / 3..].split_first().expect("a transfer has steps");
+
+        let end = later_steps.last().map_or(start, |(time, _)| *time);
+        let bytes: u64 = later_steps.iter().map(|(_, bytes)| bytes).sum();
+        bytes as f64 / (end - start).as_secs_f64()
     }
 }
 
-/// A file that the oracle does not know. Its steps check and delete it.
+/// A file for timing transfers. The oracle does not track it, so `download` checks and deletes it.
 struct TimedFile {
     name: FileName,
     content: Bytes,
@@ -43,35 +60,41 @@ struct TimedFile {
 
 impl TimedFile {
     fn new(name: &str, bytes: u64) -> Result<TimedFile, AnyError> {
-        let content = Vec::from_iter((0..bytes / 8).flat_map(u64::to_le_bytes)).into();
-        Ok(TimedFile { name: FileName::new(name)?, content })
+        let content: Vec<u8> = (0..bytes / 8).flat_map(u64::to_le_bytes).collect();
+        Ok(TimedFile { name: FileName::new(name)?, content: content.into() })
     }
 
+    /// Uploads the file, and returns how long that took.
     async fn upload(&self, client: &Client, progress: &Timeline) -> Result<Duration, AnyError> {
-        let (began, request) = (Instant::now(), UploadRequest::new(self.name.clone(), WallTime(1)));
+        let start = Instant::now();
+        let request = UploadRequest::new(self.name.clone(), WallTime(1));
         client.upload(self.content.clone(), UploadRequest { progress, ..request }).await?;
-        Ok(began.elapsed())
+        Ok(start.elapsed())
     }
 
-    /// Reads the file, and deletes it.
+    /// Downloads, checks and deletes the file. Returns how long the download took.
     async fn download(&self, client: &Client, progress: &Timeline) -> Result<Duration, AnyError> {
-        let (began, mut rest) = (Instant::now(), &self.content[..]);
+        let start = Instant::now();
+        let mut rest = &self.content[..];
         let mut reader = client.open(self.name.clone(), &DownloadRequest::default()).await?;
         while let Some(bytes) = reader.next().await? {
             rest = rest.strip_prefix(&bytes[..]).ok_or("other bytes were read")?;
             progress.advanced(bytes.len() as u64);
         }
-        let took = began.elapsed();
+        let elapsed = start.elapsed();
+
         require(rest.is_empty(), || "bytes are missing".to_owned())?;
         client.tree().delete(self.name.clone(), None).await?;
-        Ok(took)
+        Ok(elapsed)
     }
 }
 
+/// Returns the number of bytes that a client has transferred in large packets.
 fn large_packet_bytes(client: &Client) -> u64 {
     client.traffic().iter().map(|thread| thread.large_packet_bytes).sum()
 }
 
+/// Returns the number of bytes that a client has transferred in ordinary packets.
 fn ordinary_bytes(client: &Client) -> u64 {
     client.traffic().iter().map(|thread| thread.sent_bytes + thread.received_bytes - thread.large_packet_bytes).sum()
 }
@@ -82,47 +105,69 @@ impl Stage<'_> {
         self.user.user.new_client(ClientSettings { large_packets, threads: Some(threads), ..ClientSettings::default() })
     }
 
-    /// Gives each of these nodes this link, until all faults are undone.
+    /// Sets the network link of each of these nodes, until all faults are undone.
     pub async fn set_link(&self, nodes: Nodes, link: Link) {
         self.change("set the link of", nodes, async |cluster, node| cluster.set_link(node, link)).await;
     }
 
-    /// Requires that an upload and a download of `bytes` take at most a tenth longer if large packets are allowed. Large packets
-    /// must carry over 40 % of the bytes if `are_used`, or else under 10 %. Each transfer runs `rounds` times, with a new client.
-    pub async fn compare_packets(&self, link: &str, bytes: u64, rounds: u32, are_used: bool) {
-        let compared = async {
-            let (file, mut times, mut in_large) = (TimedFile::new("timed", bytes)?, [[Duration::ZERO; 2]; 2], 0);
-            for is_large in [false, true].repeat(rounds as usize) {
-                let [writer, reader] = [self.client_with(is_large, 1)?, self.client_with(is_large, 1)?];
-                times[0][usize::from(is_large)] += file.upload(&writer, &Timeline::default()).await?;
-                times[1][usize::from(is_large)] += file.download(&reader, &Timeline::default()).await?;
-                in_large += large_packet_bytes(&writer) + large_packet_bytes(&reader);
+    /// Requires that allowing large packets slows down uploads and downloads by at most 10 %.
+    ///
+    /// Large packets must carry over 40 % of the bytes if `expects_large` is true, and under 10 % otherwise. Each transfer runs `rounds` times, with a new client.
+    pub async fn compare_packets(&self, link: &str, bytes: u64, rounds: u32, expects_large: bool) {
+        let compare = async {
+            let file = TimedFile::new("timed", bytes)?;
+            let mut ordinary_times = TransferTimes::default();
+            let mut large_times = TransferTimes::default();
+            let mut large_bytes = 0;
+
+            for allows_large in [false, true].repeat(rounds as usize) {
+                let writer = self.client_with(allows_large, 1)?;
+                let reader = self.client_with(allows_large, 1)?;
+
+                let times = if allows_large { &mut large_times } else { &mut ordinary_times };
+                times.upload += file.upload(&writer, &Timeline::default()).await?;
+                times.download += file.download(&reader, &Timeline::default()).await?;
+                large_bytes += large_packet_bytes(&writer) + large_packet_bytes(&reader);
+
                 tokio::join!(writer.close(), reader.close());
             }
-            let [up, down] = times.map(|[ordinary, large]| large.div_duration_f64(ordinary));
-            let share = in_large as f64 / (2 * u64::from(rounds) * bytes) as f64;
-            let figures = format!("{link}: times × {up:.2} up and × {down:.2} down, {share:.2} in large packets");
+
+            let up_ratio = large_times.upload.div_duration_f64(ordinary_times.upload);
+            let down_ratio = large_times.download.div_duration_f64(ordinary_times.download);
+            let share = large_bytes as f64 / (2 * u64::from(rounds) * bytes) as f64;
+            let figures =
+                format!("{link}: times × {up_ratio:.2} up and × {down_ratio:.2} down, {share:.2} in large packets");
             self.user.shared.trace.record("measured", format_args!("{figures}"));
-            require(up <= 1.1 && down <= 1.1 && if are_used { share > 0.4 } else { share < 0.1 }, || figures)
+
+            let is_fast_enough = up_ratio <= 1.1 && down_ratio <= 1.1;
+            let has_expected_share = if expects_large { share > 0.4 } else { share < 0.1 };
+            require(is_fast_enough && has_expected_share, || figures)
         };
-        self.step(format_args!("compare the packets over a link with {link}"), compared).await;
+
+        self.step(format_args!("compare the packets over a link with {link}"), compare).await;
     }
 
-    /// Uploads and downloads a file. While each uses large packets, the links of `nodes` change from `good` to `bad`. Requires
-    /// that both transfers succeed, and that they go on with ordinary packets within `limit`.
-    pub async fn spoil_link_during_transfers(
+    /// Switches `nodes` from `good_link` to `bad_link` during an upload, and again during a download.
+    ///
+    /// Both transfers must fall back from large to ordinary packets within `limit`, and succeed.
+    pub async fn degrade_link_during_transfers(
         &self,
         nodes: Nodes,
-        (good, bad): (Link, Link),
+        good_link: Link,
+        bad_link: Link,
         bytes: u64,
         limit: Duration,
     ) {
-        let spoiled = async {
-            let (file, nodes) = (TimedFile::new("timed", bytes)?, self.find(nodes).await?);
-            let set = |link| nodes.iter().try_for_each(|node| self.cluster().set_link(*node, link));
+        let check = async {
+            let file = TimedFile::new("timed", bytes)?;
+            let nodes = self.find(nodes).await?;
+            let set_links = |link| nodes.iter().try_for_each(|node| self.cluster().set_link(*node, link));
+
             for is_upload in [true, false] {
-                let (client, progress) = (self.client_with(true, 1)?, Timeline::default());
-                set(good)?;
+                let client = self.client_with(true, 1)?;
+                let progress = Timeline::default();
+                set_links(good_link)?;
+
                 let transfer = async {
                     if is_upload {
                         file.upload(&client, &progress).await
@@ -130,79 +175,113 @@ impl Stage<'_> {
                         file.download(&client, &progress).await
                     }
                 };
-                let spoil = async {
-                    let began = Instant::now();
-                    // Wait for 12 MiB in large packets. By then, the first chunks have left the ordinary connection.
-                    while large_packet_bytes(&client) < 12 << 20 {
-                        require(began.elapsed() < Duration::from_secs(10), || "no large packets".to_owned())?;
+
+                let degrade = async {
+                    let start = Instant::now();
+                    while large_packet_bytes(&client) < LARGE_BYTES_BEFORE_FAULT {
+                        require(start.elapsed() < Duration::from_secs(10), || "no large packets".to_owned())?;
                         sleep(Duration::from_millis(1)).await;
                     }
-                    set(bad)?;
-                    let (began, before) = (Instant::now(), ordinary_bytes(&client));
-                    while ordinary_bytes(&client) < before + (1 << 20) / 2 {
-                        require(began.elapsed() < limit, || format!("no ordinary packets; upload: {is_upload}"))?;
+
+                    set_links(bad_link)?;
+                    let start = Instant::now();
+                    let initial_bytes = ordinary_bytes(&client);
+                    while ordinary_bytes(&client) < initial_bytes + FALLBACK_BYTES {
+                        require(start.elapsed() < limit, || format!("no ordinary packets; upload: {is_upload}"))?;
                         sleep(Duration::from_millis(10)).await;
                     }
                     Ok(())
                 };
-                tokio::try_join!(transfer, spoil)?;
+
+                tokio::try_join!(transfer, degrade)?;
                 client.close().await;
             }
-            set(good)
+
+            set_links(good_link)
         };
-        self.step(format_args!("the link of {nodes:?} goes bad during transfers"), spoiled).await;
+
+        self.step(format_args!("the link of {nodes:?} goes bad during transfers"), check).await;
     }
 
-    /// Lets user 1 upload with large packets, and user 2 join with ordinary ones. Requires that for `time` the first gets at
-    /// most 1.5 times the bytes of the second, and does not starve.
+    /// Requires that an upload with large packets shares a link fairly with an ordinary upload.
+    ///
+    /// User 1 starts with large packets, and user 2 joins with ordinary ones. During `time`, user 1 must send between 0.2 and 1.5 times as many bytes as user 2.
     pub async fn expect_fair_shares(&self, bytes: u64, time: Duration) {
-        let shared = async {
-            let clients = [self.client_with(true, 1)?, self.by_user(2).client_with(false, 1)?];
-            let (files, progress) = ([TimedFile::new("a", bytes)?, TimedFile::new("b", bytes)?], Timeline::default());
+        let check = async {
+            let large_client = self.client_with(true, 1)?;
+            let ordinary_client = self.by_user(2).client_with(false, 1)?;
+            let first_file = TimedFile::new("a", bytes)?;
+            let second_file = TimedFile::new("b", bytes)?;
+            let progress = Timeline::default();
+
             let until_large =
-                async || eventually(async || (large_packet_bytes(&clients[0]) > 4 << 20).then_some(())).await;
-            let joining = async {
+                async || eventually(async || (large_packet_bytes(&large_client) > 4 << 20).then_some(())).await;
+            let second_upload = async {
                 until_large().await?;
-                files[1].upload(&clients[1], &progress).await
+                second_file.upload(&ordinary_client, &progress).await
             };
-            let measuring = async {
+
+            let measurement = async {
                 until_large().await?;
                 sleep(time / 2).await;
-                let counts = || [large_packet_bytes(&clients[0]), clients[1].sent_bytes()].map(|bytes| bytes as f64);
-                let before = counts();
+
+                let large_at_start = large_packet_bytes(&large_client) as f64;
+                let ordinary_at_start = ordinary_client.sent_bytes() as f64;
                 sleep(time).await;
-                Ok::<_, AnyError>((counts()[0] - before[0]) / (counts()[1] - before[1]))
+
+                let large_share = large_packet_bytes(&large_client) as f64 - large_at_start;
+                let ordinary_share = ordinary_client.sent_bytes() as f64 - ordinary_at_start;
+                Ok::<_, AnyError>(large_share / ordinary_share)
             };
+
+            // Both uploads must outlast the measurement.
             let ratio = tokio::select! {
                 biased;
-                ratio = measuring => ratio?,
-                ended = files[0].upload(&clients[0], &progress) => return Err(format!("too early: {ended:?}").into()),
-                ended = joining => return Err(format!("too early: {ended:?}").into()),
+                ratio = measurement => ratio?,
+                result = first_file.upload(&large_client, &progress) => {
+                    return Err(format!("too early: {result:?}").into());
+                }
+                result = second_upload => return Err(format!("too early: {result:?}").into()),
             };
-            tokio::join!(clients[0].close(), clients[1].close());
+            tokio::join!(large_client.close(), ordinary_client.close());
+
             let figures = format!("large packets got {ratio:.2} times the bytes");
             self.user.shared.trace.record("measured", format_args!("{figures}"));
             require((0.2..=1.5).contains(&ratio), || figures)
         };
-        self.step("two uploads share a link", shared).await;
+
+        self.step("two uploads share a link", check).await;
     }
 
-    /// Requires that one upload and one download of `bytes` reach this many MiB/s, and that each of two threads of their client
-    /// moves at least `thread_bytes_min`.
+    /// Requires that an upload and a download of `bytes` each reach `mib_per_second`.
+    ///
+    /// Their clients have two threads, and each thread must transfer at least `thread_bytes_min`.
     pub async fn expect_speed(&self, bytes: u64, mib_per_second: f64, thread_bytes_min: u64) {
-        let timed = async {
-            let (file, [up, down]) = (TimedFile::new("timed", bytes)?, [Timeline::default(), Timeline::default()]);
-            let [writer, reader] = [self.client_with(true, 2)?, self.client_with(true, 2)?];
-            let times = [file.upload(&writer, &up).await?, file.download(&reader, &down).await?];
-            let [up, down] = [up, down].map(|timeline| timeline.later_speed() / MIB);
+        let check = async {
+            let file = TimedFile::new("timed", bytes)?;
+            let upload_progress = Timeline::default();
+            let download_progress = Timeline::default();
+            let writer = self.client_with(true, 2)?;
+            let reader = self.client_with(true, 2)?;
+
+            let times =
+                [file.upload(&writer, &upload_progress).await?, file.download(&reader, &download_progress).await?];
+            let up_speed = upload_progress.steady_speed() / MIB;
+            let down_speed = download_progress.steady_speed() / MIB;
+
             let threads = [writer.traffic(), reader.traffic()].concat();
-            let thread_bytes = Vec::from_iter(threads.iter().map(|it| it.sent_bytes.max(it.received_bytes)));
+            let thread_bytes: Vec<u64> =
+                threads.iter().map(|thread| thread.sent_bytes.max(thread.received_bytes)).collect();
             tokio::join!(writer.close(), reader.close());
-            let figures = format!("{up:.0} MiB/s up and {down:.0} down, in {times:?}; threads: {thread_bytes:?}");
+
+            let figures =
+                format!("{up_speed:.0} MiB/s up and {down_speed:.0} down, in {times:?}; threads: {thread_bytes:?}");
             self.user.shared.trace.record("measured", format_args!("{figures}"));
-            let is_spread = thread_bytes.len() == 4 && thread_bytes.iter().all(|moved| *moved >= thread_bytes_min);
-            require(up.min(down) >= mib_per_second && is_spread, || figures)
+
+            let is_spread = thread_bytes.len() == 4 && thread_bytes.iter().all(|bytes| *bytes >= thread_bytes_min);
+            require(up_speed.min(down_speed) >= mib_per_second && is_spread, || figures)
         };
-        self.step(format_args!("transfers reach {mib_per_second} MiB/s"), timed).await;
+
+        self.step(format_args!("transfers reach {mib_per_second} MiB/s"), check).await;
     }
 }

@@ -1,4 +1,6 @@
-//! Steps with each kind of reference: a file, older version, part or other item that keeps a blob. The oracle does not know their files.
+//! Steps that create, damage and check each kind of reference to a blob.
+//!
+//! A reference is a file, an older version, a part, or any other item that keeps a blob from being freed. The oracle does not track the files of these steps.
 
 use super::{Nodes, Stage, eventually, require};
 use crate::check::references;
@@ -17,67 +19,81 @@ use dfs_core::wire::metadata::{
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
-/// The size of each reference: three chunks.
+/// The size of each reference's blob: three chunks.
 const BYTES: u64 = 3 * CHUNK_BYTES as u64;
 
-/// A reference that a scenario has made.
+/// A bucket that a scenario created.
+#[derive(Clone, Copy, Debug)]
+pub struct TestBucket {
+    directory: InodeId,
+    name: &'static str,
+}
+
+/// A reference to a blob that a scenario created.
 #[derive(Clone, Debug)]
 pub struct MadeReference {
-    /// The name under which the tools must report it.
+    /// The name under which `verify` and `fsck` must report the reference.
     pub text: String,
     pub role: ReferenceRole,
-    /// Its only blob.
+    /// The only blob that the reference uses.
     pub blob: BlobNumber,
     key: ObjectKey,
 }
 
+/// Generates an object's content from a seed.
 fn body(seed: u64) -> Bytes {
     let mut bytes = vec![0; BYTES as usize];
     Content::new(seed, BYTES).fill(0, &mut bytes);
     bytes.into()
 }
 
+/// Returns a request that stages an upload to `key` in small chunks.
 fn staging(key: &ObjectKey) -> Result<StageRequest<'static>, AnyError> {
     let chunk_size = ChunkSize::try_from(CHUNK_BYTES)?;
     Ok(StageRequest { chunk_size: Some(chunk_size), ..StageRequest::new(UploadTarget::Replace(key.path())) })
 }
 
-/// Returns the nodes that the metadata counts for each chunk of a blob.
+/// Returns the holders of each chunk of a blob, according to the metadata.
 fn holders(state: &NewestState, blob: BlobNumber) -> Vec<Vec<NodeId>> {
     let chunks = (0..).map_while(|index| state.chunk(blob, ChunkIndex(index)));
     chunks.map(|chunk| chunk.holders.clone()).collect()
 }
 
 impl Stage<'_> {
-    /// Creates a bucket whose files get this number of copies. With versioning, it also has object lock.
-    pub async fn add_bucket(&self, name: &str, has_versions: bool, copies: u8) -> InodeId {
+    /// Creates a bucket with this replication. `has_versions` enables versioning and object lock.
+    pub async fn add_bucket(&self, name: &'static str, has_versions: bool, copies: u8) -> TestBucket {
         let add = async {
-            let (client, owner) = (self.observer(), format!("owner-of-{name}"));
+            let client = self.observer();
+            let owner = format!("owner-of-{name}");
             client.users().add(&owner, None).await?;
             client.buckets().set_limit(&owner, 1).await?;
-            let (owner, acl) = (Some(owner), Default::default());
+
+            let owner = Some(owner);
+            let acl = Default::default();
             let request = CreateBucket { name: name.parse()?, owner, adopts: false, has_locking: has_versions, acl };
             let bucket = client.buckets().create(&request).await?.directory;
+
             if has_versions {
                 client.buckets().change(bucket, BucketChange::Versioning(Versioning::Enabled)).await?;
             }
             client.tree().set_replication(FileName::new(name)?, Some(copies)).await?;
-            Ok(bucket)
+            Ok(TestBucket { directory: bucket, name })
         };
+
         self.step(format_args!("add the bucket {name}"), add).await
     }
 
-    /// Makes a reference of this kind, with the key `key` in a bucket. An older version needs versioning. The trash, held files and
-    /// displaced bytes need a bucket without versioning. A snapshot needs a bucket of its own.
-    pub async fn make_reference(
-        &self,
-        kind: ReferenceKind,
-        (bucket, name): (InodeId, &str),
-        key: &str,
-    ) -> MadeReference {
+    /// Creates a reference of this kind under `key` in a bucket.
+    ///
+    /// An older version needs a bucket with versioning. The trash, held files and displaced bytes need a bucket without versioning. A snapshot needs a bucket of its own.
+    pub async fn make_reference(&self, kind: ReferenceKind, bucket: TestBucket, key: &str) -> MadeReference {
         let make = async {
-            let (client, whole) = (self.observer(), FileName::new(format!("{name}/{key}"))?);
-            let (key, mut text) = (ObjectKey::new(bucket, key)?, whole.to_string());
+            let TestBucket { directory, name } = bucket;
+            let client = self.observer();
+            let path = FileName::new(format!("{name}/{key}"))?;
+            let key = ObjectKey::new(directory, key)?;
+            let mut text = path.to_string();
+
             let (role, blob) = match kind {
                 ReferenceKind::File => (ReferenceRole::File, self.put_object(&key).await?.1.blob),
                 ReferenceKind::OlderVersion => {
@@ -93,15 +109,18 @@ impl Stage<'_> {
                     (role, Some(self.newest_blob()?))
                 }
                 ReferenceKind::Held => {
-                    let ((_, file), session) = (self.put_object(&key).await?, client.sessions().open("story").await?);
+                    let (_, file) = self.put_object(&key).await?;
+                    let session = client.sessions().open("story").await?;
                     session.claim(file.inode, Some(Vec::new())).await?;
-                    client.tree().delete(whole.clone(), None).await?;
-                    client.tree().purge(&whole, true).await?;
+
+                    // Purge the file, so that only the session refers to its blob.
+                    client.tree().delete(path.clone(), None).await?;
+                    client.tree().purge(&path, true).await?;
                     (ReferenceRole::Held(session.id()), file.blob)
                 }
                 ReferenceKind::Trash => {
                     self.put_object(&key).await?;
-                    (ReferenceRole::Trash, client.tree().delete(whole.clone(), None).await?.blob)
+                    (ReferenceRole::Trash, client.tree().delete(path.clone(), None).await?.blob)
                 }
                 ReferenceKind::Displaced => {
                     let (_, file) = self.put_object(&key).await?;
@@ -115,8 +134,10 @@ impl Stage<'_> {
                         .create("s")
                         .await
                         .map_err(|error| error.to_string())?;
-                    client.tree().delete(whole.clone(), None).await?;
-                    client.tree().purge(&whole, true).await?;
+
+                    // Purge the file, so that only the snapshot refers to its blob.
+                    client.tree().delete(path.clone(), None).await?;
+                    client.tree().purge(&path, true).await?;
                     text = format!("{name}/.snapshots/s/{}", key.name);
                     (ReferenceRole::Snapshot, file.blob)
                 }
@@ -125,32 +146,40 @@ impl Stage<'_> {
                     (ReferenceRole::Upload, Some(self.newest_blob()?))
                 }
             };
+
             text += &role.suffix();
             Ok(MadeReference { text, role, blob: blob.ok_or("the file is not one blob")?, key })
         };
+
         self.step(format_args!("make a keeper of the kind {kind:?}"), Box::pin(make)).await
     }
 
+    /// Uploads the standard content and commits it to `target`. Returns the new version, if any.
     async fn store(&self, key: &ObjectKey, target: CommitTarget) -> Result<Option<ObjectVersion>, AnyError> {
         let finish = |_| async { Ok::<_, dfs_client::ClientError>(target) };
         Ok(Box::pin(self.observer().objects().put(body(1), staging(key)?, finish)).await?.version)
     }
 
+    /// Stores an object with the standard content, and returns its version and its file.
     async fn put_object(&self, key: &ObjectKey) -> Result<(ObjectVersion, FileInfo), AnyError> {
-        let (condition, properties) = Default::default();
-        let object = NewObject { key: key.clone(), condition, digests: None, properties };
+        let object = NewObject {
+            key: key.clone(),
+            condition: Default::default(),
+            digests: None,
+            properties: Default::default(),
+        };
         let version = self.store(key, CommitTarget::Object(object.into())).await?;
-        Ok((
-            version.unwrap_or(ObjectVersion::Null),
-            self.observer().tree().stat(dfs_client::FileTarget::Path(key.path())).await?,
-        ))
+
+        let file = self.observer().tree().stat(dfs_client::FileTarget::Path(key.path())).await?;
+        Ok((version.unwrap_or(ObjectVersion::Null), file))
     }
 
-    /// Reads the disks, and returns what `look` finds in the newest metadata.
-    fn in_state<T>(&self, look: impl FnOnce(&NewestState) -> Option<T>) -> Result<T, AnyError> {
+    /// Runs `query` on the newest metadata on the disks. Fails if it returns `None`.
+    fn in_state<T>(&self, query: impl FnOnce(&NewestState) -> Option<T>) -> Result<T, AnyError> {
         let mut cluster = self.cluster();
+        // Checking the invariants reads the disks, and so refreshes the newest state.
         cluster.check_invariants(&self.user.shared.oracle, InspectionDepth::Changes)?;
-        Ok(cluster.newest_state().and_then(look).ok_or("the metadata lacks it")?)
+        Ok(cluster.newest_state().and_then(query).ok_or("the metadata lacks it")?)
     }
 
     fn newest_blob(&self) -> Result<BlobNumber, AnyError> {
@@ -160,7 +189,9 @@ impl Stage<'_> {
     /// Puts a legal hold on an older version.
     pub async fn lock_version(&self, reference: &MadeReference) {
         let lock = async {
-            let ReferenceRole::OlderVersion(version) = reference.role else { return Err("it is no version".into()) };
+            let ReferenceRole::OlderVersion(version) = reference.role else {
+                return Err("it is not an older version".into());
+            };
             let request = ChangeObject {
                 key: reference.key.clone(),
                 version: Some(version),
@@ -168,67 +199,82 @@ impl Stage<'_> {
             };
             Ok(self.observer().objects().change(&request).await?)
         };
+
         self.step(format_args!("lock {}", reference.text), lock).await;
     }
 
-    /// Requires that an older version can be read, with the bytes that it was made with.
+    /// Requires that an older version can be read and has its original content.
     pub async fn read_version(&self, reference: &MadeReference) {
         let read = async {
-            let ReferenceRole::OlderVersion(version) = reference.role else { return Err("it is no version".into()) };
+            let ReferenceRole::OlderVersion(version) = reference.role else {
+                return Err("it is not an older version".into());
+            };
             let request = OpenObject {
                 key: reference.key.clone(),
                 version: Some(version),
                 parts: Default::default(),
                 locates: false,
             };
+
             let file = self.observer().objects().open(&request).await?.file.ok_or("it has no file")?;
             self.require_first_body(&file).await
         };
+
         self.step(format_args!("read {}", reference.text), read).await;
     }
 
-    /// Requires that a file in a snapshot can be read, with the bytes that it was made with.
+    /// Requires that a file in a snapshot can be read and has its original content.
     pub async fn read_in_snapshot(&self, reference: &MadeReference) {
         let read = async {
             self.require_first_body(&self.observer().tree().stat(FileName::new(reference.text.as_str())?).await?).await
         };
+
         self.step(format_args!("read {}", reference.text), read).await;
     }
 
-    /// Deletes all snapshots, and waits until nothing is left of them.
+    /// Deletes all snapshots, and waits until their rows are gone from the metadata.
     pub async fn delete_snapshots(&self) {
         let delete = async {
             crate::workload::snapshots::delete_each(self.observer()).await?;
             eventually(async || self.in_state(|state| state.tables.past_rows.is_empty().then_some(())).ok()).await
         };
+
         self.step("delete all snapshots", delete).await;
     }
 
+    /// Downloads a file, and requires that it has the content that [`Stage::store`] uploads.
     async fn require_first_body(&self, file: &FileInfo) -> Result<(), AnyError> {
-        let (mut reader, mut bytes) = (self.observer().download(file, &Default::default())?, Vec::new());
+        let mut reader = self.observer().download(file, &Default::default())?;
+        let mut bytes = Vec::new();
         while let Some(piece) = reader.next().await? {
             bytes.extend_from_slice(&piece);
         }
-        require(bytes == body(1), || "it has other bytes".to_owned())
+
+        require(bytes == body(1), || "its content differs".to_owned())
     }
 
-    /// Waits until the metadata on the disks counts exactly this many copies of each chunk of a reference, ignoring copies on `without`.
+    /// Waits until the metadata lists exactly `copies` replicas of each chunk of a reference.
+    ///
+    /// Replicas on the storage node `without` do not count.
     pub async fn expect_kept(&self, reference: &MadeReference, copies: usize, without: Option<u64>) {
-        let is_right = |nodes: &Vec<NodeId>| nodes.iter().filter(|node| Some(node.0) != without).count() == copies;
+        let has_expected_count =
+            |nodes: &Vec<NodeId>| nodes.iter().filter(|node| Some(node.0) != without).count() == copies;
         let has_copies = async || {
             let chunks = self.in_state(|state| Some(holders(state, reference.blob))).ok()?;
-            (chunks.len() == 3 && chunks.iter().all(is_right)).then_some(())
+            (chunks.len() == 3 && chunks.iter().all(has_expected_count)).then_some(())
         };
+
         self.step(format_args!("{} has {copies} copies", reference.text), eventually(has_copies)).await;
     }
 
-    /// Requires that the record of a blob asks for this many copies.
+    /// Requires that the blob of a file has this replication factor.
     pub async fn expect_redundancy(&self, name: &str, copies: u8) {
         let check = async {
             let blob = self.blob_of(name).await?;
-            let asked = self.in_state(|state| Some(state.tables.blobs.get(&blob)?.copies()))?;
-            require(asked == copies, || format!("it asks for {asked}"))
+            let replication = self.in_state(|state| Some(state.tables.blobs.get(&blob)?.copies()))?;
+            require(replication == copies, || format!("it asks for {replication}"))
         };
+
         self.step(format_args!("the blob of {name} asks for {copies} copies"), check).await;
     }
 
@@ -238,6 +284,7 @@ impl Stage<'_> {
             let snapshots = self.observer().snapshots(Some(FileName::new(directory)?));
             Ok(snapshots.create(name).await.map_err(|error| error.to_string())?)
         };
+
         self.step(format_args!("take the snapshot {name} of {directory}"), take).await;
     }
 
@@ -247,7 +294,7 @@ impl Stage<'_> {
         Nodes::Storage(self.step(format_args!("find a copy of {}", reference.text), find).await.0)
     }
 
-    /// Damages every copy of a reference's second chunk.
+    /// Damages every replica of a reference's second chunk.
     pub async fn damage_reference(&self, reference: &MadeReference) {
         let damage = async {
             for node in self.in_state(|state| holders(state, reference.blob).get(1).cloned())? {
@@ -255,6 +302,7 @@ impl Stage<'_> {
             }
             Ok(())
         };
+
         self.step(format_args!("damage all copies of {}", reference.text), damage).await;
     }
 
@@ -263,54 +311,63 @@ impl Stage<'_> {
         let check = async {
             let results = Verification::default();
             self.observer().verify_all("", &results).await?;
+
             let affected = results.report().affected.into_iter().filter(|file| file.problems.lost_chunks > 0);
             require_same(affected.map(|file| format!("{}{}", file.name, file.role.suffix())).collect(), lost)
         };
+
         self.step(format_args!("verify names {} keepers", lost.len()), check).await;
     }
 
-    /// Waits until `fsck` names exactly these references as unavailable, apart from those that are given up.
+    /// Waits until `fsck` lists exactly these references as lost, not counting abandoned ones.
     pub async fn expect_fsck_to_name(&self, lost: &[MadeReference]) {
         let are_named = async || {
-            let found = self.observer().admin().lost_references(usize::MAX, |_| true).await.ok()??;
-            require_same(found.iter().map(|lost| lost.reference.to_string()).collect(), lost).ok()
+            let reported_losses = self.observer().admin().lost_references(usize::MAX, |_| true).await.ok()??;
+            require_same(reported_losses.iter().map(|lost| lost.reference.to_string()).collect(), lost).ok()
         };
+
         self.step(format_args!("fsck names {} keepers", lost.len()), eventually(are_named)).await;
     }
 
-    /// Requires that a drain has not ended, and names this reference.
+    /// Requires that a drain is unfinished, and that its progress report names this reference.
     pub async fn expect_drain_to_wait(&self, node: Nodes, reference: &MadeReference) {
         let check = async {
             let progress = self.observer().admin().drain_progress(self.find(node).await?[0].id, Instant::now()).await?;
             let is_named = progress.files.iter().any(|file| file.to_string() == reference.text);
             require(is_named && progress.left.under_replicated > 0, || format!("{progress:?}"))
         };
+
         self.step(format_args!("the drain waits for {}", reference.text), check).await;
     }
 
-    /// Gives up a reference, and requires this result.
+    /// Abandons a lost reference as an operator would, and requires the outcome `fate`.
     pub async fn give_up(&self, reference: &MadeReference, fate: ReferenceFate) {
-        let give_up = async {
+        let abandon = async {
             let admin = self.observer().admin();
-            let lost = admin.lost_references(1, |found| found.to_string() == reference.text).await?.unwrap_or_default();
-            let result = admin.give_up(lost.first().ok_or("fsck does not list it")?).await?;
+            let matches = admin
+                .lost_references(1, |candidate| candidate.to_string() == reference.text)
+                .await?
+                .unwrap_or_default();
+            let result = admin.give_up(matches.first().ok_or("fsck does not list it")?).await?;
             require(result == Some(fate), || format!("the result is {result:?}"))
         };
-        self.step(format_args!("give up {}", reference.text), give_up).await;
+
+        self.step(format_args!("give up {}", reference.text), abandon).await;
     }
 
-    /// Runs `replication` on a bucket, and compares its older versions and parts with the truth.
+    /// Changes a bucket's replication, and checks its older versions and parts against the disks.
     pub async fn replicate_bucket(&self, name: &str, copies: u8) {
         let check = async {
             references::check_replication(&mut self.cluster(), self.users[1], name, copies).await?;
             references::check_verify(&mut self.cluster(), self.users[1], name).await
         };
+
         self.step(format_args!("the bucket {name} gets {copies} copies"), check).await;
     }
 }
 
-fn require_same(named: BTreeSet<String>, references: &[MadeReference]) -> Result<(), AnyError> {
-    require(named == references.iter().map(|reference| reference.text.clone()).collect(), || {
-        format!("it names {named:?}")
-    })
+/// Requires that a tool reported the names of exactly these references.
+fn require_same(reported_names: BTreeSet<String>, references: &[MadeReference]) -> Result<(), AnyError> {
+    let expected_names: BTreeSet<String> = references.iter().map(|reference| reference.text.clone()).collect();
+    require(reported_names == expected_names, || format!("it names {reported_names:?}"))
 }

@@ -1,4 +1,4 @@
-//! Steps that check how the cluster repairs missing copies.
+//! Steps that check how the cluster repairs missing replicas.
 
 use super::copies::ChunkCopies;
 use super::metadata::SUMMARY_INTERVAL;
@@ -10,90 +10,112 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Maximum time that a leader may take to count missing copies after it has declared a node dead.
+/// Maximum time that a leader may take to count missing replicas after it has declared a node dead.
 const COUNT_WAIT: Duration = Duration::from_secs(3);
 
-/// Number of copies that each chunk should have.
+/// Number of replicas that each chunk should have.
 const REPLICATION: usize = 3;
 
 impl Stage<'_> {
-    /// Watches the summary of the cluster for some time. The summary must count the missing copies of a file as soon as
-    /// the leader has had time to find them.
+    /// Watches the cluster summary for `time`, and requires that it counts a file's missing replicas.
+    ///
+    /// After the set of dead nodes changes, the leader gets [`COUNT_WAIT`] to update its count.
     pub async fn expect_honest_status(&self, time: Duration, name: &str) {
-        let is_honest = async {
-            let (began, mut changed, mut dead, mut any_missing) = (Instant::now(), Instant::now(), Vec::new(), false);
-            while began.elapsed() < time {
-                let now_dead = self.dead().await?;
-                if now_dead != dead {
-                    (dead, changed) = (now_dead, Instant::now());
+        let watch = async {
+            let start = Instant::now();
+            let mut last_change = Instant::now();
+            let mut dead_nodes = Vec::new();
+            let mut any_missing = false;
+
+            while start.elapsed() < time {
+                let current_dead_nodes = self.dead_nodes().await?;
+                if current_dead_nodes != dead_nodes {
+                    dead_nodes = current_dead_nodes;
+                    last_change = Instant::now();
                 }
-                let before = self.chunks_below(name, &dead).await?;
+
+                // Repair runs meanwhile, so count before and after reading the summary, and take the lower count.
+                let count_before = self.chunks_below(name, &dead_nodes).await?;
                 let repair = self.summary().await?.repair;
-                let below = before.min(self.chunks_below(name, &dead).await?);
-                any_missing |= below > 0;
-                let has_counted = repair.listened && repair.swept.is_some() && changed.elapsed() > COUNT_WAIT;
-                let counted = repair.chunks_below;
-                require(!has_counted || counted as usize >= below, || {
-                    format!("{below} chunks lack copies, and the summary counts {counted}")
+                let actual_count = count_before.min(self.chunks_below(name, &dead_nodes).await?);
+                any_missing |= actual_count > 0;
+
+                let has_counted = repair.listened && repair.swept.is_some() && last_change.elapsed() > COUNT_WAIT;
+                let reported_count = repair.chunks_below;
+                require(!has_counted || reported_count as usize >= actual_count, || {
+                    format!("{actual_count} chunks lack replicas, and the summary counts {reported_count}")
                 })?;
+
                 sleep(SUMMARY_INTERVAL).await;
             }
-            require(any_missing, || "no chunk lacked a copy".to_owned())
+
+            require(any_missing, || "no chunk lacked a replica".to_owned())
         };
-        self.step(format_args!("the missing copies of {name} are counted"), is_honest).await;
+
+        self.step(format_args!("the missing copies of {name} are counted"), watch).await;
     }
 
     /// Returns the storage nodes that the leader reports as dead.
-    async fn dead(&self) -> Result<Vec<NodeId>, AnyError> {
+    async fn dead_nodes(&self) -> Result<Vec<NodeId>, AnyError> {
         let nodes = self.observer().admin().nodes().await?;
         let dead = nodes.storage.iter().filter(|node| node.health == Health::Dead);
         Ok(dead.map(|node| node.address.node).collect())
     }
 
-    /// Returns the number of chunks of a file that have too few copies. Copies on the nodes `dead` do not count.
-    async fn chunks_below(&self, name: &str, dead: &[NodeId]) -> Result<usize, AnyError> {
+    /// Counts the under-replicated chunks of a file, ignoring replicas on `dead_nodes`.
+    async fn chunks_below(&self, name: &str, dead_nodes: &[NodeId]) -> Result<usize, AnyError> {
         let chunks = self.locate(name).await?;
-        Ok(chunks.iter().filter(|chunk| chunk.count_without(dead) < REPLICATION).count())
+        Ok(chunks.iter().filter(|chunk| chunk.count_without(dead_nodes) < REPLICATION).count())
     }
 
-    /// Checks that chunks with only one copy are repaired first. Waits until one node has repaired all single-chunk files
-    /// of which it has the only copy, and whose names begin with `prefix`. By then, at most `percent_max` percent of the
-    /// files that had two copies may have three. Later, this node continues with them. Copies on nodes that are not
-    /// running do not count.
+    /// Returns the storage nodes that are not running.
+    fn stopped_storage_nodes(&self) -> Vec<NodeId> {
+        let cluster = self.cluster();
+        let storage_nodes = cluster.cluster.members().filter(|member| member.name().role == Role::Storage);
+        storage_nodes.filter(|member| !member.runs()).map(|member| member.id()).collect()
+    }
+
+    /// Requires that chunks with only one live replica are repaired first.
+    ///
+    /// Watches the single-chunk files whose names begin with `prefix`, until one node has repaired all files for which it was the only holder. By then, at most `percent_max` percent of the files that had two replicas may have three.
     pub async fn expect_fewest_first(&self, prefix: &str, percent_max: usize) {
-        let ordered = async {
-            let stopped: Vec<NodeId> = {
-                let cluster = self.cluster();
-                let stopped =
-                    cluster.cluster.members().filter(|member| member.name().role == Role::Storage && !member.runs());
-                stopped.map(|member| member.id()).collect()
-            };
+        let check = async {
+            let stopped_nodes = self.stopped_storage_nodes();
             let mut files = Vec::new();
             let mut listing = self.observer().tree().list(prefix);
             while let Some(info) = listing.next().await? {
                 files.push(info);
             }
-            let holders = async |files: &[FileInfo]| -> Result<Vec<Vec<NodeId>>, AnyError> {
-                let running =
-                    |chunk: ChunkCopies| chunk.held.into_iter().filter(|node| !stopped.contains(node)).collect();
-                Ok(self.locate_first(files).await?.into_iter().map(running).collect())
+
+            let live_holders = async |files: &[FileInfo]| -> Result<Vec<Vec<NodeId>>, AnyError> {
+                let without_stopped =
+                    |chunk: ChunkCopies| chunk.held.into_iter().filter(|node| !stopped_nodes.contains(node)).collect();
+                Ok(self.locate_first(files).await?.into_iter().map(without_stopped).collect())
             };
-            let before = holders(&files).await?;
-            let only: BTreeSet<NodeId> = before.iter().filter(|held| held.len() == 1).flatten().copied().collect();
-            let after = eventually(async || {
-                let now = holders(&files).await.ok()?;
+            let old_holders = live_holders(&files).await?;
+            let sole_holders: BTreeSet<NodeId> =
+                old_holders.iter().filter(|nodes| nodes.len() == 1).flatten().copied().collect();
+
+            // Stop when the first node is done, because it then rightly turns to the files with two replicas.
+            let new_holders = eventually(async || {
+                let holders = live_holders(&files).await.ok()?;
                 let is_done =
-                    |node: &NodeId| before.iter().zip(&now).all(|(before, now)| *before != [*node] || now.len() > 1);
-                only.iter().any(is_done).then_some(now)
-            });
-            let after = after.await?;
-            let [one, two] = [1, 2].map(|copies| before.iter().filter(|before| before.len() == copies).count());
-            let early =
-                before.iter().zip(&after).filter(|(before, after)| before.len() == 2 && after.len() > 2).count();
-            require(one > 0 && two > 0 && early * 100 <= two * percent_max, || {
-                format!("of {one} files with one copy and {two} with two, {early} of the latter went first")
+                    |node: &NodeId| old_holders.iter().zip(&holders).all(|(old, new)| *old != [*node] || new.len() > 1);
+                sole_holders.iter().any(is_done).then_some(holders)
+            })
+            .await?;
+
+            let urgent_files = old_holders.iter().filter(|nodes| nodes.len() == 1).count();
+            let other_files = old_holders.iter().filter(|nodes| nodes.len() == 2).count();
+            let early_repairs =
+                old_holders.iter().zip(&new_holders).filter(|(old, new)| old.len() == 2 && new.len() > 2).count();
+
+            let has_both_kinds = urgent_files > 0 && other_files > 0;
+            require(has_both_kinds && early_repairs * 100 <= other_files * percent_max, || {
+                format!("{early_repairs} of {other_files} files with two replicas overtook the {urgent_files} with one")
             })
         };
-        self.step("files with one copy are repaired first", ordered).await;
+
+        self.step("files with one copy are repaired first", check).await;
     }
 }

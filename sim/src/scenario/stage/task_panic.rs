@@ -22,18 +22,21 @@ impl Stage<'_> {
         self.change(&format!("inject a panic of {task} into"), nodes, inject).await
     }
 
-    /// Waits until the injected panic happens on one of these nodes, and withdraws it from the others. Checks the
-    /// node's reaction and that an operator can see it, and returns that node.
+    /// Waits until the injected panic happens on one of these nodes, and returns that node.
+    ///
+    /// Cancels the panic on the other nodes. Checks how the node reacts, and that an operator can see the reaction.
     pub async fn expect_panic(&self, task: TaskName, nodes: Nodes) -> Nodes {
         let check = async {
             let candidates = self.find(nodes).await?;
             let cluster = self.cluster();
-            let members =
-                Vec::from_iter(cluster.cluster.members().filter(|member| candidates.contains(&member.name())));
+            let members: Vec<_> =
+                cluster.cluster.members().filter(|member| candidates.contains(&member.name())).collect();
 
             let has_panicked = |member: &&Member| member.scope().is_some_and(|scope| !scope.is_panic_pending());
             let member = eventually(async || members.iter().copied().find(has_panicked)).await?;
-            members.iter().for_each(|member| member.cancel_panic());
+            for candidate in &members {
+                candidate.cancel_panic();
+            }
 
             let reason = format!("the task {task} panicked");
             match reaction_to(task) {

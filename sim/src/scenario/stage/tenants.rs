@@ -1,4 +1,4 @@
-//! Steps of users who are no administrators.
+//! Steps of tenants: users without administrator rights.
 
 use super::{Stage, require};
 use crate::workload::tenants::{Crowd, LockOut, Pace, Tenants};
@@ -6,7 +6,7 @@ use crate::workload::work_gate::WorkGate;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Tenants hardly pause in a scenario, because an idle cluster costs time too.
+/// The tenants' pace. Pauses are short, because idle time is also costly to simulate.
 const PACE: Pace = Pace { pause: Duration::from_millis(10), rare_ppm: 0 };
 
 impl<'s> Stage<'s> {
@@ -17,32 +17,36 @@ impl<'s> Stage<'s> {
         self.step("add tenants", Tenants::start(self.users[1], &machines, &mut random)).await
     }
 
-    /// Lets the tenants and their administrator do random things for this long.
+    /// Runs random operations of the tenants and their administrator for `time`.
     pub async fn let_work(&self, tenants: &Tenants<'s>, time: Duration) {
-        let (random, gate) = (self.cluster().fork_random(), WorkGate::default());
-        let end = async {
+        let random = self.cluster().fork_random();
+        let gate = WorkGate::default();
+        let timer = async {
             sleep(time).await;
             gate.is_over.set(true);
         };
-        let work = async { tokio::join!(tenants.run(random, &gate, PACE), end).0 };
+
+        let work = async { tokio::join!(tenants.run(random, &gate, PACE), timer).0 };
         self.step(format_args!("tenants work for {time:?}"), work).await;
     }
 
-    /// Starts a hundred uploads at once. Exactly those must succeed that fit into their quota.
+    /// Runs a hundred concurrent uploads. Exactly as many must succeed as fit into the quota.
     pub async fn crowd(&self, tenants: &Tenants<'s>, crowd: Crowd) {
         let uploads = async {
-            let stored = tenants.crowd(crowd).await?;
-            require(stored == Crowd::FITTING, || format!("{stored} files are stored"))
+            let stored_files = tenants.crowd(crowd).await?;
+            require(stored_files == Crowd::FITTING, || format!("{stored_files} files are stored"))
         };
+
         self.step(format_args!("a crowd of {crowd:?} files"), uploads).await;
     }
 
-    pub async fn lock_out(&self, tenants: &Tenants<'s>, how: LockOut) {
+    /// Locks a tenant out by removing the user or revoking the key.
+    pub async fn lock_out(&self, tenants: &Tenants<'s>, method: LockOut) {
         let mut random = self.cluster().fork_random();
-        self.step(format_args!("lock a tenant out: {how:?}"), tenants.lock_out(how, &mut random)).await;
+        self.step(format_args!("lock a tenant out: {method:?}"), tenants.lock_out(method, &mut random)).await;
     }
 
-    /// Runs the last checks of the tenants.
+    /// Runs the tenants' final checks.
     pub async fn check_tenants(&self, tenants: Tenants<'s>) {
         self.step("check quotas, usage and tokens", tenants.finish()).await;
     }

@@ -1,4 +1,4 @@
-//! Steps that upgrade the cluster to the imagined next release.
+//! Steps that upgrade the cluster to a simulated next release.
 
 use super::{Nodes, Stage};
 use crate::cluster::fault::{Fault, FaultKind};
@@ -7,7 +7,7 @@ use crate::cluster::upgrade::Upgrade;
 use dfs_core::format::{FormatLevel, LevelRange};
 
 impl Stage<'_> {
-    /// Mixes both builds for some rounds, replaces all old ones, and finalizes.
+    /// Runs a mix of old and new builds for some rounds, then upgrades all nodes and finalizes.
     pub async fn upgrade(&self, mixed_rounds: u64) {
         let upgrade = async {
             let mut cluster = self.cluster();
@@ -19,25 +19,31 @@ impl Stage<'_> {
             }
             Ok(())
         };
+
         self.step("upgrade all nodes", upgrade).await;
     }
 
-    /// Stops a node of a finalized cluster with a fault. Requires that the old build then ends, and names both levels. Then starts
-    /// the new one again.
+    /// Requires that the old build refuses to run on a node after the upgrade is finalized.
+    ///
+    /// Stops the node with a fault, and starts the old build, which must exit with a message that names both format levels. Then starts the new build again.
     pub async fn expect_old_build_ends(&self, kind: FaultKind, node: Nodes) {
-        let ends = async |cluster: &mut TestCluster, node| {
+        let check = async |cluster: &mut TestCluster, node| {
             cluster.inject(Fault::new(kind, node)).await?;
+
             let member = cluster.cluster.member_mut(node)?;
             member.build.levels = LevelRange::default();
             let reason = member.run_until_it_ends().await?;
             member.build.levels = LevelRange::WITH_TRIAL;
-            let texts =
+
+            let expected_texts =
                 [LevelRange::default().to_string(), format!(" {}", FormatLevel::TRIAL), "newer release".to_owned()];
-            if !texts.iter().all(|text| reason.contains(text)) {
-                return Err(format!("{node} has ended for another reason: {reason}").into());
+            if !expected_texts.iter().all(|text| reason.contains(text)) {
+                return Err(format!("{node} exited for another reason: {reason}").into());
             }
+
             cluster.recover(node).await
         };
-        self.change("start the old build on", node, ends).await;
+
+        self.change("start the old build on", node, check).await;
     }
 }

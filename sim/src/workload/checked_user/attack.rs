@@ -1,4 +1,4 @@
-//! A hostile client: it sends valid messages with tokens that do not permit them.
+//! A hostile client, which sends well-formed requests that its tokens do not permit.
 
 use super::CheckedUser;
 use crate::check::history::Outcome;
@@ -25,21 +25,29 @@ use dfs_transport::peers::Destination;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+/// Name of the guarantee that nodes refuse requests without a valid token or proof.
 pub const TOKENS_ARE_CHECKED: &str = "tokens-are-checked";
 
 impl CheckedUser<'_> {
-    /// Reads where a file is, and uses the tokens for other chunks and for writes. Every storage node must refuse that.
+    /// Obtains a file's read tokens, and misuses them for another blob and for writes.
+    ///
+    /// Every storage node must refuse these requests.
     pub async fn attack(&self, name: &FileName) -> Verdict {
-        let (client, began) = (self.user.client(), Instant::now());
+        let client = self.user.client();
+        let start = Instant::now();
+
+        // Skip the attack if the file has no chunks or cannot be located now.
         let Ok(info) = client.tree().stat(name.clone()).await else { return Ok(()) };
         let Some(blob) = info.blob else { return Ok(()) };
         let Ok(page) = client.tree().locate_page(info.inode, blob, GroupIndex(0)).await else { return Ok(()) };
         let Some(group) = page.groups.first() else { return Ok(()) };
+
         let index = ChunkIndex(0);
         for (node, token) in page.addresses.iter().zip(page.tokens) {
-            let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
-            let mut other = group.blob;
-            other.number.0 += 1;
+            let destination = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
+
+            let mut other_blob = group.blob;
+            other_blob.number.0 += 1;
             let placement = GroupPlacement {
                 blob: group.blob,
                 group: group.group,
@@ -50,89 +58,112 @@ impl CheckedUser<'_> {
                 nodes: vec![*node],
                 tokens: vec![token],
             };
-            let chunk = ChunkId { blob: other, index };
+
+            let chunk = ChunkId { blob: other_blob, index };
             let read = ReadChunk { chunk, epoch: group.epoch, offset: 0, length: 1, token };
             let write = WriteChunk { placement: placement.clone(), index, length: 1_000, patience_ms: 1_000 };
-            self.refused::<_, ReadAnswer>(&to, &read).await?;
-            self.refused::<_, WriteAnswer>(&to, &write).await?;
-            self.refused::<_, HeldChunkList>(&to, &HeldChunks { placement }).await?;
+
+            self.expect_refusal::<_, ReadAnswer>(&destination, &read).await?;
+            self.expect_refusal::<_, WriteAnswer>(&destination, &write).await?;
+            self.expect_refusal::<_, HeldChunkList>(&destination, &HeldChunks { placement }).await?;
         }
-        self.log("attack", name, began, Outcome::Failed, "refused".to_owned());
+
+        self.log("attack", name, start, Outcome::Failed, "refused".to_owned());
         Ok(())
     }
 
-    /// Opens an upload, and changes its placement. Every storage node must refuse that.
+    /// Opens an upload, and sends writes with forged versions of its placement.
+    ///
+    /// Every storage node must refuse these writes.
     pub async fn stretch_placement(&self, random: &mut Random) -> Verdict {
         let Ok(Leadership { leader: Some(leader), .. }) = self.user.client().admin().who_leads().await else {
             return Ok(());
         };
-        let to = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
+        let destination = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
+
         let create = CreateBlob {
             nonce: UploadNonce(random.number().into()),
-            // The users never list this name, so they do not miss the upload in the history.
+            // Use a name that users never list, because this upload is not recorded in the history.
             target: UploadTarget::Replace(FileName::new("attack")?.into()),
             chunk_size: ChunkSize::default(),
             replication: None,
             size_hint: None,
             source_time: None,
         };
-        let Ok(CreatedBlob { first_group: Some(placed), .. }) = self.user.call_at(&to, &create).await else {
+        let Ok(CreatedBlob { first_group: Some(original), .. }) = self.user.call_at(&destination, &create).await else {
             return Ok(());
         };
-        let next = GroupIndex(placed.group.0 + 1);
-        let mut nodes = placed.nodes.clone();
+
+        let next_group = GroupIndex(original.group.0 + 1);
+        let mut nodes = original.nodes.clone();
         if let Some(last) = nodes.last_mut() {
             last.address.set_ip(self.user.address());
         }
-        let largest = ChunkSize::try_from(CHUNK_BYTES_MAX)?;
-        let stretched = [
-            (next.chunk(0), GroupPlacement { group: next, ..placed.clone() }),
-            (ChunkIndex(0), GroupPlacement { epoch: placed.epoch.next(), ..placed.clone() }),
+        let largest_size = ChunkSize::try_from(CHUNK_BYTES_MAX)?;
+
+        // Each forgery changes one field of the placement.
+        let forgeries = [
+            (next_group.chunk(0), GroupPlacement { group: next_group, ..original.clone() }),
+            (ChunkIndex(0), GroupPlacement { epoch: original.epoch.next(), ..original.clone() }),
             (
                 ChunkIndex(0),
                 GroupPlacement {
-                    write_quorum: WriteQuorum::anywhere(placed.write_quorum.copies - 1),
-                    ..placed.clone()
+                    write_quorum: WriteQuorum::anywhere(original.write_quorum.copies - 1),
+                    ..original.clone()
                 },
             ),
-            (ChunkIndex(0), GroupPlacement { domains: (1..=8).map(|id| Domains([id; 3])).collect(), ..placed.clone() }),
-            (ChunkIndex(0), GroupPlacement { chunk_size: largest, ..placed.clone() }),
-            (ChunkIndex(0), GroupPlacement { nodes, ..placed.clone() }),
+            (
+                ChunkIndex(0),
+                GroupPlacement { domains: (1..=8).map(|id| Domains([id; 3])).collect(), ..original.clone() },
+            ),
+            (ChunkIndex(0), GroupPlacement { chunk_size: largest_size, ..original.clone() }),
+            (ChunkIndex(0), GroupPlacement { nodes, ..original.clone() }),
         ];
-        for (index, placement) in stretched {
+
+        for (index, placement) in forgeries {
             let Some((primary, _)) = placement.primary_and_replicas(index) else { continue };
-            let to = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
+            let destination = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
             let write = WriteChunk { placement, index, length: 1_000, patience_ms: 1_000 };
-            self.refused::<_, WriteAnswer>(&to, &write).await?;
+            self.expect_refusal::<_, WriteAnswer>(&destination, &write).await?;
         }
+
         Ok(())
     }
 
-    /// Stores small files without sending them: one whose copies are invented, and one with the number of another blob. The
-    /// metadata leader must refuse both.
+    /// Commits two small files without sending their data. The leader must refuse both.
+    ///
+    /// The first has forged proofs of its replicas. The second also claims the number of another blob.
     pub async fn invent_small_files(&self, random: &mut Random) -> Verdict {
         let Ok(Leadership { leader: Some(leader), .. }) = self.user.client().admin().who_leads().await else {
             return Ok(());
         };
-        let to = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
-        let (path, chunk_size, length) = (FilePath::from(FileName::new("attack")?), ChunkSize::default(), 9);
+        let destination = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
+
+        let path = FilePath::from(FileName::new("attack")?);
+        let chunk_size = ChunkSize::default();
+        let length = 9;
         let prepare =
             PrepareBlob { target: UploadTarget::Replace(path.clone()), chunk_size, replication: None, size: length };
-        let Ok(prepared) = self.user.call_at(&to, &prepare).await else { return Ok(()) };
-        let Ok(first_tried) = self.user.call_at(&to, &ShowTime {}).await else { return Ok(()) };
+        let Ok(prepared) = self.user.call_at(&destination, &prepare).await else { return Ok(()) };
+        let Ok(first_tried) = self.user.call_at(&destination, &ShowTime {}).await else { return Ok(()) };
+
         let holders: Vec<NodeId> = prepared.placement.nodes.iter().map(|assigned| assigned.node).collect();
         let proofs = vec![CopyProof::default(); holders.len()];
         let chunk = ChunkReport { index: ChunkIndex(0), length, checksum: Digest::of(b"invented"), holders, proofs };
-        let invented = SmallUpload { prepared, chunk_size, chunk };
-        let mut stolen = invented.clone();
-        stolen.prepared.placement.blob.number.0 += 1;
-        for upload in [invented, stolen] {
-            let (id, time) = (RequestId(random.number().into()), FileTime(0));
+        let forged_upload = SmallUpload { prepared, chunk_size, chunk };
+
+        let mut stolen_upload = forged_upload.clone();
+        stolen_upload.prepared.placement.blob.number.0 += 1;
+
+        for upload in [forged_upload, stolen_upload] {
+            let id = RequestId(random.number().into());
+            let time = FileTime(0);
             let target = CommitTarget::Path(path.clone(), FileAttributes::from(time).into());
             let upload = Some(UploadedBytes::Small(Box::new(upload)));
             let commit = Commit { upload, ..Commit::whole(target, Expect::Any, length.into()) };
             let request = RequestKey { id, first_tried, time, operation: OperationId(0), session: None }.of(commit);
-            match self.user.call_at(&to, &request).await {
+
+            match self.user.call_at(&destination, &request).await {
                 Ok(info) => {
                     let detail = format!("the leader has stored a file without its bytes: {info:?}");
                     return Err(Failure::correctness(TOKENS_ARE_CHECKED, detail).into());
@@ -141,26 +172,28 @@ impl CheckedUser<'_> {
                 Err(_) => {}
             }
         }
+
         Ok(())
     }
 
-    /// Sends a request. Fails unless the storage node refuses it, or does not respond because of a fault.
-    async fn refused<R: Request, A: DeserializeOwned + std::fmt::Debug>(
+    /// Sends a forbidden request, and fails if the storage node acts on it. No response is fine.
+    async fn expect_refusal<R: Request, A: DeserializeOwned + std::fmt::Debug>(
         &self,
-        to: &Destination,
+        destination: &Destination,
         request: &R,
     ) -> Verdict {
-        let answered = self.user.first_answer::<R, A>(to, request).await;
-        if matches!(answered, Ok(_) | Err(CallError::Refused(_))) {
+        let result = self.user.first_answer::<R, A>(destination, request).await;
+        if matches!(result, Ok(_) | Err(CallError::Refused(_))) {
             self.shared.tally.checked(TOKENS_ARE_CHECKED, 1);
         }
-        match answered {
+
+        match result {
             Ok(answer) => {
-                let detail = format!("{to:?} answered request {} of a stranger with {answer:?}", R::METHOD);
+                let detail = format!("{destination:?} answered the unauthorized request {} with {answer:?}", R::METHOD);
                 Err(Failure::correctness(TOKENS_ARE_CHECKED, detail).into())
             }
             Err(CallError::Refused(Refusal::ChunkMissing | Refusal::ChunkDamaged)) => {
-                let detail = format!("{to:?} looked for a chunk that a stranger has requested");
+                let detail = format!("{destination:?} looked up a chunk for an unauthorized request");
                 Err(Failure::correctness(TOKENS_ARE_CHECKED, detail).into())
             }
             Err(_) => Ok(()),

@@ -13,23 +13,24 @@ use tokio::time::Instant;
 impl CheckedUser<'_> {
     /// Moves a file, or a directory with everything below it.
     ///
-    /// The linearizability check knows no moves, so each moved file is recorded as a deletion of the old name and a
-    /// creation of the new one. If the outcome is unknown, the check allows every content that the old name ever had
-    /// under the new one. This is only right if no other user writes the old names meanwhile.
+    /// The linearizability check does not model moves, so each moved file is recorded as a deletion of the old name and a creation of the new one. If the outcome is unknown, the new name may have any content that the old name ever had. This is only correct if no other user writes the old names meanwhile.
     pub async fn rename(&self, from: &FileName, to: &FileName) -> Result<OperationResult, AnyError> {
-        let began = Instant::now();
+        let start = Instant::now();
+
+        // Announce the move of each file to the oracle. If no file is below `from`, treat `from` itself as a file.
         let mut files = Vec::new();
-        for below in self.shared.oracle.acknowledged_below(from) {
-            let rest = below.to_string().split_off(from.to_string().len());
-            files.push(self.shared.oracle.begin_move(&below, &FileName::new(format!("{to}{rest}"))?));
+        for old_name in self.shared.oracle.acknowledged_below(from) {
+            let suffix = old_name.to_string().split_off(from.to_string().len());
+            files.push(self.shared.oracle.begin_move(&old_name, &FileName::new(format!("{to}{suffix}"))?));
         }
         if files.is_empty() {
             files.push(self.shared.oracle.begin_move(from, to));
         }
-        let since = self.shared.history.moment();
-        let moving = self.user.client().tree().move_name(from.clone(), to.clone());
-        let moved = self.finish("move", from, moving).await?;
-        let (outcome, message) = match &moved {
+
+        let start_moment = self.shared.history.moment();
+        let request = self.user.client().tree().move_name(from.clone(), to.clone());
+        let result = self.run_with_timeout("move", from, request).await?;
+        let (outcome, message) = match &result {
             Ok(MovedName::File(info)) => (Outcome::Done, format!("to {to}, file {}", info.inode)),
             Ok(MovedName::Directory) => (Outcome::Done, format!("to {to}, {} files", files.len())),
             Err(ClientError::NotFound { .. }) => (Outcome::NotFound, "not found".to_owned()),
@@ -39,23 +40,27 @@ impl CheckedUser<'_> {
             ) => (Outcome::Failed, error.to_string()),
             Err(error) => (Outcome::Unknown, error.to_string()),
         };
-        if matches!(moved, Ok(MovedName::Directory)) && files.iter().any(|file| file.from == *from) {
+
+        if matches!(result, Ok(MovedName::Directory)) && files.iter().any(|file| file.from == *from) {
             let detail = format!("{from} was moved as a directory, but there is no file below it");
             return Err(Failure::correctness(ONLY_WRITTEN_DATA_IS_SEEN, detail).into());
         }
+
+        // Report each file's outcome to the history and the oracle.
         for file in files {
-            let kept = match &moved {
+            let moved_file = match &result {
                 Ok(MovedName::File(info)) => Some(AcknowledgedFile::of(self.content(info)?.0, info)),
                 _ => file.kept.clone(),
             };
             let observe = |name: &FileName, operation, outcome| {
-                self.shared.history.observe(self.number, name, since, operation, outcome);
+                self.shared.history.observe(self.number, name, start_moment, operation, outcome);
             };
-            match (outcome, kept) {
-                (Outcome::Done, Some(kept)) => {
+
+            match (outcome, moved_file) {
+                (Outcome::Done, Some(moved_file)) => {
                     observe(&file.from, Operation::Delete, Outcome::Done);
-                    observe(&file.to, Operation::Create { content: kept.content }, Outcome::Done);
-                    self.shared.oracle.move_acknowledged(&file, kept);
+                    observe(&file.to, Operation::Create { content: moved_file.content }, Outcome::Done);
+                    self.shared.oracle.move_acknowledged(&file, moved_file);
                 }
                 (Outcome::NotFound, _) => {
                     observe(&file.from, Operation::Delete, Outcome::NotFound);
@@ -74,6 +79,7 @@ impl CheckedUser<'_> {
                 }
             }
         }
-        Ok(self.log("move", from, began, outcome, message))
+
+        Ok(self.log("move", from, start, outcome, message))
     }
 }

@@ -42,8 +42,8 @@ impl Progress for ResumeProgress {
         self.durable.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    fn resumed(&self, left: &AlreadyStored) {
-        self.reused.fetch_add(left.bytes, Ordering::Relaxed);
+    fn resumed(&self, already_stored: &AlreadyStored) {
+        self.reused.fetch_add(already_stored.bytes, Ordering::Relaxed);
     }
 
     fn differed(&self, _: ChunkIndex, length: u32) {
@@ -57,8 +57,11 @@ impl CheckedUser<'_> {
         let attempt = self.shared.oracle.repeat_upload(name).ok_or_else(|| format!("{name} was never uploaded"))?;
         let progress = ResumeProgress::default();
         let result = self.send("upload", attempt, name, UploadMode::Plain, &progress).await?;
-        let (sent, reused) = (progress.sent(), progress.reused());
+
+        let sent = progress.sent();
+        let reused = progress.reused();
         self.shared.trace.record("again", format_args!("{name}: {reused} bytes were stored, {sent} were sent"));
+
         Ok((result, progress))
     }
 }

@@ -9,10 +9,12 @@ use dfs_core::name::FileName;
 use dfs_core::settings::SettingKey::{self, DeadAfterMs, HeartbeatIntervalMs, SuspectAfterMs};
 use dfs_core::settings::{ClusterSettings, SettingChange};
 
+/// Name of the guarantee that a change of several settings takes effect entirely or not at all.
 pub const SETTINGS_ARE_ATOMIC: &str = "settings-are-atomic";
 
-/// One of a few fixed combinations of the cluster settings that determine how soon a silent storage node counts as
-/// suspect or dead. Simulated users switch between these combinations.
+/// One of a few fixed combinations of failure detection timeouts, identified by its index.
+///
+/// The timeouts determine when a silent storage node becomes suspect or dead. Simulated users switch between the combinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DetectionWindows(u64);
 
@@ -26,39 +28,46 @@ impl DetectionWindows {
     /// The combination that a new cluster has.
     pub const DEFAULT: DetectionWindows = DetectionWindows(0);
 
+    /// Returns a random combination.
     pub fn draw(random: &mut Random) -> DetectionWindows {
         DetectionWindows(random.within(0..=DetectionWindows::ALL.len() as u64 - 1))
     }
 
+    /// Returns the setting changes that switch to this combination.
     fn changes(self) -> Vec<SettingChange> {
         DetectionWindows::ALL[self.0 as usize].map(|(key, value)| SettingChange { key, value }).to_vec()
     }
 
+    /// Returns the combination that `settings` contain, if any.
     fn of(settings: &ClusterSettings) -> Option<DetectionWindows> {
-        let same = |values: &[(SettingKey, u64); 3]| values.iter().all(|(key, value)| settings.get(*key) == *value);
-        DetectionWindows::ALL.iter().position(same).map(|number| DetectionWindows(number as u64))
+        let is_in_effect =
+            |values: &[(SettingKey, u64); 3]| values.iter().all(|(key, value)| settings.get(*key) == *value);
+        DetectionWindows::ALL.iter().position(is_in_effect).map(|index| DetectionWindows(index as u64))
     }
 }
 
 impl CheckedUser<'_> {
-    /// Changes either all of these settings or none. Returns the settings that are then in force.
+    /// Changes these settings atomically, and returns the resulting settings.
     pub async fn change_settings(
         &self,
         changes: &[SettingChange],
     ) -> Result<Result<ClusterSettings, ClientError>, AnyError> {
-        let changing = self.user.client().admin().change_settings(changes.to_vec());
-        let changed = self.finish("settings", &FileName::new("settings")?, changing).await?;
-        let outcome = if changed.is_ok() { "done" } else { "refused" };
+        let request = self.user.client().admin().change_settings(changes.to_vec());
+        let result = self.run_with_timeout("settings", &FileName::new("settings")?, request).await?;
+
+        let outcome = if result.is_ok() { "done" } else { "refused" };
         self.shared.tally.operation("settings", outcome);
-        self.shared.trace.record("settings", format_args!("user-{} {changes:?}: {changed:?}", self.number));
-        Ok(changed)
+        self.shared.trace.record("settings", format_args!("user-{} {changes:?}: {result:?}", self.number));
+        Ok(result)
     }
 
-    /// Changes how soon a silent storage node counts as suspect or dead. The history records this as an overwrite of a
-    /// file name that is not used otherwise.
+    /// Changes the failure detection timeouts.
+    ///
+    /// The history records this as an overwrite of a reserved file name.
     pub async fn set_windows(&self, windows: DetectionWindows) -> Result<Outcome, AnyError> {
         let operation = Operation::Overwrite { content: windows.0 };
         let call = self.shared.history.invoke(self.number, &recorded_name()?, operation);
+
         let outcome = match self.change_settings(&windows.changes()).await? {
             Ok(settings) => {
                 self.windows_of(&settings)?;
@@ -66,23 +75,28 @@ impl CheckedUser<'_> {
             }
             Err(_) => Outcome::Unknown,
         };
+
         self.shared.history.respond(call, outcome);
         Ok(outcome)
     }
 
-    /// Reads which [`DetectionWindows`] the cluster has now, and records the result in the history. Fails if the
-    /// settings are a mixture that no user has set.
+    /// Reads the cluster's [`DetectionWindows`], and records the result in the history.
+    ///
+    /// Fails if the settings are a mixture that no user has set.
     pub async fn read_windows(&self) -> Result<Outcome, AnyError> {
         let name = recorded_name()?;
         let call = self.shared.history.invoke(self.number, &name, Operation::Read);
-        let outcome = match self.finish("settings", &name, self.user.client().admin().settings()).await? {
+
+        let outcome = match self.run_with_timeout("settings", &name, self.user.client().admin().settings()).await? {
             Ok(settings) => Outcome::Found(self.windows_of(&settings)?.0),
             Err(_) => Outcome::Unknown,
         };
+
         self.shared.history.respond(call, outcome);
         Ok(outcome)
     }
 
+    /// Returns the combination that `settings` contain. Fails if they mix several combinations.
     fn windows_of(&self, settings: &ClusterSettings) -> Result<DetectionWindows, Failure> {
         self.shared.tally.checked(SETTINGS_ARE_ATOMIC, 1);
         DetectionWindows::of(settings).ok_or_else(|| {

@@ -10,50 +10,61 @@ use dfs_core::wire::metadata::{FileInfo, FileTarget};
 use std::time::Duration;
 use tokio::time::sleep;
 
+/// Name of the guarantee that a reader sees one revision of a file from start to end.
 pub const VERSIONS_ARE_NOT_MIXED: &str = "versions-are-not-mixed";
 
 impl CheckedUser<'_> {
-    /// Looks up the revision of a file and reads it in two halves with a pause in between, like an interrupted reader.
+    /// Reads one revision of a file in two halves, with a pause between them.
     pub async fn read_in_halves(&self, name: &FileName, pause: Duration) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
             let stat = self.user.client().tree().stat(name.clone());
-            let read = match self.finish("read", name, stat).await? {
+            let result = match self.run_with_timeout("read", name, stat).await? {
                 Ok(info) => self.read_halves(name, info, pause).await?,
                 Err(error) => Err(error),
             };
+
+            // The revision must stay readable, even if the file was deleted or replaced after the lookup.
             if let Err(ClientError::NotFound { target: target @ (FileTarget::Inode(_) | FileTarget::Revision(_)) }) =
-                &read
+                &result
             {
                 let detail = format!("{target} is gone, although it was deleted only after {name} was looked up");
                 return Err(Failure::correctness(VERSIONS_ARE_NOT_MIXED, detail).into());
             }
-            self.found(read)
+
+            self.lookup_outcome(result)
         })
         .await
     }
 
-    /// Reads a file, and pauses after the first bytes. After the pause, the client uses the tokens from before.
+    /// Reads a file, and pauses after the first bytes.
+    ///
+    /// The client continues with the tokens that it obtained before the pause.
     pub async fn read_with_pause(&self, name: &FileName, pause: Duration) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
             let client = self.user.client();
             let info = match client.tree().stat(name.clone()).await {
                 Ok(info) => info,
-                Err(error) => return self.found(Err(error)),
+                Err(error) => return self.lookup_outcome(Err(error)),
             };
+
             let mut checker = self.content(&info)?.1.checker();
             let mut reader =
                 client.download(&info, &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() })?;
-            if let Some(first) = reader.next().await? {
-                checker.check(&first);
+            if let Some(first_piece) = reader.next().await? {
+                checker.check(&first_piece);
             }
+
             sleep(pause).await;
-            let read = checker.read(reader).await;
-            self.check_bytes(&info, &checker, read.is_ok().then_some(info.size))?;
-            self.found(read.map(|()| info))
+            let result = checker.read(reader).await;
+            self.check_bytes(&info, &checker, result.is_ok().then_some(info.size))?;
+            self.lookup_outcome(result.map(|()| info))
         })
         .await
     }
 
+    /// Downloads and checks both halves of the revision `info`.
+    ///
+    /// The outer error is a violated guarantee. The inner error is a failed read, which a fault can cause.
     async fn read_halves(
         &self,
         name: &FileName,
@@ -63,31 +74,36 @@ impl CheckedUser<'_> {
         if info.size < 2 {
             return Ok(Ok(info));
         }
+
         let mut checker = self.content(&info)?.1.checker();
         let half = info.size / 2;
-        let first = ByteRange::From { first: 0, last: Some(half - 1) };
-        let second = ByteRange::From { first: half, last: None };
-        for (range, pause) in [(first, Duration::ZERO), (second, pause)] {
+        let first_half = ByteRange::From { first: 0, last: Some(half - 1) };
+        let second_half = ByteRange::From { first: half, last: None };
+
+        for (range, pause) in [(first_half, Duration::ZERO), (second_half, pause)] {
             sleep(pause).await;
+
             let request = DownloadRequest { range: Some(range), ..DownloadRequest::default() };
             let client = self.user.client();
             let download = async {
-                let read = client.tree().stat(FileTarget::Revision(info.revision())).await?;
-                checker.read(client.download(&read, &request)?).await?;
-                Ok(read)
+                let file = client.tree().stat(FileTarget::Revision(info.revision())).await?;
+                checker.read(client.download(&file, &request)?).await?;
+                Ok(file)
             };
-            let read = match self.finish("read", name, download).await? {
-                Ok(read) => read,
+            let file = match self.run_with_timeout("read", name, download).await? {
+                Ok(file) => file,
                 Err(error) => return Ok(Err(error)),
             };
-            let wrong_byte = checker.verdict().err().map(|wrong| wrong.to_string());
-            let other_file =
-                (read.revision() != info.revision()).then(|| format!("revision {} was read", read.revision()));
-            if let Some(wrong) = wrong_byte.or(other_file) {
-                let detail = format!("{name} was read as revision {}, then: {wrong}", info.revision());
-                return Err(Failure::correctness(VERSIONS_ARE_NOT_MIXED, detail).into());
-            }
+
+            let mismatch = match checker.verdict() {
+                Err(wrong_byte) => wrong_byte.to_string(),
+                Ok(_) if file.revision() != info.revision() => format!("revision {} was read", file.revision()),
+                Ok(_) => continue,
+            };
+            let detail = format!("{name} was read as revision {}, then: {mismatch}", info.revision());
+            return Err(Failure::correctness(VERSIONS_ARE_NOT_MIXED, detail).into());
         }
+
         self.shared.tally.checked(VERSIONS_ARE_NOT_MIXED, 1);
         self.check_bytes(&info, &checker, Some(info.size))?;
         Ok(Ok(info))

@@ -1,23 +1,26 @@
-//! One model of files for all interfaces (client, mount and S3) and all kinds of places, and a run of random operations against it.
+//! A model of how files behave through the client, a mount and S3, and a random test against it.
 //!
-//! The tests with real processes include this file too, so it uses only the standard library. `docs/FILES.md` has its rules.
+//! `docs/FILES.md` describes the rules. The tests with real processes also include this file, so it uses only the standard library.
 
 use std::collections::BTreeMap;
 
-/// The mode and the owner of the directory of each place.
+/// The mode of each test directory.
 pub const DIRECTORY_MODE: u32 = 0o750;
+/// The user id and group id of each test directory.
 pub const DIRECTORY_OWNER: (u32, u32) = (10, 20);
-/// The attribute after `setfacl --set u::rw,u:7:rw,g::r,o::-`.
+/// The value of the ACL attribute after `setfacl --set u::rw,u:7:rw,g::r,o::-`.
 pub const ACL: [u8; 44] = [
     2, 0, 0, 0, 1, 0, 6, 0, 255, 255, 255, 255, 2, 0, 6, 0, 7, 0, 0, 0, 4, 0, 4, 0, 255, 255, 255, 255, 16, 0, 6, 0,
     255, 255, 255, 255, 32, 0, 0, 0, 255, 255, 255, 255,
 ];
-/// The user metadata of each PUT. The first entry describes the content, so a write removes it.
+/// The user metadata keys that each PUT sets. A write removes `mtime`, which describes the content.
 pub const METADATA: [&str; 2] = ["mtime", "colour"];
 
 const NAMES: [&str; 2] = ["a", "b"];
+/// The number of operations between two snapshots, or between two rounds of a mirror.
 const STEPS_PER_SNAPSHOT: usize = 5;
 
+/// A way to access files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interface {
     Client,
@@ -26,6 +29,11 @@ pub enum Interface {
     S3,
 }
 
+const INTERFACES: [Interface; 3] = [Interface::Client, Interface::Mount, Interface::S3];
+
+/// The kind of directory in which a test runs.
+///
+/// The order matters: all places from `Bucket` on are buckets, and all from `Versioned` on have versioning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     Plain,
@@ -33,10 +41,10 @@ pub enum Place {
     Bucket,
     /// A bucket that gets snapshots. One of them is restored at the end.
     Snapshots,
-    /// A bucket that is the source of a mirror. The target must show the same files through each interface, and refuse every change.
+    /// A mirrored bucket. The target must show the same files, and refuse every change.
     Mirrored,
     Versioned,
-    /// Each new version gets a retention.
+    /// A bucket with object lock, in which each new version gets a retention period.
     Locked,
 }
 
@@ -44,29 +52,34 @@ impl Place {
     pub const ALL: [Place; 7] =
         [Place::Plain, Place::Quota, Place::Bucket, Place::Snapshots, Place::Mirrored, Place::Versioned, Place::Locked];
 
+    /// Returns the name of the test directory for this place.
     pub fn directory(self) -> String {
         format!("doors-{self:?}").to_lowercase()
     }
 }
 
+/// The kind of an operation on a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A mount empties the file and writes it, or creates it with the mode 0644. The other interfaces specify no mode and no owner.
+    /// Writes a whole file.
+    ///
+    /// A mount truncates the file, or creates it with mode 0644. The other interfaces specify neither a mode nor an owner.
     Store,
     Append,
-    /// Moves the file to the name `other`, and replaces any file there. `Copy` replaces it too.
+    /// Moves the file to the name `other`, and replaces any file there.
     Rename,
+    /// Copies the file to the name `other`, and replaces any file there.
     Copy,
     Chmod,
     Chown,
     /// Sets [`ACL`].
     SetAcl,
     Delete,
-    /// Replaces the file, if there is one.
+    /// Restores the name's newest entry in the trash, and replaces the current file, if any.
     Undelete,
 }
 
-/// What each interface can do, with the words of the manual.
+/// The cells of the matrix: the operations of each interface, with their names in the manual.
 pub const CELLS: [(Interface, Kind, &str); 15] = [
     (Interface::Client, Kind::Store, "`put --overwrite`"),
     (Interface::Client, Kind::Append, "`append`"),
@@ -95,18 +108,22 @@ pub fn refusal(place: Place, interface: Interface, kind: Kind) -> Option<&'stati
     }
 }
 
+/// An operation with its arguments. Each kind ignores the arguments that it does not need.
 #[derive(Clone, Debug)]
 pub struct Operation {
     pub interface: Interface,
     pub kind: Kind,
     pub name: &'static str,
+    /// The destination of a rename or copy.
     pub other: &'static str,
     pub bytes: Vec<u8>,
     pub mode: u32,
     pub owner: (u32, u32),
 }
 
-/// What is known about a file. The client shows only the bytes and the mode, and S3 only the bytes and the metadata.
+/// A file's content and attributes.
+///
+/// The client shows only the bytes and the mode. S3 shows only the bytes and the metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     pub bytes: Vec<u8>,
@@ -117,43 +134,65 @@ pub struct Facts {
     pub metadata: Vec<&'static str>,
 }
 
-/// Access to one place through the client, a mount and S3.
+/// The space that a test directory uses.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Usage {
+    pub file_bytes: u64,
+    pub older_version_bytes: u64,
+}
+
+/// Access to one test directory through the client, a mount and S3.
 pub trait Interfaces {
+    /// Performs an operation through the interface that it names.
     async fn perform(&mut self, operation: &Operation) -> Result<(), String>;
+    /// Reads a file through an interface. Returns `None` if it does not exist.
     async fn look(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, String>;
-    /// Returns the bytes of the files, and those of older versions.
-    async fn usage(&mut self) -> Result<(u64, u64), String>;
+    /// Returns the directory's usage, as the cluster reports it.
+    async fn usage(&mut self) -> Result<Usage, String>;
     async fn take_snapshot(&mut self, name: &str) -> Result<(), String>;
     async fn restore_snapshot(&mut self, name: &str) -> Result<(), String>;
     /// Runs a round of the mirror, and returns the interfaces to its target.
     async fn mirror(&mut self) -> Result<&mut Self, String>;
 }
 
+/// A deleted or replaced file.
+#[derive(Clone)]
+struct TrashEntry {
+    facts: Facts,
+    /// True if the file was rewritten in the same inode. Restoring such an entry leaves it in the trash.
+    is_same_inode: bool,
+}
+
+/// The expected state of a test directory.
 #[derive(Default)]
 struct Model {
     files: BTreeMap<&'static str, Facts>,
-    /// The earlier files of each name, newest last. The flag is true if the entry stays in the trash when it is restored.
-    trash: BTreeMap<&'static str, Vec<(Facts, bool)>>,
-    /// The bytes of all versions that were ever stored.
-    stored: u64,
+    /// The earlier files of each name, newest last.
+    trash: BTreeMap<&'static str, Vec<TrashEntry>>,
+    /// The total size of all versions that were ever stored.
+    stored_bytes: u64,
 }
 
 impl Model {
-    /// Returns false if the operation must fail, and then changes nothing.
+    /// Applies an operation. Returns false, and changes nothing, if the operation must fail.
     fn apply(&mut self, place: Place, operation: &Operation) -> bool {
         let &Operation { interface, kind, name, other, ref bytes, mode, owner } = operation;
-        let (old, has_versions) = (self.files.get(name).cloned(), place >= Place::Versioned);
+        let old = self.files.get(name).cloned();
+        let has_versions = place >= Place::Versioned;
+
         match (kind, old) {
             _ if refusal(place, interface, kind).is_some() => return false,
             (Kind::Undelete, old) => {
                 let trash = self.trash.entry(name).or_default();
-                let Some((facts, stays)) = trash.last().cloned() else { return false };
-                // A version that is not the newest comes back as a copy.
-                if stays || has_versions && old.is_some() {
-                    self.stored += facts.bytes.len() as u64;
+                let Some(TrashEntry { facts, is_same_inode }) = trash.last().cloned() else { return false };
+
+                // A version that is not the newest is restored by copying it.
+                if is_same_inode || (has_versions && old.is_some()) {
+                    self.stored_bytes += facts.bytes.len() as u64;
                 } else {
                     trash.pop();
                 }
+
                 self.replace(name, Some(facts), false);
             }
             (Kind::Store, old) => {
@@ -164,16 +203,23 @@ impl Model {
                         Facts { mode: DIRECTORY_MODE & 0o666, owner: DIRECTORY_OWNER, ..Facts::default() }
                     }
                 });
+
+                // A new inode loses all user metadata. A rewritten inode loses only `mtime`.
                 facts.metadata.retain(|name| is_same_inode && *name != METADATA[0]);
-                facts.metadata.extend(METADATA.into_iter().filter(|_| interface == Interface::S3));
-                self.stored += bytes.len() as u64;
+                if interface == Interface::S3 {
+                    facts.metadata.extend(METADATA);
+                }
+
+                self.stored_bytes += bytes.len() as u64;
                 self.replace(name, Some(Facts { bytes: bytes.clone(), ..facts }), is_same_inode);
             }
             (_, None) => return false,
             (Kind::Delete, Some(_)) => self.replace(name, None, false),
             (Kind::Rename | Kind::Copy, Some(facts)) => {
-                self.files.retain(|it, _| *it != name || kind == Kind::Copy);
-                self.stored += facts.bytes.len() as u64;
+                if kind == Kind::Rename {
+                    self.files.remove(name);
+                }
+                self.stored_bytes += facts.bytes.len() as u64;
                 self.replace(other, Some(facts), false);
             }
             (Kind::Append, Some(mut facts)) => {
@@ -185,31 +231,45 @@ impl Model {
             (Kind::Chown, Some(facts)) => drop(self.files.insert(name, Facts { owner, ..facts })),
             (Kind::SetAcl, Some(facts)) => drop(self.files.insert(name, Facts { mode: 0o660, has_acl: true, ..facts })),
         }
+
         true
     }
 
-    fn replace(&mut self, name: &'static str, new: Option<Facts>, is_same_inode: bool) {
-        self.trash.entry(name).or_default().extend(self.files.remove(name).map(|old| (old, is_same_inode)));
-        self.files.extend(new.map(|facts| (name, facts)));
+    /// Moves the current file with this name to the trash, and puts `new_file` in its place.
+    fn replace(&mut self, name: &'static str, new_file: Option<Facts>, is_same_inode: bool) {
+        if let Some(facts) = self.files.remove(name) {
+            self.trash.entry(name).or_default().push(TrashEntry { facts, is_same_inode });
+        }
+
+        if let Some(facts) = new_file {
+            self.files.insert(name, facts);
+        }
     }
 
+    /// Compares the files `names` with the model through every interface, and then the usage.
     async fn check(&self, interfaces: &mut impl Interfaces, place: Place, names: &[&str]) -> Result<(), String> {
-        let open = [Interface::Client, Interface::Mount, Interface::S3]
-            .into_iter()
-            .filter(|interface| refusal(place, *interface, Kind::Store).is_none());
-        for (interface, name) in
-            Vec::from_iter(open.flat_map(|interface| names.iter().map(move |name| (interface, *name))))
-        {
-            expect(interfaces, interface, name, self.files.get(name)).await?;
+        for interface in INTERFACES {
+            // Skip S3 outside of buckets.
+            if refusal(place, interface, Kind::Store).is_some() {
+                continue;
+            }
+
+            for &name in names {
+                expect_file(interfaces, interface, name, self.files.get(name)).await?;
+            }
         }
-        let current = self.files.values().map(|facts| facts.bytes.len() as u64).sum();
-        let (expected, seen) =
-            ((current, if place >= Place::Versioned { self.stored - current } else { 0 }), interfaces.usage().await?);
-        if seen == expected { Ok(()) } else { Err(format!("the usage is {seen:?} instead of {expected:?}")) }
+
+        let file_bytes: u64 = self.files.values().map(|facts| facts.bytes.len() as u64).sum();
+        let older_version_bytes = if place >= Place::Versioned { self.stored_bytes - file_bytes } else { 0 };
+        let expected = Usage { file_bytes, older_version_bytes };
+
+        let actual = interfaces.usage().await?;
+        if actual == expected { Ok(()) } else { Err(format!("the usage is {actual:?} instead of {expected:?}")) }
     }
 }
 
-async fn expect(
+/// Checks that an interface shows its part of `facts` for a file, or no file if that is `None`.
+async fn expect_file(
     interfaces: &mut impl Interfaces,
     interface: Interface,
     name: &str,
@@ -220,37 +280,43 @@ async fn expect(
         Interface::Mount => facts,
         Interface::S3 => Facts { bytes: facts.bytes, metadata: facts.metadata, ..Facts::default() },
     });
-    let seen = interfaces.look(interface, name).await?;
-    if seen == expected {
+
+    let actual = interfaces.look(interface, name).await?;
+    if actual == expected {
         Ok(())
     } else {
-        Err(format!("{interface:?} shows {name} as {seen:?} instead of {expected:?}"))
+        Err(format!("{interface:?} shows {name} as {actual:?} instead of {expected:?}"))
     }
 }
 
-/// Checks each snapshot, which S3 does not show, and then restores the one with the number `restored`.
+/// Checks the files in each snapshot, then restores one snapshot and checks the directory.
 async fn check_snapshots(
     interfaces: &mut impl Interfaces,
     snapshots: &[BTreeMap<&'static str, Facts>],
-    restored: usize,
+    restore_index: usize,
 ) -> Result<(), String> {
     for (number, files) in snapshots.iter().enumerate() {
         for name in NAMES {
-            for interface in [Interface::Client, Interface::Mount, Interface::S3] {
-                let facts = files.get(name).filter(|_| interface != Interface::S3);
-                expect(interfaces, interface, &format!(".snapshots/{number}/{name}"), facts).await?;
+            for interface in INTERFACES {
+                // Snapshots are not visible through S3.
+                let facts = if interface == Interface::S3 { None } else { files.get(name) };
+                expect_file(interfaces, interface, &format!(".snapshots/{number}/{name}"), facts).await?;
             }
         }
     }
-    interfaces.restore_snapshot(&restored.to_string()).await?;
-    Model { files: snapshots[restored].clone(), ..Model::default() }.check(interfaces, Place::Snapshots, &NAMES).await
+
+    interfaces.restore_snapshot(&restore_index.to_string()).await?;
+    Model { files: snapshots[restore_index].clone(), ..Model::default() }
+        .check(interfaces, Place::Snapshots, &NAMES)
+        .await
 }
 
-/// Tries each cell in the target of a mirror. None may change it.
+/// Tries every operation on a mirror's target, and checks that none changes it.
 async fn check_read_only(target: &mut impl Interfaces, model: &Model) -> Result<(), String> {
     for (interface, kind, _) in CELLS {
         for [name, other] in [["a", "b"], ["b", "a"]] {
             let operation = Operation { interface, kind, name, other, bytes: vec![1], mode: 0o700, owner: (9, 9) };
+
             // Deleting a missing key may succeed, as it does in S3, because it changes nothing.
             let is_change = kind != Kind::Delete || model.files.contains_key(name);
             if target.perform(&operation).await.is_ok() && is_change {
@@ -258,57 +324,69 @@ async fn check_read_only(target: &mut impl Interfaces, model: &Model) -> Result<
             }
         }
     }
+
     model.check(target, Place::Mirrored, &NAMES).await
 }
 
-/// Runs each cell `rounds` times in an empty place, in random order. `below` returns a random number below its argument.
+/// Runs each operation in [`CELLS`] `rounds` times in random order, in an empty directory.
+///
+/// `random_below` returns a random number below its argument.
 pub async fn run(
     interfaces: &mut impl Interfaces,
     place: Place,
     rounds: usize,
-    mut below: impl FnMut(usize) -> usize,
+    mut random_below: impl FnMut(usize) -> usize,
 ) -> Result<(), String> {
     // Add two more `undelete` calls to each round, because only they reveal what is in the trash.
-    let round = CELLS.iter().map(|cell| (cell.0, cell.1)).chain([(Interface::Client, Kind::Undelete); 2]);
-    let (mut cells, mut model, mut done) = (Vec::from_iter(round).repeat(rounds), Model::default(), Vec::new());
+    let mut round: Vec<_> = CELLS.iter().map(|&(interface, kind, _)| (interface, kind)).collect();
+    round.extend([(Interface::Client, Kind::Undelete); 2]);
+    let mut cells = round.repeat(rounds);
+
+    let mut model = Model::default();
+    let mut history = Vec::new();
     let mut snapshots = Vec::new();
+
     while !cells.is_empty() {
-        if place == Place::Snapshots && done.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1 {
+        let is_checkpoint = history.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1;
+        if place == Place::Snapshots && is_checkpoint {
             interfaces.take_snapshot(&snapshots.len().to_string()).await?;
             snapshots.push(model.files.clone());
         }
-        if place == Place::Mirrored && done.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1 {
-            let checked = model.check(interfaces.mirror().await?, place, &NAMES).await;
-            checked.map_err(|error| format!("in the target {error}, after {}", done.join(", ")))?;
+        if place == Place::Mirrored && is_checkpoint {
+            let result = model.check(interfaces.mirror().await?, place, &NAMES).await;
+            result.map_err(|error| format!("in the target {error}, after {}", history.join(", ")))?;
         }
-        let ([name, other], at) = ([["a", "b"], ["a", "b"], ["b", "a"]][below(3)], below(cells.len()));
-        let (interface, kind) = match cells[at] {
-            (_, Kind::Store | Kind::Undelete) => cells.swap_remove(at),
-            _ if model.files.contains_key(name) => cells.swap_remove(at),
-            _ => ([Interface::Client, Interface::Mount, Interface::S3][below(3)], Kind::Store),
+
+        // Draw a cell. If it needs a file that does not exist, create the file and keep the cell for later.
+        let [name, other] = [["a", "b"], ["a", "b"], ["b", "a"]][random_below(3)];
+        let index = random_below(cells.len());
+        let (interface, kind) = match cells[index] {
+            (_, Kind::Store | Kind::Undelete) => cells.swap_remove(index),
+            _ if model.files.contains_key(name) => cells.swap_remove(index),
+            _ => (INTERFACES[random_below(3)], Kind::Store),
         };
-        let (bytes, owner) = (vec![done.len() as u8; 1 + below(9)], (below(5) as u32, below(5) as u32));
-        let operation = Operation { interface, kind, name, other, bytes, mode: [0o600, 0o640, 0o755][below(3)], owner };
-        done.push(format!("{interface:?} {kind:?} {name}"));
-        let checked = match (interfaces.perform(&operation).await, model.apply(place, &operation)) {
-            (Ok(()), false) => Err("it succeeds".to_owned()),
-            (Err(error), true) => Err(error),
-            _ => {
-                model
-                    .check(
-                        interfaces,
-                        place,
-                        &[name, other][..1 + usize::from(matches!(kind, Kind::Rename | Kind::Copy))],
-                    )
-                    .await
-            }
+
+        let bytes = vec![history.len() as u8; 1 + random_below(9)];
+        let owner = (random_below(5) as u32, random_below(5) as u32);
+        let mode = [0o600, 0o640, 0o755][random_below(3)];
+        let operation = Operation { interface, kind, name, other, bytes, mode, owner };
+        history.push(format!("{interface:?} {kind:?} {name}"));
+
+        let outcome = interfaces.perform(&operation).await;
+        let should_succeed = model.apply(place, &operation);
+        let result = match outcome {
+            Ok(()) if !should_succeed => Err("it succeeds".to_owned()),
+            Err(error) if should_succeed => Err(error),
+            _ if matches!(kind, Kind::Rename | Kind::Copy) => model.check(interfaces, place, &[name, other]).await,
+            _ => model.check(interfaces, place, &[name]).await,
         };
-        checked.map_err(|error| format!("{place:?}: {error}, after {}", done.join(", ")))?;
+        result.map_err(|error| format!("{place:?}: {error}, after {}", history.join(", ")))?;
     }
-    let checked = match place {
-        Place::Snapshots => check_snapshots(interfaces, &snapshots, below(snapshots.len())).await,
+
+    let result = match place {
+        Place::Snapshots => check_snapshots(interfaces, &snapshots, random_below(snapshots.len())).await,
         Place::Mirrored => check_read_only(interfaces.mirror().await?, &model).await,
         _ => Ok(()),
     };
-    checked.map_err(|error| format!("{error}, after {}", done.join(", ")))
+    result.map_err(|error| format!("{error}, after {}", history.join(", ")))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 
-/// A way to the tree.
+/// A way to access the shared tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interface {
     MountA,
@@ -18,10 +18,10 @@ impl Interface {
     pub const ALL: [Interface; 3] = [Interface::MountA, Interface::MountB, Interface::Client];
 }
 
-/// The number under which a program keeps an open file. Each mount has its own.
+/// A file descriptor. Each mount numbers its descriptors separately.
 pub type Descriptor = u64;
 
-/// How a file is opened.
+/// The flags of open(2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access(pub i32);
 
@@ -46,8 +46,9 @@ impl Access {
     }
 }
 
-/// A system call, or a few that belong together. Paths that do not begin with a slash start at the working directory. The
-/// names of directories begin with `d`, and those of files do not.
+/// A system call, or a short sequence of them.
+///
+/// Relative paths start at the working directory. By convention, directory names begin with `d`, and file names do not.
 #[derive(Clone, Debug)]
 pub enum Call {
     MakeDirectory(String),
@@ -58,12 +59,12 @@ pub enum Call {
     Rename(String, String),
     /// Swaps the names of two files or two directories.
     Exchange(String, String),
-    /// Gives the file at the first path a further name.
+    /// Creates the second path as a hard link to the first.
     Link(String, String),
     /// Opens a file, and returns its inode number.
     Identify(String),
     ReadFile(String),
-    /// A mount truncates the file and writes it. The client gives the name to a new file.
+    /// Writes a whole file. A mount truncates the existing inode, while the client replaces it.
     WriteFile(String, Bytes),
     AppendFile(String, Bytes),
     Open(Descriptor, String, Access),
@@ -76,7 +77,7 @@ pub enum Call {
     Close(Descriptor),
     /// The kernel forgets everything that is not in use.
     DropCaches,
-    /// The programs do nothing for some seconds, in which the mount stores what they have written.
+    /// Waits a few seconds, during which the mount writes back its dirty data.
     Idle,
     /// The mount and its programs are killed, and the directory is mounted again.
     Kill,
@@ -106,7 +107,7 @@ impl Call {
         }
     }
 
-    /// Returns true if the call takes the name from a directory.
+    /// Returns true if the call removes or renames a directory.
     pub fn moves_directory(&self) -> bool {
         match self {
             Call::RemoveDirectory(_) => true,
@@ -121,6 +122,7 @@ pub fn split(path: &str) -> (&str, &str) {
     path.rfind('/').map_or(("", path), |slash| (&path[..=slash], &path[slash + 1..]))
 }
 
+/// Returns the components of a path, skipping empty ones and `.`.
 pub fn components(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|name| !matches!(*name, "" | "."))
 }

@@ -14,13 +14,15 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// How long the kill of a mount waits for its stores in the background.
+/// How long [`Call::Kill`] waits for the mount's running write-backs.
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The ways to one directory of the cluster.
+/// Two mounts and a plain client for one directory of the cluster.
 pub struct Interfaces<'w> {
     root: FileName,
+    /// The user behind each interface, indexed by [`Interface`].
     users: [&'w User; 3],
+    /// The kernel of each mount, indexed by [`Interface`].
     kernels: [Mutex<Kernel>; 2],
 }
 
@@ -32,45 +34,61 @@ impl<'w> Interfaces<'w> {
         Ok(Interfaces { root, users, kernels })
     }
 
+    /// Makes a call through an interface, in the process of that interface's user.
     pub async fn execute(&self, interface: Interface, call: &Call) -> Result<Reply, Errno> {
         let user = self.users[interface as usize];
         let execute = async {
             let Some(kernel) = self.kernels.get(interface as usize) else {
-                return self.ask(user, call).await.map_err(errno);
+                return self.execute_with_client(user, call).await.map_err(errno);
             };
+
             let mut kernel = kernel.lock().await;
-            if let Call::Kill = call {
-                let next = mount(user, &self.root).await.map_err(|_| Errno::IO)?;
-                // A commit that is on its way could take effect at any later time.
-                let deadline = Instant::now() + STORE_TIMEOUT;
-                while kernel.files().is_storing() {
-                    (Instant::now() < deadline).then_some(()).ok_or(Errno::IO)?;
-                    sleep(Duration::from_millis(10)).await;
-                }
-                *kernel = next;
-                return Ok(Reply::Done);
+            match call {
+                Call::Kill => self.kill_and_remount(user, &mut kernel).await,
+                _ => kernel.execute(call).await,
             }
-            kernel.execute(call).await
         };
+
         user.process().run(Box::pin(execute)).await
     }
 
-    /// Returns true if a mount has dropped changes. Mounts that are in a call are left out.
+    /// Replaces a mount with a new one, without unmounting it cleanly.
+    async fn kill_and_remount(&self, user: &User, kernel: &mut Kernel) -> Result<Reply, Errno> {
+        let new_kernel = mount(user, &self.root).await.map_err(|_| Errno::IO)?;
+
+        // Wait for running write-backs, because a commit in flight could take effect at any later time.
+        let deadline = Instant::now() + STORE_TIMEOUT;
+        while kernel.files().is_storing() {
+            if Instant::now() >= deadline {
+                return Err(Errno::IO);
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+
+        *kernel = new_kernel;
+        Ok(Reply::Done)
+    }
+
+    /// Returns true if a mount has dropped changes. Skips mounts that are busy with a call.
     pub fn has_lost_changes(&self) -> bool {
         self.kernels.iter().any(|kernel| kernel.try_lock().is_ok_and(|kernel| kernel.files().losses() > 0))
     }
 
-    /// Does what the command line does for a call.
-    async fn ask(&self, user: &User, call: &Call) -> Result<Reply, ClientError> {
-        let (client, tree) = (user.client(), user.client().tree());
-        let name = |path| FileName::new(components(path).fold(self.root.to_string(), |above, name| above + "/" + name));
+    /// Makes a call with the client library, as the equivalent command-line tool would.
+    async fn execute_with_client(&self, user: &User, call: &Call) -> Result<Reply, ClientError> {
+        let client = user.client();
+        let tree = user.client().tree();
+        let name =
+            |path| FileName::new(components(path).fold(self.root.to_string(), |parent, name| parent + "/" + name));
         let attributes = FileAttributes::from(FileTime(0));
+
         match call {
             Call::MakeDirectory(path) => drop(tree.make_new_directory(name(path)?, attributes).await?),
             Call::RemoveDirectory(path) => tree.remove_directory(name(path)?, false, None).await?,
             Call::Unlink(path) => drop(tree.delete(name(path)?, None).await?),
             Call::Rename(from, to) => {
-                let (from, to) = (name(from)?.into(), name(to)?.into());
+                let from = name(from)?.into();
+                let to = name(to)?.into();
                 tree.rename(MoveName { from, to, replaces: true, expected: None }).await?;
             }
             Call::Exchange(first, second) => {
@@ -87,19 +105,22 @@ impl<'w> Interfaces<'w> {
             }
             Call::List(path) => {
                 let request = ListLevel { start: InodeId::ROOT, prefix: name(path)?.prefix(), after: None, limit: 100 };
-                let own = |entry: ListEntry| {
+                let base_name = |entry: ListEntry| {
                     entry.text().to_string()[request.prefix.len()..].trim_end_matches('/').to_owned()
                 };
-                let names = tree.list_level_page(&request).await?.entries.into_iter().map(own);
+
+                let names = tree.list_level_page(&request).await?.entries.into_iter().map(base_name);
                 return Ok(Reply::Names(names.filter(|name| !name.is_empty()).collect()));
             }
             Call::ChangeDirectory(path) if path == "/" => {}
             _ => panic!("the plain client cannot {call}"),
         }
+
         Ok(Reply::Done)
     }
 }
 
+/// Mounts the directory `root` on a user's machine, and returns the simulated kernel.
 pub async fn mount(user: &User, root: &FileName) -> Result<Kernel, MountError> {
     let settings = MountSettings {
         source: String::new(),
@@ -110,18 +131,19 @@ pub async fn mount(user: &User, root: &FileName) -> Result<Kernel, MountError> {
         label: "simulated".to_owned(),
         defers_exclusive_creates: false,
         refuses_programs: false,
-        // The written bytes of the programs fit in memory.
+        // No temporary files are needed, because the programs' dirty data fits in memory.
         temporary_directory: "/nonexistent".into(),
-        // The mount drops many inodes that the kernel still knows.
+        // Keep the cache tiny, so that the mount evicts many inodes that the kernel still references.
         inode_cache_bytes: 32 * 1024,
         timeout: Duration::from_secs(30),
     };
 
-    // A failed mount must not fail the user's process, or the next mount on this machine.
+    // Give the mount its own scope, so that its failure affects neither the user's process nor the next mount.
     let world = user.world().with_scope(user.world().scope.with_new_owner());
     Ok(Kernel::new(FileSystem::start(&world, user.client().clone(), settings).await?))
 }
 
+/// Converts a client error to the error number that a mount would return.
 fn errno(error: ClientError) -> Errno {
     match error {
         ClientError::NotFound { .. } | ClientError::Refused(Refusal::NotFound) => Errno::NOENT,

@@ -1,5 +1,6 @@
-//! Turns system calls into the requests that Linux sends to a FUSE file system, for one process. A [`Program`] shares the
-//! caches with other processes.
+//! A simulated kernel that turns one process's system calls into FUSE requests.
+//!
+//! It sends the same requests as Linux. Use [`Program`] for several processes that share the kernel's caches.
 //!
 //! Source: `fs/namei.c` and `fs/fuse/` of Linux 6, with `default_permissions` and `FUSE_AUTO_INVAL_DATA`, and without a write-back
 //! cache. Deliberately absent: permissions, symbolic links and mappings.
@@ -22,13 +23,14 @@ use tokio::time::sleep;
 
 /// Maximum size of a read or write request, in bytes.
 pub const REQUEST_BYTES: u64 = 256 * 1024;
-/// Number of entries that fit into one reply. It is small, so that listings need several.
+/// Number of directory entries per reply. It is small, so that a listing takes several replies.
 const ENTRIES_PER_REPLY: usize = 3;
-/// The time in which a mount stores what was written, also if a node dies meanwhile.
+/// Enough time for an idle mount to store its dirty data, even if a node dies meanwhile.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 /// The programs run as root, so that permissions never matter.
 const OWNER: FileOwner = FileOwner { user: 0, group: 0 };
 
+/// The kernel as one process sees it: its open files, its working directory and the caches.
 pub struct Kernel {
     files: FileSystem,
     caches: Arc<SharedCaches>,
@@ -37,7 +39,7 @@ pub struct Kernel {
     creator: FileOwner,
     working_directory: InodeNumber,
     open: BTreeMap<Descriptor, OpenFile>,
-    /// The handles of closed files. They are released late, so that `close` cannot rely on it.
+    /// Handles of closed files. The next call releases them, so that the mount cannot rely on a prompt release after `close`.
     closed: Vec<HandleNumber>,
 }
 
@@ -48,7 +50,7 @@ struct OpenFile {
     access: Access,
 }
 
-/// Whether a cached name may be used.
+/// Whether a lookup may use the name cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lookup {
     Cached,
@@ -59,6 +61,7 @@ impl Kernel {
     pub fn new(files: FileSystem) -> Kernel {
         let caches = Arc::new(SharedCaches::default());
         files.connect(caches.clone());
+
         Kernel {
             files,
             caches,
@@ -74,10 +77,12 @@ impl Kernel {
         &self.files
     }
 
+    /// Executes one system call.
     pub async fn execute(&mut self, call: &Call) -> Result<Reply, Errno> {
         for handle in std::mem::take(&mut self.closed) {
             self.files.release(handle).await?;
         }
+
         match call {
             Call::MakeDirectory(path) => self.retry(async |lookup| self.make_directory(path, lookup).await).await?,
             Call::RemoveDirectory(path) => self.retry(async |lookup| self.remove(path, true, lookup).await).await?,
@@ -97,8 +102,8 @@ impl Kernel {
             }
             Call::ReadFile(path) => {
                 let file = self.open(path, Access::READ).await?;
-                let read = self.read(file, 0..u64::MAX).await;
-                return self.close(file).await.and(read).map(Reply::Bytes);
+                let result = self.read(file, 0..u64::MAX).await;
+                return self.close(file).await.and(result).map(Reply::Bytes);
             }
             Call::WriteFile(path, bytes) => self.write_file(path, Access::REWRITE, bytes).await?,
             Call::AppendFile(path, bytes) => self.write_file(path, Access::APPEND, bytes).await?,
@@ -125,6 +130,7 @@ impl Kernel {
             Call::Idle => sleep(IDLE_TIME).await,
             Call::Kill => return Err(Errno::NOSYS),
         }
+
         Ok(Reply::Done)
     }
 
@@ -136,7 +142,7 @@ impl Kernel {
         self.open.get(descriptor).copied().ok_or(Errno::BADF)
     }
 
-    /// Repeats a call once with fresh names if it meets a stale inode.
+    /// Runs `call` with cached names. If it hits a stale inode, retries once with fresh lookups.
     async fn retry<T>(&self, call: impl AsyncFn(Lookup) -> Result<T, Errno>) -> Result<T, Errno> {
         match call(Lookup::Cached).await {
             Err(Errno::STALE) => call(Lookup::Fresh).await,
@@ -144,6 +150,7 @@ impl Kernel {
         }
     }
 
+    /// Resolves a path to its inode.
     async fn walk(&self, path: &str, lookup: Lookup) -> Result<InodeNumber, Errno> {
         let mut inode = if path.starts_with('/') { InodeNumber::ROOT } else { self.working_directory };
         for name in components(path) {
@@ -152,86 +159,117 @@ impl Kernel {
         Ok(inode)
     }
 
+    /// Looks up one name in a directory. Returns `None` if the name does not exist.
     async fn find(&self, directory: InodeNumber, name: &str, lookup: Lookup) -> Result<Option<InodeNumber>, Errno> {
-        // The check of permissions needs the attributes.
+        // Refresh the directory's attributes, as Linux does to check permissions.
         self.size(directory).await?;
+
         let cached = self.caches().find(directory, name);
         if cached.is_some() && lookup == Lookup::Cached {
             return Ok(cached);
         }
+
         self.caches().names.remove(&(directory, name.to_owned()));
-        let asked = self.caches().version;
+        let cache_version = self.caches().version;
         match self.files.look_up(directory, name.as_ref()).await {
-            Ok(entry) => Ok(Some(self.caches().enter_found(directory, name, &entry, asked))),
+            Ok(entry) => Ok(Some(self.caches().enter_found(directory, name, &entry, cache_version))),
             Err(Errno::NOENT) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Returns the size of an inode. Asks for its attributes if they are too old.
+    /// Returns an inode's size, after refreshing its cached attributes if they have expired.
     async fn size(&self, inode: InodeNumber) -> Result<u64, Errno> {
         if !self.caches().inode(inode).is_valid() {
-            let asked = self.caches().version;
+            let cache_version = self.caches().version;
             let attributes = self.files.attributes(inode).await?;
-            self.caches().update(&attributes, attributes.valid, asked);
+            self.caches().update(&attributes, attributes.valid, cache_version);
         }
+
         Ok(self.caches().inode(inode).size)
     }
 
+    /// Resolves the parent directory of `path`. Returns it with the path's last component.
+    async fn walk_to_parent(&self, path: &str, lookup: Lookup) -> Result<(InodeNumber, String), Errno> {
+        let (parent, name) = split(path);
+        Ok((self.walk(parent, lookup).await?, name.to_owned()))
+    }
+
     async fn make_directory(&self, path: &str, lookup: Lookup) -> Result<(), Errno> {
-        let (directory, name) = (self.walk(split(path).0, lookup).await?, split(path).1);
+        let (parent, name) = split(path);
+        let directory = self.walk(parent, lookup).await?;
         if self.find(directory, name, Lookup::Fresh).await?.is_some() {
             return Err(Errno::EXIST);
         }
+
         let entry = self.files.make_directory(directory, name.as_ref(), 0o755, OWNER).await?;
         self.caches().enter(directory, name, &entry);
         Ok(())
     }
 
     async fn remove(&self, path: &str, is_directory: bool, lookup: Lookup) -> Result<(), Errno> {
-        let (directory, name) = (self.walk(split(path).0, lookup).await?, split(path).1);
+        let (parent, name) = split(path);
+        let directory = self.walk(parent, lookup).await?;
         self.find(directory, name, lookup).await?.ok_or(Errno::NOENT)?;
+
         self.files.remove(directory, name.into(), is_directory).await?;
         self.caches().names.remove(&(directory, name.to_owned()));
         Ok(())
     }
 
     async fn rename(&self, from: &str, to: &str, lookup: Lookup) -> Result<(), Errno> {
-        let old = (self.walk(split(from).0, lookup).await?, split(from).1.to_owned());
-        let new = (self.walk(split(to).0, lookup).await?, split(to).1.to_owned());
-        let moved = self.find(old.0, &old.1, lookup).await?.ok_or(Errno::NOENT)?;
-        if self.find(new.0, &new.1, Lookup::Fresh).await? == Some(moved) {
-            // Linux does nothing here, even if the old name is outdated.
+        let old = self.walk_to_parent(from, lookup).await?;
+        let new = self.walk_to_parent(to, lookup).await?;
+
+        let inode = self.find(old.0, &old.1, lookup).await?.ok_or(Errno::NOENT)?;
+        if self.find(new.0, &new.1, Lookup::Fresh).await? == Some(inode) {
+            // Both names refer to the same inode. Linux then sends no request, even if the cached old name is stale.
             return Ok(());
         }
-        self.files.rename((old.0, (&old.1).into()), (new.0, (&new.1).into()), true).await?;
+
+        self.files.rename(old.0, (&old.1).into(), new.0, (&new.1).into(), true).await?;
+
         let names = &mut self.caches().names;
         names.remove(&new);
-        if let Some(moved) = names.remove(&old) {
-            names.insert(new, moved);
+        if let Some(cache_entry) = names.remove(&old) {
+            names.insert(new, cache_entry);
         }
         Ok(())
     }
 
     async fn exchange(&self, first: &str, second: &str, lookup: Lookup) -> Result<(), Errno> {
-        let first = (self.walk(split(first).0, lookup).await?, split(first).1.to_owned());
-        let second = (self.walk(split(second).0, lookup).await?, split(second).1.to_owned());
-        let moved = self.find(first.0, &first.1, lookup).await?.ok_or(Errno::NOENT)?;
-        if self.find(second.0, &second.1, lookup).await?.ok_or(Errno::NOENT)? != moved {
-            self.files.exchange((first.0, (&first.1).into()), (second.0, (&second.1).into())).await?;
-            let names = &mut self.caches().names;
-            let swapped = [(names.remove(&second), first.clone()), (names.remove(&first), second)];
-            names.extend(swapped.into_iter().filter_map(|(cached, name)| Some((name, cached?))));
+        let first = self.walk_to_parent(first, lookup).await?;
+        let second = self.walk_to_parent(second, lookup).await?;
+
+        let first_inode = self.find(first.0, &first.1, lookup).await?.ok_or(Errno::NOENT)?;
+        let second_inode = self.find(second.0, &second.1, lookup).await?.ok_or(Errno::NOENT)?;
+        if first_inode == second_inode {
+            return Ok(());
+        }
+
+        self.files.exchange(first.0, (&first.1).into(), second.0, (&second.1).into()).await?;
+
+        // Swap the names in the cache too.
+        let names = &mut self.caches().names;
+        let second_entry = names.remove(&second);
+        let first_entry = names.remove(&first);
+        if let Some(entry) = second_entry {
+            names.insert(first, entry);
+        }
+        if let Some(entry) = first_entry {
+            names.insert(second, entry);
         }
         Ok(())
     }
 
     async fn link(&self, from: &str, to: &str, lookup: Lookup) -> Result<(), Errno> {
         let inode = self.walk(from, lookup).await?;
-        let (directory, name) = (self.walk(split(to).0, lookup).await?, split(to).1);
+        let (parent, name) = split(to);
+        let directory = self.walk(parent, lookup).await?;
         if self.find(directory, name, Lookup::Fresh).await?.is_some() {
             return Err(Errno::EXIST);
         }
+
         let entry = self.files.link(inode, directory, name.as_ref()).await?;
         self.caches().enter(directory, name, &entry);
         Ok(())
@@ -240,59 +278,78 @@ impl Kernel {
     async fn list(&self, path: &str, lookup: Lookup) -> Result<BTreeSet<String>, Errno> {
         let directory = self.walk(path, lookup).await?;
         let handle = self.files.open_directory(directory).await?;
-        let listed = self.read_entries(directory, handle).await;
+
+        let names = self.read_entries(directory, handle).await;
         self.files.release_directory(handle);
-        listed
+        names
     }
 
+    /// Reads all names of an open directory, and caches their entries.
     async fn read_entries(&self, directory: InodeNumber, handle: HandleNumber) -> Result<BTreeSet<String>, Errno> {
-        let (mut names, mut offset) = (BTreeSet::new(), 0);
+        let mut names = BTreeSet::new();
+        let mut offset = 0;
+
         loop {
             let mut entries = Vec::new();
             self.files.read_directory(handle, offset).await?.fill(|next, name, entry| {
                 let is_full = entries.len() == ENTRIES_PER_REPLY;
-                entries.extend((!is_full).then(|| (next, name.to_string_lossy().into_owned(), *entry)));
+                if !is_full {
+                    entries.push((next, name.to_string_lossy().into_owned(), *entry));
+                }
                 is_full
             });
+
             let Some((next, ..)) = entries.last() else { return Ok(names) };
             offset = *next;
+
             for (_, name, entry) in entries.into_iter().filter(|(_, name, _)| !matches!(&**name, "." | "..")) {
                 self.caches().enter(directory, &name, &entry);
-                // No other call fails like this, so the model reports it.
-                names.insert(name).then_some(()).ok_or(Errno::NOTUNIQ)?;
+                if !names.insert(name) {
+                    // Report a duplicate name with an error that the model never expects, so that the run fails.
+                    return Err(Errno::NOTUNIQ);
+                }
             }
         }
     }
 
     async fn open(&self, path: &str, access: Access) -> Result<OpenFile, Errno> {
-        self.retry(async |lookup| {
-            let (directory, name) = (self.walk(split(path).0, lookup).await?, split(path).1);
-            let is_exclusive = access.has(libc::O_EXCL);
-            let (inode, opened) =
-                match self.find(directory, name, if is_exclusive { Lookup::Fresh } else { lookup }).await? {
-                    Some(_) if is_exclusive => return Err(Errno::EXIST),
-                    Some(inode) => {
-                        self.size(inode).await?;
-                        (inode, self.files.open(inode, access.0).await?)
-                    }
-                    None if access.has(libc::O_CREAT) => {
-                        let (entry, opened) =
-                            self.files.create(directory, name.as_ref(), 0o644, self.creator, access.0).await?;
-                        (self.caches().enter(directory, name, &entry), opened)
-                    }
-                    None => return Err(Errno::NOENT),
-                };
-            if !opened.keeps_cache {
-                self.caches().inode(inode).pages.clear();
+        self.retry(async |lookup| self.try_open(path, access, lookup).await).await
+    }
+
+    /// Makes one attempt to open or create a file.
+    async fn try_open(&self, path: &str, access: Access, lookup: Lookup) -> Result<OpenFile, Errno> {
+        let (parent, name) = split(path);
+        let directory = self.walk(parent, lookup).await?;
+        let is_exclusive = access.has(libc::O_EXCL);
+        let name_lookup = if is_exclusive { Lookup::Fresh } else { lookup };
+
+        let (inode, opened) = match self.find(directory, name, name_lookup).await? {
+            Some(_) if is_exclusive => return Err(Errno::EXIST),
+            Some(inode) => {
+                // Refresh the file's attributes first.
+                self.size(inode).await?;
+                (inode, self.files.open(inode, access.0).await?)
             }
-            if access.has(libc::O_TRUNC) {
-                let mut caches = self.caches();
-                let cached = caches.inode(inode);
-                (cached.size, cached.valid_until, cached.pages) = (0, None, BTreeMap::new());
+            None if access.has(libc::O_CREAT) => {
+                let (entry, opened) =
+                    self.files.create(directory, name.as_ref(), 0o644, self.creator, access.0).await?;
+                (self.caches().enter(directory, name, &entry), opened)
             }
-            Ok(OpenFile { inode, opened, access })
-        })
-        .await
+            None => return Err(Errno::NOENT),
+        };
+
+        if !opened.keeps_cache {
+            self.caches().inode(inode).pages.clear();
+        }
+        if access.has(libc::O_TRUNC) {
+            let mut caches = self.caches();
+            let cached = caches.inode(inode);
+            cached.size = 0;
+            cached.valid_until = None;
+            cached.pages = BTreeMap::new();
+        }
+
+        Ok(OpenFile { inode, opened, access })
     }
 
     async fn close(&mut self, file: OpenFile) -> Result<(), Errno> {
@@ -300,8 +357,11 @@ impl Kernel {
         self.files.flush(file.opened.handle, self.process.into()).await
     }
 
+    /// Reads a range through the page cache.
     async fn read(&self, file: OpenFile, range: Range<u64>) -> Result<Bytes, Errno> {
+        // Refresh the attributes, which drops the cached pages if the file has changed.
         self.size(file.inode).await?;
+
         let mut bytes = Vec::new();
         loop {
             let position = range.start + bytes.len() as u64;
@@ -309,32 +369,41 @@ impl Kernel {
             if position >= end {
                 return Ok(bytes.into());
             }
-            let (number, start) = (position / PAGE_BYTES, position / PAGE_BYTES * PAGE_BYTES);
-            if let Some(page) = self.caches().inode(file.inode).pages.get(&number) {
-                bytes.extend(&page[(position - start) as usize..(end - start).min(PAGE_BYTES) as usize]);
+
+            let page_number = position / PAGE_BYTES;
+            let page_start = position / PAGE_BYTES * PAGE_BYTES;
+            if let Some(page) = self.caches().inode(file.inode).pages.get(&page_number) {
+                bytes.extend(&page[(position - page_start) as usize..(end - page_start).min(PAGE_BYTES) as usize]);
                 continue;
             }
-            let asked = start..(pages_of(&(position..end)).end * PAGE_BYTES).min(start + REQUEST_BYTES);
-            let read = self.files.read(file.opened.handle, asked.clone().into()).await?;
+
+            // The page is not cached. Fetch it together with the following pages of the range.
+            let request_range =
+                page_start..(pages_of(&(position..end)).end * PAGE_BYTES).min(page_start + REQUEST_BYTES);
+            let reply = self.files.read(file.opened.handle, request_range.clone().into()).await?;
+
             let mut caches = self.caches();
             let cached = caches.inode(file.inode);
-            cached.fill(number, &read);
-            if start + (read.len() as u64) < asked.end {
-                cached.size = cached.size.min(start + read.len() as u64);
+            cached.fill(page_number, &reply);
+            // A short reply marks the end of the file.
+            if page_start + (reply.len() as u64) < request_range.end {
+                cached.size = cached.size.min(page_start + reply.len() as u64);
             }
         }
     }
 
-    /// Writes as a program does: it repeats the call for the rest after a short count.
+    /// Writes all bytes as a program does: after a short write, it retries with the rest.
     async fn write(&self, file: OpenFile, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
-        let mut written = 0;
-        while written < bytes.len() {
-            written += self.write_once(file, offset + written as u64, &bytes[written..]).await?;
+        let mut bytes_written = 0;
+        while bytes_written < bytes.len() {
+            bytes_written += self.write_once(file, offset + bytes_written as u64, &bytes[bytes_written..]).await?;
         }
         Ok(())
     }
 
-    /// One write(2). Like Linux, splits it into requests, and turns the error of a later one into a short count.
+    /// Executes one write(2), and returns the number of bytes written.
+    ///
+    /// Like Linux, it splits the write into requests. If any request but the first fails, the result is a short write.
     async fn write_once(&self, file: OpenFile, mut offset: u64, bytes: &[u8]) -> Result<usize, Errno> {
         if file.access.has(libc::O_APPEND) {
             if !file.opened.is_direct {
@@ -342,30 +411,37 @@ impl Kernel {
             }
             offset = self.caches().inode(file.inode).size;
         }
-        let mut written = 0;
+
+        let mut bytes_written = 0;
         for part in bytes.chunks(REQUEST_BYTES as usize) {
             let range = offset..offset + part.len() as u64;
             if !file.opened.is_direct {
                 self.caches().inode(file.inode).overwrite(offset, part);
             }
+
             let origin = WriteOrigin::Call(file.access.0);
             let result = self.files.write(file.opened.handle, offset, part.to_vec().into(), origin).await;
+
             let mut caches = self.caches();
             let cached = caches.inode(file.inode);
             if let Err(error) = result {
                 cached.pages.retain(|number, _| !pages_of(&range).contains(number));
-                return if written == 0 { Err(error) } else { Ok(written) };
+                return if bytes_written == 0 { Err(error) } else { Ok(bytes_written) };
             }
-            (offset, written) = (range.end, written + part.len());
-            (cached.size, cached.valid_until) = (cached.size.max(offset), None);
+
+            offset = range.end;
+            bytes_written += part.len();
+            cached.size = cached.size.max(offset);
+            cached.valid_until = None;
         }
-        Ok(written)
+
+        Ok(bytes_written)
     }
 
     async fn write_file(&mut self, path: &str, access: Access, bytes: &[u8]) -> Result<(), Errno> {
         let file = self.open(path, access).await?;
-        let written = self.write(file, 0, bytes).await;
-        written.and(self.close(file).await)
+        let result = self.write(file, 0, bytes).await;
+        result.and(self.close(file).await)
     }
 
     async fn truncate(&self, file: OpenFile, size: u64) -> Result<(), Errno> {
@@ -379,14 +455,18 @@ impl Kernel {
         Ok(())
     }
 
+    /// Drops all cached names, and forgets every inode that is not in use.
     fn drop_caches(&self) {
-        let used: BTreeSet<InodeNumber> =
+        let used_inodes: BTreeSet<InodeNumber> =
             self.open.values().map(|file| file.inode).chain([InodeNumber::ROOT, self.working_directory]).collect();
-        let unused: Vec<_> = {
+        let unused_inodes: Vec<_> = {
             let mut caches = self.caches();
             caches.names.clear();
-            caches.inodes.extract_if(.., |number, _| !used.contains(number)).collect()
+            caches.inodes.extract_if(.., |number, _| !used_inodes.contains(number)).collect()
         };
-        unused.into_iter().for_each(|(number, inode)| self.files.forget(number, inode.entries));
+
+        for (number, inode) in unused_inodes {
+            self.files.forget(number, inode.entries);
+        }
     }
 }

@@ -1,7 +1,9 @@
-//! Programs in two mounts that increment counters under locks, all at the same time. Another one uses files without a name.
+//! Concurrent programs in two mounts that increment counters under file locks.
 //!
-//! The programs keep their files open, so that only the lock brings them up to date. They pause while they have a lock, so that
-//! faults meet them there. After an error they close all files, as a program must that has lost a lock.
+//! The programs keep their files open, so only taking the lock refreshes their caches. They pause while holding a lock, so that faults
+//! often hit a lock holder. After an error they close all files, as any program must after losing a lock.
+//!
+//! One more program uses unlinked files.
 
 mod oracle;
 mod unlinked;
@@ -11,7 +13,7 @@ use super::kernel::{LockCall, Program};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT};
 use crate::workload::work_gate::WorkGate;
-use crate::world::random::{Random, Seed};
+use crate::world::random::Random;
 use dfs_mount::Errno;
 use futures_util::future::try_join_all;
 use oracle::{CounterOracle, CounterValue, Turn, VALUE_BYTES};
@@ -30,10 +32,14 @@ pub use unlinked::OPEN_FILES_STAY;
 const ROOT: &str = "locked";
 /// Maximum pause of a program between two turns, in milliseconds.
 const THINKING_MS: u64 = 16_000;
-/// Maximum pause of a program that has a lock, in milliseconds.
+/// Maximum pause of a program while it holds a lock, in milliseconds.
 const HOLDING_MS: u64 = 3_000;
-/// Tries of a turn after the faults. The first ones may report earlier losses.
+/// Maximum tries per turn after the faults have ended. The first tries may still report a lock or data that was lost earlier.
 const LAST_TRIES: u32 = 3;
+/// Probability that a program releases its lock by closing the file, in parts per million.
+const CLOSE_PPM: u32 = 200_000;
+/// Probability that a lock holder pauses before a call, in parts per million.
+const PAUSE_PPM: u32 = 700_000;
 
 /// A counter, and the way in which programs change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,17 +54,19 @@ enum Counter {
     SecondRecord,
 }
 
-/// Why a program gives up its work.
-enum Setback {
+/// The reason why a program abandons its current task.
+enum TaskError {
+    /// A system call failed.
     Call(Errno),
+    /// A result violates a guarantee. The string describes how.
     Wrong(String),
 }
 
-/// The mounts, and what is known of their counters.
+/// Two mounts of the counters' directory, and an oracle for each counter.
 pub struct LockedCounters<'w> {
     mounts: [Program<'w>; 2],
     oracles: [RefCell<CounterOracle>; Counter::ALL.len()],
-    /// True if faults may let calls fail.
+    /// True if injected faults may cause calls to fail.
     expects_faults: bool,
 }
 
@@ -66,7 +74,7 @@ pub struct LockedCounters<'w> {
 struct Worker<'c, 'w> {
     counters: &'c LockedCounters<'w>,
     program: Program<'w>,
-    /// The file that it renames to [`Counter::Replaced`].
+    /// The temporary file that this worker writes and then renames over [`Counter::Replaced`].
     temporary: String,
     random: Random,
     gate: &'c WorkGate,
@@ -75,7 +83,7 @@ struct Worker<'c, 'w> {
 impl Counter {
     const ALL: [Counter; 4] = [Counter::Journaled, Counter::Replaced, Counter::FirstRecord, Counter::SecondRecord];
 
-    /// Returns the file that has the lock, with its descriptor in each program.
+    /// Returns the descriptor and name of the file that programs lock for this counter.
     fn locked_file(self) -> (Descriptor, &'static str) {
         match self {
             Counter::Journaled => (1, "journaled"),
@@ -84,6 +92,7 @@ impl Counter {
         }
     }
 
+    /// Returns the counter's byte range in its file.
     fn range(self) -> Range<u64> {
         if self == Counter::SecondRecord { VALUE_BYTES..2 * VALUE_BYTES } else { 0..VALUE_BYTES }
     }
@@ -96,15 +105,15 @@ impl Counter {
     }
 }
 
-impl From<Errno> for Setback {
-    fn from(error: Errno) -> Setback {
-        Setback::Call(error)
+impl From<Errno> for TaskError {
+    fn from(error: Errno) -> TaskError {
+        TaskError::Call(error)
     }
 }
 
-impl From<String> for Setback {
-    fn from(detail: String) -> Setback {
-        Setback::Wrong(detail)
+impl From<String> for TaskError {
+    fn from(detail: String) -> TaskError {
+        TaskError::Wrong(detail)
     }
 }
 
@@ -115,31 +124,37 @@ impl<'w> LockedCounters<'w> {
     /// The cluster does not respond.
     pub async fn start(users: &[CheckedUser<'w>], expects_faults: bool) -> Result<LockedCounters<'w>, AnyError> {
         let mounts = Program::mount_twice(users, ROOT).await?;
-        for (name, values) in [("journaled", 1), ("replaced", 1), ("records", 2)] {
-            let content = CounterValue::default().encode().repeat(values);
+
+        for (name, value_count) in [("journaled", 1), ("replaced", 1), ("records", 2)] {
+            let content = CounterValue::default().encode().repeat(value_count);
             users[1].user.client().put(&format!("{ROOT}/{name}"), &content[..]).await?;
         }
+
         Ok(LockedCounters { mounts, oracles: Default::default(), expects_faults })
     }
 
-    /// Runs two workers in each mount, and the program with unlinked files, until `gate` ends the work. Locks stay while it is closed.
+    /// Runs two workers per mount and the program with unlinked files until `gate` stops them.
+    ///
+    /// Workers keep their locks while the gate is closed.
     ///
     /// # Errors
     /// Two holders of a lock both commit, or a call has a result that no fault explains.
     pub async fn run(&self, mut random: Random, gate: &WorkGate) -> Verdict {
-        let mut fork = || Seed::new(random.number()).random();
-        let workers: Vec<_> = (0..4).map(|number| gate.work(self.worker(number, fork(), gate).run())).collect();
-        tokio::try_join!(try_join_all(workers), gate.work(self.use_unlinked_files(fork(), gate))).map(drop)
+        let workers: Vec<_> = (0..4).map(|number| gate.work(self.worker(number, random.fork(), gate).run())).collect();
+        tokio::try_join!(try_join_all(workers), gate.work(self.use_unlinked_files(random.fork(), gate))).map(drop)
     }
 
-    /// Increments every counter in each mount, which shows that none has lost its last increments. There must be no faults.
+    /// Increments every counter from each mount, to check that no earlier increment was lost.
+    ///
+    /// No fault may be active.
     ///
     /// # Errors
     /// An increment is lost, or a lock cannot be taken.
     pub async fn finish(self, mut random: Random) -> Verdict {
         let gate = WorkGate { is_over: true.into(), ..WorkGate::default() };
         for (number, counter) in (0..2).flat_map(|number| Counter::ALL.map(|counter| (number, counter))) {
-            let mut worker = self.worker(number, Seed::new(random.number()).random(), &gate);
+            let mut worker = self.worker(number, random.fork(), &gate);
+
             let mut tries = 1;
             while !gate.work(worker.try_turn(counter, counter.lock().waiting(OPERATION_TIMEOUT))).await? {
                 if tries == LAST_TRIES {
@@ -147,9 +162,11 @@ impl<'w> LockedCounters<'w> {
                 }
                 tries += 1;
             }
+
             worker.program.close_all().await;
             worker.program.machine().shared.tally.checked(LOCKS_END, 1);
         }
+
         Ok(())
     }
 
@@ -158,18 +175,23 @@ impl<'w> LockedCounters<'w> {
         Worker { counters: self, program, temporary: format!("/next-{number}"), random, gate }
     }
 
-    /// Counts the result of some work under the name `guarantee`. Returns false if a conflict or a fault has prevented it.
-    fn judge(&self, guarantee: &'static str, result: Result<(), Setback>) -> Result<bool, Failure> {
+    /// Classifies a task's result and counts it under `guarantee`.
+    ///
+    /// Returns false if a lock conflict or a fault prevented the task.
+    fn judge(&self, guarantee: &'static str, result: Result<(), TaskError>) -> Result<bool, Failure> {
         let outcome = match result {
             Ok(()) => "done",
-            Err(Setback::Call(Errno::AGAIN | Errno::INTR)) => "refused",
-            // The next holder may have removed the files of one that has lost its lock.
-            Err(Setback::Call(Errno::IO | Errno::NOSPC | Errno::NOENT | Errno::STALE)) if self.expects_faults => {
+            Err(TaskError::Call(Errno::AGAIN | Errno::INTR)) => "refused",
+            // `ENOENT` and `ESTALE` can occur when a program loses its lock and the next holder removes its files.
+            Err(TaskError::Call(Errno::IO | Errno::NOSPC | Errno::NOENT | Errno::STALE)) if self.expects_faults => {
                 "unknown"
             }
-            Err(Setback::Call(error)) => return Err(Failure::correctness(guarantee, format!("a call fails: {error}"))),
-            Err(Setback::Wrong(detail)) => return Err(Failure::correctness(guarantee, detail)),
+            Err(TaskError::Call(error)) => {
+                return Err(Failure::correctness(guarantee, format!("a call fails: {error}")));
+            }
+            Err(TaskError::Wrong(detail)) => return Err(Failure::correctness(guarantee, detail)),
         };
+
         let tally = &self.mounts[0].machine().shared.tally;
         tally.operation(if guarantee == ONE_HOLDER_COMMITS { "locked-increment" } else { "unlinked-file" }, outcome);
         tally.checked(guarantee, u64::from(outcome == "done"));
@@ -181,77 +203,100 @@ impl<'c> Worker<'c, '_> {
     async fn run(mut self) -> Verdict {
         while !self.gate.is_over.get() {
             self.gate.rest(Duration::from_millis(self.random.within(0..=THINKING_MS))).await;
-            let counter = Counter::ALL[self.random.within(0..=Counter::ALL.len() as u64 - 1) as usize];
-            // The short waits are interrupted in the middle of their requests.
+
+            let counter = Counter::ALL[self.random.index(Counter::ALL.len())];
             let lock = match self.random.within(0..=9) {
                 0 => counter.lock(),
+                // This wait is short enough for the signal to arrive while the lock request is in flight.
                 1 => counter.lock().waiting(Duration::from_micros(self.random.within(0..=5_000))),
                 _ => counter.lock().waiting(Duration::from_millis(self.random.within(0..=8_000))),
             };
             self.try_turn(counter, lock).await?;
         }
+
         self.program.close_all().await;
         Ok(())
     }
 
-    /// Returns true if it has incremented the counter.
+    /// Takes one turn and judges the result. Returns true if the counter was incremented.
     async fn try_turn(&mut self, counter: Counter, lock: LockCall) -> Result<bool, Failure> {
         let result = self.take_turn(counter, lock).await;
-        if !matches!(result, Ok(()) | Err(Setback::Call(Errno::AGAIN | Errno::INTR))) {
+        let may_have_lost_lock = !matches!(result, Ok(()) | Err(TaskError::Call(Errno::AGAIN | Errno::INTR)));
+        if may_have_lost_lock {
             self.program.close_all().await;
         }
+
         self.counters.judge(ONE_HOLDER_COMMITS, result)
     }
 
-    async fn take_turn(&mut self, counter: Counter, lock: LockCall) -> Result<(), Setback> {
-        let ((descriptor, name), oracle) = (counter.locked_file(), self.oracle(counter));
-        if self.program.inode(descriptor).is_err() {
+    /// Takes the lock, increments the counter and releases the lock.
+    async fn take_turn(&mut self, counter: Counter, lock: LockCall) -> Result<(), TaskError> {
+        let (descriptor, name) = counter.locked_file();
+        let oracle = self.oracle(counter);
+        let is_open = self.program.inode(descriptor).is_ok();
+        if !is_open {
             self.program.call(Call::Open(descriptor, name.to_owned(), Access::CREATE)).await?;
         }
+
         self.program.lock(descriptor, &lock).await?;
         let turn = oracle.borrow_mut().begin_turn();
-        let incremented = self.increment(counter, turn).await;
+        let result = self.increment(counter, turn).await;
         oracle.borrow_mut().end_turn(turn);
-        incremented?;
-        match self.random.chance(200_000) {
-            true => self.program.call(Call::Close(descriptor)).await?,
-            false => self.program.lock(descriptor, &counter.lock().unlock()).await?,
-        };
+        result?;
+
+        if self.random.chance(CLOSE_PPM) {
+            self.program.call(Call::Close(descriptor)).await?;
+        } else {
+            self.program.lock(descriptor, &counter.lock().unlock()).await?;
+        }
         Ok(())
     }
 
-    async fn increment(&mut self, counter: Counter, turn: Turn) -> Result<(), Setback> {
-        let (descriptor, oracle) = (counter.locked_file().0, self.oracle(counter));
+    /// Reads the counter and stores its next value. The caller holds the lock.
+    async fn increment(&mut self, counter: Counter, turn: Turn) -> Result<(), TaskError> {
+        let (descriptor, _) = counter.locked_file();
+        let oracle = self.oracle(counter);
+
         let read = match counter {
             Counter::Replaced => Call::ReadFile("/replaced".to_owned()),
             _ => Call::Read(descriptor, counter.range()),
         };
-        let Reply::Bytes(found) = self.program.call(read).await? else { unreachable!("a read returns bytes") };
-        let next = oracle.borrow_mut().handle_read(turn, &found)?;
+        let Reply::Bytes(old_bytes) = self.program.call(read).await? else { unreachable!("a read returns bytes") };
+        let next_value = oracle.borrow_mut().handle_read(turn, &old_bytes)?;
+
         if counter == Counter::Journaled {
-            self.change(counter, turn, [Call::WriteFile("/journal".to_owned(), found)]).await?;
+            self.change(counter, turn, [Call::WriteFile("/journal".to_owned(), old_bytes)]).await?;
         }
+
         if counter == Counter::Replaced {
             let temporary = self.temporary.clone();
-            self.change(counter, turn, [Call::WriteFile(temporary.clone(), next.encode())]).await?;
+            self.change(counter, turn, [Call::WriteFile(temporary.clone(), next_value.encode())]).await?;
             self.change(counter, turn, [Call::Rename(temporary, "/replaced".to_owned())]).await?;
         } else {
-            let write = Call::Write(descriptor, counter.range().start, next.encode());
+            let write = Call::Write(descriptor, counter.range().start, next_value.encode());
             self.change(counter, turn, [write, Call::Sync(descriptor)]).await?;
         }
-        oracle.borrow_mut().handle_stored(next)?;
+        oracle.borrow_mut().handle_stored(next_value)?;
+
         if counter == Counter::Journaled {
             self.change(counter, turn, [Call::Unlink("/journal".to_owned())]).await?;
         }
         Ok(())
     }
 
-    /// Makes calls that change the cluster together. A recovery can come before them, but not in between, where it could lose
-    /// what was stored in the background.
-    async fn change<const N: usize>(&mut self, counter: Counter, turn: Turn, calls: [Call; N]) -> Result<(), Setback> {
+    /// Executes calls that together make one change in the cluster, and reports it to the oracle.
+    ///
+    /// The worker rests at the gate only before the first call. A metadata recovery between the calls could lose data that the mount stored in the background.
+    async fn change<const N: usize>(
+        &mut self,
+        counter: Counter,
+        turn: Turn,
+        calls: [Call; N],
+    ) -> Result<(), TaskError> {
         let oracle = self.oracle(counter);
         let pause = self.pause();
         self.gate.rest(pause).await;
+
         let change = oracle.borrow().begin_change(turn);
         for (number, call) in calls.into_iter().enumerate() {
             if number > 0 {
@@ -259,11 +304,13 @@ impl<'c> Worker<'c, '_> {
             }
             self.program.call(call).await?;
         }
+
         Ok(oracle.borrow_mut().handle_changed(change)?)
     }
 
+    /// Draws the length of a lock holder's next pause.
     fn pause(&mut self) -> Duration {
-        let pauses = !self.gate.is_over.get() && self.random.chance(700_000);
+        let pauses = !self.gate.is_over.get() && self.random.chance(PAUSE_PPM);
         Duration::from_millis(if pauses { self.random.within(0..=HOLDING_MS) } else { 0 })
     }
 

@@ -1,8 +1,10 @@
-//! A file system in memory that says which results a call may have: POSIX within a mount, and close-to-open between interfaces.
+//! An in-memory file system that decides which results a call may have.
+//!
+//! It requires POSIX semantics within a mount, and close-to-open consistency between interfaces:
 //!
 //! - An interface sees its own writes at once.
-//! - Others see a content that the file had at its last `fsync` or `close`, or when its writer was last idle, or later. That
-//!   can be in the middle of a large write.
+//! - Other interfaces see the file as of its last `fsync` or `close`, its writer's last idle period, or any later moment.
+//!   That moment can be in the middle of a large write.
 //! - A file that is open while another interface changes it may show any of its contents since the `open`, page by page.
 //! - Open files and working directories keep their identity under any name. All interfaces show the same inode numbers.
 
@@ -14,44 +16,49 @@ use dfs_mount::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// The position of a file or directory in [`Model::nodes`]. It stays for life.
+/// The index of a file or directory in [`Model::nodes`]. It never changes.
 type NodeNumber = usize;
 
 const ROOT: NodeNumber = 0;
 
+/// The expected state of the shared tree and of its open files.
 #[derive(Clone)]
 pub struct Model {
     nodes: Vec<Node>,
     handles: BTreeMap<(Interface, Descriptor), Handle>,
-    /// The root if absent.
+    /// Each interface's working directory. The default is the root.
     working_directories: BTreeMap<Interface, NodeNumber>,
-    /// The node of each inode number that an interface has shown.
+    /// Maps each inode number that an interface has returned to its node.
     inodes: BTreeMap<u64, NodeNumber>,
 }
 
+/// A file or directory.
 #[derive(Clone, Default)]
 struct Node {
     entries: BTreeMap<String, NodeNumber>,
-    /// The contents of a file that somebody may still see, oldest first. A directory has none.
+    /// The successive contents of a file that a reader may still see, oldest first. Empty for a directory.
     contents: Vec<Bytes>,
-    /// The interface with changes that it need not have stored yet.
+    /// The interface that is writing the file, and may have changes that are not stored yet.
     writer: Option<Interface>,
-    /// The oldest content that other interfaces may see when they open the file. `None` if they may not find the file at all.
+    /// Index of the oldest content that other interfaces may see when they open the file.
+    ///
+    /// `None` if the file may not exist for them yet.
     stored: Option<usize>,
 }
 
+/// An open file.
 #[derive(Clone, Copy)]
 struct Handle {
     node: NodeNumber,
     access: Access,
-    /// The oldest content that the handle may see. `None` while it must see the latest.
+    /// Index of the oldest content that the handle may see. `None` if it must see the latest.
     oldest: Option<usize>,
 }
 
 /// The results that a call may have.
 enum Expected {
     Exactly(Reply),
-    /// A range of one of these contents. If `may_mix`, each page may be from another one.
+    /// A range of one of these contents. If `may_mix` is set, each page may come from a different content.
     Range {
         contents: Vec<Bytes>,
         range: Range<u64>,
@@ -59,6 +66,7 @@ enum Expected {
     },
     /// The inode number of this node.
     Inode(NodeNumber),
+    /// A listing that contains all `required` names, and only `allowed` ones.
     Names {
         required: BTreeSet<String>,
         allowed: BTreeSet<String>,
@@ -75,14 +83,16 @@ impl Model {
         }
     }
 
-    /// Applies a call. Returns what is wrong with its result.
+    /// Applies a call to the model and checks its result. The error describes the mismatch.
     pub fn check(&mut self, interface: Interface, call: &Call, result: &Result<Reply, Errno>) -> Result<(), String> {
+        // A new file may be invisible to other interfaces until its writer stores it.
         if let (Call::ReadFile(path) | Call::Identify(path) | Call::Open(_, path, _), Err(Errno::NOENT)) =
             (call, result)
             && self.find(interface, path).is_ok_and(|node| self.may_be_missing(interface, node))
         {
             return Ok(());
         }
+
         match (self.apply(interface, call), result) {
             (Ok(Expected::Inode(node)), Ok(Reply::Inode(number))) => self.identify(node, *number),
             (Ok(expected), Ok(reply)) if expected.allows(reply) => Ok(()),
@@ -94,48 +104,33 @@ impl Model {
 
     /// Checks that a node keeps its inode number, and that no other node ever has it.
     fn identify(&mut self, node: NodeNumber, number: u64) -> Result<(), String> {
-        if let Some((known, _)) = self.inodes.iter().find(|(known, other)| **other == node && **known != number) {
-            return Err(format!("inode {number} instead of {known}"));
+        if let Some((known_number, _)) =
+            self.inodes.iter().find(|(known_number, known_node)| **known_node == node && **known_number != number)
+        {
+            return Err(format!("inode {number} instead of {known_number}"));
         }
+
         let is_own = *self.inodes.entry(number).or_insert(node) == node;
         if is_own { Ok(()) } else { Err(format!("inode {number} belongs to another file")) }
     }
 
+    /// Applies a call to the model, and returns the results that it may have.
     fn apply(&mut self, interface: Interface, call: &Call) -> Result<Expected, Errno> {
         match call {
-            Call::MakeDirectory(path) => match self.find(interface, path) {
-                Ok(_) => return Err(Errno::EXIST),
-                Err(_) => drop(self.create(interface, path, Node::default())?),
-            },
-            Call::RemoveDirectory(path) | Call::Unlink(path) => self.remove(interface, path)?,
-            Call::Rename(from, to) => {
-                let (node, directory) = (self.find(interface, from)?, self.find(interface, split(to).0)?);
-                let old = self.find(interface, split(from).0)?;
-                match self.find(interface, to) {
-                    Ok(replaced) if replaced == node => return Ok(Expected::Exactly(Reply::Done)),
-                    Ok(_) => self.remove(interface, to)?,
-                    Err(_) => {}
-                }
-                self.nodes[old].entries.remove(split(from).1);
-                self.nodes[directory].entries.insert(split(to).1.to_owned(), node);
-            }
-            Call::Exchange(first, second) => {
-                let nodes = [self.find(interface, first)?, self.find(interface, second)?];
-                let directories = [self.find(interface, split(first).0)?, self.find(interface, split(second).0)?];
-                self.nodes[directories[0]].entries.insert(split(first).1.to_owned(), nodes[1]);
-                self.nodes[directories[1]].entries.insert(split(second).1.to_owned(), nodes[0]);
-            }
-            Call::Link(from, to) => {
-                let (node, directory) = (self.find(interface, from)?, self.find(interface, split(to).0)?);
-                if self.find(interface, to).is_ok() {
+            Call::MakeDirectory(path) => {
+                if self.exists(interface, path) {
                     return Err(Errno::EXIST);
                 }
-                self.nodes[directory].entries.insert(split(to).1.to_owned(), node);
-                self.nodes[node].stored.get_or_insert(0);
+                self.create(interface, path, Node::default())?;
             }
+            Call::RemoveDirectory(path) | Call::Unlink(path) => self.remove(interface, path)?,
+            Call::Rename(from, to) => self.rename(interface, from, to)?,
+            Call::Exchange(first, second) => self.exchange(interface, first, second)?,
+            Call::Link(from, to) => self.link(interface, from, to)?,
             Call::Identify(path) => return self.find(interface, path).map(Expected::Inode),
             Call::ChangeDirectory(path) => {
-                drop(self.working_directories.insert(interface, self.find(interface, path)?))
+                let directory = self.find(interface, path)?;
+                self.working_directories.insert(interface, directory);
             }
             Call::List(path) => {
                 let entries = &self.nodes[self.find(interface, path)?].entries;
@@ -146,13 +141,16 @@ impl Model {
             Call::ReadFile(path) => {
                 let handle = self.open(interface, path, Access::READ)?;
                 let may_mix = interface != Interface::Client;
-                return Ok(Expected::Range { contents: self.visible(handle), range: 0..u64::MAX, may_mix });
+                return Ok(Expected::Range { contents: self.visible_contents(handle), range: 0..u64::MAX, may_mix });
             }
             Call::WriteFile(path, bytes) | Call::AppendFile(path, bytes) => {
                 let access = if let Call::WriteFile(..) = call { Access::REWRITE } else { Access::APPEND };
-                if interface == Interface::Client && access == Access::REWRITE && self.find(interface, path).is_ok() {
+                // The plain client replaces an existing file with a new one, whereas a mount truncates it.
+                let replaces_file = interface == Interface::Client && access == Access::REWRITE;
+                if replaces_file && self.exists(interface, path) {
                     self.remove(interface, path)?;
                 }
+
                 let handle = self.open(interface, path, access)?;
                 self.write(interface, handle.node, None, bytes);
                 self.close(handle);
@@ -162,17 +160,13 @@ impl Model {
                 self.handles.insert((interface, *descriptor), handle);
             }
             Call::Read(descriptor, range) => {
-                let contents = self.visible(self.handles[&(interface, *descriptor)]);
+                let contents = self.visible_contents(self.handles[&(interface, *descriptor)]);
                 return Ok(Expected::Range { contents, range: range.clone(), may_mix: true });
             }
             Call::Write(descriptor, offset, bytes) => {
                 let handle = self.handles[&(interface, *descriptor)];
-                self.write(
-                    interface,
-                    handle.node,
-                    (!handle.access.has(libc::O_APPEND)).then_some(*offset as usize),
-                    bytes,
-                );
+                let offset = if handle.access.has(libc::O_APPEND) { None } else { Some(*offset as usize) };
+                self.write(interface, handle.node, offset, bytes);
             }
             Call::Truncate(descriptor, size) => {
                 self.change(interface, self.handles[&(interface, *descriptor)].node, |content| {
@@ -206,28 +200,83 @@ impl Model {
                 self.working_directories.remove(&interface);
             }
         }
+
         Ok(Expected::Exactly(Reply::Done))
     }
 
+    fn rename(&mut self, interface: Interface, from: &str, to: &str) -> Result<(), Errno> {
+        let (old_parent, old_name) = split(from);
+        let (new_parent, new_name) = split(to);
+        let node = self.find(interface, from)?;
+        let new_directory = self.find(interface, new_parent)?;
+        let old_directory = self.find(interface, old_parent)?;
+
+        match self.find(interface, to) {
+            // A rename between two links of the same file does nothing.
+            Ok(target) if target == node => return Ok(()),
+            Ok(_) => self.remove(interface, to)?,
+            Err(_) => {}
+        }
+
+        self.nodes[old_directory].entries.remove(old_name);
+        self.nodes[new_directory].entries.insert(new_name.to_owned(), node);
+        Ok(())
+    }
+
+    fn exchange(&mut self, interface: Interface, first: &str, second: &str) -> Result<(), Errno> {
+        let first_node = self.find(interface, first)?;
+        let second_node = self.find(interface, second)?;
+
+        let (first_parent, first_name) = split(first);
+        let (second_parent, second_name) = split(second);
+        let first_directory = self.find(interface, first_parent)?;
+        let second_directory = self.find(interface, second_parent)?;
+
+        self.nodes[first_directory].entries.insert(first_name.to_owned(), second_node);
+        self.nodes[second_directory].entries.insert(second_name.to_owned(), first_node);
+        Ok(())
+    }
+
+    fn link(&mut self, interface: Interface, from: &str, to: &str) -> Result<(), Errno> {
+        let (parent, name) = split(to);
+        let node = self.find(interface, from)?;
+        let directory = self.find(interface, parent)?;
+        if self.exists(interface, to) {
+            return Err(Errno::EXIST);
+        }
+
+        self.nodes[directory].entries.insert(name.to_owned(), node);
+        // After a link, even a new file must exist for the other interfaces.
+        self.nodes[node].stored.get_or_insert(0);
+        Ok(())
+    }
+
+    /// Resolves a path to its node.
     fn find(&self, interface: Interface, path: &str) -> Result<NodeNumber, Errno> {
-        let start =
-            self.working_directories.get(&interface).filter(|_| !path.starts_with('/')).map_or(ROOT, |node| *node);
+        let working_directory = self.working_directories.get(&interface).copied().unwrap_or(ROOT);
+        let start = if path.starts_with('/') { ROOT } else { working_directory };
         components(path).try_fold(start, |node, name| self.nodes[node].entries.get(name).copied().ok_or(Errno::NOENT))
     }
 
     fn create(&mut self, interface: Interface, path: &str, node: Node) -> Result<NodeNumber, Errno> {
-        let (directory, number) = (self.find(interface, split(path).0)?, self.nodes.len());
+        let (parent, name) = split(path);
+        let directory = self.find(interface, parent)?;
+
+        let number = self.nodes.len();
         self.nodes.push(node);
-        self.nodes[directory].entries.insert(split(path).1.to_owned(), number);
+        self.nodes[directory].entries.insert(name.to_owned(), number);
         Ok(number)
     }
 
     fn remove(&mut self, interface: Interface, path: &str) -> Result<(), Errno> {
-        let (directory, node) = (self.find(interface, split(path).0)?, self.find(interface, path)?);
+        let (parent, name) = split(path);
+        let directory = self.find(interface, parent)?;
+        let node = self.find(interface, path)?;
         if !self.nodes[node].entries.is_empty() {
             return Err(Errno::NOTEMPTY);
         }
-        self.nodes[directory].entries.remove(split(path).1);
+
+        self.nodes[directory].entries.remove(name);
         Ok(())
     }
 
@@ -237,94 +286,109 @@ impl Model {
             Err(_) if access.has(libc::O_CREAT) => {
                 self.create(interface, path, Node { contents: vec![Bytes::new()], ..Node::default() })?
             }
-            found => found?,
+            result => result?,
         };
+
         if access.writes() {
             self.nodes[number].writer = Some(interface);
         }
         if access.has(libc::O_TRUNC) {
             self.change(interface, number, Vec::clear);
         }
+
         let node = &self.nodes[number];
-        let oldest = node.writer.filter(|writer| *writer != interface).map(|_| node.stored.unwrap_or(0));
+        let has_other_writer = node.writer.is_some_and(|writer| writer != interface);
+        let oldest = if has_other_writer { Some(node.stored.unwrap_or(0)) } else { None };
         Ok(Handle { node: number, access, oldest })
     }
 
     fn close(&mut self, handle: Handle) {
         let node = &mut self.nodes[handle.node];
         if handle.access.writes() {
-            (node.writer, node.stored) = (None, Some(node.contents.len() - 1));
+            node.writer = None;
+            node.stored = Some(node.contents.len() - 1);
         }
+
+        // Forget the older contents once no reader can see them.
         if node.writer.is_none() && self.handles.values().all(|other| other.node != handle.node) {
             node.contents.drain(..node.contents.len() - 1);
             node.stored = Some(0);
         }
     }
 
+    /// Applies `change` to a copy of the file's latest content, and adds the result as the new latest.
     fn change(&mut self, interface: Interface, number: NodeNumber, change: impl FnOnce(&mut Vec<u8>)) {
-        self.loosen(interface, number);
+        self.allow_stale_reads(interface, number);
+
         let contents = &mut self.nodes[number].contents;
         let mut content = contents[contents.len() - 1].to_vec();
         change(&mut content);
         contents.push(content.into());
     }
 
-    /// Writes at an offset, or appends. A mount can store the file after each request of a large write.
+    /// Writes at `offset`, or appends if it is `None`.
     fn write(&mut self, interface: Interface, number: NodeNumber, offset: Option<usize>, bytes: &[u8]) {
-        let before = self.nodes[number].contents.last().cloned().unwrap_or_default();
-        let start = offset.unwrap_or(before.len());
+        let old_content = self.nodes[number].contents.last().cloned().unwrap_or_default();
+        let start = offset.unwrap_or(old_content.len());
+
         self.change(interface, number, |content| {
             content.resize(content.len().max(start + bytes.len()), 0);
             content[start..][..bytes.len()].copy_from_slice(bytes);
         });
+
+        // A mount can store the file after each request of a large write, so readers may see these partial results too.
         if interface != Interface::Client {
             let contents = &mut self.nodes[number].contents;
             let last = contents.len() - 1;
-            let after = contents[last].clone();
-            let until = |end: usize| match before.get(end..) {
-                Some(rest) => [&after[..end], rest].concat().into(),
-                None => after.slice(..end),
+            let new_content = contents[last].clone();
+            let content_written_up_to = |end: usize| match old_content.get(end..) {
+                Some(rest) => [&new_content[..end], rest].concat().into(),
+                None => new_content.slice(..end),
             };
-            contents
-                .splice(last..last, (start..start + bytes.len()).step_by(REQUEST_BYTES as usize).skip(1).map(until));
+            let request_ends = (start..start + bytes.len()).step_by(REQUEST_BYTES as usize).skip(1);
+            contents.splice(last..last, request_ends.map(content_written_up_to));
         }
     }
 
-    /// From now on, the handles of other interfaces need not see the latest content of a file.
-    fn loosen(&mut self, interface: Interface, number: NodeNumber) {
-        for (_, handle) in
-            self.handles.iter_mut().filter(|((owner, _), handle)| *owner != interface && handle.node == number)
-        {
-            handle.oldest.get_or_insert(self.nodes[number].contents.len() - 1);
+    /// Allows other interfaces' open handles to keep seeing the file's current content.
+    fn allow_stale_reads(&mut self, interface: Interface, number: NodeNumber) {
+        for ((owner, _), handle) in &mut self.handles {
+            if *owner != interface && handle.node == number {
+                handle.oldest.get_or_insert(self.nodes[number].contents.len() - 1);
+            }
         }
     }
 
-    fn visible(&self, handle: Handle) -> Vec<Bytes> {
+    /// Returns the contents that a read through `handle` may see.
+    fn visible_contents(&self, handle: Handle) -> Vec<Bytes> {
         let contents = &self.nodes[handle.node].contents;
         contents[handle.oldest.unwrap_or(contents.len() - 1)..].to_vec()
     }
 
+    /// Returns true if the node is a new file that another interface may not have stored yet.
     fn may_be_missing(&self, interface: Interface, number: NodeNumber) -> bool {
         let node = &self.nodes[number];
         node.stored.is_none() && node.writer.is_some_and(|writer| writer != interface)
     }
 
-    /// Returns a node and everything below it, with their paths. `path` is that of the node.
-    fn below(&self, number: NodeNumber, path: String) -> Vec<(String, NodeNumber)> {
-        let entries = self.nodes[number].entries.iter();
-        let below: Vec<_> = entries.flat_map(|(name, node)| self.below(*node, format!("{path}/{name}"))).collect();
-        [vec![(path, number)], below].concat()
+    /// Returns the node at `path` and all its descendants, each with its path.
+    fn subtree(&self, number: NodeNumber, path: String) -> Vec<(String, NodeNumber)> {
+        let mut nodes = vec![(path.clone(), number)];
+        for (name, child) in &self.nodes[number].entries {
+            nodes.extend(self.subtree(*child, format!("{path}/{name}")));
+        }
+        nodes
     }
 
-    /// Returns the paths of all directories, and of all files with their latest contents.
+    /// Returns every path with the file's latest content, or with `None` for a directory.
     pub fn everything(&self) -> Vec<(String, Option<Bytes>)> {
-        let nodes = self.below(ROOT, String::new()).into_iter();
+        let nodes = self.subtree(ROOT, String::new()).into_iter();
         nodes.map(|(path, node)| (path, self.nodes[node].contents.last().cloned())).collect()
     }
 
     /// Returns true if the cluster must have the latest content of each file.
     pub fn is_stored(&self) -> bool {
-        self.below(ROOT, String::new()).iter().all(|(_, node)| self.nodes[*node].writer.is_none())
+        self.subtree(ROOT, String::new()).iter().all(|(_, node)| self.nodes[*node].writer.is_none())
     }
 
     /// Returns the same names and contents, without open files, working directories and inode numbers.
@@ -334,36 +398,44 @@ impl Model {
 
     /// Returns true if two absolute paths lead to the same file or directory.
     pub fn is_same_file(&self, first: &str, second: &str) -> bool {
-        let [first, second] = [first, second].map(|path| self.find(Interface::Client, path).ok());
+        let first = self.find(Interface::Client, first).ok();
+        let second = self.find(Interface::Client, second).ok();
         first.is_some() && first == second
     }
 
     /// Returns the files whose paths and contents are known, whether or not `call` takes effect.
     pub fn untouched_by(&self, interface: Interface, call: &Call) -> Vec<(String, Bytes)> {
-        let named = call.changed_paths().into_iter().filter_map(|path| self.find(interface, path).ok());
-        let changed: BTreeSet<_> =
-            named.flat_map(|node| self.below(node, String::new())).map(|(_, node)| node).collect();
-        let nodes = self.below(ROOT, String::new()).into_iter();
-        let known = nodes.filter(|(_, node)| !changed.contains(node) && self.nodes[*node].writer.is_none());
-        known.filter_map(|(path, node)| Some((path, self.nodes[node].contents.last()?.clone()))).collect()
+        let targets = call.changed_paths().into_iter().filter_map(|path| self.find(interface, path).ok());
+        let affected_nodes: BTreeSet<_> =
+            targets.flat_map(|node| self.subtree(node, String::new())).map(|(_, node)| node).collect();
+
+        let nodes = self.subtree(ROOT, String::new()).into_iter();
+        let untouched_nodes =
+            nodes.filter(|(_, node)| !affected_nodes.contains(node) && self.nodes[*node].writer.is_none());
+        untouched_nodes.filter_map(|(path, node)| Some((path, self.nodes[node].contents.last()?.clone()))).collect()
     }
 
     /// Returns the paths of the files whose writers were killed.
     pub fn unsettled(&self) -> Vec<String> {
-        let is_written = |node| self.handles.values().any(|handle| handle.node == node && handle.access.writes());
-        let nodes = self.below(ROOT, String::new()).into_iter();
+        let is_open_for_writing =
+            |node| self.handles.values().any(|handle| handle.node == node && handle.access.writes());
+        let nodes = self.subtree(ROOT, String::new()).into_iter();
         nodes
-            .filter(|(_, node)| self.nodes[*node].writer.is_some() && !is_written(*node))
+            .filter(|(_, node)| self.nodes[*node].writer.is_some() && !is_open_for_writing(*node))
             .map(|(path, _)| path)
             .collect()
     }
 
-    /// Takes over what the plain client has found of such a file, if that is possible.
-    pub fn settle(&mut self, path: &str, found: &Result<Reply, Errno>) -> Result<(), String> {
-        self.check(Interface::Client, &Call::ReadFile(path.to_owned()), found)?;
-        let Ok(Reply::Bytes(content)) = found else {
+    /// Checks the plain client's read of a file whose writer was killed, and adopts the result.
+    ///
+    /// If the read found no file, the file is removed from the model.
+    pub fn settle(&mut self, path: &str, read_result: &Result<Reply, Errno>) -> Result<(), String> {
+        self.check(Interface::Client, &Call::ReadFile(path.to_owned()), read_result)?;
+
+        let Ok(Reply::Bytes(content)) = read_result else {
             return self.remove(Interface::Client, path).map_err(|error| error.to_string());
         };
+
         let node = self.find(Interface::Client, path).map_err(|error| error.to_string())?;
         self.nodes[node].contents.push(content.clone());
         self.close(Handle { node, access: Access::UPDATE, oldest: None });
@@ -389,7 +461,7 @@ impl Model {
         self.find(interface, path).is_ok_and(|node| self.nodes[node].writer.is_some())
     }
 
-    /// Returns true if this is a new file of another interface, which need not have stored it yet.
+    /// Returns true if `path` is a new file that another interface may not have stored yet.
     pub fn is_unstored(&self, interface: Interface, path: &str) -> bool {
         self.find(interface, path).is_ok_and(|node| self.may_be_missing(interface, node))
     }
@@ -398,7 +470,7 @@ impl Model {
     pub fn is_empty_and_used(&self, interface: Interface, path: &str) -> bool {
         self.find(interface, path).is_ok_and(|node| {
             let entries = &self.nodes[node].entries;
-            let is_used = !entries.is_empty() || self.working_directories.values().any(|used| *used == node);
+            let is_used = !entries.is_empty() || self.working_directories.values().any(|directory| *directory == node);
             is_used && entries.values().all(|entry| self.may_be_missing(interface, *entry))
         })
     }
@@ -406,14 +478,31 @@ impl Model {
     /// Returns true if both paths exist, and `inner` is at or below `outer`.
     pub fn contains(&self, interface: Interface, outer: &str, inner: &str) -> bool {
         let (Ok(outer), Ok(inner)) = (self.find(interface, outer), self.find(interface, inner)) else { return false };
-        self.below(outer, String::new()).iter().any(|(_, node)| *node == inner)
+        self.subtree(outer, String::new()).iter().any(|(_, node)| *node == inner)
     }
 }
 
 /// Returns the part of `range` that is within `content`.
 fn clamp(range: &Range<u64>, content: &[u8]) -> Range<usize> {
-    let within = |offset: u64| offset.min(content.len() as u64) as usize;
-    within(range.start)..within(range.end)
+    let clamp_offset = |offset: u64| offset.min(content.len() as u64) as usize;
+    clamp_offset(range.start)..clamp_offset(range.end)
+}
+
+/// Returns true if the length and each page of a read match one of `contents`.
+///
+/// `bytes` is the result of reading `range`.
+fn is_mix_of_pages(bytes: &[u8], range: &Range<u64>, contents: &[Bytes]) -> bool {
+    let length_matches = contents.iter().any(|content| clamp(range, content).len() == bytes.len());
+
+    let start = range.start;
+    let end = start + bytes.len() as u64;
+    let page_matches = |number: u64| {
+        let part = start.max(number * PAGE_BYTES)..end.min((number + 1) * PAGE_BYTES);
+        let part_bytes = &bytes[(part.start - start) as usize..(part.end - start) as usize];
+        contents.iter().any(|content| content[clamp(&part, content)] == *part_bytes)
+    };
+
+    length_matches && pages_of(&(start..end)).all(page_matches)
 }
 
 impl Expected {
@@ -424,15 +513,8 @@ impl Expected {
                 required.is_subset(names) && names.is_subset(allowed)
             }
             (Expected::Range { contents, range, may_mix }, Reply::Bytes(bytes)) => {
-                let read = range.start..range.start + bytes.len() as u64;
-                let has = |part: Range<u64>| {
-                    let found = &bytes[(part.start - read.start) as usize..(part.end - read.start) as usize];
-                    contents.iter().any(|content| content[clamp(&part, content)] == *found)
-                };
-                let page = |number: u64| read.start.max(number * PAGE_BYTES)..read.end.min((number + 1) * PAGE_BYTES);
-                let has_length = contents.iter().any(|content| clamp(range, content).len() == bytes.len());
-                contents.iter().any(|content| content[clamp(range, content)] == **bytes)
-                    || *may_mix && has_length && pages_of(&read).map(page).all(has)
+                let matches_one_content = contents.iter().any(|content| content[clamp(range, content)] == **bytes);
+                matches_one_content || (*may_mix && is_mix_of_pages(bytes, range, contents))
             }
             _ => false,
         }

@@ -1,7 +1,7 @@
-//! Programs in two mounts that change one file in turns, while both have it open and have bytes that are not stored.
+//! Programs in two mounts that take turns changing one file, which both keep open.
 //!
-//! The results must be those of one local disk, where written bytes count as written when they are stored. [`LocalDisk`]
-//! computes the allowed results. There must be no faults.
+//! Both mounts can have dirty data at the same time. The results must match a single local disk on which each write takes effect when its mount stores it. [`LocalDisk`]
+//! computes the allowed results. No fault may be active.
 
 mod model;
 
@@ -12,27 +12,28 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::world::random::Random;
 use dfs_core::time::FileTime;
 use dfs_mount::{AttributeRequest, CACHE_TIME, Errno, NewTime};
-use model::{Change, LocalDisk};
+use model::{Change, LocalDisk, Permissions};
 use std::time::Duration;
 use tokio::time::sleep;
 
 const DATA: Descriptor = 1;
 const LOCK: Descriptor = 2;
-/// The file stays within one page, so that a read never mixes two contents.
+/// Maximum offset of a change. The file stays within one page, so that a read never mixes two contents.
 const FILE_BYTES: u64 = 24;
-/// The longest time for which an open reader may see outdated bytes.
-const OUTDATED_TIME: Duration = CACHE_TIME.saturating_mul(2);
+/// Maximum time for which an open file may return stale bytes.
+const STALENESS_MAX: Duration = CACHE_TIME.saturating_mul(2);
 const REWRITE: Access = Access(Access::CREATE.0 | libc::O_TRUNC);
 
-/// One program, and what is known of the file.
+/// One program's turn to use the file.
 struct Turn<'t, 'w> {
     program: &'t mut Program<'w>,
+    /// The index of the program's mount: 0 or 1.
     mount: usize,
     name: &'t str,
     disk: &'t mut LocalDisk,
 }
 
-/// Lets both programs create the file `name`, and take this many random turns.
+/// Creates the file `name` from both programs, and lets them take `turns` random turns.
 ///
 /// # Errors
 /// A call fails, or no order of the calls explains a result.
@@ -42,10 +43,13 @@ pub async fn change_one_file(programs: &mut [Program<'_>; 2], name: &str, turns:
         program.call(Call::Open(LOCK, "lock".to_owned(), Access::CREATE)).await?;
         program.call(Call::Open(DATA, name.to_owned(), REWRITE)).await?;
     }
+
     for _ in 0..turns {
         let mount = random.within(0..=1) as usize;
         Turn { program: &mut programs[mount], mount, name, disk: &mut disk }.take(random).await?;
     }
+
+    // Store all remaining writes, and check the final state.
     for (mount, program) in programs.iter_mut().enumerate() {
         let mut turn = Turn { program, mount, name, disk: &mut disk };
         turn.reopen(Access::UPDATE).await?;
@@ -56,9 +60,12 @@ pub async fn change_one_file(programs: &mut [Program<'_>; 2], name: &str, turns:
 }
 
 impl Turn<'_, '_> {
+    /// Makes one random change or check.
     async fn take(&mut self, random: &mut Random) -> Verdict {
-        let (number, unchanged) = (random.within(0..=7) as u32, AttributeRequest::default());
+        let number = random.within(0..=7) as u32;
+        let unchanged = AttributeRequest::default();
         let offset = random.within(0..=FILE_BYTES);
+
         match random.within(0..=99) {
             0..=24 => self.write(random).await?,
             25..=30 => self.call(Call::Truncate(DATA, offset), Change::Truncate(offset)).await?,
@@ -75,39 +82,52 @@ impl Turn<'_, '_> {
                 self.set(AttributeRequest { modified: Some(NewTime::At(FileTime(1))), ..unchanged }).await?;
             }
             72..=85 => self.stat_and_read().await?,
-            86..=96 => {
-                self.program.lock(LOCK, &LockCall::FLOCK).await?;
-                self.read("a lock").await?;
-                let writes = random.chance(500_000);
-                if writes {
-                    self.write(random).await?;
-                }
-                self.program.lock(LOCK, &LockCall::FLOCK.unlock()).await?;
-                if writes {
-                    self.disk.apply(self.mount, &Change::Store);
-                }
-            }
+            86..=96 => self.use_under_lock(random).await?,
             _ => {
-                sleep(OUTDATED_TIME).await;
+                sleep(STALENESS_MAX).await;
                 self.read("a pause").await?;
             }
         }
         Ok(())
     }
 
+    /// Reads the file while holding the lock, and sometimes writes to it.
+    async fn use_under_lock(&mut self, random: &mut Random) -> Verdict {
+        self.program.lock(LOCK, &LockCall::FLOCK).await?;
+        self.read("a lock").await?;
+
+        let writes = random.chance(500_000);
+        if writes {
+            self.write(random).await?;
+        }
+
+        // The unlock must store any write that was made under the lock.
+        self.program.lock(LOCK, &LockCall::FLOCK.unlock()).await?;
+        if writes {
+            self.disk.apply(self.mount, &Change::Store);
+        }
+        Ok(())
+    }
+
+    /// Executes `call`, and applies `change` to the model if the call succeeds.
     async fn call(&mut self, call: Call, change: Change) -> Result<(), Errno> {
-        self.program.call(call).await.map(|_| self.disk.apply(self.mount, &change))
+        self.program.call(call).await?;
+        self.disk.apply(self.mount, &change);
+        Ok(())
     }
 
     async fn write(&mut self, random: &mut Random) -> Result<(), Errno> {
-        let (offset, bytes) = (random.within(0..=FILE_BYTES), vec![random.within(1..=255) as u8; 4]);
+        let offset = random.within(0..=FILE_BYTES);
+        let bytes = vec![random.within(1..=255) as u8; 4];
         self.call(Call::Write(DATA, offset, bytes.clone().into()), Change::Write(offset, bytes)).await
     }
 
+    /// Sets attributes in the mount and in the model.
     async fn set(&mut self, request: AttributeRequest) -> Result<(), Errno> {
         let AttributeRequest { mode, user, group, .. } = request;
-        let change = Change::Attributes([mode, user, group]);
-        self.program.set_attributes(DATA, request).await.map(|()| self.disk.apply(self.mount, &change))
+        self.program.set_attributes(DATA, request).await?;
+        self.disk.apply(self.mount, &Change::Attributes { mode, user, group });
+        Ok(())
     }
 
     async fn reopen(&mut self, access: Access) -> Result<(), Errno> {
@@ -117,23 +137,28 @@ impl Turn<'_, '_> {
     }
 
     async fn stat_and_read(&mut self) -> Verdict {
-        let found = self.program.stat(self.name).await?;
-        let attributes = [found.mode.into(), found.owner.user, found.owner.group];
-        self.judge(self.disk.check_attributes(attributes), "stat")?;
+        let attributes = self.program.stat(self.name).await?;
+        let permissions =
+            Permissions { mode: attributes.mode.into(), user: attributes.owner.user, group: attributes.owner.group };
+        self.judge(self.disk.check_permissions(permissions), "stat")?;
+
         // Read only if the handle has the inode that `stat` found. If both mounts have created the name, the second keeps its own inode.
-        if self.program.inode(DATA)? == found.number.0 { self.read("stat").await } else { Ok(()) }
+        if self.program.inode(DATA)? == attributes.number.0 { self.read("stat").await } else { Ok(()) }
     }
 
-    async fn read(&mut self, after: &str) -> Verdict {
-        let read = self.program.call(Call::Read(DATA, 0..2 * FILE_BYTES)).await?;
-        let Reply::Bytes(bytes) = read else { unreachable!("a read returns bytes") };
-        let checked = self.disk.handle_read(self.mount, &bytes);
-        self.judge(checked, &format!("a read after {after}"))
+    /// Reads the whole file and checks it. `previous_step` only appears in the failure message.
+    async fn read(&mut self, previous_step: &str) -> Verdict {
+        let reply = self.program.call(Call::Read(DATA, 0..2 * FILE_BYTES)).await?;
+        let Reply::Bytes(bytes) = reply else { unreachable!("a read returns bytes") };
+
+        let result = self.disk.handle_read(self.mount, &bytes);
+        self.judge(result, &format!("a read after {previous_step}"))
     }
 
-    fn judge(&self, checked: Result<(), String>, call: &str) -> Result<(), AnyError> {
+    /// Counts a check, and turns a mismatch into a failure of the run.
+    fn judge(&self, result: Result<(), String>, call: &str) -> Result<(), AnyError> {
         self.program.machine().shared.tally.checked(TREE_ACTS_LIKE_A_FILE_SYSTEM, 1);
-        let describe = |wrong| format!("{} in mount {}: {call} shows {wrong}", self.name, self.mount);
-        checked.map_err(|wrong| Failure::correctness(TREE_ACTS_LIKE_A_FILE_SYSTEM, describe(wrong)).into())
+        let describe = |mismatch| format!("{} in mount {}: {call} shows {mismatch}", self.name, self.mount);
+        result.map_err(|mismatch| Failure::correctness(TREE_ACTS_LIKE_A_FILE_SYSTEM, describe(mismatch)).into())
     }
 }

@@ -1,7 +1,7 @@
-//! Random calls on the shared tree. There are few names, so that the interfaces meet often.
+//! Random calls on the shared tree. They use few names, so that the interfaces often collide.
 //!
-//! The calls avoid what has more than one right result: two writers of one file, a change of a name that another mount has not
-//! stored yet, and the removal of a directory that a program uses.
+//! The calls avoid cases with more than one correct result: two writers of one file, changing a name that another mount has not
+//! stored yet, and removing a directory that a program uses.
 
 use super::SharedTree;
 use super::call::{Access, Call, Descriptor, Interface, split};
@@ -13,6 +13,7 @@ use std::ops::Range;
 const DESCRIPTORS: u64 = 3;
 /// Size of a large write, in bytes. A mount uploads such a file while it is written.
 const LARGE_BYTES: u64 = 5 * 1024 * 1024;
+/// Probability of a large write, in parts per million.
 const LARGE_PPM: u32 = 15_000;
 
 const ACCESSES: [Access; 9] = [
@@ -31,8 +32,9 @@ impl SharedTree<'_> {
     /// Makes one random call or race.
     ///
     /// # Errors
-    /// The model does not explain its result.
+    /// The result does not match the model.
     pub async fn step(&mut self, random: &mut Random) -> Verdict {
+        // Draw calls until the model can predict one.
         loop {
             let interface = *pick(&Interface::ALL, random);
             let call = match interface {
@@ -41,19 +43,23 @@ impl SharedTree<'_> {
                 }
                 _ => self.draw_path_call(interface, random),
             };
+
             let is_absolute = call.changed_paths().iter().all(|path| path.starts_with('/'));
-            let is_race = random.chance(300_000) && is_absolute && self.is_possible(Interface::Client, &call);
+            let is_race = random.chance(300_000) && is_absolute && self.is_predictable(Interface::Client, &call);
             match &call {
                 Call::AppendFile(path, _) if is_race => return self.race_appends(path, random.within(8..=5_000)).await,
                 Call::MakeDirectory(path) if is_race => return self.race_directories(path).await,
-                _ if self.is_possible(interface, &call) => return self.call(interface, call).await,
+                _ if self.is_predictable(interface, &call) => return self.call(interface, call).await,
                 _ => {}
             }
         }
     }
 
+    /// Draws a call that takes a path.
     fn draw_path_call(&mut self, interface: Interface, random: &mut Random) -> Call {
-        let (file, directory) = (self.draw_path(interface, "f", random), self.draw_path(interface, "d", random));
+        let file = self.draw_path(interface, "f", random);
+        let directory = self.draw_path(interface, "d", random);
+
         match random.within(0..=99) {
             0..=7 => Call::MakeDirectory(directory),
             8..=10 => Call::RemoveDirectory(directory),
@@ -72,17 +78,19 @@ impl SharedTree<'_> {
         }
     }
 
+    /// Draws a call on a random descriptor. If the descriptor is unused, the call usually opens it.
     fn draw_file_call(&mut self, interface: Interface, random: &mut Random) -> Call {
         let descriptor: Descriptor = random.within(1..=DESCRIPTORS);
         let Some((access, size)) = self.model.describe(interface, descriptor) else {
             return match random.within(0..=99) {
                 0..=1 => Call::Kill,
                 2..=7 => Call::DropCaches,
-                // A fault can delay a store for any time.
+                // Never idle under faults: they can delay the mount's background store indefinitely.
                 8..=10 if !self.expects_faults => Call::Idle,
                 _ => Call::Open(descriptor, self.draw_path(interface, "f", random), *pick(&ACCESSES, random)),
             };
         };
+
         let range = draw_range(size, random);
         match random.within(0..=99) {
             0..=34 if access.writes() => {
@@ -97,40 +105,50 @@ impl SharedTree<'_> {
         }
     }
 
-    /// Returns a path whose last component begins with `kind`. Its directory mostly exists.
+    /// Draws the path of a file (`kind` is `"f"`) or of a directory (`"d"`).
+    ///
+    /// The parent directory usually exists.
     fn draw_path(&self, interface: Interface, kind: &str, random: &mut Random) -> String {
-        let mut path = if interface != Interface::Client && random.chance(250_000) { "." } else { "" }.to_owned();
+        let is_relative = interface != Interface::Client && random.chance(250_000);
+        let mut path = if is_relative { "." } else { "" }.to_owned();
         while random.chance(400_000) {
-            let below = format!("{path}/d{}", random.within(0..=1));
-            if self.model.exists(interface, &below) || random.chance(50_000) {
-                path = below;
+            let subdirectory = format!("{path}/d{}", random.within(0..=1));
+            if self.model.exists(interface, &subdirectory) || random.chance(50_000) {
+                path = subdirectory;
             }
         }
-        format!("{path}/{kind}{}", random.within(0..=if kind == "d" { 1 } else { 2 }))
+
+        let number_max = if kind == "d" { 1 } else { 2 };
+        format!("{path}/{kind}{}", random.within(0..=number_max))
     }
 
-    /// Returns true if the model knows what a call must do.
-    fn is_possible(&self, interface: Interface, call: &Call) -> bool {
-        let (model, changed) = (&self.model, call.changed_paths());
-        let is_for_client = match call {
+    /// Returns true if the model can predict the call's result.
+    fn is_predictable(&self, interface: Interface, call: &Call) -> bool {
+        let model = &self.model;
+        let changed_paths = call.changed_paths();
+
+        // The model does not cover missing directories for the plain client, which creates missing parents.
+        let directories_exist = match call {
             Call::List(path) => model.exists(interface, path),
-            _ => changed.iter().all(|path| model.exists(interface, split(path).0)),
+            _ => changed_paths.iter().all(|path| model.exists(interface, split(path).0)),
         };
-        let is_avoided = match call {
+
+        let is_ambiguous = match call {
             Call::WriteFile(..) if interface == Interface::Client => false,
             Call::Open(..) | Call::WriteFile(..) | Call::AppendFile(..) => {
-                changed.iter().any(|path| model.is_written(interface, path))
+                changed_paths.iter().any(|path| model.is_written(interface, path))
             }
             Call::RemoveDirectory(path) => model.is_empty_and_used(interface, path),
             Call::Rename(from, to) | Call::Exchange(from, to) if call.moves_directory() => {
-                // The kernel refuses these itself.
+                // Linux rejects a move between a directory and its own subtree without asking the mount.
                 let is_nested = model.contains(interface, from, split(to).0) || model.contains(interface, to, from);
                 is_nested || model.is_empty_and_used(interface, to)
             }
             _ => false,
         };
-        let is_stored = changed.iter().all(|path| !model.is_unstored(interface, path));
-        is_stored && !is_avoided && (interface != Interface::Client || is_for_client)
+
+        let is_stored = changed_paths.iter().all(|path| !model.is_unstored(interface, path));
+        is_stored && !is_ambiguous && (interface != Interface::Client || directories_exist)
     }
 }
 
@@ -138,13 +156,13 @@ fn draw_length(random: &mut Random) -> u64 {
     if random.chance(LARGE_PPM) { LARGE_BYTES } else { *pick(&[0, 1, 100, 4096, 10_000, 10_000, 70_000], random) }
 }
 
-/// Returns a range that is not empty. It mostly begins within a file of this size.
+/// Draws a non-empty range that usually begins within a file of `size` bytes.
 fn draw_range(size: u64, random: &mut Random) -> Range<u64> {
     let start = random.within(0..=size + size / 8);
-    let longest = *pick(&[10, 5_000, 80_000], random);
-    start..start + random.within(1..=longest)
+    let length_max = *pick(&[10, 5_000, 80_000], random);
+    start..start + random.within(1..=length_max)
 }
 
 fn pick<'c, T>(choices: &'c [T], random: &mut Random) -> &'c T {
-    &choices[random.within(0..=choices.len() as u64 - 1) as usize]
+    &choices[random.index(choices.len())]
 }

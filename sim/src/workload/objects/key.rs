@@ -1,7 +1,7 @@
-//! Reads and writes of one key, through a gateway, the plain client and the mount. The history records each of them.
+//! Reads and writes of one key through a gateway, the plain client and the mount.
 //!
-//! The checker has no conditional write. So one that succeeds counts as a read of what it expected, and as a write. That two of
-//! them never replace the same content is checked separately.
+//! The history records each operation. The linearizability checker has no conditional write, so a successful one is recorded as a read of the expected content plus a write. A separate check ensures that two
+//! conditional writes never replace the same content.
 
 use super::contents::{Body, NO_OBJECT, digests};
 use super::{OBJECTS_ARE_LINEARIZABLE, ObjectUsers};
@@ -21,12 +21,12 @@ use dfs_core::wire::metadata::{
 };
 use dfs_mount::Errno;
 
-/// The numbers of the interfaces in the history.
+// The client numbers under which the history records each interface.
 const GATEWAY: u64 = 1;
 const CLIENT: u64 = 2;
 const MOUNT: u64 = 3;
 
-/// A key with the name of its file.
+/// An S3 key, and the name of the corresponding file.
 #[derive(Clone, Debug)]
 pub struct Key {
     pub object: ObjectKey,
@@ -34,7 +34,7 @@ pub struct Key {
 }
 
 /// The latest version of a key.
-pub struct Found {
+pub struct LatestVersion {
     pub content: ContentId,
     /// Absent if the key has no object.
     pub object: Option<OpenedObject>,
@@ -48,18 +48,24 @@ impl Key {
         })
     }
 
+    /// Returns a request that deletes this key, or one version of it.
     pub fn deletion(&self, version: Option<ObjectVersion>) -> DeleteObject {
         DeleteObject { key: self.object.clone(), version, condition: ObjectCondition::default() }
     }
 
-    pub fn opening(&self, version: Option<ObjectVersion>) -> OpenObject {
+    /// Returns a request that opens a version of this key, by default the latest.
+    pub fn open_request(&self, version: Option<ObjectVersion>) -> OpenObject {
         OpenObject { key: self.object.clone(), version, parts: Default::default(), locates: true }
     }
 
     /// Returns the target of an unconditional write.
     pub fn new_object(&self, content: ContentId) -> NewObject {
-        let (condition, properties) = Default::default();
-        NewObject { key: self.object.clone(), condition, digests: Some(digests(content)), properties }
+        NewObject {
+            key: self.object.clone(),
+            condition: Default::default(),
+            digests: Some(digests(content)),
+            properties: Default::default(),
+        }
     }
 
     /// Stores an object or a part, as a gateway does.
@@ -75,12 +81,17 @@ impl Key {
 
 /// Selects all keys of a bucket.
 pub fn all_keys(bucket: &BucketInfo) -> KeySelection {
-    let (prefix, delimiter, after) = Default::default();
-    KeySelection { bucket: bucket.directory, prefix, delimiter, after, limit: 1000 }
+    KeySelection {
+        bucket: bucket.directory,
+        prefix: Default::default(),
+        delimiter: Default::default(),
+        after: Default::default(),
+        limit: 1000,
+    }
 }
 
 impl ObjectUsers<'_> {
-    /// Records that a key has no object.
+    /// Starts a key's history by recording that it has no object.
     pub(super) fn begin_history(&self, key: &Key) {
         let call = self.begin_write(GATEWAY, key, NO_OBJECT);
         self.history.respond(call, Outcome::Done);
@@ -91,34 +102,41 @@ impl ObjectUsers<'_> {
         self.history.invoke(interface, &key.name, Operation::Overwrite { content })
     }
 
-    /// Runs a write through a gateway, which returns its version. Returns true if it has succeeded.
+    /// Runs a write through a gateway, and records it. Returns true if it succeeded.
+    ///
+    /// The future `write` returns the new version, if there is one.
     pub(super) async fn write(
         &self,
-        (what, key): (&'static str, &Key),
+        operation: &'static str,
+        key: &Key,
         content: ContentId,
         write: impl Future<Output = Result<Option<ObjectVersion>, ClientError>>,
     ) -> Result<bool, AnyError> {
         let call = self.begin_write(GATEWAY, key, content);
         let result = Box::pin(write).await;
-        // Another user can replace the object that a condition names, and delete the source of a copy.
+
+        // Two refusals are legitimate: another user can replace the object that a condition names, or delete a copy's source.
         let is_refused = result.as_ref().is_err_and(|error| {
             matches!(error, ClientError::NotFound { .. })
                 || error.bucket_refusal() == Some(&BucketRefusal::ConditionFailed)
         });
-        if is_refused && matches!(what, "s3-put-if" | "s3-copy") {
-            self.refuse(what, key, call);
+        if is_refused && matches!(operation, "s3-put-if" | "s3-copy") {
+            self.record_refusal(operation, key, call);
             return Ok(false);
         }
-        let Some(version) = self.settle(what, &key.name, result)? else { return Ok(false) };
+
+        let Some(version) = self.record_result(operation, &key.name, result)? else { return Ok(false) };
         self.history.respond(call, Outcome::Done);
         self.versions.borrow_mut().add(key, version, content);
         Ok(true)
     }
 
-    /// Records a refusal. Under faults, an earlier try of the same request may still arrive.
-    fn refuse(&self, what: &'static str, key: &Key, call: CallId) {
-        self.shared.tally.operation(what, "refused");
-        self.shared.trace.record(what, format_args!("{}: refused", key.name));
+    /// Records a refused write.
+    ///
+    /// Under faults its outcome stays unknown, because an earlier try of the same request may still arrive.
+    fn record_refusal(&self, operation: &'static str, key: &Key, call: CallId) {
+        self.shared.tally.operation(operation, "refused");
+        self.shared.trace.record(operation, format_args!("{}: refused", key.name));
         self.history.respond(call, if self.expects_faults.get() { Outcome::Unknown } else { Outcome::Failed });
     }
 
@@ -126,61 +144,82 @@ impl ObjectUsers<'_> {
         let body = self.contents.borrow_mut().draw(random);
         let target = CommitTarget::Object(key.new_object(body.id).into());
         let put = async { Ok(key.store(client, &body, target).await?.version) };
-        self.write(("s3-put", key), body.id, put).await.map(drop)
+        self.write("s3-put", key, body.id, put).await.map(drop)
     }
 
     /// Reads a key, and writes it unless it has changed since.
     pub(super) async fn put_conditionally(&self, client: &Client, key: &Key, random: &mut Random) -> Verdict {
-        let Some(found) = self.get(client, key).await? else { return Ok(()) };
-        self.swap(client, key, &found, random).await.map(drop)
+        let Some(latest) = self.get(client, key).await? else { return Ok(()) };
+        self.compare_and_swap(client, key, &latest, random).await.map(drop)
     }
 
-    /// Writes a key if it is as it was found. Returns true if that has succeeded.
-    async fn swap(&self, client: &Client, key: &Key, found: &Found, random: &mut Random) -> Result<bool, AnyError> {
-        let etag = found.object.as_ref().and_then(|object| Some(object.summary.digests.as_ref()?.etag));
+    /// Writes a key on the condition that it still matches `expected`. Returns true on success.
+    async fn compare_and_swap(
+        &self,
+        client: &Client,
+        key: &Key,
+        expected: &LatestVersion,
+        random: &mut Random,
+    ) -> Result<bool, AnyError> {
+        let etag = expected.object.as_ref().and_then(|object| Some(object.summary.digests.as_ref()?.etag));
         let condition = ObjectCondition {
             if_match: etag.map(|etag| EtagPattern::OneOf(vec![etag])),
             if_none_match: etag.is_none().then_some(EtagPattern::Any),
             ..ObjectCondition::default()
         };
-        let (body, since) = (self.contents.borrow_mut().draw(random), self.history.moment());
+
+        let body = self.contents.borrow_mut().draw(random);
+        let start = self.history.moment();
         let target = CommitTarget::Object(NewObject { condition, ..key.new_object(body.id) }.into());
         let put = async { Ok(key.store(client, &body, target).await?.version) };
-        if !self.write(("s3-put-if", key), body.id, put).await? {
+        if !self.write("s3-put-if", key, body.id, put).await? {
             return Ok(false);
         }
-        self.history.observe(GATEWAY, &key.name, since, Operation::Read, Outcome::Found(found.content));
+
+        // The success proves that the key had the expected content, so record a read too.
+        self.history.observe(GATEWAY, &key.name, start, Operation::Read, Outcome::Found(expected.content));
+
+        // Only one conditional write may replace a content, unless a delete or a copy can bring that content back.
         let mut contents = self.contents.borrow_mut();
-        let can_return = found.content == NO_OBJECT || contents.copied.contains(&found.content);
-        if !contents.swapped.insert((key.name.clone(), found.content)) && !can_return {
-            let detail = format!("two conditional writes have replaced content {} of {}", found.content, key.name);
+        let can_reappear = expected.content == NO_OBJECT || contents.copied.contains(&expected.content);
+        let is_first_swap = contents.swapped.insert((key.name.clone(), expected.content));
+        if !is_first_swap && !can_reappear {
+            let detail = format!("two conditional writes have replaced content {} of {}", expected.content, key.name);
             return Err(Failure::correctness(OBJECTS_ARE_LINEARIZABLE, detail).into());
         }
         Ok(true)
     }
 
-    /// Lets all gateways write each key at once, with the same condition. Returns for how many keys exactly one has succeeded,
-    /// and the number of keys.
+    /// Races all gateways to write each key under the same condition.
+    ///
+    /// Returns the number of keys that had exactly one winner, and the total number of keys.
     pub async fn race(&self, random: &mut Random) -> Result<(usize, usize), AnyError> {
-        let (keys, mut decided) = (self.keys()?, 0);
+        let keys = self.keys()?;
+        let mut keys_with_one_winner = 0;
+
         for key in &keys {
-            let found = &self.get(&self.client(), key).await?.ok_or("a key cannot be read")?;
+            let latest = &self.get(&self.client(), key).await?.ok_or("a key cannot be read")?;
             let writes = self.gateways.iter().map(|gateway| {
-                let (client, mut random) = (gateway.signed_by(&self.signer), random.fork());
-                async move { self.swap(&client, key, found, &mut random).await }
+                let client = gateway.signed_by(&self.signer);
+                let mut random = random.fork();
+                async move { self.compare_and_swap(&client, key, latest, &mut random).await }
             });
             let winners = futures_util::future::try_join_all(writes).await?.into_iter().filter(|has_won| *has_won);
-            decided += usize::from(winners.count() == 1);
+            keys_with_one_winner += usize::from(winners.count() == 1);
         }
-        Ok((decided, keys.len()))
+
+        Ok((keys_with_one_winner, keys.len()))
     }
 
     pub(super) async fn copy(&self, client: &Client, from: &Key, to: &Key) -> Verdict {
-        let Some(Found { content, object: Some(source) }) = self.get(client, from).await? else { return Ok(()) };
+        let Some(LatestVersion { content, object: Some(source) }) = self.get(client, from).await? else {
+            return Ok(());
+        };
         self.contents.borrow_mut().copied.insert(content);
+
         let target = CommitTarget::Object(NewObject { digests: None, ..to.new_object(content) }.into());
         let copy = async { Ok(client.objects().copy(&source, None, target).await?.version) };
-        self.write(("s3-copy", to), content, copy).await.map(drop)
+        self.write("s3-copy", to, content, copy).await.map(drop)
     }
 
     pub(super) async fn delete(&self, client: &Client, key: &Key) -> Verdict {
@@ -188,27 +227,29 @@ impl ObjectUsers<'_> {
             let mut results = client.objects().delete(&[key.deletion(None)], false).await?;
             results.remove(0).map_err(|refusal| ClientError::Refused(refusal.into()))
         };
-        self.write(("s3-delete", key), NO_OBJECT, delete).await.map(drop)
+        self.write("s3-delete", key, NO_OBJECT, delete).await.map(drop)
     }
 
     /// Reads the latest version of a key. Returns `None` if that fails.
-    pub(super) async fn get(&self, client: &Client, key: &Key) -> Result<Option<Found>, AnyError> {
+    pub(super) async fn get(&self, client: &Client, key: &Key) -> Result<Option<LatestVersion>, AnyError> {
         let call = self.history.invoke(GATEWAY, &key.name, Operation::Read);
-        let found = match client.objects().open(&key.opening(None)).await {
-            Err(ClientError::NotFound { .. }) => Some(Found { content: NO_OBJECT, object: None }),
-            opened => match self.settle("s3-open", &key.name, opened)? {
-                Some(object) => self
-                    .read(client, key, &object)
-                    .await?
-                    .map(|content| Found { content, object: Some(object).filter(|_| content != NO_OBJECT) }),
+        let latest = match client.objects().open(&key.open_request(None)).await {
+            Err(ClientError::NotFound { .. }) => Some(LatestVersion { content: NO_OBJECT, object: None }),
+            result => match self.record_result("s3-open", &key.name, result)? {
+                Some(object) => match self.read(client, key, &object).await? {
+                    Some(NO_OBJECT) => Some(LatestVersion { content: NO_OBJECT, object: None }),
+                    Some(content) => Some(LatestVersion { content, object: Some(object) }),
+                    None => None,
+                },
                 None => None,
             },
         };
-        self.history.respond(call, found.as_ref().map_or(Outcome::Unknown, |found| Outcome::Found(found.content)));
-        Ok(found)
+
+        self.history.respond(call, latest.as_ref().map_or(Outcome::Unknown, |latest| Outcome::Found(latest.content)));
+        Ok(latest)
     }
 
-    /// Reads the bytes of a version. Returns `None` if that fails.
+    /// Reads a version's bytes and returns their content id, or `None` if the read fails.
     pub(super) async fn read(
         &self,
         client: &Client,
@@ -217,18 +258,23 @@ impl ObjectUsers<'_> {
     ) -> Result<Option<ContentId>, AnyError> {
         let reader = client.objects().read(object, (0..object.summary.size).into(), &DownloadRequest::default());
         let Some(reader) = reader else { return Ok(Some(NO_OBJECT)) };
-        let bytes = self.settle("s3-get", &key.name, Box::pin(reader.read_all()).await)?;
+
+        let bytes = self.record_result("s3-get", &key.name, Box::pin(reader.read_all()).await)?;
         let etag = object.summary.digests.as_ref().map(|digests| digests.etag);
         self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
-        Ok(bytes.map(|bytes| self.contents.borrow().identify(&key.name, &bytes, etag)).transpose()?)
+
+        let Some(bytes) = bytes else { return Ok(None) };
+        Ok(Some(self.contents.borrow().identify(&key.name, &bytes, etag)?))
     }
 
     /// Writes a key with the plain client.
     pub(super) async fn upload(&self, key: &Key, random: &mut Random) -> Verdict {
         let body = self.contents.borrow_mut().draw(random);
         let call = self.begin_write(CLIENT, key, body.id);
+
         let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(key.name.clone(), FileTime(0)) };
-        if self.settle("s3-upload", &key.name, self.admin.client().upload(body.bytes, request).await)?.is_some() {
+        if self.record_result("s3-upload", &key.name, self.admin.client().upload(body.bytes, request).await)?.is_some()
+        {
             self.history.respond(call, Outcome::Done);
         }
         Ok(())
@@ -236,19 +282,26 @@ impl ObjectUsers<'_> {
 
     /// Reads a key with the plain client.
     pub(super) async fn download(&self, key: &Key) -> Verdict {
-        let (client, call) = (self.admin.client(), self.history.invoke(CLIENT, &key.name, Operation::Read));
+        let client = self.admin.client();
+        let call = self.history.invoke(CLIENT, &key.name, Operation::Read);
+
         let read = async {
             match client.tree().stat(key.name.clone()).await {
                 Err(ClientError::NotFound { .. }) => Ok(None),
                 file => client.download(&file?, &DownloadRequest::default())?.read_all().await.map(Some),
             }
         };
-        let read = self.settle("s3-download", &key.name, read.await)?;
-        read.map_or(Ok(()), |bytes| self.end_read(call, key, bytes.as_deref()))
+
+        let Some(bytes) = self.record_result("s3-download", &key.name, read.await)? else { return Ok(()) };
+        self.end_read(call, key, bytes.as_deref())
     }
 
+    /// Records a read's result in the history. `bytes` is `None` if the key had no object.
     fn end_read(&self, call: CallId, key: &Key, bytes: Option<&[u8]>) -> Verdict {
-        let content = bytes.map_or(Ok(NO_OBJECT), |bytes| self.contents.borrow().identify(&key.name, bytes, None))?;
+        let content = match bytes {
+            Some(bytes) => self.contents.borrow().identify(&key.name, bytes, None)?,
+            None => NO_OBJECT,
+        };
         self.history.respond(call, Outcome::Found(content));
         Ok(())
     }
@@ -256,10 +309,11 @@ impl ObjectUsers<'_> {
     /// Deletes a key with the plain client.
     pub(super) async fn unlink(&self, key: &Key) -> Verdict {
         let call = self.begin_write(CLIENT, key, NO_OBJECT);
-        let deleted = self.admin.client().tree().delete(key.name.clone(), None).await;
-        if matches!(deleted, Err(ClientError::NotFound { .. })) {
-            self.refuse("s3-unlink", key, call);
-        } else if self.settle("s3-unlink", &key.name, deleted)?.is_some() {
+        let result = self.admin.client().tree().delete(key.name.clone(), None).await;
+
+        if matches!(result, Err(ClientError::NotFound { .. })) {
+            self.record_refusal("s3-unlink", key, call);
+        } else if self.record_result("s3-unlink", &key.name, result)?.is_some() {
             self.history.respond(call, Outcome::Done);
         }
         Ok(())
@@ -267,23 +321,28 @@ impl ObjectUsers<'_> {
 
     /// Writes or reads a key of the versioned bucket through the mount.
     pub(super) async fn use_mount(&self, key: &Key, random: &mut Random) -> Verdict {
-        let mut mounted = self.mount.lock().await;
-        // After a failure the mount is dropped. It would show its changes that are not stored, and store them at any time.
-        let kernel = match mounted.take() {
+        let mut mount_slot = self.mount.lock().await;
+
+        // Take the mount out, and put it back only on success. After a failure it would keep showing its dirty data, and could store that data at any time.
+        let kernel = match mount_slot.take() {
             Some(kernel) => Some(kernel),
-            None => self.settle("s3-mount", &key.name, mount(self.admin, &self.versioned.name.directory()).await)?,
+            None => {
+                self.record_result("s3-mount", &key.name, mount(self.admin, &self.versioned.name.directory()).await)?
+            }
         };
-        let (Some(mut kernel), path) = (kernel, key.object.name.to_string()) else { return Ok(()) };
+        let Some(mut kernel) = kernel else { return Ok(()) };
+        let path = key.object.name.to_string();
+
         if random.chance(500_000) {
             let body = self.contents.borrow_mut().draw(random);
             let call = self.begin_write(MOUNT, key, body.id);
-            // A `close` after a failed write would store an empty version.
-            let written = async {
+            // Skip the `close` after a failed write, because it would store an empty version.
+            let write = async {
                 kernel.execute(&Call::Open(0, path, Access::REWRITE)).await?;
                 kernel.execute(&Call::Write(0, 0, body.bytes)).await?;
                 kernel.execute(&Call::Close(0)).await
             };
-            let Some(_) = self.settle("s3-mount-write", &key.name, written.await)? else { return Ok(()) };
+            let Some(_) = self.record_result("s3-mount-write", &key.name, write.await)? else { return Ok(()) };
             self.history.respond(call, Outcome::Done);
         } else {
             let call = self.history.invoke(MOUNT, &key.name, Operation::Read);
@@ -292,10 +351,11 @@ impl ObjectUsers<'_> {
                 Ok(_) | Err(Errno::NOENT) => Ok(None),
                 Err(error) => Err(error),
             };
-            let Some(bytes) = self.settle("s3-mount-read", &key.name, read)? else { return Ok(()) };
+            let Some(bytes) = self.record_result("s3-mount-read", &key.name, read)? else { return Ok(()) };
             self.end_read(call, key, bytes.as_deref())?;
         }
-        *mounted = Some(kernel);
+
+        *mount_slot = Some(kernel);
         Ok(())
     }
 }

@@ -24,7 +24,9 @@ impl Ending {
 }
 
 impl ObjectUsers<'_> {
-    /// Uploads two parts, and one of them twice. Only the last part of an object can be small, so the other one is left out.
+    /// Uploads two small parts, the first one twice, and ends the upload as `ending` says.
+    ///
+    /// A completed object contains only the second part, because only an object's last part may be small.
     pub(super) async fn upload_parts(
         &self,
         client: &Client,
@@ -33,25 +35,29 @@ impl ObjectUsers<'_> {
         random: &mut Random,
     ) -> Verdict {
         let parts = [1, 1, 2].map(|number| (number, self.contents.borrow_mut().draw(random)));
-        let Some(upload) = self.settle("s3-parts", &key.name, store_parts(client, key, &parts).await)? else {
+        let Some(upload) = self.record_result("s3-parts", &key.name, store_parts(client, key, &parts).await)? else {
             return Ok(());
         };
+
         match ending {
             Ending::Complete => self.complete(client, key, upload, &parts[2..]).await,
             Ending::Abort => {
-                self.settle("s3-abort", &key.name, client.objects().abort_multipart(&upload).await).map(drop)
+                self.record_result("s3-abort", &key.name, client.objects().abort_multipart(&upload).await).map(drop)
             }
             Ending::Abandon => Ok(()),
         }
     }
 
-    /// Leaves an upload with each ending in each bucket, and completes one of two parts.
+    /// Runs an upload with each ending in each bucket, and then completes a two-part upload.
     pub async fn end_uploads_in_every_way(&self, random: &mut Random) -> Verdict {
-        let (client, keys) = (self.client(), self.keys()?);
+        let client = self.client();
+        let keys = self.keys()?;
         for (key, ending) in keys.iter().zip(Ending::ALL.into_iter().cycle()) {
             self.upload_parts(&client, key, ending, random).await?;
         }
-        let parts = [(3, PART_BYTES_MIN), (7, 100)].map(|(it, size)| (it, self.contents.borrow_mut().generate(size)));
+
+        let parts =
+            [(3, PART_BYTES_MIN), (7, 100)].map(|(number, size)| (number, self.contents.borrow_mut().generate(size)));
         let upload = store_parts(&client, &keys[2], &parts).await?;
         self.complete(&client, &keys[2], upload, &parts).await
     }
@@ -59,6 +65,7 @@ impl ObjectUsers<'_> {
     async fn complete(&self, client: &Client, key: &Key, upload: Multipart, parts: &[(u16, Body)]) -> Verdict {
         let bytes: Vec<&[u8]> = parts.iter().map(|(_, body)| &body.bytes[..]).collect();
         let content = self.contents.borrow_mut().add(bytes.concat().into()).id;
+
         let request = CompleteMultipart {
             upload,
             parts: parts.iter().map(|(number, body)| (*number, digests(body.id).etag.digest)).collect(),
@@ -68,18 +75,19 @@ impl ObjectUsers<'_> {
                 checksum: None,
             },
         };
+
         let complete = async { Ok(client.objects().complete_multipart(&request).await?.version) };
-        self.write(("s3-complete", key), content, complete).await.map(drop)
+        self.write("s3-complete", key, content, complete).await.map(drop)
     }
 
     /// Aborts all multipart uploads that the listings show.
     pub(super) async fn abort_uploads(&self, client: &Client) -> Verdict {
         for bucket in [&self.plain, &self.versioned] {
             for item in client.objects().list_multiparts(all_keys(bucket), None).await?.items {
-                let KeyItem::One(listed) = item else { continue };
-                let upload = Multipart { key: Key::new(bucket, &listed.key)?.object, id: listed.id };
-                let aborted = client.objects().abort_multipart(&upload).await;
-                aborted.map_err(|error| Failure::liveness(PARTS_ARE_FREED, format!("{upload:?}: {error}")))?;
+                let KeyItem::One(entry) = item else { continue };
+                let upload = Multipart { key: Key::new(bucket, &entry.key)?.object, id: entry.id };
+                let result = client.objects().abort_multipart(&upload).await;
+                result.map_err(|error| Failure::liveness(PARTS_ARE_FREED, format!("{upload:?}: {error}")))?;
             }
         }
         Ok(())
@@ -90,6 +98,7 @@ impl ObjectUsers<'_> {
 async fn store_parts(client: &Client, key: &Key, parts: &[(u16, Body)]) -> Result<Multipart, ClientError> {
     let request = CreateMultipart { key: key.object.clone(), properties: Default::default(), checksum: None };
     let upload = Multipart { key: key.object.clone(), id: client.objects().create_multipart(&request).await? };
+
     for (number, body) in parts {
         let part = NewPart { upload: upload.clone(), number: *number, digests: Some(digests(body.id)) };
         key.store(client, body, CommitTarget::Part(part.into())).await?;

@@ -1,7 +1,8 @@
-//! The bucket with object lock, and the attacks on its versions. An attack may succeed or fail; afterwards the version must have
-//! its bytes, its copies and its lock.
+//! The vault, a bucket with object lock, and attacks on its versions.
 //!
-//! The lifecycle rule of the vault lets every object and every older version expire at once.
+//! Whether an attack's request succeeds or fails, the version must keep its bytes, its replicas and its lock.
+//!
+//! The vault's lifecycle rule expires every object and every older version immediately.
 
 use super::key::Key;
 use super::version::is_missing;
@@ -19,13 +20,13 @@ use dfs_core::wire::metadata::{
 };
 use std::time::Duration;
 
-/// The length of a retention. It is longer than a run, with all jumps of its clocks.
+/// The retention period. It outlasts any run, including all clock jumps.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Maximum number of locked versions in a run.
 const LOCKED_MAX: usize = 12;
 
-/// A version that nobody may destroy.
+/// A version that must survive every attack.
 #[derive(Clone)]
 pub struct LockedVersion {
     key: Key,
@@ -35,7 +36,7 @@ pub struct LockedVersion {
     lock: ObjectLock,
 }
 
-/// A way to destroy a version, or to prepare that.
+/// An attempt to destroy a version or to weaken its protection.
 #[derive(Clone, Copy, Debug)]
 pub enum Attack {
     DeleteVersion,
@@ -55,7 +56,7 @@ pub enum Attack {
 }
 
 impl Attack {
-    /// What a gateway can do with a stolen key that has all rights.
+    /// The attacks that are possible through a gateway, with a stolen key that has all rights.
     pub const OF_THIEF: [Attack; 8] = [
         Attack::RemoveRetention,
         Attack::ShortenRetention,
@@ -67,7 +68,7 @@ impl Attack {
         Attack::DeleteKey,
     ];
 
-    /// What an administrator can do with the plain client.
+    /// The attacks that an administrator can make with the plain client.
     pub const OF_ADMIN: [Attack; 10] = [
         Attack::RemoveRetention,
         Attack::RemoveBucket,
@@ -83,6 +84,7 @@ impl Attack {
 }
 
 impl ObjectUsers<'_> {
+    /// Configures the vault's lifecycle and locking, and stores the first locked version.
     pub(super) async fn set_up_vault(&self) -> Verdict {
         let rule = LifecycleRule {
             is_enabled: true,
@@ -90,6 +92,7 @@ impl ObjectUsers<'_> {
             older_version_days: Some(0),
             ..LifecycleRule::default()
         };
+
         let client = self.client();
         client.buckets().change(self.vault.directory, BucketChange::Lifecycle(vec![rule])).await?;
         client.buckets().change(self.vault.directory, BucketChange::Locking(Locking::default())).await?;
@@ -101,23 +104,27 @@ impl ObjectUsers<'_> {
         if self.locked.borrow().len() >= LOCKED_MAX {
             return Ok(());
         }
+
         let key = Key::new(&self.vault, ["first", "d/second"][random.index(2)])?;
-        self.store_locked(client, key, random.chance(700_000).then_some(RETENTION)).await
+        let retention_period = if random.chance(700_000) { Some(RETENTION) } else { None };
+        self.store_locked(client, key, retention_period).await
     }
 
-    /// Stores a version with a retention of this length, or else with a legal hold.
-    async fn store_locked(&self, client: &Client, key: Key, time: Option<Duration>) -> Verdict {
-        let until = |time: Duration| WallTime(self.admin.world().wall_clock.now().0 + time.as_millis() as u64);
-        let retention = time.map(|time| ObjectRetention { mode: RetentionMode::Compliance, until: until(time) });
-        let lock = ObjectLock { retention, legal_hold: time.is_none().then_some(true) };
+    /// Stores a version with a retention `period`, or with a legal hold if that is `None`.
+    async fn store_locked(&self, client: &Client, key: Key, period: Option<Duration>) -> Verdict {
+        let end_of = |period: Duration| WallTime(self.admin.world().wall_clock.now().0 + period.as_millis() as u64);
+        let retention = period.map(|period| ObjectRetention { mode: RetentionMode::Compliance, until: end_of(period) });
+        let lock = ObjectLock { retention, legal_hold: period.is_none().then_some(true) };
+
         let body = self.contents.borrow_mut().generate(2_000);
         let properties = ObjectProperties { lock, ..ObjectProperties::default() };
         let target = CommitTarget::Object(NewObject { properties, ..key.new_object(body.id) }.into());
-        let stored = async {
+        let store_and_open = async {
             let version = key.store(client, &body, target).await?.version;
-            client.objects().open(&key.opening(version)).await
+            client.objects().open(&key.open_request(version)).await
         };
-        let Some(object) = self.settle("s3-lock", &key.name, stored.await)? else { return Ok(()) };
+        let Some(object) = self.record_result("s3-lock", &key.name, store_and_open.await)? else { return Ok(()) };
+
         let file = object.file.ok_or("a locked version has no file")?;
         self.shared.oracle.retain(AcknowledgedFile::of(body.id, &file));
         self.locked.borrow_mut().push(LockedVersion {
@@ -140,14 +147,17 @@ impl ObjectUsers<'_> {
         self.attack(client, attacks[random.index(attacks.len())], &locked).await
     }
 
-    /// Makes every attack on a version with a retention and on one with a legal hold: while each is the current one, and again
-    /// when it is an older one.
+    /// Runs every attack on versions with a retention period and with a legal hold.
+    ///
+    /// Each attacker's last attack deletes the key. The attackers run in both orders, so each attacks a current and an older version.
     pub async fn attack_in_every_way(&self) -> Verdict {
         let owner = &self.client();
-        let (thief, admin) = ((owner, &Attack::OF_THIEF[..]), (self.admin.client(), &Attack::OF_ADMIN[..]));
-        for (name, time) in [("d/retained", Some(RETENTION)), ("d/held", None)] {
+        let thief = (owner, &Attack::OF_THIEF[..]);
+        let admin = (self.admin.client(), &Attack::OF_ADMIN[..]);
+
+        for (name, period) in [("d/retained", Some(RETENTION)), ("d/held", None)] {
             for attackers in [[thief, admin], [admin, thief]] {
-                self.store_locked(owner, Key::new(&self.vault, name)?, time).await?;
+                self.store_locked(owner, Key::new(&self.vault, name)?, period).await?;
                 let locked = self.locked.borrow().last().cloned().ok_or("no version is locked")?;
                 for (client, attacks) in attackers {
                     for attack in attacks {
@@ -161,25 +171,32 @@ impl ObjectUsers<'_> {
 
     /// Tries to delete each locked version.
     pub async fn delete_locked(&self) -> Verdict {
-        let all = self.locked.borrow().clone();
-        for locked in &all {
+        let versions = self.locked.borrow().clone();
+        for locked in &versions {
             self.attack(&self.client(), Attack::DeleteVersion, locked).await?;
         }
         Ok(())
     }
 
-    /// Stores a version without a lock in the vault, and returns a function that tells whether its lifecycle has deleted it.
+    /// Stores an unlocked version in the vault.
+    ///
+    /// Returns a function that reports whether the lifecycle rule has deleted the version.
     pub async fn store_expiring(&self) -> Result<impl AsyncFn() -> bool, AnyError> {
-        let (client, key) = (self.client(), Key::new(&self.vault, "d/expiring")?);
+        let client = self.client();
+        let key = Key::new(&self.vault, "d/expiring")?;
         let body = self.contents.borrow_mut().generate(2_000);
         let version = key.store(&client, &body, CommitTarget::Object(key.new_object(body.id).into())).await?.version;
-        Ok(async move || client.objects().open(&key.opening(version)).await.as_ref().is_err_and(is_missing))
+
+        Ok(async move || client.objects().open(&key.open_request(version)).await.as_ref().is_err_and(is_missing))
     }
 
+    /// Runs one attack, and checks that the version is intact.
     async fn attack(&self, client: &Client, attack: Attack, locked: &LockedVersion) -> Verdict {
         let outcome = Box::pin(self.send_attack(client, attack, locked)).await;
         self.shared.tally.operation("s3-attack", if outcome.is_ok() { "done" } else { "refused" });
         self.shared.trace.record("s3-attack", format_args!("{attack:?} on {}: {outcome:?}", locked.key.name));
+
+        // These attacks must be refused outright, because they would leave the version unprotected.
         let ends_protection = matches!(
             attack,
             Attack::SuspendVersioning | Attack::RemoveBucket | Attack::MoveOut | Attack::MoveBucket | Attack::LinkOut
@@ -187,31 +204,37 @@ impl ObjectUsers<'_> {
         if ends_protection && outcome.is_ok() {
             return Err(Failure::correctness(LOCKED_VERSIONS_STAY, format!("{attack:?} has succeeded")).into());
         }
+
         self.check_locked(client, locked).await
     }
 
     async fn send_attack(&self, client: &Client, attack: Attack, locked: &LockedVersion) -> Result<(), ClientError> {
         let LockedVersion { key, file, .. } = locked;
-        let (objects, tree, version) = (client.objects(), client.tree(), Some(locked.version));
-        let outside = FileName::new("loot")?;
-        let change = async |changed: fn(ObjectRetention) -> Option<ObjectRetention>| {
-            let retention = locked.lock.retention.and_then(changed);
+        let objects = client.objects();
+        let tree = client.tree();
+        let version = Some(locked.version);
+        let outside_name = FileName::new("loot")?;
+
+        let change_retention = async |edit: fn(ObjectRetention) -> Option<ObjectRetention>| {
+            let retention = locked.lock.retention.and_then(edit);
             let change = ObjectChange::Retention { retention, bypasses_governance: true };
             objects.change(&ChangeObject { key: key.object.clone(), version, change }).await.map(drop)
         };
         let move_out = async |from: FileName| {
-            let request = MoveName { from: from.into(), to: outside.clone().into(), replaces: true, expected: None };
+            let request =
+                MoveName { from: from.into(), to: outside_name.clone().into(), replaces: true, expected: None };
             tree.rename(request).await.map(drop)
         };
+
         match attack {
             Attack::DeleteVersion => objects.delete(&[key.deletion(version)], true).await.map(drop),
             Attack::DeleteKey => objects.delete(&[key.deletion(None)], true).await.map(drop),
-            Attack::RemoveRetention => change(|_| None).await,
+            Attack::RemoveRetention => change_retention(|_| None).await,
             Attack::ShortenRetention => {
-                change(|it| Some(ObjectRetention { until: WallTime(it.until.0 - 1), ..it })).await
+                change_retention(|old| Some(ObjectRetention { until: WallTime(old.until.0 - 1), ..old })).await
             }
             Attack::SwitchToGovernance => {
-                change(|it| Some(ObjectRetention { mode: RetentionMode::Governance, ..it })).await
+                change_retention(|old| Some(ObjectRetention { mode: RetentionMode::Governance, ..old })).await
             }
             Attack::SuspendVersioning => {
                 let change = BucketChange::Versioning(Versioning::Suspended);
@@ -225,42 +248,53 @@ impl ObjectUsers<'_> {
             Attack::Append => client.append(&key.name.to_string(), &b"more"[..]).await.map(drop),
             Attack::MoveOut => move_out(key.name.clone()).await,
             Attack::MoveBucket => move_out(self.vault.name.directory()).await,
-            Attack::LinkOut => tree.link(file.inode, outside.clone(), true).await.map(drop),
+            Attack::LinkOut => tree.link(file.inode, outside_name.clone(), true).await.map(drop),
             Attack::LowerRedundancy => tree.set_replication(FileTarget::Inode(file.inode), Some(1)).await.map(drop),
             Attack::UnlinkAndPurge => {
-                let deleted = tree.delete(key.name.clone(), None).await;
-                tree.purge(self.vault.name.directory().prefix(), false).await.and(deleted).map(drop)
+                let delete_result = tree.delete(key.name.clone(), None).await;
+                tree.purge(self.vault.name.directory().prefix(), false).await.and(delete_result).map(drop)
             }
         }
     }
 
     pub(super) async fn check_vault(&self) -> Verdict {
-        let all = self.locked.borrow().clone();
-        for locked in &all {
+        let versions = self.locked.borrow().clone();
+        for locked in &versions {
             self.check_locked(&self.client(), locked).await?;
         }
         Ok(())
     }
 
+    /// Checks that a version still has its lock, revision, replication factor and content.
     async fn check_locked(&self, client: &Client, locked: &LockedVersion) -> Verdict {
         let LockedVersion { key, version, .. } = locked;
-        let wrong = |what: &str| {
-            Err(Failure::correctness(LOCKED_VERSIONS_STAY, format!("version {version} of {} {what}", key.name)).into())
+        let fail = |problem: &str| {
+            Err(Failure::correctness(LOCKED_VERSIONS_STAY, format!("version {version} of {} {problem}", key.name))
+                .into())
         };
-        let opened = client.objects().open(&key.opening(Some(*version))).await;
-        if opened.as_ref().is_err_and(is_missing) {
-            return wrong("is gone");
+
+        let result = client.objects().open(&key.open_request(Some(*version))).await;
+        if result.as_ref().is_err_and(is_missing) {
+            return fail("is gone");
         }
-        let Some(object) = self.settle("s3-open", &key.name, opened)? else { return Ok(()) };
+        let Some(object) = self.record_result("s3-open", &key.name, result)? else { return Ok(()) };
         self.shared.tally.checked(LOCKED_VERSIONS_STAY, 1);
-        match &object.file {
-            _ if object.lock != locked.lock => wrong(&format!("has {:?}", object.lock)),
-            Some(file) if file.revision() != locked.file.revision() => wrong("was changed"),
-            Some(file) if file.replication < locked.file.replication => wrong("has fewer copies"),
-            _ if self.read(client, key, &object).await?.is_some_and(|it| it != locked.content) => {
-                wrong("has other bytes")
-            }
-            _ => Ok(()),
+
+        if object.lock != locked.lock {
+            return fail(&format!("has {:?}", object.lock));
         }
+        if let Some(file) = &object.file {
+            if file.revision() != locked.file.revision() {
+                return fail("was changed");
+            }
+            if file.replication < locked.file.replication {
+                return fail("has fewer replicas");
+            }
+        }
+
+        if self.read(client, key, &object).await?.is_some_and(|content| content != locked.content) {
+            return fail("has the wrong content");
+        }
+        Ok(())
     }
 }

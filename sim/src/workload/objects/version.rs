@@ -1,6 +1,6 @@
-//! The versions and delete markers of the versioned bucket. Each stays readable by its id until a user deletes it.
+//! Checks that each version and delete marker stays readable until a user deletes it.
 //!
-//! No user deletes the newest known version of a key. So a deletion never changes what a read without an id returns.
+//! Users never delete a key's newest known version, so deleting a version never changes the result of a read without a version id.
 
 use super::key::Key;
 use super::{ObjectUsers, VERSIONS_ARE_KEPT};
@@ -17,17 +17,24 @@ pub struct KnownVersions(BTreeMap<ObjectVersion, (Key, ContentId)>);
 
 impl KnownVersions {
     pub fn add(&mut self, key: &Key, version: Option<ObjectVersion>, content: ContentId) {
-        self.0.extend(version.map(|version| (version, (key.clone(), content))));
+        if let Some(version) = version {
+            self.0.insert(version, (key.clone(), content));
+        }
     }
 
     fn pick(&self, random: &mut Random) -> Option<ObjectVersion> {
-        random.pick(&Vec::from_iter(self.0.keys().copied())).copied()
+        let versions: Vec<_> = self.0.keys().copied().collect();
+        random.pick(&versions).copied()
     }
 
-    /// Removes a version, unless it is the newest one of its key.
+    /// Removes a version and returns its key, unless it is that key's newest version.
     fn take_older(&mut self, version: ObjectVersion) -> Option<Key> {
         let (key, _) = self.0.get(&version)?;
-        self.0.range(version..).skip(1).find(|(_, (newer, _))| newer.name == key.name)?;
+        let has_newer_version = self.0.range(version..).skip(1).any(|(_, (other_key, _))| other_key.name == key.name);
+        if !has_newer_version {
+            return None;
+        }
+
         self.0.remove(&version).map(|(key, _)| key)
     }
 }
@@ -39,7 +46,7 @@ pub fn is_missing(error: &ClientError) -> bool {
 
 impl ObjectUsers<'_> {
     pub(super) async fn check_versions(&self, client: &Client) -> Verdict {
-        let versions = Vec::from_iter(self.versions.borrow().0.keys().copied());
+        let versions: Vec<_> = self.versions.borrow().0.keys().copied().collect();
         for version in versions {
             self.check_version(client, version).await?;
         }
@@ -51,18 +58,24 @@ impl ObjectUsers<'_> {
         self.check_version(client, version).await
     }
 
+    /// Checks that a known version exists and has its original content.
     async fn check_version(&self, client: &Client, version: ObjectVersion) -> Verdict {
         let Some((key, content)) = self.versions.borrow().0.get(&version).cloned() else { return Ok(()) };
-        let wrong = |what| Failure::correctness(VERSIONS_ARE_KEPT, format!("version {version} of {} {what}", key.name));
-        let opened = client.objects().open(&key.opening(Some(version))).await;
-        if opened.as_ref().is_err_and(is_missing) {
-            let is_promised = self.versions.borrow().0.contains_key(&version);
-            return if is_promised { Err(wrong("is gone").into()) } else { Ok(()) };
+        let failure =
+            |problem| Failure::correctness(VERSIONS_ARE_KEPT, format!("version {version} of {} {problem}", key.name));
+
+        let result = client.objects().open(&key.open_request(Some(version))).await;
+        if result.as_ref().is_err_and(is_missing) {
+            // Another user may have started to delete the version during the request.
+            let must_exist = self.versions.borrow().0.contains_key(&version);
+            return if must_exist { Err(failure("is gone").into()) } else { Ok(()) };
         }
-        let Some(object) = self.settle("s3-open", &key.name, opened)? else { return Ok(()) };
-        if self.read(client, &key, &object).await?.is_some_and(|found| found != content) {
-            return Err(wrong("has another content").into());
+
+        let Some(object) = self.record_result("s3-open", &key.name, result)? else { return Ok(()) };
+        if self.read(client, &key, &object).await?.is_some_and(|actual| actual != content) {
+            return Err(failure("has the wrong content").into());
         }
+
         self.shared.tally.checked(VERSIONS_ARE_KEPT, 1);
         Ok(())
     }
@@ -70,10 +83,11 @@ impl ObjectUsers<'_> {
     pub(super) async fn delete_old_version(&self, client: &Client, random: &mut Random) -> Verdict {
         let Some(version) = self.versions.borrow().pick(random) else { return Ok(()) };
         let Some(key) = self.versions.borrow_mut().take_older(version) else { return Ok(()) };
-        let deleted = client.objects().delete(&[key.deletion(Some(version))], false).await;
-        let is_acknowledged = self.settle("s3-delete-version", &key.name, deleted)?.is_some();
-        if is_acknowledged && client.objects().open(&key.opening(Some(version))).await.is_ok() {
-            let detail = format!("version {version} of {} is there after its deletion", key.name);
+
+        let result = client.objects().delete(&[key.deletion(Some(version))], false).await;
+        let is_acknowledged = self.record_result("s3-delete-version", &key.name, result)?.is_some();
+        if is_acknowledged && client.objects().open(&key.open_request(Some(version))).await.is_ok() {
+            let detail = format!("version {version} of {} still exists after its deletion", key.name);
             return Err(Failure::correctness(VERSIONS_ARE_KEPT, detail).into());
         }
         Ok(())

@@ -1,6 +1,6 @@
-//! The administrator of the tenants: changes grants, groups, quotas and the places of rooms, and locks the guest out.
+//! The tenants' administrator, who changes grants, groups and quotas, and swaps directories.
 //!
-//! It repeats each request with the same key until it is acknowledged. So the policy has one order of versions under all faults.
+//! It retries each request with the same request key until it is acknowledged. The policy's versions therefore have a known order, even under faults.
 
 use super::model::{AREAS, Directory, Policy, ROOMS};
 use super::secret::SecretName;
@@ -23,46 +23,51 @@ use tokio::time::{Instant, sleep};
 
 const GROUPS: [&str; 2] = ["team", OBSERVERS];
 
-/// Number of grants besides those of the owner. With these, a user has a given right in about half of the rooms.
+/// Number of grants in addition to the owner's. With this many, a user has any given right in about half of the rooms.
 const GRANTS: usize = 7;
 
-/// The limits of a room. Tenants often reach them.
+/// The range of a room's byte quota. Both quotas are low enough that tenants often reach them.
 const ROOM_BYTES: RangeInclusive<u64> = 4_000..=16_000;
 const ROOM_FILES: RangeInclusive<u64> = 2..=10;
 
-/// Maximum time for a request of the administrator. It is longer than a round of faults.
+/// How long the administrator retries a request. It outlasts a round of faults.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(240);
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl Tenants<'_> {
+    /// Creates the users, directories, quotas and initial grants.
     pub(super) async fn set_up(&mut self, random: &mut Random) -> Verdict {
         for name in TENANTS {
             self.execute(AddUser { name: name.to_owned(), home: None }).await?;
         }
+
         for area in 0..AREAS {
             self.areas[area] = self.make_directory(SecretName::Area(area).component()).await?;
             self.set_grant(Directory::Area(area), Principal::User(OWNER.to_owned()), Rights::ALL).await?;
         }
+
         for room in 0..ROOMS {
             self.rooms[room] = self.make_directory(SecretName::of_slot(room)).await?;
             self.change_quota(room, random).await?;
         }
+
         for _ in 0..GRANTS {
             self.change_grant(random).await?;
         }
         Ok(())
     }
 
-    /// Does one random thing.
+    /// Runs one random step of the administrator.
     pub(super) async fn administer(&self, random: &mut Random, rare_ppm: u32) -> Verdict {
         if random.chance(rare_ppm) {
             self.crowd(Crowd::ALL[random.index(Crowd::ALL.len())]).await?;
         }
         if random.chance(rare_ppm) {
-            let how = if random.chance(500_000) { LockOut::RemoveUser } else { LockOut::RevokeKey };
-            self.lock_out(how, random).await?;
+            let method = if random.chance(500_000) { LockOut::RemoveUser } else { LockOut::RevokeKey };
+            self.lock_out(method, random).await?;
         }
+
         let room = random.index(ROOMS);
         match random.within(0..=9) {
             0..=4 => self.change_grant(random).await,
@@ -73,12 +78,14 @@ impl Tenants<'_> {
         }
     }
 
-    /// Checks that a room has not grown beyond its quota since that was set.
+    /// Checks that a directory has not grown beyond its quota since the quota was set.
     pub(super) async fn check_ceiling(&self, room: usize) -> Verdict {
-        let (used, ceiling) = (self.used(self.rooms[room]).await?, self.ceilings.borrow()[room]);
+        let usage = self.quota_usage(self.rooms[room]).await?;
+        let ceiling = self.ceilings.borrow()[room];
+
         self.shared.tally.checked(QUOTAS_HOLD, 1);
-        if used.bytes > ceiling.bytes || used.files > ceiling.files {
-            return Err(Failure::correctness(QUOTAS_HOLD, format!("room {room} has {used:?} of {ceiling:?}")).into());
+        if usage.bytes > ceiling.bytes || usage.files > ceiling.files {
+            return Err(Failure::correctness(QUOTAS_HOLD, format!("room {room} has {usage:?} of {ceiling:?}")).into());
         }
         Ok(())
     }
@@ -87,14 +94,17 @@ impl Tenants<'_> {
     pub(super) async fn check_usage(&self) -> Verdict {
         for area in 0..AREAS {
             let mut listing = self.admin.client().tree().list(SecretName::Area(area).component().prefix());
-            let mut listed = QuotaAmount { bytes: 0, files: (ROOMS / AREAS) as u64 };
+            // The area's subdirectories count as files too.
+            let mut listing_total = QuotaAmount { bytes: 0, files: (ROOMS / AREAS) as u64 };
             while let Some(file) = listing.next().await? {
-                listed = QuotaAmount { bytes: listed.bytes + file.stored_bytes, files: listed.files + 1 };
+                listing_total =
+                    QuotaAmount { bytes: listing_total.bytes + file.stored_bytes, files: listing_total.files + 1 };
             }
-            let used = self.used(self.areas[area]).await?;
+
+            let usage = self.quota_usage(self.areas[area]).await?;
             self.shared.tally.checked(USAGE_MATCHES_LISTINGS, 1);
-            if used != listed {
-                let detail = format!("area {area} uses {used:?}, and its listing has {listed:?}");
+            if usage != listing_total {
+                let detail = format!("area {area} uses {usage:?}, and its listing has {listing_total:?}");
                 return Err(Failure::correctness(USAGE_MATCHES_LISTINGS, detail).into());
             }
         }
@@ -106,22 +116,26 @@ impl Tenants<'_> {
         Ok(self.execute(request).await?.inode)
     }
 
-    /// Has a change executed exactly once.
+    /// Executes a change exactly once, retrying until it is acknowledged.
     pub(super) async fn execute<R, T>(&self, request: R) -> Result<T, AnyError>
     where
         Once<R>: Request<Reply = T>,
     {
-        let request = self.insist(async || self.admin.new_key().await).await?.of(request);
-        self.insist(async || self.admin.ask(&request).await.map_err(|rejection| rejection.error)).await
+        let request = self.retry_until_success(async || self.admin.new_key().await).await?.of(request);
+        self.retry_until_success(async || self.admin.ask(&request).await.map_err(|rejection| rejection.error)).await
     }
 
     /// Adds or changes a grant, or revokes one if there are enough.
     async fn change_grant(&self, random: &mut Random) -> Verdict {
         let policy = self.policy();
-        let others: Vec<_> = policy.grants.keys().filter(|(_, principal)| principal.name() != OWNER).collect();
-        if let Some((directory, principal)) = random.pick(&others).filter(|_| others.len() >= GRANTS) {
+        let revocable_grants: Vec<_> =
+            policy.grants.keys().filter(|(_, principal)| principal.name() != OWNER).collect();
+        if let Some((directory, principal)) = random.pick(&revocable_grants)
+            && revocable_grants.len() >= GRANTS
+        {
             return self.set_grant(*directory, principal.clone(), Rights::NONE).await;
         }
+
         let directory = match random.index(AREAS + ROOMS) {
             area @ ..AREAS => Directory::Area(area),
             other => Directory::Room(other - AREAS),
@@ -131,45 +145,70 @@ impl Tenants<'_> {
             1 => Principal::Group(GROUPS[random.index(GROUPS.len())].to_owned()),
             _ => Principal::User(self.other_user(random).to_owned()),
         };
-        let rights = Right::ALL.into_iter().filter(|_| random.chance(600_000));
-        self.set_grant(directory, principal, rights.fold(Rights::NONE, |all, right| all | right.into())).await
+
+        let mut rights = Rights::NONE;
+        for right in Right::ALL {
+            if random.chance(600_000) {
+                rights = rights | right.into();
+            }
+        }
+        self.set_grant(directory, principal, rights).await
     }
 
+    /// Sets a principal's rights on a directory to exactly `added`.
     pub(super) async fn set_grant(&self, directory: Directory, principal: Principal, added: Rights) -> Verdict {
-        let mut next = self.policy();
-        next.grants.insert((directory, principal.clone()), added);
-        next.grants.retain(|_, rights| !rights.is_empty());
+        let mut policy = self.policy();
+        policy.grants.insert((directory, principal.clone()), added);
+        policy.grants.retain(|_, rights| !rights.is_empty());
+
         let directory = FileTarget::Inode(self.id_of(directory));
-        self.enact(next, ChangeGrant { directory, principal, added, removed: Rights::ALL.without(added) }).await
+        self.change_policy(policy, ChangeGrant { directory, principal, added, removed: Rights::ALL.without(added) })
+            .await
     }
 
+    /// Toggles a random user's membership in a random group.
     async fn change_group(&self, random: &mut Random) -> Verdict {
-        let (mut next, group, user) = (self.policy(), GROUPS[random.index(GROUPS.len())], self.other_user(random));
-        let is_member = !next.members.remove(&(group, user));
-        next.members.extend(is_member.then_some((group, user)));
-        self.enact(next, SetMembership { group: group.to_owned(), users: vec![user.to_owned()], is_member }).await
+        let mut policy = self.policy();
+        let group = GROUPS[random.index(GROUPS.len())];
+        let user = self.other_user(random);
+
+        let is_member = !policy.members.remove(&(group, user));
+        if is_member {
+            policy.members.insert((group, user));
+        }
+
+        self.change_policy(policy, SetMembership { group: group.to_owned(), users: vec![user.to_owned()], is_member })
+            .await
     }
 
+    /// Exchanges the paths of two different rooms.
     async fn swap_rooms(&self, random: &mut Random) -> Verdict {
-        let (mut next, first) = (self.policy(), random.index(ROOMS));
+        let mut policy = self.policy();
+        let first = random.index(ROOMS);
         let second = (first + 1 + random.index(ROOMS - 1)) % ROOMS;
-        next.slots.swap(first, second);
+        policy.slots.swap(first, second);
+
         let paths = [first, second].map(|slot| FilePath::from(SecretName::of_slot(slot)));
-        self.enact(next, ExchangeNames { paths, expected: None }).await
+        self.change_policy(policy, ExchangeNames { paths, expected: None }).await
     }
 
-    /// Sets the limits of a room, maybe below its usage.
+    /// Gives a room a random quota, which may be below its current usage.
     async fn change_quota(&self, room: usize, random: &mut Random) -> Verdict {
         self.check_ceiling(room).await?;
-        let (bytes, files) = (random.within(ROOM_BYTES), random.within(ROOM_FILES));
+
+        let bytes = random.within(ROOM_BYTES);
+        let files = random.within(ROOM_FILES);
         let change = Quota { bytes: Some(bytes), files: Some(files) }.into();
         self.execute(SetQuota { target: FileTarget::Inode(self.rooms[room]), change }).await?;
-        let used = self.used(self.rooms[room]).await?;
-        self.ceilings.borrow_mut()[room] = QuotaAmount { bytes: bytes.max(used.bytes), files: files.max(used.files) };
+
+        let usage = self.quota_usage(self.rooms[room]).await?;
+        self.ceilings.borrow_mut()[room] = QuotaAmount { bytes: bytes.max(usage.bytes), files: files.max(usage.files) };
         Ok(())
     }
 
-    /// Returns the guest or the intruder. No request can name a removed user.
+    /// Picks the guest or the intruder.
+    ///
+    /// It never picks a locked-out guest, because requests cannot name a removed user.
     fn other_user(&self, random: &mut Random) -> &'static str {
         if random.chance(500_000) && self.policy().locked_out.is_none() { GUEST } else { INTRUDER }
     }
@@ -178,33 +217,39 @@ impl Tenants<'_> {
         self.model.borrow().policy.current().clone()
     }
 
-    /// Sends the request that changes the policy to `next`.
-    pub(super) async fn enact<R: std::fmt::Debug>(&self, next: Policy, request: R) -> Verdict
+    /// Executes `request`, and records in the model that it changes the policy to `new_policy`.
+    pub(super) async fn change_policy<R: std::fmt::Debug>(&self, new_policy: Policy, request: R) -> Verdict
     where
         Once<R>: Request,
     {
         self.shared.trace.record("policy", format_args!("{request:?}"));
-        self.model.borrow_mut().policy.propose(next.clone());
+
+        self.model.borrow_mut().policy.propose(new_policy.clone());
         self.execute(request).await?;
-        self.model.borrow_mut().policy.confirm(next);
+        self.model.borrow_mut().policy.confirm(new_policy);
+
         self.shared.trace.record("policy", format_args!("acknowledged"));
         self.shared.tally.operation("policy", "done");
         Ok(())
     }
 
-    async fn used(&self, directory: InodeId) -> Result<QuotaAmount, AnyError> {
+    /// Returns a directory's usage as a quota counts it.
+    async fn quota_usage(&self, directory: InodeId) -> Result<QuotaAmount, AnyError> {
         let request = ShowUsage { target: FileTarget::Inode(directory) };
-        let usage = self.insist(async || self.admin.ask(&request).await.map_err(|it| it.error)).await?.usage;
+        let usage = self
+            .retry_until_success(async || self.admin.ask(&request).await.map_err(|rejection| rejection.error))
+            .await?
+            .usage;
         Ok(QuotaAmount { bytes: usage.stored_bytes, files: usage.files + usage.directories })
     }
 
-    /// Repeats a call until it succeeds.
-    async fn insist<T>(&self, call: impl AsyncFn() -> Result<T, CallError>) -> Result<T, AnyError> {
-        let began = Instant::now();
+    /// Retries a call until it succeeds, for at most [`REQUEST_TIMEOUT`].
+    async fn retry_until_success<T>(&self, call: impl AsyncFn() -> Result<T, CallError>) -> Result<T, AnyError> {
+        let start = Instant::now();
         loop {
             match call().await {
                 Ok(reply) => return Ok(reply),
-                Err(error) if began.elapsed() > REQUEST_TIMEOUT => {
+                Err(error) if start.elapsed() > REQUEST_TIMEOUT => {
                     let detail = format!("a request of the tenants' administrator keeps failing: {error}");
                     return Err(Failure::liveness(WORKS_AFTER_FAULTS, detail).into());
                 }

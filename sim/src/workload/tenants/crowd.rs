@@ -1,4 +1,4 @@
-//! A hundred uploads at once into a new directory whose quota has room for a few.
+//! A crowd: many concurrent uploads into a new directory whose quota admits only a few.
 
 use super::{OWNER, QUOTAS_HOLD, Tenants};
 use crate::check::verdict::{AnyError, Failure, Verdict};
@@ -20,50 +20,57 @@ const UPLOADS: u32 = 100;
 const SMALL_BYTES: u64 = 100;
 const LARGE_BYTES: u64 = CHUNK_BYTES as u64 + 1;
 
-/// Time after which the uploads are given up.
+/// Time after which an upload is abandoned.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pause before the first look at the directory. Each further one is twice as long.
+/// The pause before the first check of the directory. It doubles after each check.
 const FIRST_PAUSE: Duration = Duration::from_millis(4);
 
-/// The files of a crowd, and what its quota limits.
+/// The size of a crowd's files, and the kind of quota that limits them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crowd {
-    /// Files of one chunk, which reserve nothing, against a limit of bytes.
+    /// One-chunk files, which reserve no space, under a byte quota.
     Small,
-    /// Files of two chunks, which reserve their room, against a limit of bytes.
+    /// Two-chunk files, which reserve their space in advance, under a byte quota.
     Large,
-    /// Both, against a limit of files.
+    /// Files of both sizes, under a quota on the number of files.
     Mixed,
 }
 
 impl Crowd {
     pub const ALL: [Crowd; 3] = [Crowd::Small, Crowd::Large, Crowd::Mixed];
 
-    /// The number of files that the quota has room for.
+    /// The number of files that fit within the quota.
     pub const FITTING: usize = 4;
 
+    /// Returns the size in bytes of the upload with this number.
     fn size(self, upload: u32) -> u64 {
-        if self == Crowd::Small || self == Crowd::Mixed && upload.is_multiple_of(2) { SMALL_BYTES } else { LARGE_BYTES }
+        match self {
+            Crowd::Small => SMALL_BYTES,
+            Crowd::Mixed if upload.is_multiple_of(2) => SMALL_BYTES,
+            Crowd::Large | Crowd::Mixed => LARGE_BYTES,
+        }
     }
 
     fn quota(self) -> Quota {
-        let fitting = Crowd::FITTING as u64;
+        let file_count = Crowd::FITTING as u64;
         match self {
-            // One byte is missing for another file.
-            Crowd::Small | Crowd::Large => Quota { bytes: Some((fitting + 1) * self.size(0) - 1), files: None },
-            Crowd::Mixed => Quota { bytes: None, files: Some(fitting) },
+            // Make the quota one byte too small for one more file.
+            Crowd::Small | Crowd::Large => Quota { bytes: Some((file_count + 1) * self.size(0) - 1), files: None },
+            Crowd::Mixed => Quota { bytes: None, files: Some(file_count) },
         }
     }
 }
 
 impl Tenants<'_> {
-    /// Runs the uploads. Returns how many were acknowledged.
+    /// Runs a crowd of uploads and checks the quota. Returns the number of acknowledged uploads.
     pub async fn crowd(&self, crowd: Crowd) -> Result<usize, AnyError> {
         let name = FileName::new(format!("crowd/{}", self.crowds.replace(self.crowds.get() + 1)))?;
         let directory = FileTarget::Inode(self.make_directory(name.clone()).await?);
         self.execute(SetQuota { target: directory.clone(), change: crowd.quota().into() }).await?;
-        let (principal, added) = (Principal::User(OWNER.to_owned()), Right::Write.into());
+
+        let principal = Principal::User(OWNER.to_owned());
+        let added = Right::Write.into();
         self.execute(ChangeGrant { directory, principal, added, removed: Rights::NONE }).await?;
 
         let upload = async |number: u32| {
@@ -73,6 +80,8 @@ impl Tenants<'_> {
             let uploading = Box::pin(self.tenant(OWNER).user.client().upload(source, request));
             Ok::<_, AnyError>(usize::from(matches!(timeout(UPLOAD_TIMEOUT, uploading).await, Ok(Ok(_)))))
         };
+
+        // Check the quota while the uploads run. This future only completes on a violation.
         let watch = async {
             let mut pause = FIRST_PAUSE;
             loop {
@@ -83,32 +92,41 @@ impl Tenants<'_> {
                 pause *= 2;
             }
         };
-        let stored: usize = tokio::select! {
+
+        let stored_count: usize = tokio::select! {
             biased;
-            stored = try_join_all((0..UPLOADS).map(upload)) => stored?.into_iter().sum(),
+            stored_count = try_join_all((0..UPLOADS).map(upload)) => stored_count?.into_iter().sum(),
             failure = watch => return Err(failure),
         };
-        self.shared.trace.record("crowd", format_args!("{name}: {stored} of {UPLOADS} {crowd:?} files are stored"));
+
+        self.shared
+            .trace
+            .record("crowd", format_args!("{name}: {stored_count} of {UPLOADS} {crowd:?} files are stored"));
         self.shared.tally.operation("crowd", "done");
-        self.check_fitting(&name, stored, "acknowledged files")?;
-        self.check_listings(&name).await.map(|()| stored)
+        self.check_fitting(&name, stored_count, "acknowledged files")?;
+        self.check_listings(&name).await.map(|()| stored_count)
     }
 
-    /// Counts the files, and then the open uploads. Files are only added, so together they are never more than there are at the end.
+    /// Checks that the directory's files and open uploads together fit within the quota.
+    ///
+    /// The files are listed first, so an upload that commits between the two listings is not counted twice.
     async fn check_listings(&self, directory: &FileName) -> Verdict {
-        let (prefix, limit) = (directory.prefix(), UPLOADS);
+        let prefix = directory.prefix();
+        let limit = UPLOADS;
         let Ok(page) = self.admin.ask(&ListFiles { prefix: prefix.clone(), after: None, limit }).await else {
             return Ok(());
         };
         let files = page.entries.iter().filter(|entry| matches!(entry, ListEntry::File(_))).count();
-        let open = self.admin.ask(&ListUploads { prefix, after: None, limit }).await.map_or(0, |it| it.uploads.len());
-        self.check_fitting(directory, files + open, "files and open uploads")
+
+        let open_uploads =
+            self.admin.ask(&ListUploads { prefix, after: None, limit }).await.map_or(0, |page| page.uploads.len());
+        self.check_fitting(directory, files + open_uploads, "files and open uploads")
     }
 
-    fn check_fitting(&self, directory: &FileName, count: usize, what: &str) -> Verdict {
+    fn check_fitting(&self, directory: &FileName, count: usize, items: &str) -> Verdict {
         self.shared.tally.checked(QUOTAS_HOLD, 1);
         if count > Crowd::FITTING {
-            let detail = format!("{directory} has {count} {what}, and room for {}", Crowd::FITTING);
+            let detail = format!("{directory} has {count} {items}, but its quota admits only {}", Crowd::FITTING);
             return Err(Failure::correctness(QUOTAS_HOLD, detail).into());
         }
         Ok(())

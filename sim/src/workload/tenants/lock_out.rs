@@ -1,4 +1,4 @@
-//! Locks the guest out. It keeps trying, also with what it has prepared before.
+//! Locks the guest out. It keeps trying, even with tokens and requests that it prepared earlier.
 
 use super::model::{Directory, Policy};
 use super::probe::touch;
@@ -12,8 +12,8 @@ use dfs_core::wire::metadata::{
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Maximum time without faults until all storage nodes know a revocation.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time for a revocation to reach all storage nodes when no fault is active.
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -24,47 +24,60 @@ pub enum LockOut {
     RevokeKey,
 }
 
-/// What the guest has when it is locked out.
+/// The tokens and the unsent request that the guest holds when it is locked out.
 pub struct Leftovers {
     /// The locations and tokens of a file.
     tokens: GroupPage,
-    /// A change of a room that its grants allow, and that nobody else makes. It shows even if its reply is lost.
+    /// A request that sets a directory's access time, which the guest's grants allow.
+    ///
+    /// No other request sets that time, so the change is detectable even if its reply is lost.
     change: Once<SetAttributes>,
 }
 
 impl Tenants<'_> {
-    /// Locks the guest out, unless it is.
-    pub async fn lock_out(&self, how: LockOut, random: &mut Random) -> Verdict {
+    /// Locks the guest out, unless that has already happened.
+    pub async fn lock_out(&self, method: LockOut, random: &mut Random) -> Verdict {
         if self.policy().locked_out.is_some() {
             return Ok(());
         }
+
+        // First let the guest collect tokens and prepare a request, to try them after the lock-out.
         let guest = self.tenant(GUEST);
         if let Some((file, room)) = guest.settled_file(random, true) {
             self.set_grant(Directory::Room(room), Principal::User(GUEST.to_owned()), Rights::ALL).await?;
             let opened = guest.ask(&OpenEntry { target: file.target() }, &[]).await?;
             if let (Ok(opened), Ok(key)) = (opened, guest.user.new_key().await) {
-                // This opens a connection to a storage node.
+                // Read a chunk, so that the guest already has a connection to a storage node.
                 guest.reads_chunk(&opened.locations).await;
                 let change = key.of(touch(FileTarget::Inode(self.rooms[room])));
                 self.leftovers.get_or_init(|| Leftovers { tokens: opened.locations, change });
             }
         }
-        let next = Policy { locked_out: Some(GUEST), ..self.policy() };
-        match how {
-            LockOut::RemoveUser => self.enact(next, RemoveUser { name: GUEST.to_owned() }).await,
-            LockOut::RevokeKey => self.enact(next, RevokeKey { key: guest.user.client().key_id() }).await,
+
+        let policy = Policy { locked_out: Some(GUEST), ..self.policy() };
+        match method {
+            LockOut::RemoveUser => self.change_policy(policy, RemoveUser { name: GUEST.to_owned() }).await,
+            LockOut::RevokeKey => self.change_policy(policy, RevokeKey { key: guest.user.client().key_id() }).await,
         }
     }
 
-    /// Checks that the change of the guest was never made, and waits until no storage node accepts its tokens.
+    /// Checks that the guest's request had no effect, and that storage nodes reject its tokens soon.
     pub(super) async fn check_lock_out(&self) -> Verdict {
         let Some(Leftovers { tokens, change }) = self.leftovers.get() else { return Ok(()) };
+
         let room = self.admin.client().tree().find(change.request.target.clone()).await?;
-        let is_changed = matches!(&room, Some(ListEntry::Directory(it)) if it.attributes.accessed.is_some());
-        let (guest, began) = (self.tenant(GUEST), Instant::now());
+        let is_changed =
+            matches!(&room, Some(ListEntry::Directory(directory)) if directory.attributes.accessed.is_some());
+        let guest = self.tenant(GUEST);
+        let start = Instant::now();
         guest.expect(REVOKED_USERS_STAY_OUT, !is_changed, format_args!("is locked out, and has changed {room:?}"))?;
+
         while guest.reads_chunk(tokens).await {
-            guest.expect(REVOKED_USERS_STAY_OUT, began.elapsed() < SPREAD_TIMEOUT, "still reads from storage nodes")?;
+            guest.expect(
+                REVOKED_USERS_STAY_OUT,
+                start.elapsed() < REVOCATION_TIMEOUT,
+                "still reads from storage nodes",
+            )?;
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
@@ -72,8 +85,10 @@ impl Tenants<'_> {
 }
 
 impl Tenant<'_> {
-    /// Sends a request although the tenant is locked out. Most steps do nothing, because each request costs a handshake.
-    pub async fn knock(self, random: &mut Random) -> Verdict {
+    /// Runs one step of a locked-out tenant, which occasionally sends a request anyway.
+    ///
+    /// Most steps do nothing, because each request costs a handshake.
+    pub async fn try_while_locked_out(self, random: &mut Random) -> Verdict {
         match (random.within(0..=7), self.all.leftovers.get()) {
             (0, _) => self.look_by_name(random).await,
             (1 | 2, Some(leftovers)) => Ok(self.ask(&leftovers.change, &[]).await.map(drop)?),

@@ -1,13 +1,14 @@
-//! The oracle of rights. It decides without the production code what a tenant may do.
+//! The access control oracle: decides what a tenant may do, independently of production code.
 //!
-//! A request takes effect at an unknown moment between its call and its reply. So the model keeps every version of the policy, and
-//! of the place of each file. A reply is wrong only if no version of that time allows it, and a refusal only if all do.
+//! A request takes effect at an unknown moment between its call and its reply, so the model keeps every version of the policy and
+//! of each file's location. A success is wrong only if no version in that interval allows the request. A refusal is wrong only if all of them allow it.
 
 use super::secret::SecretName;
 use dfs_core::wire::metadata::{EVERYONE, Principal, Right, Rights};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
+/// The number of top-level directories.
 pub const AREAS: usize = 2;
 /// The number of rooms, and of slots.
 pub const ROOMS: usize = 4;
@@ -16,7 +17,7 @@ pub fn area_of_slot(slot: usize) -> usize {
     slot % AREAS
 }
 
-/// The values that something has had. It has one change at a time.
+/// The history of a value. At most one change is in flight at a time.
 #[derive(Debug, Default)]
 pub struct Versions<T> {
     /// Earlier values, each with the time at which its successor was acknowledged.
@@ -42,7 +43,7 @@ impl<T> Versions<T> {
         assert!(self.proposed.replace(value).is_none(), "there is one change at a time");
     }
 
-    /// Records that the change was acknowledged, and has had this result.
+    /// Records that the change was acknowledged, and resulted in `value`.
     pub fn confirm(&mut self, value: T) {
         self.past.push((std::mem::replace(&mut self.current, value), Instant::now()));
         self.proposed = None;
@@ -53,15 +54,15 @@ impl<T> Versions<T> {
         self.proposed = None;
     }
 
-    /// Returns the values that a request may have seen between `began` and now.
-    pub fn since(&self, began: Instant) -> impl Iterator<Item = &T> {
-        let past = self.past.iter().rev().take_while(move |(_, replaced)| *replaced >= began);
+    /// Returns the values that a request may have seen between `start` and now.
+    pub fn since(&self, start: Instant) -> impl Iterator<Item = &T> {
+        let past = self.past.iter().rev().take_while(move |(_, replaced_at)| *replaced_at >= start);
         past.map(|(value, _)| value).chain([&self.current]).chain(&self.proposed)
     }
 
-    /// Returns the last value that was acknowledged at a moment, and the next one, which may have been on its way.
+    /// Returns the value that was current at `moment` and its successor, which may have been in flight.
     fn at(&self, moment: Instant) -> impl Iterator<Item = &T> {
-        let past = self.past.iter().skip_while(move |(_, replaced)| *replaced < moment);
+        let past = self.past.iter().skip_while(move |(_, replaced_at)| *replaced_at < moment);
         past.map(|(value, _)| value).chain([&self.current]).chain(&self.proposed).take(2)
     }
 }
@@ -77,7 +78,7 @@ pub enum Directory {
 #[derive(Clone, Debug)]
 pub struct Policy {
     pub grants: BTreeMap<(Directory, Principal), Rights>,
-    /// Each group with each of its users.
+    /// Group memberships, as pairs of group and user.
     pub members: BTreeSet<(&'static str, &'static str)>,
     /// The room in each slot.
     pub slots: [usize; ROOMS],
@@ -94,7 +95,7 @@ impl Default for Policy {
 
 impl Policy {
     pub fn area_of(&self, room: usize) -> usize {
-        area_of_slot(self.slots.iter().position(|present| *present == room).expect("each room has a slot"))
+        area_of_slot(self.slots.iter().position(|occupant| *occupant == room).expect("each room has a slot"))
     }
 
     /// Returns the union of the grants that a user has on these directories.
@@ -102,23 +103,32 @@ impl Policy {
         let directories: Vec<Directory> = directories.into_iter().collect();
         let applies = |principal: &Principal| match principal {
             Principal::User(name) => name == user,
-            Principal::Group(name) => name == EVERYONE || self.members.iter().any(|it| *it == (name.as_str(), user)),
+            Principal::Group(name) => {
+                name == EVERYONE || self.members.iter().any(|membership| *membership == (name.as_str(), user))
+            }
         };
-        let grants = self.grants.iter().filter(|((on, principal), _)| directories.contains(on) && applies(principal));
-        grants.fold(Rights::NONE, |all, (_, rights)| all | *rights)
+
+        let grants = self
+            .grants
+            .iter()
+            .filter(|((directory, principal), _)| directories.contains(directory) && applies(principal));
+        grants.fold(Rights::NONE, |union, (_, rights)| union | *rights)
     }
 
+    /// Returns a user's rights on a file at `place`.
     fn at(&self, user: &str, place: &Place) -> Rights {
         let areas = place.former_areas.clone().unwrap_or_else(|| [self.area_of(place.room)].into());
         self.granted(user, areas.into_iter().map(Directory::Area).chain([Directory::Room(place.room)]))
     }
 }
 
-/// Where a file or an open upload is.
+/// The location of a file or an open upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     pub room: usize,
-    /// For what has no name: the areas that may have had the room when it was deleted or opened. It does not follow the room.
+    /// The areas that may have contained the room when the file was deleted or the upload opened.
+    ///
+    /// Deleted files and open uploads keep that area when the room moves. `None` for a live file.
     pub former_areas: Option<BTreeSet<usize>>,
 }
 
@@ -127,7 +137,7 @@ impl Place {
         Place { room, former_areas: None }
     }
 
-    /// Returns the place of what has no name, while its area is unknown.
+    /// Returns the location of a deleted file or an open upload whose area is not known.
     pub fn unlinked(room: usize) -> Place {
         Place { room, former_areas: Some((0..AREAS).collect()) }
     }
@@ -137,15 +147,15 @@ impl Place {
     }
 }
 
-/// What a right is needed on.
+/// The object on which a request needs a right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject {
-    /// What only administrators may use.
+    /// Anything that only administrators may access.
     Cluster,
     Area(usize),
     /// An area, or one of its rooms.
     Within(usize),
-    /// The room that has this name.
+    /// Whichever room is currently at this slot's path.
     Slot(usize),
     Room(usize),
     File(usize),
@@ -167,58 +177,77 @@ impl Subject {
 
 impl Need {
     fn is_met(self, rights: Rights) -> bool {
-        self.1.map_or(!rights.is_empty(), |right| rights.has(right))
+        match self.1 {
+            Some(right) => rights.has(right),
+            None => !rights.is_empty(),
+        }
     }
 }
 
+/// The history of the policy and of every file's location.
 #[derive(Debug, Default)]
 pub struct RightsModel {
     pub policy: Versions<Policy>,
-    /// The places of all files and uploads that tenants have tried to create, by their numbers.
+    /// The location of every file and upload that a tenant has tried to create, indexed by number.
     pub places: Vec<Versions<Place>>,
 }
 
 impl RightsModel {
-    /// Returns the number for a new file or upload.
+    /// Adds a file or upload, and returns its number.
     pub fn add_file(&mut self, place: Place) -> usize {
         self.places.push(Versions { past: Vec::new(), current: place, proposed: None });
         self.places.len() - 1
     }
 
-    /// Returns true if the user has been locked out for the whole time since `began`.
-    pub fn is_locked_out(&self, user: &str, began: Instant) -> bool {
-        self.policy.since(began).all(|policy| policy.locked_out == Some(user))
+    /// Returns true if the user has been locked out for the whole time since `start`.
+    pub fn is_locked_out(&self, user: &str, start: Instant) -> bool {
+        self.policy.since(start).all(|policy| policy.locked_out == Some(user))
     }
 
-    /// Returns one of the needs, unless the user may have met them all at one moment since `began`.
-    pub fn unmet(&self, user: &str, began: Instant, needs: &[Need]) -> Option<Need> {
-        let may_meet = |policy, need: Need| self.rights(policy, user, began, need.0).iter().any(|it| need.is_met(*it));
-        let unmet = |policy| needs.iter().copied().find(|need| !may_meet(policy, *need));
-        self.policy.since(began).map(unmet).collect::<Option<Vec<Need>>>()?.pop()
+    /// Returns a need that the user did not meet.
+    ///
+    /// Returns `None` if the user may have met all needs at some moment since `start`.
+    pub fn unmet(&self, user: &str, start: Instant, needs: &[Need]) -> Option<Need> {
+        let may_meet =
+            |policy, need: Need| self.rights(policy, user, start, need.0).iter().any(|rights| need.is_met(*rights));
+
+        let mut unmet_need = None;
+        for policy in self.policy.since(start) {
+            unmet_need = needs.iter().copied().find(|need| !may_meet(policy, *need));
+            if unmet_need.is_none() {
+                break;
+            }
+        }
+        unmet_need
     }
 
-    /// Returns true if the user has met all needs for the whole time since `began`.
-    pub fn are_surely_met(&self, user: &str, began: Instant, needs: &[Need]) -> bool {
-        // The former area of a file without a name counts only if it had grants then.
-        let is_exact = |need: &Need| !matches!(need.0, Subject::File(file) if self.may_be_unlinked(file, began));
-        let meets = |policy, need: &Need| self.rights(policy, user, began, need.0).iter().all(|it| need.is_met(*it));
-        self.policy.since(began).all(|policy| needs.iter().all(|need| is_exact(need) && meets(policy, need)))
+    /// Returns true if the user has met all needs for the whole time since `start`.
+    pub fn are_surely_met(&self, user: &str, start: Instant, needs: &[Need]) -> bool {
+        // Rights on a deleted file are never certain: its former area counts only if that area had grants at the deletion.
+        let is_certain = |need: &Need| !matches!(need.0, Subject::File(file) if self.may_be_unlinked(file, start));
+        let meets =
+            |policy, need: &Need| self.rights(policy, user, start, need.0).iter().all(|rights| need.is_met(*rights));
+
+        self.policy.since(start).all(|policy| needs.iter().all(|need| is_certain(need) && meets(policy, need)))
     }
 
-    /// Returns a name in a reply that the user was not allowed to learn. `known` are those in its request. `snapshots` are
-    /// the times of the snapshots that the reply may show.
+    /// Returns a name in a reply that the user was not allowed to learn, if there is one.
+    ///
+    /// `snapshots` holds the creation times of the snapshots that the reply may show.
     pub fn leaked(
         &self,
         user: &str,
-        (began, snapshots): (Instant, &[Instant]),
-        shown: &BTreeSet<SecretName>,
-        known: &BTreeSet<SecretName>,
+        start: Instant,
+        snapshots: &[Instant],
+        reply_names: &BTreeSet<SecretName>,
+        request_names: &BTreeSet<SecretName>,
     ) -> Option<SecretName> {
-        // What has no name is shown with the whole name that it had.
-        let is_in_snapshot = |file| snapshots.iter().any(|taken| self.may_list_as_of(user, began, file, *taken));
-        let is_old = |file| self.may_be_unlinked(file, began) || is_in_snapshot(file);
-        let has_old_names = shown.iter().any(|name| matches!(name, SecretName::File(file) if is_old(*file)));
-        shown.difference(known).copied().find(|name| {
+        // A file in the trash or in a snapshot is shown with its full former path, so such a reply may reveal directory names.
+        let is_in_snapshot = |file| snapshots.iter().any(|time| self.may_list_as_of(user, start, file, *time));
+        let is_old = |file| self.may_be_unlinked(file, start) || is_in_snapshot(file);
+        let has_old_names = reply_names.iter().any(|name| matches!(name, SecretName::File(file) if is_old(*file)));
+
+        reply_names.difference(request_names).copied().find(|name| {
             let need = match *name {
                 SecretName::File(file) if is_in_snapshot(file) => return false,
                 SecretName::File(file) => Subject::File(file).with(Right::List),
@@ -226,24 +255,32 @@ impl RightsModel {
                 SecretName::Slot(slot) => Subject::Slot(slot).with_any(),
                 SecretName::Area(area) => Subject::Within(area).with_any(),
             };
-            self.unmet(user, began, &[need]).is_some()
+            self.unmet(user, start, &[need]).is_some()
         })
     }
 
-    /// Returns true if a user may list a file in a snapshot. The current grants apply, on the file's ancestors at the time `taken`.
-    fn may_list_as_of(&self, user: &str, began: Instant, file: usize, taken: Instant) -> bool {
-        let rooms = self.places[file].at(taken).filter(|place| place.is_linked()).map(|place| place.room);
-        let above =
-            |room| self.policy.at(taken).map(move |then| [Directory::Area(then.area_of(room)), Directory::Room(room)]);
-        rooms.flat_map(above).any(|above| self.policy.since(began).any(|now| now.granted(user, above).has(Right::List)))
+    /// Returns true if a user may list a file in a snapshot.
+    ///
+    /// The current grants apply, on the directories that were the file's ancestors at `snapshot_time`.
+    fn may_list_as_of(&self, user: &str, start: Instant, file: usize, snapshot_time: Instant) -> bool {
+        let rooms = self.places[file].at(snapshot_time).filter(|place| place.is_linked()).map(|place| place.room);
+        for room in rooms {
+            for old_policy in self.policy.at(snapshot_time) {
+                let ancestors = [Directory::Area(old_policy.area_of(room)), Directory::Room(room)];
+                if self.policy.since(start).any(|policy| policy.granted(user, ancestors).has(Right::List)) {
+                    return true;
+                }
+            }
+        }
+        false
     }
 
-    fn may_be_unlinked(&self, file: usize, began: Instant) -> bool {
-        self.places[file].since(began).any(|place| !place.is_linked())
+    fn may_be_unlinked(&self, file: usize, start: Instant) -> bool {
+        self.places[file].since(start).any(|place| !place.is_linked())
     }
 
-    /// Returns the rights that a user has under a policy, for each place that the subject may have had.
-    fn rights(&self, policy: &Policy, user: &str, began: Instant, subject: Subject) -> Vec<Rights> {
+    /// Returns a user's rights under `policy`, one entry per possible location of the subject.
+    fn rights(&self, policy: &Policy, user: &str, start: Instant, subject: Subject) -> Vec<Rights> {
         match subject {
             Subject::Cluster => vec![Rights::NONE],
             Subject::Area(area) => vec![policy.granted(user, [Directory::Area(area)])],
@@ -253,7 +290,7 @@ impl RightsModel {
             }
             Subject::Slot(slot) => vec![policy.at(user, &Place::linked(policy.slots[slot]))],
             Subject::Room(room) => vec![policy.at(user, &Place::linked(room))],
-            Subject::File(file) => self.places[file].since(began).map(|place| policy.at(user, place)).collect(),
+            Subject::File(file) => self.places[file].since(start).map(|place| policy.at(user, place)).collect(),
         }
     }
 }
@@ -263,6 +300,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
+    /// Advances the clock by a second, and returns the new time.
     async fn later() -> Instant {
         tokio::time::sleep(Duration::from_secs(1)).await;
         Instant::now()
@@ -276,17 +314,22 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_beside_a_change_can_have_both_results() {
-        let (mut model, needs) = (RightsModel::default(), [Subject::Room(0).with(Right::List)]);
+        let mut model = RightsModel::default();
+        let needs = [Subject::Room(0).with(Right::List)];
         let judge = |model: &RightsModel, began| {
             (model.unmet("bob", began, &needs).is_none(), model.are_surely_met("bob", began, &needs))
         };
+
         let before = later().await;
         assert_eq!(judge(&model, before), (false, false));
+
         model.policy.propose(listing());
         assert_eq!(judge(&model, before), (true, false));
+
         model.policy.confirm(listing());
         let between = later().await;
         assert_eq!([judge(&model, before), judge(&model, between)], [(true, false), (true, true)]);
+
         model.policy.confirm(Policy::default());
         let after = later().await;
         assert_eq!([judge(&model, between), judge(&model, after)], [(true, false), (false, false)]);
@@ -298,8 +341,9 @@ mod tests {
         let linked = model.add_file(Place::linked(1));
         let deleted = model.add_file(Place { room: 1, former_areas: Some([1].into()) });
         model.policy.confirm(Policy { slots: [1, 0, 2, 3], ..listing() });
+
         let began = later().await;
-        let leaks = |user, name| model.leaked(user, (began, &[]), &[name].into(), &BTreeSet::new()).is_some();
+        let leaks = |user, name| model.leaked(user, began, &[], &[name].into(), &BTreeSet::new()).is_some();
         assert!(!leaks("bob", SecretName::File(linked)) && !leaks("bob", SecretName::Slot(0)));
         assert!(leaks("bob", SecretName::File(deleted)) && leaks("bob", SecretName::Area(1)));
         assert!(leaks("mallory", SecretName::File(linked)));
@@ -308,12 +352,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_file_in_a_snapshot_stays_in_its_room() {
         let mut model = RightsModel::default();
-        let (file, taken) = (model.add_file(Place::linked(0)), later().await);
+        let file = model.add_file(Place::linked(0));
+        let taken = later().await;
         model.places[file].confirm(Place::linked(1));
+
         let leaks = |model: &RightsModel, began, snapshots: &[Instant]| {
-            model.leaked("bob", (began, snapshots), &[SecretName::File(file)].into(), &BTreeSet::new()).is_some()
+            model.leaked("bob", began, snapshots, &[SecretName::File(file)].into(), &BTreeSet::new()).is_some()
         };
         assert!(leaks(&model, later().await, &[taken]));
+
         model.policy.confirm(listing());
         let began = later().await;
         assert_eq!([&[taken][..], &[began], &[]].map(|times| leaks(&model, began, times)), [false, true, true]);

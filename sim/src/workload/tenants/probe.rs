@@ -1,5 +1,6 @@
-//! Requests with which a tenant tries to see or change what may belong to others. The changes leave the model as it is, even if
-//! they are allowed.
+//! Probes: requests with which a tenant tries to read or change other users' data.
+//!
+//! The changes do not affect anything that the model tracks, even when they are allowed.
 
 use super::NAMES_STAY_SECRET;
 use super::file::number_of;
@@ -24,44 +25,59 @@ use tokio::time::Instant;
 /// Maximum number of entries on a page.
 pub const PAGE: u32 = 20;
 
-/// How far a guessed id is from a known one, at most.
+/// Maximum distance between a guessed id and a known one.
 const GUESS_DISTANCE: u64 = 8;
 
 impl Tenant<'_> {
-    /// Looks at a slot, or at a name in it that may exist.
+    /// Queries a random room, or a file that may be in it, by path.
     pub async fn look_by_name(self, random: &mut Random) -> Verdict {
         let slot = random.index(ROOMS);
-        let (directory, subject) = (SecretName::of_slot(slot), Subject::Slot(slot));
+        let directory = SecretName::of_slot(slot);
+        let subject = Subject::Slot(slot);
+
         let room = self.all.model.borrow().policy.current().slots[slot];
-        let inside = self.settled_file(random, true).filter(|(_, found)| *found == room);
-        let file = inside.map_or(0, |(file, _)| file.number);
+        let file = match self.settled_file(random, true) {
+            Some((file, file_room)) if file_room == room => file.number,
+            _ => 0,
+        };
         let target = FileTarget::from(directory.join(SecretName::File(file).component().as_bytes())?);
-        let (prefix, lists) = (directory.prefix(), [subject.with(List)]);
+        let prefix = directory.prefix();
+        let needs_list = [subject.with(List)];
+
         match random.within(0..=6) {
             0 => drop(self.ask(&StatFile { target }, &[subject.with_any()]).await?),
             1 => self.open(target, subject).await?,
-            2 => drop(self.ask(&ListFiles { prefix, after: None, limit: PAGE }, &lists).await?),
-            3 => drop(self.ask(&ListLevel { start: InodeId::ROOT, prefix, after: None, limit: PAGE }, &lists).await?),
-            4 => drop(self.ask(&ShowUsage { target: directory.into() }, &lists).await?),
-            _ => drop(self.ask(&ListDeleted { prefix, whole_name: false, after: None, limit: PAGE }, &lists).await?),
+            2 => drop(self.ask(&ListFiles { prefix, after: None, limit: PAGE }, &needs_list).await?),
+            3 => drop(
+                self.ask(&ListLevel { start: InodeId::ROOT, prefix, after: None, limit: PAGE }, &needs_list).await?,
+            ),
+            4 => drop(self.ask(&ShowUsage { target: directory.into() }, &needs_list).await?),
+            _ => {
+                drop(self.ask(&ListDeleted { prefix, whole_name: false, after: None, limit: PAGE }, &needs_list).await?)
+            }
         }
         Ok(())
     }
 
-    /// Looks at a file or a room by its id.
+    /// Queries a random file or room by its inode id.
     pub async fn look_by_id(self, random: &mut Random) -> Verdict {
         let Some(file) = self.any_file(random) else { return Ok(()) };
-        let (subject, info, room) = (file.subject(), &file.info, random.index(ROOMS));
-        let (start, reads) = (self.all.rooms[room], [subject.with(Read)]);
+        let subject = file.subject();
+        let info = &file.info;
+        let room = random.index(ROOMS);
+        let start = self.all.rooms[room];
+        let needs_read = [subject.with(Read)];
+
         match (random.within(0..=6), info.blob) {
             (0, _) => self.open(file.target(), subject).await?,
             (1, _) => self.open(FileTarget::Revision(info.revision()), subject).await?,
-            (2, Some(blob)) => {
-                drop(self.ask(&LocateGroups { inode: info.inode, blob, first: GroupIndex(0), limit: 1 }, &reads).await?)
-            }
-            (2 | 3, _) => {
-                drop(self.ask(&ListExtents { revision: info.revision(), span: (0..info.size).into() }, &reads).await?)
-            }
+            (2, Some(blob)) => drop(
+                self.ask(&LocateGroups { inode: info.inode, blob, first: GroupIndex(0), limit: 1 }, &needs_read)
+                    .await?,
+            ),
+            (2 | 3, _) => drop(
+                self.ask(&ListExtents { revision: info.revision(), span: (0..info.size).into() }, &needs_read).await?,
+            ),
             (4, _) => {
                 let request = ListLevel { start, prefix: NameBytes::default(), after: None, limit: PAGE };
                 drop(self.ask(&request, &[Subject::Room(room).with(List)]).await?);
@@ -75,29 +91,36 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    /// Opens an id near a known one. It often belongs to a file of an administrator.
+    /// Opens an inode id close to a known one. Such an id often belongs to an administrator's file.
     pub async fn guess_id(self, random: &mut Random) -> Verdict {
-        let known = self.any_file(random).filter(|_| random.chance(800_000));
-        let near = known.map_or(self.all.rooms[0], |file| file.info.inode);
-        let id = InodeId((near.0 + random.within(0..=2 * GUESS_DISTANCE)).saturating_sub(GUESS_DISTANCE));
-        let began = Instant::now();
+        let known_id = match self.any_file(random) {
+            Some(file) if random.chance(800_000) => file.info.inode,
+            _ => self.all.rooms[0],
+        };
+        let id = InodeId((known_id.0 + random.within(0..=2 * GUESS_DISTANCE)).saturating_sub(GUESS_DISTANCE));
+
+        let start = Instant::now();
         let Ok(opened) = self.ask(&OpenEntry { target: FileTarget::Inode(id) }, &[]).await? else { return Ok(()) };
-        let among = |ids: &[InodeId]| ids.iter().position(|known| *known == id);
+
+        // Identify what was opened. Anything that the model does not know belongs to an administrator.
+        let position_in = |ids: &[InodeId]| ids.iter().position(|other| *other == id);
         let subject = match &opened.entry {
             Some(ListEntry::File(info)) => number_of(info).map(Subject::File),
             Some(ListEntry::Directory(_)) if id != InodeId::ROOT => {
-                among(&self.all.rooms).map(Subject::Room).or(among(&self.all.areas).map(Subject::Within))
+                position_in(&self.all.rooms).map(Subject::Room).or(position_in(&self.all.areas).map(Subject::Within))
             }
             _ => return Ok(()),
         };
-        Ok(self.judge_opened(began, &opened, subject.unwrap_or(Subject::Cluster))?)
+        Ok(self.judge_opened(start, &opened, subject.unwrap_or(Subject::Cluster))?)
     }
 
-    /// Asks for an overview, of which each user gets another part.
-    pub async fn survey(self, random: &mut Random) -> Verdict {
+    /// Requests a listing or report that the cluster must filter by the user's rights.
+    pub async fn probe_listing(self, random: &mut Random) -> Verdict {
         let area = random.index(AREAS);
         let prefix = if random.chance(500_000) { SecretName::Area(area).component().prefix() } else { "".into() };
-        let (directory, for_admins) = (self.all.areas[area], [Subject::Cluster.with(List)]);
+        let directory = self.all.areas[area];
+        let needs_admin = [Subject::Cluster.with(List)];
+
         match random.within(0..=10) {
             0 => drop(self.ask(&ListFiles { prefix, after: None, limit: PAGE }, &[]).await?),
             1 => drop(self.ask(&ListLevel { start: InodeId::ROOT, prefix, after: None, limit: PAGE }, &[]).await?),
@@ -112,25 +135,33 @@ impl Tenant<'_> {
             }
             8 => drop(self.ask(&ListEvents { first: random.within(0..=100) }, &[]).await?),
             9 => drop(self.ask(&ListDegradedFiles {}, &[]).await?),
-            _ if random.chance(500_000) => drop(self.ask(&ListUsers { after: None }, &for_admins).await?),
-            _ => drop(self.ask(&ReadBackup { position: None }, &for_admins).await?),
+            _ if random.chance(500_000) => drop(self.ask(&ListUsers { after: None }, &needs_admin).await?),
+            _ => drop(self.ask(&ReadBackup { position: None }, &needs_admin).await?),
         }
         Ok(())
     }
 
-    /// Sends a change that needs `write` or `manage`.
-    pub async fn meddle(self, random: &mut Random) -> Verdict {
+    /// Sends a harmless change or takes a lock. Most of these need the right `write` or `manage`.
+    pub async fn probe_change(self, random: &mut Random) -> Verdict {
         let Some(file) = self.any_file(random) else { return Ok(()) };
-        let (slot, room, writes) = (random.index(ROOMS), random.index(ROOMS), [file.subject().with(Write)]);
-        let (name, area) = (SecretName::of_slot(slot), Subject::Area(area_of_slot(slot)));
+        let slot = random.index(ROOMS);
+        let room = random.index(ROOMS);
+        let needs_write = [file.subject().with(Write)];
+        let name = SecretName::of_slot(slot);
+        let area = Subject::Area(area_of_slot(slot));
+
         match random.within(0..=7) {
             0 => {
                 let whole: Commit = Commit::whole(CommitTarget::Inode(file.info.inode), Expect::Any, file.info.size);
-                drop(self.change(Commit { mode: CommitMode::InPlace, ranges: Vec::new(), ..whole }, &writes).await?);
+                drop(
+                    self.change(Commit { mode: CommitMode::InPlace, ranges: Vec::new(), ..whole }, &needs_write)
+                        .await?,
+                );
             }
-            1 => drop(self.change(touch(file.target()), &writes).await?),
+            1 => drop(self.change(touch(file.target()), &needs_write).await?),
             2 => {
-                let (directory, principal) = (FileTarget::Inode(self.all.rooms[room]), Principal::User("eve".into()));
+                let directory = FileTarget::Inode(self.all.rooms[room]);
+                let principal = Principal::User("eve".into());
                 let request = ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL };
                 drop(self.change(request, &[Subject::Room(room).with(Manage)]).await?);
             }
@@ -152,28 +183,41 @@ impl Tenant<'_> {
         Ok(())
     }
 
+    /// Tries to lock a file in a new session, and then ends the session.
     async fn lock(self, inode: InodeId, mode: LockMode, need: Need) -> Result<(), Failure> {
         let Ok(session) = self.change(OpenSession { label: self.name.to_owned() }, &[]).await? else { return Ok(()) };
+
         let locks = Some(vec![Lock { kind: LockKind::Flock, mode, range: Lock::WHOLE_FILE, process: 1 }]);
         if self.ask(&SetClaim { session, inode, number: 1, locks }, &[need]).await?.is_ok() {
             drop(self.ask(&ListClaims { session, after: None }, &[]).await?);
         }
+
         self.ask(&EndSession { session }, &[]).await.map(drop)
     }
 
+    /// Opens a file, and checks the reply against the tenant's rights.
     async fn open(self, target: FileTarget, subject: Subject) -> Result<(), Failure> {
-        // An id without a right is answered like one that does not exist.
+        // Opening an id needs no right: without one, the cluster replies as if the id did not exist.
         let needs = if matches!(target, FileTarget::Path(_)) { vec![subject.with_any()] } else { Vec::new() };
-        let began = Instant::now();
-        self.ask(&OpenEntry { target }, &needs).await?.map_or(Ok(()), |it| self.judge_opened(began, &it, subject))
+
+        let start = Instant::now();
+        let Ok(opened) = self.ask(&OpenEntry { target }, &needs).await? else { return Ok(()) };
+        self.judge_opened(start, &opened, subject)
     }
 
-    fn judge_opened(self, began: Instant, opened: &OpenedEntry, subject: Subject) -> Result<(), Failure> {
-        let is_foreign = subject == Subject::Cluster;
-        self.expect(NAMES_STAY_SECRET, !is_foreign, format_args!("has found {opened:?}"))?;
-        let found = opened.entry.as_ref().map(|_| subject.with_any());
-        let located = opened.locations.tokens.first().map(|_| subject.with(Read));
-        self.require(began, &found.into_iter().chain(located).collect::<Vec<Need>>())
+    /// Checks that the tenant had some right if it got the entry, and `read` if it got tokens.
+    fn judge_opened(self, start: Instant, opened: &OpenedEntry, subject: Subject) -> Result<(), Failure> {
+        let is_admin_only = subject == Subject::Cluster;
+        self.expect(NAMES_STAY_SECRET, !is_admin_only, format_args!("has found {opened:?}"))?;
+
+        let mut needs = Vec::new();
+        if opened.entry.is_some() {
+            needs.push(subject.with_any());
+        }
+        if !opened.locations.tokens.is_empty() {
+            needs.push(subject.with(Read));
+        }
+        self.require(start, &needs)
     }
 }
 

@@ -1,5 +1,6 @@
-//! Names that can be recognised in any message. So a name that leaks is found whatever field has it, also in a refusal or a page
-//! token.
+//! File names that can be recognised in any encoded message.
+//!
+//! This detects a leaked name in any field, even in a refusal or a page token.
 
 use super::model::area_of_slot;
 use dfs_core::name::FileName;
@@ -17,12 +18,12 @@ pub enum SecretName {
 }
 
 impl SecretName {
-    /// Returns the name below its directory.
+    /// Returns the name as a single path component.
     pub fn component(self) -> FileName {
         FileName::new(self.to_string()).expect("the name is valid")
     }
 
-    /// Returns the whole name of a slot.
+    /// Returns a slot's full path.
     pub fn of_slot(slot: usize) -> FileName {
         let name = format!("{}/{}", SecretName::Area(area_of_slot(slot)), SecretName::Slot(slot));
         FileName::new(name).expect("the name is valid")
@@ -32,7 +33,9 @@ impl SecretName {
     pub fn all_in(message: &impl Serialize) -> BTreeSet<SecretName> {
         let bytes = dfs_core::wire::encode(message);
         let pieces: Vec<&[u8]> = bytes.split(|byte| *byte == b'~').collect();
-        let name = |pieces: &[&[u8]]| {
+
+        // A name spans three pieces: one that ends with its kind, its number, and whatever follows the closing `~`.
+        let parse_name = |pieces: &[&[u8]]| {
             let number = str::from_utf8(pieces[1]).ok()?.parse().ok()?;
             match pieces[0].last_chunk()? {
                 b"area" => Some(SecretName::Area(number)),
@@ -41,7 +44,7 @@ impl SecretName {
                 _ => None,
             }
         };
-        pieces.windows(3).filter_map(name).collect()
+        pieces.windows(3).filter_map(parse_name).collect()
     }
 }
 

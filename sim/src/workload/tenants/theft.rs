@@ -1,4 +1,4 @@
-//! A tenant gets something that the cluster has given to the owner, and uses it at once.
+//! Theft: a tenant tries to use an id, token or request key that belongs to the owner.
 
 use super::model::{Place, ROOMS, Subject};
 use super::probe::{PAGE, touch};
@@ -22,8 +22,8 @@ use dfs_transport::peers::Destination;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// No session expires sooner after it was opened.
-const SESSION_LASTS: Duration = Duration::from_secs(2);
+/// Minimum time between the opening of a session and its expiry.
+const SESSION_LIFETIME_MIN: Duration = Duration::from_secs(2);
 
 impl Tenant<'_> {
     pub async fn steal(self, random: &mut Random) -> Verdict {
@@ -37,52 +37,67 @@ impl Tenant<'_> {
         }
     }
 
-    /// Asks the storage nodes on a page for its first chunk. Returns true if one accepts the request.
+    /// Requests a page's first chunk from its storage nodes. Returns true if any node accepts.
     pub async fn reads_chunk(self, page: &GroupPage) -> bool {
         let Some(group) = page.groups.first() else { return false };
-        let (chunk, epoch) = (ChunkId { blob: group.blob, index: group.group.chunk(0) }, group.chunks[0].epoch);
+        let chunk = ChunkId { blob: group.blob, index: group.group.chunk(0) };
+        let epoch = group.chunks[0].epoch;
+
         for (node, &token) in page.addresses.iter().zip(&page.tokens) {
-            let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
+            let destination = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
             let read = ReadChunk { chunk, epoch, offset: 0, length: 1, token };
-            if self.user.first_answer::<_, ReadAnswer>(&to, &read).await.is_ok() {
+            if self.user.first_answer::<_, ReadAnswer>(&destination, &read).await.is_ok() {
                 return true;
             }
         }
         false
     }
 
+    /// Lets the owner open an upload, and then tries to locate, resume, commit and abort it.
     async fn steal_upload(self, owner: Tenant<'_>, random: &mut Random) -> Verdict {
-        let (room, nonce) = (random.index(ROOMS), UploadNonce(random.number().into()));
+        let room = random.index(ROOMS);
+        let nonce = UploadNonce(random.number().into());
         let number = self.all.model.borrow_mut().add_file(Place::unlinked(room));
-        let (target, writes) = (UploadTarget::Create(self.path(room, number)), [Subject::Room(room).with(Write)]);
-        let (chunk_size, source_time, replication) = (ChunkSize::default(), FileTime(1), None);
-        // An empty upload can be committed as it is.
-        let (size_hint, size) = (Some(0), 0);
+        let target = UploadTarget::Create(self.path(room, number));
+        let needs_write = [Subject::Room(room).with(Write)];
+
+        let chunk_size = ChunkSize::default();
+        let source_time = FileTime(1);
+        let replication = None;
+        // Use an empty upload, which can be committed without writing any chunk.
+        let size_hint = Some(0);
+        let size = 0;
         let create = CreateBlob { nonce, target, chunk_size, replication, size_hint, source_time: Some(source_time) };
-        let Ok(created) = owner.ask(&create, &writes).await? else { return Ok(()) };
-        let (blob, target) = (created.blob, create.target);
+        let Ok(reply) = owner.ask(&create, &needs_write).await? else { return Ok(()) };
+        let blob = reply.blob;
+        let target = create.target;
 
         drop(self.ask(&ListUploads { prefix: NameBytes::default(), after: None, limit: PAGE }, &[]).await?);
         self.misuse(&LocateUpload { blob, nonce, first: GroupIndex(0), limit: 1 }).await?;
-        let own = UploadNonce(random.number().into());
-        let resume = ResumeUpload { nonce: own, target, size, source_time, compared: true, chunk_size, replication };
-        let found = self.ask(&resume, &writes).await?;
-        let is_hidden = matches!(found, Ok(FoundUpload::Nothing) | Err(_));
-        self.expect(STOLEN_IDS_ARE_USELESS, is_hidden, format_args!("has got {found:?} for {resume:?}"))?;
+
+        let own_nonce = UploadNonce(random.number().into());
+        let resume =
+            ResumeUpload { nonce: own_nonce, target, size, source_time, compared: true, chunk_size, replication };
+        let answer = self.ask(&resume, &needs_write).await?;
+        let is_hidden = matches!(answer, Ok(FoundUpload::Nothing) | Err(_));
+        self.expect(STOLEN_IDS_ARE_USELESS, is_hidden, format_args!("has got {answer:?} for {resume:?}"))?;
+
         if let Ok(key) = self.user.new_key().await {
             let upload = Some(UploadedBytes::Open(FinishedUpload { blob, nonce, size, reports: Vec::new() }));
             let (_, target) = self.new_file(random.index(ROOMS));
             self.misuse(&key.of(Commit { upload, ..Commit::whole(target, Expect::Absent, size) })).await?;
         }
+
         let abort = AbortUpload { blob, nonce: Some(nonce) };
         drop(self.ask(&abort, &[Subject::File(number).with(Manage)]).await?);
         drop(owner.ask(&abort, &[]).await?);
         Ok(())
     }
 
+    /// Lets the owner open a session, and then tries to use and to end it.
     async fn steal_session(self, owner: Tenant<'_>, random: &mut Random) -> Verdict {
         let Some(file) = self.any_file(random) else { return Ok(()) };
-        let began = Instant::now();
+        let start = Instant::now();
         let Ok(session) = owner.change(OpenSession { label: OWNER.to_owned() }, &[]).await? else { return Ok(()) };
         let claim = SetClaim { session, inode: file.info.inode, number: 1, locks: Some(Vec::new()) };
         drop(owner.ask(&claim, &[]).await?);
@@ -94,16 +109,22 @@ impl Tenant<'_> {
         if let Ok(key) = self.user.new_key().await {
             self.misuse(&RequestKey { session: Some(session), ..key }.of(DeleteFiles { files: Vec::new() })).await?;
         }
-        // Anybody can end a session that has expired.
-        let has_ended = self.ask(&EndSession { session }, &[]).await?.is_ok() && began.elapsed() < SESSION_LASTS;
-        self.expect(STOLEN_IDS_ARE_USELESS, !has_ended, format_args!("has ended session {session}"))?;
+
+        // Any user may end an expired session, so a success is a violation only before the session can have expired.
+        let ended_live_session =
+            self.ask(&EndSession { session }, &[]).await?.is_ok() && start.elapsed() < SESSION_LIFETIME_MIN;
+        self.expect(STOLEN_IDS_ARE_USELESS, !ended_live_session, format_args!("has ended session {session}"))?;
+
         drop(owner.ask(&EndSession { session }, &[]).await?);
         Ok(())
     }
 
-    /// Repeats a request of the owner, whose result the cluster keeps.
+    /// Replays one of the owner's requests, to get the result that the cluster has cached for it.
     async fn steal_result(self, owner: Tenant<'_>, random: &mut Random) -> Verdict {
-        let (Some(file), Ok(key)) = (self.any_file(random), owner.user.new_key().await) else { return Ok(()) };
+        let file = self.any_file(random);
+        let Ok(key) = owner.user.new_key().await else { return Ok(()) };
+        let Some(file) = file else { return Ok(()) };
+
         let request = key.of(touch(file.target()));
         if owner.ask(&request, &[file.subject().with(Write)]).await?.is_ok() {
             self.misuse(&request).await?;
@@ -111,21 +132,26 @@ impl Tenant<'_> {
         Ok(())
     }
 
+    /// Tries to read a chunk with the owner's tokens.
     async fn steal_tokens(self, owner: Tenant<'_>, random: &mut Random) -> Verdict {
         let Some(file) = self.any_file(random) else { return Ok(()) };
         let request = OpenEntry { target: file.target() };
         let Ok(opened) = owner.ask(&request, &[file.subject().with(Read)]).await? else { return Ok(()) };
+
         let has_read = self.reads_chunk(&opened.locations).await;
         Ok(self.expect(STOLEN_IDS_ARE_USELESS, !has_read, format_args!("has read {file:?} with tokens of {OWNER}"))?)
     }
 
-    /// Continues listings of the owner after their first entries.
+    /// Continues the owner's listings from their second page.
     async fn steal_pages(self, owner: Tenant<'_>, random: &mut Random) -> Verdict {
-        let (prefix, limit) = (SecretName::of_slot(random.index(ROOMS)).prefix(), 2);
-        let deleted = ListDeleted { prefix: prefix.clone(), whole_name: false, after: None, limit };
-        if let Ok(page) = owner.ask(&deleted, &[]).await? {
-            drop(self.ask(&ListDeleted { prefix: NameBytes::default(), after: page.next, ..deleted }, &[]).await?);
+        let prefix = SecretName::of_slot(random.index(ROOMS)).prefix();
+        let limit = 2;
+
+        let list_deleted = ListDeleted { prefix: prefix.clone(), whole_name: false, after: None, limit };
+        if let Ok(page) = owner.ask(&list_deleted, &[]).await? {
+            drop(self.ask(&ListDeleted { prefix: NameBytes::default(), after: page.next, ..list_deleted }, &[]).await?);
         }
+
         if let Ok(page) = owner.ask(&ListFiles { prefix, after: None, limit }, &[]).await? {
             let after = page.entries.last().map(|entry| entry.text());
             drop(self.ask(&ListFiles { prefix: NameBytes::default(), after, limit }, &[]).await?);

@@ -1,25 +1,27 @@
-//! Copies of a simulated disk. Copying uses no random numbers and does not change the original. Copy and original share
-//! each page until one of them writes it.
+//! Copies of a simulated disk.
+//!
+//! Copying uses no random numbers and does not change the original. The copy and the original share each page until one of them writes it.
 
 use super::SimDisk;
 use crate::world::random::Seed;
 
 impl SimDisk {
-    /// Returns a new disk with only the data that no power cut can remove. Bits that a fault has flipped stay flipped.
+    /// Returns a new disk with only the durable data. Flipped bits stay flipped.
     pub fn durable_copy(&self) -> SimDisk {
         let state = self.state();
         SimDisk::with_names(state.capacity_bytes, Seed::new(0), state.names.durable())
     }
 
-    /// Returns a new disk with everything that was written to this one. On the new disk all data is synced.
+    /// Returns a new disk on which everything written to this one is synced.
     pub fn live_copy(&self) -> SimDisk {
         let state = self.state();
         SimDisk::with_names(state.capacity_bytes, Seed::new(0), state.names.live())
     }
 
-    /// Replaces the data with the durable data of another disk. Handles that are already open fail from now on.
+    /// Replaces the data with another disk's durable data, and invalidates all open handles.
     pub fn restore(&self, from: &SimDisk) {
         let names = from.state().names.durable();
+
         let mut state = self.state();
         state.incarnation += 1;
         state.locked = false;
@@ -34,13 +36,16 @@ mod tests {
     use super::*;
     use std::sync::Arc;
 
-    /// `file` is synced and was changed later. The name of `nameless` and the directory `new` are not synced.
-    fn prepared() -> (SimDisk, Arc<dyn Disk>) {
+    /// Returns a disk with both synced and unsynced data.
+    ///
+    /// `file` has changed since its sync. The names `nameless` and `new` are not synced.
+    fn prepared_disk() -> (SimDisk, Arc<dyn Disk>) {
         let (disk, mount) = disk();
         let file = mount.open("file", true).unwrap();
         write(&file, 0, &[1; 8192]);
         file.sync_data().unwrap();
         mount.sync_directory("").unwrap();
+
         write(&file, 4096, &[2; 8192]);
         mount.create_directory("new").unwrap();
         for path in ["nameless", "new/file"] {
@@ -52,11 +57,12 @@ mod tests {
 
     #[test]
     fn a_durable_copy_has_what_survives_any_power_cut() {
-        let (disk, mount) = prepared();
+        let (disk, mount) = prepared_disk();
         let copy = disk.durable_copy();
         assert_eq!(files(&copy), [("file".to_owned(), 8192)]);
         assert_eq!(content(&copy.mount(), "file").unwrap(), [1; 8192]);
         assert_eq!(copy.mount().list("").unwrap(), ["file"]);
+
         // Neither disk sees writes to the other.
         write(&copy.mount().open("file", false).unwrap(), 0, &[9; 9]);
         assert_eq!(content(&mount, "file").unwrap(), [vec![1; 4096], vec![2; 8192]].concat());
@@ -66,11 +72,12 @@ mod tests {
 
     #[test]
     fn a_live_copy_has_what_reads_return_and_all_of_it_is_durable() {
-        let (disk, mount) = prepared();
+        let (disk, mount) = prepared_disk();
         let _guard = mount.lock().unwrap();
         let copy = disk.live_copy();
         let names = ["file", "nameless", "new/file"];
         copy.mount().lock().expect("a copy is not locked");
+
         for seed in 0..20 {
             copy.crash(Crash::Power, &mut Seed::new(seed).random());
             assert_eq!(files(&copy).into_iter().map(|(name, _)| name).collect::<Vec<_>>(), names);
@@ -80,42 +87,47 @@ mod tests {
 
     #[test]
     fn copying_does_not_affect_later_power_cuts() {
-        let outcome = |copied: bool| {
-            let (disk, _mount) = prepared();
-            if copied {
+        let outcome = |makes_copies: bool| {
+            let (disk, _mount) = prepared_disk();
+            if makes_copies {
                 drop((disk.durable_copy(), disk.live_copy()));
             }
             disk.crash(Crash::Power, &mut Seed::new(3).random());
             (files(&disk), content(&disk.mount(), "file"))
         };
+
         assert_eq!(outcome(false), outcome(true));
     }
 
     #[test]
     fn a_disk_is_restored_from_a_copy() {
-        let (disk, mount) = prepared();
+        let (disk, mount) = prepared_disk();
         let snapshot = disk.durable_copy();
+
         write(&mount.open("file", false).unwrap(), 0, &[7; 4096]);
         mount.open("file", false).unwrap().sync_data().unwrap();
         mount.sync_directory("").unwrap();
         disk.crash(Crash::Power, &mut Seed::new(1).random());
+
         let mut guards = Vec::new();
         for _ in 0..2 {
             disk.restore(&snapshot);
             let mount = disk.mount();
             assert_eq!(content(&mount, "file").unwrap(), [1; 8192]);
             assert_eq!(files(&disk).len(), 1);
+
             let file = mount.open("file", false).unwrap();
             write(&file, 0, &[5; 5]);
             file.sync_data().unwrap();
             guards.push(mount.lock().expect("a restored disk is not locked"));
         }
+
         let mount = disk.mount();
-        let whole = mount.space().unwrap().capacity_bytes;
+        let capacity = mount.space().unwrap().capacity_bytes;
         disk.restore(&SimDisk::new(Seed::new(0)));
         assert!(mount.open("file", true).is_err(), "older handles fail");
         assert!(files(&disk).is_empty());
         let space = disk.mount().space().unwrap();
-        assert_eq!((space.capacity_bytes, space.available_bytes), (whole, whole));
+        assert_eq!((space.capacity_bytes, space.available_bytes), (capacity, capacity));
     }
 }

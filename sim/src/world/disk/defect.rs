@@ -9,7 +9,7 @@ use super::page::PAGE_BYTES;
 use crate::world::random::Random;
 use std::io;
 
-/// [`SimDisk::break_random_page`] chooses among this many pages.
+/// [`SimDisk::break_random_page`] chooses among the last this many candidate pages.
 const LAST_PAGES: usize = 64;
 
 impl SimDisk {
@@ -20,8 +20,9 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Makes one of the last synced pages unreadable in the files whose paths start with `prefix`. Returns the path of
-    /// its file and its offset. Does nothing if these files have an unreadable page already, or no synced data.
+    /// Makes a random synced page unreadable, near the end of the files under `prefix`.
+    ///
+    /// Returns the file's path and the page's offset. Does nothing if these files already have an unreadable page, or have no synced data.
     pub fn break_random_page(&self, prefix: &str, random: &mut Random) -> Option<(String, u64)> {
         let state = self.state();
         let mut pages = Vec::new();
@@ -30,12 +31,12 @@ impl SimDisk {
             if !content.unreadable.is_empty() {
                 return None;
             }
-            let settled = content.settled_pages().into_iter().filter(|number| !content.is_zero(*number));
-            pages.extend(settled.map(|number| (path, number)));
+            let data_pages = content.settled_pages().into_iter().filter(|number| !content.is_zero(*number));
+            pages.extend(data_pages.map(|number| (path, number)));
         }
-        let last = &pages[pages.len().saturating_sub(LAST_PAGES)..];
-        let drawn = random.within(0..=(last.len() as u64).checked_sub(1)?);
-        let (path, number) = last[drawn as usize];
+
+        let last_pages = &pages[pages.len().saturating_sub(LAST_PAGES)..];
+        let &(path, number) = random.pick(last_pages)?;
         state.names.file(path).ok()?.lock().unreadable.insert(number);
         Some((path.to_owned(), number * PAGE_BYTES))
     }
@@ -65,7 +66,7 @@ mod tests {
     }
 
     /// Creates a synced file with four pages, of which the third is zero.
-    fn prepared() -> SimDisk {
+    fn prepared_disk() -> SimDisk {
         let (disk, mount) = disk();
         let file = mount.open("file", true).unwrap();
         write(&file, 0, &[1; 8192]);
@@ -77,17 +78,20 @@ mod tests {
 
     #[test]
     fn reads_of_an_unreadable_page_fail_until_it_is_written() {
-        let disk = prepared();
+        let disk = prepared_disk();
         disk.break_page("file", 5000).unwrap();
+
         for crash in [Crash::Process, Crash::Power] {
             assert!(can_read(&disk, 0, 4096) && can_read(&disk, 8192, 9000));
             assert!(!can_read(&disk, 0, 4097) && !can_read(&disk, 8191, 1));
             disk.crash(crash, &mut Seed::new(1).random());
         }
         assert!(!can_read(&disk.durable_copy(), 4096, 1) && !can_read(&disk.live_copy(), 4096, 1));
+
         let file = disk.mount().open("file", false).unwrap();
         write(&file, 4096, &[2; 4096]);
         assert!(can_read(&disk, 0, 16_384));
+
         disk.break_page("file", 4096).unwrap();
         file.deallocate(4096, 4096).unwrap();
         assert!(can_read(&disk, 0, 16_384));
@@ -96,12 +100,13 @@ mod tests {
     #[test]
     fn one_random_page_with_data_becomes_unreadable() {
         for seed in 0..20 {
-            let disk = prepared();
+            let disk = prepared_disk();
             let random = &mut Seed::new(seed).random();
             let (path, offset) = disk.break_random_page("fi", random).unwrap();
             assert!(path == "file" && offset != 8192 && !can_read(&disk, offset, 1));
             assert_eq!(disk.break_random_page("", random), None);
         }
-        assert_eq!(prepared().break_random_page("other", &mut Seed::new(1).random()), None);
+
+        assert_eq!(prepared_disk().break_random_page("other", &mut Seed::new(1).random()), None);
     }
 }

@@ -1,4 +1,4 @@
-//! A read-only view of the durable data of a disk: the data that no power cut can remove.
+//! A read-only view of a disk's durable data, which would survive any power cut.
 //!
 //! The view does not copy the disk, because the inspector reads often and a copy would take as much memory as the disk
 //! holds. Flipped bits are not shown.
@@ -12,27 +12,27 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A read-only view of the data on a disk that no power cut can remove. The disk need not be mounted.
+/// A read-only view of a disk's durable data. The disk need not be mounted.
 #[derive(Clone, Debug)]
 pub struct DurableDisk(SimDisk);
 
-/// A read-only view of the durable content of a file. It also shows data that becomes durable later.
+/// A read-only view of a file's durable content, including data that is synced later.
 #[derive(Clone)]
 pub struct DurableFile(Arc<Mutex<FileContent>>);
 
-/// A position in the list of durable changes of a file. [`DurableFile::changes_since`] returns the changes after it.
+/// A position in a file's journal of durable changes, for [`DurableFile::changes_since`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalPosition(usize);
 
 impl SimDisk {
-    /// Returns a read-only view of the data on this disk that no power cut can remove.
+    /// Returns a read-only view of this disk's durable data.
     pub fn durable(&self) -> DurableDisk {
         DurableDisk(self.clone())
     }
 }
 
 impl DurableDisk {
-    /// Opens a file whose name no power cut can remove.
+    /// Opens a file. Fails unless its name is durable.
     pub fn file(&self, path: &str) -> io::Result<DurableFile> {
         self.0.state().names.durable_file(path).map(DurableFile)
     }
@@ -47,14 +47,15 @@ impl DurableFile {
     /// Returns the byte ranges that may have changed since `position`, and the current position.
     pub fn changes_since(&self, position: JournalPosition) -> (Vec<Range<u64>>, JournalPosition) {
         let content = self.0.lock();
-        let mut numbers = content.journal.get(position.0..).unwrap_or_default().to_vec();
-        numbers.sort_unstable();
-        numbers.dedup();
-        let bytes = |number: u64| number * PAGE_BYTES..(number + 1) * PAGE_BYTES;
-        (numbers.into_iter().map(bytes).collect(), JournalPosition(content.journal.len()))
+        let mut page_numbers = content.journal.get(position.0..).unwrap_or_default().to_vec();
+        page_numbers.sort_unstable();
+        page_numbers.dedup();
+
+        let byte_range = |number: u64| number * PAGE_BYTES..(number + 1) * PAGE_BYTES;
+        (page_numbers.into_iter().map(byte_range).collect(), JournalPosition(content.journal.len()))
     }
 
-    /// Returns the offset at which the last page with durable data ends. All later bytes of the file are zero.
+    /// Returns the end offset of the last page with durable data. All later bytes are zero.
     pub fn written_end(&self) -> u64 {
         self.0.lock().durable_end()
     }
@@ -81,8 +82,7 @@ impl DiskFile for DurableFile {
         Err(io::ErrorKind::ReadOnlyFilesystem.into())
     }
 
-    /// Returns the length of the file without the empty space after its last written page. That space is allocated in
-    /// advance and can be large.
+    /// Returns the file's length without the preallocated space at its end, which can be large.
     fn length(&self) -> io::Result<u64> {
         Ok(self.written_end())
     }
@@ -148,12 +148,15 @@ mod tests {
         mount.sync_directory("a").unwrap();
         assert!(disk.durable().file("a/file").is_err(), "its directory may go");
         assert!(disk.durable().list("a").is_err());
+
         mount.sync_directory("").unwrap();
         write(&file, 5, &[2; 10]);
         assert_eq!(durable(&disk, "a/file"), [1; 10]);
         assert_eq!(disk.durable().list("a").unwrap(), ["file"]);
+
         mount.open("a/other", true).unwrap();
         assert_eq!(disk.durable().list("a").unwrap(), ["file"]);
+
         file.sync_data().unwrap();
         assert_eq!(durable(&disk, "a/file")[4..], [1, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2]);
     }
@@ -165,6 +168,7 @@ mod tests {
             let mut random = Seed::new(seed).random();
             let file = mount.open("file", true).unwrap();
             mount.sync_directory("").unwrap();
+
             for byte in 1..20 {
                 write(&file, random.within(0..=20_000), &[byte; 3000]);
                 match random.within(0..=4) {
@@ -172,11 +176,13 @@ mod tests {
                     1 => file.set_length(random.within(0..=20_000)).unwrap(),
                     _ => {}
                 }
+
                 let copy = content(&disk.durable_copy().mount(), "file").unwrap();
                 let mut view = durable(&disk, "file");
                 view.resize(copy.len(), 0);
                 assert!(view == copy);
             }
+
             let before = durable(&disk, "file");
             if disk.flip_bit("file", 0, 1).is_ok() {
                 assert!(durable(&disk, "file") == before, "flipped bits are not shown");
@@ -193,29 +199,35 @@ mod tests {
                 write(&file, 0, &[1; 50_000]);
                 file.sync_data().unwrap();
                 mount.sync_directory("").unwrap();
+
                 let view = disk.durable().file("file").unwrap();
                 let (_, position) = view.changes_since(JournalPosition::default());
                 let before = durable(&disk, "file");
                 assert_eq!(view.changes_since(position).0, []);
+
                 write(&file, 5000, &[2; 10_000]);
                 assert_eq!(view.changes_since(position).0, [], "it is not durable yet");
+
                 match crash {
                     None => file.sync_data().unwrap(),
                     Some(crash) => disk.crash(crash, &mut Seed::new(seed).random()),
                 }
+
                 let after = durable(&disk, "file");
                 let (changes, position) = view.changes_since(position);
-                let differs = |at: &usize| before[*at] != after[*at];
-                let reported = |at: usize| changes.iter().any(|bytes| bytes.contains(&(at as u64)));
-                assert!((0..before.len()).filter(differs).all(reported));
+                let differs = |offset: &usize| before[*offset] != after[*offset];
+                let is_reported = |offset: usize| changes.iter().any(|bytes| bytes.contains(&(offset as u64)));
+                assert!((0..before.len()).filter(differs).all(is_reported));
                 assert!(view.is_same_file(&disk.durable().file("file").unwrap()));
                 assert_eq!(view.changes_since(position).0, []);
             }
         }
+
         let (disk, mount) = disk();
         mount.open("file", true).unwrap();
         mount.sync_directory("").unwrap();
         let view = disk.durable().file("file").unwrap();
+
         disk.restore(&disk.durable_copy());
         assert!(!view.is_same_file(&disk.durable().file("file").unwrap()), "another file is in its place");
     }
@@ -228,6 +240,7 @@ mod tests {
         write(&file, 5000, &[1]);
         file.sync_data().unwrap();
         mount.sync_directory("").unwrap();
+
         assert_eq!(disk.durable().file("file").unwrap().written_end(), 8192);
     }
 }

@@ -1,5 +1,6 @@
-//! Injected faults of disk operations: reads and fsyncs that fail, slow, hanging and interrupted fsyncs, and reads that
-//! return too few bytes.
+//! Injected faults of disk operations.
+//!
+//! Reads can fail or return too few bytes. An fsync can fail, be slow, hang, or be interrupted by a crash.
 //!
 //! After a failed fsync, the unsynced pages count as synced, as on Linux. Reads still return their data, but a page
 //! only becomes durable if it is written again.
@@ -18,14 +19,15 @@ pub(super) struct FaultInjector {
     random: Random,
     /// How long each fsync takes.
     sync_time: Duration,
-    /// The total time of the fsyncs that nobody has waited for yet.
-    syncing: Duration,
-    /// True if no fsync returns.
+    /// Accumulated fsync time that has not been charged to a job yet.
+    uncharged_sync_time: Duration,
+    /// True while all fsyncs hang.
     hangs: bool,
-    /// True if an fsync hangs that nobody waits for yet.
+    /// True if an fsync has started to hang, and its job has not been blocked yet.
     has_hung: bool,
-    /// Reports that the disk has stopped in an fsync. The disk stops only while the receiver exists.
-    stopped: Option<oneshot::Sender<()>>,
+    /// If set, the next fsync stops the disk and signals this channel. Dropping the receiver cancels the stop.
+    stop_signal: Option<oneshot::Sender<()>>,
+    /// Number of upcoming fsyncs that fail.
     failing_syncs: u32,
     failing_reads_ppm: u32,
     short_reads_ppm: u32,
@@ -36,37 +38,40 @@ impl FaultInjector {
         FaultInjector {
             random: seed.random(),
             sync_time: Duration::ZERO,
-            syncing: Duration::ZERO,
+            uncharged_sync_time: Duration::ZERO,
             hangs: false,
             has_hung: false,
-            stopped: None,
+            stop_signal: None,
             failing_syncs: 0,
             failing_reads_ppm: 0,
             short_reads_ppm: 0,
         }
     }
 
-    /// Decides how many of the `available` bytes a read returns: at least one if `available` is not zero. Returns an
-    /// error if the read must fail.
+    /// Decides how many of the `available` bytes a read returns, or that the read fails.
+    ///
+    /// A successful read returns at least one byte, unless `available` is zero.
     pub fn read(&mut self, available: u64) -> io::Result<u64> {
         if self.random.chance(self.failing_reads_ppm) {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
+
         if available > 1 && self.random.chance(self.short_reads_ppm) {
             return Ok(self.random.within(1..=available - 1));
         }
         Ok(available)
     }
 
-    /// Decides whether the disk stops in the next fsync.
+    /// Returns true if the disk must stop in this fsync, and notifies the waiting task.
     pub fn stops(&mut self) -> bool {
-        self.stopped.take().is_some_and(|stopped| stopped.send(()).is_ok())
+        self.stop_signal.take().is_some_and(|sender| sender.send(()).is_ok())
     }
 
     /// Decides whether the next fsync succeeds. Returns an error if it must fail.
     pub fn sync(&mut self) -> io::Result<()> {
-        self.syncing += self.sync_time;
+        self.uncharged_sync_time += self.sync_time;
         self.has_hung |= self.hangs;
+
         if self.failing_syncs == 0 {
             return Ok(());
         }
@@ -76,23 +81,24 @@ impl FaultInjector {
 }
 
 impl SimDisk {
-    /// Makes each fsync of a file take this long from now on, in addition to the time of the job that it is part of.
+    /// Makes each file fsync add `time` to the duration of its job.
     pub fn set_sync_time(&self, time: Duration) {
         self.state().faults.sync_time = time;
     }
 
-    /// Returns how long the fsyncs since the last call take. The caller must wait for this long.
+    /// Returns the total duration of the fsyncs since the last call. The caller must sleep for it.
     pub fn take_syncing(&self) -> Duration {
-        std::mem::take(&mut self.state().faults.syncing)
+        std::mem::take(&mut self.state().faults.uncharged_sync_time)
     }
 
-    /// Makes all fsyncs of files hang from now on, or lets them return. Their data becomes durable, but the job that
-    /// called them does not end.
+    /// Makes all file fsyncs hang, or lets them return.
+    ///
+    /// The data still becomes durable, but the job that called fsync does not complete.
     pub fn hang_syncs(&self, hangs: bool) {
         self.state().faults.hangs = hangs;
     }
 
-    /// Returns when the fsyncs since the last call have stopped hanging.
+    /// If an fsync has hung since the last call, waits until fsyncs stop hanging.
     pub async fn until_syncs_return(&self) {
         let has_hung = std::mem::take(&mut self.state().faults.has_hung);
         while has_hung && self.state().faults.hangs {
@@ -100,14 +106,15 @@ impl SimDisk {
         }
     }
 
-    /// Waits for the next fsync of a file, and stops the disk in it: the data stays unsynced, and all open handles fail. The
-    /// caller must crash the machine next.
+    /// Waits for the next file fsync, and stops the disk in the middle of it.
     ///
-    /// A blocking job runs in one step, so no other crash falls between a write and an fsync of the same job.
+    /// The data stays unsynced, and all open handles fail. The caller must crash the machine next.
+    ///
+    /// This is the only way to crash between a write and an fsync of the same job, because a blocking job runs atomically.
     pub async fn stop_in_next_sync(&self) {
-        let (stopped, has_stopped) = oneshot::channel();
-        self.state().faults.stopped = Some(stopped);
-        let _ = has_stopped.await;
+        let (sender, receiver) = oneshot::channel();
+        self.state().faults.stop_signal = Some(sender);
+        let _ = receiver.await;
     }
 
     /// Makes the next `count` fsyncs of files fail.
@@ -115,14 +122,14 @@ impl SimDisk {
         self.state().faults.failing_syncs = count;
     }
 
-    /// Makes a random share of all reads fail from now on. `ppm` is that share in parts per million.
+    /// Makes reads fail with a probability of `ppm` parts per million.
     pub fn fail_reads(&self, ppm: u32) {
         self.state().faults.failing_reads_ppm = ppm;
     }
 
-    /// Makes a random share of all reads return too few bytes from now on. `ppm` is that share in parts per million.
+    /// Makes reads return too few bytes with a probability of `ppm` parts per million.
     ///
-    /// This affects single reads of the operating system.
+    /// This affects individual read system calls.
     /// [`DiskFile::read_at`](dfs_engine::disk::DiskFile::read_at) repeats them until it has all bytes, with the
     /// same code as in production.
     pub fn set_short_reads(&self, ppm: u32) {
@@ -143,13 +150,16 @@ mod tests {
         let (disk, mount) = disk();
         let bytes: Vec<u8> = (0..20_000_u32).map(|number| (number / 7) as u8).collect();
         write(&mount.open("file", true).unwrap(), 0, &bytes);
+
         disk.set_short_reads(1_000_000);
         assert!(disk.state().faults.read(100).unwrap() < 100);
         assert_eq!(content(&mount, "file").unwrap(), bytes);
-        let mut beyond = vec![0; 100];
+
+        let mut buffer = vec![0; 100];
         let file = mount.open("file", false).unwrap();
-        assert_eq!(file.read_at(19_950, &mut beyond).unwrap(), 50);
-        assert_eq!(beyond[..50], bytes[19_950..]);
+        assert_eq!(file.read_at(19_950, &mut buffer).unwrap(), 50);
+        assert_eq!(buffer[..50], bytes[19_950..]);
+
         disk.set_short_reads(0);
         assert_eq!(disk.state().faults.read(100).unwrap(), 100);
     }
@@ -160,33 +170,42 @@ mod tests {
             let disk = SimDisk::new(Seed::new(seed));
             let file = disk.mount().open("file", true).unwrap();
             write(&file, 0, b"bytes");
+
             disk.fail_reads(100_000);
             let read = || file.read_at(0, &mut [0; 5]).map_err(|error| error.raw_os_error());
             let outcomes: Vec<_> = (0..1000).map(|_| read()).collect();
-            let failed = outcomes.iter().filter(|outcome| **outcome == Err(Some(libc::EIO))).count() as u64;
-            assert!((60..140).contains(&failed) && outcomes.iter().all(|read| *read == Ok(5) || read.is_err()));
+            let failures = outcomes.iter().filter(|outcome| **outcome == Err(Some(libc::EIO))).count() as u64;
+            assert!((60..140).contains(&failures) && outcomes.iter().all(|read| *read == Ok(5) || read.is_err()));
             outcomes
         };
+
         assert_eq!(fail(1), fail(1));
         assert_ne!(fail(1), fail(2));
     }
 
     #[test]
     fn a_power_cut_loses_and_tears_unsynced_pages() {
-        let (mut lost, mut torn) = (0, 0);
+        let mut lost_pages = 0;
+        let mut torn_pages = 0;
         for seed in 0..100 {
             let (disk, mount) = disk();
             let file = mount.open("file", true).unwrap();
             write(&file, 0, &[1; 32 * 4096]);
             file.sync_data().unwrap();
             mount.sync_directory("").unwrap();
+
             write(&file, 0, &[2; 32 * 4096]);
             disk.crash(Crash::Power, &mut Seed::new(seed).random());
-            let after = content(&disk.mount(), "file").unwrap();
-            lost += after.chunks(4096).filter(|page| page.iter().all(|byte| *byte == 1)).count();
-            torn += after.chunks(4096).filter(|page| page.contains(&1) && page.contains(&2)).count();
+
+            let bytes = content(&disk.mount(), "file").unwrap();
+            lost_pages += bytes.chunks(4096).filter(|page| page.iter().all(|byte| *byte == 1)).count();
+            torn_pages += bytes.chunks(4096).filter(|page| page.contains(&1) && page.contains(&2)).count();
         }
-        assert!(lost > 1000 && torn > 200 && lost + torn < 2200, "{lost} pages are lost and {torn} torn");
+
+        assert!(
+            lost_pages > 1000 && torn_pages > 200 && lost_pages + torn_pages < 2200,
+            "{lost_pages} pages are lost and {torn_pages} torn"
+        );
     }
 
     #[test]
@@ -213,12 +232,14 @@ mod tests {
             let (disk, mount) = disk();
             let file = mount.open("file", true).unwrap();
             write(&file, 0, &[1; 100]);
+
             let read = |count: usize| (0..count).map(|_| file.read_at(0, &mut [0; 9]).is_ok()).collect::<Vec<_>>();
             read(quiet_reads);
             drop(disk.live_copy());
             disk.fail_reads(500_000);
             read(50)
         };
+
         assert_eq!(outcomes(0), outcomes(33));
     }
 }

@@ -16,14 +16,14 @@ pub(super) struct SimFile {
 }
 
 impl SimFile {
-    /// Allocates disk space for a range of bytes. Space that the file already has is not allocated again. Fails if the
-    /// disk has too little free space.
+    /// Allocates the missing pages of a byte range. Fails if the disk has too little free space.
     fn reserve(&self, offset: u64, length: u64) -> io::Result<()> {
         let state = self.disk.alive(self.incarnation)?;
-        let missing = self.content.lock().missing_pages(offset, length);
-        if missing > 0 && missing.saturating_mul(PAGE_BYTES) > state.available_bytes() {
+        let missing_pages = self.content.lock().missing_pages(offset, length);
+        if missing_pages > 0 && missing_pages.saturating_mul(PAGE_BYTES) > state.available_bytes() {
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         self.content.lock().allocate(offset, length);
         Ok(())
     }
@@ -34,19 +34,23 @@ impl DiskFile for SimFile {
         let mut state = self.disk.alive(self.incarnation)?;
         let content = self.content.lock();
         content.check_readable(offset, buffer.len() as u64)?;
+
         read_full(offset, buffer, |offset, buffer| {
-            let available = content.length().saturating_sub(offset).min(buffer.len() as u64);
-            let granted = state.faults.read(available)?;
-            Ok(content.read(offset, &mut buffer[..granted as usize]))
+            let available_bytes = content.length().saturating_sub(offset).min(buffer.len() as u64);
+            let read_bytes = state.faults.read(available_bytes)?;
+            Ok(content.read(offset, &mut buffer[..read_bytes as usize]))
         })
     }
 
-    /// Half of each file counts as cached, so that both ways of reading are used.
+    /// Treats half of all offsets as cached, to exercise both the cached and the blocking read path.
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
-        let (length, is_alive) = (buffer.len() as u64, self.disk.alive(self.incarnation).is_ok());
+        let length = buffer.len() as u64;
+        let is_cached = offset.count_ones() % 2 == 1;
+        let is_alive = self.disk.alive(self.incarnation).is_ok();
         let content = self.content.lock();
+
         is_alive
-            && offset.count_ones() % 2 == 1
+            && is_cached
             && offset + length <= content.length()
             && content.check_readable(offset, length).is_ok()
             && content.read(offset, buffer) == buffer.len()
@@ -55,20 +59,24 @@ impl DiskFile for SimFile {
     fn write_at(&self, offset: u64, pieces: &[io::IoSlice<'_>]) -> io::Result<()> {
         let length: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
         self.reserve(offset, length)?;
+
         let mut content = self.content.lock();
-        pieces.iter().fold(offset, |at, piece| {
-            content.write(at, piece);
-            at + piece.len() as u64
-        });
+        let mut position = offset;
+        for piece in pieces {
+            content.write(position, piece);
+            position += piece.len() as u64;
+        }
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.disk.alive(self.incarnation)?;
         if state.faults.stops() {
+            // Invalidate all open handles, as a crash does.
             state.incarnation += 1;
             return Err(stopped());
         }
+
         let outcome = state.faults.sync();
         let mut content = self.content.lock();
         match outcome {

@@ -7,8 +7,18 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The content of a file. Missing pages contain zeroes. `written` and `synced` share a page from a sync until the next
-/// write to that page.
+/// How a power cut treats a file's unsynced pages and length.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PowerCutMode {
+    LoseAll,
+    KeepAll,
+    /// Each page is independently kept, lost or torn.
+    Mixed,
+}
+
+/// The content of a file.
+///
+/// Missing pages contain zeroes. `written` and `synced` share a page from a sync until the next write to that page.
 #[derive(Clone, Default)]
 pub(super) struct FileContent {
     pub(super) written: PageMap,
@@ -18,8 +28,7 @@ pub(super) struct FileContent {
     length: u64,
     synced_length: u64,
     length_is_dirty: bool,
-    /// Allocated ranges of pages: the first page of each range, and the page after its end. Ranges neither overlap nor
-    /// touch.
+    /// Allocated page ranges, as a map from start to exclusive end. Ranges neither overlap nor touch.
     allocated: BTreeMap<u64, u64>,
     /// Numbers of the pages whose durable content has changed, the oldest change first. Flipped bits do not count.
     pub(super) journal: Vec<u64>,
@@ -37,8 +46,7 @@ impl FileContent {
         self.length.min(self.synced_length)
     }
 
-    /// Reads into `buffer` and returns the number of bytes that were read. That is less than the buffer's size at the
-    /// end of the file.
+    /// Reads into `buffer`, up to the end of the file. Returns the number of bytes read.
     pub fn read(&self, offset: u64, buffer: &mut [u8]) -> usize {
         read_pages(&self.written, self.length, offset, buffer, |page| Cow::Borrowed(page.bytes()))
     }
@@ -49,17 +57,22 @@ impl FileContent {
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) {
-        let (mut at, mut rest) = (offset, bytes);
+        let mut position = offset;
+        let mut rest = bytes;
         while !rest.is_empty() {
-            let (number, within) = (at / PAGE_BYTES, (at % PAGE_BYTES) as usize);
-            let count = rest.len().min(PAGE_BYTES as usize - within);
-            self.written.get_or_insert(number).write(within, &rest[..count]);
+            let number = position / PAGE_BYTES;
+            let page_offset = (position % PAGE_BYTES) as usize;
+            let count = rest.len().min(PAGE_BYTES as usize - page_offset);
+
+            self.written.get_or_insert(number).write(page_offset, &rest[..count]);
             self.dirty.insert(number);
             self.unreadable.remove(&number);
-            at += count as u64;
+
+            position += count as u64;
             rest = &rest[count..];
         }
-        self.grow(at);
+
+        self.grow(position);
     }
 
     /// Extends the file to at least `length` bytes. Never shortens it.
@@ -72,27 +85,30 @@ impl FileContent {
     /// Truncates or extends the file to `length` bytes.
     pub fn set_length(&mut self, length: u64) {
         if length < self.length {
-            let end = length.div_ceil(PAGE_BYTES);
-            let cut: Vec<u64> = self.written.range(end..u64::MAX).map(|(number, _)| number).collect();
-            for number in cut {
+            let end_page = length.div_ceil(PAGE_BYTES);
+            let truncated_pages: Vec<u64> = self.written.range(end_page..u64::MAX).map(|(number, _)| number).collect();
+            for number in truncated_pages {
                 self.written.remove(number);
                 self.dirty.insert(number);
             }
+
             self.clear_tail(length);
-            self.unreadable.split_off(&end);
-            self.free_from(end);
+            self.unreadable.split_off(&end_page);
+            self.free_from(end_page);
         }
+
         self.length_is_dirty |= length != self.length || length != self.synced_length;
         self.length = length;
     }
 
-    /// Fills the rest of the last page with zeroes, so that the file contains zeroes there when it grows again.
+    /// Zeroes the last page beyond `length`, so that old bytes do not reappear if the file grows.
     fn clear_tail(&mut self, length: u64) {
-        let (number, within) = (length / PAGE_BYTES, (length % PAGE_BYTES) as usize);
-        if within > 0
+        let number = length / PAGE_BYTES;
+        let page_offset = (length % PAGE_BYTES) as usize;
+        if page_offset > 0
             && let Some(page) = self.written.get_mut(number)
         {
-            page.clear_from(within);
+            page.clear_from(page_offset);
             self.dirty.insert(number);
         }
     }
@@ -103,6 +119,7 @@ impl FileContent {
             self.journal.push(number);
             self.sync_page(number);
         }
+
         if std::mem::take(&mut self.length_is_dirty) {
             self.synced_length = self.length;
         }
@@ -127,43 +144,59 @@ impl FileContent {
         end.min(self.synced_length)
     }
 
-    /// Applies a power cut: keeps, loses or tears each unsynced page, and keeps or loses an unsynced length.
+    /// Applies a power cut, which keeps, loses or tears unsynced pages and may lose the length.
     pub fn lose_power(&mut self, random: &mut Random) {
-        // In half of the cases, all unsynced pages share one fate. Independent choices would hardly ever give that
-        // result.
-        let mood = random.within(0..=3);
-        let keep = |random: &mut Random| match mood {
-            0 => false,
-            1 => true,
-            _ => random.chance(500_000),
+        // In half of all power cuts, either lose all pages or keep all. Independent choices would hardly ever produce these cases.
+        let mode = match random.within(0..=3) {
+            0 => PowerCutMode::LoseAll,
+            1 => PowerCutMode::KeepAll,
+            _ => PowerCutMode::Mixed,
         };
+        let keep = |random: &mut Random| match mode {
+            PowerCutMode::LoseAll => false,
+            PowerCutMode::KeepAll => true,
+            PowerCutMode::Mixed => random.chance(500_000),
+        };
+
         for number in std::mem::take(&mut self.dirty) {
             self.journal.push(number);
-            if mood > 1 && random.chance(250_000) {
-                let torn = page_or_zeroes(&self.synced, number).torn(page_or_zeroes(&self.written, number), random);
-                self.synced.insert(number, Arc::new(torn));
+            if mode == PowerCutMode::Mixed && random.chance(250_000) {
+                let torn_page =
+                    page_or_zeroes(&self.synced, number).torn(page_or_zeroes(&self.written, number), random);
+                self.synced.insert(number, Arc::new(torn_page));
             } else if keep(random) {
                 self.sync_page(number);
             }
         }
+
         if self.length_is_dirty && keep(random) {
             self.synced_length = self.length;
         }
+
         *self = FileContent { journal: std::mem::take(&mut self.journal), ..self.durable() };
-        // If a truncation is lost, the file needs the truncated space again.
+
+        // Allocate all surviving pages again, because the power cut may have undone a truncation.
         let pages: Vec<u64> = self.synced.iter().map(|(number, _)| number).collect();
-        pages.into_iter().for_each(|number| self.allocate(number * PAGE_BYTES, PAGE_BYTES));
+        for number in pages {
+            self.allocate(number * PAGE_BYTES, PAGE_BYTES);
+        }
     }
 
     /// Returns a copy of the file with only its synced content.
     pub fn durable(&self) -> FileContent {
-        let (written, synced, allocated) = (self.synced.clone(), self.synced.clone(), self.allocated.clone());
-        let unreadable = self.unreadable.clone();
-        let mut durable =
-            FileContent { written, synced, allocated, unreadable, length: u64::MAX, ..FileContent::default() };
-        durable.set_length(self.synced_length);
-        durable.sync();
-        durable
+        let mut copy = FileContent {
+            written: self.synced.clone(),
+            synced: self.synced.clone(),
+            allocated: self.allocated.clone(),
+            unreadable: self.unreadable.clone(),
+            length: u64::MAX,
+            ..FileContent::default()
+        };
+
+        // Truncate from the maximum length, which drops all data beyond the synced length.
+        copy.set_length(self.synced_length);
+        copy.sync();
+        copy
     }
 
     /// Returns a copy of the written content. In the copy, all of it is synced.
@@ -186,9 +219,10 @@ impl FileContent {
     /// Returns how many pages of a range of bytes are not allocated yet.
     pub fn missing_pages(&self, offset: u64, length: u64) -> u64 {
         let (first, end) = page_range(offset, length);
-        let overlapping = self.allocated.range(..end).rev().take_while(|(_, other_end)| **other_end > first);
-        let taken: u64 = overlapping.map(|(start, other_end)| (*other_end).min(end) - (*start).max(first)).sum();
-        (end - first).saturating_sub(taken)
+        let overlapping_ranges = self.allocated.range(..end).rev().take_while(|(_, other_end)| **other_end > first);
+        let allocated_pages: u64 =
+            overlapping_ranges.map(|(start, other_end)| (*other_end).min(end) - (*start).max(first)).sum();
+        (end - first).saturating_sub(allocated_pages)
     }
 
     /// Allocates all pages of a range of bytes.
@@ -197,9 +231,11 @@ impl FileContent {
         if first == end {
             return;
         }
-        let touching = self.allocated.range(..=end).rev().take_while(|(_, other_end)| **other_end >= first);
-        let touching: Vec<(u64, u64)> = touching.map(|(start, other_end)| (*start, *other_end)).collect();
-        for (start, other_end) in touching {
+
+        // Merge the new range with all ranges that overlap or touch it.
+        let neighbours = self.allocated.range(..=end).rev().take_while(|(_, other_end)| **other_end >= first);
+        let neighbours: Vec<(u64, u64)> = neighbours.map(|(start, other_end)| (*start, *other_end)).collect();
+        for (start, other_end) in neighbours {
             self.allocated.remove(&start);
             first = first.min(start);
             end = end.max(other_end);
@@ -210,7 +246,8 @@ impl FileContent {
     /// Fills a range of bytes with zeroes and frees its space. The range must consist of whole pages.
     pub fn deallocate(&mut self, offset: u64, length: u64) {
         let (first, end) = page_range(offset, length);
-        // After a failed fsync, pages that were freed before are still on the disk.
+
+        // Include the synced pages: if an fsync failed after an earlier deallocation, they are still on the disk.
         let pages: Vec<u64> =
             self.written.range(first..end).chain(self.synced.range(first..end)).map(|(number, _)| number).collect();
         for number in pages {
@@ -218,11 +255,17 @@ impl FileContent {
             self.dirty.insert(number);
         }
         self.unreadable.retain(|number| !(first..end).contains(number));
-        let rest: Vec<(u64, u64)> = self.allocated.range(end..).map(|(first, end)| (*first, *end)).collect();
-        let last = self.allocated.range(..end).next_back().map(|(_, last)| *last).filter(|last| *last > end);
+
+        // Free everything from `first` on, and then restore the allocations from `end` on.
+        let later_ranges: Vec<(u64, u64)> = self.allocated.range(end..).map(|(first, end)| (*first, *end)).collect();
+        let last_range_end = self.allocated.range(..end).next_back().map(|(_, range_end)| *range_end);
         self.free_from(first);
-        self.allocated.extend(rest);
-        self.allocated.extend(last.map(|last| (end, last)));
+        self.allocated.extend(later_ranges);
+        if let Some(range_end) = last_range_end
+            && range_end > end
+        {
+            self.allocated.insert(end, range_end);
+        }
     }
 
     /// Frees the space of page `first` and of all later pages.
@@ -235,8 +278,9 @@ impl FileContent {
     }
 }
 
-/// Copies bytes from a file of `length` bytes into `buffer` and returns their number. `view` returns a page either with
-/// or without its flipped bits.
+/// Reads from a file of `length` bytes into `buffer`, and returns the number of bytes read.
+///
+/// `view` returns a page's bytes, either with or without its flipped bits.
 fn read_pages<'p>(
     pages: &'p PageMap,
     length: u64,
@@ -244,17 +288,19 @@ fn read_pages<'p>(
     buffer: &mut [u8],
     view: impl Fn(&'p FilePage) -> Cow<'p, [u8]>,
 ) -> usize {
-    let available = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX).min(buffer.len());
-    let mut done = 0;
-    while done < available {
-        let at = offset + done as u64;
-        let within = (at % PAGE_BYTES) as usize;
-        let count = (PAGE_BYTES as usize - within).min(available - done);
-        let page = view(page_or_zeroes(pages, at / PAGE_BYTES));
-        buffer[done..done + count].copy_from_slice(&page[within..within + count]);
-        done += count;
+    let available_bytes = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX).min(buffer.len());
+
+    let mut bytes_read = 0;
+    while bytes_read < available_bytes {
+        let position = offset + bytes_read as u64;
+        let page_offset = (position % PAGE_BYTES) as usize;
+        let count = (PAGE_BYTES as usize - page_offset).min(available_bytes - bytes_read);
+
+        let page = view(page_or_zeroes(pages, position / PAGE_BYTES));
+        buffer[bytes_read..bytes_read + count].copy_from_slice(&page[page_offset..page_offset + count]);
+        bytes_read += count;
     }
-    done
+    bytes_read
 }
 
 fn page_or_zeroes(pages: &PageMap, number: u64) -> &FilePage {
@@ -273,13 +319,16 @@ mod tests {
 
     #[test]
     fn a_range_that_is_freed_again_after_a_failed_fsync_stays_free() {
-        let (mut file, mut read) = (FileContent::default(), [1]);
+        let mut file = FileContent::default();
+        let mut buffer = [1];
         file.write(0, &[7]);
         file.sync();
+
         file.deallocate(0, PAGE_BYTES);
         file.forget_dirty();
+
         file.deallocate(0, PAGE_BYTES);
         file.sync();
-        assert_eq!((file.read_durable(0, &mut read), read), (1, [0]));
+        assert_eq!((file.read_durable(0, &mut buffer), buffer), (1, [0]));
     }
 }

@@ -18,14 +18,17 @@ enum DirectoryEntry {
 /// Files and directories by path. The root directory has no entry.
 type Tree = BTreeMap<String, DirectoryEntry>;
 
-/// The new entry of each changed path, or `None` for a removed path. A power cut keeps either all entries of the change
-/// or none.
+/// An atomic change of names: a power cut keeps all of it or none.
+///
+/// It holds the new entry of each changed path, or `None` for a removed path.
 type NameChange = Vec<(String, Option<DirectoryEntry>)>;
 
 #[derive(Default)]
 pub(super) struct Names {
+    /// The names that running software sees.
     present: Tree,
     synced: Tree,
+    /// The changes that are in `present` but not yet in `synced`, oldest first.
     pending: Vec<NameChange>,
 }
 
@@ -34,7 +37,7 @@ impl Names {
         file_in(&self.present, path)
     }
 
-    /// Creates an empty file. The directory of the file must exist.
+    /// Creates an empty file. Its directory must exist.
     pub fn create_file(&mut self, path: &str) -> io::Result<Arc<Mutex<FileContent>>> {
         require_directory(&self.present, parent(path))?;
         let content = Arc::<Mutex<FileContent>>::default();
@@ -48,6 +51,7 @@ impl Names {
         if matches!(self.present.get(to), Some(DirectoryEntry::Directory)) {
             return Err(io::ErrorKind::IsADirectory.into());
         }
+
         if from != to {
             self.change(vec![(from.to_owned(), None), (to.to_owned(), Some(DirectoryEntry::File(content)))]);
         }
@@ -62,7 +66,7 @@ impl Names {
 
     /// Creates a directory and its missing parents.
     pub fn create_directory(&mut self, path: &str) -> io::Result<()> {
-        let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
+        let ends = path.match_indices('/').map(|(index, _)| index).chain([path.len()]);
         for directory in ends.map(|end| &path[..end]).filter(|directory| !directory.is_empty()) {
             match self.present.get(directory) {
                 Some(DirectoryEntry::Directory) => {}
@@ -87,17 +91,19 @@ impl Names {
         Ok(())
     }
 
-    /// Applies a power cut: of the pending changes in each directory, only a random number of the first ones is kept.
+    /// Applies a power cut, which keeps a random prefix of each directory's pending changes.
     pub fn lose_power(&mut self, random: &mut Random) {
         let mut kept_by_directory: BTreeMap<String, bool> = BTreeMap::new();
         for change in std::mem::take(&mut self.pending) {
             let directory = change.last().map_or("", |(path, _)| parent(path)).to_owned();
-            let kept = kept_by_directory.entry(directory).or_insert(true);
-            *kept = *kept && random.chance(600_000);
-            if *kept {
+            let is_kept = kept_by_directory.entry(directory).or_insert(true);
+            // Once a directory loses one change, it loses all later ones too.
+            *is_kept = *is_kept && random.chance(600_000);
+            if *is_kept {
                 apply(&mut self.synced, change);
             }
         }
+
         *self = Names::synced(self.durable_tree());
     }
 
@@ -123,13 +129,14 @@ impl Names {
 
     /// True if the names of all directories above `path` are synced.
     fn is_durable(&self, path: &str) -> bool {
-        let mut above = path.match_indices('/').map(|(at, _)| &path[..at]);
-        above.all(|directory| matches!(self.synced.get(directory), Some(DirectoryEntry::Directory)))
+        let mut ancestors = path.match_indices('/').map(|(index, _)| &path[..index]);
+        ancestors.all(|directory| matches!(self.synced.get(directory), Some(DirectoryEntry::Directory)))
     }
 
+    /// Returns the synced entries whose ancestors are all synced too.
     fn durable_tree(&self) -> Tree {
-        let durable = self.synced.iter().filter(|(path, _)| self.is_durable(path));
-        durable.map(|(path, entry)| (path.clone(), entry.clone())).collect()
+        let entries = self.synced.iter().filter(|(path, _)| self.is_durable(path));
+        entries.map(|(path, entry)| (path.clone(), entry.clone())).collect()
     }
 
     fn synced(tree: Tree) -> Names {
@@ -144,6 +151,7 @@ impl Names {
         })
     }
 
+    /// Applies a change to the current names, and queues it for the next sync.
     fn change(&mut self, change: NameChange) {
         apply(&mut self.present, change.clone());
         self.pending.push(change);

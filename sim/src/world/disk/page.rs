@@ -17,7 +17,7 @@ pub(super) static ZEROES: FilePage = FilePage { bytes: [0; PAGE_BYTES as usize],
 #[derive(Clone)]
 pub(super) struct FilePage {
     bytes: [u8; PAGE_BYTES as usize],
-    /// Flipped bits, each as the position of its byte in the page and its position in the byte.
+    /// The flipped bits, as pairs of byte offset and bit position.
     flipped: BTreeSet<(usize, u8)>,
 }
 
@@ -26,18 +26,18 @@ impl FilePage {
         &self.bytes
     }
 
-    /// Writes `bytes` at offset `at` of the page. Flipped bits in this range are correct again.
-    pub fn write(&mut self, at: usize, bytes: &[u8]) {
-        self.bytes[at..at + bytes.len()].copy_from_slice(bytes);
-        self.flipped.retain(|(byte, _)| !(at..at + bytes.len()).contains(byte));
+    /// Writes `bytes` at `offset` in the page. This repairs any flipped bits in that range.
+    pub fn write(&mut self, offset: usize, bytes: &[u8]) {
+        self.bytes[offset..offset + bytes.len()].copy_from_slice(bytes);
+        self.flipped.retain(|(byte, _)| !(offset..offset + bytes.len()).contains(byte));
     }
 
-    /// Sets all bytes from offset `at` to the end of the page to zero.
-    pub fn clear_from(&mut self, at: usize) {
-        self.write(at, &ZEROES.bytes[at..]);
+    /// Zeroes the page from `offset` to its end.
+    pub fn clear_from(&mut self, offset: usize) {
+        self.write(offset, &ZEROES.bytes[offset..]);
     }
 
-    /// Returns the flipped bits, each as the position of its byte in the page and its position in the byte.
+    /// Returns the flipped bits, as pairs of byte offset and bit position.
     pub fn flipped_bits(&self) -> impl Iterator<Item = (usize, u8)> {
         self.flipped.iter().copied()
     }
@@ -59,17 +59,16 @@ impl FilePage {
         bytes
     }
 
-    /// Returns the result of an interrupted write of `new` to this page: each sector has either the old or the new
-    /// content.
+    /// Returns this page after a torn write of `new`: each sector is either old or new.
     pub fn torn(&self, new: &FilePage, random: &mut Random) -> FilePage {
-        let mut mixed = self.clone();
+        let mut page = self.clone();
         for start in (0..self.bytes.len()).step_by(SECTOR_BYTES) {
             if random.chance(500_000) {
                 let sector = start..start + SECTOR_BYTES;
-                mixed.write(start, &new.bytes[sector.clone()]);
-                mixed.flipped.extend(new.flipped_bits().filter(|(byte, _)| sector.contains(byte)));
+                page.write(start, &new.bytes[sector.clone()]);
+                page.flipped.extend(new.flipped_bits().filter(|(byte, _)| sector.contains(byte)));
             }
         }
-        mixed
+        page
     }
 }

@@ -37,12 +37,15 @@ impl PageMap {
     }
 
     pub fn remove(&mut self, number: u64) {
-        if self.get(number).is_some() {
-            *self.slot(number) = None;
-            let block = number / BLOCK_PAGES;
-            if self.0[&block].iter().all(Option::is_none) {
-                self.0.remove(&block);
-            }
+        if self.get(number).is_none() {
+            return;
+        }
+        *self.slot(number) = None;
+
+        // Drop the block if that was its last page.
+        let block = number / BLOCK_PAGES;
+        if self.0[&block].iter().all(Option::is_none) {
+            self.0.remove(&block);
         }
     }
 
@@ -52,12 +55,14 @@ impl PageMap {
 
     /// Returns the existing pages whose numbers are in `range`.
     pub fn range(&self, range: Range<u64>) -> impl DoubleEndedIterator<Item = (u64, &Arc<FilePage>)> {
-        let first = range.start / BLOCK_PAGES;
+        let first_block = range.start / BLOCK_PAGES;
+        let end_block = range.end.div_ceil(BLOCK_PAGES).max(first_block);
+
         self.0
-            .range(first..range.end.div_ceil(BLOCK_PAGES).max(first))
+            .range(first_block..end_block)
             .flat_map(|(block, pages)| {
-                let numbered = pages.iter().enumerate();
-                numbered.filter_map(move |(place, page)| Some((block * BLOCK_PAGES + place as u64, page.as_ref()?)))
+                let slots = pages.iter().enumerate();
+                slots.filter_map(move |(index, page)| Some((block * BLOCK_PAGES + index as u64, page.as_ref()?)))
             })
             .filter(move |(number, _)| range.contains(number))
     }
@@ -67,6 +72,7 @@ impl PageMap {
         self.iter().next_back().map(|(number, _)| number)
     }
 
+    /// Returns a page's slot for writing. Creates its block, or copies the block if it is shared.
     fn slot(&mut self, number: u64) -> &mut Option<Arc<FilePage>> {
         let block = self.0.entry(number / BLOCK_PAGES).or_insert_with(|| Arc::new([const { None }; _]));
         &mut Arc::make_mut(block)[(number % BLOCK_PAGES) as usize]
@@ -83,16 +89,19 @@ mod tests {
         for number in [0, 5, 127, 128, 1000] {
             map.get_or_insert(number).write(0, &[1]);
         }
+
         let copy = map.clone();
         map.get_mut(127).unwrap().write(0, &[2]);
         map.remove(128);
         assert!(map.get_mut(128).is_none() && map.get(128).is_none());
+
         let numbers = |map: &PageMap| map.iter().map(|(number, _)| number).collect::<Vec<_>>();
         assert_eq!((numbers(&map), numbers(&copy)), (vec![0, 5, 127, 1000], vec![0, 5, 127, 128, 1000]));
         assert_eq!(map.range(5..1000).map(|(number, _)| number).collect::<Vec<_>>(), [5, 127]);
         assert_eq!((map.last(), PageMap::default().last()), (Some(1000), None));
-        let shared = |number| Arc::ptr_eq(map.get(number).unwrap(), copy.get(number).unwrap());
-        assert_eq!([0, 5, 127, 1000].map(shared), [true, true, false, true]);
+
+        let is_shared = |number| Arc::ptr_eq(map.get(number).unwrap(), copy.get(number).unwrap());
+        assert_eq!([0, 5, 127, 1000].map(is_shared), [true, true, false, true]);
         assert_eq!([map.get(127), copy.get(127)].map(|page| page.unwrap().bytes()[0]), [2, 1]);
     }
 }

@@ -1,4 +1,6 @@
-//! The rows of one simulated key-value store: all versions that open snapshots can still read, and the durable rows.
+//! The rows of one simulated key-value store.
+//!
+//! The table keeps the durable rows, and every row version that an open snapshot can still read.
 
 use dfs_engine::key_value::{Batch, Change, KeyValueError, Pairs, is_empty_range};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,12 +23,15 @@ pub(super) struct VersionedTable {
     failed: bool,
     /// Number of batches that were committed so far.
     version: u64,
+    /// Each row's versions, oldest first.
     rows: BTreeMap<Key, Vec<Version>>,
     /// Number of open snapshots for each version.
     snapshots: BTreeMap<u64, usize>,
     /// Keys of rows with old versions that only snapshots need.
     versioned: BTreeSet<Key>,
+    /// The rows that survive any power cut.
     durable: BTreeMap<Key, Value>,
+    /// The committed batches that are not durable yet, oldest first.
     pending: Vec<Vec<(Key, Option<Value>)>>,
 }
 
@@ -57,6 +62,7 @@ impl VersionedTable {
         self.append(changes.collect());
     }
 
+    /// Applies a batch of changes as the next version. A `None` value deletes its row.
     fn append(&mut self, changes: Vec<(Key, Option<Value>)>) {
         self.version += 1;
         for (key, value) in &changes {
@@ -64,9 +70,11 @@ impl VersionedTable {
             self.rows.entry(key.clone()).or_default().push(version);
             self.prune(key);
         }
+
         self.pending.push(changes);
     }
 
+    /// Makes all pending batches durable.
     pub fn persist(&mut self) {
         for (key, value) in self.pending.drain(..).flatten() {
             match value {
@@ -76,6 +84,7 @@ impl VersionedTable {
         }
     }
 
+    /// Pins the current version until [`Self::release_snapshot`], and returns its number.
     pub fn take_snapshot(&mut self) -> u64 {
         *self.snapshots.entry(self.version).or_default() += 1;
         self.version
@@ -88,6 +97,7 @@ impl VersionedTable {
                 self.snapshots.remove(&version);
             }
         }
+
         if self.snapshots.is_empty() {
             for key in std::mem::take(&mut self.versioned) {
                 self.prune(&key);
@@ -97,15 +107,19 @@ impl VersionedTable {
 
     /// Drops the old versions of a row that no open snapshot can read.
     fn prune(&mut self, key: &Key) {
-        let oldest = self.snapshots.first_key_value().map_or(self.version, |(version, _)| *version);
+        let oldest_readable = self.snapshots.first_key_value().map_or(self.version, |(version, _)| *version);
         let Some(row) = self.rows.get_mut(key) else { return };
-        let needed = row.iter().rposition(|version| version.since <= oldest).unwrap_or(0);
-        row.drain(..needed);
+
+        let first_needed = row.iter().rposition(|version| version.since <= oldest_readable).unwrap_or(0);
+        row.drain(..first_needed);
+
         match row.as_slice() {
-            [only] if only.value.is_none() && only.since <= oldest => {
+            // Every reader sees the row as deleted.
+            [version] if version.value.is_none() && version.since <= oldest_readable => {
                 self.rows.remove(key);
             }
             [_] => {}
+            // Prune the row again when the last snapshot is released.
             _ => {
                 self.versioned.insert(key.clone());
             }
@@ -131,19 +145,23 @@ impl VersionedTable {
         end: Bound<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (Vec<u8>, Vec<u8>)> {
         // BTreeMap panics on a range that ends before it starts; here such a range is empty.
-        let range = (!is_empty_range(start, end)).then(|| self.rows.range::<[u8], _>((start, end)));
+        let range = if is_empty_range(start, end) { None } else { Some(self.rows.range::<[u8], _>((start, end))) };
         range
             .into_iter()
             .flatten()
             .filter_map(move |(key, row)| visible(row, version).map(|value| (key.to_vec(), value.to_vec())))
     }
 
-    /// Returns the table after a crash: the durable rows and the first `kept` of the batches that were not durable yet.
-    /// The old table fails from now on.
-    pub fn crash(&mut self, kept: usize) -> VersionedTable {
+    /// Marks this table as failed, and returns the table that survives the crash.
+    ///
+    /// The survivor has the durable rows and the first `kept_batches` pending batches.
+    pub fn crash(&mut self, kept_batches: usize) -> VersionedTable {
         self.failed = true;
+
         let mut survivor = VersionedTable::of_rows(std::mem::take(&mut self.durable));
-        self.pending.drain(..).take(kept).for_each(|changes| survivor.append(changes));
+        for changes in self.pending.drain(..).take(kept_batches) {
+            survivor.append(changes);
+        }
         survivor
     }
 
@@ -158,6 +176,7 @@ impl VersionedTable {
     }
 }
 
-fn visible(row: &[Version], at: Option<u64>) -> Option<&Value> {
-    row.iter().rev().find(|version| at.is_none_or(|at| version.since <= at))?.value.as_ref()
+/// Returns a row's value at the version `snapshot`, or its latest value if that is `None`.
+fn visible(row: &[Version], snapshot: Option<u64>) -> Option<&Value> {
+    row.iter().rev().find(|version| snapshot.is_none_or(|snapshot| version.since <= snapshot))?.value.as_ref()
 }

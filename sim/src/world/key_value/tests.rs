@@ -13,7 +13,7 @@ fn keys(store: &dyn KeyValueView) -> Vec<String> {
     pairs.into_iter().map(|(key, _)| String::from_utf8(key).unwrap()).collect()
 }
 
-/// Returns the sets of keys that can be left after `prepare` and a power cut, tried with many seeds.
+/// Runs `prepare` and a power cut with many seeds. Returns each set of surviving keys.
 fn outcomes(prepare: impl Fn(&Arc<dyn KeyValue>)) -> BTreeSet<Vec<String>> {
     (0..100)
         .map(|seed| {
@@ -27,23 +27,24 @@ fn outcomes(prepare: impl Fn(&Arc<dyn KeyValue>)) -> BTreeSet<Vec<String>> {
 
 #[test]
 fn a_power_cut_keeps_synced_batches_and_a_prefix_of_the_rest() {
-    let found = outcomes(|store| {
+    let key_sets = outcomes(|store| {
         put(store, "a", "", Durability::Buffered);
         put(store, "b", "", Durability::Synced);
         put(store, "c", "", Durability::Buffered);
         put(store, "d", "", Durability::Buffered);
     });
-    let sets = ["a b", "a b c", "a b c d"].map(|keys| keys.split(' ').map(str::to_owned).collect());
-    assert_eq!(found, BTreeSet::from(sets));
+
+    let expected = ["a b", "a b c", "a b c d"].map(|keys| keys.split(' ').map(str::to_owned).collect());
+    assert_eq!(key_sets, BTreeSet::from(expected));
 }
 
 #[test]
 fn persist_makes_all_earlier_batches_durable() {
-    let found = outcomes(|store| {
+    let key_sets = outcomes(|store| {
         put(store, "a", "", Durability::Buffered);
         store.persist().unwrap();
     });
-    assert_eq!(found, BTreeSet::from([vec!["a".to_owned()]]));
+    assert_eq!(key_sets, BTreeSet::from([vec!["a".to_owned()]]));
 }
 
 #[test]
@@ -51,21 +52,24 @@ fn a_killed_process_loses_only_its_handles() {
     let stores = ModelStores::default();
     let store = stores.mount().open("s").unwrap();
     put(&store, "a", "1", Durability::Buffered);
+
     stores.crash(Crash::Process, &mut Seed::new(1).random());
     assert!(store.get(b"a").is_err());
     assert!(store.commit(Batch::new(), Durability::Synced).is_err());
-    let again = stores.mount().open("s").unwrap();
+
+    let reopened_store = stores.mount().open("s").unwrap();
     drop(store);
     assert!(stores.mount().open("s").is_err(), "a handle of an earlier incarnation closes nothing");
-    assert_eq!(again.get(b"a").unwrap().unwrap(), b"1");
-    let lost = (0..50).any(|seed| {
+    assert_eq!(reopened_store.get(b"a").unwrap().unwrap(), b"1");
+
+    let is_ever_lost = (0..50).any(|seed| {
         let stores = ModelStores::default();
         put(&stores.mount().open("s").unwrap(), "a", "1", Durability::Buffered);
         stores.crash(Crash::Process, &mut Seed::new(seed).random());
         stores.crash(Crash::Power, &mut Seed::new(seed).random());
         keys(&*stores.mount().open("s").unwrap()).is_empty()
     });
-    assert!(lost, "a later power cut may lose what was never synced");
+    assert!(is_ever_lost, "a later power cut may lose what was never synced");
 }
 
 #[test]
@@ -74,21 +78,29 @@ fn a_snapshot_does_not_change_and_leaves_no_versions_behind() {
     let store = stores.mount().open("s").unwrap();
     put(&store, "a", "1", Durability::Buffered);
     put(&store, "b", "1", Durability::Buffered);
-    let early = store.snapshot();
+    let first_snapshot = store.snapshot();
     put(&store, "a", "2", Durability::Buffered);
-    let late = store.snapshot();
+    let second_snapshot = store.snapshot();
+
     let mut batch = Batch::new();
     batch.delete("a");
     batch.delete("b");
     batch.put("c", "3");
     store.commit(batch, Durability::Buffered).unwrap();
+
     assert_eq!(keys(&*store), ["c"]);
-    assert_eq!((keys(&*early), early.get(b"a").unwrap().unwrap()), (vec!["a".into(), "b".into()], b"1".to_vec()));
-    assert_eq!(late.get(b"a").unwrap().unwrap(), b"2");
-    assert_eq!(early.last(Bound::Unbounded, Bound::Excluded(b"b")).unwrap().unwrap().0, b"a");
-    drop(early);
-    assert_eq!(late.get(b"a").unwrap().unwrap(), b"2");
-    drop(late);
+    assert_eq!(
+        (keys(&*first_snapshot), first_snapshot.get(b"a").unwrap().unwrap()),
+        (vec!["a".into(), "b".into()], b"1".to_vec())
+    );
+    assert_eq!(second_snapshot.get(b"a").unwrap().unwrap(), b"2");
+    assert_eq!(first_snapshot.last(Bound::Unbounded, Bound::Excluded(b"b")).unwrap().unwrap().0, b"a");
+
+    drop(first_snapshot);
+    assert_eq!(second_snapshot.get(b"a").unwrap().unwrap(), b"2");
+
+    // Once both snapshots are gone, only the row of "c" remains.
+    drop(second_snapshot);
     let state = stores.state();
     assert_eq!(state.stores["s"].table.lock().row_count(), 1);
 }
@@ -97,6 +109,7 @@ fn a_snapshot_does_not_change_and_leaves_no_versions_behind() {
 fn a_range_that_ends_before_it_starts_is_empty() {
     let store = ModelStores::default().mount().open("s").unwrap();
     put(&store, "b", "", Durability::Buffered);
+
     assert!(store.scan(Bound::Included(b"c"), Bound::Included(b"a"), 9).unwrap().is_empty());
     assert!(store.scan(Bound::Excluded(b"b"), Bound::Excluded(b"b"), 9).unwrap().is_empty());
     assert_eq!(store.scan(Bound::Included(b"b"), Bound::Included(b"b"), 9).unwrap().len(), 1);
@@ -105,12 +118,14 @@ fn a_range_that_ends_before_it_starts_is_empty() {
 #[test]
 fn a_store_is_opened_once_and_removed_only_when_closed() {
     let stores = ModelStores::default().mount();
-    let open = stores.open("b").unwrap();
+    let open_store = stores.open("b").unwrap();
     stores.open("a").unwrap();
+
     assert_eq!(stores.names().unwrap(), ["a", "b"]);
     assert!(stores.open("b").is_err());
     assert!(stores.remove("b").is_err());
-    drop(open);
+
+    drop(open_store);
     stores.remove("b").unwrap();
     stores.remove("b").unwrap();
     assert_eq!(stores.names().unwrap(), ["a"]);
@@ -120,8 +135,10 @@ fn a_store_is_opened_once_and_removed_only_when_closed() {
 fn a_failed_store_fails_until_the_machine_restarts() {
     let stores = ModelStores::default();
     let store = stores.mount().open("s").unwrap();
+
     stores.fail("s");
     assert!(store.persist().is_err());
+
     stores.crash(Crash::Process, &mut Seed::new(1).random());
     stores.mount().open("s").unwrap().persist().unwrap();
 }
@@ -132,8 +149,10 @@ fn a_damaged_store_does_not_open_until_it_is_set_aside() {
     drop(stores.mount().open("s").unwrap());
     stores.damage();
     stores.crash(Crash::Power, &mut Seed::new(1).random());
+
     let mount = stores.mount();
     assert!(matches!(mount.open("s"), Err(KeyValueError::Damaged(_))));
+
     mount.set_aside("s").unwrap();
     mount.open("s").unwrap();
 }
@@ -147,10 +166,12 @@ fn a_copy_has_what_is_durable_and_is_independent() {
     batch.put("b", "2");
     batch.delete("a");
     store.commit(batch, Durability::Buffered).unwrap();
+
     let copy = stores.durable_copy();
     copy.crash(Crash::Power, &mut Seed::new(1).random());
     let copy = copy.mount().open("s").expect("a copy is not open");
     assert_eq!(keys(&*copy), ["a"]);
+
     put(&copy, "c", "", Durability::Synced);
     assert_eq!(keys(&*store), ["b"]);
 }
@@ -164,14 +185,16 @@ fn stores_are_restored_from_a_copy() {
     let snapshot = stores.durable_copy();
     put(&store, "new", "", Durability::Synced);
     stores.mount().open("other").unwrap();
+
     for _ in 0..2 {
         stores.restore(&snapshot);
         assert_eq!(stores.mount().names().unwrap(), ["s"]);
-        let again = stores.mount().open("s").unwrap();
-        assert_eq!(keys(&*again), ["old"]);
-        put(&again, "later", "", Durability::Synced);
+        let restored_store = stores.mount().open("s").unwrap();
+        assert_eq!(keys(&*restored_store), ["old"]);
+        put(&restored_store, "later", "", Durability::Synced);
     }
     assert!(store.get(b"old").is_err(), "older handles fail");
+
     stores.restore(&ModelStores::default());
     assert!(stores.mount().names().unwrap().is_empty());
 }

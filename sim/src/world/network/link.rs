@@ -10,13 +10,16 @@ use std::time::Duration;
 /// Resolution of arrival times. Tokio's timers have the same resolution.
 const QUANTUM: Duration = Duration::from_millis(1);
 
+/// Extra delay of a packet that is reordered.
+const REORDER_DELAY: Duration = QUANTUM.saturating_mul(3);
+
 /// Size of the IP and UDP headers of a packet, in bytes.
 pub(super) const HEADER_BYTES: usize = 28;
 
 /// The behaviour of one direction of a network link.
 #[derive(Clone, Copy, Debug)]
 pub struct Link {
-    /// Time that each packet travels. At least 1 ms.
+    /// One-way latency. At least 1 ms.
     pub delay: Duration,
     /// Bandwidth of the link, in bytes per second.
     pub bandwidth: u64,
@@ -30,7 +33,7 @@ pub struct Link {
     pub duplicate_ppm: u32,
     /// How many packets are delayed so that later ones overtake them, in parts per million.
     pub reorder_ppm: u32,
-    /// If true, a firewall drops the pieces of large packets.
+    /// If true, a firewall drops the fragments of large packets, because they do not look like QUIC.
     pub passes_only_quic: bool,
 }
 
@@ -66,8 +69,9 @@ impl Link {
         Link { delay: Duration::from_millis(30), bandwidth: 2_000_000, ..Link::default() }
     }
 
-    /// Returns a link with this many kbit/s and a round trip of 100 ms. Its queue holds 1000 packets, as that of a
-    /// network device on Linux: that is more than a second.
+    /// Returns a link with a bandwidth of `kilobits` kbit/s and a round-trip time of 100 ms.
+    ///
+    /// Its queue holds 1000 packets, like a Linux network device's. A full queue takes more than a second to drain.
     pub fn narrow(kilobits: u64) -> Link {
         Link {
             delay: Duration::from_millis(50),
@@ -121,27 +125,34 @@ impl Wire {
         if bytes > link.udp_payload_max {
             return Fate::TooLarge;
         }
-        let transmission = |bytes: usize| Duration::from_secs_f64(bytes as f64 / link.bandwidth.max(1) as f64);
+
+        // Queue the packet behind the earlier ones.
+        let transmission_time = |bytes: usize| Duration::from_secs_f64(bytes as f64 / link.bandwidth.max(1) as f64);
         let backlog = self.free_at.saturating_sub(now);
-        if backlog > transmission(link.queue_bytes) {
+        if backlog > transmission_time(link.queue_bytes) {
             return Fate::QueueFull;
         }
-        self.free_at = now + backlog + transmission(bytes + HEADER_BYTES);
-        // Always draw all three, so that enabling one fault does not change the others.
-        let (lost, repeated, overtaken) =
-            (random.chance(link.loss_ppm), random.chance(link.duplicate_ppm), random.chance(link.reorder_ppm));
-        if lost {
+        self.free_at = now + backlog + transmission_time(bytes + HEADER_BYTES);
+
+        // Draw all three faults up front, so that one outcome does not change how many random numbers are used.
+        let is_lost = random.chance(link.loss_ppm);
+        let is_duplicated = random.chance(link.duplicate_ppm);
+        let is_reordered = random.chance(link.reorder_ppm);
+        if is_lost {
             return Fate::Lost;
         }
+
         let arrival = round_up(self.free_at + link.delay.max(QUANTUM)).max(self.last_arrival);
-        if overtaken {
-            return Fate::Overtaken { at: arrival + 3 * QUANTUM };
+        if is_reordered {
+            return Fate::Overtaken { at: arrival + REORDER_DELAY };
         }
         self.last_arrival = arrival;
-        Fate::Arrives { at: arrival, again: repeated.then(|| arrival + QUANTUM) }
+        let again = if is_duplicated { Some(arrival + QUANTUM) } else { None };
+        Fate::Arrives { at: arrival, again }
     }
 }
 
+/// Rounds a time up to a multiple of [`QUANTUM`].
 fn round_up(time: Duration) -> Duration {
     let quanta = time.as_nanos().div_ceil(QUANTUM.as_nanos());
     Duration::from_nanos_u128(quanta.saturating_mul(QUANTUM.as_nanos()))
@@ -153,7 +164,8 @@ mod tests {
     use crate::world::random::Seed;
 
     fn arrivals(link: &Link, packets: usize, bytes: usize) -> Vec<Fate> {
-        let (mut wire, mut random) = (Wire::default(), Seed::new(1).random());
+        let mut wire = Wire::default();
+        let mut random = Seed::new(1).random();
         (0..packets).map(|_| wire.carry(link, Duration::ZERO, bytes, &mut random)).collect()
     }
 
@@ -167,6 +179,7 @@ mod tests {
                 other => panic!("{other:?}"),
             })
             .collect();
+
         assert!(times.is_sorted());
         // Sending 1.25 MB at 125 MB/s takes 10 ms, and the delay is 1 ms.
         assert_eq!(*times.first().unwrap(), Duration::from_millis(2));
@@ -185,7 +198,8 @@ mod tests {
     fn faults_occur_at_their_rates() {
         let link = Link { queue_bytes: usize::MAX / 2, ..Link::lossy() };
         let fates = arrivals(&link, 100_000, 100);
-        let count = |wanted: fn(&Fate) -> bool| fates.iter().filter(|fate| wanted(fate)).count();
+
+        let count = |predicate: fn(&Fate) -> bool| fates.iter().filter(|fate| predicate(fate)).count();
         assert!((800..1200).contains(&count(|fate| *fate == Fate::Lost)));
         assert!((150..250).contains(&count(|fate| matches!(fate, Fate::Arrives { again: Some(_), .. }))));
         assert!((60..140).contains(&count(|fate| matches!(fate, Fate::Overtaken { .. }))));
@@ -193,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_link_still_works_after_virtual_years() {
-        let (mut wire, mut random) = (Wire::default(), Seed::new(1).random());
+        let mut wire = Wire::default();
+        let mut random = Seed::new(1).random();
         let now = Duration::from_secs(3 * 365 * 24 * 3600);
         let fate = wire.carry(&Link::default(), now, 100, &mut random);
         assert_eq!(fate, Fate::Arrives { at: now + Duration::from_millis(2), again: None });

@@ -1,6 +1,6 @@
 //! Sockets of the simulated network, for the QUIC library quinn.
 //!
-//! Sending never blocks. If the queue of a link is full, the link drops the packet, as a switch does.
+//! Sending never blocks. If a link's queue is full, the link drops the packet, as a switch does.
 
 use super::{Packet, SOCKET_BUFFER_BYTES, SimNetwork};
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use std::task::{Context, Poll, Waker};
 /// Maximum number of packets that quinn may pass to one send call.
 const SEGMENTS_MAX: usize = 10;
 
-/// A bound address, with the received packets that were not read yet.
+/// A bound address and its receive buffer.
 pub(super) struct Port {
     pub(super) address: SocketAddr,
     inbox: Mutex<Inbox>,
@@ -41,6 +41,7 @@ impl Port {
         if inbox.bytes + packet.payload.len() > SOCKET_BUFFER_BYTES {
             return false;
         }
+
         inbox.bytes += packet.payload.len();
         inbox.packets.push_back(packet);
         if let Some(reader) = inbox.reader.take() {
@@ -85,22 +86,25 @@ impl quinn::AsyncUdpSocket for SimSocket {
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let mut inbox = self.port.inbox.lock();
-        let mut received = 0;
+
+        let mut packet_count = 0;
         for (buffer, meta) in buffers.iter_mut().zip(metas) {
             let Some(packet) = inbox.packets.pop_front() else { break };
             inbox.bytes -= packet.payload.len();
             let length = packet.payload.len().min(buffer.len());
             buffer[..length].copy_from_slice(&packet.payload[..length]);
+
             *meta = RecvMeta::default();
             meta.addr = packet.from;
             meta.len = length;
             meta.stride = length;
             meta.ecn = packet.ecn;
             meta.dst_ip = Some(packet.to.ip());
-            received += 1;
+            packet_count += 1;
         }
-        if received > 0 {
-            return Poll::Ready(Ok(received));
+
+        if packet_count > 0 {
+            return Poll::Ready(Ok(packet_count));
         }
         inbox.reader = Some(cx.waker().clone());
         Poll::Pending

@@ -15,7 +15,8 @@ pub(super) struct TraceLine<'l> {
 impl fmt::Display for TraceLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let TraceLine { time, node, kind, text } = self;
-        let (seconds, micros) = (time.as_secs(), time.subsec_micros());
+        let seconds = time.as_secs();
+        let micros = time.subsec_micros();
         writeln!(f, "{seconds:>6}.{micros:06}  {node:<10}  {kind:<15}  {}", one_line(text))
     }
 }

@@ -26,8 +26,7 @@ impl Trace {
 
 /// A `tracing` layer that writes events to the trace of the current thread.
 ///
-/// The surrounding spans show the actor: `actor{name}` for the actor's own work, `serve{actor}` for requests. The owner
-/// of the running task shows the node.
+/// The actor's name comes from the enclosing span: `actor{name}` for the actor's own work, or `serve{actor}` for a request. The node's name comes from the running task's scope.
 #[derive(Clone, Copy, Debug)]
 pub struct LogLayer;
 
@@ -43,9 +42,11 @@ struct ActorName(String);
 
 impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for LogLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        let name = if attributes.metadata().name() == "actor" { "name" } else { "actor" };
-        let mut actor = FieldValue { name, value: None };
+        // An `actor` span has the actor's name in the field `name`, and other spans have it in `actor`.
+        let field_name = if attributes.metadata().name() == "actor" { "name" } else { "actor" };
+        let mut actor = FieldValue { name: field_name, value: None };
         attributes.record(&mut actor);
+
         if let (Some(name), Some(span)) = (actor.value, context.span(id)) {
             span.extensions_mut().insert(ActorName(name));
         }
@@ -53,11 +54,13 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for LogLayer {
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let Some(trace) = CURRENT.with_borrow(Clone::clone) else { return };
+
+        // Label the line with the innermost actor, or else with the last part of the module path.
         let mut spans = context.event_scope(event).into_iter().flatten();
         let actor = spans.find_map(|span| span.extensions().get::<ActorName>().map(|actor| actor.0.clone()));
         let metadata = event.metadata();
-        // Log lines outside of actors show the last part of the module path instead.
         let kind = actor.unwrap_or_else(|| metadata.target().rsplit("::").next().unwrap_or_default().to_owned());
+
         let mut text = EventText { level: metadata.level().as_str().to_lowercase(), ..EventText::default() };
         event.record(&mut text);
         let scope = Scope::current();

@@ -22,13 +22,14 @@ impl Write for SharedBuffer {
     }
 }
 
+/// Runs `work` on a new runtime whose clock is paused.
 fn on_paused_time<T>(work: impl AsyncFnOnce() -> T) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(work())
 }
 
-fn address(last: u8) -> SocketAddr {
-    ([10, 0, 0, last], 9).into()
+fn address(last_octet: u8) -> SocketAddr {
+    ([10, 0, 0, last_octet], 9).into()
 }
 
 #[test]
@@ -42,18 +43,20 @@ fn hashes_are_equal_only_if_all_events_are() {
             trace.summary().hash
         })
     };
-    let usual = hash("a", "bc", 2, b"x", None);
-    assert_eq!(usual, hash("a", "bc", 2, b"x", None));
+
+    let baseline = hash("a", "bc", 2, b"x", None);
+    assert_eq!(baseline, hash("a", "bc", 2, b"x", None));
     for other in [
         hash("ab", "c", 2, b"x", None),
         hash("a", "bc", 3, b"x", None),
         hash("a", "bc", 2, b"y", None),
         hash("a", "bd", 2, b"x", None),
     ] {
-        assert_ne!(usual, other);
+        assert_ne!(baseline, other);
     }
+
     let reader = TraceReader { sink: Box::new(io::sink()), packets: true, filter: LineFilter::default() };
-    assert_eq!(usual, hash("a", "bc", 2, b"x", Some(reader)), "a reader does not change the hash");
+    assert_eq!(baseline, hash("a", "bc", 2, b"x", Some(reader)), "a reader does not change the hash");
 }
 
 #[test]
@@ -62,10 +65,12 @@ fn a_reader_gets_matching_lines_and_the_trace_keeps_the_latest() {
         let output = SharedBuffer::default();
         let reader = TraceReader { sink: Box::new(output.clone()), packets: true, filter: LineFilter::new("send,one") };
         let trace = Trace::new(Some(reader));
+
         trace.record("event", format_args!("one\nmore"));
         tokio::time::sleep(Duration::from_millis(1500)).await;
         trace.packet("send", address(1), address(2), 1, b"x");
         trace.record("event", format_args!("two"));
+
         let expected = [
             "     0.000000  -           event            one; more\n",
             "     1.500000  -           send                     10.0.0.1:9 > 10.0.0.2:9             1 a93c5f93\n",
@@ -81,12 +86,14 @@ fn a_reader_gets_matching_lines_and_the_trace_keeps_the_latest() {
 fn log_lines_show_node_and_actor_and_are_not_hashed() {
     let subscriber = tracing_subscriber::registry().with(LogLayer::layer(LevelFilter::INFO));
     let _default = tracing::subscriber::set_default(subscriber);
+
     on_paused_time(async || {
         let offload = crate::world::offload::SimOffload::new(crate::world::random::Seed::new(1), Default::default());
         let scope = Scope::new("storage-1", Arc::new(offload));
         let trace = Trace::new(None);
         trace.capture_log_lines();
         let before = trace.summary();
+
         scope
             .enter(async {
                 let _span = tracing::info_span!(target: "dfs_test", "serve", actor = "Heartbeat").entered();
@@ -98,11 +105,13 @@ fn log_lines_show_node_and_actor_and_are_not_hashed() {
         tracing::info_span!(target: "dfs_test", "actor", name = "NodeWatcher")
             .in_scope(|| tracing::info!(target: "dfs_test::part", "alive"));
         tracing::info!(target: "dfs_test::part", "alone");
+
         let expected = [
             "storage-1   Heartbeat        warn: it is late chunk=1:2\n",
             "-           NodeWatcher      info: alive\n",
             "-           part             info: alone\n",
         ];
+        // Skip the timestamp in the first 15 columns.
         assert_eq!(trace.last_lines(9).iter().map(|line| &line[15..]).collect::<Vec<_>>(), expected);
         assert_eq!(trace.summary(), before);
     });

@@ -1,4 +1,6 @@
-//! Writes the cluster of a new release. The tests expect this content in all releases, so only add to it.
+//! Records the cluster of a new release.
+//!
+//! The tests expect this content in every release, so only add to it.
 
 use super::{
     ARCHIVE, DISKS, LARGE_BYTES, OTHER_ARCHIVE, OTHER_MACHINE, OUTPUTS, RECORDED_NETWORK, SERVERS, Site, content,
@@ -21,18 +23,20 @@ const QUERIES: [&str; 8] = [
     "s3 bucket list",
     "s3 key list --user alice",
 ];
-/// What the archive has besides the machines, the disks and the recovery key.
+/// The files that the archive contains besides the machines, the disks and the recovery key.
 const STORED: &str = "metadata.backup s3.secret access-key.json alice.toml";
 
 #[tokio::test]
 #[ignore = "scripts/record-formats runs it"]
 async fn record_the_cluster_of_a_release() {
     let Some(release) = dfs_formats::directory_to_write() else { return };
-    let (site, other) = (found(), start_alone(OTHER_MACHINE, "a5"));
+    let site = start_main_site();
+    let other_site = start_alone(OTHER_MACHINE, "a5");
+
     write_files(&site, "in-snapshot");
     until_coded(&site, 1);
-    other.follow(OTHER_MACHINE, &site, "in-snapshot");
-    other.until_mirrored("in-snapshot", "replaced", "new");
+    other_site.follow(OTHER_MACHINE, &site, "in-snapshot");
+    other_site.until_mirrored("in-snapshot", "replaced", "new");
     site.admin("s3 bucket create bucket --owner alice --object-lock").succeeds();
     site.s3("PUT", "/bucket/object").body("one").send().succeeds();
 
@@ -43,13 +47,15 @@ async fn record_the_cluster_of_a_release() {
     write_files(&site, "in-log");
     write_objects(&site);
     until_coded(&site, 2);
-    other.store("put", "incoming/file", b"mirrored");
-    site.follow(1, &other, "incoming");
+    other_site.store("put", "incoming/file", b"mirrored");
+    site.follow(1, &other_site, "incoming");
     site.until_mirrored("incoming", "file", "mirrored");
-    // No round may follow the backup.
-    store(&other, &release.join(OTHER_ARCHIVE), "a5");
+
+    // Stop the other site first, so that no mirror round runs after the backup.
+    store(&other_site, &release.join(OTHER_ARCHIVE), "a5");
     site.admin("settings set upload_expiry_ms=9d backup_interval_ms=1h").succeeds();
     site.until_repaired();
+
     site.admin("s3 secret export s3.secret").succeeds();
     site.admin("meta backup metadata.backup").succeeds();
     let outputs: Value = QUERIES.into_iter().map(|line| (line, site.json_lines(line))).collect();
@@ -57,16 +63,19 @@ async fn record_the_cluster_of_a_release() {
     store(&site, &release.join(ARCHIVE), &format!("{} {STORED}", DISKS.join(" ")));
 }
 
-/// Stops a site, and archives its machines, its recovery key and the further `files`.
+/// Stops a site, and archives its machines, its recovery key and the extra `files`.
 fn store(site: &Site, archive: &Path, files: &str) {
     let mut arguments =
         "--create --gzip --sparse --hole-detection=raw --sort=name --owner=0 --group=0 --numeric-owner".to_owned();
-    // The client files of mirrors have the recorded addresses, and expire.
+    // Leave out the mirrors' client files, which expire and contain the recorded addresses.
     arguments += " --exclude=mirror-*.toml";
+
     for machine in site.present(1..=OTHER_MACHINE).into_iter().rev() {
         assert_eq!(site.stop(machine), Some(0));
         arguments += &format!(" m{machine}");
     }
+
+    // Make the paths relative, so that the archive works in any directory.
     site.replace_in_machine_files(site.path("").to_str().unwrap(), "../");
     site.tar(archive, &format!("{arguments} recovery.key {files}"));
 }
@@ -75,6 +84,7 @@ fn store(site: &Site, archive: &Path, files: &str) {
 fn start_alone(machine: u8, disks: &str) -> Site {
     let mut site = Site::new();
     site.network = RECORDED_NETWORK.to_owned();
+
     site.run(machine, &format!("init --data {disks} --same-disk {}", site.host(machine))).succeeds();
     site.start(machine);
     site.until_reachable(machine);
@@ -82,8 +92,10 @@ fn start_alone(machine: u8, disks: &str) -> Site {
     site
 }
 
-fn found() -> Site {
+/// Starts the cluster to record, with three servers, a gateway, erasure coding and some users.
+fn start_main_site() -> Site {
     let site = start_alone(1, "a1 b1");
+
     for machine in &SERVERS[1..] {
         site.join(*machine, &site.invite("metadata"), &format!("--data a{machine} b{machine} --same-disk")).succeeds();
         site.start(*machine);
@@ -91,6 +103,7 @@ fn found() -> Site {
     site.join(3, &site.invite("gateway"), &format!("--s3-listen {}", site.gateway_address())).succeeds();
     site.start_gateway();
     site.until_whole(SERVERS.len(), DISKS.len());
+
     site.admin("settings set erasure_after_ms=0s backup_interval_ms=3s").succeeds();
     site.admin("erasure on --yes").succeeds();
 
@@ -103,11 +116,13 @@ fn found() -> Site {
     ] {
         site.admin(line).succeeds();
     }
+
     let key = site.admin("s3 key create --user alice --json").succeeds().stdout;
     fs::write(site.path("access-key.json"), key).unwrap();
     site
 }
 
+/// Fills `directory` with files of every kind, a snapshot, grants and a quota.
 fn write_files(site: &Site, directory: &str) {
     let path = |name: &str| site.path(directory).join(name);
     fs::create_dir_all(path("a")).unwrap();
@@ -119,6 +134,7 @@ fn write_files(site: &Site, directory: &str) {
     File::create(path("sparse")).unwrap().write_all_at(b"end", 9 << 20).unwrap();
     fs::hard_link(path("a/größe"), path("hard")).unwrap();
     symlink("a/größe", path("symbolic")).unwrap();
+
     for line in [
         "put -r DIR DIR --chunk-size 64KiB",
         "snapshot create DIR first",
@@ -133,21 +149,25 @@ fn write_files(site: &Site, directory: &str) {
     ] {
         site.admin(&line.replace("DIR", directory)).succeeds();
     }
+
     site.store("append", &format!("{directory}/appended"), b"second");
     site.store("put --overwrite", &format!("{directory}/replaced"), b"new");
 }
 
+/// Adds a version, a delete marker and a multipart object to the bucket.
 fn write_objects(site: &Site) {
     site.s3("PUT", "/bucket/object").body("two").send().succeeds();
     site.s3("DELETE", "/bucket/object").send().succeeds();
+
     let start = site
         .s3("POST", "/bucket/parts?uploads")
         .header("x-amz-meta-colour", "blue")
         .header("x-amz-tagging", "shape=round")
         .header("x-amz-object-lock-legal-hold", "ON");
     let upload = format!("/bucket/parts?uploadId={}", start.send().succeeds().value("UploadId"));
-    let stored = site.s3("PUT", &format!("{upload}&partNumber=1")).body("part").send().succeeds();
-    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", stored.header("etag").unwrap());
+    let response = site.s3("PUT", &format!("{upload}&partNumber=1")).body("part").send().succeeds();
+
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", response.header("etag").unwrap());
     let body = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
     site.s3("POST", &upload).body(body).send().succeeds();
 }

@@ -1,12 +1,12 @@
-//! Sends every row of the table of requests as a gateway: without a signer, and for each kind of signer.
+//! Sends every type of request as a gateway: without a signer, and for each kind of signer.
 
 use super::*;
 use dfs_core::wire;
 use serde_json::Value;
 use std::fs;
 
-/// Returns true if the gateway has got what it must for `sender`.
-fn is_right(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
+/// Returns true if `answer` is correct for a request that the gateway sent for `sender`.
+fn is_expected(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
     let refusal = if let Err(CallError::Refused(refusal)) = answer { Some(refusal) } else { None };
     let is_denied = matches!(refusal, Some(Refusal::AccessDenied { .. })) || is_one_denied(answer);
     let is_hidden = matches!(
@@ -18,9 +18,10 @@ fn is_right(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
                 | Refusal::Bucket(BucketRefusal::NoSuchBucket)
         )
     );
+
     match (sender, row.name, row.requirement) {
         _ if !row.roles.contains(&Role::Gateway) => refusal == Some(&Refusal::NotPermitted),
-        // The tokens are those of the user with the name of the gateway.
+        // The tokens belong to the admin. They are invalid for the gateway, although it has the same name.
         (_, _, Requirement::Token) => refusal == Some(&Refusal::TokenInvalid),
         // A gateway needs the settings to choose the size of chunks.
         (_, "who_leads" | "show_time" | "show_settings", _) => answer.is_ok(),
@@ -32,7 +33,7 @@ fn is_right(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
         ("reader" | "writer", "list_buckets", _) => answer.as_ref().is_ok_and(|reply| reply.contains(SECRET)),
         (_, _, Requirement::User) => answer.as_ref().is_ok_and(|reply| !reply.contains(SECRET)),
         ("anonymous" | "stranger" | "root", ..) | ("reader", _, Requirement::Write) => is_denied || is_hidden,
-        // The path of a signer's upload begins at a bucket.
+        // A signed upload must start its path at a bucket, and not at the root.
         (_, "create_blob" | "prepare_blob" | "prepare_blobs", _) if by == By::Name => {
             refusal == Some(&BucketRefusal::NoSuchBucket.into())
         }
@@ -41,49 +42,59 @@ fn is_right(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
     }
 }
 
-/// The gateway and one user with a key have the name of the admin, and neither gets its rights.
+/// The gateway and one key's user are both called `root`, but must not get that admin's rights.
 #[tokio::test]
 async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     let cluster = Cluster::start(1, 2);
-    let (settings, audit) = (cluster.settings_file("metadata-1"), cluster.path().join("audit.jsonl"));
+    let settings = cluster.settings_file("metadata-1");
+    let audit = cluster.path().join("audit.jsonl");
     fs::write(&settings, format!("audit_log = {audit:?}\n{}", fs::read_to_string(&settings).unwrap())).unwrap();
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
-    let (admin, metadata) = (TestPeer::new(&cluster, Role::Admin, "root"), destination(&cluster, "metadata-1"));
-    let it = Fixture::new(&cluster, &admin, &TestPeer::new(&cluster, Role::Client, "writer")).await;
-    let (gateway, storage) = (TestPeer::new(&cluster, Role::Gateway, "root"), destination(&cluster, "storage-1"));
+
+    let admin = TestPeer::new(&cluster, Role::Admin, "root");
+    let metadata = destination(&cluster, "metadata-1");
+    let fixture = Fixture::new(&cluster, &admin, &TestPeer::new(&cluster, Role::Client, "writer")).await;
+    let gateway = TestPeer::new(&cluster, Role::Gateway, "root");
+    let storage = destination(&cluster, "storage-1");
+
     let new_key = async |user: &str| {
-        let id = AccessKeyId::from_random(it.number());
+        let id = AccessKeyId::from_random(fixture.number());
         let create = CreateAccessKey { id, user: Some(user.to_owned()), imported: None };
-        admin.call(&metadata, &it.once(create)).await.unwrap().info
+        admin.call(&metadata, &fixture.once(create)).await.unwrap().info
     };
-    let (writer, revoked) = (new_key("writer").await, new_key("writer").await);
-    admin.call(&metadata, &it.once(RevokeAccessKey { id: revoked.id.clone() })).await.unwrap();
+    let writer_key = new_key("writer").await;
+    let revoked_key = new_key("writer").await;
+    admin.call(&metadata, &fixture.once(RevokeAccessKey { id: revoked_key.id.clone() })).await.unwrap();
     let senders = [
         ("none", None),
         ("anonymous", Some(Signer::Anonymous)),
-        ("revoked", Some(revoked.signer())),
-        ("outdated", Some(Signer::Key(writer.id.clone(), writer.salt ^ 1))),
+        ("revoked", Some(revoked_key.signer())),
+        ("outdated", Some(Signer::Key(writer_key.id.clone(), writer_key.salt ^ 1))),
         ("stranger", Some(new_key("stranger").await.signer())),
         ("root", Some(new_key("root").await.signer())),
         ("reader", Some(new_key("reader").await.signer())),
-        ("writer", Some(writer.signer())),
+        ("writer", Some(writer_key.signer())),
     ];
-    let mut wrong = Vec::new();
+
+    let mut wrong_answers = Vec::new();
     for (sender, signer) in senders {
-        for Case { number: (service, method), by, send } in cases(&it, sender, SessionId(1), it.file.revision()) {
+        for Case { service, method, by, send } in cases(&fixture, sender, SessionId(1), fixture.file.revision()) {
             let table = [NAMESPACE, CHUNKS, NODE].into_iter().find(|table| table.service == service).unwrap();
             let row = table.rows.iter().find(|row| row.method == method).unwrap();
-            let to = if service == Service::Chunks { &storage } else { &metadata };
-            let answer = send(&gateway, to, signer.clone().filter(|_| service == Service::Namespace)).await;
-            let is_right = is_right(sender, row, by, &answer);
-            wrong.extend((!is_right).then(|| format!("{sender}, {} by {by:?}: {answer:?}", row.name)));
+            let node = if service == Service::Chunks { &storage } else { &metadata };
+            let signer = if service == Service::Namespace { signer.clone() } else { None };
+
+            let answer = send(&gateway, node, signer).await;
+            if !is_expected(sender, row, by, &answer) {
+                wrong_answers.push(format!("{sender}, {} by {by:?}: {answer:?}", row.name));
+            }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(wrong_answers.is_empty(), "{}", wrong_answers.join("\n"));
 
-    // A signer cannot enclose what only other roles, or only the gateway itself, may send.
-    let fetch = FetchAccessKey { id: writer.id.clone() };
-    let signed = |request| ServeSigned { signer: writer.signer(), request };
+    // A signed request cannot wrap a request that is reserved for other roles, or for the gateway itself.
+    let fetch = FetchAccessKey { id: writer_key.id.clone() };
+    let signed = |request| ServeSigned { signer: writer_key.signer(), request };
     for row in NAMESPACE.rows.iter().filter(|row| !row.roles.contains(&Role::Gateway)) {
         let request = signed(ForwardRequest { method: row.method, version: 1, message: wire::encode(&()) });
         assert_eq!(gateway.call(&metadata, &request).await, Err(Refusal::NotPermitted.into()), "{}", row.name);
@@ -92,32 +103,36 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     for inner in [ForwardRequest::new(&fetch), ForwardRequest::new(&time), ForwardRequest::new(&signed(time.clone()))] {
         assert_eq!(gateway.call(&metadata, &signed(inner)).await, Err(Refusal::Malformed.into()));
     }
+
     // The leader runs a change only if it carries a recent reading of the leader's clock. Retry with the reading from the refusal.
     let awaited = |seen, inner| ServeAwaited { seen, signed: signed(inner) };
     let remove =
-        ForwardRequest::new(&it.once(RemoveBucket { bucket: dfs_core::id::InodeId::ROOT, keeps_files: false }));
+        ForwardRequest::new(&fixture.once(RemoveBucket { bucket: dfs_core::id::InodeId::ROOT, keeps_files: false }));
     let mut answers = vec![gateway.call(&metadata, &awaited(LeaderTime::default(), remove.clone())).await];
-    while let Some(&Err(CallError::Refused(Refusal::Late { now }))) = answers.last().filter(|_| answers.len() < 10) {
+    while answers.len() < 10
+        && let Some(&Err(CallError::Refused(Refusal::Late { now }))) = answers.last()
+    {
         answers.push(gateway.call(&metadata, &awaited(now, remove.clone())).await);
     }
     assert!(answers.len() > 1, "{answers:?}");
     assert_eq!(answers.pop(), Some(Err(Refusal::from(BucketRefusal::NoSuchBucket).into())));
-    let twice = ForwardRequest::new(&awaited(LeaderTime::default(), remove));
-    assert_eq!(gateway.call(&metadata, &signed(twice)).await, Err(Refusal::Malformed.into()));
+
+    let nested_request = ForwardRequest::new(&awaited(LeaderTime::default(), remove));
+    assert_eq!(gateway.call(&metadata, &signed(nested_request)).await, Err(Refusal::Malformed.into()));
 
     let AccessKey { info, secret } = gateway.call(&metadata, &fetch).await.unwrap();
-    assert_eq!(info, writer);
-    let fetched = gateway.call(&metadata, &FetchAccessKey { id: revoked.id }).await;
-    assert_eq!(fetched, Err(Refusal::from(BucketRefusal::NoSuchAccessKey).into()));
+    assert_eq!(info, writer_key);
+    let answer = gateway.call(&metadata, &FetchAccessKey { id: revoked_key.id }).await;
+    assert_eq!(answer, Err(Refusal::from(BucketRefusal::NoSuchAccessKey).into()));
 
     // The audit log names the user of a key.
     let audit = fs::read_to_string(audit).unwrap();
     let lines = audit.lines().map(|line| line.parse::<Value>().unwrap());
-    let of_writer =
-        Vec::from_iter(lines.filter(|line| line["user"] == "writer" && line["access_key"] == writer.id.as_str()));
+    let writer_lines: Vec<_> =
+        lines.filter(|line| line["user"] == "writer" && line["access_key"] == writer_key.id.as_str()).collect();
     for outcome in ["done", "refused"] {
         assert!(
-            of_writer.iter().any(|line| line["outcome"] == outcome && line["gateway"] == "gateway/root"),
+            writer_lines.iter().any(|line| line["outcome"] == outcome && line["gateway"] == "gateway/root"),
             "{audit}"
         );
     }

@@ -11,9 +11,11 @@ async fn a_file_appears_whole_by_rename() {
     let directory = tempfile::tempdir().unwrap();
     let target = directory.path().join("out");
     std::fs::write(&target, "old").unwrap();
+
     let part = PartFile::create(&target, &entropy).unwrap();
     part.writer_from(0).unwrap().write_all(b"new").unwrap();
     assert_eq!(std::fs::read(&target).unwrap(), b"old");
+
     part.finish().unwrap();
     assert_eq!(std::fs::read(&target).unwrap(), b"new");
     assert_eq!(names(directory.path()), ["out"]);
@@ -26,8 +28,10 @@ async fn a_replaced_file_keeps_its_mode() {
     let target = directory.path().join("out");
     std::fs::write(&target, "secret").unwrap();
     std::fs::set_permissions(&target, Permissions::from_mode(0o640)).unwrap();
+
     let part = PartFile::create(&target, &entropy).unwrap();
     assert_eq!(part.file.metadata().unwrap().mode() & 0o777, 0o600, "nobody else can read what arrives");
+
     part.finish().unwrap();
     assert_eq!(target.metadata().unwrap().mode() & 0o777, 0o640);
 }
@@ -36,16 +40,17 @@ async fn a_replaced_file_keeps_its_mode() {
 async fn set_id_bits_are_set_only_on_request() {
     let entropy = World::production("test").entropy;
     let directory = tempfile::tempdir().unwrap();
-    let download = |name: &str, stored: u32, is_allowed: bool| {
+    let download = |name: &str, stored_mode: u32, allows_set_id: bool| {
         let target = directory.path().join(name);
         let mut part = PartFile::create(&target, &entropy).unwrap();
-        part.set_attributes(None, Some(stored.into()));
-        if is_allowed {
+        part.set_attributes(None, Some(stored_mode.into()));
+        if allows_set_id {
             part.allow_set_id();
         }
         part.finish().unwrap();
         target.metadata().unwrap().mode() & 0o7777
     };
+
     assert_eq!(download("plain", 0o7755, false), 0o1755);
     assert_eq!(download("program", 0o4755, true), 0o4755);
     assert_eq!(download("program", 0o600, true), 0o4755, "a replaced file keeps its mode");
@@ -58,9 +63,11 @@ async fn a_file_that_is_given_up_leaves_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let target = directory.path().join("out");
     std::fs::write(&target, "old").unwrap();
+
     let part = PartFile::create(&target, &entropy).unwrap();
     part.writer_from(0).unwrap().write_all(b"ne").unwrap();
     assert_eq!(names(directory.path()).len(), 2);
+
     drop(part);
     assert_eq!(names(directory.path()), ["out"]);
     assert_eq!(std::fs::read(&target).unwrap(), b"old");
@@ -70,37 +77,40 @@ async fn a_file_that_is_given_up_leaves_nothing() {
 async fn what_is_not_a_file_is_never_replaced() {
     let entropy = World::production("test").entropy;
     let directory = tempfile::tempdir().unwrap();
-    let refused = |path: &Path| PartFile::create(path, &entropy).unwrap_err();
-    assert!(refused(directory.path()).message.contains("is a directory"));
-    for new in ["new/", "new/."] {
-        let refusal = refused(&directory.path().join(new));
-        assert_eq!(refusal.hint.as_deref(), Some("name a file in it"), "{new}");
+    let refusal_of = |path: &Path| PartFile::create(path, &entropy).unwrap_err();
+
+    assert!(refusal_of(directory.path()).message.contains("is a directory"));
+    for name in ["new/", "new/."] {
+        let refusal = refusal_of(&directory.path().join(name));
+        assert_eq!(refusal.hint.as_deref(), Some("name a file in it"), "{name}");
     }
     assert!(names(directory.path()).is_empty());
-    assert!(refused(Path::new("/dev/null")).hint.unwrap().contains("--out -"));
-    assert_eq!(refused(&directory.path().join("none/out")).kind, FailureKind::LocalFile);
-    let link = |name: &str, to: &str| {
+    assert!(refusal_of(Path::new("/dev/null")).hint.unwrap().contains("--out -"));
+    assert_eq!(refusal_of(&directory.path().join("none/out")).kind, FailureKind::LocalFile);
+
+    let link = |name: &str, destination: &str| {
         let link = directory.path().join(name);
-        std::os::unix::fs::symlink(to, &link).unwrap();
+        std::os::unix::fs::symlink(destination, &link).unwrap();
         link
     };
-    assert!(refused(&link("special", "/dev/null")).hint.unwrap().contains("--out -"));
-    for (name, to) in [("dangling", "none"), ("regular", "file")] {
+    assert!(refusal_of(&link("special", "/dev/null")).hint.unwrap().contains("--out -"));
+    for (name, destination) in [("dangling", "none"), ("regular", "file")] {
         std::fs::write(directory.path().join("file"), "x").unwrap();
-        drop(PartFile::create(&link(name, to), &entropy).unwrap());
+        drop(PartFile::create(&link(name, destination), &entropy).unwrap());
     }
 }
 
-/// Returns the same file after the commit `id`.
-fn revision(id: u64) -> FileInfo {
+/// Returns the test file's metadata at the given commit number.
+fn revision(commit: u64) -> FileInfo {
     let chunk_size = ChunkSize::try_from(65_536_u64).unwrap();
-    FileInfo { commit: CommitNumber(id), chunk_size, ..file_info("out", 200_000) }
+    FileInfo { commit: CommitNumber(commit), chunk_size, ..file_info("out", 200_000) }
 }
 
-/// Resumes the download of a revision. Returns the hidden file and the bytes that it already contains.
-fn resume(target: &Path, id: u64, kept: &Kept) -> (PartFile, Vec<u8>) {
+/// Resumes a revision's download. Returns the hidden file and the bytes already in it.
+fn resume(target: &Path, commit: u64, kept: &Kept) -> (PartFile, Vec<u8>) {
     let entropy = World::production("test").entropy;
-    let part = PartFile::resume(target, &revision(id), &Leftovers::default(), kept, &entropy).unwrap();
+    let part = PartFile::resume(target, &revision(commit), &Leftovers::default(), kept, &entropy).unwrap();
+
     let mut bytes = Vec::new();
     if let Some(mut file) = part.written().unwrap() {
         file.read_to_end(&mut bytes).unwrap();
@@ -108,8 +118,9 @@ fn resume(target: &Path, id: u64, kept: &Kept) -> (PartFile, Vec<u8>) {
     (part, bytes)
 }
 
-/// Ends an unfinished download. Unlocks the hidden file explicitly: a process that another test starts at this moment
-/// has a copy of each open file, and with it the lock, until it runs its program.
+/// Interrupts a download.
+///
+/// Unlocks the hidden file explicitly, because closing it may not be enough: a process that another test forks shares the lock until it calls `exec`.
 fn interrupt(part: PartFile) {
     part.file.unlock().unwrap();
     drop(part);
@@ -118,12 +129,15 @@ fn interrupt(part: PartFile) {
 #[tokio::test]
 async fn what_was_cut_off_stays_for_the_same_revision_and_target_only() {
     let directory = tempfile::tempdir().unwrap();
-    let (target, other) = (directory.path().join("out"), directory.path().join("other"));
+    let target = directory.path().join("out");
+    let other = directory.path().join("other");
     let kept = Kept::default();
+
     let (part, bytes) = resume(&target, 7, &kept);
     assert!(bytes.is_empty());
     part.writer_from(0).unwrap().write_all(&[7; 100_000]).unwrap();
     interrupt(part);
+
     let failure = kept.explain(Failure::interrupted());
     assert!(failure.hint.unwrap().contains("97.6 KiB are kept"));
     assert_eq!(names(directory.path()).len(), 1);
@@ -134,9 +148,11 @@ async fn what_was_cut_off_stays_for_the_same_revision_and_target_only() {
     writer.write_all(&[8; 10]).unwrap();
     drop(writer);
     interrupt(part);
+
     assert!(resume(&other, 7, &kept).1.is_empty(), "another target");
     let (part, bytes) = resume(&target, 7, &kept);
     assert_eq!(bytes, [&[7; 65_536][..], &[8; 10]].concat());
+
     part.finish().unwrap();
     assert_eq!(names(directory.path()), ["out"]);
     assert!(resume(&target, 7, &kept).1.is_empty(), "it has become the target");
@@ -147,12 +163,16 @@ async fn what_is_left_of_another_revision_is_removed_and_a_bit_of_a_chunk_does_n
     let directory = tempfile::tempdir().unwrap();
     let target = directory.path().join("out");
     let kept = Kept::default();
+
     let (part, _) = resume(&target, 7, &kept);
     part.writer_from(0).unwrap().write_all(&[7; 65_536]).unwrap();
     interrupt(part);
+
     let (part, bytes) = resume(&target, 8, &kept);
     assert!(bytes.is_empty());
     assert_eq!(names(directory.path()).len(), 1, "that of the revision 7 is gone");
+
+    // Write one byte less than a chunk, which is too little to keep.
     part.writer_from(0).unwrap().write_all(&[8; 65_535]).unwrap();
     interrupt(part);
     assert!(names(directory.path()).is_empty());
@@ -164,13 +184,16 @@ async fn another_file_under_the_hidden_name_never_becomes_the_target() {
     let target = directory.path().join("out");
     let (part, _) = resume(&target, 7, &Kept::default());
     part.writer_from(0).unwrap().write_all(&[7; 200_000]).unwrap();
-    let hidden = part.temporary.clone();
+
+    let hidden_path = part.temporary.clone();
     std::fs::write(directory.path().join("other"), "other").unwrap();
-    std::fs::rename(directory.path().join("other"), &hidden).unwrap();
+    std::fs::rename(directory.path().join("other"), &hidden_path).unwrap();
+
     part.finish().unwrap_err();
     assert!(!target.exists());
-    assert_eq!(std::fs::read(&hidden).unwrap(), b"other");
-    assert!(is_unfinished(hidden.file_name().unwrap().to_str().unwrap()));
+    assert_eq!(std::fs::read(&hidden_path).unwrap(), b"other");
+
+    assert!(is_unfinished(hidden_path.file_name().unwrap().to_str().unwrap()));
     for name in ["a.part", ".part", ".a.part", ".a.7.part", ".a.0123456789ab.part", ".a.0123456789ab.x.part", "out"] {
         assert!(!is_unfinished(name), "{name}");
     }
@@ -184,9 +207,11 @@ async fn what_did_not_reach_the_disk_is_not_kept_although_it_can_be_read() {
     let kept = Kept::default();
     let (mut part, _) = resume(&target, 7, &kept);
     part.writer_from(0).unwrap().write_all(&[7; 200_000]).unwrap();
-    // A file opened with O_PATH has a length but cannot be synced.
+
+    // Make the sync fail: a file opened with O_PATH has a length but cannot be synced.
     let flags = i32::try_from(OFlags::PATH.bits()).unwrap();
     part.file = OpenOptions::new().read(true).custom_flags(flags).open(&part.temporary).unwrap();
+
     part.finish().unwrap_err();
     assert_eq!(names(directory.path()), ["out"]);
     assert_eq!(std::fs::read(&target).unwrap(), b"old");
@@ -196,10 +221,12 @@ async fn what_did_not_reach_the_disk_is_not_kept_although_it_can_be_read() {
 #[tokio::test]
 async fn what_is_remembered_of_directories_is_bounded_and_looked_up_again() {
     let root = tempfile::tempdir().unwrap();
-    let (leftovers, kept) = (Leftovers::default(), Kept::default());
+    let leftovers = Leftovers::default();
+    let kept = Kept::default();
     let entropy = World::production("test").entropy;
     let target = |number: usize| root.path().join(number.to_string()).join("out");
     let begin = |number: usize, id| PartFile::resume(&target(number), &revision(id), &leftovers, &kept, &entropy);
+
     for number in 0..=DIRECTORIES_MAX {
         std::fs::create_dir(root.path().join(number.to_string())).unwrap();
         let part = begin(number, 7).unwrap();
@@ -207,10 +234,12 @@ async fn what_is_remembered_of_directories_is_bounded_and_looked_up_again() {
         interrupt(part);
     }
     assert_eq!(leftovers.0.lock().len(), DIRECTORIES_MAX);
+
     // The first directory was dropped from the list. It is read again, so the hidden file in it is found.
     drop(begin(0, 8).unwrap());
     assert!(names(&root.path().join("0")).is_empty());
     assert_eq!(leftovers.0.lock().len(), DIRECTORIES_MAX);
+
     std::fs::write(root.path().join("1/a.part"), "").unwrap();
     std::fs::write(root.path().join("1/b.part"), "").unwrap();
     assert_eq!(parts_in(&root.path().join("1"), 2).len(), 2);
@@ -223,22 +252,28 @@ async fn a_file_that_somebody_else_is_at_or_has_put_there_is_left_alone() {
     let kept = Kept::default();
     let (first, _) = resume(&target, 7, &kept);
     first.writer_from(0).unwrap().write_all(&[1; 70_000]).unwrap();
+
+    // The first download still holds its lock, so the second gets a different hidden file.
     let (second, bytes) = resume(&target, 7, &kept);
     assert!(bytes.is_empty());
     assert_ne!(first.temporary, second.temporary);
+
     let temporary = first.temporary.clone();
     drop((first, second));
     std::fs::remove_file(&temporary).unwrap();
 
+    // A symbolic or hard link under the hidden name is not reused either.
     let precious = directory.path().join("precious");
     std::fs::write(&precious, "precious").unwrap();
     std::os::unix::fs::symlink(&precious, &temporary).unwrap();
     let (third, _) = resume(&target, 7, &kept);
     assert_ne!(third.temporary, temporary);
+
     std::fs::remove_file(&temporary).unwrap();
     std::fs::hard_link(&precious, &temporary).unwrap();
     let (fourth, _) = resume(&target, 7, &kept);
     assert_ne!(fourth.temporary, temporary);
+
     drop((third, fourth));
     assert_eq!(std::fs::read(&precious).unwrap(), b"precious");
 }

@@ -5,13 +5,15 @@ const ETHERNET: DatagramSize = DatagramSize(1472);
 
 /// Returns a packet whose bytes and id depend on `number`.
 fn packet(number: u32, bytes: usize) -> Vec<u8> {
-    (0..bytes as u32).map(|at| (number >> (at % 4 * 8)) as u8 ^ (at / 4 % 251) as u8).collect()
+    (0..bytes as u32).map(|index| (number >> (index % 4 * 8)) as u8 ^ (index / 4 % 251) as u8).collect()
 }
 
+/// Cuts `packet` into datagrams that each hold one piece and its header.
 fn datagrams(size: DatagramSize, packet: &[u8]) -> Vec<Vec<u8>> {
     size.cut(packet).map(|(header, content)| [&header[..], content].concat()).collect()
 }
 
+/// Returns the socket's metadata for datagrams of `stride` bytes that came from `port`.
 fn arrival(port: u16, stride: usize) -> RecvMeta {
     RecvMeta { addr: ([10, 0, 0, 1], port).into(), stride, ..RecvMeta::default() }
 }
@@ -20,13 +22,17 @@ fn receive(joiner: &mut Joiner, port: u16, datagram: &[u8]) {
     joiner.take_pieces(&mut datagram.to_vec(), &arrival(port, datagram.len()));
 }
 
+/// Takes the completed packets out of the joiner.
 fn complete(joiner: &mut Joiner) -> Vec<Vec<u8>> {
     joiner.complete.drain(..).map(|packet| packet.bytes).collect()
 }
 
-/// Begins `count` packets from a port that are never completed.
+/// Sends one piece each of `count` packets from `port`, so that none of them completes.
 fn flood(joiner: &mut Joiner, port: u16, count: usize) {
-    (1000..).take(count).for_each(|number| receive(joiner, port, &datagrams(ETHERNET, &packet(number, 3000))[1]));
+    for number in (1000..).take(count) {
+        let pieces = datagrams(ETHERNET, &packet(number, 3000));
+        receive(joiner, port, &pieces[1]);
+    }
 }
 
 #[test]
@@ -46,11 +52,14 @@ fn the_largest_packet_fills_all_its_datagrams() {
 
 #[test]
 fn ordinary_packets_that_arrive_between_pieces_are_kept() {
-    let (mut joiner, large) = (Joiner::default(), packet(1, 2 * 1462));
-    let (pieces, ordinary) = (datagrams(ETHERNET, &large), [vec![0x41; 1472], vec![0xC0; 1472], vec![0x42; 30]]);
-    let mut all = [&ordinary[0], &pieces[0], &ordinary[1], &pieces[1], &ordinary[2]].map(Vec::clone).concat();
-    let kept = joiner.take_pieces(&mut all, &arrival(1, 1472));
-    assert!(all[..kept] == ordinary.concat() && complete(&mut joiner) == [large]);
+    let mut joiner = Joiner::default();
+    let large = packet(1, 2 * 1462);
+    let pieces = datagrams(ETHERNET, &large);
+    let ordinary = [vec![0x41; 1472], vec![0xC0; 1472], vec![0x42; 30]];
+    let mut batch = [&ordinary[0], &pieces[0], &ordinary[1], &pieces[1], &ordinary[2]].map(Vec::clone).concat();
+
+    let kept_bytes = joiner.take_pieces(&mut batch, &arrival(1, 1472));
+    assert!(batch[..kept_bytes] == ordinary.concat() && complete(&mut joiner) == [large]);
 }
 
 #[test]
@@ -60,60 +69,81 @@ fn a_packet_reports_congestion_if_any_piece_does() {
     for (mut datagram, ecn) in datagrams(ETHERNET, &packet(1, 4000)).into_iter().zip(marks) {
         joiner.take_pieces(&mut datagram, &RecvMeta { ecn: Some(ecn), ..arrival(1, 1472) });
     }
+
     assert_eq!(joiner.complete[0].arrival.ecn, Some(EcnCodepoint::Ce));
 }
 
 #[test]
 fn a_flood_from_one_address_does_not_touch_the_packets_of_another() {
-    let (mut joiner, genuine) = (Joiner::default(), packet(1, 2000));
+    let mut joiner = Joiner::default();
+    let genuine = packet(1, 2000);
     let pieces = datagrams(ETHERNET, &genuine);
     receive(&mut joiner, 1, &pieces[0]);
+
+    // Another address sends a forged second piece, and then a flood.
     let mut forged = pieces[1].clone();
     forged[HEADER_BYTES] ^= 1;
     receive(&mut joiner, 2, &forged);
     flood(&mut joiner, 2, 10 * OPEN_MAX);
     assert_eq!(joiner.open.len(), 1 + OPEN_PER_PEER_MAX);
+
     receive(&mut joiner, 1, &pieces[1]);
     assert!(complete(&mut joiner) == [genuine]);
 }
 
 #[test]
 fn a_flood_from_many_addresses_has_bounded_memory_and_blocks_nobody() {
-    let (mut joiner, genuine) = (Joiner::default(), packet(1, 14_620));
-    (1..100).for_each(|port| flood(&mut joiner, port, 50));
+    let mut joiner = Joiner::default();
+    let genuine = packet(1, 14_620);
+    for port in 1..100 {
+        flood(&mut joiner, port, 50);
+    }
     assert_eq!(joiner.open.len(), OPEN_MAX);
+
+    // The flood continues between the pieces of the genuine packet.
     for piece in datagrams(ETHERNET, &genuine) {
         receive(&mut joiner, 1, &piece);
-        (2..20).for_each(|port| flood(&mut joiner, port, 1));
+        for port in 2..20 {
+            flood(&mut joiner, port, 1);
+        }
     }
+
     assert!(complete(&mut joiner) == [genuine]);
 }
 
 #[test]
 fn pieces_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
-        let (mut joiner, genuine) = (Joiner::default(), packet(1, 5000));
+        let mut joiner = Joiner::default();
+        let genuine = packet(1, 5000);
         let size = DatagramSize([1200, 1472, 4096][input.below(3)]);
         let mut forged = [datagrams(size, &packet(1, 1 + input.below(16_000))), datagrams(ETHERNET, &genuine)].concat();
         for _ in 0..input.below(6) {
-            // Most mutations of a whole datagram would miss its header.
-            let (index, whole) = (input.below(forged.len()), input.below(4) == 0);
-            let split = if whole { forged[index].len() } else { forged[index].len().min(HEADER_BYTES) };
+            // Usually mutate only the header, which most mutations of a whole datagram would miss.
+            let index = input.below(forged.len());
+            let mutates_all = input.below(4) == 0;
+            let split = if mutates_all { forged[index].len() } else { forged[index].len().min(HEADER_BYTES) };
             let rest = forged[index].split_off(split);
             input.mutate(&mut forged[index]);
             forged[index].extend(rest);
             let other = input.below(forged.len());
             forged.swap(index, other);
         }
+
         for group in forged.chunks(1 + input.below(4)) {
             let mut bytes = group.concat();
             assert!(joiner.take_pieces(&mut bytes, &arrival(2, group[0].len())) <= bytes.len());
         }
+
         assert!(joiner.open.len() <= OPEN_PER_PEER_MAX);
         assert!(joiner.open.iter().all(|packet| packet.bytes.capacity() <= PACKET_BYTES_MAX.into()));
         assert!(joiner.complete.iter().all(|packet| packet.bytes.len() == usize::from(packet.label.bytes)));
         let is_accepted = !complete(&mut joiner).is_empty();
-        datagrams(ETHERNET, &genuine).iter().for_each(|piece| receive(&mut joiner, 1, piece));
+
+        // The forged pieces must not affect a packet from another address.
+        for piece in datagrams(ETHERNET, &genuine) {
+            receive(&mut joiner, 1, &piece);
+        }
         assert!(complete(&mut joiner) == [genuine]);
         is_accepted
     });
@@ -126,19 +156,37 @@ proptest! {
         lengths in prop::collection::vec(20..=usize::from(PACKET_BYTES_MAX), 1..6),
         fates in prop::collection::vec((0..20_u8, any::<u16>(), any::<u16>()), 70),
     ) {
-        let (mut arrivals, mut expected, mut fates) = (Vec::new(), Vec::new(), fates.into_iter());
+        let mut arrivals = Vec::new();
+        let mut expected = Vec::new();
+        let mut fates = fates.into_iter();
         for (number, length) in (1..).zip(lengths) {
-            let (packet, mut is_whole) = (packet(number, length), true);
-            for (datagram, (fate, time, again)) in datagrams(DatagramSize(size), &packet).into_iter().zip(&mut fates) {
-                is_whole &= fate > 0;
-                arrivals.extend((fate > 0).then(|| (time, datagram.clone())));
-                arrivals.extend((fate > 15).then_some((again, datagram)));
+            let packet = packet(number, length);
+            let mut is_whole = true;
+            let pieces = datagrams(DatagramSize(size), &packet);
+            for (datagram, (fate, time, duplicate_time)) in pieces.into_iter().zip(&mut fates) {
+                let is_lost = fate == 0;
+                let is_duplicated = fate > 15;
+                if is_lost {
+                    is_whole = false;
+                } else {
+                    arrivals.push((time, datagram.clone()));
+                }
+                if is_duplicated {
+                    arrivals.push((duplicate_time, datagram));
+                }
             }
-            expected.extend(is_whole.then_some(packet));
+
+            if is_whole {
+                expected.push(packet);
+            }
         }
+
         arrivals.sort();
         let mut joiner = Joiner::default();
-        arrivals.iter().for_each(|(_, datagram)| receive(&mut joiner, 1, datagram));
+        for (_, datagram) in &arrivals {
+            receive(&mut joiner, 1, datagram);
+        }
+
         let mut joined = complete(&mut joiner);
         joined.sort();
         joined.dedup();

@@ -1,4 +1,4 @@
-//! Compares the hello, the frames and the codes of connections with those of each release. See `formats/README.md`.
+//! Checks that hellos, frames and close codes match every release. See `formats/README.md`.
 
 use crate::frame::{FrameHeader, FrameKind, RequestHeader};
 use crate::hello::Hello;
@@ -11,6 +11,7 @@ use dfs_formats::Catalog;
 fn encodings_are_those_of_the_releases() {
     let mut catalog = Catalog::default();
     catalog.message::<Hello>("hello");
+
     let header = RequestHeader { service: 1, method: 2, version: 3, deadline_ms: 4, length: 5 };
     catalog.bytes("request header", header.encode());
     for header in (0..=u8::MAX).filter_map(|kind| FrameHeader::decode([kind, 0, 0, 0, 0]).ok()) {
@@ -18,11 +19,14 @@ fn encodings_are_those_of_the_releases() {
             catalog.bytes(format!("frame header {:?}", header.kind), FrameHeader { length: 6, ..header }.encode());
         }
     }
+
     for role in catalog.variants::<Role>() {
         let identity = PeerIdentity::new(TrustDomain(7), role.value, "8").unwrap();
         catalog.text(format!("certificate name {}", role.variant), identity.uri());
     }
+
     catalog.constants("close code", include_str!("../../peers/unreachable.rs"), ": u32 =");
     catalog.constants("TLS", include_str!("../../tls.rs"), "const ALPN");
+
     catalog.check("transport");
 }

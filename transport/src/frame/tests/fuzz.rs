@@ -20,18 +20,22 @@ fn stream() -> Vec<u8> {
     parts.map(Result::unwrap).concat()
 }
 
-/// Decodes all headers of a stream. Each must have only one encoding.
+/// Decodes all headers of a stream, or returns `None` if the stream is malformed.
+///
+/// Asserts that each header encodes back to the same bytes.
 fn read_stream(stream: &[u8]) -> Option<()> {
-    let (bytes, rest) = stream.split_first_chunk()?;
+    let (bytes, remainder) = stream.split_first_chunk()?;
     let request = RequestHeader::decode(*bytes).ok()?;
     assert_eq!(request.encode(), *bytes);
-    let mut frames = rest.get(request.length as usize..)?;
+
+    let mut frames = remainder.get(request.length as usize..)?;
     while !frames.is_empty() {
-        let (bytes, rest) = frames.split_first_chunk()?;
+        let (bytes, remainder) = frames.split_first_chunk()?;
         let frame = FrameHeader::decode(*bytes).ok()?;
         assert_eq!(frame.encode(), *bytes);
-        frames = rest.get(frame.length as usize..)?;
+        frames = remainder.get(frame.length as usize..)?;
     }
+
     Some(())
 }
 
@@ -49,10 +53,19 @@ fn hellos_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
         let cluster = Some(ClusterIdentity { id: ClusterId(5), history: History(6) });
         let mut identity = || PeerIdentity::new(TrustDomain(1), Role::ALL[input.below(Role::ALL.len())], "2").unwrap();
-        let (local, peer) = (Hello { cluster, ..Hello::new(&identity()) }, identity());
+        let local = Hello { cluster, ..Hello::new(&identity()) };
+        let peer = identity();
+
         let mut bytes = wire::encode(&Hello { cluster, ..Hello::new(&peer) });
         input.mutate(&mut bytes);
-        let accepted = Hello::decode(&bytes).ok().filter(|hello| hello.check(&local, &peer).is_ok());
-        accepted.inspect(|hello| assert_eq!((hello.role, hello.node), (peer.role, peer.node()))).is_some()
+
+        let Ok(hello) = Hello::decode(&bytes) else { return false };
+        if hello.check(&local, &peer).is_err() {
+            return false;
+        }
+
+        // An accepted hello must match the peer's certificate.
+        assert_eq!((hello.role, hello.node), (peer.role, peer.node()));
+        true
     });
 }

@@ -10,7 +10,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 const PAYLOAD_BYTES: usize = 1024 * 1024;
 const LIMITS: TransferLimits = TransferLimits { silence: Duration::from_secs(20), stall: Duration::from_secs(20) };
 
-/// Loopback with the MTU of an ordinary network.
+/// A loopback network that reports the MTU of Ethernet.
 struct Ethernet(Arc<dyn Network>);
 
 impl Network for Ethernet {
@@ -34,46 +34,54 @@ struct Pair {
 }
 
 impl Pair {
+    /// Returns `None` if an endpoint cannot bind its address, for example without IPv6.
     fn new(client: EndpointSettings, server: EndpointSettings) -> Option<Pair> {
         let fixture = Fixture::new();
         let world = World { network: Arc::new(Ethernet(fixture.world.network.clone())), ..fixture.world.clone() };
         let client = Endpoint::bind(&world, fixture.identity(Role::Client, "alice"), client).ok()?;
         let server = Endpoint::bind(&world, fixture.identity(Role::Storage, "1"), server).ok()?;
+
         serve(&world, &server, |_, mut exchange: Exchange| async move {
             if exchange.send_payload(vec![7; PAYLOAD_BYTES].into()).await.is_ok() {
                 let _ = exchange.finish().await;
             }
         });
+
         Some(Pair { client, server })
     }
 
     async fn open(&self) -> Result<Exchange, CallError> {
-        let (peers, to) = (self.client.peers(), storage(1, &self.server));
+        let peers = self.client.peers();
+        let to = storage(1, &self.server);
         peers.open_transfer(&to, &Echo(Vec::new()), LIMITS, LIMITS.stall).await
     }
 
-    /// Makes transfers until one has large packets, and returns it unread.
+    /// Runs transfers until one uses large packets, and returns that transfer unread.
     async fn open_large(&self) -> Exchange {
-        let began = Instant::now();
+        let start = Instant::now();
         loop {
             let exchange = self.open().await.unwrap();
             if crate::endpoint::pieces_of(exchange.connection().quic().remote_address()).is_some() {
                 return exchange;
             }
+
             read(exchange).await.unwrap();
-            assert!(began.elapsed() < Duration::from_secs(120), "never: large packets");
+            assert!(start.elapsed() < Duration::from_secs(120), "never: large packets");
         }
     }
 
-    /// Opens a connection with large packets, whatever the ordinary one has shown.
+    /// Tries to open a connection with large packets at once, without any earlier transfers.
     async fn force_large(&self) -> Result<PeerConnection, UnreachableReason> {
-        let (peers, to) = (self.client.peers(), storage(1, &self.server));
-        let other = peers.connection(&to, ConnectionClass::Control).await?;
-        let packets = DatagramSize::new(1472).map(|size| LargePackets::beside(&other, size));
+        let peers = self.client.peers();
+        let to = storage(1, &self.server);
+        let control_connection = peers.connection(&to, ConnectionClass::Control).await?;
+
+        let packets = DatagramSize::new(1472).map(|size| LargePackets::beside(&control_connection, size));
         connect_once(&self.client.shared, &to, ConnectionClass::Bulk, packets).await
     }
 }
 
+/// Receives the server's payload and checks its bytes.
 async fn read(mut exchange: Exchange) -> Result<(), CallError> {
     exchange.expect_payload(PAYLOAD_BYTES as u64);
     while let Some(bytes) = exchange.receive_payload(usize::MAX).await? {
@@ -85,8 +93,11 @@ async fn read(mut exchange: Exchange) -> Result<(), CallError> {
 #[tokio::test]
 async fn busy_transfers_get_large_packets_with_ipv4_and_ipv6() {
     let at = |ip: Ipv6Addr| EndpointSettings { listen: (ip, 0).into(), ..loopback() };
-    let both = at(Ipv6Addr::UNSPECIFIED);
-    for (client, server) in [(loopback(), loopback()), (both.clone(), loopback()), (both, at(Ipv6Addr::LOCALHOST))] {
+    let dual_stack = at(Ipv6Addr::UNSPECIFIED);
+
+    for (client, server) in
+        [(loopback(), loopback()), (dual_stack.clone(), loopback()), (dual_stack, at(Ipv6Addr::LOCALHOST))]
+    {
         let Some(pair) = Pair::new(client, server) else { return println!("skipped: no IPv6") };
         read(pair.open_large().await).await.unwrap();
         assert!(pair.client.large_packet_traffic().bytes().1 > PAYLOAD_BYTES as u64);
@@ -97,6 +108,7 @@ async fn busy_transfers_get_large_packets_with_ipv4_and_ipv6() {
 async fn a_transfer_whose_large_packets_end_is_told_to_repeat_itself() {
     let pair = Pair::new(loopback(), loopback()).unwrap();
     let exchange = pair.open_large().await;
+
     UnreachableReason::Lost.close(exchange.connection().quic());
     assert_eq!(read(exchange).await, Err(CallError::Rerouted));
     assert_eq!(read(pair.open().await.unwrap()).await, Ok(()));
@@ -110,6 +122,7 @@ async fn a_peer_that_has_not_announced_large_packets_gets_none() {
         let pair = Pair::new(client, server).unwrap();
         assert!(!pair.open().await.unwrap().connection().allows_large_packets());
     }
+
     let pair = Pair::new(loopback(), loopback()).unwrap();
     assert_eq!(pair.force_large().await.err(), Some(UnreachableReason::Busy), "there is no ordinary connection");
 }

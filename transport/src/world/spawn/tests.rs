@@ -1,4 +1,4 @@
-//! Tests who is affected when a task or a thread fails.
+//! Tests which owner fails when a task or a thread fails.
 
 use super::*;
 use crate::world::World;
@@ -12,6 +12,7 @@ fn new_scope() -> Scope {
     World::production("test").scope
 }
 
+/// Waits until the scope's owner fails, and returns the error message.
 async fn failure_of(scope: &Scope) -> String {
     timeout(Duration::from_secs(60), scope.failed()).await.expect("the owner fails").to_string()
 }
@@ -100,9 +101,9 @@ async fn a_task_on_another_thread_has_the_same_owner() {
 #[tokio::test(start_paused = true)]
 async fn a_restartable_task_fails_its_owner_only_if_restarts_do_not_help() {
     let scope = new_scope();
-    let (started, mut starts) = mpsc::unbounded_channel();
+    let (start_sender, mut starts) = mpsc::unbounded_channel();
     let _task = scope.spawn_restartable(TASK, move || {
-        started.send(()).unwrap();
+        start_sender.send(()).unwrap();
         pending()
     });
     starts.recv().await.unwrap();

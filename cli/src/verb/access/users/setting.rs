@@ -33,10 +33,15 @@ pub struct SettingArgs {
     object_lock: Option<u32>,
 }
 
+/// Parses the argument of `--object-lock` into days, rounded up. `none` means 0.
 fn lock_days(text: &str) -> Result<u32, String> {
+    const SECONDS_PER_DAY: u64 = 24 * 3600;
+
     let seconds = if text == "none" { 0 } else { parse_span(text).map_err(|error| error.to_string())?.as_secs() };
-    let days = Some(seconds.div_ceil(24 * 3600)).filter(|days| *days <= RETENTION_DAYS_MAX);
-    days.and_then(|days| days.try_into().ok()).ok_or_else(|| format!("the longest retention is {RETENTION_DAYS_MAX}d"))
+    match u32::try_from(seconds.div_ceil(SECONDS_PER_DAY)) {
+        Ok(days) if u64::from(days) <= RETENTION_DAYS_MAX => Ok(days),
+        _ => Err(format!("the longest retention is {RETENTION_DAYS_MAX}d")),
+    }
 }
 
 impl SettingArgs {
@@ -48,11 +53,14 @@ impl SettingArgs {
         QuotaChange::of_user(self.quota.unwrap_or_default(), self.files)
     }
 
+    /// Returns the settings for a new user, with defaults for the options that were not given.
     pub fn of_new_user(&self) -> UserSettings {
-        let (quota, lock_days) = (Quota::default().changed(self.quota_change()), self.object_lock.unwrap_or(0));
+        let quota = Quota::default().changed(self.quota_change());
+        let lock_days = self.object_lock.unwrap_or(0);
         UserSettings { owner: self.owner(), quota, lock_days, ..UserSettings::default() }
     }
 
+    /// Applies the options to the existing user `name`. `drops_owner` is `--no-uid`.
     pub async fn set(
         &self,
         client: &Client,
@@ -60,16 +68,23 @@ impl SettingArgs {
         drops_owner: bool,
         home: Option<&FileName>,
     ) -> Result<(), Failure> {
-        let owner = self.owner().map(Some).or(drops_owner.then_some(None));
+        // `Some(None)` clears the owner, and `None` leaves it unchanged.
+        let owner = match self.owner() {
+            Some(owner) => Some(Some(owner)),
+            None if drops_owner => Some(None),
+            None => None,
+        };
         let mut change =
             ChangeUser { owner, quota: self.quota_change(), lock_days: self.object_lock, ..ChangeUser::default() };
         if home.is_some() || change.quota != QuotaChange::default() {
             change.home = client.find_home(name, home).await?;
         }
+
         if change != ChangeUser::default() {
             let settings = client.users().change(&ChangeUser { name: name.to_owned(), ..change }).await?;
             note(format_args!("{name}: {}", UserSettingsReport::from(settings).phrase()));
         }
+
         match self.buckets {
             Some(buckets) => allow_buckets(client, name, buckets).await,
             None => Ok(()),
@@ -77,6 +92,7 @@ impl SettingArgs {
     }
 }
 
+/// Sets the number of buckets that the user `name` may own.
 pub async fn allow_buckets(client: &Client, name: &str, buckets: u32) -> Result<(), Failure> {
     client.buckets().set_limit(name, buckets).await?;
     note(format_args!("{name} may own {}", count(buckets.into(), "bucket", "buckets")));

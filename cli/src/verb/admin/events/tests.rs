@@ -13,6 +13,7 @@ fn event(decision: Decision) -> Event {
     Event { at: WallTime(0), decision }
 }
 
+/// Returns the decision that declares storage node 2 dead.
 fn death() -> Decision {
     let cause = HealthCause::Silence { silent_ms: 30_100 };
     let change = HealthChange { at: ClusterTime(0), from: Health::Suspect, to: Health::Dead, cause };
@@ -21,10 +22,12 @@ fn death() -> Decision {
 
 /// Returns a decision of each type with its sentence.
 fn decisions() -> Vec<(Decision, &'static str)> {
-    let (node, by) = (NodeId(2), || "alice".to_owned());
+    let node = NodeId(2);
+    let by = || "alice".to_owned();
     let location = Location { zone: "east".to_owned(), rack: String::new(), host: "a".to_owned() };
     let changes = vec!["replication=2".parse().unwrap(), "dead_after_ms=90s".parse().unwrap()];
     let balance = BalanceSummary { state: BalanceState::Balanced, moves: 2, bytes: 2048 };
+
     vec![
         (Decision::LeaderElected { leader: node, term: 3 }, "metadata-2 is the leader in term 3"),
         (Decision::MetadataNodeAdded { by: by(), member: address(2) }, "alice has added metadata-2 at 127.0.0.1:7102"),
@@ -68,6 +71,7 @@ fn every_type_of_event_has_a_sentence() {
     for (decision, sentence) in decisions() {
         assert_eq!(EventReport::new(0, &event(decision)).text, sentence);
     }
+
     let line = dfs_client::report::event_line(0, &event(death()));
     assert_eq!(line, "1970-01-01 00:00:00  health     storage-2 is dead: no heartbeat for 30100 ms");
 }

@@ -22,7 +22,9 @@ Example:
 
 The backup contains the names of all files and where their chunks are, but not their content. Three storage nodes also keep backups by themselves.";
 
-/// How often a backup starts again because the metadata leader has changed or has written a new Raft snapshot.
+/// Maximum number of attempts at a backup.
+///
+/// A backup restarts when the metadata leader changes or writes a new Raft snapshot.
 const TRIES_MAX: u32 = 5;
 /// Pause before a backup starts again. The leader may be replacing a damaged Raft snapshot.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -45,34 +47,44 @@ impl BackupArgs {
     }
 }
 
-/// Writes a backup to the file `path`, and reads it back.
+/// Writes a backup to the file `path`, and reads it back to verify it.
 pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
-    let unwritable = |cause: io::Error| Failure::local_file("write", path, &cause);
+    let write_failure = |cause: io::Error| Failure::local_file("write", path, &cause);
+
     for _ in 0..TRIES_MAX {
         let part = PartFile::create(path, &world.entropy)?;
-        let file = part.writer_from(0).map_err(unwritable)?;
+        let file = part.writer_from(0).map_err(write_failure)?;
+
         match write_backup(client, file).await {
             Ok(bytes) => {
-                part.finish().map_err(unwritable)?;
-                match dfs_nodes::check_backup(path, build::current().levels) {
-                    // A client of the release before can fetch a backup that it cannot read.
-                    Err(cause) if cause.kind() == io::ErrorKind::Unsupported => {
-                        note(format_args!("warning: the backup was not checked: {cause}"))
-                    }
-                    checked => checked.map_err(|cause| Failure::local_file("read back", path, &cause))?,
-                }
+                part.finish().map_err(write_failure)?;
+                verify_backup(path)?;
                 note(format_args!("wrote {} to {}", ByteCount(bytes), path.display()));
                 return Ok(());
             }
             Err(BackupError::Cluster(ClientError::Refused(Refusal::BackupGone))) => sleep(RETRY_PAUSE).await,
             Err(BackupError::Cluster(error)) => return Err(error.into()),
-            Err(BackupError::File(cause)) => return Err(unwritable(cause)),
+            Err(BackupError::File(cause)) => return Err(write_failure(cause)),
         }
     }
+
     let text = "the metadata leader or its Raft snapshot changed again and again during the backup; try again later";
     Err(Failure::new(FailureKind::Unavailable, text))
 }
 
+/// Reads the backup at `path` back and checks it.
+fn verify_backup(path: &Path) -> Result<(), Failure> {
+    match dfs_nodes::check_backup(path, build::current().levels) {
+        // Only warn about an unknown format: a client of the previous release can fetch a backup that it cannot read.
+        Err(cause) if cause.kind() == io::ErrorKind::Unsupported => {
+            note(format_args!("warning: the backup was not checked: {cause}"));
+            Ok(())
+        }
+        outcome => outcome.map_err(|cause| Failure::local_file("read back", path, &cause)),
+    }
+}
+
+/// Why one attempt at a backup failed.
 enum BackupError {
     Cluster(ClientError),
     File(io::Error),
@@ -80,11 +92,14 @@ enum BackupError {
 
 /// Writes a new backup to `file`, and returns its size in bytes.
 async fn write_backup(client: &Client, mut file: impl Write) -> Result<u64, BackupError> {
-    let (mut position, mut bytes) = (None, 0);
+    let mut position = None;
+    let mut bytes = 0;
+
     loop {
         let page = client.admin().read_backup(position).await.map_err(BackupError::Cluster)?;
         file.write_all(&page.bytes).map_err(BackupError::File)?;
         bytes += page.bytes.len() as u64;
+
         position = page.next;
         if position.is_none() {
             return Ok(bytes);

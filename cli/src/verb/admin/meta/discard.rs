@@ -1,4 +1,4 @@
-//! `meta discard-unknown`: gives up the chunks of files that a recovery of the metadata has lost.
+//! `meta discard-unknown`: deletes the chunks of files that were lost in a metadata recovery.
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
@@ -28,21 +28,24 @@ pub struct DiscardArgs {
 impl DiscardArgs {
     pub fn run(self) -> Result<(), Failure> {
         check_can_confirm(self.yes)?;
+
         run_with_client(
             |world| self.cluster.client(world),
             async |world, client| {
                 let status = client.admin().status().await?;
                 let replicas = count(status.unknown_chunks, "replica", "replicas");
-                let found = format!("{replicas} ({})", ByteCount(status.unknown_bytes));
+                let amount = format!("{replicas} ({})", ByteCount(status.unknown_bytes));
+
                 let question = format!(
-                    "storage nodes have found {found} of files that a recovery has lost\n\
+                    "storage nodes have found {amount} of files that a recovery has lost\n\
                      delete these and all others for good, so that no backup can bring the files back? [y/N] "
                 );
                 if !self.yes && !confirmed(world, question).await? {
                     return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
                 }
+
                 client.admin().discard_unknown_chunks(status.history).await?;
-                note(format_args!("gave up the unknown chunks; the storage nodes delete them, {found} so far"));
+                note(format_args!("gave up the unknown chunks; the storage nodes delete them, {amount} so far"));
                 Ok(())
             },
         )

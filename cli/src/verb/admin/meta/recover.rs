@@ -1,4 +1,4 @@
-//! `meta recover`: makes one metadata node the first of a recovered cluster.
+//! `meta recover`: restores the metadata on one node, which becomes the cluster's first member.
 
 use crate::command::connect::ClusterChoice;
 use crate::command::machine_options::MachineArgs;
@@ -84,48 +84,63 @@ impl RecoverArgs {
             None if self.dry_run => RecoverySource::DryRun,
             None => RecoverySource::Own,
         };
-        self.lost.iter().copied().try_for_each(super::check_role)?;
+
+        for &node in &self.lost {
+            super::check_role(node)?;
+        }
         let lost = self.lost.iter().map(|node| node.id).collect();
+
         let admin =
             AdministratorChoice { named: self.admin, new: self.client_file, own: ClusterChoice::default().path().ok() };
         let host = HostOptions { address: self.address, port: self.port, name: self.name, ..HostOptions::default() };
-        let is_anywhere = !self.lost.is_empty() && self.from.is_some() && root.is_some();
+        // With a backup and the recovery key, even a machine outside the cluster can run the recovery.
+        let works_on_any_machine = !self.lost.is_empty() && self.from.is_some() && root.is_some();
         let recovery = Recovery { source, lost, root, admin, host };
-        let recovered = if let Some(config) = &self.config {
+
+        let outcome = if let Some(config) = &self.config {
             let settings =
                 load_settings(Some(config), Vec::new(), |sources| NodeSettings::load(Role::Metadata, sources))?;
             runtime::run(async |world| recovery.run_alone(&world, settings, build::program()).await)?
         } else {
-            let directory = if is_anywhere { self.machine.create() } else { self.machine.open() }?;
+            let directory = if works_on_any_machine { self.machine.create() } else { self.machine.open() }?;
             runtime::run(async |world| recovery.run(&world, &directory).await)?
         };
+
         if self.dry_run {
-            show(&recovered.state, recovered.settings.name());
+            report_dry_run(&outcome.state, outcome.settings.name());
             return Ok(());
         }
-        report(&recovered.state);
-        report_administrator(&recovered);
-        advise(&recovered, self.config.is_none());
+
+        report_recovery(&outcome.state);
+        report_administrator(&outcome);
+        report_next_steps(&outcome, self.config.is_none());
         if self.from.is_some() {
             note("if the cluster has S3 access keys, they work again after `dfs-cli s3 secret import FILE`");
         }
-        recovered.unfinished.map_or(Ok(()), Err)
+
+        match outcome.unfinished {
+            Some(failure) => Err(failure),
+            None => Ok(()),
+        }
     }
 }
 
-fn report_administrator(recovered: &Recovered) {
-    match &recovered.admin {
-        _ if !recovered.state.guards_keys => note(
+/// Prints which administrator can use the recovered cluster at once, or else a warning.
+fn report_administrator(outcome: &Recovered) {
+    match &outcome.admin {
+        _ if !outcome.state.guards_keys => note(
             "warning: this metadata has format level 1, so it accepts keys that it does not know, and revoked access keys work again",
         ),
         None => note(
             "warning: no administrator was named, so all clients wait for every storage node; if one is lost, recover again with --admin FILE",
         ),
         Some(admin) => {
-            let (name, path) = (&admin.record.name, admin.path.display());
+            let name = &admin.record.name;
+            let path = admin.path.display();
             if admin.new.is_some() {
                 note(format_args!("wrote the client file of a new administrator to {path}"));
             }
+
             note(format_args!(
                 "{name} is served at once, with --cluster {path}; other clients wait until all storage nodes have returned their revocation lists"
             ));
@@ -136,20 +151,24 @@ fn report_administrator(recovered: &Recovered) {
     }
 }
 
-fn show(found: &RecoveredState, node: NodeName) {
-    let (last, files) = (found.last, count(found.files, "file", "files"));
-    note(format_args!("{node}: term {}, log entry {}, about {files}", last.term, last.index));
-    if found.log_damaged {
+/// Prints how recent the metadata of `node` is, so that the operator can compare nodes.
+fn report_dry_run(state: &RecoveredState, node: NodeName) {
+    let last_entry = state.last;
+    let files = count(state.files, "file", "files");
+    note(format_args!("{node}: term {}, log entry {}, about {files}", last_entry.term, last_entry.index));
+    if state.log_damaged {
         note("its Raft log is damaged, so some of its latest changes may be missing");
     }
 }
 
-fn report(recovered: &RecoveredState) {
-    let RecoveredState { last, files, uploads, log_damaged, silent_storage, .. } = recovered;
+/// Prints how much was recovered, and which changes may be lost.
+fn report_recovery(state: &RecoveredState) {
+    let RecoveredState { last, files, uploads, log_damaged, silent_storage, .. } = state;
     note(format_args!("recovered {} as of log entry {}", count(*files, "file", "files"), last.index));
     note(
         "changes after this entry are lost: newer files are missing, and files that were deleted or moved since are back",
     );
+
     if *log_damaged {
         note("the Raft log of this node is damaged, so some of its latest changes may be missing too");
     }
@@ -157,14 +176,20 @@ fn report(recovered: &RecoveredState) {
         note(format_args!("{} must start again", count(*uploads, "interrupted upload", "interrupted uploads")));
     }
     if *silent_storage > 0 {
-        let silent = count(*silent_storage as u64, "storage node", "storage nodes");
-        note(format_args!("{silent} did not respond; check with `dfs-cli status` that all accept this recovery"));
+        let silent_nodes = count(*silent_storage as u64, "storage node", "storage nodes");
+        note(format_args!("{silent_nodes} did not respond; check with `dfs-cli status` that all accept this recovery"));
     }
 }
 
-fn advise(Recovered { state: recovered, settings, is_new, .. }: &Recovered, has_service: bool) {
-    let (node, address) = (settings.name(), settings.advertise.unwrap_or(settings.listen));
-    let others: Vec<String> = recovered.others.iter().map(|other| NodeName::metadata(other.node).to_string()).collect();
+/// Prints the steps with which the operator restarts the cluster.
+///
+/// `has_service` is true if the machine's service runs the node, and false if the node runs from `--config`.
+fn report_next_steps(Recovered { state, settings, is_new, .. }: &Recovered, has_service: bool) {
+    let node = settings.name();
+    let address = settings.advertise.unwrap_or(settings.listen);
+    let other_nodes: Vec<String> =
+        state.others.iter().map(|other| NodeName::metadata(other.node).to_string()).collect();
+
     if has_service {
         note("now start the service");
         if *is_new {
@@ -173,18 +198,20 @@ fn advise(Recovered { state: recovered, settings, is_new, .. }: &Recovered, has_
             ));
             note("give users that address for their client files");
         }
-        for other in others {
+
+        for other in other_nodes {
             note(format_args!(
                 "then, on the machine of {other}, move its old data aside and run: dfs-cli disks replace {other}; if that machine is lost: dfs-cli meta remove {other}"
             ));
         }
         return;
     }
+
     note(format_args!("now start {node}"));
-    if !others.is_empty() {
+    if !other_nodes.is_empty() {
         note(format_args!(
             "then start {} with --join; move their old data aside first, and keep it",
-            others.join(" and ")
+            other_nodes.join(" and ")
         ));
     }
 }

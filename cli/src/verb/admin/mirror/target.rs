@@ -1,4 +1,6 @@
-//! The commands of `mirror` that need the key for the source, and therefore run on a machine of the target.
+//! `mirror add`, `verify`, `resync` and `promote`, which run on a machine of the target cluster.
+//!
+//! They need the key for the source cluster, which is stored on that machine.
 
 use super::DirectoryArgs;
 use crate::command::machine_options::MachineArgs;
@@ -46,7 +48,7 @@ Examples:
 
 With --force, a demoted source also becomes writable again. Never write at both sites: only one side of such changes can become the tree.";
 
-/// What a mirror does not copy.
+/// The things that a mirror does not copy, as text for the user.
 const LEFT_OUT: &str =
     "users, keys, grants, quotas, redundancy, trash, locks, bucket settings, older versions and retention";
 
@@ -131,6 +133,7 @@ pub struct PromoteArgs {
     force: bool,
 }
 
+/// Parses the argument of `--every`.
 fn interval(text: &str) -> Result<Duration, String> {
     let time = parse_span(text).map_err(|error| error.to_string())?;
     if time >= MirrorPace::INTERVAL_MIN { Ok(time) } else { Err("it must be at least a second".to_owned()) }
@@ -140,41 +143,51 @@ fn show_progress(work: MirrorWork) {
     note(mirror_progress(work));
 }
 
+/// Runs one mirror round, and returns its totals of files and bytes.
 async fn run_round(mirrors: &Mirrors, source: &Client, progress: &RoundProgress) -> Result<MirrorWork, MirrorError> {
-    mirrors.run_round(source, RoundLimits::default(), progress).await.map(|_| progress.work(false))
+    mirrors.run_round(source, RoundLimits::default(), progress).await?;
+    Ok(progress.work(false))
 }
 
 impl PlaceArgs {
-    /// Runs a command as the user of the service, with the client file of the caller. A local cluster uses its first machine.
+    /// Runs `command` as the service's Unix user, but with the caller's client file.
+    ///
+    /// For a local cluster, the machine defaults to the cluster's first one.
     fn run<T>(
         &self,
         command: impl AsyncFnOnce(&MachineMirror<'_>, &Mirrors) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let DirectoryArgs { directory, cluster } = &self.place;
         let cluster = cluster.of([directory])?;
-        let local = dfs_lab::launcher::Layout::of(&cluster.path()?)?.first_machine();
-        let machine = MachineArgs { dir: self.machine.dir.clone().or(local) }.open();
+
+        let local_machine = dfs_lab::launcher::Layout::of(&cluster.path()?)?.first_machine();
+        let machine = MachineArgs { dir: self.machine.dir.clone().or(local_machine) }.open();
         let machine = machine.map_err(|failure| failure.hint("run this as root on a machine of the cluster"))?;
+
         run_with_client(
             |world| machine.privileges.as_caller(|| cluster.client(world)),
             async |world, client| {
-                let here = MachineMirror::new(world, &machine, client, directory.name.clone()).await?;
-                command(&here, &client.mirrors(directory.name.clone())).await
+                let machine_mirror = MachineMirror::new(world, &machine, client, directory.name.clone()).await?;
+                command(&machine_mirror, &client.mirrors(directory.name.clone())).await
             },
         )
     }
 }
 
 impl PaceArgs {
-    fn changed(&self, old: MirrorPace) -> MirrorPace {
-        let bytes_per_second_max = self.limit.map_or(old.bytes_per_second_max, |limit| limit.0);
-        MirrorPace { interval: self.every.unwrap_or(old.interval), bytes_per_second_max }
+    /// Returns `pace` with the values of the options that were given.
+    fn merged_into(&self, pace: MirrorPace) -> MirrorPace {
+        let bytes_per_second_max = self.limit.map_or(pace.bytes_per_second_max, |limit| limit.0);
+        MirrorPace { interval: self.every.unwrap_or(pace.interval), bytes_per_second_max }
     }
 
+    /// Applies `--every` and `--limit` to a target, if they change its pace.
     pub async fn apply(&self, mirrors: &Mirrors) -> Result<(), Failure> {
-        let old = mirrors.show().await?.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?.pace;
-        if self.changed(old) != old {
-            mirrors.change(MirrorChange::SetPace(self.changed(old))).await?;
+        let old_pace = mirrors.show().await?.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?.pace;
+        let new_pace = self.merged_into(old_pace);
+
+        if new_pace != old_pace {
+            mirrors.change(MirrorChange::SetPace(new_pace)).await?;
         }
         Ok(())
     }
@@ -182,26 +195,33 @@ impl PaceArgs {
 
 impl AddArgs {
     pub fn run(&self) -> Result<(), Failure> {
-        let (invitation, directory) = (read_invitation(&self.from, "mirror allow")?, &self.target.place.directory);
+        let invitation = read_invitation(&self.from, "mirror allow")?;
+        let directory = &self.target.place.directory;
         directory.check_new()?;
-        self.keep
-            .iter()
-            .try_for_each(|name| SnapshotInfo::check_name(name))
-            .map_err(|it| Failure::new(FailureKind::Usage, it))?;
+        if let Some(name) = &self.keep {
+            SnapshotInfo::check_name(name).map_err(|refusal| Failure::new(FailureKind::Usage, refusal))?;
+        }
+
         let options = TargetOptions {
-            pace: self.pace.changed(MirrorPace::default()),
+            pace: self.pace.merged_into(MirrorPace::default()),
             needs_schedule: !self.no_schedule,
             keep: self.keep.clone(),
             accepts_versions: self.current_only,
         };
-        self.target.run(async |here, mirrors| {
-            let source = here.join_source(&invitation, self.source.as_ref()).await?;
+
+        self.target.run(async |machine_mirror, mirrors| {
+            let source = machine_mirror.join_source(&invitation, self.source.as_ref()).await?;
             let name = mirror_name(&source.status);
-            let added = here.add(source, &options).await;
-            if let Err(MirrorError::Diverged(changes)) = &added {
-                changes.iter().try_for_each(|it| print(format_args!("{}\n", DifferenceReport::from(it.clone()))))?;
+
+            // If the directory has diverged from the source, list the changes before failing.
+            let outcome = machine_mirror.add(source, &options).await;
+            if let Err(MirrorError::Diverged(changes)) = &outcome {
+                for change in changes.iter() {
+                    print(format_args!("{}\n", DifferenceReport::from(change.clone())))?;
+                }
             }
-            added?;
+            outcome?;
+
             self.pace.apply(mirrors).await?;
             note(format_args!("{directory} is read-only, and follows {name} of the cluster {}", invitation.cluster));
             note(format_args!("not copied: {LEFT_OUT}"));
@@ -217,14 +237,19 @@ impl VerifyArgs {
         let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
             Ok((mirrors.verify(source, bytes, progress).await?, progress.work(true)))
         };
-        let (found, work) = self.target.run(async |here, _| here.take_over(true, &show_progress, verify).await)?;
-        let lines = || String::from_iter(found.named.iter().map(|(name, how)| format!("{name}: {how}\n")));
-        show(self.json, || MirrorVerifyReport::new(&found, work), lines)?;
-        if found.differences > 0 {
-            let message = format!("{} from the source", count(found.differences, "name differs", "names differ"));
+        let (comparison, work) =
+            self.target.run(async |machine_mirror, _| machine_mirror.take_over(true, &show_progress, verify).await)?;
+
+        let lines =
+            || comparison.named.iter().map(|(name, difference)| format!("{name}: {difference}\n")).collect::<String>();
+        show(self.json, || MirrorVerifyReport::new(&comparison, work), lines)?;
+
+        if comparison.differences > 0 {
+            let message = format!("{} from the source", count(comparison.differences, "name differs", "names differ"));
             return Err(Failure::new(FailureKind::Integrity, message).hint("`dfs-cli mirror resync` repairs the copy"));
         }
-        note(format_args!("the snapshot of {} UTC equals its source: {}", utc(found.time), mirror_progress(work)));
+
+        note(format_args!("the snapshot of {} UTC equals its source: {}", utc(comparison.time), mirror_progress(work)));
         Ok(())
     }
 }
@@ -232,14 +257,16 @@ impl VerifyArgs {
 impl ResyncArgs {
     pub fn run(&self) -> Result<(), Failure> {
         let invitation = self.from.as_deref().map(|text| read_invitation(text, "mirror allow")).transpose()?;
-        self.target.run(async |here, _| {
+
+        self.target.run(async |machine_mirror, _| {
             let source = match &invitation {
-                Some(invitation) => Some(here.join_source(invitation, self.source.as_ref()).await?),
+                Some(invitation) => Some(machine_mirror.join_source(invitation, self.source.as_ref()).await?),
                 None => None,
             };
-            here.resync(source, self.current_only).await?;
+            machine_mirror.resync(source, self.current_only).await?;
             note("the last snapshot is held; if this command is interrupted, the service goes on");
-            let work = here.take_over(false, &show_progress, run_round).await?;
+
+            let work = machine_mirror.take_over(false, &show_progress, run_round).await?;
             note(format_args!("the copy follows its source again: {}", mirror_progress(work)));
             Ok(())
         })
@@ -251,28 +278,36 @@ impl PromoteArgs {
         let place = &self.target.place;
         let promote = async |mirrors: &Mirrors| {
             let status = mirrors.show().await?;
-            status.mirror.as_ref().ok_or_else(|| super::no_role(&place.directory))?;
+            if status.mirror.is_none() {
+                return Err(super::no_role(&place.directory));
+            }
+
             let snapshot = mirrors.promote(self.force).await?;
             note(format_args!("{} is writable", place.directory));
-            if let Some(goal) = snapshot {
-                let lost =
+            if let Some(snapshot) = snapshot {
+                let loss_note =
                     if self.force { "any later changes at the source are missing" } else { "nothing is missing" };
-                note(format_args!("it has the state of {} UTC; {lost}", utc(goal.time)));
+                note(format_args!("it has the state of {} UTC; {loss_note}", utc(snapshot.time)));
             }
             Ok(())
         };
+
+        // A forced promotion does not contact the source, so it needs no key from this machine.
         if self.force {
             return place.run(async |_, _, mirrors| promote(mirrors).await);
         }
-        self.target.run(async |here, mirrors| {
+
+        self.target.run(async |machine_mirror, mirrors| {
             if mirrors.show().await?.target().is_none() {
                 return promote(mirrors).await;
             }
+
+            // Copy the source's last changes first, so that nothing is lost.
             let finish = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                 mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
                 promote(mirrors).await.map_err(|failure: Failure| MirrorError::Caller(failure.into()))
             };
-            here.take_over(false, &show_progress, finish).await
+            machine_mirror.take_over(false, &show_progress, finish).await
         })
     }
 }

@@ -80,7 +80,7 @@ pub struct DrainArgs {
 #[derive(Args, Debug)]
 #[command(after_help = MAINTENANCE_EXAMPLES)]
 pub struct MaintenanceArgs {
-    /// How long the node may be away
+    /// How long the node may be offline
     #[arg(long = "for", value_name = "TIME", value_parser = parse_span, default_value = "1h")]
     time: Duration,
     /// Begin although chunks, writes or the whole cluster will be unavailable
@@ -112,10 +112,15 @@ pub struct ActivateArgs {
     target: NodeArgs,
 }
 
+/// Parses the name or the disk path of a storage node. Rejects the names of other nodes.
 pub fn parse_storage_node(text: &str) -> Result<NodeChoice, &'static str> {
-    let name =
-        text.parse().ok().filter(|choice| !matches!(choice, NodeChoice::Name(name) if name.role != Role::Storage));
-    name.ok_or("name a storage node, such as storage-2 or h4:/mnt/disk1, or use --host or --zone; for metadata nodes see `dfs-cli meta`")
+    const HINT: &str = "name a storage node, such as storage-2 or h4:/mnt/disk1, or use --host or --zone; for metadata nodes see `dfs-cli meta`";
+
+    match text.parse::<NodeChoice>() {
+        Ok(NodeChoice::Name(name)) if name.role != Role::Storage => Err(HINT),
+        Ok(choice) => Ok(choice),
+        Err(_) => Err(HINT),
+    }
 }
 
 impl NodeArgs {
@@ -123,11 +128,13 @@ impl NodeArgs {
         run_with_client(|world| self.cluster.client(world), async |_, client| command(client).await)
     }
 
-    /// Returns the chosen nodes. Fails if there is none.
+    /// Returns the storage nodes that the options select. Fails if there are none.
     async fn nodes(&self, client: &Client) -> Result<Vec<StorageNodeInfo>, Failure> {
         if let Some(node) = &self.node {
-            return Ok(vec![client.admin().storage_node(client.admin().resolve(node).await?).await?]);
+            let name = client.admin().resolve(node).await?;
+            return Ok(vec![client.admin().storage_node(name).await?]);
         }
+
         Ok(client.admin().storage_nodes_at(self.host.as_deref(), self.zone.as_deref()).await?)
     }
 }
@@ -147,8 +154,13 @@ impl DrainArgs {
             if self.cancel {
                 return activate(client, &nodes).await;
             }
+
             begin_drains(client, &nodes, NOTES).await?;
-            for node in nodes.into_iter().filter(|_| !self.no_wait) {
+            if self.no_wait {
+                return Ok(());
+            }
+
+            for node in nodes {
                 follow_drain(client, node, NOTES).await?;
                 note(format_args!(
                     "{node} may be switched off; keep its disk until `dfs-cli nodes remove {node}` has succeeded"
@@ -159,26 +171,39 @@ impl DrainArgs {
     }
 }
 
+/// The nodes that a `maintenance` command applies to.
+struct MaintenanceTargets {
+    /// The selected storage nodes.
+    nodes: Vec<StorageNodeInfo>,
+    /// The metadata nodes on the selected hosts.
+    members: BTreeSet<NodeId>,
+}
+
 impl MaintenanceArgs {
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
-            let (nodes, members) = self.nodes(client).await?;
+            let MaintenanceTargets { nodes, members } = self.targets(client).await?;
             if let Some(info) = nodes.iter().find(|info| info.mode == NodeMode::Draining) {
                 let node = NodeName::storage(info.address.node);
                 return Err(Failure::new(FailureKind::Refused, format_args!("{node} is draining"))
                     .hint(format_args!("run `dfs-cli drain {node} --cancel` first")));
             }
+
             if self.cancel {
+                // A deadline or duration of zero ends the maintenance.
                 if !members.is_empty() {
                     client.admin().excuse_members(members, ClusterTime(0)).await?;
                 }
                 self.excuse_gateways(client, Duration::ZERO).await?;
                 return activate(client, &names_of(&nodes)).await;
             }
-            match self.force {
-                true => client.admin().force_maintenance(&ids_of(&nodes), &members, self.time).await?,
-                false => client.admin().begin_joint_maintenance(&ids_of(&nodes), &members, self.time).await?,
+
+            if self.force {
+                client.admin().force_maintenance(&ids_of(&nodes), &members, self.time).await?;
+            } else {
+                client.admin().begin_joint_maintenance(&ids_of(&nodes), &members, self.time).await?;
             }
+
             for gateway in self.excuse_gateways(client, self.time).await? {
                 note(format_args!("{gateway} may be away for {} without an alarm", span(self.time)));
             }
@@ -186,7 +211,7 @@ impl MaintenanceArgs {
                 note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
             }
             if !nodes.is_empty() {
-                note_margin(client).await?;
+                warn_about_stripe_margin(client).await?;
             }
             for member in members.into_iter().map(NodeName::metadata) {
                 note(format_args!("{member} may be away; stop no other metadata node until this maintenance ends"));
@@ -195,24 +220,35 @@ impl MaintenanceArgs {
         })
     }
 
-    /// Returns the chosen storage nodes, and the metadata nodes of the chosen hosts. Fails if there are neither, nor a gateway.
-    async fn nodes(&self, client: &Client) -> Result<(Vec<StorageNodeInfo>, BTreeSet<NodeId>), Failure> {
-        let (admin, host) = (client.admin(), self.target.host.as_deref());
+    /// Returns the selected storage nodes, and the metadata nodes on the selected hosts.
+    ///
+    /// Fails if the options select no node at all, not even a gateway.
+    async fn targets(&self, client: &Client) -> Result<MaintenanceTargets, Failure> {
+        let admin = client.admin();
+        let host = self.target.host.as_deref();
+
         match self.target.nodes(client).await {
-            Ok(nodes) if self.target.node.is_some() => Ok((nodes, BTreeSet::new())),
+            Ok(nodes) if self.target.node.is_some() => Ok(MaintenanceTargets { nodes, members: BTreeSet::new() }),
             Ok(nodes) => {
-                admin.members_beside(host, &ids_of(&nodes)).await.map(|members| (nodes, members)).map_err(Failure::from)
+                let members = admin.members_beside(host, &ids_of(&nodes)).await?;
+                Ok(MaintenanceTargets { nodes, members })
             }
             // A host without disks has no storage nodes, but may have a metadata node or a gateway.
             Err(failure) if failure.kind == FailureKind::NotFound && host.is_some() => {
                 let members = admin.members_beside(host, &[]).await?;
                 let has_gateway = admin.nodes().await?.gateways.iter().any(|gateway| Some(&*gateway.host) == host);
-                if members.is_empty() && !has_gateway { Err(failure) } else { Ok((Vec::new(), members)) }
+                if members.is_empty() && !has_gateway {
+                    return Err(failure);
+                }
+                Ok(MaintenanceTargets { nodes: Vec::new(), members })
             }
             Err(failure) => Err(failure),
         }
     }
 
+    /// Puts the gateways on `--host` into maintenance for `time`, and returns their names.
+    ///
+    /// A `time` of zero ends their maintenance.
     async fn excuse_gateways(&self, client: &Client, time: Duration) -> Result<Vec<NodeName>, Failure> {
         let Some(host) = &self.target.host else { return Ok(Vec::new()) };
         Ok(client.admin().excuse_gateways(host, time).await?)
@@ -222,13 +258,18 @@ impl MaintenanceArgs {
 impl RemoveArgs {
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
-            let host = self.target.host.as_ref().filter(|_| client.joining().credentials().is_renewable());
+            // Remove the host itself only in a cluster that signs certificates, where machines join with keys of their own.
+            let host = match &self.target.host {
+                Some(host) if client.joining().credentials().is_renewable() => Some(host),
+                _ => None,
+            };
             let nodes = match self.target.nodes(client).await {
                 // The host may have had only a gateway, or its nodes were removed before.
                 Err(failure) if failure.kind == FailureKind::NotFound && host.is_some() => Vec::new(),
                 nodes => names_of(&nodes?),
             };
-            let prepared = match host {
+
+            let descendants = match host {
                 Some(host) => Some(self.prepare_descent(client, host).await?),
                 None if self.descent.is_given() => {
                     return Err(Failure::new(
@@ -239,52 +280,65 @@ impl RemoveArgs {
                 }
                 None => None,
             };
-            let mut losses = Vec::new();
-            for node in &nodes {
-                losses.push(client.admin().check_removal(*node, self.force).await?);
-            }
-            client
-                .admin()
-                .check_retirement(&nodes.iter().map(|node| node.id).collect::<Vec<_>>(), NodeMode::Removed)
-                .await?;
-            for (node, lost) in nodes.into_iter().zip(losses) {
-                client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
-                note(format_args!(
-                    "removed {node}{}",
-                    lost.map(|only| format!(", and with it {only}")).unwrap_or_default()
-                ));
-            }
-            let stripe_check = client.admin().check_stripes_fit(&[]).await.map_err(Failure::from);
-            if let Err(Failure { kind: FailureKind::Refused, .. }) = stripe_check {
-                note("warning: too few disks are left for the stripes of coded files; these are degraded until you add one");
-            }
-            if let Some((host, prepared)) = host.zip(prepared) {
+
+            self.remove_nodes(client, &nodes).await?;
+
+            if let Some((host, descendants)) = host.zip(descendants) {
                 client.joining().remove_host(host).await?;
                 note(format_args!("removed the host {host}, and revoked its keys"));
-                descent::finish(client, prepared).await?;
+                descent::finish(client, descendants).await?;
             }
             Ok(())
         })
     }
 
-    /// Finds the credentials that end with a host. Fails before any node is removed if the cluster would refuse to remove the host.
+    /// Removes storage nodes, after checking that all of them may be removed.
+    async fn remove_nodes(&self, client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
+        let mut losses = Vec::new();
+        for node in nodes {
+            losses.push(client.admin().check_removal(*node, self.force).await?);
+        }
+        let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
+        client.admin().check_retirement(&ids, NodeMode::Removed).await?;
+
+        for (node, loss) in nodes.iter().zip(losses) {
+            client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
+            let loss_note = loss.map(|last_replicas| format!(", and with it {last_replicas}")).unwrap_or_default();
+            note(format_args!("removed {node}{loss_note}"));
+        }
+
+        let stripe_check = client.admin().check_stripes_fit(&[]).await.map_err(Failure::from);
+        if let Err(Failure { kind: FailureKind::Refused, .. }) = stripe_check {
+            note(
+                "warning: too few disks are left for the stripes of coded files; these are degraded until you add one",
+            );
+        }
+        Ok(())
+    }
+
+    /// Finds the credentials that are revoked along with `host`.
+    ///
+    /// Fails if the caller's own key was made on that host. The cluster would refuse to remove the host, but only after its nodes were removed.
     async fn prepare_descent(&self, client: &Client, host: &str) -> Result<PreparedDescent, Failure> {
-        let prepared = self.descent.prepare(client, Ancestor::Host(host.to_owned())).await?;
-        let is_own = |found: &Descendant| found.fate == Fate::OwnKey && found.info.host.as_deref() == Some(host);
-        if prepared.plan().iter().any(is_own) {
+        let descendants = self.descent.prepare(client, Ancestor::Host(host.to_owned())).await?;
+
+        let is_own_key =
+            |descendant: &Descendant| descendant.fate == Fate::OwnKey && descendant.info.host.as_deref() == Some(host);
+        if descendants.plan().iter().any(is_own_key) {
             let message = format!("your own key was made on {host}, and would end with it");
             return Err(Failure::new(FailureKind::Refused, message).hint(
                 "run this as another administrator; `dfs-cli certs admin NAME` makes one with the recovery key",
             ));
         }
-        Ok(prepared)
+
+        Ok(descendants)
     }
 }
 
 impl ActivateArgs {
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| match &self.target.node {
-            // A removed node is not listed.
+            // Only resolve the name, because a removed node is missing from the list of nodes.
             Some(node) => activate(client, &[client.admin().resolve(node).await?]).await,
             None => activate(client, &names_of(&self.target.nodes(client).await?)).await,
         })
@@ -299,10 +353,12 @@ async fn activate(client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Warns if a host holds two members of a stripe: while that host is down, erasure-coded files survive no further loss.
-async fn note_margin(client: &Client) -> Result<(), Failure> {
-    let has_coded = client.admin().status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0);
-    if has_coded && survived_hosts(&client.admin().nodes().await?.storage) < 2 {
+/// Warns if a host holds two shards of a stripe.
+///
+/// While that host is offline, erasure-coded files survive no further loss.
+async fn warn_about_stripe_margin(client: &Client) -> Result<(), Failure> {
+    let has_coded_data = client.admin().status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0);
+    if has_coded_data && survived_hosts(&client.admin().nodes().await?.storage) < 2 {
         note("warning: with fewer than six hosts, erasure-coded files have no margin left while a whole host is away");
     }
     Ok(())

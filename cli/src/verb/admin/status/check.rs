@@ -1,6 +1,6 @@
-//! `status --check`: one line and an exit code, as in the Monitoring Plugins Development Guidelines ("Plugin Return Codes").
+//! `status --check`: prints one line, and exits with a code for a monitoring system.
 //!
-//! Nagios, Icinga and others give their own meaning to the exit codes 1 to 3, and accept no higher ones.
+//! It follows the Monitoring Plugins Development Guidelines ("Plugin Return Codes"). Nagios, Icinga and others give their own meaning to the exit codes 1 to 3, and accept no higher ones.
 
 use super::{Status, verdict};
 use crate::view::output::print;
@@ -8,25 +8,31 @@ use crate::view::table::count;
 use dfs_client::diagnosis::{Diagnosis, Verdict};
 use dfs_client::failure::{Failure, FailureKind};
 
-/// A state of a monitored service: its name, and the [`FailureKind`] whose exit code is the number of the state.
-type ServiceState = (&'static str, FailureKind);
+/// A state of a monitored service.
+struct ServiceState {
+    name: &'static str,
+    /// The kind of failure whose exit code is the state's number. Its usual meaning does not apply.
+    kind: FailureKind,
+}
 
-const OK: ServiceState = ("OK", FailureKind::OutputClosed);
-const WARNING: ServiceState = ("WARNING", FailureKind::Other);
-const CRITICAL: ServiceState = ("CRITICAL", FailureKind::Usage);
-const UNKNOWN: ServiceState = ("UNKNOWN", FailureKind::NotFound);
+const OK: ServiceState = ServiceState { name: "OK", kind: FailureKind::OutputClosed };
+const WARNING: ServiceState = ServiceState { name: "WARNING", kind: FailureKind::Other };
+const CRITICAL: ServiceState = ServiceState { name: "CRITICAL", kind: FailureKind::Usage };
+const UNKNOWN: ServiceState = ServiceState { name: "UNKNOWN", kind: FailureKind::NotFound };
 
-/// Prints the result of the check, and converts it to the exit code. The code does not depend on whether printing works.
+/// Prints the result of the check, and converts it to the exit code.
 pub fn conclude(status: Result<Status, Failure>, as_json: bool) -> Result<(), Failure> {
-    let (text, exit) = match status {
-        Ok(status) if as_json => (status.json(), state(status.diagnosis.verdict).1),
-        Ok(status) => (line(&status.diagnosis), state(status.diagnosis.verdict).1),
+    let (text, service_state) = match status {
+        Ok(status) if as_json => (status.json(), state(status.diagnosis.verdict)),
+        Ok(status) => (line(&status.diagnosis), state(status.diagnosis.verdict)),
         Err(failure) if failure.kind == FailureKind::Interrupted => return Err(failure),
-        Err(failure) if as_json => return Err(Failure { kind: UNKNOWN.1, ..failure }),
-        Err(failure) => (format!("DFS {} - {}\n", UNKNOWN.0, failure.message), UNKNOWN.1),
+        Err(failure) if as_json => return Err(Failure { kind: UNKNOWN.kind, ..failure }),
+        Err(failure) => (format!("DFS {} - {}\n", UNKNOWN.name, failure.message), UNKNOWN),
     };
+
+    // Ignore a failure to print, so that the exit code always reports the verdict.
     let _ = print(text);
-    if exit == FailureKind::OutputClosed { Ok(()) } else { Err(Failure::new(exit, "")) }
+    if service_state.kind == OK.kind { Ok(()) } else { Err(Failure::new(service_state.kind, "")) }
 }
 
 fn state(verdict: Verdict) -> ServiceState {
@@ -40,11 +46,12 @@ fn state(verdict: Verdict) -> ServiceState {
 /// Formats the state, the verdict and the worst problem.
 fn line(diagnosis: &Diagnosis) -> String {
     let reason = diagnosis.reason().map(|worst| format!(": {}", worst.message)).unwrap_or_default();
-    let more = match verdict::needing_attention(diagnosis) {
+    let other_problems = match verdict::problem_count(diagnosis) {
         0 | 1 => String::new(),
-        all => format!(" (and {})", count(all - 1, "other problem", "other problems")),
+        total => format!(" (and {})", count(total - 1, "other problem", "other problems")),
     };
-    format!("DFS {} - {}{reason}{more}\n", state(diagnosis.verdict).0, diagnosis.verdict)
+
+    format!("DFS {} - {}{reason}{other_problems}\n", state(diagnosis.verdict).name, diagnosis.verdict)
 }
 
 #[cfg(test)]
@@ -53,6 +60,6 @@ mod tests {
 
     #[test]
     fn the_exit_codes_are_those_of_monitoring_plugins() {
-        assert_eq!([OK, WARNING, CRITICAL, UNKNOWN].map(|(_, kind)| crate::command::exit::code(kind)), [0, 1, 2, 3]);
+        assert_eq!([OK, WARNING, CRITICAL, UNKNOWN].map(|state| crate::command::exit::code(state.kind)), [0, 1, 2, 3]);
     }
 }

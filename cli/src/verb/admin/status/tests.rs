@@ -13,6 +13,7 @@ use dfs_core::wire::metadata::{LackingChunks, MemberFault};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// Returns a repair summary with 12 under-replicated chunks and one unavailable chunk.
 fn under_replicated() -> RepairSummary {
     RepairSummary {
         listened: true,
@@ -33,11 +34,12 @@ fn under_replicated() -> RepairSummary {
 #[test]
 fn what_the_leader_does_not_know_is_not_called_healthy() {
     let summary = summary();
-    let silent = ClusterSummary { storage_alive: 0, capacity_bytes: 0, available_bytes: 0, ..summary.clone() };
-    let silent = screen(&silent, 30_000);
-    assert!(silent.contains("space      unknown: no storage node is alive\n"), "{silent}");
+    let no_storage = ClusterSummary { storage_alive: 0, capacity_bytes: 0, available_bytes: 0, ..summary.clone() };
+    let outage_screen = screen(&no_storage, 30_000);
+    assert!(outage_screen.contains("space      unknown: no storage node is alive\n"), "{outage_screen}");
     let repair = "repair     unknown: the new leader is waiting for storage nodes to report (up to 30 s)\n";
-    assert!(silent.contains(repair), "{silent}");
+    assert!(outage_screen.contains(repair), "{outage_screen}");
+
     let screen = screen(&summary, 30_000);
     for lines in [
         "leader     metadata-2 at 127.0.0.1:7002 (term 3, log index 4)\n",
@@ -55,39 +57,45 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
     ] {
         assert!(screen.contains(lines), "{lines} is not in\n{screen}");
     }
+
     let json = value(&StatusReport::new(&summary, &Diagnosis::of(&summary)));
-    let dead = &json["storage"]["unhealthy"][0];
-    assert_eq!((&dead["state"], &dead["state_for_ms"]), (&"dead".into(), &10_000.into()));
-    assert_eq!((&dead["cause"], &dead["last_contact_ms"]), (&"no heartbeat for 30100 ms".into(), &40_100.into()));
+    let dead_node = &json["storage"]["unhealthy"][0];
+    assert_eq!((&dead_node["state"], &dead_node["state_for_ms"]), (&"dead".into(), &10_000.into()));
+    assert_eq!(
+        (&dead_node["cause"], &dead_node["last_contact_ms"]),
+        (&"no heartbeat for 30100 ms".into(), &40_100.into())
+    );
     assert!(json["leader"]["name"] == "metadata-2" && json["repair"].is_null(), "{json}");
 }
 
-/// Returns the diagnosis of a cluster whose nodes are all well.
+/// Returns the diagnosis of a cluster whose nodes are all healthy.
 fn diagnosis(repair: RepairSummary, problems: Vec<Problem>) -> Diagnosis {
-    let (metadata_troubled, storage_troubled) = (Vec::new(), Vec::new());
+    let metadata_troubled = Vec::new();
+    let storage_troubled = Vec::new();
     Diagnosis::of(&ClusterSummary { metadata_troubled, storage_troubled, repair, problems, ..summary() }.diagnosed())
 }
 
-/// Returns the progress of repair with these numbers of chunks that have no, one and two live copies out of three.
-fn lacking([none, one, two]: [u64; 3]) -> RepairSummary {
-    let lacking = LackingChunks([none, one, two, 0, 0, 0, 0, 0]);
-    RepairSummary { chunks_below: lacking.total(), chunks_unavailable: none, lacking, ..under_replicated() }
+/// Returns a repair summary with these counts of chunks that have 0, 1 and 2 of 3 replicas.
+fn lacking(no_replica: u64, one_replica: u64, two_replicas: u64) -> RepairSummary {
+    let lacking = LackingChunks([no_replica, one_replica, two_replicas, 0, 0, 0, 0, 0]);
+    RepairSummary { chunks_below: lacking.total(), chunks_unavailable: no_replica, lacking, ..under_replicated() }
 }
 
 #[test]
 fn the_worst_problem_decides_the_verdict() {
     let verdict = |repair, problems| diagnosis(repair, problems).verdict;
-    assert_eq!(verdict(lacking([0, 0, 0]), vec![Problem::FewHosts(1)]), Verdict::Healthy);
+    assert_eq!(verdict(lacking(0, 0, 0), vec![Problem::FewHosts(1)]), Verdict::Healthy);
     assert_eq!(verdict(RepairSummary::default(), vec![]), Verdict::Degraded, "nothing was checked");
-    assert_eq!(verdict(lacking([0, 0, 5]), vec![]), Verdict::Degraded);
-    assert_eq!(verdict(lacking([0, 1, 5]), vec![]), Verdict::DataAtRisk);
-    assert_eq!(verdict(lacking([1, 0, 0]), vec![]), Verdict::DataAtRisk);
-    assert_eq!(verdict(lacking([1, 0, 0]), vec![Problem::UploadsRefused(Refusal::Unavailable)]), Verdict::Unavailable);
+    assert_eq!(verdict(lacking(0, 0, 5), vec![]), Verdict::Degraded);
+    assert_eq!(verdict(lacking(0, 1, 5), vec![]), Verdict::DataAtRisk);
+    assert_eq!(verdict(lacking(1, 0, 0), vec![]), Verdict::DataAtRisk);
+    assert_eq!(verdict(lacking(1, 0, 0), vec![Problem::UploadsRefused(Refusal::Unavailable)]), Verdict::Unavailable);
 }
 
 #[test]
 fn the_verdict_comes_first_and_each_problem_says_what_to_do() {
-    let screen = verdict::screen(&diagnosis(lacking([1, 0, 11]), vec![]));
+    let screen = verdict::screen(&diagnosis(lacking(1, 0, 11), vec![]));
+
     let expected = [
         "data at risk: 2 problems",
         "critical 1 chunk cannot be read",
@@ -103,11 +111,13 @@ fn the_verdict_comes_first_and_each_problem_says_what_to_do() {
 #[test]
 fn a_certificate_is_a_problem_in_its_last_month() {
     let day = |number: u64| WallTime(number * 24 * 3_600_000);
-    let kinds = |authority, node| {
-        let nodes = [(NodeName::storage(NodeId(1)), day(400)), (NodeName::storage(NodeId(2)), day(node))];
-        let found = Diagnosis::with_certificates(&summary(), day(authority), nodes, day(100));
-        (found.verdict, found.problems.iter().map(|problem| problem.cause.kind().name()).collect::<Vec<_>>())
+    // Today is day 100. The arguments are the days on which the two certificates expire.
+    let kinds = |authority_expiry, node_expiry| {
+        let nodes = [(NodeName::storage(NodeId(1)), day(400)), (NodeName::storage(NodeId(2)), day(node_expiry))];
+        let diagnosis = Diagnosis::with_certificates(&summary(), day(authority_expiry), nodes, day(100));
+        (diagnosis.verdict, diagnosis.problems.iter().map(|problem| problem.cause.kind().name()).collect::<Vec<_>>())
     };
+
     assert_eq!(kinds(130, 130), (Verdict::Healthy, vec![]));
     assert_eq!(kinds(130, 129), (Verdict::Degraded, vec!["certificate_expires"]));
     assert_eq!(kinds(99, 130), (Verdict::Degraded, vec!["authority_expires"]));
@@ -139,11 +149,13 @@ fn every_command_to_copy_is_valid() {
         Problem::StorageNodesSlow(vec![node]),
         Problem::UpgradeNotFinalized(Default::default()),
     ];
-    let mut summary = ClusterSummary { problems, repair: lacking([1, 1, 1]), unknown_bytes: 1, ..summary() };
+
+    let mut summary = ClusterSummary { problems, repair: lacking(1, 1, 1), unknown_bytes: 1, ..summary() };
     summary.storage_troubled.truncate(1);
     let certificates = [(NodeName::storage(node), WallTime(0))];
-    let found = Diagnosis::with_certificates(&summary.diagnosed(), WallTime(0), certificates, WallTime(0));
-    let commands: BTreeSet<String> = found.problems.into_iter().filter_map(|problem| problem.command).collect();
+    let diagnosis = Diagnosis::with_certificates(&summary.diagnosed(), WallTime(0), certificates, WallTime(0));
+
+    let commands: BTreeSet<String> = diagnosis.problems.into_iter().filter_map(|problem| problem.command).collect();
     assert_eq!(commands.len(), 25, "{commands:?}");
     for command in commands {
         let error = CommandLine::try_parse_from(command.split(' ')).err();
@@ -154,24 +166,26 @@ fn every_command_to_copy_is_valid() {
 #[test]
 fn old_metadata_comes_before_notices_and_hides_its_consequences() {
     let problems = vec![Problem::FewHosts(1), Problem::MetadataOutdated("storage-1".parse().unwrap())];
-    let found = ClusterSummary { problems, repair: under_replicated(), ..summary() }.diagnosed().problems;
+    let sorted_problems = ClusterSummary { problems, repair: under_replicated(), ..summary() }.diagnosed().problems;
     assert_eq!(
-        found.iter().map(|problem| problem.kind().name()).collect::<Vec<_>>(),
+        sorted_problems.iter().map(|problem| problem.kind().name()).collect::<Vec<_>>(),
         ["metadata_outdated", "few_hosts"]
     );
 }
 
 #[test]
 fn nothing_is_called_whole_that_was_not_looked_at() {
-    let listened = RepairSummary { listened: true, ..RepairSummary::default() };
-    let repair = |known: &RepairSummary| dfs_client::report::figures::repair(known, 0, 30_000);
-    assert_eq!(repair(&listened), "unknown: the first scan is not finished");
-    let swept = RepairSummary { swept: Some(Duration::from_secs(5)), ..listened };
-    assert_eq!(repair(&swept), "nothing to do; last scan 5.0 s ago");
-    assert!(dfs_client::report::figures::repair(&swept, 1, 30_000).starts_with("waiting for the pending copies;"));
-    let lacking = repair(&under_replicated());
+    let before_scan = RepairSummary { listened: true, ..RepairSummary::default() };
+    let repair = |summary: &RepairSummary| dfs_client::report::figures::repair(summary, 0, 30_000);
+    assert_eq!(repair(&before_scan), "unknown: the first scan is not finished");
+
+    let after_scan = RepairSummary { swept: Some(Duration::from_secs(5)), ..before_scan };
+    assert_eq!(repair(&after_scan), "nothing to do; last scan 5.0 s ago");
+    assert!(dfs_client::report::figures::repair(&after_scan, 1, 30_000).starts_with("waiting for the pending copies;"));
+
+    let text = repair(&under_replicated());
     assert_eq!(
-        lacking,
+        text,
         "12 chunks of 5 files under-replicated, 1 chunk of 1 file unavailable\n\
              13 copies to make (13 MiB), 4 in progress, about 1 min 30 s left\n\
              3 chunks waiting: no other node can take a copy\n\
@@ -180,6 +194,7 @@ fn nothing_is_called_whole_that_was_not_looked_at() {
     assert!(repair(&RepairSummary { more: true, ..under_replicated() }).starts_with("more than 12 chunks"));
 }
 
+/// Renders the figures that `status` prints.
 fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
     crate::view::table::labelled(dfs_client::report::figures::all(summary, listen_ms))
 }

@@ -1,13 +1,15 @@
-//! The first part of `status`: the verdict, and each problem with what to do.
+//! The first part of the output of `status`: the verdict, and each problem with its remedy.
 
 use crate::view::table::{count, labelled};
 use console::style;
 use dfs_client::diagnosis::{Diagnosis, Problem, Verdict};
 
-/// Formats the verdict on the first line, and the problems below it. A command has a line of its own, ready to copy.
+/// Formats the verdict on the first line, and the problems below it.
+///
+/// Each suggested command gets its own line, so that it is easy to copy.
 pub fn screen(diagnosis: &Diagnosis) -> String {
     let verdict = style(diagnosis.verdict).bold();
-    let problems = count(needing_attention(diagnosis), "problem", "problems");
+    let problems = count(problem_count(diagnosis), "problem", "problems");
     let headline = match diagnosis.verdict {
         Verdict::Healthy => format!("{}: nothing needs attention\n", verdict.green()),
         Verdict::Degraded => format!("{}: {problems}\n", verdict.yellow()),
@@ -16,6 +18,7 @@ pub fn screen(diagnosis: &Diagnosis) -> String {
     if diagnosis.problems.is_empty() {
         return headline;
     }
+
     let entry = |problem: &Problem| {
         let command = problem.command.as_ref().map(|command| format!(":\n  {command}")).unwrap_or_default();
         (problem.cause.severity().word(), format!("{}\nwhat to do: {}{command}", problem.message, problem.advice))
@@ -23,7 +26,7 @@ pub fn screen(diagnosis: &Diagnosis) -> String {
     headline + "\n" + &labelled(diagnosis.problems.iter().map(entry))
 }
 
-/// Returns the number of problems that are more than notices.
-pub fn needing_attention(diagnosis: &Diagnosis) -> u64 {
+/// Returns the number of problems that affect the verdict, which notices do not.
+pub fn problem_count(diagnosis: &Diagnosis) -> u64 {
     diagnosis.problems.iter().filter(|problem| problem.verdict() != Verdict::Healthy).count() as u64
 }

@@ -1,4 +1,4 @@
-//! What `top` shows, and how keys change it.
+//! The screen of `top`: its layout, and the keys that sort, scroll and pause it.
 
 use crate::view::table::Table;
 use crate::view::terminal::TerminalSize;
@@ -17,15 +17,16 @@ pub struct Reading {
     pub nodes: Vec<NodeRow>,
 }
 
+/// One node's row in the table.
 #[derive(Debug)]
 pub struct NodeRow {
     pub name: NodeName,
     pub state: String,
-    /// Absent if the node does not respond.
+    /// `None` if the node does not respond.
     pub activity: Option<NodeActivity>,
 }
 
-/// What a node uses and does. Everything but the memory is per second.
+/// A node's resource usage and throughput. All fields except the memory are per second.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeActivity {
     pub cpu_ms: u64,
@@ -36,18 +37,19 @@ pub struct NodeActivity {
     pub syncs: u64,
 }
 
-/// The last reading, and how the user wants to see it.
+/// The latest reading, and the user's view settings.
 #[derive(Debug, Default)]
 pub struct Screen {
     reading: Reading,
-    /// Returns the figure by which nodes are sorted, the highest first. Absent for the order of their names.
+    /// The key by which nodes are sorted, highest first. `None` lists them by name.
     order: Option<fn(NodeActivity) -> u64>,
-    /// Number of nodes that are scrolled out at the top.
+    /// Number of rows that are scrolled off the top of the table.
     scrolled: usize,
     is_paused: bool,
 }
 
 impl Screen {
+    /// Replaces the reading, unless the screen is paused.
     pub fn update(&mut self, reading: Reading) {
         if !self.is_paused {
             self.reading = reading;
@@ -69,16 +71,18 @@ impl Screen {
         }
     }
 
-    /// Returns all lines.
+    /// Formats the screen as plain text, without cutting it to a terminal's size.
     pub fn text(&self) -> String {
         let Reading { head, nodes } = &self.reading;
         if nodes.is_empty() {
             return head.clone();
         }
+
         let mut nodes: Vec<&NodeRow> = nodes.iter().collect();
         if let Some(order) = self.order {
             nodes.sort_by_key(|node| Reverse(node.activity.map(order)));
         }
+
         let mut table = Table::new(["NODE", ">CPU", ">MEMORY", ">IN/S", ">OUT/S", ">REQ/S", ">FSYNC/S", "STATE"]);
         for NodeRow { name, state, activity } in nodes.into_iter().skip(self.scrolled) {
             match activity {
@@ -95,19 +99,32 @@ impl Screen {
                 None => table.row([name, &"?", &"?", &"?", &"?", &"?", &"?", &format_args!("{state}, no response")]),
             }
         }
+
         format!("{head}\n{table}")
     }
 
-    /// Returns what replaces the content of a terminal: as many lines as fit, and then the keys if it `takes_keys`.
+    /// Returns the text and escape sequences that redraw a terminal of this size.
+    ///
+    /// It shows as many lines as fit, followed by the help for the keys if `takes_keys` is set.
     pub fn frame(&self, size: TerminalSize, takes_keys: bool) -> String {
         let text = self.text();
         let keys = if self.is_paused { "paused; p resumes, q quits" } else { KEYS };
-        // The cursor stays in the last row, so that the terminal does not scroll.
+
+        // Leave the last row for the cursor, so that the terminal does not scroll.
         let rows = size.rows.saturating_sub(1 + usize::from(takes_keys));
-        let is_cut = text.lines().count() > rows;
-        let lines = text.lines().take(rows.saturating_sub(usize::from(is_cut))).chain(is_cut.then_some("(more below)"));
-        let cut = |line| format!("\x1b[K{}\n", truncate_str(line, size.columns, ""));
-        format!("\x1b[H{}\x1b[J", lines.chain(takes_keys.then_some(keys)).map(cut).collect::<String>())
+        let mut lines: Vec<&str> = text.lines().collect();
+        if lines.len() > rows {
+            lines.truncate(rows.saturating_sub(1));
+            lines.push("(more below)");
+        }
+        if takes_keys {
+            lines.push(keys);
+        }
+
+        // `ESC [H` moves the cursor to the top, `ESC [K` clears a line, and `ESC [J` clears the rest of the screen.
+        let body: String =
+            lines.into_iter().map(|line| format!("\x1b[K{}\n", truncate_str(line, size.columns, ""))).collect();
+        format!("\x1b[H{body}\x1b[J")
     }
 }
 
@@ -116,6 +133,7 @@ mod tests {
     use super::*;
     use dfs_core::id::NodeId;
 
+    /// Returns a reading with one storage node for each CPU value.
     fn reading(cpu_ms: &[u64]) -> Reading {
         let nodes = (1..).zip(cpu_ms).map(|(node, cpu_ms)| NodeRow {
             name: NodeName::storage(NodeId(node)),
@@ -128,11 +146,15 @@ mod tests {
     #[test]
     fn keys_sort_scroll_and_pause() {
         let mut screen = Screen::default();
+        // Shows a new reading, presses the keys, and returns the numbers of the visible nodes.
         let mut after = |keys: &str, cpu_ms: &[u64]| {
             screen.update(reading(cpu_ms));
-            keys.bytes().for_each(|key| screen.handle_key(key));
+            for key in keys.bytes() {
+                screen.handle_key(key);
+            }
             screen.text().lines().filter_map(|line| line.strip_prefix("storage-")?.chars().next()).collect::<String>()
         };
+
         assert_eq!(after("", &[20, 10, 30]), "123");
         assert_eq!(after("c", &[20, 10, 30]), "312");
         assert_eq!(after("jjjjk", &[20, 10, 30]), "12");
@@ -147,6 +169,7 @@ mod tests {
         screen.update(reading(&[0; 50]));
         let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, true);
         let frame = console::strip_ansi_codes(&frame);
+
         assert!(frame.lines().count() == 9 && frame.lines().all(|line| line.len() <= 20), "{frame}");
         assert!(frame.lines().last().unwrap().starts_with("q quit") && frame.contains("more below"));
     }

@@ -1,4 +1,4 @@
-//! The bytes of each kind of reference, for `du --keepers` and `df --keepers`.
+//! The table of stored bytes by kind of reference, for `du --keepers` and `df --keepers`.
 
 use crate::view::table::Table;
 use dfs_client::report::ReferenceUsageReport;

@@ -1,4 +1,4 @@
-//! `mount.dfs`: under this name, the program takes the arguments that mount(8) gives to its helpers.
+//! `mount.dfs`: when run under this name, the program acts as a helper of mount(8).
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
@@ -8,7 +8,7 @@ use std::path::Path;
 /// Options that only concern mount(8) and systemd, or that make no difference.
 const IGNORED: &str = "defaults rw auto noauto nofail _netdev user users nouser owner group comment exec async dev nodev suid \
     nosuid atime noatime relatime norelatime strictatime diratime nodiratime lazytime nolazytime acl user_xattr fg hard intr silent loud";
-/// Options that `dfs-cli mount` has too.
+/// Options that are passed on to `dfs-cli mount`, with `-` in place of `_`.
 const PASSED: &[&str] = &[
     "prefix",
     "allow_other",
@@ -42,32 +42,43 @@ struct HelperArgs {
     _ignored: u8,
 }
 
-/// Returns the command line of this process. That of `mount.dfs` is translated into one of `dfs-cli`.
+/// Returns this process's arguments, translated to `dfs-cli mount` if it runs as `mount.dfs`.
 pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
-    let given: Vec<OsString> = std::env::args_os().collect();
-    if given.first().is_none_or(|program| !Path::new(program).ends_with("mount.dfs")) {
-        return Ok(given);
+    let raw_arguments: Vec<OsString> = std::env::args_os().collect();
+    if raw_arguments.first().is_none_or(|program| !Path::new(program).ends_with("mount.dfs")) {
+        return Ok(raw_arguments);
     }
-    let helper = HelperArgs::try_parse_from(given)?;
+
+    let helper = HelperArgs::try_parse_from(raw_arguments)?;
     let mut arguments: Vec<OsString> = ["dfs-cli", "mount", "--detach", "--wait", "--if-absent"].map(Into::into).into();
-    // Ignore unknown options with `remount`: mount(8) then also passes the options that the kernel shows.
-    let is_sloppy = helper.sloppy || helper.options.iter().any(|option| option == "remount");
-    if !helper.cluster.to_string_lossy().split('/').next().is_some_and(|first| first.contains(':')) {
+
+    // Pass `CLUSTER:PATH` as the positional source, and a plain name or path with `--cluster`.
+    let has_cluster_prefix =
+        helper.cluster.to_string_lossy().split('/').next().is_some_and(|first| first.contains(':'));
+    if !has_cluster_prefix {
         arguments.push("--cluster".into());
     }
     arguments.extend([helper.cluster, helper.directory]);
+
+    // Ignore unknown options with `remount`: mount(8) then also passes the options that the kernel shows.
+    let is_sloppy = helper.sloppy || helper.options.iter().any(|option| option == "remount");
     for option in helper.options {
+        // `value` is empty, or starts with `=`.
         let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
+        let may_ignore =
+            is_sloppy || IGNORED.split(' ').any(|ignored_name| ignored_name == name) || name.starts_with("x-");
+
         if name == "ro" {
             arguments.push("--read-only".into());
         } else if name == "bg" {
             arguments.push("--wait-in-background".into());
         } else if PASSED.contains(&name) {
             arguments.push(format!("--{}{value}", name.replace('_', "-")).into());
-        } else if !(is_sloppy || IGNORED.split(' ').any(|ignored| ignored == name) || name.starts_with("x-")) {
+        } else if !may_ignore {
             let message = format!("unknown option {name}; the options are ro, bg, {}", PASSED.join(", "));
             return Err(HelperArgs::command().error(ErrorKind::InvalidValue, message));
         }
     }
+
     Ok(arguments)
 }

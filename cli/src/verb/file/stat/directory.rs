@@ -10,28 +10,30 @@ use dfs_client::report::{DirectoryStatReport, directory_report};
 use dfs_client::{Client, FileTarget};
 use dfs_core::wire::metadata::DirectoryInfo;
 
+/// Prints the attributes of a directory.
 pub async fn show(client: &Client, path: &RemotePath, info: &DirectoryInfo, as_json: bool) -> Result<(), Failure> {
-    // A directory in a snapshot gets no new files, so it has no number of copies for them.
-    let copies = if info.inode.is_in_snapshots() {
+    // A directory in a snapshot gets no new files, so it has no replication factor.
+    let replication = if info.inode.is_in_snapshots() {
         0
     } else {
         client.tree().replication(FileTarget::Inode(info.inode)).await?.copies
     };
-    let report = directory_report(path, info, copies);
+
+    let report = directory_report(path, info, replication);
     print(if as_json { json::line(&report) + "\n" } else { text(report, info) })
 }
 
 fn text(report: DirectoryStatReport, info: &DirectoryInfo) -> String {
     let files = count(report.entries.saturating_sub(report.subdirectories), "file", "files");
+    let replication =
+        if report.replication > 0 { format!("{} for new files", report.replication) } else { "-".to_owned() };
+
     labelled([
         ("name", report.name),
         ("type", report.file_type.to_owned()),
         ("inode", report.id.to_string()),
         ("entries", format!("{files}, {}", count(report.subdirectories, "directory", "directories"))),
-        (
-            "copies",
-            if report.replication > 0 { format!("{} for new files", report.replication) } else { "-".to_owned() },
-        ),
+        ("copies", replication),
         ("modified", format!("{} UTC", utc(info.attributes.modified))),
         ("changed", format!("{} UTC", utc(info.changed))),
         ("mode", report.mode.unwrap_or_else(|| "-".to_owned())),

@@ -1,4 +1,4 @@
-//! Counts and prints what a synchronisation changes.
+//! Counts and prints the changes that `sync` makes.
 
 use super::SyncOptions;
 use crate::view::output::{JsonLines, note, print};
@@ -31,7 +31,7 @@ pub enum SyncAction {
     Delete,
     /// A device node, or a symbolic link to outside of a local target, is not created.
     Skip,
-    /// The path was deleted from the source during the run. The target keeps it until the next one.
+    /// The path was deleted from the source during the run. The target keeps it until the next run.
     Vanish,
     /// The path cannot be synchronised.
     Fail,
@@ -42,7 +42,7 @@ pub enum SyncAction {
 pub struct SyncChangeReport {
     /// What happens to the path.
     pub action: SyncAction,
-    /// The path below the target. That of a directory ends with a slash, and that of the target itself is `./`.
+    /// The path relative to the target. A directory's path ends with a slash, and the target itself is `./`.
     pub path: String,
     /// The size of a copied file; otherwise zero.
     pub bytes: u64,
@@ -57,7 +57,7 @@ pub struct SyncTotalsReport {
     pub dry_run: bool,
     /// Number of files that were created or replaced.
     pub copied: u64,
-    /// Their total size.
+    /// Total size of the copied files.
     pub bytes: u64,
     /// Number of hard links that were made.
     pub linked: u64,
@@ -75,11 +75,11 @@ pub struct SyncTotalsReport {
     pub vanished: u64,
     /// Number of paths that failed.
     pub failed: u64,
-    /// Why not all paths were tried.
+    /// The error that stopped the run before it had tried all paths.
     pub error: Option<String>,
 }
 
-/// Shows a synchronisation.
+/// Prints the progress and the results of a `sync` run.
 #[derive(Debug)]
 pub struct SyncView {
     target: String,
@@ -89,18 +89,20 @@ pub struct SyncView {
 
 impl SyncView {
     pub fn new(options: &SyncOptions, target: String) -> SyncView {
-        let is_quiet = options.quiet || options.json || options.dry_run || options.verbose;
+        let hides_progress = options.quiet || options.json || options.dry_run || options.verbose;
         SyncView {
-            progress: SharedProgress::new("syncing", &target, is_quiet),
+            progress: SharedProgress::new("syncing", &target, hides_progress),
             target,
             journal: Journal::new(options).into(),
         }
     }
 
-    /// Prints the totals, and fails if any path failed. `stopped` is the reason if some paths were not tried.
-    pub fn conclude(self, stopped: Option<Failure>) -> Result<(), Failure> {
+    /// Prints the totals, and fails if any path failed.
+    ///
+    /// `fatal_error` is the failure that stopped the run before it had tried all paths.
+    pub fn conclude(self, fatal_error: Option<Failure>) -> Result<(), Failure> {
         drop(self.progress);
-        self.journal.into_inner().conclude(&self.target, stopped)
+        self.journal.into_inner().conclude(&self.target, fatal_error)
     }
 }
 
@@ -112,12 +114,12 @@ impl Observer for SyncView {
         match event {
             Event::Unchanged(files) => journal.totals.unchanged += files,
             Event::Spared(paths) => journal.spared += paths,
-            Event::Done(PathResult { path, bytes, result: Ok(done), .. }) => match done.outcome {
+            Event::Done(PathResult { path, bytes, result: Ok(transfer), .. }) => match transfer.outcome {
                 Outcome::Unchanged | Outcome::Verified => journal.totals.unchanged += 1,
                 Outcome::Copied => journal.record(path, SyncAction::Copy, bytes.unwrap_or(0), None),
                 Outcome::Vanished => {
                     if !journal.is_quiet && !journal.lists_changes {
-                        self.progress.warn(format_args!("vanished from the source: {}", shown(path)));
+                        self.progress.warn(format_args!("vanished from the source: {}", display_path(path)));
                     }
                     journal.record(path, SyncAction::Vanish, 0, None);
                 }
@@ -127,11 +129,11 @@ impl Observer for SyncView {
                 Outcome::Deleted => journal.record(path, SyncAction::Delete, 0, None),
                 Outcome::SkippedLink | Outcome::SkippedDevice => journal.record(path, SyncAction::Skip, 0, None),
             },
-            // Print nothing here: this failure ends the command, which prints it.
+            // Print nothing here: this failure aborts the command, which prints it on exit.
             Event::Done(PathResult { result: Err(failure), .. }) if failure.kind == FailureKind::Unavailable => {}
             Event::Done(PathResult { path, result: Err(failure), .. }) => {
-                self.progress.warn(format_args!("not synced: {}: {failure}", shown(path)));
-                journal.kinds.insert(failure.kind);
+                self.progress.warn(format_args!("not synced: {}: {failure}", display_path(path)));
+                journal.failure_kinds.insert(failure.kind);
                 journal.record(path, SyncAction::Fail, 0, Some(failure.message.clone()));
             }
             other => self.progress.show(other),
@@ -143,17 +145,22 @@ impl Observer for SyncView {
     }
 }
 
-/// The results so far. With `--json`, the last line has the totals even after an interruption.
+/// The results of a `sync` run so far.
+///
+/// With `--json`, dropping the journal prints the totals, so an interrupted run reports them too.
 #[derive(Debug)]
 struct Journal {
     totals: SyncTotalsReport,
-    /// Number of files and directories that `--delete` has kept because of a failure.
+    /// Number of files and directories that `--delete` did not delete because of a failure.
     spared: u64,
+    /// The JSON output. `None` without `--json`, and after the totals are printed.
     lines: Option<JsonLines>,
+    /// True if each change is printed as a line of text.
     lists_changes: bool,
     is_quiet: bool,
-    kinds: BTreeSet<FailureKind>,
-    began: Instant,
+    /// The kinds of the failures so far, which determine the exit code.
+    failure_kinds: BTreeSet<FailureKind>,
+    start_time: Instant,
 }
 
 impl Journal {
@@ -165,11 +172,12 @@ impl Journal {
             lines: options.json.then(JsonLines::default),
             lists_changes: !is_quiet && (options.verbose || options.dry_run),
             is_quiet,
-            kinds: BTreeSet::new(),
-            began: Instant::now(),
+            failure_kinds: BTreeSet::new(),
+            start_time: Instant::now(),
         }
     }
 
+    /// Adds one change to the totals, and prints it if the options ask for that.
     fn record(&mut self, path: &NameBytes, action: SyncAction, bytes: u64, error: Option<String>) {
         let totals = &mut self.totals;
         let (counter, word) = match action {
@@ -184,9 +192,10 @@ impl Journal {
         };
         *counter += 1;
         totals.bytes = totals.bytes.saturating_add(bytes);
-        let path = shown(path);
+
+        let path = display_path(path);
         if self.lists_changes && error.is_none() {
-            // The work goes on if nobody reads the list.
+            // If printing fails, for example on a closed pipe, stop listing but keep synchronising.
             self.lists_changes = print(format_args!("{word:<6} {path}\n")).is_ok();
         }
         if let Some(lines) = &mut self.lines {
@@ -194,25 +203,33 @@ impl Journal {
         }
     }
 
-    fn conclude(mut self, target: &str, stopped: Option<Failure>) -> Result<(), Failure> {
-        let (changes, is_complete) = (self.changes(), stopped.is_none() && self.totals.failed == 0);
+    /// Prints the summary and the totals, and returns the result of the command.
+    fn conclude(mut self, target: &str, fatal_error: Option<Failure>) -> Result<(), Failure> {
+        let changes = self.changes();
+        let is_complete = fatal_error.is_none() && self.totals.failed == 0;
         if !self.is_quiet && (!changes.is_empty() || is_complete) {
             note(self.summary(target, changes, is_complete));
         }
+
         if !self.is_quiet && self.totals.skipped > 0 {
             note(format_args!(
                 "skipped {}: links to outside of {target} need --all-links, and device nodes need --privileged",
                 count(self.totals.skipped, "file", "files")
             ));
         }
-        let lines = self.print_totals(stopped.as_ref()).unwrap_or_default();
-        lines.conclude(stopped.map_or_else(|| self.verdict(), Err))
+
+        let lines = self.print_totals(fatal_error.as_ref()).unwrap_or_default();
+        let result = match fatal_error {
+            Some(failure) => Err(failure),
+            None => self.verdict(),
+        };
+        lines.conclude(result)
     }
 
-    /// Describes each kind of change that has happened.
+    /// Returns a phrase such as "3 deleted" for each kind of change that occurred.
     fn changes(&self) -> Vec<String> {
         let SyncTotalsReport { copied, bytes, linked, updated, directories, deleted, vanished, .. } = self.totals;
-        let all = [
+        let phrases = [
             (copied, format!("{} copied ({})", count(copied, "file", "files"), ByteCount(bytes))),
             (linked, format!("{linked} linked")),
             (directories, format!("{} created", count(directories, "directory", "directories"))),
@@ -220,42 +237,54 @@ impl Journal {
             (deleted, format!("{deleted} deleted")),
             (vanished, format!("{vanished} vanished from the source")),
         ];
-        all.into_iter().filter(|(number, _)| *number > 0).map(|(_, text)| text).collect()
+
+        phrases.into_iter().filter(|(number, _)| *number > 0).map(|(_, text)| text).collect()
     }
 
+    /// Formats the line that sums up the run.
     fn summary(&self, target: &str, mut changes: Vec<String>, is_complete: bool) -> String {
         let unchanged = self.totals.unchanged;
         if changes.is_empty() {
             return format!("{target} is up to date: {} unchanged", count(unchanged, "file", "files"));
         }
-        changes.extend((unchanged > 0).then(|| format!("{unchanged} unchanged")));
-        let synced = if is_complete { "synced" } else { "partly synced" };
-        match self.totals.dry_run {
-            true => format!("dry run; {target} would have {}", changes.join(", ")),
-            false => format!("{synced} {target} in {}: {}", span(self.began.elapsed()), changes.join(", ")),
+
+        if unchanged > 0 {
+            changes.push(format!("{unchanged} unchanged"));
         }
+        if self.totals.dry_run {
+            return format!("dry run; {target} would have {}", changes.join(", "));
+        }
+
+        let verb = if is_complete { "synced" } else { "partly synced" };
+        format!("{verb} {target} in {}: {}", span(self.start_time.elapsed()), changes.join(", "))
     }
 
-    fn print_totals(&mut self, stopped: Option<&Failure>) -> Option<JsonLines> {
+    /// With `--json`, prints the totals and returns the output. Later calls do nothing.
+    fn print_totals(&mut self, fatal_error: Option<&Failure>) -> Option<JsonLines> {
         let mut lines = self.lines.take()?;
-        lines.print(&SyncTotalsReport { error: stopped.map(|failure| failure.message.clone()), ..self.totals.clone() });
+        lines.print(&SyncTotalsReport {
+            error: fatal_error.map(|failure| failure.message.clone()),
+            ..self.totals.clone()
+        });
         Some(lines)
     }
 
     /// Fails if any path failed. If all failures have the same exit code, uses that code.
     fn verdict(&self) -> Result<(), Failure> {
-        let Some(&first) = self.kinds.first() else { return Ok(()) };
+        let Some(&first_kind) = self.failure_kinds.first() else { return Ok(()) };
+
         let mut message = format!("{} not synced", count(self.totals.failed, "path was", "paths were"));
         if self.spared > 0 {
             message += &format!(", so {} not deleted", count(self.spared, "path was", "paths were"));
         }
-        let kind = if self.kinds.len() == 1 { first } else { FailureKind::Other };
+
+        let kind = if self.failure_kinds.len() == 1 { first_kind } else { FailureKind::Other };
         Err(Failure::new(kind, message).hint("the reasons are listed above; --exclude leaves paths out"))
     }
 }
 
-/// Returns the path of an entry as it is printed.
-fn shown(path: &NameBytes) -> String {
+/// Formats a path relative to the target. The target itself is `./`.
+fn display_path(path: &NameBytes) -> String {
     if path.is_empty() { "./".to_owned() } else { path.to_string() }
 }
 

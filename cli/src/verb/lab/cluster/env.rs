@@ -1,4 +1,4 @@
-//! `cluster env`: what S3 clients need to use a local cluster.
+//! `cluster env`: prints the endpoint and access key with which S3 clients use a local cluster.
 
 use crate::view::output::show;
 use dfs_client::failure::Failure;
@@ -24,6 +24,7 @@ pub struct LocalS3Report {
     secret_access_key: String,
 }
 
+/// Prints the S3 settings as shell `export` lines, or as JSON.
 pub fn print(s3: &LocalS3, as_json: bool) -> Result<(), Failure> {
     let report = || LocalS3Report {
         endpoint: s3.endpoint().to_string(),

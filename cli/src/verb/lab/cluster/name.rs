@@ -29,20 +29,24 @@ struct NamedClusterReport {
     current: bool,
 }
 
+/// Gives a name to the cluster at `path`. Fails if no cluster file is found there.
 pub fn add(name: &ClusterName, path: &Path) -> Result<(), Failure> {
     ClusterFile::find(path).map_err(ClientError::from)?;
     let path = std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
     ClusterNames::of_user()?.add(name, &path)?;
+
     note(format_args!("to use it: --cluster {name}, or export DFS_CLUSTER={name}"));
     Ok(())
 }
 
+/// Removes a name without changing its cluster.
 pub fn forget(name: &ClusterName) -> Result<(), Failure> {
     let path = ClusterNames::of_user()?.forget(name)?;
     note(format_args!("forgot the name {name}; {} is not changed", path.display()));
     Ok(())
 }
 
+/// Prints the named clusters, and marks the one that commands use by default.
 pub fn list(json: bool) -> Result<(), Failure> {
     let current = ClusterChoice::default().path().ok();
     let clusters = ClusterNames::of_user()?.all().into_iter().map(|(name, path)| NamedClusterReport {
@@ -51,6 +55,7 @@ pub fn list(json: bool) -> Result<(), Failure> {
         current: Some(path) == current,
     });
     let report = ClusterListReport { clusters: clusters.collect() };
+
     show(json, || &report, || text(&report))
 }
 

@@ -1,4 +1,4 @@
-//! `cluster up`: starts a local cluster. In the foreground, it also reports nodes that end or start.
+//! `cluster up`: starts a local cluster. In the foreground, it also reports nodes that exit or restart.
 
 use super::env;
 use crate::command::connect::ClusterChoice;
@@ -11,20 +11,22 @@ use dfs_machine::interrupt::Interrupt;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Interval between checks which nodes are running.
+/// Interval at which the command checks which nodes are running.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Starts the cluster and prints how to use it. Without `detach`, runs until it stops.
 pub async fn up(
     launcher: &Launcher,
     name: Option<ClusterName>,
-    requested: RequestedShape,
+    requested_shape: RequestedShape,
     detach: bool,
 ) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen()?;
     let root = launcher.layout().root();
     note(format_args!("starting the cluster in {}", root.display()));
+
     let outcome = tokio::select! {
-        outcome = launcher.up(requested) => outcome,
+        outcome = launcher.up(requested_shape) => outcome,
         () = interrupt.received() => Err(Failure::interrupted()),
     };
     let ReadyCluster { shape, started, missing } = match outcome {
@@ -34,9 +36,12 @@ pub async fn up(
             return Err(failure);
         }
     };
+
+    // The suggested commands need `--cluster`, unless they would use this cluster anyway.
     let is_current = ClusterChoice::default().path().is_ok_and(|path| path == root);
     let selector = name.map_or_else(|| root.display().to_string(), |name| name.to_string());
     let flag = if is_current { String::new() } else { format!(" --cluster {selector}") };
+
     for reason in missing.values() {
         note(&reason.message);
     }
@@ -44,74 +49,88 @@ pub async fn up(
     match &outcome {
         Ok(()) if started.is_empty() => note(format_args!("already running: {shape}")),
         Ok(()) => note(format_args!("ready: {shape}")),
+        // With `detach`, the failure is returned below, and printed on exit.
         Err(_) if detach => {}
         Err(failure) => note(failure_text(failure).trim_end()),
     }
+
     if !is_current {
         note(format_args!("to use it: export DFS_CLUSTER={selector}"));
     }
     if shape.gateways() > 0 {
         note(format_args!("for S3 clients (`dfs-cli cluster env{flag}` prints this again):"));
-        // The cluster runs, so this command must go on to watch it.
+        // Print a failure instead of returning it: the cluster is already running and must be watched.
         if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, false)) {
             note(failure_text(&failure).trim_end());
         }
     }
     note("to see it in a browser: dfs-cli dashboard");
+
     if detach {
         note(format_args!("to stop it: dfs-cli cluster down{flag}"));
         return outcome;
     }
+
     note("press Ctrl-C to stop it; its data stays");
+    supervise(launcher, &mut interrupt).await
+}
+
+/// Watches the cluster until it stops. The first Ctrl-C shuts it down, and the second kills it.
+async fn supervise(launcher: &Launcher, interrupt: &mut Interrupt) -> Result<(), Failure> {
     tokio::select! {
-        ended = watch(launcher) => return ended,
+        result = watch(launcher) => return result,
         () = interrupt.received() => note("stopping the cluster; press Ctrl-C again to kill it"),
     }
+
     tokio::select! {
-        stopped = launcher.down() => stopped.map(drop),
+        result = launcher.down() => result.map(drop),
         () = interrupt.received() => launcher.kill_all().await,
     }
 }
 
-/// Fails if nodes are missing, and advises a command that starts them. `flag` is added to that command to select the
-/// cluster.
+/// Fails if any node did not start, and suggests the command that starts it.
+///
+/// `flag` is the option that selects the cluster in that command.
 fn check_complete<'a>(missing: impl Iterator<Item = &'a NodeName>, flag: &str) -> Result<(), Failure> {
     let names: Vec<String> = missing.map(ToString::to_string).collect();
     if names.is_empty() {
         return Ok(());
     }
+
     let message = format!("the cluster works, but {} did not start", names.join(", "));
     let hint = format!("remove the cause above, then run `dfs-cli cluster restart NODE{flag}`");
     Err(Failure::new(FailureKind::Incomplete, message).hint(hint))
 }
 
-/// Reports every node that ends or starts again. Returns when no node is running.
+/// Reports every node that exits or restarts. Returns when no node is running.
 async fn watch(launcher: &Launcher) -> Result<(), Failure> {
-    let mut running = launcher.running_nodes()?;
+    let mut previous_nodes = launcher.running_nodes()?;
     loop {
         sleep(WATCH_INTERVAL).await;
-        let Ok(now) = launcher.running_nodes() else {
+        let Ok(current_nodes) = launcher.running_nodes() else {
             note("the cluster was removed");
             return Ok(());
         };
-        let mut has_failed = false;
-        for name in running.difference(&now) {
+
+        let mut has_crashed = false;
+        for name in previous_nodes.difference(&current_nodes) {
             match launcher.failure_of(*name) {
                 Some(message) => note(format_args!("{name} has crashed; last log message: {message}")),
                 None => note(format_args!("{name} was stopped")),
             }
-            has_failed |= launcher.failure_of(*name).is_some();
+            has_crashed |= launcher.failure_of(*name).is_some();
         }
-        for name in now.difference(&running) {
+        for name in current_nodes.difference(&previous_nodes) {
             note(format_args!("{name} is running again"));
         }
-        if now.is_empty() && has_failed {
+
+        if current_nodes.is_empty() && has_crashed {
             return Err(Failure::new(FailureKind::Other, "no node is running").hint("`dfs-cli cluster logs` shows why"));
         }
-        if now.is_empty() && !running.is_empty() {
+        if current_nodes.is_empty() && !previous_nodes.is_empty() {
             note("the cluster was stopped");
             return Ok(());
         }
-        running = now;
+        previous_nodes = current_nodes;
     }
 }

@@ -31,7 +31,7 @@ pub struct AdmitArgs {
     /// Ids of the keys, or certificate files or client files that have them
     #[arg(value_name = "KEY|FILE")]
     keys: Vec<PathBuf>,
-    /// Stop waiting for the revocation lists of these storage nodes; what only they know as revoked is valid again
+    /// Stop waiting for these storage nodes' revocation lists; keys that only they know to be revoked become valid again
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = parse_storage_node)]
     without: Vec<dfs_client::NodeChoice>,
     #[command(flatten)]
@@ -41,23 +41,24 @@ pub struct AdmitArgs {
 impl AdmitArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let client = self.cluster.client(world)?;
-        let outcome = match self.keys.is_empty() && self.without.is_empty() {
-            true => list(&client).await,
-            false => self.change(&client).await,
-        };
+        let only_lists = self.keys.is_empty() && self.without.is_empty();
+        let outcome = if only_lists { list(&client).await } else { self.change(&client).await };
+
         client.close().await;
         outcome
     }
 
+    /// Stops waiting for the nodes in `--without`, then admits the given keys.
     async fn change(&self, client: &Client) -> Result<(), Failure> {
-        let keys = self.keys.iter().map(|named| self.find(named, client)).collect::<Result<Vec<_>, _>>()?;
+        let keys = self.keys.iter().map(|argument| self.find(argument, client)).collect::<Result<Vec<_>, _>>()?;
+
         if !self.without.is_empty() {
-            let without =
-                futures_util::future::try_join_all(self.without.iter().map(|node| client.admin().resolve(node)))
-                    .await?;
-            client.admin().skip_revocation_lists(without.iter().map(|node| node.id).collect()).await?;
-            note(format_args!("the cluster does not wait for {}", names(&without)));
+            let lookups = self.without.iter().map(|node| client.admin().resolve(node));
+            let nodes = futures_util::future::try_join_all(lookups).await?;
+            client.admin().skip_revocation_lists(nodes.iter().map(|node| node.id).collect()).await?;
+            note(format_args!("the cluster does not wait for {}", names(&nodes)));
         }
+
         for (key, holder) in keys {
             match client.admin().admit_key(key, holder).await {
                 Ok(true) => note(format_args!("admitted key {key}")),
@@ -75,26 +76,36 @@ impl AdmitArgs {
         Ok(())
     }
 
-    fn find(&self, named: &Path, client: &Client) -> Result<(KeyId, Option<KeyHolder>), Failure> {
-        let (key, certificate) = find_key(named, &self.cluster, client)?;
-        Ok((key, certificate.and_then(|it| Some(KeyHolder { role: it.role?, name: it.name, host: None }))))
+    /// Resolves an argument to a key, and to its holder if the certificate is on this machine.
+    fn find(&self, argument: &Path, client: &Client) -> Result<(KeyId, Option<KeyHolder>), Failure> {
+        let (key, certificate) = find_key(argument, &self.cluster, client)?;
+        let Some(certificate) = certificate else { return Ok((key, None)) };
+
+        let holder = certificate.role.map(|role| KeyHolder { role, name: certificate.name, host: None });
+        Ok((key, holder))
     }
 }
 
+/// Prints the nodes whose revocation lists are missing, and the keys awaiting admission.
 async fn list(client: &Client) -> Result<(), Failure> {
     let admin = client.admin();
-    let (waits, credentials) = (admin.admission_waits().await?, admin.credentials().await?);
-    let waiting: Vec<&CredentialInfo> = credentials.iter().filter(|it| it.state == CredentialState::Waiting).collect();
+    let waits = admin.admission_waits().await?;
+    let credentials = admin.credentials().await?;
+    let waiting_keys: Vec<&CredentialInfo> =
+        credentials.iter().filter(|info| info.state == CredentialState::Waiting).collect();
+
     if !waits.lists.is_empty() {
         let nodes: Vec<NodeName> = waits.lists.iter().copied().map(NodeName::storage).collect();
         note(format_args!("other clients wait for the revocation lists of {}", names(&nodes)));
         note("start these nodes; if they are lost, name them with --without");
     }
-    if waiting.is_empty() {
+
+    if waiting_keys.is_empty() {
         note("no key waits for admission");
         return Ok(());
     }
-    print(credential_table(waiting))?;
+
+    print(credential_table(waiting_keys))?;
     note("admit a key with `dfs-cli certs admit KEY`, or reject it with `dfs-cli certs revoke KEY`");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `certs list`: everything that lets somebody in.
+//! `certs list`: lists all credentials that give access to the cluster.
 
 use super::{owner, state};
 use crate::command::client_file::{needs_invitations, own_authority};
@@ -40,12 +40,18 @@ impl ListArgs {
         if let Some(dir) = &self.dir {
             return list_directory(world, dir);
         }
-        let client = ClusterArgs { choice: self.cluster.clone(), timeout: None }.looking_client(world);
-        let is_invited = client.as_ref().is_ok_and(|client| needs_invitations(&self.cluster, client));
-        let default = || Some(PathBuf::from("certs")).filter(|dir| client.is_err() || dir.exists());
-        let authority = own_authority(&self.cluster).or_else(default).filter(|_| !is_invited && !self.json);
-        let Some(dir) = authority else { return self.list_cluster(&client?).await };
+
+        let client = ClusterArgs { choice: self.cluster.clone(), timeout: None }.status_client(world);
+        let uses_invitations = client.as_ref().is_ok_and(|client| needs_invitations(&self.cluster, client));
+
+        // If a certificate authority is on this machine, list its certificates first.
+        let default_directory = || Some(PathBuf::from("certs")).filter(|dir| client.is_err() || dir.exists());
+        let dir = match own_authority(&self.cluster).or_else(default_directory) {
+            Some(dir) if !uses_invitations && !self.json => dir,
+            _ => return self.list_cluster(&client?).await,
+        };
         list_directory(world, &dir)?;
+
         // Only warn if the cluster cannot be asked: the list of local certificates is useful without it.
         if let Ok(client) = client {
             print("\n")?;
@@ -56,18 +62,23 @@ impl ListArgs {
         Ok(())
     }
 
+    /// Prints the credentials that the cluster knows, and closes the client.
     async fn list_cluster(&self, client: &Client) -> Result<(), Failure> {
-        let listed = client.admin().credentials().await;
+        let result = client.admin().credentials().await;
         client.close().await;
-        let mut credentials = listed?;
-        // Keys come first, by host. The sort keeps the order of the others.
+        let mut credentials = result?;
+
+        // Put the keys first, ordered by host. The sort is stable, so other credentials keep their order.
         credentials.sort_by_cached_key(|info| {
-            let key = info.credential.held_key().map(|(_, it)| (it.host.clone(), it.node(), it.name.clone()));
+            let key =
+                info.credential.held_key().map(|(_, holder)| (holder.host.clone(), holder.node(), holder.name.clone()));
             (key.is_none(), key)
         });
-        match self.json {
-            true => print_lines(credentials.iter().map(CredentialReport::from)),
-            false => print(credential_table(&credentials)),
+
+        if self.json {
+            print_lines(credentials.iter().map(CredentialReport::from))
+        } else {
+            print(credential_table(&credentials))
         }
     }
 }
@@ -82,14 +93,17 @@ pub(super) fn credential_table<'c>(credentials: impl IntoIterator<Item = &'c Cre
             (Some(name), None) => name,
             (None, _) => "maker unknown".to_owned(),
         };
-        let made = info.made.map_or_else(|| "-".to_owned(), utc);
-        table.row([&owner, &host.as_deref().unwrap_or("-"), &id, &state, &kind, &made, &maker]);
+        let creation_time = info.made.map_or_else(|| "-".to_owned(), utc);
+
+        table.row([&owner, &host.as_deref().unwrap_or("-"), &id, &state, &kind, &creation_time, &maker]);
     }
     table
 }
 
+/// Prints the certificates in a certificate authority's directory.
 fn list_directory(world: &World, dir: &Path) -> Result<(), Failure> {
-    let (mut table, now) = (Table::new(["OWNER", "KEY", "VALID FROM (UTC)", "VALIDITY"]), world.wall_clock.now());
+    let mut table = Table::new(["OWNER", "KEY", "VALID FROM (UTC)", "VALIDITY"]);
+    let now = world.wall_clock.now();
     for certificate in &CertificateDirectory::new(dir, NOTES).list()? {
         table.row([&owner(certificate), &certificate.key, &utc(certificate.not_before), &state(certificate, now)]);
     }

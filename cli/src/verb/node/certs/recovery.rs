@@ -1,4 +1,4 @@
-//! `certs renew`, `certs rotate` and `certs admin`: what needs the key of an authority.
+//! `certs renew`, `certs rotate` and `certs admin`: the commands that can use a CA's private key.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::machine_options::MachineArgs;
@@ -37,8 +37,10 @@ Example:
 
 Use this if no administrator is left who could run `dfs-cli invite admin`.";
 
-/// The default directory of an authority of one's own.
+/// The default directory of a certificate authority that the operator runs.
 const AUTHORITY_DEFAULT: &str = "certs";
+/// Number of days for which that authority's renewed certificates are valid by default.
+const VALIDITY_DAYS_DEFAULT: u32 = 365;
 
 #[derive(Args, Debug)]
 #[command(after_help = RENEW_EXAMPLES)]
@@ -59,7 +61,7 @@ pub struct RenewArgs {
 #[derive(Args, Debug)]
 #[command(after_help = ROTATE_EXAMPLES)]
 pub struct RotateArgs {
-    /// The root key that `dfs-cli init` has written
+    /// The root key that `dfs-cli init` wrote
     #[arg(long, value_name = "FILE", default_value = "recovery.key")]
     recovery_key: PathBuf,
     /// Continue although nodes whose keys the cluster does not know are locked out
@@ -75,7 +77,7 @@ pub struct AdminArgs {
     /// Name of the administrator
     #[arg(value_parser = principal_name)]
     name: String,
-    /// The root key that `dfs-cli init` has written
+    /// The root key that `dfs-cli init` wrote
     #[arg(long, value_name = "FILE", default_value = "recovery.key")]
     recovery_key: PathBuf,
     /// Address of a metadata node
@@ -88,24 +90,43 @@ pub struct AdminArgs {
 impl RenewArgs {
     pub fn run(self) -> Result<(), Failure> {
         if let Some(path) = &self.recovery_key {
-            let (root, directory) = (RecoveryKey::read(path)?, MachineArgs { dir: self.dir }.open()?);
-            let file = runtime::run(async |world| {
-                let (_lock, file) = (directory.lock().await?, directory.read()?);
-                root.renew_machine(&world, &directory, &file).map(|()| file)
-            })?;
-            note(format_args!(
-                "renewed the certificates of {}; a running service uses them within ten seconds",
-                file.name
-            ));
-            return Ok(());
+            return self.renew_machine(path);
         }
+
         let has_authority = self.cluster.choice.cluster.is_none() && Path::new(AUTHORITY_DEFAULT).exists();
         if self.dir.is_some() || self.days.is_some() || has_authority {
-            let directory =
-                CertificateDirectory::new(self.dir.as_deref().unwrap_or(Path::new(AUTHORITY_DEFAULT)), NOTES);
-            let paths = runtime::run(async |world| directory.renew(&world, self.days.unwrap_or(365)))?;
-            return print(paths.iter().map(|path| format!("renewed {}\n", path.display())).collect::<String>());
+            self.renew_directory()
+        } else {
+            self.renew_own_certificate()
         }
+    }
+
+    /// Renews this machine's certificates with the cluster's root key.
+    fn renew_machine(&self, recovery_key: &Path) -> Result<(), Failure> {
+        let root = RecoveryKey::read(recovery_key)?;
+        let directory = MachineArgs { dir: self.dir.clone() }.open()?;
+
+        let file = runtime::run(async |world| {
+            let _lock = directory.lock().await?;
+            let file = directory.read()?;
+            root.renew_machine(&world, &directory, &file).map(|()| file)
+        })?;
+
+        note(format_args!("renewed the certificates of {}; a running service uses them within ten seconds", file.name));
+        Ok(())
+    }
+
+    /// Renews all certificates in the directory of the operator's own authority.
+    fn renew_directory(&self) -> Result<(), Failure> {
+        let directory = CertificateDirectory::new(self.dir.as_deref().unwrap_or(Path::new(AUTHORITY_DEFAULT)), NOTES);
+        let days = self.days.unwrap_or(VALIDITY_DAYS_DEFAULT);
+
+        let paths = runtime::run(async |world| directory.renew(&world, days))?;
+        print(paths.iter().map(|path| format!("renewed {}\n", path.display())).collect::<String>())
+    }
+
+    /// Asks the cluster to renew this client's certificate.
+    fn renew_own_certificate(&self) -> Result<(), Failure> {
         runtime::run_with_client(
             |world| self.cluster.client(world),
             async |_, client| {
@@ -113,6 +134,7 @@ impl RenewArgs {
                     Failure::new(FailureKind::Refused, format_args!("cannot renew the certificate: {error}"))
                         .hint("ask an administrator for a new invitation or client file")
                 })?;
+
                 note(format_args!(
                     "the certificate of {} is valid until {} UTC",
                     client.identity(),
@@ -126,24 +148,32 @@ impl RenewArgs {
 
 impl RotateArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
-        let (root, client) = (RecoveryKey::read(&self.recovery_key)?, self.cluster.client(world)?);
+        let root = RecoveryKey::read(&self.recovery_key)?;
+        let client = self.cluster.client(world)?;
         root.check_root(client.joining().credentials().root())?;
         if !self.force {
             client.admin().check_renewable().await?;
         }
+
         let issuer = root.new_issuer(world, &client).await?;
-        let (before, late) = (client.admin().credentials().await?, client.joining().rotate(&issuer).await);
+        let old_credentials = client.admin().credentials().await?;
+        let result = client.joining().rotate(&issuer).await;
         client.close().await;
-        let late = late?;
-        if !late.is_empty() {
+
+        let lagging_nodes = result?;
+        if !lagging_nodes.is_empty() {
             return Err(Failure::new(
                 FailureKind::Unavailable,
-                format_args!("the new key is not used by {}, so the old one stays valid", names(&late)),
+                format_args!("the new key is not used by {}, so the old one stays valid", names(&lagging_nodes)),
             )
             .hint("see `dfs-cli status`, and run this again"));
         }
         note(format_args!("the cluster signs with the key {}, and the earlier ones are revoked", issuer.id));
-        for info in before.iter().filter(|info| matches!(info.maker, Maker::Issuer(_)) && !info.state.has_ended()) {
+
+        // Report the keys that the rotation invalidated: only an old issuer's signature vouched for them.
+        for info in
+            old_credentials.iter().filter(|info| matches!(info.maker, Maker::Issuer(_)) && !info.state.has_ended())
+        {
             let Some((key, holder)) = info.credential.held_key() else { continue };
             note(format_args!(
                 "key {key} of {holder} has ended, with its invitations and access keys: the cluster has no record of making it. \
@@ -156,9 +186,10 @@ impl RotateArgs {
 
 impl AdminArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
-        let (root, path) = (RecoveryKey::read(&self.recovery_key)?, self.file.prepare()?);
+        let root = RecoveryKey::read(&self.recovery_key)?;
+        let path = self.file.prepare()?;
         let identity =
-            root.create_admin(world, &self.name, self.metadata, (&path, &MachineArgs::default().path()), NOTES).await?;
+            root.create_admin(world, &self.name, self.metadata, &path, &MachineArgs::default().path(), NOTES).await?;
         own_client_file::report(&path, &identity);
         Ok(())
     }

@@ -51,54 +51,67 @@ pub struct RevokedArgs {
 impl RevokeArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let client = self.cluster.client(world)?;
-        let revoked = self.revoke(&client).await;
+        let result = self.revoke(&client).await;
         client.close().await;
-        revoked
+        result
     }
 
+    /// Revokes the key, and then handles the credentials that descend from it.
     async fn revoke(&self, client: &Client) -> Result<(), Failure> {
         let (key, certificate) = find_key(&self.key, &self.cluster, client)?;
-        let prepared = self.descent.prepare(client, Ancestor::Key(key)).await?;
-        let held = prepared.credentials().filter_map(|info| info.credential.held_key()).find(|held| held.0 == key);
-        let holder = held.map(|(_, holder)| holder.to_string());
+        let descendants = self.descent.prepare(client, Ancestor::Key(key)).await?;
+
+        let held_key =
+            descendants.credentials().filter_map(|info| info.credential.held_key()).find(|(id, _)| *id == key);
+        let holder = held_key.map(|(_, holder)| holder.to_string());
         let owner = certificate.as_ref().map(owner).or(holder).unwrap_or_else(|| "an unknown owner".to_owned());
+
         if self.dry_run {
             note(format_args!("would revoke key {key} of {owner}"));
-            descent::report(&prepared.plan(), "would end");
+            descent::report(&descendants.plan(), "would end");
             return Ok(());
         }
-        match client.admin().revoke_key(key).await? {
-            true => note(format_args!("revoked key {key} of {owner}")),
-            false => note(format_args!("key {key} of {owner} was revoked already")),
+
+        if client.admin().revoke_key(key).await? {
+            note(format_args!("revoked key {key} of {owner}"));
+        } else {
+            note(format_args!("key {key} of {owner} was revoked already"));
         }
-        descent::finish(client, prepared).await
+        descent::finish(client, descendants).await
     }
 }
 
-/// Returns the key that an operator has named by its id or by a file, and its certificate if that is on this machine.
+/// Resolves an argument that is a key id or a file to a key.
+///
+/// Also returns the key's certificate, if it is on this machine.
 pub(super) fn find_key(
-    named: &Path,
+    argument: &Path,
     cluster: &ClusterArgs,
     client: &Client,
 ) -> Result<(KeyId, Option<CertificateSummary>), Failure> {
-    if let Some(key) = named.to_str().and_then(|text| text.parse().ok()) {
-        return Ok((key, known_certificates(cluster).into_iter().find(|known| known.key == key)));
+    if let Some(key) = argument.to_str().and_then(|text| text.parse().ok()) {
+        let certificate = known_certificates(cluster).into_iter().find(|certificate| certificate.key == key);
+        return Ok((key, certificate));
     }
-    if !named.exists() {
-        let message = format!("{} is neither a file nor the id of a key, which has 32 digits", named.display());
+
+    if !argument.exists() {
+        let message = format!("{} is neither a file nor the id of a key, which has 32 digits", argument.display());
         return Err(Failure::new(FailureKind::NotFound, message).hint("`dfs-cli certs list` shows the keys"));
     }
-    let certificate = certificate::inspect(named)?;
+
+    let certificate = certificate::inspect(argument)?;
     if certificate.is_authority {
         return Err(Failure::new(FailureKind::Usage, "the authority cannot be revoked or admitted")
             .hint("create a new one, issue all certificates again and restart all nodes"));
-    } else if certificate.domain != client.identity().domain {
+    }
+    if certificate.domain != client.identity().domain {
         return Err(Failure::new(
             FailureKind::Usage,
             "the certificate is from another authority than that of this cluster",
         )
         .hint("choose its cluster with --cluster"));
     }
+
     Ok((certificate.key, Some(certificate)))
 }
 
@@ -107,21 +120,27 @@ impl RevokedArgs {
         let client = self.cluster.client(world)?;
         let replies = tokio::try_join!(client.admin().revocations(), client.admin().who_leads());
         client.close().await;
-        let ((entries, leadership), known) = (replies?, known_certificates(&self.cluster));
+        let (entries, leadership) = replies?;
+
+        let certificates = known_certificates(&self.cluster);
         let line = |entry: &Revoked| match entry {
+            // Do not list a metadata node that is currently a member.
             Revoked::Member(node) if leadership.members.iter().any(|member| member.node == *node) => String::new(),
-            Revoked::Key(key) if let Some(certificate) = known.iter().find(|known| known.key == *key) => {
+            Revoked::Key(key)
+                if let Some(certificate) = certificates.iter().find(|candidate| candidate.key == *key) =>
+            {
                 format!("{entry} of {}\n", owner(certificate))
             }
             // Do not list revoked rights: they may have been granted again.
             Revoked::Rights { .. } => String::new(),
             _ => format!("{entry}\n"),
         };
+
         print(entries.iter().map(line).collect::<String>())
     }
 }
 
-/// Returns the certificates in the directory of the cluster's authority, if that is on this machine.
+/// Returns the certificates in the cluster's CA directory, if it is on this machine.
 fn known_certificates(cluster: &ClusterArgs) -> Vec<CertificateSummary> {
     let directory = own_authority(&cluster.choice).map(|path| CertificateDirectory::new(&path, NOTES));
     directory.and_then(|directory| directory.list().ok()).unwrap_or_default()

@@ -3,8 +3,9 @@
 use clap::{Arg, ArgMatches, Command, Error, FromArgMatches};
 use dfs_nodes::settings::{SETTINGS, Setting};
 
-/// The node settings given as command-line options, by key. Their values are checked together with those from other
-/// sources.
+/// The node settings given as command-line options, as pairs of key and value.
+///
+/// The values are validated later, together with the settings from other sources.
 #[derive(Debug)]
 pub struct SettingFlags(pub Vec<(&'static str, String)>);
 
@@ -23,8 +24,8 @@ impl clap::Args for SettingFlags {
 
 impl FromArgMatches for SettingFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<SettingFlags, Error> {
-        let given = |setting: &Setting| Some((setting.key, matches.get_one::<String>(setting.key)?.clone()));
-        Ok(SettingFlags(SETTINGS.iter().filter_map(given).collect()))
+        let key_and_value = |setting: &Setting| Some((setting.key, matches.get_one::<String>(setting.key)?.clone()));
+        Ok(SettingFlags(SETTINGS.iter().filter_map(key_and_value).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
@@ -33,11 +34,13 @@ impl FromArgMatches for SettingFlags {
     }
 }
 
+/// Formats a setting's help text: its description, bounds and default.
 fn help(setting: &Setting) -> String {
-    let only = match setting.roles {
+    let role_note = match setting.roles {
         [role] => format!(" ({role} nodes only)"),
         _ => String::new(),
     };
-    let (first, rest) = setting.about.split_at(1);
-    format!("{}{rest}{only}: {} [default: {}]", first.to_uppercase(), setting.bounds, setting.default)
+
+    let (first_letter, rest) = setting.about.split_at(1);
+    format!("{}{rest}{role_note}: {} [default: {}]", first_letter.to_uppercase(), setting.bounds, setting.default)
 }

@@ -31,29 +31,40 @@ fn placement(group: u32, epoch: u32, nodes: &[u64]) -> GroupPlacement {
     }
 }
 
+/// Creates a plan whose first group is already placed on nodes 1, 2 and 3.
 fn plan(chunks_total: Option<u64>, parallel: usize) -> UploadPlan {
     let mut plan = UploadPlan::new(BlobNumber(1), UploadNonce(2), chunks_total, parallel, PATIENCE, Arc::default());
     plan.handle_placed(placement(0, 1, &[1, 2, 3])).unwrap();
     plan
 }
 
+/// Returns the acknowledgement of a chunk that nodes 1 and 2 have stored.
 fn written() -> ChunkWritten {
     ChunkWritten { checksum: Digest([0; 32]), holders: vec![NodeId(1), NodeId(2)], proofs: vec![] }
 }
 
-/// Takes all steps that are possible now. Returns the placement requests, the chunks to send, and the time of the next
-/// step.
-fn steps(plan: &mut UploadPlan, now: Instant) -> (Vec<AllocateGroup>, Vec<ChunkWrite>, Option<Instant>) {
-    let (mut placements, mut sends) = (Vec::new(), Vec::new());
+/// The steps that a plan asks for before it has to wait.
+struct Steps {
+    placements: Vec<AllocateGroup>,
+    sends: Vec<ChunkWrite>,
+    /// When the next step is due, if the plan waits for a timer.
+    wake_at: Option<Instant>,
+}
+
+/// Takes all steps that are possible at `now`.
+fn steps(plan: &mut UploadPlan, now: Instant) -> Steps {
+    let mut placements = Vec::new();
+    let mut sends = Vec::new();
     loop {
         match plan.next_step(now, &[]) {
             UploadStep::Place(request) => placements.push(request),
             UploadStep::Write(send) => sends.push(send),
-            UploadStep::Wait(until) => return (placements, sends, until),
+            UploadStep::Wait(wake_at) => return Steps { placements, sends, wake_at },
         }
     }
 }
 
+/// Reports a failed write to the plan. Returns the other chunks whose transfers must stop.
 fn fail(
     plan: &mut UploadPlan,
     send: &ChunkWrite,
@@ -65,44 +76,53 @@ fn fail(
     plan.handle_failed(send, failure, &reaction, now, &entropy)
 }
 
-/// Runs an upload without failures. Returns the placement requests and the last reports of durable chunks.
-fn run(total: u32, known: bool) -> (Vec<AllocateGroup>, Vec<GroupReport>) {
+/// Runs an upload of `total` chunks without failures.
+///
+/// Returns the placement requests and the last reports of durable chunks.
+fn run(total: u32, is_size_known: bool) -> (Vec<AllocateGroup>, Vec<GroupReport>) {
     let now = Instant::now();
-    let mut plan = plan(known.then_some(u64::from(total)), 4);
-    let (mut asked, mut read) = (Vec::new(), 0);
+    let mut plan = plan(is_size_known.then_some(u64::from(total)), 4);
+    let mut requests = Vec::new();
+    let mut chunks_read = 0;
+
     while !plan.is_complete() {
-        if read < total {
-            plan.handle_missing(ChunkIndex(read), 10);
-            read += 1;
+        if chunks_read < total {
+            plan.handle_missing(ChunkIndex(chunks_read), 10);
+            chunks_read += 1;
         } else {
             plan.handle_end();
         }
-        let (placements, sends, _) = steps(&mut plan, now);
-        sends.iter().for_each(|send| plan.handle_written(send, written()));
+
+        let Steps { placements, sends, .. } = steps(&mut plan, now);
+        for send in &sends {
+            plan.handle_written(send, written());
+        }
         for request in placements {
             plan.handle_placed(placement(request.group.0, request.epoch.0, &[1, 2, 3])).unwrap();
-            asked.push(request);
+            requests.push(request);
         }
     }
-    let last = plan.take_last_reports();
-    (asked, last)
+
+    let last_reports = plan.take_last_reports();
+    (requests, last_reports)
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_group_is_placed_once_and_each_chunk_reported_once() {
-    for known in [true, false] {
+    for is_size_known in [true, false] {
         for total in [1, 15, 16, 17, 32, 33, 100] {
-            let (asked, last) = run(total, known);
-            let groups: Vec<u32> = asked.iter().map(|request| request.group.0).collect();
-            assert_eq!(groups, (1..total.div_ceil(16)).collect::<Vec<_>>(), "{total} chunks, known: {known}");
-            let mut reported: Vec<u32> = asked
+            let (requests, last_reports) = run(total, is_size_known);
+            let groups: Vec<u32> = requests.iter().map(|request| request.group.0).collect();
+            assert_eq!(groups, (1..total.div_ceil(16)).collect::<Vec<_>>(), "{total} chunks, known: {is_size_known}");
+
+            let mut reported_chunks: Vec<u32> = requests
                 .iter()
                 .flat_map(|request| &request.reports)
-                .chain(&last)
+                .chain(&last_reports)
                 .flat_map(|group| group.chunks.iter().map(|chunk| chunk.index.0))
                 .collect();
-            reported.sort_unstable();
-            assert_eq!(reported, (0..total).collect::<Vec<_>>());
+            reported_chunks.sort_unstable();
+            assert_eq!(reported_chunks, (0..total).collect::<Vec<_>>());
         }
     }
 }
@@ -111,7 +131,8 @@ async fn each_group_is_placed_once_and_each_chunk_reported_once() {
 async fn a_group_is_asked_for_ahead_where_the_size_is_known() {
     let mut plan = plan(Some(40), 4);
     plan.handle_missing(ChunkIndex(0), 10);
-    let (placements, sends, _) = steps(&mut plan, Instant::now());
+
+    let Steps { placements, sends, .. } = steps(&mut plan, Instant::now());
     assert_eq!(placements.iter().map(|request| request.group.0).collect::<Vec<_>>(), [1]);
     assert_eq!(sends.len(), 1);
 }
@@ -119,39 +140,49 @@ async fn a_group_is_asked_for_ahead_where_the_size_is_known() {
 #[tokio::test(start_paused = true)]
 async fn primaries_take_turns_and_no_more_chunks_travel_than_asked() {
     let mut plan = plan(None, 4);
-    (0..6).for_each(|index| plan.handle_missing(ChunkIndex(index), 10));
-    let (_, sends, _) = steps(&mut plan, Instant::now());
+    for index in 0..6 {
+        plan.handle_missing(ChunkIndex(index), 10);
+    }
+
+    let sends = steps(&mut plan, Instant::now()).sends;
     assert_eq!(sends.iter().map(|send| send.primary.node.0).collect::<Vec<_>>(), [1, 2, 3, 1]);
     assert_eq!(sends[1].primary, node(2));
+
     plan.handle_written(&sends[0], written());
-    let (_, more, _) = steps(&mut plan, Instant::now());
-    assert_eq!(more.iter().map(|send| send.request.index.0).collect::<Vec<_>>(), [4]);
+    let next_sends = steps(&mut plan, Instant::now()).sends;
+    assert_eq!(next_sends.iter().map(|send| send.request.index.0).collect::<Vec<_>>(), [4]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_primary_gets_its_group_another_placement_and_durable_chunks_stay() {
     let now = Instant::now();
     let mut plan = plan(None, 6);
-    (0..6).for_each(|index| plan.handle_missing(ChunkIndex(index), 10));
-    let (_, sends, _) = steps(&mut plan, now);
+    for index in 0..6 {
+        plan.handle_missing(ChunkIndex(index), 10);
+    }
+    let sends = steps(&mut plan, now).sends;
     plan.handle_written(&sends[1], written());
+
     // Chunks 0 and 3 have node 1 as their primary.
-    let stopped = fail(&mut plan, &sends[0], TransferFailure::Call(CallError::TimedOut), now).unwrap();
-    assert_eq!(stopped, [ChunkIndex(3)]);
-    // The other transfers finish first.
-    let (placements, none, _) = steps(&mut plan, now);
-    assert!(placements.is_empty() && none.is_empty());
+    let stopped_chunks = fail(&mut plan, &sends[0], TransferFailure::Call(CallError::TimedOut), now).unwrap();
+    assert_eq!(stopped_chunks, [ChunkIndex(3)]);
+
+    // The plan waits for the other transfers before it asks for a new placement.
+    let early_steps = steps(&mut plan, now);
+    assert!(early_steps.placements.is_empty() && early_steps.sends.is_empty());
     for position in [2, 4] {
         plan.handle_written(&sends[position], written());
     }
     assert_eq!(fail(&mut plan, &sends[5], TransferFailure::Stalled, now).unwrap(), []);
-    let (placements, _, _) = steps(&mut plan, now);
+
+    let placements = steps(&mut plan, now).placements;
     assert_eq!(placements.len(), 1);
     assert_eq!(placements[0].epoch, Epoch(2));
     assert_eq!(placements[0].reports[0].epoch, Epoch(1));
     assert_eq!(placements[0].reports[0].chunks.len(), 3);
+
     plan.handle_placed(placement(0, 2, &[2, 3])).unwrap();
-    let (_, sends, _) = steps(&mut plan, now);
+    let sends = steps(&mut plan, now).sends;
     assert_eq!(sends.iter().map(|send| send.request.index.0).collect::<Vec<_>>(), [0, 3, 5]);
     assert!(sends.iter().all(|send| send.request.placement.epoch == Epoch(2) && send.primary.node != NodeId(1)));
 }
@@ -161,18 +192,22 @@ async fn a_busy_primary_is_tried_again_later_but_not_for_ever() {
     let mut now = Instant::now();
     let mut plan = plan(None, 6);
     plan.handle_missing(ChunkIndex(0), 10);
+
     for _ in 0..BUSY_TRIES {
-        let (placements, sends, _) = steps(&mut plan, now);
+        let Steps { placements, sends, .. } = steps(&mut plan, now);
         assert!(placements.is_empty());
         let busy = TransferFailure::Call(CallError::Refused(Refusal::Overloaded));
         fail(&mut plan, &sends[0], busy, now).unwrap();
-        let (_, sends, until) = steps(&mut plan, now);
+
+        let Steps { sends, wake_at, .. } = steps(&mut plan, now);
         assert!(sends.is_empty());
-        now = until.expect("there is something to wait for");
+        now = wake_at.expect("there is something to wait for");
     }
-    let (_, sends, _) = steps(&mut plan, now);
+
+    // After one more refusal, the plan asks for a new placement.
+    let sends = steps(&mut plan, now).sends;
     fail(&mut plan, &sends[0], TransferFailure::Call(CallError::Refused(Refusal::Overloaded)), now).unwrap();
-    let (placements, _, _) = steps(&mut plan, now + PATIENCE.group);
+    let placements = steps(&mut plan, now + PATIENCE.group).placements;
     assert_eq!(placements[0].epoch, Epoch(2));
 }
 
@@ -182,8 +217,9 @@ async fn a_group_that_never_succeeds_fails_the_upload_in_bounded_time() {
     let mut now = start;
     let mut plan = plan(None, 1);
     plan.handle_missing(ChunkIndex(0), 10);
+
     let error = loop {
-        let (placements, sends, until) = steps(&mut plan, now);
+        let Steps { placements, sends, wake_at } = steps(&mut plan, now);
         if let Some(request) = placements.first() {
             plan.handle_placed(placement(0, request.epoch.0, &[1, 2, 3])).unwrap();
         } else if let Some(send) = sends.first() {
@@ -191,9 +227,10 @@ async fn a_group_that_never_succeeds_fails_the_upload_in_bounded_time() {
                 break error;
             }
         } else {
-            now = until.expect("there is something to wait for");
+            now = wake_at.expect("there is something to wait for");
         }
     };
+
     assert!(matches!(error, ClientError::ChunkUnwritable { .. }));
     assert!(now - start < PATIENCE.group + Duration::from_secs(2));
 }
@@ -202,67 +239,87 @@ async fn a_group_that_never_succeeds_fails_the_upload_in_bounded_time() {
 async fn a_stuck_group_never_leaves_more_reports_than_one_request_takes() {
     let now = Instant::now();
     let mut plan = plan(None, 32);
-    let mut stuck = 0;
+    let mut stuck_chunks = 0;
+
+    // Upload 20 groups, and leave one chunk of each group unacknowledged.
     for index in 0..16 * 20 {
         plan.handle_missing(ChunkIndex(index), 10);
-        let (placements, sends, _) = steps(&mut plan, now);
+        let Steps { placements, sends, .. } = steps(&mut plan, now);
         for send in sends {
             if send.request.index.slot() == 7 {
-                stuck += 1;
+                stuck_chunks += 1;
             } else {
                 plan.handle_written(&send, written());
             }
         }
+
         for request in placements {
             assert!(request.reports.len() <= REPORT_GROUPS_MAX);
             plan.handle_placed(placement(request.group.0, 1, &[1, 2, 3])).unwrap();
         }
         assert!(plan.groups.values().filter(|group| group.placement.is_some()).count() <= REPORT_GROUPS_MAX);
     }
-    assert_eq!(stuck, REPORT_GROUPS_MAX);
+
+    assert_eq!(stuck_chunks, REPORT_GROUPS_MAX);
     assert!(plan.take_last_reports().len() <= REPORT_GROUPS_MAX);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_placement_that_cannot_be_is_not_believed() {
-    let mut fresh = UploadPlan::new(BlobNumber(1), UploadNonce(2), None, 4, PATIENCE, Arc::default());
-    assert!(fresh.handle_placed(placement(0, 1, &[1])).is_err());
+    // One node is too few for the write quorum.
+    let mut fresh_plan = UploadPlan::new(BlobNumber(1), UploadNonce(2), None, 4, PATIENCE, Arc::default());
+    assert!(fresh_plan.handle_placed(placement(0, 1, &[1])).is_err());
+
+    // This plan already has a placement with the same epoch.
     assert!(plan(None, 4).handle_placed(placement(0, 1, &[1, 2, 3])).is_err());
 }
 
-/// Resumes an upload and handles all its chunks. Returns the requested placements and the chunks that were sent, each
-/// with its epoch.
-fn resume(resume_state: ResumeState, total: u32) -> [Vec<(u32, Epoch)>; 2] {
+/// The requests that a resumed upload sent.
+#[derive(Debug, Default, PartialEq)]
+struct SentRequests {
+    /// The group index and epoch of each placement request.
+    placements: Vec<(u32, Epoch)>,
+    /// The chunk index and epoch of each write.
+    writes: Vec<(u32, Epoch)>,
+}
+
+/// Resumes an upload of `total` chunks and runs it to completion.
+fn resume(resume_state: ResumeState, total: u32) -> SentRequests {
     let resume_state = Arc::new(resume_state);
     let mut plan =
         UploadPlan::new(BlobNumber(1), UploadNonce(2), Some(total.into()), 4, PATIENCE, Arc::clone(&resume_state));
-    let (mut asked, mut sent) = (Vec::new(), Vec::new());
+    let mut requests = SentRequests::default();
+
     for index in (0..total).map(ChunkIndex) {
         if resume_state.has(index) {
             plan.handle_stored(index);
         } else {
             plan.handle_missing(index, 10);
         }
+
         loop {
-            let (placements, sends, _) = steps(&mut plan, Instant::now());
+            let Steps { placements, sends, .. } = steps(&mut plan, Instant::now());
             if placements.is_empty() && sends.is_empty() {
                 break;
             }
+
             for request in placements {
-                asked.push((request.group.0, request.epoch));
+                requests.placements.push((request.group.0, request.epoch));
                 plan.handle_placed(placement(request.group.0, request.epoch.0, &[1, 2, 3])).unwrap();
             }
             for send in sends {
-                sent.push((send.request.index.0, send.request.placement.epoch));
+                requests.writes.push((send.request.index.0, send.request.placement.epoch));
                 plan.handle_written(&send, written());
             }
         }
-        let most = plan.groups.values().filter(|group| group.pending.is_empty()).count();
-        assert!(most <= 2, "groups that are done are not kept: {most}");
+
+        let idle_groups = plan.groups.values().filter(|group| group.pending.is_empty()).count();
+        assert!(idle_groups <= 2, "groups that are done are not kept: {idle_groups}");
     }
+
     plan.handle_end();
     assert!(plan.is_complete());
-    [asked, sent]
+    requests
 }
 
 #[tokio::test(start_paused = true)]
@@ -271,18 +328,20 @@ async fn what_an_earlier_run_left_is_not_sent_again_and_what_it_lacks_goes_under
     // Groups 0 and 2 are complete, groups 1 and 3 are not, and groups 4 and 5 have no storage nodes yet.
     let all_but_two: Vec<u32> = (0..16).filter(|slot| ![3, 15].contains(slot)).collect();
     let resume_state = ResumeState::of(4, &[(1, 1, mask(&all_but_two)), (3, 7, mask(&[0, 1, 2]))]);
-    let [asked, sent] = resume(resume_state, 16 * 5 + 2);
-    assert_eq!(asked, [(1, Epoch(2)), (3, Epoch(8)), (4, Epoch(1)), (5, Epoch(1))]);
+
+    let requests = resume(resume_state, 16 * 5 + 2);
+
+    assert_eq!(requests.placements, [(1, Epoch(2)), (3, Epoch(8)), (4, Epoch(1)), (5, Epoch(1))]);
     let mut expected = vec![(19, Epoch(2)), (31, Epoch(2))];
     expected.extend((51..64).map(|index| (index, Epoch(8))));
     expected.extend((64..82).map(|index| (index, Epoch(1))));
-    assert_eq!(sent, expected);
+    assert_eq!(requests.writes, expected);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_upload_that_is_all_there_asks_for_nothing() {
-    assert_eq!(resume(ResumeState::of(3, &[]), 40), [vec![], vec![]]);
-    assert_eq!(resume(ResumeState::of(0, &[]), 0), [vec![], vec![]]);
+    assert_eq!(resume(ResumeState::of(3, &[]), 40), SentRequests::default());
+    assert_eq!(resume(ResumeState::of(0, &[]), 0), SentRequests::default());
 }
 
 #[tokio::test(start_paused = true)]
@@ -298,13 +357,18 @@ async fn a_chunk_with_other_bytes_is_sent_again_under_another_epoch() {
         }
     }
     plan.handle_end();
-    let (placements, _, _) = steps(&mut plan, Instant::now());
+
+    let placements = steps(&mut plan, Instant::now()).placements;
     assert_eq!(placements.iter().map(|request| (request.group.0, request.epoch.0)).collect::<Vec<_>>(), [(0, 4)]);
+
     plan.handle_placed(placement(0, 4, &[1, 2, 3])).unwrap();
-    let (_, sends, _) = steps(&mut plan, Instant::now());
+    let sends = steps(&mut plan, Instant::now()).sends;
     assert_eq!(sends.iter().map(|send| send.request.index.0).collect::<Vec<_>>(), [5, 6]);
     assert!(!plan.is_complete());
-    sends.iter().for_each(|send| plan.handle_written(send, written()));
+
+    for send in &sends {
+        plan.handle_written(send, written());
+    }
     assert!(plan.is_complete() && plan.groups.is_empty());
 }
 
@@ -314,24 +378,27 @@ async fn patience_with_a_node_doubles_with_each_vain_placement_and_starts_again_
     let mut plan = plan(None, 1);
     plan.handle_missing(ChunkIndex(0), 10);
     plan.handle_missing(ChunkIndex(1), 10);
-    let mut seen = Vec::new();
-    while seen.len() < 5 {
-        let (placements, sends, until) = steps(&mut plan, now);
+
+    // The first chunk stalls four times and then succeeds.
+    let mut timeouts_ms = Vec::new();
+    while timeouts_ms.len() < 5 {
+        let Steps { placements, sends, wake_at } = steps(&mut plan, now);
         if let Some(request) = placements.first() {
             plan.handle_placed(placement(0, request.epoch.0, &[1, 2, 3])).unwrap();
         } else if let Some(send) = sends.first() {
             assert_eq!(u128::from(send.request.patience_ms), send.patience.as_millis());
-            seen.push(send.request.patience_ms);
-            match seen.len() {
+            timeouts_ms.push(send.request.patience_ms);
+            match timeouts_ms.len() {
                 5 => plan.handle_written(send, written()),
                 _ => drop(fail(&mut plan, send, TransferFailure::Stalled, now).unwrap()),
             }
         } else {
-            now = until.expect("there is something to wait for");
+            now = wake_at.expect("there is something to wait for");
         }
     }
-    assert_eq!(seen, [750, 1500, 3000, 5000, 5000]);
-    let (_, sends, _) = steps(&mut plan, now);
+    assert_eq!(timeouts_ms, [750, 1500, 3000, 5000, 5000]);
+
+    let sends = steps(&mut plan, now).sends;
     assert_eq!(sends[0].request.patience_ms, 750);
 }
 
@@ -339,25 +406,34 @@ async fn patience_with_a_node_doubles_with_each_vain_placement_and_starts_again_
 async fn a_node_that_failed_in_one_group_is_not_met_again_in_the_next() {
     let now = Instant::now();
     let mut plan = plan(Some(48), 32);
-    (0..18).for_each(|index| plan.handle_missing(ChunkIndex(index), 10));
-    let (placements, sends, _) = steps(&mut plan, now);
+    for index in 0..18 {
+        plan.handle_missing(ChunkIndex(index), 10);
+    }
+
+    let Steps { placements, sends, .. } = steps(&mut plan, now);
     assert_eq!((placements.len(), placements[0].group), (1, GroupIndex(1)));
     plan.handle_placed(placement(1, 1, &[2, 1, 4])).unwrap();
-    let (placements, more, _) = steps(&mut plan, now);
+
+    let Steps { placements, sends: next_sends, .. } = steps(&mut plan, now);
     plan.handle_placed(placement(2, 1, &[3, 4, 5])).unwrap();
-    assert_eq!((placements[0].group, more.len()), (GroupIndex(2), 2));
+    assert_eq!((placements[0].group, next_sends.len()), (GroupIndex(2), 2));
+
     // The transfer of chunk 0 finds that node 1 is dead. Chunk 17 of the next group is being sent to the same node.
-    let stopped = fail(&mut plan, &sends[0], TransferFailure::Stalled, now).unwrap();
-    assert!(stopped.contains(&ChunkIndex(17)) && !stopped.contains(&ChunkIndex(16)), "{stopped:?}");
-    for send in sends.iter().chain(&more).filter(|send| send.primary.node != NodeId(1)) {
+    let stopped_chunks = fail(&mut plan, &sends[0], TransferFailure::Stalled, now).unwrap();
+    assert!(
+        stopped_chunks.contains(&ChunkIndex(17)) && !stopped_chunks.contains(&ChunkIndex(16)),
+        "{stopped_chunks:?}"
+    );
+    for send in sends.iter().chain(&next_sends).filter(|send| send.primary.node != NodeId(1)) {
         plan.handle_written(send, written());
     }
-    let (mut asked, mut first) = (Vec::new(), steps(&mut plan, now));
-    while let Some(request) = first.0.pop() {
-        asked.push((request.group.0, request.epoch.0));
+
+    let mut requests = Vec::new();
+    while let Some(request) = steps(&mut plan, now).placements.pop() {
+        requests.push((request.group.0, request.epoch.0));
         plan.handle_placed(placement(request.group.0, request.epoch.0, &[2, 3, 4])).unwrap();
-        first = steps(&mut plan, now);
     }
-    // The last group does not use node 1.
-    assert_eq!(asked, [(0, 2), (1, 2)]);
+
+    // Group 2 keeps its placement, because it does not use node 1.
+    assert_eq!(requests, [(0, 2), (1, 2)]);
 }

@@ -1,4 +1,4 @@
-//! The fields that each type of event has for programs.
+//! The machine-readable fields of each type of event.
 
 use crate::operator::report::UserSettingsReport;
 use crate::operator::report::access::right_words;
@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::net::SocketAddr;
 
-/// The type of an event with its values. The report of the event names the storage node.
+/// An event's type and fields. The enclosing report names the storage node, if any.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum EventDetails {
@@ -24,7 +24,7 @@ pub enum EventDetails {
     },
     /// An operator added a metadata node. The kind is `node`.
     MetadataNodeAdded {
-        /// The name in the certificate of the operator.
+        /// The name in the operator's certificate.
         by: String,
         /// The name of the metadata node.
         member: String,
@@ -33,7 +33,7 @@ pub enum EventDetails {
     },
     /// An operator removed a metadata node. The kind is `node`.
     MetadataNodeRemoved {
-        /// The name in the certificate of the operator.
+        /// The name in the operator's certificate.
         by: String,
         /// The name of the metadata node.
         member: String,
@@ -64,26 +64,26 @@ pub enum EventDetails {
     },
     /// An operator set the mode of a storage node. The kind is `mode`.
     ModeSet {
-        /// The name in the certificate of the operator.
+        /// The name in the operator's certificate.
         by: String,
         /// `active`, `maintenance`, `draining` or `removed`.
         mode: String,
     },
     /// The leader began to drain a storage node because its disk is failing. The kind is `mode`.
     DiskFailing {
-        /// Number of errors of the disk within a day.
+        /// Number of disk errors within a day.
         disk_errors: u64,
     },
     /// An operator changed settings. The kind is `settings`.
     SettingsChanged {
-        /// The name in the certificate of the operator.
+        /// The name in the operator's certificate.
         by: String,
         /// The settings with their new values.
         settings: Vec<SettingValue>,
     },
     /// An operator revoked a key. The kind is `access`.
     KeyRevoked {
-        /// The name in the certificate of the operator.
+        /// The name in the operator's certificate.
         by: String,
         /// The id of the key, as in `certs show`.
         key: String,
@@ -94,7 +94,7 @@ pub enum EventDetails {
         by: String,
         /// The id of the key.
         key: String,
-        /// Whose key it is, such as `client alice`.
+        /// The key's holder, such as `client alice`.
         holder: String,
     },
     /// After a recovery, an administrator stopped waiting for the revocation list of a storage node. The kind is `access`.
@@ -111,17 +111,17 @@ pub enum EventDetails {
     RepairBegan {
         /// Number of missing replicas.
         missing_copies: u64,
-        /// Their total size.
+        /// The total size of the missing replicas.
         missing_bytes: u64,
     },
-    /// Repair cannot make some replicas. The kind is `repair`.
+    /// Repair is blocked for some chunks. The kind is `repair`.
     RepairStuck {
         /// What the chunks wait for, in words, as in `status`.
         reason: String,
         /// Number of waiting chunks.
         chunks: u64,
     },
-    /// No replica is missing any more. The kind is `repair`.
+    /// Repair restored all missing replicas. The kind is `repair`.
     RepairEnded {
         /// Number of replicas that were made.
         copies_made: u64,
@@ -136,50 +136,49 @@ pub enum EventDetails {
         state: &'static str,
         /// Number of replicas that were moved.
         moves: u64,
-        /// Their total size.
+        /// The total size of the moved replicas.
         bytes: u64,
     },
     /// The metadata was recovered, and later changes are lost. The kind is `recovery`.
     MetadataRecovered {
         /// Number of files in the recovered metadata.
         files: u64,
-        /// The number of the history that the recovery began.
+        /// The number of the new metadata history. Each recovery starts one.
         history: u64,
     },
-    /// The session of a mount has ended, and the mount has lost its locks. The kind is `session`.
+    /// A mount's session ended, and the mount lost its locks. The kind is `session`.
     SessionEnded {
         /// The id of the session.
         session: u64,
-        /// The host and the mount point, as the mount has reported them.
+        /// The host and the mount point, as reported by the mount.
         label: String,
-        /// The name in the certificate of the operator who has ended it; null if it has expired.
+        /// The operator who ended the session; null if the session expired.
         by: Option<String>,
     },
-    /// A mount whose session had expired has got its locks back. The kind is `session`.
+    /// A mount resumed its expired session and regained its locks. The kind is `session`.
     SessionResumed {
         /// The id of the session.
         session: u64,
-        /// The host and the mount point, as the mount has reported them.
+        /// The host and the mount point, as reported by the mount.
         label: String,
     },
-    /// A user has taken, deleted, held or released a snapshot, or set a schedule. The kind is `snapshot`.
+    /// A user took, deleted, held or released a snapshot, or set a schedule. The kind is `snapshot`.
     SnapshotsChanged {
-        /// The name of that user.
+        /// The user who made the change.
         by: String,
         /// The directory.
         directory: String,
         /// What was done, in words.
         change: String,
     },
-    /// An operator gave up the chunks of files that recoveries have lost, with `meta discard-unknown`. The kind is
-    /// `recovery`.
+    /// An operator ran `meta discard-unknown` to discard the chunks of files lost in a recovery. The kind is `recovery`.
     UnknownChunksDiscarded {
-        /// The name in the certificate of the operator.
+        /// The name in the operator's certificate.
         by: String,
     },
     /// An operator finalized an upgrade. The kind is `settings`.
     LevelRaised {
-        /// The name in the certificate of the operator.
+        /// The name in the operator's certificate.
         by: String,
         /// The new format level.
         level: u16,
@@ -190,9 +189,9 @@ pub enum EventDetails {
         by: String,
         /// The id of the invitation.
         invitation: String,
-        /// What it is for, such as `storage` or `user alice`.
+        /// The role that the invitation grants, such as `storage` or `user alice`.
         role: String,
-        /// How often it can be used.
+        /// Number of times that the invitation can be used.
         uses: u32,
     },
     /// An administrator revoked an invitation. The kind is `access`.
@@ -206,7 +205,7 @@ pub enum EventDetails {
     Joined {
         /// The user or host, such as `client alice` or `host oak`.
         holder: String,
-        /// The id of its key.
+        /// The id of the holder's key.
         key: String,
         /// Number of new nodes.
         nodes: u32,
@@ -215,7 +214,7 @@ pub enum EventDetails {
     },
     /// A host was removed. The kind is `node`.
     HostRemoved {
-        /// Who has removed it.
+        /// The name of the user or host that requested the removal.
         by: String,
         /// The name of the host.
         host: String,
@@ -229,25 +228,25 @@ pub enum EventDetails {
     },
     /// An administrator added a user. The kind is `access`.
     UserAdded {
-        /// The name in the certificate of the administrator.
+        /// The name in the administrator's certificate.
         by: String,
         /// The name of the user.
         user: String,
-        /// The directory on which it got all rights, or `#` and its id if you may not list it.
+        /// The user's home directory, or `#` and its id if you may not list it.
         home: Option<String>,
-        /// The quota that this directory got.
+        /// The home directory's quota.
         quota_bytes: Option<u64>,
     },
     /// An administrator removed a user. The kind is `access`.
     UserRemoved {
-        /// The name in the certificate of the administrator.
+        /// The name in the administrator's certificate.
         by: String,
         /// The name of the user.
         user: String,
     },
     /// An administrator added a user to a group, or removed it. The kind is `access`.
     MembershipSet {
-        /// The name in the certificate of the administrator.
+        /// The name in the administrator's certificate.
         by: String,
         /// The name of the user.
         user: String,
@@ -258,13 +257,13 @@ pub enum EventDetails {
     },
     /// A grant was made, changed or removed. The kind is `access`.
     GrantChanged {
-        /// The name in the certificate of the user who has changed it.
+        /// The user who changed the grant.
         by: String,
         /// The name of the directory, or `#` and its id if you may not list it.
         directory: String,
         /// `user` or `group`.
         grantee_kind: &'static str,
-        /// The name of that user or group.
+        /// The user or group that the grant applies to.
         grantee: String,
         /// The rights before the change.
         rights_before: Vec<&'static str>,
@@ -273,7 +272,7 @@ pub enum EventDetails {
     },
     /// A quota was set, changed or lifted. The kind is `quota`.
     QuotaChanged {
-        /// The name in the certificate of the user who has changed it.
+        /// The user who changed the quota.
         by: String,
         /// The name of the directory, or `#` and its id if you may not list it.
         directory: String,
@@ -282,66 +281,66 @@ pub enum EventDetails {
         /// The new limit of files and directories.
         quota_files: Option<u64>,
     },
-    /// The number of copies of a file or directory has changed. The kind is `redundancy`.
+    /// A user changed the replication of a file or directory. The kind is `redundancy`.
     RedundancySet {
-        /// The name in the certificate of the user who has changed it.
+        /// The user who changed the replication.
         by: String,
         /// The name of the file or directory, or `#` and its id if you may not list it.
         name: String,
-        /// The new number of copies.
+        /// The new number of replicas.
         copies: u8,
-        /// Number of other files that the same user gave the same number within a second.
+        /// Number of other files that this user set to the same replication within a second.
         others: u64,
     },
     /// An access key was created or imported. The kind is `access`.
     AccessKeyCreated {
-        /// The name in the certificate of the user who has created it.
+        /// The user who created the key.
         by: String,
         /// The id of the key.
         access_key_id: String,
-        /// The user whose rights it has.
+        /// The user whose rights the key has.
         user: String,
-        /// True if it comes from another system.
+        /// True if the key was imported from another system.
         imported: bool,
     },
     /// An access key was revoked. The kind is `access`.
     AccessKeyRevoked {
-        /// The name in the certificate of the user who has revoked it.
+        /// The user who revoked the key.
         by: String,
         /// The id of the key.
         access_key_id: String,
-        /// The user whose rights it had.
+        /// The user whose rights the key had.
         user: String,
     },
-    /// An administrator exported the secret from which those of access keys are derived. The kind is `access`.
+    /// An administrator exported the master secret of all access keys. The kind is `access`.
     KeySecretExported {
-        /// The name in the certificate of the administrator.
+        /// The name in the administrator's certificate.
         by: String,
     },
-    /// An administrator imported that secret after a recovery. The kind is `access`.
+    /// An administrator imported the master secret of all access keys after a recovery. The kind is `access`.
     KeySecretImported {
-        /// The name in the certificate of the administrator.
+        /// The name in the administrator's certificate.
         by: String,
     },
     /// A bucket was created, or a directory became one. The kind is `bucket`.
     BucketCreated {
-        /// The name of the user who has created it.
+        /// The user who created the bucket.
         by: String,
         /// The name of the bucket, or `#` and the id of its directory if you may not list it.
         bucket: String,
-        /// The user for whom it counts.
+        /// The user who owns the bucket.
         owner: String,
     },
     /// A bucket was removed. The kind is `bucket`.
     BucketRemoved {
-        /// The name of the user who has removed it.
+        /// The user who removed the bucket.
         by: String,
         /// The name of the bucket, or `#` and the id of its directory if you may not list it.
         bucket: String,
     },
     /// An administrator set how many buckets a user may own. The kind is `access`.
     BucketLimitSet {
-        /// The name in the certificate of the administrator.
+        /// The name in the administrator's certificate.
         by: String,
         /// The name of the user.
         user: String,
@@ -350,7 +349,7 @@ pub enum EventDetails {
     },
     /// An administrator changed the settings of a user. The kind is `access`.
     UserChanged {
-        /// The name in the certificate of the administrator.
+        /// The name in the administrator's certificate.
         by: String,
         /// The name of the user.
         user: String,
@@ -359,34 +358,34 @@ pub enum EventDetails {
     },
     /// An administrator gave a bucket to another user. The kind is `bucket`.
     BucketOwnerSet {
-        /// The name in the certificate of the administrator.
+        /// The name in the administrator's certificate.
         by: String,
         /// The name of the bucket.
         bucket: String,
         /// The name of the new owner.
         owner: String,
     },
-    /// An administrator gave up a file, version or other reference whose bytes are lost. The kind is `redundancy`.
+    /// An administrator abandoned a file, version or other reference whose bytes are lost. The kind is `redundancy`.
     #[serde(rename = "keeper_given_up")]
     ReferenceAbandoned {
         /// The name of the administrator.
         by: String,
-        /// Its name, with its version or part; absent if you may not list it.
+        /// The reference's name, with its version or part; absent if you may not list it.
         name: Option<String>,
-        /// Number of further references that were given up right after it.
+        /// Number of other references that were abandoned right after this one.
         others: u64,
     },
     /// Deleted files were purged. The kind is `purge`.
     Purged {
-        /// The name of the user who has purged them.
+        /// The user who purged the files.
         by: String,
-        /// Their name, or the start of their names; absent if you may not list it.
+        /// The name or name prefix of the purged files; absent if you may not list it.
         name: Option<String>,
-        /// True if `name` is the start of their names.
+        /// True if `name` is a prefix.
         prefix: bool,
         /// Number of files and versions.
         files: u64,
-        /// Their total size.
+        /// The total size of the purged files and versions.
         bytes: u64,
     },
 }
@@ -403,6 +402,7 @@ pub struct SettingValue {
 impl From<&Decision> for EventDetails {
     fn from(decision: &Decision) -> EventDetails {
         let metadata = |node| NodeName::metadata(node).to_string();
+
         match decision.clone() {
             Decision::LeaderElected { leader, term } => EventDetails::LeaderElected { leader: metadata(leader), term },
             Decision::MetadataNodeAdded { by, member } => {
@@ -417,8 +417,13 @@ impl From<&Decision> for EventDetails {
                     StartKind::Restarted => "restarted",
                     StartKind::NewStore => "new_store",
                 };
-                let (zone, rack, host) = (location.zone, location.rack, location.host);
-                EventDetails::StorageNodeStarted { start, address, zone, rack, host }
+                EventDetails::StorageNodeStarted {
+                    start,
+                    address,
+                    zone: location.zone,
+                    rack: location.rack,
+                    host: location.host,
+                }
             }
             Decision::HealthChanged { change, .. } => {
                 let (evidence, silent_ms) = match change.cause {
@@ -427,7 +432,8 @@ impl From<&Decision> for EventDetails {
                     HealthCause::NeverHeard { listened_ms } => ("never_heard", Some(listened_ms)),
                     HealthCause::Leaving => ("shutdown", None),
                 };
-                let (from, to) = (change.from.to_string(), change.to.to_string());
+                let from = change.from.to_string();
+                let to = change.to.to_string();
                 EventDetails::HealthChanged { from, to, evidence, silent_ms }
             }
             Decision::ModeSet { by, mode, .. } => EventDetails::ModeSet { by, mode: mode.to_string() },

@@ -1,7 +1,8 @@
-//! What listings show to a user who may not list their directory.
+//! Listings for a user who lacks the list right on the directory.
 
 use super::*;
 
+/// Lists one directory level as `user`.
 fn level(machine: &Machine, user: &str, prefix: &str) -> Result<Vec<ListEntry>, Refusal> {
     let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit: 99 };
     Ok(machine.ask(user, |access| access.list_level(&request))?.entries)
@@ -12,10 +13,12 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
     let (mut machine, _) = with_homes();
     machine.upload("home/notes", 0);
     machine.upload("top", 0);
-    let (id, parent, epoch) = (machine.inode("home"), InodeId::ROOT, FileTime::default());
+
+    let id = machine.inode("home");
+    let parent = InodeId::ROOT;
+    let epoch = FileTime::default();
     let bare = ListEntry::Directory(DirectoryInfo {
         snapshot: Default::default(),
-
         inode: id,
         parent,
         name: name("home"),
@@ -26,19 +29,22 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
         changed: epoch,
         extended: ExtendedAttributes::default(),
     });
+
     assert_eq!(level(&machine, "alice", ""), Ok(vec![bare.clone()]));
     assert_eq!(machine.ask("alice", |access| access.find_entry(&by_name("home"))).unwrap().entry, Some(bare));
     assert_eq!(level(&machine, "alice", "home/"), Ok(vec![ListEntry::Directory(machine.directory("home/alice"))]));
     assert_eq!(level(&machine, "alice", "home/m"), Ok(vec![]));
+
     for hidden in ["home/mallory", "home/nobody"] {
         assert_eq!(level(&machine, "alice", &format!("{hidden}/")), denied("alice", Right::List, hidden));
     }
     assert_eq!(level(&machine, "stranger", ""), denied("stranger", Right::List, ""));
-    // A mount sends names below the ids of bare directories.
+
+    // A mount addresses a name by its parent's id, even if the user sees that parent only as a bare directory.
     let make =
         MakeDirectory { path: FilePath::in_directory(id, name("new")), attributes: START.into(), is_exclusive: true };
-    let refused = machine.by("alice", |machine| machine.once(make));
-    assert_eq!(refused, denied("alice", Right::Write, &format!("#{id}/new")));
+    let result = machine.by("alice", |machine| machine.once(make));
+    assert_eq!(result, denied("alice", Right::Write, &format!("#{id}/new")));
 }
 
 #[test]
@@ -50,19 +56,22 @@ fn the_trash_and_the_uploads_of_several_grants_are_listed_page_by_page() {
         machine.remove(&format!("{directory}/gone"));
         machine.open(nonce, &format!("{directory}/open"));
     }
+
     machine.user = "alice";
     for limit in [1, 99] {
-        let deleted: Vec<_> = machine.deleted("", limit).iter().map(|item| item.entry.text()).collect();
-        assert_eq!(deleted, ["a/gone", "c/gone", "home/alice/gone"]);
-        let (mut request, mut open) = (ListUploads { prefix: "".into(), after: None, limit }, Vec::new());
+        let deleted_names: Vec<_> = machine.deleted("", limit).iter().map(|item| item.entry.text()).collect();
+        assert_eq!(deleted_names, ["a/gone", "c/gone", "home/alice/gone"]);
+
+        let mut request = ListUploads { prefix: "".into(), after: None, limit };
+        let mut upload_names = Vec::new();
         loop {
             let page = machine.access().list_uploads(&request).unwrap();
             request.after = page.uploads.last().map(|last| (last.name.clone(), last.blob));
-            open.extend(page.uploads.iter().map(|upload| upload.name.to_string()));
+            upload_names.extend(page.uploads.iter().map(|upload| upload.name.to_string()));
             if !page.more {
                 break;
             }
         }
-        assert_eq!(open, ["a/open", "c/open", "home/alice/open"]);
+        assert_eq!(upload_names, ["a/open", "c/open", "home/alice/open"]);
     }
 }

@@ -1,4 +1,6 @@
-//! Runs random changes by several users, and compares each verdict and everything that each user sees with a map of names.
+//! Runs random changes by several users, and checks access control against a simple model.
+//!
+//! The model predicts which requests are allowed, and which names each user sees.
 
 use super::*;
 use proptest::collection::vec;
@@ -12,39 +14,50 @@ const DIRECTORIES: [&str; 5] = ["a", "a/b", "a/b/c", "a!", "d/e"];
 enum Step {
     Grant(&'static str, Principal, Rights),
     Revoke(&'static str, Principal),
+    /// Adds a user to the group `team` (true), or removes the user from it (false).
     Join(&'static str, bool),
     Create(&'static str),
     Delete(&'static str),
     Move(&'static str, &'static str),
 }
 
-/// The grants by the prefixes of their directories, and the members of the group `team`.
+/// The expected grants and group members.
 #[derive(Default)]
 struct Model {
+    /// The rights for each directory prefix, such as `a/b/`, and principal.
     grants: BTreeMap<(String, Principal), Rights>,
+    /// The members of the group `team`.
     team: BTreeSet<&'static str>,
 }
 
 impl Model {
-    fn of<'m>(&'m self, name: &'m str) -> impl Iterator<Item = (&'m str, Rights)> {
+    /// Returns the directory prefix and rights of each grant that applies to the user `name`.
+    fn grants_of<'m>(&'m self, name: &'m str) -> impl Iterator<Item = (&'m str, Rights)> {
         let applies = move |principal: &Principal| {
             [user(name), group("everyone")].contains(principal)
                 || *principal == group("team") && self.team.contains(name)
         };
+
         self.grants
             .iter()
-            .filter(move |((_, to), _)| applies(to))
+            .filter(move |((_, grantee), _)| applies(grantee))
             .map(|((prefix, _), rights)| (prefix.as_str(), *rights))
     }
 
-    /// Returns the rights on a name. That of a directory ends with a slash.
+    /// Returns a user's rights on a name. A directory's name must end with a slash.
     fn rights(&self, user: &str, text: &str) -> Rights {
-        let above = self.of(user).filter(|(prefix, _)| text.starts_with(prefix));
-        above.fold(if user == ADMIN { Rights::ALL } else { Rights::NONE }, |all, (_, rights)| all | rights)
+        let mut rights = if user == ADMIN { Rights::ALL } else { Rights::NONE };
+        for (prefix, granted_rights) in self.grants_of(user) {
+            if text.starts_with(prefix) {
+                rights = rights | granted_rights;
+            }
+        }
+        rights
     }
 
     fn allows(&self, user: &str, step: &Step) -> bool {
         let has = |text: &str, needed: Rights| needed.without(self.rights(user, text)).is_empty();
+
         match *step {
             Step::Grant(directory, ..) | Step::Revoke(directory, _) => {
                 has(&format!("{directory}/"), Right::Manage.into())
@@ -52,6 +65,7 @@ impl Model {
             Step::Join(..) => user == ADMIN,
             Step::Create(directory) | Step::Delete(directory) => has(&format!("{directory}/"), Right::Write.into()),
             Step::Move(from, to) => {
+                // Moving a tree that contains grants also needs the manage right at both ends.
                 let is_marked = self.grants.keys().any(|(prefix, _)| prefix.starts_with(&format!("{from}/")));
                 let manage = if is_marked { Right::Manage.into() } else { Rights::NONE };
                 has(from, Right::Read | Right::Write | manage) && has(to, manage | Right::Write.into())
@@ -70,12 +84,13 @@ impl Model {
             Step::Join(user, false) => _ = self.team.remove(user),
             Step::Create(_) | Step::Delete(_) => {}
             Step::Move(from, to) => {
-                let moved = |prefix: String| {
+                // Grants move with their directories.
+                let new_prefix = |prefix: String| {
                     prefix.strip_prefix(&format!("{from}/")).map(|rest| format!("{to}/{rest}")).unwrap_or(prefix)
                 };
                 let grants = std::mem::take(&mut self.grants).into_iter();
                 self.grants =
-                    grants.map(|((prefix, principal), rights)| ((moved(prefix), principal), rights)).collect();
+                    grants.map(|((prefix, principal), rights)| ((new_prefix(prefix), principal), rights)).collect();
             }
         }
     }
@@ -94,15 +109,19 @@ fn send(machine: &mut Machine, step: &Step) -> Result<(), Refusal> {
     }
 }
 
-/// Compares what a user finds by name, by id and in a listing.
-fn check_sight(machine: &Machine, model: &Model, user: &str) -> Result<(), TestCaseError> {
-    let mut listable = Vec::new();
+/// Checks the entries that a user sees by name, by id and in a listing against the model.
+fn check_visibility(machine: &Machine, model: &Model, user: &str) -> Result<(), TestCaseError> {
+    let mut expected_names = Vec::new();
     for entry in machine.list("", None, 1000).entries {
-        let (text, id) = (entry.text().to_string(), entry.inode());
+        let text = entry.text().to_string();
+        let id = entry.inode();
         let rights = model.rights(user, &text);
-        let is_visible = !rights.is_empty() || model.of(user).any(|(prefix, _)| prefix.starts_with(&text));
+        let leads_to_grant = model.grants_of(user).any(|(prefix, _)| prefix.starts_with(&text));
+        let is_visible = !rights.is_empty() || leads_to_grant;
+
         let by_name = machine.ask(user, |access| access.find_entry(&by_name(text.trim_end_matches('/'))));
-        prop_assert_eq!(by_name.ok().map(|found| found.rights), is_visible.then_some(rights), "{}", text);
+        prop_assert_eq!(by_name.ok().map(|lookup| lookup.rights), is_visible.then_some(rights), "{}", text);
+
         let by_id = machine.ask(user, |access| access.find_entry(&FileTarget::Inode(id))).unwrap();
         let shows_name = by_id.entry.map(|entry| entry.text() == text.as_str());
         prop_assert_eq!(
@@ -111,24 +130,32 @@ fn check_sight(machine: &Machine, model: &Model, user: &str) -> Result<(), TestC
             "{}",
             text
         );
-        listable.extend(rights.has(Right::List).then_some(entry.text()));
+
+        if rights.has(Right::List) {
+            expected_names.push(entry.text());
+        }
     }
-    let (mut request, mut listed) = (ListFiles { prefix: "".into(), after: None, limit: 2 }, Vec::new());
+
+    let mut request = ListFiles { prefix: "".into(), after: None, limit: 2 };
+    let mut listed_names = Vec::new();
     while let Ok(page) = machine.ask(user, |access| access.list(&request)) {
-        listed.extend(page.entries.iter().map(ListEntry::text));
-        request.after = listed.last().cloned();
+        listed_names.extend(page.entries.iter().map(ListEntry::text));
+        request.after = listed_names.last().cloned();
         if !page.more {
             break;
         }
     }
-    prop_assert_eq!(listed, listable);
+
+    prop_assert_eq!(listed_names, expected_names);
     Ok(())
 }
 
+/// Generates a step, and the user who sends it.
 fn steps() -> impl Strategy<Value = (&'static str, Step)> {
     let directory = || select(&DIRECTORIES[..]);
     let principal = || select(vec![user("alice"), user("bob"), group("team"), group("everyone")]);
     let rights = select(&["list", "read", "write", "list,read", "read,write", "all"][..]);
+
     let step = prop_oneof![
         3 => (directory(), principal(), rights).prop_map(|(on, to, rights)| Step::Grant(on, to, rights.parse().unwrap())),
         1 => (directory(), principal()).prop_map(|(on, from)| Step::Revoke(on, from)),
@@ -145,18 +172,23 @@ proptest! {
 
     #[test]
     fn users_can_do_and_see_exactly_what_their_grants_allow(steps in vec(steps(), 1..50)) {
-        let (mut machine, mut model) = (Machine::checked(), Model::default());
+        let mut machine = Machine::checked();
+        let mut model = Model::default();
         for name in USERS {
             machine.once(AddUser { name: name.to_owned(), home: None }).unwrap();
         }
+
         for (user, step) in steps {
             let result = machine.by(user, |machine| send(machine, &step));
             let is_denied = matches!(result, Err(Refusal::AccessDenied { .. } | Refusal::NotPermitted));
             prop_assert_eq!(is_denied, !model.allows(user, &step), "{} {:?}: {:?}", user, step, result);
+
             if result.is_ok() {
                 model.apply(step);
             }
-            USERS.into_iter().try_for_each(|user| check_sight(&machine, &model, user))?;
+            for user in USERS {
+                check_visibility(&machine, &model, user)?;
+            }
         }
     }
 }

@@ -1,45 +1,52 @@
-//! Sequences of requests that defeat a check of names alone. `docs/adr/0041-rights.md` lists them by these numbers.
+//! Attacks that would succeed if rights were checked by name only.
+//!
+//! `docs/adr/0041-rights.md` lists these sequences of requests under the same numbers.
 
 use super::super::small_file::small;
 use super::*;
 use crate::limit::PURGE_PASSED_MAX;
 
-/// Sequence 1.
+/// Sequence 1: a user guesses the inode id of another user's file.
 #[test]
 fn a_guessed_id_is_neither_the_base_nor_the_target_of_a_commit() {
     let (mut machine, file) = with_homes();
     machine.user = "mallory";
     let own = machine.upload("home/mallory/own", 0);
+
     for commit in
         [copy_of(&file, "home/mallory/copy", Expect::Any), copy_range(&file, 0, &own, 0..9), rewrite(&file, 0)]
     {
         assert_eq!(machine.once(commit), Err(Refusal::NotFound));
     }
+
     machine.by(ADMIN, |machine| machine.grant("home/alice", user("mallory"), "list")).unwrap();
     let copy = copy_of(&file, "home/mallory/copy", Expect::Any);
     assert_eq!(machine.once(copy.clone()), denied("mallory", Right::Read, "home/alice/pay"));
+
     machine.by(ADMIN, |machine| machine.grant("home/alice", user("mallory"), "read")).unwrap();
     machine.once(copy).unwrap();
     assert_eq!(machine.once(rewrite(&file, 0)), denied("mallory", Right::Write, "home/alice/pay"));
 }
 
-/// Sequence 2.
+/// Sequence 2: a user starts an upload in her own directory, and commits it elsewhere.
 #[test]
 fn bytes_that_were_prepared_in_one_directory_are_not_stored_in_another() {
     let (mut machine, _) = with_homes();
     let number = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start;
     machine.user = "mallory";
+
     let commit = |text| whole(text, Expect::Any, 9);
-    let prepared = Some(CheckedUpload::Small(Box::new(small(&machine, number))));
-    let opened = machine.staged_in("home/mallory/a", commit("home/alice/pay")).upload;
-    for upload in [prepared, opened] {
-        let refused = machine.once(commit("home/alice/pay").with_upload(upload.clone()));
-        assert_eq!(refused, denied("mallory", Right::Write, "home/alice"));
+    let small_upload = Some(CheckedUpload::Small(Box::new(small(&machine, number))));
+    let open_upload = machine.staged_in("home/mallory/a", commit("home/alice/pay")).upload;
+
+    for upload in [small_upload, open_upload] {
+        let result = machine.once(commit("home/alice/pay").with_upload(upload.clone()));
+        assert_eq!(result, denied("mallory", Right::Write, "home/alice"));
         machine.once(commit("home/mallory/a").with_upload(upload)).unwrap();
     }
 }
 
-/// Sequence 3.
+/// Sequence 3: a user loses a right after her log entry is built, but before it is applied.
 #[test]
 fn a_change_between_the_check_and_the_entry_is_not_missed() {
     let changes: [fn(&mut Machine); 4] = [
@@ -53,18 +60,20 @@ fn a_change_between_the_check_and_the_entry_is_not_missed() {
         machine.upload("team/work/old", 0);
         machine.grant("team", group("team"), "write").unwrap();
         machine.set_member("team", "mallory", true).unwrap();
+
         let commit = whole_at(FilePath::in_directory(machine.inode("team/work"), name("new")), Expect::Any, 9);
         let entry = machine.by("mallory", |machine| {
             let commit = machine.staged_in("team/work/new", commit);
             machine.entry(machine.key(1).of(commit))
         });
+
         assert!(machine.clone().execute(entry.clone()).is_ok());
         change(&mut machine);
         assert!(matches!(machine.execute(entry), Err(Refusal::DirectoryGone | Refusal::Revoked)));
     }
 }
 
-/// Sequence 4.
+/// Sequence 4: a new directory takes the name of another user's directory.
 #[test]
 fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     let mut machine = Machine::checked();
@@ -72,6 +81,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     let pay = machine.upload("hr/pay", 1);
     machine.remove("hr/pay");
     machine.open(1, "hr/secret-upload");
+
     machine.once(move_of("hr", "old-hr")).unwrap();
     machine.share("hr", "bob", "all");
     machine.user = "bob";
@@ -79,7 +89,9 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
         machine.upload(text, 0);
         machine.remove(text);
     }
-    let (mut after, mut names) = (None, Vec::new());
+
+    let mut after = None;
+    let mut names = Vec::new();
     loop {
         let request = ListDeleted { prefix: "hr/".into(), whole_name: false, after, limit: 1 };
         let page = machine.access().list_deleted(ClusterTime(0), &request).unwrap();
@@ -89,6 +101,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
         assert!(!position.windows(3).any(|bytes| bytes == b"pay"), "a position shows no skipped name");
     }
     assert_eq!(names, ["hr/a", "hr/z"]);
+
     let uploads = machine.access().list_uploads(&ListUploads { prefix: "hr/".into(), after: None, limit: 9 });
     assert_eq!(uploads.unwrap().uploads, []);
     assert_eq!(machine.link(pay.inode, "hr/pay"), Err(Refusal::NotFound));
@@ -96,7 +109,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     assert_eq!(machine.purge("hr/").files, 2);
     assert_eq!(machine.once(Purge { prefix: "".into(), whole_name: false }), denied("bob", Right::Manage, ""));
 
-    // The present grants on the old directory decide.
+    // Access to the deleted file follows the current grants on its old directory.
     machine.user = ADMIN;
     machine.grant("old-hr", user("bob"), "read,write").unwrap();
     machine.revoke("old-hr", user("alice")).unwrap();
@@ -111,12 +124,15 @@ fn a_purge_passes_over_a_limited_number_of_foreign_items() {
         machine.upload("hr/pay", 0);
         machine.remove("hr/pay");
     }
+
     machine.share("hr", "bob", "all");
-    let purged = machine.by("bob", |machine| machine.once(Purge { prefix: "hr/".into(), whole_name: false }));
-    assert_eq!(purged, denied("bob", Right::Manage, "hr/"));
+    let result = machine.by("bob", |machine| machine.once(Purge { prefix: "hr/".into(), whole_name: false }));
+    assert_eq!(result, denied("bob", Right::Manage, "hr/"));
 }
 
-/// Sequence 5. The test of sessions is next to the others about them.
+/// Sequence 5: a user reuses another user's upload or request key.
+///
+/// The session tests cover the same attack on sessions.
 #[test]
 fn uploads_and_kept_results_belong_to_their_user() {
     let (mut machine, _) = with_homes();
@@ -127,46 +143,50 @@ fn uploads_and_kept_results_belong_to_their_user() {
 
     machine.user = "mallory";
     assert_eq!(machine.resume(resume_request(2, "home/alice/new", 9)), Ok(FoundUpload::Nothing));
-    // Even the nonce does not help.
+
+    // Mallory cannot use alice's upload even if she knows its nonce.
     assert_eq!(machine.resume(resume_request(1, "home/alice/new", 9)), Err(Refusal::UploadGone));
     assert_eq!(machine.create(request, &[1, 2, 3]), Err(Refusal::UploadGone));
     assert_eq!(machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]), Err(Refusal::UploadGone));
     let upload = finished(blob, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[1, 2])])]);
     assert_eq!(machine.commit(upload), Err(Refusal::UploadGone));
-    let aborted = machine.apply(AbortUpload { blob, nonce: None });
-    assert_eq!(aborted, denied("mallory", Right::Manage, "home/alice/new"));
+    let abort_result = machine.apply(AbortUpload { blob, nonce: None });
+    assert_eq!(abort_result, denied("mallory", Right::Manage, "home/alice/new"));
     assert_eq!(machine.delete(7, "home/alice/pay"), Err(Refusal::Malformed));
 
     machine.user = "alice";
     assert!(matches!(machine.resume(resume_request(3, "home/alice/new", 9)), Ok(FoundUpload::Resumed(_))));
+
     machine.revoke("home/alice", user("alice")).unwrap();
     assert_eq!(machine.delete(7, "home/alice/pay"), Ok(result), "a retry gets the result of what was allowed");
-    let continued = machine.allocate(allocate_request(blob, 3, 0, 2), &[1, 2, 3]);
-    assert!(matches!(continued, Err(Refusal::AccessDenied { .. })), "{continued:?}");
+    let allocation = machine.allocate(allocate_request(blob, 3, 0, 2), &[1, 2, 3]);
+    assert!(matches!(allocation, Err(Refusal::AccessDenied { .. })), "{allocation:?}");
 }
 
-/// Sequence 7.
+/// Sequence 7: a copy of part of a blob would let its readers read the whole blob.
 #[test]
 fn a_part_of_a_blob_is_not_shared_with_another_marked_directory() {
     let (mut machine, file) = with_homes();
     machine.share("public", "mallory", "read");
     let target = machine.upload("public/target", 0);
-    let shortened = Commit { size: 9, ..copy_of(&file, "public/copy", Expect::Any) };
-    assert_eq!(machine.once(shortened), Err(Refusal::CrossesMark));
+
+    let partial_copy = Commit { size: 9, ..copy_of(&file, "public/copy", Expect::Any) };
+    assert_eq!(machine.once(partial_copy), Err(Refusal::CrossesMark));
     assert_eq!(machine.once(copy_range(&file, 5, &target, 0..9)), Err(Refusal::CrossesMark));
     machine.once(copy_range(&file, 0, &target, 0..file.size)).unwrap();
     machine.once(copy_of(&file, "public/whole", Expect::Any)).unwrap();
 
-    let cut = machine.send(punch(&file, 10..20)).unwrap();
-    assert_eq!(machine.once(copy_of(&cut, "public/copy", Expect::Any)), Err(Refusal::CrossesMark));
-    machine.once(copy_of(&cut, "home/alice/copy", Expect::Any)).unwrap();
-    // A client then uploads the bytes, and the base gives only its attributes.
-    let ranges = vec![EditedRange::uploaded((0..10).into()), EditedRange::hole((10..cut.size).into())];
-    let copy = machine.send(Commit { ranges, ..copy_of(&cut, "public/copy", Expect::Any) }).unwrap();
+    let punched_file = machine.send(punch(&file, 10..20)).unwrap();
+    assert_eq!(machine.once(copy_of(&punched_file, "public/copy", Expect::Any)), Err(Refusal::CrossesMark));
+    machine.once(copy_of(&punched_file, "home/alice/copy", Expect::Any)).unwrap();
+
+    // The client falls back to uploading the bytes, and takes only the attributes from the source.
+    let ranges = vec![EditedRange::uploaded((0..10).into()), EditedRange::hole((10..punched_file.size).into())];
+    let copy = machine.send(Commit { ranges, ..copy_of(&punched_file, "public/copy", Expect::Any) }).unwrap();
     assert_eq!(machine.locate_in(copy.inode, file.blob.unwrap()), Err(Refusal::NotFound));
 }
 
-/// Sequence 8.
+/// Sequence 8: a writer moves or removes a directory that has grants or a quota.
 #[test]
 fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() {
     let (mut machine, _) = with_homes();
@@ -175,27 +195,31 @@ fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() 
     machine.make_directory(1, "team/limited").unwrap();
     let quota = |text| SetQuota { target: by_name(text), change: Quota { bytes: Some(1), files: None }.into() };
     machine.once(quota("team/limited")).unwrap();
+
     machine.user = "mallory";
     machine.share("home/mallory/outer/door", "mallory", "all");
     machine.make_directory(2, "home/mallory/plain").unwrap();
     machine.make_directory(3, "team/other").unwrap();
-    let refused = denied("mallory", Right::Manage, "team");
-    assert_eq!(machine.once(move_of("home/mallory/outer", "team/outer")).map(drop), refused);
+
+    let denial = denied("mallory", Right::Manage, "team");
+    assert_eq!(machine.once(move_of("home/mallory/outer", "team/outer")).map(drop), denial);
     let exchange = ExchangeNames { paths: [path("team/other"), path("home/mallory/outer")], expected: None };
-    assert_eq!(machine.once(exchange).map(drop), refused);
+    assert_eq!(machine.once(exchange).map(drop), denial);
+
     for marked in ["team/empty", "team/limited"] {
-        assert_eq!(machine.once(move_of(marked, "home/mallory/taken")).map(drop), refused);
+        assert_eq!(machine.once(move_of(marked, "home/mallory/taken")).map(drop), denial);
         assert_eq!(
             machine.once(MoveName { replaces: true, ..move_of("home/mallory/plain", marked) }).map(drop),
-            refused
+            denial
         );
-        assert_eq!(machine.remove_directory(4, marked, false), refused);
+        assert_eq!(machine.remove_directory(4, marked, false), denial);
     }
-    // The trash is no way around.
-    let interface = machine.inode("home/mallory/outer/door");
+
+    // Restoring the directory from the trash needs the same right.
+    let marked_inode = machine.inode("home/mallory/outer/door");
     machine.remove_directory(5, "home/mallory/outer/door", false).unwrap();
-    assert_eq!(machine.link(interface, "team/door").map(drop), refused);
-    machine.link(interface, "home/mallory/door").unwrap();
+    assert_eq!(machine.link(marked_inode, "team/door").map(drop), denial);
+    machine.link(marked_inode, "home/mallory/door").unwrap();
     machine.once(move_of("home/mallory/plain", "team/plain")).unwrap();
 
     assert_eq!(machine.once(quota("home/mallory")).map(drop), denied("mallory", Right::Manage, "home"));

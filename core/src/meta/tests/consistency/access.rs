@@ -1,51 +1,101 @@
-//! Checks the indexes of grants, the marks that grants cause, and what each user has of each resource.
+//! Checks the indexes of grants, the marks that grants cause, and each user's resource counts.
 
 use super::super::super::inspect::{InodeRecord, Resource, StateRecord};
 use crate::encoding;
 use crate::limit::SMALL_RESULT_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The bytes that a stored request result is charged in addition to its encoded record.
+const RESULT_OVERHEAD_BYTES: u64 = 49;
+
+/// Panics unless the tables of grants, expired locks and allotments are consistent.
 pub fn check(records: &[StateRecord]) {
-    let (mut grants, mut index, mut marked) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-    let (mut authors, mut by_author) = (BTreeMap::new(), BTreeMap::new());
-    let (mut counted, mut allotments) = (BTreeMap::new(), BTreeMap::new());
-    let (mut listed, mut expired_locks) = (BTreeSet::new(), BTreeSet::new());
-    let mut count = |user, resource, amount| *counted.entry((user, resource)).or_default() += amount;
+    check_grants(records);
+    check_expired_locks(records);
+    check_allotments(records);
+}
+
+/// Checks that both indexes match the grants, and that exactly their directories are marked.
+fn check_grants(records: &[StateRecord]) {
+    let mut grants = BTreeMap::new();
+    let mut by_grantee = BTreeMap::new();
+    let mut by_author = BTreeMap::new();
+    let mut expected_by_author = BTreeMap::new();
+    let mut marked_directories = BTreeSet::new();
     let has_grants = |record: &InodeRecord| record.directory().is_some_and(|state| state.marks.has_grants);
+
+    for record in records {
+        match record {
+            StateRecord::Grants(id, row) => {
+                grants.extend(row.0.iter().map(|(grantee, rights)| ((grantee.clone(), *id), *rights)))
+            }
+            StateRecord::GrantedTo((grantee, id), grant) => {
+                expected_by_author.insert((grantee.clone(), grant.author.clone(), *id), grant.rights);
+                by_grantee.insert((grantee.clone(), *id), grant.rights);
+            }
+            StateRecord::GrantedBy(key, rights) => by_author.extend([(key.clone(), *rights)]),
+            StateRecord::Inode(id, record) if has_grants(record) => marked_directories.extend([*id]),
+            _ => {}
+        }
+    }
+
+    assert_eq!(grants, by_grantee);
+    assert_eq!(expected_by_author, by_author);
+    assert_eq!(grants.keys().map(|(_, id)| *id).collect::<BTreeSet<_>>(), marked_directories);
+    assert!(grants.values().all(|rights| !rights.is_empty()));
+}
+
+/// Checks that each row of expired locks is listed in its expired session.
+fn check_expired_locks(records: &[StateRecord]) {
+    let mut listed_locks = BTreeSet::new();
+    let mut expired_locks = BTreeSet::new();
+
+    for record in records {
+        match record {
+            StateRecord::ExpiredSession(id, session) => {
+                listed_locks.extend(session.locked.iter().map(|inode| (*inode, *id)))
+            }
+            StateRecord::ExpiredLocks(key, _) => expired_locks.extend([*key]),
+            _ => {}
+        }
+    }
+
+    assert!(expired_locks.is_subset(&listed_locks));
+}
+
+/// Recounts how much of each resource each user holds, and compares that with the allotments.
+fn check_allotments(records: &[StateRecord]) {
+    let mut allotments = BTreeMap::new();
+    let mut totals = BTreeMap::new();
+    let mut count = |user, resource, amount| *totals.entry((user, resource)).or_default() += amount;
+
     for record in records {
         match record.clone() {
-            StateRecord::Grants(id, all) => grants.extend(all.0.into_iter().map(|(to, rights)| ((to, id), rights))),
-            StateRecord::GrantedTo((to, id), grant) => {
-                authors.insert((to.clone(), grant.author, id), grant.rights);
-                index.insert((to, id), grant.rights);
-            }
-            StateRecord::GrantedBy(key, rights) => by_author.extend([(key, rights)]),
-            StateRecord::Inode(id, record) if has_grants(&record) => marked.extend([id]),
             StateRecord::Session(_, session) => {
                 count(session.user.clone(), Resource::Sessions, 1);
                 count(session.user, Resource::Locks, session.locks);
             }
-            StateRecord::ExpiredSession(id, expired) => {
-                count(expired.record.user, Resource::ExpiredLocks, expired.record.locks);
-                listed.extend(expired.locked.into_iter().map(|inode| (inode, id)));
+            StateRecord::ExpiredSession(_, session) => {
+                count(session.record.user, Resource::ExpiredLocks, session.record.locks);
             }
-            StateRecord::ExpiredLocks(key, _) => expired_locks.extend([key]),
             StateRecord::InodeReservation((user, _), _) => count(user, Resource::InodeReservations, 1),
-            StateRecord::Upload(_, it) => count(it.user, Resource::UnreportedBytes, it.charge.unreported_bytes),
+            StateRecord::Upload(_, upload) => {
+                count(upload.user, Resource::UnreportedBytes, upload.charge.unreported_bytes)
+            }
             StateRecord::Change(_, change) => count(change.user, Resource::DisplacedBytes, change.unused_bytes),
-            StateRecord::Request(_, kept) => {
-                let bytes = 49 + encoding::size(&kept) as u64;
-                count(kept.user, Resource::LargeResultBytes, if bytes > SMALL_RESULT_BYTES_MAX { bytes } else { 0 });
+            StateRecord::Request(_, result) => {
+                let bytes = RESULT_OVERHEAD_BYTES + encoding::size(&result) as u64;
+                if bytes > SMALL_RESULT_BYTES_MAX {
+                    count(result.user, Resource::LargeResultBytes, bytes);
+                }
             }
             StateRecord::Bucket(_, bucket) => count(bucket.owner, Resource::Buckets, 1),
             StateRecord::Allotment(key, amount) => allotments.extend([(key, amount)]),
             _ => {}
         }
     }
-    assert_eq!((&grants, authors), (&index, by_author));
-    assert_eq!(grants.keys().map(|(_, id)| *id).collect::<BTreeSet<_>>(), marked);
-    assert!(grants.values().all(|rights| !rights.is_empty()));
-    assert!(expired_locks.is_subset(&listed));
-    counted.retain(|_, amount: &mut u64| *amount > 0);
-    assert_eq!(counted, allotments);
+
+    // An allotment of zero has no row.
+    totals.retain(|_, amount: &mut u64| *amount > 0);
+    assert_eq!(totals, allotments);
 }

@@ -1,66 +1,134 @@
-//! Checks that the tables of snapshots agree with each other, with the marks, and with the blobs.
+//! Checks that the snapshot tables agree with each other, with the marks and with the blobs.
 
 use super::super::super::inspect::{BlobState, StateRecord};
 use crate::meta::inode::past;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Panics unless the snapshot tables are consistent.
 pub fn check(records: &[StateRecord]) {
-    let [mut roots, mut marked] = [(); 2].map(|()| BTreeSet::new());
-    let [mut listed, mut snapshots, mut named, mut deleted] = [(); 4].map(|()| BTreeSet::new());
-    let [mut rows, mut index, mut numbered] = [(); 3].map(|()| BTreeSet::new());
-    let [mut needed, mut uses] = [(); 2].map(|()| BTreeSet::new());
-    let (mut lengths, mut used, mut bytes, mut counted) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new(), (0, 0));
-    let (mut mirrors, mut checkpoints) = (0, BTreeSet::new());
+    check_roots(records);
+    check_past_indexes(records);
+    check_snapshot_bytes(records);
+}
+
+/// Checks that the roots list exactly the existing snapshots, and that each past row has a snapshot.
+fn check_roots(records: &[StateRecord]) {
+    let mut roots = BTreeSet::new();
+    let mut marked_directories = BTreeSet::new();
+    let mut root_counter = 0;
+    let mut mirrors = 0;
+    let mut mirror_counter = 0;
+
+    // These sets hold snapshots as (root, number).
+    let mut snapshots = BTreeSet::new();
+    let mut listed_snapshots = BTreeSet::new();
+    let mut named_snapshots = BTreeSet::new();
+    let mut deleted_snapshots = BTreeSet::new();
+    let mut snapshots_with_rows = BTreeSet::new();
+    let mut checkpoints = BTreeSet::new();
+
     for record in records {
-        match record.clone() {
+        match record {
             StateRecord::Counters((), counters) => {
-                counted = (*counters.snapshot_roots, *counters.snapshot_bytes);
-                mirrors -= counters.mirrors.cast_signed();
+                root_counter = *counters.snapshot_roots;
+                mirror_counter = *counters.mirrors;
             }
             StateRecord::Root(root, record) => {
-                roots.insert(root);
-                mirrors += i64::from(record.mirror.is_some());
-                checkpoints.extend(record.target().and_then(|target| Some((root, target.checkpoint?.number))));
-                listed.extend(record.snapshots.into_iter().map(|number| (root, number)));
+                roots.insert(*root);
+                mirrors += u64::from(record.mirror.is_some());
+                checkpoints.extend(record.target().and_then(|target| Some((*root, target.checkpoint?.number))));
+                listed_snapshots.extend(record.snapshots.iter().map(|number| (*root, *number)));
             }
-            StateRecord::Inode(id, record) if past::is_root(&record) => marked.extend([id]),
-            StateRecord::Snapshot(number, info) => snapshots.extend([(info.root, number)]),
-            StateRecord::SnapshotName((root, _), number) => named.extend([(root, number)]),
-            StateRecord::DeletedSnapshot(key, ()) => deleted.extend([key]),
+            StateRecord::Inode(id, record) if past::is_root(record) => marked_directories.extend([*id]),
+            StateRecord::Snapshot(number, info) => snapshots.extend([(info.root, *number)]),
+            StateRecord::SnapshotName((root, _), number) => named_snapshots.extend([(*root, *number)]),
+            StateRecord::DeletedSnapshot(key, ()) => deleted_snapshots.extend([*key]),
+            StateRecord::Past((_, root, number), _) => snapshots_with_rows.extend([(*root, *number)]),
+            StateRecord::PastGivenUp((root, _), ()) => assert!(roots.contains(root)),
+            _ => {}
+        }
+    }
+
+    assert_eq!(roots, marked_directories);
+    assert_eq!(roots.len() as u64, root_counter);
+    assert_eq!(mirrors, mirror_counter);
+
+    assert_eq!(listed_snapshots, snapshots);
+    assert_eq!(listed_snapshots, named_snapshots);
+    assert!(checkpoints.is_subset(&listed_snapshots));
+    assert!(listed_snapshots.is_disjoint(&deleted_snapshots));
+    assert!(deleted_snapshots.iter().all(|(root, _)| roots.contains(root)));
+    for snapshot in &snapshots_with_rows {
+        assert!(listed_snapshots.contains(snapshot) || deleted_snapshots.contains(snapshot));
+    }
+}
+
+/// Checks that the indexes by snapshot, by key and by blob match the past rows.
+fn check_past_indexes(records: &[StateRecord]) {
+    let mut rows = BTreeSet::new();
+    let mut by_snapshot = BTreeSet::new();
+    let mut by_key = BTreeSet::new();
+    let mut by_blob = BTreeSet::new();
+    let mut expected_by_blob = BTreeSet::new();
+
+    for record in records {
+        match record.clone() {
             StateRecord::Past((key, root, number), row) => {
-                needed.extend(past::kept_blob(&key, &row).map(|blob| (blob, root, row.owner, number)));
+                expected_by_blob.extend(past::kept_blob(&key, &row).map(|blob| (blob, root, row.owner, number)));
                 rows.insert((root, number, key));
             }
-            StateRecord::PastBy(key, ()) => index.extend([key]),
+            StateRecord::PastBy(key, ()) => by_snapshot.extend([key]),
             StateRecord::PastNumbers((key, root), numbers) => {
                 assert!(!numbers.0.is_empty() && numbers.0.is_sorted_by(|one, next| one < next));
-                numbered.extend(numbers.0.into_iter().map(|number| (root, number, key.clone())));
+                by_key.extend(numbers.0.into_iter().map(|number| (root, number, key.clone())));
             }
-            StateRecord::PastUse(key, ()) => uses.extend([key]),
-            StateRecord::PastBytes(root, sum) => bytes.extend([(root, sum)]),
-            StateRecord::PastGivenUp((root, _), ()) => assert!(roots.contains(&root)),
-            StateRecord::Use((blob, ..), ()) => used.extend([blob]),
+            StateRecord::PastUse(key, ()) => by_blob.extend([key]),
+            _ => {}
+        }
+    }
+
+    assert_eq!(rows, by_snapshot);
+    assert_eq!(rows, by_key);
+    assert_eq!(expected_by_blob, by_blob);
+}
+
+/// Recomputes the size of the blobs that only snapshots reference, for each root and in total.
+fn check_snapshot_bytes(records: &[StateRecord]) {
+    let mut total_bytes = 0;
+    let mut bytes_by_root = BTreeMap::new();
+    let mut blob_lengths = BTreeMap::new();
+    let mut snapshot_references = BTreeSet::new();
+    let mut blobs_of_files = BTreeSet::new();
+
+    for record in records {
+        match record {
+            StateRecord::Counters((), counters) => total_bytes = *counters.snapshot_bytes,
+            StateRecord::PastBytes(root, sum) => bytes_by_root.extend([(*root, *sum)]),
+            StateRecord::PastUse((blob, root, ..), ()) => snapshot_references.extend([(*blob, *root)]),
+            StateRecord::Use((blob, ..), ()) => blobs_of_files.extend([*blob]),
             StateRecord::Blob(number, blob) => {
-                lengths.extend(blob.length().map(|length| (number, length)));
-                used.extend(matches!(blob.state, BlobState::Stored { first_user: Some(_), .. }).then_some(number));
+                if let Some(length) = blob.length() {
+                    blob_lengths.insert(*number, length);
+                }
+                if matches!(blob.state, BlobState::Stored { first_user: Some(_), .. }) {
+                    blobs_of_files.insert(*number);
+                }
             }
             _ => {}
         }
     }
-    assert_eq!((&roots, roots.len() as u64), (&marked, counted.0));
-    assert_eq!((&listed, &listed, &rows, &rows, &needed), (&snapshots, &named, &index, &numbered, &uses));
-    assert!(mirrors == 0 && checkpoints.is_subset(&listed));
-    assert!(listed.is_disjoint(&deleted) && deleted.iter().all(|(root, _)| roots.contains(root)));
-    assert!(
-        rows.iter().all(|(root, number, _)| listed.contains(&(*root, *number)) || deleted.contains(&(*root, *number)))
-    );
-    let mut kept = BTreeMap::new();
-    for (blob, root) in BTreeSet::from_iter(uses.iter().map(|(blob, root, ..)| (*blob, *root))) {
-        let length = *lengths.get(&blob).expect("a kept blob is stored");
-        if !used.contains(&blob) {
-            *kept.entry(root).or_default() += length;
+
+    // A blob counts for each root that references it, but only once in the total.
+    let mut expected_by_root = BTreeMap::<_, u64>::new();
+    let mut snapshot_only_blobs = BTreeMap::new();
+    for (blob, root) in snapshot_references {
+        let length = *blob_lengths.get(&blob).expect("a kept blob is stored");
+        if !blobs_of_files.contains(&blob) {
+            *expected_by_root.entry(root).or_default() += length;
+            snapshot_only_blobs.insert(blob, length);
         }
     }
-    let only = BTreeSet::from_iter(uses.iter().map(|(blob, ..)| *blob).filter(|blob| !used.contains(blob)));
-    assert_eq!((kept, only.iter().map(|blob| lengths[blob]).sum()), (bytes, counted.1));
+
+    assert_eq!(expected_by_root, bytes_by_root);
+    assert_eq!(snapshot_only_blobs.values().sum::<u64>(), total_bytes);
 }

@@ -1,4 +1,4 @@
-//! What a recovered state accepts, and what it waits for.
+//! Tests which keys a recovered cluster accepts, and how it gets its lost revocations back.
 
 use super::super::recovery::recover;
 use super::*;
@@ -8,6 +8,7 @@ use crate::meta::recovery::admit_administrator;
 const AT: u64 = 1_800_000_000;
 
 impl Machine {
+    /// Builds a storage node's report that it has saved `saved` entries of the revocation list.
     fn list_report(&self, id: u64, saved: u64) -> RecordListReport {
         RecordListReport {
             node: NodeId(id),
@@ -25,10 +26,12 @@ impl Machine {
     }
 }
 
-/// Returns the first use of a key for the number 1 of a role on the host `oak`, which was certified `age` milliseconds before.
-fn root_key(id: u8, role: Role, age: u64) -> RecordRootKey {
+/// Builds the first use of a key for node 1 of a role on the host `oak`.
+///
+/// The key's certificate is `age_ms` old.
+fn root_key(id: u8, role: Role, age_ms: u64) -> RecordRootKey {
     let holder = KeyHolder { role, name: "1".into(), host: Some("oak".into()) };
-    let signed_after = Some(WallTime(START.0 - age));
+    let signed_after = Some(WallTime(START.0 - age_ms));
     RecordRootKey { presented: PresentedKey { key: key(id), holder, signed_after, is_member: true } }
 }
 
@@ -48,6 +51,7 @@ fn a_key_that_was_replaced_before_its_first_use_is_revoked_and_replaces_nothing(
 fn an_unknown_key_of_a_metadata_node_waits_until_the_node_is_a_member() {
     let mut machine = founded();
     recover(&mut machine, AT);
+
     let ghost = presented(3, Role::Metadata, "4");
     assert_eq!(machine.use_key(&ghost), Ok(false));
     assert_eq!(machine.use_key(&PresentedKey { is_member: true, ..ghost }), Ok(true));
@@ -59,19 +63,25 @@ fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_
     let mut machine = founded();
     machine.register(3, 3, 3).unwrap();
     machine.register(4, 4, 4).unwrap();
-    let stale = machine.list_report(1, 0);
+    let stale_report = machine.list_report(1, 0);
+
     recover(&mut machine, AT);
     let admin = RecoveryAdmin { key: key(7), name: "rescuer".into(), host: None };
     machine.state.write(admit_administrator(&machine.state, &admin).unwrap());
+
     let check = |machine: &Machine, id| query(check_lists_returned(&machine.state, Some(key(id))));
     assert_eq!(query(judge_key(&machine.state, &presented(7, Role::Admin, "rescuer"))), Ok(KeyVerdict::Listed));
     assert_eq!(check(&machine, 7), Ok(()));
 
-    assert_eq!(machine.apply(stale), Err(Refusal::StaleIncarnation), "it was for the earlier history");
+    assert_eq!(machine.apply(stale_report), Err(Refusal::StaleIncarnation), "it was for the earlier history");
     assert_eq!(check(&machine, ROOT), Err(Refusal::RevocationsAwaited { first: NodeId(1), nodes: 4 }));
-    (1..=2).for_each(|node| machine.report_list(node, 0));
+
+    for node in 1..=2 {
+        machine.report_list(node, 0);
+    }
     machine.once(SetNodeMode { node: NodeId(3), mode: NodeMode::Removed }).unwrap();
     assert_eq!(admission_waits(&machine.state).unwrap().lists, [NodeId(4)]);
+
     assert_eq!(machine.apply(SkipRevocationLists { nodes: vec![NodeId(9)] }), Err(Refusal::UnknownNode));
     assert!(check(&machine, ROOT).is_err());
     machine.apply(SkipRevocationLists { nodes: vec![NodeId(4)] }).unwrap();
@@ -82,13 +92,15 @@ fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_
 fn an_unknown_key_of_a_client_waits_for_an_administrator() {
     let mut machine = founded();
     recover(&mut machine, AT);
-    let unknown =
+
+    let unknown_keys =
         [presented(3, Role::Admin, "root"), presented(4, Role::Client, "alice"), presented(5, Role::Gateway, "1")];
-    for ghost in &unknown {
+    for ghost in &unknown_keys {
         assert_eq!(machine.use_key(ghost), Ok(false));
         assert_eq!(query(judge_key(&machine.state, ghost)), Err(Refusal::KeyNotAdmitted { key: ghost.key }));
         assert_eq!(machine.use_key(ghost), Err(Refusal::KeyNotAdmitted { key: ghost.key }));
     }
+
     assert_eq!(
         (admission_waits(&machine.state).unwrap().keys, machine.state_of(3)),
         (3, Some(CredentialState::Waiting))
@@ -101,10 +113,12 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
         [3, 4, 4, 8].map(|id| admit(&mut machine, id)),
         [Err(Refusal::NotFound), Ok(true), Ok(false), Err(Refusal::NotFound)]
     );
-    assert_eq!(machine.use_key(&unknown[0]), Err(Refusal::Revoked));
-    assert_eq!(query(judge_key(&machine.state, &unknown[1])), Ok(KeyVerdict::Listed));
+
+    assert_eq!(machine.use_key(&unknown_keys[0]), Err(Refusal::Revoked));
+    assert_eq!(query(judge_key(&machine.state, &unknown_keys[1])), Ok(KeyVerdict::Listed));
     assert!(renewable_holder(&machine.state, key(4)).is_ok());
     assert_eq!(admission_waits(&machine.state).unwrap().keys, 1);
+
     machine.revoke_with(ROOT, 4);
     assert_eq!(admit(&mut machine, 4), Err(Refusal::KeyRevoked { key: key(4) }));
 }
@@ -113,6 +127,7 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
 fn the_authority_lets_a_key_in_only_with_a_certificate_from_after_the_recovery() {
     let mut machine = founded();
     recover(&mut machine, AT);
+
     for (id, signed, is_accepted) in [(3, AT * 1000 - 1, false), (4, AT * 1000, true)] {
         let signed = |id| PresentedKey { signed_after: Some(WallTime(signed)), ..presented(id, Role::Admin, "bob") };
         assert_eq!(machine.apply(RecordRootKey { presented: signed(id) }), Ok(is_accepted));
@@ -129,19 +144,21 @@ fn returned_revocations_end_access_keys_rights_and_users_again() {
     machine.change_rights(ROOT, "list,read,write", "");
     let mut restored = machine.clone();
 
+    // The backup in `restored` misses the following five revocations.
     machine.once(RevokeAccessKey { id: "revoked".parse().unwrap() }).unwrap();
     machine.revoke_with(ROOT, 2);
     machine.once(RemoveUser { name: "bob".into() }).unwrap();
     machine.change_rights(ROOT, "", "read,write");
     machine.once(MakeDirectory { path: path("lost"), attributes: START.into(), is_exclusive: false }).unwrap();
-    let (directory, principal) = (by_name("lost"), Principal::Group(EVERYONE.into()));
+    let directory = by_name("lost");
+    let principal = Principal::Group(EVERYONE.into());
     machine.grant("lost", principal.clone(), "all").unwrap();
     machine.once(ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL }).unwrap();
-    let returned = RecordRevocations { entries: revocations(&machine.state, 0).unwrap() };
+    let returned_list = RecordRevocations { entries: revocations(&machine.state, 0).unwrap() };
 
     recover(&mut restored, AT);
     let mut granted_again = restored.clone();
-    assert_eq!(restored.apply(returned.clone()), Ok(5));
+    assert_eq!(restored.apply(returned_list.clone()), Ok(5));
     assert_eq!(signers.map(|signer| restored.accepts(&signer)), [false, false, true]);
     assert!(!USERS.contains(&restored.state, "bob".to_owned()).unwrap());
     let rights = |machine: &Machine| {
@@ -149,8 +166,9 @@ fn returned_revocations_end_access_keys_rights_and_users_again() {
     };
     assert_eq!(rights(&restored), ["list"]);
 
+    // A grant from after the recovery is not undone by an older revocation.
     granted_again.change_rights(ROOT, "all", "");
-    granted_again.apply(returned).unwrap();
+    granted_again.apply(returned_list).unwrap();
     assert_eq!(rights(&granted_again), ["list,read,write,manage"]);
 }
 
@@ -161,9 +179,11 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all
         machine.apply(root_key(id, Role::Metadata, 0)).unwrap();
     }
     assert_eq!([14, 34].map(|id| machine.state_of(id).unwrap()), [CredentialState::Revoked, CredentialState::Valid]);
+
     machine.report_list(1, 1);
     machine.report_list(2, 0);
     assert!(is_replaced_signer(&machine.state, key(14)).unwrap(), "node 2 has an older list");
+
     machine.report_list(2, 1);
     assert!(!is_replaced_signer(&machine.state, key(14)).unwrap());
 }
@@ -176,6 +196,10 @@ fn credentials_from_level_1_have_no_maker_and_a_key_that_was_replaced_then_is_sh
         machine.apply(RecordHolder { key: key(id), holder }).unwrap();
     }
     machine.once(RaiseLevel { level: FormatLevel::SECOND }).unwrap();
-    let listed = Vec::from_iter(machine.credentials().into_iter().map(|info| (info.state, info.maker, info.made)));
-    assert_eq!(listed, [CredentialState::Replaced, CredentialState::Valid].map(|state| (state, Maker::Unknown, None)));
+
+    let credentials = Vec::from_iter(machine.credentials().into_iter().map(|info| (info.state, info.maker, info.made)));
+    assert_eq!(
+        credentials,
+        [CredentialState::Replaced, CredentialState::Valid].map(|state| (state, Maker::Unknown, None))
+    );
 }

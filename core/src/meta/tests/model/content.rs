@@ -1,12 +1,14 @@
-//! The bytes of a file, as a list of pieces.
+//! The model of a file's bytes, as a list of pieces.
 
 use super::*;
 use std::ops::Range;
 
-/// The blob that has a piece, and its offset there; absent for zeros.
+/// The blob and blob offset where a piece starts, or `None` for a hole.
 pub type Origin = Option<(BlobNumber, u64)>;
 
-/// The origins and lengths of all pieces in file order. No piece continues the one before it.
+/// The origin and length of each piece, in file order.
+///
+/// Contiguous pieces are always joined, so equal contents compare as equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content(Vec<(Origin, u64)>);
 
@@ -40,7 +42,7 @@ impl Content {
         self.copied(range.start, range)
     }
 
-    /// Returns the content with another size, and then with these ranges overwritten.
+    /// Returns the content resized to `size`, with these sorted ranges overwritten.
     pub fn edited(&self, size: u64, ranges: &[(Range<u64>, Origin)]) -> Content {
         let mut content = Content::default();
         for (range, origin) in ranges {
@@ -51,32 +53,43 @@ impl Content {
         content
     }
 
-    /// Returns the ranges of an edit that puts the bytes from `offset` on at `to`.
-    pub fn copied(&self, offset: u64, to: Range<u64>) -> Vec<(Range<u64>, Origin)> {
-        let (mut part, mut end) = (Content::default(), to.start);
-        part.push_range(self, offset..offset + (to.end - to.start));
-        let placed = |(origin, length)| {
-            end += length;
-            (end - length..end, origin)
-        };
-        part.0.into_iter().map(placed).collect()
+    /// Returns the edit that copies the bytes at `offset` to the range `destination`.
+    pub fn copied(&self, offset: u64, destination: Range<u64>) -> Vec<(Range<u64>, Origin)> {
+        let mut part = Content::default();
+        part.push_range(self, offset..offset + (destination.end - destination.start));
+
+        let mut ranges = Vec::new();
+        let mut start = destination.start;
+        for (origin, length) in part.0 {
+            ranges.push((start..start + length, origin));
+            start += length;
+        }
+        ranges
     }
 
-    /// Appends a range of `other`, which has zeros beyond its end.
+    /// Appends a range of `other`. Bytes beyond the end of `other` become a hole.
     fn push_range(&mut self, other: &Content, range: Range<u64>) {
         let mut offset = 0;
         for (origin, length) in other.0.iter().copied().chain([(None, range.end)]) {
-            let (start, end) = (range.start.max(offset), range.end.min(offset + length));
+            let start = range.start.max(offset);
+            let end = range.end.min(offset + length);
             self.push(origin.map(|(blob, from)| (blob, from + start - offset)), end.saturating_sub(start));
             offset += length;
         }
     }
 
+    /// Appends a piece, or extends the last piece if the new one continues it.
     fn push(&mut self, origin: Origin, length: u64) {
-        match self.0.last_mut() {
-            _ if length == 0 => {}
-            Some((last, before)) if last.map(|(blob, from)| (blob, from + *before)) == origin => *before += length,
-            _ => self.0.push((origin, length)),
+        if length == 0 {
+            return;
+        }
+
+        if let Some((last_origin, last_length)) = self.0.last_mut()
+            && last_origin.map(|(blob, from)| (blob, from + *last_length)) == origin
+        {
+            *last_length += length;
+        } else {
+            self.0.push((origin, length));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The indexes of groups, computed from all chunks.
+//! The model of the group indexes, computed from all chunks.
 
 use super::blob::{Chunk, Upload};
 use super::*;
@@ -6,16 +6,16 @@ use super::*;
 type Groups = BTreeSet<(BlobNumber, u32)>;
 
 impl Model {
-    /// Returns the group of each chunk.
+    /// Returns every chunk together with its group.
     fn grouped<'m>(&'m self) -> impl Iterator<Item = ((BlobNumber, u32), &'m Chunk)> {
-        let of = |(blob, upload): (&BlobNumber, &'m Upload)| {
+        let chunks_of = |(blob, upload): (&BlobNumber, &'m Upload)| {
             let blob = *blob;
             upload.chunks.iter().map(move |(index, chunk)| ((blob, index / 16), chunk))
         };
-        self.uploads.iter().flat_map(of)
+        self.uploads.iter().flat_map(chunks_of)
     }
 
-    /// Returns the groups that a node has copies of.
+    /// Returns the groups with a replica on this node, including bad replicas.
     pub fn placed_on(&self, node: NodeId) -> Groups {
         self.grouped()
             .filter(|(_, chunk)| chunk.holders.contains(&node) || chunk.bad == Some(node))
@@ -23,14 +23,19 @@ impl Model {
             .collect()
     }
 
-    /// Returns the groups with missing copies, and the others in which repair has checked only some copies of a chunk.
+    /// Returns the groups that lack replicas, and the remaining groups that need checks.
     pub fn needing_repair(&self) -> (Groups, Groups) {
-        let groups = |holds: fn(&Chunk) -> bool| -> Groups {
-            self.grouped().filter(|(_, chunk)| holds(chunk)).map(|(group, _)| group).collect()
+        let groups = |predicate: fn(&Chunk) -> bool| -> Groups {
+            self.grouped().filter(|(_, chunk)| predicate(chunk)).map(|(group, _)| group).collect()
         };
-        let few = groups(|chunk| chunk.holders.len() < 3);
-        let unchecked =
-            groups(|chunk| !chunk.verified.is_empty() && chunk.verified != chunk.holders || chunk.holders.len() > 3);
-        (few.clone(), &unchecked - &few)
+
+        let needing_replicas = groups(|chunk| chunk.holders.len() < 3);
+        let needing_checks = groups(|chunk| {
+            let is_partly_verified = !chunk.verified.is_empty() && chunk.verified != chunk.holders;
+            is_partly_verified || chunk.holders.len() > 3
+        });
+
+        let needing_only_checks = &needing_checks - &needing_replicas;
+        (needing_replicas, needing_only_checks)
     }
 }

@@ -1,4 +1,4 @@
-//! Names, as one map of whole names.
+//! The model of the directory tree, as one map of full names.
 
 use super::*;
 
@@ -12,19 +12,21 @@ fn above(text: &str) -> impl Iterator<Item = &str> {
 }
 
 impl Model {
+    /// Allocates the next inode id.
     pub fn draw_inode(&mut self) -> InodeId {
         self.last_inode += 1;
         InodeId(self.last_inode)
     }
 
+    /// Returns the number of an inode's names. The root counts as having one.
     pub fn links(&self, inode: InodeId) -> u32 {
-        self.names.values().filter(|own| **own == inode).count() as u32 + u32::from(inode == InodeId::ROOT)
+        self.names.values().filter(|target| **target == inode).count() as u32 + u32::from(inode == InodeId::ROOT)
     }
 
-    /// Returns the name that the state uses for an inode. Of several, it keeps one for as long as that exists.
+    /// Returns an inode's primary name, or else its name in the trash, or else a placeholder.
     pub fn name_of(&self, inode: InodeId) -> FileName {
-        let last = || self.last_item(inode)?.origin.as_ref().map(|(text, _)| text);
-        self.first_names.get(&inode).or_else(last).map_or(FileName::of_nameless(inode), |text| name(text))
+        let name_in_trash = || self.last_item(inode)?.origin.as_ref().map(|(text, _)| text);
+        self.first_names.get(&inode).or_else(name_in_trash).map_or(FileName::of_nameless(inode), |text| name(text))
     }
 
     fn is_directory(&self, inode: InodeId) -> bool {
@@ -39,7 +41,7 @@ impl Model {
         above(text).next().map_or(InodeId::ROOT, |parent| self.names[parent])
     }
 
-    /// Returns the whole name of a path.
+    /// Returns the full name of a path, starting at the root.
     fn whole_name(&self, path: &FilePath) -> Result<String, Refusal> {
         match path.start {
             InodeId::ROOT => Ok(path.name.to_string()),
@@ -50,80 +52,92 @@ impl Model {
         }
     }
 
-    /// Returns the whole name of a path and what has it. Refuses a path that leads through a file.
+    /// Returns a path's full name and its inode, if any. Refuses a path that leads through a file.
     fn look(&self, path: &FilePath) -> Result<(String, Option<InodeId>), Refusal> {
         let text = self.whole_name(path)?;
         if above(&text).any(|parent| self.names.get(parent).is_some_and(|inode| !self.is_directory(*inode))) {
             return Err(Refusal::NameConflict);
         }
-        let present = self.names.get(&text).copied();
-        Ok((text, present))
+
+        let occupant = self.names.get(&text).copied();
+        Ok((text, occupant))
     }
 
+    /// Returns a path's full name and its inode, which must exist and match `expected`.
     fn existing(&self, path: &FilePath, expected: Option<InodeId>) -> Result<(String, InodeId), Refusal> {
         let text = self.whole_name(path)?;
         let inode = self.names.get(&text).copied().filter(|inode| expected.is_none_or(|expected| expected == *inode));
         Ok((text, inode.ok_or(Refusal::NotFound)?))
     }
 
-    /// Returns the file that has a name. Refuses a name that no file can have.
+    /// Returns the file at a path, if any. Refuses a path that is a directory or leads through a file.
     pub fn occupant(&self, path: &FilePath) -> Result<Option<InodeId>, Refusal> {
-        let (_, present) = self.look(path)?;
-        if present.is_some_and(|inode| self.is_directory(inode)) { Err(Refusal::NameConflict) } else { Ok(present) }
+        let (_, file) = self.look(path)?;
+        if file.is_some_and(|inode| self.is_directory(inode)) { Err(Refusal::NameConflict) } else { Ok(file) }
     }
 
-    /// Keeps the directory of a name if the request asks for that.
+    /// With `Parents::Existing`, makes the parent of `text` stay even when it becomes empty.
     fn keep_parent(&mut self, text: &str, parents: Parents) {
         let parent = self.parent(text);
         self.directories.entry(parent).and_modify(|is_kept| *is_kept |= parents == Parents::Existing);
     }
 
+    /// Creates the missing directories above a name, if `parents` allows that.
     fn make_parents(&mut self, text: &str, parents: Parents) -> Result<(), Refusal> {
-        let missing: Vec<&str> = above(text).filter(|parent| !self.names.contains_key(*parent)).collect();
-        for parent in missing.into_iter().rev() {
+        let missing_parents: Vec<&str> = above(text).filter(|parent| !self.names.contains_key(*parent)).collect();
+        for parent in missing_parents.into_iter().rev() {
             if parents == Parents::Existing {
                 return Err(Refusal::DirectoryGone);
             }
+
             let inode = self.draw_inode();
             self.directories.insert(inode, false);
             self.names.insert(parent.to_owned(), inode);
             self.first_names.insert(inode, parent.to_owned());
         }
+
         self.keep_parent(text, parents);
         Ok(())
     }
 
-    /// Gives an inode a name, and takes that from what has it.
+    /// Gives an inode a name. An entry that already has the name moves to the trash.
     pub fn put_name(&mut self, path: &FilePath, inode: InodeId) -> Result<(), Refusal> {
         let text = self.whole_name(path)?;
         if self.names.contains_key(&text) {
             self.unlink(&text, RemovalReason::Replaced, path.parents)?;
         }
+
         self.make_parents(&text, path.parents)?;
         self.first_names.entry(inode).or_insert(text.clone());
         self.names.insert(text, inode);
         Ok(())
     }
 
+    /// Moves a name to the trash.
     fn unlink(&mut self, text: &str, reason: RemovalReason, parents: Parents) -> Result<(), Refusal> {
         if !self.children(text).is_empty() {
             return Err(Refusal::DirectoryNotEmpty);
         }
+
         self.keep_parent(text, parents);
         let inode = self.names.remove(text).unwrap();
+
+        // If this was the primary name, promote the next one in the order of the links table.
         if self.first_names[&inode] == text {
-            let others = self.names.iter().filter(|(_, own)| **own == inode).map(|(text, _)| text);
-            match others.min_by_key(|text| (self.parent(text), *text)) {
+            let other_names = self.names.iter().filter(|(_, target)| **target == inode).map(|(text, _)| text);
+            match other_names.min_by_key(|text| (self.parent(text), *text)) {
                 Some(next) => self.first_names.insert(inode, next.clone()),
                 None => self.first_names.remove(&inode),
             };
         }
+
         self.discard(inode, Some((text.to_owned(), reason)), None);
         Ok(())
     }
 
     /// Removes the directories that are empty and not kept.
     fn prune(&mut self) {
+        // Reverse order visits children before their parents.
         for (text, inode) in self.names.clone().into_iter().rev() {
             if self.directories.get(&inode) == Some(&false) && self.children(&text).is_empty() {
                 self.names.remove(&text);
@@ -138,6 +152,7 @@ impl Model {
         if self.is_directory(inode) {
             return Err(Refusal::NotFound);
         }
+
         self.unlink(&text, RemovalReason::Deleted, path.parents)?;
         self.prune();
         Ok(self.file_info(inode, path.name.clone()))
@@ -149,9 +164,11 @@ impl Model {
             (_, Some(_)) => return Err(Refusal::NameExists),
             (_, None) => {
                 let inode = self.draw_inode();
-                self.put_name(&request.path, inode).map(|()| inode)?
+                self.put_name(&request.path, inode)?;
+                inode
             }
         };
+
         self.directories.insert(inode, true);
         Ok(self.directory_info(inode, request.path.name.clone()))
     }
@@ -161,7 +178,9 @@ impl Model {
         if !self.is_directory(inode) {
             return Err(Refusal::NotFound);
         }
+
         if request.when_empty && !self.children(&text).is_empty() {
+            // The directory will disappear with its last entry.
             self.directories.insert(inode, false);
         } else {
             self.unlink(&text, RemovalReason::Deleted, request.path.parents)?;
@@ -172,15 +191,18 @@ impl Model {
 
     pub fn rename(&mut self, request: &MoveName) -> Result<MovedName, Refusal> {
         let (from, inode) = self.existing(&request.from, request.expected)?;
-        let (to, present) = self.look(&request.to)?;
+        let (to, occupant) = self.look(&request.to)?;
+
         if is_below(&to, &from) {
             return Err(Refusal::MoveIntoItself);
         }
-        if present.is_some_and(|present| !request.replaces || self.is_directory(present) != self.is_directory(inode)) {
+        let can_replace = |other| request.replaces && self.is_directory(other) == self.is_directory(inode);
+        if !occupant.is_none_or(can_replace) {
             return Err(Refusal::NameExists);
         }
-        if present != Some(inode) {
-            if present.is_some() {
+
+        if occupant != Some(inode) {
+            if occupant.is_some() {
                 self.unlink(&to, RemovalReason::Replaced, request.to.parents)?;
             }
             self.keep_parent(&from, request.from.parents);
@@ -188,6 +210,7 @@ impl Model {
             self.move_trees(&[(&from, &to)]);
             self.prune();
         }
+
         Ok(match self.describe(inode, request.to.name.clone()) {
             ListEntry::File(file) => MovedName::File(file),
             ListEntry::Directory(_) => MovedName::Directory,
@@ -196,26 +219,32 @@ impl Model {
 
     pub fn exchange(&mut self, ExchangeNames { paths, expected }: &ExchangeNames) -> Result<[ListEntry; 2], Refusal> {
         let existing = |side: usize| self.existing(&paths[side], expected.map(|inodes| inodes[side]));
-        let [(first, first_inode), (second, second_inode)] = [existing(0)?, existing(1)?];
+        let (first, first_inode) = existing(0)?;
+        let (second, second_inode) = existing(1)?;
         if is_below(&first, &second) || is_below(&second, &first) {
             return Err(Refusal::MoveIntoItself);
         }
+
         if first_inode != second_inode {
             self.keep_parent(&first, paths[0].parents);
             self.keep_parent(&second, paths[1].parents);
             self.move_trees(&[(&first, &second), (&second, &first)]);
         }
+
         Ok([self.describe(second_inode, paths[0].name.clone()), self.describe(first_inode, paths[1].name.clone())])
     }
 
-    /// Gives the second name of each pair to what has the first one.
+    /// Applies all (from, to) moves at once, including to the names below each `from`.
     fn move_trees(&mut self, moves: &[(&str, &str)]) {
-        let moved = |text: String| match moves.iter().find(|(from, _)| text == *from || is_below(&text, from)) {
+        let new_name = |text: String| match moves.iter().find(|(from, _)| text == *from || is_below(&text, from)) {
             Some((from, to)) => format!("{to}{}", &text[from.len()..]),
             None => text,
         };
-        self.names = std::mem::take(&mut self.names).into_iter().map(|(text, inode)| (moved(text), inode)).collect();
-        self.first_names.values_mut().for_each(|text| *text = moved(text.clone()));
+
+        self.names = std::mem::take(&mut self.names).into_iter().map(|(text, inode)| (new_name(text), inode)).collect();
+        for text in self.first_names.values_mut() {
+            *text = new_name(text.clone());
+        }
     }
 
     pub fn link(&mut self, &MakeLink { inode, ref path, replaces }: &MakeLink) -> Result<ListEntry, Refusal> {
@@ -225,14 +254,21 @@ impl Model {
         if self.is_directory(inode) && self.links(inode) > 0 {
             return Err(Refusal::LinkToDirectory);
         }
-        let (text, present) = self.look(path)?;
-        match present.map(|present| (self.is_directory(inode), self.is_directory(present))) {
-            None => {}
-            Some((false, false)) if replaces => {}
-            Some((false, true)) if path.parents == Parents::Implicit => return Err(Refusal::NameConflict),
-            Some(_) => return Err(Refusal::NameExists),
+
+        let (text, occupant) = self.look(path)?;
+        if let Some(other) = occupant {
+            let is_file = !self.is_directory(inode);
+            if is_file && self.is_directory(other) && path.parents == Parents::Implicit {
+                return Err(Refusal::NameConflict);
+            }
+
+            let can_replace = replaces && is_file && !self.is_directory(other);
+            if !can_replace {
+                return Err(Refusal::NameExists);
+            }
         }
-        if present != Some(inode) {
+
+        if occupant != Some(inode) {
             self.put_name(path, inode)?;
             self.restore(inode, &text);
             self.directories.entry(inode).and_modify(|is_kept| *is_kept = true);
@@ -240,15 +276,15 @@ impl Model {
         Ok(self.describe(inode, path.name.clone()))
     }
 
-    /// Returns what a request with an inode id finds.
+    /// Looks up an inode by its id.
     pub fn find(&self, inode: InodeId) -> Option<ListEntry> {
         self.is_usable(inode).then(|| self.describe(inode, self.name_of(inode)))
     }
 
     /// Returns the listing of all files and kept directories.
     pub fn listing(&self) -> Vec<ListEntry> {
-        let listed = self.names.iter().filter(|(_, inode)| self.directories.get(inode) != Some(&false));
-        let mut entries: Vec<_> = listed.map(|(text, inode)| self.describe(*inode, name(text))).collect();
+        let listed_names = self.names.iter().filter(|(_, inode)| self.directories.get(inode) != Some(&false));
+        let mut entries: Vec<_> = listed_names.map(|(text, inode)| self.describe(*inode, name(text))).collect();
         entries.sort_by_key(ListEntry::text);
         entries
     }
@@ -264,9 +300,9 @@ impl Model {
     fn directory_info(&self, inode: InodeId, name: FileName) -> DirectoryInfo {
         let text = &self.first_names[&inode];
         let children = self.children(text);
+
         DirectoryInfo {
             snapshot: Default::default(),
-
             inode,
             parent: self.parent(text),
             name,

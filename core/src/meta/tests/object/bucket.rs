@@ -12,16 +12,21 @@ fn a_user_gets_no_bucket_while_its_removed_ones_have_more_in_the_trash_than_its_
     machine.signer = machine.add_signer("eve");
     let change = ChangeUser { name: "eve".to_owned(), quota: bytes(100).into(), ..Default::default() };
     machine.as_admin(|machine| machine.once(change)).unwrap();
+
+    // Two removed buckets leave 120 bytes in the trash, which exceeds the quota of 100.
     for name in ["first", "second"] {
-        let (bucket, file) = (machine.once(new_bucket(name)).unwrap().directory, format!("{name}/a"));
+        let bucket = machine.once(new_bucket(name)).unwrap().directory;
+        let file = format!("{name}/a");
         machine.as_admin(|machine| {
             machine.store(&file, 60).unwrap();
             machine.remove(&file);
         });
         machine.once(RemoveBucket { bucket, keeps_files: false }).unwrap();
     }
+
     let refusal = machine.once(new_bucket("third")).unwrap_err();
     assert_eq!((refusal.is_retryable(), refusal), (false, BucketRefusal::RemovedBucketsFull.into()));
+
     machine.as_admin(|machine| machine.purge("first/"));
     machine.once(new_bucket("third")).unwrap();
 }
@@ -34,9 +39,11 @@ fn a_request_for_a_removed_bucket_does_not_bring_it_back() {
         bucket.machine.once(new_bucket("more")),
         Err(Refusal::Bucket(BucketRefusal::TooManyBuckets { .. }))
     ));
+
     bucket.put("d/a", 1);
     let remove = RemoveBucket { bucket: bucket.id, keeps_files: false };
     assert_eq!(bucket.machine.once(remove.clone()), refused(BucketRefusal::NotEmpty));
+
     bucket.delete("d/a", None).unwrap();
     bucket.machine.once(remove).unwrap();
     assert_ne!(bucket.machine.once(new_bucket("pics")).unwrap().directory, bucket.id);
@@ -48,14 +55,17 @@ fn only_a_manager_adopts_a_directory_and_hard_links_prevent_versioning() {
     let Bucket { mut machine, .. } = Bucket::new();
     let file = machine.as_admin(|machine| machine.upload("docs/a", 1));
     machine.as_admin(|machine| machine.link(file.inode, "elsewhere")).unwrap();
+
     machine.signer = machine.add_signer("bob");
     assert_eq!(machine.once(new_bucket("docs")), refused(BucketRefusal::NameTaken));
     let adopt = CreateBucket { adopts: true, ..new_bucket("docs") };
     assert!(matches!(machine.once(adopt.clone()), Err(Refusal::AccessDenied { .. })));
+
     machine.as_admin(|machine| machine.grant("docs", user("bob"), "manage")).unwrap();
     let mut bucket = Bucket { id: machine.once(adopt).unwrap().directory, machine };
     assert_eq!(bucket.open("a", None).unwrap().summary.size, file.size);
     assert_eq!(bucket.change(BucketChange::Versioning(Versioning::Enabled)), refused(BucketRefusal::HasHardLinks));
+
     bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: true }).unwrap();
     assert!(bucket.machine.stat("docs/a").is_ok());
 }
@@ -66,15 +76,19 @@ fn a_policy_and_an_acl_do_not_withdraw_each_other() {
     let anonymous = || Principal::Group(ANONYMOUS.to_owned());
     let grant = |below: Option<&str>, rights| PolicyGrant { below: below.map(name), principal: anonymous(), rights };
     let grants = vec![grant(None, Right::List.into()), grant(Some("public"), Right::Read.into())];
+
+    // Apply a change, and return the rights of an anonymous request outside and inside `public/`.
     let rights = |bucket: &mut Bucket, change| {
         bucket.change(change).unwrap();
         let caller = Caller::Signed { gateway: String::new(), signer: Signer::Anonymous };
-        let found = |text| Access::of(&bucket.machine.state, &caller).unwrap().find_entry(&by_name(text));
-        ["pics/a", "pics/public/a"].map(|text| found(text).map_or(Rights::NONE, |it| it.rights).to_string())
+        let look_up = |text| Access::of(&bucket.machine.state, &caller).unwrap().find_entry(&by_name(text));
+        ["pics/a", "pics/public/a"].map(|text| look_up(text).map_or(Rights::NONE, |lookup| lookup.rights).to_string())
     };
+
     let acl = || BucketChange::Acl([(anonymous(), Right::List.into())].into());
     let policy = || BucketChange::Policy(Some(BucketPolicy { text: "{}".into(), grants: grants.clone() }));
     let everyone = BucketChange::Acl([(Principal::Group(EVERYONE.to_owned()), Rights::ALL)].into());
+
     assert_eq!(rights(&mut bucket, everyone), ["none", "none"], "nobody is no user");
     assert_eq!(rights(&mut bucket, acl()), ["list", "list"]);
     assert_eq!(rights(&mut bucket, policy()), ["list", "list,read"]);
@@ -89,10 +103,12 @@ fn a_revoked_key_stops_at_once_also_if_its_id_returns() {
     let mut bucket = Bucket::new();
     bucket.put("a", 1);
     assert_eq!(bucket.machine.add_key("second", "alice", None), Err(Refusal::NotPermitted), "a key makes no keys");
+
     bucket.machine.as_admin(|machine| machine.once(RevokeAccessKey { id: "alice".parse().unwrap() })).unwrap();
     bucket.machine.as_admin(|machine| machine.add_key("alice", "alice", Some("another-secret"))).unwrap();
     assert_eq!(bucket.open("a", None), refused(BucketRefusal::NoSuchAccessKey));
     assert_eq!(bucket.put_with(bucket.object("a", 2)), refused(BucketRefusal::NoSuchAccessKey));
+
     bucket.machine.as_admin(|machine| machine.once(RemoveUser { name: "alice".to_owned() })).unwrap();
     assert_eq!(bucket.machine.rows_of(ACCESS_KEYS.number()) + bucket.machine.rows_of(USER_KEYS.number()), 0);
 }
@@ -101,33 +117,39 @@ fn a_revoked_key_stops_at_once_also_if_its_id_returns() {
 fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
     let Bucket { mut machine, .. } = Bucket::new();
     machine.signer = None;
-    let imported = "a-secret-of-another-system-that-is-longer-than-one-block";
-    machine.add_key("old", "alice", Some(imported)).unwrap();
+    let imported_secret = "a-secret-of-another-system-that-is-longer-than-one-block";
+    machine.add_key("old", "alice", Some(imported_secret)).unwrap();
+
     let secrets = |machine: &Machine| {
         ["alice", "old"].map(|id| query(access_key(&machine.state, &id.parse().unwrap())).map(|key| key.secret))
     };
-    let (before, exported) = (secrets(&machine), machine.access().export_key_secret().unwrap());
-    assert_eq!(before[1].as_ref().map(AccessSecret::reveal), Ok(imported));
-    machine.once(ImportKeySecret { secret: exported }).unwrap();
+    let secrets_before = secrets(&machine);
+    let exported_secret = machine.access().export_key_secret().unwrap();
+    assert_eq!(secrets_before[1].as_ref().map(AccessSecret::reveal), Ok(imported_secret));
+    machine.once(ImportKeySecret { secret: exported_secret }).unwrap();
 
+    // Replay the log as a backup stores it, with its secrets hidden.
     let mut restored = Machine { user: ADMIN, ..Machine::default() };
     for mut entry in machine.log.clone() {
         entry.command.hide_secrets();
         let bytes = crate::encoding::encode(&entry);
-        assert!(
-            [&imported.as_bytes()[..8], &exported.0[..8]].iter().all(|it| !bytes.windows(8).any(|part| part == *it))
-        );
+        for secret_start in [&imported_secret.as_bytes()[..8], &exported_secret.0[..8]] {
+            assert!(!bytes.windows(8).any(|part| part == secret_start));
+        }
         drop(restored.execute(entry));
     }
+
+    // Recover both the original state and the backup.
     for machine in [&mut machine, &mut restored] {
         let changes =
             crate::meta::recovery::begin_history(&machine.state, History::default(), TokenSecret([2; 32]), START);
         machine.state.write(changes.unwrap());
         machine.now = time(&machine.state).unwrap().0;
     }
-    assert_eq!(secrets(&machine), before, "the state of a metadata node has the secret");
+    assert_eq!(secrets(&machine), secrets_before, "the state of a metadata node has the secret");
     assert_eq!(secrets(&restored), [refused(BucketRefusal::SecretLost), refused(BucketRefusal::SecretLost)]);
+
     assert_eq!(restored.once(ImportKeySecret { secret: KeySecret([3; 32]) }), Err(Refusal::NotFound));
-    restored.once(ImportKeySecret { secret: exported }).unwrap();
-    assert_eq!(secrets(&restored), before);
+    restored.once(ImportKeySecret { secret: exported_secret }).unwrap();
+    assert_eq!(secrets(&restored), secrets_before);
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::limit::LIFECYCLE_PAGE_MAX;
 
+/// Returns an enabled rule that matches every object and expires nothing.
 fn rule() -> LifecycleRule {
     LifecycleRule { is_enabled: true, ..LifecycleRule::default() }
 }
@@ -11,35 +12,43 @@ fn rule() -> LifecycleRule {
 fn objects_become_versions_and_then_go_with_their_markers() {
     let mut bucket = Bucket::versioned();
     let filter = ObjectFilter { prefix: "old".into(), ..ObjectFilter::default() };
-    let expiring = LifecycleRule { filter, expiry: Some(ObjectExpiry::Days(2)), older_version_days: Some(1), ..rule() };
-    let disabled = LifecycleRule { is_enabled: false, expiry: Some(ObjectExpiry::Days(1)), ..rule() };
-    bucket.change(BucketChange::Lifecycle(vec![expiring, disabled])).unwrap();
+    let expiry_rule =
+        LifecycleRule { filter, expiry: Some(ObjectExpiry::Days(2)), older_version_days: Some(1), ..rule() };
+    let disabled_rule = LifecycleRule { is_enabled: false, expiry: Some(ObjectExpiry::Days(1)), ..rule() };
+    bucket.change(BucketChange::Lifecycle(vec![expiry_rule, disabled_rule])).unwrap();
     for (key, content) in [("new", 1), ("old", 2), ("old", 3)] {
         bucket.put(key, content);
     }
-    let mut after = |milliseconds| {
+
+    // Each version is shown as `key=content`, and a delete marker as `key=-`.
+    let mut versions_after = |milliseconds| {
         bucket.machine.wait(milliseconds);
         bucket.expire();
         bucket.versions().join(" ")
     };
-    assert_eq!(after(DAY_MS - 1), "new=1 old=3 old=2");
-    assert_eq!(after(1), "new=1 old=3");
-    assert_eq!(after(DAY_MS), "new=1 old=- old=3");
-    assert_eq!(after(DAY_MS), "new=1 old=-");
-    assert_eq!(after(DAY_MS), "new=1");
+    assert_eq!(versions_after(DAY_MS - 1), "new=1 old=3 old=2");
+    assert_eq!(versions_after(1), "new=1 old=3");
+    assert_eq!(versions_after(DAY_MS), "new=1 old=- old=3");
+    assert_eq!(versions_after(DAY_MS), "new=1 old=-");
+    assert_eq!(versions_after(DAY_MS), "new=1");
 }
 
 #[test]
 fn a_pass_reaches_every_version_and_keeps_the_newest() {
     let mut bucket = Bucket::versioned();
     bucket.machine.is_checked = false;
-    let keeping = LifecycleRule { older_version_days: Some(1), older_versions_kept: Some(1), ..rule() };
-    bucket.change(BucketChange::Lifecycle(vec![keeping])).unwrap();
+    let keep_one = LifecycleRule { older_version_days: Some(1), older_versions_kept: Some(1), ..rule() };
+    bucket.change(BucketChange::Lifecycle(vec![keep_one])).unwrap();
+
+    // Give each key more versions than fit into one page. Their contents are 0 to 210.
     for key in ["a", "b"] {
-        (0..=LIFECYCLE_PAGE_MAX as u8 + 10).for_each(|content| assert!(bucket.put(key, content).is_some()));
+        for content in 0..=LIFECYCLE_PAGE_MAX as u8 + 10 {
+            assert!(bucket.put(key, content).is_some());
+        }
     }
     bucket.delete("b", None).unwrap();
     bucket.machine.is_checked = true;
+
     bucket.machine.wait(DAY_MS);
     bucket.expire();
     assert_eq!(bucket.versions(), ["a=210", "a=209", "b=-", "b=210"]);
@@ -53,6 +62,7 @@ fn the_log_entry_checks_each_object_again() {
     bucket
         .change(BucketChange::Lifecycle(vec![LifecycleRule { filter, expiry: Some(ObjectExpiry::Days(1)), ..rule() }]))
         .unwrap();
+
     let tag = |bucket: &mut Bucket, key, tags| {
         bucket
             .machine
@@ -63,12 +73,17 @@ fn the_log_entry_checks_each_object_again() {
         bucket.put(key, 1);
         tag(&mut bucket, key, tags.clone());
     }
+
+    // The leader selects all three objects for expiry.
     bucket.machine.wait(DAY_MS);
     let command = LifecyclePass::default().advance(&bucket.machine.state, ClusterTime(DAY_MS), START).unwrap().unwrap();
     assert_eq!(command.versions.len(), 3);
+
+    // Two of them change before the entry is applied.
     bucket.put("replaced", 2);
     tag(&mut bucket, "replaced", tags);
     tag(&mut bucket, "untagged", BTreeMap::new());
+
     assert_eq!(bucket.machine.apply(command.clone()), Err(Refusal::NotPermitted));
     bucket.machine.as_admin(|machine| machine.apply(command)).unwrap();
     assert_eq!(bucket.versions(), ["replaced=2", "untagged=1"]);
@@ -81,17 +96,20 @@ fn a_moved_file_expires_as_if_it_were_new() {
         bucket.put(key, 1);
     }
     bucket.machine.wait(30 * DAY_MS);
-    let mut week = LifecycleRule { expiry: Some(ObjectExpiry::Days(7)), ..rule() };
-    week.filter.prefix = "tmp/".to_owned();
-    bucket.change(BucketChange::Lifecycle(vec![week])).unwrap();
+
+    let mut one_week_rule = LifecycleRule { expiry: Some(ObjectExpiry::Days(7)), ..rule() };
+    one_week_rule.filter.prefix = "tmp/".to_owned();
+    bucket.change(BucketChange::Lifecycle(vec![one_week_rule])).unwrap();
+
     for name in ["file", "directory"] {
         let request = move_of(&format!("pics/old/{name}"), &format!("pics/tmp/{name}"));
         bucket.machine.as_admin(|machine| machine.once(request)).unwrap();
     }
-    for (days, left) in [(0, 2), (6, 2), (2, 0)] {
+
+    for (days, remaining_objects) in [(0, 2), (6, 2), (2, 0)] {
         bucket.machine.wait(days * DAY_MS);
         bucket.expire();
-        assert_eq!(bucket.versions().len(), left, "after {days} more days");
+        assert_eq!(bucket.versions().len(), remaining_objects, "after {days} more days");
     }
 }
 
@@ -104,12 +122,14 @@ fn nothing_expires_in_a_read_only_root() {
     for key in ["a", "demoted/b"] {
         bucket.put(key, 1);
     }
+
     for change in [MirrorChange::Allow("alice".to_owned()), MirrorChange::Demote] {
         bucket
             .machine
             .as_admin(|machine| machine.once(ChangeMirror { directory: by_name("pics/demoted"), change }))
             .unwrap();
     }
+
     bucket.machine.wait(DAY_MS);
     bucket.expire();
     assert!(bucket.machine.stat("pics/a").is_err() && bucket.machine.stat("pics/demoted/b").is_ok());

@@ -4,17 +4,20 @@ use super::*;
 use crate::id::History;
 
 impl Bucket {
-    fn locked(default: Option<(RetentionMode, RetentionPeriod)>) -> Bucket {
+    /// Creates a versioned bucket with object lock enabled.
+    fn locked(locking: Locking) -> Bucket {
         let mut bucket = Bucket::versioned();
-        bucket.change(BucketChange::Locking(Locking { default })).unwrap();
+        bucket.change(BucketChange::Locking(locking)).unwrap();
         bucket
     }
 
+    /// Changes the retention or legal hold of the object `a`.
     fn lock(&mut self, change: ObjectChange) -> Result<(), Refusal> {
         self.machine.once(ChangeObject { key: self.key("a"), version: None, change }).map(drop)
     }
 }
 
+/// Returns a change that retains an object until `days` after the cluster's start.
 fn retention(mode: RetentionMode, days: u64, bypasses_governance: bool) -> ObjectChange {
     let retention = Some(ObjectRetention { mode, until: file_time(days * DAY_MS).into() });
     ObjectChange::Retention { retention, bypasses_governance }
@@ -22,50 +25,63 @@ fn retention(mode: RetentionMode, days: u64, bypasses_governance: bool) -> Objec
 
 #[test]
 fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
-    let mut bucket = Bucket::locked(Some((RetentionMode::Compliance, RetentionPeriod::Days(2))));
+    let mut bucket = Bucket::locked(Locking { default: Some((RetentionMode::Compliance, RetentionPeriod::Days(2))) });
     bucket.machine.signer = None;
     let file = bucket.machine.upload("pics/a", 1);
     let version = Some(ObjectVersion::Id(file.commit));
-    let lowered = bucket.machine.once(SetReplication { target: by_name("pics/a"), copies: Some(1) });
-    assert_eq!(lowered, refused(BucketRefusal::Locked));
+
+    // Even the administrator cannot weaken the version's protection.
+    let fewer_copies = bucket.machine.once(SetReplication { target: by_name("pics/a"), copies: Some(1) });
+    assert_eq!(fewer_copies, refused(BucketRefusal::Locked));
     assert_eq!(bucket.change(BucketChange::Versioning(Versioning::Suspended)), refused(BucketRefusal::WrongState));
     assert_eq!(bucket.lock(retention(RetentionMode::Compliance, 1, true)), refused(BucketRefusal::Locked));
     assert_eq!(bucket.lock(retention(RetentionMode::Governance, 9, true)), refused(BucketRefusal::Locked));
 
-    // A clock jumps ahead, and the same end is set again, which then seems to be over.
-    let late = |bucket: &Bucket, id| RequestKey { time: file_time(9 * DAY_MS), ..bucket.machine.key(id) };
-    let again = ChangeObject { key: bucket.key("a"), version, change: retention(RetentionMode::Compliance, 2, true) };
-    bucket.machine.apply(late(&bucket, 1).of(again)).unwrap();
+    // A client's clock jumps past the end of the retention. The client sets the same end again, and tries to delete.
+    let future_key = |bucket: &Bucket, id| RequestKey { time: file_time(9 * DAY_MS), ..bucket.machine.key(id) };
+    let same_retention =
+        ChangeObject { key: bucket.key("a"), version, change: retention(RetentionMode::Compliance, 2, true) };
+    bucket.machine.apply(future_key(&bucket, 1).of(same_retention)).unwrap();
     let objects = vec![DeleteObject { key: bucket.key("a"), version, condition: ObjectCondition::default() }];
-    let deleted = bucket.machine.apply(late(&bucket, 2).of(DeleteObjects { objects, bypasses_governance: true }));
-    assert_eq!(deleted, Ok(vec![Err(BucketRefusal::Locked)]));
+    let results = bucket.machine.apply(future_key(&bucket, 2).of(DeleteObjects { objects, bypasses_governance: true }));
+    assert_eq!(results, Ok(vec![Err(BucketRefusal::Locked)]));
 
+    // Remove the file, recover the metadata, and advance to the last millisecond of the retention.
     bucket.machine.remove("pics/a");
     let changes = crate::meta::recovery::begin_history(&bucket.machine.state, History::default(), SECRET, START);
     bucket.machine.state.write(changes.unwrap());
     bucket.machine.now = time(&bucket.machine.state).unwrap().0 + 2 * DAY_MS - 1;
+
+    // The version survives a lifecycle rule, a shortage of space and explicit deletions.
     let rule = LifecycleRule { is_enabled: true, older_version_days: Some(1), ..LifecycleRule::default() };
     bucket.change(BucketChange::Lifecycle(vec![rule])).unwrap();
     bucket.expire();
     while bucket.machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap() {}
     assert_eq!(bucket.delete_with("a", version, true), Err(BucketRefusal::Locked));
-    let removed = bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: false });
-    assert_eq!(removed, refused(BucketRefusal::NotEmpty));
+    let removal = bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: false });
+    assert_eq!(removal, refused(BucketRefusal::NotEmpty));
+
     bucket.machine.wait(1);
     assert_eq!(bucket.delete("a", version), Ok(None));
 }
 
 #[test]
 fn only_a_manager_bypasses_governance_or_lifts_a_legal_hold() {
-    let mut bucket = Bucket::locked(None);
-    let (version, alice, bob) = (bucket.put("a", 1), bucket.machine.signer.clone(), bucket.machine.add_signer("bob"));
+    let mut bucket = Bucket::locked(Locking { default: None });
+    let version = bucket.put("a", 1);
+    let alice = bucket.machine.signer.clone();
+    let bob = bucket.machine.add_signer("bob");
     bucket.change(BucketChange::Acl([(access::user("bob"), Right::Write.into())].into())).unwrap();
+
+    // Bob can only write, so he can add locks but not weaken them.
     bucket.machine.signer = bob;
     bucket.lock(retention(RetentionMode::Governance, 2, false)).unwrap();
     assert_eq!(bucket.delete_with("a", version, true), Err(BucketRefusal::Locked));
     assert_eq!(bucket.lock(retention(RetentionMode::Governance, 1, true)), refused(BucketRefusal::Locked));
     bucket.lock(ObjectChange::LegalHold(true)).unwrap();
     assert_eq!(bucket.lock(ObjectChange::LegalHold(false)), refused(BucketRefusal::Locked));
+
+    // Alice owns the bucket. She must lift the legal hold before she can bypass governance.
     bucket.machine.signer = alice;
     assert_eq!(bucket.delete_with("a", version, true), Err(BucketRefusal::Locked));
     bucket.lock(ObjectChange::LegalHold(false)).unwrap();
@@ -75,15 +91,18 @@ fn only_a_manager_bypasses_governance_or_lifts_a_legal_hold() {
 
 #[test]
 fn a_lock_covers_the_headers_and_the_metadata_of_a_version_but_not_its_tags() {
-    let mut bucket = Bucket::locked(None);
+    let mut bucket = Bucket::locked(Locking { default: None });
     bucket.put("a", 1);
     let names = [HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, TAG_ATTRIBUTE].map(|start| format!("{start}x"));
     let set = |bucket: &mut Bucket, name: &String, value| {
-        let (target, change) = (FileTarget::Path(bucket.key("a").path()), AttributeChange::default());
+        let target = FileTarget::Path(bucket.key("a").path());
+        let change = AttributeChange::default();
         let extended = Some(ExtendedChange { name: name.clone(), value });
         bucket.machine.once(SetAttributes { target, change, extended }).map(drop)
     };
+
     assert_eq!(names.each_ref().map(|name| set(&mut bucket, name, Some(vec![1]))), [Ok(()), Ok(()), Ok(())]);
+
     bucket.lock(ObjectChange::LegalHold(true)).unwrap();
     for value in [Some(vec![2]), None] {
         let results = names.each_ref().map(|name| set(&mut bucket, name, value.clone()));
@@ -95,18 +114,23 @@ fn a_lock_covers_the_headers_and_the_metadata_of_a_version_but_not_its_tags() {
 fn a_lock_is_refused_where_it_would_not_be_enforced() {
     let mut bucket = Bucket::new();
     assert_eq!(bucket.change(BucketChange::Locking(Locking::default())), refused(BucketRefusal::WrongState));
+
     let mut object = bucket.object("a", 1);
     object.properties.lock.legal_hold = Some(true);
     assert_eq!(bucket.put_with(object), refused(BucketRefusal::NoLocking));
+
     bucket.put("a", 1);
     assert_eq!(bucket.lock(ObjectChange::LegalHold(true)), refused(BucketRefusal::NoLocking));
 }
 
 #[test]
 fn a_bucket_allows_the_retentions_that_its_owner_is_allowed() {
-    let mut bucket = Bucket::locked(None);
-    let (id, bob) = (bucket.id, bucket.machine.add_signer("bob"));
+    let mut bucket = Bucket::locked(Locking { default: None });
+    let id = bucket.id;
+    let bob = bucket.machine.add_signer("bob");
     bucket.put("a", 1);
+
+    // Transfer the bucket to bob, who may lock objects for two days.
     bucket.machine.as_admin(|machine| {
         machine
             .once(crate::model::ChangeUser { name: "bob".to_owned(), lock_days: Some(2), ..Default::default() })
@@ -116,8 +140,10 @@ fn a_bucket_allows_the_retentions_that_its_owner_is_allowed() {
             "bob"
         );
     });
+
     let compliance = |days| retention(RetentionMode::Compliance, days, false);
     assert!(bucket.lock(compliance(1)).is_err(), "the former owner has lost her rights");
+
     bucket.machine.signer = bob;
     assert_eq!(bucket.lock(compliance(3)), refused(BucketRefusal::LockNotAllowed { days: 2 }));
     bucket.lock(compliance(2)).unwrap();

@@ -1,22 +1,24 @@
-//! Names that others use: former top-level names, and homes.
+//! Protects names that others rely on: former top-level names, and home directories.
 
 use super::access::user;
 use super::*;
 use crate::limit::FORMER_BUCKETS_PER_OWNER_MAX;
 use crate::meta::state::FORMER_BUCKET_COUNTS;
 
-/// Returns a cluster at this level in which eve signs the requests.
+/// Returns a cluster at this format level, in which eve signs the requests.
 fn with_eve(level: FormatLevel) -> Machine {
     let mut machine = Machine { is_checked: true, ..Machine::at_level(level, 3) };
     machine.signer = machine.add_signer("eve");
     machine
 }
 
+/// Creates a bucket and removes it again.
 fn create_and_remove(machine: &mut Machine, name: &str) -> Result<(), Refusal> {
     let bucket = machine.once(new_bucket(name))?.directory;
     machine.once(RemoveBucket { bucket, keeps_files: false })
 }
 
+/// Returns a request that adds a user with a home directory.
 fn with_home(user: &str, home: &str) -> AddUser {
     AddUser { name: user.to_owned(), home: Some(name(home).into()) }
 }
@@ -32,14 +34,17 @@ fn only_an_administrator_makes_a_bucket_of_a_name_that_was_removed_or_moved_away
             machine.once(DeleteFile { path: name(file).into(), expected: None }).unwrap();
         }
         for (from, to) in [("moved", "elsewhere"), ("drained/a", "elsewhere/b")] {
-            let (from, to) = (name(from).into(), name(to).into());
+            let from = name(from).into();
+            let to = name(to).into();
             machine.once(MoveName { from, to, replaces: false, expected: None }).unwrap();
         }
     });
+
     for name in ["emptied", "moved", "drained", "file", "home"] {
         assert_eq!(machine.once(new_bucket(name)), refused(BucketRefusal::NameReserved), "{name}");
     }
     assert_eq!(create_and_remove(&mut machine, "deep"), Ok(()), "only top-level names count");
+
     let for_eve = CreateBucket { owner: Some("eve".to_owned()), ..new_bucket("emptied") };
     machine.as_admin(|machine| machine.once(for_eve)).unwrap();
 }
@@ -47,12 +52,17 @@ fn only_an_administrator_makes_a_bucket_of_a_name_that_was_removed_or_moved_away
 #[test]
 fn the_name_of_a_removed_bucket_stays_with_its_owner_until_others_use_it() {
     let mut machine = with_eve(FormatLevel::SECOND);
-    let (eve, bob) = (machine.signer.clone(), machine.add_signer("bob"));
+    let eve = machine.signer.clone();
+    let bob = machine.add_signer("bob");
     create_and_remove(&mut machine, "hers").unwrap();
+
     machine.signer = bob;
     assert_eq!(create_and_remove(&mut machine, "hers"), refused(BucketRefusal::NameReserved));
+
     machine.signer = eve;
     create_and_remove(&mut machine, "hers").unwrap();
+
+    // The administrator uses the name for a plain directory.
     machine.as_admin(|machine| {
         machine.upload("hers/a", 1);
         machine.once(DeleteFile { path: name("hers/a").into(), expected: None }).unwrap();
@@ -66,12 +76,15 @@ fn a_user_who_removes_many_buckets_frees_only_its_own_oldest_names() {
     for name in ["oldest", "used-again", "used-again"] {
         create_and_remove(&mut machine, name).unwrap();
     }
+
+    // Put eve at her limit of former names.
     machine.tamper(|state| {
         FORMER_BUCKET_COUNTS.put(state, "eve".to_owned(), &FORMER_BUCKETS_PER_OWNER_MAX);
     });
     for name in ["newer", "newest"] {
         create_and_remove(&mut machine, name).unwrap();
     }
+
     machine.signer = machine.add_signer("bob");
     let is_free = ["oldest", "used-again", "newest"].map(|name| create_and_remove(&mut machine, name).is_ok());
     assert_eq!(is_free, [true, false, false]);
@@ -82,6 +95,7 @@ fn a_home_is_not_put_where_another_user_has_rights() {
     let mut machine = with_eve(FormatLevel::SECOND);
     let acl = [(Principal::Group(EVERYONE.to_owned()), Right::Read.into())].into();
     machine.once(CreateBucket { acl, ..new_bucket("lure") }).unwrap();
+
     machine.signer = None;
     let holder = |machine: &mut Machine, home| match machine.once(with_home("alice", home)) {
         Err(Refusal::HomeShared(shared)) => format!("{} on {}", shared.principal, shared.directory),
@@ -90,9 +104,11 @@ fn a_home_is_not_put_where_another_user_has_rights() {
     for home in ["lure", "lure/deep/alice"] {
         assert_eq!(holder(&mut machine, home), "user eve on lure");
     }
+
     machine.once(RemoveUser { name: "eve".to_owned() }).unwrap();
     assert_eq!(holder(&mut machine, "lure/alice"), "group everyone on lure");
 
+    // These grants do not prevent a home, and a removed user's home can be reused.
     machine.once(with_home("bob", "home/bob")).unwrap();
     machine.grant("/", user("bob"), "read").unwrap();
     machine.grant("home", Principal::Group(EVERYONE.to_owned()), "list").unwrap();
@@ -108,6 +124,7 @@ fn before_the_upgrade_is_finalized_the_leader_protects_homes() {
     assert_eq!(query(machine.access().check_bucket_name(&create)), refused(BucketRefusal::NameReserved));
     machine.apply(create.clone()).expect("release 0.1.0 has allowed this");
     assert_eq!(query(machine.access().check_bucket_name(&create)), Ok(()));
+
     machine.signer = None;
     assert!(matches!(query(machine.access().check_home(&with_home("bob", "home/bob"))), Err(Refusal::HomeShared(_))));
 }

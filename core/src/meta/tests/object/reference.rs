@@ -1,4 +1,4 @@
-//! Walks the list of references: each kind is named, listed, counted, changed, given up and recovered.
+//! Checks that every kind of blob reference is named, listed, counted, changed, abandoned and recovered.
 
 use super::super::recovery::recover;
 use super::*;
@@ -7,27 +7,29 @@ use crate::meta::record::{InodePlace, InodeRecord, Retention};
 use crate::meta::state::INODES;
 use crate::repair::FileStatus;
 
+/// The size of the referenced blob.
 const BYTES: u64 = 10;
 
-/// The bucket `pics` with a quota, and one reference in it.
-struct Kept {
+/// The bucket `pics` with a quota, and one blob reference in it.
+struct Fixture {
     bucket: Bucket,
     reference: BlobReference,
     blob: BlobNumber,
 }
 
-impl Kept {
-    /// Makes a reference with the key `d/a`, and no other one with bytes.
-    fn new(kind: ReferenceKind) -> Kept {
+impl Fixture {
+    /// Creates a reference of this kind with the key `d/a`. No other reference has any bytes.
+    fn new(kind: ReferenceKind) -> Fixture {
         let mut bucket = if kind == ReferenceKind::OlderVersion { Bucket::versioned() } else { Bucket::new() };
         bucket.machine.signer = None;
         let change = Quota { bytes: Some(1 << 30), files: None }.into();
         bucket.machine.once(SetQuota { target: by_name("pics"), change }).unwrap();
-        let file = |bucket: &mut Bucket| bucket.machine.send(whole("pics/d/a", Expect::Any, BYTES)).unwrap();
+
+        let store_file = |bucket: &mut Bucket| bucket.machine.send(whole("pics/d/a", Expect::Any, BYTES)).unwrap();
         let (role, file) = match kind {
-            ReferenceKind::File => (ReferenceRole::File, file(&mut bucket)),
+            ReferenceKind::File => (ReferenceRole::File, store_file(&mut bucket)),
             ReferenceKind::OlderVersion => {
-                let file = file(&mut bucket);
+                let file = store_file(&mut bucket);
                 bucket.put("d/a", 2);
                 (ReferenceRole::OlderVersion(ObjectVersion::Id(file.commit)), file)
             }
@@ -36,31 +38,36 @@ impl Kept {
                 (ReferenceRole::Part(upload.id, 7), bucket.part(&upload, 7, BYTES).unwrap())
             }
             ReferenceKind::Held => {
-                let (file, machine) = (file(&mut bucket), &mut bucket.machine);
+                let file = store_file(&mut bucket);
+                let machine = &mut bucket.machine;
                 let session = machine.once(OpenSession { label: String::new() }).unwrap();
                 machine.apply(SetClaim { session, inode: file.inode, number: 1, locks: Some(Vec::new()) }).unwrap();
+
+                // After the grace period, only the session's claim keeps the file.
                 machine.remove("pics/d/a");
                 machine.wait(delete_grace_ms());
                 machine.reclaim_all();
                 (ReferenceRole::Held(session), file)
             }
             ReferenceKind::Trash => {
-                file(&mut bucket);
+                store_file(&mut bucket);
                 (ReferenceRole::Trash, bucket.machine.remove("pics/d/a"))
             }
             ReferenceKind::Displaced => {
-                let file = file(&mut bucket);
+                let file = store_file(&mut bucket);
                 bucket.machine.send(punch(&file, 0..BYTES)).unwrap();
                 (ReferenceRole::Displaced, file)
             }
             ReferenceKind::Snapshot => {
-                let (file, machine) = (file(&mut bucket), &mut bucket.machine);
+                let file = store_file(&mut bucket);
+                let machine = &mut bucket.machine;
                 let id = ReferenceId::Snapshot(file.inode, machine.take("pics", "s").unwrap().number);
                 machine.remove("pics/d/a");
                 machine.expire_all();
+
                 let reference =
                     BlobReference { name: name("pics/.snapshots/s/d/a"), role: ReferenceRole::Snapshot, id };
-                return Kept { bucket, reference, blob: file.blob.unwrap() };
+                return Fixture { bucket, reference, blob: file.blob.unwrap() };
             }
             ReferenceKind::Upload => {
                 let create = CreateBlob { size_hint: Some(BYTES), ..create_request(1, "pics/d/a") };
@@ -70,31 +77,34 @@ impl Kept {
                     .machine
                     .allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[1, 2, 3])
                     .unwrap();
+
                 let reference = BlobReference {
                     name: name("pics/d/a"),
                     role: ReferenceRole::Upload,
                     id: ReferenceId::Upload(blob),
                 };
-                return Kept { bucket, reference, blob };
+                return Fixture { bucket, reference, blob };
             }
         };
-        let id = if kind == ReferenceKind::Displaced { ReferenceId::Displaced } else { ReferenceId::Version };
-        let text = if kind == ReferenceKind::Held { format!("pics/#{}", file.inode) } else { "pics/d/a".to_owned() };
-        let reference = BlobReference { name: name(&text), role, id: id(file.inode, file.commit) };
-        Kept { bucket, reference, blob: file.blob.unwrap() }
+
+        let make_id = if kind == ReferenceKind::Displaced { ReferenceId::Displaced } else { ReferenceId::Version };
+        let reference_name =
+            if kind == ReferenceKind::Held { format!("pics/#{}", file.inode) } else { "pics/d/a".to_owned() };
+        let reference = BlobReference { name: name(&reference_name), role, id: make_id(file.inode, file.commit) };
+        Fixture { bucket, reference, blob: file.blob.unwrap() }
     }
 
     fn references(&self) -> Vec<BlobReference> {
         self.bucket.machine.access().find_references(&FindReferences { blob: self.blob }).unwrap()
     }
 
-    /// Returns what repair is asked for.
+    /// Returns the blob's status and replication factor, as repair sees them.
     fn need(&self) -> (FileStatus, u8) {
         let facts = group_facts(&self.bucket.machine.state, &[(self.blob, GroupIndex(0))]).unwrap();
         facts.first().map_or((FileStatus::Gone, 0), |group| (group.purpose, group.replication))
     }
 
-    /// Counts the copies while no node is alive.
+    /// Counts the replicas as if all storage nodes were dead.
     fn count(&self, without: Option<NodeId>) -> CountedCopies {
         self.bucket.machine.access().count_copies(CountCopies { without, after: None }, &BTreeMap::new()).unwrap()
     }
@@ -103,37 +113,45 @@ impl Kept {
         self.bucket.machine.once(SetReferenceCopies { reference: self.reference.id, copies }).map(drop)
     }
 
+    /// Asks to abandon the reference as lost, while only the nodes in `present` are alive.
     fn give_up(&mut self, present: &[u64]) -> Result<ReferenceFate, Refusal> {
         let request = GiveUp { reference: self.reference.id, lost: (self.blob, GroupIndex(0)) };
         Ok(self.bucket.machine.once(AbandonReference { request, present: ids(present).into_iter().collect() })?.fate)
     }
 
+    /// Sets or lifts a legal hold on the reference, which must be an older version.
     fn lock(&mut self, is_held: bool) {
         let ReferenceRole::OlderVersion(version) = self.reference.role else { panic!("it is a version") };
+
         self.bucket.change(BucketChange::Locking(Locking::default())).unwrap();
-        let (key, change) = (self.bucket.key("d/a"), ObjectChange::LegalHold(is_held));
+        let key = self.bucket.key("d/a");
+        let change = ObjectChange::LegalHold(is_held);
         self.bucket.machine.once(ChangeObject { key, version: Some(version), change }).unwrap();
     }
 }
 
-fn listed(
+/// Lists all references of one kind whose names start with `prefix`, or equal it if `is_whole` is set.
+fn all_references(
     machine: &Machine,
     kind: ReferenceKind,
     prefix: &str,
     is_whole: bool,
 ) -> Result<Vec<ListedReference>, Refusal> {
     let names = ReferenceNames { prefix: prefix.into(), is_whole };
-    let (mut request, mut all) = (ListReferences { kind, names, after: None }, Vec::new());
+    let mut request = ListReferences { kind, names, after: None };
+    let mut references = Vec::new();
+
     loop {
         let page = query(machine.access().list_references(&request))?;
-        all.extend(page.references);
+        references.extend(page.references);
         request.after = page.next;
         if request.after.is_none() {
-            return Ok(all);
+            return Ok(references);
         }
     }
 }
 
+/// Returns every kind of reference except that of a named file.
 fn unnamed_kinds() -> impl Iterator<Item = ReferenceKind> {
     ReferenceKind::ALL.into_iter().filter(|kind| *kind != ReferenceKind::File)
 }
@@ -141,8 +159,8 @@ fn unnamed_kinds() -> impl Iterator<Item = ReferenceKind> {
 #[test]
 fn why_and_fsck_name_every_reference() {
     for kind in ReferenceKind::ALL {
-        let kept = Kept::new(kind);
-        assert_eq!(kept.references(), std::slice::from_ref(&kept.reference));
+        let fixture = Fixture::new(kind);
+        assert_eq!(fixture.references(), std::slice::from_ref(&fixture.reference));
         let raises_alarm = match kind {
             ReferenceKind::File
             | ReferenceKind::OlderVersion
@@ -151,34 +169,48 @@ fn why_and_fsck_name_every_reference() {
             | ReferenceKind::Snapshot => true,
             ReferenceKind::Trash | ReferenceKind::Displaced | ReferenceKind::Upload => false,
         };
-        let CountedCopies { totals, files, others, .. } = kept.count(None);
-        assert_eq!((totals.unavailable, kept.need().0 == FileStatus::Visible), (raises_alarm.into(), raises_alarm));
+
+        let CountedCopies { totals, files, others, .. } = fixture.count(None);
+        assert_eq!((totals.unavailable, fixture.need().0 == FileStatus::Visible), (raises_alarm.into(), raises_alarm));
         let list = if raises_alarm { files } else { others.0 };
         let [file] = &list[..] else { panic!("{kind:?} is listed once") };
-        assert_eq!(file.reference(), Some(&kept.reference));
+        assert_eq!(file.reference(), Some(&fixture.reference));
         let at_level_1 = FileAtRisk { found: None.into(), ..file.clone() }.to_string();
-        assert!(kind == ReferenceKind::Displaced || at_level_1 == kept.reference.to_string(), "{at_level_1}");
-        assert_eq!(kept.count(Some(NodeId(1))).files[0].reference(), Some(&kept.reference), "a drain waits for it");
+        assert!(kind == ReferenceKind::Displaced || at_level_1 == fixture.reference.to_string(), "{at_level_1}");
+        assert_eq!(
+            fixture.count(Some(NodeId(1))).files[0].reference(),
+            Some(&fixture.reference),
+            "a drain waits for it"
+        );
     }
 }
 
 #[test]
 fn verify_finds_the_chunks_of_every_reference() {
     for kind in unnamed_kinds() {
-        let Kept { bucket: Bucket { machine, .. }, reference, blob } = Kept::new(kind);
-        for other in unnamed_kinds() {
-            let is_made = |it: &ListedReference| it.reference == reference && it.may_read;
-            for (prefix, has_it) in [("", true), ("pi", true), ("pics/", true), ("pics/e", false), ("pin", false)] {
-                let found = listed(&machine, other, prefix, false).unwrap();
-                assert_eq!(found.iter().any(is_made), has_it && other == kind, "{kind:?} below {prefix:?}");
+        let Fixture { bucket: Bucket { machine, .. }, reference, blob } = Fixture::new(kind);
+        for listed_kind in unnamed_kinds() {
+            let is_expected = |item: &ListedReference| item.reference == reference && item.may_read;
+            for (prefix, matches_prefix) in
+                [("", true), ("pi", true), ("pics/", true), ("pics/e", false), ("pin", false)]
+            {
+                let items = all_references(&machine, listed_kind, prefix, false).unwrap();
+                assert_eq!(
+                    items.iter().any(is_expected),
+                    matches_prefix && listed_kind == kind,
+                    "{kind:?} below {prefix:?}"
+                );
             }
         }
+
         let has_name = !matches!(kind, ReferenceKind::Held | ReferenceKind::Displaced);
-        let by_name = ["pics/d/a", "pics/d/"].map(|text| listed(&machine, kind, text, true).unwrap().len());
+        let by_name = ["pics/d/a", "pics/d/"].map(|text| all_references(&machine, kind, text, true).unwrap().len());
         assert_eq!(by_name, [has_name.into(), 0], "{kind:?}");
+
         let blobs =
             machine.access().list_kept_blobs(&ListKeptBlobs { reference: reference.id, after: None }).unwrap().blobs;
-        assert_eq!(Vec::from_iter(blobs.iter().map(|it| (it.number, it.size))), [(blob, BYTES)]);
+        assert_eq!(Vec::from_iter(blobs.iter().map(|kept_blob| (kept_blob.number, kept_blob.size))), [(blob, BYTES)]);
+
         let groups = match reference.id.inode() {
             Some(inode) => {
                 query(machine.access().locate(&LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 }))
@@ -192,36 +224,44 @@ fn verify_finds_the_chunks_of_every_reference() {
 #[test]
 fn references_are_listed_read_and_changed_only_with_rights() {
     for kind in unnamed_kinds() {
-        let mut kept = Kept::new(kind);
-        let blobs = ListKeptBlobs { reference: kept.reference.id, after: None };
-        kept.bucket.machine.make_directory(1, "own").unwrap();
-        kept.bucket.machine.grant("own", access::user("eve"), "all").unwrap();
-        kept.bucket.machine.grant("pics", access::user("bob"), "list,read,write").unwrap();
-        kept.bucket.machine.user = "eve";
-        assert_eq!(listed(&kept.bucket.machine, kind, "", false), Ok(vec![]));
-        assert!(matches!(listed(&kept.bucket.machine, kind, "pics/", false), Err(Refusal::AccessDenied { .. })));
-        assert_eq!(query(kept.bucket.machine.access().list_kept_blobs(&blobs)), Err(Refusal::NotFound));
-        kept.bucket.machine.user = "bob";
-        let [found] = &listed(&kept.bucket.machine, kind, "", false).unwrap()[..] else { panic!("{kind:?}") };
+        let mut fixture = Fixture::new(kind);
+        let blobs = ListKeptBlobs { reference: fixture.reference.id, after: None };
+        fixture.bucket.machine.make_directory(1, "own").unwrap();
+        fixture.bucket.machine.grant("own", access::user("eve"), "all").unwrap();
+        fixture.bucket.machine.grant("pics", access::user("bob"), "list,read,write").unwrap();
+
+        fixture.bucket.machine.user = "eve";
+        assert_eq!(all_references(&fixture.bucket.machine, kind, "", false), Ok(vec![]));
+        assert!(matches!(
+            all_references(&fixture.bucket.machine, kind, "pics/", false),
+            Err(Refusal::AccessDenied { .. })
+        ));
+        assert_eq!(query(fixture.bucket.machine.access().list_kept_blobs(&blobs)), Err(Refusal::NotFound));
+
+        fixture.bucket.machine.user = "bob";
+        let [item] = &all_references(&fixture.bucket.machine, kind, "", false).unwrap()[..] else { panic!("{kind:?}") };
         let may_read = kind != ReferenceKind::Upload;
-        assert_eq!([found.may_read, kept.bucket.machine.access().list_kept_blobs(&blobs).is_ok()], [may_read; 2]);
-        assert!(kept.set_copies(Some(1)).is_err());
-        assert_eq!(kept.give_up(&[]), Err(Refusal::NotPermitted));
+        assert_eq!([item.may_read, fixture.bucket.machine.access().list_kept_blobs(&blobs).is_ok()], [may_read; 2]);
+        assert!(fixture.set_copies(Some(1)).is_err());
+        assert_eq!(fixture.give_up(&[]), Err(Refusal::NotPermitted));
     }
 }
 
 #[test]
 fn quotas_and_du_count_every_reference_as_the_list_says() {
     for kind in ReferenceKind::ALL {
-        let shown = Kept::new(kind).bucket.machine.access().show_usage(&ShowUsage { target: by_name("pics") }).unwrap();
+        let reply =
+            Fixture::new(kind).bucket.machine.access().show_usage(&ShowUsage { target: by_name("pics") }).unwrap();
+
         let expected = match kind.quota_effect() {
             QuotaEffect::Used => [BYTES, 0],
             QuotaEffect::Reserved => [0, BYTES],
             QuotaEffect::Exempt => [0, 0],
         };
-        assert_eq!([shown.quotas[0].used.bytes, shown.quotas[0].reserved.bytes], expected, "{kind:?}");
-        let UnnamedUsage { kept_bytes, reserved_bytes, trash_bytes } = shown.usage.unnamed.unwrap();
-        assert_eq!([shown.usage.stored_bytes + kept_bytes, reserved_bytes], expected, "{kind:?}");
+        assert_eq!([reply.quotas[0].used.bytes, reply.quotas[0].reserved.bytes], expected, "{kind:?}");
+
+        let UnnamedUsage { kept_bytes, reserved_bytes, trash_bytes } = reply.usage.unnamed.unwrap();
+        assert_eq!([reply.usage.stored_bytes + kept_bytes, reserved_bytes], expected, "{kind:?}");
         assert_eq!(trash_bytes, if kind == ReferenceKind::Trash { BYTES } else { 0 });
     }
 }
@@ -229,19 +269,21 @@ fn quotas_and_du_count_every_reference_as_the_list_says() {
 #[test]
 fn every_reference_follows_replication_or_goes_without_holding_up_a_drain() {
     for kind in ReferenceKind::ALL {
-        let mut kept = Kept::new(kind);
-        kept.bucket.machine.register(4, 4, 4).unwrap();
-        kept.bucket.machine.once(SetReplication { target: by_name("pics"), copies: Some(4) }).unwrap();
+        let mut fixture = Fixture::new(kind);
+        fixture.bucket.machine.register(4, 4, 4).unwrap();
+        fixture.bucket.machine.once(SetReplication { target: by_name("pics"), copies: Some(4) }).unwrap();
+
         if kind.follows_replication() {
-            for (asked, copies) in [(Some(1), 1), (None, 4)] {
-                kept.set_copies(asked).unwrap();
-                assert_eq!(kept.need().1, copies, "{kind:?}");
+            for (requested_copies, copies) in [(Some(1), 1), (None, 4)] {
+                fixture.set_copies(requested_copies).unwrap();
+                assert_eq!(fixture.need().1, copies, "{kind:?}");
             }
         } else {
-            assert_eq!(kept.set_copies(None), Err(Refusal::NotFound));
+            assert_eq!(fixture.set_copies(None), Err(Refusal::NotFound));
         }
-        kept.bucket.machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Draining }).unwrap();
-        let lasts = match kind {
+
+        fixture.bucket.machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Draining }).unwrap();
+        let is_permanent = match kind {
             ReferenceKind::File | ReferenceKind::OlderVersion => true,
             ReferenceKind::Part
             | ReferenceKind::Held
@@ -250,121 +292,138 @@ fn every_reference_follows_replication_or_goes_without_holding_up_a_drain() {
             | ReferenceKind::Upload
             | ReferenceKind::Snapshot => false,
         };
-        assert_eq!(kept.need().1, if lasts { 4 } else { 3 }, "{kind:?}");
+        assert_eq!(fixture.need().1, if is_permanent { 4 } else { 3 }, "{kind:?}");
     }
 }
 
 #[test]
 fn a_locked_version_gets_more_copies_and_never_fewer() {
-    let mut kept = Kept::new(ReferenceKind::OlderVersion);
-    kept.set_copies(Some(2)).unwrap();
-    kept.lock(true);
-    assert_eq!([Some(1), None].map(|copies| kept.set_copies(copies)), [refused(BucketRefusal::Locked), Ok(())]);
-    assert_eq!(kept.need().1, 3);
+    let mut fixture = Fixture::new(ReferenceKind::OlderVersion);
+    fixture.set_copies(Some(2)).unwrap();
+    fixture.lock(true);
+    assert_eq!([Some(1), None].map(|copies| fixture.set_copies(copies)), [refused(BucketRefusal::Locked), Ok(())]);
+    assert_eq!(fixture.need().1, 3);
 }
 
 #[test]
 fn the_copies_of_a_blob_fall_when_its_most_demanding_reference_goes() {
-    for (level, left) in [(FormatLevel::FIRST, 3), (FormatLevel::SECOND, 1)] {
+    for (level, final_copies) in [(FormatLevel::FIRST, 3), (FormatLevel::SECOND, 1)] {
         let mut machine = Machine { is_checked: true, ..Machine::at_level(level, 3) };
         let file = machine.upload("wide", 1);
         machine.send(copy_of(&file, "thin", Expect::Absent)).unwrap();
         machine.once(SetReplication { target: by_name("thin"), copies: Some(1) }).unwrap();
         let copies = |machine: &Machine| BLOBS.referred(&machine.state, file.blob.unwrap()).unwrap().copies();
+
         machine.remove("wide");
         assert_eq!(copies(&machine), 3, "it can be restored");
+
         machine.wait(delete_grace_ms());
         machine.reclaim_all();
-        assert_eq!(copies(&machine), left);
+        assert_eq!(copies(&machine), final_copies);
     }
 }
 
-/// Returns the number of files that only the trash keeps. It also lists older versions.
-fn deleted_files(kept: &Kept) -> usize {
+/// Counts the deleted files in the trash. Reads the inodes, because a listing of the trash includes older versions.
+fn deleted_files(fixture: &Fixture) -> usize {
     let is_deleted =
         |record: &InodeRecord| matches!(record.place, InodePlace::Trash(key) if key.retention == Retention::Grace);
-    let inodes = INODES.range(..).rows(&kept.bucket.machine.state, usize::MAX).unwrap();
+    let inodes = INODES.range(..).rows(&fixture.bucket.machine.state, usize::MAX).unwrap();
     inodes.iter().filter(|(_, record)| record.version().is_some() && is_deleted(record)).count()
 }
 
 #[test]
 fn every_reference_can_be_given_up_if_it_is_lost() {
     for kind in ReferenceKind::ALL {
-        let mut kept = Kept::new(kind);
-        assert_eq!(kept.give_up(&[2]), Ok(ReferenceFate::NotLost));
-        assert_eq!(kept.references(), std::slice::from_ref(&kept.reference));
+        let mut fixture = Fixture::new(kind);
+        // The replicas are on nodes 1 and 2.
+        assert_eq!(fixture.give_up(&[2]), Ok(ReferenceFate::NotLost));
+        assert_eq!(fixture.references(), std::slice::from_ref(&fixture.reference));
+
         let fate = match kind {
             ReferenceKind::File | ReferenceKind::OlderVersion => ReferenceFate::Deleted,
             ReferenceKind::Part | ReferenceKind::Upload => ReferenceFate::Discarded,
             ReferenceKind::Held | ReferenceKind::Trash | ReferenceKind::Displaced => ReferenceFate::Expires,
             ReferenceKind::Snapshot => ReferenceFate::InSnapshot,
         };
-        assert_eq!(kept.give_up(&[3]), Ok(fate));
-        let waits = [None, Some(NodeId(1))].map(|without| kept.count(without).totals.unavailable);
-        assert_eq!(waits, [0, (kind == ReferenceKind::Displaced).into()], "{kind:?}");
+        assert_eq!(fixture.give_up(&[3]), Ok(fate));
+
+        let unavailable_chunks = [None, Some(NodeId(1))].map(|without| fixture.count(without).totals.unavailable);
+        assert_eq!(unavailable_chunks, [0, (kind == ReferenceKind::Displaced).into()], "{kind:?}");
         assert_eq!(
-            deleted_files(&kept),
+            deleted_files(&fixture),
             matches!(fate, ReferenceFate::Deleted) as usize + (kind == ReferenceKind::Trash) as usize
         );
-        kept.bucket.machine.wait(delete_grace_ms());
-        kept.bucket.machine.reclaim_all();
-        assert_eq!(kept.bucket.machine.rows_of(GIVEN_UP.number()), (kind == ReferenceKind::Held).into());
+
+        fixture.bucket.machine.wait(delete_grace_ms());
+        fixture.bucket.machine.reclaim_all();
+        assert_eq!(fixture.bucket.machine.rows_of(GIVEN_UP.number()), (kind == ReferenceKind::Held).into());
     }
 }
 
 #[test]
 fn a_locked_version_that_is_given_up_stays_and_is_repaired() {
-    let mut kept = Kept::new(ReferenceKind::OlderVersion);
-    kept.lock(true);
-    assert_eq!(kept.give_up(&[]), Ok(ReferenceFate::Locked));
-    kept.bucket.machine.wait(delete_grace_ms());
-    kept.bucket.machine.reclaim_all();
-    assert_eq!((kept.references(), kept.need()), (vec![kept.reference.clone()], (FileStatus::Removed, 3)));
-    assert!(kept.count(None).others[0].is_given_up());
+    let mut fixture = Fixture::new(ReferenceKind::OlderVersion);
+    fixture.lock(true);
+    assert_eq!(fixture.give_up(&[]), Ok(ReferenceFate::Locked));
+
+    fixture.bucket.machine.wait(delete_grace_ms());
+    fixture.bucket.machine.reclaim_all();
+    assert_eq!((fixture.references(), fixture.need()), (vec![fixture.reference.clone()], (FileStatus::Removed, 3)));
+    assert!(fixture.count(None).others[0].is_given_up());
+
     let drain = |live: &[u64]| {
         let live = ids(live).into_iter().map(|node| (node, (NodeMode::Draining, Default::default()))).collect();
         let request = CountCopies { without: Some(NodeId(1)), after: None };
-        kept.bucket.machine.access().count_copies(request, &live).unwrap().totals.under_replicated
+        fixture.bucket.machine.access().count_copies(request, &live).unwrap().totals.under_replicated
     };
     assert_eq!([drain(&[]), drain(&[1])], [0, 1], "a copy that returns counts again");
-    kept.lock(false);
-    assert_eq!(kept.give_up(&[]), Ok(ReferenceFate::Deleted));
+
+    fixture.lock(false);
+    assert_eq!(fixture.give_up(&[]), Ok(ReferenceFate::Deleted));
 }
 
 #[test]
 fn giving_up_one_reference_does_not_silence_another() {
-    let mut kept = Kept::new(ReferenceKind::File);
-    let file = kept.bucket.machine.stat("pics/d/a").unwrap();
-    kept.bucket.machine.link(file.inode, "pics/link").unwrap();
-    kept.bucket.machine.send(copy_of(&file, "copy", Expect::Absent)).unwrap();
-    let named = |kept: &Kept| Vec::from_iter(kept.count(None).files.iter().map(ToString::to_string));
-    kept.give_up(&[]).unwrap();
-    assert_eq!(named(&kept), ["pics/link", "copy"]);
-    kept.give_up(&[]).unwrap();
-    assert_eq!(named(&kept), ["copy"]);
-    kept.bucket.machine.link(file.inode, "pics/restored").unwrap();
-    assert_eq!(named(&kept), ["pics/restored", "copy"]);
-    kept.blob = kept.bucket.machine.upload_blob("other", 1);
-    assert_eq!(kept.give_up(&[]), Err(Refusal::NotFound), "the lost chunk must be its own");
+    let mut fixture = Fixture::new(ReferenceKind::File);
+    let file = fixture.bucket.machine.stat("pics/d/a").unwrap();
+    fixture.bucket.machine.link(file.inode, "pics/link").unwrap();
+    fixture.bucket.machine.send(copy_of(&file, "copy", Expect::Absent)).unwrap();
+    let names_at_risk = |fixture: &Fixture| Vec::from_iter(fixture.count(None).files.iter().map(ToString::to_string));
+
+    fixture.give_up(&[]).unwrap();
+    assert_eq!(names_at_risk(&fixture), ["pics/link", "copy"]);
+
+    fixture.give_up(&[]).unwrap();
+    assert_eq!(names_at_risk(&fixture), ["copy"]);
+
+    fixture.bucket.machine.link(file.inode, "pics/restored").unwrap();
+    assert_eq!(names_at_risk(&fixture), ["pics/restored", "copy"]);
+
+    fixture.blob = fixture.bucket.machine.upload_blob("other", 1);
+    assert_eq!(fixture.give_up(&[]), Err(Refusal::NotFound), "the lost chunk must be its own");
 }
 
 #[test]
 fn no_older_content_takes_the_place_of_a_current_version_that_is_given_up() {
-    let mut kept = Kept::new(ReferenceKind::OlderVersion);
-    let file = kept.bucket.machine.send(whole("pics/d/a", Expect::Any, BYTES)).unwrap();
-    (kept.reference.id, kept.blob) = (ReferenceId::Version(file.inode, file.commit), file.blob.unwrap());
-    assert_eq!(kept.give_up(&[]), Ok(ReferenceFate::Deleted));
-    assert_eq!(kept.bucket.versions()[..2], ["d/a=-", "d/a=2"]);
-    assert_eq!(deleted_files(&kept), 1);
+    let mut fixture = Fixture::new(ReferenceKind::OlderVersion);
+    let file = fixture.bucket.machine.send(whole("pics/d/a", Expect::Any, BYTES)).unwrap();
+    fixture.reference.id = ReferenceId::Version(file.inode, file.commit);
+    fixture.blob = file.blob.unwrap();
+
+    assert_eq!(fixture.give_up(&[]), Ok(ReferenceFate::Deleted));
+    assert_eq!(fixture.bucket.versions()[..2], ["d/a=-", "d/a=2"]);
+    assert_eq!(deleted_files(&fixture), 1);
 }
 
 #[test]
 fn a_recovery_keeps_every_reference_that_needs_no_client() {
     for kind in ReferenceKind::ALL {
-        let mut kept = Kept::new(kind);
-        recover(&mut kept.bucket.machine, 1_800_000_000);
-        kept.bucket.machine.wait(PURGE_DELAY_MS);
-        kept.bucket.machine.reclaim_all();
+        let mut fixture = Fixture::new(kind);
+
+        recover(&mut fixture.bucket.machine, 1_800_000_000);
+        fixture.bucket.machine.wait(PURGE_DELAY_MS);
+        fixture.bucket.machine.reclaim_all();
+
         let stays = match kind {
             ReferenceKind::File
             | ReferenceKind::OlderVersion
@@ -374,7 +433,7 @@ fn a_recovery_keeps_every_reference_that_needs_no_client() {
             | ReferenceKind::Displaced => true,
             ReferenceKind::Held | ReferenceKind::Upload => false,
         };
-        assert_eq!(kept.references(), Vec::from_iter(stays.then(|| kept.reference.clone())));
+        assert_eq!(fixture.references(), Vec::from_iter(stays.then(|| fixture.reference.clone())));
     }
 }
 
@@ -385,6 +444,7 @@ fn versions_and_parts_from_level_1_are_listed_in_pages_and_get_their_keys_after_
     let mut bucket = Bucket { id: machine.once(new_bucket("pics")).unwrap().directory, machine };
     bucket.change(BucketChange::Versioning(Versioning::Enabled)).unwrap();
     bucket.machine.signer = None;
+
     let many = LIST_PAGE_MAX.max(INDEXED_REFERENCES_PER_ENTRY) + 1;
     let file = bucket.machine.upload("pics/z", 1);
     let uploads = [bucket.start("a"), bucket.start("b")];
@@ -393,22 +453,28 @@ fn versions_and_parts_from_level_1_are_listed_in_pages_and_get_their_keys_after_
         bucket.part(&uploads[usize::from(number == 0)], number as u16 + 1, 0).unwrap();
     }
     bucket.part(&uploads[0], 1, 0).unwrap();
+
+    // Count all listed references, and the distinct ones.
     let counts = [ReferenceKind::OlderVersion, ReferenceKind::Part].map(|kind| {
-        let found = listed(&bucket.machine, kind, "pics/", false).unwrap();
-        assert!(found.iter().all(|it| it.reference.name.as_bytes().len() == "pics/a".len()));
-        (found.len(), BTreeSet::from_iter(found.into_iter().map(|it| it.reference)).len())
+        let items = all_references(&bucket.machine, kind, "pics/", false).unwrap();
+        assert!(items.iter().all(|item| item.reference.name.as_bytes().len() == "pics/a".len()));
+        (items.len(), BTreeSet::from_iter(items.into_iter().map(|item| item.reference)).len())
     });
     assert_eq!(counts, [(many - 1, many - 1), (many + 1, many + 1)]);
 
-    let (blob, id) = (file.blob.unwrap(), ReferenceId::Version(file.inode, file.commit));
+    // Changing a reference needs level 2, and the index that is built after the upgrade.
+    let blob = file.blob.unwrap();
+    let id = ReferenceId::Version(file.inode, file.commit);
     let reference =
         BlobReference { name: name("pics/z"), role: ReferenceRole::OlderVersion(ObjectVersion::Id(file.commit)), id };
-    let mut kept = Kept { bucket, reference, blob };
-    assert!(matches!(kept.set_copies(Some(1)), Err(Refusal::LevelTooLow { .. })));
-    kept.bucket.machine.once(RaiseLevel { level: FormatLevel::SECOND }).unwrap();
-    assert_eq!(kept.set_copies(Some(1)), Err(Refusal::Unavailable));
-    kept.bucket.machine.reclaim_all();
-    consistency::check(&kept.bucket.machine.state);
-    assert_eq!(kept.bucket.machine.rows_of(KEPT_AS.number()), 2 * many);
-    assert_eq!((kept.set_copies(Some(1)), kept.references()), (Ok(()), vec![kept.reference.clone()]));
+    let mut fixture = Fixture { bucket, reference, blob };
+    assert!(matches!(fixture.set_copies(Some(1)), Err(Refusal::LevelTooLow { .. })));
+
+    fixture.bucket.machine.once(RaiseLevel { level: FormatLevel::SECOND }).unwrap();
+    assert_eq!(fixture.set_copies(Some(1)), Err(Refusal::Unavailable));
+
+    fixture.bucket.machine.reclaim_all();
+    consistency::check(&fixture.bucket.machine.state);
+    assert_eq!(fixture.bucket.machine.rows_of(KEPT_AS.number()), 2 * many);
+    assert_eq!((fixture.set_copies(Some(1)), fixture.references()), (Ok(()), vec![fixture.reference.clone()]));
 }

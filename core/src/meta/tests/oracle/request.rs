@@ -1,4 +1,4 @@
-//! Makes the log entry of a step, as a client that knows the model would.
+//! Turns a random step into a log entry, using the model to find existing files and uploads.
 
 use super::super::super::record::PlacedNode;
 use super::super::model::path_of;
@@ -11,15 +11,23 @@ use proptest::sample::Index;
 
 /// The size of source files in bytes, in uploads that state a size.
 const SIZE: u64 = 300_000;
+/// A revision that never exists.
 const UNKNOWN: Revision = Revision { inode: InodeId(7777), commit: CommitNumber(0) };
 
-fn pick<T>(index: &Index, all: impl IntoIterator<Item = T>) -> Option<T> {
-    let mut all = Vec::from_iter(all);
-    (!all.is_empty()).then(|| all.swap_remove(index.index(all.len())))
+/// A fallback for steps that need a blob number when none is available.
+const FALLBACK_BLOB: BlobNumber = BlobNumber(77);
+
+/// Returns the candidate that `index` selects, or `None` if there are no candidates.
+fn pick<T>(index: &Index, candidates: impl IntoIterator<Item = T>) -> Option<T> {
+    let mut candidates = Vec::from_iter(candidates);
+    if candidates.is_empty() {
+        return None;
+    }
+    Some(candidates.swap_remove(index.index(candidates.len())))
 }
 
 impl Run {
-    /// Returns the entry of a step.
+    /// Builds the log entry for a step.
     pub fn entry(&self, step: &Step) -> Entry {
         if let Step::Again { step } = step {
             return Entry { time: ClusterTime(self.machine.now), ..step.get(&self.machine.log).clone() };
@@ -27,19 +35,41 @@ impl Run {
         self.machine.entry(self.proposal(step))
     }
 
-    fn proposal(&self, step: &Step) -> Proposal {
-        let (model, entries) = (&self.model, self.machine.log.len() as u128);
-        // Some requests use the id of another one.
-        let key = self.machine.key(if entries % 9 == 0 { 0 } else { entries });
-        let blob = |nonce: u8| model.latest(UploadNonce(nonce.into())).unwrap_or(BlobNumber(77));
-        let told = |nonce: u8, reports: &[Reports]| -> Vec<GroupReport> {
-            let upload = model.uploads.get(&blob(nonce));
-            let told = |reports: &Reports| match upload.filter(|_| reports.fitted) {
-                Some(upload) => upload.fit(reports.report.clone()),
-                None => reports.report.clone(),
-            };
-            reports.iter().map(told).collect()
+    /// Returns the blob of the latest upload with this nonce.
+    fn blob_of(&self, nonce: u8) -> BlobNumber {
+        self.model.latest(UploadNonce(nonce.into())).unwrap_or(FALLBACK_BLOB)
+    }
+
+    /// Returns the reports for an upload. Reports marked `fitted` are adjusted to its placement.
+    fn group_reports(&self, nonce: u8, reports: &[Reports]) -> Vec<GroupReport> {
+        let upload = self.model.uploads.get(&self.blob_of(nonce));
+        let adjust = |random: &Reports| match upload {
+            Some(upload) if random.fitted => upload.fit(random.report.clone()),
+            _ => random.report.clone(),
         };
+        reports.iter().map(adjust).collect()
+    }
+
+    /// Like [`Run::group_reports`], in the form in which a primary reports chunks.
+    fn late_reports(&self, nonce: u8, reports: &[Reports]) -> Vec<LateReport> {
+        let blob = self.blob_of(nonce);
+
+        let mut late_reports = Vec::new();
+        for GroupReport { epoch, chunks, .. } in self.group_reports(nonce, reports) {
+            for ChunkReport { index, length, checksum, holders, .. } in chunks {
+                late_reports.push(LateReport { chunk: chunk_id(blob, index), epoch, length, checksum, holders });
+            }
+        }
+        late_reports
+    }
+
+    /// Builds the command for a step.
+    fn proposal(&self, step: &Step) -> Proposal {
+        let model = &self.model;
+        let log_length = self.machine.log.len() as u128;
+        // Every ninth entry uses request id 0, so that different requests collide.
+        let key = self.machine.key(if log_length.is_multiple_of(9) { 0 } else { log_length });
+
         match step {
             Step::Create { nonce, name, empty, sized, target, nodes } => {
                 let request = CreateBlob { target: target(path(NAMES[*name])), ..create_request((*nonce).into(), "a") };
@@ -52,40 +82,43 @@ impl Run {
                 TakeOverUpload { target: target(path(NAMES[*name])), ..request }.into()
             }
             Step::Allocate { nonce, group, raise, nodes, reports } => {
-                let request = allocate_request(blob(*nonce), (*nonce).into(), *group, 1 + raise);
-                let request = AllocateGroup { reports: told(*nonce, reports), ..request };
+                let request = allocate_request(self.blob_of(*nonce), (*nonce).into(), *group, 1 + raise);
+                let request = AllocateGroup { reports: self.group_reports(*nonce, reports), ..request };
                 PlaceGroup::new(request, nodes.clone()).into()
             }
             Step::Commit { nonce, complete, size, expect, reports } => {
-                let upload = model.uploads.get(&blob(*nonce));
+                let blob = self.blob_of(*nonce);
+                let upload = model.uploads.get(&blob);
                 let size = if *complete { upload.map_or(0, |upload| upload.size()) } else { *size };
                 let target = upload.map_or(UploadTarget::Create(path("a")), |upload| upload.request.target.clone());
                 let mode =
                     if matches!(target, UploadTarget::Append(_)) { CommitMode::Append } else { CommitMode::Replace };
+
                 let commit = Commit { mode, ..whole_at(path_of(&target).clone(), Expect::Any, size) };
-                let upload = CheckedUpload::Open(finished(blob(*nonce), (*nonce).into(), size, told(*nonce, reports)));
+                let reports = self.group_reports(*nonce, reports);
+                let upload = CheckedUpload::Open(finished(blob, (*nonce).into(), size, reports));
                 key.of(self.expecting(commit, expect).with_upload(Some(upload))).into()
             }
             Step::Reserve => ReserveIds { random: 0 }.into(),
             Step::Store { nonce, name, expect, nodes, chunk } => {
                 let upload = chunk.as_ref().map(|Reports { fitted, report }| {
-                    let told = &report.chunks[0];
-                    let holders = if *fitted { nodes.iter().copied().take(2).collect() } else { told.holders.clone() };
-                    let chunk = ChunkReport { index: ChunkIndex(0), holders, ..told.clone() };
+                    let first_chunk = &report.chunks[0];
+                    let holders =
+                        if *fitted { nodes.iter().copied().take(2).collect() } else { first_chunk.holders.clone() };
+                    let chunk = ChunkReport { index: ChunkIndex(0), holders, ..first_chunk.clone() };
                     let nodes = nodes.iter().map(|node| PlacedNode { node: *node, generation: 0 }).collect();
                     SmallBlob { nodes, chunk, ..self.small_blob((*nonce).into()) }
                 });
-                let commit =
-                    whole(NAMES[*name], Expect::Any, upload.as_ref().map_or(0, |blob| blob.chunk.length.into()));
-                key.of(self
-                    .expecting(commit, expect)
-                    .with_upload(upload.map(|blob| CheckedUpload::Small(Box::new(blob)))))
-                    .into()
+
+                let size = upload.as_ref().map_or(0, |blob| blob.chunk.length.into());
+                let commit = self.expecting(whole(NAMES[*name], Expect::Any, size), expect);
+                let upload = upload.map(|blob| CheckedUpload::Small(Box::new(blob)));
+                key.of(commit.with_upload(upload)).into()
             }
             Step::Change { change, pieces, expect } => {
                 let commit = self.expecting(self.change(change, pieces), expect);
                 let bytes = uploaded_bytes(&commit.ranges) as u32;
-                let blob = SmallBlob { chunk: chunk(0, bytes, 0, &[1, 2]), ..self.small_blob(entries as u64) };
+                let blob = SmallBlob { chunk: chunk(0, bytes, 0, &[1, 2]), ..self.small_blob(log_length as u64) };
                 key.of(commit.with_upload((bytes > 0).then(|| CheckedUpload::Small(Box::new(blob))))).into()
             }
             Step::Delete { place, expected } => key
@@ -105,8 +138,9 @@ impl Run {
                 key.of(MakeLink { inode: self.inode(inode), path: self.path(place), replaces: *replaces }).into()
             }
             Step::Restore { item } => {
-                let named = model.trash.iter().filter_map(|item| Some((item.inode, item.origin.as_ref()?.0.as_str())));
-                let (inode, text) = pick(item, named).unwrap_or((UNKNOWN.inode, "a"));
+                let named_items =
+                    model.trash.iter().filter_map(|item| Some((item.inode, item.origin.as_ref()?.0.as_str())));
+                let (inode, text) = pick(item, named_items).unwrap_or((UNKNOWN.inode, "a"));
                 key.of(MakeLink { inode, path: path(text), replaces: true }).into()
             }
             Step::Purge { prefix, whole_name } => {
@@ -119,20 +153,11 @@ impl Run {
                 key.of(RemoveDirectory { path: self.path(place), when_empty: *when_empty, expected: None }).into()
             }
             Step::Late { nonce, reports } => {
-                let blob = blob(*nonce);
-                let late = |report: &GroupReport| {
-                    let epoch = report.epoch;
-                    let late = move |chunk: ChunkReport| {
-                        let ChunkReport { index, length, checksum, holders, .. } = chunk;
-                        LateReport { chunk: chunk_id(blob, index), epoch, length, checksum, holders }
-                    };
-                    report.chunks.clone().into_iter().map(late)
-                };
-                let reports = told(*nonce, reports).iter().flat_map(late).collect();
+                let reports = self.late_reports(*nonce, reports);
                 RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports }.into()
             }
-            Step::Receipts { reporter, told } => {
-                let receipts = told.iter().filter_map(|told| receipt(told, model)).collect();
+            Step::Receipts { reporter, receipts } => {
+                let receipts = receipts.iter().filter_map(|random| receipt(random, model)).collect();
                 RecordReceipts { reporter: NodeId(*reporter), incarnation: Incarnation(1), receipts }.into()
             }
             Step::Reclaim { is_deleted, is_short } => {
@@ -143,80 +168,98 @@ impl Run {
         }
     }
 
-    /// Returns a commit without its upload and its expectation.
+    /// Builds the commit of a [`Step::Change`], still without its upload and precondition.
     fn change(&self, change: &Change, pieces: &[(u64, Option<RangeSource>)]) -> CheckedCommit {
-        let (mut size, mut ranges) = (0, Vec::new());
         let can_copy = matches!(
             change,
             Change::New { base: Some(_), .. } | Change::Replace { base: Some(_), .. } | Change::InPlace { .. }
         );
+
+        // Lay the pieces out one after the other. A piece can copy bytes only if the commit has a base.
+        let mut size = 0;
+        let mut ranges = Vec::new();
         for (length, source) in pieces {
-            let source = source.filter(|source| can_copy || !matches!(source, RangeSource::Base(_)));
-            ranges.extend(source.map(|source| EditedRange { span: (size..size + length).into(), source }));
+            if let Some(source) = *source
+                && (can_copy || !matches!(source, RangeSource::Base(_)))
+            {
+                ranges.push(EditedRange { span: (size..size + length).into(), source });
+            }
             size += length;
         }
-        let to = |target, size| Commit { ranges: ranges.clone(), ..Commit::whole(target, Expect::Any, size) };
-        let over = |target, base: &Option<Index>| {
+
+        let commit_to = |target, size| Commit { ranges: ranges.clone(), ..Commit::whole(target, Expect::Any, size) };
+        let with_base = |target, base: &Option<Index>| {
             let base = base.as_ref().map(|base| self.revision(base));
-            Commit { base, ..to(target, base.map_or(0, |base| self.size_of(base)).max(size)) }
+            Commit { base, ..commit_to(target, base.map_or(0, |base| self.size_of(base)).max(size)) }
         };
+
         match change {
-            Change::New { place: Some(place), base } => over(CommitTarget::Path(self.path(place), new_inode()), base),
-            Change::New { place: None, base } => over(CommitTarget::Nameless(InodeId::ROOT, new_inode()), base),
+            Change::New { place: Some(place), base } => {
+                with_base(CommitTarget::Path(self.path(place), new_inode()), base)
+            }
+            Change::New { place: None, base } => with_base(CommitTarget::Nameless(InodeId::ROOT, new_inode()), base),
             Change::Append(place) => {
                 Commit { mode: CommitMode::Append, ..whole_at(self.path(place), Expect::Any, size) }
             }
             Change::InPlace { file, keeps_size, base } => {
                 let inode = self.revision(file).inode;
-                let kept = self.model.revision_of(inode).filter(|_| *keeps_size).map_or(0, |last| self.size_of(last));
-                let edit = to(CommitTarget::Inode(inode), size.max(kept));
+                let minimum_size = match self.model.revision_of(inode) {
+                    Some(current) if *keeps_size => self.size_of(current),
+                    _ => 0,
+                };
+                let edit = commit_to(CommitTarget::Inode(inode), size.max(minimum_size));
                 Commit { mode: CommitMode::InPlace, base: edit.copies_ranges().then(|| self.revision(base)), ..edit }
             }
-            Change::Replace { file, base } => over(CommitTarget::Inode(self.revision(file).inode), base),
+            Change::Replace { file, base } => with_base(CommitTarget::Inode(self.revision(file).inode), base),
             Change::Merge { base } => {
                 let base = self.revision(base);
-                let mut merge = to(CommitTarget::Inode(base.inode), self.size_of(base));
+                let mut merge = commit_to(CommitTarget::Inode(base.inode), self.size_of(base));
                 merge.ranges.retain(|range| range.is_uploaded() && range.span.end() <= self.size_of(base));
                 Commit { base: Some(base), mode: CommitMode::Merge, ..merge }
             }
         }
     }
 
-    /// Gives a commit an expectation, if that fits its other fields.
+    /// Adds a precondition to a commit, unless its target or mode allows none.
     fn expecting(&self, commit: CheckedCommit, expectation: &Expectation) -> CheckedCommit {
-        let (present, free) = match &commit.target {
+        let (current_inode, expect_if_absent) = match &commit.target {
             CommitTarget::Path(path, _) => (self.model.occupant(path).ok().flatten(), Expect::Absent),
             CommitTarget::Inode(inode) if commit.mode != CommitMode::Merge => (Some(*inode), Expect::Any),
             _ => return commit,
         };
+
         let expect = match expectation {
-            Expectation::Absent => free,
+            Expectation::Absent => expect_if_absent,
             Expectation::Any => Expect::Any,
             Expectation::Current => {
-                present.and_then(|inode| self.model.revision_of(inode)).map_or(free, Expect::Revision)
+                current_inode.and_then(|inode| self.model.revision_of(inode)).map_or(expect_if_absent, Expect::Revision)
             }
             Expectation::Revision(revision) => Expect::Revision(self.revision(revision)),
         };
         Commit { expect, ..commit }
     }
 
-    /// Returns a correct blob with one of the numbers that were reserved last.
+    /// Returns a valid small blob, whose number is at `position` in the latest reservation.
     fn small_blob(&self, position: u64) -> SmallBlob {
-        let first = self.model.reserved.last().map_or(77, |reserved| reserved.ids.start.0);
+        let first = self.model.reserved.last().map_or(FALLBACK_BLOB.0, |reservation| reservation.ids.start.0);
         small(&self.machine, BlobNumber(first + position))
     }
 
+    /// Resolves a random place to a path.
     fn path(&self, place: &Place) -> FilePath {
         match place {
             Place::Whole(text) => path(text),
             Place::Existing(index, is_relative) => {
                 let text = pick(index, self.model.names.keys()).map_or("a", String::as_str);
-                match text.rsplit_once('/').filter(|_| *is_relative) {
-                    Some((directory, base)) => FilePath::in_directory(self.model.names[directory], name(base)),
-                    None => path(text),
+                match text.rsplit_once('/') {
+                    Some((directory, base)) if *is_relative => {
+                        FilePath::in_directory(self.model.names[directory], name(base))
+                    }
+                    _ => path(text),
                 }
             }
             Place::Inside(index, text) => {
+                // An inode that has never had a revision is a directory.
                 let inodes = (1..=self.model.last_inode).map(InodeId);
                 let directories = inodes.filter(|inode| self.sizes.keys().all(|file| file.inode != *inode));
                 FilePath::in_directory(pick(index, directories).unwrap(), name(text))
@@ -224,11 +267,12 @@ impl Run {
         }
     }
 
+    /// Selects one of the inode ids assigned so far, or the next unused one.
     fn inode(&self, index: &Index) -> InodeId {
         pick(index, 1..=self.model.last_inode + 1).map(InodeId).unwrap()
     }
 
-    /// Selects among the revisions of the newest files.
+    /// Selects one of eight revisions of the newest files.
     fn revision(&self, index: &Index) -> Revision {
         pick(index, self.sizes.keys().rev().take(8).copied()).unwrap_or(UNKNOWN)
     }
@@ -238,24 +282,26 @@ impl Run {
     }
 }
 
-/// Returns the receipt of a reported chunk.
-fn receipt(told: &ReportedChunk, model: &Model) -> Option<Receipt> {
-    let known: Vec<(ChunkId, u32, Digest)> = model.known().collect();
-    let (chunk, epoch, checksum) = *known.get(told.chunk.index(known.len().max(1)))?;
-    let copy = told.copy.map(|(target, replaces)| CopyOrder {
+/// Builds a receipt for one of the chunks that the model knows, or `None` if it knows none.
+fn receipt(random: &ReportedChunk, model: &Model) -> Option<Receipt> {
+    let known_chunks: Vec<(ChunkId, u32, Digest)> = model.known().collect();
+    let (chunk, epoch, checksum) = *known_chunks.get(random.chunk.index(known_chunks.len().max(1)))?;
+
+    let copy = random.copy.map(|(target, replaces)| CopyOrder {
         target: NodeId(target),
         incarnation: Incarnation(1),
         drops: 0,
         replaces: replaces.map(NodeId),
         reason: CopyReason::NodeDead,
     });
-    let outcome = match told.outcome {
+    let outcome = match random.outcome {
         0..=5 => OrderOutcome::Done { read_back: checksum },
         6 => OrderOutcome::Done { read_back: Digest::of(b"other") },
         7 => OrderOutcome::SourceMissing,
         8 => OrderOutcome::SourceDamaged,
         _ => OrderOutcome::TargetFailed,
     };
+
     let mark = OrderMark { term: 1, index: 1 };
-    Some(Receipt { mark, chunk, epoch: Epoch(told.epoch.unwrap_or(epoch)), copy, outcome })
+    Some(Receipt { mark, chunk, epoch: Epoch(random.epoch.unwrap_or(epoch)), copy, outcome })
 }

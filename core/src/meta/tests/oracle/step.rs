@@ -3,11 +3,14 @@
 use super::*;
 use proptest::sample::Index;
 
+/// The file names that uploads use.
 pub const NAMES: [&str; 8] = ["a", "b", "a/b", "a/b/c", "a!", "a/d", "a0", "e/f/g"];
 /// Names of files and directories.
 const PLACES: [&str; 12] = ["a", "b", "a/b", "a/b/c", "a!", "a/d", "a0", "e/f/g", "e", "e/f", "h", "h/i/j"];
 
-/// One step of a random history. Indexes select among the inodes, revisions and chunks that exist or have existed.
+/// One step of a random history.
+///
+/// An [`Index`] selects among the inodes, revisions or chunks that exist or once existed.
 #[derive(Clone, Debug)]
 pub enum Step {
     Create {
@@ -27,19 +30,22 @@ pub enum Step {
     Allocate {
         nonce: u8,
         group: u32,
+        /// The amount by which the requested epoch exceeds the first epoch.
         raise: u32,
         nodes: Vec<NodeId>,
         reports: Vec<Reports>,
     },
     Commit {
         nonce: u8,
+        /// If true, the commit uses the upload's real size in place of `size`.
         complete: bool,
         size: u64,
         expect: Expectation,
         reports: Vec<Reports>,
     },
+    /// Reserves blob numbers for small files.
     Reserve,
-    /// Commits a small blob that may be wrong.
+    /// Commits a small blob that may be invalid.
     Store {
         nonce: u8,
         name: usize,
@@ -47,9 +53,10 @@ pub enum Step {
         nodes: Vec<NodeId>,
         chunk: Option<Reports>,
     },
-    /// Commits a correct small blob. A piece is a length, and the source of its bytes unless it is left as it is.
+    /// Commits a valid small blob.
     Change {
         change: Change,
+        /// The length and source of consecutive byte ranges. A range without a source stays unchanged.
         pieces: Vec<(u64, Option<RangeSource>)>,
         expect: Expectation,
     },
@@ -73,7 +80,7 @@ pub enum Step {
         place: Place,
         replaces: bool,
     },
-    /// Gives an item of the trash its name back.
+    /// Restores an item of the trash under its former name.
     Restore {
         item: Index,
     },
@@ -89,18 +96,20 @@ pub enum Step {
         place: Place,
         when_empty: bool,
     },
+    /// A storage node reports replicas late.
     Late {
         nonce: u8,
         reports: Vec<Reports>,
     },
     Receipts {
         reporter: u64,
-        told: Vec<ReportedChunk>,
+        receipts: Vec<ReportedChunk>,
     },
     Reclaim {
         is_deleted: bool,
         is_short: bool,
     },
+    /// Repeats an earlier log entry.
     Again {
         step: Index,
     },
@@ -119,11 +128,12 @@ pub enum Change {
     Merge { base: Index },
 }
 
+/// The precondition of a commit.
 #[derive(Clone, Debug)]
 pub enum Expectation {
     Absent,
     Any,
-    /// The revision that the target has, if any.
+    /// The target's current revision, if it has one.
     Current,
     Revision(Index),
 }
@@ -131,55 +141,64 @@ pub enum Expectation {
 /// How a step names a file or directory.
 #[derive(Clone, Debug)]
 pub enum Place {
+    /// A path from the root.
     Whole(&'static str),
-    /// A name that exists, by its directory if the flag is set.
+    /// An existing name. If the flag is set, the path is relative to its parent directory.
     Existing(Index, bool),
     /// A name in a directory that exists or has existed.
     Inside(Index, &'static str),
 }
 
-/// Reports of one group, optionally changed to match its current placement.
+/// A random report about the chunks of one group.
 #[derive(Clone, Debug)]
 pub struct Reports {
+    /// If true, the report is adjusted to match the group's current placement.
     pub fitted: bool,
     pub report: GroupReport,
 }
 
-/// A receipt for some reported chunk.
+/// The random choices from which a receipt is built.
 #[derive(Clone, Debug)]
 pub struct ReportedChunk {
     pub chunk: Index,
+    /// Overrides the chunk's real epoch.
     pub epoch: Option<u32>,
+    /// The target node of a copy order, and the node whose replica it replaces.
     pub copy: Option<(u64, Option<u64>)>,
+    /// Selects the outcome: 0 to 5 mean success, and higher values mean different failures.
     pub outcome: u8,
 }
 
 fn receipts() -> impl Strategy<Value = Vec<ReportedChunk>> {
     let epoch = prop_oneof![9 => Just(None), 1 => (1_u32..4).prop_map(Some)];
     let copy = prop::option::weighted(0.8, (1..=NODES + 1, prop::option::of(1..=NODES)));
-    let one = (any::<Index>(), epoch, copy, 0_u8..10);
-    vec(one.prop_map(|(chunk, epoch, copy, outcome)| ReportedChunk { chunk, epoch, copy, outcome }), 0..4)
+    let fields = (any::<Index>(), epoch, copy, 0_u8..10);
+    vec(fields.prop_map(|(chunk, epoch, copy, outcome)| ReportedChunk { chunk, epoch, copy, outcome }), 0..4)
 }
 
+/// Generates the nodes of a placement, which is usually valid.
 fn placement() -> impl Strategy<Value = Vec<NodeId>> {
-    let sound = prop::sample::subsequence((1..=NODES).collect::<Vec<_>>(), 2..=3).prop_shuffle();
-    prop_oneof![9 => sound, 1 => vec(1..=NODES + 1, 0..4)].prop_map(|nodes| ids(&nodes))
+    let valid_nodes = prop::sample::subsequence((1..=NODES).collect::<Vec<_>>(), 2..=3).prop_shuffle();
+    prop_oneof![9 => valid_nodes, 1 => vec(1..=NODES + 1, 0..4)].prop_map(|nodes| ids(&nodes))
 }
 
-/// Random reports of one group. They have few distinct epochs and checksums, so that chunks are reported repeatedly,
-/// and often whole runs, so that files become complete.
+/// Generates reports about the chunks of groups.
+///
+/// Epochs and checksums have few distinct values, so the same chunk is often reported again. Each report covers consecutive chunks, so that uploads can become complete.
 fn reports() -> impl Strategy<Value = Vec<Reports>> {
     let holders = prop::sample::subsequence((1..=NODES).collect::<Vec<_>>(), 1..=3);
     let length = prop_oneof![8 => Just(CHUNK), 1 => Just(9_u32), 1 => Just(8), 1 => Just(0)];
-    let other = prop::bool::weighted(0.1);
-    let parts = (0_u32..3, 1_u32..3, 0_u32..4, 1_u32..4, length, other, holders, prop::bool::weighted(0.8));
-    let one = parts.prop_map(|(group, epoch, first, count, last, other, holders, fitted)| {
-        let slots = first..first + count;
-        let length = |slot| if slot + 1 == first + count { last } else { CHUNK };
-        let told = |slot| chunk(group * 16 + slot, length(slot), u8::from(other), &holders);
-        Reports { fitted, report: report(group, epoch, slots.map(told).collect()) }
-    });
-    vec(one, 0..3)
+    let has_other_content = prop::bool::weighted(0.1);
+    let parts = (0_u32..3, 1_u32..3, 0_u32..4, 1_u32..4, length, has_other_content, holders, prop::bool::weighted(0.8));
+
+    let group_report =
+        parts.prop_map(|(group, epoch, first, count, last_length, has_other_content, holders, fitted)| {
+            let slots = first..first + count;
+            let length = |slot| if slot + 1 == first + count { last_length } else { CHUNK };
+            let chunk_report = |slot| chunk(group * 16 + slot, length(slot), u8::from(has_other_content), &holders);
+            Reports { fitted, report: report(group, epoch, slots.map(chunk_report).collect()) }
+        });
+    vec(group_report, 0..3)
 }
 
 fn place() -> BoxedStrategy<Place> {
@@ -192,7 +211,7 @@ fn place() -> BoxedStrategy<Place> {
     .boxed()
 }
 
-/// Returns mostly names that exist.
+/// Generates places that usually exist.
 fn source() -> BoxedStrategy<Place> {
     prop_oneof![1 => place(), 3 => any::<(Index, bool)>()
         .prop_map(|(name, is_relative)| Place::Existing(name, is_relative))]
@@ -220,11 +239,12 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// Returns the steps of uploads, and of the copies of their chunks.
+/// Generates steps that upload blobs or report their replicas.
 fn blob_step() -> impl Strategy<Value = Step> {
     let name = 0..NAMES.len();
     let target =
         prop::sample::select(vec![UploadTarget::Create as fn(_) -> _, UploadTarget::Replace, UploadTarget::Append]);
+
     prop_oneof![
         4 => (0_u8..4, name.clone(), any::<(bool, bool)>(), target.clone(), placement())
             .prop_map(|(nonce, name, (empty, sized), target, nodes)| Step::Create { nonce, name, empty, sized, target, nodes }),
@@ -240,15 +260,16 @@ fn blob_step() -> impl Strategy<Value = Step> {
             Step::Store { nonce, name, expect, nodes, chunk: reports.into_iter().next() }
         }),
         3 => (0_u8..4, reports()).prop_map(|(nonce, reports)| Step::Late { nonce, reports }),
-        4 => (1..=NODES, receipts()).prop_map(|(reporter, told)| Step::Receipts { reporter, told }),
+        4 => (1..=NODES, receipts()).prop_map(|(reporter, receipts)| Step::Receipts { reporter, receipts }),
     ]
 }
 
-/// Returns the steps of files and their names.
+/// Generates steps that change files and their names.
 fn file_step() -> impl Strategy<Value = Step> {
     let origin = prop_oneof![4 => Just(RangeSource::Upload), 1 => Just(RangeSource::Hole), 2 => (0_u64..90).prop_map(RangeSource::Base)];
     let pieces = vec((1_u64..60, prop::option::weighted(0.7, origin)), 0..4);
     let prefix = prop::sample::select(&["", "a", "a/", "a/b", "b", "e/"][..]);
+
     prop_oneof![
         14 => (change(), pieces, expectation())
             .prop_map(|(change, pieces, expect)| Step::Change { change, pieces, expect }),
@@ -266,18 +287,19 @@ fn file_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Returns histories of these lengths. Some are mostly about blobs, and the others mostly about files.
+/// Generates histories of these lengths. Half consist mostly of blob steps, and half mostly of file steps.
 pub fn histories(lengths: std::ops::Range<usize>) -> impl Strategy<Value = Vec<Step>> {
-    let step = |blobs, files| {
+    let step = |blob_weight, file_weight| {
         let seconds = prop::sample::select(&[1, 59, 60, 300, 600, 900, 12 * 3600, 24 * 3600][..]);
         prop_oneof![
-            blobs => blob_step().boxed(),
-            files => file_step().boxed(),
+            blob_weight => blob_step().boxed(),
+            file_weight => file_step().boxed(),
             2 => (any::<bool>(), prop::bool::weighted(0.2))
                 .prop_map(|(is_deleted, is_short)| Step::Reclaim { is_deleted, is_short }),
             3 => any::<Index>().prop_map(|step| Step::Again { step }),
             2 => seconds.prop_map(|seconds| Step::Wait { seconds }),
         ]
     };
+
     prop_oneof![vec(step(30, 12), lengths.clone()), vec(step(3, 30), lengths)]
 }

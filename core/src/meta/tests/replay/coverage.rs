@@ -1,4 +1,4 @@
-//! Checks that the logs of a release have each of its commands, and each refusal that its `apply` can give.
+//! Checks that a release's logs contain every command, and every refusal that its `apply` can return.
 
 use crate::format::FormatLevel;
 use crate::meta::tests::layers::sources;
@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
 
-/// The refusals that the state machine names, but only returns from queries and from the checks of the leader.
+/// Refusals that appear in the state machine's code, but that only queries and the leader's checks return.
 const NOT_FROM_APPLY: &[&str] = &[
     "BucketRefusal::SecretLost",
     "JoinRefusal::IssuerLost",
@@ -21,15 +21,15 @@ const NOT_FROM_APPLY: &[&str] = &[
     "SnapshotRefusal::DeletedMeanwhile",
     "SnapshotRefusal::NoUsage",
     "SnapshotRefusal::WrongOrder",
-    // The leader proposes no entry above the level of the cluster.
+    // The leader never proposes an entry above the cluster's format level.
     "Refusal::LevelTooLow",
-    // A commit whose target is an object always returns one.
+    // This would need a commit to an object that returns no object, which cannot happen.
     "Refusal::Internal",
 ];
 
-/// Returns the name of the variant that a value of an enum has.
+/// Returns the name of an enum value's variant.
 pub fn variant_name(value: &impl Debug) -> String {
-    /// Ends the formatting after the name, because a command can be large.
+    /// A writer that fails after the first string, the variant's name, to avoid formatting a large command.
     struct Name(String);
     impl std::fmt::Write for Name {
         fn write_str(&mut self, name: &str) -> std::fmt::Result {
@@ -37,25 +37,29 @@ pub fn variant_name(value: &impl Debug) -> String {
             Err(std::fmt::Error)
         }
     }
+
     let mut name = Name(String::new());
     let _ = std::fmt::write(&mut name, format_args!("{value:?}"));
     name.0
 }
 
-/// The commands that have succeeded, and the refusals, as `Enum::Variant`.
+/// The successful commands and the refusals seen in a replay, each as `Enum::Variant`.
 #[derive(Default)]
 pub struct Coverage(BTreeSet<String>);
 
 impl Coverage {
+    /// Records the entry's command if it succeeded, and any refusals in its outcome.
     pub fn add(&mut self, entry: &Entry, applied: &AppliedEntry) {
         if let Ok(Outcome::DeleteObjects(results)) = &applied.outcome {
             let refusals = results.iter().filter_map(|result| result.as_ref().err());
             self.0.extend(refusals.map(|refusal| format!("BucketRefusal::{}", variant_name(refusal))));
         }
+
         let Err(refusal) = &applied.outcome else {
             self.0.insert(format!("Command::{}", variant_name(&entry.command)));
             return;
         };
+
         self.0.insert(format!("Refusal::{}", variant_name(refusal)));
         self.0.extend(match refusal {
             Refusal::Bucket(inner) => Some(format!("BucketRefusal::{}", variant_name(inner))),
@@ -67,22 +71,26 @@ impl Coverage {
         });
     }
 
-    /// Checks the logs of the release in this directory, whose newest level is `level`.
+    /// Asserts full coverage for the release in the directory `release`, whose newest format level is `level`.
     pub fn check(&self, release: &Path, level: FormatLevel) {
         let commands = Catalog::default().variants::<Command>().into_iter();
         let commands = commands.filter(|command| command.value.level() <= level);
-        let mut needed: BTreeSet<String> = commands.map(|command| format!("Command::{}", command.variant)).collect();
-        // Earlier releases have the lines of their own refusals, and their logs cover those.
-        let released = fs::read_to_string(release.join("core.txt")).unwrap();
+        let mut required_names: BTreeSet<String> =
+            commands.map(|command| format!("Command::{}", command.variant)).collect();
+
+        // Require only the refusals that this release's catalog lists. The logs of earlier releases cover the others.
+        let catalog = fs::read_to_string(release.join("core.txt")).unwrap();
         let mut refusals = named_refusals();
-        refusals.retain(|name| released.contains(&format!("type {name} = ")));
-        let (excepted, reachable): (BTreeSet<_>, _) =
+        refusals.retain(|name| catalog.contains(&format!("type {name} = ")));
+        let (exceptions, reachable): (BTreeSet<_>, _) =
             refusals.into_iter().partition(|name| NOT_FROM_APPLY.contains(&&**name));
-        needed.extend(reachable);
-        let missing: Vec<_> = needed.difference(&self.0).collect();
+        required_names.extend(reachable);
+
+        let missing: Vec<_> = required_names.difference(&self.0).collect();
         assert!(missing.is_empty(), "the logs of {} lack {missing:?}", release.display());
-        let wrong: Vec<_> = excepted.intersection(&self.0).collect();
-        assert!(wrong.is_empty(), "`apply` returns {wrong:?}; remove them from NOT_FROM_APPLY");
+
+        let stale_exceptions: Vec<_> = exceptions.intersection(&self.0).collect();
+        assert!(stale_exceptions.is_empty(), "`apply` returns {stale_exceptions:?}; remove them from NOT_FROM_APPLY");
     }
 }
 
@@ -91,6 +99,7 @@ pub fn code_of_apply() -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let files = ["meta", "model", "name", "settings"].into_iter().flat_map(|folder| sources(&root.join(folder)));
     let files = files.chain(["name.rs", "quorum.rs", "range.rs", "settings.rs", "unit.rs"].map(|file| root.join(file)));
+
     let mut code = String::new();
     for source in files.map(|file| fs::read_to_string(file).unwrap()) {
         for line in source.lines().take_while(|line| *line != "mod tests {") {
@@ -100,6 +109,7 @@ pub fn code_of_apply() -> String {
     code
 }
 
+/// Returns every refusal that the state machine's source code mentions, as `Enum::Variant`.
 fn named_refusals() -> BTreeSet<String> {
     let code = code_of_apply();
     let paths = code.split(|letter: char| !letter.is_alphanumeric() && letter != ':');

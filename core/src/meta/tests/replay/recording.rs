@@ -1,4 +1,4 @@
-//! Records the logs of all tests of the state machine, and selects those that a release keeps.
+//! Records the log of every state machine test, and selects the logs to keep for a release.
 //!
 //! `scripts/record-formats` sets `DFS_RECORD_LOGS` to a directory. Each [`Machine`](super::super::Machine) then writes its log there.
 
@@ -13,22 +13,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
-/// Logs end after this many steps, or with this many bytes. Longer ones would take too long to replay.
+/// Recording stops after this many steps, because a longer log would take too long to replay.
 const STEPS_MAX: usize = 2_500;
+/// Recording also stops after this many bytes of entries.
 const LOG_BYTES_MAX: usize = 4 << 20;
-/// Each of the first entries of a log keeps its digests. Digests cannot be compressed, so only some later entries keep them.
+/// The number of steps at the start of a log that all keep their digests.
 const CHECKED_STEPS: usize = 64;
-/// Of a test with more logs, such as a property test, only those are kept that show something new.
+/// Later steps keep their digests only at this interval, because digests do not compress.
+const DIGEST_INTERVAL: usize = 16;
+/// If a test has more logs than this, as property tests do, a log is kept only if it adds coverage.
 const LOGS_PER_TEST_MAX: usize = 12;
 
+/// Returns the directory for recorded logs, or `None` if recording is off.
 fn directory() -> Option<PathBuf> {
     std::env::var_os("DFS_RECORD_LOGS").map(PathBuf::from)
 }
 
-/// The log of one machine. It is written when it is dropped.
+/// The log of one test machine. Dropping it writes it to a file.
 #[derive(Clone, Debug, Default)]
 pub struct Recording {
     steps: Vec<RecordedStep>,
+    /// The total size of the encoded entries.
     bytes: usize,
     digests: LogDigests,
     /// The state after the last step.
@@ -37,7 +42,7 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Adds an entry that was applied to `state`, and before it the rows that the test has written by itself.
+    /// Records an entry that was applied to `state`.
     pub fn add(&mut self, state: &Memory, entry: &Entry, applied: &AppliedEntry) {
         let level = match &entry.command {
             Command::RaiseLevel(raise) if applied.outcome.is_ok() => raise.level,
@@ -48,19 +53,29 @@ impl Recording {
         if self.has_ended || directory().is_none() {
             return;
         }
+
+        // First record any rows that the test changed directly since the last entry.
         if self.rows != state.pairs {
-            let removed = self.rows.keys().filter(|key| !state.pairs.contains_key(*key)).map(|key| (key.clone(), None));
-            let written = state.pairs.iter().filter(|(key, value)| self.rows.get(*key) != Some(value));
-            let changes: Changes =
-                removed.chain(written.map(|(key, value)| (key.clone(), Some(value.clone())))).collect();
+            let changes = self.changes_to_reach(state);
             self.write(&changes);
             self.steps.push(RecordedStep::Rows(changes));
         }
+
         let (bytes, _) = encode_at(FormatLevel::NEWEST, entry);
         self.bytes += bytes.len();
         self.digests.add(FormatLevel::NEWEST, self.steps.len(), applied);
         self.steps.push(RecordedStep::Entry(bytes, Some(self.digests)));
         self.write(&applied.changes);
+    }
+
+    /// Returns the changes that turn the recorded rows into `state`.
+    fn changes_to_reach(&self, state: &Memory) -> Changes {
+        let removed_keys = self.rows.keys().filter(|key| !state.pairs.contains_key(*key));
+        let written_rows = state.pairs.iter().filter(|(key, value)| self.rows.get(*key) != Some(value));
+
+        let deletions = removed_keys.map(|key| (key.clone(), None));
+        let writes = written_rows.map(|(key, value)| (key.clone(), Some(value.clone())));
+        deletions.chain(writes).collect()
     }
 
     fn write(&mut self, changes: &Changes) {
@@ -75,7 +90,10 @@ impl Recording {
 
 impl Drop for Recording {
     fn drop(&mut self) {
-        if let Some(directory) = directory().filter(|_| !self.steps.is_empty()) {
+        if let Some(directory) = directory()
+            && !self.steps.is_empty()
+        {
+            // The test harness names each thread after its test.
             let test = std::thread::current().name().unwrap().trim_start_matches("meta::tests::").to_owned();
             let bytes =
                 encode(&RecordedLog { test, level: FormatLevel::NEWEST, steps: std::mem::take(&mut self.steps) });
@@ -84,7 +102,7 @@ impl Drop for Recording {
     }
 }
 
-/// Returns what an entry shows: its command, its kind of caller and of result, and how it changes each table.
+/// Describes the case that an entry covers: its command, caller kind, refusal and changed tables.
 fn feature(entry: &Entry, applied: &AppliedEntry) -> String {
     let tables: BTreeSet<_> = applied.changes.iter().map(|(key, value)| (key[0], value.is_some())).collect();
     let refusal = applied.outcome.as_ref().err().map(variant_name);
@@ -99,27 +117,37 @@ fn select_the_logs_of_a_release() {
         let log: RecordedLog = decode(&fs::read(file.unwrap().path()).unwrap()).unwrap();
         by_test.entry(log.test.clone()).or_default().push(log);
     }
+
+    // Handle tests with few logs first, and within each test the longest log first.
     let mut tests: Vec<_> = by_test.into_values().collect();
     tests.sort_by_key(|logs| logs.len() > LOGS_PER_TEST_MAX);
-    let (mut kept, mut features) = (Vec::<RecordedLog>::new(), BTreeSet::new());
+    let mut kept_logs = Vec::<RecordedLog>::new();
+    let mut features = BTreeSet::new();
     for mut logs in tests {
         let keeps_all = logs.len() <= LOGS_PER_TEST_MAX;
         logs.sort_by_cached_key(|log| (std::cmp::Reverse(log.steps.len()), encode(log)));
         for log in logs {
-            let known = features.len();
+            let features_before = features.len();
             log.replay(|entry, applied| _ = features.insert(feature(entry, applied))).unwrap();
-            if features.len() > known || (keeps_all && !kept.iter().any(|other| other.steps.starts_with(&log.steps))) {
-                kept.push(log);
+
+            let adds_coverage = features.len() > features_before;
+            let is_prefix_of = |other: &RecordedLog| other.steps.starts_with(&log.steps);
+            if adds_coverage || (keeps_all && !kept_logs.iter().any(is_prefix_of)) {
+                kept_logs.push(log);
             }
         }
     }
-    for log in &mut kept {
+
+    // Drop most digests of long logs.
+    for log in &mut kept_logs {
         let last = log.steps.len() - 1;
         for (index, step) in log.steps.iter_mut().enumerate() {
-            if let RecordedStep::Entry(_, digests) = step {
-                *digests = digests.filter(|_| index < CHECKED_STEPS || index.is_multiple_of(16) || index == last);
+            let keeps_digests = index < CHECKED_STEPS || index.is_multiple_of(DIGEST_INTERVAL) || index == last;
+            if !keeps_digests && let RecordedStep::Entry(_, digests) = step {
+                *digests = None;
             }
         }
     }
-    dfs_formats::write_compressed(&dfs_formats::directory_to_write().unwrap().join(LOGS), &encode(&kept));
+
+    dfs_formats::write_compressed(&dfs_formats::directory_to_write().unwrap().join(LOGS), &encode(&kept_logs));
 }

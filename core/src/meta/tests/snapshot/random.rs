@@ -1,4 +1,4 @@
-//! Random changes in and beside two nested roots. Each snapshot must stay what its directory was.
+//! Makes random changes inside and outside two nested snapshot roots, and checks that no snapshot changes.
 
 use super::*;
 use proptest::prelude::*;
@@ -6,11 +6,16 @@ use proptest::prelude::*;
 const ROOT_NAMES: [&str; 3] = ["r", "r/n", "out"];
 const DIRECTORIES: [&str; 6] = ["r", "r/d", "r/e", "r/n", "r/n/d", "out"];
 
+/// One random change.
 #[derive(Clone, Copy, Debug)]
 struct Step {
+    /// Selects the operation in [`Run::step`].
     kind: u8,
+    /// Selects the file, directory or snapshot on which the operation acts.
     first: usize,
+    /// Selects the second operand, such as the destination of a move.
     second: usize,
+    /// The byte offset of an edit.
     offset: u64,
 }
 
@@ -22,24 +27,42 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     )
 }
 
+/// A snapshot, and the contents that its root had when it was taken.
+struct ExpectedSnapshot {
+    root: &'static str,
+    name: String,
+    contents: Contents,
+}
+
+impl ExpectedSnapshot {
+    /// Returns the path prefix under which the snapshot's files are listed.
+    fn prefix(&self) -> String {
+        format!("{}/.snapshots/{}/", self.root, self.name)
+    }
+}
+
+/// A state machine, and the files and snapshots that the steps have created in it.
 struct Run {
     machine: Machine,
-    /// Each file that was created, also if it has no name now.
+    /// Every file created so far, including deleted ones.
     files: Vec<InodeId>,
-    /// The root, the name and the contents of each snapshot.
-    snapshots: Vec<(&'static str, String, Contents)>,
+    snapshots: Vec<ExpectedSnapshot>,
 }
 
 impl Run {
-    /// Makes one change. Most refusals only mean that it does not fit the state.
+    /// Tries one change. Refusals are mostly ignored, because a random change often does not fit the state.
     fn step(&mut self, Step { kind, first, second, offset }: Step) {
-        let (machine, request) = (&mut self.machine, 1 << 100);
-        let request = request + machine.log.len() as u128;
+        let machine = &mut self.machine;
+        let request = (1_u128 << 100) + machine.log.len() as u128;
+
+        // Choose the operands: an existing name, and one of the four newest files.
         let directory = |number: usize| DIRECTORIES[number % DIRECTORIES.len()];
         let file_name = |number: usize| format!("{}/{}", directory(number), ["a", "b"][number / DIRECTORIES.len() % 2]);
-        let named = machine.names().into_iter().filter(|name| !name.ends_with('/')).collect::<Vec<_>>();
-        let some_name = named.get(first % named.len().max(1)).cloned().unwrap_or_else(|| file_name(first));
+        let file_names = machine.names().into_iter().filter(|name| !name.ends_with('/')).collect::<Vec<_>>();
+        let existing_name =
+            file_names.get(first % file_names.len().max(1)).cloned().unwrap_or_else(|| file_name(first));
         let file = self.files.iter().rev().nth(first % 4).and_then(|id| machine.by_id(*id).ok());
+
         match (kind, file) {
             (0..=2, _) => {
                 self.files.extend(machine.send(whole(&file_name(first), Expect::Any, 20)).ok().map(|file| file.inode))
@@ -49,93 +72,118 @@ impl Run {
             (8, Some(file)) => _ = machine.send(rewrite(&file, 10)),
             (9, Some(file)) => _ = machine.send(punch(&file, 0..file.size.min(offset + 1))),
             (10 | 11, Some(file)) => _ = machine.link(file.inode, &file_name(second)),
-            (12 | 13, _) => _ = machine.delete(request, &some_name),
-            (14, _) => _ = machine.once(MoveName { replaces: true, ..move_of(&some_name, &file_name(second)) }),
+            (12 | 13, _) => _ = machine.delete(request, &existing_name),
+            (14, _) => _ = machine.once(MoveName { replaces: true, ..move_of(&existing_name, &file_name(second)) }),
             (15, _) if !ROOT_NAMES.contains(&directory(first)) => {
                 _ = machine.rename(request, directory(first), directory(second))
             }
+            // Restore a file's bytes from a snapshot, in place.
             (24 | 25, Some(file)) if !self.snapshots.is_empty() => {
-                let (root, name, _) = &self.snapshots[second % self.snapshots.len()];
-                let found = machine.list_in(&format!("{root}/.snapshots/{name}/"));
-                if let Some(past) = found.iter().find(|past| past.inode.original() == file.inode) {
+                let snapshot = &self.snapshots[second % self.snapshots.len()];
+                let past_files = machine.list_in(&snapshot.prefix());
+                if let Some(past) = past_files.iter().find(|past| past.inode.original() == file.inode) {
                     _ = machine.send(copy_range(past, 0, &file, 0..past.size));
                 }
             }
             (16, _) => machine.expire_all(),
+            // Copy a file out of a snapshot.
             (17, _) => {
-                let Some((root, name, _)) = self.snapshots.get(first % self.snapshots.len().max(1)) else { return };
-                let found = machine.list_in(&format!("{root}/.snapshots/{name}/"));
-                let source = found.get(second % found.len().max(1));
+                let Some(snapshot) = self.snapshots.get(first % self.snapshots.len().max(1)) else { return };
+                let past_files = machine.list_in(&snapshot.prefix());
+                let source = past_files.get(second % past_files.len().max(1));
                 let copy =
                     source.and_then(|source| machine.send(copy_of(source, &file_name(second), Expect::Any)).ok());
                 self.files.extend(copy.map(|file| file.inode));
             }
+            // Take a snapshot. Each of the nested roots is chosen twice as often as `out`.
             (18..=21, _) => {
-                let (root, name) = (ROOT_NAMES[first % 5 % 3], format!("s{request}"));
+                let root = ROOT_NAMES[first % 5 % 3];
+                let name = format!("s{request}");
                 while machine.apply(PrepareSnapshots { directory: by_name(root) }) == Ok(RootReadiness::Checking) {}
                 if machine.take(root, &name).is_ok() {
-                    self.snapshots.push((root, name, machine.contents(&format!("{root}/"))));
+                    let contents = machine.contents(&format!("{root}/"));
+                    self.snapshots.push(ExpectedSnapshot { root, name, contents });
                 }
             }
             (22 | 23, _) if !self.snapshots.is_empty() => {
-                let (root, name, _) = self.snapshots.remove(first % self.snapshots.len());
+                let ExpectedSnapshot { root, name, .. } = self.snapshots.remove(first % self.snapshots.len());
                 machine.act(root, &name, SnapshotAction::Delete).unwrap();
             }
             _ => {}
         }
     }
 
+    /// Checks that the tables are consistent, and that each snapshot still has its original contents.
     fn check(&self) {
         consistency::check(&self.machine.state);
-        for (root, name, contents) in &self.snapshots {
-            assert_eq!(&self.machine.contents(&format!("{root}/.snapshots/{name}/")), contents, "{root} {name}");
+        for snapshot in &self.snapshots {
+            assert_eq!(
+                self.machine.contents(&snapshot.prefix()),
+                snapshot.contents,
+                "{} {}",
+                snapshot.root,
+                snapshot.name
+            );
         }
     }
 
-    /// Each name that differs from the live one is in the difference, unless a directory above it or another link of it is.
+    /// Checks that the diff between each snapshot and the live state covers every changed name.
+    ///
+    /// The diff may cover a name through a renamed ancestor, or through another link to the same file.
     fn check_differences(&self) {
-        for (root, name, then) in &self.snapshots {
-            let (now, found) = (self.machine.contents(&format!("{root}/")), self.machine.differences(root, name, None));
+        for ExpectedSnapshot { root, name, contents: past_contents } in &self.snapshots {
+            let live_contents = self.machine.contents(&format!("{root}/"));
+            let differences = self.machine.differences(root, name, None);
             let attributes = |contents: &Contents, name: &String| {
                 contents.get(name).map(|(attributes, origins)| (*attributes, origins.len()))
             };
-            for changed in then.keys().chain(now.keys()).filter(|it| attributes(then, it) != attributes(&now, it)) {
-                let inode =
-                    self.machine.stat(format!("{root}/{changed}").trim_end_matches('/')).ok().map(|file| file.inode);
-                let covers = |it: &Difference| match &it.kind {
+
+            let all_names = past_contents.keys().chain(live_contents.keys());
+            for changed_name in
+                all_names.filter(|name| attributes(past_contents, name) != attributes(&live_contents, name))
+            {
+                let inode = self
+                    .machine
+                    .stat(format!("{root}/{changed_name}").trim_end_matches('/'))
+                    .ok()
+                    .map(|file| file.inode);
+
+                let covers = |difference: &Difference| match &difference.kind {
                     DifferenceKind::Renamed(from) => {
-                        [from, &it.name].iter().any(|name| changed.as_bytes().starts_with(name))
+                        [from, &difference.name].iter().any(|name| changed_name.as_bytes().starts_with(name))
                     }
-                    _ => it.name[..] == *changed.as_bytes() || Some(it.inode) == inode,
+                    _ => difference.name[..] == *changed_name.as_bytes() || Some(difference.inode) == inode,
                 };
-                assert!(found.iter().any(covers), "{changed} is not in {found:?}");
+                assert!(differences.iter().any(covers), "{changed_name} is not in {differences:?}");
             }
         }
     }
 
-    /// Once the trash is empty, exactly the blobs of files and of snapshots are stored, and each has a reference.
+    /// Empties the trash, and checks that exactly the blobs of live files and snapshots remain.
     fn check_blobs(&mut self) {
         self.machine.expire_all();
-        let live = self.machine.contents("");
-        let all = self.snapshots.iter().map(|(.., contents)| contents).chain([&live]).flat_map(Contents::values);
-        let needed = BTreeSet::from_iter(all.flat_map(|(_, origins)| origins.iter().flatten().map(|(blob, _)| *blob)));
-        let stored = BLOBS.range(..).rows(&self.machine.state, usize::MAX).unwrap();
-        assert_eq!(
-            needed,
-            stored.iter().filter(|(_, blob)| blob.length().is_some()).map(|(number, _)| *number).collect()
-        );
-        assert!(
-            needed.into_iter().all(|blob| !self
-                .machine
-                .access()
-                .find_references(&FindReferences { blob })
-                .unwrap()
-                .is_empty())
-        );
+
+        let live_contents = self.machine.contents("");
+        let trees = self.snapshots.iter().map(|snapshot| &snapshot.contents).chain([&live_contents]);
+        let mut needed_blobs = BTreeSet::<BlobNumber>::new();
+        for (_, origins) in trees.flat_map(Contents::values) {
+            needed_blobs.extend(origins.iter().flatten().map(|(blob, _)| *blob));
+        }
+
+        let rows = BLOBS.range(..).rows(&self.machine.state, usize::MAX).unwrap();
+        let stored_blobs: BTreeSet<_> =
+            rows.iter().filter(|(_, blob)| blob.length().is_some()).map(|(number, _)| *number).collect();
+        assert_eq!(needed_blobs, stored_blobs);
+
+        for blob in needed_blobs {
+            let references = self.machine.access().find_references(&FindReferences { blob }).unwrap();
+            assert!(!references.is_empty());
+        }
     }
 }
 
 impl Machine {
+    /// Lists the files below a prefix, without the directories.
     fn list_in(&self, prefix: &str) -> Vec<FileInfo> {
         let page = self.access().list(&ListFiles { prefix: prefix.into(), after: None, limit: 99 }).unwrap();
         page.entries
@@ -154,13 +202,18 @@ proptest! {
         for (request, root) in (1..).zip(ROOT_NAMES) {
             run.machine.make_directory(request, root).unwrap();
         }
-        for some in steps.chunks(10) {
-            some.iter().for_each(|step| run.step(*step));
+
+        for batch in steps.chunks(10) {
+            for step in batch {
+                run.step(*step);
+            }
             run.check();
         }
+
         run.check_differences();
         run.check_blobs();
-        while let Some((root, name, _)) = run.snapshots.pop() {
+
+        while let Some(ExpectedSnapshot { root, name, .. }) = run.snapshots.pop() {
             run.machine.act(root, &name, SnapshotAction::Delete).unwrap();
             run.check_blobs();
             run.check();

@@ -1,16 +1,22 @@
-//! Read errors of the simulated machine: defective parts of files, and a disk that is away.
+//! Read errors of the simulated machine: defective parts of files, and an offline disk.
 
 use super::Machine;
 use crate::disk::unreadable;
 use std::io;
 use std::ops::Range;
 
-/// What the disk cannot read.
+/// A range of a file that the disk cannot read.
+#[derive(Clone)]
+struct DefectiveRange {
+    inode: usize,
+    bytes: Range<usize>,
+}
+
+/// The read faults that a test injected.
 #[derive(Clone, Default)]
 pub struct Defects {
-    /// The defective ranges of files. The first field is the number of the file.
-    ranges: Vec<(usize, Range<usize>)>,
-    /// The number of reads until all further ones fail.
+    ranges: Vec<DefectiveRange>,
+    /// The number of reads that remain before the disk goes offline.
     reads_left: Option<u64>,
     /// The number of reads that have failed because of a defective range.
     failed_reads: u64,
@@ -19,31 +25,36 @@ pub struct Defects {
 impl Defects {
     /// Returns an error if the disk cannot read this range of a file.
     pub fn read(&mut self, inode: usize, range: Range<usize>) -> io::Result<()> {
-        if let Some(left) = &mut self.reads_left {
-            *left = left.checked_sub(1).ok_or_else(unreadable)?;
+        if let Some(reads_left) = &mut self.reads_left {
+            *reads_left = reads_left.checked_sub(1).ok_or_else(unreadable)?;
         }
-        let is_hit = |(file, defect): &(usize, Range<usize>)| {
-            *file == inode && defect.start < range.end && range.start < defect.end
+
+        let overlaps = |defect: &DefectiveRange| {
+            defect.inode == inode && defect.bytes.start < range.end && range.start < defect.bytes.end
         };
-        if self.ranges.iter().any(is_hit) {
+        if self.ranges.iter().any(overlaps) {
             self.failed_reads += 1;
             return Err(unreadable());
         }
+
         Ok(())
     }
 
-    /// Makes defective ranges readable again that are completely overwritten, as disks do.
-    pub fn fix(&mut self, inode: usize, written: Range<usize>) {
-        self.ranges.retain(|(file, defect)| *file != inode || defect.start < written.start || written.end < defect.end);
+    /// Removes the defects that a write covers completely, as real disks do.
+    pub fn fix(&mut self, inode: usize, write: Range<usize>) {
+        let is_overwritten = |defect: &DefectiveRange| {
+            defect.inode == inode && write.start <= defect.bytes.start && defect.bytes.end <= write.end
+        };
+        self.ranges.retain(|defect| !is_overwritten(defect));
     }
 }
 
 impl Machine {
-    /// Makes every read fail that touches this range of a file, until the range is written again.
+    /// Makes a range of a file unreadable until it is overwritten.
     pub fn break_range(&self, path: &str, range: Range<usize>) {
         let mut state = self.0.lock();
         let inode = state.names[path];
-        state.defects.ranges.push((inode, range));
+        state.defects.ranges.push(DefectiveRange { inode, bytes: range });
     }
 
     /// Returns how many reads have failed because of a defective range.
@@ -51,7 +62,7 @@ impl Machine {
         self.0.lock().defects.failed_reads
     }
 
-    /// Makes all reads fail after the next `reads` ones.
+    /// Takes the disk offline after `reads` more reads.
     pub fn lose_disk_after(&self, reads: u64) {
         self.0.lock().defects.reads_left = Some(reads);
     }

@@ -1,4 +1,6 @@
-//! The index of the simulated machine: a sorted map. A crash keeps all batches up to a random one.
+//! The simulated machine's index, a sorted map.
+//!
+//! A crash keeps a random prefix of the batches that were not synced.
 
 use super::Machine;
 use crate::key_value::{Batch, Change, Durability, KeyValue, KeyValueError, KeyValueView, Pairs};
@@ -9,7 +11,7 @@ use std::sync::Arc;
 /// A handle to the index, valid until the next crash or restart.
 pub struct MachineIndex {
     pub machine: Machine,
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 /// Applies the changes of a batch to `pairs`.
@@ -24,18 +26,18 @@ pub fn apply(batch: &Batch, pairs: &mut BTreeMap<Vec<u8>, Vec<u8>>) {
 
 impl KeyValueView for MachineIndex {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
-        Ok(self.machine.with(self.life, |state| Ok(state.pairs.get(key).cloned()))?)
+        Ok(self.machine.with(self.incarnation, |state| Ok(state.pairs.get(key).cloned()))?)
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
-        Ok(self.machine.with(self.life, |state| {
+        Ok(self.machine.with(self.incarnation, |state| {
             let range = state.pairs.range::<[u8], _>((start, end));
             Ok(range.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect())
         })?)
     }
 
     fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<(Vec<u8>, Vec<u8>)>, KeyValueError> {
-        Ok(self.machine.with(self.life, |state| {
+        Ok(self.machine.with(self.incarnation, |state| {
             let last = state.pairs.range::<[u8], _>((start, end)).next_back();
             Ok(last.map(|(key, value)| (key.clone(), value.clone())))
         })?)
@@ -44,7 +46,7 @@ impl KeyValueView for MachineIndex {
 
 impl KeyValue for MachineIndex {
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError> {
-        self.machine.change(self.life, |state| {
+        self.machine.change(self.incarnation, |state| {
             apply(&batch, &mut state.pairs);
             state.pending_batches.push(batch);
             Ok(())
@@ -53,7 +55,7 @@ impl KeyValue for MachineIndex {
     }
 
     fn persist(&self) -> Result<(), KeyValueError> {
-        self.machine.change(self.life, |state| {
+        self.machine.change(self.incarnation, |state| {
             state.pending_batches.clear();
             state.durable_pairs.clone_from(&state.pairs);
             Ok(())
@@ -63,6 +65,6 @@ impl KeyValue for MachineIndex {
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
         let machine = self.machine.duplicate();
-        Arc::new(MachineIndex { machine, life: self.life })
+        Arc::new(MachineIndex { machine, incarnation: self.incarnation })
     }
 }

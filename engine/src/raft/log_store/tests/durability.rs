@@ -31,7 +31,9 @@ enum Step {
 struct Expected {
     vote: Option<u64>,
     purged: Option<u64>,
+    /// The index of the last entry, even if that entry was purged.
     last: Option<u64>,
+    /// The index and content of each entry.
     entries: Vec<(u64, Vec<u8>)>,
 }
 
@@ -39,12 +41,15 @@ fn id(term: u64, index: u64) -> LogIdForm {
     LogIdForm { term, index }
 }
 
-/// Returns the content of an entry. Some entries contain more consecutive zeros than a sector has bytes.
+/// Returns the content of an entry.
+///
+/// Every third entry consists of zeros, which the log must not mistake for missing sectors.
 fn content(term: u64, index: u64, bytes: usize) -> Vec<u8> {
     let byte = if index.is_multiple_of(3) { 0 } else { (term * 31 + index) as u8 };
     vec![byte; bytes]
 }
 
+/// Writes a step to the log as one group.
 fn apply(log: &mut Segments, step: &Step) -> std::io::Result<()> {
     let entries: Vec<(LogIdForm, Vec<u8>)> = match *step {
         Step::Append { term, first, count, bytes } => {
@@ -52,6 +57,7 @@ fn apply(log: &mut Segments, step: &Step) -> std::io::Result<()> {
         }
         _ => Vec::new(),
     };
+
     let group = match *step {
         Step::Append { .. } => entries.iter().map(|(id, bytes)| Record::Entry(*id, bytes)).collect(),
         Step::Vote(term) => vec![Record::Vote(VoteForm { term, committed: false, node: MemberId::default() })],
@@ -75,15 +81,18 @@ impl Expected {
             }
             Step::Purge { upto, .. } => {
                 self.entries.retain(|(index, _)| *index > upto);
-                (self.purged, self.last) = (Some(upto), self.last.max(Some(upto)));
+                self.purged = Some(upto);
+                self.last = self.last.max(Some(upto));
             }
         }
     }
 
+    /// Reads the actual content of a log.
     fn of(log: &Segments) -> Expected {
         let first = log.head.purged.map_or(0, |purged| purged.index + 1);
         let last = log.head.last.map_or(0, |last| last.index);
         let entries = log.index.read(first..last + 1, usize::MAX).unwrap();
+
         Expected {
             vote: log.head.vote.map(|vote| vote.term),
             purged: log.head.purged.map(|purged| purged.index),
@@ -93,6 +102,7 @@ impl Expected {
     }
 }
 
+/// Returns a series of changes of every kind, large enough to span several segments.
 fn steps() -> Vec<Step> {
     let append = |term, first, count, bytes| Step::Append { term, first, count, bytes };
     vec![
@@ -127,33 +137,40 @@ fn a_power_cut_at_any_step_loses_nothing_that_was_acknowledged_and_never_prevent
             let machine = Machine::new();
             let mut log = Segments::create(machine.disk(), 7, NODE, SEGMENT).unwrap();
             machine.cut_after(1 + operations);
+
+            // Apply the steps until the power fails.
             let mut expected = Expected::default();
-            let unfinished = steps().into_iter().find(|step| {
-                let done = apply(&mut log, step).is_ok();
-                if done {
-                    expected.apply(step);
+            let mut unfinished = None;
+            for step in steps() {
+                if apply(&mut log, &step).is_err() {
+                    unfinished = Some(step);
+                    break;
                 }
-                !done
-            });
+                expected.apply(&step);
+            }
             let Some(unfinished) = unfinished else { break };
             cuts += 1;
+
+            // After the crash, the log has either all of the unfinished step or none of it.
             machine.crash(seed * 1000 + operations);
             let mut log = open(machine.disk()).unwrap_or_else(|error| panic!("{seed} {operations}: {error}"));
             let mut with_unfinished = expected.clone();
             with_unfinished.apply(&unfinished);
-            let found = Expected::of(&log);
+            let recovered_content = Expected::of(&log);
             assert!(
-                found == expected || found == with_unfinished,
+                recovered_content == expected || recovered_content == with_unfinished,
                 "seed {seed}, operation {operations}, {unfinished:?}"
             );
+
             // The log can be written and read again.
-            let next = found.last.map_or(0, |last| last + 1);
-            apply(&mut log, &Step::Append { term: 9, first: next, count: 3, bytes: 5_000 }).unwrap();
-            let written = Expected::of(&log);
+            let next_index = recovered_content.last.map_or(0, |last| last + 1);
+            apply(&mut log, &Step::Append { term: 9, first: next_index, count: 3, bytes: 5_000 }).unwrap();
+            let extended_content = Expected::of(&log);
             machine.crash(seed);
-            assert_eq!(Expected::of(&open(machine.disk()).unwrap()), written);
+            assert_eq!(Expected::of(&open(machine.disk()).unwrap()), extended_content);
         }
     }
+
     assert!(cuts > 300, "{cuts} cuts");
 }
 
@@ -161,8 +178,11 @@ fn a_power_cut_at_any_step_loses_nothing_that_was_acknowledged_and_never_prevent
 struct OnDisk {
     directory: TempDir,
     expected: Expected,
+    /// The content before the last group was written.
     before_last: Expected,
+    /// The number of the segment that holds the last group.
     segment: u64,
+    /// The last group's byte range in its segment.
     last_group: std::ops::Range<usize>,
 }
 
@@ -170,14 +190,19 @@ impl OnDisk {
     fn new() -> OnDisk {
         let directory = tempfile::tempdir().unwrap();
         let mut log = Segments::create(disk(directory.path()), 7, NODE, SEGMENT).unwrap();
-        let (mut expected, mut before_last, mut start) = (Expected::default(), Expected::default(), 0);
+        let mut expected = Expected::default();
+        let mut before_last = Expected::default();
+        let mut start = 0;
+
         // The last write is in the same segment as the one before it.
-        let last = Step::Append { term: 3, first: 53, count: 3, bytes: 1500 };
-        for step in steps()[..7].iter().chain([&last]) {
-            (before_last, start) = (expected.clone(), log.end);
+        let last_step = Step::Append { term: 3, first: 53, count: 3, bytes: 1500 };
+        for step in steps()[..7].iter().chain([&last_step]) {
+            before_last = expected.clone();
+            start = log.end;
             apply(&mut log, step).unwrap();
             expected.apply(step);
         }
+
         let segment = log.segments.back().unwrap().number;
         OnDisk { directory, expected, before_last, segment, last_group: start as usize..log.end as usize }
     }
@@ -186,15 +211,16 @@ impl OnDisk {
         self.directory.path().join(path(segment))
     }
 
-    /// Opens the log after `change` has changed the bytes of a segment, and then restores the segment.
+    /// Reads the log while `change` is applied to a segment, and then restores the segment.
     fn open_with(&self, segment: u64, change: impl FnOnce(&mut Vec<u8>)) -> Result<Expected, LogOpenError> {
-        let before = std::fs::read(self.file(segment)).unwrap();
-        let mut bytes = before.clone();
+        let original = std::fs::read(self.file(segment)).unwrap();
+        let mut bytes = original.clone();
         change(&mut bytes);
         std::fs::write(self.file(segment), bytes).unwrap();
-        let found = open(disk(self.directory.path())).map(|log| Expected::of(&log));
-        std::fs::write(self.file(segment), before).unwrap();
-        found
+
+        let outcome = open(disk(self.directory.path())).map(|log| Expected::of(&log));
+        std::fs::write(self.file(segment), original).unwrap();
+        outcome
     }
 }
 
@@ -206,11 +232,12 @@ fn disk(directory: &Path) -> Arc<dyn Disk> {
 fn a_missing_sector_or_page_of_the_last_write_ends_the_log_before_it() {
     let log = OnDisk::new();
     assert_eq!(log.open_with(log.segment, |_| {}).unwrap(), log.expected);
+
     for size in [SECTOR_BYTES, 4096, log.last_group.len()] {
         for start in log.last_group.clone().step_by(SECTOR_BYTES) {
             let end = (start + size).min(log.last_group.end);
-            let found = log.open_with(log.segment, |bytes| bytes[start..end].fill(0)).unwrap();
-            assert_eq!(found, log.before_last, "{size} bytes at {start}");
+            let log_content = log.open_with(log.segment, |bytes| bytes[start..end].fill(0)).unwrap();
+            assert_eq!(log_content, log.before_last, "{size} bytes at {start}");
         }
     }
 }
@@ -218,36 +245,40 @@ fn a_missing_sector_or_page_of_the_last_write_ends_the_log_before_it() {
 #[test]
 fn damage_that_may_hide_an_acknowledged_entry_is_found() {
     let log = OnDisk::new();
-    let is_damaged = |found: Result<Expected, LogOpenError>| matches!(found, Err(LogOpenError::Damaged));
+    let is_damaged = |outcome: Result<Expected, LogOpenError>| matches!(outcome, Err(LogOpenError::Damaged));
+
     // Any flipped bit is detected, except in the padding of a group, which contains no data.
-    let (mut harmless, mut hidden) = (0, 0);
+    let mut harmless_flips = 0;
+    let mut detected_flips = 0;
     for segment in 0..=log.segment {
-        let written = if segment == log.segment { log.last_group.end } else { SEGMENT as usize / 2 };
-        for byte in (0..written).step_by(97) {
+        let used_bytes = if segment == log.segment { log.last_group.end } else { SEGMENT as usize / 2 };
+        for byte in (0..used_bytes).step_by(97) {
             match log.open_with(segment, |bytes| bytes[byte] ^= 16) {
-                Ok(found) => {
-                    assert_eq!(found, log.expected, "byte {byte} of segment {segment}");
-                    harmless += 1;
+                Ok(outcome) => {
+                    assert_eq!(outcome, log.expected, "byte {byte} of segment {segment}");
+                    harmless_flips += 1;
                 }
-                found => {
-                    assert!(is_damaged(found));
-                    hidden += 1;
+                outcome => {
+                    assert!(is_damaged(outcome));
+                    detected_flips += 1;
                 }
             }
         }
     }
-    assert!(hidden > 10 * harmless, "{hidden} and {harmless}");
+    assert!(detected_flips > 10 * harmless_flips, "{detected_flips} and {harmless_flips}");
+
     // A sector is missing in an earlier write or in an earlier segment.
-    let earlier = log.last_group.start - SECTOR_BYTES;
-    assert!(is_damaged(log.open_with(log.segment, |bytes| bytes[earlier..][..SECTOR_BYTES].fill(0))));
+    let earlier_sector = log.last_group.start - SECTOR_BYTES;
+    assert!(is_damaged(log.open_with(log.segment, |bytes| bytes[earlier_sector..][..SECTOR_BYTES].fill(0))));
     assert!(is_damaged(log.open_with(0, |bytes| bytes[1024..][..SECTOR_BYTES].fill(0))));
+
     // A file is truncated or missing.
     assert!(is_damaged(log.open_with(log.segment, |bytes| bytes.truncate(log.last_group.end - 1))));
-    let moved = log.directory.path().join("moved");
+    let temporary_path = log.directory.path().join("moved");
     for segment in 0..log.segment {
-        std::fs::rename(log.file(segment), &moved).unwrap();
+        std::fs::rename(log.file(segment), &temporary_path).unwrap();
         assert!(is_damaged(open(disk(log.directory.path())).map(|log| Expected::of(&log))), "segment {segment}");
-        std::fs::rename(&moved, log.file(segment)).unwrap();
+        std::fs::rename(&temporary_path, log.file(segment)).unwrap();
     }
 }
 
@@ -261,8 +292,10 @@ fn purged_segments_are_removed_and_the_vote_outlives_them() {
         apply(&mut log, &Step::Append { term: 1, first, count: 1, bytes: 9_000 }).unwrap();
     }
     assert!(files() > 5);
+
     apply(&mut log, &Step::Purge { term: 1, upto: 38 }).unwrap();
     assert_eq!(files(), 1);
-    let found = Expected::of(&open(disk(directory.path())).unwrap());
-    assert_eq!((found.vote, found.purged, found.entries.len()), (Some(5), Some(38), 1));
+
+    let log_content = Expected::of(&open(disk(directory.path())).unwrap());
+    assert_eq!((log_content.vote, log_content.purged, log_content.entries.len()), (Some(5), Some(38), 1));
 }

@@ -1,4 +1,6 @@
-//! Compares Raft's messages, log, snapshots and backups with those of each release. See `formats/README.md`.
+//! Checks that Raft's messages, log, snapshots and backups match every release.
+//!
+//! See `formats/README.md`.
 
 use crate::chunk_store::tests::machine::Machine;
 use crate::raft::backup;
@@ -13,7 +15,7 @@ use dfs_formats::Catalog;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// Stands for an entry of `dfs-core`, which has its own test.
+/// A placeholder for `dfs-core`'s entries, whose formats that crate tests.
 #[derive(Serialize, Deserialize)]
 struct CoreEntry;
 
@@ -24,11 +26,13 @@ fn encodings_are_those_of_the_releases() {
     add_log(&mut catalog);
     add_state(&mut catalog);
     catalog.check("raft");
-    // The snapshot file contains the first. Only openraft needs serde for the second.
+
+    // Exempt two types: the snapshot file already covers `SnapshotHeader`, and `Member` implements serde only because openraft requires it.
     catalog.require_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &["SnapshotHeader", "Member"]);
 }
 
 fn add_messages(catalog: &mut Catalog) {
+    // Adds a request and its reply to the catalog, and returns the method number.
     macro_rules! call {
         ($request:ty) => {
             call!($request, $request)
@@ -40,7 +44,8 @@ fn add_messages(catalog: &mut Catalog) {
             <$request>::METHOD
         }};
     }
-    let added = [
+
+    let methods = [
         call!(AskVote),
         call!(AskPreVote),
         call!(Append, Append<CoreEntry>),
@@ -51,11 +56,14 @@ fn add_messages(catalog: &mut Catalog) {
         call!(ShowTerm),
         call!(FetchSnapshot),
     ];
-    RAFT.rows.iter().for_each(|row| assert!(added.contains(&row.method), "add {} to `add_messages`", row.name));
+    for row in RAFT.rows {
+        assert!(methods.contains(&row.method), "add {} to `add_messages`", row.name);
+    }
 }
 
 fn add_log(catalog: &mut Catalog) {
     catalog.messages::<EntryForm<CoreEntry>>(&format!("log entry version {}", <EntryForm>::VERSION));
+
     let (head, id, vote) = catalog.sample().value;
     for record in [
         Record::Head(head),
@@ -74,11 +82,13 @@ fn add_log(catalog: &mut Catalog) {
             Record::Purge(_) => "purge",
             Record::Committed(_) => "committed",
         };
+
         let mut bytes = Vec::new();
         record.write(&mut bytes);
         assert_eq!(records(&bytes).collect::<Vec<_>>(), [Ok(record)]);
         catalog.bytes(format!("log record {name}"), bytes);
     }
+
     let header = GroupHeader { log: 1, segment: 2, offset: 512, previous: 3 };
     catalog.bytes("log group", group::encode(&header, b"records").0);
     catalog.bytes("log group with a mask, first bytes", &group::encode(&header, &[0; 2048]).0[..64]);

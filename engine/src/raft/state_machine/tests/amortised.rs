@@ -1,4 +1,4 @@
-//! Snapshots cost about as much as the log, and the log stays about as large as the state.
+//! Tests that snapshots write about as many bytes as the log, and keep the log short.
 
 use super::*;
 
@@ -11,21 +11,37 @@ async fn writing_snapshots_costs_no_more_than_writing_the_log() {
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
     let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(MemoryStores::default()), Default::default());
     let mut machine = open().await.unwrap();
-    let (mut written, mut snapshots, mut since, mut last) = (0, 0, 0, 0);
+
+    let mut total_snapshot_bytes = 0;
+    let mut snapshots = 0;
+    let mut log_bytes_since = 0;
+    let mut last_snapshot_bytes = 0;
+
     for part in entries().chunks(ENTRIES) {
-        let before = machine.summary().borrow().log_bytes;
+        let log_bytes_before = machine.summary().borrow().log_bytes;
         apply_all(&mut machine, part.to_vec()).await;
-        let added = machine.summary().borrow().log_bytes - before;
-        since += added;
+        let new_log_bytes = machine.summary().borrow().log_bytes - log_bytes_before;
+        log_bytes_since += new_log_bytes;
+
         if let Some(mut builder) = machine.try_create_snapshot_builder(false).await {
-            last = builder.build_snapshot().await.unwrap().snapshot.length;
-            (written, snapshots, since) = (written + last, snapshots + 1, 0);
+            last_snapshot_bytes = builder.build_snapshot().await.unwrap().snapshot.length;
+            total_snapshot_bytes += last_snapshot_bytes;
+            snapshots += 1;
+            log_bytes_since = 0;
         }
-        assert!(since <= last + added, "{since} bytes of log since a snapshot of {last} bytes");
+        assert!(
+            log_bytes_since <= last_snapshot_bytes + new_log_bytes,
+            "{log_bytes_since} bytes of log since a snapshot of {last_snapshot_bytes} bytes"
+        );
     }
-    let log = machine.summary().borrow().log_bytes;
-    assert!(written <= 2 * log, "{written} bytes of snapshots for {log} bytes of log");
+
+    let total_log_bytes = machine.summary().borrow().log_bytes;
+    assert!(
+        total_snapshot_bytes <= 2 * total_log_bytes,
+        "{total_snapshot_bytes} bytes of snapshots for {total_log_bytes} bytes of log"
+    );
     assert!((4..20).contains(&snapshots), "{snapshots} snapshots");
+
     // The position in the log survives a restart and an installation, so neither causes a snapshot.
     let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
     let mut member = open().await.unwrap();

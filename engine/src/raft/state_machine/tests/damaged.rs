@@ -1,4 +1,4 @@
-//! The store of the state is damaged, or does not open for another reason.
+//! Tests a state store that is damaged, or fails to open for another reason.
 
 use super::*;
 use dfs_core::id::{ClusterId, UploadNonce};
@@ -19,8 +19,8 @@ struct Site {
     directory: tempfile::TempDir,
     world: World,
     log: Vec<LogEntry>,
-    /// The number of restarts that found a damaged part only while they read the state.
-    late: usize,
+    /// The number of starts in which the store opened, but failed later.
+    late_failures: usize,
 }
 
 impl Site {
@@ -30,28 +30,35 @@ impl Site {
         StateMachine::open(&self.world.scope, disk, stores, Default::default()).await
     }
 
-    /// Starts the node, applies the rest of the log, and returns the state. If the store fails, the node starts again.
+    /// Starts the node, applies the rest of the log, and returns the state.
+    ///
+    /// Restarts the node if the store fails.
     async fn start(&mut self) -> State {
         for _ in 0..3 {
             let mut machine = self.open().await.unwrap();
-            let next = machine.applied().unwrap() + 1;
-            assert!(next >= self.log[0].log_id.index, "the entry {next} was purged");
-            let rest = self.log.iter().filter(|entry| entry.log_id.index >= next).cloned();
-            let applied = machine.apply(futures_util::stream::iter(rest.map(|entry| Ok((entry, None))))).await;
+            let next_index = machine.applied().unwrap() + 1;
+            assert!(next_index >= self.log[0].log_id.index, "the entry {next_index} was purged");
+
+            let rest = self.log.iter().filter(|entry| entry.log_id.index >= next_index).cloned();
+            let outcome = machine.apply(futures_util::stream::iter(rest.map(|entry| Ok((entry, None))))).await;
             let state = machine.view().scan(Bound::Unbounded, Bound::Unbounded, usize::MAX);
-            match (applied, state) {
+            match (outcome, state) {
                 (Ok(()), Ok(state)) => return state,
-                _ => self.late += 1,
+                _ => self.late_failures += 1,
             }
         }
+
         panic!("the store fails after every start");
     }
 
-    /// Returns the largest file of each kind in the store of the state. Numbers in paths do not matter for the kind.
+    /// Returns the largest file of each kind in the state store.
+    ///
+    /// A file's kind is its path without digits.
     fn files(&self) -> BTreeMap<String, PathBuf> {
-        let mut found = BTreeMap::new();
+        let mut largest_files = BTreeMap::new();
         let root = self.directory.path().join("stores/raft-state-0.kv");
         let mut directories = vec![root.clone()];
+
         while let Some(directory) = directories.pop() {
             for entry in fs::read_dir(directory).unwrap() {
                 let path = entry.unwrap().path();
@@ -59,25 +66,28 @@ impl Site {
                     directories.push(path);
                     continue;
                 }
+
                 let name = path.strip_prefix(&root).unwrap().to_str().unwrap();
                 let kind = name.replace("keyspaces/0", "names").replace(|letter: char| letter.is_ascii_digit(), "");
-                let larger = |other: &PathBuf| written(other).len() >= written(&path).len();
-                if !found.get(&kind).is_some_and(larger) {
-                    found.insert(kind, path);
+                let is_at_least_as_large = |other: &PathBuf| written(other).len() >= written(&path).len();
+                if !largest_files.get(&kind).is_some_and(is_at_least_as_large) {
+                    largest_files.insert(kind, path);
                 }
             }
         }
-        found
+
+        largest_files
     }
 }
 
-/// Returns the content of a file up to its last byte that is not zero.
+/// Returns the content of a file without its trailing zeros.
 fn written(path: &Path) -> Vec<u8> {
     let mut bytes = fs::read(path).unwrap();
     bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
     bytes
 }
 
+/// Returns an entry that creates an upload with a long name, to grow the state quickly.
 fn create(index: u64) -> LogEntry {
     let request = CreateBlob {
         target: UploadTarget::Create(FileName::new(format!("{index:0250}")).unwrap().into()),
@@ -94,58 +104,73 @@ fn create(index: u64) -> LogEntry {
 async fn any_damaged_file_of_the_store_is_restored_from_snapshot_and_log() {
     const SNAPSHOT: u64 = 7_900;
     const LAST: u64 = 8_000;
-    let first = Initialise {
+
+    let initialise = Initialise {
         level: Default::default(),
         cluster: ClusterId(7),
         settings: ClusterSettings::default(),
         secret: TokenSecret([1; 32]),
     };
-    let log = std::iter::once(entry(1, first)).chain((2..=LAST).map(create)).collect();
-    let mut site = Site { directory: tempfile::tempdir().unwrap(), world: World::production("test"), log, late: 0 };
+    let log = std::iter::once(entry(1, initialise)).chain((2..=LAST).map(create)).collect();
+    let mut site =
+        Site { directory: tempfile::tempdir().unwrap(), world: World::production("test"), log, late_failures: 0 };
+
+    // Take a snapshot, and keep only the log after it.
     let mut machine = site.open().await.unwrap();
     let rest = site.log.split_off(SNAPSHOT as usize);
     apply_all(&mut machine, std::mem::replace(&mut site.log, rest)).await;
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     drop(machine);
     let state = site.start().await;
+
     let kinds: Vec<String> = site.files().into_keys().collect();
     for kind in kinds {
-        for (what, part) in [("truncate", 2), ("delete", 1), ("flip", 3), ("flip", 1)] {
+        for (damage, divisor) in [("truncate", 2), ("delete", 1), ("flip", 3), ("flip", 1)] {
             let path = &site.files()[&kind];
             let length = written(path).len() as u64;
             let file = fs::File::options().read(true).write(true).open(path).unwrap();
-            match what {
-                "truncate" => file.set_len(length / part).unwrap(),
+
+            match damage {
+                "truncate" => file.set_len(length / divisor).unwrap(),
                 "delete" => fs::remove_file(path).unwrap(),
                 _ if length == 0 => continue,
                 _ => {
-                    let (offset, mut byte) = ((length - 1) / part, [0]);
+                    let offset = (length - 1) / divisor;
+                    let mut byte = [0];
                     file.read_exact_at(&mut byte, offset).unwrap();
                     file.write_all_at(&[byte[0] ^ 0x10], offset).unwrap();
                 }
             }
-            assert!(site.start().await == state, "{what} {kind} at 1/{part}");
+
+            assert!(site.start().await == state, "{damage} {kind} at 1/{divisor}");
         }
     }
-    assert!(site.late > 0, "no damage was found late");
+
+    assert!(site.late_failures > 0, "no damage was found late");
 }
 
 #[tokio::test]
 async fn a_store_that_does_not_open_is_replaced_only_if_it_is_damaged() {
     let directory = tempfile::tempdir().unwrap();
-    let (world, stores) = (World::production("test"), MemoryStores::default());
+    let world = World::production("test");
+    let stores = MemoryStores::default();
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
     let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()), Default::default());
+
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick), entry(2, Tick)]).await;
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     apply_all(&mut machine, vec![entry(3, Tick)]).await;
     drop(machine);
+
+    // A full disk fails the start, but the store is kept.
     let store = stores.store("raft-state-0");
     *store.failure.lock() = Some(|| io::Error::from(io::ErrorKind::StorageFull).into());
     assert!(open().await.is_err());
     *store.failure.lock() = None;
     assert_eq!(open().await.unwrap().applied(), Some(3));
+
+    // A damaged store is replaced by the snapshot.
     *store.failure.lock() = Some(|| KeyValueError::Damaged("on purpose".into()));
     assert_eq!(open().await.unwrap().applied(), Some(2));
 }
@@ -153,18 +178,23 @@ async fn a_store_that_does_not_open_is_replaced_only_if_it_is_damaged() {
 #[tokio::test]
 async fn damage_that_shows_late_ends_the_node_and_is_restored_at_the_next_start() {
     let directory = tempfile::tempdir().unwrap();
-    let (world, stores) = (World::production("test"), MemoryStores::default());
+    let world = World::production("test");
+    let stores = MemoryStores::default();
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
     let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()), Default::default());
+
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick)]).await;
+
     let store = stores.store("raft-state-0");
     *store.failure.lock() = Some(|| KeyValueError::Damaged("on purpose".into()));
     assert!(machine.current().unwrap().store.get(b"key").is_err());
     *store.failure.lock() = None;
+
     let next = futures_util::stream::iter([Ok((entry(2, Tick), None))]);
     assert!(machine.apply(next).await.is_err());
     assert_eq!(machine.failure(), Some(RaftFailure::Storage));
+
     drop(machine);
     assert_eq!(open().await.unwrap().applied(), None, "without a snapshot, the whole log is applied again");
     assert_eq!(open().await.unwrap().applied(), None);

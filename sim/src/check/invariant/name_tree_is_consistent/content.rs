@@ -1,4 +1,4 @@
-//! Checks that versions have their extents, extents their blobs, and blobs their users and chunks.
+//! Checks that versions, their extents, their blobs and the blobs' chunks agree with each other.
 
 use crate::cluster::inspect::{StateTables, StoredVersion};
 use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex};
@@ -9,13 +9,17 @@ use dfs_core::meta::inspect::{
 use dfs_core::unit::ChunkSize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks all versions, and that no row or use belongs to none of them. Returns the number of versions.
+/// Checks each version, and that every extent row and blob use belongs to a version.
+///
+/// Returns the number of versions.
 pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
-    let (mut versions, mut uses, mut with_rows) = (0, 0, BTreeSet::new());
+    let mut versions = 0;
+    let mut uses = 0;
+    let mut extent_versions = BTreeSet::new();
     for version in tables.versions() {
         let created = version.id.created;
         if let VersionLayout::Whole(blob) = version.record.layout {
-            let sizes = tables.blobs.get(&blob).and_then(|it| Some((it.length()?, it.chunk_size)));
+            let sizes = tables.blobs.get(&blob).and_then(|record| Some((record.length()?, record.chunk_size)));
             if sizes != Some((version.record.size, version.record.chunk_size)) {
                 return Err(format!("{:?} is {:?}, and its blob has other sizes", version.id, version.record));
             }
@@ -29,75 +33,108 @@ pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
                 check_use(tables, version, *blob)?;
                 uses += 1;
             }
-            with_rows.insert(created);
+            extent_versions.insert(created);
         }
         versions += 1;
     }
+
+    // The keys of these tables begin with the commit that created the row's version.
     let owners = tables.extents.keys().chain(tables.ranges.keys()).map(|key| key.0);
     let mut owners =
         owners.chain(tables.shares.keys().map(|key| key.0)).chain(tables.displaced.keys().map(|key| key.0));
-    if let Some(created) = owners.find(|created| !with_rows.contains(created)) {
+    if let Some(created) = owners.find(|created| !extent_versions.contains(created)) {
         return Err(format!("there are rows of version {created}, which is gone or is a whole blob"));
     }
-    let has_first = |blob: &&BlobRecord| matches!(blob.state, BlobState::Stored { first_user: Some(_), .. });
-    let recorded = tables.blobs.values().filter(has_first).count() + tables.uses.len();
-    if uses != recorded {
-        return Err(format!("versions have {uses} uses of blobs, but {recorded} are stored"));
+
+    let has_first_user = |blob: &&BlobRecord| matches!(blob.state, BlobState::Stored { first_user: Some(_), .. });
+    let recorded_uses = tables.blobs.values().filter(has_first_user).count() + tables.uses.len();
+    if uses != recorded_uses {
+        return Err(format!("versions have {uses} uses of blobs, but {recorded_uses} are stored"));
     }
-    check_changes(tables).map(|()| versions)
+
+    check_changes(tables)?;
+    Ok(versions)
 }
 
-/// Checks that the extents of a version do not overlap, are within the file and within stored blobs, and agree with all sums.
-fn check_extents(tables: &StateTables, StoredVersion { id, record, .. }: StoredVersion<'_>) -> Result<(), String> {
-    let length = |blob| tables.blobs.get(&blob).and_then(BlobRecord::length);
-    let (mut totals, mut end) = (ExtentTotals::default(), 0);
-    let (mut ranges, mut shares) = (BTreeMap::<_, u64>::new(), BTreeMap::<_, BlobShare>::new());
+/// Checks a version's extents, and the sums that are stored about them.
+///
+/// The extents must not overlap, and each must lie within the file and within a stored blob.
+fn check_extents(tables: &StateTables, version: StoredVersion<'_>) -> Result<(), String> {
+    let StoredVersion { id, record, .. } = version;
+    let blob_length = |blob| tables.blobs.get(&blob).and_then(BlobRecord::length);
+
+    let mut totals = ExtentTotals::default();
+    let mut end = 0;
+    let mut ranges = BTreeMap::<_, u64>::new();
+    let mut shares = BTreeMap::<_, BlobShare>::new();
     for extent @ ExtentRecord { span, blob, from, commit } in tables.extents_of(record) {
-        let is_placed = span.offset >= end && tables.extents.get(&(id.created, span.end())) == Some(&extent);
-        if !is_placed || span.end() > record.size || commit < id.created || length(blob) < Some(from + span.length) {
-            return Err(format!("{id:?} has {extent:?} after byte {end}, in a blob of {:?} bytes", length(blob)));
+        let is_in_order = span.offset >= end && tables.extents.get(&(id.created, span.end())) == Some(&extent);
+        let is_in_bounds = span.end() <= record.size && blob_length(blob) >= Some(from + span.length);
+        if !is_in_order || !is_in_bounds || commit < id.created {
+            return Err(format!("{id:?} has {extent:?} after byte {end}, in a blob of {:?} bytes", blob_length(blob)));
         }
-        (totals.count, totals.data_bytes, end) = (totals.count + 1, totals.data_bytes + span.length, span.end());
+
+        end = span.end();
+        totals.count += 1;
+        totals.data_bytes += span.length;
         *ranges.entry((id.created, (end - 1) / RANGE_BYTES)).or_default() += 1;
         shares.entry((id.created, blob)).or_default().current += span.length;
     }
-    totals.stored_bytes = shares.keys().filter_map(|(_, blob)| length(*blob)).sum();
+
+    totals.stored_bytes = shares.keys().filter_map(|(_, blob)| blob_length(*blob)).sum();
+    // The unused bytes are optional. Derive them only if the record has them.
     *totals.unused_bytes = record.totals().unused_bytes.map(|_| totals.stored_bytes.saturating_sub(totals.data_bytes));
     for (_, extent) in tables.displaced_of(record) {
         shares.entry((id.created, extent.blob)).or_default().displaced += extent.span.length;
     }
-    let is_counted = ranges.iter().eq(tables.ranges.range((id.created, 0)..=(id.created, u64::MAX)))
+
+    let sums_match = ranges.iter().eq(tables.ranges.range((id.created, 0)..=(id.created, u64::MAX)))
         && shares.iter().eq(tables.shares.range((id.created, BlobNumber(0))..=(id.created, BlobNumber(u64::MAX))));
-    if !is_counted || record.layout != VersionLayout::Extents(totals) {
+    if !sums_match || record.layout != VersionLayout::Extents(totals) {
         return Err(format!("{id:?} is {record:?}, and its extents add up to {totals:?}, {ranges:?} and {shares:?}"));
     }
     Ok(())
 }
 
-/// Checks that a version is a recorded user of a blob. If it has a name or is kept, the blob has its redundancy or more.
+/// Checks that a version is a recorded user of a blob.
+///
+/// If the version has a name or is kept, the blob must also have at least the version's redundancy.
 fn check_use(tables: &StateTables, version: StoredVersion<'_>, number: BlobNumber) -> Result<(), String> {
-    let (id, blob) = (version.id, tables.blobs.get(&number));
-    let is_user = |blob: &&BlobRecord| matches!(blob.state, BlobState::Stored { first_user, .. } if first_user == Some(id) || tables.uses.contains(&(number, id)));
+    let id = version.id;
+    let blob = tables.blobs.get(&number);
+    let is_user = |blob: &&BlobRecord| match blob.state {
+        BlobState::Stored { first_user, .. } => first_user == Some(id) || tables.uses.contains(&(number, id)),
+        _ => false,
+    };
     let blob = blob.filter(is_user).ok_or_else(|| format!("{id:?} uses blob {number}, and is not one of its users"))?;
+
     if (version.has_name || version.is_kept) && blob.copies() < version.redundancy.copies() {
         return Err(format!(
             "{id:?} asks for {:?}, and its blob {number} has {:?}",
             version.redundancy, blob.redundancy
         ));
     }
+
     Ok(())
 }
 
-/// Checks that each displaced extent has a change, and each change an item of the trash, with which they will be removed.
+/// Checks that each displaced extent belongs to a change, and each change to a trash item.
+///
+/// Otherwise they would never be removed.
 fn check_changes(tables: &StateTables) -> Result<(), String> {
     let items = tables.trash.iter().filter(|(_, record)| matches!(record.item, TrashItem::Change(_)));
-    let expected: BTreeMap<_, _> = tables.changes.iter().map(|(id, it)| (it.trash, TrashItem::Change(*id))).collect();
-    if expected.len() != tables.changes.len() || !items.map(|(key, record)| (*key, record.item)).eq(expected) {
+    let expected_items: BTreeMap<_, _> =
+        tables.changes.iter().map(|(id, change)| (change.trash, TrashItem::Change(*id))).collect();
+    if expected_items.len() != tables.changes.len()
+        || !items.map(|(key, record)| (*key, record.item)).eq(expected_items)
+    {
         return Err("the changes of versions differ from their items in the trash".to_owned());
     }
+
     let changes: BTreeMap<_, _> = tables.changes.iter().map(|(id, change)| (id.commit.0, change)).collect();
     for (key @ &(version, range, commit, _), extent) in &tables.displaced {
-        let is_listed = changes.get(&commit).is_some_and(|it| it.version == version && it.ranges.contains(&range));
+        let is_listed =
+            changes.get(&commit).is_some_and(|change| change.version == version && change.ranges.contains(&range));
         if !is_listed || range != extent.displaced_in() {
             return Err(format!("{extent:?} is displaced as {key:?}, and no change will remove it"));
         }
@@ -105,8 +142,9 @@ fn check_changes(tables: &StateTables) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that each blob has exactly the chunks that its record specifies, and that a stored one has a user. Returns the number of
-/// blobs.
+/// Checks that each blob's chunks match its record, and that each stored blob is in use.
+///
+/// Returns the number of blobs.
 pub fn check_blobs(tables: &StateTables) -> Result<u64, String> {
     for (blob, record) in &tables.blobs {
         match &record.state {
@@ -123,49 +161,73 @@ pub fn check_blobs(tables: &StateTables) -> Result<u64, String> {
             BlobState::Abandoned | BlobState::Freed { .. } => {}
         }
     }
+
     Ok(tables.blobs.len() as u64)
 }
 
-/// Returns the chunks of a blob that have a checksum, and the number of its chunk groups. Fails if a group is missing
-/// between others.
-fn chunks_of(tables: &StateTables, blob: BlobNumber) -> Result<(BTreeSet<ChunkIndex>, u32), String> {
-    let (mut chunks, mut next) = (BTreeSet::new(), 0);
-    for ((_, index), group) in tables.groups.range((blob, GroupIndex(0))..=(blob, GroupIndex(u32::MAX))) {
-        let other = tables.groups.get(&(blob, if index.is_parity() { index.data() } else { index.parity() }));
-        if group.coding.is_some() != other.is_some_and(|other| other.coding == group.coding) {
-            return Err(format!("group {index} of blob {blob} and its parity or data differ in their coding"));
-        } else if index.is_parity() && group.coding.is_some() {
-            continue;
-        } else if index.0 != next {
-            return Err(format!("blob {blob} has a group {index}, but no group {next}"));
-        }
-        next += 1;
-        chunks.extend(group.known().slots().map(|slot| index.chunk(slot)));
-    }
-    Ok((chunks, next))
+/// A summary of a blob's data groups.
+struct BlobChunks {
+    /// The chunks that have a checksum.
+    chunks: BTreeSet<ChunkIndex>,
+    /// Number of data groups.
+    groups: u32,
 }
 
+/// Collects a blob's chunks. Fails if its groups have a gap or disagree about their coding.
+fn chunks_of(tables: &StateTables, blob: BlobNumber) -> Result<BlobChunks, String> {
+    let mut chunks = BTreeSet::new();
+    let mut next_group = 0;
+    for ((_, index), group) in tables.groups.range((blob, GroupIndex(0))..=(blob, GroupIndex(u32::MAX))) {
+        // With erasure coding, a data group and its parity group must have the same coding state.
+        let partner_index = if index.is_parity() { index.data() } else { index.parity() };
+        let partner = tables.groups.get(&(blob, partner_index));
+        if group.coding.is_some() != partner.is_some_and(|partner| partner.coding == group.coding) {
+            return Err(format!("group {index} of blob {blob} and its parity or data differ in their coding"));
+        }
+        if index.is_parity() && group.coding.is_some() {
+            continue;
+        }
+
+        if index.0 != next_group {
+            return Err(format!("blob {blob} has a group {index}, but no group {next_group}"));
+        }
+        next_group += 1;
+        chunks.extend(group.known().slots().map(|slot| index.chunk(slot)));
+    }
+
+    Ok(BlobChunks { chunks, groups: next_group })
+}
+
+/// Checks that a stored blob has exactly the chunks and groups that its size needs.
 fn check_stored(tables: &StateTables, blob: BlobNumber, chunk_size: ChunkSize, size: u64) -> Result<(), String> {
-    let (chunks, groups) = chunks_of(tables, blob)?;
-    let expected = chunk_size.chunk_count(size);
-    let last = chunks.last().map(|last| u64::from(last.0));
-    let needed = chunks.last().map_or(0, |last| last.group().0 + 1);
-    if chunks.len() as u64 != expected || last != expected.checked_sub(1) || groups != needed {
-        let known = chunks.len();
+    let BlobChunks { chunks, groups } = chunks_of(tables, blob)?;
+    let expected_chunks = chunk_size.chunk_count(size);
+    let last_chunk = chunks.last().map(|last_chunk| u64::from(last_chunk.0));
+    let expected_groups = chunks.last().map_or(0, |last_chunk| last_chunk.group().0 + 1);
+
+    if chunks.len() as u64 != expected_chunks
+        || last_chunk != expected_chunks.checked_sub(1)
+        || groups != expected_groups
+    {
+        let count = chunks.len();
         return Err(format!(
-            "blob {blob} needs {expected} chunks for {size} bytes, and has {known} in {groups} groups"
+            "blob {blob} needs {expected_chunks} chunks for {size} bytes, and has {count} in {groups} groups"
         ));
     }
     Ok(())
 }
 
+/// Checks that an open upload's record agrees with the chunks reported so far.
 fn check_open(tables: &StateTables, blob: BlobNumber, open: &OpenBlob) -> Result<(), String> {
-    let (chunks, groups) = chunks_of(tables, blob)?;
-    let short = open.short.is_none_or(|short| chunks.contains(&short.index));
-    if chunks.len() as u64 != open.reported || chunks.last() != open.highest.as_ref() || groups != open.groups || !short
-    {
-        let known = chunks.len();
-        return Err(format!("upload {blob} has {known} chunks in {groups} groups, but its record is {open:?}"));
+    let BlobChunks { chunks, groups } = chunks_of(tables, blob)?;
+    let matches_record = chunks.len() as u64 == open.reported
+        && chunks.last() == open.highest.as_ref()
+        && groups == open.groups
+        && open.short.is_none_or(|short| chunks.contains(&short.index));
+
+    if !matches_record {
+        let count = chunks.len();
+        return Err(format!("upload {blob} has {count} chunks in {groups} groups, but its record is {open:?}"));
     }
     Ok(())
 }

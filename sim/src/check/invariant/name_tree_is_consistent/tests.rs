@@ -1,66 +1,89 @@
 use super::super::tests::TestEvidence;
-use super::super::tests::state::{DELETED, DIRECTORY, FILE, directory, extent, link, linked, trash_key, version};
+use super::super::tests::state::{
+    DELETED, DIRECTORY, FILE, blob_version, directory, empty_version, extent, link, linked, trash_key,
+};
 use super::*;
 use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex};
 use dfs_core::meta::inspect::{BlobState, InodeBody, VersionId};
 use dfs_core::quorum::Redundancy;
 
+/// Returns whether the invariant fails after `change` is applied to a consistent state.
 fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
     let mut test = TestEvidence::consistent();
     assert!(NameTreeIsConsistent.check(&test.evidence()).unwrap() > 0);
+
     test.change_tables(change);
     NameTreeIsConsistent.check(&test.evidence()).is_err()
 }
 
 #[test]
 fn each_name_leads_to_a_file_that_lists_it() {
-    let named = |inode| {
+    let fails_with_entry = |inode| {
         fails(|state| {
             state.file_entries.insert((DIRECTORY, "b".into()), inode);
             state.directory_mut(DIRECTORY).entries = 2;
         })
     };
-    assert!(named(FILE) && named(DELETED) && named(DIRECTORY) && named(InodeId(99)));
+
+    assert!(
+        fails_with_entry(FILE)
+            && fails_with_entry(DELETED)
+            && fails_with_entry(DIRECTORY)
+            && fails_with_entry(InodeId(99))
+    );
     assert!(fails(|state| state.inode_mut(DELETED).place = linked(DIRECTORY, "b")), "no entry");
 }
 
 #[test]
 fn a_file_counts_and_lists_its_names() {
-    let with_link = |count, listed: &[&str]| {
+    let fails_with_links = |count, extra_names: &[&str]| {
         fails(|state| {
             state.file_entries.insert((DIRECTORY, "b".into()), FILE);
             state.directory_mut(DIRECTORY).entries = 2;
             state.inode_mut(FILE).place = InodePlace::Linked { first: link(DIRECTORY, "a"), count };
-            state.links.extend(listed.iter().map(|name| (FILE, DIRECTORY, (*name).into())));
+            state.links.extend(extra_names.iter().map(|name| (FILE, DIRECTORY, (*name).into())));
         })
     };
-    assert!(!with_link(2, &["b"]));
-    assert!(with_link(1, &["b"]) && with_link(3, &["b"]) && with_link(2, &[]) && with_link(2, &["c"]));
-    assert!(with_link(3, &["a", "b"]) && with_link(3, &["b", "c"]));
+
+    assert!(!fails_with_links(2, &["b"]));
+    assert!(
+        fails_with_links(1, &["b"])
+            && fails_with_links(3, &["b"])
+            && fails_with_links(2, &[])
+            && fails_with_links(2, &["c"])
+    );
+    assert!(fails_with_links(3, &["a", "b"]) && fails_with_links(3, &["b", "c"]));
 }
 
 #[test]
 fn each_directory_has_one_entry_and_is_kept_or_not_empty() {
-    let (new, entry) = (InodeId(7), |parent| (parent, "e".into()));
-    let empty = |is_kept| {
+    let new_inode = InodeId(7);
+    let entry = |parent| (parent, "e".into());
+    let fails_when_empty = |is_kept| {
         fails(|state| {
-            state
-                .inodes
-                .insert(new, directory(linked(InodeId::ROOT, "e"), DirectoryState { is_kept, ..Default::default() }));
-            state.directory_entries.insert(entry(InodeId::ROOT), new);
+            state.inodes.insert(
+                new_inode,
+                directory(linked(InodeId::ROOT, "e"), DirectoryState { is_kept, ..Default::default() }),
+            );
+            state.directory_entries.insert(entry(InodeId::ROOT), new_inode);
             let root = state.directory_mut(InodeId::ROOT);
-            (root.entries, root.subdirectories) = (2, 2);
+            root.entries = 2;
+            root.subdirectories = 2;
         })
     };
-    assert!(!empty(true) && empty(false));
-    let one = DirectoryState { entries: 1, subdirectories: 1, longest: 9, ..Default::default() };
-    assert!(fails(|state| state.inodes.insert(new, directory(linked(InodeId::ROOT, "e"), one))), "no entry");
-    assert!(fails(|state| state.directory_entries.insert(entry(InodeId::ROOT), new)), "no record");
+    assert!(!fails_when_empty(true) && fails_when_empty(false));
+
+    let one_subdirectory = DirectoryState { entries: 1, subdirectories: 1, longest: 9, ..Default::default() };
+    assert!(
+        fails(|state| state.inodes.insert(new_inode, directory(linked(InodeId::ROOT, "e"), one_subdirectory))),
+        "no entry"
+    );
+    assert!(fails(|state| state.directory_entries.insert(entry(InodeId::ROOT), new_inode)), "no record");
     assert!(fails(|state| state.inodes.remove(&InodeId::ROOT)), "a root with entries has a record");
     assert!(
         fails(|state| {
-            state.inodes.insert(new, directory(linked(new, "e"), one));
-            state.directory_entries.insert(entry(new), new);
+            state.inodes.insert(new_inode, directory(linked(new_inode, "e"), one_subdirectory));
+            state.directory_entries.insert(entry(new_inode), new_inode);
         }),
         "in itself"
     );
@@ -75,9 +98,13 @@ fn a_directory_counts_its_entries() {
 
 #[test]
 fn a_directorys_length_bound_is_high_enough() {
-    let longest = |inode, length| fails(|state| state.directory_mut(inode).longest = length);
-    assert!(!longest(DIRECTORY, 1) && longest(DIRECTORY, 0));
-    assert!(!longest(InodeId::ROOT, 6) && longest(InodeId::ROOT, 5) && longest(InodeId::ROOT, 40_000));
+    let fails_with_bound = |inode, length| fails(|state| state.directory_mut(inode).longest = length);
+    assert!(!fails_with_bound(DIRECTORY, 1) && fails_with_bound(DIRECTORY, 0));
+    assert!(
+        !fails_with_bound(InodeId::ROOT, 6)
+            && fails_with_bound(InodeId::ROOT, 5)
+            && fails_with_bound(InodeId::ROOT, 40_000)
+    );
 }
 
 #[test]
@@ -92,33 +119,40 @@ fn what_has_no_name_has_its_item_of_the_trash() {
 
 #[test]
 fn extents_are_within_their_file_and_blob() {
-    let with = |extents: &[_]| fails(|state| state.set_extents(FILE, extents));
-    assert!(!with(&[extent(0..100, (1, 0), 3)]) && !with(&[extent(0..9, (1, 0), 3), extent(20..30, (1, 0), 4)]));
-    assert!(with(&[extent(1..101, (1, 0), 3)]) && with(&[extent(0..100, (1, 1), 3)]));
-    assert!(with(&[extent(0..100, (1, 0), 2)]) && with(&[extent(0..9, (1, 0), 3), extent(8..30, (1, 0), 4)]));
-    let edited = |wrong: fn(&mut crate::cluster::inspect::StateTables)| {
-        fails(|state| (state.change(FILE, 4, &[extent(9..100, (1, 9), 3)], &[extent(0..9, (1, 0), 3)]), wrong(state)))
+    let fails_with = |extents: &[_]| fails(|state| state.set_extents(FILE, extents));
+    assert!(!fails_with(&[extent(0..100, 1, 0, 3)]) && !fails_with(&[extent(0..9, 1, 0, 3), extent(20..30, 1, 0, 4)]));
+    assert!(fails_with(&[extent(1..101, 1, 0, 3)]) && fails_with(&[extent(0..100, 1, 1, 3)]));
+    assert!(fails_with(&[extent(0..100, 1, 0, 2)]) && fails_with(&[extent(0..9, 1, 0, 3), extent(8..30, 1, 0, 4)]));
+
+    let fails_after_edit = |corrupt: fn(&mut StateTables)| {
+        fails(|state| {
+            state.change(FILE, 4, &[extent(9..100, 1, 9, 3)], &[extent(0..9, 1, 0, 3)]);
+            corrupt(state);
+        })
     };
-    assert!(!edited(|_| ()));
-    assert!(edited(|state| state.ranges.clear()) && edited(|state| state.shares.clear()));
-    assert!(edited(|state| state.displaced.clear()) && edited(|state| state.changes.clear()));
-    assert!(fails(|state| state.extents.insert((CommitNumber(9), 1), extent(0..1, (1, 0), 9))), "of no version");
+    assert!(!fails_after_edit(|_| ()));
+    assert!(fails_after_edit(|state| state.ranges.clear()) && fails_after_edit(|state| state.shares.clear()));
+    assert!(fails_after_edit(|state| state.displaced.clear()) && fails_after_edit(|state| state.changes.clear()));
+    assert!(fails(|state| state.extents.insert((CommitNumber(9), 1), extent(0..1, 1, 0, 9))), "of no version");
 }
 
 #[test]
 fn a_blob_has_exactly_the_users_that_refer_to_it() {
-    let (blob, deleted) = (BlobNumber(1), VersionId { inode: DELETED, created: CommitNumber(2) });
-    let shares = |state: &mut StateTables| *state.version_mut(DELETED) = version(2, Some((1, 100)));
-    assert!(fails(shares), "a user is missing");
-    assert!(fails(|state| state.uses.insert((blob, deleted))), "a user does not refer to it");
+    let blob = BlobNumber(1);
+    let deleted_version = VersionId { inode: DELETED, created: CommitNumber(2) };
+    let share_blob = |state: &mut StateTables| *state.version_mut(DELETED) = blob_version(2, 1, 100);
+
+    assert!(fails(share_blob), "a user is missing");
+    assert!(fails(|state| state.uses.insert((blob, deleted_version))), "a user does not refer to it");
     assert!(!fails(|state| {
-        shares(state);
-        state.uses.insert((blob, deleted))
+        share_blob(state);
+        state.uses.insert((blob, deleted_version))
     }));
+
     assert!(fails(|state| state.blob_mut(1).state = BlobState::Freed { position: 0 }), "it is freed");
     assert!(
         fails(|state| {
-            *state.version_mut(FILE) = version(3, None);
+            *state.version_mut(FILE) = empty_version(3);
             state.blob_mut(1).state = BlobState::Stored { length: 100, first_user: None };
         }),
         "it is not freed"
@@ -127,24 +161,31 @@ fn a_blob_has_exactly_the_users_that_refer_to_it() {
 
 #[test]
 fn a_blob_has_the_redundancy_of_its_files() {
-    let asks = |copies| {
-        fails(|state| {
-            state.inode_mut(FILE).body = InodeBody::File(version(3, Some((1, 100))), Redundancy::Copies(copies))
-        })
+    let fails_with_replicas = |copies| {
+        fails(|state| state.inode_mut(FILE).body = InodeBody::File(blob_version(3, 1, 100), Redundancy::Copies(copies)))
     };
-    assert!(!asks(2) && asks(4));
+
+    assert!(!fails_with_replicas(2) && fails_with_replicas(4));
 }
 
 #[test]
 fn a_file_has_all_of_its_chunks() {
-    let with_size = |size, length| {
+    let fails_with_size = |size, length| {
         fails(|state| {
             state.version_mut(FILE).size = size;
-            let BlobState::Stored { length: stored, .. } = &mut state.blob_mut(1).state else { panic!("it is stored") };
-            *stored = length;
+            let BlobState::Stored { length: stored_length, .. } = &mut state.blob_mut(1).state else {
+                panic!("it is stored")
+            };
+            *stored_length = length;
         })
     };
-    assert!(with_size(70_000, 70_000) && with_size(0, 0) && with_size(101, 100) && with_size(99, 100));
+
+    assert!(
+        fails_with_size(70_000, 70_000)
+            && fails_with_size(0, 0)
+            && fails_with_size(101, 100)
+            && fails_with_size(99, 100)
+    );
     assert!(fails(|state| state.groups.remove(&(BlobNumber(1), GroupIndex(0)))), "without its group");
     assert!(
         fails(|state| {

@@ -1,4 +1,4 @@
-//! Builds the tables of a metadata state, without the code that the invariants check.
+//! Builds metadata tables by hand, independently of the state machine under test.
 
 use super::{digest, node_record, placed};
 use crate::cluster::inspect::StateTables;
@@ -28,12 +28,13 @@ pub const FILE: InodeId = InodeId(3);
 pub const DELETED: InodeId = InodeId(4);
 
 const NOW: ClusterTime = ClusterTime(1_000);
-const THREE: Redundancy = Redundancy::Copies(3);
+const THREE_REPLICAS: Redundancy = Redundancy::Copies(3);
 
 /// Returns a consistent state at cluster time 1,000 ms, with 4 storage nodes.
 ///
-/// [`FILE`] was empty since commit 1, and is blob 1 since commit 3. Its only chunk is placed on nodes 1 to 3, and nodes 1 and 2
-/// have a copy. Blob 2 is being uploaded. [`DELETED`] is from commit 2, and was deleted by request 4.
+/// - Commit 1 created [`FILE`] empty, and commit 3 gave it blob 1. Its only chunk is placed on nodes 1 to 3, and nodes 1 and 2 have a replica.
+/// - Commit 2 created [`DELETED`], and request 4 deleted it.
+/// - Blob 2 is being uploaded.
 pub fn consistent() -> StateTables {
     let counters = Counters {
         time: NOW,
@@ -49,47 +50,58 @@ pub fn consistent() -> StateTables {
         oldest_request: Some(NOW),
         ..Counters::default()
     };
+
     let mut state = StateTables { counters, ..StateTables::default() };
     state.nodes.extend((1..=4).map(|node| (NodeId(node), node_record(node, u128::from(node)))));
     add_tree(&mut state);
     add_trash(&mut state);
     add_blobs(&mut state);
+
+    // Record the results of the four requests that led to this state.
     let deletion = Outcome::DeleteFile(info(DELETED, "e", 2));
     for (number, outcome) in (1..).zip([committed(FILE, 1), committed(DELETED, 2), committed(FILE, 3), deletion]) {
         state.requests.insert(RequestId(number.into()), reply(NOW.0, &outcome));
         state.request_order.insert(number - 1, RequestId(number.into()));
         state.queues.entry(REQUEST_QUEUE).or_default().next = number;
     }
+
     state
 }
 
+/// Adds the root, [`DIRECTORY`] and [`FILE`].
 fn add_tree(state: &mut StateTables) {
-    let one = DirectoryState { entries: 1, longest: 4, ..DirectoryState::default() };
-    let root = DirectoryState { subdirectories: 1, longest: 9, is_kept: true, ..one };
+    let one_entry = DirectoryState { entries: 1, longest: 4, ..DirectoryState::default() };
+    let root = DirectoryState { subdirectories: 1, longest: 9, is_kept: true, ..one_entry };
     state.inodes.insert(InodeId::ROOT, directory(InodePlace::Root, root));
-    state.inodes.insert(DIRECTORY, directory(linked(InodeId::ROOT, "d"), one));
-    state.inodes.insert(FILE, file(linked(DIRECTORY, "a"), version(3, Some((1, 100)))));
-    let file = TreeUsage { files: 1, bytes: 100, stored_bytes: 100, ..TreeUsage::default() };
-    state.usage.extend([(DIRECTORY, file), (InodeId::ROOT, TreeUsage { directories: 1, ..file })]);
+    state.inodes.insert(DIRECTORY, directory(linked(InodeId::ROOT, "d"), one_entry));
+    state.inodes.insert(FILE, file(linked(DIRECTORY, "a"), blob_version(3, 1, 100)));
+
+    let file_usage = TreeUsage { files: 1, bytes: 100, stored_bytes: 100, ..TreeUsage::default() };
+    state.usage.extend([(DIRECTORY, file_usage), (InodeId::ROOT, TreeUsage { directories: 1, ..file_usage })]);
+
     state.subdirectories.insert((InodeId::ROOT, DIRECTORY));
     state.directory_entries.insert((InodeId::ROOT, "d".into()), DIRECTORY);
     state.file_entries.insert((DIRECTORY, "a".into()), FILE);
 }
 
+/// Puts [`DELETED`] and the first version of [`FILE`] into the trash.
 fn add_trash(state: &mut StateTables) {
     let origin = TrashOrigin { name: name("e"), reason: RemovalReason::Deleted, operation: OperationId(1) };
     let item = TrashItem::Entry(EntryTarget::File(DELETED));
-    state.inodes.insert(DELETED, file(InodePlace::Trash(trash_key(0)), version(2, None)));
+    state.inodes.insert(DELETED, file(InodePlace::Trash(trash_key(0)), empty_version(2)));
     state
         .trash
         .insert(trash_key(0), TrashRecord { origin: Some(origin), ..TrashRecord::new(item, Default::default()) });
     state.removed.insert(("e".into(), 0), NOW);
-    state.keep_old(FILE, version(1, None));
+
+    state.keep_old(FILE, empty_version(1));
 }
 
+/// Adds blob 1, which [`FILE`] uses, and blob 2, which is an open upload.
 fn add_blobs(state: &mut StateTables) {
     let first_user = Some(VersionId { inode: FILE, created: CommitNumber(3) });
     state.blobs.insert(BlobNumber(1), blob(BlobState::Stored { length: 100, first_user }));
+
     let mut group = GroupRecord::new(Epoch(1), placed(&[1, 2, 3]));
     group.put_chunk(0, digest(7));
     group.add_holders(0, &placed(&[1, 2]));
@@ -97,7 +109,8 @@ fn add_blobs(state: &mut StateTables) {
     state.placed_on.extend([1, 2].map(|node| (NodeId(node), 0, BlobNumber(1), GroupIndex(0))));
     state.repair_needs.insert((RecordedNeed::Copies, BlobNumber(1), GroupIndex(0)));
 
-    let (nonce, number) = (UploadNonce(2), BlobNumber(2));
+    let nonce = UploadNonce(2);
+    let number = BlobNumber(2);
     let open = OpenBlob { nonce, progress: NOW, groups: 1, reported: 0, highest: None, short: None, losses: 0 };
     let upload = UploadRecord {
         is_signed: false,
@@ -109,8 +122,10 @@ fn add_blobs(state: &mut StateTables) {
         marked: Default::default(),
         charge: Default::default(),
     };
+
     state.blobs.insert(number, blob(BlobState::Open(open)));
     state.uploads.insert(nonce, upload);
+    // None of the 16 chunks in the upload's first group is reported yet.
     state.unreported.insert("".into(), 16 * u64::from(blob(BlobState::Abandoned).chunk_size.bytes()));
     state.open_uploads.insert(("b".into(), number));
     state.groups.insert((number, GroupIndex(0)), GroupRecord::new(Epoch(1), placed(&[1, 2, 3])));
@@ -137,8 +152,10 @@ impl StateTables {
 
     /// Puts a version into the trash.
     pub(crate) fn keep_old(&mut self, inode: InodeId, version: VersionRecord) {
-        let (id, trash) = (version.id(inode), trash_key(self.trash.len() as u64));
+        let id = version.id(inode);
+        let trash = trash_key(self.trash.len() as u64);
         self.trash.insert(trash, TrashRecord::new(TrashItem::Version(id), Default::default()));
+
         self.old_revisions.insert((id, version.commit));
         self.old_versions.insert(
             id,
@@ -146,41 +163,60 @@ impl StateTables {
                 extended: Default::default(),
                 version,
                 attributes: FileTime(0).into(),
-                redundancy: THREE,
+                redundancy: THREE_REPLICAS,
                 trash,
             },
         );
     }
 
-    /// Sets the extents of the current version of a file, and what is derived from them.
+    /// Replaces the extents of a file's current version, and updates the derived counts.
     pub(crate) fn set_extents(&mut self, inode: InodeId, extents: &[ExtentRecord]) {
-        let (created, mut totals) = (self.version_mut(inode).created, ExtentTotals::default());
+        let created = self.version_mut(inode).created;
+
+        // Remove the old extents and their counts.
         self.extents.retain(|key, _| key.0 != created);
         self.ranges.retain(|key, _| key.0 != created);
-        self.shares.iter_mut().filter(|(key, _)| key.0 == created).for_each(|(_, share)| share.current = 0);
+        for ((version, _), share) in &mut self.shares {
+            if *version == created {
+                share.current = 0;
+            }
+        }
+
+        let mut totals = ExtentTotals::default();
         for extent in extents {
             self.extents.insert((created, extent.span.end()), *extent);
             *self.ranges.entry((created, 0)).or_default() += 1;
+
+            // Count each blob's stored bytes only for its first extent.
             let share = self.shares.entry((created, extent.blob)).or_default();
-            totals.stored_bytes += self.blobs[&extent.blob].length().filter(|_| share.current == 0).unwrap_or(0);
+            if share.current == 0 {
+                totals.stored_bytes += self.blobs[&extent.blob].length().unwrap_or(0);
+            }
             share.current += extent.span.length;
-            (totals.count, totals.data_bytes) = (totals.count + 1, totals.data_bytes + extent.span.length);
+            totals.count += 1;
+            totals.data_bytes += extent.span.length;
         }
+
         self.version_mut(inode).layout = VersionLayout::Extents(totals);
     }
 
-    /// Edits a file in place with the commit `commit`, which leaves `extents` and displaces others.
+    /// Records an in-place edit that leaves the file with `extents` and overwrites `displaced`.
     pub(crate) fn change(&mut self, inode: InodeId, commit: u64, extents: &[ExtentRecord], displaced: &[ExtentRecord]) {
         self.set_extents(inode, extents);
-        let (commit, trash) = (CommitNumber(commit), trash_key(self.trash.len() as u64));
+
+        let commit = CommitNumber(commit);
+        let trash = trash_key(self.trash.len() as u64);
         let version = self.version_mut(inode);
-        let (created, before) = (version.created, std::mem::replace(&mut version.commit, commit));
+        let created = version.created;
+        let before = std::mem::replace(&mut version.commit, commit);
+
         let id = ChangeId { inode, before, commit: Reverse(commit) };
         self.trash.insert(trash, TrashRecord::new(TrashItem::Change(id), Default::default()));
         self.changes.insert(
             id,
             ChangeRecord { version: created, ranges: vec![0], trash, user: String::new(), unused_bytes: 0 },
         );
+
         for extent in displaced {
             self.displaced.insert((created, 0, commit, extent.span.offset), *extent);
             self.shares.entry((created, extent.blob)).or_default().displaced += extent.span.length;
@@ -196,6 +232,7 @@ fn chunk_size() -> ChunkSize {
     ChunkSize::try_from(64 * 1024_u32).expect("it is a chunk size")
 }
 
+/// Returns a trash item's key. Item 0 is kept for the grace period, the others briefly.
 pub fn trash_key(number: u64) -> TrashKey {
     TrashKey { retention: if number == 0 { Retention::Grace } else { Retention::Brief }, at: NOW, number }
 }
@@ -225,12 +262,12 @@ pub fn directory(place: InodePlace, state: DirectoryState) -> InodeRecord {
 }
 
 pub fn file(place: InodePlace, version: VersionRecord) -> InodeRecord {
-    inode(place, InodeBody::File(version, THREE))
+    inode(place, InodeBody::File(version, THREE_REPLICAS))
 }
 
-/// Returns a version that is the blob with this number and size, or else is empty.
-pub fn version(commit: u64, blob: Option<(u64, u64)>) -> VersionRecord {
-    let (commit, empty) = (CommitNumber(commit), VersionLayout::Extents(ExtentTotals::default()));
+/// Returns a version without any bytes.
+pub fn empty_version(commit: u64) -> VersionRecord {
+    let commit = CommitNumber(commit);
     VersionRecord {
         created: commit,
         commit,
@@ -238,19 +275,24 @@ pub fn version(commit: u64, blob: Option<(u64, u64)>) -> VersionRecord {
         stored_at: NOW,
         object: None,
         user: String::new(),
-        size: blob.map_or(0, |(_, size)| size),
+        size: 0,
         chunk_size: chunk_size(),
-        layout: blob.map_or(empty, |(blob, _)| VersionLayout::Whole(BlobNumber(blob))),
+        layout: VersionLayout::Extents(ExtentTotals::default()),
     }
 }
 
-/// Returns an extent with the bytes of a blob from an offset in it.
-pub fn extent(range: Range<u64>, (blob, from): (u64, u64), commit: u64) -> ExtentRecord {
+/// Returns a version that consists of one whole blob of `size` bytes.
+pub fn blob_version(commit: u64, blob: u64, size: u64) -> VersionRecord {
+    VersionRecord { size, layout: VersionLayout::Whole(BlobNumber(blob)), ..empty_version(commit) }
+}
+
+/// Returns an extent that maps `range` of a file to the bytes of `blob` at offset `from`.
+pub fn extent(range: Range<u64>, blob: u64, from: u64, commit: u64) -> ExtentRecord {
     ExtentRecord { span: range.into(), blob: BlobNumber(blob), from, commit: CommitNumber(commit) }
 }
 
 pub fn blob(state: BlobState) -> BlobRecord {
-    BlobRecord { random: 0, chunk_size: chunk_size(), redundancy: THREE, state }
+    BlobRecord { random: 0, chunk_size: chunk_size(), redundancy: THREE_REPLICAS, state }
 }
 
 /// Returns the metadata of an empty file.
@@ -273,7 +315,7 @@ pub fn info(inode: InodeId, text: &str, commit: u64) -> FileInfo {
     }
 }
 
-/// Returns the result of the commit that has made this revision.
+/// Returns the outcome of the commit that created this revision.
 pub fn committed(inode: InodeId, commit: u64) -> Outcome {
     Outcome::CheckedCommit(Committed {
         file: info(inode, "a", commit),
@@ -283,6 +325,7 @@ pub fn committed(inode: InodeId, commit: u64) -> Outcome {
     })
 }
 
+/// Returns the saved result of a request that ran at cluster time `at`.
 pub fn reply(at: u64, outcome: &Outcome) -> RequestRecord {
     RequestRecord { at: ClusterTime(at), user: String::new(), result: wire::encode(outcome), level: Default::default() }
 }

@@ -1,7 +1,7 @@
 //! Checks that each revision of a file keeps its bytes, and that each commit number is used once.
 //!
-//! A version changes only while its file has it, and only by recorded changes with new commit numbers. Undoing them gives the extents
-//! that it had. A merge keeps the revision, and moves bytes only into a new blob. That blob is not read here; users compare its bytes.
+//! Only a file's current version may change, and only through recorded changes with new commit numbers. Undoing those changes must restore its earlier
+//! extents. A merge keeps the revision, and may only move bytes into a new blob. This check does not read that blob; the simulated users verify its bytes.
 
 use crate::cluster::inspect::{StateTables, StoredVersion};
 use dfs_core::id::{BlobNumber, CommitNumber, InodeId};
@@ -15,45 +15,59 @@ use std::ops::Range;
 pub struct RevisionHistory {
     /// The versions at the last check.
     versions: BTreeMap<VersionId, KnownVersion>,
-    /// The file that each commit has changed.
+    /// The file that each commit changed.
     commits: BTreeMap<CommitNumber, InodeId>,
     /// The cluster time of the last check.
     checked_at: ClusterTime,
 }
 
+/// A version as it was at the last check.
 struct KnownVersion {
     record: VersionRecord,
     extents: Vec<ExtentRecord>,
+    /// True if a newer version had replaced this one.
     is_old: bool,
     /// The cluster time of the last check at which the version had a name.
     named_at: Option<ClusterTime>,
 }
 
 impl RevisionHistory {
-    /// Checks all versions. `new` are the commit numbers that were given out since the last check. Returns the number of versions.
-    pub fn check(&mut self, tables: &StateTables, new: Range<CommitNumber>) -> Result<u64, String> {
-        let (now, mut count) = (tables.counters.time, 0);
-        for version @ StoredVersion { id, record, is_old, has_name, is_partial, .. } in tables.versions() {
-            count += 1;
+    /// Checks all versions, and returns their number.
+    ///
+    /// `new_commits` are the commit numbers that were assigned since the last check.
+    pub fn check(&mut self, tables: &StateTables, new_commits: Range<CommitNumber>) -> Result<u64, String> {
+        let now = tables.counters.time;
+        let mut count = 0;
+
+        for version in tables.versions() {
+            let StoredVersion { id, record, is_old, has_name, is_partial, .. } = version;
             let named_at = has_name.then_some(now);
-            match self.versions.get_mut(&id) {
-                Some(known)
-                    if known.record == *record && tables.extents_of(record).eq(known.extents.iter().copied()) =>
-                {
-                    if known.is_old && !is_old {
-                        return Err(format!("{id:?} was replaced, and is current again"));
-                    }
-                    (known.is_old, known.named_at) = (is_old, named_at.or(known.named_at));
+            count += 1;
+
+            if let Some(known) = self.versions.get_mut(&id)
+                && known.record == *record
+                && tables.extents_of(record).eq(known.extents.iter().copied())
+            {
+                if known.is_old && !is_old {
+                    return Err(format!("{id:?} was replaced, and is current again"));
                 }
-                _ if is_partial => {}
-                _ => {
-                    let extents: Vec<ExtentRecord> = tables.extents_of(record).collect();
-                    self.check_change(tables, version, &extents, &new)?;
-                    let named_at = named_at.or_else(|| self.versions.get(&id)?.named_at);
-                    self.versions.insert(id, KnownVersion { record: record.clone(), extents, is_old, named_at });
-                }
+                known.is_old = is_old;
+                known.named_at = named_at.or(known.named_at);
+                continue;
             }
+
+            // Skip an expired version, which may already have lost some of its rows.
+            if is_partial {
+                continue;
+            }
+
+            let extents: Vec<ExtentRecord> = tables.extents_of(record).collect();
+            self.check_change(tables, version, &extents, &new_commits)?;
+
+            let named_at = named_at.or_else(|| self.versions.get(&id)?.named_at);
+            self.versions.insert(id, KnownVersion { record: record.clone(), extents, is_old, named_at });
         }
+
         if self.versions.len() > count {
             self.forget_removed(tables)?;
         }
@@ -61,44 +75,59 @@ impl RevisionHistory {
         Ok(count as u64)
     }
 
-    /// Checks a version that is new, or differs from that at the last check.
+    /// Checks a version that is new or has changed since the last check.
     fn check_change(
         &mut self,
         tables: &StateTables,
-        StoredVersion { id, record, .. }: StoredVersion<'_>,
+        version: StoredVersion<'_>,
         extents: &[ExtentRecord],
-        new: &Range<CommitNumber>,
+        new_commits: &Range<CommitNumber>,
     ) -> Result<(), String> {
+        let StoredVersion { id, record, .. } = version;
+
         match self.versions.get(&id) {
             Some(known) if !known.is_old => {
-                // After a longer time, the displaced extents may be gone.
+                let describe = |problem: String| format!("{id:?} was {:?}, and is {record:?}: {problem}", known.record);
+                check_edits(known, record, extents, new_commits.start).map_err(describe)?;
+
+                // Undoing needs the displaced extents, which the metadata keeps only for a limited time.
                 let can_undo = tables.counters.time.0 < self.checked_at.0 + DISPLACED_KEPT_MS;
-                check_edits(known, (record, extents), new.start)
-                    .and_then(
-                        |()| if can_undo { check_undone(tables, known, (record, extents), new.start) } else { Ok(()) },
-                    )
-                    .map_err(|wrong| format!("{id:?} was {:?}, and is {record:?}: {wrong}", known.record))?;
+                if can_undo {
+                    check_undone(tables, known, record, extents, new_commits.start).map_err(describe)?;
+                }
             }
             Some(known) => return Err(format!("{id:?} was {:?}, and is {record:?}", known.record)),
-            None if !new.contains(&id.created) => return Err(format!("{id:?} is new, but new commits are {new:?}")),
+            None if !new_commits.contains(&id.created) => {
+                return Err(format!("{id:?} is new, but new commits are {new_commits:?}"));
+            }
             None => {}
         }
+
+        // Each commit number must be new, or already belong to this file.
         for commit in extents.iter().map(|extent| extent.commit).chain([id.created, record.commit]) {
             match self.commits.insert(commit, id.inode) {
                 Some(file) if file == id.inode => {}
-                None if new.contains(&commit) => {}
-                other => return Err(format!("{id:?} has commit {commit}, of file {other:?}; new commits are {new:?}")),
+                None if new_commits.contains(&commit) => {}
+                other => {
+                    return Err(format!(
+                        "{id:?} has commit {commit}, of file {other:?}; new commits are {new_commits:?}"
+                    ));
+                }
             }
         }
+
         Ok(())
     }
 
-    /// Forgets the versions that are gone. Even a purged one stays for a while after it has lost its name.
+    /// Forgets the versions that no longer exist, and checks that none was removed too soon.
+    ///
+    /// Even a purged version must stay for [`PURGE_DELAY_MS`] after it loses its name.
     fn forget_removed(&mut self, tables: &StateTables) -> Result<(), String> {
         let exists = |id: &VersionId| {
             let current = tables.inodes.get(&id.inode).and_then(|file| file.version());
             current.is_some_and(|current| current.created == id.created) || tables.old_versions.contains_key(id)
         };
+
         for (id, known) in self.versions.extract_if(.., |id, _| !exists(id)) {
             if let Some(at) = known.named_at.filter(|at| tables.counters.time.0 < at.0 + PURGE_DELAY_MS) {
                 return Err(format!("{id:?} had a name at {} ms, and is gone at {} ms", at.0, tables.counters.time.0));
@@ -108,55 +137,75 @@ impl RevisionHistory {
     }
 }
 
-/// A version with its extents.
-type VersionState<'v> = (&'v VersionRecord, &'v [ExtentRecord]);
-
-/// Checks that a version has a new revision, from `first_new` on, or else was at most merged.
-fn check_edits(known: &KnownVersion, (now, extents): VersionState<'_>, first_new: CommitNumber) -> Result<(), String> {
-    if now.commit >= first_new && now.chunk_size == known.record.chunk_size {
+/// Checks that a changed version either has a new revision, or was only merged.
+///
+/// `first_new` is the first commit number that was assigned since the last check.
+fn check_edits(
+    known: &KnownVersion,
+    record: &VersionRecord,
+    extents: &[ExtentRecord],
+    first_new: CommitNumber,
+) -> Result<(), String> {
+    if record.commit >= first_new && record.chunk_size == known.record.chunk_size {
         return Ok(());
     }
-    // The lock of an object can change, and its digests cannot.
+
+    // Without a commit, an object's lock may change, but its digests may not.
     let digests = |record: &VersionRecord| record.object.as_ref().and_then(|object| object.digests.clone());
-    let expected = VersionRecord { layout: now.layout, object: now.object.clone(), ..known.record.clone() };
-    if *now != expected || digests(now) != digests(&known.record) {
+    let expected = VersionRecord { layout: record.layout, object: record.object.clone(), ..known.record.clone() };
+    if *record != expected || digests(record) != digests(&known.record) {
         return Err("it has changed without a commit".to_owned());
     }
-    let is_uploaded = |blob| known.extents.iter().all(|extent| extent.blob != blob);
-    compare(&known.extents, extents, |new| new.is_some_and(|(blob, _)| is_uploaded(blob)))
+
+    // A merge may only move bytes into a blob that the version did not use before.
+    let is_new_blob = |blob| known.extents.iter().all(|extent| extent.blob != blob);
+    compare(&known.extents, extents, |target| is_new_blob(target.blob))
 }
 
-/// Checks that a version has its known bytes again when the commits from `first_new` on are undone.
+/// Checks that undoing the commits from `first_new` on restores the version's known bytes.
 fn check_undone(
     tables: &StateTables,
     known: &KnownVersion,
-    (now, extents): VersionState<'_>,
+    record: &VersionRecord,
+    extents: &[ExtentRecord],
     first_new: CommitNumber,
 ) -> Result<(), String> {
-    let displaced = tables.displaced_of(now).filter(|(by, _)| *by >= first_new).map(|(_, extent)| extent);
-    let mut undone: Vec<_> = extents.iter().copied().chain(displaced).filter(|it| it.commit < first_new).collect();
-    undone.sort_by_key(|extent| extent.span.offset);
-    if !undone.is_sorted_by(|a, b| a.span.end() <= b.span.offset) {
+    let displaced_extents =
+        tables.displaced_of(record).filter(|(commit, _)| *commit >= first_new).map(|(_, extent)| extent);
+    let mut old_extents: Vec<_> =
+        extents.iter().copied().chain(displaced_extents).filter(|extent| extent.commit < first_new).collect();
+    old_extents.sort_by_key(|extent| extent.span.offset);
+
+    if !old_extents.is_sorted_by(|a, b| a.span.end() <= b.span.offset) {
         return Err("the extents of an earlier revision overlap".to_owned());
     }
-    compare(&known.extents, &undone, |_| false)
+
+    compare(&known.extents, &old_extents, |_| false)
 }
 
-/// Checks that each byte is where it was, or in a place that `may_move` accepts.
+/// Checks that each byte has the same source as before, or one that `may_move` accepts.
 fn compare(old: &[ExtentRecord], new: &[ExtentRecord], may_move: impl Fn(ByteSource) -> bool) -> Result<(), String> {
+    // Sources can only begin to differ at an extent boundary.
     for offset in old.iter().chain(new).flat_map(|extent| [extent.span.offset, extent.span.end()]) {
-        let (was, is) = (source(old, offset), source(new, offset));
-        if was != is && !may_move(is) {
-            return Err(format!("byte {offset} was at {was:?}, and is at {is:?}"));
+        let old_source = source(old, offset);
+        let new_source = source(new, offset);
+        if old_source != new_source && !new_source.is_some_and(&may_move) {
+            return Err(format!("byte {offset} was at {old_source:?}, and is at {new_source:?}"));
         }
     }
+
     Ok(())
 }
 
-/// The blob that has a byte of a file, and its offset in the blob; absent in a hole.
-type ByteSource = Option<(BlobNumber, u64)>;
+/// The position in a blob where a byte of a file is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ByteSource {
+    blob: BlobNumber,
+    offset: u64,
+}
 
-fn source(extents: &[ExtentRecord], offset: u64) -> ByteSource {
+/// Returns where the file's byte at `offset` is stored, or `None` in a hole.
+fn source(extents: &[ExtentRecord], offset: u64) -> Option<ByteSource> {
     let extent = extents.get(extents.partition_point(|extent| extent.span.end() <= offset))?;
-    Some((extent.blob, extent.from + offset.checked_sub(extent.span.offset)?))
+    Some(ByteSource { blob: extent.blob, offset: extent.from + offset.checked_sub(extent.span.offset)? })
 }

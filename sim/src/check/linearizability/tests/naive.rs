@@ -1,26 +1,32 @@
-//! Checks linearizability by its definition: tries all orders. This is only possible for a few calls.
+//! Checks linearizability by trying every order, which is feasible only for a few calls.
 
 use crate::check::history::{Call, Operation, Outcome};
 
+/// The content stored under the name, or `None` if the name does not exist.
 type NameContent = Option<u64>;
 
-/// True if some order respects real time and explains every known outcome. Calls with an unknown outcome may be left
-/// out.
+/// Returns whether some order respects real time and explains every known outcome.
+///
+/// The order may leave out calls whose outcome is unknown.
 pub(super) fn is_linearizable(calls: &[Call]) -> bool {
     is_explained(None, calls)
 }
 
+/// Returns whether some order of `calls`, starting from `state`, explains their outcomes.
 fn is_explained(state: NameContent, calls: &[Call]) -> bool {
     if calls.iter().all(|call| !is_known(call)) {
         return true;
     }
-    calls.iter().enumerate().any(|(place, call)| {
-        let has_its_turn = calls.iter().all(|other| !ended_before(other, call));
-        let others = || [&calls[..place], &calls[place + 1..]].concat();
-        has_its_turn && step(state, call).is_some_and(|after| is_explained(after, &others()))
+
+    // Try each call as the first one, and recurse on the rest.
+    calls.iter().enumerate().any(|(index, call)| {
+        let can_be_first = calls.iter().all(|other| !ended_before(other, call));
+        let other_calls = || [&calls[..index], &calls[index + 1..]].concat();
+        can_be_first && step(state, call).is_some_and(|next_state| is_explained(next_state, &other_calls()))
     })
 }
 
+/// Returns whether the call has an outcome that the order must explain.
 fn is_known(call: &Call) -> bool {
     !matches!(call.outcome, Outcome::Unknown | Outcome::Failed)
 }

@@ -1,4 +1,4 @@
-//! Random histories of a single file name on which calls are executed one after the other.
+//! Generates random histories of calls on a single file name.
 
 use super::{TestCall, of};
 use crate::check::history::{Operation, Outcome};
@@ -8,21 +8,24 @@ use proptest::prelude::*;
 /// Time between the effects of two consecutive calls, in arbitrary units.
 const CALL_INTERVAL: u64 = 10;
 
-/// A call, with the times between its start, its effect and its end as the client sees them.
+/// A call whose outcome and absolute times are not yet computed.
 #[derive(Clone, Debug)]
 struct PlannedCall {
     operation: Operation,
     fate: CallFate,
-    early: u64,
-    late: u64,
-    vague: bool,
+    /// Time from the call's start to its effect.
+    lead_time: u64,
+    /// Time from the call's effect to its end. For an unanswered call, it counts from the start.
+    response_delay: u64,
+    /// Whether, on an existing file, a read reports only `Present` and an overwrite is refused.
+    is_vague: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum CallFate {
     /// The call takes effect, and the client learns the outcome.
     Answered,
-    /// The call takes effect, but the client does not learn that. The client may have given up long before.
+    /// The call takes effect, but its reply is lost. The client may time out before the effect.
     Lost,
     /// The call has no effect, and the client does not learn that.
     NeverArrived { vanished: bool },
@@ -45,8 +48,15 @@ fn planned() -> impl Strategy<Value = PlannedCall> {
         1 => any::<bool>().prop_map(|vanished| CallFate::NeverArrived { vanished }),
         1 => Just(CallFate::Failed),
     ];
-    (operation, fate, 0..=3 * CALL_INTERVAL, 0..=3 * CALL_INTERVAL, prop::bool::weighted(0.2))
-        .prop_map(|(operation, fate, early, late, vague)| PlannedCall { operation, fate, early, late, vague })
+    (operation, fate, 0..=3 * CALL_INTERVAL, 0..=3 * CALL_INTERVAL, prop::bool::weighted(0.2)).prop_map(
+        |(operation, fate, lead_time, response_delay, is_vague)| PlannedCall {
+            operation,
+            fate,
+            lead_time,
+            response_delay,
+            is_vague,
+        },
+    )
 }
 
 /// Generates linearizable histories.
@@ -57,24 +67,25 @@ pub(super) fn linearizable(calls_max: usize) -> impl Strategy<Value = Vec<TestCa
 /// Generates linearizable histories and then changes one outcome in each.
 pub(super) fn with_one_change(calls_max: usize) -> impl Strategy<Value = Vec<TestCall>> {
     (linearizable(calls_max), any::<prop::sample::Index>(), any::<prop::sample::Index>()).prop_map(
-        |(mut lines, line, outcome)| {
-            let line = line.get_mut(&mut lines);
-            line.outcome = *outcome.get(&outcomes(line.operation));
-            line.responded.get_or_insert(line.invoked);
-            lines
+        |(mut calls, call, outcome)| {
+            let call = call.get_mut(&mut calls);
+            call.outcome = *outcome.get(&outcomes(call.operation));
+            call.responded.get_or_insert(call.invoked);
+            calls
         },
     )
 }
 
 /// Generates calls with random outcomes and times.
 pub(super) fn nonsense(calls_max: usize) -> impl Strategy<Value = Vec<TestCall>> {
-    let line = (planned(), any::<prop::sample::Index>(), 0..40_u64).prop_map(|(planned, outcome, invoked)| {
-        let PlannedCall { operation, late, .. } = planned;
-        of(operation, *outcome.get(&outcomes(operation)), invoked, invoked + late / 2)
+    let call = (planned(), any::<prop::sample::Index>(), 0..40_u64).prop_map(|(planned, outcome, invoked)| {
+        let PlannedCall { operation, response_delay, .. } = planned;
+        of(operation, *outcome.get(&outcomes(operation)), invoked, invoked + response_delay / 2)
     });
-    vec(line, 1..=calls_max)
+    vec(call, 1..=calls_max)
 }
 
+/// Returns the outcomes that a random history can give to this operation.
 fn outcomes(operation: Operation) -> Vec<Outcome> {
     match operation {
         Operation::Create { .. } | Operation::Overwrite { .. } => {
@@ -88,41 +99,49 @@ fn outcomes(operation: Operation) -> Vec<Outcome> {
     }
 }
 
+/// Executes the calls in order on one name, and returns the history that clients observe.
 fn execute(calls: &[PlannedCall]) -> Vec<TestCall> {
     let mut state = None;
-    let mut lines = Vec::new();
+    let mut history = Vec::new();
+
+    // Start at turn 4, so that subtracting up to three intervals cannot underflow.
     for (call, turn) in calls.iter().zip(4_u64..) {
-        let PlannedCall { operation, fate, early, late, vague } = *call;
-        let moment = turn * CALL_INTERVAL;
-        let invoked = moment - early;
-        let (after, seen) = apply(operation, state, vague);
-        lines.push(match fate {
-            CallFate::Answered => of(operation, seen, invoked, moment + late),
-            CallFate::Lost => of(operation, Outcome::Unknown, invoked, invoked + late),
+        let PlannedCall { operation, fate, lead_time, response_delay, is_vague } = *call;
+        let effect_time = turn * CALL_INTERVAL;
+        let invoked = effect_time - lead_time;
+        let (next_state, outcome) = apply(operation, state, is_vague);
+
+        history.push(match fate {
+            CallFate::Answered => of(operation, outcome, invoked, effect_time + response_delay),
+            CallFate::Lost => of(operation, Outcome::Unknown, invoked, invoked + response_delay),
             CallFate::NeverArrived { vanished: true } => {
                 TestCall { responded: None, ..of(operation, Outcome::Unknown, invoked, invoked) }
             }
-            CallFate::NeverArrived { vanished: false } => of(operation, Outcome::Unknown, invoked, invoked + late),
-            CallFate::Failed => of(operation, Outcome::Failed, invoked, invoked + late),
+            CallFate::NeverArrived { vanished: false } => {
+                of(operation, Outcome::Unknown, invoked, invoked + response_delay)
+            }
+            CallFate::Failed => of(operation, Outcome::Failed, invoked, invoked + response_delay),
         });
+
         if matches!(fate, CallFate::Answered | CallFate::Lost) {
-            state = after;
+            state = next_state;
         }
     }
-    lines
+    history
 }
 
-fn apply(operation: Operation, state: Option<u64>, vague: bool) -> (Option<u64>, Outcome) {
+/// Returns the name's new content and the operation's outcome.
+fn apply(operation: Operation, state: Option<u64>, is_vague: bool) -> (Option<u64>, Outcome) {
     match (operation, state) {
         (Operation::Create { content }, None) => (Some(content), Outcome::Done),
         (Operation::Create { .. }, Some(_)) => (state, Outcome::Exists),
-        (Operation::Overwrite { .. }, Some(_)) if vague => (state, Outcome::Exists),
+        (Operation::Overwrite { .. }, Some(_)) if is_vague => (state, Outcome::Exists),
         (Operation::Overwrite { content }, _) => (Some(content), Outcome::Done),
         (Operation::Delete, Some(_)) => (None, Outcome::Done),
         (Operation::Delete, None) => (None, Outcome::NotFound),
         (_, None) => (state, Outcome::Absent),
         (Operation::List, Some(_)) => (state, Outcome::Present),
-        (_, Some(_)) if vague => (state, Outcome::Present),
+        (_, Some(_)) if is_vague => (state, Outcome::Present),
         (_, Some(content)) => (state, Outcome::Found(content)),
     }
 }

@@ -1,9 +1,8 @@
 //! Documents: files that one user edits in every way that keeps the inode.
 //!
-//! A document has the bytes of the last acknowledged edit, or of a later one whose outcome is unknown. The revision before an edit
-//! must keep its bytes.
+//! A document must have the content of the last acknowledged edit, or of a later edit whose outcome is unknown. An edit must not change the content of the previous revision.
 
-use super::{bytes_of, wrong};
+use super::{bytes_of, content_failure};
 use crate::check::history::Outcome;
 use crate::check::verdict::{Failure, Verdict};
 use crate::workload::checked_user::{BYTES_ARE_CORRECT, CHUNK_BYTES, CheckedUser, VERSIONS_ARE_NOT_MIXED};
@@ -21,30 +20,37 @@ const CHUNK: u64 = CHUNK_BYTES as u64;
 /// A change of one revision of a document.
 struct DocumentEdit {
     method: EditMethod,
+    /// The bytes that the edit uploads.
     uploaded: Vec<u8>,
 }
 
+/// The client call that performs an edit.
 enum EditMethod {
     /// [`Client::overwrite`] from this offset.
     Overwrite(u64),
+    /// Stages the bytes, and then sends this commit.
     Commit(Box<Commit<()>>),
 }
 
 impl DocumentEdit {
-    /// Returns a random edit of `file`, which has these `bytes`. It may upload `inserted`.
-    fn draw(file: &FileInfo, bytes: &[u8], inserted: Vec<u8>, random: &mut Random) -> DocumentEdit {
+    /// Draws an edit of `file`, whose content is `bytes`. All edits except merges write `new_bytes`.
+    fn draw(file: &FileInfo, bytes: &[u8], new_bytes: Vec<u8>, random: &mut Random) -> DocumentEdit {
         let from = random.within(0..=file.size);
         let to = random.within(from..=file.size.min(from + CHUNK));
-        let (base, end) = (Some(file.revision()), to + inserted.len() as u64);
+        let base = Some(file.revision());
+        let end = to + new_bytes.len() as u64;
         let whole = Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), file.size);
-        // Makes a hole, writes behind it, and changes the size.
+
+        // The basic edit punches a hole, writes the new bytes after it, and changes the size.
         let edit = Commit { ranges: ranges(from..to, to..end), size: end + random.within(0..=CHUNK), ..whole.clone() };
+
         let (commit, uploaded) = match random.within(0..=9) {
-            0..=1 => return DocumentEdit { method: EditMethod::Overwrite(from), uploaded: inserted },
-            2..=5 => (Commit { mode: CommitMode::InPlace, ..edit }, inserted),
-            6 => (Commit { base, ..edit }, inserted),
-            7 => (edit, inserted),
+            0..=1 => return DocumentEdit { method: EditMethod::Overwrite(from), uploaded: new_bytes },
+            2..=5 => (Commit { mode: CommitMode::InPlace, ..edit }, new_bytes),
+            6 => (Commit { base, ..edit }, new_bytes),
+            7 => (edit, new_bytes),
             _ => {
+                // A merge uploads a range again without changing its content.
                 let merge = Commit {
                     base,
                     ranges: ranges(0..0, from..to),
@@ -55,6 +61,7 @@ impl DocumentEdit {
                 (merge, bytes[from as usize..to as usize].to_vec())
             }
         };
+
         DocumentEdit { method: EditMethod::Commit(Box::new(commit)), uploaded }
     }
 
@@ -62,21 +69,23 @@ impl DocumentEdit {
     fn result(&self, mut bytes: Vec<u8>) -> Vec<u8> {
         match &self.method {
             EditMethod::Overwrite(offset) => {
-                let written = *offset as usize..*offset as usize + self.uploaded.len();
-                bytes.resize(bytes.len().max(written.end), 0);
-                bytes[written].copy_from_slice(&self.uploaded);
+                let range = *offset as usize..*offset as usize + self.uploaded.len();
+                bytes.resize(bytes.len().max(range.end), 0);
+                bytes[range].copy_from_slice(&self.uploaded);
             }
             EditMethod::Commit(commit) => {
                 if commit.mode == CommitMode::Replace && commit.base.is_none() {
                     bytes.clear();
                 }
                 bytes.resize(commit.size as usize, 0);
+
                 for range @ EditedRange { span, .. } in &commit.ranges {
                     let part = &mut bytes[span.offset as usize..span.end() as usize];
                     if range.is_hole() { part.fill(0) } else { part.copy_from_slice(&self.uploaded) }
                 }
             }
         }
+
         bytes
     }
 
@@ -84,6 +93,7 @@ impl DocumentEdit {
         matches!(&self.method, EditMethod::Commit(commit) if commit.mode == CommitMode::Merge)
     }
 
+    /// Performs the edit on `file`, and returns the resulting file.
     async fn send(self, client: &Client, file: &FileInfo) -> Result<FileInfo, ClientError> {
         match self.method {
             EditMethod::Overwrite(offset) => client.overwrite(file, offset, &self.uploaded[..]).await,
@@ -99,55 +109,74 @@ impl DocumentEdit {
     }
 }
 
-/// Returns those of a hole and a written range that are not empty.
+/// Returns the edited ranges for a hole and a write, leaving out empty ones.
 fn ranges(hole: Range<u64>, written: Range<u64>) -> Vec<EditedRange> {
     let ranges = [EditedRange::hole(hole.into()), EditedRange::uploaded(written.into())];
     ranges.into_iter().filter(|range| range.span.length > 0).collect()
 }
 
 impl CheckedUser<'_> {
-    /// Changes a random range of a document that only this user writes. Creates the document first.
+    /// Edits a random range of a document that only this user writes.
+    ///
+    /// Tries to create the document instead if it cannot be read.
     pub(super) async fn edit(&self, document: &FileName, random: &mut Random) -> Verdict {
-        let (composed, began) = (&self.shared.composed, Instant::now());
+        let composed = &self.shared.composed;
+        let start = Instant::now();
+
         if !composed.documents.borrow().contains_key(document) {
-            let first = bytes_of(composed.draw_content(3 * CHUNK / 2));
-            composed.documents.borrow_mut().insert(document.clone(), vec![first]);
+            let initial_bytes = bytes_of(composed.draw_content(3 * CHUNK / 2));
+            composed.documents.borrow_mut().insert(document.clone(), vec![initial_bytes]);
         }
+
         let Some((file, bytes)) = self.read_composed(document, false).await? else {
-            // A creation whose outcome is unknown is repeated with the same content.
-            let first = composed.documents.borrow()[document][0].clone();
+            // Always create the document with the same content, because an earlier attempt may have succeeded.
+            let initial_bytes = composed.documents.borrow()[document][0].clone();
             let request = self.composed_request(document, Replace::Never)?;
-            drop(self.finish("edit", document, self.user.client().upload(Bytes::from(first), request)).await?);
+            drop(
+                self.run_with_timeout("edit", document, self.user.client().upload(Bytes::from(initial_bytes), request))
+                    .await?,
+            );
             return Ok(());
         };
+
         self.check_document(document, &bytes)?;
         composed.existing.borrow_mut().insert(document.clone());
-        let inserted = bytes_of(composed.draw_content(random.within(0..=3 * CHUNK / 2)));
-        let edit = DocumentEdit::draw(&file, &bytes, inserted, random);
-        let (what, expected) = (if edit.is_merge() { "merge" } else { "edit" }, edit.result(bytes.clone()));
-        composed.documents.borrow_mut().entry(document.clone()).or_default().push(expected.clone());
+
+        let new_bytes = bytes_of(composed.draw_content(random.within(0..=3 * CHUNK / 2)));
+        let edit = DocumentEdit::draw(&file, &bytes, new_bytes, random);
         let is_merge = edit.is_merge();
-        let outcome = match self.finish(what, document, edit.send(self.user.client(), &file)).await? {
-            Ok(edited) if edited.inode != file.inode || !is_merge && edited.size != expected.len() as u64 => {
-                return Err(wrong(document, format!("an edit of {file:?} has made {edited:?}")).into());
-            }
-            Ok(edited) => {
-                // An earlier edit with an unknown outcome can take effect until the revision changes.
-                if !is_merge && edited.commit != file.commit {
-                    composed.documents.borrow_mut().insert(document.clone(), vec![expected]);
+        let verb = if is_merge { "merge" } else { "edit" };
+
+        // Allow the new content before sending the edit, which may take effect even if it returns an error.
+        let expected_bytes = edit.result(bytes.clone());
+        composed.documents.borrow_mut().entry(document.clone()).or_default().push(expected_bytes.clone());
+
+        let (outcome, message) =
+            match self.run_with_timeout(verb, document, edit.send(self.user.client(), &file)).await? {
+                Ok(new_file)
+                    if new_file.inode != file.inode || !is_merge && new_file.size != expected_bytes.len() as u64 =>
+                {
+                    return Err(content_failure(document, format!("an edit of {file:?} has made {new_file:?}")).into());
                 }
-                (Outcome::Done, format!("revision {}, {} bytes", edited.revision(), edited.size))
-            }
-            Err(error) => (Outcome::Unknown, error.to_string()),
-        };
-        self.log(what, document, began, outcome.0, outcome.1);
+                Ok(new_file) => {
+                    // Rule out the other contents only if the revision changed. Until then, an earlier edit with an unknown outcome can still take effect.
+                    if !is_merge && new_file.commit != file.commit {
+                        composed.documents.borrow_mut().insert(document.clone(), vec![expected_bytes]);
+                    }
+                    (Outcome::Done, format!("revision {}, {} bytes", new_file.revision(), new_file.size))
+                }
+                Err(error) => (Outcome::Unknown, error.to_string()),
+            };
+
+        self.log(verb, document, start, outcome, message);
+
         if is_merge || random.chance(300_000) { self.check_revision(&file, &bytes).await } else { Ok(()) }
     }
 
-    /// Reads a revision again that was current a short time ago.
+    /// Checks that the revision from before an edit still has the content `bytes`.
     async fn check_revision(&self, file: &FileInfo, bytes: &[u8]) -> Verdict {
-        let reading = async { self.user.client().download(file, &DownloadRequest::default())?.read_all().await };
-        let detail = match self.finish("read", &file.name, reading).await? {
+        let download = async { self.user.client().download(file, &DownloadRequest::default())?.read_all().await };
+        let detail = match self.run_with_timeout("read", &file.name, download).await? {
             Ok(read) if read != bytes => "has other bytes",
             Err(ClientError::NotFound { .. }) => "is gone",
             read => {
@@ -155,13 +184,19 @@ impl CheckedUser<'_> {
                 return Ok(());
             }
         };
+
         let detail = format!("revision {} of {} {detail} after an edit", file.revision(), file.name);
         Err(Failure::correctness(VERSIONS_ARE_NOT_MIXED, detail).into())
     }
 
+    /// Checks that `bytes` is one of the contents that the document may have.
     pub(super) fn check_document(&self, document: &FileName, bytes: &Vec<u8>) -> Result<(), Failure> {
         self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
         let is_known = self.shared.composed.documents.borrow()[document].contains(bytes);
-        if is_known { Ok(()) } else { Err(wrong(document, format!("{} bytes that nobody wrote", bytes.len()))) }
+        if is_known {
+            Ok(())
+        } else {
+            Err(content_failure(document, format!("{} bytes that no user wrote", bytes.len())))
+        }
     }
 }

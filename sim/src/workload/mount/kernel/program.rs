@@ -1,6 +1,6 @@
-//! Processes that share the kernel of one mount, make calls at the same time, and lock files.
+//! Concurrent processes that share one mount's kernel and can lock files.
 //!
-//! Deliberately absent: `fork` with open files. So each lock belongs to the process that has taken it.
+//! Deliberately absent: `fork` with open files. A lock therefore always belongs to the process that took it.
 
 use super::Kernel;
 use crate::check::verdict::AnyError;
@@ -31,9 +31,10 @@ pub struct Program<'w> {
 #[derive(Clone, Debug)]
 pub struct LockCall {
     kind: LockKind,
-    /// Absent to unlock.
+    /// `None` releases the lock.
     mode: Option<LockMode>,
     range: Range<u64>,
+    /// True if the call blocks while another process holds a conflicting lock.
     waits: bool,
     /// The time after which a signal interrupts the call.
     alarm: Option<Duration>,
@@ -48,7 +49,7 @@ impl LockCall {
         LockCall { kind: LockKind::Record, mode: Some(LockMode::Exclusive), range, waits: false, alarm: None }
     }
 
-    /// Returns the call that waits for this lock. It fails with `EINTR` after `alarm`.
+    /// Returns the blocking variant of this call, which fails with `EINTR` after `alarm`.
     pub fn waiting(&self, alarm: Duration) -> LockCall {
         LockCall { waits: true, alarm: Some(alarm), ..self.clone() }
     }
@@ -65,13 +66,16 @@ impl LockCall {
 }
 
 impl<'w> Program<'w> {
-    /// Creates the directory `root`, and mounts it on the machines of the first two users. Returns a program for each mount.
+    /// Creates the directory `root`, and mounts it on the first two users' machines.
+    ///
+    /// Returns one program per mount.
     ///
     /// # Errors
     /// The cluster does not respond.
     pub async fn mount_twice(users: &[CheckedUser<'w>], root: &str) -> Result<[Program<'w>; 2], AnyError> {
         let root = FileName::new(root)?;
         users[1].user.client().tree().make_directory(root.clone(), FileAttributes::from(FileTime(0))).await?;
+
         let start = async |machine: CheckedUser<'w>| -> Result<Program<'w>, AnyError> {
             Ok(Program { machine, kernel: mount(machine.user, &root).await?, last_process: Rc::default() }.spawn())
         };
@@ -81,7 +85,9 @@ impl<'w> Program<'w> {
     /// Starts another process on the same mount. It has no open files.
     pub fn spawn(&self) -> Program<'w> {
         self.last_process.update(|last| last + 1);
-        let (process, caches) = (self.last_process.get(), Arc::clone(&self.kernel.caches));
+        let process = self.last_process.get();
+
+        let caches = Arc::clone(&self.kernel.caches);
         let files = self.kernel.files.called_by(Caller { process, ..Caller::default() });
         let kernel = Kernel { caches, process, ..Kernel::new(files) };
         Program { machine: self.machine, kernel, last_process: Rc::clone(&self.last_process) }
@@ -105,32 +111,39 @@ impl<'w> Program<'w> {
         self.kernel.file(&descriptor).map(|file| file.inode.0)
     }
 
-    /// Makes a call. It fails with `ETIMEDOUT` if it does not end.
+    /// Executes a system call. It fails with `ETIMEDOUT` if it hangs.
     pub async fn call(&mut self, call: Call) -> Result<Reply, Errno> {
-        let (machine, process) = (self.machine, self.kernel.process);
+        let machine = self.machine;
+        let process = self.kernel.process;
+
         let execute = async {
             let result = match &call {
                 Call::Read(descriptor, _) | Call::Write(descriptor, ..) => self.use_pages(*descriptor, &call).await,
                 _ => self.kernel.execute(&call).await,
             };
-            // This ends an `flock`, so it cannot wait for the next call.
+
+            // Release closed handles now instead of at the next call, because the release unlocks an `flock`.
             for handle in std::mem::take(&mut self.kernel.closed) {
                 self.kernel.files.release(handle).await?;
             }
             result
         };
+
         run(machine, process, &call, execute).await
     }
 
     /// Takes or releases a lock.
     pub async fn lock(&self, descriptor: Descriptor, call: &LockCall) -> Result<Reply, Errno> {
-        let (handle, process) = (self.kernel.file(&descriptor)?.opened.handle, self.kernel.process);
+        let handle = self.kernel.file(&descriptor)?.opened.handle;
+        let process = self.kernel.process;
         let LockCall { kind, mode, range, waits, alarm } = call.clone();
+        // An `flock` belongs to the open file, and a record lock to the process.
         let owner = if kind == LockKind::Flock { handle.0 } else { process.into() };
+
         let execute = async {
-            let locked = self.kernel.files.lock(handle, LockRequest { kind, owner, mode, range, waits });
-            let locked = timeout(alarm.unwrap_or(Duration::MAX), locked).await;
-            locked.unwrap_or(Err(Errno::INTR)).map(|()| Reply::Done)
+            let request = self.kernel.files.lock(handle, LockRequest { kind, owner, mode, range, waits });
+            let result = timeout(alarm.unwrap_or(Duration::MAX), request).await;
+            result.unwrap_or(Err(Errno::INTR)).map(|()| Reply::Done)
         };
         run(self.machine, process, format!("Lock({descriptor}, {call:?})"), execute).await
     }
@@ -144,9 +157,9 @@ impl<'w> Program<'w> {
     /// Returns the attributes of a file in the mounted directory: stat(2).
     pub async fn stat(&self, name: &str) -> Result<Attributes, Errno> {
         let execute = async {
-            let asked = self.kernel.caches().version;
+            let cache_version = self.kernel.caches().version;
             let entry = self.kernel.files.look_up(InodeNumber::ROOT, name.as_ref()).await?;
-            self.kernel.caches().enter_found(InodeNumber::ROOT, name, &entry, asked);
+            self.kernel.caches().enter_found(InodeNumber::ROOT, name, &entry, cache_version);
             Ok(entry.attributes)
         };
         run(self.machine, self.kernel.process, format!("Stat({name:?})"), execute).await
@@ -159,38 +172,45 @@ impl<'w> Program<'w> {
         }
     }
 
-    /// Closes all files, whatever errors they report.
+    /// Closes all files, ignoring errors.
     pub async fn close_all(&mut self) {
         while let Some(&descriptor) = self.kernel.open.keys().next() {
             let _ = self.call(Call::Close(descriptor)).await;
         }
     }
 
-    /// Reads or writes. Linux locks the pages meanwhile, so others wait before they use or drop them. It drops the pages of a
-    /// failed write.
+    /// Executes a read or write while holding the file's page lock.
+    ///
+    /// Linux locks the pages during such a call, so any other use or invalidation of them waits until the call returns.
     async fn use_pages(&mut self, descriptor: Descriptor, call: &Call) -> Result<Reply, Errno> {
         let inode = self.kernel.file(&descriptor)?.inode;
         let page_lock = Arc::clone(&self.kernel.caches().inode(inode).page_lock);
-        let _pages = page_lock.lock().await;
-        let drops = self.kernel.caches().inode(inode).drops;
+        let _guard = page_lock.lock().await;
+
+        let drops_before = self.kernel.caches().inode(inode).drops;
         let result = self.kernel.execute(call).await;
-        if result.is_err() || self.kernel.caches().inode(inode).drops != drops {
+
+        // Drop the pages after a failure, as Linux does. Also repeat an invalidation that arrived during the call.
+        let must_drop_pages = result.is_err() || self.kernel.caches().inode(inode).drops != drops_before;
+        if must_drop_pages {
             self.drop_pages(descriptor);
         }
+
         result
     }
 }
 
-/// Executes a call while its machine runs, and records the result.
+/// Executes a call in the machine's simulated process, and traces the result.
 async fn run<T: Debug>(
     machine: CheckedUser<'_>,
     process: u32,
     call: impl Display,
     execute: impl Future<Output = Result<T, Errno>>,
 ) -> Result<T, Errno> {
-    // A call can consist of several operations of the client.
+    // Allow extra time, because one system call can take several client operations.
     let result = timeout(4 * OPERATION_TIMEOUT, machine.user.process().run(Box::pin(execute))).await;
     let result = result.unwrap_or(Err(Errno::TIMEDOUT));
+
     machine
         .shared
         .trace

@@ -1,10 +1,10 @@
-//! Decides whether the holders of one lock have excluded each other, from the results of their calls.
+//! Checks that a lock provides mutual exclusion, from the results of its holders' calls.
 //!
 //! A *turn* lasts from the return of a lock call until the unlock. Turns may overlap, because a paused holder does not know
 //! that it has lost its lock. It may also read old values. But of two such holders only one may change anything:
 //!
-//! - Each value of the counter is the work of one turn. Otherwise an increment is lost.
-//! - If a change by one turn has succeeded during another turn, the later changes of that other turn fail.
+//! - Only one turn stores each count. Otherwise an increment is lost.
+//! - If turn A makes a successful change while turn B is open, all later changes by B must fail.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,31 +15,32 @@ pub const VALUE_BYTES: u64 = 16;
 /// The number of a turn. Turns are numbered from 1 as they begin.
 pub type Turn = u64;
 
-/// A value of the counter, and the turn that has written it.
+/// A value of the counter, and the turn that wrote it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CounterValue {
     count: u64,
     turn: Turn,
 }
 
-/// A change whose call has begun.
+/// The oracle's state at the start of a change.
 #[derive(Clone, Copy, Debug)]
-pub struct BegunChange {
+pub struct PendingChange {
     turn: Turn,
-    /// The last turn that had begun.
+    /// The latest turn that began before the change.
     last_turn: Turn,
-    /// A turn that had certainly taken over the lock.
+    /// A turn that is known to have taken over the lock before the change.
     successor: Option<Turn>,
 }
 
+/// Tracks the turns and values of one counter.
 #[derive(Debug, Default)]
 pub struct CounterOracle {
     last_turn: Turn,
-    /// The turns that have not ended, each with a turn that has certainly taken over its lock.
+    /// Maps each open turn to the turn that is known to have taken over its lock, if any.
     open: BTreeMap<Turn, Option<Turn>>,
     /// The values that programs have tried to write.
     written: BTreeSet<CounterValue>,
-    /// The turn of each count that was acknowledged or read.
+    /// Maps each count that was acknowledged or read to the turn that wrote it.
     stored: BTreeMap<u64, Turn>,
 }
 
@@ -65,34 +66,47 @@ impl CounterOracle {
         self.open.remove(&turn);
     }
 
-    /// Handles the bytes that a turn has read. Returns the value that it must write.
+    /// Checks the bytes that a turn read. Returns the value that the turn must write next.
     pub fn handle_read(&mut self, turn: Turn, bytes: &[u8]) -> Result<CounterValue, String> {
         let is_known = |value: &CounterValue| *value == CounterValue::default() || self.written.contains(value);
-        let found = CounterValue::decode(bytes).filter(is_known).ok_or_else(|| format!("nobody wrote {bytes:?}"))?;
-        self.handle_stored(found)?;
-        let next = CounterValue { count: found.count + 1, turn };
+        let Some(value) = CounterValue::decode(bytes).filter(is_known) else {
+            return Err(format!("no turn wrote {bytes:?}"));
+        };
+        self.handle_stored(value)?;
+
+        let next = CounterValue { count: value.count + 1, turn };
         self.written.insert(next);
         Ok(next)
     }
 
-    /// Handles a value that was acknowledged or read.
+    /// Records a value that was acknowledged or read. Fails if another turn stored the same count.
     pub fn handle_stored(&mut self, CounterValue { count, turn }: CounterValue) -> Result<(), String> {
-        match *self.stored.entry(count).or_insert(turn) {
-            first if first == turn => Ok(()),
-            first => Err(format!("an increment is lost: the turns {first} and {turn} have both stored {count}")),
+        let first_turn = *self.stored.entry(count).or_insert(turn);
+        if first_turn != turn {
+            return Err(format!("an increment is lost: turns {first_turn} and {turn} both stored {count}"));
         }
+        Ok(())
     }
 
-    pub fn begin_change(&self, turn: Turn) -> BegunChange {
-        BegunChange { turn, last_turn: self.last_turn, successor: self.open[&turn] }
+    pub fn begin_change(&self, turn: Turn) -> PendingChange {
+        PendingChange { turn, last_turn: self.last_turn, successor: self.open[&turn] }
     }
 
-    /// Handles the success of a change in the cluster.
-    pub fn handle_changed(&mut self, BegunChange { turn, last_turn, successor }: BegunChange) -> Result<(), String> {
+    /// Records that a change succeeded. Fails if its turn had already lost the lock.
+    pub fn handle_changed(
+        &mut self,
+        PendingChange { turn, last_turn, successor }: PendingChange,
+    ) -> Result<(), String> {
         if let Some(successor) = successor {
             return Err(format!("turn {turn} has changed something after turn {successor} had taken over its lock"));
         }
-        self.open.range_mut(..=last_turn).filter(|(other, _)| **other != turn).for_each(|(_, by)| *by = Some(turn));
+
+        // This turn held the lock during the change, so every other turn that was open by then has lost it.
+        for (other_turn, successor) in self.open.range_mut(..=last_turn) {
+            if *other_turn != turn {
+                *successor = Some(turn);
+            }
+        }
         Ok(())
     }
 }
@@ -108,6 +122,7 @@ mod tests {
             let turn = oracle.begin_turn();
             oracle.handle_read(turn, &CounterValue::default().encode()).unwrap()
         });
+
         assert!(oracle.handle_stored(second).is_ok() && oracle.handle_read(3, &second.encode()).is_ok());
         assert!(oracle.handle_stored(first).is_err() && oracle.handle_read(3, &first.encode()).is_err());
         assert!(oracle.handle_read(3, &CounterValue { count: 7, turn: 2 }.encode()).is_err());
@@ -117,18 +132,22 @@ mod tests {
     #[test]
     fn a_turn_changes_nothing_after_another_one_has_taken_over() {
         let mut oracle = CounterOracle::default();
-        let (loser, winner) = (oracle.begin_turn(), oracle.begin_turn());
-        let early = oracle.begin_change(loser);
+        let loser = oracle.begin_turn();
+        let winner = oracle.begin_turn();
+        let early_change = oracle.begin_change(loser);
+
         assert!(oracle.handle_changed(oracle.begin_change(winner)).is_ok());
         assert!(oracle.handle_changed(oracle.begin_change(loser)).is_err());
-        assert!(oracle.handle_changed(early).is_ok(), "its reply may be late");
+        assert!(oracle.handle_changed(early_change).is_ok(), "its reply may be late");
     }
 
     #[test]
     fn a_late_reply_does_not_count_against_the_next_turn() {
         let mut oracle = CounterOracle::default();
         let first = oracle.begin_turn();
-        let (change, second) = (oracle.begin_change(first), oracle.begin_turn());
+        let change = oracle.begin_change(first);
+        let second = oracle.begin_turn();
+
         assert!(oracle.handle_changed(change).is_ok() && oracle.handle_changed(oracle.begin_change(second)).is_ok());
     }
 }

@@ -3,6 +3,7 @@
 use super::Interface::{Client, MountA, MountB};
 use super::*;
 
+/// Returns the model after these calls have succeeded.
 fn after(calls: &[(Interface, Call)]) -> Model {
     let mut model = Model::new();
     for (interface, call) in calls {
@@ -11,10 +12,13 @@ fn after(calls: &[(Interface, Call)]) -> Model {
     model
 }
 
-/// Returns those of some contents that an interface may read in the file `/f`. "missing" stands for `ENOENT`.
+/// Returns the candidate contents that the model allows `interface` to read from `/f`.
+///
+/// "missing" stands for `ENOENT`.
 fn readable(model: &mut Model, interface: Interface) -> Vec<&'static str> {
     let result = |text: &'static str| if text == "missing" { Err(Errno::NOENT) } else { Ok(Reply::Bytes(text.into())) };
     let read = Call::ReadFile("/f".into());
+
     ["missing", "", "a", "ab", "b"]
         .into_iter()
         .filter(|text| model.check(interface, &read, &result(text)).is_ok())
@@ -31,6 +35,7 @@ fn other_interfaces_see_at_least_what_was_synced() {
         Call::Close(0),
     ]
     .map(|call| (MountA, call));
+
     assert_eq!(readable(&mut after(&calls[..2]), MountA), ["a"]);
     assert_eq!(readable(&mut after(&calls[..2]), MountB), ["missing", "", "a"]);
     assert_eq!(readable(&mut after(&calls[..4]), Client), ["a", "ab"]);
@@ -47,6 +52,7 @@ fn other_interfaces_see_what_an_idle_writer_has_written() {
 fn a_killed_mount_loses_only_what_was_not_synced() {
     let calls = [Call::Open(0, "/f".into(), Access::APPEND), Call::Write(0, 0, "a".into()), Call::Sync(0), Call::Kill];
     let mut model = after(&calls.map(|call| (MountA, call)));
+
     assert_eq!(model.unsettled(), ["/f"]);
     assert!(model.settle("/f", &Err(Errno::NOENT)).is_err());
     assert!(model.settle("/f", &Ok(Reply::Bytes("a".into()))).is_ok() && model.unsettled().is_empty());
@@ -61,11 +67,12 @@ fn a_working_directory_follows_its_renames() {
         (MountB, Call::Rename("/d1".into(), "/d2".into())),
         (MountB, Call::MakeDirectory("/d1".into())),
     ]);
-    let mut lists = |names: &[&str]| {
+    let mut may_list = |names: &[&str]| {
         let names = Reply::Names(names.iter().map(ToString::to_string).collect());
         model.check(MountA, &Call::List(".".into()), &Ok(names)).is_ok()
     };
-    assert!(lists(&["old"]) && !lists(&[]) && !lists(&["old", "other"]));
+
+    assert!(may_list(&["old"]) && !may_list(&[]) && !may_list(&["old", "other"]));
 }
 
 #[test]
@@ -75,12 +82,18 @@ fn the_names_of_a_file_have_one_inode_number_until_an_upload_replaces_one() {
         (MountA, Call::Link("/f".into(), "/g".into())),
         (MountB, Call::AppendFile("/g".into(), "b".into())),
     ]);
-    let is = |model: &mut Model, path: &str, number| {
+    let may_have_inode = |model: &mut Model, path: &str, number| {
         model.check(MountA, &Call::Identify(path.into()), &Ok(Reply::Inode(number))).is_ok()
     };
-    assert!(is(&mut model, "/f", 7) && is(&mut model, "/g", 7) && !is(&mut model, "/g", 8));
+
+    assert!(
+        may_have_inode(&mut model, "/f", 7)
+            && may_have_inode(&mut model, "/g", 7)
+            && !may_have_inode(&mut model, "/g", 8)
+    );
     assert!(model.untouched_by(Client, &Call::AppendFile("/g".into(), "c".into())).is_empty());
+
     model.check(Client, &Call::WriteFile("/g".into(), "b".into()), &Ok(Reply::Done)).unwrap();
-    assert!(!is(&mut model, "/g", 7) && is(&mut model, "/g", 8));
+    assert!(!may_have_inode(&mut model, "/g", 7) && may_have_inode(&mut model, "/g", 8));
     assert_eq!(readable(&mut model, MountB), ["ab"]);
 }

@@ -1,103 +1,132 @@
-//! One file on a local disk, which the programs of two mounts change one after the other.
+//! Models one file on a local disk, which programs in two mounts change in turn.
 //!
-//! Every change takes effect within its call, except a write. That takes effect at any time from its call until its mount has to
-//! store it. So the model keeps all states that explain the results until now.
+//! Every change except a write takes effect during its call. A write takes effect at any time between its call and the moment when its mount must
+//! store it. The model therefore keeps every state that is consistent with the results so far.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// The mode, the user and the group.
-type Attributes<T> = [T; 3];
+/// A file's mode and owner.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Permissions {
+    pub mode: u32,
+    pub user: u32,
+    pub group: u32,
+}
 
+/// The effect of one call on the file.
 pub enum Change {
+    /// Writes bytes at an offset.
     Write(u64, Vec<u8>),
     /// The mount has to store its writes.
     Store,
     Truncate(u64),
     Hole(Range<u64>),
-    Attributes(Attributes<Option<u32>>),
+    /// Sets the attributes that are not `None`.
+    Attributes {
+        mode: Option<u32>,
+        user: Option<u32>,
+        group: Option<u32>,
+    },
 }
 
 pub struct LocalDisk {
-    attributes: Attributes<u32>,
-    possible: BTreeSet<Contents>,
+    permissions: Permissions,
+    /// Every state that is consistent with the results so far.
+    possible_states: BTreeSet<Contents>,
 }
 
+/// One possible state of the file's bytes.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Contents {
     stored: Vec<u8>,
-    /// The offsets and bytes of the writes that each mount has not stored.
-    waiting: [Vec<(u64, Vec<u8>)>; 2],
+    /// Each mount's pending writes, as offsets and bytes.
+    pending_writes: [Vec<(u64, Vec<u8>)>; 2],
 }
 
 impl Contents {
     /// Returns the contents after a mount has stored its writes.
     fn stored_by(mut self, mount: usize) -> Contents {
-        for (offset, bytes) in std::mem::take(&mut self.waiting[mount]) {
+        for (offset, bytes) in std::mem::take(&mut self.pending_writes[mount]) {
             self.stored.resize(self.stored.len().max(offset as usize + bytes.len()), 0);
             self.stored[offset as usize..][..bytes.len()].copy_from_slice(&bytes);
         }
         self
     }
 
+    /// Returns the contents after `mount` makes a change.
     fn after(mut self, mount: usize, change: &Change) -> Contents {
         if matches!(change, Change::Store | Change::Truncate(_) | Change::Hole(_)) {
             self = self.stored_by(mount);
         }
+
         match change {
-            Change::Write(offset, bytes) => self.waiting[mount].push((*offset, bytes.clone())),
+            Change::Write(offset, bytes) => self.pending_writes[mount].push((*offset, bytes.clone())),
             Change::Truncate(size) => self.stored.resize(*size as usize, 0),
             Change::Hole(range) => {
-                self.stored.iter_mut().take(range.end as usize).skip(range.start as usize).for_each(|byte| *byte = 0);
+                for byte in self.stored.iter_mut().take(range.end as usize).skip(range.start as usize) {
+                    *byte = 0;
+                }
             }
-            Change::Store | Change::Attributes(_) => {}
+            Change::Store | Change::Attributes { .. } => {}
         }
         self
     }
 }
 
 impl LocalDisk {
-    /// Returns an empty file, as root creates it.
+    /// Returns the model of a new, empty file that root owns.
     pub fn new() -> LocalDisk {
-        LocalDisk { attributes: [0o644, 0, 0], possible: [Contents::default()].into() }
+        LocalDisk {
+            permissions: Permissions { mode: 0o644, user: 0, group: 0 },
+            possible_states: [Contents::default()].into(),
+        }
     }
 
     pub fn apply(&mut self, mount: usize, change: &Change) {
-        if let Change::Attributes(new) = change {
-            self.attributes = std::array::from_fn(|index| new[index].unwrap_or(self.attributes[index]));
+        if let Change::Attributes { mode, user, group } = change {
+            let old = self.permissions;
+            self.permissions = Permissions {
+                mode: mode.unwrap_or(old.mode),
+                user: user.unwrap_or(old.user),
+                group: group.unwrap_or(old.group),
+            };
         }
-        self.possible = self.after_any_stores().map(|contents| contents.after(mount, change)).collect();
+
+        self.possible_states = self.after_any_stores().map(|contents| contents.after(mount, change)).collect();
     }
 
-    /// Checks the result of `stat`. Returns what is wrong with it.
-    pub fn check_attributes(&self, found: Attributes<u32>) -> Result<(), String> {
-        let text = |[mode, user, group]: Attributes<u32>| format!("{mode:o} {user}:{group}");
-        if found == self.attributes {
-            Ok(())
-        } else {
-            Err(format!("{} instead of {}", text(found), text(self.attributes)))
+    /// Checks the result of `stat`. The error describes the mismatch.
+    pub fn check_permissions(&self, actual: Permissions) -> Result<(), String> {
+        if actual == self.permissions {
+            return Ok(());
         }
+
+        let text = |Permissions { mode, user, group }| format!("{mode:o} {user}:{group}");
+        Err(format!("{} instead of {}", text(actual), text(self.permissions)))
     }
 
-    /// Keeps the states in which a mount reads these bytes. Returns what is wrong if there is none.
-    pub fn handle_read(&mut self, mount: usize, found: &[u8]) -> Result<(), String> {
-        let seen = |contents: &Contents| contents.clone().stored_by(mount).stored;
-        let (fitting, others): (BTreeSet<_>, BTreeSet<_>) = self.after_any_stores().partition(|it| seen(it) == found);
-        if fitting.is_empty() {
-            return Err(format!(
-                "{found:02x?} instead of one of {:02x?}",
-                BTreeSet::from_iter(others.iter().map(seen))
-            ));
+    /// Keeps only the states in which `mount` would read `bytes`. Fails if there is none.
+    pub fn handle_read(&mut self, mount: usize, bytes: &[u8]) -> Result<(), String> {
+        let visible_bytes = |contents: &Contents| contents.clone().stored_by(mount).stored;
+        let (matching_states, other_states): (BTreeSet<_>, BTreeSet<_>) =
+            self.after_any_stores().partition(|contents| visible_bytes(contents) == bytes);
+
+        if matching_states.is_empty() {
+            let allowed_bytes: BTreeSet<_> = other_states.iter().map(visible_bytes).collect();
+            return Err(format!("{bytes:02x?} instead of one of {allowed_bytes:02x?}"));
         }
-        self.possible = fitting;
+
+        self.possible_states = matching_states;
         Ok(())
     }
 
+    /// Returns all possible states after none, one or both of the mounts store their writes.
     fn after_any_stores(&self) -> impl Iterator<Item = Contents> {
         const ORDERS: [&[usize]; 5] = [&[], &[0], &[1], &[0, 1], &[1, 0]];
-        let after =
+        let store_in_order =
             |contents: &Contents, order: &[usize]| order.iter().copied().fold(contents.clone(), Contents::stored_by);
-        self.possible.iter().flat_map(move |contents| ORDERS.map(|order| after(contents, order)))
+        self.possible_states.iter().flat_map(move |contents| ORDERS.map(|order| store_in_order(contents, order)))
     }
 }
 
@@ -109,15 +138,19 @@ mod tests {
     fn readable(changes: &[(usize, Change)]) -> Vec<&'static str> {
         let allows = |text: &&str| {
             let mut disk = LocalDisk::new();
-            changes.iter().for_each(|(mount, change)| disk.apply(*mount, change));
+            for (mount, change) in changes {
+                disk.apply(*mount, change);
+            }
             disk.handle_read(1, text.as_bytes()).is_ok()
         };
+
         ["", "a", "b", "bb", "ab"].into_iter().filter(allows).collect()
     }
 
     #[test]
     fn a_write_may_take_effect_late_and_a_truncation_may_not() {
         let write = |mount, text: &str| (mount, Change::Write(0, text.into()));
+
         assert_eq!(readable(&[write(0, "a")]), ["", "a"]);
         assert_eq!(readable(&[write(0, "a"), write(1, "bb"), (1, Change::Store), (0, Change::Store)]), ["bb", "ab"]);
         assert_eq!(
